@@ -3,7 +3,10 @@
 //! The tables describe Apache Kafka 4.4, with one line per field. The generated code supports every version in the
 //! tables. When decoding, it never reserves more capacity than the remaining bytes could fill.
 
-#![expect(clippy::disallowed_methods, reason = "a build script writes the generated files")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "a build script writes the generated files"
+)]
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -39,11 +42,20 @@ impl Versions {
             "-" | "none" | "" => Self::NONE,
             _ => {
                 if let Some(min) = text.strip_suffix('+') {
-                    Self { min: number(min), max: i16::MAX }
+                    Self {
+                        min: number(min),
+                        max: i16::MAX,
+                    }
                 } else if let Some((min, max)) = text.split_once('-') {
-                    Self { min: number(min), max: number(max) }
+                    Self {
+                        min: number(min),
+                        max: number(max),
+                    }
                 } else {
-                    Self { min: number(text), max: number(text) }
+                    Self {
+                        min: number(text),
+                        max: number(text),
+                    }
                 }
             }
         }
@@ -64,14 +76,19 @@ impl Versions {
             (false, false) => Condition::Always,
             (true, false) => Condition::If(format!("version >= {}", self.min)),
             (false, true) => Condition::If(format!("version <= {}", self.max)),
-            (true, true) if self.min == self.max => Condition::If(format!("version == {}", self.min)),
-            (true, true) => Condition::If(format!("({}..={}).contains(&version)", self.min, self.max)),
+            (true, true) if self.min == self.max => {
+                Condition::If(format!("version == {}", self.min))
+            }
+            (true, true) => {
+                Condition::If(format!("({}..={}).contains(&version)", self.min, self.max))
+            }
         }
     }
 }
 
 fn number(text: &str) -> i16 {
-    text.parse().unwrap_or_else(|_| panic!("not a version: {text:?}"))
+    text.parse()
+        .unwrap_or_else(|_| panic!("not a version: {text:?}"))
 }
 
 #[derive(Clone, PartialEq)]
@@ -121,7 +138,9 @@ fn main() {
     println!("cargo::rerun-if-changed=build");
     let schema = Path::new(&env::var("CARGO_MANIFEST_DIR").expect("cargo sets it")).join("schema");
     let out = env::var("OUT_DIR").expect("cargo sets it");
-    let write = |name: &str, text: String| fs::write(Path::new(&out).join(name), text).expect("OUT_DIR is writable");
+    let write = |name: &str, text: String| {
+        fs::write(Path::new(&out).join(name), text).expect("OUT_DIR is writable")
+    };
     // Kafka's tables, and behind them what nodes of ours say to each other and store.
     let with_own = |name: &str| {
         let mut lines = read(&schema.join(name));
@@ -130,10 +149,19 @@ fn main() {
     };
     let apis = with_own("apis.tsv");
     write("api_key.rs", api_keys(&apis));
-    write("error_code.rs", error_codes(&read(&schema.join("errors.tsv"))));
+    write(
+        "error_code.rs",
+        error_codes(&read(&schema.join("errors.tsv"))),
+    );
     let mut samples = Samples::default();
-    write("messages.rs", messages(&with_own("messages.tsv"), &mut samples));
-    write("records.rs", records(&with_own("records.tsv"), &mut samples));
+    write(
+        "messages.rs",
+        messages(&with_own("messages.tsv"), &mut samples),
+    );
+    write(
+        "records.rs",
+        records(&with_own("records.tsv"), &mut samples),
+    );
     write("samples.rs", samples.finish());
 }
 
@@ -152,7 +180,8 @@ fn snake(name: &str) -> String {
     let characters: Vec<char> = name.chars().collect();
     for (i, c) in characters.iter().enumerate() {
         if c.is_ascii_uppercase() {
-            let after_lower = i > 0 && (characters[i - 1].is_ascii_lowercase() || characters[i - 1].is_ascii_digit());
+            let after_lower = i > 0
+                && (characters[i - 1].is_ascii_lowercase() || characters[i - 1].is_ascii_digit());
             let before_lower = i > 0 && characters.get(i + 1).is_some_and(char::is_ascii_lowercase);
             if after_lower || before_lower {
                 text.push('_');
@@ -170,7 +199,9 @@ fn snake(name: &str) -> String {
 
 fn pascal(name: &str) -> String {
     let mut characters = name.chars();
-    characters.next().map_or_else(String::new, |first| first.to_uppercase().chain(characters).collect())
+    characters.next().map_or_else(String::new, |first| {
+        first.to_uppercase().chain(characters).collect()
+    })
 }
 
 /// Inserts a field below its parents, given its dotted path.
@@ -195,7 +226,10 @@ fn messages(lines: &[Vec<String>], samples: &mut Samples) -> String {
             continue;
         }
         // One of our own lines may add a tagged field to a message of Kafka.
-        let position = all.iter().rposition(|(_, message)| &message.name == name).unwrap_or(all.len());
+        let position = all
+            .iter()
+            .rposition(|(_, message)| &message.name == name)
+            .unwrap_or(all.len());
         if position == all.len() {
             all.push((
                 key.clone(),
@@ -216,7 +250,11 @@ fn messages(lines: &[Vec<String>], samples: &mut Samples) -> String {
             &mut message.fields,
             &line[5],
             Field {
-                name: line[5].rsplit('.').next().expect("split yields one").to_owned(),
+                name: line[5]
+                    .rsplit('.')
+                    .next()
+                    .expect("split yields one")
+                    .to_owned(),
                 kind: line[6].clone(),
                 versions: Versions::parse(&line[7]),
                 nullable: Versions::parse(&line[8]),
@@ -229,10 +267,17 @@ fn messages(lines: &[Vec<String>], samples: &mut Samples) -> String {
         );
     }
     let mut out = String::new();
-    for (key, message) in all.iter().filter(|(_, message)| !message.versions.is_empty()) {
+    for (key, message) in all
+        .iter()
+        .filter(|(_, message)| !message.versions.is_empty())
+    {
         let module = snake(&message.name);
         let _ = writeln!(out, "pub use {module}::{};", message.name);
-        let _ = writeln!(out, "/// Structs of `{}` (API key {key}).\npub mod {module} {{\n{HEAD}", message.name);
+        let _ = writeln!(
+            out,
+            "/// Structs of `{}` (API key {key}).\npub mod {module} {{\n{HEAD}",
+            message.name
+        );
         out.push_str(&code(message));
         out.push_str("}\n");
         if let Some(api) = message.name.strip_suffix("Request") {
@@ -251,9 +296,16 @@ fn records(lines: &[Vec<String>], samples: &mut Samples) -> String {
     for line in lines {
         let (log, kind, name) = (&line[0], &line[1], &line[2]);
         // One of our own lines may add a tagged field to a record of Kafka.
-        let position = all.iter().rposition(|(own_log, _, it)| own_log == log && &it.name == name).unwrap_or(all.len());
+        let position = all
+            .iter()
+            .rposition(|(own_log, _, it)| own_log == log && &it.name == name)
+            .unwrap_or(all.len());
         if position == all.len() {
-            let flexible = if line[4] == "-" { Versions::NONE } else { Versions::parse(&format!("{}+", line[4])) };
+            let flexible = if line[4] == "-" {
+                Versions::NONE
+            } else {
+                Versions::parse(&format!("{}+", line[4]))
+            };
             all.push((
                 log.clone(),
                 kind.clone(),
@@ -275,7 +327,11 @@ fn records(lines: &[Vec<String>], samples: &mut Samples) -> String {
             &mut message.fields,
             &line[5],
             Field {
-                name: line[5].rsplit('.').next().expect("split yields one").to_owned(),
+                name: line[5]
+                    .rsplit('.')
+                    .next()
+                    .expect("split yields one")
+                    .to_owned(),
                 kind: line[6].clone(),
                 versions: Versions::parse(&line[7]),
                 nullable: Versions::parse(&line[8]),
@@ -289,26 +345,53 @@ fn records(lines: &[Vec<String>], samples: &mut Samples) -> String {
     }
     let mut out = String::new();
     let modules: [(&str, &[&str], &str); 6] = [
-        ("metadata", &["metadata"], "Records of the cluster metadata log."),
-        ("group", &["group-key", "group-value"], "Records of `__consumer_offsets`: keys and values."),
+        (
+            "metadata",
+            &["metadata"],
+            "Records of the cluster metadata log.",
+        ),
+        (
+            "group",
+            &["group-key", "group-value"],
+            "Records of `__consumer_offsets`: keys and values.",
+        ),
         (
             "transaction",
             &["transaction-key", "transaction-value"],
             "Records of `__transaction_state`: keys and values.",
         ),
-        ("share", &["share-key", "share-value"], "Records of `__share_group_state`: keys and values."),
-        ("embedded", &["embedded"], "Data that clients embed in group metadata and assignments."),
+        (
+            "share",
+            &["share-key", "share-value"],
+            "Records of `__share_group_state`: keys and values.",
+        ),
+        (
+            "embedded",
+            &["embedded"],
+            "Data that clients embed in group metadata and assignments.",
+        ),
         ("control", &["control"], "Contents of control records."),
     ];
     for (module, logs, doc) in modules {
         let _ = writeln!(out, "/// {doc}\npub mod {module} {{\n{HEAD}");
-        let mine: Vec<_> = all.iter().filter(|(log, _, _)| logs.contains(&log.as_str())).collect();
+        let mine: Vec<_> = all
+            .iter()
+            .filter(|(log, _, _)| logs.contains(&log.as_str()))
+            .collect();
         for (_, kind, message) in &mine {
             // Each record has its own module, because several records have structs of the same name.
             let _ = writeln!(out, "pub use {}::{};", snake(&message.name), message.name);
-            let _ = writeln!(out, "/// Structs of `{}`.\npub mod {} {{\n{HEAD}", message.name, snake(&message.name));
+            let _ = writeln!(
+                out,
+                "/// Structs of `{}`.\npub mod {} {{\n{HEAD}",
+                message.name,
+                snake(&message.name)
+            );
             out.push_str(&code(message));
-            samples.add(&format!("crate::records::{module}::{}", snake(&message.name)), message);
+            samples.add(
+                &format!("crate::records::{module}::{}", snake(&message.name)),
+                message,
+            );
             if let Ok(id) = kind.parse::<i16>() {
                 let _ = writeln!(
                     out,
@@ -336,11 +419,20 @@ fn metadata_enum(mine: &[&(String, String, Message)]) -> String {
     }
     out.push_str("}\nimpl MetadataRecord {\n/// The type and version with which the record is written.\n#[must_use]\npub fn type_and_version(&self) -> (u32, i16) {\nmatch self {\n");
     for (_, id, message) in mine {
-        let _ = writeln!(out, "Self::{}(_) => ({id}, {}),", variant(message), message.versions.max);
+        let _ = writeln!(
+            out,
+            "Self::{}(_) => ({id}, {}),",
+            variant(message),
+            message.versions.max
+        );
     }
     out.push_str("}\n}\npub(crate) fn encode_body(&self, writer: &mut Writer, version: i16) {\nmatch self {\n");
     for (_, _, message) in mine {
-        let _ = writeln!(out, "Self::{}(record) => record.encode(writer, version),", variant(message));
+        let _ = writeln!(
+            out,
+            "Self::{}(record) => record.encode(writer, version),",
+            variant(message)
+        );
     }
     out.push_str("}\n}\npub(crate) fn decode_body(kind: u32, version: i16, reader: &mut Reader<'_>) -> Result<Self, DecodeError> {\nOk(match (kind, version) {\n");
     for (_, id, message) in mine {

@@ -86,8 +86,14 @@ impl Allowances {
             place.api.as_deref().is_none_or(|own| own == api)
                 && (is_at(&difference.field, &place.field) || is_at(&unnamed, &place.field))
                 && place.case.as_deref().is_none_or(|part| case.contains(part))
-                && place.kafka.as_deref().is_none_or(|value| value == difference.kafka)
-                && place.dohle.as_deref().is_none_or(|value| value == difference.dohle)
+                && place
+                    .kafka
+                    .as_deref()
+                    .is_none_or(|value| value == difference.kafka)
+                && place
+                    .dohle
+                    .as_deref()
+                    .is_none_or(|value| value == difference.dohle)
         };
         let matches = |allowance: &&Allowance| {
             let place = allowance.places.iter().find(is_in);
@@ -106,11 +112,27 @@ impl Allowances {
 impl Allowances {
     /// The listed deviations that were not found, and so are obsolete.
     pub(crate) fn unseen(&self) -> Vec<String> {
-        let places = self.0.deviations.iter().flat_map(|allowance| &allowance.places);
+        let places = self
+            .0
+            .deviations
+            .iter()
+            .flat_map(|allowance| &allowance.places);
         let unseen = places.filter(|place| !place.is_seen.get());
-        let case = |place: &Place| place.case.as_ref().map_or_else(String::new, |case| format!(" in {case}"));
+        let case = |place: &Place| {
+            place
+                .case
+                .as_ref()
+                .map_or_else(String::new, |case| format!(" in {case}"))
+        };
         unseen
-            .map(|place| format!("{} {}{}", place.api.as_deref().unwrap_or("all"), place.field, case(place)))
+            .map(|place| {
+                format!(
+                    "{} {}{}",
+                    place.api.as_deref().unwrap_or("all"),
+                    place.field,
+                    case(place)
+                )
+            })
             .collect()
     }
 }
@@ -118,7 +140,9 @@ impl Allowances {
 /// The path with the name of a configuration replaced by `*`.
 fn without_names(field: &str) -> String {
     match (field.find('['), field.rfind(']')) {
-        (Some(start), Some(end)) if start < end => format!("{}*{}", &field[..=start], &field[end..]),
+        (Some(start), Some(end)) if start < end => {
+            format!("{}*{}", &field[..=start], &field[end..])
+        }
         _ => field.to_owned(),
     }
 }

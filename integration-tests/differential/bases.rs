@@ -77,7 +77,11 @@ fn texts(values: &[&str]) -> Value {
 
 /// A configuration with a value, as in CreateTopics and AlterConfigs.
 fn setting(name: &str, value: &str) -> Value {
-    Value::of(vec![("Name", text(name)), ("Value", text(value)), ("ConfigOperation", int(0))])
+    Value::of(vec![
+        ("Name", text(name)),
+        ("Value", text(value)),
+        ("ConfigOperation", int(0)),
+    ])
 }
 
 /// Topic configurations with valid, out-of-range and malformed values.
@@ -123,7 +127,10 @@ const TOPIC_SETTINGS: [(&str, &str); 38] = [
 ];
 
 fn resource(kind: i64, name: &str) -> Vec<(&'static str, Value)> {
-    vec![("Resources.ResourceType", int(kind)), ("Resources.ResourceName", text(name))]
+    vec![
+        ("Resources.ResourceType", int(kind)),
+        ("Resources.ResourceName", text(name)),
+    ]
 }
 
 fn resource_with(kind: i64, name: &str, settings: Vec<Value>) -> Vec<(&'static str, Value)> {
@@ -137,11 +144,20 @@ fn alterations() -> Vec<(&'static str, Vec<(&'static str, Value)>)> {
     let mut others: Vec<_> = TOPIC_SETTINGS
         .iter()
         .map(|(name, value)| {
-            ("a topic configuration", vec![("Resources.Configs", Value::Array(vec![setting(name, value)]))])
+            (
+                "a topic configuration",
+                vec![(
+                    "Resources.Configs",
+                    Value::Array(vec![setting(name, value)]),
+                )],
+            )
         })
         .collect();
     let twice = vec![setting("retention.ms", "5"), setting("retention.ms", "6")];
-    others.push(("a configuration twice", vec![("Resources.Configs", Value::Array(twice))]));
+    others.push((
+        "a configuration twice",
+        vec![("Resources.Configs", Value::Array(twice))],
+    ));
     for (kind, name, key, value) in [
         (4, "1", "nonsense", "5"),
         (4, "1", "log.dirs", "/other"),
@@ -183,7 +199,10 @@ fn alterations() -> Vec<(&'static str, Vec<(&'static str, Value)>)> {
         (2, "bad/name", "retention.ms", "1"),
         (2, "__consumer_offsets", "retention.ms", "100000"),
     ] {
-        others.push(("a resource", resource_with(kind, name, vec![setting(key, value)])));
+        others.push((
+            "a resource",
+            resource_with(kind, name, vec![setting(key, value)]),
+        ));
     }
     others
 }
@@ -191,13 +210,23 @@ fn alterations() -> Vec<(&'static str, Vec<(&'static str, Value)>)> {
 /// The starting point for the API `name`. `topic` and `group` are those of the case.
 pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
     use Before::{Group, JoinedMember, Member, Name, Nothing, Offsets, Topic};
-    let mut base =
-        Base { before: Nothing, fields: Vec::new(), special: Vec::new(), others: Vec::new(), fixed: Vec::new() };
+    let mut base = Base {
+        before: Nothing,
+        fields: Vec::new(),
+        special: Vec::new(),
+        others: Vec::new(),
+        fixed: Vec::new(),
+    };
     match name {
         "Produce" => {
             base.before = Topic;
-            base.fields =
-                vec![("Acks", int(-1)), ("TopicData.PartitionData.Records", Value::Bytes(Batch::default().bytes()))];
+            base.fields = vec![
+                ("Acks", int(-1)),
+                (
+                    "TopicData.PartitionData.Records",
+                    Value::Bytes(Batch::default().bytes()),
+                ),
+            ];
         }
         "Fetch" => {
             base.fields = vec![
@@ -211,10 +240,22 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
             base.special = vec![("SessionEpoch", int(0))];
         }
         "ListOffsets" => {
-            base.fields = vec![("ReplicaId", int(-1)), ("Topics.Partitions.Timestamp", int(-1))];
-            base.special = [-3, -4, -5, -6, -7, 1_700_000_000_001, 1_700_000_000_002, 1_700_000_000_003]
-                .map(|time| ("Topics.Partitions.Timestamp", int(time)))
-                .to_vec();
+            base.fields = vec![
+                ("ReplicaId", int(-1)),
+                ("Topics.Partitions.Timestamp", int(-1)),
+            ];
+            base.special = [
+                -3,
+                -4,
+                -5,
+                -6,
+                -7,
+                1_700_000_000_001,
+                1_700_000_000_002,
+                1_700_000_000_003,
+            ]
+            .map(|time| ("Topics.Partitions.Timestamp", int(time)))
+            .to_vec();
         }
         "Metadata" => {
             base.fields = vec![
@@ -223,15 +264,27 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("AllowAutoTopicCreation", Value::Bool(false)),
             ];
             base.others = vec![
-                ("by id", vec![("Topics.TopicId", Value::symbol("topic:plain")), ("Topics.Name", Value::Null)]),
-                ("by id and name", vec![("Topics.TopicId", Value::symbol("topic:plain"))]),
+                (
+                    "by id",
+                    vec![
+                        ("Topics.TopicId", Value::symbol("topic:plain")),
+                        ("Topics.Name", Value::Null),
+                    ],
+                ),
+                (
+                    "by id and name",
+                    vec![("Topics.TopicId", Value::symbol("topic:plain"))],
+                ),
             ];
             base.fixed = vec!["AllowAutoTopicCreation"];
         }
         "OffsetCommit" => {
             base.before = Member;
             base.fields = vec![
-                ("GenerationIdOrMemberEpoch", Value::symbol(&format!("generation:{group}"))),
+                (
+                    "GenerationIdOrMemberEpoch",
+                    Value::symbol(&format!("generation:{group}")),
+                ),
                 ("MemberId", Value::symbol(&format!("member:{group}"))),
                 ("Topics.Name", text("plain")),
                 ("Topics.TopicId", Value::symbol("topic:plain")),
@@ -239,18 +292,48 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("Topics.Partitions.CommittedMetadata", text("note")),
             ];
             base.others = vec![
-                ("without a member", vec![("GenerationIdOrMemberEpoch", int(-1)), ("MemberId", text(""))]),
-                ("long metadata", vec![("Topics.Partitions.CommittedMetadata", text(&"m".repeat(4097)))]),
-                ("longest metadata", vec![("Topics.Partitions.CommittedMetadata", text(&"m".repeat(4096)))]),
+                (
+                    "without a member",
+                    vec![
+                        ("GenerationIdOrMemberEpoch", int(-1)),
+                        ("MemberId", text("")),
+                    ],
+                ),
+                (
+                    "long metadata",
+                    vec![(
+                        "Topics.Partitions.CommittedMetadata",
+                        text(&"m".repeat(4097)),
+                    )],
+                ),
+                (
+                    "longest metadata",
+                    vec![(
+                        "Topics.Partitions.CommittedMetadata",
+                        text(&"m".repeat(4096)),
+                    )],
+                ),
             ];
         }
         "OffsetFetch" => base.fields = vec![("Groups.MemberEpoch", int(-1))],
         "FindCoordinator" => {
-            base.fields = vec![("Key", text(STANDING_GROUP)), ("CoordinatorKeys", texts(&[STANDING_GROUP]))];
+            base.fields = vec![
+                ("Key", text(STANDING_GROUP)),
+                ("CoordinatorKeys", texts(&[STANDING_GROUP])),
+            ];
             base.others = vec![
                 ("two groups", vec![("CoordinatorKeys", texts(&["a", "b"]))]),
-                ("a share key", vec![("KeyType", int(2)), ("CoordinatorKeys", texts(&["g:AAAAAAAAAAAAAAAAAAAAAQ:0"]))]),
-                ("a bad share key", vec![("KeyType", int(2)), ("CoordinatorKeys", texts(&["g"]))]),
+                (
+                    "a share key",
+                    vec![
+                        ("KeyType", int(2)),
+                        ("CoordinatorKeys", texts(&["g:AAAAAAAAAAAAAAAAAAAAAQ:0"])),
+                    ],
+                ),
+                (
+                    "a bad share key",
+                    vec![("KeyType", int(2)), ("CoordinatorKeys", texts(&["g"]))],
+                ),
             ];
         }
         "JoinGroup" => {
@@ -260,11 +343,20 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("RebalanceTimeoutMs", int(10_000)),
                 ("ProtocolType", text("consumer")),
                 ("Protocols.Name", text("range")),
-                ("Protocols.Metadata", Value::Bytes(vec![0, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff])),
+                (
+                    "Protocols.Metadata",
+                    Value::Bytes(vec![0, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff]),
+                ),
             ];
             base.others = vec![
-                ("a static member", vec![("GroupInstanceId", text("instance-1"))]),
-                ("malformed metadata", vec![("Protocols.Metadata", Value::Bytes(vec![1, 2, 3]))]),
+                (
+                    "a static member",
+                    vec![("GroupInstanceId", text("instance-1"))],
+                ),
+                (
+                    "malformed metadata",
+                    vec![("Protocols.Metadata", Value::Bytes(vec![1, 2, 3]))],
+                ),
                 ("a connector", vec![("ProtocolType", text("connect"))]),
             ];
             // Such a long timeout would keep other members waiting equally long.
@@ -273,18 +365,30 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
         "SyncGroup" => {
             base.before = JoinedMember;
             base.fields = vec![
-                ("GenerationId", Value::symbol(&format!("generation:{group}"))),
+                (
+                    "GenerationId",
+                    Value::symbol(&format!("generation:{group}")),
+                ),
                 ("MemberId", Value::symbol(&format!("member:{group}"))),
                 ("ProtocolType", text("consumer")),
                 ("ProtocolName", text("range")),
-                ("Assignments.MemberId", Value::symbol(&format!("member:{group}"))),
-                ("Assignments.Assignment", Value::Bytes(vec![0, 1, 0, 0, 0, 0])),
+                (
+                    "Assignments.MemberId",
+                    Value::symbol(&format!("member:{group}")),
+                ),
+                (
+                    "Assignments.Assignment",
+                    Value::Bytes(vec![0, 1, 0, 0, 0, 0]),
+                ),
             ];
         }
         "Heartbeat" => {
             base.before = Member;
             base.fields = vec![
-                ("GenerationId", Value::symbol(&format!("generation:{group}"))),
+                (
+                    "GenerationId",
+                    Value::symbol(&format!("generation:{group}")),
+                ),
                 ("MemberId", Value::symbol(&format!("member:{group}"))),
             ];
         }
@@ -292,7 +396,10 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
             base.before = Member;
             base.fields = vec![
                 ("MemberId", Value::symbol(&format!("member:{group}"))),
-                ("Members.MemberId", Value::symbol(&format!("member:{group}"))),
+                (
+                    "Members.MemberId",
+                    Value::symbol(&format!("member:{group}")),
+                ),
             ];
         }
         "ConsumerGroupHeartbeat" => {
@@ -307,34 +414,66 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("ServerAssignor", Value::Null),
                 ("TopicPartitions", Value::Array(Vec::new())),
             ];
-            base.special = vec![("MemberEpoch", int(-2)), ("RackId", text(" ")), ("ServerAssignor", text("range"))];
+            base.special = vec![
+                ("MemberEpoch", int(-2)),
+                ("RackId", text(" ")),
+                ("ServerAssignor", text("range")),
+            ];
             base.special.extend(
-                ["[", "(a", "*", "a\\", "(a)\\1", "[[a]", "a{,2}", "\\Q["].map(|it| ("SubscribedTopicRegex", text(it))),
+                ["[", "(a", "*", "a\\", "(a)\\1", "[[a]", "a{,2}", "\\Q["]
+                    .map(|it| ("SubscribedTopicRegex", text(it))),
             );
         }
         "ConsumerGroupDescribe" => {
             base.before = Before::Consumer;
             base.fields = vec![("GroupIds", texts(&[group]))];
-            base.others = vec![("a classic group", vec![("GroupIds", texts(&[STANDING_GROUP, ""]))])];
+            base.others = vec![(
+                "a classic group",
+                vec![("GroupIds", texts(&[STANDING_GROUP, ""]))],
+            )];
         }
         "DescribeGroups" => {
             base.fields = vec![("Groups", texts(&[STANDING_GROUP]))];
-            base.others = vec![("a missing group", vec![("Groups", texts(&["nobody-knows-this-group"]))])];
+            base.others = vec![(
+                "a missing group",
+                vec![("Groups", texts(&["nobody-knows-this-group"]))],
+            )];
         }
         "ListGroups" => {
-            base.fields = vec![("StatesFilter", texts(&["Empty"])), ("TypesFilter", texts(&["classic"]))];
+            base.fields = vec![
+                ("StatesFilter", texts(&["Empty"])),
+                ("TypesFilter", texts(&["classic"])),
+            ];
             base.others = vec![
-                ("states in lower case", vec![("StatesFilter", texts(&["empty", "dead"]))]),
-                ("an unknown state", vec![("StatesFilter", texts(&["nonsense"]))]),
-                ("an unknown type", vec![("TypesFilter", texts(&["nonsense"]))]),
-                ("types in upper case", vec![("TypesFilter", texts(&["CLASSIC"]))]),
+                (
+                    "states in lower case",
+                    vec![("StatesFilter", texts(&["empty", "dead"]))],
+                ),
+                (
+                    "an unknown state",
+                    vec![("StatesFilter", texts(&["nonsense"]))],
+                ),
+                (
+                    "an unknown type",
+                    vec![("TypesFilter", texts(&["nonsense"]))],
+                ),
+                (
+                    "types in upper case",
+                    vec![("TypesFilter", texts(&["CLASSIC"]))],
+                ),
             ];
         }
         "ApiVersions" => {
-            base.fields =
-                vec![("ClientSoftwareName", text("apache-kafka-java")), ("ClientSoftwareVersion", text("4.4.0"))];
-            base.fields.extend([("ClusterId", Value::symbol("cluster")), ("NodeId", int(1))]);
-            base.others = vec![("without ids", vec![("ClusterId", Value::Null), ("NodeId", int(-1))])];
+            base.fields = vec![
+                ("ClientSoftwareName", text("apache-kafka-java")),
+                ("ClientSoftwareVersion", text("4.4.0")),
+            ];
+            base.fields
+                .extend([("ClusterId", Value::symbol("cluster")), ("NodeId", int(1))]);
+            base.others = vec![(
+                "without ids",
+                vec![("ClusterId", Value::Null), ("NodeId", int(-1))],
+            )];
             base.special = vec![
                 ("ClientSoftwareName", text("-a")),
                 ("ClientSoftwareName", text("a-")),
@@ -349,7 +488,10 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("Topics.NumPartitions", int(2)),
                 ("Topics.ReplicationFactor", int(1)),
                 ("Topics.Assignments", Value::Array(Vec::new())),
-                ("Topics.Configs", Value::Array(vec![setting("retention.ms", "60000")])),
+                (
+                    "Topics.Configs",
+                    Value::Array(vec![setting("retention.ms", "60000")]),
+                ),
                 ("timeoutMs", int(10_000)),
             ];
             base.special = [
@@ -369,54 +511,99 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
             base.others = TOPIC_SETTINGS
                 .iter()
                 .map(|(name, value)| {
-                    ("a configuration", vec![("Topics.Configs", Value::Array(vec![setting(name, value)]))])
+                    (
+                        "a configuration",
+                        vec![("Topics.Configs", Value::Array(vec![setting(name, value)]))],
+                    )
                 })
                 .collect();
             let assignment = |partition, brokers: &[i64]| {
                 let brokers = brokers.iter().copied().map(int).collect();
-                Value::of(vec![("PartitionIndex", int(partition)), ("BrokerIds", Value::Array(brokers))])
+                Value::of(vec![
+                    ("PartitionIndex", int(partition)),
+                    ("BrokerIds", Value::Array(brokers)),
+                ])
             };
             for (name, assignments) in [
                 ("assigned", vec![assignment(0, &[1]), assignment(1, &[1])]),
-                ("assigned with a gap", vec![assignment(0, &[1]), assignment(2, &[1])]),
-                ("assigned twice", vec![assignment(0, &[1]), assignment(0, &[1])]),
+                (
+                    "assigned with a gap",
+                    vec![assignment(0, &[1]), assignment(2, &[1])],
+                ),
+                (
+                    "assigned twice",
+                    vec![assignment(0, &[1]), assignment(0, &[1])],
+                ),
                 ("assigned to no broker", vec![assignment(0, &[])]),
                 ("assigned to a broker twice", vec![assignment(0, &[1, 1])]),
                 ("assigned to a missing broker", vec![assignment(0, &[9])]),
-                ("assigned unevenly", vec![assignment(0, &[1]), assignment(1, &[1, 2])]),
+                (
+                    "assigned unevenly",
+                    vec![assignment(0, &[1]), assignment(1, &[1, 2])],
+                ),
                 ("assigned from partition 1", vec![assignment(1, &[1])]),
-                ("assigned to a negative partition", vec![assignment(-1, &[1])]),
+                (
+                    "assigned to a negative partition",
+                    vec![assignment(-1, &[1])],
+                ),
             ] {
                 let assignments = ("Topics.Assignments", Value::Array(assignments));
-                let none =
-                    vec![("Topics.NumPartitions", int(-1)), ("Topics.ReplicationFactor", int(-1)), assignments.clone()];
+                let none = vec![
+                    ("Topics.NumPartitions", int(-1)),
+                    ("Topics.ReplicationFactor", int(-1)),
+                    assignments.clone(),
+                ];
                 base.others.push((name, none));
                 base.others.push((name, vec![assignments]));
             }
-            base.others
-                .push(("defaults", vec![("Topics.NumPartitions", int(-1)), ("Topics.ReplicationFactor", int(-1))]));
+            base.others.push((
+                "defaults",
+                vec![
+                    ("Topics.NumPartitions", int(-1)),
+                    ("Topics.ReplicationFactor", int(-1)),
+                ],
+            ));
         }
         "DeleteTopics" => {
             base.before = Topic;
-            base.fields = vec![("Topics.TopicId", Value::Uuid([0; 16])), ("TimeoutMs", int(10_000))];
+            base.fields = vec![
+                ("Topics.TopicId", Value::Uuid([0; 16])),
+                ("TimeoutMs", int(10_000)),
+            ];
             base.others = vec![
                 (
                     "by id",
-                    vec![("Topics.TopicId", Value::symbol(&format!("topic:{topic}"))), ("Topics.Name", Value::Null)],
+                    vec![
+                        ("Topics.TopicId", Value::symbol(&format!("topic:{topic}"))),
+                        ("Topics.Name", Value::Null),
+                    ],
                 ),
-                ("by id and name", vec![("Topics.TopicId", Value::symbol(&format!("topic:{topic}")))]),
+                (
+                    "by id and name",
+                    vec![("Topics.TopicId", Value::symbol(&format!("topic:{topic}")))],
+                ),
             ];
         }
         "DeleteRecords" => {
             base.before = Topic;
-            base.fields = vec![("Topics.Partitions.Offset", int(2)), ("TimeoutMs", int(10_000))];
-            base.others = vec![("of a compacted topic", vec![("Topics.Name", text("compacted"))])];
+            base.fields = vec![
+                ("Topics.Partitions.Offset", int(2)),
+                ("TimeoutMs", int(10_000)),
+            ];
+            base.others = vec![(
+                "of a compacted topic",
+                vec![("Topics.Name", text("compacted"))],
+            )];
         }
         "WriteTxnMarkers" => base.before = Topic,
         "InitProducerId" => base.fields = vec![("TransactionTimeoutMs", int(60_000))],
         "OffsetForLeaderEpoch" => base.fields = vec![("ReplicaId", int(-1))],
         "DescribeAcls" | "DeleteAcls" => {
-            let prefix = if name == "DescribeAcls" { "" } else { "Filters." };
+            let prefix = if name == "DescribeAcls" {
+                ""
+            } else {
+                "Filters."
+            };
             base.fields = match prefix {
                 "" => vec![
                     ("ResourceTypeFilter", int(1)),
@@ -445,7 +632,8 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
         }
         "DescribeConfigs" => {
             base.fields = resource(2, "plain");
-            base.fields.push(("Resources.ConfigurationKeys", Value::Null));
+            base.fields
+                .push(("Resources.ConfigurationKeys", Value::Null));
             base.others = vec![
                 ("the broker", resource(4, "1")),
                 ("another broker", resource(4, "2")),
@@ -484,9 +672,15 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                     (3, "cleanup.policy", text("compact")),
                     (0, "retention.ms", Value::Null),
                 ] {
-                    let change =
-                        Value::of(vec![("Name", text(key)), ("Value", value), ("ConfigOperation", int(operation))]);
-                    base.others.push(("an operation", vec![("Resources.Configs", Value::Array(vec![change]))]));
+                    let change = Value::of(vec![
+                        ("Name", text(key)),
+                        ("Value", value),
+                        ("ConfigOperation", int(operation)),
+                    ]);
+                    base.others.push((
+                        "an operation",
+                        vec![("Resources.Configs", Value::Array(vec![change]))],
+                    ));
                 }
             }
             // Other values would address one of the shared resources.
@@ -500,36 +694,81 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
         "DescribeLogDirs" => base.fields = vec![("Topics.Topic", text("plain"))],
         "CreatePartitions" => {
             base.before = Topic;
-            base.fields =
-                vec![("Topics.Count", int(4)), ("Topics.Assignments", Value::Null), ("TimeoutMs", int(10_000))];
+            base.fields = vec![
+                ("Topics.Count", int(4)),
+                ("Topics.Assignments", Value::Null),
+                ("TimeoutMs", int(10_000)),
+            ];
             base.special = vec![("Topics.Count", int(3))];
             let assigned = |brokers: &[&[i64]]| {
-                let one =
-                    |ids: &&[i64]| Value::of(vec![("BrokerIds", Value::Array(ids.iter().copied().map(int).collect()))]);
-                ("Topics.Assignments", Value::Array(brokers.iter().map(one).collect()))
+                let one = |ids: &&[i64]| {
+                    Value::of(vec![(
+                        "BrokerIds",
+                        Value::Array(ids.iter().copied().map(int).collect()),
+                    )])
+                };
+                (
+                    "Topics.Assignments",
+                    Value::Array(brokers.iter().map(one).collect()),
+                )
             };
             base.others = vec![
-                ("assigned", vec![("Topics.Count", int(3)), assigned(&[&[1]])]),
-                ("assigned too few", vec![("Topics.Count", int(4)), assigned(&[&[1]])]),
-                ("assigned too many", vec![("Topics.Count", int(3)), assigned(&[&[1], &[1]])]),
-                ("assigned to no broker", vec![("Topics.Count", int(3)), assigned(&[&[]])]),
-                ("assigned to a missing broker", vec![("Topics.Count", int(3)), assigned(&[&[9]])]),
-                ("assigned twice", vec![("Topics.Count", int(3)), assigned(&[&[1, 1]])]),
-                ("the offsets topic", vec![("Topics.Name", text("__consumer_offsets")), ("Topics.Count", int(5))]),
+                (
+                    "assigned",
+                    vec![("Topics.Count", int(3)), assigned(&[&[1]])],
+                ),
+                (
+                    "assigned too few",
+                    vec![("Topics.Count", int(4)), assigned(&[&[1]])],
+                ),
+                (
+                    "assigned too many",
+                    vec![("Topics.Count", int(3)), assigned(&[&[1], &[1]])],
+                ),
+                (
+                    "assigned to no broker",
+                    vec![("Topics.Count", int(3)), assigned(&[&[]])],
+                ),
+                (
+                    "assigned to a missing broker",
+                    vec![("Topics.Count", int(3)), assigned(&[&[9]])],
+                ),
+                (
+                    "assigned twice",
+                    vec![("Topics.Count", int(3)), assigned(&[&[1, 1]])],
+                ),
+                (
+                    "the offsets topic",
+                    vec![
+                        ("Topics.Name", text("__consumer_offsets")),
+                        ("Topics.Count", int(5)),
+                    ],
+                ),
             ];
         }
         "DeleteGroups" => {
             base.before = Offsets;
             base.fields = vec![("GroupsNames", texts(&[group]))];
-            base.others = vec![("a missing group", vec![("GroupsNames", texts(&["nobody-knows-this-group"]))])];
+            base.others = vec![(
+                "a missing group",
+                vec![("GroupsNames", texts(&["nobody-knows-this-group"]))],
+            )];
             base.fixed = vec!["GroupsNames"];
         }
-        "ElectLeaders" => base.fields = vec![("TopicPartitions.Topic", text("plain")), ("TimeoutMs", int(10_000))],
+        "ElectLeaders" => {
+            base.fields = vec![
+                ("TopicPartitions.Topic", text("plain")),
+                ("TimeoutMs", int(10_000)),
+            ]
+        }
         "AlterPartitionReassignments" => {
             base.before = Topic;
             base.fields = vec![("Topics.Partitions.Replicas", Value::Array(vec![int(1)]))];
             let replicas = |ids: &[i64]| {
-                vec![("Topics.Partitions.Replicas", Value::Array(ids.iter().copied().map(int).collect()))]
+                vec![(
+                    "Topics.Partitions.Replicas",
+                    Value::Array(ids.iter().copied().map(int).collect()),
+                )]
             };
             base.others = vec![
                 ("to no broker", replicas(&[])),
@@ -550,8 +789,9 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("Components.MatchType", int(0)),
                 ("Components.Match", text("a")),
             ];
-            base.special =
-                ["client-id", "ip", "users", "User"].map(|kind| ("Components.EntityType", text(kind))).to_vec();
+            base.special = ["client-id", "ip", "users", "User"]
+                .map(|kind| ("Components.EntityType", text(kind)))
+                .to_vec();
         }
         "AlterClientQuotas" => {
             base.fields = vec![
@@ -561,11 +801,18 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
                 ("Entries.Ops.Value", Value::Float(1000.0)),
                 ("ValidateOnly", Value::Bool(true)),
             ];
-            let keys =
-                ["consumer_byte_rate", "request_percentage", "controller_mutation_rate", "connection_creation_rate"];
+            let keys = [
+                "consumer_byte_rate",
+                "request_percentage",
+                "controller_mutation_rate",
+                "connection_creation_rate",
+            ];
             base.special = keys.map(|key| ("Entries.Ops.Key", text(key))).to_vec();
-            base.special.extend([0.5, 1e19].map(|limit| ("Entries.Ops.Value", Value::Float(limit))));
-            base.special.extend(["client-id", "users"].map(|kind| ("Entries.Entity.EntityType", text(kind))));
+            base.special
+                .extend([0.5, 1e19].map(|limit| ("Entries.Ops.Value", Value::Float(limit))));
+            base.special.extend(
+                ["client-id", "users"].map(|kind| ("Entries.Entity.EntityType", text(kind))),
+            );
             base.fixed = vec!["ValidateOnly"];
         }
         "DescribeUserScramCredentials" => base.fields = vec![("Users.Name", text("nobody"))],
@@ -581,20 +828,33 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
         "UpdateFeatures" => {
             base.fields = vec![
                 ("FeatureUpdates.Feature", text("metadata.version")),
-                ("FeatureUpdates.MaxVersionLevel", Value::symbol("metadata.version")),
+                (
+                    "FeatureUpdates.MaxVersionLevel",
+                    Value::symbol("metadata.version"),
+                ),
                 ("ValidateOnly", Value::Bool(true)),
             ];
             base.others = vec![
                 (
                     "an unknown feature",
-                    vec![("FeatureUpdates.Feature", text("nonsense")), ("FeatureUpdates.MaxVersionLevel", int(1))],
+                    vec![
+                        ("FeatureUpdates.Feature", text("nonsense")),
+                        ("FeatureUpdates.MaxVersionLevel", int(1)),
+                    ],
                 ),
-                ("far too high", vec![("FeatureUpdates.MaxVersionLevel", int(1000))]),
+                (
+                    "far too high",
+                    vec![("FeatureUpdates.MaxVersionLevel", int(1000))],
+                ),
             ];
             base.fixed = vec!["ValidateOnly", "FeatureUpdates.MaxVersionLevel"];
         }
         "AddRaftVoter" => {
-            base.fields = vec![("VoterId", int(99)), ("Listeners.Name", text("CONTROLLER")), ("TimeoutMs", int(500))];
+            base.fields = vec![
+                ("VoterId", int(99)),
+                ("Listeners.Name", text("CONTROLLER")),
+                ("TimeoutMs", int(500)),
+            ];
             // An empty name ends the process of an Apache Kafka.
             base.fixed = vec!["Listeners.Name", "Listeners", "TimeoutMs"];
         }
@@ -602,27 +862,44 @@ pub(crate) fn base(name: &str, topic: &str, group: &str) -> Base {
         "UnregisterBroker" => {
             base.fields = vec![("BrokerId", int(99))];
             base.fixed = vec!["BrokerId"];
-            base.others = vec![("a negative id", vec![("BrokerId", int(-1))]), ("id 0", vec![("BrokerId", int(0))])];
+            base.others = vec![
+                ("a negative id", vec![("BrokerId", int(-1))]),
+                ("id 0", vec![("BrokerId", int(0))]),
+            ];
         }
         "CreateDelegationToken" => base.fields = vec![("OwnerPrincipalType", text("User"))],
         "UnregisterController" => base.fields = vec![("ControllerId", int(99))],
         "ListConfigResources" => {
             base.fields = vec![("ResourceTypes", Value::Array(vec![int(2)]))];
             base.others = [1, 3, 4, 8, 16, 32, 64]
-                .map(|kind| ("a kind", vec![("ResourceTypes", Value::Array(vec![int(kind)]))]))
+                .map(|kind| {
+                    (
+                        "a kind",
+                        vec![("ResourceTypes", Value::Array(vec![int(kind)]))],
+                    )
+                })
                 .to_vec();
         }
         "DescribeTopicPartitions" => {
             base.fields = vec![("Topics.Name", text("plain")), ("Cursor", Value::Null)];
             let cursor = |topic: &str, partition| {
-                vec![("Cursor", Value::of(vec![("TopicName", text(topic)), ("PartitionIndex", int(partition))]))]
+                vec![(
+                    "Cursor",
+                    Value::of(vec![
+                        ("TopicName", text(topic)),
+                        ("PartitionIndex", int(partition)),
+                    ]),
+                )]
             };
             base.others = vec![
                 ("from a cursor", cursor("plain", 1)),
                 ("from a cursor after the end", cursor("plain", 3)),
                 ("from a negative cursor", cursor("plain", -1)),
                 ("from a cursor of a missing topic", cursor("plaim", 0)),
-                ("one partition at a time", vec![("ResponsePartitionLimit", int(1))]),
+                (
+                    "one partition at a time",
+                    vec![("ResponsePartitionLimit", int(1))],
+                ),
             ];
         }
         _ if streams_groups::is_api(name) => streams_groups::extend_base(name, group, &mut base),

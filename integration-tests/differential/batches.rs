@@ -39,7 +39,11 @@ impl Default for Batch {
             producer_id: -1,
             producer_epoch: -1,
             base_sequence: -1,
-            records: vec![(Some("a"), Some("one")), (Some("b"), Some("two")), (Some("a"), Some("three"))],
+            records: vec![
+                (Some("a"), Some("one")),
+                (Some("b"), Some("two")),
+                (Some("a"), Some("three")),
+            ],
             count: None,
             last_offset_delta: None,
             length_error: 0,
@@ -52,7 +56,12 @@ impl Default for Batch {
 impl Batch {
     /// A batch of an idempotent producer.
     pub(crate) fn of_producer(producer_id: i64, producer_epoch: i16, base_sequence: i32) -> Self {
-        Self { producer_id, producer_epoch, base_sequence, ..Self::default() }
+        Self {
+            producer_id,
+            producer_epoch,
+            base_sequence,
+            ..Self::default()
+        }
     }
 
     /// The encoded batch.
@@ -135,7 +144,12 @@ pub(crate) fn oddities() -> Vec<(&'static str, Vec<u8>)> {
         let whole = good.bytes();
         whole[..whole.len() - by].to_vec()
     };
-    let compressed = |codec: i16| bytes(Batch { attributes: codec, ..good.clone() });
+    let compressed = |codec: i16| {
+        bytes(Batch {
+            attributes: codec,
+            ..good.clone()
+        })
+    };
     let mut odd = vec![
         ("no bytes", Vec::new()),
         ("one byte", vec![0]),
@@ -149,62 +163,272 @@ pub(crate) fn oddities() -> Vec<(&'static str, Vec<u8>)> {
         ("one extra byte", [good.bytes(), vec![0]].concat()),
         ("format 0", old_message(0)),
         ("format 1", old_message(1)),
-        ("format 3", bytes(Batch { magic: 3, ..good.clone() })),
-        ("format -1", bytes(Batch { magic: -1, ..good.clone() })),
-        ("wrong checksum", bytes(Batch { checksum_error: 1, ..good.clone() })),
-        ("length too small", bytes(Batch { length_error: -1, ..good.clone() })),
-        ("length too large", bytes(Batch { length_error: 1, ..good.clone() })),
+        (
+            "format 3",
+            bytes(Batch {
+                magic: 3,
+                ..good.clone()
+            }),
+        ),
+        (
+            "format -1",
+            bytes(Batch {
+                magic: -1,
+                ..good.clone()
+            }),
+        ),
+        (
+            "wrong checksum",
+            bytes(Batch {
+                checksum_error: 1,
+                ..good.clone()
+            }),
+        ),
+        (
+            "length too small",
+            bytes(Batch {
+                length_error: -1,
+                ..good.clone()
+            }),
+        ),
+        (
+            "length too large",
+            bytes(Batch {
+                length_error: 1,
+                ..good.clone()
+            }),
+        ),
         (
             "length of zero",
-            bytes(Batch { length_error: -(i32::try_from(good.bytes().len()).unwrap_or(0) - 12), ..good.clone() }),
+            bytes(Batch {
+                length_error: -(i32::try_from(good.bytes().len()).unwrap_or(0) - 12),
+                ..good.clone()
+            }),
         ),
-        ("count too small", bytes(Batch { count: Some(2), ..good.clone() })),
-        ("count too large", bytes(Batch { count: Some(4), ..good.clone() })),
-        ("count of zero", bytes(Batch { count: Some(0), ..good.clone() })),
-        ("negative count", bytes(Batch { count: Some(-1), ..good.clone() })),
-        ("last offset delta too small", bytes(Batch { last_offset_delta: Some(1), ..good.clone() })),
-        ("last offset delta too large", bytes(Batch { last_offset_delta: Some(3), ..good.clone() })),
-        ("negative last offset delta", bytes(Batch { last_offset_delta: Some(-1), ..good.clone() })),
-        ("no records", bytes(Batch { records: Vec::new(), ..good.clone() })),
-        ("base offset of seven", bytes(Batch { base_offset: 7, ..good.clone() })),
-        ("negative base offset", bytes(Batch { base_offset: -1, ..good.clone() })),
-        ("a leader epoch", bytes(Batch { leader_epoch: 5, ..good.clone() })),
-        ("a control batch", bytes(Batch { attributes: 0x20, ..good.clone() })),
-        ("transactional", bytes(Batch { attributes: 0x10, ..Batch::of_producer(1, 0, 0) })),
-        ("transactional without a producer", bytes(Batch { attributes: 0x10, ..good.clone() })),
-        ("append time", bytes(Batch { attributes: 0x08, ..good.clone() })),
-        ("a delete horizon", bytes(Batch { attributes: 0x40, ..good.clone() })),
-        ("unknown attributes", bytes(Batch { attributes: 0x0400, ..good.clone() })),
+        (
+            "count too small",
+            bytes(Batch {
+                count: Some(2),
+                ..good.clone()
+            }),
+        ),
+        (
+            "count too large",
+            bytes(Batch {
+                count: Some(4),
+                ..good.clone()
+            }),
+        ),
+        (
+            "count of zero",
+            bytes(Batch {
+                count: Some(0),
+                ..good.clone()
+            }),
+        ),
+        (
+            "negative count",
+            bytes(Batch {
+                count: Some(-1),
+                ..good.clone()
+            }),
+        ),
+        (
+            "last offset delta too small",
+            bytes(Batch {
+                last_offset_delta: Some(1),
+                ..good.clone()
+            }),
+        ),
+        (
+            "last offset delta too large",
+            bytes(Batch {
+                last_offset_delta: Some(3),
+                ..good.clone()
+            }),
+        ),
+        (
+            "negative last offset delta",
+            bytes(Batch {
+                last_offset_delta: Some(-1),
+                ..good.clone()
+            }),
+        ),
+        (
+            "no records",
+            bytes(Batch {
+                records: Vec::new(),
+                ..good.clone()
+            }),
+        ),
+        (
+            "base offset of seven",
+            bytes(Batch {
+                base_offset: 7,
+                ..good.clone()
+            }),
+        ),
+        (
+            "negative base offset",
+            bytes(Batch {
+                base_offset: -1,
+                ..good.clone()
+            }),
+        ),
+        (
+            "a leader epoch",
+            bytes(Batch {
+                leader_epoch: 5,
+                ..good.clone()
+            }),
+        ),
+        (
+            "a control batch",
+            bytes(Batch {
+                attributes: 0x20,
+                ..good.clone()
+            }),
+        ),
+        (
+            "transactional",
+            bytes(Batch {
+                attributes: 0x10,
+                ..Batch::of_producer(1, 0, 0)
+            }),
+        ),
+        (
+            "transactional without a producer",
+            bytes(Batch {
+                attributes: 0x10,
+                ..good.clone()
+            }),
+        ),
+        (
+            "append time",
+            bytes(Batch {
+                attributes: 0x08,
+                ..good.clone()
+            }),
+        ),
+        (
+            "a delete horizon",
+            bytes(Batch {
+                attributes: 0x40,
+                ..good.clone()
+            }),
+        ),
+        (
+            "unknown attributes",
+            bytes(Batch {
+                attributes: 0x0400,
+                ..good.clone()
+            }),
+        ),
         ("malformed gzip", compressed(1)),
         ("malformed snappy", compressed(2)),
         ("malformed lz4", compressed(3)),
         ("malformed zstd", compressed(4)),
         ("codec 5", compressed(5)),
         ("codec 7", compressed(7)),
-        ("no timestamp", bytes(Batch { base_timestamp: -1, max_timestamp: -1, ..good.clone() })),
-        ("a timestamp below -1", bytes(Batch { base_timestamp: -2, max_timestamp: -2, ..good.clone() })),
-        ("a wrong max timestamp", bytes(Batch { max_timestamp: 5, ..good.clone() })),
+        (
+            "no timestamp",
+            bytes(Batch {
+                base_timestamp: -1,
+                max_timestamp: -1,
+                ..good.clone()
+            }),
+        ),
+        (
+            "a timestamp below -1",
+            bytes(Batch {
+                base_timestamp: -2,
+                max_timestamp: -2,
+                ..good.clone()
+            }),
+        ),
+        (
+            "a wrong max timestamp",
+            bytes(Batch {
+                max_timestamp: 5,
+                ..good.clone()
+            }),
+        ),
         (
             "a timestamp in the far future",
-            bytes(Batch { base_timestamp: 4_000_000_000_000, max_timestamp: 4_000_000_000_002, ..good.clone() }),
+            bytes(Batch {
+                base_timestamp: 4_000_000_000_000,
+                max_timestamp: 4_000_000_000_002,
+                ..good.clone()
+            }),
         ),
-        ("without a key", bytes(Batch { records: vec![(None, Some("v"))], ..good.clone() })),
+        (
+            "without a key",
+            bytes(Batch {
+                records: vec![(None, Some("v"))],
+                ..good.clone()
+            }),
+        ),
         (
             "second record without a key",
-            bytes(Batch { records: vec![(Some("k"), Some("v")), (None, Some("v"))], ..good.clone() }),
+            bytes(Batch {
+                records: vec![(Some("k"), Some("v")), (None, Some("v"))],
+                ..good.clone()
+            }),
         ),
-        ("without a value", bytes(Batch { records: vec![(Some("k"), None)], ..good.clone() })),
-        ("a truncated record", bytes(Batch { payload: Some(vec![0x20, 0, 0, 0]), ..good.clone() })),
-        ("records of zeros", bytes(Batch { payload: Some(vec![0; 30]), ..good.clone() })),
-        ("an idempotent producer that is unknown", bytes(Batch::of_producer(12_345, 0, 0))),
-        ("an idempotent producer that starts late", bytes(Batch::of_producer(12_346, 0, 7))),
-        ("a sequence without a producer", bytes(Batch { base_sequence: 0, ..good.clone() })),
-        ("a producer without a sequence", bytes(Batch::of_producer(12_347, 0, -1))),
-        ("a negative producer epoch", bytes(Batch::of_producer(12_348, -1, 0))),
+        (
+            "without a value",
+            bytes(Batch {
+                records: vec![(Some("k"), None)],
+                ..good.clone()
+            }),
+        ),
+        (
+            "a truncated record",
+            bytes(Batch {
+                payload: Some(vec![0x20, 0, 0, 0]),
+                ..good.clone()
+            }),
+        ),
+        (
+            "records of zeros",
+            bytes(Batch {
+                payload: Some(vec![0; 30]),
+                ..good.clone()
+            }),
+        ),
+        (
+            "an idempotent producer that is unknown",
+            bytes(Batch::of_producer(12_345, 0, 0)),
+        ),
+        (
+            "an idempotent producer that starts late",
+            bytes(Batch::of_producer(12_346, 0, 7)),
+        ),
+        (
+            "a sequence without a producer",
+            bytes(Batch {
+                base_sequence: 0,
+                ..good.clone()
+            }),
+        ),
+        (
+            "a producer without a sequence",
+            bytes(Batch::of_producer(12_347, 0, -1)),
+        ),
+        (
+            "a negative producer epoch",
+            bytes(Batch::of_producer(12_348, -1, 0)),
+        ),
     ];
     let mut payload = good.payload();
     payload.push(0);
-    odd.push(("a byte after the records", bytes(Batch { payload: Some(payload), ..good.clone() })));
+    odd.push((
+        "a byte after the records",
+        bytes(Batch {
+            payload: Some(payload),
+            ..good.clone()
+        }),
+    ));
     odd.push(("a thousand bytes of 0xff", vec![0xff; 1000]));
     odd
 }

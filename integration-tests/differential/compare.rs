@@ -20,11 +20,20 @@ pub(crate) fn differences(kafka: (&Peer, &Outcome), dohle: (&Peer, &Outcome)) ->
     let mut found = Vec::new();
     match (kafka.1, dohle.1) {
         (Outcome::Answer(left), Outcome::Answer(right)) => {
-            compare("", &common("", left, kafka.0), &common("", right, dohle.0), &mut found);
+            compare(
+                "",
+                &common("", left, kafka.0),
+                &common("", right, dohle.0),
+                &mut found,
+            );
         }
         (left, right) if left == right => {}
         (left, right) => {
-            found.push(Difference { field: "(outcome)".to_owned(), kafka: outcome(left), dohle: outcome(right) });
+            found.push(Difference {
+                field: "(outcome)".to_owned(),
+                kafka: outcome(left),
+                dohle: outcome(right),
+            });
         }
     }
     found
@@ -45,7 +54,11 @@ fn outcome(outcome: &Outcome) -> String {
 }
 
 /// Ids that the corpus invents, or that mean "none". Answers return them unchanged.
-const MADE_UP_IDS: [[u8; 16]; 3] = [[0; 16], [7; 16], [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]];
+const MADE_UP_IDS: [[u8; 16]; 3] = [
+    [0; 16],
+    [7; 16],
+    [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1],
+];
 
 /// Collects all error codes of an answer.
 pub(crate) fn error_codes(value: &Value, codes: &mut BTreeSet<i64>) {
@@ -58,7 +71,9 @@ pub(crate) fn error_codes(value: &Value, codes: &mut BTreeSet<i64>) {
                 }
             }
         }
-        Value::Array(elements) => elements.iter().for_each(|element| error_codes(element, codes)),
+        Value::Array(elements) => elements
+            .iter()
+            .for_each(|element| error_codes(element, codes)),
         _ => {}
     }
 }
@@ -66,14 +81,24 @@ pub(crate) fn error_codes(value: &Value, codes: &mut BTreeSet<i64>) {
 /// The value with everything specific to the broker replaced by symbols: ids that it assigned, its ports, its folder.
 fn common(name: &str, value: &Value, peer: &Peer) -> Value {
     match value {
-        Value::Struct(fields) => {
-            Value::Struct(fields.iter().map(|(name, value)| (name.clone(), common(name, value, peer))).collect())
+        Value::Struct(fields) => Value::Struct(
+            fields
+                .iter()
+                .map(|(name, value)| (name.clone(), common(name, value, peer)))
+                .collect(),
+        ),
+        Value::Array(elements) => Value::Array(
+            elements
+                .iter()
+                .map(|element| common(name, element, peer))
+                .collect(),
+        ),
+        Value::Int(port) if name == "Port" => {
+            match peer.ports().find(|(_, own)| i64::from(*own) == *port) {
+                Some((symbol, _)) => Value::symbol(symbol),
+                None => value.clone(),
+            }
         }
-        Value::Array(elements) => Value::Array(elements.iter().map(|element| common(name, element, peer)).collect()),
-        Value::Int(port) if name == "Port" => match peer.ports().find(|(_, own)| i64::from(*own) == *port) {
-            Some((symbol, _)) => Value::symbol(symbol),
-            None => value.clone(),
-        },
         Value::Uuid(bytes) if !MADE_UP_IDS.contains(bytes) => {
             symbol_of(value, peer).unwrap_or_else(|| Value::symbol("an id assigned by the broker"))
         }
@@ -85,7 +110,10 @@ fn common(name: &str, value: &Value, peer: &Peer) -> Value {
                 for (symbol, port) in peer.ports() {
                     text = text.replace(&format!(":{port}"), &format!(":<{symbol}>"));
                 }
-                for (symbol, meaning) in peer.symbols().filter(|(symbol, _)| symbol.starts_with("member:")) {
+                for (symbol, meaning) in peer
+                    .symbols()
+                    .filter(|(symbol, _)| symbol.starts_with("member:"))
+                {
                     if let Value::Text(meaning) = meaning
                         && !meaning.is_empty()
                     {
@@ -106,12 +134,16 @@ fn without_ids(text: &str) -> String {
     let is_id = |part: &[u8]| {
         let mut groups = part.split(|byte| *byte == b'-');
         LENGTHS.iter().all(|length| {
-            groups.next().is_some_and(|group| group.len() == *length && group.iter().all(u8::is_ascii_hexdigit))
+            groups.next().is_some_and(|group| {
+                group.len() == *length && group.iter().all(u8::is_ascii_hexdigit)
+            })
         }) && groups.next().is_none()
     };
     let mut rest = text;
     let mut result = String::new();
-    while let Some(start) = (0..rest.len()).find(|start| rest.as_bytes().get(*start..start + ID).is_some_and(is_id)) {
+    while let Some(start) =
+        (0..rest.len()).find(|start| rest.as_bytes().get(*start..start + ID).is_some_and(is_id))
+    {
         result.push_str(&rest[..start]);
         result.push_str("<random>");
         rest = &rest[start + ID..];
@@ -120,7 +152,9 @@ fn without_ids(text: &str) -> String {
 }
 
 fn symbol_of(value: &Value, peer: &Peer) -> Option<Value> {
-    peer.symbols().find(|(_, meaning)| *meaning == value).map(|(symbol, _)| Value::symbol(symbol))
+    peer.symbols()
+        .find(|(_, meaning)| *meaning == value)
+        .map(|(symbol, _)| Value::symbol(symbol))
 }
 
 /// Fields that identify the elements of an array. The first one that an element has is used.
@@ -150,34 +184,62 @@ fn compare(path: &str, kafka: &Value, dohle: &Value, found: &mut Vec<Difference>
     match (kafka, dohle) {
         (Value::Struct(left), Value::Struct(right)) => {
             for ((name, left), (_, right)) in left.iter().zip(right) {
-                let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
+                let path = if path.is_empty() {
+                    name.clone()
+                } else {
+                    format!("{path}.{name}")
+                };
                 compare(&path, left, right, found);
             }
         }
         (Value::Array(left), Value::Array(right)) => compare_arrays(path, left, right, found),
         (left, right) if left.to_string() == right.to_string() => {}
         (left, right) => {
-            found.push(Difference { field: path.to_owned(), kafka: left.to_string(), dohle: right.to_string() });
+            found.push(Difference {
+                field: path.to_owned(),
+                kafka: left.to_string(),
+                dohle: right.to_string(),
+            });
         }
     }
 }
 
 fn compare_arrays(path: &str, kafka: &[Value], dohle: &[Value], found: &mut Vec<Difference>) {
-    let field = kafka.iter().chain(dohle).find_map(|element| NAMES.iter().find(|name| element.field(name).is_some()));
+    let field = kafka
+        .iter()
+        .chain(dohle)
+        .find_map(|element| NAMES.iter().find(|name| element.field(name).is_some()));
     let Some(field) = field else {
         if kafka.len() == dohle.len() {
-            kafka.iter().zip(dohle).for_each(|(left, right)| compare(path, left, right, found));
+            kafka
+                .iter()
+                .zip(dohle)
+                .for_each(|(left, right)| compare(path, left, right, found));
         } else {
-            let (kafka, dohle) = (Value::Array(kafka.to_vec()).to_string(), Value::Array(dohle.to_vec()).to_string());
-            found.push(Difference { field: path.to_owned(), kafka, dohle });
+            let (kafka, dohle) = (
+                Value::Array(kafka.to_vec()).to_string(),
+                Value::Array(dohle.to_vec()).to_string(),
+            );
+            found.push(Difference {
+                field: path.to_owned(),
+                kafka,
+                dohle,
+            });
         }
         return;
     };
     // In many answers of Kafka the order is arbitrary, so elements are matched by name.
     let (left, right) = (by_name(kafka, field), by_name(dohle, field));
-    let is_setting = kafka.iter().chain(dohle).any(|element| element.field("ConfigSource").is_some());
+    let is_setting = kafka
+        .iter()
+        .chain(dohle)
+        .any(|element| element.field("ConfigSource").is_some());
     for (name, elements) in &left {
-        let path = if is_setting { format!("{path}[{name}]") } else { path.to_owned() };
+        let path = if is_setting {
+            format!("{path}[{name}]")
+        } else {
+            path.to_owned()
+        };
         let others = right.get(name).map_or(&[][..], Vec::as_slice);
         for (index, element) in elements.iter().enumerate() {
             match others.get(index) {
@@ -191,10 +253,18 @@ fn compare_arrays(path: &str, kafka: &[Value], dohle: &[Value], found: &mut Vec<
         }
     }
     for (name, elements) in &right {
-        let path = if is_setting { format!("{path}[{name}]") } else { path.to_owned() };
+        let path = if is_setting {
+            format!("{path}[{name}]")
+        } else {
+            path.to_owned()
+        };
         let known = left.get(name).map_or(0, Vec::len);
         for element in elements.iter().skip(known) {
-            found.push(Difference { field: path.clone(), kafka: "(missing)".to_owned(), dohle: element.to_string() });
+            found.push(Difference {
+                field: path.clone(),
+                kafka: "(missing)".to_owned(),
+                dohle: element.to_string(),
+            });
         }
     }
 }

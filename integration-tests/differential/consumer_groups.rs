@@ -1,7 +1,9 @@
 //! Sequences for consumer groups (KIP-848). Members ask for `range`, whose result does not depend on the broker.
 
 use crate::corpus::{self, Case, Step};
-use crate::sequences::{self as classic, case, delete_group, delete_offsets, generation, member, offsets, with};
+use crate::sequences::{
+    self as classic, case, delete_group, delete_offsets, generation, member, offsets, with,
+};
 use crate::value::Value;
 
 pub(crate) fn sequences() -> Vec<Case> {
@@ -12,8 +14,15 @@ pub(crate) fn sequences() -> Vec<Case> {
 fn heartbeat(group: &str, member: &str, epoch: i64, owned: Option<&[i64]>) -> Step {
     let topics = |numbers: &[i64]| {
         let partitions = Value::Array(numbers.iter().copied().map(Value::Int).collect());
-        let topic = Value::of(vec![("TopicId", Value::symbol("topic:plain")), ("Partitions", partitions)]);
-        Value::Array(if numbers.is_empty() { Vec::new() } else { vec![topic] })
+        let topic = Value::of(vec![
+            ("TopicId", Value::symbol("topic:plain")),
+            ("Partitions", partitions),
+        ]);
+        Value::Array(if numbers.is_empty() {
+            Vec::new()
+        } else {
+            vec![topic]
+        })
     };
     let mut request = vec![
         ("GroupId", Value::text(group)),
@@ -22,28 +31,56 @@ fn heartbeat(group: &str, member: &str, epoch: i64, owned: Option<&[i64]>) -> St
         ("RebalanceTimeoutMs", Value::Int(-1)),
         ("TopicPartitions", owned.map_or(Value::Null, topics)),
     ];
-    let unchanged = ["InstanceId", "RackId", "SubscribedTopicNames", "SubscribedTopicRegex", "ServerAssignor"];
+    let unchanged = [
+        "InstanceId",
+        "RackId",
+        "SubscribedTopicNames",
+        "SubscribedTopicRegex",
+        "ServerAssignor",
+    ];
     request.extend(unchanged.map(|field| (field, Value::Null)));
     Step::new(68, 1, Value::of(request))
 }
 
 fn subscribed(step: Step, topic: &str) -> Step {
-    with(step, vec![("SubscribedTopicNames", Value::Array(vec![Value::text(topic)]))])
+    with(
+        step,
+        vec![(
+            "SubscribedTopicNames",
+            Value::Array(vec![Value::text(topic)]),
+        )],
+    )
 }
 
 pub(crate) fn join(group: &str, member: &str) -> Step {
-    let details = vec![("RebalanceTimeoutMs", Value::Int(3_600_000)), ("ServerAssignor", Value::text("range"))];
-    with(subscribed(heartbeat(group, member, 0, Some(&[])), "plain"), details)
+    let details = vec![
+        ("RebalanceTimeoutMs", Value::Int(3_600_000)),
+        ("ServerAssignor", Value::text("range")),
+    ];
+    with(
+        subscribed(heartbeat(group, member, 0, Some(&[])), "plain"),
+        details,
+    )
 }
 
 pub(crate) fn describe(group: &str) -> Step {
-    Step::new(69, 1, Value::of(vec![("GroupIds", Value::Array(vec![Value::text(group)]))]))
+    Step::new(
+        69,
+        1,
+        Value::of(vec![("GroupIds", Value::Array(vec![Value::text(group)]))]),
+    )
 }
 
 /// Commits partitions 0 and 1.
 fn commit(group: &str, member: &str, epoch: i64, version: i16) -> Step {
-    let sender = vec![("MemberId", Value::text(member)), ("GenerationIdOrMemberEpoch", Value::Int(epoch))];
-    Step { version, ..with(corpus::commit(group), sender) }
+    let sender = vec![
+        ("MemberId", Value::text(member)),
+        ("GenerationIdOrMemberEpoch", Value::Int(epoch)),
+    ];
+    Step {
+        version,
+        ..with(corpus::commit(group), sender)
+    }
 }
 
 fn fetch(group: &str, member: &str, epoch: i64) -> Step {
@@ -53,7 +90,11 @@ fn fetch(group: &str, member: &str, epoch: i64) -> Step {
         ("MemberEpoch", Value::Int(epoch)),
         ("Topics", Value::Null),
     ];
-    Step::new(9, 9, Value::of(vec![("Groups", Value::Array(vec![Value::of(asked)]))]))
+    Step::new(
+        9,
+        9,
+        Value::of(vec![("Groups", Value::Array(vec![Value::of(asked)]))]),
+    )
 }
 
 /// A case that describes the group after every step.
@@ -78,11 +119,27 @@ fn rebalance() -> Case {
         heartbeat(group, "c", 3, None),
         heartbeat(group, "b", 3, None),
     ];
-    for (member, epoch) in [("a", 1), ("a", 2), ("a", 3), ("a", 4), ("b", 2), ("b", 3), ("c", 3), ("", -1)] {
-        steps.extend([commit(group, member, epoch, 8), commit(group, member, epoch, 9), fetch(group, member, epoch)]);
+    for (member, epoch) in [
+        ("a", 1),
+        ("a", 2),
+        ("a", 3),
+        ("a", 4),
+        ("b", 2),
+        ("b", 3),
+        ("c", 3),
+        ("", -1),
+    ] {
+        steps.extend([
+            commit(group, member, epoch, 8),
+            commit(group, member, epoch, 9),
+            fetch(group, member, epoch),
+        ]);
     }
     steps.extend([
-        Step { version: 6, ..classic::describe(group) },
+        Step {
+            version: 6,
+            ..classic::describe(group)
+        },
         classic::heartbeat(group, Value::Int(3), Value::text("a")),
         delete_group(group),
         delete_offsets(group, "plain"),

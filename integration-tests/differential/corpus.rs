@@ -24,7 +24,13 @@ pub(crate) struct Step {
 
 impl Step {
     pub(crate) fn new(key: i16, version: i16, request: Value) -> Self {
-        Self { key, version, request, remember: Vec::new(), until_equal: false }
+        Self {
+            key,
+            version,
+            request,
+            remember: Vec::new(),
+            until_equal: false,
+        }
     }
 
     pub(crate) fn until_equal(mut self) -> Self {
@@ -60,22 +66,38 @@ pub(crate) struct Case {
 
 /// Creates a topic with these configurations.
 pub(crate) fn create_topic(name: &str, partitions: i64, settings: &[(&str, &str)]) -> Step {
-    let setting =
-        |(name, value): &(&str, &str)| Value::of(vec![("Name", Value::text(name)), ("Value", Value::text(value))]);
+    let setting = |(name, value): &(&str, &str)| {
+        Value::of(vec![
+            ("Name", Value::text(name)),
+            ("Value", Value::text(value)),
+        ])
+    };
     let topic = Value::of(vec![
         ("Name", Value::text(name)),
         ("NumPartitions", Value::Int(partitions)),
         ("ReplicationFactor", Value::Int(1)),
-        ("Configs", Value::Array(settings.iter().map(setting).collect())),
+        (
+            "Configs",
+            Value::Array(settings.iter().map(setting).collect()),
+        ),
     ]);
-    let request = Value::of(vec![("Topics", Value::Array(vec![topic])), ("timeoutMs", Value::Int(30_000))]);
+    let request = Value::of(vec![
+        ("Topics", Value::Array(vec![topic])),
+        ("timeoutMs", Value::Int(30_000)),
+    ]);
     Step::new(19, 7, request).remember(format!("topic:{name}"), "Topics.TopicId")
 }
 
 /// Writes bytes to a partition.
 pub(crate) fn produce(topic: &str, partition: i64, records: Vec<u8>) -> Step {
-    let partition = Value::of(vec![("Index", Value::Int(partition)), ("Records", Value::Bytes(records))]);
-    let topic = Value::of(vec![("Name", Value::text(topic)), ("PartitionData", Value::Array(vec![partition]))]);
+    let partition = Value::of(vec![
+        ("Index", Value::Int(partition)),
+        ("Records", Value::Bytes(records)),
+    ]);
+    let topic = Value::of(vec![
+        ("Name", Value::text(topic)),
+        ("PartitionData", Value::Array(vec![partition])),
+    ]);
     let request = vec![
         ("TransactionalId", Value::Null),
         ("Acks", Value::Int(-1)),
@@ -87,16 +109,35 @@ pub(crate) fn produce(topic: &str, partition: i64, records: Vec<u8>) -> Step {
 
 /// Deletes a topic by name.
 pub(crate) fn delete_topic(topic: &str) -> Step {
-    let named = Value::of(vec![("Name", Value::text(topic)), ("TopicId", Value::Uuid([0; 16]))]);
-    Step::new(20, 6, Value::of(vec![("Topics", Value::Array(vec![named])), ("TimeoutMs", Value::Int(30_000))]))
+    let named = Value::of(vec![
+        ("Name", Value::text(topic)),
+        ("TopicId", Value::Uuid([0; 16])),
+    ]);
+    Step::new(
+        20,
+        6,
+        Value::of(vec![
+            ("Topics", Value::Array(vec![named])),
+            ("TimeoutMs", Value::Int(30_000)),
+        ]),
+    )
 }
 
 /// Reads everything in partition 0 of a topic.
 pub(crate) fn fetch(topic: &str) -> Step {
-    let partition = Value::of(vec![("FetchOffset", Value::Int(0)), ("PartitionMaxBytes", Value::Int(1_000_000))]);
-    let topic = Value::of(vec![("Topic", Value::text(topic)), ("Partitions", Value::Array(vec![partition]))]);
-    let request =
-        vec![("MaxWaitMs", Value::Int(0)), ("MinBytes", Value::Int(0)), ("Topics", Value::Array(vec![topic]))];
+    let partition = Value::of(vec![
+        ("FetchOffset", Value::Int(0)),
+        ("PartitionMaxBytes", Value::Int(1_000_000)),
+    ]);
+    let topic = Value::of(vec![
+        ("Topic", Value::text(topic)),
+        ("Partitions", Value::Array(vec![partition])),
+    ]);
+    let request = vec![
+        ("MaxWaitMs", Value::Int(0)),
+        ("MinBytes", Value::Int(0)),
+        ("Topics", Value::Array(vec![topic])),
+    ];
     Step::new(1, 12, Value::of(request))
 }
 
@@ -104,7 +145,12 @@ pub(crate) fn fetch(topic: &str) -> Step {
 pub(crate) fn join(group: &str, version: i16) -> Step {
     let protocol = Value::of(vec![
         ("Name", Value::text("range")),
-        ("Metadata", Value::Bytes(vec![0, 0, 0, 0, 0, 1, 0, 5, b'p', b'l', b'a', b'i', b'n', 0xff, 0xff, 0xff, 0xff])),
+        (
+            "Metadata",
+            Value::Bytes(vec![
+                0, 0, 0, 0, 0, 1, 0, 5, b'p', b'l', b'a', b'i', b'n', 0xff, 0xff, 0xff, 0xff,
+            ]),
+        ),
     ]);
     let request = vec![
         ("GroupId", Value::text(group)),
@@ -123,11 +169,17 @@ pub(crate) fn sync(group: &str) -> Step {
     let member = Value::symbol(&format!("member:{group}"));
     let assignment = Value::of(vec![
         ("MemberId", member.clone()),
-        ("Assignment", Value::Bytes(vec![0, 1, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff])),
+        (
+            "Assignment",
+            Value::Bytes(vec![0, 1, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff]),
+        ),
     ]);
     let request = vec![
         ("GroupId", Value::text(group)),
-        ("GenerationId", Value::symbol(&format!("generation:{group}"))),
+        (
+            "GenerationId",
+            Value::symbol(&format!("generation:{group}")),
+        ),
         ("MemberId", member),
         ("ProtocolType", Value::text("consumer")),
         ("ProtocolName", Value::text("range")),
@@ -147,9 +199,15 @@ pub(crate) fn commit(group: &str) -> Step {
     };
     let topic = Value::of(vec![
         ("Name", Value::text("plain")),
-        ("Partitions", Value::Array(vec![partition(0, 2), partition(1, 1)])),
+        (
+            "Partitions",
+            Value::Array(vec![partition(0, 2), partition(1, 1)]),
+        ),
     ]);
-    let request = vec![("GroupId", Value::text(group)), ("Topics", Value::Array(vec![topic]))];
+    let request = vec![
+        ("GroupId", Value::text(group)),
+        ("Topics", Value::Array(vec![topic])),
+    ];
     Step::new(8, 8, Value::of(request))
 }
 
@@ -192,11 +250,15 @@ impl Generator<'_> {
             let (what, request) = variants.swap_remove(index);
             let mut steps = preparation(before, group);
             let step = Step::new(key, version, request);
-            steps.push(if message.name == "JoinGroup" || (message.name == "ConsumerGroupHeartbeat" && version == 0) {
-                step.remember(format!("member:{group}"), "MemberId")
-            } else {
-                step
-            });
+            steps.push(
+                if message.name == "JoinGroup"
+                    || (message.name == "ConsumerGroupHeartbeat" && version == 0)
+                {
+                    step.remember(format!("member:{group}"), "MemberId")
+                } else {
+                    step
+                },
+            );
             steps.extend(look_after(&message.name, topic, group));
             cases.push(Case {
                 name: format!("{} v{version}: {what}", message.name),
@@ -218,7 +280,9 @@ fn preparation(before: Before, group: &str) -> Vec<Step> {
         Before::Member => vec![join(group, 3), sync(group)],
         Before::Consumer => vec![consumer_groups::join(group, "first")],
         Before::Offsets => vec![commit(group)],
-        Before::ShareOffsets => ["plain", "compacted"].map(|topic| share_groups::alter_offset(group, topic, 0)).into(),
+        Before::ShareOffsets => ["plain", "compacted"]
+            .map(|topic| share_groups::alter_offset(group, topic, 0))
+            .into(),
         Before::ShareMember => share_groups::member(group),
         Before::ShareSession => share_groups::session(group),
         Before::ShareState => share_groups::state(group),
@@ -233,18 +297,35 @@ fn look_after(name: &str, topic: &str, group: &str) -> Vec<Step> {
         fields.extend(more);
         Value::Array(vec![Value::of(fields)])
     };
-    let describe_topic =
-        Step::new(75, 0, Value::of(vec![("Topics", one("Name", topic, Vec::new())), ("Cursor", Value::Null)]));
-    let resource =
-        one("ResourceName", topic, vec![("ResourceType", Value::Int(2)), ("ConfigurationKeys", Value::Null)]);
+    let describe_topic = Step::new(
+        75,
+        0,
+        Value::of(vec![
+            ("Topics", one("Name", topic, Vec::new())),
+            ("Cursor", Value::Null),
+        ]),
+    );
+    let resource = one(
+        "ResourceName",
+        topic,
+        vec![
+            ("ResourceType", Value::Int(2)),
+            ("ConfigurationKeys", Value::Null),
+        ],
+    );
     let describe_configs = Step::new(32, 4, Value::of(vec![("Resources", resource)]));
     let groups = Value::Array(vec![Value::text(group)]);
     let describe_group = Step::new(15, 5, Value::of(vec![("Groups", groups)]));
-    let committed = Value::of(vec![("Groups", one("GroupId", group, vec![("Topics", Value::Null)]))]);
+    let committed = Value::of(vec![(
+        "Groups",
+        one("GroupId", group, vec![("Topics", Value::Null)]),
+    )]);
     let offsets = Step::new(9, 8, committed);
     match name {
         "Produce" | "DeleteRecords" => vec![fetch(topic)],
-        "CreateTopics" | "AlterConfigs" | "IncrementalAlterConfigs" => vec![describe_topic, describe_configs],
+        "CreateTopics" | "AlterConfigs" | "IncrementalAlterConfigs" => {
+            vec![describe_topic, describe_configs]
+        }
         "DeleteTopics" | "CreatePartitions" | "AlterPartitionReassignments" => vec![describe_topic],
         "JoinGroup" | "SyncGroup" | "Heartbeat" | "LeaveGroup" => vec![describe_group],
         "ConsumerGroupHeartbeat" => vec![consumer_groups::describe(group)],
@@ -256,15 +337,31 @@ fn look_after(name: &str, topic: &str, group: &str) -> Vec<Step> {
 }
 
 /// The requests for one version, each with a description.
-fn variants_of(schema: &Schema, key: i16, version: i16, topic: &str, group: &str) -> Vec<(String, Value)> {
+fn variants_of(
+    schema: &Schema,
+    key: i16,
+    version: i16,
+    topic: &str,
+    group: &str,
+) -> Vec<(String, Value)> {
     let message = &schema.requests[&key];
     let base = base(&message.name, topic, group);
-    let making = Making { base: &base, version, is_newest: version == message.versions.max, topic, group };
+    let making = Making {
+        base: &base,
+        version,
+        is_newest: version == message.versions.max,
+        topic,
+        group,
+    };
     let request = making.structure(&message.fields, &[]);
     let mut variants = vec![("the base".to_owned(), request.clone())];
     for (name, fields) in &base.others {
         let other = making.structure(&message.fields, fields);
-        let what = fields.iter().map(|(path, value)| format!("{path}={value}")).collect::<Vec<_>>().join(" ");
+        let what = fields
+            .iter()
+            .map(|(path, value)| format!("{path}={value}"))
+            .collect::<Vec<_>>()
+            .join(" ");
         if other != request {
             variants.push((format!("{name} ({what})"), other));
         }
@@ -293,12 +390,21 @@ struct Making<'a> {
 
 impl Making<'_> {
     fn structure(&self, fields: &[Field], changed: &[(&'static str, Value)]) -> Value {
-        let present = fields.iter().filter(|field| field.versions.contains(self.version));
-        Value::Struct(present.map(|field| (field.name.clone(), self.field(field, changed))).collect())
+        let present = fields
+            .iter()
+            .filter(|field| field.versions.contains(self.version));
+        Value::Struct(
+            present
+                .map(|field| (field.name.clone(), self.field(field, changed)))
+                .collect(),
+        )
     }
 
     fn field(&self, field: &Field, changed: &[(&'static str, Value)]) -> Value {
-        let given = changed.iter().chain(&self.base.fields).find(|(path, _)| *path == field.path);
+        let given = changed
+            .iter()
+            .chain(&self.base.fields)
+            .find(|(path, _)| *path == field.path);
         if let Some((_, value)) = given {
             let fits = *value != Value::Null || field.nullable.contains(self.version);
             if fits {
@@ -311,7 +417,9 @@ impl Making<'_> {
             (Type::Text, _) if field.nullable.contains(self.version) => Value::Null,
             (Type::Int(_), Some("brokerId")) if field.default.is_none() => Value::Int(1),
             (Type::Int(_), _) if field.name.eq_ignore_ascii_case("timeoutMs") => Value::Int(10_000),
-            (Type::Uuid, _) if field.name == "TopicId" => Value::symbol(&format!("topic:{}", self.topic)),
+            (Type::Uuid, _) if field.name == "TopicId" => {
+                Value::symbol(&format!("topic:{}", self.topic))
+            }
             (Type::Array(element), entity) => match (&**element, entity) {
                 (Type::Struct(fields), _) => Value::Array(vec![self.structure(fields, changed)]),
                 (Type::Text, Some("topicName")) => Value::Array(vec![Value::text(self.topic)]),
@@ -325,14 +433,27 @@ impl Making<'_> {
         }
     }
 
-    fn field_variants(&self, fields: &[Field], request: &Value, variants: &mut Vec<(String, Value)>) {
-        for field in fields.iter().filter(|field| field.versions.contains(self.version)) {
-            let Some(current) = request.at(&field.path) else { continue };
+    fn field_variants(
+        &self,
+        fields: &[Field],
+        request: &Value,
+        variants: &mut Vec<(String, Value)>,
+    ) {
+        for field in fields
+            .iter()
+            .filter(|field| field.versions.contains(self.version))
+        {
+            let Some(current) = request.at(&field.path) else {
+                continue;
+            };
             if !self.base.fixed.contains(&field.path.as_str()) {
                 for (what, value) in self.values(field, current) {
                     if value != *current {
                         let path = &field.path;
-                        variants.push((format!("{path}={what}"), request.with(path, |_| value.clone())));
+                        variants.push((
+                            format!("{path}={what}"),
+                            request.with(path, |_| value.clone()),
+                        ));
                     }
                 }
             }
@@ -372,9 +493,13 @@ impl Making<'_> {
                     (_, true) => vec![-1, 0, 60_000],
                     _ => vec![-1, 0, 1, i64::MIN >> (64 - 8 * size), -2, 2, 5, 100, max],
                 };
-                numbers.into_iter().for_each(|number| add(&number.to_string(), Value::Int(number)));
+                numbers
+                    .into_iter()
+                    .for_each(|number| add(&number.to_string(), Value::Int(number)));
             }
-            Type::Uint16 => [0, 1, 65_535].into_iter().for_each(|number| add(&number.to_string(), Value::Int(number))),
+            Type::Uint16 => [0, 1, 65_535]
+                .into_iter()
+                .for_each(|number| add(&number.to_string(), Value::Int(number))),
             Type::Float64 => [0.0, -1.0, f64::NAN, f64::INFINITY, 0.5]
                 .into_iter()
                 .for_each(|number| add(&number.to_string(), Value::Float(number))),
@@ -383,22 +508,35 @@ impl Making<'_> {
                     // A group shared by several cases would be in the state that the previous one left, with expiring
                     // members.
                     let is_group = field.path == "GroupId" && !text.is_empty();
-                    let given = if is_group { format!("{text} of {}", self.group) } else { text.to_owned() };
+                    let given = if is_group {
+                        format!("{text} of {}", self.group)
+                    } else {
+                        text.to_owned()
+                    };
                     add(&format!("{text:?}"), Value::Text(given));
                 }
-                let own = if field.path == "GroupId" { self.group } else { "" };
+                let own = if field.path == "GroupId" {
+                    self.group
+                } else {
+                    ""
+                };
                 add("250 letters", Value::Text(format!("{own:l<250}")));
             }
             Type::Uuid => {
                 add("zero", Value::Uuid([0; 16]));
-                add("one", Value::Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]));
+                add(
+                    "one",
+                    Value::Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]),
+                );
                 add("unknown", Value::Uuid([7; 16]));
             }
             Type::Bytes => {
                 add("no bytes", Value::Bytes(Vec::new()));
                 add("one byte", Value::Bytes(vec![1]));
             }
-            Type::Records => oddities().into_iter().for_each(|(what, bytes)| add(what, Value::Bytes(bytes))),
+            Type::Records => oddities()
+                .into_iter()
+                .for_each(|(what, bytes)| add(what, Value::Bytes(bytes))),
             Type::Array(_) => {
                 add("empty", Value::Array(Vec::new()));
                 if let Value::Array(elements) = current
@@ -407,9 +545,15 @@ impl Making<'_> {
                     // With an older version, Kafka never answers a member that names a protocol twice, and its group
                     // remains in a rebalance forever, which would affect all later cases.
                     if field.path != "Protocols" || self.is_newest {
-                        add("twice the same", Value::Array(vec![first.clone(), first.clone()]));
+                        add(
+                            "twice the same",
+                            Value::Array(vec![first.clone(), first.clone()]),
+                        );
                     }
-                    add(ONE_UNKNOWN, Value::Array(vec![first.clone(), unknown(first)]));
+                    add(
+                        ONE_UNKNOWN,
+                        Value::Array(vec![first.clone(), unknown(first)]),
+                    );
                 }
             }
             Type::Struct(_) => {}
@@ -430,11 +574,22 @@ fn unknown(element: &Value) -> Value {
         Value::Text(_) => Value::text(UNKNOWN),
         Value::Struct(fields) => {
             let mut fields = fields.clone();
-            let names = ["Name", "Topic", "TopicName", "ResourceName", "GroupId", "MemberId", "TopicId", "Feature"];
+            let names = [
+                "Name",
+                "Topic",
+                "TopicName",
+                "ResourceName",
+                "GroupId",
+                "MemberId",
+                "TopicId",
+                "Feature",
+            ];
             let numbers = ["Partition", "PartitionIndex", "Index"];
             for (name, value) in &mut fields {
                 match value {
-                    Value::Text(_) if names.contains(&name.as_str()) => *value = Value::text(UNKNOWN),
+                    Value::Text(_) if names.contains(&name.as_str()) => {
+                        *value = Value::text(UNKNOWN)
+                    }
                     Value::Symbol(_) if name == "TopicId" => *value = Value::Uuid([7; 16]),
                     Value::Symbol(_) if name == "MemberId" => *value = Value::text(UNKNOWN),
                     Value::Int(number) if numbers.contains(&name.as_str()) => *number += 1000,

@@ -30,7 +30,9 @@ use crate::allowances::{Allowances, Verdict};
 use crate::bases::{STANDING_GROUP, STANDING_TOPICS};
 use crate::batches::Batch;
 use crate::compare::differences;
-use crate::corpus::{Case, Generator, Preparation, Step, commit, create_topic, delete_topic, produce};
+use crate::corpus::{
+    Case, Generator, Preparation, Step, commit, create_topic, delete_topic, produce,
+};
 use crate::peer::{Outcome, Peer};
 use crate::report::Report;
 use crate::schema::{Schema, Versions};
@@ -85,9 +87,17 @@ fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
     let schema = Schema::read()?;
     let allowances = Allowances::read(arguments.denied)?;
-    let known: BTreeSet<&str> =
-        schema.requests.values().map(|message| message.name.as_str()).chain([SEQUENCES]).collect();
-    if let Some(unknown) = arguments.apis.iter().find(|name| !known.contains(name.as_str())) {
+    let known: BTreeSet<&str> = schema
+        .requests
+        .values()
+        .map(|message| message.name.as_str())
+        .chain([SEQUENCES])
+        .collect();
+    if let Some(unknown) = arguments
+        .apis
+        .iter()
+        .find(|name| !known.contains(name.as_str()))
+    {
         bail!("unknown API {unknown}");
     }
     let mut report = Report::default();
@@ -97,11 +107,19 @@ fn main() -> Result<ExitCode> {
         }
     }
     // A denied client does not get far enough for most deviations.
-    if !arguments.denied && !arguments.newest && arguments.apis.is_empty() && arguments.case.is_none() {
+    if !arguments.denied
+        && !arguments.newest
+        && arguments.apis.is_empty()
+        && arguments.case.is_none()
+    {
         report.unseen(allowances.unseen());
     }
     report.print(arguments.verbose);
-    Ok(if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if report.is_clean() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }
 
 /// Starts both brokers, and runs the selected cases of a part.
@@ -120,9 +138,15 @@ fn compare_with(
         is_topic_ready: false,
         is_denied: false,
     };
-    let (kafka, dohle) = (pair.kafka.advertised(schema)?, pair.dohle.advertised(schema)?);
+    let (kafka, dohle) = (
+        pair.kafka.advertised(schema)?,
+        pair.dohle.advertised(schema)?,
+    );
     for (key, versions) in kafka.iter().filter(|_| part == Part::General) {
-        let name = schema.requests.get(key).map_or_else(|| key.to_string(), |message| message.name.clone());
+        let name = schema
+            .requests
+            .get(key)
+            .map_or_else(|| key.to_string(), |message| message.name.clone());
         match dohle.get(key) {
             None => report.not_served(name),
             Some(own) if own != versions => report.other_versions(name, *versions, *own),
@@ -160,7 +184,9 @@ fn compare_with(
         if arguments.selects(SEQUENCES, part) {
             cases.extend(match part {
                 Part::General => [sequences::sequences(), transactions::transactions()].concat(),
-                Part::ShareAndStreamsGroups => [share_groups::sequences(run), streams_groups::sequences(run)].concat(),
+                Part::ShareAndStreamsGroups => {
+                    [share_groups::sequences(run), streams_groups::sequences(run)].concat()
+                }
             });
         }
         if let Some(text) = &arguments.case {
@@ -199,12 +225,15 @@ impl Pair<'_> {
         for peer in [&mut self.kafka, &mut self.dohle] {
             let folder = data(peer);
             peer.know("data-folder".to_owned(), folder);
-            let Outcome::Answer(answer) = peer.ask(self.schema, 18, 4, &Value::Struct(Vec::new()))? else {
+            let Outcome::Answer(answer) =
+                peer.ask(self.schema, 18, 4, &Value::Struct(Vec::new()))?
+            else {
                 bail!("{} does not answer ApiVersions 4", peer.name);
             };
             if let Some(Value::Array(features)) = answer.field("FinalizedFeatures") {
-                let metadata =
-                    features.iter().find(|feature| feature.field("Name") == Some(&Value::text("metadata.version")));
+                let metadata = features.iter().find(|feature| {
+                    feature.field("Name") == Some(&Value::text("metadata.version"))
+                });
                 if let Some(level) = metadata.and_then(|feature| feature.field("MaxVersionLevel")) {
                     peer.know("metadata.version".to_owned(), level.clone());
                 }
@@ -214,19 +243,28 @@ impl Pair<'_> {
         for (topic, partitions, settings) in STANDING_TOPICS {
             steps.push(create_topic(topic, partitions, settings));
         }
-        let keyed = Batch { records: vec![(Some("k"), Some("v"))], ..Batch::default() };
+        let keyed = Batch {
+            records: vec![(Some("k"), Some("v"))],
+            ..Batch::default()
+        };
         steps.push(produce("plain", 0, Batch::default().bytes()));
         steps.push(produce("plain", 0, Batch::of_producer(1_000, 0, 0).bytes()));
         steps.push(produce("plain", 1, Batch::default().bytes()));
         steps.push(produce("compacted", 0, keyed.bytes()));
         // Looking up a coordinator creates its topic.
-        for (kind, key) in [(0, STANDING_GROUP), (1, STANDING_GROUP), (2, "group:AAAAAAAAAAAAAAAAAAAAAQ:0")] {
+        for (kind, key) in [
+            (0, STANDING_GROUP),
+            (1, STANDING_GROUP),
+            (2, "group:AAAAAAAAAAAAAAAAAAAAAQ:0"),
+        ] {
             let keys = Value::Array(vec![Value::text(key)]);
             let request = vec![("KeyType", Value::Int(kind)), ("CoordinatorKeys", keys)];
             steps.push(Step::new(10, 6, Value::of(request)));
         }
         steps.push(commit(STANDING_GROUP));
-        steps.push(Step::new(60, 0, Value::Struct(Vec::new())).remember("cluster".to_owned(), "ClusterId"));
+        steps.push(
+            Step::new(60, 0, Value::Struct(Vec::new())).remember("cluster".to_owned(), "ClusterId"),
+        );
         // Kafka's coordinator refuses the first requests.
         let begin = vec![
             ("TransactionalId", Value::text("standing-id")),
@@ -259,11 +297,20 @@ impl Pair<'_> {
             ])
         };
         // Topics, groups and transactional ids; then what there is to do with a cluster.
-        let mut rules: Vec<Value> = [2, 3, 5].into_iter().map(|kind| rule(kind, "*", all, deny)).collect();
-        rules.extend([5, 7, 8, 10, 11, 12].into_iter().map(|operation| rule(4, "kafka-cluster", operation, deny)));
+        let mut rules: Vec<Value> = [2, 3, 5]
+            .into_iter()
+            .map(|kind| rule(kind, "*", all, deny))
+            .collect();
+        rules.extend(
+            [5, 7, 8, 10, 11, 12]
+                .into_iter()
+                .map(|operation| rule(4, "kafka-cluster", operation, deny)),
+        );
         match denial {
             Denial::Topics => rules.truncate(1),
-            Denial::AllButClusterAction => rules.insert(0, rule(4, "kafka-cluster", cluster_action, allow)),
+            Denial::AllButClusterAction => {
+                rules.insert(0, rule(4, "kafka-cluster", cluster_action, allow))
+            }
             Denial::All => rules.push(rule(4, "kafka-cluster", cluster_action, deny)),
         }
         let step = Step::new(30, 3, Value::of(vec![("Creations", Value::Array(rules))]));
@@ -282,7 +329,8 @@ impl Pair<'_> {
                 report::progress(done, cases.len(), start.elapsed(), &case.name);
             }
             let begun = Instant::now();
-            self.play(case, allowances, report).with_context(|| case.name.clone())?;
+            self.play(case, allowances, report)
+                .with_context(|| case.name.clone())?;
             if begun.elapsed() >= SLOW {
                 report.slow(&case.name, begun.elapsed());
             }
@@ -304,14 +352,22 @@ impl Pair<'_> {
             let (mut kafka, mut dohle) = self.ask_both(step)?;
             if number > 1 && (step.until_equal || LOOKING.contains(&step.key)) {
                 let until = Instant::now() + LOOKED;
-                let is_unlisted = |difference| matches!(allowances.judge(api, &place, &difference), Verdict::Unlisted);
-                while differences((&self.kafka, &kafka), (&self.dohle, &dohle)).into_iter().any(is_unlisted)
+                let is_unlisted = |difference| {
+                    matches!(
+                        allowances.judge(api, &place, &difference),
+                        Verdict::Unlisted
+                    )
+                };
+                while differences((&self.kafka, &kafka), (&self.dohle, &dohle))
+                    .into_iter()
+                    .any(is_unlisted)
                     && Instant::now() < until
                 {
                     (kafka, dohle) = self.ask_both(step)?;
                 }
             }
-            let is_changing = CHANGING.contains(&step.key) && !(is_refusal(&kafka) && is_refusal(&dohle));
+            let is_changing =
+                CHANGING.contains(&step.key) && !(is_refusal(&kafka) && is_refusal(&dohle));
             is_changed |= is_changing;
             if is_changing && TOPICS_CHANGING.contains(&step.key) {
                 self.settle(&topics_of(case, step))?;
@@ -332,19 +388,25 @@ impl Pair<'_> {
             }
             _ => {}
         }
-        let is_own =
-            |symbol: &str| symbol.contains(":case-") && symbol != "topic:case-topic" || symbol.contains(":seq-");
+        let is_own = |symbol: &str| {
+            symbol.contains(":case-") && symbol != "topic:case-topic" || symbol.contains(":seq-")
+        };
         self.kafka.forget(is_own);
         self.dohle.forget(is_own);
         Ok(())
     }
 
     fn prepare(&mut self, preparation: &Preparation) -> Result<()> {
-        let Preparation::Topic(topic) = preparation else { return Ok(()) };
+        let Preparation::Topic(topic) = preparation else {
+            return Ok(());
+        };
         if !self.is_topic_ready && !self.is_denied {
             self.ask_both(&delete_topic(topic))?;
             self.settle(std::slice::from_ref(topic))?;
-            for step in [create_topic(topic, 2, &[]), produce(topic, 0, Batch::default().bytes())] {
+            for step in [
+                create_topic(topic, 2, &[]),
+                produce(topic, 0, Batch::default().bytes()),
+            ] {
                 succeed(&mut self.kafka, self.schema, &step)?;
                 succeed(&mut self.dohle, self.schema, &step)?;
             }
@@ -365,12 +427,20 @@ impl Pair<'_> {
     fn settle(&mut self, topics: &[String]) -> Result<()> {
         let until = Instant::now() + SETTLED;
         for topic in topics {
-            let named = Value::of(vec![("Name", Value::text(topic)), ("TopicId", Value::Uuid([0; 16]))]);
-            let request = vec![("Topics", Value::Array(vec![named])), ("AllowAutoTopicCreation", Value::Bool(false))];
+            let named = Value::of(vec![
+                ("Name", Value::text(topic)),
+                ("TopicId", Value::Uuid([0; 16])),
+            ]);
+            let request = vec![
+                ("Topics", Value::Array(vec![named])),
+                ("AllowAutoTopicCreation", Value::Bool(false)),
+            ];
             let step = Step::new(3, 12, Value::of(request));
             loop {
                 let (kafka, dohle) = self.ask_once(&step)?;
-                if differences((&self.kafka, &kafka), (&self.dohle, &dohle)).is_empty() || Instant::now() > until {
+                if differences((&self.kafka, &kafka), (&self.dohle, &dohle)).is_empty()
+                    || Instant::now() > until
+                {
                     break;
                 }
             }
@@ -391,7 +461,9 @@ impl Pair<'_> {
                 }
                 codes
             };
-            let is_early = codes(&kafka).difference(&codes(&dohle)).any(|code| PASSING.contains(code));
+            let is_early = codes(&kafka)
+                .difference(&codes(&dohle))
+                .any(|code| PASSING.contains(code));
             if !is_early || Instant::now() > until {
                 return Ok((kafka, dohle));
             }
@@ -414,8 +486,12 @@ impl Pair<'_> {
 fn each_symbol(value: &Value, see: &mut impl FnMut(&str)) {
     match value {
         Value::Symbol(symbol) => see(symbol),
-        Value::Produced { producer, epoch, .. } => [producer, epoch].into_iter().for_each(|symbol| see(symbol)),
-        Value::Array(elements) => elements.iter().for_each(|element| each_symbol(element, see)),
+        Value::Produced {
+            producer, epoch, ..
+        } => [producer, epoch].into_iter().for_each(|symbol| see(symbol)),
+        Value::Array(elements) => elements
+            .iter()
+            .for_each(|element| each_symbol(element, see)),
         Value::Struct(fields) => fields.iter().for_each(|(_, value)| each_symbol(value, see)),
         _ => {}
     }
@@ -459,7 +535,9 @@ fn topics_of(case: &Case, step: &Step) -> Vec<String> {
         Preparation::Topic(topic) | Preparation::NoTopic(topic) => Some(topic.clone()),
         Preparation::Nothing => None,
     };
-    let Some(Value::Array(topics)) = step.request.field("Topics") else { return own.into_iter().collect() };
+    let Some(Value::Array(topics)) = step.request.field("Topics") else {
+        return own.into_iter().collect();
+    };
     let named = topics.iter().filter_map(|topic| match topic.field("Name") {
         Some(Value::Text(name)) if own.as_ref() != Some(name) => Some(name.clone()),
         _ => None,
@@ -491,15 +569,20 @@ const ERROR_CODES: [&str; 5] = [
 
 /// Repeats a step until it succeeds, because coordinators and leaders are not available immediately.
 fn succeed(peer: &mut Peer, schema: &Schema, step: &Step) -> Result<()> {
-    dohle_integration_tests::waiting::wait_for("a preparing step to succeed", Duration::from_secs(30), || {
-        let outcome = ask(peer, schema, step);
-        let succeeded = match &outcome {
-            Ok(Outcome::Answer(answer)) => {
-                ERROR_CODES.iter().filter_map(|path| answer.at(path)).all(|code| matches!(code, Value::Int(0 | 36)))
-            }
-            _ => false,
-        };
-        succeeded.then_some(())
-    })
+    dohle_integration_tests::waiting::wait_for(
+        "a preparing step to succeed",
+        Duration::from_secs(30),
+        || {
+            let outcome = ask(peer, schema, step);
+            let succeeded = match &outcome {
+                Ok(Outcome::Answer(answer)) => ERROR_CODES
+                    .iter()
+                    .filter_map(|path| answer.at(path))
+                    .all(|code| matches!(code, Value::Int(0 | 36))),
+                _ => false,
+            };
+            succeeded.then_some(())
+        },
+    )
     .with_context(|| format!("{}: {}", peer.name, step.request))
 }

@@ -62,7 +62,8 @@ log.initial.task.delay.ms=3600000
 ";
 
 /// Lets everyone do everything until there are rules.
-const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+const AUTHORIZER: &str =
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 allow.everyone.if.no.acl.found=true
 ";
 
@@ -89,19 +90,37 @@ impl Peer {
     /// # Errors
     /// Its jars cannot be fetched, or it cannot be formatted or started.
     pub(crate) fn kafka(has_authorizer: bool) -> Result<Self> {
-        let options = ["-Xmx512m", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"];
-        let kafka = Program::Kafka { jars: kafka_jars()?, jvm_options: options.map(Into::into).into() };
+        let options = [
+            "-Xmx512m",
+            "-XX:+UseSerialGC",
+            "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+        ];
+        let kafka = Program::Kafka {
+            jars: kafka_jars()?,
+            jvm_options: options.map(Into::into).into(),
+        };
         Self::start("kafka", &kafka, has_authorizer)
     }
 
     fn start(name: &'static str, program: &Program, has_authorizer: bool) -> Result<Self> {
         let nodes = Builder::new(folder_in_memory()?, program, [(1, Roles::Combined)])
-            .each(|node| node.set(&format!("advertised.listeners=PLAINTEXT://{}", node.address())))
+            .each(|node| {
+                node.set(&format!(
+                    "advertised.listeners=PLAINTEXT://{}",
+                    node.address()
+                ))
+            })
             .settings(PROPERTIES)
             .settings(if has_authorizer { AUTHORIZER } else { "" })
             .start()
             .context(name)?;
-        Ok(Self { name, nodes, connection: None, correlation: 0, symbols: BTreeMap::new() })
+        Ok(Self {
+            name,
+            nodes,
+            connection: None,
+            correlation: 0,
+            symbols: BTreeMap::new(),
+        })
     }
 
     /// Its log directory, which answers may contain.
@@ -111,7 +130,9 @@ impl Peer {
 
     /// Its ports by name, which answers may contain.
     pub(crate) fn ports(&self) -> impl Iterator<Item = (&'static str, u16)> {
-        ["port", "controller's port"].into_iter().zip(self.nodes[1].listeners.iter().map(|listener| listener.port))
+        ["port", "controller's port"]
+            .into_iter()
+            .zip(self.nodes[1].listeners.iter().map(|listener| listener.port))
     }
 
     /// The end of its output, for error messages.
@@ -131,7 +152,9 @@ impl Peer {
 
     /// All symbols with their values.
     pub(crate) fn symbols(&self) -> impl Iterator<Item = (&str, &Value)> {
-        self.symbols.iter().map(|(symbol, value)| (symbol.as_str(), value))
+        self.symbols
+            .iter()
+            .map(|(symbol, value)| (symbol.as_str(), value))
     }
 
     /// Removes the symbols for which `gone` returns true.
@@ -149,10 +172,18 @@ impl Peer {
     /// # Errors
     /// It does not answer.
     pub(crate) fn advertised(&mut self, schema: &Schema) -> Result<BTreeMap<i16, Versions>> {
-        let Outcome::Answer(answer) = self.ask(schema, API_VERSIONS, 0, &Value::Struct(Vec::new()))? else {
-            anyhow::bail!("{} does not answer ApiVersions\n{}", self.name, self.last_words());
+        let Outcome::Answer(answer) =
+            self.ask(schema, API_VERSIONS, 0, &Value::Struct(Vec::new()))?
+        else {
+            anyhow::bail!(
+                "{} does not answer ApiVersions\n{}",
+                self.name,
+                self.last_words()
+            );
         };
-        let Some(Value::Array(keys)) = answer.field("ApiKeys") else { anyhow::bail!("no API keys in {answer}") };
+        let Some(Value::Array(keys)) = answer.field("ApiKeys") else {
+            anyhow::bail!("no API keys in {answer}")
+        };
         let number = |value: &Value, name: &str| match value.field(name) {
             Some(Value::Int(number)) => i16::try_from(*number).context("number out of range"),
             _ => anyhow::bail!("no {name} in {value}"),
@@ -160,7 +191,10 @@ impl Peer {
         let range = |entry| {
             Ok((
                 number(entry, "ApiKey")?,
-                Versions { min: number(entry, "MinVersion")?, max: number(entry, "MaxVersion")? },
+                Versions {
+                    min: number(entry, "MinVersion")?,
+                    max: number(entry, "MaxVersion")?,
+                },
             ))
         };
         keys.iter().map(range).collect()
@@ -170,7 +204,13 @@ impl Peer {
     ///
     /// # Errors
     /// The request cannot be encoded, or the broker cannot be reached.
-    pub(crate) fn ask(&mut self, schema: &Schema, key: i16, version: i16, request: &Value) -> Result<Outcome> {
+    pub(crate) fn ask(
+        &mut self,
+        schema: &Schema,
+        key: i16,
+        version: i16,
+        request: &Value,
+    ) -> Result<Outcome> {
         let outcome = self.exchange(schema, key, version, request);
         if !matches!(outcome, Ok(Outcome::Answer(_) | Outcome::Unanswered)) {
             // Anything else that arrives on this connection would be taken for the next answer.
@@ -179,21 +219,41 @@ impl Peer {
         outcome.with_context(|| format!("{} at {}", self.name, self.nodes.bootstrap()))
     }
 
-    fn exchange(&mut self, schema: &Schema, key: i16, version: i16, request: &Value) -> Result<Outcome> {
+    fn exchange(
+        &mut self,
+        schema: &Schema,
+        key: i16,
+        version: i16,
+        request: &Value,
+    ) -> Result<Outcome> {
         let message = schema.requests.get(&key).context("unknown API")?;
-        let body = encode(message, request, version, &|symbol| self.symbols.get(symbol).cloned())
-            .with_context(|| format!("{} {version}", message.name))?;
-        if self.send(key, version, message.flexible.contains(version), &body)?.is_none() {
+        let body = encode(message, request, version, &|symbol| {
+            self.symbols.get(symbol).cloned()
+        })
+        .with_context(|| format!("{} {version}", message.name))?;
+        if self
+            .send(key, version, message.flexible.contains(version), &body)?
+            .is_none()
+        {
             return Ok(Outcome::Closed);
         }
         let is_answered = key != PRODUCE || request.field("Acks") != Some(&Value::Int(0));
         if !is_answered && self.send(API_VERSIONS, 0, false, &[])?.is_none() {
             return Ok(Outcome::Closed);
         }
-        let Some(answer) = self.receive()? else { return Ok(Outcome::Closed) };
-        let Ok(answer) = answer else { return Ok(Outcome::Silence) };
-        let (correlation, rest) = answer.split_first_chunk::<4>().context("answer without a header")?;
-        ensure!(i32::from_be_bytes(*correlation) == self.correlation, "unexpected correlation id");
+        let Some(answer) = self.receive()? else {
+            return Ok(Outcome::Closed);
+        };
+        let Ok(answer) = answer else {
+            return Ok(Outcome::Silence);
+        };
+        let (correlation, rest) = answer
+            .split_first_chunk::<4>()
+            .context("answer without a header")?;
+        ensure!(
+            i32::from_be_bytes(*correlation) == self.correlation,
+            "unexpected correlation id"
+        );
         if !is_answered {
             return Ok(Outcome::Unanswered);
         }
@@ -245,7 +305,9 @@ impl Peer {
         let connection = self.connection.as_mut().context("not connected")?;
         let mut read = |bytes: &mut [u8]| match connection.read_exact(bytes) {
             Ok(()) => Some(Ok(())),
-            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => Some(Err(())),
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
+                Some(Err(()))
+            }
             Err(_) => None,
         };
         let mut size = [0; 4];
@@ -254,7 +316,11 @@ impl Peer {
             Some(Err(())) => return Ok(Some(Err(()))),
             None => return Ok(None),
         }
-        let mut answer = vec![0; usize::try_from(i32::from_be_bytes(size)).context("negative size of an answer")?];
+        let mut answer = vec![
+            0;
+            usize::try_from(i32::from_be_bytes(size))
+                .context("negative size of an answer")?
+        ];
         Ok(read(&mut answer).map(|read| read.map(|()| answer)))
     }
 }

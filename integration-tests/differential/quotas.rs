@@ -15,29 +15,58 @@ const CONNECTIONS: &str = "connection_creation_rate";
 
 fn alter(entity: &[Part], key: &str, limit: Option<f64>) -> Step {
     let part = |(kind, name): &Part| {
-        Value::of(vec![("EntityType", Value::text(kind)), ("EntityName", name.map_or(Value::Null, Value::text))])
+        Value::of(vec![
+            ("EntityType", Value::text(kind)),
+            ("EntityName", name.map_or(Value::Null, Value::text)),
+        ])
     };
-    let (value, remove) = (Value::Float(limit.unwrap_or_default()), Value::Bool(limit.is_none()));
-    let change = Value::of(vec![("Key", Value::text(key)), ("Value", value), ("Remove", remove)]);
-    let entry = vec![("Entity", Value::Array(entity.iter().map(part).collect())), ("Ops", Value::Array(vec![change]))];
-    let request = vec![("Entries", Value::Array(vec![Value::of(entry)])), ("ValidateOnly", Value::Bool(false))];
+    let (value, remove) = (
+        Value::Float(limit.unwrap_or_default()),
+        Value::Bool(limit.is_none()),
+    );
+    let change = Value::of(vec![
+        ("Key", Value::text(key)),
+        ("Value", value),
+        ("Remove", remove),
+    ]);
+    let entry = vec![
+        ("Entity", Value::Array(entity.iter().map(part).collect())),
+        ("Ops", Value::Array(vec![change])),
+    ];
+    let request = vec![
+        ("Entries", Value::Array(vec![Value::of(entry)])),
+        ("ValidateOnly", Value::Bool(false)),
+    ];
     Step::new(49, 1, Value::of(request))
 }
 
 /// Filters with one component of each match type, strict and not.
 fn filters() -> impl Iterator<Item = Step> {
-    let components =
-        [(USER, 0), (ADDRESS, 0), (EACH_CLIENT, 1), (("user", None), 1), (EACH_CLIENT, 2), (("ip", None), 2)];
-    components.into_iter().flat_map(|((kind, name), match_type)| {
-        [false, true].map(|strict| {
-            let name = name.map_or(Value::Null, Value::text);
-            let component =
-                vec![("EntityType", Value::text(kind)), ("MatchType", Value::Int(match_type)), ("Match", name)];
-            let request =
-                vec![("Components", Value::Array(vec![Value::of(component)])), ("Strict", Value::Bool(strict))];
-            Step::new(48, 1, Value::of(request)).until_equal()
+    let components = [
+        (USER, 0),
+        (ADDRESS, 0),
+        (EACH_CLIENT, 1),
+        (("user", None), 1),
+        (EACH_CLIENT, 2),
+        (("ip", None), 2),
+    ];
+    components
+        .into_iter()
+        .flat_map(|((kind, name), match_type)| {
+            [false, true].map(|strict| {
+                let name = name.map_or(Value::Null, Value::text);
+                let component = vec![
+                    ("EntityType", Value::text(kind)),
+                    ("MatchType", Value::Int(match_type)),
+                    ("Match", name),
+                ];
+                let request = vec![
+                    ("Components", Value::Array(vec![Value::of(component)])),
+                    ("Strict", Value::Bool(strict)),
+                ];
+                Step::new(48, 1, Value::of(request)).until_equal()
+            })
         })
-    })
 }
 
 pub(crate) fn sequence() -> Case {
@@ -47,8 +76,11 @@ pub(crate) fn sequence() -> Case {
         alter(&[ADDRESS], CONNECTIONS, Some(3e9)),
         alter(&[ADDRESS], CONNECTIONS, Some(1.5)),
     ];
-    for (entity, key) in [(&[USER][..], BYTES), (&[USER, EACH_CLIENT], "request_percentage"), (&[ADDRESS], CONNECTIONS)]
-    {
+    for (entity, key) in [
+        (&[USER][..], BYTES),
+        (&[USER, EACH_CLIENT], "request_percentage"),
+        (&[ADDRESS], CONNECTIONS),
+    ] {
         for limit in [Some(20.0), None] {
             steps.push(alter(entity, key, limit));
             steps.extend(filters());

@@ -31,8 +31,17 @@ struct Kind {
 
 impl Kind {
     fn new(api: &str, difference: Difference) -> Self {
-        let Difference { field, kafka, dohle } = difference;
-        Self { api: api.to_owned(), field, kafka, dohle }
+        let Difference {
+            field,
+            kafka,
+            dohle,
+        } = difference;
+        Self {
+            api: api.to_owned(),
+            field,
+            kafka,
+            dohle,
+        }
     }
 }
 
@@ -55,7 +64,8 @@ impl Report {
 
     pub(crate) fn slow(&mut self, case: &str, took: Duration) {
         eprintln!("{:.1} s: {case}", took.as_secs_f64());
-        self.slow.push(format!("{:.1} s: {case}", took.as_secs_f64()));
+        self.slow
+            .push(format!("{:.1} s: {case}", took.as_secs_f64()));
     }
 
     pub(crate) fn not_served(&mut self, api: String) {
@@ -63,16 +73,24 @@ impl Report {
     }
 
     pub(crate) fn other_versions(&mut self, api: String, kafka: Versions, dohle: Versions) {
-        self.other_versions
-            .push(format!("{api}: Kafka {}-{}, Dohle {}-{}", kafka.min, kafka.max, dohle.min, dohle.max));
+        self.other_versions.push(format!(
+            "{api}: Kafka {}-{}, Dohle {}-{}",
+            kafka.min, kafka.max, dohle.min, dohle.max
+        ));
     }
 
     pub(crate) fn listed(&mut self, api: &str, case: &str, difference: Difference, reason: String) {
-        self.listed.entry((Kind::new(api, difference), reason)).or_default().push(case.to_owned());
+        self.listed
+            .entry((Kind::new(api, difference), reason))
+            .or_default()
+            .push(case.to_owned());
     }
 
     pub(crate) fn unlisted(&mut self, api: &str, case: &str, difference: Difference) {
-        self.unlisted.entry(Kind::new(api, difference)).or_default().push(case.to_owned());
+        self.unlisted
+            .entry(Kind::new(api, difference))
+            .or_default()
+            .push(case.to_owned());
     }
 
     /// Records the listed deviations that a complete run did not find.
@@ -88,7 +106,9 @@ impl Report {
     pub(crate) fn print(&self, verbose: bool) {
         println!("{} cases", self.cases);
         println!("advertised by Kafka only: {}", self.not_served.join(", "));
-        self.other_versions.iter().for_each(|line| println!("different versions: {line}"));
+        self.other_versions
+            .iter()
+            .for_each(|line| println!("different versions: {line}"));
         self.slow.iter().for_each(|line| println!("slow: {line}"));
         let cases: usize = self.listed.values().map(Vec::len).sum();
         println!("listed deviations: {} in {cases} places", self.listed.len());
@@ -98,9 +118,14 @@ impl Report {
                 println!("    listed: {reason}");
             }
         }
-        self.unseen.iter().for_each(|place| println!("listed but not found: {place}"));
+        self.unseen
+            .iter()
+            .for_each(|place| println!("listed but not found: {place}"));
         let cases: usize = self.unlisted.values().map(Vec::len).sum();
-        println!("unlisted deviations: {} in {cases} places", self.unlisted.len());
+        println!(
+            "unlisted deviations: {} in {cases} places",
+            self.unlisted.len()
+        );
         for (kind, cases) in &self.unlisted {
             print_kind(kind, cases, verbose);
         }
@@ -108,9 +133,15 @@ impl Report {
 }
 
 fn print_kind(kind: &Kind, cases: &[String], verbose: bool) {
-    println!("\n{} {}\n    kafka: {}\n    dohle: {}", kind.api, kind.field, kind.kafka, kind.dohle);
+    println!(
+        "\n{} {}\n    kafka: {}\n    dohle: {}",
+        kind.api, kind.field, kind.kafka, kind.dohle
+    );
     let shown = if verbose { cases.len() } else { 2 };
-    cases.iter().take(shown).for_each(|case| println!("    in {case}"));
+    cases
+        .iter()
+        .take(shown)
+        .for_each(|case| println!("    in {case}"));
     if cases.len() > shown {
         println!("    and {} more", cases.len() - shown);
     }

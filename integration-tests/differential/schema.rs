@@ -24,16 +24,28 @@ impl Versions {
 
     /// Parses `4-18`, `7`, `9+`, `none` or `-`.
     fn parse(text: &str) -> Result<Self> {
-        let number = |text: &str| text.parse::<i16>().with_context(|| format!("versions {text:?}"));
+        let number = |text: &str| {
+            text.parse::<i16>()
+                .with_context(|| format!("versions {text:?}"))
+        };
         if matches!(text, "none" | "-" | "") {
             return Ok(Self::NONE);
         }
         if let Some(min) = text.strip_suffix('+') {
-            return Ok(Self { min: number(min)?, max: i16::MAX });
+            return Ok(Self {
+                min: number(min)?,
+                max: i16::MAX,
+            });
         }
         match text.split_once('-') {
-            Some((min, max)) => Ok(Self { min: number(min)?, max: number(max)? }),
-            None => Ok(Self { min: number(text)?, max: number(text)? }),
+            Some((min, max)) => Ok(Self {
+                min: number(min)?,
+                max: number(max)?,
+            }),
+            None => Ok(Self {
+                min: number(text)?,
+                max: number(text)?,
+            }),
         }
     }
 }
@@ -75,7 +87,9 @@ pub(crate) struct Field {
 impl Field {
     /// The field's tag in `version`, or `None` if it is not a tagged field there.
     pub(crate) fn tag_in(&self, version: i16) -> Option<u32> {
-        self.tag.filter(|(_, versions)| versions.contains(version)).map(|(tag, _)| tag)
+        self.tag
+            .filter(|(_, versions)| versions.contains(version))
+            .map(|(tag, _)| tag)
     }
 }
 
@@ -102,7 +116,10 @@ impl Schema {
     /// # Errors
     /// The table is malformed.
     pub(crate) fn read() -> Result<Self> {
-        let mut schema = Self { requests: BTreeMap::new(), responses: BTreeMap::new() };
+        let mut schema = Self {
+            requests: BTreeMap::new(),
+            responses: BTreeMap::new(),
+        };
         for line in MESSAGES.lines().skip(1) {
             let columns: Vec<&str> = line.split('\t').collect();
             let [
@@ -149,11 +166,18 @@ impl Schema {
                 versions: Versions::parse(field_versions)?,
                 nullable: Versions::parse(nullable)?,
                 tag,
-                entity: columns.get(14).filter(|entity| **entity != "-").map(ToString::to_string),
-                default: Some(default).filter(|default| *default != "-").map(str::to_owned),
+                entity: columns
+                    .get(14)
+                    .filter(|entity| **entity != "-")
+                    .map(ToString::to_string),
+                default: Some(default)
+                    .filter(|default| *default != "-")
+                    .map(str::to_owned),
             };
             let parent = path.rsplit_once('.').map_or("", |(parent, _)| parent);
-            fields_at(&mut message.fields, parent).with_context(|| format!("{name}: {path}"))?.push(field);
+            fields_at(&mut message.fields, parent)
+                .with_context(|| format!("{name}: {path}"))?
+                .push(field);
         }
         Ok(schema)
     }
@@ -186,8 +210,11 @@ fn fields_at<'a>(fields: &'a mut Vec<Field>, path: &str) -> Result<&'a mut Vec<F
         return Ok(fields);
     }
     let (first, rest) = path.split_once('.').unwrap_or((path, ""));
-    let field =
-        fields.iter_mut().rev().find(|field| field.name == first).context("the enclosing structure is missing")?;
+    let field = fields
+        .iter_mut()
+        .rev()
+        .find(|field| field.name == first)
+        .context("the enclosing structure is missing")?;
     let mut kind = &mut field.kind;
     while let Type::Array(element) = kind {
         kind = element;

@@ -2,7 +2,9 @@
 //! requests.
 
 use crate::batches::Batch;
-use crate::corpus::{Case, Preparation, Step, commit, create_topic, delete_topic, fetch, join, produce, sync};
+use crate::corpus::{
+    Case, Preparation, Step, commit, create_topic, delete_topic, fetch, join, produce, sync,
+};
 use crate::value::Value;
 
 /// All sequences.
@@ -25,8 +27,14 @@ pub(crate) fn sequences() -> Vec<Case> {
 }
 
 pub(crate) fn case(name: &str, topic: Option<&str>, steps: Vec<Step>) -> Case {
-    let preparation = topic.map_or(Preparation::Nothing, |topic| Preparation::NoTopic(topic.to_owned()));
-    Case { name: format!("sequence: {name}"), steps, preparation }
+    let preparation = topic.map_or(Preparation::Nothing, |topic| {
+        Preparation::NoTopic(topic.to_owned())
+    });
+    Case {
+        name: format!("sequence: {name}"),
+        steps,
+        preparation,
+    }
 }
 
 pub(crate) fn member(group: &str) -> Value {
@@ -58,53 +66,125 @@ pub(crate) fn heartbeat(group: &str, generation: Value, member: Value) -> Step {
 }
 
 pub(crate) fn describe(group: &str) -> Step {
-    Step::new(15, 5, Value::of(vec![("Groups", Value::Array(vec![Value::text(group)]))]))
+    Step::new(
+        15,
+        5,
+        Value::of(vec![("Groups", Value::Array(vec![Value::text(group)]))]),
+    )
 }
 
 pub(crate) fn leave(group: &str, member: Value) -> Step {
-    let leaving =
-        Value::of(vec![("MemberId", member), ("GroupInstanceId", Value::Null), ("Reason", Value::text("done"))]);
-    Step::new(13, 5, Value::of(vec![("GroupId", Value::text(group)), ("Members", Value::Array(vec![leaving]))]))
+    let leaving = Value::of(vec![
+        ("MemberId", member),
+        ("GroupInstanceId", Value::Null),
+        ("Reason", Value::text("done")),
+    ]);
+    Step::new(
+        13,
+        5,
+        Value::of(vec![
+            ("GroupId", Value::text(group)),
+            ("Members", Value::Array(vec![leaving])),
+        ]),
+    )
 }
 
 pub(crate) fn offsets(group: &str) -> Step {
-    let asked = Value::of(vec![("GroupId", Value::text(group)), ("Topics", Value::Null)]);
+    let asked = Value::of(vec![
+        ("GroupId", Value::text(group)),
+        ("Topics", Value::Null),
+    ]);
     Step::new(9, 8, Value::of(vec![("Groups", Value::Array(vec![asked]))]))
 }
 
 pub(crate) fn delete_group(group: &str) -> Step {
-    Step::new(42, 2, Value::of(vec![("GroupsNames", Value::Array(vec![Value::text(group)]))]))
+    Step::new(
+        42,
+        2,
+        Value::of(vec![(
+            "GroupsNames",
+            Value::Array(vec![Value::text(group)]),
+        )]),
+    )
 }
 
 pub(crate) fn delete_offsets(group: &str, topic: &str) -> Step {
     let partition = Value::of(vec![("PartitionIndex", Value::Int(0))]);
-    let topic = Value::of(vec![("Name", Value::text(topic)), ("Partitions", Value::Array(vec![partition]))]);
-    Step::new(47, 0, Value::of(vec![("GroupId", Value::text(group)), ("Topics", Value::Array(vec![topic]))]))
+    let topic = Value::of(vec![
+        ("Name", Value::text(topic)),
+        ("Partitions", Value::Array(vec![partition])),
+    ]);
+    Step::new(
+        47,
+        0,
+        Value::of(vec![
+            ("GroupId", Value::text(group)),
+            ("Topics", Value::Array(vec![topic])),
+        ]),
+    )
 }
 
 fn metadata(topic: &str) -> Step {
-    let named = Value::of(vec![("Name", Value::text(topic)), ("TopicId", Value::Uuid([0; 16]))]);
-    let request = vec![("Topics", Value::Array(vec![named])), ("AllowAutoTopicCreation", Value::Bool(false))];
+    let named = Value::of(vec![
+        ("Name", Value::text(topic)),
+        ("TopicId", Value::Uuid([0; 16])),
+    ]);
+    let request = vec![
+        ("Topics", Value::Array(vec![named])),
+        ("AllowAutoTopicCreation", Value::Bool(false)),
+    ];
     Step::new(3, 12, Value::of(request))
 }
 
 fn list_offsets(topic: &str, time: i64) -> Step {
-    let partition = Value::of(vec![("PartitionIndex", Value::Int(0)), ("Timestamp", Value::Int(time))]);
-    let topic = Value::of(vec![("Name", Value::text(topic)), ("Partitions", Value::Array(vec![partition]))]);
-    Step::new(2, 7, Value::of(vec![("ReplicaId", Value::Int(-1)), ("Topics", Value::Array(vec![topic]))]))
+    let partition = Value::of(vec![
+        ("PartitionIndex", Value::Int(0)),
+        ("Timestamp", Value::Int(time)),
+    ]);
+    let topic = Value::of(vec![
+        ("Name", Value::text(topic)),
+        ("Partitions", Value::Array(vec![partition])),
+    ]);
+    Step::new(
+        2,
+        7,
+        Value::of(vec![
+            ("ReplicaId", Value::Int(-1)),
+            ("Topics", Value::Array(vec![topic])),
+        ]),
+    )
 }
 
 fn delete_records(topic: &str, offset: i64) -> Step {
-    let partition = Value::of(vec![("PartitionIndex", Value::Int(0)), ("Offset", Value::Int(offset))]);
-    let topic = Value::of(vec![("Name", Value::text(topic)), ("Partitions", Value::Array(vec![partition]))]);
-    Step::new(21, 2, Value::of(vec![("Topics", Value::Array(vec![topic])), ("TimeoutMs", Value::Int(10_000))]))
+    let partition = Value::of(vec![
+        ("PartitionIndex", Value::Int(0)),
+        ("Offset", Value::Int(offset)),
+    ]);
+    let topic = Value::of(vec![
+        ("Name", Value::text(topic)),
+        ("Partitions", Value::Array(vec![partition])),
+    ]);
+    Step::new(
+        21,
+        2,
+        Value::of(vec![
+            ("Topics", Value::Array(vec![topic])),
+            ("TimeoutMs", Value::Int(10_000)),
+        ]),
+    )
 }
 
 /// A member that does everything in the right order, followed by requests that are no longer allowed.
 fn member_life() -> Case {
     let group = "seq-life";
     let commit_as = |member: Value, generation: Value| {
-        with(commit(group), vec![("MemberId", member), ("GenerationIdOrMemberEpoch", generation)])
+        with(
+            commit(group),
+            vec![
+                ("MemberId", member),
+                ("GenerationIdOrMemberEpoch", generation),
+            ],
+        )
     };
     let steps = vec![
         // Version 9 requires a member id, so the first request only returns one.
@@ -115,7 +195,10 @@ fn member_life() -> Case {
         describe(group),
         heartbeat(group, generation(group), member(group)),
         commit_as(member(group), generation(group)),
-        with(sync(group), vec![("ProtocolName", Value::text("roundrobin"))]),
+        with(
+            sync(group),
+            vec![("ProtocolName", Value::text("roundrobin"))],
+        ),
         with(sync(group), vec![("ProtocolType", Value::text("connect"))]),
         sync(group),
         sync(group),
@@ -164,8 +247,14 @@ fn static_member() -> Case {
         ("GroupInstanceId", Value::text("instance")),
         ("Reason", Value::Null),
     ]);
-    let leave_instance =
-        Step::new(13, 5, Value::of(vec![("GroupId", Value::text(group)), ("Members", Value::Array(vec![gone]))]));
+    let leave_instance = Step::new(
+        13,
+        5,
+        Value::of(vec![
+            ("GroupId", Value::text(group)),
+            ("Members", Value::Array(vec![gone])),
+        ]),
+    );
     let steps = vec![
         joined,
         own(sync(group)),
@@ -174,12 +263,21 @@ fn static_member() -> Case {
         describe(group),
         old,
         own(heartbeat(group, generation(group), member(group))),
-        with(heartbeat(group, generation(group), member(group)), vec![("GroupInstanceId", Value::text("another"))]),
+        with(
+            heartbeat(group, generation(group), member(group)),
+            vec![("GroupInstanceId", Value::text("another"))],
+        ),
         own(with(
             commit(group),
-            vec![("MemberId", Value::symbol(first)), ("GenerationIdOrMemberEpoch", generation(group))],
+            vec![
+                ("MemberId", Value::symbol(first)),
+                ("GenerationIdOrMemberEpoch", generation(group)),
+            ],
         )),
-        own(with(join(group, 9), vec![("MemberId", Value::symbol(first))])),
+        own(with(
+            join(group, 9),
+            vec![("MemberId", Value::symbol(first))],
+        )),
         leave_instance.clone(),
         leave_instance,
         describe(group),
@@ -194,10 +292,19 @@ fn wrong_members() -> Case {
         heartbeat(group, Value::Int(1), Value::text("m")),
         leave(group, Value::text("m")),
         with(join(group, 9), vec![("MemberId", Value::text("made-up"))]),
-        with(commit(group), vec![("MemberId", Value::text("m")), ("GenerationIdOrMemberEpoch", Value::Int(1))]),
+        with(
+            commit(group),
+            vec![
+                ("MemberId", Value::text("m")),
+                ("GenerationIdOrMemberEpoch", Value::Int(1)),
+            ],
+        ),
         describe(group),
         join(group, 3),
-        with(join(group, 3), vec![("ProtocolType", Value::text("connect"))]),
+        with(
+            join(group, 3),
+            vec![("ProtocolType", Value::text("connect"))],
+        ),
         sync(group),
         describe(group),
     ];
@@ -245,25 +352,46 @@ fn idempotent_producer() -> Case {
     let mut steps = vec![create_topic(topic, 1, &[])];
     // Each batch has three records, so sequence numbers advance by three.
     steps.extend([0, 0, 3, 3, 0, 9, 7, 6, 9, 12, 15, 18, 0, 3, 18, 15, 6, 1].map(send));
-    let overlap = Batch { records: vec![(Some("a"), Some("x"))], ..Batch::of_producer(4_000, 0, 19) };
+    let overlap = Batch {
+        records: vec![(Some("a"), Some("x"))],
+        ..Batch::of_producer(4_000, 0, 19)
+    };
     steps.push(produce(topic, 0, overlap.bytes()));
     // The largest sequence number is followed by 0.
     let late = Batch::of_producer(4_001, 0, i32::MAX - 1);
     steps.push(produce(topic, 0, late.bytes()));
-    let described =
-        Value::of(vec![("Name", Value::text(topic)), ("PartitionIndexes", Value::Array(vec![Value::Int(0)]))]);
-    steps.push(Step::new(61, 0, Value::of(vec![("Topics", Value::Array(vec![described]))])));
+    let described = Value::of(vec![
+        ("Name", Value::text(topic)),
+        ("PartitionIndexes", Value::Array(vec![Value::Int(0)])),
+    ]);
+    steps.push(Step::new(
+        61,
+        0,
+        Value::of(vec![("Topics", Value::Array(vec![described]))]),
+    ));
     steps.push(fetch(topic));
     case("an idempotent producer", Some(topic), steps)
 }
 
 fn producer_epochs() -> Case {
     let topic = "seq-epochs";
-    let send = |epoch, sequence| produce(topic, 0, Batch::of_producer(5_000, epoch, sequence).bytes());
+    let send =
+        |epoch, sequence| produce(topic, 0, Batch::of_producer(5_000, epoch, sequence).bytes());
     let mut steps = vec![create_topic(topic, 1, &[])];
     steps.extend(
-        [(0, 0), (1, 3), (1, 0), (0, 3), (1, 3), (3, 1), (3, 0), (2, 0), (3, 0), (32_767, 0)]
-            .map(|(epoch, sequence)| send(epoch, sequence)),
+        [
+            (0, 0),
+            (1, 3),
+            (1, 0),
+            (0, 3),
+            (1, 3),
+            (3, 1),
+            (3, 0),
+            (2, 0),
+            (3, 0),
+            (32_767, 0),
+        ]
+        .map(|(epoch, sequence)| send(epoch, sequence)),
     );
     steps.push(fetch(topic));
     case("epochs of a producer", Some(topic), steps)
@@ -274,24 +402,40 @@ fn fetch_session() -> Case {
     let topic = "seq-session";
     let session = || Value::symbol("session:seq");
     let ask = |session: Value, epoch: i64, offset: Option<i64>, forgotten: bool| {
-        let partition =
-            |offset| Value::of(vec![("FetchOffset", Value::Int(offset)), ("PartitionMaxBytes", Value::Int(100_000))]);
-        let named = |offset| {
-            Value::of(vec![("Topic", Value::text(topic)), ("Partitions", Value::Array(vec![partition(offset)]))])
+        let partition = |offset| {
+            Value::of(vec![
+                ("FetchOffset", Value::Int(offset)),
+                ("PartitionMaxBytes", Value::Int(100_000)),
+            ])
         };
-        let forgotten_topic =
-            Value::of(vec![("Topic", Value::text(topic)), ("Partitions", Value::Array(vec![Value::Int(0)]))]);
+        let named = |offset| {
+            Value::of(vec![
+                ("Topic", Value::text(topic)),
+                ("Partitions", Value::Array(vec![partition(offset)])),
+            ])
+        };
+        let forgotten_topic = Value::of(vec![
+            ("Topic", Value::text(topic)),
+            ("Partitions", Value::Array(vec![Value::Int(0)])),
+        ]);
         let request = vec![
             ("MaxWaitMs", Value::Int(10)),
             ("MinBytes", Value::Int(1)),
             ("SessionId", session),
             ("SessionEpoch", Value::Int(epoch)),
-            ("Topics", Value::Array(offset.map(named).into_iter().collect())),
-            ("ForgottenTopicsData", Value::Array(forgotten.then_some(forgotten_topic).into_iter().collect())),
+            (
+                "Topics",
+                Value::Array(offset.map(named).into_iter().collect()),
+            ),
+            (
+                "ForgottenTopicsData",
+                Value::Array(forgotten.then_some(forgotten_topic).into_iter().collect()),
+            ),
         ];
         Step::new(1, 12, Value::of(request))
     };
-    let first = || ask(Value::Int(0), 0, Some(0), false).remember("session:seq".to_owned(), "SessionId");
+    let first =
+        || ask(Value::Int(0), 0, Some(0), false).remember("session:seq".to_owned(), "SessionId");
     let write = || produce(topic, 0, Batch::default().bytes());
     let steps = vec![
         create_topic(topic, 1, &[]),
@@ -322,14 +466,30 @@ fn fetch_session() -> Case {
 fn records_deletion() -> Case {
     let topic = "seq-records";
     let from = |offset| {
-        let partition =
-            Value::of(vec![("FetchOffset", Value::Int(offset)), ("PartitionMaxBytes", Value::Int(100_000))]);
-        let topic = Value::of(vec![("Topic", Value::text(topic)), ("Partitions", Value::Array(vec![partition]))]);
-        Step::new(1, 12, Value::of(vec![("Topics", Value::Array(vec![topic]))]))
+        let partition = Value::of(vec![
+            ("FetchOffset", Value::Int(offset)),
+            ("PartitionMaxBytes", Value::Int(100_000)),
+        ]);
+        let topic = Value::of(vec![
+            ("Topic", Value::text(topic)),
+            ("Partitions", Value::Array(vec![partition])),
+        ]);
+        Step::new(
+            1,
+            12,
+            Value::of(vec![("Topics", Value::Array(vec![topic]))]),
+        )
     };
     let mut steps = vec![create_topic(topic, 1, &[])];
     steps.extend((0..4).map(|_| produce(topic, 0, Batch::default().bytes())));
-    steps.extend([delete_records(topic, 4), from(0), from(3), from(4), from(12), from(13)]);
+    steps.extend([
+        delete_records(topic, 4),
+        from(0),
+        from(3),
+        from(4),
+        from(12),
+        from(13),
+    ]);
     steps.extend([-1, -2, -3, -4, -5, 0, 1_700_000_000_002].map(|time| list_offsets(topic, time)));
     steps.extend([
         delete_records(topic, 2),
@@ -337,7 +497,12 @@ fn records_deletion() -> Case {
         delete_records(topic, -2),
         delete_records(topic, -1),
     ]);
-    steps.extend([list_offsets(topic, -2), list_offsets(topic, -3), from(4), from(12)]);
+    steps.extend([
+        list_offsets(topic, -2),
+        list_offsets(topic, -3),
+        from(4),
+        from(12),
+    ]);
     case("records are deleted", Some(topic), steps)
 }
 
@@ -345,8 +510,14 @@ fn records_deletion() -> Case {
 fn topic_again() -> Case {
     let topic = "seq-again";
     let by_id = |symbol: &str| {
-        let named = Value::of(vec![("Name", Value::Null), ("TopicId", Value::symbol(symbol))]);
-        let request = vec![("Topics", Value::Array(vec![named])), ("AllowAutoTopicCreation", Value::Bool(false))];
+        let named = Value::of(vec![
+            ("Name", Value::Null),
+            ("TopicId", Value::symbol(symbol)),
+        ]);
+        let request = vec![
+            ("Topics", Value::Array(vec![named])),
+            ("AllowAutoTopicCreation", Value::Bool(false)),
+        ];
         Step::new(3, 12, Value::of(request))
     };
     let mut first = create_topic(topic, 1, &[]);

@@ -34,24 +34,41 @@ fn names(names: &[&str]) -> Value {
 
 /// A list with one partition of `plain`.
 fn topics(partition: Vec<(&str, Value)>) -> Value {
-    one(vec![("TopicId", Value::symbol("topic:plain")), ("Partitions", one(partition))])
+    one(vec![
+        ("TopicId", Value::symbol("topic:plain")),
+        ("Partitions", one(partition)),
+    ])
 }
 
 /// Fills in the starting point of an API, if it belongs to share groups.
 pub(crate) fn extend_base(name: &str, group: &str, base: &mut Base) {
     let int = Value::Int;
-    let of_member = vec![("GroupId", Value::text(group)), ("MemberId", Value::text(MEMBER))];
+    let of_member = vec![
+        ("GroupId", Value::text(group)),
+        ("MemberId", Value::text(MEMBER)),
+    ];
     match name {
         "ShareGroupHeartbeat" => {
             base.before = Before::ShareOffsets;
-            base.fields = [of_member, vec![("SubscribedTopicNames", names(&["compacted"]))]].concat();
-            base.special = vec![("RackId", Value::text(" ")), ("GroupId", Value::text(STANDING_GROUP))];
-            base.special.extend([36, 37].map(|length| ("MemberId", Value::Text("m".repeat(length)))));
+            base.fields = [
+                of_member,
+                vec![("SubscribedTopicNames", names(&["compacted"]))],
+            ]
+            .concat();
+            base.special = vec![
+                ("RackId", Value::text(" ")),
+                ("GroupId", Value::text(STANDING_GROUP)),
+            ];
+            base.special
+                .extend([36, 37].map(|length| ("MemberId", Value::Text("m".repeat(length)))));
         }
         "ShareGroupDescribe" => {
             base.before = Before::ShareMember;
             base.fields = vec![("GroupIds", names(&[group]))];
-            base.others = vec![("a classic group", vec![("GroupIds", names(&[STANDING_GROUP, ""]))])];
+            base.others = vec![(
+                "a classic group",
+                vec![("GroupIds", names(&[STANDING_GROUP, ""]))],
+            )];
         }
         "ShareFetch" | "ShareAcknowledge" => {
             const TYPES: &str = "Topics.Partitions.AcknowledgementBatches.AcknowledgeTypes";
@@ -64,13 +81,21 @@ pub(crate) fn extend_base(name: &str, group: &str, base: &mut Base) {
                 ("MaxRecords", int(500)),
                 ("BatchSize", int(500)),
                 ("ForgottenTopicsData", Value::Array(Vec::new())),
-                ("Topics.Partitions.AcknowledgementBatches.LastOffset", int(2)),
+                (
+                    "Topics.Partitions.AcknowledgementBatches.LastOffset",
+                    int(2),
+                ),
                 (TYPES, numbers(&[ACCEPT])),
             ]);
             let types: [&[i64]; 6] = [&[0], &[REJECT], &[RENEW], &[5], &[-1], &[ACCEPT, REJECT, 0]];
             base.special = types.map(|types| (TYPES, numbers(types))).to_vec();
-            let mut renewal = vec![("IsRenewAck", Value::Bool(true)), (TYPES, numbers(&[RENEW]))];
-            renewal.extend(["MaxWaitMs", "MinBytes", "MaxBytes", "MaxRecords"].map(|limit| (limit, int(0))));
+            let mut renewal = vec![
+                ("IsRenewAck", Value::Bool(true)),
+                (TYPES, numbers(&[RENEW])),
+            ];
+            renewal.extend(
+                ["MaxWaitMs", "MinBytes", "MaxBytes", "MaxRecords"].map(|limit| (limit, int(0))),
+            );
             base.others = vec![("a renewal", renewal)];
         }
         "DescribeShareGroupOffsets" => {
@@ -80,7 +105,10 @@ pub(crate) fn extend_base(name: &str, group: &str, base: &mut Base) {
         }
         "AlterShareGroupOffsets" | "DeleteShareGroupOffsets" => {
             base.before = Before::ShareOffsets;
-            base.special = vec![("GroupId", Value::text(STANDING_GROUP)), ("Topics.TopicName", Value::text("empty"))];
+            base.special = vec![
+                ("GroupId", Value::text(STANDING_GROUP)),
+                ("Topics.TopicName", Value::text("empty")),
+            ];
         }
         _ if is_api(name) => {
             base.before = Before::ShareState;
@@ -100,9 +128,19 @@ pub(crate) fn extend_base(name: &str, group: &str, base: &mut Base) {
 
 /// Creates the group if necessary, and sets its start offset in partition 0 of a topic.
 pub(crate) fn alter_offset(group: &str, topic: &str, offset: i64) -> Step {
-    let partitions = one(vec![("PartitionIndex", Value::Int(0)), ("StartOffset", Value::Int(offset))]);
-    let topics = one(vec![("TopicName", Value::text(topic)), ("Partitions", partitions)]);
-    Step::new(91, 0, Value::of(vec![("GroupId", Value::text(group)), ("Topics", topics)]))
+    let partitions = one(vec![
+        ("PartitionIndex", Value::Int(0)),
+        ("StartOffset", Value::Int(offset)),
+    ]);
+    let topics = one(vec![
+        ("TopicName", Value::text(topic)),
+        ("Partitions", partitions),
+    ]);
+    Step::new(
+        91,
+        0,
+        Value::of(vec![("GroupId", Value::text(group)), ("Topics", topics)]),
+    )
 }
 
 fn heartbeat(group: &str, member: &str, epoch: i64, topic: Option<&str>) -> Step {
@@ -110,34 +148,72 @@ fn heartbeat(group: &str, member: &str, epoch: i64, topic: Option<&str>) -> Step
         ("GroupId", Value::text(group)),
         ("MemberId", Value::text(member)),
         ("MemberEpoch", Value::Int(epoch)),
-        ("SubscribedTopicNames", topic.map_or(Value::Null, |topic| names(&[topic]))),
+        (
+            "SubscribedTopicNames",
+            topic.map_or(Value::Null, |topic| names(&[topic])),
+        ),
     ];
     Step::new(76, 1, Value::of(request))
 }
 
 /// The member `first` joins a group whose only partition is initialized, so that both brokers assign it at once.
 pub(crate) fn member(group: &str) -> Vec<Step> {
-    vec![alter_offset(group, "compacted", 0), heartbeat(group, MEMBER, 0, Some("compacted"))]
+    vec![
+        alter_offset(group, "compacted", 0),
+        heartbeat(group, MEMBER, 0, Some("compacted")),
+    ]
 }
 
 /// The member `first` opens a session, and acquires the first batch of `plain`.
 pub(crate) fn session(group: &str) -> Vec<Step> {
-    let worker = Worker { group, member: MEMBER };
-    vec![alter_offset(group, "plain", 0), with(worker.fetch(0, PATIENT_MS), vec![("MaxRecords", Value::Int(3))])]
+    let worker = Worker {
+        group,
+        member: MEMBER,
+    };
+    vec![
+        alter_offset(group, "plain", 0),
+        with(
+            worker.fetch(0, PATIENT_MS),
+            vec![("MaxRecords", Value::Int(3))],
+        ),
+    ]
 }
 
 /// A request to the share coordinator about partition 0 of `plain`, in epoch 1 of the state and of the leader.
 fn state_request(key: i16, version: i16, group: &str, mut partition: Vec<(&str, Value)>) -> Step {
-    partition.extend([("StateEpoch", Value::Int(1)), ("LeaderEpoch", Value::Int(1))]);
-    Step::new(key, version, Value::of(vec![("GroupId", Value::text(group)), ("Topics", topics(partition))]))
+    partition.extend([
+        ("StateEpoch", Value::Int(1)),
+        ("LeaderEpoch", Value::Int(1)),
+    ]);
+    Step::new(
+        key,
+        version,
+        Value::of(vec![
+            ("GroupId", Value::text(group)),
+            ("Topics", topics(partition)),
+        ]),
+    )
 }
 
 /// Gives partition 0 of `plain` a state with acknowledged records.
 pub(crate) fn state(group: &str) -> Vec<Step> {
-    let batch = [("FirstOffset", 1), ("LastOffset", 3), ("DeliveryState", 2), ("DeliveryCount", 1)];
-    let batches = one(batch.map(|(name, value)| (name, Value::Int(value))).to_vec());
-    let written = vec![("DeliveryCompleteCount", Value::Int(3)), ("StateBatches", batches)];
-    vec![state_request(83, 0, group, Vec::new()), state_request(85, 1, group, written)]
+    let batch = [
+        ("FirstOffset", 1),
+        ("LastOffset", 3),
+        ("DeliveryState", 2),
+        ("DeliveryCount", 1),
+    ];
+    let batches = one(batch
+        .map(|(name, value)| (name, Value::Int(value)))
+        .to_vec());
+    let written = vec![
+        ("DeliveryCompleteCount", Value::Int(3)),
+        ("StateBatches", batches),
+    ];
+    vec![
+        state_request(83, 0, group, Vec::new()),
+        state_request(85, 1, group, written),
+    ]
 }
 
 fn describe(group: &str) -> Step {
@@ -145,7 +221,10 @@ fn describe(group: &str) -> Step {
 }
 
 fn offsets(group: &str) -> Step {
-    let groups = one(vec![("GroupId", Value::text(group)), ("Topics", Value::Null)]);
+    let groups = one(vec![
+        ("GroupId", Value::text(group)),
+        ("Topics", Value::Null),
+    ]);
     Step::new(90, 1, Value::of(vec![("Groups", groups)])).until_equal()
 }
 
@@ -153,11 +232,17 @@ fn offsets(group: &str) -> Step {
 pub(crate) fn look_after(name: &str, group: &str) -> Vec<Step> {
     match name {
         "ShareGroupHeartbeat" => vec![describe(group)],
-        "ShareFetch" | "ShareAcknowledge" | "AlterShareGroupOffsets" | "DeleteShareGroupOffsets" => {
+        "ShareFetch"
+        | "ShareAcknowledge"
+        | "AlterShareGroupOffsets"
+        | "DeleteShareGroupOffsets" => {
             vec![offsets(group)]
         }
         _ if name.ends_with("ShareGroupState") => {
-            vec![state_request(87, 1, group, Vec::new()), state_request(84, 0, group, Vec::new())]
+            vec![
+                state_request(87, 1, group, Vec::new()),
+                state_request(84, 0, group, Vec::new()),
+            ]
         }
         _ => Vec::new(),
     }
@@ -182,8 +267,15 @@ impl Worker<'_> {
     }
 
     fn fetch(self, epoch: i64, wait_ms: i64) -> Step {
-        let limits = [("MaxWaitMs", wait_ms), ("MinBytes", 1), ("MaxRecords", 500), ("BatchSize", 500)];
-        let limits = limits.map(|(name, value)| (name, Value::Int(value))).to_vec();
+        let limits = [
+            ("MaxWaitMs", wait_ms),
+            ("MinBytes", 1),
+            ("MaxRecords", 500),
+            ("BatchSize", 500),
+        ];
+        let limits = limits
+            .map(|(name, value)| (name, Value::Int(value)))
+            .to_vec();
         with(self.request(78, epoch, Value::Array(Vec::new())), limits)
     }
 
@@ -193,7 +285,10 @@ impl Worker<'_> {
             ("LastOffset", Value::Int(last)),
             ("AcknowledgeTypes", numbers(types)),
         ];
-        with(self.request(79, epoch, one(batch)), vec![("IsRenewAck", Value::Bool(types.contains(&RENEW)))])
+        with(
+            self.request(79, epoch, one(batch)),
+            vec![("IsRenewAck", Value::Bool(types.contains(&RENEW)))],
+        )
     }
 }
 
@@ -209,7 +304,11 @@ pub(crate) fn sequences(run: usize) -> Vec<Case> {
 }
 
 fn other_protocol(group: &str) -> Case {
-    let steps = vec![alter_offset(group, "plain", 0), corpus::commit(group), corpus::join(group, 9)];
+    let steps = vec![
+        alter_offset(group, "plain", 0),
+        corpus::commit(group),
+        corpus::join(group, 9),
+    ];
     case("share group: requests of consumers", None, steps)
 }
 
@@ -250,12 +349,19 @@ fn deliveries(group: &str) -> Case {
             offsets(group),
         ]);
     }
-    case("share group: records are released again and again", None, steps)
+    case(
+        "share group: records are released again and again",
+        None,
+        steps,
+    )
 }
 
 fn two_workers(group: &str) -> Case {
     let (a, b) = (Worker { group, member: "a" }, Worker { group, member: "b" });
-    let limited = vec![("ShareAcquireMode", Value::Int(1)), ("MaxRecords", Value::Int(2))];
+    let limited = vec![
+        ("ShareAcquireMode", Value::Int(1)),
+        ("MaxRecords", Value::Int(2)),
+    ];
     let steps = vec![
         alter_offset(group, "plain", 1),
         a.acknowledge(1, (1, 1), &[ACCEPT]),

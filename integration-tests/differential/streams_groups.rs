@@ -9,8 +9,16 @@ use crate::value::Value;
 const MEMBER: &str = "first";
 const TASKS: [&str; 3] = ["ActiveTasks", "StandbyTasks", "WarmupTasks"];
 /// The fields that a member leaves out if they have not changed.
-const OPTIONAL: [&str; 8] =
-    ["InstanceId", "RackId", "Topology", "ProcessId", "UserEndpoint", "ClientTags", "TaskOffsets", "TaskEndOffsets"];
+const OPTIONAL: [&str; 8] = [
+    "InstanceId",
+    "RackId",
+    "Topology",
+    "ProcessId",
+    "UserEndpoint",
+    "ClientTags",
+    "TaskOffsets",
+    "TaskEndOffsets",
+];
 
 /// Whether an API belongs to streams groups.
 pub(crate) fn is_api(name: &str) -> bool {
@@ -30,7 +38,10 @@ fn names(names: &[&str]) -> Value {
 }
 
 fn internal_topic(name: &str, partitions: i64) -> Value {
-    one(vec![("Name", Value::text(name)), ("Partitions", Value::Int(partitions))])
+    one(vec![
+        ("Name", Value::text(name)),
+        ("Partitions", Value::Int(partitions)),
+    ])
 }
 
 /// Fills in the starting point of an API, if it belongs to streams groups.
@@ -68,20 +79,30 @@ pub(crate) fn extend_base(name: &str, group: &str, base: &mut Base) {
             ];
             base.special.extend(TASKS.map(|role| (role, tasks(&[0]))));
             // Only here, because Kafka fails if a member has an endpoint and its topics are not ready.
-            let endpoint = Value::of(vec![("Host", Value::text("host")), ("Port", Value::Int(8080))]);
+            let endpoint = Value::of(vec![
+                ("Host", Value::text("host")),
+                ("Port", Value::Int(8080)),
+            ]);
             base.others = vec![("with an endpoint", vec![("UserEndpoint", endpoint)])];
             // A broker would fence the member of a short timeout at a time of its own.
             base.fixed = vec!["RebalanceTimeoutMs"];
         }
         "StreamsGroupDescribe" => {
             base.before = Before::StreamsMember;
-            base.others = vec![("a classic group", vec![("GroupIds", names(&[STANDING_GROUP, ""]))])];
+            base.others = vec![(
+                "a classic group",
+                vec![("GroupIds", names(&[STANDING_GROUP, ""]))],
+            )];
         }
         "StreamsGroupTopologyDescriptionUpdate" => {
             base.before = Before::StreamsMember;
-            base.fields = vec![("GroupId", Value::text(group)), ("MemberId", Value::text(MEMBER))];
+            base.fields = vec![
+                ("GroupId", Value::text(group)),
+                ("MemberId", Value::text(MEMBER)),
+            ];
             base.fixed = vec!["TopologyDescription"];
-            base.fields.push(("TopologyDescription", Value::Struct(Vec::new())));
+            base.fields
+                .push(("TopologyDescription", Value::Struct(Vec::new())));
         }
         _ => {}
     }
@@ -90,7 +111,14 @@ pub(crate) fn extend_base(name: &str, group: &str, base: &mut Base) {
 /// Tasks of the only subtopology.
 fn tasks(partitions: &[i64]) -> Value {
     let numbers = Value::Array(partitions.iter().copied().map(Value::Int).collect());
-    if partitions.is_empty() { none() } else { one(vec![("SubtopologyId", Value::text("0")), ("Partitions", numbers)]) }
+    if partitions.is_empty() {
+        none()
+    } else {
+        one(vec![
+            ("SubtopologyId", Value::text("0")),
+            ("Partitions", numbers),
+        ])
+    }
 }
 
 /// `active` are the tasks that the member has, if it reports them.
@@ -102,18 +130,29 @@ fn heartbeat(group: &str, member: &str, epoch: i64, active: Option<&[i64]>) -> S
         ("RebalanceTimeoutMs", Value::Int(-1)),
         ("ActiveTasks", active.map_or(Value::Null, tasks)),
     ];
-    request.extend(["StandbyTasks", "WarmupTasks"].map(|role| (role, active.map_or(Value::Null, |_| none()))));
+    request.extend(
+        ["StandbyTasks", "WarmupTasks"].map(|role| (role, active.map_or(Value::Null, |_| none()))),
+    );
     request.extend(OPTIONAL.map(|field| (field, Value::Null)));
     Step::new(88, 1, Value::of(request))
 }
 
 /// Joins with a topology that reads `topic`.
 fn join(group: &str, member: &str, topic: &str, topology_epoch: i64) -> Step {
-    let subtopologies = one(vec![("SubtopologyId", Value::text("0")), ("SourceTopics", names(&[topic]))]);
+    let subtopologies = one(vec![
+        ("SubtopologyId", Value::text("0")),
+        ("SourceTopics", names(&[topic])),
+    ]);
     let details = vec![
         ("RebalanceTimeoutMs", Value::Int(3_600_000)),
         ("ProcessId", Value::text(&format!("process of {member}"))),
-        ("Topology", Value::of(vec![("Epoch", Value::Int(topology_epoch)), ("Subtopologies", subtopologies)])),
+        (
+            "Topology",
+            Value::of(vec![
+                ("Epoch", Value::Int(topology_epoch)),
+                ("Subtopologies", subtopologies),
+            ]),
+        ),
     ];
     with(heartbeat(group, member, 0, Some(&[])), details)
 }
@@ -131,16 +170,28 @@ pub(crate) fn describe(group: &str) -> Step {
 pub(crate) fn sequences(run: usize) -> Vec<Case> {
     let watched = |name: &str, steps: fn(&str) -> Vec<Step>| {
         let group = format!("seq-streams-{run}-{}", name.replace(' ', "-"));
-        let steps = steps(&group).into_iter().flat_map(|step| [step, describe(&group)]);
+        let steps = steps(&group)
+            .into_iter()
+            .flat_map(|step| [step, describe(&group)]);
         case(&format!("streams group: {name}"), None, steps.collect())
     };
-    vec![watched("members", members), watched("static members", static_members), watched("topologies", topologies)]
+    vec![
+        watched("members", members),
+        watched("static members", static_members),
+        watched("topologies", topologies),
+    ]
 }
 
 fn members(group: &str) -> Vec<Step> {
     let commit = |member: &str, epoch| {
-        let sender = vec![("MemberId", Value::text(member)), ("GenerationIdOrMemberEpoch", Value::Int(epoch))];
-        Step { version: 9, ..with(corpus::commit(group), sender) }
+        let sender = vec![
+            ("MemberId", Value::text(member)),
+            ("GenerationIdOrMemberEpoch", Value::Int(epoch)),
+        ];
+        Step {
+            version: 9,
+            ..with(corpus::commit(group), sender)
+        }
     };
     vec![
         join(group, "a", "compacted", 0),
@@ -154,7 +205,10 @@ fn members(group: &str) -> Vec<Step> {
         commit("nobody", 3),
         offsets(group),
         delete_group(group),
-        with(heartbeat(group, "a", -1, None), vec![("ShutdownApplication", Value::Bool(true))]),
+        with(
+            heartbeat(group, "a", -1, None),
+            vec![("ShutdownApplication", Value::Bool(true))],
+        ),
         heartbeat(group, "b", 3, None),
         heartbeat(group, "b", -1, None),
         commit("", -1),

@@ -41,13 +41,21 @@ impl Value {
 
     /// Creates a structure from the names and values of its fields.
     pub(crate) fn of(fields: Vec<(&str, Value)>) -> Self {
-        Self::Struct(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
+        Self::Struct(
+            fields
+                .into_iter()
+                .map(|(name, value)| (name.to_owned(), value))
+                .collect(),
+        )
     }
 
     /// A field of a structure.
     pub(crate) fn field(&self, name: &str) -> Option<&Self> {
         match self {
-            Self::Struct(fields) => fields.iter().find(|(own, _)| own == name).map(|(_, value)| value),
+            Self::Struct(fields) => fields
+                .iter()
+                .find(|(own, _)| own == name)
+                .map(|(_, value)| value),
             _ => None,
         }
     }
@@ -71,11 +79,17 @@ impl Value {
         let mut value = &mut copy;
         for name in path.split('.') {
             while let Self::Array(elements) = value {
-                let Some(first) = elements.first_mut() else { return copy };
+                let Some(first) = elements.first_mut() else {
+                    return copy;
+                };
                 value = first;
             }
-            let Self::Struct(fields) = value else { return copy };
-            let Some((_, field)) = fields.iter_mut().find(|(own, _)| own == name) else { return copy };
+            let Self::Struct(fields) = value else {
+                return copy;
+            };
+            let Some((_, field)) = fields.iter_mut().find(|(own, _)| own == name) else {
+                return copy;
+            };
             value = field;
         }
         *value = change(value);
@@ -95,7 +109,9 @@ impl fmt::Display for Value {
                 write!(f, "{start:?}... ({} bytes)", text.len())
             }
             Self::Text(text) => write!(f, "{text:?}"),
-            Self::Bytes(bytes) if bytes.len() > 32 => write!(f, "({} bytes, sum {})", bytes.len(), sum(bytes)),
+            Self::Bytes(bytes) if bytes.len() > 32 => {
+                write!(f, "({} bytes, sum {})", bytes.len(), sum(bytes))
+            }
             Self::Bytes(bytes) => {
                 f.write_str("0x")?;
                 bytes.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
@@ -116,14 +132,18 @@ impl fmt::Display for Value {
                 f.write_str("}")
             }
             Self::Symbol(name) => write!(f, "<{name}>"),
-            Self::Produced { producer, batch, .. } => write!(f, "<{producer}> from {}", batch.base_sequence),
+            Self::Produced {
+                producer, batch, ..
+            } => write!(f, "<{producer}> from {}", batch.base_sequence),
         }
     }
 }
 
 /// A checksum that distinguishes long byte strings in the report.
 fn sum(bytes: &[u8]) -> u32 {
-    bytes.iter().fold(0, |sum: u32, byte| sum.rotate_left(5) ^ u32::from(*byte))
+    bytes
+        .iter()
+        .fold(0, |sum: u32, byte| sum.rotate_left(5) ^ u32::from(*byte))
 }
 
 /// The value of a field that is not set.
@@ -161,7 +181,12 @@ pub(crate) fn encode(
     version: i16,
     resolve: &dyn Fn(&str) -> Option<Value>,
 ) -> Result<Vec<u8>> {
-    let mut encoder = Encoder { version, flexible: message.flexible.contains(version), resolve, bytes: Vec::new() };
+    let mut encoder = Encoder {
+        version,
+        flexible: message.flexible.contains(version),
+        resolve,
+        bytes: Vec::new(),
+    };
     encoder.structure(&message.fields, value)?;
     Ok(encoder.bytes)
 }
@@ -177,12 +202,17 @@ impl Encoder<'_> {
     fn structure(&mut self, fields: &[Field], value: &Value) -> Result<()> {
         let version = self.version;
         let mut tagged = Vec::new();
-        for field in fields.iter().filter(|field| field.versions.contains(version)) {
+        for field in fields
+            .iter()
+            .filter(|field| field.versions.contains(version))
+        {
             let given = value.field(&field.name);
             match field.tag_in(self.version) {
                 Some(tag) => tagged.extend(given.map(|value| (tag, field, value))),
                 None => {
-                    let value = given.cloned().unwrap_or_else(|| default(field, self.version));
+                    let value = given
+                        .cloned()
+                        .unwrap_or_else(|| default(field, self.version));
                     self.value(&field.kind, &value, field.nullable.contains(self.version))
                         .with_context(|| field.path.clone())?;
                 }
@@ -192,10 +222,16 @@ impl Encoder<'_> {
             self.unsigned(u64::try_from(tagged.len())?);
             tagged.sort_by_key(|(tag, ..)| *tag);
             for (tag, field, value) in tagged {
-                let mut inner =
-                    Encoder { version: self.version, flexible: true, resolve: self.resolve, bytes: Vec::new() };
+                let mut inner = Encoder {
+                    version: self.version,
+                    flexible: true,
+                    resolve: self.resolve,
+                    bytes: Vec::new(),
+                };
                 let nullable = field.nullable.contains(self.version);
-                inner.value(&field.kind, value, nullable).with_context(|| field.path.clone())?;
+                inner
+                    .value(&field.kind, value, nullable)
+                    .with_context(|| field.path.clone())?;
                 self.unsigned(u64::from(tag));
                 self.unsigned(u64::try_from(inner.bytes.len())?);
                 self.bytes.extend(inner.bytes);
@@ -206,21 +242,34 @@ impl Encoder<'_> {
 
     fn value(&mut self, kind: &Type, value: &Value, nullable: bool) -> Result<()> {
         if let Value::Symbol(name) = value {
-            let resolved = (self.resolve)(name).with_context(|| format!("unknown symbol <{name}>"))?;
+            let resolved =
+                (self.resolve)(name).with_context(|| format!("unknown symbol <{name}>"))?;
             return self.value(kind, &resolved, nullable);
         }
-        if let Value::Produced { producer, epoch, batch } = value {
+        if let Value::Produced {
+            producer,
+            epoch,
+            batch,
+        } = value
+        {
             let number = |symbol: &str| match (self.resolve)(symbol) {
                 Some(Value::Int(number)) => Ok(number),
                 _ => bail!("<{symbol}> is no number"),
             };
             let (producer_id, producer_epoch) = (number(producer)?, i16::try_from(number(epoch)?)?);
-            let bytes = Batch { producer_id, producer_epoch, ..(**batch).clone() }.bytes();
+            let bytes = Batch {
+                producer_id,
+                producer_epoch,
+                ..(**batch).clone()
+            }
+            .bytes();
             return self.value(kind, &Value::Bytes(bytes), nullable);
         }
         match (kind, value) {
             (Type::Bool, Value::Bool(value)) => self.bytes.push(u8::from(*value)),
-            (Type::Int(size), Value::Int(value)) => self.bytes.extend(&value.to_be_bytes()[8 - size..]),
+            (Type::Int(size), Value::Int(value)) => {
+                self.bytes.extend(&value.to_be_bytes()[8 - size..])
+            }
             (Type::Uint16, Value::Int(value)) => self.bytes.extend(&value.to_be_bytes()[6..]),
             (Type::Float64, Value::Float(value)) => self.bytes.extend(value.to_be_bytes()),
             (Type::Uuid, Value::Uuid(value)) => self.bytes.extend(value),
@@ -236,7 +285,9 @@ impl Encoder<'_> {
             (Type::Bytes | Type::Records | Type::Array(_), Value::Null) => self.length(None, 4)?,
             (Type::Array(element), Value::Array(elements)) => {
                 self.length(Some(elements.len()), 4)?;
-                elements.iter().try_for_each(|value| self.value(element, value, false))?;
+                elements
+                    .iter()
+                    .try_for_each(|value| self.value(element, value, false))?;
             }
             // A nullable structure is preceded by a byte.
             (Type::Struct(_), Value::Null) if nullable => self.bytes.push(0xff),
@@ -263,7 +314,8 @@ impl Encoder<'_> {
 
     fn unsigned(&mut self, mut value: u64) {
         while value >= 0x80 {
-            self.bytes.push(u8::try_from(value & 0x7f).unwrap_or(0) | 0x80);
+            self.bytes
+                .push(u8::try_from(value & 0x7f).unwrap_or(0) | 0x80);
             value >>= 7;
         }
         self.bytes.push(u8::try_from(value).unwrap_or(0));
@@ -275,9 +327,17 @@ impl Encoder<'_> {
 /// # Errors
 /// The bytes are not a valid message.
 pub(crate) fn decode(message: &Message, bytes: &[u8], version: i16) -> Result<Value> {
-    let mut decoder = Decoder { version, flexible: message.flexible.contains(version), rest: bytes };
+    let mut decoder = Decoder {
+        version,
+        flexible: message.flexible.contains(version),
+        rest: bytes,
+    };
     let value = decoder.structure(&message.fields)?;
-    ensure!(decoder.rest.is_empty(), "{} bytes are left over", decoder.rest.len());
+    ensure!(
+        decoder.rest.is_empty(),
+        "{} bytes are left over",
+        decoder.rest.len()
+    );
     Ok(value)
 }
 
@@ -289,15 +349,24 @@ struct Decoder<'a> {
 
 impl<'a> Decoder<'a> {
     fn take(&mut self, count: usize) -> Result<&'a [u8]> {
-        let (taken, rest) = self.rest.split_at_checked(count).context("the message is truncated")?;
+        let (taken, rest) = self
+            .rest
+            .split_at_checked(count)
+            .context("the message is truncated")?;
         self.rest = rest;
         Ok(taken)
     }
 
     fn integer(&mut self, size: usize) -> Result<i64> {
         let bytes = self.take(size)?;
-        let start = if bytes.first().is_some_and(|byte| byte & 0x80 != 0) { -1 } else { 0 };
-        Ok(bytes.iter().fold(start, |value: i64, byte| (value << 8) | i64::from(*byte)))
+        let start = if bytes.first().is_some_and(|byte| byte & 0x80 != 0) {
+            -1
+        } else {
+            0
+        };
+        Ok(bytes
+            .iter()
+            .fold(start, |value: i64, byte| (value << 8) | i64::from(*byte)))
     }
 
     fn unsigned(&mut self) -> Result<u64> {
@@ -326,7 +395,10 @@ impl<'a> Decoder<'a> {
     fn structure(&mut self, fields: &[Field]) -> Result<Value> {
         let version = self.version;
         let mut values = Vec::new();
-        for field in fields.iter().filter(|field| field.versions.contains(version)) {
+        for field in fields
+            .iter()
+            .filter(|field| field.versions.contains(version))
+        {
             let value = match field.tag_in(self.version) {
                 Some(_) => default(field, self.version),
                 None => self
@@ -340,12 +412,25 @@ impl<'a> Decoder<'a> {
                 let tag = u32::try_from(self.unsigned()?)?;
                 let size = usize::try_from(self.unsigned()?)?;
                 let bytes = self.take(size)?;
-                let known = fields.iter().find(|field| field.tag_in(self.version) == Some(tag));
+                let known = fields
+                    .iter()
+                    .find(|field| field.tag_in(self.version) == Some(tag));
                 let field = known.with_context(|| format!("unknown tagged field {tag}"))?;
-                let mut inner = Decoder { version: self.version, flexible: true, rest: bytes };
+                let mut inner = Decoder {
+                    version: self.version,
+                    flexible: true,
+                    rest: bytes,
+                };
                 let value = inner.value(&field.kind, field.nullable.contains(self.version))?;
-                ensure!(inner.rest.is_empty(), "bytes are left over in {}", field.path);
-                values.iter_mut().filter(|(name, _)| *name == field.name).for_each(|(_, slot)| *slot = value.clone());
+                ensure!(
+                    inner.rest.is_empty(),
+                    "bytes are left over in {}",
+                    field.path
+                );
+                values
+                    .iter_mut()
+                    .filter(|(name, _)| *name == field.name)
+                    .for_each(|(_, slot)| *slot = value.clone());
             }
         }
         Ok(Value::Struct(values))
@@ -368,8 +453,16 @@ impl<'a> Decoder<'a> {
             },
             Type::Array(element) => match self.length(4)? {
                 Some(length) => {
-                    ensure!(length <= self.rest.len(), "an array of {length} elements in {} bytes", self.rest.len());
-                    Value::Array((0..length).map(|_| self.value(element, false)).collect::<Result<_>>()?)
+                    ensure!(
+                        length <= self.rest.len(),
+                        "an array of {length} elements in {} bytes",
+                        self.rest.len()
+                    );
+                    Value::Array(
+                        (0..length)
+                            .map(|_| self.value(element, false))
+                            .collect::<Result<_>>()?,
+                    )
                 }
                 None => Value::Null,
             },

@@ -10,7 +10,9 @@ use anyhow::{Context, Result};
 use dohle_integration_tests::broker::binary;
 use dohle_integration_tests::interrupt::wait_for;
 use dohle_integration_tests::machines::{Fault, HERE, Machine, Network};
-use dohle_integration_tests::nodes::{Builder, Node, Nodes, Program, Roles, sample_settings, temporary_folder};
+use dohle_integration_tests::nodes::{
+    Builder, Node, Nodes, Program, Roles, sample_settings, temporary_folder,
+};
 use dohle_integration_tests::process::said;
 use dohle_integration_tests::secured_nodes::{admit_clients, secure};
 use dohle_integration_tests::waiting::PATIENCE;
@@ -43,7 +45,10 @@ log.cleaner.backoff.ms=500";
 pub(crate) enum Layout {
     /// So many controllers, and three brokers. `with_machines` gives each controller a network interface and a disk of
     /// its own.
-    Separate { controllers: usize, with_machines: bool },
+    Separate {
+        controllers: usize,
+        with_machines: bool,
+    },
     /// Three nodes, each of them broker and controller.
     Combined,
 }
@@ -52,7 +57,9 @@ impl fmt::Display for Layout {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Separate { controllers: 1, .. } => f.write_str("a controller, three brokers"),
-            Self::Separate { controllers, .. } => write!(f, "{controllers} controllers, three brokers"),
+            Self::Separate { controllers, .. } => {
+                write!(f, "{controllers} controllers, three brokers")
+            }
             Self::Combined => f.write_str("three nodes"),
         }
     }
@@ -73,7 +80,10 @@ impl Cluster {
     /// A node does not start. The message shows the end of its log.
     pub(crate) fn start(program: &Program, layout: Layout, settings: &Settings) -> Result<Self> {
         let (controllers, with_machines) = match layout {
-            Layout::Separate { controllers, with_machines } => (&CONTROLLERS[..controllers], with_machines),
+            Layout::Separate {
+                controllers,
+                with_machines,
+            } => (&CONTROLLERS[..controllers], with_machines),
             Layout::Combined => (&BROKERS[..], false),
         };
         let roles = |id: &i32| match (BROKERS.contains(id), controllers.contains(id)) {
@@ -82,7 +92,11 @@ impl Cluster {
             (false, _) => (Roles::Controller, "controller"),
         };
         let ids: BTreeSet<i32> = controllers.iter().chain(&BROKERS).copied().collect();
-        let mut builder = Builder::new(temporary_folder()?, program, ids.iter().map(|id| (*id, roles(id).0)));
+        let mut builder = Builder::new(
+            temporary_folder()?,
+            program,
+            ids.iter().map(|id| (*id, roles(id).0)),
+        );
         for id in &ids {
             let sample = sample_settings(roles(id).1)?;
             builder = builder.node(*id, |node| node.set(&format!("{sample}{SETTINGS}")));
@@ -110,12 +124,18 @@ impl Cluster {
         if settings.is_secured {
             admit_clients(&nodes)?;
         }
-        Ok(Self { machines, _network: network, nodes })
+        Ok(Self {
+            machines,
+            _network: network,
+            nodes,
+        })
     }
 
     /// Has nodes run another program from their next start on.
     pub(crate) fn replace_program(&mut self, program: &Program) {
-        self.nodes.iter_mut().for_each(|node| node.program = program.clone());
+        self.nodes
+            .iter_mut()
+            .for_each(|node| node.program = program.clone());
     }
 
     /// The addresses of all brokers, for clients.
@@ -127,16 +147,28 @@ impl Cluster {
     pub(crate) fn active_controller(&self) -> Option<i32> {
         let last_word = |node: &Node| {
             let lines = node.log();
-            let said = lines.iter().rev().find(|line| [ACTIVE, NOT_ACTIVE].iter().any(|text| line.contains(text)))?;
+            let said = lines
+                .iter()
+                .rev()
+                .find(|line| [ACTIVE, NOT_ACTIVE].iter().any(|text| line.contains(text)))?;
             // Lines begin with their time.
             said.contains(ACTIVE).then(|| (said.clone(), node.id))
         };
-        self.nodes.iter().filter(|node| node.is_controller()).filter_map(last_word).max().map(|(_, id)| id)
+        self.nodes
+            .iter()
+            .filter(|node| node.is_controller())
+            .filter_map(last_word)
+            .max()
+            .map(|(_, id)| id)
     }
 
     /// How often a node has become the active controller so far, according to the logs of Dohle.
     pub(crate) fn elections(&self) -> usize {
-        self.nodes.iter().flat_map(Node::whole_log).filter(|line| line.contains(ACTIVE)).count()
+        self.nodes
+            .iter()
+            .flat_map(Node::whole_log)
+            .filter(|line| line.contains(ACTIVE))
+            .count()
     }
 
     /// Lets the machine of a controller fail, or heals it.
@@ -144,8 +176,15 @@ impl Cluster {
     /// # Errors
     /// The controller has no machine of its own.
     pub(crate) fn set_fault(&self, controller: i32, fault: Fault, fails: bool) -> Result<()> {
-        let machine = self.machines.get(&controller).context("the node has no machine")?;
-        let others = self.machines.iter().filter(|(id, _)| **id != controller).map(|(_, other)| other);
+        let machine = self
+            .machines
+            .get(&controller)
+            .context("the node has no machine")?;
+        let others = self
+            .machines
+            .iter()
+            .filter(|(id, _)| **id != controller)
+            .map(|(_, other)| other);
         machine.set(fault, fails, &others.collect::<Vec<_>>())
     }
 
@@ -159,7 +198,11 @@ impl Cluster {
     /// # Errors
     /// The output, which names the problems.
     pub(crate) fn check_health(&self) -> Result<()> {
-        said(&binary()?.display().to_string(), &["status", "--bootstrap-server", &self.bootstrap()]).map(drop)
+        said(
+            &binary()?.display().to_string(),
+            &["status", "--bootstrap-server", &self.bootstrap()],
+        )
+        .map(drop)
     }
 
     /// A node's log directory.
@@ -189,7 +232,9 @@ impl Cluster {
     /// It is still running after a minute.
     pub(crate) fn wait_for_exit(&mut self, id: i32) -> Result<()> {
         let node = &mut self.nodes[id];
-        let exit = wait_for(&format!("exit of node {id}"), PATIENCE, || Ok((!node.is_running()).then_some(())));
+        let exit = wait_for(&format!("exit of node {id}"), PATIENCE, || {
+            Ok((!node.is_running()).then_some(()))
+        });
         node.kill();
         exit
     }
@@ -201,7 +246,10 @@ impl Cluster {
     pub(crate) fn write_logs(&self, folder: &Path) -> Result<()> {
         fs::create_dir_all(folder).with_context(|| format!("create {}", folder.display()))?;
         for node in self.nodes.iter() {
-            fs::write(folder.join(format!("node-{}.log", node.id)), node.whole_log().join("\n") + "\n")?;
+            fs::write(
+                folder.join(format!("node-{}.log", node.id)),
+                node.whole_log().join("\n") + "\n",
+            )?;
         }
         Ok(())
     }

@@ -33,10 +33,14 @@ impl Seen {
     /// Compares an answer with the previous one. A missing offset counts as zero.
     fn note(&mut self, group: &str, answer: impl IntoIterator<Item = (i32, i64)>) {
         for (partition, offset) in answer {
-            let before = self.offsets.insert((group.to_owned(), partition), offset).unwrap_or(0);
+            let before = self
+                .offsets
+                .insert((group.to_owned(), partition), offset)
+                .unwrap_or(0);
             if offset < before {
-                self.falls
-                    .push(format!("{group}: the committed offset of partition {partition}: {before} -> {offset}"));
+                self.falls.push(format!(
+                    "{group}: the committed offset of partition {partition}: {before} -> {offset}"
+                ));
             }
         }
         *self.answers.entry(group.to_owned()).or_default() += 1;
@@ -57,12 +61,20 @@ impl Commits {
     /// # Errors
     /// A client refuses its configuration.
     pub(crate) fn watch(target: &Target, libraries: &[Library]) -> Result<Self> {
-        let (seen, to_end) = (Arc::<Mutex<Seen>>::default(), Arc::new(AtomicBool::new(false)));
-        let groups: Vec<String> = libraries.iter().map(|library| target.group(*library)).collect();
+        let (seen, to_end) = (
+            Arc::<Mutex<Seen>>::default(),
+            Arc::new(AtomicBool::new(false)),
+        );
+        let groups: Vec<String> = libraries
+            .iter()
+            .map(|library| target.group(*library))
+            .collect();
         let mut threads = Vec::new();
         for group in groups.clone() {
             let mut settings = ClientConfig::new();
-            settings.set("bootstrap.servers", &target.bootstrap).set("group.id", &group);
+            settings
+                .set("bootstrap.servers", &target.bootstrap)
+                .set("group.id", &group);
             settings.set("reconnect.backoff.max.ms", "200");
             let client: BaseConsumer = settings.create().context("client")?;
             let mut list = TopicPartitionList::new();
@@ -73,13 +85,20 @@ impl Commits {
             threads.push(std::thread::spawn(move || {
                 while !to_end.load(Ordering::Relaxed) {
                     if let Some(answer) = committed(&client, &list) {
-                        seen.lock().unwrap_or_else(PoisonError::into_inner).note(&group, answer);
+                        seen.lock()
+                            .unwrap_or_else(PoisonError::into_inner)
+                            .note(&group, answer);
                     }
                     std::thread::sleep(BETWEEN);
                 }
             }));
         }
-        Ok(Self { seen, groups, to_end, threads })
+        Ok(Self {
+            seen,
+            groups,
+            to_end,
+            threads,
+        })
     }
 
     /// Waits until the offsets of all groups were queried again, and returns where they have gone back since the last
@@ -93,7 +112,9 @@ impl Commits {
         wait_for("the committed offsets of all groups", limit, || {
             let seen = lock();
             // The answer to a query that is already under way may be older than this call.
-            let is_new = |group: &String| seen.answers.get(group) >= Some(&(before.get(group).unwrap_or(&0) + 2));
+            let is_new = |group: &String| {
+                seen.answers.get(group) >= Some(&(before.get(group).unwrap_or(&0) + 2))
+            };
             Ok(self.groups.iter().all(is_new).then_some(()))
         })?;
         Ok(std::mem::take(&mut lock().falls))
@@ -114,7 +135,11 @@ fn committed(client: &BaseConsumer, list: &TopicPartitionList) -> Option<Vec<(i3
     let answer = client.committed_offsets(list.clone(), ANSWER_MAX).ok()?;
     let offsets = answer.elements().into_iter().map(|entry| {
         entry.error().ok()?;
-        let offset = if let Offset::Offset(offset) = entry.offset() { offset } else { 0 };
+        let offset = if let Offset::Offset(offset) = entry.offset() {
+            offset
+        } else {
+            0
+        };
         Some((entry.partition(), offset))
     });
     offsets.collect()

@@ -51,19 +51,28 @@ impl Compacted {
     /// # Errors
     /// The topic cannot be created, or the library refuses the producer's settings.
     pub(crate) fn start(target: &Target) -> Result<Self> {
-        let configs =
-            [("cleanup.policy", "compact"), ("segment.bytes", SEGMENT_BYTES), ("min.cleanable.dirty.ratio", "0.01")];
+        let configs = [
+            ("cleanup.policy", "compact"),
+            ("segment.bytes", SEGMENT_BYTES),
+            ("min.cleanable.dirty.ratio", "0.01"),
+        ];
         let replicas = i32::try_from(BROKERS.len())?;
         Observer::new(&target.bootstrap)?.create_replicated_topic(TOPIC, 1, replicas, &configs)?;
         let mut settings = ClientConfig::new();
-        settings.set("bootstrap.servers", &target.bootstrap).set("enable.idempotence", "true");
-        let producer: ThreadedProducer<DefaultProducerContext> = settings.create().context("producer")?;
+        settings
+            .set("bootstrap.servers", &target.bootstrap)
+            .set("enable.idempotence", "true");
+        let producer: ThreadedProducer<DefaultProducerContext> =
+            settings.create().context("producer")?;
         let told = Arc::<Told>::default();
         let thread = {
             let told = Arc::clone(&told);
             std::thread::spawn(move || produce(&producer, &told))
         };
-        Ok(Self { told, thread: Some(thread) })
+        Ok(Self {
+            told,
+            thread: Some(thread),
+        })
     }
 
     /// Stops the producer, and waits until the replicas agree on the latest record of each key. Returns the difference
@@ -79,9 +88,14 @@ impl Compacted {
         let sent = self.told.sent.load(Ordering::SeqCst);
         let mut problem = None;
         let equal = wait_for("equal latest records", COPIED_WITHIN, || {
-            let folders = BROKERS.iter().map(|broker| cluster.data(*broker).join(format!("{TOPIC}-0")));
+            let folders = BROKERS
+                .iter()
+                .map(|broker| cluster.data(*broker).join(format!("{TOPIC}-0")));
             // A replica that is being compacted is read again.
-            problem = match folders.map(|folder| latest(&folder)).collect::<Result<Vec<Latest>>>() {
+            problem = match folders
+                .map(|folder| latest(&folder))
+                .collect::<Result<Vec<Latest>>>()
+            {
                 Ok(replicas) => difference(&replicas, sent),
                 Err(error) => Some(format!("{error:#}")),
             };
@@ -109,14 +123,20 @@ fn produce(producer: &ThreadedProducer<DefaultProducerContext>, told: &Told) {
         if told.to_rest.load(Ordering::SeqCst) {
             // Fails while records are unanswered.
             let is_done = producer.flush(POLL).is_ok();
-            told.is_resting.store(is_done && told.to_rest.load(Ordering::SeqCst), Ordering::SeqCst);
+            told.is_resting.store(
+                is_done && told.to_rest.load(Ordering::SeqCst),
+                Ordering::SeqCst,
+            );
             std::thread::sleep(POLL);
             continue;
         }
         let number = told.sent.load(Ordering::SeqCst);
         let (key, value) = ((number % KEYS).to_string(), format!("{number} {filling}"));
         // The queue is full while the partition has no leader.
-        if producer.send(BaseRecord::to(TOPIC).partition(0).key(&key).payload(&value)).is_ok() {
+        if producer
+            .send(BaseRecord::to(TOPIC).partition(0).key(&key).payload(&value))
+            .is_ok()
+        {
             told.sent.store(number + 1, Ordering::SeqCst);
         }
         std::thread::sleep(BETWEEN_RECORDS);
@@ -143,14 +163,20 @@ fn difference(replicas: &[Latest], sent: u64) -> Option<String> {
 /// Reads all segments of a replica.
 fn latest(folder: &Path) -> Result<Latest> {
     let mut segments: Vec<_> = std::fs::read_dir(folder)
-        .and_then(|entries| entries.map(|entry| entry.map(|entry| entry.path())).collect::<Result<_, _>>())
+        .and_then(|entries| {
+            entries
+                .map(|entry| entry.map(|entry| entry.path()))
+                .collect::<Result<_, _>>()
+        })
         .with_context(|| format!("list {}", folder.display()))?;
     segments.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
     segments.sort();
     let mut latest = Latest::new();
     for segment in segments {
-        let bytes = std::fs::read(&segment).with_context(|| format!("read {}", segment.display()))?;
-        read_batches(&bytes, &mut latest).with_context(|| format!("a record in {}", segment.display()))?;
+        let bytes =
+            std::fs::read(&segment).with_context(|| format!("read {}", segment.display()))?;
+        read_batches(&bytes, &mut latest)
+            .with_context(|| format!("a record in {}", segment.display()))?;
     }
     Ok(latest)
 }
@@ -182,7 +208,9 @@ fn read_batches(mut bytes: &[u8], latest: &mut Latest) -> Option<()> {
 }
 
 fn int(bytes: &[u8], at: usize) -> Option<i32> {
-    Some(i32::from_be_bytes(bytes.get(at..)?.first_chunk()?.to_owned()))
+    Some(i32::from_be_bytes(
+        bytes.get(at..)?.first_chunk()?.to_owned(),
+    ))
 }
 
 /// Takes a zigzag-encoded number from the front of `bytes`.
@@ -209,7 +237,12 @@ fn text<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 /// The number at the start of a key or value.
 fn number(text: &[u8]) -> Option<u64> {
-    std::str::from_utf8(text).ok()?.split(' ').next()?.parse().ok()
+    std::str::from_utf8(text)
+        .ok()?
+        .split(' ')
+        .next()?
+        .parse()
+        .ok()
 }
 
 #[cfg(test)]
@@ -219,12 +252,18 @@ mod tests {
     #[test]
     fn replicas_are_compared_with_the_last_records_sent() {
         let sent = KEYS + 2;
-        let replica: Latest =
-            (0..KEYS).map(|key| if key < 2 { KEYS + key } else { key }).map(|n| (n % KEYS, (7, n))).collect();
+        let replica: Latest = (0..KEYS)
+            .map(|key| if key < 2 { KEYS + key } else { key })
+            .map(|n| (n % KEYS, (7, n)))
+            .collect();
         assert_eq!(difference(&[replica.clone(), replica.clone()], sent), None);
         let mut other = replica.clone();
         other.insert(1, (7, 1));
-        assert!(difference(&[replica.clone(), other], sent).unwrap().contains("key 1 is"));
+        assert!(
+            difference(&[replica.clone(), other], sent)
+                .unwrap()
+                .contains("key 1 is")
+        );
         let mut moved = replica.clone();
         moved.insert(5, (8, 5));
         assert!(difference(&[replica, moved], sent).is_some());

@@ -39,10 +39,21 @@ impl Copies {
     pub(crate) fn start(target: &Target) -> Result<Self> {
         let replicas = i32::try_from(BROKERS.len())?;
         let partitions = i32::try_from(target.partitions)?;
-        Observer::new(&target.bootstrap)?.create_replicated_topic(OUTPUT, partitions, replicas, &[])?;
-        let state = TempDir::with_prefix("dohle-failover-").context("create a folder for the application's state")?;
+        Observer::new(&target.bootstrap)?.create_replicated_topic(
+            OUTPUT,
+            partitions,
+            replicas,
+            &[],
+        )?;
+        let state = TempDir::with_prefix("dohle-failover-")
+            .context("create a folder for the application's state")?;
         let process = Running::start("copier", command(target, &state)?)?;
-        Ok(Self { process, target: target.clone(), state, earlier: Vec::new() })
+        Ok(Self {
+            process,
+            target: target.clone(),
+            state,
+            earlier: Vec::new(),
+        })
     }
 
     /// Kills the application and starts it again.
@@ -64,7 +75,9 @@ impl Copies {
     /// The application has not read the topic within `limit`, or a topic cannot be read.
     pub(crate) fn difference(&self, limit: Duration) -> Result<Option<String>> {
         let observer = Observer::new(&self.target.bootstrap)?;
-        let input = observer.read(&self.target.topic, value).context("read the topic")?;
+        let input = observer
+            .read(&self.target.topic, value)
+            .context("read the topic")?;
         wait_for("the copies of all records", limit, || {
             let committed = observer.committed(GROUP, &self.target.topic)?;
             let copied: i64 = committed.values().map(|(offset, _)| offset).sum();
@@ -89,20 +102,31 @@ impl Copies {
 
     /// The application's log.
     pub(crate) fn log(&self) -> String {
-        [self.earlier.as_slice(), &self.process.errors()].concat().join("\n")
+        [self.earlier.as_slice(), &self.process.errors()]
+            .concat()
+            .join("\n")
     }
 }
 
 fn command(target: &Target, state: &TempDir) -> Result<Command> {
     let mut command = streams_copier::command()?;
-    command.args([&target.bootstrap, GROUP, &target.topic, OUTPUT, &BROKERS.len().to_string()]);
+    command.args([
+        &target.bootstrap,
+        GROUP,
+        &target.topic,
+        OUTPUT,
+        &BROKERS.len().to_string(),
+    ]);
     command.arg(state.path()).arg(STATIC_MEMBER);
     Ok(command)
 }
 
 fn value(message: &rdkafka::message::BorrowedMessage<'_>) -> Result<Value> {
     let text = message.payload().context("a record has no value")?;
-    Ok((message.partition(), String::from_utf8_lossy(text).into_owned()))
+    Ok((
+        message.partition(),
+        String::from_utf8_lossy(text).into_owned(),
+    ))
 }
 
 /// Adds to each value its number in its partition, from 1, as the application does. `values` is ordered by partition.
@@ -133,13 +157,24 @@ mod tests {
     #[test]
     fn copies_are_compared_with_their_numbers() {
         let values = |texts: &[(i32, &str)]| -> Vec<Value> {
-            texts.iter().map(|(partition, text)| (*partition, (*text).to_owned())).collect()
+            texts
+                .iter()
+                .map(|(partition, text)| (*partition, (*text).to_owned()))
+                .collect()
         };
         let expected = numbered(values(&[(0, "a"), (0, "b"), (2, "a")]));
         assert_eq!(expected, values(&[(0, "a 1"), (0, "b 2"), (2, "a 1")]));
         assert_eq!(difference(&expected, &expected), None);
-        assert!(difference(&expected, &expected[..2]).unwrap().contains("2 instead of 3, and None"));
+        assert!(
+            difference(&expected, &expected[..2])
+                .unwrap()
+                .contains("2 instead of 3, and None")
+        );
         let twice = values(&[(0, "a 1"), (0, "a 2"), (0, "b 2"), (2, "a 1")]);
-        assert!(difference(&expected, &twice).unwrap().contains("4 instead of 3"));
+        assert!(
+            difference(&expected, &twice)
+                .unwrap()
+                .contains("4 instead of 3")
+        );
     }
 }

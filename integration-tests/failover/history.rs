@@ -33,16 +33,24 @@ impl History {
     /// It cannot be built or started.
     pub(crate) fn start(target: &Target) -> Result<Self> {
         let folder = package_folder().join("failover/history");
-        let read = |name: &str| std::fs::read_to_string(folder.join(name)).with_context(|| format!("read {name}"));
+        let read = |name: &str| {
+            std::fs::read_to_string(folder.join(name)).with_context(|| format!("read {name}"))
+        };
         let sources = [read("main.go")?, read("go.mod")?, read("go.sum")?];
         let built = made_once("history", &sources.each_ref().map(String::as_str), |out| {
             let mut go = Command::new("go");
-            go.args(["build", "-mod=readonly", "-buildvcs=false", "-o"]).arg(out).arg(".").current_dir(&folder);
+            go.args(["build", "-mod=readonly", "-buildvcs=false", "-o"])
+                .arg(out)
+                .arg(".")
+                .current_dir(&folder);
             run_to_end(go)
         })?;
         let mut command = Command::new(built.join("history"));
         command.args([&target.bootstrap, &target.topic]);
-        Ok(Self { process: Running::start("the check of histories", command)?, rounds: 0 })
+        Ok(Self {
+            process: Running::start("the check of histories", command)?,
+            rounds: 0,
+        })
     }
 
     /// Starts the clients of a round.
@@ -51,7 +59,8 @@ impl History {
     /// The program has ended.
     pub(crate) fn begin(&mut self) -> Result<()> {
         self.rounds += 1;
-        self.process.write(&format!("begin history-{}\n", self.rounds))
+        self.process
+            .write(&format!("begin history-{}\n", self.rounds))
     }
 
     /// Ends the clients, and returns what is wrong with their history, if anything.
@@ -61,8 +70,11 @@ impl History {
     pub(crate) fn check(&mut self) -> Result<Option<String>> {
         self.process.write("check\n")?;
         let rounds = self.rounds;
-        let answer =
-            self.process.wait_for("the check of a history", CHECK_MAX, |lines| lines.get(rounds - 1).cloned())?;
+        let answer = self
+            .process
+            .wait_for("the check of a history", CHECK_MAX, |lines| {
+                lines.get(rounds - 1).cloned()
+            })?;
         Ok(answer.strip_prefix("illegal ").map(str::to_owned))
     }
 }

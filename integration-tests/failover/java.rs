@@ -37,10 +37,23 @@ impl Java {
     ///
     /// # Errors
     /// Its jars cannot be fetched, or it cannot be compiled or started.
-    pub(crate) fn start(target: &Target, with_transactions: bool, journal: &Arc<Journal>, log: &Path) -> Result<Self> {
+    pub(crate) fn start(
+        target: &Target,
+        with_transactions: bool,
+        journal: &Arc<Journal>,
+        log: &Path,
+    ) -> Result<Self> {
         let mut command = java(&program()?);
-        command.args(["Load", &target.bootstrap, &target.topic, &target.group(LIBRARY)]);
-        command.args([target.partitions.to_string(), target.records_per_second().to_string()]);
+        command.args([
+            "Load",
+            &target.bootstrap,
+            &target.topic,
+            &target.group(LIBRARY),
+        ]);
+        command.args([
+            target.partitions.to_string(),
+            target.records_per_second().to_string(),
+        ]);
         if with_transactions {
             command.arg(TRANSACTIONAL_ID);
         }
@@ -48,7 +61,8 @@ impl Java {
         command.stderr(File::create(log).with_context(|| format!("create {}", log.display()))?);
         let mut process = spawn(&mut command).context("start the Java client")?;
         let commands = process.stdin.take().context("standard input is piped")?;
-        let lines = BufReader::new(process.stdout.take().context("standard output is piped")?).lines();
+        let lines =
+            BufReader::new(process.stdout.take().context("standard output is piped")?).lines();
         let journal = Arc::clone(journal);
         let reader = std::thread::spawn(move || {
             for line in lines.map_while(Result::ok) {
@@ -57,7 +71,11 @@ impl Java {
                 }
             }
         });
-        Ok(Self { process, commands, reader: Some(reader) })
+        Ok(Self {
+            process,
+            commands,
+            reader: Some(reader),
+        })
     }
 
     /// Tells the producers to stop or to continue.
@@ -82,19 +100,39 @@ impl Drop for Java {
 
 /// The class path of the program.
 fn program() -> Result<[PathBuf; 2]> {
-    let pom = package_folder().join("clients").join("java").join("pom.xml");
-    let jars = jars(&format!("kafka-clients-{VERSION}"), &pom, &[format!("kafka.version={VERSION}")])?;
-    let classes = classes("failover-client", &[package_folder().join("failover").join("client")], &jars)?;
+    let pom = package_folder()
+        .join("clients")
+        .join("java")
+        .join("pom.xml");
+    let jars = jars(
+        &format!("kafka-clients-{VERSION}"),
+        &pom,
+        &[format!("kafka.version={VERSION}")],
+    )?;
+    let classes = classes(
+        "failover-client",
+        &[package_folder().join("failover").join("client")],
+        &jars,
+    )?;
     Ok([classes, jars.join("*")])
 }
 
 fn note(line: &str, journal: &Journal) -> Result<()> {
     let fields: Vec<&str> = line.split('\t').collect();
     match fields.as_slice() {
-        [event @ ("acknowledged" | "delivered"), partition, offset, value, at] => {
+        [
+            event @ ("acknowledged" | "delivered"),
+            partition,
+            offset,
+            value,
+            at,
+        ] => {
             let record = Placed::parse(partition.parse()?, offset.parse()?, value)?;
-            let (library, role) =
-                if *event == "delivered" { (LIBRARY, Role::Consumer) } else { (record.from, Role::Producer) };
+            let (library, role) = if *event == "delivered" {
+                (LIBRARY, Role::Consumer)
+            } else {
+                (record.from, Role::Producer)
+            };
             journal.passed(library, role, record, Moment(at.parse()?));
         }
         ["resting", producer] => journal.resting(Library::named(producer)?),

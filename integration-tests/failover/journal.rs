@@ -83,10 +83,21 @@ impl Placed {
         let read = || {
             let mut words = value.split(' ');
             let from = Library::named(words.next()?).ok()?;
-            let (number, sent) = (words.next()?.parse().ok()?, Moment(words.next()?.parse().ok()?));
-            Some(Self { partition, offset, from, number, sent })
+            let (number, sent) = (
+                words.next()?.parse().ok()?,
+                Moment(words.next()?.parse().ok()?),
+            );
+            Some(Self {
+                partition,
+                offset,
+                from,
+                number,
+                sent,
+            })
         };
-        read().with_context(|| format!("unknown record at offset {offset} of partition {partition}: {value:?}"))
+        read().with_context(|| {
+            format!("unknown record at offset {offset} of partition {partition}: {value:?}")
+        })
     }
 }
 
@@ -121,11 +132,18 @@ impl Journal {
     }
 
     pub(crate) fn passed(&self, library: Library, role: Role, record: Placed, at: Moment) {
-        self.lock().passages.push(Passage { library, role, record, at });
+        self.lock().passages.push(Passage {
+            library,
+            role,
+            record,
+            at,
+        });
     }
 
     pub(crate) fn failed(&self, library: Library, error: &str) {
-        self.lock().errors.push(format!("{}: {error}", library.name()));
+        self.lock()
+            .errors
+            .push(format!("{}: {error}", library.name()));
     }
 
     pub(crate) fn resting(&self, library: Library) {

@@ -42,15 +42,21 @@ impl Librdkafka {
     pub(crate) fn start(target: &Target, journal: &Arc<Journal>) -> Result<Self> {
         let told = Arc::new(Told::default());
         let mut settings = ClientConfig::new();
-        settings.set("bootstrap.servers", &target.bootstrap).set("enable.idempotence", "true");
+        settings
+            .set("bootstrap.servers", &target.bootstrap)
+            .set("enable.idempotence", "true");
         let context = Reporting(Arc::clone(journal));
-        let producer: ThreadedProducer<Reporting> = settings.create_with_context(context).context("producer")?;
+        let producer: ThreadedProducer<Reporting> =
+            settings.create_with_context(context).context("producer")?;
         let mut settings = ClientConfig::new();
-        settings.set("bootstrap.servers", &target.bootstrap).set("group.id", target.group(LIBRARY));
+        settings
+            .set("bootstrap.servers", &target.bootstrap)
+            .set("group.id", target.group(LIBRARY));
         // The topic has records before the group has members.
         settings.set("auto.offset.reset", "earliest");
         let context = Reporting(Arc::clone(journal));
-        let consumer: BaseConsumer<Reporting> = settings.create_with_context(context).context("consumer")?;
+        let consumer: BaseConsumer<Reporting> =
+            settings.create_with_context(context).context("consumer")?;
         consumer.subscribe(&[&target.topic]).context("subscribe")?;
         let producing = {
             let (told, journal, target) = (Arc::clone(&told), Arc::clone(journal), target.clone());
@@ -60,7 +66,10 @@ impl Librdkafka {
             let (told, journal) = (Arc::clone(&told), Arc::clone(journal));
             std::thread::spawn(move || consume(&consumer, &told, &journal))
         };
-        Ok(Self { told, threads: vec![producing, consuming] })
+        Ok(Self {
+            told,
+            threads: vec![producing, consuming],
+        })
     }
 
     /// Tells the producer to stop or to continue.
@@ -78,10 +87,16 @@ impl Drop for Librdkafka {
     }
 }
 
-fn produce(producer: &ThreadedProducer<Reporting>, target: &Target, told: &Told, journal: &Journal) {
+fn produce(
+    producer: &ThreadedProducer<Reporting>,
+    target: &Target,
+    told: &Told,
+    journal: &Journal,
+) {
     let mut next = Instant::now();
     let partitions = u64::from(target.partitions);
-    let is_resting = || told.to_rest.load(Ordering::Relaxed) && !told.to_end.load(Ordering::Relaxed);
+    let is_resting =
+        || told.to_rest.load(Ordering::Relaxed) && !told.to_end.load(Ordering::Relaxed);
     for sent in 0.. {
         if is_resting() {
             // Fails while records are unanswered.
@@ -95,9 +110,16 @@ fn produce(producer: &ThreadedProducer<Reporting>, target: &Target, told: &Told,
         if told.to_end.load(Ordering::Relaxed) {
             return;
         }
-        let value = format!("{} {} {}", LIBRARY.name(), sent / partitions, Moment::now().0);
+        let value = format!(
+            "{} {} {}",
+            LIBRARY.name(),
+            sent / partitions,
+            Moment::now().0
+        );
         let partition = i32::try_from(sent % partitions).unwrap_or_default();
-        let record = BaseRecord::<(), str>::to(&target.topic).partition(partition).payload(&value);
+        let record = BaseRecord::<(), str>::to(&target.topic)
+            .partition(partition)
+            .payload(&value);
         if let Err((error, _)) = producer.send(record) {
             journal.failed(LIBRARY, &format!("producer: {error}"));
         }
@@ -135,7 +157,9 @@ pub(crate) fn placed(message: &impl Message) -> Result<Placed> {
 /// Whether the library only informs about a lost connection, which it establishes again by itself.
 fn is_notice(error: &KafkaError) -> bool {
     use RDKafkaErrorCode::{AllBrokersDown, BrokerTransportFailure};
-    error.rdkafka_error_code().is_some_and(|code| [AllBrokersDown, BrokerTransportFailure].contains(&code))
+    error
+        .rdkafka_error_code()
+        .is_some_and(|code| [AllBrokersDown, BrokerTransportFailure].contains(&code))
 }
 
 /// Passes the results of sends to the journal.

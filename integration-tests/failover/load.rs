@@ -59,14 +59,31 @@ impl Load {
     ///
     /// # Errors
     /// A client cannot be prepared or started.
-    pub(crate) fn start(target: &Target, with_java: bool, with_transactions: bool, folder: &Path) -> Result<Self> {
+    pub(crate) fn start(
+        target: &Target,
+        with_java: bool,
+        with_transactions: bool,
+        folder: &Path,
+    ) -> Result<Self> {
         let journal = Arc::default();
         let log = folder.join("java-client.log");
-        let java = with_java.then(|| Java::start(target, with_transactions, &journal, &log)).transpose()?;
+        let java = with_java
+            .then(|| Java::start(target, with_transactions, &journal, &log))
+            .transpose()?;
         let librdkafka = Librdkafka::start(target, &journal)?;
-        let libraries = if with_java { vec![Library::Librdkafka, Library::Java] } else { vec![Library::Librdkafka] };
+        let libraries = if with_java {
+            vec![Library::Librdkafka, Library::Java]
+        } else {
+            vec![Library::Librdkafka]
+        };
         let producers = libraries.len() + usize::from(with_java && with_transactions);
-        Ok(Self { journal, libraries, producers, librdkafka, java })
+        Ok(Self {
+            journal,
+            libraries,
+            producers,
+            librdkafka,
+            java,
+        })
     }
 
     /// Stops the producers, and waits until all their records are acknowledged or have failed.

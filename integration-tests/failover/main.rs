@@ -124,16 +124,26 @@ impl Common {
     /// Creates the output folder, and looks for the toolchains of the clients. `with_transactions` adds a producer of
     /// the Java client that sends its records in transactions.
     fn settings(&self, with_transactions: bool) -> Result<Settings> {
-        std::fs::create_dir_all(&self.out).with_context(|| format!("create {}", self.out.display()))?;
+        std::fs::create_dir_all(&self.out)
+            .with_context(|| format!("create {}", self.out.display()))?;
         let with_java = match check_toolchain("the Java client") {
             Ok(()) => true,
             Err(missing) => {
-                let left_out = if with_transactions { " and without transactions" } else { "" };
-                report::progress(&format!("without the Java client{left_out}, missing: {missing}"));
+                let left_out = if with_transactions {
+                    " and without transactions"
+                } else {
+                    ""
+                };
+                report::progress(&format!(
+                    "without the Java client{left_out}, missing: {missing}"
+                ));
                 false
             }
         };
-        ensure!(with_java || !self.exactly_once, "--exactly-once needs Java and Maven");
+        ensure!(
+            with_java || !self.exactly_once,
+            "--exactly-once needs Java and Maven"
+        );
         let with_history = match History::check_toolchain() {
             Ok(()) => true,
             Err(missing) => {
@@ -164,18 +174,31 @@ fn main() -> Result<ExitCode> {
         Some(Command::Upgrade(arguments)) => upgrade::run(arguments)?,
         None => failover(&arguments.failover)?,
     };
-    Ok(if is_clean && !interrupt::is_interrupted() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if is_clean && !interrupt::is_interrupted() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }
 
 /// Plays all rounds, and returns whether nothing was violated.
 fn failover(arguments: &Failover) -> Result<bool> {
     let file = arguments.common.out.join("results.json");
-    let mut results = if arguments.resume { Results::resume(&file)? } else { Results::new()? };
+    let mut results = if arguments.resume {
+        Results::resume(&file)?
+    } else {
+        Results::new()?
+    };
     let settings = arguments.common.settings(false)?;
-    for (peer, rounds) in [(Peer::Dohle, arguments.rounds), (Peer::Kafka, arguments.kafka_rounds)] {
+    for (peer, rounds) in [
+        (Peer::Dohle, arguments.rounds),
+        (Peer::Kafka, arguments.kafka_rounds),
+    ] {
         // Rounds of all kinds alternate, so that an interrupted run has some of each.
         let kinds = (0..rounds).flat_map(|_| &arguments.kinds).copied();
-        let kinds: Vec<Kind> = kinds.filter(|kind| peer == Peer::Dohle || !kind.needs_controllers()).collect();
+        let kinds: Vec<Kind> = kinds
+            .filter(|kind| peer == Peer::Dohle || !kind.needs_controllers())
+            .collect();
         if kinds.is_empty() {
             continue;
         }
@@ -185,13 +208,26 @@ fn failover(arguments: &Failover) -> Result<bool> {
             !with_machines || settings.round_trip.is_none(),
             "--round-trip cannot be combined with the kinds that need root: its relays are not on the controllers' machines"
         );
-        let layout = Layout::Separate { controllers: peer.controllers(), with_machines };
+        let layout = Layout::Separate {
+            controllers: peer.controllers(),
+            with_machines,
+        };
         let program = peer.prepare()?;
-        let plans = kinds.into_iter().map(|kind| Plan { kind, first: program.clone(), then: program.clone() });
-        measure(peer, layout, &plans.collect::<Vec<_>>(), &settings, |round| {
-            results.rounds.push(round);
-            results.save(&file)
-        })?;
+        let plans = kinds.into_iter().map(|kind| Plan {
+            kind,
+            first: program.clone(),
+            then: program.clone(),
+        });
+        measure(
+            peer,
+            layout,
+            &plans.collect::<Vec<_>>(),
+            &settings,
+            |round| {
+                results.rounds.push(round);
+                results.save(&file)
+            },
+        )?;
     }
     report::print(&results);
     Ok(results.are_clean())

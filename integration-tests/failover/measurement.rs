@@ -41,7 +41,10 @@ pub(crate) fn measure(
         let current = match &mut session {
             Some(session) => session,
             none => {
-                progress(&format!("{}: starting {layout} and the clients", peer.name()));
+                progress(&format!(
+                    "{}: starting {layout} and the clients",
+                    peer.name()
+                ));
                 none.insert(Session::start(peer, first, layout, settings)?)
             }
         };
@@ -55,7 +58,9 @@ pub(crate) fn measure(
             progress(&format!("{label}: VIOLATED: {violation}"));
         }
         if settings.keeps_logs || !round.violations.is_empty() {
-            let logs = settings.out.join(format!("logs-{}-{number}-{}", peer.name(), kind.name()));
+            let logs = settings
+                .out
+                .join(format!("logs-{}-{number}-{}", peer.name(), kind.name()));
             current.write_logs(&logs)?;
             progress(&format!("{label}: the logs are in {}", logs.display()));
         }

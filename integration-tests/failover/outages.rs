@@ -33,14 +33,26 @@ pub(crate) struct Sample {
 pub(crate) fn samples(passages: &[Passage], incidents: &[Incident]) -> Vec<Sample> {
     let mut samples = Vec::new();
     for (index, incident) in incidents.iter().enumerate() {
-        let end = incidents.get(index + 1).map_or(Moment(i64::MAX), |next| next.at);
+        let end = incidents
+            .get(index + 1)
+            .map_or(Moment(i64::MAX), |next| next.at);
         let mut firsts: BTreeMap<(Library, Role, i32), Moment> = BTreeMap::new();
         let mut slowest: BTreeMap<(Library, Role, i32), f64> = BTreeMap::new();
         // After a rebalance, consumers may receive records again.
         let mut delivered = BTreeSet::new();
-        for Passage { library, role, record, at } in passages {
+        for Passage {
+            library,
+            role,
+            record,
+            at,
+        } in passages
+        {
             let is_new = delivered.insert((*library, *role, record.partition, record.offset));
-            if !is_new || *at < incident.at || record.sent >= end || !incident.partitions.contains(&record.partition) {
+            if !is_new
+                || *at < incident.at
+                || record.sent >= end
+                || !incident.partitions.contains(&record.partition)
+            {
                 continue;
             }
             let client = (*library, *role, record.partition);
@@ -73,12 +85,26 @@ mod tests {
 
     fn passage(role: Role, offset: i64, sent: i64, at: i64) -> Passage {
         let number = u64::try_from(offset).unwrap();
-        let record = Placed { partition: 0, offset, from: Library::Java, number, sent: Moment(sent * 1000) };
-        Passage { library: Library::Java, role, record, at: Moment(at * 1000) }
+        let record = Placed {
+            partition: 0,
+            offset,
+            from: Library::Java,
+            number,
+            sent: Moment(sent * 1000),
+        };
+        Passage {
+            library: Library::Java,
+            role,
+            record,
+            at: Moment(at * 1000),
+        }
     }
 
     fn incident(at: i64) -> Incident {
-        Incident { at: Moment(at * 1000), partitions: [0].into() }
+        Incident {
+            at: Moment(at * 1000),
+            partitions: [0].into(),
+        }
     }
 
     #[test]
@@ -88,22 +114,30 @@ mod tests {
             .map(|(offset, sent, at)| passage(Role::Producer, offset, sent, at));
         let samples = samples(&passages, &[incident(100)]);
         assert_eq!(samples.len(), 1);
-        assert_eq!((samples[0].without_service_ms, samples[0].slowest_record_ms), (305.0, 310.0));
+        assert_eq!(
+            (samples[0].without_service_ms, samples[0].slowest_record_ms),
+            (305.0, 310.0)
+        );
     }
 
     #[test]
     fn a_record_that_is_delivered_again_does_not_count() {
         let passages = [(0, 110, 120), (0, 110, 900), (1, 130, 150)]
             .map(|(offset, sent, at)| passage(Role::Consumer, offset, sent, at));
-        assert_eq!(samples(&passages, &[incident(100)])[0].slowest_record_ms, 20.0);
+        assert_eq!(
+            samples(&passages, &[incident(100)])[0].slowest_record_ms,
+            20.0
+        );
     }
 
     #[test]
     fn a_later_pause_belongs_to_the_later_incident() {
-        let passages =
-            [(0, 110, 120), (1, 210, 300)].map(|(offset, sent, at)| passage(Role::Producer, offset, sent, at));
-        let slowest: Vec<f64> =
-            samples(&passages, &[incident(100), incident(200)]).iter().map(|sample| sample.slowest_record_ms).collect();
+        let passages = [(0, 110, 120), (1, 210, 300)]
+            .map(|(offset, sent, at)| passage(Role::Producer, offset, sent, at));
+        let slowest: Vec<f64> = samples(&passages, &[incident(100), incident(200)])
+            .iter()
+            .map(|sample| sample.slowest_record_ms)
+            .collect();
         assert_eq!(slowest, [10.0, 90.0]);
     }
 }

@@ -6,8 +6,12 @@ use dohle_integration_tests::nodes::{Program, dohle};
 use serde::{Deserialize, Serialize};
 
 /// The memory and the collector that Kafka's own start script chooses.
-const JVM_OPTIONS: [&str; 4] =
-    ["-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-Dorg.slf4j.simpleLogger.defaultLogLevel=info"];
+const JVM_OPTIONS: [&str; 4] = [
+    "-Xmx1g",
+    "-XX:+UseG1GC",
+    "-XX:MaxGCPauseMillis=20",
+    "-Dorg.slf4j.simpleLogger.defaultLogLevel=info",
+];
 
 /// An implementation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -43,7 +47,10 @@ impl Peer {
     pub(crate) fn prepare(self) -> Result<Program> {
         match self {
             Self::Dohle => dohle(),
-            Self::Kafka => Ok(Program::Kafka { jars: kafka_jars()?, jvm_options: JVM_OPTIONS.map(Into::into).into() }),
+            Self::Kafka => Ok(Program::Kafka {
+                jars: kafka_jars()?,
+                jvm_options: JVM_OPTIONS.map(Into::into).into(),
+            }),
         }
     }
 }

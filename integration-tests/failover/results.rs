@@ -45,10 +45,24 @@ impl Results {
     /// The checkout has no commit.
     pub(crate) fn new() -> Result<Self> {
         let mut git = Command::new("git");
-        git.args(["describe", "--always", "--abbrev=40", "--dirty", "--exclude=*"]).current_dir(package_folder());
+        git.args([
+            "describe",
+            "--always",
+            "--abbrev=40",
+            "--dirty",
+            "--exclude=*",
+        ])
+        .current_dir(package_folder());
         let said = git.output().context("run git")?;
-        ensure!(said.status.success(), "git: {}", String::from_utf8_lossy(&said.stderr));
-        Ok(Self { commit: String::from_utf8_lossy(&said.stdout).trim().to_owned(), rounds: Vec::new() })
+        ensure!(
+            said.status.success(),
+            "git: {}",
+            String::from_utf8_lossy(&said.stderr)
+        );
+        Ok(Self {
+            commit: String::from_utf8_lossy(&said.stdout).trim().to_owned(),
+            rounds: Vec::new(),
+        })
     }
 
     /// The results in a file, to which rounds of the current commit may be added.
@@ -57,9 +71,15 @@ impl Results {
     /// The file does not exist or is invalid, or its results belong to another commit.
     pub(crate) fn resume(file: &Path) -> Result<Self> {
         let text = std::fs::read(file).with_context(|| format!("read {}", file.display()))?;
-        let results: Self = serde_json::from_slice(&text).with_context(|| file.display().to_string())?;
+        let results: Self =
+            serde_json::from_slice(&text).with_context(|| file.display().to_string())?;
         let current = Self::new()?.commit;
-        ensure!(results.commit == current, "{} has results of {}, not of {current}", file.display(), results.commit);
+        ensure!(
+            results.commit == current,
+            "{} has results of {}, not of {current}",
+            file.display(),
+            results.commit
+        );
         Ok(results)
     }
 

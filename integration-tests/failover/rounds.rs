@@ -175,14 +175,26 @@ impl Stage<'_> {
 
     fn majority(&mut self) -> Result<()> {
         let controller = self.active_controller()?;
-        let other = CONTROLLERS.into_iter().find(|id| *id != controller).context("there is one controller")?;
+        let other = CONTROLLERS
+            .into_iter()
+            .find(|id| *id != controller)
+            .context("there is one controller")?;
         let (broker, _) = self.busiest(&BROKERS)?;
-        let next = BROKERS.into_iter().find(|id| *id != broker).context("there is one broker")?;
+        let next = BROKERS
+            .into_iter()
+            .find(|id| *id != broker)
+            .context("there is one broker")?;
         self.strike_all()?;
         let killed = [controller, other, broker, next];
-        killed.iter().try_for_each(|node| self.cluster.signal(*node, Signal::KILL))?;
-        killed.iter().try_for_each(|node| self.cluster.wait_for_exit(*node))?;
-        killed.iter().try_for_each(|node| self.cluster.start_again(*node))?;
+        killed
+            .iter()
+            .try_for_each(|node| self.cluster.signal(*node, Signal::KILL))?;
+        killed
+            .iter()
+            .try_for_each(|node| self.cluster.wait_for_exit(*node))?;
+        killed
+            .iter()
+            .try_for_each(|node| self.cluster.start_again(*node))?;
         self.active_controller()?;
         self.measure_until_in_sync()?;
         self.wait_until_served()
@@ -199,10 +211,15 @@ impl Stage<'_> {
             self.change_metadata()
         } else {
             wait_for("another active controller", SERVICE_WITHIN, || {
-                Ok(self.cluster.active_controller().filter(|now| *now != controller).map(|_| ()))
+                Ok(self
+                    .cluster
+                    .active_controller()
+                    .filter(|now| *now != controller)
+                    .map(|_| ()))
             })
         };
-        self.without_controller_ms.push(began.elapsed().as_secs_f64() * 1000.0);
+        self.without_controller_ms
+            .push(began.elapsed().as_secs_f64() * 1000.0);
         let served = replaced.and_then(|()| self.wait_until_served());
         self.cluster.set_fault(controller, fault, false)?;
         served?;
@@ -216,7 +233,11 @@ impl Stage<'_> {
             problem = self.cluster.check_health().err();
             Ok(problem.is_none().then_some(()))
         });
-        followed.map_err(|error| problem.map_or(error, |problem| problem.context("all controllers do not follow")))
+        followed.map_err(|error| {
+            problem.map_or(error, |problem| {
+                problem.context("all controllers do not follow")
+            })
+        })
     }
 
     /// Changes a setting, which the active controller has to store.
@@ -228,7 +249,9 @@ impl Stage<'_> {
     }
 
     fn active_controller(&self) -> Result<i32> {
-        wait_for("an active controller", SERVICE_WITHIN, || Ok(self.cluster.active_controller()))
+        wait_for("an active controller", SERVICE_WITHIN, || {
+            Ok(self.cluster.active_controller())
+        })
     }
 
     /// Kills the active controller, and measures how long there is none.
@@ -236,16 +259,27 @@ impl Stage<'_> {
         self.cluster.signal(controller, Signal::KILL)?;
         let began = Instant::now();
         wait_for("another active controller", SERVICE_WITHIN, || {
-            Ok(self.cluster.active_controller().filter(|now| *now != controller))
+            Ok(self
+                .cluster
+                .active_controller()
+                .filter(|now| *now != controller))
         })?;
-        self.without_controller_ms.push(began.elapsed().as_secs_f64() * 1000.0);
+        self.without_controller_ms
+            .push(began.elapsed().as_secs_f64() * 1000.0);
         self.cluster.wait_for_exit(controller)
     }
 
     /// Notes an incident that may affect every partition.
     fn strike_all(&mut self) -> Result<()> {
-        let partitions = self.partitions()?.iter().map(|partition| partition.index).collect();
-        self.incidents.push(Incident { at: Moment::now(), partitions });
+        let partitions = self
+            .partitions()?
+            .iter()
+            .map(|partition| partition.index)
+            .collect();
+        self.incidents.push(Incident {
+            at: Moment::now(),
+            partitions,
+        });
         Ok(())
     }
 
@@ -253,8 +287,11 @@ impl Stage<'_> {
         let broker = self.strike(&BROKERS, Signal::STOP)?;
         let replaced = wait_for("other leaders", SERVICE_WITHIN, || {
             let partitions = self.topic.partitions();
-            let is_replaced = |partition: &Partition| partition.leader >= 0 && partition.leader != broker;
-            Ok(partitions.filter(|partitions| partitions.iter().all(is_replaced)).map(|_| ()))
+            let is_replaced =
+                |partition: &Partition| partition.leader >= 0 && partition.leader != broker;
+            Ok(partitions
+                .filter(|partitions| partitions.iter().all(is_replaced))
+                .map(|_| ()))
         });
         self.cluster.signal(broker, Signal::CONT)?;
         replaced?;
@@ -278,9 +315,18 @@ impl Stage<'_> {
         let (broker, _) = self.busiest(&BROKERS)?;
         self.cluster.signal(broker, Signal::TERM)?;
         self.cluster.wait_for_exit(broker)?;
-        let count = || self.journal.lock().passages.iter().filter(|passage| passage.role == Role::Producer).count();
+        let count = || {
+            self.journal
+                .lock()
+                .passages
+                .iter()
+                .filter(|passage| passage.role == Role::Producer)
+                .count()
+        };
         let enough = count() + usize::try_from(AWAY_SECONDS * self.acknowledged_per_second)?;
-        wait_for("records that the broker misses", SERVICE_WITHIN, || Ok((count() >= enough).then_some(())))?;
+        wait_for("records that the broker misses", SERVICE_WITHIN, || {
+            Ok((count() >= enough).then_some(()))
+        })?;
         self.strike_all()?;
         self.start_again(broker)?;
         self.wait_until_served()
@@ -289,7 +335,10 @@ impl Stage<'_> {
     /// Sends a signal to the one of `brokers` that leads the most partitions, and returns it.
     fn strike(&mut self, brokers: &[i32], signal: Signal) -> Result<i32> {
         let (broker, partitions) = self.busiest(brokers)?;
-        self.incidents.push(Incident { at: Moment::now(), partitions });
+        self.incidents.push(Incident {
+            at: Moment::now(),
+            partitions,
+        });
         self.cluster.signal(broker, signal)?;
         Ok(broker)
     }
@@ -298,11 +347,16 @@ impl Stage<'_> {
     fn busiest(&self, brokers: &[i32]) -> Result<(i32, BTreeSet<i32>)> {
         let partitions = self.partitions()?;
         let led = |broker: i32| {
-            let led = partitions.iter().filter(|partition| partition.leader == broker);
-            led.map(|partition| partition.index).collect::<BTreeSet<_>>()
+            let led = partitions
+                .iter()
+                .filter(|partition| partition.leader == broker);
+            led.map(|partition| partition.index)
+                .collect::<BTreeSet<_>>()
         };
         let candidates = brokers.iter().map(|broker| (*broker, led(*broker)));
-        candidates.max_by_key(|(_, partitions)| partitions.len()).context("no broker is left")
+        candidates
+            .max_by_key(|(_, partitions)| partitions.len())
+            .context("no broker is left")
     }
 
     fn partitions(&self) -> Result<Vec<Partition>> {
@@ -324,26 +378,44 @@ impl Stage<'_> {
     fn wait_until_in_sync(&self) -> Result<Duration> {
         let started = Instant::now();
         let mut since = None;
-        wait_for("all replicas to be in sync", self.in_sync_within + STEADY, || {
-            let Some(partitions) = self.topic.partitions() else { return Ok(None) };
-            if partitions.iter().any(|partition| partition.in_sync < partition.replicas || partition.leader < 0) {
-                since = None;
-                return Ok(None);
-            }
-            let first = *since.get_or_insert_with(Instant::now);
-            Ok((first.elapsed() >= STEADY).then(|| first - started))
-        })
+        wait_for(
+            "all replicas to be in sync",
+            self.in_sync_within + STEADY,
+            || {
+                let Some(partitions) = self.topic.partitions() else {
+                    return Ok(None);
+                };
+                if partitions
+                    .iter()
+                    .any(|partition| partition.in_sync < partition.replicas || partition.leader < 0)
+                {
+                    since = None;
+                    return Ok(None);
+                }
+                let first = *since.get_or_insert_with(Instant::now);
+                Ok((first.elapsed() >= STEADY).then(|| first - started))
+            },
+        )
     }
 
     /// Waits until every client is served again in the partitions that the last incident has affected.
     fn wait_until_served(&self) -> Result<()> {
-        self.incidents.last().map_or(Ok(()), |incident| self.wait_for_service(incident))
+        self.incidents
+            .last()
+            .map_or(Ok(()), |incident| self.wait_for_service(incident))
     }
 
     /// Waits until every client is served in every partition, with a record sent from now on.
     fn wait_until_all_are_served(&self) -> Result<()> {
-        let partitions = self.partitions()?.iter().map(|partition| partition.index).collect();
-        self.wait_for_service(&Incident { at: Moment::now(), partitions })
+        let partitions = self
+            .partitions()?
+            .iter()
+            .map(|partition| partition.index)
+            .collect();
+        self.wait_for_service(&Incident {
+            at: Moment::now(),
+            partitions,
+        })
     }
 
     fn wait_for_service(&self, incident: &Incident) -> Result<()> {
@@ -353,7 +425,13 @@ impl Stage<'_> {
         let outcome = wait_for("service for all clients", SERVICE_WITHIN, || {
             let reports = self.journal.lock();
             // Clients wait for the lock, so each passage is looked at only once.
-            for Passage { library, role, record, .. } in &reports.passages[looked_at..] {
+            for Passage {
+                library,
+                role,
+                record,
+                ..
+            } in &reports.passages[looked_at..]
+            {
                 if record.sent > incident.at && incident.partitions.contains(&record.partition) {
                     served.insert((*library, *role, record.partition));
                 }
@@ -361,6 +439,11 @@ impl Stage<'_> {
             looked_at = reports.passages.len();
             Ok((served.len() == all).then_some(()))
         });
-        outcome.with_context(|| format!("only {} of {all} pairs of client and partition are served", served.len()))
+        outcome.with_context(|| {
+            format!(
+                "only {} of {all} pairs of client and partition are served",
+                served.len()
+            )
+        })
     }
 }

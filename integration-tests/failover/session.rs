@@ -81,19 +81,40 @@ impl Session {
     ///
     /// # Errors
     /// One of them cannot be started.
-    pub(crate) fn start(peer: Peer, program: &Program, layout: Layout, settings: &Settings) -> Result<Self> {
+    pub(crate) fn start(
+        peer: Peer,
+        program: &Program,
+        layout: Layout,
+        settings: &Settings,
+    ) -> Result<Self> {
         let cluster = Cluster::start(program, layout, settings)?;
         let (partitions, rate) = (settings.partitions, settings.rate);
-        let target = Target { bootstrap: cluster.bootstrap(), topic: TOPIC.to_owned(), partitions, rate };
+        let target = Target {
+            bootstrap: cluster.bootstrap(),
+            topic: TOPIC.to_owned(),
+            partitions,
+            rate,
+        };
         let observer = Observer::new(&target.bootstrap)?;
         wait_for("all brokers to join the cluster", PATIENCE, || {
             Ok((observer.brokers()? == BROKERS.len()).then_some(()))
         })?;
         let replicas = i32::try_from(BROKERS.len())?;
         observer.create_replicated_topic(TOPIC, i32::try_from(partitions)?, replicas, &[])?;
-        let load = Load::start(&target, settings.with_java, settings.with_transactions, &settings.out)?;
-        let history = settings.with_history.then(|| History::start(&target)).transpose()?;
-        let copies = settings.with_copies.then(|| Copies::start(&target)).transpose()?;
+        let load = Load::start(
+            &target,
+            settings.with_java,
+            settings.with_transactions,
+            &settings.out,
+        )?;
+        let history = settings
+            .with_history
+            .then(|| History::start(&target))
+            .transpose()?;
+        let copies = settings
+            .with_copies
+            .then(|| Copies::start(&target))
+            .transpose()?;
         let compacted = Compacted::start(&target)?;
         let commits = Commits::watch(&target, &load.libraries)?;
         let topic = Topic::new(&target.bootstrap, TOPIC)?;
@@ -123,7 +144,11 @@ impl Session {
         self.rounds += 1;
         self.cluster.replace_program(program);
         // In every other round, the application is restored while the brokers are disturbed.
-        let interrupted = if self.rounds.is_multiple_of(2) { self.interrupt_copies() } else { Ok(()) };
+        let interrupted = if self.rounds.is_multiple_of(2) {
+            self.interrupt_copies()
+        } else {
+            Ok(())
+        };
         let elections_before = self.cluster.elections();
         let mut stage = Stage {
             cluster: &mut self.cluster,
@@ -139,7 +164,12 @@ impl Session {
         };
         let begun = self.history.as_mut().map_or(Ok(()), History::begin);
         let played = interrupted.and(begun).and_then(|()| stage.play(kind));
-        let Stage { incidents, in_sync_after, without_controller_ms, .. } = stage;
+        let Stage {
+            incidents,
+            in_sync_after,
+            without_controller_ms,
+            ..
+        } = stage;
         if kind.needs_controllers() || matches!(self.layout, Layout::Combined) {
             // A controller has failed, so these elections have a reason.
             self.elections += self.cluster.elections() - elections_before;
@@ -154,7 +184,12 @@ impl Session {
             violations.push(format!("{error:#}"));
         }
         let reports = self.load.journal.take();
-        violations.extend(reports.errors.iter().map(|error| format!("an error reached an application: {error}")));
+        violations.extend(
+            reports
+                .errors
+                .iter()
+                .map(|error| format!("an error reached an application: {error}")),
+        );
         let samples = samples(&reports.passages, &incidents);
         let needless_elections = self.cluster.elections().saturating_sub(self.elections);
         self.elections += needless_elections;
@@ -179,7 +214,9 @@ impl Session {
         self.load.rest()?;
         for library in &self.load.libraries {
             let all_read = wait_for("delivery of all acknowledged records", PATIENCE, || {
-                Ok(unread(&self.load.journal.lock().passages, *library).is_none().then_some(()))
+                Ok(unread(&self.load.journal.lock().passages, *library)
+                    .is_none()
+                    .then_some(()))
             });
             if all_read.is_err() {
                 violations.extend(unread(&self.load.journal.lock().passages, *library));
@@ -206,7 +243,9 @@ impl Session {
     /// A file cannot be written.
     pub(crate) fn write_logs(&self, folder: &Path) -> Result<()> {
         self.cluster.write_logs(folder)?;
-        let Some(copies) = &self.copies else { return Ok(()) };
+        let Some(copies) = &self.copies else {
+            return Ok(());
+        };
         let file = folder.join("copier.log");
         std::fs::write(&file, copies.log()).with_context(|| format!("write {}", file.display()))
     }

@@ -34,14 +34,22 @@ impl Topic {
     /// The client refuses its configuration.
     pub(crate) fn new(bootstrap: &str, name: &str) -> Result<Self> {
         let mut settings = ClientConfig::new();
-        settings.set("bootstrap.servers", bootstrap).set("reconnect.backoff.max.ms", "200");
+        settings
+            .set("bootstrap.servers", bootstrap)
+            .set("reconnect.backoff.max.ms", "200");
         settings.set("socket.timeout.ms", BROKER_ANSWER_MAX_MS);
-        Ok(Self { name: name.to_owned(), client: settings.create().context("client")? })
+        Ok(Self {
+            name: name.to_owned(),
+            client: settings.create().context("client")?,
+        })
     }
 
     /// All partitions, or `None` if no broker answers in time.
     pub(crate) fn partitions(&self) -> Option<Vec<Partition>> {
-        let metadata = self.client.fetch_metadata(Some(&self.name), ANSWER_MAX).ok()?;
+        let metadata = self
+            .client
+            .fetch_metadata(Some(&self.name), ANSWER_MAX)
+            .ok()?;
         let partitions = metadata.topics().first()?.partitions();
         let partitions = partitions.iter().map(|partition| Partition {
             index: partition.id(),

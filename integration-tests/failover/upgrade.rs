@@ -42,7 +42,10 @@ pub(crate) struct Arguments {
 /// Plays all rounds, and returns whether nothing was violated and no pause was too long.
 pub(crate) fn run(arguments: &Arguments) -> Result<bool> {
     let mut results = Results::new()?;
-    let (earlier, current) = (Program::Dohle(std::path::absolute(binary_of(&arguments.from)?)?), dohle()?);
+    let (earlier, current) = (
+        Program::Dohle(std::path::absolute(binary_of(&arguments.from)?)?),
+        dohle()?,
+    );
     let settings = arguments.common.settings(true)?;
     let steps = [
         (Kind::Restart, &earlier, &earlier),
@@ -50,9 +53,14 @@ pub(crate) fn run(arguments: &Arguments) -> Result<bool> {
         (Kind::Restart, &current, &current),
         (Kind::Downgrade, &current, &earlier),
     ];
-    let plan =
-        |(kind, first, then): (Kind, &Program, &Program)| Plan { kind, first: first.clone(), then: then.clone() };
-    let plans: Vec<Plan> = (0..arguments.rounds).flat_map(|_| steps.map(plan)).collect();
+    let plan = |(kind, first, then): (Kind, &Program, &Program)| Plan {
+        kind,
+        first: first.clone(),
+        then: then.clone(),
+    };
+    let plans: Vec<Plan> = (0..arguments.rounds)
+        .flat_map(|_| steps.map(plan))
+        .collect();
     let file = arguments.common.out.join("results.json");
     measure(Peer::Dohle, Layout::Combined, &plans, &settings, |round| {
         results.rounds.push(round);
@@ -60,7 +68,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<bool> {
     })?;
     report::print(&results);
     let too_long = too_long(&results.rounds);
-    too_long.iter().for_each(|pause| report::print_violation(pause));
+    too_long
+        .iter()
+        .for_each(|pause| report::print_violation(pause));
     Ok(results.are_clean() && too_long.is_empty())
 }
 
@@ -69,7 +79,9 @@ fn too_long(rounds: &[Round]) -> Vec<String> {
     let mut longest: BTreeMap<(Kind, Library, Role), f64> = BTreeMap::new();
     for round in rounds {
         for sample in &round.samples {
-            let longest = longest.entry((round.kind, sample.library, sample.role)).or_default();
+            let longest = longest
+                .entry((round.kind, sample.library, sample.role))
+                .or_default();
             *longest = longest.max(sample.slowest_record_ms);
         }
     }
@@ -111,11 +123,32 @@ mod tests {
     #[test]
     fn each_client_is_compared_with_its_own_pauses_in_plain_restarts() {
         let check = |upgrade: Round| {
-            let first = round(Kind::Restart, &[(Role::Producer, 100.0), (Role::Consumer, 3000.0)]);
-            too_long(&[first, round(Kind::Restart, &[(Role::Producer, 400.0)]), upgrade])
+            let first = round(
+                Kind::Restart,
+                &[(Role::Producer, 100.0), (Role::Consumer, 3000.0)],
+            );
+            too_long(&[
+                first,
+                round(Kind::Restart, &[(Role::Producer, 400.0)]),
+                upgrade,
+            ])
         };
-        assert_eq!(check(round(Kind::Upgrade, &[(Role::Producer, 800.0), (Role::Consumer, 4000.0)])), [""; 0]);
-        let found = check(round(Kind::Downgrade, &[(Role::Producer, 900.0), (Role::Consumer, 4000.0)]));
-        assert_eq!(found, ["java producer: the longest pause was 900 ms (downgrade), but 400 ms in plain restarts"]);
+        assert_eq!(
+            check(round(
+                Kind::Upgrade,
+                &[(Role::Producer, 800.0), (Role::Consumer, 4000.0)]
+            )),
+            [""; 0]
+        );
+        let found = check(round(
+            Kind::Downgrade,
+            &[(Role::Producer, 900.0), (Role::Consumer, 4000.0)],
+        ));
+        assert_eq!(
+            found,
+            [
+                "java producer: the longest pause was 900 ms (downgrade), but 400 ms in plain restarts"
+            ]
+        );
     }
 }

@@ -13,7 +13,9 @@ use rdkafka::message::BorrowedMessage;
 use crate::clocks::JUMP_MAX;
 use crate::groups::Group;
 use crate::ledger::{Claim, Ledger, Reading, Stored};
-use crate::topics::{COMPACTED, DELETE_RETENTION, OF_FRANZ_GO, OF_KAFKA, PARTITIONS, TOPICS, Topic};
+use crate::topics::{
+    COMPACTED, DELETE_RETENTION, OF_FRANZ_GO, OF_KAFKA, PARTITIONS, TOPICS, Topic,
+};
 use crate::writer::Writer;
 use crate::{compacted, now_ms};
 
@@ -64,7 +66,10 @@ impl Audit {
 
     /// Notes an acknowledgement.
     pub(crate) fn acknowledge(&mut self, topic: &'static str, claim: Claim) {
-        let highest = self.acknowledged.entry((topic, claim.partition)).or_default();
+        let highest = self
+            .acknowledged
+            .entry((topic, claim.partition))
+            .or_default();
         *highest = claim.number.max(*highest);
         if topic != COMPACTED {
             self.unchecked.push((topic, claim));
@@ -78,10 +83,13 @@ impl Audit {
 
     /// A partition in which nothing was acknowledged since `earlier`.
     pub(crate) fn unserved_since(&self, earlier: &Marks) -> Behind {
-        let written =
-            TOPICS.iter().filter(|topic| topic.original.is_none()).map(|topic| (topic.name, topic.partitions));
-        let mut all =
-            written.chain([(COMPACTED, PARTITIONS)]).flat_map(|(topic, count)| (0..count).map(move |it| (topic, it)));
+        let written = TOPICS
+            .iter()
+            .filter(|topic| topic.original.is_none())
+            .map(|topic| (topic.name, topic.partitions));
+        let mut all = written
+            .chain([(COMPACTED, PARTITIONS)])
+            .flat_map(|(topic, count)| (0..count).map(move |it| (topic, it)));
         let (topic, partition) = all.find(|it| self.acknowledged.get(it) <= earlier.get(it))?;
         Some(format!("nothing is acknowledged in {topic}-{partition}"))
     }
@@ -94,16 +102,34 @@ impl Audit {
 
     /// Reads the topics whose histories have not reached `goals`, and checks everything. Kafka's copier works off the
     /// previous round during each fault, so it only has to reach the `earlier` goals.
-    pub(crate) fn pursue(&mut self, goals: &Marks, earlier: &Marks, writer: &Writer) -> Result<Behind> {
+    pub(crate) fn pursue(
+        &mut self,
+        goals: &Marks,
+        earlier: &Marks,
+        writer: &Writer,
+    ) -> Result<Behind> {
         // Clients from before the fault could still be waiting on dead connections.
-        let observers = [Observer::new(&self.bootstraps[0])?, Observer::new(&self.bootstraps[1])?];
-        let mut behind = self.pursue_compacted(&observers[0], goals, writer).context(COMPACTED)?;
+        let observers = [
+            Observer::new(&self.bootstraps[0])?,
+            Observer::new(&self.bootstraps[1])?,
+        ];
+        let mut behind = self
+            .pursue_compacted(&observers[0], goals, writer)
+            .context(COMPACTED)?;
         for topic in &TOPICS {
-            let goals = if topic.name == OF_KAFKA.name { earlier } else { goals };
-            for side in [Side::Source].into_iter().chain(topic.is_mirrored.then_some(Side::Mirror)) {
+            let goals = if topic.name == OF_KAFKA.name {
+                earlier
+            } else {
+                goals
+            };
+            for side in [Side::Source]
+                .into_iter()
+                .chain(topic.is_mirrored.then_some(Side::Mirror))
+            {
                 let place = format!("{} at the {side:?}", topic.name);
-                let lag =
-                    self.pursue_topic(&observers[side as usize], side, topic, goals).with_context(|| place.clone())?;
+                let lag = self
+                    .pursue_topic(&observers[side as usize], side, topic, goals)
+                    .with_context(|| place.clone())?;
                 behind = behind.or(lag.map(|lag| format!("{place}: {lag}")));
             }
         }
@@ -120,20 +146,35 @@ impl Audit {
         }
         for ((name, topic), group) in &mut self.groups {
             for partition in 0..PARTITIONS {
-                let ledger = self.ledgers.entry((Side::Source, topic, partition)).or_default();
-                let missing = group.first_missing(partition, ledger, goals[&(*topic, partition)]).context(*name)?;
-                behind =
-                    behind.or(missing.map(|it| format!("{name} has not received offset {it} of {topic}-{partition}")));
+                let ledger = self
+                    .ledgers
+                    .entry((Side::Source, topic, partition))
+                    .or_default();
+                let missing = group
+                    .first_missing(partition, ledger, goals[&(*topic, partition)])
+                    .context(*name)?;
+                behind = behind.or(missing.map(|it| {
+                    format!("{name} has not received offset {it} of {topic}-{partition}")
+                }));
             }
         }
         Ok(behind)
     }
 
-    fn pursue_topic(&mut self, observer: &Observer, side: Side, topic: &Topic, goals: &Marks) -> Result<Behind> {
+    fn pursue_topic(
+        &mut self,
+        observer: &Observer,
+        side: Side,
+        topic: &Topic,
+        goals: &Marks,
+    ) -> Result<Behind> {
         let lag = |audit: &Self| {
             (0..topic.partitions).find_map(|partition| {
                 let goal = *goals.get(&(topic.original.unwrap_or(topic.name), partition))?;
-                let is_there = audit.ledgers.get(&(side, topic.name, partition)).is_some_and(|it| it.reaches(goal));
+                let is_there = audit
+                    .ledgers
+                    .get(&(side, topic.name, partition))
+                    .is_some_and(|it| it.reaches(goal));
                 (!is_there).then(|| format!("partition {partition} lacks number {goal}"))
             })
         };
@@ -146,32 +187,60 @@ impl Audit {
         };
         self.read.insert((side, topic.name));
         let kept_ms = i64::try_from((topic.retention - Duration::from_secs(JUMP_MAX)).as_millis())?;
-        let original = if side == Side::Mirror { Some(topic.name) } else { topic.original };
+        let original = if side == Side::Mirror {
+            Some(topic.name)
+        } else {
+            topic.original
+        };
         for (partition, reading) in (0..).zip(&readings) {
-            let (key, place) = ((side, topic.name, partition), || format!("partition {partition}"));
-            self.ledgers.entry(key).or_default().add(reading, kept_ms).with_context(place)?;
-            if let Some(original) = original.and_then(|name| self.ledgers.get(&(Side::Source, name, partition))) {
-                self.ledgers[&key].check_copy_of(original, side == Side::Mirror).with_context(place)?;
+            let (key, place) = ((side, topic.name, partition), || {
+                format!("partition {partition}")
+            });
+            self.ledgers
+                .entry(key)
+                .or_default()
+                .add(reading, kept_ms)
+                .with_context(place)?;
+            if let Some(original) =
+                original.and_then(|name| self.ledgers.get(&(Side::Source, name, partition)))
+            {
+                self.ledgers[&key]
+                    .check_copy_of(original, side == Side::Mirror)
+                    .with_context(place)?;
             }
         }
         Ok(lag(self))
     }
 
-    fn pursue_compacted(&mut self, observer: &Observer, goals: &Marks, writer: &Writer) -> Result<Behind> {
+    fn pursue_compacted(
+        &mut self,
+        observer: &Observer,
+        goals: &Marks,
+        writer: &Writer,
+    ) -> Result<Behind> {
         let is_behind = |audit: &Self| {
-            (0..PARTITIONS)
-                .any(|partition| audit.compacted.get(&(COMPACTED, partition)) < goals.get(&(COMPACTED, partition)))
+            (0..PARTITIONS).any(|partition| {
+                audit.compacted.get(&(COMPACTED, partition)) < goals.get(&(COMPACTED, partition))
+            })
         };
         if !is_behind(self) {
             return Ok(None);
         }
         let began = Instant::now();
         let entry = |it: &BorrowedMessage<'_>| {
-            Ok((it.partition(), (word(it.key(), 0)?, it.payload().map(|value| word(Some(value), 0)).transpose()?)))
+            Ok((
+                it.partition(),
+                (
+                    word(it.key(), 0)?,
+                    it.payload().map(|value| word(Some(value), 0)).transpose()?,
+                ),
+            ))
         };
         let entries = match observer.read(COMPACTED, entry) {
             // A slower consumer may get a value, and miss its tombstone.
-            Ok(_) if began.elapsed() >= DELETE_RETENTION => return Ok(Some(format!("{COMPACTED} is read too slowly"))),
+            Ok(_) if began.elapsed() >= DELETE_RETENTION => {
+                return Ok(Some(format!("{COMPACTED} is read too slowly")));
+            }
             Ok(entries) => entries,
             Err(error) => return Ok(Some(format!("{COMPACTED}: {error:#}"))),
         };
@@ -190,12 +259,19 @@ impl Audit {
     /// Says how much was checked. If the run `is_long`, it fails unless each kind of housekeeping has had an effect,
     /// because the checks would have had nothing to find.
     pub(crate) fn summary(&self, is_long: bool) -> Result<String> {
-        let records: usize = self.ledgers.values().map(|ledger| ledger.records.len()).sum();
+        let records: usize = self
+            .ledgers
+            .values()
+            .map(|ledger| ledger.records.len())
+            .sum();
         let expired: usize = self.ledgers.values().map(Ledger::expired).sum();
         // The copier sends the records of an aborted transaction again.
-        let uncommitted =
-            Observer::of_uncommitted(&self.bootstraps[0])?.read(OF_FRANZ_GO.name, |it| word::<u64>(it.payload(), 0))?;
-        let aborts = uncommitted.windows(2).filter(|pair| pair[0] >= pair[1]).count();
+        let uncommitted = Observer::of_uncommitted(&self.bootstraps[0])?
+            .read(OF_FRANZ_GO.name, |it| word::<u64>(it.payload(), 0))?;
+        let aborts = uncommitted
+            .windows(2)
+            .filter(|pair| pair[0] >= pair[1])
+            .count();
         let summary = format!(
             "checked {records} records and {} groups; {expired} records have expired, {} were compacted away, \
              and {} still has {aborts} aborted transactions",
@@ -204,7 +280,10 @@ impl Audit {
             OF_FRANZ_GO.name
         );
         let all_expire = self.ledgers.values().all(|ledger| ledger.expired() > 0);
-        ensure!(!is_long || all_expire && self.compacted_away > 0 && aborts > 0, "housekeeping is missing: {summary}");
+        ensure!(
+            !is_long || all_expire && self.compacted_away > 0 && aborts > 0,
+            "housekeeping is missing: {summary}"
+        );
         Ok(summary)
     }
 }
@@ -213,22 +292,44 @@ impl Audit {
 fn read(observer: &Observer, topic: &Topic) -> Result<Vec<Reading>> {
     let records = observer.read(topic.name, |it| {
         let (number, count) = (word(it.payload(), 0)?, word(it.payload(), 1).ok());
-        let timestamp_ms = it.timestamp().to_millis().context("a record has no timestamp")?;
-        Ok((it.partition(), Stored { offset: it.offset(), number, count, timestamp_ms }))
+        let timestamp_ms = it
+            .timestamp()
+            .to_millis()
+            .context("a record has no timestamp")?;
+        Ok((
+            it.partition(),
+            Stored {
+                offset: it.offset(),
+                number,
+                count,
+                timestamp_ms,
+            },
+        ))
     })?;
     let reading = |partition| {
         let (start, _) = observer.watermarks(topic.name, partition)?;
-        Ok(Reading { records: of_partition(&records, partition), start, at_ms: now_ms() })
+        Ok(Reading {
+            records: of_partition(&records, partition),
+            start,
+            at_ms: now_ms(),
+        })
     };
     (0..topic.partitions).map(reading).collect()
 }
 
 fn of_partition<T: Copy>(records: &[(i32, T)], partition: i32) -> Vec<T> {
-    records.iter().filter(|(of, _)| *of == partition).map(|(_, record)| *record).collect()
+    records
+        .iter()
+        .filter(|(of, _)| *of == partition)
+        .map(|(_, record)| *record)
+        .collect()
 }
 
 /// The number that is the word with this index in a key or value.
 pub(crate) fn word<N: FromStr>(text: Option<&[u8]>, index: usize) -> Result<N> {
     let text = String::from_utf8_lossy(text.unwrap_or_default());
-    text.split(' ').nth(index).and_then(|word| word.parse().ok()).with_context(|| format!("no number in {text:.40}"))
+    text.split(' ')
+        .nth(index)
+        .and_then(|word| word.parse().ok())
+        .with_context(|| format!("no number in {text:.40}"))
 }

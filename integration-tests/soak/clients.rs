@@ -38,7 +38,8 @@ pub(crate) const RESTARTABLE: [&str; 7] = [
 /// With the default, a client would wait half a minute for a node that is cut off.
 const JAVA_SETTINGS: &str = "request.timeout.ms=10000";
 /// `VerifiableProducer` does not retry by default.
-const PRODUCER_SETTINGS: &str = "enable.idempotence=true\nretries=2147483647\ndelivery.timeout.ms=300000";
+const PRODUCER_SETTINGS: &str =
+    "enable.idempotence=true\nretries=2147483647\ndelivery.timeout.ms=300000";
 const STREAMS_SETTINGS: &str = "group.protocol=streams\ncommit.interval.ms=500";
 
 /// The programs, fetched and built.
@@ -57,11 +58,18 @@ impl Programs {
         streams_copier::command()?;
         let all = families(&std::env::current_exe()?.with_file_name("librdkafka-driver"));
         let family = |name: &str| -> Result<Family> {
-            let family = all.iter().find(|family| family.name() == name).context("unknown client family")?;
+            let family = all
+                .iter()
+                .find(|family| family.name() == name)
+                .context("unknown client family")?;
             family.prepare()?.context("missing")?;
             Ok(family.clone())
         };
-        Ok(Self { tools, librdkafka: family("librdkafka")?, franz_go: family("franz-go")? })
+        Ok(Self {
+            tools,
+            librdkafka: family("librdkafka")?,
+            franz_go: family("franz-go")?,
+        })
     }
 }
 
@@ -84,56 +92,102 @@ impl Clients {
         cluster.tool(&format!(
             "kafka-configs --alter --group {SHARE_GROUP} --add-config share.auto.offset.reset=earliest"
         ))?;
-        let Programs { tools, librdkafka, franz_go } = programs;
+        let Programs {
+            tools,
+            librdkafka,
+            franz_go,
+        } = programs;
         let (tools, bootstrap, plain) = (Rc::new(tools), cluster.secured_bootstrap(), PLAIN.name);
         let login = format!("{}\n{JAVA_SETTINGS}", cluster.login(PASSWORD));
         let file = cluster.nodes.folder().join("java-client.properties");
         fs::write(&file, format!("{login}\n{PRODUCER_SETTINGS}"))?;
-        let secured = format!("--bootstrap-server {bootstrap} --command-config {} --topic {plain}", file.display());
+        let secured = format!(
+            "--bootstrap-server {bootstrap} --command-config {} --topic {plain}",
+            file.display()
+        );
         let tool = |name: &'static str, line: String| -> Start {
             let tools = Rc::clone(&tools);
             Box::new(move || tools.start(name, &line.split_whitespace().collect::<Vec<_>>()))
         };
-        let driver =
-            |family: &Family, scenario: &'static str, (group, topic), more: &[(&'static str, &str)]| -> Start {
-                let mut parameters =
-                    vec![("tls", cluster.certificates().path(USER)), ("login", format!("{USER}:{PASSWORD}"))];
-                parameters.extend(more.iter().map(|(name, value)| (*name, (*value).to_owned())));
-                let (family, bootstrap) = (family.clone(), bootstrap.clone());
-                Box::new(move || {
-                    family.start(&Play { scenario, bootstrap: &bootstrap, topic, group, parameters: &parameters })
+        let driver = |family: &Family,
+                      scenario: &'static str,
+                      (group, topic),
+                      more: &[(&'static str, &str)]|
+         -> Start {
+            let mut parameters = vec![
+                ("tls", cluster.certificates().path(USER)),
+                ("login", format!("{USER}:{PASSWORD}")),
+            ];
+            parameters.extend(
+                more.iter()
+                    .map(|(name, value)| (*name, (*value).to_owned())),
+            );
+            let (family, bootstrap) = (family.clone(), bootstrap.clone());
+            Box::new(move || {
+                family.start(&Play {
+                    scenario,
+                    bootstrap: &bootstrap,
+                    topic,
+                    group,
+                    parameters: &parameters,
                 })
-            };
-        let mut clients = Vec::new();
-        let mut add = |name, group: Option<(&'static str, &'static str)>, start: Start| -> Result<()> {
-            if let Some((group, topic)) = group {
-                // A group that never receives anything has to be missed.
-                audit.group(group, topic);
-            }
-            clients.push(Client { name, group, process: start()?, start });
-            Ok(())
+            })
         };
+        let mut clients = Vec::new();
+        let mut add =
+            |name, group: Option<(&'static str, &'static str)>, start: Start| -> Result<()> {
+                if let Some((group, topic)) = group {
+                    // A group that never receives anything has to be missed.
+                    audit.group(group, topic);
+                }
+                clients.push(Client {
+                    name,
+                    group,
+                    process: start()?,
+                    start,
+                });
+                Ok(())
+            };
 
         add(
             PRODUCER,
             None,
-            tool("kafka-verifiable-producer", format!("{secured} --throughput 20 --repeating-keys 24")),
+            tool(
+                "kafka-verifiable-producer",
+                format!("{secured} --throughput 20 --repeating-keys 24"),
+            ),
         )?;
-        let line =
-            format!("{secured} --group-id verifiable --group-protocol classic --session-timeout 10000 --verbose");
-        add("verifiable-consumer", Some(("verifiable", plain)), tool("kafka-verifiable-consumer", line))?;
+        let line = format!(
+            "{secured} --group-id verifiable --group-protocol classic --session-timeout 10000 --verbose"
+        );
+        add(
+            "verifiable-consumer",
+            Some(("verifiable", plain)),
+            tool("kafka-verifiable-consumer", line),
+        )?;
         let line = format!(
             "--broker-list {} --input-topic {plain} --input-partition 0 --output-topic {} --consumer-group {COPIER} \
              --transactional-id {COPIER} --transaction-size 100 --enable-random-aborts --group-mode --use-group-metadata",
             cluster.nodes.bootstrap(),
             OF_KAFKA.name
         );
-        add(COPIER, None, tool("kafka-transactional-message-copier", line))?;
+        add(
+            COPIER,
+            None,
+            tool("kafka-transactional-message-copier", line),
+        )?;
 
         let state = cluster.nodes.folder().join("streams");
-        let mut arguments = [&bootstrap, "streams", plain, OF_STREAMS.name, "3"].map(str::to_owned).to_vec();
+        let mut arguments = [&bootstrap, "streams", plain, OF_STREAMS.name, "3"]
+            .map(str::to_owned)
+            .to_vec();
         arguments.push(state.display().to_string());
-        arguments.extend(login.lines().chain(STREAMS_SETTINGS.lines()).map(str::to_owned));
+        arguments.extend(
+            login
+                .lines()
+                .chain(STREAMS_SETTINGS.lines())
+                .map(str::to_owned),
+        );
         let streams = move || {
             let mut command = streams_copier::command()?;
             command.args(&arguments);
@@ -142,14 +196,36 @@ impl Clients {
         add("streams", None, Box::new(streams))?;
 
         let endless = [("output", OF_FRANZ_GO.name), ("records", "2000000000")];
-        add("franz-go-copier", None, driver(&franz_go, "transactions", ("franz-go-copier", SINGLE.name), &endless))?;
+        add(
+            "franz-go-copier",
+            None,
+            driver(
+                &franz_go,
+                "transactions",
+                ("franz-go-copier", SINGLE.name),
+                &endless,
+            ),
+        )?;
         let group = ("consumer-group", plain);
         for name in ["franz-go-member-1", "franz-go-member-2"] {
-            add(name, Some(group), driver(&franz_go, "group-member", group, &[("protocol", "consumer")]))?;
+            add(
+                name,
+                Some(group),
+                driver(
+                    &franz_go,
+                    "group-member",
+                    group,
+                    &[("protocol", "consumer")],
+                ),
+            )?;
         }
         let (group, quick) = ((SHARE_GROUP, plain), [("holds", "false"), ("work_ms", "0")]);
         for name in ["franz-go-worker-1", "franz-go-worker-2"] {
-            add(name, Some(group), driver(&franz_go, "share-worker", group, &quick))?;
+            add(
+                name,
+                Some(group),
+                driver(&franz_go, "share-worker", group, &quick),
+            )?;
         }
         let group = ("classic-group", TIERED.name);
         // A login times out at a node that is cut off. One that a node refuses is found in its log.
@@ -160,7 +236,11 @@ impl Clients {
             ("logins", "retry"),
         ];
         for name in ["librdkafka-member-1", "librdkafka-member-2"] {
-            add(name, Some(group), driver(&librdkafka, "group-member", group, &cooperative))?;
+            add(
+                name,
+                Some(group),
+                driver(&librdkafka, "group-member", group, &cooperative),
+            )?;
         }
         Ok(Self(clients))
     }
@@ -173,14 +253,22 @@ impl Clients {
         for client in &mut self.0 {
             let is_running = client.process.is_running();
             client.collect(audit, out)?;
-            ensure!(is_running || client.name == COPIER, "{} has ended, and its log says why", client.name);
+            ensure!(
+                is_running || client.name == COPIER,
+                "{} has ended, and its log says why",
+                client.name
+            );
         }
         Ok(())
     }
 
     /// Starts Kafka's copier again if it has ended. It does so at the end of its input, and after many errors.
     pub(crate) fn keep_copying(&mut self, audit: &mut Audit, out: &Path) -> Result<()> {
-        if self.named(COPIER)?.process.is_running() { Ok(()) } else { self.restart(COPIER, audit, out) }
+        if self.named(COPIER)?.process.is_running() {
+            Ok(())
+        } else {
+            self.restart(COPIER, audit, out)
+        }
     }
 
     /// Kills a client, and starts it again.
@@ -194,31 +282,46 @@ impl Clients {
     }
 
     fn named(&mut self, name: &str) -> Result<&mut Client> {
-        self.0.iter_mut().find(|client| client.name == name).context("unknown client")
+        self.0
+            .iter_mut()
+            .find(|client| client.name == name)
+            .context("unknown client")
     }
 }
 
 impl Client {
     fn collect(&self, audit: &mut Audit, out: &Path) -> Result<()> {
         append(out, self.name, &self.process.take_errors())?;
-        self.process.take_output().iter().try_for_each(|line| self.note(line, audit)).context(self.name)
+        self.process
+            .take_output()
+            .iter()
+            .try_for_each(|line| self.note(line, audit))
+            .context(self.name)
     }
 
     fn note(&self, line: &str, audit: &mut Audit) -> Result<()> {
         // Kafka's tools print JSON, and drivers print events.
         let report: Value = serde_json::from_str(line).unwrap_or_default();
         let place = |it: &Value| -> Result<(i32, i64)> {
-            let (partition, offset) = it["partition"].as_i64().zip(it["offset"].as_i64()).context(line.to_owned())?;
+            let (partition, offset) = it["partition"]
+                .as_i64()
+                .zip(it["offset"].as_i64())
+                .context(line.to_owned())?;
             Ok((partition.try_into()?, offset))
         };
         let claim = |(partition, offset), value: Option<&str>| -> Result<Claim> {
-            Ok(Claim { partition, offset, number: word(value.map(str::as_bytes), 0)? })
+            Ok(Claim {
+                partition,
+                offset,
+                number: word(value.map(str::as_bytes), 0)?,
+            })
         };
         let Some((group, topic)) = self.group else {
             match report["name"].as_str() {
-                Some("producer_send_success") => {
-                    audit.acknowledge(PLAIN.name, claim(place(&report)?, report["value"].as_str())?)
-                }
+                Some("producer_send_success") => audit.acknowledge(
+                    PLAIN.name,
+                    claim(place(&report)?, report["value"].as_str())?,
+                ),
                 Some("producer_send_error") => bail!("an error reached the application: {line}"),
                 _ => {}
             }
@@ -226,12 +329,18 @@ impl Client {
         };
         let group = audit.group(group, topic);
         match (report["name"].as_str(), Event::parse(line)?) {
-            (Some("record_data"), _) => group.receive(claim(place(&report)?, report["value"].as_str())?),
+            (Some("record_data"), _) => {
+                group.receive(claim(place(&report)?, report["value"].as_str())?)
+            }
             (Some("offsets_committed"), _) if report["success"] == true => {
                 let mut offsets = report["offsets"].as_array().into_iter().flatten();
-                offsets.try_for_each(|it| place(it).map(|(partition, offset)| group.commit(partition, offset)))
+                offsets.try_for_each(|it| {
+                    place(it).map(|(partition, offset)| group.commit(partition, offset))
+                })
             }
-            (_, Some(Event::Received(it))) => group.receive(claim((it.partition, it.offset), Some(&it.value))?),
+            (_, Some(Event::Received(it))) => {
+                group.receive(claim((it.partition, it.offset), Some(&it.value))?)
+            }
             // Of the members of groups, only share workers print this.
             (_, Some(Event::Committed(partition, offset))) => group.accept(partition, offset),
             _ => Ok(()),

@@ -17,9 +17,16 @@ const FILE: &str = "clock";
 /// The path of libfaketime for programs with threads.
 pub(crate) fn library() -> Result<PathBuf, Missing> {
     let of_debian = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
-    let folders = [of_debian.as_str(), "/usr/lib64", "/usr/lib", "/usr/local/lib"];
-    let found =
-        folders.iter().map(|it| Path::new(it).join("faketime/libfaketimeMT.so.1")).find(|library| library.is_file());
+    let folders = [
+        of_debian.as_str(),
+        "/usr/lib64",
+        "/usr/lib",
+        "/usr/local/lib",
+    ];
+    let found = folders
+        .iter()
+        .map(|it| Path::new(it).join("faketime/libfaketimeMT.so.1"))
+        .find(|library| library.is_file());
     found.ok_or_else(|| Missing("libfaketime, which `scripts/setup soak` installs".to_owned()))
 }
 
@@ -30,10 +37,17 @@ pub(crate) fn install(node: &mut Node, library: &Path) -> Result<()> {
     node.wrapper.extend([
         "env".to_owned(),
         format!("LD_PRELOAD={}", library.display()),
-        format!("FAKETIME_TIMESTAMP_FILE={}", node.folder.join(FILE).display()),
+        format!(
+            "FAKETIME_TIMESTAMP_FILE={}",
+            node.folder.join(FILE).display()
+        ),
     ]);
     // As when an operator sets the time, the monotonic clock and the times of existing files stay as they are.
-    let options = ["FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1", "FAKETIME_CACHE_DURATION=1"];
+    let options = [
+        "FAKETIME_DONT_FAKE_MONOTONIC=1",
+        "NO_FAKE_STAT=1",
+        "FAKETIME_CACHE_DURATION=1",
+    ];
     node.wrapper.extend(options.map(Into::into));
     Ok(())
 }
@@ -41,7 +55,11 @@ pub(crate) fn install(node: &mut Node, library: &Path) -> Result<()> {
 /// Sets the clock of a running node so many seconds ahead of the machine's. The node sees that within two seconds.
 pub(crate) fn set(node: &Node, seconds: i64) -> Result<()> {
     let maps = fs::read_to_string(format!("/proc/{}/maps", node.process()?.id()))?;
-    ensure!(maps.contains("libfaketime"), "node {} has not loaded libfaketime", node.id);
+    ensure!(
+        maps.contains("libfaketime"),
+        "node {} has not loaded libfaketime",
+        node.id
+    );
     write(node, seconds)
 }
 
@@ -59,5 +77,7 @@ pub(crate) fn tidy(node: &Node) -> Result<()> {
 fn write(node: &Node, seconds: i64) -> Result<()> {
     // The library must never read half a file.
     let (new, file) = (node.folder.join("clock.new"), node.folder.join(FILE));
-    fs::write(&new, format!("{seconds:+}\n")).and_then(|()| fs::rename(new, file)).context("set a clock")
+    fs::write(&new, format!("{seconds:+}\n"))
+        .and_then(|()| fs::rename(new, file))
+        .context("set a clock")
 }

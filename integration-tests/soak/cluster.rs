@@ -53,33 +53,62 @@ impl Cluster {
     pub(crate) fn start(equipment: &Equipment) -> Result<Self> {
         let network = equipment.has_machines.then(Network::start).transpose()?;
         let kind = StoreKind::SeaweedFs;
-        let store = if network.is_some() { store::start_on(kind, HERE) } else { store::start(kind) }?;
-        let mut builder = with_roles(NODES.map(|id| (id, if id <= 3 { Roles::Combined } else { Roles::Broker })))?;
+        let store = if network.is_some() {
+            store::start_on(kind, HERE)
+        } else {
+            store::start(kind)
+        }?;
+        let mut builder = with_roles(NODES.map(|id| {
+            (
+                id,
+                if id <= 3 {
+                    Roles::Combined
+                } else {
+                    Roles::Broker
+                },
+            )
+        }))?;
         let mut machines = BTreeMap::new();
         if let Some(network) = &network {
             for id in NODES {
-                let machine = network.machine(id, &builder.folder().join(format!("disk-{id}")), DISK_MIB)?;
+                let machine =
+                    network.machine(id, &builder.folder().join(format!("disk-{id}")), DISK_MIB)?;
                 builder = builder.node(id, |node| machine.install(node));
                 machines.insert(id, machine);
             }
         }
-        let mut nodes = secure(builder, &machines.values().map(Machine::address).collect::<Vec<_>>())?
-            .listener(SECURED, "SASL_SSL", Purpose::Clients)
-            .settings(&format!("listener.name.secured.scram-sha-512.sasl.jaas.config={SCRAM};"))
-            .format_options(&["--add-scram", &format!("SCRAM-SHA-512=[name={USER},password={PASSWORD}]")])
-            .settings(SETTINGS)
-            .settings("remote.log.storage.system.enable=true")
-            .settings(&store.settings())
-            .format()?;
+        let mut nodes = secure(
+            builder,
+            &machines.values().map(Machine::address).collect::<Vec<_>>(),
+        )?
+        .listener(SECURED, "SASL_SSL", Purpose::Clients)
+        .settings(&format!(
+            "listener.name.secured.scram-sha-512.sasl.jaas.config={SCRAM};"
+        ))
+        .format_options(&[
+            "--add-scram",
+            &format!("SCRAM-SHA-512=[name={USER},password={PASSWORD}]"),
+        ])
+        .settings(SETTINGS)
+        .settings("remote.log.storage.system.enable=true")
+        .settings(&store.settings())
+        .format()?;
         if let Some(library) = &equipment.libfaketime {
-            nodes.iter_mut().try_for_each(|node| clocks::install(node, library))?;
+            nodes
+                .iter_mut()
+                .try_for_each(|node| clocks::install(node, library))?;
         }
         nodes.start_all()?;
         nodes.iter().try_for_each(clocks::tidy)?;
         // Kafka's copier has no option for a login, so it uses the open listener, as the audit does.
         admit_clients(&nodes)?;
         allow_user(USER, &as_node(&nodes).each_ref().map(String::as_str))?;
-        Ok(Self { machines, _network: network, nodes, store })
+        Ok(Self {
+            machines,
+            _network: network,
+            nodes,
+            store,
+        })
     }
 
     /// Starts nodes that have ended, and waits until they listen. They may need each other for that.
@@ -94,7 +123,9 @@ impl Cluster {
 
     /// The path of a node's log directory for this process.
     pub(crate) fn disk(&self, id: i32) -> PathBuf {
-        self.machines.get(&id).map_or_else(|| self.nodes[id].data(), Machine::disk)
+        self.machines
+            .get(&id)
+            .map_or_else(|| self.nodes[id].data(), Machine::disk)
     }
 
     /// Deletes all data of a node that has ended, and formats its disk.
@@ -107,15 +138,27 @@ impl Cluster {
     pub(crate) fn erase_disk(&self, id: i32) -> Result<()> {
         for entry in fs::read_dir(self.disk(id))? {
             let path = entry?.path();
-            if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) }?;
+            if path.is_dir() {
+                fs::remove_dir_all(&path)
+            } else {
+                fs::remove_file(&path)
+            }?;
         }
         Ok(())
     }
 
     /// Lets the machine of a node fail, or heals it.
     pub(crate) fn set_fault(&self, id: i32, fault: Fault, fails: bool) -> Result<()> {
-        let others: Vec<_> = self.machines.iter().filter(|(other, _)| **other != id).map(|(_, it)| it).collect();
-        self.machines.get(&id).context("the node has no machine")?.set(fault, fails, &others)
+        let others: Vec<_> = self
+            .machines
+            .iter()
+            .filter(|(other, _)| **other != id)
+            .map(|(_, it)| it)
+            .collect();
+        self.machines
+            .get(&id)
+            .context("the node has no machine")?
+            .set(fault, fails, &others)
     }
 
     /// Runs one of Dohle's tools with all rights, and returns its output. `line` has its words.
@@ -151,5 +194,8 @@ pub(crate) fn dohle_as_node(nodes: &Nodes, line: &str) -> Result<String> {
 
 /// Runs the binary under test with the words of `line`, and returns its output.
 pub(crate) fn dohle(line: &str) -> Result<String> {
-    said(&binary()?.display().to_string(), &line.split_whitespace().collect::<Vec<_>>())
+    said(
+        &binary()?.display().to_string(),
+        &line.split_whitespace().collect::<Vec<_>>(),
+    )
 }

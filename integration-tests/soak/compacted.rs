@@ -40,20 +40,41 @@ fn latest(entries: impl IntoIterator<Item = Entry>) -> BTreeMap<u64, u64> {
 /// # Errors
 /// The violation.
 pub(crate) fn check(reading: &[Entry], sent: u64) -> Result<Option<u64>> {
-    let last_value = reading.iter().enumerate().rev().find_map(|(index, (_, number))| Some((index, (*number)?)));
-    let Some((index, last)) = last_value else { return Ok(None) };
+    let last_value = reading
+        .iter()
+        .enumerate()
+        .rev()
+        .find_map(|(index, (_, number))| Some((index, (*number)?)));
+    let Some((index, last)) = last_value else {
+        return Ok(None);
+    };
     let numbers: Vec<u64> = reading.iter().filter_map(|(_, number)| *number).collect();
     if let Some(pair) = numbers.windows(2).find(|pair| pair[0] >= pair[1]) {
-        bail!("doubled or reordered: number {} follows {}", pair[1], pair[0]);
+        bail!(
+            "doubled or reordered: number {} follows {}",
+            pair[1],
+            pair[0]
+        );
     }
-    let (found, expected) = (latest(reading[..=index].iter().copied()), latest((0..=last).map(entry)));
+    let (found, expected) = (
+        latest(reading[..=index].iter().copied()),
+        latest((0..=last).map(entry)),
+    );
     if let Some((key, number)) = found.iter().find(|(key, _)| !expected.contains_key(key)) {
-        bail!("revived: the deleted key {key} has the value {number}, in a log that goes on to {last}");
+        bail!(
+            "revived: the deleted key {key} has the value {number}, in a log that goes on to {last}"
+        );
     }
     // Compaction may have removed a record for the sake of one that came after the end of the reading.
     let is_replaced = |key: u64| (last + 1..sent).any(|later| entry(later).0 == key);
-    if let Some((key, number)) = expected.iter().find(|(key, it)| found.get(key) != Some(it) && !is_replaced(**key)) {
-        bail!("lost: key {key} has {:?} instead of {number}, in a log that goes on to {last}", found.get(key));
+    if let Some((key, number)) = expected
+        .iter()
+        .find(|(key, it)| found.get(key) != Some(it) && !is_replaced(**key))
+    {
+        bail!(
+            "lost: key {key} has {:?} instead of {number}, in a log that goes on to {last}",
+            found.get(key)
+        );
     }
     Ok(Some(last))
 }
@@ -74,6 +95,9 @@ mod tests {
         assert_eq!(without(&[2], 1000), "lost");
         assert_eq!(without(&[BETWEEN_UPDATES], 181), "lost");
         assert_eq!([without(&[33], 183), without(&[33], 184)], ["lost", "fine"]);
-        assert_eq!(verdict(check(&[0, 1, 1].map(entry), 2)), "doubled or reordered");
+        assert_eq!(
+            verdict(check(&[0, 1, 1].map(entry), 2)),
+            "doubled or reordered"
+        );
     }
 }

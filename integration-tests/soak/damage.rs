@@ -27,20 +27,38 @@ impl Run {
     pub(crate) fn damage_segments(&mut self, id: i32) -> Result<()> {
         self.cluster.nodes[id].stop()?;
         let mut details = Vec::new();
-        for folder in sorted_entries(&self.cluster.disk(id))?.into_iter().filter(|folder| is_damaged_topic(folder)) {
+        for folder in sorted_entries(&self.cluster.disk(id))?
+            .into_iter()
+            .filter(|folder| is_damaged_topic(folder))
+        {
             let segments = filled_segments(&folder)?;
-            let Some(last) = segments.len().checked_sub(1) else { continue };
+            let Some(last) = segments.len().checked_sub(1) else {
+                continue;
+            };
             let (path, size_bytes) = &segments[usize::try_from(self.dice.roll(0..=last as u64))?];
             let position = self.dice.roll(0..=size_bytes - 1);
-            let damage = self.dice.pick(&[Damage::FlippedBit, Damage::LostFile, Damage::ShortenedFile]);
+            let damage =
+                self.dice
+                    .pick(&[Damage::FlippedBit, Damage::LostFile, Damage::ShortenedFile]);
             apply(damage, path, position).with_context(|| format!("damage {}", path.display()))?;
-            details.push(format!("{damage:?} in {}", path.strip_prefix(self.cluster.disk(id))?.display()));
+            details.push(format!(
+                "{damage:?} in {}",
+                path.strip_prefix(self.cluster.disk(id))?.display()
+            ));
         }
         self.announce(&format!("node {id}: {}", details.join(", ")));
         self.cluster.start_again(&[id])?;
         self.wait_until("the repairs", |run| {
-            let check = |topic| dohle_as_node(&run.cluster.nodes, &format!("recover check --topic {topic}"));
-            Ok(DAMAGED_TOPICS.into_iter().find_map(|topic| check(topic).err()).map(|error| format!("{error:#}")))
+            let check = |topic| {
+                dohle_as_node(
+                    &run.cluster.nodes,
+                    &format!("recover check --topic {topic}"),
+                )
+            };
+            Ok(DAMAGED_TOPICS
+                .into_iter()
+                .find_map(|topic| check(topic).err())
+                .map(|error| format!("{error:#}")))
         })
     }
 
@@ -76,13 +94,18 @@ fn apply(damage: Damage, path: &Path, position: u64) -> std::io::Result<()> {
 
 fn is_damaged_topic(folder: &Path) -> bool {
     let name = folder.file_name().unwrap_or_default().to_string_lossy();
-    name.rsplit_once('-').is_some_and(|(topic, index)| DAMAGED_TOPICS.contains(&topic) && index.parse::<i32>().is_ok())
+    name.rsplit_once('-').is_some_and(|(topic, index)| {
+        DAMAGED_TOPICS.contains(&topic) && index.parse::<i32>().is_ok()
+    })
 }
 
 /// The segments of a partition that are not empty, with their sizes in bytes.
 fn filled_segments(folder: &Path) -> Result<Vec<(PathBuf, u64)>> {
     let mut segments = Vec::new();
-    for path in sorted_entries(folder)?.into_iter().filter(|path| path.extension().is_some_and(|it| it == "log")) {
+    for path in sorted_entries(folder)?
+        .into_iter()
+        .filter(|path| path.extension().is_some_and(|it| it == "log"))
+    {
         if let size_bytes @ 1.. = fs::metadata(&path)?.len() {
             segments.push((path, size_bytes));
         }
@@ -91,11 +114,21 @@ fn filled_segments(folder: &Path) -> Result<Vec<(PathBuf, u64)>> {
 }
 
 fn sorted_entries(folder: &Path) -> Result<Vec<PathBuf>> {
-    let mut paths = fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    let mut paths = fs::read_dir(folder)?
+        .map(|entry| Ok(entry?.path()))
+        .collect::<Result<Vec<_>>>()?;
     paths.sort();
     Ok(paths)
 }
 
 fn copy_contents(from: &Path, to: &Path) -> Result<()> {
-    said("cp", &["-a", &from.join(".").display().to_string(), &to.display().to_string()]).map(drop)
+    said(
+        "cp",
+        &[
+            "-a",
+            &from.join(".").display().to_string(),
+            &to.display().to_string(),
+        ],
+    )
+    .map(drop)
 }

@@ -99,7 +99,8 @@ impl Run {
             Kind::Damage => self.damage_segments(mortal),
             Kind::OldDisk => self.restore_old_disk(mortal, seconds),
             Kind::Clock => {
-                let jump = i64::try_from(self.dice.roll(JUMP_MAX / 2..=JUMP_MAX))? * self.dice.pick(&[-1, 1]);
+                let jump = i64::try_from(self.dice.roll(JUMP_MAX / 2..=JUMP_MAX))?
+                    * self.dice.pick(&[-1, 1]);
                 self.announce(&format!("node {any} by {jump:+} s for {} s", 3 + seconds));
                 clocks::set(&self.cluster.nodes[any], jump)?;
                 self.last(3 + seconds)?;
@@ -109,7 +110,9 @@ impl Run {
             Kind::Certificates => {
                 self.announce("all nodes");
                 self.cluster.certificates().renew()?;
-                NODES.into_iter().try_for_each(|id| self.wait_for_log(id, &["use the renewed certificates"]))
+                NODES
+                    .into_iter()
+                    .try_for_each(|id| self.wait_for_log(id, &["use the renewed certificates"]))
             }
             Kind::Upgrade => self.upgrade(),
             Kind::Bucket => {
@@ -158,8 +161,15 @@ impl Run {
     }
 
     fn move_partitions(&mut self) -> Result<()> {
-        let of_load = TOPICS.iter().map(|topic| (topic.name, topic.partitions)).chain([(COMPACTED, PARTITIONS)]);
-        let internal = [("__consumer_offsets", 4), ("__transaction_state", 4), ("__share_group_state", 2)];
+        let of_load = TOPICS
+            .iter()
+            .map(|topic| (topic.name, topic.partitions))
+            .chain([(COMPACTED, PARTITIONS)]);
+        let internal = [
+            ("__consumer_offsets", 4),
+            ("__transaction_state", 4),
+            ("__share_group_state", 2),
+        ];
         let mut moves = Vec::new();
         for (topic, partitions) in of_load.chain(internal) {
             let partition = self.dice.roll(0..=u64::try_from(partitions - 1)?);
@@ -167,11 +177,19 @@ impl Run {
         }
         self.announce(&format!("{} partitions", moves.len()));
         let file = self.cluster.nodes.folder().join("moves.json");
-        fs::write(&file, json!({"version": 1, "partitions": moves}).to_string())?;
-        let tool = format!("kafka-reassign-partitions --reassignment-json-file {}", file.display());
+        fs::write(
+            &file,
+            json!({"version": 1, "partitions": moves}).to_string(),
+        )?;
+        let tool = format!(
+            "kafka-reassign-partitions --reassignment-json-file {}",
+            file.display()
+        );
         self.cluster.tool(&format!("{tool} --execute"))?;
         self.wait_until("the moves", |run| {
-            let state = run.cluster.tool(&format!("{tool} --verify --preserve-throttles"));
+            let state = run
+                .cluster
+                .tool(&format!("{tool} --verify --preserve-throttles"));
             let state = state.unwrap_or_else(|error| format!("{error:#}"));
             Ok((state.matches("is completed").count() < moves.len()).then_some(state))
         })

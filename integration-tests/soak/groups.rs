@@ -23,7 +23,10 @@ impl Group {
     /// Notes a delivery.
     pub(crate) fn receive(&mut self, claim: Claim) -> Result<()> {
         if let Some(committed) = self.committed.get(&claim.partition) {
-            ensure!(claim.offset >= *committed, "doubled: {claim:?} was delivered after a commit of {committed}");
+            ensure!(
+                claim.offset >= *committed,
+                "doubled: {claim:?} was delivered after a commit of {committed}"
+            );
         }
         self.unchecked.push(claim);
         Ok(())
@@ -37,13 +40,21 @@ impl Group {
     /// Notes that a share group's acknowledgement of a record was confirmed.
     pub(crate) fn accept(&mut self, partition: i32, offset: i64) -> Result<()> {
         let is_first = self.accepted.insert((partition, offset));
-        ensure!(is_first, "doubled: offset {offset} of partition {partition} was accepted twice");
+        ensure!(
+            is_first,
+            "doubled: offset {offset} of partition {partition} was accepted twice"
+        );
         Ok(())
     }
 
     /// Checks the deliveries from a partition. Returns the offset of the first record up to the number `goal` that the
     /// group has not received.
-    pub(crate) fn first_missing(&mut self, partition: i32, ledger: &Ledger, goal: u64) -> Result<Option<i64>> {
+    pub(crate) fn first_missing(
+        &mut self,
+        partition: i32,
+        ledger: &Ledger,
+        goal: u64,
+    ) -> Result<Option<i64>> {
         for claim in std::mem::take(&mut self.unchecked) {
             if claim.partition == partition && ledger.confirms(&claim)? {
                 self.received.insert((partition, claim.offset));
@@ -52,10 +63,18 @@ impl Group {
             }
         }
         let complete = self.complete.entry(partition).or_default();
-        while ledger.records.get(*complete).is_some_and(|next| self.received.remove(&(partition, next.offset))) {
+        while ledger
+            .records
+            .get(*complete)
+            .is_some_and(|next| self.received.remove(&(partition, next.offset)))
+        {
             *complete += 1;
         }
-        Ok(ledger.records.get(*complete).filter(|next| next.number <= goal).map(|next| next.offset))
+        Ok(ledger
+            .records
+            .get(*complete)
+            .filter(|next| next.number <= goal)
+            .map(|next| next.offset))
     }
 }
 
@@ -65,13 +84,20 @@ mod tests {
     use crate::ledger::tests::{ledger, verdict};
 
     fn claim(offset: i64, number: u64) -> Claim {
-        Claim { partition: 0, offset, number }
+        Claim {
+            partition: 0,
+            offset,
+            number,
+        }
     }
 
     #[test]
     fn a_skipped_record_stays_missing() {
         let (mut group, ledger) = (Group::default(), ledger(&[(0, 10), (1, 11), (2, 12)]));
-        [claim(0, 10), claim(2, 12), claim(3, 13)].into_iter().try_for_each(|it| group.receive(it)).unwrap();
+        [claim(0, 10), claim(2, 12), claim(3, 13)]
+            .into_iter()
+            .try_for_each(|it| group.receive(it))
+            .unwrap();
         assert_eq!(group.first_missing(0, &ledger, 10).unwrap(), None);
         assert_eq!(group.first_missing(0, &ledger, 12).unwrap(), Some(1));
         group.receive(claim(1, 11)).unwrap();
@@ -82,7 +108,16 @@ mod tests {
     fn a_record_that_is_done_does_not_come_again() {
         let mut group = Group::default();
         group.commit(0, 5);
-        assert_eq!([verdict(group.receive(claim(5, 15))), verdict(group.receive(claim(4, 14)))], ["fine", "doubled"]);
-        assert_eq!([verdict(group.accept(0, 5)), verdict(group.accept(0, 5))], ["fine", "doubled"]);
+        assert_eq!(
+            [
+                verdict(group.receive(claim(5, 15))),
+                verdict(group.receive(claim(4, 14)))
+            ],
+            ["fine", "doubled"]
+        );
+        assert_eq!(
+            [verdict(group.accept(0, 5)), verdict(group.accept(0, 5))],
+            ["fine", "doubled"]
+        );
     }
 }

@@ -31,11 +31,18 @@ impl Series {
     pub(crate) fn growth(&self, from: f64, to: f64) -> Option<[f64; 3]> {
         let third = |index: f64| {
             let times = from + (to - from) * index / 3.0..=from + (to - from) * (index + 1.0) / 3.0;
-            median(self.samples.iter().filter(|(at, _)| times.contains(at)).map(|(_, value)| *value).collect())
+            median(
+                self.samples
+                    .iter()
+                    .filter(|(at, _)| times.contains(at))
+                    .map(|(_, value)| *value)
+                    .collect(),
+            )
         };
         let [first, second, last] = [third(0.0)?, third(1.0)?, third(2.0)?];
         let allowed = first * TOLERANCE + self.slack?;
-        let keeps_growing = last - first > allowed && (second - first).min(last - second) > allowed / 4.0;
+        let keeps_growing =
+            last - first > allowed && (second - first).min(last - second) > allowed / 4.0;
         keeps_growing.then_some([first, second, last])
     }
 }
@@ -52,8 +59,15 @@ mod tests {
 
     fn grows(value: fn(f64) -> f64) -> bool {
         let samples = (0..5400).map(f64::from).map(|at| (at, value(at))).collect();
-        let series = Series { measure: "", subject: String::new(), slack: Some(10.0), samples };
-        series.growth(judged_from(5400.0).unwrap(), 5400.0).is_some()
+        let series = Series {
+            measure: "",
+            subject: String::new(),
+            slack: Some(10.0),
+            samples,
+        };
+        series
+            .growth(judged_from(5400.0).unwrap(), 5400.0)
+            .is_some()
     }
 
     #[test]
@@ -61,12 +75,21 @@ mod tests {
         assert!(grows(|at| 100.0 + at / 60.0));
         assert!(grows(|at| 100.0 + at / 60.0 + at % 50.0));
         assert!(!grows(|at| at.min(1000.0)), "a warm-up");
-        assert!(!grows(|at| if at < 4000.0 { 100.0 } else { 200.0 }), "a step");
-        assert!(!grows(|at| if at % 100.0 < 20.0 { at } else { 100.0 }), "peaks");
+        assert!(
+            !grows(|at| if at < 4000.0 { 100.0 } else { 200.0 }),
+            "a step"
+        );
+        assert!(
+            !grows(|at| if at % 100.0 < 20.0 { at } else { 100.0 }),
+            "peaks"
+        );
     }
 
     #[test]
     fn a_short_run_is_not_judged() {
-        assert_eq!([judged_from(180.0), judged_from(360.0)], [None, Some(WARM_UP_SECONDS)]);
+        assert_eq!(
+            [judged_from(180.0), judged_from(360.0)],
+            [None, Some(WARM_UP_SECONDS)]
+        );
     }
 }

@@ -46,23 +46,45 @@ pub(crate) struct Ledger {
 impl Ledger {
     /// Compares a reading with the history, and adds its new records. None may expire before the age `kept_ms`.
     pub(crate) fn add(&mut self, reading: &Reading, kept_ms: i64) -> Result<()> {
-        let Reading { records, start, at_ms } = reading;
-        let (expired, kept) = self.records.split_at(self.records.partition_point(|it| it.offset < *start));
+        let Reading {
+            records,
+            start,
+            at_ms,
+        } = reading;
+        let (expired, kept) = self
+            .records
+            .split_at(self.records.partition_point(|it| it.offset < *start));
         if let Some(last) = expired.last() {
-            ensure!(at_ms - last.timestamp_ms >= kept_ms, "lost: the log starts at {start}, after the young {last:?}");
+            ensure!(
+                at_ms - last.timestamp_ms >= kept_ms,
+                "lost: the log starts at {start}, after the young {last:?}"
+            );
         }
-        let known_start = self.starts.iter().rfind(|(then, _)| at_ms - then > START_KNOWN_MS);
+        let known_start = self
+            .starts
+            .iter()
+            .rfind(|(then, _)| at_ms - then > START_KNOWN_MS);
         if let Some((first, (_, known))) = records.first().zip(known_start) {
-            ensure!(first.offset >= *known, "revived: {first:?} is back, after the log had started at {known}");
+            ensure!(
+                first.offset >= *known,
+                "revived: {first:?} is back, after the log had started at {known}"
+            );
         }
         self.starts.push((*at_ms, *start));
         let present = &records[records.partition_point(|it| it.offset < *start)..];
         if let Some((before, now)) = kept.iter().zip(present).find(|(before, now)| before != now) {
-            let what = if now.offset < before.offset { "revived or aborted" } else { "lost" };
+            let what = if now.offset < before.offset {
+                "revived or aborted"
+            } else {
+                "lost"
+            };
             bail!("{what}: there is {now:?} where {before:?} was");
         }
         let end = self.records.last().map_or(0, |last| last.offset + 1);
-        records.iter().filter(|record| record.offset >= end).try_for_each(|record| self.append(*record))
+        records
+            .iter()
+            .filter(|record| record.offset >= end)
+            .try_for_each(|record| self.append(*record))
     }
 
     fn append(&mut self, record: Stored) -> Result<()> {
@@ -71,17 +93,25 @@ impl Ledger {
             bail!("doubled or aborted: {record:?} repeats {first:?}");
         }
         if let Some(last) = self.records.last() {
-            ensure!(record.number > last.number, "reordered: {record:?} follows {last:?}");
+            ensure!(
+                record.number > last.number,
+                "reordered: {record:?} follows {last:?}"
+            );
         }
         self.records.push(record);
         let count = self.records.len();
-        ensure!(record.count.is_none_or(|it| it == count), "miscounted: {record:?} is record {count}");
+        ensure!(
+            record.count.is_none_or(|it| it == count),
+            "miscounted: {record:?} is record {count}"
+        );
         Ok(())
     }
 
     /// Whether the history has got as far as the record with this number.
     pub(crate) fn reaches(&self, number: u64) -> bool {
-        self.records.last().is_some_and(|last| last.number >= number)
+        self.records
+            .last()
+            .is_some_and(|last| last.number >= number)
     }
 
     /// Checks a client's claim, and returns true. Returns false if the history has not got that far.
@@ -99,19 +129,30 @@ impl Ledger {
     /// Checks that this has the numbers of `original`, as far as both go. A mirror also has its offsets.
     pub(crate) fn check_copy_of(&self, original: &Self, has_same_offsets: bool) -> Result<()> {
         for (copy, original) in self.records.iter().zip(&original.records) {
-            ensure!(copy.number == original.number, "lost: there is {copy:?} instead of a copy of {original:?}");
-            ensure!(!has_same_offsets || copy.offset == original.offset, "moved: {copy:?} mirrors {original:?}");
+            ensure!(
+                copy.number == original.number,
+                "lost: there is {copy:?} instead of a copy of {original:?}"
+            );
+            ensure!(
+                !has_same_offsets || copy.offset == original.offset,
+                "moved: {copy:?} mirrors {original:?}"
+            );
         }
         Ok(())
     }
 
     /// The number of records that retention has deleted.
     pub(crate) fn expired(&self) -> usize {
-        self.starts.last().map_or(0, |(_, start)| self.records.partition_point(|it| it.offset < *start))
+        self.starts.last().map_or(0, |(_, start)| {
+            self.records.partition_point(|it| it.offset < *start)
+        })
     }
 
     fn find(&self, number: u64) -> Option<&Stored> {
-        self.records.binary_search_by_key(&number, |it| it.number).ok().map(|index| &self.records[index])
+        self.records
+            .binary_search_by_key(&number, |it| it.number)
+            .ok()
+            .map(|index| &self.records[index])
     }
 }
 
@@ -123,8 +164,17 @@ pub(crate) mod tests {
 
     /// `records` are offsets with numbers, all written at the time 0.
     fn reading(at_ms: i64, start: i64, records: &[(i64, u64)]) -> Reading {
-        let stored = |&(offset, number)| Stored { offset, number, count: None, timestamp_ms: 0 };
-        Reading { records: records.iter().map(stored).collect(), start, at_ms }
+        let stored = |&(offset, number)| Stored {
+            offset,
+            number,
+            count: None,
+            timestamp_ms: 0,
+        };
+        Reading {
+            records: records.iter().map(stored).collect(),
+            start,
+            at_ms,
+        }
     }
 
     pub(crate) fn ledger(records: &[(i64, u64)]) -> Ledger {
@@ -135,7 +185,10 @@ pub(crate) mod tests {
 
     /// The kind of a violation, which is what its message begins with.
     pub(crate) fn verdict<T>(outcome: Result<T>) -> String {
-        outcome.map_or_else(|error| error.to_string().split(':').next().unwrap().to_owned(), |_| "fine".to_owned())
+        outcome.map_or_else(
+            |error| error.to_string().split(':').next().unwrap().to_owned(),
+            |_| "fine".to_owned(),
+        )
     }
 
     #[test]
@@ -148,33 +201,67 @@ pub(crate) mod tests {
         assert_eq!(check(KEPT_MS - 1, 2, &[(2, 12)]), "lost");
         assert_eq!(check(1, 0, &[(2, 12)]), "lost");
         assert_eq!(check(1, 0, &[(0, 10), (2, 13)]), "lost");
-        assert_eq!(check(1, 0, &[(0, 10), (1, 11), (2, 12)]), "revived or aborted");
-        assert_eq!(check(1, 0, &[(0, 10), (2, 12), (3, 10)]), "doubled or aborted");
+        assert_eq!(
+            check(1, 0, &[(0, 10), (1, 11), (2, 12)]),
+            "revived or aborted"
+        );
+        assert_eq!(
+            check(1, 0, &[(0, 10), (2, 12), (3, 10)]),
+            "doubled or aborted"
+        );
         assert_eq!(check(1, 0, &[(0, 10), (2, 12), (3, 11)]), "reordered");
     }
 
     #[test]
     fn expired_records_stay_away() {
         let (mut ledger, all) = (ledger(&[(0, 10), (1, 11)]), [(0, 10), (1, 11)]);
-        ledger.add(&reading(KEPT_MS, 1, &all[1..]), KEPT_MS).unwrap();
+        ledger
+            .add(&reading(KEPT_MS, 1, &all[1..]), KEPT_MS)
+            .unwrap();
         assert_eq!(ledger.expired(), 1);
-        assert_eq!(verdict(ledger.add(&reading(2 * KEPT_MS, 0, &all), KEPT_MS)), "revived");
+        assert_eq!(
+            verdict(ledger.add(&reading(2 * KEPT_MS, 0, &all), KEPT_MS)),
+            "revived"
+        );
     }
 
     #[test]
     fn counts_are_consecutive() {
-        let record = Stored { offset: 1, number: 11, count: Some(3), timestamp_ms: 0 };
+        let record = Stored {
+            offset: 1,
+            number: 11,
+            count: Some(3),
+            timestamp_ms: 0,
+        };
         assert_eq!(verdict(ledger(&[(0, 10)]).append(record)), "miscounted");
     }
 
     #[test]
     fn claims_and_copies_agree_with_the_history() {
         let original = ledger(&[(0, 10), (1, 12)]);
-        let claim = |offset, number| original.confirms(&Claim { partition: 0, offset, number });
+        let claim = |offset, number| {
+            original.confirms(&Claim {
+                partition: 0,
+                offset,
+                number,
+            })
+        };
         assert!(claim(1, 12).unwrap() && claim(-1001, 12).unwrap() && !claim(2, 13).unwrap());
-        assert_eq!([verdict(claim(1, 11)), verdict(claim(2, 12))], ["lost", "moved"]);
-        assert_eq!(verdict(ledger(&[(5, 10)]).check_copy_of(&original, false)), "fine");
-        assert_eq!(verdict(ledger(&[(5, 10)]).check_copy_of(&original, true)), "moved");
-        assert_eq!(verdict(ledger(&[(0, 12)]).check_copy_of(&original, false)), "lost");
+        assert_eq!(
+            [verdict(claim(1, 11)), verdict(claim(2, 12))],
+            ["lost", "moved"]
+        );
+        assert_eq!(
+            verdict(ledger(&[(5, 10)]).check_copy_of(&original, false)),
+            "fine"
+        );
+        assert_eq!(
+            verdict(ledger(&[(5, 10)]).check_copy_of(&original, true)),
+            "moved"
+        );
+        assert_eq!(
+            verdict(ledger(&[(0, 12)]).check_copy_of(&original, false)),
+            "lost"
+        );
     }
 }

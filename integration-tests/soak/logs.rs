@@ -32,9 +32,14 @@ pub(crate) fn append(out: &Path, name: &str, lines: &[String]) -> Result<()> {
 
 /// Whether a line of a node's log is an error that the fault of this round does not explain. None explains a panic.
 pub(crate) fn is_unexplained(line: &str, fault: Option<Kind>) -> bool {
-    let is_explained = || EXPLAINED.iter().any(|(kind, words)| Some(*kind) == fault && line.contains(words));
+    let is_explained = || {
+        EXPLAINED
+            .iter()
+            .any(|(kind, words)| Some(*kind) == fault && line.contains(words))
+    };
     // All clients have valid logins, so a refusal is an error, too. A delayed request may outlast its session, though.
-    let is_refusal = line.contains("not authenticated: ") && !line.contains("the session has ended");
+    let is_refusal =
+        line.contains("not authenticated: ") && !line.contains("the session has ended");
     line.contains("panicked") || is_refusal || line.contains(" ERROR ") && !is_explained()
 }
 
@@ -45,8 +50,13 @@ mod tests {
     #[test]
     fn an_error_is_explained_only_by_its_own_fault() {
         let error = "12:00 ERROR cannot use the bucket";
-        assert!(!is_unexplained(error, Some(Kind::Bucket)) && !is_unexplained("12:00  WARN slow", None));
+        assert!(
+            !is_unexplained(error, Some(Kind::Bucket)) && !is_unexplained("12:00  WARN slow", None)
+        );
         assert!(is_unexplained(error, Some(Kind::Kill)) && is_unexplained(error, None));
-        assert!(is_unexplained("thread panicked: cannot use the bucket", Some(Kind::Bucket)));
+        assert!(is_unexplained(
+            "thread panicked: cannot use the bucket",
+            Some(Kind::Bucket)
+        ));
     }
 }

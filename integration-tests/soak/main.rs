@@ -69,35 +69,66 @@ fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
     let length = Duration::try_from_secs_f64(arguments.minutes * 60.0).context("--minutes")?;
     interrupt::catch()?;
-    let seed = arguments.seed.unwrap_or_else(|| now_ms().unsigned_abs() % 1_000_000);
+    let seed = arguments
+        .seed
+        .unwrap_or_else(|| now_ms().unsigned_abs() % 1_000_000);
     let out = std::path::absolute(arguments.out.join(format!("seed-{seed}")))?;
     empty(&out).with_context(|| format!("create {}", out.display()))?;
     let mut page = Page::new(seed, out.join("index.html"));
     // Whatever needs the network comes before this process leaves it.
     let programs = Programs::prepare()?;
-    let other_build = arguments.from.as_deref().map(binary_of).transpose()?.map(Program::Dohle);
+    let other_build = arguments
+        .from
+        .as_deref()
+        .map(binary_of)
+        .transpose()?
+        .map(Program::Dohle);
     let (equipment, kinds) = equip(&arguments.faults, other_build, &mut page)?;
-    say(&format!("seed {seed}: starting the nodes and the clients, with their logs in {}", out.display()));
+    say(&format!(
+        "seed {seed}: starting the nodes and the clients, with their logs in {}",
+        out.display()
+    ));
     let mut run = Run::start(equipment, programs, seed, &out)?;
     let outcome = run.play(&kinds, length, &mut page);
     let has_passed = outcome.is_ok();
-    page.verdict = outcome.map_or_else(|error| format!("FAILED: {error:#}"), |()| "passed".to_owned());
+    page.verdict = outcome.map_or_else(
+        |error| format!("FAILED: {error:#}"),
+        |()| "passed".to_owned(),
+    );
     page.write(&run.gauges.series)?;
-    say(&format!("seed {seed}: {}\nthe plots are in {}", page.verdict, page.file.display()));
-    Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    say(&format!(
+        "seed {seed}: {}\nthe plots are in {}",
+        page.verdict,
+        page.file.display()
+    ));
+    Ok(if has_passed {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }
 
 /// Finds out what this machine allows, and returns that with the kinds of faults to play. It says which are left out.
 ///
 /// # Errors
 /// A kind is impossible although it is in `wanted`, or everything is required.
-fn equip(wanted: &[Kind], other_build: Option<Program>, page: &mut Page) -> Result<(Equipment, Vec<Kind>)> {
+fn equip(
+    wanted: &[Kind],
+    other_build: Option<Program>,
+    page: &mut Page,
+) -> Result<(Equipment, Vec<Kind>)> {
     let machines = program("mkfs.ext4", "-V", "small disks")
         .and_then(|()| program("ip", "-V", "network namespaces"))
-        .and_then(|()| hosts::isolate().map_err(|_| Missing("root, needed by namespaces".to_owned())));
+        .and_then(|()| {
+            hosts::isolate().map_err(|_| Missing("root, needed by namespaces".to_owned()))
+        });
     let libfaketime = clocks::library();
     let mut kinds = Vec::new();
-    for kind in if wanted.is_empty() { Kind::value_variants() } else { wanted } {
+    for kind in if wanted.is_empty() {
+        Kind::value_variants()
+    } else {
+        wanted
+    } {
         let missing = match kind {
             Kind::Cut | Kind::Split | Kind::FullDisk => machines.as_ref().err(),
             Kind::Clock => libfaketime.as_ref().err(),
@@ -111,13 +142,23 @@ fn equip(wanted: &[Kind], other_build: Option<Program>, page: &mut Page) -> Resu
         };
         match missing.map(|missing| missing.0.as_str()).or(build) {
             Some(missing) => {
-                ensure!(wanted.is_empty(), "the fault {kind} is impossible, missing: {missing}");
+                ensure!(
+                    wanted.is_empty(),
+                    "the fault {kind} is impossible, missing: {missing}"
+                );
                 page.note(format!("the fault {kind} is left out, missing: {missing}"));
             }
             None => kinds.push(*kind),
         }
     }
-    Ok((Equipment { has_machines: machines.is_ok(), libfaketime: libfaketime.ok(), other_build }, kinds))
+    Ok((
+        Equipment {
+            has_machines: machines.is_ok(),
+            libfaketime: libfaketime.ok(),
+            other_build,
+        },
+        kinds,
+    ))
 }
 
 fn empty(folder: &Path) -> std::io::Result<()> {
@@ -129,7 +170,9 @@ fn empty(folder: &Path) -> std::io::Result<()> {
 
 /// Milliseconds since 1970, by the clock of the machine.
 fn now_ms() -> i64 {
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let since_1970 = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
     i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX)
 }
 

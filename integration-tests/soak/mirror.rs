@@ -28,22 +28,39 @@ const MIRROR_SETTINGS: &str = "mirror.metadata.refresh.interval.ms=5000\nrequest
 pub(crate) fn start(source: &Cluster) -> Result<Nodes> {
     let secrets = source.certificates().path("trust");
     fs::write(format!("{secrets}/scram-password"), PASSWORD)?;
-    let builder = combined(1)?.cluster_id(CLUSTER_ID).settings(SETTINGS).settings(ALONE);
-    let mirror = builder.settings(&format!("mirror.secrets.allowlist={secrets}")).start()?;
+    let builder = combined(1)?
+        .cluster_id(CLUSTER_ID)
+        .settings(SETTINGS)
+        .settings(ALONE);
+    let mirror = builder
+        .settings(&format!("mirror.secrets.allowlist={secrets}"))
+        .start()?;
     let rights = "--operation DescribeConfigs --cluster --group *";
-    source.tool(&format!("kafka-acls --add --allow-principal User:{USER} {rights}"))?;
+    source.tool(&format!(
+        "kafka-acls --add --allow-principal User:{USER} {rights}"
+    ))?;
     let file = mirror.folder().join("mirror.properties");
     fs::write(
         &file,
-        format!("{}\n{MIRROR_SETTINGS}", source.login(&format!("${{directory:{secrets}:scram-password}}"))),
+        format!(
+            "{}\n{MIRROR_SETTINGS}",
+            source.login(&format!("${{directory:{secrets}:scram-password}}"))
+        ),
     )?;
-    let names: Vec<&str> = TOPICS.iter().filter(|topic| topic.is_mirrored).map(|topic| topic.name).collect();
+    let names: Vec<&str> = TOPICS
+        .iter()
+        .filter(|topic| topic.is_mirrored)
+        .map(|topic| topic.name)
+        .collect();
     // The changelog of Kafka Streams is compacted, and has transactions.
     let topics = format!("{},.*-changelog", names.join(","));
     let from = source.secured_bootstrap();
     tool(
         &mirror,
-        &format!("mirror create --mirror soak --source {from} --topics {topics} --mirror-config {}", file.display()),
+        &format!(
+            "mirror create --mirror soak --source {from} --topics {topics} --mirror-config {}",
+            file.display()
+        ),
     )?;
     Ok(mirror)
 }

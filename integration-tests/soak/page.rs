@@ -36,7 +36,13 @@ pub(crate) struct Page {
 
 impl Page {
     pub(crate) fn new(seed: u64, file: PathBuf) -> Self {
-        Self { file, verdict: "not finished".to_owned(), rounds: Vec::new(), seed, notes: Vec::new() }
+        Self {
+            file,
+            verdict: "not finished".to_owned(),
+            rounds: Vec::new(),
+            seed,
+            notes: Vec::new(),
+        }
     }
 
     /// Prints a remark about what the run covers, and keeps it for the page.
@@ -50,11 +56,30 @@ impl Page {
         let mut measures: Vec<&str> = series.iter().map(|it| it.measure).collect();
         measures.sort_unstable();
         measures.dedup();
-        let end = series.iter().flat_map(|it| it.samples.last()).map(|(at, _)| *at).fold(1.0, f64::max);
-        let plot =
-            |measure: &&str| self.plot(measure, series.iter().filter(|it| it.measure == *measure).collect(), end);
-        let row = |Round { kind, details, began, healed, audited }: &Round| {
-            format!("<tr><td>{began:.0} s<td>{kind}<td>{}<td>{:.0} s\n", escaped(details), audited - healed)
+        let end = series
+            .iter()
+            .flat_map(|it| it.samples.last())
+            .map(|(at, _)| *at)
+            .fold(1.0, f64::max);
+        let plot = |measure: &&str| {
+            self.plot(
+                measure,
+                series.iter().filter(|it| it.measure == *measure).collect(),
+                end,
+            )
+        };
+        let row = |Round {
+                       kind,
+                       details,
+                       began,
+                       healed,
+                       audited,
+                   }: &Round| {
+            format!(
+                "<tr><td>{began:.0} s<td>{kind}<td>{}<td>{:.0} s\n",
+                escaped(details),
+                audited - healed
+            )
         };
         let page = format!(
             "<!doctype html>\n<html lang=en><meta charset=utf-8><title>Soak {seed}</title><style>{STYLE}</style>\n\
@@ -72,31 +97,61 @@ impl Page {
 
     /// Both axes begin at zero. `end` is the last time in seconds.
     fn plot(&self, measure: &str, series: Vec<&Series>, end: f64) -> String {
-        let top = series.iter().flat_map(|it| &it.samples).map(|(_, value)| *value).fold(1.0, f64::max).ceil();
-        let (x, y) = (|at: f64| at / end * WIDTH, |value: f64| HEIGHT - value / top * HEIGHT);
+        let top = series
+            .iter()
+            .flat_map(|it| &it.samples)
+            .map(|(_, value)| *value)
+            .fold(1.0, f64::max)
+            .ceil();
+        let (x, y) = (
+            |at: f64| at / end * WIDTH,
+            |value: f64| HEIGHT - value / top * HEIGHT,
+        );
         let (mut legend, mut shapes) = (String::new(), String::new());
-        for Round { kind, details, began, healed, .. } in &self.rounds {
+        for Round {
+            kind,
+            details,
+            began,
+            healed,
+            ..
+        } in &self.rounds
+        {
             let (left, width, details) = (x(*began), x(healed - began).max(1.0), escaped(details));
             shapes += &format!(
                 "<rect x='{left:.1}' width='{width:.1}' height='{HEIGHT}' fill='#eee'><title>{kind}: {details}</title></rect>"
             );
         }
         for step in [0.0, 0.25, 0.5, 0.75, 1.0] {
-            let (across, up, value, minutes) = (step * WIDTH, y(step * top), step * top, step * end / 60.0);
+            let (across, up, value, minutes) =
+                (step * WIDTH, y(step * top), step * top, step * end / 60.0);
             shapes += &format!(
                 "<path d='M0 {up}H{WIDTH}' stroke='#ccc'/><text x='-6' y='{up}' dy='4' text-anchor='end'>{value}</text>\
                  <text x='{across}' y='{HEIGHT}' dy='18' text-anchor='middle'>{minutes:.1} min</text>"
             );
         }
         for (series, colour) in series.into_iter().zip(COLOURS) {
-            let points: Vec<_> = series.samples.iter().map(|(at, it)| format!("{:.1},{:.1}", x(*at), y(*it))).collect();
-            let (points, dashes) = (points.join(" "), if series.slack.is_some() { "none" } else { "4 2" });
-            shapes +=
-                &format!("<polyline points='{points}' fill='none' stroke='{colour}' stroke-dasharray='{dashes}'/>");
+            let points: Vec<_> = series
+                .samples
+                .iter()
+                .map(|(at, it)| format!("{:.1},{:.1}", x(*at), y(*it)))
+                .collect();
+            let (points, dashes) = (
+                points.join(" "),
+                if series.slack.is_some() {
+                    "none"
+                } else {
+                    "4 2"
+                },
+            );
+            shapes += &format!(
+                "<polyline points='{points}' fill='none' stroke='{colour}' stroke-dasharray='{dashes}'/>"
+            );
             legend += &format!(" <span style='color: {colour}'>■</span> {}", series.subject);
         }
         let view = format!("-60 -10 {} {}", WIDTH + 100.0, HEIGHT + 35.0);
-        format!("<h2>{measure}</h2>{legend}<svg viewBox='{view}' role=img aria-label='{measure}'>{shapes}</svg>\n")
+        format!(
+            "<h2>{measure}</h2>{legend}<svg viewBox='{view}' role=img aria-label='{measure}'>{shapes}</svg>\n"
+        )
     }
 }
 

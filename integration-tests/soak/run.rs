@@ -52,10 +52,17 @@ pub(crate) struct Run {
 
 impl Run {
     /// Starts the cluster, its mirror and the load.
-    pub(crate) fn start(equipment: Equipment, programs: Programs, seed: u64, out: &Path) -> Result<Self> {
+    pub(crate) fn start(
+        equipment: Equipment,
+        programs: Programs,
+        seed: u64,
+        out: &Path,
+    ) -> Result<Self> {
         let cluster = Cluster::start(&equipment)?;
         let observer = Observer::new(&cluster.nodes.bootstrap())?;
-        wait_for("all brokers", RECOVERY_MAX, || Ok((observer.brokers()? == NODES.len()).then_some(())))?;
+        wait_for("all brokers", RECOVERY_MAX, || {
+            Ok((observer.brokers()? == NODES.len()).then_some(()))
+        })?;
         observer.await_tiering()?;
         topics::create(&observer)?;
         let mirror = mirror::start(&cluster)?;
@@ -86,17 +93,25 @@ impl Run {
         let played = self.play_rounds(kinds, length, page);
         if played.is_err() {
             // The files should have the last lines. Whatever else this finds is not the first violation.
-            let _ = (self.read_logs(), self.clients.collect(&mut self.audit, &self.out));
+            let _ = (
+                self.read_logs(),
+                self.clients.collect(&mut self.audit, &self.out),
+            );
             page.note(match self.keep_disks() {
                 Ok(()) => "the disks of all nodes are beside the logs".to_owned(),
                 Err(error) => format!("the disks could not be kept: {error:#}"),
             });
         }
         played?;
-        let unplayed = kinds.iter().filter(|kind| page.rounds.iter().all(|round| round.kind != **kind));
+        let unplayed = kinds
+            .iter()
+            .filter(|kind| page.rounds.iter().all(|round| round.kind != **kind));
         let unplayed: Vec<String> = unplayed.map(Kind::to_string).collect();
         if !unplayed.is_empty() {
-            page.note(format!("the time was too short for these faults: {}", unplayed.join(", ")));
+            page.note(format!(
+                "the time was too short for these faults: {}",
+                unplayed.join(", ")
+            ));
         }
         let end = self.gauges.seconds();
         page.note(self.audit.summary(judged_from(end).is_some())?);
@@ -106,7 +121,12 @@ impl Run {
         };
         page.note(format!("growth is judged from {from:.0} s to {end:.0} s"));
         let growing = self.gauges.series.iter().filter_map(|series| {
-            Some(format!("{} of {} keeps growing: {:.1?}", series.measure, series.subject, series.growth(from, end)?))
+            Some(format!(
+                "{} of {} keeps growing: {:.1?}",
+                series.measure,
+                series.subject,
+                series.growth(from, end)?
+            ))
         });
         let growing: Vec<String> = growing.collect();
         ensure!(growing.is_empty(), "{}", growing.join("\n"));
@@ -123,7 +143,8 @@ impl Run {
             let kind = left.pop().context("there are no faults")?;
             self.fault = None;
             self.clients.keep_copying(&mut self.audit, &self.out)?;
-            churn::play(&self.cluster.nodes.bootstrap(), page.rounds.len()).context("short-lived topics and ids")?;
+            churn::play(&self.cluster.nodes.bootstrap(), page.rounds.len())
+                .context("short-lived topics and ids")?;
             self.watch()?;
             self.logged.clear();
             self.fault = Some((kind, String::new()));
@@ -131,14 +152,34 @@ impl Run {
             let disturbed = self.disturb(kind);
             let healed = self.gauges.seconds();
             let outcome = disturbed.and_then(|()| self.recover());
-            let details = self.fault.take().map(|(_, details)| details).unwrap_or_default();
+            let details = self
+                .fault
+                .take()
+                .map(|(_, details)| details)
+                .unwrap_or_default();
             // The previous audit may have read a topic at its very beginning, and then waited for another one.
-            let unread = self.gauges.seconds() - page.rounds.last().map_or(0.0, |previous| previous.healed);
-            page.rounds.push(Round { kind, details, began, healed, audited: self.gauges.seconds() });
+            let unread =
+                self.gauges.seconds() - page.rounds.last().map_or(0.0, |previous| previous.healed);
+            page.rounds.push(Round {
+                kind,
+                details,
+                began,
+                healed,
+                audited: self.gauges.seconds(),
+            });
             let seconds = self.gauges.seconds() - began;
             let is_slow = unread > topics::KEPT.as_secs_f64();
-            let doubt = if is_slow { ", in which records may have expired unread" } else { "" };
-            outcome.with_context(|| format!("round {}, {kind}, of {seconds:.0} s{doubt}", page.rounds.len()))?;
+            let doubt = if is_slow {
+                ", in which records may have expired unread"
+            } else {
+                ""
+            };
+            outcome.with_context(|| {
+                format!(
+                    "round {}, {kind}, of {seconds:.0} s{doubt}",
+                    page.rounds.len()
+                )
+            })?;
             page.write(&self.gauges.series)?;
         }
         // A replica that has stopped fetching leaves the ISR only after a while, perhaps after the check of its round.
@@ -148,15 +189,31 @@ impl Run {
             self.wait_until("retention", |run| topics::overdue(&run.cluster))?;
         }
         // This adds what the audit leaves out: the bytes of the batches, the changelog, and the offsets of the groups.
-        self.wait_until("the verification of the mirror", |run| Ok(mirror::difference(&run.mirror, &run.cluster)))
+        self.wait_until("the verification of the mirror", |run| {
+            Ok(mirror::difference(&run.mirror, &run.cluster))
+        })
     }
 
     /// Kills all nodes, and copies their disks. A seed does not repeat a violation, so they are the only evidence.
     fn keep_disks(&mut self) -> Result<()> {
-        self.cluster.nodes.iter_mut().chain(self.mirror.iter_mut()).for_each(Node::kill);
+        self.cluster
+            .nodes
+            .iter_mut()
+            .chain(self.mirror.iter_mut())
+            .for_each(Node::kill);
         let of_cluster = NODES.map(|id| (format!("node-{id}"), self.cluster.disk(id)));
-        for (name, disk) in of_cluster.into_iter().chain([("mirror".to_owned(), self.mirror[mirror::NODE].data())]) {
-            said("cp", &["-a", &disk.display().to_string(), &self.out.join(name).display().to_string()])?;
+        for (name, disk) in of_cluster
+            .into_iter()
+            .chain([("mirror".to_owned(), self.mirror[mirror::NODE].data())])
+        {
+            said(
+                "cp",
+                &[
+                    "-a",
+                    &disk.display().to_string(),
+                    &self.out.join(name).display().to_string(),
+                ],
+            )?;
         }
         Ok(())
     }
@@ -167,13 +224,19 @@ impl Run {
         let before = self.audit.acknowledged.clone();
         self.wait_until("the producers", |run| Ok(run.audit.unserved_since(&before)))?;
         let goals = self.audit.begin();
-        self.wait_until("all acknowledged records to be stored, copied and received", |run| {
-            let behind = run.audit.pursue(&goals, &run.audited, &run.writer)?;
-            if behind.as_ref().is_some_and(|it| it.starts_with(topics::OF_KAFKA.name)) {
-                run.clients.keep_copying(&mut run.audit, &run.out)?;
-            }
-            Ok(behind)
-        })?;
+        self.wait_until(
+            "all acknowledged records to be stored, copied and received",
+            |run| {
+                let behind = run.audit.pursue(&goals, &run.audited, &run.writer)?;
+                if behind
+                    .as_ref()
+                    .is_some_and(|it| it.starts_with(topics::OF_KAFKA.name))
+                {
+                    run.clients.keep_copying(&mut run.audit, &run.out)?;
+                }
+                Ok(behind)
+            },
+        )?;
         self.audited = goals;
         self.gauges.take_stock(&self.cluster)?;
         self.watch()
@@ -181,14 +244,20 @@ impl Run {
 
     /// What `dohle status` finds wrong with the cluster or with the mirror.
     pub(crate) fn sickness(&self) -> Behind {
-        let status = self.cluster.tool("status").and_then(|_| mirror::tool(&self.mirror, "status"));
+        let status = self
+            .cluster
+            .tool("status")
+            .and_then(|_| mirror::tool(&self.mirror, "status"));
         status.err().map(|error| format!("{error:#}"))
     }
 
     /// Says what the fault of this round does.
     pub(crate) fn announce(&mut self, details: &str) {
         if let Some((kind, known)) = &mut self.fault {
-            say(&format!("{:5.0} s  {kind}: {details}", self.gauges.seconds()));
+            say(&format!(
+                "{:5.0} s  {kind}: {details}",
+                self.gauges.seconds()
+            ));
             details.clone_into(known);
         }
     }
@@ -196,8 +265,10 @@ impl Run {
     /// Waits until a node has logged one of these texts in this round.
     pub(crate) fn wait_for_log(&mut self, id: i32, texts: &[&str]) -> Result<()> {
         self.wait_until("a line in a log", |run| {
-            let is_there =
-                run.logged.iter().any(|(node, line)| *node == id && texts.iter().any(|it| line.contains(it)));
+            let is_there = run
+                .logged
+                .iter()
+                .any(|(node, line)| *node == id && texts.iter().any(|it| line.contains(it)));
             Ok((!is_there).then(|| format!("node {id} has logged none of {texts:?}")))
         })
     }
@@ -206,12 +277,24 @@ impl Run {
     ///
     /// # Errors
     /// Something is violated, or that takes too long.
-    pub(crate) fn wait_until(&mut self, what: &str, mut behind: impl FnMut(&mut Self) -> Result<Behind>) -> Result<()> {
+    pub(crate) fn wait_until(
+        &mut self,
+        what: &str,
+        mut behind: impl FnMut(&mut Self) -> Result<Behind>,
+    ) -> Result<()> {
         let began = Instant::now();
         self.watch()?;
         while let Some(lag) = behind(self)? {
-            ensure!(began.elapsed() < RECOVERY_MAX, "waited {} s for {what}: {lag}", began.elapsed().as_secs());
-            logs::append(&self.out, "waiting", &[format!("{:.0} s: {lag}", self.gauges.seconds())])?;
+            ensure!(
+                began.elapsed() < RECOVERY_MAX,
+                "waited {} s for {what}: {lag}",
+                began.elapsed().as_secs()
+            );
+            logs::append(
+                &self.out,
+                "waiting",
+                &[format!("{:.0} s: {lag}", self.gauges.seconds())],
+            )?;
             self.watch_for(BETWEEN_LOOKS)?;
         }
         Ok(())
@@ -231,8 +314,11 @@ impl Run {
         self.read_logs()?;
         self.clients.collect(&mut self.audit, &self.out)?;
         for acknowledgement in self.writer.take()? {
-            self.audit.acknowledge(acknowledgement.topic, acknowledgement.claim);
-            self.gauges.latencies_ms.push(acknowledgement.took.as_secs_f64() * 1000.0);
+            self.audit
+                .acknowledge(acknowledgement.topic, acknowledgement.claim);
+            self.gauges
+                .latencies_ms
+                .push(acknowledgement.took.as_secs_f64() * 1000.0);
         }
         self.gauges.sample(&self.cluster, &self.mirror)
     }
@@ -240,20 +326,32 @@ impl Run {
     /// Fails if a node has logged an error or has exited, unless the fault explains that.
     fn read_logs(&mut self) -> Result<()> {
         let (fault, mut problems) = (self.fault.as_ref().map(|(kind, _)| *kind), Vec::new());
-        let of_cluster = self.cluster.nodes.iter_mut().map(|node| (Some(node.id), node));
+        let of_cluster = self
+            .cluster
+            .nodes
+            .iter_mut()
+            .map(|node| (Some(node.id), node));
         for (id, node) in of_cluster.chain(self.mirror.iter_mut().map(|node| (None, node))) {
             let name = id.map_or_else(|| "mirror".to_owned(), |id| format!("node-{id}"));
             // A node that was killed or shut down has no process.
             let has_exited = node.process().is_ok() && !node.is_running();
             let lines = node.take_log();
             logs::append(&self.out, &name, &lines)?;
-            let errors = lines.iter().filter(|line| logs::is_unexplained(line, fault));
-            problems.extend(errors.map(|line| format!("{name} has logged an unexplained error: {line}")));
+            let errors = lines
+                .iter()
+                .filter(|line| logs::is_unexplained(line, fault));
+            problems.extend(
+                errors.map(|line| format!("{name} has logged an unexplained error: {line}")),
+            );
             if has_exited && (id.is_none() || id != self.may_exit) {
                 // Only the status tells a crash without last words from a signal of another program.
-                problems.push(format!("{name} has exited with {}", node.wait_for_exit()?.0));
+                problems.push(format!(
+                    "{name} has exited with {}",
+                    node.wait_for_exit()?.0
+                ));
             }
-            self.logged.extend(lines.into_iter().filter_map(|line| Some((id?, line))));
+            self.logged
+                .extend(lines.into_iter().filter_map(|line| Some((id?, line))));
         }
         if let Some(problem) = problems.first() {
             bail!("{problem}");

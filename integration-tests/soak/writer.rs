@@ -49,7 +49,10 @@ impl Writer {
         let producer: ThreadedProducer<Reporting> = ClientConfig::new()
             .set("bootstrap.servers", cluster.secured_bootstrap())
             .set("security.protocol", "sasl_ssl")
-            .set("ssl.ca.location", cluster.certificates().path("trust/ca.pem"))
+            .set(
+                "ssl.ca.location",
+                cluster.certificates().path("trust/ca.pem"),
+            )
             .set("sasl.mechanism", "SCRAM-SHA-512")
             .set("sasl.username", USER)
             .set("sasl.password", PASSWORD)
@@ -65,7 +68,11 @@ impl Writer {
                 let _ = sender.send(Err(error));
             }
         });
-        Ok(Self { shared, results, thread: Some(thread) })
+        Ok(Self {
+            shared,
+            results,
+            thread: Some(thread),
+        })
     }
 
     /// The acknowledgements since the last call.
@@ -73,7 +80,10 @@ impl Writer {
     /// # Errors
     /// A record has failed.
     pub(crate) fn take(&self) -> Result<Vec<Acknowledgement>> {
-        self.results.try_iter().collect::<Result<_>>().context("an error reached the producer of librdkafka")
+        self.results
+            .try_iter()
+            .collect::<Result<_>>()
+            .context("an error reached the producer of librdkafka")
     }
 
     /// No partition has been sent more records.
@@ -99,9 +109,14 @@ fn write(producer: &ThreadedProducer<Reporting>, shared: &Shared) -> Result<()> 
         let key = key.to_string();
         for partition in 0..PARTITIONS {
             let single = (partition < SINGLE.partitions).then_some((SINGLE.name, true));
-            for (topic, has_value) in [(TIERED.name, true), (COMPACTED, kept.is_some())].into_iter().chain(single) {
+            for (topic, has_value) in [(TIERED.name, true), (COMPACTED, kept.is_some())]
+                .into_iter()
+                .chain(single)
+            {
                 let sent = Box::new((topic, number, Instant::now()));
-                let mut record = BaseRecord::with_opaque_to(topic, sent).partition(partition).key(&key);
+                let mut record = BaseRecord::with_opaque_to(topic, sent)
+                    .partition(partition)
+                    .key(&key);
                 record.payload = has_value.then_some(&value);
                 producer.send(record).map_err(|(error, _)| error)?;
             }
@@ -124,8 +139,16 @@ impl ProducerContext for Reporting {
         // The receiver is gone at the end.
         let _ = self.0.send(match result {
             Ok(message) => {
-                let claim = Claim { partition: message.partition(), offset: message.offset(), number };
-                Ok(Acknowledgement { topic, claim, took: at.elapsed() })
+                let claim = Claim {
+                    partition: message.partition(),
+                    offset: message.offset(),
+                    number,
+                };
+                Ok(Acknowledgement {
+                    topic,
+                    claim,
+                    took: at.elapsed(),
+                })
             }
             Err((error, _)) => Err(anyhow!("number {number} of {topic}: {error}")),
         });

@@ -15,7 +15,8 @@ pub const USER: &str = "carol";
 /// The password of that user.
 pub const PASSWORD: &str = "carol-secret";
 
-const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+const AUTHORIZER: &str =
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:ANONYMOUS";
 const SCRAM: &str = "sasl.enabled.mechanisms=SCRAM-SHA-512
 listener.name.secured.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;";
@@ -23,7 +24,18 @@ listener.name.secured.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.sec
 /// The rights that the scenarios need according to Kafka's documentation, as options of `kafka-acls`. All else is
 /// denied.
 const RIGHTS: [(&[&str], &[&str]); 4] = [
-    (&["--topic", "*"], &["Read", "Write", "Create", "Delete", "Alter", "DescribeConfigs", "AlterConfigs"]),
+    (
+        &["--topic", "*"],
+        &[
+            "Read",
+            "Write",
+            "Create",
+            "Delete",
+            "Alter",
+            "DescribeConfigs",
+            "AlterConfigs",
+        ],
+    ),
     (&["--group", "*"], &["Read", "Delete"]),
     (&["--transactional-id", "*"], &["Write"]),
     (&["--cluster"], &["Describe"]),
@@ -49,7 +61,10 @@ impl Access {
     /// Access without TLS and login.
     #[must_use]
     pub fn open(bootstrap: &str) -> Self {
-        Self { bootstrap: bootstrap.to_owned(), parameters: Vec::new() }
+        Self {
+            bootstrap: bootstrap.to_owned(),
+            parameters: Vec::new(),
+        }
     }
 
     /// Starts a driver.
@@ -64,7 +79,13 @@ impl Access {
         parameters: &[(&str, String)],
     ) -> Result<Running> {
         let parameters = [parameters, &self.parameters].concat();
-        family.start(&Play { scenario, bootstrap: &self.bootstrap, topic, group, parameters: &parameters })
+        family.start(&Play {
+            scenario,
+            bootstrap: &self.bootstrap,
+            topic,
+            group,
+            parameters: &parameters,
+        })
     }
 }
 
@@ -80,20 +101,43 @@ pub fn start_with_access(builder: Builder, login: Option<Login>) -> Result<(Node
         return Ok((nodes, access));
     };
     let certificates = Certificates::make(builder.folder(), &[], USER)?;
-    let (protocol, sasl) = if login == Login::Scram { ("SASL_SSL", SCRAM) } else { ("SSL", "") };
+    let (protocol, sasl) = if login == Login::Scram {
+        ("SASL_SSL", SCRAM)
+    } else {
+        ("SSL", "")
+    };
     let secured = || Listener::new("SECURED", protocol, Purpose::Clients).on("localhost");
     let builder = builder.each(|node| node.listeners.extend(node.is_broker().then(secured)));
-    let nodes = builder.settings(&certificates.node_settings()?).settings(AUTHORIZER).settings(sasl).start()?;
+    let nodes = builder
+        .settings(&certificates.node_settings()?)
+        .settings(AUTHORIZER)
+        .settings(sasl)
+        .start()?;
 
     let (open, mut parameters) = (nodes.bootstrap(), vec![("tls", certificates.path(USER))]);
     if login == Login::Scram {
         let password = format!("SCRAM-SHA-512=[password={PASSWORD}]");
-        dohle(&["kafka-configs", "--bootstrap-server", &open, "--alter", "--user", USER, "--add-config", &password])?;
+        dohle(&[
+            "kafka-configs",
+            "--bootstrap-server",
+            &open,
+            "--alter",
+            "--user",
+            USER,
+            "--add-config",
+            &password,
+        ])?;
         parameters.push(("login", format!("{USER}:{PASSWORD}")));
     }
     allow_user(USER, &["--bootstrap-server", &open])?;
     let bootstrap = nodes.addresses("SECURED");
-    Ok((nodes, Access { bootstrap, parameters }))
+    Ok((
+        nodes,
+        Access {
+            bootstrap,
+            parameters,
+        },
+    ))
 }
 
 /// Allows the user of the drivers these operations, through the open listener at `bootstrap`. `resource` has options of
@@ -102,7 +146,12 @@ pub fn start_with_access(builder: Builder, login: Option<Login>) -> Result<(Node
 /// # Errors
 /// The cluster refuses.
 pub fn allow(bootstrap: &str, resource: &[&str], operations: &[&str]) -> Result<()> {
-    add_acls(USER, &["--bootstrap-server", bootstrap], resource, operations)
+    add_acls(
+        USER,
+        &["--bootstrap-server", bootstrap],
+        resource,
+        operations,
+    )
 }
 
 /// Gives a user the rights that the scenarios need. `connection` has the options with which `kafka-acls` reaches the
@@ -111,13 +160,24 @@ pub fn allow(bootstrap: &str, resource: &[&str], operations: &[&str]) -> Result<
 /// # Errors
 /// The cluster refuses.
 pub fn allow_user(user: &str, connection: &[&str]) -> Result<()> {
-    RIGHTS.into_iter().try_for_each(|(resource, operations)| add_acls(user, connection, resource, operations))
+    RIGHTS
+        .into_iter()
+        .try_for_each(|(resource, operations)| add_acls(user, connection, resource, operations))
 }
 
 fn add_acls(user: &str, connection: &[&str], resource: &[&str], operations: &[&str]) -> Result<()> {
     let principal = format!("User:{user}");
-    let mut call = [&["kafka-acls", "--add", "--allow-principal", &principal], connection, resource].concat();
-    call.extend(operations.iter().flat_map(|operation| ["--operation", operation]));
+    let mut call = [
+        &["kafka-acls", "--add", "--allow-principal", &principal],
+        connection,
+        resource,
+    ]
+    .concat();
+    call.extend(
+        operations
+            .iter()
+            .flat_map(|operation| ["--operation", operation]),
+    );
     dohle(&call)
 }
 

@@ -48,15 +48,31 @@ impl BrokerOptions {
     /// Sets these properties, given as `name=value`.
     #[must_use]
     pub fn with(overrides: &[&str]) -> Self {
-        Self { overrides: overrides.iter().map(ToString::to_string).collect(), ..Self::default() }
+        Self {
+            overrides: overrides.iter().map(ToString::to_string).collect(),
+            ..Self::default()
+        }
     }
 
     /// The programs that prepare the broker's process.
     fn wrapper(&self) -> Vec<String> {
-        let limit = |max| ["sh".to_owned(), "-c".to_owned(), format!("ulimit -n {max} && exec \"$0\" \"$@\"")];
+        let limit = |max| {
+            [
+                "sh".to_owned(),
+                "-c".to_owned(),
+                format!("ulimit -n {max} && exec \"$0\" \"$@\""),
+            ]
+        };
         // A shell cannot restore a signal that was ignored when it started.
-        let hangup =
-            |ignores| ["env".to_owned(), format!("--{}-signal=HUP", if ignores { "ignore" } else { "default" })];
+        let hangup = |ignores| {
+            [
+                "env".to_owned(),
+                format!(
+                    "--{}-signal=HUP",
+                    if ignores { "ignore" } else { "default" }
+                ),
+            ]
+        };
         self.open_files_max
             .into_iter()
             .flat_map(limit)
@@ -78,8 +94,12 @@ impl Broker {
     /// # Errors
     /// The binary is missing, or the broker exits or does not listen in time. The message shows the end of its log.
     pub fn start(options: BrokerOptions) -> Result<Self> {
-        ensure!(!options.without_options || is_free(9092), "port 9092 is taken by another program");
-        let builder = Builder::new(temporary_folder()?, &dohle()?, [(1, Roles::Broker)]).quorum(Quorum::BuiltIn);
+        ensure!(
+            !options.without_options || is_free(9092),
+            "port 9092 is taken by another program"
+        );
+        let builder = Builder::new(temporary_folder()?, &dohle()?, [(1, Roles::Broker)])
+            .quorum(Quorum::BuiltIn);
         let builder = builder.each(|node| {
             node.settings.clone_from(&options.overrides);
             node.wrapper = options.wrapper();
@@ -89,7 +109,11 @@ impl Broker {
             }
         });
         let (nodes, access) = start_with_access(builder, options.login)?;
-        Ok(Self { options, nodes, access })
+        Ok(Self {
+            options,
+            nodes,
+            access,
+        })
     }
 
     /// Starts the broker again with its existing data. It must not be running.
@@ -97,7 +121,11 @@ impl Broker {
     /// # Errors
     /// Same as [`start`](Self::start).
     pub fn start_again(&mut self) -> Result<()> {
-        ensure!(is_free(self.listeners[0].port), "{} is taken by another program", self.address());
+        ensure!(
+            is_free(self.listeners[0].port),
+            "{} is taken by another program",
+            self.address()
+        );
         self.nodes.start(1)
     }
 
@@ -159,14 +187,23 @@ pub fn binary() -> Result<PathBuf> {
     let path = match std::env::var_os("DOHLE_BIN") {
         Some(path) => PathBuf::from(path),
         None => {
-            let running = std::env::current_exe().context("find the path of the running program")?;
+            let running =
+                std::env::current_exe().context("find the path of the running program")?;
             // Test programs are in a folder below the others.
-            let built = running.ancestors().skip(1).find(|folder| !folder.ends_with("deps"));
-            built.context("the running program is not in a target folder")?.join("dohle")
+            let built = running
+                .ancestors()
+                .skip(1)
+                .find(|folder| !folder.ends_with("deps"));
+            built
+                .context("the running program is not in a target folder")?
+                .join("dohle")
         }
     };
     if !path.is_file() {
-        bail!("no broker at {}: build it first (`cargo build`), or set DOHLE_BIN", path.display());
+        bail!(
+            "no broker at {}: build it first (`cargo build`), or set DOHLE_BIN",
+            path.display()
+        );
     }
     Ok(std::path::absolute(path)?)
 }

@@ -16,12 +16,21 @@ static BEING_MADE: Mutex<BTreeMap<String, Arc<Mutex<()>>>> = Mutex::new(BTreeMap
 ///
 /// # Errors
 /// The build fails; nothing is left in the cache then.
-pub fn made_once(name: &str, sources: &[&str], make: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
+pub fn made_once(
+    name: &str,
+    sources: &[&str],
+    make: impl FnOnce(&Path) -> Result<()>,
+) -> Result<PathBuf> {
     let mut hasher = DefaultHasher::new();
     sources.hash(&mut hasher);
     let full_name = format!("{name}-{:016x}", hasher.finish());
-    let lock =
-        Arc::clone(BEING_MADE.lock().unwrap_or_else(PoisonError::into_inner).entry(full_name.clone()).or_default());
+    let lock = Arc::clone(
+        BEING_MADE
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .entry(full_name.clone())
+            .or_default(),
+    );
     let _making = lock.lock().unwrap_or_else(PoisonError::into_inner);
     let root = root()?;
     let folder = root.join(full_name);
@@ -29,8 +38,10 @@ pub fn made_once(name: &str, sources: &[&str], make: impl FnOnce(&Path) -> Resul
         return Ok(folder);
     }
     std::fs::create_dir_all(&root).with_context(|| format!("create {}", root.display()))?;
-    let temporary =
-        tempfile::Builder::new().prefix(".making-").tempdir_in(&root).context("create a temporary folder")?;
+    let temporary = tempfile::Builder::new()
+        .prefix(".making-")
+        .tempdir_in(&root)
+        .context("create a temporary folder")?;
     make(temporary.path()).with_context(|| format!("build {name}"))?;
     let made = temporary.keep();
     if let Err(error) = std::fs::rename(&made, &folder) {
@@ -46,9 +57,10 @@ pub fn made_once(name: &str, sources: &[&str], make: impl FnOnce(&Path) -> Resul
 fn root() -> Result<PathBuf> {
     let cache = match std::env::var_os("XDG_CACHE_HOME").filter(|value| !value.is_empty()) {
         Some(folder) => PathBuf::from(folder),
-        None => {
-            PathBuf::from(std::env::var_os("HOME").context("neither XDG_CACHE_HOME nor HOME is set")?).join(".cache")
-        }
+        None => PathBuf::from(
+            std::env::var_os("HOME").context("neither XDG_CACHE_HOME nor HOME is set")?,
+        )
+        .join(".cache"),
     };
     Ok(cache.join("dohle").join("integration-tests"))
 }

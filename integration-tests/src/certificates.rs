@@ -24,7 +24,13 @@ impl Certificates {
         let Self { folder } = Self::below(parent);
         let hosts: String = more_hosts.iter().map(|host| format!(",{host}")).collect();
         let mut command = Command::new(binary()?);
-        command.args(["certificates", "--node", &format!("localhost,127.0.0.1{hosts}"), "--user", user]);
+        command.args([
+            "certificates",
+            "--node",
+            &format!("localhost,127.0.0.1{hosts}"),
+            "--user",
+            user,
+        ]);
         command.arg("--out").arg(&folder);
         run_to_end(command)?;
         Ok(Self { folder })
@@ -33,7 +39,9 @@ impl Certificates {
     /// Those that [`make`](Self::make) has made below `parent`.
     #[must_use]
     pub fn below(parent: &Path) -> Self {
-        Self { folder: parent.join("certificates") }
+        Self {
+            folder: parent.join("certificates"),
+        }
     }
 
     /// Replaces the certificates of the nodes and the user by new ones of the same authority.
@@ -42,7 +50,9 @@ impl Certificates {
     /// The command fails.
     pub fn renew(&self) -> Result<()> {
         let mut command = Command::new(binary()?);
-        command.args(["certificates", "--renew", "--out"]).arg(&self.folder);
+        command
+            .args(["certificates", "--renew", "--out"])
+            .arg(&self.folder);
         run_to_end(command)
     }
 
@@ -69,7 +79,11 @@ impl Certificates {
     }
 
     fn settings(&self, file: &str) -> Result<String> {
-        let text = fs::read_to_string(self.path(file)).with_context(|| format!("read {}", self.path(file)))?;
-        Ok(text.split_inclusive('\n').filter(|line| line.starts_with("ssl.")).collect())
+        let text = fs::read_to_string(self.path(file))
+            .with_context(|| format!("read {}", self.path(file)))?;
+        Ok(text
+            .split_inclusive('\n')
+            .filter(|line| line.starts_with("ssl."))
+            .collect())
     }
 }

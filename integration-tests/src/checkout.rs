@@ -7,8 +7,14 @@ use std::path::PathBuf;
 /// path of one.
 #[must_use]
 pub fn package_folder() -> PathBuf {
-    let running = std::env::var_os("CARGO_MANIFEST_DIR")
-        .map_or_else(|| std::env::current_dir().unwrap_or_default(), PathBuf::from);
-    let mut candidates = running.ancestors().map(|folder| folder.join("integration-tests"));
-    candidates.find(|folder| folder.join("Cargo.toml").is_file()).unwrap_or(running)
+    let running = std::env::var_os("CARGO_MANIFEST_DIR").map_or_else(
+        || std::env::current_dir().unwrap_or_default(),
+        PathBuf::from,
+    );
+    let mut candidates = running
+        .ancestors()
+        .map(|folder| folder.join("integration-tests"));
+    candidates
+        .find(|folder| folder.join("Cargo.toml").is_file())
+        .unwrap_or(running)
 }

@@ -11,7 +11,9 @@ use crate::nodes::{Nodes, sample_cluster};
 /// The existing broker given by the environment, if any, such as another implementation to compare with.
 #[must_use]
 pub fn external_bootstrap() -> Option<String> {
-    std::env::var("DOHLE_TEST_BOOTSTRAP").ok().filter(|address| !address.is_empty())
+    std::env::var("DOHLE_TEST_BOOTSTRAP")
+        .ok()
+        .filter(|address| !address.is_empty())
 }
 
 enum Brokers {
@@ -33,11 +35,17 @@ impl Cluster {
     /// The broker does not start.
     pub fn start(options: BrokerOptions) -> Result<Self> {
         if let Some(bootstrap) = external_bootstrap() {
-            return Ok(Self { brokers: Brokers::External, bootstrap });
+            return Ok(Self {
+                brokers: Brokers::External,
+                bootstrap,
+            });
         }
         let broker = Broker::start(options)?;
         let bootstrap = broker.bootstrap();
-        Ok(Self { brokers: Brokers::One(broker), bootstrap })
+        Ok(Self {
+            brokers: Brokers::One(broker),
+            bootstrap,
+        })
     }
 
     /// Three brokers that replicate every partition.
@@ -48,7 +56,10 @@ impl Cluster {
         let nodes = sample_cluster()?.start()?;
         // Clients find the other brokers themselves.
         let bootstrap = nodes[3].address();
-        Ok(Self { brokers: Brokers::Three(nodes), bootstrap })
+        Ok(Self {
+            brokers: Brokers::Three(nodes),
+            bootstrap,
+        })
     }
 
     /// The address for clients: `host:port`.
@@ -60,7 +71,8 @@ impl Cluster {
     /// The access for drivers, which is secured if the options of a single broker say so.
     #[must_use]
     pub fn access(&self) -> Access {
-        self.broker().map_or_else(|| Access::open(&self.bootstrap), Broker::access)
+        self.broker()
+            .map_or_else(|| Access::open(&self.bootstrap), Broker::access)
     }
 
     /// The broker, if a single one was started here.

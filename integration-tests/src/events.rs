@@ -70,17 +70,24 @@ impl Event {
             ["payload", payload @ ..] => Self::Payload(parse_payload(payload, line)?),
             ["assigned", partitions] => {
                 let numbers = partitions.split(',').filter(|text| !text.is_empty());
-                let mut partitions: Vec<i32> =
-                    numbers.map(|text| text.parse().context(line.to_owned())).collect::<Result<_>>()?;
+                let mut partitions: Vec<i32> = numbers
+                    .map(|text| text.parse().context(line.to_owned()))
+                    .collect::<Result<_>>()?;
                 partitions.sort_unstable();
                 Self::Assigned(partitions)
             }
-            ["committed", partition, offset] => Self::Committed(number(partition, line)?, number(offset, line)?),
-            ["offset", question, partition, offset] => {
-                Self::Offset((*question).to_owned(), number(partition, line)?, number(offset, line)?)
+            ["committed", partition, offset] => {
+                Self::Committed(number(partition, line)?, number(offset, line)?)
             }
+            ["offset", question, partition, offset] => Self::Offset(
+                (*question).to_owned(),
+                number(partition, line)?,
+                number(offset, line)?,
+            ),
             ["fact", name, value] => Self::Fact((*name).to_owned(), (*value).to_owned()),
-            ["refused", error, milliseconds] => Self::Refused((*error).to_owned(), number(milliseconds, line)?),
+            ["refused", error, milliseconds] => {
+                Self::Refused((*error).to_owned(), number(milliseconds, line)?)
+            }
             [first, _, ..] if KINDS.contains(first) => bail!("malformed event: {line:?}"),
             _ => return Ok(None),
         };
@@ -92,7 +99,10 @@ impl Event {
     /// # Errors
     /// One of them is malformed.
     pub fn parse_all(lines: &[String]) -> Result<Vec<Self>> {
-        lines.iter().filter_map(|line| Self::parse(line).transpose()).collect()
+        lines
+            .iter()
+            .filter_map(|line| Self::parse(line).transpose())
+            .collect()
     }
 }
 
@@ -101,54 +111,92 @@ impl fmt::Display for Event {
     fn fmt(&self, line: &mut fmt::Formatter<'_>) -> fmt::Result {
         let record = |line: &mut fmt::Formatter<'_>, kind: &str, record: &Record| {
             let key = record.key.as_deref().unwrap_or("-");
-            write!(line, "{kind}\t{}\t{}\t{key}\t{}", record.partition, record.offset, record.value)
+            write!(
+                line,
+                "{kind}\t{}\t{}\t{key}\t{}",
+                record.partition, record.offset, record.value
+            )
         };
         match self {
             Self::Part(name) => write!(line, "part\t{name}"),
             Self::Acked(acked) => record(line, "acked", acked),
             Self::Received(received) => record(line, "received", received),
             Self::Payload(payload) => {
-                let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
+                let or_dash =
+                    |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
                 let (key, value) = (or_dash(&payload.key), or_dash(&payload.value));
-                let header = |(name, value): &(String, Option<String>)| format!("{name}={}", or_dash(value));
+                let header =
+                    |(name, value): &(String, Option<String>)| format!("{name}={}", or_dash(value));
                 let headers: Vec<String> = payload.headers.iter().map(header).collect();
                 let headers = headers.join(";");
-                write!(line, "payload\t{}\t{}\t{key}\t{value}\t{headers}", payload.partition, payload.offset)
+                write!(
+                    line,
+                    "payload\t{}\t{}\t{key}\t{value}\t{headers}",
+                    payload.partition, payload.offset
+                )
             }
             Self::Assigned(partitions) => {
                 let partitions: Vec<String> = partitions.iter().map(ToString::to_string).collect();
                 write!(line, "assigned\t{}", partitions.join(","))
             }
             Self::Committed(partition, offset) => write!(line, "committed\t{partition}\t{offset}"),
-            Self::Offset(question, partition, offset) => write!(line, "offset\t{question}\t{partition}\t{offset}"),
+            Self::Offset(question, partition, offset) => {
+                write!(line, "offset\t{question}\t{partition}\t{offset}")
+            }
             Self::Fact(name, value) => write!(line, "fact\t{name}\t{value}"),
             Self::Refused(error, milliseconds) => write!(line, "refused\t{error}\t{milliseconds}"),
         }
     }
 }
 
-const KINDS: [&str; 9] = ["part", "acked", "received", "payload", "assigned", "committed", "offset", "fact", "refused"];
+const KINDS: [&str; 9] = [
+    "part",
+    "acked",
+    "received",
+    "payload",
+    "assigned",
+    "committed",
+    "offset",
+    "fact",
+    "refused",
+];
 
 /// The records of all `Received` events, in order.
 #[must_use]
 pub fn received(events: &[Event]) -> Vec<Record> {
-    let records =
-        events.iter().filter_map(|event| if let Event::Received(record) = event { Some(record) } else { None });
+    let records = events.iter().filter_map(|event| {
+        if let Event::Received(record) = event {
+            Some(record)
+        } else {
+            None
+        }
+    });
     records.cloned().collect()
 }
 
 /// The records of all `Acked` events, in order.
 #[must_use]
 pub fn acked(events: &[Event]) -> Vec<Record> {
-    let records = events.iter().filter_map(|event| if let Event::Acked(record) = event { Some(record) } else { None });
+    let records = events.iter().filter_map(|event| {
+        if let Event::Acked(record) = event {
+            Some(record)
+        } else {
+            None
+        }
+    });
     records.cloned().collect()
 }
 
 /// The records of all `Payload` events, in order.
 #[must_use]
 pub fn payloads(events: &[Event]) -> Vec<Payload> {
-    let payloads =
-        events.iter().filter_map(|event| if let Event::Payload(payload) = event { Some(payload) } else { None });
+    let payloads = events.iter().filter_map(|event| {
+        if let Event::Payload(payload) = event {
+            Some(payload)
+        } else {
+            None
+        }
+    });
     payloads.cloned().collect()
 }
 
@@ -165,15 +213,22 @@ pub fn facts(events: &[Event], name: &str) -> Vec<String> {
 /// The events between `Part(name)` and the next part.
 #[must_use]
 pub fn part<'a>(events: &'a [Event], name: &str) -> &'a [Event] {
-    let start = events.iter().position(|event| matches!(event, Event::Part(part) if part == name));
+    let start = events
+        .iter()
+        .position(|event| matches!(event, Event::Part(part) if part == name));
     let Some(start) = start else { return &[] };
     let rest = &events[start + 1..];
-    let end = rest.iter().position(|event| matches!(event, Event::Part(_))).unwrap_or(rest.len());
+    let end = rest
+        .iter()
+        .position(|event| matches!(event, Event::Part(_)))
+        .unwrap_or(rest.len());
     &rest[..end]
 }
 
 fn parse_record(fields: &[&str], line: &str) -> Result<Record> {
-    let [partition, offset, key, value] = fields else { bail!("malformed record: {line:?}") };
+    let [partition, offset, key, value] = fields else {
+        bail!("malformed record: {line:?}")
+    };
     Ok(Record {
         partition: number(partition, line)?,
         offset: number(offset, line)?,
@@ -183,11 +238,18 @@ fn parse_record(fields: &[&str], line: &str) -> Result<Record> {
 }
 
 fn parse_payload(fields: &[&str], line: &str) -> Result<Payload> {
-    let [partition, offset, key, value, headers] = fields else { bail!("malformed payload: {line:?}") };
-    let headers = headers.split(';').filter(|text| !text.is_empty()).map(|header| {
-        let (name, value) = header.split_once('=').with_context(|| format!("malformed header in {line:?}"))?;
-        Ok((name.to_owned(), unless_dash(value)))
-    });
+    let [partition, offset, key, value, headers] = fields else {
+        bail!("malformed payload: {line:?}")
+    };
+    let headers = headers
+        .split(';')
+        .filter(|text| !text.is_empty())
+        .map(|header| {
+            let (name, value) = header
+                .split_once('=')
+                .with_context(|| format!("malformed header in {line:?}"))?;
+            Ok((name.to_owned(), unless_dash(value)))
+        });
     Ok(Payload {
         partition: number(partition, line)?,
         offset: number(offset, line)?,
@@ -202,7 +264,9 @@ fn unless_dash(text: &str) -> Option<String> {
 }
 
 fn number<N: std::str::FromStr>(text: &str, line: &str) -> Result<N> {
-    text.parse().ok().with_context(|| format!("not a number: {text:?} in {line:?}"))
+    text.parse()
+        .ok()
+        .with_context(|| format!("not a number: {text:?} in {line:?}"))
 }
 
 #[cfg(test)]
@@ -211,8 +275,12 @@ mod tests {
 
     #[test]
     fn every_kind_of_event_is_parsed_and_printed() {
-        let record =
-            |key: Option<&str>| Record { partition: 1, offset: 7, key: key.map(str::to_owned), value: "v w".into() };
+        let record = |key: Option<&str>| Record {
+            partition: 1,
+            offset: 7,
+            key: key.map(str::to_owned),
+            value: "v w".into(),
+        };
         let check = |line: &str, event: Event| {
             let parsed = Event::parse(line).unwrap();
             assert_eq!(parsed.as_ref(), Some(&event), "{line:?}");
@@ -224,16 +292,32 @@ mod tests {
         check("received\t1\t7\tk\tv w", Event::Received(record(Some("k"))));
         let payload = |key: Option<&str>, value: Option<&str>, headers| {
             let (key, value) = (key.map(str::to_owned), value.map(str::to_owned));
-            Event::Payload(Payload { partition: 1, offset: 7, key, value, headers })
+            Event::Payload(Payload {
+                partition: 1,
+                offset: 7,
+                key,
+                value,
+                headers,
+            })
         };
         check("payload\t1\t7\t-\t\t", payload(None, Some(""), vec![]));
-        let headers = vec![("a".into(), Some("1".into())), ("a".into(), None), ("b".into(), Some(String::new()))];
-        check("payload\t1\t7\t\t-\ta=1;a=-;b=", payload(Some(""), None, headers));
+        let headers = vec![
+            ("a".into(), Some("1".into())),
+            ("a".into(), None),
+            ("b".into(), Some(String::new())),
+        ];
+        check(
+            "payload\t1\t7\t\t-\ta=1;a=-;b=",
+            payload(Some(""), None, headers),
+        );
         check("assigned\t2,0", Event::Assigned(vec![0, 2]));
         check("assigned\t", Event::Assigned(vec![]));
         check("committed\t0\t12", Event::Committed(0, 12));
         check("offset\tend\t2\t100", Event::Offset("end".into(), 2, 100));
-        check("refused\tUnsupported\t15", Event::Refused("Unsupported".into(), 15));
+        check(
+            "refused\tUnsupported\t15",
+            Event::Refused("Unsupported".into(), 15),
+        );
         assert_eq!(Event::parse("OpenJDK warning: something").unwrap(), None);
         assert!(Event::parse("acked\t1\tx\t-\tv").is_err());
     }

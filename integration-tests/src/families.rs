@@ -26,24 +26,86 @@ pub fn families(librdkafka_driver: &Path) -> Vec<Family> {
     use Kind::{Go, Java, Node, Program, Python};
     let table = [
         ("librdkafka", Program(librdkafka_driver.to_owned()), Crc32),
-        ("java-2.8.2", Java(java::Client { version: "2.8.2", example: "poll-long" }), Murmur2),
-        ("java-3.9.1", Java(java::Client { version: "3.9.1", example: "poll-long" }), Murmur2),
-        ("java-4.4.0", Java(java::Client { version: "4.4.0", example: "poll-duration" }), Murmur2),
+        (
+            "java-2.8.2",
+            Java(java::Client {
+                version: "2.8.2",
+                example: "poll-long",
+            }),
+            Murmur2,
+        ),
+        (
+            "java-3.9.1",
+            Java(java::Client {
+                version: "3.9.1",
+                example: "poll-long",
+            }),
+            Murmur2,
+        ),
+        (
+            "java-4.4.0",
+            Java(java::Client {
+                version: "4.4.0",
+                example: "poll-duration",
+            }),
+            Murmur2,
+        ),
         ("franz-go", Go(go::Library { folder: "franz-go" }), Murmur2),
         ("sarama", Go(go::Library { folder: "sarama" }), Fnv1a),
         ("kafka-go", Go(go::Library { folder: "kafka-go" }), Fnv1a),
-        ("confluent-kafka", Python(python::Library { folder: "confluent-kafka", shares_with: None }), Crc32),
-        ("kafka-python", Python(python::Library { folder: "kafka-python", shares_with: None }), Murmur2),
         (
-            "kafka-python-2",
-            Python(python::Library { folder: "kafka-python-2", shares_with: Some("kafka-python") }),
+            "confluent-kafka",
+            Python(python::Library {
+                folder: "confluent-kafka",
+                shares_with: None,
+            }),
+            Crc32,
+        ),
+        (
+            "kafka-python",
+            Python(python::Library {
+                folder: "kafka-python",
+                shares_with: None,
+            }),
             Murmur2,
         ),
-        ("aiokafka", Python(python::Library { folder: "aiokafka", shares_with: None }), Murmur2),
-        ("kafkajs", Node(node::Library { folder: "kafkajs" }), Murmur2),
-        ("platformatic-kafka", Node(node::Library { folder: "platformatic-kafka" }), Murmur2Unsigned),
+        (
+            "kafka-python-2",
+            Python(python::Library {
+                folder: "kafka-python-2",
+                shares_with: Some("kafka-python"),
+            }),
+            Murmur2,
+        ),
+        (
+            "aiokafka",
+            Python(python::Library {
+                folder: "aiokafka",
+                shares_with: None,
+            }),
+            Murmur2,
+        ),
+        (
+            "kafkajs",
+            Node(node::Library { folder: "kafkajs" }),
+            Murmur2,
+        ),
+        (
+            "platformatic-kafka",
+            Node(node::Library {
+                folder: "platformatic-kafka",
+            }),
+            Murmur2Unsigned,
+        ),
     ];
-    table.into_iter().map(|(name, kind, partitioner)| Family { name, kind, partitioner }).collect()
+    table
+        .into_iter()
+        .map(|(name, kind, partitioner)| Family {
+            name,
+            kind,
+            partitioner,
+        })
+        .collect()
 }
 
 /// One version of a client library.
@@ -125,7 +187,11 @@ impl Family {
     pub fn start(&self, play: &Play<'_>) -> Result<Running> {
         let mut command = self.driver()?;
         command.args([play.scenario, play.bootstrap, play.topic, play.group]);
-        command.args(play.parameters.iter().map(|(name, value)| format!("{name}={value}")));
+        command.args(
+            play.parameters
+                .iter()
+                .map(|(name, value)| format!("{name}={value}")),
+        );
         Running::start(format!("{} {}", self.name, play.scenario), command)
     }
 
@@ -140,7 +206,9 @@ impl Family {
     /// # Errors
     /// It cannot be built or started.
     pub fn start_example(&self) -> Result<Option<Running>> {
-        let Kind::Java(client) = &self.kind else { return Ok(None) };
+        let Kind::Java(client) = &self.kind else {
+            return Ok(None);
+        };
         Running::start(format!("{} example", self.name), client.example()?).map(Some)
     }
 

@@ -95,7 +95,15 @@ impl Host {
     /// The words that run a program on this host, for the wrapper of a node.
     #[must_use]
     pub fn wrapper(&self) -> Vec<String> {
-        ["nsenter", "--net", "--mount", "--target", &self.pid().to_string()].map(Into::into).into()
+        [
+            "nsenter",
+            "--net",
+            "--mount",
+            "--target",
+            &self.pid().to_string(),
+        ]
+        .map(Into::into)
+        .into()
     }
 
     fn enter(&self, command: &Command, more: &[&str]) -> Command {
@@ -114,7 +122,8 @@ impl Host {
 pub fn isolate() -> Result<()> {
     let own = Namespaces::new("a network of its own", &["--net"])?;
     let namespace = File::open(format!("/proc/{}/ns/net", own.pid))?;
-    move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).context("enter the network")?;
+    move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))
+        .context("enter the network")?;
     shell("ip link set lo up")
 }
 
@@ -140,11 +149,18 @@ impl Namespaces {
         // `/proc` is still the one from outside, and so is the id in it.
         let script = "read -r pid _ < /proc/self/stat && echo \"held $pid\" && exec cat";
         let mut command = Command::new("unshare");
-        command.args(kinds).args(["--pid", "--fork", "--kill-child", "sh", "-c", script]);
+        command
+            .args(kinds)
+            .args(["--pid", "--fork", "--kill-child", "sh", "-c", script]);
         let process = Running::start(name, command)?;
         let pid = process.wait_for("the id of its first process", PATIENCE, |lines| {
-            lines.iter().find_map(|line| line.strip_prefix("held ")?.parse().ok())
+            lines
+                .iter()
+                .find_map(|line| line.strip_prefix("held ")?.parse().ok())
         });
-        Ok(Self { pid: pid.context("namespaces need root")?, _process: process })
+        Ok(Self {
+            pid: pid.context("namespaces need root")?,
+            _process: process,
+        })
     }
 }

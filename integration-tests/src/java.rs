@@ -72,12 +72,16 @@ pub fn check_toolchain(needed_by: &str) -> Result<(), Missing> {
 /// # Errors
 /// Maven fails, for example because the first run is offline.
 pub fn jars(name: &str, pom: &Path, properties: &[String]) -> Result<PathBuf> {
-    let pom_text = std::fs::read_to_string(pom).with_context(|| format!("read {}", pom.display()))?;
+    let pom_text =
+        std::fs::read_to_string(pom).with_context(|| format!("read {}", pom.display()))?;
     let mut sources = vec![pom_text.as_str()];
     sources.extend(properties.iter().map(String::as_str));
     made_once(name, &sources, |folder| {
         let mut maven = Command::new("mvn");
-        maven.args(["--batch-mode", "--quiet", "--file"]).arg(pom).arg("dependency:copy-dependencies");
+        maven
+            .args(["--batch-mode", "--quiet", "--file"])
+            .arg(pom)
+            .arg("dependency:copy-dependencies");
         maven.args(properties.iter().map(|property| format!("-D{property}")));
         maven.arg(format!("-DoutputDirectory={}", folder.display()));
         run_to_end(maven)
@@ -93,15 +97,31 @@ pub fn classes(name: &str, folders: &[PathBuf], jars: &Path) -> Result<PathBuf> 
     let where_jars_are = jars.display().to_string();
     made_once(name, &texts(&sources, &[&where_jars_are]), |folder| {
         let mut compiler = Command::new("javac");
-        compiler.args([WARNINGS, "-Werror", "-proc:none", "-encoding", "UTF-8", "-d"]).arg(folder);
-        compiler.arg("-cp").arg(jars.join("*")).args(sources.iter().map(|source| &source.path));
+        compiler
+            .args([
+                WARNINGS,
+                "-Werror",
+                "-proc:none",
+                "-encoding",
+                "UTF-8",
+                "-d",
+            ])
+            .arg(folder);
+        compiler
+            .arg("-cp")
+            .arg(jars.join("*"))
+            .args(sources.iter().map(|source| &source.path));
         run_to_end(compiler)
     })
 }
 
 /// Options for a program that runs for a few seconds, and whose class path begins with all jars of this folder.
 pub(crate) fn jvm_options(jars: &Path) -> Vec<String> {
-    JVM_OPTIONS.map(String::from).into_iter().chain(class_data::options(jars)).collect()
+    JVM_OPTIONS
+        .map(String::from)
+        .into_iter()
+        .chain(class_data::options(jars))
+        .collect()
 }
 
 /// The `java` command for a program that runs for a few seconds. Entries of the class path that end with `*` are
@@ -114,7 +134,11 @@ pub fn java(class_path: &[PathBuf]) -> Command {
         Some(folder) => command.args(jvm_options(folder)),
         None => command.args(JVM_OPTIONS),
     };
-    let paths: Vec<String> = jars.iter().chain(&folders).map(|path| path.display().to_string()).collect();
+    let paths: Vec<String> = jars
+        .iter()
+        .chain(&folders)
+        .map(|path| path.display().to_string())
+        .collect();
     command.args(["-cp", &paths.join(":")]);
     command
 }

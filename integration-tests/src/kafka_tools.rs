@@ -21,8 +21,14 @@ const NAMES_AND_CLASSES: [(&str, &str); 32] = [
     ("kafka-configs", "ConfigCommand"),
     ("kafka-console-consumer", "consumer.ConsoleConsumer"),
     ("kafka-console-producer", "ConsoleProducer"),
-    ("kafka-console-share-consumer", "consumer.ConsoleShareConsumer"),
-    ("kafka-consumer-groups", "consumer.group.ConsumerGroupCommand"),
+    (
+        "kafka-console-share-consumer",
+        "consumer.ConsoleShareConsumer",
+    ),
+    (
+        "kafka-consumer-groups",
+        "consumer.group.ConsumerGroupCommand",
+    ),
     ("kafka-consumer-perf-test", "ConsumerPerformance"),
     ("kafka-delegation-tokens", "DelegationTokenCommand"),
     ("kafka-delete-records", "DeleteRecordsCommand"),
@@ -36,7 +42,10 @@ const NAMES_AND_CLASSES: [(&str, &str); 32] = [
     ("kafka-metadata-quorum", "MetadataQuorumCommand"),
     ("kafka-metadata-shell", "MetadataShell"),
     ("kafka-producer-perf-test", "ProducerPerformance"),
-    ("kafka-reassign-partitions", "reassign.ReassignPartitionsCommand"),
+    (
+        "kafka-reassign-partitions",
+        "reassign.ReassignPartitionsCommand",
+    ),
     ("kafka-replica-verification", "ReplicaVerificationTool"),
     ("kafka-share-consumer-perf-test", "ShareConsumerPerformance"),
     ("kafka-share-groups", "consumer.group.ShareGroupCommand"),
@@ -53,7 +62,11 @@ const NAMES_AND_CLASSES: [(&str, &str); 32] = [
 /// # Errors
 /// Fetching them fails.
 pub fn kafka_jars() -> Result<PathBuf> {
-    jars("kafka-tools", &package_folder().join("kafka-tools").join("pom.xml"), &[])
+    jars(
+        "kafka-tools",
+        &package_folder().join("kafka-tools").join("pom.xml"),
+        &[],
+    )
 }
 
 /// The same for the broker of an earlier version, such as `3.0.2`.
@@ -62,7 +75,11 @@ pub fn kafka_jars() -> Result<PathBuf> {
 /// Fetching them fails.
 pub fn earlier_kafka_jars(version: &str) -> Result<PathBuf> {
     let pom = package_folder().join("kafka-tools/earlier/pom.xml");
-    jars(&format!("kafka-{version}"), &pom, &[format!("kafka.version={version}")])
+    jars(
+        &format!("kafka-{version}"),
+        &pom,
+        &[format!("kafka.version={version}")],
+    )
 }
 
 /// The same for MirrorMaker 4.3.1.
@@ -70,7 +87,11 @@ pub fn earlier_kafka_jars(version: &str) -> Result<PathBuf> {
 /// # Errors
 /// Fetching them fails.
 pub fn mirror_maker_jars() -> Result<PathBuf> {
-    jars("kafka-mirror", &package_folder().join("kafka-tools/mirror/pom.xml"), &[])
+    jars(
+        "kafka-mirror",
+        &package_folder().join("kafka-tools/mirror/pom.xml"),
+        &[],
+    )
 }
 
 /// The main class of a tool, given by the name of Kafka's script.
@@ -81,7 +102,10 @@ pub fn main_class(name: &str) -> Result<String> {
     let class = match name {
         // Kafka has no script for it, so it is not in the table from which the manual lists the tools.
         "kafka-transactional-message-copier" => Some("TransactionalMessageCopier"),
-        _ => NAMES_AND_CLASSES.iter().find(|(known, _)| *known == name).map(|(_, class)| *class),
+        _ => NAMES_AND_CLASSES
+            .iter()
+            .find(|(known, _)| *known == name)
+            .map(|(_, class)| *class),
     };
     let class = class.ok_or_else(|| anyhow::anyhow!("no main class known for {name}"))?;
     let package = match name {
@@ -108,7 +132,10 @@ impl KafkaTools {
         if let Err(missing) = TOOLCHAIN.get_or_init(|| check_toolchain("Kafka's tools")) {
             return Ok(Err(missing.clone()));
         }
-        Ok(Ok(Self { jars: kafka_jars()?, idle: Mutex::default() }))
+        Ok(Ok(Self {
+            jars: kafka_jars()?,
+            idle: Mutex::default(),
+        }))
     }
 
     /// Starts a tool, given by the name of Kafka's script.
@@ -128,7 +155,9 @@ impl KafkaTools {
     /// It cannot be started or does not exit in time. The exit code is left to the caller to check.
     pub fn run(&self, name: &str, arguments: &[&str], input: &str) -> Result<Finished> {
         let _permit = JvmPermits::acquire(1);
-        let moves_records = ["console", "perf-test", "verifiable", "latency"].iter().any(|word| name.contains(word));
+        let moves_records = ["console", "perf-test", "verifiable", "latency"]
+            .iter()
+            .any(|word| name.contains(word));
         // An Apache Kafka applies a change after it has answered, for which the start of the next JVM leaves it time.
         if !moves_records && external_bootstrap().is_none() {
             let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
@@ -151,7 +180,12 @@ impl KafkaTools {
     pub fn succeed(&self, name: &str, arguments: &[&str], input: &str) -> Result<Finished> {
         let finished = self.run(name, arguments, input)?;
         if !finished.status.success() {
-            anyhow::bail!("{name} {}: {}\n{}", arguments.join(" "), finished.status, finished.text());
+            anyhow::bail!(
+                "{name} {}: {}\n{}",
+                arguments.join(" "),
+                finished.status,
+                finished.text()
+            );
         }
         Ok(finished)
     }

@@ -54,9 +54,14 @@ impl Kdc {
     /// # Errors
     /// They are not.
     pub fn requirement() -> Result<(), Missing> {
-        match ["krb5kdc", "kadmin.local"].iter().all(|name| Path::new(SERVER_PROGRAMS).join(name).exists()) {
+        match ["krb5kdc", "kadmin.local"]
+            .iter()
+            .all(|name| Path::new(SERVER_PROGRAMS).join(name).exists())
+        {
             true => Ok(()),
-            false => Err(Missing("MIT's KDC (scripts/setup kerberos), needed by the tests of Kerberos".to_owned())),
+            false => Err(Missing(
+                "MIT's KDC (scripts/setup kerberos), needed by the tests of Kerberos".to_owned(),
+            )),
         }
     }
 
@@ -66,7 +71,10 @@ impl Kdc {
     /// One of its programs fails.
     pub fn start(folder: &Path) -> Result<Self> {
         fs::create_dir_all(folder)?;
-        let (files, address) = (Files(folder.to_owned()), format!("127.0.0.1:{}", free_port()));
+        let (files, address) = (
+            Files(folder.to_owned()),
+            format!("127.0.0.1:{}", free_port()),
+        );
         let clients = format!(
             "[libdefaults]\ndefault_realm = {REALM}\ndns_lookup_kdc = false\ndns_lookup_realm = false\ndns_uri_lookup = false\n\
              dns_canonicalize_hostname = false\nrdns = false\nqualify_shortname = \"\"\nudp_preference_limit = 1\n\
@@ -105,7 +113,14 @@ impl Kdc {
     /// `kadmin.local` fails.
     pub fn add(&self, principal: &str, encryption_type: &str, lifetime_s: u32) -> Result<()> {
         let lifetime = format!("{lifetime_s} seconds");
-        let arguments = ["addprinc", "-nokey", "+requires_preauth", "-maxlife", &lifetime, principal];
+        let arguments = [
+            "addprinc",
+            "-nokey",
+            "+requires_preauth",
+            "-maxlife",
+            &lifetime,
+            principal,
+        ];
         run_to_end(self.files.server_program("kadmin.local", &arguments))?;
         self.replace_key(principal, encryption_type, &self.keytab(principal))
     }
@@ -115,9 +130,10 @@ impl Kdc {
     /// # Errors
     /// `kadmin.local` fails.
     pub fn replace_key(&self, principal: &str, encryption_type: &str, keytab: &str) -> Result<()> {
-        run_to_end(
-            self.files.server_program("kadmin.local", &["ktadd", "-k", keytab, "-e", encryption_type, principal]),
-        )
+        run_to_end(self.files.server_program(
+            "kadmin.local",
+            &["ktadd", "-k", keytab, "-e", encryption_type, principal],
+        ))
     }
 
     /// The path of the keytab of a principal.
@@ -132,7 +148,9 @@ impl Kdc {
     /// `kinit` fails.
     pub fn kinit(&self, principal: &str) -> Result<()> {
         let mut command = Command::new("kinit");
-        command.envs(self.variables()).args(["-k", "-t", &self.keytab(principal), principal]);
+        command
+            .envs(self.variables())
+            .args(["-k", "-t", &self.keytab(principal), principal]);
         run_to_end(command)
     }
 
@@ -140,13 +158,21 @@ impl Kdc {
     #[must_use]
     pub fn logins_of(&self, principal: &str) -> usize {
         let client = format!(" {principal}@{REALM} for krbtgt/");
-        self.process.errors().iter().filter(|line| line.contains("ISSUE") && line.contains(&client)).count()
+        self.process
+            .errors()
+            .iter()
+            .filter(|line| line.contains("ISSUE") && line.contains(&client))
+            .count()
     }
 
     /// The number of wrong keys that the KDC has been shown.
     #[must_use]
     pub fn wrong_keys(&self) -> usize {
-        self.process.errors().iter().filter(|line| line.contains("PREAUTH_FAILED")).count()
+        self.process
+            .errors()
+            .iter()
+            .filter(|line| line.contains("PREAUTH_FAILED"))
+            .count()
     }
 
     /// Kills the KDC.

@@ -35,7 +35,11 @@ impl Batch {
     /// # Errors
     /// It is too short, or has an unknown codec.
     pub fn parse(bytes: &[u8]) -> Result<Self> {
-        ensure!(bytes.len() >= HEADER_SIZE, "a batch has only {} bytes", bytes.len());
+        ensure!(
+            bytes.len() >= HEADER_SIZE,
+            "a batch has only {} bytes",
+            bytes.len()
+        );
         Ok(Self {
             base_offset: i64::from_be_bytes(field(bytes, 0)?),
             size: bytes.len(),
@@ -54,7 +58,10 @@ impl Batch {
 /// # Errors
 /// The folder does not exist, or a segment ends within a batch.
 pub fn batches(folder: &Path) -> Result<Vec<Batch>> {
-    raw_batches(folder)?.iter().map(|bytes| Batch::parse(bytes)).collect()
+    raw_batches(folder)?
+        .iter()
+        .map(|bytes| Batch::parse(bytes))
+        .collect()
 }
 
 /// The bytes of the same batches. They may also be messages of the formats 0 and 1.
@@ -73,12 +80,22 @@ pub fn raw_batches(folder: &Path) -> Result<Vec<Vec<u8>>> {
     segments.sort();
     let mut batches = Vec::new();
     for segment in segments {
-        let bytes = std::fs::read(&segment).with_context(|| format!("read {}", segment.display()))?;
+        let bytes =
+            std::fs::read(&segment).with_context(|| format!("read {}", segment.display()))?;
         let mut rest = bytes.as_slice();
         while !rest.is_empty() {
-            ensure!(rest.len() >= OFFSET_AND_LENGTH_SIZE, "{} ends within a header", segment.display());
-            let size = OFFSET_AND_LENGTH_SIZE + usize::try_from(i32::from_be_bytes(field(rest, 8)?))?;
-            ensure!(size <= rest.len(), "{} ends within a batch", segment.display());
+            ensure!(
+                rest.len() >= OFFSET_AND_LENGTH_SIZE,
+                "{} ends within a header",
+                segment.display()
+            );
+            let size =
+                OFFSET_AND_LENGTH_SIZE + usize::try_from(i32::from_be_bytes(field(rest, 8)?))?;
+            ensure!(
+                size <= rest.len(),
+                "{} ends within a batch",
+                segment.display()
+            );
             batches.push(rest[..size].to_vec());
             rest = &rest[size..];
         }
@@ -90,7 +107,8 @@ pub fn raw_batches(folder: &Path) -> Result<Vec<Vec<u8>>> {
 fn codec(attributes: i16) -> Result<&'static str> {
     let codec = usize::try_from(attributes & 0b111)?;
     let name = ["none", "gzip", "snappy", "lz4", "zstd"].get(codec);
-    name.copied().with_context(|| format!("unknown codec {codec}"))
+    name.copied()
+        .with_context(|| format!("unknown codec {codec}"))
 }
 
 fn field<const SIZE: usize>(header: &[u8], start: usize) -> Result<[u8; SIZE]> {

@@ -58,7 +58,12 @@ impl Network {
     pub fn machine(&self, id: i32, folder: &Path, mebibytes: u32) -> Result<Machine> {
         let host = self.0.host(u8::try_from(id)?)?;
         let (pid, image) = (host.pid(), folder.with_extension("image"));
-        let machine = Machine { id, host, bridge: self.0.pid(), data: folder.to_owned() };
+        let machine = Machine {
+            id,
+            host,
+            bridge: self.0.pid(),
+            data: folder.to_owned(),
+        };
         let (folder, image) = (folder.display(), image.display());
         // Nodes run as root here, and would go on writing into blocks that are reserved for it.
         shell(&format!(
@@ -120,14 +125,27 @@ impl Machine {
             Fault::Mute | Fault::Apart => {
                 let outside = (fault == Fault::Mute).then(|| HERE.to_owned());
                 let addresses = others.iter().map(|other| other.address()).chain(outside);
-                let lose =
-                    |address: String| format!("nsenter --net --target {pid} {} dev network\n", neighbour(&address));
+                let lose = |address: String| {
+                    format!(
+                        "nsenter --net --target {pid} {} dev network\n",
+                        neighbour(&address)
+                    )
+                };
                 addresses.map(lose).collect()
             }
             Fault::Deaf => {
                 let own = neighbour(&self.address());
-                let lose = |other: &&Self| format!("nsenter --net --target {} {own} dev network\n", other.host.pid());
-                others.iter().map(lose).chain([format!("{own} dev dohle-{bridge}")]).collect()
+                let lose = |other: &&Self| {
+                    format!(
+                        "nsenter --net --target {} {own} dev network\n",
+                        other.host.pid()
+                    )
+                };
+                others
+                    .iter()
+                    .map(lose)
+                    .chain([format!("{own} dev dohle-{bridge}")])
+                    .collect()
             }
             Fault::FrozenDisk => {
                 let how = if fails { "--freeze" } else { "--unfreeze" };

@@ -19,14 +19,28 @@ impl Memory {
     pub fn of(process: u32) -> Result<Self> {
         let path = format!("/proc/{process}/status");
         let status = std::fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
-        Ok(Self { own: field(&status, "RssAnon")?, peak: field(&status, "VmHWM")? })
+        Ok(Self {
+            own: field(&status, "RssAnon")?,
+            peak: field(&status, "VmHWM")?,
+        })
     }
 }
 
 /// `NAME:   123 kB`
 fn field(status: &str, name: &str) -> Result<u64> {
-    let find = |line: &str| line.strip_prefix(name)?.strip_prefix(':')?.trim().strip_suffix(" kB")?.parse::<u64>().ok();
-    status.lines().find_map(find).map(|kibibytes| kibibytes * 1024).with_context(|| format!("no {name} in {status}"))
+    let find = |line: &str| {
+        line.strip_prefix(name)?
+            .strip_prefix(':')?
+            .trim()
+            .strip_suffix(" kB")?
+            .parse::<u64>()
+            .ok()
+    };
+    status
+        .lines()
+        .find_map(find)
+        .map(|kibibytes| kibibytes * 1024)
+        .with_context(|| format!("no {name} in {status}"))
 }
 
 #[cfg(test)]

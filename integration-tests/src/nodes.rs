@@ -5,7 +5,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 pub use dohle_nodes::{
-    Builder, CLUSTER_ID, Listener, Node, Nodes, Program, Purpose, Quorum, Roles, folder_in_memory, temporary_folder,
+    Builder, CLUSTER_ID, Listener, Node, Nodes, Program, Purpose, Quorum, Roles, folder_in_memory,
+    temporary_folder,
 };
 
 use crate::broker::{QUICK_GROUPS, binary};
@@ -60,12 +61,17 @@ pub fn kafka_release(release: &str) -> Result<Program> {
     if release == "4.4" {
         return kafka();
     }
-    let version = EARLIER_VERSIONS.iter().find(|version| version.starts_with(release));
+    let version = EARLIER_VERSIONS
+        .iter()
+        .find(|version| version.starts_with(release));
     earlier_kafka(version.with_context(|| format!("the tests know no Kafka {release}"))?)
 }
 
 fn kafka_of(jars: PathBuf) -> Program {
-    Program::Kafka { jvm_options: jvm_options(&jars), jars }
+    Program::Kafka {
+        jvm_options: jvm_options(&jars),
+        jars,
+    }
 }
 
 /// Nodes of the binary under test with these ids and roles, in a temporary folder. They serve no metrics, because all
@@ -90,7 +96,13 @@ pub fn combined(count: i32) -> Result<Builder> {
 /// # Errors
 /// Same as [`with_roles`].
 pub fn separate(controllers: i32, brokers: i32) -> Result<Builder> {
-    let roles = |id| if id <= controllers { Roles::Controller } else { Roles::Broker };
+    let roles = |id| {
+        if id <= controllers {
+            Roles::Controller
+        } else {
+            Roles::Broker
+        }
+    };
     with_roles((1..=controllers + brokers).map(|id| (id, roles(id))))
 }
 
@@ -112,8 +124,11 @@ pub fn sample_cluster() -> Result<Builder> {
         let settings = sample_settings(&format!("cluster/node-{id}"))?;
         builder = builder.node(id, |node| node.set(&settings));
     }
-    let transactions = "transaction.state.log.replication.factor=3\ntransaction.state.log.min.isr=2";
-    Ok(builder.settings(&QUICK_GROUPS.join("\n")).settings(transactions))
+    let transactions =
+        "transaction.state.log.replication.factor=3\ntransaction.state.log.min.isr=2";
+    Ok(builder
+        .settings(&QUICK_GROUPS.join("\n"))
+        .settings(transactions))
 }
 
 /// The properties of `config/NAME.properties`, without the node's id, addresses and folders.
@@ -124,7 +139,10 @@ pub fn sample_settings(name: &str) -> Result<String> {
     let file = package_folder().join(format!("../config/{name}.properties"));
     let text = fs::read_to_string(&file).with_context(|| format!("read {}", file.display()))?;
     let is_kept = |line: &&str| {
-        !line.starts_with('#') && line.split_once('=').is_some_and(|(name, _)| !OF_THE_BUILDER.contains(&name))
+        !line.starts_with('#')
+            && line
+                .split_once('=')
+                .is_some_and(|(name, _)| !OF_THE_BUILDER.contains(&name))
     };
     Ok(text.split_inclusive('\n').filter(is_kept).collect())
 }

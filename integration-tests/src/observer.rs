@@ -6,7 +6,9 @@ use std::sync::mpsc;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
-use rdkafka::admin::{AdminClient, AdminOptions, ConfigSource, NewTopic, ResourceSpecifier, TopicReplication};
+use rdkafka::admin::{
+    AdminClient, AdminOptions, ConfigSource, NewTopic, ResourceSpecifier, TopicReplication,
+};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -49,18 +51,33 @@ impl Observer {
     }
 
     fn with_isolation(bootstrap: &str, isolation: &'static str) -> Result<Self> {
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_all().build().context("create the runtime")?;
-        let admin = settings(bootstrap).create().context("create the administration client")?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .context("create the runtime")?;
+        let admin = settings(bootstrap)
+            .create()
+            .context("create the administration client")?;
         let consumer = consumer(bootstrap, NO_GROUP, isolation)?;
-        Ok(Self { bootstrap: bootstrap.to_owned(), isolation, runtime, admin, consumer })
+        Ok(Self {
+            bootstrap: bootstrap.to_owned(),
+            isolation,
+            runtime,
+            admin,
+            consumer,
+        })
     }
 
     /// Creates a topic and waits until all its partitions have leaders. -1 partitions stands for the broker's default.
     ///
     /// # Errors
     /// The broker refuses the request, or does not answer in time.
-    pub fn create_topic(&self, topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<()> {
+    pub fn create_topic(
+        &self,
+        topic: &str,
+        partitions: i32,
+        configs: &[(&str, &str)],
+    ) -> Result<()> {
         self.create_replicated_topic(topic, partitions, -1, configs)
     }
 
@@ -78,15 +95,17 @@ impl Observer {
     ) -> Result<()> {
         let mut new_topic = NewTopic::new(topic, partitions, TopicReplication::Fixed(replicas));
         new_topic.config = configs.to_vec();
-        let answers = self.runtime.block_on(self.admin.create_topics([&new_topic], &options()))?;
+        let answers = self
+            .runtime
+            .block_on(self.admin.create_topics([&new_topic], &options()))?;
         for answer in answers {
             answer.map_err(|(name, error)| anyhow::anyhow!("create topic {name}: {error}"))?;
         }
         let end = Instant::now() + PATIENCE;
         loop {
             let leaders = self.leaders(topic)?;
-            let as_many_as_wanted =
-                usize::try_from(partitions).map_or(!leaders.is_empty(), |wanted| leaders.len() == wanted);
+            let as_many_as_wanted = usize::try_from(partitions)
+                .map_or(!leaders.is_empty(), |wanted| leaders.len() == wanted);
             if as_many_as_wanted && leaders.iter().all(|leader| *leader >= 0) {
                 return Ok(());
             }
@@ -100,9 +119,13 @@ impl Observer {
     /// # Errors
     /// The cluster does not answer, or still refuses after [`PATIENCE`].
     pub fn await_tiering(&self) -> Result<()> {
-        let topic = NewTopic::new("only-validated", 1, TopicReplication::Fixed(1)).set("remote.storage.enable", "true");
+        let topic = NewTopic::new("only-validated", 1, TopicReplication::Fixed(1))
+            .set("remote.storage.enable", "true");
         wait_for("the cluster to accept tiered topics", PATIENCE, || {
-            let answers = self.runtime.block_on(self.admin.create_topics([&topic], &options().validate_only(true)));
+            let answers = self.runtime.block_on(
+                self.admin
+                    .create_topics([&topic], &options().validate_only(true)),
+            );
             answers.ok()?.pop()?.ok().map(drop)
         })
     }
@@ -112,7 +135,10 @@ impl Observer {
     /// # Errors
     /// The broker refuses the request, or does not answer in time.
     pub fn delete_topic(&self, topic: &str) -> Result<()> {
-        for answer in self.runtime.block_on(self.admin.delete_topics(&[topic], &options()))? {
+        for answer in self
+            .runtime
+            .block_on(self.admin.delete_topics(&[topic], &options()))?
+        {
             answer.map_err(|(name, error)| anyhow::anyhow!("delete topic {name}: {error}"))?;
         }
         Ok(())
@@ -123,9 +149,17 @@ impl Observer {
     /// # Errors
     /// The broker does not answer in time.
     pub fn topics(&self) -> Result<BTreeMap<String, usize>> {
-        let metadata = self.consumer.fetch_metadata(None, PATIENCE).context("metadata")?;
-        let topics = metadata.topics().iter().filter(|topic| !topic.name().starts_with("__"));
-        Ok(topics.map(|topic| (topic.name().to_owned(), topic.partitions().len())).collect())
+        let metadata = self
+            .consumer
+            .fetch_metadata(None, PATIENCE)
+            .context("metadata")?;
+        let topics = metadata
+            .topics()
+            .iter()
+            .filter(|topic| !topic.name().starts_with("__"));
+        Ok(topics
+            .map(|topic| (topic.name().to_owned(), topic.partitions().len()))
+            .collect())
     }
 
     /// The value of one of a topic's configurations.
@@ -134,10 +168,21 @@ impl Observer {
     /// The broker does not answer in time, or the topic or configuration is unknown.
     pub fn topic_config(&self, topic: &str, name: &str) -> Result<String> {
         let resource = ResourceSpecifier::Topic(topic);
-        let answers = self.runtime.block_on(self.admin.describe_configs([&resource], &options()))?;
-        let answer = answers.into_iter().next().context("no answer")?.context("describe configurations")?;
-        let entry = answer.get(name).with_context(|| format!("no {name} in {:?}", answer.entries))?;
-        entry.value.clone().with_context(|| format!("{name} has no value"))
+        let answers = self
+            .runtime
+            .block_on(self.admin.describe_configs([&resource], &options()))?;
+        let answer = answers
+            .into_iter()
+            .next()
+            .context("no answer")?
+            .context("describe configurations")?;
+        let entry = answer
+            .get(name)
+            .with_context(|| format!("no {name} in {:?}", answer.entries))?;
+        entry
+            .value
+            .clone()
+            .with_context(|| format!("{name} has no value"))
     }
 
     /// The configurations that were set for a topic.
@@ -146,10 +191,21 @@ impl Observer {
     /// The broker does not answer in time, or the topic is unknown.
     pub fn topic_overrides(&self, topic: &str) -> Result<BTreeMap<String, String>> {
         let resource = ResourceSpecifier::Topic(topic);
-        let answers = self.runtime.block_on(self.admin.describe_configs([&resource], &options()))?;
-        let answer = answers.into_iter().next().context("no answer")?.context("describe configurations")?;
-        let set = answer.entries.into_iter().filter(|entry| entry.source == ConfigSource::DynamicTopic);
-        Ok(set.map(|entry| (entry.name, entry.value.unwrap_or_default())).collect())
+        let answers = self
+            .runtime
+            .block_on(self.admin.describe_configs([&resource], &options()))?;
+        let answer = answers
+            .into_iter()
+            .next()
+            .context("no answer")?
+            .context("describe configurations")?;
+        let set = answer
+            .entries
+            .into_iter()
+            .filter(|entry| entry.source == ConfigSource::DynamicTopic);
+        Ok(set
+            .map(|entry| (entry.name, entry.value.unwrap_or_default()))
+            .collect())
     }
 
     /// Sends `records`, pairs of key and value, to one partition in order, and waits until all are acknowledged.
@@ -166,7 +222,9 @@ impl Observer {
     ) -> Result<Vec<Record>> {
         let records: Vec<(Option<String>, String)> = records.into_iter().collect();
         let records = records.iter().map(|(key, value)| {
-            let mut record = BaseRecord::<str, str>::to(topic).partition(partition).payload(value);
+            let mut record = BaseRecord::<str, str>::to(topic)
+                .partition(partition)
+                .payload(value);
             record.key = key.as_deref();
             record
         });
@@ -180,25 +238,38 @@ impl Observer {
     ) -> Result<Vec<Record>> {
         let (reports, answers) = mpsc::channel();
         let mut settings = settings(&self.bootstrap);
-        settings.set("linger.ms", "5").set("enable.idempotence", "true");
+        settings
+            .set("linger.ms", "5")
+            .set("enable.idempotence", "true");
         for (name, value) in extra {
             settings.set(*name, *value);
         }
-        let producer: BaseProducer<Reports> = settings.create_with_context(Reports(reports)).context("producer")?;
+        let producer: BaseProducer<Reports> = settings
+            .create_with_context(Reports(reports))
+            .context("producer")?;
         let mut sent = 0;
         for record in records {
-            producer.send(record).map_err(|(error, _)| error).context("send")?;
+            producer
+                .send(record)
+                .map_err(|(error, _)| error)
+                .context("send")?;
             sent += 1;
             if sent % 1000 == 0 {
                 producer.poll(std::time::Duration::ZERO);
             }
         }
-        producer.flush(PATIENCE).context("waiting for acknowledgements")?;
+        producer
+            .flush(PATIENCE)
+            .context("waiting for acknowledgements")?;
         let mut acknowledged = Vec::with_capacity(sent);
         for answer in answers.try_iter() {
             acknowledged.push(answer.map_err(anyhow::Error::msg)?);
         }
-        ensure!(acknowledged.len() == sent, "{} of {sent} records were reported", acknowledged.len());
+        ensure!(
+            acknowledged.len() == sent,
+            "{} of {sent} records were reported",
+            acknowledged.len()
+        );
         acknowledged.sort();
         Ok(acknowledged)
     }
@@ -207,8 +278,19 @@ impl Observer {
     ///
     /// # Errors
     /// Same as [`send`](Self::send).
-    pub fn send_numbered(&self, topic: &str, partition: i32, value: &str, count: usize) -> Result<Vec<Record>> {
-        self.send(topic, partition, (0..count).map(|number| (None, format!("{value}-{number}"))), &[])
+    pub fn send_numbered(
+        &self,
+        topic: &str,
+        partition: i32,
+        value: &str,
+        count: usize,
+    ) -> Result<Vec<Record>> {
+        self.send(
+            topic,
+            partition,
+            (0..count).map(|number| (None, format!("{value}-{number}"))),
+            &[],
+        )
     }
 
     /// Sends one record for each of `times`, with that timestamp in milliseconds since 1970, without keys. The values
@@ -216,10 +298,21 @@ impl Observer {
     ///
     /// # Errors
     /// Same as [`send`](Self::send).
-    pub fn send_at(&self, topic: &str, partition: i32, value: &str, times: &[i64]) -> Result<Vec<Record>> {
-        let values: Vec<String> = (0..times.len()).map(|number| format!("{value}-{number}")).collect();
+    pub fn send_at(
+        &self,
+        topic: &str,
+        partition: i32,
+        value: &str,
+        times: &[i64],
+    ) -> Result<Vec<Record>> {
+        let values: Vec<String> = (0..times.len())
+            .map(|number| format!("{value}-{number}"))
+            .collect();
         let records = values.iter().zip(times).map(|(value, time)| {
-            BaseRecord::<(), str>::to(topic).partition(partition).payload(value.as_str()).timestamp(*time)
+            BaseRecord::<(), str>::to(topic)
+                .partition(partition)
+                .payload(value.as_str())
+                .timestamp(*time)
         });
         self.send_all(records, &[])
     }
@@ -230,12 +323,14 @@ impl Observer {
     /// The broker does not answer in time.
     pub fn watermarks(&self, topic: &str, partition: i32) -> Result<(i64, i64)> {
         let what = format!("offsets of {topic}-{partition}");
-        let answer = wait_for(&what, PATIENCE, || match self.consumer.fetch_watermarks(topic, partition, PATIENCE) {
-            Err(error) if is_transient(&error) => {
-                // The client's metadata is stale: the topic may have gained partitions.
-                self.leaders(topic).err().map(Err)
+        let answer = wait_for(&what, PATIENCE, || {
+            match self.consumer.fetch_watermarks(topic, partition, PATIENCE) {
+                Err(error) if is_transient(&error) => {
+                    // The client's metadata is stale: the topic may have gained partitions.
+                    self.leaders(topic).err().map(Err)
+                }
+                answer => Some(answer.with_context(|| what.clone())),
             }
-            answer => Some(answer.with_context(|| what.clone())),
         });
         answer?
     }
@@ -260,12 +355,19 @@ impl Observer {
     ///
     /// # Errors
     /// Same as there, and those of `convert`.
-    pub fn read<T>(&self, topic: &str, convert: impl Fn(&BorrowedMessage<'_>) -> Result<T>) -> Result<Vec<T>> {
+    pub fn read<T>(
+        &self,
+        topic: &str,
+        convert: impl Fn(&BorrowedMessage<'_>) -> Result<T>,
+    ) -> Result<Vec<T>> {
         let mut settings = consumer_settings(&self.bootstrap, NO_GROUP, self.isolation);
         // Retention may delete the first records while they are being read.
         settings.set("auto.offset.reset", "earliest");
         // A partition may end with the marker of a transaction, which consumers do not receive.
-        let consumer: BaseConsumer = settings.set("enable.partition.eof", "true").create().context("consumer")?;
+        let consumer: BaseConsumer = settings
+            .set("enable.partition.eof", "true")
+            .create()
+            .context("consumer")?;
         let mut missing = BTreeMap::new();
         let mut assignment = TopicPartitionList::new();
         for partition in 0..self.partitions(topic)? {
@@ -285,10 +387,17 @@ impl Observer {
                     records.len()
                 );
             }
-            let Some(message) = consumer.poll(std::time::Duration::from_millis(100)) else { continue };
+            let Some(message) = consumer.poll(std::time::Duration::from_millis(100)) else {
+                continue;
+            };
             let message = match message {
                 // The library connects again by itself.
-                Err(error) if error.rdkafka_error_code() == Some(RDKafkaErrorCode::BrokerTransportFailure) => continue,
+                Err(error)
+                    if error.rdkafka_error_code()
+                        == Some(RDKafkaErrorCode::BrokerTransportFailure) =>
+                {
+                    continue;
+                }
                 Err(KafkaError::PartitionEOF(partition)) => {
                     missing.remove(&partition);
                     continue;
@@ -296,7 +405,10 @@ impl Observer {
                 other => other.context("fetch")?,
             };
             let partition = message.partition();
-            if missing.get(&partition).is_some_and(|end| message.offset() + 1 >= *end) {
+            if missing
+                .get(&partition)
+                .is_some_and(|end| message.offset() + 1 >= *end)
+            {
                 missing.remove(&partition);
             }
             records.push((partition, convert(&message)?));
@@ -321,9 +433,11 @@ impl Observer {
         let what = format!("commit for {group}");
         // librdkafka gives up after two retries. As in Kafka, a broker names itself as coordinator before it has opened
         // the logs.
-        wait_for(&what, PATIENCE, || match consumer.commit(&list, rdkafka::consumer::CommitMode::Sync) {
-            Err(error) if is_transient(&error) => None,
-            answer => Some(answer.with_context(|| what.clone())),
+        wait_for(&what, PATIENCE, || {
+            match consumer.commit(&list, rdkafka::consumer::CommitMode::Sync) {
+                Err(error) if is_transient(&error) => None,
+                answer => Some(answer.with_context(|| what.clone())),
+            }
         })?
     }
 
@@ -339,13 +453,17 @@ impl Observer {
         }
         let what = format!("offsets of {group}");
         // librdkafka gives up after two retries, and a Kafka that has just started needs longer to load its groups.
-        let list = wait_for(&what, PATIENCE, || match consumer.committed_offsets(list.clone(), PATIENCE) {
-            Err(error) if is_transient(&error) => None,
-            answer => Some(answer.with_context(|| what.clone())),
+        let list = wait_for(&what, PATIENCE, || {
+            match consumer.committed_offsets(list.clone(), PATIENCE) {
+                Err(error) if is_transient(&error) => None,
+                answer => Some(answer.with_context(|| what.clone())),
+            }
         })??;
         let offsets = list.elements();
         let known = offsets.iter().filter_map(|entry| match entry.offset() {
-            Offset::Offset(offset) => Some((entry.partition(), (offset, entry.metadata().to_owned()))),
+            Offset::Offset(offset) => {
+                Some((entry.partition(), (offset, entry.metadata().to_owned())))
+            }
             _ => None,
         });
         Ok(known.collect())
@@ -356,7 +474,12 @@ impl Observer {
     /// # Errors
     /// The broker does not answer in time.
     pub fn brokers(&self) -> Result<usize> {
-        Ok(self.consumer.fetch_metadata(None, PATIENCE).context("metadata")?.brokers().len())
+        Ok(self
+            .consumer
+            .fetch_metadata(None, PATIENCE)
+            .context("metadata")?
+            .brokers()
+            .len())
     }
 
     /// All groups with their states.
@@ -364,8 +487,15 @@ impl Observer {
     /// # Errors
     /// The broker does not answer in time.
     pub fn groups(&self) -> Result<BTreeMap<String, String>> {
-        let groups = self.consumer.fetch_group_list(None, PATIENCE).context("groups")?;
-        Ok(groups.groups().iter().map(|group| (group.name().to_owned(), group.state().to_owned())).collect())
+        let groups = self
+            .consumer
+            .fetch_group_list(None, PATIENCE)
+            .context("groups")?;
+        Ok(groups
+            .groups()
+            .iter()
+            .map(|group| (group.name().to_owned(), group.state().to_owned()))
+            .collect())
     }
 
     /// The number of partitions of a topic. Waits until each has a leader.
@@ -383,19 +513,39 @@ impl Observer {
     /// # Errors
     /// The broker does not answer in time.
     pub fn leaders(&self, topic: &str) -> Result<Vec<i32>> {
-        let metadata = self.consumer.fetch_metadata(Some(topic), PATIENCE).context("metadata")?;
-        let topic = metadata.topics().first().with_context(|| format!("no answer about {topic}"))?;
-        Ok(topic.partitions().iter().map(|partition| partition.leader()).collect())
+        let metadata = self
+            .consumer
+            .fetch_metadata(Some(topic), PATIENCE)
+            .context("metadata")?;
+        let topic = metadata
+            .topics()
+            .first()
+            .with_context(|| format!("no answer about {topic}"))?;
+        Ok(topic
+            .partitions()
+            .iter()
+            .map(|partition| partition.leader())
+            .collect())
     }
 }
 
 /// Whether the error is transient, as after the start of a broker or a change of a topic.
 fn is_transient(error: &KafkaError) -> bool {
     use RDKafkaErrorCode as Code;
-    let of_partitions =
-        [Code::LeaderNotAvailable, Code::NotLeaderForPartition, Code::UnknownPartition, Code::UnknownTopicOrPartition];
-    let of_groups = [Code::NotCoordinator, Code::CoordinatorNotAvailable, Code::CoordinatorLoadInProgress];
-    error.rdkafka_error_code().is_some_and(|code| of_partitions.contains(&code) || of_groups.contains(&code))
+    let of_partitions = [
+        Code::LeaderNotAvailable,
+        Code::NotLeaderForPartition,
+        Code::UnknownPartition,
+        Code::UnknownTopicOrPartition,
+    ];
+    let of_groups = [
+        Code::NotCoordinator,
+        Code::CoordinatorNotAvailable,
+        Code::CoordinatorLoadInProgress,
+    ];
+    error
+        .rdkafka_error_code()
+        .is_some_and(|code| of_partitions.contains(&code) || of_groups.contains(&code))
 }
 
 /// Converts a record received from librdkafka.
@@ -417,7 +567,8 @@ pub fn record(message: &impl Message) -> Record {
 pub fn payload(message: &BorrowedMessage<'_>) -> Result<Payload> {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).context("record is not UTF-8");
     let headers = message.headers().into_iter().flat_map(Headers::iter);
-    let headers = headers.map(|header| Ok((header.key.to_owned(), header.value.map(text).transpose()?)));
+    let headers =
+        headers.map(|header| Ok((header.key.to_owned(), header.value.map(text).transpose()?)));
     Ok(Payload {
         partition: message.partition(),
         offset: message.offset(),
@@ -452,21 +603,31 @@ impl ProducerContext for Reports {
 fn settings(bootstrap: &str) -> ClientConfig {
     let mut settings = ClientConfig::new();
     settings.set("bootstrap.servers", bootstrap);
-    settings.set("reconnect.backoff.ms", "10").set("reconnect.backoff.max.ms", "200").set("retry.backoff.ms", "20");
+    settings
+        .set("reconnect.backoff.ms", "10")
+        .set("reconnect.backoff.max.ms", "200")
+        .set("retry.backoff.ms", "20");
     settings
 }
 
 fn consumer(bootstrap: &str, group: &str, isolation: &str) -> Result<BaseConsumer> {
-    consumer_settings(bootstrap, group, isolation).create().context("consumer")
+    consumer_settings(bootstrap, group, isolation)
+        .create()
+        .context("consumer")
 }
 
 fn consumer_settings(bootstrap: &str, group: &str, isolation: &str) -> ClientConfig {
     let mut settings = settings(bootstrap);
     settings.set("isolation.level", isolation);
-    settings.set("group.id", group).set("enable.auto.commit", "false").set("fetch.wait.max.ms", "50");
+    settings
+        .set("group.id", group)
+        .set("enable.auto.commit", "false")
+        .set("fetch.wait.max.ms", "50");
     settings
 }
 
 fn options() -> AdminOptions {
-    AdminOptions::new().request_timeout(Some(PATIENCE)).operation_timeout(Some(PATIENCE))
+    AdminOptions::new()
+        .request_timeout(Some(PATIENCE))
+        .operation_timeout(Some(PATIENCE))
 }

@@ -34,7 +34,10 @@ fn murmur2(bytes: &[u8]) -> u32 {
     const FACTOR: u32 = 0x5bd1_e995;
     const SEED: u32 = 0x9747_b28c;
     // Only the low 32 bits of the length count, and no key is longer.
-    #[expect(clippy::cast_possible_truncation, reason = "keys are shorter than 4 GiB")]
+    #[expect(
+        clippy::cast_possible_truncation,
+        reason = "keys are shorter than 4 GiB"
+    )]
     let mut hash = SEED ^ bytes.len() as u32;
     let (words, rest) = bytes.as_chunks::<4>();
     for word in words {
@@ -54,7 +57,9 @@ fn murmur2(bytes: &[u8]) -> u32 {
 }
 
 fn fnv1a(bytes: &[u8]) -> u32 {
-    bytes.iter().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193))
+    bytes.iter().fold(0x811c_9dc5, |hash, byte| {
+        (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)
+    })
 }
 
 #[cfg(test)]
@@ -68,7 +73,10 @@ mod tests {
         assert_eq!(hash("abc"), 479_470_107);
         assert_eq!(hash("foobar"), -790_332_482);
         assert_eq!(hash("a-little-bit-long-string"), -985_981_536);
-        assert_eq!(hash("lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8"), -58_897_971);
+        assert_eq!(
+            hash("lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8"),
+            -58_897_971
+        );
     }
 
     #[test]
@@ -79,6 +87,9 @@ mod tests {
 
     #[test]
     fn crc32_matches_published_value() {
-        assert_eq!(Partitioner::Crc32.partition(b"123456789", u32::MAX), 0xcbf4_3926);
+        assert_eq!(
+            Partitioner::Crc32.partition(b"123456789", u32::MAX),
+            0xcbf4_3926
+        );
     }
 }

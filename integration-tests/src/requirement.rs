@@ -32,7 +32,9 @@ pub fn skip(missing: &Missing) -> Result<Completion> {
     if everything_is_required() {
         bail!("required here, but missing: {missing}");
     }
-    Ok(Completion::ignored_with(format!("SKIPPED, missing: {missing}")))
+    Ok(Completion::ignored_with(format!(
+        "SKIPPED, missing: {missing}"
+    )))
 }
 
 /// Checks that a program is installed and runs.
@@ -41,7 +43,11 @@ pub fn skip(missing: &Missing) -> Result<Completion> {
 /// It does not run. The message names the tests that need it.
 pub fn program(name: &str, version_option: &str, needed_by: &str) -> Result<(), Missing> {
     let mut command = Command::new(name);
-    command.arg(version_option).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    command
+        .arg(version_option)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
     match spawn(&mut command).and_then(|mut child| child.wait()) {
         Ok(status) if status.success() => Ok(()),
         _ => Err(Missing(format!("{name}, needed by {needed_by}"))),

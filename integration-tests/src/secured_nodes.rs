@@ -30,7 +30,10 @@ const CLIENT_FILE: &str = "node-client.properties";
 pub fn secure(builder: Builder, more_hosts: &[String]) -> Result<Builder> {
     let certificates = Certificates::make(builder.folder(), more_hosts, USER)?;
     let client = format!("security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512\n{LOGIN}\n");
-    fs::write(builder.folder().join(CLIENT_FILE), client + &certificates.trust_settings()?)?;
+    fs::write(
+        builder.folder().join(CLIENT_FILE),
+        client + &certificates.trust_settings()?,
+    )?;
     Ok(builder
         .protocol("CONTROLLER", "SASL_SSL")
         .listener("NODES", "SASL_SSL", Purpose::Brokers)
@@ -54,5 +57,10 @@ pub fn admit_clients(nodes: &Nodes) -> Result<()> {
 #[must_use]
 pub fn as_node(nodes: &Nodes) -> [String; 4] {
     let file = nodes.folder().join(CLIENT_FILE).display().to_string();
-    ["--bootstrap-server".to_owned(), nodes.addresses("NODES"), "--command-config".to_owned(), file]
+    [
+        "--bootstrap-server".to_owned(),
+        nodes.addresses("NODES"),
+        "--command-config".to_owned(),
+        file,
+    ]
 }

@@ -23,9 +23,14 @@ pub fn sources(folders: &[PathBuf], endings: &[&str]) -> Result<Vec<Source>> {
         let listing = || format!("list {}", folder.display());
         for entry in std::fs::read_dir(folder).with_context(listing)? {
             let path = entry.with_context(listing)?.path();
-            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+            let name = path
+                .file_name()
+                .unwrap_or_default()
+                .to_string_lossy()
+                .into_owned();
             if endings.iter().any(|ending| name.ends_with(ending)) {
-                let text = std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
+                let text = std::fs::read_to_string(&path)
+                    .with_context(|| format!("read {}", path.display()))?;
                 sources.push(Source { path, text });
             }
         }
@@ -37,5 +42,8 @@ pub fn sources(folders: &[PathBuf], endings: &[&str]) -> Result<Vec<Source>> {
 /// The inputs that a cached build is named after: the content of `sources`, and `more`.
 #[must_use]
 pub fn texts<'a>(sources: &'a [Source], more: &[&'a str]) -> Vec<&'a str> {
-    more.iter().copied().chain(sources.iter().map(|source| source.text.as_str())).collect()
+    more.iter()
+        .copied()
+        .chain(sources.iter().map(|source| source.text.as_str()))
+        .collect()
 }

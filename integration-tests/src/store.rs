@@ -70,10 +70,17 @@ pub fn start(kind: StoreKind) -> Result<Box<dyn Store>> {
 ///
 /// # Errors
 /// Same as [`start`].
-#[expect(clippy::print_stderr, reason = "a run must say that it tests another store")]
+#[expect(
+    clippy::print_stderr,
+    reason = "a run must say that it tests another store"
+)]
 pub fn start_on(kind: StoreKind, host: &'static str) -> Result<Box<dyn Store>> {
-    let cache = std::env::var_os("XDG_CACHE_HOME").filter(|value| !value.is_empty()).map(PathBuf::from);
-    let cache = cache.or_else(|| Some(std::env::home_dir()?.join(".cache"))).context("there is no home folder")?;
+    let cache = std::env::var_os("XDG_CACHE_HOME")
+        .filter(|value| !value.is_empty())
+        .map(PathBuf::from);
+    let cache = cache
+        .or_else(|| Some(std::env::home_dir()?.join(".cache")))
+        .context("there is no home folder")?;
     let program = cache.join("dohle").join(match kind {
         StoreKind::SeaweedFs => "seaweedfs-4.18/bin/weed",
         StoreKind::Minio => "minio-2025.01.20/bin/minio",
@@ -87,9 +94,16 @@ pub fn start_on(kind: StoreKind, host: &'static str) -> Result<Box<dyn Store>> {
             StoreKind::Azurite => Box::new(Azurite::create(program, folder, host)?),
         });
     }
-    skip(&Missing(format!("{kind:?}, which `scripts/setup bucket` installs")))?;
-    eprintln!("Testing tiered storage with a directory instead of {kind:?}, which `scripts/setup bucket` installs.");
-    let directory = Directory { root: folder.path().join(BUCKET), folder };
+    skip(&Missing(format!(
+        "{kind:?}, which `scripts/setup bucket` installs"
+    )))?;
+    eprintln!(
+        "Testing tiered storage with a directory instead of {kind:?}, which `scripts/setup bucket` installs."
+    );
+    let directory = Directory {
+        root: folder.path().join(BUCKET),
+        folder,
+    };
     fs::create_dir(&directory.root)?;
     Ok(Box::new(directory))
 }
@@ -108,14 +122,23 @@ fn s3_settings(address: &str) -> String {
 fn ask(address: &str, request: &str) -> Result<Option<BufReader<TcpStream>>> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(PATIENCE))?;
-    write!(stream, "{request} HTTP/1.0\r\nHost: {address}\r\nAccept: application/json\r\nContent-Length: 0\r\n\r\n")?;
+    write!(
+        stream,
+        "{request} HTTP/1.0\r\nHost: {address}\r\nAccept: application/json\r\nContent-Length: 0\r\n\r\n"
+    )?;
     let mut stream = BufReader::new(stream);
     let mut response = String::new();
     while !response.ends_with("\r\n\r\n") {
-        ensure!(stream.read_line(&mut response)? > 0, "{request}: the response ends after {response:?}");
+        ensure!(
+            stream.read_line(&mut response)? > 0,
+            "{request}: the response ends after {response:?}"
+        );
     }
     let status = response.split(' ').nth(1).unwrap_or_default();
-    ensure!(status == "404" || status.starts_with("20"), "{request}: {response}");
+    ensure!(
+        status == "404" || status.starts_with("20"),
+        "{request}: {response}"
+    );
     Ok((status != "404").then_some(stream))
 }
 

@@ -16,8 +16,15 @@ const VERSION: &str = "4.3.1";
 pub fn command() -> Result<Command> {
     let sources = package_folder().join("failover").join("streams");
     let properties = [format!("kafka.version={VERSION}")];
-    let jars = jars(&format!("kafka-streams-{VERSION}"), &sources.join("pom.xml"), &properties)?;
-    let mut command = java(&[classes("failover-streams", &[sources], &jars)?, jars.join("*")]);
+    let jars = jars(
+        &format!("kafka-streams-{VERSION}"),
+        &sources.join("pom.xml"),
+        &properties,
+    )?;
+    let mut command = java(&[
+        classes("failover-streams", &[sources], &jars)?,
+        jars.join("*"),
+    ]);
     command.arg("Copy");
     Ok(command)
 }

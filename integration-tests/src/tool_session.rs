@@ -23,8 +23,15 @@ impl ToolSession {
     /// # Errors
     /// The Java side cannot be compiled.
     pub fn new(jars: &Path) -> Result<Self> {
-        let compiled = classes("kafka-tool-session", &[package_folder().join("kafka-tools/session")], jars)?;
-        Ok(Self { class_path: [compiled, jars.join("*")], running: None })
+        let compiled = classes(
+            "kafka-tool-session",
+            &[package_folder().join("kafka-tools/session")],
+            jars,
+        )?;
+        Ok(Self {
+            class_path: [compiled, jars.join("*")],
+            running: None,
+        })
     }
 
     /// Runs the main method of `class`, with `input` as its standard input. The exit code is left to the caller to
@@ -32,10 +39,18 @@ impl ToolSession {
     ///
     /// # Errors
     /// An argument contains a tab or a line break, Java does not start, or the tool does not end in time.
-    pub fn run(&mut self, class: &str, arguments: &[impl AsRef<str>], input: &str) -> Result<Finished> {
+    pub fn run(
+        &mut self,
+        class: &str,
+        arguments: &[impl AsRef<str>],
+        input: &str,
+    ) -> Result<Finished> {
         let arguments: Vec<&str> = arguments.iter().map(AsRef::as_ref).collect();
         let what = format!("{class} {}", arguments.join(" "));
-        ensure!(!what.contains(['\t', '\n']), "a session cannot pass on the arguments of {what:?}");
+        ensure!(
+            !what.contains(['\t', '\n']),
+            "a session cannot pass on the arguments of {what:?}"
+        );
         let mut jvm = match self.running.take() {
             Some(running) => running,
             None => {
@@ -48,10 +63,19 @@ impl ToolSession {
         let before = jvm.output().len();
         jvm.write(&([&[class, &input], &arguments[..]].concat().join("\t") + "\n"))?;
         let code = jvm.wait_for(&what, PATIENCE, |lines| {
-            lines[before..].iter().find_map(|line| line.strip_prefix("exit|")).map(str::to_owned)
+            lines[before..]
+                .iter()
+                .find_map(|line| line.strip_prefix("exit|"))
+                .map(str::to_owned)
         })?;
         let answer = jvm.output().split_off(before);
-        let part = |mark: &str| answer.iter().filter_map(|line| line.strip_prefix(mark)).map(str::to_owned).collect();
+        let part = |mark: &str| {
+            answer
+                .iter()
+                .filter_map(|line| line.strip_prefix(mark))
+                .map(str::to_owned)
+                .collect()
+        };
         let status = if code == "ended" {
             jvm.wait(PATIENCE)?
         } else {
@@ -59,6 +83,10 @@ impl ToolSession {
             // The exit code is the second byte of a wait status.
             ExitStatus::from_raw((code.parse::<i32>()? & 0xff) << 8)
         };
-        Ok(Finished { status, output: part("out|"), errors: part("err|") })
+        Ok(Finished {
+            status,
+            output: part("out|"),
+            errors: part("err|"),
+        })
     }
 }

@@ -19,23 +19,78 @@ const ALLOWED: [(&str, &[&str]); 45] = [
     ("balancer", &["model"]),
     ("metadata", &["model", "protocol", "security", "quotas"]),
     // The controller is pure. The only seam it uses is randomness, which is passed to each decision.
-    ("controller", &["model", "protocol", "config", "metadata", "security", "quotas", "seams", "balancer"]),
-    ("quorum", &["model", "protocol", "config", "metadata", "security", "controller", "seams"]),
+    (
+        "controller",
+        &[
+            "model", "protocol", "config", "metadata", "security", "quotas", "seams", "balancer",
+        ],
+    ),
+    (
+        "quorum",
+        &[
+            "model",
+            "protocol",
+            "config",
+            "metadata",
+            "security",
+            "controller",
+            "seams",
+        ],
+    ),
     ("quorum-rocksdb", &["quorum"]),
     ("log", &["model", "protocol", "config", "seams"]),
-    ("replication", &["model", "protocol", "config", "metadata", "log", "seams"]),
+    (
+        "replication",
+        &["model", "protocol", "config", "metadata", "log", "seams"],
+    ),
     // Coordinators reach logs through a trait of their own.
     ("coordinator-runtime", &["protocol", "seams"]),
-    ("group-coordinator", &["model", "config", "protocol", "coordinator-runtime", "seams"]),
-    ("transaction-coordinator", &["model", "protocol", "security", "coordinator-runtime", "seams"]),
-    ("share-coordinator", &["model", "protocol", "coordinator-runtime", "seams"]),
+    (
+        "group-coordinator",
+        &[
+            "model",
+            "config",
+            "protocol",
+            "coordinator-runtime",
+            "seams",
+        ],
+    ),
+    (
+        "transaction-coordinator",
+        &[
+            "model",
+            "protocol",
+            "security",
+            "coordinator-runtime",
+            "seams",
+        ],
+    ),
+    (
+        "share-coordinator",
+        &["model", "protocol", "coordinator-runtime", "seams"],
+    ),
     ("share-partitions", &["model", "protocol"]),
     ("network", &["protocol", "security", "quotas", "seams"]),
     ("java-regex", &[]),
     ("tls", &["java-regex", "network"]),
     ("http", &["network", "seams", "security", "tls"]),
-    ("bucket", &["config", "http", "network", "seams", "security"]),
-    ("tiering", &["model", "protocol", "config", "metadata", "log", "replication", "bucket", "seams"]),
+    (
+        "bucket",
+        &["config", "http", "network", "seams", "security"],
+    ),
+    (
+        "tiering",
+        &[
+            "model",
+            "protocol",
+            "config",
+            "metadata",
+            "log",
+            "replication",
+            "bucket",
+            "seams",
+        ],
+    ),
     // The binary passes in the encryption and the logins of `client`.
     (
         "mirroring",
@@ -58,17 +113,33 @@ const ALLOWED: [(&str, &[&str]); 45] = [
     ("certificates", &["seams", "tls"]),
     ("schemas", &[]),
     ("record-formats", &["protocol", "schemas"]),
-    ("telemetry", &["config", "http", "model", "network", "protocol", "record-formats", "seams"]),
+    (
+        "telemetry",
+        &[
+            "config",
+            "http",
+            "model",
+            "network",
+            "protocol",
+            "record-formats",
+            "seams",
+        ],
+    ),
     ("broker", &BELOW_BROKER),
     // Kafka's tools reach brokers as any client does, with its ways to encrypt and to log in.
     (
         "client",
         &[
-            "balancer", "oauth", "kerberos", "config", "metadata", "model", "protocol", "network", "security", "seams",
-            "tls",
+            "balancer", "oauth", "kerberos", "config", "metadata", "model", "protocol", "network",
+            "security", "seams", "tls",
         ],
     ),
-    ("schema-registry", &["client", "http", "model", "protocol", "schemas", "seams", "security", "tls"]),
+    (
+        "schema-registry",
+        &[
+            "client", "http", "model", "protocol", "schemas", "seams", "security", "tls",
+        ],
+    ),
     // An ordinary client, also within a node: it can reach nothing of a broker except through requests.
     (
         "console",
@@ -215,7 +286,11 @@ const BELOW_CLI: [&str; 20] = [
 const KEPT_IN: [(&str, &[&str]); 2] = [("openraft", &["quorum"]), ("rocksdb", &["quorum-rocksdb"])];
 
 /// The upper modules of `broker`, each with the only other module that may use it.
-const BROKER_LAYERS: [(&str, &str); 3] = [("node", "lib"), ("dispatch", "node"), ("handlers", "dispatch")];
+const BROKER_LAYERS: [(&str, &str); 3] = [
+    ("node", "lib"),
+    ("dispatch", "node"),
+    ("handlers", "dispatch"),
+];
 
 /// The gates through which records leave a disk or the bucket, with the calls that only they may make.
 const GATES: [(&str, &[&str]); 2] = [
@@ -264,7 +339,9 @@ fn wrong_arrows(graph: &Graph) -> Vec<String> {
     let mut wrong = Vec::new();
     for (name, dependencies) in graph {
         let Some(allowed) = allowed.get(name.as_str()) else {
-            wrong.push(format!("{name} is new: add what it may depend on to ALLOWED"));
+            wrong.push(format!(
+                "{name} is new: add what it may depend on to ALLOWED"
+            ));
             continue;
         };
         for dependency in dependencies {
@@ -283,15 +360,26 @@ fn wrong_arrows(graph: &Graph) -> Vec<String> {
 /// The workspace as cargo reports it. Dev-dependencies are left out, because tests may use anything.
 fn workspace() -> Graph {
     let manifest = package_folder().join("Cargo.toml");
-    let metadata =
-        MetadataCommand::new().manifest_path(manifest).no_deps().exec().expect("cargo knows its own workspace");
+    let metadata = MetadataCommand::new()
+        .manifest_path(manifest)
+        .no_deps()
+        .exec()
+        .expect("cargo knows its own workspace");
     let short = |name: &str| name.strip_prefix("dohle-").unwrap_or(name).to_owned();
     let dependencies = |package: &cargo_metadata::Package| {
-        let dependencies =
-            package.dependencies.iter().filter(|dependency| dependency.kind != DependencyKind::Development);
-        dependencies.map(|dependency| short(&dependency.name)).collect()
+        let dependencies = package
+            .dependencies
+            .iter()
+            .filter(|dependency| dependency.kind != DependencyKind::Development);
+        dependencies
+            .map(|dependency| short(&dependency.name))
+            .collect()
     };
-    metadata.workspace_packages().into_iter().map(|package| (short(&package.name), dependencies(package))).collect()
+    metadata
+        .workspace_packages()
+        .into_iter()
+        .map(|package| (short(&package.name), dependencies(package)))
+        .collect()
 }
 
 fn source_files(path: &Path) -> Vec<PathBuf> {
@@ -306,34 +394,54 @@ fn source_files(path: &Path) -> Vec<PathBuf> {
 
 /// The upper modules of `broker` that a source text in `module` names although it may not.
 fn forbidden_layers(module: &str, source: &str) -> Vec<&'static str> {
-    let code: Vec<&str> = source.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+    let code: Vec<&str> = source
+        .lines()
+        .filter(|line| !line.trim_start().starts_with("//"))
+        .collect();
     let code = code.join("\n");
     // A statement is searched as a whole, so that grouped and relative imports count, too.
-    let paths =
-        code.split(';').filter_map(|statement| statement.split_once("crate::").or(statement.split_once("super::")));
-    let names: BTreeSet<&str> =
-        paths.flat_map(|(_, path)| path.split(|letter: char| !letter.is_alphanumeric() && letter != '_')).collect();
-    let used = BROKER_LAYERS.into_iter().filter(|(layer, _)| names.contains(layer));
-    used.filter(|(layer, user)| module != *layer && module != *user).map(|(layer, _)| layer).collect()
+    let paths = code.split(';').filter_map(|statement| {
+        statement
+            .split_once("crate::")
+            .or(statement.split_once("super::"))
+    });
+    let names: BTreeSet<&str> = paths
+        .flat_map(|(_, path)| path.split(|letter: char| !letter.is_alphanumeric() && letter != '_'))
+        .collect();
+    let used = BROKER_LAYERS
+        .into_iter()
+        .filter(|(layer, _)| names.contains(layer));
+    used.filter(|(layer, user)| module != *layer && module != *user)
+        .map(|(layer, _)| layer)
+        .collect()
 }
 
 fn graph(arrows: &[(&str, &[&str])]) -> Graph {
     let owned = |names: &[&str]| names.iter().map(ToString::to_string).collect();
-    arrows.iter().map(|(name, dependencies)| ((*name).to_owned(), owned(dependencies))).collect()
+    arrows
+        .iter()
+        .map(|(name, dependencies)| ((*name).to_owned(), owned(dependencies)))
+        .collect()
 }
 
 #[test]
 fn crates_have_only_allowed_dependencies() {
     let workspace = workspace();
-    assert!(workspace.len() > 10, "cargo reports the whole workspace: {workspace:?}");
+    assert!(
+        workspace.len() > 10,
+        "cargo reports the whole workspace: {workspace:?}"
+    );
     assert_eq!(wrong_arrows(&workspace), Vec::<String>::new());
 }
 
 #[test]
 fn every_listed_crate_exists() {
     let workspace = workspace();
-    let missing: Vec<&str> =
-        ALLOWED.iter().map(|(name, _)| *name).filter(|name| !workspace.contains_key(*name)).collect();
+    let missing: Vec<&str> = ALLOWED
+        .iter()
+        .map(|(name, _)| *name)
+        .filter(|name| !workspace.contains_key(*name))
+        .collect();
     assert!(missing.is_empty(), "{missing:?}");
 }
 
@@ -353,22 +461,40 @@ fn allowed_dependencies_have_no_cycles() {
 #[test]
 fn forbidden_dependency_is_reported() {
     let check = |name: &str, dependency: &str, expected: &str| {
-        let drawn: [(&str, &[&str]); 3] = [("log", &["model"]), ("model", &[]), ("replication", &["log", "bytes"])];
+        let drawn: [(&str, &[&str]); 3] = [
+            ("log", &["model"]),
+            ("model", &[]),
+            ("replication", &["log", "bytes"]),
+        ];
         let mut graph = graph(&drawn);
-        assert_eq!(wrong_arrows(&graph), Vec::<String>::new(), "no violation yet");
-        graph.entry(name.to_owned()).or_default().insert(dependency.to_owned());
+        assert_eq!(
+            wrong_arrows(&graph),
+            Vec::<String>::new(),
+            "no violation yet"
+        );
+        graph
+            .entry(name.to_owned())
+            .or_default()
+            .insert(dependency.to_owned());
         assert_eq!(wrong_arrows(&graph), [expected]);
     };
     check("log", "replication", "log depends on replication");
     check("model", "log", "model depends on log");
     check("replication", "openraft", "replication uses openraft");
     check("log", "rocksdb", "log uses rocksdb");
-    check("surprise", "bytes", "surprise is new: add what it may depend on to ALLOWED");
+    check(
+        "surprise",
+        "bytes",
+        "surprise is new: add what it may depend on to ALLOWED",
+    );
 }
 
 #[test]
 fn restricted_crate_is_allowed_in_its_users() {
-    let drawn: [(&str, &[&str]); 2] = [("quorum", &["openraft"]), ("quorum-rocksdb", &["quorum", "rocksdb"])];
+    let drawn: [(&str, &[&str]); 2] = [
+        ("quorum", &["openraft"]),
+        ("quorum-rocksdb", &["quorum", "rocksdb"]),
+    ];
     assert_eq!(wrong_arrows(&graph(&drawn)), Vec::<String>::new());
     let drawn: [(&str, &[&str]); 1] = [("quorum", &["openraft", "rocksdb"])];
     assert_eq!(wrong_arrows(&graph(&drawn)), ["quorum uses rocksdb"]);
@@ -381,18 +507,42 @@ fn broker_has_dispatch_above_the_handlers_and_everything_else_below() {
         assert!(folder.join(layer).is_dir(), "{layer} does not exist");
     }
     for file in source_files(&folder) {
-        let module = Path::new(file.strip_prefix(&folder).unwrap().iter().next().unwrap()).file_stem().unwrap();
-        let forbidden = forbidden_layers(module.to_str().unwrap(), &fs::read_to_string(&file).unwrap());
-        assert!(forbidden.is_empty(), "{} uses {forbidden:?}", file.display());
+        let module = Path::new(file.strip_prefix(&folder).unwrap().iter().next().unwrap())
+            .file_stem()
+            .unwrap();
+        let forbidden = forbidden_layers(
+            module.to_str().unwrap(),
+            &fs::read_to_string(&file).unwrap(),
+        );
+        assert!(
+            forbidden.is_empty(),
+            "{} uses {forbidden:?}",
+            file.display()
+        );
     }
 }
 
 #[test]
 fn use_of_an_upper_layer_is_reported() {
-    assert_eq!(forbidden_layers("handlers", "use crate::dispatch::dispatcher::Request;"), ["dispatch"]);
-    assert_eq!(forbidden_layers("request", "use crate::{\n    handlers,\n    state,\n};"), ["handlers"]);
-    assert_eq!(forbidden_layers("state", "fn f() { super::handlers::handle() }"), ["handlers"]);
-    assert!(forbidden_layers("dispatch", "use crate::dispatch::dispatcher; use crate::handlers;").is_empty());
+    assert_eq!(
+        forbidden_layers("handlers", "use crate::dispatch::dispatcher::Request;"),
+        ["dispatch"]
+    );
+    assert_eq!(
+        forbidden_layers("request", "use crate::{\n    handlers,\n    state,\n};"),
+        ["handlers"]
+    );
+    assert_eq!(
+        forbidden_layers("state", "fn f() { super::handlers::handle() }"),
+        ["handlers"]
+    );
+    assert!(
+        forbidden_layers(
+            "dispatch",
+            "use crate::dispatch::dispatcher; use crate::handlers;"
+        )
+        .is_empty()
+    );
 }
 
 /// The source files of a crate without its tests, by their paths below `crates`.
@@ -404,7 +554,13 @@ fn product_code(name: &str) -> Vec<(String, String)> {
         let path = file.strip_prefix(&crates).unwrap().display().to_string();
         let text = fs::read_to_string(&file).unwrap();
         if !path.contains("tests") {
-            code.push((path, text.split("#[cfg(test)]\nmod tests {").next().unwrap().to_owned()));
+            code.push((
+                path,
+                text.split("#[cfg(test)]\nmod tests {")
+                    .next()
+                    .unwrap()
+                    .to_owned(),
+            ));
         }
     }
     code
@@ -414,11 +570,17 @@ fn product_code(name: &str) -> Vec<(String, String)> {
 fn only_the_gates_remove_records() {
     let code: Vec<_> = BEHIND_GATES.into_iter().flat_map(product_code).collect();
     for (gate, calls) in GATES {
-        let callers = code.iter().filter(|(_, text)| calls.iter().any(|call| text.contains(call)));
-        let (inside, outside): (Vec<_>, Vec<_>) =
-            callers.map(|(path, _)| path).partition(|path| path.starts_with(gate));
+        let callers = code
+            .iter()
+            .filter(|(_, text)| calls.iter().any(|call| text.contains(call)));
+        let (inside, outside): (Vec<_>, Vec<_>) = callers
+            .map(|(path, _)| path)
+            .partition(|path| path.starts_with(gate));
         assert!(!inside.is_empty(), "{gate} makes none of its calls");
-        assert!(outside.is_empty(), "{outside:?} must name a reason to {gate}");
+        assert!(
+            outside.is_empty(),
+            "{outside:?} must name a reason to {gate}"
+        );
     }
 }
 
@@ -427,10 +589,18 @@ fn the_manual_has_each_reason_of_the_gates() {
     let manual = fs::read_to_string(package_folder().join("../docs/architecture.md")).unwrap();
     let mut count = 0;
     for (path, text) in BEHIND_GATES.into_iter().flat_map(product_code) {
-        let Some((_, rest)) = text.split_once("fn reason(").filter(|_| path.contains("/removal")) else { continue };
+        let Some((_, rest)) = text
+            .split_once("fn reason(")
+            .filter(|_| path.contains("/removal"))
+        else {
+            continue;
+        };
         let body = rest.split("\n    }\n").next().unwrap();
         for reason in body.split('"').skip(1).step_by(2) {
-            assert!(manual.contains(&format!("`{reason}`")), "docs/architecture.md lacks the reason {reason}");
+            assert!(
+                manual.contains(&format!("`{reason}`")),
+                "docs/architecture.md lacks the reason {reason}"
+            );
             count += 1;
         }
     }

@@ -13,13 +13,31 @@ use tempfile::TempDir;
 
 /// A program that prints something from each kind of input. It reaches `base` only through `middle`.
 const PROJECT: [(&str, &str); 9] = [
-    ("Cargo.toml", "[workspace]\nresolver = '3'\nmembers = ['base', 'middle', 'program']"),
+    (
+        "Cargo.toml",
+        "[workspace]\nresolver = '3'\nmembers = ['base', 'middle', 'program']",
+    ),
     ("clippy.toml", ""),
-    ("base/Cargo.toml", "[package]\nname = 'base'\nedition = '2024'"),
-    ("base/src/lib.rs", "pub fn word() -> &'static str { \"first\" }"),
-    ("middle/Cargo.toml", "[package]\nname = 'middle'\nedition = '2024'\n[dependencies]\nbase.path = '../base'"),
-    ("middle/src/lib.rs", "pub fn word() -> &'static str { base::word() }"),
-    ("program/Cargo.toml", "[package]\nname = 'program'\nedition = '2024'\n[dependencies]\nmiddle.path = '../middle'"),
+    (
+        "base/Cargo.toml",
+        "[package]\nname = 'base'\nedition = '2024'",
+    ),
+    (
+        "base/src/lib.rs",
+        "pub fn word() -> &'static str { \"first\" }",
+    ),
+    (
+        "middle/Cargo.toml",
+        "[package]\nname = 'middle'\nedition = '2024'\n[dependencies]\nbase.path = '../base'",
+    ),
+    (
+        "middle/src/lib.rs",
+        "pub fn word() -> &'static str { base::word() }",
+    ),
+    (
+        "program/Cargo.toml",
+        "[package]\nname = 'program'\nedition = '2024'\n[dependencies]\nmiddle.path = '../middle'",
+    ),
     ("program/src/some text", "text"),
     (
         "program/src/main.rs",
@@ -54,11 +72,15 @@ impl Machine {
             for (file, text) in PROJECT {
                 machine.write(&format!("{checkout}/{file}"), text);
             }
-            machine.write(&format!("{checkout}/.cargo/config.toml"), include_str!("../../.cargo/config.toml"));
+            machine.write(
+                &format!("{checkout}/.cargo/config.toml"),
+                include_str!("../../.cargo/config.toml"),
+            );
         }
         for (file, text) in [("rustc", COMPILER), ("bin/rustdoc", RUSTDOC)] {
             machine.write(file, text);
-            fs::set_permissions(machine.path(file), fs::Permissions::from_mode(0o755)).expect("the file is ours");
+            fs::set_permissions(machine.path(file), fs::Permissions::from_mode(0o755))
+                .expect("the file is ours");
         }
         machine
     }
@@ -94,30 +116,55 @@ impl Machine {
     /// Returns what the program prints, and the crates that were compiled for it.
     fn run(&self, checkout: &str, variables: &[(&str, &str)]) -> [String; 2] {
         let output = self.cargo(checkout, "run", variables);
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         let compiled = fs::read_to_string(self.path("compiled")).expect("the file is ours");
-        [String::from_utf8_lossy(&output.stdout).into(), compiled.trim().replace('\n', " ")]
+        [
+            String::from_utf8_lossy(&output.stdout).into(),
+            compiled.trim().replace('\n', " "),
+        ]
     }
 
     /// Runs `scripts/rustdoc` as `make lint` does. Returns whether it has warned, and the crates that were checked.
     fn document(&self, checkout: &str, variables: &[(&str, &str)]) -> (bool, String) {
         self.write("checked", "");
-        let path = format!("{}:{}", self.path("bin").display(), std::env::var("PATH").expect("there is a PATH"));
+        let path = format!(
+            "{}:{}",
+            self.path("bin").display(),
+            std::env::var("PATH").expect("there is a PATH")
+        );
         let wrapper = script().with_file_name("rustdoc").display().to_string();
-        let variables = [&[("PATH", path.as_str()), ("RUSTDOC", wrapper.as_str())], variables].concat();
+        let variables = [
+            &[("PATH", path.as_str()), ("RUSTDOC", wrapper.as_str())],
+            variables,
+        ]
+        .concat();
         let output = self.cargo(checkout, "doc --no-deps", &variables);
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         let checked = fs::read_to_string(self.path("checked")).expect("the file is ours");
         let mut checked: Vec<&str> = checked.lines().collect();
         checked.sort_unstable();
-        (String::from_utf8_lossy(&output.stderr).contains("unresolved link"), checked.join(" "))
+        (
+            String::from_utf8_lossy(&output.stderr).contains("unresolved link"),
+            checked.join(" "),
+        )
     }
 }
 
 #[test]
 fn equal_checkout_compiles_nothing() {
     let machine = Machine::new();
-    assert_eq!(machine.run("a", &[]), ["first text -", "base middle program"]);
+    assert_eq!(
+        machine.run("a", &[]),
+        ["first text -", "base middle program"]
+    );
     machine.write("b c/base/src/lib.rs", PROJECT[3].1);
     assert_eq!(machine.run("b c", &[]), ["first text -", ""]);
     assert_eq!(machine.run("a", &[]), ["first text -", ""]);
@@ -126,9 +173,15 @@ fn equal_checkout_compiles_nothing() {
 #[test]
 fn checkout_runs_its_own_code_although_its_files_are_older_than_the_last_build() {
     let machine = Machine::new();
-    machine.write("b c/base/src/lib.rs", &PROJECT[3].1.replace("first", "other"));
+    machine.write(
+        "b c/base/src/lib.rs",
+        &PROJECT[3].1.replace("first", "other"),
+    );
     assert_eq!(machine.run("a", &[])[0], "first text -");
-    assert_eq!(machine.run("b c", &[]), ["other text -", "base middle program"]);
+    assert_eq!(
+        machine.run("b c", &[]),
+        ["other text -", "base middle program"]
+    );
     assert_eq!(machine.run("a", &[])[0], "first text -");
 }
 
@@ -137,16 +190,28 @@ fn only_what_was_compiled_without_the_cache_is_distrusted() {
     let machine = Machine::new();
     let distrust = || {
         let mut command = Command::new(script());
-        command.arg("--distrust").arg(machine.path("target")).args(["base", "middle", "program"]);
+        command
+            .arg("--distrust")
+            .arg(machine.path("target"))
+            .args(["base", "middle", "program"]);
         assert!(command.status().unwrap().success());
     };
-    machine.write("b c/base/src/lib.rs", &PROJECT[3].1.replace("first", "other"));
+    machine.write(
+        "b c/base/src/lib.rs",
+        &PROJECT[3].1.replace("first", "other"),
+    );
     distrust();
-    assert_eq!(machine.run("b c", &[("RUSTC_WRAPPER", "")])[0], "other text -");
+    assert_eq!(
+        machine.run("b c", &[("RUSTC_WRAPPER", "")])[0],
+        "other text -"
+    );
     distrust();
     assert_eq!(machine.run("a", &[])[0], "first text -");
     distrust();
-    assert_eq!(machine.run("a", &[("RUSTC_WRAPPER", "")]), ["first text -", ""]);
+    assert_eq!(
+        machine.run("a", &[("RUSTC_WRAPPER", "")]),
+        ["first text -", ""]
+    );
 }
 
 #[test]
@@ -155,22 +220,34 @@ fn cargo_finds_nothing_to_do_after_a_reuse() {
     machine.run("a", &[]);
     machine.write("b c/base/src/lib.rs", PROJECT[3].1);
     machine.run("b c", &[]);
-    assert_eq!(machine.run("b c", &[("RUSTC_WRAPPER", "")]), ["first text -", ""]);
+    assert_eq!(
+        machine.run("b c", &[("RUSTC_WRAPPER", "")]),
+        ["first text -", ""]
+    );
 }
 
 #[test]
 fn options_of_the_compiler_are_inputs() {
     let machine = Machine::new();
-    machine.write("b c/base/Cargo.toml", &format!("{}\n[lints.rust]\nmissing_docs = 'deny'", PROJECT[2].1));
+    machine.write(
+        "b c/base/Cargo.toml",
+        &format!("{}\n[lints.rust]\nmissing_docs = 'deny'", PROJECT[2].1),
+    );
     machine.run("a", &[]);
     let output = machine.cargo("b c", "build", &[]);
-    assert!(String::from_utf8_lossy(&output.stderr).contains("missing documentation"), "{output:?}");
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("missing documentation"),
+        "{output:?}"
+    );
 }
 
 #[test]
 fn static_libraries_are_inputs() {
     let machine = Machine::new();
-    let build = format!("rustc --package program -- -L native={}", machine.path("native").display());
+    let build = format!(
+        "rustc --package program -- -L native={}",
+        machine.path("native").display()
+    );
     let compiled = |checkout| {
         assert!(machine.cargo(checkout, &build, &[]).status.success());
         fs::read_to_string(machine.path("compiled")).unwrap()
@@ -188,8 +265,14 @@ fn included_files_and_variables_are_inputs() {
     machine.run("a", &[]);
     machine.write("b c/program/src/some text", "more");
     assert_eq!(machine.run("b c", &[]), ["first more -", "program"]);
-    assert_eq!(machine.run("b c", &[("GREETING", "")]), ["first more ", "program"]);
-    assert_eq!(machine.run("b c", &[("GREETING", "hello")]), ["first more hello", "program"]);
+    assert_eq!(
+        machine.run("b c", &[("GREETING", "")]),
+        ["first more ", "program"]
+    );
+    assert_eq!(
+        machine.run("b c", &[("GREETING", "hello")]),
+        ["first more hello", "program"]
+    );
 }
 
 #[test]
@@ -229,11 +312,20 @@ fn result_that_was_changed_in_place_is_not_reused() {
 #[test]
 fn warnings_and_errors_are_repeated() {
     let machine = Machine::new();
-    for (fault, message) in [("fn spare() {}", "`spare` is never used"), ("fn wrong() -> u8 {}", "mismatched types")] {
+    for (fault, message) in [
+        ("fn spare() {}", "`spare` is never used"),
+        ("fn wrong() -> u8 {}", "mismatched types"),
+    ] {
         for checkout in ["a", "b c"] {
-            machine.write(&format!("{checkout}/base/src/lib.rs"), &format!("{} {fault}", PROJECT[3].1));
+            machine.write(
+                &format!("{checkout}/base/src/lib.rs"),
+                &format!("{} {fault}", PROJECT[3].1),
+            );
             let output = machine.cargo(checkout, "build", &[]);
-            assert!(String::from_utf8_lossy(&output.stderr).contains(message), "{output:?}");
+            assert!(
+                String::from_utf8_lossy(&output.stderr).contains(message),
+                "{output:?}"
+            );
             assert_eq!(output.status.success(), fault.contains("spare"));
         }
     }
@@ -241,7 +333,11 @@ fn warnings_and_errors_are_repeated() {
 
 #[test]
 fn clippy_follows_the_settings_of_the_checkout_that_runs_it() {
-    if let Err(missing) = program("cargo-clippy", "--version", "the test of the linter's settings") {
+    if let Err(missing) = program(
+        "cargo-clippy",
+        "--version",
+        "the test of the linter's settings",
+    ) {
         assert!(!everything_is_required(), "{missing}");
         eprintln!("skipped: {missing}");
         return;
@@ -270,20 +366,35 @@ fn clippy_follows_the_settings_of_the_checkout_that_runs_it() {
 #[test]
 fn rustdoc_checks_what_has_changed_or_had_a_warning() {
     let machine = Machine::new();
-    let linking = format!("/// Calls [`base::word`] or [`base::other`].\n{}", PROJECT[5].1);
+    let linking = format!(
+        "/// Calls [`base::word`] or [`base::other`].\n{}",
+        PROJECT[5].1
+    );
     for checkout in ["a", "b c"] {
         machine.write(&format!("{checkout}/middle/src/lib.rs"), &linking);
-        machine.write(&format!("{checkout}/base/src/lib.rs"), &format!("{} pub fn other() {{}}", PROJECT[3].1));
+        machine.write(
+            &format!("{checkout}/base/src/lib.rs"),
+            &format!("{} pub fn other() {{}}", PROJECT[3].1),
+        );
     }
-    assert_eq!(machine.document("a", &[]), (false, "base middle program".into()));
+    assert_eq!(
+        machine.document("a", &[]),
+        (false, "base middle program".into())
+    );
     assert_eq!(machine.document("b c", &[]), (false, String::new()));
     machine.write("b c/program/src/some text", "other text");
     assert_eq!(machine.document("b c", &[]), (false, "program".into()));
 
     machine.write("b c/base/src/lib.rs", PROJECT[3].1);
-    assert_eq!(machine.document("b c", &[]), (true, "base middle program".into()));
+    assert_eq!(
+        machine.document("b c", &[]),
+        (true, "base middle program".into())
+    );
     assert_eq!(machine.document("b c", &[]), (true, "middle".into()));
-    assert_eq!(machine.document("b c", &[("RUSTC_WRAPPER", "")]), (true, "base middle program".into()));
+    assert_eq!(
+        machine.document("b c", &[("RUSTC_WRAPPER", "")]),
+        (true, "base middle program".into())
+    );
 }
 
 #[test]
@@ -297,7 +408,13 @@ fn rustdoc_checks_again_what_was_saved_during_its_check() {
 #[test]
 fn rustdoc_checks_documentation_from_outside_the_package_every_time() {
     let machine = Machine::new();
-    machine.write("a/base/src/lib.rs", &format!("#![doc = include_str!(\"../../page.md\")]\n{}", PROJECT[3].1));
+    machine.write(
+        "a/base/src/lib.rs",
+        &format!(
+            "#![doc = include_str!(\"../../page.md\")]\n{}",
+            PROJECT[3].1
+        ),
+    );
     machine.write("a/page.md", "A page.");
     assert!(!machine.document("a", &[]).0);
     machine.write("a/page.md", "A [missing] link.");

@@ -40,7 +40,11 @@ fn prose(text: &str) -> impl Iterator<Item = &str> {
 fn anchors(text: &str) -> BTreeSet<String> {
     let mut anchors = BTreeSet::new();
     for heading in prose(text).filter(|line| line.starts_with('#')) {
-        let mut first = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        let mut first = heading
+            .trim_start_matches('#')
+            .trim()
+            .to_lowercase()
+            .replace(' ', "-");
         first.retain(|letter| letter.is_alphanumeric() || matches!(letter, '-' | '_'));
         let (mut anchor, mut repetition) = (first.clone(), 0);
         while !anchors.insert(anchor) {
@@ -54,12 +58,15 @@ fn anchors(text: &str) -> BTreeSet<String> {
 /// The targets of the inline links and images on a page that stay within the project.
 fn relative_links(text: &str) -> impl Iterator<Item = &str> {
     let after_labels = prose(text).flat_map(|line| line.split("](").skip(1));
-    after_labels.filter_map(|rest| rest.split([')', ' ']).next()).filter(|target| !target.contains(':'))
+    after_labels
+        .filter_map(|rest| rest.split([')', ' ']).next())
+        .filter(|target| !target.contains(':'))
 }
 
 /// The paths of pages in `docs` that a text names, each with its anchor if it has one.
 fn named_pages(text: &str) -> impl Iterator<Item = &str> {
-    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && !"/._-#".contains(letter));
+    let words =
+        text.split(|letter: char| !letter.is_ascii_alphanumeric() && !"/._-#".contains(letter));
     let paths = words.map(|word| word.trim_start_matches(['.', '/']).trim_end_matches('.'));
     paths.filter(|path| path.starts_with("docs/") && is_page(Path::new(split_anchor(path).0)))
 }
@@ -99,7 +106,11 @@ fn exists(files: &Files, path: &Path, anchor: &str) -> bool {
 fn broken_references(files: &Files) -> BTreeSet<String> {
     let mut broken = BTreeSet::new();
     for (file, text) in files {
-        for target in is_page(file).then(|| relative_links(text)).into_iter().flatten() {
+        for target in is_page(file)
+            .then(|| relative_links(text))
+            .into_iter()
+            .flatten()
+        {
             let (link, anchor) = split_anchor(target);
             if !resolve(file, link).is_some_and(|path| exists(files, &path, anchor)) {
                 broken.insert(format!("{} links to {target}", file.display()));
@@ -119,28 +130,72 @@ fn broken_references(files: &Files) -> BTreeSet<String> {
 fn all_links_and_named_pages_exist() {
     let mut files = Files::new();
     read_folder(&package_folder().join(".."), Path::new(""), &mut files).unwrap();
-    assert!(relative_links(&files[Path::new("README.md")]).count() > 10, "the README links to the manual");
+    assert!(
+        relative_links(&files[Path::new("README.md")]).count() > 10,
+        "the README links to the manual"
+    );
     // The examples below name pages that do not exist.
     files.insert(file!().into(), String::new());
     let broken = Vec::from_iter(broken_references(&files));
-    assert!(broken.is_empty(), "these references lead nowhere:\n{}", broken.join("\n"));
+    assert!(
+        broken.is_empty(),
+        "these references lead nowhere:\n{}",
+        broken.join("\n")
+    );
 }
 
 #[test]
 fn missing_file_or_anchor_is_reported() {
     let check = |file: &str, text: &str, expected: &[&str]| {
         let page = "# The `a.b` page: one\n## Twice\n## Twice\n```sh\n# comment\n```\n";
-        let files = [("docs/page.md", page), (file, text)].map(|(path, text)| (path.into(), text.to_owned()));
-        assert_eq!(Vec::from_iter(broken_references(&files.into())), expected, "{text}");
+        let files = [("docs/page.md", page), (file, text)]
+            .map(|(path, text)| (path.into(), text.to_owned()));
+        assert_eq!(
+            Vec::from_iter(broken_references(&files.into())),
+            expected,
+            "{text}"
+        );
     };
     let other = "docs/guides/other.md";
-    check(other, "# Own\n[a](../page.md#the-ab-page-one) [b](../page.md#twice-1) [c](#own) [d](..)", &[]);
-    check(other, "[a](https://example.com/x.md)\n```\n[b](missing.md)\n```", &[]);
-    check(other, "[a](page.md)", &["docs/guides/other.md links to page.md"]);
-    check(other, "| a |\n| - |\n| ![a\\|b](a.svg) |", &["docs/guides/other.md links to a.svg"]);
-    check(other, "[two\nlines](../page.md#comment)", &["docs/guides/other.md links to ../page.md#comment"]);
-    check(other, "[a](../../../docs)", &["docs/guides/other.md links to ../../../docs"]);
+    check(
+        other,
+        "# Own\n[a](../page.md#the-ab-page-one) [b](../page.md#twice-1) [c](#own) [d](..)",
+        &[],
+    );
+    check(
+        other,
+        "[a](https://example.com/x.md)\n```\n[b](missing.md)\n```",
+        &[],
+    );
+    check(
+        other,
+        "[a](page.md)",
+        &["docs/guides/other.md links to page.md"],
+    );
+    check(
+        other,
+        "| a |\n| - |\n| ![a\\|b](a.svg) |",
+        &["docs/guides/other.md links to a.svg"],
+    );
+    check(
+        other,
+        "[two\nlines](../page.md#comment)",
+        &["docs/guides/other.md links to ../page.md#comment"],
+    );
+    check(
+        other,
+        "[a](../../../docs)",
+        &["docs/guides/other.md links to ../../../docs"],
+    );
     check("src/main.rs", "// See docs/page.md#twice.", &[]);
-    check("src/main.rs", "include_str!(\"../docs/gone.md\")", &["src/main.rs names docs/gone.md"]);
-    check("src/main.rs", "// See `docs/page.md#thrice`.", &["src/main.rs names docs/page.md#thrice"]);
+    check(
+        "src/main.rs",
+        "include_str!(\"../docs/gone.md\")",
+        &["src/main.rs names docs/gone.md"],
+    );
+    check(
+        "src/main.rs",
+        "// See `docs/page.md#thrice`.",
+        &["src/main.rs names docs/page.md#thrice"],
+    );
 }

@@ -73,7 +73,10 @@ impl Partition {
     /// Its replica on a broker.
     #[must_use]
     pub fn replica_on(&self, broker: BrokerId) -> Option<Replica> {
-        self.replicas.iter().copied().find(|replica| replica.broker == broker)
+        self.replicas
+            .iter()
+            .copied()
+            .find(|replica| replica.broker == broker)
     }
 
     /// The brokers of its replicas.
@@ -84,7 +87,8 @@ impl Partition {
     /// The bytes per second that its leader sends to consumers and followers.
     pub(crate) fn leader_bytes_out(&self) -> u64 {
         let followers = self.replicas.len().saturating_sub(1) as u64;
-        self.bytes_out.saturating_add(self.bytes_in.saturating_mul(followers))
+        self.bytes_out
+            .saturating_add(self.bytes_in.saturating_mul(followers))
     }
 }
 
@@ -116,7 +120,11 @@ impl Cluster {
     /// The load of each broker that is listed or holds a replica.
     #[must_use]
     pub fn loads(&self) -> BTreeMap<BrokerId, Load> {
-        let mut loads: BTreeMap<_, _> = self.brokers.iter().map(|broker| (broker.id, Load::default())).collect();
+        let mut loads: BTreeMap<_, _> = self
+            .brokers
+            .iter()
+            .map(|broker| (broker.id, Load::default()))
+            .collect();
         for partition in &self.partitions {
             for (position, replica) in partition.replicas.iter().enumerate() {
                 let load = loads.entry(replica.broker).or_default();
@@ -135,7 +143,11 @@ impl Cluster {
     /// The racks of all brokers.
     #[must_use]
     pub fn racks(&self) -> Racks<'_> {
-        Racks::new(self.brokers.iter().map(|broker| (broker.id, broker.rack.as_deref())))
+        Racks::new(
+            self.brokers
+                .iter()
+                .map(|broker| (broker.id, broker.rack.as_deref())),
+        )
     }
 
     /// The indexes of the partitions that have more replicas in one rack than the brokers make necessary.
@@ -143,13 +155,17 @@ impl Cluster {
     pub fn badly_spread(&self) -> BTreeSet<usize> {
         let racks = self.racks();
         let is_bad = |it: &Partition| racks.spread(it.brokers()) > racks.best_spread(it.brokers());
-        (0..self.partitions.len()).filter(|index| is_bad(&self.partitions[*index])).collect()
+        (0..self.partitions.len())
+            .filter(|index| is_bad(&self.partitions[*index]))
+            .collect()
     }
 
     /// Becomes the cluster after moves that were planned for it.
     pub fn apply(&mut self, moves: &[Move]) {
         for planned in moves {
-            self.partitions[planned.partition].replicas.clone_from(&planned.replicas);
+            self.partitions[planned.partition]
+                .replicas
+                .clone_from(&planned.replicas);
         }
     }
 }

@@ -21,19 +21,28 @@ pub(crate) fn even_out(brokers: &Placement<'_>, goal: Goal, moves: &mut Vec<Move
     let concerned = cluster.brokers.iter().zip(&brokers.rooms);
     let concerned = concerned.filter(|(it, _)| it.state == BrokerState::Open && it.disks.len() > 1);
     // The index and the place of each replica of these brokers.
-    let mut held: BTreeMap<BrokerId, Vec<(usize, BrokerId)>> =
-        concerned.clone().map(|(it, _)| (it.id, Vec::new())).collect();
+    let mut held: BTreeMap<BrokerId, Vec<(usize, BrokerId)>> = concerned
+        .clone()
+        .map(|(it, _)| (it.id, Vec::new()))
+        .collect();
     if held.is_empty() {
         return 0;
     }
     let mut positions = vec![None; cluster.partitions.len()];
-    moves.iter().enumerate().for_each(|(at, planned)| positions[planned.partition] = Some(at));
+    moves
+        .iter()
+        .enumerate()
+        .for_each(|(at, planned)| positions[planned.partition] = Some(at));
     for (index, partition) in cluster.partitions.iter().enumerate() {
         for replica in positions[index].map_or(&partition.replicas, |at| &moves[at].replicas) {
-            let Some(held) = held.get_mut(&replica.broker) else { continue };
+            let Some(held) = held.get_mut(&replica.broker) else {
+                continue;
+            };
             match replica.disk {
                 Some(disk) => held.push((index, BrokerId(disk as i32))),
-                None if partition.replica_on(replica.broker).is_none() => held.push((index, OUTSIDE)),
+                None if partition.replica_on(replica.broker).is_none() => {
+                    held.push((index, OUTSIDE))
+                }
                 None => {}
             }
         }
@@ -42,32 +51,57 @@ pub(crate) fn even_out(brokers: &Placement<'_>, goal: Goal, moves: &mut Vec<Move
     for (broker, room) in concerned {
         let held = &held[&broker.id];
         let local = |&(index, place): &(usize, BrokerId)| Partition {
-            replicas: vec![Replica { broker: place, disk: None }],
+            replicas: vec![Replica {
+                broker: place,
+                disk: None,
+            }],
             // To spread each topic over the disks as well is not worth copies.
             topic: index as u32,
             ..cluster.partitions[index]
         };
-        let inside = Cluster { brokers: disks_of(broker, goal), partitions: held.iter().map(local).collect() };
+        let inside = Cluster {
+            brokers: disks_of(broker, goal),
+            partitions: held.iter().map(local).collect(),
+        };
         // The replicas that leave a broker come from any of its disks. A little slack spares the copies that would
         // follow.
         let mean = held.len() as f64 / broker.disks.len() as f64;
-        let Placed { placement, deferred, .. } =
-            replicas::place(&inside, goal, ((mean * goal.tolerance()) as usize).max(2));
-        let disk = |local: &Move| (held[local.partition].0, usize::try_from(local.replicas[0].broker.0).ok());
+        let Placed {
+            placement,
+            deferred,
+            ..
+        } = replicas::place(&inside, goal, ((mean * goal.tolerance()) as usize).max(2));
+        let disk = |local: &Move| {
+            (
+                held[local.partition].0,
+                usize::try_from(local.replicas[0].broker.0).ok(),
+            )
+        };
         let mut disks: Vec<(usize, Option<usize>)> = placement.moves().iter().map(disk).collect();
         all_deferred += deferred;
         let arrivals = || (0..held.len()).filter(|at| held[*at].1 == OUTSIDE);
         if arrivals().any(|at| !placement.has_changed(at)) {
             // The disks are so full that the new replicas only fit in the way that has let the broker take them.
-            all_deferred += disks.len().saturating_sub(arrivals().filter(|at| placement.has_changed(*at)).count());
-            disks = arrivals().map(|at| (held[at].0, room.booked(held[at].0))).collect();
+            all_deferred += disks
+                .len()
+                .saturating_sub(arrivals().filter(|at| placement.has_changed(*at)).count());
+            disks = arrivals()
+                .map(|at| (held[at].0, room.booked(held[at].0)))
+                .collect();
         }
         for (partition, disk) in disks {
             let at = *positions[partition].get_or_insert_with(|| {
-                moves.push(Move { partition, replicas: cluster.partitions[partition].replicas.clone() });
+                moves.push(Move {
+                    partition,
+                    replicas: cluster.partitions[partition].replicas.clone(),
+                });
                 moves.len() - 1
             });
-            for replica in moves[at].replicas.iter_mut().filter(|replica| replica.broker == broker.id) {
+            for replica in moves[at]
+                .replicas
+                .iter_mut()
+                .filter(|replica| replica.broker == broker.id)
+            {
                 replica.disk = disk;
             }
         }
@@ -82,7 +116,19 @@ fn disks_of(broker: &Broker, goal: Goal) -> Vec<Broker> {
             Goal::Drain => BrokerState::Cordoned,
             Goal::Balance { .. } => BrokerState::Draining,
         };
-        Broker { id: BrokerId(index), rack: None, state, disks: vec![*disk] }
+        Broker {
+            id: BrokerId(index),
+            rack: None,
+            state,
+            disks: vec![*disk],
+        }
     });
-    disks.chain([Broker { id: OUTSIDE, rack: None, state: BrokerState::Draining, disks: Vec::new() }]).collect()
+    disks
+        .chain([Broker {
+            id: OUTSIDE,
+            rack: None,
+            state: BrokerState::Draining,
+            disks: Vec::new(),
+        }])
+        .collect()
 }

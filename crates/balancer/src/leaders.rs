@@ -34,8 +34,10 @@ struct Leaders<'a, 'b> {
 
 impl<'a, 'b> Leaders<'a, 'b> {
     fn new(placement: &'a mut Placement<'b>, goal: Goal) -> Self {
-        let (brokers, count) =
-            (placement.brokers_in(&[BrokerState::Open, BrokerState::Cordoned]), placement.nodes.len());
+        let (brokers, count) = (
+            placement.brokers_in(&[BrokerState::Open, BrokerState::Cordoned]),
+            placement.nodes.len(),
+        );
         let mut leaders = Self {
             may_lead: (0..count).map(|broker| brokers.contains(&broker)).collect(),
             counts: vec![0; count],
@@ -47,27 +49,40 @@ impl<'a, 'b> Leaders<'a, 'b> {
         // Sets are built much faster at once than entry by entry.
         let mut offers: Vec<BTreeMap<usize, Vec<Leadership>>> = vec![BTreeMap::new(); count];
         for partition in 0..leaders.placement.current.len() {
-            let Some(&leader) = leaders.placement.current[partition].first() else { continue };
-            let traffic = weight(leaders.placement.cluster.partitions[partition].leader_bytes_out());
+            let Some(&leader) = leaders.placement.current[partition].first() else {
+                continue;
+            };
+            let traffic =
+                weight(leaders.placement.cluster.partitions[partition].leader_bytes_out());
             let led = Leadership { traffic, partition };
             leaders.counts[leader] += 1;
             leaders.traffic[leader] += led.traffic;
             let is_concerned = goal != Goal::Drain || leaders.placement.has_changed(partition);
             if is_concerned && leaders.may_lead[leader] && !leaders.placement.is_pinned[partition] {
-                for follower in leaders.placement.current[partition][1..].iter().filter(|it| leaders.may_lead[**it]) {
+                for follower in leaders.placement.current[partition][1..]
+                    .iter()
+                    .filter(|it| leaders.may_lead[**it])
+                {
                     offers[leader].entry(*follower).or_default().push(led);
                 }
             }
         }
-        let as_set = |(follower, led): (usize, Vec<Leadership>)| (follower, BTreeSet::from_iter(led));
-        leaders.offers = offers.into_iter().map(|offers| offers.into_iter().map(as_set).collect()).collect();
+        let as_set =
+            |(follower, led): (usize, Vec<Leadership>)| (follower, BTreeSet::from_iter(led));
+        leaders.offers = offers
+            .into_iter()
+            .map(|offers| offers.into_iter().map(as_set).collect())
+            .collect();
         leaders
     }
 
     fn offer(&mut self, led: Leadership) {
         let holders = &self.placement.current[led.partition];
         for follower in holders[1..].iter().filter(|broker| self.may_lead[**broker]) {
-            self.offers[holders[0]].entry(*follower).or_default().insert(led);
+            self.offers[holders[0]]
+                .entry(*follower)
+                .or_default()
+                .insert(led);
         }
     }
 
@@ -75,14 +90,24 @@ impl<'a, 'b> Leaders<'a, 'b> {
         let holders = &mut self.placement.current[led.partition];
         let from = holders[0];
         for follower in &holders[1..] {
-            if self.offers[from].get_mut(follower).is_some_and(|offers| offers.remove(&led) && offers.is_empty()) {
+            if self.offers[from]
+                .get_mut(follower)
+                .is_some_and(|offers| offers.remove(&led) && offers.is_empty())
+            {
                 self.offers[from].remove(follower);
             }
         }
         let original = &self.placement.original[led.partition];
         // A partition that returns to its leader is as it was, and needs no move.
-        holders
-            .sort_by_key(|broker| (*broker != to, original.iter().position(|it| it == broker).unwrap_or(usize::MAX)));
+        holders.sort_by_key(|broker| {
+            (
+                *broker != to,
+                original
+                    .iter()
+                    .position(|it| it == broker)
+                    .unwrap_or(usize::MAX),
+            )
+        });
         self.counts[from] -= 1;
         self.counts[to] += 1;
         self.traffic[from] -= led.traffic;
@@ -140,7 +165,11 @@ impl<'a, 'b> Leaders<'a, 'b> {
                 let [heavy, light] = [self.traffic[from], self.traffic[*to]];
                 heavy - light > tolerated(goal, Resource::Traffic, heavy + light)
             };
-            let swap = order.iter().copied().filter(is_lighter).find_map(|to| Some((to, self.best_swap(from, to)?)));
+            let swap = order
+                .iter()
+                .copied()
+                .filter(is_lighter)
+                .find_map(|to| Some((to, self.best_swap(from, to)?)));
             if let Some((to, (given, taken))) = swap {
                 self.hand_over(given, to);
                 if let Some(taken) = taken {
@@ -153,21 +182,41 @@ impl<'a, 'b> Leaders<'a, 'b> {
     }
 
     fn best_swap(&self, from: usize, to: usize) -> Option<(Leadership, Option<Leadership>)> {
-        let (offers, gap) = (self.offers[from].get(&to)?, self.traffic[from] - self.traffic[to]);
-        let quietest = self.offers[to].get(&from).and_then(BTreeSet::first).map(|led| Some(*led));
-        let returns = (self.counts[from] > self.counts[to]).then_some(None).into_iter().chain(quietest);
+        let (offers, gap) = (
+            self.offers[from].get(&to)?,
+            self.traffic[from] - self.traffic[to],
+        );
+        let quietest = self.offers[to]
+            .get(&from)
+            .and_then(BTreeSet::first)
+            .map(|led| Some(*led));
+        let returns = (self.counts[from] > self.counts[to])
+            .then_some(None)
+            .into_iter()
+            .chain(quietest);
         let swaps = returns.flat_map(|taken: Option<Leadership>| {
             let light = taken.map_or(0, |led| led.traffic);
             around(offers, light + gap / 2).map(move |given| (given.traffic - light, given, taken))
         });
         // Rates fluctuate, so a small difference between two partitions means nothing.
-        let useful = swaps.filter(|(amount, given, _)| narrows(gap, *amount) && amount * 4 >= given.traffic);
-        useful.min_by_key(|(amount, ..)| (gap - 2 * amount).abs()).map(|(_, given, taken)| (given, taken))
+        let useful =
+            swaps.filter(|(amount, given, _)| narrows(gap, *amount) && amount * 4 >= given.traffic);
+        useful
+            .min_by_key(|(amount, ..)| (gap - 2 * amount).abs())
+            .map(|(_, given, taken)| (given, taken))
     }
 }
 
 /// The partitions with the next lower and the next higher traffic.
 fn around(offers: &BTreeSet<Leadership>, traffic: i128) -> impl Iterator<Item = Leadership> {
-    let bound = Leadership { traffic, partition: 0 };
-    offers.range(..bound).next_back().into_iter().chain(offers.range(bound..).next()).copied()
+    let bound = Leadership {
+        traffic,
+        partition: 0,
+    };
+    offers
+        .range(..bound)
+        .next_back()
+        .into_iter()
+        .chain(offers.range(bound..).next())
+        .copied()
 }

@@ -84,13 +84,25 @@ pub struct Move {
 impl Move {
     /// The brokers that copy the partition from another broker. `before` is the partition that the move was planned
     /// for.
-    pub fn added_brokers<'a>(&'a self, before: &'a Partition) -> impl Iterator<Item = BrokerId> + 'a {
-        self.replicas.iter().map(|replica| replica.broker).filter(|broker| before.replica_on(*broker).is_none())
+    pub fn added_brokers<'a>(
+        &'a self,
+        before: &'a Partition,
+    ) -> impl Iterator<Item = BrokerId> + 'a {
+        self.replicas
+            .iter()
+            .map(|replica| replica.broker)
+            .filter(|broker| before.replica_on(*broker).is_none())
     }
 
     /// The replicas that stay on their brokers and change their disks.
-    pub fn changed_disks<'a>(&'a self, before: &'a Partition) -> impl Iterator<Item = Replica> + 'a {
-        self.replicas.iter().copied().filter(|new| before.replica_on(new.broker).is_some_and(|old| old != *new))
+    pub fn changed_disks<'a>(
+        &'a self,
+        before: &'a Partition,
+    ) -> impl Iterator<Item = Replica> + 'a {
+        self.replicas
+            .iter()
+            .copied()
+            .filter(|new| before.replica_on(new.broker).is_some_and(|old| old != *new))
     }
 }
 
@@ -122,9 +134,18 @@ pub enum StuckCause {
 /// enough room receive replicas. A partition gets more replicas in one rack only if a drain leaves no other choice.
 #[must_use]
 pub fn plan(cluster: &Cluster, goal: Goal) -> Plan {
-    let Placed { mut placement, stuck, deferred } = replicas::place(cluster, goal, 1);
+    let Placed {
+        mut placement,
+        stuck,
+        deferred,
+    } = replicas::place(cluster, goal, 1);
     leaders::even_out(&mut placement, goal);
     let mut moves = placement.moves();
     let deferred = deferred + disks::even_out(&placement, goal, &mut moves);
-    Plan { moves, stuck, deferred, full: placement.full_brokers() }
+    Plan {
+        moves,
+        stuck,
+        deferred,
+        full: placement.full_brokers(),
+    }
 }

@@ -53,29 +53,57 @@ impl<'a> Placement<'a> {
         let (mut racks, mut indexes, mut nodes) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
         for broker in &cluster.brokers {
             let next = racks.len() + 1;
-            let rack = broker.rack.as_ref().map_or(NO_RACK, |name| *racks.entry(name).or_insert(next));
-            let is_closed = !broker.disks.is_empty() && broker.disks.iter().all(|disk| disk.is_cordoned);
-            let state =
-                if is_closed && broker.state == BrokerState::Open { BrokerState::Cordoned } else { broker.state };
-            assert!(indexes.insert(broker.id, nodes.len()).is_none(), "broker {} is listed twice", broker.id);
-            nodes.push(Node { id: broker.id, rack, state });
+            let rack = broker
+                .rack
+                .as_ref()
+                .map_or(NO_RACK, |name| *racks.entry(name).or_insert(next));
+            let is_closed =
+                !broker.disks.is_empty() && broker.disks.iter().all(|disk| disk.is_cordoned);
+            let state = if is_closed && broker.state == BrokerState::Open {
+                BrokerState::Cordoned
+            } else {
+                broker.state
+            };
+            assert!(
+                indexes.insert(broker.id, nodes.len()).is_none(),
+                "broker {} is listed twice",
+                broker.id
+            );
+            nodes.push(Node {
+                id: broker.id,
+                rack,
+                state,
+            });
         }
         let mut index_of = |replica: &Replica| {
             *indexes.entry(replica.broker).or_insert_with(|| {
-                nodes.push(Node { id: replica.broker, rack: NO_RACK, state: BrokerState::Down });
+                nodes.push(Node {
+                    id: replica.broker,
+                    rack: NO_RACK,
+                    state: BrokerState::Down,
+                });
                 nodes.len() - 1
             })
         };
-        let original: Vec<Vec<usize>> =
-            cluster.partitions.iter().map(|it| it.replicas.iter().map(&mut index_of).collect()).collect();
+        let original: Vec<Vec<usize>> = cluster
+            .partitions
+            .iter()
+            .map(|it| it.replicas.iter().map(&mut index_of).collect())
+            .collect();
         Self {
             cluster,
-            rooms: (0..nodes.len()).map(|broker| Room::of(cluster.brokers.get(broker))).collect(),
+            rooms: (0..nodes.len())
+                .map(|broker| Room::of(cluster.brokers.get(broker)))
+                .collect(),
             departures,
             nodes,
             rack_count: racks.len() + 1,
             current: original.clone(),
-            is_pinned: cluster.partitions.iter().map(|partition| partition.is_pinned).collect(),
+            is_pinned: cluster
+                .partitions
+                .iter()
+                .map(|partition| partition.is_pinned)
+                .collect(),
             moved_at: vec![usize::MAX; original.len()],
             original,
             steps: 0,
@@ -84,11 +112,16 @@ impl<'a> Placement<'a> {
 
     /// The brokers that are in one of these states.
     pub(crate) fn brokers_in(&self, states: &[BrokerState]) -> Vec<usize> {
-        (0..self.nodes.len()).filter(|broker| states.contains(&self.nodes[*broker].state)).collect()
+        (0..self.nodes.len())
+            .filter(|broker| states.contains(&self.nodes[*broker].state))
+            .collect()
     }
 
     fn in_rack(&self, holders: &[usize], rack: usize) -> usize {
-        holders.iter().filter(|it| rack != NO_RACK && self.nodes[**it].rack == rack).count()
+        holders
+            .iter()
+            .filter(|it| rack != NO_RACK && self.nodes[**it].rack == rack)
+            .count()
     }
 
     /// How many of `holders` are in the rack of a broker. It is 0 if the broker has no rack.
@@ -98,7 +131,10 @@ impl<'a> Placement<'a> {
 
     /// The largest number of `holders` in one rack, and at least 1.
     pub(crate) fn spread(&self, holders: &[usize]) -> usize {
-        holders.iter().map(|it| self.in_rack_of(holders, *it)).fold(1, usize::max)
+        holders
+            .iter()
+            .map(|it| self.in_rack_of(holders, *it))
+            .fold(1, usize::max)
     }
 
     /// Whether the replica on `from` can go to a rack, so that its partition neither gets a higher spread nor spans
@@ -139,20 +175,30 @@ impl<'a> Placement<'a> {
     /// The size of the largest replica that fits on a broker once it has given up a partition.
     pub(crate) fn room_without(&self, partition: usize, broker: usize) -> i128 {
         let room = &self.rooms[broker];
-        let disk = room.booked(partition).or_else(|| self.relieved_disk(partition, broker));
-        room.largest().max(disk.map_or(i128::MIN, |disk| room.free_on(disk) + self.size(partition)))
+        let disk = room
+            .booked(partition)
+            .or_else(|| self.relieved_disk(partition, broker));
+        room.largest()
+            .max(disk.map_or(i128::MIN, |disk| room.free_on(disk) + self.size(partition)))
     }
 
     /// The disk that gains room if a replica leaves the broker that has it before the plan.
     fn relieved_disk(&self, partition: usize, broker: usize) -> Option<usize> {
         let disks = self.cluster.brokers.get(broker)?.disks.len();
-        let disk = self.disk_of(partition, broker).or((disks == 1).then_some(0)).filter(|disk| *disk < disks);
-        disk.filter(|_| self.departures == Departures::MakeRoom && !self.is_arrival(partition, broker))
+        let disk = self
+            .disk_of(partition, broker)
+            .or((disks == 1).then_some(0))
+            .filter(|disk| *disk < disks);
+        disk.filter(|_| {
+            self.departures == Departures::MakeRoom && !self.is_arrival(partition, broker)
+        })
     }
 
     /// The disk that holds a partition on a broker before the plan.
     pub(crate) fn disk_of(&self, partition: usize, broker: usize) -> Option<usize> {
-        self.cluster.partitions[partition].replica_on(self.nodes[broker].id)?.disk
+        self.cluster.partitions[partition]
+            .replica_on(self.nodes[broker].id)?
+            .disk
     }
 
     /// The copies that a step adds to the plan: none if it redirects an earlier step, and -1 if it takes one back.
@@ -163,7 +209,10 @@ impl<'a> Placement<'a> {
 
     /// Puts a replica on another broker, at the same position among the replicas.
     pub(crate) fn replace(&mut self, partition: usize, from: usize, to: usize) {
-        self.current[partition].iter_mut().filter(|broker| **broker == from).for_each(|broker| *broker = to);
+        self.current[partition]
+            .iter_mut()
+            .filter(|broker| **broker == from)
+            .for_each(|broker| *broker = to);
         self.moved_at[partition] = self.steps;
         self.steps += 1;
         let size = self.size(partition);
@@ -181,14 +230,22 @@ impl<'a> Placement<'a> {
     /// Keeps the moves that fit on the disks even if no replica leaves before the end. Returns the number of the
     /// others.
     pub(crate) fn undo_what_does_not_fit(&mut self) -> usize {
-        let mut rooms: Vec<Room> = (0..self.nodes.len()).map(|it| Room::of(self.cluster.brokers.get(it))).collect();
+        let mut rooms: Vec<Room> = (0..self.nodes.len())
+            .map(|it| Room::of(self.cluster.brokers.get(it)))
+            .collect();
         let mut undone = 0;
         for partition in self.changed() {
             let size = self.size(partition);
             let booked = |broker: &usize| Some((*broker, self.rooms[*broker].booked(partition)?));
-            let disks: Vec<(usize, usize)> = self.current[partition].iter().filter_map(booked).collect();
-            if disks.iter().all(|(broker, disk)| size <= rooms[*broker].free_on(*disk)) {
-                disks.into_iter().for_each(|(broker, disk)| rooms[broker].book_on(disk, partition, size));
+            let disks: Vec<(usize, usize)> =
+                self.current[partition].iter().filter_map(booked).collect();
+            if disks
+                .iter()
+                .all(|(broker, disk)| size <= rooms[*broker].free_on(*disk))
+            {
+                disks
+                    .into_iter()
+                    .for_each(|(broker, disk)| rooms[broker].book_on(disk, partition, size));
             } else {
                 self.current[partition].clone_from(&self.original[partition]);
                 undone += 1;
@@ -200,8 +257,14 @@ impl<'a> Placement<'a> {
 
     /// The open brokers on which the largest partition does not fit.
     pub(crate) fn full_brokers(&self) -> BTreeSet<BrokerId> {
-        let largest = (0..self.current.len()).map(|partition| self.size(partition)).max().unwrap_or(0);
-        let full = self.brokers_in(&[BrokerState::Open]).into_iter().filter(|it| self.rooms[*it].largest() < largest);
+        let largest = (0..self.current.len())
+            .map(|partition| self.size(partition))
+            .max()
+            .unwrap_or(0);
+        let full = self
+            .brokers_in(&[BrokerState::Open])
+            .into_iter()
+            .filter(|it| self.rooms[*it].largest() < largest);
         full.map(|broker| self.nodes[broker].id).collect()
     }
 
@@ -219,11 +282,16 @@ impl<'a> Placement<'a> {
 
     /// The moves in the order of their steps. New replicas have no disks yet.
     pub(crate) fn moves(&self) -> Vec<Move> {
-        self.changed().into_iter().map(|partition| self.move_of(partition)).collect()
+        self.changed()
+            .into_iter()
+            .map(|partition| self.move_of(partition))
+            .collect()
     }
 
     fn changed(&self) -> Vec<usize> {
-        let mut changed: Vec<usize> = (0..self.current.len()).filter(|at| self.has_changed(*at)).collect();
+        let mut changed: Vec<usize> = (0..self.current.len())
+            .filter(|at| self.has_changed(*at))
+            .collect();
         changed.sort_by_key(|partition| self.moved_at[*partition]);
         changed
     }
@@ -235,14 +303,27 @@ impl<'a> Placement<'a> {
     fn move_of(&self, partition: usize) -> Move {
         let (old, new) = (&self.original[partition], &self.current[partition]);
         // A plan that broke one of these would cost a partition its redundancy.
-        let is_drained = old.iter().any(|broker| self.nodes[*broker].state == BrokerState::Draining);
-        assert!(is_drained || self.spread(new) <= self.spread(old), "a move piles replicas into one rack");
-        assert!((1..new.len()).all(|at| !new[..at].contains(&new[at])), "a move names a broker twice");
+        let is_drained = old
+            .iter()
+            .any(|broker| self.nodes[*broker].state == BrokerState::Draining);
+        assert!(
+            is_drained || self.spread(new) <= self.spread(old),
+            "a move piles replicas into one rack"
+        );
+        assert!(
+            (1..new.len()).all(|at| !new[..at].contains(&new[at])),
+            "a move names a broker twice"
+        );
         let before = &self.cluster.partitions[partition];
         let replica = |index: &usize| {
             let broker = self.nodes[*index].id;
-            before.replica_on(broker).unwrap_or(Replica { broker, disk: None })
+            before
+                .replica_on(broker)
+                .unwrap_or(Replica { broker, disk: None })
         };
-        Move { partition, replicas: new.iter().map(replica).collect() }
+        Move {
+            partition,
+            replicas: new.iter().map(replica).collect(),
+        }
     }
 }

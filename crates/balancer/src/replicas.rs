@@ -25,7 +25,10 @@ use crate::resource::{PerResource, Resource};
 use crate::{BrokerState, Cluster, Goal, Stuck};
 
 /// Brokers that differ by less are even, whatever the tolerance: 16 MiB, and 256 KiB per second.
-const NEGLIGIBLE: PerResource<i128> = PerResource { size: 16 << 20, traffic: 256 << 10 };
+const NEGLIGIBLE: PerResource<i128> = PerResource {
+    size: 16 << 20,
+    traffic: 256 << 10,
+};
 
 /// How many replicas of a broker are compared for one step. More give hardly better plans.
 const SAMPLE: usize = 24;
@@ -45,7 +48,10 @@ pub(crate) fn narrows(gap: i128, amount: i128) -> bool {
 /// The size and the inbound traffic of one replica of a partition.
 fn weights(placement: &Placement<'_>, partition: usize) -> PerResource<i128> {
     let partition = &placement.cluster.partitions[partition];
-    PerResource { size: weight(partition.size_bytes), traffic: weight(partition.bytes_in) }
+    PerResource {
+        size: weight(partition.size_bytes),
+        traffic: weight(partition.bytes_in),
+    }
 }
 
 /// About [`SAMPLE`] partitions from all over a list. The sample is empty only if none `fits`.
@@ -53,7 +59,14 @@ fn sample(list: &[usize], fits: impl Fn(usize) -> bool) -> Vec<usize> {
     let stride = list.len().div_ceil(SAMPLE);
     let mut found = Vec::with_capacity(2 * SAMPLE);
     for offset in 0..stride {
-        found.extend(list.iter().rev().skip(offset).step_by(stride).copied().filter(|partition| fits(*partition)));
+        found.extend(
+            list.iter()
+                .rev()
+                .skip(offset)
+                .step_by(stride)
+                .copied()
+                .filter(|partition| fits(*partition)),
+        );
         if found.len() >= SAMPLE / 2 {
             break;
         }
@@ -81,11 +94,19 @@ pub(crate) fn place(cluster: &Cluster, goal: Goal, slack: usize) -> Placed<'_> {
         Brokers::new(&mut placement, goal, slack).settle();
         placement.restore_positions();
         let deferred = placement.undo_what_does_not_fit();
-        Placed { placement, stuck, deferred }
+        Placed {
+            placement,
+            stuck,
+            deferred,
+        }
     };
     let first = search(Departures::MakeRoom);
     let is_blocked = first.deferred > 0 && first.placement.current == first.placement.original;
-    if is_blocked { search(Departures::MakeNoRoom) } else { first }
+    if is_blocked {
+        search(Departures::MakeNoRoom)
+    } else {
+        first
+    }
 }
 
 /// What a step may cost.
@@ -145,15 +166,25 @@ struct Brokers<'a, 'b> {
 
 impl<'a, 'b> Brokers<'a, 'b> {
     fn new(placement: &'a mut Placement<'b>, goal: Goal, slack: usize) -> Self {
-        let weights: Vec<PerResource<i128>> = (0..placement.current.len()).map(|it| weights(placement, it)).collect();
-        let empty = BrokerReplicas { barred: vec![0; placement.rack_count], ..BrokerReplicas::default() };
+        let weights: Vec<PerResource<i128>> = (0..placement.current.len())
+            .map(|it| weights(placement, it))
+            .collect();
+        let empty = BrokerReplicas {
+            barred: vec![0; placement.rack_count],
+            ..BrokerReplicas::default()
+        };
         let mut all = vec![empty; placement.nodes.len()];
         for (partition, holders) in placement.current.iter().enumerate() {
             for broker in holders {
                 let held = &mut all[*broker];
                 held.count += 1;
-                held.load = PerResource::from_fn(|resource| held.load[resource] + weights[partition][resource]);
-                *held.topics.entry(placement.cluster.partitions[partition].topic).or_default() += 1;
+                held.load = PerResource::from_fn(|resource| {
+                    held.load[resource] + weights[partition][resource]
+                });
+                *held
+                    .topics
+                    .entry(placement.cluster.partitions[partition].topic)
+                    .or_default() += 1;
                 if !placement.is_pinned[partition] {
                     held.movable.size.push(partition);
                     held.movable.traffic.push(partition);
@@ -169,16 +200,20 @@ impl<'a, 'b> Brokers<'a, 'b> {
         }
         for held in &mut all {
             for resource in Resource::ALL {
-                held.movable[resource].sort_by_cached_key(|partition| weights[*partition][resource]);
+                held.movable[resource]
+                    .sort_by_cached_key(|partition| weights[*partition][resource]);
             }
         }
         let open = placement.brokers_in(&[BrokerState::Open]);
         let mean = |of: &dyn Fn(&BrokerReplicas) -> i128| {
-            open.iter().map(|broker| of(&all[*broker])).sum::<i128>() as f64 / open.len().max(1) as f64
+            open.iter().map(|broker| of(&all[*broker])).sum::<i128>() as f64
+                / open.len().max(1) as f64
         };
         let means = PerResource::from_fn(|resource| mean(&|held| held.load[resource]));
         let mut brokers = Self {
-            scale: PerResource::from_fn(|resource| means[resource].max(NEGLIGIBLE[resource] as f64)),
+            scale: PerResource::from_fn(|resource| {
+                means[resource].max(NEGLIGIBLE[resource] as f64)
+            }),
             mean_count: mean(&|held| held.count as i128),
             passes: 0,
             last_pass: Default::default(),
@@ -219,7 +254,8 @@ impl<'a, 'b> Brokers<'a, 'b> {
 
     /// Whether the plan may take a replica from a broker. A drain only redirects its own copies.
     fn may_give(&self, partition: usize, from: usize) -> bool {
-        !self.placement.is_pinned[partition] && (self.goal != Goal::Drain || self.placement.is_arrival(partition, from))
+        !self.placement.is_pinned[partition]
+            && (self.goal != Goal::Drain || self.placement.is_arrival(partition, from))
     }
 
     /// Whether the racks and the room allow a move.
@@ -229,7 +265,11 @@ impl<'a, 'b> Brokers<'a, 'b> {
 
     /// The number of replicas that a broker has of the topic of a partition.
     fn topic_count(&self, partition: usize, broker: usize) -> i32 {
-        self.held[broker].topics.get(&self.topic(partition)).copied().unwrap_or(0)
+        self.held[broker]
+            .topics
+            .get(&self.topic(partition))
+            .copied()
+            .unwrap_or(0)
     }
 
     fn topic(&self, partition: usize) -> u32 {
@@ -245,11 +285,18 @@ impl<'a, 'b> Brokers<'a, 'b> {
         let placement = &*self.placement;
         let holders = &placement.current[partition];
         // A rack without a replica of the partition is never barred.
-        let mut racks: Vec<usize> = holders.iter().map(|it| placement.nodes[*it].rack).chain([NO_RACK]).collect();
+        let mut racks: Vec<usize> = holders
+            .iter()
+            .map(|it| placement.nodes[*it].rack)
+            .chain([NO_RACK])
+            .collect();
         racks.sort_unstable();
         racks.dedup();
         for broker in holders {
-            for rack in racks.iter().filter(|rack| !placement.may_enter(holders, *broker, **rack)) {
+            for rack in racks
+                .iter()
+                .filter(|rack| !placement.may_enter(holders, *broker, **rack))
+            {
                 self.held[*broker].barred[*rack] += change;
             }
         }
@@ -261,20 +308,33 @@ impl<'a, 'b> Brokers<'a, 'b> {
         held.barred[self.placement.nodes[to].rack] < held.movable.size.len() as isize
     }
 
-    fn shift(&mut self, Step { partition, from, to }: Step) {
+    fn shift(
+        &mut self,
+        Step {
+            partition,
+            from,
+            to,
+        }: Step,
+    ) {
         self.count_barred(partition, -1);
         self.placement.replace(partition, from, to);
         self.count_barred(partition, 1);
         // The rack of a replica decides where the others of its partition may go.
         if self.placement.nodes[from].rack != self.placement.nodes[to].rack {
-            self.placement.current[partition].iter().for_each(|it| self.held[*it].changed_in = self.passes);
+            self.placement.current[partition]
+                .iter()
+                .for_each(|it| self.held[*it].changed_in = self.passes);
         }
         let topic = self.topic(partition);
         for (broker, change) in [(from, -1), (to, 1)] {
             let held = &mut self.held[broker];
             held.changed_in = self.passes;
             *held.topics.entry(topic).or_default() += change;
-            if let Some(count) = self.placement.disk_of(partition, broker).and_then(|disk| held.disks.get_mut(disk)) {
+            if let Some(count) = self
+                .placement
+                .disk_of(partition, broker)
+                .and_then(|disk| held.disks.get_mut(disk))
+            {
                 *count += change;
             }
             for resource in Resource::ALL {

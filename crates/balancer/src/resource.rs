@@ -31,7 +31,10 @@ pub(crate) struct PerResource<T> {
 
 impl<T> PerResource<T> {
     pub(crate) fn from_fn(value: impl Fn(Resource) -> T) -> Self {
-        Self { size: value(Resource::Size), traffic: value(Resource::Traffic) }
+        Self {
+            size: value(Resource::Size),
+            traffic: value(Resource::Traffic),
+        }
     }
 }
 

@@ -13,7 +13,8 @@ const UNLIMITED: i128 = i128::MAX / 2;
 /// would delete for a move. `None` if the size of the disk is not known.
 #[must_use]
 pub fn room_bytes(total_bytes: u64, usable_bytes: u64, reserve_bytes: u64) -> Option<u64> {
-    (total_bytes > 0).then(|| usable_bytes.saturating_sub((2 * reserve_bytes).max(total_bytes / 20)))
+    (total_bytes > 0)
+        .then(|| usable_bytes.saturating_sub((2 * reserve_bytes).max(total_bytes / 20)))
 }
 
 /// The bytes that still fit on each disk of a broker, and the disks that its new replicas have taken them from.
@@ -33,8 +34,13 @@ impl Room {
             Some(bytes) => weight(bytes),
             None => UNLIMITED,
         };
-        let disks = broker.map(|broker| &broker.disks).filter(|disks| !disks.is_empty());
-        Self { free: disks.map_or(vec![UNLIMITED], |disks| disks.iter().map(free).collect()), booked: HashMap::new() }
+        let disks = broker
+            .map(|broker| &broker.disks)
+            .filter(|disks| !disks.is_empty());
+        Self {
+            free: disks.map_or(vec![UNLIMITED], |disks| disks.iter().map(free).collect()),
+            booked: HashMap::new(),
+        }
     }
 
     /// The size of the largest replica that fits.
@@ -53,7 +59,9 @@ impl Room {
 
     /// Puts a new replica on the disk with the most room.
     pub(crate) fn book(&mut self, partition: usize, size: i128) {
-        let disk = (0..self.free.len()).max_by_key(|disk| self.free[*disk]).unwrap_or(0);
+        let disk = (0..self.free.len())
+            .max_by_key(|disk| self.free[*disk])
+            .unwrap_or(0);
         self.book_on(disk, partition, size);
     }
 

@@ -26,16 +26,23 @@ pub(crate) fn run() -> Result<()> {
         match line.split('\t').collect::<Vec<_>>()[..] {
             ["open", group, bootstrap, trust_store, topics] => {
                 let mut config = ClientConfig::new();
-                config.set("bootstrap.servers", bootstrap).set("security.protocol", "ssl");
+                config
+                    .set("bootstrap.servers", bootstrap)
+                    .set("security.protocol", "ssl");
                 config.set("ssl.ca.location", trust_store);
                 let producer: BaseProducer = config.clone().set("linger.ms", "0").create()?;
                 for topic in topics.split(',') {
                     // Otherwise librdkafka may ask for the topic only at its next scan, up to a second later.
-                    producer.client().fetch_metadata(Some(topic), LIMIT).context("find the leaders")?;
+                    producer
+                        .client()
+                        .fetch_metadata(Some(topic), LIMIT)
+                        .context("find the leaders")?;
                 }
                 producers.insert(group.to_owned(), producer);
-                let consumer: BaseConsumer =
-                    config.set("group.id", group).set("enable.partition.eof", "true").create()?;
+                let consumer: BaseConsumer = config
+                    .set("group.id", group)
+                    .set("enable.partition.eof", "true")
+                    .create()?;
                 consumer.subscribe(&topics.split(',').collect::<Vec<_>>())?;
                 consumers.push(std::thread::spawn(move || {
                     if let Err(error) = consume(&consumer) {
@@ -45,9 +52,18 @@ pub(crate) fn run() -> Result<()> {
                 }));
             }
             ["send", group, topic, partition, key, value_bytes] => {
-                let (producer, value) = (producers.get(group).context("unknown group")?, vec![0; value_bytes.parse()?]);
-                let record = BaseRecord::to(topic).partition(partition.parse()?).key(key).payload(&value);
-                producer.send(record).map_err(|(error, _)| error).context("produce")?;
+                let (producer, value) = (
+                    producers.get(group).context("unknown group")?,
+                    vec![0; value_bytes.parse()?],
+                );
+                let record = BaseRecord::to(topic)
+                    .partition(partition.parse()?)
+                    .key(key)
+                    .payload(&value);
+                producer
+                    .send(record)
+                    .map_err(|(error, _)| error)
+                    .context("produce")?;
                 // Discards a delivery report. The benchmark notices a record that never arrives.
                 producer.poll(Duration::ZERO);
             }
@@ -55,7 +71,9 @@ pub(crate) fn run() -> Result<()> {
                 IS_CLOSING.store(true, Ordering::Relaxed);
                 producers.clear();
                 for consumer in consumers.drain(..) {
-                    consumer.join().map_err(|_| anyhow!("a consumer panicked"))?;
+                    consumer
+                        .join()
+                        .map_err(|_| anyhow!("a consumer panicked"))?;
                 }
                 IS_CLOSING.store(false, Ordering::Relaxed);
                 writeln!(stdout(), "closed")?;

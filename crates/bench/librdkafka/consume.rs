@@ -32,11 +32,20 @@ pub(crate) fn consume(records: &Records) -> Result<Value> {
     let mut began = None;
     let mut count = 0;
     while count < records.count {
-        ensure!(Instant::now() < limit, "{count} of {} records after {LIMIT:?}", records.count);
-        let Some(message) = consumer.poll(POLL) else { continue };
+        ensure!(
+            Instant::now() < limit,
+            "{count} of {} records after {LIMIT:?}",
+            records.count
+        );
+        let Some(message) = consumer.poll(POLL) else {
+            continue;
+        };
         let message = message.context("consume")?;
         let size = message.payload().map_or(0, <[u8]>::len);
-        ensure!(size == records.value_bytes, "unexpected record of {size} bytes");
+        ensure!(
+            size == records.value_bytes,
+            "unexpected record of {size} bytes"
+        );
         began.get_or_insert_with(Instant::now);
         count += 1;
     }

@@ -57,7 +57,10 @@ struct Records {
 
 fn main() -> Result<()> {
     let report = match Task::parse() {
-        Task::Produce { records, compression } => produce::produce(&records, &compression)?,
+        Task::Produce {
+            records,
+            compression,
+        } => produce::produce(&records, &compression)?,
         Task::Consume(records) => consume::consume(&records)?,
         Task::Pause { bootstrap, topic } => pause::longest_pause(&bootstrap, &topic)?,
         Task::RoundTrip { topic, bootstrap } => round_trip::round_trip(&bootstrap, &topic)?,

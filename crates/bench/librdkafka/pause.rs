@@ -34,7 +34,12 @@ impl ProducerContext for Acknowledgements {
             return;
         }
         // Nobody listens any more if the measurement has failed.
-        let _ = self.0.send(result.as_ref().map(|_| Instant::now()).map_err(|(error, _)| error.clone()));
+        let _ = self.0.send(
+            result
+                .as_ref()
+                .map(|_| Instant::now())
+                .map_err(|(error, _)| error.clone()),
+        );
     }
 }
 
@@ -48,19 +53,30 @@ pub(crate) fn longest_pause(bootstrap: &str, topic: &str) -> Result<Value> {
         // The lost connection is expected. A record that is not delivered is still an error.
         .set_log_level(rdkafka::config::RDKafkaLogLevel::Emerg)
         .create_with_context(Acknowledgements(sender))?;
-    producer.client().fetch_metadata(Some(topic), LIMIT).context("find the leader")?;
+    producer
+        .client()
+        .fetch_metadata(Some(topic), LIMIT)
+        .context("find the leader")?;
     let input = std::thread::spawn(|| std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));
     let began = Instant::now();
     let (mut sent, mut acknowledged, mut last_needed) = (0, 0, None);
     let (mut latest, mut longest) = (began, Duration::ZERO);
     while last_needed.is_none_or(|last| acknowledged < last) {
-        ensure!(began.elapsed() < LIMIT, "{acknowledged} of {sent} records were acknowledged after {LIMIT:?}");
+        ensure!(
+            began.elapsed() < LIMIT,
+            "{acknowledged} of {sent} records were acknowledged after {LIMIT:?}"
+        );
         if input.is_finished() {
             last_needed.get_or_insert(sent + 1);
         }
         for partition in 0..PARTITIONS {
-            let record = BaseRecord::<(), [u8]>::to(topic).partition(partition).payload(&[b'x'; 100]);
-            producer.send(record).map_err(|(error, _)| error).context("produce")?;
+            let record = BaseRecord::<(), [u8]>::to(topic)
+                .partition(partition)
+                .payload(&[b'x'; 100]);
+            producer
+                .send(record)
+                .map_err(|(error, _)| error)
+                .context("produce")?;
         }
         sent += 1;
         std::thread::sleep(INTERVAL);
@@ -75,6 +91,9 @@ pub(crate) fn longest_pause(bootstrap: &str, topic: &str) -> Result<Value> {
             latest = time;
         }
     }
-    ensure!(acknowledged > SETTLED, "the standard input ended before the producer had settled");
+    ensure!(
+        acknowledged > SETTLED,
+        "the standard input ended before the producer had settled"
+    );
     Ok(json!({ "seconds": longest.as_secs_f64(), "records": acknowledged }))
 }

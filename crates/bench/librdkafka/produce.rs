@@ -33,7 +33,9 @@ struct Deliveries {
 impl Deliveries {
     /// The microseconds since the start. They are never 0, which marks a record that is not timed.
     fn now(&self) -> usize {
-        usize::try_from(self.began.elapsed().as_micros()).unwrap_or(usize::MAX).max(1)
+        usize::try_from(self.began.elapsed().as_micros())
+            .unwrap_or(usize::MAX)
+            .max(1)
     }
 
     fn reported(&self) -> u64 {
@@ -47,7 +49,11 @@ impl ProducerContext for Deliveries {
     type DeliveryOpaque = usize;
 
     fn delivery(&self, result: &DeliveryResult<'_>, sent: usize) {
-        let count = if result.is_ok() { &self.succeeded } else { &self.failed };
+        let count = if result.is_ok() {
+            &self.succeeded
+        } else {
+            &self.failed
+        };
         count.fetch_add(1, Ordering::Relaxed);
         if sent != 0
             && let Ok(mut micros) = self.micros.lock()
@@ -64,7 +70,10 @@ pub(crate) fn produce(records: &Records, compression: &str) -> Result<Value> {
         began: Instant::now(),
         succeeded: AtomicU64::new(0),
         failed: AtomicU64::new(0),
-        micros: Mutex::new(Histogram::new_with_max(u64::try_from(LIMIT.as_micros())?, 3)?),
+        micros: Mutex::new(Histogram::new_with_max(
+            u64::try_from(LIMIT.as_micros())?,
+            3,
+        )?),
     };
     let producer: BaseProducer<Deliveries> = ClientConfig::new()
         .set("bootstrap.servers", &records.bootstrap)
@@ -77,20 +86,38 @@ pub(crate) fn produce(records: &Records, compression: &str) -> Result<Value> {
         .create_with_context(deliveries)?;
     let deliveries = producer.context();
     // Otherwise librdkafka may ask for the topic only at its next scan, up to a second later.
-    producer.client().fetch_metadata(Some(&records.topic), LIMIT).context("find the leaders")?;
-    let value: Vec<u8> = TEXT.iter().copied().cycle().take(records.value_bytes).collect();
+    producer
+        .client()
+        .fetch_metadata(Some(&records.topic), LIMIT)
+        .context("find the leaders")?;
+    let value: Vec<u8> = TEXT
+        .iter()
+        .copied()
+        .cycle()
+        .take(records.value_bytes)
+        .collect();
     let began = Instant::now();
     let wait = || {
-        ensure!(began.elapsed() < LIMIT, "{} of {} records after {LIMIT:?}", deliveries.reported(), records.count);
+        ensure!(
+            began.elapsed() < LIMIT,
+            "{} of {} records after {LIMIT:?}",
+            deliveries.reported(),
+            records.count
+        );
         if !take_reports(&producer) {
             std::thread::sleep(NAP);
         }
         Ok(())
     };
     for (number, partition) in (0..records.count).zip((0..records.partitions).cycle()) {
-        let sent = if number % TIMED_EVERY == 0 { deliveries.now() } else { 0 };
-        let mut record =
-            BaseRecord::<(), [u8], usize>::with_opaque_to(&records.topic, sent).partition(partition).payload(&value);
+        let sent = if number % TIMED_EVERY == 0 {
+            deliveries.now()
+        } else {
+            0
+        };
+        let mut record = BaseRecord::<(), [u8], usize>::with_opaque_to(&records.topic, sent)
+            .partition(partition)
+            .payload(&value);
         loop {
             match producer.send(record) {
                 Ok(()) => break,
@@ -111,9 +138,19 @@ pub(crate) fn produce(records: &Records, compression: &str) -> Result<Value> {
     }
     let took = began.elapsed();
     let failed = deliveries.failed.load(Ordering::Relaxed);
-    ensure!(failed == 0, "{failed} of {} records were not delivered", records.count);
-    let p99 = deliveries.micros.lock().map_err(|_| anyhow!("a delivery report panicked"))?.value_at_percentile(99.0);
-    Ok(json!({ "seconds": took.as_secs_f64(), "records": deliveries.reported(), "p99_ms": p99 as f64 / 1e3 }))
+    ensure!(
+        failed == 0,
+        "{failed} of {} records were not delivered",
+        records.count
+    );
+    let p99 = deliveries
+        .micros
+        .lock()
+        .map_err(|_| anyhow!("a delivery report panicked"))?
+        .value_at_percentile(99.0);
+    Ok(
+        json!({ "seconds": took.as_secs_f64(), "records": deliveries.reported(), "p99_ms": p99 as f64 / 1e3 }),
+    )
 }
 
 /// Handles the delivery reports of one batch. Returns whether there were any.

@@ -20,18 +20,32 @@ pub(crate) fn round_trip(bootstrap: &str, topic: &str) -> Result<Value> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", bootstrap);
     let producer: BaseProducer = config.create()?;
-    producer.send(BaseRecord::<(), _>::to(topic).payload(VALUE)).map_err(|(error, _)| error)?;
+    producer
+        .send(BaseRecord::<(), _>::to(topic).payload(VALUE))
+        .map_err(|(error, _)| error)?;
     // The crate's `flush` looks for the acknowledgement only every 100 ms.
     while producer.in_flight_count() > 0 {
-        ensure!(began.elapsed() < LIMIT, "no acknowledgement after {LIMIT:?}");
+        ensure!(
+            began.elapsed() < LIMIT,
+            "no acknowledgement after {LIMIT:?}"
+        );
         producer.poll(POLL);
     }
-    let consumer: BaseConsumer = config.set("group.id", "bench").set("auto.offset.reset", "earliest").create()?;
+    let consumer: BaseConsumer = config
+        .set("group.id", "bench")
+        .set("auto.offset.reset", "earliest")
+        .create()?;
     consumer.subscribe(&[topic])?;
     loop {
-        ensure!(began.elapsed() < LIMIT, "the record has not arrived after {LIMIT:?}");
+        ensure!(
+            began.elapsed() < LIMIT,
+            "the record has not arrived after {LIMIT:?}"
+        );
         if let Some(message) = consumer.poll(POLL) {
-            ensure!(message?.payload() == Some(VALUE.as_bytes()), "another record has arrived");
+            ensure!(
+                message?.payload() == Some(VALUE.as_bytes()),
+                "another record has arrived"
+            );
             break;
         }
     }

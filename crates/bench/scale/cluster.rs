@@ -41,7 +41,10 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// `more_settings` are lines of properties for all nodes.
     pub(crate) fn start(program: &Program, more_settings: &str) -> Result<Self> {
-        let roles = CONTROLLERS.map(|id| (id, Roles::Controller)).into_iter().chain([(BROKER, Roles::Broker)]);
+        let roles = CONTROLLERS
+            .map(|id| (id, Roles::Controller))
+            .into_iter()
+            .chain([(BROKER, Roles::Broker)]);
         let mut monitoring = Vec::new();
         // A snapshot in the background would be counted as a part of something else.
         let settings = format!(
@@ -64,7 +67,13 @@ impl Cluster {
             .node(BROKER, |node| node.set("cordoned.log.dirs=*"))
             .start()?;
         let (active_id, active) = find_active(&nodes)?;
-        Ok(Self { nodes, active_id, active, followers: Followers::default(), monitoring })
+        Ok(Self {
+            nodes,
+            active_id,
+            active,
+            followers: Followers::default(),
+            monitoring,
+        })
     }
 
     /// Kills the active controller, and waits until another one leads.
@@ -93,7 +102,12 @@ impl Cluster {
     }
 
     pub(crate) fn monitoring_port(&self, id: i32) -> Result<u16> {
-        Ok(self.monitoring.iter().find(|(node, _)| *node == id).context("no such node")?.1)
+        Ok(self
+            .monitoring
+            .iter()
+            .find(|(node, _)| *node == id)
+            .context("no such node")?
+            .1)
     }
 
     /// The CPU time of a node since its start.
@@ -105,8 +119,14 @@ impl Cluster {
     pub(crate) fn memory(&self, id: i32) -> Result<[f64; 2]> {
         let pid = self.nodes[id].process()?.id();
         let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).context("no VmHWM")?;
-        Ok([resident_bytes(pid)?, peak.trim().trim_end_matches(" kB").parse::<f64>()? * 1024.0])
+        let peak = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmHWM:"))
+            .context("no VmHWM")?;
+        Ok([
+            resident_bytes(pid)?,
+            peak.trim().trim_end_matches(" kB").parse::<f64>()? * 1024.0,
+        ])
     }
 
     /// Waits until the stand-ins and the broker, if it runs, have all metadata, and the nodes are quiet.
@@ -116,14 +136,26 @@ impl Cluster {
         if self.nodes[BROKER].is_running() {
             wait_for("the broker to have all metadata", PATIENCE, || {
                 let observers = describe_quorum(&mut self.active).ok()?.observers;
-                observers.iter().any(|it| it.replica_id == BROKER && it.log_end_offset > offset).then_some(())
+                observers
+                    .iter()
+                    .any(|it| it.replica_id == BROKER && it.log_end_offset > offset)
+                    .then_some(())
             })?;
         }
-        let used = || self.nodes.iter().map(|node| self.cpu(node.id).unwrap_or_default()).collect::<Vec<_>>();
+        let used = || {
+            self.nodes
+                .iter()
+                .map(|node| self.cpu(node.id).unwrap_or_default())
+                .collect::<Vec<_>>()
+        };
         wait_for("the nodes to be quiet", PATIENCE, || {
             let before = used();
             sleep(QUIET);
-            used().into_iter().zip(before).all(|(after, before)| after < before + QUIET / 10).then_some(())
+            used()
+                .into_iter()
+                .zip(before)
+                .all(|(after, before)| after < before + QUIET / 10)
+                .then_some(())
         })
     }
 
@@ -131,17 +163,26 @@ impl Cluster {
     pub(crate) fn cost(&mut self, action: impl FnOnce(&mut Self) -> Result<()>) -> Result<Cost> {
         let before = [self.cpu(self.active_id)?, self.cpu(BROKER)?];
         action(self)?;
-        Ok([self.cpu(self.active_id)? - before[0], self.cpu(BROKER)? - before[1]])
+        Ok([
+            self.cpu(self.active_id)? - before[0],
+            self.cpu(BROKER)? - before[1],
+        ])
     }
 
     /// The cost of `action` and of all that follows from it.
-    pub(crate) fn whole_cost(&mut self, action: impl FnOnce(&mut Self) -> Result<()>) -> Result<Cost> {
+    pub(crate) fn whole_cost(
+        &mut self,
+        action: impl FnOnce(&mut Self) -> Result<()>,
+    ) -> Result<Cost> {
         self.settle()?;
         self.cost(|cluster| action(cluster).and_then(|()| cluster.settle()))
     }
 
     /// The median cost of something that is too short to be measured once, until the stand-ins have its changes.
-    pub(crate) fn median_cost(&mut self, mut action: impl FnMut(&mut Self, usize) -> Result<()>) -> Result<Cost> {
+    pub(crate) fn median_cost(
+        &mut self,
+        mut action: impl FnMut(&mut Self, usize) -> Result<()>,
+    ) -> Result<Cost> {
         const ROUNDS: usize = 101;
         self.settle()?;
         let mut costs = Vec::new();
@@ -152,7 +193,11 @@ impl Cluster {
                 cluster.followers.wait_for(offset)
             })?);
         }
-        Ok([0, 1].map(|node| costs.select_nth_unstable_by_key(ROUNDS / 2, |cost| cost[node]).1[node]))
+        Ok([0, 1].map(|node| {
+            costs
+                .select_nth_unstable_by_key(ROUNDS / 2, |cost| cost[node])
+                .1[node]
+        }))
     }
 }
 
@@ -161,11 +206,26 @@ fn find_active(nodes: &Nodes) -> Result<(i32, Connection)> {
         let mut connection = Connection::open(&nodes[id].address()).ok()?;
         (describe_quorum(&mut connection).ok()?.leader_id == id).then_some((id, connection))
     };
-    wait_for("an active controller", PATIENCE, || CONTROLLERS.into_iter().find_map(leads))
+    wait_for("an active controller", PATIENCE, || {
+        CONTROLLERS.into_iter().find_map(leads)
+    })
 }
 
 fn describe_quorum(controller: &mut Connection) -> Result<QuorumState> {
-    let topic = TopicData { topic_name: "__cluster_metadata".to_owned(), partitions: vec![PartitionData::default()] };
-    let response = controller.succeed(1, &DescribeQuorumRequest { topics: vec![topic] })?;
-    response.topics.into_iter().flat_map(|topic| topic.partitions).next().context("no metadata log")
+    let topic = TopicData {
+        topic_name: "__cluster_metadata".to_owned(),
+        partitions: vec![PartitionData::default()],
+    };
+    let response = controller.succeed(
+        1,
+        &DescribeQuorumRequest {
+            topics: vec![topic],
+        },
+    )?;
+    response
+        .topics
+        .into_iter()
+        .flat_map(|topic| topic.partitions)
+        .next()
+        .context("no metadata log")
 }

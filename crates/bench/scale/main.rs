@@ -53,8 +53,15 @@ struct Options {
 fn main() -> Result<()> {
     let options = Options::parse();
     for size in &options.topic_sizes {
-        println!("\n{} brokers, {} topics with {size} partitions each", options.brokers, options.partitions / size);
-        let mut cluster = Cluster::start(&Program::Dohle(options.dohle.clone()), &options.set.join("\n"))?;
+        println!(
+            "\n{} brokers, {} topics with {size} partitions each",
+            options.brokers,
+            options.partitions / size
+        );
+        let mut cluster = Cluster::start(
+            &Program::Dohle(options.dohle.clone()),
+            &options.set.join("\n"),
+        )?;
         measure(&mut cluster, &options, *size).with_context(|| cluster.nodes.last_words())?;
     }
     Ok(())
@@ -65,7 +72,10 @@ fn measure(cluster: &mut Cluster, options: &Options, topic_size: i32) -> Result<
     let mut stand_ins = StandIns::new(&mut cluster.active, controllers)?;
     (1..=options.brokers).try_for_each(|id| stand_ins.start(&mut cluster.active, id))?;
     let followers = options.brokers;
-    println!("{:<58}{:>12}{:>12}", "CPU time in ms", "controller", "broker");
+    println!(
+        "{:<58}{:>12}{:>12}",
+        "CPU time in ms", "controller", "broker"
+    );
 
     let offset = cluster.offset()?;
     cluster.follow(followers, offset)?;
@@ -73,7 +83,9 @@ fn measure(cluster: &mut Cluster, options: &Options, topic_size: i32) -> Result<
 
     // The stand-ins would only discard the whole log.
     cluster.follow(0, offset)?;
-    let names: Vec<String> = (0..options.partitions / topic_size).map(|number| format!("topic-{number}")).collect();
+    let names: Vec<String> = (0..options.partitions / topic_size)
+        .map(|number| format!("topic-{number}"))
+        .collect();
     let mut batches = names.chunks(usize::try_from(RECORDS_MAX / (topic_size + 1))?);
     row(cluster, "create all topics", |it| {
         batches.try_for_each(|all| requests::create(&mut it.active, all, topic_size))
@@ -81,7 +93,11 @@ fn measure(cluster: &mut Cluster, options: &Options, topic_size: i32) -> Result<
     let offset = cluster.offset()?;
     cluster.follow(followers, offset)?;
     start_of_broker(cluster)?;
-    row(cluster, "all stand-ins fetch the whole metadata at once", |it| it.follow(followers, -1))?;
+    row(
+        cluster,
+        "all stand-ins fetch the whole metadata at once",
+        |it| it.follow(followers, -1),
+    )?;
     everyday_work(cluster, "full")?;
     let topics = requests_for_everything(cluster, options)?;
     failure_of_broker(cluster, &mut stand_ins, &topics)?;
@@ -91,7 +107,9 @@ fn measure(cluster: &mut Cluster, options: &Options, topic_size: i32) -> Result<
 }
 
 fn everyday_work(cluster: &mut Cluster, state: &str) -> Result<()> {
-    let cost = cluster.median_cost(|it, round| requests::create(&mut it.active, &[format!("{state}-{round}")], 3))?;
+    let cost = cluster.median_cost(|it, round| {
+        requests::create(&mut it.active, &[format!("{state}-{round}")], 3)
+    })?;
     print(&format!("{state}: a new topic with three partitions"), cost);
     let mut broker = cluster.broker()?;
     let cost = cluster.median_cost(|_, _| requests::metadata(&mut broker, "empty-0"))?;
@@ -100,9 +118,18 @@ fn everyday_work(cluster: &mut Cluster, state: &str) -> Result<()> {
         sleep(CHECK_INTERVAL);
         Ok(())
     };
-    print(&format!("{state}: ten idle seconds, with one check of the leaders"), cluster.cost(idle)?);
-    let ports = [cluster.monitoring_port(cluster.active_id)?, cluster.monitoring_port(BROKER)?];
-    print(&format!("{state}: the metrics"), cluster.cost(|_| ports.into_iter().try_for_each(requests::scrape))?);
+    print(
+        &format!("{state}: ten idle seconds, with one check of the leaders"),
+        cluster.cost(idle)?,
+    );
+    let ports = [
+        cluster.monitoring_port(cluster.active_id)?,
+        cluster.monitoring_port(BROKER)?,
+    ];
+    print(
+        &format!("{state}: the metrics"),
+        cluster.cost(|_| ports.into_iter().try_for_each(requests::scrape))?,
+    );
     Ok(())
 }
 
@@ -113,11 +140,16 @@ fn start_of_broker(cluster: &mut Cluster) -> Result<()> {
     std::fs::remove_file(&copy).with_context(|| format!("remove {}", copy.display()))?;
     let before = cluster.cpu(cluster.active_id)?;
     cluster.nodes.start(BROKER)?;
-    wait_for("the broker's copy of the metadata", PATIENCE, || copy.exists().then_some(()))?;
+    wait_for("the broker's copy of the metadata", PATIENCE, || {
+        copy.exists().then_some(())
+    })?;
     cluster.settle()?;
     print(
         "a broker starts, and stores its copy of the metadata",
-        [cluster.cpu(cluster.active_id)? - before, cluster.cpu(BROKER)?],
+        [
+            cluster.cpu(cluster.active_id)? - before,
+            cluster.cpu(BROKER)?,
+        ],
     );
     print_memory(cluster, "after that start")
 }
@@ -125,7 +157,15 @@ fn start_of_broker(cluster: &mut Cluster) -> Result<()> {
 fn requests_for_everything(cluster: &mut Cluster, options: &Options) -> Result<Vec<Topic>> {
     let (mut broker, mut size_bytes, mut topics) = (cluster.broker()?, 0, Vec::new());
     row(cluster, "Metadata for all topics", |_| {
-        broker.exchange(12, &MetadataRequest { topics: None, ..Default::default() }).map(|it| size_bytes = it.len())
+        broker
+            .exchange(
+                12,
+                &MetadataRequest {
+                    topics: None,
+                    ..Default::default()
+                },
+            )
+            .map(|it| size_bytes = it.len())
     })?;
     println!("  the response has {} MB", size_bytes / 1_000_000);
     row(cluster, "all pages of DescribeTopicPartitions", |_| {
@@ -133,82 +173,153 @@ fn requests_for_everything(cluster: &mut Cluster, options: &Options) -> Result<V
     })?;
     let partitions: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
     // A partition with three replicas takes more than this.
-    ensure!(size_bytes > 40 * partitions, "Metadata has only {size_bytes} bytes for {partitions} partitions");
+    ensure!(
+        size_bytes > 40 * partitions,
+        "Metadata has only {size_bytes} bytes for {partitions} partitions"
+    );
     let mut command = Command::new(&options.dohle);
-    command.args(["status", "--bootstrap-server", &cluster.nodes[BROKER].address()]);
+    command.args([
+        "status",
+        "--bootstrap-server",
+        &cluster.nodes[BROKER].address(),
+    ]);
     let before = cpu_of_children()?;
     row(cluster, "dohle status", |_| {
         // It finds problems, because the real broker cannot describe the settings of a stand-in.
         let finished = Running::start("dohle status", command)?.finish(PATIENCE)?;
-        let has_report = finished.output.iter().any(|line| line.starts_with(&format!("{partitions} partitions")));
+        let has_report = finished
+            .output
+            .iter()
+            .any(|line| line.starts_with(&format!("{partitions} partitions")));
         ensure!(has_report, "it gives no report: {}", finished.text());
         Ok(())
     })?;
-    println!("  the command itself uses {} ms", (cpu_of_children()? - before).as_millis());
+    println!(
+        "  the command itself uses {} ms",
+        (cpu_of_children()? - before).as_millis()
+    );
     Ok(topics)
 }
 
-fn failure_of_broker(cluster: &mut Cluster, stand_ins: &mut StandIns, topics: &[Topic]) -> Result<()> {
+fn failure_of_broker(
+    cluster: &mut Cluster,
+    stand_ins: &mut StandIns,
+    topics: &[Topic],
+) -> Result<()> {
     // The controller decides the same for a broker that it finds dead.
-    let last = BrokerHeartbeatRequest { want_fence: true, ..stand_ins.silence(1)? };
-    row(cluster, "a broker is fenced, and all others learn the new leaders", |it| {
-        // Like a broker, it repeats a heartbeat that has timed out.
-        wait_for("the fencing", PATIENCE, || it.active.succeed(1, &last).ok().map(drop))
-    })?;
-    let led = topics.iter().flat_map(|topic| &topic.partitions).filter(|partition| partition.leader_id == 1);
+    let last = BrokerHeartbeatRequest {
+        want_fence: true,
+        ..stand_ins.silence(1)?
+    };
+    row(
+        cluster,
+        "a broker is fenced, and all others learn the new leaders",
+        |it| {
+            // Like a broker, it repeats a heartbeat that has timed out.
+            wait_for("the fencing", PATIENCE, || {
+                it.active.succeed(1, &last).ok().map(drop)
+            })
+        },
+    )?;
+    let led = topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .filter(|partition| partition.leader_id == 1);
     let led = led.count();
     println!("  it has led {led} partitions");
 
     // Ends its session, which would keep its next process from registering.
-    cluster.active.succeed(1, &BrokerHeartbeatRequest { want_shut_down: true, ..last })?;
-    row(cluster, "it registers again, and is unfenced", |it| stand_ins.start(&mut it.active, 1))?;
-    let expansions = requests::isr_expansions(topics, 1, stand_ins);
-    row(cluster, "it joins the ISRs, and leads again at the next check", |it| {
-        expansions.iter().try_for_each(|request| it.active.succeed(3, request).map(drop))?;
-        let mut returned = 0;
-        wait_for("the preferred leaders", PATIENCE, || {
-            let lines = it.nodes[it.active_id].take_log();
-            let count = |line: &String| line.split_once("preferred replicas partitions=")?.1.parse::<usize>().ok();
-            returned += lines.iter().filter_map(count).sum::<usize>();
-            (returned >= led).then_some(())
-        })
+    cluster.active.succeed(
+        1,
+        &BrokerHeartbeatRequest {
+            want_shut_down: true,
+            ..last
+        },
+    )?;
+    row(cluster, "it registers again, and is unfenced", |it| {
+        stand_ins.start(&mut it.active, 1)
     })?;
+    let expansions = requests::isr_expansions(topics, 1, stand_ins);
+    row(
+        cluster,
+        "it joins the ISRs, and leads again at the next check",
+        |it| {
+            expansions
+                .iter()
+                .try_for_each(|request| it.active.succeed(3, request).map(drop))?;
+            let mut returned = 0;
+            wait_for("the preferred leaders", PATIENCE, || {
+                let lines = it.nodes[it.active_id].take_log();
+                let count = |line: &String| {
+                    line.split_once("preferred replicas partitions=")?
+                        .1
+                        .parse::<usize>()
+                        .ok()
+                };
+                returned += lines.iter().filter_map(count).sum::<usize>();
+                (returned >= led).then_some(())
+            })
+        },
+    )?;
 
-    let leaving = BrokerHeartbeatRequest { want_shut_down: true, ..stand_ins.silence(2)? };
+    let leaving = BrokerHeartbeatRequest {
+        want_shut_down: true,
+        ..stand_ins.silence(2)?
+    };
     row(cluster, "a controlled shutdown", |it| {
         wait_for("the shutdown", PATIENCE, || {
             sleep(SHUTDOWN_PAUSE);
-            it.active.succeed(1, &leaving).ok()?.should_shut_down.then_some(())
+            it.active
+                .succeed(1, &leaving)
+                .ok()?
+                .should_shut_down
+                .then_some(())
         })
     })
 }
 
 fn automatic_balancing(cluster: &mut Cluster) -> Result<()> {
     let mut broker = cluster.broker()?;
-    row(cluster, "auto.balance.enable: five seconds with a new topic in each", |it| {
-        requests::set_balancing(&mut broker, true)?;
-        (0..5).try_for_each(|number| {
-            sleep(Duration::from_secs(1));
-            requests::create(&mut it.active, &[format!("watched-{number}")], 3)
-        })
-    })?;
+    row(
+        cluster,
+        "auto.balance.enable: five seconds with a new topic in each",
+        |it| {
+            requests::set_balancing(&mut broker, true)?;
+            (0..5).try_for_each(|number| {
+                sleep(Duration::from_secs(1));
+                requests::create(&mut it.active, &[format!("watched-{number}")], 3)
+            })
+        },
+    )?;
     requests::set_balancing(&mut broker, false)
 }
 
-fn failure_of_controller(cluster: &mut Cluster, stand_ins: &StandIns, followers: i32) -> Result<()> {
+fn failure_of_controller(
+    cluster: &mut Cluster,
+    stand_ins: &StandIns,
+    followers: i32,
+) -> Result<()> {
     cluster.settle()?;
     let (killed, offset) = (cluster.active_id, cluster.offset()?);
     let before = CONTROLLERS.map(|id| (id, cluster.cpu(id).unwrap_or_default()));
     let broker_before = cluster.cpu(BROKER)?;
     cluster.kill_active()?;
     let beat = heartbeat(1, stand_ins.epoch(1));
-    wait_for("the first decision", PATIENCE, || cluster.active.succeed(1, &beat).ok())?;
+    wait_for("the first decision", PATIENCE, || {
+        cluster.active.succeed(1, &beat).ok()
+    })?;
     cluster.follow(followers, offset)?;
     cluster.settle()?;
-    let (_, before) = before.into_iter().find(|(id, _)| *id == cluster.active_id).context("no controller")?;
+    let (_, before) = before
+        .into_iter()
+        .find(|(id, _)| *id == cluster.active_id)
+        .context("no controller")?;
     print(
         "another controller takes over",
-        [cluster.cpu(cluster.active_id)? - before, cluster.cpu(BROKER)? - broker_before],
+        [
+            cluster.cpu(cluster.active_id)? - before,
+            cluster.cpu(BROKER)? - broker_before,
+        ],
     );
 
     // Long enough to replay the whole log first.
@@ -217,19 +328,32 @@ fn failure_of_controller(cluster: &mut Cluster, stand_ins: &StandIns, followers:
     cluster.settle()?;
     let before = cluster.cpu(killed)?;
     ensure!(
-        !cluster.nodes[killed].log().iter().any(|line| line.contains("wrote a snapshot")),
+        !cluster.nodes[killed]
+            .log()
+            .iter()
+            .any(|line| line.contains("wrote a snapshot")),
         "the start was too slow"
     );
     cluster.nodes[killed].wait_for_log(&["wrote a snapshot"])?;
-    print("a controller writes a snapshot", [cluster.cpu(killed)? - before, Duration::ZERO]);
+    print(
+        "a controller writes a snapshot",
+        [cluster.cpu(killed)? - before, Duration::ZERO],
+    );
     cluster.nodes.restart(killed)?;
     cluster.settle()?;
-    print("a controller starts from it", [cluster.cpu(killed)?, Duration::ZERO]);
+    print(
+        "a controller starts from it",
+        [cluster.cpu(killed)?, Duration::ZERO],
+    );
     Ok(())
 }
 
 /// Measures `action` with all that follows from it, and prints the result.
-fn row(cluster: &mut Cluster, what: &str, action: impl FnOnce(&mut Cluster) -> Result<()>) -> Result<()> {
+fn row(
+    cluster: &mut Cluster,
+    what: &str,
+    action: impl FnOnce(&mut Cluster) -> Result<()>,
+) -> Result<()> {
     print(what, cluster.whole_cost(action).context(what.to_owned())?);
     if let count @ 1.. = cluster.followers.take_snapshots() {
         println!("  stand-ins have received {count} snapshots");
@@ -254,6 +378,14 @@ fn print_memory(cluster: &Cluster, when: &str) -> Result<()> {
 fn cpu_of_children() -> Result<Duration> {
     let stat = std::fs::read_to_string("/proc/self/stat")?;
     // The fields 16 and 17, in hundredths of a second. The second field is the name, in parentheses.
-    let fields = stat.rsplit(") ").next().unwrap_or_default().split(' ').skip(13).take(2);
-    Ok(Duration::from_millis(10 * fields.map(str::parse::<u64>).sum::<Result<u64, _>>()?))
+    let fields = stat
+        .rsplit(") ")
+        .next()
+        .unwrap_or_default()
+        .split(' ')
+        .skip(13)
+        .take(2);
+    Ok(Duration::from_millis(
+        10 * fields.map(str::parse::<u64>).sum::<Result<u64, _>>()?,
+    ))
 }

@@ -12,7 +12,9 @@ use anyhow::{Context, Result, bail, ensure};
 use dohle_nodes::CLUSTER_ID;
 use dohle_nodes::waiting::PATIENCE;
 use dohle_protocol::messages::broker_registration_request::{Feature, Listener};
-use dohle_protocol::messages::{BrokerHeartbeatRequest, BrokerRegistrationRequest, FollowMetadataRequest};
+use dohle_protocol::messages::{
+    BrokerHeartbeatRequest, BrokerRegistrationRequest, FollowMetadataRequest,
+};
 use dohle_protocol::records::metadata::{MetadataRecord, RegisterBrokerRecord};
 use dohle_protocol::{ErrorCode, Reader};
 
@@ -34,13 +36,19 @@ pub(crate) struct StandIns {
 impl StandIns {
     /// Finds the real broker in the log of a new cluster. Heartbeats go to whichever of `controllers` is active.
     pub(crate) fn new(active: &mut Connection, controllers: Vec<String>) -> Result<Self> {
-        Ok(Self { model: first_registration(active)?, controllers, live: BTreeMap::new(), incarnations: 0 })
+        Ok(Self {
+            model: first_registration(active)?,
+            controllers,
+            live: BTreeMap::new(),
+            incarnations: 0,
+        })
     }
 
     /// Registers a new process of a broker that has not shut down cleanly, and unfences it.
     pub(crate) fn start(&mut self, active: &mut Connection, id: i32) -> Result<()> {
         self.incarnations += 1;
-        let (mut incarnation_id, mut directory) = (self.model.incarnation_id, self.model.log_dirs[0]);
+        let (mut incarnation_id, mut directory) =
+            (self.model.incarnation_id, self.model.log_dirs[0]);
         incarnation_id.0[12..].copy_from_slice(&self.incarnations.to_be_bytes());
         directory.0[12..].copy_from_slice(&id.to_be_bytes());
         let listeners = self.model.end_points.iter().map(|it| Listener {
@@ -64,9 +72,13 @@ impl StandIns {
             ..Default::default()
         };
         let epoch = active.succeed(4, &request)?.broker_epoch;
-        ensure!(!active.succeed(1, &heartbeat(id, epoch))?.is_fenced, "broker {id} stays fenced");
+        ensure!(
+            !active.succeed(1, &heartbeat(id, epoch))?.is_fenced,
+            "broker {id} stays fenced"
+        );
         let ((stop, stopped), controllers) = (channel(), self.controllers.clone());
-        let thread = thread::spawn(move || send_heartbeats(&controllers, &heartbeat(id, epoch), &stopped));
+        let thread =
+            thread::spawn(move || send_heartbeats(&controllers, &heartbeat(id, epoch), &stopped));
         self.live.insert(id, (epoch, stop, thread));
         Ok(())
     }
@@ -78,7 +90,10 @@ impl StandIns {
 
     /// Ends the heartbeats of a broker, and returns the one that would have been next.
     pub(crate) fn silence(&mut self, id: i32) -> Result<BrokerHeartbeatRequest> {
-        let (epoch, stop, thread) = self.live.remove(&id).context("the broker is silent already")?;
+        let (epoch, stop, thread) = self
+            .live
+            .remove(&id)
+            .context("the broker is silent already")?;
         drop(stop);
         ensure!(thread.join().is_ok(), "the heartbeats have failed");
         Ok(heartbeat(id, epoch))
@@ -86,7 +101,11 @@ impl StandIns {
 }
 
 /// Each broker needs a connection of its own, because the controller takes the end of that as a sign of death.
-fn send_heartbeats(controllers: &[String], request: &BrokerHeartbeatRequest, stopped: &Receiver<()>) {
+fn send_heartbeats(
+    controllers: &[String],
+    request: &BrokerHeartbeatRequest,
+    stopped: &Receiver<()>,
+) {
     let goes_on_after = |pause| stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout);
     for address in controllers.iter().cycle() {
         if let Ok(mut connection) = Connection::open(address) {
@@ -100,12 +119,23 @@ fn send_heartbeats(controllers: &[String], request: &BrokerHeartbeatRequest, sto
 
 /// The heartbeat of a broker that has all metadata.
 pub(crate) fn heartbeat(broker_id: i32, broker_epoch: i64) -> BrokerHeartbeatRequest {
-    BrokerHeartbeatRequest { broker_id, broker_epoch, current_metadata_offset: i64::MAX, ..Default::default() }
+    BrokerHeartbeatRequest {
+        broker_id,
+        broker_epoch,
+        current_metadata_offset: i64::MAX,
+        ..Default::default()
+    }
 }
 
 fn follow(broker_id: i32, offset: i64) -> FollowMetadataRequest {
     let cluster_id = CLUSTER_ID.to_owned();
-    FollowMetadataRequest { cluster_id, broker_id, offset, max_wait_ms: 500, ..Default::default() }
+    FollowMetadataRequest {
+        cluster_id,
+        broker_id,
+        offset,
+        max_wait_ms: 500,
+        ..Default::default()
+    }
 }
 
 fn first_registration(active: &mut Connection) -> Result<RegisterBrokerRecord> {
@@ -114,7 +144,9 @@ fn first_registration(active: &mut Connection) -> Result<RegisterBrokerRecord> {
         let _version = reader.int8()?;
         while reader.remaining() > 0 {
             let frame = reader.bytes(true)?;
-            if let MetadataRecord::RegisterBroker(record) = MetadataRecord::decode_frame(&mut Reader::new(&frame))? {
+            if let MetadataRecord::RegisterBroker(record) =
+                MetadataRecord::decode_frame(&mut Reader::new(&frame))?
+            {
                 return Ok(record);
             }
         }
@@ -134,12 +166,14 @@ impl Followers {
     pub(crate) fn start(address: &str, count: i32, offset: i64) -> Result<Self> {
         let mut followers = Self::default();
         for id in 1..=count {
-            let (mut connection, reached) = (Connection::open(address)?, Arc::new(AtomicI64::new(offset)));
+            let (mut connection, reached) =
+                (Connection::open(address)?, Arc::new(AtomicI64::new(offset)));
             let (shared, snapshots) = (Arc::downgrade(&reached), Arc::clone(&followers.snapshots));
             followers.offsets.push(reached);
             thread::spawn(move || {
                 while let Some(reached) = shared.upgrade()
-                    && let Ok(response) = connection.call(0, &follow(id, reached.load(Ordering::Relaxed)))
+                    && let Ok(response) =
+                        connection.call(0, &follow(id, reached.load(Ordering::Relaxed)))
                 {
                     match ErrorCode::from_code(response.error_code) {
                         Some(ErrorCode::None) if response.committed_offset >= 0 => {}
@@ -159,11 +193,19 @@ impl Followers {
     /// Waits until all have the metadata up to `offset`.
     pub(crate) fn wait_for(&self, offset: i64) -> Result<()> {
         let mut last_progress = (usize::MAX, Instant::now());
-        while let behind @ 1.. = self.offsets.iter().filter(|it| it.load(Ordering::Relaxed) < offset).count() {
+        while let behind @ 1.. = self
+            .offsets
+            .iter()
+            .filter(|it| it.load(Ordering::Relaxed) < offset)
+            .count()
+        {
             if behind < last_progress.0 {
                 last_progress = (behind, Instant::now());
             }
-            ensure!(last_progress.1.elapsed() < PATIENCE, "{behind} stand-ins do not get the metadata up to {offset}");
+            ensure!(
+                last_progress.1.elapsed() < PATIENCE,
+                "{behind} stand-ins do not get the metadata up to {offset}"
+            );
             thread::sleep(Duration::from_millis(1));
         }
         Ok(())

@@ -72,10 +72,13 @@ struct Done {
 /// If the broker fails, a committed offset or a key is wrong, or a signal has been received.
 pub(crate) fn run(options: &EnduranceOptions) -> Result<ExitCode> {
     interrupt::catch()?;
-    std::fs::create_dir_all(&options.data).with_context(|| format!("create {}", options.data.display()))?;
+    std::fs::create_dir_all(&options.data)
+        .with_context(|| format!("create {}", options.data.display()))?;
     let note = options.data.join("endurance.json");
     let done = match std::fs::read(&note) {
-        Ok(text) => serde_json::from_slice(&text).with_context(|| format!("read {}", note.display()))?,
+        Ok(text) => {
+            serde_json::from_slice(&text).with_context(|| format!("read {}", note.display()))?
+        }
         Err(_) => Done::default(),
     };
     let dohle = Dohle::new(std::path::absolute(&options.dohle)?)?;
@@ -87,7 +90,14 @@ pub(crate) fn run(options: &EnduranceOptions) -> Result<ExitCode> {
     let left = commits.saturating_sub(done.commits) as f64 * COMMIT_SECONDS
         + batches.saturating_sub(done.batches) as f64 * BATCH_SECONDS;
     let progress = Progress::new(left);
-    let mut run = Run { running, data: dohle.data(&options.data), note, done, progress, noted: Instant::now() };
+    let mut run = Run {
+        running,
+        data: dohle.data(&options.data),
+        note,
+        done,
+        progress,
+        noted: Instant::now(),
+    };
     run.commit_until(commits)?;
     run.write_until(batches)?;
     let topic = run.data.join(format!("{TOPIC}-0"));
@@ -99,15 +109,25 @@ pub(crate) fn run(options: &EnduranceOptions) -> Result<ExitCode> {
     run.await_compaction(2 * OFFSETS_SEGMENT_BYTES, || offsets_bytes(&data))?;
     run.save()?;
 
-    let Run { running, done, progress, data, .. } = run;
+    let Run {
+        running,
+        done,
+        progress,
+        data,
+        ..
+    } = run;
     running.stop()?;
     let mut running = dohle.start(&options.data, address)?;
     let mut admin = running.await_ready()?;
     let loading = Instant::now();
-    let found = wait_for("the committed offsets", LIMIT, LOOK_EVERY, || committed(&mut admin))?;
+    let found = wait_for("the committed offsets", LIMIT, LOOK_EVERY, || {
+        committed(&mut admin)
+    })?;
     let loaded = loading.elapsed();
     ensure!(
-        found.iter().all(|offset| *offset == i64::try_from(commits).unwrap_or(0)),
+        found
+            .iter()
+            .all(|offset| *offset == i64::try_from(commits).unwrap_or(0)),
         "committed offsets are lost: {found:?} instead of {commits}"
     );
     progress.show("reading the compacted topic");
@@ -134,7 +154,11 @@ pub(crate) fn run(options: &EnduranceOptions) -> Result<ExitCode> {
     if !is_good {
         progress.note("this is more than expected");
     }
-    Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if is_good {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }
 
 struct Run {
@@ -158,14 +182,22 @@ impl Run {
         while self.done.commits < requests {
             interrupt::check()?;
             let offset = i64::try_from(self.done.commits + 1)?;
-            let response: OffsetCommitResponse =
-                admin.call(ApiKey::OffsetCommit, versions::OFFSET_COMMIT, &commit(offset))?;
+            let response: OffsetCommitResponse = admin.call(
+                ApiKey::OffsetCommit,
+                versions::OFFSET_COMMIT,
+                &commit(offset),
+            )?;
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-            let failed = partitions.map(|partition| partition.error_code).find(|error_code| *error_code != 0);
+            let failed = partitions
+                .map(|partition| partition.error_code)
+                .find(|error_code| *error_code != 0);
             ensure!(failed.is_none(), "a commit failed with error {failed:?}");
             self.done.commits += 1;
             self.progress.advance(COMMIT_SECONDS);
-            self.note(&format!("{} of {requests} commits of {PARTITIONS} offsets", self.done.commits))?;
+            self.note(&format!(
+                "{} of {requests} commits of {PARTITIONS} offsets",
+                self.done.commits
+            ))?;
         }
         Ok(())
     }
@@ -176,7 +208,11 @@ impl Run {
         if admin.end_offsets(TOPIC, 1).is_err() {
             let segment_bytes = SEGMENT_BYTES.to_string();
             let segment = ("segment.bytes", segment_bytes.as_str());
-            let configs = [("cleanup.policy", "compact"), segment, ("min.cleanable.dirty.ratio", "0.1")];
+            let configs = [
+                ("cleanup.policy", "compact"),
+                segment,
+                ("min.cleanable.dirty.ratio", "0.1"),
+            ];
             admin.create_topic(TOPIC, 1, &configs)?;
         }
         while self.done.batches < batches {
@@ -186,7 +222,10 @@ impl Run {
             admin.produce(&requests::produce(TOPIC, [0], &batch.bytes, 1))?;
             self.done.batches += 1;
             self.progress.advance(BATCH_SECONDS);
-            self.note(&format!("{} of {batches} batches of {} keys", self.done.batches, SHAPE.records))?;
+            self.note(&format!(
+                "{} of {batches} batches of {} keys",
+                self.done.batches, SHAPE.records
+            ))?;
         }
         Ok(())
     }
@@ -201,8 +240,12 @@ impl Run {
 
     fn note(&mut self, step: &str) -> Result<()> {
         if self.noted.elapsed() >= NOTED_EVERY {
-            self.done.offsets_bytes_max = self.done.offsets_bytes_max.max(offsets_bytes(&self.data)?);
-            self.done.resident_bytes_max = self.done.resident_bytes_max.max(self.running.resident_bytes()?);
+            self.done.offsets_bytes_max =
+                self.done.offsets_bytes_max.max(offsets_bytes(&self.data)?);
+            self.done.resident_bytes_max = self
+                .done
+                .resident_bytes_max
+                .max(self.running.resident_bytes()?);
             self.save()?;
             self.progress.show(step);
             self.noted = Instant::now();
@@ -225,7 +268,11 @@ fn commit(offset: i64) -> OffsetCommitRequest {
         committed_metadata: Some(String::new()),
     };
     let partitions = (0..PARTITIONS).map(partition).collect();
-    let topic = OffsetCommitRequestTopic { name: CONSUMED.to_owned(), partitions, ..Default::default() };
+    let topic = OffsetCommitRequestTopic {
+        name: CONSUMED.to_owned(),
+        partitions,
+        ..Default::default()
+    };
     OffsetCommitRequest {
         group_id: GROUP.to_owned(),
         generation_id_or_member_epoch: -1,
@@ -241,12 +288,24 @@ fn committed(admin: &mut Admin) -> Result<Option<Vec<i64>>> {
         partition_indexes: (0..PARTITIONS).collect(),
         ..Default::default()
     };
-    let group = OffsetFetchRequestGroup { group_id: GROUP.to_owned(), topics: Some(vec![topic]), ..Default::default() };
-    let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
-    let response: OffsetFetchResponse = admin.call(ApiKey::OffsetFetch, versions::OFFSET_FETCH, &request)?;
+    let group = OffsetFetchRequestGroup {
+        group_id: GROUP.to_owned(),
+        topics: Some(vec![topic]),
+        ..Default::default()
+    };
+    let request = OffsetFetchRequest {
+        groups: vec![group],
+        ..Default::default()
+    };
+    let response: OffsetFetchResponse =
+        admin.call(ApiKey::OffsetFetch, versions::OFFSET_FETCH, &request)?;
     let group = response.groups.first().context("no result for the group")?;
     let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
-    Ok((group.error_code == 0).then(|| partitions.map(|partition| partition.committed_offset).collect()))
+    Ok((group.error_code == 0).then(|| {
+        partitions
+            .map(|partition| partition.committed_offset)
+            .collect()
+    }))
 }
 
 /// Reads the topic, and checks that it has every key, and that the latest record of each is the last one written.
@@ -258,16 +317,27 @@ fn check_keys(admin: &mut Admin, batches: u64) -> Result<()> {
     while offset < end {
         interrupt::check()?;
         let response: FetchResponse = admin.call(ApiKey::Fetch, versions::FETCH, &fetch(offset))?;
-        let partition = response.responses.first().and_then(|topic| topic.partitions.first());
+        let partition = response
+            .responses
+            .first()
+            .and_then(|topic| topic.partitions.first());
         let partition = partition.context("no result for the partition")?;
-        ensure!(partition.error_code == 0, "fetch at offset {offset}: error {}", partition.error_code);
+        ensure!(
+            partition.error_code == 0,
+            "fetch at offset {offset}: error {}",
+            partition.error_code
+        );
         let mut bytes = partition.records.clone().unwrap_or_default();
         let before = offset;
         while let Ok(header) = BatchHeader::decode(&bytes)
             && header.size_bytes() <= bytes.len()
         {
             for record in records(&bytes.split_to(header.size_bytes()))? {
-                let key = record.key.as_deref().and_then(|key| key.try_into().ok()).map(u64::from_be_bytes);
+                let key = record
+                    .key
+                    .as_deref()
+                    .and_then(|key| key.try_into().ok())
+                    .map(u64::from_be_bytes);
                 let key = usize::try_from(key.context("a record has no key")?)?;
                 *latest.get_mut(key).context("an unknown key")? = record.offset;
             }
@@ -276,24 +346,47 @@ fn check_keys(admin: &mut Admin, batches: u64) -> Result<()> {
         ensure!(offset > before, "nothing was received at offset {offset}");
     }
     let first_of_last = batches / VERSIONS * (VERSIONS - 1) * per_batch;
-    let wrong = (first_of_last..).zip(&latest).find(|(expected, found)| i64::try_from(*expected) != Ok(**found));
-    ensure!(wrong.is_none(), "the latest record of a key is not the last one written: {wrong:?}");
+    let wrong = (first_of_last..)
+        .zip(&latest)
+        .find(|(expected, found)| i64::try_from(*expected) != Ok(**found));
+    ensure!(
+        wrong.is_none(),
+        "the latest record of a key is not the last one written: {wrong:?}"
+    );
     Ok(())
 }
 
 fn fetch(offset: i64) -> FetchRequest {
     const BYTES_MAX: i32 = 8 << 20;
-    let partition =
-        FetchPartition { partition: 0, fetch_offset: offset, partition_max_bytes: BYTES_MAX, ..Default::default() };
-    let topic = FetchTopic { topic: TOPIC.to_owned(), partitions: vec![partition], ..Default::default() };
-    FetchRequest { max_wait_ms: 500, min_bytes: 1, max_bytes: BYTES_MAX, topics: vec![topic], ..Default::default() }
+    let partition = FetchPartition {
+        partition: 0,
+        fetch_offset: offset,
+        partition_max_bytes: BYTES_MAX,
+        ..Default::default()
+    };
+    let topic = FetchTopic {
+        topic: TOPIC.to_owned(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    FetchRequest {
+        max_wait_ms: 500,
+        min_bytes: 1,
+        max_bytes: BYTES_MAX,
+        topics: vec![topic],
+        ..Default::default()
+    }
 }
 
 fn offsets_bytes(data: &Path) -> Result<u64> {
     let mut bytes = 0;
     for entry in std::fs::read_dir(data)? {
         let entry = entry?;
-        if entry.file_name().to_string_lossy().starts_with("__consumer_offsets-") {
+        if entry
+            .file_name()
+            .to_string_lossy()
+            .starts_with("__consumer_offsets-")
+        {
             bytes += bytes_in(&entry.path())?;
         }
     }

@@ -6,7 +6,11 @@ use crate::statistics::ratios;
 
 /// Returns a message for each case that exceeds its limit or was not measured.
 pub(crate) fn crossed(results: &Results) -> Vec<String> {
-    results.cases.iter().filter_map(|case| crossed_by(results, case)).collect()
+    results
+        .cases
+        .iter()
+        .filter_map(|case| crossed_by(results, case))
+        .collect()
 }
 
 /// Returns why a case should be measured again. A case in which a server has failed is not, because that would erase
@@ -41,11 +45,28 @@ mod tests {
     #[test]
     fn ratios_above_their_limit_are_reported() {
         let mut results = results(&[(1.0, 1.8, 9.0), (1.0, 2.6, 9.0), (1.0, 2.5, 9.0)]);
-        assert_eq!(crossed(&results), Vec::<String>::new(), "the case has no limit");
-        results.cases[0].spec.guard = Some(Guard { metric: "cpu".into(), ratio_max: 2.5 });
-        assert_eq!(crossed(&results), Vec::<String>::new(), "a single bad round is noise");
-        results.cases[0].spec.guard = Some(Guard { metric: "cpu".into(), ratio_max: 2.4 });
-        assert_eq!(crossed(&results), ["case: CPU is 2.50 times that of the floor, the limit is 2.4"]);
+        assert_eq!(
+            crossed(&results),
+            Vec::<String>::new(),
+            "the case has no limit"
+        );
+        results.cases[0].spec.guard = Some(Guard {
+            metric: "cpu".into(),
+            ratio_max: 2.5,
+        });
+        assert_eq!(
+            crossed(&results),
+            Vec::<String>::new(),
+            "a single bad round is noise"
+        );
+        results.cases[0].spec.guard = Some(Guard {
+            metric: "cpu".into(),
+            ratio_max: 2.4,
+        });
+        assert_eq!(
+            crossed(&results),
+            ["case: CPU is 2.50 times that of the floor, the limit is 2.4"]
+        );
         results.cases[0].rounds.clear();
         assert_eq!(crossed(&results), ["case: CPU was not measured"]);
     }
@@ -53,11 +74,19 @@ mod tests {
     #[test]
     fn a_case_above_its_limit_is_repeated_unless_a_server_has_failed() {
         let mut results = results(&[(1.0, 2.6, 9.0)]);
-        results.cases[0].spec.guard = Some(Guard { metric: "cpu".into(), ratio_max: 3.0 });
+        results.cases[0].spec.guard = Some(Guard {
+            metric: "cpu".into(),
+            ratio_max: 3.0,
+        });
         assert_eq!(reason_to_repeat(&results, &results.cases[0]), None);
-        results.cases[0].spec.guard = Some(Guard { metric: "cpu".into(), ratio_max: 2.0 });
+        results.cases[0].spec.guard = Some(Guard {
+            metric: "cpu".into(),
+            ratio_max: 2.0,
+        });
         assert!(reason_to_repeat(&results, &results.cases[0]).is_some());
-        results.cases[0].failures.insert("dohle".into(), "the server has exited".into());
+        results.cases[0]
+            .failures
+            .insert("dohle".into(), "the server has exited".into());
         assert_eq!(reason_to_repeat(&results, &results.cases[0]), None);
         assert_eq!(crossed(&results).len(), 1);
     }

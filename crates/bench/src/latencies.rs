@@ -6,8 +6,10 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
 /// The percentiles shown in the charts.
-const CURVE: [f64; 16] =
-    [0.0, 10.0, 25.0, 50.0, 75.0, 90.0, 95.0, 98.0, 99.0, 99.5, 99.8, 99.9, 99.95, 99.98, 99.99, 100.0];
+const CURVE: [f64; 16] = [
+    0.0, 10.0, 25.0, 50.0, 75.0, 90.0, 95.0, 98.0, 99.0, 99.5, 99.8, 99.9, 99.95, 99.98, 99.99,
+    100.0,
+];
 /// Longer than any latency measured here.
 const LONGEST_NANOSECONDS: u64 = 120_000_000_000;
 
@@ -17,14 +19,17 @@ pub(crate) struct Latencies(Histogram<u64>);
 
 impl Default for Latencies {
     fn default() -> Self {
-        Self(Histogram::new_with_bounds(1, LONGEST_NANOSECONDS, 3).expect("the bounds are in order"))
+        Self(
+            Histogram::new_with_bounds(1, LONGEST_NANOSECONDS, 3).expect("the bounds are in order"),
+        )
     }
 }
 
 impl Latencies {
     /// Records a latency.
     pub(crate) fn record(&mut self, latency: Duration) {
-        self.0.saturating_record(u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX));
+        self.0
+            .saturating_record(u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX));
     }
 
     /// Adds all latencies of another measurement.
@@ -44,7 +49,13 @@ impl Latencies {
 
     /// Returns the points of the percentile curve.
     pub(crate) fn curve(&self) -> Vec<CurvePoint> {
-        CURVE.into_iter().map(|percentile| CurvePoint { percentile, micros: self.micros_at(percentile) }).collect()
+        CURVE
+            .into_iter()
+            .map(|percentile| CurvePoint {
+                percentile,
+                micros: self.micros_at(percentile),
+            })
+            .collect()
     }
 }
 
@@ -71,8 +82,15 @@ mod tests {
         assert!((latencies.micros_at(50.0) - 500.0).abs() < 1.0);
         assert!((latencies.micros_at(99.0) - 990.0).abs() < 1.0);
         let curve = latencies.curve();
-        assert!(curve.windows(2).all(|pair| pair[0].micros <= pair[1].micros));
+        assert!(
+            curve
+                .windows(2)
+                .all(|pair| pair[0].micros <= pair[1].micros)
+        );
         latencies.record(Duration::from_secs(3600));
-        assert!(latencies.micros_at(100.0) >= 1e8, "latencies above the maximum are recorded as the maximum");
+        assert!(
+            latencies.micros_at(100.0) >= 1e8,
+            "latencies above the maximum are recorded as the maximum"
+        );
     }
 }

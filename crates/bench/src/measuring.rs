@@ -12,7 +12,9 @@ use crate::rounds::{TimeLeft, need, required};
 use crate::rows::Case;
 use crate::rows::spec::{Sample, Spec};
 use crate::session::{Conditions, Slot, mixed_load_seconds};
-use crate::steadiness::{WarmUp, count_first_round_as_warming, is_compiling, passes_min, still_warming};
+use crate::steadiness::{
+    WarmUp, count_first_round_as_warming, is_compiling, passes_min, still_warming,
+};
 
 const FAILURES_MAX: usize = 2;
 /// Approximate time to start Kafka on a new folder.
@@ -52,8 +54,19 @@ impl Entrant {
 
 impl<'a> Measuring<'a> {
     /// Begins a run.
-    pub(crate) fn new(slots: Vec<Slot>, conditions: Conditions<'a>, rounds: Option<usize>, time_max: Duration) -> Self {
-        Self { slots, conditions, progress: Progress::new(0.0), rounds, time_max }
+    pub(crate) fn new(
+        slots: Vec<Slot>,
+        conditions: Conditions<'a>,
+        rounds: Option<usize>,
+        time_max: Duration,
+    ) -> Self {
+        Self {
+            slots,
+            conditions,
+            progress: Progress::new(0.0),
+            rounds,
+            time_max,
+        }
     }
 
     /// The progress of the run.
@@ -71,10 +84,16 @@ impl<'a> Measuring<'a> {
         mut done: impl FnMut(CaseResult, Duration) -> Result<()>,
     ) -> Result<()> {
         let specs: Vec<Spec> = cases.iter().map(|case| case.spec()).collect();
-        let preparations: Vec<f64> =
-            specs.iter().enumerate().map(|(index, spec)| self.preparation_seconds(spec, &specs[..index])).collect();
-        let rounds = specs.iter().map(|spec| self.round_seconds(spec) * self.planned_rounds(spec) as f64);
-        self.progress.add(preparations.iter().copied().chain(rounds).sum());
+        let preparations: Vec<f64> = specs
+            .iter()
+            .enumerate()
+            .map(|(index, spec)| self.preparation_seconds(spec, &specs[..index]))
+            .collect();
+        let rounds = specs
+            .iter()
+            .map(|spec| self.round_seconds(spec) * self.planned_rounds(spec) as f64);
+        self.progress
+            .add(preparations.iter().copied().chain(rounds).sum());
         for (case, preparation) in cases.iter().zip(preparations) {
             let result = self.measure_case(case.as_ref(), preparation)?;
             done(result, self.progress.elapsed())?;
@@ -93,15 +112,33 @@ impl<'a> Measuring<'a> {
     }
 
     fn round_seconds(&self, spec: &Spec) -> f64 {
-        spec.seconds * self.conditions.scale * self.slots.iter().filter(|slot| slot.takes_part(spec)).count() as f64
+        spec.seconds
+            * self.conditions.scale
+            * self
+                .slots
+                .iter()
+                .filter(|slot| slot.takes_part(spec))
+                .count() as f64
     }
 
     /// Estimates the time to start, prepare and warm the servers for a case that follows the `earlier` ones.
     fn preparation_seconds(&self, spec: &Spec, earlier: &[Spec]) -> f64 {
-        let is_new = spec.fresh || !earlier.iter().any(|other| (other.cluster, other.tls) == (spec.cluster, spec.tls));
-        let start = if is_new { START_SECONDS + mixed_load_seconds(spec) } else { 0.0 };
-        let warmed = self.slots.iter().filter(|slot| slot.launcher.wants_warming()).count();
-        (spec.preparing_seconds + (start + spec.warming_seconds) * warmed as f64) * self.conditions.scale
+        let is_new = spec.fresh
+            || !earlier
+                .iter()
+                .any(|other| (other.cluster, other.tls) == (spec.cluster, spec.tls));
+        let start = if is_new {
+            START_SECONDS + mixed_load_seconds(spec)
+        } else {
+            0.0
+        };
+        let warmed = self
+            .slots
+            .iter()
+            .filter(|slot| slot.launcher.wants_warming())
+            .count();
+        (spec.preparing_seconds + (start + spec.warming_seconds) * warmed as f64)
+            * self.conditions.scale
     }
 
     fn measure_case(&mut self, case: &dyn Case, preparation_seconds: f64) -> Result<CaseResult> {
@@ -118,7 +155,12 @@ impl<'a> Measuring<'a> {
             }
             if slot.takes_part(&result.spec) {
                 let name = slot.launcher.name().to_owned();
-                entrants.push(Entrant { slot: index, name, prepared: None, failures: 0 });
+                entrants.push(Entrant {
+                    slot: index,
+                    name,
+                    prepared: None,
+                    failures: 0,
+                });
             }
         }
         if !result.spec.alone {
@@ -126,7 +168,11 @@ impl<'a> Measuring<'a> {
         }
         let preparation_seconds = preparation_seconds / entrants.len() as f64;
         for entrant in entrants {
-            for error in self.slots.iter_mut().filter_map(|slot| slot.discard().err()) {
+            for error in self
+                .slots
+                .iter_mut()
+                .filter_map(|slot| slot.discard().err())
+            {
                 self.progress.note(&format!("{error:#}"));
             }
             result.add_servers(self.measure_in_turns(case, vec![entrant], preparation_seconds)?);
@@ -147,7 +193,8 @@ impl<'a> Measuring<'a> {
         let mut repeated = 0;
         loop {
             if !self.goes_on(&result, &entrants) {
-                let may_repeat = repeated < REPEATED_ROUNDS_MAX && self.may_warm_longer(&result.spec, round_seconds);
+                let may_repeat = repeated < REPEATED_ROUNDS_MAX
+                    && self.may_warm_longer(&result.spec, round_seconds);
                 if !may_repeat || still_warming(&result).is_empty() {
                     break;
                 }
@@ -171,12 +218,19 @@ impl<'a> Measuring<'a> {
             self.progress.advance(round_seconds);
         }
         for server in still_warming(&result) {
-            result.warm_ups.entry(server).and_modify(|warm_up| warm_up.steady = false);
+            result
+                .warm_ups
+                .entry(server)
+                .and_modify(|warm_up| warm_up.steady = false);
         }
         for entrant in &mut entrants {
-            let Some(prepared) = &entrant.prepared else { continue };
+            let Some(prepared) = &entrant.prepared else {
+                continue;
+            };
             result.add_once(&entrant.name, prepared);
-            let outcome = self.slots[entrant.slot].context(self.conditions).and_then(|context| case.clean(&context));
+            let outcome = self.slots[entrant.slot]
+                .context(self.conditions)
+                .and_then(|context| case.clean(&context));
             self.note_failure(outcome, entrant, &mut result)?;
         }
         Ok(result)
@@ -187,14 +241,20 @@ impl<'a> Measuring<'a> {
         if let Some(rounds) = self.rounds {
             return result.rounds.len() < rounds;
         }
-        let servers: Vec<&str> =
-            entrants.iter().filter(|entrant| entrant.is_in()).map(|entrant| &*entrant.name).collect();
+        let servers: Vec<&str> = entrants
+            .iter()
+            .filter(|entrant| entrant.is_in())
+            .map(|entrant| &*entrant.name)
+            .collect();
         need(result, &servers).is_granted(self.round_seconds(&result.spec), self.time_left())
     }
 
     fn time_left(&self) -> TimeLeft {
         let until_limit = self.time_max.as_secs_f64() - self.progress.elapsed().as_secs_f64();
-        TimeLeft { until_limit, planned: self.progress.left().as_secs_f64() }
+        TimeLeft {
+            until_limit,
+            planned: self.progress.left().as_secs_f64(),
+        }
     }
 
     /// Whether the time limit allows these seconds of warming beyond the planned ones. It does not apply to the
@@ -203,7 +263,12 @@ impl<'a> Measuring<'a> {
         spec.headline || self.rounds.is_some() || self.time_left().allows(seconds)
     }
 
-    fn prepare_all(&mut self, case: &dyn Case, entrants: &mut [Entrant], result: &mut CaseResult) -> Result<()> {
+    fn prepare_all(
+        &mut self,
+        case: &dyn Case,
+        entrants: &mut [Entrant],
+        result: &mut CaseResult,
+    ) -> Result<()> {
         for entrant in entrants {
             while entrant.prepared.is_none() && entrant.is_in() {
                 let outcome = self.prepare(case, entrant, result);
@@ -213,9 +278,17 @@ impl<'a> Measuring<'a> {
         Ok(())
     }
 
-    fn prepare(&mut self, case: &dyn Case, entrant: &mut Entrant, result: &mut CaseResult) -> Result<()> {
+    fn prepare(
+        &mut self,
+        case: &dyn Case,
+        entrant: &mut Entrant,
+        result: &mut CaseResult,
+    ) -> Result<()> {
         let (spec, slot) = (&result.spec, &mut self.slots[entrant.slot]);
-        self.progress.show(&format!("row {} {}, preparing {}", spec.row, spec.name, entrant.name));
+        self.progress.show(&format!(
+            "row {} {}, preparing {}",
+            spec.row, spec.name, entrant.name
+        ));
         slot.ensure_running(spec)?;
         let is_warmed = slot.launcher.wants_warming() && spec.warming_seconds > 0.0;
         if is_warmed {
@@ -223,7 +296,9 @@ impl<'a> Measuring<'a> {
         }
         let prepared = case.prepare(&slot.context(self.conditions)?)?;
         if is_warmed {
-            result.warm_ups.insert(entrant.name.clone(), self.warm(case, spec, entrant)?);
+            result
+                .warm_ups
+                .insert(entrant.name.clone(), self.warm(case, spec, entrant)?);
         }
         entrant.prepared = Some(prepared);
         Ok(())
@@ -234,13 +309,18 @@ impl<'a> Measuring<'a> {
         let (mut warm_up, mut compiles, began) = (WarmUp::default(), false, Instant::now());
         for pass in 0.. {
             let usual = spec.warming_seconds * self.conditions.scale;
-            let patience = (WARMING_PATIENCE * usual).max(PATIENCE_SECONDS_MIN * self.conditions.scale);
+            let patience =
+                (WARMING_PATIENCE * usual).max(PATIENCE_SECONDS_MIN * self.conditions.scale);
             let is_late = warm_up.seconds >= patience
-                || warm_up.seconds >= usual && !self.may_warm_longer(spec, spec.seconds * self.conditions.scale);
+                || warm_up.seconds >= usual
+                    && !self.may_warm_longer(spec, spec.seconds * self.conditions.scale);
             if warm_up.steady && !compiles || is_late && pass >= passes_min(spec) {
                 break;
             }
-            self.progress.show(&format!("row {} {}, warming {}", spec.row, spec.name, entrant.name));
+            self.progress.show(&format!(
+                "row {} {}, warming {}",
+                spec.row, spec.name, entrant.name
+            ));
             Slot::await_idle(self.conditions)?;
             let sample = case.measure(&self.slots[entrant.slot].context(self.conditions)?)?;
             warm_up.record(spec, &sample);
@@ -253,8 +333,13 @@ impl<'a> Measuring<'a> {
     /// Measures a server in the latest round, if it is prepared.
     fn take_turn(&self, case: &dyn Case, entrant: &Entrant, result: &mut CaseResult) -> Result<()> {
         let (spec, number) = (&result.spec, result.rounds.len());
-        let (Some(_), Some(round)) = (&entrant.prepared, result.rounds.last_mut()) else { return Ok(()) };
-        self.progress.show(&format!("row {} {}, round {number}: {}", spec.row, spec.name, entrant.name));
+        let (Some(_), Some(round)) = (&entrant.prepared, result.rounds.last_mut()) else {
+            return Ok(());
+        };
+        self.progress.show(&format!(
+            "row {} {}, round {number}: {}",
+            spec.row, spec.name, entrant.name
+        ));
         let idle = Slot::await_idle(self.conditions)?;
         let sample = case.measure(&self.slots[entrant.slot].context(self.conditions)?)?;
         round.idle_before.insert(entrant.name.clone(), idle);
@@ -263,14 +348,26 @@ impl<'a> Measuring<'a> {
     }
 
     /// If a step has failed, records that and discards the server, whose state is unknown.
-    fn note_failure(&mut self, outcome: Result<()>, entrant: &mut Entrant, result: &mut CaseResult) -> Result<()> {
+    fn note_failure(
+        &mut self,
+        outcome: Result<()>,
+        entrant: &mut Entrant,
+        result: &mut CaseResult,
+    ) -> Result<()> {
         let Err(error) = outcome else { return Ok(()) };
         interrupt::check()?;
         let slot = &mut self.slots[entrant.slot];
-        self.progress.note(&format!("{} failed in {}: {error:#}", entrant.name, result.spec.name));
+        self.progress.note(&format!(
+            "{} failed in {}: {error:#}",
+            entrant.name, result.spec.name
+        ));
         self.progress.note(&slot.last_words());
         // The first line is the reason. The server's own output is not part of the results.
-        let reason = format!("{error:#}").lines().next().unwrap_or_default().to_owned();
+        let reason = format!("{error:#}")
+            .lines()
+            .next()
+            .unwrap_or_default()
+            .to_owned();
         result.failures.insert(entrant.name.clone(), reason);
         entrant.failures += 1;
         entrant.prepared = None;

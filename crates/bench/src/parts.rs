@@ -58,7 +58,9 @@ impl Part {
 
     /// All rows with their parts, in the order in which they run.
     pub(crate) fn all_rows() -> impl Iterator<Item = (Self, u32)> {
-        Self::value_variants().iter().flat_map(|part| part.rows().iter().map(|row| (*part, *row)))
+        Self::value_variants()
+            .iter()
+            .flat_map(|part| part.rows().iter().map(|row| (*part, *row)))
     }
 }
 
@@ -71,7 +73,11 @@ mod tests {
     fn every_row_is_in_exactly_one_part() {
         for case in all() {
             let row = case.spec().row;
-            assert_eq!(Part::all_rows().filter(|(_, other)| *other == row).count(), 1, "row {row}");
+            assert_eq!(
+                Part::all_rows().filter(|(_, other)| *other == row).count(),
+                1,
+                "row {row}"
+            );
         }
     }
 }

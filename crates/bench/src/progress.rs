@@ -16,12 +16,21 @@ pub(crate) struct Progress {
 impl Progress {
     /// Starts a run with an estimated duration in seconds.
     pub(crate) fn new(estimated: f64) -> Self {
-        Self { began: Instant::now(), estimated, done: 0.0, in_place: std::io::stderr().is_terminal() }
+        Self {
+            began: Instant::now(),
+            estimated,
+            done: 0.0,
+            in_place: std::io::stderr().is_terminal(),
+        }
     }
 
     /// Shows the next step.
     pub(crate) fn show(&self, step: &str) {
-        let line = format!("[{:3.0} %, {} left] {step}", self.share() * 100.0, shown(self.left()));
+        let line = format!(
+            "[{:3.0} %, {} left] {step}",
+            self.share() * 100.0,
+            shown(self.left())
+        );
         // Progress messages are optional, so errors are ignored.
         let _ = if self.in_place {
             write!(std::io::stderr(), "\r\x1b[K{line}")
@@ -64,7 +73,11 @@ impl Progress {
     }
 
     fn share(&self) -> f64 {
-        if self.estimated > 0.0 { (self.done / self.estimated).min(1.0) } else { 0.0 }
+        if self.estimated > 0.0 {
+            (self.done / self.estimated).min(1.0)
+        } else {
+            0.0
+        }
     }
 }
 
@@ -91,8 +104,15 @@ mod tests {
     fn estimate_adapts_to_the_duration_of_completed_steps() {
         let seconds = Duration::from_secs;
         assert_eq!(left(seconds(0), 0.0, 600.0), seconds(600));
-        assert_eq!(left(seconds(330), 150.0, 600.0), seconds(900), "the steps take twice as long as estimated");
+        assert_eq!(
+            left(seconds(330), 150.0, 600.0),
+            seconds(900),
+            "the steps take twice as long as estimated"
+        );
         assert_eq!(left(seconds(100), 600.0, 600.0), seconds(0));
-        assert_eq!((shown(seconds(99)), shown(seconds(121))), ("99 s".to_owned(), "3 min".to_owned()));
+        assert_eq!(
+            (shown(seconds(99)), shown(seconds(121))),
+            ("99 s".to_owned(), "3 min".to_owned())
+        );
     }
 }

@@ -58,7 +58,11 @@ pub(crate) enum Build {
 impl Build {
     /// Cargo puts a binary into a folder with the name of its profile.
     pub(crate) fn of(binary: &Path) -> Self {
-        match binary.parent().and_then(Path::file_name).and_then(|name| name.to_str()) {
+        match binary
+            .parent()
+            .and_then(Path::file_name)
+            .and_then(|name| name.to_str())
+        {
             Some("dist") => Self::Dist,
             Some("quick") => Self::Quick,
             _ => Self::Unknown,
@@ -125,14 +129,19 @@ impl CaseResult {
 
     /// Adds figures that were measured once for all rounds. Only one round gets them, so that they show no spread.
     pub(crate) fn add_once(&mut self, server: &str, figures: &Sample) {
-        if let Some(sample) = self.rounds.iter_mut().find_map(|round| round.samples.get_mut(server)) {
+        if let Some(sample) = self
+            .rounds
+            .iter_mut()
+            .find_map(|round| round.samples.get_mut(server))
+        {
             sample.merge(figures);
         }
     }
 
     /// Adds the results of other servers in the same case.
     pub(crate) fn add_servers(&mut self, other: Self) {
-        self.rounds.resize_with(self.rounds.len().max(other.rounds.len()), Round::default);
+        self.rounds
+            .resize_with(self.rounds.len().max(other.rounds.len()), Round::default);
         for (round, other) in self.rounds.iter_mut().zip(other.rounds) {
             round.samples.extend(other.samples);
             round.idle_before.extend(other.idle_before);
@@ -154,12 +163,21 @@ impl CaseResult {
 
     /// The number of rounds that a server has completed.
     pub(crate) fn rounds_of(&self, server: &str) -> usize {
-        self.rounds.iter().filter(|round| round.samples.contains_key(server)).count()
+        self.rounds
+            .iter()
+            .filter(|round| round.samples.contains_key(server))
+            .count()
     }
 
     /// The value of a server in each round.
-    pub(crate) fn values(&self, metric: &Metric, server: &str) -> impl Iterator<Item = Option<&f64>> {
-        self.rounds.iter().map(move |round| round.samples.get(server)?.metrics.get(&*metric.name))
+    pub(crate) fn values(
+        &self,
+        metric: &Metric,
+        server: &str,
+    ) -> impl Iterator<Item = Option<&f64>> {
+        self.rounds
+            .iter()
+            .map(move |round| round.samples.get(server)?.metrics.get(&*metric.name))
     }
 
     /// Summarizes the values of a server.
@@ -189,13 +207,21 @@ pub(crate) struct LeftOut {
 impl Results {
     /// Returns the name of the first server with the given role.
     pub(crate) fn server(&self, role: Role) -> Option<&str> {
-        self.servers.iter().find(|server| server.role == role).map(|server| server.name.as_str())
+        self.servers
+            .iter()
+            .find(|server| server.role == role)
+            .map(|server| server.name.as_str())
     }
 
     /// The name and version of the Kafka that was measured, with which its description begins.
     pub(crate) fn kafka_release(&self) -> &str {
-        let kafka = self.servers.iter().find(|server| server.role == Role::Kafka);
-        kafka.and_then(|kafka| kafka.description.split_once(',')).map_or("Apache Kafka", |(release, _)| release)
+        let kafka = self
+            .servers
+            .iter()
+            .find(|server| server.role == Role::Kafka);
+        kafka
+            .and_then(|kafka| kafka.description.split_once(','))
+            .map_or("Apache Kafka", |(release, _)| release)
     }
 
     /// Finds a case by its name.
@@ -210,12 +236,20 @@ impl Results {
 
     /// Names the machine and the binary with which a case was measured.
     pub(crate) fn setup(&self, case: &CaseResult) -> String {
-        format!("{}, {}", self.machine_of(case).short_name(), case.build.unwrap_or(self.build).description())
+        format!(
+            "{}, {}",
+            self.machine_of(case).short_name(),
+            case.build.unwrap_or(self.build).description()
+        )
     }
 
     /// When the run began, and at which commit.
     pub(crate) fn when(&self) -> String {
-        format!("{} UTC, commit {}", self.machine.began, self.machine.commit.as_deref().unwrap_or("unknown"))
+        format!(
+            "{} UTC, commit {}",
+            self.machine.began,
+            self.machine.commit.as_deref().unwrap_or("unknown")
+        )
     }
 
     /// Adds the cases of a later run, or replaces them.
@@ -224,12 +258,26 @@ impl Results {
     /// If the run was on another machine, or with another network, page cache, build or scale, or other servers.
     pub(crate) fn add(&mut self, later: Self) -> Result<()> {
         let machine = |results: &Self| (results.machine.processor.clone(), results.machine.cpus);
-        ensure!(machine(self) == machine(&later), "the rows were measured on another machine: {:?}", later.machine);
+        ensure!(
+            machine(self) == machine(&later),
+            "the rows were measured on another machine: {:?}",
+            later.machine
+        );
         let network = &later.machine.network;
-        ensure!(self.machine.network == *network, "the rows were measured with another network: {network}");
+        ensure!(
+            self.machine.network == *network,
+            "the rows were measured with another network: {network}"
+        );
         let has_same_cache = self.machine.has_full_page_cache == later.machine.has_full_page_cache;
-        ensure!(has_same_cache, "only one of the runs had a full page cache; see --recycle-memory");
-        ensure!(self.build == later.build, "the rows were measured with {}", later.build.description());
+        ensure!(
+            has_same_cache,
+            "only one of the runs had a full page cache; see --recycle-memory"
+        );
+        ensure!(
+            self.build == later.build,
+            "the rows were measured with {}",
+            later.build.description()
+        );
         self.take_cases(later)
     }
 
@@ -239,10 +287,16 @@ impl Results {
     /// # Errors
     /// If the runs differ in their scale or in other servers.
     pub(crate) fn add_of_any_setup(&mut self, mut later: Self) -> Result<()> {
-        let is_known = |server: &ServerInfo| self.servers.iter().any(|known| known.name == server.name);
-        later.servers.retain(|server| server.role != Role::Peer || is_known(server));
+        let is_known =
+            |server: &ServerInfo| self.servers.iter().any(|known| known.name == server.name);
+        later
+            .servers
+            .retain(|server| server.role != Role::Peer || is_known(server));
         for case in &mut later.cases {
-            case.build = case.build.or(Some(later.build)).filter(|build| *build != self.build);
+            case.build = case
+                .build
+                .or(Some(later.build))
+                .filter(|build| *build != self.build);
             case.machine.get_or_insert_with(|| later.machine.clone());
             case.retain_servers(&later.servers);
         }
@@ -250,15 +304,30 @@ impl Results {
     }
 
     fn take_cases(&mut self, later: Self) -> Result<()> {
-        let names = |results: &Self| results.servers.iter().map(|server| server.name.clone()).collect::<Vec<_>>();
-        let are_same = names(self) == names(&later) && self.kafka_release() == later.kafka_release();
+        let names = |results: &Self| {
+            results
+                .servers
+                .iter()
+                .map(|server| server.name.clone())
+                .collect::<Vec<_>>()
+        };
+        let are_same =
+            names(self) == names(&later) && self.kafka_release() == later.kafka_release();
         ensure!(are_same, "the rows were measured with other servers");
-        ensure!(!later.quick && later.scale == self.scale, "the rows were measured at another scale");
+        ensure!(
+            !later.quick && later.scale == self.scale,
+            "the rows were measured at another scale"
+        );
         let measured = later.when();
         for case in later.cases {
-            self.cases.retain(|earlier| earlier.spec.name != case.spec.name);
-            self.left_out.retain(|left_out| left_out.row != case.spec.row);
-            self.cases.push(CaseResult { measured: case.measured.or_else(|| Some(measured.clone())), ..case });
+            self.cases
+                .retain(|earlier| earlier.spec.name != case.spec.name);
+            self.left_out
+                .retain(|left_out| left_out.row != case.spec.row);
+            self.cases.push(CaseResult {
+                measured: case.measured.or_else(|| Some(measured.clone())),
+                ..case
+            });
         }
         self.cases.sort_by_key(|case| case.spec.row);
         Ok(())
@@ -281,8 +350,14 @@ impl Results {
     /// If the file does not exist or has a newer format.
     pub(crate) fn load(path: &Path) -> Result<Self> {
         let text = std::fs::read(path).with_context(|| format!("read {}", path.display()))?;
-        let results: Self = serde_json::from_slice(&text).with_context(|| format!("{}", path.display()))?;
-        ensure!(results.format <= FORMAT, "{} has format {}", path.display(), results.format);
+        let results: Self =
+            serde_json::from_slice(&text).with_context(|| format!("{}", path.display()))?;
+        ensure!(
+            results.format <= FORMAT,
+            "{} has format {}",
+            path.display(),
+            results.format
+        );
         Ok(results)
     }
 }
@@ -318,38 +393,79 @@ pub(crate) mod tests {
     fn rows_of_another_setup_lose_their_peers_but_need_the_same_scale() {
         let (mut all, mut later) = (results(&[(1.0, 2.0, 3.0)]), results(&[(1.0, 1.0, 3.0)]));
         later.machine.cpus = 64;
-        later.servers.push(ServerInfo { name: "0.2.0".to_owned(), role: Role::Peer, description: String::new() });
-        later.cases[0].rounds[0].samples.insert("0.2.0".to_owned(), Sample::default());
-        assert!(all.add_of_any_setup(Results { scale: 0.1, ..later.clone() }).is_err());
+        later.servers.push(ServerInfo {
+            name: "0.2.0".to_owned(),
+            role: Role::Peer,
+            description: String::new(),
+        });
+        later.cases[0].rounds[0]
+            .samples
+            .insert("0.2.0".to_owned(), Sample::default());
+        assert!(
+            all.add_of_any_setup(Results {
+                scale: 0.1,
+                ..later.clone()
+            })
+            .is_err()
+        );
         all.add_of_any_setup(later).unwrap();
-        assert_eq!((all.machine_of(&all.cases[0]).cpus, all.cases[0].rounds_of("0.2.0")), (64, 0));
+        assert_eq!(
+            (
+                all.machine_of(&all.cases[0]).cpus,
+                all.cases[0].rounds_of("0.2.0")
+            ),
+            (64, 0)
+        );
     }
 
     /// Creates results for one case with a single lower-is-better metric, with a round for each `(floor, ours, kafka)`.
     pub(crate) fn results(rounds: &[(f64, f64, f64)]) -> Results {
-        let metric = Metric { name: "cpu".into(), label: "CPU".into(), unit: "us".into(), better: Better::Lower };
+        let metric = Metric {
+            name: "cpu".into(),
+            label: "CPU".into(),
+            unit: "us".into(),
+            better: Better::Lower,
+        };
         let mut spec = Spec::new(1, "case", "a case", vec![metric]);
         spec.goals = [Wanted::TimesKafka(5.0), Wanted::WithinFloor(1.3)]
-            .map(|wanted| Goal { metric: "cpu".into(), wanted })
+            .map(|wanted| Goal {
+                metric: "cpu".into(),
+                wanted,
+            })
             .into();
         let round = |(floor, ours, kafka): &(f64, f64, f64)| {
             let sample = |value: &f64| Sample::default().with("cpu", *value);
             let samples = [("floor", floor), ("dohle", ours), ("kafka", kafka)]
                 .map(|(name, value)| (name.to_owned(), sample(value)));
-            Round { samples: samples.into(), idle_before: BTreeMap::new() }
+            Round {
+                samples: samples.into(),
+                idle_before: BTreeMap::new(),
+            }
         };
-        let server =
-            |(name, role): (&str, Role)| ServerInfo { name: name.to_owned(), role, description: String::new() };
+        let server = |(name, role): (&str, Role)| ServerInfo {
+            name: name.to_owned(),
+            role,
+            description: String::new(),
+        };
         Results {
             format: FORMAT,
             machine: Facts::default(),
-            servers: [("floor", Role::Floor), ("dohle", Role::Ours), ("kafka", Role::Kafka)].map(server).into(),
+            servers: [
+                ("floor", Role::Floor),
+                ("dohle", Role::Ours),
+                ("kafka", Role::Kafka),
+            ]
+            .map(server)
+            .into(),
             build: Build::Dist,
             quick: false,
             scale: 1.0,
             seconds: 1.0,
             finished: true,
-            cases: vec![CaseResult { rounds: rounds.iter().map(round).collect(), ..CaseResult::new(spec) }],
+            cases: vec![CaseResult {
+                rounds: rounds.iter().map(round).collect(),
+                ..CaseResult::new(spec)
+            }],
             left_out: Vec::new(),
         }
     }
@@ -359,10 +475,15 @@ pub(crate) mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("results.json");
         let mut results = results(&[(1.0, 1.5, 9.0)]);
-        results.cases[0].rounds[0].samples.insert("peer".to_owned(), Sample::default().with("cpu", f64::NAN));
+        results.cases[0].rounds[0]
+            .samples
+            .insert("peer".to_owned(), Sample::default().with("cpu", f64::NAN));
         results.save(&path).unwrap();
         let read = Results::load(&path).unwrap();
-        assert_eq!(serde_json::to_value(&read).unwrap(), serde_json::to_value(&results).unwrap());
+        assert_eq!(
+            serde_json::to_value(&read).unwrap(),
+            serde_json::to_value(&results).unwrap()
+        );
         results.format = FORMAT + 1;
         results.save(&path).unwrap();
         assert!(Results::load(&path).is_err());

@@ -55,18 +55,31 @@ impl TimeLeft {
 
 /// The number of rounds that a case gets even if time is short. A single one would not show whether it is stable.
 pub(crate) fn required(spec: &Spec) -> usize {
-    if spec.headline { ENOUGH_ROUNDS } else { spec.rounds.saturating_sub(1).max(2) }
+    if spec.headline {
+        ENOUGH_ROUNDS
+    } else {
+        spec.rounds.saturating_sub(1).max(2)
+    }
 }
 
 /// How much a case needs another round of `servers`. A round in which one of them failed does not count.
 pub(crate) fn need(case: &CaseResult, servers: &[&str]) -> Need {
     let spec = &case.spec;
-    let Some(done) = servers.iter().map(|server| case.rounds_of(server)).min() else { return Need::None };
+    let Some(done) = servers.iter().map(|server| case.rounds_of(server)).min() else {
+        return Need::None;
+    };
     let is_unstable = spec.decisive_metrics().any(|metric| {
-        servers.iter().filter_map(|server| case.figures(metric, server)).any(|figures| figures.is_unstable())
+        servers
+            .iter()
+            .filter_map(|server| case.figures(metric, server))
+            .any(|figures| figures.is_unstable())
     });
     let is_in_readme = HEADLINES.iter().any(|line| line.case == spec.name);
-    let wanted = if is_unstable && is_in_readme { HEADLINE_ROUNDS_MAX } else { spec.rounds };
+    let wanted = if is_unstable && is_in_readme {
+        HEADLINE_ROUNDS_MAX
+    } else {
+        spec.rounds
+    };
     if done < required(spec) {
         Need::Required
     } else if is_unstable && done < ENOUGH_ROUNDS {
@@ -86,7 +99,14 @@ mod tests {
     const BOTH: [&str; 2] = ["dohle", "kafka"];
 
     fn case(kafka: &[f64]) -> CaseResult {
-        results(&kafka.iter().map(|kafka| (1.0, 1.0, *kafka)).collect::<Vec<_>>()).cases.remove(0)
+        results(
+            &kafka
+                .iter()
+                .map(|kafka| (1.0, 1.0, *kafka))
+                .collect::<Vec<_>>(),
+        )
+        .cases
+        .remove(0)
     }
 
     #[test]
@@ -115,8 +135,12 @@ mod tests {
     #[test]
     fn wanted_rounds_are_dropped_first_and_required_ones_never() {
         let granted = |until_limit| {
-            let time = TimeLeft { until_limit, planned: 1000.0 };
-            [Need::Required, Need::Unstable, Need::Wanted, Need::None].map(|need| need.is_granted(10.0, time))
+            let time = TimeLeft {
+                until_limit,
+                planned: 1000.0,
+            };
+            [Need::Required, Need::Unstable, Need::Wanted, Need::None]
+                .map(|need| need.is_granted(10.0, time))
         };
         assert_eq!(granted(2000.0), [true, true, true, false]);
         assert_eq!(granted(1010.0), [true, true, false, false]);
@@ -130,7 +154,11 @@ mod tests {
         case.spec.headline = true;
         assert_eq!(need(&case, &BOTH), Need::None);
         case.rounds[2].samples.remove("kafka");
-        assert_eq!(need(&case, &BOTH), Need::Required, "the round in which Kafka failed is made up for");
+        assert_eq!(
+            need(&case, &BOTH),
+            Need::Required,
+            "the round in which Kafka failed is made up for"
+        );
         assert_eq!(need(&case, &["dohle"]), Need::None);
         assert_eq!(need(&case, &[]), Need::None, "no server is left");
     }

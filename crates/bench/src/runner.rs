@@ -66,15 +66,24 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
         None => builder.tempdir(),
     };
     let work = work.context("create a folder for the brokers' data")?;
-    std::fs::create_dir_all(&options.out).with_context(|| format!("create {}", options.out.display()))?;
+    std::fs::create_dir_all(&options.out)
+        .with_context(|| format!("create {}", options.out.display()))?;
     let left_out = leave_out(&mut cases, &clients);
-    let reasons: String = left_out.iter().map(|left_out| format!("\n{}", left_out.reason)).collect();
-    ensure!(!cases.is_empty(), "none of the selected rows can be measured{reasons}");
+    let reasons: String = left_out
+        .iter()
+        .map(|left_out| format!("\n{}", left_out.reason))
+        .collect();
+    ensure!(
+        !cases.is_empty(),
+        "none of the selected rows can be measured{reasons}"
+    );
 
     let page_cache = if options.recycle_memory || options.quick || options.scale < 1.0 {
         PageCache::Recycled(work.path().to_owned())
     } else {
-        Progress::new(0.0).note("filling the page cache, which takes about a minute; --recycle-memory skips that");
+        Progress::new(0.0).note(
+            "filling the page cache, which takes about a minute; --recycle-memory skips that",
+        );
         PageCache::full_if_possible(work.path())?
     };
     let servers = launchers.iter().map(|launcher| ServerInfo {
@@ -94,9 +103,18 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
         cases: Vec::new(),
         left_out,
     };
-    let idle_wait = if options.quick { QUICK_IDLE_WAIT } else { IDLE_WAIT };
+    let idle_wait = if options.quick {
+        QUICK_IDLE_WAIT
+    } else {
+        IDLE_WAIT
+    };
     let idle_wait = options.idle_wait.map_or(idle_wait, Duration::from_secs);
-    let conditions = Conditions { scale: results.scale, idle_wait, clients: &clients, page_cache: &page_cache };
+    let conditions = Conditions {
+        scale: results.scale,
+        idle_wait,
+        clients: &clients,
+        page_cache: &page_cache,
+    };
     let slots = launchers
         .into_iter()
         .enumerate()
@@ -107,19 +125,42 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
     } else {
         Saved::new(&options.out)?
     };
-    let rounds = options.rounds.map(NonZeroUsize::get).or(options.quick.then_some(QUICK_ROUNDS));
-    let mut measuring = Measuring::new(slots, conditions, rounds, Duration::from_secs(60 * options.minutes));
-    for warning in network::warning(&results.machine.network).iter().chain(saved.warning()) {
+    let rounds = options
+        .rounds
+        .map(NonZeroUsize::get)
+        .or(options.quick.then_some(QUICK_ROUNDS));
+    let mut measuring = Measuring::new(
+        slots,
+        conditions,
+        rounds,
+        Duration::from_secs(60 * options.minutes),
+    );
+    for warning in network::warning(&results.machine.network)
+        .iter()
+        .chain(saved.warning())
+    {
         measuring.progress().note(warning);
     }
     measure(&mut measuring, &cases, &mut results, &saved)?;
-    let repetitions = if options.quick { QUICK_REPETITIONS_MAX } else { 0 };
+    let repetitions = if options.quick {
+        QUICK_REPETITIONS_MAX
+    } else {
+        0
+    };
     for _ in 0..repetitions {
         // A change that puts a case well above its limit does so every time, while interference from other load comes
         // and goes.
         cases.retain(|case| {
-            let found = results.case(&case.spec().name).and_then(|case| guard::reason_to_repeat(&results, case));
-            found.inspect(|what| measuring.progress().note(&format!("measuring again: {what}"))).is_some()
+            let found = results
+                .case(&case.spec().name)
+                .and_then(|case| guard::reason_to_repeat(&results, case));
+            found
+                .inspect(|what| {
+                    measuring
+                        .progress()
+                        .note(&format!("measuring again: {what}"))
+                })
+                .is_some()
         });
         if cases.is_empty() {
             break;
@@ -134,9 +175,16 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
 }
 
 /// Measures the cases, and saves the results after each.
-fn measure(measuring: &mut Measuring<'_>, cases: &[Box<dyn Case>], results: &mut Results, saved: &Saved) -> Result<()> {
+fn measure(
+    measuring: &mut Measuring<'_>,
+    cases: &[Box<dyn Case>],
+    results: &mut Results,
+    saved: &Saved,
+) -> Result<()> {
     measuring.measure(cases, |case, elapsed| {
-        results.cases.retain(|earlier| earlier.spec.name != case.spec.name);
+        results
+            .cases
+            .retain(|earlier| earlier.spec.name != case.spec.name);
         results.cases.push(case);
         results.cases.sort_by_key(|case| case.spec.row);
         results.seconds = elapsed.as_secs_f64();
@@ -148,8 +196,12 @@ fn measure(measuring: &mut Measuring<'_>, cases: &[Box<dyn Case>], results: &mut
 fn kafka(options: &RunOptions, cases: &[Box<dyn Case>]) -> Result<Option<Kafka>> {
     let prepare = || Kafka::prepare(options.kafka_home.as_deref());
     if options.without_kafka || options.quick {
-        let is_needed =
-            cases.iter().any(|case| matches!(case.spec().client, Some(Client::Java | Client::JavaAndLibrdkafka)));
+        let is_needed = cases.iter().any(|case| {
+            matches!(
+                case.spec().client,
+                Some(Client::Java | Client::JavaAndLibrdkafka)
+            )
+        });
         return match is_needed.then(prepare).transpose() {
             // Without the tools, their rows are reported as not measured.
             Err(_) if options.kafka_home.is_none() => Ok(None),
@@ -168,8 +220,20 @@ fn launchers(options: &RunOptions, kafka: Option<&Kafka>) -> Result<Vec<Box<dyn 
     if let Some(kafka) = kafka.filter(|_| !options.without_kafka) {
         launchers.push(Box::new(kafka.clone()));
     }
-    launchers.extend(options.other_builds.iter().cloned().map(|build| Box::new(build) as Box<dyn Launcher>));
-    launchers.extend(options.peers.iter().cloned().map(|peer| Box::new(peer) as Box<dyn Launcher>));
+    launchers.extend(
+        options
+            .other_builds
+            .iter()
+            .cloned()
+            .map(|build| Box::new(build) as Box<dyn Launcher>),
+    );
+    launchers.extend(
+        options
+            .peers
+            .iter()
+            .cloned()
+            .map(|peer| Box::new(peer) as Box<dyn Launcher>),
+    );
     Ok(launchers)
 }
 
@@ -179,8 +243,14 @@ fn selected(options: &RunOptions) -> Vec<Box<dyn Case>> {
     cases.retain(|case| {
         let spec = case.spec();
         let is_selected = options.rows.is_none() && options.parts.is_empty()
-            || options.rows.as_ref().is_some_and(|rows| rows.contains(&spec))
-            || options.parts.iter().any(|part| part.rows().contains(&spec.row));
+            || options
+                .rows
+                .as_ref()
+                .is_some_and(|rows| rows.contains(&spec))
+            || options
+                .parts
+                .iter()
+                .any(|part| part.rows().contains(&spec.row));
         is_selected && (!options.quick || spec.guard.is_some())
     });
     cases.sort_by_cached_key(|case| Part::all_rows().position(|(_, row)| row == case.spec().row));
@@ -192,8 +262,13 @@ fn leave_out(cases: &mut Vec<Box<dyn Case>>, clients: &Clients) -> Vec<LeftOut> 
     let mut left_out = Vec::new();
     cases.retain(|case| {
         let spec = case.spec();
-        let Some(Err(error)) = spec.client.map(|client| clients.require(client)) else { return true };
-        left_out.push(LeftOut { row: spec.row, reason: format!("{}: {error}", spec.name) });
+        let Some(Err(error)) = spec.client.map(|client| clients.require(client)) else {
+            return true;
+        };
+        left_out.push(LeftOut {
+            row: spec.row,
+            reason: format!("{}: {error}", spec.name),
+        });
         false
     });
     left_out
@@ -202,21 +277,41 @@ fn leave_out(cases: &mut Vec<Box<dyn Case>>, clients: &Clients) -> Vec<LeftOut> 
 /// Five thousand connections and ten thousand partitions need many open files. The servers inherit this limit.
 fn raise_open_files() -> Result<()> {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).context("raise the limit on open files")
+    setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: maximum,
+            maximum,
+        },
+    )
+    .context("raise the limit on open files")
 }
 
 /// Returns a failure if Dohle or the floor server failed, if another server completed no round of a case or, in the
 /// short form, if a limit was exceeded.
 fn exit_code(results: &Results, out: &Path, progress: &Progress) -> ExitCode {
     let own = [results.server(Role::Ours), results.server(Role::Floor)];
-    let failed = results
-        .cases
-        .iter()
-        .any(|case| case.failures.keys().any(|name| own.contains(&Some(name)) || case.rounds_of(name) == 0));
-    let crossed = if results.quick { guard::crossed(results) } else { Vec::new() };
+    let failed = results.cases.iter().any(|case| {
+        case.failures
+            .keys()
+            .any(|name| own.contains(&Some(name)) || case.rounds_of(name) == 0)
+    });
+    let crossed = if results.quick {
+        guard::crossed(results)
+    } else {
+        Vec::new()
+    };
     for line in &crossed {
         progress.note(line);
     }
-    progress.note(&format!("{} and the charts are in {}", RESULTS, out.display()));
-    if failed || !crossed.is_empty() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    progress.note(&format!(
+        "{} and the charts are in {}",
+        RESULTS,
+        out.display()
+    ));
+    if failed || !crossed.is_empty() {
+        ExitCode::FAILURE
+    } else {
+        ExitCode::SUCCESS
+    }
 }

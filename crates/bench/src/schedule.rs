@@ -33,7 +33,11 @@ mod tests {
         let schedule = Schedule::new(start, 3000.0);
         assert_eq!(schedule.due(0), start);
         assert_eq!(schedule.due(3000), start + Duration::from_secs(1));
-        assert_eq!(schedule.due(3_000_000), start + Duration::from_secs(1000), "no drift");
+        assert_eq!(
+            schedule.due(3_000_000),
+            start + Duration::from_secs(1000),
+            "no drift"
+        );
         assert!(schedule.due(1) > start && schedule.due(1) < start + Duration::from_micros(334));
     }
 }

@@ -25,8 +25,7 @@ const SHORT_WARMING_SECONDS: f64 = 5.0;
 /// The same for a cluster, whose three JVMs compile on the same cores.
 const CLUSTER_WARMING_SECONDS: f64 = 36.0;
 /// For the cluster without TLS. By default, retention would not be checked within a round of row 43.
-const CLUSTER_SETTINGS: &str =
-    "offsets.topic.replication.factor=3\nlog.retention.check.interval.ms=1000\nlog.initial.task.delay.ms=1000";
+const CLUSTER_SETTINGS: &str = "offsets.topic.replication.factor=3\nlog.retention.check.interval.ms=1000\nlog.initial.task.delay.ms=1000";
 /// One port for the server, one for its controller, two for a server started by a case, one for TLS, and those of a
 /// cluster.
 const PORTS_PER_SERVER: u16 = 5 + Cluster::PORTS;
@@ -73,7 +72,12 @@ impl Slot {
     ///
     /// # Errors
     /// If there are not enough ports, or the folder cannot be created.
-    pub(crate) fn new(launcher: Box<dyn Launcher>, number: usize, work: &Path, base_port: u16) -> Result<Self> {
+    pub(crate) fn new(
+        launcher: Box<dyn Launcher>,
+        number: usize,
+        work: &Path,
+        base_port: u16,
+    ) -> Result<Self> {
         let port = u16::try_from(number)?
             .checked_mul(PORTS_PER_SERVER)
             .and_then(|offset| base_port.checked_add(offset))
@@ -106,7 +110,9 @@ impl Slot {
         match self.launcher.role() {
             Role::Floor => spec.floor,
             Role::Peer | Role::Kafka if spec.only_dohle || !spec.own_settings.is_empty() => false,
-            Role::Peer if !self.launcher.is_configurable() => !spec.cluster && !spec.tls && !spec.own_nodes,
+            Role::Peer if !self.launcher.is_configurable() => {
+                !spec.cluster && !spec.tls && !spec.own_nodes
+            }
             Role::Ours | Role::Kafka | Role::Peer => true,
         }
     }
@@ -118,7 +124,11 @@ impl Slot {
     pub(crate) fn ensure_running(&mut self, spec: &Spec) -> Result<()> {
         // The floor server stands in for the leader alone.
         if spec.cluster && self.launcher.role() != Role::Floor {
-            if self.cluster.as_ref().is_none_or(|cluster| cluster.tls().is_ok() != spec.tls) {
+            if self
+                .cluster
+                .as_ref()
+                .is_none_or(|cluster| cluster.tls().is_ok() != spec.tls)
+            {
                 self.discard_cluster()?;
                 self.cluster = Some(Cluster::start(
                     self.launcher.as_ref(),
@@ -130,7 +140,10 @@ impl Slot {
             }
             return Ok(());
         }
-        if self.running.is_some() && self.target.tls.is_some() == spec.tls && self.own_settings == spec.own_settings {
+        if self.running.is_some()
+            && self.target.tls.is_some() == spec.tls
+            && self.own_settings == spec.own_settings
+        {
             return Ok(());
         }
         self.discard()?;
@@ -138,11 +151,13 @@ impl Slot {
         let mut running = if spec.tls {
             let tls = TlsListener::new(&self.folder, self.tls_address)?;
             self.target = tls.target.clone();
-            self.launcher.start_with_tls(&self.folder, self.address, &tls)?
+            self.launcher
+                .start_with_tls(&self.folder, self.address, &tls)?
         } else {
             self.target = self.address.into();
             self.launcher.format(&self.folder, self.address)?;
-            self.launcher.start_with_own_settings(&self.folder, self.address, &spec.own_settings)?
+            self.launcher
+                .start_with_own_settings(&self.folder, self.address, &spec.own_settings)?
         };
         running.await_ready()?;
         self.running = Some(running);
@@ -182,7 +197,11 @@ impl Slot {
     /// # Errors
     /// If the server fails, or a signal has been received.
     pub(crate) fn warm(&mut self, spec: &Spec, conditions: Conditions<'_>) -> Result<()> {
-        let is_warm = if self.cluster.is_some() { &mut self.is_cluster_warm } else { &mut self.is_warm };
+        let is_warm = if self.cluster.is_some() {
+            &mut self.is_cluster_warm
+        } else {
+            &mut self.is_warm
+        };
         if std::mem::replace(is_warm, true) {
             return Ok(());
         }
@@ -194,7 +213,11 @@ impl Slot {
     /// # Errors
     /// If the server is not running.
     pub(crate) fn context<'a>(&'a self, conditions: Conditions<'a>) -> Result<Context<'a>> {
-        let running = self.cluster.as_ref().map(Cluster::controller).or(self.running.as_ref());
+        let running = self
+            .cluster
+            .as_ref()
+            .map(Cluster::controller)
+            .or(self.running.as_ref());
         Ok(Context {
             launcher: self.launcher.as_ref(),
             running: running.context("the server is not running")?,
@@ -222,7 +245,9 @@ impl Slot {
     /// The end of the server's output, if it is running.
     pub(crate) fn last_words(&self) -> String {
         let of_cluster = self.cluster.as_ref().map(Cluster::last_words);
-        of_cluster.or_else(|| self.running.as_ref().map(Running::last_words)).unwrap_or_default()
+        of_cluster
+            .or_else(|| self.running.as_ref().map(Running::last_words))
+            .unwrap_or_default()
     }
 }
 

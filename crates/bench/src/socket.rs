@@ -48,7 +48,9 @@ impl Socket {
     pub(crate) fn connect(Target { address, tls }: Target) -> Result<Self> {
         let tcp = TcpStream::connect(address).with_context(|| format!("connect to {address}"))?;
         tcp.set_read_timeout(Some(HANDSHAKE_LIMIT))?;
-        let tls = tls.map(|config| ClientConnection::new(config, address.ip().into())).transpose()?;
+        let tls = tls
+            .map(|config| ClientConnection::new(config, address.ip().into()))
+            .transpose()?;
         Self::new(tcp, tls.map(Connection::from))
     }
 
@@ -57,7 +59,12 @@ impl Socket {
     /// # Errors
     /// If the handshake fails.
     pub(crate) fn accept(tcp: TcpStream, tls: Option<Arc<ServerConfig>>) -> Result<Self> {
-        Self::new(tcp, tls.map(ServerConnection::new).transpose()?.map(Connection::from))
+        Self::new(
+            tcp,
+            tls.map(ServerConnection::new)
+                .transpose()?
+                .map(Connection::from),
+        )
     }
 
     fn new(mut tcp: TcpStream, mut tls: Option<Connection>) -> Result<Self> {
@@ -66,7 +73,12 @@ impl Socket {
             tls.set_buffer_limit(Some(CALL_BYTES));
             tls.complete_io(&mut tcp).context("TLS handshake")?;
         }
-        Ok(Self { tcp, tls: tls.map(Box::new), received: Vec::new(), taken: 0 })
+        Ok(Self {
+            tcp,
+            tls: tls.map(Box::new),
+            received: Vec::new(),
+            taken: 0,
+        })
     }
 
     /// The connection below TLS.
@@ -82,7 +94,9 @@ impl Socket {
 
 impl Read for Socket {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let Some(tls) = &mut self.tls else { return self.tcp.read(buffer) };
+        let Some(tls) = &mut self.tls else {
+            return self.tcp.read(buffer);
+        };
         let mut count = 0;
         while count < buffer.len() {
             match tls.reader().read(&mut buffer[count..]) {

@@ -21,12 +21,19 @@ pub(crate) struct Summary {
 impl Summary {
     /// Summarizes `figures`, ignoring values that are not finite. Returns `None` if there are none.
     pub(crate) fn of(figures: impl IntoIterator<Item = f64>) -> Option<Self> {
-        let mut sorted: Vec<f64> = figures.into_iter().filter(|figure| figure.is_finite()).collect();
+        let mut sorted: Vec<f64> = figures
+            .into_iter()
+            .filter(|figure| figure.is_finite())
+            .collect();
         sorted.sort_by(f64::total_cmp);
         if sorted.is_empty() {
             return None;
         }
-        let outside = if sorted.len() >= ENOUGH_ROUNDS { 0.25 } else { 0.0 };
+        let outside = if sorted.len() >= ENOUGH_ROUNDS {
+            0.25
+        } else {
+            0.0
+        };
         Some(Self {
             low: quantile(&sorted, outside),
             median: quantile(&sorted, 0.5),
@@ -43,7 +50,11 @@ impl Summary {
 
 /// The number of decimal places that gives a value three significant digits.
 pub(crate) fn decimals(value: f64) -> u8 {
-    if value == 0.0 { 0 } else { (2.0 - value.abs().log10().floor()).clamp(0.0, 6.0) as u8 }
+    if value == 0.0 {
+        0
+    } else {
+        (2.0 - value.abs().log10().floor()).clamp(0.0, 6.0) as u8
+    }
 }
 
 /// Rounds a value as it is shown. Ratios and verdicts use this, so that a reader who checks them gets the same.
@@ -60,8 +71,14 @@ fn quantile(sorted: &[f64], share: f64) -> f64 {
 }
 
 /// Summarizes `numerator / denominator` round by round. Rounds in which either is missing are skipped.
-pub(crate) fn ratios<'a>(rounds: impl IntoIterator<Item = (Option<&'a f64>, Option<&'a f64>)>) -> Option<Summary> {
-    Summary::of(rounds.into_iter().filter_map(|(numerator, denominator)| Some(numerator? / denominator?)))
+pub(crate) fn ratios<'a>(
+    rounds: impl IntoIterator<Item = (Option<&'a f64>, Option<&'a f64>)>,
+) -> Option<Summary> {
+    Summary::of(
+        rounds
+            .into_iter()
+            .filter_map(|(numerator, denominator)| Some(numerator? / denominator?)),
+    )
 }
 
 #[cfg(test)]
@@ -96,7 +113,12 @@ mod tests {
         let theirs = [3.0, 6.0, 3.0];
         let summary = ratios(theirs.iter().map(Some).zip(ours.iter().map(Some))).unwrap();
         assert_eq!((summary.median, summary.low), (3.0, 3.0));
-        assert_eq!(ratios([(Some(&1.0), None), (Some(&6.0), Some(&2.0))]).unwrap().count, 1);
+        assert_eq!(
+            ratios([(Some(&1.0), None), (Some(&6.0), Some(&2.0))])
+                .unwrap()
+                .count,
+            1
+        );
         assert_eq!(ratios([(None, Some(&1.0))]), None);
     }
 }

@@ -22,7 +22,10 @@ const COMPILING_PERCENT: f64 = 10.0;
 
 /// Whether a pass shows a JVM that is still compiling. Its cost does not show that if it saturates the machine.
 pub(crate) fn is_compiling(sample: &Sample) -> bool {
-    sample.metrics.get(COMPILER).is_some_and(|percent| *percent > COMPILING_PERCENT)
+    sample
+        .metrics
+        .get(COMPILER)
+        .is_some_and(|percent| *percent > COMPILING_PERCENT)
 }
 
 /// The fewest passes that can show a steady cost.
@@ -55,14 +58,22 @@ impl WarmUp {
     /// Whether the measured rounds show that the cost went on falling after the last pass.
     fn ended_early<'a>(&self, spec: &Spec, rounds: impl Iterator<Item = &'a Sample>) -> bool {
         let measured = Summary::of(rounds.filter_map(|sample| cost(spec, sample)));
-        !self.costs.is_empty() && measured.is_some_and(|it| it.median < cheapest(&self.costs) * (1.0 - LATER_GAIN))
+        !self.costs.is_empty()
+            && measured.is_some_and(|it| it.median < cheapest(&self.costs) * (1.0 - LATER_GAIN))
     }
 }
 
 /// The servers whose cost went on falling during the rounds of a case.
 pub(crate) fn still_warming(case: &CaseResult) -> Vec<String> {
-    let rounds = |server| case.rounds.iter().filter_map(move |round| round.samples.get(server));
-    let early = case.warm_ups.iter().filter(|(server, warm_up)| warm_up.ended_early(&case.spec, rounds(*server)));
+    let rounds = |server| {
+        case.rounds
+            .iter()
+            .filter_map(move |round| round.samples.get(server))
+    };
+    let early = case
+        .warm_ups
+        .iter()
+        .filter(|(server, warm_up)| warm_up.ended_early(&case.spec, rounds(*server)));
     early.map(|(server, _)| server.clone()).collect()
 }
 
@@ -71,7 +82,12 @@ pub(crate) fn still_warming(case: &CaseResult) -> Vec<String> {
 pub(crate) fn count_first_round_as_warming(case: &mut CaseResult) {
     let round = case.rounds.remove(0);
     for (server, warm_up) in &mut case.warm_ups {
-        warm_up.costs.extend(round.samples.get(server).and_then(|sample| cost(&case.spec, sample)));
+        warm_up.costs.extend(
+            round
+                .samples
+                .get(server)
+                .and_then(|sample| cost(&case.spec, sample)),
+        );
     }
 }
 
@@ -84,7 +100,12 @@ fn cost(spec: &Spec, sample: &Sample) -> Option<f64> {
     let is_cpu = |metric: &&Metric| metric.name.contains("cpu");
     let metric = spec.metrics.iter().find(is_cpu).or(spec.metrics.first())?;
     let value = *sample.metrics.get(&*metric.name)?;
-    Some(if metric.better == Better::Lower { value } else { 1.0 / value }).filter(|cost| cost.is_finite())
+    Some(if metric.better == Better::Lower {
+        value
+    } else {
+        1.0 / value
+    })
+    .filter(|cost| cost.is_finite())
 }
 
 #[cfg(test)]
@@ -98,7 +119,9 @@ mod tests {
 
     fn is_steady(spec: &Spec, values: &[f64]) -> bool {
         let mut warm_up = WarmUp::default();
-        values.iter().for_each(|value| warm_up.record(spec, &Sample::default().with("cpu", *value)));
+        values
+            .iter()
+            .for_each(|value| warm_up.record(spec, &Sample::default().with("cpu", *value)));
         warm_up.steady
     }
 
@@ -107,15 +130,24 @@ mod tests {
         assert!(!is_steady(&spec(), &[10.0]), "one pass shows no trend");
         assert!(!is_steady(&spec(), &[10.0, 8.0, 7.0]));
         assert!(is_steady(&spec(), &[10.0, 8.0, 7.8]));
-        assert!(!is_steady(&spec(), &[10.0, 8.0, 16.0]), "a disturbed pass shows nothing");
+        assert!(
+            !is_steady(&spec(), &[10.0, 8.0, 16.0]),
+            "a disturbed pass shows nothing"
+        );
     }
 
     #[test]
     fn headline_cases_need_two_passes_without_a_gain() {
-        let spec = Spec { headline: true, ..spec() };
+        let spec = Spec {
+            headline: true,
+            ..spec()
+        };
         assert!(!is_steady(&spec, &[10.0, 8.0, 7.8]));
         assert!(is_steady(&spec, &[10.0, 8.0, 7.8, 8.1]));
-        assert!(!is_steady(&spec, &[10.0, 8.0, 7.7, 7.4]), "small gains add up");
+        assert!(
+            !is_steady(&spec, &[10.0, 8.0, 7.7, 7.4]),
+            "small gains add up"
+        );
     }
 
     #[test]
@@ -126,8 +158,17 @@ mod tests {
 
     #[test]
     fn rounds_count_as_warming_while_the_cost_falls() {
-        let mut case = results(&[9.0, 7.0, 6.8, 6.9].map(|kafka| (1.0, 1.0, kafka))).cases.remove(0);
-        case.warm_ups.insert("kafka".to_owned(), WarmUp { costs: vec![10.0, 10.0], seconds: 1.0, steady: true });
+        let mut case = results(&[9.0, 7.0, 6.8, 6.9].map(|kafka| (1.0, 1.0, kafka)))
+            .cases
+            .remove(0);
+        case.warm_ups.insert(
+            "kafka".to_owned(),
+            WarmUp {
+                costs: vec![10.0, 10.0],
+                seconds: 1.0,
+                steady: true,
+            },
+        );
         for _ in 0..2 {
             assert_eq!(still_warming(&case), ["kafka"]);
             count_first_round_as_warming(&mut case);

@@ -40,14 +40,26 @@ impl TlsListener {
         std::fs::write(&trust_store, certificate.pem())?;
         let mut trusted = RootCertStore::empty();
         trusted.add(certificate.der().clone())?;
-        let mut provider = CryptoProvider { kx_groups: vec![ring::kx_group::X25519], ..cryptography() };
-        provider.cipher_suites.retain(|suite| suite.suite() == CipherSuite::TLS13_AES_256_GCM_SHA384);
+        let mut provider = CryptoProvider {
+            kx_groups: vec![ring::kx_group::X25519],
+            ..cryptography()
+        };
+        provider
+            .cipher_suites
+            .retain(|suite| suite.suite() == CipherSuite::TLS13_AES_256_GCM_SHA384);
         let mut client = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_root_certificates(trusted)
             .with_no_client_auth();
         client.resumption = Resumption::disabled();
-        Ok(Self { key_store, trust_store, target: Target { address, tls: Some(Arc::new(client)) } })
+        Ok(Self {
+            key_store,
+            trust_store,
+            target: Target {
+                address,
+                tls: Some(Arc::new(client)),
+            },
+        })
     }
 }
 
@@ -56,13 +68,23 @@ impl TlsListener {
 /// # Errors
 /// If the file lacks a key or its certificate.
 pub(crate) fn server_config(key_store: &Path) -> Result<Arc<ServerConfig>> {
-    let (certificate, key) = (CertificateDer::from_pem_file(key_store)?, PrivateKeyDer::from_pem_file(key_store)?);
-    let builder =
-        ServerConfig::builder_with_provider(Arc::new(cryptography())).with_safe_default_protocol_versions()?;
-    Ok(Arc::new(builder.with_no_client_auth().with_single_cert(vec![certificate], key)?))
+    let (certificate, key) = (
+        CertificateDer::from_pem_file(key_store)?,
+        PrivateKeyDer::from_pem_file(key_store)?,
+    );
+    let builder = ServerConfig::builder_with_provider(Arc::new(cryptography()))
+        .with_safe_default_protocol_versions()?;
+    Ok(Arc::new(
+        builder
+            .with_no_client_auth()
+            .with_single_cert(vec![certificate], key)?,
+    ))
 }
 
-#[expect(deprecated, reason = "the floor must have the same cryptography as the broker")]
+#[expect(
+    deprecated,
+    reason = "the floor must have the same cryptography as the broker"
+)]
 fn cryptography() -> CryptoProvider {
     ring::default_provider()
 }

@@ -73,8 +73,12 @@ impl<'a> Judged<'a> {
         // Ratios to peers serve tuning, for which a saturated machine is of interest, too.
         let is_kafka = self.results.server(Role::Kafka) == Some(than);
         // In the cases that measure idle time, all milliseconds are latencies.
-        let is_saturated = is_kafka && metric.unit == "ms" && (self.saturates(ours) || self.saturates(than));
-        Some(Finding { is_saturated, ..self.worse_over_better(metric, than, ours)? })
+        let is_saturated =
+            is_kafka && metric.unit == "ms" && (self.saturates(ours) || self.saturates(than));
+        Some(Finding {
+            is_saturated,
+            ..self.worse_over_better(metric, than, ours)?
+        })
     }
 
     /// How many times better Dohle is than Kafka.
@@ -84,21 +88,33 @@ impl<'a> Judged<'a> {
 
     /// Dohle's cost relative to the floor.
     pub(crate) fn over_floor(&self, metric: &Metric) -> Option<Finding> {
-        self.worse_over_better(metric, self.results.server(Role::Ours)?, self.results.server(Role::Floor)?)
+        self.worse_over_better(
+            metric,
+            self.results.server(Role::Ours)?,
+            self.results.server(Role::Floor)?,
+        )
     }
 
     /// Returns the verdict on a goal of the case.
     pub(crate) fn verdict(&self, goal: &Goal) -> Verdict {
-        let Some(metric) = self.case.spec.metric(&goal.metric) else { return Verdict::NotMeasured };
+        let Some(metric) = self.case.spec.metric(&goal.metric) else {
+            return Verdict::NotMeasured;
+        };
         let finding = match goal.wanted {
             Wanted::TimesKafka(_) | Wanted::TimesKafkaOrFloor(..) => self.times_kafka(metric),
             Wanted::WithinFloor(_) => self.over_floor(metric),
             Wanted::AtMost(_) | Wanted::AtLeast(_) => self.ours(metric),
         };
-        let Some(finding) = finding else { return Verdict::NotMeasured };
-        let Some(value) = finding.claim() else { return Verdict::Unstable };
+        let Some(finding) = finding else {
+            return Verdict::NotMeasured;
+        };
+        let Some(value) = finding.claim() else {
+            return Verdict::Unstable;
+        };
         let is_met = match goal.wanted {
-            Wanted::TimesKafka(least) | Wanted::TimesKafkaOrFloor(least, _) | Wanted::AtLeast(least) => value >= least,
+            Wanted::TimesKafka(least)
+            | Wanted::TimesKafkaOrFloor(least, _)
+            | Wanted::AtLeast(least) => value >= least,
             Wanted::WithinFloor(most) | Wanted::AtMost(most) => value <= most,
         };
         if is_met {
@@ -108,7 +124,10 @@ impl<'a> Judged<'a> {
             && floor_times_kafka < times
             && over_floor <= within
         {
-            Verdict::MetAtFloor { times_kafka: value, over_floor }
+            Verdict::MetAtFloor {
+                times_kafka: value,
+                over_floor,
+            }
         } else {
             Verdict::Missed(value)
         }
@@ -117,10 +136,19 @@ impl<'a> Judged<'a> {
     /// In the case with the same batches, if it is stable: how many times better the floor is than Kafka, and Dohle's
     /// cost relative to the floor.
     fn with_same_batches(&self) -> Option<(f64, f64)> {
-        let raw = Self::new(self.results, self.results.case(self.case.spec.same_batches.as_ref()?)?);
+        let raw = Self::new(
+            self.results,
+            self.results.case(self.case.spec.same_batches.as_ref()?)?,
+        );
         let metric = raw.case.spec.metrics.first()?;
-        let (kafka, floor) = (self.results.server(Role::Kafka)?, self.results.server(Role::Floor)?);
-        Some((raw.worse_over_better(metric, kafka, floor)?.claim()?, raw.over_floor(metric)?.claim()?))
+        let (kafka, floor) = (
+            self.results.server(Role::Kafka)?,
+            self.results.server(Role::Floor)?,
+        );
+        Some((
+            raw.worse_over_better(metric, kafka, floor)?.claim()?,
+            raw.over_floor(metric)?.claim()?,
+        ))
     }
 
     /// Estimates how many times better Dohle is than Kafka, based on the recorded ratio of Kafka to the floor.
@@ -130,7 +158,9 @@ impl<'a> Judged<'a> {
     }
 
     fn ours(&self, metric: &Metric) -> Option<Finding> {
-        let ours = self.case.figures(metric, self.results.server(Role::Ours)?)?;
+        let ours = self
+            .case
+            .figures(metric, self.results.server(Role::Ours)?)?;
         let (is_stable, has_bounds) = (self.is_stable(ours), ours.count >= ENOUGH_ROUNDS);
         Some(Finding {
             value: rounded(ours.median),
@@ -146,9 +176,18 @@ impl<'a> Judged<'a> {
     /// ratio, and neither have those that were measured in only one of several rounds.
     fn worse_over_better(&self, metric: &Metric, one: &str, other: &str) -> Option<Finding> {
         // A broker that is still warming looks worse than it is.
-        let are_warm = [one, other].iter().all(|server| self.case.warm_ups.get(*server).is_none_or(|it| it.steady));
-        let (one, other) = (self.case.figures(metric, one)?, self.case.figures(metric, other)?);
-        let (above, below) = if metric.better == Better::Lower { (one, other) } else { (other, one) };
+        let are_warm = [one, other]
+            .iter()
+            .all(|server| self.case.warm_ups.get(*server).is_none_or(|it| it.steady));
+        let (one, other) = (
+            self.case.figures(metric, one)?,
+            self.case.figures(metric, other)?,
+        );
+        let (above, below) = if metric.better == Better::Lower {
+            (one, other)
+        } else {
+            (other, one)
+        };
         let (numerator, denominator) = (rounded(above.median), rounded(below.median));
         let are_repeated = one.count.min(other.count) > 1 || self.case.rounds.len() == 1;
         (are_repeated && numerator > 0.0 && denominator > 0.0).then(|| Finding {
@@ -162,7 +201,9 @@ impl<'a> Judged<'a> {
     }
 
     fn saturates(&self, server: &str) -> bool {
-        self.case.figures(&machine_idle(), server).is_some_and(|idle| idle.median < IDLE_PERCENT_MIN)
+        self.case
+            .figures(&machine_idle(), server)
+            .is_some_and(|idle| idle.median < IDLE_PERCENT_MIN)
     }
 
     fn is_stable(&self, figures: Summary) -> bool {
@@ -177,21 +218,34 @@ mod tests {
 
     fn verdicts(results: &Results) -> Vec<Verdict> {
         let case = &results.cases[0];
-        case.spec.goals.iter().map(|goal| Judged::new(results, case).verdict(goal)).collect()
+        case.spec
+            .goals
+            .iter()
+            .map(|goal| Judged::new(results, case).verdict(goal))
+            .collect()
     }
 
     #[test]
     fn ratio_is_that_of_the_shown_figures() {
         // Dohle is better in two of the three rounds, but its median is worse.
-        let results = results(&[(1.0, 100.0, 101.0), (1.0, 110.0, 100.0), (1.0, 111.0, 112.0)]);
+        let results = results(&[
+            (1.0, 100.0, 101.0),
+            (1.0, 110.0, 100.0),
+            (1.0, 111.0, 112.0),
+        ]);
         let case = &results.cases[0];
-        let finding = Judged::new(&results, case).times_kafka(&case.spec.metrics[0]).unwrap();
+        let finding = Judged::new(&results, case)
+            .times_kafka(&case.spec.metrics[0])
+            .unwrap();
         assert_eq!(finding.claim(), Some(0.918), "101 / 110");
     }
 
     #[test]
     fn verdict_agrees_with_the_shown_ratio() {
-        assert_eq!(verdicts(&results(&[(1.0, 1.3004, 7.8)])), [Verdict::Met(6.0), Verdict::Met(1.3)]);
+        assert_eq!(
+            verdicts(&results(&[(1.0, 1.3004, 7.8)])),
+            [Verdict::Met(6.0), Verdict::Met(1.3)]
+        );
     }
 
     #[test]
@@ -219,25 +273,48 @@ mod tests {
             all.cases[1].spec.name = "raw".into();
             verdicts(&all)[0]
         };
-        assert_eq!(verdict((1.0, 1.05, 2.5)), Verdict::MetAtFloor { times_kafka: 2.0, over_floor: 1.05 });
-        assert_eq!(verdict((1.0, 1.2, 2.5)), Verdict::Missed(2.0), "Dohle is too far from the floor");
-        assert_eq!(verdict((1.0, 1.05, 3.5)), Verdict::Missed(2.0), "the floor reaches the goal");
+        assert_eq!(
+            verdict((1.0, 1.05, 2.5)),
+            Verdict::MetAtFloor {
+                times_kafka: 2.0,
+                over_floor: 1.05
+            }
+        );
+        assert_eq!(
+            verdict((1.0, 1.2, 2.5)),
+            Verdict::Missed(2.0),
+            "Dohle is too far from the floor"
+        );
+        assert_eq!(
+            verdict((1.0, 1.05, 3.5)),
+            Verdict::Missed(2.0),
+            "the floor reaches the goal"
+        );
     }
 
     #[test]
     fn goals_are_missed_or_not_measured() {
         let mut results = results(&[(1.0, 2.0, 6.0)]);
-        assert_eq!(verdicts(&results), [Verdict::Missed(3.0), Verdict::Missed(2.0)]);
+        assert_eq!(
+            verdicts(&results),
+            [Verdict::Missed(3.0), Verdict::Missed(2.0)]
+        );
         results.servers.pop();
         assert_eq!(verdicts(&results)[0], Verdict::NotMeasured);
         results.cases[0].spec.recorded_kafka_over_floor = Some(6.0);
-        assert_eq!(Judged::new(&results, &results.cases[0]).recorded_times_kafka(), Some(3.0));
+        assert_eq!(
+            Judged::new(&results, &results.cases[0]).recorded_times_kafka(),
+            Some(3.0)
+        );
     }
 
     #[test]
     fn higher_rates_are_better() {
         let mut results = results(&[(100.0, 80.0, 20.0)]);
         results.cases[0].spec.metrics[0].better = Better::Higher;
-        assert_eq!(verdicts(&results), [Verdict::Missed(4.0), Verdict::Met(1.25)]);
+        assert_eq!(
+            verdicts(&results),
+            [Verdict::Missed(4.0), Verdict::Met(1.25)]
+        );
     }
 }

@@ -448,11 +448,25 @@ mod tests {
 
     #[test]
     fn names_are_unique_and_meanings_are_sentences() {
-        let names: Vec<_> = DEFINITIONS.iter().flat_map(|definition| definition.names()).collect();
+        let names: Vec<_> = DEFINITIONS
+            .iter()
+            .flat_map(|definition| definition.names())
+            .collect();
         assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
-        for Definition { name, kind, meaning, .. } in DEFINITIONS {
+        for Definition {
+            name,
+            kind,
+            meaning,
+            ..
+        } in DEFINITIONS
+        {
             assert!(meaning.ends_with('.'), "{name}");
-            assert!(["kafka_", "dohle_", "process_"].iter().any(|prefix| name.starts_with(prefix)), "{name}");
+            assert!(
+                ["kafka_", "dohle_", "process_"]
+                    .iter()
+                    .any(|prefix| name.starts_with(prefix)),
+                "{name}"
+            );
             assert_eq!(name.ends_with("_total"), *kind == Kind::Counter, "{name}");
         }
     }
@@ -462,8 +476,19 @@ mod tests {
         for definition in DEFINITIONS {
             let quoted = |name: &str| format!("`{name}`");
             let names: Vec<_> = definition.names().map(quoted).collect();
-            let labels: Vec<_> = definition.labels.iter().map(|label| quoted(label)).collect();
-            writeln!(text, "| {} | {} | {} |", names.join("<br>"), labels.join(", "), definition.meaning).unwrap();
+            let labels: Vec<_> = definition
+                .labels
+                .iter()
+                .map(|label| quoted(label))
+                .collect();
+            writeln!(
+                text,
+                "| {} | {} | {} |",
+                names.join("<br>"),
+                labels.join(", "),
+                definition.meaning
+            )
+            .unwrap();
         }
         text
     }
@@ -477,10 +502,16 @@ mod tests {
         let table = table();
         if std::env::var_os("DOHLE_UPDATE_DOCS").is_some() {
             // Read at run time: the test may have been compiled in another clone.
-            let path = format!("{}/../../docs/metrics.md", std::env::var("CARGO_MANIFEST_DIR").unwrap());
+            let path = format!(
+                "{}/../../docs/metrics.md",
+                std::env::var("CARGO_MANIFEST_DIR").unwrap()
+            );
             std::fs::write(path, format!("{written}{MARK}{table}")).unwrap();
         } else {
-            assert!(listed == table, "docs/metrics.md is outdated: run the tests with DOHLE_UPDATE_DOCS=1");
+            assert!(
+                listed == table,
+                "docs/metrics.md is outdated: run the tests with DOHLE_UPDATE_DOCS=1"
+            );
         }
     }
 }

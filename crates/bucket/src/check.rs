@@ -16,12 +16,28 @@ pub async fn check(bucket: &dyn Bucket, key: &str) -> Result<(), BucketError> {
     bucket.list(folder).await?;
     bucket.put(key, "first".into()).await?;
     let first = probe.read("first").await?;
-    if !bucket.list(folder).await?.objects.iter().any(|listed| listed == name) {
+    if !bucket
+        .list(folder)
+        .await?
+        .objects
+        .iter()
+        .any(|listed| listed == name)
+    {
         return Err(probe.unfit("does not list an object that was just written"));
     }
-    probe.expect_conflict(None, "ignores the condition that an object does not exist (If-None-Match)").await?;
+    probe
+        .expect_conflict(
+            None,
+            "ignores the condition that an object does not exist (If-None-Match)",
+        )
+        .await?;
     probe.write_if("second", Some(&first)).await?;
-    probe.expect_conflict(Some(&first), "ignores the condition that an object is unchanged (If-Match)").await?;
+    probe
+        .expect_conflict(
+            Some(&first),
+            "ignores the condition that an object is unchanged (If-Match)",
+        )
+        .await?;
     probe.delete().await?;
     probe.write_if("third", None).await?;
     probe.delete().await
@@ -41,14 +57,26 @@ impl Probe<'_> {
     }
 
     async fn read(&self, content: &str) -> Result<Version, BucketError> {
-        let object = self.bucket.get(self.key).await?.filter(|object| object.bytes == content);
-        Ok(object.ok_or_else(|| self.unfit("does not return what was just written"))?.version)
+        let object = self
+            .bucket
+            .get(self.key)
+            .await?
+            .filter(|object| object.bytes == content);
+        Ok(object
+            .ok_or_else(|| self.unfit("does not return what was just written"))?
+            .version)
     }
 
-    async fn write_if(&self, content: &'static str, expected: Option<&Version>) -> Result<(), BucketError> {
+    async fn write_if(
+        &self,
+        content: &'static str,
+        expected: Option<&Version>,
+    ) -> Result<(), BucketError> {
         match self.bucket.put_if(self.key, content.into(), expected).await {
             Ok(version) if version == self.read(content).await? => Ok(()),
-            Ok(_) => Err(self.unfit("reports different versions when an object is written and read")),
+            Ok(_) => {
+                Err(self.unfit("reports different versions when an object is written and read"))
+            }
             // A repeated write conflicts with itself.
             Err(BucketError::Conflict(_)) => match self.bucket.get(self.key).await? {
                 Some(object) if object.bytes == content => Ok(()),
@@ -58,8 +86,16 @@ impl Probe<'_> {
         }
     }
 
-    async fn expect_conflict(&self, expected: Option<&Version>, fault: &str) -> Result<(), BucketError> {
-        match self.bucket.put_if(self.key, Bytes::from("refused"), expected).await {
+    async fn expect_conflict(
+        &self,
+        expected: Option<&Version>,
+        fault: &str,
+    ) -> Result<(), BucketError> {
+        match self
+            .bucket
+            .put_if(self.key, Bytes::from("refused"), expected)
+            .await
+        {
             Ok(_) => Err(self.unfit(fault)),
             Err(BucketError::Conflict(_)) => Ok(()),
             Err(error) => Err(error),

@@ -11,7 +11,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use dohle_seams::{Disk, Environment, Offload, OffloadExt as _, OpenMode, Randomness, RandomnessExt as _, WallClock};
+use dohle_seams::{
+    Disk, Environment, Offload, OffloadExt as _, OpenMode, Randomness, RandomnessExt as _,
+    WallClock,
+};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
@@ -52,9 +55,25 @@ struct Files {
 
 impl DirectoryBucket {
     pub(crate) fn new(root: PathBuf, prefix: String, environment: &Environment) -> Self {
-        let Environment { disk, clock, randomness, offload, .. } = environment.clone();
+        let Environment {
+            disk,
+            clock,
+            randomness,
+            offload,
+            ..
+        } = environment.clone();
         let pool = offload.pool("bucket", THREADS_MAX);
-        Self { prefix, files: Arc::new(Files { root, disk, clock, randomness, pool, turn: Mutex::new(()) }) }
+        Self {
+            prefix,
+            files: Arc::new(Files {
+                root,
+                disk,
+                clock,
+                randomness,
+                pool,
+                turn: Mutex::new(()),
+            }),
+        }
     }
 
     fn path(&self, key: &str) -> Result<PathBuf, BucketError> {
@@ -77,20 +96,35 @@ impl DirectoryBucket {
         let work = Arc::new(Mutex::new(Some(work)));
         let (queued, files) = (Arc::downgrade(&work), Arc::clone(&self.files));
         let running = self.files.pool.run(move || {
-            let work = Weak::upgrade(&queued).and_then(|work| work.lock().take()).ok_or(ErrorKind::TimedOut)?;
+            let work = Weak::upgrade(&queued)
+                .and_then(|work| work.lock().take())
+                .ok_or(ErrorKind::TimedOut)?;
             let result = work(&files);
-            if !files.disk.facts(&files.root)?.is_some_and(|facts| facts.is_directory) {
-                return Err(io::Error::other(format!("{} is no directory: create or mount it", files.root.display())));
+            if !files
+                .disk
+                .facts(&files.root)?
+                .is_some_and(|facts| facts.is_directory)
+            {
+                return Err(io::Error::other(format!(
+                    "{} is no directory: create or mount it",
+                    files.root.display()
+                )));
             }
             result
         });
         let result = timeout(SILENCE_MAX, running).await;
         result
-            .unwrap_or_else(|_| Err(io::Error::other(format!("the disk has not answered for {SILENCE_MAX:?}"))))
+            .unwrap_or_else(|_| {
+                Err(io::Error::other(format!(
+                    "the disk has not answered for {SILENCE_MAX:?}"
+                )))
+            })
             .map_err(|error| {
                 let text = format!("cannot {action} {self}/{key}: {error}");
                 match error.kind() {
-                    ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => BucketError::Denied(text),
+                    ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
+                        BucketError::Denied(text)
+                    }
                     _ => BucketError::Unavailable(text),
                 }
             })
@@ -107,8 +141,16 @@ fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 impl Files {
     fn locked<T>(&self, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let path = self.root.join(LOCK_FILE);
-        let taken = || io::Error::other(format!("a writer that hangs or is stopped holds {}", path.display()));
-        let _turn = self.turn.try_lock_for(LOCK_PAUSE * LOCK_ATTEMPTS).ok_or_else(taken)?;
+        let taken = || {
+            io::Error::other(format!(
+                "a writer that hangs or is stopped holds {}",
+                path.display()
+            ))
+        };
+        let _turn = self
+            .turn
+            .try_lock_for(LOCK_PAUSE * LOCK_ATTEMPTS)
+            .ok_or_else(taken)?;
         for _ in 0..LOCK_ATTEMPTS {
             match self.disk.lock(&path) {
                 Ok(_lock) => return work(),
@@ -121,23 +163,30 @@ impl Files {
 
     /// The folders that contain a path, from the innermost one to the root.
     fn folders<'a>(&self, path: &'a Path) -> impl Iterator<Item = &'a Path> {
-        path.ancestors().skip(1).take_while(|folder| folder.starts_with(&self.root))
+        path.ancestors()
+            .skip(1)
+            .take_while(|folder| folder.starts_with(&self.root))
     }
 
     /// Syncs all folders, since another writer may have created them without having synced them yet.
     fn sync_name(&self, path: &Path) -> io::Result<()> {
-        self.folders(path).try_for_each(|folder| found(self.disk.sync_directory(folder)).map(drop))
+        self.folders(path)
+            .try_for_each(|folder| found(self.disk.sync_directory(folder)).map(drop))
     }
 
     fn read(&self, path: &Path) -> io::Result<Option<Object>> {
-        let Some(file) = found(self.disk.open(path, OpenMode::Read))? else { return Ok(None) };
+        let Some(file) = found(self.disk.open(path, OpenMode::Read))? else {
+            return Ok(None);
+        };
         let size_bytes = usize::try_from(file.size_bytes()?).map_err(io::Error::other)?;
         Ok(Some(Object::of(file.read_region(0, size_bytes)?.into())))
     }
 
     /// Readers rely on what they see, so it has to be durable even if its writer has failed before the sync.
     fn read_durable(&self, path: &Path) -> io::Result<Option<Object>> {
-        let Some(object) = self.read(path)? else { return Ok(None) };
+        let Some(object) = self.read(path)? else {
+            return Ok(None);
+        };
         match self.sync_name(path) {
             Err(error) if error.kind() != ErrorKind::ReadOnlyFilesystem => Err(error),
             _ => Ok(Some(object)),
@@ -145,17 +194,30 @@ impl Files {
     }
 
     /// Returns whether the condition has held.
-    fn write(&self, path: &Path, bytes: &[u8], condition: impl FnOnce() -> io::Result<bool>) -> io::Result<bool> {
+    fn write(
+        &self,
+        path: &Path,
+        bytes: &[u8],
+        condition: impl FnOnce() -> io::Result<bool>,
+    ) -> io::Result<bool> {
         self.remove_old_uploads()?;
-        let upload = self.root.join(format!("{UPLOAD_PREFIX}{}~{}", self.clock.now_ms(), self.randomness.uuid()));
-        let synced = self.disk.open(&upload, OpenMode::CreateNew).and_then(|file| {
-            file.write_vectored_at(&[IoSlice::new(bytes)], 0)?;
-            file.sync()
-        });
+        let upload = self.root.join(format!(
+            "{UPLOAD_PREFIX}{}~{}",
+            self.clock.now_ms(),
+            self.randomness.uuid()
+        ));
+        let synced = self
+            .disk
+            .open(&upload, OpenMode::CreateNew)
+            .and_then(|file| {
+                file.write_vectored_at(&[IoSlice::new(bytes)], 0)?;
+                file.sync()
+            });
         let publish = || {
             let holds = condition()?;
             if holds {
-                self.disk.create_directories(path.parent().unwrap_or(&self.root))?;
+                self.disk
+                    .create_directories(path.parent().unwrap_or(&self.root))?;
                 self.disk.rename(&upload, path)?;
             }
             Ok(holds)
@@ -171,9 +233,17 @@ impl Files {
     }
 
     fn remove_old_uploads(&self) -> io::Result<()> {
-        let started_ms = |name: &str| name.strip_prefix(UPLOAD_PREFIX)?.split_once('~')?.0.parse::<i64>().ok();
+        let started_ms = |name: &str| {
+            name.strip_prefix(UPLOAD_PREFIX)?
+                .split_once('~')?
+                .0
+                .parse::<i64>()
+                .ok()
+        };
         for entry in self.disk.list(&self.root)? {
-            if started_ms(&entry.name).is_some_and(|time| time.abs_diff(self.clock.now_ms()) > UPLOAD_AGE_MAX_MS) {
+            if started_ms(&entry.name)
+                .is_some_and(|time| time.abs_diff(self.clock.now_ms()) > UPLOAD_AGE_MAX_MS)
+            {
                 found(self.disk.remove_file(&self.root.join(entry.name)))?;
             }
         }
@@ -194,14 +264,24 @@ impl Files {
 
     fn list(&self, folder: &Path) -> io::Result<Listing> {
         let mut listing = Listing::default();
-        let Some(entries) = found(self.disk.list(folder))? else { return Ok(listing) };
+        let Some(entries) = found(self.disk.list(folder))? else {
+            return Ok(listing);
+        };
         // This tidies up after crashes. It may fail, because a reader needs no right to write.
         let _ = self.remove_old_uploads();
         if entries.is_empty() && folder != self.root {
             let _ = self.locked(|| self.prune(folder));
         }
-        for entry in entries.into_iter().filter(|entry| key::is_valid(&entry.name)) {
-            if entry.is_directory { &mut listing.folders } else { &mut listing.objects }.push(entry.name);
+        for entry in entries
+            .into_iter()
+            .filter(|entry| key::is_valid(&entry.name))
+        {
+            if entry.is_directory {
+                &mut listing.folders
+            } else {
+                &mut listing.objects
+            }
+            .push(entry.name);
         }
         Ok(listing)
     }
@@ -211,16 +291,25 @@ impl Files {
         let Listing { folders, objects } = self.list(folder)?;
         let mut sizes = Vec::new();
         for name in objects {
-            sizes.extend(self.disk.facts(&folder.join(&name))?.map(|facts| (name, facts.size_bytes)));
+            sizes.extend(
+                self.disk
+                    .facts(&folder.join(&name))?
+                    .map(|facts| (name, facts.size_bytes)),
+            );
         }
         Ok((folders, sizes))
     }
 
     fn delete(&self, mut paths: Vec<PathBuf>) -> io::Result<()> {
         self.locked(|| {
-            paths.iter().try_for_each(|path| found(self.disk.remove_file(path)).map(drop))?;
+            paths
+                .iter()
+                .try_for_each(|path| found(self.disk.remove_file(path)).map(drop))?;
             paths.dedup_by(|a, b| a.parent() == b.parent());
-            paths.iter().filter_map(|path| path.parent()).try_for_each(|folder| self.prune(folder))
+            paths
+                .iter()
+                .filter_map(|path| path.parent())
+                .try_for_each(|folder| self.prune(folder))
         })?;
         paths.iter().try_for_each(|path| self.sync_name(path))
     }
@@ -230,26 +319,40 @@ impl Files {
 impl Bucket for DirectoryBucket {
     async fn get(&self, key: &str) -> Result<Option<Object>, BucketError> {
         let path = self.path(key)?;
-        self.run("read", key, move |files| files.read_durable(&path)).await
+        self.run("read", key, move |files| files.read_durable(&path))
+            .await
     }
 
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), BucketError> {
         let path = self.path(key)?;
-        self.run("write", key, move |files| files.write(&path, &bytes, || Ok(true)).map(drop)).await
+        self.run("write", key, move |files| {
+            files.write(&path, &bytes, || Ok(true)).map(drop)
+        })
+        .await
     }
 
-    async fn put_if(&self, key: &str, bytes: Bytes, expected: Option<&Version>) -> Result<Version, BucketError> {
+    async fn put_if(
+        &self,
+        key: &str,
+        bytes: Bytes,
+        expected: Option<&Version>,
+    ) -> Result<Version, BucketError> {
         let (path, expected) = (self.path(key)?, expected.cloned());
         let write = move |files: &Files| {
             let is_expected = || Ok(files.read(&path)?.map(|object| object.version) == expected);
-            Ok(files.write(&path, &bytes, is_expected)?.then(|| Object::of(bytes).version))
+            Ok(files
+                .write(&path, &bytes, is_expected)?
+                .then(|| Object::of(bytes).version))
         };
-        self.run("write", key, write).await?.ok_or_else(|| BucketError::Conflict(key.to_owned()))
+        self.run("write", key, write)
+            .await?
+            .ok_or_else(|| BucketError::Conflict(key.to_owned()))
     }
 
     async fn list(&self, folder: &str) -> Result<Listing, BucketError> {
         let path = self.folder_path(folder)?;
-        self.run("list", folder, move |files| files.list(&path)).await
+        self.run("list", folder, move |files| files.list(&path))
+            .await
     }
 
     async fn walk(&self, folder: &str, visitor: &mut Visitor<'_>) -> Result<(), BucketError> {
@@ -257,7 +360,9 @@ impl Bucket for DirectoryBucket {
         let mut pending = vec![String::new()];
         while let Some(inner) = pending.pop() {
             let path = top.join(inner.trim_end_matches('/'));
-            let (folders, objects) = self.run("list", folder, move |files| files.measure(&path)).await?;
+            let (folders, objects) = self
+                .run("list", folder, move |files| files.measure(&path))
+                .await?;
             pending.extend(folders.iter().map(|name| format!("{inner}{name}/")));
             for (name, size_bytes) in objects {
                 visitor(&format!("{inner}{name}"), size_bytes);
@@ -268,8 +373,12 @@ impl Bucket for DirectoryBucket {
 
     async fn delete(&self, keys: &[String]) -> Result<(), BucketError> {
         for keys in keys.chunks(DELETIONS_MAX) {
-            let paths = keys.iter().map(|key| self.path(key)).collect::<Result<_, _>>()?;
-            self.run("delete", &keys[0], move |files| files.delete(paths)).await?;
+            let paths = keys
+                .iter()
+                .map(|key| self.path(key))
+                .collect::<Result<_, _>>()?;
+            self.run("delete", &keys[0], move |files| files.delete(paths))
+                .await?;
         }
         Ok(())
     }
@@ -277,6 +386,12 @@ impl Bucket for DirectoryBucket {
 
 impl fmt::Display for DirectoryBucket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.files.root.join(&self.prefix).to_string_lossy().trim_end_matches('/'))
+        f.write_str(
+            self.files
+                .root
+                .join(&self.prefix)
+                .to_string_lossy()
+                .trim_end_matches('/'),
+        )
     }
 }

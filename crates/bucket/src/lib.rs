@@ -39,7 +39,10 @@ pub struct Object {
 impl Object {
     /// Derives the version from the content.
     fn of(bytes: Bytes) -> Self {
-        Self { version: Version(format!("{:032x}", XxHash3_128::oneshot(&bytes))), bytes }
+        Self {
+            version: Version(format!("{:032x}", XxHash3_128::oneshot(&bytes))),
+            bytes,
+        }
     }
 }
 
@@ -92,7 +95,12 @@ pub trait Bucket: Send + Sync + Debug + Display {
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), BucketError>;
 
     /// Like [`Self::put`], if the object has the version `expected`, or does not exist where that is `None`.
-    async fn put_if(&self, key: &str, bytes: Bytes, expected: Option<&Version>) -> Result<Version, BucketError>;
+    async fn put_if(
+        &self,
+        key: &str,
+        bytes: Bytes,
+        expected: Option<&Version>,
+    ) -> Result<Version, BucketError>;
 
     /// Lists a folder, over all pages. The top folder is the empty string, and a missing one is empty.
     async fn list(&self, folder: &str) -> Result<Listing, BucketError>;

@@ -54,11 +54,23 @@ pub(crate) const STORES: [(Store, &str, &[&str]); 5] = [
             AWS_CHECKSUM,
         ],
     ),
-    (Store::Gcs, "GcsStorage", &[GCS_BUCKET, GCS_ENDPOINT, GCS_JSON, GCS_FILE, GCS_DEFAULT]),
+    (
+        Store::Gcs,
+        "GcsStorage",
+        &[GCS_BUCKET, GCS_ENDPOINT, GCS_JSON, GCS_FILE, GCS_DEFAULT],
+    ),
     (
         Store::Azure,
         "AzureBlobStorage",
-        &[AZURE_CONTAINER, AZURE_ACCOUNT, AZURE_ENDPOINT, AZURE_KEY, AZURE_SAS, AZURE_CONNECTION, AZURE_FILE],
+        &[
+            AZURE_CONTAINER,
+            AZURE_ACCOUNT,
+            AZURE_ENDPOINT,
+            AZURE_KEY,
+            AZURE_SAS,
+            AZURE_CONNECTION,
+            AZURE_FILE,
+        ],
     ),
     (Store::Directory, "FileSystemStorage", &[ROOT]),
     (Store::Directory, "FileSystemStorage", &[DIR]),
@@ -73,26 +85,54 @@ pub(crate) const OF_CLOUDS: &[&str] = &[
     "storage.ssl.truststore.certificates",
 ];
 
-pub(crate) const SWITCHES: &[&str] =
-    &[INSTANCE_METADATA, CHECKSUM, S3_PATH_STYLE, S3_LEGACY, AWS_CHECKSUM, GCS_DEFAULT];
+pub(crate) const SWITCHES: &[&str] = &[
+    INSTANCE_METADATA,
+    CHECKSUM,
+    S3_PATH_STYLE,
+    S3_LEGACY,
+    AWS_CHECKSUM,
+    GCS_DEFAULT,
+];
 
 /// At most one of each group may be in use.
 pub(crate) const ALTERNATIVES: &[&[&str]] = &[
     &[AWS_KEY_ID, AWS_FILE, INSTANCE_METADATA],
     &[GCS_JSON, GCS_FILE, INSTANCE_METADATA],
     &[GCS_JSON, GCS_FILE, GCS_DEFAULT],
-    &[AZURE_KEY, AZURE_SAS, AZURE_CONNECTION, AZURE_FILE, INSTANCE_METADATA],
+    &[
+        AZURE_KEY,
+        AZURE_SAS,
+        AZURE_CONNECTION,
+        AZURE_FILE,
+        INSTANCE_METADATA,
+    ],
     &[AZURE_CONNECTION, AZURE_ACCOUNT],
     &[AZURE_CONNECTION, AZURE_ENDPOINT],
 ];
 
 /// Settings with the only value that is supported, and the remedy for others.
 pub(crate) const FIXED: &[(&str, &str, &str)] = &[
-    ("encryption.enabled", "false", "let the store encrypt the bucket"),
-    ("compression.enabled", "false", "set compression.type for the topics"),
-    ("key.prefix.mask", "false", "choose a prefix that is no secret"),
+    (
+        "encryption.enabled",
+        "false",
+        "let the store encrypt the bucket",
+    ),
+    (
+        "compression.enabled",
+        "false",
+        "set compression.type for the topics",
+    ),
+    (
+        "key.prefix.mask",
+        "false",
+        "choose a prefix that is no secret",
+    ),
     ("segment.format", "kafka", "remove it"),
-    ("storage.s3.storage.class", "STANDARD", "move objects with a lifecycle rule of the bucket"),
+    (
+        "storage.s3.storage.class",
+        "STANDARD",
+        "move objects with a lifecycle rule of the bucket",
+    ),
     (
         "storage.aws.certificate.check.enabled",
         "true",

@@ -102,10 +102,14 @@ enum Change {
 impl State {
     fn apply(&mut self, change: Change) -> Result<(), BucketError> {
         match change {
-            Change::PutIf(key, _, expected) if self.objects.get(&key).map(|it| &it.version) != expected.as_ref() => {
+            Change::PutIf(key, _, expected)
+                if self.objects.get(&key).map(|it| &it.version) != expected.as_ref() =>
+            {
                 return Err(BucketError::Conflict(key));
             }
-            Change::Put(key, object) | Change::PutIf(key, object, _) => drop(self.objects.insert(key, object)),
+            Change::Put(key, object) | Change::PutIf(key, object, _) => {
+                drop(self.objects.insert(key, object))
+            }
             Change::Delete(keys) => keys.iter().for_each(|key| drop(self.objects.remove(key))),
         }
         Ok(())
@@ -123,7 +127,10 @@ impl State {
             self.now = self.now.max(*time + met.elapsed());
         }
         if let Ok(runtime) = Handle::try_current()
-            && self.clocks.iter().all(|(known, ..)| known.id() != runtime.id())
+            && self
+                .clocks
+                .iter()
+                .all(|(known, ..)| known.id() != runtime.id())
         {
             self.clocks.push((runtime, Instant::now(), self.now));
         }
@@ -141,7 +148,10 @@ impl SimulatedBucket {
     pub fn new(seed: u64) -> Arc<Self> {
         let mut state = State::default();
         state.catch_up();
-        Arc::new(Self { randomness: SeededRandomness::new(seed), state: Mutex::new(state) })
+        Arc::new(Self {
+            randomness: SeededRandomness::new(seed),
+            state: Mutex::new(state),
+        })
     }
 
     /// During an outage, every operation fails at once and has no effect.
@@ -166,12 +176,17 @@ impl SimulatedBucket {
 
     /// The bytes of an object.
     pub fn content(&self, key: &str) -> Option<Bytes> {
-        self.state().objects.get(key).map(|object| object.bytes.clone())
+        self.state()
+            .objects
+            .get(key)
+            .map(|object| object.bytes.clone())
     }
 
     /// Creates or replaces an object at once.
     pub fn insert(&self, key: &str, bytes: Bytes) {
-        self.state().objects.insert(key.to_owned(), Object::of(bytes));
+        self.state()
+            .objects
+            .insert(key.to_owned(), Object::of(bytes));
     }
 
     /// Removes an object at once, and returns its bytes.
@@ -197,7 +212,11 @@ impl SimulatedBucket {
 
     /// The calls so far for one folder of a cluster, such as `topics`.
     pub fn counts_in(&self, folder: &str) -> Counts {
-        self.state().folder_counts.get(folder).copied().unwrap_or_default()
+        self.state()
+            .folder_counts
+            .get(folder)
+            .copied()
+            .unwrap_or_default()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -215,7 +234,10 @@ impl SimulatedBucket {
     }
 
     /// Carries a request to the bucket, and its answer back.
-    async fn request<T>(&self, serve: impl FnOnce(&mut State) -> Result<T, BucketError>) -> Result<T, BucketError> {
+    async fn request<T>(
+        &self,
+        serve: impl FnOnce(&mut State) -> Result<T, BucketError>,
+    ) -> Result<T, BucketError> {
         sleep(self.up_to(LATENCY_MAX)).await;
         if self.state().has_outage {
             return failed("has an outage");
@@ -229,7 +251,11 @@ impl SimulatedBucket {
         }
         let answer = serve(&mut self.state());
         sleep(self.up_to(LATENCY_MAX)).await;
-        if self.meets(|faults| faults.lost_answers) { failed("has lost an answer") } else { answer }
+        if self.meets(|faults| faults.lost_answers) {
+            failed("has lost an answer")
+        } else {
+            answer
+        }
     }
 
     async fn change(&self, change: Change) -> Result<(), BucketError> {
@@ -250,7 +276,9 @@ impl SimulatedBucket {
 }
 
 fn failed<T>(what: &str) -> Result<T, BucketError> {
-    Err(BucketError::Unavailable(format!("the simulated bucket {what}")))
+    Err(BucketError::Unavailable(format!(
+        "the simulated bucket {what}"
+    )))
 }
 
 #[async_trait]
@@ -258,19 +286,31 @@ impl Bucket for SimulatedBucket {
     async fn get(&self, key: &str) -> Result<Option<Object>, BucketError> {
         self.state().count(key, |counts| &mut counts.reads);
         let key = key::of_object("", key)?;
-        self.request(|state| Ok(state.objects.get(&key).cloned())).await
+        self.request(|state| Ok(state.objects.get(&key).cloned()))
+            .await
     }
 
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), BucketError> {
         self.state().count(key, |counts| &mut counts.writes);
-        self.change(Change::Put(key::of_object("", key)?, Object::of(bytes))).await
+        self.change(Change::Put(key::of_object("", key)?, Object::of(bytes)))
+            .await
     }
 
-    async fn put_if(&self, key: &str, bytes: Bytes, expected: Option<&Version>) -> Result<Version, BucketError> {
+    async fn put_if(
+        &self,
+        key: &str,
+        bytes: Bytes,
+        expected: Option<&Version>,
+    ) -> Result<Version, BucketError> {
         self.state().count(key, |counts| &mut counts.writes);
         let object = Object::of(bytes);
         let version = object.version.clone();
-        self.change(Change::PutIf(key::of_object("", key)?, object, expected.cloned())).await?;
+        self.change(Change::PutIf(
+            key::of_object("", key)?,
+            object,
+            expected.cloned(),
+        ))
+        .await?;
         if self.meets(|faults| faults.self_conflicts) {
             Err(BucketError::Conflict(key.to_owned()))
         } else {
@@ -280,16 +320,27 @@ impl Bucket for SimulatedBucket {
 
     async fn list(&self, folder: &str) -> Result<Listing, BucketError> {
         self.state().count(folder, |counts| &mut counts.lists);
-        let start = if folder.is_empty() { String::new() } else { key::of_object("", folder)? + "/" };
+        let start = if folder.is_empty() {
+            String::new()
+        } else {
+            key::of_object("", folder)? + "/"
+        };
         self.request(|state| {
             let (mut folders, mut objects) = (BTreeSet::new(), Vec::new());
-            for rest in state.objects.range(start.clone()..).map_while(|(key, _)| key.strip_prefix(&start)) {
+            for rest in state
+                .objects
+                .range(start.clone()..)
+                .map_while(|(key, _)| key.strip_prefix(&start))
+            {
                 match rest.split_once('/') {
                     Some((folder, _)) => folders.extend([folder]),
                     None => objects.push(rest.to_owned()),
                 }
             }
-            Ok(Listing { folders: folders.into_iter().map(str::to_owned).collect(), objects })
+            Ok(Listing {
+                folders: folders.into_iter().map(str::to_owned).collect(),
+                objects,
+            })
         })
         .await
     }
@@ -298,9 +349,19 @@ impl Bucket for SimulatedBucket {
         self.state().count(folder, |counts| &mut counts.lists);
         let start = key::of_object("", folder)? + "/";
         self.request(|state| {
-            let below = state.objects.range(start.clone()..).take_while(|(key, _)| key.starts_with(&start));
+            let below = state
+                .objects
+                .range(start.clone()..)
+                .take_while(|(key, _)| key.starts_with(&start));
             for (key, object) in below {
-                visitor(&key[start.len()..], if state.hides_sizes { 0 } else { object.bytes.len() as u64 });
+                visitor(
+                    &key[start.len()..],
+                    if state.hides_sizes {
+                        0
+                    } else {
+                        object.bytes.len() as u64
+                    },
+                );
             }
             Ok(())
         })
@@ -308,12 +369,22 @@ impl Bucket for SimulatedBucket {
     }
 
     async fn delete(&self, keys: &[String]) -> Result<(), BucketError> {
-        self.state().count(keys.first().map_or("", String::as_str), |counts| &mut counts.deletes);
-        let mut keys = keys.iter().map(|key| key::of_object("", key)).collect::<Result<Vec<_>, _>>()?;
+        self.state()
+            .count(keys.first().map_or("", String::as_str), |counts| {
+                &mut counts.deletes
+            });
+        let mut keys = keys
+            .iter()
+            .map(|key| key::of_object("", key))
+            .collect::<Result<Vec<_>, _>>()?;
         let is_partial = self.meets(|faults| faults.failures);
         keys.retain(|_| !is_partial || self.randomness.below(2) == 0);
         self.change(Change::Delete(keys)).await?;
-        if is_partial { failed("has deleted only some objects") } else { Ok(()) }
+        if is_partial {
+            failed("has deleted only some objects")
+        } else {
+            Ok(())
+        }
     }
 }
 

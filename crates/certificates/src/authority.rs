@@ -6,8 +6,8 @@ use std::time::Duration;
 use der::asn1::{AnyRef, BitStringRef};
 use der::{Any, Decode, Encode};
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod,
-    KeyPair, KeyUsagePurpose, SigningKey, date_time_ymd,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, SigningKey, date_time_ymd,
 };
 
 use crate::certificate::{Certificate, ParseError, day, readable};
@@ -50,15 +50,21 @@ enum AuthorityError {
          append them to the file"
     )]
     MissingIssuer { issuer: String, subject: String },
-    #[error("the certificate of \"{0}\" must not sign others. Replace it and its key by those of a CA")]
+    #[error(
+        "the certificate of \"{0}\" must not sign others. Replace it and its key by those of a CA"
+    )]
     NoAuthority(String),
     #[error("the CA has expired on {}, with \"{name}\". Make a new one in another folder", day(*.end_s))]
     Expired { name: String, end_s: i64 },
     #[error("\"{name}\" is not valid before {}. Check the clock of this machine", day(*.start_s))]
     NotValidYet { name: String, start_s: i64 },
-    #[error("the path length of \"{0}\" does not permit so many CAs below it. Use a CA that is closer to it")]
+    #[error(
+        "the path length of \"{0}\" does not permit so many CAs below it. Use a CA that is closer to it"
+    )]
     PathLength(String),
-    #[error("the extended key usage of \"{0}\" lacks serverAuth or clientAuth. Nodes need both: use another CA")]
+    #[error(
+        "the extended key usage of \"{0}\" lacks serverAuth or clientAuth. Nodes need both: use another CA"
+    )]
     NotForTls(String),
 }
 
@@ -76,7 +82,10 @@ impl Authority {
             (key, None) => {
                 // An interrupted run may have written the key alone.
                 let key = key.map_or_else(|| Ok(new_key()?), |key| parse_key(&key_path, &key))?;
-                let pem = authority_params(now_s).self_signed(&key)?.pem().into_bytes();
+                let pem = authority_params(now_s)
+                    .self_signed(&key)?
+                    .pem()
+                    .into_bytes();
                 create_folder(folder)?;
                 let mut batch = Batch::default();
                 batch.add(&key_path, key.serialize_pem().as_bytes(), FileAccess::Owner)?;
@@ -89,14 +98,19 @@ impl Authority {
     }
 
     fn new(path: &Path, key: KeyPair, pem: Vec<u8>, now_s: i64) -> Result<Self, CertificatesError> {
-        let (certificates, chain) =
-            read_chain(&pem, &key, now_s).map_err(|error| CertificatesError::unusable(path, error.to_string()))?;
+        let (certificates, chain) = read_chain(&pem, &key, now_s)
+            .map_err(|error| CertificatesError::unusable(path, error.to_string()))?;
         // The name is set when a certificate is signed.
         let mut params = CertificateParams::default();
         if let Some(id) = &chain[0].key_id {
             params.key_identifier_method = KeyIdMethod::PreSpecified(id.clone());
         }
-        Ok(Self { pem, certificates, chain, issuer: Issuer::new(params, key) })
+        Ok(Self {
+            pem,
+            certificates,
+            chain,
+            issuer: Issuer::new(params, key),
+        })
     }
 
     /// The authority's own certificate.
@@ -110,13 +124,22 @@ impl Authority {
     }
 
     /// What the owner of a certificate sends to its peers: it, and those of all issuers below the root.
-    pub(crate) fn chain_of<'a>(&'a self, certificate: &'a Certificate) -> impl Iterator<Item = &'a Certificate> {
-        [certificate].into_iter().chain(&self.chain[..self.chain.len() - 1])
+    pub(crate) fn chain_of<'a>(
+        &'a self,
+        certificate: &'a Certificate,
+    ) -> impl Iterator<Item = &'a Certificate> {
+        [certificate]
+            .into_iter()
+            .chain(&self.chain[..self.chain.len() - 1])
     }
 
     /// When the first certificate of its chain expires, in seconds since 1970.
     pub(crate) fn expiry_s(&self) -> i64 {
-        self.chain.iter().map(|certificate| certificate.life.1).min().unwrap_or_default()
+        self.chain
+            .iter()
+            .map(|certificate| certificate.life.1)
+            .min()
+            .unwrap_or_default()
     }
 
     /// When a certificate that is made now would expire: never later than the authority.
@@ -130,7 +153,12 @@ impl Authority {
     }
 
     /// Makes a key and signs its certificate.
-    pub(crate) fn issue(&self, member: &Member, now_s: i64, days: u32) -> Result<Credentials, CertificatesError> {
+    pub(crate) fn issue(
+        &self,
+        member: &Member,
+        now_s: i64,
+        days: u32,
+    ) -> Result<Credentials, CertificatesError> {
         let mut params = CertificateParams::new(member.hosts.clone())?;
         params.distinguished_name = named(&member.name);
         set_life(&mut params, now_s, self.end_s(now_s, days));
@@ -139,12 +167,19 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         if member.kind == Kind::Node {
-            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+            params
+                .extended_key_usages
+                .push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         let key = new_key()?;
         let draft = params.signed_by(&key, &self.issuer)?;
-        let certificate = self.with_own_name(draft.der()).and_then(|der| Certificate::parse(der).ok());
-        Ok(Credentials { key, certificate: certificate.ok_or(rcgen::Error::CouldNotParseCertificate)? })
+        let certificate = self
+            .with_own_name(draft.der())
+            .and_then(|der| Certificate::parse(der).ok());
+        Ok(Credentials {
+            key,
+            certificate: certificate.ok_or(rcgen::Error::CouldNotParseCertificate)?,
+        })
     }
 
     /// Makes the authority's name, byte for byte, the issuer of a certificate, and signs it again. The library cannot
@@ -152,7 +187,9 @@ impl Authority {
     fn with_own_name(&self, certificate: &[u8]) -> Option<Vec<u8>> {
         /// The fields before it are the version, the serial number and the algorithm.
         const ISSUER: usize = 3;
-        let [content, algorithm, _] = *Vec::<AnyRef<'_>>::from_der(certificate).ok()? else { return None };
+        let [content, algorithm, _] = *Vec::<AnyRef<'_>>::from_der(certificate).ok()? else {
+            return None;
+        };
         let mut fields: Vec<AnyRef<'_>> = content.decode_as().ok()?;
         *fields.get_mut(ISSUER)? = AnyRef::from_der(&self.own().subject).ok()?;
         let content = Any::encode_from(&fields).ok()?;
@@ -163,7 +200,11 @@ impl Authority {
 }
 
 /// Returns all certificates in the file of a CA, and its checked chain, which begins with its own certificate.
-fn read_chain(pem: &[u8], key: &KeyPair, now_s: i64) -> Result<(Vec<Certificate>, Vec<Certificate>), AuthorityError> {
+fn read_chain(
+    pem: &[u8],
+    key: &KeyPair,
+    now_s: i64,
+) -> Result<(Vec<Certificate>, Vec<Certificate>), AuthorityError> {
     let certificates = Certificate::all(pem)?;
     let own = certificates.first().ok_or(ParseError::NoCertificate)?;
     if own.public_key != key.public_key_raw() {
@@ -178,14 +219,20 @@ fn read_chain(pem: &[u8], key: &KeyPair, now_s: i64) -> Result<(Vec<Certificate>
 }
 
 /// Follows the issuers of a CA to a root. Of a renewed one, it takes the certificate that lasts longest.
-fn chain(own: &Certificate, certificates: &[Certificate]) -> Result<Vec<Certificate>, AuthorityError> {
+fn chain(
+    own: &Certificate,
+    certificates: &[Certificate],
+) -> Result<Vec<Certificate>, AuthorityError> {
     let mut chain = vec![own.clone()];
     while let Some(last) = chain.last().filter(|last| !last.refers_to(last)) {
-        let issuers =
-            certificates.iter().filter(|it| last.refers_to(it) && chain.iter().all(|used| used.der != it.der));
-        let issuer = issuers.max_by_key(|issuer| issuer.life.1).ok_or_else(|| AuthorityError::MissingIssuer {
-            issuer: readable(&last.issuer),
-            subject: readable(&last.subject),
+        let issuers = certificates
+            .iter()
+            .filter(|it| last.refers_to(it) && chain.iter().all(|used| used.der != it.der));
+        let issuer = issuers.max_by_key(|issuer| issuer.life.1).ok_or_else(|| {
+            AuthorityError::MissingIssuer {
+                issuer: readable(&last.issuer),
+                subject: readable(&last.subject),
+            }
         })?;
         chain.push(issuer.clone());
     }
@@ -194,7 +241,11 @@ fn chain(own: &Certificate, certificates: &[Certificate]) -> Result<Vec<Certific
 
 /// Checks a CA that has a number of others below it. OpenSSL applies these rules to a root, too, whereas a node trusts
 /// a root as it is.
-fn check_authority(certificate: &Certificate, below: usize, now_s: i64) -> Result<(), AuthorityError> {
+fn check_authority(
+    certificate: &Certificate,
+    below: usize,
+    now_s: i64,
+) -> Result<(), AuthorityError> {
     let (name, (start_s, end_s)) = (readable(&certificate.subject), certificate.life);
     Err(if !certificate.is_authority {
         AuthorityError::NoAuthority(name)
@@ -202,7 +253,10 @@ fn check_authority(certificate: &Certificate, below: usize, now_s: i64) -> Resul
         AuthorityError::Expired { name, end_s }
     } else if now_s < start_s {
         AuthorityError::NotValidYet { name, start_s }
-    } else if certificate.path_length.is_some_and(|length| below > length as usize) {
+    } else if certificate
+        .path_length
+        .is_some_and(|length| below > length as usize)
+    {
         AuthorityError::PathLength(name)
     } else if !certificate.is_for_tls {
         AuthorityError::NotForTls(name)
@@ -221,7 +275,11 @@ fn parse_key(path: &Path, pem: &[u8]) -> Result<KeyPair, CertificatesError> {
 fn authority_params(now_s: i64) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = named("Dohle CA");
-    set_life(&mut params, now_s, now_s + i64::from(AUTHORITY_DAYS) * DAY_S);
+    set_life(
+        &mut params,
+        now_s,
+        now_s + i64::from(AUTHORITY_DAYS) * DAY_S,
+    );
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params
@@ -234,7 +292,9 @@ fn named(name: &str) -> DistinguishedName {
 }
 
 fn set_life(params: &mut CertificateParams, now_s: i64, end_s: i64) {
-    let time = |time_s: i64| date_time_ymd(1970, 1, 1) + Duration::from_secs(time_s.try_into().unwrap_or_default());
+    let time = |time_s: i64| {
+        date_time_ymd(1970, 1, 1) + Duration::from_secs(time_s.try_into().unwrap_or_default())
+    };
     params.not_before = time(now_s - HEAD_START_S);
     params.not_after = time(end_s);
 }

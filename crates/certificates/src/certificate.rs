@@ -62,13 +62,18 @@ impl Certificate {
 
     /// Reads the first certificate of a PEM file.
     pub(crate) fn first(pem: &[u8]) -> Result<Self, ParseError> {
-        Self::all(pem)?.into_iter().next().ok_or(ParseError::NoCertificate)
+        Self::all(pem)?
+            .into_iter()
+            .next()
+            .ok_or(ParseError::NoCertificate)
     }
 
     pub(crate) fn parse(der: Vec<u8>) -> Result<Self, ParseError> {
         let (_, parsed) = X509Certificate::from_der(&der).map_err(ParseError::Der)?;
         let names = parsed.subject_alternative_name().ok().flatten();
-        let names = names.map(|names| names.value.general_names.as_slice()).unwrap_or_default();
+        let names = names
+            .map(|names| names.value.general_names.as_slice())
+            .unwrap_or_default();
         let (mut key_id, mut issuer_key_id, mut path_length) = (None, None, None);
         let (mut may_sign, mut is_for_tls) = (true, true);
         for extension in parsed.extensions() {
@@ -77,15 +82,22 @@ impl Certificate {
                 ParsedExtension::AuthorityKeyIdentifier(issuer) => {
                     issuer_key_id = issuer.key_identifier.as_ref().map(|id| id.0.to_vec());
                 }
-                ParsedExtension::BasicConstraints(constraints) => path_length = constraints.path_len_constraint,
+                ParsedExtension::BasicConstraints(constraints) => {
+                    path_length = constraints.path_len_constraint
+                }
                 ParsedExtension::KeyUsage(usage) => may_sign = usage.key_cert_sign(),
-                ParsedExtension::ExtendedKeyUsage(usage) => is_for_tls = usage.server_auth && usage.client_auth,
+                ParsedExtension::ExtendedKeyUsage(usage) => {
+                    is_for_tls = usage.server_auth && usage.client_auth
+                }
                 _ => {}
             }
         }
         Ok(Self {
             public_key: parsed.public_key().subject_public_key.data.to_vec(),
-            life: (parsed.validity().not_before.timestamp(), parsed.validity().not_after.timestamp()),
+            life: (
+                parsed.validity().not_before.timestamp(),
+                parsed.validity().not_after.timestamp(),
+            ),
             hosts: names.iter().filter_map(host).collect(),
             subject: parsed.subject().as_raw().to_vec(),
             issuer: parsed.issuer().as_raw().to_vec(),
@@ -93,7 +105,8 @@ impl Certificate {
             issuer_key_id,
             // Old roots are of version 1, which cannot say.
             is_authority: may_sign
-                && (parsed.is_ca() || parsed.version().0 == 0 && parsed.subject() == parsed.issuer()),
+                && (parsed.is_ca()
+                    || parsed.version().0 == 0 && parsed.subject() == parsed.issuer()),
             path_length,
             is_for_tls,
             der,
@@ -103,7 +116,11 @@ impl Certificate {
     /// The certificate as a section of a PEM file.
     pub(crate) fn pem(&self) -> String {
         const LINE_BYTES: usize = 48;
-        let lines: String = self.der.chunks(LINE_BYTES).map(|line| STANDARD.encode(line) + "\n").collect();
+        let lines: String = self
+            .der
+            .chunks(LINE_BYTES)
+            .map(|line| STANDARD.encode(line) + "\n")
+            .collect();
         format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
     }
 
@@ -116,9 +133,10 @@ impl Certificate {
 
     /// Whether the key of another certificate has signed this one.
     pub(crate) fn is_signed_by(&self, issuer: &Self) -> bool {
-        let (Ok((_, own)), Ok((_, issuer))) =
-            (X509Certificate::from_der(&self.der), X509Certificate::from_der(&issuer.der))
-        else {
+        let (Ok((_, own)), Ok((_, issuer))) = (
+            X509Certificate::from_der(&self.der),
+            X509Certificate::from_der(&issuer.der),
+        ) else {
             return false;
         };
         own.issuer() == issuer.subject() && own.verify_signature(Some(issuer.public_key())).is_ok()
@@ -133,7 +151,9 @@ impl Certificate {
 
 /// An encoded name, for messages.
 pub(crate) fn readable(name: &[u8]) -> String {
-    X509Name::from_der(name).map(|(_, name)| name.to_string()).unwrap_or_default()
+    X509Name::from_der(name)
+        .map(|(_, name)| name.to_string())
+        .unwrap_or_default()
 }
 
 fn host(name: &GeneralName<'_>) -> Option<String> {
@@ -141,7 +161,10 @@ fn host(name: &GeneralName<'_>) -> Option<String> {
         GeneralName::DNSName(name) => Some((*name).to_owned()),
         GeneralName::IPAddress(bytes) => {
             let address = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
-            address.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from)).ok().map(|address| address.to_string())
+            address
+                .or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from))
+                .ok()
+                .map(|address| address.to_string())
         }
         _ => None,
     }
@@ -149,6 +172,8 @@ fn host(name: &GeneralName<'_>) -> Option<String> {
 
 /// The day of a time in seconds since 1970, as in 2027-01-31.
 pub(crate) fn day(time_s: i64) -> String {
-    ASN1Time::from_timestamp(time_s)
-        .map_or_else(|_| "an unknown day".to_owned(), |time| time.to_datetime().date().to_string())
+    ASN1Time::from_timestamp(time_s).map_or_else(
+        |_| "an unknown day".to_owned(),
+        |time| time.to_datetime().date().to_string(),
+    )
 }

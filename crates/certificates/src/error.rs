@@ -31,13 +31,17 @@ pub enum CertificatesError {
         reason: String,
     },
     /// Neither the options nor the folder have a node or a user.
-    #[error("there are no nodes yet: name one with --node, for example --node broker-1.example.com,10.0.0.1")]
+    #[error(
+        "there are no nodes yet: name one with --node, for example --node broker-1.example.com,10.0.0.1"
+    )]
     NoMembers,
     /// The options give the node with this name two lists of hosts.
     #[error("{0} is named twice, with different addresses: use one --node for all its names")]
     RepeatedNode(String),
     /// A user has the name of a node, which may do anything.
-    #[error("{0} cannot be both a node and a user, because they would have the same rights: choose another name")]
+    #[error(
+        "{0} cannot be both a node and a user, because they would have the same rights: choose another name"
+    )]
     NodeAndUser(String),
     /// Another run is using the folder.
     #[error("another run is using {}: repeat the command when it has ended", .0.display())]
@@ -65,27 +69,40 @@ pub enum CertificatesError {
 
 impl CertificatesError {
     pub(crate) fn reading(path: &Path) -> impl FnOnce(io::Error) -> Self {
-        move |error| Self::Unreadable { path: path.to_owned(), error }
+        move |error| Self::Unreadable {
+            path: path.to_owned(),
+            error,
+        }
     }
 
     pub(crate) fn writing(path: &Path) -> impl FnOnce(io::Error) -> Self {
-        move |error| Self::Unwritable { path: path.to_owned(), error }
+        move |error| Self::Unwritable {
+            path: path.to_owned(),
+            error,
+        }
     }
 
     pub(crate) fn unusable(path: &Path, reason: impl Into<String>) -> Self {
-        Self::Unusable { path: path.to_owned(), reason: reason.into() }
+        Self::Unusable {
+            path: path.to_owned(),
+            reason: reason.into(),
+        }
     }
 }
 
 fn advice(error: &io::Error) -> &'static str {
     match error.kind() {
-        io::ErrorKind::PermissionDenied => ". Run the command as the owner of the folder, or choose another with --out",
+        io::ErrorKind::PermissionDenied => {
+            ". Run the command as the owner of the folder, or choose another with --out"
+        }
         io::ErrorKind::ReadOnlyFilesystem => ". Choose another folder with --out",
         io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => {
             ". A file has the name of the folder: choose another with --out"
         }
         io::ErrorKind::IsADirectory => ". A folder has the name of the file: move it away",
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ". Free some space and repeat the command",
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            ". Free some space and repeat the command"
+        }
         _ => "",
     }
 }

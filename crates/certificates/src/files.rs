@@ -1,5 +1,8 @@
 //! Files that are either old or new, never half written.
-#![expect(clippy::disallowed_methods, reason = "`dohle_seams::Disk` has no permissions, which files with keys need")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "`dohle_seams::Disk` has no permissions, which files with keys need"
+)]
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
@@ -27,7 +30,12 @@ pub(crate) struct Batch {
 
 impl Batch {
     /// Adds a file, unless it has this content already.
-    pub(crate) fn add(&mut self, path: &Path, bytes: &[u8], access: FileAccess) -> Result<(), CertificatesError> {
+    pub(crate) fn add(
+        &mut self,
+        path: &Path,
+        bytes: &[u8],
+        access: FileAccess,
+    ) -> Result<(), CertificatesError> {
         if read(path)?.is_some_and(|old| old == bytes) {
             return Ok(());
         }
@@ -35,9 +43,17 @@ impl Batch {
         // An interrupted run may have left one, with other permissions.
         remove(&temporary).map_err(CertificatesError::writing(&temporary))?;
         self.files.push((temporary.clone(), path.to_owned()));
-        let mode = if access == FileAccess::Owner { 0o600 } else { 0o644 };
+        let mode = if access == FileAccess::Owner {
+            0o600
+        } else {
+            0o644
+        };
         let write = || {
-            let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
+            let mut file = OpenOptions::new()
+                .write(true)
+                .create_new(true)
+                .mode(mode)
+                .open(&temporary)?;
             file.write_all(bytes)?;
             file.sync_all()
         };
@@ -55,11 +71,15 @@ impl Batch {
         while let Some((temporary, path)) = files.next() {
             if let Err(error) = fs::rename(&temporary, &path) {
                 // Dropping removes the rest.
-                self.files = std::iter::once((temporary, path.clone())).chain(files).collect();
+                self.files = std::iter::once((temporary, path.clone()))
+                    .chain(files)
+                    .collect();
                 return Err(CertificatesError::writing(&path)(error));
             }
             if let Some(folder) = path.parent() {
-                File::open(folder).and_then(|folder| folder.sync_all()).map_err(CertificatesError::writing(folder))?;
+                File::open(folder)
+                    .and_then(|folder| folder.sync_all())
+                    .map_err(CertificatesError::writing(folder))?;
             }
         }
         Ok(())
@@ -117,7 +137,11 @@ pub(crate) fn folders(path: &Path) -> Result<Vec<String>, CertificatesError> {
 
 /// Creates a folder and its parents, for the owner only. One that exists stays as it is.
 pub(crate) fn create_folder(path: &Path) -> Result<(), CertificatesError> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(CertificatesError::writing(path))
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
+        .map_err(CertificatesError::writing(path))
 }
 
 /// Keeps other runs out of a folder until it is dropped.

@@ -1,13 +1,19 @@
 //! PKCS12 stores, as Java's tools write them. The defaults of the library are Java's: AES-256, and HMAC with SHA-256.
 
 use p12_keystore::error::Error;
-use p12_keystore::{Certificate, KeyStore, KeyStoreEntry, Pkcs12Archive, PrivateKey, PrivateKeyChain};
+use p12_keystore::{
+    Certificate, KeyStore, KeyStoreEntry, Pkcs12Archive, PrivateKey, PrivateKeyChain,
+};
 
 /// As many as OpenSSL uses. More would only protect passwords that can be guessed, and those of the stores are random.
 const ITERATIONS: u32 = 2048;
 
 fn write(store: &KeyStore, password: &str) -> Result<Vec<u8>, Error> {
-    store.writer(password).encryption_iterations(ITERATIONS).mac_iterations(ITERATIONS).write()
+    store
+        .writer(password)
+        .encryption_iterations(ITERATIONS)
+        .mac_iterations(ITERATIONS)
+        .write()
 }
 
 /// A store with a key, its certificate and those of the issuers, all in DER form.
@@ -17,7 +23,9 @@ pub(crate) fn of_key<'a>(
     certificates: impl Iterator<Item = &'a [u8]>,
     password: &str,
 ) -> Result<Vec<u8>, Error> {
-    let certificates = certificates.map(Certificate::from_der).collect::<Result<Vec<_>, _>>()?;
+    let certificates = certificates
+        .map(Certificate::from_der)
+        .collect::<Result<Vec<_>, _>>()?;
     let chain = PrivateKeyChain::new(alias, PrivateKey::from_der(key)?, certificates);
     let mut store = KeyStore::new();
     store.add_entry(alias, KeyStoreEntry::PrivateKeyChain(chain));
@@ -25,11 +33,21 @@ pub(crate) fn of_key<'a>(
 }
 
 /// A store with trusted certificates in DER form.
-pub(crate) fn of_trusted<'a>(certificates: impl Iterator<Item = &'a [u8]>, password: &str) -> Result<Vec<u8>, Error> {
+pub(crate) fn of_trusted<'a>(
+    certificates: impl Iterator<Item = &'a [u8]>,
+    password: &str,
+) -> Result<Vec<u8>, Error> {
     let mut store = KeyStore::new();
     for (number, certificate) in certificates.enumerate() {
-        let alias = if number == 0 { "ca".to_owned() } else { format!("ca-{number:02}") };
-        store.add_entry(&alias, KeyStoreEntry::Certificate(Certificate::from_der(certificate)?));
+        let alias = if number == 0 {
+            "ca".to_owned()
+        } else {
+            format!("ca-{number:02}")
+        };
+        store.add_entry(
+            &alias,
+            KeyStoreEntry::Certificate(Certificate::from_der(certificate)?),
+        );
     }
     write(&store, password)
 }
@@ -43,6 +61,10 @@ pub(crate) fn holds<'a>(
 ) -> bool {
     Pkcs12Archive::from_pkcs12(store, password).is_ok_and(|archive| {
         archive.keys.iter().map(|bag| bag.key.as_der()).eq(key)
-            && archive.certs.iter().map(|bag| bag.cert.as_der()).eq(certificates)
+            && archive
+                .certs
+                .iter()
+                .map(|bag| bag.cert.as_der())
+                .eq(certificates)
     })
 }

@@ -45,9 +45,14 @@ use crate::updater::{Change, MemberUpdater};
 /// # Errors
 /// If the options contradict each other or the folder, if the authority in the folder cannot be used or must not vouch
 /// for a name, or if a file cannot be read or written. The text says what to do.
-pub fn run(options: &CertificatesOptions, now_ms: i64, out: &mut dyn Write) -> Result<(), CertificatesError> {
+pub fn run(
+    options: &CertificatesOptions,
+    now_ms: i64,
+    out: &mut dyn Write,
+) -> Result<(), CertificatesError> {
     let now_s = now_ms.div_euclid(1000);
-    let folder = std::path::absolute(&options.out).map_err(CertificatesError::reading(&options.out))?;
+    let folder =
+        std::path::absolute(&options.out).map_err(CertificatesError::reading(&options.out))?;
     let _lock = if options.dry_run {
         None
     } else {
@@ -57,7 +62,11 @@ pub fn run(options: &CertificatesOptions, now_ms: i64, out: &mut dyn Write) -> R
     let members = members::all(&folder, options)?;
     if options.dry_run && files::read(&folder.join("ca/ca.pem"))?.is_none() {
         let names = members.iter().map(|member| member.name.as_str());
-        let changes: Vec<_> = ["CA"].into_iter().chain(names).map(|name| (name, Change::New)).collect();
+        let changes: Vec<_> = ["CA"]
+            .into_iter()
+            .chain(names)
+            .map(|name| (name, Change::New))
+            .collect();
         return report::write_preview(&changes, out).map_err(CertificatesError::Report);
     }
     let (authority, is_new) = Authority::open(&folder.join("ca"), now_s)?;
@@ -71,7 +80,9 @@ pub fn run(options: &CertificatesOptions, now_ms: i64, out: &mut dyn Write) -> R
         super_users: &properties::super_users(&members),
     };
     if options.dry_run {
-        let changes = members.iter().map(|member| Ok((member.name.as_str(), updater.preview(member)?)));
+        let changes = members
+            .iter()
+            .map(|member| Ok((member.name.as_str(), updater.preview(member)?)));
         let changes = changes.collect::<Result<Vec<_>, CertificatesError>>()?;
         return report::write_preview(&changes, out).map_err(CertificatesError::Report);
     }
@@ -81,6 +92,13 @@ pub fn run(options: &CertificatesOptions, now_ms: i64, out: &mut dyn Write) -> R
         states.push((member, result));
     }
     updater.update(&Member::anyone())?;
-    let report = Report { folder: &folder, authority: &authority, is_new, states: &states, days: options.days, now_s };
+    let report = Report {
+        folder: &folder,
+        authority: &authority,
+        is_new,
+        states: &states,
+        days: options.days,
+        now_s,
+    };
     report.write(out).map_err(CertificatesError::Report)
 }

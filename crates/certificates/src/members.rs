@@ -41,7 +41,9 @@ pub(crate) enum NameError {
     InvalidHost(String),
     #[error("{0:?} is neither a host name nor an address: leave out the port")]
     HostWithPort(String),
-    #[error("the first name stands for the node, so it cannot be {0}: put the node's own name first")]
+    #[error(
+        "the first name stands for the node, so it cannot be {0}: put the node's own name first"
+    )]
     WildcardFirst(String),
     #[error("a user needs a name")]
     Empty,
@@ -72,7 +74,11 @@ impl Member {
             return Err(NameError::WildcardFirst(name));
         }
         check_name(&name)?;
-        Ok(Self { kind: Kind::Node, name, hosts })
+        Ok(Self {
+            kind: Kind::Node,
+            name,
+            hosts,
+        })
     }
 
     /// Reads a user's name.
@@ -90,12 +96,20 @@ impl Member {
             return Err(NameError::InvalidEnds);
         }
         check_name(name)?;
-        Ok(Self { kind: Kind::User, name: name.to_owned(), hosts: Vec::new() })
+        Ok(Self {
+            kind: Kind::User,
+            name: name.to_owned(),
+            hosts: Vec::new(),
+        })
     }
 
     /// The clients without a certificate.
     pub(crate) fn anyone() -> Self {
-        Self { kind: Kind::Anyone, name: "trust".to_owned(), hosts: Vec::new() }
+        Self {
+            kind: Kind::Anyone,
+            name: "trust".to_owned(),
+            hosts: Vec::new(),
+        }
     }
 }
 
@@ -111,7 +125,10 @@ fn check_name(name: &str) -> Result<(), NameError> {
 
 /// Checks the name or address of a host, and returns its usual form.
 fn host(text: &str) -> Result<String, NameError> {
-    let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
+    let bare = text
+        .strip_prefix('[')
+        .and_then(|text| text.strip_suffix(']'))
+        .unwrap_or(text);
     if let Ok(address) = bare.parse::<IpAddr>() {
         return Ok(address.to_string());
     }
@@ -119,23 +136,36 @@ fn host(text: &str) -> Result<String, NameError> {
     let labels = name.strip_prefix("*.").unwrap_or(&name);
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
-            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_')
+            && label
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_')
             && !label.starts_with('-')
             && !label.ends_with('-')
     };
     // A last label of digits only is a mistyped address.
-    let is_number = labels.rsplit('.').next().is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit()));
+    let is_number = labels
+        .rsplit('.')
+        .next()
+        .is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit()));
     if name.len() <= 253 && labels.split('.').all(is_label) && !is_number {
         return Ok(name);
     }
-    let is_with_port =
-        text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
-    Err(if is_with_port { NameError::HostWithPort(text.to_owned()) } else { NameError::InvalidHost(text.to_owned()) })
+    let is_with_port = text
+        .rsplit_once(':')
+        .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+    Err(if is_with_port {
+        NameError::HostWithPort(text.to_owned())
+    } else {
+        NameError::InvalidHost(text.to_owned())
+    })
 }
 
 /// The nodes and users in the options, and the others that the folder has already. Their order does not depend on the
 /// options.
-pub(crate) fn all(folder: &Path, options: &CertificatesOptions) -> Result<Vec<Member>, CertificatesError> {
+pub(crate) fn all(
+    folder: &Path,
+    options: &CertificatesOptions,
+) -> Result<Vec<Member>, CertificatesError> {
     let mut members: Vec<Member> = Vec::new();
     for member in options.nodes.iter().chain(&options.users) {
         match members.iter().find(|other| other.name == member.name) {
@@ -146,7 +176,10 @@ pub(crate) fn all(folder: &Path, options: &CertificatesOptions) -> Result<Vec<Me
     }
     for name in files::folders(folder)? {
         let path = |file: &str| folder.join(&name).join(file);
-        let (node, user) = (files::read(&path("node.pem"))?, files::read(&path("user.pem"))?);
+        let (node, user) = (
+            files::read(&path("node.pem"))?,
+            files::read(&path("user.pem"))?,
+        );
         let kind = match (&node, &user) {
             (Some(_), _) => Kind::Node,
             (None, Some(_)) => Kind::User,
@@ -155,17 +188,27 @@ pub(crate) fn all(folder: &Path, options: &CertificatesOptions) -> Result<Vec<Me
         match (members.iter().find(|member| member.name == name), node) {
             (Some(member), _) if member.kind == kind => {}
             (Some(member), _) => {
-                let found = Member { kind, name, hosts: Vec::new() };
+                let found = Member {
+                    kind,
+                    name,
+                    hosts: Vec::new(),
+                };
                 return Err(conflict(&found, member));
             }
             (None, Some(pem)) => {
-                let hosts = Certificate::first(&pem).map(|certificate| certificate.hosts).map_err(|reason| {
-                    let reason = format!("{reason}. Name the node with --node to replace it");
-                    CertificatesError::unusable(&path("node.pem"), reason)
-                })?;
+                let hosts = Certificate::first(&pem)
+                    .map(|certificate| certificate.hosts)
+                    .map_err(|reason| {
+                        let reason = format!("{reason}. Name the node with --node to replace it");
+                        CertificatesError::unusable(&path("node.pem"), reason)
+                    })?;
                 members.push(Member { kind, name, hosts });
             }
-            (None, None) => members.push(Member { kind, name, hosts: Vec::new() }),
+            (None, None) => members.push(Member {
+                kind,
+                name,
+                hosts: Vec::new(),
+            }),
         }
     }
     if members.is_empty() {
@@ -177,5 +220,9 @@ pub(crate) fn all(folder: &Path, options: &CertificatesOptions) -> Result<Vec<Me
 
 fn conflict(old: &Member, new: &Member) -> CertificatesError {
     let name = old.name.clone();
-    if old.kind == new.kind { CertificatesError::RepeatedNode(name) } else { CertificatesError::NodeAndUser(name) }
+    if old.kind == new.kind {
+        CertificatesError::RepeatedNode(name)
+    } else {
+        CertificatesError::NodeAndUser(name)
+    }
 }

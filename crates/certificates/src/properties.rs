@@ -8,13 +8,20 @@ use crate::members::{Kind, Member};
 /// The value of `super.users`: all nodes.
 pub(crate) fn super_users(members: &[Member]) -> String {
     let nodes = members.iter().filter(|member| member.kind == Kind::Node);
-    nodes.map(|node| format!("User:{}", node.name)).collect::<Vec<_>>().join(";")
+    nodes
+        .map(|node| format!("User:{}", node.name))
+        .collect::<Vec<_>>()
+        .join(";")
 }
 
 /// The lines for `server.properties`. They advertise a controller's listener, because other controllers need its
 /// address under a name in the certificate. A node without that listener ignores the address.
 pub(crate) fn of_node(node: &Member, folder: &Path, password: &str, super_users: &str) -> String {
-    let host = if node.name.contains(':') { format!("[{}]", node.name) } else { node.name.clone() };
+    let host = if node.name.contains(':') {
+        format!("[{}]", node.name)
+    } else {
+        node.name.clone()
+    };
     let stores = stores(Some("node"), folder, password);
     format!(
         "# Written by `dohle certificates`, which replaces changes: copy the lines to server.properties, where they replace those with\n\
@@ -39,7 +46,10 @@ pub(crate) fn of_java_client(stem: Option<&str>, folder: &Path, password: &str) 
 /// The settings of a client that uses librdkafka.
 pub(crate) fn of_librdkafka(stem: Option<&str>, folder: &Path) -> String {
     let file = |name: &str| folder.join(name).display().to_string();
-    let mut text = format!("security.protocol=ssl\nssl.ca.location={}\n", file("ca.pem"));
+    let mut text = format!(
+        "security.protocol=ssl\nssl.ca.location={}\n",
+        file("ca.pem")
+    );
     if let Some(stem) = stem {
         let (certificate, key) = (file(&format!("{stem}.pem")), file(&format!("{stem}.key")));
         text += &format!("ssl.certificate.location={certificate}\nssl.key.location={key}\n");
@@ -51,9 +61,13 @@ fn stores(stem: Option<&str>, folder: &Path, password: &str) -> String {
     let store = |kind: &str, name: &str| {
         let location = escaped(&folder.join(name).display().to_string());
         // Old Javas expect their own format otherwise.
-        format!("ssl.{kind}.type=PKCS12\nssl.{kind}.location={location}\nssl.{kind}.password={password}\n")
+        format!(
+            "ssl.{kind}.type=PKCS12\nssl.{kind}.location={location}\nssl.{kind}.password={password}\n"
+        )
     };
-    let keys = stem.map(|stem| store("keystore", &format!("{stem}.p12"))).unwrap_or_default();
+    let keys = stem
+        .map(|stem| store("keystore", &format!("{stem}.p12")))
+        .unwrap_or_default();
     keys + &store("truststore", "ca.p12")
 }
 

@@ -70,24 +70,43 @@ impl MemberUpdater<'_> {
         let folder = self.folder.join(&member.name);
         let stem = stem_of(member);
         let path = |ending: &str| folder.join(format!("{}.{ending}", stem.unwrap_or_default()));
-        let credentials = stem.map(|_| self.credentials(member, &path("key"), &path("pem"))).transpose()?;
+        let credentials = stem
+            .map(|_| self.credentials(member, &path("key"), &path("pem")))
+            .transpose()?;
         if let Some((credentials, _)) = &credentials {
             verification::check_credentials(member, credentials, self.authority, self.now_s)?;
         }
 
         create_folder(&folder)?;
         let mut batch = Batch::default();
-        let secret = if member.kind == Kind::Anyone { FileAccess::Everyone } else { FileAccess::Owner };
+        let secret = if member.kind == Kind::Anyone {
+            FileAccess::Everyone
+        } else {
+            FileAccess::Owner
+        };
         let password = password(&folder, &mut batch, secret)?;
         let (mut change, mut end_s) = (Change::Kept, self.authority.expiry_s());
         if let Some((Credentials { key, certificate }, own_change)) = credentials {
             (change, end_s) = (own_change, certificate.life.1);
-            let pem: String = self.authority.chain_of(&certificate).map(Certificate::pem).collect();
-            batch.add(&path("key"), key.serialize_pem().as_bytes(), FileAccess::Owner)?;
+            let pem: String = self
+                .authority
+                .chain_of(&certificate)
+                .map(Certificate::pem)
+                .collect();
+            batch.add(
+                &path("key"),
+                key.serialize_pem().as_bytes(),
+                FileAccess::Owner,
+            )?;
             batch.add(&path("pem"), pem.as_bytes(), FileAccess::Everyone)?;
-            let chain = || self.authority.chain_of(&certificate).map(|certificate| certificate.der.as_slice());
+            let chain = || {
+                self.authority
+                    .chain_of(&certificate)
+                    .map(|certificate| certificate.der.as_slice())
+            };
             let (key, store) = (key.serialized_der(), read(&path("p12"))?);
-            if !store.is_some_and(|store| key_stores::holds(&store, &password, Some(key), chain())) {
+            if !store.is_some_and(|store| key_stores::holds(&store, &password, Some(key), chain()))
+            {
                 batch.add(
                     &path("p12"),
                     &key_stores::of_key(&member.name, key, chain(), &password)?,
@@ -96,16 +115,34 @@ impl MemberUpdater<'_> {
             }
         }
 
-        batch.add(&folder.join("ca.pem"), &self.authority.pem, FileAccess::Everyone)?;
-        let trusted = || self.authority.certificates.iter().map(|certificate| certificate.der.as_slice());
+        batch.add(
+            &folder.join("ca.pem"),
+            &self.authority.pem,
+            FileAccess::Everyone,
+        )?;
+        let trusted = || {
+            self.authority
+                .certificates
+                .iter()
+                .map(|certificate| certificate.der.as_slice())
+        };
         let store = read(&folder.join("ca.p12"))?;
         if !store.is_some_and(|store| key_stores::holds(&store, &password, None, trusted())) {
-            batch.add(&folder.join("ca.p12"), &key_stores::of_trusted(trusted(), &password)?, FileAccess::Everyone)?;
+            batch.add(
+                &folder.join("ca.p12"),
+                &key_stores::of_trusted(trusted(), &password)?,
+                FileAccess::Everyone,
+            )?;
         }
 
         let mut settings = None;
         if member.kind == Kind::Node {
-            let text = properties::of_node(member, self.node_folder.unwrap_or(&folder), &password, self.super_users);
+            let text = properties::of_node(
+                member,
+                self.node_folder.unwrap_or(&folder),
+                &password,
+                self.super_users,
+            );
             if add_settings(&mut batch, &folder.join("tls.properties"), &text, secret)? {
                 settings = Some(text);
             }
@@ -113,7 +150,12 @@ impl MemberUpdater<'_> {
             let java = properties::of_java_client(stem, &folder, &password);
             add_settings(&mut batch, &folder.join("client.properties"), &java, secret)?;
             let librdkafka = properties::of_librdkafka(stem, &folder);
-            add_settings(&mut batch, &folder.join("librdkafka.properties"), &librdkafka, secret)?;
+            add_settings(
+                &mut batch,
+                &folder.join("librdkafka.properties"),
+                &librdkafka,
+                secret,
+            )?;
         }
 
         if change == Change::Kept && !batch.is_empty() {
@@ -123,18 +165,30 @@ impl MemberUpdater<'_> {
         if let Some(stem) = stem {
             verification::check_files(member, &folder, stem, &password, self.now_s)?;
         }
-        Ok(MemberState { change, end_s, settings })
+        Ok(MemberState {
+            change,
+            end_s,
+            settings,
+        })
     }
 
     /// What [`update`](Self::update) would do with the certificate of a member. Writes nothing.
     pub(crate) fn preview(&self, member: &Member) -> Result<Change, CertificatesError> {
-        let path =
-            |ending| self.folder.join(&member.name).join(format!("{}.{ending}", stem_of(member).unwrap_or_default()));
+        let path = |ending| {
+            self.folder
+                .join(&member.name)
+                .join(format!("{}.{ending}", stem_of(member).unwrap_or_default()))
+        };
         Ok(self.credentials(member, &path("key"), &path("pem"))?.1)
     }
 
     /// The key and the certificate that a member has, or new ones.
-    fn credentials(&self, member: &Member, key: &Path, pem: &Path) -> Result<(Credentials, Change), CertificatesError> {
+    fn credentials(
+        &self,
+        member: &Member,
+        key: &Path,
+        pem: &Path,
+    ) -> Result<(Credentials, Change), CertificatesError> {
         let change = match (read(key)?, read(pem)?) {
             (None, None) => Change::New,
             (Some(key), Some(pem)) => match stored(&key, &pem) {
@@ -142,7 +196,9 @@ impl MemberUpdater<'_> {
                     Some(reason) => Change::Renewed(reason),
                     None => return Ok((credentials, Change::Kept)),
                 },
-                None => Change::Renewed("its key and certificate did not belong together".to_owned()),
+                None => {
+                    Change::Renewed("its key and certificate did not belong together".to_owned())
+                }
             },
             (None, Some(_)) => Change::Renewed("its key was missing".to_owned()),
             (Some(_), None) => Change::Renewed("it was missing".to_owned()),
@@ -158,8 +214,14 @@ impl MemberUpdater<'_> {
             Some(format!("it was for {}", certificate.hosts.join(", ")))
         } else if self.renews_all {
             Some("--renew was given".to_owned())
-        } else if certificate.expires_soon(self.now_s) && end_s < self.authority.end_s(self.now_s, self.days) {
-            let verb = if end_s <= self.now_s { "had expired" } else { "would have expired" };
+        } else if certificate.expires_soon(self.now_s)
+            && end_s < self.authority.end_s(self.now_s, self.days)
+        {
+            let verb = if end_s <= self.now_s {
+                "had expired"
+            } else {
+                "would have expired"
+            };
             Some(format!("it {verb} on {}", day(end_s)))
         } else {
             None
@@ -185,7 +247,12 @@ fn stored(key: &[u8], pem: &[u8]) -> Option<Credentials> {
 
 /// Adds a file of settings, unless the old one has all these lines: others, such as `bootstrap.servers`, may have been
 /// added to it. Returns whether the file changes.
-fn add_settings(batch: &mut Batch, path: &Path, text: &str, access: FileAccess) -> Result<bool, CertificatesError> {
+fn add_settings(
+    batch: &mut Batch,
+    path: &Path,
+    text: &str,
+    access: FileAccess,
+) -> Result<bool, CertificatesError> {
     let old = read(path)?.unwrap_or_default();
     let old = String::from_utf8_lossy(&old);
     let changes = text.lines().any(|line| old.lines().all(|old| old != line));
@@ -196,10 +263,17 @@ fn add_settings(batch: &mut Batch, path: &Path, text: &str, access: FileAccess) 
 }
 
 /// The password of a member's stores. It stays the same, so that renewed certificates need no new settings.
-fn password(folder: &Path, batch: &mut Batch, access: FileAccess) -> Result<String, CertificatesError> {
+fn password(
+    folder: &Path,
+    batch: &mut Batch,
+    access: FileAccess,
+) -> Result<String, CertificatesError> {
     let path = folder.join("password");
     let stored = read(&path)?.and_then(|bytes| String::from_utf8(bytes).ok());
-    if let Some(password) = stored.map(|text| text.trim().to_owned()).filter(|password| !password.is_empty()) {
+    if let Some(password) = stored
+        .map(|text| text.trim().to_owned())
+        .filter(|password| !password.is_empty())
+    {
         return Ok(password);
     }
     // 122 random bits.

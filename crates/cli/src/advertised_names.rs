@@ -31,19 +31,34 @@ impl Identity {
     fn of(listener: &Listener, config: &ServerConfig, disk: &dyn Disk) -> Option<Self> {
         let kerberos_host = kerberos_host(listener, config);
         if !listener.protocol.has_tls() {
-            return kerberos_host.is_some().then_some(Self { kerberos_host, ..Self::default() });
+            return kerberos_host.is_some().then_some(Self {
+                kerberos_host,
+                ..Self::default()
+            });
         }
         let options = tls_settings::options(config, &listener.name, &HostSource(disk)).ok()?;
-        let is_unchecked =
-            listener.name == config.inter_broker_listener_name && !options.checks_host_name && kerberos_host.is_none();
-        Some(Self { certified: CertifiedHosts::load(&options).ok()?, kerberos_host, is_unchecked })
+        let is_unchecked = listener.name == config.inter_broker_listener_name
+            && !options.checks_host_name
+            && kerberos_host.is_none();
+        Some(Self {
+            certified: CertifiedHosts::load(&options).ok()?,
+            kerberos_host,
+            is_unchecked,
+        })
     }
 
     /// Chooses what to advertise. `voter` is this node's host in the quorum, and may be empty. `is_here` tells whether
     /// a name or an address leads to this machine.
     fn choose(&self, voter: &str, machine: &str, is_here: impl Fn(&str) -> bool) -> Choice {
-        let Self { certified, kerberos_host, is_unchecked } = self;
-        let has_address = certified.addresses.iter().any(|it| !it.is_loopback() && is_here(&it.to_string()));
+        let Self {
+            certified,
+            kerberos_host,
+            is_unchecked,
+        } = self;
+        let has_address = certified
+            .addresses
+            .iter()
+            .any(|it| !it.is_loopback() && is_here(&it.to_string()));
         let fits = |name: &str| match kerberos_host.as_deref() {
             Some(_) if has_address && !certified.covers(name) => false,
             Some(ANY_PRINCIPAL) => name.contains('.'),
@@ -52,13 +67,26 @@ impl Identity {
         };
         // Only a name server may know the domain of the machine.
         let short = machine.split('.').next().unwrap_or(machine);
-        let domains = kerberos_host.iter().chain(&certified.names).filter_map(|name| name.split_once('.'));
+        let domains = kerberos_host
+            .iter()
+            .chain(&certified.names)
+            .filter_map(|name| name.split_once('.'));
         let guesses = domains.map(|(_, domain)| format!("{short}.{domain}"));
-        let known = [voter, machine].into_iter().filter(|name| name.contains('.')).map(|name| (name.to_owned(), true));
-        let unsure = guesses.chain([voter, short].map(str::to_owned)).map(|name| (name, false));
+        let known = [voter, machine]
+            .into_iter()
+            .filter(|name| name.contains('.'))
+            .map(|name| (name.to_owned(), true));
+        let unsure = guesses
+            .chain([voter, short].map(str::to_owned))
+            .map(|name| (name, false));
         // A known name holds while the name servers are away, unless clients on this machine do well without it.
-        let has_loopback = certified.addresses.iter().any(|address| address.is_loopback());
-        let mut names = known.chain(unsure).filter(|(name, _)| is_name(name) && name != "localhost" && fits(name));
+        let has_loopback = certified
+            .addresses
+            .iter()
+            .any(|address| address.is_loopback());
+        let mut names = known
+            .chain(unsure)
+            .filter(|(name, _)| is_name(name) && name != "localhost" && fits(name));
         match names.find(|(name, is_known)| (*is_known && !has_loopback) || is_here(name)) {
             Some((name, _)) if *is_unchecked && name != voter => Choice::Unchecked,
             Some((name, _)) => Choice::Name(name),
@@ -80,10 +108,12 @@ enum Choice {
 
 fn kerberos_host(listener: &Listener, config: &ServerConfig) -> Option<String> {
     let mechanisms = config.list_of_listener(&listener.name, "sasl.enabled.mechanisms");
-    if !listener.protocol.has_sasl() || !mechanisms.iter().any(|it| it == dohle_kerberos::MECHANISM) {
+    if !listener.protocol.has_sasl() || !mechanisms.iter().any(|it| it == dohle_kerberos::MECHANISM)
+    {
         return None;
     }
-    let module = parse_module(config.jaas_of_listener(&listener.name, dohle_kerberos::MECHANISM)?).ok()?;
+    let module =
+        parse_module(config.jaas_of_listener(&listener.name, dohle_kerberos::MECHANISM)?).ok()?;
     let without_realm = module.options.get("principal")?.trim().split('@').next()?;
     without_realm.rsplit('/').next().map(str::to_owned)
 }
@@ -93,10 +123,16 @@ pub(crate) fn apply(config: &mut ServerConfig, disk: &dyn Disk) {
     // A bootstrap server does not count: it may be another node, or a name that all controllers share.
     let mut voters = config.static_voters.clone();
     voters.extend(config.founders());
-    let voter =
-        voters.into_iter().find(|(id, ..)| *id == config.node_id.0).map(|(_, host, _)| host).unwrap_or_default();
+    let voter = voters
+        .into_iter()
+        .find(|(id, ..)| *id == config.node_id.0)
+        .map(|(_, host, _)| host)
+        .unwrap_or_default();
     let named = |listeners: &[Listener], config: &ServerConfig| -> Vec<Listener> {
-        listeners.iter().map(|it| with_name(it, &voter, config, disk).unwrap_or_else(|| it.clone())).collect()
+        listeners
+            .iter()
+            .map(|it| with_name(it, &voter, config, disk).unwrap_or_else(|| it.clone()))
+            .collect()
     };
     config.listeners = named(&config.listeners, config);
     // Otherwise the settings of the quorum say where this controller is.
@@ -105,13 +141,21 @@ pub(crate) fn apply(config: &mut ServerConfig, disk: &dyn Disk) {
     }
 }
 
-fn with_name(listener: &Listener, voter: &str, config: &ServerConfig, disk: &dyn Disk) -> Option<Listener> {
-    let AdvertisedAddress::LocalAddress { port } = listener.advertised else { return None };
+fn with_name(
+    listener: &Listener,
+    voter: &str,
+    config: &ServerConfig,
+    disk: &dyn Disk,
+) -> Option<Listener> {
+    let AdvertisedAddress::LocalAddress { port } = listener.advertised else {
+        return None;
+    };
     let (identity, name) = (Identity::of(listener, config, disk)?, machine::name(disk)?);
     match identity.choose(voter, &name, machine::is_at) {
-        Choice::Name(host) => {
-            Some(Listener { advertised: AdvertisedAddress::Address { host, port }, ..listener.clone() })
-        }
+        Choice::Name(host) => Some(Listener {
+            advertised: AdvertisedAddress::Address { host, port },
+            ..listener.clone()
+        }),
         Choice::Address => None,
         Choice::Unchecked => {
             tracing::warn!(
@@ -146,10 +190,20 @@ mod tests {
         (voter, machine): (&str, &str),
         here: &[&str],
     ) -> Choice {
-        let names = certified.iter().filter(|host| is_name(host)).map(ToString::to_string).collect();
-        let certified =
-            CertifiedHosts { names, addresses: certified.iter().filter_map(|it| it.parse().ok()).collect() };
-        let identity = Identity { certified, kerberos_host: kerberos_host.map(str::to_owned), is_unchecked: false };
+        let names = certified
+            .iter()
+            .filter(|host| is_name(host))
+            .map(ToString::to_string)
+            .collect();
+        let certified = CertifiedHosts {
+            names,
+            addresses: certified.iter().filter_map(|it| it.parse().ok()).collect(),
+        };
+        let identity = Identity {
+            certified,
+            kerberos_host: kerberos_host.map(str::to_owned),
+            is_unchecked: false,
+        };
         identity.choose(voter, machine, |host| here.contains(&host))
     }
 
@@ -160,8 +214,18 @@ mod tests {
             choose(&[], Some(FULL), ("127.0.0.1", FULL), &[]),
             choose(&[], Some("*"), ("", FULL), &[]),
             choose(&[FULL, "10.0.0.1"], Some(FULL), ("", FULL), &["10.0.0.1"]),
-            choose(&["localhost", "127.0.0.1", FULL], None, ("localhost", FULL), &["localhost", "127.0.0.1", FULL]),
-            choose(&["b1", "*.other.test", "*.example.test"], None, ("", "b1"), &["b1", FULL]),
+            choose(
+                &["localhost", "127.0.0.1", FULL],
+                None,
+                ("localhost", FULL),
+                &["localhost", "127.0.0.1", FULL],
+            ),
+            choose(
+                &["b1", "*.other.test", "*.example.test"],
+                None,
+                ("", "b1"),
+                &["b1", FULL],
+            ),
             choose(&["*.example.test"], None, (FULL, "vm7.example.test"), &[]),
         ]
         .into_iter()
@@ -173,19 +237,47 @@ mod tests {
 
     #[test]
     fn address_stays_if_it_works_or_a_name_would_not() {
-        assert_eq!(choose(&[FULL, "10.0.0.1"], None, ("", FULL), &[FULL, "10.0.0.1"]), Choice::Address);
-        assert_eq!(choose(&[FULL, "127.0.0.1"], None, ("", FULL), &["127.0.0.1"]), Choice::Address);
-        assert_eq!(choose(&["10.0.0.1"], Some(FULL), ("", FULL), &[FULL, "10.0.0.1"]), Choice::NothingFits);
-        assert_eq!(choose(&["kafka"], None, ("", FULL), &[FULL]), Choice::NothingFits);
-        assert_eq!(choose(&["*.example.test"], None, ("", "container"), &["container"]), Choice::NothingFits);
+        assert_eq!(
+            choose(&[FULL, "10.0.0.1"], None, ("", FULL), &[FULL, "10.0.0.1"]),
+            Choice::Address
+        );
+        assert_eq!(
+            choose(&[FULL, "127.0.0.1"], None, ("", FULL), &["127.0.0.1"]),
+            Choice::Address
+        );
+        assert_eq!(
+            choose(&["10.0.0.1"], Some(FULL), ("", FULL), &[FULL, "10.0.0.1"]),
+            Choice::NothingFits
+        );
+        assert_eq!(
+            choose(&["kafka"], None, ("", FULL), &[FULL]),
+            Choice::NothingFits
+        );
+        assert_eq!(
+            choose(&["*.example.test"], None, ("", "container"), &["container"]),
+            Choice::NothingFits
+        );
     }
 
     #[test]
     fn brokers_that_check_no_names_get_only_one_that_they_already_use() {
-        let certified = CertifiedHosts { names: vec![FULL.to_owned()], addresses: Vec::new() };
-        let identity = Identity { certified, kerberos_host: None, is_unchecked: true };
-        assert_eq!(identity.choose("10.0.0.1", FULL, |_| true), Choice::Unchecked);
-        assert_eq!(identity.choose(FULL, FULL, |_| true), Choice::Name(FULL.to_owned()));
+        let certified = CertifiedHosts {
+            names: vec![FULL.to_owned()],
+            addresses: Vec::new(),
+        };
+        let identity = Identity {
+            certified,
+            kerberos_host: None,
+            is_unchecked: true,
+        };
+        assert_eq!(
+            identity.choose("10.0.0.1", FULL, |_| true),
+            Choice::Unchecked
+        );
+        assert_eq!(
+            identity.choose(FULL, FULL, |_| true),
+            Choice::Name(FULL.to_owned())
+        );
     }
 
     #[test]
@@ -194,10 +286,17 @@ mod tests {
             controller.listener.names=CONTROLLER\nlisteners=TICKETS://:1,PLAINTEXT://:3,CONTROLLER://:4\n\
             listener.security.protocol.map=TICKETS:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
             listener.name.tickets.gssapi.sasl.jaas.config=a.Krb5LoginModule required principal=\"*\";";
-        let settings = dohle_config::Settings::from_properties("s.properties", lines.as_bytes()).unwrap();
+        let settings =
+            dohle_config::Settings::from_properties("s.properties", lines.as_bytes()).unwrap();
         let mut config = ServerConfig::resolve(&settings).unwrap().0;
         apply(&mut config, &dohle_seams::live::LiveDisk);
-        assert_ne!(config.listeners[0].advertised, AdvertisedAddress::Address { host: FULL.to_owned(), port: 1 });
+        assert_ne!(
+            config.listeners[0].advertised,
+            AdvertisedAddress::Address {
+                host: FULL.to_owned(),
+                port: 1
+            }
+        );
     }
 
     #[test]
@@ -207,11 +306,26 @@ mod tests {
             listener.security.protocol.map=TICKETS:SASL_PLAINTEXT,PASSWORDS:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
             listener.name.passwords.sasl.enabled.mechanisms=SCRAM-SHA-256\n\
             listener.name.tickets.gssapi.sasl.jaas.config=a.Krb5LoginModule required principal=\"kafka/b1.example.test@R\";";
-        let settings = dohle_config::Settings::from_properties("s.properties", lines.as_bytes()).unwrap();
+        let settings =
+            dohle_config::Settings::from_properties("s.properties", lines.as_bytes()).unwrap();
         let mut config = ServerConfig::resolve(&settings).unwrap().0;
         apply(&mut config, &dohle_seams::live::LiveDisk);
-        let advertised: Vec<_> = config.listeners.into_iter().map(|listener| listener.advertised).collect();
+        let advertised: Vec<_> = config
+            .listeners
+            .into_iter()
+            .map(|listener| listener.advertised)
+            .collect();
         let local = |port| AdvertisedAddress::LocalAddress { port };
-        assert_eq!(advertised, [AdvertisedAddress::Address { host: FULL.to_owned(), port: 1 }, local(2), local(3)]);
+        assert_eq!(
+            advertised,
+            [
+                AdvertisedAddress::Address {
+                    host: FULL.to_owned(),
+                    port: 1
+                },
+                local(2),
+                local(3)
+            ]
+        );
     }
 }

@@ -12,15 +12,25 @@ const NO_LIMIT_FROM: u64 = 1 << 60;
 pub(crate) fn memory_limit() -> Option<u64> {
     let process = Process::myself().ok()?;
     let files = limit_files(&process.cgroups().ok()?.0, &process.mountinfo().ok()?.0);
-    files.iter().filter_map(|file| limit_in(&std::fs::read_to_string(file).ok()?)).min()
+    files
+        .iter()
+        .filter_map(|file| limit_in(&std::fs::read_to_string(file).ok()?))
+        .min()
 }
 
 /// The limit that one of the files states. It is not compared with the memory of the machine, because LXCFS and some
 /// sandboxes report the limit in its place.
 fn limit_in(text: &str) -> Option<u64> {
-    let number = text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit ")).unwrap_or(text);
+    let number = text
+        .lines()
+        .find_map(|line| line.strip_prefix("hierarchical_memory_limit "))
+        .unwrap_or(text);
     // Version 2 has the word `max` for no limit.
-    number.trim().parse().ok().filter(|limit| *limit < NO_LIMIT_FROM)
+    number
+        .trim()
+        .parse()
+        .ok()
+        .filter(|limit| *limit < NO_LIMIT_FROM)
 }
 
 /// The files that may contain a limit.
@@ -29,22 +39,31 @@ fn limit_files(groups: &[ProcessCGroup], mounts: &[MountInfo]) -> Vec<PathBuf> {
     for mount in mounts {
         let (names, group): (&[&str], _) = match mount.fs_type.as_str() {
             // Above `memory.high`, the kernel all but stops the process.
-            "cgroup2" => (&["memory.max", "memory.high"], groups.iter().find(|group| group.hierarchy == 0)),
+            "cgroup2" => (
+                &["memory.max", "memory.high"],
+                groups.iter().find(|group| group.hierarchy == 0),
+            ),
             "cgroup" if mount.super_options.contains_key("memory") => (
                 // The statistics include the limits of groups that a container cannot see, such as that of its task in
                 // Amazon ECS.
                 &["memory.limit_in_bytes", "memory.stat"],
-                groups.iter().find(|group| group.controllers.iter().any(|name| name == "memory")),
+                groups
+                    .iter()
+                    .find(|group| group.controllers.iter().any(|name| name == "memory")),
             ),
             _ => continue,
         };
         // A container without a namespace for its groups sees only its own part of the tree.
-        let Some(below) = group.and_then(|group| Path::new(&group.pathname).strip_prefix(&mount.root).ok()) else {
+        let Some(below) =
+            group.and_then(|group| Path::new(&group.pathname).strip_prefix(&mount.root).ok())
+        else {
             continue;
         };
-        files.extend(
-            below.ancestors().flat_map(|path| names.iter().map(move |name| mount.mount_point.join(path).join(name))),
-        );
+        files.extend(below.ancestors().flat_map(|path| {
+            names
+                .iter()
+                .map(move |name| mount.mount_point.join(path).join(name))
+        }));
     }
     files
 }
@@ -68,10 +87,16 @@ mod tests {
     #[test]
     fn files_of_both_versions_are_understood() {
         assert_eq!(limit_in("268435456\n"), Some(256 << 20));
-        assert_eq!(limit_in("rss 4096\nhierarchical_memory_limit 268435456\ntotal_rss 4096\n"), Some(256 << 20));
-        for unlimited in
-            ["max\n", "9223372036854771712\n", "rss 1\nhierarchical_memory_limit 9223372036854771712\n", ""]
-        {
+        assert_eq!(
+            limit_in("rss 4096\nhierarchical_memory_limit 268435456\ntotal_rss 4096\n"),
+            Some(256 << 20)
+        );
+        for unlimited in [
+            "max\n",
+            "9223372036854771712\n",
+            "rss 1\nhierarchical_memory_limit 9223372036854771712\n",
+            "",
+        ] {
             assert_eq!(limit_in(unlimited), None, "{unlimited}");
         }
     }
@@ -80,11 +105,20 @@ mod tests {
     fn limits_are_sought_in_the_own_group_and_above_it() {
         let unified = "30 23 0:26 / /cg rw - cgroup2 cgroup2 rw";
         assert_eq!(files("0::/\n", unified), ["/cg/memory.max"]);
-        assert_eq!(files("0::/a/b\n", unified), ["/cg/a/b/memory.max", "/cg/a/memory.max", "/cg/memory.max"]);
+        assert_eq!(
+            files("0::/a/b\n", unified),
+            ["/cg/a/b/memory.max", "/cg/a/memory.max", "/cg/memory.max"]
+        );
         let groups = "5:cpu:/other\n4:memory:/docker/1\n0::/\n";
         let own_part = "40 36 0:36 /docker/1 /cg/memory ro - cgroup cgroup rw,memory";
-        assert_eq!(files(groups, own_part), ["/cg/memory/memory.limit_in_bytes"]);
-        assert_eq!(files(groups, &own_part.replace("/docker/1", "/docker")).len(), 2);
+        assert_eq!(
+            files(groups, own_part),
+            ["/cg/memory/memory.limit_in_bytes"]
+        );
+        assert_eq!(
+            files(groups, &own_part.replace("/docker/1", "/docker")).len(),
+            2
+        );
         assert!(files(groups, &own_part.replace("rw,memory", "rw,cpu")).is_empty());
     }
 }

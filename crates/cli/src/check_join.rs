@@ -48,30 +48,52 @@ pub(crate) struct CheckJoinOptions {
 /// Prints the obstacles, and fails if there are any.
 pub(crate) fn run(options: &CheckJoinOptions, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
     // It never runs, so nothing fetches the keys of an OAuth issuer.
-    let runtime = Builder::new_current_thread().enable_all().build().context("cannot start")?;
+    let runtime = Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("cannot start")?;
     let _context = runtime.enter();
     let environment = Environment::live(runtime.handle().clone(), runtime.handle().clone());
     let disk = &*environment.disk;
     let mut report = JoinReport::default();
     let mut settings = configuration::read(disk, &options.config)?;
-    report.notes.extend(configuration::read_environment(&mut settings));
+    report
+        .notes
+        .extend(configuration::read_environment(&mut settings));
     for text in &options.overrides {
         settings.set_override(text)?;
     }
     if let Err(error) = configuration::complete(&mut settings, disk) {
-        report.refuse(format!("{error:#}"), "Correct KAFKA_OPTS or that file, and run this command as Kafka's user.");
+        report.refuse(
+            format!("{error:#}"),
+            "Correct KAFKA_OPTS or that file, and run this command as Kafka's user.",
+        );
     }
-    report.checked.push(format!("the settings in {}", options.config.display()));
+    report
+        .checked
+        .push(format!("the settings in {}", options.config.display()));
     if let Some(config) = check_settings(settings, &mut report) {
         report.check_directories(disk, &config);
         let pause = || environment.offload.pause(PAUSE);
         let effective = report.check_cluster(disk, &config, environment.clock.now_ms(), &pause);
-        check_listeners(effective.as_ref().unwrap_or(&config), &environment, &mut report);
+        check_listeners(
+            effective.as_ref().unwrap_or(&config),
+            &environment,
+            &mut report,
+        );
     }
-    let text = if options.json { format!("{:#}\n", as_json(&report)) } else { text(&report) };
+    let text = if options.json {
+        format!("{:#}\n", as_json(&report))
+    } else {
+        text(&report)
+    };
     // Ignore errors such as a closed pipe.
     let _ = out.write_all(text.as_bytes());
-    Ok(if report.obstacles.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if report.obstacles.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }
 
 /// Reports the refused properties, and returns the configuration without them, so that one run finds the other
@@ -100,14 +122,23 @@ fn check_settings(settings: Settings, report: &mut JoinReport) -> Option<ServerC
 }
 
 /// The settings that no error is about. Those that say where the node's data is always stay.
-fn without(settings: &Settings, errors: &[ConfigError]) -> Result<Settings, dohle_config::ConfigErrors> {
+fn without(
+    settings: &Settings,
+    errors: &[ConfigError],
+) -> Result<Settings, dohle_config::ConfigErrors> {
     let mut rest = Settings::from_properties(&settings.source().to_string(), b"")?;
     for (name, setting) in settings.iter() {
         // The properties of a YAML file, and those of the command line, share their origin.
-        let is_unique = matches!(setting.origin, Origin::Line { .. } | Origin::Variable { .. });
-        let is_about =
-            |error: &ConfigError| error.origin == setting.origin && (is_unique || error.message.contains(name));
-        if ["log.dirs", "log.dir", "metadata.log.dir"].contains(&name) || !errors.iter().any(is_about) {
+        let is_unique = matches!(
+            setting.origin,
+            Origin::Line { .. } | Origin::Variable { .. }
+        );
+        let is_about = |error: &ConfigError| {
+            error.origin == setting.origin && (is_unique || error.message.contains(name))
+        };
+        if ["log.dirs", "log.dir", "metadata.log.dir"].contains(&name)
+            || !errors.iter().any(is_about)
+        {
             rest.set(name, &setting.value, setting.origin.clone());
         }
     }
@@ -116,21 +147,35 @@ fn without(settings: &Settings, errors: &[ConfigError]) -> Result<Settings, dohl
 
 /// Loads the key and trust stores and the login settings, as a start would.
 fn check_listeners(config: &ServerConfig, environment: &Environment, report: &mut JoinReport) {
-    let own: Vec<&String> = config.listeners.iter().chain(&config.controller_listeners).map(|it| &it.name).collect();
+    let own: Vec<&String> = config
+        .listeners
+        .iter()
+        .chain(&config.controller_listeners)
+        .map(|it| &it.name)
+        .collect();
     let of_brokers = Some(&config.inter_broker_listener_name).filter(|_| config.roles.broker);
-    let dialed: Vec<&String> = config.controller_listener_names.first().into_iter().chain(of_brokers).collect();
-    let all = own.iter().chain(dialed.iter().filter(|name| !own.contains(name)));
+    let dialed: Vec<&String> = config
+        .controller_listener_names
+        .first()
+        .into_iter()
+        .chain(of_brokers)
+        .collect();
+    let all = own
+        .iter()
+        .chain(dialed.iter().filter(|name| !own.contains(name)));
     for name in all.filter(|name| config.protocol_of(name).has_tls()) {
-        let loaded = tls_settings::options(config, name, &HostSource(&*environment.disk)).and_then(|options| {
-            if own.contains(name) {
-                tls_settings::principal_rules(config, name)?;
-                ServerTls::new(&options)?;
-            }
-            if dialed.contains(name) {
-                ClientTls::new(&options)?;
-            }
-            Ok(())
-        });
+        let loaded = tls_settings::options(config, name, &HostSource(&*environment.disk)).and_then(
+            |options| {
+                if own.contains(name) {
+                    tls_settings::principal_rules(config, name)?;
+                    ServerTls::new(&options)?;
+                }
+                if dialed.contains(name) {
+                    ClientTls::new(&options)?;
+                }
+                Ok(())
+            },
+        );
         match loaded {
             Ok(()) => report.checked.push(format!("the certificates of the listener {name}")),
             Err(error) => report.refuse(
@@ -140,24 +185,39 @@ fn check_listeners(config: &ServerConfig, environment: &Environment, report: &mu
         }
     }
     for error in dohle_broker::check_logins(config, environment.clone(), Arc::new(TcpConnector)) {
-        let remedy =
-            "If Kafka has a JAAS file, run this command with its KAFKA_OPTS. Otherwise change the login settings.";
+        let remedy = "If Kafka has a JAAS file, run this command with its KAFKA_OPTS. Otherwise change the login settings.";
         report.refuse(error.to_string(), remedy);
     }
 }
 
 fn as_json(report: &JoinReport) -> Value {
-    let obstacles = report.obstacles.iter().map(|it| json!({ "problem": it.problem, "remedy": it.remedy }));
+    let obstacles = report
+        .obstacles
+        .iter()
+        .map(|it| json!({ "problem": it.problem, "remedy": it.remedy }));
     json!({ "checked": report.checked, "notes": report.notes, "obstacles": Value::from_iter(obstacles) })
 }
 
 fn text(report: &JoinReport) -> String {
-    let items = |lines: &[String]| lines.iter().map(|line| format!("- {}\n", printable(line))).collect::<String>();
-    let obstacles = report.obstacles.iter().map(|it| format!("- {}\n  {}\n", printable(&it.problem), it.remedy));
-    let sections =
-        [("checked", items(&report.checked)), ("notes", items(&report.notes)), ("obstacles", obstacles.collect())];
-    let sections =
-        sections.iter().filter(|(_, lines)| !lines.is_empty()).map(|(title, lines)| format!("{title}\n{lines}\n"));
+    let items = |lines: &[String]| {
+        lines
+            .iter()
+            .map(|line| format!("- {}\n", printable(line)))
+            .collect::<String>()
+    };
+    let obstacles = report
+        .obstacles
+        .iter()
+        .map(|it| format!("- {}\n  {}\n", printable(&it.problem), it.remedy));
+    let sections = [
+        ("checked", items(&report.checked)),
+        ("notes", items(&report.notes)),
+        ("obstacles", obstacles.collect()),
+    ];
+    let sections = sections
+        .iter()
+        .filter(|(_, lines)| !lines.is_empty())
+        .map(|(title, lines)| format!("{title}\n{lines}\n"));
     let verdict = match report.obstacles.len() {
         0 => "nothing stands in the way".to_owned(),
         count => counted(count, "obstacle"),
@@ -174,7 +234,8 @@ mod tests {
 
     fn checked(extra: &str) -> (Option<ServerConfig>, JoinReport) {
         let mut report = JoinReport::default();
-        let settings = Settings::from_properties("s", format!("{BROKER}{extra}\n").as_bytes()).unwrap();
+        let settings =
+            Settings::from_properties("s", format!("{BROKER}{extra}\n").as_bytes()).unwrap();
         (check_settings(settings, &mut report), report)
     }
 
@@ -187,11 +248,18 @@ mod tests {
             "principal.builder.class",
             "listener.name.plaintext.plain.sasl.server.callback.handler.class",
         ];
-        let lines = names.map(|name| format!("{name}=com.example.Own\n")).concat();
-        let (config, report) = checked(&format!("{lines}remote.log.storage.system.enable=true\nmetric.reporters=a.B"));
+        let lines = names
+            .map(|name| format!("{name}=com.example.Own\n"))
+            .concat();
+        let (config, report) = checked(&format!(
+            "{lines}remote.log.storage.system.enable=true\nmetric.reporters=a.B"
+        ));
         assert_eq!(config.unwrap().log_dirs, [PathBuf::from("/d")]);
         let text = text(&report);
-        for name in names.iter().chain(&["remote.log.storage.system.enable", "metric.reporters"]) {
+        for name in names
+            .iter()
+            .chain(&["remote.log.storage.system.enable", "metric.reporters"])
+        {
             assert!(text.contains(name), "{name}: {text}");
         }
         assert!(text.ends_with("\n6 obstacles\n"), "{text}");
@@ -215,7 +283,12 @@ mod tests {
         let (config, mut report) = checked(secured);
         check_listeners(&config.unwrap(), &environment, &mut report);
         let text = text(&report);
-        for words in ["/nonexistent/keys.p12", "com.example.Ldap", "mechanism NTLM", "no username and password"] {
+        for words in [
+            "/nonexistent/keys.p12",
+            "com.example.Ldap",
+            "mechanism NTLM",
+            "no username and password",
+        ] {
             assert!(text.contains(words), "{words}: {text}");
         }
     }

@@ -30,7 +30,8 @@ pub(crate) type PropertyOption = (&'static str, &'static str, Option<String>);
 impl ClientService {
     /// Whether the name of a property begins as its own do.
     pub(crate) fn owns(self, name: &str) -> bool {
-        name.strip_prefix(self.0).is_some_and(|rest| rest.starts_with('.'))
+        name.strip_prefix(self.0)
+            .is_some_and(|rest| rest.starts_with('.'))
     }
 
     /// Its properties from the file, the environment variables and the options. As in a node, the later ones take
@@ -46,25 +47,41 @@ impl ClientService {
             Some(path) => configuration::read(disk, path)?,
             None => Settings::default(),
         };
-        let prefixes = ["KAFKA", "KAFKA_CFG"].map(|first| format!("{first}_{}_", self.0.to_ascii_uppercase()));
-        let own = variables.filter(|(name, _)| prefixes.iter().any(|prefix| name.starts_with(prefix)));
+        let prefixes =
+            ["KAFKA", "KAFKA_CFG"].map(|first| format!("{first}_{}_", self.0.to_ascii_uppercase()));
+        let own =
+            variables.filter(|(name, _)| prefixes.iter().any(|prefix| name.starts_with(prefix)));
         let report = settings.set_environment(own);
         if !report.used.is_empty() {
-            tracing::info!("settings from environment variables: {}", report.used.join(", "));
+            tracing::info!(
+                "settings from environment variables: {}",
+                report.used.join(", ")
+            );
         }
         if !report.ignored.is_empty() {
             // This is no error, because Kubernetes sets such variables for a service with the name kafka-console.
-            tracing::warn!("these variables name no property, and are ignored: {}", report.ignored.join(", "));
+            tracing::warn!(
+                "these variables name no property, and are ignored: {}",
+                report.ignored.join(", ")
+            );
         }
 
         for (property, name, value) in options {
-            value.iter().for_each(|value| settings.set(property, value, Origin::Option { name }));
+            value
+                .iter()
+                .for_each(|value| settings.set(property, value, Origin::Option { name }));
         }
         settings.resolve_references(&HostSource(disk));
         settings.check()?;
-        settings.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+        settings
+            .warnings()
+            .iter()
+            .for_each(|warning| tracing::warn!("{warning}"));
         let mut foreign = Vec::new();
-        for (name, setting) in settings.iter().filter(|(name, _)| !name.starts_with("config.providers")) {
+        for (name, setting) in settings
+            .iter()
+            .filter(|(name, _)| !name.starts_with("config.providers"))
+        {
             if !self.owns(name) || OF_NODES.iter().any(|ending| name.ends_with(ending)) {
                 foreign.push(name);
             } else if properties().find(Scope::Dohle, name).is_none() {
@@ -87,14 +104,18 @@ impl ClientService {
 
     /// Reads a file with the properties of its client.
     pub(crate) fn read_client(self, disk: &dyn Disk, path: &Path) -> anyhow::Result<Properties> {
-        let bytes = disk.read_to_end(path).with_context(|| format!("cannot read {}", path.display()))?;
-        self.client_properties(&bytes).with_context(|| path.display().to_string())
+        let bytes = disk
+            .read_to_end(path)
+            .with_context(|| format!("cannot read {}", path.display()))?;
+        self.client_properties(&bytes)
+            .with_context(|| path.display().to_string())
     }
 
     /// A client would pass over a protection such as `console.read.only` in its file.
     pub(crate) fn client_properties(self, bytes: &[u8]) -> anyhow::Result<Properties> {
         let client = Properties::from_file(bytes)?.resolved();
-        let is_own = |name: &&str| self.owns(name) && properties().find(Scope::Dohle, name).is_some();
+        let is_own =
+            |name: &&str| self.owns(name) && properties().find(Scope::Dohle, name).is_some();
         if let Some(name) = client.iter().map(|(name, _)| name).find(is_own) {
             bail!("{name} is not a property of a client: move it to the file of --config");
         }
@@ -102,11 +123,18 @@ impl ClientService {
     }
 
     /// Takes the brokers from `--bootstrap-server`, from the client's file, or by default.
-    pub(crate) fn set_brokers(self, client: &mut Properties, option: Option<&str>) -> anyhow::Result<()> {
+    pub(crate) fn set_brokers(
+        self,
+        client: &mut Properties,
+        option: Option<&str>,
+    ) -> anyhow::Result<()> {
         match option {
             Some(servers) => client.set("bootstrap.servers", servers),
             None if client.get("bootstrap.controllers").is_some() => {
-                bail!("the {} needs brokers instead of bootstrap.controllers: name one with --bootstrap-server", self.0)
+                bail!(
+                    "the {} needs brokers instead of bootstrap.controllers: name one with --bootstrap-server",
+                    self.0
+                )
             }
             None => client.set_default("bootstrap.servers", "localhost:9092"),
         }

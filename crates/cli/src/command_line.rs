@@ -95,9 +95,15 @@ Each command shows what it will do before it asks, deletes nothing, and can be r
 
 /// Lists Kafka's tools, which have options of their own.
 fn tools() -> String {
-    let tools = dohle_tools::tools().chain([("kafka-run-class", "Run one of these by the name of its Java class")]);
+    let tools = dohle_tools::tools().chain([(
+        "kafka-run-class",
+        "Run one of these by the name of its Java class",
+    )]);
     let tools = tools.map(|(name, purpose)| format!("  {name:32} {purpose}\n"));
-    format!("Kafka's tools, with their usual options:\n{}", tools.collect::<String>())
+    format!(
+        "Kafka's tools, with their usual options:\n{}",
+        tools.collect::<String>()
+    )
 }
 
 impl CommandLine {
@@ -127,36 +133,60 @@ fn advice(error: &clap::Error, arguments: &[OsString]) -> Option<&'static str> {
         ErrorKind::UnknownArgument => ContextKind::InvalidArg,
         _ => return None,
     };
-    let Some(ContextValue::String(argument)) = error.get(kind) else { return None };
+    let Some(ContextValue::String(argument)) = error.get(kind) else {
+        return None;
+    };
     let lower = argument.to_ascii_lowercase();
-    let is_file = [".properties", ".yaml", ".yml"].iter().any(|end| lower.ends_with(end));
-    let advice = match (arguments.get(1).and_then(|command| command.to_str()).unwrap_or_default(), &*lower) {
+    let is_file = [".properties", ".yaml", ".yml"]
+        .iter()
+        .any(|end| lower.ends_with(end));
+    let advice = match (
+        arguments
+            .get(1)
+            .and_then(|command| command.to_str())
+            .unwrap_or_default(),
+        &*lower,
+    ) {
         ("storage", _) if is_file => "name the settings file with '--config FILE'",
         ("storage", _) => return None,
         ("server", "--port" | "--host" | "--address" | "--listeners" | "--bootstrap-server") => {
             "set the address with '--listen HOST:PORT'"
         }
-        ("server", "--data-dir" | "--log-dir" | "--log-dirs" | "--dir") => "set the folder with '--data FOLDER'",
-        ("server", "--properties" | "--config-file" | "--file") => "name the settings file with '--config FILE'",
-        ("server", "-d" | "--daemon") => "a node runs in the foreground: leave the rest to a service manager",
+        ("server", "--data-dir" | "--log-dir" | "--log-dirs" | "--dir") => {
+            "set the folder with '--data FOLDER'"
+        }
+        ("server", "--properties" | "--config-file" | "--file") => {
+            "name the settings file with '--config FILE'"
+        }
+        ("server", "-d" | "--daemon") => {
+            "a node runs in the foreground: leave the rest to a service manager"
+        }
         ("server", name) if name.contains('.') => "set a property with '--override NAME=VALUE'",
         ("server", _) => return None,
-        ("dev", "--listen" | "--host" | "--address") => "the nodes listen on loopback; set their port with '--port'",
+        ("dev", "--listen" | "--host" | "--address") => {
+            "the nodes listen on loopback; set their port with '--port'"
+        }
         ("dev", "--topics") => "repeat '--topic NAME' for each topic",
         ("dev", "--brokers") => "set the number of nodes with '--nodes'",
         ("dev", "--config" | "-c") => "set each property with '--override NAME=VALUE'",
         ("dev", name) if !name.starts_with('-') => "put '--' before a command to run",
         ("dev", _) => return None,
-        ("console", "--port" | "--host" | "--address") => "set the address with '--listen HOST:PORT'",
+        ("console", "--port" | "--host" | "--address") => {
+            "set the address with '--listen HOST:PORT'"
+        }
         ("console", _) if is_file => "name the file of a client with '--command-config FILE'",
-        ("console", name) if name.contains(':') => "name the cluster with '--bootstrap-server HOST:PORT'",
+        ("console", name) if name.contains(':') => {
+            "name the cluster with '--bootstrap-server HOST:PORT'"
+        }
         ("console", _) => return None,
         (_, "ui" | "web" | "dashboard") => "start the web console with 'dohle console'",
         (_, "format" | "info" | "random-uuid") => "see 'dohle storage --help'",
         (_, "version") => "use 'dohle --version'",
-        (_, "start" | "run" | "serve" | "broker" | "--config" | "-c" | "--listen" | "--data" | "--override") => {
-            "start a node with 'dohle server'"
-        }
+        (
+            _,
+            "start" | "run" | "serve" | "broker" | "--config" | "-c" | "--listen" | "--data"
+            | "--override",
+        ) => "start a node with 'dohle server'",
         _ if is_file => "start a node with this file with 'dohle server FILE'",
         _ => return None,
     };
@@ -291,9 +321,17 @@ mod tests {
     fn every_command_refuses_dry_run_together_with_yes() {
         let mut commands = vec![CommandLine::command()];
         while let Some(command) = commands.pop() {
-            let option = |name| command.get_arguments().find(|option| option.get_long() == Some(name));
+            let option = |name| {
+                command
+                    .get_arguments()
+                    .find(|option| option.get_long() == Some(name))
+            };
             if let (Some(dry_run), Some(yes)) = (option("dry-run"), option("yes")) {
-                assert!(command.get_arg_conflicts_with(dry_run).contains(&yes), "{}", command.get_name());
+                assert!(
+                    command.get_arg_conflicts_with(dry_run).contains(&yes),
+                    "{}",
+                    command.get_name()
+                );
             }
             commands.extend(command.get_subcommands().cloned());
         }
@@ -301,13 +339,36 @@ mod tests {
 
     #[test]
     fn kafkas_short_options_are_accepted() {
-        let line =
-            ["dohle", "storage", "format", "-t", "a", "-c", "f", "-g", "-s", "-r", "4.3", "-f", "metadata.version=30"];
+        let line = [
+            "dohle",
+            "storage",
+            "format",
+            "-t",
+            "a",
+            "-c",
+            "f",
+            "-g",
+            "-s",
+            "-r",
+            "4.3",
+            "-f",
+            "metadata.version=30",
+        ];
         let parsed = CommandLine::try_parse_from(line).unwrap();
-        let Command::Storage(StorageCommand::Format(options)) = parsed.command else { panic!("{parsed:?}") };
+        let Command::Storage(StorageCommand::Format(options)) = parsed.command else {
+            panic!("{parsed:?}")
+        };
         assert!(options.standalone && options.ignore_formatted && options.cluster_id == "a");
-        assert!(CommandLine::try_parse_from(["dohle", "storage", "format", "-t", "a", "-c", "f", "-s", "-N"]).is_err());
-        assert!(CommandLine::try_parse_from(["dohle", "server", "--listen", ":1", "--config", "f"]).is_err());
+        assert!(
+            CommandLine::try_parse_from([
+                "dohle", "storage", "format", "-t", "a", "-c", "f", "-s", "-N"
+            ])
+            .is_err()
+        );
+        assert!(
+            CommandLine::try_parse_from(["dohle", "server", "--listen", ":1", "--config", "f"])
+                .is_err()
+        );
     }
 
     fn read(line: &str) -> Result<CommandLine, clap::Error> {
@@ -317,12 +378,28 @@ mod tests {
     /// The arguments of `kafka-server-start.sh`.
     #[test]
     fn server_takes_file_with_and_without_its_option() {
-        for line in ["dohle server f --override a=b", "dohle server --config f --override a=b"] {
-            let Command::Server(options) = read(line).unwrap().command else { panic!("{line}") };
-            assert_eq!((options.config, options.overrides), (Some(PathBuf::from("f")), vec!["a=b".to_owned()]));
+        for line in [
+            "dohle server f --override a=b",
+            "dohle server --config f --override a=b",
+        ] {
+            let Command::Server(options) = read(line).unwrap().command else {
+                panic!("{line}")
+            };
+            assert_eq!(
+                (options.config, options.overrides),
+                (Some(PathBuf::from("f")), vec!["a=b".to_owned()])
+            );
         }
-        for line in ["dohle server f --config g", "dohle server f --listen :1", "dohle server f --data d"] {
-            assert_eq!(read(line).unwrap_err().kind(), ErrorKind::ArgumentConflict, "{line}");
+        for line in [
+            "dohle server f --config g",
+            "dohle server f --listen :1",
+            "dohle server f --data d",
+        ] {
+            assert_eq!(
+                read(line).unwrap_err().kind(),
+                ErrorKind::ArgumentConflict,
+                "{line}"
+            );
         }
     }
 
@@ -336,7 +413,10 @@ mod tests {
             ("dohle server --port 9092", "'--listen HOST:PORT'"),
             ("dohle server --log.dirs=/data", "'--override NAME=VALUE'"),
             ("dohle server -daemon server.properties", "foreground"),
-            ("dohle storage format server.properties -t x", "'--config FILE'"),
+            (
+                "dohle storage format server.properties -t x",
+                "'--config FILE'",
+            ),
         ] {
             let error = read(line).unwrap_err().to_string();
             assert!(error.contains(words), "{line}: {error}");

@@ -32,8 +32,9 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path) -> anyhow::Result<Settings> {
 /// Prints each property of a configuration file as `NAME=VALUE`, in one line. Neither names nor values are checked.
 pub(crate) fn print_file(disk: &dyn Disk, path: &Path, out: &mut dyn Write) -> anyhow::Result<()> {
     let settings = read(disk, path)?;
-    let lines =
-        settings.iter().map(|(name, setting)| format!("{name}={}", setting.value).replace(['\r', '\n'], " ") + "\n");
+    let lines = settings.iter().map(|(name, setting)| {
+        format!("{name}={}", setting.value).replace(['\r', '\n'], " ") + "\n"
+    });
     match out.write_all(lines.collect::<String>().as_bytes()) {
         // The reader of a closed pipe has found its line.
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.into()),
@@ -43,7 +44,8 @@ pub(crate) fn print_file(disk: &dyn Disk, path: &Path, out: &mut dyn Write) -> a
 
 /// The environment variables of this process. Those that are not UTF-8 name no property, and are left out.
 pub(crate) fn variables() -> impl Iterator<Item = (String, String)> {
-    std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+    std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }
 
 /// Applies `KAFKA_*` variables, and returns a line for the log that lists the ones used.
@@ -51,17 +53,29 @@ pub(crate) fn read_environment(settings: &mut Settings) -> Option<String> {
     let mut report = settings.set_environment(variables());
     // This variable names no property, but `complete` reads its JAAS file.
     if JavaOptions(&java_options()).jaas_file().is_some() {
-        report.used.extend(report.ignored.extract_if(.., |name| name == JAVA_OPTIONS));
+        report
+            .used
+            .extend(report.ignored.extract_if(.., |name| name == JAVA_OPTIONS));
     }
-    let ignored =
-        if report.ignored.is_empty() { String::new() } else { format!("; ignored: {}", report.ignored.join(", ")) };
+    let ignored = if report.ignored.is_empty() {
+        String::new()
+    } else {
+        format!("; ignored: {}", report.ignored.join(", "))
+    };
     let is_empty = report.used.is_empty() && report.ignored.is_empty();
-    let used = if report.used.is_empty() { "none".to_owned() } else { report.used.join(", ") };
+    let used = if report.used.is_empty() {
+        "none".to_owned()
+    } else {
+        report.used.join(", ")
+    };
     (!is_empty).then(|| format!("settings from environment variables: {used}{ignored}"))
 }
 
 /// Returns the configuration of a node to start, and warnings about settings without effect.
-pub(crate) fn load(disk: &dyn Disk, options: &ServerOptions) -> anyhow::Result<(ServerConfig, Vec<String>)> {
+pub(crate) fn load(
+    disk: &dyn Disk,
+    options: &ServerOptions,
+) -> anyhow::Result<(ServerConfig, Vec<String>)> {
     let mut settings = match &options.config {
         Some(path) => read(disk, path)?,
         None => Settings::built_in(),
@@ -73,7 +87,9 @@ pub(crate) fn load(disk: &dyn Disk, options: &ServerOptions) -> anyhow::Result<(
         settings.set_listen(address)?;
     }
     if let Some(folder) = &options.data {
-        let folder = folder.to_str().context("--data: the folder name is not valid UTF-8")?;
+        let folder = folder
+            .to_str()
+            .context("--data: the folder name is not valid UTF-8")?;
         settings.set("log.dirs", folder, Origin::Option { name: "--data" });
     }
     for text in &options.overrides {

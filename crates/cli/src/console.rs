@@ -28,7 +28,10 @@ const CREDENTIALS: [&str; 2] = ["sasl.jaas.config", "sasl.oauthbearer.token.endp
 /// Serves the console until a signal arrives.
 pub(crate) fn run(options: &ConsoleOptions) -> anyhow::Result<ExitCode> {
     logging::start()?;
-    let runtime = Builder::new_current_thread().enable_all().build().context("cannot start")?;
+    let runtime = Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("cannot start")?;
     let mut signals = runtime.block_on(async { Signals::listen(&LiveDisk) })?;
     let written = written_settings(&LiveDisk, options, configuration::variables())?;
     let property = |name: &str| written.get(name).map(|setting| setting.value.clone());
@@ -46,8 +49,13 @@ pub(crate) fn run(options: &ConsoleOptions) -> anyhow::Result<ExitCode> {
 }
 
 /// Lets a console use the registry of its own process, unless its settings name one.
-pub(crate) fn with_registry(settings: dohle_console::Settings, registry: Option<&Registry>) -> dohle_console::Settings {
-    let Some(registry) = registry else { return settings };
+pub(crate) fn with_registry(
+    settings: dohle_console::Settings,
+    registry: Option<&Registry>,
+) -> dohle_console::Settings {
+    let Some(registry) = registry else {
+        return settings;
+    };
     match registry.client_tls() {
         Ok(tls) => settings.with_own_registry(registry.url(), tls, registry.has_logins()),
         Err(error) => {
@@ -65,10 +73,22 @@ fn written_settings(
     let hosts = Some(options.hosts.join(",")).filter(|hosts| !hosts.is_empty());
     let of_options = [
         ("console.listener", "--listen", options.listen.clone()),
-        ("console.read.only", "--read-only", options.read_only.then(|| "true".to_owned())),
-        ("console.proxy.url", "--proxy-url", options.proxy_url.clone()),
+        (
+            "console.read.only",
+            "--read-only",
+            options.read_only.then(|| "true".to_owned()),
+        ),
+        (
+            "console.proxy.url",
+            "--proxy-url",
+            options.proxy_url.clone(),
+        ),
         ("console.hosts", "--hosts", hosts),
-        ("console.schema.registry.url", "--schema-registry", options.schema_registry.clone()),
+        (
+            "console.schema.registry.url",
+            "--schema-registry",
+            options.schema_registry.clone(),
+        ),
     ];
     CONSOLE.written_settings(disk, options.config.as_deref(), variables, &of_options)
 }
@@ -84,7 +104,10 @@ fn cluster_access(disk: &dyn Disk, options: &ConsoleOptions) -> anyhow::Result<C
     let shown = if matches!(identity, Identity::Viewer(_)) {
         Some(in_node::CLIENT_FILE.to_owned())
     } else {
-        options.command_config.as_ref().map(|path| path.display().to_string())
+        options
+            .command_config
+            .as_ref()
+            .map(|path| path.display().to_string())
     };
     Ok(ClusterAccess::new(properties, identity, shown))
 }
@@ -92,7 +115,8 @@ fn cluster_access(disk: &dyn Disk, options: &ConsoleOptions) -> anyhow::Result<C
 /// Viewers log in if the file asks for SASL and has no credentials for it.
 fn identity_in(properties: &Properties) -> anyhow::Result<Identity> {
     let text = |name: &str| properties.get(name).filter(|value| !value.is_empty());
-    let has_sasl = text("security.protocol").is_some_and(|value| value.to_ascii_uppercase().starts_with("SASL_"));
+    let has_sasl = text("security.protocol")
+        .is_some_and(|value| value.to_ascii_uppercase().starts_with("SASL_"));
     if !has_sasl || CREDENTIALS.iter().any(|name| text(name).is_some()) {
         return Ok(Identity::Operator);
     }
@@ -101,9 +125,15 @@ fn identity_in(properties: &Properties) -> anyhow::Result<Identity> {
             bail!("viewers cannot log in with GSSAPI: set sasl.jaas.config to your own account")
         }
         Some(name) => vec![SaslMechanism::from_name(name).with_context(|| {
-            format!("sasl.mechanism={name} is not supported: set it to {}", SaslMechanism::SUPPORTED)
+            format!(
+                "sasl.mechanism={name} is not supported: set it to {}",
+                SaslMechanism::SUPPORTED
+            )
         })?],
-        None => SaslMechanism::ALL.into_iter().filter(SaslMechanism::has_text_credentials).collect(),
+        None => SaslMechanism::ALL
+            .into_iter()
+            .filter(SaslMechanism::has_text_credentials)
+            .collect(),
     }))
 }
 
@@ -120,8 +150,11 @@ mod tests {
 
     #[test]
     fn variables_set_the_properties_that_no_option_sets() {
-        let line = CommandLine::try_parse_from(["dohle", "console", "--listen", "localhost:1"]).unwrap();
-        let Command::Console(options) = line.command else { panic!("another command") };
+        let line =
+            CommandLine::try_parse_from(["dohle", "console", "--listen", "localhost:1"]).unwrap();
+        let Command::Console(options) = line.command else {
+            panic!("another command")
+        };
         let variables = [
             ("KAFKA_CONSOLE_READ_ONLY", "true"),
             ("KAFKA_CFG_CONSOLE_HOSTS", "a.example"),
@@ -129,17 +162,34 @@ mod tests {
             ("KAFKA_CONSOLE_SERVICE_PORT", "80"),
             ("KAFKA_NODE_ID", "1"),
         ];
-        let variables = variables.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let variables = variables
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
         let settings = written_settings(&LiveDisk, &options, variables).unwrap();
-        let mut lines: Vec<_> = settings.iter().map(|(name, setting)| format!("{name}={}", setting.value)).collect();
+        let mut lines: Vec<_> = settings
+            .iter()
+            .map(|(name, setting)| format!("{name}={}", setting.value))
+            .collect();
         lines.sort();
-        assert_eq!(lines, ["console.hosts=a.example", "console.listener=localhost:1", "console.read.only=true"]);
+        assert_eq!(
+            lines,
+            [
+                "console.hosts=a.example",
+                "console.listener=localhost:1",
+                "console.read.only=true"
+            ]
+        );
     }
 
     #[test]
     fn property_of_the_console_in_the_file_of_the_client_is_refused() {
-        let error = identity("security.protocol=SSL\nconsole.read.only=true").unwrap_err().to_string();
-        assert!(error.starts_with("console.read.only ") && error.ends_with("--config"), "{error}");
+        let error = identity("security.protocol=SSL\nconsole.read.only=true")
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.starts_with("console.read.only ") && error.ends_with("--config"),
+            "{error}"
+        );
     }
 
     #[test]
@@ -156,7 +206,10 @@ mod tests {
 
     #[test]
     fn file_with_sasl_but_no_account_lets_viewers_log_in() {
-        assert_eq!(identity("security.protocol=sasl_ssl").unwrap(), Identity::Viewer(SaslMechanism::ALL[..4].into()));
+        assert_eq!(
+            identity("security.protocol=sasl_ssl").unwrap(),
+            Identity::Viewer(SaslMechanism::ALL[..4].into())
+        );
         let plain = identity("security.protocol=SASL_SSL\nsasl.mechanism=PLAIN").unwrap();
         assert_eq!(plain, Identity::Viewer(vec![SaslMechanism::Plain]));
         assert!(identity("security.protocol=SASL_SSL\nsasl.mechanism=GSSAPI").is_err());

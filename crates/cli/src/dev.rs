@@ -58,7 +58,11 @@ pub(crate) fn run(options: &DevOptions, started: Instant) -> anyhow::Result<Exit
         Some(Action::Start(options)) => control::send("start", options),
         Some(Action::Node(options)) => node::run(options, started),
         Some(Action::TemporaryFolder) => folder::run_janitor(),
-        None => Builder::new_current_thread().enable_all().build().context("cannot start")?.block_on(own(options)),
+        None => Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .context("cannot start")?
+            .block_on(own(options)),
     }
 }
 
@@ -71,12 +75,23 @@ async fn own(options: &DevOptions) -> anyhow::Result<ExitCode> {
         None => Folder::temporary(options.nodes.unwrap_or(1))?,
     };
     let result = async {
-        let first_port = options.port.unwrap_or(if options.command.is_empty() { USUAL_PORT } else { 0 });
+        let first_port = options.port.unwrap_or(if options.command.is_empty() {
+            USUAL_PORT
+        } else {
+            0
+        });
         let ports = ports::reserve(first_port, folder.node_count)?;
         let layout = Layout {
             // A free port of IPv4 may be in use with IPv6, which clients of `localhost` may try first.
-            host: if first_port == 0 { "127.0.0.1" } else { "localhost" },
-            ports: ports.iter().map(|ports| (ports.broker.number, ports.controller.number)).collect(),
+            host: if first_port == 0 {
+                "127.0.0.1"
+            } else {
+                "localhost"
+            },
+            ports: ports
+                .iter()
+                .map(|ports| (ports.broker.number, ports.controller.number))
+                .collect(),
             overrides: options.overrides.clone(),
         };
         let cluster = DevCluster::new(layout, &folder, options.verbose);
@@ -86,7 +101,10 @@ async fn own(options: &DevOptions) -> anyhow::Result<ExitCode> {
     };
     let result = result.await;
     folder.release();
-    if result.as_ref().is_ok_and(|code| *code == ExitCode::from(INTERRUPTED)) {
+    if result
+        .as_ref()
+        .is_ok_and(|code| *code == ExitCode::from(INTERRUPTED))
+    {
         requests.end_if_interrupted();
     }
     result
@@ -102,7 +120,9 @@ async fn serve(
     cluster.start_all()?;
     let registry = start_registry(overrides, &cluster.layout)?;
     let console = start_console(overrides, &cluster.layout, registry.as_ref())?;
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.context("there is no free port")?;
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
+        .await
+        .context("there is no free port")?;
     let probe = Probe::new(cluster)?;
     tokio::select! {
         prepared = probe.prepare(&options.topics) => prepared?,
@@ -124,7 +144,9 @@ async fn serve(
     };
     match (options.json, options.command.is_empty()) {
         // The program that has asked for them may have ended.
-        (true, _) => writeln!(io::stdout(), "{}", addresses.json()).context("cannot print the addresses")?,
+        (true, _) => {
+            writeln!(io::stdout(), "{}", addresses.json()).context("cannot print the addresses")?
+        }
         (false, true) => drop(writeln!(io::stdout(), "{}", addresses.text())),
         (false, false) => say(&addresses.brief()),
     }
@@ -150,7 +172,9 @@ fn start_registry(overrides: &Settings, layout: &Layout) -> anyhow::Result<Optio
     let property = |name: &str| match overrides.get(name) {
         // All clients of these nodes are anonymous.
         None if name == "registry.anonymous.access" => Some("write".to_owned()),
-        None if name == LISTENER && layout.broker_port(1) != USUAL_PORT => Some("127.0.0.1:0".to_owned()),
+        None if name == LISTENER && layout.broker_port(1) != USUAL_PORT => {
+            Some("127.0.0.1:0".to_owned())
+        }
         setting => setting.map(|setting| setting.value.clone()),
     };
     let settings = match property(LISTENER) {
@@ -168,7 +192,9 @@ fn start_console(
 ) -> anyhow::Result<Option<Console>> {
     const LISTENER: &str = "console.listener";
     let property = |name: &str| match overrides.get(name) {
-        None if name == LISTENER && layout.broker_port(1) != USUAL_PORT => Some("127.0.0.1:0".to_owned()),
+        None if name == LISTENER && layout.broker_port(1) != USUAL_PORT => {
+            Some("127.0.0.1:0".to_owned())
+        }
         setting => setting.map(|setting| setting.value.clone()),
     };
     if property(LISTENER).is_some_and(|address| address.is_empty()) {
@@ -177,7 +203,10 @@ fn start_console(
     let environment = Environment::live(Handle::current(), Handle::current());
     let settings = dohle_console::Settings::read(&property, Arc::new(TcpConnector), environment)?;
     let settings = crate::console::with_registry(settings, registry);
-    Ok(Some(Console::start(settings, ClusterAccess::new(layout.client(), Identity::Anonymous, None))?))
+    Ok(Some(Console::start(
+        settings,
+        ClusterAccess::new(layout.client(), Identity::Anonymous, None),
+    )?))
 }
 
 /// Waits for a node that ends by itself, and returns its id, its exit status and the end of its log.
@@ -196,7 +225,10 @@ async fn report_ended_nodes(cluster: &DevCluster<'_>) -> anyhow::Result<ExitCode
     loop {
         let (id, status, log) = next_ended(cluster).await?;
         let has_failed = status.code().is_some_and(|code| code != 0);
-        say(&format!("node {id} has ended ({status}){}", if has_failed { &log } else { "" }));
+        say(&format!(
+            "node {id} has ended ({status}){}",
+            if has_failed { &log } else { "" }
+        ));
     }
 }
 
@@ -204,7 +236,8 @@ async fn report_ended_nodes(cluster: &DevCluster<'_>) -> anyhow::Result<ExitCode
 async fn stop(cluster: &DevCluster<'_>, requests: &mut StopRequests) {
     if !cluster.folder.is_temporary() {
         cluster.terminate_all();
-        let all_ended = async { while !cluster.running().is_empty() && next_ended(cluster).await.is_ok() {} };
+        let all_ended =
+            async { while !cluster.running().is_empty() && next_ended(cluster).await.is_ok() {} };
         tokio::select! {
             () = all_ended => {}
             () = requests.second_signal() => say("killing the nodes; the next start will recover their logs"),

@@ -8,12 +8,20 @@ use dohle_seams::Disk;
 use dohle_storage::FormatOptions;
 
 /// Formats them without voters, so that the node joins a cluster unless the founders agree that there is none.
-pub(crate) fn format(disk: &dyn Disk, config: &ServerConfig, file: Option<&PathBuf>) -> anyhow::Result<()> {
-    let Some(cluster_id) = config.id_of_founded_cluster() else { return Ok(()) };
+pub(crate) fn format(
+    disk: &dyn Disk,
+    config: &ServerConfig,
+    file: Option<&PathBuf>,
+) -> anyhow::Result<()> {
+    let Some(cluster_id) = config.id_of_founded_cluster() else {
+        return Ok(());
+    };
     let paths = config.log_dirs.iter().chain([&config.metadata_log_dir]);
     let (empty, formatted): (Vec<_>, Vec<_>) =
         paths.partition(|path| matches!(disk.facts(&path.join("meta.properties")), Ok(None)));
-    let Some(first) = empty.first() else { return Ok(()) };
+    let Some(first) = empty.first() else {
+        return Ok(());
+    };
     if !formatted.is_empty() {
         tracing::warn!(directory = %first.display(), "a log directory is empty, but others are not: it counts as a new disk");
     }
@@ -56,7 +64,9 @@ pub(crate) fn format_as(
         &|_| Err(std::io::ErrorKind::Unsupported.into()),
         &mut output,
     )?;
-    String::from_utf8_lossy(&output).lines().for_each(|line| tracing::info!(cluster_id, "{line}"));
+    String::from_utf8_lossy(&output)
+        .lines()
+        .for_each(|line| tracing::info!(cluster_id, "{line}"));
     Ok(())
 }
 

@@ -102,22 +102,35 @@ pub fn main(commit: &'static str) -> ExitCode {
         }
         Command::Completion { shell } => {
             let script = dohle_tools::completion_script(*shell, CommandLine::command());
-            std::io::stdout().write_all(&script).map(|()| ExitCode::SUCCESS).map_err(anyhow::Error::from)
+            std::io::stdout()
+                .write_all(&script)
+                .map(|()| ExitCode::SUCCESS)
+                .map_err(anyhow::Error::from)
         }
         Command::FileProperties { file } => {
-            configuration::print_file(&LiveDisk, file, &mut std::io::stdout().lock()).map(|()| ExitCode::SUCCESS)
+            configuration::print_file(&LiveDisk, file, &mut std::io::stdout().lock())
+                .map(|()| ExitCode::SUCCESS)
         }
         Command::OpenPort { port } => open_port::run(*port),
         Command::Recover(RecoverCommand::Topics(options)) => Ok(dohle_tools::stray_topics(options)),
-        Command::Recover(RecoverCommand::Check(options)) => Ok(dohle_tools::check_replicas(options)),
-        Command::Recover(RecoverCommand::AcceptLoss(options)) => Ok(dohle_tools::accept_loss(options)),
+        Command::Recover(RecoverCommand::Check(options)) => {
+            Ok(dohle_tools::check_replicas(options))
+        }
+        Command::Recover(RecoverCommand::AcceptLoss(options)) => {
+            Ok(dohle_tools::accept_loss(options))
+        }
         Command::Recover(RecoverCommand::Manifest(options)) => restore::rebuild_manifest(options),
-        Command::Recover(RecoverCommand::ClaimBucket(options)) => Ok(dohle_tools::claim_bucket(options)),
+        Command::Recover(RecoverCommand::ClaimBucket(options)) => {
+            Ok(dohle_tools::claim_bucket(options))
+        }
         Command::Recover(RecoverCommand::Stopped(command)) => dohle_storage::recover(
             command,
             &|path| configuration::load_for_storage(&LiveDisk, path),
             &|folder| Ok(Arc::new(RocksDbStore::open(folder)?)),
-            &mut dohle_storage::Terminal { input: &mut std::io::stdin().lock(), out: &mut std::io::stdout().lock() },
+            &mut dohle_storage::Terminal {
+                input: &mut std::io::stdin().lock(),
+                out: &mut std::io::stdout().lock(),
+            },
         ),
         Command::Restore(options) => restore::run(options),
         Command::Storage(command) => dohle_storage::run(
@@ -149,7 +162,11 @@ fn tool_of(line: impl Iterator<Item = OsString>) -> Option<(&'static str, Vec<St
             tool
         }
     };
-    Some((tool, line.map(|argument| argument.to_string_lossy().into_owned()).collect()))
+    Some((
+        tool,
+        line.map(|argument| argument.to_string_lossy().into_owned())
+            .collect(),
+    ))
 }
 
 /// The tool of Kafka in `dohle help TOOL`.
@@ -162,14 +179,21 @@ fn tool_to_explain(line: &[OsString]) -> Option<&'static str> {
 
 /// The name of one of Kafka's scripts, without its folder and `.sh`.
 fn script_name(path: &OsString) -> &str {
-    let name = Path::new(path).file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    let name = Path::new(path)
+        .file_name()
+        .and_then(|name| name.to_str())
+        .unwrap_or_default();
     name.strip_suffix(".sh").unwrap_or(name)
 }
 
 /// Replaces `kafka-run-class CLASS` by the name of the tool, in the same places as in [`tool_of`]. The error is for the
 /// user.
 fn without_run_class(line: Vec<OsString>) -> Result<Vec<OsString>, dohle_tools::RunClassError> {
-    match line.iter().take(2).position(|word| script_name(word) == "kafka-run-class") {
+    match line
+        .iter()
+        .take(2)
+        .position(|word| script_name(word) == "kafka-run-class")
+    {
         Some(at) => dohle_tools::command_of_class(&line[at + 1..]),
         None => Ok(line),
     }
@@ -210,7 +234,10 @@ mod tests {
     fn tools_are_called_in_both_ways() {
         let called = |line: &str| tool_of(line.split(' ').map(OsString::from));
         let expected = Some(("kafka-topics", vec!["--list".to_owned()]));
-        assert_eq!(called("/usr/lib/dohle/bin/kafka-topics.sh --list"), expected);
+        assert_eq!(
+            called("/usr/lib/dohle/bin/kafka-topics.sh --list"),
+            expected
+        );
         assert_eq!(called("dohle kafka-topics --list"), expected);
         assert_eq!(called("dohle server --list"), None);
         assert_eq!(called("dohle"), None);
@@ -218,17 +245,33 @@ mod tests {
 
     #[test]
     fn kafkas_names_of_own_commands_are_accepted() {
-        let read = |line: &str| with_own_names(line.split(' ').map(OsString::from).collect()).join(" ".as_ref());
-        assert_eq!(read("/opt/kafka/bin/kafka-storage.sh random-uuid"), "dohle storage random-uuid");
-        assert_eq!(read("dohle kafka-storage random-uuid"), "dohle storage random-uuid");
-        assert_eq!(read("kafka-server-start server.properties"), "dohle server server.properties");
-        assert_eq!(read("dohle server kafka-storage"), "dohle server kafka-storage");
+        let read = |line: &str| {
+            with_own_names(line.split(' ').map(OsString::from).collect()).join(" ".as_ref())
+        };
+        assert_eq!(
+            read("/opt/kafka/bin/kafka-storage.sh random-uuid"),
+            "dohle storage random-uuid"
+        );
+        assert_eq!(
+            read("dohle kafka-storage random-uuid"),
+            "dohle storage random-uuid"
+        );
+        assert_eq!(
+            read("kafka-server-start server.properties"),
+            "dohle server server.properties"
+        );
+        assert_eq!(
+            read("dohle server kafka-storage"),
+            "dohle server kafka-storage"
+        );
     }
 
     #[test]
     fn cause_is_not_repeated() {
         let cause = io::Error::other("no disk");
-        let telling = anyhow::Error::new(cause).context("cannot read x: no disk").context("cannot start");
+        let telling = anyhow::Error::new(cause)
+            .context("cannot read x: no disk")
+            .context("cannot start");
         assert_eq!(explain(&telling), "cannot start: cannot read x: no disk");
         let plain = anyhow::Error::new(io::Error::other("no disk")).context("cannot start");
         assert_eq!(explain(&plain), "cannot start: no disk");

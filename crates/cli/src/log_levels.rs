@@ -22,8 +22,16 @@ impl LogLevels {
     /// Parses valid directives in the format of `RUST_LOG`. If they contain no default level, only the named loggers
     /// log.
     pub(crate) fn of_directives(directives: &str) -> Self {
-        let mut levels = Self { root: LogLevel::Off, own: BTreeMap::new(), verbatim: Vec::new() };
-        for directive in directives.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {
+        let mut levels = Self {
+            root: LogLevel::Off,
+            own: BTreeMap::new(),
+            verbatim: Vec::new(),
+        };
+        for directive in directives
+            .split(',')
+            .map(str::trim)
+            .filter(|directive| !directive.is_empty())
+        {
             let is_about_spans = directive.contains(['[', '{']);
             match directive.split_once('=') {
                 _ if is_about_spans => levels.verbatim.push(directive.to_owned()),
@@ -42,26 +50,45 @@ impl LogLevels {
 
     /// Returns the levels as directives.
     pub(crate) fn directives(&self) -> String {
-        let own = self.own.iter().map(|(name, level)| format!("{name}={}", text_of_level(*level)));
+        let own = self
+            .own
+            .iter()
+            .map(|(name, level)| format!("{name}={}", text_of_level(*level)));
         let root = text_of_level(self.root).to_owned();
-        self.verbatim.iter().cloned().chain([root]).chain(own).collect::<Vec<_>>().join(",")
+        self.verbatim
+            .iter()
+            .cloned()
+            .chain([root])
+            .chain(own)
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     /// Returns the effective level of a logger.
     pub(crate) fn level_of(&self, name: &str) -> LogLevel {
-        let above = self.own.iter().filter(|(own, _)| name.starts_with(own.as_str()));
-        above.max_by_key(|(own, _)| own.len()).map_or(self.root, |(_, level)| *level)
+        let above = self
+            .own
+            .iter()
+            .filter(|(own, _)| name.starts_with(own.as_str()));
+        above
+            .max_by_key(|(own, _)| own.len())
+            .map_or(self.root, |(_, level)| *level)
     }
 
     /// Returns the effective levels of the root logger, of loggers with a level of their own, and of `names` and all
     /// their parents.
-    pub(crate) fn of_all<'a>(&self, names: impl Iterator<Item = &'a str>) -> BTreeMap<String, LogLevel> {
+    pub(crate) fn of_all<'a>(
+        &self,
+        names: impl Iterator<Item = &'a str>,
+    ) -> BTreeMap<String, LogLevel> {
         let mut all: BTreeSet<&str> = self.own.keys().map(String::as_str).collect();
         for name in names {
             all.extend(name.match_indices("::").map(|(end, _)| &name[..end]));
             all.insert(name);
         }
-        let below = all.into_iter().map(|name| (name.to_owned(), self.level_of(name)));
+        let below = all
+            .into_iter()
+            .map(|name| (name.to_owned(), self.level_of(name)));
         below.chain([(ROOT.to_owned(), self.root)]).collect()
     }
 
@@ -75,7 +102,8 @@ impl LogLevels {
     }
 
     fn set_own(&mut self, name: &str, level: LogLevel) {
-        self.own.extend(current_names(name).into_iter().map(|name| (name, level)));
+        self.own
+            .extend(current_names(name).into_iter().map(|name| (name, level)));
     }
 
     /// Removes the level of a logger. The root logger keeps its level.
@@ -124,7 +152,10 @@ mod tests {
         levels.set(ROOT, LogLevel::Error);
         let names = ["dohle_broker::handlers::produce", "dohle_log", "hyper"];
         let all = levels.of_all(names.into_iter());
-        let shown: Vec<_> = all.iter().map(|(name, level)| format!("{name}={}", level.name())).collect();
+        let shown: Vec<_> = all
+            .iter()
+            .map(|(name, level)| format!("{name}={}", level.name()))
+            .collect();
         let expected = [
             "dohle=DEBUG",
             "dohle_broker=DEBUG",
@@ -136,10 +167,16 @@ mod tests {
             "root=ERROR",
         ];
         assert_eq!(shown, expected);
-        assert_eq!(levels.directives(), "error,dohle=debug,dohle_broker::handlers=off,openraft=warn");
+        assert_eq!(
+            levels.directives(),
+            "error,dohle=debug,dohle_broker::handlers=off,openraft=warn"
+        );
         levels.unset("dohle");
         levels.unset("openraft");
-        assert_eq!((levels.level_of("dohle_log"), levels.level_of("openraft")), (LogLevel::Error, LogLevel::Error));
+        assert_eq!(
+            (levels.level_of("dohle_log"), levels.level_of("openraft")),
+            (LogLevel::Error, LogLevel::Error)
+        );
     }
 
     #[test]
@@ -150,11 +187,24 @@ mod tests {
             ("WARN, dohle_log=5", "warn,dohle_log=trace"),
             ("a[span{x=1}]=debug,info", "a[span{x=1}]=debug,info"),
             ("info,debug", "debug"),
-            ("info,dohle_broker::service=trace", "info,dohle_broker::dispatch::dispatcher=trace"),
+            (
+                "info,dohle_broker::service=trace",
+                "info,dohle_broker::dispatch::dispatcher=trace",
+            ),
         ] {
-            assert_eq!(LogLevels::of_directives(text).directives(), directives, "{text}");
-            assert_eq!(LogLevels::of_directives(directives).directives(), directives);
-            assert!(tracing_subscriber::EnvFilter::try_new(directives).is_ok(), "{directives}");
+            assert_eq!(
+                LogLevels::of_directives(text).directives(),
+                directives,
+                "{text}"
+            );
+            assert_eq!(
+                LogLevels::of_directives(directives).directives(),
+                directives
+            );
+            assert!(
+                tracing_subscriber::EnvFilter::try_new(directives).is_ok(),
+                "{directives}"
+            );
         }
     }
 }

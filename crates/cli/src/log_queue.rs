@@ -17,15 +17,23 @@ static STDERR: LogQueue = LogQueue::new();
 ///
 /// # Errors
 /// If the system refuses a thread.
-#[expect(clippy::disallowed_methods, reason = "the log belongs to the process, not to a node")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the log belongs to the process, not to a node"
+)]
 pub(crate) fn start() -> io::Result<&'static LogQueue> {
-    std::thread::Builder::new().name("log-writer".to_owned()).spawn(|| {
-        loop {
-            STDERR.write_next(&mut io::stderr(), |lines| {
-                tracing::error!(lines, "log lines were dropped, because standard error did not take them in time");
-            });
-        }
-    })?;
+    std::thread::Builder::new()
+        .name("log-writer".to_owned())
+        .spawn(|| {
+            loop {
+                STDERR.write_next(&mut io::stderr(), |lines| {
+                    tracing::error!(
+                        lines,
+                        "log lines were dropped, because standard error did not take them in time"
+                    );
+                });
+            }
+        })?;
     STDERR.state.lock().has_writer = true;
     let print_panic = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -80,8 +88,17 @@ struct State {
 
 impl LogQueue {
     const fn new() -> Self {
-        let state = State { waiting: Vec::new(), dropped_lines: 0, is_writing: false, has_writer: false };
-        Self { state: Mutex::new(state), queued: Condvar::new(), written: Condvar::new() }
+        let state = State {
+            waiting: Vec::new(),
+            dropped_lines: 0,
+            is_writing: false,
+            has_writer: false,
+        };
+        Self {
+            state: Mutex::new(state),
+            queued: Condvar::new(),
+            written: Condvar::new(),
+        }
     }
 
     fn push(&self, line: &[u8], waiting_bytes_max: usize) {
@@ -98,8 +115,12 @@ impl LogQueue {
     /// room again.
     fn write_next(&self, output: &mut impl Write, report_dropped: impl FnOnce(u64)) {
         let mut state = self.state.lock();
-        self.queued.wait_while(&mut state, |state| state.waiting.is_empty());
-        let (lines, dropped_lines) = (std::mem::take(&mut state.waiting), std::mem::take(&mut state.dropped_lines));
+        self.queued
+            .wait_while(&mut state, |state| state.waiting.is_empty());
+        let (lines, dropped_lines) = (
+            std::mem::take(&mut state.waiting),
+            std::mem::take(&mut state.dropped_lines),
+        );
         state.is_writing = true;
         drop(state);
         if dropped_lines > 0 {
@@ -144,10 +165,16 @@ mod tests {
             queue.write_all(line).unwrap();
         }
         queue.push(b"last\n", usize::MAX);
-        assert!(!queue.flush_within(Duration::from_millis(1)), "nothing writes");
+        assert!(
+            !queue.flush_within(Duration::from_millis(1)),
+            "nothing writes"
+        );
         let (mut output, mut dropped) = (Vec::new(), 0);
         queue.write_next(&mut output, |lines| dropped = lines);
-        assert_eq!((output.strip_prefix(&long[..]), dropped), (Some(&b"last\n"[..]), 2));
+        assert_eq!(
+            (output.strip_prefix(&long[..]), dropped),
+            (Some(&b"last\n"[..]), 2)
+        );
         assert!(queue.flush_within(Duration::ZERO));
     }
 

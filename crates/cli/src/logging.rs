@@ -61,11 +61,19 @@ const CRATES: [&str; 25] = [
 /// If `DOHLE_LOG` or `DOHLE_LOG_FORMAT` is invalid, or the system refuses a thread.
 pub(crate) fn start() -> anyhow::Result<Arc<dyn Loggers>> {
     let directives = std::env::var(VARIABLE).unwrap_or_default();
-    let directives = if directives.is_empty() { "info,openraft=error".to_owned() } else { directives };
+    let directives = if directives.is_empty() {
+        "info,openraft=error".to_owned()
+    } else {
+        directives
+    };
     EnvFilter::try_new(&directives).with_context(|| format!("{VARIABLE}={directives}"))?;
     let levels = LogLevels::of_directives(&directives);
     let filter = EnvFilter::try_new(format!("{},{AWAITED}=info", levels.directives()))?;
-    let is_json = match std::env::var(FORMAT_VARIABLE).unwrap_or_default().to_ascii_lowercase().as_str() {
+    let is_json = match std::env::var(FORMAT_VARIABLE)
+        .unwrap_or_default()
+        .to_ascii_lowercase()
+        .as_str()
+    {
         "" | "text" => false,
         "json" => true,
         other => anyhow::bail!("{FORMAT_VARIABLE}={other}: the formats are text and json"),
@@ -78,7 +86,10 @@ pub(crate) fn start() -> anyhow::Result<Arc<dyn Loggers>> {
     let seen = KnownLoggers::default();
     // Reloading must be added last: its type contains the types of the others.
     let reload: FilterReloader = if is_json {
-        let subscriber = subscriber.json().flatten_event(true).with_filter_reloading();
+        let subscriber = subscriber
+            .json()
+            .flatten_event(true)
+            .with_filter_reloading();
         let handle = subscriber.reload_handle();
         subscriber.finish().with(seen.clone()).init();
         Box::new(move |filter| handle.reload(filter))
@@ -88,7 +99,11 @@ pub(crate) fn start() -> anyhow::Result<Arc<dyn Loggers>> {
         subscriber.finish().with(seen.clone()).init();
         Box::new(move |filter| handle.reload(filter))
     };
-    Ok(Arc::new(ReloadedLoggers { levels: Mutex::new(levels), seen, reload }))
+    Ok(Arc::new(ReloadedLoggers {
+        levels: Mutex::new(levels),
+        seen,
+        reload,
+    }))
 }
 
 /// Replaces the filter of the running process.
@@ -120,7 +135,9 @@ struct ReloadedLoggers {
 
 impl fmt::Debug for ReloadedLoggers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReloadedLoggers").field("levels", &self.levels).finish_non_exhaustive()
+        f.debug_struct("ReloadedLoggers")
+            .field("levels", &self.levels)
+            .finish_non_exhaustive()
     }
 }
 
@@ -130,7 +147,9 @@ impl ReloadedLoggers {
         change(&mut levels);
         let directives = levels.directives();
         let reloaded = EnvFilter::try_new(&directives).map_err(|error| error.to_string());
-        if let Err(error) = reloaded.and_then(|filter| (self.reload)(filter).map_err(|error| error.to_string())) {
+        if let Err(error) =
+            reloaded.and_then(|filter| (self.reload)(filter).map_err(|error| error.to_string()))
+        {
             drop(levels);
             tracing::error!(directives, error, "cannot change the log levels");
         }
@@ -145,7 +164,9 @@ impl Loggers for ReloadedLoggers {
 
     fn exists(&self, logger: &str) -> bool {
         let levels = self.levels();
-        current_names(logger).iter().any(|name| levels.contains_key(name))
+        current_names(logger)
+            .iter()
+            .any(|name| levels.contains_key(name))
     }
 
     fn set(&self, logger: &str, level: LogLevel) {
@@ -170,10 +191,16 @@ mod tests {
         let crates = format!("{}/..", std::env::var("CARGO_MANIFEST_DIR").unwrap());
         for entry in std::fs::read_dir(crates).unwrap() {
             let path = entry.unwrap().path();
-            let Ok(manifest) = std::fs::read_to_string(path.join("Cargo.toml")) else { continue };
+            let Ok(manifest) = std::fs::read_to_string(path.join("Cargo.toml")) else {
+                continue;
+            };
             if manifest.lines().any(|line| line.starts_with("tracing.")) {
                 // The name of a library follows that of its package.
-                let name = manifest.lines().rev().find_map(|line| line.strip_prefix("name = ")).unwrap();
+                let name = manifest
+                    .lines()
+                    .rev()
+                    .find_map(|line| line.strip_prefix("name = "))
+                    .unwrap();
                 let name = name.trim_matches('"').replace('-', "_");
                 assert!(CRATES.contains(&name.as_str()), "{name}");
             }

@@ -34,7 +34,11 @@ pub(crate) struct SecretLoader {
 impl SecretLoader {
     pub(crate) fn new(config: &ServerConfig, environment: &Environment) -> Self {
         let pool = environment.offload.pool("mirror-secrets", THREADS_MAX);
-        Self { secrets: config.mirror_secrets(), disk: Arc::clone(&environment.disk), pool }
+        Self {
+            secrets: config.mirror_secrets(),
+            disk: Arc::clone(&environment.disk),
+            pool,
+        }
     }
 
     /// Blocks.
@@ -43,9 +47,16 @@ impl SecretLoader {
         settings: &MirrorSecurity,
         former: Option<Arc<dyn Protection>>,
     ) -> Result<Arc<dyn Protection>, String> {
-        let resolved = self.secrets.resolve(settings, &HostSource(&*self.disk)).map_err(|error| error.to_string())?;
+        let resolved = self
+            .secrets
+            .resolve(settings, &HostSource(&*self.disk))
+            .map_err(|error| error.to_string())?;
         // The client reports a file that it cannot read.
-        let files: Vec<_> = resolved.files.iter().map(|path| self.disk.facts(path).ok().flatten()).collect();
+        let files: Vec<_> = resolved
+            .files
+            .iter()
+            .map(|path| self.disk.facts(path).ok().flatten())
+            .collect();
         if let Some(former) = former
             && let Some(loaded) = (&*former as &dyn Any).downcast_ref::<LoadedSecrets>()
             && (&loaded.resolved, &loaded.files) == (&resolved, &files)
@@ -53,11 +64,19 @@ impl SecretLoader {
             return Ok(former);
         }
         let mut properties = Properties::default();
-        resolved.properties.iter().for_each(|(name, value)| properties.set(name, value));
-        let security =
-            StreamSecurity::new(&properties, |warning| tracing::warn!(warning, "a mirror ignores a setting"));
+        resolved
+            .properties
+            .iter()
+            .for_each(|(name, value)| properties.set(name, value));
+        let security = StreamSecurity::new(&properties, |warning| {
+            tracing::warn!(warning, "a mirror ignores a setting")
+        });
         let security = security.map_err(|error| resolved.redact(&error.message()))?;
-        Ok(Arc::new(LoadedSecrets { security, resolved, files }))
+        Ok(Arc::new(LoadedSecrets {
+            security,
+            resolved,
+            files,
+        }))
     }
 }
 
@@ -92,10 +111,13 @@ impl Protection for LoadedSecrets {
         stream: Box<dyn ByteStream>,
     ) -> BoxFuture<'a, Result<Box<dyn ByteStream>, String>> {
         Box::pin(async move {
-            self.security.encrypt(address, stream).await.map_err(|error| match error {
-                ClientError::Handshake(reason) | ClientError::Disconnected(reason) => reason,
-                other => other.to_string(),
-            })
+            self.security
+                .encrypt(address, stream)
+                .await
+                .map_err(|error| match error {
+                    ClientError::Handshake(reason) | ClientError::Disconnected(reason) => reason,
+                    other => other.to_string(),
+                })
         })
     }
 

@@ -50,12 +50,19 @@ pub(crate) struct Monitoring {
 impl Monitoring {
     /// Listens on `address` (`HOST:PORT`), if there is one. A node also works without: an error is only logged.
     pub(crate) async fn start(address: Option<&str>, environment: &Environment) -> Self {
-        let monitoring = Self { node: Arc::default(), offload: Arc::clone(&environment.offload) };
-        let Some(address) = address else { return monitoring };
+        let monitoring = Self {
+            node: Arc::default(),
+            offload: Arc::clone(&environment.offload),
+        };
+        let Some(address) = address else {
+            return monitoring;
+        };
         match TcpListener::bind(address).await {
             Ok(listener) => {
                 tracing::info!(address, "serving metrics and health over HTTP");
-                environment.data_runtime.spawn(monitoring.clone().accept(listener));
+                environment
+                    .data_runtime
+                    .spawn(monitoring.clone().accept(listener));
             }
             Err(error) => {
                 tracing::warn!(%error, address, "no metrics and no health checks: cannot listen on monitoring.listener");
@@ -78,7 +85,8 @@ impl Monitoring {
             single_request_time_max: Some(2 * REQUEST_MAX),
         };
         let monitoring = &self;
-        let respond = |_, request: Request<Incoming>| async move { monitoring.respond(&request).await };
+        let respond =
+            |_, request: Request<Incoming>| async move { monitoring.respond(&request).await };
         server::serve(listener, options, std::future::pending(), respond).await;
     }
 
@@ -86,13 +94,21 @@ impl Monitoring {
         let (status, content_type, body) = match *request.method() {
             // HAProxy's checks use OPTIONS by default.
             Method::GET | Method::HEAD | Method::OPTIONS => self.page(request).await,
-            _ => (StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET, HEAD and OPTIONS are supported\n".into()),
+            _ => (
+                StatusCode::METHOD_NOT_ALLOWED,
+                TEXT,
+                "only GET, HEAD and OPTIONS are supported\n".into(),
+            ),
         };
         let mut response = Response::new(Full::new(body));
         *response.status_mut() = status;
-        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+        response
+            .headers_mut()
+            .insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         if status == StatusCode::METHOD_NOT_ALLOWED {
-            response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD, OPTIONS"));
+            response
+                .headers_mut()
+                .insert(ALLOW, HeaderValue::from_static("GET, HEAD, OPTIONS"));
         }
         response
     }
@@ -101,9 +117,18 @@ impl Monitoring {
         match request.uri().path() {
             "/" => (StatusCode::OK, TEXT, INDEX.into()),
             "/health/live" => (StatusCode::OK, TEXT, "live\n".into()),
-            "/health/ready" => match self.node.get().ok_or(HealthError::Starting).and_then(NodeMonitor::check_ready) {
+            "/health/ready" => match self
+                .node
+                .get()
+                .ok_or(HealthError::Starting)
+                .and_then(NodeMonitor::check_ready)
+            {
                 Ok(()) => (StatusCode::OK, TEXT, "ready\n".into()),
-                Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("not ready: {reason}\n").into()),
+                Err(reason) => (
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    TEXT,
+                    format!("not ready: {reason}\n").into(),
+                ),
             },
             "/health/caught-up" => {
                 let node = self.node.get().cloned();
@@ -111,11 +136,19 @@ impl Monitoring {
                 let check = move || node.ok_or(HealthError::Starting)?.check_caught_up();
                 match self.offload.run(check).await {
                     Ok(()) => (StatusCode::OK, TEXT, "caught up\n".into()),
-                    Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("not caught up: {reason}\n").into()),
+                    Err(reason) => (
+                        StatusCode::SERVICE_UNAVAILABLE,
+                        TEXT,
+                        format!("not caught up: {reason}\n").into(),
+                    ),
                 }
             }
             "/metrics" => {
-                let accepted = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
+                let accepted = request
+                    .headers()
+                    .get(ACCEPT)
+                    .and_then(|value| value.to_str().ok())
+                    .unwrap_or_default();
                 let is_open = accepted.contains("application/openmetrics-text");
                 let mut families = match self.node.get() {
                     Some(node) => node.scrape().await,
@@ -128,10 +161,21 @@ impl Monitoring {
                     families.append(&mut values.0);
                     exposition(families)
                 };
-                let text = self.offload.run(move || if is_open { write() } else { plain(&write()) }).await;
-                (StatusCode::OK, if is_open { OPEN_METRICS } else { PROMETHEUS }, text.into())
+                let text = self
+                    .offload
+                    .run(move || if is_open { write() } else { plain(&write()) })
+                    .await;
+                (
+                    StatusCode::OK,
+                    if is_open { OPEN_METRICS } else { PROMETHEUS },
+                    text.into(),
+                )
             }
-            _ => (StatusCode::NOT_FOUND, TEXT, format!("there is no such page. There are:\n{INDEX}").into()),
+            _ => (
+                StatusCode::NOT_FOUND,
+                TEXT,
+                format!("there is no such page. There are:\n{INDEX}").into(),
+            ),
         }
     }
 }
@@ -142,7 +186,11 @@ struct MetricValues(Vec<Family>);
 
 impl Collector for MetricValues {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        for Family { definition, samples } in &self.0 {
+        for Family {
+            definition,
+            samples,
+        } in &self.0
+        {
             let kind = match definition.kind {
                 Kind::Gauge => MetricType::Gauge,
                 Kind::Counter => MetricType::Counter,
@@ -155,7 +203,8 @@ impl Collector for MetricValues {
                 let mut metric = encoder.encode_descriptor(name, definition.meaning, None, kind)?;
                 for Sample { labels, value } in samples {
                     let names = definition.labels.iter().copied();
-                    let labels: Vec<(&str, &str)> = names.zip(labels.iter().map(String::as_str)).collect();
+                    let labels: Vec<(&str, &str)> =
+                        names.zip(labels.iter().map(String::as_str)).collect();
                     if labels.is_empty() {
                         write(&mut metric, definition.kind, value)?;
                     } else {
@@ -173,7 +222,9 @@ type NoLabels = [(&'static str, &'static str); 0];
 
 fn write(metric: &mut MetricEncoder<'_>, kind: Kind, value: &Value) -> fmt::Result {
     match value {
-        Value::Number(number) if kind == Kind::Counter => metric.encode_counter::<NoLabels, f64, f64>(number, None),
+        Value::Number(number) if kind == Kind::Counter => {
+            metric.encode_counter::<NoLabels, f64, f64>(number, None)
+        }
         Value::Number(number) => metric.encode_gauge(number),
         Value::Histogram { sum, buckets } => {
             let count = buckets.iter().map(|(_, count)| count).sum();
@@ -200,7 +251,10 @@ fn plain(open_metrics: &str) -> String {
     for line in open_metrics.lines() {
         if let Some(declaration) = line.strip_prefix("# HELP ") {
             help = declaration.split_once(' ');
-        } else if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' ')) {
+        } else if let Some((name, kind)) = line
+            .strip_prefix("# TYPE ")
+            .and_then(|rest| rest.split_once(' '))
+        {
             let (suffix, kind) = match kind {
                 "counter" => ("_total", kind),
                 "unknown" => ("", "untyped"),
@@ -224,53 +278,121 @@ mod tests {
 
     use super::*;
 
-    async fn get(monitoring: &Monitoring, method: Method, path: &str, accept: &'static str) -> (u16, String, String) {
-        let request = Request::builder().method(method).uri(path).header(ACCEPT, accept).body(()).unwrap();
+    async fn get(
+        monitoring: &Monitoring,
+        method: Method,
+        path: &str,
+        accept: &'static str,
+    ) -> (u16, String, String) {
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header(ACCEPT, accept)
+            .body(())
+            .unwrap();
         let response = monitoring.respond(&request).await;
-        let content_type = response.headers()[CONTENT_TYPE].to_str().unwrap().to_owned();
+        let content_type = response.headers()[CONTENT_TYPE]
+            .to_str()
+            .unwrap()
+            .to_owned();
         let status = response.status().as_u16();
         let body = response.into_body().collect().await.unwrap().to_bytes();
-        (status, content_type, String::from_utf8(body.to_vec()).unwrap())
+        (
+            status,
+            content_type,
+            String::from_utf8(body.to_vec()).unwrap(),
+        )
     }
 
     #[tokio::test]
     async fn node_that_starts_is_live_but_not_ready() {
         let runtime = tokio::runtime::Handle::current();
-        let monitoring = Monitoring::start(None, &Environment::live(runtime.clone(), runtime)).await;
+        let monitoring =
+            Monitoring::start(None, &Environment::live(runtime.clone(), runtime)).await;
         let ask = async |path| get(&monitoring, Method::GET, path, "*/*").await;
         assert_eq!(ask("/health/live").await.0, 200);
-        assert_eq!(ask("/health/ready").await, (503, TEXT.to_owned(), "not ready: the node is starting\n".to_owned()));
-        let starting = (503, TEXT.to_owned(), "not caught up: the node is starting\n".to_owned());
+        assert_eq!(
+            ask("/health/ready").await,
+            (
+                503,
+                TEXT.to_owned(),
+                "not ready: the node is starting\n".to_owned()
+            )
+        );
+        let starting = (
+            503,
+            TEXT.to_owned(),
+            "not caught up: the node is starting\n".to_owned(),
+        );
         assert_eq!(ask("/health/caught-up").await, starting);
         let (status, content_type, metrics) = ask("/metrics").await;
         assert_eq!((status, &*content_type), (200, PROMETHEUS));
-        assert!(metrics.contains("\nprocess_cpu_seconds_total "), "{metrics}");
+        assert!(
+            metrics.contains("\nprocess_cpu_seconds_total "),
+            "{metrics}"
+        );
         assert_eq!(ask("/favicon.ico").await.0, 404);
-        assert_eq!(get(&monitoring, Method::OPTIONS, "/health/live", "*/*").await.0, 200);
-        assert_eq!(get(&monitoring, Method::OPTIONS, "/health/ready", "*/*").await.0, 503);
-        assert_eq!(get(&monitoring, Method::POST, "/metrics", "*/*").await.0, 405);
-        let open =
-            get(&monitoring, Method::GET, "/metrics", "application/openmetrics-text;version=1.0.0,*/*;q=0.1").await;
+        assert_eq!(
+            get(&monitoring, Method::OPTIONS, "/health/live", "*/*")
+                .await
+                .0,
+            200
+        );
+        assert_eq!(
+            get(&monitoring, Method::OPTIONS, "/health/ready", "*/*")
+                .await
+                .0,
+            503
+        );
+        assert_eq!(
+            get(&monitoring, Method::POST, "/metrics", "*/*").await.0,
+            405
+        );
+        let open = get(
+            &monitoring,
+            Method::GET,
+            "/metrics",
+            "application/openmetrics-text;version=1.0.0,*/*;q=0.1",
+        )
+        .await;
         assert_eq!(open.1, OPEN_METRICS);
     }
 
     fn sample(labels: &[&str], value: Value) -> Sample {
-        Sample { labels: labels.iter().map(|label| (*label).to_owned()).collect(), value }
+        Sample {
+            labels: labels.iter().map(|label| (*label).to_owned()).collect(),
+            value,
+        }
     }
 
     #[test]
     fn labels_are_escaped() {
         let samples = vec![sample(&["a\"b"], Value::Number(2.0))];
-        let text = exposition(vec![Family { definition: &metrics::GROUPS, samples }]);
-        assert!(text.contains("# TYPE dohle_groups gauge\ndohle_groups{state=\"a\\\"b\"} 2.0\n"), "{text}");
+        let text = exposition(vec![Family {
+            definition: &metrics::GROUPS,
+            samples,
+        }]);
+        assert!(
+            text.contains("# TYPE dohle_groups gauge\ndohle_groups{state=\"a\\\"b\"} 2.0\n"),
+            "{text}"
+        );
     }
 
     #[test]
     fn counters_have_a_sum_and_both_names() {
-        let samples = vec![sample(&[], Value::Number(3.0)), sample(&["t"], Value::Number(1.0))];
+        let samples = vec![
+            sample(&[], Value::Number(3.0)),
+            sample(&["t"], Value::Number(1.0)),
+        ];
         let text = exposition(vec![
-            Family { definition: &metrics::BYTES_IN, samples },
-            Family { definition: &metrics::RAFT_REQUESTS, samples: vec![sample(&[], Value::Number(4.0))] },
+            Family {
+                definition: &metrics::BYTES_IN,
+                samples,
+            },
+            Family {
+                definition: &metrics::RAFT_REQUESTS,
+                samples: vec![sample(&[], Value::Number(4.0))],
+            },
         ]);
         for line in [
             "# TYPE kafka_server_brokertopicmetrics_bytesin counter",
@@ -285,24 +407,42 @@ mod tests {
 
     #[test]
     fn plain_text_declares_the_names_of_the_samples() {
-        let families = [(&metrics::BYTES_IN, 3.0), (&metrics::REQUEST_COUNT, 4.0), (&metrics::GROUPS, 5.0)];
-        let families = families
-            .map(|(definition, value)| Family { definition, samples: vec![sample(&["t"], Value::Number(value))] });
+        let families = [
+            (&metrics::BYTES_IN, 3.0),
+            (&metrics::REQUEST_COUNT, 4.0),
+            (&metrics::GROUPS, 5.0),
+        ];
+        let families = families.map(|(definition, value)| Family {
+            definition,
+            samples: vec![sample(&["t"], Value::Number(value))],
+        });
         let text = plain(&exposition(families.into()));
-        let declared: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();
+        let declared: Vec<_> = text
+            .lines()
+            .filter_map(|line| line.strip_prefix("# TYPE "))
+            .collect();
         let expected = [
             "kafka_server_brokertopicmetrics_bytesin_total counter",
             "kafka_network_requestmetrics_totaltimems_count untyped",
             "dohle_groups gauge",
         ];
         assert_eq!(declared, expected, "{text}");
-        assert!(text.contains("\nkafka_server_brokertopicmetrics_bytesin_total{topic=\"t\"} 3.0\n"), "{text}");
-        assert!(text.starts_with("# HELP kafka_server_brokertopicmetrics_bytesin_total "), "{text}");
+        assert!(
+            text.contains("\nkafka_server_brokertopicmetrics_bytesin_total{topic=\"t\"} 3.0\n"),
+            "{text}"
+        );
+        assert!(
+            text.starts_with("# HELP kafka_server_brokertopicmetrics_bytesin_total "),
+            "{text}"
+        );
     }
 
     #[test]
     fn histogram_is_cumulative() {
-        let value = Value::Histogram { sum: 0.5, buckets: vec![(0.1, 2), (f64::INFINITY, 1)] };
+        let value = Value::Histogram {
+            sum: 0.5,
+            buckets: vec![(0.1, 2), (f64::INFINITY, 1)],
+        };
         let text = exposition(vec![Family {
             definition: &metrics::REQUEST_DURATIONS,
             samples: vec![sample(&["Fetch"], value)],

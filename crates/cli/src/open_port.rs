@@ -7,11 +7,13 @@ use anyhow::Context;
 
 /// Accepts connections on all interfaces and closes them at once, until the process is killed.
 pub(crate) fn run(port: u16) -> anyhow::Result<ExitCode> {
-    let listener =
-        TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).with_context(|| format!("cannot open port {port}"))?;
+    let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))
+        .with_context(|| format!("cannot open port {port}"))?;
     loop {
         match listener.accept() {
-            Err(error) if error.kind() != std::io::ErrorKind::ConnectionAborted => return Err(error.into()),
+            Err(error) if error.kind() != std::io::ErrorKind::ConnectionAborted => {
+                return Err(error.into());
+            }
             _ => {}
         }
     }

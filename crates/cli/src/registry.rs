@@ -54,14 +54,18 @@ pub(crate) struct RegistryOptions {
 /// Serves the registry until a signal arrives.
 pub(crate) fn run(options: &RegistryOptions) -> anyhow::Result<ExitCode> {
     logging::start()?;
-    let runtime = Builder::new_current_thread().enable_all().build().context("cannot start")?;
+    let runtime = Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("cannot start")?;
     let mut signals = runtime.block_on(async { Signals::listen(&LiveDisk) })?;
     let of_options = [
         ("registry.listener", "--listen", options.listen.clone()),
         ("registry.topic", "--topic", options.topic.clone()),
     ];
     let file = options.config.as_deref();
-    let written = REGISTRY.written_settings(&LiveDisk, file, configuration::variables(), &of_options)?;
+    let written =
+        REGISTRY.written_settings(&LiveDisk, file, configuration::variables(), &of_options)?;
     let settings = Settings::read(&|name| written.get(name).map(|setting| setting.value.clone()))?;
     let mut client = match &options.command_config {
         Some(path) => REGISTRY.read_client(&LiveDisk, path)?,
@@ -70,7 +74,11 @@ pub(crate) fn run(options: &RegistryOptions) -> anyhow::Result<ExitCode> {
     REGISTRY.set_brokers(&mut client, options.bootstrap_server.as_deref())?;
     let registry = Registry::start(settings, client)?;
     // The registry also works if nobody reads this.
-    let _ = writeln!(std::io::stdout(), "The schema registry is at {}", registry.url());
+    let _ = writeln!(
+        std::io::stdout(),
+        "The schema registry is at {}",
+        registry.url()
+    );
     runtime.block_on(async {
         let signal = signals.next().await;
         tracing::info!(signal, "stopping");

@@ -18,15 +18,31 @@ use crate::tcp_network::TcpNetwork;
 pub(crate) fn run(options: &RestoreOptions) -> anyhow::Result<ExitCode> {
     let config = &configuration::load_for_storage(&LiveDisk, &options.config)?;
     with_terminal(async |environment, terminal| {
-        let node = NewNode { environment, config, open_store: &|folder| Ok(Arc::new(RocksDbStore::open(folder)?)) };
-        restore::run(options, &node, &|| open_bucket(config, environment), terminal).await
+        let node = NewNode {
+            environment,
+            config,
+            open_store: &|folder| Ok(Arc::new(RocksDbStore::open(folder)?)),
+        };
+        restore::run(
+            options,
+            &node,
+            &|| open_bucket(config, environment),
+            terminal,
+        )
+        .await
     })
 }
 
 pub(crate) fn rebuild_manifest(options: &ManifestOptions) -> anyhow::Result<ExitCode> {
     let config = &configuration::load_for_storage(&LiveDisk, &options.config)?;
     with_terminal(async |environment, terminal| {
-        restore::rebuild_manifest(options, &config.topic_defaults, &|| open_bucket(config, environment), terminal).await
+        restore::rebuild_manifest(
+            options,
+            &config.topic_defaults,
+            &|| open_bucket(config, environment),
+            terminal,
+        )
+        .await
     })
 }
 
@@ -35,12 +51,20 @@ fn with_terminal(
 ) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Runtime::new().context("cannot start the runtime")?;
     let environment = &Environment::live(runtime.handle().clone(), runtime.handle().clone());
-    let terminal = &mut Terminal { input: &mut std::io::stdin().lock(), out: &mut std::io::stdout().lock() };
+    let terminal = &mut Terminal {
+        input: &mut std::io::stdin().lock(),
+        out: &mut std::io::stdout().lock(),
+    };
     runtime.block_on(command(environment, terminal))?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn open_bucket(config: &ServerConfig, environment: &Environment) -> anyhow::Result<Option<Arc<dyn Bucket>>> {
+fn open_bucket(
+    config: &ServerConfig,
+    environment: &Environment,
+) -> anyhow::Result<Option<Arc<dyn Bucket>>> {
     let network = Arc::new(TcpNetwork::new(config, None, environment));
-    Ok(BucketSettings::of(config)?.map(|settings| settings.open(environment, network)).transpose()?)
+    Ok(BucketSettings::of(config)?
+        .map(|settings| settings.open(environment, network))
+        .transpose()?)
 }

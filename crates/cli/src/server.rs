@@ -27,7 +27,10 @@ use crate::monitoring::Monitoring;
 use crate::registry::in_node::PendingRegistry;
 use crate::signals::Signals;
 use crate::tcp_network::TcpNetwork;
-use crate::{advertised_names, allocator, configuration, empty_directories, log_queue, logging, tcp_network, version};
+use crate::{
+    advertised_names, allocator, configuration, empty_directories, log_queue, logging, tcp_network,
+    version,
+};
 
 /// How long the process waits for blocked threads after the node has shut down.
 const THREADS_END: Duration = Duration::from_secs(1);
@@ -66,22 +69,35 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
     }
     let open_files_max = raise_open_files_limit();
     adopt_memory_budget(&config);
-    let waiting_max = config.memory_budget().map_or(usize::MAX, |budget| budget.waiting_threads);
+    let waiting_max = config
+        .memory_budget()
+        .map_or(usize::MAX, |budget| budget.waiting_threads);
     let data = DataRuntime::start_with_at_most("dohle-data", data_workers(&config), waiting_max)
         .context("cannot start the data runtime")?;
     let control = control_runtime().context("cannot start the control runtime")?;
     // Before anything takes time: the first process of a container does not receive signals that it has no handler for.
     let signals = control.block_on(async { Signals::listen(&LiveDisk) })?;
     let environment = Environment::live(data.handle().clone(), control.handle().clone());
-    let environment = Environment { workers: Arc::clone(data.workers()), build: version::description(), ..environment };
+    let environment = Environment {
+        workers: Arc::clone(data.workers()),
+        build: version::description(),
+        ..environment
+    };
     advertised_names::apply(&mut config, &LiveDisk);
     let has_file = options.config.is_some();
     let console = PendingConsole::new(&config, has_file, &environment)?;
     let registry = PendingRegistry::new(&config)?;
     empty_directories::format(&LiveDisk, &config, options.config.as_ref())?;
-    let cluster_id = log_directories::settle(Arc::new(LiveDisk), &LiveRandomness, &config, !has_file)?;
+    let cluster_id =
+        log_directories::settle(Arc::new(LiveDisk), &LiveRandomness, &config, !has_file)?;
     empty_directories::check_cluster(&config, &cluster_id)?;
-    let start = StartParameters { config, cluster_id, environment, loggers, open_files_max };
+    let start = StartParameters {
+        config,
+        cluster_id,
+        environment,
+        loggers,
+        open_files_max,
+    };
     let code = control.block_on(serve(start, console, registry, signals, started));
     // If this takes too long, a second signal ends the process.
     data.shutdown(THREADS_END);
@@ -91,7 +107,9 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
 
 /// Fits the allocator into the limit of the memory, and logs the other limits that follow from it.
 fn adopt_memory_budget(config: &ServerConfig) {
-    let Some(budget) = config.memory_budget() else { return };
+    let Some(budget) = config.memory_budget() else {
+        return;
+    };
     allocator::fit_into(budget.limit_bytes);
     tracing::info!(
         memory.limit.bytes = budget.limit_bytes,
@@ -112,11 +130,17 @@ fn adopt_memory_budget(config: &ServerConfig) {
 /// Returns the number of workers: one per core, but at most `num.io.threads`.
 fn data_workers(config: &ServerConfig) -> usize {
     let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
-    cores.min(usize::try_from(config.num_io_threads).unwrap_or(1)).max(1)
+    cores
+        .min(usize::try_from(config.num_io_threads).unwrap_or(1))
+        .max(1)
 }
 
 fn control_runtime() -> io::Result<Runtime> {
-    Builder::new_multi_thread().worker_threads(1).thread_name("dohle-control").enable_all().build()
+    Builder::new_multi_thread()
+        .worker_threads(1)
+        .thread_name("dohle-control")
+        .enable_all()
+        .build()
 }
 
 /// Raises the limit of open files to the maximum, because every segment and every connection uses a file. Returns the
@@ -124,9 +148,19 @@ fn control_runtime() -> io::Result<Runtime> {
 fn raise_open_files_limit() -> Option<u64> {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
-    let raise_to = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum: limit.maximum });
+    let raise_to = |current| {
+        setrlimit(
+            Resource::Nofile,
+            Rlimit {
+                current,
+                maximum: limit.maximum,
+            },
+        )
+    };
     // macOS reports no maximum, but refuses more than it has.
-    let modest = limit.current.map(|current| current.max(OPEN_FILES_OF_MACOS));
+    let modest = limit
+        .current
+        .map(|current| current.max(OPEN_FILES_OF_MACOS));
     if limit.current != limit.maximum
         && let Err(error) = raise_to(limit.maximum).or_else(|_| raise_to(modest))
     {
@@ -134,7 +168,12 @@ fn raise_open_files_limit() -> Option<u64> {
     }
     let open_files_max = getrlimit(Resource::Nofile).current;
     let connections_max = open_files_max.map(tcp_network::connections_max);
-    tracing::info!(open_files_max, connections_max, was = limit.current, "limit of open files");
+    tracing::info!(
+        open_files_max,
+        connections_max,
+        was = limit.current,
+        "limit of open files"
+    );
     open_files_max
 }
 
@@ -206,19 +245,36 @@ fn tell_service_manager(state: NotifyState<'_>) {
 /// Logs a line with the properties of the running node.
 fn announce(config: &ServerConfig, cluster_id: &str, node: &Node, started: Instant) {
     let join = |texts: Vec<String>| texts.join(",");
-    let listeners = join(node.listeners().iter().map(|(name, address)| format!("{name}://{address}")).collect());
+    let listeners = join(
+        node.listeners()
+            .iter()
+            .map(|(name, address)| format!("{name}://{address}"))
+            .collect(),
+    );
     let advertised = config.listeners.iter().map(|listener| {
-        let bound = node.listeners().iter().find(|(name, _)| *name == listener.name);
+        let bound = node
+            .listeners()
+            .iter()
+            .find(|(name, _)| *name == listener.name);
         let address = match (&listener.advertised, bound) {
             (AdvertisedAddress::Address { host, port: 0 }, Some((_, bound))) => {
-                AdvertisedAddress::Address { host: host.clone(), port: bound.port() }
+                AdvertisedAddress::Address {
+                    host: host.clone(),
+                    port: bound.port(),
+                }
             }
             (address, _) => address.clone(),
         };
         format!("{}://{address}", listener.name)
     });
     let advertised = join(advertised.collect());
-    let log_dirs = join(config.log_dirs.iter().map(|path| path.display().to_string()).collect());
+    let log_dirs = join(
+        config
+            .log_dirs
+            .iter()
+            .map(|path| path.display().to_string())
+            .collect(),
+    );
     tracing::info!(
         version = version::VERSION,
         commit = version::commit(),
@@ -255,11 +311,23 @@ fn open_store(folder: &Path, offload: &dyn Offload) -> io::Result<Arc<dyn Metada
 }
 
 async fn start_node(start: StartParameters) -> anyhow::Result<Node> {
-    let StartParameters { config, cluster_id, environment, loggers, open_files_max } = start;
+    let StartParameters {
+        config,
+        cluster_id,
+        environment,
+        loggers,
+        open_files_max,
+    } = start;
     let offload = Arc::clone(&environment.offload);
     let network = Arc::new(TcpNetwork::new(&config, open_files_max, &environment));
-    let bucket = if config.roles.broker { dohle_bucket::BucketSettings::of(&config)? } else { None };
-    let bucket = bucket.map(|settings| settings.open(&environment, Arc::clone(&network) as _)).transpose()?;
+    let bucket = if config.roles.broker {
+        dohle_bucket::BucketSettings::of(&config)?
+    } else {
+        None
+    };
+    let bucket = bucket
+        .map(|settings| settings.open(&environment, Arc::clone(&network) as _))
+        .transpose()?;
     let options = NodeOptions {
         environment,
         config: Arc::new(config),

@@ -30,7 +30,11 @@ impl Signals {
         Ok(Self {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,
-            hangup: if is_ignored(disk, hangup) { None } else { Some(listen(hangup)?) },
+            hangup: if is_ignored(disk, hangup) {
+                None
+            } else {
+                Some(listen(hangup)?)
+            },
         })
     }
 
@@ -41,7 +45,11 @@ impl Signals {
 
     /// Waits for the next signal and returns its name.
     pub(crate) async fn next(&mut self) -> &'static str {
-        let Self { terminate, interrupt, hangup } = self;
+        let Self {
+            terminate,
+            interrupt,
+            hangup,
+        } = self;
         tokio::select! {
             signal = deliberate(terminate, interrupt) => signal,
             () = next_of(hangup) => "SIGHUP",
@@ -79,7 +87,9 @@ async fn next_of(signal: &mut Option<Signal>) {
 fn is_ignored(disk: &dyn Disk, signal: SignalKind) -> bool {
     let mut status = vec![0; 16 * 1024];
     // The file has no size, so it cannot be read like others. A system without it has no answer.
-    let read = disk.open(Path::new("/proc/self/status"), OpenMode::Read).and_then(|file| file.read_at(&mut status, 0));
+    let read = disk
+        .open(Path::new("/proc/self/status"), OpenMode::Read)
+        .and_then(|file| file.read_at(&mut status, 0));
     status.truncate(read.unwrap_or(0));
     ignores(&String::from_utf8_lossy(&status), signal.as_raw_value())
 }
@@ -87,7 +97,8 @@ fn is_ignored(disk: &dyn Disk, signal: SignalKind) -> bool {
 /// Whether the mask of ignored signals in `status` has the bit of `signal`.
 fn ignores(status: &str, signal: i32) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask >> (signal - 1) & 1 == 1)
+    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+        .is_some_and(|mask| mask >> (signal - 1) & 1 == 1)
 }
 
 #[cfg(test)]

@@ -74,13 +74,27 @@ pub(crate) enum Subject {
 /// Prints the state of the cluster, and fails if something is wrong with it. With a subject, it fails if the
 /// answer is incomplete, or has such a finding.
 pub(crate) fn run(options: &StatusOptions, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
-    ensure!(!options.wait || options.subject.is_none(), "--wait cannot be used with a subcommand");
-    let runtime = Builder::new_current_thread().enable_all().build().context("cannot start")?;
+    ensure!(
+        !options.wait || options.subject.is_none(),
+        "--wait cannot be used with a subcommand"
+    );
+    let runtime = Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("cannot start")?;
     let properties = properties(options)?;
-    let cluster = Cluster::new(&properties, "dohle-status", warn).map_err(|error| anyhow!(error.message()))?;
-    let answer = runtime.block_on(ask(&Admin::new(cluster), options, &AbortCommands::new(options, &properties)));
-    let Report { mut text, mut json, is_success } =
-        answer.map_err(|error| anyhow!(message(&error, options.subject.as_ref())))?;
+    let cluster = Cluster::new(&properties, "dohle-status", warn)
+        .map_err(|error| anyhow!(error.message()))?;
+    let answer = runtime.block_on(ask(
+        &Admin::new(cluster),
+        options,
+        &AbortCommands::new(options, &properties),
+    ));
+    let Report {
+        mut text,
+        mut json,
+        is_success,
+    } = answer.map_err(|error| anyhow!(message(&error, options.subject.as_ref())))?;
     if options.json {
         json["as_of_ms"] = LiveClock.now_ms().into();
         json["is_success"] = is_success.into();
@@ -91,10 +105,18 @@ pub(crate) fn run(options: &StatusOptions, out: &mut dyn Write) -> anyhow::Resul
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {}
         written => written.context("cannot print the report")?,
     }
-    Ok(if is_success { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if is_success {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }
 
-async fn ask(admin: &Admin, options: &StatusOptions, aborts: &AbortCommands) -> Result<Report, ClientError> {
+async fn ask(
+    admin: &Admin,
+    options: &StatusOptions,
+    aborts: &AbortCommands,
+) -> Result<Report, ClientError> {
     let as_of = text::as_of_now();
     let Some(subject) = &options.subject else {
         let report = if options.wait {
@@ -123,7 +145,10 @@ async fn ask(admin: &Admin, options: &StatusOptions, aborts: &AbortCommands) -> 
 
 /// Brokers leave out what the user may not describe, and do not say so.
 async fn with_visibility(admin: &Admin, mut report: Report) -> Report {
-    let has_authorizer = Admin::new(admin.cluster().without_retries()).has_authorizer().await.ok();
+    let has_authorizer = Admin::new(admin.cluster().without_retries())
+        .has_authorizer()
+        .await
+        .ok();
     report.json["has_authorizer"] = has_authorizer.into();
     // A report with hidden parts has said that already.
     if has_authorizer == Some(true) && report.json["hidden"][0].is_null() {
@@ -135,27 +160,49 @@ async fn with_visibility(admin: &Admin, mut report: Report) -> Report {
 }
 
 /// Adds to a bad report why no controller is active. A controller tells that, too, which has no report to give.
-async fn with_outage(admin: &Admin, shown: Result<Report, ClientError>) -> Result<Report, ClientError> {
+async fn with_outage(
+    admin: &Admin,
+    shown: Result<Report, ClientError>,
+) -> Result<Report, ClientError> {
     // A second wait for addresses that are silent would tell nothing new.
     if matches!(
         shown,
-        Ok(Report { is_success: true, .. }) | Err(ClientError::TimedOut(_) | ClientError::Disconnected(_))
+        Ok(Report {
+            is_success: true,
+            ..
+        }) | Err(ClientError::TimedOut(_) | ClientError::Disconnected(_))
     ) {
         return shown;
     }
-    let Some(QuorumOutage { cause, advice }) = admin.describe_quorum_outage().await else { return shown };
+    let Some(QuorumOutage { cause, advice }) = admin.describe_quorum_outage().await else {
+        return shown;
+    };
     let sentences = format!("{cause} {advice}").replace(". ", ".\n");
-    let lines = sentences.lines().map(|sentence| format!("  {}\n", printable(sentence)));
+    let lines = sentences
+        .lines()
+        .map(|sentence| format!("  {}\n", printable(sentence)));
     // The node knows which voters are missing, so its advice replaces the general one.
     let finding = Finding::NoActiveController { error: None };
-    let (lines, general) = (lines.collect::<String>(), format!("  {}\n", finding.remedy()));
+    let (lines, general) = (
+        lines.collect::<String>(),
+        format!("  {}\n", finding.remedy()),
+    );
     let (text, mut json) = match shown {
-        Ok(Report { text, json, .. }) if text.contains(&general) => (text.replace(&general, &lines), json),
+        Ok(Report { text, json, .. }) if text.contains(&general) => {
+            (text.replace(&general, &lines), json)
+        }
         Ok(Report { text, json, .. }) => (format!("{text}\nthe metadata quorum\n{lines}"), json),
-        Err(_) => (format!("the metadata quorum\n{lines}"), json!({ "findings": [json::finding(&finding)] })),
+        Err(_) => (
+            format!("the metadata quorum\n{lines}"),
+            json!({ "findings": [json::finding(&finding)] }),
+        ),
     };
     json["quorum_outage"] = json!({ "cause": cause, "remedy": advice });
-    Ok(Report { text, json, is_success: false })
+    Ok(Report {
+        text,
+        json,
+        is_success: false,
+    })
 }
 
 /// Replaces the broker's message where that would not name the cause.
@@ -167,9 +214,12 @@ fn message(error: &ClientError, subject: Option<&Subject>) -> String {
         (_, Some(Subject::Clients)) if error.is_authorization_failure() => {
             "The list of clients needs the permission Describe on the cluster.".to_owned()
         }
-        (_, Some(Subject::Replicas { topic: Some(topic) } | Subject::Tiering { topic: Some(topic) }))
-            if error.code() == Some(ErrorCode::UnknownTopicOrPartition) =>
-        {
+        (
+            _,
+            Some(
+                Subject::Replicas { topic: Some(topic) } | Subject::Tiering { topic: Some(topic) },
+            ),
+        ) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
             format!("The topic {topic} does not exist.")
         }
         _ => error.message(),
@@ -185,9 +235,15 @@ fn warn(text: &str) {
 fn properties(options: &StatusOptions) -> anyhow::Result<Properties> {
     let mut properties = Properties::default();
     if let Some(path) = &options.command_config {
-        #[expect(clippy::disallowed_methods, reason = "a tool reads files that its user names")]
-        let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-        properties = Properties::from_file(&bytes).with_context(|| path.display().to_string())?.resolved();
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "a tool reads files that its user names"
+        )]
+        let bytes =
+            std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+        properties = Properties::from_file(&bytes)
+            .with_context(|| path.display().to_string())?
+            .resolved();
     }
     match &options.bootstrap_server {
         Some(servers) => properties.set("bootstrap.servers", servers),

@@ -29,7 +29,11 @@ pub(crate) struct TcpNetwork {
 
 impl TcpNetwork {
     /// `open_files_max` is the maximum number of open files of this process.
-    pub(crate) fn new(config: &ServerConfig, open_files_max: Option<u64>, environment: &Environment) -> Self {
+    pub(crate) fn new(
+        config: &ServerConfig,
+        open_files_max: Option<u64>,
+        environment: &Environment,
+    ) -> Self {
         // Kafka's default buffer sizes would prevent the kernel from adapting the buffers to each connection, and its
         // default backlog of 50 overflows when many clients reconnect at once. Therefore only explicitly configured
         // sizes are used.
@@ -38,11 +42,18 @@ impl TcpNetwork {
             _ => u32::try_from(value).ok().filter(|size| *size > 0),
         };
         let options = TcpOptions {
-            backlog: chosen("socket.listen.backlog.size", config.socket_listen_backlog_size),
-            receive_buffer_bytes: chosen("socket.receive.buffer.bytes", config.socket_receive_buffer_bytes),
+            backlog: chosen(
+                "socket.listen.backlog.size",
+                config.socket_listen_backlog_size,
+            ),
+            receive_buffer_bytes: chosen(
+                "socket.receive.buffer.bytes",
+                config.socket_receive_buffer_bytes,
+            ),
             send_buffer_bytes: chosen("socket.send.buffer.bytes", config.socket_send_buffer_bytes),
         };
-        let connections_max = open_files_max.map(|files| usize::try_from(connections_max(files)).unwrap_or(usize::MAX));
+        let connections_max = open_files_max
+            .map(|files| usize::try_from(connections_max(files)).unwrap_or(usize::MAX));
         Self {
             options,
             connections_max,
@@ -59,7 +70,9 @@ impl TcpNetwork {
         let mut missing = None;
         for address in addresses {
             // Port 0 means any free port, but the same one for all addresses.
-            let port = acceptors.first().map_or(port, |acceptor| acceptor.local_address().port());
+            let port = acceptors
+                .first()
+                .map_or(port, |acceptor| acceptor.local_address().port());
             match TcpAcceptor::reserve(SocketAddr::new(address, port), &self.options) {
                 Ok(acceptor) => acceptors.push(Box::new(acceptor)),
                 Err(error) if is_missing(&error) => missing = Some(error),
@@ -84,10 +97,17 @@ fn is_missing(error: &io::Error) -> bool {
 pub(crate) struct TcpConnector;
 
 impl Connect for TcpConnector {
-    fn resolve<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+    fn resolve<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async move {
             match host.eq_ignore_ascii_case("localhost") {
-                true => Ok(vec![(Ipv4Addr::LOCALHOST, port).into(), (Ipv6Addr::LOCALHOST, port).into()]),
+                true => Ok(vec![
+                    (Ipv4Addr::LOCALHOST, port).into(),
+                    (Ipv6Addr::LOCALHOST, port).into(),
+                ]),
                 false => look_up(host, port).await,
             }
         })
@@ -99,7 +119,11 @@ impl Connect for TcpConnector {
 }
 
 impl Connect for TcpNetwork {
-    fn resolve<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+    fn resolve<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         TcpConnector.resolve(host, port)
     }
 
@@ -114,26 +138,45 @@ impl Connect for TcpNetwork {
         stream: Box<dyn ByteStream>,
     ) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
         Box::pin(async move {
-            let client = self.stores.client(listener).await.map_err(io::Error::other)?;
+            let client = self
+                .stores
+                .client(listener)
+                .await
+                .map_err(io::Error::other)?;
             client.connect(host, stream).map_err(io::Error::other)
         })
     }
 }
 
 impl Listen for TcpNetwork {
-    fn listen<'a>(&'a self, listener: &'a Listener) -> BoxFuture<'a, io::Result<Vec<Box<dyn Acceptor>>>> {
+    fn listen<'a>(
+        &'a self,
+        listener: &'a Listener,
+    ) -> BoxFuture<'a, io::Result<Vec<Box<dyn Acceptor>>>> {
         Box::pin(async move {
             let tls = match listener.protocol.has_tls() {
-                true => Some(self.stores.server(&listener.name).await.map_err(io::Error::other)?),
+                true => Some(
+                    self.stores
+                        .server(&listener.name)
+                        .await
+                        .map_err(io::Error::other)?,
+                ),
                 false => None,
             };
             let acceptors = match &listener.host {
-                Some(host) => {
-                    self.bind(self.resolve(host, 0).await?.iter().map(SocketAddr::ip).collect(), listener.port)
-                }
+                Some(host) => self.bind(
+                    self.resolve(host, 0)
+                        .await?
+                        .iter()
+                        .map(SocketAddr::ip)
+                        .collect(),
+                    listener.port,
+                ),
                 // The unspecified IPv6 address also accepts IPv4 connections.
                 None => match self.bind(vec![Ipv6Addr::UNSPECIFIED.into()], listener.port) {
-                    Err(error) if is_missing(&error) => self.bind(vec![Ipv4Addr::UNSPECIFIED.into()], listener.port),
+                    Err(error) if is_missing(&error) => {
+                        self.bind(vec![Ipv4Addr::UNSPECIFIED.into()], listener.port)
+                    }
                     other => other,
                 },
             }?;
@@ -152,7 +195,12 @@ impl Listen for TcpNetwork {
 
     fn check_stores(&self, config: ServerConfig) -> BoxFuture<'_, Result<(), UnusableStores>> {
         Box::pin(async move {
-            self.stores.check(config).await.map_err(|error| UnusableStores { reason: format!("{error:#}") })
+            self.stores
+                .check(config)
+                .await
+                .map_err(|error| UnusableStores {
+                    reason: format!("{error:#}"),
+                })
         })
     }
 
@@ -174,7 +222,9 @@ impl Listen for TcpNetwork {
 pub(crate) fn connections_max(open_files_max: u64) -> u64 {
     /// What a node needs however few files it may open.
     const RESERVED_MIN: u64 = 128;
-    (open_files_max / 4 * 3).min(open_files_max.saturating_sub(RESERVED_MIN)).max(open_files_max / 4)
+    (open_files_max / 4 * 3)
+        .min(open_files_max.saturating_sub(RESERVED_MIN))
+        .max(open_files_max / 4)
 }
 
 #[cfg(test)]
@@ -196,18 +246,34 @@ mod tests {
 
     #[test]
     fn connections_leave_files_for_logs() {
-        assert_eq!([100, 256, 800, 1 << 20].map(connections_max), [25, 128, 600, 3 << 18]);
+        assert_eq!(
+            [100, 256, 800, 1 << 20].map(connections_max),
+            [25, 128, 600, 3 << 18]
+        );
     }
 
     #[tokio::test]
     async fn all_addresses_of_a_host_use_the_same_port() {
         let config = ServerConfig::zero_config(None).unwrap();
-        let network = TcpNetwork::new(&config, None, &Environment::live(Handle::current(), Handle::current()));
+        let network = TcpNetwork::new(
+            &config,
+            None,
+            &Environment::live(Handle::current(), Handle::current()),
+        );
         for host in [Some("localhost"), Some("127.0.0.1"), None] {
             let acceptors = network.listen(&listener(host)).await.unwrap();
-            let ports: Vec<_> = acceptors.iter().map(|acceptor| acceptor.local_address().port()).collect();
-            assert!(!ports.is_empty() && ports.iter().all(|port| *port == ports[0] && *port != 0), "{ports:?}");
+            let ports: Vec<_> = acceptors
+                .iter()
+                .map(|acceptor| acceptor.local_address().port())
+                .collect();
+            assert!(
+                !ports.is_empty() && ports.iter().all(|port| *port == ports[0] && *port != 0),
+                "{ports:?}"
+            );
         }
-        network.listen(&listener(Some("192.0.2.1"))).await.expect_err("not an address of this machine");
+        network
+            .listen(&listener(Some("192.0.2.1")))
+            .await
+            .expect_err("not an address of this machine");
     }
 }

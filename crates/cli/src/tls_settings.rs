@@ -15,7 +15,11 @@ pub(crate) fn options(
     listener: &str,
     source: &dyn ReferenceSource,
 ) -> anyhow::Result<TlsOptions> {
-    let text = |name: &str| config.text_of_listener(listener, name).filter(|text| !text.is_empty());
+    let text = |name: &str| {
+        config
+            .text_of_listener(listener, name)
+            .filter(|text| !text.is_empty())
+    };
     let secret = |name: &str| {
         let secret = config.secret_of_listener(listener, name, source)?;
         anyhow::Ok(secret.filter(|text| !text.is_empty()))
@@ -25,10 +29,17 @@ pub(crate) fn options(
             return Ok(Some(Store::Pem { certificates, key }));
         }
         let password = secret(&format!("{kind}.password"))?;
-        anyhow::Ok(text(&format!("{kind}.location")).map(|path| Store::File { path: PathBuf::from(path), password }))
+        anyhow::Ok(text(&format!("{kind}.location")).map(|path| Store::File {
+            path: PathBuf::from(path),
+            password,
+        }))
     };
     Ok(TlsOptions {
-        keys: store("ssl.keystore", "ssl.keystore.certificate.chain", secret("ssl.keystore.key")?)?,
+        keys: store(
+            "ssl.keystore",
+            "ssl.keystore.certificate.chain",
+            secret("ssl.keystore.key")?,
+        )?,
         key_password: secret("ssl.key.password")?,
         trust: store("ssl.truststore", "ssl.truststore.certificates", None)?,
         client_auth: client_auth(config, listener),
@@ -42,7 +53,9 @@ pub(crate) fn options(
 pub(crate) fn client_auth(config: &ServerConfig, listener: &str) -> ClientAuth {
     // As in Kafka, only a setting of its own counts for a listener with SASL: its clients have another way to log in.
     let text = match config.protocol_of(listener) {
-        SecurityProtocol::SaslSsl => config.own_text_of_listener(listener, "ssl.client.auth").map(str::to_owned),
+        SecurityProtocol::SaslSsl => config
+            .own_text_of_listener(listener, "ssl.client.auth")
+            .map(str::to_owned),
         _ => config.text_of_listener(listener, "ssl.client.auth"),
     };
     match text.unwrap_or_default().to_ascii_lowercase().as_str() {
@@ -53,12 +66,22 @@ pub(crate) fn client_auth(config: &ServerConfig, listener: &str) -> ClientAuth {
 }
 
 /// The rules that name the clients of a listener.
-pub(crate) fn principal_rules(config: &ServerConfig, listener: &str) -> Result<PrincipalRules, TlsError> {
-    PrincipalRules::parse(&config.text_of_listener(listener, "ssl.principal.mapping.rules").unwrap_or_default())
+pub(crate) fn principal_rules(
+    config: &ServerConfig,
+    listener: &str,
+) -> Result<PrincipalRules, TlsError> {
+    PrincipalRules::parse(
+        &config
+            .text_of_listener(listener, "ssl.principal.mapping.rules")
+            .unwrap_or_default(),
+    )
 }
 
 /// The names that may differ in the renewed certificates of a listener.
 pub(crate) fn name_changes(config: &ServerConfig) -> NameChanges {
     let is_allowed = |name: &str| config.value(name).text().as_deref() == Some("true");
-    NameChanges { distinguished: is_allowed("ssl.allow.dn.changes"), alternative: is_allowed("ssl.allow.san.changes") }
+    NameChanges {
+        distinguished: is_allowed("ssl.allow.dn.changes"),
+        alternative: is_allowed("ssl.allow.san.changes"),
+    }
 }

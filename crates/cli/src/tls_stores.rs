@@ -80,12 +80,20 @@ impl TlsStores {
     /// # Errors
     /// If its settings or stores cannot be used.
     pub(crate) async fn client(self: &Arc<Self>, listener: &str) -> Result<ClientTls> {
-        if let Some(client) = self.tls.lock().get(listener).and_then(|tls| tls.client.clone()) {
+        if let Some(client) = self
+            .tls
+            .lock()
+            .get(listener)
+            .and_then(|tls| tls.client.clone())
+        {
             return Ok(client);
         }
         self.open(listener, |tls| match &tls.client {
             Some(client) => Ok(client.clone()),
-            None => Ok(tls.client.insert(ClientTls::new(&tls.version.options)?).clone()),
+            None => Ok(tls
+                .client
+                .insert(ClientTls::new(&tls.version.options)?)
+                .clone()),
         })
         .await
     }
@@ -98,7 +106,9 @@ impl TlsStores {
         self.read(move |stores, _| {
             stores.in_use().iter().try_for_each(|(listener, tls)| {
                 let checked = stores.check_listener(&changed, listener, tls);
-                checked.with_context(|| format!("listener {listener} cannot use the new settings of TLS"))
+                checked.with_context(|| {
+                    format!("listener {listener} cannot use the new settings of TLS")
+                })
             })
         })
         .await
@@ -107,8 +117,14 @@ impl TlsStores {
     /// Uses the stores that `config` names from now on.
     pub(crate) async fn follow(self: &Arc<Self>, config: Arc<ServerConfig>) {
         *self.config.lock() = config;
-        if self.watching.is_completed() && tokio::time::timeout(READING_MAX, self.read(Self::renew)).await.is_err() {
-            tracing::warn!("the key and trust stores are slow to read; the former ones stay until then");
+        if self.watching.is_completed()
+            && tokio::time::timeout(READING_MAX, self.read(Self::renew))
+                .await
+                .is_err()
+        {
+            tracing::warn!(
+                "the key and trust stores are slow to read; the former ones stay until then"
+            );
         }
     }
 
@@ -132,7 +148,13 @@ impl TlsStores {
         listener: &str,
         add: impl FnOnce(&mut ListenerTls) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.watching.call_once(|| drop(self.environment.data_runtime.spawn(Arc::clone(self).watch())));
+        self.watching.call_once(|| {
+            drop(
+                self.environment
+                    .data_runtime
+                    .spawn(Arc::clone(self).watch()),
+            )
+        });
         let listener = listener.to_owned();
         self.read(move |stores, config| {
             let mut tls = match stores.in_use().remove(&listener) {
@@ -164,18 +186,31 @@ impl TlsStores {
 
     fn version(&self, config: &ServerConfig, listener: &str) -> Result<StoreVersion> {
         let options = options(config, listener, &HostSource(&*self.environment.disk))?;
-        let files = [&options.keys, &options.trust].into_iter().flat_map(|store| match store {
-            Some(Store::File { path, .. }) if path.is_dir() => {
-                Store::FILES_IN_FOLDER.map(|name| path.join(name)).to_vec()
-            }
-            Some(Store::File { path, .. }) => vec![path.clone()],
-            _ => Vec::new(),
-        });
-        let written = files.map(|file| std::fs::metadata(file).and_then(|facts| facts.modified()).ok()).collect();
+        let files = [&options.keys, &options.trust]
+            .into_iter()
+            .flat_map(|store| match store {
+                Some(Store::File { path, .. }) if path.is_dir() => {
+                    Store::FILES_IN_FOLDER.map(|name| path.join(name)).to_vec()
+                }
+                Some(Store::File { path, .. }) => vec![path.clone()],
+                _ => Vec::new(),
+            });
+        let written = files
+            .map(|file| {
+                std::fs::metadata(file)
+                    .and_then(|facts| facts.modified())
+                    .ok()
+            })
+            .collect();
         Ok(StoreVersion { options, written })
     }
 
-    fn check_listener(&self, config: &ServerConfig, listener: &str, tls: &ListenerTls) -> Result<()> {
+    fn check_listener(
+        &self,
+        config: &ServerConfig,
+        listener: &str,
+        tls: &ListenerTls,
+    ) -> Result<()> {
         let version = self.version(config, listener)?;
         if version == tls.version {
             return Ok(());
@@ -190,7 +225,8 @@ impl TlsStores {
             // change.
             if try_handshake(old, old).is_ok() {
                 let both_ways = try_handshake(old, new).and_then(|()| try_handshake(new, old));
-                both_ways.context("nodes with the former stores and this one would refuse each other")?;
+                both_ways
+                    .context("nodes with the former stores and this one would refuse each other")?;
             }
         }
         Ok(())
@@ -198,15 +234,36 @@ impl TlsStores {
 
     fn renew(&self, config: &ServerConfig) {
         for (listener, mut tls) in self.in_use() {
-            let logged_error = self.renew_listener(config, &listener, &mut tls).err().map(|error| error.to_string());
-            if let Some(error) = logged_error.as_ref().filter(|_| logged_error != tls.logged_error) {
-                tracing::error!(listener, error, "the changed certificates cannot be used; the former ones stay");
+            let logged_error = self
+                .renew_listener(config, &listener, &mut tls)
+                .err()
+                .map(|error| error.to_string());
+            if let Some(error) = logged_error
+                .as_ref()
+                .filter(|_| logged_error != tls.logged_error)
+            {
+                tracing::error!(
+                    listener,
+                    error,
+                    "the changed certificates cannot be used; the former ones stay"
+                );
             }
-            self.tls.lock().insert(listener, ListenerTls { logged_error, ..tls });
+            self.tls.lock().insert(
+                listener,
+                ListenerTls {
+                    logged_error,
+                    ..tls
+                },
+            );
         }
     }
 
-    fn renew_listener(&self, config: &ServerConfig, listener: &str, tls: &mut ListenerTls) -> Result<()> {
+    fn renew_listener(
+        &self,
+        config: &ServerConfig,
+        listener: &str,
+        tls: &mut ListenerTls,
+    ) -> Result<()> {
         let version = self.version(config, listener)?;
         if version != tls.version {
             if let Some(server) = &tls.server {

@@ -17,6 +17,7 @@ pub(crate) fn commit() -> &'static str {
 
 /// For example `0.1.0 (commit 0c3ec25c)`.
 pub(crate) fn description() -> &'static str {
-    static DESCRIPTION: LazyLock<String> = LazyLock::new(|| format!("{VERSION} (commit {})", commit()));
+    static DESCRIPTION: LazyLock<String> =
+        LazyLock::new(|| format!("{VERSION} (commit {})", commit()));
     &DESCRIPTION
 }

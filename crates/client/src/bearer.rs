@@ -18,5 +18,9 @@ pub(crate) async fn begin(source: &TokenSource) -> Result<Exchange, LoginError> 
         network: Arc::new(Tcp::default()),
         environment: Environment::live(Handle::current(), Handle::current()),
     };
-    source.message(&oauth).await.map(Exchange::of_bearer).map_err(|error| LoginError::Failed(error.to_string()))
+    source
+        .message(&oauth)
+        .await
+        .map(Exchange::of_bearer)
+        .map_err(|error| LoginError::Failed(error.to_string()))
 }

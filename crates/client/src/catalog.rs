@@ -46,10 +46,12 @@ pub enum ClientKind {
 
 /// The name of each property, and its cell for this kind of client.
 fn column(kind: ClientKind) -> impl Iterator<Item = (&'static str, &'static str)> {
-    TABLE
-        .lines()
-        .skip(1)
-        .filter_map(move |row| Some((row.split('\t').next()?, row.split('\t').nth(1 + kind as usize)?)))
+    TABLE.lines().skip(1).filter_map(move |row| {
+        Some((
+            row.split('\t').next()?,
+            row.split('\t').nth(1 + kind as usize)?,
+        ))
+    })
 }
 
 fn is_property_of_nodes(name: &str) -> bool {
@@ -64,42 +66,67 @@ fn is_for_tls(name: &str) -> bool {
 
 /// The only mechanism that uses a property. Every mechanism checks the classes of its login.
 fn mechanism_of(name: &str) -> Option<&'static str> {
-    if name.starts_with("sasl.oauthbearer.") || name.starts_with("sasl.login.") && !name.ends_with(".class") {
+    if name.starts_with("sasl.oauthbearer.")
+        || name.starts_with("sasl.login.") && !name.ends_with(".class")
+    {
         return Some(dohle_oauth::MECHANISM);
     }
-    name.starts_with("sasl.kerberos.").then_some(dohle_kerberos::MECHANISM)
+    name.starts_with("sasl.kerberos.")
+        .then_some(dohle_kerberos::MECHANISM)
 }
 
 /// Whether a property belongs to assertions, but the client sends its secret, or an assertion that another program has
 /// signed.
 fn is_unused_for_assertions(name: &str, properties: &Properties) -> bool {
     const PREFIX: &str = "sasl.oauthbearer.assertion.";
-    let Some(own) = name.strip_prefix(PREFIX) else { return false };
+    let Some(own) = name.strip_prefix(PREFIX) else {
+        return false;
+    };
     let has = |own: &str| properties.text(&format!("{PREFIX}{own}")).is_some();
-    let is_grant =
-        properties.text("sasl.oauthbearer.jwt.retriever.class").is_some_and(|class| class.contains("JwtBearer"));
-    if has("file") { own != "file" } else { !has("claim.iss") && !is_grant }
+    let is_grant = properties
+        .text("sasl.oauthbearer.jwt.retriever.class")
+        .is_some_and(|class| class.contains("JwtBearer"));
+    if has("file") {
+        own != "file"
+    } else {
+        !has("claim.iss") && !is_grant
+    }
 }
 
 /// A line that names the properties which have no effect in a consumer without a group, if there are any.
 #[must_use]
 pub fn warning_without_group(properties: &Properties) -> Option<String> {
     // Such a consumer does follow `enable.auto.commit=false`.
-    let unused = properties
-        .iter()
-        .filter(|(name, value)| OF_GROUPS.contains(name) && !value.is_empty() && !value.eq_ignore_ascii_case("false"));
+    let unused = properties.iter().filter(|(name, value)| {
+        OF_GROUPS.contains(name) && !value.is_empty() && !value.eq_ignore_ascii_case("false")
+    });
     let names: Vec<&str> = unused.map(|(name, _)| name).collect();
-    (!names.is_empty()).then(|| format!("These properties have no effect without a group: {}", names.join(", ")))
+    (!names.is_empty()).then(|| {
+        format!(
+            "These properties have no effect without a group: {}",
+            names.join(", ")
+        )
+    })
 }
 
 /// Lines about the properties that will not have the effect that their user expects. No line contains a secret.
 pub(crate) fn warnings(kind: ClientKind, properties: &Properties) -> Vec<String> {
     // An unknown protocol is an error of its own.
     let (has_tls, has_login) = protocol(properties).unwrap_or((true, true));
-    let mechanism = properties.text("sasl.mechanism").unwrap_or(dohle_kerberos::MECHANISM);
-    let [mut unknown, mut ignored, mut unprotected, mut of_others, mut of_assertions] = [const { Vec::new() }; 5];
+    let mechanism = properties
+        .text("sasl.mechanism")
+        .unwrap_or(dohle_kerberos::MECHANISM);
+    let [
+        mut unknown,
+        mut ignored,
+        mut unprotected,
+        mut of_others,
+        mut of_assertions,
+    ] = [const { Vec::new() }; 5];
     for (name, value) in properties.iter() {
-        let cell = column(kind).find(|(known, _)| *known == name).map(|(_, cell)| cell);
+        let cell = column(kind)
+            .find(|(known, _)| *known == name)
+            .map(|(_, cell)| cell);
         match cell {
             // Some tools take the file of a node.
             None if is_property_of_nodes(name) => {}
@@ -110,10 +137,18 @@ pub(crate) fn warnings(kind: ClientKind, properties: &Properties) -> Vec<String>
             Some(_) if is_for_tls(name) && !has_tls || name.starts_with("sasl.") && !has_login => {
                 unprotected.push(name.to_owned());
             }
-            Some("used") if mechanism_of(name).is_some_and(|only| only != mechanism) => of_others.push(name.to_owned()),
-            Some("used") if is_unused_for_assertions(name, properties) => of_assertions.push(name.to_owned()),
+            Some("used") if mechanism_of(name).is_some_and(|only| only != mechanism) => {
+                of_others.push(name.to_owned())
+            }
+            Some("used") if is_unused_for_assertions(name, properties) => {
+                of_assertions.push(name.to_owned())
+            }
             Some("ignored") => ignored.push(name.to_owned()),
-            Some(cell) if cell.strip_prefix('=').is_some_and(|only| !only.eq_ignore_ascii_case(value.trim())) => {
+            Some(cell)
+                if cell
+                    .strip_prefix('=')
+                    .is_some_and(|only| !only.eq_ignore_ascii_case(value.trim())) =>
+            {
                 ignored.push(name.to_owned());
             }
             Some(_) => {}
@@ -122,16 +157,30 @@ pub(crate) fn warnings(kind: ClientKind, properties: &Properties) -> Vec<String>
     let in_use = properties.get("security.protocol").unwrap_or("PLAINTEXT");
     let lists = [
         ("Unknown properties have no effect".to_owned(), unknown),
-        ("These properties have no effect in this tool".to_owned(), ignored),
-        (format!("These properties have no effect with security.protocol={in_use}"), unprotected),
-        (format!("These properties have no effect with sasl.mechanism={mechanism}"), of_others),
         (
-            "These properties have no effect with assertion.file, or without assertion.claim.iss".to_owned(),
+            "These properties have no effect in this tool".to_owned(),
+            ignored,
+        ),
+        (
+            format!("These properties have no effect with security.protocol={in_use}"),
+            unprotected,
+        ),
+        (
+            format!("These properties have no effect with sasl.mechanism={mechanism}"),
+            of_others,
+        ),
+        (
+            "These properties have no effect with assertion.file, or without assertion.claim.iss"
+                .to_owned(),
             of_assertions,
         ),
     ];
     let lists = lists.into_iter().filter(|(_, names)| !names.is_empty());
-    properties.slips().cloned().chain(lists.map(|(words, names)| format!("{words}: {}", names.join(", ")))).collect()
+    properties
+        .slips()
+        .cloned()
+        .chain(lists.map(|(words, names)| format!("{words}: {}", names.join(", "))))
+        .collect()
 }
 
 #[cfg(test)]
@@ -142,11 +191,18 @@ mod tests {
     use crate::properties::ASKED;
     use crate::{Cluster, Consumer, Producer, PropertyError, Subscription};
 
-    const KINDS: [ClientKind; 3] = [ClientKind::Admin, ClientKind::Producer, ClientKind::Consumer];
-    const PLAIN: &str = "sasl.mechanism=PLAIN\nsasl.jaas.config=a.PlainLoginModule required username=a password=b;";
+    const KINDS: [ClientKind; 3] = [
+        ClientKind::Admin,
+        ClientKind::Producer,
+        ClientKind::Consumer,
+    ];
+    const PLAIN: &str =
+        "sasl.mechanism=PLAIN\nsasl.jaas.config=a.PlainLoginModule required username=a password=b;";
 
     fn file(lines: &str) -> Properties {
-        Properties::from_file(format!("{lines}\nbootstrap.servers=localhost:9092").as_bytes()).unwrap().resolved()
+        Properties::from_file(format!("{lines}\nbootstrap.servers=localhost:9092").as_bytes())
+            .unwrap()
+            .resolved()
     }
 
     /// Prepares a client, which connects only when it is used.
@@ -155,7 +211,9 @@ mod tests {
         match kind {
             ClientKind::Admin => Cluster::new(&properties, "test", |_| {}).map(drop),
             ClientKind::Producer => Producer::new(&properties, "test", "t", |_| {}).map(drop),
-            ClientKind::Consumer => Consumer::new(&properties, "test", topic, Some("g"), None, |_| {}).map(drop),
+            ClientKind::Consumer => {
+                Consumer::new(&properties, "test", topic, Some("g"), None, |_| {}).map(drop)
+            }
         }
     }
 
@@ -179,15 +237,25 @@ mod tests {
                 prepare(kind, lines).unwrap_err();
             }
             let refused = prepare(kind, kerberos).unwrap_err().to_string();
-            assert!(refused.contains("sasl.kerberos.min.time.before.relogin=-1 is not a number"), "{refused}");
+            assert!(
+                refused.contains("sasl.kerberos.min.time.before.relogin=-1 is not a number"),
+                "{refused}"
+            );
             let mut asked: BTreeSet<String> = ASKED.take();
             // The tools pass the group to the consumer, and providers are found by going through all properties.
             asked.extend(["group.id", "config.providers"].map(str::to_owned));
             let is_wrong = |(name, cell): &(&str, &str)| {
                 *cell != "-" && asked.contains(*name) != matches!(*cell, "used" | "refused")
             };
-            assert_eq!(column(kind).filter(is_wrong).collect::<Vec<_>>(), [], "{kind:?}");
-            let unlisted: Vec<_> = asked.iter().filter(|name| column(kind).all(|(known, _)| known != *name)).collect();
+            assert_eq!(
+                column(kind).filter(is_wrong).collect::<Vec<_>>(),
+                [],
+                "{kind:?}"
+            );
+            let unlisted: Vec<_> = asked
+                .iter()
+                .filter(|name| column(kind).all(|(known, _)| known != *name))
+                .collect();
             assert!(unlisted.is_empty(), "{unlisted:?}");
         }
     }
@@ -200,8 +268,17 @@ mod tests {
                     "interceptor.classes" => "PLAINTEXT",
                     _ => "SASL_SSL",
                 };
-                let error = prepare(kind, &format!("security.protocol={protocol}\n{PLAIN}\n{name}=x.Y")).unwrap_err();
-                assert!(error.to_string().starts_with(&format!("{name}=x.Y is not supported")), "{error}");
+                let error = prepare(
+                    kind,
+                    &format!("security.protocol={protocol}\n{PLAIN}\n{name}=x.Y"),
+                )
+                .unwrap_err();
+                assert!(
+                    error
+                        .to_string()
+                        .starts_with(&format!("{name}=x.Y is not supported")),
+                    "{error}"
+                );
             }
         }
     }
@@ -212,7 +289,11 @@ mod tests {
             (ClientKind::Consumer, "heartbeat.interval.ms", 45_000),
             (ClientKind::Consumer, "max.poll.records", 0),
             (ClientKind::Consumer, "max.partition.fetch.bytes", -1),
-            (ClientKind::Producer, "max.in.flight.requests.per.connection", 0),
+            (
+                ClientKind::Producer,
+                "max.in.flight.requests.per.connection",
+                0,
+            ),
         ] {
             let error = prepare(kind, &format!("{name}={value}")).unwrap_err();
             assert!(error.to_string().contains(name), "{error}");
@@ -229,43 +310,93 @@ mod tests {
             "These properties have no effect with security.protocol=PLAINTEXT: ssl.truststore.location",
         ];
         assert_eq!(warnings(ClientKind::Admin, &file(lines)), expected);
-        assert_eq!(warnings(ClientKind::Producer, &file("retries=3\nacks=all\ngroup.id=g")), [""; 0]);
+        assert_eq!(
+            warnings(
+                ClientKind::Producer,
+                &file("retries=3\nacks=all\ngroup.id=g")
+            ),
+            [""; 0]
+        );
     }
 
     #[test]
     fn properties_of_another_mechanism_or_protocol_are_named() {
         let lines = "security.protocol=SASL_PLAINTEXT\nsasl.oauthbearer.scope=a\nsasl.login.read.timeout.ms=1";
-        assert_eq!(warnings(ClientKind::Admin, &file(&format!("{lines}\nsasl.mechanism=OAUTHBEARER"))), [""; 0]);
+        assert_eq!(
+            warnings(
+                ClientKind::Admin,
+                &file(&format!("{lines}\nsasl.mechanism=OAUTHBEARER"))
+            ),
+            [""; 0]
+        );
         let expected = [
             "These properties have no effect with security.protocol=SASL_PLAINTEXT: security.providers",
             "These properties have no effect with sasl.mechanism=PLAIN: sasl.login.read.timeout.ms, sasl.oauthbearer.scope",
         ];
-        assert_eq!(warnings(ClientKind::Admin, &file(&format!("{lines}\n{PLAIN}\nsecurity.providers=x.Y"))), expected);
+        assert_eq!(
+            warnings(
+                ClientKind::Admin,
+                &file(&format!("{lines}\n{PLAIN}\nsecurity.providers=x.Y"))
+            ),
+            expected
+        );
         let lines = "security.protocol=SASL_SSL\nsasl.kerberos.service.name=kafka\nsasl.oauthbearer.scope=a";
         for (choice, expected) in [
             ("", "GSSAPI: sasl.oauthbearer.scope"),
-            ("sasl.mechanism=OAUTHBEARER", "OAUTHBEARER: sasl.kerberos.service.name"),
+            (
+                "sasl.mechanism=OAUTHBEARER",
+                "OAUTHBEARER: sasl.kerberos.service.name",
+            ),
         ] {
-            let expected = [format!("These properties have no effect with sasl.mechanism={expected}")];
-            assert_eq!(warnings(ClientKind::Admin, &file(&format!("{lines}\n{choice}"))), expected);
+            let expected = [format!(
+                "These properties have no effect with sasl.mechanism={expected}"
+            )];
+            assert_eq!(
+                warnings(ClientKind::Admin, &file(&format!("{lines}\n{choice}"))),
+                expected
+            );
         }
     }
 
     #[test]
     fn key_that_signs_no_assertion_is_named() {
-        let lines =
-            "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.assertion.private.key.file=k";
-        for (more, count) in [("assertion.claim.iss=a", 0), ("scope=a", 1), ("assertion.file=f", 1)] {
-            let shown = warnings(ClientKind::Admin, &file(&format!("{lines}\nsasl.oauthbearer.{more}")));
-            assert_eq!(shown.iter().filter(|line| line.ends_with("private.key.file")).count(), count, "{more}");
+        let lines = "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.assertion.private.key.file=k";
+        for (more, count) in [
+            ("assertion.claim.iss=a", 0),
+            ("scope=a", 1),
+            ("assertion.file=f", 1),
+        ] {
+            let shown = warnings(
+                ClientKind::Admin,
+                &file(&format!("{lines}\nsasl.oauthbearer.{more}")),
+            );
+            assert_eq!(
+                shown
+                    .iter()
+                    .filter(|line| line.ends_with("private.key.file"))
+                    .count(),
+                count,
+                "{more}"
+            );
         }
     }
 
     #[test]
     fn piece_of_a_secret_on_a_line_of_its_own_is_not_shown() {
-        for secret in ["MIIEvQIBADANBg+kqhki/G9w0", "Summer_2024", "eyJhbGci.eyJzdWIi.c2ln", "c2Vj_mV0cw=="] {
-            let shown = warnings(ClientKind::Admin, &file(&format!("# a backslash is missing\n{secret}")));
-            assert_eq!(shown, ["Unknown properties have no effect: the one on line 2"]);
+        for secret in [
+            "MIIEvQIBADANBg+kqhki/G9w0",
+            "Summer_2024",
+            "eyJhbGci.eyJzdWIi.c2ln",
+            "c2Vj_mV0cw==",
+        ] {
+            let shown = warnings(
+                ClientKind::Admin,
+                &file(&format!("# a backslash is missing\n{secret}")),
+            );
+            assert_eq!(
+                shown,
+                ["Unknown properties have no effect: the one on line 2"]
+            );
         }
     }
 }

@@ -10,7 +10,9 @@ use std::time::Duration;
 use dohle_network::tcp::Tcp;
 use dohle_network::{Connect, Connector, ExpectedNode};
 use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
-use dohle_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse};
+use dohle_protocol::messages::{
+    DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse,
+};
 use dohle_protocol::{ErrorCode, Message, Request};
 use dohle_seams::WallClock;
 use dohle_seams::live::LiveClock;
@@ -73,7 +75,13 @@ pub struct Node {
 
 impl Node {
     pub(crate) fn new(id: i32, host: String, port: i32, rack: Option<String>) -> Self {
-        Self { id, host, port: u16::try_from(port).unwrap_or(0), rack, is_fenced: false }
+        Self {
+            id,
+            host,
+            port: u16::try_from(port).unwrap_or(0),
+            rack,
+            is_fenced: false,
+        }
     }
 
     /// The host and the port, as [`Connection::address`] has them.
@@ -131,7 +139,11 @@ impl Cluster {
     ///
     /// # Errors
     /// If a property is not valid or not supported, or a key or trust store cannot be read.
-    pub fn new(properties: &Properties, client_id: &str, report: fn(&str)) -> Result<Self, PropertyError> {
+    pub fn new(
+        properties: &Properties,
+        client_id: &str,
+        report: fn(&str),
+    ) -> Result<Self, PropertyError> {
         Self::of_kind(ClientKind::Admin, properties, client_id, report)
     }
 
@@ -145,7 +157,14 @@ impl Cluster {
         client_id: &str,
         report: fn(&str),
     ) -> Result<Self, PropertyError> {
-        Self::build(kind, properties, client_id, report, None, Arc::new(LiveClock))
+        Self::build(
+            kind,
+            properties,
+            client_id,
+            report,
+            None,
+            Arc::new(LiveClock),
+        )
     }
 
     /// Like [`new`](Self::new), on another network than TCP and with another clock, such as simulated ones.
@@ -158,7 +177,14 @@ impl Cluster {
         network: Arc<dyn Connect>,
         clock: Arc<dyn WallClock>,
     ) -> Result<Self, PropertyError> {
-        Self::build(ClientKind::Admin, properties, client_id, |_| {}, Some(network), clock)
+        Self::build(
+            ClientKind::Admin,
+            properties,
+            client_id,
+            |_| {},
+            Some(network),
+            clock,
+        )
     }
 
     fn build(
@@ -170,15 +196,28 @@ impl Cluster {
         clock: Arc<dyn WallClock>,
     ) -> Result<Self, PropertyError> {
         // A warning may explain an error that follows.
-        warnings(kind, properties).iter().for_each(|text| report(text));
+        warnings(kind, properties)
+            .iter()
+            .for_each(|text| report(text));
         let (endpoint, bootstrap) = properties.bootstrap(kind)?;
-        let size = |name| properties.number(name, -1i32).map(|size| u32::try_from(size).ok());
-        let tcp =
-            Tcp { send_buffer_bytes: size("send.buffer.bytes")?, receive_buffer_bytes: size("receive.buffer.bytes")? };
+        let size = |name| {
+            properties
+                .number(name, -1i32)
+                .map(|size| u32::try_from(size).ok())
+        };
+        let tcp = Tcp {
+            send_buffer_bytes: size("send.buffer.bytes")?,
+            receive_buffer_bytes: size("receive.buffer.bytes")?,
+        };
         let options = ConnectionOptions {
-            client_id: properties.get("client.id").filter(|id| !id.is_empty()).unwrap_or(client_id).to_owned(),
+            client_id: properties
+                .get("client.id")
+                .filter(|id| !id.is_empty())
+                .unwrap_or(client_id)
+                .to_owned(),
             request_timeout: properties.milliseconds("request.timeout.ms", 30_000)?,
-            connect_timeout: properties.milliseconds("socket.connection.setup.timeout.ms", 10_000)?,
+            connect_timeout: properties
+                .milliseconds("socket.connection.setup.timeout.ms", 10_000)?,
             security: Security::new(properties, report)?,
             connector: Arc::new(Connector::new(network.unwrap_or_else(|| Arc::new(tcp)))),
         };
@@ -197,22 +236,37 @@ impl Cluster {
             clock,
             state: Mutex::default(),
         };
-        Ok(Self { shared: Arc::new(shared), operation: "fetchMetadata", deadline: None, retries: true, skipping: None })
+        Ok(Self {
+            shared: Arc::new(shared),
+            operation: "fetchMetadata",
+            deadline: None,
+            retries: true,
+            skipping: None,
+        })
     }
 
     /// A handle whose calls fail with their first transient error, for callers that report why a node does not answer.
     #[must_use]
     pub fn without_retries(&self) -> Self {
-        Self { retries: false, ..self.clone() }
+        Self {
+            retries: false,
+            ..self.clone()
+        }
     }
 
     /// A handle that does not ask these brokers, and whose operations end after `time` at the latest.
     pub(crate) fn skipping(&self, brokers: BTreeSet<i32>, time: Duration) -> Self {
-        Self { skipping: Some(Arc::new((brokers, time))), ..self.clone() }
+        Self {
+            skipping: Some(Arc::new((brokers, time))),
+            ..self.clone()
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared
+            .state
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether the cluster is reached through its controllers.
@@ -243,7 +297,10 @@ impl Cluster {
 
     /// The value of `default.api.timeout.ms`, unless this handle has a shorter time.
     pub(crate) fn api_timeout(&self) -> Duration {
-        self.skipping.as_ref().map_or(Duration::MAX, |skipping| skipping.1).min(self.shared.api_timeout)
+        self.skipping
+            .as_ref()
+            .map_or(Duration::MAX, |skipping| skipping.1)
+            .min(self.shared.api_timeout)
     }
 
     /// A handle for an operation that runs beside others, and may take until `default.api.timeout.ms`. `name` is its
@@ -256,12 +313,20 @@ impl Cluster {
     /// Like [`operation`](Self::operation), until `time` has passed. That also ends a request that is under way.
     #[must_use]
     pub fn operation_within(&self, name: &'static str, time: Duration) -> Self {
-        Self { operation: name, deadline: Some(Instant::now() + time), ..self.clone() }
+        Self {
+            operation: name,
+            deadline: Some(Instant::now() + time),
+            ..self.clone()
+        }
     }
 
     /// A handle that sends each request once, for callers that plan their retries themselves.
     pub(crate) fn single_attempt(&self, name: &'static str) -> Self {
-        Self { operation: name, deadline: None, ..self.clone() }
+        Self {
+            operation: name,
+            deadline: None,
+            ..self.clone()
+        }
     }
 
     /// Uses this handle for the next [`operation`](Self::operation).
@@ -282,13 +347,17 @@ impl Cluster {
 
     /// The time until the operation must have ended, if it has a deadline.
     fn remaining(&self) -> Option<Duration> {
-        self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
+        self.deadline
+            .map(|deadline| deadline.saturating_duration_since(Instant::now()))
     }
 
     /// The time until the operation must have ended, in milliseconds, for the field of a request.
     #[must_use]
     pub fn remaining_ms(&self) -> i32 {
-        let remaining = self.remaining().unwrap_or(Duration::MAX).min(self.shared.options.request_timeout);
+        let remaining = self
+            .remaining()
+            .unwrap_or(Duration::MAX)
+            .min(self.shared.options.request_timeout);
         i32::try_from(remaining.as_millis()).unwrap_or(i32::MAX)
     }
 
@@ -301,10 +370,16 @@ impl Cluster {
         if !self.retries {
             return Err(error.clone());
         }
-        if self.remaining().is_none_or(|remaining| remaining <= self.shared.retry_backoff) {
+        if self
+            .remaining()
+            .is_none_or(|remaining| remaining <= self.shared.retry_backoff)
+        {
             let text = match error {
                 ClientError::Disconnected(_) => {
-                    format!("Timed out waiting for a node assignment. Call: {}", self.operation)
+                    format!(
+                        "Timed out waiting for a node assignment. Call: {}",
+                        self.operation
+                    )
                 }
                 other => format!("Call {} timed out: {other}", self.operation),
             };
@@ -318,7 +393,11 @@ impl Cluster {
     ///
     /// # Errors
     /// Any but [`ClientError::Refused`] and [`ClientError::Disconnected`].
-    pub async fn call<Q: Request>(&self, route: Route, request: &Q) -> Result<Q::Response, ClientError> {
+    pub async fn call<Q: Request>(
+        &self,
+        route: Route,
+        request: &Q,
+    ) -> Result<Q::Response, ClientError> {
         self.call_at_most(route, i16::MAX, request).await
     }
 
@@ -339,9 +418,15 @@ impl Cluster {
                     self.wait_for_node(&error).await?;
                     target = route;
                 }
-                Ok(response) if route == Route::Any && self.retries && needs_controller(&response) => {
+                Ok(response)
+                    if route == Route::Any && self.retries && needs_controller(&response) =>
+                {
                     if std::mem::replace(&mut was_redirected, true) {
-                        self.wait_after(&ClientError::refused(ErrorCode::NotController.code(), None)).await?;
+                        self.wait_after(&ClientError::refused(
+                            ErrorCode::NotController.code(),
+                            None,
+                        ))
+                        .await?;
                     }
                     target = Box::pin(self.controller()).await?;
                 }
@@ -359,7 +444,11 @@ impl Cluster {
         }
         let id = self.metadata(Some(&[])).await?.controller_id;
         // During an election there is none.
-        Ok(if self.known_node(id).is_some() { Route::Node(id) } else { Route::Any })
+        Ok(if self.known_node(id).is_some() {
+            Route::Node(id)
+        } else {
+            Route::Any
+        })
     }
 
     /// Reports a failed connection, once for each cause, and waits before the next attempt. Without retries, the caller
@@ -456,7 +545,10 @@ impl Cluster {
     }
 
     /// Like [`version_of`](Self::version_of), and retries until the operation's time is over.
-    pub(crate) async fn wait_for_version<Q: Request>(&self, route: Route) -> Result<i16, ClientError> {
+    pub(crate) async fn wait_for_version<Q: Request>(
+        &self,
+        route: Route,
+    ) -> Result<i16, ClientError> {
         loop {
             match self.version_of::<Q>(route).await {
                 Err(error) if error.is_transient() => self.wait_for_node(&error).await?,
@@ -470,11 +562,20 @@ impl Cluster {
     ///
     /// # Errors
     /// [`ClientError::TooOld`], and see [`call`](Self::call).
-    pub async fn require<Q: Request>(&self, route: Route, version: i16, feature: &str) -> Result<(), ClientError> {
+    pub async fn require<Q: Request>(
+        &self,
+        route: Route,
+        version: i16,
+        feature: &str,
+    ) -> Result<(), ClientError> {
         if self.wait_for_version::<Q>(route).await? >= version {
             return Ok(());
         }
-        Err(ClientError::TooOld { feature: feature.to_owned(), api: Q::KEY.name(), version })
+        Err(ClientError::TooOld {
+            feature: feature.to_owned(),
+            api: Q::KEY.name(),
+            version,
+        })
     }
 
     /// An idle connection for a route, or else a new one.
@@ -498,7 +599,10 @@ impl Cluster {
         let mut state = self.state();
         let is_current = match route {
             Route::Any => true,
-            Route::Node(id) => state.nodes.get(&id).is_some_and(|node| connection.leads_to(node)),
+            Route::Node(id) => state
+                .nodes
+                .get(&id)
+                .is_some_and(|node| connection.leads_to(node)),
         };
         if is_current
             && let idle = state.idle.entry(route).or_default()
@@ -514,27 +618,47 @@ impl Cluster {
     /// [`ClientError::Disconnected`] if no address answers, and the errors of TLS and the login.
     pub async fn open(&self, route: Route) -> Result<Connection, ClientError> {
         match route {
-            Route::Node(id) => self.open_node(&self.node(id).await?, self.remaining()).await,
-            Route::Any if self.shared.endpoint == Endpoint::Controller => self.open_active_controller().await,
+            Route::Node(id) => {
+                self.open_node(&self.node(id).await?, self.remaining())
+                    .await
+            }
+            Route::Any if self.shared.endpoint == Endpoint::Controller => {
+                self.open_active_controller().await
+            }
             Route::Any => self.open_any().await,
         }
     }
 
     /// Like [`open`](Self::open), for a task of its own. `None` if no metadata has named the node.
-    pub(crate) fn opening(&self, id: i32) -> Option<impl Future<Output = Result<Connection, ClientError>> + use<>> {
+    pub(crate) fn opening(
+        &self,
+        id: i32,
+    ) -> Option<impl Future<Output = Result<Connection, ClientError>> + use<>> {
         let (node, cluster) = (self.known_node(id)?, self.clone());
         Some(async move { cluster.open_node(&node, None).await })
     }
 
     /// A failure says where the address has come from, unless the user has named it.
-    async fn open_node(&self, node: &Node, time: Option<Duration>) -> Result<Connection, ClientError> {
-        let is_named = self.shared.bootstrap.iter().any(|(host, port)| *host == node.host && *port == node.port);
-        let opened = self.open_within(time, (&node.host, node.port), self.expected_node(node.id)).await;
+    async fn open_node(
+        &self,
+        node: &Node,
+        time: Option<Duration>,
+    ) -> Result<Connection, ClientError> {
+        let is_named = self
+            .shared
+            .bootstrap
+            .iter()
+            .any(|(host, port)| *host == node.host && *port == node.port);
+        let opened = self
+            .open_within(time, (&node.host, node.port), self.expected_node(node.id))
+            .await;
         opened.map_err(|error| match error {
             // After a misrouted connection, the node is forgotten, and the error has said why.
             ClientError::Disconnected(text) if !is_named && self.known_node(node.id).is_some() => {
                 let (text, id) = (text.trim_end_matches('.'), node.id);
-                ClientError::Disconnected(format!("{text}; node {id} has this address in its advertised.listeners"))
+                ClientError::Disconnected(format!(
+                    "{text}; node {id} has this address in its advertised.listeners"
+                ))
             }
             other => other,
         })
@@ -561,7 +685,17 @@ impl Cluster {
     ) -> Result<Connection, ClientError> {
         let deadline = time.map(|time| Instant::now() + time.max(REQUEST_TIME_MIN));
         // Connecting ends first, so that its error can name the cause.
-        match within(time, Box::pin(Connection::open((host, port), expected, deadline, &self.shared.options))).await {
+        match within(
+            time,
+            Box::pin(Connection::open(
+                (host, port),
+                expected,
+                deadline,
+                &self.shared.options,
+            )),
+        )
+        .await
+        {
             Some(Err(error)) if error.code() == Some(ErrorCode::RebootstrapRequired) => {
                 self.rebootstrap();
                 // Callers that look for leaders or coordinators again would end with a timeout that names no cause.
@@ -577,14 +711,24 @@ impl Cluster {
 
     /// What the node with this id must confirm when a connection opens (KIP-1242).
     fn expected_node(&self, node_id: i32) -> Option<ExpectedNode> {
-        let cluster_id = self.state().cluster_id.clone().filter(|_| self.shared.checks_brokers)?;
-        Some(ExpectedNode { cluster_id, node_id })
+        let cluster_id = self
+            .state()
+            .cluster_id
+            .clone()
+            .filter(|_| self.shared.checks_brokers)?;
+        Some(ExpectedNode {
+            cluster_id,
+            node_id,
+        })
     }
 
     /// Forgets the cluster, whose addresses are out of date. The next request starts at the bootstrap addresses.
     fn rebootstrap(&self) {
         let mut state = self.state();
-        *state = State { reported: std::mem::take(&mut state.reported), ..State::default() };
+        *state = State {
+            reported: std::mem::take(&mut state.reported),
+            ..State::default()
+        };
     }
 
     /// Closes the idle connections for a route, after an error. The next use opens another one.
@@ -596,10 +740,17 @@ impl Cluster {
     /// hangs, asking it for its successor would cost `request.timeout.ms` again for each of its names.
     pub(crate) fn avoid(&self, address: &str) {
         let mut state = self.state();
-        let others = state.nodes.values().filter(|node| node.address() != address);
-        let others: Vec<(String, u16)> = others.map(|node| (node.host.clone(), node.port)).collect();
+        let others = state
+            .nodes
+            .values()
+            .filter(|node| node.address() != address);
+        let others: Vec<(String, u16)> =
+            others.map(|node| (node.host.clone(), node.port)).collect();
         // A bootstrap address may be another name of the same node.
-        let is_elsewhere = state.preferred.as_ref().is_some_and(|it| others.contains(it));
+        let is_elsewhere = state
+            .preferred
+            .as_ref()
+            .is_some_and(|it| others.contains(it));
         if let Some(other) = others.into_iter().next().filter(|_| !is_elsewhere) {
             state.preferred = Some(other);
             state.idle.remove(&Route::Any);
@@ -620,7 +771,12 @@ impl Cluster {
         if let Some(idle) = state.idle.get_mut(&Route::Any) {
             idle.retain(|connection| nodes.iter().any(|node| connection.leads_to(node)));
         }
-        if !nodes.iter().any(|node| state.preferred.as_ref().is_some_and(|it| it.0 == node.host && it.1 == node.port)) {
+        if !nodes.iter().any(|node| {
+            state
+                .preferred
+                .as_ref()
+                .is_some_and(|it| it.0 == node.host && it.1 == node.port)
+        }) {
             state.preferred = Some((first.host.clone(), first.port));
         }
     }
@@ -641,19 +797,30 @@ impl Cluster {
     pub fn learn_from(&self, other: &Self) {
         let learned = {
             let known = other.state();
-            let (cluster_id, nodes, preferred) =
-                (known.cluster_id.clone(), known.nodes.clone(), known.preferred.clone());
-            State { cluster_id, nodes, preferred, ..State::default() }
+            let (cluster_id, nodes, preferred) = (
+                known.cluster_id.clone(),
+                known.nodes.clone(),
+                known.preferred.clone(),
+            );
+            State {
+                cluster_id,
+                nodes,
+                preferred,
+                ..State::default()
+            }
         };
         *self.state() = learned;
     }
 
     /// Lets [`Route::Any`] lead to the bootstrap address that first accepts a connection. There must be an address.
     pub(crate) async fn prefer_quickest_bootstrap_address(&self) -> Result<(), ClientError> {
-        let attempts =
-            self.shared.bootstrap.clone().into_iter().map(|address| {
-                Box::pin(async move { self.open_address(&address.0, address.1).await.map(|_| address) })
-            });
+        let attempts = self.shared.bootstrap.clone().into_iter().map(|address| {
+            Box::pin(async move {
+                self.open_address(&address.0, address.1)
+                    .await
+                    .map(|_| address)
+            })
+        });
         let (address, _) = futures_util::future::select_ok(attempts).await?;
         self.state().preferred = Some(address);
         Ok(())
@@ -662,20 +829,42 @@ impl Cluster {
     async fn open_any(&self) -> Result<Connection, ClientError> {
         let (addresses, node_ids): (Vec<(String, u16)>, BTreeMap<_, _>) = {
             let state = self.state();
-            let known = state.nodes.values().map(|node| ((node.host.clone(), node.port), node.id));
-            let all = self.shared.bootstrap.iter().cloned().chain(known.clone().map(|(address, _)| address));
+            let known = state
+                .nodes
+                .values()
+                .map(|node| ((node.host.clone(), node.port), node.id));
+            let all = self
+                .shared
+                .bootstrap
+                .iter()
+                .cloned()
+                .chain(known.clone().map(|(address, _)| address));
             let others = all.filter(|address| state.preferred.as_ref() != Some(address));
             // A bootstrap address may lead to any broker.
-            let node_ids = known.filter(|(address, _)| !self.shared.bootstrap.contains(address)).collect();
-            (state.preferred.iter().cloned().chain(others).collect(), node_ids)
+            let node_ids = known
+                .filter(|(address, _)| !self.shared.bootstrap.contains(address))
+                .collect();
+            (
+                state.preferred.iter().cloned().chain(others).collect(),
+                node_ids,
+            )
         };
         let expected = |address: &(String, u16)| self.expected_node(*node_ids.get(address)?);
-        let addresses: Vec<_> = addresses.into_iter().map(|address| (expected(&address), address)).collect();
+        let addresses: Vec<_> = addresses
+            .into_iter()
+            .map(|address| (expected(&address), address))
+            .collect();
         let mut failure = ClientError::Disconnected("there is no address".to_owned());
         let mut addresses = addresses.into_iter().peekable();
         while let Some((expected, (host, port))) = addresses.next() {
             // A node that hangs must leave time for the others.
-            let time = self.remaining().map(|time| if addresses.peek().is_some() { time / 2 } else { time });
+            let time = self.remaining().map(|time| {
+                if addresses.peek().is_some() {
+                    time / 2
+                } else {
+                    time
+                }
+            });
             match self.open_within(time, (&host, port), expected).await {
                 Ok(connection) => {
                     self.state().preferred = Some((host, port));
@@ -693,12 +882,21 @@ impl Cluster {
         let mut first = self.open_any().await?;
         let described = within(self.remaining(), first.call(&self.describe_request())).await;
         let described = described.ok_or_else(|| no_answer(first.address()))??;
-        let active = self.described_nodes(&described)?.into_iter().find(|node| node.id == described.controller_id);
-        let active = active.ok_or_else(|| ClientError::Disconnected("no controller is active".to_owned()))?;
+        let active = self
+            .described_nodes(&described)?
+            .into_iter()
+            .find(|node| node.id == described.controller_id);
+        let active = active
+            .ok_or_else(|| ClientError::Disconnected("no controller is active".to_owned()))?;
         if first.leads_to(&active) {
             Ok(first)
         } else {
-            self.open_within(self.remaining(), (&active.host, active.port), self.expected_node(active.id)).await
+            self.open_within(
+                self.remaining(),
+                (&active.host, active.port),
+                self.expected_node(active.id),
+            )
+            .await
         }
     }
 
@@ -718,7 +916,8 @@ impl Cluster {
             return Ok(node);
         }
         Box::pin(self.nodes()).await?;
-        self.known_node(id).ok_or_else(|| ClientError::Disconnected(format!("node {id} is not available")))
+        self.known_node(id)
+            .ok_or_else(|| ClientError::Disconnected(format!("node {id} is not available")))
     }
 
     /// Notes the address of a node, which may have changed.
@@ -740,8 +939,14 @@ impl Cluster {
     ///
     /// # Errors
     /// See [`call`](Self::call).
-    pub async fn metadata(&self, topics: Option<&[String]>) -> Result<MetadataResponse, ClientError> {
-        let named = |name: &String| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
+    pub async fn metadata(
+        &self,
+        topics: Option<&[String]>,
+    ) -> Result<MetadataResponse, ClientError> {
+        let named = |name: &String| MetadataRequestTopic {
+            name: Some(name.clone()),
+            ..Default::default()
+        };
         let request = MetadataRequest {
             topics: topics.map(|topics| topics.iter().map(named).collect()),
             allow_auto_topic_creation: false,
@@ -760,24 +965,34 @@ impl Cluster {
     pub async fn nodes(&self) -> Result<Vec<Node>, ClientError> {
         let mut nodes = match self.endpoint() {
             // They do not serve Metadata.
-            Endpoint::Controller => self.described_nodes(&self.call(Route::Any, &self.describe_request()).await?)?,
+            Endpoint::Controller => {
+                self.described_nodes(&self.call(Route::Any, &self.describe_request()).await?)?
+            }
             Endpoint::Broker => brokers_in(&self.metadata(Some(&[])).await?).collect(),
         };
         nodes.sort_by_key(|node| node.id);
         let is_listed = |id: &i32| nodes.binary_search_by_key(id, |node| node.id).is_ok();
         let mut state = self.state();
         state.nodes.retain(|id, _| is_listed(id));
-        state.idle.retain(|route, _| !matches!(route, Route::Node(id) if !is_listed(id)));
+        state
+            .idle
+            .retain(|route, _| !matches!(route, Route::Node(id) if !is_listed(id)));
         Ok(nodes)
     }
 
     /// The request for the nodes of the kind that the bootstrap addresses belong to.
     pub(crate) fn describe_request(&self) -> DescribeClusterRequest {
-        DescribeClusterRequest { endpoint_type: self.endpoint() as i8, ..Default::default() }
+        DescribeClusterRequest {
+            endpoint_type: self.endpoint() as i8,
+            ..Default::default()
+        }
     }
 
     /// The nodes in a response. Notes the addresses of those that are alive.
-    pub(crate) fn described_nodes(&self, described: &DescribeClusterResponse) -> Result<Vec<Node>, ClientError> {
+    pub(crate) fn described_nodes(
+        &self,
+        described: &DescribeClusterResponse,
+    ) -> Result<Vec<Node>, ClientError> {
         ClientError::check(described.error_code, described.error_message.as_deref())?;
         let nodes = described.brokers.iter().map(|it| Node {
             is_fenced: it.is_fenced,
@@ -785,7 +1000,10 @@ impl Cluster {
         });
         let nodes: Vec<Node> = nodes.collect();
         self.state().cluster_id = Some(described.cluster_id.clone());
-        nodes.iter().filter(|node| !node.is_fenced).for_each(|node| self.remember(node.clone()));
+        nodes
+            .iter()
+            .filter(|node| !node.is_fenced)
+            .for_each(|node| self.remember(node.clone()));
         Ok(nodes)
     }
 
@@ -793,7 +1011,11 @@ impl Cluster {
     ///
     /// # Errors
     /// See [`call`](Self::call), and [`ClientError::Refused`] for errors that are not transient.
-    pub async fn coordinator(&self, kind: CoordinatorKind, key: &str) -> Result<Route, ClientError> {
+    pub async fn coordinator(
+        &self,
+        kind: CoordinatorKind,
+        key: &str,
+    ) -> Result<Route, ClientError> {
         loop {
             let mut found = find_coordinators(self, kind, vec![key.to_owned()]).await?;
             match found.remove(key).unwrap_or_else(|| Err(unanswered())) {
@@ -813,7 +1035,10 @@ async fn within<T>(time: Option<Duration>, request: impl Future<Output = T>) -> 
 }
 
 fn brokers_in(metadata: &MetadataResponse) -> impl Iterator<Item = Node> {
-    metadata.brokers.iter().map(|it| Node::new(it.node_id, it.host.clone(), it.port, it.rack.clone()))
+    metadata
+        .brokers
+        .iter()
+        .map(|it| Node::new(it.node_id, it.host.clone(), it.port, it.rack.clone()))
 }
 
 /// Whether the node has refused a request that only the active controller serves.
@@ -827,22 +1052,39 @@ fn needs_controller(response: &impl Message) -> bool {
 mod tests {
     use dohle_protocol::ApiKey;
     use dohle_protocol::messages::metadata_response::MetadataResponseBroker;
-    use dohle_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, ListGroupsRequest, ListGroupsResponse};
+    use dohle_protocol::messages::{
+        ApiVersionsRequest, ApiVersionsResponse, ListGroupsRequest, ListGroupsResponse,
+    };
 
     use super::*;
     use crate::scripted_broker::{Exchange, ScriptedBroker};
 
     /// Sends a request to broker 1 in the background.
-    fn call_broker(properties: &Properties) -> tokio::task::JoinHandle<Result<ListGroupsResponse, ClientError>> {
-        let cluster = Cluster::new(properties, "test", |_| {}).unwrap().operation("listGroups");
-        tokio::spawn(async move { cluster.call(Route::Node(1), &ListGroupsRequest::default()).await })
+    fn call_broker(
+        properties: &Properties,
+    ) -> tokio::task::JoinHandle<Result<ListGroupsResponse, ClientError>> {
+        let cluster = Cluster::new(properties, "test", |_| {})
+            .unwrap()
+            .operation("listGroups");
+        tokio::spawn(async move {
+            cluster
+                .call(Route::Node(1), &ListGroupsRequest::default())
+                .await
+        })
     }
 
     /// The first request of the next connection, which must expect this broker of this cluster.
-    async fn next_connection(broker: &mut ScriptedBroker, cluster_id: Option<&str>, node_id: i32) -> Exchange {
+    async fn next_connection(
+        broker: &mut ScriptedBroker,
+        cluster_id: Option<&str>,
+        node_id: i32,
+    ) -> Exchange {
         let exchange = broker.next(ApiKey::ApiVersions).await;
         let request: ApiVersionsRequest = exchange.request();
-        assert_eq!((request.cluster_id.as_deref(), request.node_id), (cluster_id, node_id));
+        assert_eq!(
+            (request.cluster_id.as_deref(), request.node_id),
+            (cluster_id, node_id)
+        );
         exchange
     }
 
@@ -850,9 +1092,23 @@ mod tests {
     async fn bootstrap(broker: &mut ScriptedBroker, cluster_id: &str) {
         let exchange = next_connection(broker, None, -1).await;
         broker.answer(exchange);
-        let (host, port) = broker.properties("").bootstrap(ClientKind::Admin).unwrap().1.remove(0);
-        let brokers = vec![MetadataResponseBroker { node_id: 1, host, port: port.into(), rack: None }];
-        let metadata = MetadataResponse { brokers, cluster_id: Some(cluster_id.to_owned()), ..Default::default() };
+        let (host, port) = broker
+            .properties("")
+            .bootstrap(ClientKind::Admin)
+            .unwrap()
+            .1
+            .remove(0);
+        let brokers = vec![MetadataResponseBroker {
+            node_id: 1,
+            host,
+            port: port.into(),
+            rack: None,
+        }];
+        let metadata = MetadataResponse {
+            brokers,
+            cluster_id: Some(cluster_id.to_owned()),
+            ..Default::default()
+        };
         broker.next(ApiKey::Metadata).await.answer(&metadata);
     }
 
@@ -861,28 +1117,46 @@ mod tests {
         let mut broker = ScriptedBroker::start().await;
         let call = call_broker(&broker.properties("retry.backoff.ms=1"));
         bootstrap(&mut broker, "old").await;
-        let refusal = ApiVersionsResponse { error_code: ErrorCode::RebootstrapRequired.code(), ..Default::default() };
-        next_connection(&mut broker, Some("old"), 1).await.answer(&refusal);
+        let refusal = ApiVersionsResponse {
+            error_code: ErrorCode::RebootstrapRequired.code(),
+            ..Default::default()
+        };
+        next_connection(&mut broker, Some("old"), 1)
+            .await
+            .answer(&refusal);
 
         bootstrap(&mut broker, "new").await;
         let exchange = next_connection(&mut broker, Some("new"), 1).await;
         broker.answer(exchange);
-        broker.next(ApiKey::ListGroups).await.answer(&ListGroupsResponse::default());
+        broker
+            .next(ApiKey::ListGroups)
+            .await
+            .answer(&ListGroupsResponse::default());
         call.await.unwrap().unwrap();
     }
 
     #[tokio::test]
     async fn misrouted_connection_is_reported_whoever_retries() {
         let mut broker = ScriptedBroker::start().await;
-        let cluster = Cluster::new(&broker.properties(""), "test", |_| {}).unwrap().operation("listOffsets");
+        let cluster = Cluster::new(&broker.properties(""), "test", |_| {})
+            .unwrap()
+            .operation("listOffsets");
         let opener = cluster.clone();
         let opening = tokio::spawn(async move { opener.open(Route::Node(1)).await.map(drop) });
         bootstrap(&mut broker, "cluster").await;
-        let refusal = ApiVersionsResponse { error_code: ErrorCode::RebootstrapRequired.code(), ..Default::default() };
-        next_connection(&mut broker, Some("cluster"), 1).await.answer(&refusal);
+        let refusal = ApiVersionsResponse {
+            error_code: ErrorCode::RebootstrapRequired.code(),
+            ..Default::default()
+        };
+        next_connection(&mut broker, Some("cluster"), 1)
+            .await
+            .answer(&refusal);
 
         let text = opening.await.unwrap().unwrap_err().message();
-        assert!(text.contains("leads to another node than node 1 of cluster cluster"), "{text}");
+        assert!(
+            text.contains("leads to another node than node 1 of cluster cluster"),
+            "{text}"
+        );
         assert_eq!(cluster.state().reported, BTreeSet::from([text]));
     }
 

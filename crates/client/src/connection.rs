@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_network::{
-    ByteStream, Call, CallError, Client, ClientOptions, ConnectError, Connector, ExpectedNode, PendingClientResponse,
+    ByteStream, Call, CallError, Client, ClientOptions, ConnectError, Connector, ExpectedNode,
+    PendingClientResponse,
 };
 use dohle_protocol::messages::ApiVersionsResponse;
 use dohle_protocol::{ErrorCode, Message, Request};
@@ -61,19 +62,35 @@ impl Connection {
         let deadline = deadline.map_or(limit, |deadline| deadline.min(limit));
         let expected_node = expected_node.as_ref();
         let handshakes = |stream| async move {
-            match Self::shake_hands(stream, (host, port), expected_node.cloned(), deadline, options).await {
+            match Self::shake_hands(
+                stream,
+                (host, port),
+                expected_node.cloned(),
+                deadline,
+                options,
+            )
+            .await
+            {
                 // The node would refuse the account at its other addresses, too.
-                Err(error) if error.code() == Some(ErrorCode::SaslAuthenticationFailed) => Ok(Err(error)),
+                Err(error) if error.code() == Some(ErrorCode::SaslAuthenticationFailed) => {
+                    Ok(Err(error))
+                }
                 outcome => outcome.map(Ok),
             }
         };
-        options.connector.connect((host, port), deadline, handshakes).await.map_err(|error| match error {
-            ConnectError::Handshake(error) => error,
-            ConnectError::Unreachable { error, .. } if error.kind() == ErrorKind::TimedOut => {
-                no_answer(&format!("{host}:{port}"))
-            }
-            error => ClientError::Disconnected(format!("cannot connect to {host}:{port}: {error}")),
-        })?
+        options
+            .connector
+            .connect((host, port), deadline, handshakes)
+            .await
+            .map_err(|error| match error {
+                ConnectError::Handshake(error) => error,
+                ConnectError::Unreachable { error, .. } if error.kind() == ErrorKind::TimedOut => {
+                    no_answer(&format!("{host}:{port}"))
+                }
+                error => {
+                    ClientError::Disconnected(format!("cannot connect to {host}:{port}: {error}"))
+                }
+            })?
     }
 
     /// Does the rest of [`open`](Self::open) at one address. The `deadline` is that of the TLS handshake.
@@ -84,14 +101,32 @@ impl Connection {
         deadline: Instant,
         options: &ConnectionOptions,
     ) -> Result<Self, ClientError> {
-        let ConnectionOptions { client_id, request_timeout, security, .. } = options;
+        let ConnectionOptions {
+            client_id,
+            request_timeout,
+            security,
+            ..
+        } = options;
         let address = format!("{host}:{port}");
-        let stream =
-            timeout_at(deadline, security.encrypt((host, port), stream)).await.map_err(|_| no_answer(&address))??;
+        let stream = timeout_at(deadline, security.encrypt((host, port), stream))
+            .await
+            .map_err(|_| no_answer(&address))??;
         let credentials = security.login().map(|login| login.at(host));
         let has_login = credentials.is_some();
-        let who = ClientOptions { client_id: client_id.clone(), is_node: false, credentials, expected_node };
-        match Client::open(stream, who, &Handle::current(), Instant::now() + *request_timeout).await {
+        let who = ClientOptions {
+            client_id: client_id.clone(),
+            is_node: false,
+            credentials,
+            expected_node,
+        };
+        match Client::open(
+            stream,
+            who,
+            &Handle::current(),
+            Instant::now() + *request_timeout,
+        )
+        .await
+        {
             Ok(client) => Ok(Self {
                 client,
                 host: host.to_owned(),
@@ -102,12 +137,14 @@ impl Connection {
                 is_misrouted: false,
             }),
             // With TLS 1.3, a server refuses the certificate of a client only after the handshake.
-            Err(CallError::Closed(error)) if error.kind() == ErrorKind::InvalidData => Err(match security.has_tls() {
-                true => security.refusal(&address, &error.to_string()),
-                false => {
-                    ClientError::Handshake(format!("{address} expects TLS: set security.protocol to SSL or SASL_SSL"))
-                }
-            }),
+            Err(CallError::Closed(error)) if error.kind() == ErrorKind::InvalidData => {
+                Err(match security.has_tls() {
+                    true => security.refusal(&address, &error.to_string()),
+                    false => ClientError::Handshake(format!(
+                        "{address} expects TLS: set security.protocol to SSL or SASL_SSL"
+                    )),
+                })
+            }
             Err(error) => Err(client_error(error, &address, security.has_tls())),
         }
     }
@@ -144,7 +181,9 @@ impl Connection {
     /// # Errors
     /// [`ClientError::Unsupported`] if there is none.
     pub fn version_of<Q: Request>(&self) -> Result<i16, ClientError> {
-        self.client.version_of::<Q>().map_err(|error| self.error(error))
+        self.client
+            .version_of::<Q>()
+            .map_err(|error| self.error(error))
     }
 
     /// Sends a request in the highest common version. It waits for the `throttle_time_ms` of the last response first,
@@ -162,8 +201,14 @@ impl Connection {
     ///
     /// # Errors
     /// See [`call`](Self::call).
-    pub async fn call_at_most<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Q::Response, ClientError> {
-        let mut pending = self.send(version, request, self.options.request_timeout).await?;
+    pub async fn call_at_most<Q: Request>(
+        &mut self,
+        version: i16,
+        request: &Q,
+    ) -> Result<Q::Response, ClientError> {
+        let mut pending = self
+            .send(version, request, self.options.request_timeout)
+            .await?;
         self.receive(&mut pending).await
     }
 
@@ -176,7 +221,9 @@ impl Connection {
         patience: Duration,
         request: &Q,
     ) -> Result<Q::Response, ClientError> {
-        let mut pending = self.queue(Call::new(request, self.version_of::<Q>()?), patience).await?;
+        let mut pending = self
+            .queue(Call::new(request, self.version_of::<Q>()?), patience)
+            .await?;
         self.receive(&mut pending).await
     }
 
@@ -188,38 +235,72 @@ impl Connection {
         request: &Q,
         patience: Duration,
     ) -> Result<PendingClientResponse, ClientError> {
-        self.queue(Call::new(request, self.version_of::<Q>()?.min(version)), patience).await
+        self.queue(
+            Call::new(request, self.version_of::<Q>()?.min(version)),
+            patience,
+        )
+        .await
     }
 
     /// Like [`send`](Self::send), for a request that gets no response. Returns once it is written.
-    pub(crate) async fn write<Q: Request>(&self, version: i16, request: &Q) -> Result<(), ClientError> {
-        let call = Call { expects_response: false, ..Call::new(request, self.version_of::<Q>()?.min(version)) };
-        let written = self.queue(call, self.options.request_timeout).await?.wait().await;
+    pub(crate) async fn write<Q: Request>(
+        &self,
+        version: i16,
+        request: &Q,
+    ) -> Result<(), ClientError> {
+        let call = Call {
+            expects_response: false,
+            ..Call::new(request, self.version_of::<Q>()?.min(version))
+        };
+        let written = self
+            .queue(call, self.options.request_timeout)
+            .await?
+            .wait()
+            .await;
         written.map(drop).map_err(|error| self.error(error))
     }
 
     /// Waits for the response to a request. May be cancelled and called again.
-    pub(crate) async fn receive<R: Message>(&mut self, pending: &mut PendingClientResponse) -> Result<R, ClientError> {
+    pub(crate) async fn receive<R: Message>(
+        &mut self,
+        pending: &mut PendingClientResponse,
+    ) -> Result<R, ClientError> {
         let answer = pending.wait().await.map_err(|error| self.error(error))?;
         self.has_answered = true;
         let mut response: R = answer.decode()?;
-        self.is_misrouted |=
-            self.client.may_be_another_broker(&response) && self.options.connector.on_refusal(&self.host, &self.client);
-        if let Some(&mut throttle_time_ms) = response.throttle_time_ms_mut().filter(|time_ms| **time_ms > 0) {
-            self.throttled_until = self.throttled_until.max(Some(Instant::now() + throttle_time(throttle_time_ms)));
+        self.is_misrouted |= self.client.may_be_another_broker(&response)
+            && self.options.connector.on_refusal(&self.host, &self.client);
+        if let Some(&mut throttle_time_ms) = response
+            .throttle_time_ms_mut()
+            .filter(|time_ms| **time_ms > 0)
+        {
+            self.throttled_until = self
+                .throttled_until
+                .max(Some(Instant::now() + throttle_time(throttle_time_ms)));
         }
         Ok(response)
     }
 
-    async fn queue(&self, call: Call, patience: Duration) -> Result<PendingClientResponse, ClientError> {
+    async fn queue(
+        &self,
+        call: Call,
+        patience: Duration,
+    ) -> Result<PendingClientResponse, ClientError> {
         if let Some(until) = self.throttled_until.filter(|until| *until > Instant::now()) {
             sleep_until(until).await;
         }
-        self.client.send(call, Instant::now() + patience).await.map_err(|error| self.error(error))
+        self.client
+            .send(call, Instant::now() + patience)
+            .await
+            .map_err(|error| self.error(error))
     }
 
     fn error(&self, error: CallError) -> ClientError {
-        client_error(error, &self.address, self.has_answered || self.options.security.has_tls())
+        client_error(
+            error,
+            &self.address,
+            self.has_answered || self.options.security.has_tls(),
+        )
     }
 }
 
@@ -238,13 +319,20 @@ fn client_error(error: CallError, address: &str, protocol_fits: bool) -> ClientE
     match error {
         CallError::TimedOut => no_answer(address),
         CallError::Closed(error) => {
-            let hint = if protocol_fits { "" } else { ". If it expects TLS or SASL, set security.protocol" };
-            ClientError::Disconnected(format!("{address} has closed the connection: {error}{hint}"))
+            let hint = if protocol_fits {
+                ""
+            } else {
+                ". If it expects TLS or SASL, set security.protocol"
+            };
+            ClientError::Disconnected(format!(
+                "{address} has closed the connection: {error}{hint}"
+            ))
         }
         CallError::Redirected(_) => ClientError::Disconnected(format!("{address}: {error}")),
-        CallError::Misrouted(_) => {
-            ClientError::refused(ErrorCode::RebootstrapRequired.code(), Some(&format!("{address}: {error}")))
-        }
+        CallError::Misrouted(_) => ClientError::refused(
+            ErrorCode::RebootstrapRequired.code(),
+            Some(&format!("{address}: {error}")),
+        ),
         CallError::Unsupported(reason) => ClientError::Unsupported(reason),
         CallError::Login(error) => login::refusal(error, address),
         CallError::Malformed(error) => error.into(),

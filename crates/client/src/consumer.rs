@@ -142,13 +142,19 @@ impl Consumer {
             report(&text);
         }
         let commits = properties.flag("enable.auto.commit", true)? && group.is_some();
-        let records_max = properties.number_from("max.poll.records", 1, 500)?.unsigned_abs() as usize;
-        let commit_interval = commits.then(|| properties.milliseconds("auto.commit.interval.ms", 5000)).transpose()?;
+        let records_max = properties
+            .number_from("max.poll.records", 1, 500)?
+            .unsigned_abs() as usize;
+        let commit_interval = commits
+            .then(|| properties.milliseconds("auto.commit.interval.ms", 5000))
+            .transpose()?;
         Ok(Self {
             feed: Feed::new(Fetcher::new(cluster.clone(), properties)?, records_max),
             lookup: Arc::new(TopicLookup::new(subscription, properties)?),
             topics: Topics::new(),
-            membership: group.map(|group| Membership::new(cluster.clone(), group, properties)).transpose()?,
+            membership: group
+                .map(|group| Membership::new(cluster.clone(), group, properties))
+                .transpose()?,
             rebalance: Some(Rebalance::Join),
             only,
             unassigned: Some(Instant::now()),
@@ -170,7 +176,9 @@ impl Consumer {
         if sink.is_done() {
             return Ok(ReadOutcome::Done);
         }
-        let Err(end) = self.run(sink, patience.map_or(FAR, |patience| patience.min(FAR))).await;
+        let Err(end) = self
+            .run(sink, patience.map_or(FAR, |patience| patience.min(FAR)))
+            .await;
         end
     }
 
@@ -181,11 +189,21 @@ impl Consumer {
 
     /// Commits what the sink has taken, and leaves the group. Waits `patience` for each of the two.
     pub async fn close(mut self, patience: Duration) {
-        let Some(membership) = &mut self.membership else { return };
+        let Some(membership) = &mut self.membership else {
+            return;
+        };
         let positions = self.feed.positions();
         if self.commit_interval.is_some() && positions != self.committed {
-            let late = |_| Err(ClientError::TimedOut("the coordinator did not answer in time".to_owned()));
-            let committed = timeout(patience + LAST_ANSWER, membership.commit(&positions, patience)).await;
+            let late = |_| {
+                Err(ClientError::TimedOut(
+                    "the coordinator did not answer in time".to_owned(),
+                ))
+            };
+            let committed = timeout(
+                patience + LAST_ANSWER,
+                membership.commit(&positions, patience),
+            )
+            .await;
             if let Err(error) = committed.unwrap_or_else(late) {
                 self.cluster.warn(&format!("Offset commit failed: {error}"));
             }
@@ -197,14 +215,20 @@ impl Consumer {
     async fn run(&mut self, sink: &mut impl Sink, patience: Duration) -> Result<Infallible, End> {
         self.feed.wait_at_most(patience);
         if self.topics.is_empty() {
-            self.topics = self.feed.during(sink, self.lookup.wait_for_topics(&self.cluster)).await?.map_err(failure)?;
+            self.topics = self
+                .feed
+                .during(sink, self.lookup.wait_for_topics(&self.cluster))
+                .await?
+                .map_err(failure)?;
         }
         let (mut commit, mut refresh_due) = (Instant::now(), Instant::now() + self.lookup.interval);
         let mut refresh = self.refresh_at(refresh_due);
         let mut is_first = true;
         loop {
             match &self.membership {
-                Some(membership) if membership.is_expelled() => self.rebalance = Some(Rebalance::Join),
+                Some(membership) if membership.is_expelled() => {
+                    self.rebalance = Some(Rebalance::Join)
+                }
                 // An assignment that waits is applied first.
                 Some(membership) if membership.must_join() && self.rebalance.is_none() => {
                     self.rebalance = Some(Rebalance::Join);
@@ -222,10 +246,14 @@ impl Consumer {
                 }
                 continue;
             }
-            let member = self.membership.as_ref().filter(|membership| !membership.is_expelled());
+            let member = self
+                .membership
+                .as_ref()
+                .filter(|membership| !membership.is_expelled());
             let now = Instant::now();
             let heartbeat_due = member.map_or(now + FAR, Membership::heartbeat_due);
-            let poll_due = busy_since.unwrap_or(now) + member.map_or(FAR, Membership::poll_interval_max);
+            let poll_due =
+                busy_since.unwrap_or(now) + member.map_or(FAR, Membership::poll_interval_max);
             let commit_due = commit + member.and(self.commit_interval).unwrap_or(FAR);
             if busy_since.is_some() && poll_due <= now {
                 self.leave_for_slow_sink(sink).await?;
@@ -250,7 +278,9 @@ impl Consumer {
     }
 
     async fn heartbeat(&mut self, sink: &mut impl Sink) -> Result<(), End> {
-        let Some(membership) = &mut self.membership else { return Ok(()) };
+        let Some(membership) = &mut self.membership else {
+            return Ok(());
+        };
         let (beaten, end) = to_its_end(&mut self.feed, sink, membership.heartbeat()).await?;
         beaten.map_err(failure)?;
         end.map_or(Ok(()), Err)
@@ -258,12 +288,21 @@ impl Consumer {
 
     /// Commits what the sink has taken, if the consumer commits at all. A failure is a warning.
     async fn commit(&mut self, sink: &mut impl Sink, patience: Duration) -> Result<(), End> {
-        let (Some(membership), Some(_)) = (&mut self.membership, self.commit_interval) else { return Ok(()) };
+        let (Some(membership), Some(_)) = (&mut self.membership, self.commit_interval) else {
+            return Ok(());
+        };
         let positions = self.feed.positions();
-        let (committed, end) = to_its_end(&mut self.feed, sink, membership.commit(&positions, patience)).await?;
+        let (committed, end) = to_its_end(
+            &mut self.feed,
+            sink,
+            membership.commit(&positions, patience),
+        )
+        .await?;
         match committed {
             Ok(()) => self.committed = positions,
-            Err(error) if positions != self.committed => self.cluster.warn(&format!("Offset commit failed: {error}")),
+            Err(error) if positions != self.committed => {
+                self.cluster.warn(&format!("Offset commit failed: {error}"))
+            }
             Err(_) => {}
         }
         end.map_or(Ok(()), Err)
@@ -272,12 +311,23 @@ impl Consumer {
     /// Looks up the topics at a time, beside all other work: a broker that does not answer must not cost the member its
     /// session.
     fn refresh_at(&self, due: Instant) -> BoxFuture<'static, Result<TopicUpdate, ClientError>> {
-        let (lookup, operation) = (Arc::clone(&self.lookup), self.cluster.single_attempt("metadata"));
-        let group_topics = self.membership.as_ref().map(Membership::group_topics).cloned().unwrap_or_default();
+        let (lookup, operation) = (
+            Arc::clone(&self.lookup),
+            self.cluster.single_attempt("metadata"),
+        );
+        let group_topics = self
+            .membership
+            .as_ref()
+            .map(Membership::group_topics)
+            .cloned()
+            .unwrap_or_default();
         Box::pin(async move {
             sleep_until(due).await;
             let (topics, _) = lookup.topics(operation.clone()).await?;
-            Ok(TopicUpdate { topics, is_assignment_outdated: have_changed(&operation, &group_topics).await? })
+            Ok(TopicUpdate {
+                topics,
+                is_assignment_outdated: have_changed(&operation, &group_topics).await?,
+            })
         })
     }
 
@@ -292,20 +342,28 @@ impl Consumer {
     /// Commits before partitions pass to other members. As in Java, that may take as long as the group waits for this
     /// one.
     async fn commit_for_rebalance(&mut self, sink: &mut impl Sink) -> Result<(), End> {
-        let patience = self.membership.as_ref().map_or(Duration::ZERO, Membership::poll_interval_max);
+        let patience = self
+            .membership
+            .as_ref()
+            .map_or(Duration::ZERO, Membership::poll_interval_max);
         self.commit(sink, patience).await
     }
 
     /// Lets other members have the partitions, because the sink has blocked for `max.poll.interval.ms`.
     async fn leave_for_slow_sink(&mut self, sink: &mut impl Sink) -> Result<(), End> {
         self.commit(sink, Duration::ZERO).await?;
-        let Some(membership) = &mut self.membership else { return Ok(()) };
+        let Some(membership) = &mut self.membership else {
+            return Ok(());
+        };
         self.cluster.warn(
             "consumer poll timeout has expired: the output has blocked for longer than max.poll.interval.ms. The consumer leaves its \
              group, and joins again when the output goes on",
         );
         self.feed.is_paused = true;
-        to_its_end(&mut self.feed, sink, membership.leave()).await?.1.map_or(Ok(()), Err)
+        to_its_end(&mut self.feed, sink, membership.leave())
+            .await?
+            .1
+            .map_or(Ok(()), Err)
     }
 
     /// Takes the next step of a rebalance. The sink is not busy.
@@ -328,11 +386,16 @@ impl Consumer {
     async fn join(&mut self, sink: &mut impl Sink) -> Result<(), End> {
         // While the group rebalances, members may still commit.
         if self.feed.positions() != self.committed
-            && self.membership.as_ref().is_some_and(|it| !it.has_lost_partitions())
+            && self
+                .membership
+                .as_ref()
+                .is_some_and(|it| !it.has_lost_partitions())
         {
             self.commit_for_rebalance(sink).await?;
         }
-        let Some(membership) = &mut self.membership else { return Ok(()) };
+        let Some(membership) = &mut self.membership else {
+            return Ok(());
+        };
         if !membership.keeps_partitions() {
             self.unassigned.get_or_insert_with(Instant::now);
         }
@@ -346,22 +409,40 @@ impl Consumer {
     }
 
     /// Gives up the partitions that are no longer assigned, and finds out where to begin in the new ones.
-    async fn apply(&mut self, sink: &mut impl Sink, assigned: BTreeSet<PartitionName>) -> Result<(), End> {
-        let must_revoke = self.membership.as_ref().is_some_and(|membership| membership.must_revoke(&assigned));
+    async fn apply(
+        &mut self,
+        sink: &mut impl Sink,
+        assigned: BTreeSet<PartitionName>,
+    ) -> Result<(), End> {
+        let must_revoke = self
+            .membership
+            .as_ref()
+            .is_some_and(|membership| membership.must_revoke(&assigned));
         if must_revoke {
             // The partitions have no reader until this member joins again.
             self.commit_for_rebalance(sink).await?;
         }
-        let Some(membership) = &mut self.membership else { return Ok(()) };
+        let Some(membership) = &mut self.membership else {
+            return Ok(());
+        };
         let mut starts = self.feed.assignment();
         starts.retain(|partition, _| assigned.contains(partition));
-        self.committed.retain(|partition, _| assigned.contains(partition));
+        self.committed
+            .retain(|partition, _| assigned.contains(partition));
         // Reading may end before the offsets are known, and the partitions of other members must not be committed then.
         self.feed.assign(starts.clone());
-        let is_kept = |partition: &PartitionName| membership.keeps_partitions() && starts.contains_key(partition);
-        let open: BTreeSet<PartitionName> = assigned.iter().filter(|partition| !is_kept(partition)).cloned().collect();
+        let is_kept = |partition: &PartitionName| {
+            membership.keeps_partitions() && starts.contains_key(partition)
+        };
+        let open: BTreeSet<PartitionName> = assigned
+            .iter()
+            .filter(|partition| !is_kept(partition))
+            .cloned()
+            .collect();
         let found = self.feed.during(sink, membership.committed(&open)).await?;
-        let Some(found) = unless_temporary(&self.cluster, found)? else { return Ok(()) };
+        let Some(found) = unless_temporary(&self.cluster, found)? else {
+            return Ok(());
+        };
         let Some(mut found) = found else {
             // Positions from before a loss of the partitions do not count until they are compared with the committed
             // ones.
@@ -375,11 +456,16 @@ impl Consumer {
             let committed = found.remove(&partition);
             // If no other member has committed meanwhile, the consumer's own position is the latest.
             let is_unchanged = self.commit_interval.is_some()
-                && committed.map(|it| it.offset) == self.committed.get(&partition).map(|it| it.offset);
+                && committed.map(|it| it.offset)
+                    == self.committed.get(&partition).map(|it| it.offset);
             if !(is_unchanged && starts.contains_key(&partition)) {
                 let start = committed.map(Start::At).or(self.feed.reset());
-                starts.insert(partition.clone(), start.ok_or_else(|| Err(ConsumerError::NoOffset(partition.clone())))?);
-                self.committed.extend(committed.map(|position| (partition, position)));
+                starts.insert(
+                    partition.clone(),
+                    start.ok_or_else(|| Err(ConsumerError::NoOffset(partition.clone())))?,
+                );
+                self.committed
+                    .extend(committed.map(|position| (partition, position)));
             }
         }
         membership.own(assigned);
@@ -394,7 +480,11 @@ impl Consumer {
             starts.entry((topic.clone(), index)).or_insert(start);
         } else {
             // Partitions that are already being read go on where they are. New ones are read from their start.
-            let start = if starts.is_empty() { self.feed.reset() } else { Some(Start::Earliest) };
+            let start = if starts.is_empty() {
+                self.feed.reset()
+            } else {
+                Some(Start::Earliest)
+            };
             for (topic, count) in &self.topics {
                 for partition in (0..).take(*count).map(|index| (topic.clone(), index)) {
                     let start = start.ok_or_else(|| ConsumerError::NoOffset(partition.clone()))?;
@@ -414,7 +504,10 @@ fn failure(error: ClientError) -> End {
 
 /// Turns an error that a later attempt may not have into a warning, because a consumer waits for its group however long
 /// that takes.
-fn unless_temporary<T>(cluster: &Cluster, result: Result<T, ClientError>) -> Result<Option<T>, End> {
+fn unless_temporary<T>(
+    cluster: &Cluster,
+    result: Result<T, ClientError>,
+) -> Result<Option<T>, End> {
     match result {
         Err(error) if error.is_temporary() => {
             cluster.warn(&format!("waiting for the group: {error}"));

@@ -31,8 +31,14 @@ where
         })
     };
     let keys = keys.iter().cloned().collect();
-    let results =
-        scatter(cluster, &keys, |open| find_coordinators(cluster, kind, open), ClientError::is_transient, ask).await;
+    let results = scatter(
+        cluster,
+        &keys,
+        |open| find_coordinators(cluster, kind, open),
+        ClientError::is_transient,
+        ask,
+    )
+    .await;
     results_for(keys, results)
 }
 
@@ -42,11 +48,17 @@ pub(crate) async fn find_coordinators(
     kind: CoordinatorKind,
     keys: Vec<String>,
 ) -> Result<Results<String, i32>, ClientError> {
-    let has_batches = cluster.wait_for_version::<FindCoordinatorRequest>(Route::Any).await? >= BATCHES_FROM;
+    let has_batches = cluster
+        .wait_for_version::<FindCoordinatorRequest>(Route::Any)
+        .await?
+        >= BATCHES_FROM;
     let mut results = Results::new();
     for keys in keys.chunks(if has_batches { usize::MAX } else { 1 }) {
-        let request =
-            FindCoordinatorRequest { key: keys[0].clone(), key_type: kind as i8, coordinator_keys: keys.to_vec() };
+        let request = FindCoordinatorRequest {
+            key: keys[0].clone(),
+            key_type: kind as i8,
+            coordinator_keys: keys.to_vec(),
+        };
         let mut found = cluster.call(Route::Any, &request).await?;
         if found.coordinators.is_empty() {
             found.coordinators.push(Coordinator {

@@ -23,13 +23,20 @@ pub(crate) fn nonce() -> String {
 ///
 /// `iterations` is the number of times that the password is hashed, from 4096 to 16384. Brokers refuse other numbers.
 #[must_use]
-pub fn new_credential(user: &str, hash: ScramHash, iterations: u32, password: &str) -> ScramCredentialUpsertion {
+pub fn new_credential(
+    user: &str,
+    hash: ScramHash,
+    iterations: u32,
+    password: &str,
+) -> ScramCredentialUpsertion {
     let salt = random::<SALT_BYTES>();
     ScramCredentialUpsertion {
         name: user.to_owned(),
         mechanism: hash.code(),
         iterations: i32::try_from(iterations).unwrap_or(i32::MAX),
-        salted_password: hash.salted_password(password, &salt, iterations.min(ITERATIONS_MAX)).into(),
+        salted_password: hash
+            .salted_password(password, &salt, iterations.min(ITERATIONS_MAX))
+            .into(),
         salt: salt.to_vec().into(),
     }
 }

@@ -50,7 +50,9 @@ impl ClientError {
     /// The error for a code, with the broker's message if there is one.
     #[must_use]
     pub fn refused(code: i16, message: Option<&str>) -> Self {
-        let message = message.filter(|message| !message.is_empty()).map_or_else(|| usual_message(code), str::to_owned);
+        let message = message
+            .filter(|message| !message.is_empty())
+            .map_or_else(|| usual_message(code), str::to_owned);
         Self::Refused { code, message }
     }
 
@@ -59,7 +61,11 @@ impl ClientError {
     /// # Errors
     /// [`ClientError::Refused`]
     pub fn check(code: i16, message: Option<&str>) -> Result<(), Self> {
-        if code == ErrorCode::None.code() { Ok(()) } else { Err(Self::refused(code, message)) }
+        if code == ErrorCode::None.code() {
+            Ok(())
+        } else {
+            Err(Self::refused(code, message))
+        }
     }
 
     /// Like [`check`](Self::check) for a topic in the metadata, with the messages of a Java producer or consumer.
@@ -69,7 +75,9 @@ impl ClientError {
     pub fn check_topic(code: i16, topic: &str) -> Result<(), Self> {
         let message = match ErrorCode::from_code(code) {
             Some(ErrorCode::InvalidTopicException) => Some(format!("Invalid topics: [{topic}]")),
-            Some(ErrorCode::TopicAuthorizationFailed) => Some(format!("Not authorized to access topics: [{topic}]")),
+            Some(ErrorCode::TopicAuthorizationFailed) => {
+                Some(format!("Not authorized to access topics: [{topic}]"))
+            }
             _ => None,
         };
         Self::check(code, message.as_deref())
@@ -89,10 +97,15 @@ impl ClientError {
     pub fn message(&self) -> String {
         match self {
             Self::Refused { message, .. } => message.clone(),
-            Self::TimedOut(text) | Self::Unsupported(text) | Self::Disconnected(text) | Self::Handshake(text) => {
-                text.clone()
-            }
-            Self::TooOld { feature, api, version } => {
+            Self::TimedOut(text)
+            | Self::Unsupported(text)
+            | Self::Disconnected(text)
+            | Self::Handshake(text) => text.clone(),
+            Self::TooOld {
+                feature,
+                api,
+                version,
+            } => {
                 format!("The node is too old for {feature}, which needs version {version} of {api}")
             }
             Self::Skipped { broker } => format!("Broker {broker} does not answer."),
@@ -127,7 +140,10 @@ impl ClientError {
     /// Whether a partition has no leader, or does not exist.
     #[must_use]
     pub fn is_missing_leader(&self) -> bool {
-        matches!(self.code(), Some(ErrorCode::LeaderNotAvailable | ErrorCode::UnknownTopicOrPartition))
+        matches!(
+            self.code(),
+            Some(ErrorCode::LeaderNotAvailable | ErrorCode::UnknownTopicOrPartition)
+        )
     }
 
     /// Whether a caller without a time limit should try again: the error is transient, or such errors have used up the
@@ -195,7 +211,10 @@ fn is_retriable(error: ErrorCode) -> bool {
 /// The full name of the Java exception for an error code.
 #[must_use]
 pub fn exception_of(code: i16) -> String {
-    format!("org.apache.kafka.common.errors.{}", exception_name(ErrorCode::from_code(code)))
+    format!(
+        "org.apache.kafka.common.errors.{}",
+        exception_name(ErrorCode::from_code(code))
+    )
 }
 
 /// The name of the Java exception for an error: mostly that of the code, in another spelling. `None` is a code that
@@ -232,7 +251,8 @@ pub fn exception_name(error: Option<ErrorCode>) -> String {
         Some(ErrorCode::InvalidRegularExpression) => return "InvalidRegularExpression".to_owned(),
         Some(other) => {
             let words = other.name().trim_end_matches("_EXCEPTION").split('_');
-            let capitalised = words.map(|word| format!("{}{}", &word[..1], word[1..].to_ascii_lowercase()));
+            let capitalised =
+                words.map(|word| format!("{}{}", &word[..1], word[1..].to_ascii_lowercase()));
             return capitalised.collect::<String>() + "Exception";
         }
     };
@@ -246,8 +266,12 @@ fn usual_message(code: i16) -> String {
         Some(ErrorCode::UnsupportedVersion) => "The version of API is not supported.",
         Some(ErrorCode::InvalidGroupId) => "The group id is invalid.",
         Some(ErrorCode::NonEmptyGroup) => "The group is not empty.",
-        Some(ErrorCode::UnknownTopicOrPartition) => "This server does not host this topic-partition.",
-        Some(ErrorCode::InvalidTopicException) => "The request attempted to perform an operation on an invalid topic.",
+        Some(ErrorCode::UnknownTopicOrPartition) => {
+            "This server does not host this topic-partition."
+        }
+        Some(ErrorCode::InvalidTopicException) => {
+            "The request attempted to perform an operation on an invalid topic."
+        }
         Some(ErrorCode::TopicAlreadyExists) => "Topic with this name already exists.",
         Some(ErrorCode::CoordinatorNotAvailable) => "The coordinator is not available.",
         Some(ErrorCode::GroupSubscribedToTopic) => {
@@ -256,27 +280,39 @@ fn usual_message(code: i16) -> String {
         Some(ErrorCode::ClusterAuthorizationFailed) => "Cluster authorization failed.",
         Some(ErrorCode::TopicAuthorizationFailed) => "Topic authorization failed.",
         Some(ErrorCode::GroupAuthorizationFailed) => "Group authorization failed.",
-        Some(ErrorCode::TransactionalIdAuthorizationFailed) => "Transactional Id authorization failed.",
+        Some(ErrorCode::TransactionalIdAuthorizationFailed) => {
+            "Transactional Id authorization failed."
+        }
         Some(ErrorCode::SaslAuthenticationFailed) => "SASL Authentication failed.",
         Some(ErrorCode::OffsetOutOfRange) => {
             "The requested offset is not within the range of offsets maintained by the server."
         }
-        Some(ErrorCode::InvalidRecord) => "This record has failed the validation on broker and hence will be rejected.",
-        Some(ErrorCode::PolicyViolation) => "Request parameters do not satisfy the configured policy.",
+        Some(ErrorCode::InvalidRecord) => {
+            "This record has failed the validation on broker and hence will be rejected."
+        }
+        Some(ErrorCode::PolicyViolation) => {
+            "Request parameters do not satisfy the configured policy."
+        }
         Some(ErrorCode::DelegationTokenAuthDisabled) => "Delegation Token feature is not enabled.",
         Some(ErrorCode::DelegationTokenNotFound) => "Delegation Token is not found on server.",
-        Some(ErrorCode::DelegationTokenOwnerMismatch) => "Specified Principal is not valid Owner/Renewer.",
+        Some(ErrorCode::DelegationTokenOwnerMismatch) => {
+            "Specified Principal is not valid Owner/Renewer."
+        }
         Some(ErrorCode::DelegationTokenRequestNotAllowed) => {
             "Delegation Token requests are not allowed on PLAINTEXT/1-way SSL channels and on delegation token \
              authenticated channels."
         }
-        Some(ErrorCode::DelegationTokenAuthorizationFailed) => "Delegation Token authorization failed.",
+        Some(ErrorCode::DelegationTokenAuthorizationFailed) => {
+            "Delegation Token authorization failed."
+        }
         Some(ErrorCode::DelegationTokenExpired) => "Delegation Token is expired.",
         Some(ErrorCode::InvalidPrincipalType) => "Supplied principalType is not supported.",
         Some(ErrorCode::DuplicateVoter) => "The voter is already part of the set of voters.",
         Some(ErrorCode::VoterNotFound) => "The voter is not part of the set of voters.",
         Some(ErrorCode::InvalidRegularExpression) => "The regular expression is not valid.",
-        Some(ErrorCode::LogDirNotFound) => "The path is not in log.dirs of the broker; kafka-log-dirs shows those.",
+        Some(ErrorCode::LogDirNotFound) => {
+            "The path is not in log.dirs of the broker; kafka-log-dirs shows those."
+        }
         Some(known) => return known.name().to_owned(),
         None => return format!("error {code}"),
     };
@@ -290,7 +326,10 @@ mod tests {
     #[test]
     fn exceptions_have_javas_names() {
         for (code, name) in [
-            (ErrorCode::UnknownTopicOrPartition, "UnknownTopicOrPartitionException"),
+            (
+                ErrorCode::UnknownTopicOrPartition,
+                "UnknownTopicOrPartitionException",
+            ),
             (ErrorCode::InvalidTopicException, "InvalidTopicException"),
             (ErrorCode::NetworkException, "NetworkException"),
             (ErrorCode::GroupIdNotFound, "GroupIdNotFoundException"),
@@ -299,8 +338,14 @@ mod tests {
         ] {
             assert_eq!(exception_name(Some(code)), name);
         }
-        let error = ClientError::refused(ErrorCode::GroupIdNotFound.code(), Some("Group g not found."));
-        assert_eq!(error.to_string(), "org.apache.kafka.common.errors.GroupIdNotFoundException: Group g not found.");
+        let error = ClientError::refused(
+            ErrorCode::GroupIdNotFound.code(),
+            Some("Group g not found."),
+        );
+        assert_eq!(
+            error.to_string(),
+            "org.apache.kafka.common.errors.GroupIdNotFoundException: Group g not found."
+        );
         assert_eq!(ClientError::refused(999, None).message(), "error 999");
     }
 }

@@ -49,7 +49,10 @@ pub struct Position {
 
 impl From<i64> for Position {
     fn from(offset: i64) -> Self {
-        Self { offset, leader_epoch: None }
+        Self {
+            offset,
+            leader_epoch: None,
+        }
     }
 }
 
@@ -112,7 +115,12 @@ struct PartitionState {
 
 impl PartitionState {
     fn new(start: Start) -> Self {
-        Self { start, topic_id: Uuid::ZERO, leader_epoch: None, read_replica: None }
+        Self {
+            start,
+            topic_id: Uuid::ZERO,
+            leader_epoch: None,
+            read_replica: None,
+        }
     }
 
     /// Notes the metadata of the partition, and returns the broker to read it from.
@@ -122,8 +130,12 @@ impl PartitionState {
             return None;
         }
         self.leader_epoch = leader_epoch;
-        self.read_replica.take_if(|(replica, until)| *until <= now || !metadata.isr_nodes.contains(&replica.0));
-        Some(self.read_replica.map_or(BrokerId(metadata.leader_id), |(replica, _)| replica))
+        self.read_replica
+            .take_if(|(replica, until)| *until <= now || !metadata.isr_nodes.contains(&replica.0));
+        Some(
+            self.read_replica
+                .map_or(BrokerId(metadata.leader_id), |(replica, _)| replica),
+        )
     }
 }
 
@@ -137,7 +149,10 @@ pub struct Fetcher {
     sender: mpsc::Sender<(TaskId, Event)>,
     events: mpsc::Receiver<(TaskId, Event)>,
     /// The next request for metadata, with the time at which it is sent. It outlives a cancelled call of `next`.
-    lookup: Option<(Instant, BoxFuture<'static, Result<MetadataResponse, ClientError>>)>,
+    lookup: Option<(
+        Instant,
+        BoxFuture<'static, Result<MetadataResponse, ClientError>>,
+    )>,
     last_lookup: Instant,
     backoff: Backoff,
 }
@@ -173,7 +188,10 @@ impl Fetcher {
     /// All partitions, each with the place where reading goes on after the records that were returned.
     #[must_use]
     pub fn assignment(&self) -> BTreeMap<PartitionName, Start> {
-        self.partitions.iter().map(|(partition, state)| (partition.clone(), state.start)).collect()
+        self.partitions
+            .iter()
+            .map(|(partition, state)| (partition.clone(), state.start))
+            .collect()
     }
 
     /// Reads these partitions from now on, and no others.
@@ -181,7 +199,11 @@ impl Fetcher {
         let mut former = std::mem::take(&mut self.partitions);
         for (partition, start) in partitions {
             let state = match former.remove(&partition) {
-                Some(state) => PartitionState { start, read_replica: None, ..state },
+                Some(state) => PartitionState {
+                    start,
+                    read_replica: None,
+                    ..state
+                },
                 None => PartitionState::new(start),
             };
             self.partitions.insert(partition, state);
@@ -201,12 +223,20 @@ impl Fetcher {
         let patience = self.cluster.api_timeout();
         let locating = async {
             let mut records = Vec::new();
-            while self.partitions.values().any(|state| !matches!(state.start, Start::At(_))) {
+            while self
+                .partitions
+                .values()
+                .any(|state| !matches!(state.start, Start::At(_)))
+            {
                 records.extend(self.step().await?);
             }
             Ok(records)
         };
-        let late = |_| ClientError::TimedOut("Not all leaders have named the offsets of their partitions".to_owned());
+        let late = |_| {
+            ClientError::TimedOut(
+                "Not all leaders have named the offsets of their partitions".to_owned(),
+            )
+        };
         timeout(patience, locating).await.map_err(late)?
     }
 
@@ -248,17 +278,25 @@ impl Fetcher {
 
     /// Asks for the metadata at this time, unless an earlier request is planned.
     fn look_up_at(&mut self, due: Instant) {
-        if self.lookup.as_ref().is_some_and(|(planned, _)| *planned <= due) {
+        if self
+            .lookup
+            .as_ref()
+            .is_some_and(|(planned, _)| *planned <= due)
+        {
             return;
         }
         let topics: BTreeSet<&String> = self.partitions.keys().map(|(topic, _)| topic).collect();
-        let (cluster, topics): (_, Vec<String>) = (self.cluster.clone(), topics.into_iter().cloned().collect());
+        let (cluster, topics): (_, Vec<String>) =
+            (self.cluster.clone(), topics.into_iter().cloned().collect());
         let lookup = async move {
             // A timer would round up to the next millisecond.
             if due > Instant::now() {
                 tokio::time::sleep_until(due).await;
             }
-            cluster.single_attempt("fetch").metadata(Some(&topics)).await
+            cluster
+                .single_attempt("fetch")
+                .metadata(Some(&topics))
+                .await
         };
         self.lookup = Some((due, Box::pin(lookup)));
     }
@@ -267,7 +305,11 @@ impl Fetcher {
     fn look_up_soon(&mut self) {
         let backoff_max = self.settings.backoff_max;
         let now = Instant::now();
-        if self.lookup.as_ref().is_none_or(|(planned, _)| *planned > now + backoff_max) {
+        if self
+            .lookup
+            .as_ref()
+            .is_none_or(|(planned, _)| *planned > now + backoff_max)
+        {
             let is_repeated = self.last_lookup.elapsed() < backoff_max;
             if !is_repeated {
                 self.backoff.reset();
@@ -280,34 +322,69 @@ impl Fetcher {
     /// Gives each partition that has a leader to the task for its broker.
     fn start_tasks(&mut self, metadata: MetadataResponse) -> Result<(), ClientError> {
         let by_broker = self.targets(metadata)?;
-        self.tasks.retain(|broker, task| by_broker.get(broker).is_some_and(|targets| task.reads(targets)));
+        self.tasks.retain(|broker, task| {
+            by_broker
+                .get(broker)
+                .is_some_and(|targets| task.reads(targets))
+        });
         for (broker, targets) in by_broker {
             if !self.tasks.contains_key(&broker)
                 && let Some(opening) = self.cluster.opening(broker.0)
             {
                 self.tasks_started += 1;
-                let id = TaskId { broker, number: self.tasks_started };
-                let task = FetchTask::start(id, opening, targets, self.settings.clone(), self.sender.clone());
+                let id = TaskId {
+                    broker,
+                    number: self.tasks_started,
+                };
+                let task = FetchTask::start(
+                    id,
+                    opening,
+                    targets,
+                    self.settings.clone(),
+                    self.sender.clone(),
+                );
                 self.tasks.insert(broker, task);
             }
         }
-        let is_read = |partition| self.tasks.values().any(|task| task.partitions.contains_key(partition));
-        let unread: Vec<&PartitionName> = self.partitions.keys().filter(|partition| !is_read(*partition)).collect();
+        let is_read = |partition| {
+            self.tasks
+                .values()
+                .any(|task| task.partitions.contains_key(partition))
+        };
+        let unread: Vec<&PartitionName> = self
+            .partitions
+            .keys()
+            .filter(|partition| !is_read(*partition))
+            .collect();
         if let Some((topic, index)) = unread.first() {
             // An election is over before the pauses have grown so long.
             if self.backoff.has_reached_max() {
-                let others = if unread.len() > 1 { format!(" and {} more", unread.len() - 1) } else { String::new() };
-                self.cluster.warn_once(format!("Waiting for a leader of partition {topic}-{index}{others}"));
+                let others = if unread.len() > 1 {
+                    format!(" and {} more", unread.len() - 1)
+                } else {
+                    String::new()
+                };
+                self.cluster.warn_once(format!(
+                    "Waiting for a leader of partition {topic}-{index}{others}"
+                ));
             }
             self.look_up_soon();
-        } else if let Some(until) = self.partitions.values().filter_map(|state| Some(state.read_replica?.1)).min() {
+        } else if let Some(until) = self
+            .partitions
+            .values()
+            .filter_map(|state| Some(state.read_replica?.1))
+            .min()
+        {
             self.look_up_at(until);
         }
         Ok(())
     }
 
     /// Notes the metadata, and returns the partitions that each broker can serve.
-    fn targets(&mut self, metadata: MetadataResponse) -> Result<BTreeMap<BrokerId, Targets>, ClientError> {
+    fn targets(
+        &mut self,
+        metadata: MetadataResponse,
+    ) -> Result<BTreeMap<BrokerId, Targets>, ClientError> {
         let (mut by_broker, now) = (BTreeMap::<BrokerId, Targets>::new(), Instant::now());
         for topic in metadata.topics {
             let name = topic.name.unwrap_or_default();
@@ -318,19 +395,38 @@ impl Fetcher {
             let mut is_recreated = false;
             for described in &topic.partitions {
                 let partition = (name.clone(), described.partition_index);
-                let Some(state) = self.partitions.get_mut(&partition) else { continue };
-                if !state.topic_id.is_zero() && !topic.topic_id.is_zero() && state.topic_id != topic.topic_id {
+                let Some(state) = self.partitions.get_mut(&partition) else {
+                    continue;
+                };
+                if !state.topic_id.is_zero()
+                    && !topic.topic_id.is_zero()
+                    && state.topic_id != topic.topic_id
+                {
                     // The old offset would skip records of the new topic.
                     (*state, is_recreated) = (PartitionState::new(Start::Earliest), true);
                 }
                 state.topic_id = topic.topic_id;
                 if let Some(broker) = state.update(described, now) {
-                    let PartitionState { start, topic_id, leader_epoch, .. } = *state;
-                    by_broker.entry(broker).or_default().insert(partition, Target { start, topic_id, leader_epoch });
+                    let PartitionState {
+                        start,
+                        topic_id,
+                        leader_epoch,
+                        ..
+                    } = *state;
+                    by_broker.entry(broker).or_default().insert(
+                        partition,
+                        Target {
+                            start,
+                            topic_id,
+                            leader_epoch,
+                        },
+                    );
                 }
             }
             if is_recreated {
-                self.cluster.warn(&format!("Topic {name} was deleted and created again, reading it from its start"));
+                self.cluster.warn(&format!(
+                    "Topic {name} was deleted and created again, reading it from its start"
+                ));
             }
         }
         Ok(by_broker)
@@ -338,7 +434,9 @@ impl Fetcher {
 
     fn accept(&mut self, id: TaskId, event: Event) -> Result<Vec<ConsumerRecord>, ConsumerError> {
         // The successor of a task reads the same records again.
-        let Some(task) = self.tasks.get_mut(&id.broker).filter(|task| task.id == id) else { return Ok(Vec::new()) };
+        let Some(task) = self.tasks.get_mut(&id.broker).filter(|task| task.id == id) else {
+            return Ok(Vec::new());
+        };
         match event {
             Event::Records(partition, records, next) => {
                 if let Some(state) = self.partitions.get_mut(&partition) {
@@ -373,19 +471,30 @@ impl Fetcher {
     }
 
     /// Decides where a partition that a task has dropped is read next.
-    fn recover(&mut self, partition: PartitionName, event: PartitionEvent) -> Result<(), ConsumerError> {
+    fn recover(
+        &mut self,
+        partition: PartitionName,
+        event: PartitionEvent,
+    ) -> Result<(), ConsumerError> {
         let reset = self.reset();
-        let Some(state) = self.partitions.get_mut(&partition) else { return Ok(()) };
+        let Some(state) = self.partitions.get_mut(&partition) else {
+            return Ok(());
+        };
         let was_follower = state.read_replica.take().is_some();
         let (topic, index) = &partition;
         match (event, state.start) {
             (PartitionEvent::Redirected(replica), _) => {
-                state.read_replica = Some((replica, Instant::now() + self.settings.read_replica_age));
+                state.read_replica =
+                    Some((replica, Instant::now() + self.settings.read_replica_age));
             }
             (PartitionEvent::Diverged(end), Start::At(Position { offset, .. })) => {
                 if end.offset < offset {
                     if reset.is_none() {
-                        return Err(ConsumerError::LogTruncation { partition, offset, end_offset: end.offset });
+                        return Err(ConsumerError::LogTruncation {
+                            partition,
+                            offset,
+                            end_offset: end.offset,
+                        });
                     }
                     self.cluster.warn(&format!(
                         "Truncation detected for partition {topic}-{index} at offset {offset}, resetting offset to {}: the records \
@@ -393,13 +502,20 @@ impl Fetcher {
                         end.offset
                     ));
                 }
-                state.start = Start::At(Position { offset: end.offset.min(offset), ..end });
+                state.start = Start::At(Position {
+                    offset: end.offset.min(offset),
+                    ..end
+                });
             }
             (PartitionEvent::Diverged(_), _) => {}
             (PartitionEvent::Failed(error), start) => match (error.code(), start, reset) {
                 // Only the leader knows where the log ends.
                 (Some(ErrorCode::OffsetOutOfRange), _, _) if was_follower => {}
-                (Some(ErrorCode::OffsetOutOfRange), Start::At(Position { offset, .. }), Some(reset)) => {
+                (
+                    Some(ErrorCode::OffsetOutOfRange),
+                    Start::At(Position { offset, .. }),
+                    Some(reset),
+                ) => {
                     self.cluster.warn(&format!(
                         "Offset {offset} is out of range for partition {topic}-{index}, following auto.offset.reset"
                     ));
@@ -407,13 +523,16 @@ impl Fetcher {
                 }
                 // Java's consumer tries again, too.
                 (Some(ErrorCode::UnknownServerError), ..) => {
-                    self.cluster.warn_once(format!("Retrying partition {topic}-{index} after {error}"));
+                    self.cluster
+                        .warn_once(format!("Retrying partition {topic}-{index} after {error}"));
                 }
                 (code, ..) if code == Some(ErrorCode::CorruptMessage) || !error.is_transient() => {
                     return Err(error.into());
                 }
                 _ if self.backoff.has_reached_max() => {
-                    self.cluster.warn_once(format!("Partition {topic}-{index} cannot be read yet: {error}"));
+                    self.cluster.warn_once(format!(
+                        "Partition {topic}-{index} cannot be read yet: {error}"
+                    ));
                 }
                 _ => {}
             },
@@ -429,7 +548,12 @@ mod tests {
     use super::*;
 
     fn metadata(leader_id: i32, leader_epoch: i32, isr: &[i32]) -> MetadataResponsePartition {
-        MetadataResponsePartition { leader_id, leader_epoch, isr_nodes: isr.to_vec(), ..Default::default() }
+        MetadataResponsePartition {
+            leader_id,
+            leader_epoch,
+            isr_nodes: isr.to_vec(),
+            ..Default::default()
+        }
     }
 
     #[test]
@@ -437,18 +561,32 @@ mod tests {
         let (mut state, now) = (PartitionState::new(Start::Earliest), Instant::now());
         assert_eq!(state.update(&metadata(2, 5, &[2]), now), Some(BrokerId(2)));
         assert_eq!(state.update(&metadata(1, 4, &[1, 2]), now), None);
-        assert_eq!(state.update(&metadata(1, 6, &[1, 2]), now), Some(BrokerId(1)));
+        assert_eq!(
+            state.update(&metadata(1, 6, &[1, 2]), now),
+            Some(BrokerId(1))
+        );
     }
 
     #[test]
     fn unknown_server_error_does_not_end_reading() {
         let properties = Properties::from_file(b"bootstrap.servers=localhost:9092").unwrap();
-        let mut fetcher = Fetcher::new(Cluster::new(&properties, "test", |_| {}).unwrap(), &properties).unwrap();
+        let mut fetcher = Fetcher::new(
+            Cluster::new(&properties, "test", |_| {}).unwrap(),
+            &properties,
+        )
+        .unwrap();
         let assignment = BTreeMap::from([(("t".to_owned(), 0), Start::At(7.into()))]);
         fetcher.assign(assignment.clone());
-        for (code, goes_on) in [(ErrorCode::UnknownServerError, true), (ErrorCode::TopicAuthorizationFailed, false)] {
+        for (code, goes_on) in [
+            (ErrorCode::UnknownServerError, true),
+            (ErrorCode::TopicAuthorizationFailed, false),
+        ] {
             let failed = PartitionEvent::Failed(ClientError::refused(code.code(), None));
-            assert_eq!(fetcher.recover(("t".to_owned(), 0), failed).is_ok(), goes_on, "{code:?}");
+            assert_eq!(
+                fetcher.recover(("t".to_owned(), 0), failed).is_ok(),
+                goes_on,
+                "{code:?}"
+            );
         }
         assert_eq!(fetcher.assignment(), assignment);
     }
@@ -458,9 +596,14 @@ mod tests {
         let now = Instant::now();
         let until = now + Duration::from_secs(1);
         for (isr, time, broker) in [(&[1, 2][..], now, 2), (&[1], now, 1), (&[1, 2], until, 1)] {
-            let mut state =
-                PartitionState { read_replica: Some((BrokerId(2), until)), ..PartitionState::new(Start::Earliest) };
-            assert_eq!(state.update(&metadata(1, 0, isr), time), Some(BrokerId(broker)));
+            let mut state = PartitionState {
+                read_replica: Some((BrokerId(2), until)),
+                ..PartitionState::new(Start::Earliest)
+            };
+            assert_eq!(
+                state.update(&metadata(1, 0, isr), time),
+                Some(BrokerId(broker))
+            );
         }
     }
 }

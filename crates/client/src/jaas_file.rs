@@ -21,13 +21,22 @@ pub(crate) fn module(
 ) -> Result<Option<LoginModule>, PropertyError> {
     let options = machine.variable("KAFKA_OPTS").unwrap_or_default();
     let options = JavaOptions(&options);
-    let Some(path) = options.jaas_file() else { return Ok(None) };
-    let read = || -> Result<LoginModule, Box<dyn Error>> {
-        let bytes = machine.file(Path::new(path)).map_err(|error| error.to_string())?;
-        let sections = parse_file(&unicode_text(&bytes)?)?;
-        let first = sections.get(SECTION).and_then(|modules| modules.iter().find(|it| fits(it)).or(modules.first()));
-        Ok(options
-            .expand(first.ok_or_else(|| format!("Could not find a '{SECTION}' entry in the JAAS configuration"))?)?)
+    let Some(path) = options.jaas_file() else {
+        return Ok(None);
     };
-    read().map(Some).map_err(|error| PropertyError::JaasFile(format!("{path}, which KAFKA_OPTS names: {error}")))
+    let read = || -> Result<LoginModule, Box<dyn Error>> {
+        let bytes = machine
+            .file(Path::new(path))
+            .map_err(|error| error.to_string())?;
+        let sections = parse_file(&unicode_text(&bytes)?)?;
+        let first = sections
+            .get(SECTION)
+            .and_then(|modules| modules.iter().find(|it| fits(it)).or(modules.first()));
+        Ok(options.expand(first.ok_or_else(|| {
+            format!("Could not find a '{SECTION}' entry in the JAAS configuration")
+        })?)?)
+    };
+    read().map(Some).map_err(|error| {
+        PropertyError::JaasFile(format!("{path}, which KAFKA_OPTS names: {error}"))
+    })
 }

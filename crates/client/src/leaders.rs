@@ -36,18 +36,36 @@ pub(crate) async fn ask_leaders<Q: Request, T>(
 ) -> Result<Outcomes<T>, ClientError> {
     let (request, read) = (&request, &read);
     let ask = |leader, led: Vec<PartitionName>| async move {
-        cluster.call_once(Route::Node(leader), i16::MAX, &request(&led)).await.map(read)
+        cluster
+            .call_once(Route::Node(leader), i16::MAX, &request(&led))
+            .await
+            .map(read)
     };
     // The metadata has the last word on whether a partition exists and has a leader.
-    scatter(cluster, partitions, |open| leaders_of(cluster, open), |_| false, ask).await
+    scatter(
+        cluster,
+        partitions,
+        |open| leaders_of(cluster, open),
+        |_| false,
+        ask,
+    )
+    .await
 }
 
-async fn leaders_of(cluster: &Cluster, partitions: Vec<PartitionName>) -> Result<Outcomes<i32>, ClientError> {
+async fn leaders_of(
+    cluster: &Cluster,
+    partitions: Vec<PartitionName>,
+) -> Result<Outcomes<i32>, ClientError> {
     let names: Vec<String> = by_topic(&partitions).map(|(name, _)| name).collect();
     let (mut codes, mut leaders) = (BTreeMap::new(), BTreeMap::new());
     for topic in cluster.metadata(Some(&names)).await?.topics {
         let name = topic.name.unwrap_or_default();
-        leaders.extend(topic.partitions.iter().map(|it| ((name.clone(), it.partition_index), it.leader_id)));
+        leaders.extend(
+            topic
+                .partitions
+                .iter()
+                .map(|it| ((name.clone(), it.partition_index), it.leader_id)),
+        );
         codes.insert(name, topic.error_code);
     }
     let leader = |partition: &PartitionName| {
@@ -55,10 +73,16 @@ async fn leaders_of(cluster: &Cluster, partitions: Vec<PartitionName>) -> Result
         match leaders.get(partition) {
             Some(leader @ 0..) => Ok(*leader),
             Some(_) => Err(no_leader()),
-            None => Err(ClientError::refused(ErrorCode::UnknownTopicOrPartition.code(), None)),
+            None => Err(ClientError::refused(
+                ErrorCode::UnknownTopicOrPartition.code(),
+                None,
+            )),
         }
     };
-    Ok(partitions.iter().map(|partition| (partition.clone(), leader(partition))).collect())
+    Ok(partitions
+        .iter()
+        .map(|partition| (partition.clone(), leader(partition)))
+        .collect())
 }
 
 /// The error of a partition or another item that a response does not mention.

@@ -42,12 +42,14 @@ pub use credentials::new_credential;
 pub use dohle_security::scram::ScramHash;
 pub use errors::{ClientError, exception_name, exception_of};
 pub use fetcher::{
-    ConsumerRecord, FetchPosition, FetchedBatch, FetchedPartition, Fetcher, IsolationLevel, PartitionName, Position,
-    Start, TopicReader, TransactionOutcome,
+    ConsumerRecord, FetchPosition, FetchedBatch, FetchedPartition, Fetcher, IsolationLevel,
+    PartitionName, Position, Start, TopicReader, TransactionOutcome,
 };
 pub use leaders::by_topic;
 pub use periods::duration_ms;
-pub use producer::{Delivery, ProduceError, Producer, ProducerRecord, RecordMetadata, produce_record};
+pub use producer::{
+    Delivery, ProduceError, Producer, ProducerRecord, RecordMetadata, produce_record,
+};
 pub use properties::{Properties, PropertyError};
 pub use share_consumer::{AcknowledgeType, AcquiredRecord, ShareConsumer};
 pub use stream_security::StreamSecurity;

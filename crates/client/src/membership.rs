@@ -8,7 +8,9 @@ mod embedded;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dohle_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use dohle_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 use dohle_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use dohle_protocol::messages::{OffsetCommitRequest, OffsetFetchRequest};
 use dohle_protocol::{ErrorCode, Request};
@@ -66,28 +68,44 @@ impl Membership {
     ///
     /// # Errors
     /// If one is invalid or not supported.
-    pub(crate) fn new(cluster: Cluster, group: &str, properties: &Properties) -> Result<Self, PropertyError> {
+    pub(crate) fn new(
+        cluster: Cluster,
+        group: &str,
+        properties: &Properties,
+    ) -> Result<Self, PropertyError> {
         let protocol = properties.get("group.protocol").unwrap_or("classic");
         let (assignment, foreign): (_, &[&str]) = match protocol.to_ascii_lowercase().as_str() {
             "classic" => (None, &["group.remote.assignor"]),
             "consumer" => (
                 Some(Assignment::new(properties)),
-                &["partition.assignment.strategy", "heartbeat.interval.ms", "session.timeout.ms"],
+                &[
+                    "partition.assignment.strategy",
+                    "heartbeat.interval.ms",
+                    "session.timeout.ms",
+                ],
             ),
             _ => {
                 let reason = "String must be one of (case insensitive): CLASSIC, CONSUMER";
                 return Err(PropertyError::value("group.protocol", protocol, reason));
             }
         };
-        if let Some((name, value)) = foreign.iter().find_map(|name| Some((name, properties.text(name)?))) {
-            let reason = format!("{name} cannot be set when group.protocol={}", protocol.to_ascii_uppercase());
+        if let Some((name, value)) = foreign
+            .iter()
+            .find_map(|name| Some((name, properties.text(name)?)))
+        {
+            let reason = format!(
+                "{name} cannot be set when group.protocol={}",
+                protocol.to_ascii_uppercase()
+            );
             return Err(PropertyError::value(name, value, &reason));
         }
         let session_timeout = properties.milliseconds("session.timeout.ms", 45_000)?;
         let heartbeat_interval = properties.milliseconds("heartbeat.interval.ms", 3000)?;
         // The group would expel the member again and again, and others would repeat its records.
         if heartbeat_interval >= session_timeout {
-            return Err(PropertyError::Conflict("heartbeat.interval.ms must be lower than session.timeout.ms"));
+            return Err(PropertyError::Conflict(
+                "heartbeat.interval.ms must be lower than session.timeout.ms",
+            ));
         }
         Ok(Self {
             group: group.to_owned(),
@@ -114,14 +132,30 @@ impl Membership {
     /// Takes the connection to the coordinator. A call that is cancelled thus closes it, and no later request waits
     /// behind that call.
     async fn take_connection(&mut self) -> Result<Connection, ClientError> {
-        match self.coordinator.take().filter(|connection| !connection.has_ended()) {
+        match self
+            .coordinator
+            .take()
+            .filter(|connection| !connection.has_ended())
+        {
             Some(connection) => Ok(connection),
-            None => self.cluster.open(self.cluster.coordinator(CoordinatorKind::Group, &self.group).await?).await,
+            None => {
+                self.cluster
+                    .open(
+                        self.cluster
+                            .coordinator(CoordinatorKind::Group, &self.group)
+                            .await?,
+                    )
+                    .await
+            }
         }
     }
 
     /// Sends a request to the coordinator, in a version not above the given one.
-    async fn call<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Q::Response, ClientError> {
+    async fn call<Q: Request>(
+        &mut self,
+        version: i16,
+        request: &Q,
+    ) -> Result<Q::Response, ClientError> {
         let mut connection = self.take_connection().await?;
         let response = connection.call_at_most(version, request).await;
         let response = response.inspect_err(|_| self.cluster.avoid(connection.address()))?;
@@ -148,10 +182,16 @@ impl Membership {
     }
 
     /// Keeps the session alive until `work` is finished, if the member has one.
-    async fn with_heartbeats<T>(&mut self, work: impl Future<Output = T>) -> Result<T, ClientError> {
+    async fn with_heartbeats<T>(
+        &mut self,
+        work: impl Future<Output = T>,
+    ) -> Result<T, ClientError> {
         let mut work = std::pin::pin!(work);
         loop {
-            let (due, has_session) = (self.heartbeat_due(), !self.is_expelled && self.generation > 0);
+            let (due, has_session) = (
+                self.heartbeat_due(),
+                !self.is_expelled && self.generation > 0,
+            );
             tokio::select! {
                 biased;
                 () = sleep_until(due), if has_session => self.heartbeat().await?,
@@ -181,7 +221,10 @@ impl Membership {
     ///
     /// # Errors
     /// If the group refuses the member for good, or the coordinator does not answer in time.
-    pub(crate) async fn join(&mut self, topics: &[String]) -> Result<Option<BTreeSet<PartitionName>>, ClientError> {
+    pub(crate) async fn join(
+        &mut self,
+        topics: &[String],
+    ) -> Result<Option<BTreeSet<PartitionName>>, ClientError> {
         let was_reading = self.reads_while_joining();
         while self.reads_while_joining() == was_reading {
             self.cluster.begin("joinGroup");
@@ -234,7 +277,11 @@ impl Membership {
 
     /// The time of the next heartbeat. With `group.protocol=consumer`, the coordinator sets the interval.
     pub(crate) fn heartbeat_due(&self) -> Instant {
-        let interval_max = if self.coordinator.is_some() { Duration::MAX } else { SEARCH_INTERVAL };
+        let interval_max = if self.coordinator.is_some() {
+            Duration::MAX
+        } else {
+            SEARCH_INTERVAL
+        };
         self.last_heartbeat + self.heartbeat_interval.min(interval_max)
     }
 
@@ -271,7 +318,10 @@ impl Membership {
     /// Whether the member follows the cooperative protocol (KIP-429), and may read its partitions while the group
     /// rebalances. As in Java, all its assignors must support that.
     pub(crate) fn reads_while_joining(&self) -> bool {
-        let is_cooperative = self.assignors.iter().all(|assignor| *assignor == Assignor::CooperativeSticky);
+        let is_cooperative = self
+            .assignors
+            .iter()
+            .all(|assignor| *assignor == Assignor::CooperativeSticky);
         self.assignment.is_none() && is_cooperative && !self.has_lost_partitions
     }
 
@@ -293,7 +343,10 @@ impl Membership {
             return Ok(Some(BTreeMap::new()));
         }
         let topics =
-            by_topic(partitions).map(|(name, partition_indexes)| OffsetFetchRequestTopic { name, partition_indexes });
+            by_topic(partitions).map(|(name, partition_indexes)| OffsetFetchRequestTopic {
+                name,
+                partition_indexes,
+            });
         let request = OffsetFetchRequest {
             group_id: self.group.clone(),
             topics: Some(topics.collect()),
@@ -302,23 +355,36 @@ impl Membership {
         };
         self.cluster.begin("offsetFetch");
         loop {
-            let found = self.call(OFFSETS_VERSION_MAX, &request).await.and_then(|fetched| {
-                ClientError::check(fetched.error_code, None)?;
-                let mut committed = BTreeMap::new();
-                for topic in fetched.topics {
-                    for partition in topic.partitions {
-                        ClientError::check(partition.error_code, None)?;
-                        if partition.committed_offset >= 0 {
-                            let name = (topic.name.clone(), partition.partition_index);
-                            let (offset, leader_epoch) =
-                                (partition.committed_offset, known_epoch(partition.committed_leader_epoch));
-                            committed.insert(name, Position { offset, leader_epoch });
+            let found = self
+                .call(OFFSETS_VERSION_MAX, &request)
+                .await
+                .and_then(|fetched| {
+                    ClientError::check(fetched.error_code, None)?;
+                    let mut committed = BTreeMap::new();
+                    for topic in fetched.topics {
+                        for partition in topic.partitions {
+                            ClientError::check(partition.error_code, None)?;
+                            if partition.committed_offset >= 0 {
+                                let name = (topic.name.clone(), partition.partition_index);
+                                let (offset, leader_epoch) = (
+                                    partition.committed_offset,
+                                    known_epoch(partition.committed_leader_epoch),
+                                );
+                                committed.insert(
+                                    name,
+                                    Position {
+                                        offset,
+                                        leader_epoch,
+                                    },
+                                );
+                            }
                         }
                     }
-                }
-                Ok(committed)
-            });
-            let Err(error) = &found else { return found.map(Some) };
+                    Ok(committed)
+                });
+            let Err(error) = &found else {
+                return found.map(Some);
+            };
             self.recover(error)?;
             self.wait_after(error).await?;
             if self.must_join() {
@@ -372,20 +438,32 @@ impl Membership {
             // A group without members would accept the offsets, and those of a successor might be overwritten.
             if self.has_lost_partitions {
                 let reason = "the consumer is no longer part of its group";
-                return Err(ClientError::refused(ErrorCode::UnknownMemberId.code(), Some(reason)));
+                return Err(ClientError::refused(
+                    ErrorCode::UnknownMemberId.code(),
+                    Some(reason),
+                ));
             }
             // A heartbeat may have brought a new epoch.
             request.generation_id_or_member_epoch = self.generation;
-            let committed = self.call(COMMIT_VERSION_MAX, &request).await.and_then(|committed| {
-                let mut partitions = committed.topics.iter().flat_map(|topic| &topic.partitions);
-                partitions.try_for_each(|partition| ClientError::check(partition.error_code, None))
-            });
+            let committed = self
+                .call(COMMIT_VERSION_MAX, &request)
+                .await
+                .and_then(|committed| {
+                    let mut partitions =
+                        committed.topics.iter().flat_map(|topic| &topic.partitions);
+                    partitions
+                        .try_for_each(|partition| ClientError::check(partition.error_code, None))
+                });
             let Err(error) = committed else { return Ok(()) };
             match error.code() {
                 // The response with the new epoch was lost.
-                Some(ErrorCode::StaleMemberEpoch) if !patience.is_zero() => self.heartbeat().await?,
+                Some(ErrorCode::StaleMemberEpoch) if !patience.is_zero() => {
+                    self.heartbeat().await?
+                }
                 // A topic that was deleted does not come back by waiting.
-                code if error.is_transient() && code != Some(ErrorCode::UnknownTopicOrPartition) => {
+                code if error.is_transient()
+                    && code != Some(ErrorCode::UnknownTopicOrPartition) =>
+                {
                     self.recover(&error)?;
                 }
                 _ => return Err(error),

@@ -25,15 +25,36 @@ pub(crate) async fn list_offsets(
     timestamp: i64,
 ) -> Result<Outcomes<i64>, ClientError> {
     let timeout_ms = cluster.remaining_ms();
-    ask_leaders(cluster, partitions, |led| request(led, timestamp, timeout_ms), outcomes).await
+    ask_leaders(
+        cluster,
+        partitions,
+        |led| request(led, timestamp, timeout_ms),
+        outcomes,
+    )
+    .await
 }
 
 /// The request for the partitions of one leader.
-pub(crate) fn request(partitions: &[PartitionName], timestamp: i64, timeout_ms: i32) -> ListOffsetsRequest {
-    let partition = |partition_index| ListOffsetsPartition { partition_index, current_leader_epoch: -1, timestamp };
-    let topics = by_topic(partitions)
-        .map(|(name, indexes)| ListOffsetsTopic { name, partitions: indexes.into_iter().map(partition).collect() });
-    ListOffsetsRequest { replica_id: -1, isolation_level: 0, topics: topics.collect(), timeout_ms }
+pub(crate) fn request(
+    partitions: &[PartitionName],
+    timestamp: i64,
+    timeout_ms: i32,
+) -> ListOffsetsRequest {
+    let partition = |partition_index| ListOffsetsPartition {
+        partition_index,
+        current_leader_epoch: -1,
+        timestamp,
+    };
+    let topics = by_topic(partitions).map(|(name, indexes)| ListOffsetsTopic {
+        name,
+        partitions: indexes.into_iter().map(partition).collect(),
+    });
+    ListOffsetsRequest {
+        replica_id: -1,
+        isolation_level: 0,
+        topics: topics.collect(),
+        timeout_ms,
+    }
 }
 
 /// The offset of each partition in a response.

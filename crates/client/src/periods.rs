@@ -4,7 +4,10 @@
 #[must_use]
 pub fn duration_ms(text: &str) -> Option<i64> {
     let text = text.to_ascii_uppercase();
-    let (days, time) = text.strip_prefix('P')?.split_once('T').unwrap_or((text.strip_prefix('P')?, ""));
+    let (days, time) = text
+        .strip_prefix('P')?
+        .split_once('T')
+        .unwrap_or((text.strip_prefix('P')?, ""));
     let mut total = 0.0;
     let mut add = |part: &str, units: &[(char, f64)]| -> Option<()> {
         let mut number = String::new();
@@ -21,7 +24,10 @@ pub fn duration_ms(text: &str) -> Option<i64> {
     };
     add(days, &[('D', 86_400_000.0)])?;
     add(time, &[('H', 3_600_000.0), ('M', 60_000.0), ('S', 1000.0)])?;
-    #[expect(clippy::cast_possible_truncation, reason = "a fraction of a millisecond does not matter")]
+    #[expect(
+        clippy::cast_possible_truncation,
+        reason = "a fraction of a millisecond does not matter"
+    )]
     (!days.is_empty() || !time.is_empty()).then_some(total as i64)
 }
 
@@ -31,9 +37,12 @@ mod tests {
 
     #[test]
     fn periods_are_read() {
-        for (text, milliseconds) in
-            [("P1D", 86_400_000), ("PT1H30M", 5_400_000), ("P1DT0.5S", 86_400_500), ("PT-1H", -3_600_000)]
-        {
+        for (text, milliseconds) in [
+            ("P1D", 86_400_000),
+            ("PT1H30M", 5_400_000),
+            ("P1DT0.5S", 86_400_500),
+            ("PT-1H", -3_600_000),
+        ] {
             assert_eq!(duration_ms(text), Some(milliseconds), "{text}");
         }
         for wrong in ["", "P", "1D", "PT1", "P1H"] {

@@ -19,7 +19,9 @@ use bytes::Bytes;
 use dohle_model::{BrokerId, PartitionIndex, ProducerEpoch, ProducerId, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
-use dohle_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, MetadataRequest, MetadataResponse};
+use dohle_protocol::messages::{
+    InitProducerIdRequest, InitProducerIdResponse, MetadataRequest, MetadataResponse,
+};
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_seams::live::LiveRandomness;
 use dohle_seams::{Backoff, RandomnessExt};
@@ -58,7 +60,11 @@ impl ProducerRecord {
     /// An estimate of its size in a batch.
     fn size_bytes(&self) -> usize {
         let of = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
-        let headers: usize = self.headers.iter().map(|(name, value)| name.len() + of(value) + 10).sum();
+        let headers: usize = self
+            .headers
+            .iter()
+            .map(|(name, value)| name.len() + of(value) + 10)
+            .sum();
         of(&self.key) + of(&self.value) + headers + 10
     }
 
@@ -67,7 +73,11 @@ impl ProducerRecord {
         let varint = |number: usize| (2 * number).max(1).ilog2() as usize / 7 + 1;
         let sized = |size: usize| varint(size) + size;
         let of = |bytes: &Option<Bytes>| sized(bytes.as_ref().map_or(0, Bytes::len));
-        let headers: usize = self.headers.iter().map(|(name, value)| sized(name.len()) + of(value)).sum();
+        let headers: usize = self
+            .headers
+            .iter()
+            .map(|(name, value)| sized(name.len()) + of(value))
+            .sum();
         let fields = of(&self.key) + of(&self.value) + varint(self.headers.len()) + headers;
         BatchHeader::SIZE_BYTES + RECORD_OVERHEAD_BYTES_MAX + fields
     }
@@ -114,7 +124,12 @@ impl Producer {
     ///
     /// # Errors
     /// If a property is invalid or not supported.
-    pub fn new(properties: &Properties, client_id: &str, topic: &str, report: fn(&str)) -> Result<Self, PropertyError> {
+    pub fn new(
+        properties: &Properties,
+        client_id: &str,
+        topic: &str,
+        report: fn(&str),
+    ) -> Result<Self, PropertyError> {
         let cluster = Cluster::of_kind(ClientKind::Producer, properties, client_id, report)?;
         let settings = Settings::of(properties, report)?;
         let backoff = Backoff::new(settings.backoff, settings.backoff_max);
@@ -144,13 +159,22 @@ impl Producer {
     /// If the topic's name is invalid, it does not exist and is not created, or no broker answers within
     /// `max.block.ms`.
     pub async fn connect(&mut self) -> Result<(), ClientError> {
-        let cluster = self.cluster.operation_within("metadata", self.settings.max_block);
-        while let Err(error) = fetch_metadata(cluster.clone(), self.topic.clone()).await.and_then(|it| self.update(it))
+        let cluster = self
+            .cluster
+            .operation_within("metadata", self.settings.max_block);
+        while let Err(error) = fetch_metadata(cluster.clone(), self.topic.clone())
+            .await
+            .and_then(|it| self.update(it))
         {
             if !error.is_transient() {
                 return Err(error);
             }
-            let late = |_| ClientError::TimedOut(format!("Topic {} not present in metadata: {error}", self.topic));
+            let late = |_| {
+                ClientError::TimedOut(format!(
+                    "Topic {} not present in metadata: {error}",
+                    self.topic
+                ))
+            };
             cluster.wait_after(&error).await.map_err(late)?;
         }
         self.refreshed = Instant::now();
@@ -169,7 +193,10 @@ impl Producer {
     fn update(&mut self, metadata: MetadataResponse) -> Result<(), ClientError> {
         self.cluster.remember_brokers(&metadata);
         let Some(topic) = metadata.topics.into_iter().next() else {
-            return Err(ClientError::refused(ErrorCode::UnknownTopicOrPartition.code(), None));
+            return Err(ClientError::refused(
+                ErrorCode::UnknownTopicOrPartition.code(),
+                None,
+            ));
         };
         ClientError::check_topic(topic.error_code, &self.topic)?;
         if topic.partitions.is_empty() {
@@ -177,7 +204,9 @@ impl Producer {
         }
         self.topic_id = topic.topic_id;
         self.partition_count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        self.partitions.values_mut().for_each(|partition| partition.leader = None);
+        self.partitions
+            .values_mut()
+            .for_each(|partition| partition.leader = None);
         for described in topic.partitions {
             let partition = self.partition(PartitionIndex(described.partition_index));
             match described.leader_id {
@@ -193,22 +222,38 @@ impl Producer {
     }
 
     /// Gets a producer id, with which brokers recognize retries.
-    fn init_producer_id(&self) -> impl Future<Output = Result<ProducerIdAndEpoch, ClientError>> + use<> {
-        let cluster = self.cluster.operation_within("initProducerId", self.settings.max_block);
+    fn init_producer_id(
+        &self,
+    ) -> impl Future<Output = Result<ProducerIdAndEpoch, ClientError>> + use<> {
+        let cluster = self
+            .cluster
+            .operation_within("initProducerId", self.settings.max_block);
         let request = InitProducerIdRequest {
             transactional_id: self.transactional_id.clone(),
             transaction_timeout_ms: self.settings.transaction_timeout_ms,
             ..Default::default()
         };
         async move {
-            let check = |answer: &InitProducerIdResponse| ClientError::check(answer.error_code, None);
+            let check =
+                |answer: &InitProducerIdResponse| ClientError::check(answer.error_code, None);
             let answer = match &request.transactional_id {
                 Some(id) => {
-                    cluster.ask_coordinator((CoordinatorKind::Transaction, id), i16::MAX, &request, check).await?.1
+                    cluster
+                        .ask_coordinator(
+                            (CoordinatorKind::Transaction, id),
+                            i16::MAX,
+                            &request,
+                            check,
+                        )
+                        .await?
+                        .1
                 }
                 None => cluster.ask(Route::Any, &request, check).await?,
             };
-            Ok((ProducerId(answer.producer_id), ProducerEpoch(answer.producer_epoch)))
+            Ok((
+                ProducerId(answer.producer_id),
+                ProducerEpoch(answer.producer_epoch),
+            ))
         }
     }
 
@@ -220,13 +265,18 @@ impl Producer {
     pub fn add(&mut self, record: ProducerRecord) -> bool {
         assert!(!self.partitions.is_empty(), "the producer is connected");
         if let Err(error) = self.settings.check_size(record.serialized_bytes()) {
-            self.delivered.push(Delivery { records: vec![record], outcome: Err(error) });
+            self.delivered.push(Delivery {
+                records: vec![record],
+                outcome: Err(error),
+            });
             return true;
         }
         let (size_bytes, batch_bytes) = (record.size_bytes(), self.settings.batch_bytes);
         let index = self.choose_partition(record.key.as_deref());
         self.buffered_bytes += size_bytes;
-        let is_full = self.partition(index).add(index, record, size_bytes, batch_bytes);
+        let is_full = self
+            .partition(index)
+            .add(index, record, size_bytes, batch_bytes);
         if is_full {
             self.pass_on(index);
         }
@@ -237,7 +287,11 @@ impl Producer {
         if let (Partitioner::ByKey, Some(key)) = (self.settings.partitioner, key) {
             return PartitionIndex(partition_of(key, self.partition_count));
         }
-        if !self.partitions.get(&self.current).is_some_and(Partition::is_available) {
+        if !self
+            .partitions
+            .get(&self.current)
+            .is_some_and(Partition::is_available)
+        {
             self.current = self.next_available();
         }
         let index = self.current;
@@ -255,9 +309,15 @@ impl Producer {
     }
 
     fn next_available(&self) -> PartitionIndex {
-        let mut later = self.partitions.range(PartitionIndex(self.current.0 + 1)..).chain(&self.partitions);
+        let mut later = self
+            .partitions
+            .range(PartitionIndex(self.current.0 + 1)..)
+            .chain(&self.partitions);
         let next = later.find(|(_, partition)| partition.is_available());
-        next.map_or(PartitionIndex(self.current.0 % self.partition_count), |(next, _)| *next)
+        next.map_or(
+            PartitionIndex(self.current.0 % self.partition_count),
+            |(next, _)| *next,
+        )
     }
 
     /// Whether the records without an outcome take `buffer.memory`. The caller should wait for some before it adds
@@ -285,7 +345,14 @@ impl Producer {
 
 /// Asks for the metadata of a topic, which brokers may create for it.
 async fn fetch_metadata(cluster: Cluster, topic: String) -> Result<MetadataResponse, ClientError> {
-    let asked = MetadataRequestTopic { name: Some(topic), ..Default::default() };
-    let request = MetadataRequest { topics: Some(vec![asked]), allow_auto_topic_creation: true, ..Default::default() };
+    let asked = MetadataRequestTopic {
+        name: Some(topic),
+        ..Default::default()
+    };
+    let request = MetadataRequest {
+        topics: Some(vec![asked]),
+        allow_auto_topic_creation: true,
+        ..Default::default()
+    };
     cluster.call(Route::Any, &request).await
 }

@@ -19,7 +19,9 @@ pub enum PropertyError {
     #[error("{0}")]
     Syntax(String),
     /// A value is not valid.
-    #[error("org.apache.kafka.common.config.ConfigException: Invalid value {value} for configuration {name}: {reason}")]
+    #[error(
+        "org.apache.kafka.common.config.ConfigException: Invalid value {value} for configuration {name}: {reason}"
+    )]
     Value {
         /// The property.
         name: String,
@@ -53,7 +55,9 @@ pub enum PropertyError {
         instead: String,
     },
     /// These properties of a consumer are not allowed in a share consumer.
-    #[error("org.apache.kafka.common.config.ConfigException: {0} cannot be set when using a share group.")]
+    #[error(
+        "org.apache.kafka.common.config.ConfigException: {0} cannot be set when using a share group."
+    )]
     NotInShareGroup(String),
     /// The JAAS file cannot be used.
     #[error("org.apache.kafka.common.KafkaException: {0}")]
@@ -65,19 +69,34 @@ pub enum PropertyError {
 
 impl PropertyError {
     pub(crate) fn value(name: &str, value: &str, reason: &str) -> Self {
-        Self::Value { name: name.to_owned(), value: value.to_owned(), reason: reason.to_owned() }
+        Self::Value {
+            name: name.to_owned(),
+            value: value.to_owned(),
+            reason: reason.to_owned(),
+        }
     }
 
     pub(crate) fn not_supported(name: &str, value: &str, instead: &str) -> Self {
-        Self::NotSupported { name: name.to_owned(), value: value.to_owned(), instead: instead.to_owned() }
+        Self::NotSupported {
+            name: name.to_owned(),
+            value: value.to_owned(),
+            instead: instead.to_owned(),
+        }
     }
 
     /// The message without the name of the exception.
     #[must_use]
     pub fn message(&self) -> String {
         let text = self.to_string();
-        let prefixes = ["org.apache.kafka.common.config.ConfigException: ", "org.apache.kafka.common.KafkaException: "];
-        prefixes.iter().find_map(|prefix| text.strip_prefix(prefix)).unwrap_or(&text).to_owned()
+        let prefixes = [
+            "org.apache.kafka.common.config.ConfigException: ",
+            "org.apache.kafka.common.KafkaException: ",
+        ];
+        prefixes
+            .iter()
+            .find_map(|prefix| text.strip_prefix(prefix))
+            .unwrap_or(&text)
+            .to_owned()
     }
 }
 
@@ -131,7 +150,10 @@ thread_local! {
 pub(crate) struct Machine;
 
 impl ReferenceSource for Machine {
-    #[expect(clippy::disallowed_methods, reason = "a tool reads files that its user names")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a tool reads files that its user names"
+    )]
     fn file(&self, path: &Path) -> std::io::Result<Vec<u8>> {
         std::fs::read(path)
     }
@@ -148,23 +170,41 @@ impl Properties {
     /// [`PropertyError::Syntax`]
     pub fn from_file(bytes: &[u8]) -> Result<Self, PropertyError> {
         let mut properties = Self::default();
-        for (entry, slip) in
-            properties_file::parse_file(bytes).map_err(|error| PropertyError::Syntax(error.to_string()))?
+        for (entry, slip) in properties_file::parse_file(bytes)
+            .map_err(|error| PropertyError::Syntax(error.to_string()))?
         {
-            let Entry { line, key, value, is_malformed, .. } = entry;
+            let Entry {
+                line,
+                key,
+                value,
+                is_malformed,
+                ..
+            } = entry;
             if is_malformed {
-                let text = format!("line {line}: Malformed \\uxxxx encoding. Write a backslash twice.");
+                let text =
+                    format!("line {line}: Malformed \\uxxxx encoding. Write a backslash twice.");
                 return Err(PropertyError::Syntax(text));
             }
             let name = key.trim();
-            let earlier = properties.lines.get(name).filter(|_| properties.get(name) != Some(&value));
-            let slip = slip.or(earlier.map(|earlier| format!("it replaces the value on line {earlier}")));
+            let earlier = properties
+                .lines
+                .get(name)
+                .filter(|_| properties.get(name) != Some(&value));
+            let slip =
+                slip.or(earlier.map(|earlier| format!("it replaces the value on line {earlier}")));
             properties.set(name, &value);
             properties.lines.insert(name.to_owned(), line);
-            let subject = if is_plain_entry(name, &value) { format!(", {name}") } else { String::new() };
-            properties
-                .slips
-                .extend(slip.map(|slip| (name.to_owned(), format!("Properties file, line {line}{subject}: {slip}"))));
+            let subject = if is_plain_entry(name, &value) {
+                format!(", {name}")
+            } else {
+                String::new()
+            };
+            properties.slips.extend(slip.map(|slip| {
+                (
+                    name.to_owned(),
+                    format!("Properties file, line {line}{subject}: {slip}"),
+                )
+            }));
         }
         Ok(properties)
     }
@@ -177,13 +217,19 @@ impl Properties {
 
     /// All names with their values, in the order of the names.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.values.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+        self.values
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
     /// How a message refers to a property. In a file, a strange name or one without a value may be the rest of a key or
     /// password from the line before.
     pub(crate) fn shown_name(&self, name: &str) -> String {
-        match self.lines.get(name).filter(|_| !is_plain_entry(name, &self.values[name])) {
+        match self
+            .lines
+            .get(name)
+            .filter(|_| !is_plain_entry(name, &self.values[name]))
+        {
             Some(line) => format!("the one on line {line}"),
             None => name.to_owned(),
         }
@@ -195,13 +241,19 @@ impl Properties {
     #[must_use]
     pub fn resolved(mut self) -> Self {
         self.unresolved = self.resolve_references().err();
-        self.values.values_mut().for_each(|value| *value = value.trim().to_owned());
+        self.values
+            .values_mut()
+            .for_each(|value| *value = value.trim().to_owned());
         self
     }
 
     fn resolve_references(&mut self) -> Result<(), ReferenceError> {
-        let providers =
-            Providers::new(self.values.iter().map(|(name, value)| (name.as_str(), value.trim())), &Machine)?;
+        let providers = Providers::new(
+            self.values
+                .iter()
+                .map(|(name, value)| (name.as_str(), value.trim())),
+            &Machine,
+        )?;
         for (name, value) in &mut self.values {
             if let Some(resolved) = providers.resolve(name, value, &Machine)? {
                 *value = resolved;
@@ -219,7 +271,9 @@ impl Properties {
 
     /// Sets a property unless it has a value.
     pub fn set_default(&mut self, name: &str, value: &str) {
-        self.values.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+        self.values
+            .entry(name.to_owned())
+            .or_insert_with(|| value.to_owned());
     }
 
     /// Logs in with this account, whatever the `sasl.*` properties say. The name and the password may be any text: they
@@ -233,7 +287,8 @@ impl Properties {
     /// # Errors
     /// If the text has characters that no bearer token has (RFC 6750).
     pub fn set_bearer_token(&mut self, token: &str) -> Result<(), PropertyError> {
-        let token = BearerToken::new(token).ok_or(PropertyError::Conflict("the text is not a bearer token"))?;
+        let token = BearerToken::new(token)
+            .ok_or(PropertyError::Conflict("the text is not a bearer token"))?;
         self.login = Some(Login::FixedToken(token));
         Ok(())
     }
@@ -245,7 +300,8 @@ impl Properties {
 
     /// Adds the properties of `other`, whose values win.
     pub fn extend(&mut self, other: Self) {
-        self.slips.retain(|name, _| !other.values.contains_key(name));
+        self.slips
+            .retain(|name, _| !other.values.contains_key(name));
         self.slips.extend(other.slips);
         self.lines.extend(other.lines);
         self.values.extend(other.values);
@@ -266,20 +322,34 @@ impl Properties {
     /// # Errors
     /// [`PropertyError::Value`] if it is not a number of this type.
     pub fn number<T: std::str::FromStr>(&self, name: &str, default: T) -> Result<T, PropertyError> {
-        let Some(value) = self.get(name) else { return Ok(default) };
-        value.trim().parse().map_err(|_| match value.trim().parse() {
-            Ok(i32::MIN..0) => PropertyError::value(name, value, "Value must be at least 0"),
-            _ if LONG.contains(&name) => PropertyError::value(name, value, "Not a number of type LONG"),
-            _ => PropertyError::value(name, value, "Not a number of type INT"),
-        })
+        let Some(value) = self.get(name) else {
+            return Ok(default);
+        };
+        value
+            .trim()
+            .parse()
+            .map_err(|_| match value.trim().parse() {
+                Ok(i32::MIN..0) => PropertyError::value(name, value, "Value must be at least 0"),
+                _ if LONG.contains(&name) => {
+                    PropertyError::value(name, value, "Not a number of type LONG")
+                }
+                _ => PropertyError::value(name, value, "Not a number of type INT"),
+            })
     }
 
     /// Like [`number`](Self::number), for an `INT` with a lower bound.
-    pub(crate) fn number_from(&self, name: &str, min: i32, default: i32) -> Result<i32, PropertyError> {
+    pub(crate) fn number_from(
+        &self,
+        name: &str,
+        min: i32,
+        default: i32,
+    ) -> Result<i32, PropertyError> {
         match self.number(name, default)? {
-            low if low < min => {
-                Err(PropertyError::value(name, &low.to_string(), &format!("Value must be at least {min}")))
-            }
+            low if low < min => Err(PropertyError::value(
+                name,
+                &low.to_string(),
+                &format!("Value must be at least {min}"),
+            )),
             number => Ok(number),
         }
     }
@@ -290,7 +360,8 @@ impl Properties {
     /// [`PropertyError::Value`] if it is not a number, or negative.
     pub fn milliseconds(&self, name: &str, default: u64) -> Result<Duration, PropertyError> {
         // `Long.MAX_VALUE` is a common way to say never, and a point in time cannot be that far away.
-        self.number(name, default).map(|milliseconds| Duration::from_millis(milliseconds).min(PERIOD_MAX))
+        self.number(name, default)
+            .map(|milliseconds| Duration::from_millis(milliseconds).min(PERIOD_MAX))
     }
 
     /// The value of a property that is `true` or `false` in any case, or `default`.
@@ -298,9 +369,13 @@ impl Properties {
     /// # Errors
     /// [`PropertyError::Value`] if it is neither.
     pub fn flag(&self, name: &str, default: bool) -> Result<bool, PropertyError> {
-        let Some(value) = self.get(name) else { return Ok(default) };
+        let Some(value) = self.get(name) else {
+            return Ok(default);
+        };
         let parsed = value.trim().to_ascii_lowercase().parse();
-        parsed.map_err(|_| PropertyError::value(name, value, "Expected value to be either true or false"))
+        parsed.map_err(|_| {
+            PropertyError::value(name, value, "Expected value to be either true or false")
+        })
     }
 
     /// The value of a property, unless it is empty.
@@ -314,11 +389,22 @@ impl Properties {
     /// # Errors
     /// [`PropertyError::NotSupported`]
     pub(crate) fn refuse_classes(&self, names: &[&str]) -> Result<(), PropertyError> {
-        let is_default =
-            |class: &str| class.strip_prefix(SECURITY_PACKAGE).is_some_and(|it| DEFAULT_CLASSES.contains(&it));
-        let mut classes = names.iter().filter_map(|name| Some((name, self.text(name)?)));
-        let Some((name, class)) = classes.find(|(_, class)| !is_default(class)) else { return Ok(()) };
-        Err(PropertyError::not_supported(name, class, "Java classes need Kafka's own tools"))
+        let is_default = |class: &str| {
+            class
+                .strip_prefix(SECURITY_PACKAGE)
+                .is_some_and(|it| DEFAULT_CLASSES.contains(&it))
+        };
+        let mut classes = names
+            .iter()
+            .filter_map(|name| Some((name, self.text(name)?)));
+        let Some((name, class)) = classes.find(|(_, class)| !is_default(class)) else {
+            return Ok(());
+        };
+        Err(PropertyError::not_supported(
+            name,
+            class,
+            "Java classes need Kafka's own tools",
+        ))
     }
 
     /// The addresses in `bootstrap.servers` or `bootstrap.controllers`, whichever is set. The controllers count only
@@ -328,18 +414,24 @@ impl Properties {
     /// # Errors
     /// [`PropertyError::Value`] if there is none, or one is not `HOST:PORT`. [`PropertyError::Reference`] for any
     /// property.
-    pub fn bootstrap(&self, kind: ClientKind) -> Result<(Endpoint, Vec<(String, u16)>), PropertyError> {
+    pub fn bootstrap(
+        &self,
+        kind: ClientKind,
+    ) -> Result<(Endpoint, Vec<(String, u16)>), PropertyError> {
         if let Some(reason) = &self.unresolved {
             return Err(PropertyError::Reference(reason.clone()));
         }
         let (servers, controllers) = ("bootstrap.servers", "bootstrap.controllers");
         let is_replaced = self.text(servers).is_some() && self.lines.contains_key(controllers);
         let (endpoint, name) = match kind {
-            ClientKind::Admin if self.get(controllers).is_some() && !is_replaced => (Endpoint::Controller, controllers),
+            ClientKind::Admin if self.get(controllers).is_some() && !is_replaced => {
+                (Endpoint::Controller, controllers)
+            }
             _ => (Endpoint::Broker, servers),
         };
         let value = self.get(name).unwrap_or_default();
-        let names_of: fn(&str) -> Vec<String> = match self.text("client.dns.lookup").map(str::trim) {
+        let names_of: fn(&str) -> Vec<String> = match self.text("client.dns.lookup").map(str::trim)
+        {
             None | Some("use_all_dns_ips") => |host| vec![host.to_owned()],
             Some("resolve_canonical_bootstrap_servers_only") => dohle_kerberos::canonical_names,
             Some(other) => {
@@ -348,18 +440,35 @@ impl Properties {
             }
         };
         let mut addresses = Vec::new();
-        for address in value.split(',').map(str::trim).filter(|address| !address.is_empty()) {
+        for address in value
+            .split(',')
+            .map(str::trim)
+            .filter(|address| !address.is_empty())
+        {
             // People copy the listener as a whole.
             let plain = address.split_once("://").map_or(address, |(_, rest)| rest);
-            let parsed = plain.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+            let parsed = plain
+                .rsplit_once(':')
+                .and_then(|(host, port)| Some((host, port.parse().ok()?)));
             let Some((host, port)) = parsed.filter(|(host, _)| !host.is_empty()) else {
-                return Err(PropertyError::Address { name: name.to_owned(), address: address.to_owned() });
+                return Err(PropertyError::Address {
+                    name: name.to_owned(),
+                    address: address.to_owned(),
+                });
             };
-            addresses.extend(names_of(host.trim_matches(['[', ']'])).into_iter().map(|name| (name, port)));
+            addresses.extend(
+                names_of(host.trim_matches(['[', ']']))
+                    .into_iter()
+                    .map(|name| (name, port)),
+            );
         }
         if addresses.is_empty() {
             let reason = "No resolvable bootstrap urls given".to_owned();
-            Err(PropertyError::Value { name: name.to_owned(), value: value.to_owned(), reason })
+            Err(PropertyError::Value {
+                name: name.to_owned(),
+                value: value.to_owned(),
+                reason,
+            })
         } else {
             Ok((endpoint, addresses))
         }
@@ -371,7 +480,9 @@ impl Properties {
 fn is_plain_entry(name: &str, value: &str) -> bool {
     !value.trim().trim_matches('=').is_empty()
         && name.contains(['.', '_'])
-        && name.chars().all(|it| it.is_ascii_alphanumeric() || matches!(it, '.' | '_' | '-'))
+        && name
+            .chars()
+            .all(|it| it.is_ascii_alphanumeric() || matches!(it, '.' | '_' | '-'))
 }
 
 impl IntoIterator for Properties {
@@ -392,7 +503,9 @@ mod tests {
         let bootstrap = |value| {
             let mut properties = Properties::default();
             properties.set("bootstrap.servers", value);
-            properties.bootstrap(ClientKind::Admin).map(|(_, addresses)| addresses)
+            properties
+                .bootstrap(ClientKind::Admin)
+                .map(|(_, addresses)| addresses)
         };
         let expected = vec![("a".to_owned(), 1), ("::1".to_owned(), 2)];
         assert_eq!(bootstrap("a:1, [::1]:2,").unwrap(), expected);
@@ -406,23 +519,48 @@ mod tests {
     fn bootstrap_addresses_get_their_canonical_names_on_request() {
         let host = |lookup: &str| {
             let text = format!("bootstrap.servers=127.0.0.1:1\nclient.dns.lookup={lookup}");
-            Properties::from_file(text.as_bytes()).unwrap().bootstrap(ClientKind::Admin).map(|mut it| it.1.remove(0).0)
+            Properties::from_file(text.as_bytes())
+                .unwrap()
+                .bootstrap(ClientKind::Admin)
+                .map(|mut it| it.1.remove(0).0)
         };
         assert_eq!(host("use_all_dns_ips").unwrap(), "127.0.0.1");
-        assert!(host("resolve_canonical_bootstrap_servers_only").unwrap().starts_with("localhost"));
-        assert!(host("default").unwrap_err().to_string().contains("String must be one of"));
+        assert!(
+            host("resolve_canonical_bootstrap_servers_only")
+                .unwrap()
+                .starts_with("localhost")
+        );
+        assert!(
+            host("default")
+                .unwrap_err()
+                .to_string()
+                .contains("String must be one of")
+        );
     }
 
     #[test]
     fn address_of_the_command_line_wins_over_both_kinds_in_a_file() {
         let host = |kind, option| {
-            let mut properties = Properties::from_file(b"bootstrap.servers=b:1\nbootstrap.controllers=c:1").unwrap();
+            let mut properties =
+                Properties::from_file(b"bootstrap.servers=b:1\nbootstrap.controllers=c:1").unwrap();
             properties.set(option, "option:1");
-            properties.bootstrap(kind).map(|(endpoint, mut addresses)| (endpoint, addresses.remove(0).0)).unwrap()
+            properties
+                .bootstrap(kind)
+                .map(|(endpoint, mut addresses)| (endpoint, addresses.remove(0).0))
+                .unwrap()
         };
-        assert_eq!(host(ClientKind::Admin, "bootstrap.servers"), (Endpoint::Broker, "option".to_owned()));
-        assert_eq!(host(ClientKind::Admin, "bootstrap.controllers"), (Endpoint::Controller, "option".to_owned()));
-        assert_eq!(host(ClientKind::Producer, "bootstrap.controllers"), (Endpoint::Broker, "b".to_owned()));
+        assert_eq!(
+            host(ClientKind::Admin, "bootstrap.servers"),
+            (Endpoint::Broker, "option".to_owned())
+        );
+        assert_eq!(
+            host(ClientKind::Admin, "bootstrap.controllers"),
+            (Endpoint::Controller, "option".to_owned())
+        );
+        assert_eq!(
+            host(ClientKind::Producer, "bootstrap.controllers"),
+            (Endpoint::Broker, "b".to_owned())
+        );
     }
 
     #[test]
@@ -432,40 +570,87 @@ mod tests {
         assert_eq!(properties.get("client.id"), Some("x "));
         let properties = properties.resolved();
         assert_eq!(properties.get("client.id"), Some("x"));
-        assert_eq!(properties.milliseconds("request.timeout.ms", 1).unwrap(), Duration::from_secs(5));
+        assert_eq!(
+            properties.milliseconds("request.timeout.ms", 1).unwrap(),
+            Duration::from_secs(5)
+        );
     }
 
     #[test]
     fn likely_mistakes_are_named_with_their_lines_but_without_secrets() {
         for (line, words) in [
-            (&b"security.protocol=\"SSL\""[..], "security.protocol: the quotes are part of the value"),
-            ("ssl.key.password=\u{201c}s3cret\u{201d}".as_bytes(), "the quotes are part of the value"),
+            (
+                &b"security.protocol=\"SSL\""[..],
+                "security.protocol: the quotes are part of the value",
+            ),
+            (
+                "ssl.key.password=\u{201c}s3cret\u{201d}".as_bytes(),
+                "the quotes are part of the value",
+            ),
             (b"ssl.key.password=\x93s3cret\x94", "U+0093"),
-            ("ssl.key.password=s3cret\u{e9}".as_bytes(), "read as Latin-1"),
-            (b"ssl.truststore.location=C:\\kafka\\t.jks", "write \\\\ for a backslash"),
-            (b"sasl.jaas.config=a.B required \\ \r\n password=s3cret;", "blanks follow the backslash"),
-            (b"client.id=me # my laptop", "a comment needs a line of its own"),
+            (
+                "ssl.key.password=s3cret\u{e9}".as_bytes(),
+                "read as Latin-1",
+            ),
+            (
+                b"ssl.truststore.location=C:\\kafka\\t.jks",
+                "write \\\\ for a backslash",
+            ),
+            (
+                b"sasl.jaas.config=a.B required \\ \r\n password=s3cret;",
+                "blanks follow the backslash",
+            ),
+            (
+                b"client.id=me # my laptop",
+                "a comment needs a line of its own",
+            ),
             (b"first.one=2", "it replaces the value on line 1"),
         ] {
             let properties = Properties::from_file(&[b"first.one=1\r\n", line].concat()).unwrap();
             let slips: Vec<_> = properties.slips().collect();
-            let [slip] = slips[..] else { panic!("{words}: {slips:?}") };
-            assert!(slip.contains("line 2") && slip.contains(words) && !slip.contains("s3cret"), "{slip}");
+            let [slip] = slips[..] else {
+                panic!("{words}: {slips:?}")
+            };
+            assert!(
+                slip.contains("line 2") && slip.contains(words) && !slip.contains("s3cret"),
+                "{slip}"
+            );
         }
     }
 
     #[test]
     fn invisible_characters_around_names_and_values_do_not_count() {
-        for file in ["\u{a0}client.id=x\u{a0}".as_bytes(), b"\xa0client.id=x\xa0", b"client.id = x \t\r"] {
-            assert_eq!(Properties::from_file(file).unwrap().resolved().get("client.id"), Some("x"), "{file:?}");
+        for file in [
+            "\u{a0}client.id=x\u{a0}".as_bytes(),
+            b"\xa0client.id=x\xa0",
+            b"client.id = x \t\r",
+        ] {
+            assert_eq!(
+                Properties::from_file(file)
+                    .unwrap()
+                    .resolved()
+                    .get("client.id"),
+                Some("x"),
+                "{file:?}"
+            );
         }
     }
 
     #[test]
     fn files_from_windows_are_read_or_the_mistake_is_named() {
-        let file: Vec<u8> = "\u{feff}security.protocol=SSL\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(Properties::from_file(&file).unwrap().get("security.protocol"), Some("SSL"));
-        let refused = Properties::from_file(b"a=1\nssl.truststore.location=C:\\users\\me").unwrap_err().to_string();
+        let file: Vec<u8> = "\u{feff}security.protocol=SSL\r\n"
+            .encode_utf16()
+            .flat_map(u16::to_le_bytes)
+            .collect();
+        assert_eq!(
+            Properties::from_file(&file)
+                .unwrap()
+                .get("security.protocol"),
+            Some("SSL")
+        );
+        let refused = Properties::from_file(b"a=1\nssl.truststore.location=C:\\users\\me")
+            .unwrap_err()
+            .to_string();
         assert!(refused.starts_with("line 2: Malformed"), "{refused}");
     }
 }

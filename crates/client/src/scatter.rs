@@ -77,7 +77,9 @@ where
         });
         for (key, result) in join_all(calls).await.into_iter().flatten() {
             match result {
-                Err(error) if error.is_transient() && error.code() != Some(ErrorCode::CorruptMessage) => {
+                Err(error)
+                    if error.is_transient() && error.code() != Some(ErrorCode::CorruptMessage) =>
+                {
                     retried.insert(key, error);
                 }
                 result => drop(results.insert(key, result)),

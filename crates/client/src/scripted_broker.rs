@@ -13,7 +13,8 @@ use dohle_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use dohle_protocol::messages::{
-    ApiVersionsResponse, FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest, MetadataResponse,
+    ApiVersionsResponse, FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest,
+    MetadataResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -44,7 +45,12 @@ impl Exchange {
 
     pub(crate) fn answer(self, response: &impl Message) {
         let mut writer = Writer::new();
-        encode_response_header(&mut writer, self.key, self.header.api_version, self.header.correlation_id);
+        encode_response_header(
+            &mut writer,
+            self.key,
+            self.header.api_version,
+            self.header.correlation_id,
+        );
         response.encode(&mut writer, self.header.api_version);
         // The client may have closed the connection.
         let _ = self.reply.send(writer.into_bytes());
@@ -63,18 +69,26 @@ impl ScriptedBroker {
     /// Starts with the topic `orders`, which has one partition.
     pub(crate) async fn start() -> Self {
         let listener = TcpListener::bind((HOST, 0)).await.unwrap();
-        let (port, (sender, exchanges)) = (listener.local_addr().unwrap().port(), mpsc::unbounded_channel());
+        let (port, (sender, exchanges)) = (
+            listener.local_addr().unwrap().port(),
+            mpsc::unbounded_channel(),
+        );
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 tokio::spawn(serve(stream, sender.clone()));
             }
         });
-        Self { port, exchanges, topics: BTreeMap::from([("orders", Ok(1))]) }
+        Self {
+            port,
+            exchanges,
+            topics: BTreeMap::from([("orders", Ok(1))]),
+        }
     }
 
     /// These lines, with the address of the broker.
     pub(crate) fn properties(&self, lines: &str) -> Properties {
-        Properties::from_file(format!("bootstrap.servers={HOST}:{}\n{lines}", self.port).as_bytes()).unwrap()
+        Properties::from_file(format!("bootstrap.servers={HOST}:{}\n{lines}", self.port).as_bytes())
+            .unwrap()
     }
 
     /// The next request of any connection.
@@ -92,7 +106,9 @@ impl ScriptedBroker {
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, serving).await.unwrap_or_else(|_| panic!("no {key:?} arrives"))
+        tokio::time::timeout(PATIENCE, serving)
+            .await
+            .unwrap_or_else(|_| panic!("no {key:?} arrives"))
     }
 
     /// Answers a request about the cluster.
@@ -100,34 +116,74 @@ impl ScriptedBroker {
         let (node_id, host, port) = (NODE_ID, HOST.to_owned(), self.port.into());
         match exchange.key {
             ApiKey::ApiVersions => {
-                let api_keys = (0..100).map(|api_key| ApiVersion { api_key, min_version: 0, max_version: i16::MAX });
-                exchange.answer(&ApiVersionsResponse { api_keys: api_keys.collect(), ..Default::default() });
+                let api_keys = (0..100).map(|api_key| ApiVersion {
+                    api_key,
+                    min_version: 0,
+                    max_version: i16::MAX,
+                });
+                exchange.answer(&ApiVersionsResponse {
+                    api_keys: api_keys.collect(),
+                    ..Default::default()
+                });
             }
             ApiKey::Metadata => {
                 let asked = exchange.request::<MetadataRequest>().topics.unwrap();
-                let topics = asked.into_iter().map(|topic| self.describe(topic.name.unwrap())).collect();
-                let brokers = vec![MetadataResponseBroker { node_id, host, port, rack: None }];
-                exchange.answer(&MetadataResponse { brokers, topics, ..Default::default() });
+                let topics = asked
+                    .into_iter()
+                    .map(|topic| self.describe(topic.name.unwrap()))
+                    .collect();
+                let brokers = vec![MetadataResponseBroker {
+                    node_id,
+                    host,
+                    port,
+                    rack: None,
+                }];
+                exchange.answer(&MetadataResponse {
+                    brokers,
+                    topics,
+                    ..Default::default()
+                });
             }
             ApiKey::FindCoordinator => {
-                let key = exchange.request::<FindCoordinatorRequest>().coordinator_keys.remove(0);
-                let coordinators = vec![Coordinator { key, node_id, host, port, ..Default::default() }];
-                exchange.answer(&FindCoordinatorResponse { coordinators, ..Default::default() });
+                let key = exchange
+                    .request::<FindCoordinatorRequest>()
+                    .coordinator_keys
+                    .remove(0);
+                let coordinators = vec![Coordinator {
+                    key,
+                    node_id,
+                    host,
+                    port,
+                    ..Default::default()
+                }];
+                exchange.answer(&FindCoordinatorResponse {
+                    coordinators,
+                    ..Default::default()
+                });
             }
             other => panic!("the test does not expect {other:?}"),
         }
     }
 
     fn describe(&self, name: String) -> MetadataResponseTopic {
-        let partition =
-            |partition_index| MetadataResponsePartition { partition_index, leader_id: NODE_ID, ..Default::default() };
+        let partition = |partition_index| MetadataResponsePartition {
+            partition_index,
+            leader_id: NODE_ID,
+            ..Default::default()
+        };
         let (error, topic_id, count) = match self.topics.get(name.as_str()) {
             Some(Ok(count)) => (ErrorCode::None, topic_id(&name), *count),
             Some(Err(error)) => (*error, Uuid::ZERO, 0),
             None => (ErrorCode::UnknownTopicOrPartition, Uuid::ZERO, 0),
         };
         let partitions = (0..count).map(partition).collect();
-        MetadataResponseTopic { error_code: error.code(), name: Some(name), topic_id, partitions, ..Default::default() }
+        MetadataResponseTopic {
+            error_code: error.code(),
+            name: Some(name),
+            topic_id,
+            partitions,
+            ..Default::default()
+        }
     }
 }
 
@@ -152,8 +208,14 @@ async fn serve(stream: TcpStream, exchanges: mpsc::UnboundedSender<Exchange>) ->
     let (order, mut responses) = mpsc::unbounded_channel::<oneshot::Receiver<Bytes>>();
     tokio::spawn(async move {
         while let Some(response) = responses.recv().await {
-            let Ok(response) = response.await else { return std::future::pending().await };
-            let frame = [&u32::try_from(response.len()).unwrap().to_be_bytes(), &response[..]].concat();
+            let Ok(response) = response.await else {
+                return std::future::pending().await;
+            };
+            let frame = [
+                &u32::try_from(response.len()).unwrap().to_be_bytes(),
+                &response[..],
+            ]
+            .concat();
             output.write_all(&frame).await.ok()?;
         }
         Some(())
@@ -164,9 +226,20 @@ async fn serve(stream: TcpStream, exchanges: mpsc::UnboundedSender<Exchange>) ->
         let frame = Bytes::from(frame);
         let mut reader = Reader::new(&frame);
         let header = RequestHeader::decode(&mut reader).unwrap();
-        let (key, body) = (ApiKey::from_code(header.api_key).unwrap(), frame.slice(reader.position()..));
+        let (key, body) = (
+            ApiKey::from_code(header.api_key).unwrap(),
+            frame.slice(reader.position()..),
+        );
         let (reply, response) = oneshot::channel();
         order.send(response).ok()?;
-        exchanges.send(Exchange { key, received: Instant::now(), header, body, reply }).ok()?;
+        exchanges
+            .send(Exchange {
+                key,
+                received: Instant::now(),
+                header,
+                body,
+                reply,
+            })
+            .ok()?;
     }
 }

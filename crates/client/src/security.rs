@@ -58,9 +58,17 @@ impl Security {
     ) -> Result<Self, PropertyError> {
         let (has_tls, has_login) = protocol(properties)?;
         // The account first: mistakes in it are found without reading a store.
-        let login = has_login.then(|| Login::new(properties, machine)).transpose()?;
-        let tls = has_tls.then(|| tls_properties::client(properties, machine, &report)).transpose()?;
-        Ok(Self { tls, login, has_keys: tls_properties::has_keys(properties) })
+        let login = has_login
+            .then(|| Login::new(properties, machine))
+            .transpose()?;
+        let tls = has_tls
+            .then(|| tls_properties::client(properties, machine, &report))
+            .transpose()?;
+        Ok(Self {
+            tls,
+            login,
+            has_keys: tls_properties::has_keys(properties),
+        })
     }
 
     /// The account, if the protocol has one.
@@ -80,7 +88,9 @@ impl Security {
             true => ". If it asks clients for a certificate, set ssl.keystore.location",
             false => "",
         };
-        ClientError::Handshake(format!("SSL handshake failed for {address}: {reason}{hint}"))
+        ClientError::Handshake(format!(
+            "SSL handshake failed for {address}: {reason}{hint}"
+        ))
     }
 
     /// Carries out the TLS handshake with a node, if there is one.
@@ -93,12 +103,18 @@ impl Security {
         (host, port): (&str, u16),
         stream: Box<dyn ByteStream>,
     ) -> Result<Box<dyn ByteStream>, ClientError> {
-        let Some(tls) = &self.tls else { return Ok(stream) };
+        let Some(tls) = &self.tls else {
+            return Ok(stream);
+        };
         let refused = |reason: String| self.refusal(&format!("{host}:{port}"), &reason);
-        let mut stream = tls.connect(host, stream).map_err(|error| refused(error.to_string()))?;
+        let mut stream = tls
+            .connect(host, stream)
+            .map_err(|error| refused(error.to_string()))?;
         match poll_fn(|context| stream.poll_established(context)).await {
             Ok(()) => Ok(stream),
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(refused(error.to_string())),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                Err(refused(error.to_string()))
+            }
             // A listener without TLS closes the connection, and so does a broker that is stopping.
             Err(error) => Err(ClientError::Disconnected(format!(
                 "{host}:{port} has closed the connection during the SSL handshake: {error}. If it does not expect TLS, set \
@@ -113,7 +129,10 @@ mod tests {
     use super::*;
 
     fn security(lines: &str) -> Result<Security, PropertyError> {
-        Security::new(&Properties::from_file(lines.as_bytes()).unwrap().resolved(), |_| {})
+        Security::new(
+            &Properties::from_file(lines.as_bytes()).unwrap().resolved(),
+            |_| {},
+        )
     }
 
     #[test]
@@ -121,17 +140,26 @@ mod tests {
         let is_plain = |security: Security| !security.has_tls() && security.login().is_none();
         assert!(is_plain(security("").unwrap()));
         // Without TLS, no store is read.
-        assert!(is_plain(security("security.protocol=plaintext\nssl.truststore.location=/missing").unwrap()));
+        assert!(is_plain(
+            security("security.protocol=plaintext\nssl.truststore.location=/missing").unwrap()
+        ));
         let account = "sasl.mechanism=PLAIN\nsasl.jaas.config=a.PlainLoginModule required username=a password=b;";
         let plain = security(&format!("security.protocol=SASL_PLAINTEXT\n{account}")).unwrap();
         assert!(plain.tls.is_none() && plain.login.is_some());
-        let missing = security("security.protocol=SSL\nssl.truststore.location=/missing").unwrap_err();
-        assert!(missing.to_string().contains("cannot read /missing"), "{missing}");
+        let missing =
+            security("security.protocol=SSL\nssl.truststore.location=/missing").unwrap_err();
+        assert!(
+            missing.to_string().contains("cannot read /missing"),
+            "{missing}"
+        );
     }
 
     #[test]
     fn unknown_protocol_is_refused() {
         let refused = security("security.protocol=TLS").unwrap_err().to_string();
-        assert!(refused.contains("Invalid value TLS for configuration security.protocol"), "{refused}");
+        assert!(
+            refused.contains("Invalid value TLS for configuration security.protocol"),
+            "{refused}"
+        );
     }
 }

@@ -122,8 +122,15 @@ impl ShareConsumer {
         report: fn(&str),
     ) -> Result<Self, PropertyError> {
         let settings = Arc::new(Settings::of(properties, group, topic)?);
-        let cluster = Cluster::of_kind(ClientKind::Consumer, &settings::of_cluster(properties), client_id, report)?;
-        settings::warning(properties).iter().for_each(|text| report(text));
+        let cluster = Cluster::of_kind(
+            ClientKind::Consumer,
+            &settings::of_cluster(properties),
+            client_id,
+            report,
+        )?;
+        settings::warning(properties)
+            .iter()
+            .for_each(|text| report(text));
         Ok(Self {
             membership: Membership::start(cluster.clone(), settings.clone()),
             assignment: Partitions::new(),
@@ -167,7 +174,11 @@ impl ShareConsumer {
             }
             if let Some(DeferredError { error, damaged }) = self.deferred.take() {
                 for (broker, partition, offsets) in damaged {
-                    self.unsent.entry(broker).or_default().add(partition, offsets, Some(AcknowledgeType::Reject));
+                    self.unsent.entry(broker).or_default().add(
+                        partition,
+                        offsets,
+                        Some(AcknowledgeType::Reject),
+                    );
                 }
                 return Err(error);
             }
@@ -184,8 +195,14 @@ impl ShareConsumer {
     /// Decides what becomes of a record, once for each delivery. The broker learns it with the next
     /// [`poll`](Self::poll), or with [`close`](Self::close).
     pub fn acknowledge(&mut self, acquired: &AcquiredRecord, kind: AcknowledgeType) {
-        let (partition, offset) = ((acquired.topic_id, acquired.record.partition.1), acquired.record.offset);
-        self.unsent.entry(acquired.broker).or_default().add(partition, offset..=offset, Some(kind));
+        let (partition, offset) = (
+            (acquired.topic_id, acquired.record.partition.1),
+            acquired.record.offset,
+        );
+        self.unsent
+            .entry(acquired.broker)
+            .or_default()
+            .add(partition, offset..=offset, Some(kind));
     }
 
     /// Sends the last acknowledgements and waits up to `patience` for them, releases all other records, and leaves the
@@ -197,14 +214,27 @@ impl ShareConsumer {
         self.deferred = None;
         loop {
             self.send(0);
-            let has_acknowledgements =
-                !self.unsent.is_empty() || self.in_flight.values().any(|it| !it.acknowledgements.is_empty());
-            let deadline = if has_acknowledgements { began + patience } else { Instant::now() + LAST_RESPONSE };
-            let Ok(Some(completion)) = timeout_at(deadline, self.requests.join_next()).await else { break };
+            let has_acknowledgements = !self.unsent.is_empty()
+                || self
+                    .in_flight
+                    .values()
+                    .any(|it| !it.acknowledgements.is_empty());
+            let deadline = if has_acknowledgements {
+                began + patience
+            } else {
+                Instant::now() + LAST_RESPONSE
+            };
+            let Ok(Some(completion)) = timeout_at(deadline, self.requests.join_next()).await else {
+                break;
+            };
             self.complete(joined(completion));
         }
-        let late = ClientError::TimedOut("the broker did not answer before the consumer closed".to_owned());
-        let sent = std::mem::take(&mut self.in_flight).into_values().map(|it| it.acknowledgements);
+        let late = ClientError::TimedOut(
+            "the broker did not answer before the consumer closed".to_owned(),
+        );
+        let sent = std::mem::take(&mut self.in_flight)
+            .into_values()
+            .map(|it| it.acknowledgements);
         for acknowledgements in sent.chain(std::mem::take(&mut self.unsent).into_values()) {
             self.report_all_failed(&acknowledgements, &late);
         }
@@ -219,7 +249,9 @@ impl ShareConsumer {
         let brokers = by_broker.len();
         self.idle.retain(ShareSession::is_usable);
         for broker in by_broker.keys() {
-            if !self.in_flight.contains_key(broker) && self.idle.iter().all(|session| session.broker != *broker) {
+            if !self.in_flight.contains_key(broker)
+                && self.idle.iter().all(|session| session.broker != *broker)
+            {
                 self.connect(*broker);
             }
         }
@@ -230,23 +262,39 @@ impl ShareConsumer {
             let acknowledgements = self.unsent.remove(&broker).unwrap_or_default();
             let limits = self.limits(wanted, brokers);
             // A fetch would add the partition of an acknowledgement to the session again.
-            let can_fetch = acknowledgements.partitions().all(|partition| partitions.contains(&partition))
+            let can_fetch = acknowledgements
+                .partitions()
+                .all(|partition| partitions.contains(&partition))
                 && (acknowledgements.is_empty() || limits.max_wait_ms <= ACKNOWLEDGING_MAX_WAIT_MS);
-            let (request, max_records) = if partitions.is_empty() && session.is_open() && !self.holds_records(broker) {
-                (session.close(&acknowledgements), 0)
-            } else if !partitions.is_empty() && can_fetch && limits.max_records > 0 {
-                (session.fetch(partitions, &acknowledgements, limits), limits.max_records)
-            } else if !acknowledgements.is_empty() {
-                (session.acknowledge(&acknowledgements), 0)
-            } else {
-                self.idle.push_back(session);
-                continue;
-            };
-            self.in_flight.insert(broker, InFlight { acknowledgements, max_records });
+            let (request, max_records) =
+                if partitions.is_empty() && session.is_open() && !self.holds_records(broker) {
+                    (session.close(&acknowledgements), 0)
+                } else if !partitions.is_empty() && can_fetch && limits.max_records > 0 {
+                    (
+                        session.fetch(partitions, &acknowledgements, limits),
+                        limits.max_records,
+                    )
+                } else if !acknowledgements.is_empty() {
+                    (session.acknowledge(&acknowledgements), 0)
+                } else {
+                    self.idle.push_back(session);
+                    continue;
+                };
+            self.in_flight.insert(
+                broker,
+                InFlight {
+                    acknowledgements,
+                    max_records,
+                },
+            );
             self.requests.spawn(async move {
                 let response = session.call(request).await;
                 let is_connected = matches!(response, Ok(_) | Err(ClientError::Refused { .. }));
-                Completion { broker, session: is_connected.then_some(session), response }
+                Completion {
+                    broker,
+                    session: is_connected.then_some(session),
+                    response,
+                }
             });
         }
     }
@@ -254,27 +302,49 @@ impl ShareConsumer {
     /// Whether records from `broker` still wait for the caller. Closing its session would release them, although a
     /// fetch that was under way may have acquired them after their partition was revoked.
     fn holds_records(&self, broker: BrokerId) -> bool {
-        let damaged = self.deferred.iter().flat_map(|it| &it.damaged).map(|(broker, ..)| *broker);
-        let acquired = self.acquired.iter().filter_map(|records| records.first()).map(|it| it.broker);
+        let damaged = self
+            .deferred
+            .iter()
+            .flat_map(|it| &it.damaged)
+            .map(|(broker, ..)| *broker);
+        let acquired = self
+            .acquired
+            .iter()
+            .filter_map(|records| records.first())
+            .map(|it| it.broker);
         acquired.chain(damaged).any(|it| it == broker)
     }
 
     fn limits(&self, wanted: usize, brokers: usize) -> FetchLimits {
-        let reserved = self.in_flight.values().map(|request| request.max_records).sum();
+        let reserved = self
+            .in_flight
+            .values()
+            .map(|request| request.max_records)
+            .sum();
         fetch_limits(&self.settings, wanted, brokers, reserved)
     }
 
     fn connect(&mut self, broker: BrokerId) {
-        let Some(opening) = self.cluster.opening(broker.0) else { return self.leaders.forget_broker(broker) };
+        let Some(opening) = self.cluster.opening(broker.0) else {
+            return self.leaders.forget_broker(broker);
+        };
         let settings = self.settings.clone();
         self.in_flight.insert(broker, InFlight::default());
         self.requests.spawn(async move {
             match opening.await {
                 Ok(connection) => {
                     let session = Some(ShareSession::new(broker, connection, settings));
-                    Completion { broker, session, response: Ok(Response::default()) }
+                    Completion {
+                        broker,
+                        session,
+                        response: Ok(Response::default()),
+                    }
                 }
-                Err(error) => Completion { broker, session: None, response: Err(error) },
+                Err(error) => Completion {
+                    broker,
+                    session: None,
+                    response: Err(error),
+                },
             }
         });
     }
@@ -287,7 +357,8 @@ impl ShareConsumer {
                 self.unsent.insert(broker, acknowledgements);
             } else {
                 let text = format!("The share session with broker {broker} has ended.");
-                let error = ClientError::refused(ErrorCode::ShareSessionNotFound.code(), Some(&text));
+                let error =
+                    ClientError::refused(ErrorCode::ShareSessionNotFound.code(), Some(&text));
                 self.report_all_failed(&acknowledgements, &error);
             }
         }
@@ -295,14 +366,25 @@ impl ShareConsumer {
 
     /// Takes the result of a request, and returns what the broker has sent for each partition.
     fn complete(&mut self, completion: Completion) -> Vec<(TopicIdPartition, PartitionData)> {
-        let Completion { broker, session, response } = completion;
-        let sent = self.in_flight.remove(&broker).unwrap_or_default().acknowledgements;
+        let Completion {
+            broker,
+            session,
+            response,
+        } = completion;
+        let sent = self
+            .in_flight
+            .remove(&broker)
+            .unwrap_or_default()
+            .acknowledgements;
         match session {
             Some(session) => self.idle.push_back(session),
             None => self.cluster.avoid_node(broker.0),
         }
         match response {
-            Ok(Response { acknowledged, fetched }) => {
+            Ok(Response {
+                acknowledged,
+                fetched,
+            }) => {
                 for (partition, result) in results_for(sent.partitions(), Ok(acknowledged)) {
                     if let Err(error) = result {
                         self.report_failed(&sent, partition, &error);
@@ -315,9 +397,9 @@ impl ShareConsumer {
                 self.leaders.forget_broker(broker);
                 match error {
                     ClientError::Disconnected(text) => self.cluster.warn_once(text),
-                    _ if is_retried(&error) => {
-                        self.cluster.warn_once(format!("Retrying broker {broker} after {error}"))
-                    }
+                    _ if is_retried(&error) => self
+                        .cluster
+                        .warn_once(format!("Retrying broker {broker} after {error}")),
                     _ => self.defer(error, Vec::new()),
                 }
                 Vec::new()
@@ -339,15 +421,30 @@ impl ShareConsumer {
                 Err(error) => self.defer(error, Vec::new()),
                 Ok(()) if data.acquired_records.is_empty() => {}
                 Ok(()) => {
-                    let unpacked = Unpacked::of(&(topic.clone(), index), data, self.settings.checks_crcs);
-                    let acquired =
-                        |(record, delivery_count)| AcquiredRecord { record, delivery_count, broker, topic_id };
+                    let unpacked =
+                        Unpacked::of(&(topic.clone(), index), data, self.settings.checks_crcs);
+                    let acquired = |(record, delivery_count)| AcquiredRecord {
+                        record,
+                        delivery_count,
+                        broker,
+                        topic_id,
+                    };
                     records.extend(unpacked.records.into_iter().map(acquired));
                     for gap in unpacked.gaps {
-                        self.unsent.entry(broker).or_default().add(partition, gap, None);
+                        self.unsent
+                            .entry(broker)
+                            .or_default()
+                            .add(partition, gap, None);
                     }
                     if let Some(error) = unpacked.error {
-                        self.defer(error, unpacked.damaged.into_iter().map(|it| (broker, partition, it)).collect());
+                        self.defer(
+                            error,
+                            unpacked
+                                .damaged
+                                .into_iter()
+                                .map(|it| (broker, partition, it))
+                                .collect(),
+                        );
                     }
                 }
             }
@@ -357,18 +454,33 @@ impl ShareConsumer {
         }
     }
 
-    fn defer(&mut self, error: ClientError, damaged: Vec<(BrokerId, TopicIdPartition, OffsetRange)>) {
-        self.deferred.get_or_insert(DeferredError { error, damaged });
+    fn defer(
+        &mut self,
+        error: ClientError,
+        damaged: Vec<(BrokerId, TopicIdPartition, OffsetRange)>,
+    ) {
+        self.deferred
+            .get_or_insert(DeferredError { error, damaged });
     }
 
     fn report_all_failed(&mut self, acknowledgements: &Acknowledgements, error: &ClientError) {
-        acknowledgements.partitions().for_each(|partition| self.report_failed(acknowledgements, partition, error));
+        acknowledgements
+            .partitions()
+            .for_each(|partition| self.report_failed(acknowledgements, partition, error));
     }
 
-    fn report_failed(&mut self, acknowledgements: &Acknowledgements, partition: TopicIdPartition, error: &ClientError) {
-        let Some((count, offsets)) = acknowledgements.records(partition) else { return };
+    fn report_failed(
+        &mut self,
+        acknowledgements: &Acknowledgements,
+        partition: TopicIdPartition,
+        error: &ClientError,
+    ) {
+        let Some((count, offsets)) = acknowledgements.records(partition) else {
+            return;
+        };
         self.failed_acknowledgements += count;
-        let (topic, index, (first, last)) = (&self.settings.topic, partition.1, offsets.into_inner());
+        let (topic, index, (first, last)) =
+            (&self.settings.topic, partition.1, offsets.into_inner());
         self.cluster.warn(&format!(
             "Acknowledgement failed for {count} records of {topic}-{index} from offset {first} to {last}, which may be delivered \
              again: {error}"
@@ -378,15 +490,29 @@ impl ShareConsumer {
 
 /// The limits of the next fetch from one of so many `brokers`, while other fetches may still acquire `reserved`
 /// records.
-fn fetch_limits(settings: &Settings, wanted: usize, brokers: usize, reserved: usize) -> FetchLimits {
+fn fetch_limits(
+    settings: &Settings,
+    wanted: usize,
+    brokers: usize,
+    reserved: usize,
+) -> FetchLimits {
     let (total, max_wait_ms) = (wanted.min(settings.max_poll_records), settings.max_wait_ms);
     if !settings.has_record_limit {
-        return FetchLimits { max_records: total, max_wait_ms };
+        return FetchLimits {
+            max_records: total,
+            max_wait_ms,
+        };
     }
     let takes_turns = brokers > 1 && (total < settings.max_poll_records || total < brokers);
     FetchLimits {
-        max_records: total.div_ceil(brokers.max(1)).min(total.saturating_sub(reserved)),
-        max_wait_ms: if takes_turns { max_wait_ms.min(TURN_MAX_WAIT_MS) } else { max_wait_ms },
+        max_records: total
+            .div_ceil(brokers.max(1))
+            .min(total.saturating_sub(reserved)),
+        max_wait_ms: if takes_turns {
+            max_wait_ms.min(TURN_MAX_WAIT_MS)
+        } else {
+            max_wait_ms
+        },
     }
 }
 
@@ -410,12 +536,20 @@ mod tests {
 
     /// The numbers of records that so many brokers are asked for at once, and the longest wait.
     fn asked(properties: &str, wanted: usize, brokers: usize) -> (Vec<usize>, i32) {
-        let settings = Settings::of(&Properties::from_file(properties.as_bytes()).unwrap(), "g", "t").unwrap();
+        let settings = Settings::of(
+            &Properties::from_file(properties.as_bytes()).unwrap(),
+            "g",
+            "t",
+        )
+        .unwrap();
         let mut counts = Vec::new();
         for _ in 0..brokers {
             counts.push(fetch_limits(&settings, wanted, brokers, counts.iter().sum()).max_records);
         }
-        (counts, fetch_limits(&settings, wanted, brokers, 0).max_wait_ms)
+        (
+            counts,
+            fetch_limits(&settings, wanted, brokers, 0).max_wait_ms,
+        )
     }
 
     #[test]

@@ -9,8 +9,8 @@ use dohle_network::{ByteStream, WriteHint};
 use dohle_protocol::header::{RequestHeader, encode_response_header};
 use dohle_protocol::messages::api_versions_response::ApiVersion;
 use dohle_protocol::messages::{
-    ApiVersionsResponse, ListGroupsRequest, ListGroupsResponse, SaslAuthenticateRequest, SaslAuthenticateResponse,
-    SaslHandshakeRequest, SaslHandshakeResponse,
+    ApiVersionsResponse, ListGroupsRequest, ListGroupsResponse, SaslAuthenticateRequest,
+    SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
 use dohle_security::scram::{ITERATIONS_MIN, ScramHash, ScramServer};
@@ -20,7 +20,12 @@ use tokio::net::TcpListener;
 
 use crate::{ClientError, Cluster, Connection, Properties};
 
-const SERVED: [ApiKey; 4] = [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate, ApiKey::ListGroups];
+const SERVED: [ApiKey; 4] = [
+    ApiKey::ApiVersions,
+    ApiKey::SaslHandshake,
+    ApiKey::SaslAuthenticate,
+    ApiKey::ListGroups,
+];
 const PASSWORD: &str = "s3cret";
 const SESSION_MS: i64 = 3_600_000;
 
@@ -35,18 +40,30 @@ struct Broker {
 
 impl Broker {
     /// Answers one client until it leaves. Returns what it has asked for.
-    async fn serve(listener: TcpListener, mechanism: &'static str, tls: Option<ServerTls>) -> Vec<ApiKey> {
+    async fn serve(
+        listener: TcpListener,
+        mechanism: &'static str,
+        tls: Option<ServerTls>,
+    ) -> Vec<ApiKey> {
         let (stream, address) = listener.accept().await.unwrap();
         let stream = Box::new(TcpByteStream::new(stream, address).unwrap());
         let stream = match tls {
             Some(tls) => tls.accept(stream),
             None => stream,
         };
-        let mut broker = Self { stream, mechanism, exchange: None, asked: Vec::new() };
+        let mut broker = Self {
+            stream,
+            mechanism,
+            exchange: None,
+            asked: Vec::new(),
+        };
         while let Some(frame) = broker.receive().await {
             let mut reader = Reader::new(&frame);
             let header = RequestHeader::decode(&mut reader).unwrap();
-            let key = SERVED.into_iter().find(|key| key.code() == header.api_key).unwrap();
+            let key = SERVED
+                .into_iter()
+                .find(|key| key.code() == header.api_key)
+                .unwrap();
             broker.asked.push(key);
             let mut writer = Writer::new();
             writer.int32(0);
@@ -55,7 +72,11 @@ impl Broker {
             let mut frame = writer.into_bytes().to_vec();
             let size = i32::try_from(frame.len() - 4).unwrap();
             frame[..4].copy_from_slice(&size.to_be_bytes());
-            let sent = poll_fn(|context| broker.stream.poll_write(context, &[IoSlice::new(&frame)], WriteHint::Flush));
+            let sent = poll_fn(|context| {
+                broker
+                    .stream
+                    .poll_write(context, &[IoSlice::new(&frame)], WriteHint::Flush)
+            });
             assert_eq!(sent.await.unwrap(), frame.len());
         }
         broker.asked
@@ -80,16 +101,32 @@ impl Broker {
     fn answer(&mut self, key: ApiKey, version: i16, reader: &mut Reader<'_>, writer: &mut Writer) {
         match key {
             ApiKey::ApiVersions => {
-                let api = |key: ApiKey| ApiVersion { api_key: key.code(), min_version: 0, max_version: 2 };
+                let api = |key: ApiKey| ApiVersion {
+                    api_key: key.code(),
+                    min_version: 0,
+                    max_version: 2,
+                };
                 let api_keys = SERVED.into_iter().map(api).collect();
-                ApiVersionsResponse { api_keys, ..Default::default() }.encode(writer, version);
+                ApiVersionsResponse {
+                    api_keys,
+                    ..Default::default()
+                }
+                .encode(writer, version);
             }
             ApiKey::SaslHandshake => {
                 let request = SaslHandshakeRequest::decode(reader, version).unwrap();
                 let is_enabled = request.mechanism == self.mechanism;
-                let error = if is_enabled { ErrorCode::None } else { ErrorCode::UnsupportedSaslMechanism };
+                let error = if is_enabled {
+                    ErrorCode::None
+                } else {
+                    ErrorCode::UnsupportedSaslMechanism
+                };
                 let mechanisms = vec![self.mechanism.to_owned()];
-                SaslHandshakeResponse { error_code: error.code(), mechanisms }.encode(writer, version);
+                SaslHandshakeResponse {
+                    error_code: error.code(),
+                    mechanisms,
+                }
+                .encode(writer, version);
             }
             ApiKey::SaslAuthenticate => {
                 let request = SaslAuthenticateRequest::decode(reader, version).unwrap();
@@ -101,7 +138,9 @@ impl Broker {
                     },
                     None => SaslAuthenticateResponse {
                         error_code: ErrorCode::SaslAuthenticationFailed.code(),
-                        error_message: Some("Authentication failed: Invalid username or password".to_owned()),
+                        error_message: Some(
+                            "Authentication failed: Invalid username or password".to_owned(),
+                        ),
                         ..Default::default()
                     },
                 };
@@ -118,9 +157,14 @@ impl Broker {
         if let Some(exchange) = self.exchange.take() {
             return exchange.finish(token).ok().map(|(_, last)| last);
         }
-        let keys = hash.keys(&hash.salted_password(PASSWORD, b"salt", ITERATIONS_MIN), b"salt", ITERATIONS_MIN);
+        let keys = hash.keys(
+            &hash.salted_password(PASSWORD, b"salt", ITERATIONS_MIN),
+            b"salt",
+            ITERATIONS_MIN,
+        );
         let keys_of = |user: &str| (user == "alice").then_some(keys);
-        let (exchange, challenge) = ScramServer::begin(hash, token, "nonce", b"secret", keys_of).ok()?;
+        let (exchange, challenge) =
+            ScramServer::begin(hash, token, "nonce", b"secret", keys_of).ok()?;
         self.exchange = Some(exchange);
         Some(challenge)
     }
@@ -135,11 +179,18 @@ async fn listener() -> (TcpListener, u16) {
 async fn connect(port: u16, lines: &str) -> Result<Connection, ClientError> {
     let mut properties = Properties::from_file(lines.as_bytes()).unwrap().resolved();
     properties.set("bootstrap.servers", &format!("localhost:{port}"));
-    Cluster::new(&properties, "test", |_| {}).unwrap().open_address("localhost", port).await
+    Cluster::new(&properties, "test", |_| {})
+        .unwrap()
+        .open_address("localhost", port)
+        .await
 }
 
 fn account(mechanism: &str, password: &str) -> String {
-    let module = if mechanism == "PLAIN" { "plain.PlainLoginModule" } else { "scram.ScramLoginModule" };
+    let module = if mechanism == "PLAIN" {
+        "plain.PlainLoginModule"
+    } else {
+        "scram.ScramLoginModule"
+    };
     format!(
         "security.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\nsasl.jaas.config=\
          org.apache.kafka.common.security.{module} required username=\"alice\" password=\"{password}\";"
@@ -153,16 +204,32 @@ async fn client_logs_in_and_renews_its_session() {
         let broker = tokio::spawn(Broker::serve(listener, mechanism, None));
         let mut connection = connect(port, &account(mechanism, PASSWORD)).await.unwrap();
         for _ in 0..2 {
-            connection.call(&ListGroupsRequest::default()).await.unwrap();
+            connection
+                .call(&ListGroupsRequest::default())
+                .await
+                .unwrap();
         }
         tokio::time::pause();
         tokio::time::advance(std::time::Duration::from_millis(SESSION_MS.unsigned_abs())).await;
         tokio::time::resume();
-        connection.call(&ListGroupsRequest::default()).await.unwrap();
+        connection
+            .call(&ListGroupsRequest::default())
+            .await
+            .unwrap();
         drop(connection);
-        let login = [vec![ApiKey::SaslHandshake], vec![ApiKey::SaslAuthenticate; tokens]].concat();
-        let expected =
-            [&[ApiKey::ApiVersions][..], &login, &[ApiKey::ListGroups; 2], &login, &[ApiKey::ListGroups]].concat();
+        let login = [
+            vec![ApiKey::SaslHandshake],
+            vec![ApiKey::SaslAuthenticate; tokens],
+        ]
+        .concat();
+        let expected = [
+            &[ApiKey::ApiVersions][..],
+            &login,
+            &[ApiKey::ListGroups; 2],
+            &login,
+            &[ApiKey::ListGroups],
+        ]
+        .concat();
         assert_eq!(broker.await.unwrap(), expected, "{mechanism}");
     }
 }
@@ -170,8 +237,16 @@ async fn client_logs_in_and_renews_its_session() {
 #[tokio::test]
 async fn refused_login_has_javas_exception() {
     for (enabled, used, words) in [
-        ("PLAIN", "PLAIN", "SaslAuthenticationException: Authentication failed: Invalid username or password"),
-        ("SCRAM-SHA-512", "SCRAM-SHA-512", "SaslAuthenticationException: Authentication failed: Invalid username"),
+        (
+            "PLAIN",
+            "PLAIN",
+            "SaslAuthenticationException: Authentication failed: Invalid username or password",
+        ),
+        (
+            "SCRAM-SHA-512",
+            "SCRAM-SHA-512",
+            "SaslAuthenticationException: Authentication failed: Invalid username",
+        ),
         (
             "SCRAM-SHA-512",
             "PLAIN",
@@ -182,17 +257,30 @@ async fn refused_login_has_javas_exception() {
         let (listener, port) = listener().await;
         let broker = tokio::spawn(Broker::serve(listener, enabled, None));
         let error = connect(port, &account(used, "wr0ng")).await.unwrap_err();
-        assert!(error.to_string().contains(words) && !error.is_transient(), "{error}");
+        assert!(
+            error.to_string().contains(words) && !error.is_transient(),
+            "{error}"
+        );
         assert!(!error.to_string().contains("wr0ng"), "{error}");
-        assert_eq!(broker.await.unwrap()[..2], [ApiKey::ApiVersions, ApiKey::SaslHandshake]);
+        assert_eq!(
+            broker.await.unwrap()[..2],
+            [ApiKey::ApiVersions, ApiKey::SaslHandshake]
+        );
     }
 }
 
 /// A server for `host`, and the certificate to trust.
 fn certificate(host: &str) -> (ServerTls, String) {
     let made = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
-    let keys = Store::Pem { certificates: made.cert.pem(), key: Some(made.signing_key.serialize_pem()) };
-    let server = ServerTls::new(&TlsOptions { keys: Some(keys), ..TlsOptions::default() }).unwrap();
+    let keys = Store::Pem {
+        certificates: made.cert.pem(),
+        key: Some(made.signing_key.serialize_pem()),
+    };
+    let server = ServerTls::new(&TlsOptions {
+        keys: Some(keys),
+        ..TlsOptions::default()
+    })
+    .unwrap();
     (server, made.cert.pem().replace('\n', " "))
 }
 
@@ -209,13 +297,23 @@ async fn server_must_have_a_trusted_certificate_with_its_name() {
         let (listener, port) = listener().await;
         let broker = tokio::spawn(Broker::serve(listener, "PLAIN", Some(server.clone())));
         let login = account("PLAIN", PASSWORD).replace("SASL_PLAINTEXT", "SASL_SSL");
-        let connected = connect(port, &format!("{login}\n{line}\nssl.truststore.certificates={trusted}")).await;
+        let connected = connect(
+            port,
+            &format!("{login}\n{line}\nssl.truststore.certificates={trusted}"),
+        )
+        .await;
         assert_eq!(connected.is_ok(), is_accepted, "{connected:?}");
         if let Err(error) = connected {
             let text = error.to_string();
-            assert!(text.contains("SslAuthenticationException: SSL handshake failed for localhost:"), "{text}");
+            assert!(
+                text.contains("SslAuthenticationException: SSL handshake failed for localhost:"),
+                "{text}"
+            );
             assert!(!error.is_transient());
-            assert!(broker.await.unwrap().is_empty(), "a request was sent before the certificate was checked");
+            assert!(
+                broker.await.unwrap().is_empty(),
+                "a request was sent before the certificate was checked"
+            );
         }
     }
 }
@@ -224,19 +322,36 @@ async fn server_must_have_a_trusted_certificate_with_its_name() {
 async fn client_without_a_certificate_learns_which_property_to_set() {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let certificates = made.cert.pem();
-    let trust = Store::Pem { certificates: certificates.clone(), key: None };
-    let keys = Store::Pem { certificates: certificates.clone(), key: Some(made.signing_key.serialize_pem()) };
-    let options =
-        TlsOptions { keys: Some(keys), trust: Some(trust), client_auth: ClientAuth::Required, ..TlsOptions::default() };
+    let trust = Store::Pem {
+        certificates: certificates.clone(),
+        key: None,
+    };
+    let keys = Store::Pem {
+        certificates: certificates.clone(),
+        key: Some(made.signing_key.serialize_pem()),
+    };
+    let options = TlsOptions {
+        keys: Some(keys),
+        trust: Some(trust),
+        client_auth: ClientAuth::Required,
+        ..TlsOptions::default()
+    };
     let (listener, port) = listener().await;
-    let broker = tokio::spawn(Broker::serve(listener, "PLAIN", Some(ServerTls::new(&options).unwrap())));
+    let broker = tokio::spawn(Broker::serve(
+        listener,
+        "PLAIN",
+        Some(ServerTls::new(&options).unwrap()),
+    ));
     // With a newer version, the refusal arrives only after the handshake, and may be lost.
     let lines = format!(
         "security.protocol=SSL\nssl.enabled.protocols=TLSv1.2\nssl.truststore.certificates={}",
         certificates.replace('\n', " ")
     );
     let error = connect(port, &lines).await.unwrap_err().to_string();
-    assert!(error.contains("the peer refused") && error.ends_with("set ssl.keystore.location"), "{error}");
+    assert!(
+        error.contains("the peer refused") && error.ends_with("set ssl.keystore.location"),
+        "{error}"
+    );
     assert!(broker.await.unwrap().is_empty());
 }
 
@@ -244,7 +359,10 @@ async fn client_without_a_certificate_learns_which_property_to_set() {
 async fn client_without_tls_learns_which_property_to_set() {
     const ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 40];
     for (answer, words) in [
-        (&ALERT[..], "expects TLS: set security.protocol to SSL or SASL_SSL"),
+        (
+            &ALERT[..],
+            "expects TLS: set security.protocol to SSL or SASL_SSL",
+        ),
         (&[], "If it expects TLS or SASL, set security.protocol"),
     ] {
         let (listener, port) = listener().await;
@@ -252,7 +370,10 @@ async fn client_without_tls_learns_which_property_to_set() {
             let (mut stream, _) = listener.accept().await.unwrap();
             // Unread bytes would break the connection instead of closing it.
             let size = stream.read_i32().await.unwrap();
-            stream.read_exact(&mut vec![0; usize::try_from(size).unwrap()]).await.unwrap();
+            stream
+                .read_exact(&mut vec![0; usize::try_from(size).unwrap()])
+                .await
+                .unwrap();
             stream.write_all(answer).await.unwrap();
         };
         let (connected, ()) = tokio::join!(connect(port, ""), server);

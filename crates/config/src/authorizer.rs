@@ -30,7 +30,10 @@ pub(crate) struct InvalidSuperUser(String);
 
 /// Parses `super.users`, which is separated by semicolons, because the names in certificates contain commas.
 pub(crate) fn parse_super_users(text: &str) -> Result<Vec<(String, String)>, InvalidSuperUser> {
-    let entries = text.split(';').map(str::trim).filter(|entry| !entry.is_empty());
+    let entries = text
+        .split(';')
+        .map(str::trim)
+        .filter(|entry| !entry.is_empty());
     let parse = |entry: &str| match entry.split_once(':') {
         Some((kind, name)) if !kind.is_empty() => Ok((kind.to_owned(), name.to_owned())),
         _ => Err(InvalidSuperUser(entry.to_owned())),
@@ -45,12 +48,18 @@ impl ServerConfig {
         if !matches!(self.value(CLASS), Value::Text(class) if class == STANDARD) {
             return None;
         }
-        let text = |name: &str| self.static_values().get(name).map_or("", |text| text.trim());
+        let text = |name: &str| {
+            self.static_values()
+                .get(name)
+                .map_or("", |text| text.trim())
+        };
         Some(AuthorizerSettings {
             // Checked at start.
             super_users: parse_super_users(text(SUPER_USERS)).unwrap_or_default(),
             allow_everyone_if_no_acl_found: text(ALLOW_EVERYONE).eq_ignore_ascii_case("true"),
-            audit_log: Some(text(AUDIT_LOG)).filter(|path| !path.is_empty()).map(PathBuf::from),
+            audit_log: Some(text(AUDIT_LOG))
+                .filter(|path| !path.is_empty())
+                .map(PathBuf::from),
         })
     }
 
@@ -58,7 +67,8 @@ impl ServerConfig {
     /// never let anybody in.
     #[must_use]
     pub fn denies_without_acls(&self) -> bool {
-        self.authorizer().is_some_and(|authorizer| !authorizer.allow_everyone_if_no_acl_found)
+        self.authorizer()
+            .is_some_and(|authorizer| !authorizer.allow_everyone_if_no_acl_found)
     }
 }
 

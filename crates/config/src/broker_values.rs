@@ -9,11 +9,20 @@ pub(crate) struct BrokerValues(Vec<Value>);
 
 impl BrokerValues {
     pub(crate) fn defaults() -> Self {
-        Self(properties().of(Scope::Broker).iter().map(Property::default_value).collect())
+        Self(
+            properties()
+                .of(Scope::Broker)
+                .iter()
+                .map(Property::default_value)
+                .collect(),
+        )
     }
 
     fn index(name: &str) -> Option<usize> {
-        properties().of(Scope::Broker).binary_search_by(|property| property.name.cmp(name)).ok()
+        properties()
+            .of(Scope::Broker)
+            .binary_search_by(|property| property.name.cmp(name))
+            .ok()
     }
 
     pub(crate) fn set(&mut self, name: &str, value: Value) {

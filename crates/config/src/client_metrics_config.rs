@@ -43,13 +43,18 @@ pub fn validate_client_metrics(
     if subscription.is_empty() {
         return request("Subscription name can't be empty".to_owned());
     }
-    if let Some(name) = settings.keys().find(|name| properties().find(Scope::ClientMetrics, name).is_none()) {
+    if let Some(name) = settings
+        .keys()
+        .find(|name| properties().find(Scope::ClientMetrics, name).is_none())
+    {
         return request(format!("Unknown client metrics configuration: {name}"));
     }
     let mut values = BTreeMap::new();
     for property in properties().of(Scope::ClientMetrics) {
         if let Some(text) = settings.get(property.name) {
-            let value = property.parse(text).map_err(|error| ClientMetricsError::Config(error.to_string()))?;
+            let value = property
+                .parse(text)
+                .map_err(|error| ClientMetricsError::Config(error.to_string()))?;
             values.insert(property.name, value);
         }
     }
@@ -63,7 +68,9 @@ pub fn validate_client_metrics(
     if let Some(Value::List(patterns)) = values.get("match")
         && let Some(pattern) = patterns.iter().find(|pattern| !is_pattern(pattern))
     {
-        return Err(ClientMetricsError::Config(format!("Illegal client matching pattern: {pattern}")));
+        return Err(ClientMetricsError::Config(format!(
+            "Illegal client matching pattern: {pattern}"
+        )));
     }
     Ok(())
 }
@@ -74,7 +81,9 @@ fn is_pattern(text: &str) -> bool {
         Some((selector, expression)) => {
             let expression = expression.trim_end_matches('=');
             let is_one = !expression.is_empty() && !expression.contains('=');
-            is_one && SELECTORS.contains(&selector.trim()) && fancy_regex::Regex::new(expression.trim()).is_ok()
+            is_one
+                && SELECTORS.contains(&selector.trim())
+                && fancy_regex::Regex::new(expression.trim()).is_ok()
         }
         None => false,
     }
@@ -97,7 +106,9 @@ mod tests {
     fn errors_are_kafkas() {
         let pattern = |text: &str| format!("config: Illegal client matching pattern: {text}");
         let interval = |text: &str| {
-            format!("request: Invalid value {text} for interval.ms, interval must be between 100 and 3600000 (1 hour)")
+            format!(
+                "request: Invalid value {text} for interval.ms, interval must be between 100 and 3600000 (1 hour)"
+            )
         };
         for (name, value, message) in [
             ("interval.ms", "50", interval("50")),
@@ -105,11 +116,24 @@ mod tests {
             (
                 "interval.ms",
                 "a",
-                "config: Invalid value a for configuration interval.ms: Not a number of type INT".to_owned(),
+                "config: Invalid value a for configuration interval.ms: Not a number of type INT"
+                    .to_owned(),
             ),
-            ("zzz", "a", "request: Unknown client metrics configuration: zzz".to_owned()),
-            ("metrics", ",", "config: Configuration 'metrics' values must not be empty.".to_owned()),
-            ("metrics", "a,,b", "config: Configuration 'metrics' values must not be empty.".to_owned()),
+            (
+                "zzz",
+                "a",
+                "request: Unknown client metrics configuration: zzz".to_owned(),
+            ),
+            (
+                "metrics",
+                ",",
+                "config: Configuration 'metrics' values must not be empty.".to_owned(),
+            ),
+            (
+                "metrics",
+                "a,,b",
+                "config: Configuration 'metrics' values must not be empty.".to_owned(),
+            ),
             ("match", "a", pattern("a")),
             ("match", "zzz=1", pattern("zzz=1")),
             ("match", "client_id=(", pattern("client_id=(")),
@@ -130,7 +154,9 @@ mod tests {
         }
         assert_eq!(
             validate_client_metrics("", &BTreeMap::new()),
-            Err(ClientMetricsError::Request("Subscription name can't be empty".to_owned()))
+            Err(ClientMetricsError::Request(
+                "Subscription name can't be empty".to_owned()
+            ))
         );
     }
 }

@@ -48,16 +48,26 @@ impl ConfigOperation {
 #[must_use]
 pub fn list_property(scope: Scope, name: &str) -> Option<&'static Property> {
     let is_known = matches!(scope, Scope::Topic | Scope::Broker);
-    properties().find(scope, name).filter(|property| is_known && property.config_type == ConfigType::List)
+    properties()
+        .find(scope, name)
+        .filter(|property| is_known && property.config_type == ConfigType::List)
 }
 
 /// Adds `entries` to the `current` value of `property`, or removes them, and returns the new value. A property that is
 /// not set starts from its default, regardless of the broker's file.
 #[must_use]
-pub fn change_list(property: &Property, current: Option<&str>, operation: ConfigOperation, entries: &str) -> String {
+pub fn change_list(
+    property: &Property,
+    current: Option<&str>,
+    operation: ConfigOperation,
+    entries: &str,
+) -> String {
     let default = property.default_value().text();
     let before = current.map(str::to_owned).or(default).unwrap_or_default();
-    let mut list: Vec<&str> = before.split(',').filter(|entry| !entry.is_empty()).collect();
+    let mut list: Vec<&str> = before
+        .split(',')
+        .filter(|entry| !entry.is_empty())
+        .collect();
     for entry in split(entries) {
         let at = list.iter().position(|known| *known == entry);
         match (operation, at) {
@@ -104,7 +114,12 @@ pub fn change_broker_settings(
                     )),
                 });
             };
-            let changed = change_list(property, settings.get(name).map(String::as_str), operation, value);
+            let changed = change_list(
+                property,
+                settings.get(name).map(String::as_str),
+                operation,
+                value,
+            );
             settings.insert(name.to_owned(), changed);
         }
     }
@@ -122,7 +137,12 @@ mod tests {
         let policy = list_property(Scope::Topic, "cleanup.policy").unwrap();
         for (current, operation, entries, expected) in [
             (None, Append, "compact", "delete,compact"),
-            (Some("delete,compact"), Append, "compact,delete,compact", "delete,compact"),
+            (
+                Some("delete,compact"),
+                Append,
+                "compact,delete,compact",
+                "delete,compact",
+            ),
             (Some("delete,compact"), Subtract, "delete", "compact"),
             (Some("compact"), Subtract, "compact", ""),
             (None, Subtract, "delete", ""),
@@ -149,13 +169,23 @@ mod tests {
                 .map(|()| settings.clone())
                 .map_err(|error| error.to_string())
         };
-        assert_eq!(change("zzz", ConfigOperation::Append, "a"), Err("Unknown config name: zzz".to_owned()));
+        assert_eq!(
+            change("zzz", ConfigOperation::Append, "a"),
+            Err("Unknown config name: zzz".to_owned())
+        );
         assert_eq!(
             change("log.retention.ms", ConfigOperation::Subtract, "a"),
             Err("Config value subtract is not allowed for config key: log.retention.ms".to_owned())
         );
-        let map = |value: &str| BTreeMap::from([("log.cleanup.policy".to_owned(), value.to_owned())]);
-        assert_eq!(change("log.cleanup.policy", ConfigOperation::Append, "compact"), Ok(map("delete,compact")));
-        assert_eq!(change("log.cleanup.policy", ConfigOperation::Delete, ""), Ok(BTreeMap::new()));
+        let map =
+            |value: &str| BTreeMap::from([("log.cleanup.policy".to_owned(), value.to_owned())]);
+        assert_eq!(
+            change("log.cleanup.policy", ConfigOperation::Append, "compact"),
+            Ok(map("delete,compact"))
+        );
+        assert_eq!(
+            change("log.cleanup.policy", ConfigOperation::Delete, ""),
+            Ok(BTreeMap::new())
+        );
     }
 }

@@ -54,7 +54,8 @@ struct DescribeOptions<'a> {
 
 impl DescribeOptions<'_> {
     fn includes(&self, name: &str) -> bool {
-        self.names.is_none_or(|names| names.iter().any(|wanted| wanted == name))
+        self.names
+            .is_none_or(|names| names.iter().any(|wanted| wanted == name))
     }
 }
 
@@ -68,7 +69,11 @@ pub fn describe_topic(
     include_synonyms: bool,
     include_documentation: bool,
 ) -> Vec<DescribedConfig> {
-    let wanted = DescribeOptions { names: requested, synonyms: include_synonyms, documentation: include_documentation };
+    let wanted = DescribeOptions {
+        names: requested,
+        synonyms: include_synonyms,
+        documentation: include_documentation,
+    };
     let mut described = Vec::new();
     for property in properties().of(Scope::Topic) {
         let name = property.name;
@@ -87,7 +92,11 @@ pub fn describe_topic(
         }
         let mut layers = Vec::new();
         if own.is_some() {
-            layers.push(ConfigSynonym { name: name.to_owned(), value: value.text(), source: ConfigSource::Topic });
+            layers.push(ConfigSynonym {
+                name: name.to_owned(),
+                value: value.text(),
+                source: ConfigSource::Topic,
+            });
         }
         if let Some(synonym) = property.synonyms.first() {
             layers.extend(broker_layers(server, synonym.name, false));
@@ -100,13 +109,20 @@ pub fn describe_topic(
 /// The settings of a new topic with `overrides` in a CreateTopics response, ordered by property name. If the broker
 /// sets a default under several names, the one from the source with the highest precedence counts.
 #[must_use]
-pub fn describe_new_topic(server: &ServerConfig, overrides: &BTreeMap<String, String>) -> Vec<DescribedConfig> {
+pub fn describe_new_topic(
+    server: &ServerConfig,
+    overrides: &BTreeMap<String, String>,
+) -> Vec<DescribedConfig> {
     let layers = [
         (&server.layers().broker, ConfigSource::DynamicBroker),
         (&server.layers().default, ConfigSource::DynamicDefaultBroker),
         (server.static_values(), ConfigSource::StaticBroker),
     ];
-    let wanted = DescribeOptions { names: None, synonyms: false, documentation: false };
+    let wanted = DescribeOptions {
+        names: None,
+        synonyms: false,
+        documentation: false,
+    };
     let mut described = Vec::new();
     for property in properties().of(Scope::Topic) {
         let own = overrides.get(property.name);
@@ -118,19 +134,36 @@ pub fn describe_new_topic(server: &ServerConfig, overrides: &BTreeMap<String, St
                 let of_layer = move |synonym: &crate::property::Synonym| {
                     let text = layer.get(synonym.name)?;
                     let number = text.parse::<i64>().ok().filter(|_| synonym.factor != 1);
-                    let text = number.map_or_else(|| text.clone(), |number| (number * synonym.factor).to_string());
+                    let text = number.map_or_else(
+                        || text.clone(),
+                        |number| (number * synonym.factor).to_string(),
+                    );
                     Some((text, *source))
                 };
                 property.synonyms.iter().filter_map(of_layer)
             });
             set.into_iter().next()
         };
-        let (value, source) = match own.map(|text| (text.clone(), ConfigSource::Topic)).or_else(set_for_brokers) {
+        let (value, source) = match own
+            .map(|text| (text.clone(), ConfigSource::Topic))
+            .or_else(set_for_brokers)
+        {
             Some((text, source)) => (Value::Text(text), source),
             None => (property.default_value(), ConfigSource::Default),
         };
-        let layer = ConfigSynonym { name: property.name.to_owned(), value: None, source };
-        described.push(entry(property.name, Some(property), value, false, vec![layer], wanted));
+        let layer = ConfigSynonym {
+            name: property.name.to_owned(),
+            value: None,
+            source,
+        };
+        described.push(entry(
+            property.name,
+            Some(property),
+            value,
+            false,
+            vec![layer],
+            wanted,
+        ));
     }
     described
 }
@@ -144,15 +177,27 @@ pub fn describe_broker(
     include_synonyms: bool,
     include_documentation: bool,
 ) -> Vec<DescribedConfig> {
-    let wanted = DescribeOptions { names: requested, synonyms: include_synonyms, documentation: include_documentation };
+    let wanted = DescribeOptions {
+        names: requested,
+        synonyms: include_synonyms,
+        documentation: include_documentation,
+    };
     let known = properties().of(Scope::Broker);
-    let shown = known.iter().filter(|property| !property.is_internal).map(|property| property.name);
-    let mut names: Vec<&str> = shown.chain(server.set_values().keys().map(String::as_str)).collect();
+    let shown = known
+        .iter()
+        .filter(|property| !property.is_internal)
+        .map(|property| property.name);
+    let mut names: Vec<&str> = shown
+        .chain(server.set_values().keys().map(String::as_str))
+        .collect();
     names.sort_unstable();
     names.dedup();
     let mut described = Vec::new();
     for name in names.into_iter().filter(|name| wanted.includes(name)) {
-        let value = match (properties().find(Scope::Broker, name), server.set_values().get(name)) {
+        let value = match (
+            properties().find(Scope::Broker, name),
+            server.set_values().get(name),
+        ) {
             (Some(_), _) => server.value(name).clone(),
             (None, Some(text)) => value_of(find_broker_property(name), text),
             (None, None) => Value::Null,
@@ -170,10 +215,19 @@ pub fn describe_broker_default(
     include_synonyms: bool,
     include_documentation: bool,
 ) -> Vec<DescribedConfig> {
-    let wanted = DescribeOptions { names: requested, synonyms: include_synonyms, documentation: include_documentation };
-    let set = server.layers().default.iter().filter(|(name, _)| wanted.includes(name));
+    let wanted = DescribeOptions {
+        names: requested,
+        synonyms: include_synonyms,
+        documentation: include_documentation,
+    };
+    let set = server
+        .layers()
+        .default
+        .iter()
+        .filter(|(name, _)| wanted.includes(name));
     let is_shown = |source| source == ConfigSource::DynamicDefaultBroker;
-    set.map(|(name, text)| broker_entry(server, name, Value::Text(text.clone()), is_shown, wanted)).collect()
+    set.map(|(name, text)| broker_entry(server, name, Value::Text(text.clone()), is_shown, wanted))
+        .collect()
 }
 
 fn broker_entry(
@@ -202,13 +256,23 @@ pub fn describe_group(
     include_synonyms: bool,
     include_documentation: bool,
 ) -> Vec<DescribedConfig> {
-    let wanted = DescribeOptions { names: requested, synonyms: include_synonyms, documentation: include_documentation };
+    let wanted = DescribeOptions {
+        names: requested,
+        synonyms: include_synonyms,
+        documentation: include_documentation,
+    };
     let describe = |property: &'static Property| {
         let name = property.name;
-        let own = overrides.get(name).map(|text| value_of(Some(property), text));
+        let own = overrides
+            .get(name)
+            .map(|text| value_of(Some(property), text));
         let mut layers = Vec::new();
         if let Some(value) = &own {
-            layers.push(ConfigSynonym { name: name.to_owned(), value: value.text(), source: ConfigSource::Group });
+            layers.push(ConfigSynonym {
+                name: name.to_owned(),
+                value: value.text(),
+                source: ConfigSource::Group,
+            });
         }
         match property.synonyms.first() {
             Some(synonym) => layers.extend(broker_layers(server, synonym.name, false)),
@@ -222,12 +286,23 @@ pub fn describe_group(
         entry(name, Some(property), value, false, layers, wanted)
     };
     let is_shown = |property: &&Property| {
-        let is_set_for_broker =
-            || property.synonyms.iter().any(|synonym| server.set_values().contains_key(synonym.name));
+        let is_set_for_broker = || {
+            property
+                .synonyms
+                .iter()
+                .any(|synonym| server.set_values().contains_key(synonym.name))
+        };
         wanted.includes(property.name)
-            && (!property.is_internal || overrides.contains_key(property.name) || is_set_for_broker())
+            && (!property.is_internal
+                || overrides.contains_key(property.name)
+                || is_set_for_broker())
     };
-    properties().of(Scope::Group).iter().filter(is_shown).map(describe).collect()
+    properties()
+        .of(Scope::Group)
+        .iter()
+        .filter(is_shown)
+        .map(describe)
+        .collect()
 }
 
 /// Describes a client metrics subscription, whether it exists or not, ordered by property name. If `requested` is set,
@@ -239,17 +314,30 @@ pub fn describe_client_metrics(
     include_synonyms: bool,
     include_documentation: bool,
 ) -> Vec<DescribedConfig> {
-    let wanted = DescribeOptions { names: requested, synonyms: include_synonyms, documentation: include_documentation };
+    let wanted = DescribeOptions {
+        names: requested,
+        synonyms: include_synonyms,
+        documentation: include_documentation,
+    };
     let describe = |property: &'static Property| {
         let name = property.name;
-        let own = settings.get(name).map(|text| value_of(Some(property), text));
+        let own = settings
+            .get(name)
+            .map(|text| value_of(Some(property), text));
         let layer = own.as_ref().map(|value| ConfigSynonym {
             name: name.to_owned(),
             value: value.text(),
             source: ConfigSource::ClientMetrics,
         });
         let value = own.unwrap_or_else(|| property.default_value());
-        entry(name, Some(property), value, false, layer.into_iter().collect(), wanted)
+        entry(
+            name,
+            Some(property),
+            value,
+            false,
+            layer.into_iter().collect(),
+            wanted,
+        )
     };
     properties()
         .of(Scope::ClientMetrics)
@@ -261,14 +349,25 @@ pub fn describe_client_metrics(
 
 /// The broker property with this name, ignoring a listener prefix.
 fn find_broker_property(name: &str) -> Option<&'static Property> {
-    let of_kafka = properties().find(Scope::Broker, name).or_else(|| find_dynamic(name));
+    let of_kafka = properties()
+        .find(Scope::Broker, name)
+        .or_else(|| find_dynamic(name));
     // Dohle's texts are hidden like unknown ones, because some are URLs that may contain a password.
-    let is_plain = |it: &&Property| matches!(it.config_type, ConfigType::Boolean | ConfigType::Int | ConfigType::Long);
-    of_kafka.or_else(|| listener_property(name)).or_else(|| properties().find(Scope::Dohle, name).filter(is_plain))
+    let is_plain = |it: &&Property| {
+        matches!(
+            it.config_type,
+            ConfigType::Boolean | ConfigType::Int | ConfigType::Long
+        )
+    };
+    of_kafka
+        .or_else(|| listener_property(name))
+        .or_else(|| properties().find(Scope::Dohle, name).filter(is_plain))
 }
 
 fn value_of(property: Option<&Property>, text: &str) -> Value {
-    property.and_then(|property| property.parse(text).ok()).unwrap_or_else(|| Value::Text(text.to_owned()))
+    property
+        .and_then(|property| property.parse(text).ok())
+        .unwrap_or_else(|| Value::Text(text.to_owned()))
 }
 
 fn entry(
@@ -281,7 +380,9 @@ fn entry(
 ) -> DescribedConfig {
     // The value of an unknown property may be a secret.
     let is_sensitive = property.is_none_or(Property::is_sensitive);
-    let source = layers.first().map_or(ConfigSource::Default, |layer| layer.source);
+    let source = layers
+        .first()
+        .map_or(ConfigSource::Default, |layer| layer.source);
     DescribedConfig {
         name: name.to_owned(),
         value: if is_sensitive { None } else { value.text() },
@@ -291,7 +392,9 @@ fn entry(
         is_sensitive,
         synonyms: if wanted.synonyms { layers } else { Vec::new() },
         config_type: property.map_or(ConfigType::Unknown, |property| property.config_type),
-        documentation: property.filter(|_| wanted.documentation).map(|property| property.sentence),
+        documentation: property
+            .filter(|_| wanted.documentation)
+            .map(|property| property.sentence),
     }
 }
 
@@ -308,18 +411,27 @@ fn broker_layers(server: &ServerConfig, name: &str, is_sensitive: bool) -> Vec<C
     let set = layers.iter().flat_map(|(layer, source)| {
         names.iter().filter_map(move |name| {
             let value = layer.get(*name)?.clone();
-            Some(ConfigSynonym { name: (*name).to_owned(), value: hide(value), source: *source })
+            Some(ConfigSynonym {
+                name: (*name).to_owned(),
+                value: hide(value),
+                source: *source,
+            })
         })
     });
-    let defaults = names.iter().filter_map(|name| match properties().find(Scope::Broker, name)?.default {
-        DefaultValue::Text(text) => Some(ConfigSynonym {
-            name: (*name).to_owned(),
-            value: hide(text.to_owned()),
-            source: ConfigSource::Default,
-        }),
-        DefaultValue::Required | DefaultValue::Null => None,
-    });
-    set.chain(defaults).skip_while(|layer| layer.name != name).collect()
+    let defaults =
+        names.iter().filter_map(
+            |name| match properties().find(Scope::Broker, name)?.default {
+                DefaultValue::Text(text) => Some(ConfigSynonym {
+                    name: (*name).to_owned(),
+                    value: hide(text.to_owned()),
+                    source: ConfigSource::Default,
+                }),
+                DefaultValue::Required | DefaultValue::Null => None,
+            },
+        );
+    set.chain(defaults)
+        .skip_while(|layer| layer.name != name)
+        .collect()
 }
 
 /// The names under which a broker property can be set, in order of precedence.

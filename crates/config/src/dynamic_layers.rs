@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 
 use crate::broker_values::BrokerValues;
-use crate::dynamic_rules::{base_name, find_dynamic, is_per_broker, is_read_only, needs_listener_prefix};
+use crate::dynamic_rules::{
+    base_name, find_dynamic, is_per_broker, is_read_only, needs_listener_prefix,
+};
 use crate::setting_error::SettingError;
 use crate::settings::{Origin, Settings};
 use crate::synonyms::broker_synonyms;
@@ -21,17 +23,27 @@ impl DynamicLayers {
     /// every setting that is left out: settings were validated when they were made, but perhaps by another release or
     /// against another file.
     #[must_use]
-    pub fn of_stored(default: BTreeMap<String, String>, broker: BTreeMap<String, String>) -> (Self, Vec<String>) {
+    pub fn of_stored(
+        default: BTreeMap<String, String>,
+        broker: BTreeMap<String, String>,
+    ) -> (Self, Vec<String>) {
         let mut ignored = Vec::new();
-        let mut keep = |name: &String, text: &String, layer: Layer| match takes_effect(name, text, layer) {
-            Ok(()) => true,
-            Err(why) => {
-                ignored.push(format!("{} of {name} is ignored: {why}", layer.origin()));
-                false
-            }
-        };
-        let default = default.into_iter().filter(|(name, text)| keep(name, text, Layer::Default)).collect();
-        let broker = broker.into_iter().filter(|(name, text)| keep(name, text, Layer::Broker)).collect();
+        let mut keep =
+            |name: &String, text: &String, layer: Layer| match takes_effect(name, text, layer) {
+                Ok(()) => true,
+                Err(why) => {
+                    ignored.push(format!("{} of {name} is ignored: {why}", layer.origin()));
+                    false
+                }
+            };
+        let default = default
+            .into_iter()
+            .filter(|(name, text)| keep(name, text, Layer::Default))
+            .collect();
+        let broker = broker
+            .into_iter()
+            .filter(|(name, text)| keep(name, text, Layer::Broker))
+            .collect();
         (Self { default, broker }, ignored)
     }
 
@@ -54,8 +66,14 @@ impl DynamicLayers {
     #[must_use]
     pub(crate) fn with(&self, layer: Layer, settings: BTreeMap<String, String>) -> Self {
         match layer {
-            Layer::Default => Self { default: settings, broker: self.broker.clone() },
-            Layer::Broker => Self { default: self.default.clone(), broker: settings },
+            Layer::Default => Self {
+                default: settings,
+                broker: self.broker.clone(),
+            },
+            Layer::Broker => Self {
+                default: self.default.clone(),
+                broker: settings,
+            },
         }
     }
 
@@ -64,7 +82,8 @@ impl DynamicLayers {
     #[must_use]
     pub(crate) fn clamped(mut self, file: &BrokerValues) -> Self {
         for kind in ["consumer", "share", "streams"] {
-            let bound = |bound: &str| file.number(&format!("group.{kind}.{bound}.assignment.interval.ms"));
+            let bound =
+                |bound: &str| file.number(&format!("group.{kind}.{bound}.assignment.interval.ms"));
             let name = format!("group.{kind}.assignment.interval.ms");
             for settings in [&mut self.default, &mut self.broker] {
                 if let Some(text) = settings.get_mut(&name)
@@ -149,7 +168,10 @@ mod tests {
     use crate::value::Value;
 
     fn map(entries: &[(&str, &str)]) -> BTreeMap<String, String> {
-        entries.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+        entries
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect()
     }
 
     #[test]
@@ -165,25 +187,46 @@ mod tests {
             ("custom", "1"),
         ]);
         let (layers, ignored) = DynamicLayers::of_stored(stored.clone(), stored);
-        let names = |settings: &BTreeMap<String, String>| settings.keys().cloned().collect::<Vec<_>>();
+        let names =
+            |settings: &BTreeMap<String, String>| settings.keys().cloned().collect::<Vec<_>>();
         let common = ["custom", "listener.name.plaintext.max.connections"];
-        assert_eq!(names(&layers.default), [&common[..], &["log.retention.ms"]].concat());
-        let own = ["listener.name.plaintext.ssl.keystore.location", "listeners", "log.retention.ms"];
+        assert_eq!(
+            names(&layers.default),
+            [&common[..], &["log.retention.ms"]].concat()
+        );
+        let own = [
+            "listener.name.plaintext.ssl.keystore.location",
+            "listeners",
+            "log.retention.ms",
+        ];
         assert_eq!(names(&layers.broker), [&common[..], &own[..]].concat());
         assert_eq!(ignored.len(), 8);
-        assert!(ignored[0].starts_with("cluster-wide dynamic configuration of listener.name.plaintext.ssl"));
+        assert!(
+            ignored[0]
+                .starts_with("cluster-wide dynamic configuration of listener.name.plaintext.ssl")
+        );
     }
 
     #[test]
     fn dynamic_setting_hides_its_synonyms() {
-        let file = Settings::from_properties("s", b"log.retention.ms=1\nlog.roll.hours=2\nnum.partitions=3\n").unwrap();
+        let file = Settings::from_properties(
+            "s",
+            b"log.retention.ms=1\nlog.roll.hours=2\nnum.partitions=3\n",
+        )
+        .unwrap();
         let layers = DynamicLayers {
             default: map(&[("log.retention.ms", "10"), ("log.roll.ms", "20")]),
             broker: map(&[("log.roll.ms", "30")]),
         };
         let settings = layers.over(&file);
-        let shown: Vec<_> = settings.iter().map(|(name, setting)| format!("{name}={}", setting.value)).collect();
-        assert_eq!(shown, ["log.retention.ms=10", "log.roll.ms=30", "num.partitions=3"]);
+        let shown: Vec<_> = settings
+            .iter()
+            .map(|(name, setting)| format!("{name}={}", setting.value))
+            .collect();
+        assert_eq!(
+            shown,
+            ["log.retention.ms=10", "log.roll.ms=30", "num.partitions=3"]
+        );
     }
 
     #[test]
@@ -191,8 +234,21 @@ mod tests {
         let mut file = BrokerValues::defaults();
         file.set("group.share.max.assignment.interval.ms", Value::Int(1000));
         let interval = |kind: &str| format!("group.{kind}.assignment.interval.ms");
-        let settings = map(&[(&interval("share"), "5000"), (&interval("consumer"), "5000")]);
-        let layers = DynamicLayers { default: settings, ..DynamicLayers::default() }.clamped(&file);
-        assert_eq!((&*layers.default[&interval("share")], &*layers.default[&interval("consumer")]), ("1000", "5000"));
+        let settings = map(&[
+            (&interval("share"), "5000"),
+            (&interval("consumer"), "5000"),
+        ]);
+        let layers = DynamicLayers {
+            default: settings,
+            ..DynamicLayers::default()
+        }
+        .clamped(&file);
+        assert_eq!(
+            (
+                &*layers.default[&interval("share")],
+                &*layers.default[&interval("consumer")]
+            ),
+            ("1000", "5000")
+        );
     }
 }

@@ -18,7 +18,11 @@ const KEY_STORES: [&str; 10] = [
 ];
 
 /// Listener properties that can also be set as cluster-wide defaults.
-const CLUSTER_WIDE_OF_LISTENERS: [&str; 3] = ["max.connections", "max.connection.creation.rate", "num.network.threads"];
+const CLUSTER_WIDE_OF_LISTENERS: [&str; 3] = [
+    "max.connections",
+    "max.connection.creation.rate",
+    "num.network.threads",
+];
 
 /// Splits a name of the form `listener.name.<listener>.<rest>` into listener and rest.
 pub(crate) fn listener_and_rest(name: &str) -> Option<(&str, &str)> {
@@ -39,14 +43,19 @@ pub(crate) fn base_name(name: &str) -> &str {
 
 /// The property with this name, if it can be changed dynamically.
 pub(crate) fn find_dynamic(name: &str) -> Option<&'static Property> {
-    let of_file =
-        properties().find(Scope::Broker, name).filter(|property| property.update_mode != UpdateMode::ReadOnly);
-    of_file.or_else(|| properties().find(Scope::BrokerDynamic, name)).or_else(|| own_setting(Scope::Broker, name))
+    let of_file = properties()
+        .find(Scope::Broker, name)
+        .filter(|property| property.update_mode != UpdateMode::ReadOnly);
+    of_file
+        .or_else(|| properties().find(Scope::BrokerDynamic, name))
+        .or_else(|| own_setting(Scope::Broker, name))
 }
 
 /// Whether a property is known and requires a restart. False for unknown names.
 pub(crate) fn is_read_only(name: &str) -> bool {
-    let mut found = [Scope::Broker, Scope::Dohle].into_iter().filter_map(|scope| properties().find(scope, name));
+    let mut found = [Scope::Broker, Scope::Dohle]
+        .into_iter()
+        .filter_map(|scope| properties().find(scope, name));
     found.any(|property| property.update_mode == UpdateMode::ReadOnly)
 }
 
@@ -57,14 +66,17 @@ pub(crate) fn needs_listener_prefix(name: &str) -> bool {
 
 /// Whether a setting belongs to the stores of one listener, and is never shown to clients.
 pub(crate) fn is_secret_of_store(name: &str) -> bool {
-    KEY_STORES.contains(&base_name(name)) && listener_property(name).is_some_and(Property::is_sensitive)
+    KEY_STORES.contains(&base_name(name))
+        && listener_property(name).is_some_and(Property::is_sensitive)
 }
 
 /// Whether a property can only be set for a single broker.
 pub(crate) fn is_per_broker(name: &str) -> bool {
     match listener_and_rest(name) {
         Some((_, rest)) => !CLUSTER_WIDE_OF_LISTENERS.contains(&rest),
-        None => find_dynamic(name).is_some_and(|property| property.update_mode == UpdateMode::PerBroker),
+        None => {
+            find_dynamic(name).is_some_and(|property| property.update_mode == UpdateMode::PerBroker)
+        }
     }
 }
 
@@ -94,12 +106,25 @@ mod tests {
     #[test]
     fn levels_of_dynamic_properties() {
         assert!(is_per_broker("listeners") && is_per_broker("listener.name.x.ssl.protocol"));
-        assert!(!is_per_broker("listener.name.x.max.connections") && !is_per_broker("log.retention.ms"));
-        assert!(is_read_only("log.retention.hours") && !is_read_only("log.retention.ms") && !is_read_only("zzz"));
+        assert!(
+            !is_per_broker("listener.name.x.max.connections") && !is_per_broker("log.retention.ms")
+        );
+        assert!(
+            is_read_only("log.retention.hours")
+                && !is_read_only("log.retention.ms")
+                && !is_read_only("zzz")
+        );
         for name in KEY_STORES {
-            assert!(find_dynamic(name).is_some_and(|property| property.update_mode == UpdateMode::PerBroker), "{name}");
+            assert!(
+                find_dynamic(name)
+                    .is_some_and(|property| property.update_mode == UpdateMode::PerBroker),
+                "{name}"
+            );
         }
-        assert_eq!(base_name("listener.name.x.plain.sasl.jaas.config"), "plain.sasl.jaas.config");
+        assert_eq!(
+            base_name("listener.name.x.plain.sasl.jaas.config"),
+            "plain.sasl.jaas.config"
+        );
         assert_eq!(base_name("listener.name.x"), "listener.name.x");
     }
 }

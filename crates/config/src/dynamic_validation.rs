@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use crate::dynamic_layers::Layer;
 use crate::dynamic_rules::{
-    base_name, find_dynamic, in_order_of_java, is_per_broker, is_read_only, listener_and_rest, listener_property,
-    needs_listener_prefix,
+    base_name, find_dynamic, in_order_of_java, is_per_broker, is_read_only, listener_and_rest,
+    listener_property, needs_listener_prefix,
 };
 use crate::references::ReferenceError;
 use crate::server_config::ServerConfig;
@@ -44,8 +44,12 @@ pub enum DynamicSettingError {
 }
 
 /// Thread counts that can at most be halved or doubled in one change.
-const THREAD_POOLS: [&str; 4] =
-    ["num.io.threads", "num.replica.fetchers", "num.recovery.threads.per.data.dir", "background.threads"];
+const THREAD_POOLS: [&str; 4] = [
+    "num.io.threads",
+    "num.replica.fetchers",
+    "num.recovery.threads.per.data.dir",
+    "background.threads",
+];
 
 /// The same for remote storage, which Kafka checks later.
 const REMOTE_THREAD_POOLS: [&str; 4] = [
@@ -69,26 +73,47 @@ pub fn validate_dynamic_settings(
     settings: &BTreeMap<String, String>,
 ) -> Result<ServerConfig, DynamicSettingError> {
     // Stored settings, such as those from a Kafka, must not prevent other changes.
-    let mut changed = settings.iter().filter(|(name, text)| current.layers().layer(layer).get(*name) != Some(*text));
+    let mut changed = settings
+        .iter()
+        .filter(|(name, text)| current.layers().layer(layer).get(*name) != Some(*text));
     changed.try_for_each(|(name, text)| current.providers().check_dynamic(name, text))?;
     check_names(layer, settings)?;
     check_connection_overrides(settings)?;
     let layers = current.layers().with(layer, settings.clone());
-    let (new, _) = current.with_layers(&layers).map_err(|errors| match errors.0.into_iter().next() {
-        Some(error) if error.is_requirement => DynamicSettingError::Requirement(error.message),
-        other => SettingError::Rule(other.map(|error| error.message).unwrap_or_default()).into(),
-    })?;
+    let (new, _) =
+        current
+            .with_layers(&layers)
+            .map_err(|errors| match errors.0.into_iter().next() {
+                Some(error) if error.is_requirement => {
+                    DynamicSettingError::Requirement(error.message)
+                }
+                other => {
+                    SettingError::Rule(other.map(|error| error.message).unwrap_or_default()).into()
+                }
+            })?;
     check_changes(current, &new)?;
     check_served(current, &new)?;
     Ok(new)
 }
 
 /// Checks every name and value individually.
-fn check_names(layer: Layer, settings: &BTreeMap<String, String>) -> Result<(), DynamicSettingError> {
+fn check_names(
+    layer: Layer,
+    settings: &BTreeMap<String, String>,
+) -> Result<(), DynamicSettingError> {
     let refuse = |refusal: &'static str, is_wrong: fn(&str) -> bool| {
-        let wrong = in_order_of_java(settings.keys().map(String::as_str).filter(|name| is_wrong(name)));
+        let wrong = in_order_of_java(
+            settings
+                .keys()
+                .map(String::as_str)
+                .filter(|name| is_wrong(name)),
+        );
         let names: Vec<String> = wrong.into_iter().map(String::from).collect();
-        if names.is_empty() { Ok(()) } else { Err(DynamicSettingError::Names { refusal, names }) }
+        if names.is_empty() {
+            Ok(())
+        } else {
+            Err(DynamicSettingError::Names { refusal, names })
+        }
     };
     refuse("Cannot update these configs dynamically", is_read_only)?;
     refuse(
@@ -101,7 +126,10 @@ fn check_names(layer: Layer, settings: &BTreeMap<String, String>) -> Result<(), 
         }
     }
     if layer == Layer::Default {
-        refuse("Cannot update these configs at default cluster level, broker id must be specified", is_per_broker)?;
+        refuse(
+            "Cannot update these configs at default cluster level, broker id must be specified",
+            is_per_broker,
+        )?;
     }
     Ok(())
 }
@@ -111,7 +139,11 @@ fn check_connection_overrides(settings: &BTreeMap<String, String>) -> Result<(),
     const NAME: &str = "max.connections.per.ip.overrides";
     let text = settings.get(NAME).map(String::as_str).unwrap_or_default();
     let mut invalid = Vec::new();
-    for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
+    for entry in text
+        .split(',')
+        .map(str::trim)
+        .filter(|entry| !entry.is_empty())
+    {
         let (host, count) = entry.rsplit_once(':').ok_or_else(|| {
             let length = entry.len();
             SettingError::Rule(format!(
@@ -119,9 +151,13 @@ fn check_connection_overrides(settings: &BTreeMap<String, String>) -> Result<(),
             ))
         })?;
         if count.trim().parse::<i32>().is_err() {
-            return Err(SettingError::Rule(format!("For input string: \"{}\"", count.trim())));
+            return Err(SettingError::Rule(format!(
+                "For input string: \"{}\"",
+                count.trim()
+            )));
         }
-        let is_of_host = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '%' | '.' | '_' | ':');
+        let is_of_host =
+            |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '%' | '.' | '_' | ':');
         if !host.trim().chars().all(is_of_host) {
             invalid.push(host.trim());
         }
@@ -129,7 +165,10 @@ fn check_connection_overrides(settings: &BTreeMap<String, String>) -> Result<(),
     if invalid.is_empty() {
         Ok(())
     } else {
-        Err(SettingError::Rule(format!("{NAME} contains invalid addresses : {}", invalid.join(","))))
+        Err(SettingError::Rule(format!(
+            "{NAME} contains invalid addresses : {}",
+            invalid.join(",")
+        )))
     }
 }
 
@@ -138,7 +177,10 @@ fn check_changes(current: &ServerConfig, new: &ServerConfig) -> Result<(), Dynam
     let changes = |name: &str| current.value(name) != new.value(name);
     if changes("metric.reporters") {
         let reporters = new.value("metric.reporters").to_string();
-        if reporters.split(',').any(|class| !class.is_empty() && class != JMX_REPORTER) {
+        if reporters
+            .split(',')
+            .any(|class| !class.is_empty() && class != JMX_REPORTER)
+        {
             return Err(DynamicSettingError::Change(
                 "Validation of dynamic config update of Set(metric.reporters) failed with class class \
                         kafka.server.DynamicMetricsReporters"
@@ -148,14 +190,19 @@ fn check_changes(current: &ServerConfig, new: &ServerConfig) -> Result<(), Dynam
     }
     for listener in &new.listeners {
         let number = |config: &ServerConfig, name: &str| {
-            config.listener_number(&listener.name, name).or_else(|| config.value(name).as_i64())
+            config
+                .listener_number(&listener.name, name)
+                .or_else(|| config.value(name).as_i64())
         };
         let name = "num.network.threads";
         check_threads(name, number(current, name), number(new, name))?;
         for name in ["max.connections", "max.connection.creation.rate"] {
-            if let Some(limit) = number(new, name).filter(|limit| *limit <= 0 && number(current, name) != Some(*limit))
+            if let Some(limit) = number(new, name)
+                .filter(|limit| *limit <= 0 && number(current, name) != Some(*limit))
             {
-                return Err(DynamicSettingError::Change(format!("Invalid {name} {limit}")));
+                return Err(DynamicSettingError::Change(format!(
+                    "Invalid {name} {limit}"
+                )));
             }
         }
     }
@@ -163,17 +210,26 @@ fn check_changes(current: &ServerConfig, new: &ServerConfig) -> Result<(), Dynam
     for name in THREAD_POOLS {
         check_threads(name, current.value(name).as_i64(), new.value(name).as_i64())?;
     }
-    check_local_retention(current, new).map_err(|error| DynamicSettingError::Change(error.to_string()))?;
+    check_local_retention(current, new)
+        .map_err(|error| DynamicSettingError::Change(error.to_string()))?;
     for name in REMOTE_THREAD_POOLS {
         check_threads(name, current.value(name).as_i64(), new.value(name).as_i64())?;
     }
     Ok(())
 }
 
-fn check_threads(name: &str, before: Option<i64>, after: Option<i64>) -> Result<(), DynamicSettingError> {
-    let (Some(before), Some(after)) = (before, after) else { return Ok(()) };
+fn check_threads(
+    name: &str,
+    before: Option<i64>,
+    after: Option<i64>,
+) -> Result<(), DynamicSettingError> {
+    let (Some(before), Some(after)) = (before, after) else {
+        return Ok(());
+    };
     let failed = |why: String| {
-        let message = format!("Dynamic thread count update validation failed for {name}={after}, value {why}");
+        let message = format!(
+            "Dynamic thread count update validation failed for {name}={after}, value {why}"
+        );
         Err(DynamicSettingError::Change(message))
     };
     if after == before {
@@ -181,20 +237,32 @@ fn check_threads(name: &str, before: Option<i64>, after: Option<i64>) -> Result<
     } else if after <= 0 {
         failed("should be at least 1".to_owned())
     } else if after < before / 2 {
-        failed(format!("should be at least half the current value {before}"))
+        failed(format!(
+            "should be at least half the current value {before}"
+        ))
     } else if after > before * 2 {
-        failed(format!("should not be greater than double the current value {before}"))
+        failed(format!(
+            "should not be greater than double the current value {before}"
+        ))
     } else {
         Ok(())
     }
 }
 
-fn check_cleaner_threads(current: &ServerConfig, new: &ServerConfig) -> Result<(), DynamicSettingError> {
-    let (before, after) = (i64::from(current.log_cleaner_threads), i64::from(new.log_cleaner_threads));
+fn check_cleaner_threads(
+    current: &ServerConfig,
+    new: &ServerConfig,
+) -> Result<(), DynamicSettingError> {
+    let (before, after) = (
+        i64::from(current.log_cleaner_threads),
+        i64::from(new.log_cleaner_threads),
+    );
     if after == before {
         Ok(())
     } else if after < 1 {
-        Err(DynamicSettingError::Change("Log cleaner threads should be at least 1".to_owned()))
+        Err(DynamicSettingError::Change(
+            "Log cleaner threads should be at least 1".to_owned(),
+        ))
     } else if after < before / 2 {
         Err(DynamicSettingError::Change(format!(
             "Log cleaner threads cannot be reduced to less than half the current value {before}"
@@ -210,12 +278,21 @@ fn check_cleaner_threads(current: &ServerConfig, new: &ServerConfig) -> Result<(
 
 /// Local retention must not exceed total retention, nor the copy lag local retention.
 fn check_local_retention(current: &ServerConfig, new: &ServerConfig) -> Result<(), SettingError> {
-    let limits = |config: &ServerConfig| [config.topic_defaults.time_limits(), config.topic_defaults.size_limits()];
+    let limits = |config: &ServerConfig| {
+        [
+            config.topic_defaults.time_limits(),
+            config.topic_defaults.size_limits(),
+        ]
+    };
     if limits(current) == limits(new) {
         return Ok(());
     }
-    limits(new).iter().try_for_each(|limits| limits.check_retention("log."))?;
-    limits(new).iter().try_for_each(|limits| limits.check_copy_lag("log."))
+    limits(new)
+        .iter()
+        .try_for_each(|limits| limits.check_retention("log."))?;
+    limits(new)
+        .iter()
+        .try_for_each(|limits| limits.check_copy_lag("log."))
 }
 
 /// Whether a setting decides about logins on a listener of this node. The node reads these only from its file.
@@ -223,19 +300,26 @@ fn concerns_logins(config: &ServerConfig, name: &str) -> bool {
     let own = listener_and_rest(name).map(|(listener, _)| listener);
     let mut listeners = config.listeners.iter().chain(&config.controller_listeners);
     (base_name(name).contains("sasl.") || name.ends_with("connections.max.reauth.ms"))
-        && listeners.any(|it| it.protocol.has_sasl() && own.is_none_or(|own| own.eq_ignore_ascii_case(&it.name)))
+        && listeners.any(|it| {
+            it.protocol.has_sasl() && own.is_none_or(|own| own.eq_ignore_ascii_case(&it.name))
+        })
 }
 
 /// Refuses changes that Kafka supports and Dohle does not.
 fn check_served(current: &ServerConfig, new: &ServerConfig) -> Result<(), DynamicSettingError> {
-    if current.listeners != new.listeners || current.controller_listeners != new.controller_listeners {
+    if current.listeners != new.listeners
+        || current.controller_listeners != new.controller_listeners
+    {
         return Err(DynamicSettingError::NotSupported(
             "Listeners cannot be opened, closed or changed while the broker runs: change them in its file and \
                     restart it"
                 .to_owned(),
         ));
     }
-    let changed = new.set_values().iter().filter(|(name, text)| current.set_values().get(*name) != Some(*text));
+    let changed = new
+        .set_values()
+        .iter()
+        .filter(|(name, text)| current.set_values().get(*name) != Some(*text));
     for (name, text) in changed {
         let needs_restart = concerns_logins(new, name) || name.starts_with(new.bucket_prefix());
         if needs_restart && new.static_values().get(name) != Some(text) {
@@ -243,11 +327,18 @@ fn check_served(current: &ServerConfig, new: &ServerConfig) -> Result<(), Dynami
                 "{name} cannot be changed while the broker runs: change it in its file and restart it"
             )));
         }
-        let (Some((_, rest)), Some(property)) = (listener_and_rest(name), listener_property(name)) else { continue };
+        let (Some((_, rest)), Some(property)) = (listener_and_rest(name), listener_property(name))
+        else {
+            continue;
+        };
         if let crate::property::Support::Refused { why } = property.served
-            && property.parse(text).is_ok_and(|value| value != property.default_value())
+            && property
+                .parse(text)
+                .is_ok_and(|value| value != property.default_value())
         {
-            return Err(DynamicSettingError::NotSupported(format!("{rest} is not supported yet ({why}): {name}")));
+            return Err(DynamicSettingError::NotSupported(format!(
+                "{rest} is not supported yet ({why}): {name}"
+            )));
         }
     }
     Ok(())
@@ -258,14 +349,19 @@ mod tests {
     use super::*;
 
     fn map(entries: &[(&str, &str)]) -> BTreeMap<String, String> {
-        entries.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+        entries
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect()
     }
 
     fn server() -> ServerConfig {
         let text = "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.voters=1@127.0.0.1:19192\n\
                     listeners=PLAINTEXT://127.0.0.1:19092,CONTROLLER://127.0.0.1:19192\n\
                     controller.listener.names=CONTROLLER\nlog.dirs=/data\nlog.retention.hours=24\n";
-        ServerConfig::resolve(&crate::Settings::from_properties("s", text.as_bytes()).unwrap()).unwrap().0
+        ServerConfig::resolve(&crate::Settings::from_properties("s", text.as_bytes()).unwrap())
+            .unwrap()
+            .0
     }
 
     const WRAPPED: &str = "Invalid value org.apache.kafka.common.config.ConfigException: ";
@@ -273,12 +369,23 @@ mod tests {
 
     #[test]
     fn settings_of_dohle_that_need_a_restart_are_refused_and_stored_ones_are_ignored() {
-        for (name, value) in [("memory.limit.bytes", "1073741824"), ("safe.shutdown.timeout.ms", "1")] {
+        for (name, value) in [
+            ("memory.limit.bytes", "1073741824"),
+            ("safe.shutdown.timeout.ms", "1"),
+        ] {
             let settings = map(&[(name, value)]);
-            let refusal = validate_dynamic_settings(&server(), Layer::Broker, &settings).unwrap_err().to_string();
-            assert_eq!(refusal, format!("Cannot update these configs dynamically: [{name}]"));
+            let refusal = validate_dynamic_settings(&server(), Layer::Broker, &settings)
+                .unwrap_err()
+                .to_string();
+            assert_eq!(
+                refusal,
+                format!("Cannot update these configs dynamically: [{name}]")
+            );
             let (layers, ignored) = crate::DynamicLayers::of_stored(settings, BTreeMap::new());
-            assert!(layers.is_empty() && ignored[0].ends_with("only be changed with a restart"), "{ignored:?}");
+            assert!(
+                layers.is_empty() && ignored[0].ends_with("only be changed with a restart"),
+                "{ignored:?}"
+            );
         }
     }
 
@@ -286,8 +393,16 @@ mod tests {
     #[test]
     fn errors_are_kafkas_word_for_word() {
         for (name, value, message) in [
-            ("node.id", "5", "Cannot update these configs dynamically: [node.id]"),
-            ("log.retention.hours", "5", "Cannot update these configs dynamically: [log.retention.hours]"),
+            (
+                "node.id",
+                "5",
+                "Cannot update these configs dynamically: [node.id]",
+            ),
+            (
+                "log.retention.hours",
+                "5",
+                "Cannot update these configs dynamically: [log.retention.hours]",
+            ),
             (
                 "ssl.keystore.location",
                 "10",
@@ -304,14 +419,26 @@ mod tests {
                 "0",
                 "requirement failed: log.retention.ms must be unlimited (-1) or, greater than or equal to 1",
             ),
-            ("log.roll.ms", "0", "requirement failed: log.roll.ms must be greater than or equal to 1"),
-            ("log.roll.jitter.ms", "-1", "requirement failed: log.roll.jitter.ms must be greater than or equal to 0"),
+            (
+                "log.roll.ms",
+                "0",
+                "requirement failed: log.roll.ms must be greater than or equal to 1",
+            ),
+            (
+                "log.roll.jitter.ms",
+                "-1",
+                "requirement failed: log.roll.jitter.ms must be greater than or equal to 0",
+            ),
             (
                 "listener.name.plaintext.max.connections",
                 "a",
                 "Invalid value a for configuration max.connections: Not a number of type INT",
             ),
-            ("num.io.threads", "0", "Invalid value 0 for configuration num.io.threads: Value must be at least 1"),
+            (
+                "num.io.threads",
+                "0",
+                "Invalid value 0 for configuration num.io.threads: Value must be at least 1",
+            ),
             (
                 "log.cleaner.dedupe.buffer.size",
                 "9",
@@ -328,7 +455,11 @@ mod tests {
                 "foo",
                 "Error parsing configuration property 'max.connections.per.ip.overrides': begin 0, end -1, length 3",
             ),
-            ("max.connections.per.ip.overrides", "foo:x", "For input string: \"x\""),
+            (
+                "max.connections.per.ip.overrides",
+                "foo:x",
+                "For input string: \"x\"",
+            ),
             (
                 "max.connections.per.ip.overrides",
                 "a/b:5",
@@ -369,7 +500,8 @@ mod tests {
                  'listeners' configuration when running the KRaft controller role",
             ),
         ] {
-            let result = validate_dynamic_settings(&server(), Layer::Broker, &map(&[(name, value)]));
+            let result =
+                validate_dynamic_settings(&server(), Layer::Broker, &map(&[(name, value)]));
             assert_eq!(result.unwrap_err().to_string(), message, "{name}={value}");
         }
         for (name, value, message) in [
@@ -403,8 +535,16 @@ mod tests {
                 "Log cleaner threads cannot be increased to more than double the current value 1",
             ),
             ("max.connections", "0", "Invalid max.connections 0"),
-            ("listener.name.plaintext.max.connections", "0", "Invalid max.connections 0"),
-            ("max.connection.creation.rate", "0", "Invalid max.connection.creation.rate 0"),
+            (
+                "listener.name.plaintext.max.connections",
+                "0",
+                "Invalid max.connections 0",
+            ),
+            (
+                "max.connection.creation.rate",
+                "0",
+                "Invalid max.connection.creation.rate 0",
+            ),
             (
                 "metric.reporters",
                 "foo",
@@ -424,17 +564,30 @@ mod tests {
                  log.retention.ms property value: 86400000",
             ),
         ] {
-            let result = validate_dynamic_settings(&server(), Layer::Broker, &map(&[(name, value)]));
-            assert_eq!(result.unwrap_err().to_string(), format!("{WRAPPED}{message}{WRAPPED_END}"), "{name}={value}");
+            let result =
+                validate_dynamic_settings(&server(), Layer::Broker, &map(&[(name, value)]));
+            assert_eq!(
+                result.unwrap_err().to_string(),
+                format!("{WRAPPED}{message}{WRAPPED_END}"),
+                "{name}={value}"
+            );
         }
     }
 
     #[test]
     fn some_settings_need_a_broker_id() {
-        let alone = "Cannot update these configs at default cluster level, broker id must be specified";
-        for name in ["listeners", "cordoned.log.dirs", "listener.name.plaintext.ssl.keystore.location"] {
+        let alone =
+            "Cannot update these configs at default cluster level, broker id must be specified";
+        for name in [
+            "listeners",
+            "cordoned.log.dirs",
+            "listener.name.plaintext.ssl.keystore.location",
+        ] {
             let result = validate_dynamic_settings(&server(), Layer::Default, &map(&[(name, "*")]));
-            assert_eq!(result.unwrap_err().to_string(), format!("{alone}: [{name}]"));
+            assert_eq!(
+                result.unwrap_err().to_string(),
+                format!("{alone}: [{name}]")
+            );
         }
     }
 
@@ -454,12 +607,16 @@ mod tests {
             ("sasl.jaas.config", "secret"),
             ("cordoned.log.dirs", "*"),
             ("max.connections.per.ip.overrides", "127.0.0.9:5"),
-            ("listeners", "PLAINTEXT://127.0.0.1:19092,CONTROLLER://127.0.0.1:19192"),
+            (
+                "listeners",
+                "PLAINTEXT://127.0.0.1:19092,CONTROLLER://127.0.0.1:19192",
+            ),
             ("leader.replication.throttled.rate", "5"),
             ("log.local.retention.bytes", "-1"),
             ("metric.reporters", ""),
         ] {
-            let result = validate_dynamic_settings(&server(), Layer::Broker, &map(&[(name, value)]));
+            let result =
+                validate_dynamic_settings(&server(), Layer::Broker, &map(&[(name, value)]));
             assert_eq!(result.err(), None, "{name}={value}");
         }
     }
@@ -467,21 +624,45 @@ mod tests {
     #[test]
     fn logins_of_an_open_listener_do_not_change() {
         let mut settings = crate::Settings::built_in();
-        settings.set_override("listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT").unwrap();
+        settings
+            .set_override(
+                "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+            )
+            .unwrap();
         let (server, _) = ServerConfig::resolve(&settings).unwrap();
-        for name in ["sasl.enabled.mechanisms", "listener.name.plaintext.plain.sasl.jaas.config"] {
+        for name in [
+            "sasl.enabled.mechanisms",
+            "listener.name.plaintext.plain.sasl.jaas.config",
+        ] {
             let message =
-                validate_dynamic_settings(&server, Layer::Broker, &map(&[(name, "PLAIN")])).unwrap_err().to_string();
-            assert!(message.contains("cannot be changed while the broker runs"), "{message}");
+                validate_dynamic_settings(&server, Layer::Broker, &map(&[(name, "PLAIN")]))
+                    .unwrap_err()
+                    .to_string();
+            assert!(
+                message.contains("cannot be changed while the broker runs"),
+                "{message}"
+            );
         }
     }
 
     #[test]
     fn unsupported_settings_are_refused() {
         for (name, value, why) in [
-            ("config.providers", "file", "config.providers may only repeat the settings file"),
-            ("principal.builder.class", "x.Y", "principal.builder.class is not supported yet"),
-            ("listener.name.plaintext.principal.builder.class", "x.Y", "principal.builder.class is not supported yet"),
+            (
+                "config.providers",
+                "file",
+                "config.providers may only repeat the settings file",
+            ),
+            (
+                "principal.builder.class",
+                "x.Y",
+                "principal.builder.class is not supported yet",
+            ),
+            (
+                "listener.name.plaintext.principal.builder.class",
+                "x.Y",
+                "principal.builder.class is not supported yet",
+            ),
             (
                 "listeners",
                 "PLAINTEXT://127.0.0.1:19093,CONTROLLER://127.0.0.1:19192",
@@ -489,7 +670,9 @@ mod tests {
             ),
         ] {
             let message =
-                validate_dynamic_settings(&server(), Layer::Broker, &map(&[(name, value)])).unwrap_err().to_string();
+                validate_dynamic_settings(&server(), Layer::Broker, &map(&[(name, value)]))
+                    .unwrap_err()
+                    .to_string();
             assert!(message.contains(why), "{name}={value}: {message}");
         }
     }

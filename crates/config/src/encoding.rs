@@ -7,13 +7,17 @@ pub enum EncodingError {
     #[error("the file is UTF-32: save it as UTF-8")]
     Utf32,
     /// It claims to be UTF-8, but this line, counted from 1, is not.
-    #[error("the file has the byte-order mark of UTF-8, but line {0} is not UTF-8: save all of it as UTF-8")]
+    #[error(
+        "the file has the byte-order mark of UTF-8, but line {0} is not UTF-8: save all of it as UTF-8"
+    )]
     InvalidUtf8(usize),
     /// It begins as UTF-16, but is not valid.
     #[error("the file is UTF-16 and damaged, or partly in another encoding: save it as UTF-8")]
     InvalidUtf16,
     /// It contains zero bytes that are no part of UTF-16.
-    #[error("the file contains zero bytes: it is not a text file, or parts of it have different encodings")]
+    #[error(
+        "the file contains zero bytes: it is not a text file, or parts of it have different encodings"
+    )]
     NotText,
 }
 
@@ -37,11 +41,21 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Contents, EncodingError> {
         [0xff, 0xfe, rest @ ..] => utf_16(rest, u16::from_le_bytes)?,
         [0xfe, 0xff, rest @ ..] => utf_16(rest, u16::from_be_bytes)?,
         [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8(rest.to_vec()).map_err(|error| {
-            let line = 1 + rest[..error.utf8_error().valid_up_to()].iter().filter(|byte| **byte == b'\n').count();
+            let line = 1 + rest[..error.utf8_error().valid_up_to()]
+                .iter()
+                .filter(|byte| **byte == b'\n')
+                .count();
             EncodingError::InvalidUtf8(line)
         })?,
         _ if bytes.contains(&0) => {
-            let zeros = |first: usize| bytes.iter().skip(first).step_by(2).filter(|byte| **byte == 0).count();
+            let zeros = |first: usize| {
+                bytes
+                    .iter()
+                    .skip(first)
+                    .step_by(2)
+                    .filter(|byte| **byte == 0)
+                    .count()
+            };
             let most = bytes.len() / 4;
             match (zeros(0), zeros(1)) {
                 (high, low) if low > most && low > high => utf_16(bytes, u16::from_le_bytes)?,
@@ -85,7 +99,10 @@ pub fn unicode_text(bytes: &[u8]) -> Result<String, EncodingError> {
 fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {
     let (pairs, rest) = bytes.as_chunks();
     let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-    String::from_utf16(&units).ok().filter(|_| rest.is_empty()).ok_or(EncodingError::InvalidUtf16)
+    String::from_utf16(&units)
+        .ok()
+        .filter(|_| rest.is_empty())
+        .ok_or(EncodingError::InvalidUtf16)
 }
 
 #[cfg(test)]
@@ -107,8 +124,14 @@ mod tests {
             assert_eq!(decode(&units(&marked, bytes)), unicode);
             assert_eq!(decode(&units(TEXT, bytes)), unicode);
         }
-        assert_eq!(decode(TEXT.as_bytes()), Ok(Contents::Unidentified(TEXT.as_bytes().to_vec())));
-        assert_eq!(decode("a=1\n\u{feff}b=2".as_bytes()), Ok(Contents::Unidentified(b"a=1\nb=2".to_vec())));
+        assert_eq!(
+            decode(TEXT.as_bytes()),
+            Ok(Contents::Unidentified(TEXT.as_bytes().to_vec()))
+        );
+        assert_eq!(
+            decode("a=1\n\u{feff}b=2".as_bytes()),
+            Ok(Contents::Unidentified(b"a=1\nb=2".to_vec()))
+        );
     }
 
     #[test]

@@ -22,7 +22,10 @@ impl Settings {
     ///
     /// Without `listeners` from a file or a variable, the node listens on all interfaces with the names and ports of
     /// `KAFKA_ADVERTISED_LISTENERS`, as that image does: the built-in `localhost` could not be reached there.
-    pub fn set_environment(&mut self, variables: impl IntoIterator<Item = (String, String)>) -> EnvironmentSettings {
+    pub fn set_environment(
+        &mut self,
+        variables: impl IntoIterator<Item = (String, String)>,
+    ) -> EnvironmentSettings {
         let mut report = EnvironmentSettings::default();
         let variables: BTreeMap<String, String> = variables.into_iter().collect();
         let name_of = |variable: &str| {
@@ -31,10 +34,18 @@ impl Settings {
         };
         let mut prefixes = vec![BUCKET_PREFIX.1.to_owned(), METADATA_PREFIX.1.to_owned()];
         prefixes.extend(self.get(BUCKET_PREFIX.0).map(|prefix| prefix.value.clone()));
-        let set_here = variables.iter().filter(|(variable, _)| name_of(variable).as_deref() == Some(BUCKET_PREFIX.0));
-        prefixes.extend(set_here.map(|(_, prefix)| prefix.trim().to_owned()).filter(|prefix| !prefix.is_empty()));
+        let set_here = variables
+            .iter()
+            .filter(|(variable, _)| name_of(variable).as_deref() == Some(BUCKET_PREFIX.0));
+        prefixes.extend(
+            set_here
+                .map(|(_, prefix)| prefix.trim().to_owned())
+                .filter(|prefix| !prefix.is_empty()),
+        );
         for (variable, value) in variables {
-            let Some(name) = name_of(&variable) else { continue };
+            let Some(name) = name_of(&variable) else {
+                continue;
+            };
             if value.trim().is_empty() {
                 continue;
             }
@@ -42,13 +53,25 @@ impl Settings {
                 report.ignored.push(variable);
                 continue;
             }
-            self.set(&name, &value, Origin::Variable { name: variable.clone() });
+            self.set(
+                &name,
+                &value,
+                Origin::Variable {
+                    name: variable.clone(),
+                },
+            );
             report.used.push(variable);
         }
-        if self.get("listeners").is_some_and(|listeners| listeners.origin == Origin::BuiltIn)
+        if self
+            .get("listeners")
+            .is_some_and(|listeners| listeners.origin == Origin::BuiltIn)
             && let Some(advertised) = self.get("advertised.listeners").cloned()
         {
-            self.set("listeners", &without_hosts(&advertised.value), advertised.origin);
+            self.set(
+                "listeners",
+                &without_hosts(&advertised.value),
+                advertised.origin,
+            );
         }
         report
     }
@@ -56,11 +79,17 @@ impl Settings {
 
 /// `_` stands for a dot, `__` for an underscore, `___` for a hyphen.
 fn property_name(variable: &str) -> String {
-    variable.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_")
+    variable
+        .to_lowercase()
+        .replace('_', ".")
+        .replace("...", "-")
+        .replace("..", "_")
 }
 
 fn is_known(name: &str) -> bool {
-    [Scope::Broker, Scope::Authorizer, Scope::Dohle].into_iter().any(|scope| properties().find(scope, name).is_some())
+    [Scope::Broker, Scope::Authorizer, Scope::Dohle]
+        .into_iter()
+        .any(|scope| properties().find(scope, name).is_some())
         || listener_property(name).is_some()
         || name.starts_with("config.providers.")
 }
@@ -68,10 +97,19 @@ fn is_known(name: &str) -> bool {
 /// `NAME://host:port` entries as `NAME://:port`.
 fn without_hosts(listeners: &str) -> String {
     let without_host = |entry: &str| {
-        let parts = entry.split_once("://").and_then(|(name, address)| Some((name, address.rsplit_once(':')?.1)));
-        parts.map_or_else(|| entry.to_owned(), |(name, port)| format!("{name}://:{port}"))
+        let parts = entry
+            .split_once("://")
+            .and_then(|(name, address)| Some((name, address.rsplit_once(':')?.1)));
+        parts.map_or_else(
+            || entry.to_owned(),
+            |(name, port)| format!("{name}://:{port}"),
+        )
     };
-    listeners.split(',').map(without_host).collect::<Vec<_>>().join(",")
+    listeners
+        .split(',')
+        .map(without_host)
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 #[cfg(test)]
@@ -82,14 +120,20 @@ mod tests {
 
     fn with(variables: &[(&str, &str)]) -> (Settings, EnvironmentSettings) {
         let mut settings = Settings::built_in();
-        let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        let variables = variables
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let report = settings.set_environment(variables);
         (settings, report)
     }
 
     #[test]
     fn names_follow_kafkas_image() {
-        for (variable, name) in [("ABC_DEF", "abc.def"), ("ABC___DEF", "abc-def"), ("ABC__DEF", "abc_def")] {
+        for (variable, name) in [
+            ("ABC_DEF", "abc.def"),
+            ("ABC___DEF", "abc-def"),
+            ("ABC__DEF", "abc_def"),
+        ] {
             assert_eq!(property_name(variable), name);
         }
     }
@@ -103,10 +147,16 @@ mod tests {
                 "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP",
                 "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT",
             ),
-            ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT_HOST://localhost:9092,PLAINTEXT://broker:19092"),
+            (
+                "KAFKA_ADVERTISED_LISTENERS",
+                "PLAINTEXT_HOST://localhost:9092,PLAINTEXT://broker:19092",
+            ),
             ("KAFKA_PROCESS_ROLES", "broker,controller"),
             ("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@broker:29093"),
-            ("KAFKA_LISTENERS", "CONTROLLER://:29093,PLAINTEXT_HOST://:9092,PLAINTEXT://:19092"),
+            (
+                "KAFKA_LISTENERS",
+                "CONTROLLER://:29093,PLAINTEXT_HOST://:9092,PLAINTEXT://:19092",
+            ),
             ("KAFKA_INTER_BROKER_LISTENER_NAME", "PLAINTEXT"),
             ("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER"),
             ("CLUSTER_ID", "4L6g3nShT-eMCtK--X86sw"),
@@ -119,13 +169,25 @@ mod tests {
         assert_eq!((report.used.len(), report.ignored.len()), (13, 0));
         let (config, warnings) = ServerConfig::resolve(&settings).unwrap();
         assert_eq!(warnings.len(), 0, "{warnings:?}");
-        assert_eq!((config.listeners.len(), config.group_initial_rebalance_delay_ms), (2, 0));
-        assert_eq!(config.log_dirs, [std::path::PathBuf::from("/tmp/kraft-combined-logs")]);
+        assert_eq!(
+            (
+                config.listeners.len(),
+                config.group_initial_rebalance_delay_ms
+            ),
+            (2, 0)
+        );
+        assert_eq!(
+            config.log_dirs,
+            [std::path::PathBuf::from("/tmp/kraft-combined-logs")]
+        );
     }
 
     #[test]
     fn names_of_bitnamis_image_are_accepted() {
-        let (settings, report) = with(&[("KAFKA_CFG_NODE_ID", "7"), ("KAFKA_CFG_MESSAGE_MAX_BYTES", "5000")]);
+        let (settings, report) = with(&[
+            ("KAFKA_CFG_NODE_ID", "7"),
+            ("KAFKA_CFG_MESSAGE_MAX_BYTES", "5000"),
+        ]);
         assert_eq!((report.used.len(), report.ignored.len()), (2, 0));
         let config = ServerConfig::resolve(&settings).unwrap().0;
         assert_eq!((config.node_id.0, config.message_max_bytes), (7, 5000));
@@ -143,22 +205,47 @@ mod tests {
             ("PATH", "/bin"),
         ]);
         assert_eq!(settings, Settings::built_in());
-        assert_eq!(report.ignored, ["KAFKA_HEAP_OPTS", "KAFKA_HOME", "KAFKA_PORT", "KAFKA_VERSION"]);
+        assert_eq!(
+            report.ignored,
+            [
+                "KAFKA_HEAP_OPTS",
+                "KAFKA_HOME",
+                "KAFKA_PORT",
+                "KAFKA_VERSION"
+            ]
+        );
     }
 
     #[test]
     fn advertised_listeners_open_their_ports() {
-        let (settings, _) = with(&[("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://kafka.example:19092")]);
+        let (settings, _) = with(&[(
+            "KAFKA_ADVERTISED_LISTENERS",
+            "PLAINTEXT://kafka.example:19092",
+        )]);
         let listeners = ServerConfig::resolve(&settings).unwrap().0.listeners;
-        assert_eq!((listeners[0].host.as_deref(), listeners[0].port), (None, 19092));
-        let address = AdvertisedAddress::Address { host: "kafka.example".to_owned(), port: 19092 };
+        assert_eq!(
+            (listeners[0].host.as_deref(), listeners[0].port),
+            (None, 19092)
+        );
+        let address = AdvertisedAddress::Address {
+            host: "kafka.example".to_owned(),
+            port: 19092,
+        };
         assert_eq!(listeners[0].advertised, address);
     }
 
     #[test]
     fn errors_name_the_variable() {
-        let errors = ServerConfig::resolve(&with(&[("KAFKA_NODE_ID", "\"1\"")]).0).unwrap_err().to_string();
-        assert!(errors.starts_with("KAFKA_NODE_ID: Invalid value \"1\" for configuration node.id"), "{errors}");
-        assert!(errors.ends_with("the quotes are part of the value: remove them"), "{errors}");
+        let errors = ServerConfig::resolve(&with(&[("KAFKA_NODE_ID", "\"1\"")]).0)
+            .unwrap_err()
+            .to_string();
+        assert!(
+            errors.starts_with("KAFKA_NODE_ID: Invalid value \"1\" for configuration node.id"),
+            "{errors}"
+        );
+        assert!(
+            errors.ends_with("the quotes are part of the value: remove them"),
+            "{errors}"
+        );
     }
 }

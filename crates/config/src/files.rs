@@ -27,9 +27,12 @@ impl Settings {
     /// # Errors
     /// The file is not text.
     pub fn from_properties(file: &str, bytes: &[u8]) -> Result<Self, ConfigErrors> {
-        let mut settings = Self { file: Some(file.to_owned()), ..Self::default() };
-        for (entry, slip) in
-            properties_file::parse_file(bytes).map_err(|error| settings.unreadable(error.to_string()))?
+        let mut settings = Self {
+            file: Some(file.to_owned()),
+            ..Self::default()
+        };
+        for (entry, slip) in properties_file::parse_file(bytes)
+            .map_err(|error| settings.unreadable(error.to_string()))?
         {
             settings.add_entry(file, &entry, slip);
         }
@@ -37,19 +40,33 @@ impl Settings {
     }
 
     fn add_entry(&mut self, file: &str, entry: &Entry, slip: Option<String>) {
-        let origin = Origin::Line { file: file.to_owned(), line: entry.line };
+        let origin = Origin::Line {
+            file: file.to_owned(),
+            line: entry.line,
+        };
         let name = entry.key.trim();
         if entry.is_malformed {
-            let message =
-                format!("{name}: \\u must be followed by four hexadecimal digits; write \\\\ for a backslash");
-            self.errors.push((name.to_owned(), ConfigError::new(origin, message)));
+            let message = format!(
+                "{name}: \\u must be followed by four hexadecimal digits; write \\\\ for a backslash"
+            );
+            self.errors
+                .push((name.to_owned(), ConfigError::new(origin, message)));
             return;
         }
         if let Some(earlier) = self.entries.get(name) {
             let before = &earlier.origin;
-            self.warnings.push(format!("{origin}: {name} was already set at {before}; the later line counts"));
+            self.warnings.push(format!(
+                "{origin}: {name} was already set at {before}; the later line counts"
+            ));
         }
-        self.insert(name, Setting { value: entry.value.trim().to_owned(), origin, slip });
+        self.insert(
+            name,
+            Setting {
+                value: entry.value.trim().to_owned(),
+                origin,
+                slip,
+            },
+        );
     }
 
     /// Reads YAML: flat dotted names, or nested maps whose keys are joined by dots. A LIST may be a sequence.
@@ -57,22 +74,34 @@ impl Settings {
     /// # Errors
     /// The file is not YAML, or not a map.
     pub fn from_yaml(file: &str, bytes: &[u8]) -> Result<Self, ConfigErrors> {
-        let mut settings = Self { file: Some(file.to_owned()), ..Self::default() };
-        let text = match encoding::decode(bytes).map_err(|error| settings.unreadable(error.to_string()))? {
+        let mut settings = Self {
+            file: Some(file.to_owned()),
+            ..Self::default()
+        };
+        let text = match encoding::decode(bytes)
+            .map_err(|error| settings.unreadable(error.to_string()))?
+        {
             Contents::Unicode(text) => text,
             // Outside of settings, in comments, characters of another encoding do no harm.
             Contents::Unidentified(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
         };
         // The parser rejects tabs in lines that are otherwise empty.
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
-        let text: String = text.lines().flat_map(|line| [line.trim_end(), "\n"]).collect();
-        match serde_yaml::from_str(&text).and_then(|mut document| merge_maps(&mut document).map(|()| document)) {
+        let text: String = text
+            .lines()
+            .flat_map(|line| [line.trim_end(), "\n"])
+            .collect();
+        match serde_yaml::from_str(&text)
+            .and_then(|mut document| merge_maps(&mut document).map(|()| document))
+        {
             Err(error) => return Err(settings.unreadable(format!("{error}{}", yaml_advice(&text)))),
             Ok(Yaml::Null) => {}
             Ok(Yaml::Mapping(map)) => settings.add_yaml("", &map),
             Ok(_) => {
                 let advice = yaml_advice(&text);
-                return Err(settings.unreadable(format!("expected a map of property names to values{advice}")));
+                return Err(settings.unreadable(format!(
+                    "expected a map of property names to values{advice}"
+                )));
             }
         }
         Ok(settings)
@@ -84,7 +113,11 @@ impl Settings {
                 self.refuse(prefix, format!("'{prefix}' holds a key that is not a name"));
                 continue;
             };
-            let name = if prefix.is_empty() { key } else { format!("{prefix}.{key}") };
+            let name = if prefix.is_empty() {
+                key
+            } else {
+                format!("{prefix}.{key}")
+            };
             let text = match value {
                 Yaml::Mapping(inner) => {
                     self.add_yaml(&name, inner);
@@ -114,7 +147,8 @@ impl Settings {
     }
 
     fn refuse(&mut self, name: &str, message: String) {
-        self.errors.push((name.to_owned(), ConfigError::new(self.source(), message)));
+        self.errors
+            .push((name.to_owned(), ConfigError::new(self.source(), message)));
     }
 
     fn unreadable(&self, message: String) -> ConfigErrors {
@@ -135,14 +169,28 @@ fn merge_maps(value: &mut Yaml) -> Result<(), serde_yaml::Error> {
 
 /// Explains a common cause of errors that YAML's own message does not name.
 fn yaml_advice(text: &str) -> String {
-    let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-    if lines.next().and_then(|line| line.split_once('=')).is_some_and(|(name, _)| !name.contains(':')) {
+    let mut lines = text
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty() && !line.starts_with('#'));
+    if lines
+        .next()
+        .and_then(|line| line.split_once('='))
+        .is_some_and(|(name, _)| !name.contains(':'))
+    {
         return "; lines of the form name=value belong in a .properties file".to_owned();
     }
-    let is_tab = |line: &str| line.trim_start_matches(' ').starts_with('\t') && !line.trim_start().is_empty();
+    let is_tab = |line: &str| {
+        line.trim_start_matches(' ').starts_with('\t') && !line.trim_start().is_empty()
+    };
     match text.lines().position(is_tab) {
-        Some(index) => format!("; line {} is indented with a tab: YAML allows only spaces", index + 1),
-        None if text.contains('\\') => "; in double quotes a backslash starts an escape: use single quotes".to_owned(),
+        Some(index) => format!(
+            "; line {} is indented with a tab: YAML allows only spaces",
+            index + 1
+        ),
+        None if text.contains('\\') => {
+            "; in double quotes a backslash starts an escape: use single quotes".to_owned()
+        }
         None => String::new(),
     }
 }

@@ -39,11 +39,13 @@ pub mod topic_config;
 pub mod value;
 
 pub use authorizer::AuthorizerSettings;
-pub use client_metrics_config::{ClientMetricsError, JOURNAL_SUBSCRIPTION, validate_client_metrics};
+pub use client_metrics_config::{
+    ClientMetricsError, JOURNAL_SUBSCRIPTION, validate_client_metrics,
+};
 pub use config_change::{ConfigOperation, change_broker_settings, change_list, list_property};
 pub use describe::{
-    ConfigSynonym, DescribedConfig, describe_broker, describe_broker_default, describe_client_metrics, describe_group,
-    describe_new_topic, describe_topic,
+    ConfigSynonym, DescribedConfig, describe_broker, describe_broker_default,
+    describe_client_metrics, describe_group, describe_new_topic, describe_topic,
 };
 pub use dynamic_config::DynamicConfig;
 pub use dynamic_layers::{DynamicLayers, Layer};
@@ -54,7 +56,8 @@ pub use group_config::{built_in_assignor, group_number, validate_group_configs};
 pub use listener::{AdvertisedAddress, Listener, SecurityProtocol};
 pub use memory_budget::MemoryBudget;
 pub use mirror_config::{
-    MirrorConfig, MirrorConfigError, MirrorSecrets, MirrorSecurity, NamePatterns, ResolvedSecurity, SecretSource,
+    MirrorConfig, MirrorConfigError, MirrorSecrets, MirrorSecurity, NamePatterns, ResolvedSecurity,
+    SecretSource,
 };
 pub use property::is_unknown_to_kafka_4_3;
 pub use references::{Providers, ReferenceError, ReferenceSource};
@@ -62,10 +65,13 @@ pub use remote_storage::{RemoteLogConfig, validate_tiering};
 pub use resolution::Roles;
 pub use server_config::{ConfigSource, ServerConfig};
 pub use setting_error::SettingError;
-pub use settings::{ConfigError, ConfigErrors, Origin, RESERVE_MAX, SMALL_RESERVE, Setting, Settings};
+pub use settings::{
+    ConfigError, ConfigErrors, Origin, RESERVE_MAX, SMALL_RESERVE, Setting, Settings,
+};
 pub use share_group_config::{DEAD_LETTER_SETTINGS, ShareGroupConfig};
 pub use streams_group_config::{STICKY_ASSIGNOR, StreamsGroupConfig};
 pub use topic_config::{
-    CleanupPolicy, CompressionType, TimestampType, TopicConfig, validate_topic_config, validate_topic_configs,
+    CleanupPolicy, CompressionType, TimestampType, TopicConfig, validate_topic_config,
+    validate_topic_configs,
 };
 pub use value::{ConfigType, OffsetReset, Value};

@@ -19,7 +19,12 @@ pub enum SecurityProtocol {
 
 impl SecurityProtocol {
     /// All protocols.
-    pub const ALL: [Self; 4] = [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
+    pub const ALL: [Self; 4] = [
+        Self::Plaintext,
+        Self::Ssl,
+        Self::SaslPlaintext,
+        Self::SaslSsl,
+    ];
 
     /// The code in registrations and metadata records.
     #[must_use]
@@ -44,7 +49,9 @@ impl SecurityProtocol {
     }
 
     fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|protocol| protocol.name().eq_ignore_ascii_case(name))
+        Self::ALL
+            .into_iter()
+            .find(|protocol| protocol.name().eq_ignore_ascii_case(name))
     }
 }
 
@@ -99,7 +106,13 @@ impl fmt::Display for Listener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.host.as_deref() {
             Some(host) if host.contains(':') => write!(f, "{}://[{host}]:{}", self.name, self.port),
-            host => write!(f, "{}://{}:{}", self.name, host.unwrap_or_default(), self.port),
+            host => write!(
+                f,
+                "{}://{}:{}",
+                self.name,
+                host.unwrap_or_default(),
+                self.port
+            ),
         }
     }
 }
@@ -125,7 +138,9 @@ pub(crate) enum ListenerError {
          listeners: {listeners}, port: {port}"
     )]
     SameIpVersion { listeners: String, port: u16 },
-    #[error("Error parsing configuration property 'listener.security.protocol.map': '{0}' is not NAME:PROTOCOL")]
+    #[error(
+        "Error parsing configuration property 'listener.security.protocol.map': '{0}' is not NAME:PROTOCOL"
+    )]
     MalformedMapEntry(String),
     #[error(
         "Invalid security protocol `{0}` defined in listener.security.protocol.map; \
@@ -149,12 +164,19 @@ impl Endpoint {
         let (host, port) = address.rsplit_once(':').ok_or_else(unable)?;
         let host = host.strip_prefix('[').unwrap_or(host);
         let host = host.strip_suffix(']').unwrap_or(host);
-        let is_host_character = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '%' | '.' | '_' | ':');
+        let is_host_character =
+            |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '%' | '.' | '_' | ':');
         if name.is_empty() || !host.chars().all(is_host_character) {
             return Err(unable());
         }
-        let port = port.parse().map_err(|_| ListenerError::InvalidPort(text.to_owned()))?;
-        Ok(Self { name: name.to_ascii_uppercase(), host: (!host.is_empty()).then(|| host.to_owned()), port })
+        let port = port
+            .parse()
+            .map_err(|_| ListenerError::InvalidPort(text.to_owned()))?;
+        Ok(Self {
+            name: name.to_ascii_uppercase(),
+            host: (!host.is_empty()).then(|| host.to_owned()),
+            port,
+        })
     }
 }
 
@@ -165,10 +187,16 @@ pub(crate) fn parse_endpoints(
     requires_distinct_ports: bool,
 ) -> Result<Vec<Endpoint>, ListenerError> {
     let shown = format!("[{}]", entries.join(", "));
-    let endpoints = entries.iter().map(|entry| Endpoint::parse(entry)).collect::<Result<Vec<_>, _>>()?;
+    let endpoints = entries
+        .iter()
+        .map(|entry| Endpoint::parse(entry))
+        .collect::<Result<Vec<_>, _>>()?;
     for endpoint in &endpoints {
         if !protocols.contains_key(&endpoint.name) {
-            return Err(ListenerError::NoProtocol { listeners: shown, name: endpoint.name.clone() });
+            return Err(ListenerError::NoProtocol {
+                listeners: shown,
+                name: endpoint.name.clone(),
+            });
         }
     }
     let names: BTreeSet<_> = endpoints.iter().map(|endpoint| &endpoint.name).collect();
@@ -188,26 +216,42 @@ fn check_ports(endpoints: &[Endpoint], shown: &str) -> Result<(), ListenerError>
         by_port.entry(endpoint.port).or_default().push(endpoint);
     }
     for (port, endpoints) in by_port {
-        let addresses: Vec<Option<IpAddr>> =
-            endpoints.iter().map(|endpoint| endpoint.host.as_ref().and_then(|host| host.parse().ok())).collect();
+        let addresses: Vec<Option<IpAddr>> = endpoints
+            .iter()
+            .map(|endpoint| endpoint.host.as_ref().and_then(|host| host.parse().ok()))
+            .collect();
         match addresses[..] {
             [_] => {}
             [Some(a), Some(b)] if a.is_ipv4() != b.is_ipv4() => {}
             [Some(_), Some(_)] => {
-                return Err(ListenerError::SameIpVersion { listeners: shown.to_owned(), port });
+                return Err(ListenerError::SameIpVersion {
+                    listeners: shown.to_owned(),
+                    port,
+                });
             }
-            _ => return Err(ListenerError::SamePort { listeners: shown.to_owned() }),
+            _ => {
+                return Err(ListenerError::SamePort {
+                    listeners: shown.to_owned(),
+                });
+            }
         }
     }
     Ok(())
 }
 
 /// Parses `listener.security.protocol.map`.
-pub(crate) fn parse_protocols(text: &str) -> Result<BTreeMap<String, SecurityProtocol>, ListenerError> {
+pub(crate) fn parse_protocols(
+    text: &str,
+) -> Result<BTreeMap<String, SecurityProtocol>, ListenerError> {
     let mut protocols = BTreeMap::new();
-    for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
-        let (name, protocol) =
-            entry.rsplit_once(':').ok_or_else(|| ListenerError::MalformedMapEntry(entry.to_owned()))?;
+    for entry in text
+        .split(',')
+        .map(str::trim)
+        .filter(|entry| !entry.is_empty())
+    {
+        let (name, protocol) = entry
+            .rsplit_once(':')
+            .ok_or_else(|| ListenerError::MalformedMapEntry(entry.to_owned()))?;
         let protocol = SecurityProtocol::from_name(protocol.trim())
             .ok_or_else(|| ListenerError::UnknownProtocol(protocol.trim().to_owned()))?;
         protocols.insert(name.trim().to_ascii_uppercase(), protocol);
@@ -221,11 +265,30 @@ mod tests {
 
     #[test]
     fn endpoints_are_parsed() {
-        let parse = |text| Endpoint::parse(text).map(|endpoint| (endpoint.name, endpoint.host, endpoint.port));
-        assert_eq!(parse("plaintext://:9092"), Ok(("PLAINTEXT".to_owned(), None, 9092)));
-        assert_eq!(parse("A://[::1]:1"), Ok(("A".to_owned(), Some("::1".to_owned()), 1)));
-        assert_eq!(parse("A://h-1.x_y:0"), Ok(("A".to_owned(), Some("h-1.x_y".to_owned()), 0)));
-        for bad in ["foo", "A://h", "://h:1", "A://h/:1", "A://h:99999", "A://h:-1", "A://h:"] {
+        let parse = |text| {
+            Endpoint::parse(text).map(|endpoint| (endpoint.name, endpoint.host, endpoint.port))
+        };
+        assert_eq!(
+            parse("plaintext://:9092"),
+            Ok(("PLAINTEXT".to_owned(), None, 9092))
+        );
+        assert_eq!(
+            parse("A://[::1]:1"),
+            Ok(("A".to_owned(), Some("::1".to_owned()), 1))
+        );
+        assert_eq!(
+            parse("A://h-1.x_y:0"),
+            Ok(("A".to_owned(), Some("h-1.x_y".to_owned()), 0))
+        );
+        for bad in [
+            "foo",
+            "A://h",
+            "://h:1",
+            "A://h/:1",
+            "A://h:99999",
+            "A://h:-1",
+            "A://h:",
+        ] {
             assert!(parse(bad).is_err(), "{bad}");
         }
     }

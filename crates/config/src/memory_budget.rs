@@ -125,7 +125,9 @@ impl Settings {
     /// Sets `memory.limit.bytes` to the limit that the system imposes, unless it is set.
     pub fn set_memory_limit(&mut self, limit_bytes: u64) {
         if self.get(LIMIT).is_none() {
-            let limit_bytes = i64::try_from(limit_bytes).unwrap_or(i64::MAX).max(LIMIT_MIN_BYTES);
+            let limit_bytes = i64::try_from(limit_bytes)
+                .unwrap_or(i64::MAX)
+                .max(LIMIT_MIN_BYTES);
             self.set(LIMIT, &limit_bytes.to_string(), Origin::BuiltIn);
         }
     }
@@ -135,12 +137,16 @@ impl ServerConfig {
     /// The budgets of this node. `None` if its memory has no limit.
     #[must_use]
     pub fn memory_budget(&self) -> Option<MemoryBudget> {
-        Some(MemoryBudget::of(self.static_values().get(LIMIT)?.trim().parse().ok()?))
+        Some(MemoryBudget::of(
+            self.static_values().get(LIMIT)?.trim().parse().ok()?,
+        ))
     }
 
     /// Lowers the settings that would not fit into the memory, and warns of those that the user has set.
     pub(crate) fn within_memory(mut self, warnings: &mut Vec<String>) -> Self {
-        let Some(budget @ MemoryBudget { limit_bytes, .. }) = self.memory_budget() else { return self };
+        let Some(budget @ MemoryBudget { limit_bytes, .. }) = self.memory_budget() else {
+            return self;
+        };
         let long = |budget: usize| i64::try_from(budget).unwrap_or(i64::MAX);
         let mut lower = |name: &str, value: i64, max_bytes: usize| {
             let lowered = value.min(long(max_bytes));
@@ -152,16 +158,26 @@ impl ServerConfig {
             }
             lowered
         };
-        let request = lower("socket.request.max.bytes", self.socket_request_max_bytes.into(), budget.request_max_bytes);
+        let request = lower(
+            "socket.request.max.bytes",
+            self.socket_request_max_bytes.into(),
+            budget.request_max_bytes,
+        );
         let response = lower(
             "replica.fetch.response.max.bytes",
             self.replica_fetch_response_max_bytes.into(),
             budget.replica_fetch_bytes,
         );
-        self.log_cleaner_dedupe_buffer_size =
-            lower("log.cleaner.dedupe.buffer.size", self.log_cleaner_dedupe_buffer_size, budget.dedupe_buffer_bytes);
+        self.log_cleaner_dedupe_buffer_size = lower(
+            "log.cleaner.dedupe.buffer.size",
+            self.log_cleaner_dedupe_buffer_size,
+            budget.dedupe_buffer_bytes,
+        );
         let int = |value: i64| i32::try_from(value).unwrap_or(i32::MAX);
-        (self.socket_request_max_bytes, self.replica_fetch_response_max_bytes) = (int(request), int(response));
+        (
+            self.socket_request_max_bytes,
+            self.replica_fetch_response_max_bytes,
+        ) = (int(request), int(response));
         // Only the user knows whether connections are mostly idle, and so take a few KiB.
         if self.origin("max.connections") == ConfigSource::Default {
             self.max_connections = int(long(budget.connections));
@@ -176,18 +192,32 @@ mod tests {
 
     fn resolve(overrides: &[&str], limit_bytes: u64) -> Result<ServerConfig, String> {
         let mut settings = Settings::built_in();
-        overrides.iter().for_each(|text| settings.set_override(text).unwrap());
+        overrides
+            .iter()
+            .for_each(|text| settings.set_override(text).unwrap());
         settings.set_memory_limit(limit_bytes);
-        ServerConfig::resolve(&settings).map(|(config, _)| config).map_err(|errors| errors.to_string())
+        ServerConfig::resolve(&settings)
+            .map(|(config, _)| config)
+            .map_err(|errors| errors.to_string())
     }
 
     #[test]
     fn budgets_lower_settings_and_never_raise_them() {
         let sizes = |config: ServerConfig| {
-            (config.socket_request_max_bytes, config.log_cleaner_dedupe_buffer_size, config.max_connections)
+            (
+                config.socket_request_max_bytes,
+                config.log_cleaner_dedupe_buffer_size,
+                config.max_connections,
+            )
         };
-        assert_eq!(sizes(resolve(&[], 256 << 20).unwrap()), (64 << 20, 16 << 20, 1024));
-        assert_eq!(sizes(resolve(&["max.connections=7"], 16 << 30).unwrap()), (100 << 20, 128 << 20, 7));
+        assert_eq!(
+            sizes(resolve(&[], 256 << 20).unwrap()),
+            (64 << 20, 16 << 20, 1024)
+        );
+        assert_eq!(
+            sizes(resolve(&["max.connections=7"], 16 << 30).unwrap()),
+            (100 << 20, 128 << 20, 7)
+        );
         assert_eq!(sizes(resolve(&[], 1).unwrap()), (16 << 20, 4 << 20, 256));
     }
 
@@ -196,19 +226,31 @@ mod tests {
         let mut settings = Settings::built_in();
         settings.set_memory_limit(256 << 20);
         assert_eq!(ServerConfig::resolve(&settings).unwrap().1, [""; 0]);
-        settings.set_override("socket.request.max.bytes=104857600").unwrap();
+        settings
+            .set_override("socket.request.max.bytes=104857600")
+            .unwrap();
         settings.set_override("max.connections=9000").unwrap();
         let (config, warnings) = ServerConfig::resolve(&settings).unwrap();
         assert_eq!((config.max_connections, warnings.len()), (9000, 1));
-        assert!(warnings[0].starts_with("socket.request.max.bytes is lowered from 104857600 to 67108864"));
+        assert!(
+            warnings[0]
+                .starts_with("socket.request.max.bytes is lowered from 104857600 to 67108864")
+        );
     }
 
     #[test]
     fn setting_takes_precedence_over_the_limit_of_the_system() {
-        let limit = |text| resolve(&[text], 256 << 20).map(|config| config.memory_budget().map(|it| it.limit_bytes));
+        let limit = |text| {
+            resolve(&[text], 256 << 20)
+                .map(|config| config.memory_budget().map(|it| it.limit_bytes))
+        };
         assert_eq!(limit("memory.limit.bytes=-1"), Ok(None));
         assert_eq!(limit("memory.limit.bytes=1073741824"), Ok(Some(1 << 30)));
-        assert!(limit("memory.limit.bytes=256").unwrap_err().contains("at least 67108864"));
+        assert!(
+            limit("memory.limit.bytes=256")
+                .unwrap_err()
+                .contains("at least 67108864")
+        );
     }
 
     /// Users have sized their nodes by these limits, so none may shrink.
@@ -247,15 +289,25 @@ mod tests {
             coordinators_bytes: 22_369_621,
             producers_bytes: 11_184_810,
         };
-        assert_eq!(resolve(&[], 256 << 20).unwrap().memory_budget(), Some(released));
+        assert_eq!(
+            resolve(&[], 256 << 20).unwrap().memory_budget(),
+            Some(released)
+        );
     }
 
     /// The cells for a share, and for its budget with a limit of 256 MiB.
     fn cells(share: Share) -> String {
         let budget = share.of(256 * MIB);
-        let count = if budget < 1000 { budget.to_string() } else { format!("{},{:03}", budget / 1000, budget % 1000) };
+        let count = if budget < 1000 {
+            budget.to_string()
+        } else {
+            format!("{},{:03}", budget / 1000, budget % 1000)
+        };
         match share {
-            Bytes(numerator, denominator) => format!("{numerator}/{denominator} | {} MiB", (budget + MIB / 2) / MIB),
+            Bytes(numerator, denominator) => format!(
+                "{numerator}/{denominator} | {} MiB",
+                (budget + MIB / 2) / MIB
+            ),
             OneFor(item_bytes @ MIB..) => format!("one per {} MiB | {count}", item_bytes / MIB),
             OneFor(item_bytes) => format!("one per {} KiB | {count}", item_bytes / KIB),
         }
@@ -267,22 +319,31 @@ mod tests {
         let written = include_str!("../../../docs/memory-limit.md");
         let mut page = written.to_owned();
         for (name, rows) in TABLES {
-            let mark = format!("<!-- Generated from crates/config/src/memory_budget.rs: {name}. -->\n\n");
+            let mark =
+                format!("<!-- Generated from crates/config/src/memory_budget.rs: {name}. -->\n\n");
             let (before, rest) = page.split_once(&mark).unwrap();
             let (_, after) = rest.split_once("\n\n").unwrap();
             let head = "| Budget | Share | With 256 MiB | Beyond it |\n| --- | --: | --: | --- |\n";
             let rows: Vec<_> = rows
                 .iter()
-                .map(|(share, limited, beyond)| format!("| {limited} | {} | {beyond} |", cells(*share)))
+                .map(|(share, limited, beyond)| {
+                    format!("| {limited} | {} | {beyond} |", cells(*share))
+                })
                 .collect();
             page = format!("{before}{mark}{head}{}\n\n{after}", rows.join("\n"));
         }
         if std::env::var_os("DOHLE_UPDATE_DOCS").is_some() {
             // Read at run time: the test may have been compiled in another clone.
-            let path = format!("{}/../../docs/memory-limit.md", std::env::var("CARGO_MANIFEST_DIR").unwrap());
+            let path = format!(
+                "{}/../../docs/memory-limit.md",
+                std::env::var("CARGO_MANIFEST_DIR").unwrap()
+            );
             std::fs::write(path, page).unwrap();
         } else {
-            assert!(page == written, "docs/memory-limit.md is outdated: run the tests with DOHLE_UPDATE_DOCS=1");
+            assert!(
+                page == written,
+                "docs/memory-limit.md is outdated: run the tests with DOHLE_UPDATE_DOCS=1"
+            );
         }
     }
 }

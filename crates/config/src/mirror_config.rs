@@ -32,7 +32,8 @@ const HOUR_MS: u64 = 3_600_000;
 
 const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
 const PROPERTIES_EXCLUDE: &str = "mirror.topic.properties.exclude";
-const USUAL_TOPIC_EXCEPTIONS: [&str; 3] = ["__.*", r"mm2-.*\.internal", r".*\.checkpoints\.internal"];
+const USUAL_TOPIC_EXCEPTIONS: [&str; 3] =
+    ["__.*", r"mm2-.*\.internal", r".*\.checkpoints\.internal"];
 const USUAL_GROUP_EXCEPTIONS: [&str; 2] = ["__.*", "console-consumer-.*"];
 /// Topics that describe their own cluster, although Metadata does not call them internal.
 const CLUSTER_TOPICS: [&str; 2] = ["__cluster_metadata", "__remote_log_metadata"];
@@ -56,7 +57,9 @@ pub enum MirrorConfigError {
     #[error("Unknown mirror config name: {0}")]
     Unknown(String),
     /// The settings would not fit into the metadata.
-    #[error("The settings of a mirror are limited to {VALUE_BYTES_MAX} bytes each, and {SETTINGS_BYTES_MAX} in total")]
+    #[error(
+        "The settings of a mirror are limited to {VALUE_BYTES_MAX} bytes each, and {SETTINGS_BYTES_MAX} in total"
+    )]
     TooLarge,
     /// A setting does not take its value.
     #[error("Invalid value for configuration {name}: {reason}")]
@@ -69,7 +72,10 @@ pub enum MirrorConfigError {
 }
 
 fn invalid(name: &str, reason: impl Display) -> MirrorConfigError {
-    MirrorConfigError::Invalid { name: name.to_owned(), reason: reason.to_string() }
+    MirrorConfigError::Invalid {
+        name: name.to_owned(),
+        reason: reason.to_string(),
+    }
 }
 
 /// The validated settings of a mirror.
@@ -120,21 +126,43 @@ impl MirrorConfig {
     /// # Errors
     /// The first setting that is unknown, missing or invalid, or that contains a secret.
     pub fn parse(settings: &BTreeMap<String, String>) -> Result<Self, MirrorConfigError> {
-        let size_bytes: usize = settings.iter().map(|(name, value)| name.len() + value.len()).sum();
-        if size_bytes > SETTINGS_BYTES_MAX || settings.values().any(|value| value.len() > VALUE_BYTES_MAX) {
+        let size_bytes: usize = settings
+            .iter()
+            .map(|(name, value)| name.len() + value.len())
+            .sum();
+        if size_bytes > SETTINGS_BYTES_MAX
+            || settings.values().any(|value| value.len() > VALUE_BYTES_MAX)
+        {
             return Err(MirrorConfigError::TooLarge);
         }
-        let mut rest = UnreadSettings(settings.iter().map(|(name, value)| (name.as_str(), value.trim())).collect());
+        let mut rest = UnreadSettings(
+            settings
+                .iter()
+                .map(|(name, value)| (name.as_str(), value.trim()))
+                .collect(),
+        );
         let servers = rest.0.remove(BOOTSTRAP_SERVERS).unwrap_or_default();
         let config = Self {
             client_id: rest.0.remove("client.id").map(str::to_owned),
             request_timeout: rest.period("request.timeout.ms", 1000, 30_000)?,
-            num_replica_fetchers: rest.number("mirror.num.replica.fetchers", 1..=64)?.unwrap_or(1),
-            fetch_max_bytes: rest.number("mirror.fetch.max.bytes", 1..=1 << 30)?.unwrap_or(32 << 20),
-            throttled_rate: rest.number("mirror.replication.throttled.rate", 1..=i64::MAX)?.unwrap_or(i64::MAX),
-            unclean_leader_election_enable: rest.flag("mirror.unclean.leader.election.enable", false)?,
-            delete_retention_check_enable: rest.flag("mirror.delete.retention.check.enable", true)?,
-            metadata_refresh_interval: rest.period("mirror.metadata.refresh.interval.ms", 100, 30_000)?,
+            num_replica_fetchers: rest
+                .number("mirror.num.replica.fetchers", 1..=64)?
+                .unwrap_or(1),
+            fetch_max_bytes: rest
+                .number("mirror.fetch.max.bytes", 1..=1 << 30)?
+                .unwrap_or(32 << 20),
+            throttled_rate: rest
+                .number("mirror.replication.throttled.rate", 1..=i64::MAX)?
+                .unwrap_or(i64::MAX),
+            unclean_leader_election_enable: rest
+                .flag("mirror.unclean.leader.election.enable", false)?,
+            delete_retention_check_enable: rest
+                .flag("mirror.delete.retention.check.enable", true)?,
+            metadata_refresh_interval: rest.period(
+                "mirror.metadata.refresh.interval.ms",
+                100,
+                30_000,
+            )?,
             offsets_sync_interval: rest.period("mirror.offsets.sync.interval.ms", 100, 5000)?,
             replication_factor: rest.number("mirror.replication.factor", 1..=i16::MAX)?,
             acls_enable: rest.flag("mirror.acls.enable", true)?,
@@ -149,11 +177,20 @@ impl MirrorConfig {
             security: MirrorSecurity::parse(&rest.0)?,
             bootstrap_servers: bootstrap_servers(servers)?,
         };
-        if let Some(name) = REQUIRED_TOPIC_CONFIGS.iter().find(|name| !config.copies_topic_config(name)) {
-            return Err(invalid(PROPERTIES_EXCLUDE, format!("it matches {name}, which compacted topics need")));
+        if let Some(name) = REQUIRED_TOPIC_CONFIGS
+            .iter()
+            .find(|name| !config.copies_topic_config(name))
+        {
+            return Err(invalid(
+                PROPERTIES_EXCLUDE,
+                format!("it matches {name}, which compacted topics need"),
+            ));
         }
         if config.cluster_acls_enable && !config.acls_enable {
-            return Err(invalid("mirror.cluster.acls.enable", "it needs mirror.acls.enable=true"));
+            return Err(invalid(
+                "mirror.cluster.acls.enable",
+                "it needs mirror.acls.enable=true",
+            ));
         }
         Ok(config)
     }
@@ -162,7 +199,8 @@ impl MirrorConfig {
     #[must_use]
     pub fn includes_topic(&self, name: &str) -> bool {
         let topic = TopicName::from(name);
-        let is_ordinary = topic.validate().is_ok() && !topic.is_internal() && !CLUSTER_TOPICS.contains(&name);
+        let is_ordinary =
+            topic.validate().is_ok() && !topic.is_internal() && !CLUSTER_TOPICS.contains(&name);
         is_ordinary && self.topics_include.matches(name) && !self.topics_exclude.matches(name)
     }
 
@@ -173,19 +211,33 @@ impl MirrorConfig {
     }
 
     /// The patterns of `topics.exclude` that match none of the names, apart from those of its default.
-    pub fn unmatched_topic_exceptions<'a>(&self, names: impl Iterator<Item = &'a str>) -> Vec<&str> {
-        self.topics_exclude.unmatched(names).into_iter().filter(|it| !USUAL_TOPIC_EXCEPTIONS.contains(it)).collect()
+    pub fn unmatched_topic_exceptions<'a>(
+        &self,
+        names: impl Iterator<Item = &'a str>,
+    ) -> Vec<&str> {
+        self.topics_exclude
+            .unmatched(names)
+            .into_iter()
+            .filter(|it| !USUAL_TOPIC_EXCEPTIONS.contains(it))
+            .collect()
     }
 
     /// The same for `groups.exclude`.
     pub fn unmatched_group_exceptions<'a>(&self, ids: impl Iterator<Item = &'a str>) -> Vec<&str> {
-        self.groups_exclude.unmatched(ids).into_iter().filter(|it| !USUAL_GROUP_EXCEPTIONS.contains(it)).collect()
+        self.groups_exclude
+            .unmatched(ids)
+            .into_iter()
+            .filter(|it| !USUAL_GROUP_EXCEPTIONS.contains(it))
+            .collect()
     }
 
     /// Whether a setting of topics is meant to follow the source. It may still be unknown here.
     #[must_use]
     pub fn copies_topic_config(&self, name: &str) -> bool {
-        !LOCAL_TOPIC_CONFIGS.iter().any(|local| name.starts_with(local)) && !self.topic_properties_exclude.matches(name)
+        !LOCAL_TOPIC_CONFIGS
+            .iter()
+            .any(|local| name.starts_with(local))
+            && !self.topic_properties_exclude.matches(name)
     }
 
     /// Whether topics apply their own retention instead of the log start offsets of the source.
@@ -199,49 +251,85 @@ impl MirrorConfig {
 struct UnreadSettings<'a>(BTreeMap<&'a str, &'a str>);
 
 impl UnreadSettings<'_> {
-    fn number<T>(&mut self, name: &str, range: RangeInclusive<T>) -> Result<Option<T>, MirrorConfigError>
+    fn number<T>(
+        &mut self,
+        name: &str,
+        range: RangeInclusive<T>,
+    ) -> Result<Option<T>, MirrorConfigError>
     where
         T: FromStr + PartialOrd + Display,
     {
-        let Some(text) = self.0.remove(name) else { return Ok(None) };
+        let Some(text) = self.0.remove(name) else {
+            return Ok(None);
+        };
         match text.parse() {
             Ok(number) if range.contains(&number) => Ok(Some(number)),
-            _ => Err(invalid(name, format!("it must be a whole number from {} to {}", range.start(), range.end()))),
+            _ => Err(invalid(
+                name,
+                format!(
+                    "it must be a whole number from {} to {}",
+                    range.start(),
+                    range.end()
+                ),
+            )),
         }
     }
 
-    fn period(&mut self, name: &str, min_ms: u64, default_ms: u64) -> Result<Duration, MirrorConfigError> {
-        Ok(Duration::from_millis(self.number(name, min_ms..=HOUR_MS)?.unwrap_or(default_ms)))
+    fn period(
+        &mut self,
+        name: &str,
+        min_ms: u64,
+        default_ms: u64,
+    ) -> Result<Duration, MirrorConfigError> {
+        Ok(Duration::from_millis(
+            self.number(name, min_ms..=HOUR_MS)?.unwrap_or(default_ms),
+        ))
     }
 
     fn flag(&mut self, name: &str, default: bool) -> Result<bool, MirrorConfigError> {
-        let Some(text) = self.0.remove(name) else { return Ok(default) };
-        text.to_ascii_lowercase().parse().map_err(|_| invalid(name, "it must be true or false"))
+        let Some(text) = self.0.remove(name) else {
+            return Ok(default);
+        };
+        text.to_ascii_lowercase()
+            .parse()
+            .map_err(|_| invalid(name, "it must be true or false"))
     }
 
     fn patterns(&mut self, name: &str, default: &str) -> Result<NamePatterns, MirrorConfigError> {
-        NamePatterns::parse(self.0.remove(name).unwrap_or(default)).map_err(|reason| invalid(name, reason))
+        NamePatterns::parse(self.0.remove(name).unwrap_or(default))
+            .map_err(|reason| invalid(name, reason))
     }
 }
 
 fn bootstrap_servers(list: &str) -> Result<Vec<(String, u16)>, MirrorConfigError> {
     let server = |address: &str| {
         // People copy the listener as a whole.
-        let (host, port) = address.split_once("://").map_or(address, |(_, rest)| rest).rsplit_once(':')?;
+        let (host, port) = address
+            .split_once("://")
+            .map_or(address, |(_, rest)| rest)
+            .rsplit_once(':')?;
         let host = host.trim_matches(['[', ']']);
         let is_host = (1..=255).contains(&host.len()) && is_made_of(host, ".-_:%");
-        is_host.then_some((host.to_owned(), port.parse::<u16>().ok().filter(|port| *port > 0)?))
+        is_host.then_some((
+            host.to_owned(),
+            port.parse::<u16>().ok().filter(|port| *port > 0)?,
+        ))
     };
     let servers: Option<Vec<_>> = crate::references::entries(list).map(server).collect();
-    servers.filter(|servers| (1..=BOOTSTRAP_SERVERS_MAX).contains(&servers.len())).ok_or_else(|| {
-        invalid(
-            BOOTSTRAP_SERVERS,
-            format!("it must name 1 to {BOOTSTRAP_SERVERS_MAX} brokers of the source as HOST:PORT"),
-        )
-    })
+    servers
+        .filter(|servers| (1..=BOOTSTRAP_SERVERS_MAX).contains(&servers.len()))
+        .ok_or_else(|| {
+            invalid(
+                BOOTSTRAP_SERVERS,
+                format!(
+                    "it must name 1 to {BOOTSTRAP_SERVERS_MAX} brokers of the source as HOST:PORT"
+                ),
+            )
+        })
 }
 
 /// Whether a text has only letters and digits of ASCII, and these `marks`.
 fn is_made_of(text: &str, marks: &str) -> bool {
-    text.chars().all(|it| it.is_ascii_alphanumeric() || marks.contains(it))
+    text.chars()
+        .all(|it| it.is_ascii_alphanumeric() || marks.contains(it))
 }

@@ -70,7 +70,11 @@ fn parse(units: &[u16]) -> Vec<Entry> {
         }
         let mut logical = Vec::new();
         let is_complete = loop {
-            let backslashes = part.iter().rev().take_while(|unit| **unit == BACKSLASH).count();
+            let backslashes = part
+                .iter()
+                .rev()
+                .take_while(|unit| **unit == BACKSLASH)
+                .count();
             if backslashes % 2 == 0 {
                 logical.extend_from_slice(part);
                 break true;
@@ -101,7 +105,11 @@ fn natural_lines(units: &[u16]) -> impl Iterator<Item = &[u16]> {
             rest = None;
             return Some(units);
         };
-        let width = if units[end..].starts_with(&[b'\r'.into(), b'\n'.into()]) { 2 } else { 1 };
+        let width = if units[end..].starts_with(&[b'\r'.into(), b'\n'.into()]) {
+            2
+        } else {
+            1
+        };
         rest = Some(&units[end + width..]);
         Some(&units[..end])
     })
@@ -118,7 +126,10 @@ fn trim_start(line: &[u16]) -> &[u16] {
 
 fn entry(line: usize, logical: &[u16]) -> Entry {
     let mut key_end = 0;
-    while key_end < logical.len() && !is_one_of(logical[key_end], b"=:") && !is_blank(logical[key_end]) {
+    while key_end < logical.len()
+        && !is_one_of(logical[key_end], b"=:")
+        && !is_blank(logical[key_end])
+    {
         key_end += if logical[key_end] == BACKSLASH { 2 } else { 1 };
     }
     let key_end = key_end.min(logical.len());
@@ -126,14 +137,27 @@ fn entry(line: usize, logical: &[u16]) -> Entry {
     if value.first().is_some_and(|first| is_one_of(*first, b"=:")) {
         value = trim_start(&value[1..]);
     }
-    let mut entry = Entry { line, ..Entry::default() };
+    let mut entry = Entry {
+        line,
+        ..Entry::default()
+    };
     entry.key = unescape(&logical[..key_end], &mut entry);
     entry.has_lost_backslash = false;
     entry.value = unescape(value, &mut entry);
-    let blanks = value.iter().rev().take_while(|unit| is_blank(**unit)).count();
-    let backslashes = value.iter().rev().skip(blanks).take_while(|unit| **unit == BACKSLASH).count();
+    let blanks = value
+        .iter()
+        .rev()
+        .take_while(|unit| is_blank(**unit))
+        .count();
+    let backslashes = value
+        .iter()
+        .rev()
+        .skip(blanks)
+        .take_while(|unit| **unit == BACKSLASH)
+        .count();
     // A value that is only an escaped blank is meant as such.
-    entry.has_blank_after_backslash = blanks > 0 && backslashes % 2 == 1 && !entry.value.trim().is_empty();
+    entry.has_blank_after_backslash =
+        blanks > 0 && backslashes % 2 == 1 && !entry.value.trim().is_empty();
     entry
 }
 
@@ -149,7 +173,9 @@ fn unescape(units: &[u16], entry: &mut Entry) -> String {
         let Some(escaped) = rest.next() else { break };
         let character = u8::try_from(escaped).unwrap_or_default();
         if character == b'u' {
-            let digits: String = char::decode_utf16(rest.clone().take(4)).map_while(Result::ok).collect();
+            let digits: String = char::decode_utf16(rest.clone().take(4))
+                .map_while(Result::ok)
+                .collect();
             match u16::from_str_radix(&digits, 16) {
                 Ok(unit) if digits.len() == 4 && !digits.starts_with('+') => {
                     text.push(unit);
@@ -179,26 +205,48 @@ mod tests {
 
     fn check(text: &str, expected: &[(usize, &str, &str)]) {
         let entries = parse_text(text);
-        let found: Vec<_> =
-            entries.iter().map(|entry| (entry.line, entry.key.as_str(), entry.value.as_str())).collect();
+        let found: Vec<_> = entries
+            .iter()
+            .map(|entry| (entry.line, entry.key.as_str(), entry.value.as_str()))
+            .collect();
         assert_eq!(found, expected, "{text:?}");
     }
 
     #[test]
     fn keys_end_at_first_separator() {
-        check("a=b=c\nd:e\nf g\n h = i \n", &[(1, "a", "b=c"), (2, "d", "e"), (3, "f", "g"), (4, "h", "i ")]);
-        check("listeners=PLAINTEXT://:9092\n", &[(1, "listeners", "PLAINTEXT://:9092")]);
-        check("a\\=b=c\na\\ b c\nempty\n", &[(1, "a=b", "c"), (2, "a b", "c"), (3, "empty", "")]);
+        check(
+            "a=b=c\nd:e\nf g\n h = i \n",
+            &[
+                (1, "a", "b=c"),
+                (2, "d", "e"),
+                (3, "f", "g"),
+                (4, "h", "i "),
+            ],
+        );
+        check(
+            "listeners=PLAINTEXT://:9092\n",
+            &[(1, "listeners", "PLAINTEXT://:9092")],
+        );
+        check(
+            "a\\=b=c\na\\ b c\nempty\n",
+            &[(1, "a=b", "c"), (2, "a b", "c"), (3, "empty", "")],
+        );
     }
 
     #[test]
     fn comments_and_empty_lines_are_skipped() {
-        check("# a=b\n  ! c=d\n\n\t\nx=1\r\ny=2\rz=3", &[(5, "x", "1"), (6, "y", "2"), (7, "z", "3")]);
+        check(
+            "# a=b\n  ! c=d\n\n\t\nx=1\r\ny=2\rz=3",
+            &[(5, "x", "1"), (6, "y", "2"), (7, "z", "3")],
+        );
     }
 
     #[test]
     fn odd_number_of_backslashes_continues_line() {
-        check("a=b,\\\n   c\nd=e\\\\\nf=g\\", &[(1, "a", "b,c"), (3, "d", "e\\"), (4, "f", "g")]);
+        check(
+            "a=b,\\\n   c\nd=e\\\\\nf=g\\",
+            &[(1, "a", "b,c"), (3, "d", "e\\"), (4, "f", "g")],
+        );
         check("a=1\\\n# not a comment\n", &[(1, "a", "1# not a comment")]);
     }
 
@@ -214,10 +262,16 @@ mod tests {
 
     #[test]
     fn escapes_are_resolved() {
-        check("a=\\t\\n\\u00e9\\q\nb=\\uD83D\\uDE00\n", &[(1, "a", "\t\n\u{e9}q"), (2, "b", "\u{1f600}")]);
+        check(
+            "a=\\t\\n\\u00e9\\q\nb=\\uD83D\\uDE00\n",
+            &[(1, "a", "\t\n\u{e9}q"), (2, "b", "\u{1f600}")],
+        );
         for malformed in ["\n\na=\\u12", "\n\na=\\users", "\n\na=\\u+123"] {
             let entry = &parse_text(malformed)[0];
-            assert!(entry.is_malformed && entry.line == 3 && entry.key == "a", "{entry:?}");
+            assert!(
+                entry.is_malformed && entry.line == 3 && entry.key == "a",
+                "{entry:?}"
+            );
         }
         assert_eq!(parse_latin_1(b"a=\xe9")[0].value, "\u{e9}");
     }

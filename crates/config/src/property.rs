@@ -143,7 +143,11 @@ impl Property {
     #[must_use]
     pub fn missing_for(&self, value: &Value) -> Option<&'static str> {
         match self.served {
-            Support::NotYet { why } | Support::Refused { why } if *value != self.default_value() => Some(why),
+            Support::NotYet { why } | Support::Refused { why }
+                if *value != self.default_value() =>
+            {
+                Some(why)
+            }
             _ => None,
         }
     }
@@ -160,20 +164,29 @@ impl Property {
     /// Kafka's message: `Invalid value -5 for configuration retention.ms: Value must be at least -1`.
     pub fn parse(&self, text: &str) -> Result<Value, SettingError> {
         let name = self.name;
-        let shown = if self.is_sensitive() { "[hidden]" } else { text.trim() };
+        let shown = if self.is_sensitive() {
+            "[hidden]"
+        } else {
+            text.trim()
+        };
         let invalid = |value: &str, why: ValueError| SettingError::InvalidValue {
             name,
             value: value.to_owned(),
             reason: why.to_string(),
         };
-        let value = self.config_type.parse(text).map_err(|why| invalid(shown, why))?;
+        let value = self
+            .config_type
+            .parse(text)
+            .map_err(|why| invalid(shown, why))?;
         if let Err(why) = self.valid.check(name, &value) {
             let value = match &value {
                 // Kafka shows the invalid entry, or the whole list in brackets.
                 Value::List(entries) => match &self.valid {
-                    Validator::OneOf { words, .. } => {
-                        entries.iter().find(|entry| !words.contains(&entry.as_str())).cloned().unwrap_or_default()
-                    }
+                    Validator::OneOf { words, .. } => entries
+                        .iter()
+                        .find(|entry| !words.contains(&entry.as_str()))
+                        .cloned()
+                        .unwrap_or_default(),
                     _ => format!("[{}]", entries.join(", ")),
                 },
                 Value::Double(_) => value.to_string(),
@@ -192,7 +205,9 @@ impl Property {
                 )));
             }
             if entries.iter().any(String::is_empty) && self.config_type == ConfigType::List {
-                return Err(SettingError::Rule(format!("Configuration '{name}' values must not be empty.")));
+                return Err(SettingError::Rule(format!(
+                    "Configuration '{name}' values must not be empty."
+                )));
             }
         }
         Ok(value)
@@ -225,7 +240,10 @@ impl PropertyTable {
     /// The property with this name.
     #[must_use]
     pub fn find(&self, scope: Scope, name: &str) -> Option<&Property> {
-        self.rows.binary_search_by(|row| (row.scope, row.name).cmp(&(scope, name))).ok().map(|index| &self.rows[index])
+        self.rows
+            .binary_search_by(|row| (row.scope, row.name).cmp(&(scope, name)))
+            .ok()
+            .map(|index| &self.rows[index])
     }
 
     /// All properties of a scope, ordered by name.
@@ -242,8 +260,11 @@ pub fn properties() -> &'static PropertyTable {
     static TABLE: OnceLock<PropertyTable> = OnceLock::new();
     TABLE.get_or_init(|| {
         let text = include_str!("../properties.tsv");
-        let rows =
-            text.lines().skip(1).map(|line| row(line).unwrap_or_else(|| panic!("malformed row: {line}"))).collect();
+        let rows = text
+            .lines()
+            .skip(1)
+            .map(|line| row(line).unwrap_or_else(|| panic!("malformed row: {line}")))
+            .collect();
         PropertyTable { rows }
     })
 }
@@ -251,7 +272,14 @@ pub fn properties() -> &'static PropertyTable {
 /// The dynamic setting of a broker, a topic or a group that has this name, if Apache Kafka lacks it.
 #[must_use]
 pub fn own_setting(scope: Scope, name: &str) -> Option<&'static Property> {
-    let property = properties().find(if scope == Scope::Broker { Scope::Dohle } else { scope }, name)?;
+    let property = properties().find(
+        if scope == Scope::Broker {
+            Scope::Dohle
+        } else {
+            scope
+        },
+        name,
+    )?;
     (property.is_own && property.update_mode != UpdateMode::ReadOnly).then_some(property)
 }
 
@@ -259,8 +287,12 @@ pub fn own_setting(scope: Scope, name: &str) -> Option<&'static Property> {
 /// topic or a group that has such a one.
 #[must_use]
 pub fn is_unknown_to_kafka_4_3(name: &str) -> bool {
-    const BEGINNINGS: [&str; 4] =
-        [crate::DEAD_LETTER_SETTINGS, "remote.copy.lag.", "log.remote.copy.lag.", "max.decompressed.message.bytes"];
+    const BEGINNINGS: [&str; 4] = [
+        crate::DEAD_LETTER_SETTINGS,
+        "remote.copy.lag.",
+        "log.remote.copy.lag.",
+        "max.decompressed.message.bytes",
+    ];
     const OF_GROUPS: [&str; 8] = [
         "consumer.assignor.offload.enable",
         "share.assignor.offload.enable",
@@ -271,7 +303,9 @@ pub fn is_unknown_to_kafka_4_3(name: &str) -> bool {
         "streams.rack.aware.assignment.tags",
         "streams.task.offset.interval.ms",
     ];
-    BEGINNINGS.iter().any(|beginning| name.starts_with(beginning))
+    BEGINNINGS
+        .iter()
+        .any(|beginning| name.starts_with(beginning))
         || OF_GROUPS.contains(&name.strip_prefix("group.").unwrap_or(name))
 }
 
@@ -304,7 +338,10 @@ fn row(line: &'static str) -> Option<Property> {
     // Clients that list the settings of a topic or a group expect Kafka's, so they see one of ours only where it is
     // set.
     let visibility = cells.next()?;
-    let (is_internal, is_own) = (visibility != "public", visibility == "dohle" || scope == Scope::Dohle);
+    let (is_internal, is_own) = (
+        visibility != "public",
+        visibility == "dohle" || scope == Scope::Dohle,
+    );
     let served = match cells.next()?.split_once(": ") {
         None => Support::Yes,
         Some(("later", why)) => Support::NotYet { why },
@@ -332,8 +369,14 @@ fn row(line: &'static str) -> Option<Property> {
 
 fn synonym(text: &'static str) -> Option<Synonym> {
     match text.split_once("(x") {
-        None => Some(Synonym { name: text, factor: 1 }),
-        Some((name, factor)) => Some(Synonym { name, factor: factor.strip_suffix(')')?.parse().ok()? }),
+        None => Some(Synonym {
+            name: text,
+            factor: 1,
+        }),
+        Some((name, factor)) => Some(Synonym {
+            name,
+            factor: factor.strip_suffix(')')?.parse().ok()?,
+        }),
     }
 }
 
@@ -359,10 +402,18 @@ mod tests {
     fn rows_are_ordered_and_every_synonym_exists() {
         let rows = &properties().rows;
         for pair in rows.windows(2) {
-            assert!((pair[0].scope, pair[0].name) < (pair[1].scope, pair[1].name), "{}", pair[1].name);
+            assert!(
+                (pair[0].scope, pair[0].name) < (pair[1].scope, pair[1].name),
+                "{}",
+                pair[1].name
+            );
         }
         for synonym in rows.iter().flat_map(|row| &row.synonyms) {
-            assert!(properties().find(Scope::Broker, synonym.name).is_some(), "{}", synonym.name);
+            assert!(
+                properties().find(Scope::Broker, synonym.name).is_some(),
+                "{}",
+                synonym.name
+            );
         }
     }
 
@@ -370,8 +421,16 @@ mod tests {
     fn sentences_are_complete() {
         for property in &properties().rows {
             let sentence = property.sentence;
-            assert!(sentence.ends_with('.') && sentence.len() > 20, "{}: {sentence}", property.name);
-            assert!(["high", "medium", "low"].contains(&property.importance), "{}", property.name);
+            assert!(
+                sentence.ends_with('.') && sentence.len() > 20,
+                "{}: {sentence}",
+                property.name
+            );
+            assert!(
+                ["high", "medium", "low"].contains(&property.importance),
+                "{}",
+                property.name
+            );
         }
     }
 }
@@ -394,12 +453,21 @@ mod documentation {
     ];
 
     fn listed(scope: Scope) -> impl Iterator<Item = &'static Property> {
-        properties().of(scope).iter().filter(|property| property.is_own || !property.is_internal)
+        properties()
+            .of(scope)
+            .iter()
+            .filter(|property| property.is_own || !property.is_internal)
     }
 
     /// The section with the properties of a scope that work; empty if there are none.
     fn supported(scope: Scope, heading: &str) -> String {
-        let code = |text: &str| if text.is_empty() { String::new() } else { format!("`{text}`") };
+        let code = |text: &str| {
+            if text.is_empty() {
+                String::new()
+            } else {
+                format!("`{text}`")
+            }
+        };
         let mut rows = String::new();
         for property in listed(scope).filter(|property| property.served == Support::Yes) {
             let default = match property.default {
@@ -413,7 +481,11 @@ mod documentation {
                 property.name,
                 property.sentence,
                 property.config_type.name(),
-                if property.valid_text == "-" { String::new() } else { code(property.valid_text) },
+                if property.valid_text == "-" {
+                    String::new()
+                } else {
+                    code(property.valid_text)
+                },
                 property.update_mode.name(),
             );
         }
@@ -431,7 +503,10 @@ mod documentation {
         let mut names: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
         for property in HEADINGS.into_iter().flat_map(|(scope, _)| listed(scope)) {
             if let Some(reason) = reason_of(property.served) {
-                names.entry(reason).or_default().insert(format!("`{}`", property.name));
+                names
+                    .entry(reason)
+                    .or_default()
+                    .insert(format!("`{}`", property.name));
             }
         }
         let mut table = "| Missing feature or reason | Properties |\n| --- | --- |\n".to_owned();
@@ -442,9 +517,24 @@ mod documentation {
     }
 
     fn tables() -> String {
-        let supported: String = HEADINGS.into_iter().map(|(scope, heading)| supported(scope, heading)).collect();
-        let without_effect = by_reason(|served| if let Support::NotYet { why } = served { Some(why) } else { None });
-        let refused = by_reason(|served| if let Support::Refused { why } = served { Some(why) } else { None });
+        let supported: String = HEADINGS
+            .into_iter()
+            .map(|(scope, heading)| supported(scope, heading))
+            .collect();
+        let without_effect = by_reason(|served| {
+            if let Support::NotYet { why } = served {
+                Some(why)
+            } else {
+                None
+            }
+        });
+        let refused = by_reason(|served| {
+            if let Support::Refused { why } = served {
+                Some(why)
+            } else {
+                None
+            }
+        });
         format!(
             "{supported}\n## Properties without effect\n\n\
              Dohle checks these properties as Kafka does, and then ignores them. A node warns if one of them does not have its\n\
@@ -463,10 +553,16 @@ mod documentation {
         let tables = tables();
         if std::env::var_os("DOHLE_UPDATE_DOCS").is_some() {
             // Read at run time: the test may have been compiled in another clone.
-            let path = format!("{}/../../docs/configuration.md", std::env::var("CARGO_MANIFEST_DIR").unwrap());
+            let path = format!(
+                "{}/../../docs/configuration.md",
+                std::env::var("CARGO_MANIFEST_DIR").unwrap()
+            );
             std::fs::write(path, format!("{written}properties.tsv. -->\n{tables}")).unwrap();
         } else {
-            assert!(listed == tables, "docs/configuration.md is outdated: run the tests with DOHLE_UPDATE_DOCS=1");
+            assert!(
+                listed == tables,
+                "docs/configuration.md is outdated: run the tests with DOHLE_UPDATE_DOCS=1"
+            );
         }
     }
 }

@@ -35,7 +35,9 @@ pub enum ReferenceError {
     #[error("{0}")]
     Provider(String),
     /// This dynamic setting would define or change a provider.
-    #[error("{0} may only repeat the settings file: define the provider there, and restart the broker")]
+    #[error(
+        "{0} may only repeat the settings file: define the provider there, and restart the broker"
+    )]
     DynamicProvider(String),
     /// A reference leads nowhere, or is not allowed.
     #[error("{name}: {reason}")]
@@ -59,12 +61,17 @@ enum LookupError {
          allowlist.pattern"
     )]
     UnlimitedProvider(String),
-    #[error("the provider {0} is missing in config.providers, so the reference itself would be the password")]
+    #[error(
+        "the provider {0} is missing in config.providers, so the reference itself would be the password"
+    )]
     UnlistedProvider(String),
     #[error("{0} is not within allowed.paths of its provider")]
     PathNotAllowed(PathBuf),
     #[error("cannot read {path}: {error}")]
-    Unreadable { path: PathBuf, error: std::io::Error },
+    Unreadable {
+        path: PathBuf,
+        error: std::io::Error,
+    },
     #[error("{0} is not UTF-8")]
     NotUtf8(PathBuf),
     #[error("the reference to {key} names no path")]
@@ -114,7 +121,9 @@ impl Escape {
         match settings.get(&name).map(|value| value.trim()) {
             None | Some("") => Ok(Self::Nothing),
             Some("jaas") => Ok(Self::Jaas),
-            Some(other) => Err(ReferenceError::Provider(format!("{name}={other} is not supported: use jaas"))),
+            Some(other) => Err(ReferenceError::Provider(format!(
+                "{name}={other} is not supported: use jaas"
+            ))),
         }
     }
 
@@ -122,7 +131,11 @@ impl Escape {
         match self {
             Self::Nothing => text,
             // The brace would look like a reference that has not been resolved.
-            Self::Jaas => text.replace('\\', r"\\").replace('"', "\\\"").replace('\'', r"\'").replace('{', r"\{"),
+            Self::Jaas => text
+                .replace('\\', r"\\")
+                .replace('"', "\\\"")
+                .replace('\'', r"\'")
+                .replace('{', r"\{"),
         }
     }
 }
@@ -146,10 +159,19 @@ impl Settings {
     /// without a name in `config.providers` stay, as in Kafka. One that leads nowhere is an error, which is
     /// reported when the settings are resolved.
     pub fn resolve_references(&mut self, source: &dyn ReferenceSource) {
-        let Some(origin) = self.get(PROVIDERS).map(|setting| setting.origin.clone()) else { return };
-        match Providers::new(self.iter().map(|(name, setting)| (name, setting.value.as_str())), source) {
+        let Some(origin) = self.get(PROVIDERS).map(|setting| setting.origin.clone()) else {
+            return;
+        };
+        match Providers::new(
+            self.iter()
+                .map(|(name, setting)| (name, setting.value.as_str())),
+            source,
+        ) {
             Ok(providers) => self.providers = providers,
-            Err(error) => self.errors.push((PROVIDERS.to_owned(), ConfigError::new(origin, error.to_string()))),
+            Err(error) => self.errors.push((
+                PROVIDERS.to_owned(),
+                ConfigError::new(origin, error.to_string()),
+            )),
         }
         // They are not settings of the node.
         self.entries.retain(|name, _| !is_detail(name));
@@ -158,7 +180,10 @@ impl Settings {
             match self.providers.resolve(name, &setting.value, source) {
                 Ok(Some(value)) => value.trim().clone_into(&mut setting.value),
                 Ok(None) => {}
-                Err(error) => errors.push((name.clone(), ConfigError::new(setting.origin.clone(), error.to_string()))),
+                Err(error) => errors.push((
+                    name.clone(),
+                    ConfigError::new(setting.origin.clone(), error.to_string()),
+                )),
             }
         }
         self.errors.append(&mut errors);
@@ -175,13 +200,28 @@ impl Providers {
         source: &dyn ReferenceSource,
     ) -> Result<Self, ReferenceError> {
         let own = settings.filter(|(name, _)| *name == PROVIDERS || is_detail(name));
-        let mut settings: BTreeMap<_, _> = own.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let mut settings: BTreeMap<_, _> = own
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect();
         let names = settings.remove(PROVIDERS).unwrap_or_default();
         let options = source.variable("KAFKA_OPTS").unwrap_or_default();
-        let classes = options.split_whitespace().rev().find_map(|option| option.strip_prefix(ALLOWED_CLASSES));
-        let by_name = entries(&names)
-            .map(|name| Ok((name.to_owned(), (provider(name, &settings, classes)?, Escape::of(name, &settings)?))));
-        Ok(Self { by_name: by_name.collect::<Result<_, ReferenceError>>()?, settings })
+        let classes = options
+            .split_whitespace()
+            .rev()
+            .find_map(|option| option.strip_prefix(ALLOWED_CLASSES));
+        let by_name = entries(&names).map(|name| {
+            Ok((
+                name.to_owned(),
+                (
+                    provider(name, &settings, classes)?,
+                    Escape::of(name, &settings)?,
+                ),
+            ))
+        });
+        Ok(Self {
+            by_name: by_name.collect::<Result<_, ReferenceError>>()?,
+            settings,
+        })
     }
 
     /// The value of the setting `name` with its references replaced, or `None` if it has none to these providers.
@@ -198,7 +238,9 @@ impl Providers {
     ) -> Result<Option<String>, ReferenceError> {
         replace(name, value, |reference| {
             let Some((provider, escape)) = self.by_name.get(reference.provider) else {
-                let has_class = self.settings.contains_key(&format!("{PROVIDERS}.{}.class", reference.provider));
+                let has_class = self
+                    .settings
+                    .contains_key(&format!("{PROVIDERS}.{}.class", reference.provider));
                 if has_class && name.ends_with("sasl.jaas.config") {
                     return Err(LookupError::UnlistedProvider(reference.provider.to_owned()));
                 }
@@ -215,7 +257,9 @@ impl Providers {
             ("directory", Provider::Directory { allowed: None }),
             ("env", Provider::Variable { allowed: None }),
         ] {
-            self.by_name.entry(name.to_owned()).or_insert((provider, Escape::Nothing));
+            self.by_name
+                .entry(name.to_owned())
+                .or_insert((provider, Escape::Nothing));
         }
         self
     }
@@ -229,14 +273,21 @@ impl Providers {
     ) -> Result<String, String> {
         let reference = single_reference(value).ok_or("it is not a reference")?;
         let Some((provider, _)) = self.by_name.get(reference.provider) else {
-            return Err(format!("the provider {} is missing in {PROVIDERS} of the broker", reference.provider));
+            return Err(format!(
+                "the provider {} is missing in {PROVIDERS} of the broker",
+                reference.provider
+            ));
         };
         permit(match provider {
             Provider::File { .. } => Place::File(reference.path.into()),
-            Provider::Directory { .. } => Place::File(Path::new(reference.path).join(reference.key)),
+            Provider::Directory { .. } => {
+                Place::File(Path::new(reference.path).join(reference.key))
+            }
             Provider::Variable { .. } => Place::Variable(reference.key),
         })?;
-        provider.resolve(&reference, source).map_err(|error| error.to_string())
+        provider
+            .resolve(&reference, source)
+            .map_err(|error| error.to_string())
     }
 
     /// Checks a dynamic setting. A client has written it, and must neither choose which files and variables a node may
@@ -244,19 +295,31 @@ impl Providers {
     pub(crate) fn check_dynamic(&self, name: &str, value: &str) -> Result<(), ReferenceError> {
         let is_new = match name {
             PROVIDERS => entries(value).any(|name| !self.by_name.contains_key(name)),
-            _ => is_detail(name) && self.settings.get(name).is_none_or(|known| known != value.trim()),
+            _ => {
+                is_detail(name)
+                    && self
+                        .settings
+                        .get(name)
+                        .is_none_or(|known| known != value.trim())
+            }
         };
         if is_new {
             return Err(ReferenceError::DynamicProvider(name.to_owned()));
         }
-        let check = |reference: &Reference<'_>| match self.by_name.get(reference.provider).map(|it| &it.0) {
+        let check = |reference: &Reference<'_>| match self
+            .by_name
+            .get(reference.provider)
+            .map(|it| &it.0)
+        {
             None => Ok(None),
             Some(_) if !is_secret_of_store(name) => Err(LookupError::NotSecretOfStore),
             Some(
                 Provider::File { allowed: None }
                 | Provider::Directory { allowed: None }
                 | Provider::Variable { allowed: None },
-            ) => Err(LookupError::UnlimitedProvider(reference.provider.to_owned())),
+            ) => Err(LookupError::UnlimitedProvider(
+                reference.provider.to_owned(),
+            )),
             Some(_) => Ok(None),
         };
         replace(name, value, check).map(drop)
@@ -265,11 +328,14 @@ impl Providers {
 
 /// Whether a setting is the class or a parameter of a provider.
 pub(crate) fn is_detail(name: &str) -> bool {
-    name.strip_prefix(PROVIDERS).is_some_and(|rest| rest.starts_with('.'))
+    name.strip_prefix(PROVIDERS)
+        .is_some_and(|rest| rest.starts_with('.'))
 }
 
 pub(crate) fn entries(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|entry| !entry.is_empty())
+    list.split(',')
+        .map(str::trim)
+        .filter(|entry| !entry.is_empty())
 }
 
 /// `classes` lists the allowed ones, unless all are.
@@ -278,25 +344,39 @@ fn provider(
     settings: &BTreeMap<String, String>,
     classes: Option<&str>,
 ) -> Result<Provider, ReferenceError> {
-    let get = |end: &str| settings.get(&format!("{PROVIDERS}.{name}.{end}")).filter(|value| !value.is_empty());
+    let get = |end: &str| {
+        settings
+            .get(&format!("{PROVIDERS}.{name}.{end}"))
+            .filter(|value| !value.is_empty())
+    };
     let class = get("class").ok_or_else(|| {
-        ReferenceError::Provider(format!("{PROVIDERS} names {name}, but {PROVIDERS}.{name}.class is not set"))
+        ReferenceError::Provider(format!(
+            "{PROVIDERS} names {name}, but {PROVIDERS}.{name}.class is not set"
+        ))
     })?;
-    if classes.is_some_and(|classes| !entries(classes.trim_matches('"')).any(|allowed| allowed == class)) {
+    if classes
+        .is_some_and(|classes| !entries(classes.trim_matches('"')).any(|allowed| allowed == class))
+    {
         return Err(ReferenceError::Provider(format!(
             "{class} is not allowed: add it to {ALLOWED_CLASSES} in KAFKA_OPTS"
         )));
     }
     let paths = || -> Result<Option<Vec<PathBuf>>, ReferenceError> {
-        let Some(paths) = get("param.allowed.paths") else { return Ok(None) };
+        let Some(paths) = get("param.allowed.paths") else {
+            return Ok(None);
+        };
         let absolute = |path: &str| {
             let path = PathBuf::from(path.trim());
             let is_absolute = path.is_absolute();
-            is_absolute
-                .then(|| normal(&path))
-                .ok_or_else(|| ReferenceError::Provider(format!("Path {} is not absolute", path.display())))
+            is_absolute.then(|| normal(&path)).ok_or_else(|| {
+                ReferenceError::Provider(format!("Path {} is not absolute", path.display()))
+            })
         };
-        paths.split(',').map(absolute).collect::<Result<_, _>>().map(Some)
+        paths
+            .split(',')
+            .map(absolute)
+            .collect::<Result<_, _>>()
+            .map(Some)
     };
     match class.strip_prefix(PACKAGE) {
         Some("FileConfigProvider") => Ok(Provider::File { allowed: paths()? }),
@@ -305,7 +385,9 @@ fn provider(
             let allowed = get("param.allowlist.pattern").map(|pattern| format!("^(?:{pattern})$"));
             let compiled = allowed.as_deref().map(Regex::new).transpose();
             compiled.map_err(|error| {
-                ReferenceError::Provider(format!("{PROVIDERS}.{name}.param.allowlist.pattern: {error}"))
+                ReferenceError::Provider(format!(
+                    "{PROVIDERS}.{name}.param.allowlist.pattern: {error}"
+                ))
             })?;
             Ok(Provider::Variable { allowed })
         }
@@ -343,13 +425,17 @@ fn replace(
         let (before, from) = rest.split_at(start);
         replaced.push_str(before);
         let inner = from.find('}').map(|end| (&from[2..end], &from[end + 1..]));
-        let Some((reference, after)) = inner.and_then(|(inner, after)| Some((parse(inner)?, after))) else {
+        let Some((reference, after)) =
+            inner.and_then(|(inner, after)| Some((parse(inner)?, after)))
+        else {
             replaced.push_str("${");
             rest = &from[2..];
             continue;
         };
-        let text = resolve(&reference)
-            .map_err(|error| ReferenceError::Reference { name: name.to_owned(), reason: error.to_string() })?;
+        let text = resolve(&reference).map_err(|error| ReferenceError::Reference {
+            name: name.to_owned(),
+            reason: error.to_string(),
+        })?;
         match text {
             Some(text) => {
                 replaced.push_str(&text);
@@ -369,25 +455,46 @@ pub(crate) fn is_reference(value: &str) -> bool {
 }
 
 fn single_reference(value: &str) -> Option<Reference<'_>> {
-    parse(value.strip_prefix("${")?.strip_suffix('}').filter(|inner| !inner.contains('}'))?)
+    parse(
+        value
+            .strip_prefix("${")?
+            .strip_suffix('}')
+            .filter(|inner| !inner.contains('}'))?,
+    )
 }
 
 /// Reads `provider:path:key` or `provider:key`.
 fn parse(inner: &str) -> Option<Reference<'_>> {
     let (provider, rest) = inner.split_once(':')?;
     let (path, key) = rest.split_once(':').unwrap_or(("", rest));
-    Some(Reference { provider, path, key })
+    Some(Reference {
+        provider,
+        path,
+        key,
+    })
 }
 
 impl Provider {
-    fn resolve(&self, reference: &Reference<'_>, source: &dyn ReferenceSource) -> Result<String, LookupError> {
+    fn resolve(
+        &self,
+        reference: &Reference<'_>,
+        source: &dyn ReferenceSource,
+    ) -> Result<String, LookupError> {
         let Reference { path, key, .. } = *reference;
         let read = |path: &Path, allowed: &Option<Vec<PathBuf>>| {
             let path = normal(path);
-            if allowed.as_ref().is_some_and(|allowed| !allowed.iter().any(|allowed| path.starts_with(allowed))) {
+            if allowed
+                .as_ref()
+                .is_some_and(|allowed| !allowed.iter().any(|allowed| path.starts_with(allowed)))
+            {
                 return Err(LookupError::PathNotAllowed(path));
             }
-            let bytes = source.file(&path).map_err(|error| LookupError::Unreadable { path: path.clone(), error })?;
+            let bytes = source
+                .file(&path)
+                .map_err(|error| LookupError::Unreadable {
+                    path: path.clone(),
+                    error,
+                })?;
             match decode(&bytes) {
                 Ok(Contents::Unicode(text)) => Ok(text),
                 _ => String::from_utf8(bytes).map_err(|_| LookupError::NotUtf8(path)),
@@ -395,7 +502,9 @@ impl Provider {
         };
         match self {
             Self::File { .. } | Self::Directory { .. } if path.is_empty() => {
-                Err(LookupError::NoPath { key: key.to_owned() })
+                Err(LookupError::NoPath {
+                    key: key.to_owned(),
+                })
             }
             Self::File { allowed } => {
                 let text = read(Path::new(path), allowed)?;
@@ -403,15 +512,25 @@ impl Provider {
                 let found = entries.rev().find(|entry| entry.key == key);
                 found
                     .map(|entry| entry.value)
-                    .ok_or_else(|| LookupError::NoKey { path: path.to_owned(), key: key.to_owned() })
+                    .ok_or_else(|| LookupError::NoKey {
+                        path: path.to_owned(),
+                        key: key.to_owned(),
+                    })
             }
             Self::Directory { .. } if key.contains('/') || key == ".." => {
-                Err(LookupError::NotFileName { path: path.to_owned(), key: key.to_owned() })
+                Err(LookupError::NotFileName {
+                    path: path.to_owned(),
+                    key: key.to_owned(),
+                })
             }
             Self::Directory { allowed } => read(&Path::new(path).join(key), allowed),
-            Self::Variable { .. } if !path.is_empty() => Err(LookupError::VariableWithPath(path.to_owned())),
+            Self::Variable { .. } if !path.is_empty() => {
+                Err(LookupError::VariableWithPath(path.to_owned()))
+            }
             Self::Variable { allowed } => {
-                let matches = |pattern| Regex::new(pattern).is_ok_and(|pattern| pattern.is_match(key).unwrap_or(false));
+                let matches = |pattern| {
+                    Regex::new(pattern).is_ok_and(|pattern| pattern.is_match(key).unwrap_or(false))
+                };
                 let is_allowed = allowed.as_deref().is_none_or(matches);
                 let value = is_allowed
                     .then(|| source.variable(key))
@@ -453,8 +572,12 @@ mod tests {
         );
         let mut settings = Settings::from_properties("s", text.as_bytes()).unwrap();
         settings.resolve_references(&Secrets);
-        let (config, warnings) = ServerConfig::resolve(&settings).map_err(|errors| errors.to_string())?;
-        let is_kept = config.broker_rack.as_ref().is_some_and(|rack| rack.contains("${"));
+        let (config, warnings) =
+            ServerConfig::resolve(&settings).map_err(|errors| errors.to_string())?;
+        let is_kept = config
+            .broker_rack
+            .as_ref()
+            .is_some_and(|rack| rack.contains("${"));
         assert_eq!(warnings.len(), usize::from(is_kept), "{warnings:?}");
         Ok(config)
     }
@@ -462,7 +585,10 @@ mod tests {
     #[test]
     fn references_are_replaced_once() {
         for (rack, expected) in [
-            ("a-${env:RACK}-b-${dir:/s:rack}", "a-from a variable-b-from a folder"),
+            (
+                "a-${env:RACK}-b-${dir:/s:rack}",
+                "a-from a variable-b-from a folder",
+            ),
             ("${file:/s/a.properties:rack}", "r ${env:RACK}"),
             ("${other:x:y}", "${other:x:y}"),
             ("$1 ${", "$1 ${"),
@@ -475,10 +601,20 @@ mod tests {
     #[test]
     fn reference_to_a_provider_that_is_not_listed_is_no_password() {
         let class = format!("{PACKAGE}DirectoryConfigProvider");
-        let providers = Providers::new([("config.providers.jaas.class", &*class)].into_iter(), &Secrets).unwrap();
-        let resolve = |value| providers.resolve("listener.name.c.plain.sasl.jaas.config", value, &Secrets);
-        let error = resolve("user_admin=\"${jaas:/s:rack}\"").unwrap_err().to_string();
-        assert!(error.contains("the provider jaas is missing in config.providers"), "{error}");
+        let providers = Providers::new(
+            [("config.providers.jaas.class", &*class)].into_iter(),
+            &Secrets,
+        )
+        .unwrap();
+        let resolve =
+            |value| providers.resolve("listener.name.c.plain.sasl.jaas.config", value, &Secrets);
+        let error = resolve("user_admin=\"${jaas:/s:rack}\"")
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains("the provider jaas is missing in config.providers"),
+            "{error}"
+        );
         resolve("user_admin=\"${other:/s:rack}\"").unwrap();
     }
 
@@ -491,13 +627,26 @@ mod tests {
     #[test]
     fn clients_neither_define_providers_nor_see_their_values() {
         let file = resolve("x", "config.providers.dir.param.allowed.paths=/s").unwrap();
-        let validate = |name, value| validate_dynamic_settings(&file, Layer::Broker, &one(name, value));
+        let validate =
+            |name, value| validate_dynamic_settings(&file, Layer::Broker, &one(name, value));
         for (name, value, cause) in [
             ("config.providers", "dir,mine", "may only repeat"),
-            ("config.providers.dir.param.allowed.paths", "/", "may only repeat"),
-            ("listener.name.c.ssl.keystore.type", "${dir:/s:rack}", "only the passwords"),
+            (
+                "config.providers.dir.param.allowed.paths",
+                "/",
+                "may only repeat",
+            ),
+            (
+                "listener.name.c.ssl.keystore.type",
+                "${dir:/s:rack}",
+                "only the passwords",
+            ),
             ("log.retention.ms", "${dir:/s:rack}", "only the passwords"),
-            (PASSWORD, "${env:RACK}", "only if the settings file limits it"),
+            (
+                PASSWORD,
+                "${env:RACK}",
+                "only if the settings file limits it",
+            ),
         ] {
             let error = validate(name, value).unwrap_err().to_string();
             assert!(error.contains(cause), "{name}={value}: {error}");
@@ -514,12 +663,27 @@ mod tests {
         let password = |value| {
             let mut stored = one(PASSWORD, value);
             stored.extend(one("config.providers.dir.param.allowed.paths", "/"));
-            let (config, _) = file.with_layers(&DynamicLayers::of_stored(BTreeMap::new(), stored).0).unwrap();
+            let (config, _) = file
+                .with_layers(&DynamicLayers::of_stored(BTreeMap::new(), stored).0)
+                .unwrap();
             config.secret_of_listener("C", "ssl.key.password", &Secrets)
         };
-        assert_eq!(password("${dir:/s:rack}"), Ok(Some("from a folder".to_owned())));
-        assert!(password("${dir:/s:a.properties}").unwrap_err().to_string().contains("not within allowed.paths"));
-        assert!(password("${file:/s/a.properties:rack}").unwrap_err().to_string().contains("limits it"));
+        assert_eq!(
+            password("${dir:/s:rack}"),
+            Ok(Some("from a folder".to_owned()))
+        );
+        assert!(
+            password("${dir:/s:a.properties}")
+                .unwrap_err()
+                .to_string()
+                .contains("not within allowed.paths")
+        );
+        assert!(
+            password("${file:/s/a.properties:rack}")
+                .unwrap_err()
+                .to_string()
+                .contains("limits it")
+        );
     }
 
     #[test]
@@ -527,13 +691,22 @@ mod tests {
         let class = format!("{PACKAGE}FileConfigProvider");
         let settings = one("config.providers.file.class", &class);
         provider("file", &settings, Some(&format!("x.Y,{class}"))).unwrap();
-        assert!(provider("file", &settings, Some("none")).unwrap_err().to_string().contains("is not allowed"));
+        assert!(
+            provider("file", &settings, Some("none"))
+                .unwrap_err()
+                .to_string()
+                .contains("is not allowed")
+        );
     }
 
     #[test]
     fn references_that_lead_nowhere_are_named() {
         for (rack, more, cause) in [
-            ("${env:NONE}", "", "s:11: broker.rack: the environment variable NONE is not set"),
+            (
+                "${env:NONE}",
+                "",
+                "s:11: broker.rack: the environment variable NONE is not set",
+            ),
             (
                 "${env:RACK}",
                 "config.providers.env.param.allowlist.pattern=A|B",
@@ -548,10 +721,26 @@ mod tests {
                 "/s/rack is not within allowed.paths",
             ),
             ("${dir:/t:../s/rack}", "", "is not the name of a file in /t"),
-            ("x", "config.providers.env.class=x.Vault", "config.providers.env.class=x.Vault is not supported"),
-            ("x", "config.providers=vault", "config.providers.vault.class is not set"),
-            ("x", "config.providers.dir.param.allowed.paths=t", "Path t is not absolute"),
-            ("x", "config.providers.dir.param.escape=json", "param.escape=json is not supported"),
+            (
+                "x",
+                "config.providers.env.class=x.Vault",
+                "config.providers.env.class=x.Vault is not supported",
+            ),
+            (
+                "x",
+                "config.providers=vault",
+                "config.providers.vault.class is not set",
+            ),
+            (
+                "x",
+                "config.providers.dir.param.allowed.paths=t",
+                "Path t is not absolute",
+            ),
+            (
+                "x",
+                "config.providers.dir.param.escape=json",
+                "param.escape=json is not supported",
+            ),
         ] {
             let error = resolve(rack, more).unwrap_err();
             assert!(error.contains(cause), "{rack}: {error}");

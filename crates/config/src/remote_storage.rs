@@ -16,9 +16,11 @@ pub(crate) const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 pub(crate) const COPY_MAX_AGE: &str = "remote.log.copy.max.age.ms";
 pub(crate) const BACKUP_TOPICS: &str = "remote.log.backup.topics";
 /// The property with the prefix of the bucket's settings, and its default.
-pub(crate) const BUCKET_PREFIX: (&str, &str) = ("remote.log.storage.manager.impl.prefix", "rsm.config.");
+pub(crate) const BUCKET_PREFIX: (&str, &str) =
+    ("remote.log.storage.manager.impl.prefix", "rsm.config.");
 /// The same for Kafka's metadata manager.
-pub(crate) const METADATA_PREFIX: (&str, &str) = ("remote.log.metadata.manager.impl.prefix", "rlmm.config.");
+pub(crate) const METADATA_PREFIX: (&str, &str) =
+    ("remote.log.metadata.manager.impl.prefix", "rlmm.config.");
 
 /// How a broker uses remote storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +65,9 @@ impl ServerConfig {
     pub fn remote_log(&self) -> RemoteLogConfig {
         let number = |name| self.value(name).as_i64().unwrap_or_default();
         let time = |name| Duration::from_millis(number(name).unsigned_abs());
-        let window = |samples, seconds| Duration::from_secs((number(samples) * number(seconds)).unsigned_abs());
+        let window = |samples, seconds| {
+            Duration::from_secs((number(samples) * number(seconds)).unsigned_abs())
+        };
         let own = |name| u64::try_from(self.own_value(name).as_i64()?).ok();
         let is_true = |name| *self.value(name) == Value::Boolean(true);
         RemoteLogConfig {
@@ -83,11 +87,17 @@ impl ServerConfig {
                 "remote.log.manager.fetch.quota.window.num",
                 "remote.log.manager.fetch.quota.window.size.seconds",
             ),
-            follower_fetches_last_tiered_offset: is_true("follower.fetch.last.tiered.offset.enable"),
+            follower_fetches_last_tiered_offset: is_true(
+                "follower.fetch.last.tiered.offset.enable",
+            ),
             copy_max_age: own(COPY_MAX_AGE).map(Duration::from_millis),
             cache_bytes: own("remote.log.cache.bytes").unwrap_or_default(),
-            backup_interval: Duration::from_millis(own("remote.log.backup.interval.ms").unwrap_or_default()),
-            delete_delay: Duration::from_millis(own("remote.log.delete.delay.ms").unwrap_or_default()),
+            backup_interval: Duration::from_millis(
+                own("remote.log.backup.interval.ms").unwrap_or_default(),
+            ),
+            delete_delay: Duration::from_millis(
+                own("remote.log.delete.delay.ms").unwrap_or_default(),
+            ),
             election_wait: own("remote.log.election.wait.ms").map(Duration::from_millis),
         }
     }
@@ -102,11 +112,15 @@ impl ServerConfig {
     #[must_use]
     pub fn remote_storage_settings(&self) -> BTreeMap<String, String> {
         let (prefix, settings) = (self.bucket_prefix(), self.static_values().iter());
-        settings.filter_map(|(name, text)| Some((name.strip_prefix(prefix)?.to_owned(), text.clone()))).collect()
+        settings
+            .filter_map(|(name, text)| Some((name.strip_prefix(prefix)?.to_owned(), text.clone())))
+            .collect()
     }
 
     pub(crate) fn bucket_prefix(&self) -> &str {
-        self.values().string(BUCKET_PREFIX.0).unwrap_or(BUCKET_PREFIX.1)
+        self.values()
+            .string(BUCKET_PREFIX.0)
+            .unwrap_or(BUCKET_PREFIX.1)
     }
 }
 
@@ -139,12 +153,22 @@ impl TopicConfig {
     }
 
     pub(crate) fn time_limits(&self) -> Limits {
-        Limits { unit: "ms", total: self.retention_ms, local: self.local_retention_ms, lag: self.remote_copy_lag_ms }
+        Limits {
+            unit: "ms",
+            total: self.retention_ms,
+            local: self.local_retention_ms,
+            lag: self.remote_copy_lag_ms,
+        }
     }
 
     pub(crate) fn size_limits(&self) -> Limits {
         let (total, local) = (self.retention_bytes, self.local_retention_bytes);
-        Limits { unit: "bytes", total, local, lag: self.remote_copy_lag_bytes }
+        Limits {
+            unit: "bytes",
+            total,
+            local,
+            lag: self.remote_copy_lag_bytes,
+        }
     }
 }
 
@@ -164,21 +188,39 @@ impl Limits {
     }
 
     fn copy_lag(self) -> i64 {
-        if self.lag == -1 { self.local_retention() } else { self.lag }
+        if self.lag == -1 {
+            self.local_retention()
+        } else {
+            self.lag
+        }
     }
 
     /// Local retention must not exceed total retention. `prefix` is `log.` for the names of a broker's properties.
     pub(crate) fn check_retention(self, prefix: &str) -> Result<(), SettingError> {
-        let Self { unit, total: total @ 0.., local: Some(local), .. } = self else { return Ok(()) };
+        let Self {
+            unit,
+            total: total @ 0..,
+            local: Some(local),
+            ..
+        } = self
+        else {
+            return Ok(());
+        };
         let reason = match local {
-            -1 => format!("Value must not be -1 as {prefix}retention.{unit} value is set as {total}."),
+            -1 => {
+                format!("Value must not be -1 as {prefix}retention.{unit} value is set as {total}.")
+            }
             _ if local > total => {
-                format!("Value must not be more than {prefix}retention.{unit} property value: {total}")
+                format!(
+                    "Value must not be more than {prefix}retention.{unit} property value: {total}"
+                )
             }
             _ => return Ok(()),
         };
         let name = format!("{prefix}local.retention.{unit}");
-        Err(SettingError::Rule(format!("Invalid value {local} for configuration {name}: {reason}")))
+        Err(SettingError::Rule(format!(
+            "Invalid value {local} for configuration {name}: {reason}"
+        )))
     }
 
     /// The copy lag must not exceed local retention.
@@ -226,9 +268,16 @@ pub fn validate_tiering(
         );
     }
     let limits = [config.size_limits(), config.time_limits()];
-    limits.iter().try_for_each(|limits| limits.check_retention(""))?;
-    limits.iter().try_for_each(|limits| limits.check_copy_lag(""))?;
-    match limits.iter().find(|limits| limits.local.is_some_and(|local| local != limits.total)) {
+    limits
+        .iter()
+        .try_for_each(|limits| limits.check_retention(""))?;
+    limits
+        .iter()
+        .try_for_each(|limits| limits.check_copy_lag(""))?;
+    match limits
+        .iter()
+        .find(|limits| limits.local.is_some_and(|local| local != limits.total))
+    {
         Some(Limits { unit, .. }) if config.remote_log_copy_disable => refuse(&format!(
             "When `remote.log.copy.disable` is set to true, the `local.retention.{unit}` and `retention.{unit}` must \
              be set to the identical value because there will be no more logs copied to the remote storage."

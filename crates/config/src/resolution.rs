@@ -26,7 +26,9 @@ use crate::memory_budget::{self, LIMIT_MIN_BYTES};
 use crate::mirror_config::{ALLOWLIST, check_allowlist};
 use crate::property::{DefaultValue, Property, Scope, Support, properties};
 use crate::references::is_detail;
-use crate::server_config::{DerivedFields, REPLICA_SELECTORS, SHARE_PERSISTERS, ServerConfig, Sources, is_same_path};
+use crate::server_config::{
+    DerivedFields, REPLICA_SELECTORS, SHARE_PERSISTERS, ServerConfig, Sources, is_same_path,
+};
 use crate::settings::{ConfigError, ConfigErrors, Origin, Setting, Settings};
 use crate::slips::instead_of;
 use crate::streams_group_config::STICKY_ASSIGNOR;
@@ -76,21 +78,37 @@ pub(crate) fn resolve_layers(
         settings: &settings,
         values: BrokerValues::defaults(),
         errors: file.errors.iter().map(|(_, error)| error.clone()).collect(),
-        bad: file.errors.iter().map(|(name, _)| name.clone()).filter(|name| !name.is_empty()).collect(),
-        warnings: if layers.is_empty() { file.warnings().to_vec() } else { Vec::new() },
+        bad: file
+            .errors
+            .iter()
+            .map(|(name, _)| name.clone())
+            .filter(|name| !name.is_empty())
+            .collect(),
+        warnings: if layers.is_empty() {
+            file.warnings().to_vec()
+        } else {
+            Vec::new()
+        },
         not_served: BTreeMap::new(),
         warns_of_file: layers.is_empty(),
     };
     resolution.read_all();
     resolution.check_required();
     resolution.check_rules();
-    let listeners = if resolution.are_good(&LISTENER_PROPERTIES) { resolution.listeners() } else { None };
+    let listeners = if resolution.are_good(&LISTENER_PROPERTIES) {
+        resolution.listeners()
+    } else {
+        None
+    };
     resolution.finish(listeners, file, layers)
 }
 
 impl<'a> Resolution<'a> {
     fn error(&mut self, name: &str, message: impl Into<String>) {
-        let origin = self.settings.get(name).map_or_else(|| self.settings.source(), |setting| setting.origin.clone());
+        let origin = self
+            .settings
+            .get(name)
+            .map_or_else(|| self.settings.source(), |setting| setting.origin.clone());
         self.errors.push(ConfigError::new(origin, message.into()));
     }
 
@@ -137,7 +155,11 @@ impl<'a> Resolution<'a> {
         for (name, setting) in self.settings.iter() {
             let is_dynamic = matches!(setting.origin, Origin::Dynamic { .. });
             let warns = is_dynamic || self.warns_of_file;
-            let of_brokers_that_run = || properties().find(Scope::BrokerDynamic, name).filter(|_| is_dynamic);
+            let of_brokers_that_run = || {
+                properties()
+                    .find(Scope::BrokerDynamic, name)
+                    .filter(|_| is_dynamic)
+            };
             if let Some(property) = properties().find(Scope::Broker, name) {
                 self.read(property, name, setting);
             } else if let Some(property) = of_brokers_that_run() {
@@ -145,12 +167,20 @@ impl<'a> Resolution<'a> {
             } else if let Some(property) = listener_property(name) {
                 match property.parse(&setting.value) {
                     Ok(_) if SERVED_OF_LISTENERS.contains(&property.name) || !warns => {}
-                    Ok(value) if SECURING.iter().any(|beginning| property.name.starts_with(beginning)) => {
+                    Ok(value)
+                        if SECURING
+                            .iter()
+                            .any(|beginning| property.name.starts_with(beginning)) =>
+                    {
                         if value != property.default_value() {
                             self.note_served(property, name, &setting.origin);
                         }
                     }
-                    Ok(_) => self.not_served.entry("settings of single listeners").or_default().push(name),
+                    Ok(_) => self
+                        .not_served
+                        .entry("settings of single listeners")
+                        .or_default()
+                        .push(name),
                     Err(error) => self.refuse(name, error.to_string()),
                 }
             } else if let Some(property) = properties().find(Scope::Dohle, name) {
@@ -162,21 +192,32 @@ impl<'a> Resolution<'a> {
             } else if !is_dynamic && self.is_for_plug_in(name) {
                 self.note_for_plug_in(name, setting);
             } else if warns && !(is_dynamic && is_detail(name)) {
-                let advice = instead_of(name).map(|advice| format!("; {advice}")).unwrap_or_default();
-                self.warnings.push(format!("{}: unknown property {name} is ignored{advice}", setting.origin));
+                let advice = instead_of(name)
+                    .map(|advice| format!("; {advice}"))
+                    .unwrap_or_default();
+                self.warnings.push(format!(
+                    "{}: unknown property {name} is ignored{advice}",
+                    setting.origin
+                ));
             }
             if names_foreign_handler(name, &setting.value) {
                 self.refuse(name, format!("{name} is not supported yet (Java classes cannot be loaded): remove it, or name Kafka's own handler for OAUTHBEARER"));
             }
             if setting.value.contains("${") && warns && !(is_dynamic && is_secret_of_store(name)) {
-                self.warnings
-                    .push(format!("{}: references such as ${{...}} in {name} are not resolved", setting.origin));
+                self.warnings.push(format!(
+                    "{}: references such as ${{...}} in {name} are not resolved",
+                    setting.origin
+                ));
             }
         }
     }
 
     fn read(&mut self, property: &'static Property, name: &'a str, setting: &Setting) {
-        let Setting { value: text, origin, slip } = setting;
+        let Setting {
+            value: text,
+            origin,
+            slip,
+        } = setting;
         let is_dynamic = matches!(origin, Origin::Dynamic { .. });
         match property.parse(text) {
             Err(error) => {
@@ -184,7 +225,11 @@ impl<'a> Resolution<'a> {
                     "-" => format!(" (expected {})", property.config_type.name()),
                     valid => format!(" (expected {} {valid})", property.config_type.name()),
                 };
-                let slip = slip.iter().filter(|_| !is_dynamic).map(|slip| format!("; {slip}")).collect::<String>();
+                let slip = slip
+                    .iter()
+                    .filter(|_| !is_dynamic)
+                    .map(|slip| format!("; {slip}"))
+                    .collect::<String>();
                 self.refuse(name, format!("{error}{allowed}{slip}"));
             }
             Ok(value) => {
@@ -203,14 +248,18 @@ impl<'a> Resolution<'a> {
         match property.served {
             Support::Yes => {}
             Support::NotYet { .. } if *origin == Origin::BuiltIn => {}
-            Support::NotYet { .. } if !self.warns_of_file && !matches!(origin, Origin::Dynamic { .. }) => {}
+            Support::NotYet { .. }
+                if !self.warns_of_file && !matches!(origin, Origin::Dynamic { .. }) => {}
             Support::NotYet { why } => self.not_served.entry(why).or_default().push(name),
             Support::Refused { why } => {
                 let default = match property.default {
                     DefaultValue::Text(text) if !text.is_empty() => format!("set it to {text}"),
                     _ => "leave it empty".to_owned(),
                 };
-                self.refuse(name, format!("{name} is not supported yet ({why}): remove it or {default}"));
+                self.refuse(
+                    name,
+                    format!("{name} is not supported yet ({why}): remove it or {default}"),
+                );
             }
         }
     }
@@ -229,14 +278,25 @@ impl<'a> Resolution<'a> {
         for property in properties().of(Scope::Broker) {
             let name = property.name;
             let is_missing = || !self.is_set(name) && *self.values.get(name) == Value::Null;
-            if property.default == DefaultValue::Required && is_missing() && !self.bad.contains(name) {
-                self.refuse(name, format!("Missing required configuration \"{name}\" which has no default value."));
+            if property.default == DefaultValue::Required
+                && is_missing()
+                && !self.bad.contains(name)
+            {
+                self.refuse(
+                    name,
+                    format!(
+                        "Missing required configuration \"{name}\" which has no default value."
+                    ),
+                );
             }
         }
         if !self.is_set("process.roles") {
             // What else its only value needs is reported, too.
             self.bad.remove("process.roles");
-            self.values.set("process.roles", Value::List(vec!["broker".to_owned(), "controller".to_owned()]));
+            self.values.set(
+                "process.roles",
+                Value::List(vec!["broker".to_owned(), "controller".to_owned()]),
+            );
         }
     }
 
@@ -263,7 +323,9 @@ impl<'a> Resolution<'a> {
                  deprecated, please use `node.id` instead."
             )
         });
-        self.require("node.id", node_id >= 0, || "node.id: Value must be at least 0".to_owned());
+        self.require("node.id", node_id >= 0, || {
+            "node.id: Value must be at least 0".to_owned()
+        });
     }
 
     fn check_logs(&mut self) {
@@ -271,26 +333,41 @@ impl<'a> Resolution<'a> {
         self.requirement("log.roll.ms", defaults.segment_ms >= 1, || {
             "log.roll.ms must be greater than or equal to 1".to_owned()
         });
-        self.requirement("log.roll.jitter.ms", defaults.segment_jitter_ms >= 0, || {
-            "log.roll.jitter.ms must be greater than or equal to 0".to_owned()
-        });
-        self.requirement("log.retention.ms", defaults.retention_ms >= 1 || defaults.retention_ms == -1, || {
-            "log.retention.ms must be unlimited (-1) or, greater than or equal to 1".to_owned()
-        });
-        let (min, max) = (defaults.min_compaction_lag_ms, defaults.max_compaction_lag_ms);
+        self.requirement(
+            "log.roll.jitter.ms",
+            defaults.segment_jitter_ms >= 0,
+            || "log.roll.jitter.ms must be greater than or equal to 0".to_owned(),
+        );
+        self.requirement(
+            "log.retention.ms",
+            defaults.retention_ms >= 1 || defaults.retention_ms == -1,
+            || "log.retention.ms must be unlimited (-1) or, greater than or equal to 1".to_owned(),
+        );
+        let (min, max) = (
+            defaults.min_compaction_lag_ms,
+            defaults.max_compaction_lag_ms,
+        );
         self.require("log.cleaner.min.compaction.lag.ms", min <= max, || {
             format!(
                 "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max}): see \
                  log.cleaner.min.compaction.lag.ms and log.cleaner.max.compaction.lag.ms"
             )
         });
-        let per_thread = self.number("log.cleaner.dedupe.buffer.size") / self.number("log.cleaner.threads").max(1);
-        self.requirement("log.cleaner.dedupe.buffer.size", per_thread > 1024 * 1024, || {
-            "log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.".to_owned()
-        });
-        for name in ["offsets.topic.compression.codec", "share.coordinator.state.topic.compression.codec"] {
+        let per_thread = self.number("log.cleaner.dedupe.buffer.size")
+            / self.number("log.cleaner.threads").max(1);
+        self.requirement(
+            "log.cleaner.dedupe.buffer.size",
+            per_thread > 1024 * 1024,
+            || "log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.".to_owned(),
+        );
+        for name in [
+            "offsets.topic.compression.codec",
+            "share.coordinator.state.topic.compression.codec",
+        ] {
             let codec = self.number(name);
-            self.require(name, (0..=4).contains(&codec), || format!("{name}: Unknown compression type id: {codec}"));
+            self.require(name, (0..=4).contains(&codec), || {
+                format!("{name}: Unknown compression type id: {codec}")
+            });
         }
         let log_dirs = self.log_dirs();
         self.warn_of_windows_paths(&log_dirs);
@@ -300,8 +377,15 @@ impl<'a> Resolution<'a> {
                 "When cordoned.log.dirs is set to *, it must not contain other values".to_owned()
             });
         } else {
-            let is_log_dir = |entry: &str| log_dirs.iter().any(|dir| is_same_path(Path::new(dir), Path::new(entry)));
-            let unknown: Vec<String> = cordoned.into_iter().filter(|entry| !is_log_dir(entry)).collect();
+            let is_log_dir = |entry: &str| {
+                log_dirs
+                    .iter()
+                    .any(|dir| is_same_path(Path::new(dir), Path::new(entry)))
+            };
+            let unknown: Vec<String> = cordoned
+                .into_iter()
+                .filter(|entry| !is_log_dir(entry))
+                .collect();
             self.requirement("cordoned.log.dirs", unknown.is_empty(), || {
                 format!(
                     "All entries in cordoned.log.dirs must be present in log.dirs or log.dir. Missing entries : {}",
@@ -321,7 +405,9 @@ impl<'a> Resolution<'a> {
         if self.warns_of_file
             && let Some(path) = log_dirs.iter().chain(&metadata).find(is_windows)
         {
-            self.warnings.push(format!("{path} is a path of Windows: here it names a folder in the current one"));
+            self.warnings.push(format!(
+                "{path} is a path of Windows: here it names a folder in the current one"
+            ));
         }
     }
 
@@ -337,28 +423,55 @@ impl<'a> Resolution<'a> {
              changes in ISR"
                 .to_owned()
         });
-        let (heartbeat, session) =
-            (self.number("broker.heartbeat.interval.ms"), self.number("broker.session.timeout.ms"));
+        let (heartbeat, session) = (
+            self.number("broker.heartbeat.interval.ms"),
+            self.number("broker.session.timeout.ms"),
+        );
         if self.warns_of_file && heartbeat.saturating_mul(2) > session {
             self.warnings.push(format!(
                 "broker.heartbeat.interval.ms ({heartbeat}) should be at most half of broker.session.timeout.ms ({session})"
             ));
         }
-        let memory = self.settings.get(memory_budget::LIMIT).and_then(|limit| limit.value.trim().parse::<i64>().ok());
-        self.require(memory_budget::LIMIT, memory.is_none_or(|bytes| bytes == -1 || bytes >= LIMIT_MIN_BYTES), || {
-            format!("{} must be at least {LIMIT_MIN_BYTES}, or -1 for no limit", memory_budget::LIMIT)
-        });
-        if let Some(Err(message)) = self.settings.get(ALLOWLIST).map(|list| check_allowlist(&list.value)) {
+        let memory = self
+            .settings
+            .get(memory_budget::LIMIT)
+            .and_then(|limit| limit.value.trim().parse::<i64>().ok());
+        self.require(
+            memory_budget::LIMIT,
+            memory.is_none_or(|bytes| bytes == -1 || bytes >= LIMIT_MIN_BYTES),
+            || {
+                format!(
+                    "{} must be at least {LIMIT_MIN_BYTES}, or -1 for no limit",
+                    memory_budget::LIMIT
+                )
+            },
+        );
+        if let Some(Err(message)) = self
+            .settings
+            .get(ALLOWLIST)
+            .map(|list| check_allowlist(&list.value))
+        {
             self.refuse(ALLOWLIST, message);
         }
         let queued = self.number("queued.max.request.bytes");
         self.require(
             "queued.max.request.bytes",
             queued <= 0 || queued >= self.number("socket.request.max.bytes"),
-            || "queued.max.request.bytes must be larger or equal to socket.request.max.bytes".to_owned(),
+            || {
+                "queued.max.request.bytes must be larger or equal to socket.request.max.bytes"
+                    .to_owned()
+            },
         );
-        let overrides = self.values.string("max.connections.per.ip.overrides").unwrap_or_default().to_owned();
-        let entries: Vec<&str> = overrides.split(',').map(str::trim).filter(|entry| !entry.is_empty()).collect();
+        let overrides = self
+            .values
+            .string("max.connections.per.ip.overrides")
+            .unwrap_or_default()
+            .to_owned();
+        let entries: Vec<&str> = overrides
+            .split(',')
+            .map(str::trim)
+            .filter(|entry| !entry.is_empty())
+            .collect();
         for entry in &entries {
             let is_good = entry.rsplit_once(':').is_some_and(|(host, count)| {
                 !host.is_empty() && count.trim().parse::<i32>().is_ok_and(|count| count >= 0)
@@ -372,8 +485,10 @@ impl<'a> Resolution<'a> {
             "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides property is set."
                 .to_owned()
         });
-        let (delay, idle) =
-            (self.number("connection.failed.authentication.delay.ms"), self.number("connections.max.idle.ms"));
+        let (delay, idle) = (
+            self.number("connection.failed.authentication.delay.ms"),
+            self.number("connections.max.idle.ms"),
+        );
         self.require("connections.max.idle.ms", idle < 0 || delay < idle, || {
             format!(
                 "connection.failed.authentication.delay.ms={delay} should always be less than connections.max.idle.ms={idle} \
@@ -385,9 +500,16 @@ impl<'a> Resolution<'a> {
     fn check_replica_selector(&mut self) {
         const NAME: &str = "replica.selector.class";
         let class = self.values.get(NAME).text().unwrap_or_default();
-        self.require(NAME, class.is_empty() || REPLICA_SELECTORS.contains(&class.as_str()), || {
-            format!("{NAME}={class} is not supported: only {} are", REPLICA_SELECTORS.join(" and "))
-        });
+        self.require(
+            NAME,
+            class.is_empty() || REPLICA_SELECTORS.contains(&class.as_str()),
+            || {
+                format!(
+                    "{NAME}={class} is not supported: only {} are",
+                    REPLICA_SELECTORS.join(" and ")
+                )
+            },
+        );
     }
 
     fn check_authorizer(&mut self) {
@@ -395,13 +517,18 @@ impl<'a> Resolution<'a> {
         self.require(CLASS, class.is_empty() || class == STANDARD, || {
             format!("{CLASS}={class} is not supported: Java classes cannot be loaded. Use {CLASS}={STANDARD}")
         });
-        let super_users = self.settings.get(SUPER_USERS).map(|setting| parse_super_users(&setting.value));
+        let super_users = self
+            .settings
+            .get(SUPER_USERS)
+            .map(|setting| parse_super_users(&setting.value));
         if let Some(Err(error)) = super_users {
             self.refuse(SUPER_USERS, error.to_string());
         }
         for name in [SUPER_USERS, AUDIT_LOG] {
             if self.warns_of_file && class.is_empty() && self.is_set(name) {
-                self.warnings.push(format!("without {CLASS}, everyone may do everything, and {name} has no effect"));
+                self.warnings.push(format!(
+                    "without {CLASS}, everyone may do everything, and {name} has no effect"
+                ));
             }
         }
     }
@@ -415,49 +542,90 @@ impl<'a> Resolution<'a> {
         self.require("group.coordinator.rebalance.protocols", has_classic, || {
             "group.coordinator.rebalance.protocols: Disabling the 'classic' protocol is not supported.".to_owned()
         });
-        for class in self.values.list("group.consumer.assignors").iter().filter(|it| built_in_assignor(it).is_none()) {
-            self.warnings.push(format!("group.consumer.assignors: {class} is ignored; Dohle has uniform and range"));
+        for class in self
+            .values
+            .list("group.consumer.assignors")
+            .iter()
+            .filter(|it| built_in_assignor(it).is_none())
+        {
+            self.warnings.push(format!(
+                "group.consumer.assignors: {class} is ignored; Dohle has uniform and range"
+            ));
         }
         for kind in ["consumer", "share", "streams"] {
-            for setting in ["session.timeout.ms", "heartbeat.interval.ms", "assignment.interval.ms"] {
+            for setting in [
+                "session.timeout.ms",
+                "heartbeat.interval.ms",
+                "assignment.interval.ms",
+            ] {
                 self.check_within(kind, setting);
             }
-            let (heartbeat, session) =
-                (format!("group.{kind}.heartbeat.interval.ms"), format!("group.{kind}.session.timeout.ms"));
-            self.require(&heartbeat, self.number(&heartbeat) < self.number(&session), || {
-                format!("{heartbeat} must be less than {session}")
-            });
+            let (heartbeat, session) = (
+                format!("group.{kind}.heartbeat.interval.ms"),
+                format!("group.{kind}.session.timeout.ms"),
+            );
+            self.require(
+                &heartbeat,
+                self.number(&heartbeat) < self.number(&session),
+                || format!("{heartbeat} must be less than {session}"),
+            );
         }
     }
 
     fn check_streams_groups(&mut self) {
         const ASSIGNORS: &str = "group.streams.assignors";
         const TAGS: &str = "group.streams.rack.aware.assignment.tags";
-        const STICKY: [&str; 2] =
-            [STICKY_ASSIGNOR, "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor"];
+        const STICKY: [&str; 2] = [
+            STICKY_ASSIGNOR,
+            "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor",
+        ];
         for role in ["standby", "warmup"] {
-            let (count, max) =
-                (format!("group.streams.num.{role}.replicas"), format!("group.streams.max.{role}.replicas"));
+            let (count, max) = (
+                format!("group.streams.num.{role}.replicas"),
+                format!("group.streams.max.{role}.replicas"),
+            );
             self.require(&count, self.number(&count) <= self.number(&max), || {
                 format!("{count} must be less than or equal to {max}")
             });
         }
-        let (interval, min) = ("group.streams.task.offset.interval.ms", "group.streams.min.task.offset.interval.ms");
+        let (interval, min) = (
+            "group.streams.task.offset.interval.ms",
+            "group.streams.min.task.offset.interval.ms",
+        );
         self.require(interval, self.number(interval) >= self.number(min), || {
             format!("{interval} must be greater than or equal to {min}")
         });
-        let repeats_a_tag = self.settings.get(TAGS).is_some_and(|tags| has_duplicates(&tags.value));
-        self.require(TAGS, !repeats_a_tag, || format!("{TAGS} must not contain duplicate tag keys."));
-        for class in self.values.list(ASSIGNORS).iter().filter(|class| !STICKY.contains(&class.as_str())) {
-            self.warnings.push(format!("{ASSIGNORS}: {class} is ignored; Dohle has {STICKY_ASSIGNOR}"));
+        let repeats_a_tag = self
+            .settings
+            .get(TAGS)
+            .is_some_and(|tags| has_duplicates(&tags.value));
+        self.require(TAGS, !repeats_a_tag, || {
+            format!("{TAGS} must not contain duplicate tag keys.")
+        });
+        for class in self
+            .values
+            .list(ASSIGNORS)
+            .iter()
+            .filter(|class| !STICKY.contains(&class.as_str()))
+        {
+            self.warnings.push(format!(
+                "{ASSIGNORS}: {class} is ignored; Dohle has {STICKY_ASSIGNOR}"
+            ));
         }
     }
 
     fn check_share_groups(&mut self) {
         const ASSIGNORS: &str = "group.share.assignors";
         const PERSISTER: &str = "group.share.persister.class.name";
-        const SIMPLE_ASSIGNOR: [&str; 2] = ["simple", "org.apache.kafka.coordinator.group.assignor.SimpleAssignor"];
-        for setting in ["delivery.count.limit", "partition.max.record.locks", "record.lock.duration.ms"] {
+        const SIMPLE_ASSIGNOR: [&str; 2] = [
+            "simple",
+            "org.apache.kafka.coordinator.group.assignor.SimpleAssignor",
+        ];
+        for setting in [
+            "delivery.count.limit",
+            "partition.max.record.locks",
+            "record.lock.duration.ms",
+        ] {
             self.check_within("share", setting);
         }
         let (sessions, size) = ("group.share.max.share.sessions", "group.share.max.size");
@@ -468,13 +636,20 @@ impl<'a> Resolution<'a> {
         self.require(ASSIGNORS, count == 1, || {
             format!("{ASSIGNORS} must contain exactly one assignor, but found {count}")
         });
-        for class in self.values.list(ASSIGNORS).iter().filter(|class| !SIMPLE_ASSIGNOR.contains(&class.as_str())) {
-            self.warnings.push(format!("{ASSIGNORS}: {class} is ignored; Dohle has simple"));
+        for class in self
+            .values
+            .list(ASSIGNORS)
+            .iter()
+            .filter(|class| !SIMPLE_ASSIGNOR.contains(&class.as_str()))
+        {
+            self.warnings
+                .push(format!("{ASSIGNORS}: {class} is ignored; Dohle has simple"));
         }
         let class = self.values.get(PERSISTER).text().unwrap_or_default();
         if !SHARE_PERSISTERS.contains(&class.as_str()) {
-            self.warnings
-                .push(format!("{PERSISTER}: {class} is ignored; Dohle stores the state in __share_group_state"));
+            self.warnings.push(format!(
+                "{PERSISTER}: {class} is ignored; Dohle stores the state in __share_group_state"
+            ));
         }
     }
 
@@ -513,7 +688,8 @@ impl<'a> Resolution<'a> {
             _ => return Err(ConfigErrors(self.errors)),
         };
         for (why, names) in &self.not_served {
-            self.warnings.push(format!("without effect ({why}): {}", names.join(", ")));
+            self.warnings
+                .push(format!("without effect ({why}): {}", names.join(", ")));
         }
         let log_dirs: Vec<PathBuf> = self.log_dirs().into_iter().map(PathBuf::from).collect();
         let metadata_log_dir = match self.values.string("metadata.log.dir") {
@@ -522,10 +698,14 @@ impl<'a> Resolution<'a> {
         };
         let node_id = self.number("node.id");
         let by_name = |settings: &Settings| {
-            let mut values: BTreeMap<String, String> =
-                settings.iter().map(|(name, setting)| (name.to_owned(), setting.value.clone())).collect();
+            let mut values: BTreeMap<String, String> = settings
+                .iter()
+                .map(|(name, setting)| (name.to_owned(), setting.value.clone()))
+                .collect();
             for name in ["node.id", "broker.id"] {
-                values.entry(name.to_owned()).or_insert_with(|| node_id.to_string());
+                values
+                    .entry(name.to_owned())
+                    .or_insert_with(|| node_id.to_string());
             }
             values
         };
@@ -552,7 +732,8 @@ impl<'a> Resolution<'a> {
         });
         let mut lowered = Vec::new();
         let config = config.within_memory(&mut lowered);
-        self.warnings.extend(lowered.into_iter().filter(|_| self.warns_of_file));
+        self.warnings
+            .extend(lowered.into_iter().filter(|_| self.warns_of_file));
         Ok((config, self.warnings))
     }
 }

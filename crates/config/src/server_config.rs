@@ -124,8 +124,15 @@ impl fmt::Debug for Sources {
 /// Files and line numbers do not matter.
 impl PartialEq for Sources {
     fn eq(&self, other: &Self) -> bool {
-        let Self { file: _, static_values, layers, set_values } = self;
-        *static_values == other.static_values && *layers == other.layers && *set_values == other.set_values
+        let Self {
+            file: _,
+            static_values,
+            layers,
+            set_values,
+        } = self;
+        *static_values == other.static_values
+            && *layers == other.layers
+            && *set_values == other.set_values
     }
 }
 
@@ -319,8 +326,10 @@ server_config! {
 }
 
 /// The selectors of Kafka. The second one always selects the leader.
-pub(crate) const REPLICA_SELECTORS: [&str; 2] =
-    ["org.apache.kafka.common.replica.RackAwareReplicaSelector", "org.apache.kafka.common.replica.LeaderSelector"];
+pub(crate) const REPLICA_SELECTORS: [&str; 2] = [
+    "org.apache.kafka.common.replica.RackAwareReplicaSelector",
+    "org.apache.kafka.common.replica.LeaderSelector",
+];
 
 /// The persisters of Kafka. Only the first one stores the state of share groups.
 pub(crate) const SHARE_PERSISTERS: [&str; 3] = [
@@ -331,7 +340,9 @@ pub(crate) const SHARE_PERSISTERS: [&str; 3] = [
 
 /// Whether two paths are equal once they are absolute, as Kafka compares log directories (KAFKA-20901).
 pub(crate) fn is_same_path(one: &Path, other: &Path) -> bool {
-    one == other || std::path::absolute(one).is_ok_and(|one| std::path::absolute(other).is_ok_and(|other| one == other))
+    one == other
+        || std::path::absolute(one)
+            .is_ok_and(|one| std::path::absolute(other).is_ok_and(|other| one == other))
 }
 
 impl ServerConfig {
@@ -344,7 +355,9 @@ impl ServerConfig {
     /// The secret that signs delegation tokens (`delegation.token.secret.key`). Without one, tokens are disabled.
     #[must_use]
     pub fn delegation_token_secret_key(&self) -> Option<&str> {
-        self.values.string("delegation.token.secret.key").filter(|secret| !secret.is_empty())
+        self.values
+            .string("delegation.token.secret.key")
+            .filter(|secret| !secret.is_empty())
     }
 
     /// Whether consumers are directed to a replica in their own rack (`replica.selector.class`).
@@ -378,7 +391,9 @@ impl ServerConfig {
     /// Whether a log directory receives no new partitions (`cordoned.log.dirs`).
     #[must_use]
     pub fn is_cordoned(&self, log_dir: &Path) -> bool {
-        self.cordoned_log_dirs.iter().any(|cordoned| cordoned == "*" || is_same_path(Path::new(cordoned), log_dir))
+        self.cordoned_log_dirs
+            .iter()
+            .any(|cordoned| cordoned == "*" || is_same_path(Path::new(cordoned), log_dir))
     }
 
     /// The value of any broker property, with or without a field. [`Value::Null`] if it has neither a value nor a
@@ -395,7 +410,11 @@ impl ServerConfig {
     /// The source of a broker property's value.
     #[must_use]
     pub fn origin(&self, name: &str) -> ConfigSource {
-        let Sources { static_values, layers, .. } = &self.sources;
+        let Sources {
+            static_values,
+            layers,
+            ..
+        } = &self.sources;
         if layers.broker.contains_key(name) {
             ConfigSource::DynamicBroker
         } else if layers.default.contains_key(name) {
@@ -429,13 +448,16 @@ impl ServerConfig {
     fn dynamic_rate(&self, name: &str) -> i64 {
         let DynamicLayers { broker, default } = &self.sources.layers;
         let text = broker.get(name).or_else(|| default.get(name));
-        text.and_then(|text| text.trim().parse().ok()).unwrap_or(i64::MAX)
+        text.and_then(|text| text.trim().parse().ok())
+            .unwrap_or(i64::MAX)
     }
 
     /// Whether responses to heartbeats of consumer groups wait for news (`group.consumer.heartbeat.hold.enable`).
     #[must_use]
     pub fn holds_heartbeats(&self) -> bool {
-        let text = self.static_values().get("group.consumer.heartbeat.hold.enable");
+        let text = self
+            .static_values()
+            .get("group.consumer.heartbeat.hold.enable");
         text.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
     }
 
@@ -446,8 +468,13 @@ impl ServerConfig {
     /// If there is no such property.
     #[must_use]
     pub fn own_value(&self, name: &str) -> Value {
-        let property = properties().find(Scope::Dohle, name).expect("the table has the property");
-        let set = self.set_values().get(name).and_then(|text| property.parse(text).ok());
+        let property = properties()
+            .find(Scope::Dohle, name)
+            .expect("the table has the property");
+        let set = self
+            .set_values()
+            .get(name)
+            .and_then(|text| property.parse(text).ok());
         set.unwrap_or_else(|| property.default_value())
     }
 
@@ -460,7 +487,9 @@ impl ServerConfig {
     /// The limit of the space that producers leave free on each disk, in bytes (`log.dir.reserve.max.bytes`).
     #[must_use]
     pub fn log_dir_reserve_bytes_max(&self) -> u64 {
-        self.own_value(RESERVE_MAX).as_i64().map_or(0, i64::unsigned_abs)
+        self.own_value(RESERVE_MAX)
+            .as_i64()
+            .map_or(0, i64::unsigned_abs)
     }
 
     /// Whether folders whose names differ only in case are the same (`log.dirs.ignore.case`).
@@ -474,17 +503,33 @@ impl ServerConfig {
     /// time.
     #[must_use]
     pub fn stall_timeout(&self) -> Duration {
-        let set = self.static_values().get("log.dir.stall.timeout.ms").and_then(|text| text.trim().parse().ok());
-        Duration::from_millis(u64::try_from(set.unwrap_or(self.broker_session_timeout_ms)).unwrap_or(0))
+        let set = self
+            .static_values()
+            .get("log.dir.stall.timeout.ms")
+            .and_then(|text| text.trim().parse().ok());
+        Duration::from_millis(
+            u64::try_from(set.unwrap_or(self.broker_session_timeout_ms)).unwrap_or(0),
+        )
     }
 
     /// The `HOST:PORT` that serves metrics and health (`monitoring.listener`). `None` if it is empty.
     #[must_use]
     pub fn monitoring_listener(&self) -> Option<&str> {
         const NAME: &str = "monitoring.listener";
-        let default = properties().find(Scope::Dohle, NAME).map(|property| property.default);
-        let default = if let Some(DefaultValue::Text(text)) = default { text } else { "" };
-        Some(self.static_values().get(NAME).map_or(default, |text| text.trim())).filter(|text| !text.is_empty())
+        let default = properties()
+            .find(Scope::Dohle, NAME)
+            .map(|property| property.default);
+        let default = if let Some(DefaultValue::Text(text)) = default {
+            text
+        } else {
+            ""
+        };
+        Some(
+            self.static_values()
+                .get(NAME)
+                .map_or(default, |text| text.trim()),
+        )
+        .filter(|text| !text.is_empty())
     }
 
     /// All static settings as written, including unknown properties.

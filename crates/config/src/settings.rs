@@ -86,7 +86,9 @@ pub struct Setting {
 /// Leaves out the value, which may be a secret.
 impl fmt::Debug for Setting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Setting").field("origin", &self.origin).finish_non_exhaustive()
+        f.debug_struct("Setting")
+            .field("origin", &self.origin)
+            .finish_non_exhaustive()
     }
 }
 
@@ -104,7 +106,11 @@ pub struct ConfigError {
 
 impl ConfigError {
     pub(crate) fn new(origin: Origin, message: String) -> Self {
-        Self { origin, message, is_requirement: false }
+        Self {
+            origin,
+            message,
+            is_requirement: false,
+        }
     }
 }
 
@@ -180,22 +186,33 @@ impl Settings {
     pub fn drop_single_node_defaults_in_cluster(&mut self) {
         if !self.is_single_node() {
             let is_default = |name: &str, setting: &Setting| {
-                SINGLE_NODE_DEFAULTS.iter().any(|(single, _)| *single == name) && setting.origin == Origin::BuiltIn
+                SINGLE_NODE_DEFAULTS
+                    .iter()
+                    .any(|(single, _)| *single == name)
+                    && setting.origin == Origin::BuiltIn
             };
-            self.entries.retain(|name, setting| !is_default(name, setting));
+            self.entries
+                .retain(|name, setting| !is_default(name, setting));
         }
     }
 
     /// Whether this node is broker and controller, and names no other controller.
     fn is_single_node(&self) -> bool {
         let list = |name: &str| entries(self.get(name).map_or("", |setting| &setting.value));
-        let has_both_roles = ["broker", "controller"].iter().all(|role| list("process.roles").any(|it| it == *role));
-        let node_id = list("node.id").chain(list("broker.id")).next().and_then(|id| id.parse().ok());
+        let has_both_roles = ["broker", "controller"]
+            .iter()
+            .all(|role| list("process.roles").any(|it| it == *role));
+        let node_id = list("node.id")
+            .chain(list("broker.id"))
+            .next()
+            .and_then(|id| id.parse().ok());
         let mut voters = list("controller.quorum.voters").chain(list(FOUNDERS));
-        let is_only_voter = voters.all(|voter| parse_voter(voter).is_ok_and(|(id, ..)| Some(id) == node_id));
+        let is_only_voter =
+            voters.all(|voter| parse_voter(voter).is_ok_and(|(id, ..)| Some(id) == node_id));
         // An address does not tell whose it is. A single one is usually that of a standalone controller itself.
         let has_several_addresses = list("controller.quorum.bootstrap.servers").count() > 1;
-        let joins_others = list("controller.quorum.auto.join.enable").any(|it| it.eq_ignore_ascii_case("true"));
+        let joins_others =
+            list("controller.quorum.auto.join.enable").any(|it| it.eq_ignore_ascii_case("true"));
         has_both_roles && is_only_voter && !has_several_addresses && !joins_others
     }
 
@@ -204,13 +221,23 @@ impl Settings {
     /// Kafka's precedence.
     pub fn set(&mut self, name: &str, value: &str, origin: Origin) {
         let slip = slip_in_value(value, matches!(origin, Origin::Line { .. }));
-        self.insert(name, Setting { value: value.trim().to_owned(), origin, slip });
+        self.insert(
+            name,
+            Setting {
+                value: value.trim().to_owned(),
+                origin,
+                slip,
+            },
+        );
     }
 
     pub(crate) fn insert(&mut self, name: &str, setting: Setting) {
         let name = name.trim();
         for synonym in names_of_setting(name) {
-            if self.get(synonym).is_some_and(|other| other.origin.rank() < setting.origin.rank()) {
+            if self
+                .get(synonym)
+                .is_some_and(|other| other.origin.rank() < setting.origin.rank())
+            {
                 self.entries.remove(*synonym);
             }
         }
@@ -248,13 +275,21 @@ impl Settings {
     pub fn set_listen(&mut self, address: &str) -> Result<(), ConfigErrors> {
         let origin = Origin::Option { name: "--listen" };
         let (host, port) = address.rsplit_once(':').unwrap_or(("", address));
-        let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+        let bare = host
+            .strip_prefix('[')
+            .and_then(|host| host.strip_suffix(']'))
+            .unwrap_or(host);
         if port.parse::<u16>().is_err() || (bare.contains(':') && bare == host) {
-            let message =
-                format!("'{address}' is not HOST:PORT (with IPv6 addresses in brackets and a port from 0 to 65535)");
+            let message = format!(
+                "'{address}' is not HOST:PORT (with IPv6 addresses in brackets and a port from 0 to 65535)"
+            );
             return Err(ConfigErrors(vec![ConfigError::new(origin, message)]));
         }
-        let host = if matches!(bare, "0.0.0.0" | "::" | "*") { "" } else { host };
+        let host = if matches!(bare, "0.0.0.0" | "::" | "*") {
+            ""
+        } else {
+            host
+        };
         self.set("listeners", &format!("PLAINTEXT://{host}:{port}"), origin);
         Ok(())
     }
@@ -267,7 +302,9 @@ impl Settings {
 
     /// All settings, ordered by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Setting)> {
-        self.entries.iter().map(|(name, setting)| (name.as_str(), setting))
+        self.entries
+            .iter()
+            .map(|(name, setting)| (name.as_str(), setting))
     }
 
     /// Whether there is a settings file. It has more required properties than the defaults.
@@ -279,7 +316,9 @@ impl Settings {
     /// The settings file, or the defaults without one.
     #[must_use]
     pub fn source(&self) -> Origin {
-        self.file.clone().map_or(Origin::BuiltIn, |file| Origin::File { file })
+        self.file
+            .clone()
+            .map_or(Origin::BuiltIn, |file| Origin::File { file })
     }
 
     /// Reports what could not be read or resolved, for settings that are not those of a node.
@@ -288,7 +327,11 @@ impl Settings {
     /// One for each such setting.
     pub fn check(&self) -> Result<(), ConfigErrors> {
         let errors: Vec<_> = self.errors.iter().map(|(_, error)| error.clone()).collect();
-        if errors.is_empty() { Ok(()) } else { Err(ConfigErrors(errors)) }
+        if errors.is_empty() {
+            Ok(())
+        } else {
+            Err(ConfigErrors(errors))
+        }
     }
 
     /// Warnings about the form of the settings file.
@@ -304,17 +347,30 @@ mod tests {
 
     #[test]
     fn a_later_source_wins_under_any_name() {
-        let file = Origin::File { file: "f".to_owned() };
-        let variable = Origin::Variable { name: "V".to_owned() };
+        let file = Origin::File {
+            file: "f".to_owned(),
+        };
+        let variable = Origin::Variable {
+            name: "V".to_owned(),
+        };
         let mut settings = Settings::built_in();
         settings.remove(RESERVE_MAX);
         let names = |settings: &Settings, start: &str| {
-            settings.iter().map(|(name, _)| name).filter(|name| name.starts_with(start)).collect::<Vec<_>>().join(",")
+            settings
+                .iter()
+                .map(|(name, _)| name)
+                .filter(|name| name.starts_with(start))
+                .collect::<Vec<_>>()
+                .join(",")
         };
         settings.set("log.dir", "/a", file.clone());
         assert_eq!(names(&settings, "log.dir"), "log.dir");
         settings.set("log.dirs", "/b", file.clone());
-        assert_eq!(names(&settings, "log.dir"), "log.dir,log.dirs", "one source may use both");
+        assert_eq!(
+            names(&settings, "log.dir"),
+            "log.dir,log.dirs",
+            "one source may use both"
+        );
         settings.set("log.dir", "/c", variable);
         assert_eq!(names(&settings, "log.dir"), "log.dir");
         settings.set("log.dirs", "/d", Origin::Option { name: "--data" });
@@ -323,16 +379,23 @@ mod tests {
         settings.set("log.retention.ms", "5", file.clone());
         settings.set("log.flush.interval.ms", "5", file);
         settings.set_override("log.retention.hours=1").unwrap();
-        settings.set_override("log.flush.scheduler.interval.ms=1").unwrap();
+        settings
+            .set_override("log.flush.scheduler.interval.ms=1")
+            .unwrap();
         assert_eq!(names(&settings, "log.retention"), "log.retention.hours");
-        assert_eq!(names(&settings, "log.flush"), "log.flush.interval.ms,log.flush.scheduler.interval.ms");
+        assert_eq!(
+            names(&settings, "log.flush"),
+            "log.flush.interval.ms,log.flush.scheduler.interval.ms"
+        );
     }
 
     #[test]
     fn listen_addresses_are_parsed() {
         let listen = |address: &str| {
             let mut settings = Settings::built_in();
-            settings.set_listen(address).map(|()| settings.get("listeners").unwrap().value.clone())
+            settings
+                .set_listen(address)
+                .map(|()| settings.get("listeners").unwrap().value.clone())
         };
         for (address, listeners) in [
             ("127.0.0.1:9000", "PLAINTEXT://127.0.0.1:9000"),

@@ -66,21 +66,28 @@ impl ShareGroupConfig {
         let text = |name: &str| overrides.get(name).map_or("", |text| text.trim());
         Self {
             assignment_interval: duration("share.assignment.interval.ms"),
-            auto_offset_reset: OffsetReset::parse(text("share.auto.offset.reset")).unwrap_or(OffsetReset::Latest),
-            delivery_count_limit: i16::try_from(number("share.delivery.count.limit")).unwrap_or(i16::MAX),
+            auto_offset_reset: OffsetReset::parse(text("share.auto.offset.reset"))
+                .unwrap_or(OffsetReset::Latest),
+            delivery_count_limit: i16::try_from(number("share.delivery.count.limit"))
+                .unwrap_or(i16::MAX),
             heartbeat_interval: duration("share.heartbeat.interval.ms"),
             reads_committed: text("share.isolation.level") == "read_committed",
-            partition_max_record_locks: u32::try_from(number("share.partition.max.record.locks")).unwrap_or(u32::MAX),
+            partition_max_record_locks: u32::try_from(number("share.partition.max.record.locks"))
+                .unwrap_or(u32::MAX),
             record_lock_duration: duration("share.record.lock.duration.ms"),
-            renew_acknowledge_enable: !text("share.renew.acknowledge.enable").eq_ignore_ascii_case("false"),
+            renew_acknowledge_enable: !text("share.renew.acknowledge.enable")
+                .eq_ignore_ascii_case("false"),
             retry_backoff: duration(RETRY_BACKOFF),
             retry_backoff_max: duration(RETRY_BACKOFF_MAX),
-            retry_backoff_multiplier: match group_value(server, overrides, RETRY_BACKOFF_MULTIPLIER) {
+            retry_backoff_multiplier: match group_value(server, overrides, RETRY_BACKOFF_MULTIPLIER)
+            {
                 Value::Double(multiplier) => multiplier,
                 _ => 1.0,
             },
             session_timeout: duration("share.session.timeout.ms"),
-            dead_letter_topic: Some(text(DEAD_LETTER_TOPIC)).filter(|name| !name.is_empty()).map(TopicName::from),
+            dead_letter_topic: Some(text(DEAD_LETTER_TOPIC))
+                .filter(|name| !name.is_empty())
+                .map(TopicName::from),
             dead_letter_copy_record_enable: text("errors.deadletterqueue.copy.record.enable")
                 .eq_ignore_ascii_case("true"),
         }
@@ -93,16 +100,23 @@ mod tests {
     use crate::property::{DefaultValue, Scope, properties};
 
     fn resolve<'a>(overrides: impl IntoIterator<Item = (&'a str, &'a str)>) -> ShareGroupConfig {
-        let overrides = overrides.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let overrides = overrides
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect();
         ShareGroupConfig::resolve(&ServerConfig::zero_config(None).unwrap(), &overrides)
     }
 
     #[test]
     fn group_without_overrides_has_the_defaults_of_the_table() {
-        let defaults = properties().of(Scope::Group).iter().filter_map(|property| match property.default {
-            DefaultValue::Text(text) => Some((property.name, text)),
-            DefaultValue::Required | DefaultValue::Null => None,
-        });
+        let defaults =
+            properties()
+                .of(Scope::Group)
+                .iter()
+                .filter_map(|property| match property.default {
+                    DefaultValue::Text(text) => Some((property.name, text)),
+                    DefaultValue::Required | DefaultValue::Null => None,
+                });
         assert_eq!(resolve([]), resolve(defaults));
     }
 

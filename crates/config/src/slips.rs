@@ -8,8 +8,16 @@ use crate::property::{Property, Scope, properties};
 /// value.
 pub(crate) fn slip_in_entry(entry: &mut Entry, is_latin_1: bool) -> Option<String> {
     let mut slip = None;
-    let is_secret = properties().find(Scope::Broker, entry.key.trim()).is_none_or(Property::is_sensitive);
-    let shown = |value: &str| if is_secret { "[hidden]".to_owned() } else { value.trim().to_owned() };
+    let is_secret = properties()
+        .find(Scope::Broker, entry.key.trim())
+        .is_none_or(Property::is_sensitive);
+    let shown = |value: &str| {
+        if is_secret {
+            "[hidden]".to_owned()
+        } else {
+            value.trim().to_owned()
+        }
+    };
     if is_latin_1 {
         if let Some(key) = as_utf_8(&entry.key) {
             entry.key = key;
@@ -40,7 +48,9 @@ pub(crate) fn slip_in_entry(entry: &mut Entry, is_latin_1: bool) -> Option<Strin
         && !entry.value.contains("-----BEGIN")
     {
         let value = shown(&entry.value);
-        slip = Some(format!("a backslash starts an escape, so the value is {value:?}; write \\\\ for a backslash"));
+        slip = Some(format!(
+            "a backslash starts an escape, so the value is {value:?}; write \\\\ for a backslash"
+        ));
     }
     slip.or_else(|| slip_in_value(&entry.value, true))
 }
@@ -57,7 +67,12 @@ fn as_utf_8(latin_1: &str) -> Option<String> {
 /// Explains a likely mistake in a value. `is_line`: it is the value of a line of a properties file.
 pub(crate) fn slip_in_value(value: &str, is_line: bool) -> Option<String> {
     let value = value.trim();
-    let is_quote = |c: char| matches!(c, '"' | '\'' | '\u{ab}' | '\u{bb}' | '\u{2018}'..='\u{201f}');
+    let is_quote = |c: char| {
+        matches!(
+            c,
+            '"' | '\'' | '\u{ab}' | '\u{bb}' | '\u{2018}'..='\u{201f}'
+        )
+    };
     if value.chars().count() > 1 && value.starts_with(is_quote) && value.ends_with(is_quote) {
         return Some("the quotes are part of the value: remove them".to_owned());
     }
@@ -65,15 +80,21 @@ pub(crate) fn slip_in_value(value: &str, is_line: bool) -> Option<String> {
     // its typographic characters where Latin-1 has controls.
     let is_odd = |c: &char| matches!(c, '\u{80}'..='\u{a0}' | '\u{2000}'..='\u{206f}' | '\u{fffd}');
     if let Some(odd) = value.chars().find(is_odd) {
-        return Some(format!("the value contains the character U+{:04X}: type it again", u32::from(odd)));
+        return Some(format!(
+            "the value contains the character U+{:04X}: type it again",
+            u32::from(odd)
+        ));
     }
     if is_line && value.starts_with('[') && value.ends_with(']') {
         return Some(
-            "the brackets are part of the value: remove them, or name the file .yaml if it is YAML".to_owned(),
+            "the brackets are part of the value: remove them, or name the file .yaml if it is YAML"
+                .to_owned(),
         );
     }
     if is_line && value.contains(" #") {
-        return Some("the value includes the text after #: a comment needs a line of its own".to_owned());
+        return Some(
+            "the value includes the text after #: a comment needs a line of its own".to_owned(),
+        );
     }
     None
 }
@@ -108,7 +129,14 @@ mod tests {
             let slip = slip_in_value(value, is_line).unwrap();
             assert!(slip.contains(words), "{slip}");
         }
-        for value in ["", "\"", "1", "/data/größe", "PLAINTEXT://[::1]:9092", "/data#1"] {
+        for value in [
+            "",
+            "\"",
+            "1",
+            "/data/größe",
+            "PLAINTEXT://[::1]:9092",
+            "/data#1",
+        ] {
             assert_eq!(slip_in_value(value, true), None, "{value}");
         }
         assert_eq!(slip_in_value("[a] # b", false), None);
@@ -116,8 +144,14 @@ mod tests {
 
     #[test]
     fn unknown_names_lead_to_known_ones() {
-        assert_eq!(instead_of("Num_Partitions").as_deref(), Some("did you mean num.partitions?"));
-        assert_eq!(instead_of("port").as_deref(), Some("Kafka 3.0 replaced it with listeners"));
+        assert_eq!(
+            instead_of("Num_Partitions").as_deref(),
+            Some("did you mean num.partitions?")
+        );
+        assert_eq!(
+            instead_of("port").as_deref(),
+            Some("Kafka 3.0 replaced it with listeners")
+        );
         assert_eq!(instead_of("zzz"), None);
     }
 }

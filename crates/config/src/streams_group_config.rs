@@ -46,7 +46,8 @@ impl StreamsGroupConfig {
             assignment_interval: duration("streams.assignment.interval.ms"),
             heartbeat_interval: duration("streams.heartbeat.interval.ms"),
             initial_rebalance_delay: duration("streams.initial.rebalance.delay.ms"),
-            num_standby_replicas: u32::try_from(number("streams.num.standby.replicas")).unwrap_or(0),
+            num_standby_replicas: u32::try_from(number("streams.num.standby.replicas"))
+                .unwrap_or(0),
             rack_aware_assignment_tags: match group_value(server, overrides, RACK_AWARE_TAGS) {
                 Value::List(tags) => tags,
                 _ => Vec::new(),
@@ -65,8 +66,16 @@ mod tests {
     #[test]
     fn overrides_apply_within_the_bounds_of_the_broker() {
         let mut settings = Settings::built_in();
-        settings.set("group.streams.rack.aware.assignment.tags", "zone", Origin::BuiltIn);
-        settings.set("group.streams.initial.rebalance.delay.ms", "7", Origin::BuiltIn);
+        settings.set(
+            "group.streams.rack.aware.assignment.tags",
+            "zone",
+            Origin::BuiltIn,
+        );
+        settings.set(
+            "group.streams.initial.rebalance.delay.ms",
+            "7",
+            Origin::BuiltIn,
+        );
         let server = ServerConfig::resolve(&settings).unwrap().0;
         let of_broker = StreamsGroupConfig {
             acceptable_recovery_lag: 10_000,
@@ -78,7 +87,10 @@ mod tests {
             session_timeout: Duration::from_secs(45),
             task_offset_interval: Duration::from_mins(1),
         };
-        assert_eq!(StreamsGroupConfig::resolve(&server, &BTreeMap::new()), of_broker);
+        assert_eq!(
+            StreamsGroupConfig::resolve(&server, &BTreeMap::new()),
+            of_broker
+        );
 
         let overrides = [
             ("streams.acceptable.recovery.lag", "5000000000"),
@@ -86,7 +98,8 @@ mod tests {
             (RACK_AWARE_TAGS, "room, rack"),
             ("streams.task.offset.interval.ms", "1"),
         ];
-        let overrides = BTreeMap::from(overrides.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let overrides =
+            BTreeMap::from(overrides.map(|(name, value)| (name.to_owned(), value.to_owned())));
         let expected = StreamsGroupConfig {
             acceptable_recovery_lag: 5_000_000_000,
             num_standby_replicas: 2,

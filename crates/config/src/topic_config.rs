@@ -59,9 +59,15 @@ impl ThrottledReplicas {
     fn of(entries: &[String]) -> Self {
         let replica = |entry: &String| {
             let (partition, broker) = entry.split_once(':')?;
-            Some((PartitionIndex(partition.trim().parse().ok()?), BrokerId(broker.trim().parse().ok()?)))
+            Some((
+                PartitionIndex(partition.trim().parse().ok()?),
+                BrokerId(broker.trim().parse().ok()?),
+            ))
         };
-        Self { are_all: entries.iter().any(|entry| entry == "*"), listed: entries.iter().filter_map(replica).collect() }
+        Self {
+            are_all: entries.iter().any(|entry| entry == "*"),
+            listed: entries.iter().filter_map(replica).collect(),
+        }
     }
 
     /// Whether the replica of this partition on this broker is throttled.
@@ -155,7 +161,10 @@ impl Default for TopicConfig {
     /// Kafka's defaults.
     fn default() -> Self {
         Self {
-            cleanup_policy: CleanupPolicy { delete: true, compact: false },
+            cleanup_policy: CleanupPolicy {
+                delete: true,
+                compact: false,
+            },
             compression_type: CompressionType::Producer,
             compression_gzip_level: -1,
             compression_lz4_level: 9,
@@ -211,22 +220,36 @@ impl TopicConfig {
     #[must_use]
     pub fn compare_retention(&self, name: &str, value: &str) -> Ordering {
         // A negative limit is no limit.
-        let limits =
-            |it: &Self| [it.retention_ms, it.retention_bytes, it.min_compaction_lag_ms].map(i64::cast_unsigned);
-        limits(&Self::resolve(self, &BTreeMap::from([(name.to_owned(), value.to_owned())]))).cmp(&limits(self))
+        let limits = |it: &Self| {
+            [
+                it.retention_ms,
+                it.retention_bytes,
+                it.min_compaction_lag_ms,
+            ]
+            .map(i64::cast_unsigned)
+        };
+        limits(&Self::resolve(
+            self,
+            &BTreeMap::from([(name.to_owned(), value.to_owned())]),
+        ))
+        .cmp(&limits(self))
     }
 
     /// The same without the exception for tiered topics.
     pub(crate) fn as_set(defaults: &Self, overrides: &BTreeMap<String, String>) -> Self {
         let mut config = defaults.clone();
         for (name, text) in overrides {
-            let value = properties().find(Scope::Topic, name).and_then(|property| property.parse(text).ok());
+            let value = properties()
+                .find(Scope::Topic, name)
+                .and_then(|property| property.parse(text).ok());
             if let Some(value) = value {
                 config.set(name, &value);
             }
         }
         if let Some(Value::Int(bytes)) = overrides.get("internal.segment.bytes").and_then(|text| {
-            properties().find(Scope::Topic, "internal.segment.bytes").and_then(|property| property.parse(text).ok())
+            properties()
+                .find(Scope::Topic, "internal.segment.bytes")
+                .and_then(|property| property.parse(text).ok())
         }) {
             config.segment_bytes = bytes;
         }
@@ -237,9 +260,13 @@ impl TopicConfig {
     pub(crate) fn of_broker(values: &BrokerValues) -> Self {
         let mut config = Self::default();
         for property in properties().of(Scope::Topic) {
-            config.set(property.name, &broker_default(property, |name| values.get(name).clone()));
+            config.set(
+                property.name,
+                &broker_default(property, |name| values.get(name).clone()),
+            );
         }
-        config.remote_log_storage_system_enable = *values.get(SYSTEM_ENABLE) == Value::Boolean(true);
+        config.remote_log_storage_system_enable =
+            *values.get(SYSTEM_ENABLE) == Value::Boolean(true);
         config
     }
 
@@ -263,7 +290,10 @@ impl TopicConfig {
             "cleanup.policy" => {
                 if let Value::List(entries) = value {
                     let has = |policy: &str| entries.iter().any(|entry| entry == policy);
-                    self.cleanup_policy = CleanupPolicy { delete: has("delete"), compact: has("compact") };
+                    self.cleanup_policy = CleanupPolicy {
+                        delete: has("delete"),
+                        compact: has("compact"),
+                    };
                 }
             }
             "follower.replication.throttled.replicas" => {
@@ -290,8 +320,11 @@ impl TopicConfig {
             }
             "message.timestamp.type" => {
                 if let Value::Text(kind) = value {
-                    self.message_timestamp_type =
-                        if kind == "LogAppendTime" { TimestampType::LogAppendTime } else { TimestampType::CreateTime };
+                    self.message_timestamp_type = if kind == "LogAppendTime" {
+                        TimestampType::LogAppendTime
+                    } else {
+                        TimestampType::CreateTime
+                    };
                 }
             }
             "min.cleanable.dirty.ratio" => {
@@ -307,7 +340,9 @@ impl TopicConfig {
             "flush.messages" => long(&mut self.flush_messages),
             "flush.ms" => long(&mut self.flush_ms),
             "index.interval.bytes" => int(&mut self.index_interval_bytes),
-            "local.retention.bytes" => self.local_retention_bytes = value.as_i64().filter(|bytes| *bytes != -2),
+            "local.retention.bytes" => {
+                self.local_retention_bytes = value.as_i64().filter(|bytes| *bytes != -2)
+            }
             "local.retention.ms" => self.local_retention_ms = value.as_i64().filter(|ms| *ms != -2),
             "max.compaction.lag.ms" => long(&mut self.max_compaction_lag_ms),
             "max.decompressed.message.bytes" => int(&mut self.max_decompressed_message_bytes),
@@ -364,8 +399,9 @@ pub fn validate_topic_config(name: &str, value: Option<&str>) -> Result<(), Sett
     let Some(text) = value else {
         return Err(SettingError::NullValues(vec![name.to_owned()]));
     };
-    let property =
-        properties().find(Scope::Topic, name).ok_or_else(|| SettingError::UnknownToTopics(name.to_owned()))?;
+    let property = properties()
+        .find(Scope::Topic, name)
+        .ok_or_else(|| SettingError::UnknownToTopics(name.to_owned()))?;
     property.parse(text).map(drop)
 }
 
@@ -378,18 +414,27 @@ pub fn validate_topic_configs(
     defaults: &TopicConfig,
     overrides: &BTreeMap<String, Option<String>>,
 ) -> Result<(), SettingError> {
-    let nulls: Vec<String> =
-        overrides.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name.clone()).collect();
+    let nulls: Vec<String> = overrides
+        .iter()
+        .filter(|(_, value)| value.is_none())
+        .map(|(name, _)| name.clone())
+        .collect();
     if !nulls.is_empty() {
         return Err(SettingError::NullValues(nulls));
     }
-    if let Some(name) = overrides.keys().find(|name| properties().find(Scope::Topic, name).is_none()) {
+    if let Some(name) = overrides
+        .keys()
+        .find(|name| properties().find(Scope::Topic, name).is_none())
+    {
         return Err(SettingError::UnknownToTopics(name.clone()));
     }
     for (name, value) in overrides {
         validate_topic_config(name, value.as_deref())?;
     }
-    let values = overrides.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect();
+    let values = overrides
+        .iter()
+        .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
+        .collect();
     let config = TopicConfig::resolve(defaults, &values);
     let (min, max) = (config.min_compaction_lag_ms, config.max_compaction_lag_ms);
     if min > max {
@@ -405,12 +450,18 @@ mod tests {
     use super::*;
 
     fn map(entries: &[(&str, &str)]) -> BTreeMap<String, String> {
-        entries.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+        entries
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect()
     }
 
     #[test]
     fn defaults_are_kafkas() {
-        assert_eq!(TopicConfig::of_broker(&BrokerValues::defaults()), TopicConfig::default());
+        assert_eq!(
+            TopicConfig::of_broker(&BrokerValues::defaults()),
+            TopicConfig::default()
+        );
     }
 
     #[test]
@@ -430,7 +481,10 @@ mod tests {
             ]),
         );
         let expected = TopicConfig {
-            cleanup_policy: CleanupPolicy { delete: true, compact: true },
+            cleanup_policy: CleanupPolicy {
+                delete: true,
+                compact: true,
+            },
             compression_type: CompressionType::Zstd,
             message_timestamp_type: TimestampType::LogAppendTime,
             min_cleanable_dirty_ratio: 0.25,
@@ -442,7 +496,10 @@ mod tests {
         assert_eq!(config, expected);
         let config = TopicConfig::resolve(
             &TopicConfig::default(),
-            &map(&[("segment.bytes", "2097152"), ("internal.segment.bytes", "100")]),
+            &map(&[
+                ("segment.bytes", "2097152"),
+                ("internal.segment.bytes", "100"),
+            ]),
         );
         assert_eq!(config.segment_bytes, 100);
     }
@@ -453,10 +510,26 @@ mod tests {
         let throttled = "follower.replication.throttled.replicas";
         for (name, value, message) in [
             ("x", "1", "Unknown topic config name: x"),
-            ("retention.ms", "-5", "Invalid value -5 for configuration retention.ms: Value must be at least -1"),
-            ("retention.ms", "abc", "Invalid value abc for configuration retention.ms: Not a number of type LONG"),
-            ("retention.ms", "", "Invalid value  for configuration retention.ms: Not a number of type LONG"),
-            ("segment.bytes", "5", "Invalid value 5 for configuration segment.bytes: Value must be at least 1048576"),
+            (
+                "retention.ms",
+                "-5",
+                "Invalid value -5 for configuration retention.ms: Value must be at least -1",
+            ),
+            (
+                "retention.ms",
+                "abc",
+                "Invalid value abc for configuration retention.ms: Not a number of type LONG",
+            ),
+            (
+                "retention.ms",
+                "",
+                "Invalid value  for configuration retention.ms: Not a number of type LONG",
+            ),
+            (
+                "segment.bytes",
+                "5",
+                "Invalid value 5 for configuration segment.bytes: Value must be at least 1048576",
+            ),
             (
                 "cleanup.policy",
                 "foo",
@@ -508,10 +581,18 @@ mod tests {
                 "Invalid value [foo] for configuration follower.replication.throttled.replicas: follower.replication.throttled.replicas must be the literal '*' or a list of replicas in the following format: [partitionId]:[brokerId],[partitionId]:[brokerId],...",
             ),
         ] {
-            assert_eq!(validate_topic_config(name, Some(value)).unwrap_err().to_string(), message, "{name}={value}");
+            assert_eq!(
+                validate_topic_config(name, Some(value))
+                    .unwrap_err()
+                    .to_string(),
+                message,
+                "{name}={value}"
+            );
             let overrides = BTreeMap::from([(name.to_owned(), Some(value.to_owned()))]);
             assert_eq!(
-                validate_topic_configs(&TopicConfig::default(), &overrides).unwrap_err().to_string(),
+                validate_topic_configs(&TopicConfig::default(), &overrides)
+                    .unwrap_err()
+                    .to_string(),
                 message,
                 "{name}={value}"
             );
@@ -529,22 +610,36 @@ mod tests {
             ("remote.log.copy.disable", "true"),
             ("local.retention.ms", "9999999999"),
         ] {
-            assert_eq!(validate_topic_config(name, Some(value)), Ok(()), "{name}={value}");
+            assert_eq!(
+                validate_topic_config(name, Some(value)),
+                Ok(()),
+                "{name}={value}"
+            );
         }
     }
 
     #[test]
     fn overrides_are_validated_together() {
         let check = |entries: &[(&str, Option<&str>)]| {
-            let overrides =
-                entries.iter().map(|(name, value)| ((*name).to_owned(), value.map(str::to_owned))).collect();
-            validate_topic_configs(&TopicConfig::default(), &overrides).unwrap_err().to_string()
+            let overrides = entries
+                .iter()
+                .map(|(name, value)| ((*name).to_owned(), value.map(str::to_owned)))
+                .collect();
+            validate_topic_configs(&TopicConfig::default(), &overrides)
+                .unwrap_err()
+                .to_string()
         };
         assert_eq!(
-            check(&[("min.compaction.lag.ms", Some("10")), ("max.compaction.lag.ms", Some("5"))]),
+            check(&[
+                ("min.compaction.lag.ms", Some("10")),
+                ("max.compaction.lag.ms", Some("5"))
+            ]),
             "conflict topic config setting min.compaction.lag.ms (10) > max.compaction.lag.ms (5)"
         );
-        assert_eq!(check(&[("retention.ms", Some("-5")), ("x", Some("1"))]), "Unknown topic config name: x");
+        assert_eq!(
+            check(&[("retention.ms", Some("-5")), ("x", Some("1"))]),
+            "Unknown topic config name: x"
+        );
         assert_eq!(
             check(&[("x", Some("1")), ("retention.ms", None), ("flush.ms", None)]),
             "Null value not supported for topic configs: flush.ms,retention.ms"

@@ -118,7 +118,9 @@ impl ConfigType {
             Self::Long => Value::Long(text.parse().map_err(|_| not_a_number())?),
             Self::Double => Value::Double(parse_double(text).ok_or_else(not_a_number)?),
             Self::List => Value::List(parse_list(text)),
-            Self::Unknown | Self::String | Self::Class | Self::Password => Value::Text(text.to_owned()),
+            Self::Unknown | Self::String | Self::Class | Self::Password => {
+                Value::Text(text.to_owned())
+            }
         })
     }
 }
@@ -137,7 +139,11 @@ fn parse_list(text: &str) -> Vec<String> {
         return Vec::new();
     }
     let mut seen = BTreeSet::new();
-    text.split(',').map(str::trim).filter(|entry| seen.insert(*entry)).map(str::to_owned).collect()
+    text.split(',')
+        .map(str::trim)
+        .filter(|entry| seen.insert(*entry))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// A value of a property.
@@ -261,7 +267,10 @@ pub enum Validator {
 impl Validator {
     pub(crate) fn parse(text: &'static str) -> Option<Self> {
         if let Some(words) = text.strip_prefix("(case insensitive) ") {
-            return words_of(words).map(|words| Self::OneOf { words, ignore_case: true });
+            return words_of(words).map(|words| Self::OneOf {
+                words,
+                ignore_case: true,
+            });
         }
         Some(match text {
             "-" | "non-null string" | "Type:name separated by ;" => Self::Any,
@@ -270,7 +279,10 @@ impl Validator {
             "[partitionId]:[brokerId],[partitionId]:[brokerId],..." => Self::ThrottledReplicas,
             "[latest, earliest, by_duration:PnDTnHnMn.nS]" => Self::OffsetReset,
             _ => match text.split_once(",...") {
-                None => Self::OneOf { words: words_of(text)?, ignore_case: false },
+                None => Self::OneOf {
+                    words: words_of(text)?,
+                    ignore_case: false,
+                },
                 Some((min, rest)) => {
                     let min = min.strip_prefix('[')?;
                     match rest.split_once("] or ") {
@@ -281,7 +293,10 @@ impl Validator {
                         },
                         None => {
                             let max = rest.strip_suffix(']')?.strip_prefix(',');
-                            Self::Range { min: min.parse().ok()?, max: max.map(str::parse).transpose().ok()? }
+                            Self::Range {
+                                min: min.parse().ok()?,
+                                max: max.map(str::parse).transpose().ok()?,
+                            }
                         }
                     }
                 }
@@ -305,15 +320,21 @@ impl Validator {
             },
             Self::RangeOr { min, max, or } => match value.as_i64() {
                 Some(number) if !(*min..=*max).contains(&number) && number != *or => {
-                    Err(ValueError::Other(format!("Value must be between {min} and {max} or equal to {or}")))
+                    Err(ValueError::Other(format!(
+                        "Value must be between {min} and {max} or equal to {or}"
+                    )))
                 }
                 _ => Ok(()),
             },
             Self::OneOf { words, ignore_case } => {
                 let allowed = |entry: &str| {
-                    words
-                        .iter()
-                        .any(|word| if *ignore_case { word.eq_ignore_ascii_case(entry) } else { *word == entry })
+                    words.iter().any(|word| {
+                        if *ignore_case {
+                            word.eq_ignore_ascii_case(entry)
+                        } else {
+                            *word == entry
+                        }
+                    })
                 };
                 let good = match value {
                     Value::Text(text) => allowed(text),
@@ -323,27 +344,40 @@ impl Validator {
                 if good {
                     return Ok(());
                 }
-                let case = if *ignore_case { " (case insensitive)" } else { "" };
-                Err(ValueError::Other(format!("String must be one of{case}: {}", words.join(", "))))
+                let case = if *ignore_case {
+                    " (case insensitive)"
+                } else {
+                    ""
+                };
+                Err(ValueError::Other(format!(
+                    "String must be one of{case}: {}",
+                    words.join(", ")
+                )))
             }
             Self::NotEmpty => match value {
-                Value::Text(text) if text.is_empty() => Err(ValueError::Other("String must be non-empty".to_owned())),
+                Value::Text(text) if text.is_empty() => {
+                    Err(ValueError::Other("String must be non-empty".to_owned()))
+                }
                 _ => Ok(()),
             },
             // Kafka treats an empty text here as not set.
             Self::NotEmptyList => Ok(()),
             Self::ThrottledReplicas => match value {
-                Value::List(entries) if !is_throttled_replicas(entries) => Err(ValueError::Other(format!(
-                    "{name} must be the literal '*' or a list of replicas in the following format: \
+                Value::List(entries) if !is_throttled_replicas(entries) => {
+                    Err(ValueError::Other(format!(
+                        "{name} must be the literal '*' or a list of replicas in the following format: \
                      [partitionId]:[brokerId],[partitionId]:[brokerId],..."
-                ))),
+                    )))
+                }
                 _ => Ok(()),
             },
             Self::OffsetReset => match value {
-                Value::Text(text) if OffsetReset::parse(text).is_none() => Err(ValueError::Other(format!(
-                    "Invalid value `{text}` for configuration {name}. The value must be either 'earliest', 'latest' or of \
+                Value::Text(text) if OffsetReset::parse(text).is_none() => {
+                    Err(ValueError::Other(format!(
+                        "Invalid value `{text}` for configuration {name}. The value must be either 'earliest', 'latest' or of \
                      the format 'by_duration:<PnDTnHnMn.nS>'."
-                ))),
+                    )))
+                }
                 _ => Ok(()),
             },
         }
@@ -351,14 +385,21 @@ impl Validator {
 }
 
 fn words_of(text: &'static str) -> Option<Vec<&'static str>> {
-    Some(text.strip_prefix('[')?.strip_suffix(']')?.split(", ").collect())
+    Some(
+        text.strip_prefix('[')?
+            .strip_suffix(']')?
+            .split(", ")
+            .collect(),
+    )
 }
 
 fn is_throttled_replicas(entries: &[String]) -> bool {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     entries == ["*"]
         || entries.iter().all(|entry| {
-            entry.split_once(':').is_some_and(|(partition, broker)| is_number(partition) && is_number(broker))
+            entry
+                .split_once(':')
+                .is_some_and(|(partition, broker)| is_number(partition) && is_number(broker))
         })
 }
 
@@ -378,7 +419,8 @@ impl OffsetReset {
         match text {
             "earliest" => Some(Self::Earliest),
             "latest" => Some(Self::Latest),
-            _ => iso_duration(&text.strip_prefix("by_duration:")?.to_ascii_uppercase()).map(Self::ByDuration),
+            _ => iso_duration(&text.strip_prefix("by_duration:")?.to_ascii_uppercase())
+                .map(Self::ByDuration),
         }
     }
 }
@@ -389,7 +431,11 @@ fn iso_duration(text: &str) -> Option<Duration> {
     match text.split_once('T') {
         None => duration_parts(text, &[('D', 86_400)]),
         Some((days, time)) => {
-            let days = if days.is_empty() { Duration::ZERO } else { duration_parts(days, &[('D', 86_400)])? };
+            let days = if days.is_empty() {
+                Duration::ZERO
+            } else {
+                duration_parts(days, &[('D', 86_400)])?
+            };
             days.checked_add(duration_parts(time, &[('H', 3600), ('M', 60), ('S', 1)])?)
         }
     }
@@ -397,10 +443,17 @@ fn iso_duration(text: &str) -> Option<Duration> {
 
 /// Adds up one or more numbers, each followed by one of `units`, which come in order and with their lengths in seconds.
 fn duration_parts(mut text: &str, units: &[(char, u64)]) -> Option<Duration> {
-    let number = |digits: &str| digits.parse::<u64>().ok().filter(|_| !digits.starts_with('+'));
+    let number = |digits: &str| {
+        digits
+            .parse::<u64>()
+            .ok()
+            .filter(|_| !digits.starts_with('+'))
+    };
     let mut total = (!text.is_empty()).then_some(Duration::ZERO)?;
     for (unit, seconds) in units {
-        let Some((amount, rest)) = text.split_once(*unit) else { continue };
+        let Some((amount, rest)) = text.split_once(*unit) else {
+            continue;
+        };
         let (whole, nanoseconds) = match amount.split_once('.') {
             None => (amount, 0),
             Some((whole, fraction)) if *unit == 'S' && fraction.len() <= 9 => {
@@ -408,7 +461,8 @@ fn duration_parts(mut text: &str, units: &[(char, u64)]) -> Option<Duration> {
             }
             Some(_) => return None,
         };
-        let part = Duration::from_secs(number(whole)?.checked_mul(*seconds)?) + Duration::from_nanos(nanoseconds);
+        let part = Duration::from_secs(number(whole)?.checked_mul(*seconds)?)
+            + Duration::from_nanos(nanoseconds);
         total = total.checked_add(part)?;
         text = rest;
     }
@@ -421,9 +475,13 @@ mod tests {
 
     #[test]
     fn doubles_are_formatted_like_java() {
-        for (number, text) in
-            [(0.5, "0.5"), (2.0, "2.0"), (f64::MAX, "1.7976931348623157E308"), (1e7, "1.0E7"), (0.0001, "1.0E-4")]
-        {
+        for (number, text) in [
+            (0.5, "0.5"),
+            (2.0, "2.0"),
+            (f64::MAX, "1.7976931348623157E308"),
+            (1e7, "1.0E7"),
+            (0.0001, "1.0E-4"),
+        ] {
             assert_eq!(java_double(number), text);
         }
     }
@@ -435,39 +493,70 @@ mod tests {
         assert_eq!(ConfigType::Double.parse("0.5f"), Ok(Value::Double(0.5)));
         assert_eq!(ConfigType::Double.parse("5e-1"), Ok(Value::Double(0.5)));
         for text in ["", "abc", "1.5", "0x10", "1e6", "99999999999999999999"] {
-            assert_eq!(ConfigType::Int.parse(text).unwrap_err().to_string(), "Not a number of type INT");
+            assert_eq!(
+                ConfigType::Int.parse(text).unwrap_err().to_string(),
+                "Not a number of type INT"
+            );
         }
         for text in ["", "x", "NaN", "Infinity", "f"] {
-            assert_eq!(ConfigType::Double.parse(text).unwrap_err().to_string(), "Not a number of type DOUBLE");
+            assert_eq!(
+                ConfigType::Double.parse(text).unwrap_err().to_string(),
+                "Not a number of type DOUBLE"
+            );
         }
     }
 
     #[test]
     fn lists_drop_duplicates() {
-        assert_eq!(ConfigType::List.parse("delete , delete,compact").unwrap().to_string(), "delete,compact");
+        assert_eq!(
+            ConfigType::List
+                .parse("delete , delete,compact")
+                .unwrap()
+                .to_string(),
+            "delete,compact"
+        );
         assert_eq!(ConfigType::List.parse(""), Ok(Value::List(Vec::new())));
     }
 
     #[test]
     fn throttled_replicas_are_validated() {
-        let check =
-            |text: &str| Validator::ThrottledReplicas.check("x", &ConfigType::List.parse(text).unwrap()).is_ok();
+        let check = |text: &str| {
+            Validator::ThrottledReplicas
+                .check("x", &ConfigType::List.parse(text).unwrap())
+                .is_ok()
+        };
         assert!(check("*") && check("") && check("0:1,1:2"));
         assert!(!check("none") && !check("0") && !check("0:-1") && !check("*,0:1"));
     }
 
     #[test]
     fn offset_resets_are_validated() {
-        for (text, milliseconds) in [("P1D", 86_400_000), ("PT1.5S", 1500), ("P2DT3H4M", 183_840_000), ("pt1m", 60_000)]
-        {
+        for (text, milliseconds) in [
+            ("P1D", 86_400_000),
+            ("PT1.5S", 1500),
+            ("P2DT3H4M", 183_840_000),
+            ("pt1m", 60_000),
+        ] {
             let expected = OffsetReset::ByDuration(Duration::from_millis(milliseconds));
-            assert_eq!(OffsetReset::parse(&format!("by_duration:{text}")), Some(expected), "{text}");
+            assert_eq!(
+                OffsetReset::parse(&format!("by_duration:{text}")),
+                Some(expected),
+                "{text}"
+            );
         }
         assert_eq!(
             ["latest", "earliest"].map(OffsetReset::parse),
             [OffsetReset::Latest, OffsetReset::Earliest].map(Some)
         );
-        for bad in ["", "none", "by_duration", "by_duration:", "by_duration:P", "by_duration:PT", "by_duration:-P1D"] {
+        for bad in [
+            "",
+            "none",
+            "by_duration",
+            "by_duration:",
+            "by_duration:P",
+            "by_duration:PT",
+            "by_duration:-P1D",
+        ] {
             assert_eq!(OffsetReset::parse(bad), None, "{bad}");
         }
         for bad in ["P1DT", "P1.5D", "PT1S1M", "PT-1S", "P99999999999999999D"] {

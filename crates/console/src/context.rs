@@ -21,7 +21,11 @@ pub(crate) struct Context {
 
 impl Context {
     pub(crate) fn new(settings: Settings, cluster: ClusterAccess) -> Self {
-        Self { settings, cluster, search_runtime: Mutex::default() }
+        Self {
+            settings,
+            cluster,
+            search_runtime: Mutex::default(),
+        }
     }
 
     /// The runtime for searches, tails and decoding, which the first call starts.

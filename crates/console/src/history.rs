@@ -55,14 +55,20 @@ impl History {
         let history = request.viewer().state::<Self>();
         if *history.phase.borrow() == Phase::Stopped {
             history.phase.send_replace(Phase::Starting);
-            request.viewer().spawn(Arc::clone(&history).run(Arc::clone(request.viewer())));
+            request
+                .viewer()
+                .spawn(Arc::clone(&history).run(Arc::clone(request.viewer())));
         }
         history
     }
 
     /// Completes once the lag has been asked for, with or without success.
     pub(crate) async fn first_sample(&self) {
-        let _ = self.phase.subscribe().wait_for(|phase| *phase != Phase::Starting).await;
+        let _ = self
+            .phase
+            .subscribe()
+            .wait_for(|phase| *phase != Phase::Starting)
+            .await;
     }
 
     pub(crate) fn samples(&self) -> MutexGuard<'_, Samples> {
@@ -101,7 +107,12 @@ impl History {
             }
             let is_watched_gap = !self.samples().has_all_lags && viewer.idle_time() < PAUSE_MIN;
             let pause = (start.elapsed() * PAUSE_PER_SAMPLE_TIME).clamp(PAUSE_MIN, PAUSE_MAX);
-            sleep(if is_watched_gap { PAUSE_AFTER_GAPS } else { pause }).await;
+            sleep(if is_watched_gap {
+                PAUSE_AFTER_GAPS
+            } else {
+                pause
+            })
+            .await;
         }
         *self.samples() = Samples::default();
         self.phase.send_replace(Phase::Stopped);
@@ -111,18 +122,31 @@ impl History {
 /// The end offsets of the partitions that have a leader, except those of internal topics.
 async fn end_offsets(admin: &Admin) -> Result<Offsets, ClientError> {
     let mut partitions = BTreeSet::new();
-    for (name, topic) in admin.list_topics().await?.into_iter().filter(|(_, topic)| !topic.is_internal) {
-        let led = topic.partitions.iter().filter(|partition| partition.leader.is_some());
+    for (name, topic) in admin
+        .list_topics()
+        .await?
+        .into_iter()
+        .filter(|(_, topic)| !topic.is_internal)
+    {
+        let led = topic
+            .partitions
+            .iter()
+            .filter(|partition| partition.leader.is_some());
         partitions.extend(led.map(|partition| (name.clone(), partition.index)));
     }
     let offsets = admin.list_offsets(&partitions, OffsetSpec::Latest).await?;
-    Ok(offsets.into_iter().filter_map(|(partition, offset)| Some((partition, offset.ok()?))).collect())
+    Ok(offsets
+        .into_iter()
+        .filter_map(|(partition, offset)| Some((partition, offset.ok()?)))
+        .collect())
 }
 
 /// Says since when a chart has samples, unless they fill the hour.
 pub(crate) fn measured_since(first_ms: Option<i64>, now_ms: i64) -> String {
     let first_ms = first_ms.filter(|first_ms| now_ms - first_ms < samples::KEPT_MS - 120_000);
-    first_ms.map(|first_ms| format!("measured since {}", ui::time_of_day(first_ms))).unwrap_or_default()
+    first_ms
+        .map(|first_ms| format!("measured since {}", ui::time_of_day(first_ms)))
+        .unwrap_or_default()
 }
 
 /// Charts of the lag of one group, in records and in time.
@@ -134,10 +158,22 @@ pub(crate) async fn group_lag_chart(request: &Request, group_id: &str) -> Markup
     }
     let samples = history.samples();
     let now_ms = request.now_ms();
-    let remark = &measured_since(samples.lag_of(group_id).next().map(|point| point.time_ms), now_ms);
+    let remark = &measured_since(
+        samples.lag_of(group_id).next().map(|point| point.time_ms),
+        now_ms,
+    );
     let chart = |title, label: &str, unit, value: fn(&LagPoint) -> Option<(i64, f64)>| {
-        let series = Series { label: label.to_owned(), points: samples.lag_of(group_id).filter_map(value).collect() };
-        Chart { title, remark, unit, series: vec![series], now_ms }
+        let series = Series {
+            label: label.to_owned(),
+            points: samples.lag_of(group_id).filter_map(value).collect(),
+        };
+        Chart {
+            title,
+            remark,
+            unit,
+            series: vec![series],
+            now_ms,
+        }
     };
     ui::columns(html! {
         (chart("Lag in records", "All partitions", Unit::Count, LagPoint::records))

@@ -43,9 +43,16 @@ pub(crate) use self::subjects::{SubjectVersion, Version};
 use crate::sessions::Viewer;
 
 /// The characters of a subject that are escaped in a path. Other clients leave the same ones as they are.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
 /// For one request. A page waits for it, so the time is short.
-const LIMITS: Limits = Limits { time: Duration::from_secs(5), size_bytes: SCHEMA_BYTES_MAX };
+const LIMITS: Limits = Limits {
+    time: Duration::from_secs(5),
+    size_bytes: SCHEMA_BYTES_MAX,
+};
 const REFERENCES_MAX: usize = 200;
 /// The texts of a schema and all its references.
 const SCHEMA_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -104,7 +111,9 @@ pub(crate) enum LookupError {
     Denied(StatusCode),
     #[error("the schema registry does not accept your login (401 Unauthorized)")]
     LoginRefused,
-    #[error("the schema registry refuses you this (403 Forbidden); ask for the permission on the subject")]
+    #[error(
+        "the schema registry refuses you this (403 Forbidden); ask for the permission on the subject"
+    )]
     ViewerForbidden,
     #[error("the schema registry has more subjects than fit into {0} bytes")]
     TooManySubjects(usize),
@@ -161,7 +170,9 @@ impl Registry {
         network: &Arc<dyn Connect>,
         offload: &Arc<dyn Offload>,
     ) -> Result<Self, SettingsError> {
-        Ok(Self::of(vec![settings::own_server(url, tls, network, offload)?]))
+        Ok(Self::of(vec![settings::own_server(
+            url, tls, network, offload,
+        )?]))
     }
 
     fn of(servers: Vec<Server>) -> Self {
@@ -180,7 +191,10 @@ impl Registry {
     /// This is only for the registry of the same node. One that a property names must never get a viewer's password.
     #[must_use]
     pub(crate) fn with_viewer_logins(self) -> Self {
-        Self { has_viewer_logins: true, ..self }
+        Self {
+            has_viewer_logins: true,
+            ..self
+        }
     }
 
     /// The client for the requests of a viewer.
@@ -189,35 +203,54 @@ impl Registry {
     }
 
     fn client(self: &Arc<Self>, owner: Owner, authorization: Option<&str>) -> RegistryClient {
-        let login = self.has_viewer_logins.then(|| Login { owner, authorization: authorization.map(str::to_owned) });
-        RegistryClient { registry: Arc::clone(self), login }
+        let login = self.has_viewer_logins.then(|| Login {
+            owner,
+            authorization: authorization.map(str::to_owned),
+        });
+        RegistryClient {
+            registry: Arc::clone(self),
+            login,
+        }
     }
 }
 
 impl RegistryClient {
     /// The body of the response. `None` if the registry has nothing at the path.
     async fn body(&self, path: &str, limits: Limits) -> Result<Option<Bytes>, LookupError> {
-        let response = self.ask_servers(path, limits).await.map_err(LookupError::Unreachable)?;
+        let response = self
+            .ask_servers(path, limits)
+            .await
+            .map_err(LookupError::Unreachable)?;
         match response.status() {
             StatusCode::OK => Ok(Some(response.into_body())),
             StatusCode::NOT_FOUND => Ok(None),
             StatusCode::UNAUTHORIZED if self.login.is_some() => Err(LookupError::LoginRefused),
             StatusCode::FORBIDDEN if self.login.is_some() => Err(LookupError::ViewerForbidden),
-            status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => Err(LookupError::Denied(status)),
+            status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
+                Err(LookupError::Denied(status))
+            }
             status => Err(LookupError::Status(status)),
         }
     }
 
     /// Asks one server after the other until one works. Otherwise the result is that of the last one.
     async fn ask_servers(&self, path: &str, limits: Limits) -> Result<Response<Bytes>, HttpError> {
-        let Registry { servers, preferred, .. } = &*self.registry;
+        let Registry {
+            servers, preferred, ..
+        } = &*self.registry;
         let first = preferred.load(Ordering::Relaxed);
         let mut index = first;
         loop {
             let server = &servers[index];
-            let authorization = self.login.as_ref().map_or(&server.authorization, |login| &login.authorization);
+            let authorization = self
+                .login
+                .as_ref()
+                .map_or(&server.authorization, |login| &login.authorization);
             let result = server.get(path, authorization.as_deref(), limits).await;
-            if result.as_ref().is_ok_and(|response| !response.status().is_server_error()) {
+            if result
+                .as_ref()
+                .is_ok_and(|response| !response.status().is_server_error())
+            {
                 return result;
             }
             index = (index + 1) % servers.len();
@@ -232,8 +265,13 @@ impl RegistryClient {
 /// A subject as a segment of a path. `None` for the empty name, with which a viewer would reach another route.
 fn segment(subject: &str) -> Option<String> {
     // Servers and proxies resolve these two even if they are escaped. The default context makes them harmless.
-    let context = if matches!(subject, "." | "..") { ":.:" } else { "" };
-    (!subject.is_empty()).then(|| utf8_percent_encode(&format!("{context}{subject}"), ESCAPED).to_string())
+    let context = if matches!(subject, "." | "..") {
+        ":.:"
+    } else {
+        ""
+    };
+    (!subject.is_empty())
+        .then(|| utf8_percent_encode(&format!("{context}{subject}"), ESCAPED).to_string())
 }
 
 fn from_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, LookupError> {
@@ -242,12 +280,19 @@ fn from_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, LookupError> {
 
 impl Server {
     /// Gets a path below the URL. It follows no redirection, so that the credentials reach no other server.
-    async fn get(&self, path: &str, authorization: Option<&str>, limits: Limits) -> Result<Response<Bytes>, HttpError> {
+    async fn get(
+        &self,
+        path: &str,
+        authorization: Option<&str>,
+        limits: Limits,
+    ) -> Result<Response<Bytes>, HttpError> {
         let url = format!("{}/{path}", self.url.to_string().trim_end_matches('/'));
         let mut request = Request::get(url).header(ACCEPT, "application/json");
         if let Some(authorization) = authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
-        self.client.exchange(request.body(Bytes::new())?, limits).await
+        self.client
+            .exchange(request.body(Bytes::new())?, limits)
+            .await
     }
 }

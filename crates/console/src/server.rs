@@ -50,7 +50,8 @@ impl Console {
         cluster: ClusterAccess,
         routes: fn() -> Vec<Route>,
     ) -> Result<Self, StartError> {
-        let admission = Admission::new(&cluster, settings.is_exposed()).map_err(StartError::Client)?;
+        let admission =
+            Admission::new(&cluster, settings.is_exposed()).map_err(StartError::Client)?;
         let listener = server::bind("console", settings.address, settings.is_default_address);
         let listener = listener.map_err(|error| StartError::Listen(settings.address, error))?;
         let address = listener.local_addr()?;
@@ -63,16 +64,25 @@ impl Console {
             single_request_time_max: None,
         };
         let context = Arc::new(Context::new(settings, cluster));
-        let thread = ServerThread::start("dohle-console", listener, async move |listener, stop| {
-            let service = Service::new(Arc::clone(&context), admission, address.port(), routes());
-            let stop = async {
-                stop.await;
-                service.end_sessions();
-            };
-            server::serve(listener, options, stop, |addresses, request| service.respond(addresses, request)).await;
-            context.stop_searches();
-        })?;
-        Ok(Self { url, address, thread })
+        let thread =
+            ServerThread::start("dohle-console", listener, async move |listener, stop| {
+                let service =
+                    Service::new(Arc::clone(&context), admission, address.port(), routes());
+                let stop = async {
+                    stop.await;
+                    service.end_sessions();
+                };
+                server::serve(listener, options, stop, |addresses, request| {
+                    service.respond(addresses, request)
+                })
+                .await;
+                context.stop_searches();
+            })?;
+        Ok(Self {
+            url,
+            address,
+            thread,
+        })
     }
 
     /// The address to open in a browser. It contains the start token if the console has one.
@@ -104,7 +114,10 @@ fn start_url(settings: &Settings, address: SocketAddr, admission: &Admission) ->
     let root = Url::root(settings.path_prefix());
     match admission {
         Admission::StartToken(token) => {
-            format!("{origin}{}", root.join("login").with(login::START_TOKEN, token.text()))
+            format!(
+                "{origin}{}",
+                root.join("login").with(login::START_TOKEN, token.text())
+            )
         }
         Admission::Open(_) | Admission::Login(_) => format!("{origin}{root}"),
     }

@@ -40,7 +40,10 @@ pub enum SettingsError {
 }
 
 fn invalid(name: &'static str, reason: impl ToString) -> SettingsError {
-    SettingsError::Value { name, reason: reason.to_string() }
+    SettingsError::Value {
+        name,
+        reason: reason.to_string(),
+    }
 }
 
 /// The address at which browsers reach a proxy in front of the console.
@@ -85,11 +88,17 @@ impl Settings {
         network: Arc<dyn Connect>,
         environment: Environment,
     ) -> Result<Self, SettingsError> {
-        let own = |name: &str| property(&format!("console.{name}")).map(|value| value.trim().to_owned());
+        let own =
+            |name: &str| property(&format!("console.{name}")).map(|value| value.trim().to_owned());
         let text = |name: &str| own(name).filter(|value| !value.is_empty());
-        let listener = text("listener").map(|value| ListenerAddress::parse(&value, DEFAULT_LISTENER));
-        let listener = listener.transpose().map_err(|reason| invalid("listener", reason))?;
-        let address = listener.as_ref().map_or(DEFAULT_LISTENER, |listener| listener.address);
+        let listener =
+            text("listener").map(|value| ListenerAddress::parse(&value, DEFAULT_LISTENER));
+        let listener = listener
+            .transpose()
+            .map_err(|reason| invalid("listener", reason))?;
+        let address = listener
+            .as_ref()
+            .map_or(DEFAULT_LISTENER, |listener| listener.address);
         let proxy = text("proxy.url").map(|value| proxy(&value)).transpose()?;
         let tls = server_tls(&text).map_err(|reason| invalid(KEY_STORE, reason))?;
         if !address.ip().is_loopback() && tls.is_none() && proxy.is_none() {
@@ -99,15 +108,23 @@ impl Settings {
         hosts.extend(listener.as_ref().and_then(|listener| listener.name.clone()));
         let flag = |name| {
             text(name).map_or(Ok(false), |value| {
-                value.to_ascii_lowercase().parse().map_err(|_| invalid(name, "the value must be true or false"))
+                value
+                    .to_ascii_lowercase()
+                    .parse()
+                    .map_err(|_| invalid(name, "the value must be true or false"))
             })
         };
-        let (is_read_only, proxy_reports_address) = (flag("read.only")?, flag("proxy.reports.address")?);
+        let (is_read_only, proxy_reports_address) =
+            (flag("read.only")?, flag("proxy.reports.address")?);
         if proxy_reports_address && proxy.is_none() {
-            return Err(invalid("proxy.reports.address", "it needs console.proxy.url"));
+            return Err(invalid(
+                "proxy.reports.address",
+                "it needs console.proxy.url",
+            ));
         }
-        let registry =
-            Registry::new(&own, &network, &environment.offload).map_err(SettingsError::Registry)?.map(Arc::new);
+        let registry = Registry::new(&own, &network, &environment.offload)
+            .map_err(SettingsError::Registry)?
+            .map(Arc::new);
         Ok(Self {
             address,
             is_default_address: listener.is_none(),
@@ -135,12 +152,23 @@ impl Settings {
     /// Uses the schema registry of the same process, unless the properties name one. `tls` is for a URL with HTTPS.
     /// With `has_logins`, the registry gets the credentials of each viewer.
     #[must_use]
-    pub fn with_own_registry(mut self, url: &str, tls: Option<ClientTls>, has_logins: bool) -> Self {
+    pub fn with_own_registry(
+        mut self,
+        url: &str,
+        tls: Option<ClientTls>,
+        has_logins: bool,
+    ) -> Self {
         if self.registry.is_some() {
             return self;
         }
         match Registry::own(url, tls, &self.network, &self.offload) {
-            Ok(own) => self.registry = Some(Arc::new(if has_logins { own.with_viewer_logins() } else { own })),
+            Ok(own) => {
+                self.registry = Some(Arc::new(if has_logins {
+                    own.with_viewer_logins()
+                } else {
+                    own
+                }))
+            }
             Err(error) => tracing::warn!(%error, "the console cannot use the schema registry"),
         }
         self
@@ -153,7 +181,9 @@ impl Settings {
 
     /// Whether browsers use TLS, with the console or with its proxy.
     pub(crate) fn is_encrypted(&self) -> bool {
-        self.proxy.as_ref().map_or(self.tls.is_some(), |proxy| proxy.origin.starts_with("https:"))
+        self.proxy.as_ref().map_or(self.tls.is_some(), |proxy| {
+            proxy.origin.starts_with("https:")
+        })
     }
 
     /// The scheme of the console's own listener.
@@ -173,23 +203,34 @@ pub(crate) fn is_loopback(host: &str) -> bool {
 }
 
 fn proxy(value: &str) -> Result<Proxy, SettingsError> {
-    let malformed = || invalid("proxy.url", "the value must be an address like https://ops.example.com/kafka");
+    let malformed = || {
+        invalid(
+            "proxy.url",
+            "the value must be an address like https://ops.example.com/kafka",
+        )
+    };
     let url: Uri = value.parse().map_err(|_| malformed())?;
-    let (Some(scheme @ ("http" | "https")), Some(authority)) = (url.scheme_str(), url.authority()) else {
+    let (Some(scheme @ ("http" | "https")), Some(authority)) = (url.scheme_str(), url.authority())
+    else {
         return Err(malformed());
     };
     let path_prefix = url.path().trim_end_matches('/');
     // The prefix becomes part of links and of the cookie.
     let is_plain = |segment: &str| {
         !matches!(segment, "" | "." | "..")
-            && segment.chars().all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it))
+            && segment
+                .chars()
+                .all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it))
     };
     if value.contains(['@', '?', '#']) || !path_prefix.split('/').skip(1).all(is_plain) {
         return Err(malformed());
     }
     let host = authority.host().to_ascii_lowercase();
     if scheme == "http" && !is_loopback(&host) {
-        return Err(invalid("proxy.url", "the address must begin with https://, unless its host is localhost"));
+        return Err(invalid(
+            "proxy.url",
+            "the address must begin with https://, unless its host is localhost",
+        ));
     }
     let default_port = if scheme == "http" { 80 } else { 443 };
     let port = match authority.port_u16() {
@@ -197,15 +238,28 @@ fn proxy(value: &str) -> Result<Proxy, SettingsError> {
         Some(port) if port != default_port => format!(":{port}"),
         _ => String::new(),
     };
-    Ok(Proxy { origin: format!("{scheme}://{host}{port}"), host, path_prefix: path_prefix.to_owned() })
+    Ok(Proxy {
+        origin: format!("{scheme}://{host}{port}"),
+        host,
+        path_prefix: path_prefix.to_owned(),
+    })
 }
 
 fn hosts(list: &str) -> Result<Vec<String>, SettingsError> {
     let host = |entry: &str| match entry.parse::<Authority>() {
-        Ok(authority) if authority.host() == entry && !entry.contains('*') => Ok(entry.to_ascii_lowercase()),
-        _ => Err(invalid("hosts", format!("'{entry}' must be one host, without a scheme, a port or a wildcard"))),
+        Ok(authority) if authority.host() == entry && !entry.contains('*') => {
+            Ok(entry.to_ascii_lowercase())
+        }
+        _ => Err(invalid(
+            "hosts",
+            format!("'{entry}' must be one host, without a scheme, a port or a wildcard"),
+        )),
     };
-    list.split(',').map(str::trim).filter(|entry| !entry.is_empty()).map(host).collect()
+    list.split(',')
+        .map(str::trim)
+        .filter(|entry| !entry.is_empty())
+        .map(host)
+        .collect()
 }
 
 #[cfg(test)]
@@ -231,33 +285,66 @@ pub(crate) mod tests {
     pub(crate) fn read(lines: &str) -> Result<Settings, SettingsError> {
         let property = |name: &str| {
             let start = format!("{}=", name.strip_prefix("console.")?);
-            lines.lines().rev().find_map(|line| line.strip_prefix(&start)).map(str::to_owned)
+            lines
+                .lines()
+                .rev()
+                .find_map(|line| line.strip_prefix(&start))
+                .map(str::to_owned)
         };
-        Settings::read(&property, Arc::new(NoNetwork), Environment::live(Handle::current(), Handle::current()))
+        Settings::read(
+            &property,
+            Arc::new(NoNetwork),
+            Environment::live(Handle::current(), Handle::current()),
+        )
     }
 
     #[tokio::test]
     async fn default_is_loopback() {
         let settings = read("").unwrap();
-        assert!(settings.address.ip().is_loopback() && !settings.is_exposed() && !settings.is_read_only);
+        assert!(
+            settings.address.ip().is_loopback() && !settings.is_exposed() && !settings.is_read_only
+        );
     }
 
     #[tokio::test]
     async fn other_addresses_need_tls_or_a_proxy() {
         for address in ["0.0.0.0:1", ":1", "[::]:1", "192.0.2.1:1"] {
-            assert!(matches!(read(&format!("listener={address}")), Err(SettingsError::Unprotected(_))), "{address}");
-            assert!(read(&format!("listener={address}\nproxy.url=https://a.example")).unwrap().is_exposed());
+            assert!(
+                matches!(
+                    read(&format!("listener={address}")),
+                    Err(SettingsError::Unprotected(_))
+                ),
+                "{address}"
+            );
+            assert!(
+                read(&format!("listener={address}\nproxy.url=https://a.example"))
+                    .unwrap()
+                    .is_exposed()
+            );
         }
         for address in ["localhost:1", "127.0.0.2:1", "[::1]:1"] {
-            assert!(!read(&format!("listener={address}")).unwrap().is_exposed(), "{address}");
+            assert!(
+                !read(&format!("listener={address}")).unwrap().is_exposed(),
+                "{address}"
+            );
         }
     }
 
     #[test]
     fn proxy_has_the_origin_that_browsers_send() {
-        let read = |url| proxy(url).map(|proxy| (proxy.origin, proxy.path_prefix)).unwrap();
-        assert_eq!(read("https://Ops.Example:443/a/kafka/"), ("https://ops.example".into(), "/a/kafka".into()));
-        assert_eq!(read("http://localhost:8080"), ("http://localhost:8080".into(), String::new()));
+        let read = |url| {
+            proxy(url)
+                .map(|proxy| (proxy.origin, proxy.path_prefix))
+                .unwrap()
+        };
+        assert_eq!(
+            read("https://Ops.Example:443/a/kafka/"),
+            ("https://ops.example".into(), "/a/kafka".into())
+        );
+        assert_eq!(
+            read("http://localhost:8080"),
+            ("http://localhost:8080".into(), String::new())
+        );
     }
 
     #[tokio::test]
@@ -278,7 +365,10 @@ pub(crate) mod tests {
             "ssl.keystore.location=/nonexistent",
         ] {
             let message = read(line).unwrap_err().to_string();
-            assert!(message.starts_with(&format!("console.{}: ", line.split('=').next().unwrap())), "{message}");
+            assert!(
+                message.starts_with(&format!("console.{}: ", line.split('=').next().unwrap())),
+                "{message}"
+            );
             assert!(!message.contains("secret"), "{message}");
         }
         assert!(read("ssl.keystore.password=a").is_err());

@@ -8,12 +8,19 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::create_acls_request::AclCreation;
 use dohle_protocol::messages::create_acls_response::AclCreationResult;
 use dohle_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use dohle_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
-use dohle_protocol::messages::{CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse};
-use dohle_protocol::records::metadata::{AccessControlEntryRecord, MetadataRecord, RemoveAccessControlEntryRecord};
+use dohle_protocol::messages::delete_acls_response::{
+    DeleteAclsFilterResult, DeleteAclsMatchingAcl,
+};
+use dohle_protocol::messages::{
+    CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
+};
+use dohle_protocol::records::metadata::{
+    AccessControlEntryRecord, MetadataRecord, RemoveAccessControlEntryRecord,
+};
 use dohle_seams::RandomnessExt;
 use dohle_security::{
-    Acl, AclBindingFilter, CLUSTER_NAME, Cidr, Operation, PatternType, Permission, ResourceType, is_network,
+    Acl, AclBindingFilter, CLUSTER_NAME, Cidr, Operation, PatternType, Permission, ResourceType,
+    is_network,
 };
 
 use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS};
@@ -29,7 +36,10 @@ fn unusable(code: i8) -> &'static str {
 }
 
 /// Adds ACLs. Those that exist already are reported as created.
-pub(crate) fn create_acls(context: &Context<'_>, request: &CreateAclsRequest) -> Decision<CreateAclsResponse> {
+pub(crate) fn create_acls(
+    context: &Context<'_>,
+    request: &CreateAclsRequest,
+) -> Decision<CreateAclsResponse> {
     let refused = readable_records::check(context).err();
     let (mut records, mut new) = (Vec::<MetadataRecord>::new(), BTreeSet::new());
     let mut create = |creation: &AclCreation| -> Result<(), ApiError> {
@@ -65,11 +75,17 @@ pub(crate) fn create_acls(context: &Context<'_>, request: &CreateAclsRequest) ->
     let results = request.creations.iter().map(|creation| {
         // Unlike in most responses, Kafka's message for a success is empty, not null.
         create(creation).map_or_else(
-            |error| AclCreationResult { error_code: error.code.code(), error_message: error.message },
+            |error| AclCreationResult {
+                error_code: error.code.code(),
+                error_message: error.message,
+            },
             |()| AclCreationResult::default(),
         )
     });
-    let response = CreateAclsResponse { results: results.collect(), ..Default::default() };
+    let response = CreateAclsResponse {
+        results: results.collect(),
+        ..Default::default()
+    };
     readable_records::announce(context, &records);
     Decision { records, response }
 }
@@ -88,7 +104,9 @@ fn acl(creation: &AclCreation) -> Result<Acl, ApiError> {
     } = creation;
     let resource = ResourceType::from_code(*resource_type);
     if resource == Some(ResourceType::Cluster) && resource_name != CLUSTER_NAME {
-        return Err(invalid(format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}")));
+        return Err(invalid(format!(
+            "The only valid name for the CLUSTER resource is {CLUSTER_NAME}"
+        )));
     }
     if resource_name.is_empty() {
         return Err(invalid("Invalid empty resource name".to_owned()));
@@ -101,8 +119,10 @@ fn acl(creation: &AclCreation) -> Result<Acl, ApiError> {
         name: resource_name.clone(),
         principal: principal.clone(),
         host: host.clone(),
-        operation: Operation::from_code(*operation).ok_or_else(|| wrong("operation", *operation))?,
-        permission: Permission::from_code(*permission_type).ok_or_else(|| wrong("permissionType", *permission_type))?,
+        operation: Operation::from_code(*operation)
+            .ok_or_else(|| wrong("operation", *operation))?,
+        permission: Permission::from_code(*permission_type)
+            .ok_or_else(|| wrong("permissionType", *permission_type))?,
     };
     if !principal.contains(':') {
         return Err(invalid(format!(
@@ -115,7 +135,10 @@ fn acl(creation: &AclCreation) -> Result<Acl, ApiError> {
 
 fn check_host(context: &Context<'_>, host: &str) -> Result<(), ApiError> {
     if host.is_empty() {
-        return Err(ApiError::new(ErrorCode::InvalidRequest, "Host pattern cannot be null or empty"));
+        return Err(ApiError::new(
+            ErrorCode::InvalidRequest,
+            "Host pattern cannot be null or empty",
+        ));
     }
     if !is_network(host) {
         return Ok(());
@@ -124,13 +147,20 @@ fn check_host(context: &Context<'_>, host: &str) -> Result<(), ApiError> {
         let message = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
         return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
     }
-    let invalid =
-        |reason| ApiError::new(ErrorCode::InvalidRequest, format!("Invalid CIDR notation '{host}': {reason}"));
+    let invalid = |reason| {
+        ApiError::new(
+            ErrorCode::InvalidRequest,
+            format!("Invalid CIDR notation '{host}': {reason}"),
+        )
+    };
     host.parse::<Cidr>().map(drop).map_err(invalid)
 }
 
 /// Removes the ACLs that the filters select. Either all of them are removed, or none.
-pub(crate) fn delete_acls(context: &Context<'_>, request: &DeleteAclsRequest) -> Decision<DeleteAclsResponse> {
+pub(crate) fn delete_acls(
+    context: &Context<'_>,
+    request: &DeleteAclsRequest,
+) -> Decision<DeleteAclsResponse> {
     let acls = context.image.acls();
     let mut removed: BTreeMap<Uuid, &Acl> = BTreeMap::new();
     let mut results = Vec::with_capacity(request.filters.len());
@@ -141,23 +171,35 @@ pub(crate) fn delete_acls(context: &Context<'_>, request: &DeleteAclsRequest) ->
             matching_acls: Vec::new(),
         };
         let filter_results = vec![refused; request.filters.len()];
-        Decision::unchanged(DeleteAclsResponse { filter_results, ..Default::default() })
+        Decision::unchanged(DeleteAclsResponse {
+            filter_results,
+            ..Default::default()
+        })
     };
     // The response lists an ACL for each filter that matches it.
     let (is_memory_limited, mut match_count) = (context.config.memory_budget().is_some(), 0);
     for filter in &request.filters {
         let filter = acl_filter(filter);
-        let selected: Vec<(Uuid, &Acl)> = acls.iter().filter(|(_, acl)| filter.matches(acl)).collect();
+        let selected: Vec<(Uuid, &Acl)> =
+            acls.iter().filter(|(_, acl)| filter.matches(acl)).collect();
         let matching_acls = selected.iter().map(|(_, acl)| described(acl)).collect();
         match_count += selected.len();
         removed.extend(selected);
         if is_memory_limited && match_count - removed.len() > RECORDS_MAX {
-            return refuse("The filters match the same acls too often for memory.limit.bytes.".to_owned());
+            return refuse(
+                "The filters match the same acls too often for memory.limit.bytes.".to_owned(),
+            );
         }
-        results.push(DeleteAclsFilterResult { error_code: ErrorCode::None.code(), error_message: None, matching_acls });
+        results.push(DeleteAclsFilterResult {
+            error_code: ErrorCode::None.code(),
+            error_message: None,
+            matching_acls,
+        });
     }
     if removed.len() > RECORDS_MAX {
-        return refuse(format!("Cannot remove more than {RECORDS_MAX} acls in a single delete operation."));
+        return refuse(format!(
+            "Cannot remove more than {RECORDS_MAX} acls in a single delete operation."
+        ));
     }
     for acl in removed.values() {
         tracing::info!(
@@ -165,8 +207,17 @@ pub(crate) fn delete_acls(context: &Context<'_>, request: &DeleteAclsRequest) ->
             resource = %acl.resource, pattern = %acl.pattern, name = acl.name, "removing an ACL"
         );
     }
-    let records = removed.into_keys().map(|id| RemoveAccessControlEntryRecord { id }.into()).collect();
-    Decision { records, response: DeleteAclsResponse { filter_results: results, ..Default::default() } }
+    let records = removed
+        .into_keys()
+        .map(|id| RemoveAccessControlEntryRecord { id }.into())
+        .collect();
+    Decision {
+        records,
+        response: DeleteAclsResponse {
+            filter_results: results,
+            ..Default::default()
+        },
+    }
 }
 
 fn acl_filter(filter: &DeleteAclsFilter) -> AclBindingFilter {

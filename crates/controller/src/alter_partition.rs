@@ -21,7 +21,10 @@ pub(crate) fn alter_partition(
 ) -> Decision<AlterPartitionResponse> {
     let leader = BrokerId(request.broker_id);
     if let Err(error) = check_epoch(context.image, leader, request.broker_epoch) {
-        return Decision::unchanged(AlterPartitionResponse { error_code: error.code(), ..Default::default() });
+        return Decision::unchanged(AlterPartitionResponse {
+            error_code: error.code(),
+            ..Default::default()
+        });
     }
     let mut records = Vec::new();
     let topics = request.topics.iter().map(|topic| {
@@ -31,9 +34,15 @@ pub(crate) fn alter_partition(
                 .ok_or(ErrorCode::UnknownTopicId)
                 .and_then(|image| alter_one(context, leader, image, proposed))
                 .and_then(|(answer, record)| {
-                    let moves_leader = record.as_ref().is_some_and(|record| record.leader != LEADER_UNCHANGED);
+                    let moves_leader = record
+                        .as_ref()
+                        .is_some_and(|record| record.leader != LEADER_UNCHANGED);
                     records.extend(record.map(Into::into));
-                    if moves_leader { Err(ErrorCode::NewLeaderElected) } else { Ok(answer) }
+                    if moves_leader {
+                        Err(ErrorCode::NewLeaderElected)
+                    } else {
+                        Ok(answer)
+                    }
                 });
             decided.unwrap_or_else(|error| PartitionData {
                 partition_index: proposed.partition_index,
@@ -41,10 +50,19 @@ pub(crate) fn alter_partition(
                 ..Default::default()
             })
         };
-        TopicData { topic_id: topic.topic_id, partitions: topic.partitions.iter().map(&mut alter).collect() }
+        TopicData {
+            topic_id: topic.topic_id,
+            partitions: topic.partitions.iter().map(&mut alter).collect(),
+        }
     });
     let topics = topics.collect();
-    Decision { records, response: AlterPartitionResponse { topics, ..Default::default() } }
+    Decision {
+        records,
+        response: AlterPartitionResponse {
+            topics,
+            ..Default::default()
+        },
+    }
 }
 
 /// The value of a record's `leader` field that leaves the leader unchanged.
@@ -57,11 +75,21 @@ fn alter_one(
     proposed: &Proposed,
 ) -> Result<(PartitionData, Option<PartitionChangeRecord>), ErrorCode> {
     let index = PartitionIndex(proposed.partition_index);
-    let partition = topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let partition = topic
+        .partition(index)
+        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let recovery_state = check(context, leader, partition, proposed)?;
-    let isr: Vec<BrokerId> = proposed.new_isr_with_epochs.iter().map(|member| BrokerId(member.broker_id)).collect();
-    let change = PartitionChange::new(context, topic, partition).elect(allowed_election(context, topic)).in_sync(isr);
-    let record = change.recovery_state(recovery_state).record(topic.id, index);
+    let isr: Vec<BrokerId> = proposed
+        .new_isr_with_epochs
+        .iter()
+        .map(|member| BrokerId(member.broker_id))
+        .collect();
+    let change = PartitionChange::new(context, topic, partition)
+        .elect(allowed_election(context, topic))
+        .in_sync(isr);
+    let record = change
+        .recovery_state(recovery_state)
+        .record(topic.id, index);
     let changed = i32::from(record.is_some());
     let isr = record.as_ref().and_then(|record| record.isr.clone());
     let answer = PartitionData {
@@ -97,10 +125,14 @@ fn check(
     if proposed.partition_epoch < partition_epoch {
         return Err(ErrorCode::InvalidUpdateVersion);
     }
-    let members: Vec<BrokerId> = proposed.new_isr_with_epochs.iter().map(|member| BrokerId(member.broker_id)).collect();
+    let members: Vec<BrokerId> = proposed
+        .new_isr_with_epochs
+        .iter()
+        .map(|member| BrokerId(member.broker_id))
+        .collect();
     let is_repeated = |(at, id): (usize, &BrokerId)| members[..at].contains(id);
-    let recovery_state =
-        LeaderRecoveryState::from_code(proposed.leader_recovery_state).ok_or(ErrorCode::InvalidRequest)?;
+    let recovery_state = LeaderRecoveryState::from_code(proposed.leader_recovery_state)
+        .ok_or(ErrorCode::InvalidRequest)?;
     let recovers_again = recovery_state == LeaderRecoveryState::Recovering
         && (members.len() > 1 || partition.leader_recovery_state == LeaderRecoveryState::Recovered);
     if !members.contains(&leader)
@@ -114,6 +146,13 @@ fn check(
         let broker = context.image.broker(BrokerId(id));
         broker.is_some_and(|broker| broker.is_active() && (epoch == -1 || broker.epoch.0 == epoch))
     };
-    let mut members = proposed.new_isr_with_epochs.iter().map(|member| (member.broker_id, member.broker_epoch));
-    if members.all(is_eligible) { Ok(recovery_state) } else { Err(ErrorCode::IneligibleReplica) }
+    let mut members = proposed
+        .new_isr_with_epochs
+        .iter()
+        .map(|member| (member.broker_id, member.broker_epoch));
+    if members.all(is_eligible) {
+        Ok(recovery_state)
+    } else {
+        Err(ErrorCode::IneligibleReplica)
+    }
 }

@@ -7,7 +7,9 @@
 use dohle_metadata::BrokerImage;
 use dohle_model::{BrokerId, DirectoryId, PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::assign_replicas_to_dirs_response::{DirectoryData, PartitionData, TopicData};
+use dohle_protocol::messages::assign_replicas_to_dirs_response::{
+    DirectoryData, PartitionData, TopicData,
+};
 use dohle_protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
 use dohle_protocol::records::metadata::PartitionChangeRecord;
 
@@ -21,10 +23,17 @@ pub(crate) fn assign_replicas_to_dirs(
     context: &Context<'_>,
     request: &AssignReplicasToDirsRequest,
 ) -> Decision<AssignReplicasToDirsResponse> {
-    let broker = match check_epoch(context.image, BrokerId(request.broker_id), request.broker_epoch) {
+    let broker = match check_epoch(
+        context.image,
+        BrokerId(request.broker_id),
+        request.broker_epoch,
+    ) {
         Ok(broker) => broker,
         Err(error) => {
-            let response = AssignReplicasToDirsResponse { error_code: error.code(), ..Default::default() };
+            let response = AssignReplicasToDirsResponse {
+                error_code: error.code(),
+                ..Default::default()
+            };
             return Decision::unchanged(response);
         }
     };
@@ -35,16 +44,43 @@ pub(crate) fn assign_replicas_to_dirs(
         for topic in &directory.topics {
             let mut assign = |index: i32| {
                 let key = (TopicId(topic.topic_id), PartitionIndex(index));
-                let assigned = assign_one(context, broker, DirectoryId(directory.id), key, request.has_lost_end);
-                let error = assigned.map(|record| records.extend(record.map(Into::into))).err();
-                PartitionData { partition_index: index, error_code: error.unwrap_or(ErrorCode::None).code() }
+                let assigned = assign_one(
+                    context,
+                    broker,
+                    DirectoryId(directory.id),
+                    key,
+                    request.has_lost_end,
+                );
+                let error = assigned
+                    .map(|record| records.extend(record.map(Into::into)))
+                    .err();
+                PartitionData {
+                    partition_index: index,
+                    error_code: error.unwrap_or(ErrorCode::None).code(),
+                }
             };
-            let partitions = topic.partitions.iter().map(|partition| assign(partition.partition_index)).collect();
-            topics.push(TopicData { topic_id: topic.topic_id, partitions });
+            let partitions = topic
+                .partitions
+                .iter()
+                .map(|partition| assign(partition.partition_index))
+                .collect();
+            topics.push(TopicData {
+                topic_id: topic.topic_id,
+                partitions,
+            });
         }
-        directories.push(DirectoryData { id: directory.id, topics });
+        directories.push(DirectoryData {
+            id: directory.id,
+            topics,
+        });
     }
-    Decision { records, response: AssignReplicasToDirsResponse { directories, ..Default::default() } }
+    Decision {
+        records,
+        response: AssignReplicasToDirsResponse {
+            directories,
+            ..Default::default()
+        },
+    }
 }
 
 fn assign_one(
@@ -54,8 +90,13 @@ fn assign_one(
     (topic, index): (TopicId, PartitionIndex),
     has_lost_end: bool,
 ) -> Result<Option<PartitionChangeRecord>, ErrorCode> {
-    let topic = context.image.topic_by_id(topic).ok_or(ErrorCode::UnknownTopicId)?;
-    let partition = topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let topic = context
+        .image
+        .topic_by_id(topic)
+        .ok_or(ErrorCode::UnknownTopicId)?;
+    let partition = topic
+        .partition(index)
+        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
     if !partition.replicas.contains(&broker.id) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }

@@ -4,7 +4,9 @@ use dohle_config::ServerConfig;
 use dohle_metadata::config_resource_type::BROKER;
 use dohle_metadata::features::{ELIGIBLE_LEADER_REPLICAS, METADATA_VERSION};
 use dohle_metadata::{ConfigResource, Image};
-use dohle_protocol::records::metadata::{ConfigRecord, FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord};
+use dohle_protocol::records::metadata::{
+    ConfigRecord, FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord,
+};
 
 use crate::decision::MIN_INSYNC_REPLICAS;
 
@@ -20,9 +22,19 @@ pub(crate) fn activation_records(
         return Vec::new();
     }
     let enabled = levels.iter().filter(|(_, level)| *level > 0);
-    let mut records: Vec<MetadataRecord> =
-        enabled.map(|(name, level)| FeatureLevelRecord { name: name.clone(), feature_level: *level }.into()).collect();
-    if levels.iter().any(|(name, level)| name == ELIGIBLE_LEADER_REPLICAS && *level > 0) {
+    let mut records: Vec<MetadataRecord> = enabled
+        .map(|(name, level)| {
+            FeatureLevelRecord {
+                name: name.clone(),
+                feature_level: *level,
+            }
+            .into()
+        })
+        .collect();
+    if levels
+        .iter()
+        .any(|(name, level)| name == ELIGIBLE_LEADER_REPLICAS && *level > 0)
+    {
         records.extend(common_min_isr(image, file));
     }
     records.extend(accounts.iter().cloned().map(MetadataRecord::from));
@@ -38,14 +50,24 @@ pub(crate) fn common_min_isr(image: &Image, file: &ServerConfig) -> Vec<Metadata
         name: MIN_INSYNC_REPLICAS.to_owned(),
         value,
     };
-    let has_default = image.broker_overrides(None).contains_key(MIN_INSYNC_REPLICAS);
+    let has_default = image
+        .broker_overrides(None)
+        .contains_key(MIN_INSYNC_REPLICAS);
     let default = (!has_default).then(|| file.topic_defaults.min_insync_replicas.to_string());
     let default = default.map(|value| record(String::new(), Some(value)));
     let own = image.configured().filter_map(|resource| match resource {
-        ConfigResource::Broker(Some(id)) if image.broker_overrides(Some(*id)).contains_key(MIN_INSYNC_REPLICAS) => {
+        ConfigResource::Broker(Some(id))
+            if image
+                .broker_overrides(Some(*id))
+                .contains_key(MIN_INSYNC_REPLICAS) =>
+        {
             Some(record(id.to_string(), None))
         }
         _ => None,
     });
-    default.into_iter().chain(own).map(MetadataRecord::from).collect()
+    default
+        .into_iter()
+        .chain(own)
+        .map(MetadataRecord::from)
+        .collect()
 }

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_config::{
-    ClientMetricsError, ConfigOperation, change_list, list_property, validate_client_metrics, validate_group_configs,
-    validate_topic_config, validate_topic_configs,
+    ClientMetricsError, ConfigOperation, change_list, list_property, validate_client_metrics,
+    validate_group_configs, validate_topic_config, validate_topic_configs,
 };
 use dohle_metadata::ConfigResource;
 use dohle_metadata::config_resource_type::{BROKER, TOPIC};
@@ -17,11 +17,14 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_configs_response::AlterConfigsResourceResponse as LegacyResult;
 use dohle_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use dohle_protocol::messages::{
-    AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
 };
 use dohle_protocol::records::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord};
 
-use crate::decision::{ApiError, Context, Decision, MIN_INSYNC_REPLICAS, RECORDS_MAX, Requester, TOO_MANY_RECORDS};
+use crate::decision::{
+    ApiError, Context, Decision, MIN_INSYNC_REPLICAS, RECORDS_MAX, Requester, TOO_MANY_RECORDS,
+};
 use crate::own_settings::scope_of;
 use crate::{MirrorConfigs, readable_records, tiering};
 
@@ -48,22 +51,32 @@ pub(crate) fn incremental_alter_configs(
         for config in &resource.configs {
             let Some(operation) = ConfigOperation::from_code(config.config_operation) else {
                 // In Kafka this error fails the whole request.
-                let names = request.resources.iter().map(|it| (it.resource_type, it.resource_name.clone()));
+                let names = request
+                    .resources
+                    .iter()
+                    .map(|it| (it.resource_type, it.resource_name.clone()));
                 let error = ApiError::without_message(ErrorCode::UnknownServerError);
                 return Decision::unchanged(incremental(refuse_all(names, &error)));
             };
             operations.push((config.name.as_str(), operation, config.value.as_deref()));
         }
-        changes.add(resource.resource_type, &resource.resource_name, |resource| {
-            let current = context.image.overrides(resource);
-            let changed = apply(resource, &current, &operations)?;
-            check(context, resource, current, &changed, requester)?;
-            mirrors.check_change(context, resource, &changed)?;
-            Ok(changed)
-        });
+        changes.add(
+            resource.resource_type,
+            &resource.resource_name,
+            |resource| {
+                let current = context.image.overrides(resource);
+                let changed = apply(resource, &current, &operations)?;
+                check(context, resource, current, &changed, requester)?;
+                mirrors.check_change(context, resource, &changed)?;
+                Ok(changed)
+            },
+        );
     }
     let Decision { records, response } = changes.decide(context, request.validate_only);
-    Decision { records, response: incremental(response) }
+    Decision {
+        records,
+        response: incremental(response),
+    }
 }
 
 /// Replaces the whole configuration of each resource. Each resource has its own result.
@@ -74,25 +87,50 @@ pub(crate) fn alter_configs(
 ) -> Decision<AlterConfigsResponse> {
     let (mut changes, mut mirrors) = (Changes::default(), MirrorConfigs::default());
     for resource in &request.resources {
-        let wanted = || resource.configs.iter().map(|config| (config.name.clone(), config.value.clone()));
-        changes.add(resource.resource_type, &resource.resource_name, |resource| {
-            let current = context.image.overrides(resource);
-            let names: BTreeSet<String> = wanted().map(|(name, _)| name).collect();
-            let set = wanted().filter(|(name, value)| is_recorded(resource, current.get(name), value.as_ref()));
-            let gone = current.keys().filter(|name| !names.contains(*name)).map(|name| (name.clone(), None));
-            let changed: Vec<NewValue> = set.chain(gone).collect();
-            check(context, resource, current.clone(), &changed, requester)?;
-            mirrors.check_change(context, resource, &changed)?;
-            Ok(changed)
-        });
+        let wanted = || {
+            resource
+                .configs
+                .iter()
+                .map(|config| (config.name.clone(), config.value.clone()))
+        };
+        changes.add(
+            resource.resource_type,
+            &resource.resource_name,
+            |resource| {
+                let current = context.image.overrides(resource);
+                let names: BTreeSet<String> = wanted().map(|(name, _)| name).collect();
+                let set = wanted().filter(|(name, value)| {
+                    is_recorded(resource, current.get(name), value.as_ref())
+                });
+                let gone = current
+                    .keys()
+                    .filter(|name| !names.contains(*name))
+                    .map(|name| (name.clone(), None));
+                let changed: Vec<NewValue> = set.chain(gone).collect();
+                check(context, resource, current.clone(), &changed, requester)?;
+                mirrors.check_change(context, resource, &changed)?;
+                Ok(changed)
+            },
+        );
     }
     let Decision { records, response } = changes.decide(context, request.validate_only);
     let result = |(resource_type, resource_name, outcome): Outcome| {
         let (error_code, error_message) = ApiError::parts(outcome.err());
-        LegacyResult { error_code, error_message, resource_type, resource_name }
+        LegacyResult {
+            error_code,
+            error_message,
+            resource_type,
+            resource_name,
+        }
     };
     let responses = response.into_iter().map(result).collect();
-    Decision { records, response: AlterConfigsResponse { responses, ..Default::default() } }
+    Decision {
+        records,
+        response: AlterConfigsResponse {
+            responses,
+            ..Default::default()
+        },
+    }
 }
 
 /// The records for a change by a mirror, with the same checks. It must leave `min.insync.replicas` alone.
@@ -105,21 +143,38 @@ pub(crate) fn checked_records(
     values.retain(|(name, value)| current.get(name) != value.as_ref());
     check(context, resource, current, &values, &Requester::Node)?;
     let (resource_type, resource_name) = resource.type_and_name();
-    let record =
-        |(name, value)| ConfigRecord { resource_type, resource_name: resource_name.clone(), name, value }.into();
+    let record = |(name, value)| {
+        ConfigRecord {
+            resource_type,
+            resource_name: resource_name.clone(),
+            name,
+            value,
+        }
+        .into()
+    };
     Ok(values.into_iter().map(record).collect())
 }
 
 fn incremental(outcomes: Vec<Outcome>) -> IncrementalAlterConfigsResponse {
     let result = |(resource_type, resource_name, outcome): Outcome| {
         let (error_code, error_message) = ApiError::parts(outcome.err());
-        AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name }
+        AlterConfigsResourceResponse {
+            error_code,
+            error_message,
+            resource_type,
+            resource_name,
+        }
     };
-    IncrementalAlterConfigsResponse { responses: outcomes.into_iter().map(result).collect(), ..Default::default() }
+    IncrementalAlterConfigsResponse {
+        responses: outcomes.into_iter().map(result).collect(),
+        ..Default::default()
+    }
 }
 
 fn refuse_all(names: impl Iterator<Item = (i8, String)>, error: &ApiError) -> Vec<Outcome> {
-    names.map(|(resource_type, name)| (resource_type, name, Err(error.clone()))).collect()
+    names
+        .map(|(resource_type, name)| (resource_type, name, Err(error.clone())))
+        .collect()
 }
 
 /// The results for the resources of one request, in request order.
@@ -150,7 +205,8 @@ impl Changes {
             self.records_of.insert(resource, changed);
             Ok(())
         });
-        self.outcomes.push((resource_type, name.to_owned(), outcome));
+        self.outcomes
+            .push((resource_type, name.to_owned(), outcome));
     }
 
     /// Finishes the request and returns its records and results.
@@ -160,7 +216,10 @@ impl Changes {
             self.outcomes[self.seen[resource]].2 = Err(duplicate());
         }
         if self.records_of.values().map(Vec::len).sum::<usize>() > RECORDS_MAX {
-            let names = self.outcomes.into_iter().map(|(resource_type, name, _)| (resource_type, name));
+            let names = self
+                .outcomes
+                .into_iter()
+                .map(|(resource_type, name, _)| (resource_type, name));
             let error = ApiError::new(ErrorCode::PolicyViolation, TOO_MANY_RECORDS);
             return Decision::unchanged(refuse_all(names, &error));
         }
@@ -173,16 +232,30 @@ impl Changes {
         for (resource, changed) in changed {
             let (resource_type, resource_name) = resource.type_and_name();
             let names: Vec<&str> = changed.iter().map(|(name, _)| name.as_str()).collect();
-            tracing::info!(resource_type, resource_name, ?names, "changing configuration");
-            self.records.extend(changed.into_iter().map(|(name, value)| {
-                let resource_name = resource_name.clone();
-                MetadataRecord::from(ConfigRecord { resource_type, resource_name, name, value })
-            }));
+            tracing::info!(
+                resource_type,
+                resource_name,
+                ?names,
+                "changing configuration"
+            );
+            self.records
+                .extend(changed.into_iter().map(|(name, value)| {
+                    let resource_name = resource_name.clone();
+                    MetadataRecord::from(ConfigRecord {
+                        resource_type,
+                        resource_name,
+                        name,
+                        value,
+                    })
+                }));
         }
         if context.keeps_eligible_replicas() {
             self.clear_eligible_replicas();
         }
-        Decision { records: self.records, response: self.outcomes }
+        Decision {
+            records: self.records,
+            response: self.outcomes,
+        }
     }
 
     /// Replicas are eligible with respect to an earlier `min.insync.replicas` only, so each change of it clears them.
@@ -190,12 +263,20 @@ impl Changes {
         let topic_of = |record: &MetadataRecord| match record {
             MetadataRecord::Config(config) if config.name == MIN_INSYNC_REPLICAS => {
                 let is_topic = config.resource_type == TOPIC;
-                Some(if is_topic { config.resource_name.clone() } else { String::new() })
+                Some(if is_topic {
+                    config.resource_name.clone()
+                } else {
+                    String::new()
+                })
             }
             _ => None,
         };
         let cleared: Vec<String> = self.records.iter().filter_map(topic_of).collect();
-        self.records.extend(cleared.into_iter().map(|topic_name| ClearElrRecord { topic_name }.into()));
+        self.records.extend(
+            cleared
+                .into_iter()
+                .map(|topic_name| ClearElrRecord { topic_name }.into()),
+        );
     }
 }
 
@@ -204,12 +285,12 @@ impl Changes {
 fn check_min_isr(resource: &ConfigResource, value: Option<&str>) -> Result<(), ApiError> {
     let refuse = |message: String| Err(ApiError::new(ErrorCode::InvalidConfig, message));
     match (resource, value) {
-        (ConfigResource::Broker(Some(_)), _) => {
-            refuse(format!("Broker-level {MIN_INSYNC_REPLICAS} cannot be altered while ELR is enabled."))
-        }
-        (ConfigResource::Broker(None), None) => {
-            refuse(format!("Cluster-level {MIN_INSYNC_REPLICAS} cannot be removed while ELR is enabled."))
-        }
+        (ConfigResource::Broker(Some(_)), _) => refuse(format!(
+            "Broker-level {MIN_INSYNC_REPLICAS} cannot be altered while ELR is enabled."
+        )),
+        (ConfigResource::Broker(None), None) => refuse(format!(
+            "Cluster-level {MIN_INSYNC_REPLICAS} cannot be removed while ELR is enabled."
+        )),
         _ => Ok(()),
     }
 }
@@ -217,7 +298,11 @@ fn check_min_isr(resource: &ConfigResource, value: Option<&str>) -> Result<(), A
 /// Checks a change of the cordoned directories that a client sends to the controller itself. Only the broker knows its
 /// directories, so new ones must be named to a broker.
 fn check_cordoned(before: Option<&String>, after: &str) -> Result<(), ApiError> {
-    let directories = |list: &str| list.split(',').map(|entry| entry.trim().to_owned()).collect::<BTreeSet<_>>();
+    let directories = |list: &str| {
+        list.split(',')
+            .map(|entry| entry.trim().to_owned())
+            .collect::<BTreeSet<_>>()
+    };
     let before = before.map(|list| directories(list)).unwrap_or_default();
     if after.trim().is_empty() || directories(after).is_subset(&before) {
         return Ok(());
@@ -234,12 +319,20 @@ fn duplicate() -> ApiError {
 }
 
 fn read_resource(resource_type: i8, name: &str) -> Result<ConfigResource, ApiError> {
-    ConfigResource::from_type_and_name(resource_type, name).ok_or_else(|| match (resource_type, name.parse::<i32>()) {
-        (BROKER, Ok(_)) => ApiError::new(ErrorCode::InvalidRequest, "Invalid negative broker ID."),
-        (BROKER, Err(_)) => {
-            ApiError::new(ErrorCode::InvalidRequest, "Unable to parse broker name as a base 10 number.")
+    ConfigResource::from_type_and_name(resource_type, name).ok_or_else(|| {
+        match (resource_type, name.parse::<i32>()) {
+            (BROKER, Ok(_)) => {
+                ApiError::new(ErrorCode::InvalidRequest, "Invalid negative broker ID.")
+            }
+            (BROKER, Err(_)) => ApiError::new(
+                ErrorCode::InvalidRequest,
+                "Unable to parse broker name as a base 10 number.",
+            ),
+            _ => ApiError::new(
+                ErrorCode::UnsupportedVersion,
+                format!("Unknown resource type {resource_type}."),
+            ),
         }
-        _ => ApiError::new(ErrorCode::UnsupportedVersion, format!("Unknown resource type {resource_type}.")),
     })
 }
 
@@ -264,10 +357,16 @@ fn apply(
             ConfigOperation::Append | ConfigOperation::Subtract => {
                 let property = list_property(scope_of(resource), name).ok_or_else(|| {
                     let operation = operation.name();
-                    let message = format!("Can't {operation} to key {name} because its type is not LIST.");
+                    let message =
+                        format!("Can't {operation} to key {name} because its type is not LIST.");
                     ApiError::new(ErrorCode::InvalidConfig, message)
                 })?;
-                Some(change_list(property, before.map(String::as_str), operation, value.unwrap_or_default()))
+                Some(change_list(
+                    property,
+                    before.map(String::as_str),
+                    operation,
+                    value.unwrap_or_default(),
+                ))
             }
         };
         if is_recorded(resource, before, after.as_ref()) {
@@ -298,10 +397,14 @@ fn check(
         if name == CORDONED_DIRECTORIES && value.is_some() && !context.can_cordon_directories() {
             return Err(ApiError::new(
                 ErrorCode::InvalidConfig,
-                format!("{CORDONED_DIRECTORIES} cannot be set before metadata.version is 4.3-IV0 or higher."),
+                format!(
+                    "{CORDONED_DIRECTORIES} cannot be set before metadata.version is 4.3-IV0 or higher."
+                ),
             ));
         }
-        if let (CORDONED_DIRECTORIES, Some(value), true) = (name.as_str(), value, requester.is_unchecked()) {
+        if let (CORDONED_DIRECTORIES, Some(value), true) =
+            (name.as_str(), value, requester.is_unchecked())
+        {
             check_cordoned(all.get(name), value)?;
         }
         if let Some(value) = value {
@@ -326,8 +429,12 @@ fn check(
     match resource {
         ConfigResource::Topic(name) => {
             check_topic_name(name)?;
-            let set = all.iter().map(|(name, value)| (name.clone(), Some(value.clone()))).collect();
-            validate_topic_configs(&context.config.topic_defaults, &set).map_err(|error| invalid(error.to_string()))?;
+            let set = all
+                .iter()
+                .map(|(name, value)| (name.clone(), Some(value.clone())))
+                .collect();
+            validate_topic_configs(&context.config.topic_defaults, &set)
+                .map_err(|error| invalid(error.to_string()))?;
             tiering::check_topic(context, name, &all)?;
             if context.image.topic(name).is_none() {
                 let message = format!("The topic '{name}' does not exist.");
@@ -337,19 +444,28 @@ fn check(
         }
         ConfigResource::Broker(None) => Ok(()),
         ConfigResource::Broker(Some(id)) => {
-            let is_controller = *id == context.config.node_id || context.image.controller(id.0).is_some();
+            let is_controller =
+                *id == context.config.node_id || context.image.controller(id.0).is_some();
             if is_controller || context.image.broker(*id).is_some() {
                 return Ok(());
             }
-            Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, format!("No node with id {id} found.")))
+            Err(ApiError::new(
+                ErrorCode::BrokerIdNotRegistered,
+                format!("No node with id {id} found."),
+            ))
         }
-        ConfigResource::ClientMetrics(name) => validate_client_metrics(name, &all).map_err(|refusal| match refusal {
-            ClientMetricsError::Request(message) => ApiError::new(ErrorCode::InvalidRequest, message),
-            ClientMetricsError::Config(message) => invalid(message),
-        }),
-        ConfigResource::Group(name) if name.is_empty() => {
-            Err(ApiError::new(ErrorCode::InvalidRequest, "Default group resources are not allowed."))
+        ConfigResource::ClientMetrics(name) => {
+            validate_client_metrics(name, &all).map_err(|refusal| match refusal {
+                ClientMetricsError::Request(message) => {
+                    ApiError::new(ErrorCode::InvalidRequest, message)
+                }
+                ClientMetricsError::Config(message) => invalid(message),
+            })
         }
+        ConfigResource::Group(name) if name.is_empty() => Err(ApiError::new(
+            ErrorCode::InvalidRequest,
+            "Default group resources are not allowed.",
+        )),
         ConfigResource::Group(_) => {
             validate_group_configs(context.config, &all).map_err(|error| invalid(error.to_string()))
         }
@@ -358,7 +474,11 @@ fn check(
 
 fn check_topic_name(name: &TopicName) -> Result<(), ApiError> {
     if name.as_str().is_empty() {
-        return Err(ApiError::new(ErrorCode::InvalidRequest, "Default topic resources are not allowed."));
+        return Err(ApiError::new(
+            ErrorCode::InvalidRequest,
+            "Default topic resources are not allowed.",
+        ));
     }
-    name.validate().map_err(|error| ApiError::new(ErrorCode::InvalidTopicException, error.to_string()))
+    name.validate()
+        .map_err(|error| ApiError::new(ErrorCode::InvalidTopicException, error.to_string()))
 }

@@ -9,20 +9,23 @@ use dohle_metadata::{Image, Replay};
 use dohle_model::BrokerId;
 use dohle_protocol::messages::{
     AdmitStopRequest, AdmitStopResponse, AllocateProducerIdsRequest, AllocateProducerIdsResponse,
-    AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest, AlterConfigsResponse, AlterMirrorRequest,
-    AlterMirrorResponse, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
-    AlterPartitionRequest, AlterPartitionResponse, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
-    AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
-    BrokerRegistrationRequest, BrokerRegistrationResponse, ControllerRegistrationRequest,
-    ControllerRegistrationResponse, CreateAclsRequest, CreateAclsResponse, CreateDelegationTokenRequest,
-    CreateDelegationTokenResponse, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest,
-    CreateTopicsResponse, DeleteAclsRequest, DeleteAclsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
-    ElectLeadersRequest, ElectLeadersResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, RenewBucketTokenRequest, RenewBucketTokenResponse,
-    RenewDelegationTokenRequest, RenewDelegationTokenResponse, ReportLoadRequest, ReportLoadResponse,
-    ReportLogsRequest, ReportLogsResponse, RestoreTopicRequest, RestoreTopicResponse, UnregisterBrokerRequest,
-    UnregisterBrokerResponse, UnregisterControllerRequest, UnregisterControllerResponse, UpdateFeaturesRequest,
-    UpdateFeaturesResponse, UpdateMirrorRequest, UpdateMirrorResponse,
+    AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest, AlterConfigsResponse,
+    AlterMirrorRequest, AlterMirrorResponse, AlterPartitionReassignmentsRequest,
+    AlterPartitionReassignmentsResponse, AlterPartitionRequest, AlterPartitionResponse,
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerHeartbeatRequest,
+    BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
+    ControllerRegistrationRequest, ControllerRegistrationResponse, CreateAclsRequest,
+    CreateAclsResponse, CreateDelegationTokenRequest, CreateDelegationTokenResponse,
+    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
+    DeleteAclsRequest, DeleteAclsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
+    ElectLeadersRequest, ElectLeadersResponse, ExpireDelegationTokenRequest,
+    ExpireDelegationTokenResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    RenewBucketTokenRequest, RenewBucketTokenResponse, RenewDelegationTokenRequest,
+    RenewDelegationTokenResponse, ReportLoadRequest, ReportLoadResponse, ReportLogsRequest,
+    ReportLogsResponse, RestoreTopicRequest, RestoreTopicResponse, UnregisterBrokerRequest,
+    UnregisterBrokerResponse, UnregisterControllerRequest, UnregisterControllerResponse,
+    UpdateFeaturesRequest, UpdateFeaturesResponse, UpdateMirrorRequest, UpdateMirrorResponse,
 };
 use dohle_protocol::records::metadata::{MetadataRecord, UserScramCredentialRecord};
 use dohle_quotas::{Ledger, QuotaKind, QuotaWindow, Usage};
@@ -39,9 +42,10 @@ use crate::safe_stop::{SafeStops, VoterContact};
 use crate::sessions::Sessions;
 use crate::update_features::QuorumKind;
 use crate::{
-    access_changes, alter_partition, assign_replicas, bootstrap, config_changes, controller_registration,
-    create_partitions, create_topics, credential_changes, delete_topics, elect_leaders, heartbeat, leadership, mirrors,
-    partition_reassignments, producer_ids, quota_changes, registration, restore_topic, tiering, update_features,
+    access_changes, alter_partition, assign_replicas, bootstrap, config_changes,
+    controller_registration, create_partitions, create_topics, credential_changes, delete_topics,
+    elect_leaders, heartbeat, leadership, mirrors, partition_reassignments, producer_ids,
+    quota_changes, registration, restore_topic, tiering, update_features,
 };
 
 /// Settings that do not change while a node leads.
@@ -99,14 +103,21 @@ impl Controller {
     /// `broker.session.timeout.ms` to send a heartbeat.
     #[must_use]
     pub fn new(settings: ControllerSettings, committed: Arc<Image>, now: Duration) -> Self {
-        let timeout = Duration::from_millis(u64::try_from(settings.config.broker_session_timeout_ms).unwrap_or(0));
+        let timeout = Duration::from_millis(
+            u64::try_from(settings.config.broker_session_timeout_ms).unwrap_or(0),
+        );
         let sessions = Sessions::begin(&committed, timeout, now);
         let decided = Replay::new(Arc::clone(&committed), committed.metadata_offset() + 1);
         let config = DynamicConfig::new(Arc::clone(&settings.config));
         let ServerConfig {
-            controller_quota_window_num: samples, controller_quota_window_size_seconds: seconds, ..
+            controller_quota_window_num: samples,
+            controller_quota_window_size_seconds: seconds,
+            ..
         } = *settings.config;
-        let mutations = Ledger::new(QuotaKind::ControllerMutation, QuotaWindow::new(samples, seconds));
+        let mutations = Ledger::new(
+            QuotaKind::ControllerMutation,
+            QuotaWindow::new(samples, seconds),
+        );
         let tokens = DelegationTokens::new(&settings.config, &committed);
         let mut controller = Self {
             settings,
@@ -133,7 +144,10 @@ impl Controller {
     /// # Panics
     /// If the records of the previous batch were not taken, because they would be lost.
     pub fn begin_batch(&mut self, committed: Arc<Image>) {
-        assert!(self.records.is_empty(), "the records of the previous batch were not taken");
+        assert!(
+            self.records.is_empty(),
+            "the records of the previous batch were not taken"
+        );
         // The final index of the entry is not known yet, but it will not be lower.
         self.decided = Replay::new(Arc::clone(&committed), committed.metadata_offset() + 1);
         self.committed = committed;
@@ -166,14 +180,24 @@ impl Controller {
             &self.settings.new_cluster_accounts,
             &self.settings.config,
         );
-        self.adopt_settings(Decision { records, response: () });
+        self.adopt_settings(Decision {
+            records,
+            response: (),
+        });
     }
 
     /// Gives the founding of the quorum an identity, unless it has one. To be called after [`Self::activate`].
     pub fn identify_founding(&mut self) {
         if self.image().founding().is_none() {
-            let kind = if self.committed.is_empty() { FoundingKind::New } else { FoundingKind::Late };
-            let founding = Founding { id: self.settings.randomness.uuid(), kind };
+            let kind = if self.committed.is_empty() {
+                FoundingKind::New
+            } else {
+                FoundingKind::Late
+            };
+            let founding = Founding {
+                id: self.settings.randomness.uuid(),
+                kind,
+            };
             self.change(|_| vec![founding.to_record()]);
         }
     }
@@ -200,7 +224,9 @@ impl Controller {
         now: Duration,
     ) -> DeleteTopicsResponse {
         let now_ms = self.settings.clock.now_ms();
-        self.mutate(requester, now, |context, quota, _| delete_topics::delete_topics(context, request, quota, now_ms))
+        self.mutate(requester, now, |context, quota, _| {
+            delete_topics::delete_topics(context, request, quota, now_ms)
+        })
     }
 
     /// Handles CreatePartitions, versions 0 to 3. Errors are in the response, per topic.
@@ -216,28 +242,46 @@ impl Controller {
     }
 
     /// Handles ElectLeaders, versions 0 to 2. Errors are in the response, per partition.
-    pub fn elect_leaders(&mut self, request: &ElectLeadersRequest, now: Duration) -> ElectLeadersResponse {
+    pub fn elect_leaders(
+        &mut self,
+        request: &ElectLeadersRequest,
+        now: Duration,
+    ) -> ElectLeadersResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
-        let decision = elect_leaders::elect_leaders(&context, &self.sessions, &mut self.logs, request, now);
+        let decision =
+            elect_leaders::elect_leaders(&context, &self.sessions, &mut self.logs, request, now);
         self.adopt(decision)
     }
 
     /// Handles ReportLogs, version 0, and holds the unclean elections that have waited for it.
-    pub fn report_logs(&mut self, request: &ReportLogsRequest, now: Duration) -> ReportLogsResponse {
+    pub fn report_logs(
+        &mut self,
+        request: &ReportLogsRequest,
+        now: Duration,
+    ) -> ReportLogsResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
-        if let Err(error) = registration::check_epoch(context.image, BrokerId(request.broker_id), request.broker_epoch)
-        {
-            return ReportLogsResponse { error_code: error.code() };
+        if let Err(error) = registration::check_epoch(
+            context.image,
+            BrokerId(request.broker_id),
+            request.broker_epoch,
+        ) {
+            return ReportLogsResponse {
+                error_code: error.code(),
+            };
         }
         self.logs.add(request, now);
-        let records = leadership::elections_by_logs(&context, &self.sessions, &mut self.logs, request, now);
+        let records =
+            leadership::elections_by_logs(&context, &self.sessions, &mut self.logs, request, now);
         if !records.is_empty() {
             tracing::warn!(
                 partitions = records.len(),
                 "elected the replicas with the best logs, which may lack records"
             );
         }
-        self.adopt(Decision { records, response: ReportLogsResponse::default() })
+        self.adopt(Decision {
+            records,
+            response: ReportLogsResponse::default(),
+        })
     }
 
     /// Handles RestoreTopic, version 0.
@@ -253,7 +297,10 @@ impl Controller {
     }
 
     /// Handles RenewBucketToken, version 0.
-    pub fn renew_bucket_token(&mut self, request: &RenewBucketTokenRequest) -> RenewBucketTokenResponse {
+    pub fn renew_bucket_token(
+        &mut self,
+        request: &RenewBucketTokenRequest,
+    ) -> RenewBucketTokenResponse {
         let decision = tiering::renew_bucket_token(self.decided.image(), request);
         self.adopt(decision)
     }
@@ -261,13 +308,21 @@ impl Controller {
     /// Handles AlterMirror, version 0. Errors are in the response, for the request or per topic.
     pub fn alter_mirror(&mut self, request: &AlterMirrorRequest) -> AlterMirrorResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
-        let decision =
-            mirrors::alter_mirror(&context, &self.settings.cluster_id, request, self.settings.clock.now_ms());
+        let decision = mirrors::alter_mirror(
+            &context,
+            &self.settings.cluster_id,
+            request,
+            self.settings.clock.now_ms(),
+        );
         self.adopt(decision)
     }
 
     /// Handles UpdateMirror, version 0. Errors are in the response, for the request or per item.
-    pub fn update_mirror(&mut self, request: &UpdateMirrorRequest, now: Duration) -> UpdateMirrorResponse {
+    pub fn update_mirror(
+        &mut self,
+        request: &UpdateMirrorRequest,
+        now: Duration,
+    ) -> UpdateMirrorResponse {
         let now_ms = self.settings.clock.now_ms();
         mirrors::update_mirror(self, request, now, now_ms)
     }
@@ -292,7 +347,10 @@ impl Controller {
     }
 
     /// Handles AssignReplicasToDirs, version 0. Errors are in the response, per partition.
-    pub fn assign_replicas_to_dirs(&mut self, request: &AssignReplicasToDirsRequest) -> AssignReplicasToDirsResponse {
+    pub fn assign_replicas_to_dirs(
+        &mut self,
+        request: &AssignReplicasToDirsRequest,
+    ) -> AssignReplicasToDirsResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
         let decision = assign_replicas::assign_replicas_to_dirs(&context, request);
         self.adopt(decision)
@@ -302,7 +360,12 @@ impl Controller {
     /// only versions 0 and 1 need.
     pub fn update_features(&mut self, request: &UpdateFeaturesRequest) -> UpdateFeaturesResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
-        let decision = update_features::update_features(&context, &self.settings.config, self.quorum_kind, request);
+        let decision = update_features::update_features(
+            &context,
+            &self.settings.config,
+            self.quorum_kind,
+            request,
+        );
         self.adopt_settings(decision)
     }
 
@@ -320,7 +383,11 @@ impl Controller {
 
     /// Handles AlterConfigs, versions 0 to 2; otherwise like
     /// [`incremental_alter_configs`](Self::incremental_alter_configs).
-    pub fn alter_configs(&mut self, request: &AlterConfigsRequest, requester: &Requester) -> AlterConfigsResponse {
+    pub fn alter_configs(
+        &mut self,
+        request: &AlterConfigsRequest,
+        requester: &Requester,
+    ) -> AlterConfigsResponse {
         let decision = config_changes::alter_configs(
             &context(&self.settings, &self.config, &self.decided, &self.voters),
             request,
@@ -388,7 +455,9 @@ impl Controller {
         requester: &Requester,
     ) -> CreateDelegationTokenResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
-        let decision = self.tokens.create(&context, request, requester, self.settings.clock.now_ms());
+        let decision =
+            self.tokens
+                .create(&context, request, requester, self.settings.clock.now_ms());
         self.adopt(decision)
     }
 
@@ -399,7 +468,9 @@ impl Controller {
         requester: &Requester,
     ) -> RenewDelegationTokenResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
-        let decision = self.tokens.renew(&context, request, requester, self.settings.clock.now_ms());
+        let decision =
+            self.tokens
+                .renew(&context, request, requester, self.settings.clock.now_ms());
         self.adopt(decision)
     }
 
@@ -410,20 +481,29 @@ impl Controller {
         requester: &Requester,
     ) -> ExpireDelegationTokenResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
-        let decision = self.tokens.expire(&context, request, requester, self.settings.clock.now_ms());
+        let decision =
+            self.tokens
+                .expire(&context, request, requester, self.settings.clock.now_ms());
         self.adopt(decision)
     }
 
     /// Whether [`Self::remove_expired_tokens`] has anything to do.
     #[must_use]
     pub fn has_expired_tokens(&self) -> bool {
-        expired_tokens(self.decided.image(), self.settings.clock.now_ms()).next().is_some()
+        expired_tokens(self.decided.image(), self.settings.clock.now_ms())
+            .next()
+            .is_some()
     }
 
     /// Removes the delegation tokens that have expired, as many as fit into a batch.
     pub fn remove_expired_tokens(&mut self) {
-        let records = self.tokens.remove_expired(self.decided.image(), self.settings.clock.now_ms());
-        self.adopt(Decision { records, response: () });
+        let records = self
+            .tokens
+            .remove_expired(self.decided.image(), self.settings.clock.now_ms());
+        self.adopt(Decision {
+            records,
+            response: (),
+        });
     }
 
     /// The quotas for creating and deleting partitions that are in use.
@@ -433,14 +513,20 @@ impl Controller {
     }
 
     /// Handles ControllerRegistration, version 0.
-    pub fn register_controller(&mut self, request: &ControllerRegistrationRequest) -> ControllerRegistrationResponse {
+    pub fn register_controller(
+        &mut self,
+        request: &ControllerRegistrationRequest,
+    ) -> ControllerRegistrationResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
         let decision = controller_registration::register_controller(&context, request);
         self.adopt(decision)
     }
 
     /// Handles UnregisterController, version 0.
-    pub fn unregister_controller(&mut self, request: &UnregisterControllerRequest) -> UnregisterControllerResponse {
+    pub fn unregister_controller(
+        &mut self,
+        request: &UnregisterControllerRequest,
+    ) -> UnregisterControllerResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
         let decision = controller_registration::unregister_controller(&context, request);
         self.adopt(decision)
@@ -455,7 +541,14 @@ impl Controller {
     ) -> BrokerRegistrationResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
         let cluster_id = &self.settings.cluster_id;
-        let decision = registration::register_broker(&context, &mut self.sessions, cluster_id, request, requester, now);
+        let decision = registration::register_broker(
+            &context,
+            &mut self.sessions,
+            cluster_id,
+            request,
+            requester,
+            now,
+        );
         if !decision.records.is_empty() {
             self.logs.on_registration(BrokerId(request.broker_id), now);
         }
@@ -463,9 +556,14 @@ impl Controller {
     }
 
     /// Handles BrokerHeartbeat, versions 0 to 2. Pass all waiting heartbeats before checking for expired sessions.
-    pub fn broker_heartbeat(&mut self, request: &BrokerHeartbeatRequest, now: Duration) -> BrokerHeartbeatResponse {
+    pub fn broker_heartbeat(
+        &mut self,
+        request: &BrokerHeartbeatRequest,
+        now: Duration,
+    ) -> BrokerHeartbeatResponse {
         let before = context(&self.settings, &self.config, &self.decided, &self.voters);
-        let decision = heartbeat::broker_heartbeat(&before, &mut self.sessions, &self.committed, request, now);
+        let decision =
+            heartbeat::broker_heartbeat(&before, &mut self.sessions, &self.committed, request, now);
         let response = self.adopt(decision);
         let after = context(&self.settings, &self.config, &self.decided, &self.voters);
         let records = heartbeat::directories_change(&after, request);
@@ -475,7 +573,13 @@ impl Controller {
     /// Handles AdmitStop, version 0.
     pub fn admit_stop(&mut self, request: &AdmitStopRequest, now: Duration) -> AdmitStopResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
-        let decision = self.stops.admit(&context, &self.sessions, self.committed.metadata_offset(), request, now);
+        let decision = self.stops.admit(
+            &context,
+            &self.sessions,
+            self.committed.metadata_offset(),
+            request,
+            now,
+        );
         self.adopt(decision)
     }
 
@@ -486,7 +590,11 @@ impl Controller {
     }
 
     /// Handles ReportLoad, version 0.
-    pub fn report_load(&mut self, request: &ReportLoadRequest, now: Duration) -> ReportLoadResponse {
+    pub fn report_load(
+        &mut self,
+        request: &ReportLoadRequest,
+        now: Duration,
+    ) -> ReportLoadResponse {
         self.loads.add(self.decided.image(), request, now)
     }
 
@@ -497,14 +605,20 @@ impl Controller {
     }
 
     /// Handles UnregisterBroker, version 0.
-    pub fn unregister_broker(&mut self, request: &UnregisterBrokerRequest) -> UnregisterBrokerResponse {
+    pub fn unregister_broker(
+        &mut self,
+        request: &UnregisterBrokerRequest,
+    ) -> UnregisterBrokerResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
         let decision = registration::unregister_broker(&context, &mut self.sessions, request);
         self.adopt(decision)
     }
 
     /// Handles AllocateProducerIds, version 0. Allocates a block of 1000 ids.
-    pub fn allocate_producer_ids(&mut self, request: &AllocateProducerIdsRequest) -> AllocateProducerIdsResponse {
+    pub fn allocate_producer_ids(
+        &mut self,
+        request: &AllocateProducerIdsRequest,
+    ) -> AllocateProducerIdsResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
         let decision = producer_ids::allocate_producer_ids(&context, request);
         self.adopt(decision)
@@ -521,19 +635,35 @@ impl Controller {
     /// Fences a broker that is known to be gone, before its session expires.
     pub fn fence_lost_broker(&mut self, broker: BrokerId) {
         self.sessions.end(broker);
-        let records = registration::fence(&context(&self.settings, &self.config, &self.decided, &self.voters), broker);
-        self.adopt(Decision { records, response: () });
+        let records = registration::fence(
+            &context(&self.settings, &self.config, &self.decided, &self.voters),
+            broker,
+        );
+        self.adopt(Decision {
+            records,
+            response: (),
+        });
     }
 
     /// Elects leaders for partitions without one where `unclean.leader.election.enable` is set, up to Kafka's limit at
     /// a time. Only those whose brokers report no logs need this.
     pub fn elect_unclean_leaders(&mut self) {
-        let records =
-            leadership::unclean_elections(&context(&self.settings, &self.config, &self.decided, &self.voters));
+        let records = leadership::unclean_elections(&context(
+            &self.settings,
+            &self.config,
+            &self.decided,
+            &self.voters,
+        ));
         if !records.is_empty() {
-            tracing::warn!(partitions = records.len(), "elected leaders that may lack records, as the last resort");
+            tracing::warn!(
+                partitions = records.len(),
+                "elected leaders that may lack records, as the last resort"
+            );
         }
-        self.adopt(Decision { records, response: () });
+        self.adopt(Decision {
+            records,
+            response: (),
+        });
     }
 
     /// When the next session expires, unless its broker sends a heartbeat.
@@ -557,7 +687,11 @@ impl Controller {
     ) -> R {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
         let mut quota = MutationQuota::new(&mut self.mutations, context.image, requester, now);
-        let decision = decide(&context, &mut quota, &mut self.budget.headroom(&context, now));
+        let decision = decide(
+            &context,
+            &mut quota,
+            &mut self.budget.headroom(&context, now),
+        );
         self.adopt(decision)
     }
 
@@ -573,13 +707,24 @@ impl Controller {
         let (image, id) = (self.decided.image(), self.settings.config.node_id);
         // An inconsistent configuration changes nothing. The broker in this process reports it, as well as
         // overrides without any effect.
-        let _ = self.config.update(image.broker_overrides(None), image.broker_overrides(Some(id)));
+        let _ = self.config.update(
+            image.broker_overrides(None),
+            image.broker_overrides(Some(id)),
+        );
     }
 
     /// Adds a change that the controller makes of its own accord to the batch.
     pub(crate) fn change(&mut self, decide: impl FnOnce(&Context<'_>) -> Vec<MetadataRecord>) {
-        let records = decide(&context(&self.settings, &self.config, &self.decided, &self.voters));
-        self.adopt(Decision { records, response: () });
+        let records = decide(&context(
+            &self.settings,
+            &self.config,
+            &self.decided,
+            &self.voters,
+        ));
+        self.adopt(Decision {
+            records,
+            response: (),
+        });
     }
 
     /// Adds one step of a request to the batch, unless it is refused.
@@ -590,7 +735,10 @@ impl Controller {
     ) -> Result<(), ApiError> {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
         let records = decide(&context, &mut self.budget.headroom(&context, now))?;
-        self.adopt(Decision { records, response: Ok(()) })
+        self.adopt(Decision {
+            records,
+            response: Ok(()),
+        })
     }
 
     #[cfg(test)]
@@ -603,7 +751,9 @@ impl Controller {
         for record in &decision.records {
             self.budget.footprint.follow(self.decided.image(), record);
             // A record that fails here would stop every node of the cluster once it is committed.
-            self.decided.apply(record).expect("the records of a decision can be replayed");
+            self.decided
+                .apply(record)
+                .expect("the records of a decision can be replayed");
         }
         self.records.extend(decision.records);
         decision.response
@@ -616,5 +766,10 @@ fn context<'a>(
     decided: &'a Replay,
     voters: &'a [i32],
 ) -> Context<'a> {
-    Context { image: decided.image(), config: config.effective(), randomness: &*settings.randomness, voters }
+    Context {
+        image: decided.image(),
+        config: config.effective(),
+        randomness: &*settings.randomness,
+        voters,
+    }
 }

@@ -7,7 +7,9 @@ use dohle_protocol::messages::{
     ControllerRegistrationRequest, ControllerRegistrationResponse, UnregisterControllerRequest,
     UnregisterControllerResponse,
 };
-use dohle_protocol::records::metadata::register_controller_record::{ControllerEndpoint, ControllerFeature};
+use dohle_protocol::records::metadata::register_controller_record::{
+    ControllerEndpoint, ControllerFeature,
+};
 use dohle_protocol::records::metadata::{RegisterControllerRecord, UnregisterControllerRecord};
 
 use crate::decision::{ApiError, Context, Decision};
@@ -39,7 +41,10 @@ pub(crate) fn register_controller(
         end_points: end_points.collect(),
         features: features.collect(),
     };
-    Decision { records: vec![record.into()], response: ControllerRegistrationResponse::default() }
+    Decision {
+        records: vec![record.into()],
+        response: ControllerRegistrationResponse::default(),
+    }
 }
 
 /// Checks that no voter can return to Kafka 3.9, which has no settings of groups, and would write them into its
@@ -48,11 +53,20 @@ pub(crate) fn register_controller(
 /// # Errors
 /// INVALID_CONFIG, with the name of such a voter.
 pub(crate) fn check_group_settings(context: &Context<'_>) -> Result<(), ApiError> {
-    let mut voters = context.voters.iter().filter_map(|id| context.image.controller(*id));
+    let mut voters = context
+        .voters
+        .iter()
+        .filter_map(|id| context.image.controller(*id));
     let returning = voters.find(|voter| {
-        voter.features.contains_key(WAY_BACK.0) && voter.features.get(GROUP_VERSION).is_none_or(|range| range.max == 0)
+        voter.features.contains_key(WAY_BACK.0)
+            && voter
+                .features
+                .get(GROUP_VERSION)
+                .is_none_or(|range| range.max == 0)
     });
-    let Some(voter) = returning else { return Ok(()) };
+    let Some(voter) = returning else {
+        return Ok(());
+    };
     let message = format!(
         "Groups cannot have settings yet: controller {} can still return to Kafka 3.9. Run `dohle storage adopt --finalize` on each \
          controller to end the way back.",
@@ -68,17 +82,31 @@ pub(crate) fn unregister_controller(
 ) -> Decision<UnregisterControllerResponse> {
     let controller_id = request.controller_id;
     let (error, message) = if controller_id == context.config.node_id.0 {
-        (ErrorCode::InvalidRequest, "Controller cannot unregister itself while it is active.".to_owned())
+        (
+            ErrorCode::InvalidRequest,
+            "Controller cannot unregister itself while it is active.".to_owned(),
+        )
     } else if !features::can_unregister_controllers(context.image) {
-        let message = "The current MetadataVersion is too old to support controller unregistration.";
+        let message =
+            "The current MetadataVersion is too old to support controller unregistration.";
         (ErrorCode::UnsupportedVersion, message.to_owned())
     } else if context.image.controller(controller_id).is_none() {
-        (ErrorCode::ControllerIdNotRegistered, format!("Controller ID {controller_id} is not currently registered."))
+        (
+            ErrorCode::ControllerIdNotRegistered,
+            format!("Controller ID {controller_id} is not currently registered."),
+        )
     } else {
         tracing::info!(controller = controller_id, "unregistering a controller");
         let records = vec![UnregisterControllerRecord { controller_id }.into()];
-        return Decision { records, response: UnregisterControllerResponse::default() };
+        return Decision {
+            records,
+            response: UnregisterControllerResponse::default(),
+        };
     };
     let (error_code, error_message) = (error.code(), Some(message));
-    Decision::unchanged(UnregisterControllerResponse { error_code, error_message, ..Default::default() })
+    Decision::unchanged(UnregisterControllerResponse {
+        error_code,
+        error_message,
+        ..Default::default()
+    })
 }

@@ -25,34 +25,61 @@ pub(crate) fn create_partitions(
     headroom: &mut Headroom<'_>,
 ) -> Decision<CreatePartitionsResponse> {
     let mut seen = BTreeSet::new();
-    let twice: BTreeSet<&str> =
-        request.topics.iter().map(|topic| topic.name.as_str()).filter(|name| !seen.insert(*name)).collect();
+    let twice: BTreeSet<&str> = request
+        .topics
+        .iter()
+        .map(|topic| topic.name.as_str())
+        .filter(|name| !seen.insert(*name))
+        .collect();
     let duplicate = || ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
-    let mut results: Vec<_> = twice.iter().map(|name| result(name, Err(duplicate()))).collect();
+    let mut results: Vec<_> = twice
+        .iter()
+        .map(|name| result(name, Err(duplicate())))
+        .collect();
     let mut records = Vec::new();
     // Partitions that do not fit have been placed, too. If they did not count, one request could occupy the controller
     // for long.
     let mut unfit_count = 0;
-    for topic in request.topics.iter().filter(|topic| !twice.contains(topic.name.as_str())) {
-        let added = check_new_partitions(context.image, &topic.name)
-            .and_then(|()| new_partitions(context, topic, RECORDS_MAX - records.len() - unfit_count));
+    for topic in request
+        .topics
+        .iter()
+        .filter(|topic| !twice.contains(topic.name.as_str()))
+    {
+        let added = check_new_partitions(context.image, &topic.name).and_then(|()| {
+            new_partitions(context, topic, RECORDS_MAX - records.len() - unfit_count)
+        });
         let added = added.and_then(|added| {
-            headroom.check(&added).inspect_err(|_| unfit_count += added.len())?;
+            headroom
+                .check(&added)
+                .inspect_err(|_| unfit_count += added.len())?;
             quota.take(added.len())?;
             headroom.take(&added);
             Ok(added)
         });
-        results.push(result(&topic.name, added.map(|added| records.extend(added))));
+        results.push(result(
+            &topic.name,
+            added.map(|added| records.extend(added)),
+        ));
     }
     if request.validate_only {
         records.clear();
     }
-    Decision { records, response: CreatePartitionsResponse { results, throttle_time_ms: quota.throttle_time_ms() } }
+    Decision {
+        records,
+        response: CreatePartitionsResponse {
+            results,
+            throttle_time_ms: quota.throttle_time_ms(),
+        },
+    }
 }
 
 fn result(name: &str, outcome: Result<(), ApiError>) -> CreatePartitionsTopicResult {
     let (error_code, error_message) = ApiError::parts(outcome.err());
-    CreatePartitionsTopicResult { name: name.to_owned(), error_code, error_message }
+    CreatePartitionsTopicResult {
+        name: name.to_owned(),
+        error_code,
+        error_message,
+    }
 }
 
 /// The new partitions of a topic, at most `records_max`.
@@ -66,7 +93,11 @@ pub(crate) fn new_partitions(
         .topic(&asked.name)
         .ok_or_else(|| ApiError::without_message(ErrorCode::UnknownTopicOrPartition))?;
     let additional = additional_partitions(topic, asked)?;
-    if let Some(assignments) = asked.assignments.as_ref().filter(|assignments| assignments.len() != additional) {
+    if let Some(assignments) = asked
+        .assignments
+        .as_ref()
+        .filter(|assignments| assignments.len() != additional)
+    {
         return Err(ApiError::new(
             ErrorCode::InvalidReplicaAssignment,
             format!(
@@ -80,23 +111,36 @@ pub(crate) fn new_partitions(
         return Err(ApiError::new(ErrorCode::PolicyViolation, TOO_MANY_RECORDS));
     }
     let first = topic.partition_count();
-    let replication_factor = topic.partitions().next().map_or(0, |(_, partition)| partition.replicas.len());
+    let replication_factor = topic
+        .partitions()
+        .next()
+        .map_or(0, |(_, partition)| partition.replicas.len());
     let placed = match &asked.assignments {
         Some(assignments) => (first..)
             .zip(assignments)
-            .map(|(index, assignment)| place_as_assigned(context, index, &assignment.broker_ids, replication_factor))
+            .map(|(index, assignment)| {
+                place_as_assigned(context, index, &assignment.broker_ids, replication_factor)
+            })
             .collect::<Result<Vec<_>, _>>()?,
         None => place_automatically(context, additional, replication_factor)?,
     };
-    Ok((first..).zip(placed).map(|(index, partition)| partition.record(context, topic.id.0, index).into()).collect())
+    Ok((first..)
+        .zip(placed)
+        .map(|(index, partition)| partition.record(context, topic.id.0, index).into())
+        .collect())
 }
 
 /// The number of partitions to add to the topic, at least 1.
-fn additional_partitions(topic: &TopicImage, asked: &CreatePartitionsTopic) -> Result<usize, ApiError> {
+fn additional_partitions(
+    topic: &TopicImage,
+    asked: &CreatePartitionsTopic,
+) -> Result<usize, ApiError> {
     let current = topic.partition_count();
     let refuse = |message| Err(ApiError::new(ErrorCode::InvalidPartitions, message));
     match usize::try_from(asked.count) {
-        Ok(count) if count == current => refuse(format!("Topic already has {current} partition(s).")),
+        Ok(count) if count == current => {
+            refuse(format!("Topic already has {current} partition(s)."))
+        }
         Ok(count) if count > current => Ok(count - current),
         _ => refuse(format!(
             "The topic {} currently has {current} partition(s); {} would not be an increase.",
@@ -128,7 +172,12 @@ fn place_automatically(
     replication_factor: usize,
 ) -> Result<Vec<NewPartition>, ApiError> {
     let impossible = |message: String| ApiError::new(ErrorCode::InvalidReplicationFactor, message);
-    let placed = place(&candidates(context.image), partitions, replication_factor, context.randomness);
+    let placed = place(
+        &candidates(context.image),
+        partitions,
+        replication_factor,
+        context.randomness,
+    );
     placed
         .map_err(|error| impossible(error.to_string()))?
         .into_iter()

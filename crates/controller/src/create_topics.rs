@@ -8,7 +8,9 @@ use dohle_metadata::ConfigResource;
 use dohle_model::{BrokerId, TopicId, TopicName, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::create_topics_request::CreatableTopic;
-use dohle_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
+use dohle_protocol::messages::create_topics_response::{
+    CreatableTopicConfigs, CreatableTopicResult,
+};
 use dohle_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use dohle_protocol::records::metadata::{ConfigRecord, MetadataRecord, TopicRecord};
 use dohle_seams::RandomnessExt;
@@ -44,31 +46,54 @@ pub(crate) fn create_topics(
 ) -> Decision<CreateTopicsResponse> {
     let refuse_all = |message: &str| {
         let error = ApiError::new(ErrorCode::PolicyViolation, message);
-        let topics = request.topics.iter().map(|topic| refusal(&topic.name, error.clone())).collect();
-        Decision::unchanged(CreateTopicsResponse { topics, ..Default::default() })
+        let topics = request
+            .topics
+            .iter()
+            .map(|topic| refusal(&topic.name, error.clone()))
+            .collect();
+        Decision::unchanged(CreateTopicsResponse {
+            topics,
+            ..Default::default()
+        })
     };
     let mut seen = BTreeSet::new();
     let mut refused: BTreeMap<&str, ApiError> = BTreeMap::new();
     for topic in &request.topics {
         let name = topic.name.as_str();
-        let folder_name =
-            if context.config.log_dirs_ignore_case() { name.to_ascii_lowercase() } else { name.to_owned() };
+        let folder_name = if context.config.log_dirs_ignore_case() {
+            name.to_ascii_lowercase()
+        } else {
+            name.to_owned()
+        };
         if !seen.insert(folder_name) {
-            refused.insert(name, ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name."));
+            refused.insert(
+                name,
+                ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name."),
+            );
         } else if name == CLUSTER_METADATA {
             let message = format!("Creation of internal topic {name} is prohibited.");
             refused.insert(name, ApiError::new(ErrorCode::InvalidRequest, message));
         }
     }
-    let wanted: Vec<&CreatableTopic> =
-        request.topics.iter().filter(|topic| !refused.contains_key(topic.name.as_str())).collect();
-    if wanted.iter().map(|topic| partitions_asked_for(context, topic)).sum::<i64>() > PARTITIONS_MAX {
+    let wanted: Vec<&CreatableTopic> = request
+        .topics
+        .iter()
+        .filter(|topic| !refused.contains_key(topic.name.as_str()))
+        .collect();
+    if wanted
+        .iter()
+        .map(|topic| partitions_asked_for(context, topic))
+        .sum::<i64>()
+        > PARTITIONS_MAX
+    {
         return refuse_all("Excessively large number of partitions per request.");
     }
     let mut records = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in wanted {
-        match NewTopic::decide(context, topic).and_then(|new| new.admit(quota, headroom).map(|()| new)) {
+        match NewTopic::decide(context, topic)
+            .and_then(|new| new.admit(quota, headroom).map(|()| new))
+        {
             Ok(new) => {
                 topics.push(new.result(context));
                 records.extend(new.records);
@@ -79,11 +104,17 @@ pub(crate) fn create_topics(
             return refuse_all(TOO_MANY_RECORDS);
         }
     }
-    topics.extend(refused.into_iter().map(|(name, error)| refusal(name, error)));
+    topics.extend(
+        refused
+            .into_iter()
+            .map(|(name, error)| refusal(name, error)),
+    );
     if request.validate_only {
         records.clear();
     } else {
-        let created = topics.iter().filter(|topic| topic.error_code == ErrorCode::None.code());
+        let created = topics
+            .iter()
+            .filter(|topic| topic.error_code == ErrorCode::None.code());
         let names: Vec<&str> = created.clone().map(|topic| &*topic.name).collect();
         match narrow_grants(context, &names, None) {
             Ok(narrowing) => records.extend(narrowing),
@@ -94,7 +125,13 @@ pub(crate) fn create_topics(
             tracing::info!(topic = topic.name, topic_id = %topic.topic_id, partitions, "creating a topic");
         }
     }
-    Decision { records, response: CreateTopicsResponse { topics, throttle_time_ms: quota.throttle_time_ms() } }
+    Decision {
+        records,
+        response: CreateTopicsResponse {
+            topics,
+            throttle_time_ms: quota.throttle_time_ms(),
+        },
+    }
 }
 
 fn partitions_asked_for(context: &Context<'_>, topic: &CreatableTopic) -> i64 {
@@ -130,9 +167,13 @@ impl NewTopic {
     /// Validates a topic in Kafka's order: name, existence, configuration, partitions.
     pub(crate) fn decide(context: &Context<'_>, topic: &CreatableTopic) -> Result<Self, ApiError> {
         let name = TopicName::from(topic.name.as_str());
-        name.validate().map_err(|error| ApiError::new(ErrorCode::InvalidTopicException, error.to_string()))?;
+        name.validate()
+            .map_err(|error| ApiError::new(ErrorCode::InvalidTopicException, error.to_string()))?;
         if context.image.topic(&name).is_some() {
-            return Err(ApiError::new(ErrorCode::TopicAlreadyExists, format!("Topic '{name}' already exists.")));
+            return Err(ApiError::new(
+                ErrorCode::TopicAlreadyExists,
+                format!("Topic '{name}' already exists."),
+            ));
         }
         if let Some(other) = colliding_topic(context, &name) {
             return Err(ApiError::new(
@@ -141,14 +182,25 @@ impl NewTopic {
             ));
         }
         // If a property is given twice, the last value wins.
-        let configs: BTreeMap<String, Option<String>> =
-            topic.configs.iter().map(|config| (config.name.clone(), config.value.clone())).collect();
+        let configs: BTreeMap<String, Option<String>> = topic
+            .configs
+            .iter()
+            .map(|config| (config.name.clone(), config.value.clone()))
+            .collect();
         validate_topic_configs(&context.config.topic_defaults, &configs)
             .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
         for (name, value) in &configs {
-            readable_records::check_setting(context, Scope::Topic, name, value.as_deref().unwrap_or_default())?;
+            readable_records::check_setting(
+                context,
+                Scope::Topic,
+                name,
+                value.as_deref().unwrap_or_default(),
+            )?;
         }
-        let overrides = configs.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+        let overrides = configs
+            .into_iter()
+            .filter_map(|(name, value)| Some((name, value?)))
+            .collect();
         tiering::check_topic(context, &name, &overrides)?;
         let placed = if topic.assignments.is_empty() {
             place_automatically(context, topic)?
@@ -167,7 +219,11 @@ impl NewTopic {
     }
 
     /// Counts the topic against the quota of the client and the memory of the nodes, unless one of them refuses it.
-    pub(crate) fn admit(&self, quota: &mut MutationQuota<'_>, headroom: &mut Headroom<'_>) -> Result<(), ApiError> {
+    pub(crate) fn admit(
+        &self,
+        quota: &mut MutationQuota<'_>,
+        headroom: &mut Headroom<'_>,
+    ) -> Result<(), ApiError> {
         // Without the topics of the coordinators, groups and transactions could not use the topics that exist.
         if !self.name.is_internal() || self.partition_count > EXEMPT_PARTITIONS_MAX {
             headroom.check(&self.records)?;
@@ -208,12 +264,24 @@ fn topic_records(
     placed: &[NewPartition],
 ) -> Vec<MetadataRecord> {
     let (resource_type, resource_name) = ConfigResource::Topic(name.clone()).type_and_name();
-    let mut records = vec![MetadataRecord::from(TopicRecord { name: name.as_str().to_owned(), topic_id: id })];
+    let mut records = vec![MetadataRecord::from(TopicRecord {
+        name: name.as_str().to_owned(),
+        topic_id: id,
+    })];
     records.extend(overrides.iter().map(|(name, value)| {
-        let (resource_name, name, value) = (resource_name.clone(), name.clone(), Some(value.clone()));
-        MetadataRecord::from(ConfigRecord { resource_type, resource_name, name, value })
+        let (resource_name, name, value) =
+            (resource_name.clone(), name.clone(), Some(value.clone()));
+        MetadataRecord::from(ConfigRecord {
+            resource_type,
+            resource_name,
+            name,
+            value,
+        })
     }));
-    let partitions = placed.iter().enumerate().map(|(index, placed)| placed.record(context, id, index));
+    let partitions = placed
+        .iter()
+        .enumerate()
+        .map(|(index, placed)| placed.record(context, id, index));
     records.extend(partitions.map(MetadataRecord::from));
     records
 }
@@ -221,7 +289,10 @@ fn topic_records(
 /// Finds a topic that could not be told from a new one with this name.
 fn colliding_topic<'a>(context: &Context<'a>, name: &str) -> Option<&'a TopicName> {
     if context.config.log_dirs_ignore_case()
-        && let Some(other) = context.image.topics().find(|other| other.name.eq_ignore_ascii_case(name))
+        && let Some(other) = context
+            .image
+            .topics()
+            .find(|other| other.name.eq_ignore_ascii_case(name))
     {
         return Some(&other.name);
     }
@@ -230,13 +301,24 @@ fn colliding_topic<'a>(context: &Context<'a>, name: &str) -> Option<&'a TopicNam
 
 /// The replication factor that a topic gets.
 fn capped(context: &Context<'_>, topic: &str, wanted: i32) -> i32 {
-    let Some(cap) = context.config.replication_factor_cap().filter(|cap| *cap < wanted) else { return wanted };
+    let Some(cap) = context
+        .config
+        .replication_factor_cap()
+        .filter(|cap| *cap < wanted)
+    else {
+        return wanted;
+    };
     // `dohle dev` looks for this line.
-    tracing::warn!("the topic {topic} asks for {wanted} replicas and gets {cap}, because of replication.factor.cap");
+    tracing::warn!(
+        "the topic {topic} asks for {wanted} replicas and gets {cap}, because of replication.factor.cap"
+    );
     cap
 }
 
-fn place_automatically(context: &Context<'_>, topic: &CreatableTopic) -> Result<Vec<NewPartition>, ApiError> {
+fn place_automatically(
+    context: &Context<'_>,
+    topic: &CreatableTopic,
+) -> Result<Vec<NewPartition>, ApiError> {
     let replication_factor = match i32::from(topic.replication_factor) {
         DEFAULT => context.config.default_replication_factor,
         count => count,
@@ -246,7 +328,10 @@ fn place_automatically(context: &Context<'_>, topic: &CreatableTopic) -> Result<
         DEFAULT => context.config.num_partitions,
         count => count,
     };
-    let Some(replication_factor) = usize::try_from(replication_factor).ok().filter(|count| *count > 0) else {
+    let Some(replication_factor) = usize::try_from(replication_factor)
+        .ok()
+        .filter(|count| *count > 0)
+    else {
         return Err(ApiError::new(
             ErrorCode::InvalidReplicationFactor,
             "Replication factor must be larger than 0, or -1 to use the default value.",
@@ -265,20 +350,30 @@ fn place_automatically(context: &Context<'_>, topic: &CreatableTopic) -> Result<
         )
     };
     let candidates = candidates(context.image);
-    let placed = place(&candidates, partitions, replication_factor, context.randomness)
-        .map_err(|error| impossible(&error.to_string()))?;
+    let placed = place(
+        &candidates,
+        partitions,
+        replication_factor,
+        context.randomness,
+    )
+    .map_err(|error| impossible(&error.to_string()))?;
     placed
         .into_iter()
         .map(|replicas| {
-            NewPartition::new(context, replicas)
-                .ok_or_else(|| impossible("All brokers are currently fenced or in controlled shutdown."))
+            NewPartition::new(context, replicas).ok_or_else(|| {
+                impossible("All brokers are currently fenced or in controlled shutdown.")
+            })
         })
         .collect()
 }
 
-fn place_as_assigned(context: &Context<'_>, topic: &CreatableTopic) -> Result<Vec<NewPartition>, ApiError> {
+fn place_as_assigned(
+    context: &Context<'_>,
+    topic: &CreatableTopic,
+) -> Result<Vec<NewPartition>, ApiError> {
     let contradiction = |what: &str| {
-        let message = format!("A manual partition assignment was specified, but {what} was not set to -1.");
+        let message =
+            format!("A manual partition assignment was specified, but {what} was not set to -1.");
         Err(ApiError::new(ErrorCode::InvalidRequest, message))
     };
     if i32::from(topic.replication_factor) != DEFAULT {
@@ -293,9 +388,16 @@ fn place_as_assigned(context: &Context<'_>, topic: &CreatableTopic) -> Result<Ve
     for assignment in &topic.assignments {
         let index = assignment.partition_index;
         if placed.contains_key(&index) {
-            return refuse(format!("Found multiple manual partition assignments for partition {index}"));
+            return refuse(format!(
+                "Found multiple manual partition assignments for partition {index}"
+            ));
         }
-        let replicas: Vec<BrokerId> = assignment.broker_ids.iter().copied().map(BrokerId).collect();
+        let replicas: Vec<BrokerId> = assignment
+            .broker_ids
+            .iter()
+            .copied()
+            .map(BrokerId)
+            .collect();
         check_replicas(context.image, &replicas, replication_factor)?;
         replication_factor = Some(replicas.len());
         let Some(partition) = NewPartition::new(context, replicas) else {

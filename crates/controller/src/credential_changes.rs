@@ -7,8 +7,12 @@ use dohle_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
 use dohle_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
-use dohle_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
-use dohle_protocol::records::metadata::{MetadataRecord, RemoveUserScramCredentialRecord, UserScramCredentialRecord};
+use dohle_protocol::messages::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+};
+use dohle_protocol::records::metadata::{
+    MetadataRecord, RemoveUserScramCredentialRecord, UserScramCredentialRecord,
+};
 use dohle_security::scram::{ITERATIONS_MAX, ITERATIONS_MIN, ScramHash};
 
 use crate::decision::{ApiError, Context, Decision};
@@ -22,8 +26,12 @@ pub(crate) fn alter_credentials(
     let readable = readable_records::check(context);
     // As in Kafka, deletions come first, a user appears only once, and the first error counts.
     let mut decided: BTreeMap<&str, Result<MetadataRecord, ApiError>> = BTreeMap::new();
-    let twice =
-        || ApiError::new(ErrorCode::DuplicateResource, "A user credential cannot be altered twice in the same request");
+    let twice = || {
+        ApiError::new(
+            ErrorCode::DuplicateResource,
+            "A user credential cannot be altered twice in the same request",
+        )
+    };
     for deletion in &request.deletions {
         let of_user = decided.entry(&deletion.name);
         of_user
@@ -42,32 +50,54 @@ pub(crate) fn alter_credentials(
                     *known = Err(twice());
                 }
             })
-            .or_insert_with(|| upsert(upsertion).and_then(|record| readable.clone().map(|()| record)));
+            .or_insert_with(|| {
+                upsert(upsertion).and_then(|record| readable.clone().map(|()| record))
+            });
     }
     let mut records = Vec::new();
     let results = decided.into_iter().map(|(user, outcome)| {
         let error = outcome.map(|record| records.push(record)).err();
         let (error_code, error_message) = ApiError::parts(error);
-        AlterUserScramCredentialsResult { user: user.to_owned(), error_code, error_message }
+        AlterUserScramCredentialsResult {
+            user: user.to_owned(),
+            error_code,
+            error_message,
+        }
     });
-    let response = AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() };
+    let response = AlterUserScramCredentialsResponse {
+        results: results.collect(),
+        ..Default::default()
+    };
     readable_records::announce(context, &records);
     Decision { records, response }
 }
 
-fn delete(context: &Context<'_>, deletion: &ScramCredentialDeletion) -> Result<MetadataRecord, ApiError> {
+fn delete(
+    context: &Context<'_>,
+    deletion: &ScramCredentialDeletion,
+) -> Result<MetadataRecord, ApiError> {
     let ScramCredentialDeletion { name, mechanism } = deletion;
     check(name, *mechanism)?;
-    if context.image.accounts().credential(name, *mechanism).is_none() {
+    if context
+        .image
+        .accounts()
+        .credential(name, *mechanism)
+        .is_none()
+    {
         let message = "Attempt to delete a user credential that does not exist";
         return Err(ApiError::new(ErrorCode::ResourceNotFound, message));
     }
-    Ok(RemoveUserScramCredentialRecord { name: name.clone(), mechanism: *mechanism }.into())
+    Ok(RemoveUserScramCredentialRecord {
+        name: name.clone(),
+        mechanism: *mechanism,
+    }
+    .into())
 }
 
 fn upsert(upsertion: &ScramCredentialUpsertion) -> Result<MetadataRecord, ApiError> {
     let hash = check(&upsertion.name, upsertion.mechanism)?;
-    let unacceptable = |message: &str| Err(ApiError::new(ErrorCode::UnacceptableCredential, message));
+    let unacceptable =
+        |message: &str| Err(ApiError::new(ErrorCode::UnacceptableCredential, message));
     let iterations = match u32::try_from(upsertion.iterations) {
         Ok(iterations) if iterations >= ITERATIONS_MIN => iterations,
         _ => return unacceptable("Too few iterations"),
@@ -93,8 +123,15 @@ fn upsert(upsertion: &ScramCredentialUpsertion) -> Result<MetadataRecord, ApiErr
 
 fn check(user: &str, mechanism: i8) -> Result<ScramHash, ApiError> {
     if user.is_empty() {
-        return Err(ApiError::new(ErrorCode::UnacceptableCredential, "Username must not be empty"));
+        return Err(ApiError::new(
+            ErrorCode::UnacceptableCredential,
+            "Username must not be empty",
+        ));
     }
-    ScramHash::from_code(mechanism)
-        .ok_or_else(|| ApiError::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism"))
+    ScramHash::from_code(mechanism).ok_or_else(|| {
+        ApiError::new(
+            ErrorCode::UnsupportedSaslMechanism,
+            "Unknown SCRAM mechanism",
+        )
+    })
 }

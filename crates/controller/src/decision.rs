@@ -46,7 +46,13 @@ pub enum Requester {
 impl Requester {
     /// Whether no broker has checked the request.
     pub(crate) fn is_unchecked(&self) -> bool {
-        matches!(self, Self::Client { is_forwarded: false, .. })
+        matches!(
+            self,
+            Self::Client {
+                is_forwarded: false,
+                ..
+            }
+        )
     }
 }
 
@@ -80,16 +86,23 @@ impl Context<'_> {
         if !self.keeps_eligible_replicas() {
             return None;
         }
-        let own =
-            self.image.topic_override(&topic.name, MIN_INSYNC_REPLICAS).and_then(|value| value.trim().parse().ok());
+        let own = self
+            .image
+            .topic_override(&topic.name, MIN_INSYNC_REPLICAS)
+            .and_then(|value| value.trim().parse().ok());
         let configured: i32 = own.unwrap_or(self.config.topic_defaults.min_insync_replicas);
-        let replicas = topic.partition(PartitionIndex(0)).map_or(1, |partition| partition.replicas.len());
+        let replicas = topic
+            .partition(PartitionIndex(0))
+            .map_or(1, |partition| partition.replicas.len());
         Some(usize::try_from(configured).unwrap_or(1).min(replicas))
     }
 
     /// Whether a replica outside the ISR may become leader of a topic's partition if no other is left.
     pub(crate) fn allows_unclean_election(&self, topic: &TopicName) -> bool {
-        match self.image.topic_override(topic, "unclean.leader.election.enable") {
+        match self
+            .image
+            .topic_override(topic, "unclean.leader.election.enable")
+        {
             Some(value) => value.trim().eq_ignore_ascii_case("true"),
             None => self.config.topic_defaults.unclean_leader_election_enable,
         }
@@ -108,7 +121,10 @@ pub(crate) struct Decision<R> {
 impl<R> Decision<R> {
     /// A response without any changes.
     pub(crate) fn unchanged(response: R) -> Self {
-        Self { records: Vec::new(), response }
+        Self {
+            records: Vec::new(),
+            response,
+        }
     }
 }
 
@@ -122,11 +138,17 @@ pub(crate) struct ApiError {
 
 impl ApiError {
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self { code, message: Some(message.into()) }
+        Self {
+            code,
+            message: Some(message.into()),
+        }
     }
 
     pub(crate) fn without_message(code: ErrorCode) -> Self {
-        Self { code, message: None }
+        Self {
+            code,
+            message: None,
+        }
     }
 
     /// The code and message as they appear in a response. `None` means success.

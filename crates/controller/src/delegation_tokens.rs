@@ -11,7 +11,9 @@ use dohle_protocol::messages::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse, ExpireDelegationTokenRequest,
     ExpireDelegationTokenResponse, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
-use dohle_protocol::records::metadata::{DelegationTokenRecord, MetadataRecord, RemoveDelegationTokenRecord};
+use dohle_protocol::records::metadata::{
+    DelegationTokenRecord, MetadataRecord, RemoveDelegationTokenRecord,
+};
 use dohle_seams::RandomnessExt as _;
 use dohle_security::Principal;
 use dohle_security::delegation_tokens::{SecretKey, valid_until_ms};
@@ -35,15 +37,21 @@ pub(crate) struct DelegationTokens {
 /// The HMACs appear in no log.
 impl fmt::Debug for DelegationTokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DelegationTokens").field("count", &self.ids.len()).finish_non_exhaustive()
+        f.debug_struct("DelegationTokens")
+            .field("count", &self.ids.len())
+            .finish_non_exhaustive()
     }
 }
 
 impl DelegationTokens {
     pub(crate) fn new(config: &ServerConfig, image: &Image) -> Self {
         let secret = config.delegation_token_secret_key().map(SecretKey::new);
-        let entry =
-            |token: &DelegationTokenRecord| Some((secret.as_ref()?.hmac(&token.token_id), token.token_id.clone()));
+        let entry = |token: &DelegationTokenRecord| {
+            Some((
+                secret.as_ref()?.hmac(&token.token_id),
+                token.token_id.clone(),
+            ))
+        };
         let ids = image.accounts().tokens().filter_map(entry).collect();
         Self { secret, ids }
     }
@@ -56,7 +64,9 @@ impl DelegationTokens {
         requester: &Requester,
         now_ms: i64,
     ) -> Decision<CreateDelegationTokenResponse> {
-        let client = client_of(requester).cloned().unwrap_or_else(|_| Principal::anonymous());
+        let client = client_of(requester)
+            .cloned()
+            .unwrap_or_else(|_| Principal::anonymous());
         let owner = named_owner(request).unwrap_or_else(|| client.clone());
         let mut response = CreateDelegationTokenResponse {
             principal_type: owner.kind().to_owned(),
@@ -65,7 +75,9 @@ impl DelegationTokens {
             token_requester_principal_name: client.name().to_owned(),
             ..Default::default()
         };
-        let secret = match client_of(requester).and_then(|_| self.check_creation(context, request, &owner)) {
+        let secret = match client_of(requester)
+            .and_then(|_| self.check_creation(context, request, &owner))
+        {
             Ok(secret) => secret,
             Err(error) => {
                 response.error_code = error.code();
@@ -73,7 +85,11 @@ impl DelegationTokens {
             }
         };
         let config = context.config;
-        let max_timestamp = after(now_ms, request.max_lifetime_ms, config.delegation_token_max_lifetime_ms);
+        let max_timestamp = after(
+            now_ms,
+            request.max_lifetime_ms,
+            config.delegation_token_max_lifetime_ms,
+        );
         let token = DelegationTokenRecord {
             owner: owner.to_string(),
             requester: client.to_string(),
@@ -84,7 +100,9 @@ impl DelegationTokens {
                 .collect(),
             issue_timestamp: now_ms,
             max_timestamp,
-            expiration_timestamp: now_ms.saturating_add(config.delegation_token_expiry_time_ms).min(max_timestamp),
+            expiration_timestamp: now_ms
+                .saturating_add(config.delegation_token_expiry_time_ms)
+                .min(max_timestamp),
             token_id: context.randomness.uuid().to_string(),
         };
         let hmac = secret.hmac(&token.token_id);
@@ -109,11 +127,24 @@ impl DelegationTokens {
         let secret = self.secret(context)?;
         // A login makes a user of the owner's name, so an owner of another kind would act as someone whom no ACL has
         // been checked for.
-        if owner.kind() != Principal::USER || request.renewers.iter().any(|it| it.principal_type != Principal::USER) {
+        if owner.kind() != Principal::USER
+            || request
+                .renewers
+                .iter()
+                .any(|it| it.principal_type != Principal::USER)
+        {
             return Err(ErrorCode::InvalidPrincipalType);
         }
-        let names = request.renewers.iter().map(|renewer| renewer.principal_name.as_str()).chain([owner.name()]);
-        if names.map(|name| Principal::USER.len() + 1 + name.len()).sum::<usize>() > PRINCIPALS_BYTES_MAX {
+        let names = request
+            .renewers
+            .iter()
+            .map(|renewer| renewer.principal_name.as_str())
+            .chain([owner.name()]);
+        if names
+            .map(|name| Principal::USER.len() + 1 + name.len())
+            .sum::<usize>()
+            > PRINCIPALS_BYTES_MAX
+        {
             return Err(ErrorCode::InvalidRequest);
         }
         readable_records::check(context).map_err(|error| {
@@ -135,13 +166,19 @@ impl DelegationTokens {
         let renewal = self.find(context, &request.hmac).and_then(|token| {
             check_validity(token, now_ms)?;
             check_renewer(token, requester)?;
-            let end = after(now_ms, request.renew_period_ms, context.config.delegation_token_expiry_time_ms);
+            let end = after(
+                now_ms,
+                request.renew_period_ms,
+                context.config.delegation_token_expiry_time_ms,
+            );
             Ok(expiring_at(token, end))
         });
-        decision(renewal, |error_code, expiry_timestamp_ms| RenewDelegationTokenResponse {
-            error_code,
-            expiry_timestamp_ms,
-            ..Default::default()
+        decision(renewal, |error_code, expiry_timestamp_ms| {
+            RenewDelegationTokenResponse {
+                error_code,
+                expiry_timestamp_ms,
+                ..Default::default()
+            }
         })
     }
 
@@ -160,56 +197,97 @@ impl DelegationTokens {
                 return Ok((self.remove(token), now_ms));
             }
             check_validity(token, now_ms)?;
-            Ok(expiring_at(token, now_ms.saturating_add(request.expiry_time_period_ms)))
+            Ok(expiring_at(
+                token,
+                now_ms.saturating_add(request.expiry_time_period_ms),
+            ))
         });
-        decision(expiry, |error_code, expiry_timestamp_ms| ExpireDelegationTokenResponse {
-            error_code,
-            expiry_timestamp_ms,
-            ..Default::default()
+        decision(expiry, |error_code, expiry_timestamp_ms| {
+            ExpireDelegationTokenResponse {
+                error_code,
+                expiry_timestamp_ms,
+                ..Default::default()
+            }
         })
     }
 
     /// Removes the tokens that have expired, as many as fit into a batch.
     pub(crate) fn remove_expired(&mut self, image: &Image, now_ms: i64) -> Vec<MetadataRecord> {
-        expired_tokens(image, now_ms).take(RECORDS_MAX).map(|token| self.remove(token)).collect()
+        expired_tokens(image, now_ms)
+            .take(RECORDS_MAX)
+            .map(|token| self.remove(token))
+            .collect()
     }
 
     fn remove(&mut self, token: &DelegationTokenRecord) -> MetadataRecord {
-        tracing::info!(token_id = token.token_id, owner = token.owner, "removing a delegation token");
+        tracing::info!(
+            token_id = token.token_id,
+            owner = token.owner,
+            "removing a delegation token"
+        );
         if let Some(secret) = &self.secret {
             self.ids.remove(&secret.hmac(&token.token_id));
         }
-        RemoveDelegationTokenRecord { token_id: token.token_id.clone() }.into()
+        RemoveDelegationTokenRecord {
+            token_id: token.token_id.clone(),
+        }
+        .into()
     }
 
     fn secret(&self, context: &Context<'_>) -> Result<&SecretKey, ErrorCode> {
-        let secret = self.secret.as_ref().ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
-        features::has_delegation_tokens(context.image).then_some(secret).ok_or(ErrorCode::UnsupportedVersion)
+        let secret = self
+            .secret
+            .as_ref()
+            .ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
+        features::has_delegation_tokens(context.image)
+            .then_some(secret)
+            .ok_or(ErrorCode::UnsupportedVersion)
     }
 
-    fn find<'a>(&self, context: &Context<'a>, hmac: &[u8]) -> Result<&'a DelegationTokenRecord, ErrorCode> {
+    fn find<'a>(
+        &self,
+        context: &Context<'a>,
+        hmac: &[u8],
+    ) -> Result<&'a DelegationTokenRecord, ErrorCode> {
         self.secret(context)?;
         let accounts = context.image.accounts();
-        self.ids.get(hmac).and_then(|id| accounts.token(id)).ok_or(ErrorCode::DelegationTokenNotFound)
+        self.ids
+            .get(hmac)
+            .and_then(|id| accounts.token(id))
+            .ok_or(ErrorCode::DelegationTokenNotFound)
     }
 }
 
 /// The owner that a request names. Without one, the token belongs to the requester.
 #[must_use]
 pub fn named_owner(request: &CreateDelegationTokenRequest) -> Option<Principal> {
-    let name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty())?;
-    Some(Principal::new(request.owner_principal_type.as_deref().unwrap_or_default(), name))
+    let name = request
+        .owner_principal_name
+        .as_deref()
+        .filter(|name| !name.is_empty())?;
+    Some(Principal::new(
+        request.owner_principal_type.as_deref().unwrap_or_default(),
+        name,
+    ))
 }
 
-pub(crate) fn expired_tokens(image: &Image, now_ms: i64) -> impl Iterator<Item = &DelegationTokenRecord> {
-    image.accounts().tokens().filter(move |token| valid_until_ms(token) < now_ms)
+pub(crate) fn expired_tokens(
+    image: &Image,
+    now_ms: i64,
+) -> impl Iterator<Item = &DelegationTokenRecord> {
+    image
+        .accounts()
+        .tokens()
+        .filter(move |token| valid_until_ms(token) < now_ms)
 }
 
 /// Nodes have no tokens of their own.
 fn client_of(requester: &Requester) -> Result<&Principal, ErrorCode> {
     match requester {
         Requester::Client { client, .. } => Ok(&client.principal),
-        Requester::Node | Requester::ThisProcess => Err(ErrorCode::DelegationTokenRequestNotAllowed),
+        Requester::Node | Requester::ThisProcess => {
+            Err(ErrorCode::DelegationTokenRequestNotAllowed)
+        }
     }
 }
 
@@ -217,28 +295,49 @@ fn client_of(requester: &Requester) -> Result<&Principal, ErrorCode> {
 fn check_renewer(token: &DelegationTokenRecord, requester: &Requester) -> Result<(), ErrorCode> {
     let client = client_of(requester)?.to_string();
     let is_allowed = token.owner == client || token.renewers.contains(&client);
-    is_allowed.then_some(()).ok_or(ErrorCode::DelegationTokenOwnerMismatch)
+    is_allowed
+        .then_some(())
+        .ok_or(ErrorCode::DelegationTokenOwnerMismatch)
 }
 
 fn check_validity(token: &DelegationTokenRecord, now_ms: i64) -> Result<(), ErrorCode> {
-    (now_ms <= valid_until_ms(token)).then_some(()).ok_or(ErrorCode::DelegationTokenExpired)
+    (now_ms <= valid_until_ms(token))
+        .then_some(())
+        .ok_or(ErrorCode::DelegationTokenExpired)
 }
 
 /// The end of the period that a client has asked for. One that is not positive stands for the maximum.
 fn after(now_ms: i64, requested_ms: i64, max_ms: i64) -> i64 {
-    now_ms.saturating_add(if requested_ms > 0 { requested_ms.min(max_ms) } else { max_ms })
+    now_ms.saturating_add(if requested_ms > 0 {
+        requested_ms.min(max_ms)
+    } else {
+        max_ms
+    })
 }
 
 /// The record that moves the expiry of a token towards `end_ms`, and the new time.
 fn expiring_at(token: &DelegationTokenRecord, end_ms: i64) -> (MetadataRecord, i64) {
     let expiration_timestamp = end_ms.min(token.max_timestamp);
-    (DelegationTokenRecord { expiration_timestamp, ..token.clone() }.into(), expiration_timestamp)
+    (
+        DelegationTokenRecord {
+            expiration_timestamp,
+            ..token.clone()
+        }
+        .into(),
+        expiration_timestamp,
+    )
 }
 
 /// `response` takes the error code and the time of expiry.
-fn decision<R>(change: Result<(MetadataRecord, i64), ErrorCode>, response: impl FnOnce(i16, i64) -> R) -> Decision<R> {
+fn decision<R>(
+    change: Result<(MetadataRecord, i64), ErrorCode>,
+    response: impl FnOnce(i16, i64) -> R,
+) -> Decision<R> {
     match change {
-        Ok((record, time)) => Decision { records: vec![record], response: response(ErrorCode::None.code(), time) },
+        Ok((record, time)) => Decision {
+            records: vec![record],
+            response: response(ErrorCode::None.code(), time),
+        },
         Err(error) => Decision::unchanged(response(error.code(), 0)),
     }
 }

@@ -21,9 +21,16 @@ pub(crate) fn delete_topics(
     quota: &mut MutationQuota<'_>,
     now_ms: i64,
 ) -> Decision<DeleteTopicsResponse> {
-    let by_name = |name: &String| DeleteTopicState { name: Some(name.clone()), topic_id: Uuid::ZERO };
-    let wanted: Vec<DeleteTopicState> =
-        request.topics.iter().cloned().chain(request.topic_names.iter().map(by_name)).collect();
+    let by_name = |name: &String| DeleteTopicState {
+        name: Some(name.clone()),
+        topic_id: Uuid::ZERO,
+    };
+    let wanted: Vec<DeleteTopicState> = request
+        .topics
+        .iter()
+        .cloned()
+        .chain(request.topic_names.iter().map(by_name))
+        .collect();
     let refuse_all = |error: ErrorCode, message: Option<&str>| {
         let refuse = |state: &DeleteTopicState| DeletableTopicResult {
             name: state.name.clone(),
@@ -32,7 +39,10 @@ pub(crate) fn delete_topics(
             error_message: message.map(str::to_owned),
         };
         let responses = wanted.iter().map(refuse).collect();
-        Decision::unchanged(DeleteTopicsResponse { responses, ..Default::default() })
+        Decision::unchanged(DeleteTopicsResponse {
+            responses,
+            ..Default::default()
+        })
     };
     if !context.config.delete_topic_enable {
         return refuse_all(ErrorCode::TopicDeletionDisabled, None);
@@ -48,11 +58,20 @@ pub(crate) fn delete_topics(
         }
         match find(context, &asked_for, state) {
             Ok(Some((name, id))) => {
-                let partitions = context.image.topic_by_id(id).map_or(0, |topic| topic.partition_count());
-                let removed =
-                    quota.take(partitions).map(|()| records.push(RemoveTopicRecord { topic_id: id.0 }.into()));
+                let partitions = context
+                    .image
+                    .topic_by_id(id)
+                    .map_or(0, |topic| topic.partition_count());
+                let removed = quota
+                    .take(partitions)
+                    .map(|()| records.push(RemoveTopicRecord { topic_id: id.0 }.into()));
                 let (error_code, error_message) = ApiError::parts(removed.err());
-                responses.push(DeletableTopicResult { name: Some(name), topic_id: id.0, error_code, error_message });
+                responses.push(DeletableTopicResult {
+                    name: Some(name),
+                    topic_id: id.0,
+                    error_code,
+                    error_message,
+                });
             }
             Ok(None) => {}
             Err((topic_id, error)) => responses.push(DeletableTopicResult {
@@ -66,13 +85,30 @@ pub(crate) fn delete_topics(
     if records.len() > RECORDS_MAX {
         return refuse_all(ErrorCode::PolicyViolation, Some(TOO_MANY_RECORDS));
     }
-    let deleted = || responses.iter().filter(|topic| topic.error_code == ErrorCode::None.code());
-    records.extend(tiering::deletion_records(context.image, deleted().map(|topic| TopicId(topic.topic_id)), now_ms));
+    let deleted = || {
+        responses
+            .iter()
+            .filter(|topic| topic.error_code == ErrorCode::None.code())
+    };
+    records.extend(tiering::deletion_records(
+        context.image,
+        deleted().map(|topic| TopicId(topic.topic_id)),
+        now_ms,
+    ));
     for topic in deleted() {
-        records.extend(crate::mirrors::deletion_record(context.image, TopicId(topic.topic_id)));
+        records.extend(crate::mirrors::deletion_record(
+            context.image,
+            TopicId(topic.topic_id),
+        ));
         tracing::info!(topic = topic.name, topic_id = %topic.topic_id, "deleting a topic");
     }
-    Decision { records, response: DeleteTopicsResponse { responses, throttle_time_ms: quota.throttle_time_ms() } }
+    Decision {
+        records,
+        response: DeleteTopicsResponse {
+            responses,
+            throttle_time_ms: quota.throttle_time_ms(),
+        },
+    }
 }
 
 /// How many entries of a request specify only a given name, or only a given id.
@@ -83,11 +119,18 @@ struct RequestCounts<'a> {
 
 impl<'a> RequestCounts<'a> {
     fn new(wanted: &'a [DeleteTopicState]) -> Self {
-        let mut asked_for = Self { names: BTreeMap::new(), ids: BTreeMap::new() };
+        let mut asked_for = Self {
+            names: BTreeMap::new(),
+            ids: BTreeMap::new(),
+        };
         for state in wanted {
             match &state.name {
-                Some(name) if state.topic_id.is_zero() => *asked_for.names.entry(name).or_default() += 1,
-                None if !state.topic_id.is_zero() => *asked_for.ids.entry(state.topic_id).or_default() += 1,
+                Some(name) if state.topic_id.is_zero() => {
+                    *asked_for.names.entry(name).or_default() += 1
+                }
+                None if !state.topic_id.is_zero() => {
+                    *asked_for.ids.entry(state.topic_id).or_default() += 1
+                }
                 _ => {}
             }
         }
@@ -113,11 +156,17 @@ fn find(
     let refuse = |id: Uuid, code: ErrorCode, message: &str| Err((id, ApiError::new(code, message)));
     let invalid = |message: &str| refuse(state.topic_id, ErrorCode::InvalidRequest, message);
     match (&state.name, state.topic_id) {
-        (Some(_), id) if !id.is_zero() => invalid("You may not specify both topic name and topic id."),
+        (Some(_), id) if !id.is_zero() => {
+            invalid("You may not specify both topic name and topic id.")
+        }
         (None, Uuid::ZERO) => invalid("Neither topic name nor id were specified."),
         (None, id) if asked_for.by_id(id) > 1 => invalid("Duplicate topic id."),
         (None, id) => match context.image.topic_by_id(TopicId(id)) {
-            None => refuse(id, ErrorCode::UnknownTopicId, "This server does not host this topic ID."),
+            None => refuse(
+                id,
+                ErrorCode::UnknownTopicId,
+                "This server does not host this topic ID.",
+            ),
             // The entry with the name reports the error.
             Some(topic) if asked_for.by_name(&topic.name) == 1 => Ok(None),
             Some(topic) => Ok(Some((topic.name.as_str().to_owned(), topic.id))),

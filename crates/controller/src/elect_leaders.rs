@@ -35,13 +35,18 @@ pub(crate) fn elect_leaders(
         PREFERRED => Election::Preferred,
         UNCLEAN => Election::Unclean,
         other => {
-            let error = ApiError::new(ErrorCode::InvalidRequest, format!("Unknown election type {other}"));
+            let error = ApiError::new(
+                ErrorCode::InvalidRequest,
+                format!("Unknown election type {other}"),
+            );
             return refuse_all(request, &error);
         }
     };
     let (mut records, mut awaited) = (Vec::new(), None);
     let mut elect = |topic: &TopicImage, index, partition: &PartitionImage| {
-        let mut change = PartitionChange::new(context, topic, partition).elect(election).requested();
+        let mut change = PartitionChange::new(context, topic, partition)
+            .elect(election)
+            .requested();
         if election == Election::Unclean && partition.leader.is_none() {
             match logs.rank(context, sessions, ((topic.id, index), &change), now) {
                 Ok(ranking) => change = change.by_logs(ranking),
@@ -73,8 +78,9 @@ pub(crate) fn elect_leaders(
                     .iter()
                     .map(|index| {
                         let found = find(context, &asked.topic, PartitionIndex(*index));
-                        let elected =
-                            found.and_then(|(topic, partition)| elect(topic, PartitionIndex(*index), partition));
+                        let elected = found.and_then(|(topic, partition)| {
+                            elect(topic, PartitionIndex(*index), partition)
+                        });
                         result(*index, elected)
                     })
                     .collect(),
@@ -82,14 +88,25 @@ pub(crate) fn elect_leaders(
             .collect(),
     };
     if let Some(broker) = awaited {
-        let message = format!("The election still waits for the log of broker {broker}, which may be starting.");
+        let message = format!(
+            "The election still waits for the log of broker {broker}, which may be starting."
+        );
         return refuse_all(request, &ApiError::new(ErrorCode::RequestTimedOut, message));
     }
     if records.len() > RECORDS_MAX {
-        return refuse_all(request, &ApiError::new(ErrorCode::PolicyViolation, TOO_MANY_RECORDS));
+        return refuse_all(
+            request,
+            &ApiError::new(ErrorCode::PolicyViolation, TOO_MANY_RECORDS),
+        );
     }
     let records: Vec<MetadataRecord> = records;
-    Decision { records, response: ElectLeadersResponse { replica_election_results, ..Default::default() } }
+    Decision {
+        records,
+        response: ElectLeadersResponse {
+            replica_election_results,
+            ..Default::default()
+        },
+    }
 }
 
 /// Whether nothing was elected because a replica is awaited. The request is to be decided again until its timeout.
@@ -104,7 +121,11 @@ fn is_not_needed(elected: &Result<(), ApiError>) -> bool {
 
 fn result(partition_id: i32, elected: Result<(), ApiError>) -> PartitionResult {
     let (error_code, error_message) = ApiError::parts(elected.err());
-    PartitionResult { partition_id, error_code, error_message }
+    PartitionResult {
+        partition_id,
+        error_code,
+        error_message,
+    }
 }
 
 fn refuse_all(request: &ElectLeadersRequest, error: &ApiError) -> Decision<ElectLeadersResponse> {
@@ -128,8 +149,13 @@ fn find<'a>(
     index: PartitionIndex,
 ) -> Result<(&'a TopicImage, &'a PartitionImage), ApiError> {
     let unknown = |message| ApiError::new(ErrorCode::UnknownTopicOrPartition, message);
-    let topic = context.image.topic(name).ok_or_else(|| unknown(format!("No such topic as {}", quoted_topic(name))))?;
-    let partition = topic.partition(index).ok_or_else(|| unknown(format!("No such partition as {name}-{index}")))?;
+    let topic = context
+        .image
+        .topic(name)
+        .ok_or_else(|| unknown(format!("No such topic as {}", quoted_topic(name))))?;
+    let partition = topic
+        .partition(index)
+        .ok_or_else(|| unknown(format!("No such partition as {name}-{index}")))?;
     Ok((topic, partition))
 }
 
@@ -151,7 +177,10 @@ fn elect_leader(
     }
     change.record(topic.id, index).ok_or_else(|| {
         if is_preferred {
-            ApiError::new(ErrorCode::PreferredLeaderNotAvailable, "The preferred leader was not available.")
+            ApiError::new(
+                ErrorCode::PreferredLeaderNotAvailable,
+                "The preferred leader was not available.",
+            )
         } else {
             let message = "Eligible topic partition leaders are not available.";
             ApiError::new(ErrorCode::EligibleLeadersNotAvailable, message)

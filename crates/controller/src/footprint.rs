@@ -46,9 +46,19 @@ pub(crate) struct Footprint {
 impl Footprint {
     /// Counts all topics of an image.
     pub(crate) fn of(image: &Image) -> Self {
-        let topics: usize = image.topics().map(|topic| metadata_bytes(image, topic)).sum();
-        let copies: usize = image.mirrors().all().map(|it| copies_bytes(image, &it.name)).sum();
-        Self { metadata_bytes: topics + copies, replicas: image.partition_counts().replicas.clone() }
+        let topics: usize = image
+            .topics()
+            .map(|topic| metadata_bytes(image, topic))
+            .sum();
+        let copies: usize = image
+            .mirrors()
+            .all()
+            .map(|it| copies_bytes(image, &it.name))
+            .sum();
+        Self {
+            metadata_bytes: topics + copies,
+            replicas: image.partition_counts().replicas.clone(),
+        }
     }
 
     /// The bytes on a node that hosts no replicas.
@@ -58,7 +68,11 @@ impl Footprint {
 
     /// The bytes on a broker: the metadata and its replicas.
     pub(crate) fn broker_bytes(&self, broker: BrokerId) -> usize {
-        self.metadata_bytes + self.replicas.get(&broker).map_or(0, |count| count * REPLICA_BYTES)
+        self.metadata_bytes
+            + self
+                .replicas
+                .get(&broker)
+                .map_or(0, |count| count * REPLICA_BYTES)
     }
 
     /// Counts a record. `before` is the image to which it has not been applied yet.
@@ -70,21 +84,38 @@ impl Footprint {
                 self.add_replicas(partition.replicas.iter().copied().map(BrokerId));
             }
             MetadataRecord::PartitionChange(change) => {
-                let Some(replicas) = &change.replicas else { return };
-                let Some(topic) = before.topic_by_id(TopicId(change.topic_id)) else { return };
-                let Some(partition) = topic.partition(PartitionIndex(change.partition_id)) else { return };
+                let Some(replicas) = &change.replicas else {
+                    return;
+                };
+                let Some(topic) = before.topic_by_id(TopicId(change.topic_id)) else {
+                    return;
+                };
+                let Some(partition) = topic.partition(PartitionIndex(change.partition_id)) else {
+                    return;
+                };
                 self.remove_replicas(&partition.replicas);
                 self.add_replicas(replicas.iter().copied().map(BrokerId));
             }
-            MetadataRecord::Config(setting) if setting.resource_type == config_resource_type::TOPIC => {
-                let replaced = before.topic_override(&setting.resource_name.as_str().into(), &setting.name);
+            MetadataRecord::Config(setting)
+                if setting.resource_type == config_resource_type::TOPIC =>
+            {
+                let replaced =
+                    before.topic_override(&setting.resource_name.as_str().into(), &setting.name);
                 self.metadata_bytes += setting.value.as_deref().map_or(0, setting_bytes);
-                self.metadata_bytes = self.metadata_bytes.saturating_sub(replaced.map_or(0, setting_bytes));
+                self.metadata_bytes = self
+                    .metadata_bytes
+                    .saturating_sub(replaced.map_or(0, setting_bytes));
             }
             MetadataRecord::RemoveTopic(removal) => {
-                let Some(topic) = before.topic_by_id(TopicId(removal.topic_id)) else { return };
-                self.metadata_bytes = self.metadata_bytes.saturating_sub(metadata_bytes(before, topic));
-                topic.partitions().for_each(|(_, partition)| self.remove_replicas(&partition.replicas));
+                let Some(topic) = before.topic_by_id(TopicId(removal.topic_id)) else {
+                    return;
+                };
+                self.metadata_bytes = self
+                    .metadata_bytes
+                    .saturating_sub(metadata_bytes(before, topic));
+                topic
+                    .partitions()
+                    .for_each(|(_, partition)| self.remove_replicas(&partition.replicas));
             }
             MetadataRecord::Mirror(record) => self.follow_mirrors(before, record),
             _ => {}
@@ -92,13 +123,27 @@ impl Footprint {
     }
 
     fn follow_mirrors(&mut self, before: &Image, record: &MirrorRecord) {
-        let new_topics = record.topics.iter().filter(|it| before.mirrors().topic(TopicId(it.topic_id)).is_none());
+        let new_topics = record
+            .topics
+            .iter()
+            .filter(|it| before.mirrors().topic(TopicId(it.topic_id)).is_none());
         let copies = |is_removed| -> usize {
-            record.copies.iter().filter(|it| it.is_removed == is_removed).map(|it| copy_bytes(&it.key)).sum()
+            record
+                .copies
+                .iter()
+                .filter(|it| it.is_removed == is_removed)
+                .map(|it| copy_bytes(&it.key))
+                .sum()
         };
-        let deleted = record.mirrors.iter().filter(|it| it.state == 0).map(|it| copies_bytes(before, &it.name));
+        let deleted = record
+            .mirrors
+            .iter()
+            .filter(|it| it.state == 0)
+            .map(|it| copies_bytes(before, &it.name));
         self.metadata_bytes += new_topics.count() * MIRROR_TOPIC_BYTES + copies(false);
-        self.metadata_bytes = self.metadata_bytes.saturating_sub(copies(true) + deleted.sum::<usize>());
+        self.metadata_bytes = self
+            .metadata_bytes
+            .saturating_sub(copies(true) + deleted.sum::<usize>());
     }
 
     fn add_replicas(&mut self, brokers: impl Iterator<Item = BrokerId>) {
@@ -119,7 +164,15 @@ impl Footprint {
 
 /// A topic in the metadata, with its settings and partitions.
 fn metadata_bytes(image: &Image, topic: &TopicImage) -> usize {
-    let settings: usize = image.topic_overrides(&topic.name).values().map(String::as_str).map(setting_bytes).sum();
-    let mirrored = image.mirrors().topic(topic.id).map_or(0, |_| MIRROR_TOPIC_BYTES);
+    let settings: usize = image
+        .topic_overrides(&topic.name)
+        .values()
+        .map(String::as_str)
+        .map(setting_bytes)
+        .sum();
+    let mirrored = image
+        .mirrors()
+        .topic(topic.id)
+        .map_or(0, |_| MIRROR_TOPIC_BYTES);
     topic_bytes(&topic.name) + settings + mirrored + topic.partition_count() * PARTITION_BYTES
 }

@@ -55,14 +55,21 @@ pub(crate) fn broker_heartbeat(
         Ok(broker) => broker,
         Err(error) => {
             let error_code = error.code();
-            return Decision::unchanged(BrokerHeartbeatResponse { error_code, ..Default::default() });
+            return Decision::unchanged(BrokerHeartbeatResponse {
+                error_code,
+                ..Default::default()
+            });
         }
     };
     let standing = BrokerControlState::of(broker);
     let is_caught_up = request.current_metadata_offset >= broker.registered_at;
     sessions.touch(id, broker.epoch, request.current_metadata_offset, now);
     let next = next_standing(context, sessions, committed, broker, request, is_caught_up);
-    let records = if next == standing { Vec::new() } else { change_standing(context, broker, next) };
+    let records = if next == standing {
+        Vec::new()
+    } else {
+        change_standing(context, broker, next)
+    };
     if next == BrokerControlState::ShutdownNow {
         // The broker is shutting down, so its next process does not have to wait for the session to expire.
         sessions.end(id);
@@ -89,11 +96,15 @@ fn next_standing(
     match BrokerControlState::of(broker) {
         BrokerControlState::Fenced if request.want_shut_down => BrokerControlState::ShutdownNow,
         // After a controlled shutdown, a broker must register again before it can be unfenced.
-        BrokerControlState::Fenced if !request.want_fence && is_caught_up && !broker.in_controlled_shutdown => {
+        BrokerControlState::Fenced
+            if !request.want_fence && is_caught_up && !broker.in_controlled_shutdown =>
+        {
             BrokerControlState::Unfenced
         }
         BrokerControlState::Fenced => BrokerControlState::Fenced,
-        BrokerControlState::Unfenced if request.want_fence && request.want_shut_down => BrokerControlState::ShutdownNow,
+        BrokerControlState::Unfenced if request.want_fence && request.want_shut_down => {
+            BrokerControlState::ShutdownNow
+        }
         BrokerControlState::Unfenced if request.want_fence => BrokerControlState::Fenced,
         BrokerControlState::Unfenced if request.want_shut_down && leads_any(context, broker.id) => {
             BrokerControlState::ControlledShutdown
@@ -101,7 +112,9 @@ fn next_standing(
         BrokerControlState::Unfenced if request.want_shut_down => BrokerControlState::ShutdownNow,
         BrokerControlState::Unfenced => BrokerControlState::Unfenced,
         standing => {
-            let is_committed = committed.broker(broker.id).is_some_and(|broker| broker.in_controlled_shutdown);
+            let is_committed = committed
+                .broker(broker.id)
+                .is_some_and(|broker| broker.in_controlled_shutdown);
             if !is_committed || leads_any(context, broker.id) {
                 return standing;
             }
@@ -109,15 +122,29 @@ fn next_standing(
             // longer leads any partition.
             let handed_over_at = sessions.shutdown_offset(broker.id, committed.metadata_offset());
             let active = context.image.brokers().filter(|other| other.is_active());
-            let all_know = active.map(|other| sessions.metadata_offset(other.id)).all(|at| at >= handed_over_at);
-            if all_know { BrokerControlState::ShutdownNow } else { standing }
+            let all_know = active
+                .map(|other| sessions.metadata_offset(other.id))
+                .all(|at| at >= handed_over_at);
+            if all_know {
+                BrokerControlState::ShutdownNow
+            } else {
+                standing
+            }
         }
     }
 }
 
-fn change_standing(context: &Context<'_>, broker: &BrokerImage, next: BrokerControlState) -> Vec<MetadataRecord> {
+fn change_standing(
+    context: &Context<'_>,
+    broker: &BrokerImage,
+    next: BrokerControlState,
+) -> Vec<MetadataRecord> {
     let (id, epoch) = (broker.id, broker.epoch);
-    let change = BrokerRegistrationChangeRecord { broker_id: id.0, broker_epoch: epoch.0, ..Default::default() };
+    let change = BrokerRegistrationChangeRecord {
+        broker_id: id.0,
+        broker_epoch: epoch.0,
+        ..Default::default()
+    };
     match next {
         BrokerControlState::Fenced | BrokerControlState::ShutdownNow => {
             if !broker.fenced {
@@ -127,13 +154,25 @@ fn change_standing(context: &Context<'_>, broker: &BrokerImage, next: BrokerCont
         }
         BrokerControlState::Unfenced => {
             tracing::info!(broker = %id, broker_epoch = %epoch, "unfencing a broker: it has caught up");
-            let mut records = vec![BrokerRegistrationChangeRecord { fenced: -1, ..change }.into()];
+            let mut records = vec![
+                BrokerRegistrationChangeRecord {
+                    fenced: -1,
+                    ..change
+                }
+                .into(),
+            ];
             records.extend(broker_returns(context, id));
             records
         }
         BrokerControlState::ControlledShutdown => {
             tracing::info!(broker = %id, broker_epoch = %epoch, "moving leaderships: the broker wants to shut down");
-            let mut records = vec![BrokerRegistrationChangeRecord { in_controlled_shutdown: 1, ..change }.into()];
+            let mut records = vec![
+                BrokerRegistrationChangeRecord {
+                    in_controlled_shutdown: 1,
+                    ..change
+                }
+                .into(),
+            ];
             records.extend(broker_leaves(context, id));
             records
         }
@@ -142,13 +181,20 @@ fn change_standing(context: &Context<'_>, broker: &BrokerImage, next: BrokerCont
 
 /// Handles log directories that have failed since the last heartbeat, and changes of the cordoned ones. Called after
 /// the broker's state has changed, and based on the result. Ignores heartbeats with a stale epoch.
-pub(crate) fn directories_change(context: &Context<'_>, request: &BrokerHeartbeatRequest) -> Vec<MetadataRecord> {
+pub(crate) fn directories_change(
+    context: &Context<'_>,
+    request: &BrokerHeartbeatRequest,
+) -> Vec<MetadataRecord> {
     let broker = match context.image.broker(BrokerId(request.broker_id)) {
         Some(broker) if broker.epoch.0 == request.broker_epoch => broker,
         _ => return Vec::new(),
     };
     let (id, epoch) = (broker.id, broker.epoch);
-    let change = BrokerRegistrationChangeRecord { broker_id: id.0, broker_epoch: epoch.0, ..Default::default() };
+    let change = BrokerRegistrationChangeRecord {
+        broker_id: id.0,
+        broker_epoch: epoch.0,
+        ..Default::default()
+    };
     let mut records = Vec::new();
     let is_offline = |directory: &DirectoryId| request.offline_log_dirs.contains(&directory.0);
     let (offline, online): (Vec<DirectoryId>, Vec<DirectoryId>) =
@@ -160,16 +206,34 @@ pub(crate) fn directories_change(context: &Context<'_>, request: &BrokerHeartbea
     if !offline.is_empty() && !online.is_empty() {
         tracing::warn!(broker = %id, ?offline, "log directories of a broker have failed");
         let log_dirs: Vec<Uuid> = online.iter().map(|directory| directory.0).collect();
-        records.push(BrokerRegistrationChangeRecord { log_dirs, ..change.clone() }.into());
+        records.push(
+            BrokerRegistrationChangeRecord {
+                log_dirs,
+                ..change.clone()
+            }
+            .into(),
+        );
     }
     if let Some(cordoned) = &request.cordoned_log_dirs
         && context.can_cordon_directories()
     {
         let told: BTreeSet<Uuid> = cordoned.iter().copied().collect();
         let known = broker.cordoned_log_directories.as_ref();
-        if known.is_none_or(|known| known.iter().map(|directory| directory.0).collect::<BTreeSet<_>>() != told) {
+        if known.is_none_or(|known| {
+            known
+                .iter()
+                .map(|directory| directory.0)
+                .collect::<BTreeSet<_>>()
+                != told
+        }) {
             let cordoned_log_dirs = Some(cordoned.clone());
-            records.push(BrokerRegistrationChangeRecord { cordoned_log_dirs, ..change }.into());
+            records.push(
+                BrokerRegistrationChangeRecord {
+                    cordoned_log_dirs,
+                    ..change
+                }
+                .into(),
+            );
         }
     }
     records

@@ -53,7 +53,9 @@ pub use decision::Requester;
 pub use delegation_tokens::named_owner;
 pub use elect_leaders::awaits_logs;
 pub use mirrors::{MirrorConfigs, RETENTION_SETTINGS, severity_of_uncopied};
-pub use own_settings::{BalanceSettings, OwnSettingError, check_own_setting, safe_shutdown_timeout, scope_of};
+pub use own_settings::{
+    BalanceSettings, OwnSettingError, check_own_setting, safe_shutdown_timeout, scope_of,
+};
 pub use partition_budget::{partition_budget_feature, partition_budget_use};
 pub use rebuild::{RebuildError, RebuildOptions, rebuilt_image};
 pub use safe_stop::{VoterContact, partitions_in_need};

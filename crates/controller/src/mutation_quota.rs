@@ -19,16 +19,31 @@ pub(crate) struct MutationQuota<'a> {
 }
 
 impl<'a> MutationQuota<'a> {
-    pub(crate) fn new(ledger: &'a mut Ledger, image: &Image, requester: &Requester, now: Duration) -> Self {
+    pub(crate) fn new(
+        ledger: &'a mut Ledger,
+        image: &Image,
+        requester: &Requester,
+        now: Duration,
+    ) -> Self {
         let (quota, may_refuse) = match requester {
             Requester::ThisProcess | Requester::Node => (None, false),
             Requester::Client { client, .. } => {
                 let (user, client_id) = (client.principal.name(), client.client_id.as_deref());
-                let quota = image.accounts().quota_table().of_client(QuotaKind::ControllerMutation, user, client_id);
+                let quota = image.accounts().quota_table().of_client(
+                    QuotaKind::ControllerMutation,
+                    user,
+                    client_id,
+                );
                 (quota, client.knows_quota_errors)
             }
         };
-        Self { ledger, quota, may_refuse, now, delay: Duration::ZERO }
+        Self {
+            ledger,
+            quota,
+            may_refuse,
+            now,
+            delay: Duration::ZERO,
+        }
     }
 
     /// Counts the partitions of one topic. A topic of any size passes as long as the client has no debt.
@@ -36,12 +51,17 @@ impl<'a> MutationQuota<'a> {
     /// # Errors
     /// THROTTLING_QUOTA_EXCEEDED if the client has a debt and knows this error. Other clients only get the delay.
     pub(crate) fn take(&mut self, partitions: usize) -> Result<(), ApiError> {
-        let Some(quota) = &self.quota else { return Ok(()) };
+        let Some(quota) = &self.quota else {
+            return Ok(());
+        };
         if !self.may_refuse {
             self.delay = self.ledger.charge(quota, partitions as f64, self.now);
         } else if let Err(delay) = self.ledger.admit(quota, 0.0, self.now) {
             self.delay = delay;
-            return Err(ApiError::new(ErrorCode::ThrottlingQuotaExceeded, "The throttling quota has been exceeded."));
+            return Err(ApiError::new(
+                ErrorCode::ThrottlingQuotaExceeded,
+                "The throttling quota has been exceeded.",
+            ));
         } else {
             self.ledger.count(quota, partitions as f64, self.now);
         }

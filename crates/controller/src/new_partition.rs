@@ -16,7 +16,11 @@ pub(crate) struct NewPartition {
 impl NewPartition {
     /// Returns `None` if no replica is live.
     pub(crate) fn new(context: &Context<'_>, replicas: Vec<BrokerId>) -> Option<Self> {
-        let isr: Vec<BrokerId> = replicas.iter().copied().filter(|id| context.image.is_active(*id)).collect();
+        let isr: Vec<BrokerId> = replicas
+            .iter()
+            .copied()
+            .filter(|id| context.image.is_active(*id))
+            .collect();
         (!isr.is_empty()).then_some(Self { replicas, isr })
     }
 
@@ -26,18 +30,32 @@ impl NewPartition {
     }
 
     /// The record that creates the partition with index `index` in a topic. The index must be less than 2^31.
-    pub(crate) fn record(&self, context: &Context<'_>, topic_id: Uuid, index: usize) -> PartitionRecord {
+    pub(crate) fn record(
+        &self,
+        context: &Context<'_>,
+        topic_id: Uuid,
+        index: usize,
+    ) -> PartitionRecord {
         let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect::<Vec<_>>();
         PartitionRecord {
-            partition_id: i32::try_from(index).expect("the number of partitions per request is limited"),
+            partition_id: i32::try_from(index)
+                .expect("the number of partitions per request is limited"),
             topic_id,
             replicas: ids(&self.replicas),
             isr: ids(&self.isr),
             leader: self.isr[0].0,
             // Lower epochs belong to the source, even after the stop: a reversal tells the records apart by that.
-            leader_epoch: context.image.mirrors().topic(TopicId(topic_id)).map_or(0, |topic| topic.base_epoch.0),
+            leader_epoch: context
+                .image
+                .mirrors()
+                .topic(TopicId(topic_id))
+                .map_or(0, |topic| topic.base_epoch.0),
             partition_epoch: 0,
-            directories: self.replicas.iter().map(|id| default_directory(context.image, *id).0).collect(),
+            directories: self
+                .replicas
+                .iter()
+                .map(|id| default_directory(context.image, *id).0)
+                .collect(),
             ..Default::default()
         }
     }
@@ -45,7 +63,10 @@ impl NewPartition {
 
 /// The log directory for a new replica: the broker's only one, or a placeholder that lets the broker choose.
 pub(crate) fn default_directory(image: &Image, broker: BrokerId) -> DirectoryId {
-    match image.broker(broker).map(|broker| broker.log_directories.as_slice()) {
+    match image
+        .broker(broker)
+        .map(|broker| broker.log_directories.as_slice())
+    {
         Some([only]) => *only,
         Some([]) | None => DirectoryId::MIGRATING,
         Some(_) => DirectoryId::UNASSIGNED,
@@ -64,7 +85,9 @@ pub(crate) fn check_replicas(
 ) -> Result<(), ApiError> {
     let refuse = |message: String| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
     if replicas.is_empty() {
-        return refuse("The manual partition assignment includes an empty replica list.".to_owned());
+        return refuse(
+            "The manual partition assignment includes an empty replica list.".to_owned(),
+        );
     }
     let mut sorted = replicas.to_vec();
     sorted.sort_unstable();
@@ -72,13 +95,19 @@ pub(crate) fn check_replicas(
     for id in sorted {
         let unusable = match image.broker(id) {
             None => Some("no such broker is registered"),
-            Some(broker) => broker.is_cordoned().then_some("all its log directories are cordoned"),
+            Some(broker) => broker
+                .is_cordoned()
+                .then_some("all its log directories are cordoned"),
         };
         if let Some(reason) = unusable {
-            return refuse(format!("The manual partition assignment includes broker {id}, but {reason}."));
+            return refuse(format!(
+                "The manual partition assignment includes broker {id}, but {reason}."
+            ));
         }
         if previous == Some(id) {
-            return refuse(format!("The manual partition assignment includes the broker {id} more than once."));
+            return refuse(format!(
+                "The manual partition assignment includes the broker {id} more than once."
+            ));
         }
         previous = Some(id);
     }

@@ -36,12 +36,22 @@ pub fn scope_of(resource: &ConfigResource) -> Scope {
 ///
 /// # Errors
 /// The setting is Dohle's own, and cannot be stored.
-pub fn check_own_setting(image: &Image, scope: Scope, name: &str, value: &str) -> Result<(), OwnSettingError> {
-    let Some(property) = own_setting(scope, name) else { return Ok(()) };
+pub fn check_own_setting(
+    image: &Image,
+    scope: Scope,
+    name: &str,
+    value: &str,
+) -> Result<(), OwnSettingError> {
+    let Some(property) = own_setting(scope, name) else {
+        return Ok(());
+    };
     if !features::has_dohle_state(image) {
         return Err(OwnSettingError::Level(property.name));
     }
-    property.parse(value).map(drop).map_err(OwnSettingError::Value)
+    property
+        .parse(value)
+        .map(drop)
+        .map_err(OwnSettingError::Value)
 }
 
 /// `safe.shutdown.timeout.ms`. `None` if a node stops without asking.
@@ -87,7 +97,8 @@ impl BalanceSettings {
             imbalance_duration: time("auto.balance.imbalance.duration.ms"),
             cooldown: time("auto.balance.partition.cooldown.ms"),
             move_timeout: time("auto.balance.move.timeout.ms"),
-            moves_max: usize::try_from(count("auto.balance.max.concurrent.moves")).unwrap_or(usize::MAX),
+            moves_max: usize::try_from(count("auto.balance.max.concurrent.moves"))
+                .unwrap_or(usize::MAX),
             throttled_rate: count("auto.balance.throttle.bytes.per.second"),
         }
     }
@@ -95,7 +106,9 @@ impl BalanceSettings {
     /// How often brokers report their load, and the controller looks for an imbalance: several times within both waits.
     #[must_use]
     pub fn report_interval(&self) -> Duration {
-        (self.delay / 2).min(self.imbalance_duration / 10).clamp(Duration::from_secs(1), Duration::from_secs(30))
+        (self.delay / 2)
+            .min(self.imbalance_duration / 10)
+            .clamp(Duration::from_secs(1), Duration::from_secs(30))
     }
 }
 

@@ -29,11 +29,16 @@ pub fn partition_budget_feature(config: &ServerConfig) -> Option<(&'static str, 
 #[must_use]
 pub fn partition_budget_use(config: &ServerConfig, image: &Image) -> Option<(usize, usize)> {
     let budget_bytes = own_budget_mib(config)? << 20;
-    Some((Footprint::of(image).broker_bytes(config.node_id), budget_bytes))
+    Some((
+        Footprint::of(image).broker_bytes(config.node_id),
+        budget_bytes,
+    ))
 }
 
 fn own_budget_mib(config: &ServerConfig) -> Option<usize> {
-    config.memory_budget().map(|budget| budget.partitions_bytes >> 20)
+    config
+        .memory_budget()
+        .map(|budget| budget.partitions_bytes >> 20)
 }
 
 /// What the active controller knows about the memory that topics take.
@@ -46,7 +51,10 @@ pub(crate) struct PartitionBudget {
 
 impl PartitionBudget {
     pub(crate) fn new(image: &Image) -> Self {
-        Self { footprint: Footprint::of(image), warned_at: None }
+        Self {
+            footprint: Footprint::of(image),
+            warned_at: None,
+        }
     }
 
     /// The room that one request has.
@@ -56,7 +64,8 @@ impl PartitionBudget {
             let mib = usize::try_from(context.image.partition_budget_mib(broker.id)?).ok()?;
             Some((Node::Broker(broker.id), mib))
         });
-        let own = own_budget_mib(context.config).map(|mib| (Node::Controller(context.config.node_id.0), mib));
+        let own = own_budget_mib(context.config)
+            .map(|mib| (Node::Controller(context.config.node_id.0), mib));
         Headroom {
             image: context.image,
             budgets_mib: brokers.chain(own).collect(),
@@ -101,14 +110,25 @@ impl Headroom<'_> {
             Node::Broker(id) => after.broker_bytes(id),
             Node::Controller(_) => after.metadata_bytes(),
         };
-        let Some((node, mib)) = self.budgets_mib.iter().copied().find(|(node, mib)| needed_bytes(*node) > mib << 20)
+        let Some((node, mib)) = self
+            .budgets_mib
+            .iter()
+            .copied()
+            .find(|(node, mib)| needed_bytes(*node) > mib << 20)
         else {
             return Ok(());
         };
         let message = self.explanation(node, mib);
-        if self.warned_at.is_none_or(|at| self.now >= at + WARNING_INTERVAL) {
+        if self
+            .warned_at
+            .is_none_or(|at| self.now >= at + WARNING_INTERVAL)
+        {
             *self.warned_at = Some(self.now);
-            tracing::warn!(needed_bytes = needed_bytes(node), reason = message, "refusing new partitions");
+            tracing::warn!(
+                needed_bytes = needed_bytes(node),
+                reason = message,
+                "refusing new partitions"
+            );
         }
         Err(ApiError::new(ErrorCode::PolicyViolation, message))
     }
@@ -122,10 +142,14 @@ impl Headroom<'_> {
 
     fn explanation(&self, node: Node, mib: usize) -> String {
         let (name, remedy) = match node {
-            Node::Broker(id) if self.image.broker(id).is_some_and(|broker| broker.fenced) => {
-                (format!("broker {id}"), " If this broker is gone for good, unregister it.")
-            }
-            Node::Broker(id) => (format!("broker {id}"), " Moving replicas to other brokers makes room, too."),
+            Node::Broker(id) if self.image.broker(id).is_some_and(|broker| broker.fenced) => (
+                format!("broker {id}"),
+                " If this broker is gone for good, unregister it.",
+            ),
+            Node::Broker(id) => (
+                format!("broker {id}"),
+                " Moving replicas to other brokers makes room, too.",
+            ),
             Node::Controller(id) => (format!("controller {id}"), ""),
         };
         format!(

@@ -78,7 +78,11 @@ pub(crate) struct Assignment {
 
 impl<'a> PartitionChange<'a> {
     /// Starts with no changes other than an election of kind [`Election::Online`].
-    pub(crate) fn new(context: &'a Context<'a>, topic: &TopicImage, partition: &'a PartitionImage) -> Self {
+    pub(crate) fn new(
+        context: &'a Context<'a>,
+        topic: &TopicImage,
+        partition: &'a PartitionImage,
+    ) -> Self {
         Self {
             context,
             partition,
@@ -177,11 +181,19 @@ impl<'a> PartitionChange<'a> {
     }
 
     /// The record for the change, or `None` if nothing changes. Completes a reassignment if all its conditions are met.
-    pub(crate) fn record(mut self, topic: TopicId, index: PartitionIndex) -> Option<PartitionChangeRecord> {
+    pub(crate) fn record(
+        mut self,
+        topic: TopicId,
+        index: PartitionIndex,
+    ) -> Option<PartitionChangeRecord> {
         self.complete_reassignment();
         self.update_eligible();
         let before = self.partition;
-        let unchanged = PartitionChangeRecord { partition_id: index.0, topic_id: topic.0, ..Default::default() };
+        let unchanged = PartitionChangeRecord {
+            partition_id: index.0,
+            topic_id: topic.0,
+            ..Default::default()
+        };
         let mut record = unchanged.clone();
         let elected = self.elected();
         let leader = match elected {
@@ -209,7 +221,12 @@ impl<'a> PartitionChange<'a> {
             self.target_eligible.clear();
         }
         // If a replica is removed, the leader epoch must change, so that this replica does not continue as one.
-        if record.leader == LEADER_UNCHANGED && !before.replicas.iter().all(|id| self.target.replicas.contains(id)) {
+        if record.leader == LEADER_UNCHANGED
+            && !before
+                .replicas
+                .iter()
+                .all(|id| self.target.replicas.contains(id))
+        {
             record.leader = leader_code(before.leader);
         }
         let changed = |new: &[BrokerId], old: &[BrokerId]| (new != old).then(|| ids(new));
@@ -217,7 +234,8 @@ impl<'a> PartitionChange<'a> {
         if self.recovery_state != before.leader_recovery_state {
             record.leader_recovery_state = self.recovery_state.code();
         }
-        record.eligible_leader_replicas = changed(&self.target_eligible, &before.eligible_leader_replicas);
+        record.eligible_leader_replicas =
+            changed(&self.target_eligible, &before.eligible_leader_replicas);
         record.last_known_elr = changed(&self.last_leader(leader), &before.last_known_elr);
         let directories = self.directories();
         if directories != before.directories {
@@ -247,11 +265,9 @@ impl<'a> PartitionChange<'a> {
         match self.directory_of(id) {
             Some(DirectoryId::LOST) => false,
             None | Some(DirectoryId::UNASSIGNED | DirectoryId::MIGRATING) => true,
-            Some(directory) => {
-                self.context.image.broker(id).is_some_and(|broker| {
-                    broker.log_directories.is_empty() || broker.log_directories.contains(&directory)
-                })
-            }
+            Some(directory) => self.context.image.broker(id).is_some_and(|broker| {
+                broker.log_directories.is_empty() || broker.log_directories.contains(&directory)
+            }),
         }
     }
 
@@ -263,19 +279,29 @@ impl<'a> PartitionChange<'a> {
             self.target_eligible.clear();
             return;
         }
-        let before = self.partition.isr.iter().chain(&self.partition.eligible_leader_replicas);
+        let before = self
+            .partition
+            .isr
+            .iter()
+            .chain(&self.partition.eligible_leader_replicas);
         let candidates: BTreeSet<BrokerId> = before.copied().collect();
         // Kafka also keeps replicas that have just been removed. If one were added again, it could be elected without
         // any records.
         let stays = |id: &BrokerId| {
-            !self.target_isr.contains(id) && self.damaged != Some(*id) && self.target.replicas.contains(id)
+            !self.target_isr.contains(id)
+                && self.damaged != Some(*id)
+                && self.target.replicas.contains(id)
         };
         self.target_eligible = candidates.into_iter().filter(stays).collect();
     }
 
     /// The ISR after the change. Only eligible replicas allow it to be empty.
     fn remaining_isr(&self) -> &[BrokerId] {
-        if self.target_isr.is_empty() && self.min_isr.is_none() { &self.partition.isr } else { &self.target_isr }
+        if self.target_isr.is_empty() && self.min_isr.is_none() {
+            &self.partition.isr
+        } else {
+            &self.target_isr
+        }
     }
 
     /// The last leader, as long as there is no other. If it has lost its log, and no replica is known to have all
@@ -297,7 +323,9 @@ impl<'a> PartitionChange<'a> {
             // replaces it then; otherwise the partition would stay offline.
             last.extend(before.leader.or(self.damaged.filter(|_| is_lost)));
         }
-        let Some(emptied) = self.emptied.filter(|id| last.contains(id)) else { return last };
+        let Some(emptied) = self.emptied.filter(|id| last.contains(id)) else {
+            return last;
+        };
         if is_lost && last.len() == 1 {
             last.clone_from(&self.target.replicas);
         }
@@ -316,9 +344,15 @@ impl<'a> PartitionChange<'a> {
         };
         let can_lead = |id: &BrokerId| has_all_records(id) && self.may_lead(*id);
         let replicas = &self.target.replicas;
-        let preferred = replicas.first().filter(|id| self.election == Election::Preferred && can_lead(id));
+        let preferred = replicas
+            .first()
+            .filter(|id| self.election == Election::Preferred && can_lead(id));
         let stays = self.partition.leader.filter(can_lead);
-        if let Some(leader) = preferred.copied().or(stays).or_else(|| replicas.iter().copied().find(can_lead)) {
+        if let Some(leader) = preferred
+            .copied()
+            .or(stays)
+            .or_else(|| replicas.iter().copied().find(can_lead))
+        {
             return ElectionResult::Clean(leader);
         }
         let unclean = match &self.ranking {
@@ -339,12 +373,14 @@ impl<'a> PartitionChange<'a> {
     /// that had the most: of the last leader, or after a rebuild of all replicas that have kept their disks.
     pub(crate) fn allows_unclean_election(&self) -> bool {
         let (image, last) = (self.context.image, &self.partition.last_known_elr);
-        let exists = |id: &&BrokerId| self.target.replicas.contains(id) && image.broker(**id).is_some();
+        let exists =
+            |id: &&BrokerId| self.target.replicas.contains(id) && image.broker(**id).is_some();
         let mut awaited = last.iter().filter(exists).peekable();
         let is_first = image.awaits_first_election(self.partition);
         // Of several logs, one that is not reported may be the best.
-        let is_ready =
-            |id: &BrokerId| self.may_lead(*id) && (last.len() == 1 || image.broker(*id).is_some_and(reports_logs));
+        let is_ready = |id: &BrokerId| {
+            self.may_lead(*id) && (last.len() == 1 || image.broker(*id).is_some_and(reports_logs))
+        };
         self.accepts_any_replica()
             || (self.has_no_complete_replica()
                 && (last.len() == 1 || is_first)
@@ -361,27 +397,40 @@ impl<'a> PartitionChange<'a> {
 
     /// The replica that had the most records, if no other is known to have all committed ones.
     pub(crate) fn last_known_leader(&self) -> Option<BrokerId> {
-        let [last] = *self.partition.last_known_elr else { return None };
+        let [last] = *self.partition.last_known_elr else {
+            return None;
+        };
         self.has_no_complete_replica().then_some(last)
     }
 
     /// Whether there is a choice, and a broker is going to report its log, which leads to the election.
     fn has_logs_to_compare(&self) -> bool {
-        let reports = |id: &BrokerId| self.may_lead(*id) && self.context.image.broker(*id).is_some_and(reports_logs);
+        let reports = |id: &BrokerId| {
+            self.may_lead(*id) && self.context.image.broker(*id).is_some_and(reports_logs)
+        };
         self.target.replicas.len() > 1 && self.target.replicas.iter().any(reports)
     }
 
     /// All replicas, in the order in which an unclean election prefers those with equal or unknown logs.
     pub(crate) fn unclean_candidates(&self) -> impl Iterator<Item = BrokerId> {
         let replicas = &self.target.replicas;
-        let last = if self.has_no_complete_replica() { &self.partition.last_known_elr[..] } else { &[] };
+        let last = if self.has_no_complete_replica() {
+            &self.partition.last_known_elr[..]
+        } else {
+            &[]
+        };
         let others = replicas.iter().filter(move |id| !last.contains(id));
-        last.iter().filter(move |id| replicas.contains(id)).chain(others).copied()
+        last.iter()
+            .filter(move |id| replicas.contains(id))
+            .chain(others)
+            .copied()
     }
 
     fn directories(&self) -> Vec<DirectoryId> {
-        let directory_of =
-            |id: &BrokerId| self.directory_of(*id).unwrap_or_else(|| default_directory(self.context.image, *id));
+        let directory_of = |id: &BrokerId| {
+            self.directory_of(*id)
+                .unwrap_or_else(|| default_directory(self.context.image, *id))
+        };
         self.target.replicas.iter().map(directory_of).collect()
     }
 
@@ -389,21 +438,34 @@ impl<'a> PartitionChange<'a> {
     /// number of replicas decreases, all remaining ones must be in sync: otherwise there could be fewer
     /// complete copies than before.
     fn complete_reassignment(&mut self) {
-        let Assignment { replicas, adding, removing } = &self.target;
+        let Assignment {
+            replicas,
+            adding,
+            removing,
+        } = &self.target;
         if adding.is_empty() && removing.is_empty() {
             return;
         }
         let without_removed = |brokers: &[BrokerId]| -> Vec<BrokerId> {
-            brokers.iter().copied().filter(|id| !removing.contains(id)).collect()
+            brokers
+                .iter()
+                .copied()
+                .filter(|id| !removing.contains(id))
+                .collect()
         };
         let (isr, kept) = (without_removed(&self.target_isr), without_removed(replicas));
         let in_sync = |brokers: &[BrokerId]| brokers.iter().all(|id| isr.contains(id));
         let gets_fewer = adding.len() < removing.len();
-        if isr.is_empty() || kept.is_empty() || !in_sync(adding) || (gets_fewer && !in_sync(&kept)) {
+        if isr.is_empty() || kept.is_empty() || !in_sync(adding) || (gets_fewer && !in_sync(&kept))
+        {
             return;
         }
         self.target_isr = isr;
-        self.target = Assignment { replicas: kept, adding: Vec::new(), removing: Vec::new() };
+        self.target = Assignment {
+            replicas: kept,
+            adding: Vec::new(),
+            removing: Vec::new(),
+        };
     }
 }
 

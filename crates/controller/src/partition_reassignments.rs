@@ -12,7 +12,9 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
-use dohle_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
+use dohle_protocol::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+};
 use dohle_protocol::records::metadata::{MetadataRecord, PartitionChangeRecord};
 
 use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS, quoted_topic};
@@ -34,7 +36,10 @@ pub(crate) fn alter_partition_reassignments(
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for asked in &topic.partitions {
             let index = PartitionIndex(asked.partition_index);
-            let target = asked.replicas.as_ref().map(|ids| ids.iter().copied().map(BrokerId).collect::<Vec<_>>());
+            let target = asked
+                .replicas
+                .as_ref()
+                .map(|ids| ids.iter().copied().map(BrokerId).collect::<Vec<_>>());
             let outcome = find(context, &topic.name, index)
                 .and_then(|(topic, partition)| match target {
                     Some(target) => {
@@ -53,9 +58,16 @@ pub(crate) fn alter_partition_reassignments(
                     }
                 });
             let (error_code, error_message) = ApiError::parts(outcome.err());
-            partitions.push(ReassignablePartitionResponse { partition_index: index.0, error_code, error_message });
+            partitions.push(ReassignablePartitionResponse {
+                partition_index: index.0,
+                error_code,
+                error_message,
+            });
         }
-        responses.push(ReassignableTopicResponse { name: topic.name.clone(), partitions });
+        responses.push(ReassignableTopicResponse {
+            name: topic.name.clone(),
+            partitions,
+        });
     }
     let allow_replication_factor_change = request.allow_replication_factor_change;
     let response = AlterPartitionReassignmentsResponse {
@@ -73,12 +85,15 @@ fn find<'a>(
     index: PartitionIndex,
 ) -> Result<(&'a TopicImage, &'a PartitionImage), ApiError> {
     let unknown = |message| ApiError::new(ErrorCode::UnknownTopicOrPartition, message);
-    let topic = context
-        .image
-        .topic(name)
-        .ok_or_else(|| unknown(format!("Unable to find a topic named {}.", quoted_topic(name))))?;
-    let partition =
-        topic.partition(index).ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
+    let topic = context.image.topic(name).ok_or_else(|| {
+        unknown(format!(
+            "Unable to find a topic named {}.",
+            quoted_topic(name)
+        ))
+    })?;
+    let partition = topic
+        .partition(index)
+        .ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
     Ok((topic, partition))
 }
 
@@ -99,7 +114,10 @@ pub(crate) fn reassign(
     if !allows_other_factor && factor != target.len() {
         return Err(ApiError::new(
             ErrorCode::InvalidReplicationFactor,
-            format!("The replication factor is changed from {factor} to {}", target.len()),
+            format!(
+                "The replication factor is changed from {factor} to {}",
+                target.len()
+            ),
         ));
     }
     let current: BTreeSet<BrokerId> = partition.replicas.iter().copied().collect();
@@ -108,18 +126,33 @@ pub(crate) fn reassign(
     let adding: Vec<BrokerId> = wanted.difference(&current).copied().collect();
     // Replicas that an earlier reassignment is still adding. Apache Kafka also keeps those that this request removes
     // again, and waits for them for ever.
-    let earlier = || partition.adding_replicas.iter().copied().filter(|id| wanted.contains(id)).collect();
+    let earlier = || {
+        partition
+            .adding_replicas
+            .iter()
+            .copied()
+            .filter(|id| wanted.contains(id))
+            .collect()
+    };
     let mut replicas = target;
     replicas.extend(&removing);
-    let assignment = Assignment { replicas, adding: if adding.is_empty() { earlier() } else { adding }, removing };
-    Ok(PartitionChange::new(context, topic, partition).assign(assignment).record(topic.id, index))
+    let assignment = Assignment {
+        replicas,
+        adding: if adding.is_empty() { earlier() } else { adding },
+        removing,
+    };
+    Ok(PartitionChange::new(context, topic, partition)
+        .assign(assignment)
+        .record(topic.id, index))
 }
 
 /// The number of replicas of a partition after completion of any reassignment in progress.
 fn replication_factor(partition: &PartitionImage) -> usize {
     let (replicas, adding) = (partition.replicas.iter(), partition.adding_replicas.iter());
     let all: BTreeSet<BrokerId> = replicas.chain(adding).copied().collect();
-    all.iter().filter(|id| !partition.removing_replicas.contains(id)).count()
+    all.iter()
+        .filter(|id| !partition.removing_replicas.contains(id))
+        .count()
 }
 
 /// Restores the replicas from before the reassignment.
@@ -130,12 +163,21 @@ fn cancel(
     partition: &PartitionImage,
 ) -> Result<Option<PartitionChangeRecord>, ApiError> {
     if !is_in_progress(partition) {
-        return Err(ApiError::without_message(ErrorCode::NoReassignmentInProgress));
+        return Err(ApiError::without_message(
+            ErrorCode::NoReassignmentInProgress,
+        ));
     }
     let without_added = |brokers: &[BrokerId]| -> Vec<BrokerId> {
-        brokers.iter().copied().filter(|id| !partition.adding_replicas.contains(id)).collect()
+        brokers
+            .iter()
+            .copied()
+            .filter(|id| !partition.adding_replicas.contains(id))
+            .collect()
     };
-    let (replicas, mut isr) = (without_added(&partition.replicas), without_added(&partition.isr));
+    let (replicas, mut isr) = (
+        without_added(&partition.replicas),
+        without_added(&partition.isr),
+    );
     let refuse = |message: String| ApiError::new(ErrorCode::InvalidReplicaAssignment, message);
     if isr.is_empty() {
         let first = replicas.first();
@@ -149,7 +191,15 @@ fn cancel(
             )));
         }
     }
-    let assignment = Assignment { replicas, adding: Vec::new(), removing: Vec::new() };
-    let change = PartitionChange::new(context, topic, partition).elect(allowed_election(context, topic));
-    Ok(change.in_sync(isr).assign(assignment).record(topic.id, index))
+    let assignment = Assignment {
+        replicas,
+        adding: Vec::new(),
+        removing: Vec::new(),
+    };
+    let change =
+        PartitionChange::new(context, topic, partition).elect(allowed_election(context, topic));
+    Ok(change
+        .in_sync(isr)
+        .assign(assignment)
+        .record(topic.id, index))
 }

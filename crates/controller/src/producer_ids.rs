@@ -18,9 +18,16 @@ pub(crate) fn allocate_producer_ids(
     request: &AllocateProducerIdsRequest,
 ) -> Decision<AllocateProducerIdsResponse> {
     let refuse = |error: ErrorCode| {
-        Decision::unchanged(AllocateProducerIdsResponse { error_code: error.code(), ..Default::default() })
+        Decision::unchanged(AllocateProducerIdsResponse {
+            error_code: error.code(),
+            ..Default::default()
+        })
     };
-    if let Err(error) = check_epoch(context.image, BrokerId(request.broker_id), request.broker_epoch) {
+    if let Err(error) = check_epoch(
+        context.image,
+        BrokerId(request.broker_id),
+        request.broker_epoch,
+    ) {
         return refuse(error);
     }
     let first = context.image.next_producer_id();
@@ -28,8 +35,11 @@ pub(crate) fn allocate_producer_ids(
         tracing::error!("all producer ids have been allocated");
         return refuse(ErrorCode::UnknownServerError);
     };
-    let record =
-        ProducerIdsRecord { broker_id: request.broker_id, broker_epoch: request.broker_epoch, next_producer_id };
+    let record = ProducerIdsRecord {
+        broker_id: request.broker_id,
+        broker_epoch: request.broker_epoch,
+        next_producer_id,
+    };
     Decision {
         records: vec![record.into()],
         response: AllocateProducerIdsResponse {
@@ -45,6 +55,18 @@ pub(crate) fn allocate_producer_ids(
 pub(crate) fn jump_record(context: &Context<'_>) -> Option<MetadataRecord> {
     let next = context.image.next_producer_id();
     let least = Some((i64::MAX - next) >> 12).filter(|least| *least > 0)?;
-    let next_producer_id = next + least + context.randomness.below(least.cast_unsigned()).cast_signed();
-    Some(ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id }.into())
+    let next_producer_id = next
+        + least
+        + context
+            .randomness
+            .below(least.cast_unsigned())
+            .cast_signed();
+    Some(
+        ProducerIdsRecord {
+            broker_id: -1,
+            broker_epoch: -1,
+            next_producer_id,
+        }
+        .into(),
+    )
 }

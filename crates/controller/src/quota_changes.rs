@@ -28,7 +28,10 @@ pub(crate) fn alter_quotas(
     let mut decided: BTreeMap<QuotaEntity, Result<Vec<MetadataRecord>, ApiError>> = BTreeMap::new();
     for entry in &request.entries {
         // As in Kafka, the last name of a type counts.
-        let parts = entry.entity.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone()));
+        let parts = entry
+            .entity
+            .iter()
+            .map(|part| (part.entity_type.clone(), part.entity_name.clone()));
         let entity: QuotaEntity = parts.collect::<BTreeMap<_, _>>().into_iter().collect();
         let keys: BTreeSet<_> = entry.ops.iter().map(|change| &change.key).collect();
         let outcome = if keys.len() < entry.ops.len() || decided.contains_key(&entity) {
@@ -36,18 +39,36 @@ pub(crate) fn alter_quotas(
         } else {
             check_entity(&entity, requester).and_then(|()| changes(context, &entity, &entry.ops))
         };
-        decided.insert(entity, outcome.and_then(|records| readable.clone().map(|()| records)));
+        decided.insert(
+            entity,
+            outcome.and_then(|records| readable.clone().map(|()| records)),
+        );
     }
     if decided.values().flatten().map(Vec::len).sum::<usize>() > RECORDS_MAX {
-        decided.values_mut().for_each(|it| *it = Err(ApiError::new(ErrorCode::PolicyViolation, TOO_MANY_RECORDS)));
+        decided
+            .values_mut()
+            .for_each(|it| *it = Err(ApiError::new(ErrorCode::PolicyViolation, TOO_MANY_RECORDS)));
     }
     let mut records = Vec::new();
     let entries = decided.into_iter().map(|(entity, outcome)| {
-        let (error_code, error_message) = ApiError::parts(outcome.map(|changes| records.extend(changes)).err());
-        let entity = entity.into_iter().map(|(entity_type, entity_name)| EntityData { entity_type, entity_name });
-        EntryData { error_code, error_message, entity: entity.collect() }
+        let (error_code, error_message) =
+            ApiError::parts(outcome.map(|changes| records.extend(changes)).err());
+        let entity = entity
+            .into_iter()
+            .map(|(entity_type, entity_name)| EntityData {
+                entity_type,
+                entity_name,
+            });
+        EntryData {
+            error_code,
+            error_message,
+            entity: entity.collect(),
+        }
     });
-    let response = AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() };
+    let response = AlterClientQuotasResponse {
+        entries: entries.collect(),
+        ..Default::default()
+    };
     if request.validate_only {
         records.clear();
     }
@@ -60,9 +81,13 @@ fn invalid(message: impl Into<String>) -> ApiError {
 }
 
 fn duplicate(entity: &QuotaEntity) -> ApiError {
-    let parts = entity.iter().map(|(entity_type, name)| format!("{entity_type}={}", name.as_deref().unwrap_or("null")));
+    let parts = entity
+        .iter()
+        .map(|(entity_type, name)| format!("{entity_type}={}", name.as_deref().unwrap_or("null")));
     let parts = parts.collect::<Vec<_>>().join(", ");
-    invalid(format!("Ignoring duplicate entity ClientQuotaEntity(entries={{{parts}}})"))
+    invalid(format!(
+        "Ignoring duplicate entity ClientQuotaEntity(entries={{{parts}}})"
+    ))
 }
 
 pub(crate) fn check_entity(entity: &QuotaEntity, requester: &Requester) -> Result<(), ApiError> {
@@ -71,7 +96,9 @@ pub(crate) fn check_entity(entity: &QuotaEntity, requester: &Requester) -> Resul
     }
     for (entity_type, name) in entity {
         if ![USER, CLIENT_ID, IP].contains(&entity_type.as_str()) {
-            return Err(invalid(format!("Unhandled client quota entity type: {entity_type}")));
+            return Err(invalid(format!(
+                "Unhandled client quota entity type: {entity_type}"
+            )));
         }
         if name.as_deref() == Some("") {
             return Err(invalid(format!("Empty {entity_type} not supported")));
@@ -79,11 +106,13 @@ pub(crate) fn check_entity(entity: &QuotaEntity, requester: &Requester) -> Resul
     }
     match entity.iter().find(|(entity_type, _)| entity_type == IP) {
         // The missing space is Kafka's.
-        Some(_) if entity.len() > 1 => {
-            Err(invalid("Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId"))
-        }
+        Some(_) if entity.len() > 1 => Err(invalid(
+            "Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId",
+        )),
         Some((_, Some(host))) if requester.is_unchecked() && host.parse::<IpAddr>().is_err() => {
-            Err(invalid(format!("{host} is not a valid IP. Only brokers resolve the names of hosts.")))
+            Err(invalid(format!(
+                "{host} is not a valid IP. Only brokers resolve the names of hosts."
+            )))
         }
         _ => Ok(()),
     }
@@ -97,18 +126,35 @@ pub(crate) fn changes(
 ) -> Result<Vec<MetadataRecord>, ApiError> {
     let mut records = Vec::new();
     for OpData { key, value, remove } in asked {
-        let limit = (!remove).then(|| check_limit(entity, key, *value)).transpose()?;
+        let limit = (!remove)
+            .then(|| check_limit(entity, key, *value))
+            .transpose()?;
         if limit != context.image.accounts().quota(entity, key) {
-            let part = |(entity_type, entity_name)| client_quota_record::EntityData { entity_type, entity_name };
-            let (entity, value) = (entity.iter().cloned().map(part).collect(), limit.unwrap_or_default());
-            records.push(ClientQuotaRecord { entity, key: key.clone(), value, remove: *remove }.into());
+            let part = |(entity_type, entity_name)| client_quota_record::EntityData {
+                entity_type,
+                entity_name,
+            };
+            let (entity, value) = (
+                entity.iter().cloned().map(part).collect(),
+                limit.unwrap_or_default(),
+            );
+            records.push(
+                ClientQuotaRecord {
+                    entity,
+                    key: key.clone(),
+                    value,
+                    remove: *remove,
+                }
+                .into(),
+            );
         }
     }
     Ok(records)
 }
 
 fn check_limit(entity: &QuotaEntity, key: &str, limit: f64) -> Result<f64, ApiError> {
-    let kind = QuotaKind::from_key(key).filter(|kind| (*kind == QuotaKind::Connection) == (entity[0].0 == IP));
+    let kind = QuotaKind::from_key(key)
+        .filter(|kind| (*kind == QuotaKind::Connection) == (entity[0].0 == IP));
     let kind = kind.ok_or_else(|| invalid(format!("Invalid configuration key {key}")))?;
     if !limit.is_finite() {
         return Err(invalid(format!("Quota {key} must be a finite number")));
@@ -122,7 +168,9 @@ fn check_limit(entity: &QuotaEntity, key: &str, limit: f64) -> Result<f64, ApiEr
         QuotaKind::Connection => (i32::MAX.into(), "an INT"),
     };
     if limit > limit_max {
-        return Err(invalid(format!("Proposed value for {key} is too large for {java_type}.")));
+        return Err(invalid(format!(
+            "Proposed value for {key} is too large for {java_type}."
+        )));
     }
     if limit.fract() > FRACTION_MAX {
         return Err(invalid(format!("{key} cannot be a fractional value.")));

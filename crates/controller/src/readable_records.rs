@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use dohle_config::property::Scope;
 use dohle_config::{DEAD_LETTER_SETTINGS, is_unknown_to_kafka_4_3};
-use dohle_metadata::features::{GROUP_VERSION, KAFKA_4_3_LEVEL, METADATA_VERSION, READABLE_RECORDS, SHARE_VERSION};
+use dohle_metadata::features::{
+    GROUP_VERSION, KAFKA_4_3_LEVEL, METADATA_VERSION, READABLE_RECORDS, SHARE_VERSION,
+};
 use dohle_metadata::{Accounts, FeatureRange, Image};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::records::metadata::MetadataRecord;
@@ -25,7 +27,9 @@ pub(crate) const REMEDY: &str = "runs an earlier release, or has not registered 
 /// # Errors
 /// UNSUPPORTED_VERSION, with the name of a node that has to be upgraded first.
 pub(crate) fn check(context: &Context<'_>) -> Result<(), ApiError> {
-    let Some(node) = earlier_node(context, READABLE_RECORDS.0, SECURITY) else { return Ok(()) };
+    let Some(node) = earlier_node(context, READABLE_RECORDS.0, SECURITY) else {
+        return Ok(());
+    };
     let message = format!("The metadata cannot contain ACLs, users or quotas yet: {node} {REMEDY}");
     Err(ApiError::new(ErrorCode::UnsupportedVersion, message))
 }
@@ -35,7 +39,12 @@ pub(crate) fn check(context: &Context<'_>) -> Result<(), ApiError> {
 ///
 /// # Errors
 /// INVALID_CONFIG, with the node or the feature that has to be upgraded first.
-pub(crate) fn check_setting(context: &Context<'_>, scope: Scope, name: &str, value: &str) -> Result<(), ApiError> {
+pub(crate) fn check_setting(
+    context: &Context<'_>,
+    scope: Scope,
+    name: &str,
+    value: &str,
+) -> Result<(), ApiError> {
     check_own_setting(context.image, scope, name, value)
         .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
     let (feature, level) = match name {
@@ -47,23 +56,37 @@ pub(crate) fn check_setting(context: &Context<'_>, scope: Scope, name: &str, val
     if context.image.feature_level(feature) >= Some(level) {
         return Ok(());
     }
-    let Some(node) = earlier_node(context, feature, level) else { return Ok(()) };
-    Err(ApiError::new(ErrorCode::InvalidConfig, format!("{name} cannot be set yet: {node} {REMEDY}")))
+    let Some(node) = earlier_node(context, feature, level) else {
+        return Ok(());
+    };
+    Err(ApiError::new(
+        ErrorCode::InvalidConfig,
+        format!("{name} cannot be set yet: {node} {REMEDY}"),
+    ))
 }
 
 /// Names a broker or voter that does not support a level. Nodes that are down count, too. The first release has no
 /// registration, so a voter without one counts as long as that release could replay the metadata.
 fn earlier_node(context: &Context<'_>, feature: &str, level: i16) -> Option<String> {
-    let lacks_level =
-        |features: &BTreeMap<String, FeatureRange>| features.get(feature).is_none_or(|range| range.max < level);
+    let lacks_level = |features: &BTreeMap<String, FeatureRange>| {
+        features.get(feature).is_none_or(|range| range.max < level)
+    };
     let image = context.image;
     let broker = image.brokers().find(|broker| lacks_level(&broker.features));
     let is_earlier = |voter: &&i32| match image.controller(**voter) {
         Some(controller) => lacks_level(&controller.features),
         None => suits_first_release(image),
     };
-    let controller = || context.voters.iter().find(is_earlier).map(|voter| format!("controller {voter}"));
-    broker.map(|broker| format!("broker {}", broker.id)).or_else(controller)
+    let controller = || {
+        context
+            .voters
+            .iter()
+            .find(is_earlier)
+            .map(|voter| format!("controller {voter}"))
+    };
+    broker
+        .map(|broker| format!("broker {}", broker.id))
+        .or_else(controller)
 }
 
 /// Logs that the first record about access or accounts ends the way back to the first release.
@@ -78,32 +101,58 @@ pub(crate) fn announce(context: &Context<'_>, records: &[MetadataRecord]) {
 /// Whether a node of the first release could replay the metadata. It stops at `group.version`, with which new clusters
 /// begin.
 fn suits_first_release(image: &Image) -> bool {
-    image.feature_level(GROUP_VERSION).is_none() && image.acls().is_empty() && *image.accounts() == Accounts::default()
+    image.feature_level(GROUP_VERSION).is_none()
+        && image.acls().is_empty()
+        && *image.accounts() == Accounts::default()
 }
 
 #[cfg(test)]
 mod tests {
     use dohle_config::ServerConfig;
-    use dohle_protocol::records::metadata::{FeatureLevelRecord, RegisterControllerRecord, UserScramCredentialRecord};
+    use dohle_protocol::records::metadata::{
+        FeatureLevelRecord, RegisterControllerRecord, UserScramCredentialRecord,
+    };
     use dohle_seams::simulated::SeededRandomness;
 
     use super::*;
 
     /// The refusal in a cluster whose only voter is controller 3.
     fn refusal(records: &[MetadataRecord]) -> Option<String> {
-        let (image, config) = (Image::from_records(0, records).unwrap(), ServerConfig::zero_config(None).unwrap());
-        let context = Context { image: &image, config: &config, randomness: &SeededRandomness::new(1), voters: &[3] };
+        let (image, config) = (
+            Image::from_records(0, records).unwrap(),
+            ServerConfig::zero_config(None).unwrap(),
+        );
+        let context = Context {
+            image: &image,
+            config: &config,
+            randomness: &SeededRandomness::new(1),
+            voters: &[3],
+        };
         ApiError::parts(check(&context).err()).1
     }
 
     #[test]
     fn voter_without_a_registration_counts_only_while_it_could_run_the_first_release() {
-        assert!(refusal(&[]).unwrap().contains("controller 3 runs an earlier release"));
-        let groups = MetadataRecord::from(FeatureLevelRecord { name: GROUP_VERSION.to_owned(), feature_level: 1 });
-        let user = UserScramCredentialRecord { name: "admin".to_owned(), mechanism: 1, ..Default::default() };
+        assert!(
+            refusal(&[])
+                .unwrap()
+                .contains("controller 3 runs an earlier release")
+        );
+        let groups = MetadataRecord::from(FeatureLevelRecord {
+            name: GROUP_VERSION.to_owned(),
+            feature_level: 1,
+        });
+        let user = UserScramCredentialRecord {
+            name: "admin".to_owned(),
+            mechanism: 1,
+            ..Default::default()
+        };
         assert_eq!(refusal(std::slice::from_ref(&groups)), None);
         assert_eq!(refusal(&[user.into()]), None);
-        let without_the_feature = RegisterControllerRecord { controller_id: 3, ..Default::default() };
+        let without_the_feature = RegisterControllerRecord {
+            controller_id: 3,
+            ..Default::default()
+        };
         assert!(refusal(&[groups, without_the_feature.into()]).is_some());
     }
 }

@@ -9,8 +9,8 @@ use dohle_metadata::founding::{Founding, FoundingKind, Rebuild};
 use dohle_metadata::{Image, ReplayError};
 use dohle_model::{BrokerId, LeaderEpoch, Uuid};
 use dohle_protocol::records::metadata::{
-    MetadataRecord, PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord, UnregisterBrokerRecord,
-    UnregisterControllerRecord,
+    MetadataRecord, PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord,
+    UnregisterBrokerRecord, UnregisterControllerRecord,
 };
 
 use crate::mirrors;
@@ -63,21 +63,44 @@ pub struct RebuildOptions {
 /// # Errors
 /// See [`RebuildError`].
 pub fn rebuilt_image(stale: &Image, options: RebuildOptions) -> Result<Image, RebuildError> {
-    let RebuildOptions { id, node_id, quorum_epoch, changed_at_ms, now_ms } = options;
+    let RebuildOptions {
+        id,
+        node_id,
+        quorum_epoch,
+        changed_at_ms,
+        now_ms,
+    } = options;
     let since_origin = |time_ms: i64| time_ms.saturating_sub(TIME_ORIGIN_MS).clamp(0, TIME_MAX_MS);
     let time_ms = since_origin(now_ms);
     // After an earlier rebuild, the numbers are ahead of the time. Only the age then tells two later ones apart.
     let age_ms = (time_ms - since_origin(changed_at_ms)).max(0);
     let jump = |known: i64, margin: i64, least: i64| Some(known.checked_add(margin)?.max(least));
-    let epochs = stale.partitions().flat_map(|(.., it)| [it.leader_epoch.0, it.partition_epoch.0]);
+    let epochs = stale
+        .partitions()
+        .flat_map(|(.., it)| [it.leader_epoch.0, it.partition_epoch.0]);
     let known_epoch = epochs.fold(quorum_epoch, i32::max);
-    let epoch = jump(known_epoch.into(), i64::from(EPOCH_MARGIN) + age_ms / 1000, time_ms / 1000);
+    let epoch = jump(
+        known_epoch.into(),
+        i64::from(EPOCH_MARGIN) + age_ms / 1000,
+        time_ms / 1000,
+    );
     let epoch = epoch.map(|least| next_range_start(least, node_id));
-    let epoch = epoch.and_then(|epoch| i32::try_from(epoch).ok()).filter(|epoch| *epoch < i32::MAX - EPOCH_MARGIN);
-    let offset = jump(stale.metadata_offset().max(stale.next_broker_epoch()), OFFSET_MARGIN + age_ms, time_ms);
+    let epoch = epoch
+        .and_then(|epoch| i32::try_from(epoch).ok())
+        .filter(|epoch| *epoch < i32::MAX - EPOCH_MARGIN);
+    let offset = jump(
+        stale.metadata_offset().max(stale.next_broker_epoch()),
+        OFFSET_MARGIN + age_ms,
+        time_ms,
+    );
     let producer_id_margin = (OFFSET_MARGIN + age_ms) * PRODUCER_IDS_PER_ENTRY;
-    let next_producer_id = jump(stale.next_producer_id(), producer_id_margin, time_ms * PRODUCER_IDS_PER_ENTRY);
-    let (Some(leader_epoch), Some(offset), Some(next_producer_id)) = (epoch.map(LeaderEpoch), offset, next_producer_id)
+    let next_producer_id = jump(
+        stale.next_producer_id(),
+        producer_id_margin,
+        time_ms * PRODUCER_IDS_PER_ENTRY,
+    );
+    let (Some(leader_epoch), Some(offset), Some(next_producer_id)) =
+        (epoch.map(LeaderEpoch), offset, next_producer_id)
     else {
         return Err(RebuildError::Exhausted);
     };
@@ -85,23 +108,54 @@ pub fn rebuilt_image(stale: &Image, options: RebuildOptions) -> Result<Image, Re
     let mut records = stale.to_records();
     for record in &mut records {
         match record {
-            MetadataRecord::RegisterBroker(broker) => (broker.fenced, broker.in_controlled_shutdown) = (true, false),
+            MetadataRecord::RegisterBroker(broker) => {
+                (broker.fenced, broker.in_controlled_shutdown) = (true, false)
+            }
             MetadataRecord::Partition(partition) => await_first_election(partition, leader_epoch),
             _ => {}
         }
     }
     records.extend(mirrors::pause_all(stale, now_ms));
     // Lost controllers would keep feature levels from rising. The others register again.
-    records.extend(stale.controllers().map(|it| UnregisterControllerRecord { controller_id: it.id }.into()));
+    records.extend(stale.controllers().map(|it| {
+        UnregisterControllerRecord {
+            controller_id: it.id,
+        }
+        .into()
+    }));
     // Only a registration raises the next broker epoch.
-    let broker_id = (0..i32::MAX).find(|id| stale.broker(BrokerId(*id)).is_none()).ok_or(RebuildError::Exhausted)?;
+    let broker_id = (0..i32::MAX)
+        .find(|id| stale.broker(BrokerId(*id)).is_none())
+        .ok_or(RebuildError::Exhausted)?;
     let broker_epoch = offset - 1;
     let origin = stale.founding().map_or(Uuid::ZERO, Founding::origin);
     records.extend([
-        RegisterBrokerRecord { broker_id, broker_epoch, ..Default::default() }.into(),
-        UnregisterBrokerRecord { broker_id, broker_epoch }.into(),
-        ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id }.into(),
-        Founding { id, kind: FoundingKind::Rebuilt(Rebuild { origin, offset, leader_epoch }) }.to_record(),
+        RegisterBrokerRecord {
+            broker_id,
+            broker_epoch,
+            ..Default::default()
+        }
+        .into(),
+        UnregisterBrokerRecord {
+            broker_id,
+            broker_epoch,
+        }
+        .into(),
+        ProducerIdsRecord {
+            broker_id: -1,
+            broker_epoch: -1,
+            next_producer_id,
+        }
+        .into(),
+        Founding {
+            id,
+            kind: FoundingKind::Rebuilt(Rebuild {
+                origin,
+                offset,
+                leader_epoch,
+            }),
+        }
+        .to_record(),
     ]);
     Ok(Image::from_records(offset, &records)?)
 }
@@ -114,7 +168,11 @@ fn next_range_start(least: i64, node_id: i32) -> i64 {
 
 /// Leaves it to the logs of its replicas who leads a partition.
 pub(crate) fn await_first_election(partition: &mut PartitionRecord, epoch: LeaderEpoch) {
-    (partition.leader, partition.leader_epoch, partition.partition_epoch) = (-1, epoch.0, epoch.0);
+    (
+        partition.leader,
+        partition.leader_epoch,
+        partition.partition_epoch,
+    ) = (-1, epoch.0, epoch.0);
     partition.isr.clear();
     partition.eligible_leader_replicas = None;
     partition.last_known_elr = Some(partition.replicas.clone());

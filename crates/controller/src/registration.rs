@@ -8,7 +8,8 @@ use dohle_metadata::{BrokerImage, FeatureRange, Image, features};
 use dohle_model::{BrokerId, DirectoryId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{
-    BrokerRegistrationRequest, BrokerRegistrationResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
+    BrokerRegistrationRequest, BrokerRegistrationResponse, UnregisterBrokerRequest,
+    UnregisterBrokerResponse,
 };
 use dohle_protocol::records::metadata::register_broker_record::{BrokerEndpoint, BrokerFeature};
 use dohle_protocol::records::metadata::{
@@ -27,8 +28,15 @@ const SECURITY_PROTOCOL_MAX: i16 = 3;
 ///
 /// # Errors
 /// Returns STALE_BROKER_EPOCH if it does not.
-pub(crate) fn check_epoch(image: &Image, broker: BrokerId, epoch: i64) -> Result<&BrokerImage, ErrorCode> {
-    image.broker(broker).filter(|registered| registered.epoch.0 == epoch).ok_or(ErrorCode::StaleBrokerEpoch)
+pub(crate) fn check_epoch(
+    image: &Image,
+    broker: BrokerId,
+    epoch: i64,
+) -> Result<&BrokerImage, ErrorCode> {
+    image
+        .broker(broker)
+        .filter(|registered| registered.epoch.0 == epoch)
+        .ok_or(ErrorCode::StaleBrokerEpoch)
 }
 
 /// Registers a broker as fenced, or updates the registration of the same incarnation. A new incarnation gets a new
@@ -42,9 +50,13 @@ pub(crate) fn register_broker(
     now: Duration,
 ) -> Decision<BrokerRegistrationResponse> {
     match try_register(context, sessions, cluster_id, request, requester, now) {
-        Ok((records, broker_epoch)) => {
-            Decision { records, response: BrokerRegistrationResponse { broker_epoch, ..Default::default() } }
-        }
+        Ok((records, broker_epoch)) => Decision {
+            records,
+            response: BrokerRegistrationResponse {
+                broker_epoch,
+                ..Default::default()
+            },
+        },
         Err(error) => {
             // The response has no field for the message.
             let (broker, code) = (request.broker_id, error.code);
@@ -69,12 +81,16 @@ fn try_register(
     if request.cluster_id != cluster_id {
         return Err(ApiError::new(
             ErrorCode::InconsistentClusterId,
-            format!("Expected cluster ID {cluster_id}, but got cluster ID {}", request.cluster_id),
+            format!(
+                "Expected cluster ID {cluster_id}, but got cluster ID {}",
+                request.cluster_id
+            ),
         ));
     }
     let id = BrokerId(request.broker_id);
     let existing = context.image.broker(id);
-    let same_incarnation = existing.filter(|broker| broker.incarnation_id == request.incarnation_id);
+    let same_incarnation =
+        existing.filter(|broker| broker.incarnation_id == request.incarnation_id);
     // After a failure of all nodes, this controller only assumes the sessions of brokers that it has never heard from.
     if let Some(existing) = existing
         && same_incarnation.is_none()
@@ -131,8 +147,13 @@ fn try_register(
             .map(|directories| directories.iter().map(|directory| directory.0).collect());
     } else {
         // After a clean shutdown, a broker knows the epoch of its last registration.
-        let was_clean = existing.is_some_and(|broker| broker.epoch.0 == request.previous_broker_epoch);
-        let leave = if was_clean { broker_leaves } else { broker_returns_damaged };
+        let was_clean =
+            existing.is_some_and(|broker| broker.epoch.0 == request.previous_broker_epoch);
+        let leave = if was_clean {
+            broker_leaves
+        } else {
+            broker_returns_damaged
+        };
         records.extend(leave(context, id));
         sessions.end(id);
     }
@@ -156,9 +177,18 @@ fn check_directories(image: &Image, request: &BrokerRegistrationRequest) -> Resu
     if directories.iter().collect::<BTreeSet<_>>().len() != directories.len() {
         return refuse("Duplicate directory ID in request".to_owned());
     }
-    for broker in image.brokers().filter(|broker| broker.id.0 != request.broker_id) {
-        if let Some(taken) = directories.iter().find(|directory| broker.log_directories.contains(directory)) {
-            return refuse(format!("Broker {} is already registered with directory {taken}", broker.id));
+    for broker in image
+        .brokers()
+        .filter(|broker| broker.id.0 != request.broker_id)
+    {
+        if let Some(taken) = directories
+            .iter()
+            .find(|directory| broker.log_directories.contains(directory))
+        {
+            return refuse(format!(
+                "Broker {} is already registered with directory {taken}",
+                broker.id
+            ));
         }
     }
     Ok(())
@@ -170,14 +200,20 @@ fn check_features(image: &Image, request: &BrokerRegistrationRequest) -> Result<
         .features
         .iter()
         .map(|feature| {
-            let range = FeatureRange { min: feature.min_supported_version, max: feature.max_supported_version };
+            let range = FeatureRange {
+                min: feature.min_supported_version,
+                max: feature.max_supported_version,
+            };
             (feature.name.as_str(), range)
         })
         .collect();
     if !supported.contains_key(features::METADATA_VERSION) {
         return Err(ApiError::new(
             ErrorCode::InvalidRegistration,
-            format!("Request features do not contain '{}'", features::METADATA_VERSION),
+            format!(
+                "Request features do not contain '{}'",
+                features::METADATA_VERSION
+            ),
         ));
     }
     let off = FeatureRange { min: 0, max: 0 };
@@ -188,7 +224,10 @@ fn check_features(image: &Image, request: &BrokerRegistrationRequest) -> Result<
         }
     }
     // Features that are not finalized are at level 0, which a broker may no longer support.
-    for (name, range) in supported.iter().filter(|(name, _)| image.feature_level(name).is_none()) {
+    for (name, range) in supported
+        .iter()
+        .filter(|(name, _)| image.feature_level(name).is_none())
+    {
         if !range.contains(0) && *name != features::METADATA_VERSION {
             return Err(unsupported(name, 0, *range));
         }
@@ -214,7 +253,10 @@ fn endpoints(request: &BrokerRegistrationRequest) -> Result<Vec<BrokerEndpoint>,
         if !(0..=SECURITY_PROTOCOL_MAX).contains(&listener.security_protocol) {
             return Err(ApiError::new(
                 ErrorCode::InvalidRegistration,
-                format!("Listener {} has the unknown security protocol {}", listener.name, listener.security_protocol),
+                format!(
+                    "Listener {} has the unknown security protocol {}",
+                    listener.name, listener.security_protocol
+                ),
             ));
         }
         endpoints.retain(|earlier| earlier.name != listener.name);
@@ -247,18 +289,29 @@ pub(crate) fn fence(context: &Context<'_>, broker: BrokerId) -> Vec<MetadataReco
 
 /// Fences the broker with the oldest heartbeat if its session has expired. The response tells
 /// whether there was such a session.
-pub(crate) fn fence_expired(context: &Context<'_>, sessions: &mut Sessions, now: Duration) -> Decision<bool> {
+pub(crate) fn fence_expired(
+    context: &Context<'_>,
+    sessions: &mut Sessions,
+    now: Duration,
+) -> Decision<bool> {
     let Some((broker, epoch)) = sessions.expired(now) else {
         return Decision::unchanged(false);
     };
     sessions.end(broker);
     // The session may belong to an earlier registration.
     let is_current = check_epoch(context.image, broker, epoch.0).is_ok();
-    let records = if is_current { fence(context, broker) } else { Vec::new() };
+    let records = if is_current {
+        fence(context, broker)
+    } else {
+        Vec::new()
+    };
     if !records.is_empty() {
         tracing::info!(%broker, broker_epoch = %epoch, "fencing a broker: its session has expired");
     }
-    Decision { records, response: true }
+    Decision {
+        records,
+        response: true,
+    }
 }
 
 /// Unregisters a broker permanently (KIP-631). If it is still alive, its epoch is rejected from then on.
@@ -276,7 +329,16 @@ pub(crate) fn unregister_broker(
         });
     };
     let mut records = broker_leaves(context, broker);
-    records.push(UnregisterBrokerRecord { broker_id: broker.0, broker_epoch: registered.epoch.0 }.into());
+    records.push(
+        UnregisterBrokerRecord {
+            broker_id: broker.0,
+            broker_epoch: registered.epoch.0,
+        }
+        .into(),
+    );
     sessions.end(broker);
-    Decision { records, response: UnregisterBrokerResponse::default() }
+    Decision {
+        records,
+        response: UnregisterBrokerResponse::default(),
+    }
 }

@@ -69,7 +69,12 @@ pub(crate) struct ReplicaLogs {
 
 impl ReplicaLogs {
     pub(crate) fn new(now: Duration) -> Self {
-        Self { reports: BTreeMap::new(), waits: BTreeMap::new(), registered: BTreeMap::new(), activated: now }
+        Self {
+            reports: BTreeMap::new(),
+            waits: BTreeMap::new(),
+            registered: BTreeMap::new(),
+            activated: now,
+        }
     }
 
     pub(crate) fn on_registration(&mut self, broker: BrokerId, now: Duration) {
@@ -79,16 +84,26 @@ impl ReplicaLogs {
 
     /// Replaces the last report of a broker.
     pub(crate) fn add(&mut self, request: &ReportLogsRequest, now: Duration) {
-        self.waits.retain(|_, wait| now < wait.last_attempt + FORGOTTEN_AFTER);
+        self.waits
+            .retain(|_, wait| now < wait.last_attempt + FORGOTTEN_AFTER);
         let logs = request.partitions.iter().map(|it| {
             let log = match it.log_end_offset {
                 ..0 => ReplicaLog::Offline,
                 0 => ReplicaLog::Empty,
-                end_offset => ReplicaLog::Records { last_epoch: it.last_record_epoch, end_offset },
+                end_offset => ReplicaLog::Records {
+                    last_epoch: it.last_record_epoch,
+                    end_offset,
+                },
             };
-            ((TopicId(it.topic_id), PartitionIndex(it.partition_index)), (LeaderEpoch(it.current_leader_epoch), log))
+            (
+                (TopicId(it.topic_id), PartitionIndex(it.partition_index)),
+                (LeaderEpoch(it.current_leader_epoch), log),
+            )
         });
-        let report = Report { broker_epoch: BrokerEpoch(request.broker_epoch), logs: logs.collect() };
+        let report = Report {
+            broker_epoch: BrokerEpoch(request.broker_epoch),
+            logs: logs.collect(),
+        };
         self.reports.insert(BrokerId(request.broker_id), report);
     }
 
@@ -106,20 +121,45 @@ impl ReplicaLogs {
         now: Duration,
     ) -> Result<Vec<BrokerId>, BrokerId> {
         let partition = change.partition();
-        let running = change.unclean_candidates().filter_map(|id| context.image.broker(id));
+        let running = change
+            .unclean_candidates()
+            .filter_map(|id| context.image.broker(id));
         let running = running.filter(|broker| self.is_running(context, sessions, broker, now));
-        let logs: Vec<_> = running.map(|broker| (broker.id, self.log_of(broker, key, partition))).collect();
-        let unreported = logs.iter().find(|(_, log)| log.is_none()).map(|(id, _)| *id);
-        let mut ranked: Vec<_> = logs.into_iter().map(|(id, log)| (id, log.unwrap_or(ReplicaLog::Unknown))).collect();
+        let logs: Vec<_> = running
+            .map(|broker| (broker.id, self.log_of(broker, key, partition)))
+            .collect();
+        let unreported = logs
+            .iter()
+            .find(|(_, log)| log.is_none())
+            .map(|(id, _)| *id);
+        let mut ranked: Vec<_> = logs
+            .into_iter()
+            .map(|(id, log)| (id, log.unwrap_or(ReplicaLog::Unknown)))
+            .collect();
         // The last leader had the most, so only its own report can show that another log is better.
-        let last = ranked.iter().find(|(id, _)| change.last_known_leader() == Some(*id)).copied();
-        if last.is_some_and(|(_, log)| log == ReplicaLog::Offline) && !change.accepts_any_replica() {
+        let last = ranked
+            .iter()
+            .find(|(id, _)| change.last_known_leader() == Some(*id))
+            .copied();
+        if last.is_some_and(|(_, log)| log == ReplicaLog::Offline) && !change.accepts_any_replica()
+        {
             return Ok(Vec::new());
         }
-        let presumed_best = last.filter(|(_, log)| *log == ReplicaLog::Unknown).map(|(id, _)| id);
+        let presumed_best = last
+            .filter(|(_, log)| *log == ReplicaLog::Unknown)
+            .map(|(id, _)| id);
         ranked.retain(|(_, log)| *log != ReplicaLog::Offline);
-        ranked.sort_by_key(|(id, log)| (presumed_best != Some(*id), Reverse(*log), !change.may_lead(*id)));
-        let unready = ranked.first().map(|(id, _)| *id).filter(|id| !change.may_lead(*id));
+        ranked.sort_by_key(|(id, log)| {
+            (
+                presumed_best != Some(*id),
+                Reverse(*log),
+                !change.may_lead(*id),
+            )
+        });
+        let unready = ranked
+            .first()
+            .map(|(id, _)| *id)
+            .filter(|id| !change.may_lead(*id));
         match unreported.or(unready) {
             Some(awaited) if self.may_wait(context, key, partition, now) => Err(awaited),
             _ => Ok(ranked.into_iter().map(|(id, _)| id).collect()),
@@ -127,21 +167,51 @@ impl ReplicaLogs {
     }
 
     /// Whether a broker is active or starting. One that has had no time for a heartbeat to this controller may be.
-    fn is_running(&self, context: &Context<'_>, sessions: &Sessions, broker: &BrokerImage, now: Duration) -> bool {
-        let known_since = self.registered.get(&broker.id).copied().unwrap_or(self.activated);
-        let interval = Duration::from_millis(context.config.broker_heartbeat_interval_ms.unsigned_abs().into());
+    fn is_running(
+        &self,
+        context: &Context<'_>,
+        sessions: &Sessions,
+        broker: &BrokerImage,
+        now: Duration,
+    ) -> bool {
+        let known_since = self
+            .registered
+            .get(&broker.id)
+            .copied()
+            .unwrap_or(self.activated);
+        let interval = Duration::from_millis(
+            context
+                .config
+                .broker_heartbeat_interval_ms
+                .unsigned_abs()
+                .into(),
+        );
         let may_be_starting = reports_logs(broker) && now < known_since + interval;
         !broker.in_controlled_shutdown
-            && (!broker.fenced || may_be_starting || sessions.is_valid(broker.id, broker.epoch, now))
+            && (!broker.fenced
+                || may_be_starting
+                || sessions.is_valid(broker.id, broker.epoch, now))
     }
 
     /// `None` while its report is due.
-    fn log_of(&self, broker: &BrokerImage, key: PartitionKey, partition: &PartitionImage) -> Option<ReplicaLog> {
+    fn log_of(
+        &self,
+        broker: &BrokerImage,
+        key: PartitionKey,
+        partition: &PartitionImage,
+    ) -> Option<ReplicaLog> {
         if !reports_logs(broker) {
             return Some(ReplicaLog::Unknown);
         }
-        let report = self.reports.get(&broker.id).filter(|report| report.broker_epoch == broker.epoch)?;
-        report.logs.get(&key).filter(|(epoch, _)| *epoch == partition.leader_epoch).map(|(_, log)| *log)
+        let report = self
+            .reports
+            .get(&broker.id)
+            .filter(|report| report.broker_epoch == broker.epoch)?;
+        report
+            .logs
+            .get(&key)
+            .filter(|(epoch, _)| *epoch == partition.leader_epoch)
+            .map(|(_, log)| *log)
     }
 
     fn may_wait(
@@ -152,9 +222,21 @@ impl ReplicaLogs {
         now: Duration,
     ) -> bool {
         let leader_epoch = partition.leader_epoch;
-        let is_current = |it: &Wait| it.leader_epoch == leader_epoch && now < it.last_attempt + FORGOTTEN_AFTER;
-        let since = self.waits.remove(&key).filter(is_current).map_or(now, |wait| wait.since);
-        self.waits.insert(key, Wait { leader_epoch, since, last_attempt: now });
+        let is_current =
+            |it: &Wait| it.leader_epoch == leader_epoch && now < it.last_attempt + FORGOTTEN_AFTER;
+        let since = self
+            .waits
+            .remove(&key)
+            .filter(is_current)
+            .map_or(now, |wait| wait.since);
+        self.waits.insert(
+            key,
+            Wait {
+                leader_epoch,
+                since,
+                last_attempt: now,
+            },
+        );
         now - since < duration(context.config, "unclean.election.wait.ms").unwrap_or_default()
     }
 }

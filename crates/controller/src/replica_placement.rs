@@ -27,7 +27,11 @@ pub(crate) fn candidates(image: &Image) -> Vec<Candidate> {
     image
         .brokers()
         .filter(|broker| !broker.is_cordoned())
-        .map(|broker| Candidate { id: broker.id, rack: broker.rack.clone(), fenced: broker.fenced })
+        .map(|broker| Candidate {
+            id: broker.id,
+            rack: broker.rack.clone(),
+            fenced: broker.fenced,
+        })
         .collect()
 }
 
@@ -61,20 +65,39 @@ pub fn place(
     randomness: &dyn Randomness,
 ) -> Result<Vec<Vec<BrokerId>>, PlacementError> {
     if replication_factor > candidates.len() {
-        return Err(PlacementError::TooFewBrokers { replication_factor, brokers: candidates.len() });
+        return Err(PlacementError::TooFewBrokers {
+            replication_factor,
+            brokers: candidates.len(),
+        });
     }
-    let live = candidates.iter().filter(|candidate| !candidate.fenced).count();
+    let live = candidates
+        .iter()
+        .filter(|candidate| !candidate.fenced)
+        .count();
     if live == 0 {
         return Err(PlacementError::AllFenced);
     }
     let mut racks: BTreeMap<Option<&str>, Rack> = BTreeMap::new();
     for candidate in candidates {
         let rack = racks.entry(candidate.rack.as_deref()).or_default();
-        if candidate.fenced { &mut rack.fenced } else { &mut rack.live }.brokers.push(candidate.id);
+        if candidate.fenced {
+            &mut rack.fenced
+        } else {
+            &mut rack.live
+        }
+        .brokers
+        .push(candidate.id);
     }
-    let mut stripes = Stripes { racks: racks.into_values().collect(), first: 0, placed: 0, live };
+    let mut stripes = Stripes {
+        racks: racks.into_values().collect(),
+        first: 0,
+        placed: 0,
+        live,
+    };
     stripes.begin_anywhere(randomness);
-    Ok((0..partitions).map(|_| stripes.next(replication_factor, randomness)).collect())
+    Ok((0..partitions)
+        .map(|_| stripes.next(replication_factor, randomness))
+        .collect())
 }
 
 /// Brokers that take turns.
@@ -125,7 +148,9 @@ struct Stripes {
 
 impl Stripes {
     fn rings(&mut self) -> impl Iterator<Item = &mut Ring> {
-        self.racks.iter_mut().flat_map(|rack| [&mut rack.live, &mut rack.fenced])
+        self.racks
+            .iter_mut()
+            .flat_map(|rack| [&mut rack.live, &mut rack.fenced])
     }
 
     fn begin_anywhere(&mut self, randomness: &dyn Randomness) {
@@ -140,12 +165,17 @@ impl Stripes {
             // From here on, the same sets of replicas would repeat.
             self.placed = 0;
             shuffle(&mut self.racks, randomness);
-            self.rings().for_each(|ring| shuffle(&mut ring.brokers, randomness));
+            self.rings()
+                .for_each(|ring| shuffle(&mut ring.brokers, randomness));
         }
         let count = self.racks.len();
         let order: Vec<usize> = (0..count).map(|step| (self.first + step) % count).collect();
-        let leading =
-            |stripes: &mut Self| order.iter().copied().find_map(|rack| Some((rack, stripes.racks[rack].live.take()?)));
+        let leading = |stripes: &mut Self| {
+            order
+                .iter()
+                .copied()
+                .find_map(|rack| Some((rack, stripes.racks[rack].live.take()?)))
+        };
         let (leading_rack, leader) = leading(self).expect("there is a live broker");
         let mut replicas = vec![leader];
         // The leader's rack has already contributed to the first round.

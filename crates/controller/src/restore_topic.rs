@@ -25,10 +25,14 @@ pub(crate) fn restore_topic(
     headroom: &mut Headroom<'_>,
 ) -> Decision<RestoreTopicResponse> {
     match try_restore(context, request, quota, headroom) {
-        Ok(records) => Decision { records, response: RestoreTopicResponse::default() },
-        Err(error) => {
-            Decision::unchanged(RestoreTopicResponse { error_code: error.code.code(), error_message: error.message })
-        }
+        Ok(records) => Decision {
+            records,
+            response: RestoreTopicResponse::default(),
+        },
+        Err(error) => Decision::unchanged(RestoreTopicResponse {
+            error_code: error.code.code(),
+            error_message: error.message,
+        }),
     }
 }
 
@@ -39,14 +43,25 @@ fn try_restore(
     headroom: &mut Headroom<'_>,
 ) -> Result<Vec<MetadataRecord>, ApiError> {
     let refuse = |message: String| Err(ApiError::new(ErrorCode::InvalidRequest, message));
-    let Some((founding, rebuild)) = context.image.founding().and_then(|it| Some((it, it.rebuild()?))) else {
+    let Some((founding, rebuild)) = context
+        .image
+        .founding()
+        .and_then(|it| Some((it, it.rebuild()?)))
+    else {
         return refuse("Only a rebuilt quorum restores topics.".to_owned());
     };
     // With its former id, the topic keeps the committed offsets of its consumers.
     let former = TopicId(request.stray_topic_id);
-    let id = if context.image.topic_by_id(former).is_some() { founding.restored_topic_id(former) } else { former };
+    let id = if context.image.topic_by_id(former).is_some() {
+        founding.restored_topic_id(former)
+    } else {
+        former
+    };
     if let Some(restored) = context.image.topic_by_id(id) {
-        return refuse(format!("These partitions have been restored as the topic {}.", restored.name));
+        return refuse(format!(
+            "These partitions have been restored as the topic {}.",
+            restored.name
+        ));
     }
     if request.partitions.is_empty() || id.0.is_zero() || request.name == CLUSTER_METADATA {
         return refuse("The request names no partitions that can be restored.".to_owned());
@@ -55,7 +70,10 @@ fn try_restore(
         return Err(ApiError::new(ErrorCode::PolicyViolation, TOO_MANY_RECORDS));
     }
     let configs = request.configs.iter();
-    let configs = configs.map(|it| CreatableTopicConfig { name: it.name.clone(), value: Some(it.value.clone()) });
+    let configs = configs.map(|it| CreatableTopicConfig {
+        name: it.name.clone(),
+        value: Some(it.value.clone()),
+    });
     let topic = CreatableTopic {
         name: request.name.clone(),
         num_partitions: -1,
@@ -75,22 +93,52 @@ fn try_restore(
             _ => {}
         }
     }
-    topic.records.extend(narrow_grants(context, &[&request.name], None)?);
+    topic
+        .records
+        .extend(narrow_grants(context, &[&request.name], None)?);
     tracing::warn!(topic = request.name, topic_id = %id, "restoring a topic from stray partitions");
     Ok(topic.records)
 }
 
 /// The brokers with the folders, and further ones in turn, up to `default.replication.factor`.
-fn assignments(context: &Context<'_>, request: &RestoreTopicRequest) -> Vec<CreatableReplicaAssignment> {
-    let usable = context.image.brokers().filter(|broker| broker.is_active() && !broker.is_cordoned());
+fn assignments(
+    context: &Context<'_>,
+    request: &RestoreTopicRequest,
+) -> Vec<CreatableReplicaAssignment> {
+    let usable = context
+        .image
+        .brokers()
+        .filter(|broker| broker.is_active() && !broker.is_cordoned());
     let usable: Vec<BrokerId> = usable.map(|broker| broker.id).collect();
-    let default = usize::try_from(context.config.default_replication_factor).unwrap_or(1).min(usable.len());
-    let factor = request.partitions.iter().map(|it| it.broker_ids.len()).fold(default, usize::max);
-    let assignments = request.partitions.iter().zip(0..).enumerate().map(|(turn, (partition, partition_index))| {
-        let others = usable.iter().cycle().skip(turn % usable.len().max(1)).take(usable.len()).map(|id| id.0);
-        let others = others.filter(|id| !partition.broker_ids.contains(id));
-        let broker_ids = partition.broker_ids.iter().copied().chain(others).take(factor).collect();
-        CreatableReplicaAssignment { partition_index, broker_ids }
-    });
+    let default = usize::try_from(context.config.default_replication_factor)
+        .unwrap_or(1)
+        .min(usable.len());
+    let factor = request
+        .partitions
+        .iter()
+        .map(|it| it.broker_ids.len())
+        .fold(default, usize::max);
+    let assignments = request.partitions.iter().zip(0..).enumerate().map(
+        |(turn, (partition, partition_index))| {
+            let others = usable
+                .iter()
+                .cycle()
+                .skip(turn % usable.len().max(1))
+                .take(usable.len())
+                .map(|id| id.0);
+            let others = others.filter(|id| !partition.broker_ids.contains(id));
+            let broker_ids = partition
+                .broker_ids
+                .iter()
+                .copied()
+                .chain(others)
+                .take(factor)
+                .collect();
+            CreatableReplicaAssignment {
+                partition_index,
+                broker_ids,
+            }
+        },
+    );
     assignments.collect()
 }

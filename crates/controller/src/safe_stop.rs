@@ -69,11 +69,25 @@ impl SafeStops {
     ) -> Decision<AdmitStopResponse> {
         let (image, id) = (context.image, request.node_id);
         let process = (request.broker_epoch, request.controller_incarnation_id);
-        let known = self.waiting.remove(&id).filter(|node| node.process == process);
-        let new = WaitingNode { process, since: now, asked: now, offset: committed_offset, partitions: Vec::new() };
-        let mut node = known.map_or(new, |known| WaitingNode { asked: now, ..known });
+        let known = self
+            .waiting
+            .remove(&id)
+            .filter(|node| node.process == process);
+        let new = WaitingNode {
+            process,
+            since: now,
+            asked: now,
+            offset: committed_offset,
+            partitions: Vec::new(),
+        };
+        let mut node = known.map_or(new, |known| WaitingNode {
+            asked: now,
+            ..known
+        });
 
-        let broker = image.broker(BrokerId(id)).filter(|broker| broker.epoch.0 == request.broker_epoch);
+        let broker = image
+            .broker(BrokerId(id))
+            .filter(|broker| broker.epoch.0 == request.broker_epoch);
         let mut obstacles = Vec::new();
         if let Some(broker) = broker.filter(|broker| broker.is_active()) {
             let since = node.since;
@@ -85,13 +99,18 @@ impl SafeStops {
             };
             obstacles = rule.obstacles(&mut node.partitions);
         }
-        let registration = image.controller(id).filter(|it| it.incarnation_id == request.controller_incarnation_id);
+        let registration = image
+            .controller(id)
+            .filter(|it| it.incarnation_id == request.controller_incarnation_id);
         let unmarked = registration.filter(|_| image.admitted_stop(id).is_none());
         // Fewer than three voters could never do without one.
         let is_needed = context.voters.len() >= 3 && context.voters.contains(&id);
         if is_needed && unmarked.is_some() {
             obstacles.extend(self.quorum_obstacle(context, id, &node, now));
-        } else if is_needed && registration.is_none() && request.controller_incarnation_id != Uuid::ZERO {
+        } else if is_needed
+            && registration.is_none()
+            && request.controller_incarnation_id != Uuid::ZERO
+        {
             obstacles.push(format!("controller {id} has not registered yet"));
         }
         // A controller with a new disk replaces its vote in two steps, between which three voters are two.
@@ -99,58 +118,104 @@ impl SafeStops {
             && context.voters.contains(&id)
             && context.config.controller_quorum_auto_join_enable
         {
-            let joining =
-                self.voters.iter().filter(|contact| unmarked.is_some() && !context.voters.contains(&contact.id));
-            obstacles.extend(joining.map(|contact| format!("controller {} has yet to join the voters", contact.id)));
+            let joining = self
+                .voters
+                .iter()
+                .filter(|contact| unmarked.is_some() && !context.voters.contains(&contact.id));
+            obstacles
+                .extend(joining.map(|contact| {
+                    format!("controller {} has yet to join the voters", contact.id)
+                }));
         }
         if !obstacles.is_empty() {
             self.waiting.insert(id, node);
-            return Decision::unchanged(AdmitStopResponse { obstacles, ..Default::default() });
+            return Decision::unchanged(AdmitStopResponse {
+                obstacles,
+                ..Default::default()
+            });
         }
 
-        let stopping = if broker.is_some() { StoppingProcess::Combined } else { StoppingProcess::Controller };
-        let mut records: Vec<MetadataRecord> =
-            unmarked.map(|it| admitted_stop_record(image, it, stopping)).into_iter().collect();
+        let stopping = if broker.is_some() {
+            StoppingProcess::Combined
+        } else {
+            StoppingProcess::Controller
+        };
+        let mut records: Vec<MetadataRecord> = unmarked
+            .map(|it| admitted_stop_record(image, it, stopping))
+            .into_iter()
+            .collect();
         if let Some(broker) = broker.filter(|broker| !broker.in_controlled_shutdown) {
             records.extend(shutdown_records(context, broker));
         }
         if !records.is_empty() {
-            tracing::info!(node = id, "admitting the stop of a node: the cluster can do without it");
+            tracing::info!(
+                node = id,
+                "admitting the stop of a node: the cluster can do without it"
+            );
         }
-        Decision { records, response: AdmitStopResponse { is_admitted: true, ..Default::default() } }
+        Decision {
+            records,
+            response: AdmitStopResponse {
+                is_admitted: true,
+                ..Default::default()
+            },
+        }
     }
 
     /// The number of nodes that wait.
     pub(crate) fn waiting_count(&self, now: Duration) -> usize {
-        self.waiting.values().filter(|node| now < node.asked + SILENCE_MAX).count()
+        self.waiting
+            .values()
+            .filter(|node| now < node.asked + SILENCE_MAX)
+            .count()
     }
 
-    fn quorum_obstacle(&self, context: &Context<'_>, id: i32, node: &WaitingNode, now: Duration) -> Option<String> {
+    fn quorum_obstacle(
+        &self,
+        context: &Context<'_>,
+        id: i32,
+        node: &WaitingNode,
+        now: Duration,
+    ) -> Option<String> {
         let absence = |voter: i32| {
             let hands_over = |broker: &BrokerImage| broker.in_controlled_shutdown && !broker.fenced;
             // If the broker has stopped too, an active one belongs to a later process, whose controller may be of a
             // release that does not register. The broker of a split node has the same id, but says nothing
             // about its controller.
-            let has_returned =
-                |process| process == StoppingProcess::Combined && context.image.is_active(BrokerId(voter));
-            if context.image.admitted_stop(voter).is_some_and(|process| !has_returned(process))
-                || context.image.broker(BrokerId(voter)).is_some_and(hands_over)
+            let has_returned = |process| {
+                process == StoppingProcess::Combined && context.image.is_active(BrokerId(voter))
+            };
+            if context
+                .image
+                .admitted_stop(voter)
+                .is_some_and(|process| !has_returned(process))
+                || context
+                    .image
+                    .broker(BrokerId(voter))
+                    .is_some_and(hands_over)
             {
                 return Some("is stopping or has not returned");
             }
             match self.voters.iter().find(|contact| contact.id == voter) {
                 None => Some("does not answer"),
                 Some(contact) if contact.offset < node.offset => Some("is catching up"),
-                Some(contact) if contact.silence > now.saturating_sub(node.since) => Some("has yet to answer"),
+                Some(contact) if contact.silence > now.saturating_sub(node.since) => {
+                    Some("has yet to answer")
+                }
                 Some(_) => None,
             }
         };
         let others = context.voters.iter().copied().filter(|voter| *voter != id);
-        let absent: Vec<String> =
-            others.filter_map(|voter| Some(format!("controller {voter} {}", absence(voter)?))).collect();
+        let absent: Vec<String> = others
+            .filter_map(|voter| Some(format!("controller {voter} {}", absence(voter)?)))
+            .collect();
         let (voters, majority) = (context.voters.len(), context.voters.len() / 2 + 1);
-        (voters - 1 - absent.len() < majority)
-            .then(|| format!("the quorum needs {majority} of its {voters} voters, and {}", absent.join(", and ")))
+        (voters - 1 - absent.len() < majority).then(|| {
+            format!(
+                "the quorum needs {majority} of its {voters} voters, and {}",
+                absent.join(", and ")
+            )
+        })
     }
 }
 
@@ -158,7 +223,13 @@ impl SafeStops {
 /// alone. `default_min` is the broker's value for topics without their own.
 #[must_use]
 pub fn partitions_in_need(image: &Image, broker: BrokerId, default_min: i32) -> Vec<String> {
-    InSyncRule { image, broker, default_min, is_alive: &|_| true }.obstacles(&mut Vec::new())
+    InSyncRule {
+        image,
+        broker,
+        default_min,
+        is_alive: &|_| true,
+    }
+    .obstacles(&mut Vec::new())
 }
 
 /// The condition that partitions keep `min.insync.replicas` without a broker.
@@ -175,13 +246,19 @@ impl InSyncRule<'_> {
     fn obstacles(&self, found: &mut Vec<(TopicId, PartitionIndex)>) -> Vec<String> {
         let earlier = found.iter().filter_map(|(id, index)| {
             let topic = self.image.topic_by_id(*id)?;
-            Some(((*id, *index), self.obstacle(topic, *index, topic.partition(*index)?)?))
+            Some((
+                (*id, *index),
+                self.obstacle(topic, *index, topic.partition(*index)?)?,
+            ))
         });
         let mut current: Vec<_> = earlier.collect();
         if current.is_empty() {
-            let all = self.image.partitions().filter_map(|(topic, index, partition)| {
-                Some(((topic.id, index), self.obstacle(topic, index, partition)?))
-            });
+            let all = self
+                .image
+                .partitions()
+                .filter_map(|(topic, index, partition)| {
+                    Some(((topic.id, index), self.obstacle(topic, index, partition)?))
+                });
             current = all.take(NAMED_MAX + 1).collect();
         }
         let (partitions, mut texts): (Vec<_>, Vec<_>) = current.into_iter().unzip();
@@ -192,18 +269,37 @@ impl InSyncRule<'_> {
         texts
     }
 
-    fn obstacle(&self, topic: &TopicImage, index: PartitionIndex, partition: &PartitionImage) -> Option<String> {
+    fn obstacle(
+        &self,
+        topic: &TopicImage,
+        index: PartitionIndex,
+        partition: &PartitionImage,
+    ) -> Option<String> {
         if !partition.isr.contains(&self.broker) {
             return None;
         }
-        let own = self.image.topic_override(&topic.name, MIN_INSYNC_REPLICAS).and_then(|text| text.trim().parse().ok());
-        let min = usize::try_from(own.unwrap_or(self.default_min)).unwrap_or(1).max(1);
+        let own = self
+            .image
+            .topic_override(&topic.name, MIN_INSYNC_REPLICAS)
+            .and_then(|text| text.trim().parse().ok());
+        let min = usize::try_from(own.unwrap_or(self.default_min))
+            .unwrap_or(1)
+            .max(1);
         // A reassignment gives a partition more replicas only for a while.
-        let passing = partition.adding_replicas.len().min(partition.removing_replicas.len());
+        let passing = partition
+            .adding_replicas
+            .len()
+            .min(partition.removing_replicas.len());
         // A partition that could never keep its minimum still loses only one replica at a time, so that it keeps a
         // leader.
         let needed = min.min((partition.replicas.len() - passing).saturating_sub(1));
-        let others = || partition.replicas.iter().copied().filter(|id| *id != self.broker);
+        let others = || {
+            partition
+                .replicas
+                .iter()
+                .copied()
+                .filter(|id| *id != self.broker)
+        };
         let absence = |id: BrokerId| match partition.isr.contains(&id) && self.image.is_active(id) {
             true => (!(self.is_alive)(id)).then_some("has yet to send a heartbeat"),
             false => Some("is out of sync"),
@@ -211,8 +307,14 @@ impl InSyncRule<'_> {
         if others().filter(|id| absence(*id).is_none()).count() >= needed {
             return None;
         }
-        let absent: Vec<String> = others().filter_map(|id| Some(format!("broker {id} {}", absence(id)?))).collect();
-        Some(format!("partition {}-{index} has min.insync.replicas={min}, and {}", topic.name, absent.join(", and ")))
+        let absent: Vec<String> = others()
+            .filter_map(|id| Some(format!("broker {id} {}", absence(id)?)))
+            .collect();
+        Some(format!(
+            "partition {}-{index} has min.insync.replicas={min}, and {}",
+            topic.name,
+            absent.join(", and ")
+        ))
     }
 }
 
@@ -224,5 +326,7 @@ fn shutdown_records(context: &Context<'_>, broker: &BrokerImage) -> Vec<Metadata
         in_controlled_shutdown: 1,
         ..Default::default()
     };
-    std::iter::once(change.into()).chain(broker_leaves(context, broker.id)).collect()
+    std::iter::once(change.into())
+        .chain(broker_leaves(context, broker.id))
+        .collect()
 }

@@ -31,7 +31,10 @@ pub(crate) struct Sessions {
 impl Sessions {
     /// Creates the sessions of a new leader. Every unfenced broker gets a fresh one.
     pub(crate) fn begin(image: &Image, timeout: Duration, now: Duration) -> Self {
-        let mut sessions = Self { timeout, brokers: BTreeMap::new() };
+        let mut sessions = Self {
+            timeout,
+            brokers: BTreeMap::new(),
+        };
         for broker in image.brokers().filter(|broker| !broker.fenced) {
             sessions.touch(broker.id, broker.epoch, -1, now);
         }
@@ -40,12 +43,26 @@ impl Sessions {
 
     /// Whether this registration of the broker has a session that has not expired.
     pub(crate) fn is_valid(&self, broker: BrokerId, epoch: BrokerEpoch, now: Duration) -> bool {
-        self.brokers.get(&broker).is_some_and(|session| session.epoch == epoch && now < session.contact + self.timeout)
+        self.brokers
+            .get(&broker)
+            .is_some_and(|session| session.epoch == epoch && now < session.contact + self.timeout)
     }
 
     /// Records a heartbeat.
-    pub(crate) fn touch(&mut self, broker: BrokerId, epoch: BrokerEpoch, metadata_offset: i64, now: Duration) {
-        let new = Session { epoch, contact: now, heard: now, metadata_offset, shutdown_offset: None };
+    pub(crate) fn touch(
+        &mut self,
+        broker: BrokerId,
+        epoch: BrokerEpoch,
+        metadata_offset: i64,
+        now: Duration,
+    ) {
+        let new = Session {
+            epoch,
+            contact: now,
+            heard: now,
+            metadata_offset,
+            shutdown_offset: None,
+        };
         let session = self.brokers.entry(broker).or_insert(new);
         if session.epoch == epoch {
             (session.contact, session.heard) = (now, now);
@@ -57,7 +74,9 @@ impl Sessions {
 
     /// Whether a heartbeat of the broker has arrived at this leader at `since` or later.
     pub(crate) fn has_heard(&self, broker: BrokerId, since: Duration) -> bool {
-        self.brokers.get(&broker).is_some_and(|session| session.metadata_offset >= 0 && session.heard >= since)
+        self.brokers
+            .get(&broker)
+            .is_some_and(|session| session.metadata_offset >= 0 && session.heard >= since)
     }
 
     /// Ends a broker's session, because it is known to be gone or was told to shut down.
@@ -67,13 +86,19 @@ impl Sessions {
 
     /// The broker with the oldest heartbeat, if its session has expired.
     pub(crate) fn expired(&self, now: Duration) -> Option<(BrokerId, BrokerEpoch)> {
-        let (id, session) = self.brokers.iter().min_by_key(|(_, session)| session.contact)?;
+        let (id, session) = self
+            .brokers
+            .iter()
+            .min_by_key(|(_, session)| session.contact)?;
         (now >= session.contact + self.timeout).then_some((*id, session.epoch))
     }
 
     /// When the next session expires.
     pub(crate) fn next_expiry(&self) -> Option<Duration> {
-        self.brokers.values().map(|session| session.contact + self.timeout).min()
+        self.brokers
+            .values()
+            .map(|session| session.contact + self.timeout)
+            .min()
     }
 
     /// Extends all sessions by `pause`, during which this node could not receive any heartbeats.
@@ -85,7 +110,9 @@ impl Sessions {
 
     /// The metadata offset reported by the broker; -1 if it has not reported any to this leader.
     pub(crate) fn metadata_offset(&self, broker: BrokerId) -> i64 {
-        self.brokers.get(&broker).map_or(-1, |session| session.metadata_offset)
+        self.brokers
+            .get(&broker)
+            .map_or(-1, |session| session.metadata_offset)
     }
 
     /// The offset that all other brokers must reach before this one may shut down. Set to

@@ -11,7 +11,9 @@ use dohle_metadata::joining::is_tiered;
 use dohle_metadata::{BrokerImage, FeatureRange, Image, TopicImage};
 use dohle_model::{TopicId, TopicName};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::{BrokerRegistrationRequest, RenewBucketTokenRequest, RenewBucketTokenResponse};
+use dohle_protocol::messages::{
+    BrokerRegistrationRequest, RenewBucketTokenRequest, RenewBucketTokenResponse,
+};
 use dohle_protocol::records::metadata::MetadataRecord;
 
 use crate::decision::{ApiError, Context, Decision};
@@ -21,8 +23,7 @@ use crate::update_features::is_left_by_kafka;
 /// The level of [`READABLE_RECORDS`] from which a node knows tiered topics.
 const TIERED_TOPICS: i16 = 2;
 
-const NO_REMOTE_STORAGE: &str =
-    "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.";
+const NO_REMOTE_STORAGE: &str = "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.";
 
 /// Checks the overrides that a new or existing topic is to have.
 ///
@@ -45,10 +46,13 @@ pub(crate) fn check_topic(
             )));
         }
         if let Some(obstacle) = unready_broker(image).or_else(|| unready_controller(context)) {
-            return Err(invalid(format!("remote.storage.enable cannot be turned on yet: {obstacle}")));
+            return Err(invalid(format!(
+                "remote.storage.enable cannot be turned on yet: {obstacle}"
+            )));
         }
     }
-    validate_tiering(defaults, &image.topic_overrides(topic), overrides).map_err(|error| invalid(error.to_string()))
+    validate_tiering(defaults, &image.topic_overrides(topic), overrides)
+        .map_err(|error| invalid(error.to_string()))
 }
 
 fn has_bucket(broker: &BrokerImage) -> bool {
@@ -56,13 +60,19 @@ fn has_bucket(broker: &BrokerImage) -> bool {
 }
 
 fn knows_tiering(features: &BTreeMap<String, FeatureRange>) -> bool {
-    features.get(READABLE_RECORDS.0).is_some_and(|range| range.max >= TIERED_TOPICS)
+    features
+        .get(READABLE_RECORDS.0)
+        .is_some_and(|range| range.max >= TIERED_TOPICS)
 }
 
 /// Brokers that are down count, too.
 fn unready_broker(image: &Image) -> Option<String> {
     let broker = image.brokers().find(|broker| !has_bucket(broker))?;
-    let action = if knows_tiering(&broker.features) { "Restart it" } else { "Upgrade it, and start it" };
+    let action = if knows_tiering(&broker.features) {
+        "Restart it"
+    } else {
+        "Upgrade it, and start it"
+    };
     Some(format!(
         "broker {} has no bucket. {action} with remote.log.storage.system.enable=true and the rsm.config.* settings, \
          or unregister it if it is gone.",
@@ -72,7 +82,12 @@ fn unready_broker(image: &Image) -> Option<String> {
 
 /// A controller of an earlier release would note no deletions, and admit brokers of its own release.
 fn unready_controller(context: &Context<'_>) -> Option<String> {
-    let registered = || context.image.controllers().filter(|it| !is_left_by_kafka(context, it));
+    let registered = || {
+        context
+            .image
+            .controllers()
+            .filter(|it| !is_left_by_kafka(context, it))
+    };
     if let Some(returning) = registered().find(|it| it.features.contains_key(WAY_BACK.0)) {
         return Some(format!(
             "controller {} can still return to Apache Kafka, which cannot read Dohle's remote segments. Run `dohle \
@@ -83,28 +98,49 @@ fn unready_controller(context: &Context<'_>) -> Option<String> {
     if let Some(earlier) = registered().find(|it| !knows_tiering(&it.features)) {
         return Some(format!("controller {} {REMEDY}", earlier.id));
     }
-    let is_unknown = |id: &&i32| **id != context.config.node_id.0 && context.image.controller(**id).is_none();
+    let is_unknown =
+        |id: &&i32| **id != context.config.node_id.0 && context.image.controller(**id).is_none();
     let voter = context.voters.iter().find(is_unknown)?;
-    Some(format!("controller {voter} has not registered. Start it with this release, or remove it from the quorum."))
+    Some(format!(
+        "controller {voter} has not registered. Start it with this release, or remove it from the quorum."
+    ))
 }
 
 /// Keeps a broker of an earlier release away from tiered topics. It would take their local part for the whole log.
 ///
 /// # Errors
 /// UNSUPPORTED_VERSION, with the name of such a topic.
-pub(crate) fn check_registration(image: &Image, request: &BrokerRegistrationRequest) -> Result<(), ApiError> {
-    if request.features.iter().any(|it| it.name == READABLE_RECORDS.0 && it.max_supported_version >= TIERED_TOPICS) {
+pub(crate) fn check_registration(
+    image: &Image,
+    request: &BrokerRegistrationRequest,
+) -> Result<(), ApiError> {
+    if request
+        .features
+        .iter()
+        .any(|it| it.name == READABLE_RECORDS.0 && it.max_supported_version >= TIERED_TOPICS)
+    {
         return Ok(());
     }
-    let Some(topic) = image.topics().find(|topic| is_tiered(image, &topic.name)) else { return Ok(()) };
-    let message = format!("The broker's release cannot serve tiered topics, such as {}. Upgrade it.", topic.name);
+    let Some(topic) = image.topics().find(|topic| is_tiered(image, &topic.name)) else {
+        return Ok(());
+    };
+    let message = format!(
+        "The broker's release cannot serve tiered topics, such as {}. Upgrade it.",
+        topic.name
+    );
     Err(ApiError::new(ErrorCode::UnsupportedVersion, message))
 }
 
 /// The records that let brokers remove topics from the bucket. `image` still has the topics. One that is not tiered
 /// may have been so before.
-pub(crate) fn deletion_records(image: &Image, ids: impl Iterator<Item = TopicId>, now_ms: i64) -> Vec<MetadataRecord> {
-    let mut topics: Vec<&TopicImage> = ids.filter_map(|id| Some(&**image.topic_by_id(id)?)).collect();
+pub(crate) fn deletion_records(
+    image: &Image,
+    ids: impl Iterator<Item = TopicId>,
+    now_ms: i64,
+) -> Vec<MetadataRecord> {
+    let mut topics: Vec<&TopicImage> = ids
+        .filter_map(|id| Some(&**image.topic_by_id(id)?))
+        .collect();
     if topics.is_empty() {
         return Vec::new();
     }
@@ -119,16 +155,26 @@ pub(crate) fn renew_bucket_token(
     image: &Image,
     request: &RenewBucketTokenRequest,
 ) -> Decision<RenewBucketTokenResponse> {
-    let refuse = |error: ErrorCode| Decision::unchanged(RenewBucketTokenResponse { error_code: error.code() });
+    let refuse = |error: ErrorCode| {
+        Decision::unchanged(RenewBucketTokenResponse {
+            error_code: error.code(),
+        })
+    };
     if !has_bucket_guards(image) {
         return refuse(ErrorCode::UnsupportedVersion);
     }
-    let tokens = BucketTokens { current: token_in(request.new_token), previous: token_in(request.stored_token) };
+    let tokens = BucketTokens {
+        current: token_in(request.new_token),
+        previous: token_in(request.stored_token),
+    };
     if tokens.current.is_none() {
         return refuse(ErrorCode::InvalidRequest);
     }
     if image.bucket_tokens().current != token_in(request.current_token) {
         return refuse(ErrorCode::InvalidUpdateVersion);
     }
-    Decision { records: vec![tokens.to_record()], response: RenewBucketTokenResponse::default() }
+    Decision {
+        records: vec![tokens.to_record()],
+        response: RenewBucketTokenResponse::default(),
+    }
 }

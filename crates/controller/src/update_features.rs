@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use dohle_config::ServerConfig;
 use dohle_metadata::features::{
-    self, DOHLE_VERSION, ELIGIBLE_LEADER_REPLICAS, KAFKA_4_3_LEVEL, KRAFT_VERSION, METADATA_VERSION, READABLE_RECORDS,
-    TRANSACTION_VERSION, WAY_BACK,
+    self, DOHLE_VERSION, ELIGIBLE_LEADER_REPLICAS, KAFKA_4_3_LEVEL, KRAFT_VERSION,
+    METADATA_VERSION, READABLE_RECORDS, TRANSACTION_VERSION, WAY_BACK,
 };
 use dohle_metadata::{ControllerImage, FeatureRange, dohle_state, metadata_versions};
 use dohle_protocol::ErrorCode;
@@ -19,8 +19,11 @@ use crate::bootstrap::common_min_isr;
 use crate::decision::{ApiError, Context, Decision};
 
 /// The highest levels that every release supports. The controllers of the first one do not register.
-const FIRST_RELEASE: [(&str, i16); 3] =
-    [(METADATA_VERSION, KAFKA_4_3_LEVEL), (ELIGIBLE_LEADER_REPLICAS, 1), (TRANSACTION_VERSION, 2)];
+const FIRST_RELEASE: [(&str, i16); 3] = [
+    (METADATA_VERSION, KAFKA_4_3_LEVEL),
+    (ELIGIBLE_LEADER_REPLICAS, 1),
+    (TRANSACTION_VERSION, 2),
+];
 
 /// The range of a feature that is always off.
 const OFF: FeatureRange = FeatureRange { min: 0, max: 0 };
@@ -46,10 +49,16 @@ pub(crate) fn update_features(
     request: &UpdateFeaturesRequest,
 ) -> Decision<UpdateFeaturesResponse> {
     // If a feature is updated twice, the last update wins.
-    let updates: BTreeMap<&str, &FeatureUpdateKey> =
-        request.feature_updates.iter().map(|update| (update.feature.as_str(), update)).collect();
+    let updates: BTreeMap<&str, &FeatureUpdateKey> = request
+        .feature_updates
+        .iter()
+        .map(|update| (update.feature.as_str(), update))
+        .collect();
     let mut records = Vec::new();
-    if updates.get(ELIGIBLE_LEADER_REPLICAS).is_some_and(|update| update.max_version_level > 0) {
+    if updates
+        .get(ELIGIBLE_LEADER_REPLICAS)
+        .is_some_and(|update| update.max_version_level > 0)
+    {
         records.extend(common_min_isr(context.image, file));
     }
     let metadata_version = match updates.get(METADATA_VERSION) {
@@ -58,15 +67,22 @@ pub(crate) fn update_features(
     };
     for update in updates.into_values() {
         let current = current_level(context, quorum, &update.feature);
-        let checked = check_way_back(context, update, current)
-            .and_then(|()| check_update(update, current, &nodes(context, &update.feature, current)));
+        let checked = check_way_back(context, update, current).and_then(|()| {
+            check_update(update, current, &nodes(context, &update.feature, current))
+        });
         let checked = checked.and_then(|record| {
             check_voters_are_registered(context, update, current)?;
             if let (KRAFT_VERSION, Some(_)) = (update.feature.as_str(), &record) {
                 check_voters_are_identified(quorum)?;
             }
-            let depends = features::check_dependency(&update.feature, update.max_version_level, metadata_version);
-            depends.map(|()| record).map_err(|error| ApiError::new(ErrorCode::InvalidUpdateVersion, error.to_string()))
+            let depends = features::check_dependency(
+                &update.feature,
+                update.max_version_level,
+                metadata_version,
+            );
+            depends
+                .map(|()| record)
+                .map_err(|error| ApiError::new(ErrorCode::InvalidUpdateVersion, error.to_string()))
         });
         match checked {
             Ok(record) => {
@@ -98,38 +114,63 @@ pub(crate) fn update_features(
     } else {
         for update in &request.feature_updates {
             let (feature, level) = (&update.feature, update.max_version_level);
-            if level > current_level(context, quorum, feature).max(level_of_first_release(feature)) {
-                tracing::info!(feature, level, "raising a feature level: nodes cannot return to a release without it");
+            if level > current_level(context, quorum, feature).max(level_of_first_release(feature))
+            {
+                tracing::info!(
+                    feature,
+                    level,
+                    "raising a feature level: nodes cannot return to a release without it"
+                );
             }
         }
     }
-    let results = request.feature_updates.iter().map(|update| UpdatableFeatureResult {
-        feature: update.feature.clone(),
-        error_code: ErrorCode::None.code(),
-        // Kafka returns this text for successful updates.
-        error_message: Some("NONE".to_owned()),
-    });
-    let response = UpdateFeaturesResponse { error_message: None, results: results.collect(), ..Default::default() };
+    let results = request
+        .feature_updates
+        .iter()
+        .map(|update| UpdatableFeatureResult {
+            feature: update.feature.clone(),
+            error_code: ErrorCode::None.code(),
+            // Kafka returns this text for successful updates.
+            error_message: Some("NONE".to_owned()),
+        });
+    let response = UpdateFeaturesResponse {
+        error_message: None,
+        results: results.collect(),
+        ..Default::default()
+    };
     Decision { records, response }
 }
 
 fn current_level(context: &Context<'_>, quorum: QuorumKind, feature: &str) -> i16 {
     let without_record = i16::from(feature == KRAFT_VERSION && quorum == QuorumKind::Dynamic);
-    context.image.feature_level(feature).unwrap_or(without_record)
+    context
+        .image
+        .feature_level(feature)
+        .unwrap_or(without_record)
 }
 
 fn level_of_first_release(feature: &str) -> i16 {
-    FIRST_RELEASE.iter().find(|(name, _)| *name == feature).map_or(0, |(_, level)| *level)
+    FIRST_RELEASE
+        .iter()
+        .find(|(name, _)| *name == feature)
+        .map_or(0, |(_, level)| *level)
 }
 
 /// A voter without a registration may run any release, so it cannot be relied on for more than the cluster has already.
-fn check_voters_are_registered(context: &Context<'_>, update: &FeatureUpdateKey, current: i16) -> Result<(), ApiError> {
+fn check_voters_are_registered(
+    context: &Context<'_>,
+    update: &FeatureUpdateKey,
+    current: i16,
+) -> Result<(), ApiError> {
     let (feature, level) = (update.feature.as_str(), update.max_version_level);
     if level <= current.max(level_of_first_release(feature)) {
         return Ok(());
     }
-    let is_unregistered = |id: &&i32| **id != context.config.node_id.0 && context.image.controller(**id).is_none();
-    let Some(voter) = context.voters.iter().find(is_unregistered) else { return Ok(()) };
+    let is_unregistered =
+        |id: &&i32| **id != context.config.node_id.0 && context.image.controller(**id).is_none();
+    let Some(voter) = context.voters.iter().find(is_unregistered) else {
+        return Ok(());
+    };
     let message = format!(
         "Invalid update version {level} for feature {feature}. controller {voter} has not registered, and may not support this feature"
     );
@@ -137,15 +178,28 @@ fn check_voters_are_registered(context: &Context<'_>, update: &FeatureUpdateKey,
 }
 
 /// An adopted voter registers the ranges of the Apache Kafka to which it can return.
-fn check_way_back(context: &Context<'_>, update: &FeatureUpdateKey, current: i16) -> Result<(), ApiError> {
+fn check_way_back(
+    context: &Context<'_>,
+    update: &FeatureUpdateKey,
+    current: i16,
+) -> Result<(), ApiError> {
     let (feature, level) = (update.feature.as_str(), update.max_version_level);
     if level <= current || !features::is_supported(feature, level) {
         return Ok(());
     }
     let holds_back = |voter: &&ControllerImage| {
-        voter.features.contains_key(WAY_BACK.0) && voter.features.get(feature).is_none_or(|range| range.max < level)
+        voter.features.contains_key(WAY_BACK.0)
+            && voter
+                .features
+                .get(feature)
+                .is_none_or(|range| range.max < level)
     };
-    let Some(voter) = context.voters.iter().filter_map(|id| context.image.controller(*id)).find(holds_back) else {
+    let Some(voter) = context
+        .voters
+        .iter()
+        .filter_map(|id| context.image.controller(*id))
+        .find(holds_back)
+    else {
         return Ok(());
     };
     let message = format!(
@@ -159,15 +213,24 @@ fn check_way_back(context: &Context<'_>, update: &FeatureUpdateKey, current: i16
 /// Whether a registration was left by a voter of Apache Kafka that has been removed. It cannot be unregistered at the
 /// levels that it would hold back.
 pub(crate) fn is_left_by_kafka(context: &Context<'_>, controller: &ControllerImage) -> bool {
-    let is_kafkas =
-        controller.features.contains_key(WAY_BACK.0) || !controller.features.contains_key(READABLE_RECORDS.0);
-    let is_dohles =
-        |id: &i32| context.image.controller(*id).is_some_and(|it| it.features.contains_key(READABLE_RECORDS.0));
+    let is_kafkas = controller.features.contains_key(WAY_BACK.0)
+        || !controller.features.contains_key(READABLE_RECORDS.0);
+    let is_dohles = |id: &i32| {
+        context
+            .image
+            .controller(*id)
+            .is_some_and(|it| it.features.contains_key(READABLE_RECORDS.0))
+    };
     is_kafkas && !context.voters.contains(&controller.id) && context.voters.iter().any(is_dohles)
 }
 
 fn check_voters_are_identified(quorum: QuorumKind) -> Result<(), ApiError> {
-    let QuorumKind::Static { unidentified_voter: Some(voter) } = quorum else { return Ok(()) };
+    let QuorumKind::Static {
+        unidentified_voter: Some(voter),
+    } = quorum
+    else {
+        return Ok(());
+    };
     let message = format!(
         "Invalid upgrade of {KRAFT_VERSION} to 1 because voter {voter} has not told its directory id. All voters must be running."
     );
@@ -178,17 +241,41 @@ fn check_voters_are_identified(quorum: QuorumKind) -> Result<(), ApiError> {
 /// supports.
 fn nodes(context: &Context<'_>, feature: &str, current: i16) -> Vec<(String, FeatureRange)> {
     let local = context.config.node_id.0;
-    let own = features::SUPPORTED.iter().find(|(name, _)| *name == feature).map_or(OFF, |(_, range)| *range);
+    let own = features::SUPPORTED
+        .iter()
+        .find(|(name, _)| *name == feature)
+        .map_or(OFF, |(_, range)| *range);
     // Earlier releases can be part of a dynamic quorum, but do not list its feature.
-    let unlisted = if feature == KRAFT_VERSION { FeatureRange { min: 0, max: current } } else { OFF };
-    let range_in = |supported: &BTreeMap<String, FeatureRange>| supported.get(feature).copied().unwrap_or(unlisted);
-    let brokers = context.image.brokers().map(|broker| (format!("Broker {}", broker.id), range_in(&broker.features)));
+    let unlisted = if feature == KRAFT_VERSION {
+        FeatureRange {
+            min: 0,
+            max: current,
+        }
+    } else {
+        OFF
+    };
+    let range_in = |supported: &BTreeMap<String, FeatureRange>| {
+        supported.get(feature).copied().unwrap_or(unlisted)
+    };
+    let brokers = context
+        .image
+        .brokers()
+        .map(|broker| (format!("Broker {}", broker.id), range_in(&broker.features)));
     let others = context
         .image
         .controllers()
         .filter(|controller| controller.id != local && !is_left_by_kafka(context, controller));
-    let controllers = others.map(|other| (format!("Controller {}", other.id), range_in(&other.features)));
-    [(format!("Local controller {local}"), own)].into_iter().chain(brokers).chain(controllers).collect()
+    let controllers = others.map(|other| {
+        (
+            format!("Controller {}", other.id),
+            range_in(&other.features),
+        )
+    });
+    [(format!("Local controller {local}"), own)]
+        .into_iter()
+        .chain(brokers)
+        .chain(controllers)
+        .collect()
 }
 
 /// Checks one update in Kafka's order, against the feature's current level and the levels that each node supports.
@@ -237,7 +324,9 @@ pub(crate) fn check_update(
             "Unsafe metadata downgrade is not supported in this version."
         };
         if metadata_versions::may_lose_records(current, level) {
-            let message = format!("Unsupported metadata.version downgrade from {current} to {level}. {reason}");
+            let message = format!(
+                "Unsupported metadata.version downgrade from {current} to {level}. {reason}"
+            );
             return Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message));
         }
     }
@@ -250,5 +339,8 @@ pub(crate) fn check_update(
     if features::SUPPORTED.iter().all(|(name, _)| *name != feature) {
         return refuse(format!("Feature {feature} not found."));
     }
-    Ok(Some(FeatureLevelRecord { name: feature.to_owned(), feature_level: level }))
+    Ok(Some(FeatureLevelRecord {
+        name: feature.to_owned(),
+        feature_level: level,
+    }))
 }

@@ -43,7 +43,12 @@ impl Allowance {
     /// The allowance on a node whose coordinators use `used_bytes` of `budget_bytes`.
     #[must_use]
     pub fn new(budget_bytes: usize, used_bytes: usize) -> Self {
-        Self { budget_bytes: Some(budget_bytes), base_bytes: budget_bytes, used_bytes, ..Self::default() }
+        Self {
+            budget_bytes: Some(budget_bytes),
+            base_bytes: budget_bytes,
+            used_bytes,
+            ..Self::default()
+        }
     }
 
     /// Whether there is a budget. Without one, decisions need not estimate anything.
@@ -55,7 +60,8 @@ impl Allowance {
     /// Whether the budget is nearly used up, so that what is kept only for operators should not grow any more.
     #[must_use]
     pub fn is_scarce(&self) -> bool {
-        self.budget_bytes.is_some_and(|budget| self.used_bytes > budget - budget / 8)
+        self.budget_bytes
+            .is_some_and(|budget| self.used_bytes > budget - budget / 8)
     }
 
     /// Takes an upper estimate of the bytes by which the decision grows the state. Returns `false` if they do not fit;
@@ -75,7 +81,9 @@ impl Allowance {
     }
 
     fn take_if_fits(&mut self, growth: Growth, bytes: usize) -> bool {
-        let Some(budget) = self.budget_bytes.filter(|_| bytes > 0) else { return true };
+        let Some(budget) = self.budget_bytes.filter(|_| bytes > 0) else {
+            return true;
+        };
         let ceiling = match growth {
             Growth::New => budget,
             Growth::Joining => self.base_bytes + budget / 4,
@@ -110,7 +118,12 @@ impl CoordinatorBudget {
     #[must_use]
     pub fn new(budget_bytes: usize) -> Self {
         let base_bytes = AtomicUsize::new(budget_bytes);
-        Self { budget_bytes, used_bytes: AtomicUsize::new(0), base_bytes, warned_at: Mutex::new(None) }
+        Self {
+            budget_bytes,
+            used_bytes: AtomicUsize::new(0),
+            base_bytes,
+            warned_at: Mutex::new(None),
+        }
     }
 
     /// An estimate of what the loaded shards keep, in bytes. It may exceed the budget, because logs are always loaded
@@ -124,12 +137,19 @@ impl CoordinatorBudget {
     fn lower_base(&self) {
         // The use is read after the base, and again if that has changed. An earlier figure could undo the load of
         // another shard for good.
-        let lower = |base: usize| Some(self.used_bytes().max(self.budget_bytes)).filter(|lowered| *lowered < base);
-        let _ = self.base_bytes.fetch_update(Ordering::Relaxed, Ordering::Acquire, lower);
+        let lower = |base: usize| {
+            Some(self.used_bytes().max(self.budget_bytes)).filter(|lowered| *lowered < base)
+        };
+        let _ = self
+            .base_bytes
+            .fetch_update(Ordering::Relaxed, Ordering::Acquire, lower);
     }
 
     fn warn(&self, topic: &str, now: Instant) {
-        let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warned_at = self
+            .warned_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if warned_at.is_some_and(|at| now < at + WARNING_PAUSE) {
             return;
         }
@@ -160,16 +180,29 @@ pub(crate) struct Meter {
 
 impl Meter {
     pub(crate) fn new(budget: Arc<CoordinatorBudget>, measured_bytes: usize) -> Self {
-        budget.used_bytes.fetch_add(measured_bytes, Ordering::Relaxed);
+        budget
+            .used_bytes
+            .fetch_add(measured_bytes, Ordering::Relaxed);
         // Only by the size of this shard, so that a load does not renew the reserves that the others have used up.
-        budget.base_bytes.fetch_add(measured_bytes, Ordering::Release);
+        budget
+            .base_bytes
+            .fetch_add(measured_bytes, Ordering::Release);
         budget.lower_base();
-        Self { budget, loaded_bytes: measured_bytes, measured_bytes, unmeasured_bytes: 0, due_at: None }
+        Self {
+            budget,
+            loaded_bytes: measured_bytes,
+            measured_bytes,
+            unmeasured_bytes: 0,
+            due_at: None,
+        }
     }
 
     pub(crate) fn allowance(&self) -> Allowance {
         let base_bytes = self.budget.base_bytes.load(Ordering::Relaxed);
-        Allowance { base_bytes, ..Allowance::new(self.budget.budget_bytes, self.budget.used_bytes()) }
+        Allowance {
+            base_bytes,
+            ..Allowance::new(self.budget.budget_bytes, self.budget.used_bytes())
+        }
     }
 
     /// Books what a decision of a shard of `topic` has taken or refused.
@@ -195,7 +228,11 @@ impl Meter {
     /// Notes that the state may have another size.
     pub(crate) fn note_change(&mut self, now: Instant) {
         self.due_at.get_or_insert_with(|| {
-            let seconds = self.budget.budget_bytes.div_ceil(MEASURED_BYTES_PER_SECOND).clamp(1, 60);
+            let seconds = self
+                .budget
+                .budget_bytes
+                .div_ceil(MEASURED_BYTES_PER_SECOND)
+                .clamp(1, 60);
             now + Duration::from_secs(seconds as u64)
         });
     }
@@ -222,9 +259,15 @@ impl Meter {
 impl Drop for Meter {
     fn drop(&mut self) {
         // Otherwise each shard that comes and goes would renew the reserves that the others have used up.
-        let (gone, least) = (self.loaded_bytes.min(self.measured_bytes), self.budget.budget_bytes);
+        let (gone, least) = (
+            self.loaded_bytes.min(self.measured_bytes),
+            self.budget.budget_bytes,
+        );
         let lower = |base: usize| Some(base.saturating_sub(gone).max(least));
-        let _ = self.budget.base_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, lower);
+        let _ = self
+            .budget
+            .base_bytes
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, lower);
         self.set_measured(0);
     }
 }
@@ -235,7 +278,11 @@ mod tests {
 
     #[test]
     fn each_kind_of_growth_has_its_own_ceiling() {
-        for (growth, ceiling) in [(Growth::New, 1000), (Growth::Joining, 1250), (Growth::Running, 1500)] {
+        for (growth, ceiling) in [
+            (Growth::New, 1000),
+            (Growth::Joining, 1250),
+            (Growth::Running, 1500),
+        ] {
             let mut allowance = Allowance::new(1000, 900);
             assert!(!allowance.try_take(growth, ceiling - 899));
             assert!(allowance.try_take(growth, ceiling - 900));
@@ -245,8 +292,11 @@ mod tests {
 
     /// The bytes that are left for new, joining and running clients.
     fn room(meter: &Meter) -> [usize; 3] {
-        [Growth::New, Growth::Joining, Growth::Running]
-            .map(|growth| (1..10_000).take_while(|bytes| meter.allowance().try_take(growth, *bytes)).count())
+        [Growth::New, Growth::Joining, Growth::Running].map(|growth| {
+            (1..10_000)
+                .take_while(|bytes| meter.allowance().try_take(growth, *bytes))
+                .count()
+        })
     }
 
     #[test]

@@ -66,7 +66,12 @@ pub trait Coordinator: Sized + Send + 'static {
     ///
     /// # Errors
     /// See [`ReplayError`].
-    fn replay(&mut self, position: RecordPosition, key: &Bytes, value: Option<&Bytes>) -> Result<(), ReplayError>;
+    fn replay(
+        &mut self,
+        position: RecordPosition,
+        key: &Bytes,
+        value: Option<&Bytes>,
+    ) -> Result<(), ReplayError>;
 
     /// Applies the end of a producer's transaction, which is now in the log.
     fn end_transaction(&mut self, producer_id: i64, is_commit: bool);

@@ -54,7 +54,11 @@ impl EncodedRecords {
     /// Adds the key and value written by `encode`, or a tombstone if it returns `false`.
     pub(crate) fn push(&mut self, encode: impl FnOnce(&mut Writer, &mut Writer) -> bool) {
         let has_value = encode(&mut self.keys, &mut self.values);
-        self.ends.push(End { key: self.keys.len(), value: self.values.len(), is_tombstone: !has_value });
+        self.ends.push(End {
+            key: self.keys.len(),
+            value: self.values.len(),
+            is_tombstone: !has_value,
+        });
     }
 
     /// Returns the record at `index`, counted from 0.
@@ -62,10 +66,15 @@ impl EncodedRecords {
     /// # Panics
     /// If the index is out of range.
     pub(crate) fn get(&self, index: usize) -> EncodedRecord<'_> {
-        let start = index.checked_sub(1).map_or_else(End::default, |previous| self.ends[previous]);
+        let start = index
+            .checked_sub(1)
+            .map_or_else(End::default, |previous| self.ends[previous]);
         let end = self.ends[index];
         let value = &self.values.as_slice()[start.value..end.value];
-        EncodedRecord { key: &self.keys.as_slice()[start.key..end.key], value: (!end.is_tombstone).then_some(value) }
+        EncodedRecord {
+            key: &self.keys.as_slice()[start.key..end.key],
+            value: (!end.is_tombstone).then_some(value),
+        }
     }
 
     /// The exact size in bytes of a batch with only these records.
@@ -90,15 +99,21 @@ mod tests {
     fn records_keep_their_boundaries_when_buffers_are_reused() {
         let mut records = EncodedRecords::default();
         for _ in 0..2 {
-            for (key, value, has_value) in [("a", "one", true), ("bc", "lost", false), ("", "", true)] {
+            for (key, value, has_value) in
+                [("a", "one", true), ("bc", "lost", false), ("", "", true)]
+            {
                 records.push(|keys, values| {
                     keys.raw(key.as_bytes());
                     values.raw(value.as_bytes());
                     has_value
                 });
             }
-            let read: Vec<_> = records.iter().map(|record| (record.key, record.value)).collect();
-            let expected: [(&[u8], Option<&[u8]>); 3] = [(b"a", Some(b"one")), (b"bc", None), (b"", Some(b""))];
+            let read: Vec<_> = records
+                .iter()
+                .map(|record| (record.key, record.value))
+                .collect();
+            let expected: [(&[u8], Option<&[u8]>); 3] =
+                [(b"a", Some(b"one")), (b"bc", None), (b"", Some(b""))];
             assert_eq!(read, expected);
             records.clear();
         }

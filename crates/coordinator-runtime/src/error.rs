@@ -45,9 +45,9 @@ impl From<LogAccessError> for CoordinatorError {
     fn from(error: LogAccessError) -> Self {
         match error {
             LogAccessError::NotLeader | LogAccessError::Storage(_) => Self::NotCoordinator,
-            LogAccessError::UnknownPartition | LogAccessError::NotEnoughReplicas | LogAccessError::TimedOut => {
-                Self::NotAvailable
-            }
+            LogAccessError::UnknownPartition
+            | LogAccessError::NotEnoughReplicas
+            | LogAccessError::TimedOut => Self::NotAvailable,
             LogAccessError::TooLarge => Self::RecordsTooLarge,
             LogAccessError::Refused(code) => Self::Refused(code),
         }

@@ -23,7 +23,11 @@ pub const fn shared_bytes<T>() -> usize {
 /// The bytes behind a `String` or an `Arc<str>`.
 #[must_use]
 pub const fn text_bytes(text: &str) -> usize {
-    if text.is_empty() { 0 } else { block_bytes(HEADER_BYTES + text.len()) }
+    if text.is_empty() {
+        0
+    } else {
+        block_bytes(HEADER_BYTES + text.len())
+    }
 }
 
 /// The bytes behind a list of strings.
@@ -35,7 +39,11 @@ pub fn texts_bytes(texts: &[String]) -> usize {
 /// The bytes of a `BTreeMap<K, V>` with `len` entries, without what they point to. For a `BTreeSet`, `V` is `()`.
 #[must_use]
 pub const fn tree_bytes<K, V>(len: usize) -> usize {
-    let nodes = if len <= NODE_CAPACITY { len.div_ceil(NODE_CAPACITY) } else { len / NODE_ENTRIES_MIN + 1 };
+    let nodes = if len <= NODE_CAPACITY {
+        len.div_ceil(NODE_CAPACITY)
+    } else {
+        len / NODE_ENTRIES_MIN + 1
+    };
     nodes * node_bytes::<K, V>()
 }
 

@@ -10,7 +10,9 @@ pub fn partition_for(key: &str, partition_count: i32) -> i32 {
 /// counts as 0.
 #[must_use]
 pub fn key_hash(key: &str) -> i32 {
-    let hash = key.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
+    let hash = key.encode_utf16().fold(0_i32, |hash, unit| {
+        hash.wrapping_mul(31).wrapping_add(i32::from(unit))
+    });
     hash.checked_abs().unwrap_or(0)
 }
 

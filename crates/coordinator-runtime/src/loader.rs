@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use dohle_protocol::record_batch::{BatchError, BatchHeader, records};
 
-use crate::{Coordinator, LedPartition, LogAccessError, PartitionLogs, RecordPosition, ReplayError};
+use crate::{
+    Coordinator, LedPartition, LogAccessError, PartitionLogs, RecordPosition, ReplayError,
+};
 
 /// The reason why a shard could not be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -38,9 +40,15 @@ pub(crate) async fn load<C: Coordinator>(
         let before = position;
         // The read may end within a batch. The next one starts with it.
         while let Some(header) =
-            BatchHeader::decode_complete(&bytes).map_err(|source| LoadError::Batch { offset: position, source })?
+            BatchHeader::decode_complete(&bytes).map_err(|source| LoadError::Batch {
+                offset: position,
+                source,
+            })?
         {
-            let malformed = |source| LoadError::Batch { offset: position, source };
+            let malformed = |source| LoadError::Batch {
+                offset: position,
+                source,
+            };
             let batch = bytes.split_to(header.size_bytes());
             let transactional_producer_id = header.is_transactional().then_some(header.producer_id);
             for record in records(&batch).map_err(malformed)? {
@@ -56,7 +64,10 @@ pub(crate) async fn load<C: Coordinator>(
                     continue;
                 }
                 let Some(key) = &record.key else { continue };
-                let record_position = RecordPosition { offset: record.offset, transactional_producer_id };
+                let record_position = RecordPosition {
+                    offset: record.offset,
+                    transactional_producer_id,
+                };
                 match coordinator.replay(record_position, key, record.value.as_ref()) {
                     Ok(()) => {}
                     Err(ReplayError::UnknownType(kind)) => {
@@ -68,7 +79,12 @@ pub(crate) async fn load<C: Coordinator>(
                             );
                         }
                     }
-                    Err(source) => return Err(LoadError::Record { offset: record.offset, source }),
+                    Err(source) => {
+                        return Err(LoadError::Record {
+                            offset: record.offset,
+                            source,
+                        });
+                    }
                 }
             }
             position = position.max(header.last_offset() + 1);
@@ -92,7 +108,10 @@ mod tests {
     use crate::memory_logs::MemoryLogs;
     use crate::{Effects, Input, Now};
 
-    const LED: LedPartition = LedPartition { partition: 0, leader_epoch: 1 };
+    const LED: LedPartition = LedPartition {
+        partition: 0,
+        leader_epoch: 1,
+    };
 
     /// Remembers the offsets of the records that were replayed.
     #[derive(Default)]
@@ -108,7 +127,12 @@ mod tests {
             false
         }
 
-        fn replay(&mut self, position: RecordPosition, _: &Bytes, _: Option<&Bytes>) -> Result<(), ReplayError> {
+        fn replay(
+            &mut self,
+            position: RecordPosition,
+            _: &Bytes,
+            _: Option<&Bytes>,
+        ) -> Result<(), ReplayError> {
             self.0.push(position.offset);
             Ok(())
         }
@@ -143,10 +167,21 @@ mod tests {
             let mut coordinator = Replayed::default();
             // Nothing in it waits but for the scheduler.
             let mut loading = Box::pin(load(&mut coordinator, &logs, LED, buffer_bytes));
-            let end = std::iter::repeat_with(|| (&mut loading).now_or_never()).flatten().next().expect("it ends");
+            let end = std::iter::repeat_with(|| (&mut loading).now_or_never())
+                .flatten()
+                .next()
+                .expect("it ends");
             drop(loading);
-            assert_eq!(end.expect("the log is complete"), 15, "{buffer_bytes} bytes at a time");
-            assert_eq!(coordinator.0, (0..15).collect::<Vec<_>>(), "{buffer_bytes} bytes at a time");
+            assert_eq!(
+                end.expect("the log is complete"),
+                15,
+                "{buffer_bytes} bytes at a time"
+            );
+            assert_eq!(
+                coordinator.0,
+                (0..15).collect::<Vec<_>>(),
+                "{buffer_bytes} bytes at a time"
+            );
         }
     }
 }

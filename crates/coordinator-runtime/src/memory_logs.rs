@@ -41,7 +41,10 @@ pub struct MemoryLogs {
 impl Default for MemoryLogs {
     fn default() -> Self {
         Self {
-            state: Mutex::new(State { commits_at_once: true, ..State::default() }),
+            state: Mutex::new(State {
+                commits_at_once: true,
+                ..State::default()
+            }),
             open: watch::Sender::new(true),
             advanced: watch::Sender::new(0),
         }
@@ -73,8 +76,11 @@ impl MemoryLogs {
     /// If a batch is malformed.
     pub fn truncate_uncommitted(&self) {
         for log in self.state().logs.values_mut() {
-            let header = |batch: &Bytes| BatchHeader::decode(batch).expect("batches are checked when appended");
-            log.batches.retain(|batch| header(batch).last_offset() < log.high_watermark);
+            let header = |batch: &Bytes| {
+                BatchHeader::decode(batch).expect("batches are checked when appended")
+            };
+            log.batches
+                .retain(|batch| header(batch).last_offset() < log.high_watermark);
             log.end_offset = log.high_watermark;
         }
     }
@@ -82,7 +88,10 @@ impl MemoryLogs {
     /// Returns the offset before which the records of a partition are deleted. [`Self::records`] still returns them.
     #[must_use]
     pub fn start_offset(&self, partition: i32) -> i64 {
-        self.state().logs.get(&partition).map_or(0, |log| log.start_offset)
+        self.state()
+            .logs
+            .get(&partition)
+            .map_or(0, |log| log.start_offset)
     }
 
     /// Blocks appends, or lets them proceed again.
@@ -98,7 +107,11 @@ impl MemoryLogs {
     /// Returns the batches of a partition.
     #[must_use]
     pub fn batches(&self, partition: i32) -> Vec<Bytes> {
-        self.state().logs.get(&partition).map(|log| log.batches.clone()).unwrap_or_default()
+        self.state()
+            .logs
+            .get(&partition)
+            .map(|log| log.batches.clone())
+            .unwrap_or_default()
     }
 
     /// Returns the records of a partition.
@@ -108,7 +121,10 @@ impl MemoryLogs {
     #[must_use]
     pub fn records(&self, partition: i32) -> Vec<Record> {
         let batches = self.batches(partition);
-        batches.iter().flat_map(|batch| records(batch).expect("batches are checked when appended")).collect()
+        batches
+            .iter()
+            .flat_map(|batch| records(batch).expect("batches are checked when appended"))
+            .collect()
     }
 
     /// Appends a batch to a partition regardless of leadership and returns the offsets assigned to it.
@@ -121,7 +137,8 @@ impl MemoryLogs {
         let log = state.logs.entry(partition).or_default();
         let header = BatchHeader::decode(batch).expect("appended batches are well-formed");
         let mut bytes = BytesMut::from(&batch[..]);
-        bytes[..BatchHeader::PREFIX_BYTES].copy_from_slice(&header.patched_prefix(log.end_offset, 0));
+        bytes[..BatchHeader::PREFIX_BYTES]
+            .copy_from_slice(&header.patched_prefix(log.end_offset, 0));
         log.batches.push(bytes.freeze());
         let range = AppendedRange {
             base_offset: log.end_offset,
@@ -158,40 +175,70 @@ impl PartitionLogs for MemoryLogs {
         .boxed()
     }
 
-    fn committed(&self, led: LedPartition, end_offset: i64) -> BoxFuture<'_, Result<(), LogAccessError>> {
+    fn committed(
+        &self,
+        led: LedPartition,
+        end_offset: i64,
+    ) -> BoxFuture<'_, Result<(), LogAccessError>> {
         async move {
             let mut advanced = self.advanced.subscribe();
             // The channel cannot be closed, as in `append`.
-            let _ = advanced.wait_for(|_| self.high_watermark(led) >= Some(end_offset)).await;
+            let _ = advanced
+                .wait_for(|_| self.high_watermark(led) >= Some(end_offset))
+                .await;
             Ok(())
         }
         .boxed()
     }
 
     fn high_watermark(&self, led: LedPartition) -> Option<i64> {
-        Some(self.state().logs.get(&led.partition).map_or(0, |log| log.high_watermark))
+        Some(
+            self.state()
+                .logs
+                .get(&led.partition)
+                .map_or(0, |log| log.high_watermark),
+        )
     }
 
     fn bounds(&self, led: LedPartition) -> Result<LogBounds, LogAccessError> {
-        let log_end_offset = self.state().logs.get(&led.partition).map_or(0, |log| log.end_offset);
-        Ok(LogBounds { log_start_offset: self.start_offset(led.partition), log_end_offset })
+        let log_end_offset = self
+            .state()
+            .logs
+            .get(&led.partition)
+            .map_or(0, |log| log.end_offset);
+        Ok(LogBounds {
+            log_start_offset: self.start_offset(led.partition),
+            log_end_offset,
+        })
     }
 
     fn delete_records(&self, led: LedPartition, offset: i64) {
         let mut state = self.state();
         let log = state.logs.entry(led.partition).or_default();
-        assert!(offset <= log.high_watermark, "only committed records may be deleted");
+        assert!(
+            offset <= log.high_watermark,
+            "only committed records may be deleted"
+        );
         log.start_offset = log.start_offset.max(offset);
     }
 
-    fn read(&self, led: LedPartition, offset: i64, max_bytes: usize) -> BoxFuture<'_, Result<Bytes, LogAccessError>> {
+    fn read(
+        &self,
+        led: LedPartition,
+        offset: i64,
+        max_bytes: usize,
+    ) -> BoxFuture<'_, Result<Bytes, LogAccessError>> {
         // Like the log on a disk: the first batch is complete, and the limit may cut the last one anywhere.
         let mut bytes = BytesMut::new();
         let mut end = 0;
         for batch in self.batches(led.partition) {
             let header = BatchHeader::decode(&batch).expect("batches are checked when appended");
             if header.last_offset() >= offset {
-                end = if bytes.is_empty() { max_bytes.max(batch.len()) } else { end };
+                end = if bytes.is_empty() {
+                    max_bytes.max(batch.len())
+                } else {
+                    end
+                };
                 bytes.extend_from_slice(&batch[..batch.len().min(end - bytes.len())]);
             }
         }

@@ -83,7 +83,11 @@ pub trait PartitionLogs: Send + Sync + 'static {
     ///
     /// # Errors
     /// If leadership is lost. The runtime applies its own timeout.
-    fn committed(&self, led: LedPartition, end_offset: i64) -> BoxFuture<'_, Result<(), LogAccessError>>;
+    fn committed(
+        &self,
+        led: LedPartition,
+        end_offset: i64,
+    ) -> BoxFuture<'_, Result<(), LogAccessError>>;
 
     /// Has all replicas flush the next batch. It is committed without waiting for that. By default, a log has no disk.
     fn flush_next_append(&self, _led: LedPartition) {}
@@ -93,7 +97,11 @@ pub trait PartitionLogs: Send + Sync + 'static {
     ///
     /// # Errors
     /// Those of [`Self::committed`].
-    fn flushed(&self, led: LedPartition, end_offset: i64) -> BoxFuture<'_, Result<(), LogAccessError>> {
+    fn flushed(
+        &self,
+        led: LedPartition,
+        end_offset: i64,
+    ) -> BoxFuture<'_, Result<(), LogAccessError>> {
         self.committed(led, end_offset)
     }
 
@@ -140,5 +148,10 @@ pub trait PartitionLogs: Send + Sync + 'static {
     ///
     /// # Errors
     /// If the log cannot be read or this broker does not lead the partition.
-    fn read(&self, led: LedPartition, offset: i64, max_bytes: usize) -> BoxFuture<'_, Result<Bytes, LogAccessError>>;
+    fn read(
+        &self,
+        led: LedPartition,
+        offset: i64,
+        max_bytes: usize,
+    ) -> BoxFuture<'_, Result<Bytes, LogAccessError>>;
 }

@@ -64,9 +64,9 @@ impl<T> Future for ReplyFuture<T> {
         match &mut self.get_mut().0 {
             ReplyState::Failed(error) => Poll::Ready(Err(*error)),
             ReplyState::Sending(sending) => sending.as_mut().poll(context),
-            ReplyState::Sent(receiver) => {
-                Pin::new(receiver).poll(context).map(|reply| reply.unwrap_or(Err(CoordinatorError::NotCoordinator)))
-            }
+            ReplyState::Sent(receiver) => Pin::new(receiver)
+                .poll(context)
+                .map(|reply| reply.unwrap_or(Err(CoordinatorError::NotCoordinator))),
         }
     }
 }
@@ -82,7 +82,9 @@ pub struct DeferredReply(Box<dyn FnOnce(Result<(), CoordinatorError>) + Send>);
 
 impl DeferredReply {
     pub(crate) fn new<T: Send + 'static>(responder: Responder<T>, reply: T) -> Self {
-        Self(Box::new(move |outcome| responder.send(outcome.map(|()| reply))))
+        Self(Box::new(move |outcome| {
+            responder.send(outcome.map(|()| reply))
+        }))
     }
 
     /// Sends the reply, or the error of `outcome` in its place.
@@ -120,7 +122,10 @@ impl<T: Send + 'static> ReplyQueue for Vec<(Responder<T>, T)> {
 impl ImmediateReplies {
     pub(crate) fn push<T: Send + 'static>(&mut self, responder: Responder<T>, reply: T) {
         self.count += 1;
-        let mut queues = self.queues.iter_mut().map(|queue| &mut **queue as &mut dyn Any);
+        let mut queues = self
+            .queues
+            .iter_mut()
+            .map(|queue| &mut **queue as &mut dyn Any);
         match queues.find_map(<dyn Any>::downcast_mut::<Vec<(Responder<T>, T)>>) {
             Some(queue) => queue.push((responder, reply)),
             None => self.queues.push(Box::new(vec![(responder, reply)])),
@@ -142,7 +147,9 @@ impl ImmediateReplies {
 
 impl fmt::Debug for ImmediateReplies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ImmediateReplies").field("count", &self.count).finish_non_exhaustive()
+        f.debug_struct("ImmediateReplies")
+            .field("count", &self.count)
+            .finish_non_exhaustive()
     }
 }
 
@@ -156,13 +163,19 @@ mod tests {
     fn immediate_replies_of_several_types_reach_their_callers_and_reuse_their_queues() {
         let mut replies = ImmediateReplies::default();
         for outcome in [Ok(()), Err(CoordinatorError::NotCoordinator)] {
-            let ((first, one), (second, two), (third, text)) =
-                (Responder::channel(), Responder::channel(), Responder::channel());
+            let ((first, one), (second, two), (third, text)) = (
+                Responder::channel(),
+                Responder::channel(),
+                Responder::channel(),
+            );
             replies.push(first, 1);
             replies.push(third, "text");
             replies.push(second, 2);
             replies.send(outcome);
-            assert_eq!([one, two].map(|reply| reply.now_or_never()), [1, 2].map(|n| Some(outcome.map(|()| n))));
+            assert_eq!(
+                [one, two].map(|reply| reply.now_or_never()),
+                [1, 2].map(|n| Some(outcome.map(|()| n)))
+            );
             assert_eq!(text.now_or_never(), Some(outcome.map(|()| "text")));
             assert!(replies.is_empty() && replies.queues.len() == 2);
         }

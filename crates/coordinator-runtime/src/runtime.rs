@@ -14,7 +14,10 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::shard::{EndedTransaction, NewCoordinator, ShardEvent, ShardOptions, ShardStatus, run};
-use crate::{Coordinator, CoordinatorBudget, CoordinatorError, LedPartition, PartitionLogs, ReplyFuture, Responder};
+use crate::{
+    Coordinator, CoordinatorBudget, CoordinatorError, LedPartition, PartitionLogs, ReplyFuture,
+    Responder,
+};
 
 /// Settings of a runtime.
 #[derive(Clone, Debug)]
@@ -72,7 +75,9 @@ impl<C: Coordinator> Clone for CoordinatorRuntime<C> {
 
 impl<C: Coordinator> fmt::Debug for CoordinatorRuntime<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CoordinatorRuntime").field("topic", &self.0.topic).finish_non_exhaustive()
+        f.debug_struct("CoordinatorRuntime")
+            .field("topic", &self.0.topic)
+            .finish_non_exhaustive()
     }
 }
 
@@ -92,7 +97,11 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
             logs,
             environment,
             new_coordinator: Arc::new(new_coordinator),
-            shards: RwLock::new(Shards { open: true, led: BTreeMap::new(), stopping: BTreeMap::new() }),
+            shards: RwLock::new(Shards {
+                open: true,
+                led: BTreeMap::new(),
+                stopping: BTreeMap::new(),
+            }),
         }))
     }
 
@@ -101,7 +110,10 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
     /// not newer are ignored.
     pub fn elected(&self, partition: i32, leader_epoch: i32) {
         let shared = &self.0;
-        let mut shards = shared.shards.write().unwrap_or_else(PoisonError::into_inner);
+        let mut shards = shared
+            .shards
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
         if !shards.open {
             return;
         }
@@ -109,8 +121,10 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
             if shard.leader_epoch >= leader_epoch {
                 return;
             }
-            let is_same_leadership =
-                shared.logs.led_since(partition).is_some_and(|since| since <= shard.led.leader_epoch);
+            let is_same_leadership = shared
+                .logs
+                .led_since(partition)
+                .is_some_and(|since| since <= shard.led.leader_epoch);
             if is_same_leadership && !shard.status.has_failed() {
                 shard.leader_epoch = leader_epoch;
                 return;
@@ -123,7 +137,10 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         let status = ShardStatus::loading();
         let (mailbox, inbox) = mpsc::channel(shared.config.mailbox_capacity);
         let (stop, stopped) = oneshot::channel();
-        let led = LedPartition { partition, leader_epoch };
+        let led = LedPartition {
+            partition,
+            leader_epoch,
+        };
         let options = ShardOptions {
             topic: Arc::clone(&shared.topic),
             led,
@@ -143,15 +160,30 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
             stopped,
             predecessor,
         )));
-        shards.led.insert(partition, ShardHandle { led, leader_epoch, status, mailbox, _stop: stop, task });
+        shards.led.insert(
+            partition,
+            ShardHandle {
+                led,
+                leader_epoch,
+                status,
+                mailbox,
+                _stop: stop,
+                task,
+            },
+        );
     }
 
     /// Unloads a partition that this broker no longer leads. Waiting requests fail with
     /// [`CoordinatorError::NotCoordinator`]. `leader_epoch` is the epoch of the new leader, or `None` if the partition
     /// is gone. A shard with a later epoch is kept.
     pub fn resigned(&self, partition: i32, leader_epoch: Option<i32>) {
-        let mut shards = self.0.shards.write().unwrap_or_else(PoisonError::into_inner);
-        let stale = |shard: &ShardHandle<C>| leader_epoch.is_none_or(|epoch| shard.leader_epoch <= epoch);
+        let mut shards = self
+            .0
+            .shards
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
+        let stale =
+            |shard: &ShardHandle<C>| leader_epoch.is_none_or(|epoch| shard.leader_epoch <= epoch);
         if shards.led.get(&partition).is_some_and(stale)
             && let Some(shard) = shards.led.remove(&partition)
         {
@@ -163,10 +195,17 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
     /// [`CoordinatorError::ShuttingDown`].
     pub async fn shutdown(&self) {
         let tasks: Vec<JoinHandle<()>> = {
-            let mut shards = self.0.shards.write().unwrap_or_else(PoisonError::into_inner);
+            let mut shards = self
+                .0
+                .shards
+                .write()
+                .unwrap_or_else(PoisonError::into_inner);
             shards.open = false;
-            let led = std::mem::take(&mut shards.led).into_values().map(|shard| shard.task);
-            led.chain(std::mem::take(&mut shards.stopping).into_values()).collect()
+            let led = std::mem::take(&mut shards.led)
+                .into_values()
+                .map(|shard| shard.task);
+            led.chain(std::mem::take(&mut shards.stopping).into_values())
+                .collect()
         };
         for task in tasks {
             // A shard that panicked has stopped as well.
@@ -178,7 +217,10 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
     #[must_use]
     pub fn is_active(&self, partition: i32) -> bool {
         let shards = self.0.shards.read().unwrap_or_else(PoisonError::into_inner);
-        shards.led.get(&partition).is_some_and(|shard| shard.status.check().is_ok())
+        shards
+            .led
+            .get(&partition)
+            .is_some_and(|shard| shard.status.check().is_ok())
     }
 
     /// Returns the partitions that have a shard, whether it is loading, loaded or failed, in ascending order.
@@ -200,8 +242,12 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         request: impl FnOnce(Responder<T>) -> C::Request,
     ) -> ReplyFuture<T> {
         let (responder, reply) = Responder::channel();
-        self.send(partition, ShardEvent::Request(request(responder), Instant::now()), reply)
-            .unwrap_or_else(ReplyFuture::failed)
+        self.send(
+            partition,
+            ShardEvent::Request(request(responder), Instant::now()),
+            reply,
+        )
+        .unwrap_or_else(ReplyFuture::failed)
     }
 
     /// Writes the marker that ends a transaction in a partition, and applies the outcome to the state. Resolves when
@@ -210,9 +256,18 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
     /// # Errors
     /// See [`CoordinatorError`]. [`CoordinatorError::Refused`] if the producer or the transaction coordinator is
     /// fenced.
-    pub async fn end_transaction(&self, partition: i32, ended: EndedTransaction) -> Result<(), CoordinatorError> {
+    pub async fn end_transaction(
+        &self,
+        partition: i32,
+        ended: EndedTransaction,
+    ) -> Result<(), CoordinatorError> {
         let (responder, reply) = Responder::channel();
-        self.send(partition, ShardEvent::EndTransaction(ended, responder), reply)?.await
+        self.send(
+            partition,
+            ShardEvent::EndTransaction(ended, responder),
+            reply,
+        )?
+        .await
     }
 
     fn send<T: Send + 'static>(
@@ -225,7 +280,10 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         if !shards.open {
             return Err(CoordinatorError::ShuttingDown);
         }
-        let shard = shards.led.get(&partition).ok_or(CoordinatorError::NotCoordinator)?;
+        let shard = shards
+            .led
+            .get(&partition)
+            .ok_or(CoordinatorError::NotCoordinator)?;
         shard.status.check()?;
         match shard.mailbox.try_send(event) {
             Ok(()) => Ok(reply),
@@ -244,6 +302,11 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         request: impl Fn(Responder<T>) -> C::Request,
     ) -> Vec<Result<T, CoordinatorError>> {
         let partitions = self.partitions();
-        join_all(partitions.into_iter().map(|partition| self.request(partition, &request))).await
+        join_all(
+            partitions
+                .into_iter()
+                .map(|partition| self.request(partition, &request)),
+        )
+        .await
     }
 }

@@ -20,8 +20,9 @@ use crate::encoding::EncodedRecords;
 use crate::loader::{LoadError, load};
 use crate::timers::Timers;
 use crate::{
-    AppendedRange, Coordinator, CoordinatorBudget, CoordinatorError, DeferredReply, Effects, Input, LedPartition,
-    LogAccessError, Now, PartitionLogs, RecordPosition, Responder, TimerChange, TransactionalProducer,
+    AppendedRange, Coordinator, CoordinatorBudget, CoordinatorError, DeferredReply, Effects, Input,
+    LedPartition, LogAccessError, Now, PartitionLogs, RecordPosition, Responder, TimerChange,
+    TransactionalProducer,
 };
 
 /// The base sequence of every batch in a transaction, as in Kafka, whose cleaner fails at a negative one.
@@ -126,7 +127,9 @@ impl<C: Coordinator> Turn<C> {
     fn new(codec: Compression, transaction: Option<TransactionalProducer>) -> Self {
         let mut batch = BatchBuilder::new(codec);
         if let Some(producer) = transaction {
-            batch = batch.producer(producer.producer_id, producer.producer_epoch, BASE_SEQUENCE).transactional();
+            batch = batch
+                .producer(producer.producer_id, producer.producer_epoch, BASE_SEQUENCE)
+                .transactional();
         }
         Self {
             batch,
@@ -233,14 +236,26 @@ pub(crate) async fn run<C: Coordinator>(
 }
 
 impl<C: Coordinator> Shard<C> {
-    async fn load(new_coordinator: &NewCoordinator<C>, options: &Arc<ShardOptions>) -> Result<Self, LoadError> {
+    async fn load(
+        new_coordinator: &NewCoordinator<C>,
+        options: &Arc<ShardOptions>,
+    ) -> Result<Self, LoadError> {
         let started = Instant::now();
         let mut coordinator = new_coordinator(options.led);
-        let end_offset = load(&mut coordinator, &*options.logs, options.led, options.load_buffer_bytes).await?;
+        let end_offset = load(
+            &mut coordinator,
+            &*options.logs,
+            options.led,
+            options.load_buffer_bytes,
+        )
+        .await?;
         let (topic, partition) = (&options.topic, options.led.partition);
         tracing::debug!(%topic, partition, end_offset, elapsed = ?started.elapsed(), "loaded coordinator partition");
         Ok(Self {
-            meter: options.budget.clone().map(|budget| Meter::new(budget, coordinator.memory_bytes())),
+            meter: options
+                .budget
+                .clone()
+                .map(|budget| Meter::new(budget, coordinator.memory_bytes())),
             coordinator,
             options: Arc::clone(options),
             end_offset,
@@ -276,7 +291,9 @@ impl<C: Coordinator> Shard<C> {
                 _ => {}
             }
             match (self.flushing.front().map(|front| front.end_offset), &flush) {
-                (Some(end), None) => flush = Some(logs.flushed(led, end).map_ok(move |()| end).boxed()),
+                (Some(end), None) => {
+                    flush = Some(logs.flushed(led, end).map_ok(move |()| end).boxed())
+                }
                 (None, Some(_)) => flush = None,
                 _ => {}
             }
@@ -315,7 +332,12 @@ impl<C: Coordinator> Shard<C> {
                     let now = Instant::now();
                     self.decide_timers(now).await;
                     self.fail_overdue(now);
-                    if self.meter.as_ref().and_then(Meter::due_at).is_some_and(|at| at <= now) {
+                    if self
+                        .meter
+                        .as_ref()
+                        .and_then(Meter::due_at)
+                        .is_some_and(|at| at <= now)
+                    {
                         self.finish_turn().await;
                         self.measure();
                     }
@@ -340,7 +362,11 @@ impl<C: Coordinator> Shard<C> {
     }
 
     /// Decides the requests that are already in the mailbox.
-    async fn decide_waiting(&mut self, mailbox: &mut mpsc::Receiver<ShardEvent<C>>, inbox: &mut Vec<ShardEvent<C>>) {
+    async fn decide_waiting(
+        &mut self,
+        mailbox: &mut mpsc::Receiver<ShardEvent<C>>,
+        inbox: &mut Vec<ShardEvent<C>>,
+    ) {
         while inbox.len() < self.options.inputs_per_turn_max
             && let Ok(event) = mailbox.try_recv()
         {
@@ -351,9 +377,21 @@ impl<C: Coordinator> Shard<C> {
 
     /// When the next timer or deadline is due.
     fn next_time(&self) -> Option<Instant> {
-        let deadline =
-            self.committing.front().into_iter().chain(self.flushing.front()).map(|front| front.deadline).min();
-        [self.timers.next(), deadline, self.meter.as_ref().and_then(Meter::due_at)].into_iter().flatten().min()
+        let deadline = self
+            .committing
+            .front()
+            .into_iter()
+            .chain(self.flushing.front())
+            .map(|front| front.deadline)
+            .min();
+        [
+            self.timers.next(),
+            deadline,
+            self.meter.as_ref().and_then(Meter::due_at),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Books the memory that the state takes now. The turn must have no records, whose estimates would be lost.
@@ -372,13 +410,20 @@ impl<C: Coordinator> Shard<C> {
     /// Decides the timers that were due at `until`.
     async fn decide_timers(&mut self, until: Instant) {
         while let Some(timer) = self.timers.pop_expired(until) {
-            let ShardOptions { logs, led, clock, .. } = &*self.options;
+            let ShardOptions {
+                logs, led, clock, ..
+            } = &*self.options;
             let now_ms = clock.now_ms();
-            let wall_ms =
-                if C::deletes_by_time(&timer) { logs.expiry_time_ms(led.partition, now_ms) } else { Some(now_ms) };
+            let wall_ms = if C::deletes_by_time(&timer) {
+                logs.expiry_time_ms(led.partition, now_ms)
+            } else {
+                Some(now_ms)
+            };
             match wall_ms {
                 Some(wall_ms) => self.decide_at(Input::Timer(timer), wall_ms).await,
-                None => self.timers.change(TimerChange::Set(timer, Instant::now() + WRONG_CLOCK_PAUSE)),
+                None => self
+                    .timers
+                    .change(TimerChange::Set(timer, Instant::now() + WRONG_CLOCK_PAUSE)),
             }
         }
     }
@@ -391,7 +436,9 @@ impl<C: Coordinator> Shard<C> {
                     self.decide_timers(sent_at).await;
                     self.decide(Input::Request(request)).await;
                 }
-                ShardEvent::EndTransaction(ended, responder) => self.end_transaction(ended, responder).await,
+                ShardEvent::EndTransaction(ended, responder) => {
+                    self.end_transaction(ended, responder).await
+                }
             }
         }
         self.send_immediate();
@@ -403,33 +450,55 @@ impl<C: Coordinator> Shard<C> {
             return;
         }
         let leads = self.options.logs.high_watermark(self.options.led).is_some();
-        self.effects.immediate_replies.send(if leads { Ok(()) } else { Err(CoordinatorError::NotCoordinator) });
+        self.effects.immediate_replies.send(if leads {
+            Ok(())
+        } else {
+            Err(CoordinatorError::NotCoordinator)
+        });
     }
 
     /// Appends the marker of a transaction.
     async fn end_transaction(&mut self, ended: EndedTransaction, responder: Responder<()>) {
         // If the append of what was decided before fails, its callers receive the error.
         let _ = self.append_turn().await;
-        let TransactionalProducer { producer_id, producer_epoch, check } = ended.producer;
-        let batch = ended.marker.encode(producer_id, producer_epoch, self.options.clock.now_ms());
+        let TransactionalProducer {
+            producer_id,
+            producer_epoch,
+            check,
+        } = ended.producer;
+        let batch = ended
+            .marker
+            .encode(producer_id, producer_epoch, self.options.clock.now_ms());
         match self.append(batch, check).await {
             Ok(_) => {
-                self.coordinator.end_transaction(producer_id, ended.marker.is_commit);
+                self.coordinator
+                    .end_transaction(producer_id, ended.marker.is_commit);
                 if let Some(meter) = &mut self.meter {
                     meter.note_change(Instant::now());
                 }
-                self.wait_for_commit(vec![DeferredEvent::Reply(DeferredReply::new(responder, ()))]);
+                self.wait_for_commit(vec![DeferredEvent::Reply(DeferredReply::new(
+                    responder,
+                    (),
+                ))]);
             }
             Err(error) => responder.send(Err(error.into())),
         }
     }
 
     /// Appends a batch to the log. The caller applies it to the state.
-    async fn append(&mut self, batch: Bytes, check: TransactionCheck) -> Result<AppendedRange, LogAccessError> {
+    async fn append(
+        &mut self,
+        batch: Bytes,
+        check: TransactionCheck,
+    ) -> Result<AppendedRange, LogAccessError> {
         if self.is_outdated {
             return Err(LogAccessError::NotLeader);
         }
-        let range = self.options.logs.append(self.options.led, batch, check).await?;
+        let range = self
+            .options
+            .logs
+            .append(self.options.led, batch, check)
+            .await?;
         if range.is_repeated {
             return Ok(range);
         }
@@ -457,7 +526,10 @@ impl<C: Coordinator> Shard<C> {
             // If the append fails, the state is settled as well.
             let _ = self.append_turn().await;
         }
-        let now = Now { instant: Instant::now(), wall_ms };
+        let now = Now {
+            instant: Instant::now(),
+            wall_ms,
+        };
         let is_request = matches!(input, Input::Request(_));
         if let Some(meter) = &self.meter {
             self.effects.memory = meter.allowance();
@@ -473,22 +545,40 @@ impl<C: Coordinator> Shard<C> {
         for change in self.effects.timers.drain(..) {
             self.timers.change(change);
         }
-        self.deferred.extend(self.effects.replies.drain(..).map(DeferredEvent::Reply));
-        self.deferred.extend(self.effects.completions.drain(..).map(DeferredEvent::Completion));
-        self.deferred.extend(self.effects.redundant_before.take().map(DeferredEvent::Deletion));
+        self.deferred
+            .extend(self.effects.replies.drain(..).map(DeferredEvent::Reply));
+        self.deferred.extend(
+            self.effects
+                .completions
+                .drain(..)
+                .map(DeferredEvent::Completion),
+        );
+        self.deferred.extend(
+            self.effects
+                .redundant_before
+                .take()
+                .map(DeferredEvent::Deletion),
+        );
         let mut records = std::mem::take(&mut self.effects.records);
         let may_be_split = std::mem::take(&mut self.effects.may_be_split);
         let needs_flush = std::mem::take(&mut self.effects.needs_flush);
         let awaits_flush = std::mem::take(&mut self.effects.awaits_flush);
-        let transaction = self.effects.transaction.take().filter(|_| !records.is_empty());
+        let transaction = self
+            .effects
+            .transaction
+            .take()
+            .filter(|_| !records.is_empty());
         // A batch has only one producer.
-        let has_own_batch = std::mem::take(&mut self.effects.is_applied_first) || transaction.is_some();
+        let has_own_batch =
+            std::mem::take(&mut self.effects.is_applied_first) || transaction.is_some();
         if has_own_batch {
             // If the append of the earlier records fails, their callers receive the error.
             let _ = self.append_turn().await;
             self.turn = Turn::new(self.options.logs.codec(), transaction);
         }
-        let added = self.add_records(&mut records, may_be_split, now.wall_ms).await;
+        let added = self
+            .add_records(&mut records, may_be_split, now.wall_ms)
+            .await;
         records.clear();
         self.effects.records = records;
         self.encoded.clear();
@@ -500,7 +590,11 @@ impl<C: Coordinator> Shard<C> {
             self.fail(deferred, error);
             return;
         }
-        let waiting = if awaits_flush { &mut self.turn.waiting_for_flush } else { &mut self.turn.waiting };
+        let waiting = if awaits_flush {
+            &mut self.turn.waiting_for_flush
+        } else {
+            &mut self.turn.waiting
+        };
         waiting.append(&mut self.deferred);
         self.turn.needs_flush |= needs_flush;
         if alone || has_own_batch {
@@ -521,16 +615,24 @@ impl<C: Coordinator> Shard<C> {
             return Ok(());
         }
         for record in records.iter() {
-            self.encoded.push(|key, value| C::encode(record, key, value));
+            self.encoded
+                .push(|key, value| C::encode(record, key, value));
         }
-        let of_topic = self.options.logs.batch_bytes_max(self.options.led.partition);
+        let of_topic = self
+            .options
+            .logs
+            .batch_bytes_max(self.options.led.partition);
         let size_max = of_topic.unwrap_or(self.options.batch_bytes_max);
         let sizes = self.encoded.iter().map(|record| record.size_bytes_max());
-        let largest = if may_be_split { sizes.max().unwrap_or(0) } else { sizes.sum() };
+        let largest = if may_be_split {
+            sizes.max().unwrap_or(0)
+        } else {
+            sizes.sum()
+        };
         // Many small records are much smaller than their estimates, so the batch is measured before it is refused.
         // Whether a compressed one fits shows when it is appended.
-        let may_be_too_large =
-            BatchHeader::SIZE_BYTES + largest > size_max && self.options.logs.codec() == Compression::None;
+        let may_be_too_large = BatchHeader::SIZE_BYTES + largest > size_max
+            && self.options.logs.codec() == Compression::None;
         if may_be_too_large && (may_be_split || self.encoded.batch_size_bytes() > size_max) {
             let (topic, partition) = (&self.options.topic, self.options.led.partition);
             tracing::warn!(%topic, partition, size_max, "refused coordinator records that exceed max.message.bytes");
@@ -538,19 +640,28 @@ impl<C: Coordinator> Shard<C> {
         }
         if let Some(meter) = &mut self.meter {
             let sized = records.iter().zip(self.encoded.iter());
-            meter.grow(sized.map(|(record, encoded)| C::growth_bytes(record, encoded.size_bytes_max())).sum());
+            meter.grow(
+                sized
+                    .map(|(record, encoded)| C::growth_bytes(record, encoded.size_bytes_max()))
+                    .sum(),
+            );
         }
         if !may_be_split && self.turn.batch.size_bytes() + largest > size_max {
             // If this append fails, the callers waiting for it receive the error. The new records are not part of it.
             let _ = self.append_turn().await;
         }
         for (index, record) in records.drain(..).enumerate() {
-            if may_be_split && self.turn.batch.size_bytes() + self.encoded.get(index).size_bytes_max() > size_max {
+            if may_be_split
+                && self.turn.batch.size_bytes() + self.encoded.get(index).size_bytes_max()
+                    > size_max
+            {
                 // If any part is missing, the request fails as a whole and the caller has to retry.
                 self.append_turn().await?;
             }
             let encoded = self.encoded.get(index);
-            self.turn.batch.record(timestamp_ms, Some(encoded.key), encoded.value, &[]);
+            self.turn
+                .batch
+                .record(timestamp_ms, Some(encoded.key), encoded.value, &[]);
             self.turn.records.push(record);
         }
         Ok(())
@@ -568,7 +679,9 @@ impl<C: Coordinator> Shard<C> {
         let turn = std::mem::replace(&mut self.turn, next);
         if !turn.records.is_empty() {
             let batch = turn.batch.build();
-            let check = turn.transaction.map_or(TransactionCheck::Nothing, |producer| producer.check);
+            let check = turn
+                .transaction
+                .map_or(TransactionCheck::Nothing, |producer| producer.check);
             let transactional_producer_id = turn.transaction.map(|producer| producer.producer_id);
             if turn.needs_flush {
                 self.options.logs.flush_next_append(self.options.led);
@@ -576,7 +689,13 @@ impl<C: Coordinator> Shard<C> {
             match self.append(batch, check).await {
                 Ok(range) => {
                     for (record, offset) in turn.records.into_iter().zip(range.base_offset..) {
-                        self.coordinator.apply(record, RecordPosition { offset, transactional_producer_id });
+                        self.coordinator.apply(
+                            record,
+                            RecordPosition {
+                                offset,
+                                transactional_producer_id,
+                            },
+                        );
                     }
                 }
                 Err(error) => {
@@ -589,7 +708,8 @@ impl<C: Coordinator> Shard<C> {
             }
         }
         if !turn.waiting_for_flush.is_empty() {
-            self.flushing.push_back(self.uncommitted(turn.waiting_for_flush));
+            self.flushing
+                .push_back(self.uncommitted(turn.waiting_for_flush));
         }
         self.wait_for_commit(turn.waiting);
         Ok(())
@@ -597,7 +717,11 @@ impl<C: Coordinator> Shard<C> {
 
     /// Work that waits for everything that is in the log now.
     fn uncommitted(&self, waiting: Vec<DeferredEvent<C>>) -> UncommittedTurn<C> {
-        UncommittedTurn { end_offset: self.end_offset, deadline: Instant::now() + self.options.commit_timeout, waiting }
+        UncommittedTurn {
+            end_offset: self.end_offset,
+            deadline: Instant::now() + self.options.commit_timeout,
+            waiting,
+        }
     }
 
     /// Releases `waiting` once everything in the log is committed.
@@ -633,15 +757,23 @@ impl<C: Coordinator> Shard<C> {
         if self.committing.is_empty() {
             return;
         }
-        let Some(high_watermark) = self.options.logs.high_watermark(self.options.led) else { return };
-        while let Some(front) = self.committing.pop_front_if(|front| front.end_offset <= high_watermark) {
+        let Some(high_watermark) = self.options.logs.high_watermark(self.options.led) else {
+            return;
+        };
+        while let Some(front) = self
+            .committing
+            .pop_front_if(|front| front.end_offset <= high_watermark)
+        {
             self.succeed(front.waiting);
         }
     }
 
     /// Releases what has waited for the flushes up to `end_offset`.
     fn release_flushed(&mut self, end_offset: i64) {
-        while let Some(front) = self.flushing.pop_front_if(|front| front.end_offset <= end_offset) {
+        while let Some(front) = self
+            .flushing
+            .pop_front_if(|front| front.end_offset <= end_offset)
+        {
             self.succeed(front.waiting);
         }
     }
@@ -650,8 +782,12 @@ impl<C: Coordinator> Shard<C> {
         for waiting in waiting {
             match waiting {
                 DeferredEvent::Reply(reply) => reply.send(Ok(())),
-                DeferredEvent::Completion(completion) => self.completed.push_back((completion, Ok(()))),
-                DeferredEvent::Deletion(offset) => self.options.logs.delete_records(self.options.led, offset),
+                DeferredEvent::Completion(completion) => {
+                    self.completed.push_back((completion, Ok(())))
+                }
+                DeferredEvent::Deletion(offset) => {
+                    self.options.logs.delete_records(self.options.led, offset)
+                }
             }
         }
     }
@@ -660,14 +796,20 @@ impl<C: Coordinator> Shard<C> {
         for waiting in waiting {
             match waiting {
                 DeferredEvent::Reply(reply) => reply.send(Err(error)),
-                DeferredEvent::Completion(completion) => self.completed.push_back((completion, Err(error))),
+                DeferredEvent::Completion(completion) => {
+                    self.completed.push_back((completion, Err(error)))
+                }
                 DeferredEvent::Deletion(_) => {}
             }
         }
     }
 
     fn fail_committing(&mut self, error: CoordinatorError) {
-        while let Some(front) = self.committing.pop_front().or_else(|| self.flushing.pop_front()) {
+        while let Some(front) = self
+            .committing
+            .pop_front()
+            .or_else(|| self.flushing.pop_front())
+        {
             self.fail(front.waiting, error);
         }
     }
@@ -676,8 +818,10 @@ impl<C: Coordinator> Shard<C> {
     /// callers just will not be notified.
     fn fail_overdue(&mut self, now: Instant) {
         let is_overdue = |front: &mut UncommittedTurn<C>| front.deadline <= now;
-        while let Some(front) =
-            self.committing.pop_front_if(is_overdue).or_else(|| self.flushing.pop_front_if(is_overdue))
+        while let Some(front) = self
+            .committing
+            .pop_front_if(is_overdue)
+            .or_else(|| self.flushing.pop_front_if(is_overdue))
         {
             self.fail(front.waiting, CoordinatorError::NotAvailable);
         }

@@ -13,13 +13,16 @@ use futures_util::future::{BoxFuture, join_all};
 
 use crate::memory_logs::MemoryLogs;
 use crate::{
-    AppendedRange, Coordinator, CoordinatorBudget, CoordinatorError, CoordinatorRuntime, Effects, EndedTransaction,
-    Growth, Input, LedPartition, LogAccessError, LogBounds, Now, PartitionLogs, RecordPosition, ReplayError, Responder,
-    RuntimeConfig, TransactionalProducer,
+    AppendedRange, Coordinator, CoordinatorBudget, CoordinatorError, CoordinatorRuntime, Effects,
+    EndedTransaction, Growth, Input, LedPartition, LogAccessError, LogBounds, Now, PartitionLogs,
+    RecordPosition, ReplayError, Responder, RuntimeConfig, TransactionalProducer,
 };
 
-const PRODUCER: TransactionalProducer =
-    TransactionalProducer { producer_id: 7, producer_epoch: 1, check: TransactionCheck::Nothing };
+const PRODUCER: TransactionalProducer = TransactionalProducer {
+    producer_id: 7,
+    producer_epoch: 1,
+    check: TransactionCheck::Nothing,
+};
 
 #[derive(Debug, Default)]
 struct Counter {
@@ -66,7 +69,12 @@ impl Coordinator for Counter {
         true
     }
 
-    fn replay(&mut self, position: RecordPosition, key: &Bytes, value: Option<&Bytes>) -> Result<(), ReplayError> {
+    fn replay(
+        &mut self,
+        position: RecordPosition,
+        key: &Bytes,
+        value: Option<&Bytes>,
+    ) -> Result<(), ReplayError> {
         match Reader::new(key).int16()? {
             0 => {}
             kind => return Err(ReplayError::UnknownType(kind)),
@@ -110,12 +118,16 @@ impl Coordinator for Counter {
                 }
                 effects.reply(responder, Reply::Total(count));
             }
-            Input::Request((Request::Get, responder)) => effects.reply(responder, Reply::Total(self.total)),
+            Input::Request((Request::Get, responder)) => {
+                effects.reply(responder, Reply::Total(self.total))
+            }
             Input::Request((Request::Double, responder)) => {
                 effects.append(self.total);
                 effects.reply(responder, Reply::Total(self.total * 2));
             }
-            Input::Request((Request::Greet, responder)) => effects.reply_at_once(responder, Reply::Total(0)),
+            Input::Request((Request::Greet, responder)) => {
+                effects.reply_at_once(responder, Reply::Total(0))
+            }
             Input::Request((Request::Park(time), responder)) => {
                 effects.set_timer(self.parked.len(), now.instant + time);
                 self.parked.push(Some(responder));
@@ -127,7 +139,9 @@ impl Coordinator for Counter {
             Input::Request((Request::Completions, responder)) => {
                 effects.reply(responder, Reply::Completions(self.completions.clone()));
             }
-            Input::Timer(index) => effects.reply(self.parked[index].take().unwrap(), Reply::Total(-1)),
+            Input::Timer(index) => {
+                effects.reply(self.parked[index].take().unwrap(), Reply::Total(-1))
+            }
             Input::Completed((), result) => self.completions.push(result),
         }
     }
@@ -163,14 +177,22 @@ impl PartitionLogs for LedLogs {
     ) -> BoxFuture<'_, Result<AppendedRange, LogAccessError>> {
         if self.has_next_batch.swap(false, Ordering::Relaxed) {
             let last = self.logs.bounds(led).unwrap().log_end_offset - 1;
-            return Box::pin(
-                async move { Ok(AppendedRange { base_offset: last, last_offset: last, is_repeated: true }) },
-            );
+            return Box::pin(async move {
+                Ok(AppendedRange {
+                    base_offset: last,
+                    last_offset: last,
+                    is_repeated: true,
+                })
+            });
         }
         self.logs.append(led, batch, transaction)
     }
 
-    fn committed(&self, led: LedPartition, end_offset: i64) -> BoxFuture<'_, Result<(), LogAccessError>> {
+    fn committed(
+        &self,
+        led: LedPartition,
+        end_offset: i64,
+    ) -> BoxFuture<'_, Result<(), LogAccessError>> {
         self.logs.committed(led, end_offset)
     }
 
@@ -186,10 +208,23 @@ impl PartitionLogs for LedLogs {
         self.logs.bounds(led)
     }
 
-    fn read(&self, led: LedPartition, offset: i64, max_bytes: usize) -> BoxFuture<'_, Result<Bytes, LogAccessError>> {
-        let fails = self.failing_reads.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+    fn read(
+        &self,
+        led: LedPartition,
+        offset: i64,
+        max_bytes: usize,
+    ) -> BoxFuture<'_, Result<Bytes, LogAccessError>> {
+        let fails = self
+            .failing_reads
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+                left.checked_sub(1)
+            });
         match fails {
-            Ok(_) => Box::pin(async { Err(LogAccessError::Storage("the file is being moved".to_owned())) }),
+            Ok(_) => Box::pin(async {
+                Err(LogAccessError::Storage(
+                    "the file is being moved".to_owned(),
+                ))
+            }),
             Err(_) => self.logs.read(led, offset, max_bytes),
         }
     }
@@ -216,8 +251,13 @@ impl Fixture {
             budget,
         };
         let environment = world(1, SimulatedDisk::new(1));
-        let led = Arc::new(LedLogs { logs: Arc::clone(&logs), ..LedLogs::default() });
-        let runtime = CoordinatorRuntime::new(config, Arc::clone(&led) as _, environment, |_| Counter::default());
+        let led = Arc::new(LedLogs {
+            logs: Arc::clone(&logs),
+            ..LedLogs::default()
+        });
+        let runtime = CoordinatorRuntime::new(config, Arc::clone(&led) as _, environment, |_| {
+            Counter::default()
+        });
         Self { logs, led, runtime }
     }
 
@@ -240,7 +280,9 @@ impl Fixture {
     }
 
     async fn ask(&self, request: Request) -> Result<Reply, CoordinatorError> {
-        self.runtime.request(0, |responder| (request, responder)).await
+        self.runtime
+            .request(0, |responder| (request, responder))
+            .await
     }
 
     fn spawn(&self, request: Request) -> tokio::task::JoinHandle<Result<Reply, CoordinatorError>> {
@@ -263,7 +305,10 @@ async fn state_survives_a_change_of_leadership() {
         fixture.ask(Request::Add(amount)).await.unwrap();
     }
     fixture.runtime.resigned(0, Some(1));
-    assert_eq!(fixture.ask(Request::Get).await, Err(CoordinatorError::NotCoordinator));
+    assert_eq!(
+        fixture.ask(Request::Get).await,
+        Err(CoordinatorError::NotCoordinator)
+    );
     fixture.elect(2).await;
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(5050)));
 }
@@ -276,7 +321,9 @@ async fn request_sent_during_the_next_scheduler_pass_joins_the_batch() {
     let second = tokio::spawn(async move {
         // The spawned task is scheduled after the shard, which has decided the first request by then.
         tokio::spawn(async {}).await.unwrap();
-        runtime.request(0, |responder| (Request::Add(2), responder)).await
+        runtime
+            .request(0, |responder| (Request::Add(2), responder))
+            .await
     });
     assert_eq!(first.await.unwrap(), Ok(Reply::Total(1)));
     assert_eq!(second.await.unwrap(), Ok(Reply::Total(2)));
@@ -294,8 +341,12 @@ async fn requests_arriving_during_an_append_share_the_next_batch() {
     fixture.logs.set_open(true);
     first.await.unwrap().unwrap();
     join_all(others).await;
-    let counts: Vec<i32> =
-        fixture.logs.batches(0).iter().map(|batch| BatchHeader::decode(batch).unwrap().record_count).collect();
+    let counts: Vec<i32> = fixture
+        .logs
+        .batches(0)
+        .iter()
+        .map(|batch| BatchHeader::decode(batch).unwrap().record_count)
+        .collect();
     assert_eq!(counts, [1, 20]);
 }
 
@@ -311,7 +362,10 @@ async fn reads_wait_for_the_high_watermark() {
     fixture.logs.commit_all();
     assert_eq!(get.await.unwrap(), Ok(Reply::Total(7)));
     assert_eq!(add.await.unwrap(), Ok(Reply::Total(7)));
-    assert_eq!(fixture.ask(Request::Completions).await, Ok(Reply::Completions(vec![Ok(())])));
+    assert_eq!(
+        fixture.ask(Request::Completions).await,
+        Ok(Reply::Completions(vec![Ok(())]))
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -319,7 +373,11 @@ async fn replies_that_do_not_depend_on_the_log_are_sent_before_it_is_written() {
     let fixture = Fixture::started().await;
     fixture.logs.set_open(false);
     let add = fixture.spawn(Request::Add(7));
-    assert_eq!(fixture.ask(Request::Greet).await, Ok(Reply::Total(0)), "decided together with the record");
+    assert_eq!(
+        fixture.ask(Request::Greet).await,
+        Ok(Reply::Total(0)),
+        "decided together with the record"
+    );
     fixture.logs.set_commits_at_once(false);
     fixture.logs.set_open(true);
     settle().await;
@@ -341,7 +399,10 @@ async fn requests_that_arrive_during_a_long_append_are_decided_before_timers() {
     add.await.unwrap().unwrap();
     postponed.await.unwrap().unwrap();
     settle().await;
-    assert!(!parked.is_finished(), "its timer was set again before it was looked at");
+    assert!(
+        !parked.is_finished(),
+        "its timer was set again before it was looked at"
+    );
     assert_eq!(parked.await.unwrap(), Ok(Reply::Total(-1)));
 }
 
@@ -359,7 +420,10 @@ async fn timers_that_were_due_before_a_request_arrived_are_decided_before_it() {
     add.await.unwrap().unwrap();
     postponed.await.unwrap().unwrap();
     settle().await;
-    assert!(parked.is_finished(), "the request came too late to set its timer again");
+    assert!(
+        parked.is_finished(),
+        "the request came too late to set its timer again"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -367,19 +431,28 @@ async fn requests_fail_at_the_commit_timeout_but_their_records_stay() {
     let fixture = Fixture::started().await;
     fixture.logs.set_commits_at_once(false);
     let started = tokio::time::Instant::now();
-    assert_eq!(fixture.ask(Request::Add(7)).await, Err(CoordinatorError::NotAvailable));
+    assert_eq!(
+        fixture.ask(Request::Add(7)).await,
+        Err(CoordinatorError::NotAvailable)
+    );
     assert_eq!(started.elapsed().as_secs(), 5);
     fixture.logs.commit_all();
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(7)));
     let failed = vec![Err(CoordinatorError::NotAvailable)];
-    assert_eq!(fixture.ask(Request::Completions).await, Ok(Reply::Completions(failed)));
+    assert_eq!(
+        fixture.ask(Request::Completions).await,
+        Ok(Reply::Completions(failed))
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn failed_append_leaves_state_unchanged() {
     let fixture = Fixture::started().await;
     for (error, expected) in [
-        (LogAccessError::NotEnoughReplicas, CoordinatorError::NotAvailable),
+        (
+            LogAccessError::NotEnoughReplicas,
+            CoordinatorError::NotAvailable,
+        ),
         (LogAccessError::NotLeader, CoordinatorError::NotCoordinator),
         (LogAccessError::TooLarge, CoordinatorError::RecordsTooLarge),
     ] {
@@ -410,7 +483,10 @@ async fn decision_on_settled_state_sees_all_earlier_records() {
 #[tokio::test(start_paused = true)]
 async fn records_of_a_decision_share_a_batch_unless_splitting_is_allowed() {
     let fixture = Fixture::started().await;
-    assert_eq!(fixture.ask(Request::AddMany(1000, false)).await, Err(CoordinatorError::RecordsTooLarge));
+    assert_eq!(
+        fixture.ask(Request::AddMany(1000, false)).await,
+        Err(CoordinatorError::RecordsTooLarge)
+    );
     assert!(fixture.logs.batches(0).is_empty());
     fixture.ask(Request::AddMany(1000, true)).await.unwrap();
     let batches = fixture.logs.batches(0);
@@ -421,9 +497,18 @@ async fn records_of_a_decision_share_a_batch_unless_splitting_is_allowed() {
 #[tokio::test(start_paused = true)]
 async fn split_decision_fails_if_any_part_fails() {
     let fixture = Fixture::started().await;
-    fixture.logs.fail_next_append(LogAccessError::NotEnoughReplicas);
-    assert_eq!(fixture.ask(Request::AddMany(1000, true)).await, Err(CoordinatorError::NotAvailable));
-    assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(0)), "nothing is written after the failed part");
+    fixture
+        .logs
+        .fail_next_append(LogAccessError::NotEnoughReplicas);
+    assert_eq!(
+        fixture.ask(Request::AddMany(1000, true)).await,
+        Err(CoordinatorError::NotAvailable)
+    );
+    assert_eq!(
+        fixture.ask(Request::Get).await,
+        Ok(Reply::Total(0)),
+        "nothing is written after the failed part"
+    );
     fixture.ask(Request::AddMany(1000, true)).await.unwrap();
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(1000)));
 }
@@ -457,14 +542,21 @@ async fn state_is_kept_while_no_other_broker_leads() {
     let parked = fixture.spawn(Request::Park(Duration::from_secs(10)));
     settle().await;
     fixture.runtime.elected(0, 3);
-    assert!(fixture.runtime.is_active(0), "a replica was replaced, for example");
+    assert!(
+        fixture.runtime.is_active(0),
+        "a replica was replaced, for example"
+    );
     fixture.runtime.resigned(0, Some(2));
     assert_eq!(parked.await.unwrap(), Ok(Reply::Total(-1)));
     let parked = fixture.spawn(Request::Park(Duration::from_secs(10)));
     settle().await;
     *fixture.led.led_since.lock().unwrap() = Some(5);
     fixture.elect(5).await;
-    assert_eq!(parked.await.unwrap(), Err(CoordinatorError::NotCoordinator), "another broker has led in epoch 4");
+    assert_eq!(
+        parked.await.unwrap(),
+        Err(CoordinatorError::NotCoordinator),
+        "another broker has led in epoch 4"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -474,7 +566,10 @@ async fn state_is_loaded_again_if_others_have_written_to_the_log() {
     let mut batch = BatchBuilder::default();
     batch.record(0, Some(&[0, 0]), Some(&5_i64.to_be_bytes()), &[]);
     fixture.logs.append_now(0, &batch.build());
-    assert_eq!(fixture.ask(Request::Add(10)).await, Err(CoordinatorError::NotCoordinator));
+    assert_eq!(
+        fixture.ask(Request::Add(10)).await,
+        Err(CoordinatorError::NotCoordinator)
+    );
     fixture.until_active().await;
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(16)));
 }
@@ -489,7 +584,10 @@ async fn a_log_that_cannot_be_read_is_loaded_again_later() {
     fixture.led.failing_reads.store(2, Ordering::Relaxed);
     fixture.runtime.elected(0, 0);
     settle().await;
-    assert_eq!(fixture.ask(Request::Get).await, Err(CoordinatorError::NotCoordinator));
+    assert_eq!(
+        fixture.ask(Request::Get).await,
+        Err(CoordinatorError::NotCoordinator)
+    );
     tokio::time::sleep(Duration::from_secs(4)).await;
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(5)));
 }
@@ -505,8 +603,14 @@ async fn batch_may_be_as_large_as_the_topic_permits() {
     });
     let fits = fits.unwrap();
     fixture.ask(Request::Add(0)).await.unwrap();
-    assert_eq!(fixture.ask(Request::AddMany(fits + 1, false)).await, Err(CoordinatorError::RecordsTooLarge));
-    assert_eq!(fixture.ask(Request::AddMany(fits, false)).await, Ok(Reply::Total(fits)));
+    assert_eq!(
+        fixture.ask(Request::AddMany(fits + 1, false)).await,
+        Err(CoordinatorError::RecordsTooLarge)
+    );
+    assert_eq!(
+        fixture.ask(Request::AddMany(fits, false)).await,
+        Ok(Reply::Total(fits))
+    );
     assert_eq!(fixture.logs.batches(0).len(), 2);
 }
 
@@ -518,7 +622,10 @@ async fn new_epoch_loads_records_of_other_leaders() {
     batch.record(0, Some(&[0, 0]), Some(&5_i64.to_be_bytes()), &[]);
     fixture.logs.append_now(0, &batch.build());
     fixture.runtime.elected(0, 3);
-    assert_eq!(fixture.ask(Request::Get).await, Err(CoordinatorError::LoadInProgress));
+    assert_eq!(
+        fixture.ask(Request::Get).await,
+        Err(CoordinatorError::LoadInProgress)
+    );
     fixture.until_active().await;
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(6)));
 }
@@ -543,10 +650,15 @@ async fn new_shard_waits_for_append_of_its_predecessor() {
 async fn only_committed_transactions_are_loaded() {
     let logs = Arc::new(MemoryLogs::default());
     for (producer_id, amount, commits) in [(1, 10, true), (2, 100, false)] {
-        let mut batch = BatchBuilder::default().producer(producer_id, 0, 0).transactional();
+        let mut batch = BatchBuilder::default()
+            .producer(producer_id, 0, 0)
+            .transactional();
         batch.record(0, Some(&[0, 0]), Some(&i64::to_be_bytes(amount)), &[]);
         logs.append_now(0, &batch.build());
-        let mut marker = BatchBuilder::default().producer(producer_id, 0, -1).transactional().control();
+        let mut marker = BatchBuilder::default()
+            .producer(producer_id, 0, -1)
+            .transactional()
+            .control();
         marker.record(0, Some(&[0, 0, 0, u8::from(commits)]), Some(&[0; 6]), &[]);
         logs.append_now(0, &marker.build());
     }
@@ -559,19 +671,40 @@ async fn only_committed_transactions_are_loaded() {
 async fn records_of_a_transaction_take_effect_at_its_marker() {
     let fixture = Fixture::started().await;
     fixture.logs.set_open(false);
-    let adds = [Request::Add(1), Request::AddInTransaction(10), Request::AddInTransaction(20), Request::Add(2)];
+    let adds = [
+        Request::Add(1),
+        Request::AddInTransaction(10),
+        Request::AddInTransaction(20),
+        Request::Add(2),
+    ];
     let adds = adds.map(|add| fixture.spawn(add));
     settle().await;
     fixture.logs.set_open(true);
     for add in adds {
         add.await.unwrap().unwrap();
     }
-    let producers = fixture.logs.batches(0).into_iter().map(|batch| BatchHeader::decode(&batch).unwrap().producer_id);
-    assert_eq!(producers.collect::<Vec<_>>(), [-1, 7, 7, -1], "a batch has only one producer");
+    let producers = fixture
+        .logs
+        .batches(0)
+        .into_iter()
+        .map(|batch| BatchHeader::decode(&batch).unwrap().producer_id);
+    assert_eq!(
+        producers.collect::<Vec<_>>(),
+        [-1, 7, 7, -1],
+        "a batch has only one producer"
+    );
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(3)));
-    let marker = TransactionMarker { is_commit: true, coordinator_epoch: 0 };
-    let ended = EndedTransaction { producer: PRODUCER, marker };
-    fixture.logs.fail_next_append(LogAccessError::Refused(ErrorCode::InvalidProducerEpoch));
+    let marker = TransactionMarker {
+        is_commit: true,
+        coordinator_epoch: 0,
+    };
+    let ended = EndedTransaction {
+        producer: PRODUCER,
+        marker,
+    };
+    fixture
+        .logs
+        .fail_next_append(LogAccessError::Refused(ErrorCode::InvalidProducerEpoch));
     let refused = Err(CoordinatorError::Refused(ErrorCode::InvalidProducerEpoch));
     assert_eq!(fixture.runtime.end_transaction(0, ended).await, refused);
     assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(3)));
@@ -602,7 +735,10 @@ async fn loading_skips_unknown_records_but_fails_on_malformed_ones() {
     append(&[0, 0], b"short");
     fixture.runtime.elected(0, 1);
     settle().await;
-    assert_eq!(fixture.ask(Request::Get).await, Err(CoordinatorError::NotCoordinator));
+    assert_eq!(
+        fixture.ask(Request::Get).await,
+        Err(CoordinatorError::NotCoordinator)
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -612,7 +748,10 @@ async fn all_requests_are_refused_after_shutdown() {
     settle().await;
     fixture.runtime.shutdown().await;
     assert_eq!(parked.await.unwrap(), Err(CoordinatorError::NotCoordinator));
-    assert_eq!(fixture.ask(Request::Get).await, Err(CoordinatorError::ShuttingDown));
+    assert_eq!(
+        fixture.ask(Request::Get).await,
+        Err(CoordinatorError::ShuttingDown)
+    );
     fixture.runtime.elected(0, 9);
     assert!(fixture.runtime.partitions().is_empty());
 }
@@ -629,7 +768,13 @@ async fn sharing_a_budget() -> (Arc<CoordinatorBudget>, [Fixture; 2]) {
 async fn requests_of_one_turn_cannot_exceed_the_budget_together() {
     let (budget, [fixture, _]) = sharing_a_budget().await;
     let replies = join_all((0..20).map(|_| fixture.ask(Request::Grow(100)))).await;
-    assert_eq!(replies.iter().filter(|reply| **reply == Ok(Reply::Total(100))).count(), 5);
+    assert_eq!(
+        replies
+            .iter()
+            .filter(|reply| **reply == Ok(Reply::Total(100)))
+            .count(),
+        5
+    );
     // The measurement has replaced the estimates.
     assert_eq!(budget.used_bytes(), 500);
 }
@@ -652,7 +797,10 @@ async fn shard_counts_while_it_is_loaded_even_beyond_the_budget() {
     fixture.ask(Request::Add(5000)).await.unwrap();
     fixture.runtime.resigned(0, Some(1));
     fixture.elect(2).await;
-    assert_eq!((fixture.ask(Request::Get).await, budget.used_bytes()), (Ok(Reply::Total(5000)), 5000));
+    assert_eq!(
+        (fixture.ask(Request::Get).await, budget.used_bytes()),
+        (Ok(Reply::Total(5000)), 5000)
+    );
     fixture.runtime.shutdown().await;
     assert_eq!(budget.used_bytes(), 0);
 }

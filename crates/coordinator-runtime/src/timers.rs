@@ -16,7 +16,10 @@ pub(crate) struct Timers<T> {
 
 impl<T> Default for Timers<T> {
     fn default() -> Self {
-        Self { by_time: BTreeSet::new(), by_key: BTreeMap::new() }
+        Self {
+            by_time: BTreeSet::new(),
+            by_key: BTreeMap::new(),
+        }
     }
 }
 
@@ -33,7 +36,10 @@ impl<T: Clone + Ord> Timers<T> {
         match (previous, at) {
             (Some(previous), Some(at)) => {
                 if previous != at {
-                    let (_, key) = self.by_time.take(&(previous, key)).expect("both indexes hold every timer");
+                    let (_, key) = self
+                        .by_time
+                        .take(&(previous, key))
+                        .expect("both indexes hold every timer");
                     self.by_time.insert((at, key));
                 }
             }

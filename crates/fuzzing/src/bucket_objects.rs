@@ -7,7 +7,10 @@ use dohle_tiering::{ChunkEntry, Manifest, RemoteSegment, SegmentId, SegmentIndex
 /// Whatever decodes must come back from its encoding, and must be usable.
 pub fn run(data: &[u8]) {
     let kinds = [Manifest::KIND, Manifest::KIND_OF_BACKUP];
-    for manifest in kinds.into_iter().filter_map(|kind| Manifest::decode(&seal(kind, data))) {
+    for manifest in kinds
+        .into_iter()
+        .filter_map(|kind| Manifest::decode(&seal(kind, data)))
+    {
         assert!(manifest.restorable_end() <= manifest.summary().offsets.end);
         assert_eq!(Manifest::decode(&manifest.encode()), Some(manifest));
     }
@@ -22,10 +25,22 @@ pub fn run(data: &[u8]) {
 /// One object of each kind.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
-    let (offsets, epochs) = (Offset(5)..Offset(1 << 33), vec![(LeaderEpoch(1), Offset(5))]);
-    let id = SegmentId { base_offset: offsets.start, leader_epoch: LeaderEpoch(1), attempt: 7 };
-    let segment =
-        RemoteSegment { id, stored_end: offsets.end, offsets: offsets.clone(), newest_ms: 9, stored_bytes: 99 };
+    let (offsets, epochs) = (
+        Offset(5)..Offset(1 << 33),
+        vec![(LeaderEpoch(1), Offset(5))],
+    );
+    let id = SegmentId {
+        base_offset: offsets.start,
+        leader_epoch: LeaderEpoch(1),
+        attempt: 7,
+    };
+    let segment = RemoteSegment {
+        id,
+        stored_end: offsets.end,
+        offsets: offsets.clone(),
+        newest_ms: 9,
+        stored_bytes: 99,
+    };
     let chunks = vec![ChunkEntry {
         offsets: offsets.clone(),
         data_end: offsets.end,
@@ -33,7 +48,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
         size_bytes: 99,
         checksum: 1,
     }];
-    let index = SegmentIndex { chunks, aborted: Vec::new(), last_stable_offset: offsets.end };
+    let index = SegmentIndex {
+        chunks,
+        aborted: Vec::new(),
+        last_stable_offset: offsets.end,
+    };
     let tail = Tail {
         partition: (TopicId(Uuid([7; 16])), PartitionIndex(3)),
         leader_epoch: LeaderEpoch(1),
@@ -45,11 +64,20 @@ pub fn seeds() -> Vec<Vec<u8>> {
         batches: "batches".into(),
     };
     let set_aside = vec![(segment.clone(), epochs.clone())];
-    let manifest = Manifest { offsets, epochs, segments: vec![segment], set_aside, ..Manifest::default() };
+    let manifest = Manifest {
+        offsets,
+        epochs,
+        segments: vec![segment],
+        set_aside,
+        ..Manifest::default()
+    };
     let objects = [
         (Manifest::KIND, manifest.encode()),
         (SegmentIndex::KIND, index.encode()),
         (Tail::KIND, Tail::encode_all(&[tail])),
     ];
-    objects.iter().map(|(kind, bytes)| unseal(*kind, bytes).expect("just sealed").to_vec()).collect()
+    objects
+        .iter()
+        .map(|(kind, bytes)| unseal(*kind, bytes).expect("just sealed").to_vec())
+        .collect()
 }

@@ -8,8 +8,8 @@ use std::task::{Context, Poll};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use dohle_network::{
-    Acceptor, ByteStream, CloseReason, Connection, ConnectionLimits, ListenerOptions, Outcome, Response, Server,
-    Service, WriteHint,
+    Acceptor, ByteStream, CloseReason, Connection, ConnectionLimits, ListenerOptions, Outcome,
+    Response, Server, Service, WriteHint,
 };
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -71,7 +71,12 @@ impl ByteStream for ScriptedStream {
         Poll::Ready(Ok(()))
     }
 
-    fn poll_read(&mut self, _: &mut Context<'_>, buffer: &mut BytesMut, limit: usize) -> Poll<io::Result<usize>> {
+    fn poll_read(
+        &mut self,
+        _: &mut Context<'_>,
+        buffer: &mut BytesMut,
+        limit: usize,
+    ) -> Poll<io::Result<usize>> {
         let available = self.incoming.len().min(limit);
         let count = self.piece(available);
         buffer.put_slice(&self.incoming[..count]);
@@ -83,7 +88,12 @@ impl ByteStream for ScriptedStream {
         Poll::Pending
     }
 
-    fn poll_write(&mut self, _: &mut Context<'_>, parts: &[IoSlice<'_>], _: WriteHint) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        &mut self,
+        _: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+        _: WriteHint,
+    ) -> Poll<io::Result<usize>> {
         let total = parts.iter().map(|part| part.len()).sum();
         let mut left = self.piece(total);
         let written = left;
@@ -123,7 +133,9 @@ impl Service for Echo {
     async fn call(&self, _: &Connection, frame: Bytes, (): &mut ()) -> Outcome {
         self.0.lock().frames.push(Bytes::copy_from_slice(&frame));
         match frame.first().map(|first| first % 4) {
-            None => Outcome::Close { reason: CloseReason::Malformed("empty".to_owned()) },
+            None => Outcome::Close {
+                reason: CloseReason::Malformed("empty".to_owned()),
+            },
             Some(0) => Outcome::NoResponse,
             Some(1) => Outcome::Later(Box::pin(async move {
                 tokio::task::yield_now().await;
@@ -150,7 +162,9 @@ fn echo(frame: &[u8]) -> Response {
 fn expected(mut bytes: &[u8]) -> (Vec<Bytes>, Vec<u8>) {
     let (mut frames, mut answers) = (Vec::new(), Vec::new());
     while let Some((prefix, rest)) = bytes.split_first_chunk::<4>() {
-        let Ok(size) = usize::try_from(i32::from_be_bytes(*prefix)) else { break };
+        let Ok(size) = usize::try_from(i32::from_be_bytes(*prefix)) else {
+            break;
+        };
         if size > FRAME_BYTES_MAX || size > rest.len() {
             break;
         }
@@ -171,7 +185,9 @@ fn expected(mut bytes: &[u8]) -> (Vec<Bytes>, Vec<u8>) {
 
 /// Runs the target.
 pub fn run(data: &[u8]) {
-    let Some((pieces, bytes)) = data.split_first_chunk::<PIECES_BYTES>() else { return };
+    let Some((pieces, bytes)) = data.split_first_chunk::<PIECES_BYTES>() else {
+        return;
+    };
     let seen = Arc::<Mutex<Seen>>::default();
     let (ended, mut until_ended) = mpsc::channel(1);
     let stream = ScriptedStream {
@@ -181,12 +197,25 @@ pub fn run(data: &[u8]) {
         seen: Arc::clone(&seen),
         _ended: ended,
     };
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a single-threaded runtime");
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build()
+        .expect("a single-threaded runtime");
     runtime.block_on(async {
-        let listener = ListenerOptions { name: "CLIENTS".to_owned(), acceptor: Box::new(OneConnection(Some(stream))) };
-        let limits = ConnectionLimits { request_size_max_bytes: FRAME_BYTES_MAX, ..ConnectionLimits::default() };
-        let server = Server::start(vec![listener], Arc::new(Echo(Arc::clone(&seen))), limits, &Handle::current());
+        let listener = ListenerOptions {
+            name: "CLIENTS".to_owned(),
+            acceptor: Box::new(OneConnection(Some(stream))),
+        };
+        let limits = ConnectionLimits {
+            request_size_max_bytes: FRAME_BYTES_MAX,
+            ..ConnectionLimits::default()
+        };
+        let server = Server::start(
+            vec![listener],
+            Arc::new(Echo(Arc::clone(&seen))),
+            limits,
+            &Handle::current(),
+        );
         assert_eq!(until_ended.recv().await, None, "the connection did not end");
         drop(server);
     });
@@ -201,11 +230,26 @@ pub fn run(data: &[u8]) {
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
     let mut frames = Vec::new();
-    for (first, size) in [(1_u8, 10_usize), (2, 1), (0, 30), (3, 300), (1, 2), (2, FRAME_BYTES_MAX)] {
+    for (first, size) in [
+        (1_u8, 10_usize),
+        (2, 1),
+        (0, 30),
+        (3, 300),
+        (1, 2),
+        (2, FRAME_BYTES_MAX),
+    ] {
         frames.extend_from_slice(&u32::try_from(size).unwrap_or(0).to_be_bytes());
         frames.push(first);
         frames.extend(std::iter::repeat_n(0x11, size - 1));
     }
-    let pieces: [[u8; PIECES_BYTES]; 4] = [[0; PIECES_BYTES], [1; PIECES_BYTES], [3, 0, 7, 200], [4, 4, 0, 1]];
-    pieces.iter().map(|pieces| [pieces, &frames[..]].concat()).collect()
+    let pieces: [[u8; PIECES_BYTES]; 4] = [
+        [0; PIECES_BYTES],
+        [1; PIECES_BYTES],
+        [3, 0, 7, 200],
+        [4, 4, 0, 1],
+    ];
+    pieces
+        .iter()
+        .map(|pieces| [pieces, &frames[..]].concat())
+        .collect()
 }

@@ -13,11 +13,13 @@ use dohle_group_coordinator::{
 };
 use dohle_model::{TopicId, Uuid};
 use dohle_protocol::messages::join_group_request::JoinGroupRequestProtocol;
-use dohle_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
+use dohle_protocol::messages::offset_delete_request::{
+    OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+};
 use dohle_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use dohle_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, DescribeGroupsRequest, DescribeGroupsResponse, JoinGroupRequest, JoinGroupResponse,
-    OffsetDeleteRequest, SyncGroupRequest,
+    ConsumerGroupHeartbeatRequest, DescribeGroupsRequest, DescribeGroupsResponse, JoinGroupRequest,
+    JoinGroupResponse, OffsetDeleteRequest, SyncGroupRequest,
 };
 use dohle_protocol::records::embedded::ConsumerProtocolSubscription;
 use dohle_protocol::{ErrorCode, Message, Reader, Writer};
@@ -31,8 +33,15 @@ const BATCH_BYTES_MAX: usize = 32 * 1024;
 
 /// One topic, and an offsets topic with a single partition.
 fn cluster() -> FixedCluster {
-    let topic = |name: &str, id, partition_count| KnownTopic { name: name.into(), id, partition_count };
-    FixedCluster(vec![topic(TOPIC, TopicId(Uuid([1; 16])), 1), topic("__consumer_offsets", TopicId(Uuid([2; 16])), 1)])
+    let topic = |name: &str, id, partition_count| KnownTopic {
+        name: name.into(),
+        id,
+        partition_count,
+    };
+    FixedCluster(vec![
+        topic(TOPIC, TopicId(Uuid([1; 16])), 1),
+        topic("__consumer_offsets", TopicId(Uuid([2; 16])), 1),
+    ])
 }
 
 pub(crate) fn coordinator(logs: &Arc<MemoryLogs>) -> GroupCoordinator {
@@ -41,7 +50,12 @@ pub(crate) fn coordinator(logs: &Arc<MemoryLogs>) -> GroupCoordinator {
         batch_bytes_max: BATCH_BYTES_MAX,
         ..GroupCoordinatorConfig::default()
     };
-    GroupCoordinator::new(config, Arc::clone(logs) as _, Arc::new(cluster()), world(1, SimulatedDisk::new(1)))
+    GroupCoordinator::new(
+        config,
+        Arc::clone(logs) as _,
+        Arc::new(cluster()),
+        world(1, SimulatedDisk::new(1)),
+    )
 }
 
 pub(crate) async fn elect(groups: &GroupCoordinator, leader_epoch: i32) {
@@ -61,7 +75,10 @@ pub(crate) fn info(api_version: i16) -> RequestInfo {
 }
 
 async fn join(groups: &GroupCoordinator, member_id: &str, metadata: &Bytes) -> JoinGroupResponse {
-    let protocols = vec![JoinGroupRequestProtocol { name: PROTOCOL.to_owned(), metadata: metadata.clone() }];
+    let protocols = vec![JoinGroupRequestProtocol {
+        name: PROTOCOL.to_owned(),
+        metadata: metadata.clone(),
+    }];
     let request = JoinGroupRequest {
         group_id: GROUP.to_owned(),
         session_timeout_ms: 10_000,
@@ -75,14 +92,19 @@ async fn join(groups: &GroupCoordinator, member_id: &str, metadata: &Bytes) -> J
 }
 
 async fn describe(groups: &GroupCoordinator) -> DescribeGroupsResponse {
-    let request = DescribeGroupsRequest { groups: vec![GROUP.to_owned()], ..DescribeGroupsRequest::default() };
+    let request = DescribeGroupsRequest {
+        groups: vec![GROUP.to_owned()],
+        ..DescribeGroupsRequest::default()
+    };
     groups.describe_groups(&info(6), request).await
 }
 
 /// Whether a group whose members have this metadata consumes the topic.
 fn reads_topic(metadata: &Bytes) -> bool {
     let mut reader = Reader::new(metadata);
-    let subscription = reader.int16().and_then(|_| ConsumerProtocolSubscription::decode(&mut reader, 0));
+    let subscription = reader
+        .int16()
+        .and_then(|_| ConsumerProtocolSubscription::decode(&mut reader, 0));
     // If the metadata is not a valid subscription, the group may consume any topic.
     subscription.is_ok_and(|subscription| subscription.topics.iter().any(|topic| topic == TOPIC))
         || !reads_as_subscription(metadata)
@@ -90,7 +112,10 @@ fn reads_topic(metadata: &Bytes) -> bool {
 
 fn reads_as_subscription(metadata: &Bytes) -> bool {
     let mut reader = Reader::new(metadata);
-    reader.int16().and_then(|_| ConsumerProtocolSubscription::decode(&mut reader, 0)).is_ok()
+    reader
+        .int16()
+        .and_then(|_| ConsumerProtocolSubscription::decode(&mut reader, 0))
+        .is_ok()
 }
 
 /// The group becomes a consumer group if and only if the join succeeds.
@@ -100,13 +125,27 @@ async fn convert(groups: &GroupCoordinator, pattern: &[u8]) {
             group_id: group_id.to_owned(),
             member_id: "modern".to_owned(),
             rebalance_timeout_ms: 60_000,
-            subscribed_topic_regex: Some(String::from_utf8_lossy(pattern).chars().take(1000).collect()),
+            subscribed_topic_regex: Some(
+                String::from_utf8_lossy(pattern)
+                    .chars()
+                    .take(1000)
+                    .collect(),
+            ),
             topic_partitions: Some(Vec::new()),
             ..Default::default()
         };
-        let joined = groups.clone().consumer_group_heartbeat(info(1), request, async {}).await;
-        let described = groups.consumer_group_describe(vec![group_id.to_owned()]).await;
-        assert_eq!(joined.error_code == 0, described[0].error_code == 0, "{joined:?}");
+        let joined = groups
+            .clone()
+            .consumer_group_heartbeat(info(1), request, async {})
+            .await;
+        let described = groups
+            .consumer_group_describe(vec![group_id.to_owned()])
+            .await;
+        assert_eq!(
+            joined.error_code == 0,
+            described[0].error_code == 0,
+            "{joined:?}"
+        );
     }
 }
 
@@ -117,11 +156,21 @@ async fn play(metadata: Bytes) {
     let asked = join(&groups, "", &metadata).await;
     assert_eq!(asked.error_code, ErrorCode::MemberIdRequired.code());
     let joined = join(&groups, &asked.member_id, &metadata).await;
-    assert_eq!(joined.error_code, 0, "a group with a single member must complete the join");
-    let [member] = &joined.members[..] else { panic!("the leader must receive the list of members: {joined:?}") };
-    assert_eq!(member.metadata, metadata, "the leader must receive the metadata unchanged");
-    let assignments =
-        vec![SyncGroupRequestAssignment { member_id: joined.member_id.clone(), assignment: metadata.clone() }];
+    assert_eq!(
+        joined.error_code, 0,
+        "a group with a single member must complete the join"
+    );
+    let [member] = &joined.members[..] else {
+        panic!("the leader must receive the list of members: {joined:?}")
+    };
+    assert_eq!(
+        member.metadata, metadata,
+        "the leader must receive the metadata unchanged"
+    );
+    let assignments = vec![SyncGroupRequestAssignment {
+        member_id: joined.member_id.clone(),
+        assignment: metadata.clone(),
+    }];
     let sync = SyncGroupRequest {
         group_id: GROUP.to_owned(),
         generation_id: joined.generation_id,
@@ -134,12 +183,22 @@ async fn play(metadata: Bytes) {
     if synced.error_code == 0 {
         assert_eq!(synced.assignment, metadata);
         let member = &described.groups[0].members[0];
-        assert_eq!((&member.member_metadata, &member.member_assignment), (&metadata, &metadata));
+        assert_eq!(
+            (&member.member_metadata, &member.member_assignment),
+            (&metadata, &metadata)
+        );
         let partitions = vec![OffsetDeleteRequestPartition { partition_index: 0 }];
-        let topics = vec![OffsetDeleteRequestTopic { name: TOPIC.to_owned(), partitions }];
-        let delete = OffsetDeleteRequest { group_id: GROUP.to_owned(), topics };
+        let topics = vec![OffsetDeleteRequestTopic {
+            name: TOPIC.to_owned(),
+            partitions,
+        }];
+        let delete = OffsetDeleteRequest {
+            group_id: GROUP.to_owned(),
+            topics,
+        };
         let deleted = groups.offset_delete(&info(0), delete).await;
-        let refused = deleted.topics[0].partitions[0].error_code == ErrorCode::GroupSubscribedToTopic.code();
+        let refused =
+            deleted.topics[0].partitions[0].error_code == ErrorCode::GroupSubscribedToTopic.code();
         assert_eq!(refused, reads_topic(&metadata));
         // The next coordinator must load the same state.
         let next = coordinator(&logs);
@@ -148,15 +207,21 @@ async fn play(metadata: Bytes) {
         convert(&next, &metadata).await;
         next.shutdown().await;
     } else {
-        assert!(metadata.len() * 2 > BATCH_BYTES_MAX / 2, "rejected with {}", synced.error_code);
+        assert!(
+            metadata.len() * 2 > BATCH_BYTES_MAX / 2,
+            "rejected with {}",
+            synced.error_code
+        );
     }
     groups.shutdown().await;
 }
 
 /// Runs the target.
 pub fn run(data: &[u8]) {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a single-threaded runtime");
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build()
+        .expect("a single-threaded runtime");
     runtime.block_on(play(Bytes::copy_from_slice(data)));
 }
 
@@ -175,5 +240,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
         subscription.encode(&mut writer, version);
         writer.as_slice().to_vec()
     };
-    (0..=3).map(seed).chain([vec![0; 10], br"\Qto\E[[:alpha:]\d-]{1,3}|\x{41}".to_vec()]).collect()
+    (0..=3)
+        .map(seed)
+        .chain([vec![0; 10], br"\Qto\E[[:alpha:]\d-]{1,3}|\x{41}".to_vec()])
+        .collect()
 }

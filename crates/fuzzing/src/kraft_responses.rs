@@ -6,12 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dohle_metadata::{Image, features};
 use dohle_model::Uuid;
-use dohle_protocol::messages::{FetchResponse, FetchSnapshotResponse, fetch_response, fetch_snapshot_response};
+use dohle_protocol::messages::{
+    FetchResponse, FetchSnapshotResponse, fetch_response, fetch_snapshot_response,
+};
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader};
 use dohle_protocol::records::control::SnapshotFooterRecord;
 use dohle_protocol::records::metadata::{
-    BeginTransactionRecord, ClearElrRecord, ConfigRecord, EndTransactionRecord, FeatureLevelRecord, MetadataRecord,
-    PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
+    BeginTransactionRecord, ClearElrRecord, ConfigRecord, EndTransactionRecord, FeatureLevelRecord,
+    MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
 };
 use dohle_protocol::{ApiKey, ErrorCode, Message, Writer};
 use dohle_quorum::{ControllerResponse, KafkaObserver, Observation};
@@ -42,12 +44,28 @@ fn follow(mut data: &[u8]) -> Arc<Image> {
             end_offset = end_offset.max(image.metadata_offset() + 1);
             let records = Some(batch(end_offset, None, part));
             end_offset = end_offset.saturating_add(1);
-            fetched(fetch_response::PartitionData { high_watermark: end_offset, records, ..Default::default() })
+            fetched(fetch_response::PartitionData {
+                high_watermark: end_offset,
+                records,
+                ..Default::default()
+            })
         };
-        let version = if observer.question().api_key == ApiKey::Fetch { FETCH_VERSION } else { FETCH_SNAPSHOT_VERSION };
-        match observer.on_response(&ControllerResponse { body, version, metadata_offset: None, is_repeated: false }) {
+        let version = if observer.question().api_key == ApiKey::Fetch {
+            FETCH_VERSION
+        } else {
+            FETCH_SNAPSHOT_VERSION
+        };
+        match observer.on_response(&ControllerResponse {
+            body,
+            version,
+            metadata_offset: None,
+            is_repeated: false,
+        }) {
             Ok(Observation::Followed(Some((change, end)))) => {
-                assert!(Arc::ptr_eq(&change.from, &image) && change.to.metadata_offset() > image.metadata_offset());
+                assert!(
+                    Arc::ptr_eq(&change.from, &image)
+                        && change.to.metadata_offset() > image.metadata_offset()
+                );
                 assert_eq!(end.offset, change.to.metadata_offset());
                 image = change.to;
             }
@@ -66,17 +84,34 @@ fn encode(message: &impl Message, version: i16) -> Bytes {
 }
 
 fn fetched(partition: fetch_response::PartitionData) -> Bytes {
-    let topic = fetch_response::FetchableTopicResponse { partitions: vec![partition], ..Default::default() };
-    encode(&FetchResponse { responses: vec![topic], ..Default::default() }, FETCH_VERSION)
+    let topic = fetch_response::FetchableTopicResponse {
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    encode(
+        &FetchResponse {
+            responses: vec![topic],
+            ..Default::default()
+        },
+        FETCH_VERSION,
+    )
 }
 
 /// A batch of epoch 1 with one record, which is a control record if it has a key.
 fn batch(offset: i64, key: Option<&[u8]>, value: &[u8]) -> Bytes {
-    let mut batch = if key.is_some() { BatchBuilder::default().control() } else { BatchBuilder::default() };
+    let mut batch = if key.is_some() {
+        BatchBuilder::default().control()
+    } else {
+        BatchBuilder::default()
+    };
     batch.record(0, key, Some(value), &[]);
     let batch = batch.build();
-    let prefix = BatchHeader::decode(&batch).expect("it was just built").patched_prefix(offset, 1);
-    [&prefix[..], &batch[BatchHeader::PREFIX_BYTES..]].concat().into()
+    let prefix = BatchHeader::decode(&batch)
+        .expect("it was just built")
+        .patched_prefix(offset, 1);
+    [&prefix[..], &batch[BatchHeader::PREFIX_BYTES..]]
+        .concat()
+        .into()
 }
 
 fn frame(record: &MetadataRecord) -> Bytes {
@@ -92,32 +127,71 @@ fn part(kind: u8, contents: &[u8]) -> Vec<u8> {
 
 /// The responses that deliver a snapshot with one record, which ends at offset 5.
 fn snapshot_with(record: &MetadataRecord) -> Vec<u8> {
-    let snapshot_id = fetch_response::SnapshotId { end_offset: 5, epoch: 1 };
+    let snapshot_id = fetch_response::SnapshotId {
+        end_offset: 5,
+        epoch: 1,
+    };
     let footer = encode(&SnapshotFooterRecord { version: 0 }, 0);
     let key = [[0, 0], SnapshotFooterRecord::TYPE.to_be_bytes()].concat();
-    let bytes = [batch(0, None, &frame(record)), batch(1, Some(&key), &footer)].concat();
+    let bytes = [
+        batch(0, None, &frame(record)),
+        batch(1, Some(&key), &footer),
+    ]
+    .concat();
     let partition = fetch_snapshot_response::PartitionSnapshot {
-        snapshot_id: fetch_snapshot_response::SnapshotId { end_offset: 5, epoch: 1 },
+        snapshot_id: fetch_snapshot_response::SnapshotId {
+            end_offset: 5,
+            epoch: 1,
+        },
         size: i64::try_from(bytes.len()).expect("a seed is short"),
         unaligned_records: bytes.into(),
         ..Default::default()
     };
-    let topic = fetch_snapshot_response::TopicSnapshot { partitions: vec![partition], ..Default::default() };
+    let topic = fetch_snapshot_response::TopicSnapshot {
+        partitions: vec![partition],
+        ..Default::default()
+    };
     let responses = [
-        fetched(fetch_response::PartitionData { snapshot_id, ..Default::default() }),
-        encode(&FetchSnapshotResponse { topics: vec![topic], ..Default::default() }, FETCH_SNAPSHOT_VERSION),
-        fetched(fetch_response::PartitionData { high_watermark: 5, ..Default::default() }),
+        fetched(fetch_response::PartitionData {
+            snapshot_id,
+            ..Default::default()
+        }),
+        encode(
+            &FetchSnapshotResponse {
+                topics: vec![topic],
+                ..Default::default()
+            },
+            FETCH_SNAPSHOT_VERSION,
+        ),
+        fetched(fetch_response::PartitionData {
+            high_watermark: 5,
+            ..Default::default()
+        }),
     ];
-    responses.iter().flat_map(|response| part(RESPONSE, response)).collect()
+    responses
+        .iter()
+        .flat_map(|response| part(RESPONSE, response))
+        .collect()
 }
 
 /// A log that is read from its start, and one that is read from a snapshot.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
-    let current_leader = fetch_response::LeaderIdAndEpoch { leader_id: 1, leader_epoch: 1 };
+    let current_leader = fetch_response::LeaderIdAndEpoch {
+        leader_id: 1,
+        leader_epoch: 1,
+    };
     let error_code = ErrorCode::FencedLeaderEpoch.code();
-    let fenced = fetched(fetch_response::PartitionData { error_code, current_leader, ..Default::default() });
-    let level = FeatureLevelRecord { name: features::METADATA_VERSION.to_owned(), feature_level: 21 }.into();
+    let fenced = fetched(fetch_response::PartitionData {
+        error_code,
+        current_leader,
+        ..Default::default()
+    });
+    let level = FeatureLevelRecord {
+        name: features::METADATA_VERSION.to_owned(),
+        feature_level: 21,
+    }
+    .into();
     let (topic_id, name) = (Uuid([3; 16]), "t".to_owned());
     let partition = PartitionRecord {
         partition_id: 0,
@@ -127,20 +201,48 @@ pub fn seeds() -> Vec<Vec<u8>> {
         ..Default::default()
     };
     let records: [MetadataRecord; 9] = [
-        RegisterBrokerRecord { broker_id: 1, broker_epoch: 2, ..Default::default() }.into(),
-        ConfigRecord { resource_type: 2, resource_name: name.clone(), name: name.clone(), value: Some(name.clone()) }
-            .into(),
+        RegisterBrokerRecord {
+            broker_id: 1,
+            broker_epoch: 2,
+            ..Default::default()
+        }
+        .into(),
+        ConfigRecord {
+            resource_type: 2,
+            resource_name: name.clone(),
+            name: name.clone(),
+            value: Some(name.clone()),
+        }
+        .into(),
         BeginTransactionRecord::default().into(),
-        TopicRecord { name: name.clone(), topic_id }.into(),
+        TopicRecord {
+            name: name.clone(),
+            topic_id,
+        }
+        .into(),
         partition.clone().into(),
         EndTransactionRecord::default().into(),
         ClearElrRecord { topic_name: name }.into(),
         partition.into(),
-        PartitionChangeRecord { partition_id: 0, topic_id, leader: 1, ..Default::default() }.into(),
+        PartitionChangeRecord {
+            partition_id: 0,
+            topic_id,
+            leader: 1,
+            ..Default::default()
+        }
+        .into(),
     ];
-    let log: Vec<u8> = records.iter().flat_map(|record| part(RECORD, &frame(record))).collect();
+    let log: Vec<u8> = records
+        .iter()
+        .flat_map(|record| part(RECORD, &frame(record)))
+        .collect();
     let seeds = [part(RECORD, &frame(&level)), snapshot_with(&level)]
         .map(|start| [part(RESPONSE, &fenced), start, log.clone()].concat());
-    assert!(seeds.iter().all(|seed| follow(seed).partitions().count() == 1), "the seeds are read to their end");
+    assert!(
+        seeds
+            .iter()
+            .all(|seed| follow(seed).partitions().count() == 1),
+        "the seeds are read to their end"
+    );
     seeds.into()
 }

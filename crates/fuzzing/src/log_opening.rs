@@ -23,14 +23,21 @@ const NAMES: [&str; 6] = [
 
 /// Runs the target.
 pub fn run(data: &[u8]) {
-    let Some((flags, mut rest)) = data.split_first() else { return };
+    let Some((flags, mut rest)) = data.split_first() else {
+        return;
+    };
     let disk = SimulatedDisk::new(1);
     let directory = Path::new("/logs/fuzzed-0");
-    disk.create_directories(directory).expect("a simulated disk can create directories");
+    disk.create_directories(directory)
+        .expect("a simulated disk can create directories");
     for name in NAMES {
-        let Some((size, behind)) = rest.split_first_chunk::<2>() else { break };
-        let (content, next) = behind.split_at(usize::from(u16::from_be_bytes(*size)).min(behind.len()));
-        disk.replace_file(&directory.join(name), content).expect("a simulated disk has free space");
+        let Some((size, behind)) = rest.split_first_chunk::<2>() else {
+            break;
+        };
+        let (content, next) =
+            behind.split_at(usize::from(u16::from_be_bytes(*size)).min(behind.len()));
+        disk.replace_file(&directory.join(name), content)
+            .expect("a simulated disk has free space");
         rest = next;
     }
     let clean_shutdown = flags & 1 != 0;
@@ -38,9 +45,15 @@ pub fn run(data: &[u8]) {
         disk: Arc::clone(&disk) as Arc<dyn Disk>,
         open_files: OpenFiles::of(&*disk),
         directory: directory.to_owned(),
-        topic_partition: TopicPartition { topic: TopicName::from("fuzzed"), partition: PartitionIndex(0) },
+        topic_partition: TopicPartition {
+            topic: TopicName::from("fuzzed"),
+            partition: PartitionIndex(0),
+        },
         topic_id: TopicId(Uuid([1; 16])),
-        config: Arc::new(TopicConfig { segment_index_bytes: 4096, ..TopicConfig::default() }),
+        config: Arc::new(TopicConfig {
+            segment_index_bytes: 4096,
+            ..TopicConfig::default()
+        }),
         recovery_point: Offset(0),
         log_start_offset: Offset(i64::from(flags >> 4)),
         cleaned_end: Offset(0),
@@ -57,9 +70,14 @@ pub fn run(data: &[u8]) {
     let reader = log.reader();
     let (mut offset, end) = (reader.log_start_offset(), reader.log_end_offset());
     while offset < end {
-        let Ok(slice) = reader.read(offset, 1, end, true, Waiting::ForDisk) else { break };
+        let Ok(slice) = reader.read(offset, 1, end, true, Waiting::ForDisk) else {
+            break;
+        };
         let mut batch = vec![0; slice.size_bytes];
-        assert_eq!(slice.file.read_at(&mut batch, slice.position).ok(), Some(batch.len()));
+        assert_eq!(
+            slice.file.read_at(&mut batch, slice.position).ok(),
+            Some(batch.len())
+        );
         if batch.is_empty() {
             break;
         }

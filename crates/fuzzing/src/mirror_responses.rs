@@ -14,12 +14,19 @@ const BASE_EPOCH: i32 = 100;
 
 /// Runs the target. The input has a version, the end offset of the mirror, and a response or bare records.
 pub fn run(data: &[u8]) {
-    let Some((&[version, end], body)) = data.split_first_chunk() else { return };
+    let Some((&[version, end], body)) = data.split_first_chunk() else {
+        return;
+    };
     let body = Bytes::copy_from_slice(body);
     accept(&body, end.into());
     if let Ok(response) = FetchResponse::decode(&mut Reader::new(&body), version.into()) {
-        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-        partitions.flat_map(|partition| &partition.records).for_each(|records| accept(records, end.into()));
+        let partitions = response
+            .responses
+            .iter()
+            .flat_map(|topic| &topic.partitions);
+        partitions
+            .flat_map(|partition| &partition.records)
+            .for_each(|records| accept(records, end.into()));
     }
     if let Ok(response) = MetadataResponse::decode(&mut Reader::new(&body), version.into()) {
         for (host, _) in broker_addresses(&response).unwrap_or_default().values() {
@@ -29,11 +36,19 @@ pub fn run(data: &[u8]) {
 }
 
 fn accept(records: &[u8], mut end: i64) {
-    let (size_bytes, obstacle) = inspect_batches(records, Offset(end), Offset(i64::MAX), LeaderEpoch(BASE_EPOCH));
+    let (size_bytes, obstacle) = inspect_batches(
+        records,
+        Offset(end),
+        Offset(i64::MAX),
+        LeaderEpoch(BASE_EPOCH),
+    );
     let (mut accepted, rest) = records.split_at(size_bytes);
     // Later batches may be left to the next fetch, but the first one is taken or has an obstacle.
     let is_incomplete = matches!(BatchHeader::decode_complete(rest), Ok(None));
-    assert!(size_bytes > 0 || obstacle.is_some() || is_incomplete, "the mirror would stand still without a reason");
+    assert!(
+        size_bytes > 0 || obstacle.is_some() || is_incomplete,
+        "the mirror would stand still without a reason"
+    );
     let mut base_min = 0;
     while !accepted.is_empty() {
         let header = BatchHeader::decode(accepted).expect("accepted batches are whole");
@@ -49,7 +64,11 @@ fn batch(offset: i64, epoch: i32) -> Vec<u8> {
     builder.record(1, None, Some(b"value"), &[]);
     let bytes = builder.build();
     let header = BatchHeader::decode(&bytes).expect("a built batch is valid");
-    [&header.patched_prefix(offset, epoch), &bytes[BatchHeader::PREFIX_BYTES..]].concat()
+    [
+        &header.patched_prefix(offset, epoch),
+        &bytes[BatchHeader::PREFIX_BYTES..],
+    ]
+    .concat()
 }
 
 fn input(response: &impl Message, version: u8) -> Vec<u8> {
@@ -62,16 +81,33 @@ fn input(response: &impl Message, version: u8) -> Vec<u8> {
 /// Responses of the oldest and the newest source, with a gap, a late epoch and an old message.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
-    let brokers = vec![MetadataResponseBroker { node_id: 1, host: "localhost".to_owned(), port: 9092, rack: None }];
-    let metadata = MetadataResponse { brokers, ..Default::default() };
+    let brokers = vec![MetadataResponseBroker {
+        node_id: 1,
+        host: "localhost".to_owned(),
+        port: 9092,
+        rack: None,
+    }];
+    let metadata = MetadataResponse {
+        brokers,
+        ..Default::default()
+    };
     let mut seeds = vec![input(&metadata, 8), input(&metadata, 13)];
     let old_message = [&20_i64.to_be_bytes()[..], &70_i32.to_be_bytes(), &[0; 70]].concat();
     for last in [batch(10, 2), batch(10, BASE_EPOCH), old_message] {
         let records = [batch(5, 1), batch(9, 2), last].concat();
         seeds.push([&[0, 5], &records[..]].concat());
-        let partitions = vec![PartitionData { records: Some(records.into()), ..Default::default() }];
-        let responses = vec![FetchableTopicResponse { partitions, ..Default::default() }];
-        let response = FetchResponse { responses, ..Default::default() };
+        let partitions = vec![PartitionData {
+            records: Some(records.into()),
+            ..Default::default()
+        }];
+        let responses = vec![FetchableTopicResponse {
+            partitions,
+            ..Default::default()
+        }];
+        let response = FetchResponse {
+            responses,
+            ..Default::default()
+        };
         seeds.extend([input(&response, 11), input(&response, 18)]);
     }
     seeds

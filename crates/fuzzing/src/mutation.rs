@@ -50,7 +50,9 @@ impl Mutator {
     /// Returns a modified copy of one of `inputs`.
     #[must_use]
     pub fn mutate(&self, inputs: &[Vec<u8>]) -> Vec<u8> {
-        let Some(input) = (!inputs.is_empty()).then(|| &inputs[self.below(inputs.len())]) else { return Vec::new() };
+        let Some(input) = (!inputs.is_empty()).then(|| &inputs[self.below(inputs.len())]) else {
+            return Vec::new();
+        };
         let mut bytes = input.clone();
         for _ in 0..=self.below(CHANGES_MAX) {
             self.change(&mut bytes, &inputs[self.below(inputs.len())]);
@@ -113,7 +115,11 @@ mod tests {
         let mut seen = run(1);
         seen.sort();
         seen.dedup();
-        assert!(seen.len() > 700, "only {} of 1000 inputs are distinct", seen.len());
+        assert!(
+            seen.len() > 700,
+            "only {} of 1000 inputs are distinct",
+            seen.len()
+        );
         assert_eq!(Mutator::new(1).mutate(&[]), Vec::<u8>::new());
     }
 }

@@ -13,14 +13,20 @@ use crate::record_batches::batch;
 
 /// Runs the target.
 pub fn run(data: &[u8]) {
-    let Some((version, body)) = data.split_first() else { return };
+    let Some((version, body)) = data.split_first() else {
+        return;
+    };
     let version = 3 + i16::from(version % 11);
     let body = Bytes::copy_from_slice(body);
     let view = ProduceView::decode(&body, version);
     let message = ProduceRequest::decode(&mut Reader::new(&body), version);
     let (Ok(view), Ok(message)) = (&view, &message) else {
         // The view checks topic names only when they are used. Until then it also accepts names that are too long.
-        assert!(message.is_err(), "the view rejects a valid message: {:?}", view.as_ref().err());
+        assert!(
+            message.is_err(),
+            "the view rejects a valid message: {:?}",
+            view.as_ref().err()
+        );
         return;
     };
     assert_eq!(
@@ -30,13 +36,19 @@ pub fn run(data: &[u8]) {
     assert_eq!(view.topics.len(), message.topic_data.len());
     let mut partitions = view.partitions.iter();
     for (seen, topic) in view.topics.iter().zip(&message.topic_data) {
-        assert_eq!((seen.id, seen.partition_count), (topic.topic_id, topic.partition_data.len()));
+        assert_eq!(
+            (seen.id, seen.partition_count),
+            (topic.topic_id, topic.partition_data.len())
+        );
         if std::str::from_utf8(topic.name.as_bytes()).is_ok() && !topic.name.contains('\u{fffd}') {
             assert_eq!(seen.name(), topic.name);
         }
         // The order matters: otherwise `zip` would consume one extra partition of the view.
         for (partition, seen) in topic.partition_data.iter().zip(partitions.by_ref()) {
-            assert_eq!((seen.index, &seen.records), (partition.index, &partition.records));
+            assert_eq!(
+                (seen.index, &seen.records),
+                (partition.index, &partition.records)
+            );
         }
     }
 }
@@ -44,7 +56,10 @@ pub fn run(data: &[u8]) {
 /// One request per version.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
-    let partition = |index| PartitionProduceData { index, records: Some(batch(Compression::None)) };
+    let partition = |index| PartitionProduceData {
+        index,
+        records: Some(batch(Compression::None)),
+    };
     let request = ProduceRequest {
         acks: -1,
         timeout_ms: 1000,

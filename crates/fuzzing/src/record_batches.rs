@@ -5,7 +5,8 @@ use bytes::Bytes;
 use dohle_model::{PartitionIndex, TopicName, TopicPartition};
 use dohle_protocol::compression::Compression;
 use dohle_protocol::record_batch::{
-    BatchBuilder, BatchHeader, crc_is_right, find_by_timestamp, recompress, records, with_create_time,
+    BatchBuilder, BatchHeader, crc_is_right, find_by_timestamp, recompress, records,
+    with_create_time,
 };
 use dohle_protocol::validation::{ValidationRules, validate};
 
@@ -13,7 +14,10 @@ const LIMIT: usize = 1 << 20;
 
 fn rules(target: Option<Compression>) -> ValidationRules {
     ValidationRules {
-        topic_partition: TopicPartition { topic: TopicName::from("t"), partition: PartitionIndex(0) },
+        topic_partition: TopicPartition {
+            topic: TopicName::from("t"),
+            partition: PartitionIndex(0),
+        },
         max_message_bytes: LIMIT,
         max_decompressed_message_bytes: LIMIT,
         segment_bytes: LIMIT,
@@ -36,15 +40,28 @@ pub fn run(data: &[u8]) {
     }
     let built = records(&bytes);
     let _ = find_by_timestamp(&bytes, 0, 0);
-    let Ok(validated) = validate(bytes.clone(), &rules(None), 0) else { return };
+    let Ok(validated) = validate(bytes.clone(), &rules(None), 0) else {
+        return;
+    };
     let built = built.expect("the records of a valid batch can be decoded");
-    assert_eq!(built.len(), usize::try_from(validated.header.record_count).expect("validation checks the count"));
+    assert_eq!(
+        built.len(),
+        usize::try_from(validated.header.record_count).expect("validation checks the count")
+    );
     assert!(crc_is_right(&validated.bytes));
-    assert!(built.iter().all(|record| record.timestamp <= validated.header.max_timestamp));
+    assert!(
+        built
+            .iter()
+            .all(|record| record.timestamp <= validated.header.max_timestamp)
+    );
     for code in 0..5 {
         let codec = Compression::from_code(code).expect("there are five codecs");
         if let Ok(rebuilt) = recompress(&bytes, codec, None, LIMIT) {
-            assert_eq!(records(&rebuilt).as_ref(), Ok(&built), "rebuilt as {codec:?}");
+            assert_eq!(
+                records(&rebuilt).as_ref(),
+                Ok(&built),
+                "rebuilt as {codec:?}"
+            );
             assert!(validate(rebuilt, &rules(Some(codec)), 0).is_ok());
         }
     }
@@ -55,7 +72,12 @@ pub(crate) fn batch(codec: Compression) -> Bytes {
     let mut builder = BatchBuilder::new(codec);
     for number in 0..3 {
         let header = [("header", Some(&b"value"[..])), ("none", None)];
-        builder.record(1_767_225_600_000 + number, Some(b"key"), Some(&[b'v'; 40]), &header);
+        builder.record(
+            1_767_225_600_000 + number,
+            Some(b"key"),
+            Some(&[b'v'; 40]),
+            &header,
+        );
     }
     builder.build()
 }
@@ -63,5 +85,8 @@ pub(crate) fn batch(codec: Compression) -> Bytes {
 /// One batch per codec.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
-    (0..5).filter_map(Compression::from_code).map(|codec| batch(codec).to_vec()).collect()
+    (0..5)
+        .filter_map(Compression::from_code)
+        .map(|codec| batch(codec).to_vec())
+        .collect()
 }

@@ -5,7 +5,9 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use dohle_record_formats::{Decoded, Format, Part, Payload, Reference, Schema, SchemaLookup, SchemaType};
+use dohle_record_formats::{
+    Decoded, Format, Part, Payload, Reference, Schema, SchemaLookup, SchemaType,
+};
 use dohle_schemas::{Effort, SchemaError, Strictness};
 use serde_json::Value;
 
@@ -22,10 +24,19 @@ const JSON: u8 = 3;
 const REFERENCE_NAME: &str = "shop/customer.proto";
 
 /// Checks that the printed texts are stable, and that a new schema reads itself.
-fn check_model(schema_type: SchemaType, text: &str, references: &[Reference<'_>], strictness: Strictness) {
-    let parse = |text: &str| dohle_schemas::Schema::parse(schema_type, text, references, strictness);
+fn check_model(
+    schema_type: SchemaType,
+    text: &str,
+    references: &[Reference<'_>],
+    strictness: Strictness,
+) {
+    let parse =
+        |text: &str| dohle_schemas::Schema::parse(schema_type, text, references, strictness);
     let Ok(schema) = parse(text) else { return };
-    for print in [dohle_schemas::Schema::canonical_text, dohle_schemas::Schema::normalized_text] {
+    for print in [
+        dohle_schemas::Schema::canonical_text,
+        dohle_schemas::Schema::normalized_text,
+    ] {
         let printed = print(&schema);
         match parse(&printed) {
             // A file of Protobuf may declare nothing. The registry refuses that.
@@ -38,10 +49,14 @@ fn check_model(schema_type: SchemaType, text: &str, references: &[Reference<'_>]
     }
     std::hint::black_box(schema.lookup_text());
     // A comparison may reach its limit, and a stored schema may contradict itself, as with two fields of one name.
-    let faults = schema.incompatibilities(&schema, &mut Effort::default()).unwrap_or_default();
+    let faults = schema
+        .incompatibilities(&schema, &mut Effort::default())
+        .unwrap_or_default();
     if strictness == Strictness::New {
         // As in Java, an Avro field whose alias names another field cannot read its own record.
-        let is_ambiguous = faults.iter().any(|fault| fault.kind == "AMBIGUOUS_FIELD_ALIAS");
+        let is_ambiguous = faults
+            .iter()
+            .any(|fault| fault.kind == "AMBIGUOUS_FIELD_ALIAS");
         assert!(faults.is_empty() || is_ambiguous, "{faults:?}");
     }
 }
@@ -49,7 +64,8 @@ fn check_model(schema_type: SchemaType, text: &str, references: &[Reference<'_>]
 fn decoded(data: &[u8]) -> Option<Decoded> {
     let (&kind, rest) = data.split_first()?;
     let mut parts = rest.splitn(4, |byte| *byte == SEPARATOR);
-    let (schema, reference, header, value) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
+    let (schema, reference, header, value) =
+        (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
     let text = |bytes: &[u8]| match kind {
         PROTOBUF_DESCRIPTOR => STANDARD.encode(bytes),
         _ => String::from_utf8_lossy(bytes).into_owned(),
@@ -60,16 +76,31 @@ fn decoded(data: &[u8]) -> Option<Decoded> {
         _ => SchemaType::Json,
     };
     let (schema, reference) = (text(schema), text(reference));
-    let references =
-        Vec::from_iter((!reference.is_empty()).then_some(Reference { name: REFERENCE_NAME, text: &reference }));
+    let references = Vec::from_iter((!reference.is_empty()).then_some(Reference {
+        name: REFERENCE_NAME,
+        text: &reference,
+    }));
     for strictness in [Strictness::New, Strictness::Stored] {
         check_model(schema_type, &schema, &references, strictness);
     }
     let schema = Schema::parse(schema_type, &schema, &references).ok()?;
-    let headers = [("__value_schema_id".to_owned(), (!header.is_empty()).then(|| Bytes::copy_from_slice(header)))];
+    let headers = [(
+        "__value_schema_id".to_owned(),
+        (!header.is_empty()).then(|| Bytes::copy_from_slice(header)),
+    )];
     let value = Bytes::copy_from_slice(value);
-    let payload = Payload { part: Part::Value, topic: "topic", key: None, value: Some(&value), headers: &headers };
-    Some(check(payload, Some(Format::SchemaRegistry), SchemaLookup::Found(&schema)))
+    let payload = Payload {
+        part: Part::Value,
+        topic: "topic",
+        key: None,
+        value: Some(&value),
+        headers: &headers,
+    };
+    Some(check(
+        payload,
+        Some(Format::SchemaRegistry),
+        SchemaLookup::Found(&schema),
+    ))
 }
 
 /// Runs the target.
@@ -85,25 +116,52 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let registry = &recording["registry"];
     let text = |json: &Value| json.as_str().unwrap_or_default().to_owned();
     let mut seeds = Vec::new();
-    for record in recording["records"].as_array().expect("the recording has records") {
+    for record in recording["records"]
+        .as_array()
+        .expect("the recording has records")
+    {
         let [header, value] = [&record["headers"]["__value_schema_id"], &record["value"]]
             .map(|json| Bytes::from(hex::decode(text(json)).expect("the bytes are in hex")));
-        let headers = [("__value_schema_id".to_owned(), Some(header.clone()).filter(|header| !header.is_empty()))];
-        let payload = Payload { part: Part::Value, topic: "topic", key: None, value: Some(&value), headers: &headers };
-        let id = payload.schema_id(None).expect("the record names its schema");
-        let entry = &registry[format!("/schemas/{}/{id}", if header.is_empty() { "ids" } else { "guids" })];
+        let headers = [(
+            "__value_schema_id".to_owned(),
+            Some(header.clone()).filter(|header| !header.is_empty()),
+        )];
+        let payload = Payload {
+            part: Part::Value,
+            topic: "topic",
+            key: None,
+            value: Some(&value),
+            headers: &headers,
+        };
+        let id = payload
+            .schema_id(None)
+            .expect("the record names its schema");
+        let entry = &registry[format!(
+            "/schemas/{}/{id}",
+            if header.is_empty() { "ids" } else { "guids" }
+        )];
         let subject = text(&entry["references"][0]["subject"]).replace('/', "%2F");
         let entries = [entry, &registry[format!("/subjects/{subject}/versions/1")]];
         let sources = entries.map(|entry| text(&entry["schema"]).into_bytes());
         let mut add = |kind: u8, [schema, reference]: [Vec<u8>; 2]| {
-            seeds.push([vec![kind], [&schema[..], &reference, &header, &value].join(&SEPARATOR)].concat());
+            seeds.push(
+                [
+                    vec![kind],
+                    [&schema[..], &reference, &header, &value].join(&SEPARATOR),
+                ]
+                .concat(),
+            );
         };
         match entry["schemaType"].as_str() {
             None => add(AVRO, sources),
             Some("JSON") => add(JSON, sources),
             Some(_) => {
                 add(PROTOBUF_SOURCE, sources);
-                let descriptor = |entry: &Value| STANDARD.decode(text(&entry["descriptor"])).expect("it is Base64");
+                let descriptor = |entry: &Value| {
+                    STANDARD
+                        .decode(text(&entry["descriptor"]))
+                        .expect("it is Base64")
+                };
                 add(PROTOBUF_DESCRIPTOR, entries.map(descriptor));
             }
         }
@@ -118,7 +176,11 @@ mod tests {
     #[test]
     fn every_seed_is_decoded_with_its_schema() {
         for (index, seed) in seeds().iter().enumerate() {
-            assert_eq!(decoded(seed).map(|decoded| decoded.problem), Some(None), "seed {index}");
+            assert_eq!(
+                decoded(seed).map(|decoded| decoded.problem),
+                Some(None),
+                "seed {index}"
+            );
         }
     }
 }

@@ -5,7 +5,9 @@ use dohle_protocol::header::RequestHeader;
 use dohle_protocol::{ApiKey, Message, Reader, Writer, messages};
 
 fn check<M: Message + PartialEq + std::fmt::Debug>(reader: &mut Reader<'_>, version: i16) {
-    let Ok(message) = M::decode(reader, version) else { return };
+    let Ok(message) = M::decode(reader, version) else {
+        return;
+    };
     let mut writer = Writer::new();
     message.encode(&mut writer, version);
     let bytes = writer.into_bytes();
@@ -21,7 +23,13 @@ fn check<M: Message + PartialEq + std::fmt::Debug>(reader: &mut Reader<'_>, vers
 fn default_frame<M: Message + Default>(key: ApiKey, version: i16) -> Vec<u8> {
     let mut writer = Writer::new();
     let client_id = Some("client".to_owned());
-    RequestHeader { api_key: key.code(), api_version: version, correlation_id: 1, client_id }.encode(&mut writer);
+    RequestHeader {
+        api_key: key.code(),
+        api_version: version,
+        correlation_id: 1,
+        client_id,
+    }
+    .encode(&mut writer);
     M::default().encode(&mut writer, version);
     writer.as_slice().to_vec()
 }

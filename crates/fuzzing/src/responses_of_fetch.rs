@@ -31,15 +31,24 @@ fn head_for(asked: &FetchPartition) -> FetchPartitionHead {
 
 /// Runs the target.
 pub fn run(data: &[u8]) {
-    let Some((version, body)) = data.split_first() else { return };
+    let Some((version, body)) = data.split_first() else {
+        return;
+    };
     let version = VERSION_MIN + i16::from(version % VERSIONS);
     let body = Bytes::copy_from_slice(body);
-    let Ok(request) = FetchRequest::decode(&mut Reader::new(&body), version) else { return };
+    let Ok(request) = FetchRequest::decode(&mut Reader::new(&body), version) else {
+        return;
+    };
     let encoder = FetchEncoder::new(version);
     let mut writer = Writer::new();
     encoder.begin(&mut writer, 0, request.session_id, request.topics.len());
     for topic in &request.topics {
-        encoder.topic(&mut writer, &topic.topic, topic.topic_id, topic.partitions.len());
+        encoder.topic(
+            &mut writer,
+            &topic.topic,
+            topic.topic_id,
+            topic.partitions.len(),
+        );
         for asked in &topic.partitions {
             let head = head_for(asked);
             let records = asked.partition.to_be_bytes();
@@ -53,31 +62,52 @@ pub fn run(data: &[u8]) {
 
     let bytes = writer.into_bytes();
     let mut reader = Reader::new(&bytes);
-    let response = FetchResponse::decode(&mut reader, version).expect("an encoded response can be decoded");
+    let response =
+        FetchResponse::decode(&mut reader, version).expect("an encoded response can be decoded");
     reader.finish().expect("there are no trailing bytes");
     assert_eq!(response.responses.len(), request.topics.len());
     for (answered, topic) in response.responses.iter().zip(&request.topics) {
-        assert_eq!((&answered.topic, answered.topic_id), (&topic.topic, topic.topic_id));
+        assert_eq!(
+            (&answered.topic, answered.topic_id),
+            (&topic.topic, topic.topic_id)
+        );
         assert_eq!(answered.partitions.len(), topic.partitions.len());
         for (partition, asked) in answered.partitions.iter().zip(&topic.partitions) {
             let head = head_for(asked);
-            assert_eq!(partition.records.as_deref(), Some(&asked.partition.to_be_bytes()[..]));
             assert_eq!(
-                (partition.partition_index, partition.error_code, partition.high_watermark),
+                partition.records.as_deref(),
+                Some(&asked.partition.to_be_bytes()[..])
+            );
+            assert_eq!(
+                (
+                    partition.partition_index,
+                    partition.error_code,
+                    partition.high_watermark
+                ),
                 (head.partition_index, head.error_code, head.high_watermark)
             );
             assert_eq!(partition.last_stable_offset, head.last_stable_offset);
             let aborted = partition.aborted_transactions.as_ref();
-            let aborted = aborted.map(|list| list.iter().map(|it| (it.producer_id, it.first_offset)).collect());
+            let aborted = aborted.map(|list| {
+                list.iter()
+                    .map(|it| (it.producer_id, it.first_offset))
+                    .collect()
+            });
             assert_eq!(aborted, head.aborted_transactions);
             if version >= LOG_START_OFFSET_FROM {
                 assert_eq!(partition.log_start_offset, head.log_start_offset);
             }
             if version >= DIVERGING_EPOCH_FROM {
                 let diverging = &partition.diverging_epoch;
-                assert_eq!((diverging.epoch, diverging.end_offset), head.diverging_epoch.unwrap_or((-1, -1)));
+                assert_eq!(
+                    (diverging.epoch, diverging.end_offset),
+                    head.diverging_epoch.unwrap_or((-1, -1))
+                );
                 let leader = &partition.current_leader;
-                assert_eq!((leader.leader_id, leader.leader_epoch), head.current_leader.unwrap_or((-1, -1)));
+                assert_eq!(
+                    (leader.leader_id, leader.leader_epoch),
+                    head.current_leader.unwrap_or((-1, -1))
+                );
                 assert_eq!(partition.flush_offset, head.flush_offset.unwrap_or(-1));
             }
         }
@@ -99,7 +129,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
         partitions: vec![partition(0), partition(1)],
         ..FetchTopic::default()
     };
-    let request = FetchRequest { topics: vec![topic], max_bytes: 52_428_800, ..FetchRequest::default() };
+    let request = FetchRequest {
+        topics: vec![topic],
+        max_bytes: 52_428_800,
+        ..FetchRequest::default()
+    };
     let seed = |number: u8| {
         let mut writer = Writer::new();
         request.encode(&mut writer, VERSION_MIN + i16::from(number));

@@ -10,13 +10,14 @@ use dohle_model::{LeaderEpoch, PartitionIndex, TopicId, Uuid};
 use dohle_protocol::record_batch::BatchBuilder;
 use dohle_protocol::records::encode_versioned;
 use dohle_protocol::records::share::{
-    ShareSnapshotKey, ShareSnapshotValue, ShareUpdateKey, ShareUpdateValue, share_snapshot_value, share_update_value,
+    ShareSnapshotKey, ShareSnapshotValue, ShareUpdateKey, ShareUpdateValue, share_snapshot_value,
+    share_update_value,
 };
 use dohle_protocol::{ErrorCode, Reader, Writer};
 use dohle_seams::simulated::{SimulatedDisk, world};
 use dohle_share_coordinator::{
-    ShareCoordinator, ShareCoordinatorConfig, SharePartitionKey, ShareState, ShareStateError, StateBatch, StateUpdate,
-    TopicView,
+    ShareCoordinator, ShareCoordinatorConfig, SharePartitionKey, ShareState, ShareStateError,
+    StateBatch, StateUpdate, TopicView,
 };
 
 const GROUP: &str = "group";
@@ -42,9 +43,17 @@ fn key() -> SharePartitionKey {
 }
 
 fn elected(logs: &Arc<MemoryLogs>) -> ShareCoordinator {
-    let config = ShareCoordinatorConfig { updates_per_snapshot: 2, ..ShareCoordinatorConfig::default() };
+    let config = ShareCoordinatorConfig {
+        updates_per_snapshot: 2,
+        ..ShareCoordinatorConfig::default()
+    };
     let environment = world(1, SimulatedDisk::new(1));
-    let coordinator = ShareCoordinator::new(config, Arc::clone(logs) as _, Arc::new(OneTopic), environment);
+    let coordinator = ShareCoordinator::new(
+        config,
+        Arc::clone(logs) as _,
+        Arc::new(OneTopic),
+        environment,
+    );
     coordinator.elected(0, 1);
     coordinator
 }
@@ -53,7 +62,9 @@ fn elected(logs: &Arc<MemoryLogs>) -> ShareCoordinator {
 async fn read(coordinator: &ShareCoordinator) -> Result<ShareState, ShareStateError> {
     loop {
         match coordinator.read(key(), LEADER_EPOCH).await {
-            Err(error) if error.code == ErrorCode::CoordinatorLoadInProgress => tokio::task::yield_now().await,
+            Err(error) if error.code == ErrorCode::CoordinatorLoadInProgress => {
+                tokio::task::yield_now().await
+            }
             result => return result,
         }
     }
@@ -61,15 +72,23 @@ async fn read(coordinator: &ShareCoordinator) -> Result<ShareState, ShareStateEr
 
 fn check_batches(state: &ShareState) {
     let batches = &state.state_batches;
-    let is_valid = |batch: &StateBatch| (state.start_offset..=batch.last_offset).contains(&batch.first_offset);
+    let is_valid =
+        |batch: &StateBatch| (state.start_offset..=batch.last_offset).contains(&batch.first_offset);
     assert!(batches.iter().all(is_valid), "{state:?}");
-    assert!(batches.windows(2).all(|pair| pair[0].last_offset < pair[1].first_offset), "{state:?}");
+    assert!(
+        batches
+            .windows(2)
+            .all(|pair| pair[0].last_offset < pair[1].first_offset),
+        "{state:?}"
+    );
 }
 
 async fn play(data: Bytes) {
     let logs = Arc::new(MemoryLogs::default());
     let mut reader = Reader::new(&data);
-    while let (Ok(Some(key)), Ok(value)) = (reader.nullable_bytes(true), reader.nullable_bytes(true)) {
+    while let (Ok(Some(key)), Ok(value)) =
+        (reader.nullable_bytes(true), reader.nullable_bytes(true))
+    {
         let mut batch = BatchBuilder::default();
         batch.record(0, Some(&key), value.as_deref(), &[]);
         logs.append_now(0, &batch.build());
@@ -86,25 +105,43 @@ async fn play(data: Bytes) {
                 is_epoch_current: true,
                 start_offset: first_offset,
                 delivery_complete_count: 0,
-                state_batches: vec![StateBatch { first_offset, last_offset, delivery_state: 2, delivery_count: 2 }],
+                state_batches: vec![StateBatch {
+                    first_offset,
+                    last_offset,
+                    delivery_state: 2,
+                    delivery_count: 2,
+                }],
             };
-            coordinator.write(key(), update).await.expect("nothing fences the highest epochs");
-            let written = read(&coordinator).await.expect("the state was just written");
+            coordinator
+                .write(key(), update)
+                .await
+                .expect("nothing fences the highest epochs");
+            let written = read(&coordinator)
+                .await
+                .expect("the state was just written");
             check_batches(&written);
             let next = elected(&logs);
             assert_eq!(read(&next).await, Ok(written));
             next.shutdown().await;
         }
         // The share partition has no state, or a record is malformed.
-        Err(error) => assert!(matches!(error.code, ErrorCode::InvalidRequest | ErrorCode::NotCoordinator), "{error}"),
+        Err(error) => assert!(
+            matches!(
+                error.code,
+                ErrorCode::InvalidRequest | ErrorCode::NotCoordinator
+            ),
+            "{error}"
+        ),
     }
     coordinator.shutdown().await;
 }
 
 /// Runs the target.
 pub fn run(data: &[u8]) {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a single-threaded runtime");
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build()
+        .expect("a single-threaded runtime");
     runtime.block_on(play(Bytes::copy_from_slice(data)));
 }
 
@@ -112,17 +149,41 @@ pub fn run(data: &[u8]) {
 /// again.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
-    let fields = ShareSnapshotKey { group_id: GROUP.to_owned(), topic_id: TOPIC.0, partition: 0 };
-    let [snapshot_key, update_key] =
-        [ShareSnapshotKey::TYPE, ShareUpdateKey::TYPE].map(|kind| encode_versioned(kind, &fields, 0));
-    let state_batches = [(5, 9, 0), (10, 30, 2)].map(|(first_offset, last_offset, delivery_state)| {
-        share_snapshot_value::StateBatch { first_offset, last_offset, delivery_state, delivery_count: 1 }
-    });
-    let snapshot = ShareSnapshotValue { start_offset: 5, state_batches: state_batches.into(), ..Default::default() };
-    let state_batches = [(7, 12, 3), (25, i64::MAX, 4)].map(|(first_offset, last_offset, delivery_state)| {
-        share_update_value::StateBatch { first_offset, last_offset, delivery_state, delivery_count: 2 }
-    });
-    let update = ShareUpdateValue { start_offset: 6, state_batches: state_batches.into(), ..Default::default() };
+    let fields = ShareSnapshotKey {
+        group_id: GROUP.to_owned(),
+        topic_id: TOPIC.0,
+        partition: 0,
+    };
+    let [snapshot_key, update_key] = [ShareSnapshotKey::TYPE, ShareUpdateKey::TYPE]
+        .map(|kind| encode_versioned(kind, &fields, 0));
+    let state_batches =
+        [(5, 9, 0), (10, 30, 2)].map(|(first_offset, last_offset, delivery_state)| {
+            share_snapshot_value::StateBatch {
+                first_offset,
+                last_offset,
+                delivery_state,
+                delivery_count: 1,
+            }
+        });
+    let snapshot = ShareSnapshotValue {
+        start_offset: 5,
+        state_batches: state_batches.into(),
+        ..Default::default()
+    };
+    let state_batches =
+        [(7, 12, 3), (25, i64::MAX, 4)].map(|(first_offset, last_offset, delivery_state)| {
+            share_update_value::StateBatch {
+                first_offset,
+                last_offset,
+                delivery_state,
+                delivery_count: 2,
+            }
+        });
+    let update = ShareUpdateValue {
+        start_offset: 6,
+        state_batches: state_batches.into(),
+        ..Default::default()
+    };
     let snapshot = (&snapshot_key, Some(encode_versioned(0, &snapshot, 0)));
     let update = (&update_key, Some(encode_versioned(0, &update, 0)));
     let tombstone = (&snapshot_key, None);
@@ -137,5 +198,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
         }
         writer.as_slice().to_vec()
     };
-    vec![seed(&[&snapshot, &update, &update]), seed(&[&update]), seed(&[&snapshot, &tombstone, &snapshot])]
+    vec![
+        seed(&[&snapshot, &update, &update]),
+        seed(&[&update]),
+        seed(&[&snapshot, &tombstone, &snapshot]),
+    ]
 }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dohle_coordinator_runtime::memory_logs::MemoryLogs;
 use dohle_protocol::messages::StreamsGroupHeartbeatRequest;
-use dohle_protocol::messages::streams_group_heartbeat_request::{CopartitionGroup, Subtopology, TopicInfo, Topology};
+use dohle_protocol::messages::streams_group_heartbeat_request::{
+    CopartitionGroup, Subtopology, TopicInfo, Topology,
+};
 use dohle_protocol::{Message, Reader, Writer};
 
 use crate::group_metadata::{GROUP, TOPIC, coordinator, elect, info};
@@ -17,20 +19,45 @@ async fn play(request: StreamsGroupHeartbeatRequest) {
     let logs = Arc::new(MemoryLogs::default());
     let groups = coordinator(&logs);
     elect(&groups, 1).await;
-    let join = StreamsGroupHeartbeatRequest { group_id: GROUP.to_owned(), member_epoch: 0, ..request };
-    let joined = groups.streams_group_heartbeat(info(VERSION), join.clone()).await.response;
+    let join = StreamsGroupHeartbeatRequest {
+        group_id: GROUP.to_owned(),
+        member_epoch: 0,
+        ..request
+    };
+    let joined = groups
+        .streams_group_heartbeat(info(VERSION), join.clone())
+        .await
+        .response;
     if joined.error_code == 0 {
-        let next = StreamsGroupHeartbeatRequest { member_epoch: joined.member_epoch, topology: None, ..join };
+        let next = StreamsGroupHeartbeatRequest {
+            member_epoch: joined.member_epoch,
+            topology: None,
+            ..join
+        };
         groups.streams_group_heartbeat(info(VERSION), next).await;
     }
-    let described = groups.streams_group_describe(vec![GROUP.to_owned()], false).await.remove(0);
-    assert_eq!(joined.error_code == 0, described.error_code == 0, "{joined:?}");
+    let described = groups
+        .streams_group_describe(vec![GROUP.to_owned()], false)
+        .await
+        .remove(0);
+    assert_eq!(
+        joined.error_code == 0,
+        described.error_code == 0,
+        "{joined:?}"
+    );
     let next = coordinator(&logs);
     elect(&next, 2).await;
-    let loaded = next.streams_group_describe(vec![GROUP.to_owned()], false).await.remove(0);
+    let loaded = next
+        .streams_group_describe(vec![GROUP.to_owned()], false)
+        .await
+        .remove(0);
     assert_eq!(
         (loaded.error_code, loaded.group_epoch, loaded.members.len()),
-        (described.error_code, described.group_epoch, described.members.len())
+        (
+            described.error_code,
+            described.group_epoch,
+            described.members.len()
+        )
     );
     next.shutdown().await;
     groups.shutdown().await;
@@ -39,18 +66,36 @@ async fn play(request: StreamsGroupHeartbeatRequest) {
 /// Runs the target.
 pub fn run(data: &[u8]) {
     let bytes = Bytes::copy_from_slice(data);
-    let Ok(request) = StreamsGroupHeartbeatRequest::decode(&mut Reader::new(&bytes), VERSION) else { return };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-    runtime.expect("a single-threaded runtime").block_on(play(request));
+    let Ok(request) = StreamsGroupHeartbeatRequest::decode(&mut Reader::new(&bytes), VERSION)
+    else {
+        return;
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build();
+    runtime
+        .expect("a single-threaded runtime")
+        .block_on(play(request));
 }
 
 /// A topology that is ready, and one with internal topics and a join.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
-    let internal = |name: &str| vec![TopicInfo { name: name.to_owned(), ..TopicInfo::default() }];
-    let reading =
-        Subtopology { subtopology_id: "0".to_owned(), source_topics: vec![TOPIC.to_owned()], ..Subtopology::default() };
-    let writing = Subtopology { repartition_sink_topics: vec!["r".to_owned()], ..reading.clone() };
+    let internal = |name: &str| {
+        vec![TopicInfo {
+            name: name.to_owned(),
+            ..TopicInfo::default()
+        }]
+    };
+    let reading = Subtopology {
+        subtopology_id: "0".to_owned(),
+        source_topics: vec![TOPIC.to_owned()],
+        ..Subtopology::default()
+    };
+    let writing = Subtopology {
+        repartition_sink_topics: vec!["r".to_owned()],
+        ..reading.clone()
+    };
     let joining = Subtopology {
         subtopology_id: "1".to_owned(),
         repartition_source_topics: internal("r"),
@@ -67,7 +112,10 @@ pub fn seeds() -> Vec<Vec<u8>> {
             member_id: "m".to_owned(),
             process_id: Some("p".to_owned()),
             rebalance_timeout_ms: 60_000,
-            topology: Some(Topology { epoch: 0, subtopologies }),
+            topology: Some(Topology {
+                epoch: 0,
+                subtopologies,
+            }),
             active_tasks: Some(Vec::new()),
             standby_tasks: Some(Vec::new()),
             warmup_tasks: Some(Vec::new()),

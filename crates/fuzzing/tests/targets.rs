@@ -3,7 +3,10 @@
 //! `DOHLE_FUZZ_RUNS` sets the number of mutations for the fastest target, and `DOHLE_FUZZ_SEED` selects other
 //! mutations. `fuzz/README.md` describes longer runs.
 
-#![expect(clippy::disallowed_methods, reason = "the corpus belongs to the checkout, not to a node")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the corpus belongs to the checkout, not to a node"
+)]
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -19,7 +22,9 @@ const CUTS_MAX: usize = 500;
 
 fn number(name: &str, default: u64) -> u64 {
     match std::env::var(name) {
-        Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name}={text}: not a number")),
+        Ok(text) => text
+            .parse()
+            .unwrap_or_else(|_| panic!("{name}={text}: not a number")),
         Err(_) => default,
     }
 }
@@ -29,7 +34,11 @@ fn give(target: &Target, what: &str, input: &[u8]) {
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
         let file = folder.join(format!("{}-failing-input", target.name));
         let kept = std::fs::write(&file, input);
-        panic!("{} fails on {what}; saving the input to {}: {kept:?}", target.name, file.display());
+        panic!(
+            "{} fails on {what}; saving the input to {}: {kept:?}",
+            target.name,
+            file.display()
+        );
     }
 }
 
@@ -42,9 +51,15 @@ fn found(target: &Target) -> Vec<Vec<u8>> {
         folders.push(root.join("crates/protocol/tests/batches"));
     }
     let mut inputs = Vec::new();
-    for entry in folders.iter().filter_map(|folder| std::fs::read_dir(folder).ok()).flatten() {
+    for entry in folders
+        .iter()
+        .filter_map(|folder| std::fs::read_dir(folder).ok())
+        .flatten()
+    {
         let path = entry.expect("the folder can be listed").path();
-        inputs.push(std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display())));
+        inputs.push(
+            std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display())),
+        );
     }
     inputs.sort();
     inputs
@@ -57,8 +72,14 @@ fn play(target: &Target) {
         give(target, &format!("seed input {number}"), seed);
     }
     for (number, seed) in inputs.iter().enumerate() {
-        for length in (0..seed.len()).step_by(seed.len().div_ceil(CUTS_MAX).max(1) * inputs.len().div_ceil(50)) {
-            give(target, &format!("the first {length} bytes of seed input {number}"), &seed[..length]);
+        for length in (0..seed.len())
+            .step_by(seed.len().div_ceil(CUTS_MAX).max(1) * inputs.len().div_ceil(50))
+        {
+            give(
+                target,
+                &format!("the first {length} bytes of seed input {number}"),
+                &seed[..length],
+            );
         }
     }
     let found = found(target);
@@ -70,7 +91,11 @@ fn play(target: &Target) {
     let mutator = Mutator::new(seed);
     let runs = number("DOHLE_FUZZ_RUNS", RUNS as u64) / target.cost as u64;
     for run in 0..runs {
-        give(target, &format!("mutation {run} of seed {seed}"), &mutator.mutate(&inputs));
+        give(
+            target,
+            &format!("mutation {run} of seed {seed}"),
+            &mutator.mutate(&inputs),
+        );
     }
 }
 

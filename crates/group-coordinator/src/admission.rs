@@ -55,17 +55,28 @@ pub(crate) struct Admission<'a> {
 
 impl Admission<'_> {
     /// Takes the memory that a request needs and returns the request, or answers it with an error.
-    pub(crate) fn admit(&self, request: GroupRequest, effects: &mut GroupEffects) -> Option<GroupRequest> {
-        let mut lacks = |need: Need| need.is_some_and(|(growth, bytes)| !effects.memory.try_take(growth, bytes));
+    pub(crate) fn admit(
+        &self,
+        request: GroupRequest,
+        effects: &mut GroupEffects,
+    ) -> Option<GroupRequest> {
+        let mut lacks = |need: Need| {
+            need.is_some_and(|(growth, bytes)| !effects.memory.try_take(growth, bytes))
+        };
         match request {
             GroupRequest::Join(join, responder) if lacks(self.join(&join)) => {
-                effects.reply_at_once(responder, join_error(&join.member_id, ErrorCode::CoordinatorLoadInProgress));
+                effects.reply_at_once(
+                    responder,
+                    join_error(&join.member_id, ErrorCode::CoordinatorLoadInProgress),
+                );
             }
             // The Java consumer takes `COORDINATOR_LOAD_IN_PROGRESS` for fatal in this response.
             GroupRequest::Sync(sync, responder) if lacks(self.sync(&sync)) => {
                 effects.reply_at_once(responder, sync_error(ErrorCode::CoordinatorNotAvailable));
             }
-            GroupRequest::ConsumerHeartbeat(heartbeat, responder) if lacks(self.consumer_heartbeat(&heartbeat)) => {
+            GroupRequest::ConsumerHeartbeat(heartbeat, responder)
+                if lacks(self.consumer_heartbeat(&heartbeat)) =>
+            {
                 effects.reply_at_once(responder, Err(refusal()));
             }
             GroupRequest::Share(ShareRequest::Heartbeat(heartbeat, responder))
@@ -73,13 +84,19 @@ impl Admission<'_> {
             {
                 effects.reply_at_once(responder, Err(refusal()));
             }
-            GroupRequest::Share(ShareRequest::PrepareJoin { group_id, member_id, topics, responder })
-                if lacks(self.share_member(&group_id, &member_id, true, 0, &topics)) =>
-            {
+            GroupRequest::Share(ShareRequest::PrepareJoin {
+                group_id,
+                member_id,
+                topics,
+                responder,
+            }) if lacks(self.share_member(&group_id, &member_id, true, 0, &topics)) => {
                 effects.reply_at_once(responder, Err(refusal()));
             }
             GroupRequest::Share(ShareRequest::AlterOffsets(group_id, offsets, _, responder))
-                if lacks(Some((Growth::New, self.start_offsets_bytes(&group_id, &offsets)))) =>
+                if lacks(Some((
+                    Growth::New,
+                    self.start_offsets_bytes(&group_id, &offsets),
+                ))) =>
             {
                 effects.reply_at_once(responder, Err(refusal()));
             }
@@ -90,10 +107,15 @@ impl Admission<'_> {
             }
             GroupRequest::Streams(StreamsRequest::Heartbeat(mut heartbeat, responder)) => {
                 // Task offsets only improve assignments, so the member goes on without them.
-                if !effects.memory.try_take_optional(self.streams_groups.further_offsets_bytes(&heartbeat)) {
+                if !effects
+                    .memory
+                    .try_take_optional(self.streams_groups.further_offsets_bytes(&heartbeat))
+                {
                     (heartbeat.task_offsets, heartbeat.task_end_offsets) = (None, None);
                 }
-                return Some(GroupRequest::Streams(StreamsRequest::Heartbeat(heartbeat, responder)));
+                return Some(GroupRequest::Streams(StreamsRequest::Heartbeat(
+                    heartbeat, responder,
+                )));
             }
             admitted => return Some(admitted),
         }
@@ -104,7 +126,10 @@ impl Admission<'_> {
     fn new_member(&self, group_id: &str, details_bytes: usize) -> (Growth, usize) {
         let bytes = MEMBER_BYTES + details_bytes;
         match self.groups.get(group_id) {
-            None => (Growth::New, group_bytes(group_id) + FIRST_MEMBER_BYTES + bytes),
+            None => (
+                Growth::New,
+                group_bytes(group_id) + FIRST_MEMBER_BYTES + bytes,
+            ),
             // Such a group has only handed out member ids.
             Some(Group::Classic(group))
                 if group.state == GroupState::Empty
@@ -113,7 +138,14 @@ impl Admission<'_> {
             {
                 (Growth::New, FIRST_MEMBER_BYTES + bytes)
             }
-            Some(group) => (Growth::Joining, if group.is_empty() { FIRST_MEMBER_BYTES + bytes } else { bytes }),
+            Some(group) => (
+                Growth::Joining,
+                if group.is_empty() {
+                    FIRST_MEMBER_BYTES + bytes
+                } else {
+                    bytes
+                },
+            ),
         }
     }
 
@@ -128,7 +160,10 @@ impl Admission<'_> {
         shared_bytes: usize,
     ) -> Need {
         match known_bytes {
-            Some(known_bytes) => Some((Growth::Running, details_bytes.saturating_sub(known_bytes) + shared_bytes)),
+            Some(known_bytes) => Some((
+                Growth::Running,
+                details_bytes.saturating_sub(known_bytes) + shared_bytes,
+            )),
             None => joins.then(|| self.new_member(group_id, details_bytes + shared_bytes)),
         }
     }
@@ -138,25 +173,51 @@ impl Admission<'_> {
     }
 
     /// The number of partitions of those topics that a group does not follow yet.
-    fn further_partitions<'n, G: ModernGroup>(&self, group: Option<&G>, names: impl Iterator<Item = &'n str>) -> usize {
-        let further = names.filter(|name| group.is_none_or(|group| group.subscribed_topics().of(name) == 0));
+    fn further_partitions<'n, G: ModernGroup>(
+        &self,
+        group: Option<&G>,
+        names: impl Iterator<Item = &'n str>,
+    ) -> usize {
+        let further =
+            names.filter(|name| group.is_none_or(|group| group.subscribed_topics().of(name) == 0));
         partition_count(self.cluster, further)
     }
 
     fn join(&self, join: &Join) -> Need {
-        let sent_bytes = protocols_bytes(join, join.protocols.iter().map(|it| (&it.name, &it.metadata)));
+        let sent_bytes = protocols_bytes(
+            join,
+            join.protocols.iter().map(|it| (&it.name, &it.metadata)),
+        );
         let instance_id = join.instance_id.as_deref();
         let (known_bytes, may_join) = match self.groups.get(&join.group_id) {
             Some(Group::Classic(group)) => {
-                let holder = instance_id.and_then(|instance_id| group.static_members.get(instance_id));
-                let member = group.members.get(holder.map_or(join.member_id.as_str(), |id| &**id));
-                let known = member.map(|member| member.protocols.iter().map(|it| (&it.name, &it.metadata)));
-                (known.map(|known| protocols_bytes(join, known)), group.pending_joins.contains(join.member_id.as_str()))
+                let holder =
+                    instance_id.and_then(|instance_id| group.static_members.get(instance_id));
+                let member = group
+                    .members
+                    .get(holder.map_or(join.member_id.as_str(), |id| &**id));
+                let known =
+                    member.map(|member| member.protocols.iter().map(|it| (&it.name, &it.metadata)));
+                (
+                    known.map(|known| protocols_bytes(join, known)),
+                    group.pending_joins.contains(join.member_id.as_str()),
+                )
             }
             Some(Group::Consumer(group)) if !group.members.is_empty() => {
-                let member = group.members.get(holder_id(group, &join.member_id, instance_id));
-                let known = member.map(|it| it.classic_member_metadata.iter().flat_map(|it| &it.supported_protocols));
-                (known.map(|known| protocols_bytes(join, known.map(|it| (&it.name, &it.metadata)))), true)
+                let member = group
+                    .members
+                    .get(holder_id(group, &join.member_id, instance_id));
+                let known = member.map(|it| {
+                    it.classic_member_metadata
+                        .iter()
+                        .flat_map(|it| &it.supported_protocols)
+                });
+                (
+                    known.map(|known| {
+                        protocols_bytes(join, known.map(|it| (&it.name, &it.metadata)))
+                    }),
+                    true,
+                )
             }
             _ => (None, false),
         };
@@ -164,51 +225,98 @@ impl Admission<'_> {
             return Some((Growth::Running, sent_bytes.saturating_sub(known_bytes)));
         }
         // The id of a member repeats the name of its client or instance.
-        let names_bytes = 2 * (text_bytes(&join.client_id) + optional_texts_bytes([&join.instance_id]));
-        let bytes = names_bytes + text_bytes(&join.member_id) + text_bytes(&join.protocol_type) + sent_bytes;
+        let names_bytes =
+            2 * (text_bytes(&join.client_id) + optional_texts_bytes([&join.instance_id]));
+        let bytes = names_bytes
+            + text_bytes(&join.member_id)
+            + text_bytes(&join.protocol_type)
+            + sent_bytes;
         (may_join || join.member_id.is_empty()).then(|| self.new_member(&join.group_id, bytes))
     }
 
     fn sync(&self, sync: &Sync) -> Need {
-        let Some(Group::Classic(group)) = self.groups.get(&sync.group_id) else { return None };
+        let Some(Group::Classic(group)) = self.groups.get(&sync.group_id) else {
+            return None;
+        };
         if group.state != GroupState::CompletingRebalance || !group.is_leader(&sync.member_id) {
             return None;
         }
-        let known_bytes: usize = group.members.values().map(|member| block_bytes(member.assignment.len())).sum();
-        let bytes: usize = sync.assignments.iter().map(|(_, assignment)| block_bytes(assignment.len())).sum();
+        let known_bytes: usize = group
+            .members
+            .values()
+            .map(|member| block_bytes(member.assignment.len()))
+            .sum();
+        let bytes: usize = sync
+            .assignments
+            .iter()
+            .map(|(_, assignment)| block_bytes(assignment.len()))
+            .sum();
         Some((Growth::Running, bytes.saturating_sub(known_bytes)))
     }
 
     fn consumer_heartbeat(&self, heartbeat: &consumer::heartbeat::Heartbeat) -> Need {
         let request = &heartbeat.request;
         let joins = request.member_epoch == JOIN_EPOCH;
-        if !joins && (request.member_epoch < JOIN_EPOCH || !consumer::heartbeat::has_details(request)) {
+        if !joins
+            && (request.member_epoch < JOIN_EPOCH || !consumer::heartbeat::has_details(request))
+        {
             return None;
         }
         let group = self.group::<ConsumerGroup>(&request.group_id);
         let instance_id = request.instance_id.as_deref();
-        let member = group.and_then(|group| group.members.get(holder_id(group, &request.member_id, instance_id)));
-        let names = request.subscribed_topic_names.as_deref().unwrap_or_default();
+        let member = group.and_then(|group| {
+            group
+                .members
+                .get(holder_id(group, &request.member_id, instance_id))
+        });
+        let names = request
+            .subscribed_topic_names
+            .as_deref()
+            .unwrap_or_default();
         let details_bytes = text_bytes(&heartbeat.client_id)
-            + optional_texts_bytes([&request.instance_id, &request.rack_id, &request.subscribed_topic_regex])
+            + optional_texts_bytes([
+                &request.instance_id,
+                &request.rack_id,
+                &request.subscribed_topic_regex,
+            ])
             + texts_bytes(names);
-        let is_new = |pattern: &str| !pattern.is_empty() && group.is_none_or(|group| group.regexes.of(pattern) == 0);
-        let matches_bytes =
-            if request.subscribed_topic_regex.as_deref().is_some_and(is_new) { MATCHES_BYTES } else { 0 };
+        let is_new = |pattern: &str| {
+            !pattern.is_empty() && group.is_none_or(|group| group.regexes.of(pattern) == 0)
+        };
+        let matches_bytes = if request
+            .subscribed_topic_regex
+            .as_deref()
+            .is_some_and(is_new)
+        {
+            MATCHES_BYTES
+        } else {
+            0
+        };
         let partitions = self.further_partitions(group, names.iter().map(String::as_str));
         let known_bytes = member.map(|member| consumer::group::details_bytes(member));
         let shared_bytes = matches_bytes + partitions * PARTITION_BYTES;
-        self.modern_member(&request.group_id, joins, known_bytes, details_bytes, shared_bytes)
+        self.modern_member(
+            &request.group_id,
+            joins,
+            known_bytes,
+            details_bytes,
+            shared_bytes,
+        )
     }
 
     fn share_heartbeat(&self, heartbeat: &share::heartbeat::Heartbeat) -> Need {
         let request = &heartbeat.request;
-        if request.member_epoch < JOIN_EPOCH || (request.rack_id.is_none() && request.subscribed_topic_names.is_none())
+        if request.member_epoch < JOIN_EPOCH
+            || (request.rack_id.is_none() && request.subscribed_topic_names.is_none())
         {
             return None;
         }
-        let names_bytes = text_bytes(&heartbeat.client_id) + optional_texts_bytes([&request.rack_id]);
-        let topics = request.subscribed_topic_names.as_deref().unwrap_or_default();
+        let names_bytes =
+            text_bytes(&heartbeat.client_id) + optional_texts_bytes([&request.rack_id]);
+        let topics = request
+            .subscribed_topic_names
+            .as_deref()
+            .unwrap_or_default();
         self.share_member(
             &request.group_id,
             &request.member_id,
@@ -227,7 +335,9 @@ impl Admission<'_> {
         topics: &[String],
     ) -> Need {
         let group = self.group::<ShareGroup>(group_id);
-        let known_bytes = group.and_then(|it| it.members.get(member_id)).map(|it| share::group::details_bytes(it));
+        let known_bytes = group
+            .and_then(|it| it.members.get(member_id))
+            .map(|it| share::group::details_bytes(it));
         let partitions = self.further_partitions(group, topics.iter().map(String::as_str));
         self.modern_member(
             group_id,
@@ -242,7 +352,11 @@ impl Admission<'_> {
         let Some(group) = self.group::<ShareGroup>(group_id) else {
             return group_bytes(group_id) + offsets.len() * PARTITION_BYTES;
         };
-        offsets.iter().filter(|start| !group.state_partitions.is_initialized(start.partition)).count() * PARTITION_BYTES
+        offsets
+            .iter()
+            .filter(|start| !group.state_partitions.is_initialized(start.partition))
+            .count()
+            * PARTITION_BYTES
     }
 
     fn streams_heartbeat(&self, heartbeat: &streams::heartbeat::Heartbeat) -> Need {
@@ -252,41 +366,71 @@ impl Admission<'_> {
         }
         let group = self.group::<StreamsGroup>(&request.group_id);
         let instance_id = request.instance_id.as_deref();
-        let member = group.and_then(|group| group.members.get(holder_id(group, &request.member_id, instance_id)));
+        let member = group.and_then(|group| {
+            group
+                .members
+                .get(holder_id(group, &request.member_id, instance_id))
+        });
         let tags = request.client_tags.iter().flatten();
         let details_bytes = text_bytes(&heartbeat.client_id)
             + optional_texts_bytes([&request.instance_id, &request.rack_id, &request.process_id])
-            + request.user_endpoint.as_ref().map_or(0, |endpoint| text_bytes(&endpoint.host))
-            + tags.map(|tag| streams::group::tag_bytes(&tag.key, &tag.value)).sum::<usize>();
+            + request
+                .user_endpoint
+                .as_ref()
+                .map_or(0, |endpoint| text_bytes(&endpoint.host))
+            + tags
+                .map(|tag| streams::group::tag_bytes(&tag.key, &tag.value))
+                .sum::<usize>();
         let mut shared_bytes = 0;
         if let Some(topology) = &heartbeat.topology
             && group.is_none_or(|group| group.topology.is_none())
         {
             // This includes the tasks for internal topics that do not exist yet.
-            let tasks = topology.configure(self.cluster).map_or(0, |configured| configured.total_task_count());
-            shared_bytes += topology.memory_bytes() + topology.configured_bytes() + tasks * TASK_BYTES;
+            let tasks = topology
+                .configure(self.cluster)
+                .map_or(0, |configured| configured.total_task_count());
+            shared_bytes +=
+                topology.memory_bytes() + topology.configured_bytes() + tasks * TASK_BYTES;
         }
         let known_bytes = member.map(|member| streams::group::details_bytes(member));
         let joins = request.member_epoch == JOIN_EPOCH;
-        self.modern_member(&request.group_id, joins, known_bytes, details_bytes, shared_bytes)
+        self.modern_member(
+            &request.group_id,
+            joins,
+            known_bytes,
+            details_bytes,
+            shared_bytes,
+        )
     }
 }
 
 /// The id of the member whose place the sender has or takes. A static member replaces the holder of its instance id.
-fn holder_id<'a>(group: &'a impl ModernGroup, member_id: &'a str, instance_id: Option<&str>) -> &'a str {
-    instance_id.and_then(|instance_id| group.static_member(instance_id)).map_or(member_id, |id| &**id)
+fn holder_id<'a>(
+    group: &'a impl ModernGroup,
+    member_id: &'a str,
+    instance_id: Option<&str>,
+) -> &'a str {
+    instance_id
+        .and_then(|instance_id| group.static_member(instance_id))
+        .map_or(member_id, |id| &**id)
 }
 
 /// The memory of a classic member's protocols, of the type that `join` names, and of the topics that its group takes
 /// from them.
-fn protocols_bytes<'a>(join: &Join, protocols: impl Iterator<Item = (&'a String, &'a Bytes)>) -> usize {
+fn protocols_bytes<'a>(
+    join: &Join,
+    protocols: impl Iterator<Item = (&'a String, &'a Bytes)>,
+) -> usize {
     let (mut bytes, mut topics) = (0, 0);
     for (name, metadata) in protocols {
         bytes += protocol_bytes(name, metadata);
         if join.protocol_type == CONSUMER_PROTOCOL_TYPE {
             // The number of topics follows the version, and each name takes at least two bytes.
             let mut reader = Reader::new(metadata);
-            let count = reader.int16().and_then(|_version| reader.int32()).unwrap_or(0);
+            let count = reader
+                .int16()
+                .and_then(|_version| reader.int32())
+                .unwrap_or(0);
             topics = topics.max(usize::try_from(count).unwrap_or(0).min(metadata.len() / 2));
         }
     }

@@ -81,7 +81,10 @@ pub struct FixedCluster(pub Vec<KnownTopic>);
 
 impl ClusterView for FixedCluster {
     fn topic(&self, name: &str) -> Option<KnownTopic> {
-        self.0.iter().find(|topic| topic.name.as_str() == name).cloned()
+        self.0
+            .iter()
+            .find(|topic| topic.name.as_str() == name)
+            .cloned()
     }
 
     fn topic_by_id(&self, id: TopicId) -> Option<KnownTopic> {
@@ -89,11 +92,19 @@ impl ClusterView for FixedCluster {
     }
 
     fn topic_names(&self, is_wanted: &dyn Fn(&str) -> bool) -> Vec<String> {
-        self.0.iter().map(|topic| topic.name.to_string()).filter(|name| is_wanted(name)).collect()
+        self.0
+            .iter()
+            .map(|topic| topic.name.to_string())
+            .filter(|name| is_wanted(name))
+            .collect()
     }
 
     fn racks(&self, id: TopicId) -> Vec<Vec<String>> {
-        self.topic_by_id(id).iter().flat_map(|topic| 0..topic.partition_count).map(|_| Vec::new()).collect()
+        self.topic_by_id(id)
+            .iter()
+            .flat_map(|topic| 0..topic.partition_count)
+            .map(|_| Vec::new())
+            .collect()
     }
 
     fn group_settings(&self, _: &str) -> GroupSettings {
@@ -128,6 +139,10 @@ impl TopicFilter {
 
 impl fmt::Debug for TopicFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.0.is_some() { "some topics" } else { "all topics" })
+        f.write_str(if self.0.is_some() {
+            "some topics"
+        } else {
+            "all topics"
+        })
     }
 }

@@ -134,7 +134,10 @@ impl Default for GroupCoordinatorConfig {
             streams_group_size_max: i32::MAX as usize,
             share_initialize_retry_interval: Duration::from_secs(30),
             assignors: vec![Assignor::Uniform, Assignor::Range],
-            migration: MigrationPolicy { upgrades: true, downgrades: true },
+            migration: MigrationPolicy {
+                upgrades: true,
+                downgrades: true,
+            },
             holds_heartbeats: false,
             new_member_join_timeout: Duration::from_secs(5 * 60),
             offset_metadata_length_max: 4096,

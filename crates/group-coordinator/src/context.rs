@@ -25,7 +25,12 @@ impl Context<'_> {
     /// Such a reply need not wait for the log: members join, and generations begin, before any record names them, and
     /// assignments are committed before they are handed out. Only `FENCED_INSTANCE_ID` waits. It ends a client for
     /// good, so the record of its successor must be committed.
-    pub(crate) fn reply_to_member<T: Send + 'static>(&mut self, responder: Responder<T>, error_code: i16, reply: T) {
+    pub(crate) fn reply_to_member<T: Send + 'static>(
+        &mut self,
+        responder: Responder<T>,
+        error_code: i16,
+        reply: T,
+    ) {
         if error_code == ErrorCode::FencedInstanceId.code() {
             self.effects.reply(responder, reply);
         } else {

@@ -14,7 +14,10 @@ pub struct GroupError {
 
 impl GroupError {
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self { code, message: Some(message.into()) }
+        Self {
+            code,
+            message: Some(message.into()),
+        }
     }
 
     /// Adds Kafka's default message for the code, unless the error has a message. The APIs that administer share groups
@@ -22,7 +25,9 @@ impl GroupError {
     #[must_use]
     pub fn with_default_message(self) -> Self {
         let default = match self.code {
-            ErrorCode::CoordinatorLoadInProgress => "The coordinator is loading and hence can't process requests.",
+            ErrorCode::CoordinatorLoadInProgress => {
+                "The coordinator is loading and hence can't process requests."
+            }
             ErrorCode::CoordinatorNotAvailable => "The coordinator is not available.",
             ErrorCode::InvalidGroupId => "The group id is invalid.",
             ErrorCode::NonEmptyGroup => "The group is not empty.",
@@ -31,7 +36,10 @@ impl GroupError {
             ErrorCode::UnsupportedVersion => "The version of API is not supported.",
             _ => return self,
         };
-        Self::new(self.code, self.message.unwrap_or_else(|| default.to_owned()))
+        Self::new(
+            self.code,
+            self.message.unwrap_or_else(|| default.to_owned()),
+        )
     }
 
     pub(crate) fn into_response(self) -> ConsumerGroupHeartbeatResponse {
@@ -45,7 +53,10 @@ impl GroupError {
 
 impl From<ErrorCode> for GroupError {
     fn from(code: ErrorCode) -> Self {
-        Self { code, message: None }
+        Self {
+            code,
+            message: None,
+        }
     }
 }
 

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dohle_coordinator_runtime::footprint::{block_bytes, entry_bytes, shared_bytes, text_bytes, tree_bytes};
+use dohle_coordinator_runtime::footprint::{
+    block_bytes, entry_bytes, shared_bytes, text_bytes, tree_bytes,
+};
 
 use crate::cluster_view::ClusterView;
 use crate::group::Group;
@@ -33,14 +35,23 @@ pub(crate) fn partitions_bytes<V>(count: usize) -> usize {
 }
 
 /// The number of partitions of those of the topics that exist.
-pub(crate) fn partition_count<'n>(cluster: &dyn ClusterView, names: impl Iterator<Item = &'n str>) -> usize {
+pub(crate) fn partition_count<'n>(
+    cluster: &dyn ClusterView,
+    names: impl Iterator<Item = &'n str>,
+) -> usize {
     let topics = names.filter_map(|name| cluster.topic(name));
-    topics.map(|topic| usize::try_from(topic.partition_count).unwrap_or(0)).sum()
+    topics
+        .map(|topic| usize::try_from(topic.partition_count).unwrap_or(0))
+        .sum()
 }
 
 /// Those of the texts that are present.
 pub(crate) fn optional_texts_bytes<const N: usize>(texts: [&Option<String>; N]) -> usize {
-    texts.into_iter().flatten().map(|text| text_bytes(text)).sum()
+    texts
+        .into_iter()
+        .flatten()
+        .map(|text| text_bytes(text))
+        .sum()
 }
 
 /// A protocol of a classic member, whose name the group counts as well.

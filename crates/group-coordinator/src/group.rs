@@ -36,7 +36,11 @@ pub(crate) enum Group {
 
 /// Kafka's message for a group that does not exist, or is not of this kind.
 pub(crate) fn not_found_message(id: &str, kind: &str, found: Option<&Group>) -> String {
-    if found.is_some() { format!("Group {id} is not a {kind} group.") } else { format!("Group {id} not found.") }
+    if found.is_some() {
+        format!("Group {id} is not a {kind} group.")
+    } else {
+        format!("Group {id} not found.")
+    }
 }
 
 impl Group {
@@ -116,10 +120,21 @@ impl Group {
     /// The records that end the group.
     pub(crate) fn tombstones(&self) -> Vec<GroupRecord> {
         match self {
-            Self::Classic(group) => vec![GroupRecord::Group { group_id: Arc::clone(&group.id), value: None }],
+            Self::Classic(group) => vec![GroupRecord::Group {
+                group_id: Arc::clone(&group.id),
+                value: None,
+            }],
             Self::Consumer(group) => GroupRecord::tombstones_of(group).collect(),
-            Self::Share(group) => group.tombstones().into_iter().map(|record| group.log_record(record)).collect(),
-            Self::Streams(group) => group.tombstones().into_iter().map(|record| group.log_record(record)).collect(),
+            Self::Share(group) => group
+                .tombstones()
+                .into_iter()
+                .map(|record| group.log_record(record))
+                .collect(),
+            Self::Streams(group) => group
+                .tombstones()
+                .into_iter()
+                .map(|record| group.log_record(record))
+                .collect(),
         }
     }
 
@@ -152,16 +167,24 @@ impl Group {
     }
 
     /// Checks that the sender of a commit may change the offsets, and extends its session. Returns the group's id.
-    pub(crate) fn admit_commit(&mut self, context: &mut Context<'_>, commit: &Commit) -> Result<Arc<str>, ErrorCode> {
+    pub(crate) fn admit_commit(
+        &mut self,
+        context: &mut Context<'_>,
+        commit: &Commit,
+    ) -> Result<Arc<str>, ErrorCode> {
         match self {
             Self::Classic(group) => {
                 group.validate_commit(commit)?;
                 group.on_commit(context, &commit.member_id);
                 Ok(Arc::clone(&group.id))
             }
-            Self::Consumer(group) => group.validate_commit(commit).map(|()| Arc::clone(&group.id)),
+            Self::Consumer(group) => group
+                .validate_commit(commit)
+                .map(|()| Arc::clone(&group.id)),
             Self::Share(_) => Err(ErrorCode::GroupIdNotFound),
-            Self::Streams(group) => group.validate_commit(commit).map(|()| Arc::clone(&group.id)),
+            Self::Streams(group) => group
+                .validate_commit(commit)
+                .map(|()| Arc::clone(&group.id)),
         }
     }
 
@@ -195,20 +218,31 @@ impl Group {
     /// The topics that members are known to subscribe to.
     pub(crate) fn subscribed_topics(&self) -> Box<dyn Iterator<Item = &str> + '_> {
         match self {
-            Self::Classic(group) => Box::new(group.subscribed_topics.iter().flatten().map(String::as_str)),
+            Self::Classic(group) => {
+                Box::new(group.subscribed_topics.iter().flatten().map(String::as_str))
+            }
             Self::Consumer(group) => Box::new(group.topics.names()),
             Self::Share(group) => Box::new(group.subscribed_topics().names()),
-            Self::Streams(group) => Box::new(group.topology_in_use().into_iter().flat_map(Topology::source_topics)),
+            Self::Streams(group) => Box::new(
+                group
+                    .topology_in_use()
+                    .into_iter()
+                    .flat_map(Topology::source_topics),
+            ),
         }
     }
 
     /// Whether a member may be reading the topic.
     pub(crate) fn is_reading(&self, topic: &str) -> bool {
         match self {
-            Self::Classic(group) => group.state != GroupState::Empty && group.is_subscribed_to(topic),
+            Self::Classic(group) => {
+                group.state != GroupState::Empty && group.is_subscribed_to(topic)
+            }
             Self::Consumer(group) => group.topics.of(topic) > 0,
             Self::Share(group) => group.subscribed_topics().of(topic) > 0,
-            Self::Streams(group) => group.topology_in_use().is_some_and(|it| it.subtopology_of_source(topic).is_some()),
+            Self::Streams(group) => group
+                .topology_in_use()
+                .is_some_and(|it| it.subtopology_of_source(topic).is_some()),
         }
     }
 }

@@ -111,18 +111,32 @@ impl Groups {
 
     /// The groups whose latest rebalance began at this time or later, in milliseconds since 1970.
     pub(crate) fn rebalanced_since(&self, time_ms: i64) -> Vec<(Arc<str>, RebalanceHistory)> {
-        let is_recent = |group: &&Group| group.rebalances().latest().is_some_and(|(_, at_ms)| at_ms >= time_ms);
-        self.iter().filter(is_recent).map(|group| (Arc::clone(group.id()), group.rebalances().clone())).collect()
+        let is_recent = |group: &&Group| {
+            group
+                .rebalances()
+                .latest()
+                .is_some_and(|(_, at_ms)| at_ms >= time_ms)
+        };
+        self.iter()
+            .filter(is_recent)
+            .map(|group| (Arc::clone(group.id()), group.rebalances().clone()))
+            .collect()
     }
 
     /// Lists the groups that match any of the given states and types (ListGroups). An empty filter matches all.
     pub(crate) fn list(&self, states: &[String], types: &[String]) -> Vec<ListedGroup> {
         let names = |filter: &[String], name: &str| {
-            filter.is_empty() || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(name))
+            filter.is_empty()
+                || filter
+                    .iter()
+                    .any(|wanted| wanted.trim().eq_ignore_ascii_case(name))
         };
         // Kafka's filter spells one state differently from its responses.
-        let has_state = |state: &str| names(states, state) || (state == "NotReady" && names(states, "not_ready"));
-        let is_listed = |group: &&Group| names(types, group.group_type()) && has_state(&group.state());
+        let has_state = |state: &str| {
+            names(states, state) || (state == "NotReady" && names(states, "not_ready"))
+        };
+        let is_listed =
+            |group: &&Group| names(types, group.group_type()) && has_state(&group.state());
         let listed = |group: &Group| ListedGroup {
             group_id: group.id().as_ref().to_owned(),
             protocol_type: group.protocol_type().to_owned(),

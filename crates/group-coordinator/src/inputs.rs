@@ -15,7 +15,8 @@ use dohle_protocol::messages::list_groups_response::ListedGroup;
 use dohle_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use dohle_protocol::messages::sync_mirror_response::OwnOffset;
 use dohle_protocol::messages::{
-    HeartbeatRequest, JoinGroupResponse, OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupResponse,
+    HeartbeatRequest, JoinGroupResponse, OffsetDeleteRequest, OffsetDeleteResponse,
+    SyncGroupResponse,
 };
 use dohle_protocol::mirrors::Truncations;
 
@@ -50,8 +51,14 @@ pub(crate) enum GroupRequest {
         reports_missing_group: bool,
         responder: Responder<DescribedGroup>,
     },
-    ConsumerHeartbeat(Box<Heartbeat>, Responder<Result<HeartbeatReply, GroupError>>),
-    DescribeConsumerGroup(String, Responder<Result<DescribedConsumerGroup, GroupError>>),
+    ConsumerHeartbeat(
+        Box<Heartbeat>,
+        Responder<Result<HeartbeatReply, GroupError>>,
+    ),
+    DescribeConsumerGroup(
+        String,
+        Responder<Result<DescribedConsumerGroup, GroupError>>,
+    ),
     Share(ShareRequest),
     Streams(StreamsRequest),
     Commit(Commit, Responder<CommitResult>),
@@ -87,13 +94,19 @@ pub(crate) enum GroupRequest {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum GroupTimer {
     /// No request has come from a member, or from the holder of a reserved member id.
-    Session { group_id: Arc<str>, member_id: Arc<str> },
+    Session {
+        group_id: Arc<str>,
+        member_id: Arc<str>,
+    },
     /// The join phase has reached its maximum duration.
     JoinPhase { group_id: Arc<str> },
     /// The time for members to request their assignments is over.
     SyncPhase { group_id: Arc<str> },
     /// A member of a modern group may have missed a deadline.
-    MemberDeadline { group_id: Arc<str>, member_id: Arc<str> },
+    MemberDeadline {
+        group_id: Arc<str>,
+        member_id: Arc<str>,
+    },
     /// A modern group may compute its next target.
     AssignmentInterval { group_id: Arc<str> },
     /// A streams group has waited long enough for its first members.
@@ -110,9 +123,18 @@ pub(crate) enum GroupCompletion {
     /// The first record of a group was written.
     Created { group_id: Arc<str> },
     /// The assignment that `leader` made for a generation was written.
-    Assigned { group_id: Arc<str>, generation_id: i32, leader: String, assignments: BTreeMap<Arc<str>, Bytes> },
+    Assigned {
+        group_id: Arc<str>,
+        generation_id: i32,
+        leader: String,
+        assignments: BTreeMap<Arc<str>, Bytes>,
+    },
     /// A modern group has refreshed its metadata.
     MetadataRefreshed { group_id: Arc<str> },
     /// The new id of a static member was written.
-    StaticMemberReplaced { group_id: Arc<str>, former: Box<Member>, new_id: Arc<str> },
+    StaticMemberReplaced {
+        group_id: Arc<str>,
+        former: Box<Member>,
+        new_id: Arc<str>,
+    },
 }

@@ -37,7 +37,9 @@ mod summary;
 #[cfg(test)]
 mod tests;
 
-pub use cluster_view::{ClusterView, FixedCluster, KnownTopic, MetadataChange, Mirroring, TopicFilter};
+pub use cluster_view::{
+    ClusterView, FixedCluster, KnownTopic, MetadataChange, Mirroring, TopicFilter,
+};
 pub use config::{GroupCoordinatorConfig, GroupSettings, MigrationPolicy, StreamsSettings};
 pub use consumer::assignors::Assignor;
 pub use error::GroupError;

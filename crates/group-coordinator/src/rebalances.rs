@@ -40,33 +40,61 @@ struct MemberIdentity {
 
 impl Cause {
     pub(crate) fn new(reason: RebalanceReason) -> Self {
-        Self { reason, member: None, client_reason: None, timeout: None, topics: Vec::new() }
+        Self {
+            reason,
+            member: None,
+            client_reason: None,
+            timeout: None,
+            topics: Vec::new(),
+        }
     }
 
     /// Names the member that is responsible.
-    pub(crate) fn by_member(self, id: &str, instance_id: Option<&str>, client_id: &str, client_host: &str) -> Self {
+    pub(crate) fn by_member(
+        self,
+        id: &str,
+        instance_id: Option<&str>,
+        client_id: &str,
+        client_host: &str,
+    ) -> Self {
         let member = MemberIdentity {
             id: shortened(id),
             instance_id: instance_id.map(shortened),
             client_id: shortened(client_id),
             client_host: shortened(client_host),
         };
-        Self { member: Some(Box::new(member)), ..self }
+        Self {
+            member: Some(Box::new(member)),
+            ..self
+        }
     }
 
     /// Adds the reason from a JoinGroup or LeaveGroup (KIP-800).
     pub(crate) fn with_client_reason(self, reason: Option<&str>) -> Self {
-        Self { client_reason: reason.filter(|reason| !reason.is_empty()).map(shortened), ..self }
+        Self {
+            client_reason: reason.filter(|reason| !reason.is_empty()).map(shortened),
+            ..self
+        }
     }
 
     /// Adds the timeout that the member has missed.
     pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
-        Self { timeout: Some(timeout), ..self }
+        Self {
+            timeout: Some(timeout),
+            ..self
+        }
     }
 
     /// Names the first few of these topics.
     pub(crate) fn with_topics<T: AsRef<str>>(self, topics: impl IntoIterator<Item = T>) -> Self {
-        Self { topics: topics.into_iter().take(TOPICS_MAX).map(|topic| shortened(topic.as_ref())).collect(), ..self }
+        Self {
+            topics: topics
+                .into_iter()
+                .take(TOPICS_MAX)
+                .map(|topic| shortened(topic.as_ref()))
+                .collect(),
+            ..self
+        }
     }
 
     /// One cause for each reason among the changes of topics.
@@ -74,8 +102,16 @@ impl Cause {
         let mut reasons: Vec<_> = changes.iter().map(|(reason, _)| *reason).collect();
         reasons.sort_unstable();
         reasons.dedup();
-        let topics = |reason| changes.iter().filter(move |change| change.0 == reason).map(|change| change.1);
-        reasons.into_iter().map(|reason| Self::new(reason).with_topics(topics(reason))).collect()
+        let topics = |reason| {
+            changes
+                .iter()
+                .filter(move |change| change.0 == reason)
+                .map(|change| change.1)
+        };
+        reasons
+            .into_iter()
+            .map(|reason| Self::new(reason).with_topics(topics(reason)))
+            .collect()
     }
 
     /// Warns if the member has polled too rarely.
@@ -83,9 +119,20 @@ impl Cause {
         /// All groups share the log.
         static LINES: LogRateLimiter = LogRateLimiter::new();
         let is_slow = self.reason.is_slow_poll(self.client_reason.as_deref());
-        if let Some(MemberIdentity { client_id, client_host, .. }) = self.member.as_deref().filter(|_| is_slow) {
+        if let Some(MemberIdentity {
+            client_id,
+            client_host,
+            ..
+        }) = self.member.as_deref().filter(|_| is_slow)
+        {
             LINES.line(|held_back| {
-                tracing::warn!(group_id, client_id, client_host, held_back, "a member is late. {SLOW_POLL_REMEDY}");
+                tracing::warn!(
+                    group_id,
+                    client_id,
+                    client_host,
+                    held_back,
+                    "a member is late. {SLOW_POLL_REMEDY}"
+                );
             });
         }
     }
@@ -99,17 +146,28 @@ impl Cause {
             client_id: member.map(|it| it.client_id.clone()).unwrap_or_default(),
             client_host: member.map(|it| it.client_host.clone()).unwrap_or_default(),
             client_reason: self.client_reason.clone(),
-            timeout_ms: self.timeout.map_or(-1, |timeout| i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX)),
+            timeout_ms: self.timeout.map_or(-1, |timeout| {
+                i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX)
+            }),
             topic_names: self.topics.clone(),
         }
     }
 
     fn memory_bytes(&self) -> usize {
-        let member_bytes =
-            self.member.as_deref().map_or(0, |MemberIdentity { id, instance_id, client_id, client_host }| {
+        let member_bytes = self.member.as_deref().map_or(
+            0,
+            |MemberIdentity {
+                 id,
+                 instance_id,
+                 client_id,
+                 client_host,
+             }| {
                 let names_bytes = text_bytes(id) + text_bytes(client_id) + text_bytes(client_host);
-                block_bytes(size_of::<MemberIdentity>()) + names_bytes + optional_texts_bytes([instance_id])
-            });
+                block_bytes(size_of::<MemberIdentity>())
+                    + names_bytes
+                    + optional_texts_bytes([instance_id])
+            },
+        );
         block_bytes(size_of::<Self>())
             + member_bytes
             + optional_texts_bytes([&self.client_reason])
@@ -134,7 +192,12 @@ struct Rebalance {
 impl Rebalance {
     fn add(&mut self, cause: Cause) {
         // Members that come and go in numbers must not hide the one that has kept the others waiting.
-        let is_routine = |cause: &Cause| matches!(cause.reason, RebalanceReason::Joined | RebalanceReason::Left);
+        let is_routine = |cause: &Cause| {
+            matches!(
+                cause.reason,
+                RebalanceReason::Joined | RebalanceReason::Left
+            )
+        };
         if self.causes.len() == CAUSES_MAX {
             self.omitted_cause_count = self.omitted_cause_count.saturating_add(1);
             match self.causes.iter().rposition(is_routine) {
@@ -158,7 +221,9 @@ impl RebalanceHistory {
     }
 
     fn latest_mut(&mut self) -> Option<&mut Rebalance> {
-        Arc::make_mut(self.0.as_mut()?).last_mut().map(Arc::make_mut)
+        Arc::make_mut(self.0.as_mut()?)
+            .last_mut()
+            .map(Arc::make_mut)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -167,9 +232,19 @@ impl RebalanceHistory {
 
     /// Adds a rebalance that leads to this generation id or group epoch, and forgets the oldest one if there are too
     /// many.
-    pub(crate) fn start(&mut self, epoch: i32, now_ms: i64, causes: impl IntoIterator<Item = Cause>) {
-        let mut rebalance =
-            Rebalance { started_at_ms: now_ms, ended_at_ms: None, epoch, causes: Vec::new(), omitted_cause_count: 0 };
+    pub(crate) fn start(
+        &mut self,
+        epoch: i32,
+        now_ms: i64,
+        causes: impl IntoIterator<Item = Cause>,
+    ) {
+        let mut rebalance = Rebalance {
+            started_at_ms: now_ms,
+            ended_at_ms: None,
+            epoch,
+            causes: Vec::new(),
+            omitted_cause_count: 0,
+        };
         causes.into_iter().for_each(|cause| rebalance.add(cause));
         rebalance.causes.shrink_to_fit();
         let rebalances = Arc::make_mut(self.0.get_or_insert_default());
@@ -212,17 +287,26 @@ impl RebalanceHistory {
     #[must_use]
     pub fn latest(&self) -> Option<(&'static str, i64)> {
         let latest = self.rebalances().last()?;
-        Some((latest.causes.first()?.reason.summary(), latest.started_at_ms))
+        Some((
+            latest.causes.first()?.reason.summary(),
+            latest.started_at_ms,
+        ))
     }
 
     /// The rebalances that have begun at `since_ms` or later, newest first.
     #[must_use]
     pub fn describe(&self, since_ms: i64) -> Vec<DescribedRebalance> {
-        let recent = self.rebalances().iter().rev().filter(|it| it.started_at_ms >= since_ms);
+        let recent = self
+            .rebalances()
+            .iter()
+            .rev()
+            .filter(|it| it.started_at_ms >= since_ms);
         let described = recent.map(|it| DescribedRebalance {
             started_at_ms: it.started_at_ms,
             // The wall clock may have been set back.
-            duration_ms: it.ended_at_ms.map_or(-1, |at_ms| at_ms.saturating_sub(it.started_at_ms).max(0)),
+            duration_ms: it
+                .ended_at_ms
+                .map_or(-1, |at_ms| at_ms.saturating_sub(it.started_at_ms).max(0)),
             epoch: it.epoch,
             omitted_cause_count: it.omitted_cause_count,
             causes: it.causes.iter().map(Cause::describe).collect(),
@@ -241,7 +325,13 @@ mod tests {
         for epoch in 1..=100 {
             history.start(epoch, epoch.into(), [Cause::new(RebalanceReason::Joined)]);
         }
-        let epochs = |since_ms| history.describe(since_ms).iter().map(|it| it.epoch).collect::<Vec<_>>();
+        let epochs = |since_ms| {
+            history
+                .describe(since_ms)
+                .iter()
+                .map(|it| it.epoch)
+                .collect::<Vec<_>>()
+        };
         assert_eq!(epochs(0), (69..=100).rev().collect::<Vec<_>>());
         assert_eq!(epochs(99), [100, 99]);
     }
@@ -252,17 +342,29 @@ mod tests {
         history.start(1, 0, vec![Cause::new(RebalanceReason::Joined); 20]);
         history.add(Cause::new(RebalanceReason::MissedJoin));
         let rebalance = history.describe(0).remove(0);
-        assert_eq!((rebalance.causes.len(), rebalance.omitted_cause_count), (CAUSES_MAX, 13));
-        assert_eq!(rebalance.causes[CAUSES_MAX - 1].reason, RebalanceReason::MissedJoin.code());
+        assert_eq!(
+            (rebalance.causes.len(), rebalance.omitted_cause_count),
+            (CAUSES_MAX, 13)
+        );
+        assert_eq!(
+            rebalance.causes[CAUSES_MAX - 1].reason,
+            RebalanceReason::MissedJoin.code()
+        );
     }
 
     #[test]
     fn long_texts_of_clients_are_cut_between_characters() {
         let long = "ü".repeat(10_000);
         let cause = Cause::new(RebalanceReason::Left).by_member(&long, None, &long, "/::1");
-        let cause = cause.with_client_reason(Some(&long)).with_topics([&long; 100]).describe();
+        let cause = cause
+            .with_client_reason(Some(&long))
+            .with_topics([&long; 100])
+            .describe();
         let cut = "ü".repeat(127);
-        assert_eq!((&cause.client_id, cause.client_reason.as_ref()), (&cut, Some(&cut)));
+        assert_eq!(
+            (&cause.client_id, cause.client_reason.as_ref()),
+            (&cut, Some(&cut))
+        );
         assert_eq!(cause.topic_names, vec![cut; TOPICS_MAX]);
     }
 }

@@ -32,13 +32,25 @@ pub(crate) enum GroupRecord {
     /// A committed offset, or its removal.
     Offset(OffsetRecord),
     /// A generation of a group with its members, or the removal of the group.
-    Group { group_id: Arc<str>, value: Option<GroupMetadataValue> },
+    Group {
+        group_id: Arc<str>,
+        value: Option<GroupMetadataValue>,
+    },
     /// A part of a consumer group.
-    Consumer { group_id: Arc<str>, record: ConsumerRecord },
+    Consumer {
+        group_id: Arc<str>,
+        record: ConsumerRecord,
+    },
     /// A part of a share group.
-    Share { group_id: Arc<str>, record: ShareRecord },
+    Share {
+        group_id: Arc<str>,
+        record: ShareRecord,
+    },
     /// A part of a streams group.
-    Streams { group_id: Arc<str>, record: StreamsRecord },
+    Streams {
+        group_id: Arc<str>,
+        record: StreamsRecord,
+    },
     /// The classic group that replaces a consumer group, and its record, which has only a part of it.
     Downgrade(Box<(ClassicGroup, GroupMetadataValue)>),
     /// A record that tidies up the log, and changes no group.
@@ -53,7 +65,9 @@ fn encode_classic_group(
 ) -> bool {
     key.int16(GroupMetadataKey::TYPE);
     key.string(group_id, false);
-    let Some(metadata) = metadata else { return false };
+    let Some(metadata) = metadata else {
+        return false;
+    };
     value.int16(GROUP_METADATA_VERSION);
     metadata.encode(value, GROUP_METADATA_VERSION);
     true
@@ -62,19 +76,29 @@ fn encode_classic_group(
 impl GroupRecord {
     /// The records that end a consumer group.
     pub(crate) fn tombstones_of(group: &ConsumerGroup) -> impl Iterator<Item = Self> {
-        group.tombstones().into_iter().map(|record| Self::Consumer { group_id: Arc::clone(&group.id), record })
+        group.tombstones().into_iter().map(|record| Self::Consumer {
+            group_id: Arc::clone(&group.id),
+            record,
+        })
     }
 
     /// Writes the key and the value. Returns `false` for a tombstone.
     pub(crate) fn encode(&self, key: &mut Writer, value: &mut Writer) -> bool {
         match self {
-            Self::Offset(OffsetRecord { group_id, topic, partition, committed }) => {
+            Self::Offset(OffsetRecord {
+                group_id,
+                topic,
+                partition,
+                committed,
+            }) => {
                 // Writes the fields of `OffsetCommitKey` without copying the strings into one.
                 key.int16(OffsetCommitKey::TYPE);
                 key.string(group_id, false);
                 key.string(topic, false);
                 key.int32(*partition);
-                let Some(committed) = committed else { return false };
+                let Some(committed) = committed else {
+                    return false;
+                };
                 let version = if committed.expire_timestamp_ms.is_some() {
                     OFFSET_COMMIT_WITH_EXPIRY_VERSION
                 } else {
@@ -84,11 +108,16 @@ impl GroupRecord {
                 committed.to_value().encode(value, version);
                 true
             }
-            Self::Group { group_id, value: metadata } => encode_classic_group(group_id, metadata.as_ref(), key, value),
+            Self::Group {
+                group_id,
+                value: metadata,
+            } => encode_classic_group(group_id, metadata.as_ref(), key, value),
             Self::Consumer { group_id, record } => record.encode(group_id, key, value),
             Self::Share { group_id, record } => record.encode(group_id, key, value),
             Self::Streams { group_id, record } => record.encode(group_id, key, value),
-            Self::Downgrade(downgrade) => encode_classic_group(&downgrade.0.id, Some(&downgrade.1), key, value),
+            Self::Downgrade(downgrade) => {
+                encode_classic_group(&downgrade.0.id, Some(&downgrade.1), key, value)
+            }
             Self::Raw((raw_key, raw_value)) => {
                 key.raw(raw_key);
                 value.raw(raw_value.as_deref().unwrap_or_default());
@@ -106,7 +135,9 @@ impl GroupRecord {
             LegacyOffsetCommitKey::TYPE | OffsetCommitKey::TYPE => {
                 let key = OffsetCommitKey::decode(&mut reader, 0)?;
                 let committed = match value {
-                    Some(value) => Some(CommittedOffset::from_value(decode_versioned::<OffsetCommitValue>(value)?)),
+                    Some(value) => Some(CommittedOffset::from_value(decode_versioned::<
+                        OffsetCommitValue,
+                    >(value)?)),
                     None => None,
                 };
                 Ok(Self::Offset(OffsetRecord {
@@ -118,20 +149,34 @@ impl GroupRecord {
             }
             GroupMetadataKey::TYPE => {
                 let key = GroupMetadataKey::decode(&mut reader, 0)?;
-                let value = value.map(decode_versioned::<GroupMetadataValue>).transpose()?;
-                Ok(Self::Group { group_id: key.group.into(), value })
+                let value = value
+                    .map(decode_versioned::<GroupMetadataValue>)
+                    .transpose()?;
+                Ok(Self::Group {
+                    group_id: key.group.into(),
+                    value,
+                })
             }
             kind if ShareRecord::TYPES.contains(&kind) => {
                 let (group_id, record) = ShareRecord::decode(kind, &mut reader, value)?;
-                Ok(Self::Share { group_id: group_id.into(), record })
+                Ok(Self::Share {
+                    group_id: group_id.into(),
+                    record,
+                })
             }
             kind if StreamsRecord::TYPES.contains(&kind) => {
                 let (group_id, record) = StreamsRecord::decode(kind, &mut reader, value)?;
-                Ok(Self::Streams { group_id: group_id.into(), record })
+                Ok(Self::Streams {
+                    group_id: group_id.into(),
+                    record,
+                })
             }
             kind => {
                 let (group_id, record) = ConsumerRecord::decode(kind, &mut reader, value)?;
-                Ok(Self::Consumer { group_id: group_id.into(), record })
+                Ok(Self::Consumer {
+                    group_id: group_id.into(),
+                    record,
+                })
             }
         }
     }
@@ -156,7 +201,12 @@ mod tests {
     }
 
     fn offset_record(committed: Option<CommittedOffset>) -> OffsetRecord {
-        OffsetRecord { group_id: "g".into(), topic: "t".into(), partition: 3, committed }
+        OffsetRecord {
+            group_id: "g".into(),
+            topic: "t".into(),
+            partition: 3,
+            committed,
+        }
     }
 
     #[test]
@@ -172,16 +222,26 @@ mod tests {
         let value = value.unwrap();
         assert_eq!(&key[..], [0, 1, 0, 1, b'g', 0, 1, b't', 0, 0, 0, 3]);
         assert_eq!(&value[..2], [0, 4]);
-        assert_eq!(&value[value.len() - 19..], [&[1, 0, 16][..], &[7; 16]].concat());
+        assert_eq!(
+            &value[value.len() - 19..],
+            [&[1, 0, 16][..], &[7; 16]].concat()
+        );
         assert_eq!(decoded(&key, Some(&value)), record);
     }
 
     #[test]
     fn an_explicit_retention_is_written_as_version_1() {
-        let committed = CommittedOffset { offset: 5, expire_timestamp_ms: Some(77), ..CommittedOffset::default() };
+        let committed = CommittedOffset {
+            offset: 5,
+            expire_timestamp_ms: Some(77),
+            ..CommittedOffset::default()
+        };
         let (key, value) = encoded(&offset_record(Some(committed.clone())));
         assert_eq!(value.as_ref().unwrap()[..2], [0, 1]);
-        assert_eq!(decoded(&key, value.as_ref()), offset_record(Some(committed)));
+        assert_eq!(
+            decoded(&key, value.as_ref()),
+            offset_record(Some(committed))
+        );
     }
 
     #[test]
@@ -190,6 +250,9 @@ mod tests {
         assert_eq!(value, None);
         assert_eq!(decoded(&key, None), offset_record(None));
         let unknown = Bytes::from_static(&[0, 99, 0, 1, b'g']);
-        assert_eq!(GroupRecord::decode(&unknown, None).err(), Some(ReplayError::UnknownType(99)));
+        assert_eq!(
+            GroupRecord::decode(&unknown, None).err(),
+            Some(ReplayError::UnknownType(99))
+        );
     }
 }

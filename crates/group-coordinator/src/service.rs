@@ -19,7 +19,8 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use dohle_coordinator_runtime::{
-    CoordinatorError, CoordinatorRuntime, PartitionLogs, ReplyFuture, Responder, RuntimeConfig, partition_for,
+    CoordinatorError, CoordinatorRuntime, PartitionLogs, ReplyFuture, Responder, RuntimeConfig,
+    partition_for,
 };
 use dohle_seams::{Environment, Randomness};
 use tokio::runtime::Handle;
@@ -67,7 +68,9 @@ pub struct GroupCoordinator(Arc<Shared>);
 
 impl fmt::Debug for GroupCoordinator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("GroupCoordinator").field("runtime", &self.0.runtime).finish_non_exhaustive()
+        f.debug_struct("GroupCoordinator")
+            .field("runtime", &self.0.runtime)
+            .finish_non_exhaustive()
     }
 }
 
@@ -89,12 +92,24 @@ impl GroupCoordinator {
             load_buffer_bytes: config.load_buffer_bytes,
             budget: config.budget.clone(),
         };
-        let (randomness, tasks) = (Arc::clone(&environment.randomness), environment.data_runtime.clone());
+        let (randomness, tasks) = (
+            Arc::clone(&environment.randomness),
+            environment.data_runtime.clone(),
+        );
         let shard_config = Arc::clone(&config);
         let shard_cluster = Arc::clone(&cluster);
-        let new_shard = move |_partition| GroupShard::new(Arc::clone(&shard_config), Arc::clone(&shard_cluster));
+        let new_shard = move |_partition| {
+            GroupShard::new(Arc::clone(&shard_config), Arc::clone(&shard_cluster))
+        };
         let runtime = CoordinatorRuntime::new(runtime_config, logs, environment, new_shard);
-        Self(Arc::new(Shared { config, runtime, cluster, randomness, tasks, partition_count: OnceLock::new() }))
+        Self(Arc::new(Shared {
+            config,
+            runtime,
+            cluster,
+            randomness,
+            tasks,
+            partition_count: OnceLock::new(),
+        }))
     }
 
     /// Loads a partition of `__consumer_offsets` after this broker became its leader. Must be called in the order of
@@ -121,7 +136,11 @@ impl GroupCoordinator {
         let count = match shared.partition_count.get() {
             Some(count) => *count,
             None => {
-                match shared.cluster.topic(OFFSETS_TOPIC).map(|topic| topic.partition_count).filter(|count| *count > 0)
+                match shared
+                    .cluster
+                    .topic(OFFSETS_TOPIC)
+                    .map(|topic| topic.partition_count)
+                    .filter(|count| *count > 0)
                 {
                     Some(count) => *shared.partition_count.get_or_init(|| count),
                     None => shared.config.offsets_topic_partitions.max(1),
@@ -142,7 +161,10 @@ impl GroupCoordinator {
     /// # Errors
     /// If this broker has not loaded the partition, or its records are not committed in time.
     pub async fn back_up_offsets(&self, partition: i32) -> Result<Bytes, CoordinatorError> {
-        self.0.runtime.request(partition, GroupRequest::BackUpOffsets).await
+        self.0
+            .runtime
+            .request(partition, GroupRequest::BackUpOffsets)
+            .await
     }
 
     /// Sends a request to the shard of a group.
@@ -151,7 +173,9 @@ impl GroupCoordinator {
         group_id: &str,
         request: impl FnOnce(Responder<T>) -> GroupRequest,
     ) -> ReplyFuture<T> {
-        self.0.runtime.request(self.partition_for(group_id), request)
+        self.0
+            .runtime
+            .request(self.partition_for(group_id), request)
     }
 }
 

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dohle_coordinator_runtime::footprint::block_bytes;
-use dohle_coordinator_runtime::{Coordinator, CoordinatorError, Input, Now, RecordPosition, ReplayError};
+use dohle_coordinator_runtime::{
+    Coordinator, CoordinatorError, Input, Now, RecordPosition, ReplayError,
+};
 use dohle_protocol::{ErrorCode, Writer};
 
 use crate::admission::Admission;
@@ -55,7 +57,11 @@ struct ShardState {
 
 impl GroupShard {
     pub(crate) fn new(config: Arc<GroupCoordinatorConfig>, cluster: Arc<dyn ClusterView>) -> Self {
-        Self { config, cluster, state: ShardState::default() }
+        Self {
+            config,
+            cluster,
+            state: ShardState::default(),
+        }
     }
 }
 
@@ -73,11 +79,21 @@ impl Coordinator for GroupShard {
         record.encode(key, value)
     }
 
-    fn replay(&mut self, position: RecordPosition, key: &Bytes, value: Option<&Bytes>) -> Result<(), ReplayError> {
+    fn replay(
+        &mut self,
+        position: RecordPosition,
+        key: &Bytes,
+        value: Option<&Bytes>,
+    ) -> Result<(), ReplayError> {
         self.state.stale_records.note(key, value);
         match GroupRecord::decode(key, value)? {
-            GroupRecord::Group { group_id, value: Some(value) } => {
-                self.state.groups.insert(Group::Classic(ClassicGroup::from_value(group_id, value)));
+            GroupRecord::Group {
+                group_id,
+                value: Some(value),
+            } => {
+                self.state
+                    .groups
+                    .insert(Group::Classic(ClassicGroup::from_value(group_id, value)));
             }
             record => self.apply(record, position),
         }
@@ -85,7 +101,9 @@ impl Coordinator for GroupShard {
     }
 
     fn end_transaction(&mut self, producer_id: i64, is_commit: bool) {
-        self.state.offsets.end_transaction(&mut self.state.groups, producer_id, is_commit);
+        self.state
+            .offsets
+            .end_transaction(&mut self.state.groups, producer_id, is_commit);
     }
 
     fn needs_settled_state(&self, input: &Input<Self>) -> bool {
@@ -107,7 +125,12 @@ impl Coordinator for GroupShard {
     }
 
     fn decide(&mut self, input: Input<Self>, now: Now, effects: &mut GroupEffects) {
-        let context = &mut Context { config: &self.config, cluster: &*self.cluster, now, effects };
+        let context = &mut Context {
+            config: &self.config,
+            cluster: &*self.cluster,
+            now,
+            effects,
+        };
         match input {
             Input::Loaded => self.state.loaded(context),
             Input::Request(request) => {
@@ -116,17 +139,24 @@ impl Coordinator for GroupShard {
                 }
             }
             Input::Timer(timer) => self.state.timer_expired(context, timer),
-            Input::Completed(completion, result) => self.state.completed(context, completion, result),
+            Input::Completed(completion, result) => {
+                self.state.completed(context, completion, result)
+            }
         }
     }
 
     fn apply(&mut self, record: GroupRecord, position: RecordPosition) {
-        let ShardState { groups, offsets, .. } = &mut self.state;
+        let ShardState {
+            groups, offsets, ..
+        } = &mut self.state;
         match record {
             GroupRecord::Offset(record) => offsets.apply(groups, record, position),
             // A classic group has already changed when its record was decided. The record is only for the log.
             GroupRecord::Group { value: Some(_), .. } | GroupRecord::Raw(_) => {}
-            GroupRecord::Group { group_id, value: None } => {
+            GroupRecord::Group {
+                group_id,
+                value: None,
+            } => {
                 groups.remove(&group_id);
                 offsets.keep_group(groups, &group_id);
             }
@@ -147,7 +177,14 @@ impl Coordinator for GroupShard {
     }
 
     fn memory_bytes(&self) -> usize {
-        let ShardState { groups, offsets, consumer_groups, share_groups, streams_groups, .. } = &self.state;
+        let ShardState {
+            groups,
+            offsets,
+            consumer_groups,
+            share_groups,
+            streams_groups,
+            ..
+        } = &self.state;
         groups.iter().map(Group::memory_bytes).sum::<usize>()
             + offsets.memory_bytes()
             + consumer_groups.memory_bytes()
@@ -158,10 +195,13 @@ impl Coordinator for GroupShard {
     fn growth_bytes(record: &GroupRecord, encoded_bytes: usize) -> usize {
         match record {
             // The coordinator computes their assignments, so no request tells how large these are.
-            GroupRecord::Consumer { .. } | GroupRecord::Share { .. } | GroupRecord::Streams { .. } => {
-                encoded_bytes * RECORD_EXPANSION_MAX
-            }
-            GroupRecord::Offset(_) | GroupRecord::Group { .. } | GroupRecord::Downgrade(_) | GroupRecord::Raw(_) => 0,
+            GroupRecord::Consumer { .. }
+            | GroupRecord::Share { .. }
+            | GroupRecord::Streams { .. } => encoded_bytes * RECORD_EXPANSION_MAX,
+            GroupRecord::Offset(_)
+            | GroupRecord::Group { .. }
+            | GroupRecord::Downgrade(_)
+            | GroupRecord::Raw(_) => 0,
         }
     }
 }
@@ -172,19 +212,41 @@ impl ShardState {
         if !context.effects.memory.is_limited() {
             return Some(request);
         }
-        let Self { groups, offsets, streams_groups, .. } = self;
-        Admission { groups, offsets, streams_groups, cluster: context.cluster }.admit(request, context.effects)
+        let Self {
+            groups,
+            offsets,
+            streams_groups,
+            ..
+        } = self;
+        Admission {
+            groups,
+            offsets,
+            streams_groups,
+            cluster: context.cluster,
+        }
+        .admit(request, context.effects)
     }
 
     fn loaded(&mut self, context: &mut Context<'_>) {
         // If the append fails, the next load finds the same stale records.
         let stale_records = std::mem::take(&mut self.stale_records);
         for (group_id, repair) in stale_records.repairs() {
-            tracing::info!(group_id, "removing the records of an earlier group with this id");
-            context.effects.records.extend(repair.into_iter().map(GroupRecord::Raw));
+            tracing::info!(
+                group_id,
+                "removing the records of an earlier group with this id"
+            );
+            context
+                .effects
+                .records
+                .extend(repair.into_iter().map(GroupRecord::Raw));
             context.effects.allow_split();
         }
-        for id in self.groups.iter().map(|group| Arc::clone(group.id())).collect::<Vec<_>>() {
+        for id in self
+            .groups
+            .iter()
+            .map(|group| Arc::clone(group.id()))
+            .collect::<Vec<_>>()
+        {
             match self.groups.get_mut(&id) {
                 Some(Group::Classic(group)) => group.resume(context),
                 // Releases without share groups accepted commits under their ids. The consumers that rely on these keep
@@ -196,58 +258,112 @@ impl ShardState {
                     context.effects.records.extend(group.tombstones());
                     // Kafka would serve no offsets that the tombstones leave without a group.
                     let value = Some(ClassicGroup::created_value(context.now.wall_ms));
-                    context.effects.append(GroupRecord::Group { group_id: id, value });
+                    context.effects.append(GroupRecord::Group {
+                        group_id: id,
+                        value,
+                    });
                     context.effects.allow_split();
                 }
-                Some(Group::Share(_)) => self.share_groups.restart_all_sessions(&self.groups, context, &id),
-                Some(Group::Streams(_)) => self.streams_groups.restart_all_sessions(&self.groups, context, &id),
-                _ => self.consumer_groups.draft(&self.groups, context, &id).restart_all_sessions(context.effects),
+                Some(Group::Share(_)) => {
+                    self.share_groups
+                        .restart_all_sessions(&self.groups, context, &id)
+                }
+                Some(Group::Streams(_)) => {
+                    self.streams_groups
+                        .restart_all_sessions(&self.groups, context, &id)
+                }
+                _ => self
+                    .consumer_groups
+                    .draft(&self.groups, context, &id)
+                    .restart_all_sessions(context.effects),
             }
         }
-        self.offsets.follow_truncations(context, &context.cluster.truncations());
+        self.offsets
+            .follow_truncations(context, &context.cluster.truncations());
         schedule_expiry(context);
     }
 
     fn request(&mut self, context: &mut Context<'_>, request: GroupRequest) {
-        let Self { groups, offsets, consumer_groups, share_groups, streams_groups, .. } = self;
+        let Self {
+            groups,
+            offsets,
+            consumer_groups,
+            share_groups,
+            streams_groups,
+            ..
+        } = self;
         match request {
             // In a consumer group, generations and assignments come from the log, so these replies wait for it.
-            GroupRequest::Join(join, responder) if groups.is_live_consumer_group(&join.group_id) => {
+            GroupRequest::Join(join, responder)
+                if groups.is_live_consumer_group(&join.group_id) =>
+            {
                 let draft = consumer_groups.draft(groups, context, &join.group_id);
                 let response = classic_members::join(draft, &join, context.effects);
-                context.effects.reply(responder, response.unwrap_or_else(|code| join_error("", code)));
+                context.effects.reply(
+                    responder,
+                    response.unwrap_or_else(|code| join_error("", code)),
+                );
             }
-            GroupRequest::Sync(sync, responder) if groups.is_live_consumer_group(&sync.group_id) => {
+            GroupRequest::Sync(sync, responder)
+                if groups.is_live_consumer_group(&sync.group_id) =>
+            {
                 let draft = consumer_groups.draft(groups, context, &sync.group_id);
                 let response = classic_members::sync(draft, *sync, context.effects);
-                context.effects.reply(responder, response.unwrap_or_else(sync_error));
+                context
+                    .effects
+                    .reply(responder, response.unwrap_or_else(sync_error));
             }
-            GroupRequest::Join(join, responder) => classic::join::join(groups, context, &join, responder),
-            GroupRequest::Sync(sync, responder) => classic::sync::sync(groups, context, *sync, responder),
+            GroupRequest::Join(join, responder) => {
+                classic::join::join(groups, context, &join, responder)
+            }
+            GroupRequest::Sync(sync, responder) => {
+                classic::sync::sync(groups, context, *sync, responder)
+            }
             GroupRequest::Heartbeat(request, responder) => {
                 let code = if groups.is_live_consumer_group(&request.group_id) {
                     let draft = consumer_groups.draft(groups, context, &request.group_id);
-                    classic_members::heartbeat(draft, &request, context.effects).err().unwrap_or(ErrorCode::None)
+                    classic_members::heartbeat(draft, &request, context.effects)
+                        .err()
+                        .unwrap_or(ErrorCode::None)
                 } else {
                     classic::heartbeat::heartbeat(groups, context, &request)
                 };
                 context.reply_to_member(responder, code.code(), code);
             }
-            GroupRequest::Leave { group_id, members, responder } => {
+            GroupRequest::Leave {
+                group_id,
+                members,
+                responder,
+            } => {
                 let result = if groups.is_live_consumer_group(&group_id) {
-                    Ok(removal::leave(consumer_groups.draft(groups, context, &group_id), members, context.effects))
+                    Ok(removal::leave(
+                        consumer_groups.draft(groups, context, &group_id),
+                        members,
+                        context.effects,
+                    ))
                 } else {
                     classic::leave::leave(groups, context, &group_id, members)
                 };
                 context.effects.reply(responder, result);
             }
-            GroupRequest::Describe { group_id, reports_missing_group, responder } => {
-                context
-                    .effects
-                    .reply_at_once(responder, classic::describe::describe(groups, group_id, reports_missing_group));
+            GroupRequest::Describe {
+                group_id,
+                reports_missing_group,
+                responder,
+            } => {
+                context.effects.reply_at_once(
+                    responder,
+                    classic::describe::describe(groups, group_id, reports_missing_group),
+                );
             }
             GroupRequest::ConsumerHeartbeat(heartbeat, responder) => {
-                consumer::heartbeat::heartbeat(consumer_groups, groups, context, heartbeat, responder);
+                consumer::heartbeat::heartbeat(
+                    consumer_groups,
+                    groups,
+                    context,
+                    heartbeat,
+                    responder,
+                );
             }
             GroupRequest::DescribeConsumerGroup(group_id, responder) => {
                 let described = consumer::describe::describe(groups, context, group_id);
@@ -255,18 +371,22 @@ impl ShardState {
             }
             GroupRequest::Share(request) => share_groups.request(groups, context, request),
             GroupRequest::Streams(request) => streams_groups.request(groups, context, request),
-            GroupRequest::Commit(commit, responder) => match offsets.commit(groups, context, &commit) {
-                Ok(refused) => context.effects.reply(responder, Ok(refused)),
-                Err(code) => context.reply_to_member(responder, code.code(), Err(code)),
-            },
+            GroupRequest::Commit(commit, responder) => {
+                match offsets.commit(groups, context, &commit) {
+                    Ok(refused) => context.effects.reply(responder, Ok(refused)),
+                    Err(code) => context.reply_to_member(responder, code.code(), Err(code)),
+                }
+            }
             GroupRequest::CopyOffsets(commits, mirrored, responder) => {
-                let codes =
-                    commits.into_iter().map(|commit| offsets.copy(groups, context, commit, &mirrored)).collect();
+                let codes = commits
+                    .into_iter()
+                    .map(|commit| offsets.copy(groups, context, commit, &mirrored))
+                    .collect();
                 context.effects.reply(responder, codes);
             }
-            GroupRequest::OwnOffsets(topics, responder) => {
-                context.effects.reply(responder, offsets.own(groups, &topics))
-            }
+            GroupRequest::OwnOffsets(topics, responder) => context
+                .effects
+                .reply(responder, offsets.own(groups, &topics)),
             GroupRequest::ExpireCopies(topics, now_ms, responder) => {
                 offsets.expire(groups, context, &topics, now_ms);
                 context.effects.reply_at_once(responder, ());
@@ -276,9 +396,13 @@ impl ShardState {
                 context.effects.reply_at_once(responder, ());
             }
             GroupRequest::Fetch(fetch, responder) => {
-                context.effects.reply(responder, offsets.fetch(groups, context.cluster, fetch));
+                context
+                    .effects
+                    .reply(responder, offsets.fetch(groups, context.cluster, fetch));
             }
-            GroupRequest::BackUpOffsets(responder) => context.effects.reply(responder, offsets.backup()),
+            GroupRequest::BackUpOffsets(responder) => {
+                context.effects.reply(responder, offsets.backup())
+            }
             GroupRequest::DeleteOffsets(request, responder) => {
                 let response = offsets.delete_offsets(groups, request, context.effects);
                 context.effects.reply(responder, response);
@@ -287,25 +411,46 @@ impl ShardState {
                 let code = offsets.delete_group(groups, &group_id, context.effects);
                 context.effects.reply(responder, code);
             }
-            GroupRequest::List { states, types, responder } => {
-                context.effects.reply_at_once(responder, groups.list(&states, &types));
+            GroupRequest::List {
+                states,
+                types,
+                responder,
+            } => {
+                context
+                    .effects
+                    .reply_at_once(responder, groups.list(&states, &types));
             }
             GroupRequest::Summarize(responder) => {
-                let summaries = groups.iter().map(|group| summarize(group, offsets, context.cluster)).collect();
+                let summaries = groups
+                    .iter()
+                    .map(|group| summarize(group, offsets, context.cluster))
+                    .collect();
                 context.effects.reply_at_once(responder, summaries);
             }
             GroupRequest::SummarizeGroup(group_id, responder) => {
-                let summary = groups.get(&group_id).map(|group| summarize(group, offsets, context.cluster));
+                let summary = groups
+                    .get(&group_id)
+                    .map(|group| summarize(group, offsets, context.cluster));
                 context.effects.reply_at_once(responder, summary);
             }
             GroupRequest::SummarizeReaders(topics, responder) => {
-                context.effects.reply_at_once(responder, summarize_readers(groups, offsets, context.cluster, &topics));
+                context.effects.reply_at_once(
+                    responder,
+                    summarize_readers(groups, offsets, context.cluster, &topics),
+                );
             }
             GroupRequest::Rebalances(group_id, responder) => {
-                context.effects.reply_at_once(responder, groups.get(&group_id).map(|group| group.rebalances().clone()));
+                context.effects.reply_at_once(
+                    responder,
+                    groups
+                        .get(&group_id)
+                        .map(|group| group.rebalances().clone()),
+                );
             }
             GroupRequest::RebalancedSince(time_ms, responder) => {
-                context.effects.reply_at_once(responder, groups.rebalanced_since(time_ms));
+                context
+                    .effects
+                    .reply_at_once(responder, groups.rebalanced_since(time_ms));
             }
             GroupRequest::TopicsDeleted(topics, responder) => {
                 offsets.delete_offsets_of_topics(&topics, context.effects);
@@ -322,9 +467,19 @@ impl ShardState {
     }
 
     fn timer_expired(&mut self, context: &mut Context<'_>, timer: GroupTimer) {
-        let Self { groups, offsets, consumer_groups, share_groups, streams_groups, .. } = self;
+        let Self {
+            groups,
+            offsets,
+            consumer_groups,
+            share_groups,
+            streams_groups,
+            ..
+        } = self;
         match timer {
-            GroupTimer::Session { group_id, member_id } => {
+            GroupTimer::Session {
+                group_id,
+                member_id,
+            } => {
                 if let Some(group) = groups.classic_mut(&group_id) {
                     group.session_timer_expired(context, &member_id);
                 }
@@ -339,7 +494,10 @@ impl ShardState {
                     group.sync_phase_expired(context);
                 }
             }
-            GroupTimer::MemberDeadline { group_id, member_id } => {
+            GroupTimer::MemberDeadline {
+                group_id,
+                member_id,
+            } => {
                 removal::check_deadlines(consumer_groups, groups, context, &group_id, &member_id);
                 // The id may have passed to a group of another type, so each may have a session to end.
                 share_groups.check_deadline(groups, context, &group_id, &member_id);
@@ -348,8 +506,12 @@ impl ShardState {
             GroupTimer::InitialRebalanceDelay { group_id } => {
                 streams_groups.initial_delay_ended(groups, context, &group_id);
             }
-            GroupTimer::AssignmentInterval { group_id } => consumer_groups.assignment_interval_ended(groups, &group_id),
-            GroupTimer::Truncations => offsets.follow_truncations(context, &context.cluster.truncations()),
+            GroupTimer::AssignmentInterval { group_id } => {
+                consumer_groups.assignment_interval_ended(groups, &group_id)
+            }
+            GroupTimer::Truncations => {
+                offsets.follow_truncations(context, &context.cluster.truncations())
+            }
             GroupTimer::Expiry => {
                 offsets.expire(groups, context, &BTreeSet::new(), context.now.wall_ms);
                 schedule_expiry(context);
@@ -363,14 +525,32 @@ impl ShardState {
         completion: GroupCompletion,
         result: Result<(), CoordinatorError>,
     ) {
-        let Self { groups, offsets, consumer_groups, share_groups, streams_groups, .. } = self;
+        let Self {
+            groups,
+            offsets,
+            consumer_groups,
+            share_groups,
+            streams_groups,
+            ..
+        } = self;
         match completion {
-            GroupCompletion::Assigned { group_id, generation_id, leader, assignments } => {
+            GroupCompletion::Assigned {
+                group_id,
+                generation_id,
+                leader,
+                assignments,
+            } => {
                 // A group that was converted or deleted in the meantime may have a successor, whose generations begin
                 // again.
-                if let Some(group) = groups.classic_mut(&group_id).filter(|group| group.is_leader(&leader)) {
+                if let Some(group) = groups
+                    .classic_mut(&group_id)
+                    .filter(|group| group.is_leader(&leader))
+                {
                     // A measurement since the SyncGroup has not seen the assignments, which were waiting for the log.
-                    context.effects.memory.take(assignments.values().map(|it| block_bytes(it.len())).sum());
+                    context
+                        .effects
+                        .memory
+                        .take(assignments.values().map(|it| block_bytes(it.len())).sum());
                     group.assignment_stored(context, generation_id, &assignments, result);
                 }
             }
@@ -378,7 +558,9 @@ impl ShardState {
             _ if result.is_ok() => {}
             GroupCompletion::Created { group_id } => {
                 if !offsets.has_offsets(&group_id)
-                    && groups.classic_mut(&group_id).is_some_and(|group| group.is_unused())
+                    && groups
+                        .classic_mut(&group_id)
+                        .is_some_and(|group| group.is_unused())
                 {
                     groups.remove(&group_id);
                 }
@@ -388,7 +570,11 @@ impl ShardState {
                 share_groups.sessions.forget_metadata(&group_id);
                 streams_groups.sessions.forget_metadata(&group_id);
             }
-            GroupCompletion::StaticMemberReplaced { group_id, former, new_id } => {
+            GroupCompletion::StaticMemberReplaced {
+                group_id,
+                former,
+                new_id,
+            } => {
                 if let Some(group) = groups.classic_mut(&group_id) {
                     group.undo_static_replacement(context, *former, &new_id);
                 }

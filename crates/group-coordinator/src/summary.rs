@@ -47,7 +47,9 @@ impl GroupSummary {
     /// The number of partitions in which the group has a lag.
     #[must_use]
     pub fn partition_count(&self) -> usize {
-        self.offsets.len() + self.share_partitions.len() + self.uncommitted.iter().map(|it| it.count).sum::<usize>()
+        self.offsets.len()
+            + self.share_partitions.len()
+            + self.uncommitted.iter().map(|it| it.count).sum::<usize>()
     }
 }
 
@@ -65,17 +67,33 @@ fn uncommitted(
     }
     let missing = |name: &str| {
         let topic = cluster.topic(name)?;
-        let count =
-            usize::try_from(topic.partition_count).ok()?.checked_sub(committed.get(name).copied().unwrap_or(0))?;
-        (count > 0).then_some(UncommittedPartitions { topic: topic.name, count })
+        let count = usize::try_from(topic.partition_count)
+            .ok()?
+            .checked_sub(committed.get(name).copied().unwrap_or(0))?;
+        (count > 0).then_some(UncommittedPartitions {
+            topic: topic.name,
+            count,
+        })
     };
-    BTreeSet::from_iter(group.subscribed_topics()).into_iter().filter_map(missing).collect()
+    BTreeSet::from_iter(group.subscribed_topics())
+        .into_iter()
+        .filter_map(missing)
+        .collect()
 }
 
-pub(crate) fn summarize(group: &Group, offsets: &OffsetManager, cluster: &dyn ClusterView) -> GroupSummary {
-    let offsets = offsets.of_existing_topics(group.id(), cluster).flat_map(|(topic, partitions)| {
-        partitions.into_iter().map(|(partition, committed)| (topic.clone(), partition, committed.offset))
-    });
+pub(crate) fn summarize(
+    group: &Group,
+    offsets: &OffsetManager,
+    cluster: &dyn ClusterView,
+) -> GroupSummary {
+    let offsets =
+        offsets
+            .of_existing_topics(group.id(), cluster)
+            .flat_map(|(topic, partitions)| {
+                partitions
+                    .into_iter()
+                    .map(|(partition, committed)| (topic.clone(), partition, committed.offset))
+            });
     // A client may commit a negative offset, which stands for none.
     let offsets: Vec<_> = offsets.filter(|(.., offset)| *offset >= 0).collect();
     GroupSummary {
@@ -87,7 +105,10 @@ pub(crate) fn summarize(group: &Group, offsets: &OffsetManager, cluster: &dyn Cl
         last_rebalance: group.rebalances().latest(),
         uncommitted: uncommitted(group, &offsets, cluster),
         offsets,
-        share_partitions: initialized_partitions(Some(group)).into_iter().map(|(id, index)| (id, index.0)).collect(),
+        share_partitions: initialized_partitions(Some(group))
+            .into_iter()
+            .map(|(id, index)| (id, index.0))
+            .collect(),
     }
 }
 
@@ -99,18 +120,28 @@ pub(crate) fn summarize_readers(
     cluster: &dyn ClusterView,
     topics: &BTreeSet<String>,
 ) -> Vec<GroupSummary> {
-    let ids: BTreeSet<TopicId> = topics.iter().filter_map(|name| Some(cluster.topic(name)?.id)).collect();
+    let ids: BTreeSet<TopicId> = topics
+        .iter()
+        .filter_map(|name| Some(cluster.topic(name)?.id))
+        .collect();
     let reader = |group: &Group| {
         let is_subscribed = group.subscribed_topics().any(|name| topics.contains(name));
-        let has_offsets = offsets.topic_names(group.id()).any(|name| topics.contains(name));
+        let has_offsets = offsets
+            .topic_names(group.id())
+            .any(|name| topics.contains(name));
         if !is_subscribed && !has_offsets && !group.has_share_state() {
             return None;
         }
         let mut summary = summarize(group, offsets, cluster);
-        summary.offsets.retain(|(topic, ..)| topics.contains(topic.as_str()));
-        summary.uncommitted.retain(|it| topics.contains(it.topic.as_str()));
+        summary
+            .offsets
+            .retain(|(topic, ..)| topics.contains(topic.as_str()));
+        summary
+            .uncommitted
+            .retain(|it| topics.contains(it.topic.as_str()));
         summary.share_partitions.retain(|(id, _)| ids.contains(id));
-        (is_subscribed || !summary.offsets.is_empty() || !summary.share_partitions.is_empty()).then_some(summary)
+        (is_subscribed || !summary.offsets.is_empty() || !summary.share_partitions.is_empty())
+            .then_some(summary)
     };
     groups.iter().filter_map(reader).collect()
 }

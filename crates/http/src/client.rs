@@ -79,9 +79,20 @@ impl fmt::Debug for HttpClient {
 impl HttpClient {
     /// Opens nothing yet. `offload` reads the stores for HTTPS.
     #[must_use]
-    pub fn new(settings: ClientSettings, network: Arc<dyn Connect>, offload: Arc<dyn Offload>) -> Self {
-        let connector = HttpConnector { settings: Arc::new(settings), network, offload };
-        Self { pool: Mutex::new(Pool::new(&connector)), connector }
+    pub fn new(
+        settings: ClientSettings,
+        network: Arc<dyn Connect>,
+        offload: Arc<dyn Offload>,
+    ) -> Self {
+        let connector = HttpConnector {
+            settings: Arc::new(settings),
+            network,
+            offload,
+        };
+        Self {
+            pool: Mutex::new(Pool::new(&connector)),
+            connector,
+        }
     }
 
     /// Sends a request to its absolute URL, and returns as soon as the head of the response has arrived, whatever its
@@ -104,7 +115,11 @@ impl HttpClient {
     ///
     /// # Errors
     /// If the server cannot be reached, or its response is malformed or beyond the limits.
-    pub async fn exchange(&self, request: Request<Bytes>, limits: Limits) -> Result<Response<Bytes>, HttpError> {
+    pub async fn exchange(
+        &self,
+        request: Request<Bytes>,
+        limits: Limits,
+    ) -> Result<Response<Bytes>, HttpError> {
         let pool = self.pool();
         let may_be_kept = pool.has_answered.load(Ordering::Relaxed);
         match self.exchange_with(&pool, request.clone(), limits).await {
@@ -126,22 +141,42 @@ impl HttpClient {
         Arc::clone(&pool)
     }
 
-    async fn send_with<B>(&self, pool: &Pool, mut request: Request<B>) -> Result<Response<Incoming>, HttpError>
+    async fn send_with<B>(
+        &self,
+        pool: &Pool,
+        mut request: Request<B>,
+    ) -> Result<Response<Incoming>, HttpError>
     where
         B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
         // Otherwise a request for HTTPS could leave in plain text.
         let scheme = self.connector.settings.scheme();
-        let authority = request.uri().authority().filter(|_| request.uri().scheme_str() == Some(scheme));
+        let authority = request
+            .uri()
+            .authority()
+            .filter(|_| request.uri().scheme_str() == Some(scheme));
         // The pool would leave out a default port that the URL spells out.
         let host = HeaderValue::from_str(authority.ok_or(HttpError::OtherScheme(scheme))?.as_str());
-        request.headers_mut().entry(HOST).or_insert(host.map_err(hyper::http::Error::from)?);
-        request.headers_mut().entry(USER_AGENT).or_insert(HeaderValue::from_static("dohle"));
+        request
+            .headers_mut()
+            .entry(HOST)
+            .or_insert(host.map_err(hyper::http::Error::from)?);
+        request
+            .headers_mut()
+            .entry(USER_AGENT)
+            .or_insert(HeaderValue::from_static("dohle"));
 
         let guard = FailureGuard(pool);
-        let response = pool.client.request(request.map(|body| body.map_err(Into::into).boxed_unsync())).await;
+        let response = pool
+            .client
+            .request(request.map(|body| body.map_err(Into::into).boxed_unsync()))
+            .await;
         let response = response.map_err(|error| {
-            if error.is_connect() { HttpError::Connect(error) } else { HttpError::NoResponse(error) }
+            if error.is_connect() {
+                HttpError::Connect(error)
+            } else {
+                HttpError::NoResponse(error)
+            }
         })?;
         pool.has_answered.store(true, Ordering::Relaxed);
         // A server that is being replaced may go on answering with errors while its name leads to the successor.
@@ -163,7 +198,10 @@ impl HttpClient {
             sleep(limits.time).await;
         };
         let response = async {
-            let (head, body) = self.send_with(pool, request.map(Full::new)).await?.into_parts();
+            let (head, body) = self
+                .send_with(pool, request.map(Full::new))
+                .await?
+                .into_parts();
             let guard = FailureGuard(pool);
             let body = read_to_end(body, limits.size_bytes).await?;
             mem::forget(guard);
@@ -180,7 +218,9 @@ impl HttpClient {
 impl Pool {
     fn new(connector: &HttpConnector) -> Arc<Self> {
         let mut builder = Client::builder(TokioExecutor::new());
-        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIME_MAX);
+        builder
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(IDLE_TIME_MAX);
         Arc::new(Self {
             client: builder.build(connector.clone()),
             created: Instant::now(),
@@ -193,7 +233,10 @@ impl Pool {
 async fn read_to_end(mut body: Incoming, size_bytes_max: usize) -> Result<Bytes, HttpError> {
     let mut bytes = BytesMut::new();
     while let Some(frame) = body.frame().await {
-        let data = frame.map_err(HttpError::Body)?.into_data().unwrap_or_default();
+        let data = frame
+            .map_err(HttpError::Body)?
+            .into_data()
+            .unwrap_or_default();
         if data.len() > size_bytes_max - bytes.len() {
             return Err(HttpError::TooLong(size_bytes_max));
         }

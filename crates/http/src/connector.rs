@@ -41,14 +41,24 @@ impl tower_service::Service<Uri> for HttpConnector {
 
 impl HttpConnector {
     async fn open(&self, url: &Uri) -> io::Result<HttpStream> {
-        let ClientSettings { tls, proxy, connect_timeout } = &*self.settings;
-        proxy.iter().try_for_each(|proxy| proxy.check_supported(url)).map_err(io::Error::other)?;
+        let ClientSettings {
+            tls,
+            proxy,
+            connect_timeout,
+        } = &*self.settings;
+        proxy
+            .iter()
+            .try_for_each(|proxy| proxy.check_supported(url))
+            .map_err(io::Error::other)?;
         let proxy = proxy.as_ref().filter(|proxy| proxy.serves(url));
         let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
         let address = proxy.map_or((host, port(url)), |proxy| (proxy.host.as_str(), proxy.port));
         let deadline = Instant::now() + *connect_timeout;
-        let handshakes = |stream| async move { timeout_at(deadline, self.secure(url, proxy, stream)).await? };
-        let connected = Connector::new(Arc::clone(&self.network)).connect(address, deadline, handshakes).await;
+        let handshakes =
+            |stream| async move { timeout_at(deadline, self.secure(url, proxy, stream)).await? };
+        let connected = Connector::new(Arc::clone(&self.network))
+            .connect(address, deadline, handshakes)
+            .await;
         let mut stream = HttpStream::new(connected.map_err(|error| match (error, proxy) {
             (error @ ConnectError::Handshake(_), _) | (error, None) => io::Error::from(error),
             (error, Some(Proxy { host, port, .. })) => {
@@ -76,7 +86,9 @@ impl HttpConnector {
                 Tls::Stores(options) => self.offload.run(move || ClientTls::new(&options)).await,
                 Tls::Fixed(tls) => Ok(tls),
             };
-            stream = tls.and_then(|tls| tls.connect(host, stream)).map_err(io::Error::other)?;
+            stream = tls
+                .and_then(|tls| tls.connect(host, stream))
+                .map_err(io::Error::other)?;
             poll_fn(|context| stream.poll_established(context)).await?;
         }
         Ok(stream)
@@ -85,18 +97,33 @@ impl HttpConnector {
 
 /// Asks the proxy at the other end to connect the stream to `target`, a host with its port.
 async fn tunnel(stream: Box<dyn ByteStream>, target: &str) -> io::Result<Box<dyn ByteStream>> {
-    let request = Request::connect(target).header(HOST, target).body(String::new()).map_err(io::Error::other)?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(HttpStream::new(stream)).await.map_err(io::Error::other)?;
+    let request = Request::connect(target)
+        .header(HOST, target)
+        .body(String::new())
+        .map_err(io::Error::other)?;
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(HttpStream::new(stream))
+        .await
+        .map_err(io::Error::other)?;
     let connecting = async move {
-        let response = sender.send_request(request).await.map_err(io::Error::other)?;
+        let response = sender
+            .send_request(request)
+            .await
+            .map_err(io::Error::other)?;
         if !response.status().is_success() {
-            return Err(io::Error::other(format!("the proxy answers {}", response.status())));
+            return Err(io::Error::other(format!(
+                "the proxy answers {}",
+                response.status()
+            )));
         }
         hyper::upgrade::on(response).await.map_err(io::Error::other)
     };
-    match tokio::join!(connecting, connection.with_upgrades()).0?.downcast::<HttpStream>() {
+    match tokio::join!(connecting, connection.with_upgrades())
+        .0?
+        .downcast::<HttpStream>()
+    {
         Ok(parts) if parts.read_buf.is_empty() => Ok(parts.io.inner),
-        _ => Err(io::Error::other("the proxy sends data before the handshake")),
+        _ => Err(io::Error::other(
+            "the proxy sends data before the handshake",
+        )),
     }
 }

@@ -55,12 +55,16 @@ pub enum HttpError {
 /// The text of the pool's own error names only the step that has failed.
 fn cause(error: &legacy::Error) -> String {
     match error.source() {
-        Some(cause) => cause.downcast_ref().map_or_else(|| cause.to_string(), with_cause),
+        Some(cause) => cause
+            .downcast_ref()
+            .map_or_else(|| cause.to_string(), with_cause),
         None => error.to_string(),
     }
 }
 
 /// hyper's text for every error of the network or of TLS is "connection error".
 fn with_cause(error: &hyper::Error) -> String {
-    error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
+    error
+        .source()
+        .map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
 }

@@ -28,18 +28,38 @@ impl Proxy {
     /// # Errors
     /// If its port is invalid, or if the URL would need one for SOCKS.
     pub(crate) fn of(options: JavaOptions<'_>, url: &Uri) -> Result<Option<Self>, SettingsError> {
-        let value = |name: &str| options.property(name).map(|value| value.trim_matches(['"', '\'']));
+        let value = |name: &str| {
+            options
+                .property(name)
+                .map(|value| value.trim_matches(['"', '\'']))
+        };
         let text = |name: &str| value(name).filter(|value| !value.is_empty());
-        let (scheme, default_port) = if url.scheme_str() == Some("https") { ("https.", 443) } else { ("http.", 80) };
-        let named = [scheme, ""].into_iter().find_map(|prefix| Some((prefix, text(&format!("{prefix}proxyHost"))?)));
+        let (scheme, default_port) = if url.scheme_str() == Some("https") {
+            ("https.", 443)
+        } else {
+            ("http.", 80)
+        };
+        let named = [scheme, ""]
+            .into_iter()
+            .find_map(|prefix| Some((prefix, text(&format!("{prefix}proxyHost"))?)));
         let exceptions = match value("http.nonProxyHosts") {
             Some("") => String::new(),
-            hosts => format!("{}|{LOCAL_HOSTS}", hosts.unwrap_or_default().to_ascii_lowercase()),
+            hosts => format!(
+                "{}|{LOCAL_HOSTS}",
+                hosts.unwrap_or_default().to_ascii_lowercase()
+            ),
         };
         let Some((prefix, host)) = named else {
-            let Some(host) = text("socksProxyHost") else { return Ok(None) };
+            let Some(host) = text("socksProxyHost") else {
+                return Ok(None);
+            };
             // It is kept, because a redirection may lead to a host that is no exception.
-            let proxy = Self { host: host.to_owned(), port: SOCKS_PORT, exceptions, is_socks: true };
+            let proxy = Self {
+                host: host.to_owned(),
+                port: SOCKS_PORT,
+                exceptions,
+                is_socks: true,
+            };
             proxy.check_supported(url)?;
             return Ok(Some(proxy));
         };
@@ -50,7 +70,12 @@ impl Proxy {
             })?,
             None => default_port,
         };
-        Ok(Some(Self { host: host.trim_matches(['[', ']']).to_owned(), port, exceptions, is_socks: false }))
+        Ok(Some(Self {
+            host: host.trim_matches(['[', ']']).to_owned(),
+            port,
+            exceptions,
+            is_socks: false,
+        }))
     }
 
     /// An error if requests for a URL would need SOCKS.
@@ -65,11 +90,13 @@ impl Proxy {
     /// Whether requests for a URL go through it.
     pub(crate) fn serves(&self, url: &Uri) -> bool {
         let host = url.host().unwrap_or_default().to_ascii_lowercase();
-        !self.exceptions.split('|').any(|pattern| match (pattern.strip_prefix('*'), pattern.strip_suffix('*')) {
-            (Some(_), Some(_)) => host.contains(pattern.trim_matches('*')),
-            (Some(end), None) => host.ends_with(end),
-            (None, Some(start)) => host.starts_with(start),
-            (None, None) => host == pattern,
+        !self.exceptions.split('|').any(|pattern| {
+            match (pattern.strip_prefix('*'), pattern.strip_suffix('*')) {
+                (Some(_), Some(_)) => host.contains(pattern.trim_matches('*')),
+                (Some(end), None) => host.ends_with(end),
+                (None, Some(start)) => host.starts_with(start),
+                (None, None) => host == pattern,
+            }
         })
     }
 }

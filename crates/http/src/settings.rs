@@ -30,7 +30,11 @@ impl ClientSettings {
     /// The settings for a server of the same process, which no proxy leads to. Without `tls`, the scheme is `http`.
     #[must_use]
     pub fn of_own_server(tls: Option<ClientTls>, connect_timeout: Duration) -> Self {
-        Self { tls: tls.map(Tls::Fixed), proxy: None, connect_timeout }
+        Self {
+            tls: tls.map(Tls::Fixed),
+            proxy: None,
+            connect_timeout,
+        }
     }
 
     /// Reads the settings for the scheme of a URL, without opening a store or a connection. `tls_setting` looks up
@@ -58,8 +62,14 @@ impl ClientSettings {
         connect_timeout: Duration,
         options: JavaOptions<'_>,
     ) -> Result<Self, SettingsError> {
-        let tls = (url.scheme_str() == Some("https")).then(|| TlsOptions::of_client(tls_setting)).transpose()?;
-        Ok(Self { tls: tls.map(Box::new).map(Tls::Stores), proxy: Proxy::of(options, url)?, connect_timeout })
+        let tls = (url.scheme_str() == Some("https"))
+            .then(|| TlsOptions::of_client(tls_setting))
+            .transpose()?;
+        Ok(Self {
+            tls: tls.map(Box::new).map(Tls::Stores),
+            proxy: Proxy::of(options, url)?,
+            connect_timeout,
+        })
     }
 
     pub(crate) fn scheme(&self) -> &'static str {
@@ -70,5 +80,10 @@ impl ClientSettings {
 /// The port in a URL, or else that of its scheme.
 #[must_use]
 pub fn port(url: &Uri) -> u16 {
-    url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 })
+    url.port_u16()
+        .unwrap_or(if url.scheme_str() == Some("https") {
+            443
+        } else {
+            80
+        })
 }

@@ -30,7 +30,12 @@ pub(crate) struct HttpStream {
 
 impl HttpStream {
     pub(crate) fn new(inner: Box<dyn ByteStream>) -> Self {
-        Self { inner, is_proxied: false, buffer: BytesMut::new(), blocked: None }
+        Self {
+            inner,
+            is_proxied: false,
+            buffer: BytesMut::new(),
+            blocked: None,
+        }
     }
 }
 
@@ -46,16 +51,23 @@ impl Read for HttpStream {
         context: &mut Context<'_>,
         mut cursor: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
-        let (Self { inner, buffer, .. }, limit) = (self.get_mut(), cursor.remaining().min(READ_BYTES_MAX));
+        let (Self { inner, buffer, .. }, limit) =
+            (self.get_mut(), cursor.remaining().min(READ_BYTES_MAX));
         buffer.reserve(limit);
-        let read = inner.poll_read(context, buffer, limit).map_ok(|_| cursor.put_slice(buffer));
+        let read = inner
+            .poll_read(context, buffer, limit)
+            .map_ok(|_| cursor.put_slice(buffer));
         buffer.clear();
         read
     }
 }
 
 impl Write for HttpStream {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 
@@ -69,7 +81,12 @@ impl Write for HttpStream {
             self.blocked = None;
             return written;
         }
-        ready!(self.blocked.get_or_insert_with(|| Box::pin(sleep(BLOCKED_TIME_MAX))).as_mut().poll(context));
+        ready!(
+            self.blocked
+                .get_or_insert_with(|| Box::pin(sleep(BLOCKED_TIME_MAX)))
+                .as_mut()
+                .poll(context)
+        );
         self.inner.abandon();
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }

@@ -34,7 +34,10 @@ const CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const FIRST: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 const SECOND: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 3));
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-const LIMITS: Limits = Limits { time: Duration::from_secs(5), size_bytes: 1000 };
+const LIMITS: Limits = Limits {
+    time: Duration::from_secs(5),
+    size_bytes: 1000,
+};
 
 /// Two servers, and a name server that leads every name to one of them.
 #[derive(Debug)]
@@ -52,12 +55,17 @@ struct Servers {
 
 impl Connect for Servers {
     fn resolve<'a>(&'a self, _: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        let address = self.address.lock().ok_or_else(|| io::Error::other("no such name"));
+        let address = self
+            .address
+            .lock()
+            .ok_or_else(|| io::Error::other("no such name"));
         Box::pin(async move { Ok(vec![SocketAddr::new(address?, port)]) })
     }
 
     fn connect(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
-        Box::pin(async move { Ok(Box::new(self.network.reach(CLIENT, address).await?) as Box<dyn ByteStream>) })
+        Box::pin(async move {
+            Ok(Box::new(self.network.reach(CLIENT, address).await?) as Box<dyn ByteStream>)
+        })
     }
 }
 
@@ -72,8 +80,13 @@ impl Servers {
             requests: Mutex::default(),
         });
         for address in [(FIRST, 80), (FIRST, 443), (SECOND, 80)].map(SocketAddr::from) {
-            let (servers, mut acceptor) =
-                (Arc::clone(&servers), servers.network.listen(&address.to_string(), address).unwrap());
+            let (servers, mut acceptor) = (
+                Arc::clone(&servers),
+                servers
+                    .network
+                    .listen(&address.to_string(), address)
+                    .unwrap(),
+            );
             tokio::spawn(async move {
                 while let Ok(stream) = poll_fn(|context| acceptor.poll_accept(context)).await {
                     tokio::spawn(Arc::clone(&servers).serve(stream, address));
@@ -106,7 +119,9 @@ impl Servers {
             Ok(response.unwrap())
         };
         // The tests break many connections.
-        let _ = http1::Builder::new().serve_connection(HttpStream::new(stream), service_fn(answer)).await;
+        let _ = http1::Builder::new()
+            .serve_connection(HttpStream::new(stream), service_fn(answer))
+            .await;
         self.open_count.send_modify(|count| *count -= 1);
     }
 
@@ -116,16 +131,33 @@ impl Servers {
 
     fn client_for(self: &Arc<Self>, url: &str, trust_store: &str) -> HttpClient {
         let setting = |name: &str| (name == "ssl.truststore.location").then_some(trust_store);
-        let settings =
-            ClientSettings::with_java_options(&url.parse().unwrap(), &setting, CONNECT_TIMEOUT, JavaOptions(""));
-        HttpClient::new(settings.unwrap(), Arc::clone(self) as _, world(1, SimulatedDisk::new(1)).offload)
+        let settings = ClientSettings::with_java_options(
+            &url.parse().unwrap(),
+            &setting,
+            CONNECT_TIMEOUT,
+            JavaOptions(""),
+        );
+        HttpClient::new(
+            settings.unwrap(),
+            Arc::clone(self) as _,
+            world(1, SimulatedDisk::new(1)).offload,
+        )
     }
 
     /// Gives the server a new key, and returns its certificate.
     fn renew_certificate(&self) -> String {
         let certified = rcgen::generate_simple_self_signed(["service".to_owned()]).unwrap();
-        let keys = Store::Pem { certificates: certified.cert.pem(), key: Some(certified.signing_key.serialize_pem()) };
-        *self.tls.lock() = Some(ServerTls::new(&TlsOptions { keys: Some(keys), ..TlsOptions::default() }).unwrap());
+        let keys = Store::Pem {
+            certificates: certified.cert.pem(),
+            key: Some(certified.signing_key.serialize_pem()),
+        };
+        *self.tls.lock() = Some(
+            ServerTls::new(&TlsOptions {
+                keys: Some(keys),
+                ..TlsOptions::default()
+            })
+            .unwrap(),
+        );
         certified.cert.pem()
     }
 
@@ -134,12 +166,19 @@ impl Servers {
     }
 
     async fn all_closed(&self) {
-        self.open_count.subscribe().wait_for(|count| *count == 0).await.unwrap();
+        self.open_count
+            .subscribe()
+            .wait_for(|count| *count == 0)
+            .await
+            .unwrap();
     }
 }
 
 async fn post(client: &HttpClient, url: &str, body: Bytes) -> Result<Bytes, HttpError> {
-    client.exchange(Request::post(url).body(body).unwrap(), LIMITS).await.map(Response::into_body)
+    client
+        .exchange(Request::post(url).body(body).unwrap(), LIMITS)
+        .await
+        .map(Response::into_body)
 }
 
 /// The body of the response, or the error.
@@ -147,12 +186,18 @@ async fn ask(client: &HttpClient, url: &str) -> String {
     let response = post(client, url, Bytes::new()).await;
     // The pool gets the connection back in another task.
     tokio::task::yield_now().await;
-    response.map_or_else(|error| error.to_string(), |body| String::from_utf8(body.into()).unwrap())
+    response.map_or_else(
+        |error| error.to_string(),
+        |body| String::from_utf8(body.into()).unwrap(),
+    )
 }
 
 /// Leaves three kept connections.
 async fn fill_pool(client: &HttpClient) {
-    assert_eq!(join_all([(); 3].map(|()| ask(client, "http://service"))).await, ["127.0.0.2"; 3]);
+    assert_eq!(
+        join_all([(); 3].map(|()| ask(client, "http://service"))).await,
+        ["127.0.0.2"; 3]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -181,10 +226,17 @@ async fn connections_close_when_they_are_idle_or_the_client_is_gone() {
     let client = servers.client();
     fill_pool(&client).await;
     // The pool looks for idle connections once in this time.
-    timeout(IDLE_TIME_MAX * 2 + Duration::from_secs(1), servers.all_closed()).await.unwrap();
+    timeout(
+        IDLE_TIME_MAX * 2 + Duration::from_secs(1),
+        servers.all_closed(),
+    )
+    .await
+    .unwrap();
     fill_pool(&client).await;
     drop(client);
-    timeout(Duration::from_secs(1), servers.all_closed()).await.unwrap();
+    timeout(Duration::from_secs(1), servers.all_closed())
+        .await
+        .unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -194,11 +246,18 @@ async fn a_kept_connection_that_the_server_has_closed_costs_no_request() {
         let servers = Servers::start();
         let client = servers.client();
         fill_pool(&client).await;
-        servers.network.set_delay(FIRST, CLIENT, Duration::from_millis(100));
+        servers
+            .network
+            .set_delay(FIRST, CLIENT, Duration::from_millis(100));
         servers.network.close_all(FIRST);
         advance(pause).await;
         let accepted_count = servers.accepted_count();
-        assert_eq!(post(&client, "http://service/echo", "body".into()).await.unwrap(), "body");
+        assert_eq!(
+            post(&client, "http://service/echo", "body".into())
+                .await
+                .unwrap(),
+            "body"
+        );
         assert_eq!(servers.accepted_count(), accepted_count + 1);
     }
 }
@@ -207,10 +266,19 @@ async fn a_kept_connection_that_the_server_has_closed_costs_no_request() {
 async fn a_request_is_repeated_only_after_a_kept_connection_and_only_once() {
     let servers = Servers::start();
     let client = servers.client();
-    assert_eq!(ask(&client, "http://service/break").await, "connection closed before message completed");
+    assert_eq!(
+        ask(&client, "http://service/break").await,
+        "connection closed before message completed"
+    );
     ask(&client, "http://service/fine").await;
-    assert_eq!(ask(&client, "http://service/break").await, "connection closed before message completed");
-    assert_eq!(*servers.requests.lock(), ["/break", "/fine", "/break", "/break"]);
+    assert_eq!(
+        ask(&client, "http://service/break").await,
+        "connection closed before message completed"
+    );
+    assert_eq!(
+        *servers.requests.lock(),
+        ["/break", "/fine", "/break", "/break"]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -220,7 +288,10 @@ async fn a_timeout_of_a_kept_connection_repeats_the_request_on_a_new_one() {
     for _ in 0..2 {
         ask(&client, "http://service/idle").await;
     }
-    assert_eq!((servers.requests.lock().len(), servers.accepted_count()), (3, 2));
+    assert_eq!(
+        (servers.requests.lock().len(), servers.accepted_count()),
+        (3, 2)
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -233,7 +304,9 @@ async fn kept_connections_that_have_gone_silent_cost_one_request_together() {
         *servers.address.lock() = Some(SECOND);
         if gives_up_itself {
             let request = Request::get("http://service").body(String::new()).unwrap();
-            timeout(Duration::from_secs(1), client.send(request)).await.unwrap_err();
+            timeout(Duration::from_secs(1), client.send(request))
+                .await
+                .unwrap_err();
         } else {
             let started = Instant::now();
             assert_eq!(ask(&client, "http://service").await, "timed out");
@@ -270,7 +343,13 @@ async fn a_busy_client_follows_a_name_within_a_minute() {
         *servers.address.lock() = Some(SECOND);
         advance(Duration::from_secs(1)).await;
     }
-    assert_eq!((ask(&client, "http://service").await.as_str(), servers.accepted_count()), ("127.0.0.3", 2));
+    assert_eq!(
+        (
+            ask(&client, "http://service").await.as_str(),
+            servers.accepted_count()
+        ),
+        ("127.0.0.3", 2)
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -281,10 +360,19 @@ async fn each_new_connection_reads_the_trust_store() {
     std::fs::write(&store, servers.renew_certificate()).unwrap();
     assert_eq!(ask(&client, "https://service").await, "127.0.0.2");
     let renewed = servers.renew_certificate();
-    assert_eq!((ask(&client, "https://service").await.as_str(), servers.accepted_count()), ("127.0.0.2", 1));
+    assert_eq!(
+        (
+            ask(&client, "https://service").await.as_str(),
+            servers.accepted_count()
+        ),
+        ("127.0.0.2", 1)
+    );
     advance(REUSE_TIME_MAX).await;
     let refusal = ask(&client, "https://service").await;
-    assert_eq!(refusal, "invalid peer certificate: no certificate of the trust store has signed it");
+    assert_eq!(
+        refusal,
+        "invalid peer certificate: no certificate of the trust store has signed it"
+    );
     std::fs::write(&store, renewed).unwrap();
     assert_eq!(ask(&client, "https://service").await, "127.0.0.2");
 }
@@ -297,20 +385,33 @@ async fn a_client_of_the_own_server_trusts_what_the_key_store_had_at_the_start()
         let renew_store = || {
             let certified = rcgen::generate_simple_self_signed(["public-name".to_owned()]).unwrap();
             let (key, certificate) = (certified.signing_key.serialize_pem(), certified.cert.pem());
-            for (name, text) in [("both.pem", key.clone() + &certificate), ("tls.key", key), ("tls.crt", certificate)] {
+            for (name, text) in [
+                ("both.pem", key.clone() + &certificate),
+                ("tls.key", key),
+                ("tls.crt", certificate),
+            ] {
                 std::fs::write(folder.path().join(name), text).unwrap();
             }
         };
         renew_store();
         let text = |name: &str| (name == KEY_STORE).then(|| store.display().to_string());
         *servers.tls.lock() = server_tls(&text).unwrap();
-        let settings = ClientSettings::of_own_server(own_client_tls(&text).unwrap(), CONNECT_TIMEOUT);
-        let client = HttpClient::new(settings, Arc::clone(&servers) as _, world(1, SimulatedDisk::new(1)).offload);
+        let settings =
+            ClientSettings::of_own_server(own_client_tls(&text).unwrap(), CONNECT_TIMEOUT);
+        let client = HttpClient::new(
+            settings,
+            Arc::clone(&servers) as _,
+            world(1, SimulatedDisk::new(1)).offload,
+        );
         renew_store();
         assert_eq!(ask(&client, "https://service").await, "127.0.0.2");
         servers.renew_certificate();
         advance(REUSE_TIME_MAX).await;
-        assert!(ask(&client, "https://service").await.starts_with("invalid peer certificate"));
+        assert!(
+            ask(&client, "https://service")
+                .await
+                .starts_with("invalid peer certificate")
+        );
     }
 }
 
@@ -323,15 +424,30 @@ async fn bodies_stream_both_ways() {
         let client = servers.client_for(url, store.path().to_str().unwrap());
         let (pieces, mut receiver) = mpsc::channel(1);
         let body = stream::poll_fn(move |context| receiver.poll_recv(context));
-        let body = StreamBody::new(body.map(|piece: Bytes| Ok::<_, Infallible>(Frame::data(piece))));
-        let mut response = client.send(Request::put(url).body(body).unwrap()).await.unwrap().into_body();
+        let body =
+            StreamBody::new(body.map(|piece: Bytes| Ok::<_, Infallible>(Frame::data(piece))));
+        let mut response = client
+            .send(Request::put(url).body(body).unwrap())
+            .await
+            .unwrap()
+            .into_body();
         // Each piece comes back before the next one exists, and is larger than the buffers of the network.
         for number in 0..8 {
-            let piece: Bytes = (0..400_000_u32).map(|at| (at % 251) as u8 ^ number).collect();
+            let piece: Bytes = (0..400_000_u32)
+                .map(|at| (at % 251) as u8 ^ number)
+                .collect();
             pieces.send(piece.clone()).await.unwrap();
             let mut echo = Vec::new();
             while echo.len() < piece.len() {
-                echo.extend(response.frame().await.unwrap().unwrap().into_data().unwrap());
+                echo.extend(
+                    response
+                        .frame()
+                        .await
+                        .unwrap()
+                        .unwrap()
+                        .into_data()
+                        .unwrap(),
+                );
             }
             assert!(echo == piece, "{url}: piece {number}");
             // The transfer outlasts its pool.
@@ -352,9 +468,17 @@ async fn a_body_that_nobody_reads_holds_up_its_source() {
         count.fetch_add(1, Ordering::Relaxed);
         Ok::<_, Infallible>(Frame::data(Bytes::from_static(&PIECE)))
     });
-    let response =
-        client.send(Request::put("http://service/echo").body(StreamBody::new(pieces)).unwrap()).await.unwrap();
-    timeout(Duration::from_secs(10), servers.all_closed()).await.unwrap_err();
+    let response = client
+        .send(
+            Request::put("http://service/echo")
+                .body(StreamBody::new(pieces))
+                .unwrap(),
+        )
+        .await
+        .unwrap();
+    timeout(Duration::from_secs(10), servers.all_closed())
+        .await
+        .unwrap_err();
     assert!(taken_count.load(Ordering::Relaxed) < 64, "{taken_count:?}");
     assert!(response.into_body().frame().await.unwrap().is_ok());
 }
@@ -375,9 +499,18 @@ async fn an_upload_that_has_timed_out_gives_its_memory_back() {
     let client = servers.client();
     fill_pool(&client).await;
     servers.network.cut(CLIENT, FIRST);
-    let upload = Bytes::from_owner(Upload { bytes: vec![0; 1 << 20], _sender: sender });
-    assert!(matches!(post(&client, "http://service", upload).await, Err(HttpError::TimedOut)));
-    timeout(BLOCKED_TIME_MAX, dropped).await.unwrap().unwrap_err();
+    let upload = Bytes::from_owner(Upload {
+        bytes: vec![0; 1 << 20],
+        _sender: sender,
+    });
+    assert!(matches!(
+        post(&client, "http://service", upload).await,
+        Err(HttpError::TimedOut)
+    ));
+    timeout(BLOCKED_TIME_MAX, dropped)
+        .await
+        .unwrap()
+        .unwrap_err();
 }
 
 #[tokio::test(start_paused = true)]
@@ -393,24 +526,38 @@ async fn the_connection_and_the_response_each_have_their_own_time() {
     let servers = Servers::start();
     let (client, started) = (servers.client(), Instant::now());
     servers.network.cut(CLIENT, FIRST);
-    assert!(matches!(post(&client, "http://service", Bytes::new()).await, Err(HttpError::Connect(_))));
+    assert!(matches!(
+        post(&client, "http://service", Bytes::new()).await,
+        Err(HttpError::Connect(_))
+    ));
     assert_eq!(started.elapsed().as_secs(), CONNECT_TIMEOUT.as_secs());
     servers.network.heal();
-    servers.network.set_delay(CLIENT, FIRST, Duration::from_secs(2));
+    servers
+        .network
+        .set_delay(CLIENT, FIRST, Duration::from_secs(2));
     let started = Instant::now();
-    assert!(matches!(post(&client, "http://service/hang", Bytes::new()).await, Err(HttpError::TimedOut)));
+    assert!(matches!(
+        post(&client, "http://service/hang", Bytes::new()).await,
+        Err(HttpError::TimedOut)
+    ));
     assert_eq!(started.elapsed().as_secs(), 2 + LIMITS.time.as_secs());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_request_names_its_host_as_the_url_does() {
     let headers = ask(&Servers::start().client(), "http://service:80/headers").await;
-    assert!(headers.contains(r#""host": "service:80""#) && headers.contains(r#""user-agent": "dohle""#), "{headers}");
+    assert!(
+        headers.contains(r#""host": "service:80""#) && headers.contains(r#""user-agent": "dohle""#),
+        "{headers}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_client_without_tls_sends_nothing_to_a_url_with_https() {
     let servers = Servers::start();
-    assert_eq!(ask(&servers.client(), "https://service:80").await, "the URL does not start with http://");
+    assert_eq!(
+        ask(&servers.client(), "https://service:80").await,
+        "the URL does not start with http://"
+    );
     assert_eq!(servers.accepted_count(), 0);
 }

@@ -74,7 +74,11 @@ impl Substitution {
     ///
     /// # Errors
     /// If one of them is malformed or not supported.
-    pub fn new(pattern: &str, replacement: &str, unknown: UnknownGroups) -> Result<Self, SubstitutionError> {
+    pub fn new(
+        pattern: &str,
+        replacement: &str,
+        unknown: UnknownGroups,
+    ) -> Result<Self, SubstitutionError> {
         let pattern = compile(&translation::translate(pattern)?)?;
         let parts = parts(replacement, pattern.captures_len() - 1, unknown)?;
         for part in &parts {
@@ -101,7 +105,9 @@ impl Substitution {
             count -= 1;
             let found = captures.get(0)?;
             result.push_str(&name[copied..found.start()]);
-            self.parts.iter().for_each(|part| part.append(&captures, &mut result));
+            self.parts
+                .iter()
+                .for_each(|part| part.append(&captures, &mut result));
             copied = found.end();
             from = match name[copied..].chars().next() {
                 Some(next) if found.start() == copied => copied + next.len_utf8(),
@@ -126,19 +132,33 @@ impl Part {
 }
 
 /// Splits a replacement into text and groups: `$` begins a group, a backslash makes the next character text.
-fn parts(replacement: &str, groups: usize, unknown: UnknownGroups) -> Result<Vec<Part>, SubstitutionError> {
+fn parts(
+    replacement: &str,
+    groups: usize,
+    unknown: UnknownGroups,
+) -> Result<Vec<Part>, SubstitutionError> {
     let mut parts = Vec::new();
     let mut characters = replacement.chars().peekable();
     while let Some(character) = characters.next() {
         match character {
-            '\\' => parts.push(Part::Text(characters.next().ok_or(SubstitutionError::TrailingBackslash)?)),
+            '\\' => parts.push(Part::Text(
+                characters
+                    .next()
+                    .ok_or(SubstitutionError::TrailingBackslash)?,
+            )),
             '$' if characters.next_if_eq(&'{').is_some() => {
-                let name: String = characters.by_ref().take_while(|character| *character != '}').collect();
+                let name: String = characters
+                    .by_ref()
+                    .take_while(|character| *character != '}')
+                    .collect();
                 parts.push(Part::NamedGroup(name));
             }
             '$' => {
                 let digit = |character: &char| character.to_digit(10).map(|digit| digit as usize);
-                let first = characters.peek().and_then(digit).ok_or(SubstitutionError::MissingGroup)?;
+                let first = characters
+                    .peek()
+                    .and_then(digit)
+                    .ok_or(SubstitutionError::MissingGroup)?;
                 if first > groups {
                     if unknown == UnknownGroups::AreErrors {
                         return Err(SubstitutionError::UnknownGroup(first.to_string()));

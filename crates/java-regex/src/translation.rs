@@ -10,8 +10,8 @@ const SPACES: &str = r"\x20\t\n\x0B\x0C\r";
 
 /// The classes of POSIX by Java's names. They are limited to ASCII.
 const POSIX_CLASSES: [&str; 13] = [
-    "Lower", "Upper", "ASCII", "Alpha", "Digit", "Alnum", "Punct", "Graph", "Print", "Blank", "Cntrl", "XDigit",
-    "Space",
+    "Lower", "Upper", "ASCII", "Alpha", "Digit", "Alnum", "Punct", "Graph", "Print", "Blank",
+    "Cntrl", "XDigit", "Space",
 ];
 
 /// Why a regular expression in the syntax of Java cannot be used.
@@ -77,7 +77,11 @@ struct Translation<'a> {
 /// The pattern in the syntax of `fancy_regex`, with the same groups.
 pub(crate) fn translate(pattern: &str) -> Result<String, PatternError> {
     let pattern = without_quotations(pattern);
-    let mut translation = Translation { rest: &pattern, flags: Flags::default(), outer_flags: Vec::new() };
+    let mut translation = Translation {
+        rest: &pattern,
+        flags: Flags::default(),
+        outer_flags: Vec::new(),
+    };
     let mut text = String::new();
     while let Some(character) = translation.next_significant() {
         text += &translation.element(character)?;
@@ -119,7 +123,9 @@ impl<'a> Translation<'a> {
     fn next_significant(&mut self) -> Option<char> {
         loop {
             match self.next()? {
-                '#' if self.flags.comments => self.rest = self.rest.split_once('\n').map_or("", |(_, rest)| rest),
+                '#' if self.flags.comments => {
+                    self.rest = self.rest.split_once('\n').map_or("", |(_, rest)| rest)
+                }
                 character if self.flags.comments && character.is_ascii_whitespace() => {}
                 character => return Some(character),
             }
@@ -127,21 +133,32 @@ impl<'a> Translation<'a> {
     }
 
     fn skips(&mut self, prefix: &str) -> bool {
-        self.rest.strip_prefix(prefix).map(|rest| self.rest = rest).is_some()
+        self.rest
+            .strip_prefix(prefix)
+            .map(|rest| self.rest = rest)
+            .is_some()
     }
 
     /// Takes the text up to a character, and that character.
     fn until(&mut self, end: char) -> Result<&'a str, PatternError> {
         let text;
-        (text, self.rest) = self.rest.split_once(end).ok_or(PatternError::Missing(end))?;
+        (text, self.rest) = self
+            .rest
+            .split_once(end)
+            .ok_or(PatternError::Missing(end))?;
         Ok(text)
     }
 
     /// Takes up to `count` digits.
     fn digits(&mut self, radix: u32, count: usize) -> &'a str {
         let digits;
-        (digits, self.rest) =
-            self.rest.split_at(self.rest.chars().take(count).take_while(|it| it.is_digit(radix)).count());
+        (digits, self.rest) = self.rest.split_at(
+            self.rest
+                .chars()
+                .take(count)
+                .take_while(|it| it.is_digit(radix))
+                .count(),
+        );
         digits
     }
 
@@ -161,11 +178,16 @@ impl<'a> Translation<'a> {
             }
             '(' => self.group()?,
             ')' => {
-                self.flags = self.outer_flags.pop().ok_or(PatternError::UnmatchedParenthesis)?;
+                self.flags = self
+                    .outer_flags
+                    .pop()
+                    .ok_or(PatternError::UnmatchedParenthesis)?;
                 ")".to_owned()
             }
             '{' => match self.until('}')? {
-                counts if counts.starts_with(|it: char| it.is_ascii_digit()) => format!("{{{counts}}}"),
+                counts if counts.starts_with(|it: char| it.is_ascii_digit()) => {
+                    format!("{{{counts}}}")
+                }
                 _ => return Err(PatternError::MalformedRepetition),
             },
             '.' if self.flags.dot_all => "(?s:.)".to_owned(),
@@ -187,14 +209,21 @@ impl<'a> Translation<'a> {
 
     /// The library ignores case by the rules of Unicode, which Java does only with the flag `u`.
     fn with_case(&self, text: String) -> String {
-        if self.flags.case_insensitive && self.flags.unicode_case { format!("(?i:{text})") } else { text }
+        if self.flags.case_insensitive && self.flags.unicode_case {
+            format!("(?i:{text})")
+        } else {
+            text
+        }
     }
 
     /// A range within a class, with the other case of its ASCII letters if case is ignored.
     fn range(&self, first: char, last: char) -> String {
         let mut text = format!("{}-{}", literal(first), literal(last));
         if self.flags.case_insensitive {
-            for letter in ('A'..='Z').chain('a'..='z').filter(|letter| (first..=last).contains(letter)) {
+            for letter in ('A'..='Z')
+                .chain('a'..='z')
+                .filter(|letter| (first..=last).contains(letter))
+            {
                 text.extend([letter.to_ascii_lowercase(), letter.to_ascii_uppercase()]);
             }
         }
@@ -207,7 +236,10 @@ impl<'a> Translation<'a> {
         if !self.skips("?") {
             return Ok("(".to_owned());
         }
-        if let Some(kind) = ["=", "!", ">", "<=", "<!"].into_iter().find(|kind| self.skips(kind)) {
+        if let Some(kind) = ["=", "!", ">", "<=", "<!"]
+            .into_iter()
+            .find(|kind| self.skips(kind))
+        {
             return Ok(format!("(?{kind}"));
         }
         if self.skips("<") {
@@ -246,7 +278,10 @@ impl<'a> Translation<'a> {
                 character => Escaped::Character(character),
             };
             // A hyphen makes a range only between two characters.
-            let is_range = self.rest.strip_prefix('-').is_some_and(|after| !after.starts_with(['[', ']']));
+            let is_range = self
+                .rest
+                .strip_prefix('-')
+                .is_some_and(|after| !after.starts_with(['[', ']']));
             text += &match first {
                 Escaped::Class(class) => class,
                 Escaped::Character(first) if is_range => {
@@ -255,7 +290,9 @@ impl<'a> Translation<'a> {
                         '\\' => self.escaped()?,
                         last => Escaped::Character(last),
                     };
-                    let Escaped::Character(last) = last else { return Err(PatternError::RangeEndsWithClass) };
+                    let Escaped::Character(last) = last else {
+                        return Err(PatternError::RangeEndsWithClass);
+                    };
                     self.range(first, last)
                 }
                 Escaped::Character(character) => self.range(character, character),
@@ -265,8 +302,13 @@ impl<'a> Translation<'a> {
 
     /// Translates what follows a backslash, if it is one of the sequences that classes cannot have.
     fn assertion_or_reference(&mut self) -> Result<Option<String>, PatternError> {
-        let reference =
-            |this: &Self, text: String| if this.flags.case_insensitive { format!("(?i:{text})") } else { text };
+        let reference = |this: &Self, text: String| {
+            if this.flags.case_insensitive {
+                format!("(?i:{text})")
+            } else {
+                text
+            }
+        };
         Ok(Some(if self.skips("k<") {
             let name = self.until('>')?;
             reference(self, format!(r"\k<{name}>"))
@@ -277,7 +319,10 @@ impl<'a> Translation<'a> {
             end_of_last_line()
         } else if self.skips("R") {
             format!(r"(?:\r\n|[\x0B\x0C{LINE_ENDS}])")
-        } else if let Some(same) = ["A", "z", "b", "B", "G"].into_iter().find(|same| self.skips(same)) {
+        } else if let Some(same) = ["A", "z", "b", "B", "G"]
+            .into_iter()
+            .find(|same| self.skips(same))
+        {
             format!(r"\{same}")
         } else {
             return Ok(None);
@@ -288,7 +333,10 @@ impl<'a> Translation<'a> {
     fn escaped(&mut self) -> Result<Escaped, PatternError> {
         let kind = self.next().ok_or(PatternError::TrailingBackslash)?;
         let class = |content: &str| {
-            Ok(Escaped::Class(format!("[{}{content}]", if kind.is_ascii_uppercase() { "^" } else { "" })))
+            Ok(Escaped::Class(format!(
+                "[{}{content}]",
+                if kind.is_ascii_uppercase() { "^" } else { "" }
+            )))
         };
         let code = match kind {
             'd' | 'D' | 'w' | 'W' | 's' | 'S' if self.flags.unicode_classes => {
@@ -308,7 +356,11 @@ impl<'a> Translation<'a> {
             'e' => Some(0x1B),
             'c' => self.next().map(|character| u32::from(character) ^ 0x40),
             '0' => {
-                let count = if self.rest.starts_with(['0', '1', '2', '3']) { 3 } else { 2 };
+                let count = if self.rest.starts_with(['0', '1', '2', '3']) {
+                    3
+                } else {
+                    2
+                };
                 u32::from_str_radix(self.digits(8, count), 8).ok()
             }
             'x' if self.skips("{") => u32::from_str_radix(self.until('}')?, 16).ok(),
@@ -317,12 +369,18 @@ impl<'a> Translation<'a> {
             _ if kind.is_ascii_alphanumeric() => return Err(PatternError::UnsupportedEscape(kind)),
             _ => Some(kind.into()),
         };
-        code.and_then(char::from_u32).map(Escaped::Character).ok_or(PatternError::MalformedEscape(kind))
+        code.and_then(char::from_u32)
+            .map(Escaped::Character)
+            .ok_or(PatternError::MalformedEscape(kind))
     }
 
     /// Translates what follows `\p`, as the content of a class.
     fn property(&mut self) -> Result<String, PatternError> {
-        let name = if self.skips("{") { self.until('}')?.to_owned() } else { self.next().into_iter().collect() };
+        let name = if self.skips("{") {
+            self.until('}')?.to_owned()
+        } else {
+            self.next().into_iter().collect()
+        };
         let is_posix = POSIX_CLASSES.contains(&name.as_str());
         Ok(match name.as_str() {
             _ if is_posix && self.flags.unicode_classes || name.starts_with("In") => {

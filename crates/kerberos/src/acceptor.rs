@@ -17,7 +17,11 @@ use crate::{NO_SECURITY_LAYER, PROTOCOL_ERRORS, java_options};
 const THREADS_MAX: usize = 4;
 /// The errors of RFC 4120 after which Kafka lets a client try again: the client or its ticket is not valid yet, or the
 /// token is a replay.
-const TRANSIENT_ERRORS: [i32; 3] = [PROTOCOL_ERRORS + 21, PROTOCOL_ERRORS + 33, PROTOCOL_ERRORS + 34];
+const TRANSIENT_ERRORS: [i32; 3] = [
+    PROTOCOL_ERRORS + 21,
+    PROTOCOL_ERRORS + 33,
+    PROTOCOL_ERRORS + 34,
+];
 /// The values of `errno`, as for a replay cache on a full disk.
 const SYSTEM_ERRORS: Range<i32> = 1..4096;
 
@@ -66,35 +70,66 @@ impl Acceptor {
             return Err(KerberosError::NoKeytab);
         };
         let library = java_options::library()?;
-        let keytab = Keytab::new(library, &keytab, Some(principal.as_str()).filter(|principal| *principal != "*"))?;
+        let keytab = Keytab::new(
+            library,
+            &keytab,
+            Some(principal.as_str()).filter(|principal| *principal != "*"),
+        )?;
         keytab.keys()?;
-        let service = Arc::new(Service { keytab, has_warned: AtomicBool::new(false) });
+        let service = Arc::new(Service {
+            keytab,
+            has_warned: AtomicBool::new(false),
+        });
         let rules = (settings.property)(RULES).unwrap_or_else(|| "DEFAULT".to_owned());
         let rules = PrincipalRules::parse(&rules, library.default_realm().as_deref())?;
-        Ok(Self { service, rules, pool: offload.pool("kerberos-accept", THREADS_MAX) })
+        Ok(Self {
+            service,
+            rules,
+            pool: offload.pool("kerberos-accept", THREADS_MAX),
+        })
     }
 
     /// Checks the next token of a client. `accepted` is `None` for its first one.
     ///
     /// # Errors
     /// If the login has failed.
-    pub async fn evaluate(&self, accepted: Option<AcceptedContext>, token: &[u8]) -> Result<Step, AcceptError> {
+    pub async fn evaluate(
+        &self,
+        accepted: Option<AcceptedContext>,
+        token: &[u8],
+    ) -> Result<Step, AcceptError> {
         match accepted {
             None => {
                 let (service, token) = (Arc::clone(&self.service), token.to_vec());
-                let (context, principal, proof) = self.pool.run(move || service.accept(&token)).await?;
-                let accepted = AcceptedContext { context, principal, has_offered: false };
+                let (context, principal, proof) =
+                    self.pool.run(move || service.accept(&token)).await?;
+                let accepted = AcceptedContext {
+                    context,
+                    principal,
+                    has_offered: false,
+                };
                 // A client that has asked for the proof acknowledges it with an empty token.
-                if proof.is_empty() { accepted.offer() } else { Ok(Step::Challenge(proof, accepted)) }
+                if proof.is_empty() {
+                    accepted.offer()
+                } else {
+                    Ok(Step::Challenge(proof, accepted))
+                }
             }
             Some(accepted) if !accepted.has_offered => accepted.offer(),
-            Some(AcceptedContext { mut context, principal, .. }) => {
+            Some(AcceptedContext {
+                mut context,
+                principal,
+                ..
+            }) => {
                 // The identity that the client asks for follows. As in Kafka, it gets its own.
                 match context.unwrap_token(token)?[..] {
                     [layers, _, _, _, ..] if layers & !NO_SECURITY_LAYER[0] == 0 => {}
                     _ => return Err(AcceptError::Invalid(TokenError::SecurityLayer(principal))),
                 }
-                self.rules.short_name(&principal).map(Step::Complete).map_err(AcceptError::Unmapped)
+                self.rules
+                    .short_name(&principal)
+                    .map(Step::Complete)
+                    .map_err(AcceptError::Unmapped)
             }
         }
     }
@@ -123,7 +158,13 @@ impl Service {
 impl AcceptedContext {
     fn offer(mut self) -> Result<Step, AcceptError> {
         let offer = self.context.wrap(&NO_SECURITY_LAYER)?;
-        Ok(Step::Challenge(offer, Self { has_offered: true, ..self }))
+        Ok(Step::Challenge(
+            offer,
+            Self {
+                has_offered: true,
+                ..self
+            },
+        ))
     }
 }
 

@@ -17,7 +17,11 @@ pub(crate) fn check(
     read: impl Fn(&str) -> io::Result<Vec<u8>>,
 ) -> Result<(), KerberosError> {
     let (mut is_found, mut failure) = (false, None);
-    for path in named.unwrap_or(DEFAULT_FILE).split(':').filter(|path| !path.is_empty()) {
+    for path in named
+        .unwrap_or(DEFAULT_FILE)
+        .split(':')
+        .filter(|path| !path.is_empty())
+    {
         match read(path) {
             Ok(content) if is_misread(&content) => {
                 return Err(KerberosError::ByteOrderMark(path.to_owned()));
@@ -31,7 +35,11 @@ pub(crate) fn check(
     }
     match failure {
         Some((path, error)) if named.is_some() && !is_found => {
-            Err(KerberosError::UnreadableConfiguration { path: path.to_owned(), origin: origin.to_owned(), error })
+            Err(KerberosError::UnreadableConfiguration {
+                path: path.to_owned(),
+                origin: origin.to_owned(),
+                error,
+            })
         }
         _ => Ok(()),
     }
@@ -59,12 +67,18 @@ mod tests {
             "folder" => Err(io::ErrorKind::IsADirectory.into()),
             _ => Err(io::ErrorKind::NotFound.into()),
         };
-        check(named, "KRB5_CONFIG", read).err().map(|error| error.to_string())
+        check(named, "KRB5_CONFIG", read)
+            .err()
+            .map(|error| error.to_string())
     }
 
     #[test]
     fn one_of_the_named_files_must_be_readable() {
-        assert!(refusal(Some("missing:other")).unwrap().starts_with("cannot read missing, which KRB5_CONFIG names"));
+        assert!(
+            refusal(Some("missing:other"))
+                .unwrap()
+                .starts_with("cannot read missing, which KRB5_CONFIG names")
+        );
         for named in [None, Some("missing:clean"), Some("folder")] {
             assert_eq!(refusal(named), None, "{named:?}");
         }
@@ -72,8 +86,16 @@ mod tests {
 
     #[test]
     fn byte_order_mark_that_hides_a_section_is_named() {
-        assert!(refusal(Some("clean:marked")).unwrap().starts_with("marked begins with a byte order mark"));
-        assert!(refusal(Some("utf-16")).unwrap().starts_with("utf-16 begins with a byte order mark"));
+        assert!(
+            refusal(Some("clean:marked"))
+                .unwrap()
+                .starts_with("marked begins with a byte order mark")
+        );
+        assert!(
+            refusal(Some("utf-16"))
+                .unwrap()
+                .starts_with("utf-16 begins with a byte order mark")
+        );
         assert_eq!(refusal(Some("commented")), None);
     }
 }

@@ -12,42 +12,68 @@ use crate::settings::SERVICE_NAME;
 
 /// Why Kerberos cannot be used with some settings.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages explain the variants and their fields")]
+#[expect(
+    missing_docs,
+    reason = "the messages explain the variants and their fields"
+)]
 pub enum KerberosError {
     #[error("GSSAPI needs the login module com.sun.security.auth.module.{LOGIN_MODULE}, not {0}")]
     OtherLoginModule(String),
     #[error("the login module needs useKeyTab=true with keyTab and principal")]
     NoKeytab,
-    #[error("the login module needs useTicketCache=true, or useKeyTab=true with keyTab and principal")]
+    #[error(
+        "the login module needs useTicketCache=true, or useKeyTab=true with keyTab and principal"
+    )]
     NoCredentials,
     #[error("keyTab is missing, and krb5.conf cannot be read")]
     NoDefaultKeytab,
     #[error("cannot use the keytab {path} for {}: {error}", principal.as_deref().unwrap_or("any principal"))]
-    UnusableKeytab { path: String, principal: Option<String>, error: GssError },
-    #[error("No serviceName defined in either JAAS or Kafka config: set {SERVICE_NAME}, usually to kafka")]
+    UnusableKeytab {
+        path: String,
+        principal: Option<String>,
+        error: GssError,
+    },
+    #[error(
+        "No serviceName defined in either JAAS or Kafka config: set {SERVICE_NAME}, usually to kafka"
+    )]
     NoServiceName,
     #[error("serviceName={option} in the login module conflicts with {SERVICE_NAME}={property}")]
     ConflictingServiceNames { option: String, property: String },
     #[error("{name}={value} is not a number from {min} to {max}")]
-    InvalidNumber { name: String, value: String, min: String, max: String },
+    InvalidNumber {
+        name: String,
+        value: String,
+        min: String,
+        max: String,
+    },
     #[error("{name}={value} refers to a system property that is not set")]
     UnresolvedOption { name: String, value: String },
     #[error("{RULES}: invalid rule {rule}: {reason}")]
     InvalidRule { rule: String, reason: RuleError },
-    #[error("{RULES}={0} gives no client a name: write a rule, or DEFAULT with a default_realm in krb5.conf")]
+    #[error(
+        "{RULES}={0} gives no client a name: write a rule, or DEFAULT with a default_realm in krb5.conf"
+    )]
     NoRules(String),
     #[error("KAFKA_OPTS must have both -D{REALM_PROPERTY} and -D{KDC_PROPERTY}, or neither")]
     RealmWithoutKdc,
-    #[error("-D{REALM_PROPERTY} cannot be applied here: write the realm and its KDC into a krb5.conf")]
+    #[error(
+        "-D{REALM_PROPERTY} cannot be applied here: write the realm and its KDC into a krb5.conf"
+    )]
     RealmNotApplied,
-    #[error("{0} has Java's syntax for krb5.conf, which cannot be translated here: mount /proc, or use MIT's syntax")]
+    #[error(
+        "{0} has Java's syntax for krb5.conf, which cannot be translated here: mount /proc, or use MIT's syntax"
+    )]
     NotTranslated(String),
     #[error("the library of MIT Kerberos cannot use {path} as its krb5.conf: {error}")]
     MalformedConfiguration { path: String, error: GssError },
     #[error("-D{FILE_PROPERTY} cannot be applied here: set {FILE_VARIABLE}={0}")]
     ConfigurationNotApplied(String),
     #[error("cannot read {path}, which {origin} names: {error}")]
-    UnreadableConfiguration { path: String, origin: String, error: io::Error },
+    UnreadableConfiguration {
+        path: String,
+        origin: String,
+        error: io::Error,
+    },
     #[error(
         "{0} begins with a byte order mark, which the library of MIT Kerberos cannot read: save it as UTF-8 without one"
     )]
@@ -61,7 +87,10 @@ pub enum KerberosError {
 
 /// Why a rule of `sasl.kerberos.principal.to.local.rules` is malformed.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages explain the variants and their fields")]
+#[expect(
+    missing_docs,
+    reason = "the messages explain the variants and their fields"
+)]
 pub enum RuleError {
     #[error("expected DEFAULT or RULE:[components:format](pattern)s/pattern/replacement/")]
     Syntax,
@@ -100,14 +129,25 @@ pub(crate) enum MappingFailure {
 
 /// Why this side has no ticket.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages explain the variants and their fields")]
+#[expect(
+    missing_docs,
+    reason = "the messages explain the variants and their fields"
+)]
 pub enum TicketError {
     #[error("the ticket cache has no valid ticket, so run kinit: {0}")]
     Cache(GssError),
     #[error("cannot log in as {principal} with the keytab {keytab}: {error}")]
-    Keytab { principal: String, keytab: String, error: GssError },
+    Keytab {
+        principal: String,
+        keytab: String,
+        error: GssError,
+    },
     #[error("cannot get a ticket for {service}/{host}: {error}")]
-    Service { service: String, host: String, error: GssError },
+    Service {
+        service: String,
+        host: String,
+        error: GssError,
+    },
 }
 
 /// Whether a login that has got no ticket for a node may be repeated.

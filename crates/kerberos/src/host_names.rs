@@ -11,18 +11,28 @@ pub(crate) trait Resolver {
 
     /// The name of an address, if that leads back to it. Anybody who owns an address can give it any name.
     fn confirmed_name(&self, address: IpAddr) -> Option<String> {
-        self.name(address).filter(|name| self.addresses(name).contains(&address))
+        self.name(address)
+            .filter(|name| self.addresses(name).contains(&address))
     }
 
     /// The host in the principal of a service, before any lookup of a name.
     fn given_name(&self, host: &str) -> String {
-        plain(host.parse().ok().and_then(|address| self.confirmed_name(address)).as_deref().unwrap_or(host))
+        plain(
+            host.parse()
+                .ok()
+                .and_then(|address| self.confirmed_name(address))
+                .as_deref()
+                .unwrap_or(host),
+        )
     }
 
     /// The canonical name of a host, if it only adds a domain. Java does not follow aliases.
     fn completed_name(&self, host: &str) -> Option<String> {
         // Java prefers IPv4.
-        let address = self.addresses(host).into_iter().min_by_key(IpAddr::is_ipv6)?;
+        let address = self
+            .addresses(host)
+            .into_iter()
+            .min_by_key(IpAddr::is_ipv6)?;
         let name = plain(&self.confirmed_name(address)?);
         name.strip_prefix(host)?.starts_with('.').then_some(name)
     }
@@ -30,12 +40,18 @@ pub(crate) trait Resolver {
     fn canonical_names(&self, host: &str) -> Vec<String> {
         let mut names = Vec::new();
         for address in self.addresses(host) {
-            let name = self.confirmed_name(address).unwrap_or_else(|| address.to_string());
+            let name = self
+                .confirmed_name(address)
+                .unwrap_or_else(|| address.to_string());
             if !names.contains(&name) {
                 names.push(name);
             }
         }
-        if names.is_empty() { vec![host.to_owned()] } else { names }
+        if names.is_empty() {
+            vec![host.to_owned()]
+        } else {
+            names
+        }
     }
 }
 
@@ -43,7 +59,12 @@ pub(crate) struct SystemResolver;
 
 impl Resolver for SystemResolver {
     fn addresses(&self, host: &str) -> Vec<IpAddr> {
-        (host, 0).to_socket_addrs().into_iter().flatten().map(|address| address.ip()).collect()
+        (host, 0)
+            .to_socket_addrs()
+            .into_iter()
+            .flatten()
+            .map(|address| address.ip())
+            .collect()
     }
 
     fn name(&self, address: IpAddr) -> Option<String> {
@@ -82,7 +103,10 @@ mod tests {
                 "kafka" => &["10.0.0.1", "10.0.0.2", "10.0.0.1"],
                 _ => &[],
             };
-            addresses.iter().map(|address| address.parse().unwrap()).collect()
+            addresses
+                .iter()
+                .map(|address| address.parse().unwrap())
+                .collect()
         }
 
         /// The second address claims the name of the first.
@@ -93,14 +117,26 @@ mod tests {
 
     #[test]
     fn address_gets_a_name_that_leads_back_to_it() {
-        let names = ["10.0.0.1", "10.0.0.2", "fd00::1", "Kafka.Example."].map(|host| Zone.given_name(host));
-        assert_eq!(names, ["b1.east.example.test", "10.0.0.2", "fd00::1", "kafka.example"]);
+        let names =
+            ["10.0.0.1", "10.0.0.2", "fd00::1", "Kafka.Example."].map(|host| Zone.given_name(host));
+        assert_eq!(
+            names,
+            [
+                "b1.east.example.test",
+                "10.0.0.2",
+                "fd00::1",
+                "kafka.example"
+            ]
+        );
     }
 
     #[test]
     fn name_is_completed_but_never_replaced() {
         for host in ["b1", "b1.east"] {
-            assert_eq!(Zone.completed_name(host).as_deref(), Some("b1.east.example.test"));
+            assert_eq!(
+                Zone.completed_name(host).as_deref(),
+                Some("b1.east.example.test")
+            );
         }
         for host in ["b", "kafka", "b1.east.example.test", "unknown"] {
             assert_eq!(Zone.completed_name(host), None, "{host}");
@@ -109,13 +145,19 @@ mod tests {
 
     #[test]
     fn alias_stands_for_each_of_its_machines() {
-        assert_eq!(Zone.canonical_names("kafka"), ["B1.east.example.test", "10.0.0.2"]);
+        assert_eq!(
+            Zone.canonical_names("kafka"),
+            ["B1.east.example.test", "10.0.0.2"]
+        );
         assert_eq!(Zone.canonical_names("unknown"), ["unknown"]);
     }
 
     #[test]
     fn addresses_and_short_names_have_no_domain() {
         assert!(has_domain("Broker-1.Example.test."));
-        assert_eq!(["broker-1.", "10.0.0.1", "::1", "::ffff:10.0.0.1"].map(has_domain), [false; 4]);
+        assert_eq!(
+            ["broker-1.", "10.0.0.1", "::1", "::ffff:10.0.0.1"].map(has_domain),
+            [false; 4]
+        );
     }
 }

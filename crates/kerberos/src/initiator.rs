@@ -46,35 +46,61 @@ impl Initiator {
     /// # Errors
     /// If no login could succeed with them.
     pub fn new(settings: &Settings<'_>) -> Result<Self, KerberosError> {
-        let ModuleOptions { principal, keytab, ticket_cache } = settings.module_options()?;
+        let ModuleOptions {
+            principal,
+            keytab,
+            ticket_cache,
+        } = settings.module_options()?;
         if ticket_cache.is_none() && (keytab.is_none() || principal.is_none()) {
             return Err(KerberosError::NoCredentials);
         }
-        let (service, renewal) = (settings.service_name()?, Mutex::new(Renewal::new(settings)?));
+        let (service, renewal) = (
+            settings.service_name()?,
+            Mutex::new(Renewal::new(settings)?),
+        );
         let library = java_options::library()?;
-        let keytab = keytab.zip(principal.as_deref()).map(|(it, principal)| Keytab::new(library, &it, Some(principal)));
+        let keytab = keytab
+            .zip(principal.as_deref())
+            .map(|(it, principal)| Keytab::new(library, &it, Some(principal)));
         let keytab = keytab.transpose()?;
         // The ticket cache may do for now, and the keytab may be usable by the time its ticket expires.
         if let Some(Err(error)) = keytab.as_ref().map(Keytab::keys)
-            && ticket_cache.as_ref().is_none_or(|it| cached(library, it, principal.as_deref()).is_err())
+            && ticket_cache
+                .as_ref()
+                .is_none_or(|it| cached(library, it, principal.as_deref()).is_err())
         {
             return Err(error);
         }
         let has_worked = AtomicBool::new(false);
-        Ok(Self { library, service, principal, ticket_cache, keytab, renewal, has_worked, pool: OnceLock::new() })
+        Ok(Self {
+            library,
+            service,
+            principal,
+            ticket_cache,
+            keytab,
+            renewal,
+            has_worked,
+            pool: OnceLock::new(),
+        })
     }
 
     /// Begins a login at the node on `host`. May be cancelled.
     ///
     /// # Errors
     /// If there is no ticket for that node.
-    pub async fn begin(self: &Arc<Self>, host: &str, environment: &Environment) -> Result<Exchange, InitiateError> {
-        let (initiator, host, own_environment) = (Arc::clone(self), host.to_owned(), environment.clone());
+    pub async fn begin(
+        self: &Arc<Self>,
+        host: &str,
+        environment: &Environment,
+    ) -> Result<Exchange, InitiateError> {
+        let (initiator, host, own_environment) =
+            (Arc::clone(self), host.to_owned(), environment.clone());
         // While the KDC is silent, callers give up faster than the queue moves.
         let caller = Arc::new(());
         let waiting = Arc::downgrade(&caller);
         let work = move || {
-            let exchange = (waiting.strong_count() > 0).then(|| initiator.first_token(&host, &own_environment));
+            let exchange = (waiting.strong_count() > 0)
+                .then(|| initiator.first_token(&host, &own_environment));
             // A caller that has given up knows only that its connection has taken too long.
             if let Some(Err(error)) = &exchange
                 && waiting.strong_count() == 0
@@ -94,10 +120,16 @@ impl Initiator {
     }
 
     fn pool(&self, environment: &Environment) -> &dyn Offload {
-        &**self.pool.get_or_init(|| environment.offload.pool("kerberos-login", THREADS_MAX))
+        &**self
+            .pool
+            .get_or_init(|| environment.offload.pool("kerberos-login", THREADS_MAX))
     }
 
-    fn first_token(self: &Arc<Self>, host: &str, environment: &Environment) -> Result<Exchange, InitiateError> {
+    fn first_token(
+        self: &Arc<Self>,
+        host: &str,
+        environment: &Environment,
+    ) -> Result<Exchange, InitiateError> {
         // As in Java, an outage of the KDC does not end a client that has been running.
         let failure = |error| match self.has_worked.load(Ordering::Relaxed) {
             true => InitiateError::Transient(error),
@@ -106,23 +138,42 @@ impl Initiator {
         let tickets = self.tickets(environment).map_err(failure)?;
         let (service, context, token) = self.initiate(&tickets, host).map_err(|error| {
             let is_unknown = error.code == UNKNOWN_SERVICE;
-            let reason = TicketError::Service { service: self.service.clone(), host: host.to_owned(), error };
-            if is_unknown { InitiateError::Fatal(reason) } else { failure(reason) }
+            let reason = TicketError::Service {
+                service: self.service.clone(),
+                host: host.to_owned(),
+                error,
+            };
+            if is_unknown {
+                InitiateError::Fatal(reason)
+            } else {
+                failure(reason)
+            }
         })?;
         self.has_worked.store(true, Ordering::Relaxed);
-        let login = Login { context, tickets, service, awaited: ExpectedToken::Proof };
+        let login = Login {
+            context,
+            tickets,
+            service,
+            awaited: ExpectedToken::Proof,
+        };
         Ok(Exchange::of_security_context(token, Box::new(login)))
     }
 
     /// Returns the name of the service on `host`, with a context and its first token.
-    fn initiate(&self, tickets: &Credential, host: &str) -> Result<(Name, Context, Vec<u8>), GssError> {
+    fn initiate(
+        &self,
+        tickets: &Credential,
+        host: &str,
+    ) -> Result<(Name, Context, Vec<u8>), GssError> {
         let at = |service: Name| -> Result<_, GssError> {
             let (context, token) = Context::initiate(tickets, &service)?;
             Ok((service, context, token))
         };
         let is_unknown = |error: &GssError| error.code == UNKNOWN_SERVICE;
         let named = |host: &str| {
-            let in_realm = |realm: &str| Name::principal(self.library, &format!("{}/{host}@{realm}", self.service));
+            let in_realm = |realm: &str| {
+                Name::principal(self.library, &format!("{}/{host}@{realm}", self.service))
+            };
             let realm = self.library.realm_of_host(host).unwrap_or_default();
             match at(in_realm(&realm)?) {
                 // The library has tried the user's realm and the host's domain. Java takes the default realm.
@@ -133,12 +184,18 @@ impl Initiator {
             }
         };
         let given = SystemResolver.given_name(host);
-        let completed = || (!self.library.keeps_host_names()).then(|| SystemResolver.completed_name(&given)).flatten();
+        let completed = || {
+            (!self.library.keeps_host_names())
+                .then(|| SystemResolver.completed_name(&given))
+                .flatten()
+        };
         if has_domain(host) {
             // Such a name is nearly always complete, and a lookup would make each login wait for reverse DNS.
-            return named(&given).or_else(|error| match is_unknown(&error).then(completed).flatten() {
-                Some(name) => named(&name),
-                None => Err(error),
+            return named(&given).or_else(|error| {
+                match is_unknown(&error).then(completed).flatten() {
+                    Some(name) => named(&name),
+                    None => Err(error),
+                }
             });
         }
         named(completed().as_ref().unwrap_or(&given)).or_else(|error| match is_unknown(&error) {
@@ -148,8 +205,15 @@ impl Initiator {
         })
     }
 
-    fn tickets(self: &Arc<Self>, environment: &Environment) -> Result<Arc<Credential>, TicketError> {
-        match self.ticket_cache.as_ref().map(|cache| cached(self.library, cache, self.principal.as_deref())) {
+    fn tickets(
+        self: &Arc<Self>,
+        environment: &Environment,
+    ) -> Result<Arc<Credential>, TicketError> {
+        match self
+            .ticket_cache
+            .as_ref()
+            .map(|cache| cached(self.library, cache, self.principal.as_deref()))
+        {
             Some(Ok(tickets)) => return Ok(Arc::new(tickets)),
             Some(Err(error)) if self.keytab.is_none() => return Err(error),
             _ => {}
@@ -181,7 +245,11 @@ impl Initiator {
     }
 
     /// Gets a new ticket-granting ticket for the keys that are in the keytab now.
-    fn fetch(&self, rejections: &mut Rejections, environment: &Environment) -> Result<Arc<Credential>, TicketError> {
+    fn fetch(
+        &self,
+        rejections: &mut Rejections,
+        environment: &Environment,
+    ) -> Result<Arc<Credential>, TicketError> {
         let (keytab, principal) = self
             .keytab
             .as_ref()
@@ -189,28 +257,48 @@ impl Initiator {
             .expect("an initiator without a ticket cache has a keytab");
         let requested_at = environment.clock.now_ms();
         let fetched = keytab.with_keys(|keys| {
-            rejections.guard(keys.fingerprint, requested_at, || Credential::from_keys(self.library, keys, principal))
+            rejections.guard(keys.fingerprint, requested_at, || {
+                Credential::from_keys(self.library, keys, principal)
+            })
         });
         match fetched.flatten() {
             Ok((tickets, lifetime)) => {
-                tracing::debug!(principal, lifetime_s = lifetime.as_secs(), "got a ticket-granting ticket");
+                tracing::debug!(
+                    principal,
+                    lifetime_s = lifetime.as_secs(),
+                    "got a ticket-granting ticket"
+                );
                 let (tickets, mut random) = (Arc::new(tickets), [0]);
                 environment.randomness.fill(&mut random);
                 let random = f64::from(random[0]) / f64::from(u8::MAX);
-                self.renewal.lock().on_ticket(Arc::clone(&tickets), requested_at, lifetime, random);
+                self.renewal
+                    .lock()
+                    .on_ticket(Arc::clone(&tickets), requested_at, lifetime, random);
                 Ok(tickets)
             }
             Err(error) => {
-                let error = TicketError::Keytab { principal: principal.clone(), keytab: keytab.path.clone(), error };
-                self.renewal.lock().on_failure(error.clone(), environment.clock.now_ms());
+                let error = TicketError::Keytab {
+                    principal: principal.clone(),
+                    keytab: keytab.path.clone(),
+                    error,
+                };
+                self.renewal
+                    .lock()
+                    .on_failure(error.clone(), environment.clock.now_ms());
                 Err(error)
             }
         }
     }
 }
 
-fn cached(library: &'static Library, cache: &Location, principal: Option<&str>) -> Result<Credential, TicketError> {
-    let name = principal.map(|principal| Name::principal(library, principal)).transpose();
+fn cached(
+    library: &'static Library,
+    cache: &Location,
+    principal: Option<&str>,
+) -> Result<Credential, TicketError> {
+    let name = principal
+        .map(|principal| Name::principal(library, principal))
+        .transpose();
     let name = name.map_err(TicketError::Cache)?;
     let read = |cache: Option<&str>| Credential::from_cache(library, cache, name.as_ref());
     let tickets = match cache {
@@ -218,7 +306,11 @@ fn cached(library: &'static Library, cache: &Location, principal: Option<&str>) 
         Location::Default if std::env::var_os("KRB5CCNAME").is_some() => read(None),
         // Java ignores `default_ccache_name`, with which Red Hat's systems name a keyring or a daemon.
         Location::Default => read(None).or_else(|error| {
-            read(Some(&format!("/tmp/krb5cc_{}", rustix::process::getuid().as_raw()))).map_err(|_| error)
+            read(Some(&format!(
+                "/tmp/krb5cc_{}",
+                rustix::process::getuid().as_raw()
+            )))
+            .map_err(|_| error)
         }),
     };
     tickets.map_err(TicketError::Cache)
@@ -242,10 +334,14 @@ enum ExpectedToken {
 
 impl SecurityContext for Login {
     fn advance(&mut self, answer: &[u8]) -> Result<Option<Vec<u8>>, ContextError> {
-        let unproven = |error: GssError| format!("the node has not proven that it is the Kerberos service: {error}");
+        let unproven = |error: GssError| {
+            format!("the node has not proven that it is the Kerberos service: {error}")
+        };
         match self.awaited {
             ExpectedToken::Proof => {
-                self.context.verify(&self.tickets, &self.service, answer).map_err(unproven)?;
+                self.context
+                    .verify(&self.tickets, &self.service, answer)
+                    .map_err(unproven)?;
                 self.awaited = ExpectedToken::Offer;
                 Ok(Some(Vec::new()))
             }

@@ -40,14 +40,18 @@ pub fn apply_java_options() {
 
 fn apply(options: JavaOptions<'_>) -> Option<Applied> {
     let variable = std::env::var(FILE_VARIABLE).ok();
-    let named = property(options, FILE_PROPERTY).map(str::to_owned).or_else(|| variable.clone());
+    let named = property(options, FILE_PROPERTY)
+        .map(str::to_owned)
+        .or_else(|| variable.clone());
     let (mut paths, mut copies, mut translated) = (Vec::new(), Vec::new(), Vec::new());
     let mut copy = |text: &str| {
         let (file, path) = in_memory(text)?;
         copies.push(file);
         Some(path)
     };
-    if let Some((realm, hosts)) = property(options, REALM_PROPERTY).zip(property(options, KDC_PROPERTY)) {
+    if let Some((realm, hosts)) =
+        property(options, REALM_PROPERTY).zip(property(options, KDC_PROPERTY))
+    {
         paths.push(copy(&translation::of_properties(realm, hosts))?);
     }
     for path in named.as_deref().unwrap_or(DEFAULT_FILE).split(':') {
@@ -69,7 +73,8 @@ fn in_memory(text: &str) -> Option<(File, String)> {
     use std::io::Write as _;
     use std::os::fd::AsRawFd as _;
 
-    let mut file = File::from(rustix::fs::memfd_create("krb5.conf", rustix::fs::MemfdFlags::CLOEXEC).ok()?);
+    let mut file =
+        File::from(rustix::fs::memfd_create("krb5.conf", rustix::fs::MemfdFlags::CLOEXEC).ok()?);
     file.write_all(text.as_bytes()).ok()?;
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     Some((file, path))
@@ -90,7 +95,12 @@ impl Files for RealFiles {
     }
 
     fn names(&self, folder: &Path) -> Option<Vec<String>> {
-        Some(std::fs::read_dir(folder).ok()?.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect())
+        Some(
+            std::fs::read_dir(folder)
+                .ok()?
+                .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
+                .collect(),
+        )
     }
 }
 
@@ -106,7 +116,10 @@ pub(crate) fn library() -> Result<&'static Library, KerberosError> {
     if property(options, REALM_PROPERTY).is_some() != property(options, KDC_PROPERTY).is_some() {
         return Err(KerberosError::RealmWithoutKdc);
     }
-    let named = if let Some(Applied { named, translated, .. }) = APPLIED.get() {
+    let named = if let Some(Applied {
+        named, translated, ..
+    }) = APPLIED.get()
+    {
         NOTICE.call_once(|| {
             for path in translated {
                 tracing::info!(
@@ -121,7 +134,11 @@ pub(crate) fn library() -> Result<&'static Library, KerberosError> {
         check_unapplied(options, variable.as_deref(), &RealFiles)?;
         variable
     };
-    let origin = if property(options, FILE_PROPERTY).is_some() { "KAFKA_OPTS" } else { FILE_VARIABLE };
+    let origin = if property(options, FILE_PROPERTY).is_some() {
+        "KAFKA_OPTS"
+    } else {
+        FILE_VARIABLE
+    };
     #[expect(clippy::disallowed_methods, reason = "the library reads the real disk")]
     configuration::check(named.as_deref(), origin, |path| std::fs::read(path))?;
     let library = Library::get().map_err(KerberosError::NoLibrary)?;
@@ -129,11 +146,16 @@ pub(crate) fn library() -> Result<&'static Library, KerberosError> {
     WARNING.call_once(|| {
         for path in path.split(':') {
             for setting in translation::ignored_settings(Path::new(path), &RealFiles) {
-                tracing::warn!(path, "{setting} in this krb5.conf has no effect, because only Java has that setting");
+                tracing::warn!(
+                    path,
+                    "{setting} in this krb5.conf has no effect, because only Java has that setting"
+                );
             }
         }
     });
-    library.read_configuration().map_err(|error| KerberosError::MalformedConfiguration { path, error })?;
+    library
+        .read_configuration()
+        .map_err(|error| KerberosError::MalformedConfiguration { path, error })?;
     Ok(library)
 }
 
@@ -147,18 +169,31 @@ fn kafka_opts() -> String {
 }
 
 fn property<'a>(options: JavaOptions<'a>, name: &str) -> Option<&'a str> {
-    options.property(name).map(|value| value.trim_matches(['"', '\''])).filter(|value| !value.is_empty())
+    options
+        .property(name)
+        .map(|value| value.trim_matches(['"', '\'']))
+        .filter(|value| !value.is_empty())
 }
 
 /// Refuses what would need [`apply_java_options`]. `variable` names the files that the library will read.
-fn check_unapplied(options: JavaOptions<'_>, variable: Option<&str>, files: &dyn Files) -> Result<(), KerberosError> {
+fn check_unapplied(
+    options: JavaOptions<'_>,
+    variable: Option<&str>,
+    files: &dyn Files,
+) -> Result<(), KerberosError> {
     if property(options, REALM_PROPERTY).is_some() {
         return Err(KerberosError::RealmNotApplied);
     }
     let named = property(options, FILE_PROPERTY).or(variable);
-    match named.unwrap_or(DEFAULT_FILE).split(':').find(|path| translate(Path::new(path), files).is_some()) {
+    match named
+        .unwrap_or(DEFAULT_FILE)
+        .split(':')
+        .find(|path| translate(Path::new(path), files).is_some())
+    {
         Some(path) => Err(KerberosError::NotTranslated(path.to_owned())),
-        None if named != variable => Err(KerberosError::ConfigurationNotApplied(named.unwrap_or_default().to_owned())),
+        None if named != variable => Err(KerberosError::ConfigurationNotApplied(
+            named.unwrap_or_default().to_owned(),
+        )),
         None => Ok(()),
     }
 }
@@ -171,12 +206,29 @@ mod tests {
     fn settings_that_the_library_would_not_obey_are_refused() {
         let files = [("/indented", " [libdefaults]")];
         let refusal = |options, variable| {
-            check_unapplied(JavaOptions(options), variable, &files.as_slice()).err().map(|error| error.to_string())
+            check_unapplied(JavaOptions(options), variable, &files.as_slice())
+                .err()
+                .map(|error| error.to_string())
         };
         assert_eq!(refusal("-Xmx1g", Some("/other")), None);
-        assert_eq!(refusal("-Djava.security.krb5.conf=\"/a\" -Xmx1g", Some("/a")), None);
-        assert!(refusal("-Djava.security.krb5.conf=/a", Some("/other")).unwrap().ends_with("set KRB5_CONFIG=/a"));
-        assert!(refusal("-Djava.security.krb5.realm=R", None).unwrap().starts_with("-Djava.security.krb5.realm can"));
-        assert!(refusal("", Some("/a:/indented")).unwrap().starts_with("/indented has Java's syntax"));
+        assert_eq!(
+            refusal("-Djava.security.krb5.conf=\"/a\" -Xmx1g", Some("/a")),
+            None
+        );
+        assert!(
+            refusal("-Djava.security.krb5.conf=/a", Some("/other"))
+                .unwrap()
+                .ends_with("set KRB5_CONFIG=/a")
+        );
+        assert!(
+            refusal("-Djava.security.krb5.realm=R", None)
+                .unwrap()
+                .starts_with("-Djava.security.krb5.realm can")
+        );
+        assert!(
+            refusal("", Some("/a:/indented"))
+                .unwrap()
+                .starts_with("/indented has Java's syntax")
+        );
     }
 }

@@ -21,7 +21,9 @@ mod settings;
 mod translation;
 
 pub use acceptor::{AcceptedContext, Acceptor, Step};
-pub use error::{AcceptError, InitiateError, KerberosError, MappingError, RuleError, TicketError, TokenError};
+pub use error::{
+    AcceptError, InitiateError, KerberosError, MappingError, RuleError, TicketError, TokenError,
+};
 pub use host_names::canonical_names;
 pub use initiator::Initiator;
 pub use java_options::apply_java_options;

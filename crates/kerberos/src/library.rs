@@ -96,21 +96,35 @@ impl KeytabEntry {
         principal: null_mut(),
         timestamp: 0,
         version: 0,
-        key: Key { magic: 0, encryption_type: 0, length: 0, contents: null() },
+        key: Key {
+            magic: 0,
+            encryption_type: 0,
+            length: 0,
+            contents: null(),
+        },
     };
 }
 
 impl Buffer {
-    const EMPTY: Self = Self { length: 0, value: null() };
+    const EMPTY: Self = Self {
+        length: 0,
+        value: null(),
+    };
 
     fn of(bytes: &[u8]) -> Self {
-        Self { length: bytes.len(), value: bytes.as_ptr() }
+        Self {
+            length: bytes.len(),
+            value: bytes.as_ptr(),
+        }
     }
 }
 
 impl Oid {
     const fn new(encoded: &'static [u8]) -> Self {
-        Self { length: encoded.len() as u32, elements: encoded.as_ptr() }
+        Self {
+            length: encoded.len() as u32,
+            elements: encoded.as_ptr(),
+        }
     }
 }
 
@@ -192,7 +206,10 @@ pub struct GssError {
 
 impl GssError {
     pub(crate) fn new(message: &str) -> Self {
-        Self { code: 0, message: message.to_owned() }
+        Self {
+            code: 0,
+            message: message.to_owned(),
+        }
     }
 }
 
@@ -212,14 +229,26 @@ impl Library {
             return Ok(major);
         }
         let general = (major != FAILURE).then(|| self.describe(major, MAJOR_STATUS));
-        let detail = (minor != 0).then(|| self.describe(minor, MINOR_STATUS)).filter(|text| text != "Success");
+        let detail = (minor != 0)
+            .then(|| self.describe(minor, MINOR_STATUS))
+            .filter(|text| text != "Success");
         let texts: Vec<_> = general.into_iter().chain(detail).collect();
-        let message = if texts.is_empty() { self.describe(major, MAJOR_STATUS) } else { texts.join(": ") };
-        Err(GssError { code: minor.cast_signed(), message })
+        let message = if texts.is_empty() {
+            self.describe(major, MAJOR_STATUS)
+        } else {
+            texts.join(": ")
+        };
+        Err(GssError {
+            code: minor.cast_signed(),
+            message,
+        })
     }
 
     /// Like [`call`](Self::call), for a call that also fills a buffer.
-    fn call_for_bytes(&self, call: impl FnOnce(*mut u32, *mut Buffer) -> u32) -> Result<(u32, Vec<u8>), GssError> {
+    fn call_for_bytes(
+        &self,
+        call: impl FnOnce(*mut u32, *mut Buffer) -> u32,
+    ) -> Result<(u32, Vec<u8>), GssError> {
         let mut output = Buffer::EMPTY;
         let major = self.call(|minor| call(minor, &raw mut output));
         // SAFETY: The buffer is as it was, or the library has filled it, which it may do in spite of an error.
@@ -266,7 +295,10 @@ impl Library {
 
     /// Whether `krb5.conf` switches `dns_canonicalize_hostname` off. Blocks.
     pub(crate) fn keeps_host_names(&self) -> bool {
-        let (section, name) = (c"libdefaults".as_ptr(), c"dns_canonicalize_hostname".as_ptr());
+        let (section, name) = (
+            c"libdefaults".as_ptr(),
+            c"dns_canonicalize_hostname".as_ptr(),
+        );
         let (mut profile, mut value) = (null_mut(), 1);
         // SAFETY: After a success, `profile` is ours. A value that is no boolean leaves `value` as it is.
         self.with_krb5(|context| unsafe {
@@ -297,11 +329,14 @@ impl Library {
         let (host, mut realms) = (CString::new(host).ok()?, null_mut());
         // SAFETY: After a success, `realms` is a list of C strings of ours, which ends with a null pointer.
         self.with_krb5(|context| unsafe {
-            ((self.krb5_get_host_realm)(context, host.as_ptr(), &raw mut realms) == 0).then(|| {
-                let first = (!(*realms).is_null()).then(|| CStr::from_ptr(*realms).to_string_lossy().into_owned());
-                (self.krb5_free_host_realm)(context, realms);
-                first
-            })?
+            ((self.krb5_get_host_realm)(context, host.as_ptr(), &raw mut realms) == 0).then(
+                || {
+                    let first = (!(*realms).is_null())
+                        .then(|| CStr::from_ptr(*realms).to_string_lossy().into_owned());
+                    (self.krb5_free_host_realm)(context, realms);
+                    first
+                },
+            )?
         })
     }
 
@@ -311,9 +346,15 @@ impl Library {
         let mut name = [0_u8; SIZE as usize];
         // SAFETY: The library writes at most `SIZE` bytes.
         self.with_krb5(|context| unsafe {
-            ((self.krb5_kt_default_name)(context, name.as_mut_ptr().cast(), SIZE.into()) == 0).then_some(())
+            ((self.krb5_kt_default_name)(context, name.as_mut_ptr().cast(), SIZE.into()) == 0)
+                .then_some(())
         })?;
-        Some(CStr::from_bytes_until_nul(&name).ok()?.to_string_lossy().into_owned())
+        Some(
+            CStr::from_bytes_until_nul(&name)
+                .ok()?
+                .to_string_lossy()
+                .into_owned(),
+        )
     }
 }
 
@@ -355,7 +396,9 @@ impl<'a> Krb5<'a> {
 
     fn principal(&self, text: &str) -> Result<Owned<'_>, GssError> {
         // SAFETY: The handle is that of a principal.
-        let free = |Krb5(library, context): &Krb5<'_>, it| unsafe { (library.krb5_free_principal)(*context, it) };
+        let free = |Krb5(library, context): &Krb5<'_>, it| unsafe {
+            (library.krb5_free_principal)(*context, it)
+        };
         let (text, mut principal) = (c_string(text)?, null_mut());
         // SAFETY: All pointers are valid for the call.
         self.check(unsafe { (self.0.krb5_parse_name)(self.1, text.as_ptr(), &raw mut principal) })?;
@@ -383,10 +426,19 @@ impl<'a> Krb5<'a> {
         let (mut entries, mut cursor, mut code) = (Entries(self, Vec::new()), null_mut(), 0);
         // SAFETY: A cursor that was started is ended once. Only filled entries are kept.
         unsafe {
-            self.check((library.krb5_kt_start_seq_get)(*context, keytab.1, &raw mut cursor))?;
+            self.check((library.krb5_kt_start_seq_get)(
+                *context,
+                keytab.1,
+                &raw mut cursor,
+            ))?;
             while code == 0 {
                 let mut entry = KeytabEntry::EMPTY;
-                code = (library.krb5_kt_next_entry)(*context, keytab.1, &raw mut entry, &raw mut cursor);
+                code = (library.krb5_kt_next_entry)(
+                    *context,
+                    keytab.1,
+                    &raw mut entry,
+                    &raw mut cursor,
+                );
                 entries.1.extend((code == 0).then_some(entry));
             }
             (library.krb5_kt_end_seq_get)(*context, keytab.1, &raw mut cursor);
@@ -446,45 +498,80 @@ impl Library {
         work: impl FnOnce(&Keys<'_>) -> T,
     ) -> Result<T, GssError> {
         let krb5 = Krb5::new(self)?;
-        let (entries, owner) = (krb5.entries(keytab)?, principal.map(|text| krb5.principal(text)).transpose()?);
+        let (entries, owner) = (
+            krb5.entries(keytab)?,
+            principal.map(|text| krb5.principal(text)).transpose()?,
+        );
         // SAFETY: Each entry has a principal.
-        let names = entries.1.iter().map(|entry| unsafe { krb5.text_of(entry.principal) });
+        let names = entries
+            .1
+            .iter()
+            .map(|entry| unsafe { krb5.text_of(entry.principal) });
         // SAFETY: It is a principal.
-        let wanted = owner.as_ref().map(|owner| unsafe { krb5.text_of(owner.1) }).transpose()?;
+        let wanted = owner
+            .as_ref()
+            .map(|owner| unsafe { krb5.text_of(owner.1) })
+            .transpose()?;
         let selected = select(wanted.as_deref(), &names.collect::<Result<Vec<_>, _>>()?)?;
         let name = memory_name()?;
         let (copy, mut contents) = (krb5.keytab(&name)?, BTreeSet::new());
-        let selected: Vec<_> = entries.1.iter().zip(selected).filter_map(|(entry, is)| is.then_some(entry)).collect();
-        let versions: Vec<_> = selected.iter().map(|entry| (entry.version, entry.timestamp)).collect();
+        let selected: Vec<_> = entries
+            .1
+            .iter()
+            .zip(selected)
+            .filter_map(|(entry, is)| is.then_some(entry))
+            .collect();
+        let versions: Vec<_> = selected
+            .iter()
+            .map(|entry| (entry.version, entry.timestamp))
+            .collect();
         // The library puts each entry in front of the others. So the last one of a version wins, as in Java.
         for entry in selected {
             let principal = owner.as_ref().map_or(entry.principal, |owner| owner.1);
             let version = unwrapped_version((entry.version, entry.timestamp), &versions);
-            let renamed = KeytabEntry { principal, version, key: Key { ..entry.key }, ..*entry };
+            let renamed = KeytabEntry {
+                principal,
+                version,
+                key: Key { ..entry.key },
+                ..*entry
+            };
             // SAFETY: All pointers are valid for the call. A key has as many bytes as its length says, and the library
             // refuses an empty one in a keytab.
             unsafe {
                 krb5.check((self.krb5_kt_add_entry)(krb5.1, copy.1, &raw const renamed))?;
-                contents.insert(std::slice::from_raw_parts(entry.key.contents, entry.key.length as usize));
+                contents.insert(std::slice::from_raw_parts(
+                    entry.key.contents,
+                    entry.key.length as usize,
+                ));
             }
         }
         let mut hasher = DefaultHasher::new();
         contents.hash(&mut hasher);
-        Ok(work(&Keys { _keytab: copy, name, fingerprint: hasher.finish() }))
+        Ok(work(&Keys {
+            _keytab: copy,
+            name,
+            fingerprint: hasher.finish(),
+        }))
     }
 }
 
 /// The version of a key that was written at a time, among `all` such pairs. Older keytabs store one byte of it, and the
 /// library allows for that only in files.
 fn unwrapped_version((version, time): (u32, i32), all: &[(u32, i32)]) -> u32 {
-    let has_wrapped = version < 128 && all.iter().any(|(other, then)| (241..256).contains(other) && *then <= time);
+    let has_wrapped = version < 128
+        && all
+            .iter()
+            .any(|(other, then)| (241..256).contains(other) && *then <= time);
     if has_wrapped { version + 256 } else { version }
 }
 
 /// A new name for a keytab or a ticket cache in the library's memory.
 fn memory_name() -> Result<CString, GssError> {
     static COUNT: AtomicU64 = AtomicU64::new(0);
-    c_string(&format!("MEMORY:dohle-{}", COUNT.fetch_add(1, Ordering::Relaxed)))
+    c_string(&format!(
+        "MEMORY:dohle-{}",
+        COUNT.fetch_add(1, Ordering::Relaxed)
+    ))
 }
 
 /// The name of a client or a service.
@@ -503,7 +590,11 @@ impl Name {
     }
 
     /// A service on a host, whose name the library completes as `krb5.conf` says.
-    pub(crate) fn service(library: &'static Library, service: &str, host: &str) -> Result<Self, GssError> {
+    pub(crate) fn service(
+        library: &'static Library,
+        service: &str,
+        host: &str,
+    ) -> Result<Self, GssError> {
         Self::import(library, &format!("{service}@{host}"), &HOST_BASED_SERVICE)
     }
 
@@ -511,15 +602,17 @@ impl Name {
         let (text, mut name) = (c_string(text)?, Self(library, null_mut()));
         let text = Buffer::of(text.as_bytes());
         // SAFETY: All pointers are valid for the call.
-        library.call(|minor| unsafe { (library.gss_import_name)(minor, &raw const text, kind, &raw mut name.1) })?;
+        library.call(|minor| unsafe {
+            (library.gss_import_name)(minor, &raw const text, kind, &raw mut name.1)
+        })?;
         Ok(name)
     }
 
     fn text(&self) -> Result<String, GssError> {
         // SAFETY: All pointers are valid for the call. The library refuses a null name.
-        let (_, text) = self
-            .0
-            .call_for_bytes(|minor, text| unsafe { (self.0.gss_display_name)(minor, self.1, text, null_mut()) })?;
+        let (_, text) = self.0.call_for_bytes(|minor, text| unsafe {
+            (self.0.gss_display_name)(minor, self.1, text, null_mut())
+        })?;
         String::from_utf8(text).map_err(|_| GssError::new("the principal is not UTF-8"))
     }
 }
@@ -584,16 +677,38 @@ impl Credential {
         store: &[(&CStr, &CString)],
         own_cache: Option<CString>,
     ) -> Result<(Self, Duration), GssError> {
-        let entries: Vec<_> =
-            store.iter().map(|(key, value)| StoreEntry { key: key.as_ptr(), value: value.as_ptr() }).collect();
-        let store = Store { count: entries.len() as u32, elements: entries.as_ptr() };
+        let entries: Vec<_> = store
+            .iter()
+            .map(|(key, value)| StoreEntry {
+                key: key.as_ptr(),
+                value: value.as_ptr(),
+            })
+            .collect();
+        let store = Store {
+            count: entries.len() as u32,
+            elements: entries.as_ptr(),
+        };
         // The library refuses a store without entries.
-        let store = if entries.is_empty() { null() } else { &raw const store };
+        let store = if entries.is_empty() {
+            null()
+        } else {
+            &raw const store
+        };
         // Otherwise a listener would also speak SPNEGO, and whatever else the system has.
         let mechanism = KERBEROS;
-        let mechanisms = OidSet { count: 1, elements: &raw const mechanism };
+        let mechanisms = OidSet {
+            count: 1,
+            elements: &raw const mechanism,
+        };
         let name = name.map_or(null_mut(), |name| name.1);
-        let (mut credential, mut seconds) = (Self { library, handle: null_mut(), own_cache }, 0);
+        let (mut credential, mut seconds) = (
+            Self {
+                library,
+                handle: null_mut(),
+                own_cache,
+            },
+            0,
+        );
         // SAFETY: All pointers are valid for the call.
         library.call(|minor| unsafe {
             let (mechanisms, handle) = (&raw const mechanisms, &raw mut credential.handle);
@@ -640,12 +755,16 @@ unsafe impl Sync for Context {}
 impl Context {
     /// Checks the first token of a client. Returns the context, the client's principal, and the token that proves this
     /// side, which is empty unless the client has asked for it. Blocks.
-    pub(crate) fn accept(keys: &Credential, token: &[u8]) -> Result<(Self, String, Vec<u8>), GssError> {
+    pub(crate) fn accept(
+        keys: &Credential,
+        token: &[u8],
+    ) -> Result<(Self, String, Vec<u8>), GssError> {
         let (library, token, none) = (keys.library, Buffer::of(token), null_mut());
         let (mut context, mut client) = (Self(library, null_mut()), Name(library, null_mut()));
         // SAFETY: All pointers are valid for the call.
         let (major, proof) = library.call_for_bytes(|minor, proof| unsafe {
-            let (context, token, client) = (&raw mut context.1, &raw const token, &raw mut client.1);
+            let (context, token, client) =
+                (&raw mut context.1, &raw const token, &raw mut client.1);
             (library.gss_accept_sec_context)(
                 minor,
                 context,
@@ -661,13 +780,18 @@ impl Context {
             )
         })?;
         if major & CONTINUE_NEEDED != 0 {
-            return Err(GssError::new("the token does not complete a security context"));
+            return Err(GssError::new(
+                "the token does not complete a security context",
+            ));
         }
         Ok((context, client.text()?, proof))
     }
 
     /// Begins a login at a service. Returns the context and its first token. Blocks.
-    pub(crate) fn initiate(tickets: &Credential, service: &Name) -> Result<(Self, Vec<u8>), GssError> {
+    pub(crate) fn initiate(
+        tickets: &Credential,
+        service: &Name,
+    ) -> Result<(Self, Vec<u8>), GssError> {
         let mut context = Self(tickets.library, null_mut());
         let (_, token) = context.advance(tickets, service, null())?;
         Ok((context, token))
@@ -675,9 +799,16 @@ impl Context {
 
     /// Checks the token with which the service proves itself. The other arguments are those of
     /// [`initiate`](Self::initiate).
-    pub(crate) fn verify(&mut self, tickets: &Credential, service: &Name, proof: &[u8]) -> Result<(), GssError> {
+    pub(crate) fn verify(
+        &mut self,
+        tickets: &Credential,
+        service: &Name,
+        proof: &[u8],
+    ) -> Result<(), GssError> {
         match self.advance(tickets, service, &Buffer::of(proof))? {
-            (major, _) if major & CONTINUE_NEEDED != 0 => Err(GssError::new("the security context is not complete")),
+            (major, _) if major & CONTINUE_NEEDED != 0 => {
+                Err(GssError::new("the security context is not complete"))
+            }
             _ => Ok(()),
         }
     }
@@ -691,7 +822,8 @@ impl Context {
         let (library, context, none) = (self.0, &raw mut self.1, null_mut());
         // SAFETY: `input` is null or valid for the call, like all other pointers.
         library.call_for_bytes(|minor, output| unsafe {
-            let (tickets, service, initiate) = (tickets.handle, service.1, library.gss_init_sec_context);
+            let (tickets, service, initiate) =
+                (tickets.handle, service.1, library.gss_init_sec_context);
             initiate(
                 minor,
                 tickets,
@@ -723,7 +855,14 @@ impl Context {
     pub(crate) fn unwrap_token(&mut self, token: &[u8]) -> Result<Vec<u8>, GssError> {
         // SAFETY: All pointers are valid for the call.
         let (_, message) = self.0.call_for_bytes(|minor, message| unsafe {
-            (self.0.gss_unwrap)(minor, self.1, &Buffer::of(token), message, null_mut(), null_mut())
+            (self.0.gss_unwrap)(
+                minor,
+                self.1,
+                &Buffer::of(token),
+                message,
+                null_mut(),
+                null_mut(),
+            )
         })?;
         Ok(message)
     }
@@ -743,22 +882,46 @@ fn c_string(text: &str) -> Result<CString, GssError> {
 /// The name that the system's resolver has for an address, or else the text of the address. Blocks.
 pub(crate) fn name_of_address(address: IpAddr) -> Option<String> {
     unsafe extern "C" {
-        fn getnameinfo(_: *const c_void, _: u32, _: *mut c_char, _: u32, _: *mut c_char, _: u32, _: c_int) -> c_int;
+        fn getnameinfo(
+            _: *const c_void,
+            _: u32,
+            _: *mut c_char,
+            _: u32,
+            _: *mut c_char,
+            _: u32,
+            _: c_int,
+        ) -> c_int;
     }
     /// `NI_MAXHOST`
     const SIZE: u32 = 1025;
-    let (address, mut name) = (SocketAddrAny::from(SocketAddr::new(address, 0)), [0_u8; SIZE as usize]);
+    let (address, mut name) = (
+        SocketAddrAny::from(SocketAddr::new(address, 0)),
+        [0_u8; SIZE as usize],
+    );
     // SAFETY: The address has this length, and the call writes at most `SIZE` bytes.
     let code = unsafe {
-        getnameinfo(address.as_ptr().cast(), address.addr_len(), name.as_mut_ptr().cast(), SIZE, null_mut(), 0, 0)
+        getnameinfo(
+            address.as_ptr().cast(),
+            address.addr_len(),
+            name.as_mut_ptr().cast(),
+            SIZE,
+            null_mut(),
+            0,
+            0,
+        )
     };
-    let name = CStr::from_bytes_until_nul(&name).ok().filter(|_| code == 0)?;
+    let name = CStr::from_bytes_until_nul(&name)
+        .ok()
+        .filter(|_| code == 0)?;
     name.to_str().ok().map(str::to_owned)
 }
 
 /// Sets an environment variable, unless the process may have other threads, which could be reading the environment.
 /// Returns whether it has done so.
-#[expect(clippy::disallowed_methods, reason = "it counts the real threads of the process")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "it counts the real threads of the process"
+)]
 pub(crate) fn set_variable(name: &str, value: &OsStr) -> bool {
     let is_alone = std::fs::read_dir("/proc/self/task").is_ok_and(|threads| threads.count() == 1);
     if is_alone {

@@ -44,13 +44,22 @@ impl PrincipalRules {
     /// If a rule is malformed, or none could ever apply. The error names the rule.
     pub fn parse(rules: &str, default_realm: Option<&str>) -> Result<Self, KerberosError> {
         let mut parsed = Vec::new();
-        for rule in rules.split(',').map(str::trim).filter(|rule| !rule.is_empty()) {
+        for rule in rules
+            .split(',')
+            .map(str::trim)
+            .filter(|rule| !rule.is_empty())
+        {
             if rule == "DEFAULT" {
                 parsed.extend(default_realm.map(|realm| Rule::Default(realm.to_owned())));
                 continue;
             }
-            let invalid = |reason| KerberosError::InvalidRule { rule: rule.to_owned(), reason };
-            parsed.push(Rule::Custom(Box::new(CustomRule::parse(rule).map_err(invalid)?)));
+            let invalid = |reason| KerberosError::InvalidRule {
+                rule: rule.to_owned(),
+                reason,
+            };
+            parsed.push(Rule::Custom(Box::new(
+                CustomRule::parse(rule).map_err(invalid)?,
+            )));
         }
         if parsed.is_empty() {
             return Err(KerberosError::NoRules(rules.to_owned()));
@@ -64,7 +73,10 @@ impl PrincipalRules {
     /// If the principal has another form, if no rule applies, or if the first that does leaves nothing, a `/` or an
     /// `@`.
     pub fn short_name(&self, principal: &str) -> Result<String, MappingError> {
-        let refused = |reason| MappingError { principal: principal.to_owned(), reason };
+        let refused = |reason| MappingError {
+            principal: principal.to_owned(),
+            reason,
+        };
         let parameters = parameters(principal).ok_or_else(|| refused(MappingFailure::OtherForm))?;
         for rule in &self.0 {
             let name = match rule {
@@ -72,7 +84,9 @@ impl PrincipalRules {
                 Rule::Custom(rule) => rule.apply(&parameters).map_err(refused)?,
             };
             match name {
-                Some(name) if name.contains(['/', '@']) => return Err(refused(MappingFailure::Separator)),
+                Some(name) if name.contains(['/', '@']) => {
+                    return Err(refused(MappingFailure::Separator));
+                }
                 Some(name) if name.is_empty() => return Err(refused(MappingFailure::Empty)),
                 Some(name) => return Ok(name),
                 None => {}
@@ -87,29 +101,39 @@ fn parameters(principal: &str) -> Option<Vec<&str>> {
     let (name, realm) = principal.split_once('@')?;
     let parameters: Vec<_> = [realm].into_iter().chain(name.split('/')).collect();
     // A backslash makes a separator part of a component, which a rule could not tell from a real one.
-    (parameters.len() <= 3 && !realm.contains(['/', '@']) && !principal.contains('\\')).then_some(parameters)
+    (parameters.len() <= 3 && !realm.contains(['/', '@']) && !principal.contains('\\'))
+        .then_some(parameters)
 }
 
 impl CustomRule {
     fn parse(rule: &str) -> Result<Self, RuleError> {
-        let (selector, rest) =
-            rule.strip_prefix("RULE:[").and_then(|it| it.split_once(']')).ok_or(RuleError::Syntax)?;
+        let (selector, rest) = rule
+            .strip_prefix("RULE:[")
+            .and_then(|it| it.split_once(']'))
+            .ok_or(RuleError::Syntax)?;
         let (components, format) = selector.split_once(':').ok_or(RuleError::Syntax)?;
         let components = components.parse().map_err(|_| RuleError::Syntax)?;
         let (filter, rest) = match rest.strip_prefix('(') {
             Some(rest) => {
                 let (filter, rest) = rest.split_once(')').ok_or(RuleError::UnclosedFilter)?;
-                (Some(JavaPattern::new(filter).map_err(SubstitutionError::from)?), rest)
+                (
+                    Some(JavaPattern::new(filter).map_err(SubstitutionError::from)?),
+                    rest,
+                )
             }
             None => (None, rest),
         };
         let (substitution, rest) = match rest.strip_prefix("s/") {
             Some(rest) => {
-                let [pattern, replacement, rest] = rest.splitn(3, '/').collect::<Vec<_>>()[..] else {
+                let [pattern, replacement, rest] = rest.splitn(3, '/').collect::<Vec<_>>()[..]
+                else {
                     return Err(RuleError::Syntax);
                 };
-                let substitution = Substitution::new(pattern, replacement, UnknownGroups::AreErrors);
-                let (count, rest) = rest.strip_prefix('g').map_or((1, rest), |rest| (usize::MAX, rest));
+                let substitution =
+                    Substitution::new(pattern, replacement, UnknownGroups::AreErrors);
+                let (count, rest) = rest
+                    .strip_prefix('g')
+                    .map_or((1, rest), |rest| (usize::MAX, rest));
                 (Some((substitution?, count)), rest)
             }
             None => (None, rest),
@@ -120,7 +144,13 @@ impl CustomRule {
             "U" => str::to_uppercase,
             _ => return Err(RuleError::TrailingText(rest.to_owned())),
         };
-        Ok(Self { components, format: parse_format(format, components)?, filter, substitution, change_case })
+        Ok(Self {
+            components,
+            format: parse_format(format, components)?,
+            filter,
+            substitution,
+            change_case,
+        })
     }
 
     /// Returns `None` if the rule does not apply.
@@ -134,12 +164,16 @@ impl CustomRule {
         });
         let mut name: String = parts.collect();
         if let Some(filter) = &self.filter
-            && !filter.matches_whole(&name).ok_or(MappingFailure::SlowPattern)?
+            && !filter
+                .matches_whole(&name)
+                .ok_or(MappingFailure::SlowPattern)?
         {
             return Ok(None);
         }
         if let Some((substitution, count)) = &self.substitution {
-            name = substitution.apply(&name, *count).ok_or(MappingFailure::SlowPattern)?;
+            name = substitution
+                .apply(&name, *count)
+                .ok_or(MappingFailure::SlowPattern)?;
         }
         Ok(Some((self.change_case)(&name)))
     }
@@ -151,7 +185,10 @@ fn parse_format(format: &str, components: usize) -> Result<Vec<Part>, RuleError>
     for piece in pieces {
         let (digits, text) = piece.split_at(piece.bytes().take_while(u8::is_ascii_digit).count());
         let index = digits.parse().ok().filter(|index| *index <= components);
-        let index = index.ok_or_else(|| RuleError::UnknownParameter { digits: digits.to_owned(), components })?;
+        let index = index.ok_or_else(|| RuleError::UnknownParameter {
+            digits: digits.to_owned(),
+            components,
+        })?;
         parts.extend([Part::Parameter(index), Part::Text(text.to_owned())]);
     }
     Ok(parts)
@@ -163,7 +200,9 @@ mod tests {
 
     fn name(rules: &str, principal: &str) -> String {
         match PrincipalRules::parse(rules, Some("HOME")) {
-            Ok(rules) => rules.short_name(principal).unwrap_or_else(|error| error.to_string()),
+            Ok(rules) => rules
+                .short_name(principal)
+                .unwrap_or_else(|error| error.to_string()),
             Err(error) => error.to_string(),
         }
     }
@@ -196,11 +235,27 @@ mod tests {
             ("DEFAULT", "alice@home", "no rule applies"),
             ("RULE:[1:$1@$0],DEFAULT", "alice@HOME", "contains / or @"),
             ("RULE:[1:$1]s/.*//,DEFAULT", "alice@HOME", "is empty"),
-            ("DEFAULT", "a/b/c@HOME", "neither name@REALM nor name/host@REALM"),
-            ("DEFAULT", r"admin\@HOME@AWAY", "neither name@REALM nor name/host@REALM"),
-            ("RULE:[2:$2]", r"a\/admin@HOME", "neither name@REALM nor name/host@REALM"),
+            (
+                "DEFAULT",
+                "a/b/c@HOME",
+                "neither name@REALM nor name/host@REALM",
+            ),
+            (
+                "DEFAULT",
+                r"admin\@HOME@AWAY",
+                "neither name@REALM nor name/host@REALM",
+            ),
+            (
+                "RULE:[2:$2]",
+                r"a\/admin@HOME",
+                "neither name@REALM nor name/host@REALM",
+            ),
         ] {
-            assert!(name(rules, principal).ends_with(reason), "{rules}: {}", name(rules, principal));
+            assert!(
+                name(rules, principal).ends_with(reason),
+                "{rules}: {}",
+                name(rules, principal)
+            );
         }
     }
 
@@ -217,8 +272,17 @@ mod tests {
             ("RULE:[1:$1] DEFAULT", "unexpected  DEFAULT"),
             ("", "gives no client a name"),
         ] {
-            assert!(name(rules, "a@HOME").contains(reason), "{rules}: {}", name(rules, "a@HOME"));
+            assert!(
+                name(rules, "a@HOME").contains(reason),
+                "{rules}: {}",
+                name(rules, "a@HOME")
+            );
         }
-        assert!(PrincipalRules::parse("DEFAULT", None).unwrap_err().to_string().contains("default_realm"));
+        assert!(
+            PrincipalRules::parse("DEFAULT", None)
+                .unwrap_err()
+                .to_string()
+                .contains("default_realm")
+        );
     }
 }

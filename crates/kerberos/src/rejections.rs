@@ -10,7 +10,11 @@ use crate::library::GssError;
 
 /// The KDC has refused the proof of the key, its answer does not fit the key, or the library has given up on all ways
 /// to prove it.
-const WRONG_KEY: [i32; 3] = [PROTOCOL_ERRORS + 24, PROTOCOL_ERRORS + 31, PROTOCOL_ERRORS + 210];
+const WRONG_KEY: [i32; 3] = [
+    PROTOCOL_ERRORS + 24,
+    PROTOCOL_ERRORS + 31,
+    PROTOCOL_ERRORS + 210,
+];
 /// Active Directory usually forgets wrong keys after half an hour at most. Other realms never do, so pauses double.
 const BACKOFF: Backoff = Backoff::new(Duration::from_hours(1), Duration::MAX);
 
@@ -51,7 +55,14 @@ impl Rejections {
                      keytab is tried at once"
                 );
                 let error = GssError { code, message };
-                self.0.insert(fingerprint, Rejection { error: error.clone(), at: now, backoff });
+                self.0.insert(
+                    fingerprint,
+                    Rejection {
+                        error: error.clone(),
+                        at: now,
+                        backoff,
+                    },
+                );
                 Err(error)
             }
             result => result.inspect(|_| drop(self.0.remove(&fingerprint))),
@@ -71,7 +82,14 @@ mod tests {
         let mut is_asked = false;
         let result = rejections.guard(fingerprint, now, || {
             is_asked = true;
-            if code == 0 { Ok(()) } else { Err(GssError { code, message: String::new() }) }
+            if code == 0 {
+                Ok(())
+            } else {
+                Err(GssError {
+                    code,
+                    message: String::new(),
+                })
+            }
         });
         assert_eq!(result.is_ok(), is_asked && code == 0);
         is_asked
@@ -80,16 +98,24 @@ mod tests {
     #[test]
     fn pause_after_a_rejection_doubles_until_the_key_works() {
         let (mut rejections, wrong) = (Rejections::NONE, WRONG_KEY[0]);
-        let hours: Vec<_> = (0..24).filter(|hour| asks(&mut rejections, 1, hour * HOUR, wrong)).collect();
+        let hours: Vec<_> = (0..24)
+            .filter(|hour| asks(&mut rejections, 1, hour * HOUR, wrong))
+            .collect();
         assert_eq!(hours, [0, 1, 3, 7, 15]);
-        assert!(asks(&mut rejections, 1, 31 * HOUR, 0) && asks(&mut rejections, 1, 31 * HOUR, wrong));
-        assert!(!asks(&mut rejections, 1, 32 * HOUR - 1, 0) && asks(&mut rejections, 1, 32 * HOUR, 0));
+        assert!(
+            asks(&mut rejections, 1, 31 * HOUR, 0) && asks(&mut rejections, 1, 31 * HOUR, wrong)
+        );
+        assert!(
+            !asks(&mut rejections, 1, 32 * HOUR - 1, 0) && asks(&mut rejections, 1, 32 * HOUR, 0)
+        );
     }
 
     #[test]
     fn other_keys_and_other_errors_cause_no_pause() {
         let mut rejections = Rejections::NONE;
-        assert!(asks(&mut rejections, 1, 0, UNREACHABLE) && asks(&mut rejections, 1, 0, WRONG_KEY[1]));
+        assert!(
+            asks(&mut rejections, 1, 0, UNREACHABLE) && asks(&mut rejections, 1, 0, WRONG_KEY[1])
+        );
         assert!(asks(&mut rejections, 2, 0, 0) && !asks(&mut rejections, 1, 0, 0));
     }
 }

@@ -48,9 +48,17 @@ pub(crate) enum Decision<T> {
 impl<T: Clone> Renewal<T> {
     pub(crate) fn new(settings: &Settings<'_>) -> Result<Self, KerberosError> {
         Ok(Self {
-            window_factor: settings.number("sasl.kerberos.ticket.renew.window.factor", 0.8, 0.0..=1.0)?,
+            window_factor: settings.number(
+                "sasl.kerberos.ticket.renew.window.factor",
+                0.8,
+                0.0..=1.0,
+            )?,
             jitter: settings.number("sasl.kerberos.ticket.renew.jitter", 0.05, 0.0..=1.0)?,
-            interval_min_ms: settings.number("sasl.kerberos.min.time.before.relogin", 60_000, 0..=i64::MAX)?,
+            interval_min_ms: settings.number(
+                "sasl.kerberos.min.time.before.relogin",
+                60_000,
+                0..=i64::MAX,
+            )?,
             ticket: None,
             failure: None,
         })
@@ -59,22 +67,41 @@ impl<T: Clone> Renewal<T> {
     pub(crate) fn on_login(&mut self, now: i64) -> Decision<T> {
         match (&mut self.ticket, &self.failure) {
             (Some(ticket), _) if now + MARGIN_MS < ticket.expires_at => {
-                if now < ticket.due_at.max(ticket.requested_at.saturating_add(self.interval_min_ms)) {
+                if now
+                    < ticket
+                        .due_at
+                        .max(ticket.requested_at.saturating_add(self.interval_min_ms))
+                {
                     return Decision::Use(ticket.value.clone());
                 }
                 ticket.requested_at = now;
                 Decision::UseAndRenew(ticket.value.clone())
             }
-            (_, Some((error, at))) if (*at..at + FAILURE_BACKOFF_MS).contains(&now) => Decision::Fail(error.clone()),
+            (_, Some((error, at))) if (*at..at + FAILURE_BACKOFF_MS).contains(&now) => {
+                Decision::Fail(error.clone())
+            }
             _ => Decision::Fetch,
         }
     }
 
     /// Takes a ticket that was requested at `requested_at`. `random` is from 0 to 1.
-    pub(crate) fn on_ticket(&mut self, value: T, requested_at: i64, lifetime: Duration, random: f64) {
-        let after = |time: Duration| requested_at.saturating_add(i64::try_from(time.as_millis()).unwrap_or(i64::MAX));
+    pub(crate) fn on_ticket(
+        &mut self,
+        value: T,
+        requested_at: i64,
+        lifetime: Duration,
+        random: f64,
+    ) {
+        let after = |time: Duration| {
+            requested_at.saturating_add(i64::try_from(time.as_millis()).unwrap_or(i64::MAX))
+        };
         let due_at = after(lifetime.mul_f64(self.window_factor + self.jitter * random));
-        self.ticket = Some(Ticket { value, requested_at, due_at, expires_at: after(lifetime) });
+        self.ticket = Some(Ticket {
+            value,
+            requested_at,
+            due_at,
+            expires_at: after(lifetime),
+        });
         self.failure = None;
     }
 
@@ -99,8 +126,13 @@ mod tests {
 
     /// Has a ticket from time 0, for 100 minutes, which is due after 75.
     fn with_ticket() -> Renewal<char> {
-        let mut renewal =
-            Renewal { window_factor: 0.5, jitter: 0.5, interval_min_ms: MINUTE, ticket: None, failure: None };
+        let mut renewal = Renewal {
+            window_factor: 0.5,
+            jitter: 0.5,
+            interval_min_ms: MINUTE,
+            ticket: None,
+            failure: None,
+        };
         assert_eq!(renewal.on_login(0), Decision::Fetch);
         renewal.on_ticket('a', 0, Duration::from_mins(100), 0.5);
         renewal
@@ -108,8 +140,13 @@ mod tests {
 
     #[test]
     fn ticket_serves_until_it_expires_while_its_renewal_fails() {
-        let (mut renewal, error) =
-            (with_ticket(), TicketError::Cache(GssError { code: 0, message: "no KDC".to_owned() }));
+        let (mut renewal, error) = (
+            with_ticket(),
+            TicketError::Cache(GssError {
+                code: 0,
+                message: "no KDC".to_owned(),
+            }),
+        );
         assert_eq!(renewal.on_login(75 * MINUTE - 1), Decision::Use('a'));
         assert_eq!(renewal.on_login(75 * MINUTE), Decision::UseAndRenew('a'));
         renewal.on_failure(error.clone(), 75 * MINUTE);
@@ -118,7 +155,10 @@ mod tests {
         assert_eq!(renewal.on_login(100 * MINUTE - MARGIN_MS), Decision::Fetch);
         renewal.on_failure(error.clone(), 100 * MINUTE);
         assert_eq!(renewal.on_login(100 * MINUTE + 1), Decision::Fail(error));
-        assert_eq!(renewal.on_login(100 * MINUTE + FAILURE_BACKOFF_MS), Decision::Fetch);
+        assert_eq!(
+            renewal.on_login(100 * MINUTE + FAILURE_BACKOFF_MS),
+            Decision::Fetch
+        );
         renewal.on_ticket('b', 101 * MINUTE, Duration::from_mins(100), 0.0);
         assert_eq!(renewal.on_login(102 * MINUTE), Decision::Use('b'));
     }

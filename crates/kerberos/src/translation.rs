@@ -38,7 +38,11 @@ pub(crate) fn of_properties(realm: &str, hosts: &str) -> String {
     let mut text = format!("[libdefaults]\ndefault_realm = {realm}\n[realms]\n{realm} = {{");
     for part in hosts.split(':').filter(|part| !part.is_empty()) {
         // People write ports there, which Java takes for further hosts.
-        text += if part.parse::<u16>().is_ok() { ":" } else { "\nkdc = " };
+        text += if part.parse::<u16>().is_ok() {
+            ":"
+        } else {
+            "\nkdc = "
+        };
         text += part;
     }
     text + "\n}\n"
@@ -53,19 +57,29 @@ struct Translation {
 
 impl Translation {
     fn add_file(&mut self, path: &Path, files: &dyn Files, depth: usize) -> Option<()> {
-        let text = files.text(path).filter(|text| depth < DEPTH_MAX && !text.starts_with('\u{feff}'))?;
-        let is_setting = |line: &&str| !line.trim().is_empty() && !line.trim().starts_with(['#', ';']);
+        let text = files
+            .text(path)
+            .filter(|text| depth < DEPTH_MAX && !text.starts_with('\u{feff}'))?;
+        let is_setting =
+            |line: &&str| !line.trim().is_empty() && !line.trim().starts_with(['#', ';']);
         let (mut lines, mut section) = (text.lines().filter(is_setting).peekable(), None::<String>);
         while let Some(whole) = lines.next() {
             let (line, is_indented) = (whole.trim(), whole.starts_with(char::is_whitespace));
             let has_section = section.is_some();
-            let directive = ["include ", "includedir "].into_iter().find(|it| line.starts_with(it));
-            match (directive, line.strip_prefix('[').and_then(|rest| rest.split_once(']'))) {
+            let directive = ["include ", "includedir "]
+                .into_iter()
+                .find(|it| line.starts_with(it));
+            match (
+                directive,
+                line.strip_prefix('[').and_then(|rest| rest.split_once(']')),
+            ) {
                 (Some(directive), _) if !line.contains('=') || !has_section => {
                     self.differs |= is_indented;
                     self.include(line, directive, files, depth);
                     // The included text has sections of its own.
-                    section.iter().for_each(|title| self.add(format_args!("[{title}]")));
+                    section
+                        .iter()
+                        .for_each(|title| self.add(format_args!("[{title}]")));
                 }
                 (_, Some((title, rest))) => {
                     // The library skips all lines before the first one that begins with a bracket.
@@ -74,7 +88,10 @@ impl Translation {
                     self.add(format_args!("[{plain}]{rest}"));
                     section = Some(plain);
                 }
-                _ if has_section => self.add_setting(line, lines.peek().is_some_and(|it| it.trim().starts_with('{'))),
+                _ if has_section => self.add_setting(
+                    line,
+                    lines.peek().is_some_and(|it| it.trim().starts_with('{')),
+                ),
                 _ if whole.starts_with("module ") => self.add(line),
                 _ => {}
             }
@@ -89,10 +106,16 @@ impl Translation {
             "include " => Some(vec![path.to_owned()]),
             _ => files.names(path).map(|mut names| {
                 names.sort();
-                names.iter().filter(|name| is_included(name)).map(|name| path.join(name)).collect()
+                names
+                    .iter()
+                    .filter(|name| is_included(name))
+                    .map(|name| path.join(name))
+                    .collect()
             }),
         };
-        let Some(paths) = paths else { return self.add(line) };
+        let Some(paths) = paths else {
+            return self.add(line);
+        };
         for path in paths {
             // Java skips the folders in a folder.
             if self.add_file(&path, files, depth + 1).is_none() && files.names(&path).is_none() {
@@ -102,18 +125,37 @@ impl Translation {
     }
 
     fn add_setting(&mut self, line: &str, is_before_brace: bool) {
-        if let Some(rest) = line.strip_prefix('{').map(str::trim).filter(|rest| rest.contains('=')) {
+        if let Some(rest) = line
+            .strip_prefix('{')
+            .map(str::trim)
+            .filter(|rest| rest.contains('='))
+        {
             self.differs = true;
             self.add('{');
             return self.add_setting(rest, is_before_brace);
         }
-        let Some((key, value)) = line.split_once('=').map(|(key, value)| (key.trim(), value.trim())) else {
+        let Some((key, value)) = line
+            .split_once('=')
+            .map(|(key, value)| (key.trim(), value.trim()))
+        else {
             return self.add(line);
         };
-        self.ignored.extend(JAVA_ONLY.into_iter().find(|name| *name == key));
-        let unquoted = |quote| value.strip_prefix(quote)?.strip_suffix(quote).map(str::trim);
-        let hosts = unquoted('"').or(unquoted('\'')).unwrap_or(value).split([' ', '\t', ',']);
-        let hosts: Vec<_> = hosts.filter(|it| !it.is_empty()).take_while(|it| !it.starts_with(['#', ';'])).collect();
+        self.ignored
+            .extend(JAVA_ONLY.into_iter().find(|name| *name == key));
+        let unquoted = |quote| {
+            value
+                .strip_prefix(quote)?
+                .strip_suffix(quote)
+                .map(str::trim)
+        };
+        let hosts = unquoted('"')
+            .or(unquoted('\''))
+            .unwrap_or(value)
+            .split([' ', '\t', ',']);
+        let hosts: Vec<_> = hosts
+            .filter(|it| !it.is_empty())
+            .take_while(|it| !it.starts_with(['#', ';']))
+            .collect();
         let values = match unquoted('\'') {
             // The library takes an empty value for the start of a group.
             _ if value.is_empty() && !is_before_brace => Vec::new(),
@@ -134,7 +176,8 @@ impl Translation {
 
 /// Java and the library skip the backups of editors and package managers.
 fn is_included(name: &str) -> bool {
-    name.chars().all(|it| it.is_ascii_alphanumeric() || "_-".contains(it))
+    name.chars()
+        .all(|it| it.is_ascii_alphanumeric() || "_-".contains(it))
         || (!name.starts_with('.') && Path::new(name).extension().is_some_and(|it| it == "conf"))
 }
 
@@ -144,17 +187,27 @@ mod tests {
 
     impl Files for &[(&str, &str)] {
         fn text(&self, path: &Path) -> Option<String> {
-            self.iter().find(|(name, _)| Path::new(name) == path).map(|(_, text)| (*text).to_owned())
+            self.iter()
+                .find(|(name, _)| Path::new(name) == path)
+                .map(|(_, text)| (*text).to_owned())
         }
 
         fn names(&self, folder: &Path) -> Option<Vec<String>> {
-            let names = self.iter().filter_map(|(name, _)| name.strip_prefix(folder.to_str()?)?.strip_prefix('/'));
+            let names = self
+                .iter()
+                .filter_map(|(name, _)| name.strip_prefix(folder.to_str()?)?.strip_prefix('/'));
             Some(names.map(str::to_owned).collect()).filter(|names: &Vec<_>| !names.is_empty())
         }
     }
 
     fn translated(text: &str) -> Option<String> {
-        let files = [("main", text), ("d/b.conf", " [b]"), ("d/a", "[a]"), ("d/c.conf~", "[c]"), ("ok", "[ok]")];
+        let files = [
+            ("main", text),
+            ("d/b.conf", " [b]"),
+            ("d/a", "[a]"),
+            ("d/c.conf~", "[c]"),
+            ("ok", "[ok]"),
+        ];
         translate(Path::new("main"), &files.as_slice()).map(|text| text.trim().replace('\n', "|"))
     }
 
@@ -172,14 +225,23 @@ mod tests {
     #[test]
     fn syntax_of_java_is_translated() {
         for (text, expected) in [
-            ("  [libdefaults]\n  a = b\n[realms]", "[libdefaults]|a = b|[realms]"),
+            (
+                "  [libdefaults]\n  a = b\n[realms]",
+                "[libdefaults]|a = b|[realms]",
+            ),
             ("[ LibDefaults ]\nA = B", "[libdefaults]|A = B"),
             ("[x]\ndefault_realm = 'R'", "[x]|default_realm = R"),
             ("[x]\nempty =\nR =\n# Ours\n{\n}", "[x]|R =|{|}"),
             ("[x]\nR =\n{ kdc = a\n}", "[x]|R =|{|kdc = a|}"),
-            ("[x]\nkdc = a:88, b c # or d", "[x]|kdc = a:88|kdc = b|kdc = c"),
+            (
+                "[x]\nkdc = a:88, b c # or d",
+                "[x]|kdc = a:88|kdc = b|kdc = c",
+            ),
             ("[x]\nkdc = \"a b\"", "[x]|kdc = a|kdc = b"),
-            (" include ok\ninclude missing\nunknown\n[x]", "[ok]|include missing|[x]"),
+            (
+                " include ok\ninclude missing\nunknown\n[x]",
+                "[ok]|include missing|[x]",
+            ),
             ("includedir d\n[x]", "[a]|[b]|[x]"),
             ("[x]\ninclude d/b.conf\na = b", "[x]|[b]|[x]|a = b"),
         ] {
@@ -190,9 +252,15 @@ mod tests {
     #[test]
     fn settings_that_only_java_has_are_found_also_in_included_files() {
         let files = [
-            ("main", "include realm\n[libdefaults]\n# kdc_timeout = 1\n  max_retries=2"),
+            (
+                "main",
+                "include realm\n[libdefaults]\n# kdc_timeout = 1\n  max_retries=2",
+            ),
             ("realm", "[realms]\nR = {\nkdc_timeout = 3s\n}"),
-            ("plain", "[libdefaults]\n; max_retries = 2\ndefault_realm = kdc_timeout"),
+            (
+                "plain",
+                "[libdefaults]\n; max_retries = 2\ndefault_realm = kdc_timeout",
+            ),
         ];
         let ignored = |name| Vec::from_iter(ignored_settings(Path::new(name), &files.as_slice()));
         assert_eq!(ignored("main"), ["kdc_timeout", "max_retries"]);
@@ -201,7 +269,8 @@ mod tests {
 
     #[test]
     fn properties_name_several_hosts_and_their_ports() {
-        let expected = "[libdefaults]\ndefault_realm = R\n[realms]\nR = {\nkdc = a:8800\nkdc = b\n}\n";
+        let expected =
+            "[libdefaults]\ndefault_realm = R\n[realms]\nR = {\nkdc = a:8800\nkdc = b\n}\n";
         assert_eq!(of_properties("R", "a:8800:b"), expected);
     }
 }

@@ -89,7 +89,11 @@ impl PartitionLog {
                 results[index] = Some(Err(AppendError::Storage(Arc::clone(error))));
                 continue;
             }
-            let marker = batch.header.is_control().then(|| TransactionMarker::decode(&batch.bytes)).flatten();
+            let marker = batch
+                .header
+                .is_control()
+                .then(|| TransactionMarker::decode(&batch.bytes))
+                .flatten();
             if let Some(known) = self.check_producer(batch, marker, now_ms) {
                 if known.is_ok() {
                     write.duplicates.push(index);
@@ -97,15 +101,27 @@ impl PartitionLog {
                 results[index] = Some(known);
                 continue;
             }
-            if let Err(error) = self.make_room(&mut write, batches, &mut results, batch, leader_epoch, now_ms) {
+            if let Err(error) = self.make_room(
+                &mut write,
+                batches,
+                &mut results,
+                batch,
+                leader_epoch,
+                now_ms,
+            ) {
                 results[index] = Some(Err(AppendError::Storage(Arc::clone(&error))));
                 write.failure = Some(error);
                 continue;
             }
-            let header = BatchHeader { base_offset: write.next_offset.0, ..batch.header };
+            let header = BatchHeader {
+                base_offset: write.next_offset.0,
+                ..batch.header
+            };
             if header.has_producer_id() {
                 let update = self.producers.update(&header, marker);
-                write.undo.push((ProducerId(header.producer_id), update.before));
+                write
+                    .undo
+                    .push((ProducerId(header.producer_id), update.before));
                 write.aborted.extend(update.aborted);
                 if header.is_transactional() {
                     self.verifications.end(&header);
@@ -117,12 +133,18 @@ impl PartitionLog {
             write.next_offset = Offset(header.last_offset() + 1);
             write.gathered.size_bytes += batch.bytes.len();
             write.gathered.batch_count += 1;
-            write.gathered.first_timestamp.get_or_insert(header.max_timestamp);
+            write
+                .gathered
+                .first_timestamp
+                .get_or_insert(header.max_timestamp);
             write.pending.push((index, header));
         }
         self.finish_write(&mut write, batches, &mut results, leader_epoch);
         self.count_producers();
-        results.into_iter().map(|result| result.expect("every batch was written or rejected")).collect()
+        results
+            .into_iter()
+            .map(|result| result.expect("every batch was written or rejected"))
+            .collect()
     }
 
     /// Returns the result for a batch that must not be written, or `None` if it must be written.
@@ -138,7 +160,13 @@ impl PartitionLog {
         }
         let log_start_offset = self.reader.log_start_offset();
         let known_at = |base_offset, last_offset, log_append_time_ms| {
-            Some(Ok(LogAppendInfo { base_offset, last_offset, log_append_time_ms, log_start_offset, duplicate: true }))
+            Some(Ok(LogAppendInfo {
+                base_offset,
+                last_offset,
+                log_append_time_ms,
+                log_start_offset,
+                duplicate: true,
+            }))
         };
         if let Some(marker) = marker {
             let has_new_epoch = batch.transaction == TransactionCheck::HasNewEpoch;
@@ -162,13 +190,23 @@ impl PartitionLog {
         let checked = self
             .admit_producer(header, now_ms)
             .and_then(|()| self.verifications.check(batch, &self.producers))
-            .and_then(|()| if self.may_have_lost_sequence(header) { Ok(()) } else { self.producers.check(header) });
+            .and_then(|()| {
+                if self.may_have_lost_sequence(header) {
+                    Ok(())
+                } else {
+                    self.producers.check(header)
+                }
+            });
         let error = checked.err()?;
         if matches!(error, ProducerStateError::OutOfOrder { .. }) {
             match self.search_duplicate(header) {
                 Ok(Some(it)) if self.is_retry(batch, Offset(it.base_offset)) => {
                     self.producers.note_retry(ProducerId(header.producer_id));
-                    return known_at(Offset(it.base_offset), Offset(it.last_offset()), it.max_timestamp);
+                    return known_at(
+                        Offset(it.base_offset),
+                        Offset(it.last_offset()),
+                        it.max_timestamp,
+                    );
                 }
                 Ok(_) => {}
                 Err(error) => return Some(Err(AppendError::Storage(Arc::new(error)))),
@@ -198,9 +236,15 @@ impl PartitionLog {
             let next = NextBatch {
                 size_bytes: batch.bytes.len(),
                 max_timestamp: batch.header.max_timestamp,
-                last_offset: write.next_offset.plus(i64::from(batch.header.last_offset_delta)),
+                last_offset: write
+                    .next_offset
+                    .plus(i64::from(batch.header.last_offset_delta)),
             };
-            let Some(reason) = write.segment.must_roll_before(write.gathered, next, &limits, now_ms) else {
+            let Some(reason) =
+                write
+                    .segment
+                    .must_roll_before(write.gathered, next, &limits, now_ms)
+            else {
                 return Ok(());
             };
             self.finish_write(write, batches, results, leader_epoch);
@@ -223,14 +267,22 @@ impl PartitionLog {
         results: &mut [Option<AppendResult>],
         leader_epoch: LeaderEpoch,
     ) {
-        let Some((_, first)) = write.pending.first() else { return };
+        let Some((_, first)) = write.pending.first() else {
+            return;
+        };
         let start = write.segment.size_bytes();
-        if self.reader.latest_epoch().is_none_or(|latest| latest < leader_epoch) {
+        if self
+            .reader
+            .latest_epoch()
+            .is_none_or(|latest| latest < leader_epoch)
+        {
             self.assign_leader_epoch(leader_epoch, Offset(first.base_offset));
         }
         let written = write.segment.file_for_appends().and_then(|file| {
             let end = start + write.gathered.size_bytes as u64;
-            write.segment.reserve_ahead(&*file, end, segment_bytes(&self.config));
+            write
+                .segment
+                .reserve_ahead(&*file, end, segment_bytes(&self.config));
             write_batches(&*file, start, &write.pending, batches, leader_epoch)
         });
         if let Err(error) = written {
@@ -255,7 +307,9 @@ impl PartitionLog {
             }));
             positions.push(position);
         }
-        write.segment.append(&positions, self.index_interval_bytes());
+        write
+            .segment
+            .append(&positions, self.index_interval_bytes());
         self.publish_transactions(&write.segment, &std::mem::take(&mut write.aborted));
         if let Err(error) = write.segment.write_index()
             && Fault::of(&error) != Fault::Shortage
@@ -264,7 +318,9 @@ impl PartitionLog {
             tracing::warn!(topic_partition = %self.topic_partition, %error, "cannot write index entries");
         }
         write.segment.publish(end);
-        self.reader.log_end_offset.store(write.next_offset.0, Ordering::Release);
+        self.reader
+            .log_end_offset
+            .store(write.next_offset.0, Ordering::Release);
     }
 
     /// Reverts all effects of a failed write.
@@ -282,7 +338,10 @@ impl PartitionLog {
         for (producer_id, before) in write.undo.drain(..).rev() {
             self.producers.set(producer_id, before);
         }
-        if let Err(error) = write.segment.file_for_appends().and_then(|file| file.set_size(start))
+        if let Err(error) = write
+            .segment
+            .file_for_appends()
+            .and_then(|file| file.set_size(start))
             && Fault::of(&error) != Fault::Shortage
         {
             // Data left beyond the end is overwritten by the next append, or truncated by recovery.
@@ -315,12 +374,16 @@ fn write_batches(
         let rest = &batches[*index].bytes[BatchHeader::PREFIX_BYTES..];
         return file.write_vectored_at(&[IoSlice::new(&prefix), IoSlice::new(rest)], start);
     }
-    let prefixes: Vec<[u8; BatchHeader::PREFIX_BYTES]> =
-        pending.iter().map(|(_, header)| header.patched_prefix(header.base_offset, leader_epoch.0)).collect();
+    let prefixes: Vec<[u8; BatchHeader::PREFIX_BYTES]> = pending
+        .iter()
+        .map(|(_, header)| header.patched_prefix(header.base_offset, leader_epoch.0))
+        .collect();
     let mut parts = Vec::with_capacity(2 * prefixes.len());
     for (prefix, (index, _)) in prefixes.iter().zip(pending) {
         parts.push(IoSlice::new(prefix));
-        parts.push(IoSlice::new(&batches[*index].bytes[BatchHeader::PREFIX_BYTES..]));
+        parts.push(IoSlice::new(
+            &batches[*index].bytes[BatchHeader::PREFIX_BYTES..],
+        ));
     }
     file.write_vectored_at(&parts, start)
 }

@@ -70,18 +70,31 @@ pub(crate) struct BatchSearch {
 
 impl BatchSearch {
     pub(crate) fn new(file: Arc<dyn DiskFile>, bytes: Range<u64>, offsets: Range<Offset>) -> Self {
-        let budget = bytes.end.saturating_sub(bytes.start).saturating_mul(CANDIDATE_FACTOR);
-        Self { file, position: bytes.start, end: bytes.end, offsets, budget, chunk: Vec::new(), chunk_start: 0 }
+        let budget = bytes
+            .end
+            .saturating_sub(bytes.start)
+            .saturating_mul(CANDIDATE_FACTOR);
+        Self {
+            file,
+            position: bytes.start,
+            end: bytes.end,
+            offsets,
+            budget,
+            chunk: Vec::new(),
+            chunk_start: 0,
+        }
     }
 
     /// Returns the next valid batch, whose offsets are above those of the one before.
     pub(crate) fn next_batch(&mut self) -> io::Result<Option<FoundBatch>> {
         while self.position + BatchHeader::SIZE_BYTES as u64 <= self.end {
             // The number of positions at which a header is complete in the chunk.
-            let at = usize::try_from(self.position.saturating_sub(self.chunk_start)).unwrap_or(usize::MAX);
+            let at = usize::try_from(self.position.saturating_sub(self.chunk_start))
+                .unwrap_or(usize::MAX);
             let starts = (self.chunk.len() + 1).saturating_sub(BatchHeader::SIZE_BYTES);
             if self.position < self.chunk_start || at >= starts {
-                let wanted = CHUNK_BYTES.min(usize::try_from(self.end - self.position).unwrap_or(usize::MAX));
+                let wanted = CHUNK_BYTES
+                    .min(usize::try_from(self.end - self.position).unwrap_or(usize::MAX));
                 self.chunk = self.file.read_region(self.position, wanted)?;
                 self.chunk_start = self.position;
                 if self.chunk.len() < BatchHeader::SIZE_BYTES {
@@ -108,7 +121,9 @@ impl BatchSearch {
 
     /// Returns the batch at the current position, which is `at` in the chunk, if it is valid.
     fn check(&mut self, at: usize) -> io::Result<Option<FoundBatch>> {
-        let Ok(header) = BatchHeader::decode(&self.chunk[at..at + BatchHeader::SIZE_BYTES]) else { return Ok(None) };
+        let Ok(header) = BatchHeader::decode(&self.chunk[at..at + BatchHeader::SIZE_BYTES]) else {
+            return Ok(None);
+        };
         let size = header.size_bytes();
         if !is_plausible(&header, &self.offsets) || size as u64 > self.end - self.position {
             return Ok(None);
@@ -123,7 +138,10 @@ impl BatchSearch {
             Some(batch) => crc_is_right(batch),
             None => has_right_crc(&*self.file, self.position, &header)?,
         };
-        Ok(is_right.then_some(FoundBatch { position: self.position, header }))
+        Ok(is_right.then_some(FoundBatch {
+            position: self.position,
+            header,
+        }))
     }
 }
 
@@ -132,11 +150,18 @@ fn is_plausible(header: &BatchHeader, offsets: &Range<Offset>) -> bool {
         && header.last_offset_delta >= 0
         && (0..=i64::from(header.last_offset_delta) + 1).contains(&i64::from(header.record_count))
         && offsets.contains(&Offset(header.base_offset))
-        && header.base_offset.checked_add(i64::from(header.last_offset_delta)).is_some_and(|last| last < offsets.end.0)
+        && header
+            .base_offset
+            .checked_add(i64::from(header.last_offset_delta))
+            .is_some_and(|last| last < offsets.end.0)
 }
 
 /// Whether the CRC of the batch at `position` is right. Takes little memory, whatever the header declares.
-pub(crate) fn has_right_crc(file: &dyn DiskFile, position: u64, header: &BatchHeader) -> io::Result<bool> {
+pub(crate) fn has_right_crc(
+    file: &dyn DiskFile,
+    position: u64,
+    header: &BatchHeader,
+) -> io::Result<bool> {
     let size = header.size_bytes();
     if size <= SMALL_BYTES {
         let batch = file.read_region(position, size)?;
@@ -189,23 +214,49 @@ mod tests {
         let mut broken = batch(6, 50);
         broken[70] ^= 1;
         // Around the borders of the reads, too.
-        for before in [0, 1, 17, CHUNK_BYTES - 61, CHUNK_BYTES - 60, CHUNK_BYTES - 1, CHUNK_BYTES] {
+        for before in [
+            0,
+            1,
+            17,
+            CHUNK_BYTES - 61,
+            CHUNK_BYTES - 60,
+            CHUNK_BYTES - 1,
+            CHUNK_BYTES,
+        ] {
             let bytes = [vec![1; before], valid.clone(), broken.clone(), batch(8, 10)].concat();
             let (file, size) = (file(&bytes), bytes.len() as u64);
             let find = |from: usize, end: u64, offsets: Range<i64>| {
                 let offsets = Offset(offsets.start)..Offset(offsets.end);
                 let found = find_valid_batch(&file, from as u64..end, &offsets).unwrap();
-                found.map(|found| (usize::try_from(found.position).unwrap(), found.header.base_offset))
+                found.map(|found| {
+                    (
+                        usize::try_from(found.position).unwrap(),
+                        found.header.base_offset,
+                    )
+                })
             };
             let next = before + valid.len() + broken.len();
-            assert_eq!(find(0, size, 0..100), Some((before, 7)), "after {before} bytes");
-            assert_eq!(find(before + 1, size, 0..100), Some((next, 8)), "after {before} bytes");
+            assert_eq!(
+                find(0, size, 0..100),
+                Some((before, 7)),
+                "after {before} bytes"
+            );
+            assert_eq!(
+                find(before + 1, size, 0..100),
+                Some((next, 8)),
+                "after {before} bytes"
+            );
             assert_eq!(find(0, size, 8..100), Some((next, 8)));
             assert_eq!(find(0, size, 9..100), None);
-            assert_eq!(find(before + 1, size - 1, 0..100), None, "the last batch extends beyond the end");
+            assert_eq!(
+                find(before + 1, size - 1, 0..100),
+                None,
+                "the last batch extends beyond the end"
+            );
             let mut search = BatchSearch::new(file, 0..size, Offset(0)..Offset(100));
-            let all: Vec<_> =
-                std::iter::from_fn(|| search.next_batch().unwrap()).map(|found| found.header.base_offset).collect();
+            let all: Vec<_> = std::iter::from_fn(|| search.next_batch().unwrap())
+                .map(|found| found.header.base_offset)
+                .collect();
             assert_eq!(all, [7, 8]);
         }
     }

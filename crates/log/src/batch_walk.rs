@@ -36,9 +36,23 @@ pub(crate) struct BatchWalk {
 impl BatchWalk {
     /// Starts at `position`, which must be the start of a batch, and stops at `end`. The first read is `chunk_bytes`
     /// long; later reads are larger.
-    pub(crate) fn new(file: Arc<dyn DiskFile>, position: u64, end: u64, chunk_bytes: usize) -> Self {
+    pub(crate) fn new(
+        file: Arc<dyn DiskFile>,
+        position: u64,
+        end: u64,
+        chunk_bytes: usize,
+    ) -> Self {
         let waiting = Waiting::ForDisk;
-        Self { file, waiting, position, end, chunk_bytes, buffer: Vec::new(), buffer_start: 0, skipped: None }
+        Self {
+            file,
+            waiting,
+            position,
+            end,
+            chunk_bytes,
+            buffer: Vec::new(),
+            buffer_start: 0,
+            skipped: None,
+        }
     }
 
     /// Passes over bytes that are known to be corrupt, as if their batches had been removed.
@@ -74,9 +88,14 @@ impl BatchWalk {
         }
         let buffered_end = self.buffer_start + self.buffer.len() as u64;
         if self.position < self.buffer_start || self.position + size as u64 > buffered_end {
-            let wanted = size.max(self.chunk_bytes.min(usize::try_from(left).unwrap_or(usize::MAX)));
+            let wanted = size.max(
+                self.chunk_bytes
+                    .min(usize::try_from(left).unwrap_or(usize::MAX)),
+            );
             self.buffer.resize(wanted, 0);
-            let read = self.waiting.read_at(&*self.file, &mut self.buffer, self.position)?;
+            let read = self
+                .waiting
+                .read_at(&*self.file, &mut self.buffer, self.position)?;
             self.buffer.truncate(read);
             self.buffer_start = self.position;
             self.chunk_bytes = (self.chunk_bytes * READ_GROWTH).min(SWEEP_BYTES);
@@ -96,7 +115,9 @@ impl BatchWalk {
             }
         }
         let left = self.end.saturating_sub(self.position);
-        let Some(bytes) = self.bytes(BatchHeader::SIZE_BYTES)? else { return Ok(None) };
+        let Some(bytes) = self.bytes(BatchHeader::SIZE_BYTES)? else {
+            return Ok(None);
+        };
         match BatchHeader::decode(bytes) {
             Ok(header) => {
                 let in_bounds = header.size_bytes() as u64 <= left
@@ -108,7 +129,9 @@ impl BatchWalk {
                 let size = old_message_size(bytes);
                 // Unused space and damaged batches may have the same magic, but not a matching CRC.
                 let is_old = match size {
-                    Some(size) if size as u64 <= left => self.bytes(size)?.is_some_and(is_old_message),
+                    Some(size) if size as u64 <= left => {
+                        self.bytes(size)?.is_some_and(is_old_message)
+                    }
                     _ => false,
                 };
                 if is_old {
@@ -183,7 +206,11 @@ mod tests {
         let file = file(&bytes);
         let size = bytes.len() as u64;
         for chunk_bytes in [1, 61, 100, 4096, 1 << 20] {
-            assert_eq!(walk(&file, size, chunk_bytes), ((0..30).collect(), size), "{chunk_bytes} at a time");
+            assert_eq!(
+                walk(&file, size, chunk_bytes),
+                ((0..30).collect(), size),
+                "{chunk_bytes} at a time"
+            );
             let (offsets, position) = walk(&file, size - 1, chunk_bytes);
             assert_eq!(offsets.len(), 29, "the last batch extends beyond the end");
             assert!(position < size - 1);
@@ -195,7 +222,10 @@ mod tests {
         let mut bytes = batches(3);
         let used = bytes.len() as u64;
         bytes.resize(bytes.len() + 500, 0);
-        assert_eq!(walk(&file(&bytes), bytes.len() as u64, 4096), (vec![0, 1, 2], used));
+        assert_eq!(
+            walk(&file(&bytes), bytes.len() as u64, 4096),
+            (vec![0, 1, 2], used)
+        );
         assert_eq!(walk(&file(&[]), 0, 4096), (vec![], 0));
     }
 
@@ -204,7 +234,11 @@ mod tests {
         let mut bytes = batches(2);
         for magic in [0, 1] {
             bytes[16] = magic;
-            assert_eq!(walk(&file(&bytes), bytes.len() as u64, 4096).0, Vec::<i64>::new(), "magic {magic}");
+            assert_eq!(
+                walk(&file(&bytes), bytes.len() as u64, 4096).0,
+                Vec::<i64>::new(),
+                "magic {magic}"
+            );
         }
         // The value "v" with timestamp 5.
         let mut message =
@@ -215,7 +249,11 @@ mod tests {
         for offset in [-1, i64::MAX] {
             bytes[16] = 2;
             bytes[..8].copy_from_slice(&offset.to_be_bytes());
-            assert_eq!(walk(&file(&bytes), bytes.len() as u64, 4096).0, Vec::<i64>::new(), "offset {offset}");
+            assert_eq!(
+                walk(&file(&bytes), bytes.len() as u64, 4096).0,
+                Vec::<i64>::new(),
+                "offset {offset}"
+            );
         }
     }
 }

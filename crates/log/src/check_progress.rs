@@ -26,7 +26,11 @@ impl CheckProgress {
     /// A file that is missing or damaged lets the check begin anew.
     pub(crate) fn read(disk: &dyn Disk, directory: &Path) -> io::Result<Self> {
         let lines = checkpoint::read_checked(disk, &directory.join(FILE_NAME))?.unwrap_or_default();
-        let value = |name: &str| lines.iter().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        let value = |name: &str| {
+            lines
+                .iter()
+                .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))
+        };
         let position = |text: &str| {
             let (partition, offset) = text.split_once(' ')?;
             Some((parse_partition(partition)?, Offset(offset.parse().ok()?)))
@@ -53,8 +57,13 @@ impl LogDirectory {
     pub fn write_check_progress(&self, progress: CheckProgress) -> io::Result<()> {
         let lines = [
             progress.began_ms.map(|time_ms| format!("began {time_ms}")),
-            progress.completed_ms.map(|time_ms| format!("completed {time_ms}")),
-            progress.next.as_ref().map(|(partition, offset)| format!("next {partition} {offset}")),
+            progress
+                .completed_ms
+                .map(|time_ms| format!("completed {time_ms}")),
+            progress
+                .next
+                .as_ref()
+                .map(|(partition, offset)| format!("next {partition} {offset}")),
         ];
         *self.check_progress.lock() = progress;
         let bytes = checkpoint::encode_checked(lines.into_iter().flatten().collect());

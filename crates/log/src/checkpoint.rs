@@ -31,8 +31,10 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path, consequence: &str) -> io::Resul
     if lines.next() != Some(VERSION) {
         return Err(malformed(path, "does not start with version 0"));
     }
-    let count: usize =
-        lines.next().and_then(|line| line.parse().ok()).ok_or_else(|| malformed(path, "no number of entries"))?;
+    let count: usize = lines
+        .next()
+        .and_then(|line| line.parse().ok())
+        .ok_or_else(|| malformed(path, "no number of entries"))?;
     let entries: Vec<String> = lines.map(str::to_owned).collect();
     if entries.len() != count {
         return Err(malformed(path, "the number of entries is wrong"));
@@ -65,7 +67,11 @@ pub(crate) fn read_checked(disk: &dyn Disk, path: &Path) -> io::Result<Option<Ve
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other?,
     };
-    let mut entries: Vec<String> = String::from_utf8_lossy(&bytes).lines().skip(2).map(str::to_owned).collect();
+    let mut entries: Vec<String> = String::from_utf8_lossy(&bytes)
+        .lines()
+        .skip(2)
+        .map(str::to_owned)
+        .collect();
     let checksum = entries.pop();
     Ok((checksum == Some(checksum_line(&entries))).then_some(entries))
 }
@@ -75,7 +81,10 @@ fn checksum_line(entries: &[String]) -> String {
 }
 
 pub(crate) fn malformed(path: &Path, reason: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("{}: {reason}", path.display()))
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("{}: {reason}", path.display()),
+    )
 }
 
 #[cfg(test)]
@@ -90,9 +99,17 @@ mod tests {
         disk.create_directories(Path::new("/")).unwrap();
         let path = Path::new("/checkpoint");
         let read = |disk: &SimulatedDisk, path| read(disk, path, "");
-        assert_eq!(read(&disk, path).unwrap(), Vec::<String>::new(), "missing file");
+        assert_eq!(
+            read(&disk, path).unwrap(),
+            Vec::<String>::new(),
+            "missing file"
+        );
         disk.replace_file(path, b"").unwrap();
-        assert_eq!(read(&disk, path).unwrap(), Vec::<String>::new(), "empty file");
+        assert_eq!(
+            read(&disk, path).unwrap(),
+            Vec::<String>::new(),
+            "empty file"
+        );
         let entries = ["orders 0 17".to_owned(), "orders 1 4".to_owned()];
         let bytes = encode(&entries);
         assert_eq!(bytes, b"0\n2\norders 0 17\norders 1 4\n");
@@ -100,9 +117,19 @@ mod tests {
         assert_eq!(read(&disk, path).unwrap(), entries);
         for length in 1..bytes.len() {
             disk.replace_file(path, &bytes[..length]).unwrap();
-            assert_eq!(read(&disk, path).unwrap_err().kind(), io::ErrorKind::InvalidData, "{length} bytes");
+            assert_eq!(
+                read(&disk, path).unwrap_err().kind(),
+                io::ErrorKind::InvalidData,
+                "{length} bytes"
+            );
         }
-        for bad in [&b"1\n0\n"[..], b"0\n1\n", b"0\nx\n", b"0\n0\nmore\n", b"0\n1\n\xff\n"] {
+        for bad in [
+            &b"1\n0\n"[..],
+            b"0\n1\n",
+            b"0\nx\n",
+            b"0\n0\nmore\n",
+            b"0\n1\n\xff\n",
+        ] {
             disk.replace_file(path, bad).unwrap();
             assert!(read(&disk, path).is_err(), "{bad:?}");
         }

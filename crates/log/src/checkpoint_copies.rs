@@ -19,7 +19,10 @@ use crate::log_directory::{Offsets, read_offsets};
 
 /// The entry among the high watermarks that says that the copies are current. No topic can have its name.
 pub(crate) fn mark() -> TopicPartition {
-    TopicPartition { topic: "dohle:copies".into(), partition: PartitionIndex(0) }
+    TopicPartition {
+        topic: "dohle:copies".into(),
+        partition: PartitionIndex(0),
+    }
 }
 
 /// The path of the copy of a checkpoint.

@@ -32,7 +32,10 @@ impl CompactedTransactions {
     /// Prepares for the batches of a segment, which comes after the previous one.
     pub(crate) fn enter(&mut self, log: &LogReader, segment: &Segment) -> io::Result<()> {
         let aborted = log.aborted_transactions(&(segment.base_offset()..segment.next_offset()))?;
-        self.aborted = aborted.into_iter().map(|it| ((it.producer_id, it.first_offset), it)).collect();
+        self.aborted = aborted
+            .into_iter()
+            .map(|it| ((it.producer_id, it.first_offset), it))
+            .collect();
         Ok(())
     }
 

@@ -80,10 +80,19 @@ impl PartitionLog {
     /// # Errors
     /// Returns the disk's error.
     pub fn compaction_need(&self, high_watermark: Offset, now_ms: i64) -> io::Result<Option<f64>> {
-        let Some(CleanableSegments { segments, first_dirty }) = self.compactable(high_watermark, now_ms)? else {
+        let Some(CleanableSegments {
+            segments,
+            first_dirty,
+        }) = self.compactable(high_watermark, now_ms)?
+        else {
             return Ok(None);
         };
-        let size = |segments: &[Arc<Segment>]| segments.iter().map(|segment| segment.size_bytes()).sum::<u64>();
+        let size = |segments: &[Arc<Segment>]| {
+            segments
+                .iter()
+                .map(|segment| segment.size_bytes())
+                .sum::<u64>()
+        };
         let dirty_ratio = size(&segments[first_dirty..]) as f64 / size(&segments).max(1) as f64;
         let is_due = self.overdue_ms(&segments[first_dirty..], now_ms)? > 0
             || dirty_ratio > self.config.min_cleanable_dirty_ratio;
@@ -97,7 +106,8 @@ impl PartitionLog {
             for segment in segments {
                 let first = segment.first_timestamp()?;
                 if first > 0 {
-                    overdue_ms = overdue_ms.max(now_ms.saturating_sub(first) - self.config.max_compaction_lag_ms);
+                    overdue_ms = overdue_ms
+                        .max(now_ms.saturating_sub(first) - self.config.max_compaction_lag_ms);
                 }
             }
         }
@@ -115,26 +125,37 @@ impl PartitionLog {
     /// `None` without new records.
     ///
     /// If the power fails, an old value must not be lost together with a new one that was not durable yet.
-    fn compactable(&self, high_watermark: Offset, now_ms: i64) -> io::Result<Option<CleanableSegments>> {
+    fn compactable(
+        &self,
+        high_watermark: Offset,
+        now_ms: i64,
+    ) -> io::Result<Option<CleanableSegments>> {
         // The holes of a damaged log may hide markers, and compaction would hide the holes.
         if !self.config.cleanup_policy.compact || !self.reader.damaged_segments().is_empty() {
             return Ok(None);
         }
         let cleaned_end = self.reader.cleaned_end();
-        let bound = self.reader.last_stable_offset(high_watermark).min(self.recovery_point());
+        let bound = self
+            .reader
+            .last_stable_offset(high_watermark)
+            .min(self.recovery_point());
         let all = self.reader.segments.load();
         let mut segments = Vec::new();
         for segment in &all[..all.len() - 1] {
             let is_dirty = segment.next_offset() > cleaned_end;
             let lag_min = self.config.min_compaction_lag_ms;
-            let is_young = is_dirty && lag_min > 0 && segment.newest_ms()? > now_ms.saturating_sub(lag_min);
+            let is_young =
+                is_dirty && lag_min > 0 && segment.newest_ms()? > now_ms.saturating_sub(lag_min);
             if segment.next_offset() > bound || is_young {
                 break;
             }
             segments.push(Arc::clone(segment));
         }
         let first_dirty = segments.partition_point(|segment| segment.next_offset() <= cleaned_end);
-        Ok((first_dirty < segments.len()).then_some(CleanableSegments { segments, first_dirty }))
+        Ok((first_dirty < segments.len()).then_some(CleanableSegments {
+            segments,
+            first_dirty,
+        }))
     }
 
     /// Chooses the segments to compact. Returns `None` if there is nothing to do.
@@ -145,15 +166,23 @@ impl PartitionLog {
     /// # Errors
     /// Returns the disk's error.
     pub fn compaction(&self, stable_end: Offset, now_ms: i64) -> io::Result<Option<Compaction>> {
-        let Some(CleanableSegments { segments, first_dirty }) = self.compactable(stable_end, now_ms)? else {
+        let Some(CleanableSegments {
+            segments,
+            first_dirty,
+        }) = self.compactable(stable_end, now_ms)?
+        else {
             return Ok(None);
         };
         // Compaction removes markers. Only a durable snapshot after them then tells which transactions have ended.
         let snapshot = self.folder.file(self.active().base_offset(), "snapshot");
-        if !segments.iter().all(|segment| segment.is_durable()) || self.folder.disk.facts(&snapshot)?.is_none() {
+        if !segments.iter().all(|segment| segment.is_durable())
+            || self.folder.disk.facts(&snapshot)?.is_none()
+        {
             return Ok(None);
         }
-        let start = segments[first_dirty].base_offset().max(self.reader.cleaned_end());
+        let start = segments[first_dirty]
+            .base_offset()
+            .max(self.reader.cleaned_end());
         Ok(Some(Compaction {
             folder: Arc::clone(&self.folder),
             reader: Arc::clone(&self.reader),
@@ -178,16 +207,24 @@ impl PartitionLog {
     ///
     /// # Errors
     /// Returns the disk's error. The log must then be reopened.
-    pub fn replace_segments(&mut self, compacted: &CompactedSegment) -> io::Result<Option<RemovedFiles>> {
+    pub fn replace_segments(
+        &mut self,
+        compacted: &CompactedSegment,
+    ) -> io::Result<Option<RemovedFiles>> {
         let before = Arc::clone(&self.reader.segments.load());
         let old = &compacted.replaced;
-        let at = before.iter().position(|segment| Arc::ptr_eq(segment, &old[0]));
+        let at = before
+            .iter()
+            .position(|segment| Arc::ptr_eq(segment, &old[0]));
         let range = at.map(|at| at..at + old.len()).filter(|range| {
             let found = before.get(range.clone()).unwrap_or_default();
             // The active segment is never replaced, and a truncation may have changed a segment.
             range.end < before.len()
                 && self.truncations == compacted.truncations
-                && found.iter().zip(old).all(|(found, old)| Arc::ptr_eq(found, old))
+                && found
+                    .iter()
+                    .zip(old)
+                    .all(|(found, old)| Arc::ptr_eq(found, old))
         });
         let Some(range) = range else {
             self.discard_compacted(compacted);
@@ -195,7 +232,10 @@ impl PartitionLog {
         };
         let new = &compacted.segment;
         if new.next_offset() != compacted.offsets().end {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "a compacted segment ends before its originals"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "a compacted segment ends before its originals",
+            ));
         }
         self.forget_synced_segments()?;
         new.rename(FileRole::Swap)?;
@@ -207,7 +247,10 @@ impl PartitionLog {
         }
         // The snapshot at the start of the new segment is that of the first old one.
         for segment in &old[1..] {
-            removed.0.extend(self.folder.set_aside(&self.folder.file(segment.base_offset(), "snapshot"))?);
+            removed.0.extend(
+                self.folder
+                    .set_aside(&self.folder.file(segment.base_offset(), "snapshot"))?,
+            );
         }
         new.rename(FileRole::Current)?;
         self.names_changed = true;
@@ -226,7 +269,9 @@ impl PartitionLog {
     /// Records that all segments of a compaction were replaced.
     pub fn on_compacted(&mut self, compaction: &Compaction, keys: &LatestKeys) {
         if self.truncations == compaction.truncations {
-            self.reader.cleaned_end.fetch_max(keys.end.0, Ordering::AcqRel);
+            self.reader
+                .cleaned_end
+                .fetch_max(keys.end.0, Ordering::AcqRel);
         }
     }
 }
@@ -300,7 +345,13 @@ impl CompactedSegment {
     /// Returns the size of the new segment and the total size of the old ones, in bytes.
     #[must_use]
     pub fn sizes_bytes(&self) -> (u64, u64) {
-        (self.segment.size_bytes(), self.replaced.iter().map(|segment| segment.size_bytes()).sum())
+        (
+            self.segment.size_bytes(),
+            self.replaced
+                .iter()
+                .map(|segment| segment.size_bytes())
+                .sum(),
+        )
     }
 }
 
@@ -325,25 +376,43 @@ impl Compaction {
     ///
     /// # Errors
     /// See [`CompactionError`].
-    pub fn read_keys(&self, memory: &KeyMemory, goes_on: &CheckDone) -> Result<LatestKeys, CompactionError> {
+    pub fn read_keys(
+        &self,
+        memory: &KeyMemory,
+        goes_on: &CheckDone,
+    ) -> Result<LatestKeys, CompactionError> {
         let bound = self.segments[self.segments.len() - 1].next_offset();
-        let mut keys = LatestKeys { offsets: KeyOffsets::new(self.start, bound, memory), end: self.start };
+        let mut keys = LatestKeys {
+            offsets: KeyOffsets::new(self.start, bound, memory),
+            end: self.start,
+        };
         let mut transactions = CompactedTransactions::default();
-        for segment in self.segments.iter().filter(|segment| segment.next_offset() > self.start) {
+        for segment in self
+            .segments
+            .iter()
+            .filter(|segment| segment.next_offset() > self.start)
+        {
             transactions.enter(&self.reader, segment)?;
             let mut walk = segment.walk()?;
             while let Some(header) = walk.header()? {
                 if !goes_on(header.size_bytes()) {
                     return Err(CompactionError::Stopped);
                 }
-                if header.last_offset() < self.start.0 || header.is_control() || transactions.has_aborted(&header) {
+                if header.last_offset() < self.start.0
+                    || header.is_control()
+                    || transactions.has_aborted(&header)
+                {
                     keys.end = keys.end.max(Offset(header.last_offset() + 1));
                     walk.advance(&header);
                     continue;
                 }
                 let damaged = |reason: &str| damaged(segment, header.base_offset, reason);
-                let records = usize::try_from(header.record_count).map_err(|_| damaged("no number of records"))?;
-                if !keys.offsets.has_room_for(records, Offset(header.last_offset())) {
+                let records = usize::try_from(header.record_count)
+                    .map_err(|_| damaged("no number of records"))?;
+                if !keys
+                    .offsets
+                    .has_room_for(records, Offset(header.last_offset()))
+                {
                     let is_stuck = keys.end == self.start;
                     let error = CompactionError::TooManyKeys(Offset(header.base_offset));
                     return if is_stuck { Err(error) } else { Ok(keys) };
@@ -351,7 +420,8 @@ impl Compaction {
                 PlainBatch::new(checked_batch(segment, &mut walk, &header)?)
                     .and_then(|batch| {
                         batch.for_each(|record| {
-                            if let Some(key) = record.key.filter(|_| record.offset >= self.start.0) {
+                            if let Some(key) = record.key.filter(|_| record.offset >= self.start.0)
+                            {
                                 keys.offsets.set(key, Offset(record.offset));
                             }
                         })
@@ -361,7 +431,11 @@ impl Compaction {
                 walk.advance(&header);
             }
             if walk.position() < segment.size_bytes() {
-                return Err(damaged(segment, keys.end.0, "no batch found where one is expected"));
+                return Err(damaged(
+                    segment,
+                    keys.end.0,
+                    "no batch found where one is expected",
+                ));
             }
             keys.end = segment.next_offset();
         }
@@ -372,7 +446,9 @@ impl Compaction {
     /// end of `keys` are included.
     #[must_use]
     pub fn groups(&self, keys: &LatestKeys) -> Vec<Range<usize>> {
-        let count = self.segments.partition_point(|segment| segment.base_offset() < keys.end);
+        let count = self
+            .segments
+            .partition_point(|segment| segment.base_offset() < keys.end);
         let sizes: Vec<SegmentSize> = self.segments[..count]
             .iter()
             .map(|segment| SegmentSize {
@@ -381,7 +457,11 @@ impl Compaction {
                 index_bytes: segment.index_bytes(),
             })
             .collect();
-        group(&sizes, segment_bytes(&self.config), index_bytes(&self.config))
+        group(
+            &sizes,
+            segment_bytes(&self.config),
+            index_bytes(&self.config),
+        )
     }
 
     /// Writes a new segment with the remaining records of a group. Call this for each group in order, always with the
@@ -402,7 +482,11 @@ impl Compaction {
         if written.is_err() {
             remove_cleaned(&self.folder, base_offset);
         }
-        Ok(CompactedSegment { segment: Arc::new(written?), replaced, truncations: self.truncations })
+        Ok(CompactedSegment {
+            segment: Arc::new(written?),
+            replaced,
+            truncations: self.truncations,
+        })
     }
 
     fn write_segment(
@@ -412,7 +496,12 @@ impl Compaction {
         transactions: &mut CompactedTransactions,
         goes_on: &CheckDone,
     ) -> Result<Segment, CompactionError> {
-        let mut writer = SegmentWriter::create(&self.folder, &self.config, replaced[0].base_offset(), self.now_ms)?;
+        let mut writer = SegmentWriter::create(
+            &self.folder,
+            &self.config,
+            replaced[0].base_offset(),
+            self.now_ms,
+        )?;
         // The last batch, if no record of it remains.
         let mut emptied = None;
         let mut counted_bytes = 0;
@@ -422,17 +511,24 @@ impl Compaction {
             while let Some(header) = walk.header()? {
                 let written_bytes = writer.size_bytes() - counted_bytes;
                 counted_bytes += written_bytes;
-                if !goes_on(header.size_bytes() + usize::try_from(written_bytes).unwrap_or(usize::MAX)) {
+                if !goes_on(
+                    header.size_bytes() + usize::try_from(written_bytes).unwrap_or(usize::MAX),
+                ) {
                     return Err(CompactionError::Stopped);
                 }
                 let batch = checked_batch(segment, &mut walk, &header)?;
-                let damaged = |error: BatchError| damaged(segment, header.base_offset, &error.to_string());
+                let damaged =
+                    |error: BatchError| damaged(segment, header.base_offset, &error.to_string());
                 let retained = if header.is_producer_reset() {
                     // A new follower would otherwise remember the producers before it.
                     Ok(RetainedRecords::All)
                 } else if header.is_control() {
                     let ended = transactions.end(&header);
-                    if let EndedTransaction { has_batches: true, aborted: Some(aborted) } = ended {
+                    if let EndedTransaction {
+                        has_batches: true,
+                        aborted: Some(aborted),
+                    } = ended
+                    {
                         writer.add_aborted(aborted);
                     }
                     self.retain_marker(&header, batch, ended.has_batches)
@@ -457,7 +553,11 @@ impl Compaction {
                 walk.advance(&header);
             }
             if walk.position() < segment.size_bytes() {
-                return Err(damaged(segment, segment.base_offset().0, "a batch is incomplete"));
+                return Err(damaged(
+                    segment,
+                    segment.base_offset().0,
+                    "a batch is incomplete",
+                ));
             }
         }
         if let Some(header) = emptied {
@@ -472,21 +572,31 @@ impl Compaction {
     fn is_last_of_producer(&self, header: &BatchHeader) -> bool {
         match self.last_batches.get(&ProducerId(header.producer_id)) {
             Some(LastBatch::Data(offset)) => offset.0 == header.last_offset(),
-            Some(LastBatch::Marker(epoch)) => header.is_control() && epoch.0 == header.producer_epoch,
+            Some(LastBatch::Marker(epoch)) => {
+                header.is_control() && epoch.0 == header.producer_epoch
+            }
             // A replica with more room would remember an earlier batch as the last one, and refuse the next as out of
             // order.
-            None => header.has_producer_id() && self.expired_early_after_ms.is_some_and(|ms| header.max_timestamp > ms),
+            None => {
+                header.has_producer_id()
+                    && self
+                        .expired_early_after_ms
+                        .is_some_and(|ms| header.max_timestamp > ms)
+            }
         }
     }
 
     fn delete_horizon_ms(&self) -> i64 {
-        self.retention_start_ms.saturating_add(self.config.delete_retention_ms)
+        self.retention_start_ms
+            .saturating_add(self.config.delete_retention_ms)
     }
 
     /// Whether the tombstones or the marker in a batch may be removed.
     fn has_expired(&self, header: &BatchHeader) -> bool {
         header.last_offset() < self.expiry_end.0
-            && header.delete_horizon_ms().is_some_and(|horizon| horizon <= self.now_ms)
+            && header
+                .delete_horizon_ms()
+                .is_some_and(|horizon| horizon <= self.now_ms)
     }
 
     /// A marker stays as long as its transaction has batches, and then as long as a tombstone.
@@ -500,13 +610,20 @@ impl Compaction {
             return Ok(RetainedRecords::None);
         }
         match header.delete_horizon_ms() {
-            None if !has_batches => PlainBatch::new(batch)?.with_delete_horizon(self.delete_horizon_ms()),
+            None if !has_batches => {
+                PlainBatch::new(batch)?.with_delete_horizon(self.delete_horizon_ms())
+            }
             _ if !has_batches && self.has_expired(header) => Ok(RetainedRecords::None),
             _ => Ok(RetainedRecords::All),
         }
     }
 
-    fn retain(&self, header: &BatchHeader, batch: &[u8], keys: &LatestKeys) -> Result<RetainedRecords, BatchError> {
+    fn retain(
+        &self,
+        header: &BatchHeader,
+        batch: &[u8],
+        keys: &LatestKeys,
+    ) -> Result<RetainedRecords, BatchError> {
         if header.base_offset >= keys.end.0 {
             // Not read yet, as its keys did not fit.
             return Ok(RetainedRecords::All);
@@ -515,7 +632,8 @@ impl Compaction {
         PlainBatch::new(batch)?.retain(self.delete_horizon_ms(), |record| {
             record.key.is_some_and(|key| {
                 let latest = keys.offsets.latest(key);
-                latest.is_none_or(|latest| latest.0 <= record.offset) && (record.has_value || !tombstones_expire)
+                latest.is_none_or(|latest| latest.0 <= record.offset)
+                    && (record.has_value || !tombstones_expire)
             })
         })
     }
@@ -540,7 +658,11 @@ fn checked_batch<'a>(
 }
 
 fn damaged(segment: &Segment, offset: i64, reason: &str) -> CompactionError {
-    CompactionError::Damaged { path: segment.path("log"), offset: Offset(offset), reason: reason.to_owned() }
+    CompactionError::Damaged {
+        path: segment.path("log"),
+        offset: Offset(offset),
+        reason: reason.to_owned(),
+    }
 }
 
 /// The size of a segment that is to be grouped with others.
@@ -552,9 +674,17 @@ struct SegmentSize {
 }
 
 /// Groups consecutive segments as long as their total stays within the limits of one segment.
-fn group(segments: &[SegmentSize], log_bytes_max: u64, index_bytes_max: usize) -> Vec<Range<usize>> {
+fn group(
+    segments: &[SegmentSize],
+    log_bytes_max: u64,
+    index_bytes_max: usize,
+) -> Vec<Range<usize>> {
     let mut groups: Vec<Range<usize>> = Vec::new();
-    let mut total = SegmentSize { offsets: Offset(0)..Offset(0), log_bytes: 0, index_bytes: 0 };
+    let mut total = SegmentSize {
+        offsets: Offset(0)..Offset(0),
+        log_bytes: 0,
+        index_bytes: 0,
+    };
     for (at, segment) in segments.iter().enumerate() {
         let joined = SegmentSize {
             offsets: total.offsets.start..segment.offsets.end,
@@ -589,11 +719,23 @@ mod tests {
             log_bytes,
             index_bytes,
         };
-        let small = [segment(0, 10, 50, 8), segment(10, 20, 50, 8), segment(20, 30, 1, 8), segment(30, 40, 99, 8)];
+        let small = [
+            segment(0, 10, 50, 8),
+            segment(10, 20, 50, 8),
+            segment(20, 30, 1, 8),
+            segment(30, 40, 99, 8),
+        ];
         assert_eq!(group(&small, 100, 80), [0..2, 2..4]);
         assert_eq!(group(&small, 1000, 24), [0..3, 3..4]);
-        assert_eq!(group(&small, 10, 80), [0..1, 1..2, 2..3, 3..4], "a segment may exceed a lowered limit");
-        let far = [segment(0, 10, 5, 8), segment(i64::from(i32::MAX), i64::from(i32::MAX) + 1, 5, 8)];
+        assert_eq!(
+            group(&small, 10, 80),
+            [0..1, 1..2, 2..3, 3..4],
+            "a segment may exceed a lowered limit"
+        );
+        let far = [
+            segment(0, 10, 5, 8),
+            segment(i64::from(i32::MAX), i64::from(i32::MAX) + 1, 5, 8),
+        ];
         assert_eq!(group(&far, 100, 80), [0..1, 1..2]);
         assert!(group(&[], 100, 80).is_empty());
     }

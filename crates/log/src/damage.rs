@@ -37,7 +37,12 @@ pub enum DamageKind {
 }
 
 impl DamageKind {
-    const ALL: [Self; 4] = [Self::Unreadable, Self::Accepted, Self::LostEnd, Self::Reused];
+    const ALL: [Self; 4] = [
+        Self::Unreadable,
+        Self::Accepted,
+        Self::LostEnd,
+        Self::Reused,
+    ];
 
     fn name(self) -> &'static str {
         match self {
@@ -77,14 +82,21 @@ pub(crate) fn overlap(a: &Range<Offset>, b: &Range<Offset>) -> Option<Range<Offs
 impl KnownDamage {
     /// Reads the file. One that is damaged itself counts as empty: the next check finds corrupt batches again.
     pub(crate) fn read(folder: &Folder) -> io::Result<Self> {
-        let lines = checkpoint::read_checked(&*folder.disk, &folder.path.join(FILE_NAME))?.unwrap_or_default();
+        let lines = checkpoint::read_checked(&*folder.disk, &folder.path.join(FILE_NAME))?
+            .unwrap_or_default();
         let parse = |line: &String| {
             let mut words = line.split(' ');
             let name = words.next()?;
-            let kind = DamageKind::ALL.into_iter().find(|kind| kind.name() == name)?;
+            let kind = DamageKind::ALL
+                .into_iter()
+                .find(|kind| kind.name() == name)?;
             let start = Offset(words.next()?.parse().ok()?);
             let end = Offset(words.next()?.parse().ok()?);
-            (start < end).then_some(Damage { kind, offsets: start..end, undecided_from: start })
+            (start < end).then_some(Damage {
+                kind,
+                offsets: start..end,
+                undecided_from: start,
+            })
         };
         Ok(Self(lines.iter().filter_map(parse).collect()))
     }
@@ -96,8 +108,18 @@ impl KnownDamage {
             folder.remove_if_there(&path)?;
             return folder.sync();
         }
-        let line = |damage: &Damage| format!("{} {} {}", damage.kind.name(), damage.offsets.start, damage.offsets.end);
-        folder.disk.replace_file(&path, &checkpoint::encode_checked(self.0.iter().map(line).collect()))
+        let line = |damage: &Damage| {
+            format!(
+                "{} {} {}",
+                damage.kind.name(),
+                damage.offsets.start,
+                damage.offsets.end
+            )
+        };
+        folder.disk.replace_file(
+            &path,
+            &checkpoint::encode_checked(self.0.iter().map(line).collect()),
+        )
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -120,12 +142,16 @@ impl KnownDamage {
     }
 
     pub(crate) fn has_hole_in(&self, offsets: &Range<Offset>) -> bool {
-        self.holes().any(|hole| overlap(&hole.offsets, offsets).is_some())
+        self.holes()
+            .any(|hole| overlap(&hole.offsets, offsets).is_some())
     }
 
     /// The first unreadable records among `offsets`.
     pub(crate) fn first_unreadable_in(&self, offsets: &Range<Offset>) -> Option<Range<Offset>> {
-        let mut unreadable = self.0.iter().filter(|damage| damage.kind == DamageKind::Unreadable);
+        let mut unreadable = self
+            .0
+            .iter()
+            .filter(|damage| damage.kind == DamageKind::Unreadable);
         unreadable.find_map(|damage| overlap(&damage.offsets, offsets))
     }
 
@@ -146,10 +172,22 @@ impl KnownDamage {
     }
 
     fn insert(&mut self, kind: DamageKind, offsets: Range<Offset>) {
-        let is_known = self.0.iter().any(|known| known.kind == kind && known.offsets == offsets);
+        let is_known = self
+            .0
+            .iter()
+            .any(|known| known.kind == kind && known.offsets == offsets);
         if !offsets.is_empty() && !is_known {
-            let at = self.0.partition_point(|known| known.offsets.start <= offsets.start);
-            self.0.insert(at, Damage { kind, undecided_from: offsets.start, offsets });
+            let at = self
+                .0
+                .partition_point(|known| known.offsets.start <= offsets.start);
+            self.0.insert(
+                at,
+                Damage {
+                    kind,
+                    undecided_from: offsets.start,
+                    offsets,
+                },
+            );
         }
     }
 
@@ -166,7 +204,10 @@ impl KnownDamage {
             let before = damage.offsets.start..damage.offsets.end.min(offsets.start);
             let behind = damage.offsets.start.max(offsets.end)..damage.offsets.end;
             for rest in [before, behind].into_iter().filter(|rest| !rest.is_empty()) {
-                self.0.push(Damage { offsets: rest, ..damage.clone() });
+                self.0.push(Damage {
+                    offsets: rest,
+                    ..damage.clone()
+                });
             }
         }
         self.0.sort_by_key(|damage| damage.offsets.start);
@@ -189,9 +230,16 @@ impl LogReader {
     /// Returns the known damage from the log start offset on, ordered by offset.
     #[must_use]
     pub fn damage(&self) -> Vec<Damage> {
-        let Some(known) = self.damage.load_full() else { return Vec::new() };
+        let Some(known) = self.damage.load_full() else {
+            return Vec::new();
+        };
         let readable = self.log_start_offset()..Offset(i64::MAX);
-        let clip = |damage: &Damage| Some(Damage { offsets: overlap(&damage.offsets, &readable)?, ..damage.clone() });
+        let clip = |damage: &Damage| {
+            Some(Damage {
+                offsets: overlap(&damage.offsets, &readable)?,
+                ..damage.clone()
+            })
+        };
         known.0.iter().filter_map(clip).collect()
     }
 
@@ -202,7 +250,10 @@ impl LogReader {
     }
 
     pub(crate) fn has_unreadable_in(&self, offsets: &Range<Offset>) -> bool {
-        self.damage.load().as_ref().is_some_and(|known| known.first_unreadable_in(offsets).is_some())
+        self.damage
+            .load()
+            .as_ref()
+            .is_some_and(|known| known.first_unreadable_in(offsets).is_some())
     }
 
     pub(crate) fn known_damage(&self) -> KnownDamage {
@@ -210,13 +261,17 @@ impl LogReader {
     }
 
     pub(crate) fn set_damage(&self, damage: KnownDamage) {
-        self.damage.store((!damage.is_empty()).then(|| Arc::new(damage)));
+        self.damage
+            .store((!damage.is_empty()).then(|| Arc::new(damage)));
     }
 }
 
 impl PartitionLog {
     /// Changes the known damage and its file. On a full disk, the file follows with a later flush. Blocks.
-    pub(crate) fn change_damage(&mut self, change: impl FnOnce(&mut KnownDamage)) -> io::Result<()> {
+    pub(crate) fn change_damage(
+        &mut self,
+        change: impl FnOnce(&mut KnownDamage),
+    ) -> io::Result<()> {
         let before = self.reader.known_damage();
         let mut damage = before.clone();
         change(&mut damage);
@@ -252,7 +307,8 @@ impl PartitionLog {
     /// # Errors
     /// Returns the disk's error, also if it is full.
     pub fn accept_reuse(&mut self, offsets: &Range<Offset>) -> io::Result<()> {
-        let is_accepted = |it: &Damage| it.kind == DamageKind::Reused && overlap(&it.offsets, offsets).is_some();
+        let is_accepted =
+            |it: &Damage| it.kind == DamageKind::Reused && overlap(&it.offsets, offsets).is_some();
         self.change_damage(|damage| damage.0.retain(|it| !is_accepted(it)))?;
         self.save_damage()
     }
@@ -272,7 +328,10 @@ impl PartitionLog {
     pub fn reuse_lost_end(&mut self) -> io::Result<()> {
         let end = self.reader.log_end_offset();
         self.change_damage(|damage| {
-            let lost: Vec<_> = damage.0.extract_if(.., |it| it.kind == DamageKind::LostEnd).collect();
+            let lost: Vec<_> = damage
+                .0
+                .extract_if(.., |it| it.kind == DamageKind::LostEnd)
+                .collect();
             for Damage { offsets, .. } in lost {
                 damage.insert(DamageKind::Reused, offsets.start.max(end)..offsets.end);
             }
@@ -285,7 +344,11 @@ mod tests {
     use super::*;
 
     fn entries(damage: &KnownDamage) -> Vec<(&'static str, i64, i64)> {
-        damage.0.iter().map(|it| (it.kind.name(), it.offsets.start.0, it.offsets.end.0)).collect()
+        damage
+            .0
+            .iter()
+            .map(|it| (it.kind.name(), it.offsets.start.0, it.offsets.end.0))
+            .collect()
     }
 
     #[test]
@@ -307,6 +370,9 @@ mod tests {
             ("lost-end", 30, 40),
         ];
         assert_eq!(entries(&damage), expected);
-        assert_eq!(damage.first_unreadable_in(&range(12, 15)), Some(range(14, 15)));
+        assert_eq!(
+            damage.first_unreadable_in(&range(12, 15)),
+            Some(range(14, 15))
+        );
     }
 }

@@ -37,14 +37,18 @@ impl PartitionLog {
         if !batch.header.is_transactional() || offset >= end {
             return true;
         }
-        let Ok(slice) = self.reader.read(offset, 1, end, true, Waiting::ForDisk) else { return false };
+        let Ok(slice) = self.reader.read(offset, 1, end, true, Waiting::ForDisk) else {
+            return false;
+        };
         let stored = slice.file.read_region(slice.position, slice.size_bytes);
         stored.is_ok_and(|stored| have_same_records(&stored.into(), &batch.bytes))
     }
 
     /// Returns the header of the stored batch that `header` repeats, if a snapshot has left it out. Blocks.
     pub(crate) fn search_duplicate(&self, header: &BatchHeader) -> io::Result<Option<BatchHeader>> {
-        let Some(mut end) = self.producers.forgotten_before(header) else { return Ok(None) };
+        let Some(mut end) = self.producers.forgotten_before(header) else {
+            return Ok(None);
+        };
         let (mut step, mut searched_bytes, mut left) = (FIRST_STEP, 0, BATCHES_REMEMBERED - 1);
         for segment in self.reader.segments.load().iter().rev() {
             end = end.min(segment.next_offset());
@@ -54,13 +58,18 @@ impl PartitionLog {
                 // In the gaps of a compacted log, a step finds nothing, but still has its cost.
                 searched_bytes += SWEEP_BYTES as u64;
                 searched_bytes += segment.for_each_header(start..end, |it| {
-                    let is_own = (it.producer_id, it.producer_epoch) == (header.producer_id, header.producer_epoch);
+                    let is_own = (it.producer_id, it.producer_epoch)
+                        == (header.producer_id, header.producer_epoch);
                     own.extend((is_own && !it.is_control()).then_some(*it));
                 })?;
                 for stored in own.into_iter().rev().take(left) {
-                    if (stored.base_sequence, stored.last_sequence()) == (header.base_sequence, header.last_sequence())
+                    if (stored.base_sequence, stored.last_sequence())
+                        == (header.base_sequence, header.last_sequence())
                     {
-                        return Ok(self.producers.may_repeat(header, Offset(stored.base_offset)).then_some(stored));
+                        return Ok(self
+                            .producers
+                            .may_repeat(header, Offset(stored.base_offset))
+                            .then_some(stored));
                     }
                     left -= 1;
                 }
@@ -76,10 +85,14 @@ fn have_same_records(one: &Bytes, other: &Bytes) -> bool {
     if one.get(BatchHeader::SIZE_BYTES..) == other.get(BatchHeader::SIZE_BYTES..) {
         return true;
     }
-    let (Ok(one), Ok(other)) = (records_within(one, COMPARED_BYTES_MAX), records_within(other, COMPARED_BYTES_MAX))
-    else {
+    let (Ok(one), Ok(other)) = (
+        records_within(one, COMPARED_BYTES_MAX),
+        records_within(other, COMPARED_BYTES_MAX),
+    ) else {
         return false;
     };
     let content = |record: Record| (record.key, record.value, record.headers);
-    one.into_iter().map(content).eq(other.into_iter().map(content))
+    one.into_iter()
+        .map(content)
+        .eq(other.into_iter().map(content))
 }

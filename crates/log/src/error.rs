@@ -78,7 +78,9 @@ impl AppendError {
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The offset is outside the log.
-    #[error("offset {requested} is outside the log, which ranges from {log_start_offset} to {log_end_offset}")]
+    #[error(
+        "offset {requested} is outside the log, which ranges from {log_start_offset} to {log_end_offset}"
+    )]
     OutOfRange {
         /// The requested offset.
         requested: Offset,
@@ -112,7 +114,10 @@ impl ReadError {
     pub(crate) fn of(segment: &Segment) -> impl Fn(io::Error) -> Self {
         |source| match source.kind() {
             io::ErrorKind::WouldBlock => Self::NotInMemory,
-            _ => Self::Storage { path: segment.path("log"), source },
+            _ => Self::Storage {
+                path: segment.path("log"),
+                source,
+            },
         }
     }
 
@@ -120,7 +125,10 @@ impl ReadError {
     pub(crate) fn of_chunk(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::WouldBlock => Self::NotInMemory,
-            _ => RemoteError::Unavailable(format!("cannot read downloaded records: {error}").into()).into(),
+            _ => {
+                RemoteError::Unavailable(format!("cannot read downloaded records: {error}").into())
+                    .into()
+            }
         }
     }
 
@@ -130,7 +138,9 @@ impl ReadError {
         match self {
             Self::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
             // Unlike errors that clients retry without a word, this one reaches the application.
-            Self::Storage { source, .. } if Fault::of(source) == Fault::File => ErrorCode::CorruptMessage,
+            Self::Storage { source, .. } if Fault::of(source) == Fault::File => {
+                ErrorCode::CorruptMessage
+            }
             Self::Damaged(_) => ErrorCode::CorruptMessage,
             Self::Storage { .. } | Self::NotInMemory => ErrorCode::KafkaStorageError,
             Self::Remote(error) => error.error_code(),

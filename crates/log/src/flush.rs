@@ -59,11 +59,18 @@ impl FlushWork {
 /// If a disk turns out to be full only when it is synced, it has lost data that it had accepted. Trying again does not
 /// help.
 pub(crate) fn lost(error: io::Error) -> io::Error {
-    if Fault::of(&error) == Fault::Shortage { io::Error::other(error) } else { error }
+    if Fault::of(&error) == Fault::Shortage {
+        io::Error::other(error)
+    } else {
+        error
+    }
 }
 
 /// Opens all files of a sealed segment, and the producer snapshot taken when it was sealed.
-pub(crate) fn files_of_sealed(folder: &Folder, segment: &Segment) -> io::Result<Vec<Arc<dyn DiskFile>>> {
+pub(crate) fn files_of_sealed(
+    folder: &Folder,
+    segment: &Segment,
+) -> io::Result<Vec<Arc<dyn DiskFile>>> {
     let mut files = Vec::new();
     let snapshot = folder.file(segment.next_offset(), "snapshot");
     let indexes = ["log", "index", "timeindex", "txnindex"].map(|suffix| segment.path(suffix));

@@ -11,7 +11,8 @@ use dohle_seams::{Disk, Fault};
 use crate::open_files::OpenFiles;
 
 /// The suffixes of a segment's files.
-pub(crate) const SEGMENT_SUFFIXES: [&str; 5] = ["log", "index", "timeindex", "txnindex", "snapshot"];
+pub(crate) const SEGMENT_SUFFIXES: [&str; 5] =
+    ["log", "index", "timeindex", "txnindex", "snapshot"];
 /// The suffixes of the files that compaction replaces.
 pub(crate) const COMPACTED_SUFFIXES: [&str; 4] = ["log", "index", "timeindex", "txnindex"];
 /// Appended to the names of files that are no longer part of the log and will be deleted.
@@ -75,13 +76,18 @@ impl Folder {
 
     /// Returns the path of the file with this base offset, suffix and role.
     pub(crate) fn file_as(&self, base_offset: Offset, suffix: &str, role: FileRole) -> PathBuf {
-        self.path.join(format!("{:020}.{suffix}{}", base_offset.0, role.suffix()))
+        self.path
+            .join(format!("{:020}.{suffix}{}", base_offset.0, role.suffix()))
     }
 
     /// Returns the offsets in the names of all files with this suffix, in ascending order.
     pub(crate) fn offsets_of(&self, suffix: &str) -> io::Result<Vec<Offset>> {
-        let mut offsets: Vec<Offset> =
-            self.disk.list(&self.path)?.iter().filter_map(|entry| base_offset_of(&entry.name, suffix)).collect();
+        let mut offsets: Vec<Offset> = self
+            .disk
+            .list(&self.path)?
+            .iter()
+            .filter_map(|entry| base_offset_of(&entry.name, suffix))
+            .collect();
         offsets.sort_unstable();
         Ok(offsets)
     }
@@ -95,7 +101,9 @@ impl Folder {
 
     /// Removes all files of a segment.
     pub(crate) fn remove_segment(&self, base_offset: Offset) -> io::Result<()> {
-        SEGMENT_SUFFIXES.iter().try_for_each(|suffix| self.remove_if_there(&self.file(base_offset, suffix)))
+        SEGMENT_SUFFIXES
+            .iter()
+            .try_for_each(|suffix| self.remove_if_there(&self.file(base_offset, suffix)))
     }
 
     /// Renames all files of a segment. Current readers can continue, and the next start deletes the files. Returns the
@@ -116,7 +124,9 @@ impl Folder {
             Ok(()) => Ok(Some(name.into())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             // A full disk may have no room for the longer name.
-            Err(error) if Fault::of(&error) == Fault::Shortage => self.disk.remove_file(path).map(|()| None),
+            Err(error) if Fault::of(&error) == Fault::Shortage => {
+                self.disk.remove_file(path).map(|()| None)
+            }
             Err(error) => Err(error),
         }
     }
@@ -138,7 +148,9 @@ pub(crate) fn base_offset_of(name: &str, suffix: &str) -> Option<Offset> {
 /// `OFFSET.log.N.damaged`.
 pub(crate) fn is_kept_aside(name: &str) -> bool {
     name.strip_suffix(DAMAGED_SUFFIX).is_some_and(|name| {
-        let numbered = name.rsplit_once('.').filter(|(_, number)| number.parse::<u32>().is_ok());
+        let numbered = name
+            .rsplit_once('.')
+            .filter(|(_, number)| number.parse::<u32>().is_ok());
         base_offset_of(numbered.map_or(name, |(name, _)| name), "log").is_some()
     })
 }
@@ -151,8 +163,14 @@ mod tests {
 
     #[test]
     fn log_file_names_have_twenty_digits_and_the_suffix() {
-        assert_eq!(base_offset_of("00000000000000000042.log", "log"), Some(Offset(42)));
-        assert_eq!(base_offset_of("09223372036854775807.index", "index"), Some(Offset(i64::MAX)));
+        assert_eq!(
+            base_offset_of("00000000000000000042.log", "log"),
+            Some(Offset(42))
+        );
+        assert_eq!(
+            base_offset_of("09223372036854775807.index", "index"),
+            Some(Offset(i64::MAX))
+        );
         for strange in [
             "42.log",
             "0000000000000000004x.log",
@@ -169,14 +187,23 @@ mod tests {
     fn set_aside_renames_all_existing_files_of_a_segment() {
         let disk = SimulatedDisk::new(1);
         disk.create_directories(Path::new("/p")).unwrap();
-        let folder = Folder { disk: disk.clone(), path: "/p".into(), open_files: OpenFiles::of(&*disk) };
+        let folder = Folder {
+            disk: disk.clone(),
+            path: "/p".into(),
+            open_files: OpenFiles::of(&*disk),
+        };
         for suffix in ["log", "index", "snapshot"] {
-            disk.replace_file(&folder.file(Offset(7), suffix), b"x").unwrap();
+            disk.replace_file(&folder.file(Offset(7), suffix), b"x")
+                .unwrap();
         }
         assert_eq!(folder.offsets_of("log").unwrap(), [Offset(7)]);
         let renamed = folder.set_segment_aside(Offset(7)).unwrap();
         assert_eq!(renamed.len(), 3);
-        assert!(renamed.iter().all(|path| disk.facts(path).unwrap().is_some()));
+        assert!(
+            renamed
+                .iter()
+                .all(|path| disk.facts(path).unwrap().is_some())
+        );
         assert_eq!(folder.offsets_of("log").unwrap(), []);
         assert!(folder.set_segment_aside(Offset(7)).unwrap().is_empty());
         folder.remove_segment(Offset(7)).unwrap();

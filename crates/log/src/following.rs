@@ -106,10 +106,18 @@ impl PartitionLog {
     }
 
     /// Moves the start of an empty log back to its first batch, if the leader has deleted only a part of that batch.
-    fn begin_before(&mut self, header: &BatchHeader, end: Offset, now_ms: i64) -> Result<(), FollowError> {
+    fn begin_before(
+        &mut self,
+        header: &BatchHeader,
+        end: Offset,
+        now_ms: i64,
+    ) -> Result<(), FollowError> {
         let (found, start) = (Offset(header.base_offset), self.reader.log_start_offset());
         if start != self.reader.log_end_offset() || end != start || header.last_offset() < start.0 {
-            return Err(FollowError::UnexpectedOffset { found, expected: end });
+            return Err(FollowError::UnexpectedOffset {
+                found,
+                expected: end,
+            });
         }
         self.restart_at(found, now_ms)?;
         Ok(())
@@ -131,7 +139,10 @@ impl PartitionLog {
         loop {
             let active = self.active();
             let limits = self.roll_limits(&active);
-            let Some(reason) = active.must_roll_before(region.gathered(), next, &limits, now_ms) else { return Ok(()) };
+            let Some(reason) = active.must_roll_before(region.gathered(), next, &limits, now_ms)
+            else {
+                return Ok(());
+            };
             self.write_region(records, region)?;
             if reason == RollReason::IndexMayBeFull {
                 continue;
@@ -150,18 +161,29 @@ impl PartitionLog {
         let headers = std::mem::take(&mut region.headers);
         region.first_timestamp = None;
         let bytes = &records[std::mem::replace(&mut region.start, region.end)..region.end];
-        let Some(last) = headers.last() else { return Ok(()) };
+        let Some(last) = headers.last() else {
+            return Ok(());
+        };
         let end_offset = Offset(last.last_offset() + 1);
         for header in &headers {
             let epoch = LeaderEpoch(header.partition_leader_epoch);
-            if epoch.0 >= 0 && self.reader.latest_epoch().is_none_or(|latest| latest < epoch) {
+            if epoch.0 >= 0
+                && self
+                    .reader
+                    .latest_epoch()
+                    .is_none_or(|latest| latest < epoch)
+            {
                 self.assign_leader_epoch(epoch, Offset(header.base_offset));
             }
         }
         let segment = self.active();
         let start = segment.size_bytes();
         let written = segment.file_for_appends().and_then(|file| {
-            segment.reserve_ahead(&*file, start + bytes.len() as u64, segment_bytes(&self.config));
+            segment.reserve_ahead(
+                &*file,
+                start + bytes.len() as u64,
+                segment_bytes(&self.config),
+            );
             file.write_vectored_at(&[IoSlice::new(bytes)], start)
         });
         if let Err(error) = written {
@@ -170,7 +192,11 @@ impl PartitionLog {
                 tracing::error!(topic_partition = %self.topic_partition, %error, "could not append to the log");
             }
             // If this fails too, the next append overwrites the remains, or recovery truncates them.
-            drop(segment.file_for_appends().and_then(|file| file.set_size(start)));
+            drop(
+                segment
+                    .file_for_appends()
+                    .and_then(|file| file.set_size(start)),
+            );
             return Err(error);
         }
         let mut end = start;
@@ -183,7 +209,10 @@ impl PartitionLog {
             let (batch, behind) = rest.split_at(position.size_bytes());
             rest = behind;
             if header.has_producer_id() {
-                let marker = header.is_control().then(|| TransactionMarker::decode(batch)).flatten();
+                let marker = header
+                    .is_control()
+                    .then(|| TransactionMarker::decode(batch))
+                    .flatten();
                 aborted.extend(self.producers.update(header, marker).aborted);
             } else if header.is_producer_reset() {
                 *self.producers = ProducerStates::default();
@@ -200,7 +229,9 @@ impl PartitionLog {
             tracing::warn!(topic_partition = %self.topic_partition, %error, "could not write index entries");
         }
         segment.publish(end);
-        self.reader.log_end_offset.store(end_offset.0, Ordering::Release);
+        self.reader
+            .log_end_offset
+            .store(end_offset.0, Ordering::Release);
         Ok(())
     }
 
@@ -217,12 +248,22 @@ impl PartitionLog {
         *self.producers = ProducerStates::default();
         self.count_producers();
         self.publish_transactions(&self.active(), &[]);
-        self.reader.remote.has_start_file.store(false, Ordering::Release);
-        self.reader.remote.is_unconfirmed.store(true, Ordering::Release);
+        self.reader
+            .remote
+            .has_start_file
+            .store(false, Ordering::Release);
+        self.reader
+            .remote
+            .is_unconfirmed
+            .store(true, Ordering::Release);
         // Readers that see the new bounds must not find the old segments.
         self.reader.segments.store(Arc::new(vec![Arc::new(fresh)]));
-        self.reader.log_start_offset.store(offset.0, Ordering::Release);
-        self.reader.log_end_offset.store(offset.0, Ordering::Release);
+        self.reader
+            .log_start_offset
+            .store(offset.0, Ordering::Release);
+        self.reader
+            .log_end_offset
+            .store(offset.0, Ordering::Release);
         Ok(())
     }
 
@@ -231,11 +272,22 @@ impl PartitionLog {
     ///
     /// # Errors
     /// The disk's error. The log must then be reopened.
-    pub fn keep_segments(&mut self, kept_from: Offset, keeper: &mut TruncationKeeper) -> io::Result<()> {
+    pub fn keep_segments(
+        &mut self,
+        kept_from: Offset,
+        keeper: &mut TruncationKeeper,
+    ) -> io::Result<()> {
         self.forget_synced_segments()?;
         let segments = self.reader.segments.load_full();
         // Newest first, so that a crash in between leaves a shorter log, not one with a gap.
-        keeper.keep(&self.folder, None, segments.iter().rev().filter(|segment| segment.next_offset() > kept_from))
+        keeper.keep(
+            &self.folder,
+            None,
+            segments
+                .iter()
+                .rev()
+                .filter(|segment| segment.next_offset() > kept_from),
+        )
     }
 
     /// Deletes the files of all records, epochs and producers.
@@ -247,21 +299,30 @@ impl PartitionLog {
             self.folder.remove_segment(segment.base_offset())?;
         }
         for snapshot in self.folder.offsets_of("snapshot")? {
-            self.folder.remove_if_there(&self.folder.file(snapshot, "snapshot"))?;
+            self.folder
+                .remove_if_there(&self.folder.file(snapshot, "snapshot"))?;
         }
         self.reader.change_epochs(LeaderEpochs::clear)?;
         self.change_damage(|damage| damage.remove_holes(&(Offset(0)..Offset(i64::MAX))))?;
         if self.reader.was_tiered() {
             *self.reader.remote.newest.lock() = None;
-            self.folder.remove_if_there(&self.folder.path.join(NEWEST_FILE))?;
+            self.folder
+                .remove_if_there(&self.folder.path.join(NEWEST_FILE))?;
             // A segment that outlived this file would become the start of the log.
             self.folder.sync()?;
-            self.folder.remove_if_there(&self.folder.path.join(START_FILE))?;
+            self.folder
+                .remove_if_there(&self.folder.path.join(START_FILE))?;
         }
         Ok(())
     }
 
     fn create_segment(&self, offset: Offset, now_ms: i64) -> io::Result<Segment> {
-        Segment::create(&self.folder, offset, self.index_bytes(), self.reserve_bytes(), now_ms)
+        Segment::create(
+            &self.folder,
+            offset,
+            self.index_bytes(),
+            self.reserve_bytes(),
+            now_ms,
+        )
     }
 }

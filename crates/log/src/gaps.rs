@@ -50,7 +50,8 @@ pub fn has_gap(records: &[u8], fetch_offset: Offset) -> bool {
 /// leaves one, too.
 #[must_use]
 pub fn shows_compaction(records: &[u8]) -> bool {
-    batch_headers(records).any(|header| has_lost_records(&header) || header.delete_horizon_ms().is_some())
+    batch_headers(records)
+        .any(|header| has_lost_records(&header) || header.delete_horizon_ms().is_some())
 }
 
 /// A fetched batch behind a gap whose offset nothing confirms. No checksum covers that field.
@@ -77,12 +78,19 @@ pub fn find_doubtful_batch(records: &[u8], fetch_offset: Offset) -> Option<Doubt
         if let Some(previous) = doubtful
             && header.base_offset <= previous.last_offset.0
         {
-            return Some(DoubtfulBatch { is_contradicted: true, ..previous });
+            return Some(DoubtfulBatch {
+                is_contradicted: true,
+                ..previous
+            });
         }
         let last_offset = Offset(header.last_offset());
         let is_behind_gap = header.base_offset > expected_offset.0;
-        doubtful =
-            is_behind_gap.then_some(DoubtfulBatch { position, expected_offset, last_offset, is_contradicted: false });
+        doubtful = is_behind_gap.then_some(DoubtfulBatch {
+            position,
+            expected_offset,
+            last_offset,
+            is_contradicted: false,
+        });
         position += header.size_bytes();
         expected_offset = Offset(last_offset.0.saturating_add(1));
     }

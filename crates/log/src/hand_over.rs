@@ -18,7 +18,10 @@ impl PartitionLog {
     /// # Errors
     /// Returns the disk's error.
     pub fn note_hand_over(&self) -> io::Result<()> {
-        let file = self.folder.disk.open(&self.folder.path.join(FILE_NAME), OpenMode::CreateOrOpen)?;
+        let file = self
+            .folder
+            .disk
+            .open(&self.folder.path.join(FILE_NAME), OpenMode::CreateOrOpen)?;
         file.set_size(0)?;
         file.write_vectored_at(&[IoSlice::new(self.end_as_text().as_bytes())], 0)
     }
@@ -26,7 +29,10 @@ impl PartitionLog {
     /// Whether the log still ends where it did at [`Self::note_hand_over`], also in an earlier process. Blocks.
     #[must_use]
     pub fn was_handed_over(&self) -> bool {
-        let noted = self.folder.disk.read_to_end(&self.folder.path.join(FILE_NAME));
+        let noted = self
+            .folder
+            .disk
+            .read_to_end(&self.folder.path.join(FILE_NAME));
         noted.is_ok_and(|noted| noted == self.end_as_text().as_bytes())
     }
 

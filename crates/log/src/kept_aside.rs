@@ -66,16 +66,22 @@ pub(crate) fn copy_end(
     offset: Offset,
 ) -> io::Result<Option<QuarantinedData>> {
     let size = file.size_bytes()?;
-    let Some(mut kept) = look_for_batches(file, position, size, base_offset)? else { return Ok(None) };
+    let Some(mut kept) = look_for_batches(file, position, size, base_offset)? else {
+        return Ok(None);
+    };
     kept.path = unused_path(folder, offset)?;
-    let copied = copy_region(&*folder.disk, file, position..size, &kept.path).and_then(|()| folder.sync());
+    let copied =
+        copy_region(&*folder.disk, file, position..size, &kept.path).and_then(|()| folder.sync());
     if let Err(error) = copied {
         // An incomplete copy is of no use, and the next attempt would choose another name.
         let _ = folder.remove_if_there(&kept.path);
         if kept.may_be_discarded_after(&error) {
             return Ok(None);
         }
-        let message = format!("cannot keep {} bytes that follow damage at byte {position}: {error}", size - position);
+        let message = format!(
+            "cannot keep {} bytes that follow damage at byte {position}: {error}",
+            size - position
+        );
         return Err(io::Error::new(error.kind(), message));
     }
     Ok(Some(kept))
@@ -88,7 +94,10 @@ pub(crate) fn copy_region(
     region: Range<u64>,
     path: &Path,
 ) -> io::Result<()> {
-    let Range { start: from, end: to } = region;
+    let Range {
+        start: from,
+        end: to,
+    } = region;
     let target = disk.open(path, OpenMode::CreateNew)?;
     let mut position = from;
     while position < to {
@@ -105,10 +114,15 @@ pub(crate) fn copy_region(
 
 /// Renames the `.log` file of a segment unless it is empty or all zeros. The caller removes the other files, and syncs
 /// the folder.
-pub(crate) fn rename_segment(folder: &Folder, base_offset: Offset) -> io::Result<Option<QuarantinedData>> {
+pub(crate) fn rename_segment(
+    folder: &Folder,
+    base_offset: Offset,
+) -> io::Result<Option<QuarantinedData>> {
     let path = folder.file(base_offset, "log");
     let file = folder.disk.open(&path, OpenMode::Read)?;
-    let Some(mut kept) = look_for_batches(&file, 0, file.size_bytes()?, base_offset)? else { return Ok(None) };
+    let Some(mut kept) = look_for_batches(&file, 0, file.size_bytes()?, base_offset)? else {
+        return Ok(None);
+    };
     kept.path = unused_path(folder, base_offset)?;
     match folder.disk.rename(&path, &kept.path) {
         Err(error) if kept.may_be_discarded_after(&error) => Ok(None),
@@ -123,15 +137,26 @@ fn look_for_batches(
     offset: Offset,
 ) -> io::Result<Option<QuarantinedData>> {
     let mut search = BatchSearch::new(Arc::clone(file), from..to, offset..Offset(i64::MAX));
-    let mut kept = QuarantinedData { path: PathBuf::new(), size_bytes: to - from, batch_count: 0, offsets: None };
+    let mut kept = QuarantinedData {
+        path: PathBuf::new(),
+        size_bytes: to - from,
+        batch_count: 0,
+        offsets: None,
+    };
     while let Some(found) = search.next_batch()? {
-        let first = kept.offsets.map_or(found.header.base_offset, |(first, _)| first);
+        let first = kept
+            .offsets
+            .map_or(found.header.base_offset, |(first, _)| first);
         kept.offsets = Some((first, found.header.last_offset()));
         kept.batch_count += 1;
     }
     // Zeros are space that was reserved, or never written.
     for position in (from..to).step_by(SWEEP_BYTES) {
-        if file.read_region(position, SWEEP_BYTES)?.iter().any(|byte| *byte != 0) {
+        if file
+            .read_region(position, SWEEP_BYTES)?
+            .iter()
+            .any(|byte| *byte != 0)
+        {
             return Ok(Some(kept));
         }
     }

@@ -45,7 +45,13 @@ impl KeyOffsets {
         let fill = memory.fill_max.clamp(0.01, KeyMemory::FILL_MAX);
         let wanted = (records as f64 / fill) as usize + 2;
         let slots = wanted.min(memory.bytes_max / ENTRY_BYTES).max(1);
-        Self { slots: vec![0; slots], count: 0, count_max: (slots as f64 * fill) as usize, start, seed: memory.seed }
+        Self {
+            slots: vec![0; slots],
+            count: 0,
+            count_max: (slots as f64 * fill) as usize,
+            start,
+            seed: memory.seed,
+        }
     }
 
     /// Whether the keys of `records` more records fit, the last of which has `last_offset`.
@@ -56,7 +62,9 @@ impl KeyOffsets {
 
     /// The distance from the start of the range plus one, so that no entry is 0.
     fn distance(&self, offset: Offset) -> Option<u128> {
-        u128::try_from(offset.0.checked_sub(self.start.0)? + 1).ok().filter(|distance| *distance <= OFFSET_MASK)
+        u128::try_from(offset.0.checked_sub(self.start.0)? + 1)
+            .ok()
+            .filter(|distance| *distance <= OFFSET_MASK)
     }
 
     /// Returns the slot that contains the key or is free for it, and the part of the hash that the slot stores.
@@ -66,7 +74,11 @@ impl KeyOffsets {
         let first = ((hash & OFFSET_MASK) * self.slots.len() as u128) >> OFFSET_BITS;
         let mut at = usize::try_from(first).expect("less than the number of slots");
         while self.slots[at] != 0 && (self.slots[at] ^ hash) > OFFSET_MASK {
-            at = if at + 1 == self.slots.len() { 0 } else { at + 1 };
+            at = if at + 1 == self.slots.len() {
+                0
+            } else {
+                at + 1
+            };
         }
         (at, hash & !OFFSET_MASK)
     }
@@ -77,7 +89,10 @@ impl KeyOffsets {
         let (at, hash) = self.find(key);
         if self.slots[at] == 0 {
             self.count += 1;
-            assert!(self.count < self.slots.len(), "a full table has no end for a search");
+            assert!(
+                self.count < self.slots.len(),
+                "a full table has no end for a search"
+            );
         }
         self.slots[at] = hash | distance;
     }
@@ -85,7 +100,10 @@ impl KeyOffsets {
     /// Returns the latest offset of a key, or `None` if the range does not contain the key.
     pub(crate) fn latest(&self, key: &[u8]) -> Option<Offset> {
         let distance = self.slots[self.find(key).0] & OFFSET_MASK;
-        (distance > 0).then(|| self.start.plus(i64::try_from(distance).expect("40 bits fit") - 1))
+        (distance > 0).then(|| {
+            self.start
+                .plus(i64::try_from(distance).expect("40 bits fit") - 1)
+        })
     }
 
     /// Returns the size of all entries in bytes.
@@ -106,7 +124,11 @@ mod tests {
     use super::*;
 
     fn memory(bytes_max: usize) -> KeyMemory {
-        KeyMemory { bytes_max, fill_max: 0.9, seed: 5 }
+        KeyMemory {
+            bytes_max,
+            fill_max: 0.9,
+            seed: 5,
+        }
     }
 
     #[test]
@@ -121,7 +143,11 @@ mod tests {
         }
         assert_eq!(keys.count(), 4000);
         for n in 0..5000_i64 {
-            assert_eq!(keys.latest(&n.to_be_bytes()), model.get(&n.to_be_bytes()).copied(), "key {n}");
+            assert_eq!(
+                keys.latest(&n.to_be_bytes()),
+                model.get(&n.to_be_bytes()).copied(),
+                "key {n}"
+            );
         }
     }
 
@@ -133,8 +159,19 @@ mod tests {
             keys.set(&n.to_be_bytes(), Offset(n));
         }
         assert!(!keys.has_room_for(1, Offset(90)));
-        assert!(!KeyOffsets::new(Offset(0), Offset(1 << 50), &memory(1600)).has_room_for(1, Offset(1 << 40)));
-        assert_eq!((0..90_i64).filter(|n| keys.latest(&n.to_be_bytes()) == Some(Offset(*n))).count(), 90);
-        assert_eq!(KeyOffsets::new(Offset(5), Offset(5), &memory(0)).latest(b""), None);
+        assert!(
+            !KeyOffsets::new(Offset(0), Offset(1 << 50), &memory(1600))
+                .has_room_for(1, Offset(1 << 40))
+        );
+        assert_eq!(
+            (0..90_i64)
+                .filter(|n| keys.latest(&n.to_be_bytes()) == Some(Offset(*n)))
+                .count(),
+            90
+        );
+        assert_eq!(
+            KeyOffsets::new(Offset(5), Offset(5), &memory(0)).latest(b""),
+            None
+        );
     }
 }

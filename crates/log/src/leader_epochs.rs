@@ -40,12 +40,20 @@ impl LeaderEpochs {
     pub(crate) fn open(disk: Arc<dyn Disk>, directory: &Path) -> io::Result<Self> {
         let mut epochs = Self::empty(disk, directory);
         let mut before = (-1, -1);
-        for line in checkpoint::read(&*epochs.disk, &epochs.path, "leader epochs are taken from the batches")? {
+        for line in checkpoint::read(
+            &*epochs.disk,
+            &epochs.path,
+            "leader epochs are taken from the batches",
+        )? {
             let entry = line
                 .split_once(' ')
-                .and_then(|(epoch, start)| Some((epoch.parse::<i32>().ok()?, start.parse::<i64>().ok()?)))
+                .and_then(|(epoch, start)| {
+                    Some((epoch.parse::<i32>().ok()?, start.parse::<i64>().ok()?))
+                })
                 .filter(|(epoch, start)| *epoch > before.0 && *start >= before.1.max(0))
-                .ok_or_else(|| checkpoint::malformed(&epochs.path, "epochs and offsets are not ascending"))?;
+                .ok_or_else(|| {
+                    checkpoint::malformed(&epochs.path, "epochs and offsets are not ascending")
+                })?;
             before = entry;
             epochs.entries.push((LeaderEpoch(entry.0), Offset(entry.1)));
         }
@@ -56,7 +64,12 @@ impl LeaderEpochs {
     /// Starts without epochs, regardless of the file's content.
     pub(crate) fn empty(disk: Arc<dyn Disk>, directory: &Path) -> Self {
         let path = directory.join("leader-epoch-checkpoint");
-        Self { disk, path, entries: Vec::new(), state: FileState::Stale }
+        Self {
+            disk,
+            path,
+            entries: Vec::new(),
+            state: FileState::Stale,
+        }
     }
 
     /// Returns the epochs and their start offsets, in ascending order.
@@ -92,9 +105,13 @@ impl LeaderEpochs {
     }
 
     /// Replaces all epochs. Entries that do not ascend are left out.
-    pub(crate) fn replace(&mut self, entries: impl Iterator<Item = (LeaderEpoch, Offset)>) -> io::Result<()> {
+    pub(crate) fn replace(
+        &mut self,
+        entries: impl Iterator<Item = (LeaderEpoch, Offset)>,
+    ) -> io::Result<()> {
         self.entries = entries.collect();
-        self.entries.dedup_by(|next, before| next.0 <= before.0 || next.1 < before.1);
+        self.entries
+            .dedup_by(|next, before| next.0 <= before.0 || next.1 < before.1);
         self.write()
     }
 
@@ -130,7 +147,11 @@ impl LeaderEpochs {
     }
 
     fn replace_file(&self) -> io::Result<()> {
-        let lines: Vec<String> = self.entries.iter().map(|(epoch, start)| format!("{epoch} {start}")).collect();
+        let lines: Vec<String> = self
+            .entries
+            .iter()
+            .map(|(epoch, start)| format!("{epoch} {start}"))
+            .collect();
         let temporary = self.path.with_extension("tmp");
         let file = self.disk.open(&temporary, OpenMode::CreateOrOpen)?;
         file.set_size(0)?;
@@ -155,19 +176,32 @@ impl LeaderEpochs {
 
     /// Returns the epoch at `offset`.
     pub(crate) fn at(&self, offset: Offset) -> Option<LeaderEpoch> {
-        self.entries.iter().rev().find(|(_, start)| *start <= offset).map(|(epoch, _)| *epoch)
+        self.entries
+            .iter()
+            .rev()
+            .find(|(_, start)| *start <= offset)
+            .map(|(epoch, _)| *epoch)
     }
 
     /// Returns the largest epoch that is not above `requested`, and its end offset. `None` if there is none.
-    pub(crate) fn end_of(&self, requested: LeaderEpoch, log_end: Offset) -> Option<(LeaderEpoch, Offset)> {
+    pub(crate) fn end_of(
+        &self,
+        requested: LeaderEpoch,
+        log_end: Offset,
+    ) -> Option<(LeaderEpoch, Offset)> {
         if self.latest()? == requested {
             return Some((requested, log_end));
         }
         // If the epoch is above the latest, the caller has newer information than this log.
-        let next = self.entries.iter().position(|(epoch, _)| *epoch > requested)?;
+        let next = self
+            .entries
+            .iter()
+            .position(|(epoch, _)| *epoch > requested)?;
         let (_, end) = self.entries[next];
         // Epochs below the first known epoch end before it starts.
-        let epoch = next.checked_sub(1).map_or(requested, |before| self.entries[before].0);
+        let epoch = next
+            .checked_sub(1)
+            .map_or(requested, |before| self.entries[before].0);
         Some((epoch, end))
     }
 
@@ -175,12 +209,18 @@ impl LeaderEpochs {
     pub(crate) fn truncate_to(&mut self, end: Offset) -> io::Result<()> {
         let before = self.entries.len();
         self.entries.retain(|(_, start)| *start < end);
-        if self.entries.len() == before { Ok(()) } else { self.write() }
+        if self.entries.len() == before {
+            Ok(())
+        } else {
+            self.write()
+        }
     }
 
     /// Removes the epochs that end before `start`. The epoch at `start` then starts there.
     pub(crate) fn trim_to(&mut self, start: Offset) -> io::Result<()> {
-        let Some(in_force) = self.entries.iter().rposition(|(_, begun)| *begun <= start) else { return Ok(()) };
+        let Some(in_force) = self.entries.iter().rposition(|(_, begun)| *begun <= start) else {
+            return Ok(());
+        };
         if in_force == 0 && self.entries[0].1 == start {
             return Ok(());
         }
@@ -208,7 +248,11 @@ mod tests {
     #[test]
     fn epoch_ends_where_the_next_one_starts() {
         let epochs = epochs(&[(1, 0), (3, 10), (5, 20)]);
-        let end = |epoch| epochs.end_of(LeaderEpoch(epoch), Offset(30)).map(|(epoch, end)| (epoch.0, end.0));
+        let end = |epoch| {
+            epochs
+                .end_of(LeaderEpoch(epoch), Offset(30))
+                .map(|(epoch, end)| (epoch.0, end.0))
+        };
         assert_eq!(end(5), Some((5, 30)));
         assert_eq!(end(3), Some((3, 20)));
         assert_eq!(end(4), Some((3, 20)));
@@ -222,6 +266,9 @@ mod tests {
         first.truncate_to(Offset(15)).unwrap();
         first.trim_to(Offset(4)).unwrap();
         let again = LeaderEpochs::open(Arc::clone(&first.disk), Path::new("/p")).unwrap();
-        assert_eq!(again.entries, [(LeaderEpoch(1), Offset(4)), (LeaderEpoch(3), Offset(10))]);
+        assert_eq!(
+            again.entries,
+            [(LeaderEpoch(1), Offset(4)), (LeaderEpoch(3), Offset(10))]
+        );
     }
 }

@@ -70,7 +70,9 @@ pub use following::FollowError;
 pub use gaps::{DoubtfulBatch, batch_headers, find_doubtful_batch, has_gap, shows_compaction};
 pub use key_offsets::KeyMemory;
 pub use log_copy::{CopyError, CopyProgress, CopySource, LogCopy};
-pub use log_directory::{LogDirectory, LogDirectoryError, MetaProperties, SuffixedFolder, is_partition_folder};
+pub use log_directory::{
+    LogDirectory, LogDirectoryError, MetaProperties, SuffixedFolder, is_partition_folder,
+};
 pub use log_reader::{BatchQuery, ListedBatch, LogReader, LogSlice};
 pub use move_record::MoveRecord;
 pub use old_messages::{OLD_MESSAGES_REMEDY, first_old_segment};
@@ -82,7 +84,8 @@ pub use placeholders::is_for_skipped_offsets;
 pub use producer_budget::{IdleProducers, ProducerBudget};
 pub use producer_state::{ProducerState, ProducerStateError};
 pub use remote::{
-    Chunk, ChunkContent, LocalTail, LogCut, LogSnapshot, LogState, RemoteError, RemoteLog, SegmentEnd, SegmentPart,
+    Chunk, ChunkContent, LocalTail, LogCut, LogSnapshot, LogState, RemoteError, RemoteLog,
+    SegmentEnd, SegmentPart,
 };
 pub use replacement::ReplacementFolder;
 pub use retention::{Expiry, RemovedFiles};

@@ -19,7 +19,9 @@ use crate::flush::files_of_sealed;
 use crate::folder::{COMPACTED_SUFFIXES, Folder, SEGMENT_SUFFIXES};
 use crate::leader_epochs::LeaderEpochs;
 use crate::log_reader::LogReader;
-use crate::partition_log::{NO_SNAPSHOT, PartitionLog, index_bytes, index_interval_bytes, reserve_bytes};
+use crate::partition_log::{
+    NO_SNAPSHOT, PartitionLog, index_bytes, index_interval_bytes, reserve_bytes,
+};
 use crate::remote::write_start;
 use crate::segment::{BatchPosition, Segment};
 use crate::waiting::Waiting;
@@ -93,33 +95,63 @@ pub struct LogCopy {
 }
 
 impl CopiedSegment {
-    fn create(source: &Arc<Segment>, folder: &Arc<Folder>, from: &CopySource, is_active: bool) -> io::Result<Self> {
+    fn create(
+        source: &Arc<Segment>,
+        folder: &Arc<Folder>,
+        from: &CopySource,
+        is_active: bool,
+    ) -> io::Result<Self> {
         folder.remove_if_there(&folder.file(source.base_offset(), "txnindex"))?;
         let reserve = reserve_bytes(&from.config).filter(|_| is_active);
-        let segment = Segment::create(folder, source.base_offset(), index_bytes(&from.config), reserve, from.now_ms)?;
-        let file = folder.disk.open(&segment.path("log"), OpenMode::ReadWrite)?;
-        Ok(Self { source: Arc::clone(source), segment, file: Some(file) })
+        let segment = Segment::create(
+            folder,
+            source.base_offset(),
+            index_bytes(&from.config),
+            reserve,
+            from.now_ms,
+        )?;
+        let file = folder
+            .disk
+            .open(&segment.path("log"), OpenMode::ReadWrite)?;
+        Ok(Self {
+            source: Arc::clone(source),
+            segment,
+            file: Some(file),
+        })
     }
 
     fn missing_bytes(&self) -> u64 {
-        self.source.size_bytes().saturating_sub(self.segment.size_bytes())
+        self.source
+            .size_bytes()
+            .saturating_sub(self.segment.size_bytes())
     }
 
     /// Copies the next batches: at least one, and otherwise about as many bytes as requested. Returns their size, or 0
     /// at the end of the segment.
-    fn copy_some(&self, wanted_bytes: usize, index_interval_bytes: usize) -> Result<usize, CopyError> {
-        let Some(target) = &self.file else { return Ok(0) };
+    fn copy_some(
+        &self,
+        wanted_bytes: usize,
+        index_interval_bytes: usize,
+    ) -> Result<usize, CopyError> {
+        let Some(target) = &self.file else {
+            return Ok(0);
+        };
         let position = self.segment.size_bytes();
         let available = usize::try_from(self.missing_bytes()).unwrap_or(usize::MAX);
         if available == 0 {
             return Ok(0);
         }
         let file = self.source.file().map_err(CopyError::Source)?;
-        let mut bytes =
-            file.read_region(position, available.min(wanted_bytes.max(CHUNK_BYTES_MIN))).map_err(CopyError::Source)?;
-        let first = BatchHeader::decode(&bytes).ok().map(|header| header.size_bytes());
+        let mut bytes = file
+            .read_region(position, available.min(wanted_bytes.max(CHUNK_BYTES_MIN)))
+            .map_err(CopyError::Source)?;
+        let first = BatchHeader::decode(&bytes)
+            .ok()
+            .map(|header| header.size_bytes());
         if let Some(size) = first.filter(|size| bytes.len() < *size && *size <= available) {
-            bytes = file.read_region(position, size).map_err(CopyError::Source)?;
+            bytes = file
+                .read_region(position, size)
+                .map_err(CopyError::Source)?;
         }
         let mut batches = Vec::new();
         let mut size = 0;
@@ -132,11 +164,18 @@ impl CopiedSegment {
         }
         if batches.is_empty() {
             let path = self.source.path("log");
-            let message =
-                format!("{}: no intact batch found where one is expected, at byte {position}", path.display());
-            return Err(CopyError::Source(io::Error::new(io::ErrorKind::InvalidData, message)));
+            let message = format!(
+                "{}: no intact batch found where one is expected, at byte {position}",
+                path.display()
+            );
+            return Err(CopyError::Source(io::Error::new(
+                io::ErrorKind::InvalidData,
+                message,
+            )));
         }
-        target.write_vectored_at(&[IoSlice::new(&bytes[..size])], position).map_err(CopyError::Copy)?;
+        target
+            .write_vectored_at(&[IoSlice::new(&bytes[..size])], position)
+            .map_err(CopyError::Copy)?;
         self.segment.append(&batches, index_interval_bytes);
         // First, so that another attempt after an error does not add the batches twice.
         self.segment.publish(position + size as u64);
@@ -148,9 +187,14 @@ impl CopiedSegment {
     /// transactions may have been aborted until then.
     fn finish_content(&self) -> Result<(), CopyError> {
         self.segment.set_next_offset(self.source.next_offset());
-        let unknown = self.segment.last_aborted().map_or(Offset(0), |last| last.plus(1))..Offset(i64::MAX);
+        let unknown = self
+            .segment
+            .last_aborted()
+            .map_or(Offset(0), |last| last.plus(1))..Offset(i64::MAX);
         let mut aborted = Vec::new();
-        self.source.find_aborted(&unknown, Waiting::ForDisk, &mut aborted).map_err(CopyError::Source)?;
+        self.source
+            .find_aborted(&unknown, Waiting::ForDisk, &mut aborted)
+            .map_err(CopyError::Source)?;
         if !aborted.is_empty() {
             self.segment.add_aborted(&aborted);
         }
@@ -179,7 +223,9 @@ fn copy_snapshot(from: &Folder, to: &Folder, offset: Offset) -> Result<(), CopyE
         other => other.map_err(CopyError::Source)?,
     };
     let write = || {
-        let file = to.disk.open(&to.file(offset, "snapshot"), OpenMode::CreateOrOpen)?;
+        let file = to
+            .disk
+            .open(&to.file(offset, "snapshot"), OpenMode::CreateOrOpen)?;
         file.set_size(0)?;
         file.write_vectored_at(&[IoSlice::new(&bytes)], 0)?;
         file.sync()
@@ -191,9 +237,20 @@ impl LogCopy {
     /// Begins a copy in an existing folder, for a log with the same disk as `source`.
     #[must_use]
     pub fn new(source: &CopySource, folder: PathBuf) -> Self {
-        let Folder { disk, open_files, .. } = &*source.folder;
-        let folder = Folder { disk: Arc::clone(disk), path: folder, open_files: Arc::clone(open_files) };
-        Self { folder: Arc::new(folder), segments: BTreeMap::new(), truncations: None, prepared: None }
+        let Folder {
+            disk, open_files, ..
+        } = &*source.folder;
+        let folder = Folder {
+            disk: Arc::clone(disk),
+            path: folder,
+            open_files: Arc::clone(open_files),
+        };
+        Self {
+            folder: Arc::new(folder),
+            segments: BTreeMap::new(),
+            truncations: None,
+            prepared: None,
+        }
     }
 
     /// Copies about `bytes_max` bytes of batches that are missing. Blocks.
@@ -201,10 +258,17 @@ impl LogCopy {
     /// # Errors
     /// See [`CopyError`]. If [`PartitionLog::has_changed_since`] the source was determined, an error in reading it has
     /// no meaning, and the copy can continue with a new one.
-    pub fn advance(&mut self, source: &CopySource, bytes_max: usize) -> Result<CopyProgress, CopyError> {
+    pub fn advance(
+        &mut self,
+        source: &CopySource,
+        bytes_max: usize,
+    ) -> Result<CopyProgress, CopyError> {
         if !source.reader.damaged_segments().is_empty() {
             let message = "it has damaged records, which have to be repaired or given up first";
-            return Err(CopyError::Source(io::Error::new(io::ErrorKind::InvalidData, message)));
+            return Err(CopyError::Source(io::Error::new(
+                io::ErrorKind::InvalidData,
+                message,
+            )));
         }
         self.drop_outdated(source).map_err(CopyError::Copy)?;
         let mut copied_bytes = 0;
@@ -241,13 +305,26 @@ impl LogCopy {
                 break;
             }
         }
-        let size_of = |segments: &[Arc<Segment>]| segments.iter().map(|segment| segment.size_bytes()).sum::<u64>();
-        let size_bytes = self.segments.values().map(|copied| copied.segment.size_bytes()).sum();
+        let size_of = |segments: &[Arc<Segment>]| {
+            segments
+                .iter()
+                .map(|segment| segment.size_bytes())
+                .sum::<u64>()
+        };
+        let size_bytes = self
+            .segments
+            .values()
+            .map(|copied| copied.segment.size_bytes())
+            .sum();
         Ok(CopyProgress {
             copied_bytes,
             missing_bytes: size_of(&source.segments).saturating_sub(size_bytes),
             size_bytes,
-            end_offset: self.segments.values().next_back().map_or(Offset(0), |copied| copied.segment.next_offset()),
+            end_offset: self
+                .segments
+                .values()
+                .next_back()
+                .map_or(Offset(0), |copied| copied.segment.next_offset()),
         })
     }
 
@@ -260,24 +337,38 @@ impl LogCopy {
                 self.folder.remove_segment(base_offset)?;
             }
             for offset in self.folder.offsets_of("snapshot")? {
-                self.folder.remove_if_there(&self.folder.file(offset, "snapshot"))?;
+                self.folder
+                    .remove_if_there(&self.folder.file(offset, "snapshot"))?;
             }
             self.prepared = None;
             self.truncations = Some(source.truncations);
             return Ok(());
         }
-        let position = |base: Offset| source.segments.binary_search_by_key(&base, |segment| segment.base_offset());
+        let position = |base: Offset| {
+            source
+                .segments
+                .binary_search_by_key(&base, |segment| segment.base_offset())
+        };
         let is_current = |base: Offset, copied: &CopiedSegment| {
             position(base).is_ok_and(|at| Arc::ptr_eq(&source.segments[at], &copied.source))
         };
-        let outdated: Vec<_> =
-            self.segments.iter().filter(|(base, copied)| !is_current(**base, copied)).map(|(base, _)| *base).collect();
+        let outdated: Vec<_> = self
+            .segments
+            .iter()
+            .filter(|(base, copied)| !is_current(**base, copied))
+            .map(|(base, _)| *base)
+            .collect();
         for base in outdated {
             self.prepared = None;
             // A segment that was compacted still begins with the same snapshot.
-            let suffixes = if position(base).is_ok() { &COMPACTED_SUFFIXES[..] } else { &SEGMENT_SUFFIXES };
+            let suffixes = if position(base).is_ok() {
+                &COMPACTED_SUFFIXES[..]
+            } else {
+                &SEGMENT_SUFFIXES
+            };
             for suffix in suffixes {
-                self.folder.remove_if_there(&self.folder.file(base, suffix))?;
+                self.folder
+                    .remove_if_there(&self.folder.file(base, suffix))?;
             }
             // Last, so that another attempt after an error removes the other files.
             self.segments.remove(&base);
@@ -290,7 +381,9 @@ impl LogCopy {
     /// # Errors
     /// [`CopyError::Copy`]
     pub fn prepare(&mut self, source: &CopySource) -> Result<(), CopyError> {
-        let Some((base, copied)) = self.segments.last_key_value() else { return Ok(()) };
+        let Some((base, copied)) = self.segments.last_key_value() else {
+            return Ok(());
+        };
         let end = copied.segment.next_offset();
         let prepared = (|| {
             if let Some(file) = &copied.file {
@@ -302,7 +395,11 @@ impl LogCopy {
                 self.folder.disk.open(&path, OpenMode::Read)?.sync()?;
             }
             self.folder.sync()?;
-            Ok(DurablePart { active: *base, end, epochs })
+            Ok(DurablePart {
+                active: *base,
+                end,
+                epochs,
+            })
         })();
         self.prepared = Some(prepared.map_err(CopyError::Copy)?);
         Ok(())
@@ -316,16 +413,24 @@ impl LogCopy {
 
     /// Whether all but at most `missing_max` bytes of the active segment are there and prepared.
     fn is_nearly_complete(&self, source: &CopySource, missing_max: u64) -> bool {
-        let (active, sealed) = source.segments.split_last().expect("a log has a segment at least");
+        let (active, sealed) = source
+            .segments
+            .split_last()
+            .expect("a log has a segment at least");
         let is_copied = |segment: &Arc<Segment>| {
             let copied = self.segments.get(&segment.base_offset());
             copied.filter(|copied| Arc::ptr_eq(&copied.source, segment))
         };
         self.truncations == Some(source.truncations)
             && self.segments.len() == source.segments.len()
-            && self.prepared.as_ref().is_some_and(|prepared| prepared.active == active.base_offset())
+            && self
+                .prepared
+                .as_ref()
+                .is_some_and(|prepared| prepared.active == active.base_offset())
             && is_copied(active).is_some_and(|copied| copied.missing_bytes() <= missing_max)
-            && sealed.iter().all(|segment| is_copied(segment).is_some_and(|copied| copied.file.is_none()))
+            && sealed
+                .iter()
+                .all(|segment| is_copied(segment).is_some_and(|copied| copied.file.is_none()))
     }
 }
 
@@ -346,7 +451,8 @@ impl PartitionLog {
     /// Whether segments were added, replaced, removed or truncated.
     #[must_use]
     pub fn has_changed_since(&self, source: &CopySource) -> bool {
-        self.truncations != source.truncations || !Arc::ptr_eq(&self.reader.segments.load(), &source.segments)
+        self.truncations != source.truncations
+            || !Arc::ptr_eq(&self.reader.segments.load(), &source.segments)
     }
 
     /// Copies the last records, if these are at most `missing_max` bytes. Returns false if there are more, or if
@@ -356,15 +462,35 @@ impl PartitionLog {
     /// # Errors
     /// See [`CopyError`]. The log is unchanged. After a [`Fault::Shortage`](dohle_seams::Fault), the copy can be
     /// completed later; otherwise it must be discarded.
-    pub fn complete_copy(&self, copy: &mut LogCopy, missing_max: u64, now_ms: i64) -> Result<bool, CopyError> {
+    pub fn complete_copy(
+        &self,
+        copy: &mut LogCopy,
+        missing_max: u64,
+        now_ms: i64,
+    ) -> Result<bool, CopyError> {
         let source = self.copy_source(now_ms);
         if !copy.is_nearly_complete(&source, missing_max) {
             return Ok(false);
         }
         let progress = copy.advance(&source, usize::MAX)?;
-        assert_eq!(progress.missing_bytes, 0, "{}: a locked log has no other writer", self.topic_partition);
-        let LogCopy { folder, segments, prepared: Some(prepared), .. } = copy else { return Ok(false) };
-        let active = segments.values().next_back().expect("a log has a segment at least");
+        assert_eq!(
+            progress.missing_bytes, 0,
+            "{}: a locked log has no other writer",
+            self.topic_partition
+        );
+        let LogCopy {
+            folder,
+            segments,
+            prepared: Some(prepared),
+            ..
+        } = copy
+        else {
+            return Ok(false);
+        };
+        let active = segments
+            .values()
+            .next_back()
+            .expect("a log has a segment at least");
         active.finish_content()?;
         if self.reader.was_tiered() {
             write_start(folder, self.reader.log_start_offset()).map_err(CopyError::Copy)?;
@@ -391,8 +517,14 @@ impl PartitionLog {
     /// If the copy was not completed by [`Self::complete_copy`].
     pub fn continue_in(&mut self, copy: &mut LogCopy, path: PathBuf) {
         let prepared = copy.prepared.take().expect("completed before");
-        let Folder { disk, open_files, .. } = &*copy.folder;
-        let folder = Arc::new(Folder { disk: Arc::clone(disk), path, open_files: Arc::clone(open_files) });
+        let Folder {
+            disk, open_files, ..
+        } = &*copy.folder;
+        let folder = Arc::new(Folder {
+            disk: Arc::clone(disk),
+            path,
+            open_files: Arc::clone(open_files),
+        });
         let segments: Vec<_> = std::mem::take(&mut copy.segments)
             .into_values()
             .map(|copied| {

@@ -45,10 +45,14 @@ pub struct MetaProperties {
 #[derive(Debug, thiserror::Error)]
 pub enum LogDirectoryError {
     /// The directory is not formatted.
-    #[error("No `meta.properties` found in {0} (have you run `dohle storage format` to format the directory?)")]
+    #[error(
+        "No `meta.properties` found in {0} (have you run `dohle storage format` to format the directory?)"
+    )]
     NotFormatted(PathBuf),
     /// Another process is using the directory.
-    #[error("Failed to acquire lock on file .lock in {0}. A broker or another process is using this directory.")]
+    #[error(
+        "Failed to acquire lock on file .lock in {0}. A broker or another process is using this directory."
+    )]
     Locked(PathBuf),
     /// The directory is already formatted.
     #[error(
@@ -162,7 +166,10 @@ impl LogDirectory {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Err(LogDirectoryError::NotFormatted(path.to_owned()));
             }
-            other => other.map_err(|source| LogDirectoryError::Storage { path: file.clone(), source })?,
+            other => other.map_err(|source| LogDirectoryError::Storage {
+                path: file.clone(),
+                source,
+            })?,
         };
         let text = String::from_utf8_lossy(&bytes).into_owned();
         let properties: BTreeMap<&str, &str> = text
@@ -171,7 +178,10 @@ impl LogDirectory {
             .filter_map(|line| line.split_once('='))
             .map(|(key, value)| (key.trim(), value.trim()))
             .collect();
-        let malformed = |reason: &str| LogDirectoryError::Malformed { path: file.clone(), reason: reason.to_owned() };
+        let malformed = |reason: &str| LogDirectoryError::Malformed {
+            path: file.clone(),
+            reason: reason.to_owned(),
+        };
         // The file is synced before anything else is written, so this only happens on disks that lose synced data.
         if bytes.iter().all(|byte| *byte == 0) {
             return Err(malformed(
@@ -181,13 +191,22 @@ impl LogDirectory {
         }
         match properties.get("version") {
             Some(&"1") => {}
-            Some(&"0") => return Err(malformed("version 0 belongs to an Apache Kafka with ZooKeeper")),
+            Some(&"0") => {
+                return Err(malformed(
+                    "version 0 belongs to an Apache Kafka with ZooKeeper",
+                ));
+            }
             _ => return Err(malformed("the version is not 1")),
         }
-        let cluster_id = properties.get("cluster.id").ok_or_else(|| malformed("cluster.id is missing"))?;
+        let cluster_id = properties
+            .get("cluster.id")
+            .ok_or_else(|| malformed("cluster.id is missing"))?;
         let node_id = properties.get("node.id").and_then(|id| id.parse().ok());
         let directory_id = match properties.get("directory.id") {
-            Some(id) => DirectoryId(id.parse().map_err(|_| malformed("directory.id is not a uuid"))?),
+            Some(id) => DirectoryId(
+                id.parse()
+                    .map_err(|_| malformed("directory.id is not a uuid"))?,
+            ),
             None => {
                 return Err(malformed(
                     "directory.id is missing. If the folder is that of an Apache Kafka before 3.7, start a later Kafka \
@@ -206,8 +225,15 @@ impl LogDirectory {
     ///
     /// # Errors
     /// Returns [`LogDirectoryError::AlreadyFormatted`], [`LogDirectoryError::Locked`], or the disk's error.
-    pub fn format(disk: &dyn Disk, path: &Path, meta: &MetaProperties) -> Result<(), LogDirectoryError> {
-        let storage = |source| LogDirectoryError::Storage { path: path.to_owned(), source };
+    pub fn format(
+        disk: &dyn Disk,
+        path: &Path,
+        meta: &MetaProperties,
+    ) -> Result<(), LogDirectoryError> {
+        let storage = |source| LogDirectoryError::Storage {
+            path: path.to_owned(),
+            source,
+        };
         disk.create_directories(path).map_err(storage)?;
         let _lock = lock(disk, path)?;
         let file = path.join(META_PROPERTIES);
@@ -233,7 +259,10 @@ impl LogDirectory {
     /// # Errors
     /// See [`LogDirectoryError`].
     pub fn open(disk: Arc<dyn Disk>, path: &Path) -> Result<Self, LogDirectoryError> {
-        let storage = |source| LogDirectoryError::Storage { path: path.to_owned(), source };
+        let storage = |source| LogDirectoryError::Storage {
+            path: path.to_owned(),
+            source,
+        };
         let meta = Self::read_meta(&*disk, path)?;
         let lock = lock(&*disk, path)?;
         let mark = path.join(CLEAN_SHUTDOWN);
@@ -250,7 +279,11 @@ impl LogDirectory {
             Err(error) => return Err(storage(error)),
         };
         // As in Kafka, a damaged file is treated as empty.
-        let read_or_reset = |file: &Path, consequence: &str| match read_offsets(&*disk, file, consequence) {
+        let read_or_reset = |file: &Path, consequence: &str| match read_offsets(
+            &*disk,
+            file,
+            consequence,
+        ) {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 tracing::warn!(%error, consequence, "a checkpoint file is damaged and treated as empty");
                 Ok(Offsets::new())
@@ -258,10 +291,17 @@ impl LogDirectory {
             other => other.map_err(storage),
         };
         let file = path.join(HIGH_WATERMARKS);
-        let mut high_watermarks = match read_offsets(&*disk, &file, "high watermarks are determined again") {
+        let mut high_watermarks = match read_offsets(
+            &*disk,
+            &file,
+            "high watermarks are determined again",
+        ) {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 let reason = "the file is damaged. Restore it, or delete it: high watermarks are then determined again";
-                return Err(LogDirectoryError::Malformed { path: file, reason: reason.to_owned() });
+                return Err(LogDirectoryError::Malformed {
+                    path: file,
+                    reason: reason.to_owned(),
+                });
             }
             other => other.map_err(storage)?,
         };
@@ -269,15 +309,23 @@ impl LogDirectory {
         let files = [RECOVERY_POINTS, LOG_START_OFFSETS].map(|name| path.join(name));
         let copies = match high_watermarks.remove(&checkpoint_copies::mark()) {
             None => Copies::Unmarked,
-            Some(_) if checkpoint_copies::are_emptied(&*disk, &files).map_err(storage)? => Copies::Needed,
+            Some(_) if checkpoint_copies::are_emptied(&*disk, &files).map_err(storage)? => {
+                Copies::Needed
+            }
             Some(_) => Copies::Marked,
         };
-        let [recovery_points, log_start_offsets] =
-            files.map(|file| if copies == Copies::Needed { copy_of(&file) } else { file });
+        let [recovery_points, log_start_offsets] = files.map(|file| {
+            if copies == Copies::Needed {
+                copy_of(&file)
+            } else {
+                file
+            }
+        });
         let read_lower = |file: &Path, has_current_copy: bool, consequence: &str| {
             let mut offsets = read_or_reset(file, consequence)?;
             if has_current_copy {
-                checkpoint_copies::lower_to_copy(&*disk, file, &mut offsets, consequence).map_err(storage)?;
+                checkpoint_copies::lower_to_copy(&*disk, file, &mut offsets, consequence)
+                    .map_err(storage)?;
             }
             Ok::<_, LogDirectoryError>(offsets)
         };
@@ -285,16 +333,27 @@ impl LogDirectory {
         // Release 0.2.0 keeps the mark of the copies, but not this copy. It drops the mark of the segments.
         let has_cleaner_copy = is_marked && had_current_segments;
         let modified_ms = |file: &PathBuf| Some(disk.facts(file).ok()??.modified_ms);
-        let last_used_ms = [mark, path.join(HIGH_WATERMARKS)].iter().filter_map(modified_ms).max();
+        let last_used_ms = [mark, path.join(HIGH_WATERMARKS)]
+            .iter()
+            .filter_map(modified_ms)
+            .max();
         Ok(Self {
             path: path.to_owned(),
             meta,
             clean_broker_epoch,
             last_used_ms,
             recovery_points: read_or_reset(&recovery_points, "all batches are verified")?,
-            log_start_offsets: read_lower(&log_start_offsets, is_marked, "deleted records may be readable again")?,
+            log_start_offsets: read_lower(
+                &log_start_offsets,
+                is_marked,
+                "deleted records may be readable again",
+            )?,
             high_watermarks,
-            cleaned_ends: read_lower(&path.join(CLEANED_ENDS), has_cleaner_copy, "compacted logs are compacted again")?,
+            cleaned_ends: read_lower(
+                &path.join(CLEANED_ENDS),
+                has_cleaner_copy,
+                "compacted logs are compacted again",
+            )?,
             copies: Mutex::new(copies),
             check_progress: Mutex::new(CheckProgress::read(&*disk, path).map_err(storage)?),
             had_current_segments,
@@ -359,7 +418,11 @@ impl LogDirectory {
     /// Returns the disk's error.
     pub fn partitions(&self) -> io::Result<Vec<TopicPartition>> {
         let entries = self.disk.list(&self.path)?;
-        Ok(entries.iter().filter(|entry| entry.is_directory).filter_map(|entry| parse_partition(&entry.name)).collect())
+        Ok(entries
+            .iter()
+            .filter(|entry| entry.is_directory)
+            .filter_map(|entry| parse_partition(&entry.name))
+            .collect())
     }
 
     /// Whether a partition has a folder in this directory.
@@ -367,7 +430,10 @@ impl LogDirectory {
     /// # Errors
     /// Returns the disk's error.
     pub fn has_partition(&self, partition: &TopicPartition) -> io::Result<bool> {
-        Ok(self.disk.facts(&self.partition_path(partition))?.is_some_and(|facts| facts.is_directory))
+        Ok(self
+            .disk
+            .facts(&self.partition_path(partition))?
+            .is_some_and(|facts| facts.is_directory))
     }
 
     /// Returns the number of partitions with a folder in this directory. Reads the entire directory.
@@ -386,7 +452,8 @@ impl LogDirectory {
     pub fn remove_leftovers(&self, is_kept: impl Fn(&Path) -> bool) -> io::Result<()> {
         for entry in self.disk.list(&self.path)? {
             let path = self.path.join(&entry.name);
-            if entry.is_directory && split_name(&entry.name, "delete").is_some() && !is_kept(&path) {
+            if entry.is_directory && split_name(&entry.name, "delete").is_some() && !is_kept(&path)
+            {
                 self.disk.remove_directory_all(&path)?;
             }
         }
@@ -401,10 +468,18 @@ impl LogDirectory {
         let folder = |name: &str| {
             let (partition, unique) = split_name(name, suffix)?;
             let (partition, unique) = (parse_partition(partition)?, unique.to_owned());
-            Some(SuffixedFolder { partition, unique, path: self.path.join(name) })
+            Some(SuffixedFolder {
+                partition,
+                unique,
+                path: self.path.join(name),
+            })
         };
         let entries = self.disk.list(&self.path)?;
-        Ok(entries.iter().filter(|entry| entry.is_directory).filter_map(|entry| folder(&entry.name)).collect())
+        Ok(entries
+            .iter()
+            .filter(|entry| entry.is_directory)
+            .filter_map(|entry| folder(&entry.name))
+            .collect())
     }
 
     /// Creates the folder `TOPIC-P.<unique>-future` for a replica that moves to this directory, including
@@ -435,9 +510,19 @@ impl LogDirectory {
     pub fn reach(&self, partition: &TopicPartition) -> io::Result<(Offset, u64)> {
         let folder = self.partition_path(partition);
         let entries = self.disk.list(&folder)?;
-        let last = entries.iter().filter_map(|entry| Some((base_offset_of(&entry.name, "log")?, &entry.name))).max();
-        let Some((base_offset, name)) = last else { return Ok((Offset(-1), 0)) };
-        Ok((base_offset, self.disk.facts(&folder.join(name))?.map_or(0, |facts| facts.size_bytes)))
+        let last = entries
+            .iter()
+            .filter_map(|entry| Some((base_offset_of(&entry.name, "log")?, &entry.name)))
+            .max();
+        let Some((base_offset, name)) = last else {
+            return Ok((Offset(-1), 0));
+        };
+        Ok((
+            base_offset,
+            self.disk
+                .facts(&folder.join(name))?
+                .map_or(0, |facts| facts.size_bytes),
+        ))
     }
 
     /// Gives a folder in this directory the name of the partition that it contains. The name is durable after
@@ -455,15 +540,20 @@ impl LogDirectory {
     ///
     /// # Errors
     /// Returns the disk's error. A new folder is removed then.
-    pub fn make_partition_folder(&self, partition: &TopicPartition, metadata: &PartitionMetadata) -> io::Result<()> {
+    pub fn make_partition_folder(
+        &self,
+        partition: &TopicPartition,
+        metadata: &PartitionMetadata,
+    ) -> io::Result<()> {
         let path = self.partition_path(partition);
         let is_new = self.disk.facts(&path)?.is_none();
         self.disk.create_directories(&path)?;
-        self.write_partition_metadata(partition, metadata).inspect_err(|_| {
-            if is_new {
-                self.unmake_partition_folder(partition);
-            }
-        })
+        self.write_partition_metadata(partition, metadata)
+            .inspect_err(|_| {
+                if is_new {
+                    self.unmake_partition_folder(partition);
+                }
+            })
     }
 
     /// Removes the folder of a partition that has never had records, if possible.
@@ -478,7 +568,11 @@ impl LogDirectory {
     ///
     /// # Errors
     /// Returns the disk's error.
-    pub fn write_partition_metadata(&self, partition: &TopicPartition, metadata: &PartitionMetadata) -> io::Result<()> {
+    pub fn write_partition_metadata(
+        &self,
+        partition: &TopicPartition,
+        metadata: &PartitionMetadata,
+    ) -> io::Result<()> {
         partition_metadata::write(&*self.disk, &self.partition_path(partition), metadata)
     }
 
@@ -486,7 +580,10 @@ impl LogDirectory {
     ///
     /// # Errors
     /// Returns the disk's error, or [`LogError::Malformed`].
-    pub fn partition_metadata(&self, partition: &TopicPartition) -> Result<Option<PartitionMetadata>, LogError> {
+    pub fn partition_metadata(
+        &self,
+        partition: &TopicPartition,
+    ) -> Result<Option<PartitionMetadata>, LogError> {
         partition_metadata::read(&*self.disk, &self.partition_path(partition))
     }
 
@@ -504,14 +601,24 @@ impl LogDirectory {
     ///
     /// # Errors
     /// Returns the disk's error.
-    pub fn set_aside(&self, partition: &TopicPartition, unique: &str, suffix: &str) -> io::Result<PathBuf> {
+    pub fn set_aside(
+        &self,
+        partition: &TopicPartition,
+        unique: &str,
+        suffix: &str,
+    ) -> io::Result<PathBuf> {
         let to = self.suffixed_path(partition, unique, suffix);
         self.disk.rename(&self.partition_path(partition), &to)?;
         Ok(to)
     }
 
     /// Returns the path `TOPIC-P.<unique>-SUFFIX`.
-    pub(crate) fn suffixed_path(&self, partition: &TopicPartition, unique: &str, suffix: &str) -> PathBuf {
+    pub(crate) fn suffixed_path(
+        &self,
+        partition: &TopicPartition,
+        unique: &str,
+        suffix: &str,
+    ) -> PathBuf {
         // Only the topic's name is cut: Kafka does not start beside a folder without the number of a partition.
         let ending = format!("-{}.{unique}-{suffix}", partition.partition);
         let mut name = partition.topic.to_string();
@@ -522,25 +629,37 @@ impl LogDirectory {
     /// Returns the offset below which all records of a partition are durable.
     #[must_use]
     pub fn recovery_point(&self, partition: &TopicPartition) -> Offset {
-        self.recovery_points.get(partition).copied().unwrap_or_default()
+        self.recovery_points
+            .get(partition)
+            .copied()
+            .unwrap_or_default()
     }
 
     /// Returns the first readable offset of a partition, if it is above the base offset of the first segment.
     #[must_use]
     pub fn log_start_offset(&self, partition: &TopicPartition) -> Offset {
-        self.log_start_offsets.get(partition).copied().unwrap_or_default()
+        self.log_start_offsets
+            .get(partition)
+            .copied()
+            .unwrap_or_default()
     }
 
     /// Returns the last stored high watermark of a partition.
     #[must_use]
     pub fn high_watermark(&self, partition: &TopicPartition) -> Offset {
-        self.high_watermarks.get(partition).copied().unwrap_or_default()
+        self.high_watermarks
+            .get(partition)
+            .copied()
+            .unwrap_or_default()
     }
 
     /// Returns the offset up to which the log of a partition was compacted.
     #[must_use]
     pub fn cleaned_end(&self, partition: &TopicPartition) -> Offset {
-        self.cleaned_ends.get(partition).copied().unwrap_or_default()
+        self.cleaned_ends
+            .get(partition)
+            .copied()
+            .unwrap_or_default()
     }
 
     /// Returns all recovery points as of opening the directory.
@@ -621,7 +740,9 @@ impl LogDirectory {
             if *copies == Copies::Needed && name != CLEANED_ENDS {
                 self.write(&file, &lines(offsets))?;
                 tracing::warn!(path = %file.display(), "restored a checkpoint that a start of Apache Kafka had emptied");
-            } else if !read_offsets(&*self.disk, &copy_of(&file), "none").is_ok_and(|copied| copied == *offsets) {
+            } else if !read_offsets(&*self.disk, &copy_of(&file), "none")
+                .is_ok_and(|copied| copied == *offsets)
+            {
                 self.write(&copy_of(&file), &lines(offsets))?;
             }
         }
@@ -671,15 +792,23 @@ impl LogDirectory {
     /// # Errors
     /// Returns the disk's error.
     pub fn mark_clean_shutdown(&self, broker_epoch: i64) -> io::Result<()> {
-        let mark = serde_json::to_vec(&CleanShutdown { version: 0, broker_epoch }).map_err(io::Error::other)?;
-        self.disk.replace_file(&self.path.join(CLEAN_SHUTDOWN), &mark)
+        let mark = serde_json::to_vec(&CleanShutdown {
+            version: 0,
+            broker_epoch,
+        })
+        .map_err(io::Error::other)?;
+        self.disk
+            .replace_file(&self.path.join(CLEAN_SHUTDOWN), &mark)
     }
 }
 
 /// The entry among the high watermarks that says that no other program has changed segments. Apache Kafka and earlier
 /// releases drop it as soon as they have loaded the logs. No topic can have its name.
 fn current_segments_mark() -> TopicPartition {
-    TopicPartition { topic: "dohle:segments".into(), partition: PartitionIndex(0) }
+    TopicPartition {
+        topic: "dohle:segments".into(),
+        partition: PartitionIndex(0),
+    }
 }
 
 /// Returns whether a folder contains a partition's log or parts of it: `partition.metadata` or a segment.
@@ -687,8 +816,12 @@ fn current_segments_mark() -> TopicPartition {
 /// # Errors
 /// Returns the disk's error.
 pub fn is_partition_folder(disk: &dyn Disk, folder: &Path) -> io::Result<bool> {
-    let is_of_log = |name: &str| name == partition_metadata::FILE_NAME || base_offset_of(name, "log").is_some();
-    Ok(disk.list(folder)?.iter().any(|entry| is_of_log(&entry.name)))
+    let is_of_log =
+        |name: &str| name == partition_metadata::FILE_NAME || base_offset_of(name, "log").is_some();
+    Ok(disk
+        .list(folder)?
+        .iter()
+        .any(|entry| is_of_log(&entry.name)))
 }
 
 pub(crate) fn lock(disk: &dyn Disk, path: &Path) -> Result<Box<dyn DiskLock>, LogDirectoryError> {
@@ -700,11 +833,16 @@ pub(crate) fn lock(disk: &dyn Disk, path: &Path) -> Result<Box<dyn DiskLock>, Lo
 }
 
 fn pairs(offsets: &[(TopicPartition, Offset)]) -> impl Iterator<Item = (&TopicPartition, &Offset)> {
-    offsets.iter().map(|(partition, offset)| (partition, offset))
+    offsets
+        .iter()
+        .map(|(partition, offset)| (partition, offset))
 }
 
 fn lines<'a>(offsets: impl IntoIterator<Item = (&'a TopicPartition, &'a Offset)>) -> Vec<String> {
-    offsets.into_iter().map(|(it, offset)| format!("{} {} {offset}", it.topic, it.partition)).collect()
+    offsets
+        .into_iter()
+        .map(|(it, offset)| format!("{} {} {offset}", it.topic, it.partition))
+        .collect()
 }
 
 pub(crate) fn read_offsets(disk: &dyn Disk, path: &Path, consequence: &str) -> io::Result<Offsets> {
@@ -717,8 +855,12 @@ pub(crate) fn read_offsets(disk: &dyn Disk, path: &Path, consequence: &str) -> i
             let offset = Offset(words.next()?.parse().ok()?);
             Some((TopicPartition { topic, partition }, offset))
         })();
-        let (partition, offset) = entry
-            .ok_or_else(|| checkpoint::malformed(path, "an entry does not consist of topic, partition and offset"))?;
+        let (partition, offset) = entry.ok_or_else(|| {
+            checkpoint::malformed(
+                path,
+                "an entry does not consist of topic, partition and offset",
+            )
+        })?;
         offsets.insert(partition, offset);
     }
     Ok(offsets)
@@ -726,7 +868,10 @@ pub(crate) fn read_offsets(disk: &dyn Disk, path: &Path, consequence: &str) -> i
 
 /// Splits a folder name of the form `TOPIC-P.<32 hexadecimal digits>-SUFFIX` at the dot.
 fn split_name<'a>(name: &'a str, suffix: &str) -> Option<(&'a str, &'a str)> {
-    let (partition, unique) = name.strip_suffix(suffix)?.strip_suffix('-')?.rsplit_once('.')?;
+    let (partition, unique) = name
+        .strip_suffix(suffix)?
+        .strip_suffix('-')?
+        .rsplit_once('.')?;
     let is_unique = unique.len() == 32 && unique.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_unique.then_some((partition, unique))
 }
@@ -736,6 +881,8 @@ pub(crate) fn parse_partition(name: &str) -> Option<TopicPartition> {
     let (topic, partition) = name.rsplit_once('-')?;
     let topic = TopicName::from(topic);
     let index: i32 = partition.parse().ok().filter(|index| *index >= 0)?;
-    (topic.validate().is_ok() && topic.as_str() != "__cluster_metadata")
-        .then_some(TopicPartition { topic, partition: PartitionIndex(index) })
+    (topic.validate().is_ok() && topic.as_str() != "__cluster_metadata").then_some(TopicPartition {
+        topic,
+        partition: PartitionIndex(index),
+    })
 }

@@ -20,7 +20,9 @@ use crate::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
 use crate::damage::KnownDamage;
 use crate::damage::check::report_corrupt;
 use crate::flush::files_of_sealed;
-use crate::folder::{CLEANED_SUFFIX, COMPACTED_SUFFIXES, DELETED_SUFFIX, Folder, SWAP_SUFFIX, base_offset_of};
+use crate::folder::{
+    CLEANED_SUFFIX, COMPACTED_SUFFIXES, DELETED_SUFFIX, Folder, SWAP_SUFFIX, base_offset_of,
+};
 use crate::gaps::{GapAfterSegment, is_beyond_index};
 use crate::kept_aside;
 use crate::leader_epochs::LeaderEpochs;
@@ -78,9 +80,17 @@ pub(crate) fn load(
         with_aborted: BTreeSet::new(),
         has_start_file: false,
         is_half_restored: false,
-        synced: if options.has_current_segments { segment_checkpoint::read(folder)? } else { Vec::new() },
+        synced: if options.has_current_segments {
+            segment_checkpoint::read(folder)?
+        } else {
+            Vec::new()
+        },
         emptied: Vec::new(),
-        known_holes_end: stored_damage.holes().map(|hole| hole.offsets.end).max().unwrap_or(Offset(0)),
+        known_holes_end: stored_damage
+            .holes()
+            .map(|hole| hole.offsets.end)
+            .max()
+            .unwrap_or(Offset(0)),
         damage: stored_damage.clone(),
     };
     loading.tidy()?;
@@ -88,7 +98,10 @@ pub(crate) fn load(
     let mut segments = loading.open_segments()?;
     let mut created = false;
     let start = loading.stored_start(&segments)?;
-    if segments.last().is_none_or(|last| last.next_offset() < start) {
+    if segments
+        .last()
+        .is_none_or(|last| last.next_offset() < start)
+    {
         // The log is empty, or ends before the first readable offset. Start at that offset.
         for segment in segments.drain(..) {
             // These records count as deleted, but the checkpoint may be what is damaged.
@@ -101,11 +114,21 @@ pub(crate) fn load(
             loading.remove_named(START_FILE)?;
         }
         let reserve = options.reserve_bytes();
-        let fresh = Segment::create(folder, start, options.index_bytes(), reserve, options.now_ms)?;
+        let fresh = Segment::create(
+            folder,
+            start,
+            options.index_bytes(),
+            reserve,
+            options.now_ms,
+        )?;
         segments.push(Arc::new(fresh));
         created = true;
     }
-    let log_start_offset = if loading.has_start_file { start } else { segments[0].base_offset().max(start) };
+    let log_start_offset = if loading.has_start_file {
+        start
+    } else {
+        segments[0].base_offset().max(start)
+    };
     let log_end_offset = segments[segments.len() - 1].next_offset();
     let mut epochs = loading.read_epochs()?;
     let stored_last_epoch = epochs.at(log_end_offset.plus(-1));
@@ -117,12 +140,22 @@ pub(crate) fn load(
     if !loading.damage.is_empty() {
         loading.confirm_holes(&segments, &epochs, log_start_offset..log_end_offset)?;
     }
-    let restored =
-        producer_recovery::restore(folder, &segments, log_end_offset, options.clean_shutdown, account.as_deref_mut())?;
+    let restored = producer_recovery::restore(
+        folder,
+        &segments,
+        log_end_offset,
+        options.clean_shutdown,
+        account.as_deref_mut(),
+    )?;
     // The next start trusts these again, also after a power loss.
     let (_, sealed) = segments.split_last().expect("there is one at least");
-    for segment in sealed.iter().filter(|segment| loading.repaired.contains(&segment.base_offset())) {
-        files_of_sealed(folder, segment)?.iter().try_for_each(|file| file.sync())?;
+    for segment in sealed
+        .iter()
+        .filter(|segment| loading.repaired.contains(&segment.base_offset()))
+    {
+        files_of_sealed(folder, segment)?
+            .iter()
+            .try_for_each(|file| file.sync())?;
         segment.set_durable();
         loading.removed = true;
     }
@@ -136,10 +169,19 @@ pub(crate) fn load(
         folder.sync()?;
     }
     let has_new_damage = !loading.damage.has_same_entries(&stored_damage);
-    let lists_first = loading.synced.first().is_some_and(|first| first.base_offset == segments[0].base_offset());
-    let lists_beyond_end = loading.synced.last().is_some_and(|last| last.next_offset > log_end_offset);
+    let lists_first = loading
+        .synced
+        .first()
+        .is_some_and(|first| first.base_offset == segments[0].base_offset());
+    let lists_beyond_end = loading
+        .synced
+        .last()
+        .is_some_and(|last| last.next_offset > log_end_offset);
     Ok(LoadedLog {
-        has_stale_segments: !lists_first || lists_beyond_end || has_new_damage || !loading.repaired.is_empty(),
+        has_stale_segments: !lists_first
+            || lists_beyond_end
+            || has_new_damage
+            || !loading.repaired.is_empty(),
         has_new_damage,
         damage: loading.damage,
         segments,
@@ -148,7 +190,9 @@ pub(crate) fn load(
         producers,
         log_start_offset,
         log_end_offset,
-        is_intact: restored.snapshot == Some(log_end_offset) && !restored.names_changed && loading.repaired.is_empty(),
+        is_intact: restored.snapshot == Some(log_end_offset)
+            && !restored.names_changed
+            && loading.repaired.is_empty(),
         // A process that did not close the log may have ended before it synced them.
         names_changed: (created || !options.clean_shutdown) && !loading.removed,
         has_start_file: loading.has_start_file,
@@ -186,12 +230,20 @@ impl LogLoader<'_> {
         self.is_half_restored = entries.iter().any(|entry| entry.name == RESTORING_FILE);
         let mut swaps = Vec::new();
         let mut with_log = Vec::new();
-        self.with_aborted = entries.iter().filter_map(|entry| base_offset_of(&entry.name, "txnindex")).collect();
-        for entry in entries.iter().filter(|entry| entry.name != sequence_repair::REPAIRED_FILE) {
+        self.with_aborted = entries
+            .iter()
+            .filter_map(|entry| base_offset_of(&entry.name, "txnindex"))
+            .collect();
+        for entry in entries
+            .iter()
+            .filter(|entry| entry.name != sequence_repair::REPAIRED_FILE)
+        {
             if entry.name.ends_with(DELETED_SUFFIX) || entry.name.ends_with(CLEANED_SUFFIX) {
                 self.remove_named(&entry.name)?;
             } else if entry.is_directory && entry.name == RESYNC_FOLDER {
-                self.folder.disk.remove_directory_all(&self.folder.path.join(RESYNC_FOLDER))?;
+                self.folder
+                    .disk
+                    .remove_directory_all(&self.folder.path.join(RESYNC_FOLDER))?;
             } else if let Some(name) = entry.name.strip_suffix(SWAP_SUFFIX) {
                 swaps.push(name);
             } else if let Some(base) = base_offset_of(&entry.name, "log") {
@@ -205,8 +257,9 @@ impl LogLoader<'_> {
         }
         self.replace_missing_segments(&entries, &mut with_log)?;
         for entry in &entries {
-            let index =
-                ["index", "timeindex", "txnindex"].iter().find_map(|suffix| base_offset_of(&entry.name, suffix));
+            let index = ["index", "timeindex", "txnindex"]
+                .iter()
+                .find_map(|suffix| base_offset_of(&entry.name, suffix));
             if index.is_some_and(|base| !with_log.contains(&base)) {
                 self.remove_named(&entry.name)?;
             }
@@ -216,8 +269,12 @@ impl LogLoader<'_> {
 
     /// The log start offset according to the checkpoint and, in a tiered log, the folder.
     fn stored_start(&mut self, segments: &[Arc<Segment>]) -> io::Result<Offset> {
-        if let Some(first) = segments.first().filter(|_| self.options.config.remote_storage_enable) {
-            self.has_start_file = self.has_start_file || rebuild_start(self.folder, first.base_offset())?;
+        if let Some(first) = segments
+            .first()
+            .filter(|_| self.options.config.remote_storage_enable)
+        {
+            self.has_start_file =
+                self.has_start_file || rebuild_start(self.folder, first.base_offset())?;
         }
         let checkpoint = self.options.log_start_offset;
         if self.options.clean_shutdown
@@ -232,13 +289,19 @@ impl LogLoader<'_> {
                 %log_end_offset,
                 "ignored a damaged log start offset; records that were deleted on request may be readable again"
             );
-            return if self.has_start_file { read_start(self.folder) } else { Ok(Offset(0)) };
+            return if self.has_start_file {
+                read_start(self.folder)
+            } else {
+                Ok(Offset(0))
+            };
         }
         if !self.has_start_file {
             return Ok(checkpoint);
         }
         // A checkpoint beyond the end may be damaged, and would make a leader delete all remote records.
-        let is_credible = segments.last().is_some_and(|last| checkpoint <= last.next_offset());
+        let is_credible = segments
+            .last()
+            .is_some_and(|last| checkpoint <= last.next_offset());
         Ok(read_start(self.folder)?.max(if is_credible { checkpoint } else { Offset(0) }))
     }
 
@@ -246,7 +309,9 @@ impl LogLoader<'_> {
     fn finish_swap(&mut self, names: &[&str]) -> io::Result<()> {
         let mut replaced: Option<(Offset, Offset)> = None;
         for name in names {
-            let Some(base) = base_offset_of(name, "log") else { continue };
+            let Some(base) = base_offset_of(name, "log") else {
+                continue;
+            };
             let path = self.folder.path.join(format!("{name}{SWAP_SUFFIX}"));
             let file = self.folder.disk.open(&path, OpenMode::Read)?;
             let size = file.size_bytes()?;
@@ -263,14 +328,17 @@ impl LogLoader<'_> {
             for base in self.folder.offsets_of("log")? {
                 if start <= base && base < end {
                     for suffix in COMPACTED_SUFFIXES {
-                        self.folder.remove_if_there(&self.folder.file(base, suffix))?;
+                        self.folder
+                            .remove_if_there(&self.folder.file(base, suffix))?;
                     }
                 }
             }
         }
         for name in names {
             let from = self.folder.path.join(format!("{name}{SWAP_SUFFIX}"));
-            self.folder.disk.rename(&from, &self.folder.path.join(name))?;
+            self.folder
+                .disk
+                .rename(&from, &self.folder.path.join(name))?;
         }
         self.removed = true;
         Ok(())
@@ -294,7 +362,11 @@ impl LogLoader<'_> {
         let mut cut = false;
         for (at, base) in bases.iter().copied().enumerate() {
             let next_base = bases.get(at + 1).copied();
-            if cut || segments.last().is_some_and(|before| base < before.next_offset()) {
+            if cut
+                || segments
+                    .last()
+                    .is_some_and(|before| base < before.next_offset())
+            {
                 tracing::warn!(
                     topic_partition = %self.options.topic_partition,
                     segment = base.0,
@@ -308,9 +380,16 @@ impl LogLoader<'_> {
             }
             // A flush includes the indexes of sealed segments, but not those of the active one. If the recovery point
             // is inside the next segment, and not just at its base, the flush took place after this segment was sealed.
-            let trusted = self.options.clean_shutdown || next_base.is_some_and(|next| next < self.recovery_point());
-            let opened = if trusted { self.open_trusted(base, next_base)? } else { None };
-            if let Some(segment) = opened.filter(|it| !self.contradicts_checkpoint(it, next_base.is_none())) {
+            let trusted = self.options.clean_shutdown
+                || next_base.is_some_and(|next| next < self.recovery_point());
+            let opened = if trusted {
+                self.open_trusted(base, next_base)?
+            } else {
+                None
+            };
+            if let Some(segment) =
+                opened.filter(|it| !self.contradicts_checkpoint(it, next_base.is_none()))
+            {
                 segments.push(Arc::new(segment));
                 continue;
             }
@@ -318,17 +397,37 @@ impl LogLoader<'_> {
             if let Some(before) = segments.last() {
                 before.set_next_offset(base);
             }
-            let indexed_end = if next_base.is_some() { self.indexed_end(base)? } else { None };
-            let (segment, RecoveryResult { cut_bytes, has_gaps, .. }) = self.recover(base, next_base, trusted)?;
+            let indexed_end = if next_base.is_some() {
+                self.indexed_end(base)?
+            } else {
+                None
+            };
+            let (
+                segment,
+                RecoveryResult {
+                    cut_bytes,
+                    has_gaps,
+                    ..
+                },
+            ) = self.recover(base, next_base, trusted)?;
             let end = segment.next_offset();
             // Damage to data that was once durable does not affect later segments.
-            let next_after_gap = next_base.filter(|next| !trusted && end.max(self.durable_end()) < *next);
+            let next_after_gap =
+                next_base.filter(|next| !trusted && end.max(self.durable_end()) < *next);
             cut = next_after_gap.is_some_and(|next_base_offset| {
-                let gap = GapAfterSegment { base_offset: base, end, next_base_offset, indexed_end, has_gaps };
+                let gap = GapAfterSegment {
+                    base_offset: base,
+                    end,
+                    next_base_offset,
+                    indexed_end,
+                    has_gaps,
+                };
                 cut_bytes > 0 || !gap.is_legitimate(self.options.cleaned_end)
             });
             if let Some(next_base) = next_base.filter(|_| !cut) {
-                let is_shorter = self.synced(base).is_some_and(|synced| segment.size_bytes() < synced.size_bytes);
+                let is_shorter = self
+                    .synced(base)
+                    .is_some_and(|synced| segment.size_bytes() < synced.size_bytes);
                 if is_shorter || cut_bytes > 0 || self.emptied.contains(&base) {
                     self.note_shortened(&segment, end, next_base);
                 }
@@ -354,22 +453,31 @@ impl LogLoader<'_> {
     /// Reads [`GapAfterSegment::indexed_end`], before a recovery replaces the index.
     fn indexed_end(&self, base: Offset) -> io::Result<Option<Offset>> {
         let index = SegmentIndex::open_sealed(self.folder, base, u64::MAX)?;
-        Ok(index.and_then(|index| index.last_time()).map(|(_, relative)| base.plus(i64::from(relative) + 1)))
+        Ok(index
+            .and_then(|index| index.last_time())
+            .map(|(_, relative)| base.plus(i64::from(relative) + 1)))
     }
 
     /// Names a segment after its only batch if the index cannot reach that batch, and returns the segment's base
     /// offset. Followers of earlier releases have written such segments when a gap followed a segment that was full
     /// or old.
-    fn rename_if_overflowed(&mut self, base: Offset, next_base: Option<Offset>) -> io::Result<Offset> {
+    fn rename_if_overflowed(
+        &mut self,
+        base: Offset,
+        next_base: Option<Offset>,
+    ) -> io::Result<Offset> {
         let path = self.folder.file(base, "log");
         let file = self.folder.disk.open(&path, OpenMode::Read)?;
         let size = file.size_bytes()?;
         let mut walk = BatchWalk::new(file, 0, size, LOOKUP_BYTES);
-        let Some(header) = walk.header()? else { return Ok(base) };
+        let Some(header) = walk.header()? else {
+            return Ok(base);
+        };
         let (first, last) = (Offset(header.base_offset), Offset(header.last_offset()));
         // The checksum does not cover the offset, which may be damaged instead. It is, if no earlier release has used
         // the log since the last start.
-        let may_be_last = self.options.config.cleanup_policy.compact && !self.options.has_current_segments;
+        let may_be_last =
+            self.options.config.cleanup_policy.compact && !self.options.has_current_segments;
         let is_plausible = next_base.map_or(may_be_last, |next| last < next);
         let is_alone = size <= (header.size_bytes() + BatchHeader::SIZE_BYTES) as u64;
         let is_overflowed = first > base && last.0 - base.0 > RELATIVE_MAX && is_alone;
@@ -378,7 +486,9 @@ impl LogLoader<'_> {
         }
         // Under its new name, a short gap after the segment would look like a loss. So it ends as compaction would
         // leave it.
-        if let Some(next) = next_base.filter(|next| last.plus(1) < *next && !is_beyond_index(first, *next)) {
+        if let Some(next) =
+            next_base.filter(|next| last.plus(1) < *next && !is_beyond_index(first, *next))
+        {
             let empty = BatchHeader {
                 base_offset: next.0 - 1,
                 last_offset_delta: 0,
@@ -389,13 +499,20 @@ impl LogLoader<'_> {
                 ..header
             };
             let file = self.folder.disk.open(&path, OpenMode::ReadWrite)?;
-            file.write_vectored_at(&[io::IoSlice::new(&without_records(&empty))], header.size_bytes() as u64)?;
+            file.write_vectored_at(
+                &[io::IoSlice::new(&without_records(&empty))],
+                header.size_bytes() as u64,
+            )?;
             file.sync()?;
         }
-        self.folder.disk.rename(&path, &self.folder.file(first, "log"))?;
+        self.folder
+            .disk
+            .rename(&path, &self.folder.file(first, "log"))?;
         let snapshot = self.folder.file(base, "snapshot");
         if self.folder.disk.facts(&snapshot)?.is_some() {
-            self.folder.disk.rename(&snapshot, &self.folder.file(first, "snapshot"))?;
+            self.folder
+                .disk
+                .rename(&snapshot, &self.folder.file(first, "snapshot"))?;
         }
         self.remove_segment(base)?;
         let topic_partition = &self.options.topic_partition;
@@ -408,8 +525,16 @@ impl LogLoader<'_> {
             return Ok(None);
         }
         let has_aborted = self.with_aborted.contains(&base);
-        let opened = Segment::open_sealed(self.folder, base, next_base, has_aborted, self.options.now_ms)?;
-        let Some(segment) = opened else { return Ok(None) };
+        let opened = Segment::open_sealed(
+            self.folder,
+            base,
+            next_base,
+            has_aborted,
+            self.options.now_ms,
+        )?;
+        let Some(segment) = opened else {
+            return Ok(None);
+        };
         if next_base.is_some() {
             segment.set_durable();
         } else if segment.unseal(self.options.index_bytes())?.is_none() {
@@ -428,10 +553,22 @@ impl LogLoader<'_> {
         if trusted {
             self.repaired.insert(base);
         }
-        let trusted_below = if trusted { Offset(i64::MAX) } else { self.durable_end() };
-        let size_bytes = self.folder.disk.facts(&self.folder.file(base, "log"))?.map(|facts| facts.size_bytes);
-        let unchanged = self.synced(base).filter(|synced| Some(synced.size_bytes) == size_bytes);
-        let end = next_base.or(unchanged.map(|synced| synced.next_offset)).unwrap_or(Offset(i64::MAX));
+        let trusted_below = if trusted {
+            Offset(i64::MAX)
+        } else {
+            self.durable_end()
+        };
+        let size_bytes = self
+            .folder
+            .disk
+            .facts(&self.folder.file(base, "log"))?
+            .map(|facts| facts.size_bytes);
+        let unchanged = self
+            .synced(base)
+            .filter(|synced| Some(synced.size_bytes) == size_bytes);
+        let end = next_base
+            .or(unchanged.map(|synced| synced.next_offset))
+            .unwrap_or(Offset(i64::MAX));
         let (segment, recovered) = Segment::recover(
             self.folder,
             base..end,
@@ -465,8 +602,16 @@ impl LogLoader<'_> {
     fn credible_epochs(&self) -> impl Iterator<Item = (i32, i64)> {
         let current = self.options.leader_epoch.map_or(i32::MAX, |epoch| epoch.0);
         let found = &self.recovered_epochs;
-        let bounds = found.iter().skip(1).map(move |(next, _)| current.min(*next)).chain([current]);
-        found.iter().zip(bounds).filter(|((epoch, _), bound)| epoch <= bound).map(|(entry, _)| *entry)
+        let bounds = found
+            .iter()
+            .skip(1)
+            .map(move |(next, _)| current.min(*next))
+            .chain([current]);
+        found
+            .iter()
+            .zip(bounds)
+            .filter(|((epoch, _), bound)| epoch <= bound)
+            .map(|(entry, _)| *entry)
     }
 
     fn read_epochs(&self) -> io::Result<LeaderEpochs> {

@@ -66,21 +66,36 @@ impl ReadOptions {
 
     /// Returns the range in this segment, or `None` if all its batches are before `offset`.
     fn slice_of(self, segment: &Segment) -> io::Result<Option<LogSlice>> {
-        let Self { offset, upper_bound, waiting, .. } = self;
+        let Self {
+            offset,
+            upper_bound,
+            waiting,
+            ..
+        } = self;
         segment.check_unlocked(waiting)?;
         // The order matters: batches appended in between are beyond `size`, and not wrongly below the bound.
         let size = segment.size_bytes();
         let all_below_bound = segment.next_offset() <= upper_bound;
-        let Some(batch) = segment.find(offset, waiting)? else { return Ok(None) };
+        let Some(batch) = segment.find(offset, waiting)? else {
+            return Ok(None);
+        };
         let limit = if all_below_bound {
             size
         } else {
-            segment.find(upper_bound, waiting)?.map_or(size, |bound| bound.position.min(size))
+            segment
+                .find(upper_bound, waiting)?
+                .map_or(size, |bound| bound.position.min(size))
         };
         let size_bytes = self.size_from(&batch, limit);
         let more_follows = segment.next_offset() < upper_bound;
         let is_recent = !more_follows && size.saturating_sub(batch.position) <= RECENT_BYTES;
-        Ok(Some(LogSlice { file: segment.file()?, position: batch.position, size_bytes, more_follows, is_recent }))
+        Ok(Some(LogSlice {
+            file: segment.file()?,
+            position: batch.position,
+            size_bytes,
+            more_follows,
+            is_recent,
+        }))
     }
 }
 
@@ -108,7 +123,11 @@ pub(crate) fn record_from_timestamp(
     timestamp: i64,
 ) -> io::Result<Option<(Offset, i64, LeaderEpoch)>> {
     let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
-    let epoch = LeaderEpoch(BatchHeader::decode(batch).map_err(invalid)?.partition_leader_epoch);
+    let epoch = LeaderEpoch(
+        BatchHeader::decode(batch)
+            .map_err(invalid)?
+            .partition_leader_epoch,
+    );
     let found = find_by_timestamp(batch, start.0, timestamp).map_err(invalid)?;
     Ok(found.map(|(offset, timestamp)| (Offset(offset), timestamp, epoch)))
 }
@@ -138,7 +157,10 @@ fn find_aborted<'a>(
 ) -> Result<Vec<AbortedTransaction>, (&'a Segment, io::Error)> {
     let mut found = Vec::new();
     for segment in segments {
-        if segment.find_aborted(range, waiting, &mut found).map_err(|error| (&**segment, error))? {
+        if segment
+            .find_aborted(range, waiting, &mut found)
+            .map_err(|error| (&**segment, error))?
+        {
             break;
         }
     }
@@ -230,7 +252,10 @@ impl LogReader {
     /// into the segment.
     #[must_use]
     pub fn first_base_offset(&self) -> Offset {
-        self.segments.load().first().map_or_else(|| self.log_start_offset(), |segment| segment.base_offset())
+        self.segments
+            .load()
+            .first()
+            .map_or_else(|| self.log_start_offset(), |segment| segment.base_offset())
     }
 
     /// Returns the offset of the next record to be written.
@@ -257,12 +282,19 @@ impl LogReader {
     /// Returns the size of all segments in bytes.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
-        self.segments.load().iter().map(|segment| segment.size_bytes()).sum()
+        self.segments
+            .load()
+            .iter()
+            .map(|segment| segment.size_bytes())
+            .sum()
     }
 
     /// Changes the leader epochs and their file. Readers see the old ones until the disk is done. Only for the owner of
     /// the log: other changes meanwhile would be lost.
-    pub(crate) fn change_epochs<T>(&self, change: impl FnOnce(&mut LeaderEpochs) -> io::Result<T>) -> io::Result<T> {
+    pub(crate) fn change_epochs<T>(
+        &self,
+        change: impl FnOnce(&mut LeaderEpochs) -> io::Result<T>,
+    ) -> io::Result<T> {
         let mut epochs = self.epochs.read().clone();
         let changed = change(&mut epochs);
         *self.epochs.write() = epochs;
@@ -305,7 +337,14 @@ impl LogReader {
         at_least_one_batch: bool,
         waiting: Waiting,
     ) -> Result<LogSlice, ReadError> {
-        let wanted = ReadOptions { offset, max_bytes, upper_bound, at_least_one_batch, skips_aborted: false, waiting };
+        let wanted = ReadOptions {
+            offset,
+            max_bytes,
+            upper_bound,
+            at_least_one_batch,
+            skips_aborted: false,
+            waiting,
+        };
         Self::unless_deleted(|| Ok(self.try_read(wanted)?.slice))
     }
 
@@ -323,30 +362,60 @@ impl LogReader {
         waiting: Waiting,
     ) -> Result<(LogSlice, Vec<AbortedTransaction>), ReadError> {
         let upper_bound = last_stable_offset;
-        let wanted = ReadOptions { offset, max_bytes, upper_bound, at_least_one_batch, skips_aborted: true, waiting };
+        let wanted = ReadOptions {
+            offset,
+            max_bytes,
+            upper_bound,
+            at_least_one_batch,
+            skips_aborted: true,
+            waiting,
+        };
         Self::unless_deleted(|| {
-            let LocatedRange { slice, segments, place, offset } = self.try_read(wanted)?;
+            let LocatedRange {
+                slice,
+                segments,
+                place,
+                offset,
+            } = self.try_read(wanted)?;
             let segments = match place {
                 Place::Segment(at) => &segments[at..],
-                Place::Remote { end } => return Ok((slice, self.remote_aborted(&segments, &(offset..end), waiting)?)),
+                Place::Remote { end } => {
+                    return Ok((
+                        slice,
+                        self.remote_aborted(&segments, &(offset..end), waiting)?,
+                    ));
+                }
             };
             if let [_, .., active] = segments {
-                active.check_unlocked(waiting).map_err(ReadError::of(active))?;
+                active
+                    .check_unlocked(waiting)
+                    .map_err(ReadError::of(active))?;
             }
-            if slice.size_bytes == 0 || !segments.iter().any(|segment| segment.has_aborted_since(offset)) {
+            if slice.size_bytes == 0
+                || !segments
+                    .iter()
+                    .any(|segment| segment.has_aborted_since(offset))
+            {
                 return Ok((slice, Vec::new()));
             }
             let end = slice.position + slice.size_bytes as u64;
-            let end = segments[0].offset_behind(end, waiting).map_err(ReadError::of(&segments[0]))?;
+            let end = segments[0]
+                .offset_behind(end, waiting)
+                .map_err(ReadError::of(&segments[0]))?;
             let aborted = read_aborted(segments, &(offset..end.min(last_stable_offset)), waiting)?;
             Ok((slice, aborted))
         })
     }
 
     /// Returns the aborted transactions with records in `range`, which must be before all open ones. Blocks.
-    pub(crate) fn aborted_transactions(&self, range: &Range<Offset>) -> io::Result<Vec<AbortedTransaction>> {
+    pub(crate) fn aborted_transactions(
+        &self,
+        range: &Range<Offset>,
+    ) -> io::Result<Vec<AbortedTransaction>> {
         let segments = self.segments.load();
-        let first = segments.partition_point(|segment| segment.base_offset() <= range.start).saturating_sub(1);
+        let first = segments
+            .partition_point(|segment| segment.base_offset() <= range.start)
+            .saturating_sub(1);
         aborted_in(&segments[first..], range, Waiting::ForDisk)
     }
 
@@ -354,35 +423,53 @@ impl LogReader {
     /// segment's successor, or returns the appropriate error.
     fn unless_deleted<T>(read: impl Fn() -> Result<T, ReadError>) -> Result<T, ReadError> {
         match read() {
-            Err(ReadError::Storage { source, .. }) if source.kind() == io::ErrorKind::NotFound => read(),
+            Err(ReadError::Storage { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
+                read()
+            }
             other => other,
         }
     }
 
     fn try_read(&self, wanted: ReadOptions) -> Result<LocatedRange, ReadError> {
-        let Some(damage) = &*self.damage.load() else { return self.locate(wanted) };
+        let Some(damage) = &*self.damage.load() else {
+            return self.locate(wanted);
+        };
         let mut located = self.locate_between_holes(wanted, damage)?;
         if let Place::Segment(at) = located.place {
-            let intact_bytes = located.segments[at].intact_end(located.slice.position) - located.slice.position;
-            located.slice.size_bytes =
-                located.slice.size_bytes.min(usize::try_from(intact_bytes).unwrap_or(usize::MAX));
+            let intact_bytes =
+                located.segments[at].intact_end(located.slice.position) - located.slice.position;
+            located.slice.size_bytes = located
+                .slice
+                .size_bytes
+                .min(usize::try_from(intact_bytes).unwrap_or(usize::MAX));
         }
         Ok(located)
     }
 
     /// A range ends before the next hole, so that the following read meets it.
-    fn locate_between_holes(&self, mut wanted: ReadOptions, damage: &KnownDamage) -> Result<LocatedRange, ReadError> {
+    fn locate_between_holes(
+        &self,
+        mut wanted: ReadOptions,
+        damage: &KnownDamage,
+    ) -> Result<LocatedRange, ReadError> {
         if wanted.offset < self.log_start_offset() {
             return self.locate(wanted);
         }
         for hole in damage.holes() {
             let is_unreadable = hole.kind == DamageKind::Unreadable;
-            let bound = if is_unreadable && wanted.skips_aborted { hole.undecided_from } else { hole.offsets.start };
+            let bound = if is_unreadable && wanted.skips_aborted {
+                hole.undecided_from
+            } else {
+                hole.offsets.start
+            };
             if hole.offsets.end <= wanted.offset || wanted.upper_bound <= bound.max(wanted.offset) {
                 continue;
             }
             if wanted.offset < bound {
-                let mut before = self.locate(ReadOptions { upper_bound: bound, ..wanted })?;
+                let mut before = self.locate(ReadOptions {
+                    upper_bound: bound,
+                    ..wanted
+                })?;
                 // Otherwise, only a gap lies before the hole.
                 if before.slice.size_bytes > 0 || !wanted.at_least_one_batch {
                     before.slice.more_follows = true;
@@ -403,31 +490,62 @@ impl LogReader {
         let segments = self.segments.load();
         // An offset before these very segments would pass for a gap of compaction, and records would be skipped.
         let (start, local_base) = (self.log_start_offset(), segments[0].base_offset());
-        let start = if self.was_tiered() { start } else { start.max(local_base) };
+        let start = if self.was_tiered() {
+            start
+        } else {
+            start.max(local_base)
+        };
         if offset < start || offset > end {
-            return Err(ReadError::OutOfRange { requested: offset, log_start_offset: start, log_end_offset: end });
+            return Err(ReadError::OutOfRange {
+                requested: offset,
+                log_start_offset: start,
+                log_end_offset: end,
+            });
         }
         if offset < local_base {
             match self.remote_slice(wanted, local_base)? {
                 ControlFlow::Break((slice, end)) => {
-                    return Ok(LocatedRange { slice, segments, place: Place::Remote { end }, offset: requested });
+                    return Ok(LocatedRange {
+                        slice,
+                        segments,
+                        place: Place::Remote { end },
+                        offset: requested,
+                    });
                 }
                 ControlFlow::Continue(later) => (offset, wanted.offset) = (later, later),
             }
         }
         if offset < wanted.upper_bound {
-            let first = segments.partition_point(|segment| segment.base_offset() <= offset).saturating_sub(1);
+            let first = segments
+                .partition_point(|segment| segment.base_offset() <= offset)
+                .saturating_sub(1);
             for at in first..segments.len() {
                 let segment = &segments[at];
                 if let Some(slice) = wanted.slice_of(segment).map_err(ReadError::of(segment))? {
-                    return Ok(LocatedRange { slice, segments, place: Place::Segment(at), offset: requested });
+                    return Ok(LocatedRange {
+                        slice,
+                        segments,
+                        place: Place::Segment(at),
+                        offset: requested,
+                    });
                 }
             }
         }
         let at = segments.len() - 1;
         let file = segments[at].file().map_err(ReadError::of(&segments[at]))?;
-        let slice = LogSlice { file, position: 0, size_bytes: 0, more_follows: false, is_recent: true };
-        Ok(LocatedRange { slice, segments, place: Place::Segment(at), offset: requested })
+        let slice = LogSlice {
+            file,
+            position: 0,
+            size_bytes: 0,
+            more_follows: false,
+            is_recent: true,
+        };
+        Ok(LocatedRange {
+            slice,
+            segments,
+            place: Place::Segment(at),
+            offset: requested,
+        })
     }
 
     /// Brings a [`LogSlice`] that starts at `offset` into memory, so that sending it needs no disk. Blocks.
@@ -438,7 +556,10 @@ impl LogReader {
         if slice.size_bytes == 0 {
             return Ok(());
         }
-        slice.file.load(slice.position, slice.size_bytes).map_err(|error| self.slice_error(offset, error))
+        slice
+            .file
+            .load(slice.position, slice.size_bytes)
+            .map_err(|error| self.slice_error(offset, error))
     }
 
     /// Returns the error of reading a [`LogSlice`] that starts at `offset`.
@@ -448,14 +569,20 @@ impl LogReader {
             return ReadError::of_chunk(error);
         }
         let segments = self.segments.load();
-        let at = segments.partition_point(|segment| segment.base_offset() <= offset).saturating_sub(1);
+        let at = segments
+            .partition_point(|segment| segment.base_offset() <= offset)
+            .saturating_sub(1);
         ReadError::of(&segments[at])(error)
     }
 
     /// Returns the path of the file that appends go to.
     #[must_use]
     pub fn active_file(&self) -> PathBuf {
-        self.segments.load().last().expect("a log has a segment at least").path("log")
+        self.segments
+            .load()
+            .last()
+            .expect("a log has a segment at least")
+            .path("log")
     }
 
     /// Returns the offset, timestamp and leader epoch of the first record below `upper_bound` (exclusive) whose
@@ -468,7 +595,9 @@ impl LogReader {
         timestamp: i64,
         upper_bound: Offset,
     ) -> Result<Option<(Offset, i64, LeaderEpoch)>, ReadError> {
-        Self::unless_deleted(|| self.try_offset_for_timestamp(timestamp, self.log_start_offset(), upper_bound))
+        Self::unless_deleted(|| {
+            self.try_offset_for_timestamp(timestamp, self.log_start_offset(), upper_bound)
+        })
     }
 
     fn try_offset_for_timestamp(
@@ -480,7 +609,9 @@ impl LogReader {
         let segments = self.segments.load();
         let remote = start.max(self.log_start_offset())..segments[0].base_offset();
         if !remote.is_empty()
-            && self.remote_timestamp_max(remote.end).is_none_or(|newest| newest >= timestamp.max(0))
+            && self
+                .remote_timestamp_max(remote.end)
+                .is_none_or(|newest| newest >= timestamp.max(0))
             && let Some(found) = self.remote_offset_for_timestamp(timestamp, remote)?
         {
             return Ok(Some(found).filter(|(offset, ..)| *offset < upper_bound));
@@ -496,7 +627,9 @@ impl LogReader {
                     return Ok(None);
                 }
                 let bytes = segment.read_batch(&batch).map_err(&failed)?;
-                if let Some(found) = record_from_timestamp(&bytes, start, timestamp).map_err(&failed)? {
+                if let Some(found) =
+                    record_from_timestamp(&bytes, start, timestamp).map_err(&failed)?
+                {
                     return Ok(Some(found).filter(|(offset, ..)| *offset < upper_bound));
                 }
                 // All matching records in this batch are before the start of the log. Continue after it.
@@ -511,15 +644,26 @@ impl LogReader {
     ///
     /// # Errors
     /// Returns [`ReadError::Remote`], or the disk's error.
-    pub fn max_timestamp(&self, upper_bound: Offset) -> Result<Option<(Offset, i64, LeaderEpoch)>, ReadError> {
+    pub fn max_timestamp(
+        &self,
+        upper_bound: Offset,
+    ) -> Result<Option<(Offset, i64, LeaderEpoch)>, ReadError> {
         Self::unless_deleted(|| {
             let segments = self.segments.load();
-            let largest = segments.iter().map(|segment| segment.max_timestamp().0).max().unwrap_or(-1);
+            let largest = segments
+                .iter()
+                .map(|segment| segment.max_timestamp().0)
+                .max()
+                .unwrap_or(-1);
             let (start, local_base) = (self.log_start_offset(), segments[0].base_offset());
-            if self.remote_timestamp_max(local_base).is_none_or(|newest| newest > largest) {
+            if self
+                .remote_timestamp_max(local_base)
+                .is_none_or(|newest| newest > largest)
+            {
                 let remote = self.remote_log()?.max_timestamp(start, local_base)?;
                 if remote > largest
-                    && let Some(found) = self.try_offset_for_timestamp(remote, start, upper_bound)?
+                    && let Some(found) =
+                        self.try_offset_for_timestamp(remote, start, upper_bound)?
                 {
                     return Ok(Some(found));
                 }
@@ -544,13 +688,27 @@ mod tests {
     #[test]
     fn offset_before_the_first_segment_is_no_gap() {
         let disk: Arc<dyn Disk> = SimulatedDisk::new(1);
-        let folder = Arc::new(Folder { open_files: OpenFiles::of(&*disk), disk: Arc::clone(&disk), path: "/p".into() });
+        let folder = Arc::new(Folder {
+            open_files: OpenFiles::of(&*disk),
+            disk: Arc::clone(&disk),
+            path: "/p".into(),
+        });
         disk.create_directories(&folder.path).unwrap();
-        let segments = vec![Arc::new(Segment::create(&folder, Offset(40), 1024, None, 0).unwrap())];
-        let reader =
-            LogReader::new(segments, LeaderEpochs::empty(disk, &folder.path), Offset(7), Offset(40), Offset(0));
+        let segments = vec![Arc::new(
+            Segment::create(&folder, Offset(40), 1024, None, 0).unwrap(),
+        )];
+        let reader = LogReader::new(
+            segments,
+            LeaderEpochs::empty(disk, &folder.path),
+            Offset(7),
+            Offset(40),
+            Offset(0),
+        );
 
-        assert_eq!((reader.log_start_offset(), reader.local_log_start_offset()), (Offset(7), Offset(40)));
+        assert_eq!(
+            (reader.log_start_offset(), reader.local_log_start_offset()),
+            (Offset(7), Offset(40))
+        );
         let read = |offset| reader.read(Offset(offset), 100, Offset(40), true, Waiting::ForDisk);
         assert!(matches!(read(39), Err(ReadError::OutOfRange { .. })));
         assert_eq!(read(40).unwrap().size_bytes, 0);

@@ -28,7 +28,10 @@ fn file_in(folder: &Path) -> PathBuf {
 impl MoveRecord {
     fn decode(text: &str) -> Option<Self> {
         let id = |name: &str| {
-            text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))?.parse::<Uuid>().ok()
+            text.lines()
+                .find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))?
+                .parse::<Uuid>()
+                .ok()
         };
         Some(Self {
             topic_id: TopicId(id("topic_id")?),
@@ -54,8 +57,13 @@ impl MoveRecord {
     /// # Errors
     /// Returns the disk's error.
     pub fn write(&self, disk: &dyn Disk, folder: &Path) -> io::Result<()> {
-        let Self { topic_id, source, target } = self;
-        let text = format!("version: 0\ntopic_id: {topic_id}\nsource: {source}\ntarget: {target}\n");
+        let Self {
+            topic_id,
+            source,
+            target,
+        } = self;
+        let text =
+            format!("version: 0\ntopic_id: {topic_id}\nsource: {source}\ntarget: {target}\n");
         disk.replace_file(&file_in(folder), text.as_bytes())
     }
 
@@ -83,11 +91,16 @@ mod tests {
         let folder = Path::new("/a/orders-0");
         disk.create_directories(folder).unwrap();
         let id = |number: u8| Uuid([number; 16]);
-        let record = MoveRecord { topic_id: TopicId(id(6)), source: DirectoryId(id(7)), target: DirectoryId(id(8)) };
+        let record = MoveRecord {
+            topic_id: TopicId(id(6)),
+            source: DirectoryId(id(7)),
+            target: DirectoryId(id(8)),
+        };
         assert_eq!(MoveRecord::read(&*disk, folder).unwrap(), None);
         record.write(&*disk, folder).unwrap();
         assert_eq!(MoveRecord::read(&*disk, folder).unwrap(), Some(record));
-        disk.replace_file(&file_in(folder), b"version: 0\nsource: ").unwrap();
+        disk.replace_file(&file_in(folder), b"version: 0\nsource: ")
+            .unwrap();
         assert_eq!(MoveRecord::read(&*disk, folder).unwrap(), None, "damaged");
         MoveRecord::remove(&*disk, folder).unwrap();
         MoveRecord::remove(&*disk, folder).unwrap();

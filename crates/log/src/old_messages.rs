@@ -28,9 +28,13 @@ pub fn first_old_segment(disk: &dyn Disk, partition_folder: &Path) -> io::Result
     let entries = unless_deleted(disk.list(partition_folder))?;
     let epochs_start = first_epoch_start(disk, partition_folder);
     for entry in entries {
-        let Some(base_offset) = base_offset_of(&entry.name, "log") else { continue };
-        let (segment, is_suspect) =
-            (partition_folder.join(&entry.name), epochs_start.is_none_or(|start| base_offset.0 < start));
+        let Some(base_offset) = base_offset_of(&entry.name, "log") else {
+            continue;
+        };
+        let (segment, is_suspect) = (
+            partition_folder.join(&entry.name),
+            epochs_start.is_none_or(|start| base_offset.0 < start),
+        );
         if unless_deleted(has_old_message(disk, &segment, is_suspect))? {
             return Ok(Some(segment));
         }
@@ -40,7 +44,9 @@ pub fn first_old_segment(disk: &dyn Disk, partition_folder: &Path) -> io::Result
 
 /// The offset at which the first leader epoch begins. `None` if there is none, or if the file cannot be read.
 fn first_epoch_start(disk: &dyn Disk, partition_folder: &Path) -> Option<i64> {
-    let bytes = disk.read_to_end(&partition_folder.join("leader-epoch-checkpoint")).ok()?;
+    let bytes = disk
+        .read_to_end(&partition_folder.join("leader-epoch-checkpoint"))
+        .ok()?;
     let entry = str::from_utf8(&bytes).ok()?.split_inclusive('\n').nth(2)?;
     entry.strip_suffix('\n')?.split_once(' ')?.1.parse().ok()
 }
@@ -48,7 +54,12 @@ fn first_epoch_start(disk: &dyn Disk, partition_folder: &Path) -> Option<i64> {
 fn has_old_message(disk: &dyn Disk, segment: &Path, is_suspect: bool) -> io::Result<bool> {
     let file = disk.open(segment, OpenMode::Read)?;
     let file_size = file.size_bytes()?;
-    let mut walk = BatchWalk::new(Arc::clone(&file), 0, if is_suspect { file_size } else { 0 }, LOOKUP_BYTES);
+    let mut walk = BatchWalk::new(
+        Arc::clone(&file),
+        0,
+        if is_suspect { file_size } else { 0 },
+        LOOKUP_BYTES,
+    );
     loop {
         match walk.header() {
             Ok(Some(header)) => walk.advance(&header),
@@ -60,7 +71,9 @@ fn has_old_message(disk: &dyn Disk, segment: &Path, is_suspect: bool) -> io::Res
     let position = walk.position();
     // Unused space and damaged batches may have the same magic, but not a matching CRC.
     match old_message_size(&file.read_region(position, BatchHeader::SIZE_BYTES)?) {
-        Some(size) if position + size as u64 <= file_size => Ok(is_old_message(&file.read_region(position, size)?)),
+        Some(size) if position + size as u64 <= file_size => {
+            Ok(is_old_message(&file.read_region(position, size)?))
+        }
         _ => Ok(false),
     }
 }

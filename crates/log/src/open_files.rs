@@ -47,7 +47,10 @@ impl OpenFiles {
     /// Shares the number of files that `disk` can have open at a time.
     #[must_use]
     pub fn of(disk: &dyn Disk) -> Arc<Self> {
-        Arc::new(Self { process_max: disk.open_files_max().unwrap_or(usize::MAX), state: Mutex::default() })
+        Arc::new(Self {
+            process_max: disk.open_files_max().unwrap_or(usize::MAX),
+            state: Mutex::default(),
+        })
     }
 
     /// The number of files that may stay open for appends.
@@ -65,7 +68,11 @@ impl OpenFiles {
     pub(crate) fn opened(&self, segment: &Arc<Segment>) {
         let mut state = self.state.lock();
         if state.files.len() >= state.sweep_at {
-            state.files.retain(|file| file.segment.upgrade().is_some_and(|segment| segment.may_be_open()));
+            state.files.retain(|file| {
+                file.segment
+                    .upgrade()
+                    .is_some_and(|segment| segment.may_be_open())
+            });
             state.sweep_at = 2 * state.files.len() + CANDIDATES_MAX;
         }
         // The file opened before this one has had its first append by now: only later ones show that it is in use.
@@ -75,8 +82,13 @@ impl OpenFiles {
             last.size_bytes = segment.size_bytes();
         }
         let excess = (state.files.len() + 1).saturating_sub(self.appends_max());
-        let released: Vec<_> = (0..excess).filter_map(|_| state.release_one(self.process_max)).collect();
-        state.files.push_back(OpenFile { segment: Arc::downgrade(segment), size_bytes: segment.size_bytes() });
+        let released: Vec<_> = (0..excess)
+            .filter_map(|_| state.release_one(self.process_max))
+            .collect();
+        state.files.push_back(OpenFile {
+            segment: Arc::downgrade(segment),
+            size_bytes: segment.size_bytes(),
+        });
         drop(state);
         drop(released);
     }
@@ -88,7 +100,10 @@ impl State {
     fn release_one(&mut self, process_max: usize) -> Option<Arc<dyn DiskFile>> {
         for candidate in 1..=2 * CANDIDATES_MAX {
             let file = self.files.pop_front()?;
-            let segment = file.segment.upgrade().filter(|segment| segment.may_be_open())?;
+            let segment = file
+                .segment
+                .upgrade()
+                .filter(|segment| segment.may_be_open())?;
             let size_bytes = segment.size_bytes();
             if (size_bytes == file.size_bytes || candidate >= CANDIDATES_MAX)
                 && let Some(released) = segment.release_file()

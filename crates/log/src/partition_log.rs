@@ -87,7 +87,10 @@ impl PartitionLog {
     /// If the disk fails or the folder belongs to another topic.
     pub fn open(options: OpenOptions) -> Result<Self, LogError> {
         let (disk, directory) = (&options.disk, &options.directory);
-        let storage = |source| LogError::Storage { path: directory.clone(), source };
+        let storage = |source| LogError::Storage {
+            path: directory.clone(),
+            source,
+        };
         let fresh = disk.facts(directory).map_err(storage)?.is_none();
         if fresh {
             disk.create_directories(directory).map_err(storage)?;
@@ -104,19 +107,40 @@ impl PartitionLog {
         let open_account = |budget| Box::new(ProducerAccount::new(budget, options.now_ms));
         let mut account = options.producer_budget.clone().map(open_account);
         let loaded = load(&folder, &options, account.as_deref_mut()).map_err(storage)?;
-        let LoadedLog { segments, epochs, stored_last_epoch, log_start_offset, log_end_offset, .. } = loaded;
-        let reader = LogReader::new(segments, epochs, log_start_offset, log_end_offset, options.cleaned_end);
+        let LoadedLog {
+            segments,
+            epochs,
+            stored_last_epoch,
+            log_start_offset,
+            log_end_offset,
+            ..
+        } = loaded;
+        let reader = LogReader::new(
+            segments,
+            epochs,
+            log_start_offset,
+            log_end_offset,
+            options.cleaned_end,
+        );
         let recovery_point = options.recovery_point.min(log_end_offset).0.into();
         let mut log = Self {
             folder,
-            reader: Arc::new(LogReader { stored_last_epoch, recovery_point, ..reader }),
+            reader: Arc::new(LogReader {
+                stored_last_epoch,
+                recovery_point,
+                ..reader
+            }),
             producers: Box::new(loaded.producers),
             verifications: VerificationStates::default(),
             account,
             unflushed_records: 0,
             unflushed_since_ms: options.now_ms,
             names_changed: loaded.names_changed,
-            snapshot_offset: if loaded.is_intact { log_end_offset } else { NO_SNAPSHOT },
+            snapshot_offset: if loaded.is_intact {
+                log_end_offset
+            } else {
+                NO_SNAPSHOT
+            },
             rolled: false,
             has_flushed: false,
             is_damage_saved: !loaded.has_new_damage,
@@ -127,11 +151,20 @@ impl PartitionLog {
             producer_id_expiration_ms: options.producer_id_expiration_ms,
         };
         let remote = &log.reader.remote;
-        remote.has_start_file.store(loaded.has_start_file, Ordering::Release);
-        remote.is_half_restored.store(loaded.is_half_restored, Ordering::Release);
-        remote.is_unconfirmed.store(!loaded.has_start_file && log_start_offset == log_end_offset, Ordering::Release);
+        remote
+            .has_start_file
+            .store(loaded.has_start_file, Ordering::Release);
+        remote
+            .is_half_restored
+            .store(loaded.is_half_restored, Ordering::Release);
+        remote.is_unconfirmed.store(
+            !loaded.has_start_file && log_start_offset == log_end_offset,
+            Ordering::Release,
+        );
         if loaded.has_start_file {
-            *remote.newest.lock() = NewestRemote::read(&log.folder).map_err(storage)?.map(Box::new);
+            *remote.newest.lock() = NewestRemote::read(&log.folder)
+                .map_err(storage)?
+                .map(Box::new);
         }
         if let Some(current) = options.leader_epoch {
             log.list_last_epoch(current);
@@ -154,7 +187,10 @@ impl PartitionLog {
             segment.add_aborted(aborted);
         }
         let first_open = self.producers.first_open_transaction();
-        self.reader.first_open_transaction.store(first_open.map_or(i64::MAX, |start| start.0), Ordering::Release);
+        self.reader.first_open_transaction.store(
+            first_open.map_or(i64::MAX, |start| start.0),
+            Ordering::Release,
+        );
     }
 
     pub(crate) fn index_interval_bytes(&self) -> usize {
@@ -182,7 +218,9 @@ impl PartitionLog {
     pub(crate) fn roll_limits(&self, segment: &Segment) -> RollLimits {
         let segment_ms = if self.config.cleanup_policy.compact {
             // Only the records of sealed segments are compacted.
-            self.config.segment_ms.min(self.config.max_compaction_lag_ms)
+            self.config
+                .segment_ms
+                .min(self.config.max_compaction_lag_ms)
         } else {
             self.config.segment_ms
         };
@@ -190,13 +228,24 @@ impl PartitionLog {
         RollLimits {
             segment_bytes: segment_bytes(&self.config),
             segment_ms: segment_ms
-                - jitter_ms(self.jitter_salt, self.topic_partition.partition, segment.base_offset(), jitter_max),
+                - jitter_ms(
+                    self.jitter_salt,
+                    self.topic_partition.partition,
+                    segment.base_offset(),
+                    jitter_max,
+                ),
             index_bytes: index_bytes(&self.config),
         }
     }
 
     pub(crate) fn active(&self) -> Arc<Segment> {
-        Arc::clone(self.reader.segments.load().last().expect("a log has a segment at least"))
+        Arc::clone(
+            self.reader
+                .segments
+                .load()
+                .last()
+                .expect("a log has a segment at least"),
+        )
     }
 
     /// Returns the side shared with readers.
@@ -238,12 +287,17 @@ impl PartitionLog {
             // In a power cut, the coordinator may have lost that the partition belongs to the transaction. It would
             // confirm a commit without writing a marker here. A new leader epoch hints at that, and so does a
             // transaction that seems to begin again.
-            let is_inherited = self.reader.leader_epoch_at(last_offset) != self.reader.latest_epoch();
+            let is_inherited =
+                self.reader.leader_epoch_at(last_offset) != self.reader.latest_epoch();
             let begins_again = has_own_epoch && header.base_sequence <= 0;
             return (is_inherited || begins_again).then_some(TransactionCheck::IsOpenAndAdded);
         }
         let is_admitted = self.admit_producer(header, now_ms).is_ok();
-        let number = if is_admitted { self.verifications.begin(header, has_own_epoch, now_ms) } else { REFUSED };
+        let number = if is_admitted {
+            self.verifications.begin(header, has_own_epoch, now_ms)
+        } else {
+            REFUSED
+        };
         self.count_producers();
         Some(TransactionCheck::Verified(number))
     }
@@ -255,7 +309,10 @@ impl PartitionLog {
 
     /// Records that a leader epoch starts at `start_offset`. Earlier and already known epochs are ignored.
     pub fn assign_leader_epoch(&mut self, epoch: LeaderEpoch, start_offset: Offset) {
-        if let Err(error) = self.reader.change_epochs(|epochs| epochs.assign(epoch, start_offset)) {
+        if let Err(error) = self
+            .reader
+            .change_epochs(|epochs| epochs.assign(epoch, start_offset))
+        {
             // The next flush writes them or fails.
             tracing::warn!(topic_partition = %self.topic_partition, %error, "cannot write the leader epochs");
         }
@@ -277,10 +334,19 @@ impl PartitionLog {
         }
         self.sync_before_distant_segment(end)?;
         self.names_changed = true;
-        let sealed = active.seal().and_then(|()| self.write_snapshot(end)).and_then(|()| {
-            let config = &self.config;
-            Segment::create(&self.folder, end, index_bytes(config), reserve_bytes(config), now_ms)
-        });
+        let sealed = active
+            .seal()
+            .and_then(|()| self.write_snapshot(end))
+            .and_then(|()| {
+                let config = &self.config;
+                Segment::create(
+                    &self.folder,
+                    end,
+                    index_bytes(config),
+                    reserve_bytes(config),
+                    now_ms,
+                )
+            });
         let fresh = match sealed {
             Ok(fresh) => fresh,
             Err(error) => {
@@ -290,7 +356,8 @@ impl PartitionLog {
                 }
                 self.snapshot_offset = NO_SNAPSHOT;
                 if active.unseal(index_bytes(&self.config))?.is_none() {
-                    let message = format!("a segment cannot be read back after a failed roll: {error}");
+                    let message =
+                        format!("a segment cannot be read back after a failed roll: {error}");
                     return Err(io::Error::new(io::ErrorKind::InvalidData, message));
                 }
                 return Err(error);
@@ -310,8 +377,14 @@ impl PartitionLog {
     /// one.
     fn sync_before_distant_segment(&self, base_offset: Offset) -> io::Result<()> {
         let segments = self.reader.segments.load();
-        let mut unsynced = segments.iter().filter(|segment| !segment.is_durable()).peekable();
-        if unsynced.peek().is_some_and(|oldest| is_beyond_index(oldest.base_offset(), base_offset)) {
+        let mut unsynced = segments
+            .iter()
+            .filter(|segment| !segment.is_durable())
+            .peekable();
+        if unsynced
+            .peek()
+            .is_some_and(|oldest| is_beyond_index(oldest.base_offset(), base_offset))
+        {
             unsynced.try_for_each(|segment| segment.file()?.sync().map_err(lost))?;
             self.folder.sync()?;
         }
@@ -338,7 +411,13 @@ impl PartitionLog {
     /// Whether a sealed segment awaits a flush, as those do that a start has recovered.
     #[must_use]
     pub fn has_unsynced_segments(&self) -> bool {
-        self.reader.segments.load().iter().rev().skip(1).any(|segment| !segment.is_durable())
+        self.reader
+            .segments
+            .load()
+            .iter()
+            .rev()
+            .skip(1)
+            .any(|segment| !segment.is_durable())
     }
 
     /// Whether the topic's settings can require a flush at all.
@@ -360,7 +439,11 @@ impl PartitionLog {
         let end_offset = self.reader.log_end_offset();
         let segments = self.reader.segments.load();
         let (active, sealed) = segments.split_last().expect("a log has a segment at least");
-        let sealed: Vec<_> = sealed.iter().filter(|segment| !segment.is_durable()).cloned().collect();
+        let sealed: Vec<_> = sealed
+            .iter()
+            .filter(|segment| !segment.is_durable())
+            .cloned()
+            .collect();
         let mut epochs_replaced = false;
         let files = (|| {
             let mut files = vec![active.file()?];
@@ -368,7 +451,9 @@ impl PartitionLog {
                 files.extend(files_of_sealed(&self.folder, segment)?);
             }
             let is_synced = self.reader.epochs.read().is_synced();
-            if !is_synced && let Some(path) = self.reader.change_epochs(LeaderEpochs::file_to_sync)? {
+            if !is_synced
+                && let Some(path) = self.reader.change_epochs(LeaderEpochs::file_to_sync)?
+            {
                 epochs_replaced = true;
                 files.push(self.folder.disk.open(&path, OpenMode::Read)?);
             }
@@ -379,7 +464,11 @@ impl PartitionLog {
         FlushWork {
             files,
             folder: names_changed.then(|| Arc::clone(&self.folder)),
-            flushed: FlushResult { end_offset, sealed, truncations: self.truncations },
+            flushed: FlushResult {
+                end_offset,
+                sealed,
+                truncations: self.truncations,
+            },
         }
     }
 
@@ -390,9 +479,14 @@ impl PartitionLog {
             self.unflushed_records = self.unflushed_records.max(1);
             return;
         }
-        self.reader.recovery_point.fetch_max(flushed.end_offset.0, Ordering::AcqRel);
+        self.reader
+            .recovery_point
+            .fetch_max(flushed.end_offset.0, Ordering::AcqRel);
         self.has_flushed = true;
-        flushed.sealed.iter().for_each(|segment| segment.set_durable());
+        flushed
+            .sealed
+            .iter()
+            .for_each(|segment| segment.set_durable());
         if !flushed.sealed.is_empty() {
             self.note_synced_segments();
         }
@@ -453,8 +547,13 @@ impl PartitionLog {
     fn remove_old_snapshots(&self, end: Offset) -> io::Result<()> {
         let segments = self.reader.segments.load();
         for offset in self.folder.offsets_of("snapshot")? {
-            if offset != end && !segments.iter().any(|segment| segment.base_offset() == offset) {
-                self.folder.remove_if_there(&self.folder.file(offset, "snapshot"))?;
+            if offset != end
+                && !segments
+                    .iter()
+                    .any(|segment| segment.base_offset() == offset)
+            {
+                self.folder
+                    .remove_if_there(&self.folder.file(offset, "snapshot"))?;
             }
         }
         Ok(())
@@ -472,8 +571,10 @@ impl PartitionLog {
 
     /// Removes the state of producers that have been idle for too long.
     pub fn expire_producers(&mut self, now_ms: i64) {
-        self.producers.expire(now_ms, self.producer_id_expiration_ms);
-        self.verifications.expire(now_ms, self.producer_id_expiration_ms);
+        self.producers
+            .expire(now_ms, self.producer_id_expiration_ms);
+        self.verifications
+            .expire(now_ms, self.producer_id_expiration_ms);
         self.count_producers();
     }
 
@@ -499,7 +600,11 @@ impl PartitionLog {
     ///
     /// # Errors
     /// Those of [`Self::truncate_to`].
-    pub fn truncate_and_keep(&mut self, offset: Offset, keeper: Option<&mut TruncationKeeper>) -> io::Result<()> {
+    pub fn truncate_and_keep(
+        &mut self,
+        offset: Offset,
+        keeper: Option<&mut TruncationKeeper>,
+    ) -> io::Result<()> {
         if offset >= self.reader.log_end_offset() {
             // As long as such an epoch is listed, each leader sees a divergence, and this replica would truncate
             // forever.
@@ -508,21 +613,35 @@ impl PartitionLog {
         self.forget_synced_segments()?;
         self.truncations = self.truncations.wrapping_add(1);
         // Which transactions are open is only known at the end.
-        self.reader.first_open_transaction.store(0, Ordering::Release);
+        self.reader
+            .first_open_transaction
+            .store(0, Ordering::Release);
         let mut segments = Vec::clone(&self.reader.segments.load());
         // The first segment is kept, even if it becomes empty: it determines the next offset.
-        let kept = segments.partition_point(|segment| segment.base_offset() < offset).max(1);
+        let kept = segments
+            .partition_point(|segment| segment.base_offset() < offset)
+            .max(1);
         let gone = segments.split_off(kept);
         let active = Arc::clone(&segments[kept - 1]);
-        self.reader.recovery_point.fetch_min(offset.0, Ordering::AcqRel);
+        self.reader
+            .recovery_point
+            .fetch_min(offset.0, Ordering::AcqRel);
         if !gone.is_empty() && active.unseal(index_bytes(&self.config))?.is_none() {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "a segment does not match its indexes"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "a segment does not match its indexes",
+            ));
         }
         let end = active.end_before(offset)?;
-        self.reader.recovery_point.fetch_min(end.0, Ordering::AcqRel);
+        self.reader
+            .recovery_point
+            .fetch_min(end.0, Ordering::AcqRel);
         self.reader.cleaned_end.fetch_min(end.0, Ordering::AcqRel);
         self.reader.log_end_offset.store(end.0, Ordering::Release);
-        let former_start = self.reader.log_start_offset.fetch_min(end.0, Ordering::AcqRel);
+        let former_start = self
+            .reader
+            .log_start_offset
+            .fetch_min(end.0, Ordering::AcqRel);
         self.reader.segments.store(Arc::new(segments));
         if end.0 < former_start && self.reader.was_tiered() {
             write_start(&self.folder, end)?;
@@ -536,11 +655,18 @@ impl PartitionLog {
             // The snapshot at the new end stays: if the log was compacted up to there, its batches do not tell the
             // state.
             for suffix in COMPACTED_SUFFIXES {
-                self.folder.remove_if_there(&self.folder.file(segment.base_offset(), suffix))?;
+                self.folder
+                    .remove_if_there(&self.folder.file(segment.base_offset(), suffix))?;
             }
         }
-        for snapshot in self.folder.offsets_of("snapshot")?.into_iter().filter(|snapshot| *snapshot > end) {
-            self.folder.remove_if_there(&self.folder.file(snapshot, "snapshot"))?;
+        for snapshot in self
+            .folder
+            .offsets_of("snapshot")?
+            .into_iter()
+            .filter(|snapshot| *snapshot > end)
+        {
+            self.folder
+                .remove_if_there(&self.folder.file(snapshot, "snapshot"))?;
         }
         // The removed data must not reappear next to later appends.
         active.file()?.sync()?;
@@ -562,7 +688,13 @@ impl PartitionLog {
     pub(crate) fn rebuild_producers(&mut self, end: Offset) -> io::Result<()> {
         self.snapshot_offset = NO_SNAPSHOT;
         let account = self.account.as_deref_mut();
-        let restored = producer_recovery::restore(&self.folder, &self.reader.segments.load(), end, false, account)?;
+        let restored = producer_recovery::restore(
+            &self.folder,
+            &self.reader.segments.load(),
+            end,
+            false,
+            account,
+        )?;
         *self.producers = restored.producers;
         if let Some(account) = &mut self.account {
             account.finish_replay(&mut self.producers);
@@ -576,10 +708,13 @@ impl PartitionLog {
 /// Returns how much earlier than `segment.ms` a segment is rolled, so that partitions do not all roll at once. The
 /// value is constant for a segment, and distributed below `max` across segments.
 fn jitter_ms(salt: u32, partition: PartitionIndex, base_offset: Offset, max: i64) -> i64 {
-    let Some(max) = u64::try_from(max).ok().filter(|max| *max > 0) else { return 0 };
+    let Some(max) = u64::try_from(max).ok().filter(|max| *max > 0) else {
+        return 0;
+    };
     let mut seed = salt.to_be_bytes().to_vec();
     seed.extend_from_slice(&partition.0.to_be_bytes());
     seed.extend_from_slice(&base_offset.0.to_be_bytes());
-    let hash = u64::from(crc32c::crc32c(&seed)) << 32 | u64::from(crc32c::crc32c(&[&seed[..], b"low"].concat()));
+    let hash = u64::from(crc32c::crc32c(&seed)) << 32
+        | u64::from(crc32c::crc32c(&[&seed[..], b"low"].concat()));
     i64::try_from(hash % max).expect("less than a 63-bit number")
 }

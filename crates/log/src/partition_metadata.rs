@@ -40,34 +40,54 @@ impl PartitionMetadata {
     pub fn belongs_to(&self, topic_id: TopicId) -> bool {
         self.topic_id == topic_id || {
             let (found, expected) = (self.topic_id.to_string(), topic_id.to_string());
-            found.bytes().zip(expected.bytes()).filter(|(a, b)| a != b).count() == 1
+            found
+                .bytes()
+                .zip(expected.bytes())
+                .filter(|(a, b)| a != b)
+                .count()
+                == 1
         }
     }
 
     fn encode(&self) -> String {
         let mut text = format!("version: 0\ntopic_id: {}\n", self.topic_id);
-        if let Some(PartitionOrigin { cluster_id, metadata_offset }) = &self.placed_by {
-            text.push_str(&format!("cluster_id: {cluster_id}\nmetadata_offset: {metadata_offset}\n"));
+        if let Some(PartitionOrigin {
+            cluster_id,
+            metadata_offset,
+        }) = &self.placed_by
+        {
+            text.push_str(&format!(
+                "cluster_id: {cluster_id}\nmetadata_offset: {metadata_offset}\n"
+            ));
         }
         text
     }
 
     /// Returns `None` if the text contains no topic id.
     fn decode(text: &str) -> Option<Self> {
-        let value =
-            |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ")).map(str::trim);
+        let value = |name: &str| {
+            text.lines()
+                .find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
+                .map(str::trim)
+        };
         let placed_by = (|| {
             Some(PartitionOrigin {
                 cluster_id: value("cluster_id")?.to_owned(),
                 metadata_offset: value("metadata_offset")?.parse().ok()?,
             })
         })();
-        Some(Self { topic_id: TopicId(value("topic_id")?.parse().ok()?), placed_by })
+        Some(Self {
+            topic_id: TopicId(value("topic_id")?.parse().ok()?),
+            placed_by,
+        })
     }
 }
 
 /// Reads the file. Returns `None` if it does not exist.
-pub(crate) fn read(disk: &dyn Disk, directory: &Path) -> Result<Option<PartitionMetadata>, LogError> {
+pub(crate) fn read(
+    disk: &dyn Disk,
+    directory: &Path,
+) -> Result<Option<PartitionMetadata>, LogError> {
     let path = directory.join(FILE_NAME);
     let text = match disk.read_to_end(&path) {
         Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
@@ -76,29 +96,63 @@ pub(crate) fn read(disk: &dyn Disk, directory: &Path) -> Result<Option<Partition
     };
     let reason = "it contains no topic id. Restore the file, or delete it if the folder belongs to the current topic \
                   with this name: it is then written again";
-    PartitionMetadata::decode(&text).map(Some).ok_or_else(|| LogError::Malformed { path, reason: reason.to_owned() })
+    PartitionMetadata::decode(&text)
+        .map(Some)
+        .ok_or_else(|| LogError::Malformed {
+            path,
+            reason: reason.to_owned(),
+        })
 }
 
 /// Writes and syncs the file.
-pub(crate) fn write(disk: &dyn Disk, directory: &Path, metadata: &PartitionMetadata) -> io::Result<()> {
+pub(crate) fn write(
+    disk: &dyn Disk,
+    directory: &Path,
+    metadata: &PartitionMetadata,
+) -> io::Result<()> {
     disk.replace_file(&directory.join(FILE_NAME), metadata.encode().as_bytes())
 }
 
 /// Checks the topic id in the file, or writes and syncs the file if it does not exist or the id is damaged.
-pub(crate) fn check_or_write(disk: &dyn Disk, directory: &Path, topic_id: TopicId) -> Result<(), LogError> {
+pub(crate) fn check_or_write(
+    disk: &dyn Disk,
+    directory: &Path,
+    topic_id: TopicId,
+) -> Result<(), LogError> {
     match read(disk, directory)? {
-        Some(PartitionMetadata { topic_id: found, .. }) if found == topic_id => Ok(()),
+        Some(PartitionMetadata {
+            topic_id: found, ..
+        }) if found == topic_id => Ok(()),
         Some(damaged) if damaged.belongs_to(topic_id) => {
             let path = directory.join(FILE_NAME);
             let found = damaged.topic_id;
             tracing::warn!(path = %path.display(), %found, %topic_id, "a topic id is damaged; writing it again");
-            write(disk, directory, &PartitionMetadata { topic_id, ..damaged }).map_err(LogError::storage(path))
+            write(
+                disk,
+                directory,
+                &PartitionMetadata {
+                    topic_id,
+                    ..damaged
+                },
+            )
+            .map_err(LogError::storage(path))
         }
-        Some(PartitionMetadata { topic_id: found, .. }) => {
-            Err(LogError::TopicId { path: directory.join(FILE_NAME), found, expected: topic_id })
-        }
-        None => write(disk, directory, &PartitionMetadata { topic_id, placed_by: None })
-            .map_err(LogError::storage(directory.join(FILE_NAME))),
+        Some(PartitionMetadata {
+            topic_id: found, ..
+        }) => Err(LogError::TopicId {
+            path: directory.join(FILE_NAME),
+            found,
+            expected: topic_id,
+        }),
+        None => write(
+            disk,
+            directory,
+            &PartitionMetadata {
+                topic_id,
+                placed_by: None,
+            },
+        )
+        .map_err(LogError::storage(directory.join(FILE_NAME))),
     }
 }
 
@@ -110,10 +164,19 @@ mod tests {
 
     #[test]
     fn placement_is_optional() {
-        let placed_by = Some(PartitionOrigin { cluster_id: "MkU3OEVBNTcwNTJENDM2Qg".to_owned(), metadata_offset: 17 });
+        let placed_by = Some(PartitionOrigin {
+            cluster_id: "MkU3OEVBNTcwNTJENDM2Qg".to_owned(),
+            metadata_offset: 17,
+        });
         for placed_by in [placed_by, None] {
-            let metadata = PartitionMetadata { topic_id: TopicId(Uuid([7; 16])), placed_by };
-            assert_eq!(PartitionMetadata::decode(&metadata.encode()), Some(metadata));
+            let metadata = PartitionMetadata {
+                topic_id: TopicId(Uuid([7; 16])),
+                placed_by,
+            };
+            assert_eq!(
+                PartitionMetadata::decode(&metadata.encode()),
+                Some(metadata)
+            );
         }
         let kafkas = "version: 0\ntopic_id: Ug8ag8kFRU-2IdRvKQjfjw";
         assert_eq!(PartitionMetadata::decode(kafkas).unwrap().placed_by, None);

@@ -26,7 +26,11 @@ impl PartitionLog {
     /// these offsets. `None` if there are too few offsets for that, or too many for a few batches.
     #[must_use]
     pub fn placeholders(&self, end: Offset, epoch: LeaderEpoch, aborts: bool) -> Option<Bytes> {
-        let markers = if aborts { abort_markers(&self.producers, NO_TIMESTAMP) } else { Vec::new() };
+        let markers = if aborts {
+            abort_markers(&self.producers, NO_TIMESTAMP)
+        } else {
+            Vec::new()
+        };
         let mut bytes = placed(&markers, self.reader.log_end_offset(), epoch);
         let first = self.reader.log_end_offset().0 + i64::try_from(markers.len()).ok()?;
         if !(0..=PLACEHOLDER_OFFSETS * PLACEHOLDERS_MAX).contains(&(end.0 - first)) {
@@ -34,7 +38,11 @@ impl PartitionLog {
         }
         for base_offset in (first..end.0).step_by(PLACEHOLDER_OFFSETS as usize) {
             let offsets = i32::try_from((end.0 - base_offset).min(PLACEHOLDER_OFFSETS)).ok()?;
-            bytes.extend(placed(&[encode_placeholder(offsets, NO_TIMESTAMP)], Offset(base_offset), epoch));
+            bytes.extend(placed(
+                &[encode_placeholder(offsets, NO_TIMESTAMP)],
+                Offset(base_offset),
+                epoch,
+            ));
         }
         Some(bytes.into())
     }
@@ -52,7 +60,10 @@ mod tests {
         let batch = encode_placeholder(5, 1000);
         assert!(!crate::has_gap(&batch, Offset(0)) && !crate::shows_compaction(&batch));
         let mut producers = ProducerStates::default();
-        producers.update(&BatchHeader::decode(&batch).unwrap(), TransactionMarker::decode(&batch));
+        producers.update(
+            &BatchHeader::decode(&batch).unwrap(),
+            TransactionMarker::decode(&batch),
+        );
         assert_eq!(producers, ProducerStates::default());
     }
 }

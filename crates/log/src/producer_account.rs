@@ -8,7 +8,9 @@ use dohle_model::{Offset, ProducerEpoch, ProducerId};
 use dohle_protocol::record_batch::BatchHeader;
 
 use crate::partition_log::PartitionLog;
-use crate::producer_budget::{IdleProducers, PAST_RETRY_MAX_ROUNDS, ProducerBudget, RETRY_MAX_MS, RETRY_MAX_ROUNDS};
+use crate::producer_budget::{
+    IdleProducers, PAST_RETRY_MAX_ROUNDS, ProducerBudget, RETRY_MAX_MS, RETRY_MAX_ROUNDS,
+};
 use crate::producer_state::{ProducerEntry, ProducerStateError, ProducerStates};
 use crate::transaction_verification::precedes;
 
@@ -99,7 +101,8 @@ impl ProducerAccount {
         let notes = producers.open_transaction_count() + verifications + self.refusals.len();
         let bytes = count * PRODUCER_BYTES + notes * NOTE_BYTES;
         if bytes != self.counted_bytes {
-            self.budget.change(std::mem::replace(&mut self.counted_bytes, bytes), bytes);
+            self.budget
+                .change(std::mem::replace(&mut self.counted_bytes, bytes), bytes);
             self.review_at = self.review_at.min(next_review(count));
         }
     }
@@ -108,7 +111,8 @@ impl ProducerAccount {
     /// has a budget of its own.
     fn admits(&mut self, header: &BatchHeader, producers: &ProducerStates, now_ms: i64) -> bool {
         let has_room = self.budget.has_room_for_producers();
-        self.unnoted_refusal_ms.take_if(|at_ms| !is_recent(*at_ms, now_ms));
+        self.unnoted_refusal_ms
+            .take_if(|at_ms| !is_recent(*at_ms, now_ms));
         if has_room && self.refusals.is_empty() && self.unnoted_refusal_ms.is_none() {
             return true;
         }
@@ -119,13 +123,21 @@ impl ProducerAccount {
         let earlier = self.refusals.get(&producer_id).copied();
         if !earlier.is_some_and(|refusal| refusal.is_overtaken_by(header, now_ms)) {
             // A producer retries its earliest batch first, so no batch without a note comes before a repeated one.
-            let is_repeated = earlier.is_some_and(|it| it.epoch.0 == header.producer_epoch && it.sequence == sequence);
+            let is_repeated = earlier
+                .is_some_and(|it| it.epoch.0 == header.producer_epoch && it.sequence == sequence);
             if has_room && (sequence == 0 || is_repeated || self.unnoted_refusal_ms.is_none()) {
                 return true;
             }
             if earlier.is_some() || self.budget.has_room_for_refusals() {
                 let epoch = ProducerEpoch(header.producer_epoch);
-                self.refusals.insert(producer_id, Refusal { epoch, sequence, at_ms: now_ms });
+                self.refusals.insert(
+                    producer_id,
+                    Refusal {
+                        epoch,
+                        sequence,
+                        at_ms: now_ms,
+                    },
+                );
             } else {
                 self.unnoted_refusal_ms = Some(now_ms);
             }
@@ -143,7 +155,10 @@ impl ProducerAccount {
     pub(crate) fn finish_replay(&mut self, producers: &mut ProducerStates) {
         self.review_at = 0;
         self.limit(producers, Batches::Past);
-        self.last_past_offset = producers.entries().filter_map(|(_, entry)| Some(entry.last()?.last_offset)).max();
+        self.last_past_offset = producers
+            .entries()
+            .filter_map(|(_, entry)| Some(entry.last()?.last_offset))
+            .max();
     }
 
     /// Lets the producers of past batches count as long idle if their timestamps say so, and they have had time to
@@ -206,8 +221,11 @@ fn earliest_first(producers: &ProducerStates) -> Vec<Candidate> {
         last_timestamp: entry.last_timestamp,
         producer_id,
     };
-    let mut candidates: Vec<_> =
-        producers.entries().filter(|(_, entry)| entry.transaction_start.is_none()).map(candidate).collect();
+    let mut candidates: Vec<_> = producers
+        .entries()
+        .filter(|(_, entry)| entry.transaction_start.is_none())
+        .map(candidate)
+        .collect();
     candidates.sort_unstable();
     candidates.truncate(candidates.len().saturating_sub(LATEST_KEPT));
     candidates
@@ -216,9 +234,14 @@ fn earliest_first(producers: &ProducerStates) -> Vec<Candidate> {
 /// Returns the producers that seem to have stopped retrying. A batch behind a recent one is recent, whatever its
 /// timestamp.
 fn idle_by_timestamps(earliest: &[Candidate], now_ms: i64) -> Vec<ProducerId> {
-    let is_old = |candidate: &&Candidate| now_ms.saturating_sub(candidate.last_timestamp) > RETRY_MAX_MS;
-    let (without_batch, with_batch) = earliest.split_at(earliest.partition_point(|it| it.last_offset.is_none()));
-    let idle = without_batch.iter().take_while(is_old).chain(with_batch.iter().take_while(is_old));
+    let is_old =
+        |candidate: &&Candidate| now_ms.saturating_sub(candidate.last_timestamp) > RETRY_MAX_MS;
+    let (without_batch, with_batch) =
+        earliest.split_at(earliest.partition_point(|it| it.last_offset.is_none()));
+    let idle = without_batch
+        .iter()
+        .take_while(is_old)
+        .chain(with_batch.iter().take_while(is_old));
     idle.map(|candidate| candidate.producer_id).collect()
 }
 
@@ -231,8 +254,14 @@ impl PartitionLog {
     }
 
     /// Checks that the log knows the producer of a batch, or has room for it.
-    pub(crate) fn admit_producer(&mut self, header: &BatchHeader, now_ms: i64) -> Result<(), ProducerStateError> {
-        let Some(account) = &mut self.account else { return Ok(()) };
+    pub(crate) fn admit_producer(
+        &mut self,
+        header: &BatchHeader,
+        now_ms: i64,
+    ) -> Result<(), ProducerStateError> {
+        let Some(account) = &mut self.account else {
+            return Ok(());
+        };
         account.count(&self.producers, self.verifications.count());
         if account.admits(header, &self.producers, now_ms) {
             return Ok(());
@@ -243,15 +272,22 @@ impl PartitionLog {
     /// Whether the log may have lost the sequence of a batch's producer. The marker of a transaction that wrote nothing
     /// here brings back a producer that has expired early, but not its batches.
     pub(crate) fn may_have_lost_sequence(&self, header: &BatchHeader) -> bool {
-        let has_only_marker = || header.is_transactional() && self.producers.has_only_marker(header);
-        self.account.as_ref().is_some_and(|account| has_only_marker() && account.budget.may_have_forgotten())
+        let has_only_marker =
+            || header.is_transactional() && self.producers.has_only_marker(header);
+        self.account
+            .as_ref()
+            .is_some_and(|account| has_only_marker() && account.budget.may_have_forgotten())
     }
 
     /// Called after a marker of a producer that was unknown. Markers are never refused, but such a producer has nothing
     /// to retry, so it can expire at once.
     pub(crate) fn limit_marked_producer(&mut self, producer_id: ProducerId) {
         self.count_producers();
-        if let Some(account) = self.account.as_ref().filter(|account| account.budget.is_exceeded()) {
+        if let Some(account) = self
+            .account
+            .as_ref()
+            .filter(|account| account.budget.is_exceeded())
+        {
             account.budget.expired.add(1);
             self.producers.set(producer_id, None);
         }
@@ -265,17 +301,30 @@ impl PartitionLog {
         if let Some(account) = &mut self.account {
             account.now_ms = now_ms;
             if is_catching_up {
-                account.last_past_offset = Some(Offset(self.reader.log_end_offset().min(high_watermark).0 - 1));
+                account.last_past_offset = Some(Offset(
+                    self.reader.log_end_offset().min(high_watermark).0 - 1,
+                ));
             }
-            account.limit(&mut self.producers, if is_catching_up { Batches::Past } else { Batches::Current });
+            account.limit(
+                &mut self.producers,
+                if is_catching_up {
+                    Batches::Past
+                } else {
+                    Batches::Current
+                },
+            );
         }
     }
 
     /// Counts a round in the idle time of all producers, and adds those that no longer retry to `idle`. Calls must be
     /// at least [`ProducerBudget::ROUND`] apart.
     pub fn age_producers(&mut self, idle: &mut IdleProducers, now_ms: i64) {
-        let Some(account) = &mut self.account else { return };
-        account.refusals.retain(|_, refusal| is_recent(refusal.at_ms, now_ms));
+        let Some(account) = &mut self.account else {
+            return;
+        };
+        account
+            .refusals
+            .retain(|_, refusal| is_recent(refusal.at_ms, now_ms));
         if account.budget.is_short() {
             self.verifications.expire(now_ms, RETRY_MAX_MS);
         }
@@ -296,7 +345,10 @@ impl PartitionLog {
         let Some(account) = &self.account else { return };
         let before = self.producers.entries().len();
         self.producers.expire_idle(rounds);
-        account.budget.expired.add(before - self.producers.entries().len());
+        account
+            .budget
+            .expired
+            .add(before - self.producers.entries().len());
         self.count_producers();
     }
 }

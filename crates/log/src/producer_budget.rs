@@ -57,7 +57,9 @@ impl Measure {
     /// Returns the count if a warning is due, and starts it anew.
     fn take_if_due(&self, now_ms: i64) -> Option<usize> {
         let is_due = now_ms.abs_diff(self.warned_ms.load(Ordering::Relaxed)) >= WARNING_INTERVAL_MS;
-        let count = is_due.then(|| self.count.swap(0, Ordering::Relaxed)).filter(|count| *count > 0)?;
+        let count = is_due
+            .then(|| self.count.swap(0, Ordering::Relaxed))
+            .filter(|count| *count > 0)?;
         self.warned_ms.store(now_ms, Ordering::Relaxed);
         Some(count)
     }
@@ -98,11 +100,13 @@ impl ProducerBudget {
 
     /// Records that a log which used `before` bytes now uses `after`.
     pub(crate) fn change(&self, before: usize, after: usize) {
-        self.used_bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+        self.used_bytes
+            .fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
     }
 
     fn bytes_above(&self, eighths: usize) -> usize {
-        self.used_bytes().saturating_sub((self.limit_bytes / 8).saturating_mul(eighths))
+        self.used_bytes()
+            .saturating_sub((self.limit_bytes / 8).saturating_mul(eighths))
     }
 
     /// Whether enough is in use that rounds are worth their time. Without them, producers only seem less idle than they
@@ -202,7 +206,13 @@ mod tests {
         let budget = ProducerBudget::new(8000);
         let idle = IdleProducers(BTreeMap::from([(40, 1000), (50, 1000), (60, 1000)]));
         let mut before = 0;
-        for (used, expected) in [(4000, None), (5000, Some(60)), (5001, Some(50)), (9000, Some(40)), (100, None)] {
+        for (used, expected) in [
+            (4000, None),
+            (5000, Some(60)),
+            (5001, Some(50)),
+            (9000, Some(40)),
+            (100, None),
+        ] {
             budget.change(std::mem::replace(&mut before, used), used);
             assert_eq!(budget.rounds_to_expire(&idle), expected, "{used} bytes");
         }

@@ -39,13 +39,23 @@ struct Snapshots<'a> {
 
 impl<'a> Snapshots<'a> {
     fn list(folder: &'a Folder) -> io::Result<Self> {
-        Ok(Self { folder, offsets: folder.offsets_of("snapshot")?, names_changed: false })
+        Ok(Self {
+            folder,
+            offsets: folder.offsets_of("snapshot")?,
+            names_changed: false,
+        })
     }
 
     /// Removes all others.
     fn keep(&mut self, is_kept: impl Fn(Offset) -> bool) -> io::Result<()> {
-        for offset in self.offsets.iter().copied().filter(|offset| !is_kept(*offset)) {
-            self.folder.remove_if_there(&self.folder.file(offset, "snapshot"))?;
+        for offset in self
+            .offsets
+            .iter()
+            .copied()
+            .filter(|offset| !is_kept(*offset))
+        {
+            self.folder
+                .remove_if_there(&self.folder.file(offset, "snapshot"))?;
             self.names_changed = true;
         }
         self.offsets.retain(|offset| is_kept(*offset));
@@ -73,7 +83,8 @@ impl<'a> Snapshots<'a> {
             // The log can be used without it, but not be compacted.
             Err(error) if Fault::of(&error) == Fault::Shortage => {
                 // A part may have been written. Compaction relies on every snapshot that exists.
-                self.folder.remove_if_there(&self.folder.file(offset, "snapshot"))?;
+                self.folder
+                    .remove_if_there(&self.folder.file(offset, "snapshot"))?;
             }
             other => other?,
         }
@@ -95,14 +106,18 @@ pub(crate) fn restore(
     let first = segments[0].base_offset();
     let mut snapshots = Snapshots::list(folder)?;
     // If there are none after a clean shutdown, Kafka assumes that no state is needed.
-    let is_needed =
-        !clean_shutdown || !snapshots.offsets.is_empty() || segments.iter().any(|segment| segment.lacks_transactions());
+    let is_needed = !clean_shutdown
+        || !snapshots.offsets.is_empty()
+        || segments.iter().any(|segment| segment.lacks_transactions());
     // The batches after an earlier one are incomplete, and those before a later one no longer exist.
     snapshots.keep(|offset| (first..=end).contains(&offset))?;
     let newest = snapshots.newest(end)?;
     let snapshot = newest.as_ref().map(|(offset, _)| *offset);
-    let begins_segment =
-        |offset: Offset| segments.binary_search_by_key(&offset, |segment| segment.base_offset()).is_ok();
+    let begins_segment = |offset: Offset| {
+        segments
+            .binary_search_by_key(&offset, |segment| segment.base_offset())
+            .is_ok()
+    };
     snapshots.keep(|offset| Some(offset) == snapshot || begins_segment(offset))?;
     if let Some(offset) = snapshot {
         rebuild_indexes(&mut snapshots, segments, offset, account.as_deref_mut())?;
@@ -116,7 +131,11 @@ pub(crate) fn restore(
             replay(&mut producers, segment, from, account.as_deref_mut())?;
         }
     }
-    Ok(RestoredState { producers, snapshot, names_changed: snapshots.names_changed })
+    Ok(RestoredState {
+        producers,
+        snapshot,
+        names_changed: snapshots.names_changed,
+    })
 }
 
 /// Returns the state at the base of the last of `segments`, which begin with the first of the log. Changes no file.
@@ -156,11 +175,18 @@ fn rebuild_indexes(
     mut account: Option<&mut ProducerAccount>,
 ) -> io::Result<()> {
     let (mut from, mut producers) = (segments[0].base_offset(), ProducerStates::default());
-    for (at, segment) in segments.iter().enumerate().take_while(|(_, segment)| segment.base_offset() < end) {
+    for (at, segment) in segments
+        .iter()
+        .enumerate()
+        .take_while(|(_, segment)| segment.base_offset() < end)
+    {
         if !segment.lacks_transactions() {
             continue;
         }
-        if let Some((offset, states)) = snapshots.newest(segment.base_offset())?.filter(|(offset, _)| *offset >= from) {
+        if let Some((offset, states)) = snapshots
+            .newest(segment.base_offset())?
+            .filter(|(offset, _)| *offset >= from)
+        {
             (from, producers) = (offset, states);
         }
         for segment in &segments[..=at] {

@@ -15,9 +15,14 @@ use crate::producer_state::{ProducerEntry, ProducerStates};
 
 /// The batches that abort all open transactions.
 pub(crate) fn abort_markers(producers: &ProducerStates, now_ms: i64) -> Vec<Bytes> {
-    let open = producers.entries().filter(|(_, producer)| producer.transaction_start.is_some());
+    let open = producers
+        .entries()
+        .filter(|(_, producer)| producer.transaction_start.is_some());
     let markers = open.map(|(id, producer)| {
-        let marker = TransactionMarker { is_commit: false, coordinator_epoch: producer.coordinator_epoch.max(0) };
+        let marker = TransactionMarker {
+            is_commit: false,
+            coordinator_epoch: producer.coordinator_epoch.max(0),
+        };
         marker.encode(id.0, producer.epoch.0, now_ms)
     });
     markers.collect()
@@ -27,7 +32,11 @@ pub(crate) fn abort_markers(producers: &ProducerStates, now_ms: i64) -> Vec<Byte
 pub(crate) fn placed(batches: &[Bytes], first: Offset, epoch: LeaderEpoch) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (offset, batch) in (first.0..).zip(batches) {
-        bytes.extend(BatchHeader::decode(batch).expect("built by this broker").patched_prefix(offset, epoch.0));
+        bytes.extend(
+            BatchHeader::decode(batch)
+                .expect("built by this broker")
+                .patched_prefix(offset, epoch.0),
+        );
         bytes.extend(&batch[BatchHeader::PREFIX_BYTES..]);
     }
     bytes
@@ -40,7 +49,9 @@ impl LogReader {
     /// The disk's error.
     pub fn open_transaction_at(&self, offset: Offset) -> io::Result<Option<Offset>> {
         let segments = self.segments.load_full();
-        let count = segments.partition_point(|segment| segment.base_offset() <= offset).max(1);
+        let count = segments
+            .partition_point(|segment| segment.base_offset() <= offset)
+            .max(1);
         Ok(producer_recovery::at(&segments[..count], offset)?.first_open_transaction())
     }
 }
@@ -49,7 +60,11 @@ impl PartitionLog {
     /// Whether it knows a producer whose last record lies before `offset`. A reset from there on forgets all of these.
     #[must_use]
     pub fn knows_producer_before(&self, offset: Offset) -> bool {
-        self.producers.entries().any(|(_, producer)| producer.last().is_some_and(|batch| batch.last_offset < offset))
+        self.producers.entries().any(|(_, producer)| {
+            producer
+                .last()
+                .is_some_and(|batch| batch.last_offset < offset)
+        })
     }
 
     /// Whether it knows any producer.
@@ -61,14 +76,31 @@ impl PartitionLog {
     /// Forgets the producers whose last record lies before `offset`, if a reset would also hit later producers. Returns
     /// whether it has. It has not if one of them has an open transaction, which only a reset ends.
     pub fn forget_producers_before(&mut self, offset: Offset) -> bool {
-        let is_earlier = |it: &ProducerEntry| it.last().is_some_and(|batch| batch.last_offset < offset);
-        let is_later = |it: &ProducerEntry| it.last().is_some_and(|batch| batch.last_offset >= offset);
-        let has_open_copy = self.producers.first_open_transaction().is_some_and(|start| start < offset);
-        if has_open_copy || !self.producers.entries().any(|(_, producer)| is_later(producer)) {
+        let is_earlier =
+            |it: &ProducerEntry| it.last().is_some_and(|batch| batch.last_offset < offset);
+        let is_later =
+            |it: &ProducerEntry| it.last().is_some_and(|batch| batch.last_offset >= offset);
+        let has_open_copy = self
+            .producers
+            .first_open_transaction()
+            .is_some_and(|start| start < offset);
+        if has_open_copy
+            || !self
+                .producers
+                .entries()
+                .any(|(_, producer)| is_later(producer))
+        {
             return false;
         }
-        let earlier: Vec<_> = self.producers.entries().filter(|(_, it)| is_earlier(it)).map(|(id, _)| id).collect();
-        earlier.into_iter().for_each(|id| self.producers.set(id, None));
+        let earlier: Vec<_> = self
+            .producers
+            .entries()
+            .filter(|(_, it)| is_earlier(it))
+            .map(|(id, _)| id)
+            .collect();
+        earlier
+            .into_iter()
+            .for_each(|id| self.producers.set(id, None));
         self.count_producers();
         true
     }
@@ -77,8 +109,16 @@ impl PartitionLog {
     ///
     /// # Errors
     /// The disk's error. Some of the markers may be in the log.
-    pub fn abort_transactions(&mut self, epoch: LeaderEpoch, now_ms: i64) -> Result<(), FollowError> {
-        let markers = placed(&abort_markers(&self.producers, now_ms), self.reader.log_end_offset(), epoch);
+    pub fn abort_transactions(
+        &mut self,
+        epoch: LeaderEpoch,
+        now_ms: i64,
+    ) -> Result<(), FollowError> {
+        let markers = placed(
+            &abort_markers(&self.producers, now_ms),
+            self.reader.log_end_offset(),
+            epoch,
+        );
         self.append_as_follower(&markers.into(), epoch, now_ms)
     }
 
@@ -87,10 +127,18 @@ impl PartitionLog {
     ///
     /// # Errors
     /// The disk's error. Some of the markers may be in the log.
-    pub fn reset_producers(&mut self, epoch: LeaderEpoch, now_ms: i64) -> Result<usize, FollowError> {
+    pub fn reset_producers(
+        &mut self,
+        epoch: LeaderEpoch,
+        now_ms: i64,
+    ) -> Result<usize, FollowError> {
         let mut batches = abort_markers(&self.producers, now_ms);
         batches.push(encode_producer_reset(now_ms));
-        self.append_as_follower(&placed(&batches, self.reader.log_end_offset(), epoch).into(), epoch, now_ms)?;
+        self.append_as_follower(
+            &placed(&batches, self.reader.log_end_offset(), epoch).into(),
+            epoch,
+            now_ms,
+        )?;
         Ok(batches.len() - 1)
     }
 }

@@ -17,7 +17,11 @@ const ENTRY_BYTES: usize = 46;
 
 /// Writes a snapshot, and returns the file to be synced. `None` if it is there already: an existing file is only
 /// replaced as a whole, because a compacted log does not have the batches to do without it.
-pub(crate) fn write(folder: &Folder, offset: Offset, states: &ProducerStates) -> io::Result<Option<Arc<dyn DiskFile>>> {
+pub(crate) fn write(
+    folder: &Folder,
+    offset: Offset,
+    states: &ProducerStates,
+) -> io::Result<Option<Arc<dyn DiskFile>>> {
     let (path, bytes) = (folder.file(offset, "snapshot"), encode(states));
     match folder.disk.open(&path, OpenMode::CreateNew) {
         Ok(file) => {
@@ -81,7 +85,12 @@ pub(crate) fn decode(mut bytes: &[u8]) -> Option<ProducerStates> {
         entry.coordinator_epoch = bytes.get_i32();
         entry.transaction_start = Some(Offset(bytes.get_i64())).filter(|start| start.0 >= 0);
         if last_offset.0 >= 0 {
-            entry.push(BatchMetadata { last_sequence, last_offset, offset_delta, timestamp });
+            entry.push(BatchMetadata {
+                last_sequence,
+                last_offset,
+                offset_delta,
+                timestamp,
+            });
         }
         states.set(producer_id, Some(entry));
     }
@@ -97,11 +106,20 @@ mod tests {
     #[test]
     fn snapshots_are_read_back_and_damage_is_detected() {
         let mut states = ProducerStates::default();
-        for (producer_id, builder) in [(7, BatchBuilder::default()), (8, BatchBuilder::default().transactional())] {
+        for (producer_id, builder) in [
+            (7, BatchBuilder::default()),
+            (8, BatchBuilder::default().transactional()),
+        ] {
             let mut builder = builder.producer(producer_id, 1, 5);
             builder.record(3, None, Some(b"v"), &[]);
             let header = BatchHeader::decode(&builder.build()).unwrap();
-            states.update(&BatchHeader { base_offset: 40 + producer_id, ..header }, None);
+            states.update(
+                &BatchHeader {
+                    base_offset: 40 + producer_id,
+                    ..header
+                },
+                None,
+            );
         }
         assert_eq!(states.first_open_transaction(), Some(Offset(48)));
         let bytes = encode(&states);

@@ -53,7 +53,9 @@ pub enum ProducerStateError {
         current: i32,
     },
     /// The producer is new to the partition, and the node has no memory for it yet. The producer tries again.
-    #[error("the broker has no memory for the state of producer {0} until others are idle; see memory.limit.bytes")]
+    #[error(
+        "the broker has no memory for the state of producer {0} until others are idle; see memory.limit.bytes"
+    )]
     NoRoom(ProducerId),
 }
 
@@ -189,17 +191,29 @@ pub(crate) struct ProducerStates {
     /// Boxed because the nodes of a map are half empty, and its first one has room for eleven entries.
     producers: BTreeMap<ProducerId, Box<ProducerEntry>>,
     /// The producers with an open transaction, by its first offset. Most partitions never have any.
-    #[expect(clippy::box_collection, reason = "most partitions never have any, and a partition must stay small")]
+    #[expect(
+        clippy::box_collection,
+        reason = "most partitions never have any, and a partition must stay small"
+    )]
     open_transactions: Option<Box<BTreeMap<Offset, ProducerId>>>,
 }
 
 impl ProducerStates {
     /// Returns the remembered batch with the same sequences, which its producer has sent again.
     pub(crate) fn duplicate_of(&self, header: &BatchHeader) -> Option<BatchMetadata> {
-        let entry = self.in_epoch_of(header).filter(|_| header.base_sequence >= 0)?;
+        let entry = self
+            .in_epoch_of(header)
+            .filter(|_| header.base_sequence >= 0)?;
         let (first, last) = (header.base_sequence, header.last_sequence());
-        let is_same = |batch: &&BatchMetadata| batch.first_sequence() == first && batch.last_sequence == last;
-        entry.batches.iter().flatten().find(is_same).copied().filter(|it| self.may_repeat(header, it.last_offset))
+        let is_same =
+            |batch: &&BatchMetadata| batch.first_sequence() == first && batch.last_sequence == last;
+        entry
+            .batches
+            .iter()
+            .flatten()
+            .find(is_same)
+            .copied()
+            .filter(|it| self.may_repeat(header, it.last_offset))
     }
 
     /// Whether `header` can be a retry of its producer's batch at `offset`.
@@ -213,7 +227,9 @@ impl ProducerStates {
 
     /// The offset of the producer's oldest remembered batch, if `header` is older and may be among its last five.
     pub(crate) fn forgotten_before(&self, header: &BatchHeader) -> Option<Offset> {
-        let [Some(oldest), .., None] = self.in_epoch_of(header)?.batches else { return None };
+        let [Some(oldest), .., None] = self.in_epoch_of(header)?.batches else {
+            return None;
+        };
         precedes(header.last_sequence(), oldest.first_sequence()).then(|| oldest.first_offset())
     }
 
@@ -230,11 +246,16 @@ impl ProducerStates {
 
     /// Checks that no newer instance of the producer has written.
     pub(crate) fn check_epoch(&self, header: &BatchHeader) -> Result<(), ProducerStateError> {
-        let (producer_id, sent) = (ProducerId(header.producer_id), ProducerEpoch(header.producer_epoch));
+        let (producer_id, sent) = (
+            ProducerId(header.producer_id),
+            ProducerEpoch(header.producer_epoch),
+        );
         match self.producers.get(&producer_id) {
-            Some(entry) if sent < entry.epoch => {
-                Err(ProducerStateError::InvalidEpoch { producer_id, sent, current: entry.epoch })
-            }
+            Some(entry) if sent < entry.epoch => Err(ProducerStateError::InvalidEpoch {
+                producer_id,
+                sent,
+                current: entry.epoch,
+            }),
             _ => Ok(()),
         }
     }
@@ -244,7 +265,9 @@ impl ProducerStates {
     pub(crate) fn check(&self, header: &BatchHeader) -> Result<(), ProducerStateError> {
         self.check_epoch(header)?;
         let producer_id = ProducerId(header.producer_id);
-        let Some(entry) = self.producers.get(&producer_id) else { return Ok(()) };
+        let Some(entry) = self.producers.get(&producer_id) else {
+            return Ok(());
+        };
         let (sent, first) = (ProducerEpoch(header.producer_epoch), header.base_sequence);
         let (last, expected) = if sent > entry.epoch {
             (-1, 0)
@@ -253,7 +276,11 @@ impl ProducerStates {
             (last, if last == i32::MAX { 0 } else { last + 1 })
         };
         if first >= 0 && first != expected {
-            return Err(ProducerStateError::OutOfOrder { producer_id, sent: first, last });
+            return Err(ProducerStateError::OutOfOrder {
+                producer_id,
+                sent: first,
+                last,
+            });
         }
         if entry.transaction_start.is_some() && !header.is_transactional() {
             return Err(ProducerStateError::TransactionState(producer_id));
@@ -263,7 +290,8 @@ impl ProducerStates {
 
     /// Whether only a marker tells of the producer in the epoch of the batch.
     pub(crate) fn has_only_marker(&self, header: &BatchHeader) -> bool {
-        self.in_epoch_of(header).is_some_and(|entry| entry.last().is_none())
+        self.in_epoch_of(header)
+            .is_some_and(|entry| entry.last().is_none())
     }
 
     /// Checks a marker before it is appended. With `has_new_epoch`, its epoch must be above that of the transaction's
@@ -289,7 +317,11 @@ impl ProducerStates {
         // A producer without further epochs continues with another id.
         let is_last = sent.0 == i16::MAX;
         if sent < current || (has_new_epoch && sent == current && !is_last) {
-            return Err(ProducerStateError::InvalidEpoch { producer_id, sent, current });
+            return Err(ProducerStateError::InvalidEpoch {
+                producer_id,
+                sent,
+                current,
+            });
         }
         if marker.coordinator_epoch < entry.coordinator_epoch {
             let (sent, current) = (marker.coordinator_epoch, entry.coordinator_epoch);
@@ -299,13 +331,23 @@ impl ProducerStates {
     }
 
     /// Records an appended or replayed batch. `marker` is that of a control batch.
-    pub(crate) fn update(&mut self, header: &BatchHeader, marker: Option<TransactionMarker>) -> Update {
+    pub(crate) fn update(
+        &mut self,
+        header: &BatchHeader,
+        marker: Option<TransactionMarker>,
+    ) -> Update {
         // Its producer would make the stop of a mirror write a control record.
         if header.is_placeholder() {
-            return Update { before: None, aborted: None };
+            return Update {
+                before: None,
+                aborted: None,
+            };
         }
         let producer_id = ProducerId(header.producer_id);
-        let (epoch, base_offset) = (ProducerEpoch(header.producer_epoch), Offset(header.base_offset));
+        let (epoch, base_offset) = (
+            ProducerEpoch(header.producer_epoch),
+            Offset(header.base_offset),
+        );
         let before = self.producers.get(&producer_id).map(|entry| **entry);
         let mut entry = before.unwrap_or_else(|| ProducerEntry::new(epoch, header.max_timestamp));
         let mut aborted = None;
@@ -316,8 +358,13 @@ impl ProducerStates {
                 entry.coordinator_epoch = marker.coordinator_epoch;
             }
             // Compaction removes the record of a marker after all records of its transaction.
-            if let Some(first_offset) = first_offset.filter(|_| marker.is_some_and(|marker| !marker.is_commit)) {
-                let next_open = self.open_transactions().map(|(start, _)| start).find(|start| *start != first_offset);
+            if let Some(first_offset) =
+                first_offset.filter(|_| marker.is_some_and(|marker| !marker.is_commit))
+            {
+                let next_open = self
+                    .open_transactions()
+                    .map(|(start, _)| start)
+                    .find(|start| *start != first_offset);
                 aborted = Some(AbortedTransaction {
                     producer_id,
                     first_offset,
@@ -329,7 +376,11 @@ impl ProducerStates {
             entry.set_epoch(epoch);
             entry.push(BatchMetadata {
                 // A coordinator's batch is checked without a sequence, but followers and the next start find 0 in it.
-                last_sequence: if header.base_sequence < 0 { header.last_offset_delta } else { header.last_sequence() },
+                last_sequence: if header.base_sequence < 0 {
+                    header.last_offset_delta
+                } else {
+                    header.last_sequence()
+                },
                 last_offset: Offset(header.last_offset()),
                 offset_delta: header.last_offset_delta,
                 timestamp: header.max_timestamp,
@@ -369,19 +420,27 @@ impl ProducerStates {
 
     /// Returns the first offset and the producer of each open transaction, the oldest first.
     pub(crate) fn open_transactions(&self) -> impl Iterator<Item = (Offset, ProducerId)> {
-        self.open_transactions.iter().flat_map(|open| open.iter()).map(|(start, producer)| (*start, *producer))
+        self.open_transactions
+            .iter()
+            .flat_map(|open| open.iter())
+            .map(|(start, producer)| (*start, *producer))
     }
 
     /// Removes producers that have written nothing for `expiration_ms` and have no open transaction.
     pub(crate) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
         self.producers.retain(|_, entry| {
-            entry.transaction_start.is_some() || now_ms.saturating_sub(entry.last_timestamp) < expiration_ms
+            entry.transaction_start.is_some()
+                || now_ms.saturating_sub(entry.last_timestamp) < expiration_ms
         });
     }
 
     /// Counts a round for each producer without an open transaction, and tells `see` for how many it has been idle.
     pub(crate) fn count_idle_round(&mut self, mut see: impl FnMut(u16)) {
-        for entry in self.producers.values_mut().filter(|entry| entry.transaction_start.is_none()) {
+        for entry in self
+            .producers
+            .values_mut()
+            .filter(|entry| entry.transaction_start.is_none())
+        {
             entry.idle_rounds = entry.idle_rounds.saturating_add(1);
             see(entry.idle_rounds);
         }
@@ -389,7 +448,11 @@ impl ProducerStates {
 
     /// Lets a producer that has been idle for at least `from` rounds count as idle for at least `to`.
     pub(crate) fn raise_idle_rounds(&mut self, producer_id: ProducerId, from: u16, to: u16) {
-        if let Some(entry) = self.producers.get_mut(&producer_id).filter(|entry| entry.idle_rounds >= from) {
+        if let Some(entry) = self
+            .producers
+            .get_mut(&producer_id)
+            .filter(|entry| entry.idle_rounds >= from)
+        {
             entry.idle_rounds = entry.idle_rounds.max(to);
         }
     }
@@ -403,7 +466,8 @@ impl ProducerStates {
 
     /// Removes producers that have been idle for `rounds` and have no open transaction.
     pub(crate) fn expire_idle(&mut self, rounds: u16) {
-        self.producers.retain(|_, entry| entry.transaction_start.is_some() || entry.idle_rounds < rounds);
+        self.producers
+            .retain(|_, entry| entry.transaction_start.is_some() || entry.idle_rounds < rounds);
     }
 
     pub(crate) fn epoch_of(&self, producer_id: ProducerId) -> Option<ProducerEpoch> {
@@ -431,12 +495,16 @@ impl ProducerStates {
     /// The offset of the producer's last record, if it has an open transaction in this epoch.
     pub(crate) fn last_offset_in_transaction(&self, header: &BatchHeader) -> Option<Offset> {
         let entry = self.in_epoch_of(header)?;
-        entry.transaction_start.map(|start| entry.last().map_or(start, |batch| batch.last_offset))
+        entry
+            .transaction_start
+            .map(|start| entry.last().map_or(start, |batch| batch.last_offset))
     }
 
     /// Whether nothing is known of a producer's batches.
     pub(crate) fn is_new(&self, header: &BatchHeader) -> bool {
-        self.producers.get(&ProducerId(header.producer_id)).is_none_or(|entry| entry.last().is_none())
+        self.producers
+            .get(&ProducerId(header.producer_id))
+            .is_none_or(|entry| entry.last().is_none())
     }
 
     /// Returns all entries, ordered by id.
@@ -460,9 +528,15 @@ impl ProducerStates {
     /// Returns the last batch of each producer.
     pub(crate) fn last_batches(&self) -> BTreeMap<ProducerId, LastBatch> {
         let last = |entry: &ProducerEntry| {
-            entry.last().map_or(LastBatch::Marker(entry.epoch), |batch| LastBatch::Data(batch.last_offset))
+            entry
+                .last()
+                .map_or(LastBatch::Marker(entry.epoch), |batch| {
+                    LastBatch::Data(batch.last_offset)
+                })
         };
-        self.entries().map(|(id, entry)| (id, last(entry))).collect()
+        self.entries()
+            .map(|(id, entry)| (id, last(entry)))
+            .collect()
     }
 }
 
@@ -472,7 +546,10 @@ mod tests {
     use dohle_protocol::record_batch::BatchBuilder;
 
     fn at(offset: i64, batch: BatchBuilder) -> BatchHeader {
-        BatchHeader { base_offset: offset, ..BatchHeader::decode(&batch.build()).unwrap() }
+        BatchHeader {
+            base_offset: offset,
+            ..BatchHeader::decode(&batch.build()).unwrap()
+        }
     }
 
     fn data(epoch: i16, sequence: i32, count: i32) -> BatchBuilder {
@@ -492,11 +569,17 @@ mod tests {
         let mut states = ProducerStates::default();
         for n in 0..6 {
             let sent = at(i64::from(n) * 10, data(0, n * 2, 2));
-            assert_eq!((states.duplicate_of(&sent), states.check(&sent)), (None, Ok(())));
+            assert_eq!(
+                (states.duplicate_of(&sent), states.check(&sent)),
+                (None, Ok(()))
+            );
             states.update(&sent, None);
         }
         assert_eq!(states.duplicate_of(&header(0, 0, 2)), None);
-        assert!(matches!(states.check(&header(0, 0, 2)), Err(ProducerStateError::OutOfOrder { .. })));
+        assert!(matches!(
+            states.check(&header(0, 0, 2)),
+            Err(ProducerStateError::OutOfOrder { .. })
+        ));
         for n in 1..6 {
             let known = states.duplicate_of(&header(0, n * 2, 2)).unwrap();
             assert_eq!(known.first_offset(), Offset(i64::from(n) * 10));
@@ -510,21 +593,32 @@ mod tests {
         states.update(&header(1, i32::MAX - 1, 3), None);
         assert_eq!(states.check(&header(1, 1, 1)), Ok(()));
         assert!(states.duplicate_of(&header(1, i32::MAX - 1, 3)).is_some());
-        assert!(matches!(states.check(&header(0, 1, 1)), Err(ProducerStateError::InvalidEpoch { .. })));
+        assert!(matches!(
+            states.check(&header(0, 1, 1)),
+            Err(ProducerStateError::InvalidEpoch { .. })
+        ));
         assert!(states.check(&header(2, 1, 1)).is_err());
         assert_eq!(states.check(&header(2, 0, 1)), Ok(()));
     }
 
     /// Sends a batch of a transaction.
     fn send(states: &mut ProducerStates, producer_id: i64, offset: i64) {
-        let mut batch = BatchBuilder::default().producer(producer_id, 0, -1).transactional();
+        let mut batch = BatchBuilder::default()
+            .producer(producer_id, 0, -1)
+            .transactional();
         batch.record(offset, None, Some(b"v"), &[]);
         states.update(&at(offset, batch), None);
     }
 
     fn marker(producer_id: i64, epoch: i16, offset: i64) -> BatchHeader {
-        let marker = TransactionMarker { is_commit: true, coordinator_epoch: 0 };
-        BatchHeader { base_offset: offset, ..BatchHeader::decode(&marker.encode(producer_id, epoch, offset)).unwrap() }
+        let marker = TransactionMarker {
+            is_commit: true,
+            coordinator_epoch: 0,
+        };
+        BatchHeader {
+            base_offset: offset,
+            ..BatchHeader::decode(&marker.encode(producer_id, epoch, offset)).unwrap()
+        }
     }
 
     #[test]
@@ -533,11 +627,20 @@ mod tests {
         let [first, second] = [0, 1].map(|n| at(i64::from(n) * 10, data(0, n, 1).transactional()));
         states.update(&first, None);
         assert!(states.duplicate_of(&first).is_some());
-        states.update(&marker(7, 0, 1), Some(TransactionMarker { is_commit: true, coordinator_epoch: 0 }));
+        states.update(
+            &marker(7, 0, 1),
+            Some(TransactionMarker {
+                is_commit: true,
+                coordinator_epoch: 0,
+            }),
+        );
         assert_eq!(states.duplicate_of(&first), None);
         states.update(&second, None);
         assert_eq!(states.duplicate_of(&first), None);
-        assert!(matches!(states.check(&first), Err(ProducerStateError::OutOfOrder { .. })));
+        assert!(matches!(
+            states.check(&first),
+            Err(ProducerStateError::OutOfOrder { .. })
+        ));
         assert!(states.duplicate_of(&second).is_some());
     }
 
@@ -548,11 +651,24 @@ mod tests {
         send(&mut states, 2, 11);
         send(&mut states, 1, 12);
         assert_eq!(states.first_open_transaction(), Some(Offset(10)));
-        let outside = BatchHeader { producer_id: 1, ..header(0, -1, 1) };
-        assert_eq!(states.check(&outside), Err(ProducerStateError::TransactionState(ProducerId(1))));
+        let outside = BatchHeader {
+            producer_id: 1,
+            ..header(0, -1, 1)
+        };
+        assert_eq!(
+            states.check(&outside),
+            Err(ProducerStateError::TransactionState(ProducerId(1)))
+        );
         states.expire(i64::MAX, 1);
-        assert_eq!(states.entries().len(), 2, "an open transaction does not expire");
-        let abort = TransactionMarker { is_commit: false, coordinator_epoch: 4 };
+        assert_eq!(
+            states.entries().len(),
+            2,
+            "an open transaction does not expire"
+        );
+        let abort = TransactionMarker {
+            is_commit: false,
+            coordinator_epoch: 4,
+        };
         let ended = states.update(&marker(1, 0, 13), Some(abort));
         let expected = AbortedTransaction {
             producer_id: ProducerId(1),
@@ -563,26 +679,66 @@ mod tests {
         assert_eq!(ended.aborted, Some(expected));
         assert_eq!(states.first_open_transaction(), Some(Offset(11)));
         states.set(ProducerId(1), ended.before);
-        assert_eq!(states.first_open_transaction(), Some(Offset(10)), "the marker was not written");
-        let commit = TransactionMarker { is_commit: true, coordinator_epoch: 4 };
+        assert_eq!(
+            states.first_open_transaction(),
+            Some(Offset(10)),
+            "the marker was not written"
+        );
+        let commit = TransactionMarker {
+            is_commit: true,
+            coordinator_epoch: 4,
+        };
         assert_eq!(states.update(&marker(1, 0, 13), Some(commit)).aborted, None);
-        assert_eq!(states.update(&marker(2, 1, 14), Some(abort)).aborted.unwrap().last_stable_offset, Offset(15));
+        assert_eq!(
+            states
+                .update(&marker(2, 1, 14), Some(abort))
+                .aborted
+                .unwrap()
+                .last_stable_offset,
+            Offset(15)
+        );
         assert_eq!(states.first_open_transaction(), None);
-        assert_eq!(states.last_batches()[&ProducerId(2)], LastBatch::Marker(ProducerEpoch(1)));
+        assert_eq!(
+            states.last_batches()[&ProducerId(2)],
+            LastBatch::Marker(ProducerEpoch(1))
+        );
     }
 
     #[test]
     fn markers_of_old_coordinators_and_earlier_transactions_are_rejected() {
         let mut states = ProducerStates::default();
-        let of = |coordinator_epoch| TransactionMarker { is_commit: true, coordinator_epoch };
+        let of = |coordinator_epoch| TransactionMarker {
+            is_commit: true,
+            coordinator_epoch,
+        };
         send(&mut states, 1, 10);
         let invalid_epoch = |result| matches!(result, Err(ProducerStateError::InvalidEpoch { .. }));
-        assert!(invalid_epoch(states.check_marker(&marker(1, 0, 0), of(4), true)), "the epoch of the open transaction");
-        assert_eq!(states.check_marker(&marker(1, 0, 0), of(4), false), Ok(true));
+        assert!(
+            invalid_epoch(states.check_marker(&marker(1, 0, 0), of(4), true)),
+            "the epoch of the open transaction"
+        );
+        assert_eq!(
+            states.check_marker(&marker(1, 0, 0), of(4), false),
+            Ok(true)
+        );
         states.update(&marker(1, 1, 11), Some(of(4)));
-        assert_eq!(states.check_marker(&marker(1, 1, 0), of(4), true), Ok(false), "sent again");
-        assert!(invalid_epoch(states.check_marker(&marker(1, 0, 0), of(4), false)));
-        let fenced = ProducerStateError::CoordinatorFenced { sent: 3, current: 4 };
-        assert_eq!(states.check_marker(&marker(1, 2, 0), of(3), true), Err(fenced));
+        assert_eq!(
+            states.check_marker(&marker(1, 1, 0), of(4), true),
+            Ok(false),
+            "sent again"
+        );
+        assert!(invalid_epoch(states.check_marker(
+            &marker(1, 0, 0),
+            of(4),
+            false
+        )));
+        let fenced = ProducerStateError::CoordinatorFenced {
+            sent: 3,
+            current: 4,
+        };
+        assert_eq!(
+            states.check_marker(&marker(1, 2, 0), of(3), true),
+            Err(fenced)
+        );
     }
 }

@@ -56,7 +56,11 @@ impl RemoteError {
 /// `local_base` is the base offset of the first local segment, and only what lies before it counts.
 pub trait RemoteLog: Send + Sync + Debug {
     /// The chunk that covers `offset`, and the later offset up to which its records belong to this log.
-    fn chunk(&self, offset: Offset, local_base: Offset) -> Result<(Arc<Chunk>, Offset), RemoteError>;
+    fn chunk(
+        &self,
+        offset: Offset,
+        local_base: Offset,
+    ) -> Result<(Arc<Chunk>, Offset), RemoteError>;
 
     /// The chunk with the bucket's copy of a local offset. `None` if it has none that can be read.
     fn uploaded_chunk(&self, offset: Offset) -> Result<Option<Arc<Chunk>>, RemoteError>;
@@ -77,15 +81,23 @@ pub trait RemoteLog: Send + Sync + Debug {
     ) -> Result<bool, RemoteError>;
 
     /// The first offset from `offset` on whose chunk reaches `timestamp`.
-    fn find_timestamp(&self, timestamp: i64, offset: Offset, local_base: Offset)
-    -> Result<Option<Offset>, RemoteError>;
+    fn find_timestamp(
+        &self,
+        timestamp: i64,
+        offset: Offset,
+        local_base: Offset,
+    ) -> Result<Option<Offset>, RemoteError>;
 
     /// The largest timestamp in the segments with records from `offset` on, or -1.
     fn max_timestamp(&self, offset: Offset, local_base: Offset) -> Result<i64, RemoteError>;
 
     /// The first offset from `offset` on that lies below its chunk's [`ChunkContent::data_end`], and the largest
     /// timestamp in that chunk.
-    fn find_data(&self, offset: Offset, local_base: Offset) -> Result<Option<(Offset, i64)>, RemoteError>;
+    fn find_data(
+        &self,
+        offset: Offset,
+        local_base: Offset,
+    ) -> Result<Option<(Offset, i64)>, RemoteError>;
 }
 
 /// What the readers of a log know about its tiering.
@@ -129,7 +141,8 @@ impl LogReader {
     /// Whether the log is empty, and nothing has confirmed that the partition is. Its disk may be new, for example.
     #[must_use]
     pub fn is_unconfirmed(&self) -> bool {
-        self.remote.is_unconfirmed.load(Ordering::Acquire) && self.log_start_offset() == self.log_end_offset()
+        self.remote.is_unconfirmed.load(Ordering::Acquire)
+            && self.log_start_offset() == self.log_end_offset()
     }
 
     /// Notes that the partition is new, or that this log leads, or agrees with its leader.
@@ -151,7 +164,11 @@ impl LogReader {
             // Its download may begin anew.
             return Offset(0);
         }
-        self.remote.log.get().and_then(|remote| remote.compactable_end()).map_or(end, |uploaded| uploaded.min(end))
+        self.remote
+            .log
+            .get()
+            .and_then(|remote| remote.compactable_end())
+            .map_or(end, |uploaded| uploaded.min(end))
     }
 
     /// The leader epochs and their start offsets, in ascending order.

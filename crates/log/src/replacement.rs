@@ -33,7 +33,11 @@ impl ReplacementFolder {
     /// # Errors
     /// Returns the disk's error.
     pub fn remove(&self) -> io::Result<()> {
-        match self.parent.disk.remove_directory_all(&self.options.directory) {
+        match self
+            .parent
+            .disk
+            .remove_directory_all(&self.options.directory)
+        {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             other => other,
         }
@@ -49,7 +53,10 @@ impl ReplacementFolder {
         let metadata = disk.read_to_end(&self.parent.path.join(partition_metadata::FILE_NAME))?;
         disk.create_directories(path)?;
         disk.replace_file(&path.join(partition_metadata::FILE_NAME), &metadata)?;
-        open(OpenOptions { log_start_offset, ..self.options.clone() })
+        open(OpenOptions {
+            log_start_offset,
+            ..self.options.clone()
+        })
     }
 
     /// Whether both are the same place. They are not if the replica has moved to another log directory in between.
@@ -71,7 +78,10 @@ impl PartitionLog {
     #[must_use]
     pub fn replacement_folder(&self, topic_id: TopicId, now_ms: i64) -> ReplacementFolder {
         let options = self.options_for(self.folder.path.join(RESYNC_FOLDER), topic_id, now_ms);
-        ReplacementFolder { parent: Arc::clone(&self.folder), options }
+        ReplacementFolder {
+            parent: Arc::clone(&self.folder),
+            options,
+        }
     }
 
     fn options_for(&self, directory: PathBuf, topic_id: TopicId, now_ms: i64) -> OpenOptions {
@@ -107,7 +117,13 @@ impl PartitionLog {
     ///
     /// # Errors
     /// Returns the disk's error. The log must then be reopened.
-    pub fn replace_with(&mut self, copy: Self, old_folder: &Path, topic_id: TopicId, now_ms: i64) -> io::Result<()> {
+    pub fn replace_with(
+        &mut self,
+        copy: Self,
+        old_folder: &Path,
+        topic_id: TopicId,
+        now_ms: i64,
+    ) -> io::Result<()> {
         let start = copy.reader.log_start_offset();
         let end = copy.reader.log_end_offset();
         let Folder { disk, path, .. } = &*self.folder;
@@ -116,8 +132,12 @@ impl PartitionLog {
             return Err(error);
         }
         let options = self.options_for(path.clone(), topic_id, now_ms);
-        let mut new =
-            open(OpenOptions { recovery_point: end, log_start_offset: start, producer_budget: None, ..options })?;
+        let mut new = open(OpenOptions {
+            recovery_point: end,
+            log_start_offset: start,
+            producer_budget: None,
+            ..options
+        })?;
         // A snapshot has only the last batch of each producer, while retries are recognized by the last five.
         (new.producers, new.account) = (copy.producers, copy.account);
         new.truncations = self.truncations.wrapping_add(1);
@@ -127,11 +147,24 @@ impl PartitionLog {
         self.reader.segments.store(opened.segments.load_full());
         self.reader.set_damage(opened.known_damage());
         self.reader.cleaned_end.store(0, Ordering::Release);
-        self.reader.recovery_point.store(opened.recovery_point.load(Ordering::Acquire), Ordering::Release);
-        self.reader.log_end_offset.store(opened.log_end_offset().0, Ordering::Release);
-        self.reader.log_start_offset.store(opened.log_start_offset().0, Ordering::Release);
-        self.reader.remote.has_start_file.store(false, Ordering::Release);
-        self.reader.remote.lacks_first_snapshot.store(false, Ordering::Release);
+        self.reader.recovery_point.store(
+            opened.recovery_point.load(Ordering::Acquire),
+            Ordering::Release,
+        );
+        self.reader
+            .log_end_offset
+            .store(opened.log_end_offset().0, Ordering::Release);
+        self.reader
+            .log_start_offset
+            .store(opened.log_start_offset().0, Ordering::Release);
+        self.reader
+            .remote
+            .has_start_file
+            .store(false, Ordering::Release);
+        self.reader
+            .remote
+            .lacks_first_snapshot
+            .store(false, Ordering::Release);
         self.publish_transactions(&self.active(), &[]);
         Ok(())
     }

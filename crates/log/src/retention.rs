@@ -62,11 +62,22 @@ enum Age {
 
 impl Limits {
     fn age_of(self, segment: &Segment) -> io::Result<Age> {
-        let Some(AgeLimit { age_ms, now_ms, is_local }) = self.age.filter(|limit| limit.age_ms >= 0) else {
+        let Some(AgeLimit {
+            age_ms,
+            now_ms,
+            is_local,
+        }) = self.age.filter(|limit| limit.age_ms >= 0)
+        else {
             return Ok(Age::Retained);
         };
 
-        let age_at = |time_ms: i64| if now_ms.saturating_sub(time_ms) > age_ms { Age::Expired } else { Age::Retained };
+        let age_at = |time_ms: i64| {
+            if now_ms.saturating_sub(time_ms) > age_ms {
+                Age::Expired
+            } else {
+                Age::Retained
+            }
+        };
         let is_from_future = segment.max_timestamp().0 > now_ms;
         if is_local && is_from_future {
             return Ok(age_at(segment.modified_ms()?));
@@ -87,8 +98,17 @@ impl PartitionLog {
     ///
     /// # Errors
     /// Returns the disk's error.
-    pub fn delete_old_segments(&mut self, high_watermark: Offset, now_ms: i64) -> io::Result<RemovedFiles> {
-        self.remove_old_segments(high_watermark, Expiry::BySizeAndAge { now_ms }, now_ms, None)
+    pub fn delete_old_segments(
+        &mut self,
+        high_watermark: Offset,
+        now_ms: i64,
+    ) -> io::Result<RemovedFiles> {
+        self.remove_old_segments(
+            high_watermark,
+            Expiry::BySizeAndAge { now_ms },
+            now_ms,
+            None,
+        )
     }
 
     /// Like [`Self::delete_old_segments`], but gives `keeper` the segments that still had readable records.
@@ -124,7 +144,11 @@ impl PartitionLog {
         {
             return Err(error);
         }
-        let former_start = Offset(self.reader.log_start_offset.fetch_max(start.0, Ordering::AcqRel));
+        let former_start = Offset(
+            self.reader
+                .log_start_offset
+                .fetch_max(start.0, Ordering::AcqRel),
+        );
         if let Err(error) = self.reader.change_epochs(|epochs| epochs.trim_to(start)) {
             // The next flush writes them or fails.
             tracing::warn!(topic_partition = %self.topic_partition, %error, "cannot write the leader epochs");
@@ -142,13 +166,27 @@ impl PartitionLog {
         let size_bytes = u64::try_from(config.retention_bytes).ok();
         match expiry {
             Expiry::BySizeAndAge { now_ms } => {
-                let age = AgeLimit { age_ms: config.retention_ms, now_ms, is_local: false };
-                Limits { size_bytes, age: Some(age), ..Limits::default() }
+                let age = AgeLimit {
+                    age_ms: config.retention_ms,
+                    now_ms,
+                    is_local: false,
+                };
+                Limits {
+                    size_bytes,
+                    age: Some(age),
+                    ..Limits::default()
+                }
             }
-            Expiry::BySize => Limits { size_bytes, ..Limits::default() },
+            Expiry::BySize => Limits {
+                size_bytes,
+                ..Limits::default()
+            },
             Expiry::ByLeader => {
                 let has_limit = size_bytes.is_some() || config.retention_ms >= 0;
-                Limits { includes_active: has_limit, ..Limits::default() }
+                Limits {
+                    includes_active: has_limit,
+                    ..Limits::default()
+                }
             }
         }
     }
@@ -158,9 +196,14 @@ impl PartitionLog {
     /// # Errors
     /// Returns the disk's error.
     pub fn retained_start(&self, expiry: Expiry) -> io::Result<Offset> {
-        let (segments, end) = (self.reader.segments.load_full(), self.reader.log_end_offset());
+        let (segments, end) = (
+            self.reader.segments.load_full(),
+            self.reader.log_end_offset(),
+        );
         let expired = self.deletable(&segments, self.retention_limits(expiry), end)?;
-        let first_retained = segments.get(expired).map_or(end, |segment| segment.base_offset());
+        let first_retained = segments
+            .get(expired)
+            .map_or(end, |segment| segment.base_offset());
         Ok(first_retained.max(self.reader.log_start_offset()))
     }
 
@@ -172,12 +215,15 @@ impl PartitionLog {
         let sealed_ends = segments[1..].iter().map(|next| next.base_offset());
 
         let mut ends = sealed_ends.chain(self.deletable_active_end());
-        ends.find(|end| *end > present_start).is_some_and(|end| end <= start)
+        ends.find(|end| *end > present_start)
+            .is_some_and(|end| end <= start)
     }
 
     /// The end of the log, if a follower deletes the active segment once the log start offset is there.
     fn deletable_active_end(&self) -> Option<Offset> {
-        self.retention_limits(Expiry::ByLeader).includes_active.then(|| self.reader.log_end_offset())
+        self.retention_limits(Expiry::ByLeader)
+            .includes_active
+            .then(|| self.reader.log_end_offset())
     }
 
     /// Raises the log start offset, and removes the segments that a follower deletes below it at once. `keeper` gets
@@ -201,7 +247,8 @@ impl PartitionLog {
         }
 
         self.raise_log_start_offset(start)?;
-        let count = self.reader.segments.load()[1..].partition_point(|next| next.base_offset() <= start);
+        let count =
+            self.reader.segments.load()[1..].partition_point(|next| next.base_offset() <= start);
         self.remove_oldest(count, Some((keeper, kept_from)))
     }
 
@@ -210,11 +257,19 @@ impl PartitionLog {
     ///
     /// # Errors
     /// Returns the disk's error.
-    pub fn locally_expired_end(&mut self, high_watermark: Offset, now_ms: i64) -> io::Result<Offset> {
+    pub fn locally_expired_end(
+        &mut self,
+        high_watermark: Offset,
+        now_ms: i64,
+    ) -> io::Result<Offset> {
         let segments = self.reader.segments.load_full();
         let limits = Limits {
             size_bytes: u64::try_from(self.config.local_retention_bytes()).ok(),
-            age: Some(AgeLimit { age_ms: self.config.local_retention_ms(), now_ms, is_local: true }),
+            age: Some(AgeLimit {
+                age_ms: self.config.local_retention_ms(),
+                now_ms,
+                is_local: true,
+            }),
             includes_active: false,
         };
         let count = self.deletable(&segments, limits, high_watermark)?;
@@ -231,7 +286,8 @@ impl PartitionLog {
     /// # Errors
     /// Returns the disk's error.
     pub fn remove_uploaded_segments(&mut self, end: Offset) -> io::Result<RemovedFiles> {
-        let count = self.reader.segments.load()[1..].partition_point(|next| next.base_offset() <= end);
+        let count =
+            self.reader.segments.load()[1..].partition_point(|next| next.base_offset() <= end);
         if count == 0 || !self.reader.was_tiered() {
             return Ok(RemovedFiles::default());
         }
@@ -256,7 +312,9 @@ impl PartitionLog {
             if let Some((keeper, _)) = keeper.take_if(|(_, from)| segment.next_offset() > *from) {
                 keeper.keep(&self.folder, None, gone[at..].iter())?;
             }
-            removed.0.extend(self.folder.set_segment_aside(segment.base_offset())?);
+            removed
+                .0
+                .extend(self.folder.set_segment_aside(segment.base_offset())?);
         }
         self.change_damage(|damage| damage.forget_before(kept[0].base_offset()))?;
         self.note_synced_segments();
@@ -264,7 +322,12 @@ impl PartitionLog {
     }
 
     /// Returns how many of the oldest segments may be deleted.
-    fn deletable(&self, segments: &[Arc<Segment>], limits: Limits, high_watermark: Offset) -> io::Result<usize> {
+    fn deletable(
+        &self,
+        segments: &[Arc<Segment>],
+        limits: Limits,
+        high_watermark: Offset,
+    ) -> io::Result<usize> {
         let log_start_offset = self.reader.log_start_offset();
         let mut total_bytes: u64 = segments.iter().map(|segment| segment.size_bytes()).sum();
         let damage = self.reader.known_damage();
@@ -277,11 +340,13 @@ impl PartitionLog {
                 break;
             }
             total_bytes -= size_bytes;
-            let is_before_start = (!is_active || limits.includes_active) && segment.next_offset() <= log_start_offset;
+            let is_before_start =
+                (!is_active || limits.includes_active) && segment.next_offset() <= log_start_offset;
             let is_beyond_size = limits.size_bytes.is_some_and(|max| total_bytes >= max);
             if !is_before_start && !is_beyond_size {
                 // The age of records in a hole is unknown, so their segment expires with the next one.
-                if !is_active && damage.has_hole_in(&(segment.base_offset()..segment.next_offset())) {
+                if !is_active && damage.has_hole_in(&(segment.base_offset()..segment.next_offset()))
+                {
                     continue;
                 }
                 if limits.age_of(segment)? == Age::Retained {
@@ -301,7 +366,11 @@ impl PartitionLog {
     /// Returns the disk's error.
     pub fn raise_log_start_offset(&mut self, offset: Offset) -> io::Result<()> {
         let start = offset.min(self.reader.log_end_offset());
-        let before = Offset(self.reader.log_start_offset.fetch_max(start.0, Ordering::AcqRel));
+        let before = Offset(
+            self.reader
+                .log_start_offset
+                .fetch_max(start.0, Ordering::AcqRel),
+        );
         // A crash may lower the start again, and a tiered log then needs the epochs to recognize its remote records.
         if start <= before || self.reader.was_tiered() {
             return Ok(());

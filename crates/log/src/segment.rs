@@ -181,11 +181,19 @@ impl Segment {
         reserve_bytes: Option<u64>,
         now_ms: i64,
     ) -> io::Result<Self> {
-        let segment = Self::create_as(FileRole::Current, folder, base_offset, index_size_bytes, now_ms)?;
+        let segment = Self::create_as(
+            FileRole::Current,
+            folder,
+            base_offset,
+            index_size_bytes,
+            now_ms,
+        )?;
         if let Some(bytes) = reserve_bytes {
             segment.open_for_writing()?.reserve(0, bytes)?;
         }
-        segment.reserved_bytes.store(reserve_bytes.unwrap_or(0), Ordering::Relaxed);
+        segment
+            .reserved_bytes
+            .store(reserve_bytes.unwrap_or(0), Ordering::Relaxed);
         Ok(segment)
     }
 
@@ -197,7 +205,10 @@ impl Segment {
         index_size_bytes: usize,
         now_ms: i64,
     ) -> io::Result<Self> {
-        let file = folder.disk.open(&folder.file_as(base_offset, "log", role), OpenMode::CreateOrOpen)?;
+        let file = folder.disk.open(
+            &folder.file_as(base_offset, "log", role),
+            OpenMode::CreateOrOpen,
+        )?;
         file.set_size(0)?;
         let index = SegmentIndex::create(folder, base_offset, index_size_bytes, role)?;
         let segment = Self::new(folder, base_offset, index, now_ms);
@@ -236,14 +247,22 @@ impl Segment {
     /// Returns the time of the last append.
     pub(crate) fn modified_ms(&self) -> io::Result<i64> {
         // There is no reason to keep a segment whose file is missing.
-        Ok(self.folder.disk.facts(&self.path("log"))?.map_or(0, |facts| facts.modified_ms))
+        Ok(self
+            .folder
+            .disk
+            .facts(&self.path("log"))?
+            .map_or(0, |facts| facts.modified_ms))
     }
 
     /// Reads the producer snapshot at the base offset. `NotFound` means that the folder has none.
     pub(crate) fn read_snapshot(&self) -> io::Result<Vec<u8>> {
         let Folder { disk, path, .. } = &*self.folder;
         let read = disk.read_to_end(&self.folder.file(self.base_offset, "snapshot"));
-        if read.is_err() && disk.facts(path)?.is_none() { Err(invalid_batch("the log has moved")) } else { read }
+        if read.is_err() && disk.facts(path)?.is_none() {
+            Err(invalid_batch("the log has moved"))
+        } else {
+            read
+        }
     }
 
     /// Whether the segment is sealed and fully durable, including the indexes.
@@ -273,7 +292,11 @@ impl Segment {
         let mut renamed = Vec::new();
         for suffix in COMPACTED_SUFFIXES {
             let name = self.folder.file_as(self.base_offset, suffix, to);
-            match self.folder.disk.rename(&self.folder.file_as(self.base_offset, suffix, from), &name) {
+            match self
+                .folder
+                .disk
+                .rename(&self.folder.file_as(self.base_offset, suffix, from), &name)
+            {
                 Ok(()) => renamed.push(name),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
@@ -320,20 +343,28 @@ impl Segment {
 
     fn open_for_writing(&self) -> io::Result<Arc<dyn DiskFile>> {
         // An empty file that somebody has removed is no loss.
-        let mode = if self.size_bytes() == 0 { OpenMode::CreateOrOpen } else { OpenMode::ReadWrite };
+        let mode = if self.size_bytes() == 0 {
+            OpenMode::CreateOrOpen
+        } else {
+            OpenMode::ReadWrite
+        };
         self.folder.disk.open(&self.path("log"), mode)
     }
 
     /// Whether the file may be kept open for appends. Never waits: the caller may be working on another disk.
     pub(crate) fn may_be_open(&self) -> bool {
-        self.inner.try_read().is_none_or(|inner| matches!(inner.handle, Handle::Open(_)))
+        self.inner
+            .try_read()
+            .is_none_or(|inner| matches!(inner.handle, Handle::Open(_)))
     }
 
     /// Gives up the file that is kept open, and returns it. The next append opens it again. Returns `None` if the
     /// segment is in use, for the same reason as above.
     pub(crate) fn release_file(&self) -> Option<Arc<dyn DiskFile>> {
         let mut inner = self.inner.try_write()?;
-        let Handle::Open(file) = &inner.handle else { return None };
+        let Handle::Open(file) = &inner.handle else {
+            return None;
+        };
         let file = Arc::clone(file);
         inner.handle = Handle::OnDemand(Some(Arc::downgrade(&file)));
         Some(file)
@@ -342,8 +373,13 @@ impl Segment {
     /// Fails with [`io::ErrorKind::WouldBlock`] if a reader that must not wait for the disk would wait for an owner
     /// that does.
     pub(crate) fn check_unlocked(&self, waiting: Waiting) -> io::Result<()> {
-        let is_locked = || self.inner.is_locked_exclusive() && self.inner.try_read_for(LOCK_PATIENCE).is_none();
-        if waiting == Waiting::Never && is_locked() { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
+        let is_locked =
+            || self.inner.is_locked_exclusive() && self.inner.try_read_for(LOCK_PATIENCE).is_none();
+        if waiting == Waiting::Never && is_locked() {
+            Err(io::ErrorKind::WouldBlock.into())
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns the `.log` file for reading.
@@ -374,7 +410,9 @@ impl Segment {
 
     fn relative(&self, offset: Offset) -> Option<u32> {
         let relative = offset.0.checked_sub(self.base_offset.0)?;
-        (0..=RELATIVE_MAX).contains(&relative).then(|| u32::try_from(relative).expect("31 bits fit"))
+        (0..=RELATIVE_MAX)
+            .contains(&relative)
+            .then(|| u32::try_from(relative).expect("31 bits fit"))
     }
 
     /// Returns the reason why `next` must go into a new segment, or `None` if it may follow the pending batches.
@@ -388,7 +426,9 @@ impl Segment {
         let size = self.size_bytes() + gathered.size_bytes as u64;
         let inner = self.inner.read();
         let age = match inner.first_timestamp.or(gathered.first_timestamp) {
-            Some(first) if first >= 0 && next.max_timestamp >= 0 => next.max_timestamp.saturating_sub(first),
+            Some(first) if first >= 0 && next.max_timestamp >= 0 => {
+                next.max_timestamp.saturating_sub(first)
+            }
             _ => now_ms.saturating_sub(self.created_ms),
         };
         if size > 0 && size + next.size_bytes as u64 > limits.segment_bytes {
@@ -399,7 +439,10 @@ impl Segment {
             Some(RollReason::Offsets)
         } else if inner.index.is_full(limits.index_bytes, 0) {
             Some(RollReason::IndexFull)
-        } else if inner.index.is_full(limits.index_bytes, gathered.batch_count) {
+        } else if inner
+            .index
+            .is_full(limits.index_bytes, gathered.batch_count)
+        {
             Some(RollReason::IndexMayBeFull)
         } else {
             None
@@ -417,7 +460,10 @@ impl Segment {
             if inner.bytes_since_index_entry > index_interval_bytes
                 && let Some(last) = self.relative(batch.last_offset)
             {
-                inner.index.add_offset(last, u32::try_from(batch.position).expect("a segment is smaller than 2 GiB"));
+                inner.index.add_offset(
+                    last,
+                    u32::try_from(batch.position).expect("a segment is smaller than 2 GiB"),
+                );
                 let (timestamp, offset) = inner.max_timestamp;
                 if let Some(relative) = self.relative(offset) {
                     inner.index.maybe_add_time(timestamp, relative);
@@ -427,7 +473,8 @@ impl Segment {
             inner.note(*batch);
         }
         if let Some(last) = batches.last() {
-            self.next_offset.store(last.last_offset.0 + 1, Ordering::Release);
+            self.next_offset
+                .store(last.last_offset.0 + 1, Ordering::Release);
         }
     }
 
@@ -437,7 +484,9 @@ impl Segment {
         if end <= reserved || end < RESERVED_FROM_BYTES {
             return;
         }
-        let target = (end + (end / RESERVED_SHARE).min(RESERVED_BYTES_MAX)).min(segment_bytes).max(end);
+        let target = (end + (end / RESERVED_SHARE).min(RESERVED_BYTES_MAX))
+            .min(segment_bytes)
+            .max(end);
         // A disk without enough space for this may still have enough for the write.
         let _ = file.reserve(self.size_bytes(), target);
         self.reserved_bytes.store(target, Ordering::Relaxed);
@@ -483,25 +532,40 @@ impl Segment {
 
     /// Returns the checksum of the index of aborted transactions.
     pub(crate) fn aborted_checksum(&self) -> u32 {
-        self.inner.read().transactions.as_ref().map_or(0, TransactionIndex::checksum)
+        self.inner
+            .read()
+            .transactions
+            .as_ref()
+            .map_or(0, TransactionIndex::checksum)
     }
 
     /// Whether the file of the aborted transactions has what was written to it. Blocks.
     pub(crate) fn has_intact_aborted(&self) -> io::Result<bool> {
         let inner = self.inner.read();
-        inner.transactions.as_ref().map_or(Ok(true), |it| it.is_intact(&*self.folder.disk, &self.path("txnindex")))
+        inner.transactions.as_ref().map_or(Ok(true), |it| {
+            it.is_intact(&*self.folder.disk, &self.path("txnindex"))
+        })
     }
 
     /// Replaces the index of aborted transactions durably. Blocks.
     pub(crate) fn replace_aborted(&self, aborted: &[AbortedTransaction]) -> io::Result<()> {
         let mut inner = self.inner.write();
-        inner.transactions = Some(TransactionIndex::replace(&self.folder, &self.path("txnindex"), aborted)?);
+        inner.transactions = Some(TransactionIndex::replace(
+            &self.folder,
+            &self.path("txnindex"),
+            aborted,
+        )?);
         Ok(())
     }
 
     /// Returns the bytes that are known to be corrupt, in ascending order.
     pub(crate) fn corrupt_ranges(&self) -> Vec<CorruptRange> {
-        self.inner.read().corrupt.as_deref().unwrap_or_default().to_vec()
+        self.inner
+            .read()
+            .corrupt
+            .as_deref()
+            .unwrap_or_default()
+            .to_vec()
     }
 
     pub(crate) fn set_corrupt_ranges(&self, corrupt: &[CorruptRange]) {
@@ -512,7 +576,9 @@ impl Segment {
     pub(crate) fn add_aborted(&self, aborted: &[AbortedTransaction]) {
         let mut inner = self.inner.write();
         let transactions = inner.transactions.get_or_insert_default();
-        aborted.iter().for_each(|transaction| transactions.add(*transaction));
+        aborted
+            .iter()
+            .for_each(|transaction| transactions.add(*transaction));
         if let Err(error) = transactions.write(&*self.folder.disk, &self.path("txnindex"))
             && Fault::of(&error) != Fault::Shortage
         {

@@ -50,14 +50,21 @@ impl SyncedSegment {
     }
 
     fn line(self) -> String {
-        format!("{} {} {} {}", self.base_offset, self.next_offset, self.size_bytes, self.aborted_checksum)
+        format!(
+            "{} {} {} {}",
+            self.base_offset, self.next_offset, self.size_bytes, self.aborted_checksum
+        )
     }
 }
 
 /// Returns the listed segments in ascending order. A file that is missing or damaged lists none.
 pub(crate) fn read(folder: &Folder) -> io::Result<Vec<SyncedSegment>> {
-    let lines = checkpoint::read_checked(&*folder.disk, &folder.path.join(FILE_NAME))?.unwrap_or_default();
-    Ok(lines.iter().filter_map(|line| SyncedSegment::parse(line)).collect())
+    let lines =
+        checkpoint::read_checked(&*folder.disk, &folder.path.join(FILE_NAME))?.unwrap_or_default();
+    Ok(lines
+        .iter()
+        .filter_map(|line| SyncedSegment::parse(line))
+        .collect())
 }
 
 fn write(folder: &Folder, segments: Vec<SyncedSegment>) -> io::Result<()> {
@@ -75,7 +82,8 @@ fn write(folder: &Folder, segments: Vec<SyncedSegment>) -> io::Result<()> {
 impl PartitionLog {
     /// Removes the file. This has to precede each change that takes a segment away or shortens one.
     pub(crate) fn forget_synced_segments(&self) -> io::Result<()> {
-        self.folder.remove_if_there(&self.folder.path.join(FILE_NAME))
+        self.folder
+            .remove_if_there(&self.folder.path.join(FILE_NAME))
     }
 
     /// The part of the active segment that is known to be synced, if there is one.
@@ -88,8 +96,15 @@ impl PartitionLog {
         if !self.has_flushed || end <= active.base_offset() {
             return None;
         }
-        let unsynced = active.find(end, Waiting::ForDisk).ok()?.filter(|batch| batch.base_offset == end)?;
-        Some(SyncedSegment { next_offset: end, size_bytes: unsynced.position, ..SyncedSegment::of(active) })
+        let unsynced = active
+            .find(end, Waiting::ForDisk)
+            .ok()?
+            .filter(|batch| batch.base_offset == end)?;
+        Some(SyncedSegment {
+            next_offset: end,
+            size_bytes: unsynced.position,
+            ..SyncedSegment::of(active)
+        })
     }
 
     /// Lists what is durable, so that a start notices its loss. A flush does that only if it covers a sealed segment.
@@ -97,13 +112,18 @@ impl PartitionLog {
     pub fn note_synced_segments(&mut self) {
         let segments = self.reader.segments.load_full();
         let (active, sealed) = segments.split_last().expect("a log has a segment at least");
-        let durable = sealed.iter().filter(|segment| segment.is_durable()).map(SyncedSegment::of);
+        let durable = sealed
+            .iter()
+            .filter(|segment| segment.is_durable())
+            .map(SyncedSegment::of);
         let listed: Vec<_> = durable.chain(self.synced_part(active)).collect();
         if listed.is_empty() {
             return;
         }
         // The former file may be the only evidence of that damage.
-        let written = self.save_damage().and_then(|()| write(&self.folder, listed));
+        let written = self
+            .save_damage()
+            .and_then(|()| write(&self.folder, listed));
         if let Err(error) = written
             && Fault::of(&error) != Fault::Shortage
         {

@@ -29,9 +29,18 @@ pub(crate) type TimeEntry = (i64, u32);
 #[derive(Debug)]
 enum Entries {
     /// The entries of an active segment, both in ascending order.
-    Memory { offsets: Vec<OffsetEntry>, times: Vec<TimeEntry>, written_offsets: usize, written_times: usize },
+    Memory {
+        offsets: Vec<OffsetEntry>,
+        times: Vec<TimeEntry>,
+        written_offsets: usize,
+        written_times: usize,
+    },
     /// The entries of a sealed segment.
-    Files { offset_count: usize, time_count: usize, last_time: Option<TimeEntry> },
+    Files {
+        offset_count: usize,
+        time_count: usize,
+        last_time: Option<TimeEntry>,
+    },
 }
 
 /// The indexes of a segment.
@@ -51,8 +60,18 @@ impl SegmentIndex {
         size_bytes: usize,
         role: FileRole,
     ) -> io::Result<Self> {
-        let entries = Entries::Memory { offsets: Vec::new(), times: Vec::new(), written_offsets: 0, written_times: 0 };
-        let index = Self { folder: Arc::clone(folder), base_offset, role, entries };
+        let entries = Entries::Memory {
+            offsets: Vec::new(),
+            times: Vec::new(),
+            written_offsets: 0,
+            written_times: 0,
+        };
+        let index = Self {
+            folder: Arc::clone(folder),
+            base_offset,
+            role,
+            entries,
+        };
         index.set_sizes(0, 0)?;
         index.preallocate(size_bytes)?;
         Ok(index)
@@ -69,21 +88,34 @@ impl SegmentIndex {
             folder: Arc::clone(folder),
             base_offset,
             role: FileRole::Current,
-            entries: Entries::Files { offset_count: 0, time_count: 0, last_time: None },
+            entries: Entries::Files {
+                offset_count: 0,
+                time_count: 0,
+                last_time: None,
+            },
         };
-        let (Some(offset_bytes), Some(time_bytes)) =
-            (size_of(folder, &index.offset_path())?, size_of(folder, &index.time_path())?)
-        else {
+        let (Some(offset_bytes), Some(time_bytes)) = (
+            size_of(folder, &index.offset_path())?,
+            size_of(folder, &index.time_path())?,
+        ) else {
             return Ok(None);
         };
-        if !offset_bytes.is_multiple_of(OFFSET_ENTRY_BYTES) || !time_bytes.is_multiple_of(TIME_ENTRY_BYTES) {
+        if !offset_bytes.is_multiple_of(OFFSET_ENTRY_BYTES)
+            || !time_bytes.is_multiple_of(TIME_ENTRY_BYTES)
+        {
             return Ok(None);
         }
-        let (offset_count, time_count) = (offset_bytes / OFFSET_ENTRY_BYTES, time_bytes / TIME_ENTRY_BYTES);
+        let (offset_count, time_count) = (
+            offset_bytes / OFFSET_ENTRY_BYTES,
+            time_bytes / TIME_ENTRY_BYTES,
+        );
         if offset_count > 0 {
             let file = index.open(&index.offset_path())?;
-            let (offset, position) =
-                offset_entry(&entry_at::<OFFSET_ENTRY_BYTES>(&*file, Waiting::ForDisk, offset_count - 1)?);
+            let (offset, position) = offset_entry(&entry_at::<OFFSET_ENTRY_BYTES>(
+                &*file,
+                Waiting::ForDisk,
+                offset_count - 1,
+            )?);
             if offset == 0 || position == 0 || u64::from(position) >= log_size_bytes {
                 return Ok(None);
             }
@@ -92,13 +124,21 @@ impl SegmentIndex {
         if time_count > 0 {
             let file = index.open(&index.time_path())?;
             let first = time_entry(&entry_at::<TIME_ENTRY_BYTES>(&*file, Waiting::ForDisk, 0)?);
-            let last = time_entry(&entry_at::<TIME_ENTRY_BYTES>(&*file, Waiting::ForDisk, time_count - 1)?);
+            let last = time_entry(&entry_at::<TIME_ENTRY_BYTES>(
+                &*file,
+                Waiting::ForDisk,
+                time_count - 1,
+            )?);
             if time_count > 1 && last <= first {
                 return Ok(None);
             }
             last_time = Some(last);
         }
-        index.entries = Entries::Files { offset_count, time_count, last_time };
+        index.entries = Entries::Files {
+            offset_count,
+            time_count,
+            last_time,
+        };
         Ok(Some(index))
     }
 
@@ -107,7 +147,8 @@ impl SegmentIndex {
     }
 
     fn time_path(&self) -> PathBuf {
-        self.folder.file_as(self.base_offset, "timeindex", self.role)
+        self.folder
+            .file_as(self.base_offset, "timeindex", self.role)
     }
 
     /// Records that the folder was renamed.
@@ -124,7 +165,11 @@ impl SegmentIndex {
     fn counts(&self) -> (usize, usize) {
         match &self.entries {
             Entries::Memory { offsets, times, .. } => (offsets.len(), times.len()),
-            Entries::Files { offset_count, time_count, .. } => (*offset_count, *time_count),
+            Entries::Files {
+                offset_count,
+                time_count,
+                ..
+            } => (*offset_count, *time_count),
         }
     }
 
@@ -139,7 +184,8 @@ impl SegmentIndex {
     }
 
     fn set_sizes(&self, offset_bytes: usize, time_bytes: usize) -> io::Result<()> {
-        self.open(&self.offset_path())?.set_size(offset_bytes as u64)?;
+        self.open(&self.offset_path())?
+            .set_size(offset_bytes as u64)?;
         self.open(&self.time_path())?.set_size(time_bytes as u64)
     }
 
@@ -148,24 +194,40 @@ impl SegmentIndex {
     fn preallocate(&self, size_bytes: usize) -> io::Result<()> {
         let (offset_count, time_count) = self.counts();
         let round = |entry: usize, count: usize| (size_bytes / entry).max(count) * entry;
-        self.set_sizes(round(OFFSET_ENTRY_BYTES, offset_count), round(TIME_ENTRY_BYTES, time_count))
+        self.set_sizes(
+            round(OFFSET_ENTRY_BYTES, offset_count),
+            round(TIME_ENTRY_BYTES, time_count),
+        )
     }
 
     /// Prepares the indexes for more entries: reads the existing ones and extends the files. Returns `None` if the
     /// entries are not in order and must be rebuilt.
     pub(crate) fn unseal(&mut self, size_bytes: usize) -> io::Result<Option<()>> {
-        if let Entries::Files { offset_count, time_count, .. } = self.entries {
-            let bytes = self.open(&self.offset_path())?.read_region(0, offset_count * OFFSET_ENTRY_BYTES)?;
+        if let Entries::Files {
+            offset_count,
+            time_count,
+            ..
+        } = self.entries
+        {
+            let bytes = self
+                .open(&self.offset_path())?
+                .read_region(0, offset_count * OFFSET_ENTRY_BYTES)?;
             let offsets: Vec<_> = bytes.as_chunks().0.iter().map(offset_entry).collect();
-            let bytes = self.open(&self.time_path())?.read_region(0, time_count * TIME_ENTRY_BYTES)?;
+            let bytes = self
+                .open(&self.time_path())?
+                .read_region(0, time_count * TIME_ENTRY_BYTES)?;
             let times: Vec<_> = bytes.as_chunks().0.iter().map(time_entry).collect();
             let grows = offsets.iter().is_sorted_by(|a, b| a.0 < b.0 && a.1 < b.1)
                 && times.iter().is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1);
             if !grows || offsets.len() < offset_count || times.len() < time_count {
                 return Ok(None);
             }
-            self.entries =
-                Entries::Memory { written_offsets: offsets.len(), written_times: times.len(), offsets, times };
+            self.entries = Entries::Memory {
+                written_offsets: offsets.len(),
+                written_times: times.len(),
+                offsets,
+                times,
+            };
         }
         self.preallocate(size_bytes)?;
         Ok(Some(()))
@@ -202,27 +264,53 @@ impl SegmentIndex {
 
     /// Returns the position of the last indexed batch whose last offset is not above `relative_offset`, or 0 if there
     /// is none; and the position of the first one whose last offset is above it.
-    pub(crate) fn positions_around(&self, relative_offset: u32, waiting: Waiting) -> io::Result<(u32, Option<u32>)> {
+    pub(crate) fn positions_around(
+        &self,
+        relative_offset: u32,
+        waiting: Waiting,
+    ) -> io::Result<(u32, Option<u32>)> {
         let (before, behind) = match &self.entries {
             Entries::Memory { offsets, .. } => {
                 let behind = offsets.partition_point(|(offset, _)| *offset <= relative_offset);
-                (behind.checked_sub(1).map(|at| offsets[at]), offsets.get(behind).copied())
+                (
+                    behind.checked_sub(1).map(|at| offsets[at]),
+                    offsets.get(behind).copied(),
+                )
             }
-            Entries::Files { offset_count: 0, .. } => (None, None),
+            Entries::Files {
+                offset_count: 0, ..
+            } => (None, None),
             Entries::Files { offset_count, .. } => {
                 let file = self.open_existing(&self.offset_path())?;
-                around(&*file, waiting, *offset_count, offset_entry, |(offset, _)| *offset <= relative_offset)?
+                around(
+                    &*file,
+                    waiting,
+                    *offset_count,
+                    offset_entry,
+                    |(offset, _)| *offset <= relative_offset,
+                )?
             }
         };
-        Ok((before.map_or(0, |(_, position)| position), behind.map(|(_, position)| position)))
+        Ok((
+            before.map_or(0, |(_, position)| position),
+            behind.map(|(_, position)| position),
+        ))
     }
 
     /// Returns the entry of the first indexed batch at or after `position`, or `None` if there is none.
-    pub(crate) fn entry_behind(&self, position: u64, waiting: Waiting) -> io::Result<Option<OffsetEntry>> {
+    pub(crate) fn entry_behind(
+        &self,
+        position: u64,
+        waiting: Waiting,
+    ) -> io::Result<Option<OffsetEntry>> {
         let is_before = |(_, at): &OffsetEntry| u64::from(*at) < position;
         let behind = match &self.entries {
-            Entries::Memory { offsets, .. } => offsets.get(offsets.partition_point(is_before)).copied(),
-            Entries::Files { offset_count: 0, .. } => None,
+            Entries::Memory { offsets, .. } => {
+                offsets.get(offsets.partition_point(is_before)).copied()
+            }
+            Entries::Files {
+                offset_count: 0, ..
+            } => None,
             Entries::Files { offset_count, .. } => {
                 let file = self.open_existing(&self.offset_path())?;
                 around(&*file, waiting, *offset_count, offset_entry, is_before)?.1
@@ -242,10 +330,19 @@ impl SegmentIndex {
             Entries::Files { time_count: 0, .. } => None,
             Entries::Files { time_count, .. } => {
                 let file = self.open_existing(&self.time_path())?;
-                around(&*file, Waiting::ForDisk, *time_count, time_entry, |(time, _)| *time < timestamp)?.0
+                around(
+                    &*file,
+                    Waiting::ForDisk,
+                    *time_count,
+                    time_entry,
+                    |(time, _)| *time < timestamp,
+                )?
+                .0
             }
         };
-        let position = entry.map_or(Ok(0), |(_, offset)| Ok(self.positions_around(offset, Waiting::ForDisk)?.0));
+        let position = entry.map_or(Ok(0), |(_, offset)| {
+            Ok(self.positions_around(offset, Waiting::ForDisk)?.0)
+        });
         position.map(|position: u32| (position, entry))
     }
 
@@ -276,7 +373,13 @@ impl SegmentIndex {
 
     /// Removes the entries at or after this offset and position. The segment must be unsealed.
     pub(crate) fn truncate(&mut self, relative_offset: u32, position: u32) {
-        if let Entries::Memory { offsets, times, written_offsets, written_times } = &mut self.entries {
+        if let Entries::Memory {
+            offsets,
+            times,
+            written_offsets,
+            written_times,
+        } = &mut self.entries
+        {
             offsets.retain(|(offset, at)| *offset < relative_offset && *at < position);
             times.retain(|(_, offset)| *offset < relative_offset);
             *written_offsets = 0;
@@ -286,7 +389,11 @@ impl SegmentIndex {
 
     fn unwritten_offsets(&self) -> usize {
         match &self.entries {
-            Entries::Memory { offsets, written_offsets, .. } => offsets.len() - written_offsets,
+            Entries::Memory {
+                offsets,
+                written_offsets,
+                ..
+            } => offsets.len() - written_offsets,
             Entries::Files { .. } => 0,
         }
     }
@@ -298,7 +405,13 @@ impl SegmentIndex {
             return Ok(());
         }
         let (offset_path, time_path) = (self.offset_path(), self.time_path());
-        let Entries::Memory { offsets, times, written_offsets, written_times } = &mut self.entries else {
+        let Entries::Memory {
+            offsets,
+            times,
+            written_offsets,
+            written_times,
+        } = &mut self.entries
+        else {
             return Ok(());
         };
         let disk = &self.folder.disk;
@@ -309,7 +422,10 @@ impl SegmentIndex {
         }
         if !bytes.is_empty() {
             disk.open(&offset_path, OpenMode::CreateOrOpen)?
-                .write_vectored_at(&[IoSlice::new(&bytes)], (*written_offsets * OFFSET_ENTRY_BYTES) as u64)?;
+                .write_vectored_at(
+                    &[IoSlice::new(&bytes)],
+                    (*written_offsets * OFFSET_ENTRY_BYTES) as u64,
+                )?;
             *written_offsets = offsets.len();
         }
         bytes.clear();
@@ -319,17 +435,29 @@ impl SegmentIndex {
         }
         if !bytes.is_empty() {
             disk.open(&time_path, OpenMode::CreateOrOpen)?
-                .write_vectored_at(&[IoSlice::new(&bytes)], (*written_times * TIME_ENTRY_BYTES) as u64)?;
+                .write_vectored_at(
+                    &[IoSlice::new(&bytes)],
+                    (*written_times * TIME_ENTRY_BYTES) as u64,
+                )?;
             *written_times = times.len();
         }
         Ok(())
     }
 
     /// Replaces all entries of a sealed segment.
-    pub(crate) fn replace(&mut self, offsets: Vec<OffsetEntry>, times: Vec<TimeEntry>) -> io::Result<()> {
+    pub(crate) fn replace(
+        &mut self,
+        offsets: Vec<OffsetEntry>,
+        times: Vec<TimeEntry>,
+    ) -> io::Result<()> {
         let before = std::mem::replace(
             &mut self.entries,
-            Entries::Memory { offsets, times, written_offsets: 0, written_times: 0 },
+            Entries::Memory {
+                offsets,
+                times,
+                written_offsets: 0,
+                written_times: 0,
+            },
         );
         let sealed = self.seal();
         if sealed.is_err() {
@@ -343,8 +471,15 @@ impl SegmentIndex {
         self.write(true)?;
         if let Entries::Memory { offsets, times, .. } = &self.entries {
             let (offset_count, time_count) = (offsets.len(), times.len());
-            self.set_sizes(offset_count * OFFSET_ENTRY_BYTES, time_count * TIME_ENTRY_BYTES)?;
-            self.entries = Entries::Files { offset_count, time_count, last_time: times.last().copied() };
+            self.set_sizes(
+                offset_count * OFFSET_ENTRY_BYTES,
+                time_count * TIME_ENTRY_BYTES,
+            )?;
+            self.entries = Entries::Files {
+                offset_count,
+                time_count,
+                last_time: times.last().copied(),
+            };
         }
         Ok(())
     }
@@ -357,16 +492,26 @@ fn size_of(folder: &Folder, path: &std::path::Path) -> io::Result<Option<usize>>
 
 pub(crate) fn offset_entry(bytes: &[u8; OFFSET_ENTRY_BYTES]) -> OffsetEntry {
     let [a, b, c, d, e, f, g, h] = *bytes;
-    (u32::from_be_bytes([a, b, c, d]), u32::from_be_bytes([e, f, g, h]))
+    (
+        u32::from_be_bytes([a, b, c, d]),
+        u32::from_be_bytes([e, f, g, h]),
+    )
 }
 
 pub(crate) fn time_entry(bytes: &[u8; TIME_ENTRY_BYTES]) -> TimeEntry {
     let (timestamp, offset) = bytes.split_at(8);
     let timestamp = i64::from_be_bytes(timestamp.try_into().expect("eight bytes"));
-    (timestamp, u32::from_be_bytes(offset.try_into().expect("four bytes")))
+    (
+        timestamp,
+        u32::from_be_bytes(offset.try_into().expect("four bytes")),
+    )
 }
 
-fn entry_at<const N: usize>(file: &dyn DiskFile, waiting: Waiting, at: usize) -> io::Result<[u8; N]> {
+fn entry_at<const N: usize>(
+    file: &dyn DiskFile,
+    waiting: Waiting,
+    at: usize,
+) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     if waiting.read_at(file, &mut bytes, (at * N) as u64)? < N {
         return Err(io::ErrorKind::UnexpectedEof.into());
@@ -399,7 +544,10 @@ fn around<const N: usize, E: Copy>(
     bytes.truncate(read);
     let entries: Vec<E> = bytes.as_chunks().0.iter().map(parse).collect();
     let behind = entries.partition_point(holds);
-    Ok((behind.checked_sub(1).map(|at| entries[at]), entries.get(behind).copied()))
+    Ok((
+        behind.checked_sub(1).map(|at| entries[at]),
+        entries.get(behind).copied(),
+    ))
 }
 
 #[cfg(test)]
@@ -415,33 +563,51 @@ mod tests {
     fn lookups_in_memory_and_in_files_return_the_same() {
         let disk = SimulatedDisk::new(1);
         disk.create_directories(Path::new("/p")).unwrap();
-        let folder = Arc::new(Folder { open_files: OpenFiles::of(&*disk), disk, path: "/p".into() });
-        let mut index = SegmentIndex::create(&folder, Offset(100), 1 << 20, FileRole::Current).unwrap();
+        let folder = Arc::new(Folder {
+            open_files: OpenFiles::of(&*disk),
+            disk,
+            path: "/p".into(),
+        });
+        let mut index =
+            SegmentIndex::create(&folder, Offset(100), 1 << 20, FileRole::Current).unwrap();
         for n in 1..3000 {
             index.add_offset(n * 3, n * 10);
             index.maybe_add_time(i64::from(n / 2) * 7, n * 3);
             index.write(false).unwrap();
         }
         let answers = |index: &SegmentIndex| {
-            let offsets: Vec<_> =
-                (0..9100).map(|offset| index.positions_around(offset, Waiting::Never).unwrap()).collect();
-            let times: Vec<u32> = (0..10600).map(|time| index.before_time(time).unwrap().0).collect();
+            let offsets: Vec<_> = (0..9100)
+                .map(|offset| index.positions_around(offset, Waiting::Never).unwrap())
+                .collect();
+            let times: Vec<u32> = (0..10600)
+                .map(|time| index.before_time(time).unwrap().0)
+                .collect();
             (offsets, times, index.last_time())
         };
         let before = answers(&index);
-        assert_eq!(before.0[2..5], [(0, Some(10)), (10, Some(20)), (10, Some(20))]);
+        assert_eq!(
+            before.0[2..5],
+            [(0, Some(10)), (10, Some(20)), (10, Some(20))]
+        );
         assert_eq!(before.0[8996..8998], [(29980, Some(29990)), (29990, None)]);
         index.seal().unwrap();
         assert_eq!(answers(&index), before);
-        let mut again = SegmentIndex::open_sealed(&folder, Offset(100), 1 << 20).unwrap().unwrap();
+        let mut again = SegmentIndex::open_sealed(&folder, Offset(100), 1 << 20)
+            .unwrap()
+            .unwrap();
         assert_eq!(answers(&again), before);
         assert!(again.unseal(1 << 20).unwrap().is_some());
         assert_eq!(answers(&again), before);
         again.truncate(3000, 5000);
         again.seal().unwrap();
-        assert_eq!(again.positions_around(u32::MAX, Waiting::ForDisk).unwrap(), (4990, None));
+        assert_eq!(
+            again.positions_around(u32::MAX, Waiting::ForDisk).unwrap(),
+            (4990, None)
+        );
         assert!(
-            SegmentIndex::open_sealed(&folder, Offset(100), 4990).unwrap().is_none(),
+            SegmentIndex::open_sealed(&folder, Offset(100), 4990)
+                .unwrap()
+                .is_none(),
             "the last entry points beyond the log"
         );
     }

@@ -38,9 +38,17 @@ impl SegmentWriter {
         base_offset: Offset,
         now_ms: i64,
     ) -> io::Result<Self> {
-        let segment = Segment::create_as(FileRole::Cleaned, folder, base_offset, index_bytes(config), now_ms)?;
+        let segment = Segment::create_as(
+            FileRole::Cleaned,
+            folder,
+            base_offset,
+            index_bytes(config),
+            now_ms,
+        )?;
         Ok(Self {
-            file: folder.disk.open(&segment.path("log"), OpenMode::ReadWrite)?,
+            file: folder
+                .disk
+                .open(&segment.path("log"), OpenMode::ReadWrite)?,
             segment,
             index_interval_bytes: index_interval_bytes(config),
             position: 0,
@@ -56,7 +64,11 @@ impl SegmentWriter {
     }
 
     /// Adds a batch.
-    pub(crate) fn push(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<(), CompactionError> {
+    pub(crate) fn push(
+        &mut self,
+        header: &BatchHeader,
+        batch: &[u8],
+    ) -> Result<(), CompactionError> {
         let position = self.position + self.buffer.len() as u64;
         if position + batch.len() as u64 > RELATIVE_MAX.unsigned_abs() {
             return Err(CompactionError::TooLarge(self.segment.base_offset()));
@@ -70,7 +82,10 @@ impl SegmentWriter {
     }
 
     /// Adds a batch, but none of its records.
-    pub(crate) fn push_without_records(&mut self, header: &BatchHeader) -> Result<(), CompactionError> {
+    pub(crate) fn push_without_records(
+        &mut self,
+        header: &BatchHeader,
+    ) -> Result<(), CompactionError> {
         let empty = without_records(header);
         let header = BatchHeader::decode(&empty).expect("built here");
         self.push(&header, &empty)
@@ -82,10 +97,12 @@ impl SegmentWriter {
     }
 
     fn write(&mut self) -> io::Result<()> {
-        self.file.write_vectored_at(&[IoSlice::new(&self.buffer)], self.position)?;
+        self.file
+            .write_vectored_at(&[IoSlice::new(&self.buffer)], self.position)?;
         self.position += self.buffer.len() as u64;
         self.buffer.clear();
-        self.segment.append(&self.batches, self.index_interval_bytes);
+        self.segment
+            .append(&self.batches, self.index_interval_bytes);
         self.batches.clear();
         self.segment.publish(self.position);
         Ok(())

@@ -28,7 +28,10 @@ const CRC: Range<usize> = 17..21;
 const BASE_SEQUENCE: Range<usize> = 53..57;
 
 /// Returns the fetched `records` with all complete batches repaired. Copies them only if one needs it.
-pub(crate) fn repair_fetched<'a>(topic_partition: &TopicPartition, records: &'a Bytes) -> Cow<'a, Bytes> {
+pub(crate) fn repair_fetched<'a>(
+    topic_partition: &TopicPartition,
+    records: &'a Bytes,
+) -> Cow<'a, Bytes> {
     if topic_partition.topic.as_str() != CONSUMER_OFFSETS {
         return Cow::Borrowed(records);
     }
@@ -49,17 +52,26 @@ pub(crate) fn repair_fetched<'a>(topic_partition: &TopicPartition, records: &'a 
 /// Returns the error of a failing disk. If only space is lacking or one file is at fault, the next start tries again.
 pub(crate) fn repair_log(topic_partition: &TopicPartition, folder: &Folder) -> io::Result<()> {
     if topic_partition.topic.as_str() != CONSUMER_OFFSETS
-        || folder.disk.facts(&folder.path.join(REPAIRED_FILE))?.is_some()
+        || folder
+            .disk
+            .facts(&folder.path.join(REPAIRED_FILE))?
+            .is_some()
     {
         return Ok(());
     }
     let bases = folder.offsets_of("log")?;
-    let repaired = bases.iter().try_for_each(|base| repair_segment(folder, *base));
+    let repaired = bases
+        .iter()
+        .try_for_each(|base| repair_segment(folder, *base));
     if !bases.is_empty() {
         // Also after a failure: a replaced segment must not return once its successor has taken appends.
         folder.sync()?;
     }
-    match repaired.and_then(|()| folder.disk.open(&folder.path.join(REPAIRED_FILE), OpenMode::CreateOrOpen)) {
+    match repaired.and_then(|()| {
+        folder
+            .disk
+            .open(&folder.path.join(REPAIRED_FILE), OpenMode::CreateOrOpen)
+    }) {
         Err(error) if Fault::of(&error) != Fault::Disk => {
             tracing::warn!(
                 %topic_partition,
@@ -75,13 +87,18 @@ pub(crate) fn repair_log(topic_partition: &TopicPartition, folder: &Folder) -> i
 /// Replaces a segment's file as a whole, because a power failure could tear a sequence from its checksum. Every
 /// release, and Kafka, removes an unfinished copy.
 fn repair_segment(folder: &Folder, base_offset: Offset) -> io::Result<()> {
-    let (path, copy_path) = (folder.file(base_offset, "log"), folder.file_as(base_offset, "log", FileRole::Cleaned));
+    let (path, copy_path) = (
+        folder.file(base_offset, "log"),
+        folder.file_as(base_offset, "log", FileRole::Cleaned),
+    );
     let file = folder.disk.open(&path, OpenMode::Read)?;
     if !needs_repair(&file)? {
         return Ok(());
     }
     let copy = folder.disk.open(&copy_path, OpenMode::CreateNew)?;
-    if let Err(error) = write_repaired(&file, &*copy).and_then(|()| folder.disk.rename(&copy_path, &path)) {
+    if let Err(error) =
+        write_repaired(&file, &*copy).and_then(|()| folder.disk.rename(&copy_path, &path))
+    {
         folder.remove_if_there(&copy_path)?;
         return Err(error);
     }

@@ -44,8 +44,12 @@ impl SegmentFiles {
     pub(crate) fn of(disk: &dyn Disk, folder: &Path) -> io::Result<Self> {
         let mut files = Self::default();
         for entry in disk.list(folder)? {
-            let Some(base_offset) = base_offset_of(&entry.name, "log") else { continue };
-            let Some(facts) = disk.facts(&folder.join(&entry.name))? else { continue };
+            let Some(base_offset) = base_offset_of(&entry.name, "log") else {
+                continue;
+            };
+            let Some(facts) = disk.facts(&folder.join(&entry.name))? else {
+                continue;
+            };
 
             files.size_bytes += facts.size_bytes;
             files.last_base_offset = files.last_base_offset.max(base_offset);
@@ -62,7 +66,9 @@ impl LogDirectory {
     pub fn stray_partitions(&self) -> io::Result<Vec<StrayPartition>> {
         let mut strays = Vec::new();
         for folder in self.folders_with_suffix(STRAY)? {
-            let Ok(Some(metadata)) = partition_metadata::read(&*self.disk, &folder.path) else { continue };
+            let Ok(Some(metadata)) = partition_metadata::read(&*self.disk, &folder.path) else {
+                continue;
+            };
             let epochs = LeaderEpochs::open(Arc::clone(&self.disk), &folder.path);
             strays.push(StrayPartition {
                 size_bytes: SegmentFiles::of(&*self.disk, &folder.path)?.size_bytes,
@@ -85,7 +91,10 @@ impl LogDirectory {
             return Ok(());
         }
         for folder in self.folders_with_suffix(STRAY)? {
-            match self.disk.remove_file(&folder.path.join(segment_checkpoint::FILE_NAME)) {
+            match self
+                .disk
+                .remove_file(&folder.path.join(segment_checkpoint::FILE_NAME))
+            {
                 Ok(()) => self.disk.sync_directory(&folder.path)?,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
@@ -98,7 +107,12 @@ impl LogDirectory {
     ///
     /// # Errors
     /// Returns the disk's error. The stray folder may have the new `metadata` then.
-    pub fn restore(&self, stray: &Path, partition: &TopicPartition, metadata: &PartitionMetadata) -> io::Result<()> {
+    pub fn restore(
+        &self,
+        stray: &Path,
+        partition: &TopicPartition,
+        metadata: &PartitionMetadata,
+    ) -> io::Result<()> {
         partition_metadata::write(&*self.disk, stray, metadata)?;
         self.adopt(stray, partition)?;
         self.sync_names()

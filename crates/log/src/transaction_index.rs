@@ -49,7 +49,12 @@ impl AbortedTransaction {
         }
         let producer_id = ProducerId(bytes.get_i64());
         let mut offset = || Offset(bytes.get_i64());
-        Ok(Self { producer_id, first_offset: offset(), last_offset: offset(), last_stable_offset: offset() })
+        Ok(Self {
+            producer_id,
+            first_offset: offset(),
+            last_offset: offset(),
+            last_stable_offset: offset(),
+        })
     }
 
     /// Whether it has records in `range`, or ends there.
@@ -59,7 +64,10 @@ impl AbortedTransaction {
 }
 
 fn invalid() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "the transaction index is damaged")
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        "the transaction index is damaged",
+    )
 }
 
 /// The entries of one segment, ordered by the offsets of their markers.
@@ -76,14 +84,22 @@ pub(crate) struct TransactionIndex {
 
 impl TransactionIndex {
     /// Opens the index of a segment with these offsets. Returns `None` if it is damaged and must be rebuilt.
-    pub(crate) fn open(disk: &dyn Disk, path: &Path, offsets: Range<Offset>) -> io::Result<Option<Self>> {
+    pub(crate) fn open(
+        disk: &dyn Disk,
+        path: &Path,
+        offsets: Range<Offset>,
+    ) -> io::Result<Option<Self>> {
         let file = disk.open(path, OpenMode::Read)?;
         let size = usize::try_from(file.size_bytes()?).unwrap_or(usize::MAX);
         if !size.is_multiple_of(ENTRY_BYTES) {
             return Ok(None);
         }
         let written = size / ENTRY_BYTES;
-        let mut index = Self { written, checksum: checksum_of(&*file, written)?, ..Self::default() };
+        let mut index = Self {
+            written,
+            checksum: checksum_of(&*file, written)?,
+            ..Self::default()
+        };
         if let Some(last) = index.written.checked_sub(1) {
             match read(&*file, Waiting::ForDisk, last, 1) {
                 Ok(entries) if offsets.contains(&entries[0].last_offset) => {
@@ -97,7 +113,11 @@ impl TransactionIndex {
     }
 
     /// Replaces the file durably with one that has these entries.
-    pub(crate) fn replace(folder: &Folder, path: &Path, entries: &[AbortedTransaction]) -> io::Result<Self> {
+    pub(crate) fn replace(
+        folder: &Folder,
+        path: &Path,
+        entries: &[AbortedTransaction],
+    ) -> io::Result<Self> {
         let mut bytes = Vec::with_capacity(entries.len() * ENTRY_BYTES);
         entries.iter().for_each(|entry| entry.encode(&mut bytes));
         if entries.is_empty() {
@@ -106,7 +126,12 @@ impl TransactionIndex {
             folder.disk.replace_file(path, &bytes)?;
         }
         let last_offset = entries.last().map(|last| last.last_offset);
-        Ok(Self { written: entries.len(), checksum: crc32c::crc32c(&bytes), unwritten: Vec::new(), last_offset })
+        Ok(Self {
+            written: entries.len(),
+            checksum: crc32c::crc32c(&bytes),
+            unwritten: Vec::new(),
+            last_offset,
+        })
     }
 
     /// Returns the checksum of the entries in the file, which is 0 if there are none.
@@ -119,7 +144,10 @@ impl TransactionIndex {
         if self.written == 0 {
             return Ok(true);
         }
-        match disk.open(path, OpenMode::Read).and_then(|file| checksum_of(&*file, self.written)) {
+        match disk
+            .open(path, OpenMode::Read)
+            .and_then(|file| checksum_of(&*file, self.written))
+        {
             Ok(checksum) => Ok(checksum == self.checksum),
             Err(error) if Fault::of(&error) == Fault::Shortage => Err(error),
             Err(_) => Ok(false),
@@ -138,7 +166,9 @@ impl TransactionIndex {
             return Ok(());
         }
         let mut bytes = Vec::with_capacity(self.unwritten.len() * ENTRY_BYTES);
-        self.unwritten.iter().for_each(|entry| entry.encode(&mut bytes));
+        self.unwritten
+            .iter()
+            .for_each(|entry| entry.encode(&mut bytes));
         let file = disk.open(path, OpenMode::CreateOrOpen)?;
         file.write_vectored_at(&[IoSlice::new(&bytes)], (self.written * ENTRY_BYTES) as u64)?;
         self.written += self.unwritten.len();
@@ -163,7 +193,11 @@ impl TransactionIndex {
                 last_written = Some(read(&*file, Waiting::ForDisk, last, 1)?[0].last_offset);
             }
         }
-        self.last_offset = self.unwritten.last().map(|entry| entry.last_offset).or(last_written);
+        self.last_offset = self
+            .unwritten
+            .last()
+            .map(|entry| entry.last_offset)
+            .or(last_written);
         Ok(())
     }
 
@@ -211,7 +245,12 @@ impl TransactionIndex {
     }
 
     /// Returns the position of the first written entry whose marker is at or after `offset`.
-    fn first_from(&self, file: &dyn DiskFile, waiting: Waiting, offset: Offset) -> io::Result<usize> {
+    fn first_from(
+        &self,
+        file: &dyn DiskFile,
+        waiting: Waiting,
+        offset: Offset,
+    ) -> io::Result<usize> {
         let (mut low, mut high) = (0, self.written);
         while low < high {
             let middle = low + (high - low) / 2;
@@ -238,12 +277,20 @@ fn checksum_of(file: &dyn DiskFile, count: usize) -> io::Result<u32> {
 }
 
 /// Reads `count` entries, at least one.
-fn read(file: &dyn DiskFile, waiting: Waiting, at: usize, count: usize) -> io::Result<Vec<AbortedTransaction>> {
+fn read(
+    file: &dyn DiskFile,
+    waiting: Waiting,
+    at: usize,
+    count: usize,
+) -> io::Result<Vec<AbortedTransaction>> {
     let mut bytes = vec![0; count * ENTRY_BYTES];
     if waiting.read_at(file, &mut bytes, (at * ENTRY_BYTES) as u64)? < bytes.len() {
         return Err(invalid());
     }
-    bytes.chunks_exact(ENTRY_BYTES).map(AbortedTransaction::decode).collect()
+    bytes
+        .chunks_exact(ENTRY_BYTES)
+        .map(AbortedTransaction::decode)
+        .collect()
 }
 
 #[cfg(test)]
@@ -268,7 +315,9 @@ mod tests {
         let path = Path::new("/p/index");
         let mut index = TransactionIndex::default();
         // Each transaction takes ten offsets and ends after the next one has begun.
-        let all: Vec<_> = (0..500).map(|n| transaction(n * 10, n * 10 + 12, n * 10 + 10)).collect();
+        let all: Vec<_> = (0..500)
+            .map(|n| transaction(n * 10, n * 10 + 12, n * 10 + 10))
+            .collect();
         for (n, entry) in all.iter().enumerate() {
             index.add(*entry);
             if n != 499 {
@@ -278,25 +327,53 @@ mod tests {
         let find = |index: &TransactionIndex, start: i64, end: i64| {
             let mut found = Vec::new();
             let range = Offset(start)..Offset(end);
-            let is_complete = index.find(&*disk, path, &range, Waiting::ForDisk, &mut found).unwrap();
+            let is_complete = index
+                .find(&*disk, path, &range, Waiting::ForDisk, &mut found)
+                .unwrap();
             (is_complete, found)
         };
-        for (start, end) in [(0, 1), (2, 12), (13, 20), (100, 3000), (4990, 5010), (4999, 6000), (0, 9000)] {
+        for (start, end) in [
+            (0, 1),
+            (2, 12),
+            (13, 20),
+            (100, 3000),
+            (4990, 5010),
+            (4999, 6000),
+            (0, 9000),
+        ] {
             let expected: Vec<_> = all
                 .iter()
                 .filter(|entry| entry.last_offset.0 >= start && entry.first_offset.0 < end)
                 .copied()
                 .collect();
-            assert_eq!(find(&index, start, end), (end <= 5000, expected), "{start} to {end}");
+            assert_eq!(
+                find(&index, start, end),
+                (end <= 5000, expected),
+                "{start} to {end}"
+            );
         }
         assert_eq!(find(&index, 5003, 9000), (false, vec![]));
         index.truncate(&*disk, path, Offset(102)).unwrap();
         assert_eq!(find(&index, 0, 9000), (false, all[..9].to_vec()));
-        let reopened = TransactionIndex::open(&*disk, path, Offset(0)..Offset(102)).unwrap().unwrap();
+        let reopened = TransactionIndex::open(&*disk, path, Offset(0)..Offset(102))
+            .unwrap()
+            .unwrap();
         assert_eq!(find(&reopened, 0, 9000), (false, all[..9].to_vec()));
         assert_eq!(reopened.checksum(), index.checksum());
-        assert!(TransactionIndex::open(&*disk, path, Offset(0)..Offset(80)).unwrap().is_none(), "beyond the segment");
-        disk.open(path, OpenMode::ReadWrite).unwrap().set_size(50).unwrap();
-        assert!(TransactionIndex::open(&*disk, path, Offset(0)..Offset(102)).unwrap().is_none());
+        assert!(
+            TransactionIndex::open(&*disk, path, Offset(0)..Offset(80))
+                .unwrap()
+                .is_none(),
+            "beyond the segment"
+        );
+        disk.open(path, OpenMode::ReadWrite)
+            .unwrap()
+            .set_size(50)
+            .unwrap();
+        assert!(
+            TransactionIndex::open(&*disk, path, Offset(0)..Offset(102))
+                .unwrap()
+                .is_none()
+        );
     }
 }

@@ -73,7 +73,9 @@ impl TruncatedFolder {
     /// Whether the topic's name may be longer than that in [`Self::partition`].
     #[must_use]
     pub fn has_cut_name(&self) -> bool {
-        self.path.file_name().is_some_and(|name| name.len() == NAME_BYTES_MAX)
+        self.path
+            .file_name()
+            .is_some_and(|name| name.len() == NAME_BYTES_MAX)
     }
 }
 
@@ -108,8 +110,16 @@ impl LogDirectory {
         random: u64,
     ) -> TruncationKeeper {
         let path = self.suffixed_path(of, &cause.unique_name(now_ms, random), STRAY);
-        let kept = KeptTruncation { path, kept_bytes: 0, discarded_bytes: 0 };
-        TruncationKeeper { disk: Arc::clone(&self.disk), room_bytes: 0, kept }
+        let kept = KeptTruncation {
+            path,
+            kept_bytes: 0,
+            discarded_bytes: 0,
+        };
+        TruncationKeeper {
+            disk: Arc::clone(&self.disk),
+            room_bytes: 0,
+            kept,
+        }
     }
 
     /// Lists the folders with truncated records by their cause, and then beginning with the oldest. Blocks.
@@ -125,7 +135,10 @@ impl LogDirectory {
             });
             // The random name of a whole partition may begin with the mark, too.
             if let Some((cause, truncated_at_ms)) = marked
-                && self.disk.facts(&folder.path.join(partition_metadata::FILE_NAME))?.is_none()
+                && self
+                    .disk
+                    .facts(&folder.path.join(partition_metadata::FILE_NAME))?
+                    .is_none()
             {
                 let segments = SegmentFiles::of(&*self.disk, &folder.path)?;
                 found.push(TruncatedFolder {
@@ -170,7 +183,8 @@ impl TruncationKeeper {
     /// Returns the disk's error. The folder may then stay a stray partition.
     pub fn keep_taken_folder(&mut self) -> io::Result<()> {
         let folder = &self.kept.path;
-        self.disk.remove_file(&folder.join(partition_metadata::FILE_NAME))?;
+        self.disk
+            .remove_file(&folder.join(partition_metadata::FILE_NAME))?;
         self.disk.sync_directory(folder)?;
         self.kept.kept_bytes = SegmentFiles::of(&*self.disk, folder)?.size_bytes;
         Ok(())
@@ -185,11 +199,17 @@ impl TruncationKeeper {
         whole: impl Iterator<Item = &'a Arc<Segment>> + Clone,
     ) -> io::Result<()> {
         let first = match tail {
-            Some((active, end)) => active.find(end, Waiting::ForDisk)?.map(|batch| (active, batch)),
+            Some((active, end)) => active
+                .find(end, Waiting::ForDisk)?
+                .map(|batch| (active, batch)),
             None => None,
         };
         let tail_bytes = first.map_or(0, |(active, batch)| active.size_bytes() - batch.position);
-        let total_bytes = tail_bytes + whole.clone().map(|segment| segment.size_bytes()).sum::<u64>();
+        let total_bytes = tail_bytes
+            + whole
+                .clone()
+                .map(|segment| segment.size_bytes())
+                .sum::<u64>();
         self.kept.discarded_bytes = total_bytes;
         let disk = Arc::clone(&self.disk);
         let path = self.kept.path.clone();
@@ -199,11 +219,17 @@ impl TruncationKeeper {
         if room_for(disk.create_directories(&path))? == Room::Lacking {
             return Ok(());
         }
-        path.parent().map_or(Ok(()), |directory| disk.sync_directory(directory))?;
+        path.parent()
+            .map_or(Ok(()), |directory| disk.sync_directory(directory))?;
         let target = |base_offset: Offset| path.join(format!("{:020}.log", base_offset.0));
         if let Some((active, batch)) = first.filter(|_| tail_bytes <= self.room_bytes) {
             let copy = target(batch.base_offset);
-            let copied = copy_region(&*disk, &active.file()?, batch.position..active.size_bytes(), &copy);
+            let copied = copy_region(
+                &*disk,
+                &active.file()?,
+                batch.position..active.size_bytes(),
+                &copy,
+            );
             match room_for(copied)? {
                 Room::Enough => self.count(tail_bytes),
                 Room::Lacking => folder.remove_if_there(&copy)?,
@@ -227,7 +253,11 @@ impl TruncationKeeper {
                 self.count(segment.size_bytes());
             }
         }
-        if self.kept.kept_bytes == 0 { disk.remove_directory_all(&path) } else { disk.sync_directory(&path) }
+        if self.kept.kept_bytes == 0 {
+            disk.remove_directory_all(&path)
+        } else {
+            disk.sync_directory(&path)
+        }
     }
 
     fn count(&mut self, size_bytes: u64) {

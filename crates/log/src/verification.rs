@@ -38,7 +38,11 @@ pub struct Finding {
 }
 
 impl Finding {
-    pub(crate) fn new(path: impl Into<PathBuf>, problem: impl Into<String>, consequence: impl Into<String>) -> Self {
+    pub(crate) fn new(
+        path: impl Into<PathBuf>,
+        problem: impl Into<String>,
+        consequence: impl Into<String>,
+    ) -> Self {
         Self {
             path: path.into(),
             position: None,
@@ -49,11 +53,17 @@ impl Finding {
     }
 
     pub(crate) fn at(self, position: u64) -> Self {
-        Self { position: Some(position), ..self }
+        Self {
+            position: Some(position),
+            ..self
+        }
     }
 
     pub(crate) fn starting_at(self, offset: Offset) -> Self {
-        Self { offset: Some(offset), ..self }
+        Self {
+            offset: Some(offset),
+            ..self
+        }
     }
 }
 
@@ -61,7 +71,9 @@ impl Display for Finding {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}: ", self.path.display())?;
         match (self.position, self.offset) {
-            (Some(position), Some(offset)) => write!(formatter, "byte {position}, offset {offset}: ")?,
+            (Some(position), Some(offset)) => {
+                write!(formatter, "byte {position}, offset {offset}: ")?
+            }
             (Some(position), None) => write!(formatter, "byte {position}: ")?,
             (None, Some(offset)) => write!(formatter, "offset {offset}: ")?,
             (None, None) => {}

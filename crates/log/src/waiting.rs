@@ -14,7 +14,12 @@ pub enum Waiting {
 }
 
 impl Waiting {
-    pub(crate) fn read_at(self, file: &dyn DiskFile, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+    pub(crate) fn read_at(
+        self,
+        file: &dyn DiskFile,
+        buffer: &mut [u8],
+        position: u64,
+    ) -> io::Result<usize> {
         match self {
             Self::ForDisk => file.read_at(buffer, position),
             Self::Never => file.read_in_memory(buffer, position),

@@ -20,7 +20,9 @@ pub struct ScramCredential {
 /// The keys appear in no log.
 impl std::fmt::Debug for ScramCredential {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ScramCredential").field("iterations", &self.iterations).finish_non_exhaustive()
+        f.debug_struct("ScramCredential")
+            .field("iterations", &self.iterations)
+            .finish_non_exhaustive()
     }
 }
 
@@ -49,12 +51,21 @@ impl Accounts {
 
     /// All SCRAM credentials with their users and mechanisms, ordered by user.
     pub fn credentials(&self) -> impl Iterator<Item = (&str, i8, &ScramCredential)> {
-        self.credentials.iter().map(|((user, mechanism), credential)| (user.as_str(), *mechanism, credential))
+        self.credentials
+            .iter()
+            .map(|((user, mechanism), credential)| (user.as_str(), *mechanism, credential))
     }
 
     /// The quotas of each entity, by property.
-    pub fn quotas(&self) -> impl Iterator<Item = (&QuotaEntity, impl Iterator<Item = (&str, f64)>)> {
-        self.quotas.iter().map(|(entity, limits)| (entity, limits.iter().map(|(key, value)| (key.as_str(), *value))))
+    pub fn quotas(
+        &self,
+    ) -> impl Iterator<Item = (&QuotaEntity, impl Iterator<Item = (&str, f64)>)> {
+        self.quotas.iter().map(|(entity, limits)| {
+            (
+                entity,
+                limits.iter().map(|(key, value)| (key.as_str(), *value)),
+            )
+        })
     }
 
     /// One limit of an entity, whose parts must be ordered by type.

@@ -55,7 +55,11 @@ impl BrokerImage {
     /// them proves that the registered one has ended.
     #[must_use]
     pub fn has_log_directories(&self, ids: &[Uuid]) -> bool {
-        let registered: BTreeSet<Uuid> = self.log_directories.iter().map(|directory| directory.0).collect();
+        let registered: BTreeSet<Uuid> = self
+            .log_directories
+            .iter()
+            .map(|directory| directory.0)
+            .collect();
         registered == ids.iter().copied().collect()
     }
 
@@ -63,7 +67,8 @@ impl BrokerImage {
     #[must_use]
     pub fn is_cordoned(&self) -> bool {
         let cordoned = self.cordoned_log_directories.as_deref().unwrap_or_default();
-        !self.log_directories.is_empty() && self.log_directories.iter().all(|id| cordoned.contains(id))
+        !self.log_directories.is_empty()
+            && self.log_directories.iter().all(|id| cordoned.contains(id))
     }
 
     /// Whether the broker may lead partitions and be assigned new ones.

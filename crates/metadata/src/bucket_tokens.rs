@@ -26,7 +26,11 @@ impl BucketTokens {
     #[must_use]
     pub fn to_record(self) -> MetadataRecord {
         let token = self.current.unwrap_or(Uuid::ZERO);
-        BucketRecord { token, previous_token: self.previous.unwrap_or(Uuid::ZERO) }.into()
+        BucketRecord {
+            token,
+            previous_token: self.previous.unwrap_or(Uuid::ZERO),
+        }
+        .into()
     }
 }
 
@@ -49,8 +53,10 @@ impl Replay {
         if !has_bucket_guards(&self.to) {
             return Err(ReplayError::DohleVersion);
         }
-        self.to.bucket_tokens =
-            BucketTokens { current: token_in(record.token), previous: token_in(record.previous_token) };
+        self.to.bucket_tokens = BucketTokens {
+            current: token_in(record.token),
+            previous: token_in(record.previous_token),
+        };
         Ok(())
     }
 }

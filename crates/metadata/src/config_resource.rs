@@ -38,7 +38,11 @@ impl ConfigResource {
         match resource_type {
             TOPIC => Some(Self::Topic(name.into())),
             BROKER if name.is_empty() => Some(Self::Broker(None)),
-            BROKER => name.parse().ok().filter(|id| *id >= 0).map(|id| Self::Broker(Some(BrokerId(id)))),
+            BROKER => name
+                .parse()
+                .ok()
+                .filter(|id| *id >= 0)
+                .map(|id| Self::Broker(Some(BrokerId(id)))),
             CLIENT_METRICS => Some(Self::ClientMetrics(name.to_owned())),
             GROUP => Some(Self::Group(name.to_owned())),
             _ => None,

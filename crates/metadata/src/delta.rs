@@ -47,7 +47,10 @@ impl ChangedKeys {
     ) -> impl Iterator<Item = (PartitionIndex, &'a PartitionImage)> {
         let some = self.partitions.get(&topic.id);
         let all = (some.is_none() && self.topics.contains(&topic.id)).then(|| topic.partitions());
-        let some = some.into_iter().flatten().filter_map(|index| Some((*index, topic.partition(*index)?)));
+        let some = some
+            .into_iter()
+            .flatten()
+            .filter_map(|index| Some((*index, topic.partition(*index)?)));
         all.into_iter().flatten().chain(some)
     }
 
@@ -148,7 +151,9 @@ impl ChangedKeys {
             match resource {
                 ConfigResource::Topic(name) => drop(touched.topic_configs.insert(name.clone())),
                 ConfigResource::Broker(id) => drop(touched.broker_configs.insert(*id)),
-                ConfigResource::ClientMetrics(name) => drop(touched.client_metrics.insert(name.clone())),
+                ConfigResource::ClientMetrics(name) => {
+                    drop(touched.client_metrics.insert(name.clone()))
+                }
                 ConfigResource::Group(name) => drop(touched.group_configs.insert(name.clone())),
             }
         }
@@ -174,7 +179,9 @@ impl ChangedKeys {
         } = other;
         for id in topics {
             match partitions.remove(&id) {
-                Some(indexes) => indexes.into_iter().for_each(|index| self.touch_partition(id, index)),
+                Some(indexes) => indexes
+                    .into_iter()
+                    .for_each(|index| self.touch_partition(id, index)),
                 None => self.touch_topic(id),
             }
         }
@@ -208,9 +215,17 @@ impl Delta {
     /// Merges two consecutive changes. `next` must start where this one ends.
     #[must_use]
     pub fn then(mut self, next: Self) -> Self {
-        debug_assert_eq!(self.to.metadata_offset(), next.from.metadata_offset(), "deltas must be merged in order");
+        debug_assert_eq!(
+            self.to.metadata_offset(),
+            next.from.metadata_offset(),
+            "deltas must be merged in order"
+        );
         self.touched.union(next.touched);
-        Self { from: self.from, to: next.to, touched: self.touched }
+        Self {
+            from: self.from,
+            to: next.to,
+            touched: self.touched,
+        }
     }
 
     /// The change from `from` to a snapshot: everything in either image counts as touched.

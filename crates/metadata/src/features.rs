@@ -107,7 +107,13 @@ impl FeatureRange {
 /// Every feature that this release supports, by name. Any other feature is off (level 0) and cannot be enabled.
 pub const SUPPORTED: [(&str, FeatureRange); 8] = [
     (METADATA_VERSION, metadata_versions::RANGE),
-    (DOHLE_VERSION, FeatureRange { min: 0, max: BUCKET_GUARDS_FROM }),
+    (
+        DOHLE_VERSION,
+        FeatureRange {
+            min: 0,
+            max: BUCKET_GUARDS_FROM,
+        },
+    ),
     (ELIGIBLE_LEADER_REPLICAS, FeatureRange { min: 0, max: 1 }),
     (GROUP_VERSION, FeatureRange { min: 0, max: 1 }),
     (KRAFT_VERSION, FeatureRange { min: 0, max: 1 }),
@@ -119,18 +125,22 @@ pub const SUPPORTED: [(&str, FeatureRange); 8] = [
 /// The kinds of metadata records that a node can read beyond those of the first release, as a feature in its
 /// registration. Level 1: ACLs, credentials, quotas and delegation tokens. Level 2: tiered topics. Clients never see
 /// it.
-pub const READABLE_RECORDS: (&str, FeatureRange) = ("dohle.readable.records", FeatureRange { min: 0, max: 2 });
+pub const READABLE_RECORDS: (&str, FeatureRange) =
+    ("dohle.readable.records", FeatureRange { min: 0, max: 2 });
 
 /// Marks the registration of a broker that has a bucket for tiered topics. From level 2 on, it writes its broker epoch
 /// there.
-pub const REMOTE_STORAGE: (&str, FeatureRange) = ("dohle.remote.storage", FeatureRange { min: 0, max: 2 });
+pub const REMOTE_STORAGE: (&str, FeatureRange) =
+    ("dohle.remote.storage", FeatureRange { min: 0, max: 2 });
 
 /// Marks the registration of a broker that, as a leader, retains tombstones and transaction markers for followers that
 /// are catching up.
-pub const RETAINS_DELETES: (&str, FeatureRange) = ("dohle.retains.deletes", FeatureRange { min: 0, max: 1 });
+pub const RETAINS_DELETES: (&str, FeatureRange) =
+    ("dohle.retains.deletes", FeatureRange { min: 0, max: 1 });
 
 /// Marks the registration of a broker that tells where its logs end while their partitions have no leader.
-pub const REPORTS_LOGS: (&str, FeatureRange) = ("dohle.reports.logs", FeatureRange { min: 0, max: 1 });
+pub const REPORTS_LOGS: (&str, FeatureRange) =
+    ("dohle.reports.logs", FeatureRange { min: 0, max: 1 });
 
 /// Marks the registration of a controller that was adopted from Apache Kafka and can still return to it. Its other
 /// ranges are those of that Apache Kafka.
@@ -138,7 +148,8 @@ pub const WAY_BACK: (&str, FeatureRange) = ("dohle.way.back", FeatureRange { min
 
 /// Marks the registration of a controller with [`WAY_BACK`] whose process is a broker, too. Such a broker cannot follow
 /// Apache Kafka.
-pub const COMBINED_NODE: (&str, FeatureRange) = ("dohle.combined.node", FeatureRange { min: 0, max: 1 });
+pub const COMBINED_NODE: (&str, FeatureRange) =
+    ("dohle.combined.node", FeatureRange { min: 0, max: 1 });
 
 /// The levels at which a new cluster starts, unless it is formatted with others. Existing clusters keep theirs.
 pub const NEW_CLUSTER: [(&str, i16); 6] = new_cluster(METADATA_VERSION_LEVEL);
@@ -146,15 +157,31 @@ pub const NEW_CLUSTER: [(&str, i16); 6] = new_cluster(METADATA_VERSION_LEVEL);
 /// The levels at which a new cluster with this level of `metadata.version` starts.
 #[must_use]
 pub const fn new_cluster(metadata_version: i16) -> [(&'static str, i16); 6] {
-    let eligible = if metadata_version >= ELIGIBLE_LEADER_REPLICAS_BY_DEFAULT_FROM { 1 } else { 0 };
-    let group = if metadata_version >= GROUP_VERSION_1_BY_DEFAULT_FROM { 1 } else { 0 };
+    let eligible = if metadata_version >= ELIGIBLE_LEADER_REPLICAS_BY_DEFAULT_FROM {
+        1
+    } else {
+        0
+    };
+    let group = if metadata_version >= GROUP_VERSION_1_BY_DEFAULT_FROM {
+        1
+    } else {
+        0
+    };
     let share = match metadata_version {
         ..SHARE_VERSION_1_BY_DEFAULT_FROM => 0,
         SHARE_VERSION_1_BY_DEFAULT_FROM..SHARE_VERSION_2_BY_DEFAULT_FROM => 1,
         _ => 2,
     };
-    let streams = if metadata_version >= STREAMS_VERSION_1_BY_DEFAULT_FROM { 1 } else { 0 };
-    let transaction = if metadata_version >= TRANSACTION_VERSION_2_BY_DEFAULT_FROM { 2 } else { 0 };
+    let streams = if metadata_version >= STREAMS_VERSION_1_BY_DEFAULT_FROM {
+        1
+    } else {
+        0
+    };
+    let transaction = if metadata_version >= TRANSACTION_VERSION_2_BY_DEFAULT_FROM {
+        2
+    } else {
+        0
+    };
     [
         (METADATA_VERSION, metadata_version),
         (ELIGIBLE_LEADER_REPLICAS, eligible),
@@ -192,19 +219,25 @@ pub fn has_bucket_guards(image: &Image) -> bool {
 /// Whether share groups are enabled (KIP-932).
 #[must_use]
 pub fn has_share_groups(image: &Image) -> bool {
-    image.feature_level(SHARE_VERSION).is_some_and(|level| level >= 1)
+    image
+        .feature_level(SHARE_VERSION)
+        .is_some_and(|level| level >= 1)
 }
 
 /// Whether share groups can have dead-letter queues (KIP-1191).
 #[must_use]
 pub fn has_dead_letter_queues(image: &Image) -> bool {
-    image.feature_level(SHARE_VERSION).is_some_and(|level| level >= 2)
+    image
+        .feature_level(SHARE_VERSION)
+        .is_some_and(|level| level >= 2)
 }
 
 /// Whether streams groups are enabled (KIP-1071).
 #[must_use]
 pub fn has_streams_groups(image: &Image) -> bool {
-    image.feature_level(STREAMS_VERSION).is_some_and(|level| level >= 1)
+    image
+        .feature_level(STREAMS_VERSION)
+        .is_some_and(|level| level >= 1)
 }
 
 /// Whether the metadata may contain delegation tokens.
@@ -240,7 +273,15 @@ pub fn describes_controllers(image: &Image) -> bool {
 /// The version of `RegisterBrokerRecord` that Apache Kafka writes at the image's level of `metadata.version`.
 #[must_use]
 pub fn register_broker_version(image: &Image) -> i16 {
-    version_at(image, &[SHUTDOWN_STATE_FROM, MIGRATION_FROM, DIRECTORIES_FROM, CORDONED_DIRECTORIES_FROM])
+    version_at(
+        image,
+        &[
+            SHUTDOWN_STATE_FROM,
+            MIGRATION_FROM,
+            DIRECTORIES_FROM,
+            CORDONED_DIRECTORIES_FROM,
+        ],
+    )
 }
 
 /// The version of `PartitionRecord` that Apache Kafka writes at the image's level of `metadata.version`.
@@ -251,12 +292,16 @@ pub fn partition_version(image: &Image) -> i16 {
 
 /// The highest version of a record whose level has been reached. `from` lists the levels of the versions after 0.
 fn version_at(image: &Image, from: &[i16]) -> i16 {
-    from.iter().map(|level| i16::from(has_metadata_version(image, *level))).sum()
+    from.iter()
+        .map(|level| i16::from(has_metadata_version(image, *level)))
+        .sum()
 }
 
 /// Whether `metadata.version` has at least this level. True for a new cluster until its level is known.
 fn has_metadata_version(image: &Image, level: i16) -> bool {
-    image.feature_level(METADATA_VERSION).is_none_or(|current| current >= level)
+    image
+        .feature_level(METADATA_VERSION)
+        .is_none_or(|current| current >= level)
 }
 
 /// The lowest level of `metadata.version` with which a feature can have a level, or `None` if any will do.
@@ -267,7 +312,9 @@ pub fn required_metadata_version(feature: &str, level: i16) -> Option<i16> {
 
 /// A level of a feature needs a higher `metadata.version`. The message is Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{feature} could not be set to {level} because it depends on {METADATA_VERSION} level {required}")]
+#[error(
+    "{feature} could not be set to {level} because it depends on {METADATA_VERSION} level {required}"
+)]
 pub struct DependencyError {
     feature: String,
     level: i16,
@@ -278,11 +325,17 @@ pub struct DependencyError {
 ///
 /// # Errors
 /// If it is too low.
-pub fn check_dependency(feature: &str, level: i16, metadata_version: i16) -> Result<(), DependencyError> {
+pub fn check_dependency(
+    feature: &str,
+    level: i16,
+    metadata_version: i16,
+) -> Result<(), DependencyError> {
     match required_metadata_version(feature, level) {
-        Some(required) if metadata_version < required => {
-            Err(DependencyError { feature: feature.to_owned(), level, required })
-        }
+        Some(required) if metadata_version < required => Err(DependencyError {
+            feature: feature.to_owned(),
+            level,
+            required,
+        }),
         _ => Ok(()),
     }
 }
@@ -291,7 +344,10 @@ pub fn check_dependency(feature: &str, level: i16, metadata_version: i16) -> Res
 /// if there is none: `metadata.version` cannot be turned off.
 #[must_use]
 pub fn highest_supported(feature: &str, level: i16) -> Option<i16> {
-    let range = SUPPORTED.iter().find(|(name, _)| *name == feature).map(|(_, range)| *range);
+    let range = SUPPORTED
+        .iter()
+        .find(|(name, _)| *name == feature)
+        .map(|(_, range)| *range);
     let range = range.unwrap_or(FeatureRange { min: 0, max: 0 });
     (level >= range.min).then_some(level.min(range.max))
 }

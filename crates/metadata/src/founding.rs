@@ -76,7 +76,13 @@ impl Founding {
     #[must_use]
     pub fn to_record(self) -> MetadataRecord {
         let (resource_type, resource_name) = FOUNDING_RESOURCE.type_and_name();
-        ConfigRecord { resource_type, resource_name, name: SETTING.to_owned(), value: Some(self.to_string()) }.into()
+        ConfigRecord {
+            resource_type,
+            resource_name,
+            name: SETTING.to_owned(),
+            value: Some(self.to_string()),
+        }
+        .into()
     }
 
     /// Reads the form that is displayed. `None` for any other text.
@@ -93,7 +99,10 @@ impl Founding {
             }),
             _ => return None,
         };
-        Some(Self { id: words[0].parse().ok()?, kind })
+        Some(Self {
+            id: words[0].parse().ok()?,
+            kind,
+        })
     }
 }
 
@@ -103,7 +112,11 @@ impl fmt::Display for Founding {
         match self.kind {
             FoundingKind::New => write!(f, "{}", self.id),
             FoundingKind::Late => write!(f, "{} late", self.id),
-            FoundingKind::Rebuilt(Rebuild { origin, offset, leader_epoch }) => {
+            FoundingKind::Rebuilt(Rebuild {
+                origin,
+                offset,
+                leader_epoch,
+            }) => {
                 write!(f, "{} rebuilt {origin} {offset} {leader_epoch}", self.id)
             }
         }
@@ -130,7 +143,9 @@ impl FoundingState {
         match field {
             Some("empty") => Self::Empty,
             Some("unnamed") => Self::Unnamed,
-            other => other.and_then(Founding::parse).map_or(Self::Untold, Self::Named),
+            other => other
+                .and_then(Founding::parse)
+                .map_or(Self::Untold, Self::Named),
         }
     }
 
@@ -160,7 +175,9 @@ impl FoundingState {
                 named.kind != FoundingKind::Late
             }
             // The lost voters may return with the release that they ran.
-            (Self::Named(named), Self::Untold) | (Self::Untold, Self::Named(named)) => named.rebuild().is_some(),
+            (Self::Named(named), Self::Untold) | (Self::Untold, Self::Named(named)) => {
+                named.rebuild().is_some()
+            }
             _ => false,
         }
     }
@@ -168,12 +185,21 @@ impl FoundingState {
     /// Whether this quorum was rebuilt to replace that of `earlier`.
     #[must_use]
     pub fn replaces(self, earlier: Self) -> bool {
-        let Self::Named(Founding { kind: FoundingKind::Rebuilt(rebuild), .. }) = self else { return false };
+        let Self::Named(Founding {
+            kind: FoundingKind::Rebuilt(rebuild),
+            ..
+        }) = self
+        else {
+            return false;
+        };
         match earlier {
             Self::Named(earlier) => {
                 let is_same_cluster = rebuild.origin == earlier.origin()
                     || (rebuild.origin.is_zero() && earlier.kind == FoundingKind::Late);
-                is_same_cluster && earlier.rebuild().is_none_or(|earlier| earlier.offset < rebuild.offset)
+                is_same_cluster
+                    && earlier
+                        .rebuild()
+                        .is_none_or(|earlier| earlier.offset < rebuild.offset)
             }
             Self::Unnamed => true,
             Self::Untold | Self::Empty => false,
@@ -188,7 +214,9 @@ impl fmt::Display for FoundingState {
             Self::Untold => f.write_str("an earlier release"),
             Self::Empty => f.write_str("no metadata"),
             Self::Unnamed => f.write_str("a founding without an id"),
-            Self::Named(founding) if founding.rebuild().is_some() => write!(f, "the rebuilt founding {}", founding.id),
+            Self::Named(founding) if founding.rebuild().is_some() => {
+                write!(f, "the rebuilt founding {}", founding.id)
+            }
             Self::Named(founding) => write!(f, "the founding {}", founding.id),
         }
     }
@@ -216,7 +244,10 @@ impl Image {
     #[must_use]
     pub fn awaits_first_election(&self, partition: &PartitionImage) -> bool {
         partition.leader.is_none()
-            && self.founding().and_then(Founding::rebuild).is_some_and(|it| it.leader_epoch == partition.leader_epoch)
+            && self
+                .founding()
+                .and_then(Founding::rebuild)
+                .is_some_and(|it| it.leader_epoch == partition.leader_epoch)
     }
 }
 
@@ -226,37 +257,78 @@ mod tests {
     use super::*;
 
     fn founding(id: u8, kind: FoundingKind) -> FoundingState {
-        Named(Founding { id: Uuid([id; 16]), kind })
+        Named(Founding {
+            id: Uuid([id; 16]),
+            kind,
+        })
     }
 
     fn rebuilt(id: u8, origin: u8, offset: i64) -> FoundingState {
-        let rebuild = Rebuild { origin: Uuid([origin; 16]), offset, leader_epoch: LeaderEpoch(7) };
+        let rebuild = Rebuild {
+            origin: Uuid([origin; 16]),
+            offset,
+            leader_epoch: LeaderEpoch(7),
+        };
         founding(id, FoundingKind::Rebuilt(rebuild))
     }
 
     #[test]
     fn states_are_read_again() {
-        let named = [founding(1, FoundingKind::New), founding(2, FoundingKind::Late), rebuilt(3, 0, 1 << 40)];
+        let named = [
+            founding(1, FoundingKind::New),
+            founding(2, FoundingKind::Late),
+            rebuilt(3, 0, 1 << 40),
+        ];
         for state in [Untold, Empty, Unnamed].into_iter().chain(named) {
-            assert_eq!(FoundingState::from_field(state.to_field().as_deref()), state);
+            assert_eq!(
+                FoundingState::from_field(state.to_field().as_deref()),
+                state
+            );
         }
         assert_eq!(FoundingState::from_field(Some("")), Untold);
     }
 
     #[test]
     fn peers_without_an_identity_conflict_only_where_they_would_have_it() {
-        let states = [founding(1, FoundingKind::Late), founding(2, FoundingKind::New), rebuilt(3, 1, 10)];
-        assert_eq!(states.map(|it| it.conflicts_with(Empty)), [false, false, false]);
-        assert_eq!(states.map(|it| it.conflicts_with(Untold)), [false, false, true]);
-        assert_eq!(states.map(|it| Unnamed.conflicts_with(it)), [false, true, true]);
-        assert_eq!(states.map(|it| it.conflicts_with(states[0])), [false, true, true]);
+        let states = [
+            founding(1, FoundingKind::Late),
+            founding(2, FoundingKind::New),
+            rebuilt(3, 1, 10),
+        ];
+        assert_eq!(
+            states.map(|it| it.conflicts_with(Empty)),
+            [false, false, false]
+        );
+        assert_eq!(
+            states.map(|it| it.conflicts_with(Untold)),
+            [false, false, true]
+        );
+        assert_eq!(
+            states.map(|it| Unnamed.conflicts_with(it)),
+            [false, true, true]
+        );
+        assert_eq!(
+            states.map(|it| it.conflicts_with(states[0])),
+            [false, true, true]
+        );
     }
 
     #[test]
     fn only_a_later_rebuild_of_the_same_cluster_replaces_a_quorum() {
         let (first, second) = (founding(1, FoundingKind::New), rebuilt(2, 1, 10));
-        assert!(second.replaces(first) && rebuilt(3, 1, 20).replaces(second) && second.replaces(Unnamed));
-        assert!(!first.replaces(second) && !second.replaces(second) && !rebuilt(4, 1, 5).replaces(second));
-        assert!(!rebuilt(5, 9, 30).replaces(first), "it was rebuilt from a cluster that empty nodes had founded");
+        assert!(
+            second.replaces(first)
+                && rebuilt(3, 1, 20).replaces(second)
+                && second.replaces(Unnamed)
+        );
+        assert!(
+            !first.replaces(second)
+                && !second.replaces(second)
+                && !rebuilt(4, 1, 5).replaces(second)
+        );
+        assert!(
+            !rebuilt(5, 9, 30).replaces(first),
+            "it was rebuilt from a cluster that empty nodes had founded"
+        );
     }
 }

@@ -75,7 +75,10 @@ impl Image {
     /// The same metadata at a later entry that changes nothing.
     #[must_use]
     pub fn at(&self, metadata_offset: i64) -> Self {
-        Self { metadata_offset, ..self.clone() }
+        Self {
+            metadata_offset,
+            ..self.clone()
+        }
     }
 
     /// Finds a topic by name.
@@ -97,12 +100,18 @@ impl Image {
 
     /// The topics from a name on, which need not exist, ordered by name.
     pub fn topics_from<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Arc<TopicImage>> {
-        self.topics.range::<str, _>((Bound::Included(name), Bound::Unbounded)).map(|(_, topic)| topic)
+        self.topics
+            .range::<str, _>((Bound::Included(name), Bound::Unbounded))
+            .map(|(_, topic)| topic)
     }
 
     /// The topics whose names begin with a prefix, ordered by name.
-    pub fn topics_with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Arc<TopicImage>> {
-        self.topics_from(prefix).take_while(move |topic| topic.name.starts_with(prefix))
+    pub fn topics_with_prefix<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+        self.topics_from(prefix)
+            .take_while(move |topic| topic.name.starts_with(prefix))
     }
 
     /// The number of topics.
@@ -115,12 +124,21 @@ impl Image {
     /// cannot distinguish the two.
     #[must_use]
     pub fn colliding_topic(&self, name: &str) -> Option<&TopicName> {
-        self.colliding_names.get(&colliding_name(name))?.iter().find(|other| other.as_str() != name)
+        self.colliding_names
+            .get(&colliding_name(name))?
+            .iter()
+            .find(|other| other.as_str() != name)
     }
 
     /// Every partition with its topic, ordered by name and index.
-    pub fn partitions(&self) -> impl Iterator<Item = (&Arc<TopicImage>, PartitionIndex, &PartitionImage)> {
-        self.topics().flat_map(|topic| topic.partitions().map(move |(index, partition)| (topic, index, partition)))
+    pub fn partitions(
+        &self,
+    ) -> impl Iterator<Item = (&Arc<TopicImage>, PartitionIndex, &PartitionImage)> {
+        self.topics().flat_map(|topic| {
+            topic
+                .partitions()
+                .map(move |(index, partition)| (topic, index, partition))
+        })
     }
 
     /// Sums over all partitions, which cost nothing to read.
@@ -130,8 +148,12 @@ impl Image {
     }
 
     /// The partitions without a leader, in the order of [`Self::partitions`]. Free if there are none.
-    pub fn leaderless_partitions(&self) -> impl Iterator<Item = (&Arc<TopicImage>, PartitionIndex, &PartitionImage)> {
-        self.partitions().filter(|(.., partition)| partition.leader.is_none()).take(self.partition_counts.leaderless)
+    pub fn leaderless_partitions(
+        &self,
+    ) -> impl Iterator<Item = (&Arc<TopicImage>, PartitionIndex, &PartitionImage)> {
+        self.partitions()
+            .filter(|(.., partition)| partition.leader.is_none())
+            .take(self.partition_counts.leaderless)
     }
 
     /// Finds a registered broker.
@@ -194,14 +216,23 @@ impl Image {
     /// The stored configuration of a resource, by property name.
     #[must_use]
     pub fn overrides(&self, resource: &ConfigResource) -> BTreeMap<String, String> {
-        let configs = self.configs.get(resource).into_iter().flat_map(RedBlackTreeMapSync::iter);
-        configs.map(|(name, value)| (name.clone(), value.clone())).collect()
+        let configs = self
+            .configs
+            .get(resource)
+            .into_iter()
+            .flat_map(RedBlackTreeMapSync::iter);
+        configs
+            .map(|(name, value)| (name.clone(), value.clone()))
+            .collect()
     }
 
     /// One configuration override of a topic.
     #[must_use]
     pub fn topic_override(&self, topic: &TopicName, name: &str) -> Option<&str> {
-        self.configs.get(&ConfigResource::Topic(topic.clone()))?.get(name).map(String::as_str)
+        self.configs
+            .get(&ConfigResource::Topic(topic.clone()))?
+            .get(name)
+            .map(String::as_str)
     }
 
     /// The finalized level of a feature, or `None` if it is off.
@@ -212,7 +243,9 @@ impl Image {
 
     /// The finalized features, ordered by name.
     pub fn features(&self) -> impl Iterator<Item = (&str, i16)> {
-        self.features.iter().map(|(name, level)| (name.as_str(), *level))
+        self.features
+            .iter()
+            .map(|(name, level)| (name.as_str(), *level))
     }
 
     /// The ACLs.
@@ -242,6 +275,10 @@ impl Image {
     /// Whether nothing has ever been written, so the cluster has yet to be bootstrapped.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        *self == Self { metadata_offset: self.metadata_offset, ..Self::default() }
+        *self
+            == Self {
+                metadata_offset: self.metadata_offset,
+                ..Self::default()
+            }
     }
 }

@@ -40,16 +40,22 @@ pub fn is_dohle_broker(broker: &BrokerImage) -> bool {
 pub fn feature_obstacles<'a>(levels: impl Iterator<Item = (&'a str, i16)>) -> Vec<Obstacle> {
     let obstacle = |(name, level): (&str, i16)| {
         if name == METADATA_VERSION && level < METADATA_VERSION_MIN {
-            let shown = metadata_versions::level_name(level).map_or_else(|| level.to_string(), str::to_owned);
+            let shown = metadata_versions::level_name(level)
+                .map_or_else(|| level.to_string(), str::to_owned);
             return Some(Obstacle {
                 problem: format!("{name} is {shown}, and Dohle joins from 3.9-IV0 on."),
                 remedy: "Upgrade Kafka to 3.9 or later, and run `kafka-features.sh upgrade --metadata 3.9`.".to_owned(),
             });
         }
-        let highest = features::highest_supported(name, level).filter(|highest| *highest < level)?;
+        let highest =
+            features::highest_supported(name, level).filter(|highest| *highest < level)?;
         Some(Obstacle {
-            problem: format!("{name} is {level}, and this release of Dohle supports up to {highest}."),
-            remedy: format!("Use a later release, or run `kafka-features.sh downgrade --feature {name}={highest}`."),
+            problem: format!(
+                "{name} is {level}, and this release of Dohle supports up to {highest}."
+            ),
+            remedy: format!(
+                "Use a later release, or run `kafka-features.sh downgrade --feature {name}={highest}`."
+            ),
         })
     };
     levels.filter_map(obstacle).collect()
@@ -58,7 +64,9 @@ pub fn feature_obstacles<'a>(levels: impl Iterator<Item = (&'a str, i16)>) -> Ve
 /// Whether a topic keeps segments in remote storage (KIP-405).
 #[must_use]
 pub fn is_tiered(image: &Image, topic: &TopicName) -> bool {
-    image.topic_override(topic, "remote.storage.enable").is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    image
+        .topic_override(topic, "remote.storage.enable")
+        .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 /// The obstacle that a broker's own tiered storage is.
@@ -75,7 +83,11 @@ pub fn remote_storage_obstacle() -> Obstacle {
 /// The obstacle that these tiered topics are, or `None` if there are none.
 #[must_use]
 pub fn tiering_obstacle(topics: &[&str]) -> Option<Obstacle> {
-    let more = if topics.len() > NAMED_MAX { ", ..." } else { "" };
+    let more = if topics.len() > NAMED_MAX {
+        ", ..."
+    } else {
+        ""
+    };
     let named = topics[..topics.len().min(NAMED_MAX)].join(", ");
     (!topics.is_empty()).then(|| Obstacle {
         problem: format!("Dohle cannot read the remote segments of Kafka's tiered topics: {named}{more}."),
@@ -90,15 +102,28 @@ mod tests {
     use super::*;
 
     fn problems(name: &str, level: i16) -> Vec<String> {
-        feature_obstacles([(name, level)].into_iter()).into_iter().map(|obstacle| obstacle.problem).collect()
+        feature_obstacles([(name, level)].into_iter())
+            .into_iter()
+            .map(|obstacle| obstacle.problem)
+            .collect()
     }
 
     #[test]
     fn levels_outside_the_supported_ranges_are_obstacles() {
-        assert_eq!(problems(METADATA_VERSION, 20), ["metadata.version is 3.8-IV0, and Dohle joins from 3.9-IV0 on."]);
-        assert_eq!(problems("group.version", 2), ["group.version is 2, and this release of Dohle supports up to 1."]);
+        assert_eq!(
+            problems(METADATA_VERSION, 20),
+            ["metadata.version is 3.8-IV0, and Dohle joins from 3.9-IV0 on."]
+        );
+        assert_eq!(
+            problems("group.version", 2),
+            ["group.version is 2, and this release of Dohle supports up to 1."]
+        );
         assert_eq!(problems("new.version", 1).len(), 1);
-        for (name, level) in [(METADATA_VERSION, 21), ("share.version", 1), ("new.version", 0)] {
+        for (name, level) in [
+            (METADATA_VERSION, 21),
+            ("share.version", 1),
+            ("new.version", 0),
+        ] {
             assert_eq!(problems(name, level), [""; 0]);
         }
     }

@@ -12,7 +12,11 @@ struct Level {
 }
 
 const fn level(number: i16, name: &'static str, adds_records: bool) -> Level {
-    Level { number, name, adds_records }
+    Level {
+        number,
+        name,
+        adds_records,
+    }
 }
 
 const LEVELS: [Level; 27] = [
@@ -46,12 +50,18 @@ const LEVELS: [Level; 27] = [
 ];
 
 /// The supported levels.
-pub(crate) const RANGE: FeatureRange = FeatureRange { min: LEVELS[0].number, max: LEVELS[LEVELS.len() - 1].number };
+pub(crate) const RANGE: FeatureRange = FeatureRange {
+    min: LEVELS[0].number,
+    max: LEVELS[LEVELS.len() - 1].number,
+};
 
 /// The name of a level, such as `4.3-IV0`. `None` if it is not supported.
 #[must_use]
 pub fn level_name(number: i16) -> Option<&'static str> {
-    LEVELS.iter().find(|level| level.number == number).map(|level| level.name)
+    LEVELS
+        .iter()
+        .find(|level| level.number == number)
+        .map(|level| level.name)
 }
 
 /// The names of the supported levels, lowest first.
@@ -64,7 +74,11 @@ pub fn level_names() -> impl Iterator<Item = &'static str> {
 pub fn level_of(release: &str) -> Option<i16> {
     let is_meant = |level: &&Level| match release.contains("-IV") {
         true => level.name == release,
-        false => level.name.split(['.', '-']).take(2).eq(release.split(['.', '-']).take(2)),
+        false => level
+            .name
+            .split(['.', '-'])
+            .take(2)
+            .eq(release.split(['.', '-']).take(2)),
     };
     LEVELS.iter().rev().find(is_meant).map(|level| level.number)
 }
@@ -72,7 +86,9 @@ pub fn level_of(release: &str) -> Option<i16> {
 /// Whether metadata at the level `from` may contain records that the lower level `to` does not know.
 #[must_use]
 pub fn may_lose_records(from: i16, to: i16) -> bool {
-    LEVELS.iter().any(|level| level.adds_records && to < level.number && level.number <= from)
+    LEVELS
+        .iter()
+        .any(|level| level.adds_records && to < level.number && level.number <= from)
 }
 
 #[cfg(test)]

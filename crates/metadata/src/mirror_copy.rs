@@ -31,15 +31,28 @@ impl MirrorCopy {
         let escape = |text: &str| text.replace('%', "%25").replace(' ', "%20");
         match self {
             Self::Acl(acl) => {
-                let codes = [acl.resource.code(), acl.pattern.code(), acl.operation.code(), acl.permission.code()];
+                let codes = [
+                    acl.resource.code(),
+                    acl.pattern.code(),
+                    acl.operation.code(),
+                    acl.permission.code(),
+                ];
                 let texts = [&acl.name, &acl.principal, &acl.host].map(|text| escape(text));
-                format!("acl {} {}", codes.map(|code| code.to_string()).join(" "), texts.join(" "))
+                format!(
+                    "acl {} {}",
+                    codes.map(|code| code.to_string()).join(" "),
+                    texts.join(" ")
+                )
             }
             Self::Quota(entity, limit) => {
-                entity.iter().fold(format!("quota {}", escape(limit)), |key, (kind, name)| {
-                    let name = name.as_ref().map_or("default".to_owned(), |name| format!("={}", escape(name)));
-                    format!("{key} {} {name}", escape(kind))
-                })
+                entity
+                    .iter()
+                    .fold(format!("quota {}", escape(limit)), |key, (kind, name)| {
+                        let name = name
+                            .as_ref()
+                            .map_or("default".to_owned(), |name| format!("={}", escape(name)));
+                        format!("{key} {} {name}", escape(kind))
+                    })
             }
             Self::GroupConfig(group, name) => format!("group {} {}", escape(group), escape(name)),
         }
@@ -48,7 +61,9 @@ impl MirrorCopy {
     /// `None` unless [`Self::key`] gives this text.
     #[must_use]
     pub fn from_key(key: &str) -> Option<Self> {
-        let mut fields = key.split(' ').map(|field| field.replace("%20", " ").replace("%25", "%"));
+        let mut fields = key
+            .split(' ')
+            .map(|field| field.replace("%20", " ").replace("%25", "%"));
         let copy = match fields.next()?.as_str() {
             "acl" => Self::Acl(Acl {
                 resource: ResourceType::from_code(fields.next()?.parse().ok()?)?,
@@ -79,7 +94,10 @@ impl MirrorCopy {
     pub fn value_in(&self, image: &Image) -> Option<String> {
         match self {
             Self::Acl(acl) => image.acls().contains(acl).then(String::new),
-            Self::Quota(entity, limit) => image.accounts().quota(entity, limit).map(|value| value.to_string()),
+            Self::Quota(entity, limit) => image
+                .accounts()
+                .quota(entity, limit)
+                .map(|value| value.to_string()),
             Self::GroupConfig(group, name) => image.group_overrides(group).remove(name),
         }
     }
@@ -87,7 +105,11 @@ impl MirrorCopy {
     /// The group whose setting it is.
     #[must_use]
     pub fn group(&self) -> Option<&str> {
-        if let Self::GroupConfig(group, _) = self { Some(group) } else { None }
+        if let Self::GroupConfig(group, _) = self {
+            Some(group)
+        } else {
+            None
+        }
     }
 }
 
@@ -95,14 +117,25 @@ impl MirrorCopy {
 impl fmt::Display for MirrorCopy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Acl(Acl { resource, pattern, name, principal, host, operation, permission }) => {
-                write!(f, "ACL ({permission} {operation} on {resource}:{pattern}:{name} for {principal} from {host})")
+            Self::Acl(Acl {
+                resource,
+                pattern,
+                name,
+                principal,
+                host,
+                operation,
+                permission,
+            }) => {
+                write!(
+                    f,
+                    "ACL ({permission} {operation} on {resource}:{pattern}:{name} for {principal} from {host})"
+                )
             }
             Self::Quota(entity, limit) => {
                 write!(f, "quota {limit} of")?;
-                entity
-                    .iter()
-                    .try_for_each(|(kind, name)| write!(f, " {kind}={}", name.as_deref().unwrap_or("<default>")))
+                entity.iter().try_for_each(|(kind, name)| {
+                    write!(f, " {kind}={}", name.as_deref().unwrap_or("<default>"))
+                })
             }
             Self::GroupConfig(group, name) => write!(f, "setting {name} of the group {group}"),
         }

@@ -30,7 +30,8 @@ const INHERITED_PREFIX: &str = "inherited ";
 /// The setting that says whether a topic deletes or compacts.
 pub const CLEANUP_POLICY: &str = "cleanup.policy";
 /// The settings that say for how long a topic keeps records.
-pub const RETENTION_LIMITS: [&str; 3] = ["min.compaction.lag.ms", "retention.bytes", "retention.ms"];
+pub const RETENTION_LIMITS: [&str; 3] =
+    ["min.compaction.lag.ms", "retention.bytes", "retention.ms"];
 
 /// A mirror.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,9 +50,22 @@ impl MirrorImage {
     /// The entry that creates or replaces it. One with the state 0 removes it.
     #[must_use]
     pub fn to_entry(&self) -> MirrorEntry {
-        let Self { name, state, source_cluster_id, configs } = self.clone();
-        let configs = configs.into_iter().map(|(name, value)| ConfigEntry { name, value }).collect();
-        MirrorEntry { name, state: state.code(), source_cluster_id, configs }
+        let Self {
+            name,
+            state,
+            source_cluster_id,
+            configs,
+        } = self.clone();
+        let configs = configs
+            .into_iter()
+            .map(|(name, value)| ConfigEntry { name, value })
+            .collect();
+        MirrorEntry {
+            name,
+            state: state.code(),
+            source_cluster_id,
+            configs,
+        }
     }
 }
 
@@ -201,22 +215,31 @@ impl Mirrors {
     }
 
     /// The topics of one mirror, in all states.
-    pub fn topics_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (TopicId, &'a MirrorTopic)> {
-        self.topics().filter(move |(_, topic)| topic.mirror_name == name)
+    pub fn topics_of<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> impl Iterator<Item = (TopicId, &'a MirrorTopic)> {
+        self.topics()
+            .filter(move |(_, topic)| topic.mirror_name == name)
     }
 
     /// The topics that any mirror has copied from the source of this one, and that no longer follow it.
     pub fn stopped_topics_of_source(&self, name: &str) -> impl Iterator<Item = TopicId> {
         let source = self.get(name).map(|mirror| &mirror.source_cluster_id);
-        let is_stopped = move |it: &MirrorTopic| Some(&it.source_cluster_id) == source && !it.state.follows_source();
-        self.topics().filter(move |(_, topic)| is_stopped(topic)).map(|(id, _)| id)
+        let is_stopped = move |it: &MirrorTopic| {
+            Some(&it.source_cluster_id) == source && !it.state.follows_source()
+        };
+        self.topics()
+            .filter(move |(_, topic)| is_stopped(topic))
+            .map(|(id, _)| id)
     }
 
     /// Whether groups may have moved here from the source of this mirror. What they need must then outlast their
     /// deletion there.
     #[must_use]
     pub fn may_have_moved_groups(&self, name: &str) -> bool {
-        self.stopped_topics_of_source(name).next().is_some() || self.moved_topics(name).next().is_some()
+        self.stopped_topics_of_source(name).next().is_some()
+            || self.moved_topics(name).next().is_some()
     }
 
     /// Finds a topic that is or was mirrored.
@@ -226,8 +249,13 @@ impl Mirrors {
     }
 
     /// The last failures of a topic's partitions, including those with a recovery.
-    pub fn last_failures(&self, id: TopicId) -> impl Iterator<Item = (PartitionIndex, &MirrorFailure)> {
-        let failures = self.failures.range((id, PartitionIndex(0))..=(id, PartitionIndex(i32::MAX)));
+    pub fn last_failures(
+        &self,
+        id: TopicId,
+    ) -> impl Iterator<Item = (PartitionIndex, &MirrorFailure)> {
+        let failures = self
+            .failures
+            .range((id, PartitionIndex(0))..=(id, PartitionIndex(i32::MAX)));
         failures.map(|((_, index), failure)| (*index, failure))
     }
 
@@ -240,18 +268,26 @@ impl Mirrors {
     /// Why a partition is failed, if it is.
     #[must_use]
     pub fn failure(&self, id: TopicId, index: PartitionIndex) -> Option<&MirrorFailure> {
-        self.last_failure(id, index).filter(|failure| failure.recovery_epoch.is_none())
+        self.last_failure(id, index)
+            .filter(|failure| failure.recovery_epoch.is_none())
     }
 
     /// Where and when recoveries have truncated partitions.
     #[must_use]
     pub fn truncations(&self) -> Truncations {
-        self.truncations.iter().map(|(key, truncations)| (*key, truncations.clone())).collect()
+        self.truncations
+            .iter()
+            .map(|(key, truncations)| (*key, truncations.clone()))
+            .collect()
     }
 
     /// The keys of the ACLs, quotas and settings that a mirror has added, and so may remove.
     pub fn copies(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.copies.get(name).into_iter().flatten().map(String::as_str)
+        self.copies
+            .get(name)
+            .into_iter()
+            .flatten()
+            .map(String::as_str)
     }
 
     /// Whether [`Self::copies`] has a key.
@@ -263,7 +299,8 @@ impl Mirrors {
     /// The keys of the copies that deleted mirrors of the same source have added. The mirror neither removes these,
     /// nor adds them again.
     pub fn inherited_copies(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.copies(name).filter_map(|key| key.strip_prefix(INHERITED_PREFIX))
+        self.copies(name)
+            .filter_map(|key| key.strip_prefix(INHERITED_PREFIX))
     }
 
     /// Whether [`Self::inherited_copies`] has a key.
@@ -274,7 +311,11 @@ impl Mirrors {
 
     /// The names of the topics that were stopped, and then deleted here. They belong to this cluster.
     pub fn moved_topics(&self, name: &str) -> impl Iterator<Item = &str> {
-        let keys = self.copies.get(name).into_iter().flat_map(|keys| keys.range(MOVED_PREFIX.to_owned()..));
+        let keys = self
+            .copies
+            .get(name)
+            .into_iter()
+            .flat_map(|keys| keys.range(MOVED_PREFIX.to_owned()..));
         keys.map_while(|key| key.strip_prefix(MOVED_PREFIX))
     }
 
@@ -298,27 +339,62 @@ impl Mirrors {
     /// One record for each entry, so that none outgrows a batch.
     pub(crate) fn to_records(&self) -> impl Iterator<Item = MetadataRecord> {
         let none = MirrorRecord::default;
-        let mirrors = self.all().map(move |it| MirrorRecord { mirrors: vec![it.to_entry()], ..none() });
-        let topics = self.topics().map(move |(id, it)| MirrorRecord { topics: vec![it.to_entry(id)], ..none() });
-        let failures = self.failures.iter().map(|((id, index), it)| it.to_entry(*id, *index));
-        let truncations = self.truncations.iter().flat_map(|((id, index), truncations)| {
-            truncations.iter().map(|truncation| truncation_record(*id, *index, *truncation))
+        let mirrors = self.all().map(move |it| MirrorRecord {
+            mirrors: vec![it.to_entry()],
+            ..none()
         });
+        let topics = self.topics().map(move |(id, it)| MirrorRecord {
+            topics: vec![it.to_entry(id)],
+            ..none()
+        });
+        let failures = self
+            .failures
+            .iter()
+            .map(|((id, index), it)| it.to_entry(*id, *index));
+        let truncations = self
+            .truncations
+            .iter()
+            .flat_map(|((id, index), truncations)| {
+                truncations
+                    .iter()
+                    .map(|truncation| truncation_record(*id, *index, *truncation))
+            });
         let copies = self.copies.iter().flat_map(|(name, keys)| {
-            keys.iter().map(|key| CopyEntry { mirror_name: name.clone(), key: key.clone(), is_removed: false })
+            keys.iter().map(|key| CopyEntry {
+                mirror_name: name.clone(),
+                key: key.clone(),
+                is_removed: false,
+            })
         });
-        let read_only = self.read_only_topics().map(|id| ReadOnlyEntry { topic_id: id.0, is_read_only: true });
+        let read_only = self.read_only_topics().map(|id| ReadOnlyEntry {
+            topic_id: id.0,
+            is_read_only: true,
+        });
         mirrors
             .chain(topics)
-            .chain(failures.map(move |it| MirrorRecord { failures: vec![it], ..none() }))
+            .chain(failures.map(move |it| MirrorRecord {
+                failures: vec![it],
+                ..none()
+            }))
             .chain(truncations)
-            .chain(copies.map(move |it| MirrorRecord { copies: vec![it], ..none() }))
-            .chain(read_only.map(move |it| MirrorRecord { read_only_topics: vec![it], ..none() }))
+            .chain(copies.map(move |it| MirrorRecord {
+                copies: vec![it],
+                ..none()
+            }))
+            .chain(read_only.map(move |it| MirrorRecord {
+                read_only_topics: vec![it],
+                ..none()
+            }))
             .map(MetadataRecord::from)
     }
 
     fn set_mirror(&mut self, entry: &MirrorEntry) -> Option<()> {
-        let MirrorEntry { name, state, source_cluster_id, configs } = entry.clone();
+        let MirrorEntry {
+            name,
+            state,
+            source_cluster_id,
+            configs,
+        } = entry.clone();
         if state == 0 {
             for (id, _) in self.clone().topics_of(&name) {
                 self.topics.get_mut(&id)?.mirror_name.clear();
@@ -326,17 +402,31 @@ impl Mirrors {
             self.copies.remove_mut(&name);
             return self.by_name.remove_mut(&name).then_some(());
         }
-        let (state, configs) = (MirrorState::from_code(state)?, configs.into_iter().map(|it| (it.name, it.value)));
+        let (state, configs) = (
+            MirrorState::from_code(state)?,
+            configs.into_iter().map(|it| (it.name, it.value)),
+        );
         if !self.copies.contains_key(&name) {
-            self.copies.insert_mut(name.clone(), RedBlackTreeSetSync::default());
+            self.copies
+                .insert_mut(name.clone(), RedBlackTreeSetSync::default());
         }
-        self.by_name
-            .insert_mut(name.clone(), MirrorImage { name, state, source_cluster_id, configs: configs.collect() });
+        self.by_name.insert_mut(
+            name.clone(),
+            MirrorImage {
+                name,
+                state,
+                source_cluster_id,
+                configs: configs.collect(),
+            },
+        );
         Some(())
     }
 
     fn set_failure(&mut self, entry: &FailureEntry) -> Option<()> {
-        let key = (TopicId(entry.topic_id), PartitionIndex(entry.partition_index));
+        let key = (
+            TopicId(entry.topic_id),
+            PartitionIndex(entry.partition_index),
+        );
         self.topic(key.0)?;
         if entry.cause == 0 {
             self.failures.remove_mut(&key);
@@ -345,7 +435,8 @@ impl Mirrors {
         let failure = MirrorFailure {
             cause: MirrorFailureCause::from_stored(entry.cause, entry.is_damaged)?,
             recovery_offset: Offset(entry.recovery_offset),
-            recovery_epoch: (entry.recovery_epoch >= 0).then_some(LeaderEpoch(entry.recovery_epoch)),
+            recovery_epoch: (entry.recovery_epoch >= 0)
+                .then_some(LeaderEpoch(entry.recovery_epoch)),
             message: entry.message.clone(),
         };
         self.failures.insert_mut(key, failure);
@@ -353,13 +444,21 @@ impl Mirrors {
     }
 
     fn add_truncation(&mut self, entry: &TruncationEntry) -> Option<()> {
-        let key = (TopicId(entry.topic_id), PartitionIndex(entry.partition_index));
+        let key = (
+            TopicId(entry.topic_id),
+            PartitionIndex(entry.partition_index),
+        );
         self.topic(key.0)?;
         let mut truncations = self.truncations.get(&key).cloned().unwrap_or_default();
         // The times ascend even if the clock of a controller is behind that of its predecessor.
-        let at_ms = truncations.last().map_or(entry.at_ms, |last| entry.at_ms.max(last.at_ms.saturating_add(1)));
+        let at_ms = truncations.last().map_or(entry.at_ms, |last| {
+            entry.at_ms.max(last.at_ms.saturating_add(1))
+        });
         truncations.retain(|earlier| earlier.end.0 < entry.end_offset);
-        truncations.push(Truncation { end: Offset(entry.end_offset), at_ms });
+        truncations.push(Truncation {
+            end: Offset(entry.end_offset),
+            at_ms,
+        });
         if truncations.len() > TRUNCATIONS_MAX {
             truncations[0].at_ms = truncations.remove(1).at_ms;
         }
@@ -379,7 +478,11 @@ impl Mirrors {
 pub fn moved_record(mirror: &str, topic: &str, has_moved: bool) -> MirrorRecord {
     let key = format!("{MOVED_PREFIX}{topic}");
     MirrorRecord {
-        copies: vec![CopyEntry { mirror_name: mirror.to_owned(), key, is_removed: !has_moved }],
+        copies: vec![CopyEntry {
+            mirror_name: mirror.to_owned(),
+            key,
+            is_removed: !has_moved,
+        }],
         ..Default::default()
     }
 }
@@ -389,16 +492,32 @@ pub fn moved_record(mirror: &str, topic: &str, has_moved: bool) -> MirrorRecord 
 pub fn inherited_record(mirror: &str, key: &str) -> MirrorRecord {
     let key = format!("{INHERITED_PREFIX}{key}");
     MirrorRecord {
-        copies: vec![CopyEntry { mirror_name: mirror.to_owned(), key, is_removed: false }],
+        copies: vec![CopyEntry {
+            mirror_name: mirror.to_owned(),
+            key,
+            is_removed: false,
+        }],
         ..Default::default()
     }
 }
 
 /// The record that notes a truncation.
 #[must_use]
-pub fn truncation_record(id: TopicId, index: PartitionIndex, Truncation { end, at_ms }: Truncation) -> MirrorRecord {
-    let entry = TruncationEntry { topic_id: id.0, partition_index: index.0, end_offset: end.0, at_ms };
-    MirrorRecord { truncations: vec![entry], ..Default::default() }
+pub fn truncation_record(
+    id: TopicId,
+    index: PartitionIndex,
+    Truncation { end, at_ms }: Truncation,
+) -> MirrorRecord {
+    let entry = TruncationEntry {
+        topic_id: id.0,
+        partition_index: index.0,
+        end_offset: end.0,
+        at_ms,
+    };
+    MirrorRecord {
+        truncations: vec![entry],
+        ..Default::default()
+    }
 }
 
 impl Delta {
@@ -406,12 +525,17 @@ impl Delta {
     #[must_use]
     pub fn new_truncations(&self) -> Truncations {
         let (before, after) = (&self.from.mirrors.truncations, &self.to.mirrors.truncations);
-        let changed = after.iter().take_while(|_| self.touched.mirrors).filter_map(|(key, truncations)| {
-            let known = before.get(key).and_then(|known| known.last());
-            let is_new = |truncation: &&Truncation| known.is_none_or(|known| truncation.at_ms > known.at_ms);
-            let added: Vec<_> = truncations.iter().filter(is_new).copied().collect();
-            (!added.is_empty()).then_some((*key, added))
-        });
+        let changed = after
+            .iter()
+            .take_while(|_| self.touched.mirrors)
+            .filter_map(|(key, truncations)| {
+                let known = before.get(key).and_then(|known| known.last());
+                let is_new = |truncation: &&Truncation| {
+                    known.is_none_or(|known| truncation.at_ms > known.at_ms)
+                };
+                let added: Vec<_> = truncations.iter().filter(is_new).copied().collect();
+                (!added.is_empty()).then_some((*key, added))
+            });
         changed.collect()
     }
 }
@@ -427,7 +551,10 @@ impl Image {
     /// that a broker that returns does not take the work away.
     #[must_use]
     pub fn mirror_coordinator(&self) -> Option<BrokerId> {
-        self.brokers().filter(|broker| broker.is_active()).min_by_key(|broker| broker.epoch).map(|broker| broker.id)
+        self.brokers()
+            .filter(|broker| broker.is_active())
+            .min_by_key(|broker| broker.epoch)
+            .map(|broker| broker.id)
     }
 }
 
@@ -436,36 +563,79 @@ impl Replay {
         if !has_mirrors(&self.to) {
             return Err(ReplayError::DohleVersion);
         }
-        let impossible = |field| ReplayError::ImpossibleField { record: "MirrorRecord", field };
+        let impossible = |field| ReplayError::ImpossibleField {
+            record: "MirrorRecord",
+            field,
+        };
         self.touched.mirrors = true;
         for entry in &record.mirrors {
-            self.to.mirrors.set_mirror(entry).ok_or(impossible("Mirrors"))?;
+            self.to
+                .mirrors
+                .set_mirror(entry)
+                .ok_or(impossible("Mirrors"))?;
         }
         for entry in &record.topics {
             self.set_mirror_topic(entry).ok_or(impossible("Topics"))?;
         }
         for entry in &record.failures {
-            self.to.mirrors.set_failure(entry).ok_or(impossible("Failures"))?;
+            self.to
+                .mirrors
+                .set_failure(entry)
+                .ok_or(impossible("Failures"))?;
         }
         for entry in &record.truncations {
-            self.to.mirrors.add_truncation(entry).ok_or(impossible("Truncations"))?;
+            self.to
+                .mirrors
+                .add_truncation(entry)
+                .ok_or(impossible("Truncations"))?;
         }
-        for CopyEntry { mirror_name, key, is_removed } in &record.copies {
-            let keys = self.to.mirrors.copies.get_mut(mirror_name).ok_or(impossible("Copies"))?;
-            *keys = if *is_removed { keys.remove(key) } else { keys.insert(key.clone()) };
+        for CopyEntry {
+            mirror_name,
+            key,
+            is_removed,
+        } in &record.copies
+        {
+            let keys = self
+                .to
+                .mirrors
+                .copies
+                .get_mut(mirror_name)
+                .ok_or(impossible("Copies"))?;
+            *keys = if *is_removed {
+                keys.remove(key)
+            } else {
+                keys.insert(key.clone())
+            };
         }
         for entry in &record.read_only_topics {
-            let id = self.to.topic_by_id(TopicId(entry.topic_id)).ok_or(impossible("ReadOnlyTopics"))?.id;
+            let id = self
+                .to
+                .topic_by_id(TopicId(entry.topic_id))
+                .ok_or(impossible("ReadOnlyTopics"))?
+                .id;
             let ids = &mut self.to.mirrors.read_only;
-            *ids = if entry.is_read_only { ids.insert(id) } else { ids.remove(&id) };
+            *ids = if entry.is_read_only {
+                ids.insert(id)
+            } else {
+                ids.remove(&id)
+            };
         }
-        record.raised_epochs.iter().try_for_each(|id| self.raise_leader_epochs(TopicId(*id)))
+        record
+            .raised_epochs
+            .iter()
+            .try_for_each(|id| self.raise_leader_epochs(TopicId(*id)))
     }
 
     fn set_mirror_topic(&mut self, entry: &TopicEntry) -> Option<()> {
         let (id, topic) = (TopicId(entry.topic_id), MirrorTopic::from_entry(entry)?);
         let name = self.to.topic_by_id(id)?.name.clone();
-        if self.to.mirrors.topic(id).is_some_and(MirrorTopic::suspends_retention) != topic.suspends_retention() {
+        if self
+            .to
+            .mirrors
+            .topic(id)
+            .is_some_and(MirrorTopic::suspends_retention)
+            != topic.suspends_retention()
+        {
             self.touched.topic_configs.insert(name);
         }
         if !topic.state.follows_source() {
@@ -477,12 +647,20 @@ impl Replay {
 
     /// Begins a new epoch in the partitions with a leader, and brings those of a mirror up to its base epoch.
     fn raise_leader_epochs(&mut self, id: TopicId) -> Result<(), ReplayError> {
-        let mirrored = self.to.mirrors.topic(id).filter(|topic| topic.state.follows_source());
+        let mirrored = self
+            .to
+            .mirrors
+            .topic(id)
+            .filter(|topic| topic.state.follows_source());
         let base = mirrored.map_or(0, |topic| topic.base_epoch.0);
         let partitions = self.partitions_of(id)?;
         for (index, before) in &partitions.clone() {
             let mut partition = before.clone();
-            partition.leader_epoch.0 = before.leader_epoch.0.saturating_add(before.leader.is_some().into()).max(base);
+            partition.leader_epoch.0 = before
+                .leader_epoch
+                .0
+                .saturating_add(before.leader.is_some().into())
+                .max(base);
             partition.partition_epoch.0 = before.partition_epoch.0.wrapping_add(1);
             partitions.insert_mut(*index, partition);
         }
@@ -493,7 +671,11 @@ impl Replay {
     pub(crate) fn end_mirror_topic(&mut self, id: TopicId) {
         let mirrors = &mut self.to.mirrors;
         mirrors.remove_failures(id);
-        for (key, _) in mirrors.truncations.clone().range((id, PartitionIndex(0))..=(id, PartitionIndex(i32::MAX))) {
+        for (key, _) in mirrors
+            .truncations
+            .clone()
+            .range((id, PartitionIndex(0))..=(id, PartitionIndex(i32::MAX)))
+        {
             mirrors.truncations.remove_mut(key);
         }
         self.touched.mirrors |= mirrors.topics.remove_mut(&id) | mirrors.read_only.remove_mut(&id);

@@ -56,6 +56,9 @@ impl PartitionCounts {
         step_each(&mut self.leaders, partition.leader.as_slice());
         step_each(&mut self.replicas, &partition.replicas);
         step_each(&mut self.complete_replicas, &partition.isr);
-        step_each(&mut self.complete_replicas, &partition.eligible_leader_replicas);
+        step_each(
+            &mut self.complete_replicas,
+            &partition.eligible_leader_replicas,
+        );
     }
 }

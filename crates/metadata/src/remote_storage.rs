@@ -13,7 +13,8 @@ use crate::joining::is_tiered;
 use crate::{ConfigResource, Image, TopicImage};
 
 /// The resource whose settings are the claim and the deletions.
-pub const REMOTE_STORAGE_RESOURCE: ConfigResource = ConfigResource::Broker(Some(BrokerId(i32::MAX - 2)));
+pub const REMOTE_STORAGE_RESOURCE: ConfigResource =
+    ConfigResource::Broker(Some(BrokerId(i32::MAX - 2)));
 const CLAIM: &str = "bucket.claim";
 const DELETED: &str = "deleted.";
 const DELETED_UNTIERED: &str = "deleted.local.";
@@ -41,8 +42,15 @@ impl BucketClaim {
     /// The record that stores it.
     #[must_use]
     pub fn to_record(&self) -> MetadataRecord {
-        let access = if self.is_read_only { "read-only" } else { "writable" };
-        record(CLAIM.to_owned(), Some(format!("{} {access} {}", self.generation, self.folder)))
+        let access = if self.is_read_only {
+            "read-only"
+        } else {
+            "writable"
+        };
+        record(
+            CLAIM.to_owned(),
+            Some(format!("{} {access} {}", self.generation, self.folder)),
+        )
     }
 
     fn parse(text: &str) -> Option<Self> {
@@ -58,7 +66,13 @@ impl BucketClaim {
 
 fn record(name: String, value: Option<String>) -> MetadataRecord {
     let (resource_type, resource_name) = REMOTE_STORAGE_RESOURCE.type_and_name();
-    ConfigRecord { resource_type, resource_name, name, value }.into()
+    ConfigRecord {
+        resource_type,
+        resource_name,
+        name,
+        value,
+    }
+    .into()
 }
 
 /// The name of the folder with all foundings of a cluster id. Bytes other than ASCII letters, digits, `-` and `_`
@@ -66,7 +80,13 @@ fn record(name: String, value: Option<String>) -> MetadataRecord {
 #[must_use]
 pub fn cluster_folder(cluster_id: &str) -> String {
     let is_safe = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-    let safe = |byte: u8| if is_safe(byte) { char::from(byte).to_string() } else { format!("_{byte:02x}") };
+    let safe = |byte: u8| {
+        if is_safe(byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("_{byte:02x}")
+        }
+    };
     cluster_id.bytes().map(safe).collect()
 }
 
@@ -78,15 +98,28 @@ impl Image {
         if let Some(stored) = self.stored_claim() {
             return BucketClaim::parse(stored);
         }
-        let folder = format!("{}/{}", cluster_folder(cluster_id), self.founding()?.origin());
-        Some(BucketClaim { folder, generation: 0, is_read_only: false })
+        let folder = format!(
+            "{}/{}",
+            cluster_folder(cluster_id),
+            self.founding()?.origin()
+        );
+        Some(BucketClaim {
+            folder,
+            generation: 0,
+            is_read_only: false,
+        })
     }
 
     /// The active broker with a bucket and the lowest id, which does the work that belongs to no partition.
     #[must_use]
     pub fn first_broker_with_bucket(&self) -> Option<BrokerId> {
-        let with_bucket = self.brokers().filter(|broker| broker.features.contains_key(REMOTE_STORAGE.0));
-        with_bucket.map(|broker| broker.id).filter(|id| self.is_active(*id)).min()
+        let with_bucket = self
+            .brokers()
+            .filter(|broker| broker.features.contains_key(REMOTE_STORAGE.0));
+        with_bucket
+            .map(|broker| broker.id)
+            .filter(|id| self.is_active(*id))
+            .min()
     }
 
     /// The recently deleted topics that may have objects in the bucket. A topic that exists again is left out.
@@ -103,19 +136,35 @@ impl Image {
             let id = TopicId(parts.next()?.parse().ok()?);
             (parts.next()?.parse::<i64>().ok()? <= latest_ms).then_some(id)
         };
-        self.deletions(DELETED).filter_map(id_if_due).filter(|id| self.topic_by_id(*id).is_none()).collect()
+        self.deletions(DELETED)
+            .filter_map(id_if_due)
+            .filter(|id| self.topic_by_id(*id).is_none())
+            .collect()
     }
 
     /// The records that note the deletion of `topics` at `now_ms`, and prune earlier notes: some that have expired, and
     /// those beyond [`DELETIONS_MAX`], of untiered topics first.
     #[must_use]
-    pub fn remote_deletion_records(&self, topics: &[&TopicImage], now_ms: i64) -> Vec<MetadataRecord> {
+    pub fn remote_deletion_records(
+        &self,
+        topics: &[&TopicImage],
+        now_ms: i64,
+    ) -> Vec<MetadataRecord> {
         let stamp = |kind: &str, time_ms: i64| format!("{kind}{:015}", time_ms.max(0));
         let kinds = [DELETED_UNTIERED, DELETED_TIERED].map(|kind| {
             let oldest = stamp(kind, now_ms.saturating_sub(DELETION_RETENTION_MS));
-            (kind, self.deletions(kind).take(EXPIRED_MAX).take_while(|name| **name < oldest).count())
+            (
+                kind,
+                self.deletions(kind)
+                    .take(EXPIRED_MAX)
+                    .take_while(|name| **name < oldest)
+                    .count(),
+            )
         });
-        let settings = self.configs.get(&REMOTE_STORAGE_RESOURCE).map_or(0, rpds::RedBlackTreeMapSync::size);
+        let settings = self
+            .configs
+            .get(&REMOTE_STORAGE_RESOURCE)
+            .map_or(0, rpds::RedBlackTreeMapSync::size);
         let kept = settings - usize::from(self.stored_claim().is_some()) - kinds[0].1 - kinds[1].1;
         let mut excess = (kept + topics.len()).saturating_sub(DELETIONS_MAX);
         let mut records = Vec::new();
@@ -123,12 +172,18 @@ impl Image {
             let pruned: Vec<&String> = self.deletions(kind).take(expired + excess).collect();
             excess -= pruned.len() - expired;
             records.extend(pruned.into_iter().map(|name| record(name.clone(), None)));
-            for topic in topics.iter().filter(|topic| is_tiered(self, &topic.name) == (kind == DELETED_TIERED)) {
+            for topic in topics
+                .iter()
+                .filter(|topic| is_tiered(self, &topic.name) == (kind == DELETED_TIERED))
+            {
                 // Even a new note of an untiered topic displaces none of a tiered one.
                 if excess > 0 {
                     excess -= 1;
                 } else {
-                    records.push(record(format!("{}.{}", stamp(kind, now_ms), topic.id), Some(String::new())));
+                    records.push(record(
+                        format!("{}.{}", stamp(kind, now_ms), topic.id),
+                        Some(String::new()),
+                    ));
                 }
             }
         }
@@ -142,7 +197,9 @@ impl Image {
     /// The names of the notes that begin with `kind`, in order.
     fn deletions(&self, kind: &'static str) -> impl Iterator<Item = &String> {
         let settings = self.configs.get(&REMOTE_STORAGE_RESOURCE).into_iter();
-        let names = settings.flat_map(move |settings| settings.range(kind.to_owned()..)).map(|(name, _)| name);
+        let names = settings
+            .flat_map(move |settings| settings.range(kind.to_owned()..))
+            .map(|(name, _)| name);
         names.take_while(move |name| name.starts_with(kind))
     }
 }

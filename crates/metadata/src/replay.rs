@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use dohle_model::{
-    BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId, TopicName, Uuid,
-    colliding_name,
+    BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId,
+    TopicName, Uuid, colliding_name,
 };
 use dohle_protocol::records::metadata::{
-    BrokerRegistrationChangeRecord, ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionChangeRecord,
-    PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord, RegisterControllerRecord, TopicRecord,
+    BrokerRegistrationChangeRecord, ConfigRecord, FeatureLevelRecord, MetadataRecord,
+    PartitionChangeRecord, PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord,
+    RegisterControllerRecord, TopicRecord,
 };
 use rpds::RedBlackTreeMapSync;
 
@@ -44,7 +45,11 @@ impl Replay {
     #[must_use]
     pub fn new(from: Arc<Image>, metadata_offset: i64) -> Self {
         let to = from.at(metadata_offset);
-        Self { from, to, touched: ChangedKeys::default() }
+        Self {
+            from,
+            to,
+            touched: ChangedKeys::default(),
+        }
     }
 
     /// The image with all records applied so far.
@@ -56,7 +61,11 @@ impl Replay {
     /// Finishes the replay.
     #[must_use]
     pub fn finish(self) -> Delta {
-        Delta { from: self.from, to: Arc::new(self.to), touched: self.touched }
+        Delta {
+            from: self.from,
+            to: Arc::new(self.to),
+            touched: self.touched,
+        }
     }
 
     /// Applies one record.
@@ -86,7 +95,9 @@ impl Replay {
                 self.register_controller(record);
                 Ok(())
             }
-            MetadataRecord::UnregisterController(record) => self.unregister_controller(record.controller_id),
+            MetadataRecord::UnregisterController(record) => {
+                self.unregister_controller(record.controller_id)
+            }
             MetadataRecord::Topic(record) => self.create_topic(record),
             MetadataRecord::RemoveTopic(record) => self.remove_topic(TopicId(record.topic_id)),
             MetadataRecord::Partition(record) => self.create_partition(record),
@@ -102,9 +113,15 @@ impl Replay {
             // KRaft cluster has behind it.
             MetadataRecord::NoOp(_) | MetadataRecord::ZkMigrationState(_) => Ok(()),
             // Each entry is applied as a whole, so no change ever spans several entries.
-            MetadataRecord::BeginTransaction(_) => not_served("BeginTransactionRecord", "metadata transactions"),
-            MetadataRecord::EndTransaction(_) => not_served("EndTransactionRecord", "metadata transactions"),
-            MetadataRecord::AbortTransaction(_) => not_served("AbortTransactionRecord", "metadata transactions"),
+            MetadataRecord::BeginTransaction(_) => {
+                not_served("BeginTransactionRecord", "metadata transactions")
+            }
+            MetadataRecord::EndTransaction(_) => {
+                not_served("EndTransactionRecord", "metadata transactions")
+            }
+            MetadataRecord::AbortTransaction(_) => {
+                not_served("AbortTransactionRecord", "metadata transactions")
+            }
             MetadataRecord::AccessControlEntry(record) => self.add_acl(record),
             MetadataRecord::RemoveAccessControlEntry(record) => self.remove_acl(record),
             MetadataRecord::UserScramCredential(record) => {
@@ -128,7 +145,10 @@ impl Replay {
     }
 
     fn register_broker(&mut self, record: &RegisterBrokerRecord) -> Result<(), ReplayError> {
-        let impossible = |field| ReplayError::ImpossibleField { record: "RegisterBrokerRecord", field };
+        let impossible = |field| ReplayError::ImpossibleField {
+            record: "RegisterBrokerRecord",
+            field,
+        };
         if record.broker_id < 0 {
             return Err(impossible("BrokerId"));
         }
@@ -137,13 +157,24 @@ impl Replay {
         }
         let (id, epoch) = (BrokerId(record.broker_id), record.broker_epoch);
         // The same incarnation may register again to update its registration, and keeps its epoch.
-        let amends = |broker: &&BrokerImage| broker.epoch.0 == epoch && broker.incarnation_id == record.incarnation_id;
+        let amends = |broker: &&BrokerImage| {
+            broker.epoch.0 == epoch && broker.incarnation_id == record.incarnation_id
+        };
         let amended = self.to.broker(id).filter(amends);
         // Apache Kafka's checkpoints forget the epochs of unregistered brokers. So voters that were converted from
         // different checkpoints agree only on those of the registered ones.
-        let next = self.to.brokers().map(|broker| broker.epoch.0.saturating_add(1)).max().unwrap_or(0);
+        let next = self
+            .to
+            .brokers()
+            .map(|broker| broker.epoch.0.saturating_add(1))
+            .max()
+            .unwrap_or(0);
         if amended.is_none() && epoch < next {
-            return Err(ReplayError::BrokerEpochUsed { broker: id, epoch, next });
+            return Err(ReplayError::BrokerEpochUsed {
+                broker: id,
+                epoch,
+                next,
+            });
         }
         let endpoints = record.end_points.iter().map(|endpoint| BrokerEndpoint {
             name: endpoint.name.clone(),
@@ -154,7 +185,10 @@ impl Replay {
         let features = record.features.iter().map(|feature| {
             (
                 feature.name.clone(),
-                FeatureRange { min: feature.min_supported_version, max: feature.max_supported_version },
+                FeatureRange {
+                    min: feature.min_supported_version,
+                    max: feature.max_supported_version,
+                },
             )
         });
         let image = BrokerImage {
@@ -180,15 +214,31 @@ impl Replay {
     /// Returns the registration that a record changes.
     fn registered(&mut self, id: i32, epoch: i64) -> Result<&mut BrokerImage, ReplayError> {
         let id = BrokerId(id);
-        if self.to.broker(id).is_none_or(|broker| broker.epoch.0 != epoch) {
+        if self
+            .to
+            .broker(id)
+            .is_none_or(|broker| broker.epoch.0 != epoch)
+        {
             return Err(ReplayError::UnknownRegistration { broker: id, epoch });
         }
         self.touched.brokers.insert(id);
-        Ok(self.to.brokers.get_mut(&id).expect("the broker was just found"))
+        Ok(self
+            .to
+            .brokers
+            .get_mut(&id)
+            .expect("the broker was just found"))
     }
 
-    fn change_registration(&mut self, record: &BrokerRegistrationChangeRecord) -> Result<(), ReplayError> {
-        let impossible = |field| Err(ReplayError::ImpossibleField { record: "BrokerRegistrationChangeRecord", field });
+    fn change_registration(
+        &mut self,
+        record: &BrokerRegistrationChangeRecord,
+    ) -> Result<(), ReplayError> {
+        let impossible = |field| {
+            Err(ReplayError::ImpossibleField {
+                record: "BrokerRegistrationChangeRecord",
+                field,
+            })
+        };
         let fenced = match record.fenced {
             0 => None,
             1 => Some(true),
@@ -222,13 +272,20 @@ impl Replay {
         let features = record.features.iter().map(|feature| {
             (
                 feature.name.clone(),
-                FeatureRange { min: feature.min_supported_version, max: feature.max_supported_version },
+                FeatureRange {
+                    min: feature.min_supported_version,
+                    max: feature.max_supported_version,
+                },
             )
         });
         let id = record.controller_id;
         let incarnation_id = record.incarnation_id;
-        let image =
-            ControllerImage { id, incarnation_id, endpoints: endpoints.collect(), features: features.collect() };
+        let image = ControllerImage {
+            id,
+            incarnation_id,
+            endpoints: endpoints.collect(),
+            features: features.collect(),
+        };
         self.to.controllers.insert_mut(id, image);
         self.end_admitted_stop(id);
         self.touched.controllers.insert(id);
@@ -236,7 +293,10 @@ impl Replay {
 
     fn unregister_controller(&mut self, id: i32) -> Result<(), ReplayError> {
         if !self.to.controllers.remove_mut(&id) {
-            return Err(ReplayError::ImpossibleField { record: "UnregisterControllerRecord", field: "ControllerId" });
+            return Err(ReplayError::ImpossibleField {
+                record: "UnregisterControllerRecord",
+                field: "ControllerId",
+            });
         }
         self.end_admitted_stop(id);
         self.touched.controllers.insert(id);
@@ -244,17 +304,35 @@ impl Replay {
     }
 
     fn create_topic(&mut self, record: &TopicRecord) -> Result<(), ReplayError> {
-        let (name, id) = (TopicName::from(record.name.as_str()), TopicId(record.topic_id));
+        let (name, id) = (
+            TopicName::from(record.name.as_str()),
+            TopicId(record.topic_id),
+        );
         if id.0.is_zero() {
-            return Err(ReplayError::ImpossibleField { record: "TopicRecord", field: "TopicId" });
+            return Err(ReplayError::ImpossibleField {
+                record: "TopicRecord",
+                field: "TopicId",
+            });
         }
         if self.to.topic(&name).is_some() || self.to.topic_by_id(id).is_some() {
-            return Err(ReplayError::TopicExists { name: record.name.clone(), id });
+            return Err(ReplayError::TopicExists {
+                name: record.name.clone(),
+                id,
+            });
         }
-        let topic = TopicImage { id, name: name.clone(), partitions: RedBlackTreeMapSync::new_sync() };
+        let topic = TopicImage {
+            id,
+            name: name.clone(),
+            partitions: RedBlackTreeMapSync::new_sync(),
+        };
         if can_collide(&name) {
             let key = colliding_name(&name);
-            let mut names = self.to.colliding_names.get(&key).cloned().unwrap_or_default();
+            let mut names = self
+                .to
+                .colliding_names
+                .get(&key)
+                .cloned()
+                .unwrap_or_default();
             names.push(name.clone());
             names.sort_unstable();
             self.to.colliding_names.insert_mut(key, names);
@@ -270,13 +348,20 @@ impl Replay {
             return Err(ReplayError::UnknownTopic(id));
         };
         let counts = Arc::make_mut(&mut self.to.partition_counts);
-        self.to.topics[&name].partitions().for_each(|(_, partition)| counts.remove(partition));
+        self.to.topics[&name]
+            .partitions()
+            .for_each(|(_, partition)| counts.remove(partition));
         self.to.topic_names.remove_mut(&id);
         self.to.topics.remove_mut(&name);
         self.end_mirror_topic(id);
         if can_collide(&name) {
             let key = colliding_name(&name);
-            let mut names = self.to.colliding_names.get(&key).cloned().unwrap_or_default();
+            let mut names = self
+                .to
+                .colliding_names
+                .get(&key)
+                .cloned()
+                .unwrap_or_default();
             names.retain(|other| *other != name);
             if names.is_empty() {
                 self.to.colliding_names.remove_mut(&key);
@@ -284,7 +369,11 @@ impl Replay {
                 self.to.colliding_names.insert_mut(key, names);
             }
         }
-        if self.to.configs.remove_mut(&ConfigResource::Topic(name.clone())) {
+        if self
+            .to
+            .configs
+            .remove_mut(&ConfigResource::Topic(name.clone()))
+        {
             self.touched.topic_configs.insert(name);
         }
         self.touched.touch_topic(id);
@@ -293,8 +382,17 @@ impl Replay {
 
     /// Inserts or replaces a partition.
     fn put_partition(&mut self, id: TopicId, index: PartitionIndex, partition: PartitionImage) {
-        let name = self.to.topic_names.get(&id).expect("the topic was just found");
-        let topic = Arc::make_mut(self.to.topics.get_mut(name).expect("every topic id maps to an existing topic"));
+        let name = self
+            .to
+            .topic_names
+            .get(&id)
+            .expect("the topic was just found");
+        let topic = Arc::make_mut(
+            self.to
+                .topics
+                .get_mut(name)
+                .expect("every topic id maps to an existing topic"),
+        );
         let counts = Arc::make_mut(&mut self.to.partition_counts);
         counts.add(&partition);
         if let Some(replaced) = topic.partition(index) {
@@ -305,8 +403,16 @@ impl Replay {
     }
 
     /// Finds a partition of a topic that must exist.
-    fn partition(&self, id: TopicId, index: PartitionIndex) -> Result<Option<&PartitionImage>, ReplayError> {
-        Ok(self.to.topic_by_id(id).ok_or(ReplayError::UnknownTopic(id))?.partition(index))
+    fn partition(
+        &self,
+        id: TopicId,
+        index: PartitionIndex,
+    ) -> Result<Option<&PartitionImage>, ReplayError> {
+        Ok(self
+            .to
+            .topic_by_id(id)
+            .ok_or(ReplayError::UnknownTopic(id))?
+            .partition(index))
     }
 
     /// Returns the partitions of a topic, to change their epochs. Anything else would make the counts wrong.
@@ -314,15 +420,30 @@ impl Replay {
         &mut self,
         id: TopicId,
     ) -> Result<&mut RedBlackTreeMapSync<PartitionIndex, PartitionImage>, ReplayError> {
-        let name = self.to.topic_names.get(&id).ok_or(ReplayError::UnknownTopic(id))?;
-        let topic = self.to.topics.get_mut(name).expect("every topic id maps to an existing topic");
+        let name = self
+            .to
+            .topic_names
+            .get(&id)
+            .ok_or(ReplayError::UnknownTopic(id))?;
+        let topic = self
+            .to
+            .topics
+            .get_mut(name)
+            .expect("every topic id maps to an existing topic");
         self.touched.touch_topic(id);
         Ok(&mut Arc::make_mut(topic).partitions)
     }
 
     fn create_partition(&mut self, record: &PartitionRecord) -> Result<(), ReplayError> {
-        let (topic, partition) = (TopicId(record.topic_id), PartitionIndex(record.partition_id));
-        let impossible = |reason| ReplayError::ImpossiblePartition { topic, partition, reason };
+        let (topic, partition) = (
+            TopicId(record.topic_id),
+            PartitionIndex(record.partition_id),
+        );
+        let impossible = |reason| ReplayError::ImpossiblePartition {
+            topic,
+            partition,
+            reason,
+        };
         if partition.0 < 0 {
             return Err(impossible("its index is negative"));
         }
@@ -342,7 +463,12 @@ impl Replay {
                 .ok_or_else(|| impossible("its leader's recovery state is unknown"))?,
             leader_epoch: LeaderEpoch(record.leader_epoch),
             partition_epoch: PartitionEpoch(record.partition_epoch),
-            eligible_leader_replicas: brokers(record.eligible_leader_replicas.as_deref().unwrap_or_default()),
+            eligible_leader_replicas: brokers(
+                record
+                    .eligible_leader_replicas
+                    .as_deref()
+                    .unwrap_or_default(),
+            ),
             last_known_elr: brokers(record.last_known_elr.as_deref().unwrap_or_default()),
         };
         check(&image).map_err(impossible)?;
@@ -354,9 +480,18 @@ impl Replay {
     }
 
     fn change_partition(&mut self, record: &PartitionChangeRecord) -> Result<(), ReplayError> {
-        let (topic, partition) = (TopicId(record.topic_id), PartitionIndex(record.partition_id));
-        let impossible = |reason| ReplayError::ImpossiblePartition { topic, partition, reason };
-        let current = self.partition(topic, partition)?.ok_or(ReplayError::UnknownPartition { topic, partition })?;
+        let (topic, partition) = (
+            TopicId(record.topic_id),
+            PartitionIndex(record.partition_id),
+        );
+        let impossible = |reason| ReplayError::ImpossiblePartition {
+            topic,
+            partition,
+            reason,
+        };
+        let current = self
+            .partition(topic, partition)?
+            .ok_or(ReplayError::UnknownPartition { topic, partition })?;
         let mut image = current.clone();
         let change = |list: &mut Vec<BrokerId>, new: &Option<Vec<i32>>| {
             if let Some(new) = new {
@@ -367,14 +502,18 @@ impl Replay {
         change(&mut image.isr, &record.isr);
         change(&mut image.removing_replicas, &record.removing_replicas);
         change(&mut image.adding_replicas, &record.adding_replicas);
-        change(&mut image.eligible_leader_replicas, &record.eligible_leader_replicas);
+        change(
+            &mut image.eligible_leader_replicas,
+            &record.eligible_leader_replicas,
+        );
         change(&mut image.last_known_elr, &record.last_known_elr);
         if let Some(new) = &record.directories {
             image.directories = directories(new);
         }
         if record.leader_recovery_state != RECOVERY_STATE_UNCHANGED {
-            image.leader_recovery_state = LeaderRecoveryState::from_code(record.leader_recovery_state)
-                .ok_or_else(|| impossible("its leader's recovery state is unknown"))?;
+            image.leader_recovery_state =
+                LeaderRecoveryState::from_code(record.leader_recovery_state)
+                    .ok_or_else(|| impossible("its leader's recovery state is unknown"))?;
         }
         if record.leader != LEADER_UNCHANGED {
             image.leader = leader(record.leader);
@@ -391,11 +530,14 @@ impl Replay {
         let concerned: Vec<Arc<TopicImage>> = if name.is_empty() {
             self.to.topics().cloned().collect()
         } else {
-            vec![Arc::clone(self.to.topic(name).ok_or_else(|| ReplayError::UnknownTopicName(name.to_owned()))?)]
+            vec![Arc::clone(self.to.topic(name).ok_or_else(|| {
+                ReplayError::UnknownTopicName(name.to_owned())
+            })?)]
         };
         for topic in concerned {
             for (index, partition) in topic.partitions() {
-                let is_clear = partition.eligible_leader_replicas.is_empty() && partition.last_known_elr.is_empty();
+                let is_clear = partition.eligible_leader_replicas.is_empty()
+                    && partition.last_known_elr.is_empty();
                 // With an empty ISR, only these replicas are known to have the records. Kafka forgets them even then,
                 // and the partition stays offline until an unclean election.
                 if is_clear || partition.isr.is_empty() {
@@ -413,19 +555,28 @@ impl Replay {
 
     fn set_config(&mut self, record: &ConfigRecord) -> Result<(), ReplayError> {
         let resource =
-            ConfigResource::from_type_and_name(record.resource_type, &record.resource_name).ok_or_else(|| {
-                ReplayError::ConfigResource { resource_type: record.resource_type, name: record.resource_name.clone() }
-            })?;
+            ConfigResource::from_type_and_name(record.resource_type, &record.resource_name)
+                .ok_or_else(|| ReplayError::ConfigResource {
+                    resource_type: record.resource_type,
+                    name: record.resource_name.clone(),
+                })?;
         match &resource {
             ConfigResource::Topic(name) if self.to.topic(name).is_none() => {
                 return Err(ReplayError::UnknownTopicName(record.resource_name.clone()));
             }
             ConfigResource::Topic(name) => drop(self.touched.topic_configs.insert(name.clone())),
             ConfigResource::Broker(id) => drop(self.touched.broker_configs.insert(*id)),
-            ConfigResource::ClientMetrics(name) => drop(self.touched.client_metrics.insert(name.clone())),
+            ConfigResource::ClientMetrics(name) => {
+                drop(self.touched.client_metrics.insert(name.clone()))
+            }
             ConfigResource::Group(name) => drop(self.touched.group_configs.insert(name.clone())),
         }
-        let mut configs = self.to.configs.get(&resource).cloned().unwrap_or_else(RedBlackTreeMapSync::new_sync);
+        let mut configs = self
+            .to
+            .configs
+            .get(&resource)
+            .cloned()
+            .unwrap_or_else(RedBlackTreeMapSync::new_sync);
         match &record.value {
             Some(value) => configs.insert_mut(record.name.clone(), value.clone()),
             None => drop(configs.remove_mut(&record.name)),
@@ -441,7 +592,10 @@ impl Replay {
     fn set_feature_level(&mut self, record: &FeatureLevelRecord) -> Result<(), ReplayError> {
         let level = record.feature_level;
         if !features::is_supported(&record.name, level) {
-            return Err(ReplayError::FeatureLevel { feature: record.name.clone(), level });
+            return Err(ReplayError::FeatureLevel {
+                feature: record.name.clone(),
+                level,
+            });
         }
         if level == 0 {
             self.to.features.remove_mut(&record.name);

@@ -1,8 +1,9 @@
 //! Replay of the records about ACLs and accounts.
 
 use dohle_protocol::records::metadata::{
-    AccessControlEntryRecord, ClientQuotaRecord, DelegationTokenRecord, RemoveAccessControlEntryRecord,
-    RemoveDelegationTokenRecord, RemoveUserScramCredentialRecord, UserScramCredentialRecord,
+    AccessControlEntryRecord, ClientQuotaRecord, DelegationTokenRecord,
+    RemoveAccessControlEntryRecord, RemoveDelegationTokenRecord, RemoveUserScramCredentialRecord,
+    UserScramCredentialRecord,
 };
 use dohle_security::{Acl, Operation, PatternType, Permission, ResourceType};
 
@@ -12,15 +13,22 @@ use crate::replay_error::ReplayError;
 
 impl Replay {
     pub(crate) fn add_acl(&mut self, record: &AccessControlEntryRecord) -> Result<(), ReplayError> {
-        let impossible = |field| ReplayError::ImpossibleField { record: "AccessControlEntryRecord", field };
+        let impossible = |field| ReplayError::ImpossibleField {
+            record: "AccessControlEntryRecord",
+            field,
+        };
         let acl = Acl {
-            resource: ResourceType::from_code(record.resource_type).ok_or_else(|| impossible("ResourceType"))?,
-            pattern: PatternType::from_code(record.pattern_type).ok_or_else(|| impossible("PatternType"))?,
+            resource: ResourceType::from_code(record.resource_type)
+                .ok_or_else(|| impossible("ResourceType"))?,
+            pattern: PatternType::from_code(record.pattern_type)
+                .ok_or_else(|| impossible("PatternType"))?,
             name: record.resource_name.clone(),
             principal: record.principal.clone(),
             host: record.host.clone(),
-            operation: Operation::from_code(record.operation).ok_or_else(|| impossible("Operation"))?,
-            permission: Permission::from_code(record.permission_type).ok_or_else(|| impossible("PermissionType"))?,
+            operation: Operation::from_code(record.operation)
+                .ok_or_else(|| impossible("Operation"))?,
+            permission: Permission::from_code(record.permission_type)
+                .ok_or_else(|| impossible("PermissionType"))?,
         };
         if !self.to.acls.insert(record.id, acl) {
             return Err(impossible("Id"));
@@ -29,9 +37,15 @@ impl Replay {
         Ok(())
     }
 
-    pub(crate) fn remove_acl(&mut self, record: &RemoveAccessControlEntryRecord) -> Result<(), ReplayError> {
+    pub(crate) fn remove_acl(
+        &mut self,
+        record: &RemoveAccessControlEntryRecord,
+    ) -> Result<(), ReplayError> {
         let removed = self.to.acls.remove(record.id);
-        removed.ok_or(ReplayError::ImpossibleField { record: "RemoveAccessControlEntryRecord", field: "Id" })?;
+        removed.ok_or(ReplayError::ImpossibleField {
+            record: "RemoveAccessControlEntryRecord",
+            field: "Id",
+        })?;
         self.touched.acls = true;
         Ok(())
     }
@@ -43,23 +57,44 @@ impl Replay {
             server_key: record.server_key.to_vec(),
             iterations: record.iterations,
         };
-        self.to.accounts.credentials.insert_mut((record.name.clone(), record.mechanism), credential);
+        self.to
+            .accounts
+            .credentials
+            .insert_mut((record.name.clone(), record.mechanism), credential);
         self.touched.accounts = true;
     }
 
-    pub(crate) fn remove_credential(&mut self, record: &RemoveUserScramCredentialRecord) -> Result<(), ReplayError> {
-        if !self.to.accounts.credentials.remove_mut(&(record.name.clone(), record.mechanism)) {
-            return Err(ReplayError::ImpossibleField { record: "RemoveUserScramCredentialRecord", field: "Name" });
+    pub(crate) fn remove_credential(
+        &mut self,
+        record: &RemoveUserScramCredentialRecord,
+    ) -> Result<(), ReplayError> {
+        if !self
+            .to
+            .accounts
+            .credentials
+            .remove_mut(&(record.name.clone(), record.mechanism))
+        {
+            return Err(ReplayError::ImpossibleField {
+                record: "RemoveUserScramCredentialRecord",
+                field: "Name",
+            });
         }
         self.touched.accounts = true;
         Ok(())
     }
 
     pub(crate) fn set_quota(&mut self, record: &ClientQuotaRecord) {
-        let mut entity: Vec<_> =
-            record.entity.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone())).collect();
+        let mut entity: Vec<_> = record
+            .entity
+            .iter()
+            .map(|part| (part.entity_type.clone(), part.entity_name.clone()))
+            .collect();
         entity.sort_unstable();
-        self.to.accounts.quota_table.set(&entity, &record.key, (!record.remove).then_some(record.value));
+        self.to.accounts.quota_table.set(
+            &entity,
+            &record.key,
+            (!record.remove).then_some(record.value),
+        );
         let quotas = &mut self.to.accounts.quotas;
         let mut limits = quotas.get(&entity).cloned().unwrap_or_default();
         if record.remove {
@@ -76,7 +111,10 @@ impl Replay {
     }
 
     pub(crate) fn set_token(&mut self, record: &DelegationTokenRecord) {
-        self.to.accounts.tokens.insert_mut(record.token_id.clone(), record.clone());
+        self.to
+            .accounts
+            .tokens
+            .insert_mut(record.token_id.clone(), record.clone());
         self.touched.accounts = true;
     }
 

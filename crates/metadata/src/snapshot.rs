@@ -5,11 +5,13 @@ use std::sync::Arc;
 use dohle_model::{BrokerId, DirectoryId, PartitionIndex, TopicId, Uuid};
 use dohle_protocol::records::metadata::client_quota_record::EntityData;
 use dohle_protocol::records::metadata::register_broker_record::{BrokerEndpoint, BrokerFeature};
-use dohle_protocol::records::metadata::register_controller_record::{ControllerEndpoint, ControllerFeature};
+use dohle_protocol::records::metadata::register_controller_record::{
+    ControllerEndpoint, ControllerFeature,
+};
 use dohle_protocol::records::metadata::{
-    AccessControlEntryRecord, ClientQuotaRecord, ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionRecord,
-    ProducerIdsRecord, RegisterBrokerRecord, RegisterControllerRecord, TopicRecord, UnregisterBrokerRecord,
-    UserScramCredentialRecord,
+    AccessControlEntryRecord, ClientQuotaRecord, ConfigRecord, FeatureLevelRecord, MetadataRecord,
+    PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord, RegisterControllerRecord,
+    TopicRecord, UnregisterBrokerRecord, UserScramCredentialRecord,
 };
 
 use crate::broker_image::BrokerImage;
@@ -30,21 +32,35 @@ impl Image {
     /// memory as the image.
     pub fn records(&self) -> impl Iterator<Item = MetadataRecord> {
         let topics = self.topics().flat_map(|topic| {
-            let record = TopicRecord { name: topic.name.as_str().to_owned(), topic_id: topic.id.0 };
-            let partitions = topic.partitions().map(|(index, partition)| partition.to_record(topic.id, index).into());
+            let record = TopicRecord {
+                name: topic.name.as_str().to_owned(),
+                topic_id: topic.id.0,
+            };
+            let partitions = topic
+                .partitions()
+                .map(|(index, partition)| partition.to_record(topic.id, index).into());
             std::iter::once(MetadataRecord::from(record)).chain(partitions)
         });
-        self.records_before_topics().into_iter().chain(topics).chain(self.records_after_topics())
+        self.records_before_topics()
+            .into_iter()
+            .chain(topics)
+            .chain(self.records_after_topics())
     }
 
     fn records_before_topics(&self) -> Vec<MetadataRecord> {
         let mut records: Vec<MetadataRecord> = Vec::new();
         let features = self.features();
         records.extend(features.map(|(name, feature_level)| {
-            MetadataRecord::from(FeatureLevelRecord { name: name.to_owned(), feature_level })
+            MetadataRecord::from(FeatureLevelRecord {
+                name: name.to_owned(),
+                feature_level,
+            })
         }));
         self.broker_records(&mut records);
-        records.extend(self.controllers().map(|controller| controller_record(controller).into()));
+        records.extend(
+            self.controllers()
+                .map(|controller| controller_record(controller).into()),
+        );
         records.extend(self.dohle_state.to_record());
         records
     }
@@ -63,11 +79,20 @@ impl Image {
             }));
         }
         records.extend(self.mirrors.to_records());
-        records.extend(self.bucket_tokens.current.map(|_| self.bucket_tokens.to_record()));
+        records.extend(
+            self.bucket_tokens
+                .current
+                .map(|_| self.bucket_tokens.to_record()),
+        );
         self.access_records(&mut records);
         if self.next_producer_id > 0 {
             records.push(
-                ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id: self.next_producer_id }.into(),
+                ProducerIdsRecord {
+                    broker_id: -1,
+                    broker_epoch: -1,
+                    next_producer_id: self.next_producer_id,
+                }
+                .into(),
             );
         }
         records
@@ -77,7 +102,10 @@ impl Image {
     ///
     /// # Errors
     /// If a record cannot be replayed.
-    pub fn from_records(metadata_offset: i64, records: &[MetadataRecord]) -> Result<Self, ReplayError> {
+    pub fn from_records(
+        metadata_offset: i64,
+        records: &[MetadataRecord],
+    ) -> Result<Self, ReplayError> {
         let mut replay = Replay::new(Arc::default(), metadata_offset);
         for record in records {
             replay.apply(record)?;
@@ -99,16 +127,20 @@ impl Image {
                 permission_type: acl.permission.code(),
             })
         }));
-        records.extend(self.accounts.credentials().map(|(name, mechanism, credential)| {
-            MetadataRecord::from(UserScramCredentialRecord {
-                name: name.to_owned(),
-                mechanism,
-                salt: credential.salt.clone().into(),
-                stored_key: credential.stored_key.clone().into(),
-                server_key: credential.server_key.clone().into(),
-                iterations: credential.iterations,
-            })
-        }));
+        records.extend(
+            self.accounts
+                .credentials()
+                .map(|(name, mechanism, credential)| {
+                    MetadataRecord::from(UserScramCredentialRecord {
+                        name: name.to_owned(),
+                        mechanism,
+                        salt: credential.salt.clone().into(),
+                        stored_key: credential.stored_key.clone().into(),
+                        server_key: credential.server_key.clone().into(),
+                        iterations: credential.iterations,
+                    })
+                }),
+        );
         for (entity, limits) in self.accounts.quotas() {
             let part = |(entity_type, entity_name): &(String, Option<String>)| EntityData {
                 entity_type: entity_type.clone(),
@@ -124,7 +156,11 @@ impl Image {
                 })
             }));
         }
-        records.extend(self.accounts.tokens().map(|token| MetadataRecord::from(token.clone())));
+        records.extend(
+            self.accounts
+                .tokens()
+                .map(|token| MetadataRecord::from(token.clone())),
+        );
     }
 
     fn broker_records(&self, records: &mut Vec<MetadataRecord>) {
@@ -135,9 +171,24 @@ impl Image {
         // broker preserves the last epoch.
         let last = self.next_broker_epoch - 1;
         if last >= 0 && brokers.last().is_none_or(|broker| broker.epoch.0 < last) {
-            let free = (0..).find(|id| self.broker(BrokerId(*id)).is_none()).expect("there are fewer brokers than ids");
-            records.push(RegisterBrokerRecord { broker_id: free, broker_epoch: last, ..Default::default() }.into());
-            records.push(UnregisterBrokerRecord { broker_id: free, broker_epoch: last }.into());
+            let free = (0..)
+                .find(|id| self.broker(BrokerId(*id)).is_none())
+                .expect("there are fewer brokers than ids");
+            records.push(
+                RegisterBrokerRecord {
+                    broker_id: free,
+                    broker_epoch: last,
+                    ..Default::default()
+                }
+                .into(),
+            );
+            records.push(
+                UnregisterBrokerRecord {
+                    broker_id: free,
+                    broker_epoch: last,
+                }
+                .into(),
+            );
         }
     }
 }
@@ -170,17 +221,23 @@ fn broker_record(broker: &BrokerImage) -> RegisterBrokerRecord {
 }
 
 pub(crate) fn controller_record(controller: &ControllerImage) -> RegisterControllerRecord {
-    let endpoints = controller.endpoints.iter().map(|endpoint| ControllerEndpoint {
-        name: endpoint.name.clone(),
-        host: endpoint.host.clone(),
-        port: endpoint.port,
-        security_protocol: endpoint.security_protocol,
-    });
-    let features = controller.features.iter().map(|(name, range)| ControllerFeature {
-        name: name.clone(),
-        min_supported_version: range.min,
-        max_supported_version: range.max,
-    });
+    let endpoints = controller
+        .endpoints
+        .iter()
+        .map(|endpoint| ControllerEndpoint {
+            name: endpoint.name.clone(),
+            host: endpoint.host.clone(),
+            port: endpoint.port,
+            security_protocol: endpoint.security_protocol,
+        });
+    let features = controller
+        .features
+        .iter()
+        .map(|(name, range)| ControllerFeature {
+            name: name.clone(),
+            min_supported_version: range.min,
+            max_supported_version: range.max,
+        });
     RegisterControllerRecord {
         controller_id: controller.id,
         incarnation_id: controller.incarnation_id,

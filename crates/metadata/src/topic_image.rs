@@ -1,6 +1,8 @@
 //! A topic and its partitions.
 
-use dohle_model::{BrokerId, DirectoryId, LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId, TopicName};
+use dohle_model::{
+    BrokerId, DirectoryId, LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId, TopicName,
+};
 use rpds::RedBlackTreeMapSync;
 
 /// Whether a partition's leader was elected cleanly.
@@ -66,7 +68,10 @@ impl PartitionImage {
     /// The log directory of the replica on `broker`, or `None` if it has no replica.
     #[must_use]
     pub fn directory_of(&self, broker: BrokerId) -> Option<DirectoryId> {
-        let at = self.replicas.iter().position(|replica| *replica == broker)?;
+        let at = self
+            .replicas
+            .iter()
+            .position(|replica| *replica == broker)?;
         self.directories.get(at).copied()
     }
 }
@@ -96,6 +101,8 @@ impl TopicImage {
 
     /// The partitions, ordered by index.
     pub fn partitions(&self) -> impl Iterator<Item = (PartitionIndex, &PartitionImage)> {
-        self.partitions.iter().map(|(index, partition)| (*index, partition))
+        self.partitions
+            .iter()
+            .map(|(index, partition)| (*index, partition))
     }
 }

@@ -67,9 +67,18 @@ pub async fn check_mirror(request: CheckMirrorRequest, here: CheckOptions) -> Ch
         error_message: Some(message.to_owned()),
         ..Default::default()
     };
-    let CheckMirrorRequest { name, configs, is_reversal, timeout_ms } = request;
-    let (count, settings) = (configs.len(), BTreeMap::from_iter(configs.into_iter().map(|it| (it.name, it.value))));
-    if settings.len() < count || timeout_ms <= 0 || name.len() > dohle_model::TopicName::LENGTH_MAX {
+    let CheckMirrorRequest {
+        name,
+        configs,
+        is_reversal,
+        timeout_ms,
+    } = request;
+    let (count, settings) = (
+        configs.len(),
+        BTreeMap::from_iter(configs.into_iter().map(|it| (it.name, it.value))),
+    );
+    if settings.len() < count || timeout_ms <= 0 || name.len() > dohle_model::TopicName::LENGTH_MAX
+    {
         return refusal(
             ErrorCode::InvalidRequest,
             "A check needs a short name, a timeout, and each setting only once.",
@@ -80,7 +89,11 @@ pub async fn check_mirror(request: CheckMirrorRequest, here: CheckOptions) -> Ch
         Err(error) => return refusal(ErrorCode::InvalidConfig, &error.to_string()),
     };
     let source = SourceCluster::new(SourceOptions {
-        cluster_id: here.image.mirrors().get(&name).map(|mirror| mirror.source_cluster_id.clone()),
+        cluster_id: here
+            .image
+            .mirrors()
+            .get(&name)
+            .map(|mirror| mirror.source_cluster_id.clone()),
         name: name.clone(),
         config,
         network: Arc::clone(&here.network),
@@ -88,10 +101,20 @@ pub async fn check_mirror(request: CheckMirrorRequest, here: CheckOptions) -> Ch
         environment: here.environment.clone(),
         memory_budget: here.config.memory_budget(),
     });
-    let report = Report::new(Duration::from_millis(timeout_ms.unsigned_abs().into()).min(TIMEOUT_MAX));
-    let check = Check { name, is_reversal, here, source, report };
+    let report =
+        Report::new(Duration::from_millis(timeout_ms.unsigned_abs().into()).min(TIMEOUT_MAX));
+    let check = Check {
+        name,
+        is_reversal,
+        here,
+        source,
+        report,
+    };
     let response = check.run().await.unwrap_or_default();
-    CheckMirrorResponse { findings: check.report.into_findings(), ..response }
+    CheckMirrorResponse {
+        findings: check.report.into_findings(),
+        ..response
+    }
 }
 
 /// What the first requests have shown.
@@ -115,20 +138,43 @@ struct Check {
 impl Check {
     /// The response without its findings. `None` if the source is of no use at all.
     async fn run(&self) -> Option<CheckMirrorResponse> {
-        let Self { here, source, report, .. } = self;
+        let Self {
+            here,
+            source,
+            report,
+            ..
+        } = self;
         let contact = report.step(Error, "use the source", self.contact()).await?;
         if !features::has_mirrors(&here.image) {
             report.add(
                 Note,
-                format!("This cluster is below dohle.version {}, which mirrors need.", features::MIRRORS_FROM),
+                format!(
+                    "This cluster is below dohle.version {}, which mirrors need.",
+                    features::MIRRORS_FROM
+                ),
             );
         }
         let brokers = here.image.brokers().count();
-        if source.config().replication_factor.is_some_and(|factor| usize::from(factor.unsigned_abs()) > brokers) {
-            report.add(Error, format!("mirror.replication.factor exceeds the number of brokers, which is {brokers}."));
+        if source
+            .config()
+            .replication_factor
+            .is_some_and(|factor| usize::from(factor.unsigned_abs()) > brokers)
+        {
+            report.add(
+                Error,
+                format!(
+                    "mirror.replication.factor exceeds the number of brokers, which is {brokers}."
+                ),
+            );
         }
-        let named = contact.metadata.topics.iter().filter_map(|topic| Some((topic.name.as_deref()?, topic)));
-        let topics: Selection<'_> = named.filter(|(name, _)| source.config().includes_topic(name)).collect();
+        let named = contact
+            .metadata
+            .topics
+            .iter()
+            .filter_map(|topic| Some((topic.name.as_deref()?, topic)));
+        let topics: Selection<'_> = named
+            .filter(|(name, _)| source.config().includes_topic(name))
+            .collect();
         leftovers::check_topics(self, &contact.metadata, &topics);
         let (compared, _, group_count, ..) = tokio::join!(
             biased;
@@ -158,11 +204,23 @@ impl Check {
     async fn contact(&self) -> Result<Contact, StepError> {
         let connection = self.source.connection(None).await?;
         if connection.version_of::<FetchRequest>()? < FETCH_VERSION_MIN {
-            return Err(format!("it is older than Kafka 2.3, or lacks version {FETCH_VERSION_MIN} of Fetch").into());
+            return Err(format!(
+                "it is older than Kafka 2.3, or lacks version {FETCH_VERSION_MIN} of Fetch"
+            )
+            .into());
         }
-        let offers = |key: &&ApiKey| connection.versions().api_keys.iter().any(|api| api.api_key == key.code());
+        let offers = |key: &&ApiKey| {
+            connection
+                .versions()
+                .api_keys
+                .iter()
+                .any(|api| api.api_key == key.code())
+        };
         if let Some(key) = REQUIRED_APIS.iter().find(|key| !offers(key)) {
-            return Err(format!("it lacks the API {key:?}, so only a tool such as MirrorMaker 2 can copy it").into());
+            return Err(format!(
+                "it lacks the API {key:?}, so only a tool such as MirrorMaker 2 can copy it"
+            )
+            .into());
         }
         let metadata = self.source.metadata(None).await?;
         if metadata.cluster_id.as_ref() == Some(&self.here.cluster_id) {
@@ -175,7 +233,11 @@ impl Check {
             self.source.metadata(Some(&[])).await?;
             round_trip = round_trip.min(sent_at.elapsed());
         }
-        Ok(Contact { metadata, versions: connection.versions().clone(), round_trip })
+        Ok(Contact {
+            metadata,
+            versions: connection.versions().clone(),
+            round_trip,
+        })
     }
 
     /// Tries a round of copying the metadata. Returns the topics that can be reversed, and the number of grants that
@@ -185,19 +247,40 @@ impl Check {
         metadata: &MetadataResponse,
         topics: &Selection<'_>,
     ) -> Result<(Vec<reversal::ReversibleTopic>, usize), StepError> {
-        let Self { name, here, source, report, .. } = self;
-        let target = || SyncTarget { name, cluster_id: &here.cluster_id, config: &here.config, image: &here.image };
+        let Self {
+            name,
+            here,
+            source,
+            report,
+            ..
+        } = self;
+        let target = || SyncTarget {
+            name,
+            cluster_id: &here.cluster_id,
+            config: &here.config,
+            image: &here.image,
+        };
         let (mut others, mut reversible) = (metadata.clone(), Vec::new());
         if self.is_reversal {
-            let mirrors = read_source_mirrors(source).await?.ok_or("only a mirror of Dohle can be reversed")?;
+            let mirrors = read_source_mirrors(source)
+                .await?
+                .ok_or("only a mirror of Dohle can be reversed")?;
             report::require_success(mirrors.error_code)?;
             let judged = reversal::judge(&target(), &mirrors.topics, topics);
             // Their names are taken here, as they have to be.
-            others.topics.retain(|topic| topic.name.as_deref().is_none_or(|name| !judged.contains_key(name)));
+            others.topics.retain(|topic| {
+                topic
+                    .name
+                    .as_deref()
+                    .is_none_or(|name| !judged.contains_key(name))
+            });
             for (topic, verdict) in judged {
                 match verdict {
                     Ok(topic) => reversible.push(topic),
-                    Err(reason) => report.add(Error, format!("The topic {topic} cannot be reversed. {reason}")),
+                    Err(reason) => report.add(
+                        Error,
+                        format!("The topic {topic} cannot be reversed. {reason}"),
+                    ),
                 }
             }
         }
@@ -206,25 +289,53 @@ impl Check {
         let reversed = reversible.iter().map(|topic| topic.name.clone()).collect();
         let mut preview = preview_metadata(source, target(), &others, reversed).await?;
         let mirrors = here.image.mirrors();
-        if self.is_reversal && mirrors.get(name).is_some_and(|mirror| !mirror.state.follows_source()) {
+        if self.is_reversal
+            && mirrors
+                .get(name)
+                .is_some_and(|mirror| !mirror.state.follows_source())
+        {
             // The reversal of a stopped mirror forgets which topics were deleted here.
-            let deleted: Vec<_> = mirrors.moved_topics(name).filter(|topic| topics.contains_key(*topic)).collect();
-            preview.findings.retain(|it| it.topic.as_deref().is_none_or(|topic| !deleted.contains(&topic)));
+            let deleted: Vec<_> = mirrors
+                .moved_topics(name)
+                .filter(|topic| topics.contains_key(*topic))
+                .collect();
+            preview.findings.retain(|it| {
+                it.topic
+                    .as_deref()
+                    .is_none_or(|topic| !deleted.contains(&topic))
+            });
             let subject = "These topics were deleted here after their stop, and are copied anew";
-            report.add_list(Note, subject, &deleted, "To do without them, set topics.exclude.");
+            report.add_list(
+                Note,
+                subject,
+                &deleted,
+                "To do without them, set topics.exclude.",
+            );
         }
         let is_new = !self.is_reversal && here.image.mirrors().get(name).is_none();
         if is_new && preview.topics.is_empty() && !topics.is_empty() {
             report.add(Error, "None of the selected topics can be mirrored.");
         }
-        preview.findings.into_iter().for_each(|finding| report.add(finding.severity, finding.message));
-        report.step(Warning, "check the users", logins::check(self, preview.principals)).await;
+        preview
+            .findings
+            .into_iter()
+            .for_each(|finding| report.add(finding.severity, finding.message));
+        report
+            .step(
+                Warning,
+                "check the users",
+                logins::check(self, preview.principals),
+            )
+            .await;
         Ok((reversible, preview.own_grant_count))
     }
 }
 
 fn is_dohle(versions: &ApiVersionsResponse) -> bool {
-    versions.api_keys.iter().any(|api| ApiKey::from_code(api.api_key).is_some_and(|key| key.is_own()))
+    versions
+        .api_keys
+        .iter()
+        .any(|api| ApiKey::from_code(api.api_key).is_some_and(|key| key.is_own()))
 }
 
 /// Brokers do not tell their release, but each of these brought a version of an API.
@@ -243,7 +354,19 @@ fn product(versions: &ApiVersionsResponse) -> String {
         (ApiKey::Fetch, 12, "2.7"),
         (ApiKey::Metadata, 9, "2.4 to 2.6"),
     ];
-    let has = |key: ApiKey, min| versions.api_keys.iter().any(|it| it.api_key == key.code() && it.max_version >= min);
-    let release = RELEASES.into_iter().find(|(key, min, _)| has(*key, *min)).map_or("2.3", |(.., release)| release);
-    if is_dohle(versions) { "Dohle".to_owned() } else { format!("Kafka {release}") }
+    let has = |key: ApiKey, min| {
+        versions
+            .api_keys
+            .iter()
+            .any(|it| it.api_key == key.code() && it.max_version >= min)
+    };
+    let release = RELEASES
+        .into_iter()
+        .find(|(key, min, _)| has(*key, *min))
+        .map_or("2.3", |(.., release)| release);
+    if is_dohle(versions) {
+        "Dohle".to_owned()
+    } else {
+        format!("Kafka {release}")
+    }
 }

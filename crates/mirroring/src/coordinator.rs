@@ -60,19 +60,47 @@ pub(crate) struct Coordinator {
 
 impl Coordinator {
     /// It knows the groups of its `predecessor` on this broker, so that it notices their deletion.
-    pub(crate) fn new(local: Arc<LocalMirror>, source: Arc<SourceCluster>, predecessor: Option<&Self>) -> Arc<Self> {
-        let inherit = |it: &Self| (Arc::clone(&it.known_groups), Arc::clone(&it.changes), Arc::clone(&it.history));
+    pub(crate) fn new(
+        local: Arc<LocalMirror>,
+        source: Arc<SourceCluster>,
+        predecessor: Option<&Self>,
+    ) -> Arc<Self> {
+        let inherit = |it: &Self| {
+            (
+                Arc::clone(&it.known_groups),
+                Arc::clone(&it.changes),
+                Arc::clone(&it.history),
+            )
+        };
         let (known_groups, changes, history) = predecessor.map(inherit).unwrap_or_default();
         let (newest_ends, metadata_round, new_partitions) = Default::default();
-        Arc::new(Self { local, source, newest_ends, known_groups, changes, history, metadata_round, new_partitions })
+        Arc::new(Self {
+            local,
+            source,
+            newest_ends,
+            known_groups,
+            changes,
+            history,
+            metadata_round,
+            new_partitions,
+        })
     }
 
     pub(crate) async fn run(self: Arc<Self>) {
-        join4(self.copy_metadata(), self.copy_offsets(), self.watch_ends(), self.note_caught_up_topics()).await;
+        join4(
+            self.copy_metadata(),
+            self.copy_offsets(),
+            self.watch_ends(),
+            self.note_caught_up_topics(),
+        )
+        .await;
     }
 
     async fn until_copying(&self) {
-        self.local.broker.image_with(|image| self.local.is_copying(image)).await;
+        self.local
+            .broker
+            .image_with(|image| self.local.is_copying(image))
+            .await;
     }
 
     async fn copy_metadata(&self) {
@@ -80,7 +108,8 @@ impl Coordinator {
         let mut backoff = Backoff::new(2 * POLL_INTERVAL, interval);
         loop {
             self.until_copying().await;
-            let is_error = |finding: &DescribedFinding| finding.severity == MirrorSeverity::Error.code();
+            let is_error =
+                |finding: &DescribedFinding| finding.severity == MirrorSeverity::Error.code();
             let pause = match self.copy_metadata_once().await {
                 Ok(findings) if !findings.iter().any(is_error) => {
                     backoff.reset();
@@ -97,11 +126,28 @@ impl Coordinator {
     /// Returns what was left out.
     async fn copy_metadata_once(&self) -> Result<Vec<DescribedFinding>, SyncError> {
         let _round = self.metadata_round.lock().await;
-        let LocalBroker { cluster_id, effective, image, destination, .. } = &*self.local.broker;
-        let (config, image, started_at) = (effective.load_full(), image.load_full(), Instant::now());
-        let target = SyncTarget { name: &self.local.name, cluster_id, config: &config, image: &image };
+        let LocalBroker {
+            cluster_id,
+            effective,
+            image,
+            destination,
+            ..
+        } = &*self.local.broker;
+        let (config, image, started_at) =
+            (effective.load_full(), image.load_full(), Instant::now());
+        let target = SyncTarget {
+            name: &self.local.name,
+            cluster_id,
+            config: &config,
+            image: &image,
+        };
         let outcome = Box::pin(sync_metadata(&self.source, &**destination, target)).await;
-        let describe = |Finding { severity, topic, group, message }| DescribedFinding {
+        let describe = |Finding {
+                            severity,
+                            topic,
+                            group,
+                            message,
+                        }| DescribedFinding {
             severity: severity.code(),
             topic,
             group,
@@ -123,12 +169,24 @@ impl Coordinator {
     }
 
     async fn read_groups(&self, is_for_cut_over: bool) -> Result<SourceGroups, SourceError> {
-        let (reader, known) = (GroupReader { source: &self.source, is_for_cut_over }, self.known_groups.lock().clone());
+        let (reader, known) = (
+            GroupReader {
+                source: &self.source,
+                is_for_cut_over,
+            },
+            self.known_groups.lock().clone(),
+        );
         let read_at_ms = self.local.broker.environment.clock.now_ms();
-        let mut read = Box::pin(reader.read(known)).await.inspect_err(|error| self.note_source_problem(Some(error)))?;
+        let mut read = Box::pin(reader.read(known))
+            .await
+            .inspect_err(|error| self.note_source_problem(Some(error)))?;
         self.changes.lock().note(&mut read, read_at_ms);
         if read.gaps.is_empty() {
-            *self.known_groups.lock() = read.groups.iter().map(|(id, it)| (id.clone(), it.is_share_group)).collect();
+            *self.known_groups.lock() = read
+                .groups
+                .iter()
+                .map(|(id, it)| (id.clone(), it.is_share_group))
+                .collect();
         }
         Ok(read)
     }
@@ -137,10 +195,17 @@ impl Coordinator {
         let read = Box::pin(SourceEnds::read(&self.local, &self.source, kind)).await;
         self.note_source_problem(read.as_ref().err());
         let (ends, earlier) = (read?, self.newest_ends.load_full());
-        if !ends.incomplete_topics().is_subset(&earlier.as_ref().map(|it| it.incomplete_topics()).unwrap_or_default()) {
+        if !ends.incomplete_topics().is_subset(
+            &earlier
+                .as_ref()
+                .map(|it| it.incomplete_topics())
+                .unwrap_or_default(),
+        ) {
             self.new_partitions.notify_one();
         }
-        if matches!(kind, EndKind::HighWatermark) && earlier.is_none_or(|it| it.started_at <= ends.started_at) {
+        if matches!(kind, EndKind::HighWatermark)
+            && earlier.is_none_or(|it| it.started_at <= ends.started_at)
+        {
             self.count_uncopied_records(&ends);
             self.newest_ends.store(Some(Arc::new(ends.clone())));
         }
@@ -149,13 +214,21 @@ impl Coordinator {
 
     /// Logs only the beginning and the end of an outage, and nothing after a stop, when the source may well be gone.
     fn note_source_problem(&self, error: Option<&SourceError>) {
-        let earlier = std::mem::replace(&mut self.local.status.lock().source_problem, error.map(ToString::to_string));
-        if earlier.is_some() != error.is_some() && self.local.is_copying(&self.local.broker.image.load()) {
+        let earlier = std::mem::replace(
+            &mut self.local.status.lock().source_problem,
+            error.map(ToString::to_string),
+        );
+        if earlier.is_some() != error.is_some()
+            && self.local.is_copying(&self.local.broker.image.load())
+        {
             match error {
                 Some(error) => {
                     tracing::warn!(mirror = self.local.name, %error, "the source of a mirror does not answer")
                 }
-                None => tracing::info!(mirror = self.local.name, "the source of a mirror answers again"),
+                None => tracing::info!(
+                    mirror = self.local.name,
+                    "the source of a mirror answers again"
+                ),
             }
         }
     }

@@ -90,7 +90,9 @@ pub struct RecordCopier {
 
 impl fmt::Debug for RecordCopier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RecordCopier").field("name", &self.shared.name).finish_non_exhaustive()
+        f.debug_struct("RecordCopier")
+            .field("name", &self.shared.name)
+            .finish_non_exhaustive()
     }
 }
 
@@ -98,7 +100,15 @@ impl RecordCopier {
     /// Starts the tasks.
     #[must_use]
     pub fn start(options: RecordCopierOptions) -> Self {
-        let RecordCopierOptions { name, source, destination, replicas, image, environment, fetches_bytes } = options;
+        let RecordCopierOptions {
+            name,
+            source,
+            destination,
+            replicas,
+            image,
+            environment,
+            fetches_bytes,
+        } = options;
         let shared = Arc::new(Shared {
             name,
             source: ArcSwap::new(source),
@@ -117,8 +127,14 @@ impl RecordCopier {
         });
         let (mut tasks, runtime) = (JoinSet::new(), &shared.environment.data_runtime);
         tasks.spawn_on(rescuable(assigning::run(Arc::clone(&shared))), runtime);
-        tasks.spawn_on(rescuable(report_failures(Arc::clone(&shared), destination)), runtime);
-        Self { shared, _tasks: tasks }
+        tasks.spawn_on(
+            rescuable(report_failures(Arc::clone(&shared), destination)),
+            runtime,
+        );
+        Self {
+            shared,
+            _tasks: tasks,
+        }
     }
 
     /// To be called when the metadata, or the partitions of this broker, have changed.
@@ -153,8 +169,11 @@ async fn report_failures(shared: Arc<Shared>, destination: Arc<dyn Destination>)
         shared.has_failures.notified().await;
         let failures = Vec::from_iter(std::mem::take(&mut *shared.failures.lock()).into_values());
         for some in failures.chunks(FAILURES_AT_ONCE) {
-            let request =
-                UpdateMirrorRequest { name: shared.name.clone(), failures: some.to_vec(), ..Default::default() };
+            let request = UpdateMirrorRequest {
+                name: shared.name.clone(),
+                failures: some.to_vec(),
+                ..Default::default()
+            };
             if let Err(error) = destination.update(request).await {
                 tracing::warn!(mirror = shared.name, %error, "cannot report failed partitions to the controller");
             }

@@ -7,7 +7,9 @@ use dohle_model::{BrokerId, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::sync_mirror_request::CopiedGroup;
 use dohle_protocol::messages::sync_mirror_response::{OwnOffset, RefusedGroup};
-use dohle_protocol::messages::{SyncMirrorRequest, SyncMirrorResponse, UpdateMirrorRequest, UpdateMirrorResponse};
+use dohle_protocol::messages::{
+    SyncMirrorRequest, SyncMirrorResponse, UpdateMirrorRequest, UpdateMirrorResponse,
+};
 use futures_util::future::BoxFuture;
 
 /// Tells whether the topic with a name takes copied offsets at this moment.
@@ -43,9 +45,9 @@ impl DestinationError {
         match code {
             ErrorCode::None => Ok(()),
             // A controller that loses its leadership may have appended the records before.
-            ErrorCode::RequestTimedOut | ErrorCode::NotController | ErrorCode::UnknownServerError => {
-                Err(Self::Unconfirmed(message))
-            }
+            ErrorCode::RequestTimedOut
+            | ErrorCode::NotController
+            | ErrorCode::UnknownServerError => Err(Self::Unconfirmed(message)),
             _ => Err(Self::Refused { code, message }),
         }
     }
@@ -58,7 +60,10 @@ pub trait Destination: Debug + Send + Sync {
     ///
     /// # Errors
     /// If the controller refuses the whole request, or does not confirm it.
-    fn update(&self, request: UpdateMirrorRequest) -> BoxFuture<'_, Result<UpdateMirrorResponse, DestinationError>>;
+    fn update(
+        &self,
+        request: UpdateMirrorRequest,
+    ) -> BoxFuture<'_, Result<UpdateMirrorResponse, DestinationError>>;
 
     /// Sends a request to another broker.
     ///
@@ -74,10 +79,17 @@ pub trait Destination: Debug + Send + Sync {
     fn group_coordinator(&self, group_id: &str) -> Option<BrokerId>;
 
     /// Commits the offsets of groups that this broker coordinates. Returns the groups for which that has failed.
-    fn copy_offsets(&self, groups: Vec<CopiedGroup>, fence: CopyFence) -> BoxFuture<'_, Vec<RefusedGroup>>;
+    fn copy_offsets(
+        &self,
+        groups: Vec<CopiedGroup>,
+        fence: CopyFence,
+    ) -> BoxFuture<'_, Vec<RefusedGroup>>;
 
     /// Where the groups of this broker have committed offsets in these topics, since a time in milliseconds for each.
-    fn own_offsets(&self, topics: BTreeMap<TopicId, i64>) -> BoxFuture<'_, Result<Vec<OwnOffset>, ErrorCode>>;
+    fn own_offsets(
+        &self,
+        topics: BTreeMap<TopicId, i64>,
+    ) -> BoxFuture<'_, Result<Vec<OwnOffset>, ErrorCode>>;
 
     /// Lets this broker remove expired offsets of topics for which all that the source has were just copied.
     fn expire_offsets(&self, topics: BTreeSet<TopicId>) -> BoxFuture<'_, ()>;

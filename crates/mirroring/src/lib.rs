@@ -11,10 +11,12 @@ mod metadata_sync;
 mod source;
 
 pub use check::{CheckOptions, check_mirror};
-pub use copying::{BatchObstacle, PartitionStatus, RecordCopier, RecordCopierOptions, inspect_batches};
+pub use copying::{
+    BatchObstacle, PartitionStatus, RecordCopier, RecordCopierOptions, inspect_batches,
+};
 pub use destination::{CopyFence, Destination, DestinationError};
 pub use manager::{MirrorManager, MirrorManagerOptions};
 pub use source::{
-    Plaintext, Protection, SourceCluster, SourceConnection, SourceError, SourceOptions, SourceSecurity,
-    broker_addresses,
+    Plaintext, Protection, SourceCluster, SourceConnection, SourceError, SourceOptions,
+    SourceSecurity, broker_addresses,
 };

@@ -22,7 +22,9 @@ use tokio::sync::{RwLock, watch};
 use tokio::time::Instant;
 
 use crate::coordinator::status::Status;
-use crate::{CopyFence, Destination, PartitionStatus, RecordCopier, RecordCopierOptions, SourceCluster};
+use crate::{
+    CopyFence, Destination, PartitionStatus, RecordCopier, RecordCopierOptions, SourceCluster,
+};
 
 /// What all mirrors of a broker share.
 pub(crate) struct LocalBroker {
@@ -45,7 +47,10 @@ impl LocalBroker {
 
     /// `None` unless this broker leads the partition.
     pub(crate) fn progress(&self, (topic, index): PartitionKey) -> Option<MirrorProgress> {
-        self.replicas.topic_by_id(topic)?.partition(index)?.mirror_progress()
+        self.replicas
+            .topic_by_id(topic)?
+            .partition(index)?
+            .mirror_progress()
     }
 
     /// Returns the first published metadata that meets a condition.
@@ -83,12 +88,27 @@ pub(crate) struct LocalMirror {
 impl LocalMirror {
     pub(crate) fn new(name: String, broker: Arc<LocalBroker>) -> Self {
         let (copier, newest_copy, copies, truncated_at) = Default::default();
-        Self { name, broker, status: Mutex::new(Status::new()), copier, newest_copy, copies, truncated_at }
+        Self {
+            name,
+            broker,
+            status: Mutex::new(Status::new()),
+            copier,
+            newest_copy,
+            copies,
+            truncated_at,
+        }
     }
 
     /// Starts, redirects or ends the copying of records.
     pub(crate) fn copy_from(&self, source: Option<Arc<SourceCluster>>) {
-        let LocalBroker { environment, effective, image, replicas, destination, .. } = &*self.broker;
+        let LocalBroker {
+            environment,
+            effective,
+            image,
+            replicas,
+            destination,
+            ..
+        } = &*self.broker;
         match (source, &mut *self.copier.lock()) {
             (Some(source), Some(copier)) => copier.set_source(source),
             (None, copier) => *copier = None,
@@ -100,7 +120,10 @@ impl LocalMirror {
                     replicas: Arc::clone(replicas),
                     image: Arc::clone(image),
                     environment: environment.clone(),
-                    fetches_bytes: effective.load().memory_budget().map(|budget| budget.mirror_fetches_bytes),
+                    fetches_bytes: effective
+                        .load()
+                        .memory_budget()
+                        .map(|budget| budget.mirror_fetches_bytes),
                 }));
             }
         }
@@ -114,9 +137,16 @@ impl LocalMirror {
 
     /// Refuses the copies of offsets that were decided before a truncation.
     pub(crate) fn follow_truncations(&self, delta: &Delta) {
-        let is_own = |id| delta.to.mirrors().topic(id).is_some_and(|topic| topic.mirror_name == self.name);
+        let is_own = |id| {
+            delta
+                .to
+                .mirrors()
+                .topic(id)
+                .is_some_and(|topic| topic.mirror_name == self.name)
+        };
         if delta.new_truncations().keys().any(|(id, _)| is_own(*id)) {
-            self.truncated_at.store(delta.to.metadata_offset(), Ordering::SeqCst);
+            self.truncated_at
+                .store(delta.to.metadata_offset(), Ordering::SeqCst);
         }
     }
 
@@ -126,24 +156,41 @@ impl LocalMirror {
 
     /// The ids of the mirror's topics in a state.
     pub(crate) fn topics(&self, image: &Image, state: MirrorState) -> Vec<TopicId> {
-        image.mirrors().topics_of(&self.name).filter(|(_, topic)| topic.state == state).map(|(id, _)| id).collect()
+        image
+            .mirrors()
+            .topics_of(&self.name)
+            .filter(|(_, topic)| topic.state == state)
+            .map(|(id, _)| id)
+            .collect()
     }
 
     /// Whether anything is to be copied from the source.
     pub(crate) fn is_copying(&self, image: &Image) -> bool {
-        takes_new_topics(image, &self.name) || !self.topics(image, MirrorState::Mirroring).is_empty()
+        takes_new_topics(image, &self.name)
+            || !self.topics(image, MirrorState::Mirroring).is_empty()
     }
 
     /// Answers the coordinator, whose metadata this broker has.
     pub(crate) async fn sync(self: &Arc<Self>, request: SyncMirrorRequest) -> SyncMirrorResponse {
         let (image, mut response) = (self.broker.image.load_full(), SyncMirrorResponse::default());
         if coordinator_epoch(&image) != Some(request.coordinator_epoch) {
-            return SyncMirrorResponse { error_code: ErrorCode::StaleBrokerEpoch.code(), ..response };
+            return SyncMirrorResponse {
+                error_code: ErrorCode::StaleBrokerEpoch.code(),
+                ..response
+            };
         }
         if !request.groups.is_empty() {
-            let fence = self.fence(request.coordinator_epoch, request.copy_number, request.metadata_offset);
+            let fence = self.fence(
+                request.coordinator_epoch,
+                request.copy_number,
+                request.metadata_offset,
+            );
             let _under_way = self.copies.read().await;
-            response.refused_groups = self.broker.destination.copy_offsets(request.groups, fence).await;
+            response.refused_groups = self
+                .broker
+                .destination
+                .copy_offsets(request.groups, fence)
+                .await;
         }
         if let Ok(uptime) = u64::try_from(request.copied_at_uptime_ms).map(Duration::from_millis)
             && uptime <= self.broker.started_at.elapsed()
@@ -158,22 +205,45 @@ impl LocalMirror {
         if !request.own_offsets_topics.is_empty() {
             let topics = request.own_offsets_topics.into_iter().map(TopicId);
             // What a former source has committed before its reversal has not moved here.
-            let since_ms = |id| image.mirrors().topic(id).filter(|it| it.is_reversed).map_or(0, |it| it.changed_at_ms);
+            let since_ms = |id| {
+                image
+                    .mirrors()
+                    .topic(id)
+                    .filter(|it| it.is_reversed)
+                    .map_or(0, |it| it.changed_at_ms)
+            };
             let topics = topics.map(|id| (id, since_ms(id))).collect();
             match self.broker.destination.own_offsets(topics).await {
                 Ok(offsets) => response.own_offsets = offsets,
-                Err(code) => return SyncMirrorResponse { error_code: code.code(), ..response },
+                Err(code) => {
+                    return SyncMirrorResponse {
+                        error_code: code.code(),
+                        ..response
+                    };
+                }
             }
         }
-        let is_stopping = |id| image.mirrors().topic(TopicId(id)).is_some_and(|it| it.state == MirrorState::Stopping);
+        let is_stopping = |id| {
+            image
+                .mirrors()
+                .topic(TopicId(id))
+                .is_some_and(|it| it.state == MirrorState::Stopping)
+        };
         if request.topics.iter().copied().any(is_stopping) {
             drop(self.copies.write().await);
         }
         let ids: BTreeSet<_> = request.topics.into_iter().map(TopicId).collect();
         for topic in ids.into_iter().filter_map(|id| image.topic_by_id(id)) {
-            response.partitions.extend(topic.partitions().filter_map(|(index, _)| self.report((topic.id, index))));
+            response.partitions.extend(
+                topic
+                    .partitions()
+                    .filter_map(|(index, _)| self.report((topic.id, index))),
+            );
         }
-        SyncMirrorResponse { uptime_ms: milliseconds(self.broker.started_at.elapsed()), ..response }
+        SyncMirrorResponse {
+            uptime_ms: milliseconds(self.broker.started_at.elapsed()),
+            ..response
+        }
     }
 
     fn fence(self: &Arc<Self>, epoch: i64, number: i64, decided_at: i64) -> CopyFence {
@@ -187,7 +257,8 @@ impl LocalMirror {
             *mirror.newest_copy.lock() == (epoch, number)
                 && mirror.truncated_at.load(Ordering::SeqCst) <= decided_at
                 && coordinator_epoch(&image) == Some(epoch)
-                && find_topic(&image, &mirror.name, topic).is_some_and(|(_, it)| it.state == MirrorState::Mirroring)
+                && find_topic(&image, &mirror.name, topic)
+                    .is_some_and(|(_, it)| it.state == MirrorState::Mirroring)
         })
     }
 
@@ -209,13 +280,26 @@ impl LocalMirror {
 }
 
 /// Finds a topic of a mirror, in any state.
-pub(crate) fn find_topic<'a>(image: &'a Image, mirror: &str, name: &str) -> Option<(&'a TopicImage, &'a MirrorTopic)> {
+pub(crate) fn find_topic<'a>(
+    image: &'a Image,
+    mirror: &str,
+    name: &str,
+) -> Option<(&'a TopicImage, &'a MirrorTopic)> {
     let topic = image.topic(name)?;
-    Some((topic, image.mirrors().topic(topic.id).filter(|mirrored| mirrored.mirror_name == mirror)?))
+    Some((
+        topic,
+        image
+            .mirrors()
+            .topic(topic.id)
+            .filter(|mirrored| mirrored.mirror_name == mirror)?,
+    ))
 }
 
 fn takes_new_topics(image: &Image, mirror: &str) -> bool {
-    image.mirrors().get(mirror).is_some_and(|mirror| mirror.state == MirrorState::Mirroring)
+    image
+        .mirrors()
+        .get(mirror)
+        .is_some_and(|mirror| mirror.state == MirrorState::Mirroring)
 }
 
 /// No two registrations have the same epoch, so it also names the broker.
@@ -229,5 +313,7 @@ pub(crate) fn milliseconds(time: Duration) -> i64 {
 
 /// The time since an event, or -1 without one. It is rounded up, so that nothing seems newer than it is.
 pub(crate) fn age_ms(at: Option<Instant>) -> i64 {
-    at.map_or(-1, |at| i64::try_from(at.elapsed().as_nanos().div_ceil(1_000_000)).unwrap_or(i64::MAX))
+    at.map_or(-1, |at| {
+        i64::try_from(at.elapsed().as_nanos().div_ceil(1_000_000)).unwrap_or(i64::MAX)
+    })
 }

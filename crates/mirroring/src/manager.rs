@@ -14,7 +14,9 @@ use dohle_metadata::mirrors::MirrorImage;
 use dohle_metadata::{Delta, Image};
 use dohle_network::Connect;
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::{CutOverMirrorRequest, CutOverMirrorResponse, SyncMirrorRequest, SyncMirrorResponse};
+use dohle_protocol::messages::{
+    CutOverMirrorRequest, CutOverMirrorResponse, SyncMirrorRequest, SyncMirrorResponse,
+};
 use dohle_protocol::mirrors::MirrorState;
 use dohle_replication::ReplicaManager;
 use dohle_seams::Environment;
@@ -106,7 +108,12 @@ impl MirrorManager {
             started_at,
             copy_count,
         };
-        let manager = Self { broker: Arc::new(broker), network, security, running: Mutex::new(Some(BTreeMap::new())) };
+        let manager = Self {
+            broker: Arc::new(broker),
+            network,
+            security,
+            running: Mutex::new(Some(BTreeMap::new())),
+        };
         manager.follow(None);
         Arc::new(manager)
     }
@@ -114,11 +121,16 @@ impl MirrorManager {
     /// To be called after each published change, and without one when logs were opened late.
     pub fn follow(&self, delta: Option<&Delta>) {
         let (image, mut running) = (self.broker.image.load(), self.running.lock());
-        let Some(running) = running.as_mut() else { return };
+        let Some(running) = running.as_mut() else {
+            return;
+        };
         running.retain(|name, _| image.mirrors().get(name).is_some());
         for definition in image.mirrors().all() {
             let mirror = running.entry(definition.name.clone()).or_insert_with(|| {
-                let local = Arc::new(LocalMirror::new(definition.name.clone(), Arc::clone(&self.broker)));
+                let local = Arc::new(LocalMirror::new(
+                    definition.name.clone(),
+                    Arc::clone(&self.broker),
+                ));
                 let source = self.connect(&local, definition);
                 RunningMirror {
                     definition: definition.clone(),
@@ -129,7 +141,9 @@ impl MirrorManager {
                 }
             });
             let (known, is_changed) = (&mirror.definition, mirror.definition != *definition);
-            if (&known.configs, &known.source_cluster_id) != (&definition.configs, &definition.source_cluster_id) {
+            if (&known.configs, &known.source_cluster_id)
+                != (&definition.configs, &definition.source_cluster_id)
+            {
                 mirror.source = self.connect(&mirror.local, definition);
             }
             if is_changed {
@@ -137,7 +151,10 @@ impl MirrorManager {
             }
             if image.mirror_coordinator() != Some(self.broker.id()) {
                 (mirror.coordinator, mirror.tasks) = (None, JoinSet::new());
-            } else if is_changed || mirror.tasks.is_empty() || delta.is_some_and(|it| resumes(it, &definition.name)) {
+            } else if is_changed
+                || mirror.tasks.is_empty()
+                || delta.is_some_and(|it| resumes(it, &definition.name))
+            {
                 if delta.is_some_and(|it| !mirror.local.is_copying(&it.from)) {
                     mirror.local.status.lock().copying_since = Instant::now();
                 }
@@ -158,8 +175,16 @@ impl MirrorManager {
     /// Handles SyncMirror. A response without an error shows that this broker has the coordinator's metadata.
     pub async fn sync(&self, request: SyncMirrorRequest) -> SyncMirrorResponse {
         let mut published = self.broker.published.clone();
-        let waiting = async { published.wait_for(|offset| *offset >= request.metadata_offset).await.is_ok() };
-        let refusal = |code: ErrorCode| SyncMirrorResponse { error_code: code.code(), ..Default::default() };
+        let waiting = async {
+            published
+                .wait_for(|offset| *offset >= request.metadata_offset)
+                .await
+                .is_ok()
+        };
+        let refusal = |code: ErrorCode| SyncMirrorResponse {
+            error_code: code.code(),
+            ..Default::default()
+        };
         if timeout(METADATA_WAIT_MAX, waiting).await != Ok(true) {
             return refusal(ErrorCode::RequestTimedOut);
         }
@@ -176,13 +201,30 @@ impl MirrorManager {
         request: CutOverMirrorRequest,
         called_off: impl Future<Output = ()>,
     ) -> CutOverMirrorResponse {
-        match self.inspect(&request.name, |mirror| (mirror.coordinator.clone(), mirror.source.clone())) {
+        match self.inspect(&request.name, |mirror| {
+            (mirror.coordinator.clone(), mirror.source.clone())
+        }) {
             Some((Some(coordinator), _)) => coordinator.cut_over(&request, called_off).await,
-            Some((None, Err(problem))) => cut_over::refusal(ErrorCode::InvalidConfig, problem.to_string()),
-            None if self.broker.image.load().mirrors().get(&request.name).is_none() => {
-                cut_over::refusal(ErrorCode::ResourceNotFound, "There is no mirror of this name.".to_owned())
+            Some((None, Err(problem))) => {
+                cut_over::refusal(ErrorCode::InvalidConfig, problem.to_string())
             }
-            _ => cut_over::refusal(ErrorCode::NotCoordinator, "Another broker coordinates the mirror.".to_owned()),
+            None if self
+                .broker
+                .image
+                .load()
+                .mirrors()
+                .get(&request.name)
+                .is_none() =>
+            {
+                cut_over::refusal(
+                    ErrorCode::ResourceNotFound,
+                    "There is no mirror of this name.".to_owned(),
+                )
+            }
+            _ => cut_over::refusal(
+                ErrorCode::NotCoordinator,
+                "Another broker coordinates the mirror.".to_owned(),
+            ),
         }
     }
 
@@ -191,7 +233,11 @@ impl MirrorManager {
     }
 
     /// Lets the partitions of a mirror copy from the source that its settings describe.
-    fn connect(&self, local: &LocalMirror, definition: &MirrorImage) -> Result<Arc<SourceCluster>, SourceError> {
+    fn connect(
+        &self,
+        local: &LocalMirror,
+        definition: &MirrorImage,
+    ) -> Result<Arc<SourceCluster>, SourceError> {
         let source = MirrorConfig::parse(&definition.configs).map(|config| {
             Arc::new(SourceCluster::new(SourceOptions {
                 name: definition.name.clone(),
@@ -220,15 +266,16 @@ impl RunningMirror {
         }
         let runtime = &self.local.broker.environment.data_runtime;
         self.tasks = JoinSet::new();
-        self.tasks.spawn_on(rescuable(stops::complete(Arc::clone(&self.local))), runtime);
+        self.tasks
+            .spawn_on(rescuable(stops::complete(Arc::clone(&self.local))), runtime);
         let earlier = self.coordinator.take();
-        self.coordinator = self
-            .source
-            .clone()
-            .ok()
-            .map(|source| Coordinator::new(Arc::clone(&self.local), source, earlier.as_deref()));
+        self.coordinator =
+            self.source.clone().ok().map(|source| {
+                Coordinator::new(Arc::clone(&self.local), source, earlier.as_deref())
+            });
         if let Some(coordinator) = &self.coordinator {
-            self.tasks.spawn_on(rescuable(Arc::clone(coordinator).run()), runtime);
+            self.tasks
+                .spawn_on(rescuable(Arc::clone(coordinator).run()), runtime);
         }
     }
 }
@@ -241,9 +288,19 @@ impl Drop for RunningMirror {
 }
 
 /// Whether an existing topic begins to follow the source, after a pause or by a reversal.
-fn resumes(Delta { from, to, touched, .. }: &Delta, name: &str) -> bool {
-    let is_mirroring =
-        |image: &Image, id| image.mirrors().topic(id).is_some_and(|it| it.state == MirrorState::Mirroring);
-    let begins = |id| is_mirroring(to, id) && !is_mirroring(from, id) && from.topic_by_id(id).is_some();
+fn resumes(
+    Delta {
+        from, to, touched, ..
+    }: &Delta,
+    name: &str,
+) -> bool {
+    let is_mirroring = |image: &Image, id| {
+        image
+            .mirrors()
+            .topic(id)
+            .is_some_and(|it| it.state == MirrorState::Mirroring)
+    };
+    let begins =
+        |id| is_mirroring(to, id) && !is_mirroring(from, id) && from.topic_by_id(id).is_some();
     touched.mirrors() && to.mirrors().topics_of(name).any(|(id, _)| begins(id))
 }

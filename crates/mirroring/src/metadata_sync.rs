@@ -80,13 +80,20 @@ pub(crate) async fn sync_metadata(
     if !plan.topics.is_empty() {
         // Settings are read by name, and so may be those of a topic that was created again meanwhile.
         let metadata = source.metadata(None).await?;
-        let ids: BTreeMap<_, _> = metadata.topics.iter().map(|it| (it.name.as_deref(), it.topic_id)).collect();
+        let ids: BTreeMap<_, _> = metadata
+            .topics
+            .iter()
+            .map(|it| (it.name.as_deref(), it.topic_id))
+            .collect();
         plan.topics.retain(|topic| {
-            ids.get(&Some(topic.name.as_str())).is_some_and(|id| topics::may_be_same(*id, topic.source_topic_id))
+            ids.get(&Some(topic.name.as_str()))
+                .is_some_and(|id| topics::may_be_same(*id, topic.source_topic_id))
         });
     }
     round.carry_out(destination, plan).await?;
-    Ok(MetadataReport { findings: round.findings.into_vec() })
+    Ok(MetadataReport {
+        findings: round.findings.into_vec(),
+    })
 }
 
 /// Reads and decides like [`sync_metadata`], but changes nothing. `metadata` has the topics of the source, except for
@@ -102,8 +109,17 @@ pub(crate) async fn preview_metadata(
 ) -> Result<MetadataPreview, SyncError> {
     let mut round = Round::new(target, source.config());
     let Plan { acls, mirrored, .. } = round.plan(source, metadata, reversed).await?;
-    let AclChanges { principals, own_grant_count, .. } = acls.unwrap_or_default();
-    Ok(MetadataPreview { findings: round.findings.into_vec(), principals, topics: mirrored, own_grant_count })
+    let AclChanges {
+        principals,
+        own_grant_count,
+        ..
+    } = acls.unwrap_or_default();
+    Ok(MetadataPreview {
+        findings: round.findings.into_vec(),
+        principals,
+        topics: mirrored,
+        own_grant_count,
+    })
 }
 
 /// The differences between the clusters.
@@ -137,25 +153,43 @@ struct Round<'a> {
 
 impl<'a> Round<'a> {
     fn new(target: SyncTarget<'a>, config: &'a MirrorConfig) -> Self {
-        Self { target, config, is_mutual: false, findings: Findings::default() }
+        Self {
+            target,
+            config,
+            is_mutual: false,
+            findings: Findings::default(),
+        }
     }
 
     /// Whether the mirror is neither paused nor stopped.
     fn is_running(&self) -> bool {
-        self.target.image.mirrors().get(self.target.name).is_none_or(|mirror| mirror.state == MirrorState::Mirroring)
+        self.target
+            .image
+            .mirrors()
+            .get(self.target.name)
+            .is_none_or(|mirror| mirror.state == MirrorState::Mirroring)
     }
 
     /// What the mirror has added so far.
     fn copies(&self) -> impl Iterator<Item = MirrorCopy> {
-        self.target.image.mirrors().copies(self.target.name).filter_map(MirrorCopy::from_key)
+        self.target
+            .image
+            .mirrors()
+            .copies(self.target.name)
+            .filter_map(MirrorCopy::from_key)
     }
 
     /// Whether a mirror of this source has added a copy. They all see the same groups, transactional ids and quotas.
     fn was_copied(&self, copy: &MirrorCopy) -> bool {
         let (mirrors, key) = (self.target.image.mirrors(), copy.key());
-        let source = mirrors.get(self.target.name).map(|mirror| &mirror.source_cluster_id);
-        let mut siblings = mirrors.all().filter(|it| Some(&it.source_cluster_id) == source);
-        siblings.any(|it| mirrors.has_copied(&it.name, &key) || mirrors.has_inherited(&it.name, &key))
+        let source = mirrors
+            .get(self.target.name)
+            .map(|mirror| &mirror.source_cluster_id);
+        let mut siblings = mirrors
+            .all()
+            .filter(|it| Some(&it.source_cluster_id) == source);
+        siblings
+            .any(|it| mirrors.has_copied(&it.name, &key) || mirrors.has_inherited(&it.name, &key))
     }
 
     async fn plan(
@@ -165,20 +199,31 @@ impl<'a> Round<'a> {
         reversed: BTreeSet<String>,
     ) -> Result<Plan, SyncError> {
         let returning = self.returning_topics(read_source_mirrors(source).await?);
-        let Selection { mut active, mut mirrored } = self.select_topics(metadata, &returning);
+        let Selection {
+            mut active,
+            mut mirrored,
+        } = self.select_topics(metadata, &returning);
         // A reversal also makes a stopped mirror run again.
         let is_running = self.is_running() || !reversed.is_empty();
         mirrored.extend(reversed);
-        let mut plan = Plan { acls: Some(AclChanges::default()), mirrored, ..Plan::default() };
+        let mut plan = Plan {
+            acls: Some(AclChanges::default()),
+            mirrored,
+            ..Plan::default()
+        };
         let mut answers = reading::topic_configs(source, active.keys().cloned().collect());
         while let Some(results) = answers.next().await {
             for result in results? {
-                let Some(topic) = active.remove(&result.resource_name) else { continue };
-                plan.topics.extend(self.topic_change(topic, reading::described(result)));
+                let Some(topic) = active.remove(&result.resource_name) else {
+                    continue;
+                };
+                plan.topics
+                    .extend(self.topic_change(topic, reading::described(result)));
             }
         }
         for topic in active.into_values() {
-            plan.topics.extend(self.topic_change(topic, Err(SyncError::Omitted)));
+            plan.topics
+                .extend(self.topic_change(topic, Err(SyncError::Omitted)));
         }
         if !is_running {
             return Ok(plan);
@@ -191,32 +236,61 @@ impl<'a> Round<'a> {
             let described = reading::quotas(source).await;
             plan.copies = self.quota_changes(described);
         }
-        let copied = self.copies().filter_map(|copy| copy.group().map(str::to_owned)).collect();
+        let copied = self
+            .copies()
+            .filter_map(|copy| copy.group().map(str::to_owned))
+            .collect();
         let described = reading::group_configs(source, copied).await;
         plan.copies.extend(self.group_config_changes(described));
         Ok(plan)
     }
 
-    async fn carry_out(&mut self, destination: &dyn Destination, plan: Plan) -> Result<(), SyncError> {
+    async fn carry_out(
+        &mut self,
+        destination: &dyn Destination,
+        plan: Plan,
+    ) -> Result<(), SyncError> {
         let acls = match &plan.acls {
             Some(changes) => self.send_acls(destination, changes).await?,
             None => Stored::Partly,
         };
         let may_create = acls == Stored::Fully || self.target.config.authorizer().is_none();
-        let topics = plan.topics.into_iter().filter(|topic| may_create || !topic.topic_id.is_zero()).collect();
+        let topics = plan
+            .topics
+            .into_iter()
+            .filter(|topic| may_create || !topic.topic_id.is_zero())
+            .collect();
         for topics in topics::batches(topics) {
-            self.send(destination, UpdateMirrorRequest { topics, ..Default::default() }).await?;
+            self.send(
+                destination,
+                UpdateMirrorRequest {
+                    topics,
+                    ..Default::default()
+                },
+            )
+            .await?;
         }
         self.send_copies(destination, &plan.copies).await.map(drop)
     }
 
     /// Keeps a denied client denied at every step. They count as fully stored if new topics are as protected as at the
     /// source.
-    async fn send_acls(&mut self, destination: &dyn Destination, changes: &AclChanges) -> Result<Stored, SyncError> {
+    async fn send_acls(
+        &mut self,
+        destination: &dyn Destination,
+        changes: &AclChanges,
+    ) -> Result<Stored, SyncError> {
         // With this setting, a grant also keeps everyone else out.
-        let is_open = self.target.config.authorizer().is_some_and(|it| it.allow_everyone_if_no_acl_found);
-        let denials = self.send_copies(destination, &changes.added_denials).await?;
-        let has_all_denials = denials == Stored::Fully && !changes.omitted.contains(&Permission::Deny);
+        let is_open = self
+            .target
+            .config
+            .authorizer()
+            .is_some_and(|it| it.allow_everyone_if_no_acl_found);
+        let denials = self
+            .send_copies(destination, &changes.added_denials)
+            .await?;
+        let has_all_denials =
+            denials == Stored::Fully && !changes.omitted.contains(&Permission::Deny);
         let mut has_all_grants = false;
         if has_all_denials {
             let grants = self.send_copies(destination, &changes.added_grants).await?;
@@ -224,9 +298,12 @@ impl<'a> Round<'a> {
         }
         let is_protected = has_all_denials && (has_all_grants || !is_open);
         if is_protected || !is_open {
-            let revocations = self.send_copies(destination, &changes.removed_grants).await?;
+            let revocations = self
+                .send_copies(destination, &changes.removed_grants)
+                .await?;
             if is_protected && revocations == Stored::Fully {
-                self.send_copies(destination, &changes.removed_denials).await?;
+                self.send_copies(destination, &changes.removed_denials)
+                    .await?;
             }
         }
         if is_protected {
@@ -243,7 +320,10 @@ impl<'a> Round<'a> {
     ) -> Result<Stored, SyncError> {
         let mut stored = Stored::Fully;
         for batch in copies.chunks(BATCH_SIZE) {
-            let request = UpdateMirrorRequest { copies: batch.to_vec(), ..Default::default() };
+            let request = UpdateMirrorRequest {
+                copies: batch.to_vec(),
+                ..Default::default()
+            };
             if self.send(destination, request).await? == Stored::Partly {
                 stored = Stored::Partly;
             }
@@ -251,12 +331,30 @@ impl<'a> Round<'a> {
         Ok(stored)
     }
 
-    async fn send(&mut self, destination: &dyn Destination, request: UpdateMirrorRequest) -> Result<Stored, SyncError> {
-        let response = destination.update(UpdateMirrorRequest { name: self.target.name.to_owned(), ..request }).await?;
-        let stored = if response.refusals.is_empty() { Stored::Fully } else { Stored::Partly };
+    async fn send(
+        &mut self,
+        destination: &dyn Destination,
+        request: UpdateMirrorRequest,
+    ) -> Result<Stored, SyncError> {
+        let response = destination
+            .update(UpdateMirrorRequest {
+                name: self.target.name.to_owned(),
+                ..request
+            })
+            .await?;
+        let stored = if response.refusals.is_empty() {
+            Stored::Fully
+        } else {
+            Stored::Partly
+        };
         for it in response.refusals {
             let severity = MirrorSeverity::from_code(it.severity).unwrap_or(MirrorSeverity::Error);
-            self.findings.insert(Finding { severity, topic: it.topic, group: it.group, message: it.message });
+            self.findings.insert(Finding {
+                severity,
+                topic: it.topic,
+                group: it.group,
+                message: it.message,
+            });
         }
         Ok(stored)
     }

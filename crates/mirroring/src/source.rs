@@ -116,22 +116,48 @@ impl SourceCluster {
     ///
     /// # Errors
     /// If no broker answers, or its list of brokers cannot be used.
-    pub async fn metadata(&self, topics: Option<&[TopicName]>) -> Result<MetadataResponse, SourceError> {
-        let (request, first) = (metadata_request(topics), self.shared(None, self.connect_to_any()).await?);
+    pub async fn metadata(
+        &self,
+        topics: Option<&[TopicName]>,
+    ) -> Result<MetadataResponse, SourceError> {
+        let (request, first) = (
+            metadata_request(topics),
+            self.shared(None, self.connect_to_any()).await?,
+        );
         let mut metadata = first.request(&request).await?;
         let leave = || drop(self.shared.lock().remove(&None));
-        let listed = self.dialer.check_metadata(&metadata, first.address()).inspect_err(|_| leave())?;
-        let others = if metadata.topics.is_empty() { Vec::new() } else { self.other_brokers(listed, first.address()) };
-        let views = others.into_iter().map(|other| timeout(SECOND_VIEW_MAX, self.view_of(other, &request)));
-        for view in join_all(Vec::from_iter(views)).await.into_iter().flatten().flatten() {
+        let listed = self
+            .dialer
+            .check_metadata(&metadata, first.address())
+            .inspect_err(|_| leave())?;
+        let others = if metadata.topics.is_empty() {
+            Vec::new()
+        } else {
+            self.other_brokers(listed, first.address())
+        };
+        let views = others
+            .into_iter()
+            .map(|other| timeout(SECOND_VIEW_MAX, self.view_of(other, &request)));
+        for view in join_all(Vec::from_iter(views))
+            .await
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
             if adopt_later_leaders(&mut metadata, view) {
                 leave();
             }
         }
         let addresses = broker_addresses(&metadata)?;
         let mut known = self.addresses.lock();
-        let has_stayed = |id| addresses.get(&id).is_some_and(|new| known.get(&id).is_none_or(|old| old == new));
-        self.shared.lock().retain(|broker, _| broker.is_none_or(has_stayed));
+        let has_stayed = |id| {
+            addresses
+                .get(&id)
+                .is_some_and(|new| known.get(&id).is_none_or(|old| old == new))
+        };
+        self.shared
+            .lock()
+            .retain(|broker, _| broker.is_none_or(has_stayed));
         *known = addresses;
         Ok(metadata)
     }
@@ -141,7 +167,13 @@ impl SourceCluster {
     /// # Errors
     /// If the broker is not known or cannot be reached, refuses the login, or belongs to another cluster.
     pub async fn connect(&self, broker: BrokerId) -> Result<SourceConnection, SourceError> {
-        let address = || self.addresses.lock().get(&broker).cloned().ok_or(SourceError::UnknownBroker(broker));
+        let address = || {
+            self.addresses
+                .lock()
+                .get(&broker)
+                .cloned()
+                .ok_or(SourceError::UnknownBroker(broker))
+        };
         if address().is_err() {
             self.metadata(Some(&[])).await?;
         }
@@ -152,10 +184,16 @@ impl SourceCluster {
     ///
     /// # Errors
     /// See [`Self::connect`].
-    pub async fn connection(&self, broker: Option<BrokerId>) -> Result<SourceConnection, SourceError> {
+    pub async fn connection(
+        &self,
+        broker: Option<BrokerId>,
+    ) -> Result<SourceConnection, SourceError> {
         // Boxed, so that each of many requests need not have room for the handshakes.
         match broker {
-            Some(id) => self.shared(broker, async { Box::pin(self.connect(id)).await }).await,
+            Some(id) => {
+                self.shared(broker, async { Box::pin(self.connect(id)).await })
+                    .await
+            }
             None => self.shared(None, self.connect_to_any()).await,
         }
     }
@@ -164,7 +202,11 @@ impl SourceCluster {
     ///
     /// # Errors
     /// If there is no response. Error codes within one are left to the caller.
-    pub async fn ask<Q: Request>(&self, broker: Option<BrokerId>, request: &Q) -> Result<Q::Response, SourceError> {
+    pub async fn ask<Q: Request>(
+        &self,
+        broker: Option<BrokerId>,
+        request: &Q,
+    ) -> Result<Q::Response, SourceError> {
         self.ask_at_most(broker, i16::MAX, request).await
     }
 
@@ -178,14 +220,20 @@ impl SourceCluster {
         version: i16,
         request: &Q,
     ) -> Result<Q::Response, SourceError> {
-        self.connection(broker).await?.request_at_most(version, request).await
+        self.connection(broker)
+            .await?
+            .request_at_most(version, request)
+            .await
     }
 
     /// The version in which [`Self::ask`] sends a request.
     ///
     /// # Errors
     /// [`SourceError::Unsupported`] if there is none, and those of [`Self::connect`].
-    pub async fn version_of<Q: Request>(&self, broker: Option<BrokerId>) -> Result<i16, SourceError> {
+    pub async fn version_of<Q: Request>(
+        &self,
+        broker: Option<BrokerId>,
+    ) -> Result<i16, SourceError> {
         self.connection(broker).await?.version_of::<Q>()
     }
 
@@ -198,15 +246,23 @@ impl SourceCluster {
         let asked_at = Instant::now();
         let mut last = slot.lock().await;
         match &*last {
-            Some((Ok(open), at)) if !open.has_ended() && at.elapsed() < SHARED_AGE_MAX => Ok(open.clone()),
+            Some((Ok(open), at)) if !open.has_ended() && at.elapsed() < SHARED_AGE_MAX => {
+                Ok(open.clone())
+            }
             Some((Err(error), at)) if asked_at < *at + RECONNECT_BACKOFF => Err(error.clone()),
             _ => last.insert((opening.await, Instant::now())).0.clone(),
         }
     }
 
     /// The next broker in turn besides the one at `first`. Two, if that address may be another name for one of them.
-    fn other_brokers(&self, listed: BTreeMap<BrokerId, Address>, first: &str) -> Vec<(BrokerId, Address)> {
-        let (same, mut others): (Vec<_>, Vec<_>) = listed.into_iter().partition(|(_, address)| shown(address) == first);
+    fn other_brokers(
+        &self,
+        listed: BTreeMap<BrokerId, Address>,
+        first: &str,
+    ) -> Vec<(BrokerId, Address)> {
+        let (same, mut others): (Vec<_>, Vec<_>) = listed
+            .into_iter()
+            .partition(|(_, address)| shown(address) == first);
         let turn = self.second_views.fetch_add(1, Ordering::Relaxed) % others.len().max(1);
         others.rotate_left(turn);
         others.truncate(if same.is_empty() { 2 } else { 1 });
@@ -218,9 +274,12 @@ impl SourceCluster {
         (id, address): (BrokerId, Address),
         request: &MetadataRequest,
     ) -> Result<MetadataResponse, SourceError> {
-        let connection = self.shared(Some(id), self.dialer.open(address, Some(id))).await?;
+        let connection = self
+            .shared(Some(id), self.dialer.open(address, Some(id)))
+            .await?;
         let metadata = connection.request(request).await?;
-        self.dialer.check_metadata(&metadata, connection.address())?;
+        self.dialer
+            .check_metadata(&metadata, connection.address())?;
         Ok(metadata)
     }
 
@@ -230,8 +289,14 @@ impl SourceCluster {
         let (known, bootstrap) = (self.addresses.lock(), &self.config().bootstrap_servers);
         let mut candidates = Vec::new();
         for turn in 0..bootstrap.len().max(TRIED_BROKERS_MAX) {
-            let broker = known.values().nth((search + turn) % known.len().max(1)).filter(|_| turn < TRIED_BROKERS_MAX);
-            for address in broker.into_iter().chain(bootstrap.get((search + turn) % bootstrap.len().max(1))) {
+            let broker = known
+                .values()
+                .nth((search + turn) % known.len().max(1))
+                .filter(|_| turn < TRIED_BROKERS_MAX);
+            for address in broker
+                .into_iter()
+                .chain(bootstrap.get((search + turn) % bootstrap.len().max(1)))
+            {
                 if !candidates.contains(address) {
                     candidates.push(address.clone());
                 }
@@ -241,7 +306,8 @@ impl SourceCluster {
     }
 
     async fn connect_to_any(&self) -> Result<SourceConnection, SourceError> {
-        let (mut candidates, mut attempts) = (self.candidates().into_iter(), FuturesUnordered::new());
+        let (mut candidates, mut attempts) =
+            (self.candidates().into_iter(), FuturesUnordered::new());
         let mut failure = SourceError::Unreachable("the source has no address".to_owned());
         loop {
             if let Some(address) = candidates.next() {
@@ -249,9 +315,13 @@ impl SourceCluster {
             }
             match timeout(UNTIL_NEXT_BROKER, attempts.next()).await {
                 Ok(Some(Ok(connection))) => return Ok(connection),
-                Ok(Some(Err(error @ (SourceError::Settings(_) | SourceError::Login(_))))) => return Err(error),
+                Ok(Some(Err(error @ (SourceError::Settings(_) | SourceError::Login(_))))) => {
+                    return Err(error);
+                }
                 // A broker that answers explains more than one that is down.
-                Ok(Some(Err(error))) if matches!(failure, SourceError::Unreachable(_)) => failure = error,
+                Ok(Some(Err(error))) if matches!(failure, SourceError::Unreachable(_)) => {
+                    failure = error
+                }
                 Ok(None) => return Err(failure),
                 Ok(Some(Err(_))) | Err(_) => {}
             }
@@ -260,27 +330,48 @@ impl SourceCluster {
 }
 
 pub(crate) fn metadata_request(topics: Option<&[TopicName]>) -> MetadataRequest {
-    let topic = |name: &TopicName| MetadataRequestTopic { name: Some(name.to_string()), ..Default::default() };
+    let topic = |name: &TopicName| MetadataRequestTopic {
+        name: Some(name.to_string()),
+        ..Default::default()
+    };
     let topics = topics.map(|names| names.iter().map(topic).collect());
-    MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() }
+    MetadataRequest {
+        topics,
+        allow_auto_topic_creation: false,
+        ..Default::default()
+    }
 }
 
 /// The host and port of each broker of a source.
 ///
 /// # Errors
 /// If there are none or too many, or one is invalid.
-pub fn broker_addresses(metadata: &MetadataResponse) -> Result<BTreeMap<BrokerId, Address>, SourceError> {
+pub fn broker_addresses(
+    metadata: &MetadataResponse,
+) -> Result<BTreeMap<BrokerId, Address>, SourceError> {
     let (count, code) = (metadata.brokers.len(), metadata.error_code);
     if code != 0 {
-        return Err(SourceError::Malformed(format!("its metadata has the error {code}")));
+        return Err(SourceError::Malformed(format!(
+            "its metadata has the error {code}"
+        )));
     }
     if !(1..=BROKERS_MAX).contains(&count) {
-        return Err(SourceError::Malformed(format!("it names {count} brokers, and not 1 to {BROKERS_MAX}")));
+        return Err(SourceError::Malformed(format!(
+            "it names {count} brokers, and not 1 to {BROKERS_MAX}"
+        )));
     }
-    let addresses = metadata.brokers.iter().map(|broker| match u16::try_from(broker.port) {
-        Ok(port) if is_word(&broker.host) => Ok((BrokerId(broker.node_id), (broker.host.clone(), port))),
-        _ => Err(SourceError::Malformed(format!("broker {} has no valid address", broker.node_id))),
-    });
+    let addresses = metadata
+        .brokers
+        .iter()
+        .map(|broker| match u16::try_from(broker.port) {
+            Ok(port) if is_word(&broker.host) => {
+                Ok((BrokerId(broker.node_id), (broker.host.clone(), port)))
+            }
+            _ => Err(SourceError::Malformed(format!(
+                "broker {} has no valid address",
+                broker.node_id
+            ))),
+        });
     addresses.collect()
 }
 

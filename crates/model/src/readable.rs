@@ -51,7 +51,9 @@ pub fn counted(number: impl Display, noun: &str) -> String {
 pub fn printable(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
-        if character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+        if character.is_control()
+            || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+        {
             escaped.extend(character.escape_default());
         } else {
             escaped.push(character);
@@ -63,14 +65,25 @@ pub fn printable(text: &str) -> String {
 /// Lines whose cells stand below each other, and are [`printable`]. All rows have as many cells as the first.
 #[must_use]
 pub fn table(rows: &[Vec<String>]) -> String {
-    let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
+    let rows: Vec<Vec<String>> = rows
+        .iter()
+        .map(|row| row.iter().map(|cell| printable(cell)).collect())
+        .collect();
     let columns = rows.first().map_or(0, Vec::len);
-    let widths: Vec<_> =
-        (0..columns).map(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0)).collect();
+    let widths: Vec<_> = (0..columns)
+        .map(|column| {
+            rows.iter()
+                .map(|row| row[column].chars().count())
+                .max()
+                .unwrap_or(0)
+        })
+        .collect();
     let mut text = String::new();
     for row in rows {
         // A width in a format is limited to 16 bits, and an escaped name may be longer.
-        let pad = |(cell, width): (&String, &usize)| cell.clone() + &" ".repeat(width - cell.chars().count());
+        let pad = |(cell, width): (&String, &usize)| {
+            cell.clone() + &" ".repeat(width - cell.chars().count())
+        };
         let cells: Vec<_> = row.iter().zip(&widths).map(pad).collect();
         let _ = writeln!(text, "{}", cells.join("  ").trim_end());
     }
@@ -84,33 +97,67 @@ mod tests {
     #[test]
     fn sizes_have_at_most_three_digits() {
         let sizes = [0, 999, 1000, 9960, 999_499, 999_500, u64::MAX].map(size);
-        assert_eq!(sizes, ["0 B", "999 B", "1.0 KB", "10 KB", "999 KB", "1.0 MB", "18 EB"]);
+        assert_eq!(
+            sizes,
+            [
+                "0 B", "999 B", "1.0 KB", "10 KB", "999 KB", "1.0 MB", "18 EB"
+            ]
+        );
     }
 
     #[test]
     fn times_have_at_most_two_units() {
-        let times = [0, 250, 1000, 1500, 59_999, 60_000, 185_000, 3_660_000, 604_800_000];
-        let expected = ["0 s", "250 ms", "1 s", "1500 ms", "59 s", "1 min", "3 min 5 s", "1 h 1 min", "7 d"];
+        let times = [
+            0,
+            250,
+            1000,
+            1500,
+            59_999,
+            60_000,
+            185_000,
+            3_660_000,
+            604_800_000,
+        ];
+        let expected = [
+            "0 s",
+            "250 ms",
+            "1 s",
+            "1500 ms",
+            "59 s",
+            "1 min",
+            "3 min 5 s",
+            "1 h 1 min",
+            "7 d",
+        ];
         assert_eq!(times.map(Duration::from_millis).map(rounded_time), expected);
     }
 
     #[test]
     fn only_one_has_no_plural() {
         assert_eq!(
-            [counted(0, "topic"), counted(1, "batch"), counted(2, "batch")],
+            [
+                counted(0, "topic"),
+                counted(1, "batch"),
+                counted(2, "batch")
+            ],
             ["0 topics", "1 batch", "2 batches"]
         );
     }
 
     #[test]
     fn names_of_clients_cannot_control_the_terminal() {
-        let rows = [["\u{1b}[2J\n", "a"], ["Jürgen's", "b"]].map(|row| row.map(str::to_owned).to_vec());
+        let rows =
+            [["\u{1b}[2J\n", "a"], ["Jürgen's", "b"]].map(|row| row.map(str::to_owned).to_vec());
         assert_eq!(table(&rows), "\\u{1b}[2J\\n  a\nJürgen's     b\n");
     }
 
     #[test]
     fn cell_may_be_wider_than_a_format_allows() {
-        let rows = [["x".repeat(70_000), "a".to_owned()], ["y".to_owned(), "b".to_owned()]].map(Vec::from);
+        let rows = [
+            ["x".repeat(70_000), "a".to_owned()],
+            ["y".to_owned(), "b".to_owned()],
+        ]
+        .map(Vec::from);
         assert_eq!(table(&rows).len(), 2 * 70_004);
     }
 }

@@ -47,7 +47,10 @@ impl TopicName {
         if name.len() > Self::LENGTH_MAX {
             return Err(InvalidTopicName::TooLong(name.to_owned()));
         }
-        if !name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-')) {
+        if !name
+            .bytes()
+            .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'))
+        {
             return Err(InvalidTopicName::Characters(name.to_owned()));
         }
         Ok(())
@@ -62,7 +65,10 @@ impl TopicName {
     /// Whether this is one of Kafka's own topics, which it reports as `IsInternal`.
     #[must_use]
     pub fn is_internal(&self) -> bool {
-        matches!(&*self.0, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
+        matches!(
+            &*self.0,
+            "__consumer_offsets" | "__transaction_state" | "__share_group_state"
+        )
     }
 }
 

@@ -17,14 +17,24 @@ pub(crate) struct AddressRates {
 impl AddressRates {
     pub(crate) fn new(window: QuotaWindow) -> Self {
         let ledger = Ledger::new(QuotaKind::Connection, window);
-        Self { quotas: AddressQuotas::default(), ledger, origin: Instant::now() }
+        Self {
+            quotas: AddressQuotas::default(),
+            ledger,
+            origin: Instant::now(),
+        }
     }
 
     /// Counts a connection, or returns how long to hold it before it is closed. The default does not apply on a
     /// protected listener, so that it cannot keep brokers apart.
     pub(crate) fn admit(&mut self, address: IpAddr, is_protected: bool) -> Result<(), Duration> {
-        let quota = if is_protected { self.quotas.naming(address) } else { self.quotas.of(address) };
-        quota.map_or(Ok(()), |quota| self.ledger.admit(&quota, 1.0, self.origin.elapsed()))
+        let quota = if is_protected {
+            self.quotas.naming(address)
+        } else {
+            self.quotas.of(address)
+        };
+        quota.map_or(Ok(()), |quota| {
+            self.ledger.admit(&quota, 1.0, self.origin.elapsed())
+        })
     }
 
     pub(crate) fn usage(&self) -> Vec<Usage> {

@@ -60,7 +60,12 @@ pub trait ByteStream: Send + Debug {
     ///
     /// # Errors
     /// Returns the stream's error.
-    fn poll_read(&mut self, context: &mut Context<'_>, buffer: &mut BytesMut, limit: usize) -> Poll<io::Result<usize>>;
+    fn poll_read(
+        &mut self,
+        context: &mut Context<'_>,
+        buffer: &mut BytesMut,
+        limit: usize,
+    ) -> Poll<io::Result<usize>>;
 
     /// Ready when the connection is broken, even if bytes that the peer sent before are still unread. A peer that has
     /// only closed its end of the stream may still read.

@@ -20,7 +20,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use dohle_protocol::header::{ActiveController, ForwardedClient};
 use dohle_protocol::messages::ApiVersionsResponse;
-use dohle_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, Request, VersionRange, Writer};
+use dohle_protocol::{
+    ApiKey, DecodeError, ErrorCode, Message, Reader, Request, VersionRange, Writer,
+};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
@@ -86,7 +88,10 @@ impl ResponseLimits {
     #[must_use]
     pub fn new(each_bytes: usize, total_bytes: usize) -> Self {
         let arriving = Arc::new(Semaphore::new(total_bytes.min(Semaphore::MAX_PERMITS)));
-        Self { each_bytes: each_bytes.min(total_bytes), arriving }
+        Self {
+            each_bytes: each_bytes.min(total_bytes),
+            arriving,
+        }
     }
 }
 
@@ -111,7 +116,13 @@ impl Call {
     pub fn new<Q: Request>(request: &Q, version: i16) -> Self {
         let mut writer = Writer::new();
         request.encode(&mut writer, version);
-        Self { api_key: Q::KEY, version, body: writer.into_bytes(), client: None, expects_response: true }
+        Self {
+            api_key: Q::KEY,
+            version,
+            body: writer.into_bytes(),
+            client: None,
+            expects_response: true,
+        }
     }
 }
 
@@ -203,11 +214,17 @@ impl Client {
         runtime: &Handle,
         deadline: Instant,
     ) -> Result<Self, CallError> {
-        let ClientOptions { client_id, is_node, credentials, expected_node } = options;
+        let ClientOptions {
+            client_id,
+            is_node,
+            credentials,
+            expected_node,
+        } = options;
         let mut client = Self::start(stream, client_id, is_node, limits, runtime);
         let has_expectation = expected_node.is_some();
         client.versions = Arc::new(versions::negotiate(&client, expected_node, deadline).await?);
-        client.is_unconfirmed = has_expectation && !versions::checks_expected_broker(&client.versions);
+        client.is_unconfirmed =
+            has_expectation && !versions::checks_expected_broker(&client.versions);
         client.is_node &= !client.is_kafkas_controller();
         if let Some(credentials) = credentials {
             client.session = Session::begin(&client, credentials, runtime, deadline).await?;
@@ -271,7 +288,9 @@ impl Client {
         ];
         let mut is_elsewhere = false;
         if self.is_unconfirmed {
-            response.visit_errors(&mut |code| is_elsewhere |= ELSEWHERE.iter().any(|error| error.code() == code));
+            response.visit_errors(&mut |code| {
+                is_elsewhere |= ELSEWHERE.iter().any(|error| error.code() == code)
+            });
         }
         is_elsewhere
     }
@@ -307,7 +326,11 @@ impl Client {
     /// Whether the connection is known to have ended, or has lost its session.
     #[must_use]
     pub fn has_ended(&self) -> bool {
-        self.queue.has_ended() || self.session.as_ref().is_some_and(|session| session.has_failed())
+        self.queue.has_ended()
+            || self
+                .session
+                .as_ref()
+                .is_some_and(|session| session.has_failed())
     }
 
     /// Resolves with the reason once the connection has ended.
@@ -325,8 +348,15 @@ impl Client {
     ///
     /// # Errors
     /// See [`CallError`].
-    pub async fn request<Q: Request>(&self, request: &Q, deadline: Instant) -> Result<Q::Response, CallError> {
-        Ok(self.call(Call::new(request, self.version_of::<Q>()?), deadline).await?.decode()?)
+    pub async fn request<Q: Request>(
+        &self,
+        request: &Q,
+        deadline: Instant,
+    ) -> Result<Q::Response, CallError> {
+        Ok(self
+            .call(Call::new(request, self.version_of::<Q>()?), deadline)
+            .await?
+            .decode()?)
     }
 
     /// Sends an encoded request, and waits for its response until `deadline`.
@@ -348,7 +378,13 @@ impl Client {
         body: Bytes,
         deadline: Instant,
     ) -> Result<Bytes, CallError> {
-        let call = Call { api_key, version, body, client: None, expects_response: true };
+        let call = Call {
+            api_key,
+            version,
+            body,
+            client: None,
+            expects_response: true,
+        };
         self.call(call, deadline).await.map(|answer| answer.body)
     }
 
@@ -356,17 +392,33 @@ impl Client {
     ///
     /// # Errors
     /// [`CallError::TimedOut`] if the queue stays full, and the errors of the re-authentication.
-    pub async fn send(&self, call: Call, deadline: Instant) -> Result<PendingClientResponse, CallError> {
+    pub async fn send(
+        &self,
+        call: Call,
+        deadline: Instant,
+    ) -> Result<PendingClientResponse, CallError> {
         let (reply, answer) = oneshot::channel();
         let queuing = async {
             let _turn = match &self.session {
                 Some(session) => session.admit(self, call.api_key).await?,
                 None => None,
             };
-            self.queue.push(QueuedRequest { call, is_node: self.is_node, reply }).await;
+            self.queue
+                .push(QueuedRequest {
+                    call,
+                    is_node: self.is_node,
+                    reply,
+                })
+                .await;
             Ok::<_, CallError>(())
         };
-        timeout_at(deadline, queuing).await.map_err(|_| CallError::TimedOut)??;
-        Ok(PendingClientResponse { answer, queue: self.queue.clone(), deadline })
+        timeout_at(deadline, queuing)
+            .await
+            .map_err(|_| CallError::TimedOut)??;
+        Ok(PendingClientResponse {
+            answer,
+            queue: self.queue.clone(),
+            deadline,
+        })
     }
 }

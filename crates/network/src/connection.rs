@@ -36,7 +36,12 @@ pub struct Connection {
 impl Connection {
     /// A connection of a listener. Created by servers, and by tests of a service.
     #[must_use]
-    pub fn new(id: u64, listener_name: Arc<str>, peer_address: SocketAddr, local_address: SocketAddr) -> Self {
+    pub fn new(
+        id: u64,
+        listener_name: Arc<str>,
+        peer_address: SocketAddr,
+        local_address: SocketAddr,
+    ) -> Self {
         Self {
             id,
             listener_name,
@@ -60,7 +65,9 @@ impl Connection {
     /// Whether the memory of the node is limited, and unread responses have exhausted their budget.
     #[must_use]
     pub fn lacks_response_memory(&self) -> bool {
-        self.unsent.as_ref().is_some_and(|unsent| unsent.shortage() >= MemoryPressure::Severe)
+        self.unsent
+            .as_ref()
+            .is_some_and(|unsent| unsent.shortage() >= MemoryPressure::Severe)
     }
 
     /// What is known about the client, for the server's list of connections.
@@ -93,7 +100,10 @@ impl Connection {
     /// A request that waits for news may then answer without any, so that it does not hold up the next one. Also
     /// resolves if the connection only waits for this request in order to close.
     pub fn next_frame(&self) -> impl Future<Output = ()> + Send + 'static {
-        let mut waiting = self.waiting_frames.get_or_init(watch::Sender::default).subscribe();
+        let mut waiting = self
+            .waiting_frames
+            .get_or_init(watch::Sender::default)
+            .subscribe();
         async move {
             if waiting.changed().await.is_err() {
                 std::future::pending::<()>().await;
@@ -122,9 +132,14 @@ impl Connection {
 
     /// Reports that the first stage of a request has ended.
     pub(crate) fn request_started(&self, api_key: Option<i16>) {
-        const FOR_RECORDS: [i16; 3] = [ApiKey::Produce.code(), ApiKey::Fetch.code(), ApiKey::ShareFetch.code()];
+        const FOR_RECORDS: [i16; 3] = [
+            ApiKey::Produce.code(),
+            ApiKey::Fetch.code(),
+            ApiKey::ShareFetch.code(),
+        ];
         let is_for_records = api_key.is_some_and(|key| FOR_RECORDS.contains(&key));
-        self.follows_records.store(is_for_records, Ordering::Relaxed);
+        self.follows_records
+            .store(is_for_records, Ordering::Relaxed);
         if is_for_records {
             self.has_carried_records.store(true, Ordering::Relaxed);
         }
@@ -179,12 +194,17 @@ impl Connection {
 
     /// Stores the client id of the first request. For all later ones, this only reads a flag.
     pub fn note_client_id(&self, client_id: Option<&str>) {
-        self.peer.client_id.get_or_init(|| shortened(client_id.unwrap_or_default()).into());
+        self.peer
+            .client_id
+            .get_or_init(|| shortened(client_id.unwrap_or_default()).into());
     }
 
     /// Stores the client's name and version.
     pub fn set_client_software(&self, name: &str, version: &str) {
-        let software = ClientSoftware { name: name.to_owned(), version: version.to_owned() };
+        let software = ClientSoftware {
+            name: name.to_owned(),
+            version: version.to_owned(),
+        };
         *self.peer.software.lock() = Some(Arc::new(software));
     }
 
@@ -208,9 +228,15 @@ mod tests {
         let (first, second) = (Arc::new(1_u8), Arc::new(2_u16));
         connection.keep(Arc::clone(&first));
         connection.keep(Arc::clone(&second));
-        assert_eq!((Arc::strong_count(&first), Arc::strong_count(&second)), (2, 2));
+        assert_eq!(
+            (Arc::strong_count(&first), Arc::strong_count(&second)),
+            (2, 2)
+        );
         connection.keep(Arc::new(3_u8));
-        assert_eq!((Arc::strong_count(&first), Arc::strong_count(&second)), (1, 2));
+        assert_eq!(
+            (Arc::strong_count(&first), Arc::strong_count(&second)),
+            (1, 2)
+        );
         drop(connection);
         assert_eq!(Arc::strong_count(&second), 1);
     }

@@ -69,24 +69,30 @@ impl ConnectionControl {
     }
 
     pub(crate) fn received(&self, size_bytes: usize, now: Instant) {
-        self.traffic.received_bytes.fetch_add(size_bytes as u64, Ordering::Relaxed);
+        self.traffic
+            .received_bytes
+            .fetch_add(size_bytes as u64, Ordering::Relaxed);
         add_as_only_writer(&self.received_bytes, size_bytes);
         self.touch(now);
     }
 
     pub(crate) fn sent(&self, size_bytes: usize, now: Instant) {
-        self.traffic.sent_bytes.fetch_add(size_bytes as u64, Ordering::Relaxed);
+        self.traffic
+            .sent_bytes
+            .fetch_add(size_bytes as u64, Ordering::Relaxed);
         add_as_only_writer(&self.sent_bytes, size_bytes);
         self.touch(now);
     }
 
     fn touch(&self, now: Instant) {
-        self.last_active_ms.store(self.since_opened_ms(now), Ordering::Relaxed);
+        self.last_active_ms
+            .store(self.since_opened_ms(now), Ordering::Relaxed);
     }
 
     /// Notes that the connection takes no frame before `until`.
     pub(crate) fn throttled(&self, until: Instant) {
-        self.throttled_until_ms.fetch_max(self.since_opened_ms(until).max(1), Ordering::Relaxed);
+        self.throttled_until_ms
+            .fetch_max(self.since_opened_ms(until).max(1), Ordering::Relaxed);
     }
 
     fn since_opened_ms(&self, at: Instant) -> u64 {
@@ -119,5 +125,8 @@ impl ConnectionControl {
 
 /// Only the connection's task counts, so it needs no atomic addition, which would cost as much as a lock.
 fn add_as_only_writer(counter: &AtomicU64, amount: usize) {
-    counter.store(counter.load(Ordering::Relaxed).wrapping_add(amount as u64), Ordering::Relaxed);
+    counter.store(
+        counter.load(Ordering::Relaxed).wrapping_add(amount as u64),
+        Ordering::Relaxed,
+    );
 }

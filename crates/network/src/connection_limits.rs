@@ -88,7 +88,10 @@ impl ConnectionLimits {
     /// The maximum number of connections for an address.
     #[must_use]
     pub fn connections_of(&self, address: IpAddr) -> usize {
-        self.connections_per_ip_overrides.get(&address).copied().unwrap_or(self.connections_per_ip_max)
+        self.connections_per_ip_overrides
+            .get(&address)
+            .copied()
+            .unwrap_or(self.connections_per_ip_max)
     }
 
     /// The limits specific to a listener.

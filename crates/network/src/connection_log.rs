@@ -29,31 +29,43 @@ impl ConnectionLog {
     /// Logs that a connection was closed by either side.
     pub(crate) fn closed(&self, listener: &str, peer: SocketAddr, reason: &CloseReason) {
         match reason {
-            CloseReason::Malformed(_) | CloseReason::UnsupportedVersion(_) | CloseReason::InvalidFrameSize { .. } => {
+            CloseReason::Malformed(_)
+            | CloseReason::UnsupportedVersion(_)
+            | CloseReason::InvalidFrameSize { .. } => {
                 self.misbehaved.line(|held_back| {
                     tracing::warn!(listener, %peer, %reason, held_back, "closed a connection");
                 });
             }
-            CloseReason::HandshakeFailed(_) | CloseReason::NotAuthenticated(_) => self.handshake.line(|held_back| {
-                tracing::info!(listener, %peer, %reason, held_back, "closed a connection");
-            }),
-            CloseReason::IdleInRequest { .. } | CloseReason::Sluggish { .. } => self.idle.line(|held_back| {
-                tracing::warn!(listener, %peer, %reason, held_back, "closed a connection");
-            }),
-            CloseReason::IdleInResponse { .. } | CloseReason::NotReading { .. } => self.not_reading.line(|held_back| {
-                tracing::warn!(listener, %peer, %reason, held_back, "closed a connection");
-            }),
+            CloseReason::HandshakeFailed(_) | CloseReason::NotAuthenticated(_) => {
+                self.handshake.line(|held_back| {
+                    tracing::info!(listener, %peer, %reason, held_back, "closed a connection");
+                })
+            }
+            CloseReason::IdleInRequest { .. } | CloseReason::Sluggish { .. } => {
+                self.idle.line(|held_back| {
+                    tracing::warn!(listener, %peer, %reason, held_back, "closed a connection");
+                })
+            }
+            CloseReason::IdleInResponse { .. } | CloseReason::NotReading { .. } => {
+                self.not_reading.line(|held_back| {
+                    tracing::warn!(listener, %peer, %reason, held_back, "closed a connection");
+                })
+            }
             CloseReason::UnansweredFailure => self.unanswered.line(|held_back| {
                 tracing::info!(listener, %peer, %reason, held_back, "closed a connection");
             }),
-            CloseReason::RegionFailed(_) | CloseReason::ResponseTooLarge { .. } => self.failed.line(|held_back| {
-                tracing::error!(listener, %peer, %reason, held_back, "closed a connection");
-            }),
+            CloseReason::RegionFailed(_) | CloseReason::ResponseTooLarge { .. } => {
+                self.failed.line(|held_back| {
+                    tracing::error!(listener, %peer, %reason, held_back, "closed a connection");
+                })
+            }
             CloseReason::PeerClosed
             | CloseReason::LoginFailed(_)
             | CloseReason::Idle
             | CloseReason::ShuttingDown
-            | CloseReason::Failed(_) => tracing::debug!(listener, %peer, %reason, "closed a connection"),
+            | CloseReason::Failed(_) => {
+                tracing::debug!(listener, %peer, %reason, "closed a connection")
+            }
         }
     }
 
@@ -81,7 +93,11 @@ impl ConnectionLog {
     /// Logs that new connections wait because the maximum number is reached.
     pub(crate) fn waiting(&self, listener: &str) {
         self.waiting.line(|held_back| {
-            tracing::warn!(listener, held_back, "connection limit reached: new connections wait");
+            tracing::warn!(
+                listener,
+                held_back,
+                "connection limit reached: new connections wait"
+            );
         });
     }
 

@@ -240,7 +240,8 @@ impl<S: Service> ConnectionTask<S> {
         match self.stream.poll_established(context) {
             Poll::Ready(Ok(())) => {
                 if let Some(name) = self.stream.peer_certificate_name() {
-                    self.connection.authenticate(Session::of(Principal::new(Principal::USER, name)));
+                    self.connection
+                        .authenticate(Session::of(Principal::new(Principal::USER, name)));
                 }
                 // It measured the handshake.
                 if self.idle_timer.take().is_some() {
@@ -260,9 +261,14 @@ impl<S: Service> ConnectionTask<S> {
             return Poll::Ready(Err(CloseReason::ShuttingDown));
         }
         let end = self.last_active + HANDSHAKE_MAX;
-        let timer = self.idle_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(end)));
+        let timer = self
+            .idle_timer
+            .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(end)));
         timer.as_mut().poll(context).map(|()| {
-            Err(CloseReason::HandshakeFailed(format!("not complete after {} seconds", HANDSHAKE_MAX.as_secs())))
+            Err(CloseReason::HandshakeFailed(format!(
+                "not complete after {} seconds",
+                HANDSHAKE_MAX.as_secs()
+            )))
         })
     }
 
@@ -277,8 +283,15 @@ impl<S: Service> ConnectionTask<S> {
             loop {
                 let frame = self.input.take(head);
                 self.is_next_reported = false;
-                let request = StartedRequest { head, at: self.last_active };
-                (self.unfinished_since, self.looked_bytes, self.delaying_looks) = (None, 0, 0);
+                let request = StartedRequest {
+                    head,
+                    at: self.last_active,
+                };
+                (
+                    self.unfinished_since,
+                    self.looked_bytes,
+                    self.delaying_looks,
+                ) = (None, 0, 0);
                 cost += head.size_bytes.max(FRAME_COST_MIN_BYTES);
                 self.spent += FRAME_COST_MIN_BYTES;
                 gathers |= self.overlaps(head);
@@ -295,9 +308,15 @@ impl<S: Service> ConnectionTask<S> {
                     .await
                 };
                 match outcome {
-                    Outcome::Now(response) if self.pending.is_empty() => self.answer(response, request, &mut None),
-                    Outcome::Now(response) => self.wait_in_line(PendingResponse::Ready(response), request),
-                    Outcome::Later(future) => self.wait_in_line(PendingResponse::Waiting(future), request),
+                    Outcome::Now(response) if self.pending.is_empty() => {
+                        self.answer(response, request, &mut None)
+                    }
+                    Outcome::Now(response) => {
+                        self.wait_in_line(PendingResponse::Ready(response), request)
+                    }
+                    Outcome::Later(future) => {
+                        self.wait_in_line(PendingResponse::Waiting(future), request)
+                    }
                     Outcome::Throttled(future, throttle) => {
                         self.throttle(throttle);
                         self.wait_in_line(PendingResponse::Waiting(future), request);
@@ -306,7 +325,9 @@ impl<S: Service> ConnectionTask<S> {
                     Outcome::Close { reason } => self.ending = Some(reason),
                 }
                 self.connection.request_started(head.api_key);
-                if cost >= self.input.turn_bytes() || self.output.size_bytes() >= TURN_RESPONSE_BYTES {
+                if cost >= self.input.turn_bytes()
+                    || self.output.size_bytes() >= TURN_RESPONSE_BYTES
+                {
                     break;
                 }
                 match self.may_take_in_turn() {
@@ -329,9 +350,19 @@ impl<S: Service> ConnectionTask<S> {
         if let Some(limited) = &mut self.held.limited {
             // The first one may always start, so it must not keep those of other connections from overlapping.
             let further = self.pending.len().saturating_sub(1);
-            let size_bytes = self.pending_bytes - self.pending.front().map_or(0, |first| first.request.head.size_bytes);
-            let ready_bytes: usize = self.pending.iter().map(PendingRequest::response_bytes).sum();
-            limited.pending.set(further * PENDING_COST_BYTES + size_bytes / PENDING_SIZE_DIVISOR + ready_bytes);
+            let size_bytes = self.pending_bytes
+                - self
+                    .pending
+                    .front()
+                    .map_or(0, |first| first.request.head.size_bytes);
+            let ready_bytes: usize = self
+                .pending
+                .iter()
+                .map(PendingRequest::response_bytes)
+                .sum();
+            limited.pending.set(
+                further * PENDING_COST_BYTES + size_bytes / PENDING_SIZE_DIVISOR + ready_bytes,
+            );
         }
     }
 
@@ -339,12 +370,20 @@ impl<S: Service> ConnectionTask<S> {
     fn is_pending_short(&self) -> bool {
         !self.pending.is_empty()
             && self.pending_overlaps
-            && self.held.limited.as_ref().is_some_and(|limited| limited.pending.shortage() != MemoryPressure::None)
+            && self
+                .held
+                .limited
+                .as_ref()
+                .is_some_and(|limited| limited.pending.shortage() != MemoryPressure::None)
     }
 
     /// The next frame, if it may start now.
     fn may_take(&mut self) -> Option<FrameHead> {
-        if self.output.is_empty() { self.may_take_in_turn() } else { None }
+        if self.output.is_empty() {
+            self.may_take_in_turn()
+        } else {
+            None
+        }
     }
 
     /// Like [`Self::may_take`], but within a turn, where unsent responses may accumulate.
@@ -353,18 +392,25 @@ impl<S: Service> ConnectionTask<S> {
             self.ending = Some(CloseReason::ShuttingDown);
         }
         let is_full = self.pending.len() >= PENDING_MAX || self.pending_bytes >= PENDING_BYTES_MAX;
-        if is_full || self.ending.is_some() || self.throttled_until.is_some() || self.is_pending_short() {
+        if is_full
+            || self.ending.is_some()
+            || self.throttled_until.is_some()
+            || self.is_pending_short()
+        {
             return None;
         }
         match self.input.head() {
             Ok(Some(head))
                 if self.held.limited.is_some()
-                    && waits_from(head).is_some_and(|pressure| self.held.unsent.shortage() >= pressure) =>
+                    && waits_from(head)
+                        .is_some_and(|pressure| self.held.unsent.shortage() >= pressure) =>
             {
                 self.throttled_until = Some(Instant::now() + RESPONSE_MEMORY_WAIT);
                 None
             }
-            Ok(head) => head.filter(|head| self.pending.is_empty() || (self.pending_overlaps && self.overlaps(*head))),
+            Ok(head) => head.filter(|head| {
+                self.pending.is_empty() || (self.pending_overlaps && self.overlaps(*head))
+            }),
             Err(InvalidFrameSize(size_bytes)) => {
                 self.ending = Some(CloseReason::InvalidFrameSize { size_bytes });
                 None
@@ -377,7 +423,8 @@ impl<S: Service> ConnectionTask<S> {
     }
 
     fn wait_in_line(&mut self, answer: PendingResponse, request: StartedRequest) {
-        self.pending_overlaps = self.overlaps(request.head) && (self.pending_overlaps || self.pending.is_empty());
+        self.pending_overlaps =
+            self.overlaps(request.head) && (self.pending_overlaps || self.pending.is_empty());
         self.pending_bytes += request.head.size_bytes;
         self.pending.push_back(PendingRequest { answer, request });
     }
@@ -390,8 +437,15 @@ impl<S: Service> ConnectionTask<S> {
         }
         // Read once for all responses that became ready together.
         let mut now = None;
-        while self.pending.front_mut().is_some_and(|first| first.poll(context)) {
-            let Some(PendingRequest { answer: PendingResponse::Ready(response), request }) = self.pending.pop_front()
+        while self
+            .pending
+            .front_mut()
+            .is_some_and(|first| first.poll(context))
+        {
+            let Some(PendingRequest {
+                answer: PendingResponse::Ready(response),
+                request,
+            }) = self.pending.pop_front()
             else {
                 unreachable!("poll returned true, so the response is ready")
             };
@@ -405,13 +459,25 @@ impl<S: Service> ConnectionTask<S> {
         if let Some(api_key) = request.head.api_key
             && self.control.request_times().is_on()
         {
-            let took = now.get_or_insert_with(Instant::now).saturating_duration_since(request.at);
-            let kind = RequestKind { api_key, is_replication };
-            self.control.request_times().record(kind, request.head.api_version, took);
+            let took = now
+                .get_or_insert_with(Instant::now)
+                .saturating_duration_since(request.at);
+            let kind = RequestKind {
+                api_key,
+                is_replication,
+            };
+            self.control
+                .request_times()
+                .record(kind, request.head.api_version, took);
         }
     }
 
-    fn answer(&mut self, mut response: Response, request: StartedRequest, now: &mut Option<Instant>) {
+    fn answer(
+        &mut self,
+        mut response: Response,
+        request: StartedRequest,
+        now: &mut Option<Instant>,
+    ) {
         self.count(request, response.is_replication, now);
         if let Some(throttle) = response.throttle {
             self.throttle(throttle);
@@ -423,8 +489,8 @@ impl<S: Service> ConnectionTask<S> {
         }
         // The log of the metadata is replicated, too, but has its own place in the times of requests.
         let api_key = request.head.api_key;
-        response.is_replication |=
-            api_key == Some(ApiKey::FollowMetadata.code()) || api_key == Some(ApiKey::Consensus.code());
+        response.is_replication |= api_key == Some(ApiKey::FollowMetadata.code())
+            || api_key == Some(ApiKey::Consensus.code());
         self.output.push_response(response);
     }
 
@@ -439,30 +505,46 @@ impl<S: Service> ConnectionTask<S> {
             self.held.unsent.set(self.output.memory_bytes());
             self.output.is_short_of_memory = self.held.unsent.shortage() != MemoryPressure::None;
             // Followers are few, and replication must not be slowed by the number of consumers.
-            if let Some(limited) = self.held.limited.as_mut().filter(|_| !self.output.serves_follower()) {
-                limited.sending.carries(self.output.size_bytes().min(TURN_BYTES), self.stream.as_mut());
+            if let Some(limited) = self
+                .held
+                .limited
+                .as_mut()
+                .filter(|_| !self.output.serves_follower())
+            {
+                limited.sending.carries(
+                    self.output.size_bytes().min(TURN_BYTES),
+                    self.stream.as_mut(),
+                );
                 self.output.is_short_of_memory |= limited.sending.is_small();
             }
-            let sent = poll_fn(|context| match self.output.poll_send(self.stream.as_mut(), context) {
-                Poll::Ready(Ok(sent)) => Poll::Ready(Ok(sent)),
-                Poll::Ready(Err(SendError::Stream(error))) => Poll::Ready(Err(failed(&error))),
-                Poll::Ready(Err(SendError::Region(error))) => Poll::Ready(Err(CloseReason::RegionFailed(error))),
-                Poll::Pending => {
-                    self.spent = 0;
-                    self.input.set_aside(0);
-                    if self.held.limited.is_some() {
-                        poll_all(&mut self.pending, context);
-                    }
-                    // Parts of files may have been read meanwhile.
-                    self.held.unsent.set(self.output.memory_bytes());
-                    let unsent_bytes = self.output.size_bytes();
-                    if self.poll_not_reading(context).is_ready() {
-                        return Poll::Ready(Err(CloseReason::NotReading { unsent_bytes }));
-                    }
-                    self.poll_idle(context).map(|()| Err(CloseReason::IdleInResponse { unsent_bytes }))
-                }
-            })
-            .await?;
+            let sent =
+                poll_fn(
+                    |context| match self.output.poll_send(self.stream.as_mut(), context) {
+                        Poll::Ready(Ok(sent)) => Poll::Ready(Ok(sent)),
+                        Poll::Ready(Err(SendError::Stream(error))) => {
+                            Poll::Ready(Err(failed(&error)))
+                        }
+                        Poll::Ready(Err(SendError::Region(error))) => {
+                            Poll::Ready(Err(CloseReason::RegionFailed(error)))
+                        }
+                        Poll::Pending => {
+                            self.spent = 0;
+                            self.input.set_aside(0);
+                            if self.held.limited.is_some() {
+                                poll_all(&mut self.pending, context);
+                            }
+                            // Parts of files may have been read meanwhile.
+                            self.held.unsent.set(self.output.memory_bytes());
+                            let unsent_bytes = self.output.size_bytes();
+                            if self.poll_not_reading(context).is_ready() {
+                                return Poll::Ready(Err(CloseReason::NotReading { unsent_bytes }));
+                            }
+                            self.poll_idle(context)
+                                .map(|()| Err(CloseReason::IdleInResponse { unsent_bytes }))
+                        }
+                    },
+                )
+                .await?;
             self.last_active = Instant::now();
             self.control.sent(sent, self.last_active);
             self.spent += sent;
@@ -480,7 +562,13 @@ impl<S: Service> ConnectionTask<S> {
     fn poll_not_reading(&mut self, context: &mut Context<'_>) -> Poll<()> {
         // With limited memory, responses wait instead of piling up, so that closing connections is the last resort.
         let is_limited = self.held.limited.is_some();
-        if self.output.memory_bytes() < if is_limited { HELD_SMALL_BYTES / 4 } else { HELD_SMALL_BYTES } {
+        if self.output.memory_bytes()
+            < if is_limited {
+                HELD_SMALL_BYTES / 4
+            } else {
+                HELD_SMALL_BYTES
+            }
+        {
             return Poll::Pending;
         }
         let since = *self.unsent_since.get_or_insert_with(Instant::now);
@@ -504,9 +592,14 @@ impl<S: Service> ConnectionTask<S> {
     fn poll_sluggish(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let held_bytes = self.large_unfinished_bytes();
         self.held.unfinished.set(held_bytes);
-        let is_reserved =
-            self.input.held_bytes() > 0 && self.input.memory().is_some_and(RequestShare::may_delay_others);
-        if held_bytes == 0 && !is_reserved || self.input.memory().is_some_and(RequestShare::is_waiting) {
+        let is_reserved = self.input.held_bytes() > 0
+            && self
+                .input
+                .memory()
+                .is_some_and(RequestShare::may_delay_others);
+        if held_bytes == 0 && !is_reserved
+            || self.input.memory().is_some_and(RequestShare::is_waiting)
+        {
             self.unfinished_since = None;
             self.held_timer.take_if(|timer| timer.is_elapsed());
             return Poll::Pending;
@@ -548,7 +641,9 @@ impl<S: Service> ConnectionTask<S> {
     /// Ready when it is time to check for a memory shortage: periodically, starting from `since`.
     fn poll_held_look(&mut self, since: Instant, context: &mut Context<'_>) -> Poll<()> {
         let first = since + HELD_LOOK;
-        let timer = self.held_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(first)));
+        let timer = self
+            .held_timer
+            .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(first)));
         while timer.as_mut().poll(context).is_ready() {
             let now = Instant::now();
             if now >= first {
@@ -585,10 +680,15 @@ impl<S: Service> ConnectionTask<S> {
         {
             self.connection.frame_waits();
         }
-        let reads = self.ending.is_none() && self.throttled_until.is_none() && !has_next && !self.is_pending_short();
+        let reads = self.ending.is_none()
+            && self.throttled_until.is_none()
+            && !has_next
+            && !self.is_pending_short();
         if reads {
             match self.input.poll_fill(self.stream.as_mut(), context) {
-                Poll::Ready(Ok(0)) if self.pending.is_empty() => return Poll::Ready(Err(CloseReason::PeerClosed)),
+                Poll::Ready(Ok(0)) if self.pending.is_empty() => {
+                    return Poll::Ready(Err(CloseReason::PeerClosed));
+                }
                 // The peer may have closed only its sending side. It still gets the responses that it awaits.
                 Poll::Ready(Ok(0)) => {
                     self.ending = Some(CloseReason::PeerClosed);
@@ -608,7 +708,9 @@ impl<S: Service> ConnectionTask<S> {
                 Poll::Pending => {}
             }
             if self.poll_sluggish(context).is_ready() {
-                return Poll::Ready(Err(CloseReason::Sluggish { received_bytes: self.input.held_bytes() }));
+                return Poll::Ready(Err(CloseReason::Sluggish {
+                    received_bytes: self.input.held_bytes(),
+                }));
             }
         } else {
             // Nothing is being read, so the delay is not the peer's fault.
@@ -647,12 +749,15 @@ impl<S: Service> ConnectionTask<S> {
         self.spent = 0;
         // A connection that awaits a response is not idle, unless its peer has closed it and has probably gone. A muted
         // one with unread requests is idle, as in Kafka: they hide whether the client has gone.
-        let is_awaited = !self.pending.is_empty() && !matches!(self.ending, Some(CloseReason::PeerClosed));
+        let is_awaited =
+            !self.pending.is_empty() && !matches!(self.ending, Some(CloseReason::PeerClosed));
         if is_awaited || waits_for_memory && self.held.limited.is_some() {
             self.last_active = Instant::now();
         }
         let reason = match self.input.held_bytes() {
-            received_bytes if received_bytes > 0 && !is_only_muted => CloseReason::IdleInRequest { received_bytes },
+            received_bytes if received_bytes > 0 && !is_only_muted => {
+                CloseReason::IdleInRequest { received_bytes }
+            }
             _ => CloseReason::Idle,
         };
         self.poll_idle(context).map(|()| Err(reason))
@@ -660,8 +765,12 @@ impl<S: Service> ConnectionTask<S> {
 
     /// Ready once, when a throttle has just ended.
     fn poll_throttle(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let Some(until) = self.throttled_until else { return Poll::Pending };
-        let timer = self.throttle_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(until)));
+        let Some(until) = self.throttled_until else {
+            return Poll::Pending;
+        };
+        let timer = self
+            .throttle_timer
+            .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(until)));
         if timer.deadline() != until {
             timer.as_mut().reset(until);
         }
@@ -678,9 +787,13 @@ impl<S: Service> ConnectionTask<S> {
     /// Ready when no bytes were received or sent for too long. The timer is reset only when it
     /// fires, not for each request.
     fn poll_idle(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let Some(idle_max) = self.idle_max else { return Poll::Pending };
+        let Some(idle_max) = self.idle_max else {
+            return Poll::Pending;
+        };
         let first = self.last_active + idle_max;
-        let timer = self.idle_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(first)));
+        let timer = self
+            .idle_timer
+            .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(first)));
         while timer.as_mut().poll(context).is_ready() {
             let now = Instant::now();
             let deadline = self.last_active + idle_max;
@@ -701,8 +814,11 @@ fn waits_from(head: FrameHead) -> Option<MemoryPressure> {
     // The results for a long list can take several times its size. This shortage is brief, because it ends the
     // connections that cause it.
     let may_replicate = |key: ApiKey| key == ApiKey::Fetch || key.is_own();
-    let waits =
-        head.size_bytes > HELD_SMALL_BYTES / 4 && !head.api_key.and_then(ApiKey::from_code).is_some_and(may_replicate);
+    let waits = head.size_bytes > HELD_SMALL_BYTES / 4
+        && !head
+            .api_key
+            .and_then(ApiKey::from_code)
+            .is_some_and(may_replicate);
     waits.then_some(MemoryPressure::Extreme)
 }
 
@@ -733,7 +849,9 @@ fn may_have_large_response(head: FrameHead) -> bool {
 
 fn failed(error: &std::io::Error) -> CloseReason {
     match error.kind() {
-        std::io::ErrorKind::ConnectionReset | std::io::ErrorKind::BrokenPipe => CloseReason::PeerClosed,
+        std::io::ErrorKind::ConnectionReset | std::io::ErrorKind::BrokenPipe => {
+            CloseReason::PeerClosed
+        }
         kind => CloseReason::Failed(kind),
     }
 }

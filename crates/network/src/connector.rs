@@ -42,8 +42,14 @@ pub trait Connect: Send + Sync + Debug {
     ///
     /// # Errors
     /// If the name is not known, or no name server answers.
-    fn resolve<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        let address = host.parse().map_err(|_| io::Error::other("this network has no names"));
+    fn resolve<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        let address = host
+            .parse()
+            .map_err(|_| io::Error::other("this network has no names"));
         Box::pin(async move { Ok(vec![SocketAddr::new(address?, port)]) })
     }
 
@@ -64,7 +70,12 @@ pub trait Connect: Send + Sync + Debug {
         stream: Box<dyn ByteStream>,
     ) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
         let _ = (listener, host, stream);
-        Box::pin(async { Err(io::Error::new(io::ErrorKind::Unsupported, "this network has no encryption")) })
+        Box::pin(async {
+            Err(io::Error::new(
+                io::ErrorKind::Unsupported,
+                "this network has no encryption",
+            ))
+        })
     }
 }
 
@@ -110,13 +121,20 @@ impl Connector {
     /// Creates a connector that logs nothing.
     #[must_use]
     pub fn new(network: Arc<dyn Connect>) -> Self {
-        Self { network, avoided: Mutex::default(), unresolved: None }
+        Self {
+            network,
+            avoided: Mutex::default(),
+            unresolved: None,
+        }
     }
 
     /// Logs when the lookups of a name begin to fail, and when they succeed again.
     #[must_use]
     pub fn with_log(self) -> Self {
-        Self { unresolved: Some(Mutex::default()), ..self }
+        Self {
+            unresolved: Some(Mutex::default()),
+            ..self
+        }
     }
 
     /// Returns the result of the first `handshakes` that succeed at an address of the host, and closes all other
@@ -131,7 +149,9 @@ impl Connector {
         handshakes: impl Fn(Box<dyn ByteStream>) -> F,
     ) -> Result<T, ConnectError<E>> {
         let found = timeout_at(deadline, self.look_up(host, port)).await;
-        let found = found.unwrap_or_else(|_| Err(no_name_server())).map_err(ConnectError::Lookup)?;
+        let found = found
+            .unwrap_or_else(|_| Err(no_name_server()))
+            .map_err(ConnectError::Lookup)?;
         let mut attempts = Attempts::new(found);
         let look_up_later = || async {
             sleep(UNTIL_NEXT_LOOKUP).await;
@@ -219,19 +239,31 @@ impl Connector {
             // The family stays the system's choice. It decides the source address, which ACLs and registrations depend
             // on.
             let is_ipv4 = addresses.first().is_some_and(SocketAddr::is_ipv4);
-            addresses
-                .sort_by_key(|address| (address.is_ipv4() != is_ipv4, avoided.iter().position(|it| it == address)));
+            addresses.sort_by_key(|address| {
+                (
+                    address.is_ipv4() != is_ipv4,
+                    avoided.iter().position(|it| it == address),
+                )
+            });
         }
-        if addresses.is_empty() { Err(io::Error::other("it has no address")) } else { Ok(addresses) }
+        if addresses.is_empty() {
+            Err(io::Error::other("it has no address"))
+        } else {
+            Ok(addresses)
+        }
     }
 
     fn log(&self, host: &str, failure: Option<&io::Error>) {
-        let Some(mut unresolved) = self.unresolved.as_ref().map(Mutex::lock) else { return };
+        let Some(mut unresolved) = self.unresolved.as_ref().map(Mutex::lock) else {
+            return;
+        };
         match failure {
             Some(error) if unresolved.insert(host.to_owned()) => {
                 tracing::warn!(host, %error, "cannot look up the name of another node");
             }
-            None if unresolved.remove(host) => tracing::info!(host, "can look up the name of another node again"),
+            None if unresolved.remove(host) => {
+                tracing::info!(host, "can look up the name of another node again")
+            }
             _ => {}
         }
     }
@@ -289,8 +321,14 @@ impl<E> Attempts<E> {
     }
 
     fn have_all_failed(&self) -> bool {
-        let has_failed_handshake = |address| self.handshake_errors.iter().any(|(failed, _)| *failed == address);
-        self.addresses.iter().all(|address| self.errors.contains_key(address) || has_failed_handshake(*address))
+        let has_failed_handshake = |address| {
+            self.handshake_errors
+                .iter()
+                .any(|(failed, _)| *failed == address)
+        };
+        self.addresses
+            .iter()
+            .all(|address| self.errors.contains_key(address) || has_failed_handshake(*address))
     }
 
     fn into_error(self) -> ConnectError<E> {
@@ -299,9 +337,21 @@ impl<E> Attempts<E> {
             return ConnectError::Handshake(error);
         }
         let is_refusal = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
-        let refusing = self.errors.iter().filter(|(_, error)| is_refusal(error)).map(|(address, _)| *address).collect();
+        let refusing = self
+            .errors
+            .iter()
+            .filter(|(_, error)| is_refusal(error))
+            .map(|(address, _)| *address)
+            .collect();
         // Other errors mostly say that this machine lacks IPv6, which does not explain why IPv4 has failed.
-        let error = self.errors.into_values().max_by_key(is_refusal).filter(|it| is_refusal(it) || !is_any_silent);
-        ConnectError::Unreachable { error: error.unwrap_or_else(|| io::ErrorKind::TimedOut.into()), refusing }
+        let error = self
+            .errors
+            .into_values()
+            .max_by_key(is_refusal)
+            .filter(|it| is_refusal(it) || !is_any_silent);
+        ConnectError::Unreachable {
+            error: error.unwrap_or_else(|| io::ErrorKind::TimedOut.into()),
+            refusing,
+        }
     }
 }

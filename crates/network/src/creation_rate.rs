@@ -35,7 +35,11 @@ mod tests {
         for _ in 0..4 {
             assert_eq!(rate.take(4, now), now);
         }
-        assert_eq!(rate.take(4, now), now, "the first slot after the burst is due now");
+        assert_eq!(
+            rate.take(4, now),
+            now,
+            "the first slot after the burst is due now"
+        );
         assert_eq!(rate.take(4, now), now + Duration::from_millis(250));
         assert_eq!(rate.take(4, now), now + Duration::from_millis(500));
         let later = now + Duration::from_secs(60);

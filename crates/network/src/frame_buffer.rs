@@ -63,7 +63,11 @@ pub(crate) struct FrameBuffer {
 }
 
 impl FrameBuffer {
-    pub(crate) fn new(connection_id: u64, frame_max_bytes: usize, memory: Option<Arc<RequestMemory>>) -> Self {
+    pub(crate) fn new(
+        connection_id: u64,
+        frame_max_bytes: usize,
+        memory: Option<Arc<RequestMemory>>,
+    ) -> Self {
         Self {
             filled: BytesMut::new(),
             allocated: 0,
@@ -82,20 +86,34 @@ impl FrameBuffer {
 
     /// Returns the first frame, if it is complete.
     pub(crate) fn head(&self) -> Result<Option<FrameHead>, InvalidFrameSize> {
-        let Some(size_bytes) = self.size_of_first()? else { return Ok(None) };
+        let Some(size_bytes) = self.size_of_first()? else {
+            return Ok(None);
+        };
         if self.filled.len() < PREFIX_BYTES + size_bytes {
             return Ok(None);
         }
         let frame = &self.filled[PREFIX_BYTES..PREFIX_BYTES + size_bytes];
-        let number_at = |at| frame.get(at..at + 2).map(|bytes| i16::from_be_bytes([bytes[0], bytes[1]]));
-        Ok(Some(FrameHead { size_bytes, api_key: number_at(0), api_version: number_at(2).unwrap_or(0) }))
+        let number_at = |at| {
+            frame
+                .get(at..at + 2)
+                .map(|bytes| i16::from_be_bytes([bytes[0], bytes[1]]))
+        };
+        Ok(Some(FrameHead {
+            size_bytes,
+            api_key: number_at(0),
+            api_version: number_at(2).unwrap_or(0),
+        }))
     }
 
     fn size_of_first(&self) -> Result<Option<usize>, InvalidFrameSize> {
-        let Some(prefix) = self.filled.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
+        let Some(prefix) = self.filled.first_chunk::<PREFIX_BYTES>() else {
+            return Ok(None);
+        };
         let size = i32::from_be_bytes(*prefix);
         match usize::try_from(size) {
-            Ok(size_bytes) if size_bytes <= self.frame_max_bytes.min(self.restricted_max_bytes) => Ok(Some(size_bytes)),
+            Ok(size_bytes) if size_bytes <= self.frame_max_bytes.min(self.restricted_max_bytes) => {
+                Ok(Some(size_bytes))
+            }
             _ => Err(InvalidFrameSize(size)),
         }
     }
@@ -128,7 +146,12 @@ impl FrameBuffer {
     /// has room for `further_bytes`, which are read without a new reservation.
     pub(crate) fn set_aside(&mut self, further_bytes: usize) {
         let size_bytes = self.filled.len() + further_bytes;
-        if !self.filled.is_empty() && self.memory.as_mut().is_some_and(|memory| memory.set_aside(size_bytes)) {
+        if !self.filled.is_empty()
+            && self
+                .memory
+                .as_mut()
+                .is_some_and(|memory| memory.set_aside(size_bytes))
+        {
             self.move_to_own_buffer(size_bytes);
         }
     }
@@ -163,7 +186,11 @@ impl FrameBuffer {
         let mut received = 0;
         loop {
             let Poll::Ready(room) = self.poll_room(context) else {
-                return if received > 0 { Poll::Ready(Ok(received)) } else { Poll::Pending };
+                return if received > 0 {
+                    Poll::Ready(Ok(received))
+                } else {
+                    Poll::Pending
+                };
             };
             match stream.poll_read(context, &mut self.filled, room) {
                 // The connection may last as long as its requests wait, and others need the memory meanwhile.
@@ -185,7 +212,9 @@ impl FrameBuffer {
                 }
                 // Bytes that arrived before an error or the end are served first. The next read
                 // will report either again.
-                Poll::Ready(Err(_)) | Poll::Pending if received > 0 => return Poll::Ready(Ok(received)),
+                Poll::Ready(Err(_)) | Poll::Pending if received > 0 => {
+                    return Poll::Ready(Ok(received));
+                }
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
                 Poll::Pending => {
                     self.release_unused();
@@ -216,14 +245,22 @@ impl FrameBuffer {
     /// or simulations would not be reproducible.
     fn poll_room(&mut self, context: &mut Context<'_>) -> Poll<usize> {
         let held = self.filled.len();
-        let first = self.size_of_first().ok().flatten().map_or(0, |size_bytes| PREFIX_BYTES + size_bytes);
+        let first = self
+            .size_of_first()
+            .ok()
+            .flatten()
+            .map_or(0, |size_bytes| PREFIX_BYTES + size_bytes);
         let target = if first > self.block_bytes && first > held {
             first.min(FRAME_AT_ONCE_BYTES.max(held.saturating_mul(4)))
         } else {
             self.block_bytes.max(held + BUFFER_BYTES)
         };
         // A buffer that has to grow for a large frame would copy its first block.
-        let expected = if self.last_frame_bytes > TURN_BYTES { FRAME_AT_ONCE_BYTES } else { 0 };
+        let expected = if self.last_frame_bytes > TURN_BYTES {
+            FRAME_AT_ONCE_BYTES
+        } else {
+            0
+        };
         if let Some(memory) = &mut self.memory
             && let ReadLimit::UpTo(size_bytes) =
                 ready!(memory.poll_room(&self.filled, first, target.max(expected), context))
@@ -260,7 +297,10 @@ impl FrameBuffer {
 
     /// Returns the buffer if it holds only a little, which is copied into a small one.
     fn release_most(&mut self) {
-        if self.filled.is_empty() || self.filled.len() > PAUSED_BYTES || self.allocated <= PAUSED_BYTES {
+        if self.filled.is_empty()
+            || self.filled.len() > PAUSED_BYTES
+            || self.allocated <= PAUSED_BYTES
+        {
             return;
         }
         let mut beginning = BytesMut::with_capacity(PAUSED_BYTES);
@@ -298,7 +338,9 @@ thread_local! {
 
 fn borrow(capacity: usize) -> BytesMut {
     let kept = KEPT.with_borrow_mut(|kept| {
-        let buffer = kept.buffers.pop_if(|buffer| buffer.capacity() >= capacity)?;
+        let buffer = kept
+            .buffers
+            .pop_if(|buffer| buffer.capacity() >= capacity)?;
         kept.size_bytes -= buffer.capacity();
         Some(buffer)
     });
@@ -336,25 +378,49 @@ mod tests {
         }
         let mut buffer = buffer(bytes);
         let head = buffer.head().unwrap().unwrap();
-        assert_eq!(head, FrameHead { size_bytes: 3, api_key: Some(18), api_version: 0 });
+        assert_eq!(
+            head,
+            FrameHead {
+                size_bytes: 3,
+                api_key: Some(18),
+                api_version: 0
+            }
+        );
         assert_eq!(buffer.take(head), &b"\0\x12x"[..]);
         let head = buffer.head().unwrap().unwrap();
-        assert_eq!(head, FrameHead { size_bytes: 1, api_key: None, api_version: 0 });
+        assert_eq!(
+            head,
+            FrameHead {
+                size_bytes: 1,
+                api_key: None,
+                api_version: 0
+            }
+        );
         assert_eq!(buffer.take(head), &b"y"[..]);
         assert_eq!(buffer.head(), Ok(None));
     }
 
     #[test]
     fn invalid_frame_sizes_are_rejected() {
-        assert_eq!(buffer(&(-1_i32).to_be_bytes()).head(), Err(InvalidFrameSize(-1)));
-        assert_eq!(buffer(&101_i32.to_be_bytes()).head(), Err(InvalidFrameSize(101)));
+        assert_eq!(
+            buffer(&(-1_i32).to_be_bytes()).head(),
+            Err(InvalidFrameSize(-1))
+        );
+        assert_eq!(
+            buffer(&101_i32.to_be_bytes()).head(),
+            Err(InvalidFrameSize(101))
+        );
         assert_eq!(buffer(&100_i32.to_be_bytes()).head(), Ok(None));
     }
 
     /// A buffer from which a frame of this size, with its prefix, was just taken.
     fn after_frame(size_bytes: usize) -> FrameBuffer {
         let mut buffer = FrameBuffer::new(1, usize::MAX, None);
-        buffer.filled.extend_from_slice(&i32::try_from(size_bytes - PREFIX_BYTES).unwrap().to_be_bytes());
+        buffer.filled.extend_from_slice(
+            &i32::try_from(size_bytes - PREFIX_BYTES)
+                .unwrap()
+                .to_be_bytes(),
+        );
         buffer.filled.resize(size_bytes, 0);
         let head = buffer.head().unwrap().unwrap();
         buffer.take(head);
@@ -364,7 +430,8 @@ mod tests {
 
     #[test]
     fn turn_is_long_enough_for_the_requests_that_a_producer_has_in_flight() {
-        let turns = [100, 100_000, 250_000, 300_000].map(|size_bytes| after_frame(size_bytes).turn_bytes());
+        let turns =
+            [100, 100_000, 250_000, 300_000].map(|size_bytes| after_frame(size_bytes).turn_bytes());
         assert_eq!(turns, [TURN_BYTES, 500_000, LONG_TURN_BYTES, TURN_BYTES]);
     }
 
@@ -373,7 +440,9 @@ mod tests {
         let mut context = Context::from_waker(std::task::Waker::noop());
         let mut buffer = after_frame(900_000);
         assert!(buffer.poll_room(&mut context).is_ready());
-        buffer.filled.extend_from_slice(&1_000_000_i32.to_be_bytes());
+        buffer
+            .filled
+            .extend_from_slice(&1_000_000_i32.to_be_bytes());
         let memory = buffer.filled.as_ptr();
         assert_eq!(buffer.poll_room(&mut context), Poll::Ready(1_000_000));
         assert_eq!(buffer.filled.as_ptr(), memory);

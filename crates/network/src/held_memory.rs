@@ -30,7 +30,10 @@ pub(crate) struct HeldMemory {
 
 impl HeldMemory {
     pub(crate) fn new(limit_bytes: usize) -> Self {
-        Self { limit_bytes, held_bytes: AtomicUsize::new(0) }
+        Self {
+            limit_bytes,
+            held_bytes: AtomicUsize::new(0),
+        }
     }
 
     pub(crate) fn shortage(&self) -> MemoryPressure {
@@ -56,7 +59,10 @@ pub(crate) struct HeldShare {
 
 impl HeldShare {
     pub(crate) fn new(memory: Arc<HeldMemory>) -> Self {
-        Self { memory, held_bytes: 0 }
+        Self {
+            memory,
+            held_bytes: 0,
+        }
     }
 
     /// Updates the number of bytes that this connection holds.

@@ -48,8 +48,8 @@ mod tests;
 
 pub use byte_stream::{Acceptor, ByteStream, SocketBuffer, WriteHint};
 pub use client::{
-    CLIENT_SOFTWARE_NAME, Call, CallError, Client, ClientOptions, ClientResponse, Credentials, ExpectedNode,
-    LoginError, PendingClientResponse, ResponseLimits,
+    CLIENT_SOFTWARE_NAME, Call, CallError, Client, ClientOptions, ClientResponse, Credentials,
+    ExpectedNode, LoginError, PendingClientResponse, ResponseLimits,
 };
 pub use connection::Connection;
 pub use connection_limits::{ConnectionLimits, ConnectionMemory, ListenerLimits};

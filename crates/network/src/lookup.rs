@@ -14,7 +14,8 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 /// `None` until the lookup has ended.
 type LookupResult = Option<Result<Vec<SocketAddr>, Arc<io::Error>>>;
 
-static RUNNING: Mutex<BTreeMap<String, watch::Receiver<LookupResult>>> = Mutex::new(BTreeMap::new());
+static RUNNING: Mutex<BTreeMap<String, watch::Receiver<LookupResult>>> =
+    Mutex::new(BTreeMap::new());
 /// Limits the number of threads.
 static THREADS: Semaphore = Semaphore::const_new(256);
 
@@ -27,9 +28,17 @@ pub async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         return Ok(vec![SocketAddr::new(address, port)]);
     }
     let mut result = join_or_start(host, THREADS.acquire().await.map_err(io::Error::other)?)?;
-    let found = result.wait_for(Option::is_some).await.map_err(io::Error::other)?.clone();
+    let found = result
+        .wait_for(Option::is_some)
+        .await
+        .map_err(io::Error::other)?
+        .clone();
     let mut addresses = Vec::new();
-    for mut address in found.transpose().map_err(io::Error::other)?.unwrap_or_default() {
+    for mut address in found
+        .transpose()
+        .map_err(io::Error::other)?
+        .unwrap_or_default()
+    {
         address.set_port(port);
         if !addresses.contains(&address) {
             addresses.push(address);
@@ -38,19 +47,30 @@ pub async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     Ok(addresses)
 }
 
-#[expect(clippy::disallowed_methods, reason = "the system's resolver blocks, and no simulation uses it")]
-fn join_or_start(host: &str, permit: SemaphorePermit<'static>) -> io::Result<watch::Receiver<LookupResult>> {
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the system's resolver blocks, and no simulation uses it"
+)]
+fn join_or_start(
+    host: &str,
+    permit: SemaphorePermit<'static>,
+) -> io::Result<watch::Receiver<LookupResult>> {
     let mut running = RUNNING.lock();
     if let Some(result) = running.get(host) {
         return Ok(result.clone());
     }
     let (name, (done, result)) = (host.to_owned(), watch::channel(None));
-    std::thread::Builder::new().name("dohle-lookup".to_owned()).spawn(move || {
-        let found = (name.as_str(), 0).to_socket_addrs().map(Iterator::collect).map_err(Arc::new);
-        RUNNING.lock().remove(&name);
-        done.send_replace(Some(found));
-        drop(permit);
-    })?;
+    std::thread::Builder::new()
+        .name("dohle-lookup".to_owned())
+        .spawn(move || {
+            let found = (name.as_str(), 0)
+                .to_socket_addrs()
+                .map(Iterator::collect)
+                .map_err(Arc::new);
+            RUNNING.lock().remove(&name);
+            done.send_replace(Some(found));
+            drop(permit);
+        })?;
     running.insert(host.to_owned(), result.clone());
     Ok(result)
 }

@@ -42,8 +42,12 @@ pub(crate) enum SendError {
 impl SendError {
     /// One system call uses both the socket and the file. Only these errors come from the file.
     fn of_sending(file: &dyn DiskFile, error: io::Error) -> Self {
-        let disk = [rustix::io::Errno::IO, rustix::io::Errno::NXIO].map(rustix::io::Errno::raw_os_error);
-        if error.raw_os_error().is_some_and(|code| disk.contains(&code)) {
+        let disk =
+            [rustix::io::Errno::IO, rustix::io::Errno::NXIO].map(rustix::io::Errno::raw_os_error);
+        if error
+            .raw_os_error()
+            .is_some_and(|code| disk.contains(&code))
+        {
             Self::of_region(file, &error)
         } else {
             Self::Stream(error)
@@ -131,7 +135,9 @@ impl Output {
         }
         // Regions were in memory when the response was built, but may have left it since.
         let mut disk = std::mem::take(&mut self.disk);
-        let sent = disk.poll_use(context, |context| self.poll_send_with_regions(stream, context));
+        let sent = disk.poll_use(context, |context| {
+            self.poll_send_with_regions(stream, context)
+        });
         self.disk = disk;
         sent
     }
@@ -141,12 +147,18 @@ impl Output {
         stream: &mut dyn ByteStream,
         context: &mut Context<'_>,
     ) -> Poll<Result<usize, SendError>> {
-        if let Some(ResponsePart::Region { file, position, size_bytes }) = self.parts.front_mut()
+        if let Some(ResponsePart::Region {
+            file,
+            position,
+            size_bytes,
+        }) = self.parts.front_mut()
             && *size_bytes >= REGION_READ_BELOW_BYTES
         {
             let slice = (*size_bytes).min(REGION_SLICE_BYTES);
             let result = ready!(stream.poll_send_region(context, file.as_ref(), *position, slice));
-            if let Some(sent) = result.map_err(|error| SendError::of_sending(file.as_ref(), error))? {
+            if let Some(sent) =
+                result.map_err(|error| SendError::of_sending(file.as_ref(), error))?
+            {
                 if sent == 0 {
                     return Poll::Ready(Err(cut_off(file.as_ref())));
                 }
@@ -166,8 +178,19 @@ impl Output {
 
     /// Replaces the start of the part at `index` with its bytes, if it is a region.
     fn read_part(&mut self, index: usize) -> Result<(), SendError> {
-        let ResponsePart::Region { file, position, size_bytes } = &mut self.parts[index] else { return Ok(()) };
-        let read_max = if self.is_short_of_memory { SPARING_BYTES } else { REGION_READ_BYTES };
+        let ResponsePart::Region {
+            file,
+            position,
+            size_bytes,
+        } = &mut self.parts[index]
+        else {
+            return Ok(());
+        };
+        let read_max = if self.is_short_of_memory {
+            SPARING_BYTES
+        } else {
+            REGION_READ_BYTES
+        };
         let bytes = read_region(file.as_ref(), *position, (*size_bytes).min(read_max))?;
         *position += bytes.len() as u64;
         *size_bytes -= bytes.len();
@@ -180,8 +203,17 @@ impl Output {
         Ok(())
     }
 
-    fn poll_write(&mut self, stream: &mut dyn ByteStream, context: &mut Context<'_>) -> Poll<Result<usize, SendError>> {
-        let target = if self.is_short_of_memory { SPARING_BYTES } else { GATHER_BYTES }.max(self.offered_bytes);
+    fn poll_write(
+        &mut self,
+        stream: &mut dyn ByteStream,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<usize, SendError>> {
+        let target = if self.is_short_of_memory {
+            SPARING_BYTES
+        } else {
+            GATHER_BYTES
+        }
+        .max(self.offered_bytes);
         let mut gathered = 0;
         let mut count = 0;
         while count < self.parts.len().min(GATHER_PARTS) {
@@ -213,11 +245,17 @@ impl Output {
                 left -= slice.len();
             }
         }
-        let following = if is_cut || count < self.parts.len() { WriteHint::More } else { WriteHint::Flush };
+        let following = if is_cut || count < self.parts.len() {
+            WriteHint::More
+        } else {
+            WriteHint::Flush
+        };
         let sent = if count > 1 && gathered <= COPIED_BYTES {
             let mut copied = [0; COPIED_BYTES];
             let mut rest = &mut copied[..];
-            slices[..count].iter().for_each(|slice| rest.put_slice(slice));
+            slices[..count]
+                .iter()
+                .for_each(|slice| rest.put_slice(slice));
             stream.poll_write(context, &[IoSlice::new(&copied[..gathered])], following)
         } else {
             stream.poll_write(context, &slices[..count], following)
@@ -250,7 +288,11 @@ impl Output {
 }
 
 fn read_region(file: &dyn DiskFile, position: u64, size_bytes: usize) -> Result<Bytes, SendError> {
-    let lead = if size_bytes >= REGION_READ_BELOW_BYTES && position >= LEAD_BYTES as u64 { LEAD_BYTES } else { 0 };
+    let lead = if size_bytes >= REGION_READ_BELOW_BYTES && position >= LEAD_BYTES as u64 {
+        LEAD_BYTES
+    } else {
+        0
+    };
     let bytes = file.read_region(position - lead as u64, lead + size_bytes);
     let mut bytes = Bytes::from(bytes.map_err(|error| SendError::of_region(file, &error))?);
     if bytes.len() < lead + size_bytes {
@@ -295,7 +337,12 @@ mod tests {
             Poll::Pending
         }
 
-        fn poll_read(&mut self, _: &mut Context<'_>, _: &mut BytesMut, _: usize) -> Poll<io::Result<usize>> {
+        fn poll_read(
+            &mut self,
+            _: &mut Context<'_>,
+            _: &mut BytesMut,
+            _: usize,
+        ) -> Poll<io::Result<usize>> {
             Poll::Pending
         }
 
@@ -303,7 +350,12 @@ mod tests {
             Poll::Pending
         }
 
-        fn poll_write(&mut self, _: &mut Context<'_>, parts: &[IoSlice<'_>], _: WriteHint) -> Poll<io::Result<usize>> {
+        fn poll_write(
+            &mut self,
+            _: &mut Context<'_>,
+            parts: &[IoSlice<'_>],
+            _: WriteHint,
+        ) -> Poll<io::Result<usize>> {
             let bytes: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
             let count = bytes.len().min(self.bytes_max);
             self.taken.extend_from_slice(&bytes[..count]);
@@ -314,11 +366,20 @@ mod tests {
 
     fn send(responses: &[Vec<u8>], bytes_max: usize) -> Taking {
         let mut output = Output::default();
-        responses.iter().for_each(|response| output.push(Bytes::from(response.clone()), Vec::new()));
-        let mut stream = Taking { bytes_max, taken: Vec::new(), parts: Vec::new() };
+        responses
+            .iter()
+            .for_each(|response| output.push(Bytes::from(response.clone()), Vec::new()));
+        let mut stream = Taking {
+            bytes_max,
+            taken: Vec::new(),
+            parts: Vec::new(),
+        };
         let mut context = Context::from_waker(std::task::Waker::noop());
         while !output.is_empty() {
-            assert!(matches!(output.poll_send(&mut stream, &mut context), Poll::Ready(Ok(1..))));
+            assert!(matches!(
+                output.poll_send(&mut stream, &mut context),
+                Poll::Ready(Ok(1..))
+            ));
         }
         assert_eq!(stream.taken, responses.concat());
         assert_eq!((output.size_bytes(), output.memory_bytes()), (0, 0));
@@ -327,13 +388,22 @@ mod tests {
 
     #[test]
     fn shortage_makes_writes_small_once_the_earlier_one_is_complete() {
-        let mut output = Output { cuts_parts: true, ..Output::default() };
+        let mut output = Output {
+            cuts_parts: true,
+            ..Output::default()
+        };
         (0..3).for_each(|_| output.push(Bytes::from(vec![1; GATHER_BYTES / 2]), Vec::new()));
-        let mut stream = Taking { bytes_max: 1000, taken: Vec::new(), parts: Vec::new() };
+        let mut stream = Taking {
+            bytes_max: 1000,
+            taken: Vec::new(),
+            parts: Vec::new(),
+        };
         let mut context = Context::from_waker(std::task::Waker::noop());
         let mut sizes = Vec::new();
         for _ in 0..3 {
-            let Poll::Ready(Ok(sent)) = output.poll_send(&mut stream, &mut context) else { panic!("not sent") };
+            let Poll::Ready(Ok(sent)) = output.poll_send(&mut stream, &mut context) else {
+                panic!("not sent")
+            };
             sizes.push(sent);
             (output.is_short_of_memory, stream.bytes_max) = (true, usize::MAX);
         }
@@ -342,10 +412,16 @@ mod tests {
 
     #[test]
     fn connection_serves_a_follower_only_while_it_carries_records_for_one() {
-        let with_records =
-            || Response { rest: vec![ResponsePart::Bytes(Bytes::from_static(b"r"))], ..Response::default() };
+        let with_records = || Response {
+            rest: vec![ResponsePart::Bytes(Bytes::from_static(b"r"))],
+            ..Response::default()
+        };
         let mut output = Output::default();
-        let responses = [Response::default().for_replication(), with_records().for_replication(), with_records()];
+        let responses = [
+            Response::default().for_replication(),
+            with_records().for_replication(),
+            with_records(),
+        ];
         let lines = responses.map(|response| {
             output.push_response(response);
             output.disk.serves_follower
@@ -355,14 +431,30 @@ mod tests {
 
     #[test]
     fn response_without_records_serves_a_follower_only_on_its_own() {
-        let client = || Response { first: Bytes::from_static(b"r"), ..Response::default() };
+        let client = || Response {
+            first: Bytes::from_static(b"r"),
+            ..Response::default()
+        };
         let follower = || client().for_replication();
         let mut output = Output::default();
         let mut serves = |responses: Vec<Response>| {
-            responses.into_iter().for_each(|response| output.push_response(response));
+            responses
+                .into_iter()
+                .for_each(|response| output.push_response(response));
             let serves = output.serves_follower();
-            let mut stream = Taking { bytes_max: usize::MAX, taken: Vec::new(), parts: Vec::new() };
-            assert!(output.poll_send(&mut stream, &mut Context::from_waker(std::task::Waker::noop())).is_ready());
+            let mut stream = Taking {
+                bytes_max: usize::MAX,
+                taken: Vec::new(),
+                parts: Vec::new(),
+            };
+            assert!(
+                output
+                    .poll_send(
+                        &mut stream,
+                        &mut Context::from_waker(std::task::Waker::noop())
+                    )
+                    .is_ready()
+            );
             serves
         };
         let turns = [

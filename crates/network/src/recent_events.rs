@@ -20,7 +20,10 @@ pub fn shortened(text: &str) -> String {
     if text.len() <= TEXT_MAX_BYTES {
         return text.to_owned();
     }
-    let kept = (0..=TEXT_MAX_BYTES).rev().find_map(|end| text.get(..end)).unwrap_or_default();
+    let kept = (0..=TEXT_MAX_BYTES)
+        .rev()
+        .find_map(|end| text.get(..end))
+        .unwrap_or_default();
     format!("{kept}…")
 }
 
@@ -49,15 +52,27 @@ impl<E: Clone + Ord> RecentEvents<E> {
         let now = Instant::now();
         let mut events = self.0.lock();
         if events.len() >= EVENTS_MAX && !events.contains_key(&event) {
-            let oldest =
-                events.iter().min_by_key(|(_, occurrences)| occurrences.last).map(|(oldest, _)| oldest.clone());
+            let oldest = events
+                .iter()
+                .min_by_key(|(_, occurrences)| occurrences.last)
+                .map(|(oldest, _)| oldest.clone());
             if let Some(oldest) = oldest {
                 events.remove(&oldest);
             }
         }
-        let occurrences = events.entry(event).or_insert(Occurrences { count: 0, last: now });
-        let earlier = if now.duration_since(occurrences.last) < AGE_MAX { occurrences.count } else { 0 };
-        *occurrences = Occurrences { count: earlier + 1, last: now };
+        let occurrences = events.entry(event).or_insert(Occurrences {
+            count: 0,
+            last: now,
+        });
+        let earlier = if now.duration_since(occurrences.last) < AGE_MAX {
+            occurrences.count
+        } else {
+            0
+        };
+        *occurrences = Occurrences {
+            count: earlier + 1,
+            last: now,
+        };
     }
 
     /// The events, in their own order.
@@ -65,7 +80,10 @@ impl<E: Clone + Ord> RecentEvents<E> {
         let now = Instant::now();
         let mut events = self.0.lock();
         events.retain(|_, occurrences| now.duration_since(occurrences.last) < AGE_MAX);
-        events.iter().map(|(event, occurrences)| (event.clone(), *occurrences)).collect()
+        events
+            .iter()
+            .map(|(event, occurrences)| (event.clone(), *occurrences))
+            .collect()
     }
 }
 
@@ -84,10 +102,22 @@ mod tests {
             advance(Duration::from_secs(1)).await;
         }
         let listed = events.list();
-        assert_eq!((listed.len(), listed[0].0, listed[0].1.count, listed[1].0), (EVENTS_MAX, 0, 1000, 746));
+        assert_eq!(
+            (listed.len(), listed[0].0, listed[0].1.count, listed[1].0),
+            (EVENTS_MAX, 0, 1000, 746)
+        );
         advance(AGE_MAX).await;
         events.add(0);
-        assert_eq!(events.list(), [(0, Occurrences { count: 1, last: Instant::now() })]);
+        assert_eq!(
+            events.list(),
+            [(
+                0,
+                Occurrences {
+                    count: 1,
+                    last: Instant::now()
+                }
+            )]
+        );
     }
 
     #[test]

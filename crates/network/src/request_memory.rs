@@ -63,22 +63,33 @@ struct Reserves {
 impl RequestMemory {
     pub(crate) fn new(limit_bytes: usize) -> Self {
         let available = AtomicI64::new(signed(limit_bytes));
-        Self { available, has_waiters: AtomicBool::new(false), waiters: Mutex::default(), reserves: None }
+        Self {
+            available,
+            has_waiters: AtomicBool::new(false),
+            waiters: Mutex::default(),
+            reserves: None,
+        }
     }
 
     /// Creates a strict budget. If `queued.max.request.bytes` is lower than the budget, it lowers the reserves in
     /// proportion.
     pub(crate) fn strict(budgets: ConnectionMemory, queued_bytes_max: Option<usize>) -> Self {
-        let limit_bytes = budgets.requests_bytes.min(queued_bytes_max.unwrap_or(usize::MAX));
+        let limit_bytes = budgets
+            .requests_bytes
+            .min(queued_bytes_max.unwrap_or(usize::MAX));
         let reserve = |size_bytes: usize| {
-            let lowered = size_bytes as u128 * limit_bytes as u128 / budgets.requests_bytes.max(1) as u128;
+            let lowered =
+                size_bytes as u128 * limit_bytes as u128 / budgets.requests_bytes.max(1) as u128;
             Arc::new(Self::new(usize::try_from(lowered).unwrap_or(size_bytes)))
         };
         let reserves = Reserves {
             aside: reserve(budgets.paused_requests_bytes),
             other_apis: reserve(budgets.urgent_requests_bytes),
         };
-        Self { reserves: Some(reserves), ..Self::new(limit_bytes) }
+        Self {
+            reserves: Some(reserves),
+            ..Self::new(limit_bytes)
+        }
     }
 
     fn is_strict(&self) -> bool {
@@ -89,11 +100,18 @@ impl RequestMemory {
     fn reserve_within(self: &Arc<Self>, size_bytes: usize) -> Option<Arc<Reservation>> {
         let rest = |left: i64| Some(left - signed(size_bytes)).filter(|rest| *rest >= 0);
         self.available.fetch_update(SeqCst, SeqCst, rest).ok()?;
-        Some(Arc::new(Reservation { memory: Arc::clone(self), size_bytes }))
+        Some(Arc::new(Reservation {
+            memory: Arc::clone(self),
+            size_bytes,
+        }))
     }
 
     fn take(&self, size_bytes: usize) -> bool {
-        self.available.fetch_update(SeqCst, SeqCst, |left| (left > 0).then(|| left - signed(size_bytes))).is_ok()
+        self.available
+            .fetch_update(SeqCst, SeqCst, |left| {
+                (left > 0).then(|| left - signed(size_bytes))
+            })
+            .is_ok()
     }
 
     /// Reserves bytes unless that would mean waiting, or passing connections that wait.
@@ -118,13 +136,17 @@ impl RequestMemory {
                     Place::First => waiters.line.push_front(connection_id),
                     Place::Last => waiters.line.push_back(connection_id),
                 }
-                waiters.wishes.insert(connection_id, (size_bytes, Some(context.waker().clone())));
+                waiters
+                    .wishes
+                    .insert(connection_id, (size_bytes, Some(context.waker().clone())));
                 self.has_waiters.store(true, SeqCst);
                 // A release may have come before the flag.
                 self.grant(&mut waiters);
             }
         }
-        let Some(&(granted, None)) = waiters.wishes.get(&connection_id) else { return Poll::Pending };
+        let Some(&(granted, None)) = waiters.wishes.get(&connection_id) else {
+            return Poll::Pending;
+        };
         waiters.wishes.remove(&connection_id);
         Poll::Ready(granted)
     }
@@ -157,7 +179,11 @@ impl RequestMemory {
             waiters.line.retain(|id| *id != connection_id);
             waiters.wishes.remove(&connection_id)
         };
-        self.release(if let Some((granted, None)) = wish { granted } else { 0 });
+        self.release(if let Some((granted, None)) = wish {
+            granted
+        } else {
+            0
+        });
     }
 }
 
@@ -221,7 +247,14 @@ pub(crate) struct RequestShare {
 
 impl RequestShare {
     pub(crate) fn new(memory: Arc<RequestMemory>, connection_id: u64) -> Self {
-        Self { memory, connection_id, reservation: None, aside: None, aside_bytes: 0, is_waiting: false }
+        Self {
+            memory,
+            connection_id,
+            reservation: None,
+            aside: None,
+            aside_bytes: 0,
+            is_waiting: false,
+        }
     }
 
     /// Reserves memory for the next read of a connection that has received `held`, and would like a buffer of
@@ -248,7 +281,10 @@ impl RequestShare {
         // The whole frame is reserved at once, so that no connection waits for more memory while holding some.
         let block_bytes = block_bytes.max(frame_bytes);
         // Frames that were taken keep their buffer, so the next read needs another one.
-        let own = self.reservation.as_ref().filter(|reservation| Arc::strong_count(reservation) == 1);
+        let own = self
+            .reservation
+            .as_ref()
+            .filter(|reservation| Arc::strong_count(reservation) == 1);
         let reserved = own.map_or(0, |reservation| reservation.size_bytes);
         let is_strict = self.memory.is_strict();
         let granted = if is_strict && frame_bytes > OVERDRAFT_BYTES_MAX {
@@ -284,7 +320,8 @@ impl RequestShare {
                 frame_bytes.min(HEAD_BYTES)
             }));
         };
-        let is_urgent = i16::from_be_bytes([high, low]) != ApiKey::Produce.code() && frame_bytes <= OVERDRAFT_BYTES_MAX;
+        let is_urgent = i16::from_be_bytes([high, low]) != ApiKey::Produce.code()
+            && frame_bytes <= OVERDRAFT_BYTES_MAX;
         if is_urgent && frame_bytes <= EXEMPT_BYTES_MAX {
             self.reservation = None;
         } else if reserved >= frame_bytes {
@@ -295,19 +332,35 @@ impl RequestShare {
         {
             self.release();
             self.reservation = Some(reservation);
-        } else if !self.is_waiting && self.reservation.is_some() && frame_bytes <= OVERDRAFT_BYTES_MAX {
+        } else if !self.is_waiting
+            && self.reservation.is_some()
+            && frame_bytes <= OVERDRAFT_BYTES_MAX
+        {
             self.memory.available.fetch_sub(signed(frame_bytes), SeqCst);
             self.hold(frame_bytes);
         } else {
-            let place = if is_urgent || self.aside.is_some() { Place::First } else { Place::Last };
+            let place = if is_urgent || self.aside.is_some() {
+                Place::First
+            } else {
+                Place::Last
+            };
             ready!(self.poll_line(frame_bytes, place, context));
         }
         Poll::Ready(ReadLimit::UpTo(frame_bytes))
     }
 
-    fn poll_line(&mut self, size_bytes: usize, place: Place, context: &mut Context<'_>) -> Poll<()> {
+    fn poll_line(
+        &mut self,
+        size_bytes: usize,
+        place: Place,
+        context: &mut Context<'_>,
+    ) -> Poll<()> {
         (self.reservation, self.is_waiting) = (None, true);
-        let granted = ready!(self.memory.poll_reserve(self.connection_id, size_bytes, place, context));
+        let granted =
+            ready!(
+                self.memory
+                    .poll_reserve(self.connection_id, size_bytes, place, context)
+            );
         self.is_waiting = false;
         self.hold(granted);
         Poll::Ready(())
@@ -315,15 +368,23 @@ impl RequestShare {
 
     fn hold(&mut self, size_bytes: usize) {
         self.release();
-        self.reservation = Some(Arc::new(Reservation { memory: Arc::clone(&self.memory), size_bytes }));
+        self.reservation = Some(Arc::new(Reservation {
+            memory: Arc::clone(&self.memory),
+            size_bytes,
+        }));
     }
 
     /// Lets a frame with records keep the reservation of its buffer, if the budget is strict.
     pub(crate) fn attach(&mut self, frame: Bytes, api_key: Option<i16>) -> Bytes {
         self.aside_bytes = 0;
         match self.reservation.as_ref().or(self.aside.as_ref()) {
-            Some(reservation) if self.memory.is_strict() && api_key == Some(ApiKey::Produce.code()) => {
-                Bytes::from_owner(ReservedFrame { frame, _reservation: Arc::clone(reservation) })
+            Some(reservation)
+                if self.memory.is_strict() && api_key == Some(ApiKey::Produce.code()) =>
+            {
+                Bytes::from_owner(ReservedFrame {
+                    frame,
+                    _reservation: Arc::clone(reservation),
+                })
             }
             _ => frame,
         }
@@ -340,8 +401,15 @@ impl RequestShare {
         if self.memory.is_strict() && std::mem::take(&mut self.is_waiting) {
             self.memory.forget(self.connection_id);
         }
-        let reserves = self.memory.reserves.as_ref().filter(|_| self.reservation.is_some());
-        let Some(aside) = reserves.and_then(|reserves| reserves.aside.reserve_within(size_bytes)) else { return false };
+        let reserves = self
+            .memory
+            .reserves
+            .as_ref()
+            .filter(|_| self.reservation.is_some());
+        let Some(aside) = reserves.and_then(|reserves| reserves.aside.reserve_within(size_bytes))
+        else {
+            return false;
+        };
         (self.reservation, self.aside, self.aside_bytes) = (None, Some(aside), size_bytes);
         true
     }
@@ -384,13 +452,22 @@ mod tests {
     };
 
     fn shares<const COUNT: usize>(is_strict: bool) -> [RequestShare; COUNT] {
-        let memory = Arc::new(if is_strict { RequestMemory::strict(BUDGETS, None) } else { RequestMemory::new(100) });
+        let memory = Arc::new(if is_strict {
+            RequestMemory::strict(BUDGETS, None)
+        } else {
+            RequestMemory::new(100)
+        });
         std::array::from_fn(|id| RequestShare::new(Arc::clone(&memory), id as u64))
     }
 
     fn room(share: &mut RequestShare, held: &[u8], block_bytes: usize) -> Poll<ReadLimit> {
         let frame_bytes = if held.is_empty() { 0 } else { 100 };
-        share.poll_room(held, frame_bytes, block_bytes, &mut Context::from_waker(Waker::noop()))
+        share.poll_room(
+            held,
+            frame_bytes,
+            block_bytes,
+            &mut Context::from_waker(Waker::noop()),
+        )
     }
 
     #[test]
@@ -398,7 +475,8 @@ mod tests {
         let sizes = |queued_bytes_max| {
             let memory = RequestMemory::strict(BUDGETS, Some(queued_bytes_max));
             let Reserves { aside, other_apis } = memory.reserves.as_ref().unwrap();
-            [&memory.available, &aside.available, &other_apis.available].map(|available| available.load(SeqCst))
+            [&memory.available, &aside.available, &other_apis.available]
+                .map(|available| available.load(SeqCst))
         };
         assert_eq!((sizes(40), sizes(1000)), ([40, 20, 10], [100, 50, 25]));
     }
@@ -406,21 +484,42 @@ mod tests {
     /// The example in the documentation of `poll_room`.
     #[test]
     fn exhausted_budget_lets_other_apis_pass_and_a_producer_wait() {
-        let budgets = ConnectionMemory { requests_bytes: 100_000, urgent_requests_bytes: 25_000, ..BUDGETS };
+        let budgets = ConnectionMemory {
+            requests_bytes: 100_000,
+            urgent_requests_bytes: 25_000,
+            ..BUDGETS
+        };
         let memory = Arc::new(RequestMemory::strict(budgets, None));
         let [mut a, mut b, mut c] = [0, 1, 2].map(|id| RequestShare::new(Arc::clone(&memory), id));
         let poll = |share: &mut RequestShare, held: &[u8], frame_bytes| {
-            share.poll_room(held, frame_bytes, 64_000, &mut Context::from_waker(Waker::noop()))
+            share.poll_room(
+                held,
+                frame_bytes,
+                64_000,
+                &mut Context::from_waker(Waker::noop()),
+            )
         };
-        assert_eq!([poll(&mut a, &[], 0), poll(&mut b, &[], 0)], [Poll::Ready(ReadLimit::Unlimited); 2]);
+        assert_eq!(
+            [poll(&mut a, &[], 0), poll(&mut b, &[], 0)],
+            [Poll::Ready(ReadLimit::Unlimited); 2]
+        );
         assert_eq!(poll(&mut c, &[], 0), Poll::Ready(ReadLimit::UpTo(6)));
-        assert_eq!(poll(&mut c, &[0, 0, 0, 56, 0, 12], 60), Poll::Ready(ReadLimit::UpTo(60)));
-        assert_eq!(poll(&mut c, &FETCH, 20_000), Poll::Ready(ReadLimit::UpTo(20_000)));
+        assert_eq!(
+            poll(&mut c, &[0, 0, 0, 56, 0, 12], 60),
+            Poll::Ready(ReadLimit::UpTo(60))
+        );
+        assert_eq!(
+            poll(&mut c, &FETCH, 20_000),
+            Poll::Ready(ReadLimit::UpTo(20_000))
+        );
         assert_eq!(memory.available.load(SeqCst), -28_000);
         c.release();
         assert_eq!(poll(&mut c, &PRODUCE, 50_000), Poll::Pending);
         a.release();
-        assert_eq!(poll(&mut c, &PRODUCE, 50_000), Poll::Ready(ReadLimit::UpTo(50_000)));
+        assert_eq!(
+            poll(&mut c, &PRODUCE, 50_000),
+            Poll::Ready(ReadLimit::UpTo(50_000))
+        );
     }
 
     #[test]
@@ -437,14 +536,26 @@ mod tests {
     #[test]
     fn connection_that_stops_reading_keeps_neither_its_memory_nor_its_place() {
         let [mut first, mut second, mut third] = shares(true);
-        assert_eq!(room(&mut first, &PRODUCE, 100), Poll::Ready(ReadLimit::Unlimited));
-        assert!(room(&mut second, &PRODUCE, 100).is_pending() && room(&mut third, &PRODUCE, 100).is_pending());
+        assert_eq!(
+            room(&mut first, &PRODUCE, 100),
+            Poll::Ready(ReadLimit::Unlimited)
+        );
+        assert!(
+            room(&mut second, &PRODUCE, 100).is_pending()
+                && room(&mut third, &PRODUCE, 100).is_pending()
+        );
         assert!(!first.set_aside(51), "half of the budget may be set aside");
         assert!(first.set_aside(7));
-        assert_eq!(room(&mut first, &PRODUCE, 100), Poll::Ready(ReadLimit::UpTo(7)));
+        assert_eq!(
+            room(&mut first, &PRODUCE, 100),
+            Poll::Ready(ReadLimit::UpTo(7))
+        );
         assert!(room(&mut first, &[0, 0, 0, 96, 0, 0, 0], 100).is_pending());
         second.set_aside(0);
-        assert!(room(&mut third, &PRODUCE, 100).is_pending(), "the first one had begun earlier");
+        assert!(
+            room(&mut third, &PRODUCE, 100).is_pending(),
+            "the first one had begun earlier"
+        );
         first.set_aside(0);
         assert!(room(&mut third, &PRODUCE, 100).is_ready());
     }
@@ -453,8 +564,9 @@ mod tests {
     fn connection_that_joins_the_line_again_is_served_once() {
         let [mut first, mut second, mut third] = shares(true);
         let memory = Arc::clone(&first.memory);
-        let small =
-            |share: &mut RequestShare| share.poll_room(&PRODUCE, 10, 10, &mut Context::from_waker(Waker::noop()));
+        let small = |share: &mut RequestShare| {
+            share.poll_room(&PRODUCE, 10, 10, &mut Context::from_waker(Waker::noop()))
+        };
         assert!(room(&mut first, &PRODUCE, 100).is_ready());
         assert!(small(&mut second).is_pending() && small(&mut third).is_pending());
         third.set_aside(0);
@@ -468,20 +580,41 @@ mod tests {
     #[test]
     fn records_keep_their_memory_and_only_producers_wait_for_it_in_turns() {
         let [mut first, mut second, mut third, mut follower] = shares(true);
-        assert_eq!(room(&mut first, &[], 1000), Poll::Ready(ReadLimit::Unlimited));
+        assert_eq!(
+            room(&mut first, &[], 1000),
+            Poll::Ready(ReadLimit::Unlimited)
+        );
         let records = first.attach(Bytes::from_static(b"records"), Some(0));
         first.release();
-        assert_eq!(room(&mut follower, &[], 1000), Poll::Ready(ReadLimit::UpTo(HEAD_BYTES)));
-        assert_eq!(room(&mut follower, &FETCH, 1000), Poll::Ready(ReadLimit::UpTo(100)));
-        assert!(room(&mut second, &PRODUCE, 1000).is_pending() && room(&mut third, &PRODUCE, 1000).is_pending());
+        assert_eq!(
+            room(&mut follower, &[], 1000),
+            Poll::Ready(ReadLimit::UpTo(HEAD_BYTES))
+        );
+        assert_eq!(
+            room(&mut follower, &FETCH, 1000),
+            Poll::Ready(ReadLimit::UpTo(100))
+        );
+        assert!(
+            room(&mut second, &PRODUCE, 1000).is_pending()
+                && room(&mut third, &PRODUCE, 1000).is_pending()
+        );
         drop(records);
-        assert!(room(&mut first, &PRODUCE, 1000).is_pending() && room(&mut third, &PRODUCE, 1000).is_pending());
+        assert!(
+            room(&mut first, &PRODUCE, 1000).is_pending()
+                && room(&mut third, &PRODUCE, 1000).is_pending()
+        );
         // The second connection ends before it has collected its memory.
         drop(second);
         assert!(room(&mut first, &PRODUCE, 1000).is_pending());
-        assert_eq!(room(&mut third, &PRODUCE, 1000), Poll::Ready(ReadLimit::UpTo(100)));
+        assert_eq!(
+            room(&mut third, &PRODUCE, 1000),
+            Poll::Ready(ReadLimit::UpTo(100))
+        );
         assert!(third.delays_others());
         drop(third);
-        assert_eq!(room(&mut first, &PRODUCE, 1000), Poll::Ready(ReadLimit::UpTo(100)));
+        assert_eq!(
+            room(&mut first, &PRODUCE, 1000),
+            Poll::Ready(ReadLimit::UpTo(100))
+        );
     }
 }

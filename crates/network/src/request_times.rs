@@ -45,7 +45,11 @@ pub struct RequestStatistics {
 
 impl fmt::Debug for RequestStatistics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { by_version, total, times: _ } = self;
+        let Self {
+            by_version,
+            total,
+            times: _,
+        } = self;
         f.debug_struct("RequestStatistics")
             .field("by_version", by_version)
             .field("total", total)
@@ -56,7 +60,11 @@ impl fmt::Debug for RequestStatistics {
 impl Default for RequestStatistics {
     fn default() -> Self {
         let times = Histogram::new(GROUPING_POWER, TIME_POWER).expect("valid parameters");
-        Self { by_version: BTreeMap::new(), total: Duration::ZERO, times }
+        Self {
+            by_version: BTreeMap::new(),
+            total: Duration::ZERO,
+            times,
+        }
     }
 }
 
@@ -73,7 +81,10 @@ impl RequestStatistics {
             *self.by_version.entry(*version).or_default() += count;
         }
         self.total += other.total;
-        self.times = self.times.wrapping_add(&other.times).expect("both have the same parameters");
+        self.times = self
+            .times
+            .wrapping_add(&other.times)
+            .expect("both have the same parameters");
     }
 }
 
@@ -86,11 +97,18 @@ struct Counters {
 impl Counters {
     fn new() -> Self {
         let times = AtomicHistogram::new(GROUPING_POWER, TIME_POWER).expect("valid parameters");
-        Self { by_version: array::from_fn(|_| AtomicU64::new(0)), total_us: AtomicU64::new(0), times }
+        Self {
+            by_version: array::from_fn(|_| AtomicU64::new(0)),
+            total_us: AtomicU64::new(0),
+            times,
+        }
     }
 
     fn load(&self) -> RequestStatistics {
-        let counts = self.by_version.iter().map(|count| count.load(Ordering::Relaxed));
+        let counts = self
+            .by_version
+            .iter()
+            .map(|count| count.load(Ordering::Relaxed));
         RequestStatistics {
             by_version: (0..).zip(counts).filter(|(_, count)| *count > 0).collect(),
             total: Duration::from_micros(self.total_us.load(Ordering::Relaxed)),
@@ -150,14 +168,28 @@ impl RequestTimes {
 
     /// Counts an answered request.
     pub(crate) fn record(&self, kind: RequestKind, version: i16, took: Duration) {
-        let Some(api) = usize::try_from(kind.api_key).ok().filter(|key| *key < API_KEYS) else { return };
+        let Some(api) = usize::try_from(kind.api_key)
+            .ok()
+            .filter(|key| *key < API_KEYS)
+        else {
+            return;
+        };
         let shard = self.shards[own_shard()].get_or_init(|| {
-            Box::new(Shard { clients: array::from_fn(|_| OnceLock::new()), replication: OnceLock::new() })
+            Box::new(Shard {
+                clients: array::from_fn(|_| OnceLock::new()),
+                replication: OnceLock::new(),
+            })
         });
-        let counters = if kind.is_replication { &shard.replication } else { &shard.clients[api] };
+        let counters = if kind.is_replication {
+            &shard.replication
+        } else {
+            &shard.clients[api]
+        };
         let counters = counters.get_or_init(|| Box::new(Counters::new()));
         let version = usize::try_from(version).unwrap_or(0).min(VERSION_MAX);
-        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).min((1 << TIME_POWER) - 1);
+        let took_us = u64::try_from(took.as_micros())
+            .unwrap_or(u64::MAX)
+            .min((1 << TIME_POWER) - 1);
         counters.by_version[version].fetch_add(1, Ordering::Relaxed);
         counters.total_us.fetch_add(took_us, Ordering::Relaxed);
         counters.times.increment(took_us).expect("within the range");
@@ -167,10 +199,20 @@ impl RequestTimes {
     pub(crate) fn load(&self) -> BTreeMap<RequestKind, RequestStatistics> {
         let mut all = BTreeMap::<_, RequestStatistics>::new();
         for shard in self.shards.iter().filter_map(OnceLock::get) {
-            let replication = shard.replication.get().map(|counters| (FETCH, true, counters));
-            let clients = (0..).zip(&shard.clients).filter_map(|(key, it)| Some((key, false, it.get()?)));
+            let replication = shard
+                .replication
+                .get()
+                .map(|counters| (FETCH, true, counters));
+            let clients = (0..)
+                .zip(&shard.clients)
+                .filter_map(|(key, it)| Some((key, false, it.get()?)));
             for (api_key, is_replication, counters) in clients.chain(replication) {
-                all.entry(RequestKind { api_key, is_replication }).or_default().add(&counters.load());
+                all.entry(RequestKind {
+                    api_key,
+                    is_replication,
+                })
+                .or_default()
+                .add(&counters.load());
             }
         }
         all
@@ -183,8 +225,14 @@ mod tests {
 
     #[test]
     fn requests_of_all_threads_add_up() {
-        const CLIENT: RequestKind = RequestKind { api_key: FETCH, is_replication: false };
-        const REPLICA: RequestKind = RequestKind { api_key: FETCH, is_replication: true };
+        const CLIENT: RequestKind = RequestKind {
+            api_key: FETCH,
+            is_replication: false,
+        };
+        const REPLICA: RequestKind = RequestKind {
+            api_key: FETCH,
+            is_replication: true,
+        };
         let times = RequestTimes::default();
         std::thread::scope(|scope| {
             for thread in 1..=4 {
@@ -193,15 +241,31 @@ mod tests {
                     for _ in 0..100 {
                         times.record(CLIENT, 12 + thread % 2, Duration::from_millis(10));
                         times.record(REPLICA, 17, Duration::from_secs(1));
-                        times.record(RequestKind { api_key: 10_000, is_replication: false }, 0, Duration::ZERO);
+                        times.record(
+                            RequestKind {
+                                api_key: 10_000,
+                                is_replication: false,
+                            },
+                            0,
+                            Duration::ZERO,
+                        );
                     }
                 });
             }
         });
         let loaded = times.load();
-        assert_eq!(loaded.keys().copied().collect::<Vec<_>>(), [CLIENT, REPLICA]);
-        assert_eq!(loaded[&CLIENT].by_version, BTreeMap::from([(12, 200), (13, 200)]));
-        assert_eq!((loaded[&CLIENT].total, loaded[&REPLICA].count()), (Duration::from_secs(4), 400));
+        assert_eq!(
+            loaded.keys().copied().collect::<Vec<_>>(),
+            [CLIENT, REPLICA]
+        );
+        assert_eq!(
+            loaded[&CLIENT].by_version,
+            BTreeMap::from([(12, 200), (13, 200)])
+        );
+        assert_eq!(
+            (loaded[&CLIENT].total, loaded[&REPLICA].count()),
+            (Duration::from_secs(4), 400)
+        );
         let median = loaded[&CLIENT].times.quantile_bucket(0.5).unwrap().unwrap();
         assert!(median.range().contains(&10_000), "{median:?}");
     }
@@ -209,10 +273,23 @@ mod tests {
     #[test]
     fn extreme_values_are_counted() {
         let times = RequestTimes::default();
-        let kind = RequestKind { api_key: 0, is_replication: false };
+        let kind = RequestKind {
+            api_key: 0,
+            is_replication: false,
+        };
         times.record(kind, i16::MAX, Duration::MAX);
         times.record(kind, i16::MIN, Duration::ZERO);
-        times.record(RequestKind { api_key: i16::MIN, ..kind }, 0, Duration::ZERO);
-        assert_eq!(times.load()[&kind].by_version, BTreeMap::from([(0, 1), (31, 1)]));
+        times.record(
+            RequestKind {
+                api_key: i16::MIN,
+                ..kind
+            },
+            0,
+            Duration::ZERO,
+        );
+        assert_eq!(
+            times.load()[&kind].by_version,
+            BTreeMap::from([(0, 1), (31, 1)])
+        );
     }
 }

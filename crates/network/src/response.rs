@@ -63,7 +63,10 @@ impl fmt::Debug for Outcome {
         match self {
             Self::Now(response) => f.debug_tuple("Now").field(response).finish(),
             Self::Later(_) => f.debug_tuple("Later").finish_non_exhaustive(),
-            Self::Throttled(_, throttle) => f.debug_tuple("Throttled").field(throttle).finish_non_exhaustive(),
+            Self::Throttled(_, throttle) => f
+                .debug_tuple("Throttled")
+                .field(throttle)
+                .finish_non_exhaustive(),
             Self::NoResponse => f.write_str("NoResponse"),
             Self::Close { reason } => f.debug_struct("Close").field("reason", reason).finish(),
         }
@@ -98,7 +101,9 @@ pub enum CloseReason {
     #[error("idle for too long")]
     Idle,
     /// Idle for too long, with an incomplete request.
-    #[error("idle for too long, with {received_bytes} bytes of a request received and the rest missing")]
+    #[error(
+        "idle for too long, with {received_bytes} bytes of a request received and the rest missing"
+    )]
     IdleInRequest {
         /// The number of bytes received of the request.
         received_bytes: usize,
@@ -110,7 +115,9 @@ pub enum CloseReason {
         unsent_bytes: usize,
     },
     /// The peer did not read its responses while the memory for unsent responses was exhausted.
-    #[error("{unsent_bytes} bytes of responses unread while memory for unsent responses is exhausted")]
+    #[error(
+        "{unsent_bytes} bytes of responses unread while memory for unsent responses is exhausted"
+    )]
     NotReading {
         /// The number of bytes left to send.
         unsent_bytes: usize,
@@ -149,7 +156,9 @@ pub enum CloseReason {
 /// Recognizes protocols that are often sent to the wrong port by their first four bytes.
 fn foreign_protocol(size_bytes: i32) -> &'static str {
     match &size_bytes.to_be_bytes() {
-        b"GET " | b"POST" | b"HEAD" | b"PUT " | b"OPTI" | b"DELE" | b"CONN" | b"PRI " => " (it looks like HTTP)",
+        b"GET " | b"POST" | b"HEAD" | b"PUT " | b"OPTI" | b"DELE" | b"CONN" | b"PRI " => {
+            " (it looks like HTTP)"
+        }
         [0x16, 3, ..] => " (it looks like TLS, on a plaintext listener)",
         b"SSH-" => " (it looks like SSH)",
         _ => "",
@@ -219,7 +228,10 @@ impl Response {
     pub fn from_writer(mut writer: Writer) -> Self {
         let size_bytes = writer.len() - PREFIX_BYTES;
         match write_prefix(&mut writer, size_bytes) {
-            Ok(()) => Self { first: writer.into_bytes(), ..Self::default() },
+            Ok(()) => Self {
+                first: writer.into_bytes(),
+                ..Self::default()
+            },
             Err(reason) => Self::close(reason),
         }
     }
@@ -234,7 +246,10 @@ impl Response {
     /// a response that has failed.
     #[must_use]
     pub fn close(reason: CloseReason) -> Self {
-        Self { close: Some(reason), ..Self::default() }
+        Self {
+            close: Some(reason),
+            ..Self::default()
+        }
     }
 
     /// Stops reading from the connection for this duration (KIP-219). The response itself is sent immediately.
@@ -263,7 +278,10 @@ impl Response {
                 &self.bytes
             }
         }
-        self.first = Bytes::from_owner(Guarded { bytes: self.first, _guard: guard });
+        self.first = Bytes::from_owner(Guarded {
+            bytes: self.first,
+            _guard: guard,
+        });
         self
     }
 
@@ -277,7 +295,12 @@ impl Response {
     /// The size on the wire in bytes, including the size prefix.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
-        self.first.len() + self.rest.iter().map(ResponsePart::size_bytes).sum::<usize>()
+        self.first.len()
+            + self
+                .rest
+                .iter()
+                .map(ResponsePart::size_bytes)
+                .sum::<usize>()
     }
 
     /// The parts in order, including the size prefix.
@@ -311,7 +334,11 @@ impl ResponseBuilder {
     /// Continues a writer returned by [`Response::writer`].
     #[must_use]
     pub fn from_writer(writer: Writer) -> Self {
-        Self { writer, parts: Vec::new(), parts_size_bytes: 0 }
+        Self {
+            writer,
+            parts: Vec::new(),
+            parts_size_bytes: 0,
+        }
     }
 
     /// The writer for the next bytes.
@@ -321,7 +348,11 @@ impl ResponseBuilder {
 
     /// Appends a file region.
     pub fn region(&mut self, file: Arc<dyn DiskFile>, position: u64, size_bytes: usize) {
-        self.part(ResponsePart::Region { file, position, size_bytes });
+        self.part(ResponsePart::Region {
+            file,
+            position,
+            size_bytes,
+        });
     }
 
     /// Appends shared bytes without copying them.
@@ -346,7 +377,10 @@ impl ResponseBuilder {
         }
         let mut written = self.writer.into_bytes();
         let Some(&(first_end, _)) = self.parts.first() else {
-            return Response { first: written, ..Response::default() };
+            return Response {
+                first: written,
+                ..Response::default()
+            };
         };
         let first = written.split_to(first_end);
         let mut taken = first_end;
@@ -361,12 +395,17 @@ impl ResponseBuilder {
         if !written.is_empty() {
             rest.push(ResponsePart::Bytes(written));
         }
-        Response { first, rest, ..Response::default() }
+        Response {
+            first,
+            rest,
+            ..Response::default()
+        }
     }
 }
 
 fn write_prefix(writer: &mut Writer, size_bytes: usize) -> Result<(), CloseReason> {
-    let prefix = i32::try_from(size_bytes).map_err(|_| CloseReason::ResponseTooLarge { size_bytes })?;
+    let prefix =
+        i32::try_from(size_bytes).map_err(|_| CloseReason::ResponseTooLarge { size_bytes })?;
     writer.as_mut_slice()[..PREFIX_BYTES].copy_from_slice(&prefix.to_be_bytes());
     Ok(())
 }

@@ -163,7 +163,10 @@ impl Server {
         runtime: &Handle,
     ) -> Self {
         let memory = match limits.memory {
-            Some(budgets) => Some(RequestMemory::strict(budgets, limits.queued_request_bytes_max)),
+            Some(budgets) => Some(RequestMemory::strict(
+                budgets,
+                limits.queued_request_bytes_max,
+            )),
             None => limits.queued_request_bytes_max.map(RequestMemory::new),
         };
         let memory = memory.map(Arc::new);
@@ -193,8 +196,10 @@ impl Server {
             refused: AtomicU64::new(0),
             expired: AtomicU64::new(0),
         });
-        let addresses: Vec<_> =
-            listeners.iter().map(|listener| (listener.name.clone(), listener.acceptor.local_address())).collect();
+        let addresses: Vec<_> = listeners
+            .iter()
+            .map(|listener| (listener.name.clone(), listener.acceptor.local_address()))
+            .collect();
         // The addresses of one listener share its rate limit.
         let mut creation_rates: BTreeMap<String, Arc<Mutex<CreationRate>>> = BTreeMap::new();
         let accepting = listeners
@@ -204,14 +209,20 @@ impl Server {
                     shared: Arc::clone(&shared),
                     service: Arc::clone(&service),
                     runtime: runtime.clone(),
-                    creation_rate: Arc::clone(creation_rates.entry(listener.name.clone()).or_default()),
+                    creation_rate: Arc::clone(
+                        creation_rates.entry(listener.name.clone()).or_default(),
+                    ),
                     name: listener.name.into(),
                     is_only_listener: addresses.len() == 1,
                 };
                 runtime.spawn(rescuable(accepting.run(listener.acceptor)))
             })
             .collect();
-        Self { shared, listeners: addresses, accepting }
+        Self {
+            shared,
+            listeners: addresses,
+            accepting,
+        }
     }
 
     /// The listeners and the addresses that they are bound to, in the order passed to [`Self::start`].
@@ -237,7 +248,10 @@ impl Server {
     pub fn connection_counts(&self) -> Vec<(&str, usize)> {
         let table = self.shared.table.lock();
         let count = |name: &str| table.per_listener.get(name).copied().unwrap_or(0);
-        self.listeners.iter().map(|(name, _)| (name.as_str(), count(name))).collect()
+        self.listeners
+            .iter()
+            .map(|(name, _)| (name.as_str(), count(name)))
+            .collect()
     }
 
     /// A handle to change the limits while the server runs.
@@ -257,10 +271,16 @@ impl Server {
         for entry in self.shared.table.lock().connections.values() {
             entry.control.drain();
         }
-        if tokio::time::timeout(grace, self.shared.all_ended()).await.is_err() {
+        if tokio::time::timeout(grace, self.shared.all_ended())
+            .await
+            .is_err()
+        {
             tracing::info!("closing connections with pending requests");
             self.shared.abort_all();
-            if tokio::time::timeout(ABORT_PATIENCE, self.shared.all_ended()).await.is_err() {
+            if tokio::time::timeout(ABORT_PATIENCE, self.shared.all_ended())
+                .await
+                .is_err()
+            {
                 tracing::warn!("a connection waits for a disk; shutting down anyway");
             }
         }
@@ -275,7 +295,11 @@ impl LiveLimits {
     /// Replaces the quotas of addresses, and keeps their use so far. The window of the first call stays in effect.
     pub fn set_address_quotas(&self, quotas: AddressQuotas, window: QuotaWindow) {
         if let Some(shared) = self.0.upgrade() {
-            shared.address_rates.lock().get_or_insert_with(|| AddressRates::new(window)).quotas = quotas;
+            shared
+                .address_rates
+                .lock()
+                .get_or_insert_with(|| AddressRates::new(window))
+                .quotas = quotas;
         }
     }
 
@@ -315,7 +339,9 @@ impl Shared {
         let table = self.table.lock();
         let mut counts = BTreeMap::new();
         for Entry { listener, peer, .. } in table.connections.values() {
-            let software = peer.as_ref().and_then(|peer| peer.software.lock().as_deref().cloned());
+            let software = peer
+                .as_ref()
+                .and_then(|peer| peer.software.lock().as_deref().cloned());
             *counts.entry((Arc::clone(listener), software)).or_default() += 1;
         }
         counts
@@ -326,7 +352,13 @@ impl Shared {
         // New connections wait for the lock, so the descriptions are made without it.
         let entries: Vec<_> = {
             let table = self.table.lock();
-            let parts = |it: &Entry| Some((Arc::clone(&it.listener), it.peer.clone()?, Arc::clone(&it.control)));
+            let parts = |it: &Entry| {
+                Some((
+                    Arc::clone(&it.listener),
+                    it.peer.clone()?,
+                    Arc::clone(&it.control),
+                ))
+            };
             table.connections.values().filter_map(parts).collect()
         };
         entries
@@ -348,7 +380,8 @@ impl Shared {
     }
 
     async fn all_ended(&self) {
-        self.wait_until(|shared| shared.table.lock().connections.is_empty()).await;
+        self.wait_until(|shared| shared.table.lock().connections.is_empty())
+            .await;
     }
 
     fn abort_all(&self) {
@@ -356,7 +389,11 @@ impl Shared {
         let aborts: Vec<_> = {
             let mut table = self.table.lock();
             table.closed = true;
-            table.connections.values().filter_map(|entry| entry.abort.clone()).collect()
+            table
+                .connections
+                .values()
+                .filter_map(|entry| entry.abort.clone())
+                .collect()
         };
         for abort in aborts {
             abort.abort();
@@ -372,8 +409,13 @@ impl Shared {
             if table.connections.len() <= connections_max {
                 return;
             }
-            let others = table.connections.values().filter(|entry| &*entry.listener != listener);
-            others.min_by_key(|entry| entry.control.last_active()).and_then(|entry| entry.abort.clone())
+            let others = table
+                .connections
+                .values()
+                .filter(|entry| &*entry.listener != listener);
+            others
+                .min_by_key(|entry| entry.control.last_active())
+                .and_then(|entry| entry.abort.clone())
         };
         if let Some(abort) = abort {
             self.log.ended_quietest(listener, connections_max);
@@ -406,7 +448,9 @@ impl<S: Service> AcceptTask<S> {
             match poll_fn(|context| acceptor.poll_accept(context)).await {
                 Ok(stream) => {
                     // First, so that one address cannot use up the rate that all share.
-                    let Some(stream) = self.within_quota(stream) else { continue };
+                    let Some(stream) = self.within_quota(stream) else {
+                        continue;
+                    };
                     self.wait_for_rate().await;
                     self.take(stream).await;
                 }
@@ -424,15 +468,23 @@ impl<S: Service> AcceptTask<S> {
     /// Whether the server-wide limits do not apply to this listener: brokers must be able to reach each other
     /// regardless of the number of clients.
     fn is_protected(&self) -> bool {
-        !self.is_only_listener && self.shared.limits.read().inter_broker_listener.as_deref() == Some(&*self.name)
+        !self.is_only_listener
+            && self.shared.limits.read().inter_broker_listener.as_deref() == Some(&*self.name)
     }
 
     fn has_room(&self, table: &ConnectionTable) -> bool {
         let is_protected = self.is_protected();
         let limits = self.shared.limits.read();
-        let connections_max = if is_protected { usize::MAX } else { limits.connections_max };
+        let connections_max = if is_protected {
+            usize::MAX
+        } else {
+            limits.connections_max
+        };
         let of_listener = table.per_listener.get(&self.name).copied().unwrap_or(0);
-        let has_room_itself = limits.of_listener(&self.name).connections_max.is_none_or(|max| of_listener < max);
+        let has_room_itself = limits
+            .of_listener(&self.name)
+            .connections_max
+            .is_none_or(|max| of_listener < max);
         table.connections.len() < connections_max && has_room_itself
     }
 
@@ -440,8 +492,15 @@ impl<S: Service> AcceptTask<S> {
     /// next attempt.
     fn within_quota(&self, stream: Box<dyn ByteStream>) -> Option<Box<dyn ByteStream>> {
         let (address, is_protected) = (stream.peer_address().ip(), self.is_protected());
-        let admission = self.shared.address_rates.lock().as_mut().map(|rates| rates.admit(address, is_protected));
-        let Some(Err(delay)) = admission else { return Some(stream) };
+        let admission = self
+            .shared
+            .address_rates
+            .lock()
+            .as_mut()
+            .map(|rates| rates.admit(address, is_protected));
+        let Some(Err(delay)) = admission else {
+            return Some(stream);
+        };
         self.shared.refused.fetch_add(1, Ordering::Relaxed);
         self.shared.log.throttled(&self.name, address);
         if let Ok(place) = Arc::clone(&self.shared.throttled).try_acquire_owned() {
@@ -458,7 +517,10 @@ impl<S: Service> AcceptTask<S> {
         let is_protected = self.is_protected();
         let (of_listener, of_all) = {
             let limits = self.shared.limits.read();
-            (limits.of_listener(&self.name).connection_creation_rate_max, limits.connection_creation_rate_max)
+            (
+                limits.of_listener(&self.name).connection_creation_rate_max,
+                limits.connection_creation_rate_max,
+            )
         };
         let of_listener = of_listener.map(|rate| self.creation_rate.lock().take(rate, now));
         let of_all = of_all.filter(|_| !is_protected);
@@ -479,7 +541,9 @@ impl<S: Service> AcceptTask<S> {
         if matches!(place, Err(AdmissionError::NoRoom)) {
             self.shared.log.waiting(&self.name);
             while matches!(place, Err(AdmissionError::NoRoom)) {
-                self.shared.wait_until(|shared| self.has_room(&shared.table.lock())).await;
+                self.shared
+                    .wait_until(|shared| self.has_room(&shared.table.lock()))
+                    .await;
                 place = self.try_place(address, &control);
             }
         }
@@ -493,7 +557,11 @@ impl<S: Service> AcceptTask<S> {
         }
     }
 
-    fn try_place(&self, address: IpAddr, control: &Arc<ConnectionControl>) -> Result<Slot, AdmissionError> {
+    fn try_place(
+        &self,
+        address: IpAddr,
+        control: &Arc<ConnectionControl>,
+    ) -> Result<Slot, AdmissionError> {
         /// Identifies connections across all servers of the process.
         static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
@@ -507,10 +575,23 @@ impl<S: Service> AcceptTask<S> {
         }
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         *table.per_address.entry(address).or_default() += 1;
-        *table.per_listener.entry(Arc::clone(&self.name)).or_default() += 1;
-        let entry = Entry { listener: Arc::clone(&self.name), control: Arc::clone(control), peer: None, abort: None };
+        *table
+            .per_listener
+            .entry(Arc::clone(&self.name))
+            .or_default() += 1;
+        let entry = Entry {
+            listener: Arc::clone(&self.name),
+            control: Arc::clone(control),
+            peer: None,
+            abort: None,
+        };
         table.connections.insert(id, entry);
-        Ok(Slot { shared: Arc::clone(&self.shared), id, address, listener: Arc::clone(&self.name) })
+        Ok(Slot {
+            shared: Arc::clone(&self.shared),
+            id,
+            address,
+            listener: Arc::clone(&self.name),
+        })
     }
 
     fn serve(&self, mut stream: Box<dyn ByteStream>, slot: Slot, control: Arc<ConnectionControl>) {
@@ -521,18 +602,32 @@ impl<S: Service> AcceptTask<S> {
             let limits = self.shared.limits.read();
             (limits.idle_max, limits.request_size_max_bytes)
         };
-        let mut connection = Connection::new(id, Arc::clone(&self.name), peer_address, stream.local_address());
-        connection.unsent = self.shared.limited.is_some().then(|| Arc::clone(&self.shared.unsent));
+        let mut connection = Connection::new(
+            id,
+            Arc::clone(&self.name),
+            peer_address,
+            stream.local_address(),
+        );
+        connection.unsent = self
+            .shared
+            .limited
+            .is_some()
+            .then(|| Arc::clone(&self.shared.unsent));
         let (peer, listed_peer) = (Arc::clone(connection.peer()), Arc::clone(connection.peer()));
         let input = FrameBuffer::new(id, frame_max, self.shared.memory.clone());
-        let span = tracing::debug_span!("connection", id, listener = &*self.name, peer = %peer_address);
+        let span =
+            tracing::debug_span!("connection", id, listener = &*self.name, peer = %peer_address);
         let held = HeldShares {
             unsent: HeldShare::new(Arc::clone(&self.shared.unsent)),
             unfinished: HeldShare::new(Arc::clone(&self.shared.unfinished)),
             limited: self.shared.limited.as_ref().map(|(pending, sockets)| {
                 let connections = self.shared.table.lock().connections.len();
                 let [receiving, sending] = sockets.admit(stream.as_mut(), connections);
-                Box::new(LimitedShares { pending: HeldShare::new(Arc::clone(pending)), receiving, sending })
+                Box::new(LimitedShares {
+                    pending: HeldShare::new(Arc::clone(pending)),
+                    receiving,
+                    sending,
+                })
             }),
         };
         // Boxed, because a future would store it twice: as an argument and as a local variable.
@@ -549,15 +644,23 @@ impl<S: Service> AcceptTask<S> {
             tracing::debug!("connection opened");
             let slot = slot;
             let reason = task.run().await;
-            if let CloseReason::Idle | CloseReason::IdleInRequest { .. } | CloseReason::IdleInResponse { .. } = reason {
+            if let CloseReason::Idle
+            | CloseReason::IdleInRequest { .. }
+            | CloseReason::IdleInResponse { .. } = reason
+            {
                 slot.shared.expired.fetch_add(1, Ordering::Relaxed);
             }
             if let Some(login) = FailedLogin::of(&slot.listener, &peer, &reason) {
                 slot.shared.failed_logins.add(login);
             }
-            slot.shared.log.closed(&slot.listener, peer.address, &reason);
+            slot.shared
+                .log
+                .closed(&slot.listener, peer.address, &reason);
         };
-        let abort = self.runtime.spawn(rescuable(serving.instrument(span))).abort_handle();
+        let abort = self
+            .runtime
+            .spawn(rescuable(serving.instrument(span)))
+            .abort_handle();
         let mut table = self.shared.table.lock();
         if table.closed {
             drop(table);

@@ -77,11 +77,18 @@ impl FailedLogin {
     pub(crate) fn of(listener: &Arc<str>, peer: &Peer, reason: &CloseReason) -> Option<Self> {
         let reason = match reason {
             CloseReason::LoginFailed(reason) => shortened(reason),
-            CloseReason::HandshakeFailed(_) | CloseReason::NotAuthenticated(_) => shortened(&reason.to_string()),
+            CloseReason::HandshakeFailed(_) | CloseReason::NotAuthenticated(_) => {
+                shortened(&reason.to_string())
+            }
             _ => return None,
         };
         let client_id = peer.client_id().to_owned();
-        Some(Self { listener: Arc::clone(listener), address: peer.address.ip(), client_id, reason })
+        Some(Self {
+            listener: Arc::clone(listener),
+            address: peer.address.ip(),
+            client_id,
+            reason,
+        })
     }
 }
 
@@ -93,13 +100,19 @@ impl ServerMonitor {
     /// The counters since the server's start.
     #[must_use]
     pub fn counters(&self) -> NetworkCounters {
-        self.0.upgrade().map(|shared| shared.counters()).unwrap_or_default()
+        self.0
+            .upgrade()
+            .map(|shared| shared.counters())
+            .unwrap_or_default()
     }
 
     /// The quotas of addresses that are in use.
     #[must_use]
     pub fn address_usage(&self) -> Vec<Usage> {
-        self.0.upgrade().and_then(|shared| Some(shared.address_rates.lock().as_ref()?.usage())).unwrap_or_default()
+        self.0
+            .upgrade()
+            .and_then(|shared| Some(shared.address_rates.lock().as_ref()?.usage()))
+            .unwrap_or_default()
     }
 
     /// Counts requests from now on, which costs each of them some nanoseconds.
@@ -112,24 +125,36 @@ impl ServerMonitor {
     /// The requests answered since [`measure_requests`](Self::measure_requests), by kind.
     #[must_use]
     pub fn requests(&self) -> BTreeMap<RequestKind, RequestStatistics> {
-        self.0.upgrade().map(|shared| shared.traffic.request_times.load()).unwrap_or_default()
+        self.0
+            .upgrade()
+            .map(|shared| shared.traffic.request_times.load())
+            .unwrap_or_default()
     }
 
     /// The number of open connections by listener, and by the client's name and version if it has sent them.
     #[must_use]
     pub fn connections(&self) -> BTreeMap<(Arc<str>, Option<ClientSoftware>), usize> {
-        self.0.upgrade().map(|shared| shared.connections()).unwrap_or_default()
+        self.0
+            .upgrade()
+            .map(|shared| shared.connections())
+            .unwrap_or_default()
     }
 
     /// The open connections, the oldest first.
     #[must_use]
     pub fn describe_connections(&self) -> Vec<ConnectionDescription> {
-        self.0.upgrade().map(|shared| shared.describe_connections()).unwrap_or_default()
+        self.0
+            .upgrade()
+            .map(|shared| shared.describe_connections())
+            .unwrap_or_default()
     }
 
     /// The failed logins of the last hour.
     #[must_use]
     pub fn failed_logins(&self) -> Vec<(FailedLogin, Occurrences)> {
-        self.0.upgrade().map(|shared| shared.failed_logins.list()).unwrap_or_default()
+        self.0
+            .upgrade()
+            .map(|shared| shared.failed_logins.list())
+            .unwrap_or_default()
     }
 }

@@ -78,21 +78,40 @@ impl SimulatedNetwork {
     /// Creates a network without listeners.
     #[must_use]
     pub fn new(seed: u64) -> Arc<Self> {
-        Arc::new(Self { randomness: SeededRandomness::new(seed), clock: Clock::default(), state: Mutex::default() })
+        Arc::new(Self {
+            randomness: SeededRandomness::new(seed),
+            clock: Clock::default(),
+            state: Mutex::default(),
+        })
     }
 
     /// Listens under a name that is unique in the network, until the acceptor is dropped.
     ///
     /// # Errors
     /// Returns `AddrInUse` if the name is taken.
-    pub fn listen(self: &Arc<Self>, name: &str, address: SocketAddr) -> io::Result<SimulatedAcceptor> {
+    pub fn listen(
+        self: &Arc<Self>,
+        name: &str,
+        address: SocketAddr,
+    ) -> io::Result<SimulatedAcceptor> {
         let mut state = self.state.lock();
         if state.listeners.contains_key(name) {
             return Err(io::ErrorKind::AddrInUse.into());
         }
-        let backlog = Arc::new(Mutex::new(Backlog { address, waiting: VecDeque::new(), waker: None }));
-        state.listeners.insert(name.to_owned(), Arc::clone(&backlog));
-        Ok(SimulatedAcceptor { network: Arc::clone(self), name: name.to_owned(), address, backlog })
+        let backlog = Arc::new(Mutex::new(Backlog {
+            address,
+            waiting: VecDeque::new(),
+            waker: None,
+        }));
+        state
+            .listeners
+            .insert(name.to_owned(), Arc::clone(&backlog));
+        Ok(SimulatedAcceptor {
+            network: Arc::clone(self),
+            name: name.to_owned(),
+            address,
+            backlog,
+        })
     }
 
     /// Sets the network's time for the calling runtime, as a duration since the start of the network. Runtimes that
@@ -140,7 +159,11 @@ impl SimulatedNetwork {
     ///
     /// # Errors
     /// Returns `ConnectionRefused` if nothing listens there.
-    pub async fn reach(self: &Arc<Self>, from: IpAddr, to: SocketAddr) -> io::Result<SimulatedStream> {
+    pub async fn reach(
+        self: &Arc<Self>,
+        from: IpAddr,
+        to: SocketAddr,
+    ) -> io::Result<SimulatedStream> {
         /// The interval between attempts while the link is cut.
         const RETRY: Duration = Duration::from_millis(20);
         while self.is_cut(from, to.ip()) || self.is_cut(to.ip(), from) {
@@ -150,7 +173,9 @@ impl SimulatedNetwork {
         let listener = {
             let state = self.state.lock();
             let mut listeners = state.listeners.iter();
-            listeners.find(|(_, backlog)| backlog.lock().address == to).map(|(name, _)| name.clone())
+            listeners
+                .find(|(_, backlog)| backlog.lock().address == to)
+                .map(|(name, _)| name.clone())
         };
         self.connect_from(from, &listener.ok_or(io::ErrorKind::ConnectionRefused)?)
     }
@@ -167,14 +192,24 @@ impl SimulatedNetwork {
     ///
     /// # Errors
     /// Returns `ConnectionRefused` if there is no such listener.
-    pub fn connect_from(self: &Arc<Self>, client: IpAddr, listener: &str) -> io::Result<SimulatedStream> {
+    pub fn connect_from(
+        self: &Arc<Self>,
+        client: IpAddr,
+        listener: &str,
+    ) -> io::Result<SimulatedStream> {
         let mut state = self.state.lock();
-        let backlog = state.listeners.get(listener).cloned().ok_or(io::ErrorKind::ConnectionRefused)?;
+        let backlog = state
+            .listeners
+            .get(listener)
+            .cloned()
+            .ok_or(io::ErrorKind::ConnectionRefused)?;
         let mut backlog = backlog.lock();
         state.clients = state.clients.wrapping_add(1);
         let client = SocketAddr::new(client, CLIENT_PORT_FIRST.wrapping_add(state.clients));
         let (there, back) = (Arc::<Mutex<Pipe>>::default(), Arc::<Mutex<Pipe>>::default());
-        state.connections.retain(|connection| connection.pipes.iter().any(|pipe| !pipe.lock().is_over()));
+        state
+            .connections
+            .retain(|connection| connection.pipes.iter().any(|pipe| !pipe.lock().is_over()));
         let pipes = [Arc::clone(&there), Arc::clone(&back)];
         let (client_ip, server_ip) = (client.ip(), backlog.address.ip());
         state.connections.push(SimulatedConnection {
@@ -183,16 +218,20 @@ impl SimulatedNetwork {
             server: server_ip,
             pipes,
         });
-        let end = |incoming: &Arc<Mutex<Pipe>>, outgoing: &Arc<Mutex<Pipe>>, local, peer| SimulatedStream {
-            network: Arc::clone(self),
-            incoming: Arc::clone(incoming),
-            outgoing: Arc::clone(outgoing),
-            local_address: local,
-            peer_address: peer,
-            arrival: None,
+        let end = |incoming: &Arc<Mutex<Pipe>>, outgoing: &Arc<Mutex<Pipe>>, local, peer| {
+            SimulatedStream {
+                network: Arc::clone(self),
+                incoming: Arc::clone(incoming),
+                outgoing: Arc::clone(outgoing),
+                local_address: local,
+                peer_address: peer,
+                arrival: None,
+            }
         };
         let server = backlog.address;
-        backlog.waiting.push_back(end(&there, &back, server, client));
+        backlog
+            .waiting
+            .push_back(end(&there, &back, server, client));
         if let Some(waker) = backlog.waker.take() {
             waker.wake();
         }
@@ -206,7 +245,9 @@ impl SimulatedNetwork {
         for connection in &state.connections {
             let [there, back] = &connection.pipes;
             let (client, server) = (connection.client, connection.server);
-            for (end, peer, outgoing, incoming) in [(client, server, there, back), (server, client, back, there)] {
+            for (end, peer, outgoing, incoming) in
+                [(client, server, there, back), (server, client, back, there)]
+            {
                 if end == process {
                     close(outgoing, incoming, self.arrival() + state.delay(end, peer));
                 }
@@ -217,7 +258,11 @@ impl SimulatedNetwork {
     /// Breaks all connections of a listener, like a failing router: both ends get an error at once.
     pub fn reset_connections(&self, listener: &str) {
         let state = self.state.lock();
-        for connection in state.connections.iter().filter(|connection| connection.listener == listener) {
+        for connection in state
+            .connections
+            .iter()
+            .filter(|connection| connection.listener == listener)
+        {
             for pipe in &connection.pipes {
                 pipe.lock().reset();
             }
@@ -227,7 +272,11 @@ impl SimulatedNetwork {
     /// How many of `available` bytes are transferred at once: usually all, sometimes fewer.
     fn piece(&self, available: usize) -> usize {
         let number = self.randomness.next();
-        if number.is_multiple_of(4) { 1 + usize::try_from(number >> 8).unwrap_or(0) % available } else { available }
+        if number.is_multiple_of(4) {
+            1 + usize::try_from(number >> 8).unwrap_or(0) % available
+        } else {
+            available
+        }
     }
 
     fn latency(&self) -> Duration {
@@ -256,7 +305,11 @@ impl SimulatedHosts {
     /// The name that has this address, if any.
     #[must_use]
     pub fn host_at(&self, address: SocketAddr) -> Option<String> {
-        self.0.lock().iter().find(|(_, own)| **own == address.ip()).map(|(host, _)| host.clone())
+        self.0
+            .lock()
+            .iter()
+            .find(|(_, own)| **own == address.ip())
+            .map(|(host, _)| host.clone())
     }
 }
 
@@ -317,7 +370,11 @@ impl Pipe {
     }
 
     fn wake(&mut self) {
-        self.reader.take().into_iter().chain(self.writer.take()).for_each(Waker::wake);
+        self.reader
+            .take()
+            .into_iter()
+            .chain(self.writer.take())
+            .for_each(Waker::wake);
     }
 
     fn is_over(&self) -> bool {
@@ -325,7 +382,9 @@ impl Pipe {
     }
 
     fn arrival(&self, earliest: Duration) -> Duration {
-        self.pieces.back().map_or(earliest, |(last, _)| earliest.max(*last))
+        self.pieces
+            .back()
+            .map_or(earliest, |(last, _)| earliest.max(*last))
     }
 
     fn finish(&mut self, earliest: Duration) {
@@ -386,20 +445,27 @@ impl SimulatedStream {
 
     /// The arrival time of data that this end sends now.
     fn arrival(&self) -> Duration {
-        let delay = self.network.state.lock().delay(self.local_address.ip(), self.peer_address.ip());
+        let delay = self
+            .network
+            .state
+            .lock()
+            .delay(self.local_address.ip(), self.peer_address.ip());
         self.network.arrival() + delay
     }
 
     /// Whether the link from the peer is cut.
     fn is_cut(&self) -> bool {
-        self.network.is_cut(self.peer_address.ip(), self.local_address.ip())
+        self.network
+            .is_cut(self.peer_address.ip(), self.local_address.ip())
     }
 
     /// Waits until `at`, or until the connection breaks.
     fn poll_time(&mut self, at: Duration, context: &mut Context<'_>) -> Poll<()> {
         self.incoming.lock().reader = Some(context.waker().clone());
         let at = self.network.clock.instant(at);
-        let timer = self.arrival.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(at)));
+        let timer = self
+            .arrival
+            .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(at)));
         if timer.deadline() != at {
             timer.as_mut().reset(at);
         }
@@ -413,7 +479,9 @@ impl SimulatedStream {
         };
         let count = self.network.piece(available.min(limit));
         let mut pipe = self.incoming.lock();
-        let Some((_, bytes)) = pipe.pieces.front_mut() else { return Poll::Ready(Ok(Bytes::new())) };
+        let Some((_, bytes)) = pipe.pieces.front_mut() else {
+            return Poll::Ready(Ok(Bytes::new()));
+        };
         let taken = bytes.split_to(count.min(bytes.len()));
         if !bytes.has_remaining() {
             pipe.pieces.pop_front();
@@ -425,7 +493,11 @@ impl SimulatedStream {
         Poll::Ready(Ok(taken))
     }
 
-    fn poll_put(&mut self, context: &mut Context<'_>, parts: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    fn poll_put(
+        &mut self,
+        context: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         let mut pipe = self.outgoing.lock();
         if pipe.broken || pipe.reader_gone || pipe.finished.is_some() {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
@@ -481,7 +553,12 @@ impl ByteStream for SimulatedStream {
         self.poll_arrived(context).map_ok(|_| ())
     }
 
-    fn poll_read(&mut self, context: &mut Context<'_>, buffer: &mut BytesMut, limit: usize) -> Poll<io::Result<usize>> {
+    fn poll_read(
+        &mut self,
+        context: &mut Context<'_>,
+        buffer: &mut BytesMut,
+        limit: usize,
+    ) -> Poll<io::Result<usize>> {
         let bytes = ready!(self.poll_take(context, limit))?;
         buffer.extend_from_slice(&bytes);
         Poll::Ready(Ok(bytes.len()))
@@ -525,7 +602,11 @@ impl AsyncRead for SimulatedStream {
 }
 
 impl AsyncWrite for SimulatedStream {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.poll_put(context, &[IoSlice::new(bytes)])
     }
 

@@ -32,18 +32,27 @@ pub(crate) struct SocketMemory {
 
 impl SocketMemory {
     pub(crate) fn new(limit_bytes: usize) -> Self {
-        Self { limit_bytes, used_bytes: AtomicUsize::new(0), buffer_count: AtomicUsize::new(0) }
+        Self {
+            limit_bytes,
+            used_bytes: AtomicUsize::new(0),
+            buffer_count: AtomicUsize::new(0),
+        }
     }
 
     /// Returns the shares of a new connection for receiving and for sending. `connections` is the number of open ones.
-    pub(crate) fn admit(self: &Arc<Self>, stream: &mut dyn ByteStream, connections: usize) -> [SocketShare; 2] {
-        let [mut receiving, sending] = [SocketBuffer::Receive, SocketBuffer::Send].map(|buffer| SocketShare {
-            memory: Arc::clone(self),
-            buffer,
-            size_bytes: 0,
-            until_look_bytes: 0,
-            is_fixed: false,
-        });
+    pub(crate) fn admit(
+        self: &Arc<Self>,
+        stream: &mut dyn ByteStream,
+        connections: usize,
+    ) -> [SocketShare; 2] {
+        let [mut receiving, sending] =
+            [SocketBuffer::Receive, SocketBuffer::Send].map(|buffer| SocketShare {
+                memory: Arc::clone(self),
+                buffer,
+                size_bytes: 0,
+                until_look_bytes: 0,
+                is_fixed: false,
+            });
         if connections > self.limit_bytes / RECEIVE_INITIAL_BYTES {
             stream.fix_buffer_size(SocketBuffer::Receive, RECEIVE_MIN_BYTES);
             receiving.is_fixed = true;
@@ -90,12 +99,18 @@ impl SocketShare {
         if self.until_look_bytes > 0 {
             return;
         }
-        let Some(mut size_bytes) = stream.buffer_size(self.buffer) else { return };
+        let Some(mut size_bytes) = stream.buffer_size(self.buffer) else {
+            return;
+        };
         self.until_look_bytes = size_bytes / 2;
         if size_bytes <= self.size_bytes {
             return;
         }
-        let SocketMemory { limit_bytes, used_bytes, buffer_count } = &*self.memory;
+        let SocketMemory {
+            limit_bytes,
+            used_bytes,
+            buffer_count,
+        } = &*self.memory;
         let is_new = usize::from(self.size_bytes == 0);
         let count = buffer_count.fetch_add(is_new, Relaxed) + is_new;
         let (before, used) = (self.counted_bytes(), used_bytes.load(Relaxed));
@@ -115,8 +130,12 @@ impl SocketShare {
 
 impl Drop for SocketShare {
     fn drop(&mut self) {
-        self.memory.used_bytes.fetch_sub(self.counted_bytes(), Relaxed);
-        self.memory.buffer_count.fetch_sub(usize::from(self.size_bytes > 0), Relaxed);
+        self.memory
+            .used_bytes
+            .fetch_sub(self.counted_bytes(), Relaxed);
+        self.memory
+            .buffer_count
+            .fetch_sub(usize::from(self.size_bytes > 0), Relaxed);
     }
 }
 
@@ -133,7 +152,8 @@ mod tests {
         memory.used_bytes.store(600 << 20, Relaxed);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let mut stream = TcpByteStream::new(TcpStream::connect(address).await.unwrap(), address).unwrap();
+        let mut stream =
+            TcpByteStream::new(TcpStream::connect(address).await.unwrap(), address).unwrap();
         for mut share in memory.admit(&mut stream, 100) {
             share.carries(BULK_BYTES, &mut stream);
             assert!(share.size_bytes > 0 && !share.is_fixed, "{share:?}");
@@ -148,20 +168,40 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let (mut shares, mut sizes) = (Vec::new(), Vec::new());
         for connections in 1..=30 {
-            let mut stream = TcpByteStream::new(TcpStream::connect(address).await.unwrap(), address).unwrap();
+            let mut stream =
+                TcpByteStream::new(TcpStream::connect(address).await.unwrap(), address).unwrap();
             stream.fix_buffer_size(SocketBuffer::Send, LARGE_BYTES);
             let [_, mut share] = memory.admit(&mut stream, connections);
-            assert_eq!(stream.buffer_size(SocketBuffer::Receive) == Some(RECEIVE_MIN_BYTES), connections > 8);
+            assert_eq!(
+                stream.buffer_size(SocketBuffer::Receive) == Some(RECEIVE_MIN_BYTES),
+                connections > 8
+            );
             share.carries(100, &mut stream);
-            assert_eq!(stream.buffer_size(SocketBuffer::Send), Some(LARGE_BYTES), "small responses do not count");
+            assert_eq!(
+                stream.buffer_size(SocketBuffer::Send),
+                Some(LARGE_BYTES),
+                "small responses do not count"
+            );
             share.carries(BULK_BYTES, &mut stream);
             sizes.push(stream.buffer_size(SocketBuffer::Send).unwrap());
             shares.push(share);
         }
         assert_eq!(sizes[..2], [LARGE_BYTES; 2]);
-        assert!(sizes[2] < LARGE_BYTES && sizes[29] >= 32 * 1024, "{sizes:?}");
-        assert!(sizes.iter().sum::<usize>() <= 4 * LARGE_BYTES + 30 * 32 * 1024, "{sizes:?}");
+        assert!(
+            sizes[2] < LARGE_BYTES && sizes[29] >= 32 * 1024,
+            "{sizes:?}"
+        );
+        assert!(
+            sizes.iter().sum::<usize>() <= 4 * LARGE_BYTES + 30 * 32 * 1024,
+            "{sizes:?}"
+        );
         shares.clear();
-        assert_eq!((memory.used_bytes.load(Relaxed), memory.buffer_count.load(Relaxed)), (0, 0));
+        assert_eq!(
+            (
+                memory.used_bytes.load(Relaxed),
+                memory.buffer_count.load(Relaxed)
+            ),
+            (0, 0)
+        );
     }
 }

@@ -72,7 +72,11 @@ impl TcpAcceptor {
     /// # Errors
     /// Same as for `bind`.
     pub fn reserve(address: SocketAddr, options: &TcpOptions) -> io::Result<Self> {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+        let socket = if address.is_ipv4() {
+            TcpSocket::new_v4()?
+        } else {
+            TcpSocket::new_v6()?
+        };
         socket.set_reuseaddr(true)?;
         // Accepted connections inherit both. The receive buffer size must be set before the window is negotiated.
         if let Some(size) = options.receive_buffer_bytes {
@@ -84,7 +88,11 @@ impl TcpAcceptor {
         socket.bind(address)?;
         let local_address = socket.local_addr()?;
         let backlog = options.backlog.unwrap_or(BACKLOG_MAX);
-        Ok(Self { state: State::Reserved(socket), backlog, local_address })
+        Ok(Self {
+            state: State::Reserved(socket),
+            backlog,
+            local_address,
+        })
     }
 }
 
@@ -106,7 +114,10 @@ impl Acceptor for TcpAcceptor {
             return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
         };
         let (stream, peer_address) = ready!(listener.poll_accept(context))?;
-        Poll::Ready(TcpByteStream::new(stream, peer_address).map(|stream| Box::new(stream) as Box<dyn ByteStream>))
+        Poll::Ready(
+            TcpByteStream::new(stream, peer_address)
+                .map(|stream| Box::new(stream) as Box<dyn ByteStream>),
+        )
     }
 }
 
@@ -120,16 +131,31 @@ pub struct Tcp {
 }
 
 impl Connect for Tcp {
-    fn resolve<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+    fn resolve<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(look_up(host, port))
     }
 
     fn connect(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
         Box::pin(async move {
-            let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-            self.receive_buffer_bytes.map(|size| socket.set_recv_buffer_size(size)).transpose()?;
-            self.send_buffer_bytes.map(|size| socket.set_send_buffer_size(size)).transpose()?;
-            Ok(Box::new(TcpByteStream::new(socket.connect(address).await?, address)?) as Box<dyn ByteStream>)
+            let socket = if address.is_ipv4() {
+                TcpSocket::new_v4()?
+            } else {
+                TcpSocket::new_v6()?
+            };
+            self.receive_buffer_bytes
+                .map(|size| socket.set_recv_buffer_size(size))
+                .transpose()?;
+            self.send_buffer_bytes
+                .map(|size| socket.set_send_buffer_size(size))
+                .transpose()?;
+            Ok(
+                Box::new(TcpByteStream::new(socket.connect(address).await?, address)?)
+                    as Box<dyn ByteStream>,
+            )
         })
     }
 }
@@ -146,7 +172,9 @@ pub struct TcpByteStream {
 
 impl fmt::Debug for TcpByteStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TcpByteStream").field("peer_address", &self.peer_address).finish_non_exhaustive()
+        f.debug_struct("TcpByteStream")
+            .field("peer_address", &self.peer_address)
+            .finish_non_exhaustive()
     }
 }
 
@@ -159,7 +187,12 @@ impl TcpByteStream {
         stream.set_nodelay(true)?;
         sockopt::set_socket_keepalive(&stream, true)?;
         let local_address = canonical(stream.local_addr()?);
-        Ok(Self { stream: Arc::new(stream), peer_address: canonical(peer_address), local_address, reset: None })
+        Ok(Self {
+            stream: Arc::new(stream),
+            peer_address: canonical(peer_address),
+            local_address,
+            reset: None,
+        })
     }
 
     /// Runs a system call that writes, once the socket is writable.
@@ -204,9 +237,15 @@ impl ByteStream for TcpByteStream {
         self.stream.poll_read_ready(context)
     }
 
-    fn poll_read(&mut self, context: &mut Context<'_>, buffer: &mut BytesMut, limit: usize) -> Poll<io::Result<usize>> {
+    fn poll_read(
+        &mut self,
+        context: &mut Context<'_>,
+        buffer: &mut BytesMut,
+        limit: usize,
+    ) -> Poll<io::Result<usize>> {
         self.reset = None;
-        let stream = Arc::get_mut(&mut self.stream).expect("the only other owner was dropped above");
+        let stream =
+            Arc::get_mut(&mut self.stream).expect("the only other owner was dropped above");
         debug_assert!(limit > 0 && buffer.capacity() - buffer.len() >= limit);
         let mut free = buffer.limit(limit);
         // Safe to cancel: a pending read has not consumed any bytes.
@@ -262,8 +301,12 @@ impl ByteStream for TcpByteStream {
         position: u64,
         size_bytes: usize,
     ) -> Poll<io::Result<Option<usize>>> {
-        let Some(descriptor) = file.region_fd() else { return Poll::Ready(Ok(None)) };
-        self.poll_writing(context, |stream| os::send_file(stream.as_fd(), descriptor, position, size_bytes))
-            .map_ok(Some)
+        let Some(descriptor) = file.region_fd() else {
+            return Poll::Ready(Ok(None));
+        };
+        self.poll_writing(context, |stream| {
+            os::send_file(stream.as_fd(), descriptor, position, size_bytes)
+        })
+        .map_ok(Some)
     }
 }

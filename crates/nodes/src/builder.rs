@@ -42,12 +42,23 @@ impl Builder {
         let node = |(id, roles)| {
             let open = |name, purpose| Listener::new(name, "PLAINTEXT", purpose);
             let broker = (roles != Roles::Controller).then(|| open("PLAINTEXT", Purpose::Clients));
-            let controller = (roles != Roles::Broker).then(|| open("CONTROLLER", Purpose::Controllers));
+            let controller =
+                (roles != Roles::Broker).then(|| open("CONTROLLER", Purpose::Controllers));
             let listeners = broker.into_iter().chain(controller).collect();
-            Node::new(id, program.clone(), folder.as_ref().join(format!("node-{id}")), listeners)
+            Node::new(
+                id,
+                program.clone(),
+                folder.as_ref().join(format!("node-{id}")),
+                listeners,
+            )
         };
         let nodes = nodes.into_iter().map(node).collect();
-        Self(Nodes { nodes, quorum: Quorum::Static, cluster_id: CLUSTER_ID, folder: Box::new(folder) })
+        Self(Nodes {
+            nodes,
+            quorum: Quorum::Static,
+            cluster_id: CLUSTER_ID,
+            folder: Box::new(folder),
+        })
     }
 
     /// The folder above those of the nodes, for files that their settings name.
@@ -75,7 +86,10 @@ impl Builder {
 
     /// Adds options of the storage tool to all nodes.
     pub fn format_options(self, options: &[&str]) -> Self {
-        self.each(|node| node.format_options.extend(options.iter().map(ToString::to_string)))
+        self.each(|node| {
+            node.format_options
+                .extend(options.iter().map(ToString::to_string))
+        })
     }
 
     /// Gives each node log directories with these names.
@@ -86,16 +100,23 @@ impl Builder {
     /// Changes the security protocol of the listeners with this name.
     pub fn protocol(mut self, name: &str, protocol: &'static str) -> Self {
         let listeners = self.0.nodes.iter_mut().flat_map(|node| &mut node.listeners);
-        listeners.filter(|listener| listener.name == name).for_each(|listener| listener.protocol = protocol);
+        listeners
+            .filter(|listener| listener.name == name)
+            .for_each(|listener| listener.protocol = protocol);
         self
     }
 
     /// Adds a listener to each node whose roles fit its purpose, on the host of the node's first one.
     pub fn listener(self, name: &'static str, protocol: &'static str, purpose: Purpose) -> Self {
         self.each(|node| {
-            let fits = if purpose == Purpose::Controllers { node.is_controller() } else { node.is_broker() };
+            let fits = if purpose == Purpose::Controllers {
+                node.is_controller()
+            } else {
+                node.is_broker()
+            };
             if fits {
-                node.listeners.push(Listener::new(name, protocol, purpose).on(&node.listeners[0].host));
+                node.listeners
+                    .push(Listener::new(name, protocol, purpose).on(&node.listeners[0].host));
             }
         })
     }
@@ -104,10 +125,20 @@ impl Builder {
     /// controllers. Clients stay near: brokers without a listener of their own get the open listener `NODES`.
     pub fn distance(self, round_trip: Duration) -> Self {
         self.each(|node| {
-            if node.is_broker() && !node.listeners.iter().any(|listener| listener.purpose == Purpose::Brokers) {
-                node.listeners.push(Listener::new("NODES", "PLAINTEXT", Purpose::Brokers));
+            if node.is_broker()
+                && !node
+                    .listeners
+                    .iter()
+                    .any(|listener| listener.purpose == Purpose::Brokers)
+            {
+                node.listeners
+                    .push(Listener::new("NODES", "PLAINTEXT", Purpose::Brokers));
             }
-            for listener in node.listeners.iter_mut().filter(|listener| listener.purpose != Purpose::Clients) {
+            for listener in node
+                .listeners
+                .iter_mut()
+                .filter(|listener| listener.purpose != Purpose::Clients)
+            {
                 listener.relay = Some(Arc::new(Relay::start(listener.address(), round_trip)));
             }
         })

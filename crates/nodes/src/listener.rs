@@ -37,13 +37,23 @@ impl Listener {
     /// A listener on a free port of 127.0.0.1.
     #[must_use]
     pub fn new(name: &'static str, protocol: &'static str, purpose: Purpose) -> Self {
-        Self { name, protocol, purpose, host: "127.0.0.1".to_owned(), port: free_port(), relay: None }
+        Self {
+            name,
+            protocol,
+            purpose,
+            host: "127.0.0.1".to_owned(),
+            port: free_port(),
+            relay: None,
+        }
     }
 
     /// The same on another host.
     #[must_use]
     pub fn on(self, host: &str) -> Self {
-        Self { host: host.to_owned(), ..self }
+        Self {
+            host: host.to_owned(),
+            ..self
+        }
     }
 
     /// Where it listens: `host:port`.
@@ -54,7 +64,9 @@ impl Listener {
 
     /// Where others reach it.
     pub(crate) fn advertised(&self) -> String {
-        self.relay.as_ref().map_or_else(|| self.address(), |relay| relay.address().to_owned())
+        self.relay
+            .as_ref()
+            .map_or_else(|| self.address(), |relay| relay.address().to_owned())
     }
 
     pub(crate) fn is_for_controllers(&self) -> bool {

@@ -37,7 +37,12 @@ pub struct Node {
 }
 
 impl Node {
-    pub(crate) fn new(id: i32, program: Program, folder: PathBuf, listeners: Vec<Listener>) -> Self {
+    pub(crate) fn new(
+        id: i32,
+        program: Program,
+        folder: PathBuf,
+        listeners: Vec<Listener>,
+    ) -> Self {
         Self {
             id,
             program,
@@ -59,7 +64,9 @@ impl Node {
 
     /// Has all its present listeners listen on this host.
     pub fn set_host(&mut self, host: &str) {
-        self.listeners.iter_mut().for_each(|listener| listener.host = host.to_owned());
+        self.listeners
+            .iter_mut()
+            .for_each(|listener| listener.host = host.to_owned());
     }
 
     /// Whether it has a listener for clients or brokers.
@@ -106,7 +113,9 @@ impl Node {
     /// # Errors
     /// It was not started, or has been stopped or killed.
     pub fn process(&self) -> Result<&Running> {
-        self.process.as_ref().with_context(|| format!("node {} is not running", self.id))
+        self.process
+            .as_ref()
+            .with_context(|| format!("node {} is not running", self.id))
     }
 
     /// Whether its process is alive.
@@ -120,7 +129,10 @@ impl Node {
     /// It exits or does not listen in time. The message shows the end of its log.
     pub fn wait_until_listening(&mut self) -> Result<()> {
         let address = self.address();
-        self.process.as_mut().context("the node is not running")?.wait_until_listening(&address)
+        self.process
+            .as_mut()
+            .context("the node is not running")?
+            .wait_until_listening(&address)
     }
 
     /// Sends it a signal.
@@ -144,7 +156,11 @@ impl Node {
     /// # Errors
     /// It is not running, or does not exit in time.
     pub fn wait_for_exit(&mut self) -> Result<(ExitStatus, Vec<String>)> {
-        let finished = self.process.take().context("the node is not running")?.finish(PATIENCE)?;
+        let finished = self
+            .process
+            .take()
+            .context("the node is not running")?
+            .finish(PATIENCE)?;
         self.keep_log(&finished.errors);
         Ok((finished.status, finished.errors))
     }
@@ -158,7 +174,12 @@ impl Node {
         let (status, log) = self.wait_for_exit()?;
         // A JVM reports a clean exit after SIGTERM as 143.
         let is_clean = status.success() || status.code() == Some(143);
-        ensure!(is_clean, "node {} stopped with {status}\n{}", self.id, log.join("\n"));
+        ensure!(
+            is_clean,
+            "node {} stopped with {status}\n{}",
+            self.id,
+            log.join("\n")
+        );
         Ok(())
     }
 
@@ -192,7 +213,9 @@ impl Node {
     /// The end of its output, for error messages.
     #[must_use]
     pub fn last_words(&self) -> String {
-        self.process.as_ref().map_or_else(String::new, Running::last_words)
+        self.process
+            .as_ref()
+            .map_or_else(String::new, Running::last_words)
     }
 
     /// The command that runs these words in its folder, within its wrapper.
@@ -212,6 +235,7 @@ impl Node {
 
     fn keep_log(&mut self, lines: &[String]) {
         self.earlier_log.extend_from_slice(lines);
-        self.earlier_log.push("--- the process has ended".to_owned());
+        self.earlier_log
+            .push("--- the process has ended".to_owned());
     }
 }

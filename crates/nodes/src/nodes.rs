@@ -44,13 +44,21 @@ impl Nodes {
     /// The addresses of all brokers, for clients.
     #[must_use]
     pub fn bootstrap(&self) -> String {
-        self.iter().filter(|node| node.is_broker()).map(Node::address).collect::<Vec<_>>().join(",")
+        self.iter()
+            .filter(|node| node.is_broker())
+            .map(Node::address)
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     /// The addresses of all listeners with this name, with commas.
     #[must_use]
     pub fn addresses(&self, listener: &str) -> String {
-        self.iter().flat_map(|node| node.listener(listener)).map(Listener::address).collect::<Vec<_>>().join(",")
+        self.iter()
+            .flat_map(|node| node.listener(listener))
+            .map(Listener::address)
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     /// Writes the settings of a node, and formats its log directories if its kind of quorum needs that.
@@ -59,10 +67,14 @@ impl Nodes {
     /// The storage tool fails. The message shows its output.
     pub fn format(&self, id: i32) -> Result<()> {
         let node = &self[id];
-        let Some(voters) = self.quorum.format_options(node, &self.nodes)? else { return Ok(()) };
+        let Some(voters) = self.quorum.format_options(node, &self.nodes)? else {
+            return Ok(());
+        };
         self.write_settings(node)?;
         let mut command = node.command(node.program.storage_tool());
-        command.args(["format", "--cluster-id", self.cluster_id, "--config"]).arg(node.settings_file());
+        command
+            .args(["format", "--cluster-id", self.cluster_id, "--config"])
+            .arg(node.settings_file());
         command.args(voters).args(&node.format_options);
         run_to_end(command).with_context(|| format!("format node {id}"))
     }
@@ -118,23 +130,32 @@ impl Nodes {
     pub fn start_all(&mut self) -> Result<()> {
         let ids: Vec<i32> = self.iter().map(|node| node.id).collect();
         ids.into_iter().try_for_each(|id| self.spawn(id))?;
-        self.nodes.iter_mut().try_for_each(Node::wait_until_listening)
+        self.nodes
+            .iter_mut()
+            .try_for_each(Node::wait_until_listening)
     }
 
     /// The end of the logs of all running nodes.
     #[must_use]
     pub fn last_words(&self) -> String {
-        self.iter().map(|node| format!("node {}:\n{}\n", node.id, node.last_words())).collect()
+        self.iter()
+            .map(|node| format!("node {}:\n{}\n", node.id, node.last_words()))
+            .collect()
     }
 
     fn write_settings(&self, node: &Node) -> Result<()> {
-        let (file, text) = (node.settings_file(), self.quorum.properties(node, &self.nodes)?.join("\n") + "\n");
+        let (file, text) = (
+            node.settings_file(),
+            self.quorum.properties(node, &self.nodes)?.join("\n") + "\n",
+        );
         let written = fs::create_dir_all(&node.folder).and_then(|()| fs::write(&file, text));
         written.with_context(|| format!("write {}", file.display()))
     }
 
     fn position(&self, id: i32) -> usize {
-        self.iter().position(|node| node.id == id).unwrap_or_else(|| panic!("there is no node {id}"))
+        self.iter()
+            .position(|node| node.id == id)
+            .unwrap_or_else(|| panic!("there is no node {id}"))
     }
 }
 

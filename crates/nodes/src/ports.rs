@@ -15,7 +15,10 @@ static NEXT: AtomicU16 = AtomicU16::new(0);
 pub(crate) static LOOKING_OR_STARTING: Mutex<()> = Mutex::new(());
 
 /// A free port on the loopback address that this process has not used before.
-#[expect(clippy::missing_panics_doc, reason = "there is no recovery if twelve thousand ports are taken")]
+#[expect(
+    clippy::missing_panics_doc,
+    reason = "there is no recovery if twelve thousand ports are taken"
+)]
 pub fn free_port() -> u16 {
     // A concurrent run of the suite starts at another port.
     let start = std::process::id().wrapping_mul(97) % u32::from(COUNT);
@@ -32,6 +35,8 @@ pub fn free_port() -> u16 {
 /// Whether this port of the loopback address is free.
 #[must_use]
 pub fn is_free(port: u16) -> bool {
-    let _looking = LOOKING_OR_STARTING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _looking = LOOKING_OR_STARTING
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
     TcpListener::bind(("127.0.0.1", port)).is_ok()
 }

@@ -42,7 +42,9 @@ impl Shared {
 /// # Errors
 /// It cannot be started.
 pub fn spawn(command: &mut Command) -> std::io::Result<Child> {
-    let _starting = LOOKING_OR_STARTING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _starting = LOOKING_OR_STARTING
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
     command.spawn()
 }
 
@@ -65,12 +67,20 @@ pub fn said(program: &str, arguments: &[&str]) -> Result<String> {
 }
 
 fn output(mut command: Command) -> Result<String> {
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
     let output = spawn(&mut command).and_then(Child::wait_with_output);
     let output = output.with_context(|| format!("run {:?}", command.get_program()))?;
     if !output.status.success() {
         let said = [output.stdout, output.stderr].concat();
-        bail!("{:?}: {}\n{}", command.get_program(), output.status, String::from_utf8_lossy(&said));
+        bail!(
+            "{:?}: {}\n{}",
+            command.get_program(),
+            output.status,
+            String::from_utf8_lossy(&said)
+        );
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -110,9 +120,12 @@ impl Running {
     /// The program cannot be started.
     pub fn start(name: impl Into<String>, mut command: Command) -> Result<Self> {
         let name = name.into();
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child =
-            spawn(&mut command).with_context(|| format!("{name}: cannot start {:?}", command.get_program()))?;
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        let mut child = spawn(&mut command)
+            .with_context(|| format!("{name}: cannot start {:?}", command.get_program()))?;
         let shared = Arc::new(Shared::default());
         let output = child.stdout.take().context("standard output is piped")?;
         let errors = child.stderr.take().context("standard error is piped")?;
@@ -121,10 +134,18 @@ impl Running {
                 Some(line) => captured.output.push(line),
                 None => captured.output_ended = true,
             }),
-            read_lines(errors, Arc::clone(&shared), |captured, line| captured.errors.extend(line)),
+            read_lines(errors, Arc::clone(&shared), |captured, line| {
+                captured.errors.extend(line)
+            }),
         ];
         let stdin = child.stdin.take();
-        Ok(Self { name, child, stdin, shared, readers })
+        Ok(Self {
+            name,
+            child,
+            stdin,
+            shared,
+            readers,
+        })
     }
 
     /// Writes `text` to its standard input.
@@ -133,7 +154,10 @@ impl Running {
     /// Either side has closed its standard input.
     pub fn write(&mut self, text: &str) -> Result<()> {
         let stdin = self.stdin.as_mut().context("standard input is closed")?;
-        stdin.write_all(text.as_bytes()).and_then(|()| stdin.flush()).with_context(|| format!("{}: write", self.name))
+        stdin
+            .write_all(text.as_bytes())
+            .and_then(|()| stdin.flush())
+            .with_context(|| format!("{}: write", self.name))
     }
 
     /// Closes its standard input. The driver programs then finish their work and exit.
@@ -145,7 +169,12 @@ impl Running {
     ///
     /// # Errors
     /// `limit` has passed, or standard output ended first. The message shows the output.
-    pub fn wait_for<T>(&self, what: &str, limit: Duration, found: impl Fn(&[String]) -> Option<T>) -> Result<T> {
+    pub fn wait_for<T>(
+        &self,
+        what: &str,
+        limit: Duration,
+        found: impl Fn(&[String]) -> Option<T>,
+    ) -> Result<T> {
         let end = Instant::now() + limit;
         let mut captured = self.shared.lock();
         loop {
@@ -154,10 +183,23 @@ impl Running {
             }
             let left = end.saturating_duration_since(Instant::now());
             if captured.output_ended || left.is_zero() {
-                let why = if captured.output_ended { "exited" } else { "timed out" };
-                bail!("{}: {why} while waiting for: {what}\n{}", self.name, shown(&captured));
+                let why = if captured.output_ended {
+                    "exited"
+                } else {
+                    "timed out"
+                };
+                bail!(
+                    "{}: {why} while waiting for: {what}\n{}",
+                    self.name,
+                    shown(&captured)
+                );
             }
-            captured = self.shared.changed.wait_timeout(captured, left).unwrap_or_else(PoisonError::into_inner).0;
+            captured = self
+                .shared
+                .changed
+                .wait_timeout(captured, left)
+                .unwrap_or_else(PoisonError::into_inner)
+                .0;
         }
     }
 
@@ -168,12 +210,19 @@ impl Running {
     pub fn wait_for_lines(&self, prefix: &str, count: usize, limit: Duration) -> Result<()> {
         // Programs under load print many lines, so each line is checked only once.
         let (looked_at, found) = (Cell::new(0), Cell::new(0));
-        self.wait_for(&format!("{count} lines that start with {prefix:?}"), limit, |lines| {
-            let new = lines[looked_at.get()..].iter().filter(|line| line.starts_with(prefix)).count();
-            looked_at.set(lines.len());
-            found.set(found.get() + new);
-            (found.get() >= count).then_some(())
-        })
+        self.wait_for(
+            &format!("{count} lines that start with {prefix:?}"),
+            limit,
+            |lines| {
+                let new = lines[looked_at.get()..]
+                    .iter()
+                    .filter(|line| line.starts_with(prefix))
+                    .count();
+                looked_at.set(lines.len());
+                found.set(found.get() + new);
+                (found.get() >= count).then_some(())
+            },
+        )
     }
 
     /// Waits until standard output contains this line.
@@ -197,15 +246,27 @@ impl Running {
         let end = Instant::now() + limit;
         let mut captured = self.shared.lock();
         loop {
-            let line = captured.errors.iter().find(|line| words.iter().all(|word| line.contains(word)));
+            let line = captured
+                .errors
+                .iter()
+                .find(|line| words.iter().all(|word| line.contains(word)));
             if let Some(line) = line {
                 return Ok(line.clone());
             }
             let left = end.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                bail!("{}: no line with {words:?} on standard error\n{}", self.name, shown(&captured));
+                bail!(
+                    "{}: no line with {words:?} on standard error\n{}",
+                    self.name,
+                    shown(&captured)
+                );
             }
-            captured = self.shared.changed.wait_timeout(captured, left).unwrap_or_else(PoisonError::into_inner).0;
+            captured = self
+                .shared
+                .changed
+                .wait_timeout(captured, left)
+                .unwrap_or_else(PoisonError::into_inner)
+                .0;
         }
     }
 
@@ -214,13 +275,24 @@ impl Running {
     /// # Errors
     /// The process exits, or nothing listens in time. The message shows the output.
     pub fn wait_until_listening(&mut self, address: &str) -> Result<()> {
-        let targets: Vec<_> = address.to_socket_addrs().with_context(|| format!("resolve {address}"))?.collect();
+        let targets: Vec<_> = address
+            .to_socket_addrs()
+            .with_context(|| format!("resolve {address}"))?
+            .collect();
         let accepts = |target| TcpStream::connect_timeout(target, Duration::from_secs(1)).is_ok();
         let is_listening = wait_for("a listener", PATIENCE, || {
-            if self.is_running() { targets.iter().any(accepts).then_some(true) } else { Some(false) }
+            if self.is_running() {
+                targets.iter().any(accepts).then_some(true)
+            } else {
+                Some(false)
+            }
         });
         if !is_listening.unwrap_or(false) {
-            bail!("{} is not listening at {address}\n{}", self.name, self.last_words());
+            bail!(
+                "{} is not listening at {address}\n{}",
+                self.name,
+                self.last_words()
+            );
         }
         Ok(())
     }
@@ -252,7 +324,12 @@ impl Running {
     /// The number of lines of standard output so far that start with `prefix`.
     #[must_use]
     pub fn count_lines(&self, prefix: &str) -> usize {
-        self.shared.lock().output.iter().filter(|line| line.starts_with(prefix)).count()
+        self.shared
+            .lock()
+            .output
+            .iter()
+            .filter(|line| line.starts_with(prefix))
+            .count()
     }
 
     /// The lines of standard output so far.
@@ -279,7 +356,9 @@ impl Running {
 
     /// Sends a signal. With SIGSTOP, it returns once all threads of the process have stopped.
     pub fn signal(&self, signal: Signal) {
-        let Some(pid) = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw) else { return };
+        let Some(pid) = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw) else {
+            return;
+        };
         // The process may have exited already.
         if kill_process(pid, signal).is_ok() && signal == Signal::STOP {
             // One thread receives the signal. Until it gets a core, the others go on answering requests.
@@ -300,9 +379,11 @@ impl Running {
     /// It is still running after `limit`.
     pub fn wait(&mut self, limit: Duration) -> Result<ExitStatus> {
         let name = self.name.clone();
-        wait_for(&format!("exit of {name}"), limit, || self.child.try_wait().transpose())
-            .with_context(|| self.last_words())?
-            .with_context(|| format!("{name}: wait"))
+        wait_for(&format!("exit of {name}"), limit, || {
+            self.child.try_wait().transpose()
+        })
+        .with_context(|| self.last_words())?
+        .with_context(|| format!("{name}: wait"))
     }
 
     /// Waits until all output of a process that has exited is captured.
@@ -321,8 +402,15 @@ impl Running {
         let status = self.wait(limit)?;
         self.wait_for_end_of_output();
         let mut captured = self.shared.lock();
-        let (output, errors) = (std::mem::take(&mut captured.output), std::mem::take(&mut captured.errors));
-        Ok(Finished { status, output, errors })
+        let (output, errors) = (
+            std::mem::take(&mut captured.output),
+            std::mem::take(&mut captured.errors),
+        );
+        Ok(Finished {
+            status,
+            output,
+            errors,
+        })
     }
 
     /// Same as [`finish`](Self::finish), but fails unless the exit code is 0.
@@ -356,7 +444,11 @@ fn read_lines(
         loop {
             line.clear();
             let ended = matches!(source.read_until(b'\n', &mut line), Ok(0) | Err(_));
-            let text = (!ended).then(|| String::from_utf8_lossy(&line).trim_end_matches(['\n', '\r']).to_owned());
+            let text = (!ended).then(|| {
+                String::from_utf8_lossy(&line)
+                    .trim_end_matches(['\n', '\r'])
+                    .to_owned()
+            });
             keep(&mut shared.lock(), text);
             shared.changed.notify_all();
             if ended {
@@ -368,5 +460,9 @@ fn read_lines(
 
 fn shown(captured: &Captured) -> String {
     let tail = |lines: &[String]| lines[lines.len().saturating_sub(SHOWN_LINES)..].join("\n");
-    format!("--- standard output\n{}\n--- standard error\n{}", tail(&captured.output), tail(&captured.errors))
+    format!(
+        "--- standard output\n{}\n--- standard error\n{}",
+        tail(&captured.output),
+        tail(&captured.errors)
+    )
 }

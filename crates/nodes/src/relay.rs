@@ -40,11 +40,19 @@ impl Relay {
     pub fn start(target: String, round_trip: Duration) -> Self {
         let address = format!("127.0.0.1:{}", free_port());
         let (is_dropped, connection_count) = (AtomicBool::new(false), AtomicUsize::new(0));
-        let route = Arc::new(Route { address, target, round_trip, is_dropped, connection_count });
+        let route = Arc::new(Route {
+            address,
+            target,
+            round_trip,
+            is_dropped,
+            connection_count,
+        });
         let own = Arc::clone(&route);
         spawn(move || {
             while !own.is_dropped.load(Ordering::Relaxed) {
-                if let Ok(listener) = TcpStream::connect(&own.target).and_then(|_| TcpListener::bind(&own.address)) {
+                if let Ok(listener) =
+                    TcpStream::connect(&own.target).and_then(|_| TcpListener::bind(&own.address))
+                {
                     own.accept(&listener);
                 }
                 sleep(LOOK_EVERY);
@@ -82,7 +90,9 @@ impl Route {
             }
             self.connection_count.fetch_add(1, Ordering::Relaxed);
             let established = Instant::now() + self.round_trip;
-            let Ok(far) = TcpStream::connect(&self.target) else { return };
+            let Ok(far) = TcpStream::connect(&self.target) else {
+                return;
+            };
             let (near, far) = (Arc::new(near), Arc::new(far));
             self.forward(Arc::clone(&near), Arc::clone(&far), established);
             self.forward(far, near, established);
@@ -90,7 +100,12 @@ impl Route {
     }
 
     /// Forwards one direction of a connection, with one thread that takes the time of arrival and one that waits.
-    fn forward(self: &Arc<Self>, source: Arc<TcpStream>, sink: Arc<TcpStream>, established: Instant) {
+    fn forward(
+        self: &Arc<Self>,
+        source: Arc<TcpStream>,
+        sink: Arc<TcpStream>,
+        established: Instant,
+    ) {
         let (sender, on_the_way) = sync_channel(CHUNKS_MAX);
         let (one_way, route) = (self.round_trip / 2, Arc::clone(self));
         spawn(move || {
@@ -101,7 +116,12 @@ impl Route {
                     read => read.unwrap_or(0),
                 };
                 // An empty chunk is the end of the stream, which takes its time, too.
-                if sender.send((Instant::now().max(established) + one_way, buffer[..count].to_vec())).is_err()
+                if sender
+                    .send((
+                        Instant::now().max(established) + one_way,
+                        buffer[..count].to_vec(),
+                    ))
+                    .is_err()
                     || count == 0
                 {
                     return;
@@ -127,7 +147,9 @@ impl Route {
     /// Has the thread that accepts connections look at the target and at `is_dropped`, and waits until it has.
     fn wake(&self) {
         if let Ok(mut connection) = TcpStream::connect(&self.address) {
-            let _ = connection.set_read_timeout(Some(LOOK_EVERY)).and_then(|()| connection.read(&mut [0]));
+            let _ = connection
+                .set_read_timeout(Some(LOOK_EVERY))
+                .and_then(|()| connection.read(&mut [0]));
         }
     }
 }
@@ -139,16 +161,26 @@ mod tests {
 
     #[test]
     fn relay_delays_bytes_and_refuses_connections_while_its_target_does() {
-        let (target, round_trip) = (format!("127.0.0.1:{}", free_port()), Duration::from_millis(40));
+        let (target, round_trip) = (
+            format!("127.0.0.1:{}", free_port()),
+            Duration::from_millis(40),
+        );
         let relay = Relay::start(target.clone(), round_trip);
         for _ in 0..2 {
-            wait_for("a refusal", PATIENCE, || TcpStream::connect(relay.address()).err()).unwrap();
+            wait_for("a refusal", PATIENCE, || {
+                TcpStream::connect(relay.address()).err()
+            })
+            .unwrap();
             let listener = TcpListener::bind(&target).unwrap();
             let connect = || Some((Instant::now(), TcpStream::connect(relay.address()).ok()?));
             let (began, mut near) = wait_for("the relay to listen", PATIENCE, connect).unwrap();
             near.write_all(b"?").unwrap();
             // The relay's own connections end without a byte.
-            let mut far = listener.incoming().flatten().find(|far| far.peek(&mut [0]).unwrap() == 1).unwrap();
+            let mut far = listener
+                .incoming()
+                .flatten()
+                .find(|far| far.peek(&mut [0]).unwrap() == 1)
+                .unwrap();
             far.read_exact(&mut [0]).unwrap();
             far.write_all(b"!").unwrap();
             drop((listener, far));

@@ -11,7 +11,11 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Calls `condition` until it returns a value. Fails after `limit`; `what` completes the message "waiting for".
-pub fn wait_for<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> Option<T>) -> Result<T> {
+pub fn wait_for<T>(
+    what: &str,
+    limit: Duration,
+    mut condition: impl FnMut() -> Option<T>,
+) -> Result<T> {
     let end = Instant::now() + limit;
     loop {
         if let Some(value) = condition() {

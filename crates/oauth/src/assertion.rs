@@ -60,12 +60,19 @@ impl AssertionSource {
     }
 
     /// The assertion for one request.
-    pub(crate) async fn assertion(&self, environment: &Environment) -> Result<String, AssertionError> {
+    pub(crate) async fn assertion(
+        &self,
+        environment: &Environment,
+    ) -> Result<String, AssertionError> {
         match self {
             Self::File(path) => {
                 let text = read(environment, path).await?;
                 let is_jwt = Jwt::parse(&text).is_some();
-                if is_jwt { Ok(text) } else { Err(failure(path, FetchError::NoJwt)) }
+                if is_jwt {
+                    Ok(text)
+                } else {
+                    Err(failure(path, FetchError::NoJwt))
+                }
             }
             Self::Key(signer) => signer.assertion(environment).await,
         }
@@ -76,22 +83,42 @@ impl Signer {
     /// Checks all settings, also if there is no key.
     fn new(settings: &Settings<'_>) -> Result<Option<Self>, SettingsError> {
         let text = |name: &str| settings.text(&format!("{PREFIX}{name}"));
-        let invalid = |name: &str, value| SettingsError::InvalidValue { name: format!("{PREFIX}{name}"), value };
+        let invalid = |name: &str, value| SettingsError::InvalidValue {
+            name: format!("{PREFIX}{name}"),
+            value,
+        };
         let seconds = |name: &str, default: u32, max: u32| {
             let seconds = settings.number(&format!("{PREFIX}{name}"), default)?;
-            if seconds <= max { Ok(seconds) } else { Err(invalid(name, seconds.to_string())) }
+            if seconds <= max {
+                Ok(seconds)
+            } else {
+                Err(invalid(name, seconds.to_string()))
+            }
         };
         let algorithm = match text("algorithm") {
             Some(name) if name.eq_ignore_ascii_case("ES256") => Algorithm::Es256,
-            Some(name) if !name.eq_ignore_ascii_case("RS256") => return Err(invalid("algorithm", name)),
+            Some(name) if !name.eq_ignore_ascii_case("RS256") => {
+                return Err(invalid("algorithm", name));
+            }
             _ => Algorithm::Rs256,
         };
-        let claim = |name: &str| Some((name.to_owned(), Value::from(text(&format!("claim.{name}"))?)));
-        let claims = ["aud", "iss", "sub"].into_iter().filter_map(claim).collect();
+        let claim = |name: &str| {
+            Some((
+                name.to_owned(),
+                Value::from(text(&format!("claim.{name}"))?),
+            ))
+        };
+        let claims = ["aud", "iss", "sub"]
+            .into_iter()
+            .filter_map(claim)
+            .collect();
         let valid_seconds = seconds("claim.exp.seconds", 300, 86_400)?;
         let backdated_seconds = seconds("claim.nbf.seconds", 60, 3600)?;
         let includes_id = settings.flag(&format!("{PREFIX}claim.jti.include"))?;
-        let (passphrase, template_file) = (text("private.key.passphrase"), text("template.file").map(PathBuf::from));
+        let (passphrase, template_file) = (
+            text("private.key.passphrase"),
+            text("template.file").map(PathBuf::from),
+        );
         Ok(settings.text(KEY_FILE).map(|key_file| Self {
             algorithm,
             key_file: key_file.into(),
@@ -108,7 +135,8 @@ impl Signer {
     async fn assertion(&self, environment: &Environment) -> Result<String, AssertionError> {
         let (mut header, mut claims) = (Map::new(), self.claims.clone());
         if let Some(path) = &self.template_file {
-            let template = parse_template(&read(environment, path).await?).map_err(|error| failure(path, error))?;
+            let template = parse_template(&read(environment, path).await?)
+                .map_err(|error| failure(path, error))?;
             header = template.header;
             claims.extend(template.payload);
         }
@@ -122,7 +150,11 @@ impl Signer {
         if self.includes_id {
             claims["jti"] = environment.randomness.uuid().to_string().into();
         }
-        let signed = format!("{}.{}", jwt::encode(header.to_string()), jwt::encode(claims.to_string()));
+        let signed = format!(
+            "{}.{}",
+            jwt::encode(header.to_string()),
+            jwt::encode(claims.to_string())
+        );
         let pem = read(environment, &self.key_file).await?;
         let (algorithm, passphrase) = (self.algorithm, self.passphrase.clone());
         let signing = environment.offload.run(move || {
@@ -133,7 +165,9 @@ impl Signer {
             };
             signature.map(|signature| format!("{signed}.{}", jwt::encode(signature)))
         });
-        signing.await.map_err(|error| failure(&self.key_file, error.into()))
+        signing
+            .await
+            .map_err(|error| failure(&self.key_file, error.into()))
     }
 }
 
@@ -153,21 +187,32 @@ struct Template {
 }
 
 fn parse_template(text: &str) -> Result<Template, FetchError> {
-    let mut parts: Map<String, Value> = serde_json::from_str(text).map_err(FetchError::TemplateNotJson)?;
+    let mut parts: Map<String, Value> =
+        serde_json::from_str(text).map_err(FetchError::TemplateNotJson)?;
     let mut part = |name: &str| match parts.remove(name) {
         Some(Value::Object(fields)) => Ok(fields),
         None | Some(Value::Null) => Ok(Map::new()),
         Some(_) => Err(FetchError::InvalidTemplatePart(name.to_owned())),
     };
-    let template = Template { header: part("header")?, payload: part("payload")? };
+    let template = Template {
+        header: part("header")?,
+        payload: part("payload")?,
+    };
     // Claims beside the two parts would be missing from the assertion without a sign.
-    parts.keys().next().map_or(Ok(template), |other| Err(FetchError::InvalidTemplatePart(other.clone())))
+    parts.keys().next().map_or(Ok(template), |other| {
+        Err(FetchError::InvalidTemplatePart(other.clone()))
+    })
 }
 
 async fn read(environment: &Environment, path: &Path) -> Result<String, AssertionError> {
-    read_text(environment, path).await.map_err(|error| failure(path, error))
+    read_text(environment, path)
+        .await
+        .map_err(|error| failure(path, error))
 }
 
 fn failure(path: &Path, reason: FetchError) -> AssertionError {
-    AssertionError { path: path.to_owned(), reason }
+    AssertionError {
+        path: path.to_owned(),
+        reason,
+    }
 }

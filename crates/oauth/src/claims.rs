@@ -39,7 +39,10 @@ pub enum ValidationError {
 
 /// What is wrong with a token.
 #[derive(Clone, Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages explain the variants and their fields")]
+#[expect(
+    missing_docs,
+    reason = "the messages explain the variants and their fields"
+)]
 pub enum TokenError {
     #[error("the message is malformed")]
     MalformedMessage,
@@ -80,7 +83,10 @@ pub enum TokenError {
 }
 
 pub(crate) fn invalid(reason: TokenError) -> ValidationError {
-    ValidationError::Invalid { status: r#"{"status":"invalid_token"}"#.to_owned(), reason }
+    ValidationError::Invalid {
+        status: r#"{"status":"invalid_token"}"#.to_owned(),
+        reason,
+    }
 }
 
 fn require(holds: bool, reason: TokenError) -> Result<(), ValidationError> {
@@ -99,8 +105,13 @@ pub(crate) struct ClaimRules {
 /// The rules in which Kafka's two handlers differ.
 #[derive(Debug)]
 enum HandlerRules {
-    Signed { issuer: Option<String>, audiences: Audiences },
-    Unsigned { scopes: Vec<String> },
+    Signed {
+        issuer: Option<String>,
+        audiences: Audiences,
+    },
+    Unsigned {
+        scopes: Vec<String>,
+    },
 }
 
 /// The audiences for which a listener accepts tokens.
@@ -115,14 +126,23 @@ enum Audiences {
 }
 
 fn list(text: Option<String>, separator: char) -> Vec<String> {
-    text.unwrap_or_default().split(separator).map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect()
+    text.unwrap_or_default()
+        .split(separator)
+        .map(str::trim)
+        .filter(|it| !it.is_empty())
+        .map(str::to_owned)
+        .collect()
 }
 
 impl ClaimRules {
     pub(crate) fn for_signed(settings: &Settings<'_>) -> Result<Self, SettingsError> {
         let text = |name: &str| settings.text(&format!("sasl.oauthbearer.{name}"));
-        let allows_any = |claim: &str| settings.flag(&format!("sasl.oauthbearer.allow.unverified.{claim}"));
-        let (issuer, expected) = (text("expected.issuer"), list(text("expected.audience"), ','));
+        let allows_any =
+            |claim: &str| settings.flag(&format!("sasl.oauthbearer.allow.unverified.{claim}"));
+        let (issuer, expected) = (
+            text("expected.issuer"),
+            list(text("expected.audience"), ','),
+        );
         // Kafka does not start in the two cases with a warning. Configurations of earlier releases must keep working.
         if issuer.is_none() && !allows_any("issuer")? {
             tracing::warn!(
@@ -144,7 +164,8 @@ impl ClaimRules {
         Ok(Self {
             user_claim: text("sub.claim.name").unwrap_or_else(|| "sub".to_owned()),
             scope_claim: text("scope.claim.name").unwrap_or_else(|| "scope".to_owned()),
-            skew_ms: 1000 * i64::from(settings.number("sasl.oauthbearer.clock.skew.seconds", 30_u32)?),
+            skew_ms: 1000
+                * i64::from(settings.number("sasl.oauthbearer.clock.skew.seconds", 30_u32)?),
             handler_rules: HandlerRules::Signed { issuer, audiences },
         })
     }
@@ -154,43 +175,80 @@ impl ClaimRules {
         Ok(Self {
             user_claim: option("PrincipalClaimName").unwrap_or_else(|| "sub".to_owned()),
             scope_claim: option("ScopeClaimName").unwrap_or_else(|| "scope".to_owned()),
-            skew_ms: settings.number_option("unsecuredValidatorAllowableClockSkewMs", 0_u32)?.into(),
-            handler_rules: HandlerRules::Unsigned { scopes: list(option("RequiredScope"), ' ') },
+            skew_ms: settings
+                .number_option("unsecuredValidatorAllowableClockSkewMs", 0_u32)?
+                .into(),
+            handler_rules: HandlerRules::Unsigned {
+                scopes: list(option("RequiredScope"), ' '),
+            },
         })
     }
 
-    pub(crate) fn check(&self, token: &Jwt<'_>, now_ms: i64) -> Result<ValidatedToken, ValidationError> {
+    pub(crate) fn check(
+        &self,
+        token: &Jwt<'_>,
+        now_ms: i64,
+    ) -> Result<ValidatedToken, ValidationError> {
         let has = |name: &str| !token.claims[name].is_null();
-        let has_passed = |name| !has(name) || token.time_ms(name).is_some_and(|at| at <= now_ms + self.skew_ms);
-        let left_ms = token.time_ms("exp").ok_or_else(|| invalid(TokenError::NoExpiry))?.saturating_sub(now_ms);
+        let has_passed = |name| {
+            !has(name)
+                || token
+                    .time_ms(name)
+                    .is_some_and(|at| at <= now_ms + self.skew_ms)
+        };
+        let left_ms = token
+            .time_ms("exp")
+            .ok_or_else(|| invalid(TokenError::NoExpiry))?
+            .saturating_sub(now_ms);
         // The tolerance only extends the session of a token that needs it.
-        let left_ms = if left_ms > 0 { left_ms } else { left_ms + self.skew_ms };
+        let left_ms = if left_ms > 0 {
+            left_ms
+        } else {
+            left_ms + self.skew_ms
+        };
         require(left_ms > 0, TokenError::Expired)?;
         require(has_passed("nbf"), TokenError::NotValidYet)?;
         match &self.handler_rules {
             HandlerRules::Signed { issuer, audiences } => {
                 require(token.time_ms("iat").is_some(), TokenError::NoIssueTime)?;
-                let is_of_issuer = issuer.as_ref().is_none_or(|issuer| token.claims["iss"] == *issuer);
+                let is_of_issuer = issuer
+                    .as_ref()
+                    .is_none_or(|issuer| token.claims["iss"] == *issuer);
                 require(is_of_issuer, TokenError::OtherIssuer)?;
                 let is_for_us = match audiences {
-                    Audiences::Expected(own) => token.texts("aud").any(|named| own.iter().any(|own| own == named)),
+                    Audiences::Expected(own) => token
+                        .texts("aud")
+                        .any(|named| own.iter().any(|own| own == named)),
                     Audiences::None => !has("aud"),
                     Audiences::Any => true,
                 };
                 require(is_for_us, TokenError::OtherAudience)?;
-                require(token.texts(&self.scope_claim).all(|scope| !scope.trim().is_empty()), TokenError::EmptyScope)?;
+                require(
+                    token
+                        .texts(&self.scope_claim)
+                        .all(|scope| !scope.trim().is_empty()),
+                    TokenError::EmptyScope,
+                )?;
             }
             HandlerRules::Unsigned { scopes } => {
                 require(has_passed("iat"), TokenError::IssuedInFuture)?;
-                if let Some(missing) = scopes.iter().find(|it| !token.texts(&self.scope_claim).any(|has| has == *it)) {
+                if let Some(missing) = scopes
+                    .iter()
+                    .find(|it| !token.texts(&self.scope_claim).any(|has| has == *it))
+                {
                     let scopes = Value::from(format!("[{}]", scopes.join(", ")));
                     let status = format!(r#"{{"status":"insufficient_scope", "scope":{scopes}}}"#);
-                    return Err(ValidationError::Invalid { status, reason: TokenError::MissingScope(missing.clone()) });
+                    return Err(ValidationError::Invalid {
+                        status,
+                        reason: TokenError::MissingScope(missing.clone()),
+                    });
                 }
             }
         }
-        let user =
-            token.claims[&self.user_claim].as_str().map(|user| user.trim_ascii()).filter(|user| !user.is_empty());
+        let user = token.claims[&self.user_claim]
+            .as_str()
+            .map(|user| user.trim_ascii())
+            .filter(|user| !user.is_empty());
         // Other nodes receive the name as a string of the protocol.
         let user = user.filter(|user| i16::try_from(user.len()).is_ok());
         let user = user.ok_or_else(|| invalid(TokenError::NoUser(self.user_claim.clone())))?;

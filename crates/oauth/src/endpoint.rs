@@ -58,7 +58,14 @@ impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::File(path) => path.display().fmt(f),
-            Self::Service(service) => f.write_str(service.url.to_string().split('?').next().unwrap_or_default()),
+            Self::Service(service) => f.write_str(
+                service
+                    .url
+                    .to_string()
+                    .split('?')
+                    .next()
+                    .unwrap_or_default(),
+            ),
         }
     }
 }
@@ -66,7 +73,11 @@ impl fmt::Display for Endpoint {
 impl Endpoint {
     /// Reads the URL in a property. As in Kafka, the `ssl.*` settings for HTTPS are options of the login module.
     pub(crate) fn new(settings: &Settings<'_>, property: &str) -> Result<Self, SettingsError> {
-        Self::with_options(settings, property, JavaOptions(&std::env::var("KAFKA_OPTS").unwrap_or_default()))
+        Self::with_options(
+            settings,
+            property,
+            JavaOptions(&std::env::var("KAFKA_OPTS").unwrap_or_default()),
+        )
     }
 
     /// The same, with the options that name proxies.
@@ -75,26 +86,37 @@ impl Endpoint {
         property: &str,
         options: JavaOptions<'_>,
     ) -> Result<Self, SettingsError> {
-        let text = settings.text(property).ok_or_else(|| SettingsError::Missing(property.to_owned()))?;
+        let text = settings
+            .text(property)
+            .ok_or_else(|| SettingsError::Missing(property.to_owned()))?;
         if let Some(path) = text.strip_prefix("file:") {
-            let path = percent_decode_str(path.strip_prefix("//").unwrap_or(path)).decode_utf8_lossy();
+            let path =
+                percent_decode_str(path.strip_prefix("//").unwrap_or(path)).decode_utf8_lossy();
             return Ok(Self::File(path.into_owned().into()));
         }
         let url = text.parse().ok().filter(is_usable);
         let url = url.ok_or_else(|| SettingsError::InvalidUrl(property.to_owned()))?;
         let option = |name: &str| settings.module.options.get(name).map(String::as_str);
-        let connect_timeout = settings.milliseconds("sasl.login.connect.timeout.ms", TIMEOUT_DEFAULT_MS)?;
+        let connect_timeout =
+            settings.milliseconds("sasl.login.connect.timeout.ms", TIMEOUT_DEFAULT_MS)?;
         let time = settings.milliseconds("sasl.login.read.timeout.ms", TIMEOUT_DEFAULT_MS)?;
         Ok(Self::Service(Box::new(Service {
             settings: ClientSettings::with_java_options(&url, &option, connect_timeout, options)?,
             url,
-            limits: Limits { time, size_bytes: RESPONSE_BYTES_MAX },
+            limits: Limits {
+                time,
+                size_bytes: RESPONSE_BYTES_MAX,
+            },
             client: OnceLock::new(),
         })))
     }
 
     /// Returns the text without a byte order mark and surrounding white space.
-    pub(crate) async fn fetch(&self, oauth: &OAuthContext, form: Option<&Form>) -> Result<String, FetchError> {
+    pub(crate) async fn fetch(
+        &self,
+        oauth: &OAuthContext,
+        form: Option<&Form>,
+    ) -> Result<String, FetchError> {
         match self {
             Self::File(path) => read_text(&oauth.environment, path).await,
             Self::Service(service) => text_of(&service.ask(oauth, form).await?),
@@ -103,9 +125,18 @@ impl Endpoint {
 }
 
 /// Returns the text of a file without a byte order mark and surrounding white space.
-pub(crate) async fn read_text(environment: &Environment, path: &Path) -> Result<String, FetchError> {
+pub(crate) async fn read_text(
+    environment: &Environment,
+    path: &Path,
+) -> Result<String, FetchError> {
     let (disk, path) = (Arc::clone(&environment.disk), path.to_owned());
-    text_of(&environment.offload.run(move || disk.read_to_end(&path)).await.map_err(dohle_seams::remove_path)?)
+    text_of(
+        &environment
+            .offload
+            .run(move || disk.read_to_end(&path))
+            .await
+            .map_err(dohle_seams::remove_path)?,
+    )
 }
 
 fn text_of(bytes: &[u8]) -> Result<String, FetchError> {
@@ -114,14 +145,19 @@ fn text_of(bytes: &[u8]) -> Result<String, FetchError> {
 }
 
 fn is_usable(url: &Uri) -> bool {
-    matches!(url.scheme_str(), Some("http" | "https")) && url.authority().is_some_and(|it| !it.as_str().contains('@'))
+    matches!(url.scheme_str(), Some("http" | "https"))
+        && url.authority().is_some_and(|it| !it.as_str().contains('@'))
 }
 
 impl Service {
     /// Follows redirections, and returns the body of the last response.
     async fn ask(&self, oauth: &OAuthContext, form: Option<&Form>) -> Result<Bytes, FetchError> {
         let client = self.client.get_or_init(|| {
-            HttpClient::new(self.settings.clone(), Arc::clone(&oauth.network), Arc::clone(&oauth.environment.offload))
+            HttpClient::new(
+                self.settings.clone(),
+                Arc::clone(&oauth.network),
+                Arc::clone(&oauth.environment.offload),
+            )
         });
         let mut url = self.url.clone();
         for _ in 0..=REDIRECTIONS_MAX {
@@ -130,9 +166,16 @@ impl Service {
             if status.is_success() {
                 return Ok(response.into_body());
             }
-            let Some(location) = response.headers().get(LOCATION).filter(|_| status.is_redirection()) else {
+            let Some(location) = response
+                .headers()
+                .get(LOCATION)
+                .filter(|_| status.is_redirection())
+            else {
                 let answer: Value = serde_json::from_slice(response.body()).unwrap_or_default();
-                return Err(FetchError::Status { status, code: answer["error"].as_str().map(str::to_owned) });
+                return Err(FetchError::Status {
+                    status,
+                    code: answer["error"].as_str().map(str::to_owned),
+                });
             };
             url = redirected(&url, status, location.as_bytes(), form.is_some())
                 .map_err(|reason| FetchError::Redirection(status, reason))?;
@@ -144,25 +187,42 @@ impl Service {
 /// A POST if there is a form, and otherwise a GET.
 fn request(url: &Uri, form: Option<&Form>) -> Result<Request<Bytes>, HttpError> {
     let mut request = Request::get(url).header(ACCEPT, "application/json");
-    let Some(form) = form else { return Ok(request.body(Bytes::new())?) };
+    let Some(form) = form else {
+        return Ok(request.body(Bytes::new())?);
+    };
     if let Some(authorization) = &form.authorization {
         request = request.header(AUTHORIZATION, authorization);
     }
-    let request = request.method(Method::POST).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+    let request = request
+        .method(Method::POST)
+        .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
     Ok(request.body(form.body.clone().into())?)
 }
 
 /// The URL that a redirection leads to. As in Java, the scheme never changes.
-fn redirected(from: &Uri, status: StatusCode, location: &[u8], has_form: bool) -> Result<Uri, RedirectionError> {
+fn redirected(
+    from: &Uri,
+    status: StatusCode,
+    location: &[u8],
+    has_form: bool,
+) -> Result<Uri, RedirectionError> {
     let resolve = || {
         // The query of the old URL does not carry over, and may be less strictly formed.
         let base = from.to_string();
         let base = UriAbsoluteStr::new(base.split('?').next()?).ok()?;
         let location = UriReferenceStr::new(str::from_utf8(location).ok()?).ok()?;
-        location.resolve_against(base).to_string().parse().ok().filter(is_usable)
+        location
+            .resolve_against(base)
+            .to_string()
+            .parse()
+            .ok()
+            .filter(is_usable)
     };
     let to: Uri = resolve().ok_or(RedirectionError::InvalidLocation)?;
-    let keeps_method = matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
+    let keeps_method = matches!(
+        status,
+        StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT
+    );
     let error: fn(String) -> RedirectionError = if to.scheme() != from.scheme() {
         RedirectionError::OtherScheme
     } else if has_form && (to.host(), port(&to)) != (from.host(), port(from)) {
@@ -173,5 +233,7 @@ fn redirected(from: &Uri, status: StatusCode, location: &[u8], has_form: bool) -
         return Ok(to);
     };
     let shown = to.to_string();
-    Err(error(shown.split('?').next().unwrap_or_default().to_owned()))
+    Err(error(
+        shown.split('?').next().unwrap_or_default().to_owned(),
+    ))
 }

@@ -62,19 +62,32 @@ pub enum SettingsError {
         option: &'static str,
     },
     /// A client is to present an assertion, but can neither read nor sign one.
-    #[error("there is no assertion: set {} or {}", assertion::KEY_FILE, assertion::FILE)]
+    #[error(
+        "there is no assertion: set {} or {}",
+        assertion::KEY_FILE,
+        assertion::FILE
+    )]
     NoAssertion,
     /// A client has a key but no secret, and lacks the setting that makes it use the key.
-    #[error("{} is missing, without which {} has no effect", assertion::ISSUER, assertion::KEY_FILE)]
+    #[error(
+        "{} is missing, without which {} has no effect",
+        assertion::ISSUER,
+        assertion::KEY_FILE
+    )]
     KeyWithoutIssuer,
     /// The grant for assertions has no service to go to.
-    #[error("JwtBearerJwtRetriever needs a {} with https:// or http://", token_source::URL)]
+    #[error(
+        "JwtBearerJwtRetriever needs a {} with https:// or http://",
+        token_source::URL
+    )]
     AssertionForFile,
     /// The URL in this property cannot be used.
     #[error("{0} must start with https://, http:// or file:, and name no user")]
     InvalidUrl(String),
     /// The time for renewing a token is outside of Kafka's limits.
-    #[error("sasl.login.refresh.window.factor must be from 0.5 to 1, and its jitter from 0 to 0.25")]
+    #[error(
+        "sasl.login.refresh.window.factor must be from 0.5 to 1, and its jitter from 0 to 0.25"
+    )]
     InvalidRefreshWindow,
     /// This claim for unsigned tokens cannot be parsed.
     #[error("the claim {0} is not a number")]
@@ -178,7 +191,9 @@ pub enum FetchError {
     #[error("the template is no JSON object: {0}")]
     TemplateNotJson(serde_json::Error),
     /// This field of a template is unknown, or no object.
-    #[error("a template has only the objects \"header\" and \"payload\"; correct its field \"{0}\"")]
+    #[error(
+        "a template has only the objects \"header\" and \"payload\"; correct its field \"{0}\""
+    )]
     InvalidTemplatePart(String),
     /// A private key cannot sign.
     #[error(transparent)]

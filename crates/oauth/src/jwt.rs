@@ -28,10 +28,21 @@ pub(crate) fn encode(bytes: impl AsRef<[u8]>) -> String {
 impl<'a> Jwt<'a> {
     /// Returns `None` if the token is malformed or larger than 64 KiB.
     pub(crate) fn parse(token: &'a str) -> Option<Self> {
-        let (signed, signature) = token.rsplit_once('.').filter(|_| token.len() <= BYTES_MAX)?;
+        let (signed, signature) = token
+            .rsplit_once('.')
+            .filter(|_| token.len() <= BYTES_MAX)?;
         let (header, claims) = signed.split_once('.')?;
-        let object = |text| serde_json::from_slice(&decode(text)?).ok().filter(Value::is_object);
-        Some(Self { header: object(header)?, claims: object(claims)?, signed, signature: decode(signature)? })
+        let object = |text| {
+            serde_json::from_slice(&decode(text)?)
+                .ok()
+                .filter(Value::is_object)
+        };
+        Some(Self {
+            header: object(header)?,
+            claims: object(claims)?,
+            signed,
+            signature: decode(signature)?,
+        })
     }
 
     pub(crate) fn algorithm(&self) -> &str {
@@ -40,12 +51,18 @@ impl<'a> Jwt<'a> {
 
     /// A claim that is a time, in milliseconds since 1970.
     pub(crate) fn time_ms(&self, name: &str) -> Option<i64> {
-        self.claims[name].as_f64().map(|seconds| (seconds * 1000.0) as i64)
+        self.claims[name]
+            .as_f64()
+            .map(|seconds| (seconds * 1000.0) as i64)
     }
 
     /// A claim that is a text or a list of texts.
     pub(crate) fn texts(&self, name: &str) -> impl Iterator<Item = &str> {
         let claim = &self.claims[name];
-        claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice).iter().filter_map(Value::as_str)
+        claim
+            .as_array()
+            .map_or(std::slice::from_ref(claim), Vec::as_slice)
+            .iter()
+            .filter_map(Value::as_str)
     }
 }

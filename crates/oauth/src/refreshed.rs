@@ -32,11 +32,19 @@ pub(crate) struct RefreshedValue<T> {
 
 impl<T: Send + Sync + 'static> RefreshedValue<T> {
     /// `fetch` returns the value, and the time until the next one is due.
-    pub(crate) fn start<F>(runtime: &Handle, mut backoff: Backoff, fetch: impl Fn() -> F + Send + 'static) -> Self
+    pub(crate) fn start<F>(
+        runtime: &Handle,
+        mut backoff: Backoff,
+        fetch: impl Fn() -> F + Send + 'static,
+    ) -> Self
     where
         F: Future<Output = Result<(T, Duration), RefreshError>> + Send,
     {
-        let (publisher, state) = watch::channel(State { value: None, attempted: None, error: None });
+        let (publisher, state) = watch::channel(State {
+            value: None,
+            attempted: None,
+            error: None,
+        });
         let (request, mut task) = (Arc::new(Notify::new()), JoinSet::new());
         let requested = Arc::clone(&request);
         let refreshing = async move {
@@ -51,7 +59,11 @@ impl<T: Send + Sync + 'static> RefreshedValue<T> {
             }
         };
         task.spawn_on(refreshing, runtime);
-        Self { state, request, _task: task }
+        Self {
+            state,
+            request,
+            _task: task,
+        }
     }
 
     /// Asks for an attempt soon.
@@ -64,7 +76,10 @@ impl<T: Send + Sync + 'static> RefreshedValue<T> {
     ///
     /// # Errors
     /// If that attempt has failed.
-    pub(crate) async fn get_if(&self, is_good: impl Fn(&T) -> bool) -> Result<Option<Arc<T>>, RefreshError> {
+    pub(crate) async fn get_if(
+        &self,
+        is_good: impl Fn(&T) -> bool,
+    ) -> Result<Option<Arc<T>>, RefreshError> {
         let (asked, mut state) = (Instant::now(), self.state.clone());
         loop {
             let (value, attempted, error) = {
@@ -78,7 +93,10 @@ impl<T: Send + Sync + 'static> RefreshedValue<T> {
                 None if attempted.is_none() => {}
                 None => self.request(),
             }
-            state.changed().await.map_err(|_| RefreshError::ShuttingDown)?;
+            state
+                .changed()
+                .await
+                .map_err(|_| RefreshError::ShuttingDown)?;
         }
     }
 }

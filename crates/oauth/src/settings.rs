@@ -21,7 +21,10 @@ pub struct Settings<'a> {
 
 fn parse<T: FromStr>(name: &str, text: Option<String>, default: T) -> Result<T, SettingsError> {
     text.map_or(Ok(default), |text| {
-        text.parse().map_err(|_| SettingsError::InvalidValue { name: name.to_owned(), value: text })
+        text.parse().map_err(|_| SettingsError::InvalidValue {
+            name: name.to_owned(),
+            value: text,
+        })
     })
 }
 
@@ -40,7 +43,11 @@ impl Settings<'_> {
 
     /// A property that is `true` or `false`, in any case. The default is `false`.
     pub(crate) fn flag(&self, name: &str) -> Result<bool, SettingsError> {
-        parse(name, self.text(name).map(|text| text.to_ascii_lowercase()), false)
+        parse(
+            name,
+            self.text(name).map(|text| text.to_ascii_lowercase()),
+            false,
+        )
     }
 
     pub(crate) fn milliseconds(&self, name: &str, default: u64) -> Result<Duration, SettingsError> {
@@ -58,26 +65,45 @@ impl Settings<'_> {
         trimmed(self.module.options.get(name)?)
     }
 
-    pub(crate) fn number_option<T: FromStr>(&self, name: &str, default: T) -> Result<T, SettingsError> {
+    pub(crate) fn number_option<T: FromStr>(
+        &self,
+        name: &str,
+        default: T,
+    ) -> Result<T, SettingsError> {
         parse(name, self.option(name), default)
     }
 
     /// The options whose names have a prefix, without it.
     pub(crate) fn options_with(&self, prefix: &str) -> impl Iterator<Item = (&str, &str)> {
-        self.module.options.iter().filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?, value.as_str())))
+        self.module
+            .options
+            .iter()
+            .filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?, value.as_str())))
     }
 
     /// Which of Kafka's classes a property names, if it is set.
     ///
     /// # Errors
     /// For any other class.
-    pub(crate) fn class(&self, name: &str, known: &[&'static str]) -> Result<Option<&'static str>, SettingsError> {
-        let Some(class) = self.text(name) else { return Ok(None) };
+    pub(crate) fn class(
+        &self,
+        name: &str,
+        known: &[&'static str],
+    ) -> Result<Option<&'static str>, SettingsError> {
+        let Some(class) = self.text(name) else {
+            return Ok(None);
+        };
         // Kafka 3 had some of them in a package of their own.
-        let own = class.strip_prefix(PACKAGE).map(|own| own.trim_start_matches("secured."));
+        let own = class
+            .strip_prefix(PACKAGE)
+            .map(|own| own.trim_start_matches("secured."));
         match known.iter().find(|known| Some(**known) == own) {
             Some(known) => Ok(Some(known)),
-            None => Err(SettingsError::UnsupportedClass { name: name.to_owned(), class, supported: known[0] }),
+            None => Err(SettingsError::UnsupportedClass {
+                name: name.to_owned(),
+                class,
+                supported: known[0],
+            }),
         }
     }
 }

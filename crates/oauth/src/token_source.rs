@@ -22,7 +22,12 @@ pub(crate) const SIGNED: &str = "OAuthBearerLoginCallbackHandler";
 const UNSIGNED: &str = "internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler";
 pub(crate) const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const JWT_BEARER: &str = "JwtBearerJwtRetriever";
-const RETRIEVERS: [&str; 4] = ["DefaultJwtRetriever", "ClientCredentialsJwtRetriever", "FileJwtRetriever", JWT_BEARER];
+const RETRIEVERS: [&str; 4] = [
+    "DefaultJwtRetriever",
+    "ClientCredentialsJwtRetriever",
+    "FileJwtRetriever",
+    JWT_BEARER,
+];
 
 struct Token {
     text: String,
@@ -66,8 +71,14 @@ impl TokenSource {
     /// # Errors
     /// If one is invalid, or they name no way to get a token.
     pub fn new(settings: &Settings<'_>) -> Result<Self, SettingsError> {
-        let extensions = settings.options_with("extension_").chain(settings.options_with("unsecuredLoginExtension_"));
-        let seconds = |name, default: u32| settings.number(name, default).map(|it| Duration::from_secs(it.into()));
+        let extensions = settings
+            .options_with("extension_")
+            .chain(settings.options_with("unsecuredLoginExtension_"));
+        let seconds = |name, default: u32| {
+            settings
+                .number(name, default)
+                .map(|it| Duration::from_secs(it.into()))
+        };
         let schedule = RefreshSchedule {
             factor: settings.number("sasl.login.refresh.window.factor", 0.8)?,
             jitter: settings.number("sasl.login.refresh.window.jitter", 0.05)?,
@@ -81,7 +92,9 @@ impl TokenSource {
             retriever: Arc::new(Retriever::new(settings)?),
             schedule,
             backoff: settings.backoff("sasl.login")?,
-            extensions: extensions.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            extensions: extensions
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
             current: OnceLock::new(),
         })
     }
@@ -93,18 +106,29 @@ impl TokenSource {
     /// Why there is no token.
     pub async fn message(&self, oauth: &OAuthContext) -> Result<Vec<u8>, RefreshError> {
         let current = self.current.get_or_init(|| {
-            let (retriever, schedule, own) = (Arc::clone(&self.retriever), self.schedule, oauth.clone());
-            RefreshedValue::start(&oauth.environment.control_runtime, self.backoff, move || {
-                next_token(Arc::clone(&retriever), schedule, own.clone())
-            })
+            let (retriever, schedule, own) =
+                (Arc::clone(&self.retriever), self.schedule, oauth.clone());
+            RefreshedValue::start(
+                &oauth.environment.control_runtime,
+                self.backoff,
+                move || next_token(Arc::clone(&retriever), schedule, own.clone()),
+            )
         });
-        let token = current.get_if(|token| token.expires_ms > oauth.environment.clock.now_ms()).await?;
-        Ok(sasl::encode(&token.ok_or(RefreshError::ExpiredBeforeUse)?.text, &self.extensions))
+        let token = current
+            .get_if(|token| token.expires_ms > oauth.environment.clock.now_ms())
+            .await?;
+        Ok(sasl::encode(
+            &token.ok_or(RefreshError::ExpiredBeforeUse)?.text,
+            &self.extensions,
+        ))
     }
 
     /// Asks for a new token soon, because a server has refused this one: its key may have been withdrawn.
     pub fn refused(&self) {
-        self.current.get().into_iter().for_each(RefreshedValue::request);
+        self.current
+            .get()
+            .into_iter()
+            .for_each(RefreshedValue::request);
     }
 }
 
@@ -122,8 +146,17 @@ async fn next_token(
                 None => None,
             };
             let text = endpoint.fetch(&oauth, form.as_ref()).await;
-            let text = text.and_then(|text| if form.is_some() { token_in(&text) } else { Ok(text) });
-            text.map_err(|error| RefreshError::Token { endpoint: endpoint.to_string(), reason: Arc::new(error) })?
+            let text = text.and_then(|text| {
+                if form.is_some() {
+                    token_in(&text)
+                } else {
+                    Ok(text)
+                }
+            });
+            text.map_err(|error| RefreshError::Token {
+                endpoint: endpoint.to_string(),
+                reason: Arc::new(error),
+            })?
         }
     };
     let expires_ms = Jwt::parse(&text).and_then(|token| token.time_ms("exp"));
@@ -131,7 +164,9 @@ async fn next_token(
     let left_ms = u64::try_from(expires_ms.saturating_sub(clock.now_ms()));
     let left = Duration::from_millis(left_ms.map_err(|_| RefreshError::ExpiredToken)?);
     let chance = oauth.environment.randomness.below(1000) as f64 / 1000.0;
-    let mut due = left.mul_f64(schedule.factor + schedule.jitter * chance).min(left);
+    let mut due = left
+        .mul_f64(schedule.factor + schedule.jitter * chance)
+        .min(left);
     if schedule.period_min + schedule.buffer <= left {
         due = due.clamp(schedule.period_min, left - schedule.buffer);
     }
@@ -139,17 +174,23 @@ async fn next_token(
 }
 
 fn token_in(response: &str) -> Result<String, FetchError> {
-    let response: Value = serde_json::from_str(response).map_err(|_| FetchError::ResponseNotJson)?;
-    let token = response["access_token"].as_str().or(response["id_token"].as_str());
+    let response: Value =
+        serde_json::from_str(response).map_err(|_| FetchError::ResponseNotJson)?;
+    let token = response["access_token"]
+        .as_str()
+        .or(response["id_token"].as_str());
     Ok(token.ok_or(FetchError::NoAccessToken)?.trim().to_owned())
 }
 
 impl Retriever {
     fn new(settings: &Settings<'_>) -> Result<Self, SettingsError> {
         if settings.class(HANDLER, &[SIGNED, UNSIGNED])? != Some(SIGNED) {
-            return ClaimsTemplate::new(settings)?.map(Self::Unsigned).ok_or(SettingsError::NoTokenSource);
+            return ClaimsTemplate::new(settings)?
+                .map(Self::Unsigned)
+                .ok_or(SettingsError::NoTokenSource);
         }
-        let is_jwt_bearer = settings.class("sasl.oauthbearer.jwt.retriever.class", &RETRIEVERS)? == Some(JWT_BEARER);
+        let is_jwt_bearer = settings.class("sasl.oauthbearer.jwt.retriever.class", &RETRIEVERS)?
+            == Some(JWT_BEARER);
         let endpoint = Endpoint::new(settings, URL)?;
         let grant = match (&endpoint, is_jwt_bearer) {
             (Endpoint::Service(_), true) => Some(Grant::jwt_bearer(settings)?),

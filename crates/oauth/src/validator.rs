@@ -18,7 +18,8 @@ use crate::settings::Settings;
 
 pub(crate) const HANDLER: &str = "sasl.server.callback.handler.class";
 pub(crate) const SIGNED: &str = "OAuthBearerValidatorCallbackHandler";
-pub(crate) const UNSIGNED: &str = "internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
+pub(crate) const UNSIGNED: &str =
+    "internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
 pub(crate) const KEYS: &str = "sasl.oauthbearer.jwks.endpoint";
 
 /// How long a login waits for keys that are newer than the known ones.
@@ -36,7 +37,9 @@ pub struct Validator {
 
 impl fmt::Debug for Validator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Validator").field("rules", &self.rules).finish_non_exhaustive()
+        f.debug_struct("Validator")
+            .field("rules", &self.rules)
+            .finish_non_exhaustive()
     }
 }
 
@@ -49,17 +52,28 @@ impl Validator {
     pub fn start(settings: &Settings<'_>, oauth: &OAuthContext) -> Result<Self, SettingsError> {
         let (rules, keys) = match settings.class(HANDLER, &[SIGNED, UNSIGNED])? {
             Some(UNSIGNED) => {
-                tracing::warn!("a listener accepts unsigned tokens: its clients can log in under any name");
+                tracing::warn!(
+                    "a listener accepts unsigned tokens: its clients can log in under any name"
+                );
                 (ClaimRules::for_unsigned(settings)?, None)
             }
             Some(_) => {
-                settings
-                    .class("sasl.oauthbearer.jwt.validator.class", &["DefaultJwtValidator", "BrokerJwtValidator"])?;
-                (ClaimRules::for_signed(settings)?, Some(follow_keys(settings, oauth)?))
+                settings.class(
+                    "sasl.oauthbearer.jwt.validator.class",
+                    &["DefaultJwtValidator", "BrokerJwtValidator"],
+                )?;
+                (
+                    ClaimRules::for_signed(settings)?,
+                    Some(follow_keys(settings, oauth)?),
+                )
             }
             None => return Err(SettingsError::NoValidator),
         };
-        Ok(Self { rules, keys, clock: Arc::clone(&oauth.environment.clock) })
+        Ok(Self {
+            rules,
+            keys,
+            clock: Arc::clone(&oauth.environment.clock),
+        })
     }
 
     /// Checks a client's first message. If no known key has signed its token, waits up to 5 seconds for the current
@@ -68,7 +82,8 @@ impl Validator {
     /// # Errors
     /// See [`ValidationError`].
     pub async fn validate(&self, message: &[u8]) -> Result<ValidatedToken, ValidationError> {
-        let (token, claimed_user) = sasl::decode(message).ok_or_else(|| invalid(TokenError::MalformedMessage))?;
+        let (token, claimed_user) =
+            sasl::decode(message).ok_or_else(|| invalid(TokenError::MalformedMessage))?;
         let token = Jwt::parse(token).ok_or_else(|| invalid(TokenError::NoJwt))?;
         // A token that is refused anyway must not cause a fetch.
         self.rules.check(&token, self.clock.now_ms())?;
@@ -83,7 +98,11 @@ impl Validator {
     async fn check_signature(&self, token: &Jwt<'_>) -> Result<(), ValidationError> {
         let Some(keys) = &self.keys else {
             let is_unsigned = token.algorithm() == "none" && token.signature.is_empty();
-            return if is_unsigned { Ok(()) } else { Err(invalid(TokenError::UnexpectedSignature)) };
+            return if is_unsigned {
+                Ok(())
+            } else {
+                Err(invalid(TokenError::UnexpectedSignature))
+            };
         };
         if !ALGORITHMS.contains(&token.algorithm()) {
             return Err(invalid(TokenError::UnsupportedAlgorithm));
@@ -96,7 +115,9 @@ impl Validator {
             Ok(Ok(None)) => {
                 let current = keys.get_if(|_| true).await.ok().flatten();
                 let skipped = current.and_then(|keys| keys.reason_to_skip(token));
-                Err(invalid(skipped.map_or(TokenError::UnknownKey, TokenError::SkippedKey)))
+                Err(invalid(
+                    skipped.map_or(TokenError::UnknownKey, TokenError::SkippedKey),
+                ))
             }
             Ok(Err(error)) => Err(ValidationError::KeysUnavailable(error)),
             Err(_) => Err(ValidationError::KeysUnavailable(RefreshError::KeysTimeout)),
@@ -104,20 +125,33 @@ impl Validator {
     }
 }
 
-fn follow_keys(settings: &Settings<'_>, oauth: &OAuthContext) -> Result<RefreshedValue<KeySet>, SettingsError> {
+fn follow_keys(
+    settings: &Settings<'_>,
+    oauth: &OAuthContext,
+) -> Result<RefreshedValue<KeySet>, SettingsError> {
     let endpoint = Endpoint::new(settings, &format!("{KEYS}.url"))?;
     let interval = match endpoint {
         Endpoint::File(_) => FILE_INTERVAL,
         Endpoint::Service(_) => settings.milliseconds(&format!("{KEYS}.refresh.ms"), 3_600_000)?,
     };
     let shared = Arc::new((endpoint, oauth.clone()));
-    Ok(RefreshedValue::start(&oauth.environment.data_runtime, settings.backoff(KEYS)?, move || {
-        let shared = Arc::clone(&shared);
-        async move {
-            let (endpoint, oauth) = &*shared;
-            let keys = endpoint.fetch(oauth, None).await.and_then(|text| KeySet::parse(&text));
-            let failed = |error| RefreshError::Keys { endpoint: endpoint.to_string(), reason: Arc::new(error) };
-            Ok((keys.map_err(failed)?, interval))
-        }
-    }))
+    Ok(RefreshedValue::start(
+        &oauth.environment.data_runtime,
+        settings.backoff(KEYS)?,
+        move || {
+            let shared = Arc::clone(&shared);
+            async move {
+                let (endpoint, oauth) = &*shared;
+                let keys = endpoint
+                    .fetch(oauth, None)
+                    .await
+                    .and_then(|text| KeySet::parse(&text));
+                let failed = |error| RefreshError::Keys {
+                    endpoint: endpoint.to_string(),
+                    reason: Arc::new(error),
+                };
+                Ok((keys.map_err(failed)?, interval))
+            }
+        },
+    ))
 }

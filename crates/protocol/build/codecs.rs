@@ -9,7 +9,15 @@ use super::{Condition, Field, Message, Versions, pascal, snake};
 pub(super) fn code(message: &Message) -> String {
     let mut out = String::new();
     let mut done: BTreeMap<String, Vec<Field>> = BTreeMap::new();
-    structs(&mut out, &message.name, &message.doc, &message.fields, message, true, &mut done);
+    structs(
+        &mut out,
+        &message.name,
+        &message.doc,
+        &message.fields,
+        message,
+        true,
+        &mut done,
+    );
     out
 }
 
@@ -23,17 +31,33 @@ fn structs(
     done: &mut BTreeMap<String, Vec<Field>>,
 ) {
     if let Some(before) = done.get(name) {
-        assert!(before == fields, "{}: struct {name} has two different definitions", message.name);
+        assert!(
+            before == fields,
+            "{}: struct {name} has two different definitions",
+            message.name
+        );
         return;
     }
     done.insert(name.to_owned(), fields.to_vec());
-    let _ = writeln!(out, "/// {doc}\n#[derive(Clone, Debug, PartialEq)]\npub struct {name} {{");
+    let _ = writeln!(
+        out,
+        "/// {doc}\n#[derive(Clone, Debug, PartialEq)]\npub struct {name} {{"
+    );
     for field in fields {
-        let _ =
-            writeln!(out, "/// `{}`: {}.\npub {}: {},", field.name, field.kind, snake(&field.name), rust_type(field));
+        let _ = writeln!(
+            out,
+            "/// `{}`: {}.\npub {}: {},",
+            field.name,
+            field.kind,
+            snake(&field.name),
+            rust_type(field)
+        );
     }
     out.push_str("}\n");
-    let _ = writeln!(out, "impl Default for {name} {{\nfn default() -> Self {{\nSelf {{");
+    let _ = writeln!(
+        out,
+        "impl Default for {name} {{\nfn default() -> Self {{\nSelf {{"
+    );
     for field in fields {
         let _ = writeln!(out, "{}: {},", snake(&field.name), default_value(field));
     }
@@ -64,7 +88,11 @@ fn structs(
         );
     }
     let mutable = if fields.is_empty() { "" } else { "mut " };
-    let _ = writeln!(out, "let flexible = {};\nlet {mutable}value = Self::default();", flexible.expression());
+    let _ = writeln!(
+        out,
+        "let flexible = {};\nlet {mutable}value = Self::default();",
+        flexible.expression()
+    );
     for field in fields {
         let plain = plain_condition(field, within);
         if plain == Condition::Never {
@@ -97,8 +125,12 @@ fn structs(
                     Condition::If(text) => format!(" if {text}"),
                 };
                 let read = read_expression(field, within, "reader", true);
-                let _ =
-                    writeln!(out, "{}{guard} => value.{} = {read},", field.tag.expect("filtered"), snake(&field.name));
+                let _ = writeln!(
+                    out,
+                    "{}{guard} => value.{} = {read},",
+                    field.tag.expect("filtered"),
+                    snake(&field.name)
+                );
             }
             out.push_str("_ => return Ok(false),\n}\nOk(true)\n})?;\n");
         }
@@ -107,7 +139,11 @@ fn structs(
     out.push_str("Ok(value)\n}\n");
     // Encoding.
     // A large response is encoded part by part.
-    let encoder_visibility = if top { "" } else { "/// Writes this part in a version of its message.\npub " };
+    let encoder_visibility = if top {
+        ""
+    } else {
+        "/// Writes this part in a version of its message.\npub "
+    };
     let _ = writeln!(
         out,
         "#[allow(unused_variables, clippy::default_trait_access, clippy::float_cmp, reason = \"the same code is generated for all\")]\n{encoder_visibility}fn encode(&self, writer: &mut Writer, version: i16) {{\nlet flexible = {};",
@@ -121,7 +157,13 @@ fn structs(
         );
     }
     for field in fields {
-        let write = write_statement(field, within, &format!("self.{}", snake(&field.name)), "writer", false);
+        let write = write_statement(
+            field,
+            within,
+            &format!("self.{}", snake(&field.name)),
+            "writer",
+            false,
+        );
         match plain_condition(field, within) {
             Condition::Always => {
                 let _ = writeln!(out, "{write}");
@@ -135,7 +177,9 @@ fn structs(
     if flexible != Condition::Never {
         let mut tagged: Vec<&Field> = fields
             .iter()
-            .filter(|field| field.tag.is_some() && field.tagged.condition(within) != Condition::Never)
+            .filter(|field| {
+                field.tag.is_some() && field.tagged.condition(within) != Condition::Never
+            })
             .collect();
         tagged.sort_by_key(|field| field.tag);
         if tagged.is_empty() {
@@ -154,8 +198,17 @@ fn structs(
             out.push_str("writer.unsigned_varint(count);\n");
             for field in &tagged {
                 let tag = field.tag.expect("filtered");
-                let write = write_statement(field, within, &format!("self.{}", snake(&field.name)), "writer", true);
-                let _ = writeln!(out, "if present_{tag} {{\nwriter.tagged_field({tag}, |writer| {{ {write} }});\n}}");
+                let write = write_statement(
+                    field,
+                    within,
+                    &format!("self.{}", snake(&field.name)),
+                    "writer",
+                    true,
+                );
+                let _ = writeln!(
+                    out,
+                    "if present_{tag} {{\nwriter.tagged_field({tag}, |writer| {{ {write} }});\n}}"
+                );
             }
             out.push_str("}\n");
         }
@@ -165,8 +218,14 @@ fn structs(
         out.push_str("fn throttle_time_ms_mut(&mut self) -> Option<&mut i32> { Some(&mut self.throttle_time_ms) }\n");
     }
     if fields.iter().any(has_errors) {
-        let _ = writeln!(out, "{visibility}fn visit_errors(&self, visit: &mut dyn FnMut(i16)) {{");
-        fields.iter().filter(|field| has_errors(field)).for_each(|field| visit_errors(out, field));
+        let _ = writeln!(
+            out,
+            "{visibility}fn visit_errors(&self, visit: &mut dyn FnMut(i16)) {{"
+        );
+        fields
+            .iter()
+            .filter(|field| has_errors(field))
+            .for_each(|field| visit_errors(out, field));
         out.push_str("}\n");
     }
     out.push_str("}\n");
@@ -195,14 +254,27 @@ fn has_errors(field: &Field) -> bool {
 
 fn visit_errors(out: &mut String, field: &Field) {
     let name = snake(&field.name);
-    let _ = match (field.children.is_empty(), field.kind.starts_with("[]"), field.nullable.is_empty()) {
+    let _ = match (
+        field.children.is_empty(),
+        field.kind.starts_with("[]"),
+        field.nullable.is_empty(),
+    ) {
         (true, ..) => writeln!(out, "visit(self.{name});"),
-        (false, true, true) => writeln!(out, "for item in &self.{name} {{ item.visit_errors(visit); }}"),
+        (false, true, true) => writeln!(
+            out,
+            "for item in &self.{name} {{ item.visit_errors(visit); }}"
+        ),
         (false, true, false) => {
-            writeln!(out, "for item in self.{name}.iter().flatten() {{ item.visit_errors(visit); }}")
+            writeln!(
+                out,
+                "for item in self.{name}.iter().flatten() {{ item.visit_errors(visit); }}"
+            )
         }
         (false, false, true) => writeln!(out, "self.{name}.visit_errors(visit);"),
-        (false, false, false) => writeln!(out, "if let Some(item) = &self.{name} {{ item.visit_errors(visit); }}"),
+        (false, false, false) => writeln!(
+            out,
+            "if let Some(item) = &self.{name} {{ item.visit_errors(visit); }}"
+        ),
     };
 }
 
@@ -212,7 +284,11 @@ fn plain_condition(field: &Field, within: Versions) -> Condition {
         return field.versions.condition(within);
     }
     let max = field.versions.max.min(field.tagged.min - 1);
-    Versions { min: field.versions.min, max }.condition(within)
+    Versions {
+        min: field.versions.min,
+        max,
+    }
+    .condition(within)
 }
 
 fn element(kind: &str) -> &str {
@@ -240,12 +316,21 @@ fn rust_type(field: &Field) -> String {
         "bytes" | "records" => "Bytes".to_owned(),
         _ => scalar(kind).map_or_else(|| pascal(kind), str::to_owned),
     };
-    let inner = field.kind.strip_prefix("[]").map_or_else(|| of(&field.kind), |kind| format!("Vec<{}>", of(kind)));
-    if field.nullable.is_empty() { inner } else { format!("Option<{inner}>") }
+    let inner = field
+        .kind
+        .strip_prefix("[]")
+        .map_or_else(|| of(&field.kind), |kind| format!("Vec<{}>", of(kind)));
+    if field.nullable.is_empty() {
+        inner
+    } else {
+        format!("Option<{inner}>")
+    }
 }
 
 fn is_struct(kind: &str) -> bool {
-    !kind.starts_with("[]") && scalar(kind).is_none() && !matches!(kind, "string" | "bytes" | "records")
+    !kind.starts_with("[]")
+        && scalar(kind).is_none()
+        && !matches!(kind, "string" | "bytes" | "records")
 }
 
 fn default_value(field: &Field) -> String {
@@ -275,7 +360,11 @@ fn default_value(field: &Field) -> String {
         kind if kind.starts_with("[]") => "Vec::new()".to_owned(),
         kind => format!("{}::default()", pascal(kind)),
     };
-    if nullable { format!("Some({value})") } else { value }
+    if nullable {
+        format!("Some({value})")
+    } else {
+        value
+    }
 }
 
 /// Generates the check whether a tagged field differs from its default value and must be written.
@@ -283,9 +372,17 @@ fn differs(field: &Field) -> String {
     let name = format!("self.{}", snake(&field.name));
     if field.nullable.is_empty() {
         match field.kind.as_str() {
-            "bool" => return if field.default.eq_ignore_ascii_case("true") { format!("!{name}") } else { name },
+            "bool" => {
+                return if field.default.eq_ignore_ascii_case("true") {
+                    format!("!{name}")
+                } else {
+                    name
+                };
+            }
             kind if kind.starts_with("[]") => return format!("!{name}.is_empty()"),
-            "string" | "bytes" if default_value(field).ends_with("new()") => return format!("!{name}.is_empty()"),
+            "string" | "bytes" if default_value(field).ends_with("new()") => {
+                return format!("!{name}.is_empty()");
+            }
             _ => {}
         }
     } else if field.default == "null" {
@@ -298,8 +395,10 @@ fn read_one(kind: &str, reader: &str) -> String {
     match kind {
         "string" => format!("{reader}.string(flexible)?"),
         "bytes" | "records" => format!("{reader}.bytes(flexible)?"),
-        _ => scalar(kind)
-            .map_or_else(|| format!("{}::decode({reader}, version)?", pascal(kind)), |_| format!("{reader}.{kind}()?")),
+        _ => scalar(kind).map_or_else(
+            || format!("{}::decode({reader}, version)?", pascal(kind)),
+            |_| format!("{reader}.{kind}()?"),
+        ),
     }
 }
 
@@ -311,20 +410,38 @@ fn read_expression(field: &Field, within: Versions, reader: &str, tagged: bool) 
         return wrap_null(field, &nullable, call);
     }
     match field.kind.as_str() {
-        "string" => wrap_null(field, &nullable, format!("{reader}.nullable_string(flexible)?")),
-        "bytes" | "records" => wrap_null(field, &nullable, format!("{reader}.nullable_bytes(flexible)?")),
+        "string" => wrap_null(
+            field,
+            &nullable,
+            format!("{reader}.nullable_string(flexible)?"),
+        ),
+        "bytes" | "records" => wrap_null(
+            field,
+            &nullable,
+            format!("{reader}.nullable_bytes(flexible)?"),
+        ),
         kind if is_struct(kind) && !field.nullable.is_empty() => {
             let decode = format!("Some({}::decode({reader}, version)?)", pascal(kind));
-            let present = if tagged { format!("{reader}.tagged_presence()?") } else { format!("{reader}.presence()?") };
+            let present = if tagged {
+                format!("{reader}.tagged_presence()?")
+            } else {
+                format!("{reader}.presence()?")
+            };
             match nullable {
                 Condition::Always => format!("if {present} {{ {decode} }} else {{ None }}"),
                 Condition::Never => decode,
-                Condition::If(condition) => format!("if !({condition}) || {present} {{ {decode} }} else {{ None }}"),
+                Condition::If(condition) => {
+                    format!("if !({condition}) || {present} {{ {decode} }} else {{ None }}")
+                }
             }
         }
         kind => {
             let one = read_one(kind, reader);
-            if field.nullable.is_empty() { one } else { format!("Some({one})") }
+            if field.nullable.is_empty() {
+                one
+            } else {
+                format!("Some({one})")
+            }
         }
     }
 }
@@ -351,25 +468,39 @@ fn write_one(kind: &str, value: &str, writer: &str) -> String {
     match kind {
         "string" => format!("{writer}.string({value}, flexible);"),
         "bytes" | "records" => format!("{writer}.bytes({value}, flexible);"),
-        _ => scalar(kind)
-            .map_or_else(|| format!("{value}.encode({writer}, version);"), |_| format!("{writer}.{kind}(*{value});")),
+        _ => scalar(kind).map_or_else(
+            || format!("{value}.encode({writer}, version);"),
+            |_| format!("{writer}.{kind}(*{value});"),
+        ),
     }
 }
 
-fn write_statement(field: &Field, within: Versions, value: &str, writer: &str, tagged: bool) -> String {
+fn write_statement(
+    field: &Field,
+    within: Versions,
+    value: &str,
+    writer: &str,
+    tagged: bool,
+) -> String {
     let nullable = field.nullable.condition(within);
     let optional = !field.nullable.is_empty();
     if let Some(kind) = field.kind.strip_prefix("[]") {
         let each = write_one(kind, "item", writer);
-        let all =
-            |items: &str| format!("{writer}.array_length({items}.len(), flexible); for item in {items} {{ {each} }}");
+        let all = |items: &str| {
+            format!(
+                "{writer}.array_length({items}.len(), flexible); for item in {items} {{ {each} }}"
+            )
+        };
         return if optional {
             let none = null_or_empty(
                 &nullable,
                 &format!("{writer}.null_array(flexible);"),
                 &format!("{writer}.array_length(0, flexible);"),
             );
-            format!("match &{value} {{ Some(items) => {{ {} }} None => {{ {none} }} }}", all("items"))
+            format!(
+                "match &{value} {{ Some(items) => {{ {} }} None => {{ {none} }} }}",
+                all("items")
+            )
         } else {
             all(&format!("&{value}"))
                 .replace(&format!("(&{value}.len()"), &format!("({value}.len()"))
@@ -387,7 +518,10 @@ fn write_statement(field: &Field, within: Versions, value: &str, writer: &str, t
                 }),
                 &write_one(kind, if kind == "string" { "\"\"" } else { "&[]" }, writer),
             );
-            format!("match &{value} {{ Some(item) => {{ {} }} None => {{ {none} }} }}", write_one(kind, "item", writer))
+            format!(
+                "match &{value} {{ Some(item) => {{ {} }} None => {{ {none} }} }}",
+                write_one(kind, "item", writer)
+            )
         }
         kind if is_struct(kind) && optional => {
             let presence = |there: bool| {
@@ -399,7 +533,10 @@ fn write_statement(field: &Field, within: Versions, value: &str, writer: &str, t
             };
             let (some, none) = match &nullable {
                 Condition::Always => (presence(true), presence(false)),
-                Condition::Never => (String::new(), format!("{}::default().encode({writer}, version);", pascal(kind))),
+                Condition::Never => (
+                    String::new(),
+                    format!("{}::default().encode({writer}, version);", pascal(kind)),
+                ),
                 Condition::If(condition) => (
                     format!("if {condition} {{ {} }}", presence(true)),
                     format!(

@@ -25,7 +25,10 @@ pub(super) fn api_keys(lines: &[Vec<String>]) -> String {
     for line in lines {
         let version = match line[7].as_str() {
             "-" => "None".to_owned(),
-            version => format!("Some({})", version.parse::<i16>().expect("the version is a number")),
+            version => format!(
+                "Some({})",
+                version.parse::<i16>().expect("the version is a number")
+            ),
         };
         let _ = writeln!(out, "Self::{} => {version},", line[1]);
     }
@@ -35,14 +38,24 @@ pub(super) fn api_keys(lines: &[Vec<String>]) -> String {
 
 /// Generates `ErrorCode` from the table of errors.
 pub(super) fn error_codes(lines: &[Vec<String>]) -> String {
-    let name = |text: &str| text.split('_').map(|word| pascal(&word.to_ascii_lowercase())).collect::<String>();
+    let name = |text: &str| {
+        text.split('_')
+            .map(|word| pascal(&word.to_ascii_lowercase()))
+            .collect::<String>()
+    };
     let mut seen = BTreeSet::new();
     let mut out = String::from(
         "/// The error codes in responses. `None` means success.\n#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]\n#[repr(i16)]\n#[expect(missing_docs, reason = \"each variant is Kafka's error of that name\")]\npub enum ErrorCode {\n",
     );
     for line in lines {
         assert!(seen.insert(&line[0]), "duplicate error code {}", line[0]);
-        let _ = writeln!(out, "{}{} = {},", if line[0] == "0" { "#[default]\n" } else { "" }, name(&line[1]), line[0]);
+        let _ = writeln!(
+            out,
+            "{}{} = {},",
+            if line[0] == "0" { "#[default]\n" } else { "" },
+            name(&line[1]),
+            line[0]
+        );
     }
     out.push_str("}\nimpl ErrorCode {\n/// Returns the error with this code, if Kafka 4.4 has one.\n#[must_use]\npub const fn from_code(code: i16) -> Option<Self> {\nSome(match code {\n");
     for line in lines {

@@ -18,14 +18,22 @@ impl Samples {
     pub(super) fn add(&mut self, path: &str, message: &Message) {
         let mut done = BTreeSet::new();
         self.implement(path, &message.name, &message.fields, &mut done);
-        let _ = writeln!(self.listed, "$check!({}, {path}::{});", message.name, message.name);
+        let _ = writeln!(
+            self.listed,
+            "$check!({}, {path}::{});",
+            message.name, message.name
+        );
     }
 
     fn implement(&mut self, path: &str, name: &str, fields: &[Field], done: &mut BTreeSet<String>) {
         if !done.insert(name.to_owned()) {
             return;
         }
-        let source = if fields.is_empty() { "_source" } else { "source" };
+        let source = if fields.is_empty() {
+            "_source"
+        } else {
+            "source"
+        };
         let _ = writeln!(
             self.code,
             "impl Sample for {path}::{name} {{\nfn sample({source}: &mut Source) -> Self {{\nSelf {{"
@@ -35,13 +43,21 @@ impl Samples {
         }
         self.code.push_str("}\n}\n}\n");
         for field in fields.iter().filter(|field| !field.children.is_empty()) {
-            self.implement(path, field.kind.trim_start_matches("[]"), &field.children, done);
+            self.implement(
+                path,
+                field.kind.trim_start_matches("[]"),
+                &field.children,
+                done,
+            );
         }
     }
 
     /// Returns the implementations and `for_each_message!`, which calls a macro with the name and path of each message.
     pub(super) fn finish(self) -> String {
-        format!("{}macro_rules! for_each_message {{\n($check:ident) => {{\n{}}};\n}}\n", self.code, self.listed)
+        format!(
+            "{}macro_rules! for_each_message {{\n($check:ident) => {{\n{}}};\n}}\n",
+            self.code, self.listed
+        )
     }
 }
 
@@ -56,5 +72,9 @@ fn value(path: &str, field: &Field) -> String {
         Some(kind) => format!("source.array(|source| {})", one(kind)),
         None => one(&field.kind),
     };
-    if field.nullable.is_empty() { value } else { format!("source.option(|source| {value})") }
+    if field.nullable.is_empty() {
+        value
+    } else {
+        format!("source.option(|source| {value})")
+    }
 }

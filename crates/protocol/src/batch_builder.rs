@@ -6,8 +6,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::compression::{Compression, compress, compress_from, decompressor};
 use crate::record_batch::{
-    ATTRIBUTE_CODEC, ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, BatchError, BatchHeader, DECOMPRESSED_BYTES_MAX,
-    payload, renew_crc,
+    ATTRIBUTE_CODEC, ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, BatchError, BatchHeader,
+    DECOMPRESSED_BYTES_MAX, payload, renew_crc,
 };
 
 /// Builds one record batch, for internal topics and tests.
@@ -105,10 +105,16 @@ impl BatchBuilder {
             + sized_size(key)
             + sized_size(value)
             + varlong_size(header_count)
-            + headers.iter().map(|(name, value)| sized_size(Some(name.as_bytes())) + sized_size(*value)).sum::<usize>();
+            + headers
+                .iter()
+                .map(|(name, value)| sized_size(Some(name.as_bytes())) + sized_size(*value))
+                .sum::<usize>();
         let records = &mut self.records;
         records.reserve(size + 5);
-        put_varlong(records, i64::try_from(size).expect("records are smaller than memory"));
+        put_varlong(
+            records,
+            i64::try_from(size).expect("records are smaller than memory"),
+        );
         records.put_u8(0);
         put_varlong(records, timestamp_delta);
         put_varlong(records, offset_delta);
@@ -182,10 +188,14 @@ pub fn recompress(
     let mut plain = decompressor(header.compression()?, payload(&header, batch)?)
         .map_err(failed)?
         .take(DECOMPRESSED_BYTES_MAX as u64);
-    let payload_max =
-        size_bytes_max.checked_sub(BatchHeader::SIZE_BYTES).ok_or(BatchError::TooLarge(size_bytes_max))?;
+    let payload_max = size_bytes_max
+        .checked_sub(BatchHeader::SIZE_BYTES)
+        .ok_or(BatchError::TooLarge(size_bytes_max))?;
     header.attributes = (header.attributes & !ATTRIBUTE_CODEC) | codec.code();
-    Ok(assemble(&header, &compress_from(codec, &mut plain, level, payload_max).map_err(failed)?))
+    Ok(assemble(
+        &header,
+        &compress_from(codec, &mut plain, level, payload_max).map_err(failed)?,
+    ))
 }
 
 pub(crate) fn assemble(header: &BatchHeader, payload: &[u8]) -> Bytes {
@@ -225,13 +235,19 @@ pub(crate) fn varlong_size(value: i64) -> usize {
 
 fn sized_size(bytes: Option<&[u8]>) -> usize {
     let length = bytes.map_or(0, <[u8]>::len);
-    length + bytes.map_or(1, |_| varlong_size(i64::try_from(length).expect("records are smaller than memory")))
+    length
+        + bytes.map_or(1, |_| {
+            varlong_size(i64::try_from(length).expect("records are smaller than memory"))
+        })
 }
 
 fn put_sized(buffer: &mut BytesMut, bytes: Option<&[u8]>) {
     match bytes {
         Some(bytes) => {
-            put_varlong(buffer, i64::try_from(bytes.len()).expect("records are smaller than memory"));
+            put_varlong(
+                buffer,
+                i64::try_from(bytes.len()).expect("records are smaller than memory"),
+            );
             buffer.put_slice(bytes);
         }
         None => put_varlong(buffer, -1),
@@ -246,17 +262,35 @@ mod tests {
     #[test]
     fn batches_round_trip_in_every_codec() {
         for code in 0..5 {
-            let mut builder = BatchBuilder::new(Compression::from_code(code).unwrap()).producer(9, 1, i32::MAX);
-            builder.record(1000, Some(b"key"), Some(b"value"), &[("h", Some(b"x")), ("n", None)]);
+            let mut builder =
+                BatchBuilder::new(Compression::from_code(code).unwrap()).producer(9, 1, i32::MAX);
+            builder.record(
+                1000,
+                Some(b"key"),
+                Some(b"value"),
+                &[("h", Some(b"x")), ("n", None)],
+            );
             builder.record(990, None, None, &[]);
             let batch = builder.build();
             let header = BatchHeader::decode(&batch).unwrap();
             assert!(crc_is_right(&batch));
-            assert_eq!((header.size_bytes(), header.max_timestamp), (batch.len(), 1000));
+            assert_eq!(
+                (header.size_bytes(), header.max_timestamp),
+                (batch.len(), 1000)
+            );
             assert_eq!(header.last_sequence(), 0, "sequence numbers wrap");
             let records = records(&batch).unwrap();
-            assert_eq!(records[0].headers, [("h".to_owned(), Some(Bytes::from("x"))), ("n".to_owned(), None)]);
-            assert_eq!((records[1].offset, records[1].timestamp, &records[1].value), (1, 990, &None));
+            assert_eq!(
+                records[0].headers,
+                [
+                    ("h".to_owned(), Some(Bytes::from("x"))),
+                    ("n".to_owned(), None)
+                ]
+            );
+            assert_eq!(
+                (records[1].offset, records[1].timestamp, &records[1].value),
+                (1, 990, &None)
+            );
         }
     }
 
@@ -277,6 +311,9 @@ mod tests {
         assert!(crc_is_right(&plain));
         let exact = plain.len();
         assert!(recompress(&batch, Compression::None, None, exact).is_ok());
-        assert_eq!(recompress(&batch, Compression::None, None, exact - 1), Err(BatchError::TooLarge(exact - 1)));
+        assert_eq!(
+            recompress(&batch, Compression::None, None, exact - 1),
+            Err(BatchError::TooLarge(exact - 1))
+        );
     }
 }

@@ -66,7 +66,10 @@ impl Compression {
 ///
 /// # Errors
 /// If the start of the stream is invalid. Damage further on causes errors when reading.
-pub fn decompressor(compression: Compression, compressed: &[u8]) -> io::Result<Box<dyn BufRead + '_>> {
+pub fn decompressor(
+    compression: Compression,
+    compressed: &[u8],
+) -> io::Result<Box<dyn BufRead + '_>> {
     Ok(match compression {
         Compression::None => Box::new(compressed),
         Compression::Gzip => Box::new(GzipReader::new(compressed)?),
@@ -80,8 +83,15 @@ pub fn decompressor(compression: Compression, compressed: &[u8]) -> io::Result<B
 ///
 /// # Errors
 /// If the stream is damaged, or its content exceeds `size_bytes_max` ([`io::ErrorKind::FileTooLarge`]).
-pub fn decompress(compression: Compression, compressed: &[u8], size_bytes_max: usize) -> io::Result<Vec<u8>> {
-    let mut plain = BoundedBuffer { written: Vec::new(), size_bytes_max };
+pub fn decompress(
+    compression: Compression,
+    compressed: &[u8],
+    size_bytes_max: usize,
+) -> io::Result<Vec<u8>> {
+    let mut plain = BoundedBuffer {
+        written: Vec::new(),
+        size_bytes_max,
+    };
     io::copy(&mut decompressor(compression, compressed)?, &mut plain)?;
     Ok(plain.written)
 }
@@ -105,7 +115,10 @@ pub fn compress_from(
     level: Option<i32>,
     size_bytes_max: usize,
 ) -> io::Result<Vec<u8>> {
-    let mut out = BoundedBuffer { written: Vec::new(), size_bytes_max };
+    let mut out = BoundedBuffer {
+        written: Vec::new(),
+        size_bytes_max,
+    };
     match compression {
         Compression::None => {
             io::copy(plain, &mut out)?;
@@ -148,7 +161,10 @@ struct BoundedBuffer {
 impl Write for BoundedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if bytes.len() > self.size_bytes_max - self.written.len() {
-            return Err(io::Error::new(io::ErrorKind::FileTooLarge, "the records exceed the limit"));
+            return Err(io::Error::new(
+                io::ErrorKind::FileTooLarge,
+                "the records exceed the limit",
+            ));
         }
         self.written.extend_from_slice(bytes);
         Ok(bytes.len())
@@ -188,7 +204,10 @@ struct ZstdReader<'a> {
 impl<'a> ZstdReader<'a> {
     fn new(compressed: &'a [u8]) -> Self {
         let state = ZSTD_DECOMPRESSION.take().unwrap_or_else(|| {
-            Box::new(ZstdDecompression { context: DCtx::create(), buffer: vec![0; DCtx::out_size()] })
+            Box::new(ZstdDecompression {
+                context: DCtx::create(),
+                buffer: vec![0; DCtx::out_size()],
+            })
         });
         Self {
             state: Some(state),
@@ -233,11 +252,18 @@ impl BufRead for ZstdReader<'_> {
             let state = self.state();
             let mut input = InBuffer::around(rest);
             let mut output = OutBuffer::around(&mut state.buffer[..]);
-            let hint = state.context.decompress_stream(&mut output, &mut input).map_err(zstd_error)?;
+            let hint = state
+                .context
+                .decompress_stream(&mut output, &mut input)
+                .map_err(zstd_error)?;
             let (written, read) = (output.pos(), input.pos());
             if written == 0 && read == 0 && hint != 0 {
                 // Kafka ignores the truncation of a further frame.
-                return if self.is_behind_first { Ok(&[]) } else { Err(damaged("a zstd frame is truncated")) };
+                return if self.is_behind_first {
+                    Ok(&[])
+                } else {
+                    Err(damaged("a zstd frame is truncated"))
+                };
             }
             self.rest = &rest[read..];
             self.position = 0;
@@ -258,17 +284,29 @@ fn zstd_error(code: zstd::zstd_safe::ErrorCode) -> io::Error {
     damaged(zstd::zstd_safe::get_error_name(code))
 }
 
-fn compress_zstd(plain: &mut dyn BufRead, level: Option<i32>, out: &mut BoundedBuffer) -> io::Result<()> {
+fn compress_zstd(
+    plain: &mut dyn BufRead,
+    level: Option<i32>,
+    out: &mut BoundedBuffer,
+) -> io::Result<()> {
     let mut context = ZSTD_COMPRESSION.take().unwrap_or_else(CCtx::create);
-    context.set_parameter(CParameter::CompressionLevel(level.unwrap_or(3))).map_err(zstd_error)?;
+    context
+        .set_parameter(CParameter::CompressionLevel(level.unwrap_or(3)))
+        .map_err(zstd_error)?;
     let mut buffer = vec![0; CCtx::out_size()];
     loop {
         let available = plain.fill_buf()?;
         let last = available.is_empty();
-        let directive = if last { ZSTD_EndDirective::ZSTD_e_end } else { ZSTD_EndDirective::ZSTD_e_continue };
+        let directive = if last {
+            ZSTD_EndDirective::ZSTD_e_end
+        } else {
+            ZSTD_EndDirective::ZSTD_e_continue
+        };
         let mut input = InBuffer::around(available);
         let mut output = OutBuffer::around(&mut buffer[..]);
-        let left = context.compress_stream2(&mut output, &mut input, directive).map_err(zstd_error)?;
+        let left = context
+            .compress_stream2(&mut output, &mut input, directive)
+            .map_err(zstd_error)?;
         let (written, read) = (output.pos(), input.pos());
         out.write_all(&buffer[..written])?;
         plain.consume(read);
@@ -277,14 +315,18 @@ fn compress_zstd(plain: &mut dyn BufRead, level: Option<i32>, out: &mut BoundedB
         }
     }
     if context.sizeof() <= ZSTD_KEPT_BYTES_MAX {
-        context.reset(ResetDirective::SessionOnly).map_err(zstd_error)?;
+        context
+            .reset(ResetDirective::SessionOnly)
+            .map_err(zstd_error)?;
         ZSTD_COMPRESSION.set(Some(context));
     }
     Ok(())
 }
 
 /// The header of xerial's framing: magic number, version 1, and oldest compatible version 1.
-const XERIAL_HEADER: [u8; 16] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0, 0, 0, 0, 1, 0, 0, 0, 1];
+const XERIAL_HEADER: [u8; 16] = [
+    0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0, 0, 0, 0, 1, 0, 0, 0, 1,
+];
 const XERIAL_MAGIC_BYTES: usize = 8;
 /// The uncompressed size of the blocks that we write with xerial's framing.
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
@@ -302,7 +344,9 @@ fn compress_snappy(plain: &mut dyn BufRead, out: &mut BoundedBuffer) -> io::Resu
         if block.is_empty() {
             return Ok(());
         }
-        let size = encoder.compress(&block, &mut compressed).map_err(io::Error::other)?;
+        let size = encoder
+            .compress(&block, &mut compressed)
+            .map_err(io::Error::other)?;
         out.write_all(&u32::try_from(size).map_err(io::Error::other)?.to_be_bytes())?;
         out.write_all(&compressed[..size])?;
     }
@@ -324,11 +368,18 @@ impl<'a> SnappyReader<'a> {
         }
         let framed = compressed.starts_with(&XERIAL_HEADER[..XERIAL_MAGIC_BYTES]);
         let rest = if framed {
-            compressed.get(XERIAL_HEADER.len()..).ok_or_else(|| damaged("the snappy header is truncated"))?
+            compressed
+                .get(XERIAL_HEADER.len()..)
+                .ok_or_else(|| damaged("the snappy header is truncated"))?
         } else {
             compressed
         };
-        Ok(Self { rest, framed, block: Vec::new(), position: 0 })
+        Ok(Self {
+            rest,
+            framed,
+            block: Vec::new(),
+            position: 0,
+        })
     }
 
     fn next_block(&mut self) -> io::Result<()> {
@@ -343,13 +394,16 @@ impl<'a> SnappyReader<'a> {
                 return Ok(());
             };
             let length = u32::from_be_bytes(*length) as usize;
-            let block = rest.get(..length).ok_or_else(|| damaged("a snappy block is truncated"))?;
+            let block = rest
+                .get(..length)
+                .ok_or_else(|| damaged("a snappy block is truncated"))?;
             self.rest = &rest[length..];
             block
         } else {
             std::mem::take(&mut self.rest)
         };
-        let size = snap::raw::decompress_len(compressed).map_err(|error| damaged(&error.to_string()))?;
+        let size =
+            snap::raw::decompress_len(compressed).map_err(|error| damaged(&error.to_string()))?;
         // No snappy block compresses better than this, so a larger size would only waste memory.
         if size > SNAPPY_BLOCK_BYTES_MAX || size / 64 > compressed.len() {
             return Err(damaged("a snappy block declares an impossible size"));
@@ -400,12 +454,21 @@ mod tests {
 
     #[test]
     fn every_codec_round_trips() {
-        let plain: Vec<u8> = (0..200_000_u32).flat_map(|n| (n / 7).to_le_bytes()).collect();
+        let plain: Vec<u8> = (0..200_000_u32)
+            .flat_map(|n| (n / 7).to_le_bytes())
+            .collect();
         for code in 0..5 {
             let codec = Compression::from_code(code).unwrap();
             let compressed = compress(codec, &plain, None).unwrap();
-            assert_eq!(decompress(codec, &compressed, plain.len()).unwrap(), plain, "{codec:?}");
-            assert!(decompress(codec, &compressed, plain.len() - 1).is_err(), "{codec:?} ignores the limit");
+            assert_eq!(
+                decompress(codec, &compressed, plain.len()).unwrap(),
+                plain,
+                "{codec:?}"
+            );
+            assert!(
+                decompress(codec, &compressed, plain.len() - 1).is_err(),
+                "{codec:?} ignores the limit"
+            );
         }
     }
 
@@ -413,11 +476,24 @@ mod tests {
     fn damaged_streams_leave_the_contexts_of_the_thread_usable() {
         let plain = vec![5; 100_000];
         let compressed = compress(Compression::Zstd, &plain, Some(19)).unwrap();
-        assert!(decompress(Compression::Zstd, &compressed[..compressed.len() - 2], 1 << 20).is_err());
+        assert!(
+            decompress(
+                Compression::Zstd,
+                &compressed[..compressed.len() - 2],
+                1 << 20
+            )
+            .is_err()
+        );
         assert!(decompress(Compression::Zstd, b"not zstd at all", 1 << 20).is_err());
         assert!(compress_from(Compression::Zstd, &mut &plain[..], None, 3).is_err());
-        assert_eq!(decompress(Compression::Zstd, &compressed, 1 << 20).unwrap(), plain);
-        assert_eq!(compress(Compression::Zstd, &plain, Some(19)).unwrap(), compressed);
+        assert_eq!(
+            decompress(Compression::Zstd, &compressed, 1 << 20).unwrap(),
+            plain
+        );
+        assert_eq!(
+            compress(Compression::Zstd, &plain, Some(19)).unwrap(),
+            compressed
+        );
     }
 
     #[test]

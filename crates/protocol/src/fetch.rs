@@ -68,13 +68,19 @@ impl FetchEncoder {
     /// Creates an encoder for a version from 4 to 18.
     #[must_use]
     pub fn new(version: i16) -> Self {
-        Self { version, throttle_time_ms: 0 }
+        Self {
+            version,
+            throttle_time_ms: 0,
+        }
     }
 
     /// Tells the client to wait for this many milliseconds.
     #[must_use]
     pub fn with_throttle_time_ms(self, throttle_time_ms: i32) -> Self {
-        Self { throttle_time_ms, ..self }
+        Self {
+            throttle_time_ms,
+            ..self
+        }
     }
 
     fn flexible(self) -> bool {
@@ -102,7 +108,12 @@ impl FetchEncoder {
     }
 
     /// Writes the fields of a partition up to and including the length of its records.
-    pub fn partition_head(self, writer: &mut Writer, head: &FetchPartitionHead, records_size_bytes: usize) {
+    pub fn partition_head(
+        self,
+        writer: &mut Writer,
+        head: &FetchPartitionHead,
+        records_size_bytes: usize,
+    ) {
         writer.int32(head.partition_index);
         writer.int16(head.error_code);
         writer.int64(head.high_watermark);
@@ -133,7 +144,11 @@ impl FetchEncoder {
         if !self.flexible() {
             return;
         }
-        let tagged = [head.diverging_epoch.is_some(), head.current_leader.is_some(), head.flush_offset.is_some()];
+        let tagged = [
+            head.diverging_epoch.is_some(),
+            head.current_leader.is_some(),
+            head.flush_offset.is_some(),
+        ];
         writer.unsigned_varint(tagged.into_iter().map(u32::from).sum());
         if let Some((epoch, end_offset)) = head.diverging_epoch {
             writer.tagged_field(0, |writer| {
@@ -164,7 +179,14 @@ impl FetchEncoder {
     /// Writes everything after the last topic: the endpoints of the leaders in the partitions (from version 16 on).
     pub fn end(self, writer: &mut Writer, endpoints: &[NodeEndpoint]) {
         if self.flexible() {
-            encode_last_section(writer, if self.version >= NODE_ENDPOINTS_FROM { endpoints } else { &[] });
+            encode_last_section(
+                writer,
+                if self.version >= NODE_ENDPOINTS_FROM {
+                    endpoints
+                } else {
+                    &[]
+                },
+            );
         }
     }
 }
@@ -202,7 +224,12 @@ mod tests {
             encoder.partition_head(&mut writer, &bad, 0);
             encoder.partition_tail(&mut writer, &bad);
             encoder.topic_end(&mut writer);
-            let endpoint = NodeEndpoint { node_id: 1, host: "b1".to_owned(), port: 9092, rack: Some("r".to_owned()) };
+            let endpoint = NodeEndpoint {
+                node_id: 1,
+                host: "b1".to_owned(),
+                port: 9092,
+                rack: Some("r".to_owned()),
+            };
             encoder.end(&mut writer, &[endpoint]);
             let bytes = writer.into_bytes();
             let mut reader = Reader::new(&bytes);
@@ -212,13 +239,26 @@ mod tests {
             assert_eq!(partitions[0].records.as_deref(), Some(&b"bytes"[..]));
             let aborted = partitions[0].aborted_transactions.as_ref().unwrap();
             assert_eq!(
-                aborted.iter().map(|it| (it.producer_id, it.first_offset)).collect::<Vec<_>>(),
+                aborted
+                    .iter()
+                    .map(|it| (it.producer_id, it.first_offset))
+                    .collect::<Vec<_>>(),
                 [(7, 3), (8, 4)]
             );
             assert_eq!(partitions[1].aborted_transactions, None);
-            assert_eq!(partitions[1].records.as_deref(), Some(&b""[..]), "records must be empty, not null");
+            assert_eq!(
+                partitions[1].records.as_deref(),
+                Some(&b""[..]),
+                "records must be empty, not null"
+            );
             if version >= 11 {
-                assert_eq!(partitions.iter().map(|it| it.preferred_read_replica).collect::<Vec<_>>(), [7, -1]);
+                assert_eq!(
+                    partitions
+                        .iter()
+                        .map(|it| it.preferred_read_replica)
+                        .collect::<Vec<_>>(),
+                    [7, -1]
+                );
             }
             if version >= 12 {
                 assert_eq!(partitions[1].diverging_epoch.end_offset, 99);

@@ -93,13 +93,23 @@ impl RequestHeader {
         if ApiKey::from_code(api_key).is_some_and(|key| key.is_flexible(api_version)) {
             reader.tagged_fields(|tag, field| {
                 if tag == FROM_NODE_TAG {
-                    let client = (field.remaining() > 0).then(|| ForwardedClient::decode(field)).transpose()?;
+                    let client = (field.remaining() > 0)
+                        .then(|| ForwardedClient::decode(field))
+                        .transpose()?;
                     sender = Sender::Node(client);
                 }
                 Ok(false)
             })?;
         }
-        Ok((Self { api_key, api_version, correlation_id, client_id }, sender))
+        Ok((
+            Self {
+                api_key,
+                api_version,
+                correlation_id,
+                client_id,
+            },
+            sender,
+        ))
     }
 
     /// Encodes the header as a client would.
@@ -135,7 +145,12 @@ impl RequestHeader {
 
 /// Encodes the header of a response: version 1 if the API version is flexible, version 0 otherwise. `ApiVersions`
 /// always uses version 0, because the client does not know yet which versions the broker supports.
-pub fn encode_response_header(writer: &mut Writer, api_key: ApiKey, api_version: i16, correlation_id: i32) {
+pub fn encode_response_header(
+    writer: &mut Writer,
+    api_key: ApiKey,
+    api_version: i16,
+    correlation_id: i32,
+) {
     writer.int32(correlation_id);
     if api_key != ApiKey::ApiVersions && api_key.is_flexible(api_version) {
         writer.unsigned_varint(0);
@@ -180,12 +195,16 @@ pub fn encode_response_header_of(
             writer.int32(correlation_id);
             writer.unsigned_varint(1);
             writer.tagged_field(ACTIVE_CONTROLLER_TAG, |field| {
-                let (host, port) = active.as_ref().map_or(("", 0), |(host, port)| (host.as_str(), *port));
+                let (host, port) = active
+                    .as_ref()
+                    .map_or(("", 0), |(host, port)| (host.as_str(), *port));
                 field.string(host, true);
                 field.uint16(port);
             });
         }
-        ResponderRole::Active { metadata_offset: Some(offset) } if has_room => {
+        ResponderRole::Active {
+            metadata_offset: Some(offset),
+        } if has_room => {
             writer.int32(correlation_id);
             writer.unsigned_varint(1);
             writer.tagged_field(METADATA_OFFSET_TAG, |field| field.int64(*offset));
@@ -203,7 +222,9 @@ pub fn decode_responder(
     api_key: ApiKey,
     api_version: i16,
 ) -> Result<ResponderRole, DecodeError> {
-    let mut responder = ResponderRole::Active { metadata_offset: None };
+    let mut responder = ResponderRole::Active {
+        metadata_offset: None,
+    };
     if api_key != ApiKey::ApiVersions && api_key.is_flexible(api_version) {
         reader.tagged_fields(|tag, field| {
             responder = match tag {
@@ -211,7 +232,9 @@ pub fn decode_responder(
                     let (host, port) = (field.string(true)?, field.uint16()?);
                     ResponderRole::Inactive((!host.is_empty()).then_some((host, port)))
                 }
-                METADATA_OFFSET_TAG => ResponderRole::Active { metadata_offset: Some(field.int64()?) },
+                METADATA_OFFSET_TAG => ResponderRole::Active {
+                    metadata_offset: Some(field.int64()?),
+                },
                 _ => return Ok(false),
             };
             Ok(true)
@@ -240,7 +263,11 @@ mod tests {
                 knows_quota_errors: true,
                 client_id: None,
             };
-            for sender in [Sender::Client, Sender::Node(None), Sender::Node(Some(client))] {
+            for sender in [
+                Sender::Client,
+                Sender::Node(None),
+                Sender::Node(Some(client)),
+            ] {
                 let mut writer = Writer::new();
                 match &sender {
                     Sender::Client => header.encode(&mut writer),
@@ -249,7 +276,13 @@ mod tests {
                 let bytes = writer.into_bytes();
                 let mut reader = Reader::new(&bytes);
                 let decoded = RequestHeader::decode_with_sender(&mut reader).unwrap();
-                assert_eq!(decoded, (header.clone(), if has_room { sender } else { Sender::Client }));
+                assert_eq!(
+                    decoded,
+                    (
+                        header.clone(),
+                        if has_room { sender } else { Sender::Client }
+                    )
+                );
                 reader.finish().unwrap();
             }
         }
@@ -257,23 +290,32 @@ mod tests {
 
     #[test]
     fn responder_is_read_again_where_the_version_has_room() {
-        let unknown = ResponderRole::Active { metadata_offset: None };
+        let unknown = ResponderRole::Active {
+            metadata_offset: None,
+        };
         for responder in [
             ResponderRole::Inactive(None),
             ResponderRole::Inactive(Some(("controller-2".to_owned(), 9093))),
-            ResponderRole::Active { metadata_offset: Some(1 << 40) },
+            ResponderRole::Active {
+                metadata_offset: Some(1 << 40),
+            },
             unknown.clone(),
         ] {
-            for (api_key, version, has_room) in
-                [(ApiKey::BrokerHeartbeat, 2, true), (ApiKey::AlterConfigs, 1, false), (ApiKey::ApiVersions, 4, false)]
-            {
+            for (api_key, version, has_room) in [
+                (ApiKey::BrokerHeartbeat, 2, true),
+                (ApiKey::AlterConfigs, 1, false),
+                (ApiKey::ApiVersions, 4, false),
+            ] {
                 let mut writer = Writer::new();
                 encode_response_header_of(&mut writer, api_key, version, 7, &responder);
                 let bytes = writer.into_bytes();
                 let mut reader = Reader::new(&bytes);
                 assert_eq!(reader.int32().unwrap(), 7);
                 let expected = if has_room { &responder } else { &unknown };
-                assert_eq!(&decode_responder(&mut reader, api_key, version).unwrap(), expected);
+                assert_eq!(
+                    &decode_responder(&mut reader, api_key, version).unwrap(),
+                    expected
+                );
                 reader.finish().unwrap();
             }
         }

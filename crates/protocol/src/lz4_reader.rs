@@ -36,12 +36,16 @@ pub(crate) struct Lz4Reader<'a> {
 
 impl<'a> Lz4Reader<'a> {
     pub(crate) fn new(compressed: &'a [u8]) -> io::Result<Self> {
-        let mut rest = compressed.strip_prefix(&MAGIC).ok_or_else(|| damaged("not an LZ4 frame"))?;
+        let mut rest = compressed
+            .strip_prefix(&MAGIC)
+            .ok_or_else(|| damaged("not an LZ4 frame"))?;
         let descriptor = rest;
         let [flags, block_size] = take(&mut rest)?;
         let optional = FLAG_BLOCK_CHECKSUMS | FLAG_CONTENT_SIZE | FLAG_CONTENT_CHECKSUM;
         if flags & !optional != FLAGS {
-            return Err(damaged("the LZ4 frame has linked blocks, a dictionary, or an unknown version"));
+            return Err(damaged(
+                "the LZ4 frame has linked blocks, a dictionary, or an unknown version",
+            ));
         }
         if !matches!(block_size, 0x40 | 0x50 | 0x60 | 0x70) {
             return Err(damaged("the LZ4 frame has an unknown block size"));
@@ -77,12 +81,17 @@ impl<'a> Lz4Reader<'a> {
         if size == 0 {
             return self.end();
         }
-        let block = self.rest.get(..size).ok_or_else(|| damaged("an LZ4 block is truncated"))?;
+        let block = self
+            .rest
+            .get(..size)
+            .ok_or_else(|| damaged("an LZ4 block is truncated"))?;
         self.rest = &self.rest[size..];
         if size > self.block_bytes_max {
             return Err(damaged("an LZ4 block exceeds the frame's block size"));
         }
-        if self.has_block_checksums && take(&mut self.rest)? != XxHash32::oneshot(0, block).to_le_bytes() {
+        if self.has_block_checksums
+            && take(&mut self.rest)? != XxHash32::oneshot(0, block).to_le_bytes()
+        {
             return Err(damaged("the checksum of an LZ4 block is wrong"));
         }
         if head & STORED != 0 {
@@ -95,7 +104,11 @@ impl<'a> Lz4Reader<'a> {
             }
             let room = i32::try_from(size_max).expect("a block has at most 4 MiB");
             self.filled = lz4::block::decompress_to_buffer(block, Some(room), &mut self.buffer)
-                .map_err(|_| damaged("an LZ4 block is damaged, or its content exceeds the frame's block size"))?;
+                .map_err(|_| {
+                    damaged(
+                        "an LZ4 block is damaged, or its content exceeds the frame's block size",
+                    )
+                })?;
         }
         // Java takes the end of the input for that of the frame after a block without content.
         self.has_ended = self.block().is_empty() && self.rest.is_empty();
@@ -132,7 +145,9 @@ impl BufRead for Lz4Reader<'_> {
 
 /// Takes bytes from the front of the frame.
 fn take<const N: usize>(rest: &mut &[u8]) -> io::Result<[u8; N]> {
-    let (bytes, behind) = rest.split_first_chunk().ok_or_else(|| damaged("an LZ4 frame is truncated"))?;
+    let (bytes, behind) = rest
+        .split_first_chunk()
+        .ok_or_else(|| damaged("an LZ4 frame is truncated"))?;
     *rest = behind;
     Ok(*bytes)
 }

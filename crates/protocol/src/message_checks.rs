@@ -1,7 +1,10 @@
 //! Tests for every generated message and record in every version: they round-trip, agree with the crate
 //! `kafka-protocol` if it has the version, and decode arbitrary bytes without panicking or allocating much memory.
 
-#![allow(clippy::redundant_closure, reason = "the same code is generated for all samples")]
+#![allow(
+    clippy::redundant_closure,
+    reason = "the same code is generated for all samples"
+)]
 
 use bytes::{Bytes, BytesMut};
 use dohle_model::Uuid;
@@ -59,7 +62,9 @@ impl Source {
 
     fn string(&mut self) -> String {
         let length = self.next() % 4;
-        (0..length).map(|_| ['a', 'b', 'ü', '-'][(self.next() % 4) as usize]).collect()
+        (0..length)
+            .map(|_| ['a', 'b', 'ü', '-'][(self.next() % 4) as usize])
+            .collect()
     }
 
     fn bytes(&mut self) -> Bytes {
@@ -106,13 +111,17 @@ fn reads_back<M: Message + Sample + PartialEq + std::fmt::Debug>(name: &str) {
     for version in M::MIN_VERSION..=M::MAX_VERSION {
         for seed in seeds() {
             let bytes = encode(&M::sample(&mut Source(seed)), version);
-            let read: M = decode(&bytes, version).unwrap_or_else(|error| panic!("{name} {version}: {error}"));
+            let read: M =
+                decode(&bytes, version).unwrap_or_else(|error| panic!("{name} {version}: {error}"));
             assert_eq!(encode(&read, version), bytes, "{name} {version}");
             assert_eq!(decode::<M>(&bytes, version), Ok(read), "{name} {version}");
         }
     }
     for outside in [M::MIN_VERSION - 1, M::MAX_VERSION + 1] {
-        assert_eq!(decode::<M>(&Bytes::new(), outside).err(), Some(DecodeError::Version(outside)));
+        assert_eq!(
+            decode::<M>(&Bytes::new(), outside).err(),
+            Some(DecodeError::Version(outside))
+        );
     }
 }
 
@@ -121,10 +130,17 @@ fn refuses_what_is_cut_off<M: Message + Sample>(name: &str) {
         for seed in seeds().take(4) {
             let bytes = encode(&M::sample(&mut Source(seed)), version);
             for length in 0..bytes.len() {
-                assert!(decode::<M>(&bytes.slice(..length), version).is_err(), "{name} {version}: {length} bytes");
+                assert!(
+                    decode::<M>(&bytes.slice(..length), version).is_err(),
+                    "{name} {version}: {length} bytes"
+                );
             }
             let longer: Bytes = [&bytes[..], &[0]].concat().into();
-            assert_eq!(decode::<M>(&longer, version).err(), Some(DecodeError::Trailing(1)), "{name} {version}");
+            assert_eq!(
+                decode::<M>(&longer, version).err(),
+                Some(DecodeError::Trailing(1)),
+                "{name} {version}"
+            );
         }
     }
 }
@@ -159,16 +175,26 @@ where
     M: Message + Sample,
     T: Encodable + Decodable + TheirMessage,
 {
-    let (min, max) = (M::MIN_VERSION.max(T::VERSIONS.min), M::MAX_VERSION.min(T::VERSIONS.max));
+    let (min, max) = (
+        M::MIN_VERSION.max(T::VERSIONS.min),
+        M::MAX_VERSION.min(T::VERSIONS.max),
+    );
     assert!(min <= max, "{name}: no common version");
     for version in min..=max {
         for seed in seeds() {
             let bytes = encode(&M::sample(&mut Source(seed)), version);
             let mut rest = bytes.clone();
-            let theirs = T::decode(&mut rest, version).unwrap_or_else(|error| panic!("{name} {version}: {error}"));
-            assert!(rest.is_empty(), "{name} {version}: kafka-protocol leaves {} bytes", rest.len());
+            let theirs = T::decode(&mut rest, version)
+                .unwrap_or_else(|error| panic!("{name} {version}: {error}"));
+            assert!(
+                rest.is_empty(),
+                "{name} {version}: kafka-protocol leaves {} bytes",
+                rest.len()
+            );
             let mut again = BytesMut::new();
-            theirs.encode(&mut again, version).unwrap_or_else(|error| panic!("{name} {version}: {error}"));
+            theirs
+                .encode(&mut again, version)
+                .unwrap_or_else(|error| panic!("{name} {version}: {error}"));
             assert_eq!(again.freeze(), bytes, "{name} {version}");
         }
     }
@@ -252,7 +278,10 @@ fn messages_agree_with_another_implementation() {
 #[test]
 fn huge_lengths_are_rejected_before_memory_is_reserved() {
     let body = Bytes::from_static(&[0x7f, 0xff, 0xff, 0xff]);
-    assert_eq!(decode::<crate::messages::MetadataRequest>(&body, 4).err(), Some(DecodeError::Elements));
+    assert_eq!(
+        decode::<crate::messages::MetadataRequest>(&body, 4).err(),
+        Some(DecodeError::Elements)
+    );
     // Within the element limit, but beyond the end of the frame.
     let body = Bytes::from_static(&[0, 0x0f, 0x42, 0x40]);
     assert_eq!(
@@ -283,7 +312,12 @@ fn element_limit_applies_to_all_arrays_of_a_message_together() {
         decode::<CreateTopicsRequest>(&writer.into_bytes(), 4)
     };
     assert!(topics(90_000).is_ok_and(|request| {
-        request.topics.iter().map(|topic: &CreatableTopic| topic.assignments.len()).sum::<usize>() == 900_000
+        request
+            .topics
+            .iter()
+            .map(|topic: &CreatableTopic| topic.assignments.len())
+            .sum::<usize>()
+            == 900_000
     }));
     assert_eq!(topics(100_000).err(), Some(DecodeError::Elements));
 }

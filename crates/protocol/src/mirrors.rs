@@ -21,7 +21,8 @@ pub fn is_repartition_topic(name: &str, segment_bytes: i32) -> bool {
         name.contains("-subscription-registration-") || name.contains("-subscription-response-")
     };
     segment_bytes == SEGMENT_BYTES
-        && (name.ends_with("-repartition") || (name.ends_with("-topic") && is_of_foreign_key_join()))
+        && (name.ends_with("-repartition")
+            || (name.ends_with("-topic") && is_of_foreign_key_join()))
 }
 
 /// A mirror has removed the last records of a partition, and other records may get their offsets.
@@ -37,7 +38,11 @@ impl Truncation {
     /// The offset from which a partition has lost the records that it had at a time, if it has lost any.
     #[must_use]
     pub fn end_since(truncations: &[Self], at_ms: i64) -> Option<Offset> {
-        truncations.iter().filter(|truncation| truncation.at_ms >= at_ms).map(|truncation| truncation.end).min()
+        truncations
+            .iter()
+            .filter(|truncation| truncation.at_ms >= at_ms)
+            .map(|truncation| truncation.end)
+            .min()
     }
 }
 
@@ -174,7 +179,11 @@ impl MirrorFailureCause {
     /// and has the same remedy for old formats.
     #[must_use]
     pub fn to_stored(self) -> (i8, bool) {
-        if self == Self::Damaged { (Self::OldFormat.code(), true) } else { (self.code(), false) }
+        if self == Self::Damaged {
+            (Self::OldFormat.code(), true)
+        } else {
+            (self.code(), false)
+        }
     }
 
     /// Reverses [`Self::to_stored`]. `None` for a code that is never stored.
@@ -203,7 +212,9 @@ impl MirrorFailureCause {
             Self::Compacted => {
                 "`dohle mirror recover` copies the partition anew. If that fails, raise delete.retention.ms at the source."
             }
-            Self::OldFormat => "`dohle mirror recover` empties the partition, and continues behind these messages.",
+            Self::OldFormat => {
+                "`dohle mirror recover` empties the partition, and continues behind these messages."
+            }
             Self::Replaced | Self::TopicDeleted => {
                 "Keep the topic with `dohle mirror stop --force --topics TOPIC`, or delete it here to copy it anew."
             }

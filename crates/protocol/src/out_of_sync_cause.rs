@@ -61,6 +61,9 @@ impl OutOfSyncCause {
     /// The cause with this code, or [`Self::Unknown`].
     #[must_use]
     pub fn from_code(code: i8) -> Self {
-        Self::ALL.into_iter().find(|cause| cause.code() == code).unwrap_or(Self::Unknown)
+        Self::ALL
+            .into_iter()
+            .find(|cause| cause.code() == code)
+            .unwrap_or(Self::Unknown)
     }
 }

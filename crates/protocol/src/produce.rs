@@ -82,19 +82,26 @@ impl ProduceView {
         let transactional_id = reader.nullable_string(flexible)?;
         let acks = reader.int16()?;
         let timeout_ms = reader.int32()?;
-        let topic_count = reader.array_length(flexible)?.ok_or(DecodeError::Null("TopicData"))?;
+        let topic_count = reader
+            .array_length(flexible)?
+            .ok_or(DecodeError::Null("TopicData"))?;
         let mut topics = Vec::with_capacity(topic_count.min(64));
         let mut partitions = Vec::with_capacity(topic_count.min(64));
         for _ in 0..topic_count {
             let (name, id) = if version >= TOPIC_IDS_FROM {
                 (Bytes::new(), reader.uuid()?)
             } else {
-                let length =
-                    if flexible { i64::from(reader.unsigned_varint()?) - 1 } else { i64::from(reader.int16()?) };
+                let length = if flexible {
+                    i64::from(reader.unsigned_varint()?) - 1
+                } else {
+                    i64::from(reader.int16()?)
+                };
                 let length = usize::try_from(length).map_err(|_| DecodeError::Null("Name"))?;
                 (reader.take_bytes(length)?, Uuid::ZERO)
             };
-            let partition_count = reader.array_length(flexible)?.ok_or(DecodeError::Null("PartitionData"))?;
+            let partition_count = reader
+                .array_length(flexible)?
+                .ok_or(DecodeError::Null("PartitionData"))?;
             for _ in 0..partition_count {
                 let index = reader.int32()?;
                 let records = reader.nullable_bytes(flexible)?;
@@ -106,12 +113,22 @@ impl ProduceView {
             if flexible {
                 reader.skip_tagged_fields()?;
             }
-            topics.push(ProduceTopic { name, id, partition_count });
+            topics.push(ProduceTopic {
+                name,
+                id,
+                partition_count,
+            });
         }
         if flexible {
             reader.skip_tagged_fields()?;
         }
-        Ok(Self { transactional_id, acks, timeout_ms, topics, partitions })
+        Ok(Self {
+            transactional_id,
+            acks,
+            timeout_ms,
+            topics,
+            partitions,
+        })
     }
 
     /// Merges repeated partitions and removes topics without partitions, as Kafka does: a partition that occurs several
@@ -126,7 +143,9 @@ impl ProduceView {
         let mut merged: Vec<(ProduceTopic, Vec<ProducePartition>)> = Vec::new();
         let mut rest = std::mem::take(&mut self.partitions).into_iter();
         for topic in std::mem::take(&mut self.topics) {
-            let place = *topic_places.entry((topic.name.clone(), topic.id)).or_insert(merged.len());
+            let place = *topic_places
+                .entry((topic.name.clone(), topic.id))
+                .or_insert(merged.len());
             let count = topic.partition_count;
             if place == merged.len() {
                 merged.push((topic, Vec::new()));
@@ -143,7 +162,10 @@ impl ProduceView {
             }
         }
         for (topic, partitions) in merged {
-            self.topics.push(ProduceTopic { partition_count: partitions.len(), ..topic });
+            self.topics.push(ProduceTopic {
+                partition_count: partitions.len(),
+                ..topic
+            });
             self.partitions.extend(partitions);
         }
     }
@@ -224,7 +246,11 @@ pub fn encode_response(
             writer.string(topic.name(), flexible);
         }
         writer.array_length(topic.partition_count, flexible);
-        for (partition, outcome) in partitions[next..].iter().zip(&outcomes[next..]).take(topic.partition_count) {
+        for (partition, outcome) in partitions[next..]
+            .iter()
+            .zip(&outcomes[next..])
+            .take(topic.partition_count)
+        {
             writer.int32(partition.index);
             encode_outcome(writer, version, outcome, flexible);
         }
@@ -235,7 +261,14 @@ pub fn encode_response(
     }
     writer.int32(throttle_time_ms);
     if flexible {
-        encode_last_section(writer, if version >= NODE_ENDPOINTS_FROM { endpoints } else { &[] });
+        encode_last_section(
+            writer,
+            if version >= NODE_ENDPOINTS_FROM {
+                endpoints
+            } else {
+                &[]
+            },
+        );
     }
 }
 
@@ -289,15 +322,30 @@ mod tests {
             id: Uuid::ZERO,
             partition_count,
         };
-        let partition =
-            |index, records: &'static [u8]| ProducePartition { index, records: Some(Bytes::from_static(records)) };
-        let view =
-            |topics, partitions| ProduceView { transactional_id: None, acks: 1, timeout_ms: 0, topics, partitions };
+        let partition = |index, records: &'static [u8]| ProducePartition {
+            index,
+            records: Some(Bytes::from_static(records)),
+        };
+        let view = |topics, partitions| ProduceView {
+            transactional_id: None,
+            acks: 1,
+            timeout_ms: 0,
+            topics,
+            partitions,
+        };
         let told = |view: &ProduceView| {
-            let topics: Vec<_> =
-                view.topics.iter().map(|topic| (topic.name().to_owned(), topic.partition_count)).collect();
-            let records = |partition: &ProducePartition| partition.records.clone().unwrap_or_default();
-            let partitions: Vec<_> = view.partitions.iter().map(|one| (one.index, records(one))).collect();
+            let topics: Vec<_> = view
+                .topics
+                .iter()
+                .map(|topic| (topic.name().to_owned(), topic.partition_count))
+                .collect();
+            let records =
+                |partition: &ProducePartition| partition.records.clone().unwrap_or_default();
+            let partitions: Vec<_> = view
+                .partitions
+                .iter()
+                .map(|one| (one.index, records(one)))
+                .collect();
             (topics, partitions)
         };
         let mut once = view(
@@ -308,20 +356,38 @@ mod tests {
         once.merge_repeated();
         assert_eq!(told(&once), before);
 
-        let topics = vec![topic(b"a", 2), topic(b"none", 0), topic(b"b", 1), topic(b"a", 2)];
-        let partitions =
-            vec![partition(0, b"1"), partition(1, b"2"), partition(0, b"3"), partition(1, b"4"), partition(1, b"5")];
+        let topics = vec![
+            topic(b"a", 2),
+            topic(b"none", 0),
+            topic(b"b", 1),
+            topic(b"a", 2),
+        ];
+        let partitions = vec![
+            partition(0, b"1"),
+            partition(1, b"2"),
+            partition(0, b"3"),
+            partition(1, b"4"),
+            partition(1, b"5"),
+        ];
         let mut repeated = view(topics, partitions);
         repeated.merge_repeated();
-        let partitions =
-            vec![(0, Bytes::from_static(b"1")), (1, Bytes::from_static(b"5")), (0, Bytes::from_static(b"3"))];
-        assert_eq!(told(&repeated), (vec![("a".to_owned(), 2), ("b".to_owned(), 1)], partitions));
+        let partitions = vec![
+            (0, Bytes::from_static(b"1")),
+            (1, Bytes::from_static(b"5")),
+            (0, Bytes::from_static(b"3")),
+        ];
+        assert_eq!(
+            told(&repeated),
+            (vec![("a".to_owned(), 2), ("b".to_owned(), 1)], partitions)
+        );
     }
 
     #[test]
     fn view_decodes_requests_encoded_by_generated_message() {
-        let partition =
-            |index, records: &'static [u8]| PartitionProduceData { index, records: Some(Bytes::from_static(records)) };
+        let partition = |index, records: &'static [u8]| PartitionProduceData {
+            index,
+            records: Some(Bytes::from_static(records)),
+        };
         let request = ProduceRequest {
             transactional_id: Some("t".to_owned()),
             acks: -1,
@@ -332,15 +398,28 @@ mod tests {
                     topic_id: Uuid([3; 16]),
                     partition_data: vec![partition(0, b"abc"), partition(4, b"")],
                 },
-                TopicProduceData { name: "b".to_owned(), topic_id: Uuid([4; 16]), partition_data: vec![] },
+                TopicProduceData {
+                    name: "b".to_owned(),
+                    topic_id: Uuid([4; 16]),
+                    partition_data: vec![],
+                },
             ],
         };
         for version in 3..=13 {
             let mut writer = Writer::new();
             request.encode(&mut writer, version);
             let view = ProduceView::decode(&writer.into_bytes(), version).unwrap();
-            assert_eq!((view.acks, view.timeout_ms, view.transactional_id.as_deref()), (-1, 1500, Some("t")));
-            assert_eq!(view.topics.iter().map(|topic| topic.partition_count).collect::<Vec<_>>(), [2, 0]);
+            assert_eq!(
+                (view.acks, view.timeout_ms, view.transactional_id.as_deref()),
+                (-1, 1500, Some("t"))
+            );
+            assert_eq!(
+                view.topics
+                    .iter()
+                    .map(|topic| topic.partition_count)
+                    .collect::<Vec<_>>(),
+                [2, 0]
+            );
             assert_eq!(view.partitions[0].records.as_deref(), Some(&b"abc"[..]));
             assert_eq!(view.partitions[1].index, 4);
             if version >= 13 {
@@ -349,7 +428,11 @@ mod tests {
                 assert_eq!(view.topics[0].name(), "orders");
             }
             let outcomes = [
-                PartitionOutcome { base_offset: 7, log_append_time_ms: -1, ..PartitionOutcome::default() },
+                PartitionOutcome {
+                    base_offset: 7,
+                    log_append_time_ms: -1,
+                    ..PartitionOutcome::default()
+                },
                 PartitionOutcome {
                     record_errors: vec![(1, "bad".to_owned())],
                     current_leader: Some((2, 3)),
@@ -357,21 +440,43 @@ mod tests {
                 },
             ];
             let mut writer = Writer::new();
-            let endpoints = [NodeEndpoint { node_id: 2, host: "b2".to_owned(), port: 9092, rack: None }];
-            encode_response(&mut writer, version, &view.topics, &view.partitions, &outcomes, &endpoints, 0);
+            let endpoints = [NodeEndpoint {
+                node_id: 2,
+                host: "b2".to_owned(),
+                port: 9092,
+                rack: None,
+            }];
+            encode_response(
+                &mut writer,
+                version,
+                &view.topics,
+                &view.partitions,
+                &outcomes,
+                &endpoints,
+                0,
+            );
             let bytes = writer.into_bytes();
             let mut reader = Reader::new(&bytes);
             let response = ProduceResponse::decode(&mut reader, version).unwrap();
             reader.finish().unwrap();
             let failed = &response.responses[0].partition_responses[1];
-            assert_eq!((failed.index, failed.error_code, failed.base_offset), (4, 87, -1));
+            assert_eq!(
+                (failed.index, failed.error_code, failed.base_offset),
+                (4, 87, -1)
+            );
             if version >= 8 {
                 assert_eq!(failed.error_message.as_deref(), Some("why"));
                 assert_eq!(failed.record_errors[0].batch_index, 1);
             }
             if version >= 10 {
                 assert_eq!(failed.current_leader.leader_id, 2);
-                assert_eq!((response.node_endpoints[0].host.as_str(), response.node_endpoints[0].port), ("b2", 9092));
+                assert_eq!(
+                    (
+                        response.node_endpoints[0].host.as_str(),
+                        response.node_endpoints[0].port
+                    ),
+                    ("b2", 9092)
+                );
             }
         }
     }

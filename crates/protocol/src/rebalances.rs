@@ -1,8 +1,7 @@
 //! The reasons for which groups rebalance, as DescribeRebalances reports them.
 
 /// What cures a [slow poll](RebalanceReason::is_slow_poll).
-pub const SLOW_POLL_REMEDY: &str =
-    "The consumer took too long between two polls. Lower max.poll.records, or raise max.poll.interval.ms.";
+pub const SLOW_POLL_REMEDY: &str = "The consumer took too long between two polls. Lower max.poll.records, or raise max.poll.interval.ms.";
 
 macro_rules! reasons {
     ($($(#[$doc:meta])* $name:ident = $code:literal => $summary:literal,)*) => {
@@ -92,8 +91,9 @@ impl RebalanceReason {
     /// and librdkafka leave by themselves when `max.poll.interval.ms` has passed.
     #[must_use]
     pub fn is_slow_poll(self, client_reason: Option<&str>) -> bool {
-        let is_timeout =
-            |text: &str| text.contains("poll timeout has expired") || text.contains("max.poll.interval.ms");
+        let is_timeout = |text: &str| {
+            text.contains("poll timeout has expired") || text.contains("max.poll.interval.ms")
+        };
         match self {
             Self::MissedJoin | Self::MissedSync | Self::MissedRevocation => true,
             Self::Left => client_reason.is_some_and(is_timeout),

@@ -105,8 +105,10 @@ impl BatchHeader {
         }
         let header: &[u8; Self::SIZE_BYTES] = bytes.first_chunk().ok_or(BatchError::Short)?;
         let i16_at = |at: usize| i16::from_be_bytes([header[at], header[at + 1]]);
-        let i32_at = |at: usize| i32::from_be_bytes(header[at..at + 4].try_into().expect("four bytes"));
-        let i64_at = |at: usize| i64::from_be_bytes(header[at..at + 8].try_into().expect("eight bytes"));
+        let i32_at =
+            |at: usize| i32::from_be_bytes(header[at..at + 4].try_into().expect("four bytes"));
+        let i64_at =
+            |at: usize| i64::from_be_bytes(header[at..at + 8].try_into().expect("eight bytes"));
         let decoded = Self {
             base_offset: i64_at(0),
             batch_length: i32_at(8),
@@ -148,7 +150,8 @@ impl BatchHeader {
     /// The size of the whole batch in bytes.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
-        Self::LENGTH_OVERHEAD_BYTES + usize::try_from(self.batch_length).expect("checked when decoded")
+        Self::LENGTH_OVERHEAD_BYTES
+            + usize::try_from(self.batch_length).expect("checked when decoded")
     }
 
     /// The offset of the last record.
@@ -208,12 +211,17 @@ impl BatchHeader {
     }
 
     fn offset_of(&self, outline: &RecordOutline) -> i64 {
-        self.base_offset.wrapping_add(i64::from(outline.offset_delta))
+        self.base_offset
+            .wrapping_add(i64::from(outline.offset_delta))
     }
 
     /// The timestamp of a record: its own, or that of the batch if the broker assigned it.
     pub(crate) fn timestamp_of(&self, timestamp_delta: i64) -> i64 {
-        if self.is_log_append_time() { self.max_timestamp } else { self.base_timestamp.wrapping_add(timestamp_delta) }
+        if self.is_log_append_time() {
+            self.max_timestamp
+        } else {
+            self.base_timestamp.wrapping_add(timestamp_delta)
+        }
     }
 
     /// The first bytes of the batch, with the fields that the leader sets. The rest of the batch follows unchanged.
@@ -230,14 +238,19 @@ impl BatchHeader {
 /// Whether the CRC of a whole batch is correct.
 #[must_use]
 pub fn crc_is_right(batch: &[u8]) -> bool {
-    let Some(stored) = batch.get(CRC_POSITION..ATTRIBUTES_POSITION) else { return false };
+    let Some(stored) = batch.get(CRC_POSITION..ATTRIBUTES_POSITION) else {
+        return false;
+    };
     crc_of(batch).to_be_bytes() == stored
 }
 
 /// Computes the CRC-32C of everything after the CRC field of a whole batch.
 fn crc_of(batch: &[u8]) -> u32 {
     // The result always fits in 32 bits.
-    crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, &batch[ATTRIBUTES_POSITION..]) as u32
+    crc_fast::checksum(
+        crc_fast::CrcAlgorithm::Crc32Iscsi,
+        &batch[ATTRIBUTES_POSITION..],
+    ) as u32
 }
 
 /// Copies the batch, sets the timestamp of all records to the broker's time (`LogAppendTime`), and updates the CRC.
@@ -258,7 +271,8 @@ pub fn with_create_time(batch: &[u8], max_timestamp: i64) -> Bytes {
 }
 
 fn set_max_timestamp(mut batch: BytesMut, max_timestamp: i64) -> Bytes {
-    batch[MAX_TIMESTAMP_POSITION..MAX_TIMESTAMP_POSITION + 8].copy_from_slice(&max_timestamp.to_be_bytes());
+    batch[MAX_TIMESTAMP_POSITION..MAX_TIMESTAMP_POSITION + 8]
+        .copy_from_slice(&max_timestamp.to_be_bytes());
     renew_crc(&mut batch);
     batch.freeze()
 }
@@ -270,7 +284,9 @@ pub(crate) fn renew_crc(batch: &mut [u8]) {
 
 /// The records of a whole batch, still compressed.
 pub(crate) fn payload<'a>(header: &BatchHeader, batch: &'a [u8]) -> Result<&'a [u8], BatchError> {
-    batch.get(BatchHeader::SIZE_BYTES..header.size_bytes()).ok_or(BatchError::Short)
+    batch
+        .get(BatchHeader::SIZE_BYTES..header.size_bytes())
+        .ok_or(BatchError::Short)
 }
 
 /// Walks the records of a whole batch in order, without building them, until `visit` stops the walk.
@@ -300,8 +316,14 @@ pub(crate) fn walk(
         return Err(BatchError::Expands(plain_bytes_max));
     }
     walked.map_err(|error| {
-        let is_of_records = error.get_ref().is_some_and(|source| source.is::<MalformedRecord>());
-        if is_of_records { BatchError::Record(error.to_string()) } else { BatchError::Compressed(error.to_string()) }
+        let is_of_records = error
+            .get_ref()
+            .is_some_and(|source| source.is::<MalformedRecord>());
+        if is_of_records {
+            BatchError::Record(error.to_string())
+        } else {
+            BatchError::Compressed(error.to_string())
+        }
     })
 }
 
@@ -310,11 +332,18 @@ pub(crate) fn walk(
 ///
 /// # Errors
 /// If the batch or its records are invalid.
-pub fn find_by_timestamp(batch: &[u8], offset_min: i64, timestamp_min: i64) -> Result<Option<(i64, i64)>, BatchError> {
+pub fn find_by_timestamp(
+    batch: &[u8],
+    offset_min: i64,
+    timestamp_min: i64,
+) -> Result<Option<(i64, i64)>, BatchError> {
     let header = BatchHeader::decode(batch)?;
     let mut found = None;
     walk(&header, batch, DECOMPRESSED_BYTES_MAX, |outline| {
-        let (offset, timestamp) = (header.offset_of(&outline), header.timestamp_of(outline.timestamp_delta));
+        let (offset, timestamp) = (
+            header.offset_of(&outline),
+            header.timestamp_of(outline.timestamp_delta),
+        );
         if offset >= offset_min && timestamp >= timestamp_min {
             found = Some((offset, timestamp));
             return ControlFlow::Break(());
@@ -374,18 +403,29 @@ pub fn records_within(batch: &Bytes, size_bytes_max: usize) -> Result<Vec<Record
 }
 
 /// Builds the records in a decompressed `payload`.
-fn build_records(header: &BatchHeader, payload: &Bytes, size_bytes_max: usize) -> Result<Vec<Record>, BatchError> {
+fn build_records(
+    header: &BatchHeader,
+    payload: &Bytes,
+    size_bytes_max: usize,
+) -> Result<Vec<Record>, BatchError> {
     let mut room_bytes = size_bytes_max.checked_sub(payload.len());
     let mut records = Vec::new();
     let mut rest = &payload[..];
     for _ in 0..header.record_count {
-        match (record(header, payload, &mut rest, &mut room_bytes), room_bytes) {
+        match (
+            record(header, payload, &mut rest, &mut room_bytes),
+            room_bytes,
+        ) {
             (_, None) => return Err(BatchError::Expands(size_bytes_max)),
             (None, _) => return Err(malformed("a record is malformed")),
             (Some(record), _) => records.push(record),
         }
     }
-    if rest.is_empty() { Ok(records) } else { Err(malformed("there are trailing bytes after the records")) }
+    if rest.is_empty() {
+        Ok(records)
+    } else {
+        Err(malformed("there are trailing bytes after the records"))
+    }
 }
 
 fn malformed(what: &str) -> BatchError {
@@ -394,7 +434,12 @@ fn malformed(what: &str) -> BatchError {
 
 /// Takes one record from the front of `rest`, which is a part of `payload`. Its structures are subtracted from
 /// `room_bytes`, which becomes `None` if they do not fit.
-fn record(header: &BatchHeader, payload: &Bytes, rest: &mut &[u8], room_bytes: &mut Option<usize>) -> Option<Record> {
+fn record(
+    header: &BatchHeader,
+    payload: &Bytes,
+    rest: &mut &[u8],
+    room_bytes: &mut Option<usize>,
+) -> Option<Record> {
     *room_bytes = (*room_bytes)?.checked_sub(size_of::<Record>());
     let length = usize::try_from(varint(rest)?).ok()?;
     let (body, next) = rest.split_at_checked(length)?;
@@ -408,7 +453,10 @@ fn record(header: &BatchHeader, payload: &Bytes, rest: &mut &[u8], room_bytes: &
     for _ in 0..u32::try_from(varint(&mut body)?).ok()? {
         *room_bytes = (*room_bytes)?.checked_sub(size_of::<(String, Option<Bytes>)>());
         let name = sized(payload, &mut body)??;
-        headers.push((String::from_utf8_lossy(&name).into_owned(), sized(payload, &mut body)?));
+        headers.push((
+            String::from_utf8_lossy(&name).into_owned(),
+            sized(payload, &mut body)?,
+        ));
     }
     body.is_empty().then(|| Record {
         offset: header.base_offset.wrapping_add(i64::from(offset_delta)),
@@ -419,9 +467,14 @@ fn record(header: &BatchHeader, payload: &Bytes, rest: &mut &[u8], room_bytes: &
     })
 }
 
-#[expect(clippy::option_option, reason = "distinguishes malformed, null, and bytes")]
+#[expect(
+    clippy::option_option,
+    reason = "distinguishes malformed, null, and bytes"
+)]
 fn sized(payload: &Bytes, rest: &mut &[u8]) -> Option<Option<Bytes>> {
-    let Ok(length) = usize::try_from(varint(rest)?) else { return Some(None) };
+    let Ok(length) = usize::try_from(varint(rest)?) else {
+        return Some(None);
+    };
     let (bytes, next) = rest.split_at_checked(length)?;
     *rest = next;
     Some(Some(payload.slice_ref(bytes)))
@@ -449,12 +502,22 @@ mod tests {
     #[test]
     fn limit_on_records_counts_their_bytes_their_number_and_their_headers() {
         let (large, many) = (vec![0; 20_000], vec![("", None); 500]);
-        for (count, value, headers) in [(1, &large[..], &[][..]), (200, &[], &[]), (1, &[], &many[..])] {
+        for (count, value, headers) in [
+            (1, &large[..], &[][..]),
+            (200, &[], &[]),
+            (1, &[], &many[..]),
+        ] {
             let mut builder = BatchBuilder::new(Compression::Zstd);
             (0..count).for_each(|_| builder.record(0, None, Some(value), headers));
             let batch = builder.build();
-            assert_eq!(records_within(&batch, 10_000), Err(BatchError::Expands(10_000)));
-            assert_eq!(records_within(&batch, 100_000), Ok(records(&batch).unwrap()));
+            assert_eq!(
+                records_within(&batch, 10_000),
+                Err(BatchError::Expands(10_000))
+            );
+            assert_eq!(
+                records_within(&batch, 100_000),
+                Ok(records(&batch).unwrap())
+            );
         }
     }
 

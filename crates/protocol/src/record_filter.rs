@@ -8,7 +8,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use crate::batch_builder::{assemble, put_varlong, varlong_size};
 use crate::compression::{Compression, compress, decompress};
 use crate::record_batch::{
-    ATTRIBUTE_CODEC, ATTRIBUTE_DELETE_HORIZON, BatchError, BatchHeader, DECOMPRESSED_BYTES_MAX, payload,
+    ATTRIBUTE_CODEC, ATTRIBUTE_DELETE_HORIZON, BatchError, BatchHeader, DECOMPRESSED_BYTES_MAX,
+    payload,
 };
 use crate::record_walk::{varint, varlong};
 
@@ -76,7 +77,11 @@ impl<'a> PlainBatch<'a> {
             visit(&record, start..end);
             start = end;
         }
-        if rest.is_empty() { Ok(()) } else { Err(malformed()) }
+        if rest.is_empty() {
+            Ok(())
+        } else {
+            Err(malformed())
+        }
     }
 
     /// Removes the records for which `keeps` is false. Offsets, timestamps, codec, producer and sequence numbers stay.
@@ -97,7 +102,10 @@ impl<'a> PlainBatch<'a> {
     ///
     /// # Errors
     /// If the records are invalid.
-    pub fn with_delete_horizon(&self, delete_horizon_ms: i64) -> Result<RetainedRecords, BatchError> {
+    pub fn with_delete_horizon(
+        &self,
+        delete_horizon_ms: i64,
+    ) -> Result<RetainedRecords, BatchError> {
         self.filter(delete_horizon_ms, true, |_| true)
     }
 
@@ -153,8 +161,8 @@ impl<'a> PlainBatch<'a> {
         let rebuilt = match header.compression()? {
             Compression::None => assemble(&header, &plain),
             codec => {
-                let payload =
-                    compress(codec, &plain, None).map_err(|error| BatchError::Compressed(error.to_string()))?;
+                let payload = compress(codec, &plain, None)
+                    .map_err(|error| BatchError::Compressed(error.to_string()))?;
                 assemble(&header, &payload)
             }
         };
@@ -166,11 +174,21 @@ impl<'a> PlainBatch<'a> {
 #[must_use]
 pub fn without_records(header: &BatchHeader) -> Bytes {
     let attributes = header.attributes & !(ATTRIBUTE_CODEC | ATTRIBUTE_DELETE_HORIZON);
-    assemble(&BatchHeader { attributes, base_timestamp: -1, record_count: 0, ..*header }, &[])
+    assemble(
+        &BatchHeader {
+            attributes,
+            base_timestamp: -1,
+            record_count: 0,
+            ..*header
+        },
+        &[],
+    )
 }
 
 fn malformed() -> BatchError {
-    BatchError::Record("a record is malformed, or the number of records is not the declared one".to_owned())
+    BatchError::Record(
+        "a record is malformed, or the number of records is not the declared one".to_owned(),
+    )
 }
 
 struct RawRecord<'a> {
@@ -195,26 +213,47 @@ impl<'a> RawRecord<'a> {
         let offset_delta = varint(&mut body)?;
         let key = take_sized(&mut body)?;
         let has_value = take_sized(&mut body)?.is_some();
-        Some(Self { attributes, timestamp_delta, offset_delta, key, has_value, rest })
+        Some(Self {
+            attributes,
+            timestamp_delta,
+            offset_delta,
+            key,
+            has_value,
+            rest,
+        })
     }
 
     fn keyed(&self, header: &BatchHeader) -> KeyedRecord<'a> {
-        let offset = header.base_offset.wrapping_add(i64::from(self.offset_delta));
-        KeyedRecord { offset, key: self.key, has_value: self.has_value }
+        let offset = header
+            .base_offset
+            .wrapping_add(i64::from(self.offset_delta));
+        KeyedRecord {
+            offset,
+            key: self.key,
+            has_value: self.has_value,
+        }
     }
 
     fn write(&self, timestamp_delta: i64, out: &mut BytesMut) {
         let length = 1 + varlong_size(timestamp_delta) + self.rest.len();
-        put_varlong(out, i64::try_from(length).expect("records are smaller than memory"));
+        put_varlong(
+            out,
+            i64::try_from(length).expect("records are smaller than memory"),
+        );
         out.put_u8(self.attributes);
         put_varlong(out, timestamp_delta);
         out.put_slice(self.rest);
     }
 }
 
-#[expect(clippy::option_option, reason = "distinguishes malformed, null, and bytes")]
+#[expect(
+    clippy::option_option,
+    reason = "distinguishes malformed, null, and bytes"
+)]
 fn take_sized<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
-    let Ok(length) = usize::try_from(varint(bytes)?) else { return Some(None) };
+    let Ok(length) = usize::try_from(varint(bytes)?) else {
+        return Some(None);
+    };
     let (taken, rest) = bytes.split_at_checked(length)?;
     *bytes = rest;
     Some(Some(taken))
@@ -241,21 +280,51 @@ mod tests {
             for original in [batch(codec), with_log_append_time(&batch(codec), 5000)] {
                 let before = records(&original).unwrap();
                 let plain = PlainBatch::new(&original).unwrap();
-                for keeps in [|offset: i64| offset % 3 == 0, |offset| offset == 6, |_| true, |offset| offset < 4] {
-                    let RetainedRecords::Some(rebuilt) = plain.retain(99_000, |record| keeps(record.offset)).unwrap()
+                for keeps in [
+                    |offset: i64| offset % 3 == 0,
+                    |offset| offset == 6,
+                    |_| true,
+                    |offset| offset < 4,
+                ] {
+                    let RetainedRecords::Some(rebuilt) =
+                        plain.retain(99_000, |record| keeps(record.offset)).unwrap()
                     else {
                         panic!("the batch is rebuilt")
                     };
                     assert!(crc_is_right(&rebuilt));
-                    let expected: Vec<_> = before.iter().filter(|record| keeps(record.offset)).cloned().collect();
+                    let expected: Vec<_> = before
+                        .iter()
+                        .filter(|record| keeps(record.offset))
+                        .cloned()
+                        .collect();
                     assert_eq!(records(&rebuilt).unwrap(), expected);
-                    let (old, new) = (BatchHeader::decode(&original).unwrap(), BatchHeader::decode(&rebuilt).unwrap());
+                    let (old, new) = (
+                        BatchHeader::decode(&original).unwrap(),
+                        BatchHeader::decode(&rebuilt).unwrap(),
+                    );
                     assert_eq!(new.delete_horizon_ms(), keeps(6).then_some(99_000));
-                    assert_eq!(new.max_timestamp, expected.iter().map(|record| record.timestamp).max().unwrap());
-                    assert_eq!((new.last_offset(), new.last_sequence()), (old.last_offset(), old.last_sequence()));
+                    assert_eq!(
+                        new.max_timestamp,
+                        expected
+                            .iter()
+                            .map(|record| record.timestamp)
+                            .max()
+                            .unwrap()
+                    );
+                    assert_eq!(
+                        (new.last_offset(), new.last_sequence()),
+                        (old.last_offset(), old.last_sequence())
+                    );
                     assert_eq!((new.producer_id, new.compression()), (7, Ok(codec)));
-                    let again = PlainBatch::new(&rebuilt).unwrap().retain(111_111, |_| true).unwrap();
-                    assert_eq!(again, RetainedRecords::All, "the delete horizon is set once");
+                    let again = PlainBatch::new(&rebuilt)
+                        .unwrap()
+                        .retain(111_111, |_| true)
+                        .unwrap();
+                    assert_eq!(
+                        again,
+                        RetainedRecords::All,
+                        "the delete horizon is set once"
+                    );
                 }
             }
         }
@@ -279,9 +348,18 @@ mod tests {
         let header = BatchHeader::decode(&empty).unwrap();
         assert!(crc_is_right(&empty));
         assert_eq!(records(&empty).unwrap(), []);
-        assert_eq!((header.base_offset, header.last_offset()), (before.base_offset, before.last_offset()));
-        assert_eq!((header.producer_id, header.last_sequence()), (7, before.last_sequence()));
-        assert_eq!(PlainBatch::new(&empty).unwrap().retain(5, |_| true), Ok(RetainedRecords::None));
+        assert_eq!(
+            (header.base_offset, header.last_offset()),
+            (before.base_offset, before.last_offset())
+        );
+        assert_eq!(
+            (header.producer_id, header.last_sequence()),
+            (7, before.last_sequence())
+        );
+        assert_eq!(
+            PlainBatch::new(&empty).unwrap().retain(5, |_| true),
+            Ok(RetainedRecords::None)
+        );
     }
 
     #[test]

@@ -36,9 +36,13 @@ pub(crate) fn walk_records<R: BufRead + ?Sized>(
         while left > 0 {
             let mut after_length = rest;
             // The slow walk distinguishes a truncated length from an overlong one.
-            let Some(length) = varint(&mut after_length) else { break };
+            let Some(length) = varint(&mut after_length) else {
+                break;
+            };
             let length = usize::try_from(length).map_err(|_| malformed())?;
-            let Some((body, next)) = after_length.split_at_checked(length) else { break };
+            let Some((body, next)) = after_length.split_at_checked(length) else {
+                break;
+            };
             let outline = walk_body(body).ok_or_else(malformed)?;
             rest = next;
             left -= 1;
@@ -56,7 +60,11 @@ pub(crate) fn walk_records<R: BufRead + ?Sized>(
             }
         }
     }
-    if reader.fill_buf()?.is_empty() { Ok(()) } else { Err(malformed()) }
+    if reader.fill_buf()?.is_empty() {
+        Ok(())
+    } else {
+        Err(malformed())
+    }
 }
 
 /// The input does not consist of valid records. All other errors come from the reader.
@@ -69,7 +77,10 @@ fn malformed() -> io::Error {
 }
 
 /// Walks one record, given the bytes after its length. Returns `None` if they are not a valid record.
-#[expect(clippy::inline_always, reason = "a call costs an eighth of the time for a record, with several callers")]
+#[expect(
+    clippy::inline_always,
+    reason = "a call costs an eighth of the time for a record, with several callers"
+)]
 #[inline(always)]
 fn walk_body(body: &[u8]) -> Option<RecordOutline> {
     let mut rest = body.get(1..)?;
@@ -87,13 +98,20 @@ fn walk_body(body: &[u8]) -> Option<RecordOutline> {
         }
         skip_sized(&mut rest)?;
     }
-    rest.is_empty().then_some(RecordOutline { timestamp_delta, offset_delta, has_key, body_bytes: body.len() })
+    rest.is_empty().then_some(RecordOutline {
+        timestamp_delta,
+        offset_delta,
+        has_key,
+        body_bytes: body.len(),
+    })
 }
 
 /// Skips bytes preceded by their length. Returns whether they are present: any negative length means null.
 #[inline]
 fn skip_sized(bytes: &mut &[u8]) -> Option<bool> {
-    let Ok(length) = usize::try_from(varint(bytes)?) else { return Some(false) };
+    let Ok(length) = usize::try_from(varint(bytes)?) else {
+        return Some(false);
+    };
     *bytes = bytes.get(length..)?;
     Some(true)
 }
@@ -105,9 +123,10 @@ pub(crate) fn varint(bytes: &mut &[u8]) -> Option<i32> {
     let (value, rest) = match **bytes {
         [a, ref rest @ ..] if a < 0x80 => (u32::from(a), rest),
         [a, b, ref rest @ ..] if b < 0x80 => (u32::from(a & 0x7f) | u32::from(b) << 7, rest),
-        [a, b, c, ref rest @ ..] if c < 0x80 => {
-            (u32::from(a & 0x7f) | u32::from(b & 0x7f) << 7 | u32::from(c) << 14, rest)
-        }
+        [a, b, c, ref rest @ ..] if c < 0x80 => (
+            u32::from(a & 0x7f) | u32::from(b & 0x7f) << 7 | u32::from(c) << 14,
+            rest,
+        ),
         _ => return i32::try_from(long_varlong(bytes)?).ok(),
     };
     *bytes = rest;
@@ -144,7 +163,10 @@ fn unzigzag(value: u64) -> i64 {
 
 /// Walks one record including its length, byte by byte.
 fn walk_straddling<R: BufRead + ?Sized>(reader: &mut R) -> io::Result<RecordOutline> {
-    let mut record = RecordBytes { reader, left: usize::MAX };
+    let mut record = RecordBytes {
+        reader,
+        left: usize::MAX,
+    };
     let length = record.varint()?;
     let body_bytes = usize::try_from(length).map_err(|_| malformed())?;
     record.left = body_bytes;
@@ -164,7 +186,12 @@ fn walk_straddling<R: BufRead + ?Sized>(reader: &mut R) -> io::Result<RecordOutl
         record.skip_sized()?;
     }
     if record.left == 0 {
-        Ok(RecordOutline { timestamp_delta, offset_delta, has_key, body_bytes })
+        Ok(RecordOutline {
+            timestamp_delta,
+            offset_delta,
+            has_key,
+            body_bytes,
+        })
     } else {
         Err(malformed())
     }
@@ -202,7 +229,9 @@ impl<R: BufRead + ?Sized> RecordBytes<'_, R> {
     }
 
     fn skip_sized(&mut self) -> io::Result<bool> {
-        let Ok(mut count) = usize::try_from(self.varint()?) else { return Ok(false) };
+        let Ok(mut count) = usize::try_from(self.varint()?) else {
+            return Ok(false);
+        };
         self.left = self.left.checked_sub(count).ok_or_else(malformed)?;
         while count > 0 {
             let available = self.reader.fill_buf()?.len().min(count);

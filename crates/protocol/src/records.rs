@@ -37,7 +37,9 @@ impl MetadataRecord {
     /// skipped.
     pub fn decode_frame(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         if reader.unsigned_varint()? != FRAME_VERSION {
-            return Err(DecodeError::Malformed("the frame of a metadata record does not have version 1"));
+            return Err(DecodeError::Malformed(
+                "the frame of a metadata record does not have version 1",
+            ));
         }
         let kind = reader.unsigned_varint()?;
         let version = i16::try_from(reader.unsigned_varint()?).map_err(|_| DecodeError::Varint)?;
@@ -73,22 +75,39 @@ mod tests {
 
     #[test]
     fn metadata_records_round_trip_through_their_frame() {
-        let record = MetadataRecord::from(TopicRecord { name: "orders".to_owned(), topic_id: Uuid([7; 16]) });
+        let record = MetadataRecord::from(TopicRecord {
+            name: "orders".to_owned(),
+            topic_id: Uuid([7; 16]),
+        });
         let mut writer = Writer::new();
         record.encode_frame(&mut writer);
         let bytes = writer.into_bytes();
         assert_eq!(&bytes[..3], &[1, 2, 0]);
-        assert_eq!(MetadataRecord::decode_frame(&mut Reader::new(&bytes)), Ok(record));
+        assert_eq!(
+            MetadataRecord::decode_frame(&mut Reader::new(&bytes)),
+            Ok(record)
+        );
         let unknown = Bytes::from_static(&[1, 120, 0]);
         assert!(MetadataRecord::decode_frame(&mut Reader::new(&unknown)).is_err());
     }
 
     #[test]
     fn offset_commits_are_encoded_as_by_kafka() {
-        let key = OffsetCommitKey { group: "g".to_owned(), topic: "t".to_owned(), partition: 3 };
-        assert_eq!(&encode_versioned(OffsetCommitKey::TYPE, &key, 0)[..], [0, 1, 0, 1, b'g', 0, 1, b't', 0, 0, 0, 3]);
-        let value =
-            OffsetCommitValue { offset: 5, metadata: "m".to_owned(), commit_timestamp: 9, ..Default::default() };
+        let key = OffsetCommitKey {
+            group: "g".to_owned(),
+            topic: "t".to_owned(),
+            partition: 3,
+        };
+        assert_eq!(
+            &encode_versioned(OffsetCommitKey::TYPE, &key, 0)[..],
+            [0, 1, 0, 1, b'g', 0, 1, b't', 0, 0, 0, 3]
+        );
+        let value = OffsetCommitValue {
+            offset: 5,
+            metadata: "m".to_owned(),
+            commit_timestamp: 9,
+            ..Default::default()
+        };
         for version in 0..=4 {
             assert_eq!(
                 decode_versioned::<OffsetCommitValue>(&encode_versioned(version, &value, version)),

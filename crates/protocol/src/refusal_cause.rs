@@ -33,9 +33,18 @@ impl RefusalCause {
     /// The cause with this code, or [`Self::Invalid`].
     #[must_use]
     pub fn from_code(code: i8) -> Self {
-        let known =
-            [Self::Size, Self::SegmentSize, Self::RecordSize, Self::Expansion, Self::MissingKey, Self::Timestamp];
-        known.into_iter().find(|cause| cause.code() == code).unwrap_or(Self::Invalid)
+        let known = [
+            Self::Size,
+            Self::SegmentSize,
+            Self::RecordSize,
+            Self::Expansion,
+            Self::MissingKey,
+            Self::Timestamp,
+        ];
+        known
+            .into_iter()
+            .find(|cause| cause.code() == code)
+            .unwrap_or(Self::Invalid)
     }
 
     /// What cures it, in whole sentences.
@@ -45,11 +54,17 @@ impl RefusalCause {
             Self::Invalid => {
                 "Check the client's version, and anything between it and the broker. The log has the details."
             }
-            Self::Size => "Raise the topic's max.message.bytes, or send smaller records and batches.",
-            Self::SegmentSize => "Raise the topic's segment.bytes, or send smaller records and batches.",
+            Self::Size => {
+                "Raise the topic's max.message.bytes, or send smaller records and batches."
+            }
+            Self::SegmentSize => {
+                "Raise the topic's segment.bytes, or send smaller records and batches."
+            }
             Self::RecordSize => "Raise max.decompressed.message.bytes, or send smaller records.",
             Self::Expansion => "Lower the producer's batch.size, or send smaller records.",
-            Self::MissingKey => "Give each record a key, or set the topic's cleanup.policy to delete.",
+            Self::MissingKey => {
+                "Give each record a key, or set the topic's cleanup.policy to delete."
+            }
             Self::Timestamp => {
                 "Check the producer's clock, and that it counts milliseconds. Otherwise raise the topic's \
                  message.timestamp.after.max.ms or message.timestamp.before.max.ms."

@@ -22,7 +22,10 @@ impl BlockingCause {
     /// The cause with this code. One of a later release counts as [`Self::Record`].
     #[must_use]
     pub fn from_code(code: i8) -> Self {
-        [Self::DeadLetters, Self::Pauses].into_iter().find(|cause| cause.code() == code).unwrap_or(Self::Record)
+        [Self::DeadLetters, Self::Pauses]
+            .into_iter()
+            .find(|cause| cause.code() == code)
+            .unwrap_or(Self::Record)
     }
 
     /// What cures it, in whole sentences.

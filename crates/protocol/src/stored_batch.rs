@@ -28,24 +28,42 @@ pub fn check_records(batch: &[u8]) -> Result<(), BatchError> {
     walk(&header, batch, usize::MAX, |outline| {
         in_order = (next_delta..=header.last_offset_delta).contains(&outline.offset_delta);
         next_delta = outline.offset_delta.saturating_add(1);
-        if in_order { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        if in_order {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
     })?;
-    if in_order { Ok(()) } else { Err(BatchError::Record("the offsets of the records are not in order".to_owned())) }
+    if in_order {
+        Ok(())
+    } else {
+        Err(BatchError::Record(
+            "the offsets of the records are not in order".to_owned(),
+        ))
+    }
 }
 
 /// Returns the size in bytes of a message in format 0 or 1, given its first bytes. `None` if it cannot be one.
 #[must_use]
 pub fn old_message_size(bytes: &[u8]) -> Option<usize> {
     let size = i32::from_be_bytes(*bytes.get(8..)?.first_chunk()?);
-    let is_valid = (OLD_MESSAGE_BYTES_MIN..=OLD_MESSAGE_BYTES_MAX).contains(&size) && matches!(bytes.get(16)?, 0 | 1);
-    is_valid.then(|| usize::try_from(size).ok().map(|size| OLD_PREFIX_BYTES + size))?
+    let is_valid = (OLD_MESSAGE_BYTES_MIN..=OLD_MESSAGE_BYTES_MAX).contains(&size)
+        && matches!(bytes.get(16)?, 0 | 1);
+    is_valid.then(|| {
+        usize::try_from(size)
+            .ok()
+            .map(|size| OLD_PREFIX_BYTES + size)
+    })?
 }
 
 /// Whether a whole message in format 0 or 1 has the right CRC.
 #[must_use]
 pub fn is_old_message(message: &[u8]) -> bool {
-    let Some((before, covered)) = message.split_at_checked(16) else { return false };
-    crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32IsoHdlc, covered).to_be_bytes()[4..] == before[12..]
+    let Some((before, covered)) = message.split_at_checked(16) else {
+        return false;
+    };
+    crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32IsoHdlc, covered).to_be_bytes()[4..]
+        == before[12..]
 }
 
 #[cfg(test)]
@@ -64,13 +82,22 @@ mod tests {
             }
             let batch = builder.build();
             assert_eq!(check_records(&batch), Ok(()), "{codec:?}");
-            assert_eq!(check_records(&without_records(&BatchHeader::decode(&batch).unwrap())), Ok(()));
+            assert_eq!(
+                check_records(&without_records(&BatchHeader::decode(&batch).unwrap())),
+                Ok(())
+            );
             let mut fewer = batch.to_vec();
             // The last offset delta, and the number of records.
             fewer[26] = 1;
-            assert!(matches!(check_records(&fewer), Err(BatchError::Record(_))), "{codec:?}: beyond the last offset");
+            assert!(
+                matches!(check_records(&fewer), Err(BatchError::Record(_))),
+                "{codec:?}: beyond the last offset"
+            );
             fewer[60] = 2;
-            assert!(matches!(check_records(&fewer), Err(BatchError::Record(_))), "{codec:?}: too many records");
+            assert!(
+                matches!(check_records(&fewer), Err(BatchError::Record(_))),
+                "{codec:?}: too many records"
+            );
         }
     }
 }

@@ -26,13 +26,20 @@ impl TransactionMarker {
     /// Builds a control batch with the marker. `timestamp` is in milliseconds.
     #[must_use]
     pub fn encode(&self, producer_id: i64, producer_epoch: i16, timestamp: i64) -> Bytes {
-        self.add_to(BatchBuilder::default().producer(producer_id, producer_epoch, -1), timestamp)
+        self.add_to(
+            BatchBuilder::default().producer(producer_id, producer_epoch, -1),
+            timestamp,
+        )
     }
 
     fn add_to(self, batch: BatchBuilder, timestamp: i64) -> Bytes {
         let kind = if self.is_commit { COMMIT } else { ABORT };
         let key = [VERSION.to_be_bytes(), kind.to_be_bytes()].concat();
-        let value = [&VERSION.to_be_bytes()[..], &self.coordinator_epoch.to_be_bytes()].concat();
+        let value = [
+            &VERSION.to_be_bytes()[..],
+            &self.coordinator_epoch.to_be_bytes(),
+        ]
+        .concat();
         let mut batch = batch.transactional().control();
         batch.record(timestamp, Some(&key), Some(&value), &[]);
         batch.build()
@@ -45,7 +52,10 @@ impl TransactionMarker {
         if !BatchHeader::decode(batch).ok()?.is_control() {
             return None;
         }
-        let record = records(&Bytes::copy_from_slice(batch)).ok()?.into_iter().next()?;
+        let record = records(&Bytes::copy_from_slice(batch))
+            .ok()?
+            .into_iter()
+            .next()?;
         let (_, kind) = record.key.as_deref()?.split_first_chunk::<2>()?;
         let is_commit = match i16::from_be_bytes(*kind.first_chunk()?) {
             ABORT => false,
@@ -53,7 +63,10 @@ impl TransactionMarker {
             _ => return None,
         };
         let (_, epoch) = record.value.as_deref()?.split_first_chunk::<2>()?;
-        Some(Self { is_commit, coordinator_epoch: i32::from_be_bytes(*epoch.first_chunk()?) })
+        Some(Self {
+            is_commit,
+            coordinator_epoch: i32::from_be_bytes(*epoch.first_chunk()?),
+        })
     }
 }
 
@@ -73,9 +86,17 @@ pub fn encode_producer_reset(timestamp: i64) -> Bytes {
 /// again near offset 0. `@platformatic/kafka` fails at an abort whose transaction is not listed.
 #[must_use]
 pub fn encode_placeholder(offsets: i32, timestamp: i64) -> Bytes {
-    let marker = TransactionMarker { is_commit: true, coordinator_epoch: 0 };
+    let marker = TransactionMarker {
+        is_commit: true,
+        coordinator_epoch: 0,
+    };
     // Some clients continue after the last record, and not after the batch.
-    marker.add_to(BatchBuilder::default().producer(NOBODY, 0, -1).after_gap(offsets - 1), timestamp)
+    marker.add_to(
+        BatchBuilder::default()
+            .producer(NOBODY, 0, -1)
+            .after_gap(offsets - 1),
+        timestamp,
+    )
 }
 
 impl BatchHeader {
@@ -130,19 +151,37 @@ mod tests {
     #[test]
     fn markers_are_read_back() {
         for is_commit in [true, false] {
-            let marker = TransactionMarker { is_commit, coordinator_epoch: 5 };
+            let marker = TransactionMarker {
+                is_commit,
+                coordinator_epoch: 5,
+            };
             let batch = marker.encode(7, 2, 1000);
             assert!(crc_is_right(&batch));
             let header = BatchHeader::decode(&batch).unwrap();
             assert!(header.is_control() && header.is_transactional());
-            assert_eq!((header.producer_id, header.producer_epoch, header.base_sequence), (7, 2, -1));
+            assert_eq!(
+                (
+                    header.producer_id,
+                    header.producer_epoch,
+                    header.base_sequence
+                ),
+                (7, 2, -1)
+            );
             assert_eq!(TransactionMarker::decode(&batch), Some(marker));
         }
         let mut data = BatchBuilder::default().producer(7, 2, 0).transactional();
         data.record(0, Some(&[0, 0, 0, 1]), Some(&[0; 6]), &[]);
-        assert_eq!(TransactionMarker::decode(&data.build()), None, "not a control batch");
+        assert_eq!(
+            TransactionMarker::decode(&data.build()),
+            None,
+            "not a control batch"
+        );
         let mut other = BatchBuilder::default().control();
         other.record(0, Some(&[0, 0, 0, 2]), Some(&[0; 6]), &[]);
-        assert_eq!(TransactionMarker::decode(&other.build()), None, "a change of the leader");
+        assert_eq!(
+            TransactionMarker::decode(&other.build()),
+            None,
+            "a change of the leader"
+        );
     }
 }

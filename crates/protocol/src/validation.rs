@@ -9,8 +9,8 @@ use dohle_model::TopicPartition;
 use crate::ErrorCode;
 use crate::compression::Compression;
 use crate::record_batch::{
-    BatchError, BatchHeader, DECOMPRESSED_BYTES_MAX, crc_is_right, payload, recompress, walk, with_create_time,
-    with_log_append_time,
+    BatchError, BatchHeader, DECOMPRESSED_BYTES_MAX, crc_is_right, payload, recompress, walk,
+    with_create_time, with_log_append_time,
 };
 use crate::record_walk::walk_records;
 use crate::refusal_cause::RefusalCause;
@@ -63,7 +63,12 @@ impl ValidatedBatch {
     /// If `bytes` do not start with a valid header.
     pub fn own(bytes: Bytes, transaction: TransactionCheck) -> Result<Self, BatchError> {
         let header = BatchHeader::decode(&bytes)?;
-        Ok(Self { header, bytes, log_append_time_ms: -1, transaction })
+        Ok(Self {
+            header,
+            bytes,
+            log_append_time_ms: -1,
+            transaction,
+        })
     }
 }
 
@@ -88,7 +93,14 @@ impl ValidationError {
     /// The content of the batch is invalid.
     fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         let (cause, message) = (RefusalCause::Invalid, message.into());
-        Self { code, cause, message, is_told: false, as_a_whole: false, record_errors: Vec::new() }
+        Self {
+            code,
+            cause,
+            message,
+            is_told: false,
+            as_a_whole: false,
+            record_errors: Vec::new(),
+        }
     }
 
     fn because(self, cause: RefusalCause) -> Self {
@@ -97,7 +109,10 @@ impl ValidationError {
 
     /// The batch as a whole is malformed, too large, or corrupt.
     fn as_a_whole(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self { as_a_whole: true, ..Self::new(code, message) }
+        Self {
+            as_a_whole: true,
+            ..Self::new(code, message)
+        }
     }
 }
 
@@ -109,14 +124,22 @@ impl From<BatchError> for ValidationError {
             BatchError::Magic(0 | 1) => Self::as_a_whole(ErrorCode::InvalidRecord, message),
             BatchError::Magic(magic) => Self {
                 is_told: true,
-                ..Self::as_a_whole(ErrorCode::CorruptMessage, format!("Invalid magic found in record: {magic}"))
+                ..Self::as_a_whole(
+                    ErrorCode::CorruptMessage,
+                    format!("Invalid magic found in record: {magic}"),
+                )
             },
-            BatchError::Short | BatchError::Length(_) => Self::as_a_whole(ErrorCode::CorruptMessage, message),
+            BatchError::Short | BatchError::Length(_) => {
+                Self::as_a_whole(ErrorCode::CorruptMessage, message)
+            }
             BatchError::Record(_) => Self::new(ErrorCode::InvalidRecord, message),
             // Kafka does not handle these errors specifically.
-            BatchError::Codec(_) | BatchError::Compressed(_) => Self::new(ErrorCode::UnknownServerError, message),
+            BatchError::Codec(_) | BatchError::Compressed(_) => {
+                Self::new(ErrorCode::UnknownServerError, message)
+            }
             BatchError::TooLarge(_) | BatchError::Expands(_) => {
-                Self::as_a_whole(ErrorCode::MessageTooLarge, message).because(RefusalCause::Expansion)
+                Self::as_a_whole(ErrorCode::MessageTooLarge, message)
+                    .because(RefusalCause::Expansion)
             }
         }
     }
@@ -131,11 +154,18 @@ const UP_TO_MAGIC_BYTES: usize = 17;
 
 /// Checks the length first, as Kafka does: below the minimum, the batch cannot have any format.
 fn check_length(records: &[u8]) -> Result<(), ValidationError> {
-    let length = records.get(8..LENGTH_OVERHEAD_BYTES).and_then(|bytes| bytes.first_chunk());
+    let length = records
+        .get(8..LENGTH_OVERHEAD_BYTES)
+        .and_then(|bytes| bytes.first_chunk());
     match length.map(|bytes| i32::from_be_bytes(*bytes)) {
         Some(length) if length < RECORD_SIZE_MIN => {
-            let message = format!("Record size {length} is less than the minimum record overhead ({RECORD_SIZE_MIN})");
-            Err(ValidationError { is_told: true, ..ValidationError::as_a_whole(ErrorCode::CorruptMessage, message) })
+            let message = format!(
+                "Record size {length} is less than the minimum record overhead ({RECORD_SIZE_MIN})"
+            );
+            Err(ValidationError {
+                is_told: true,
+                ..ValidationError::as_a_whole(ErrorCode::CorruptMessage, message)
+            })
         }
         _ => Ok(()),
     }
@@ -144,22 +174,39 @@ fn check_length(records: &[u8]) -> Result<(), ValidationError> {
 /// Checks the bytes after the first batch of a partition. As in Kafka, an incomplete second batch is ignored, and a
 /// complete one is rejected.
 fn check_rest(rest: &[u8]) -> Result<(), ValidationError> {
-    let Some((length, _)) = rest.get(8..LENGTH_OVERHEAD_BYTES).and_then(|bytes| bytes.split_first_chunk()) else {
+    let Some((length, _)) = rest
+        .get(8..LENGTH_OVERHEAD_BYTES)
+        .and_then(|bytes| bytes.split_first_chunk())
+    else {
         return Ok(());
     };
     let length = i32::from_be_bytes(*length);
-    let damaged = |message: String| Err(ValidationError::as_a_whole(ErrorCode::CorruptMessage, message));
+    let damaged = |message: String| {
+        Err(ValidationError::as_a_whole(
+            ErrorCode::CorruptMessage,
+            message,
+        ))
+    };
     if length < RECORD_SIZE_MIN {
         return damaged(format!("invalid length {length} after the first batch"));
     }
-    let Some(magic) = rest.get(UP_TO_MAGIC_BYTES - 1).map(|magic| magic.cast_signed()) else { return Ok(()) };
+    let Some(magic) = rest
+        .get(UP_TO_MAGIC_BYTES - 1)
+        .map(|magic| magic.cast_signed())
+    else {
+        return Ok(());
+    };
     if !(0..=2).contains(&magic) {
         return damaged(format!("invalid magic {magic} after the first batch"));
     }
-    let is_whole = usize::try_from(length).is_ok_and(|length| rest.len() - LENGTH_OVERHEAD_BYTES >= length);
+    let is_whole =
+        usize::try_from(length).is_ok_and(|length| rest.len() - LENGTH_OVERHEAD_BYTES >= length);
     if is_whole {
         let message = "a Produce request must contain exactly one record batch per partition";
-        return Err(ValidationError::as_a_whole(ErrorCode::InvalidRecord, message));
+        return Err(ValidationError::as_a_whole(
+            ErrorCode::InvalidRecord,
+            message,
+        ));
     }
     Ok(())
 }
@@ -169,7 +216,11 @@ fn check_rest(rest: &[u8]) -> Result<(), ValidationError> {
 /// # Errors
 /// The first violated rule, with Kafka's error code. Unlike Kafka, [`ErrorCode::MessageTooLarge`] if compressed records
 /// take more than [`DECOMPRESSED_BYTES_MAX`].
-pub fn validate(records: Bytes, rules: &ValidationRules, now_ms: i64) -> Result<ValidatedBatch, ValidationError> {
+pub fn validate(
+    records: Bytes,
+    rules: &ValidationRules,
+    now_ms: i64,
+) -> Result<ValidatedBatch, ValidationError> {
     check(&records, rules, now_ms, DECOMPRESSED_BYTES_MAX).map_err(|unchecked| match unchecked {
         CheckInterruption::Refused(error) => error,
         CheckInterruption::Expands(limit) => BatchError::Expands(limit).into(),
@@ -238,7 +289,11 @@ fn check(
         return Err(too_large(size, rules.max_message_bytes).into());
     }
     if !crc_is_right(&records) {
-        return Err(ValidationError::as_a_whole(ErrorCode::CorruptMessage, "the CRC of the batch is wrong").into());
+        return Err(ValidationError::as_a_whole(
+            ErrorCode::CorruptMessage,
+            "the CRC of the batch is wrong",
+        )
+        .into());
     }
     check_header(&header, rules)?;
     let codec = header.compression()?;
@@ -261,14 +316,23 @@ fn check(
     if bytes.len() > rules.segment_bytes {
         return Err(ValidationError::as_a_whole(
             ErrorCode::RecordListTooLarge,
-            format!("the batch of {} bytes exceeds the segment size of {} bytes", bytes.len(), rules.segment_bytes),
+            format!(
+                "the batch of {} bytes exceeds the segment size of {} bytes",
+                bytes.len(),
+                rules.segment_bytes
+            ),
         )
         .because(RefusalCause::SegmentSize)
         .into());
     }
     let header = BatchHeader::decode(&bytes)?;
     let transaction = TransactionCheck::default();
-    Ok(ValidatedBatch { header, bytes, log_append_time_ms, transaction })
+    Ok(ValidatedBatch {
+        header,
+        bytes,
+        log_append_time_ms,
+        transaction,
+    })
 }
 
 fn too_large(size: usize, limit: usize) -> ValidationError {
@@ -338,13 +402,19 @@ impl RecordErrors {
         }
         let (code, cause, message) = if self.timestamps {
             let message = "One or more records have been rejected due to invalid timestamp";
-            (ErrorCode::InvalidTimestamp, RefusalCause::Timestamp, message.to_owned())
+            (
+                ErrorCode::InvalidTimestamp,
+                RefusalCause::Timestamp,
+                message.to_owned(),
+            )
         } else {
             let shown: Vec<String> = self
                 .named
                 .iter()
                 .take(3)
-                .map(|(index, message)| format!("RecordError(batchIndex={index}, message='{message}')"))
+                .map(|(index, message)| {
+                    format!("RecordError(batchIndex={index}, message='{message}')")
+                })
                 .collect();
             let message = format!(
                 "One or more records have been rejected due to {} record errors in total, and only showing the first three errors at most: [{}]",
@@ -353,17 +423,33 @@ impl RecordErrors {
             );
             (ErrorCode::InvalidRecord, RefusalCause::MissingKey, message)
         };
-        Err(ValidationError { code, cause, message, is_told: true, as_a_whole: false, record_errors: self.named })
+        Err(ValidationError {
+            code,
+            cause,
+            message,
+            is_told: true,
+            as_a_whole: false,
+            record_errors: self.named,
+        })
     }
 }
 
 /// Timestamps that [`refused_time`] always accepts, so that most records take only two comparisons.
-fn accepted_times(header: &BatchHeader, rules: &ValidationRules, now_ms: i64) -> RangeInclusive<i64> {
+fn accepted_times(
+    header: &BatchHeader,
+    rules: &ValidationRules,
+    now_ms: i64,
+) -> RangeInclusive<i64> {
     if rules.log_append_time {
         let none = RangeInclusive::new(0, -1);
-        return if header.is_log_append_time() { none } else { i64::MIN..=i64::MAX };
+        return if header.is_log_append_time() {
+            none
+        } else {
+            i64::MIN..=i64::MAX
+        };
     }
-    now_ms.saturating_sub(rules.timestamp_before_max_ms).max(0)..=now_ms.saturating_add(rules.timestamp_after_max_ms)
+    now_ms.saturating_sub(rules.timestamp_before_max_ms).max(0)
+        ..=now_ms.saturating_add(rules.timestamp_after_max_ms)
 }
 
 /// Returns the error message for the timestamp of a record, if it is invalid.
@@ -407,7 +493,12 @@ fn check_records(
 
 /// Validates uncompressed records with a few aggregates over all of them, which takes a third less time per record.
 /// Returns `None` if the records must be checked individually.
-fn check_together(header: &BatchHeader, batch: &[u8], rules: &ValidationRules, now_ms: i64) -> Option<i64> {
+fn check_together(
+    header: &BatchHeader,
+    batch: &[u8],
+    rules: &ValidationRules,
+    now_ms: i64,
+) -> Option<i64> {
     if header.compression().ok()? != Compression::None || header.is_log_append_time() {
         return None;
     }
@@ -447,7 +538,11 @@ fn check_each(
     let mut in_order = true;
     let mut oversized = None;
     let is_compressed = header.compression()? != Compression::None;
-    let body_bytes_max = if is_compressed { rules.max_decompressed_message_bytes } else { usize::MAX };
+    let body_bytes_max = if is_compressed {
+        rules.max_decompressed_message_bytes
+    } else {
+        usize::MAX
+    };
     let accepted_times = accepted_times(header, rules, now_ms);
     walk(header, batch, plain_bytes_max, |outline| {
         let index = expected;
@@ -476,10 +571,14 @@ fn check_each(
         ControlFlow::Continue(())
     })?;
     if let Some(size) = oversized {
-        let message =
-            format!("record {expected} takes {size} bytes, and max.decompressed.message.bytes is {body_bytes_max}");
+        let message = format!(
+            "record {expected} takes {size} bytes, and max.decompressed.message.bytes is {body_bytes_max}"
+        );
         // Kafka sends no message, but nothing else tells the producer which limit it has met.
-        let error = ValidationError { is_told: true, ..ValidationError::new(ErrorCode::InvalidRecord, message) };
+        let error = ValidationError {
+            is_told: true,
+            ..ValidationError::new(ErrorCode::InvalidRecord, message)
+        };
         return Err(error.because(RefusalCause::RecordSize).into());
     }
     if !in_order {
@@ -502,7 +601,10 @@ mod tests {
 
     fn rules() -> ValidationRules {
         ValidationRules {
-            topic_partition: TopicPartition { topic: "orders".into(), partition: PartitionIndex(3) },
+            topic_partition: TopicPartition {
+                topic: "orders".into(),
+                partition: PartitionIndex(3),
+            },
             max_message_bytes: 1_048_588,
             max_decompressed_message_bytes: usize::MAX,
             segment_bytes: 1 << 30,
@@ -523,12 +625,26 @@ mod tests {
                 let mut builder = BatchBuilder::new(codec);
                 builder.record(NOW, None, Some(b"small"), &[]);
                 builder.record(NOW, None, Some(&vec![0; value_bytes]), &[]);
-                let rules = ValidationRules { max_decompressed_message_bytes, ..rules() };
-                validate(builder.build(), &rules, NOW).err().map(|error| (error.code, error.is_told))
+                let rules = ValidationRules {
+                    max_decompressed_message_bytes,
+                    ..rules()
+                };
+                validate(builder.build(), &rules, NOW)
+                    .err()
+                    .map(|error| (error.code, error.is_told))
             };
-            for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
+            for codec in [
+                Compression::Gzip,
+                Compression::Snappy,
+                Compression::Lz4,
+                Compression::Zstd,
+            ] {
                 assert_eq!(refusal(codec, body_bytes), None, "{codec:?}");
-                assert_eq!(refusal(codec, body_bytes - 1), Some((ErrorCode::InvalidRecord, true)), "{codec:?}");
+                assert_eq!(
+                    refusal(codec, body_bytes - 1),
+                    Some((ErrorCode::InvalidRecord, true)),
+                    "{codec:?}"
+                );
             }
             assert_eq!(refusal(Compression::None, 1), None);
         }
@@ -610,7 +726,11 @@ mod tests {
         for codec in 0..5 {
             let batch = batch(Compression::from_code(codec).unwrap());
             let validated = validate(batch.clone(), &rules(), NOW).unwrap();
-            assert_eq!(validated.bytes.as_ptr(), batch.as_ptr(), "the batch was copied");
+            assert_eq!(
+                validated.bytes.as_ptr(),
+                batch.as_ptr(),
+                "the batch was copied"
+            );
         }
     }
 
@@ -628,7 +748,11 @@ mod tests {
         assert!(small(plain_bytes - 1).is_none());
         // Errors before the limit are reported immediately.
         let broken = damaged(&batch, 60, 3);
-        assert!(validate_small(&broken, &rules(), NOW, 50_000).unwrap().is_err());
+        assert!(
+            validate_small(&broken, &rules(), NOW, 50_000)
+                .unwrap()
+                .is_err()
+        );
     }
 
     #[test]
@@ -637,26 +761,70 @@ mod tests {
         let mut broken = good.to_vec();
         *broken.last_mut().unwrap() ^= 1;
         assert_eq!(code(broken.into(), &rules()), ErrorCode::CorruptMessage);
-        assert_eq!(code(good.slice(..good.len() - 1), &rules()), ErrorCode::InvalidRecord);
+        assert_eq!(
+            code(good.slice(..good.len() - 1), &rules()),
+            ErrorCode::InvalidRecord
+        );
         assert_eq!(code(good.slice(..10), &rules()), ErrorCode::InvalidRecord);
-        assert_eq!(code(damaged(&good, 16, 3), &rules()), ErrorCode::CorruptMessage);
+        assert_eq!(
+            code(damaged(&good, 16, 3), &rules()),
+            ErrorCode::CorruptMessage
+        );
         let two: Bytes = [&good[..], &good[..]].concat().into();
         assert_eq!(code(two, &rules()), ErrorCode::InvalidRecord);
-        assert_eq!(code(damaged(&good, 16, 1), &rules()), ErrorCode::InvalidRecord);
-        assert_eq!(code(damaged(&good, 22, 0x20), &rules()), ErrorCode::InvalidRecord);
-        assert_eq!(code(damaged(&good, 22, 0x10), &rules()), ErrorCode::InvalidRecord);
-        assert_eq!(code(damaged(&good, 22, 0x05), &rules()), ErrorCode::UnknownServerError);
-        assert_eq!(code(damaged(&good, 22, 0x01), &rules()), ErrorCode::UnknownServerError, "not a gzip stream");
-        assert_eq!(code(damaged(&good, 60, 3), &rules()), ErrorCode::InvalidRecord);
-        assert_eq!(code(damaged(&good, 7, 3), &rules()), ErrorCode::InvalidRecord);
-        let small = ValidationRules { max_message_bytes: 100, ..rules() };
+        assert_eq!(
+            code(damaged(&good, 16, 1), &rules()),
+            ErrorCode::InvalidRecord
+        );
+        assert_eq!(
+            code(damaged(&good, 22, 0x20), &rules()),
+            ErrorCode::InvalidRecord
+        );
+        assert_eq!(
+            code(damaged(&good, 22, 0x10), &rules()),
+            ErrorCode::InvalidRecord
+        );
+        assert_eq!(
+            code(damaged(&good, 22, 0x05), &rules()),
+            ErrorCode::UnknownServerError
+        );
+        assert_eq!(
+            code(damaged(&good, 22, 0x01), &rules()),
+            ErrorCode::UnknownServerError,
+            "not a gzip stream"
+        );
+        assert_eq!(
+            code(damaged(&good, 60, 3), &rules()),
+            ErrorCode::InvalidRecord
+        );
+        assert_eq!(
+            code(damaged(&good, 7, 3), &rules()),
+            ErrorCode::InvalidRecord
+        );
+        let small = ValidationRules {
+            max_message_bytes: 100,
+            ..rules()
+        };
         assert_eq!(code(good.clone(), &small), ErrorCode::MessageTooLarge);
-        let old = ValidationRules { produce_version: 6, ..rules() };
-        assert_eq!(code(batch(Compression::Zstd), &old), ErrorCode::UnsupportedCompressionType);
-        let compacted = ValidationRules { compacted: true, ..rules() };
+        let old = ValidationRules {
+            produce_version: 6,
+            ..rules()
+        };
+        assert_eq!(
+            code(batch(Compression::Zstd), &old),
+            ErrorCode::UnsupportedCompressionType
+        );
+        let compacted = ValidationRules {
+            compacted: true,
+            ..rules()
+        };
         let error = validate(good, &compacted, NOW).unwrap_err();
-        assert_eq!((error.code, error.record_errors[0].0), (ErrorCode::InvalidRecord, 1));
-        let record = "Compacted topic cannot accept message without key in topic partition orders-3";
+        assert_eq!(
+            (error.code, error.record_errors[0].0),
+            (ErrorCode::InvalidRecord, 1)
+        );
+        let record =
+            "Compacted topic cannot accept message without key in topic partition orders-3";
         assert_eq!(error.record_errors[0].1, record);
         let message = format!(
             "One or more records have been rejected due to 1 record errors in total, and only showing the first three errors at most: [RecordError(batchIndex=1, message='{record}')]"
@@ -669,20 +837,42 @@ mod tests {
         let good = batch(Compression::None);
         let refusal = |records: Bytes| {
             let error = validate(records, &rules(), NOW).unwrap_err();
-            (error.code, error.as_a_whole, error.is_told.then_some(error.message))
+            (
+                error.code,
+                error.as_a_whole,
+                error.is_told.then_some(error.message),
+            )
         };
         let told = |message: &str| Some(message.to_owned());
         let magic = told("Invalid magic found in record: 3");
-        assert_eq!(refusal(damaged(&good, 16, 3)), (ErrorCode::CorruptMessage, true, magic));
+        assert_eq!(
+            refusal(damaged(&good, 16, 3)),
+            (ErrorCode::CorruptMessage, true, magic)
+        );
         let mut short = good.to_vec();
         short[8..12].copy_from_slice(&5_i32.to_be_bytes());
         let length = told("Record size 5 is less than the minimum record overhead (14)");
-        assert_eq!(refusal(short.into()), (ErrorCode::CorruptMessage, true, length));
+        assert_eq!(
+            refusal(short.into()),
+            (ErrorCode::CorruptMessage, true, length)
+        );
         let length = told("Record size -1 is less than the minimum record overhead (14)");
-        assert_eq!(refusal(Bytes::from_static(&[0xff; 100])), (ErrorCode::CorruptMessage, true, length));
-        assert_eq!(refusal(Bytes::new()), (ErrorCode::InvalidRecord, true, None));
-        assert_eq!(refusal(damaged(&good, 22, 0x20)), (ErrorCode::InvalidRecord, false, None));
-        assert_eq!(refusal(damaged(&good, 60, 3)), (ErrorCode::InvalidRecord, false, None));
+        assert_eq!(
+            refusal(Bytes::from_static(&[0xff; 100])),
+            (ErrorCode::CorruptMessage, true, length)
+        );
+        assert_eq!(
+            refusal(Bytes::new()),
+            (ErrorCode::InvalidRecord, true, None)
+        );
+        assert_eq!(
+            refusal(damaged(&good, 22, 0x20)),
+            (ErrorCode::InvalidRecord, false, None)
+        );
+        assert_eq!(
+            refusal(damaged(&good, 60, 3)),
+            (ErrorCode::InvalidRecord, false, None)
+        );
     }
 
     #[test]
@@ -690,29 +880,55 @@ mod tests {
         let good = batch(Compression::None);
         let followed_by = |rest: &[u8]| validate([&good[..], rest].concat().into(), &rules(), NOW);
         for length in [0, 5, 11, 12, 16, 17, good.len() - 1] {
-            assert_eq!(followed_by(&good[..length]).unwrap().bytes, good, "{length} bytes");
+            assert_eq!(
+                followed_by(&good[..length]).unwrap().bytes,
+                good,
+                "{length} bytes"
+            );
         }
-        assert_eq!(followed_by(&good).unwrap_err().code, ErrorCode::InvalidRecord);
-        assert_eq!(followed_by(&[0; 12]).unwrap_err().code, ErrorCode::CorruptMessage, "invalid length");
+        assert_eq!(
+            followed_by(&good).unwrap_err().code,
+            ErrorCode::InvalidRecord
+        );
+        assert_eq!(
+            followed_by(&[0; 12]).unwrap_err().code,
+            ErrorCode::CorruptMessage,
+            "invalid length"
+        );
         assert_eq!(followed_by(&[0; 11]).unwrap().bytes, good);
-        assert_eq!(followed_by(&damaged(&good, 16, 3)).unwrap_err().code, ErrorCode::CorruptMessage);
+        assert_eq!(
+            followed_by(&damaged(&good, 16, 3)).unwrap_err().code,
+            ErrorCode::CorruptMessage
+        );
     }
 
     #[test]
     fn header_is_corrected_to_match_the_timestamps() {
         let good = batch(Compression::None);
         let stamped = damaged(&good, 22, 0x08);
-        assert_eq!(validate(stamped.clone(), &rules(), NOW).unwrap().bytes, good);
+        assert_eq!(
+            validate(stamped.clone(), &rules(), NOW).unwrap().bytes,
+            good
+        );
         let mut wrong = good.to_vec();
         wrong[35..43].copy_from_slice(&5_i64.to_be_bytes());
         let wrong = damaged(&wrong.into(), 22, 0);
         assert_eq!(validate(wrong, &rules(), NOW).unwrap().bytes, good);
-        let brokers = ValidationRules { log_append_time: true, ..rules() };
+        let brokers = ValidationRules {
+            log_append_time: true,
+            ..rules()
+        };
         let error = validate(stamped, &brokers, NOW).unwrap_err();
-        assert_eq!((error.code, error.record_errors.len()), (ErrorCode::InvalidTimestamp, 2));
+        assert_eq!(
+            (error.code, error.record_errors.len()),
+            (ErrorCode::InvalidTimestamp, 2)
+        );
         let validated = validate(good, &brokers, NOW + 7).unwrap();
         assert!(validated.header.is_log_append_time());
-        assert_eq!((validated.header.max_timestamp, validated.log_append_time_ms), (NOW + 7, NOW + 7));
+        assert_eq!(
+            (validated.header.max_timestamp, validated.log_append_time_ms),
+            (NOW + 7, NOW + 7)
+        );
     }
 
     #[test]
@@ -737,7 +953,10 @@ mod tests {
         for _ in 0..100_000 {
             builder.record(NOW, None, None, &[]);
         }
-        let compacted = ValidationRules { compacted: true, ..rules() };
+        let compacted = ValidationRules {
+            compacted: true,
+            ..rules()
+        };
         let error = validate(builder.build(), &compacted, NOW).unwrap_err();
         assert_eq!(error.record_errors.len(), RECORD_ERRORS_MAX);
         assert!(error.message.contains("due to 100000 record errors"));
@@ -747,7 +966,14 @@ mod tests {
     fn records_with_timestamps_in_the_future_are_listed() {
         let error = validate(batch(Compression::Lz4), &rules(), NOW - 3_600_001).unwrap_err();
         assert_eq!(error.code, ErrorCode::InvalidTimestamp);
-        assert_eq!(error.record_errors.iter().map(|(index, _)| *index).collect::<Vec<_>>(), [0, 1]);
+        assert_eq!(
+            error
+                .record_errors
+                .iter()
+                .map(|(index, _)| *index)
+                .collect::<Vec<_>>(),
+            [0, 1]
+        );
     }
 
     #[test]
@@ -756,17 +982,30 @@ mod tests {
         let mut plain = good[61..].to_vec();
         plain[5] = 0x7f;
         let mut bytes = good[..61].to_vec();
-        bytes.extend_from_slice(&crate::compression::compress(Compression::Zstd, &plain, None).unwrap());
+        bytes.extend_from_slice(
+            &crate::compression::compress(Compression::Zstd, &plain, None).unwrap(),
+        );
         let length = i32::try_from(bytes.len() - 12).unwrap();
         bytes[8..12].copy_from_slice(&length.to_be_bytes());
-        assert_eq!(code(damaged(&bytes.into(), 22, 4), &rules()), ErrorCode::InvalidRecord);
+        assert_eq!(
+            code(damaged(&bytes.into(), 22, 4), &rules()),
+            ErrorCode::InvalidRecord
+        );
     }
 
     #[test]
     fn batch_is_rebuilt_with_the_codec_of_the_topic() {
-        let rules = ValidationRules { target_compression: Some((Compression::Gzip, None)), ..rules() };
+        let rules = ValidationRules {
+            target_compression: Some((Compression::Gzip, None)),
+            ..rules()
+        };
         let validated = validate(batch(Compression::None), &rules, NOW).unwrap();
         assert_eq!(validated.header.compression(), Ok(Compression::Gzip));
-        assert_eq!(crate::record_batch::records(&validated.bytes).unwrap().len(), 2);
+        assert_eq!(
+            crate::record_batch::records(&validated.bytes)
+                .unwrap()
+                .len(),
+            2
+        );
     }
 }

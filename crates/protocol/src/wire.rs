@@ -96,13 +96,21 @@ impl<'a> Reader<'a> {
     /// Creates a reader for one message, starting at the first of `bytes`.
     #[must_use]
     pub fn new(bytes: &'a Bytes) -> Self {
-        Self { bytes, position: 0, end: bytes.len(), elements_left: ARRAY_ELEMENTS_MAX }
+        Self {
+            bytes,
+            position: 0,
+            end: bytes.len(),
+            elements_left: ARRAY_ELEMENTS_MAX,
+        }
     }
 
     /// Lowers the number of elements that the remaining arrays may have in total.
     #[must_use]
     pub fn with_elements_max(self, elements_max: usize) -> Self {
-        Self { elements_left: self.elements_left.min(elements_max), ..self }
+        Self {
+            elements_left: self.elements_left.min(elements_max),
+            ..self
+        }
     }
 
     /// The number of elements that the remaining arrays may have in total.
@@ -140,7 +148,9 @@ impl<'a> Reader<'a> {
     /// [`DecodeError::Short`].
     pub fn take(&mut self, length: usize) -> Result<&'a [u8], DecodeError> {
         if length > self.remaining() {
-            return Err(DecodeError::Short { missing: length - self.remaining() });
+            return Err(DecodeError::Short {
+                missing: length - self.remaining(),
+            });
         }
         let start = self.position;
         self.position += length;
@@ -158,7 +168,10 @@ impl<'a> Reader<'a> {
     }
 
     fn fixed<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
-        Ok(self.take(N)?.try_into().expect("take returns the requested number of bytes"))
+        Ok(self
+            .take(N)?
+            .try_into()
+            .expect("take returns the requested number of bytes"))
     }
 }
 
@@ -248,7 +261,9 @@ impl Reader<'_> {
         if length == -1 {
             return Ok(None);
         }
-        usize::try_from(length).map(Some).map_err(|_| DecodeError::Length(length))
+        usize::try_from(length)
+            .map(Some)
+            .map_err(|_| DecodeError::Length(length))
     }
 
     /// A nullable string. Invalid UTF-8 sequences are replaced, as in Java. A string that would be too long to send
@@ -257,13 +272,19 @@ impl Reader<'_> {
     /// # Errors
     /// [`DecodeError::Short`], [`DecodeError::Length`].
     pub fn nullable_string(&mut self, flexible: bool) -> Result<Option<String>, DecodeError> {
-        let Some(length) = self.length(flexible, true)? else { return Ok(None) };
+        let Some(length) = self.length(flexible, true)? else {
+            return Ok(None);
+        };
         if length > STRING_BYTES_MAX {
-            return Err(DecodeError::Length(i64::try_from(length).unwrap_or(i64::MAX)));
+            return Err(DecodeError::Length(
+                i64::try_from(length).unwrap_or(i64::MAX),
+            ));
         }
         let text = String::from_utf8_lossy(self.take(length)?).into_owned();
         if text.len() > STRING_BYTES_MAX {
-            return Err(DecodeError::Length(i64::try_from(text.len()).unwrap_or(i64::MAX)));
+            return Err(DecodeError::Length(
+                i64::try_from(text.len()).unwrap_or(i64::MAX),
+            ));
         }
         Ok(Some(text))
     }
@@ -273,7 +294,8 @@ impl Reader<'_> {
     /// # Errors
     /// Those of [`Self::nullable_string`], and [`DecodeError::Null`].
     pub fn string(&mut self, flexible: bool) -> Result<String, DecodeError> {
-        self.nullable_string(flexible)?.ok_or(DecodeError::Null("string"))
+        self.nullable_string(flexible)?
+            .ok_or(DecodeError::Null("string"))
     }
 
     /// Nullable bytes that share the memory of the frame.
@@ -292,7 +314,8 @@ impl Reader<'_> {
     /// # Errors
     /// Those of [`Self::nullable_bytes`], and [`DecodeError::Null`].
     pub fn bytes(&mut self, flexible: bool) -> Result<Bytes, DecodeError> {
-        self.nullable_bytes(flexible)?.ok_or(DecodeError::Null("bytes"))
+        self.nullable_bytes(flexible)?
+            .ok_or(DecodeError::Null("bytes"))
     }
 
     /// The number of elements of an array; `None` for a null array.
@@ -301,11 +324,18 @@ impl Reader<'_> {
     /// [`DecodeError::Length`] if the number is negative, [`DecodeError::Elements`] if it exceeds the limit, and
     /// [`DecodeError::Short`] if it exceeds the number of remaining bytes.
     pub fn array_length(&mut self, flexible: bool) -> Result<Option<usize>, DecodeError> {
-        let Some(length) = self.length(flexible, false)? else { return Ok(None) };
-        self.elements_left = self.elements_left.checked_sub(length).ok_or(DecodeError::Elements)?;
+        let Some(length) = self.length(flexible, false)? else {
+            return Ok(None);
+        };
+        self.elements_left = self
+            .elements_left
+            .checked_sub(length)
+            .ok_or(DecodeError::Elements)?;
         // Each element takes at least one byte in every schema.
         if length > self.remaining() {
-            return Err(DecodeError::Short { missing: length - self.remaining() });
+            return Err(DecodeError::Short {
+                missing: length - self.remaining(),
+            });
         }
         Ok(Some(length))
     }
@@ -319,7 +349,9 @@ impl Reader<'_> {
         flexible: bool,
         mut read: impl FnMut(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<Option<Vec<T>>, DecodeError> {
-        let Some(length) = self.array_length(flexible)? else { return Ok(None) };
+        let Some(length) = self.array_length(flexible)? else {
+            return Ok(None);
+        };
         // Reserve no more memory than the frame itself takes. Longer arrays grow as their elements are decoded.
         let affordable = 1 + self.remaining() / size_of::<T>().max(1);
         let mut items = Vec::with_capacity(length.min(affordable));
@@ -337,7 +369,9 @@ impl Reader<'_> {
         match self.int8()? {
             -1 => Ok(false),
             1 => Ok(true),
-            _ => Err(DecodeError::Malformed("the marker of a nullable struct is neither -1 nor 1")),
+            _ => Err(DecodeError::Malformed(
+                "the marker of a nullable struct is neither -1 nor 1",
+            )),
         }
     }
 
@@ -349,7 +383,9 @@ impl Reader<'_> {
         match self.unsigned_varint()? {
             0 => Ok(false),
             1 => Ok(true),
-            _ => Err(DecodeError::Malformed("the marker of a tagged nullable struct is neither 0 nor 1")),
+            _ => Err(DecodeError::Malformed(
+                "the marker of a tagged nullable struct is neither 0 nor 1",
+            )),
         }
     }
 
@@ -371,16 +407,25 @@ impl Reader<'_> {
         for _ in 0..count {
             let tag = self.unsigned_varint()?;
             if previous.is_some_and(|previous| tag <= previous) {
-                return Err(DecodeError::Malformed("tagged fields are not in ascending order"));
+                return Err(DecodeError::Malformed(
+                    "tagged fields are not in ascending order",
+                ));
             }
             previous = Some(tag);
             let size = self.unsigned_varint()? as usize;
             if size > self.remaining() {
-                return Err(DecodeError::Short { missing: size - self.remaining() });
+                return Err(DecodeError::Short {
+                    missing: size - self.remaining(),
+                });
             }
-            let mut inner = Reader { end: self.position + size, ..*self };
+            let mut inner = Reader {
+                end: self.position + size,
+                ..*self
+            };
             if field(tag, &mut inner)? && inner.remaining() > 0 {
-                return Err(DecodeError::Malformed("a tagged field is longer than its content"));
+                return Err(DecodeError::Malformed(
+                    "a tagged field is longer than its content",
+                ));
             }
             self.elements_left = inner.elements_left;
             self.position += size;
@@ -413,7 +458,9 @@ impl Writer {
     /// Creates an empty buffer with room for `capacity` bytes.
     #[must_use]
     pub fn with_capacity(capacity: usize) -> Self {
-        Self { buffer: BytesMut::with_capacity(capacity) }
+        Self {
+            buffer: BytesMut::with_capacity(capacity),
+        }
     }
 
     /// Returns the written bytes.
@@ -487,7 +534,11 @@ impl Writer {
 
     /// A null string.
     pub fn null_string(&mut self, flexible: bool) {
-        if flexible { self.unsigned_varint(0) } else { self.int16(-1) }
+        if flexible {
+            self.unsigned_varint(0)
+        } else {
+            self.int16(-1)
+        }
     }
 
     /// Bytes, preceded by their length.
@@ -520,11 +571,17 @@ impl Writer {
 
     /// A null array.
     pub fn null_array(&mut self, flexible: bool) {
-        if flexible { self.unsigned_varint(0) } else { self.int32(-1) }
+        if flexible {
+            self.unsigned_varint(0)
+        } else {
+            self.int32(-1)
+        }
     }
 
     fn compact_length(&mut self, length: usize) {
-        self.unsigned_varint(u32::try_from(length + 1).expect("lengths on the wire fit in 31 bits"));
+        self.unsigned_varint(
+            u32::try_from(length + 1).expect("lengths on the wire fit in 31 bits"),
+        );
     }
 
     /// A tagged field. `write` writes its content.
@@ -532,7 +589,9 @@ impl Writer {
         let mut content = Self::new();
         write(&mut content);
         self.unsigned_varint(tag);
-        self.unsigned_varint(u32::try_from(content.len()).expect("lengths on the wire fit in 31 bits"));
+        self.unsigned_varint(
+            u32::try_from(content.len()).expect("lengths on the wire fit in 31 bits"),
+        );
         self.raw(&content.buffer);
     }
 }

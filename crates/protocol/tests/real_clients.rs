@@ -27,7 +27,10 @@ const BATCHES: [(&str, Compression, &[u8]); 10] = batches!("java" "rdkafka");
 
 fn rules() -> ValidationRules {
     ValidationRules {
-        topic_partition: TopicPartition { topic: TopicName::from("t"), partition: PartitionIndex(0) },
+        topic_partition: TopicPartition {
+            topic: TopicName::from("t"),
+            partition: PartitionIndex(0),
+        },
         max_message_bytes: 1 << 20,
         max_decompressed_message_bytes: usize::MAX,
         segment_bytes: 1 << 20,
@@ -45,7 +48,11 @@ fn batches_are_accepted_without_copying() {
     for (client, codec, bytes) in BATCHES {
         let bytes = Bytes::from_static(bytes);
         let validated = validate(bytes.clone(), &rules(), NOW).unwrap();
-        assert_eq!(validated.bytes.as_ptr(), bytes.as_ptr(), "{client} {codec:?}: the batch was copied");
+        assert_eq!(
+            validated.bytes.as_ptr(),
+            bytes.as_ptr(),
+            "{client} {codec:?}: the batch was copied"
+        );
         assert_eq!(validated.header.compression(), Ok(codec));
         assert_eq!(validated.header.record_count, 40);
     }
@@ -60,19 +67,38 @@ fn records_are_decoded() {
             assert_eq!(record.offset, n as i64);
             let key = format!("key-{}", n % 7);
             let value = format!("some text that repeats, number {n}");
-            let headers: Vec<_> =
-                record.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
+            let headers: Vec<_> = record
+                .headers
+                .iter()
+                .map(|(name, value)| (name.as_str(), value.as_deref()))
+                .collect();
             if client == "java" {
                 assert_eq!(record.key.as_deref(), Some(key.as_bytes()));
                 assert_eq!(record.value.as_deref(), Some(value.as_bytes()));
                 let number = n.to_string();
-                assert_eq!(headers, [("trace", Some(&b"abc"[..])), ("n", Some(number.as_bytes()))]);
+                assert_eq!(
+                    headers,
+                    [("trace", Some(&b"abc"[..])), ("n", Some(number.as_bytes()))]
+                );
             } else {
-                assert_eq!(record.key.as_deref(), (n % 5 != 0).then_some(key.as_bytes()));
-                assert_eq!(record.value.as_deref(), (n % 9 != 0).then_some(value.as_bytes()));
-                let expected = if n % 3 == 0 { vec![("trace", Some(&b"abc"[..])), ("empty", None)] } else { vec![] };
+                assert_eq!(
+                    record.key.as_deref(),
+                    (n % 5 != 0).then_some(key.as_bytes())
+                );
+                assert_eq!(
+                    record.value.as_deref(),
+                    (n % 9 != 0).then_some(value.as_bytes())
+                );
+                let expected = if n % 3 == 0 {
+                    vec![("trace", Some(&b"abc"[..])), ("empty", None)]
+                } else {
+                    vec![]
+                };
                 assert_eq!(headers, expected);
-                assert_eq!(record.timestamp, 1_700_000_000_000 + n as i64 * 3 - n as i64 % 4);
+                assert_eq!(
+                    record.timestamp,
+                    1_700_000_000_000 + n as i64 * 3 - n as i64 % 4
+                );
             }
         }
     }
@@ -86,7 +112,11 @@ fn batches_can_be_rebuilt_with_every_codec() {
             let target = Compression::from_code(code).unwrap();
             let rebuilt = recompress(bytes, target, None, 1 << 20).unwrap();
             assert!(crc_is_right(&rebuilt));
-            assert_eq!(records(&rebuilt).unwrap(), original, "{client} {codec:?} as {target:?}");
+            assert_eq!(
+                records(&rebuilt).unwrap(),
+                original,
+                "{client} {codec:?} as {target:?}"
+            );
             assert!(validate(rebuilt, &rules(), NOW).is_ok());
         }
     }
@@ -109,7 +139,10 @@ fn damage_with_a_correct_crc_is_harmless() {
                 let damaged = with_crc(damaged);
                 let _ = records(&damaged);
                 if let Ok(validated) = validate(damaged, &rules(), NOW) {
-                    assert_eq!(validated.header.record_count, 40, "{client} {codec:?} byte {position}");
+                    assert_eq!(
+                        validated.header.record_count, 40,
+                        "{client} {codec:?} byte {position}"
+                    );
                     assert_eq!(records(&validated.bytes).unwrap().len(), 40);
                 }
             }
@@ -119,7 +152,10 @@ fn damage_with_a_correct_crc_is_harmless() {
             let batch_length = i32::try_from(length - BatchHeader::LENGTH_OVERHEAD_BYTES).unwrap();
             cut[8..12].copy_from_slice(&batch_length.to_be_bytes());
             let cut = with_crc(cut);
-            assert!(validate(cut, &rules(), NOW).is_err(), "{client} {codec:?} {length}");
+            assert!(
+                validate(cut, &rules(), NOW).is_err(),
+                "{client} {codec:?} {length}"
+            );
         }
     }
 }
@@ -128,5 +164,8 @@ fn damage_with_a_correct_crc_is_harmless() {
 fn push_with_null_for_its_metrics_is_an_empty_one() {
     // The instance, the subscription, two bytes for the flag and the codec, null, and no tagged fields.
     let bytes = Bytes::from(vec![0; 16 + 4 + 2 + 1 + 1]);
-    assert_eq!(PushTelemetryRequest::decode(&mut Reader::new(&bytes), 0).unwrap(), PushTelemetryRequest::default());
+    assert_eq!(
+        PushTelemetryRequest::decode(&mut Reader::new(&bytes), 0).unwrap(),
+        PushTelemetryRequest::default()
+    );
 }

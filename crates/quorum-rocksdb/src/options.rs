@@ -1,8 +1,8 @@
 //! RocksDB options for a log of a few megabytes that is appended to, synced, and truncated at the front.
 
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode, InfoLogger, LogLevel,
-    LruCacheOptions, Options,
+    BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode,
+    InfoLogger, LogLevel, LruCacheOptions, Options,
 };
 
 /// The column family for entries. The key is the index, as eight bytes in big-endian order.
@@ -48,18 +48,26 @@ pub(crate) fn database() -> Options {
     options.set_table_cache_num_shard_bits(0);
     options.set_skip_stats_update_on_db_open(true);
     options.set_manifest_preallocation_size(64 * 1024);
-    options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Warn, |level, message| match level {
-        LogLevel::Error | LogLevel::Fatal => tracing::error!(message = message.trim_end(), "RocksDB"),
-        LogLevel::Warn => tracing::warn!(message = message.trim_end(), "RocksDB"),
-        // Every start logs hundreds of lines of options, regardless of the log level.
-        LogLevel::Debug | LogLevel::Info | LogLevel::Header => {}
-    }));
+    options.set_info_logger(InfoLogger::new_callback_logger(
+        LogLevel::Warn,
+        |level, message| match level {
+            LogLevel::Error | LogLevel::Fatal => {
+                tracing::error!(message = message.trim_end(), "RocksDB")
+            }
+            LogLevel::Warn => tracing::warn!(message = message.trim_end(), "RocksDB"),
+            // Every start logs hundreds of lines of options, regardless of the log level.
+            LogLevel::Debug | LogLevel::Info | LogLevel::Header => {}
+        },
+    ));
     options
 }
 
 pub(crate) fn families() -> Vec<ColumnFamilyDescriptor> {
     // RocksDB requires the default column family. It also preallocates disk space based on the largest one.
-    [DEFAULT, LOG, META].into_iter().map(|name| ColumnFamilyDescriptor::new(name, family())).collect()
+    [DEFAULT, LOG, META]
+        .into_iter()
+        .map(|name| ColumnFamilyDescriptor::new(name, family()))
+        .collect()
 }
 
 fn family() -> Options {

@@ -35,12 +35,17 @@ impl RocksDbStore {
     /// continue: it needs the metadata of another one.
     pub fn open(folder: &Path) -> io::Result<Self> {
         check_names(folder)?;
-        let database =
-            DB::open_cf_descriptors(&options::database(), folder, options::families()).map_err(opening_error)?;
+        let database = DB::open_cf_descriptors(&options::database(), folder, options::families())
+            .map_err(opening_error)?;
         let database = Arc::new(database);
         let last_index = last_index(&database)?;
         let sync_thread = SyncThread::start(Arc::clone(&database))?;
-        Ok(Self(RwLock::new(Some(OpenDatabase { database, sync_thread, last_index, failed: None }))))
+        Ok(Self(RwLock::new(Some(OpenDatabase {
+            database,
+            sync_thread,
+            last_index,
+            failed: None,
+        }))))
     }
 
     fn with<T>(&self, read: impl FnOnce(&OpenDatabase) -> io::Result<T>) -> io::Result<T> {
@@ -61,7 +66,10 @@ fn check_names(folder: &Path) -> io::Result<()> {
     for entry in entries {
         let name = entry?.file_name();
         // A database whose making was cut off has neither.
-        if [".log", ".sst"].iter().any(|suffix| name.to_string_lossy().ends_with(suffix)) {
+        if [".log", ".sst"]
+            .iter()
+            .any(|suffix| name.to_string_lossy().ends_with(suffix))
+        {
             let reason = "the file CURRENT is missing. Put it back if you have it";
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
@@ -76,29 +84,41 @@ fn closed() -> io::Error {
 /// The error of a start. RocksDB reports a manifest that is missing as an error of the disk, but it is damage.
 fn opening_error(error: rocksdb::Error) -> io::Error {
     let message = error.as_ref();
-    let lacks_manifest = message.contains("MANIFEST") && message.contains("No such file or directory");
-    if lacks_manifest { io::Error::new(io::ErrorKind::InvalidData, error) } else { to_io_error(error) }
+    let lacks_manifest =
+        message.contains("MANIFEST") && message.contains("No such file or directory");
+    if lacks_manifest {
+        io::Error::new(io::ErrorKind::InvalidData, error)
+    } else {
+        to_io_error(error)
+    }
 }
 
 pub(crate) fn to_io_error(error: rocksdb::Error) -> io::Error {
     let kind = match error.kind() {
         ErrorKind::Corruption => io::ErrorKind::InvalidData,
-        ErrorKind::IOError if error.as_ref().contains("No space left on device") => io::ErrorKind::StorageFull,
+        ErrorKind::IOError if error.as_ref().contains("No space left on device") => {
+            io::ErrorKind::StorageFull
+        }
         _ => io::ErrorKind::Other,
     };
     io::Error::new(kind, error)
 }
 
 fn family<'a>(database: &'a DB, name: &str) -> &'a ColumnFamily {
-    database.cf_handle(name).expect("both column families are created when the database is opened")
+    database
+        .cf_handle(name)
+        .expect("both column families are created when the database is opened")
 }
 
 fn last_index(database: &DB) -> io::Result<Option<u64>> {
     let mut entries = database.iterator_cf(family(database, LOG), IteratorMode::End);
-    let Some(last) = entries.next() else { return Ok(None) };
+    let Some(last) = entries.next() else {
+        return Ok(None);
+    };
     let (key, _) = last.map_err(to_io_error)?;
     let key = <[u8; 8]>::try_from(&*key);
-    let key = key.map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "an entry has an invalid key"))?;
+    let key =
+        key.map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "an entry has an invalid key"))?;
     Ok(Some(u64::from_be_bytes(key)))
 }
 
@@ -111,7 +131,9 @@ impl MetadataLogStore for RocksDbStore {
             }
             // Without bounds, the scan would have to skip all removed entries.
             let mut bounds = ReadOptions::default();
-            bounds.set_iterate_range(indexes.start.to_be_bytes().to_vec()..indexes.end.to_be_bytes().to_vec());
+            bounds.set_iterate_range(
+                indexes.start.to_be_bytes().to_vec()..indexes.end.to_be_bytes().to_vec(),
+            );
             let start = indexes.start.to_be_bytes();
             let mode = IteratorMode::From(&start, Direction::Forward);
             let mut size_bytes = 0_usize;
@@ -128,16 +150,28 @@ impl MetadataLogStore for RocksDbStore {
     }
 
     fn last_entry(&self) -> io::Result<Option<Bytes>> {
-        self.with(|OpenDatabase { database, last_index, .. }| {
-            let Some(index) = last_index else { return Ok(None) };
-            let entry = database.get_cf(family(database, LOG), index.to_be_bytes()).map_err(to_io_error)?;
-            Ok(entry.map(Bytes::from))
-        })
+        self.with(
+            |OpenDatabase {
+                 database,
+                 last_index,
+                 ..
+             }| {
+                let Some(index) = last_index else {
+                    return Ok(None);
+                };
+                let entry = database
+                    .get_cf(family(database, LOG), index.to_be_bytes())
+                    .map_err(to_io_error)?;
+                Ok(entry.map(Bytes::from))
+            },
+        )
     }
 
     fn value(&self, value: StoredValue) -> io::Result<Option<Bytes>> {
         self.with(|OpenDatabase { database, .. }| {
-            let bytes = database.get_cf(family(database, META), value.name()).map_err(to_io_error)?;
+            let bytes = database
+                .get_cf(family(database, META), value.name())
+                .map_err(to_io_error)?;
             Ok(bytes.map(Bytes::from))
         })
     }
@@ -155,7 +189,11 @@ impl MetadataLogStore for RocksDbStore {
             batch.delete_range_cf(log, removed.start.to_be_bytes(), removed.end.to_be_bytes());
             // Entries are removed at the front or the back, never in the middle.
             if last_index.is_some_and(|last| removed.contains(&last)) {
-                let entry_at = |index: u64| open.database.get_pinned_cf(log, index.to_be_bytes()).map_err(to_io_error);
+                let entry_at = |index: u64| {
+                    open.database
+                        .get_pinned_cf(log, index.to_be_bytes())
+                        .map_err(to_io_error)
+                };
                 last_index = match removed.start.checked_sub(1) {
                     Some(before) if entry_at(before)?.is_some() => Some(before),
                     _ => None,
@@ -186,7 +224,14 @@ impl MetadataLogStore for RocksDbStore {
     }
 
     fn close(&self) {
-        let Some(OpenDatabase { database, sync_thread, .. }) = self.0.write().take() else { return };
+        let Some(OpenDatabase {
+            database,
+            sync_thread,
+            ..
+        }) = self.0.write().take()
+        else {
+            return;
+        };
         // Everything written must be durable once the store is closed, even if nobody requested a sync.
         if let Err(error) = database.flush_wal(true) {
             tracing::error!(%error, "cannot sync the metadata log while closing it");

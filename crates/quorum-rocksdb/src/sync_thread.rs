@@ -22,8 +22,13 @@ pub(crate) struct SyncThread {
 impl SyncThread {
     pub(crate) fn start(database: Arc<DB>) -> io::Result<Self> {
         let (waiting, queue) = channel();
-        #[expect(clippy::disallowed_methods, reason = "RocksDB is never part of a simulation")]
-        let builder = Builder::new().name("dohle-quorum-sync".to_owned()).stack_size(STACK_BYTES);
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "RocksDB is never part of a simulation"
+        )]
+        let builder = Builder::new()
+            .name("dohle-quorum-sync".to_owned())
+            .stack_size(STACK_BYTES);
         let thread = builder.spawn(move || run(&database, &queue))?;
         Ok(Self { waiting, thread })
     }
@@ -31,7 +36,9 @@ impl SyncThread {
     /// Calls `when_durable` once everything written so far is durable.
     pub(crate) fn sync(&self, when_durable: SyncCallback) {
         if let Err(unsent) = self.waiting.send(when_durable) {
-            unsent.0(Err(io::Error::other("the sync thread of the metadata log has terminated")));
+            unsent.0(Err(io::Error::other(
+                "the sync thread of the metadata log has terminated",
+            )));
         }
     }
 

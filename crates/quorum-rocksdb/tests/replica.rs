@@ -8,7 +8,9 @@ use dohle_config::ServerConfig;
 use dohle_model::{BrokerId, DirectoryId, Uuid};
 use dohle_protocol::messages::broker_registration_request::Feature;
 use dohle_protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
-use dohle_quorum::{Endpoints, MetadataLogStore, OpenStore, Quorum, QuorumError, QuorumOptions, StandaloneLink};
+use dohle_quorum::{
+    Endpoints, MetadataLogStore, OpenStore, Quorum, QuorumError, QuorumOptions, StandaloneLink,
+};
 use dohle_quorum_rocksdb::RocksDbStore;
 use dohle_seams::live::LiveDisk;
 use dohle_seams::{Disk, Environment, OpenMode};
@@ -17,8 +19,9 @@ use tokio::runtime::Handle;
 const CLUSTER_ID: &str = "a-cluster-of-one-node1";
 
 async fn try_start(folder: &Path) -> Result<Quorum, QuorumError> {
-    let open_store: OpenStore =
-        Box::new(|folder| RocksDbStore::open(folder).map(|store| Arc::new(store) as Arc<dyn MetadataLogStore>));
+    let open_store: OpenStore = Box::new(|folder| {
+        RocksDbStore::open(folder).map(|store| Arc::new(store) as Arc<dyn MetadataLogStore>)
+    });
     Quorum::start(QuorumOptions {
         has_partitions: false,
         environment: Environment::live(Handle::current(), Handle::current()),
@@ -67,9 +70,16 @@ async fn decisions_survive_restarts() {
         let image = quorum.controller().image();
         assert_eq!(image.next_producer_id(), next_producer_id);
         let response = register(&quorum, life).await;
-        assert_eq!((response.error_code, response.broker_epoch), (0, i64::from(life) - 1));
+        assert_eq!(
+            (response.error_code, response.broker_epoch),
+            (0, i64::from(life) - 1)
+        );
         for _ in 0..10 {
-            let (first, count) = quorum.controller().allocate_producer_ids(BrokerId(1)).await.unwrap();
+            let (first, count) = quorum
+                .controller()
+                .allocate_producer_ids(BrokerId(1))
+                .await
+                .unwrap();
             assert_eq!(first.0, next_producer_id);
             next_producer_id += i64::from(count);
         }
@@ -83,13 +93,24 @@ async fn log_that_lost_synced_entries_is_rejected() {
     let quorum = try_start(folder.path()).await.unwrap();
     register(&quorum, 1).await;
     for _ in 0..50 {
-        quorum.controller().allocate_producer_ids(BrokerId(1)).await.unwrap();
+        quorum
+            .controller()
+            .allocate_producer_ids(BrokerId(1))
+            .await
+            .unwrap();
     }
     quorum.shutdown().await;
     // RocksDB accepts this as a torn tail.
     let store = folder.path().join("__cluster_metadata-0/quorum");
-    let logs = LiveDisk.list(&store).unwrap().into_iter().filter(|entry| entry.name.ends_with(".log"));
-    let log = logs.map(|entry| store.join(entry.name)).next_back().unwrap();
+    let logs = LiveDisk
+        .list(&store)
+        .unwrap()
+        .into_iter()
+        .filter(|entry| entry.name.ends_with(".log"));
+    let log = logs
+        .map(|entry| store.join(entry.name))
+        .next_back()
+        .unwrap();
     let log = LiveDisk.open(&log, OpenMode::ReadWrite).unwrap();
     log.set_size(log.size_bytes().unwrap() * 3 / 4).unwrap();
     let error = try_start(folder.path()).await.unwrap_err();

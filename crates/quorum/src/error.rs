@@ -64,7 +64,9 @@ pub enum QuorumError {
         reason: String,
     },
     /// The log has lost entries that had been durable.
-    #[error("{path} has lost metadata: its log ends at {found} but was durable up to {expected}. {JOIN_OR_RECOVER}")]
+    #[error(
+        "{path} has lost metadata: its log ends at {found} but was durable up to {expected}. {JOIN_OR_RECOVER}"
+    )]
     LogLost {
         /// The folder.
         path: PathBuf,
@@ -85,7 +87,9 @@ pub enum QuorumError {
         path: PathBuf,
     },
     /// The folder changes hands between an Apache Kafka and this broker.
-    #[error("{path}: `dohle storage {command}` was interrupted. Run it again: it continues where it stopped")]
+    #[error(
+        "{path}: `dohle storage {command}` was interrupted. Run it again: it continues where it stopped"
+    )]
     Interrupted {
         /// The folder.
         path: PathBuf,
@@ -93,7 +97,9 @@ pub enum QuorumError {
         command: &'static str,
     },
     /// The metadata in the folder is being replaced.
-    #[error("{path}: `dohle recover {command}` was interrupted. Run it again: it continues where it stopped")]
+    #[error(
+        "{path}: `dohle recover {command}` was interrupted. Run it again: it continues where it stopped"
+    )]
     RecoveryInterrupted {
         /// The folder.
         path: PathBuf,
@@ -110,7 +116,9 @@ pub enum QuorumError {
         path: PathBuf,
     },
     /// The log belongs to a quorum whose only voter was this node with another directory ID.
-    #[error("{path} contains the metadata log of {voter}, its only voter, but this replica is {replica}")]
+    #[error(
+        "{path} contains the metadata log of {voter}, its only voter, but this replica is {replica}"
+    )]
     ForeignLog {
         /// The folder.
         path: PathBuf,
@@ -154,7 +162,10 @@ impl QuorumError {
     pub(crate) fn opening(path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
         move |source| match source.kind() {
-            io::ErrorKind::InvalidData => Self::Damaged { path, reason: source.to_string() },
+            io::ErrorKind::InvalidData => Self::Damaged {
+                path,
+                reason: source.to_string(),
+            },
             _ => Self::Storage { path, source },
         }
     }
@@ -165,7 +176,9 @@ impl QuorumError {
         match self {
             Self::NotController { .. } | Self::Stopped => ErrorCode::NotController,
             // Clients try again after these.
-            Self::TimedOut | Self::OutcomeUnknown | Self::Unreachable(_) => ErrorCode::RequestTimedOut,
+            Self::TimedOut | Self::OutcomeUnknown | Self::Unreachable(_) => {
+                ErrorCode::RequestTimedOut
+            }
             Self::Refused(error) => *error,
             Self::EarlierRelease(_) => ErrorCode::UnsupportedVersion,
             Self::Failed(_)

@@ -36,8 +36,8 @@ pub use consensus::replica_service::ReplicaService;
 pub use consensus::voter_change_error::VoterChangeError;
 pub use consensus::voter_changes::{VoterChanges, VoterRequest};
 pub use controller::handle::{
-    CLUSTER_METADATA, CommittedResponse, ControllerCall, ControllerHandle, ControllerKind, ControllerLink,
-    ControllerResponse, EitherCall, EitherResponse, describe_quorum_request,
+    CLUSTER_METADATA, CommittedResponse, ControllerCall, ControllerHandle, ControllerKind,
+    ControllerLink, ControllerResponse, EitherCall, EitherResponse, describe_quorum_request,
 };
 pub use controller::operation::{ControllerRequest, Decide, ResponseTimeout};
 pub use controller::statistics::DecisionStatistics;
@@ -47,8 +47,8 @@ pub use following::feed::MetadataFeed;
 pub use following::follower::{MetadataFollower, replay_response};
 pub use following::subscription::{DeltaSubscription, MetadataProvenance, OwnFounding};
 pub use kraft::adoption::{
-    AdoptedMetadata, Adoption, AdoptionError, Finalization, Release, ReleaseError, ReleaseTarget, ReleasedLog,
-    ReleasedMetadata, WayBack,
+    AdoptedMetadata, Adoption, AdoptionError, Finalization, Release, ReleaseError, ReleaseTarget,
+    ReleasedLog, ReleasedMetadata, WayBack,
 };
 pub use kraft::observer::error::{KafkaResponseError, ObserverError};
 pub use kraft::observer::{KafkaObserver, KafkaQuorumView, Observation};

@@ -23,5 +23,9 @@ pub async fn offload_if<T: Send + 'static>(
     pool: &dyn Offload,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
-    if is_long { pool.run(work).await } else { work() }
+    if is_long {
+        pool.run(work).await
+    } else {
+        work()
+    }
 }

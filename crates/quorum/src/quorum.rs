@@ -169,9 +169,15 @@ impl Quorum {
         let seed = options.environment.randomness.below(u64::MAX);
         let path = options.metadata_directory.clone();
         let runtime = options.environment.control_runtime.clone();
-        match runtime.spawn(SeededRuntime::scope(seed, start(options))).await {
+        match runtime
+            .spawn(SeededRuntime::scope(seed, start(options)))
+            .await
+        {
             Ok(started) => started,
-            Err(error) => Err(QuorumError::Start { path, reason: error.to_string() }),
+            Err(error) => Err(QuorumError::Start {
+                path,
+                reason: error.to_string(),
+            }),
         }
     }
 
@@ -220,8 +226,16 @@ impl Quorum {
         };
         tokio::pin!(known);
         if timeout(QUIET_START, &mut known).await.is_err() {
-            let voters: Vec<i32> = self.metrics.voter_keys().iter().map(|voter| voter.id).collect();
-            tracing::info!(?voters, "waiting for the other controllers: a majority of the voters must be running");
+            let voters: Vec<i32> = self
+                .metrics
+                .voter_keys()
+                .iter()
+                .map(|voter| voter.id)
+                .collect();
+            tracing::info!(
+                ?voters,
+                "waiting for the other controllers: a majority of the voters must be running"
+            );
             tokio::select! {
                 () = known => {}
                 failure = self.failed() => return Err(QuorumError::Failed(failure)),
@@ -248,17 +262,29 @@ impl Quorum {
     }
 
     async fn transfer_leadership(&self) {
-        let Some(successor) = self.metrics.successor() else { return };
+        let Some(successor) = self.metrics.successor() else {
+            return;
+        };
         tracing::info!(to = %successor, "handing over the active controller");
         let mut metrics = self.raft.metrics();
         let handed_over = async {
             self.raft.trigger().transfer_leader(successor).await.ok()?;
-            while metrics.borrow_watched().current_leader.is_none_or(|leader| leader == self.service.own_key) {
+            while metrics
+                .borrow_watched()
+                .current_leader
+                .is_none_or(|leader| leader == self.service.own_key)
+            {
                 metrics.changed().await.ok()?;
             }
             Some(())
         };
-        if timeout(HANDOVER_MAX + self.metrics.timeouts.lease(Instant::now()), handed_over).await.is_err() {
+        if timeout(
+            HANDOVER_MAX + self.metrics.timeouts.lease(Instant::now()),
+            handed_over,
+        )
+        .await
+        .is_err()
+        {
             tracing::warn!("no other controller took over in time");
         }
     }
@@ -303,7 +329,12 @@ impl Quorum {
     async fn close(&mut self) {
         std::mem::take(&mut self.tasks).end().await;
         // If no other voter has taken over, the controller has made decisions until now.
-        if let Some(way_back) = self.service.way_back.as_ref().filter(|_| self.metrics.leads()) {
+        if let Some(way_back) = self
+            .service
+            .way_back
+            .as_ref()
+            .filter(|_| self.metrics.leads())
+        {
             way_back.settle(&self.raft, &self.metrics).await;
         }
         if let Err(error) = self.raft.shutdown().await {
@@ -337,9 +368,21 @@ struct StoredState {
 
 async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let startup = Startup::new(&options);
-    let Startup { environment, config, folder, publications, .. } = &startup;
+    let Startup {
+        environment,
+        config,
+        folder,
+        publications,
+        ..
+    } = &startup;
     let (unsnapshotted, unsnapshotted_bytes) = watch::channel(0);
-    let opened = startup.open(options.metadata_directory, unsnapshotted, options.open_store).await?;
+    let opened = startup
+        .open(
+            options.metadata_directory,
+            unsnapshotted,
+            options.open_store,
+        )
+        .await?;
     let StoredState {
         store,
         log,
@@ -352,15 +395,32 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         moved_voters,
         is_recovered,
     } = opened;
-    let durable_end = DurableEnd { log: Arc::clone(&synced_end), snapshots: machine.snapshots() };
+    let durable_end = DurableEnd {
+        log: Arc::clone(&synced_end),
+        snapshots: machine.snapshots(),
+    };
     let id = config.node_id.0;
-    let replica = if adopted.is_some() { voter_key(id) } else { own_key(id, options.directory_id, &new_cluster) };
-    let way_back = adopted.filter(|adopted| !adopted.is_finalized).map(|adopted| Arc::new(WayBack::new(adopted)));
+    let replica = if adopted.is_some() {
+        voter_key(id)
+    } else {
+        own_key(id, options.directory_id, &new_cluster)
+    };
+    let way_back = adopted
+        .filter(|adopted| !adopted.is_finalized)
+        .map(|adopted| Arc::new(WayBack::new(adopted)));
     let progress = log.progress();
     let (reverted, reverted_replicas) = mpsc::channel(1);
-    let peers = startup.peers(Arc::clone(&options.replicas), replica, reverted, machine.snapshots());
+    let peers = startup.peers(
+        Arc::clone(&options.replicas),
+        replica,
+        reverted,
+        machine.snapshots(),
+    );
     let knows_cluster = options.has_partitions || is_recovered;
-    let (raft, metrics) = match startup.start_raft(peers, log, machine, moved_voters, knows_cluster).await {
+    let (raft, metrics) = match startup
+        .start_raft(peers, log, machine, moved_voters, knows_cluster)
+        .await
+    {
         Ok(started) => started,
         Err(error) => {
             environment.offload.run(move || store.close()).await;
@@ -375,9 +435,20 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let (active_sender, active_in) = watch::channel(None);
     let mut quorum = Quorum {
         raft: raft.clone(),
-        service: startup.replica_service(changes.clone(), durable_end, Arc::clone(&lost_entries), way_back.clone()),
+        service: startup.replica_service(
+            changes.clone(),
+            durable_end,
+            Arc::clone(&lost_entries),
+            way_back.clone(),
+        ),
         metrics: metrics.clone(),
-        controller: ControllerHandle::local(mailbox, changes.clone(), link, Arc::clone(publications), config),
+        controller: ControllerHandle::local(
+            mailbox,
+            changes.clone(),
+            link,
+            Arc::clone(publications),
+            config,
+        ),
         publications: Arc::clone(publications),
         store,
         synced_end,
@@ -389,13 +460,14 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         tasks: Tasks::default(),
     };
     disable_elections_if_entries_are_lost(&raft, &lost_entries);
-    let is_alone = match take_part(&quorum.service, &*options.replicas, new_cluster.founders()).await {
-        Ok(is_alone) => is_alone,
-        Err(error) => {
-            quorum.shutdown().await;
-            return Err(error);
-        }
-    };
+    let is_alone =
+        match take_part(&quorum.service, &*options.replicas, new_cluster.founders()).await {
+            Ok(is_alone) => is_alone,
+            Err(error) => {
+                quorum.shutdown().await;
+                return Err(error);
+            }
+        };
 
     if end.is_none() && metrics.foundings.knows_cluster() && !is_alone {
         tracing::warn!(
@@ -407,26 +479,63 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         quorum.tasks.0.push(tokio::spawn(watch.run()));
     }
     let founding = quorum.service().found_quorum(Arc::clone(&options.replicas));
-    let actor = startup.controller_actor(&quorum, options.replicas, new_cluster, operations, active_sender);
-    let stalls = stalls::watch(progress, folder.clone(), quorum.stall_max, startup.failure.clone());
+    let actor = startup.controller_actor(
+        &quorum,
+        options.replicas,
+        new_cluster,
+        operations,
+        active_sender,
+    );
+    let stalls = stalls::watch(
+        progress,
+        folder.clone(),
+        quorum.stall_max,
+        startup.failure.clone(),
+    );
     let watched = watch_for_failure(raft.clone(), actor.run(), startup.failure.clone());
     quorum.tasks.0.extend([
         tokio::spawn(stalls),
         tokio::spawn(founding),
-        tokio::spawn(forget_moves(metrics.clone(), environment.clone(), folder.clone())),
-        tokio::spawn(SeededRuntime::scope(environment.randomness.below(u64::MAX), watched)),
-        tokio::spawn(snapshot_trigger::run(raft.clone(), Arc::clone(config), unsnapshotted_bytes)),
-        tokio::spawn(snapshot_trigger::repair(raft.clone(), quorum.service.durable_end.snapshots.clone())),
+        tokio::spawn(forget_moves(
+            metrics.clone(),
+            environment.clone(),
+            folder.clone(),
+        )),
+        tokio::spawn(SeededRuntime::scope(
+            environment.randomness.below(u64::MAX),
+            watched,
+        )),
+        tokio::spawn(snapshot_trigger::run(
+            raft.clone(),
+            Arc::clone(config),
+            unsnapshotted_bytes,
+        )),
+        tokio::spawn(snapshot_trigger::repair(
+            raft.clone(),
+            quorum.service.durable_end.snapshots.clone(),
+        )),
         tokio::spawn(Arc::clone(&quorum.synced_end).keep()),
-        tokio::spawn(announce_leader(raft.clone(), metrics.clone(), Arc::clone(&options.controllers))),
+        tokio::spawn(announce_leader(
+            raft.clone(),
+            metrics.clone(),
+            Arc::clone(&options.controllers),
+        )),
         tokio::spawn(send_again(raft, reverted_replicas)),
     ]);
     if is_alone && let Err(error) = quorum.wait_until_active().await {
         quorum.shutdown().await;
         return Err(error);
     }
-    let Startup { config, replaced, .. } = startup;
-    let membership = Membership { changes, metrics, link: options.controllers, config, replaced };
+    let Startup {
+        config, replaced, ..
+    } = startup;
+    let membership = Membership {
+        changes,
+        metrics,
+        link: options.controllers,
+        config,
+        replaced,
+    };
     quorum.tasks.0.push(tokio::spawn(membership.run()));
     Ok(quorum)
 }
@@ -454,7 +563,10 @@ impl Startup {
         let offload = &options.environment.offload;
         Self {
             snapshot_work: offload.pool("snapshots", SNAPSHOT_THREADS),
-            environment: Environment { offload: offload.pool("quorum", LOG_THREADS), ..options.environment.clone() },
+            environment: Environment {
+                offload: offload.pool("quorum", LOG_THREADS),
+                ..options.environment.clone()
+            },
             config: Arc::clone(&options.config),
             cluster_id: options.cluster_id.as_str().into(),
             directory_id: options.directory_id,
@@ -472,18 +584,32 @@ impl Startup {
         unsnapshotted: watch::Sender<u64>,
         open_store: OpenStore,
     ) -> Result<StoredState, QuorumError> {
-        let (environment, snapshot_work) = (self.environment.clone(), Arc::clone(&self.snapshot_work));
+        let (environment, snapshot_work) =
+            (self.environment.clone(), Arc::clone(&self.snapshot_work));
         let (folder, publications) = (self.folder.clone(), Arc::clone(&self.publications));
         let config = Arc::clone(&self.config);
         let opening = move || {
             if !has_metadata_log(&*environment.disk, &metadata_directory)? {
-                NewCluster::convert_initial_snapshot(&environment.disk, &metadata_directory, &config)
-                    .map_err(QuorumError::storage(&folder))?;
+                NewCluster::convert_initial_snapshot(
+                    &environment.disk,
+                    &metadata_directory,
+                    &config,
+                )
+                .map_err(QuorumError::storage(&folder))?;
             }
-            open(&environment, snapshot_work, &metadata_directory, &folder, publications, unsnapshotted, open_store)
+            open(
+                &environment,
+                snapshot_work,
+                &metadata_directory,
+                &folder,
+                publications,
+                unsnapshotted,
+                open_store,
+            )
         };
         let opened = self.environment.offload.run(opening).await?;
-        if let Err(error) = regain_lost_entries(&opened.log, opened.end, &opened.lost_entries).await {
+        if let Err(error) = regain_lost_entries(&opened.log, opened.end, &opened.lost_entries).await
+        {
             let store = opened.store;
             self.environment.offload.run(move || store.close()).await;
             return Err(QuorumError::storage(&self.folder)(error));
@@ -498,7 +624,8 @@ impl Startup {
         reverted: mpsc::Sender<(ReplicaKey, oneshot::Sender<()>)>,
         snapshots: SnapshotStore,
     ) -> Peers {
-        let answer_max_ms = u64::try_from(self.config.controller_quorum_request_timeout_ms).unwrap_or(0);
+        let answer_max_ms =
+            u64::try_from(self.config.controller_quorum_request_timeout_ms).unwrap_or(0);
         Peers {
             link,
             members: Arc::default(),
@@ -524,15 +651,29 @@ impl Startup {
         moved_voters: MovedVoters,
         knows_cluster: bool,
     ) -> Result<(Raft, Metrics), QuorumError> {
-        let failed =
-            |reason: &dyn fmt::Display| QuorumError::Start { path: self.folder.clone(), reason: reason.to_string() };
+        let failed = |reason: &dyn fmt::Display| QuorumError::Start {
+            path: self.folder.clone(),
+            reason: reason.to_string(),
+        };
         let (timeouts, members) = (Arc::clone(&peers.timeouts), Arc::clone(&peers.members));
-        let config = raft_config(&timeouts, &self.cluster_id).validate().map_err(|error| failed(&error))?;
+        let config = raft_config(&timeouts, &self.cluster_id)
+            .validate()
+            .map_err(|error| failed(&error))?;
         let own_key = peers.own_key;
         let raft = Raft::new(own_key, Arc::new(config), peers, log, machine).await;
         let raft = raft.map_err(|error| failed(&error))?;
-        let (static_voters, publications) = (StaticVoters::new(&self.config), Arc::clone(&self.publications));
-        let metrics = Metrics::new(raft.metrics(), timeouts, static_voters, moved_voters, publications, knows_cluster);
+        let (static_voters, publications) = (
+            StaticVoters::new(&self.config),
+            Arc::clone(&self.publications),
+        );
+        let metrics = Metrics::new(
+            raft.metrics(),
+            timeouts,
+            static_voters,
+            moved_voters,
+            publications,
+            knows_cluster,
+        );
         metrics.on_answer(own_key, self.directory_id);
         let _ = members.set(metrics.clone());
         Ok((raft, metrics))
@@ -552,7 +693,12 @@ impl Startup {
             own_key,
             own_directory: self.directory_id,
             own_endpoints,
-            listener: self.config.controller_listener_names.first().cloned().unwrap_or_default(),
+            listener: self
+                .config
+                .controller_listener_names
+                .first()
+                .cloned()
+                .unwrap_or_default(),
             randomness: Arc::clone(&self.environment.randomness),
             one_at_a_time: Arc::default(),
         }
@@ -577,7 +723,10 @@ impl Startup {
             config: Arc::clone(&self.config),
             started: Instant::now(),
             changes,
-            environment: Environment { offload: Arc::clone(&self.snapshot_work), ..self.environment.clone() },
+            environment: Environment {
+                offload: Arc::clone(&self.snapshot_work),
+                ..self.environment.clone()
+            },
             folder: self.folder.clone(),
             received: Arc::default(),
             durable_end,
@@ -588,7 +737,12 @@ impl Startup {
         }
     }
 
-    fn kafka_watch(&self, way_back: Arc<WayBack>, metrics: Metrics, link: Arc<dyn ReplicaLink>) -> KafkaWatch {
+    fn kafka_watch(
+        &self,
+        way_back: Arc<WayBack>,
+        metrics: Metrics,
+        link: Arc<dyn ReplicaLink>,
+    ) -> KafkaWatch {
         KafkaWatch {
             way_back,
             metrics,
@@ -633,7 +787,9 @@ impl Startup {
 }
 
 fn disable_elections_if_entries_are_lost(raft: &Raft, lost_entries: &LostEntries) {
-    let Some(end) = lost_entries.end() else { return };
+    let Some(end) = lost_entries.end() else {
+        return;
+    };
     raft.runtime_config().elect(false);
     tracing::warn!(
         missing_up_to = end.index,
@@ -667,30 +823,56 @@ fn open(
     let store = open_store(&store_folder).map_err(QuorumError::opening(&store_folder))?;
     let offload = &environment.offload;
     let opened = (|| {
-        let synced_end = Arc::new(SyncedEnd::open(Arc::clone(disk), Arc::clone(offload), folder).map_err(storage())?);
-        let log = LogStore::new(Arc::clone(&store), Arc::clone(&synced_end), offload.pool(STORE_POOL, 1));
+        let synced_end = Arc::new(
+            SyncedEnd::open(Arc::clone(disk), Arc::clone(offload), folder).map_err(storage())?,
+        );
+        let log = LogStore::new(
+            Arc::clone(&store),
+            Arc::clone(&synced_end),
+            offload.pool(STORE_POOL, 1),
+        );
         let mut end = log.end().map_err(storage())?.as_ref().map(position);
         if end < synced_end.get() {
             let show = |position: Option<(u64, u64)>| {
-                position.map_or("nothing".to_owned(), |(term, index)| format!("entry {index} of term {term}"))
+                position.map_or("nothing".to_owned(), |(term, index)| {
+                    format!("entry {index} of term {term}")
+                })
             };
             let (found, expected) = (show(end), show(synced_end.get()));
-            return Err(QuorumError::LogLost { path: store_folder.clone(), found, expected });
+            return Err(QuorumError::LogLost {
+                path: store_folder.clone(),
+                found,
+                expected,
+            });
         }
         let (disk, offload) = (Arc::clone(disk), Arc::clone(offload));
-        let mut lost_entries = LostEntries::open(Arc::clone(&disk), offload, folder).map_err(storage())?;
+        let mut lost_entries =
+            LostEntries::open(Arc::clone(&disk), offload, folder).map_err(storage())?;
         let purged = log.purged().map_err(storage())?;
-        let machine =
-            StateMachine::open(disk, snapshot_work, folder.to_owned(), purged.is_some(), publications, unsnapshotted)
-                .map_err(storage())?;
+        let machine = StateMachine::open(
+            disk,
+            snapshot_work,
+            folder.to_owned(),
+            purged.is_some(),
+            publications,
+            unsnapshotted,
+        )
+        .map_err(storage())?;
         let snapshot = machine.snapshots().current().map(|(meta, _)| meta);
         let snapshot_end = snapshot.as_ref().and_then(|meta| meta.last_log_id);
         if snapshot_end.map(|end| end.index) < purged.map(|purged| purged.index) {
-            let members = log.last_membership().map_err(storage())?.or(snapshot.map(|meta| meta.last_membership));
-            let Some(snapshot_end) = snapshot_end.filter(|_| members.is_some_and(|it| it.voter_ids().count() > 1))
+            let members = log
+                .last_membership()
+                .map_err(storage())?
+                .or(snapshot.map(|meta| meta.last_membership));
+            let Some(snapshot_end) =
+                snapshot_end.filter(|_| members.is_some_and(|it| it.voter_ids().count() > 1))
             else {
                 let reason = "the snapshot with the beginning of the metadata log is missing";
-                return Err(QuorumError::Damaged { path: folder.to_owned(), reason: reason.to_owned() });
+                return Err(QuorumError::Damaged {
+                    path: folder.to_owned(),
+                    reason: reason.to_owned(),
+                });
             };
             tracing::warn!(
                 snapshot_end = snapshot_end.index + 1,
@@ -698,7 +880,9 @@ fn open(
                  copies the rest from the others"
             );
             lost_entries.lose_at_start(end).map_err(storage())?;
-            synced_end.reset_at_start(position(&snapshot_end)).map_err(storage())?;
+            synced_end
+                .reset_at_start(position(&snapshot_end))
+                .map_err(storage())?;
             log.restart_after(snapshot_end).map_err(storage())?;
             end = Some(position(&snapshot_end));
         }
@@ -734,7 +918,11 @@ fn open(
 }
 
 /// Takes note if the last run received lost entries again, but could not record it any more.
-async fn regain_lost_entries(log: &LogStore, end: Option<Position>, lost_entries: &LostEntries) -> io::Result<()> {
+async fn regain_lost_entries(
+    log: &LogStore,
+    end: Option<Position>,
+    lost_entries: &LostEntries,
+) -> io::Result<()> {
     if lost_entries.end().is_some() {
         log.sync().await?;
         lost_entries.regain(end).await?;
@@ -773,10 +961,18 @@ fn raft_config(timeouts: &Timeouts, cluster_id: &str) -> Config {
 
 /// The identity of this replica. The voters that `controller.quorum.voters` lists have no directory ids.
 fn own_key(id: i32, directory: DirectoryId, new_cluster: &NewCluster) -> ReplicaKey {
-    let without_directory = ReplicaKey { id, directory: DirectoryId::UNASSIGNED };
-    let is_listed =
-        new_cluster.founders().is_some_and(|founders| founders.iter().any(|(key, _)| *key == without_directory));
-    if is_listed { without_directory } else { ReplicaKey { id, directory } }
+    let without_directory = ReplicaKey {
+        id,
+        directory: DirectoryId::UNASSIGNED,
+    };
+    let is_listed = new_cluster
+        .founders()
+        .is_some_and(|founders| founders.iter().any(|(key, _)| *key == without_directory));
+    if is_listed {
+        without_directory
+    } else {
+        ReplicaKey { id, directory }
+    }
 }
 
 /// Founds the quorum, or rejoins the one recorded in the log. Every founding voter does the former, with the same
@@ -786,16 +982,36 @@ async fn take_part(
     link: &dyn ReplicaLink,
     founders: Option<&[(ReplicaKey, Endpoints)]>,
 ) -> Result<bool, QuorumError> {
-    let (ReplicaService { raft, config, folder, .. }, replica) = (service, service.own_key);
-    let failed = |reason: &dyn fmt::Display| QuorumError::Start { path: folder.to_owned(), reason: reason.to_string() };
-    if !raft.is_initialized().await.map_err(|error| failed(&error))? {
+    let (
+        ReplicaService {
+            raft,
+            config,
+            folder,
+            ..
+        },
+        replica,
+    ) = (service, service.own_key);
+    let failed = |reason: &dyn fmt::Display| QuorumError::Start {
+        path: folder.to_owned(),
+        reason: reason.to_string(),
+    };
+    if !raft
+        .is_initialized()
+        .await
+        .map_err(|error| failed(&error))?
+    {
         let voters = match founders {
             // The others may belong to a running quorum already, and this one would be a second.
             None if config.controller_addresses.len() > 1 => {
-                return Err(QuorumError::NoFounders { path: folder.to_owned() });
+                return Err(QuorumError::NoFounders {
+                    path: folder.to_owned(),
+                });
             }
             None => BTreeMap::from([(replica, Member::default())]),
-            Some(founders) => founders.iter().map(|(key, endpoints)| (*key, endpoints.clone().into())).collect(),
+            Some(founders) => founders
+                .iter()
+                .map(|(key, endpoints)| (*key, endpoints.clone().into()))
+                .collect(),
         };
         if !voters.contains_key(&replica) {
             tracing::info!(%replica, "this controller is not a voter, and waits until it is added to a quorum");
@@ -811,7 +1027,14 @@ async fn take_part(
         }
         return match raft.initialize(voters).await {
             // Another founder has been faster.
-            Err(_) if raft.is_initialized().await.map_err(|error| failed(&error))? => Ok(is_alone),
+            Err(_)
+                if raft
+                    .is_initialized()
+                    .await
+                    .map_err(|error| failed(&error))? =>
+            {
+                Ok(is_alone)
+            }
             founded => founded.map(|()| is_alone).map_err(|error| failed(&error)),
         };
     }
@@ -824,9 +1047,18 @@ async fn take_part(
         if let [voter] = voters[..]
             && voter.id == replica.id
         {
-            return Err(QuorumError::ForeignLog { path: folder.to_owned(), voter, replica });
+            return Err(QuorumError::ForeignLog {
+                path: folder.to_owned(),
+                voter,
+                replica,
+            });
         }
-        if founders.is_none() && voters.contains(&ReplicaKey { id: replica.id, directory: DirectoryId::UNASSIGNED }) {
+        if founders.is_none()
+            && voters.contains(&ReplicaKey {
+                id: replica.id,
+                directory: DirectoryId::UNASSIGNED,
+            })
+        {
             tracing::error!(
                 "this controller has no vote, because its bootstrap.checkpoint is missing or empty: stop it, and \
                  restore the file, or run `dohle recover join` while the other controllers have a majority"
@@ -848,7 +1080,11 @@ async fn take_part(
             voters = voters.len(),
             configured = config.static_voters.len(),
             "the metadata quorum has fewer voters than controller.quorum.voters lists: the others have no vote{}",
-            if is_rebuilt { " until they have copied its log" } else { "" }
+            if is_rebuilt {
+                " until they have copied its log"
+            } else {
+                ""
+            }
         );
     }
     if voters != [replica] {
@@ -856,7 +1092,11 @@ async fn take_part(
         Ok(false)
     } else {
         // No other replica could win the election, so there is no need to wait.
-        raft.trigger().elect(false).await.map(|()| true).map_err(|error| failed(&error))
+        raft.trigger()
+            .elect(false)
+            .await
+            .map(|()| true)
+            .map_err(|error| failed(&error))
     }
 }
 
@@ -864,7 +1104,12 @@ async fn take_part(
 async fn send_again(raft: Raft, mut reverted: mpsc::Receiver<(ReplicaKey, oneshot::Sender<()>)>) {
     while let Some((replica, noted)) = reverted.recv().await {
         // The call fails if this replica does not lead, and then there is nothing to correct.
-        if raft.trigger().allow_next_revert(&replica, true).await.is_ok() {
+        if raft
+            .trigger()
+            .allow_next_revert(&replica, true)
+            .await
+            .is_ok()
+        {
             let _ = noted.send(());
         }
     }

@@ -20,7 +20,11 @@ pub(crate) struct Bucket {
 
 impl Bucket {
     pub(crate) fn new(limit: f64, now: Duration) -> Self {
-        Self { limit, level: 0.0, at: now }
+        Self {
+            limit,
+            level: 0.0,
+            at: now,
+        }
     }
 
     pub(crate) fn limit(&self) -> f64 {
@@ -36,7 +40,11 @@ impl Bucket {
     /// it, because the use was allowed at its time.
     pub(crate) fn drain(&mut self, limit: f64, now: Duration) {
         // Threads read the clock before they get their turn, so `now` may be a little earlier.
-        *self = Self { limit, level: self.level(now) * (self.limit / limit).min(1.0), at: self.at.max(now) };
+        *self = Self {
+            limit,
+            level: self.level(now) * (self.limit / limit).min(1.0),
+            at: self.at.max(now),
+        };
     }
 
     /// The room that `amount` needs. An amount above the burst fits into an empty bucket, or it would wait forever.

@@ -35,8 +35,13 @@ pub enum QuotaKind {
 }
 
 impl QuotaKind {
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Produce, Self::Fetch, Self::Request, Self::ControllerMutation, Self::Connection];
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Produce,
+        Self::Fetch,
+        Self::Request,
+        Self::ControllerMutation,
+        Self::Connection,
+    ];
 
     /// The name of the property with the limit.
     #[must_use]
@@ -61,15 +66,21 @@ impl QuotaKind {
     pub(crate) fn terms(self, QuotaWindow { samples, sample }: QuotaWindow) -> Enforcement {
         let burst = sample.saturating_mul((samples - 1).max(1));
         match self {
-            Self::Produce | Self::Fetch => {
-                Enforcement { burst, debt_max: BYTES_DEBT_MAX.max(burst), delay_max: DELAY_MAX }
-            }
-            Self::Request | Self::Connection => {
-                Enforcement { burst, debt_max: burst, delay_max: sample.min(DELAY_MAX) }
-            }
-            Self::ControllerMutation => {
-                Enforcement { burst: sample.saturating_mul(samples), debt_max: DELAY_MAX, delay_max: DELAY_MAX }
-            }
+            Self::Produce | Self::Fetch => Enforcement {
+                burst,
+                debt_max: BYTES_DEBT_MAX.max(burst),
+                delay_max: DELAY_MAX,
+            },
+            Self::Request | Self::Connection => Enforcement {
+                burst,
+                debt_max: burst,
+                delay_max: sample.min(DELAY_MAX),
+            },
+            Self::ControllerMutation => Enforcement {
+                burst: sample.saturating_mul(samples),
+                debt_max: DELAY_MAX,
+                delay_max: DELAY_MAX,
+            },
         }
     }
 }
@@ -86,7 +97,10 @@ impl QuotaWindow {
     #[must_use]
     pub fn new(samples: i32, sample_seconds: i32) -> Self {
         let positive = |value: i32| value.max(1).unsigned_abs();
-        Self { samples: positive(samples), sample: Duration::from_secs(positive(sample_seconds).into()) }
+        Self {
+            samples: positive(samples),
+            sample: Duration::from_secs(positive(sample_seconds).into()),
+        }
     }
 }
 

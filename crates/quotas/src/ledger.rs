@@ -41,7 +41,9 @@ impl Usage {
     #[must_use]
     pub fn closest_to_limits(mut used: Vec<Self>) -> Vec<Self> {
         if used.len() > REPORTED_MAX {
-            used.select_nth_unstable_by(REPORTED_MAX, |a, b| (b.rate / b.limit).total_cmp(&(a.rate / a.limit)));
+            used.select_nth_unstable_by(REPORTED_MAX, |a, b| {
+                (b.rate / b.limit).total_cmp(&(a.rate / a.limit))
+            });
             used.truncate(REPORTED_MAX);
         }
         used
@@ -84,14 +86,20 @@ impl Ledger {
     /// Empty ledgers that divide the memory of one among them.
     #[must_use]
     pub fn shards<const COUNT: usize>(kind: QuotaKind, window: QuotaWindow) -> [Self; COUNT] {
-        std::array::from_fn(|_| Self { size_max_bytes: SIZE_MAX_BYTES / COUNT, ..Self::new(kind, window) })
+        std::array::from_fn(|_| Self {
+            size_max_bytes: SIZE_MAX_BYTES / COUNT,
+            ..Self::new(kind, window)
+        })
     }
 
     /// The amount that a connection may ask for at once: the burst, shared with the connections that wait for the
     /// quota. So all of them have their turns within the time of one burst.
     #[must_use]
     pub fn share(&self, quota: &Quota, connection: u64, now: Duration) -> f64 {
-        let others = self.accounts.get(&quota.holder).map_or(0, |account| account.queue.others(connection, now));
+        let others = self
+            .accounts
+            .get(&quota.holder)
+            .map_or(0, |account| account.queue.others(connection, now));
         quota.limit * self.terms.burst.as_secs_f64() / (others + 1) as f64
     }
 
@@ -105,7 +113,9 @@ impl Ledger {
 
     /// Counts an amount that is used in any case, and returns how long the holder has to wait afterwards.
     pub fn charge(&mut self, quota: &Quota, amount: f64, now: Duration) -> Duration {
-        self.update(quota, now, |Account { bucket, .. }, terms| (amount, bucket.fill(amount, terms)))
+        self.update(quota, now, |Account { bucket, .. }, terms| {
+            (amount, bucket.fill(amount, terms))
+        })
     }
 
     /// Counts an amount only if the quota has room for it. An amount above the burst needs the whole burst.
@@ -139,10 +149,18 @@ impl Ledger {
     ) -> Result<(), Duration> {
         let delay = self.update(quota, now, |Account { bucket, queue, .. }, terms| {
             queue.forget_absent(now);
-            let before = if amount > 0.0 { queue.amount_before(connection, now) } else { 0.0 };
+            let before = if amount > 0.0 {
+                queue.amount_before(connection, now)
+            } else {
+                0.0
+            };
             let room = bucket.room_for(amount, terms);
             // Others have taken the room of a late connection, and would do so each time. They pay for it with a debt.
-            let needed = if before == 0.0 && queue.is_late(connection, now) { 0.0 } else { before + room };
+            let needed = if before == 0.0 && queue.is_late(connection, now) {
+                0.0
+            } else {
+                before + room
+            };
             let wait = bucket.wait_for(needed, terms);
             if wait.is_zero() {
                 queue.leave(connection);
@@ -165,7 +183,13 @@ impl Ledger {
             recent.advance(now);
             let (rate, delay) = (recent.rate(now), recent.delay());
             let (kind, limit) = (self.kind, account.bucket.limit());
-            (rate > 0.0 || !delay.is_zero()).then(|| Usage { kind, holder: holder.clone(), limit, rate, delay })
+            (rate > 0.0 || !delay.is_zero()).then(|| Usage {
+                kind,
+                holder: holder.clone(),
+                limit,
+                rate,
+                delay,
+            })
         });
         Usage::closest_to_limits(used.collect())
     }
@@ -200,8 +224,11 @@ impl Ledger {
             self.forget_lightest(now);
         }
         self.size_bytes += size_bytes(&quota.holder);
-        let account =
-            Account { bucket: Bucket::new(quota.limit, now), queue: Queue::default(), recent: RecentUse::new(now) };
+        let account = Account {
+            bucket: Bucket::new(quota.limit, now),
+            queue: Queue::default(),
+            recent: RecentUse::new(now),
+        };
         self.accounts.entry(quota.holder.clone()).or_insert(account)
     }
 
@@ -223,7 +250,9 @@ impl Ledger {
 /// The memory for an account. The nodes of the tree may be half empty.
 fn size_bytes(holder: &QuotaOwner) -> usize {
     let names = match holder {
-        QuotaOwner::Clients { user, client_id } => user.iter().chain(client_id).map(String::len).sum(),
+        QuotaOwner::Clients { user, client_id } => {
+            user.iter().chain(client_id).map(String::len).sum()
+        }
         QuotaOwner::Address(_) => 0,
     };
     2 * size_of::<(QuotaOwner, Account)>() + names
@@ -240,7 +269,13 @@ mod tests {
     }
 
     fn quota(client_id: &str, limit: f64) -> Quota {
-        Quota { holder: QuotaOwner::Clients { user: None, client_id: Some(client_id.to_owned()) }, limit }
+        Quota {
+            holder: QuotaOwner::Clients {
+                user: None,
+                client_id: Some(client_id.to_owned()),
+            },
+            limit,
+        }
     }
 
     fn seconds(count: u64) -> Duration {
@@ -249,10 +284,18 @@ mod tests {
 
     #[test]
     fn delay_after_a_burst_is_kafkas() {
-        for (kind, delay) in [(QuotaKind::Produce, 5), (QuotaKind::ControllerMutation, 4), (QuotaKind::Request, 1)] {
+        for (kind, delay) in [
+            (QuotaKind::Produce, 5),
+            (QuotaKind::ControllerMutation, 4),
+            (QuotaKind::Request, 1),
+        ] {
             let (mut ledger, quota) = (ledger(kind), quota("a", 100.0));
             assert_eq!(ledger.charge(&quota, 1000.0, START), Duration::ZERO);
-            assert_eq!(ledger.charge(&quota, 500.0, START), seconds(delay), "{kind:?}");
+            assert_eq!(
+                ledger.charge(&quota, 500.0, START),
+                seconds(delay),
+                "{kind:?}"
+            );
         }
     }
 
@@ -269,7 +312,11 @@ mod tests {
         assert_eq!(ledger.admit(&quota, 600.0, START), Ok(()));
         assert_eq!(ledger.admit(&quota, 600.0, START), Err(seconds(2)));
         assert_eq!(ledger.admit(&quota, 600.0, seconds(2)), Ok(()));
-        assert_eq!(ledger.admit(&quota, 3000.0, seconds(2)), Err(seconds(10)), "more than the burst needs all of it");
+        assert_eq!(
+            ledger.admit(&quota, 3000.0, seconds(2)),
+            Err(seconds(10)),
+            "more than the burst needs all of it"
+        );
         assert_eq!(ledger.admit(&quota, 3000.0, seconds(12)), Ok(()));
         assert_eq!(ledger.admit(&quota, 3000.0, seconds(12)), Err(seconds(30)));
     }
@@ -279,10 +326,18 @@ mod tests {
     fn served(consumers: &[(f64, f64, u64)]) -> Vec<f64> {
         let (mut ledger, quota) = (ledger(QuotaKind::Fetch), quota("a", 100.0));
         let (mut next, mut served) = (vec![START; consumers.len()], vec![0.0; consumers.len()]);
-        while let Some((now, index)) = next.iter().copied().zip(0..).min().filter(|(now, _)| *now < seconds(600)) {
+        while let Some((now, index)) = next
+            .iter()
+            .copied()
+            .zip(0..)
+            .min()
+            .filter(|(now, _)| *now < seconds(600))
+        {
             let (size, batch, pause_ms) = consumers[index];
             let amount = size.min(ledger.share(&quota, index as u64, now)).max(batch);
-            let delay = ledger.admit_in_turn(&quota, index as u64, amount, now).err();
+            let delay = ledger
+                .admit_in_turn(&quota, index as u64, amount, now)
+                .err();
             served[index] += if delay.is_none() { amount } else { 0.0 };
             next[index] = now + delay.unwrap_or_default() + Duration::from_millis(pause_ms);
         }
@@ -297,14 +352,27 @@ mod tests {
             &[SMALL, (5000.0, 10.0, 20)],
             &[SMALL, SMALL, (5000.0, 1500.0, 20)],
             &[SMALL, (5000.0, 10.0, 4000)],
-            &[SMALL, (5000.0, 10.0, 4000), (5000.0, 10.0, 7000), (5000.0, 900.0, 3)],
+            &[
+                SMALL,
+                (5000.0, 10.0, 4000),
+                (5000.0, 10.0, 7000),
+                (5000.0, 900.0, 3),
+            ],
             &many,
         ];
         for consumers in mixes {
             let served = served(consumers);
             let total: f64 = served.iter().sum();
-            assert!((58_000.0..=62_500.0).contains(&total), "the limit is kept and used: {served:?}");
-            assert!(served.iter().all(|it| *it > total / served.len() as f64 / 10.0), "{served:?}");
+            assert!(
+                (58_000.0..=62_500.0).contains(&total),
+                "the limit is kept and used: {served:?}"
+            );
+            assert!(
+                served
+                    .iter()
+                    .all(|it| *it > total / served.len() as f64 / 10.0),
+                "{served:?}"
+            );
         }
     }
 
@@ -312,9 +380,19 @@ mod tests {
     fn connection_that_never_returns_holds_up_others_only_for_its_delay() {
         let (mut ledger, quota) = (ledger(QuotaKind::Fetch), quota("a", 100.0));
         assert_eq!(ledger.admit_in_turn(&quota, 1, 300.0, START), Ok(()));
-        assert_eq!(ledger.admit_in_turn(&quota, 2, 1000.0, START), Err(seconds(3)));
-        assert_eq!(ledger.admit_in_turn(&quota, 3, 0.0, START), Ok(()), "a response without records takes no room");
-        assert_eq!(ledger.admit_in_turn(&quota, 1, 100.0, START), Err(seconds(4)));
+        assert_eq!(
+            ledger.admit_in_turn(&quota, 2, 1000.0, START),
+            Err(seconds(3))
+        );
+        assert_eq!(
+            ledger.admit_in_turn(&quota, 3, 0.0, START),
+            Ok(()),
+            "a response without records takes no room"
+        );
+        assert_eq!(
+            ledger.admit_in_turn(&quota, 1, 100.0, START),
+            Err(seconds(4))
+        );
         assert_eq!(ledger.admit_in_turn(&quota, 1, 100.0, seconds(4)), Ok(()));
         assert_eq!(ledger.share(&quota, 1, seconds(4)), 1000.0);
     }
@@ -323,15 +401,24 @@ mod tests {
     fn changed_limit_never_prolongs_a_debt() {
         for (limit, delay) in [(200.0, 5), (1.0, 20)] {
             let mut ledger = ledger(QuotaKind::Produce);
-            assert_eq!(ledger.charge(&quota("a", 100.0), 3000.0, START), seconds(20));
-            assert_eq!(ledger.charge(&quota("a", limit), 0.0, START), seconds(delay));
+            assert_eq!(
+                ledger.charge(&quota("a", 100.0), 3000.0, START),
+                seconds(20)
+            );
+            assert_eq!(
+                ledger.charge(&quota("a", limit), 0.0, START),
+                seconds(delay)
+            );
         }
     }
 
     #[test]
     fn debt_of_bytes_ends_after_a_minute() {
         let (mut ledger, quota) = (ledger(QuotaKind::Produce), quota("a", 1.0));
-        assert_eq!(throttle_time_ms(ledger.charge(&quota, 1e8, START)), i32::MAX);
+        assert_eq!(
+            throttle_time_ms(ledger.charge(&quota, 1e8, START)),
+            i32::MAX
+        );
         assert_eq!(ledger.charge(&quota, 0.0, seconds(59)), seconds(1));
     }
 
@@ -340,10 +427,17 @@ mod tests {
         let (mut ledger, debtor) = (ledger(QuotaKind::Produce), quota("debtor", 100.0));
         ledger.count(&debtor, 1500.0, START);
         for number in 0..20_000 {
-            ledger.count(&quota(&(number.to_string() + &"x".repeat(4000)), 100.0), 50.0, START);
+            ledger.count(
+                &quota(&(number.to_string() + &"x".repeat(4000)), 100.0),
+                50.0,
+                START,
+            );
             assert!(ledger.size_bytes <= SIZE_MAX_BYTES);
         }
-        assert_eq!(ledger.accounts.keys().map(size_bytes).sum::<usize>(), ledger.size_bytes);
+        assert_eq!(
+            ledger.accounts.keys().map(size_bytes).sum::<usize>(),
+            ledger.size_bytes
+        );
         assert_eq!(ledger.charge(&debtor, 0.0, START), seconds(5));
         let usage = ledger.usage(START);
         assert_eq!(usage.len(), REPORTED_MAX);
@@ -358,7 +452,10 @@ mod tests {
             now += ledger.charge(&quota, 200.0, now);
         }
         let usage = &ledger.usage(now)[0];
-        assert_eq!((usage.rate, usage.limit, usage.delay), (100.0, 100.0, seconds(2)));
+        assert_eq!(
+            (usage.rate, usage.limit, usage.delay),
+            (100.0, 100.0, seconds(2))
+        );
         assert_eq!(ledger.usage(now + seconds(60)), []);
     }
 }

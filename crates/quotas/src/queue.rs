@@ -32,24 +32,43 @@ pub(crate) struct Queue(Vec<Waiter>);
 impl Queue {
     /// The number of other connections that are expected back.
     pub(crate) fn others(&self, connection: u64, now: Duration) -> usize {
-        self.0.iter().filter(|place| place.connection != connection && place.is_expected(now)).count()
+        self.0
+            .iter()
+            .filter(|place| place.connection != connection && place.is_expected(now))
+            .count()
     }
 
     /// The amount that a connection has to leave for those before it.
     pub(crate) fn amount_before(&self, connection: u64, now: Duration) -> f64 {
-        let before = self.0.iter().take_while(|place| place.connection != connection);
-        before.filter(|place| place.is_expected(now)).map(|place| place.amount).sum()
+        let before = self
+            .0
+            .iter()
+            .take_while(|place| place.connection != connection);
+        before
+            .filter(|place| place.is_expected(now))
+            .map(|place| place.amount)
+            .sum()
     }
 
     /// Whether a connection has waited, and has returned only after others stopped leaving room for it.
     pub(crate) fn is_late(&self, connection: u64, now: Duration) -> bool {
-        self.0.iter().any(|place| place.connection == connection && !place.is_expected(now))
+        self.0
+            .iter()
+            .any(|place| place.connection == connection && !place.is_expected(now))
     }
 
     /// Gives a connection a place if it has none, and expects it back at `due`.
     pub(crate) fn wait(&mut self, connection: u64, amount: f64, due: Duration) {
-        let place = Waiter { connection, amount, due };
-        if let Some(known) = self.0.iter_mut().find(|known| known.connection == connection) {
+        let place = Waiter {
+            connection,
+            amount,
+            due,
+        };
+        if let Some(known) = self
+            .0
+            .iter_mut()
+            .find(|known| known.connection == connection)
+        {
             *known = place;
         } else if self.0.len() < PLACES_MAX {
             self.0.push(place);

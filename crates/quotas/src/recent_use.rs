@@ -21,7 +21,11 @@ pub(crate) struct RecentUse {
 
 impl RecentUse {
     pub(crate) fn new(now: Duration) -> Self {
-        Self { since: now, current: Tally::default(), previous: Tally::default() }
+        Self {
+            since: now,
+            current: Tally::default(),
+            previous: Tally::default(),
+        }
     }
 
     /// Forgets the periods that are too old at `now`.
@@ -29,7 +33,10 @@ impl RecentUse {
         if now >= self.since + 2 * PERIOD {
             *self = Self::new(now);
         } else if now >= self.since + PERIOD {
-            *self = Self { previous: self.current, ..Self::new(self.since + PERIOD) };
+            *self = Self {
+                previous: self.current,
+                ..Self::new(self.since + PERIOD)
+            };
         }
     }
 
@@ -41,11 +48,13 @@ impl RecentUse {
 
     /// The amount per second.
     pub(crate) fn rate(&self, now: Duration) -> f64 {
-        (self.previous.amount + self.current.amount) / (PERIOD + now.saturating_sub(self.since)).as_secs_f64()
+        (self.previous.amount + self.current.amount)
+            / (PERIOD + now.saturating_sub(self.since)).as_secs_f64()
     }
 
     /// The average of the delays, or zero without any.
     pub(crate) fn delay(&self) -> Duration {
-        (self.previous.delayed + self.current.delayed) / (self.previous.delays + self.current.delays).max(1)
+        (self.previous.delayed + self.current.delayed)
+            / (self.previous.delays + self.current.delays).max(1)
     }
 }

@@ -49,7 +49,9 @@ impl Payload<'_> {
         if CoordinatorLog::of_topic(self.topic).is_some() && !matches!(self.part, Part::Header(_)) {
             return Some(Format::Internal);
         }
-        Frame::of(self).filter(Frame::is_plausible).map(|_| Format::SchemaRegistry)
+        Frame::of(self)
+            .filter(Frame::is_plausible)
+            .map(|_| Format::SchemaRegistry)
     }
 }
 
@@ -63,21 +65,43 @@ pub fn decode(
     text_bytes_max: usize,
 ) -> Option<Decoded> {
     let bytes = payload.bytes()?;
-    let text_bytes_max = text_bytes_max.min(bytes.len().saturating_mul(GROWTH_MAX).saturating_add(TEXT_BYTES_FREE));
-    let decoding = Decoding { payload, bytes, schema, text_bytes_max };
-    let Some(wanted) = format.or_else(|| payload.announced_format()) else { return Some(decoding.detected()) };
+    let text_bytes_max = text_bytes_max.min(
+        bytes
+            .len()
+            .saturating_mul(GROWTH_MAX)
+            .saturating_add(TEXT_BYTES_FREE),
+    );
+    let decoding = Decoding {
+        payload,
+        bytes,
+        schema,
+        text_bytes_max,
+    };
+    let Some(wanted) = format.or_else(|| payload.announced_format()) else {
+        return Some(decoding.detected());
+    };
     Some(decoding.apply(wanted).unwrap_or_else(|error| {
-        let fallback = if wanted == Format::Text { decoding.lossy_text() } else { decoding.detected() };
+        let fallback = if wanted == Format::Text {
+            decoding.lossy_text()
+        } else {
+            decoding.detected()
+        };
         // A large integer begins like the id of a schema. It is a common key, but a rare value.
         let may_be_integer = match schema {
             SchemaLookup::Found(_) => payload.part == Part::Key,
             SchemaLookup::Failed(_) => false,
             SchemaLookup::Unknown | SchemaLookup::Skipped | SchemaLookup::NoRegistry => true,
         };
-        let is_integer =
-            may_be_integer && format.is_none() && wanted == Format::SchemaRegistry && fallback.format == Format::Int64;
-        let problem = (!is_integer).then(|| format!("Cannot be read as {}: {error}.", decoding.label(wanted)));
-        Decoded { problem, ..fallback }
+        let is_integer = may_be_integer
+            && format.is_none()
+            && wanted == Format::SchemaRegistry
+            && fallback.format == Format::Int64;
+        let problem = (!is_integer)
+            .then(|| format!("Cannot be read as {}: {error}.", decoding.label(wanted)));
+        Decoded {
+            problem,
+            ..fallback
+        }
     }))
 }
 
@@ -111,15 +135,29 @@ impl Decoding<'_> {
     }
 
     fn decoded(&self, format: Format, output: Output, is_truncated: bool) -> Decoded {
-        let writes_json = matches!(format, Format::Json | Format::Internal | Format::SchemaRegistry | Format::Protobuf);
+        let writes_json = matches!(
+            format,
+            Format::Json | Format::Internal | Format::SchemaRegistry | Format::Protobuf
+        );
         let (label, is_json) = (self.label(format), writes_json && !is_truncated);
-        Decoded { text: output.into_text(), format, label, is_json, is_truncated, problem: None }
+        Decoded {
+            text: output.into_text(),
+            format,
+            label,
+            is_json,
+            is_truncated,
+            problem: None,
+        }
     }
 
     fn label(&self, format: Format) -> String {
-        let frame = (format == Format::SchemaRegistry).then(|| Frame::of(&self.payload)).flatten();
+        let frame = (format == Format::SchemaRegistry)
+            .then(|| Frame::of(&self.payload))
+            .flatten();
         match (frame, self.schema) {
-            (Some(frame), SchemaLookup::Found(schema)) => format!("{}, schema {}", schema.label(), frame.id),
+            (Some(frame), SchemaLookup::Found(schema)) => {
+                format!("{}, schema {}", schema.label(), frame.id)
+            }
             (Some(frame), _) => format!("Schema {}", frame.id),
             (None, _) => format.label().to_owned(),
         }
@@ -147,14 +185,19 @@ impl Decoding<'_> {
             Format::Internal => output.push(&internal::json(&self.payload)?),
             Format::SchemaRegistry => self.write_with_schema(output),
             Format::Protobuf => {
-                let framed = Frame::of(&self.payload).and_then(|frame| frame.protobuf_message().ok());
-                protobuf::write_without_schema(framed.map_or(&self.bytes[..], |(_, message)| message), output)
+                let framed =
+                    Frame::of(&self.payload).and_then(|frame| frame.protobuf_message().ok());
+                protobuf::write_without_schema(
+                    framed.map_or(&self.bytes[..], |(_, message)| message),
+                    output,
+                )
             }
         }
     }
 
     fn write_with_schema(&self, output: &mut Output) -> Written {
-        let frame = Frame::of(&self.payload).ok_or(FormatError::Malformed("the record has no id of a schema"))?;
+        let frame = Frame::of(&self.payload)
+            .ok_or(FormatError::Malformed("the record has no id of a schema"))?;
         let reason = match self.schema {
             SchemaLookup::Found(schema) => return schema.write(&frame, output),
             // A payload of JSON Schema is readable without its schema.
@@ -168,6 +211,9 @@ impl Decoding<'_> {
     }
 
     fn sized<const SIZE: usize>(&self) -> Result<[u8; SIZE], FormatError> {
-        self.bytes[..].try_into().map_err(|_| FormatError::Size { expected: SIZE, found: self.bytes.len() })
+        self.bytes[..].try_into().map_err(|_| FormatError::Size {
+            expected: SIZE,
+            found: self.bytes.len(),
+        })
     }
 }

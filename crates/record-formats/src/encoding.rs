@@ -32,26 +32,41 @@ impl Format {
             Self::Text => text.into(),
             Self::Json => json::validate(text).map(|()| text.into())?,
             Self::Hex => {
-                let digits: String =
-                    text.split_whitespace().map(|word| word.strip_prefix("0x").unwrap_or(word)).collect();
-                hex::decode(digits)
-                    .map_err(|_| FormatError::Expected("pairs of hexadecimal digits, such as 00 ff 1a"))?
+                let digits: String = text
+                    .split_whitespace()
+                    .map(|word| word.strip_prefix("0x").unwrap_or(word))
+                    .collect();
+                hex::decode(digits).map_err(|_| {
+                    FormatError::Expected("pairs of hexadecimal digits, such as 00 ff 1a")
+                })?
             }
-            Self::Int16 => parse::<i16>(text, "an integer from -32768 to 32767")?.to_be_bytes().into(),
-            Self::Int32 => parse::<i32>(text, "an integer from -2147483648 to 2147483647")?.to_be_bytes().into(),
-            Self::Int64 => parse::<i64>(text, "an integer of at most 64 bits with its sign")?.to_be_bytes().into(),
+            Self::Int16 => parse::<i16>(text, "an integer from -32768 to 32767")?
+                .to_be_bytes()
+                .into(),
+            Self::Int32 => parse::<i32>(text, "an integer from -2147483648 to 2147483647")?
+                .to_be_bytes()
+                .into(),
+            Self::Int64 => parse::<i64>(text, "an integer of at most 64 bits with its sign")?
+                .to_be_bytes()
+                .into(),
             Self::Float => parse_float(text, f32::is_finite)?.to_be_bytes().into(),
             Self::Double => parse_float(text, f64::is_finite)?.to_be_bytes().into(),
-            Self::Uuid => parse::<Uuid>(text, "a UUID of 32 hexadecimal digits")?.into_bytes().into(),
+            Self::Uuid => parse::<Uuid>(text, "a UUID of 32 hexadecimal digits")?
+                .into_bytes()
+                .into(),
             Self::Internal | Self::SchemaRegistry | Self::Protobuf => {
-                return Err(FormatError::Expected("a format that can be written, such as hex"));
+                return Err(FormatError::Expected(
+                    "a format that can be written, such as hex",
+                ));
             }
         })
     }
 }
 
 fn parse<T: FromStr>(text: &str, expected: &'static str) -> Result<T, FormatError> {
-    text.trim().parse().map_err(|_| FormatError::Expected(expected))
+    text.trim()
+        .parse()
+        .map_err(|_| FormatError::Expected(expected))
 }
 
 /// Refuses digits that would become infinity.
@@ -60,6 +75,8 @@ fn parse_float<T: FromStr + Copy>(text: &str, is_finite: fn(T) -> bool) -> Resul
     if is_finite(value) || !text.contains(|it: char| it.is_ascii_digit()) {
         Ok(value)
     } else {
-        Err(FormatError::Expected("a number within the range of the format"))
+        Err(FormatError::Expected(
+            "a number within the range of the format",
+        ))
     }
 }

@@ -59,6 +59,9 @@ pub struct EncodeError {
 
 impl EncodeError {
     pub(crate) fn of_whole_value(problem: String) -> Self {
-        Self { path: String::new(), problem }
+        Self {
+            path: String::new(),
+            problem,
+        }
     }
 }

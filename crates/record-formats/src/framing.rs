@@ -34,7 +34,9 @@ impl fmt::Display for SchemaId {
 impl SchemaId {
     fn read(input: &mut &[u8]) -> Option<Self> {
         match varint::fixed(input).ok()? {
-            [0] => varint::fixed(input).ok().map(|id| Self::Id(u32::from_be_bytes(id))),
+            [0] => varint::fixed(input)
+                .ok()
+                .map(|id| Self::Id(u32::from_be_bytes(id))),
             [1] => varint::fixed(input).ok().map(Self::Guid),
             _ => None,
         }
@@ -60,8 +62,16 @@ impl<'a> Frame<'a> {
         };
         let header = payload.headers.iter().rfind(|(name, _)| name == wanted);
         match header.and_then(|(_, value)| value.as_deref()) {
-            Some(mut header) => Some(Self { id: SchemaId::read(&mut header)?, header: Some(header), body }),
-            None => Some(Self { id: SchemaId::read(&mut body)?, header: None, body }),
+            Some(mut header) => Some(Self {
+                id: SchemaId::read(&mut header)?,
+                header: Some(header),
+                body,
+            }),
+            None => Some(Self {
+                id: SchemaId::read(&mut body)?,
+                header: None,
+                body,
+            }),
         }
     }
 
@@ -83,8 +93,10 @@ impl<'a> Frame<'a> {
 }
 
 fn message_indexes(input: &mut &[u8]) -> Result<Vec<usize>, FormatError> {
-    let mut next =
-        || usize::try_from(varint::signed(input)?).map_err(|_| FormatError::Malformed("a message index is negative"));
+    let mut next = || {
+        usize::try_from(varint::signed(input)?)
+            .map_err(|_| FormatError::Malformed("a message index is negative"))
+    };
     match next()? {
         // The abbreviation for the first message.
         0 => Ok(vec![0]),

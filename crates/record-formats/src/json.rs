@@ -44,16 +44,31 @@ pub fn tokens(mut json: &str) -> impl Iterator<Item = (Token, &str)> {
 
 fn next_token<'a>(rest: &mut &'a str) -> Option<(Token, &'a str)> {
     let text = *rest;
-    let length_while = |accepts: fn(u8) -> bool| text.bytes().take_while(|byte| accepts(*byte)).count();
+    let length_while =
+        |accepts: fn(u8) -> bool| text.bytes().take_while(|byte| accepts(*byte)).count();
     let (token, length) = match *text.as_bytes().first()? {
         b'"' => {
             let length = string_length(text.as_bytes());
-            (if text[length..].trim_ascii_start().starts_with(':') { Token::Name } else { Token::String }, length)
+            (
+                if text[length..].trim_ascii_start().starts_with(':') {
+                    Token::Name
+                } else {
+                    Token::String
+                },
+                length,
+            )
         }
         byte if is_punctuation(byte) => (Token::Punctuation, 1),
-        byte if byte.is_ascii_whitespace() => (Token::Space, length_while(|byte| byte.is_ascii_whitespace())),
+        byte if byte.is_ascii_whitespace() => (
+            Token::Space,
+            length_while(|byte| byte.is_ascii_whitespace()),
+        ),
         byte => (
-            if byte == b'-' || byte.is_ascii_digit() { Token::Number } else { Token::Literal },
+            if byte == b'-' || byte.is_ascii_digit() {
+                Token::Number
+            } else {
+                Token::Literal
+            },
             length_while(|byte| !is_punctuation(byte) && !byte.is_ascii_whitespace()),
         ),
     };
@@ -148,7 +163,11 @@ fn skip_to_member(rest: &mut &str, wanted: &str) -> Option<()> {
         let quoted = next_piece(rest)?;
         let name = quoted.strip_prefix('"')?.strip_suffix('"')?;
         next_piece(rest)?;
-        if if name.contains('\\') { unquoted(quoted).as_deref() == Some(wanted) } else { name == wanted } {
+        if if name.contains('\\') {
+            unquoted(quoted).as_deref() == Some(wanted)
+        } else {
+            name == wanted
+        } {
             return Some(());
         }
         skip_item(rest)?;
@@ -166,7 +185,11 @@ pub fn unquoted(json: &str) -> Option<String> {
 pub fn compare_numbers(left: &str, right: &str) -> Option<Ordering> {
     let (left, right) = (Number::parse(left)?, Number::parse(right)?);
     let magnitudes = (left.exponent, &left.digits).cmp(&(right.exponent, &right.digits));
-    Some(left.sign.cmp(&right.sign).then(if left.sign < 0 { magnitudes.reverse() } else { magnitudes }))
+    Some(left.sign.cmp(&right.sign).then(if left.sign < 0 {
+        magnitudes.reverse()
+    } else {
+        magnitudes
+    }))
 }
 
 /// The number `sign * 0.digits * 10^exponent`, without zeros at either end of its digits.
@@ -188,10 +211,18 @@ impl Number {
         }
         let digits = digits.trim_start_matches('0');
         if digits.is_empty() {
-            return Some(Self { sign: 0, digits: String::new(), exponent: 0 });
+            return Some(Self {
+                sign: 0,
+                digits: String::new(),
+                exponent: 0,
+            });
         }
         let exponent = i128::from(exponent) + digits.len() as i128 - fraction.len() as i128;
-        Some(Self { sign, digits: digits.trim_end_matches('0').to_owned(), exponent })
+        Some(Self {
+            sign,
+            digits: digits.trim_end_matches('0').to_owned(),
+            exponent,
+        })
     }
 }
 
@@ -199,7 +230,8 @@ impl Number {
 mod tests {
     use super::*;
 
-    const ORDER: &str = r#" {"z" : 9223372036854775807, "a\"b":[1.10, {"c":"x,]\\"}, []], "e":{}, "z":0} "#;
+    const ORDER: &str =
+        r#" {"z" : 9223372036854775807, "a\"b":[1.10, {"c":"x,]\\"}, []], "e":{}, "z":0} "#;
 
     #[test]
     fn indentation_keeps_digits_and_order() {
@@ -231,18 +263,44 @@ mod tests {
     fn a_path_selects_members_and_elements() {
         assert_eq!(select(ORDER, &["z"]), Some("9223372036854775807"));
         assert_eq!(select(ORDER, &["a\"b", "1"]), Some(r#"{"c":"x,]\\"}"#));
-        assert_eq!(select(ORDER, &["a\"b", "1", "c"]).and_then(unquoted).as_deref(), Some("x,]\\"));
-        for missing in [&["c"][..], &["z", "0"], &["e", "z"], &["a\"b", "3"], &["a\"b", "2", "0"], &["a\"b", "c"]] {
+        assert_eq!(
+            select(ORDER, &["a\"b", "1", "c"])
+                .and_then(unquoted)
+                .as_deref(),
+            Some("x,]\\")
+        );
+        for missing in [
+            &["c"][..],
+            &["z", "0"],
+            &["e", "z"],
+            &["a\"b", "3"],
+            &["a\"b", "2", "0"],
+            &["a\"b", "c"],
+        ] {
             assert_eq!(select(ORDER, missing), None, "{missing:?}");
         }
     }
 
     #[test]
     fn numbers_are_compared_exactly() {
-        let ascending = ["-1e400", "-10", "-9.5", "0", "0.05", "0.5", "9007199254740992", "9007199254740993", "1E400"];
+        let ascending = [
+            "-1e400",
+            "-10",
+            "-9.5",
+            "0",
+            "0.05",
+            "0.5",
+            "9007199254740992",
+            "9007199254740993",
+            "1E400",
+        ];
         for (index, left) in ascending.iter().enumerate() {
             for (other, right) in ascending.iter().enumerate() {
-                assert_eq!(compare_numbers(left, right), Some(index.cmp(&other)), "{left} and {right}");
+                assert_eq!(
+                    compare_numbers(left, right),
+                    Some(index.cmp(&other)),
+                    "{left} and {right}"
+                );
             }
         }
         for (left, right) in [("1.50", "15e-1"), ("-0.0", "0"), ("100", "1E+2")] {

@@ -23,7 +23,11 @@ pub(crate) type Written = Result<(), FormatError>;
 
 /// The depth of the values within one at `depth`.
 pub(crate) fn deeper(depth: usize) -> Result<usize, FormatError> {
-    if depth < DEPTH_MAX { Ok(depth + 1) } else { Err(FormatError::TooDeep) }
+    if depth < DEPTH_MAX {
+        Ok(depth + 1)
+    } else {
+        Err(FormatError::TooDeep)
+    }
 }
 
 pub(crate) struct Output {
@@ -33,7 +37,10 @@ pub(crate) struct Output {
 
 impl Output {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { text: String::new(), bytes_max }
+        Self {
+            text: String::new(),
+            bytes_max,
+        }
     }
 
     pub(crate) fn into_text(self) -> String {
@@ -48,12 +55,20 @@ impl Output {
     pub(crate) fn push(&mut self, text: &str) -> Written {
         let end = text.floor_char_boundary(self.room());
         self.text.push_str(&text[..end]);
-        if end == text.len() { Ok(()) } else { Err(FormatError::TooLong) }
+        if end == text.len() {
+            Ok(())
+        } else {
+            Err(FormatError::TooLong)
+        }
     }
 
     /// Appends a comma, unless an object or an array has just begun.
     pub(crate) fn separator(&mut self) -> Written {
-        if self.text.ends_with(['{', '[']) { Ok(()) } else { self.push(",") }
+        if self.text.ends_with(['{', '[']) {
+            Ok(())
+        } else {
+            self.push(",")
+        }
     }
 
     /// Begins a member of an object.
@@ -88,11 +103,19 @@ impl Output {
 
     /// JSON has no numbers for infinity and NaN, so they become strings.
     pub(crate) fn double(&mut self, value: f64) -> Written {
-        if value.is_finite() { self.push(&java::double(value)) } else { self.string(&java::double(value)) }
+        if value.is_finite() {
+            self.push(&java::double(value))
+        } else {
+            self.string(&java::double(value))
+        }
     }
 
     pub(crate) fn float(&mut self, value: f32) -> Written {
-        if value.is_finite() { self.push(&java::float(value)) } else { self.double(value.into()) }
+        if value.is_finite() {
+            self.push(&java::float(value))
+        } else {
+            self.double(value.into())
+        }
     }
 
     /// Appends all digits of a number: a big-endian integer in two's complement, divided by ten to the power of
@@ -133,7 +156,11 @@ fn magnitude_digits(bytes: &[u8], is_negative: bool) -> String {
         multiply_and_add(256, u32::from(if is_negative { !byte } else { byte }));
     }
     multiply_and_add(1, u32::from(is_negative));
-    digits.iter().rev().filter_map(|digit| char::from_digit(*digit, 10)).collect()
+    digits
+        .iter()
+        .rev()
+        .filter_map(|digit| char::from_digit(*digit, 10))
+        .collect()
 }
 
 #[cfg(test)]

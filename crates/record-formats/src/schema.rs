@@ -43,14 +43,20 @@ impl Schema {
     /// If a text of Avro or Protobuf is malformed or too large, or if an Avro type is missing. Messages of a missing
     /// Protobuf type are decoded without it, because registries leave out the files that they take for built in. The
     /// faults of a JSON Schema only keep it from [encoding](Self::encode).
-    pub fn parse(schema_type: SchemaType, text: &str, references: &[Reference<'_>]) -> Result<Self, SchemaError> {
-        Ok(Self(match dohle_schemas::Schema::parse(schema_type, text, references, Strictness::Stored) {
-            Ok(dohle_schemas::Schema::Avro(model)) => Parsed::Avro(avro::Schema::new(model)),
-            Ok(dohle_schemas::Schema::Protobuf(schema)) => Parsed::Protobuf(schema),
-            Ok(dohle_schemas::Schema::Json(schema)) => Parsed::Json(Ok(schema)),
-            Err(error) if schema_type == SchemaType::Json => Parsed::Json(Err(error)),
-            Err(error) => return Err(error),
-        }))
+    pub fn parse(
+        schema_type: SchemaType,
+        text: &str,
+        references: &[Reference<'_>],
+    ) -> Result<Self, SchemaError> {
+        Ok(Self(
+            match dohle_schemas::Schema::parse(schema_type, text, references, Strictness::Stored) {
+                Ok(dohle_schemas::Schema::Avro(model)) => Parsed::Avro(avro::Schema::new(model)),
+                Ok(dohle_schemas::Schema::Protobuf(schema)) => Parsed::Protobuf(schema),
+                Ok(dohle_schemas::Schema::Json(schema)) => Parsed::Json(Ok(schema)),
+                Err(error) if schema_type == SchemaType::Json => Parsed::Json(Err(error)),
+                Err(error) => return Err(error),
+            },
+        ))
     }
 
     /// The payload for a value, as Confluent's serializers frame it: a zero byte and `id` come first.
@@ -61,16 +67,25 @@ impl Schema {
     /// # Errors
     /// If the text is no JSON or no value of the schema, if it is nested too deeply, or if a schema that is not
     /// Protobuf gets a `message_name`. The defaults of an Avro value can make it too large, at 64 MiB.
-    pub fn encode(&self, id: u32, json_text: &str, message_name: Option<&str>) -> Result<Vec<u8>, EncodeError> {
+    pub fn encode(
+        &self,
+        id: u32,
+        json_text: &str,
+        message_name: Option<&str>,
+    ) -> Result<Vec<u8>, EncodeError> {
         let value = parse_value(json_text)?;
         let body = match (&self.0, message_name) {
-            (Parsed::Protobuf(schema), _) => protobuf::encode(schema, message_name, &value).map(protobuf::with_indexes),
-            (_, Some(_)) => Err(EncodeError::of_whole_value("only a Protobuf schema has messages".to_owned())),
+            (Parsed::Protobuf(schema), _) => {
+                protobuf::encode(schema, message_name, &value).map(protobuf::with_indexes)
+            }
+            (_, Some(_)) => Err(EncodeError::of_whole_value(
+                "only a Protobuf schema has messages".to_owned(),
+            )),
             (Parsed::Avro(schema), None) => avro::encode(schema, &value),
             (Parsed::Json(Ok(schema)), None) => encode_json(schema, &value),
-            (Parsed::Json(Err(error)), None) => {
-                Err(EncodeError::of_whole_value(format!("the schema cannot be used: {error}")))
-            }
+            (Parsed::Json(Err(error)), None) => Err(EncodeError::of_whole_value(format!(
+                "the schema cannot be used: {error}"
+            ))),
         }?;
         Ok([&[0][..], &id.to_be_bytes(), &body].concat())
     }
@@ -102,14 +117,18 @@ impl Schema {
 fn parse_value(text: &str) -> Result<Json, EncodeError> {
     Json::parse(text).map_err(|error| {
         EncodeError::of_whole_value(match error {
-            SchemaError::TooLarge { limit, unit } => format!("the value has more than {limit} {unit}"),
+            SchemaError::TooLarge { limit, unit } => {
+                format!("the value has more than {limit} {unit}")
+            }
             _ => format!("the value is no JSON: {error}"),
         })
     })
 }
 
 fn encode_json(schema: &json_schema::Schema, value: &Json) -> Result<Vec<u8>, EncodeError> {
-    schema.validate(value).map_err(EncodeError::of_whole_value)?;
+    schema
+        .validate(value)
+        .map_err(EncodeError::of_whole_value)?;
     // The text may have comments and repeated members, so the payload is printed from the value that was checked.
     Ok(value.to_string().into_bytes())
 }

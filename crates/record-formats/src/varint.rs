@@ -16,10 +16,18 @@ pub(crate) fn from_zigzag(value: u64) -> i64 {
 
 /// Appends an integer with its sign in the lowest bit.
 pub(crate) fn push_signed(bytes: &mut Vec<u8>, value: i64) {
-    wire::put_untagged(bytes, Value::Varint(((value << 1) ^ (value >> 63)).cast_unsigned()));
+    wire::put_untagged(
+        bytes,
+        Value::Varint(((value << 1) ^ (value >> 63)).cast_unsigned()),
+    );
 }
 
-pub(crate) fn take<'a>(input: &mut &'a [u8], length: impl TryInto<usize>) -> Result<&'a [u8], FormatError> {
-    let length: usize = length.try_into().map_err(|_| FormatError::Malformed("a length is out of range"))?;
+pub(crate) fn take<'a>(
+    input: &mut &'a [u8],
+    length: impl TryInto<usize>,
+) -> Result<&'a [u8], FormatError> {
+    let length: usize = length
+        .try_into()
+        .map_err(|_| FormatError::Malformed("a length is out of range"))?;
     input.split_off(..length).ok_or(FormatError::Short)
 }

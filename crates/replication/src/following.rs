@@ -109,7 +109,9 @@ pub(crate) enum FollowingError {
     #[error("the log of the new leader begins behind segments of this one")]
     UnexplainedStart,
     /// The disk cannot hold the old log and its new copy.
-    #[error("the compacted partition has to be copied anew, which needs at least {needed_bytes} free bytes")]
+    #[error(
+        "the compacted partition has to be copied anew, which needs at least {needed_bytes} free bytes"
+    )]
     NoRoomForResync { needed_bytes: u64 },
 }
 
@@ -158,14 +160,24 @@ pub(crate) struct FetchedRecords {
 impl Partition {
     /// The position of this replica, or `None` if it is not a follower.
     pub(crate) fn follower_position(&self) -> Option<FollowerPosition> {
-        let (followed, resync, compares_last_batch) =
-            self.role.read().follower().map(|it| (it.followed, it.resync.clone(), it.compares_last_batch))?;
+        let (followed, resync, compares_last_batch) = self
+            .role
+            .read()
+            .follower()
+            .map(|it| (it.followed, it.resync.clone(), it.compares_last_batch))?;
         // Once tiering is off, the leader must not send consumers here for what was in the bucket.
-        let (reader, is_off) = (self.reader(), self.reader().was_tiered() && !self.config().remote_storage_enable);
+        let (reader, is_off) = (
+            self.reader(),
+            self.reader().was_tiered() && !self.config().remote_storage_enable,
+        );
         let position = FollowerPosition {
             leader_epoch: followed.leader_epoch,
             offset: self.reader().log_end_offset(),
-            log_start_offset: if is_off { reader.local_log_start_offset() } else { reader.log_start_offset() },
+            log_start_offset: if is_off {
+                reader.local_log_start_offset()
+            } else {
+                reader.log_start_offset()
+            },
             last_fetched_epoch: self.reader().latest_epoch(),
             high_watermark: self.high_watermark(),
             unflushed_offset: self.reader().unflushed_offset(),
@@ -180,7 +192,9 @@ impl Partition {
                 ..position
             });
         }
-        Some(resync.map_or(position, |resync| resync.position(position, self.directory().recent_space().usable_bytes)))
+        Some(resync.map_or(position, |resync| {
+            resync.position(position, self.directory().recent_space().usable_bytes)
+        }))
     }
 
     /// Whether the leader has committed records that this follower lacks, as far as it knows.
@@ -196,7 +210,12 @@ impl Partition {
     ) -> Result<T, FollowingError> {
         let mut log = self.lock_log();
         // The log's lock keeps this replica from leading or following another leader until `act` has finished.
-        if self.role.read().follower().is_none_or(|follower| follower.followed.leader_epoch != leader_epoch) {
+        if self
+            .role
+            .read()
+            .follower()
+            .is_none_or(|follower| follower.followed.leader_epoch != leader_epoch)
+        {
             return Err(FollowingError::Overtaken);
         }
         let result = act(&mut log);
@@ -210,8 +229,16 @@ impl Partition {
     /// Appends records from the leader. Also adopts the leader's log start offset, and its high watermark up to the end
     /// of this log. If the topic requires the records to be on disk, [`Self::awaits_flush`] holds until they are.
     /// Begins a resync instead if compaction may have made this log miss a tombstone or a marker.
-    pub(crate) fn append_as_follower(&self, fetched: &FetchedRecords) -> Result<(), FollowingError> {
-        let FetchedRecords { leader_epoch, ref records, bounds, .. } = *fetched;
+    pub(crate) fn append_as_follower(
+        &self,
+        fetched: &FetchedRecords,
+    ) -> Result<(), FollowingError> {
+        let FetchedRecords {
+            leader_epoch,
+            ref records,
+            bounds,
+            ..
+        } = *fetched;
         let now_ms = self.environment.clock.now_ms();
         self.as_follower(leader_epoch, |log| {
             // A response without records usually writes nothing, and must not pass for progress of the disk.
@@ -220,7 +247,11 @@ impl Partition {
             self.check_against_leader_start(log, bounds.log_start_offset)?;
             if self.may_lack_start_of_leader(bounds.log_start_offset) {
                 self.lags.store(true, Ordering::Relaxed);
-                self.begin_resync(log, bounds.log_start_offset..start, "the leader has records before this empty log");
+                self.begin_resync(
+                    log,
+                    bounds.log_start_offset..start,
+                    "the leader has records before this empty log",
+                );
                 return Ok(());
             }
             let has_gap = has_gap(records, start);
@@ -230,13 +261,20 @@ impl Partition {
             } else if !may_append {
                 self.lags.store(true, Ordering::Relaxed);
                 let offsets = bounds.log_start_offset..start.plus(1);
-                self.begin_resync(log, offsets, "the leader has compacted records that this log lacks");
+                self.begin_resync(
+                    log,
+                    offsets,
+                    "the leader has compacted records that this log lacks",
+                );
                 return Ok(());
             }
             if bounds.high_watermark > start && self.has_uncommitted_compacted_end() {
                 // A leader that has copied a compacted log takes an epoch to begin at its first remaining batch. So it
                 // does not notice a log that has diverged within the gap before that batch.
-                match batch_headers(records).next().map(|first| LeaderEpoch(first.partition_leader_epoch)) {
+                match batch_headers(records)
+                    .next()
+                    .map(|first| LeaderEpoch(first.partition_leader_epoch))
+                {
                     None => return Ok(()),
                     epoch if epoch > self.reader().latest_epoch() => {
                         self.set_compares_last_batch(true);
@@ -250,7 +288,8 @@ impl Partition {
             self.reader().confirm();
             let needs_flush = log.needs_flush(now_ms);
             if needs_flush {
-                self.flushes.end_writing(Some(start..self.reader().log_end_offset()));
+                self.flushes
+                    .end_writing(Some(start..self.reader().log_end_offset()));
             }
             if log.take_rolled() || needs_flush || self.reader().unflushed_offset().is_some() {
                 self.flush_in_background();
@@ -271,7 +310,11 @@ impl Partition {
 
     /// Adopts the log start offset of the leader, up to the end of this log. The segments before it go without waiting
     /// for the next check of the retention, because the disk may be filling up.
-    pub(crate) fn follow_start(&self, log: &mut LockedLog<'_>, start: Offset) -> Result<(), FollowingError> {
+    pub(crate) fn follow_start(
+        &self,
+        log: &mut LockedLog<'_>,
+        start: Offset,
+    ) -> Result<(), FollowingError> {
         if start <= self.reader().log_start_offset() {
             return Ok(());
         }
@@ -286,13 +329,22 @@ impl Partition {
     }
 
     /// Like [`Self::append_as_follower`], and gives up what lies before the start of a new leader's log. Blocks.
-    pub(crate) fn append_or_adopt_start(&self, fetched: &FetchedRecords) -> Result<(), FollowingError> {
+    pub(crate) fn append_or_adopt_start(
+        &self,
+        fetched: &FetchedRecords,
+    ) -> Result<(), FollowingError> {
         let leader_epoch = fetched.leader_epoch;
         let start = fetched.bounds.log_start_offset;
-        match self.environment.workers.measure(|| self.append_as_follower(fetched)) {
+        match self
+            .environment
+            .workers
+            .measure(|| self.append_as_follower(fetched))
+        {
             Err(FollowingError::UncomparableEnd) => self.restart_as_follower(leader_epoch, start),
             Err(FollowingError::UnexplainedStart) => {
-                self.as_follower(leader_epoch, |log| Ok(log.remove(Removal::NewLeaderStart { start })?))?;
+                self.as_follower(leader_epoch, |log| {
+                    Ok(log.remove(Removal::NewLeaderStart { start })?)
+                })?;
                 self.append_as_follower(fetched)
             }
             done => done,
@@ -311,7 +363,10 @@ impl Partition {
         }
         let appended = log.append_as_follower(&fetched.records, fetched.leader_epoch, now_ms);
         log.limit_followed_producers(fetched.offset, fetched.bounds.high_watermark, now_ms);
-        appended.inspect(|()| self.traffic().add(TopicCount::ReplicationBytesIn, fetched.records.len()))
+        appended.inspect(|()| {
+            self.traffic()
+                .add(TopicCount::ReplicationBytesIn, fetched.records.len())
+        })
     }
 
     /// Whether uncommitted records of an earlier leader end here where the log of the present one starts, and it has
@@ -343,8 +398,17 @@ impl Partition {
     /// Refuses the first response of a leader if this log has an uncomparable end, or segments below the leader's
     /// start. That leader may have lost its first segments. Later, it moves its start only by retention and
     /// DeleteRecords.
-    fn check_against_leader_start(&self, log: &PartitionLog, leader_start: Offset) -> Result<(), FollowingError> {
-        if self.role.read().follower().is_none_or(|follower| follower.is_start_checked) {
+    fn check_against_leader_start(
+        &self,
+        log: &PartitionLog,
+        leader_start: Offset,
+    ) -> Result<(), FollowingError> {
+        if self
+            .role
+            .read()
+            .follower()
+            .is_none_or(|follower| follower.is_start_checked)
+        {
             return Ok(());
         }
         if let Role::Follower(follower) = &mut *self.role.write() {
@@ -369,9 +433,12 @@ impl Partition {
             return true;
         }
         let has_open_transaction = reader.last_stable_offset(Offset(i64::MAX)) <= end;
-        let is_empty = reader.local_log_start_offset() == end && (!has_open_transaction || reader.has_remote_records());
+        let is_empty = reader.local_log_start_offset() == end
+            && (!has_open_transaction || reader.has_remote_records());
         let mut role = self.role.write();
-        let Role::Follower(follower) = &mut *role else { return !has_gap };
+        let Role::Follower(follower) = &mut *role else {
+            return !has_gap;
+        };
         let round = self.round(follower.followed, fetched);
         follower.lease = if is_empty && follower.followed.retains_deletes {
             GapLease::begin(round)
@@ -391,12 +458,15 @@ impl Partition {
 
     /// Whether the topic is compacted, or this log still has records from the time when it was.
     pub(crate) fn is_compacted(&self) -> bool {
-        self.config().cleanup_policy.compact || self.reader().cleaned_end() > self.reader().local_log_start_offset()
+        self.config().cleanup_policy.compact
+            || self.reader().cleaned_end() > self.reader().local_log_start_offset()
     }
 
     /// Warns once in a leader epoch, because a topic that was once compacted may have many gaps.
     fn warn_of_unexplained_gap(&self) {
-        let Role::Follower(follower) = &mut *self.role.write() else { return };
+        let Role::Follower(follower) = &mut *self.role.write() else {
+            return;
+        };
         if !std::mem::replace(&mut follower.has_warned_of_gap, true) {
             tracing::warn!(
                 topic_partition = %self.topic_partition(),
@@ -410,7 +480,8 @@ impl Partition {
     }
 
     pub(crate) fn round(&self, followed: FollowedLeader, fetched: &FetchedRecords) -> FetchRound {
-        let fixed = Duration::from_millis(u64::try_from(self.config().delete_retention_ms).unwrap_or(0));
+        let fixed =
+            Duration::from_millis(u64::try_from(self.config().delete_retention_ms).unwrap_or(0));
         FetchRound {
             retention: if followed.retains_deletes {
                 DeleteRetention::WhileFetching
@@ -419,7 +490,8 @@ impl Partition {
             },
             sent_at: fetched.sent_at,
             now: Instant::now(),
-            is_catching_up: fetched.offset < fetched.bounds.high_watermark || has_gap(&fetched.records, fetched.offset),
+            is_catching_up: fetched.offset < fetched.bounds.high_watermark
+                || has_gap(&fetched.records, fetched.offset),
         }
     }
 
@@ -437,22 +509,31 @@ impl Partition {
 
     /// Applies the response to a fetch of this log's last batch. Begins a resync unless the leader has that batch.
     /// Blocks.
-    pub(crate) fn compare_last_batch(&self, fetched: &FetchedRecords) -> Result<(), FollowingError> {
+    pub(crate) fn compare_last_batch(
+        &self,
+        fetched: &FetchedRecords,
+    ) -> Result<(), FollowingError> {
         // A throttled leader sends no records. The next fetch asks again.
-        let Some(leaders) = batch_headers(&fetched.records).next() else { return Ok(()) };
+        let Some(leaders) = batch_headers(&fetched.records).next() else {
+            return Ok(());
+        };
         self.as_follower(fetched.leader_epoch, |log| {
             let end = self.reader().log_end_offset();
             let last_offset = end.plus(-1);
             self.set_compares_last_batch(false);
             // Only one leader writes in an epoch, so an offset and an epoch identify a batch.
             let has_same_offset = Offset(leaders.last_offset()) == last_offset;
-            let has_same_epoch =
-                self.reader().leader_epoch_at(last_offset) == Some(LeaderEpoch(leaders.partition_leader_epoch));
+            let has_same_epoch = self.reader().leader_epoch_at(last_offset)
+                == Some(LeaderEpoch(leaders.partition_leader_epoch));
             if has_same_offset && has_same_epoch {
                 self.follow_high_watermark(log, fetched.bounds.high_watermark);
             } else {
                 let offsets = fetched.bounds.log_start_offset..end.plus(1);
-                self.begin_resync(log, offsets, "the leader has compacted the last batch of this log, or never had it");
+                self.begin_resync(
+                    log,
+                    offsets,
+                    "the leader has compacted the last batch of this log, or never had it",
+                );
             }
             Ok(())
         })
@@ -478,16 +559,28 @@ impl Partition {
             // If nothing remains, the divergence may begin among the records that this log has deleted. Its start and
             // its open transactions would then be those of another history. But only committed records are deleted,
             // and the leader of an in-sync replica has all of them.
-            let was_in_sync = self.role.read().follower().is_some_and(|follower| follower.followed.was_in_sync);
+            let was_in_sync = self
+                .role
+                .read()
+                .follower()
+                .is_some_and(|follower| follower.followed.was_in_sync);
             let shares_committed = was_in_sync && common_end >= self.high_watermark();
             let may_diverge_earlier = common_end <= reader.log_start_offset() && !shares_committed;
-            if may_diverge_earlier { common_end.min(leader_start) } else { common_end }
+            if may_diverge_earlier {
+                common_end.min(leader_start)
+            } else {
+                common_end
+            }
         })?;
         // The divergence may begin before the leader's start. This cannot wait for the next response, because Apache
         // Kafka leaves an idle partition out of it.
         let after = self.reader().log_end_offset();
         let has_only_deleted_records = Offset(0) < after && after < before && after <= leader_start;
-        let is_uncomparable = self.role.read().follower().is_some_and(|it| self.has_uncomparable_end(it, leader_start));
+        let is_uncomparable = self
+            .role
+            .read()
+            .follower()
+            .is_some_and(|it| self.has_uncomparable_end(it, leader_start));
         if has_only_deleted_records || is_uncomparable {
             self.restart_as_follower(leader_epoch, leader_start)?;
         }
@@ -507,7 +600,11 @@ impl Partition {
             log.remove(Removal::Divergence { end })?;
             let start = self.reader().log_start_offset();
             if was_compacted && start < self.reader().log_end_offset() {
-                self.begin_resync(log, start..start, "truncated records had replaced earlier ones");
+                self.begin_resync(
+                    log,
+                    start..start,
+                    "truncated records had replaced earlier ones",
+                );
             }
             Ok(())
         })
@@ -515,7 +612,11 @@ impl Partition {
 
     /// Sets the log aside, and continues with an empty one at `start`, the start of the leader's log, which is at or
     /// beyond the end of this one. Blocks.
-    pub(crate) fn restart_as_follower(&self, leader_epoch: LeaderEpoch, start: Offset) -> Result<(), FollowingError> {
+    pub(crate) fn restart_as_follower(
+        &self,
+        leader_epoch: LeaderEpoch,
+        start: Offset,
+    ) -> Result<(), FollowingError> {
         self.as_follower(leader_epoch, |log| {
             let before = self.reader().log_end_offset();
             log.remove(Removal::BehindLeader { start })?;

@@ -151,17 +151,31 @@ impl ReplicaManager {
         let mut placed = Vec::new();
         for (topic, index, partition) in image.partitions() {
             if partition.replicas.contains(&self.node_id()) {
-                let topic_partition = TopicPartition { topic: topic.name.clone(), partition: index };
-                placed.push(AffectedPartition { topic_partition, is_new: false, leaving: None });
+                let topic_partition = TopicPartition {
+                    topic: topic.name.clone(),
+                    partition: index,
+                };
+                placed.push(AffectedPartition {
+                    topic_partition,
+                    is_new: false,
+                    leaving: None,
+                });
             }
         }
         self.begin(placed).await.recv().await;
         let mut state = self.hosting().state.lock();
         state.phase = Phase::Running;
         // Such partitions stay offline, and must not keep the others from being served.
-        let is_tolerated =
-            |failure: &StartError| matches!(failure, StartError::NoDirectory(_) | StartError::FolderTaken { .. });
-        let refusal = state.failures.drain(..).find(|failure| !is_tolerated(failure));
+        let is_tolerated = |failure: &StartError| {
+            matches!(
+                failure,
+                StartError::NoDirectory(_) | StartError::FolderTaken { .. }
+            )
+        };
+        let refusal = state
+            .failures
+            .drain(..)
+            .find(|failure| !is_tolerated(failure));
         refusal.map_or(Ok(()), Err)
     }
 
@@ -174,11 +188,21 @@ impl ReplicaManager {
     pub async fn apply(self: &Arc<Self>, delta: &Delta, publish: impl FnOnce()) {
         self.note_rebuild(&delta.to);
         // Changes that end from now on compare their partition with this image.
-        let before = std::mem::replace(&mut self.hosting().state.lock().newest, Arc::clone(&delta.to));
-        if delta.touched.brokers().any(|id| before.is_active(id) != delta.to.is_active(id)) {
+        let before = std::mem::replace(
+            &mut self.hosting().state.lock().newest,
+            Arc::clone(&delta.to),
+        );
+        if delta
+            .touched
+            .brokers()
+            .any(|id| before.is_active(id) != delta.to.is_active(id))
+        {
             self.compare_clocks_anew();
         }
-        let gone_brokers = delta.touched.brokers().filter(|id| *id != self.node_id() && !delta.to.is_active(*id));
+        let gone_brokers = delta
+            .touched
+            .brokers()
+            .filter(|id| *id != self.node_id() && !delta.to.is_active(*id));
         for broker in gone_brokers {
             for partition in self.partitions() {
                 partition.on_broker_gone(broker);
@@ -191,16 +215,23 @@ impl ReplicaManager {
         for id in delta.touched.topics() {
             let (hosted, topic) = (self.topic_by_id(id), delta.to.topic_by_id(id));
             let known = before.topic_by_id(id);
-            let is_placed = |partition: &PartitionImage| partition.replicas.contains(&self.node_id());
+            let is_placed =
+                |partition: &PartitionImage| partition.replicas.contains(&self.node_id());
             for partition in hosted.iter().flat_map(|hosted| hosted.partitions()) {
-                if !topic.and_then(|topic| topic.partition(partition.index())).is_some_and(is_placed) {
+                if !topic
+                    .and_then(|topic| topic.partition(partition.index()))
+                    .is_some_and(is_placed)
+                {
                     gone.push(Arc::clone(partition));
                 }
             }
             let tries_again = self.hosting().state.lock().unopened.remove(&id);
             let Some(topic) = topic else { continue };
-            let partitions: Vec<_> =
-                if tries_again { topic.partitions().collect() } else { delta.touched.partitions_of(topic).collect() };
+            let partitions: Vec<_> = if tries_again {
+                topic.partitions().collect()
+            } else {
+                delta.touched.partitions_of(topic).collect()
+            };
             for (index, partition) in partitions {
                 done += 1;
                 if done % PARTITIONS_AT_ONCE == 0 {
@@ -211,14 +242,24 @@ impl ReplicaManager {
                 if !is_placed(partition) || (hosted.is_some() && known == Some(partition)) {
                     continue;
                 }
-                let topic_partition = TopicPartition { topic: topic.name.clone(), partition: index };
+                let topic_partition = TopicPartition {
+                    topic: topic.name.clone(),
+                    partition: index,
+                };
                 if hosted.is_some_and(|hosted| self.follow_at_once(hosted, partition)) {
                     continue;
                 }
-                let affected =
-                    AffectedPartition { topic_partition, is_new: !known.is_some_and(is_placed), leaving: None };
+                let affected = AffectedPartition {
+                    topic_partition,
+                    is_new: !known.is_some_and(is_placed),
+                    leaving: None,
+                };
                 let gives_up = hosted.is_some_and(|hosted| self.gives_up(hosted, partition));
-                let when = if gives_up { &mut after_publishing } else { &mut now };
+                let when = if gives_up {
+                    &mut after_publishing
+                } else {
+                    &mut now
+                };
                 when.push(affected);
             }
         }
@@ -227,7 +268,11 @@ impl ReplicaManager {
             let image = topic.and_then(|topic| topic.partition(partition.index()));
             if image.is_some_and(|image| !self.gives_up(&partition, image)) {
                 let topic_partition = partition.topic_partition().clone();
-                now.push(AffectedPartition { topic_partition, is_new: false, leaving: None });
+                now.push(AffectedPartition {
+                    topic_partition,
+                    is_new: false,
+                    leaving: None,
+                });
             }
         }
         self.stop_serving(&gone);
@@ -240,10 +285,19 @@ impl ReplicaManager {
         publish();
         self.follow_for_a_while(after_publishing).await;
 
-        if self.directories().iter().any(|directory| directory.truncated_bytes() > 0) {
-            let deleted = delta.touched.topics().filter(|id| delta.to.topic_by_id(*id).is_none());
+        if self
+            .directories()
+            .iter()
+            .any(|directory| directory.truncated_bytes() > 0)
+        {
+            let deleted = delta
+                .touched
+                .topics()
+                .filter(|id| delta.to.topic_by_id(*id).is_none());
             self.delete_copies_in_background(
-                deleted.filter_map(|id| Some(before.topic_by_id(id)?.name.clone())).collect(),
+                deleted
+                    .filter_map(|id| Some(before.topic_by_id(id)?.name.clone()))
+                    .collect(),
             );
         }
     }
@@ -258,24 +312,46 @@ impl ReplicaManager {
         let topics: Vec<_> = if self.take_changed_defaults() {
             self.hosted().load().iter().cloned().collect()
         } else {
-            delta.touched.topic_configs().filter_map(|name| self.topic(&name)).collect()
+            delta
+                .touched
+                .topic_configs()
+                .filter_map(|name| self.topic(&name))
+                .collect()
         };
         let mut affected = Vec::new();
         for (number, hosted) in topics.iter().enumerate() {
             if number % PARTITIONS_AT_ONCE == PARTITIONS_AT_ONCE - 1 {
                 tokio::task::yield_now().await;
             }
-            let Some(topic) = delta.to.topic_by_id(hosted.id) else { continue };
+            let Some(topic) = delta.to.topic_by_id(hosted.id) else {
+                continue;
+            };
             let config = self.config_of(&delta.to, topic);
-            affected.extend(hosted.partitions().filter(|partition| *partition.config() != config).cloned());
+            affected.extend(
+                hosted
+                    .partitions()
+                    .filter(|partition| *partition.config() != config)
+                    .cloned(),
+            );
         }
         affected
     }
 
     pub(crate) fn config_of(&self, image: &Image, topic: &TopicImage) -> TopicConfig {
         let config = self.resolve_topic_config(&image.topic_overrides(&topic.name));
-        let is_suspended = image.mirrors().topic(topic.id).is_some_and(MirrorTopic::suspends_retention);
-        if is_suspended { TopicConfig { retention_ms: -1, retention_bytes: -1, ..config } } else { config }
+        let is_suspended = image
+            .mirrors()
+            .topic(topic.id)
+            .is_some_and(MirrorTopic::suspends_retention);
+        if is_suspended {
+            TopicConfig {
+                retention_ms: -1,
+                retention_bytes: -1,
+                ..config
+            }
+        } else {
+            config
+        }
     }
 
     /// Must come before any partition gets the settings of `image`.
@@ -289,7 +365,9 @@ impl ReplicaManager {
 
     /// Ends the service of partitions that are no longer wanted. Touches no files.
     fn stop_serving(&self, gone: &[Arc<Partition>]) {
-        self.change_hosted(&self.hosting().state.lock(), gone.to_vec(), |slot, _| *slot = None);
+        self.change_hosted(&self.hosting().state.lock(), gone.to_vec(), |slot, _| {
+            *slot = None
+        });
         for partition in gone {
             partition.close(CloseReason::NotHosted);
             self.fetchers().lock().assign(partition, None);
@@ -314,8 +392,18 @@ impl ReplicaManager {
         if affected.is_empty() {
             return;
         }
-        let is_behind = self.hosting().state.lock().changing.values().any(|change| change.is_late);
-        let patience = if is_behind { PATIENCE_WHEN_BEHIND } else { PATIENCE };
+        let is_behind = self
+            .hosting()
+            .state
+            .lock()
+            .changing
+            .values()
+            .any(|change| change.is_late);
+        let patience = if is_behind {
+            PATIENCE_WHEN_BEHIND
+        } else {
+            PATIENCE
+        };
         let mut ended = self.begin(affected).await;
         if timeout(patience, ended.recv()).await.is_err() {
             let mut state = self.hosting().state.lock();
@@ -338,10 +426,21 @@ impl ReplicaManager {
 
     /// Begins to change partitions. The returned channel ends with the last of these changes, except those of
     /// partitions that were on their way before.
-    async fn begin(self: &Arc<Self>, affected: Vec<AffectedPartition>) -> mpsc::Receiver<Infallible> {
+    async fn begin(
+        self: &Arc<Self>,
+        affected: Vec<AffectedPartition>,
+    ) -> mpsc::Receiver<Infallible> {
         let (awaited, ended) = mpsc::channel(1);
         let mut begun = Vec::new();
-        for (number, AffectedPartition { topic_partition, is_new, leaving }) in affected.into_iter().enumerate() {
+        for (
+            number,
+            AffectedPartition {
+                topic_partition,
+                is_new,
+                leaving,
+            },
+        ) in affected.into_iter().enumerate()
+        {
             if number % PARTITIONS_AT_ONCE == PARTITIONS_AT_ONCE - 1 {
                 tokio::task::yield_now().await;
             }
@@ -349,10 +448,17 @@ impl ReplicaManager {
             if state.phase == Phase::Stopped {
                 break;
             }
-            let change = state.changing.entry(topic_partition.clone()).or_insert_with(|| {
-                begun.push((topic_partition, None));
-                Change { is_new, awaited: Some(awaited.clone()), ..Change::default() }
-            });
+            let change = state
+                .changing
+                .entry(topic_partition.clone())
+                .or_insert_with(|| {
+                    begun.push((topic_partition, None));
+                    Change {
+                        is_new,
+                        awaited: Some(awaited.clone()),
+                        ..Change::default()
+                    }
+                });
             if leaving.is_some() {
                 assert!(change.leaving.is_none(), "a partition is hosted once");
                 change.leaving = leaving;
@@ -371,7 +477,11 @@ impl ReplicaManager {
             let mut configs = Configs::default();
             let mut reached = reached.into_iter().peekable();
             while reached.peek().is_some() {
-                manager.choose_steps(reached.by_ref().take(PARTITIONS_AT_ONCE), &mut configs, &mut steps);
+                manager.choose_steps(
+                    reached.by_ref().take(PARTITIONS_AT_ONCE),
+                    &mut configs,
+                    &mut steps,
+                );
                 if reached.peek().is_some() {
                     tokio::task::yield_now().await;
                 }
@@ -380,24 +490,41 @@ impl ReplicaManager {
         })
     }
 
-    fn choose_steps(&self, reached: impl Iterator<Item = StepResult>, configs: &mut Configs, steps: &mut Steps) {
+    fn choose_steps(
+        &self,
+        reached: impl Iterator<Item = StepResult>,
+        configs: &mut Configs,
+        steps: &mut Steps,
+    ) {
         let mut state = self.hosting().state.lock();
         let hosted = self.hosted().load();
-        let position = |partition: &Arc<Partition>| position_of(self.shared_directories(), partition.directory());
+        let position = |partition: &Arc<Partition>| {
+            position_of(self.shared_directories(), partition.directory())
+        };
         let mut late = Vec::new();
         for (topic_partition, done) in reached {
             let wanted = self.wanted(&state.newest, &topic_partition, configs);
             // After a stop, there is none.
-            let Some(change) = state.changing.get_mut(&topic_partition) else { continue };
+            let Some(change) = state.changing.get_mut(&topic_partition) else {
+                continue;
+            };
             if done.is_some() {
                 change.done = done;
             }
             match next_step(change, wanted, hosted.partition(&topic_partition)) {
                 Some(Step::SetAside(partition)) => {
-                    steps.leaving.entry(position(&partition)).or_default().push(partition);
+                    steps
+                        .leaving
+                        .entry(position(&partition))
+                        .or_default()
+                        .push(partition);
                 }
                 Some(Step::Follow(partition, placement)) => {
-                    steps.following.entry(position(&partition)).or_default().push((partition, placement));
+                    steps
+                        .following
+                        .entry(position(&partition))
+                        .or_default()
+                        .push((partition, placement));
                 }
                 Some(Step::Open(placement)) => steps.opening.push(placement),
                 None => {
@@ -410,23 +537,35 @@ impl ReplicaManager {
         }
         drop(state);
         if !late.is_empty() {
-            late.iter().for_each(|topic| self.moves().note_directory(*topic));
+            late.iter()
+                .for_each(|topic| self.moves().note_directory(*topic));
             self.hosting().late.lock().extend(late);
             self.hosting().has_late.notify_one();
         }
     }
 
     /// The state of a partition according to `image`, or `None` if it does not belong on this broker.
-    fn wanted(&self, image: &Arc<Image>, wanted: &TopicPartition, configs: &mut Configs) -> Option<Placement> {
+    fn wanted(
+        &self,
+        image: &Arc<Image>,
+        wanted: &TopicPartition,
+        configs: &mut Configs,
+    ) -> Option<Placement> {
         let topic = image.topic(wanted.topic.as_str())?;
         let partition = topic.partition(wanted.partition)?;
         if !partition.replicas.contains(&self.node_id()) {
             return None;
         }
         if !Arc::ptr_eq(&configs.image, image) {
-            *configs = Configs { image: Arc::clone(image), resolved: BTreeMap::new() };
+            *configs = Configs {
+                image: Arc::clone(image),
+                resolved: BTreeMap::new(),
+            };
         }
-        let config = configs.resolved.entry(topic.id).or_insert_with(|| Arc::new(self.config_of(image, topic)));
+        let config = configs
+            .resolved
+            .entry(topic.id)
+            .or_insert_with(|| Arc::new(self.config_of(image, topic)));
         let leader = partition.leader.and_then(|leader| image.broker(leader));
         Some(Placement {
             is_new: false,
@@ -434,11 +573,19 @@ impl ReplicaManager {
             topic: Arc::clone(topic),
             config: Arc::clone(config),
             metadata_offset: image.metadata_offset(),
-            leader_retains_deletes: leader.is_some_and(|leader| leader.features.contains_key(RETAINS_DELETES.0)),
+            leader_retains_deletes: leader
+                .is_some_and(|leader| leader.features.contains_key(RETAINS_DELETES.0)),
             has_elr: image.feature_level(ELIGIBLE_LEADER_REPLICAS).is_some(),
-            awaited_founding: image.awaits_first_election(partition).then(|| image.founding()).flatten(),
+            awaited_founding: image
+                .awaits_first_election(partition)
+                .then(|| image.founding())
+                .flatten(),
             source: RecordSource::of(image.mirrors(), topic.id),
-            mirror: MirrorLeadership::of(image.mirrors(), (topic.id, wanted.partition), partition.leader_epoch),
+            mirror: MirrorLeadership::of(
+                image.mirrors(),
+                (topic.id, wanted.partition),
+                partition.leader_epoch,
+            ),
         })
     }
 
@@ -449,7 +596,12 @@ impl ReplicaManager {
 
     /// The name of the topic with this id, if it exists according to the newest metadata.
     pub(crate) fn name_of_existing_topic(&self, id: TopicId) -> Option<TopicName> {
-        self.hosting().state.lock().newest.topic_by_id(id).map(|topic| topic.name.clone())
+        self.hosting()
+            .state
+            .lock()
+            .newest
+            .topic_by_id(id)
+            .map(|topic| topic.name.clone())
     }
 
     /// Whether a partition of a deleted topic, whose name differs only in case, has yet to set its folder aside.
@@ -457,17 +609,31 @@ impl ReplicaManager {
         let hosted = self.partitions();
         let state = self.hosting().state.lock();
         let is_twin = |other: &TopicPartition| {
-            other.partition == of.partition && other.topic != of.topic && other.topic.eq_ignore_ascii_case(&of.topic)
+            other.partition == of.partition
+                && other.topic != of.topic
+                && other.topic.eq_ignore_ascii_case(&of.topic)
         };
-        let known = state.changing.keys().chain(hosted.iter().map(|partition| partition.topic_partition()));
-        known.filter(|other| is_twin(other)).any(|twin| state.newest.topic(twin.topic.as_str()).is_none())
+        let known = state
+            .changing
+            .keys()
+            .chain(hosted.iter().map(|partition| partition.topic_partition()));
+        known
+            .filter(|other| is_twin(other))
+            .any(|twin| state.newest.topic(twin.topic.as_str()).is_none())
     }
 
     /// Whether the log of a partition that belongs on this broker is still being opened.
     #[must_use]
     pub fn is_opening(&self, topic: &str, index: PartitionIndex) -> bool {
-        let topic_partition = TopicPartition { topic: TopicName::from(topic), partition: index };
-        self.hosting().state.lock().changing.contains_key(&topic_partition)
+        let topic_partition = TopicPartition {
+            topic: TopicName::from(topic),
+            partition: index,
+        };
+        self.hosting()
+            .state
+            .lock()
+            .changing
+            .contains_key(&topic_partition)
     }
 
     /// Returns the topics of partitions that have followed the metadata only after it was published. Waits until there
@@ -484,18 +650,31 @@ impl ReplicaManager {
 }
 
 /// Decides the next step of a partition. Returns `None` if it is as the metadata wants it, or cannot get there.
-fn next_step(change: &mut Change, wanted: Option<Placement>, hosted: Option<&Arc<Partition>>) -> Option<Step> {
+fn next_step(
+    change: &mut Change,
+    wanted: Option<Placement>,
+    hosted: Option<&Arc<Partition>>,
+) -> Option<Step> {
     if let Some(partition) = change.leaving.take() {
         // If the partition returns, it begins anew.
         (change.is_new, change.done) = (true, None);
         return Some(Step::SetAside(partition));
     }
-    let wanted = Placement { is_new: change.is_new, ..wanted? };
-    if change.done.as_ref().is_some_and(|done| done.is_same_state(&wanted)) {
+    let wanted = Placement {
+        is_new: change.is_new,
+        ..wanted?
+    };
+    if change
+        .done
+        .as_ref()
+        .is_some_and(|done| done.is_same_state(&wanted))
+    {
         return None;
     }
     match hosted {
-        Some(partition) if partition.topic_id() == wanted.topic.id => Some(Step::Follow(Arc::clone(partition), wanted)),
+        Some(partition) if partition.topic_id() == wanted.topic.id => {
+            Some(Step::Follow(Arc::clone(partition), wanted))
+        }
         // Of a deleted topic. The publisher is about to remove it, which begins anew.
         Some(_) => None,
         None => Some(Step::Open(wanted)),

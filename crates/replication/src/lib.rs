@@ -16,7 +16,8 @@ mod replica_manager;
 mod traffic;
 
 pub use directories::directory_description::{
-    DescribeDirectoryError, DirectoryContent, DirectoryDescription, DirectoryError, ReplicaDescription,
+    DescribeDirectoryError, DirectoryContent, DirectoryDescription, DirectoryError,
+    ReplicaDescription,
 };
 pub use directories::directory_pools::{DirectoryPools, Fetcher, run_by_directory, run_for_topics};
 pub use directories::disk_reserve::DirectorySpace;
@@ -26,7 +27,9 @@ pub use following::FollowedLeader;
 pub use following::fetch_session::{FetchSession, PartitionKey};
 pub use following::replica_fetcher::FetcherSettings;
 pub use hosting::hosted_topics::HostedTopic;
-pub use leading::append_completion::{AppendCompletion, AppendResult, AppendsCompleted, ProduceError};
+pub use leading::append_completion::{
+    AppendCompletion, AppendResult, AppendsCompleted, ProduceError,
+};
 pub use leading::append_queue::RequiredAcks;
 pub use leading::idle_partitions::IdlePartitions;
 pub use leading::leader_state::{FollowerFetch, FollowerLag, IsrProposal, LeaderState, Leadership};
@@ -47,7 +50,8 @@ pub use removal::{ForbiddenRemoval, Removal, RemovalError};
 pub use repair::RepairSettings;
 pub use repair::reporting::{AcceptLossError, DamageReport, Prospect};
 pub use replica_manager::{
-    IsCordoned, ReplicaManager, ReplicaManagerOptions, ResolveTopicConfig, StartError, UnopenedDirectory,
+    IsCordoned, ReplicaManager, ReplicaManagerOptions, ResolveTopicConfig, StartError,
+    UnopenedDirectory,
 };
 pub use traffic::rate_limit::RateLimit;
 pub use traffic::throttle::Throttle;

@@ -51,7 +51,8 @@ impl MaintenanceIntervals {
     /// Reads the intervals from the node's configuration.
     #[must_use]
     pub fn of(config: &ServerConfig) -> Self {
-        let long = |milliseconds: i64| Duration::from_millis(u64::try_from(milliseconds).unwrap_or(0));
+        let long =
+            |milliseconds: i64| Duration::from_millis(u64::try_from(milliseconds).unwrap_or(0));
         let int = |milliseconds: i32| long(i64::from(milliseconds));
         Self {
             initial_delay: long(config.log_initial_task_delay_ms),
@@ -109,38 +110,90 @@ pub(crate) fn start(
     let initial = intervals.initial_delay;
     let jobs = [
         (Job::FlushCheck, initial, intervals.flush_check),
-        (Job::RetentionCheck(intervals.truncated_retention), initial, intervals.retention_check),
-        every(Job::Checkpoint(Checkpoint::RecoveryPoints), intervals.recovery_point_checkpoint),
-        every(Job::Checkpoint(Checkpoint::LogStartOffsets), intervals.log_start_offset_checkpoint),
-        every(Job::Checkpoint(Checkpoint::HighWatermarks), intervals.high_watermark_checkpoint),
-        every(Job::ProducerIdExpiration, intervals.producer_id_expiration_check),
-        every(Job::EarlyProducerExpiration, manager.producer_budget().map_or(Duration::MAX, |_| ProducerBudget::ROUND)),
+        (
+            Job::RetentionCheck(intervals.truncated_retention),
+            initial,
+            intervals.retention_check,
+        ),
+        every(
+            Job::Checkpoint(Checkpoint::RecoveryPoints),
+            intervals.recovery_point_checkpoint,
+        ),
+        every(
+            Job::Checkpoint(Checkpoint::LogStartOffsets),
+            intervals.log_start_offset_checkpoint,
+        ),
+        every(
+            Job::Checkpoint(Checkpoint::HighWatermarks),
+            intervals.high_watermark_checkpoint,
+        ),
+        every(
+            Job::ProducerIdExpiration,
+            intervals.producer_id_expiration_check,
+        ),
+        every(
+            Job::EarlyProducerExpiration,
+            manager
+                .producer_budget()
+                .map_or(Duration::MAX, |_| ProducerBudget::ROUND),
+        ),
         // As in Kafka: a follower that lags leaves after one and a half times the limit at the latest.
         every(Job::IsrShrinking, manager.replica_lag_max() / 2),
         every(Job::Samples, SAMPLE_INTERVAL),
     ];
     let mut tasks = JoinSet::new();
     let runtime = manager.environment().control_runtime.clone();
-    for (job, delay, interval) in jobs.into_iter().filter(|(_, _, interval)| *interval <= INTERVAL_MAX) {
-        let tasks_of_job = if job.works_on_one_directory() { manager.directories().len() } else { 1 };
+    for (job, delay, interval) in jobs
+        .into_iter()
+        .filter(|(_, _, interval)| *interval <= INTERVAL_MAX)
+    {
+        let tasks_of_job = if job.works_on_one_directory() {
+            manager.directories().len()
+        } else {
+            1
+        };
         for position in 0..tasks_of_job {
-            let run = run(Arc::downgrade(manager), job, position, delay, interval.max(INTERVAL_MIN));
+            let run = run(
+                Arc::downgrade(manager),
+                job,
+                position,
+                delay,
+                interval.max(INTERVAL_MIN),
+            );
             tasks.spawn_on(run, &runtime);
         }
     }
     tasks.spawn_on(compaction::run(Arc::downgrade(manager)), &runtime);
     tasks.spawn_on(clocks::run(Arc::downgrade(manager)), &runtime);
     for position in 0..manager.directories().len() {
-        tasks.spawn_on(disk_reserve::watch(Arc::downgrade(manager), position), &runtime);
-        tasks.spawn_on(checking::run_in_turn(Arc::downgrade(manager), position, intervals.repair), &runtime);
+        tasks.spawn_on(
+            disk_reserve::watch(Arc::downgrade(manager), position),
+            &runtime,
+        );
+        tasks.spawn_on(
+            checking::run_in_turn(Arc::downgrade(manager), position, intervals.repair),
+            &runtime,
+        );
     }
     let repair_limit = manager.shared().repairs.limit(intervals.repair);
-    tasks.spawn_on(checking::run_requested(Arc::downgrade(manager), Arc::clone(&repair_limit)), &runtime);
-    tasks.spawn_on(mending::run(Arc::downgrade(manager), repair_limit), &runtime);
+    tasks.spawn_on(
+        checking::run_requested(Arc::downgrade(manager), Arc::clone(&repair_limit)),
+        &runtime,
+    );
+    tasks.spawn_on(
+        mending::run(Arc::downgrade(manager), repair_limit),
+        &runtime,
+    );
     tasks.spawn_on(manager.check_for_stalls(1), &runtime);
     let workers = Arc::clone(&manager.environment().workers);
-    tasks.spawn_on(replace_blocked_fetchers(Arc::downgrade(manager), workers), &runtime);
-    tasks.spawn_on(close_failed_directories(Arc::downgrade(manager), failures), &runtime);
+    tasks.spawn_on(
+        replace_blocked_fetchers(Arc::downgrade(manager), workers),
+        &runtime,
+    );
+    tasks.spawn_on(
+        close_failed_directories(Arc::downgrade(manager), failures),
+        &runtime,
+    );
     tasks
 }
 
@@ -149,14 +202,24 @@ fn every(job: Job, interval: Duration) -> (Job, Duration, Duration) {
 }
 
 /// Repeats a job, for the log directory at `position` if it works on a single one.
-async fn run(manager: Weak<ReplicaManager>, job: Job, position: usize, delay: Duration, interval: Duration) {
+async fn run(
+    manager: Weak<ReplicaManager>,
+    job: Job,
+    position: usize,
+    delay: Duration,
+    interval: Duration,
+) {
     tokio::time::sleep(delay).await;
     while let Some(manager) = manager.upgrade() {
         let directory = &manager.directories()[position];
         match job {
             Job::FlushCheck => manager.flush_what_is_due(directory).await,
-            Job::Checkpoint(checkpoint) => manager.write_checkpoint_if_due(directory, checkpoint).await,
-            Job::RetentionCheck(truncated) => manager.delete_old_segments(directory, truncated).await,
+            Job::Checkpoint(checkpoint) => {
+                manager.write_checkpoint_if_due(directory, checkpoint).await
+            }
+            Job::RetentionCheck(truncated) => {
+                manager.delete_old_segments(directory, truncated).await
+            }
             Job::ProducerIdExpiration => manager.expire_producers(directory).await,
             Job::EarlyProducerExpiration => manager.expire_producers_early(directory).await,
             Job::IsrShrinking => manager.shrink_isrs(),
@@ -171,9 +234,14 @@ async fn run(manager: Weak<ReplicaManager>, job: Job, position: usize, delay: Du
 }
 
 /// Closes the partitions of each directory that fails, which notifies the requests that wait on them.
-async fn close_failed_directories(manager: Weak<ReplicaManager>, mut failures: watch::Receiver<usize>) {
+async fn close_failed_directories(
+    manager: Weak<ReplicaManager>,
+    mut failures: watch::Receiver<usize>,
+) {
     while failures.changed().await.is_ok() {
-        let Some(manager) = manager.upgrade() else { return };
+        let Some(manager) = manager.upgrade() else {
+            return;
+        };
         for directory in manager.directories() {
             if let Some(reason) = directory.failure() {
                 for partition in manager.partitions_in(directory) {
@@ -187,7 +255,9 @@ async fn close_failed_directories(manager: Weak<ReplicaManager>, mut failures: w
 async fn replace_blocked_fetchers(manager: Weak<ReplicaManager>, workers: Arc<Workers>) {
     loop {
         workers.blocked().await;
-        let Some(manager) = manager.upgrade() else { return };
+        let Some(manager) = manager.upgrade() else {
+            return;
+        };
         manager.fetchers().lock().replace_appending_tasks();
     }
 }
@@ -201,7 +271,11 @@ impl ReplicaManager {
         async move {
             loop {
                 tokio::time::sleep(interval).await;
-                for directory in directories.upgrade().iter().flat_map(|directories| directories.iter()) {
+                for directory in directories
+                    .upgrade()
+                    .iter()
+                    .flat_map(|directories| directories.iter())
+                {
                     directory.check_progress(interval, factor * u64::from(STALL_CHECKS));
                 }
             }
@@ -213,7 +287,10 @@ impl ReplicaManager {
         let flush = move || {
             let now_ms = manager.environment().clock.now_ms();
             for partition in manager.partitions_in(&at) {
-                if partition.with_open_log(|log| log.needs_flush(now_ms)).unwrap_or(false) {
+                if partition
+                    .with_open_log(|log| log.needs_flush(now_ms))
+                    .unwrap_or(false)
+                {
                     // Already reported: a failure has taken the directory offline.
                     let _ = partition.flush_log();
                 }
@@ -222,7 +299,11 @@ impl ReplicaManager {
         directory.pools().flushes.run(flush).await;
     }
 
-    async fn delete_old_segments(self: &Arc<Self>, directory: &Arc<HostedDirectory>, truncated: TruncatedRetention) {
+    async fn delete_old_segments(
+        self: &Arc<Self>,
+        directory: &Arc<HostedDirectory>,
+        truncated: TruncatedRetention,
+    ) {
         self.compare_clocks().await;
         let (manager, at) = (Arc::clone(self), Arc::clone(directory));
         let delete = move || {
@@ -253,17 +334,23 @@ impl ReplicaManager {
     /// Counts a round in the idle time of a directory's producers, and removes the longest idle ones if memory is
     /// short.
     async fn expire_producers_early(self: &Arc<Self>, directory: &Arc<HostedDirectory>) {
-        let Some(budget) = self.producer_budget() else { return };
+        let Some(budget) = self.producer_budget() else {
+            return;
+        };
         let now_ms = self.environment().clock.now_ms();
         if budget.needs_rounds() {
-            let (manager, at, budget) = (Arc::clone(self), Arc::clone(directory), Arc::clone(budget));
+            let (manager, at, budget) =
+                (Arc::clone(self), Arc::clone(directory), Arc::clone(budget));
             let expire = move || {
-                let (mut partitions, mut idle) = (manager.partitions_in(&at), IdleProducers::default());
+                let (mut partitions, mut idle) =
+                    (manager.partitions_in(&at), IdleProducers::default());
                 partitions.retain(|partition| !partition.keeps_producers_waiting());
                 for partition in &partitions {
                     partition.with_open_log(|log| log.age_producers(&mut idle, now_ms));
                 }
-                let Some(rounds) = budget.rounds_to_expire(&idle) else { return };
+                let Some(rounds) = budget.rounds_to_expire(&idle) else {
+                    return;
+                };
                 for partition in &partitions {
                     partition.with_open_log(|log| log.expire_producers_early(rounds));
                 }

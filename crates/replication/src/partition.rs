@@ -26,7 +26,10 @@ use std::sync::{Arc, Weak};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use dohle_config::TopicConfig;
 use dohle_log::{LogReader, LogSlice, PartitionLog, ProducerState, ReadError, Waiting};
-use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition};
+use dohle_model::{
+    BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId,
+    TopicPartition,
+};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::transactions::TransactionCheck;
@@ -206,7 +209,10 @@ impl Partition {
         environment: Arc<Environment>,
     ) -> Arc<Self> {
         let offsets = PartitionOffsets::new(log.reader(), high_watermark);
-        let ChosenDirectory { all: directories, at } = directory.into();
+        let ChosenDirectory {
+            all: directories,
+            at,
+        } = directory.into();
         Arc::new_cyclic(|weak| Self {
             this: weak.clone(),
             topic_partition,
@@ -277,7 +283,9 @@ impl Partition {
 
     /// Whether followers wait for space in any working log directory of the broker.
     pub(crate) fn has_directory_without_space(&self) -> bool {
-        self.directories.iter().any(|it| it.reserve().stops_followers() && it.failure().is_none())
+        self.directories
+            .iter()
+            .any(|it| it.reserve().stops_followers() && it.failure().is_none())
     }
 
     /// Runs work on this partition's files that is usually quick, see
@@ -288,7 +296,10 @@ impl Partition {
 
     /// Records that the log is in another directory.
     pub(crate) fn set_directory(&self, directory: &Arc<HostedDirectory>) {
-        self.directory_at.store(current_directory::position_of(&self.directories, directory), Ordering::Release);
+        self.directory_at.store(
+            current_directory::position_of(&self.directories, directory),
+            Ordering::Release,
+        );
         directory.high_watermark_moved();
     }
 
@@ -321,7 +332,10 @@ impl Partition {
     ///
     /// # Errors
     /// Any variant except [`PartitionError::Read`].
-    pub fn check_leadership(&self, requested: Option<LeaderEpoch>) -> Result<LeaderEpoch, PartitionError> {
+    pub fn check_leadership(
+        &self,
+        requested: Option<LeaderEpoch>,
+    ) -> Result<LeaderEpoch, PartitionError> {
         self.check_epoch(self.leader_epoch(), requested)
     }
 
@@ -330,11 +344,16 @@ impl Partition {
     ///
     /// # Errors
     /// Any variant except [`PartitionError::Read`].
-    pub fn check_readable(&self, requested: Option<LeaderEpoch>) -> Result<LeaderEpoch, PartitionError> {
+    pub fn check_readable(
+        &self,
+        requested: Option<LeaderEpoch>,
+    ) -> Result<LeaderEpoch, PartitionError> {
         let current = match &*self.role.read() {
             Role::Leader(state) => Some(state.leader_epoch()),
             // A consumer that read the old log of a resync would miss the same tombstones.
-            Role::Follower(follower) if follower.resync.is_none() => Some(follower.followed.leader_epoch),
+            Role::Follower(follower) if follower.resync.is_none() => {
+                Some(follower.followed.leader_epoch)
+            }
             Role::Follower(_) | Role::Restoring(_) | Role::Idle => None,
         };
         self.check_epoch(current, requested)
@@ -348,10 +367,16 @@ impl Partition {
         if let Some(reason) = self.directory().failure() {
             return Err(PartitionError::Offline(Arc::clone(reason)));
         }
-        let Some(current) = current else { return Err(self.why_not_leading()) };
+        let Some(current) = current else {
+            return Err(self.why_not_leading());
+        };
         match requested {
-            Some(requested) if requested < current => Err(PartitionError::FencedLeaderEpoch { requested, current }),
-            Some(requested) if requested > current => Err(PartitionError::UnknownLeaderEpoch { requested, current }),
+            Some(requested) if requested < current => {
+                Err(PartitionError::FencedLeaderEpoch { requested, current })
+            }
+            Some(requested) if requested > current => {
+                Err(PartitionError::UnknownLeaderEpoch { requested, current })
+            }
             _ => Ok(current),
         }
     }
@@ -406,7 +431,11 @@ impl Partition {
         self.take_unconfirmed_batch();
         self.begin_mirror_epoch(log, state);
         // A mirror copies the same records again.
-        let noted = if state.source == RecordSource::Mirror { log.forget_lost_end() } else { log.reuse_lost_end() };
+        let noted = if state.source == RecordSource::Mirror {
+            log.forget_lost_end()
+        } else {
+            log.reuse_lost_end()
+        };
         if let Err(error) = noted {
             self.directory().fail(&error);
         }
@@ -473,8 +502,15 @@ impl Partition {
         if let (Some(before), Some(next)) = (before, next.leader_mut()) {
             next.continue_after(before);
         }
-        let (before, after) = (before.map(LeaderState::leading_since), next.leader().map(LeaderState::leading_since));
-        if let Role::Follower(FollowerState { resync: Some(resync), .. }) = std::mem::replace(role, next) {
+        let (before, after) = (
+            before.map(LeaderState::leading_since),
+            next.leader().map(LeaderState::leading_since),
+        );
+        if let Role::Follower(FollowerState {
+            resync: Some(resync),
+            ..
+        }) = std::mem::replace(role, next)
+        {
             self.remove_copy_in_background(resync);
         }
         if before == after {
@@ -509,7 +545,8 @@ impl Partition {
     /// Whether the partition is offline although its log directory works: its own files are missing or damaged, or
     /// a check has failed.
     pub(crate) fn has_lost_files(&self) -> bool {
-        matches!(self.closed.load().as_deref(), Some(CloseReason::Offline(_))) && self.directory().failure().is_none()
+        matches!(self.closed.load().as_deref(), Some(CloseReason::Offline(_)))
+            && self.directory().failure().is_none()
     }
 
     /// Handles an error of the log. If the disk fails, the whole directory goes offline; if a file is missing or
@@ -553,7 +590,9 @@ impl Partition {
             // The own epoch of a mirror counts as beginning at the end of the log, which may have grown just now.
             self.mirror_epoch().filter(|own| epoch <= *own)?;
             let (end, latest) = (self.reader().log_end_offset(), self.reader().latest_epoch());
-            self.reader().end_offset_for_epoch(epoch).or(Some((latest.unwrap_or(epoch), end)))
+            self.reader()
+                .end_offset_for_epoch(epoch)
+                .or(Some((latest.unwrap_or(epoch), end)))
         })
     }
 
@@ -568,19 +607,31 @@ impl Partition {
     /// be lower than one that clients have seen (KIP-207).
     #[must_use]
     pub fn is_high_watermark_behind(&self, leader_epoch: LeaderEpoch) -> bool {
-        let logged = || Some(self.reader().end_offset_for_epoch(LeaderEpoch(leader_epoch.0 - 1))?.1);
-        self.mirror_epoch_start().or_else(logged).is_some_and(|start| self.high_watermark() < start)
+        let logged = || {
+            Some(
+                self.reader()
+                    .end_offset_for_epoch(LeaderEpoch(leader_epoch.0 - 1))?
+                    .1,
+            )
+        };
+        self.mirror_epoch_start()
+            .or_else(logged)
+            .is_some_and(|start| self.high_watermark() < start)
     }
 
     /// Handles an error of [`Self::reader`]: logs which file cannot be read, and takes the log directory offline if the
     /// disk failed. Returns the error for the client.
     pub fn read_error(&self, error: ReadError) -> PartitionError {
-        let ReadError::Storage { path, source } = &error else { return error.into() };
+        let ReadError::Storage { path, source } = &error else {
+            return error.into();
+        };
         if self.is_closed() {
             // Its files may have been removed.
             return self.why_not_leading();
         }
-        if let Some(former) = current_directory::other_with(&self.directories, self.directory(), path) {
+        if let Some(former) =
+            current_directory::other_with(&self.directories, self.directory(), path)
+        {
             // The log has moved, and is not affected.
             if Fault::of(source) == Fault::Disk {
                 former.fail(source);
@@ -601,7 +652,9 @@ impl Partition {
         if let Some(leader) = self.role.write().leader_mut() {
             leader.set_min_insync_replicas(config.min_insync_replicas);
         }
-        if self.config.swap(Arc::clone(&config)).remote_storage_enable != config.remote_storage_enable {
+        if self.config.swap(Arc::clone(&config)).remote_storage_enable
+            != config.remote_storage_enable
+        {
             // A follower now reports another start.
             self.mark();
         }
@@ -647,7 +700,8 @@ impl Partition {
         if let Some(reason) = self.directory().failure() {
             return Err(PartitionError::Offline(Arc::clone(reason)));
         }
-        self.with_open_log(|log| log.producers()).ok_or_else(|| self.why_not_leading())
+        self.with_open_log(|log| log.producers())
+            .ok_or_else(|| self.why_not_leading())
     }
 
     /// See [`PartitionLog::begin_verification`]. Fails while the log is in use; [`Self::begin_verification`] then
@@ -662,12 +716,20 @@ impl Partition {
     }
 
     /// See [`PartitionLog::begin_verification`]. Blocks.
-    pub fn begin_verification(&self, header: &BatchHeader, has_own_epoch: bool) -> Option<TransactionCheck> {
-        self.lock_log().begin_verification(header, has_own_epoch, self.environment.clock.now_ms())
+    pub fn begin_verification(
+        &self,
+        header: &BatchHeader,
+        has_own_epoch: bool,
+    ) -> Option<TransactionCheck> {
+        self.lock_log()
+            .begin_verification(header, has_own_epoch, self.environment.clock.now_ms())
     }
 
     /// See [`PartitionLog::producer_epoch`]. Fails while the log is in use; [`Self::producer_epoch`] then waits.
-    pub fn try_producer_epoch(&self, producer_id: ProducerId) -> Result<Option<ProducerEpoch>, LogInUse> {
+    pub fn try_producer_epoch(
+        &self,
+        producer_id: ProducerId,
+    ) -> Result<Option<ProducerEpoch>, LogInUse> {
         Ok(LockedLog::new(self, self.log.try_lock().ok_or(LogInUse)?).producer_epoch(producer_id))
     }
 
@@ -694,7 +756,9 @@ impl Partition {
     ) -> Result<LogSlice, PartitionError> {
         self.check_leadership(current_leader_epoch)?;
         let end = self.high_watermark();
-        let read = self.reader().read(offset, max_bytes, end, at_least_one_batch, Waiting::ForDisk);
+        let read = self
+            .reader()
+            .read(offset, max_bytes, end, at_least_one_batch, Waiting::ForDisk);
         read.map_err(|error| self.read_error(error))
     }
 
@@ -711,13 +775,19 @@ impl Partition {
     /// Whether this broker leads and `broker` follows it.
     #[must_use]
     pub fn has_follower(&self, broker: BrokerId) -> bool {
-        self.role.read().leader().is_some_and(|leader| leader.has_follower(broker))
+        self.role
+            .read()
+            .leader()
+            .is_some_and(|leader| leader.has_follower(broker))
     }
 
     /// Whether this broker leads and `broker` is in the ISR.
     #[must_use]
     pub fn has_in_sync(&self, broker: BrokerId) -> bool {
-        self.role.read().leader().is_some_and(|leader| leader.isr().contains(&broker))
+        self.role
+            .read()
+            .leader()
+            .is_some_and(|leader| leader.isr().contains(&broker))
     }
 
     /// The follower among `brokers` from which a consumer can read from `offset` on. `None` if there is none, or if

@@ -4,8 +4,9 @@ use std::fmt::Debug;
 
 use dohle_model::BrokerId;
 use dohle_protocol::messages::{
-    AlterPartitionRequest, AlterPartitionResponse, FetchLogStateRequest, FetchLogStateResponse, FetchRepairRequest,
-    FetchRepairResponse, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
+    AlterPartitionRequest, AlterPartitionResponse, FetchLogStateRequest, FetchLogStateResponse,
+    FetchRepairRequest, FetchRepairResponse, FetchRequest, FetchResponse, ListOffsetsRequest,
+    ListOffsetsResponse,
 };
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
@@ -54,7 +55,8 @@ pub trait Peers: Send + Sync + Debug {
     ) -> BoxFuture<'_, Result<FetchRepairResponse, PeerError>>;
 
     /// Asks another broker for its time in milliseconds since 1970. Fails for Apache Kafka and earlier releases.
-    fn time_ms(&self, broker: BrokerId, deadline: Instant) -> BoxFuture<'_, Result<i64, PeerError>>;
+    fn time_ms(&self, broker: BrokerId, deadline: Instant)
+    -> BoxFuture<'_, Result<i64, PeerError>>;
 
     /// Proposes ISR changes to the controller. The implementation fills in the id and epoch of this broker.
     fn alter_partition(

@@ -154,7 +154,11 @@ pub enum RemovalError {
 /// The error of a change that may have stopped halfway. The partition must not continue before its log is reopened,
 /// even if the disk was only full.
 pub(crate) fn halfway(error: io::Error) -> io::Error {
-    if Fault::of(&error) == Fault::Shortage { io::Error::new(io::ErrorKind::InvalidData, error) } else { error }
+    if Fault::of(&error) == Fault::Shortage {
+        io::Error::new(io::ErrorKind::InvalidData, error)
+    } else {
+        error
+    }
 }
 
 impl LockedLog<'_> {
@@ -201,12 +205,17 @@ impl Partition {
     ///
     /// # Errors
     /// If the partition is offline now. A removal that is outdated is no error: its caller decides anew later.
-    pub fn remove_records<'a>(&self, choose: impl FnOnce() -> Option<Removal<'a>>) -> Result<(), PartitionError> {
+    pub fn remove_records<'a>(
+        &self,
+        choose: impl FnOnce() -> Option<Removal<'a>>,
+    ) -> Result<(), PartitionError> {
         let mut log = self.lock_log();
         if self.is_closed() {
             return Err(self.why_not_leading());
         }
-        let Some(removal) = choose() else { return Ok(()) };
+        let Some(removal) = choose() else {
+            return Ok(());
+        };
         match log.remove(removal) {
             Ok(()) | Err(RemovalError::Outdated) => Ok(()),
             Err(error) => Err(PartitionError::Offline(error.to_string().into())),
@@ -226,7 +235,10 @@ impl Partition {
     /// Runs [`Self::apply_retention`] on a thread of the log directory.
     pub(crate) fn apply_retention_in_background(&self) {
         if let Some(this) = self.this.upgrade() {
-            self.directory().pools().upkeep.spawn(Box::new(move || this.apply_retention()));
+            self.directory()
+                .pools()
+                .upkeep
+                .spawn(Box::new(move || this.apply_retention()));
         }
     }
 

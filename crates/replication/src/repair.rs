@@ -47,7 +47,9 @@ impl RepairSettings {
     pub(crate) fn of(config: &ServerConfig) -> Self {
         let number = |name| config.own_value(name).as_i64().unwrap_or(i64::MAX);
         Self {
-            check_interval: u64::try_from(number("log.check.interval.ms")).ok().map(Duration::from_millis),
+            check_interval: u64::try_from(number("log.check.interval.ms"))
+                .ok()
+                .map(Duration::from_millis),
             check_bytes_per_second: number("log.check.io.max.bytes.per.second"),
             repair_bytes_per_second: number("log.repair.io.max.bytes.per.second"),
         }
@@ -74,7 +76,10 @@ pub(crate) struct Repairs {
 impl Repairs {
     /// Returns the limit that all repairs and requested checks share.
     pub(crate) fn limit(&self, settings: RepairSettings) -> Arc<RateLimit> {
-        Arc::clone(self.limit.get_or_init(|| rate_limit(settings.repair_bytes_per_second)))
+        Arc::clone(
+            self.limit
+                .get_or_init(|| rate_limit(settings.repair_bytes_per_second)),
+        )
     }
 }
 
@@ -113,7 +118,10 @@ impl Partition {
         };
         // The first one may have passed the damage already.
         if !requested.iter().skip(1).any(includes) {
-            requested.push_back(CheckRequest { partition: self.this.clone(), offsets });
+            requested.push_back(CheckRequest {
+                partition: self.this.clone(),
+                offsets,
+            });
             repairs.has_request.notify_one();
         }
     }
@@ -125,7 +133,11 @@ impl Partition {
 
     /// Whether the log has damage that a repair or an operator has yet to deal with.
     fn needs_repair(&self) -> bool {
-        let is_open = self.reader().damage().iter().any(|damage| damage.kind != DamageKind::Accepted);
+        let is_open = self
+            .reader()
+            .damage()
+            .iter()
+            .any(|damage| damage.kind != DamageKind::Accepted);
         is_open || !self.reader().damaged_segments().is_empty()
     }
 
@@ -142,13 +154,18 @@ impl Partition {
 
     /// Counts a segment that was replaced, or whose derived files were.
     fn count_repair(&self) {
-        self.repairs().repaired_segments.fetch_add(1, Ordering::Relaxed);
+        self.repairs()
+            .repaired_segments
+            .fetch_add(1, Ordering::Relaxed);
         self.directory().forget_unreadable();
     }
 
     fn diagnosis(&self) -> Diagnosis {
         let damaged = self.repairs().damaged.lock();
-        damaged.get(&self.key()).map(|(_, diagnosis)| diagnosis.clone()).unwrap_or_default()
+        damaged
+            .get(&self.key())
+            .map(|(_, diagnosis)| diagnosis.clone())
+            .unwrap_or_default()
     }
 
     /// The in-sync replicas that should lead instead of this one, if it cannot read some records.
@@ -156,12 +173,19 @@ impl Partition {
         if !self.reader().has_unreadable_records() {
             return Vec::new();
         }
-        self.diagnosis().better_leaders.into_iter().filter(|id| image.isr.contains(id)).collect()
+        self.diagnosis()
+            .better_leaders
+            .into_iter()
+            .filter(|id| image.isr.contains(id))
+            .collect()
     }
 
     /// The limit for copying this replica anew, if that is a repair.
     fn resync_limit(&self) -> Option<&Arc<RateLimit>> {
-        self.repairs().limit.get().filter(|_| self.reader().has_unreadable_records())
+        self.repairs()
+            .limit
+            .get()
+            .filter(|_| self.reader().has_unreadable_records())
     }
 
     /// Counts the bytes of a resync, if it is a repair.
@@ -179,7 +203,10 @@ impl Partition {
     /// Whether the log still ends before records that it had synced.
     pub(crate) fn has_lost_end(&self) -> bool {
         let end = self.reader().log_end_offset();
-        self.reader().damage().iter().any(|damage| damage.kind == DamageKind::LostEnd && damage.offsets.end > end)
+        self.reader()
+            .damage()
+            .iter()
+            .any(|damage| damage.kind == DamageKind::LostEnd && damage.offsets.end > end)
     }
 }
 

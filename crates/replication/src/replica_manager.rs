@@ -172,9 +172,11 @@ impl StartError {
     /// slow, or a folder is about to become free.
     pub(crate) fn is_shortage(&self) -> bool {
         match self {
-            Self::Log { source: LogError::Storage { source, .. }, .. } | Self::Directory { source, .. } => {
-                Fault::of(source) == Fault::Shortage
+            Self::Log {
+                source: LogError::Storage { source, .. },
+                ..
             }
+            | Self::Directory { source, .. } => Fault::of(source) == Fault::Shortage,
             Self::Unanswered(_) | Self::FolderInUse(_) => true,
             _ => false,
         }
@@ -217,7 +219,9 @@ pub struct ReplicaManager {
 
 impl std::fmt::Debug for ReplicaManager {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ReplicaManager").field("node_id", &self.node_id).finish_non_exhaustive()
+        f.debug_struct("ReplicaManager")
+            .field("node_id", &self.node_id)
+            .finish_non_exhaustive()
     }
 }
 
@@ -228,7 +232,10 @@ impl ReplicaManager {
     ///
     /// # Errors
     /// If a log cannot be opened, or if `image` does not explain a folder. In the latter case nothing has been changed.
-    pub async fn start(options: ReplicaManagerOptions, image: &Arc<Image>) -> Result<Arc<Self>, StartError> {
+    pub async fn start(
+        options: ReplicaManagerOptions,
+        image: &Arc<Image>,
+    ) -> Result<Arc<Self>, StartError> {
         let (failures, failed) = watch::channel(0);
         let environment = Arc::new(options.environment);
         let shared = Arc::default();
@@ -241,11 +248,15 @@ impl ReplicaManager {
                 &*environment.offload,
             )
         };
-        let directories: Directories = Arc::new(options.directories.into_iter().map(host).collect());
+        let directories: Directories =
+            Arc::new(options.directories.into_iter().map(host).collect());
         let offload = Arc::clone(&environment.offload);
         let peers = options.peers;
         let throttle = |end| Arc::new(Throttle::new(end, options.node_id, options.throttle_window));
-        let (leader_throttle, follower_throttle) = (throttle(ThrottleSide::Leader), throttle(ThrottleSide::Follower));
+        let (leader_throttle, follower_throttle) = (
+            throttle(ThrottleSide::Leader),
+            throttle(ThrottleSide::Follower),
+        );
         let manager = Arc::new(Self {
             node_id: options.node_id,
             fetchers: Mutex::new(ReplicaFetchers::new(
@@ -267,7 +278,11 @@ impl ReplicaManager {
             stall_max: options.maintenance.stall_max,
             open_files: OpenFiles::of(&*environment.disk),
             environment,
-            moves: DirectoryMoves::new(RateLimit::new(options.throttle_window), directories.len(), &*offload),
+            moves: DirectoryMoves::new(
+                RateLimit::new(options.throttle_window),
+                directories.len(),
+                &*offload,
+            ),
             directories,
             unopened_directories: options.unopened_directories,
             failures: failed.clone(),
@@ -283,9 +298,19 @@ impl ReplicaManager {
             has_other_defaults: AtomicBool::new(false),
             maintenance: Mutex::new(None),
         });
-        let FoundFolders { strays, deleted_topics, unsigned, replaced } = manager.explain_folders(image).await?;
+        let FoundFolders {
+            strays,
+            deleted_topics,
+            unsigned,
+            replaced,
+        } = manager.explain_folders(image).await?;
         manager.forget_clean_shutdowns().await?;
-        manager.hosting.note_strays(strays.iter().map(|(_, topic_partition)| topic_partition.clone()).collect());
+        manager.hosting.note_strays(
+            strays
+                .iter()
+                .map(|(_, topic_partition)| topic_partition.clone())
+                .collect(),
+        );
         manager.set_strays_aside(strays).await?;
         let interrupted = manager.finish_interrupted_moves(replaced, image).await?;
         manager.host_all(image).await?;
@@ -296,7 +321,10 @@ impl ReplicaManager {
         manager.delete_copies_in_background(deleted_topics);
         manager.repeat_moves(interrupted);
         let mut jobs = maintenance::start(&manager, &options.maintenance, failed);
-        jobs.spawn_on(Arc::clone(&manager.isr_changes).run(peers), &manager.environment.control_runtime);
+        jobs.spawn_on(
+            Arc::clone(&manager.isr_changes).run(peers),
+            &manager.environment.control_runtime,
+        );
         *manager.maintenance.lock() = Some(jobs);
         Ok(manager)
     }
@@ -346,20 +374,26 @@ impl ReplicaManager {
 
     /// Takes a sample for [`Self::traffic_history`] and [`Self::recent_topic_traffic`].
     pub(crate) fn note_traffic(&self) {
-        self.traffic_history.lock().note(Instant::now(), &self.traffic);
+        self.traffic_history
+            .lock()
+            .note(Instant::now(), &self.traffic);
     }
 
     /// The sums over all topics since the start: now, and about every ten seconds of the last hour. Each comes with its
     /// age, and the newest is the first.
     #[must_use]
     pub fn traffic_history(&self) -> Vec<(Duration, ClientTraffic)> {
-        self.traffic_history.lock().samples(Instant::now(), &self.traffic)
+        self.traffic_history
+            .lock()
+            .samples(Instant::now(), &self.traffic)
     }
 
     /// The time that is covered, 30 to 60 seconds, and the topics that had traffic in it.
     #[must_use]
     pub fn recent_topic_traffic(&self) -> (Duration, Vec<(TopicName, ClientTraffic)>) {
-        self.traffic_history.lock().of_topics(Instant::now(), &self.traffic)
+        self.traffic_history
+            .lock()
+            .of_topics(Instant::now(), &self.traffic)
     }
 
     /// The files that the logs keep open.
@@ -394,7 +428,10 @@ impl ReplicaManager {
     /// Applies `follower.fetch.last.tiered.offset.enable`.
     pub fn set_followers_skip_uploaded(&self, config: &ServerConfig) {
         let skips = config.remote_log().follower_fetches_last_tiered_offset;
-        self.fetchers.lock().skips_uploaded.store(skips, Ordering::Relaxed);
+        self.fetchers
+            .lock()
+            .skips_uploaded
+            .store(skips, Ordering::Relaxed);
     }
 
     /// The limit for the records that followers fetch from this broker.
@@ -410,21 +447,29 @@ impl ReplicaManager {
     /// Applies `leader.replication.throttled.rate`, `follower.replication.throttled.rate` and
     /// `replica.alter.log.dirs.io.max.bytes.per.second`.
     pub fn set_throttled_rates(&self, config: &ServerConfig) {
-        self.leader_throttle.set_rate(config.leader_replication_throttled_rate());
-        self.follower_throttle.set_rate(config.follower_replication_throttled_rate());
+        self.leader_throttle
+            .set_rate(config.leader_replication_throttled_rate());
+        self.follower_throttle
+            .set_rate(config.follower_replication_throttled_rate());
         self.moves.limit.set(config.replica_alter_log_dirs_rate());
     }
 
     /// Applies a new `producer.id.expiration.ms` to all partitions, in the background.
     pub fn set_producer_id_expiration(self: &Arc<Self>, milliseconds: i64) {
-        if self.producer_id_expiration_ms.swap(milliseconds, Ordering::Relaxed) == milliseconds {
+        if self
+            .producer_id_expiration_ms
+            .swap(milliseconds, Ordering::Relaxed)
+            == milliseconds
+        {
             return;
         }
         for directory in self.directories() {
             let (manager, at) = (Arc::clone(self), Arc::clone(directory));
             directory.pools().upkeep.spawn(Box::new(move || {
                 for partition in manager.partitions_in(&at) {
-                    partition.with_open_log(|log| log.set_producer_id_expiration(manager.producer_id_expiration_ms()));
+                    partition.with_open_log(|log| {
+                        log.set_producer_id_expiration(manager.producer_id_expiration_ms())
+                    });
                 }
             }));
         }
@@ -519,7 +564,10 @@ impl ReplicaManager {
     /// The log directories that have failed.
     #[must_use]
     pub fn offline_directories(&self) -> Vec<DirectoryId> {
-        let failed = self.directories.iter().filter(|directory| directory.failure().is_some());
+        let failed = self
+            .directories
+            .iter()
+            .filter(|directory| directory.failure().is_some());
         failed.map(|directory| directory.id()).collect()
     }
 
@@ -532,7 +580,10 @@ impl ReplicaManager {
     /// The log directories that accept no new partitions.
     #[must_use]
     pub fn cordoned_directories(&self) -> Vec<DirectoryId> {
-        let cordoned = self.directories.iter().filter(|directory| self.is_cordoned(directory));
+        let cordoned = self
+            .directories
+            .iter()
+            .filter(|directory| self.is_cordoned(directory));
         cordoned.map(|directory| directory.id()).collect()
     }
 
@@ -554,6 +605,9 @@ impl ReplicaManager {
         let hosted = self.hosted.load();
         let mut topics: Vec<_> = hosted.iter().collect();
         topics.sort_by(|a, b| a.name.cmp(&b.name));
-        topics.into_iter().flat_map(|topic| topic.partitions().cloned()).collect()
+        topics
+            .into_iter()
+            .flat_map(|topic| topic.partitions().cloned())
+            .collect()
     }
 }

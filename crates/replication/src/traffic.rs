@@ -46,7 +46,10 @@ pub struct TopicTraffic {
 
 impl TopicTraffic {
     pub(crate) fn new(topic_id: TopicId) -> Self {
-        Self { topic_id, counts: std::array::from_fn(|_| AtomicU64::new(0)) }
+        Self {
+            topic_id,
+            counts: std::array::from_fn(|_| AtomicU64::new(0)),
+        }
     }
 
     pub(crate) fn topic_id(&self) -> TopicId {
@@ -59,7 +62,9 @@ impl TopicTraffic {
     }
 
     fn load(&self) -> TrafficTotals {
-        TrafficTotals(std::array::from_fn(|index| self.counts[index].load(Ordering::Relaxed)))
+        TrafficTotals(std::array::from_fn(|index| {
+            self.counts[index].load(Ordering::Relaxed)
+        }))
     }
 }
 
@@ -75,7 +80,10 @@ impl TrafficTotals {
     }
 
     fn add(&mut self, other: &Self) {
-        self.0.iter_mut().zip(other.0).for_each(|(sum, amount)| *sum += amount);
+        self.0
+            .iter_mut()
+            .zip(other.0)
+            .for_each(|(sum, amount)| *sum += amount);
     }
 }
 
@@ -101,12 +109,16 @@ impl Traffic {
     /// The counts of all hosted topics, and the sum over all topics since the start.
     pub(crate) fn load(&self) -> (BTreeMap<TopicName, TrafficTotals>, TrafficTotals) {
         let mut by_name = BTreeMap::<_, TrafficTotals>::new();
-        let sum = self.visit(|_, name, counts| by_name.entry(name.clone()).or_default().add(counts));
+        let sum =
+            self.visit(|_, name, counts| by_name.entry(name.clone()).or_default().add(counts));
         (by_name, sum)
     }
 
     /// Passes the counts of each hosted topic to `visit`, and returns the sum over all topics since the start.
-    pub(crate) fn visit(&self, mut visit: impl FnMut(TopicId, &TopicName, &TrafficTotals)) -> TrafficTotals {
+    pub(crate) fn visit(
+        &self,
+        mut visit: impl FnMut(TopicId, &TopicName, &TrafficTotals),
+    ) -> TrafficTotals {
         let mut topics = self.0.lock();
         let Topics { hosted, gone } = &mut *topics;
         // Partitions get their counts under the same lock, so that nobody can add to counts that are removed here.
@@ -143,7 +155,10 @@ mod tests {
         deleted.add(TopicCount::BytesIn, 100);
         let bytes_in = || {
             let (topics, sum) = traffic.load();
-            let of_topics: Vec<_> = topics.values().map(|counts| counts.get(TopicCount::BytesIn)).collect();
+            let of_topics: Vec<_> = topics
+                .values()
+                .map(|counts| counts.get(TopicCount::BytesIn))
+                .collect();
             (of_topics, sum.get(TopicCount::BytesIn))
         };
         assert_eq!(bytes_in(), (vec![100, 11], 111));

@@ -99,17 +99,24 @@ pub(crate) struct Slot {
 impl Slot {
     /// The login that goes on while no broker answers. Only the brokers can say whether an expired token still counts.
     fn known_login(&self) -> Option<Login> {
-        let Verdict::Accepted(login) = self.verdict.get() else { return None };
-        let has_expired = login.expiry_ms.is_some_and(|time| time <= LiveClock.now_ms());
+        let Verdict::Accepted(login) = self.verdict.get() else {
+            return None;
+        };
+        let has_expired = login
+            .expiry_ms
+            .is_some_and(|time| time <= LiveClock.now_ms());
         (!has_expired && login.accepted.elapsed() < LOGIN_LIFETIME_IN_OUTAGE).then_some(login)
     }
 
     /// `None` if the brokers must be asked.
     fn recent_outcome(&self) -> Option<Result<SaslMechanism, ApiError>> {
-        if matches!(self.verdict.get(), Verdict::Refused(time) if time.elapsed() < REFUSAL_LIFETIME) {
+        if matches!(self.verdict.get(), Verdict::Refused(time) if time.elapsed() < REFUSAL_LIFETIME)
+        {
             return Some(Err(refused_login()));
         }
-        self.known_login().filter(|login| login.tried.elapsed() < LOGIN_LIFETIME).map(|login| Ok(login.mechanism))
+        self.known_login()
+            .filter(|login| login.tried.elapsed() < LOGIN_LIFETIME)
+            .map(|login| Ok(login.mechanism))
     }
 
     fn refuse(&self) -> ApiError {
@@ -133,7 +140,12 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    pub(crate) fn new(properties: Properties, own_cluster: Cluster, has_logins: bool, anonymous: Anonymous) -> Self {
+    pub(crate) fn new(
+        properties: Properties,
+        own_cluster: Cluster,
+        has_logins: bool,
+        anonymous: Anonymous,
+    ) -> Self {
         Self {
             properties,
             own_cluster,
@@ -147,13 +159,25 @@ impl Access {
     }
 
     /// Lets a caller in, who may then read everything. `header` is the value of `Authorization`.
-    pub(crate) async fn authenticate(self: &Rc<Self>, peer: IpAddr, header: Option<&[u8]>) -> Result<Caller, ApiError> {
+    pub(crate) async fn authenticate(
+        self: &Rc<Self>,
+        peer: IpAddr,
+        header: Option<&[u8]>,
+    ) -> Result<Caller, ApiError> {
         let Some(header) = header.filter(|_| self.has_logins) else {
-            return if self.anonymous == Anonymous::None { Err(no_credentials()) } else { Ok(Caller::Anonymous) };
+            return if self.anonymous == Anonymous::None {
+                Err(no_credentials())
+            } else {
+                Ok(Caller::Anonymous)
+            };
         };
         let credentials = Credentials::parse(header).ok_or_else(no_credentials)?;
         // Also the right password, or the difference would tell it from the wrong ones.
-        let lockout = self.lockouts.borrow().get(&(peer, credentials.guessed_name())).copied();
+        let lockout = self
+            .lockouts
+            .borrow()
+            .get(&(peer, credentials.guessed_name()))
+            .copied();
         if lockout.is_some_and(|time| time.elapsed() < LOCKOUT) {
             return Err(too_many_logins());
         }
@@ -183,7 +207,8 @@ impl Access {
         }
         let turn = Arc::clone(&self.turns).acquire_owned().await;
         // Only new credentials can be a guess. An application that repeats its old password locks nobody out.
-        let guess = matches!(slot.verdict.get(), Verdict::Unknown).then(|| credentials.guessed_name());
+        let guess =
+            matches!(slot.verdict.get(), Verdict::Unknown).then(|| credentials.guessed_name());
         if let Some(name) = &guess {
             self.admit(peer, name)?;
         }
@@ -225,15 +250,24 @@ impl Access {
         for age_max in [LOGIN_LIFETIME_IN_OUTAGE, LOGIN_LIFETIME, Duration::ZERO] {
             if logins.len() >= LOGINS_MAX {
                 let is_young = |login: Login| login.accepted.elapsed() < age_max;
-                logins.retain(|_, slot| Rc::strong_count(slot) > 1 || slot.known_login().is_some_and(is_young));
+                logins.retain(|_, slot| {
+                    Rc::strong_count(slot) > 1 || slot.known_login().is_some_and(is_young)
+                });
             }
         }
         Rc::clone(logins.entry(key).or_default())
     }
 
     /// Asks the brokers, and keeps their verdict. While none answers, a known login goes on.
-    async fn log_in(&self, credentials: &Credentials, slot: &Slot) -> Result<SaslMechanism, ApiError> {
-        let mechanisms = slot.known_login().map_or_else(|| self.mechanisms(credentials), |known| vec![known.mechanism]);
+    async fn log_in(
+        &self,
+        credentials: &Credentials,
+        slot: &Slot,
+    ) -> Result<SaslMechanism, ApiError> {
+        let mechanisms = slot.known_login().map_or_else(
+            || self.mechanisms(credentials),
+            |known| vec![known.mechanism],
+        );
         for mechanism in mechanisms {
             let cluster = self.cluster_of(credentials, mechanism)?;
             let began = Instant::now();
@@ -255,10 +289,20 @@ impl Access {
             };
             let now = Instant::now();
             let login = match (failure, slot.known_login()) {
-                (None, _) => Login { mechanism, accepted: now, tried: now, expiry_ms: credentials.expiry_ms() },
-                (Some(error), Some(known)) if error.is_temporary() => Login { tried: now, ..known },
+                (None, _) => Login {
+                    mechanism,
+                    accepted: now,
+                    tried: now,
+                    expiry_ms: credentials.expiry_ms(),
+                },
+                (Some(error), Some(known)) if error.is_temporary() => Login {
+                    tried: now,
+                    ..known
+                },
                 (Some(error), _) => {
-                    return Err(Code::StoreTimedOut.because(format!("No broker checks the login: {error}")));
+                    return Err(
+                        Code::StoreTimedOut.because(format!("No broker checks the login: {error}"))
+                    );
                 }
             };
             slot.verdict.set(Verdict::Accepted(login));
@@ -282,23 +326,37 @@ impl Access {
         if matches!(credentials, Credentials::Token(_)) {
             return vec![SaslMechanism::OAuthBearer];
         }
-        let has_password = |it: &SaslMechanism| *it == SaslMechanism::Plain || it.scram_hash().is_some();
-        let mut mechanisms: Vec<_> = SaslMechanism::ALL.into_iter().filter(has_password).collect();
+        let has_password =
+            |it: &SaslMechanism| *it == SaslMechanism::Plain || it.scram_hash().is_some();
+        let mut mechanisms: Vec<_> = SaslMechanism::ALL
+            .into_iter()
+            .filter(has_password)
+            .collect();
         mechanisms.sort_by_key(|it| self.properties.get("sasl.mechanism") != Some(it.name()));
         mechanisms
     }
 
     /// The credentials never become the text of a property, where they could name a file or end a JAAS option.
-    fn cluster_of(&self, credentials: &Credentials, mechanism: SaslMechanism) -> Result<Cluster, ApiError> {
+    fn cluster_of(
+        &self,
+        credentials: &Credentials,
+        mechanism: SaslMechanism,
+    ) -> Result<Cluster, ApiError> {
         let mut properties = self.properties.clone();
         match credentials.clone() {
             Credentials::Password { user, password } => {
-                properties.set_account(Account { hash: mechanism.scram_hash(), user, password });
+                properties.set_account(Account {
+                    hash: mechanism.scram_hash(),
+                    user,
+                    password,
+                });
             }
-            Credentials::Token(token) => properties.set_bearer_token(&token).map_err(|_| refused_login())?,
+            Credentials::Token(token) => properties
+                .set_bearer_token(&token)
+                .map_err(|_| refused_login())?,
         }
-        let cluster =
-            Cluster::new(&properties, CLIENT_ID, |_| {}).map_err(|error| Code::StoreFailed.because(error.message()))?;
+        let cluster = Cluster::new(&properties, CLIENT_ID, |_| {})
+            .map_err(|error| Code::StoreFailed.because(error.message()))?;
         // The bootstrap broker may be down, or cut off with accounts and rights that have been removed since.
         cluster.learn_from(&self.own_cluster);
         Ok(cluster)
@@ -310,7 +368,10 @@ impl Access {
             Caller::User(credentials, mechanism, _) => self.cluster_of(credentials, *mechanism)?,
             Caller::Anonymous if self.anonymous == Anonymous::Write => self.own_cluster.clone(),
             Caller::Anonymous if self.anonymous == Anonymous::WriteWithoutAcls => {
-                if !Admin::new(self.own_cluster.clone()).has_authorizer().await? {
+                if !Admin::new(self.own_cluster.clone())
+                    .has_authorizer()
+                    .await?
+                {
                     return Ok(());
                 }
                 return Err(Code::Forbidden.because(
@@ -319,29 +380,47 @@ impl Access {
                 ));
             }
             Caller::Anonymous if self.has_logins => return Err(no_credentials()),
-            Caller::Anonymous => return Err(Code::Forbidden.because("registry.anonymous.access permits no changes.")),
+            Caller::Anonymous => {
+                return Err(Code::Forbidden.because("registry.anonymous.access permits no changes."));
+            }
         };
         let (operation, resource) = match right {
             Right::Topic(operation, topic) => (*operation, format!("the topic {topic}")),
             Right::Cluster => (Operation::AlterConfigs, "the cluster".to_owned()),
         };
-        let operations = match (authorized_operations(&cluster.operation("authorize"), right).await, caller) {
-            (Err(error), Caller::User(.., slot)) if is_refused_login(&error) => return Err(slot.refuse()),
+        let operations = match (
+            authorized_operations(&cluster.operation("authorize"), right).await,
+            caller,
+        ) {
+            (Err(error), Caller::User(.., slot)) if is_refused_login(&error) => {
+                return Err(slot.refuse());
+            }
             (other, _) => other?,
         };
         if operations & (1 << operation.code()) != 0 {
             return Ok(());
         }
         let operation = operation_name(operation);
-        tracing::info!(user = caller.name(), operation, resource, "the schema registry has denied a change");
+        tracing::info!(
+            user = caller.name(),
+            operation,
+            resource,
+            "the schema registry has denied a change"
+        );
         // Brokers tell the rights only to those with Describe.
-        Err(Code::Forbidden.because(format!("This change needs the rights Describe and {operation} on {resource}.")))
+        Err(Code::Forbidden.because(format!(
+            "This change needs the rights Describe and {operation} on {resource}."
+        )))
     }
 }
 
 /// Logs in at any broker.
 async fn open(cluster: &Cluster, patience: Duration) -> Result<(), ClientError> {
-    cluster.operation_within("authenticate", patience).open(Route::Any).await.map(drop)
+    cluster
+        .operation_within("authenticate", patience)
+        .open(Route::Any)
+        .await
+        .map(drop)
 }
 
 /// The bits of the operations that the client may do. Brokers also tell them for a topic that does not exist.
@@ -349,17 +428,25 @@ async fn authorized_operations(cluster: &Cluster, right: &Right) -> Result<i32, 
     match right {
         Right::Topic(_, topic) => {
             let request = MetadataRequest {
-                topics: Some(vec![MetadataRequestTopic { name: Some(topic.clone()), ..Default::default() }]),
+                topics: Some(vec![MetadataRequestTopic {
+                    name: Some(topic.clone()),
+                    ..Default::default()
+                }]),
                 allow_auto_topic_creation: false,
                 include_topic_authorized_operations: true,
                 ..Default::default()
             };
             let topics = cluster.call(Route::Any, &request).await?.topics;
-            let described = topics.first().filter(|it| it.error_code != ErrorCode::TopicAuthorizationFailed.code());
+            let described = topics
+                .first()
+                .filter(|it| it.error_code != ErrorCode::TopicAuthorizationFailed.code());
             Ok(described.map_or(0, |it| it.topic_authorized_operations))
         }
         Right::Cluster => {
-            let request = DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
+            let request = DescribeClusterRequest {
+                include_cluster_authorized_operations: true,
+                ..Default::default()
+            };
             let described = cluster.call(Route::Any, &request).await?;
             ClientError::check(described.error_code, described.error_message.as_deref())?;
             Ok(described.cluster_authorized_operations)
@@ -368,12 +455,16 @@ async fn authorized_operations(cluster: &Cluster, right: &Right) -> Result<i32, 
 }
 
 fn is_refused_login(error: &ClientError) -> bool {
-    matches!(error.code(), Some(ErrorCode::SaslAuthenticationFailed | ErrorCode::UnsupportedSaslMechanism))
+    matches!(
+        error.code(),
+        Some(ErrorCode::SaslAuthenticationFailed | ErrorCode::UnsupportedSaslMechanism)
+    )
 }
 
 fn no_credentials() -> ApiError {
-    Code::Unauthorized
-        .because("Log in with the user and password of a Kafka account (Basic), or with its token (Bearer).")
+    Code::Unauthorized.because(
+        "Log in with the user and password of a Kafka account (Basic), or with its token (Bearer).",
+    )
 }
 
 fn too_many_logins() -> ApiError {

@@ -65,13 +65,19 @@ pub(crate) struct Decision {
 
 impl Decision {
     fn changing(answer: Value, right: Right, records: Vec<Record>) -> Self {
-        Self { answer: Answer::Json(answer), change: Some(Change { right, records }) }
+        Self {
+            answer: Answer::Json(answer),
+            change: Some(Change { right, records }),
+        }
     }
 }
 
 impl From<Value> for Decision {
     fn from(answer: Value) -> Self {
-        Self { answer: Answer::Json(answer), change: None }
+        Self {
+            answer: Answer::Json(answer),
+            change: None,
+        }
     }
 }
 
@@ -90,32 +96,41 @@ pub(crate) enum Freshness {
 pub(crate) fn freshness(state: &State, request: &ApiRequest) -> Freshness {
     let is_number = |version: &str| version.parse().is_ok_and(|number: i32| number > 0);
     match (request.method.as_str(), &request.segments()[..]) {
-        ("GET", ["schemas", "ids", _]) if request.text("fetchMaxId").is_some() => Freshness::LatestIfAvailable,
+        ("GET", ["schemas", "ids", _]) if request.text("fetchMaxId").is_some() => {
+            Freshness::LatestIfAvailable
+        }
         ("GET", ["schemas", "ids", id] | ["schemas", "ids", id, "schema"])
             if reading::is_fallback(state, request, id) =>
         {
             Freshness::LatestIfAvailable
         }
         ("GET", [] | ["schemas", "types"] | ["associations", ..]) => Freshness::Any,
-        ("GET", ["schemas", "ids" | "guids", _] | ["schemas", "ids", _, "schema"]) => Freshness::Any,
-        ("GET", ["subjects", _, "versions", version] | ["subjects", _, "versions", version, "schema"])
-            if is_number(version) =>
-        {
-            Freshness::LatestIfAvailable
+        ("GET", ["schemas", "ids" | "guids", _] | ["schemas", "ids", _, "schema"]) => {
+            Freshness::Any
         }
+        (
+            "GET",
+            ["subjects", _, "versions", version] | ["subjects", _, "versions", version, "schema"],
+        ) if is_number(version) => Freshness::LatestIfAvailable,
         ("POST", ["subjects", _] | ["subjects", _, "versions"]) => Freshness::LatestIfAvailable,
         _ => Freshness::Latest,
     }
 }
 
 /// Answers for an id or a GUID that only the `former` state has, unless the client would then get other references.
-pub(crate) fn decide_in_former(former: &State, present: &State, request: &ApiRequest) -> Option<Decision> {
+pub(crate) fn decide_in_former(
+    former: &State,
+    present: &State,
+    request: &ApiRequest,
+) -> Option<Decision> {
     let entry = match request.segments()[..] {
         ["schemas", "ids", id, ..] => reading::find_id(former, request, id).ok()?,
         ["schemas", "guids", guid] => reading::find_guid(former, request, guid).ok()?,
         _ => return None,
     };
-    former.has_same_references(entry, present).then(|| decide(former, None, request).ok())?
+    former
+        .has_same_references(entry, present)
+        .then(|| decide(former, None, request).ok())?
 }
 
 /// `cluster_id` is that of the Kafka cluster, if a broker has told it.
@@ -197,9 +212,10 @@ fn route(state: &State, cluster_id: Option<&str>, request: &ApiRequest) -> Decid
 /// Reduces an answer with a schema to the text of that schema.
 fn only_text(decision: Decision) -> Decision {
     match decision.answer {
-        Answer::Json(members) => {
-            Decision { answer: Answer::Text(members["schema"].as_str().unwrap_or_default().to_owned()), change: None }
-        }
+        Answer::Json(members) => Decision {
+            answer: Answer::Text(members["schema"].as_str().unwrap_or_default().to_owned()),
+            change: None,
+        },
         Answer::Text(_) => decision,
     }
 }

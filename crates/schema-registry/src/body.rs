@@ -40,15 +40,23 @@ impl AsRef<[u8]> for List {
 
 impl Bodies {
     pub(crate) fn new() -> Self {
-        Self { requests: Semaphore::new(COMMON_BYTES), lists: Arc::new(Semaphore::new(COMMON_BYTES)) }
+        Self {
+            requests: Semaphore::new(COMMON_BYTES),
+            lists: Arc::new(Semaphore::new(COMMON_BYTES)),
+        }
     }
 
     /// Only lists are refused, so that they cannot keep a schema from a consumer. One of any size fits by itself.
     pub(crate) fn hold_list(&self, text: String) -> Result<Bytes, ApiError> {
         let size_bytes = text.len().saturating_sub(OWN_BYTES).min(COMMON_BYTES);
-        let share = Arc::clone(&self.lists).try_acquire_many_owned(u32::try_from(size_bytes).unwrap_or(u32::MAX));
-        let share = share.map_err(|_| Code::TooManyRequests.because("Too many long lists are under way."))?;
-        Ok(Bytes::from_owner(List { text, _share: share }))
+        let share = Arc::clone(&self.lists)
+            .try_acquire_many_owned(u32::try_from(size_bytes).unwrap_or(u32::MAX));
+        let share = share
+            .map_err(|_| Code::TooManyRequests.because("Too many long lists are under way."))?;
+        Ok(Bytes::from_owner(List {
+            text,
+            _share: share,
+        }))
     }
 
     /// Returns the body, and its share of the memory. Only bytes that have arrived count.
@@ -57,7 +65,9 @@ impl Bodies {
         body: &mut (impl Body<Data = Bytes> + Unpin),
     ) -> Result<(Bytes, SemaphorePermit<'_>), ApiError> {
         let incomplete = |_| Code::RequestTimeout.because("The body is incomplete.");
-        timeout(TIME_MAX, self.read_to_end(body)).await.map_err(incomplete)?
+        timeout(TIME_MAX, self.read_to_end(body))
+            .await
+            .map_err(incomplete)?
     }
 
     async fn read_to_end(
@@ -68,25 +78,38 @@ impl Bodies {
         let mut share = self.take(0)?;
         loop {
             if bytes.len() as u64 + body.size_hint().lower() > BYTES_MAX as u64 {
-                return Err(Code::TooLarge.because(format!("The body has more than {BYTES_MAX} bytes.")));
+                return Err(
+                    Code::TooLarge.because(format!("The body has more than {BYTES_MAX} bytes."))
+                );
             }
-            let Some(frame) = body.frame().await else { return Ok((bytes.into(), share)) };
+            let Some(frame) = body.frame().await else {
+                return Ok((bytes.into(), share));
+            };
             let frame = frame.map_err(|_| Code::BadRequest.because("The body is incomplete."))?;
-            let Ok(part) = frame.into_data() else { continue };
-            share.merge(self.take((bytes.len() + part.len()).saturating_sub(OWN_BYTES) - share.num_permits())?);
+            let Ok(part) = frame.into_data() else {
+                continue;
+            };
+            share.merge(self.take(
+                (bytes.len() + part.len()).saturating_sub(OWN_BYTES) - share.num_permits(),
+            )?);
             bytes.extend_from_slice(&part);
         }
     }
 
     fn take(&self, size_bytes: usize) -> Result<SemaphorePermit<'_>, ApiError> {
-        let taken = self.requests.try_acquire_many(u32::try_from(size_bytes).unwrap_or(u32::MAX));
+        let taken = self
+            .requests
+            .try_acquire_many(u32::try_from(size_bytes).unwrap_or(u32::MAX));
         taken.map_err(|_| Code::TooManyRequests.because("Too many large requests are under way."))
     }
 }
 
 /// Receives the rest of a refused body. Otherwise a client that is still sending gets a reset instead of the answer.
 pub(crate) async fn discard(body: &mut (impl Body + Unpin)) {
-    let _ = timeout(DISCARD_TIME_MAX, async { while let Some(Ok(_)) = body.frame().await {} }).await;
+    let _ = timeout(DISCARD_TIME_MAX, async {
+        while let Some(Ok(_)) = body.frame().await {}
+    })
+    .await;
 }
 
 #[cfg(test)]
@@ -98,7 +121,11 @@ mod tests {
     #[test]
     fn long_list_is_refused_until_the_others_are_sent() {
         let bodies = Bodies::new();
-        let hold = |size_bytes| bodies.hold_list(" ".repeat(size_bytes)).map_err(|error| error.code);
+        let hold = |size_bytes| {
+            bodies
+                .hold_list(" ".repeat(size_bytes))
+                .map_err(|error| error.code)
+        };
         let longest = hold(COMMON_BYTES + 2 * OWN_BYTES).unwrap();
         assert_eq!(hold(OWN_BYTES + 1).err(), Some(Code::TooManyRequests));
         assert!(hold(OWN_BYTES).is_ok());
@@ -109,13 +136,24 @@ mod tests {
     #[tokio::test]
     async fn small_body_is_read_while_large_ones_have_all_memory() {
         let bodies = Bodies::new();
-        let read = async |size_bytes| bodies.read(&mut Full::new(Bytes::from(vec![b' '; size_bytes]))).await;
+        let read = async |size_bytes| {
+            bodies
+                .read(&mut Full::new(Bytes::from(vec![b' '; size_bytes])))
+                .await
+        };
         let mut held = Vec::new();
         for _ in 0..16 {
             held.push(read(BYTES_MAX).await.unwrap());
         }
-        held.push(read(OWN_BYTES + bodies.requests.available_permits()).await.unwrap());
-        assert_eq!(read(OWN_BYTES + 1).await.unwrap_err().code, Code::TooManyRequests);
+        held.push(
+            read(OWN_BYTES + bodies.requests.available_permits())
+                .await
+                .unwrap(),
+        );
+        assert_eq!(
+            read(OWN_BYTES + 1).await.unwrap_err().code,
+            Code::TooManyRequests
+        );
         assert_eq!(read(OWN_BYTES).await.unwrap().0.len(), OWN_BYTES);
         held.pop();
         assert!(read(OWN_BYTES + 1).await.is_ok());

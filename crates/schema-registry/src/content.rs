@@ -13,11 +13,16 @@ use uuid::Uuid;
 pub(crate) type Digest = [u8; 32];
 
 pub(crate) fn digest(bytes: &[u8]) -> Digest {
-    ring::digest::digest(&ring::digest::SHA256, bytes).as_ref().try_into().expect("SHA-256 has 32 bytes")
+    ring::digest::digest(&ring::digest::SHA256, bytes)
+        .as_ref()
+        .try_into()
+        .expect("SHA-256 has 32 bytes")
 }
 
 /// Reads `null` like a missing member, because clients send both.
-pub(crate) fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(input: D) -> Result<T, D::Error> {
+pub(crate) fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    input: D,
+) -> Result<T, D::Error> {
     Option::deserialize(input).map(Option::unwrap_or_default)
 }
 
@@ -35,11 +40,20 @@ pub(crate) struct Reference {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct Metadata {
-    #[serde(deserialize_with = "or_default", skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(
+        deserialize_with = "or_default",
+        skip_serializing_if = "BTreeMap::is_empty"
+    )]
     tags: BTreeMap<String, BTreeSet<String>>,
-    #[serde(deserialize_with = "or_default", skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(
+        deserialize_with = "or_default",
+        skip_serializing_if = "BTreeMap::is_empty"
+    )]
     pub(crate) properties: BTreeMap<String, String>,
-    #[serde(deserialize_with = "or_default", skip_serializing_if = "BTreeSet::is_empty")]
+    #[serde(
+        deserialize_with = "or_default",
+        skip_serializing_if = "BTreeSet::is_empty"
+    )]
     sensitive: BTreeSet<String>,
 }
 
@@ -84,12 +98,21 @@ impl Content {
     pub(crate) fn members(&self) -> Map<String, Value> {
         let members = [
             ("schema", Some(json!(self.text))),
-            ("schemaType", (self.type_name != SchemaType::Avro.name()).then(|| json!(self.type_name))),
-            ("references", (!self.references.is_empty()).then(|| json!(self.references))),
+            (
+                "schemaType",
+                (self.type_name != SchemaType::Avro.name()).then(|| json!(self.type_name)),
+            ),
+            (
+                "references",
+                (!self.references.is_empty()).then(|| json!(self.references)),
+            ),
             ("metadata", self.metadata.as_ref().map(|it| json!(it))),
             ("ruleSet", self.rule_set.as_deref().cloned()),
         ];
-        members.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+        members
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.to_owned(), value?)))
+            .collect()
     }
 }
 

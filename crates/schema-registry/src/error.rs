@@ -43,7 +43,10 @@ impl Code {
     }
 
     pub(crate) fn because(self, message: impl Into<String>) -> ApiError {
-        ApiError { code: self, message: message.into() }
+        ApiError {
+            code: self,
+            message: message.into(),
+        }
     }
 }
 
@@ -58,7 +61,9 @@ pub(crate) struct ApiError {
 impl ApiError {
     /// The caller has asked for something of Confluent's that we leave out.
     pub(crate) fn unsupported(feature: &str) -> Self {
-        Code::Unsupported.because(format!("Dohle's schema registry does not support {feature}."))
+        Code::Unsupported.because(format!(
+            "Dohle's schema registry does not support {feature}."
+        ))
     }
 
     /// Whether the brokers may do it a moment later.
@@ -69,7 +74,11 @@ impl ApiError {
 
 impl From<SchemaError> for ApiError {
     fn from(error: SchemaError) -> Self {
-        let code = if matches!(error, SchemaError::TooLarge { .. }) { Code::TooLarge } else { Code::InvalidSchema };
+        let code = if matches!(error, SchemaError::TooLarge { .. }) {
+            Code::TooLarge
+        } else {
+            Code::InvalidSchema
+        };
         code.because(format!("Invalid schema: {error}"))
     }
 }

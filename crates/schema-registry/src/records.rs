@@ -75,26 +75,39 @@ impl Key {
             name => format!(r#","subject":{}"#, json!(name)),
         };
         let (key_type, middle, magic, note) = match self {
-            Self::Schema(subject, version) => ("SCHEMA", format!(r#"{},"version":{version}"#, named(subject)), 1, None),
+            Self::Schema(subject, version) => (
+                "SCHEMA",
+                format!(r#"{},"version":{version}"#, named(subject)),
+                1,
+                None,
+            ),
             Self::Config(subject) => ("CONFIG", named(subject), 0, None),
             Self::Mode(subject) => ("MODE", named(subject), 0, None),
             Self::DeleteSubject(subject) => ("DELETE_SUBJECT", named(subject), 0, None),
-            Self::HighestId(context) => {
-                ("NOOP", String::new(), 0, Some(format!(r#""highest-id","context":{}"#, json!(context))))
-            }
+            Self::HighestId(context) => (
+                "NOOP",
+                String::new(),
+                0,
+                Some(format!(r#""highest-id","context":{}"#, json!(context))),
+            ),
             Self::NextId => ("NOOP", String::new(), 0, Some(r#""next-id""#.to_owned())),
             Self::TakeOver => ("NOOP", String::new(), 0, Some(r#""take-over""#.to_owned())),
             Self::Guard => ("NOOP", String::new(), 0, Some(r#""guard""#.to_owned())),
             Self::End => ("NOOP", String::new(), 0, Some(r#""end""#.to_owned())),
             Self::Other => ("NOOP", String::new(), 0, None),
         };
-        let note = note.map(|note| format!(r#","dohle":{note}"#)).unwrap_or_default();
+        let note = note
+            .map(|note| format!(r#","dohle":{note}"#))
+            .unwrap_or_default();
         format!(r#"{{"keytype":"{key_type}"{middle},"magic":{magic}{note}}}"#).into()
     }
 
     /// A record with this key.
     pub(crate) fn with(&self, value: &Value) -> Record {
-        Record { key: self.encode(), value: Some(value.to_string().into()) }
+        Record {
+            key: self.encode(),
+            value: Some(value.to_string().into()),
+        }
     }
 }
 
@@ -136,21 +149,35 @@ impl SchemaValue {
     pub(crate) fn decode(value: Value) -> Option<Self> {
         let members: SchemaMembers = serde_json::from_value(value).ok()?;
         let content = Content {
-            type_name: members.schema_type.unwrap_or_else(|| SchemaType::Avro.name().to_owned()),
+            type_name: members
+                .schema_type
+                .unwrap_or_else(|| SchemaType::Avro.name().to_owned()),
             text: members.schema,
             references: members.references,
             metadata: members.metadata,
             rule_set: members.rule_set,
         };
-        let is_unknown = |(name, _): &(String, Value)| !matches!(name.as_str(), "subject" | "version");
+        let is_unknown =
+            |(name, _): &(String, Value)| !matches!(name.as_str(), "subject" | "version");
         let unknown = members.unknown.into_iter().filter(is_unknown).collect();
-        Some(Self { id: members.id, is_deleted: members.deleted, content, unknown })
+        Some(Self {
+            id: members.id,
+            is_deleted: members.deleted,
+            content,
+            unknown,
+        })
     }
 
     /// The GUID that clients have got. Confluent's covers more than ours, such as rules.
     pub(crate) fn guid(&self) -> Uuid {
-        let stored = self.unknown.get("md5").and_then(Value::as_str).and_then(|text| STANDARD.decode(text).ok());
-        stored.and_then(|bytes| Uuid::from_slice(&bytes).ok()).unwrap_or_else(|| self.content.guid())
+        let stored = self
+            .unknown
+            .get("md5")
+            .and_then(Value::as_str)
+            .and_then(|text| STANDARD.decode(text).ok());
+        stored
+            .and_then(|bytes| Uuid::from_slice(&bytes).ok())
+            .unwrap_or_else(|| self.content.guid())
     }
 
     pub(crate) fn into_record(self, subject: &Subject, version: i32) -> Record {
@@ -172,14 +199,38 @@ mod tests {
     fn keys_have_confluents_bytes_and_are_read_back() {
         let subject = Subject::new("a\"b");
         for (key, text) in [
-            (Key::Schema(subject.clone(), 2), r#"{"keytype":"SCHEMA","subject":"a\"b","version":2,"magic":1}"#),
-            (Key::Config(Subject::global()), r#"{"keytype":"CONFIG","magic":0}"#),
-            (Key::Mode(subject.clone()), r#"{"keytype":"MODE","subject":"a\"b","magic":0}"#),
-            (Key::DeleteSubject(subject), r#"{"keytype":"DELETE_SUBJECT","subject":"a\"b","magic":0}"#),
-            (Key::HighestId(".".into()), r#"{"keytype":"NOOP","magic":0,"dohle":"highest-id","context":"."}"#),
-            (Key::NextId, r#"{"keytype":"NOOP","magic":0,"dohle":"next-id"}"#),
-            (Key::TakeOver, r#"{"keytype":"NOOP","magic":0,"dohle":"take-over"}"#),
-            (Key::Guard, r#"{"keytype":"NOOP","magic":0,"dohle":"guard"}"#),
+            (
+                Key::Schema(subject.clone(), 2),
+                r#"{"keytype":"SCHEMA","subject":"a\"b","version":2,"magic":1}"#,
+            ),
+            (
+                Key::Config(Subject::global()),
+                r#"{"keytype":"CONFIG","magic":0}"#,
+            ),
+            (
+                Key::Mode(subject.clone()),
+                r#"{"keytype":"MODE","subject":"a\"b","magic":0}"#,
+            ),
+            (
+                Key::DeleteSubject(subject),
+                r#"{"keytype":"DELETE_SUBJECT","subject":"a\"b","magic":0}"#,
+            ),
+            (
+                Key::HighestId(".".into()),
+                r#"{"keytype":"NOOP","magic":0,"dohle":"highest-id","context":"."}"#,
+            ),
+            (
+                Key::NextId,
+                r#"{"keytype":"NOOP","magic":0,"dohle":"next-id"}"#,
+            ),
+            (
+                Key::TakeOver,
+                r#"{"keytype":"NOOP","magic":0,"dohle":"take-over"}"#,
+            ),
+            (
+                Key::Guard,
+                r#"{"keytype":"NOOP","magic":0,"dohle":"guard"}"#,
+            ),
             (Key::End, r#"{"keytype":"NOOP","magic":0,"dohle":"end"}"#),
         ] {
             assert_eq!(key.encode(), text);

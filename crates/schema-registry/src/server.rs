@@ -16,8 +16,11 @@ use crate::topic::Topic;
 /// The `client.id` of all connections, unless the operator's properties have one.
 pub(crate) const CLIENT_ID: &str = "dohle-registry";
 /// The times of the client in milliseconds, unless the operator's properties have others. A caller waits for each.
-const TIMES: [(&str, &str); 3] =
-    [("default.api.timeout.ms", "5000"), ("socket.connection.setup.timeout.ms", "2000"), ("retry.backoff.ms", "10")];
+const TIMES: [(&str, &str); 3] = [
+    ("default.api.timeout.ms", "5000"),
+    ("socket.connection.setup.timeout.ms", "2000"),
+    ("retry.backoff.ms", "10"),
+];
 /// The properties with which a client shows a certificate.
 const CERTIFICATES: [&str; 2] = ["ssl.keystore.location", "ssl.keystore.key"];
 
@@ -55,9 +58,14 @@ impl Registry {
     /// # Errors
     /// See [`StartError`].
     pub fn start(settings: Settings, mut properties: Properties) -> Result<Self, StartError> {
-        TIMES.iter().for_each(|(name, value)| properties.set_default(name, value));
-        let Client { cluster, has_logins, anonymous } =
-            Client::new(&settings, &properties, |text| tracing::warn!("{text}"))?;
+        TIMES
+            .iter()
+            .for_each(|(name, value)| properties.set_default(name, value));
+        let Client {
+            cluster,
+            has_logins,
+            anonymous,
+        } = Client::new(&settings, &properties, |text| tracing::warn!("{text}"))?;
         let listener = server::bind("schema registry", settings.address, settings.takes_any_port);
         let listener = listener.map_err(|error| StartError::Listen(settings.address, error))?;
         let mut address = listener.local_addr()?;
@@ -67,7 +75,14 @@ impl Registry {
         if address.ip().is_unspecified() {
             address.set_ip(Ipv4Addr::LOCALHOST.into());
         }
-        let url = format!("{}://{address}", if settings.tls.is_some() { "https" } else { "http" });
+        let url = format!(
+            "{}://{address}",
+            if settings.tls.is_some() {
+                "https"
+            } else {
+                "http"
+            }
+        );
         let options = ServerOptions {
             name: "schema registry",
             tls: settings.tls,
@@ -75,18 +90,29 @@ impl Registry {
             head_time_max: Duration::from_secs(30),
             single_request_time_max: None,
         };
-        let thread = ServerThread::start("dohle-registry", listener, async move |listener, stop| {
-            let topic = Topic::new(cluster.clone(), settings.topic, settings.replication_factor);
-            let service = Service::new(topic, Access::new(properties, cluster, has_logins, anonymous));
-            let respond = |addresses: Addresses, request| service.respond(addresses.peer, request);
-            tokio::select! {
-                () = server::serve(listener, options, stop, respond) => {}
-                never = service.topic.follow() => match never {},
-                never = service.topic.watch_leader() => match never {},
-                never = service.record_lost_ids() => match never {},
-            }
-        })?;
-        Ok(Self { url, client_tls: settings.client_tls, has_logins, thread })
+        let thread =
+            ServerThread::start("dohle-registry", listener, async move |listener, stop| {
+                let topic =
+                    Topic::new(cluster.clone(), settings.topic, settings.replication_factor);
+                let service = Service::new(
+                    topic,
+                    Access::new(properties, cluster, has_logins, anonymous),
+                );
+                let respond =
+                    |addresses: Addresses, request| service.respond(addresses.peer, request);
+                tokio::select! {
+                    () = server::serve(listener, options, stop, respond) => {}
+                    never = service.topic.follow() => match never {},
+                    never = service.topic.watch_leader() => match never {},
+                    never = service.record_lost_ids() => match never {},
+                }
+            })?;
+        Ok(Self {
+            url,
+            client_tls: settings.client_tls,
+            has_logins,
+            thread,
+        })
     }
 
     /// Finds the mistakes that [`start`](Self::start) would find before it listens.
@@ -131,12 +157,27 @@ struct Client {
 }
 
 impl Client {
-    fn new(settings: &Settings, properties: &Properties, report: fn(&str)) -> Result<Self, StartError> {
+    fn new(
+        settings: &Settings,
+        properties: &Properties,
+        report: fn(&str),
+    ) -> Result<Self, StartError> {
         let cluster = Cluster::new(properties, CLIENT_ID, report).map_err(StartError::Client)?;
-        let protocol = properties.get("security.protocol").unwrap_or_default().trim().to_ascii_uppercase();
+        let protocol = properties
+            .get("security.protocol")
+            .unwrap_or_default()
+            .trim()
+            .to_ascii_uppercase();
         let has_logins = protocol.starts_with("SASL_");
-        let has_certificate = protocol == "SSL" && CERTIFICATES.iter().any(|name| properties.get(name).is_some());
-        Ok(Self { cluster, has_logins, anonymous: anonymous_access(settings.anonymous, has_logins, has_certificate)? })
+        let has_certificate = protocol == "SSL"
+            && CERTIFICATES
+                .iter()
+                .any(|name| properties.get(name).is_some());
+        Ok(Self {
+            cluster,
+            has_logins,
+            anonymous: anonymous_access(settings.anonymous, has_logins, has_certificate)?,
+        })
     }
 }
 
@@ -174,9 +215,18 @@ mod tests {
 
     #[test]
     fn callers_get_the_registrys_account_only_by_choice() {
-        assert_eq!(anonymous_access(None, false, false).unwrap(), Anonymous::WriteWithoutAcls);
-        assert_eq!(anonymous_access(None, true, false).unwrap(), Anonymous::None);
-        assert_eq!(anonymous_access(Some(Anonymous::Read), false, true).unwrap(), Anonymous::Read);
+        assert_eq!(
+            anonymous_access(None, false, false).unwrap(),
+            Anonymous::WriteWithoutAcls
+        );
+        assert_eq!(
+            anonymous_access(None, true, false).unwrap(),
+            Anonymous::None
+        );
+        assert_eq!(
+            anonymous_access(Some(Anonymous::Read), false, true).unwrap(),
+            Anonymous::Read
+        );
         assert!(anonymous_access(None, false, true).is_err());
         assert!(anonymous_access(Some(Anonymous::None), false, false).is_err());
     }

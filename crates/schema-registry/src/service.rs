@@ -11,7 +11,8 @@ use dohle_seams::{Backoff, jitter};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{
-    AUTHORIZATION, CONTENT_TYPE, EXPECT, HeaderValue, ORIGIN, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
+    AUTHORIZATION, CONTENT_TYPE, EXPECT, HeaderValue, ORIGIN, WWW_AUTHENTICATE,
+    X_CONTENT_TYPE_OPTIONS,
 };
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
@@ -43,49 +44,87 @@ pub(crate) struct Service {
 
 impl Service {
     pub(crate) fn new(topic: Topic, access: Access) -> Self {
-        Self { topic, access: Rc::new(access), bodies: Bodies::new(), turn: Mutex::default() }
+        Self {
+            topic,
+            access: Rc::new(access),
+            bodies: Bodies::new(),
+            turn: Mutex::default(),
+        }
     }
 
-    pub(crate) async fn respond(&self, peer: IpAddr, request: Request<Incoming>) -> Response<Full<Bytes>> {
+    pub(crate) async fn respond(
+        &self,
+        peer: IpAddr,
+        request: Request<Incoming>,
+    ) -> Response<Full<Bytes>> {
         let (head, mut body) = request.into_parts();
         // Such a client waits for permission to send its body, and takes a refusal instead.
         let asks_first = head.headers.contains_key(EXPECT);
         let is_reading = head.method == Method::GET;
-        let answer = self.answer(peer, head, &mut body).await.and_then(|answer| match answer {
-            Answer::Json(list) if is_reading && list.is_array() => self.bodies.hold_list(list.to_string()),
-            Answer::Json(value) => Ok(value.to_string().into()),
-            Answer::Text(text) => Ok(text.into()),
-        });
+        let answer = self
+            .answer(peer, head, &mut body)
+            .await
+            .and_then(|answer| match answer {
+                Answer::Json(list) if is_reading && list.is_array() => {
+                    self.bodies.hold_list(list.to_string())
+                }
+                Answer::Json(value) => Ok(value.to_string().into()),
+                Answer::Text(text) => Ok(text.into()),
+            });
         if !asks_first {
             body::discard(&mut body).await;
         }
         let (status, body) = match answer {
             Ok(bytes) => (200, bytes),
-            Err(ApiError { code, message }) => {
-                (code.status(), json!({"error_code": code as u16, "message": message}).to_string().into())
-            }
+            Err(ApiError { code, message }) => (
+                code.status(),
+                json!({"error_code": code as u16, "message": message})
+                    .to_string()
+                    .into(),
+            ),
         };
         let mut response = Response::new(Full::new(body));
-        *response.status_mut() = StatusCode::from_u16(status).expect("all codes begin with a status");
-        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
-        response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        *response.status_mut() =
+            StatusCode::from_u16(status).expect("all codes begin with a status");
+        response
+            .headers_mut()
+            .insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
+        response
+            .headers_mut()
+            .insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
         if response.status() == StatusCode::UNAUTHORIZED {
-            response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"Dohle\""));
+            response.headers_mut().insert(
+                WWW_AUTHENTICATE,
+                HeaderValue::from_static("Basic realm=\"Dohle\""),
+            );
         }
         response
     }
 
-    async fn answer(&self, peer: IpAddr, head: Parts, body: &mut Incoming) -> Result<Answer, ApiError> {
+    async fn answer(
+        &self,
+        peer: IpAddr,
+        head: Parts,
+        body: &mut Incoming,
+    ) -> Result<Answer, ApiError> {
         // Otherwise any web page could change the registry of a developer who visits it.
         if head.headers.contains_key(ORIGIN) {
-            return Err(
-                Code::Forbidden.because("The registry refuses requests of web pages, which have the header Origin.")
-            );
+            return Err(Code::Forbidden.because(
+                "The registry refuses requests of web pages, which have the header Origin.",
+            ));
         }
-        let caller = self.access.authenticate(peer, head.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes)).await?;
+        let caller = self
+            .access
+            .authenticate(
+                peer,
+                head.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes),
+            )
+            .await?;
         let (body, _share) = self.bodies.read(body).await?;
         let request = ApiRequest::new(head.method, &head.uri, body)?;
-        let mut answer = self.carry_out(peer, head.uri.path(), &request, &caller).await?;
+        let mut answer = self
+            .carry_out(peer, head.uri.path(), &request, &caller)
+            .await?;
         if let Answer::Json(value) = &mut answer
             && api::is_old_client(&head.headers)
         {
@@ -102,7 +141,9 @@ impl Service {
         caller: &Caller,
     ) -> Result<Answer, ApiError> {
         let decision = self.decide_freshly(request).await?;
-        let Some(change) = decision.change else { return Ok(decision.answer) };
+        let Some(change) = decision.change else {
+            return Ok(decision.answer);
+        };
         self.access.authorize(caller, &change.right).await?;
         let (method, user) = (&request.method, caller.name());
         // It is logged first, because a caller who hangs up ends this future, perhaps after the commit.
@@ -120,7 +161,10 @@ impl Service {
         let mut has_warned = false;
         loop {
             let _ = timeout(RECORD_AGAIN, self.topic.reloaded()).await;
-            if !self.topic.exists() || !self.topic.state().is_own() || self.topic.state().id_notes().is_empty() {
+            if !self.topic.exists()
+                || !self.topic.state().is_own()
+                || self.topic.state().id_notes().is_empty()
+            {
                 continue;
             }
             let _turn = self.turn.lock().await;
@@ -138,17 +182,29 @@ impl Service {
         let transaction = Transaction::begin(&self.topic).await?;
         let revision = self.topic.state().revision();
         let notes = self.topic.state().id_notes();
-        if notes.is_empty() { Ok(()) } else { transaction.commit(&notes, revision).await }
+        if notes.is_empty() {
+            Ok(())
+        } else {
+            transaction.commit(&notes, revision).await
+        }
     }
 
     fn decide(&self, request: &ApiRequest) -> Result<Decision, ApiError> {
-        api::decide(&self.topic.state(), self.topic.cluster_id().as_deref(), request)
+        api::decide(
+            &self.topic.state(),
+            self.topic.cluster_id().as_deref(),
+            request,
+        )
     }
 
     /// Decides on a state that is new enough for the request.
     async fn decide_freshly(&self, request: &ApiRequest) -> Result<Decision, ApiError> {
         let freshness = api::freshness(&self.topic.state(), request);
-        let known = || self.decide(request).ok().filter(|decision| decision.change.is_none());
+        let known = || {
+            self.decide(request)
+                .ok()
+                .filter(|decision| decision.change.is_none())
+        };
         let may_be_old = match freshness {
             Freshness::Any => true,
             Freshness::LatestIfAvailable => self.topic.is_away(),
@@ -157,14 +213,23 @@ impl Service {
         if let Some(decision) = may_be_old.then(known).flatten() {
             return Ok(decision);
         }
-        let of_former_topic =
-            || self.topic.former_states().iter().find_map(|it| api::decide_in_former(it, &self.topic.state(), request));
-        if let Some(decision) = (freshness == Freshness::Any).then(of_former_topic).flatten() {
+        let of_former_topic = || {
+            self.topic
+                .former_states()
+                .iter()
+                .find_map(|it| api::decide_in_former(it, &self.topic.state(), request))
+        };
+        if let Some(decision) = (freshness == Freshness::Any)
+            .then(of_former_topic)
+            .flatten()
+        {
             return Ok(decision);
         }
         let deadline = Instant::now() + FAILOVER_TIME_MAX;
         loop {
-            let Err(error) = self.topic.catch_up().await else { return self.decide(request) };
+            let Err(error) = self.topic.catch_up().await else {
+                return self.decide(request);
+            };
             if let Some(decision) = (freshness != Freshness::Latest).then(known).flatten() {
                 return Ok(decision);
             }
@@ -176,10 +241,18 @@ impl Service {
     }
 
     /// Makes attempts until one has an outcome. The caller has the right `granted`.
-    async fn change(&self, request: &ApiRequest, caller: &Caller, granted: Right) -> Result<Answer, ApiError> {
+    async fn change(
+        &self,
+        request: &ApiRequest,
+        caller: &Caller,
+        granted: Right,
+    ) -> Result<Answer, ApiError> {
         let deadline = Instant::now() + CHANGE_TIME_MAX;
-        let busy = |_| Code::StoreTimedOut.because("Earlier changes are still waiting for the brokers.");
-        let _turn = timeout(CHANGE_TIME_MAX, self.turn.lock()).await.map_err(busy)?;
+        let busy =
+            |_| Code::StoreTimedOut.because("Earlier changes are still waiting for the brokers.");
+        let _turn = timeout(CHANGE_TIME_MAX, self.turn.lock())
+            .await
+            .map_err(busy)?;
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
         let mut unsure = None;
         loop {
@@ -211,7 +284,9 @@ impl Service {
         }
         let revision = self.topic.state().revision();
         let Decision { answer, change } = self.decide(request)?;
-        let Some(change) = change else { return Ok(answer) };
+        let Some(change) = change else {
+            return Ok(answer);
+        };
         if change.right != *granted {
             self.access.authorize(caller, &change.right).await?;
         }

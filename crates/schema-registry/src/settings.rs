@@ -22,7 +22,10 @@ pub struct SettingsError {
 }
 
 pub(crate) fn invalid(name: &'static str, reason: impl ToString) -> SettingsError {
-    SettingsError { name, reason: reason.to_string() }
+    SettingsError {
+        name,
+        reason: reason.to_string(),
+    }
 }
 
 /// What a caller without credentials may do.
@@ -62,23 +65,41 @@ impl Settings {
             let value = property(&format!("registry.{name}"))?;
             Some(value.trim().to_owned()).filter(|value| !value.is_empty())
         };
-        let listener = text("listener").map(|value| ListenerAddress::parse(&value, DEFAULT_LISTENER));
-        let listener = listener.transpose().map_err(|reason| invalid("listener", reason))?;
+        let listener =
+            text("listener").map(|value| ListenerAddress::parse(&value, DEFAULT_LISTENER));
+        let listener = listener
+            .transpose()
+            .map_err(|reason| invalid("listener", reason))?;
         let topic = text("topic").unwrap_or_else(|| DEFAULT_TOPIC.to_owned());
         for name in [&topic, &guard_name(&topic)] {
-            TopicName::from(name.as_str()).validate().map_err(|error| invalid("topic", error))?;
+            TopicName::from(name.as_str())
+                .validate()
+                .map_err(|error| invalid("topic", error))?;
         }
         let replication_factor = match text("topic.replication.factor").map(|value| value.parse()) {
             None => DEFAULT_REPLICATION_FACTOR,
             Some(Ok(count @ 1..)) => count,
-            Some(_) => return Err(invalid("topic.replication.factor", "the value must be a positive number")),
+            Some(_) => {
+                return Err(invalid(
+                    "topic.replication.factor",
+                    "the value must be a positive number",
+                ));
+            }
         };
-        let anonymous = match text("anonymous.access").map(|value| value.to_ascii_lowercase()).as_deref() {
+        let anonymous = match text("anonymous.access")
+            .map(|value| value.to_ascii_lowercase())
+            .as_deref()
+        {
             None => None,
             Some("none") => Some(Anonymous::None),
             Some("read") => Some(Anonymous::Read),
             Some("write") => Some(Anonymous::Write),
-            Some(_) => return Err(invalid("anonymous.access", "the value must be none, read or write")),
+            Some(_) => {
+                return Err(invalid(
+                    "anonymous.access",
+                    "the value must be none, read or write",
+                ));
+            }
         };
         Ok(Self {
             address: listener.map_or(DEFAULT_LISTENER, |listener| listener.address),
@@ -94,6 +115,9 @@ impl Settings {
     /// Lets a free port replace a busy one.
     #[must_use]
     pub fn on_any_port(self) -> Self {
-        Self { takes_any_port: true, ..self }
+        Self {
+            takes_any_port: true,
+            ..self
+        }
     }
 }

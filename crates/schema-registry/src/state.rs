@@ -98,12 +98,32 @@ pub(crate) struct State {
 impl State {
     /// An empty state for reading the topic again. It gives out no id that this one has seen.
     pub(crate) fn successor(&self, log_start_offset: i64) -> Self {
-        let emptied =
-            |name: &str| (name.to_owned(), Context { highest_id: self.highest_id(name), ..Context::default() });
-        let contexts = self.contexts.keys().map(String::as_str).chain([DEFAULT_CONTEXT]).map(emptied).collect();
+        let emptied = |name: &str| {
+            (
+                name.to_owned(),
+                Context {
+                    highest_id: self.highest_id(name),
+                    ..Context::default()
+                },
+            )
+        };
+        let contexts = self
+            .contexts
+            .keys()
+            .map(String::as_str)
+            .chain([DEFAULT_CONTEXT])
+            .map(emptied)
+            .collect();
         let was_foreign = self.was_foreign || self.foreign_offset().is_some();
         let ambiguous_ids = self.ambiguous_ids.clone();
-        Self { contexts, ambiguous_ids, log_start_offset, was_foreign, revision: self.revision + 1, ..Self::default() }
+        Self {
+            contexts,
+            ambiguous_ids,
+            log_start_offset,
+            was_foreign,
+            revision: self.revision + 1,
+            ..Self::default()
+        }
     }
 
     /// Notes whether the guard topic existed before the latest records were read.
@@ -113,14 +133,21 @@ impl State {
 
     /// Notes the ids that mean another schema than they did in an earlier state.
     pub(crate) fn compare_ids(&mut self, earlier: &Self) {
-        let entries = self.subjects.keys().flat_map(|subject| self.versions(subject));
-        let changed: Vec<_> = entries.filter_map(|entry| self.changed_id(earlier, entry)).collect();
+        let entries = self
+            .subjects
+            .keys()
+            .flat_map(|subject| self.versions(subject));
+        let changed: Vec<_> = entries
+            .filter_map(|entry| self.changed_id(earlier, entry))
+            .collect();
         self.ambiguous_ids.extend(changed);
     }
 
     /// The same for the id of one version.
     pub(crate) fn compare_version(&mut self, earlier: &Self, subject: &Subject, number: i32) {
-        let changed = self.version(subject, number).and_then(|entry| self.changed_id(earlier, entry));
+        let changed = self
+            .version(subject, number)
+            .and_then(|entry| self.changed_id(earlier, entry));
         self.ambiguous_ids.extend(changed);
     }
 
@@ -133,7 +160,9 @@ impl State {
     /// Whether an id means another schema here than `content`, which `subject` has in `state`. Registries print a
     /// schema differently, so its layout does not count.
     fn means_another(&self, id: i32, state: &Self, subject: &Subject, content: &Content) -> bool {
-        let Some(holder) = self.holders(subject.context(), id).next() else { return false };
+        let Some(holder) = self.holders(subject.context(), id).next() else {
+            return false;
+        };
         let known = &holder.version.schema.content;
         let says_the_same = || {
             let text = normalized_text(self, holder.subject, known);
@@ -147,10 +176,22 @@ impl State {
     /// Whether all direct and indirect references of a version lead to the same schemas in `other` as here.
     pub(crate) fn has_same_references(&self, entry: Entry<'_>, other: &Self) -> bool {
         let (mut pending, mut seen) = (vec![entry], BTreeSet::new());
-        while let Some(Entry { subject, version, .. }) = pending.pop() {
-            for name in targets(subject, &version.schema.content).filter(|name| seen.insert(name.clone())) {
-                match self.version(&name.0, name.1).zip(other.version(&name.0, name.1)) {
-                    Some((own, same)) if own.version.schema.content == same.version.schema.content => pending.push(own),
+        while let Some(Entry {
+            subject, version, ..
+        }) = pending.pop()
+        {
+            for name in
+                targets(subject, &version.schema.content).filter(|name| seen.insert(name.clone()))
+            {
+                match self
+                    .version(&name.0, name.1)
+                    .zip(other.version(&name.0, name.1))
+                {
+                    Some((own, same))
+                        if own.version.schema.content == same.version.schema.content =>
+                    {
+                        pending.push(own)
+                    }
                     _ => return false,
                 }
             }
@@ -180,7 +221,9 @@ impl State {
                     return Some(());
                 }
                 self.note_spelling(&key, record);
-                valid_at.is_none_or(|expected| expected == offset).then(|| self.put(key, value, offset, origin))?
+                valid_at
+                    .is_none_or(|expected| expected == offset)
+                    .then(|| self.put(key, value, offset, origin))?
             }
             None if origin == Origin::Aborted => Some(()),
             None => {
@@ -202,7 +245,10 @@ impl State {
             Key::HighestId(context) => context,
             _ => return,
         };
-        let id = value["id"].as_i64().and_then(|id| i32::try_from(id).ok()).unwrap_or(0);
+        let id = value["id"]
+            .as_i64()
+            .and_then(|id| i32::try_from(id).ok())
+            .unwrap_or(0);
         let context = self.contexts.entry(context.to_owned()).or_default();
         context.highest_id = context.highest_id.max(id);
         // An aborted schema has no id that anybody must remember, but an aborted note has recorded nothing.
@@ -227,19 +273,37 @@ impl State {
     /// `None` if the value is unreadable.
     fn put(&mut self, key: Key, value: Value, offset: i64, origin: Origin) -> Option<()> {
         match key {
-            Key::Schema(subject, number) => self.put_version((subject, number), SchemaValue::decode(value)?, offset),
+            Key::Schema(subject, number) => {
+                self.put_version((subject, number), SchemaValue::decode(value)?, offset)
+            }
             Key::Config(scope) => {
-                let members = value.as_object()?.iter().filter(|(name, value)| *name != "subject" && !value.is_null());
-                self.configs.insert(scope, members.map(|(name, value)| (name.clone(), value.clone())).collect());
+                let members = value
+                    .as_object()?
+                    .iter()
+                    .filter(|(name, value)| *name != "subject" && !value.is_null());
+                self.configs.insert(
+                    scope,
+                    members
+                        .map(|(name, value)| (name.clone(), value.clone()))
+                        .collect(),
+                );
             }
             Key::Mode(scope) => drop(self.modes.insert(scope, value["mode"].as_str()?.to_owned())),
             Key::DeleteSubject(subject) => {
                 // Redpanda names no version, and means all.
-                let last = value.get("version").map_or(Some(i32::MAX), |it| it.as_i64()?.try_into().ok())?;
-                let versions = self.subjects.get_mut(&subject).into_iter().flat_map(|it| it.range_mut(..=last));
+                let last = value
+                    .get("version")
+                    .map_or(Some(i32::MAX), |it| it.as_i64()?.try_into().ok())?;
+                let versions = self
+                    .subjects
+                    .get_mut(&subject)
+                    .into_iter()
+                    .flat_map(|it| it.range_mut(..=last));
                 versions.for_each(|(_, version)| version.is_deleted = true);
             }
-            Key::TakeOver if origin == Origin::Own => self.taken_over_before = value["offset"].as_i64()?,
+            Key::TakeOver if origin == Origin::Own => {
+                self.taken_over_before = value["offset"].as_i64()?
+            }
             Key::NextId => {
                 let next = i32::try_from(value["id"].as_i64()?).ok()?;
                 self.skipped_id = self.skipped_id.max(next.saturating_sub(1));
@@ -269,30 +333,62 @@ impl State {
 
     fn put_version(&mut self, name: VersionName, value: SchemaValue, offset: i64) {
         if self.means_another(value.id, self, &name.0, &value.content) {
-            self.ambiguous_ids.insert((name.0.context().to_owned(), value.id));
+            self.ambiguous_ids
+                .insert((name.0.context().to_owned(), value.id));
         }
         self.remove_version(&name);
         let guid = value.guid();
-        let SchemaValue { id, is_deleted, content, unknown } = value;
-        let known = self.holders(name.0.context(), id).next().map(|entry| &entry.version.schema);
+        let SchemaValue {
+            id,
+            is_deleted,
+            content,
+            unknown,
+        } = value;
+        let known = self
+            .holders(name.0.context(), id)
+            .next()
+            .map(|entry| &entry.version.schema);
         let schema = match known.filter(|known| known.content == content) {
             Some(known) => Rc::clone(known),
-            None => Rc::new(StoredSchema { content, guid, lookup_digests: Default::default() }),
+            None => Rc::new(StoredSchema {
+                content,
+                guid,
+                lookup_digests: Default::default(),
+            }),
         };
         for target in targets(&name.0, &schema.content) {
-            self.referrers.entry(target).or_default().insert(name.clone());
+            self.referrers
+                .entry(target)
+                .or_default()
+                .insert(name.clone());
         }
-        let context = self.contexts.entry(name.0.context().to_owned()).or_default();
+        let context = self
+            .contexts
+            .entry(name.0.context().to_owned())
+            .or_default();
         context.holders.insert((id, offset), name.clone());
         context.ids.insert((schema.guid, id));
         let unknown = (!unknown.is_empty()).then(|| Box::new(unknown));
-        self.subjects.entry(name.0).or_default().insert(name.1, Version { id, is_deleted, schema, unknown, offset });
+        self.subjects.entry(name.0).or_default().insert(
+            name.1,
+            Version {
+                id,
+                is_deleted,
+                schema,
+                unknown,
+                offset,
+            },
+        );
     }
 
     fn remove_version(&mut self, name: &VersionName) {
         let (subject, number) = name;
-        let Some(versions) = self.subjects.get_mut(subject) else { return };
-        let Some(version) = versions.remove(number) else { return };
+        let Some(versions) = self.subjects.get_mut(subject) else {
+            return;
+        };
+        let Some(version) = versions.remove(number) else {
+            return;
+        };
         if versions.is_empty() {
             self.subjects.remove(subject);
         }
@@ -303,66 +399,126 @@ impl State {
                 self.referrers.remove(&target);
             }
         }
-        let context = self.contexts.entry(subject.context().to_owned()).or_default();
+        let context = self
+            .contexts
+            .entry(subject.context().to_owned())
+            .or_default();
         context.holders.remove(&(version.id, version.offset));
-        if context.holders.range((version.id, 0)..=(version.id, i64::MAX)).next().is_none() {
+        if context
+            .holders
+            .range((version.id, 0)..=(version.id, i64::MAX))
+            .next()
+            .is_none()
+        {
             context.ids.remove(&(version.schema.guid, version.id));
         }
     }
 
     /// The subjects that begin with `first`'s text, in order.
-    pub(crate) fn subjects_from(&self, first: &Subject) -> impl Iterator<Item = (&Subject, &Versions)> + use<'_> {
+    pub(crate) fn subjects_from(
+        &self,
+        first: &Subject,
+    ) -> impl Iterator<Item = (&Subject, &Versions)> + use<'_> {
         let prefix = first.clone();
-        self.subjects.range(first..).take_while(move |(subject, _)| subject.as_str().starts_with(prefix.as_str()))
+        self.subjects
+            .range(first..)
+            .take_while(move |(subject, _)| subject.as_str().starts_with(prefix.as_str()))
     }
 
     /// The versions of a subject, the oldest first, including those that are softly deleted.
-    pub(crate) fn versions(&self, subject: &Subject) -> impl DoubleEndedIterator<Item = Entry<'_>> + use<'_> {
+    pub(crate) fn versions(
+        &self,
+        subject: &Subject,
+    ) -> impl DoubleEndedIterator<Item = Entry<'_>> + use<'_> {
         let found = self.subjects.get_key_value(subject).into_iter();
-        found.flat_map(|(subject, all)| all.iter().map(move |(&number, version)| Entry { subject, number, version }))
+        found.flat_map(|(subject, all)| {
+            all.iter().map(move |(&number, version)| Entry {
+                subject,
+                number,
+                version,
+            })
+        })
     }
 
     /// Like [`versions`](Self::versions), without the deleted ones.
-    pub(crate) fn live_versions(&self, subject: &Subject) -> impl DoubleEndedIterator<Item = Entry<'_>> + use<'_> {
-        self.versions(subject).filter(|entry| !entry.version.is_deleted)
+    pub(crate) fn live_versions(
+        &self,
+        subject: &Subject,
+    ) -> impl DoubleEndedIterator<Item = Entry<'_>> + use<'_> {
+        self.versions(subject)
+            .filter(|entry| !entry.version.is_deleted)
     }
 
     pub(crate) fn version(&self, subject: &Subject, number: i32) -> Option<Entry<'_>> {
         let (subject, versions) = self.subjects.get_key_value(subject)?;
-        Some(Entry { subject, number, version: versions.get(&number)? })
+        Some(Entry {
+            subject,
+            number,
+            version: versions.get(&number)?,
+        })
     }
 
     /// The versions that have an id, the last one that was written first.
-    pub(crate) fn holders(&self, context: &str, id: i32) -> impl Iterator<Item = Entry<'_>> + use<'_> {
-        let names =
-            self.contexts.get(context).into_iter().flat_map(move |it| it.holders.range((id, 0)..=(id, i64::MAX)));
-        names.rev().filter_map(|(_, (subject, number))| self.version(subject, *number))
+    pub(crate) fn holders(
+        &self,
+        context: &str,
+        id: i32,
+    ) -> impl Iterator<Item = Entry<'_>> + use<'_> {
+        let names = self
+            .contexts
+            .get(context)
+            .into_iter()
+            .flat_map(move |it| it.holders.range((id, 0)..=(id, i64::MAX)));
+        names
+            .rev()
+            .filter_map(|(_, (subject, number))| self.version(subject, *number))
     }
 
     /// The version that says what an id means. Confluent lets an import reuse the id of a softly deleted one.
     pub(crate) fn by_id(&self, context: &str, id: i32) -> Option<Entry<'_>> {
-        self.holders(context, id).find(|entry| !entry.version.is_deleted).or_else(|| self.holders(context, id).next())
+        self.holders(context, id)
+            .find(|entry| !entry.version.is_deleted)
+            .or_else(|| self.holders(context, id).next())
     }
 
     /// A version for each id whose schema has this GUID.
-    pub(crate) fn by_guid<'a>(&'a self, context: &'a str, guid: Uuid) -> impl Iterator<Item = Entry<'a>> {
-        let ids = self.contexts.get(context).into_iter().flat_map(move |it| it.ids.range((guid, 0)..=(guid, i32::MAX)));
-        ids.filter_map(|(_, id)| self.by_id(context, *id)).filter(move |entry| entry.version.schema.guid == guid)
+    pub(crate) fn by_guid<'a>(
+        &'a self,
+        context: &'a str,
+        guid: Uuid,
+    ) -> impl Iterator<Item = Entry<'a>> {
+        let ids = self
+            .contexts
+            .get(context)
+            .into_iter()
+            .flat_map(move |it| it.ids.range((guid, 0)..=(guid, i32::MAX)));
+        ids.filter_map(|(_, id)| self.by_id(context, *id))
+            .filter(move |entry| entry.version.schema.guid == guid)
     }
 
     /// The contexts that have schemas.
     pub(crate) fn contexts(&self) -> impl Iterator<Item = &str> {
-        self.contexts.iter().filter(|(_, context)| !context.holders.is_empty()).map(|(name, _)| name.as_str())
+        self.contexts
+            .iter()
+            .filter(|(_, context)| !context.holders.is_empty())
+            .map(|(name, _)| name.as_str())
     }
 
     /// The highest id that was given out in a context, or skipped.
     pub(crate) fn highest_id(&self, context: &str) -> i32 {
-        self.contexts.get(context).map_or(0, |context| context.highest_id).max(self.skipped_id)
+        self.contexts
+            .get(context)
+            .map_or(0, |context| context.highest_id)
+            .max(self.skipped_id)
     }
 
     /// The versions that refer to this one, including those that are softly deleted.
     pub(crate) fn referrers(&self, entry: Entry<'_>) -> impl Iterator<Item = Entry<'_>> + use<'_> {
-        let names = self.referrers.get(&(entry.subject.clone(), entry.number)).into_iter().flatten();
+        let names = self
+            .referrers
+            .get(&(entry.subject.clone(), entry.number))
+            .into_iter()
+            .flatten();
         names.filter_map(|(subject, number)| self.version(subject, *number))
     }
 
@@ -379,12 +535,16 @@ impl State {
     /// The records that remove a key for good.
     pub(crate) fn tombstones(&self, key: &Key) -> Vec<Record> {
         let spellings = self.spellings.get(key).into_iter().flatten().cloned();
-        spellings.chain([key.encode()]).map(|key| Record { key, value: None }).collect()
+        spellings
+            .chain([key.encode()])
+            .map(|key| Record { key, value: None })
+            .collect()
     }
 
     /// The offset of the last record of another registry, unless an operator has taken the topic over since.
     pub(crate) fn foreign_offset(&self) -> Option<i64> {
-        self.last_foreign_offset.filter(|offset| *offset >= self.taken_over_before)
+        self.last_foreign_offset
+            .filter(|offset| *offset >= self.taken_over_before)
     }
 
     pub(crate) fn end_offset(&self) -> i64 {
@@ -409,7 +569,8 @@ impl State {
 
     /// Whether ids may have been given out of which no trace is left.
     pub(crate) fn has_forgotten_ids(&self) -> bool {
-        self.log_start_offset > self.accepted_start_offset || (self.has_guard && !self.matches_guard)
+        self.log_start_offset > self.accepted_start_offset
+            || (self.has_guard && !self.matches_guard)
     }
 
     /// Whether the registry may write without a request.
@@ -419,7 +580,10 @@ impl State {
 
     /// The notes with the highest ids that only this instance knows, because the topic has lost them.
     pub(crate) fn id_notes(&self) -> Vec<Record> {
-        let lost = self.contexts.iter().filter(|(_, it)| it.highest_id > it.recorded_id.max(self.skipped_id));
+        let lost = self
+            .contexts
+            .iter()
+            .filter(|(_, it)| it.highest_id > it.recorded_id.max(self.skipped_id));
         lost.map(id_note).collect()
     }
 
@@ -438,11 +602,25 @@ fn id_note((name, context): (&String, &Context)) -> Record {
 }
 
 /// The versions that a schema of `subject` refers to.
-fn targets<'a>(subject: &'a Subject, content: &'a Content) -> impl Iterator<Item = VersionName> + 'a {
-    content.references.iter().map(|it| (Subject::within(subject.context(), &it.subject), it.version))
+fn targets<'a>(
+    subject: &'a Subject,
+    content: &'a Content,
+) -> impl Iterator<Item = VersionName> + 'a {
+    content
+        .references
+        .iter()
+        .map(|it| (Subject::within(subject.context(), &it.subject), it.version))
 }
 
 /// The same with the names by which the schema knows them.
-pub(crate) fn named_targets<'a>(subject: &'a Subject, content: &'a Content) -> BTreeSet<(&'a str, VersionName)> {
-    content.references.iter().map(|it| it.name.as_str()).zip(targets(subject, content)).collect()
+pub(crate) fn named_targets<'a>(
+    subject: &'a Subject,
+    content: &'a Content,
+) -> BTreeSet<(&'a str, VersionName)> {
+    content
+        .references
+        .iter()
+        .map(|it| it.name.as_str())
+        .zip(targets(subject, content))
+        .collect()
 }

@@ -20,7 +20,11 @@ impl Subject {
     /// Reads a name. Unless it has a context itself, it is in `context`.
     pub(crate) fn within(context: &str, text: &str) -> Self {
         let (context, name) = split(text).unwrap_or((context, text));
-        Self(if context == DEFAULT_CONTEXT { name.into() } else { format!(":{context}:{name}").into() })
+        Self(if context == DEFAULT_CONTEXT {
+            name.into()
+        } else {
+            format!(":{context}:{name}").into()
+        })
     }
 
     pub(crate) fn new(text: &str) -> Self {
@@ -48,12 +52,21 @@ impl Subject {
 
     /// Adds its context, also the default one, to a name that has none.
     pub(crate) fn qualify(&self, text: &str) -> String {
-        if split(text).is_some() { text.to_owned() } else { format!(":{}:{text}", self.context()) }
+        if split(text).is_some() {
+            text.to_owned()
+        } else {
+            format!(":{}:{text}", self.context())
+        }
     }
 
     /// Where its settings come from, the nearest first.
     pub(crate) fn scopes(&self) -> [Self; 4] {
-        [self.clone(), Self::within(self.context(), ""), Self::within(GLOBAL_CONTEXT, ""), Self::global()]
+        [
+            self.clone(),
+            Self::within(self.context(), ""),
+            Self::within(GLOBAL_CONTEXT, ""),
+            Self::global(),
+        ]
     }
 
     /// Refuses a name under which nothing may be stored.
@@ -76,15 +89,31 @@ impl Subject {
     /// The topic whose ACLs protect it. That topic need not exist.
     pub(crate) fn topic(&self) -> String {
         let name = self.name();
-        let topic = name.strip_suffix("-key").or_else(|| name.strip_suffix("-value")).filter(|it| !it.is_empty());
-        let legal = |it: char| if it.is_ascii_alphanumeric() || matches!(it, '.' | '-') { it } else { '_' };
-        topic.unwrap_or(name).chars().map(legal).take(TOPIC_NAME_BYTES_MAX).collect()
+        let topic = name
+            .strip_suffix("-key")
+            .or_else(|| name.strip_suffix("-value"))
+            .filter(|it| !it.is_empty());
+        let legal = |it: char| {
+            if it.is_ascii_alphanumeric() || matches!(it, '.' | '-') {
+                it
+            } else {
+                '_'
+            }
+        };
+        topic
+            .unwrap_or(name)
+            .chars()
+            .map(legal)
+            .take(TOPIC_NAME_BYTES_MAX)
+            .collect()
     }
 }
 
 /// The context and the rest, if the text begins with a context.
 fn split(text: &str) -> Option<(&str, &str)> {
-    let rest = text.strip_prefix(':').filter(|rest| rest.starts_with('.'))?;
+    let rest = text
+        .strip_prefix(':')
+        .filter(|rest| rest.starts_with('.'))?;
     Some(rest.split_once(':').unwrap_or((rest, "")))
 }
 
@@ -108,15 +137,34 @@ mod tests {
 
     #[test]
     fn name_that_reads_as_another_is_refused() {
-        for subject in [Subject::new(":.::.:a"), Subject::new(":.::.b"), Subject::within(".:b", "a")] {
+        for subject in [
+            Subject::new(":.::.:a"),
+            Subject::new(":.::.b"),
+            Subject::within(".:b", "a"),
+        ] {
             assert!(subject.check().is_err(), "{subject}");
         }
     }
 
     #[test]
     fn every_subject_has_a_topic_for_its_acls() {
-        let topics = ["orders-key", ":.b:orders-value", "com.acme.Order", "acme/money.proto", "-key"];
+        let topics = [
+            "orders-key",
+            ":.b:orders-value",
+            "com.acme.Order",
+            "acme/money.proto",
+            "-key",
+        ];
         let topics = topics.map(|it| Subject::new(it).topic());
-        assert_eq!(topics, ["orders", "orders", "com.acme.Order", "acme_money.proto", "-key"]);
+        assert_eq!(
+            topics,
+            [
+                "orders",
+                "orders",
+                "com.acme.Order",
+                "acme_money.proto",
+                "-key"
+            ]
+        );
     }
 }

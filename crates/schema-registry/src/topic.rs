@@ -91,7 +91,9 @@ impl Topic {
 
     /// What was known each time before the topic lost records, the latest first.
     pub(crate) fn former_states(&self) -> Ref<'_, [State]> {
-        Ref::map(self.contents.borrow(), |contents| contents.former.as_slice())
+        Ref::map(self.contents.borrow(), |contents| {
+            contents.former.as_slice()
+        })
     }
 
     pub(crate) fn exists(&self) -> bool {
@@ -150,34 +152,58 @@ impl Topic {
     /// `None` if the topic does not exist.
     async fn open(&self, cluster: &Cluster) -> Result<Option<TopicReader>, ClientError> {
         let reader = match TopicReader::open(cluster, &self.name, PATIENCE).await {
-            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return Ok(None),
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                return Ok(None);
+            }
             opened => opened?,
         };
         let count = reader.partitions().len();
         if count > 1 {
-            let text = format!("The topic {} has {count} partitions, and must have one.", self.name);
-            return Err(ClientError::refused(ErrorCode::InvalidPartitions.code(), Some(&text)));
+            let text = format!(
+                "The topic {} has {count} partitions, and must have one.",
+                self.name
+            );
+            return Err(ClientError::refused(
+                ErrorCode::InvalidPartitions.code(),
+                Some(&text),
+            ));
         }
         Ok(Some(reader))
     }
 
     /// Returns once the state has the records before `offset`.
     async fn wait_for(&self, offset: i64) -> Result<(), ApiError> {
-        let has_arrived = |progress: &Progress| progress.position.is_some_and(|position| position >= offset);
+        let has_arrived =
+            |progress: &Progress| progress.position.is_some_and(|position| position >= offset);
         if has_arrived(&self.progress.borrow()) {
             return Ok(());
         }
         self.demand.notify_one();
         let mut progress = self.progress.subscribe();
-        if timeout(CATCH_UP_MAX, progress.wait_for(has_arrived)).await.is_ok() {
+        if timeout(CATCH_UP_MAX, progress.wait_for(has_arrived))
+            .await
+            .is_ok()
+        {
             return Ok(());
         }
-        let late = format!("The registry has not yet read the topic {} up to offset {offset}.", self.name);
-        Err(self.progress.borrow().failure.clone().unwrap_or_else(|| Code::StoreTimedOut.because(late)))
+        let late = format!(
+            "The registry has not yet read the topic {} up to offset {offset}.",
+            self.name
+        );
+        Err(self
+            .progress
+            .borrow()
+            .failure
+            .clone()
+            .unwrap_or_else(|| Code::StoreTimedOut.because(late)))
     }
 }
 
 /// The result for the only partition.
 fn only<T>(mut results: dohle_client::admin::Results<i32, T>) -> Result<T, ClientError> {
-    results.remove(&0).unwrap_or_else(|| Err(ClientError::Disconnected("the response lacks the partition".to_owned())))
+    results.remove(&0).unwrap_or_else(|| {
+        Err(ClientError::Disconnected(
+            "the response lacks the partition".to_owned(),
+        ))
+    })
 }

@@ -30,7 +30,9 @@ pub struct Effort {
 
 impl Default for Effort {
     fn default() -> Self {
-        Self { steps_left: STEPS_MAX }
+        Self {
+            steps_left: STEPS_MAX,
+        }
     }
 }
 

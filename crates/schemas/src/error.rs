@@ -35,6 +35,10 @@ impl SchemaError {
         let before = &text[..text.floor_char_boundary(position)];
         let line_start = before.rfind('\n').map_or(0, |at| at + 1);
         let line = before.matches('\n').count() + 1;
-        Self::Syntax { expected, line, column: before[line_start..].chars().count() + 1 }
+        Self::Syntax {
+            expected,
+            line,
+            column: before[line_start..].chars().count() + 1,
+        }
     }
 }

@@ -34,43 +34,70 @@ impl Json {
         let mut parser = Parser { text, position: 0 };
         let value = parser.value(0)?;
         parser.skip_space()?;
-        if parser.rest().is_empty() { Ok(value) } else { Err(parser.error("the end of the text")) }
+        if parser.rest().is_empty() {
+            Ok(value)
+        } else {
+            Err(parser.error("the end of the text"))
+        }
     }
 
     /// The member of an object with a name. The time is linear in the number of members.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&Self> {
-        self.as_object()?.iter().find(|(it, _)| it == name).map(|(_, value)| value)
+        self.as_object()?
+            .iter()
+            .find(|(it, _)| it == name)
+            .map(|(_, value)| value)
     }
 
     /// The text of a string.
     #[must_use]
     pub fn as_str(&self) -> Option<&str> {
-        if let Self::String(text) = self { Some(text) } else { None }
+        if let Self::String(text) = self {
+            Some(text)
+        } else {
+            None
+        }
     }
 
     /// The items of an array.
     #[must_use]
     pub fn as_array(&self) -> Option<&[Self]> {
-        if let Self::Array(items) = self { Some(items) } else { None }
+        if let Self::Array(items) = self {
+            Some(items)
+        } else {
+            None
+        }
     }
 
     /// The members of an object.
     #[must_use]
     pub fn as_object(&self) -> Option<&[(String, Self)]> {
-        if let Self::Object(members) = self { Some(members) } else { None }
+        if let Self::Object(members) = self {
+            Some(members)
+        } else {
+            None
+        }
     }
 
     /// The value of a number that is written as an integer and fits.
     #[must_use]
     pub fn as_i64(&self) -> Option<i64> {
-        if let Self::Number(digits) = self { digits.parse().ok() } else { None }
+        if let Self::Number(digits) = self {
+            digits.parse().ok()
+        } else {
+            None
+        }
     }
 
     /// The nearest value of a number.
     #[must_use]
     pub fn as_f64(&self) -> Option<f64> {
-        if let Self::Number(digits) = self { digits.parse().ok() } else { None }
+        if let Self::Number(digits) = self {
+            digits.parse().ok()
+        } else {
+            None
+        }
     }
 
     /// Sorts the members of all objects, in the order of Java's strings.
@@ -78,8 +105,11 @@ impl Json {
         match self {
             Self::Array(items) => items.iter_mut().for_each(Self::sort_members),
             Self::Object(members) => {
-                members.sort_by(|(left, _), (right, _)| left.encode_utf16().cmp(right.encode_utf16()));
-                members.iter_mut().for_each(|(_, value)| value.sort_members());
+                members
+                    .sort_by(|(left, _), (right, _)| left.encode_utf16().cmp(right.encode_utf16()));
+                members
+                    .iter_mut()
+                    .for_each(|(_, value)| value.sort_members());
             }
             Self::Null | Self::Bool(_) | Self::Number(_) | Self::String(_) => {}
         }
@@ -177,7 +207,11 @@ impl<'a> Parser<'a> {
             if self.take("//") {
                 self.take_while(|it| !matches!(it, '\n' | '\r'));
             } else if self.take("/*") {
-                self.position += self.rest().find("*/").ok_or_else(|| self.error("the end of this comment"))? + 2;
+                self.position += self
+                    .rest()
+                    .find("*/")
+                    .ok_or_else(|| self.error("the end of this comment"))?
+                    + 2;
             } else {
                 return Ok(());
             }
@@ -186,7 +220,10 @@ impl<'a> Parser<'a> {
 
     fn value(&mut self, depth: usize) -> Result<Json, SchemaError> {
         if depth > DEPTH_MAX {
-            return Err(SchemaError::TooLarge { limit: DEPTH_MAX, unit: "levels of nesting" });
+            return Err(SchemaError::TooLarge {
+                limit: DEPTH_MAX,
+                unit: "levels of nesting",
+            });
         }
         self.skip_space()?;
         if self.take("{") {
@@ -207,12 +244,21 @@ impl<'a> Parser<'a> {
     }
 
     /// Moves behind the comma before the next item, or behind `end`. Returns whether an item follows.
-    fn continues(&mut self, is_first: bool, end: &str, expected: &'static str) -> Result<bool, SchemaError> {
+    fn continues(
+        &mut self,
+        is_first: bool,
+        end: &str,
+        expected: &'static str,
+    ) -> Result<bool, SchemaError> {
         self.skip_space()?;
         if self.take(end) {
             return Ok(false);
         }
-        if is_first || self.take(",") { Ok(true) } else { Err(self.error(expected)) }
+        if is_first || self.take(",") {
+            Ok(true)
+        } else {
+            Err(self.error(expected))
+        }
     }
 
     fn items(&mut self, depth: usize) -> Result<Vec<Json>, SchemaError> {
@@ -248,7 +294,11 @@ impl<'a> Parser<'a> {
         }
         let name = self.string()?;
         self.skip_space()?;
-        if self.take(":") { Ok(name) } else { Err(self.error("a colon")) }
+        if self.take(":") {
+            Ok(name)
+        } else {
+            Err(self.error("a colon"))
+        }
     }
 
     /// Reads a string from behind its first quote.
@@ -262,7 +312,10 @@ impl<'a> Parser<'a> {
             if !self.take("\\") {
                 return Err(self.error("the double quote that ends the string"));
             }
-            text.push(self.escape().ok_or_else(|| self.error("a valid escape sequence"))?);
+            text.push(
+                self.escape()
+                    .ok_or_else(|| self.error("a valid escape sequence"))?,
+            );
         }
     }
 
@@ -279,15 +332,24 @@ impl<'a> Parser<'a> {
             'u' => {
                 let first = self.code_unit()?;
                 let is_first_half = (0xd800..0xdc00).contains(&first);
-                let second = if is_first_half && self.take("\\u") { self.code_unit() } else { None };
-                char::decode_utf16([first].into_iter().chain(second)).next()?.ok()?
+                let second = if is_first_half && self.take("\\u") {
+                    self.code_unit()
+                } else {
+                    None
+                };
+                char::decode_utf16([first].into_iter().chain(second))
+                    .next()?
+                    .ok()?
             }
             _ => return None,
         })
     }
 
     fn code_unit(&mut self) -> Option<u16> {
-        let digits = self.rest().get(..4).filter(|it| it.bytes().all(|digit| digit.is_ascii_hexdigit()))?;
+        let digits = self
+            .rest()
+            .get(..4)
+            .filter(|it| it.bytes().all(|digit| digit.is_ascii_hexdigit()))?;
         self.position += 4;
         u16::from_str_radix(digits, 16).ok()
     }
@@ -320,15 +382,35 @@ mod tests {
     fn order_and_digits_are_kept() {
         let text = "{ \"b\": [1.50, -0, 2E+3, null], // why\n \"a\": {}, /* */ \"c\": true, \"a\": \"\\ud83d\\ude00\\u001f\\/\" }";
         let printed = Json::parse(text).unwrap().to_string();
-        assert_eq!(printed, "{\"b\":[1.50,-0,2E+3,null],\"a\":\"\u{1f600}\\u001F/\",\"c\":true}");
+        assert_eq!(
+            printed,
+            "{\"b\":[1.50,-0,2E+3,null],\"a\":\"\u{1f600}\\u001F/\",\"c\":true}"
+        );
     }
 
     #[test]
     fn errors_name_their_place() {
         let error = |text: &str| Json::parse(text).unwrap_err().to_string();
-        assert_eq!(error("{\"ä\": 1,\n \"ö\": 2,}"), "expected a name in double quotes in line 2, column 9");
-        assert_eq!(error(&"[".repeat(100_000)), "the schema has more than 200 levels of nesting");
-        for text in ["", "01", "1.", "-", "[1,]", "[1 2]", "\"\\ud83d\"", "\"a\nb\"", "{} {}", "/* 1"] {
+        assert_eq!(
+            error("{\"ä\": 1,\n \"ö\": 2,}"),
+            "expected a name in double quotes in line 2, column 9"
+        );
+        assert_eq!(
+            error(&"[".repeat(100_000)),
+            "the schema has more than 200 levels of nesting"
+        );
+        for text in [
+            "",
+            "01",
+            "1.",
+            "-",
+            "[1,]",
+            "[1 2]",
+            "\"\\ud83d\"",
+            "\"a\nb\"",
+            "{} {}",
+            "/* 1",
+        ] {
             assert!(error(text).starts_with("expected"), "{text}");
         }
     }

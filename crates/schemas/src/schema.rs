@@ -82,8 +82,12 @@ impl Schema {
         let text = text.trim_start_matches('\u{feff}');
         Ok(match schema_type {
             SchemaType::Avro => Self::Avro(avro::Schema::parse(text, references, strictness)?),
-            SchemaType::Protobuf => Self::Protobuf(protobuf::Schema::parse(text, references, strictness)?),
-            SchemaType::Json => Self::Json(json_schema::Schema::parse(text, references, strictness)?),
+            SchemaType::Protobuf => {
+                Self::Protobuf(protobuf::Schema::parse(text, references, strictness)?)
+            }
+            SchemaType::Json => {
+                Self::Json(json_schema::Schema::parse(text, references, strictness)?)
+            }
         })
     }
 
@@ -132,10 +136,16 @@ impl Schema {
     ///
     /// # Errors
     /// If the comparison takes too long.
-    pub fn incompatibilities(&self, writer: &Self, effort: &mut Effort) -> Result<Vec<Incompatibility>, TooComplex> {
+    pub fn incompatibilities(
+        &self,
+        writer: &Self,
+        effort: &mut Effort,
+    ) -> Result<Vec<Incompatibility>, TooComplex> {
         match (self, writer) {
             (Self::Avro(reader), Self::Avro(writer)) => reader.incompatibilities(writer, effort),
-            (Self::Protobuf(reader), Self::Protobuf(writer)) => reader.incompatibilities(writer, effort),
+            (Self::Protobuf(reader), Self::Protobuf(writer)) => {
+                reader.incompatibilities(writer, effort)
+            }
             (Self::Json(reader), Self::Json(writer)) => reader.incompatibilities(writer, effort),
             _ => Ok(vec![Incompatibility {
                 kind: "SCHEMA_TYPE_CHANGED",
@@ -145,7 +155,8 @@ impl Schema {
                     self.schema_type().name(),
                     writer.schema_type().name()
                 ),
-                remedy: "Use another subject, or set its compatibility to NONE for this change.".to_owned(),
+                remedy: "Use another subject, or set its compatibility to NONE for this change."
+                    .to_owned(),
             }]),
         }
     }
@@ -153,13 +164,22 @@ impl Schema {
 
 fn check_size(text: &str, references: &[Reference<'_>]) -> Result<(), SchemaError> {
     if text.len() > TEXT_BYTES_MAX {
-        return Err(SchemaError::TooLarge { limit: TEXT_BYTES_MAX, unit: "bytes" });
+        return Err(SchemaError::TooLarge {
+            limit: TEXT_BYTES_MAX,
+            unit: "bytes",
+        });
     }
     if references.len() > REFERENCES_MAX {
-        return Err(SchemaError::TooLarge { limit: REFERENCES_MAX, unit: "direct and indirect references" });
+        return Err(SchemaError::TooLarge {
+            limit: REFERENCES_MAX,
+            unit: "direct and indirect references",
+        });
     }
     if text.len() + references.iter().map(|it| it.text.len()).sum::<usize>() > TOTAL_BYTES_MAX {
-        return Err(SchemaError::TooLarge { limit: TOTAL_BYTES_MAX, unit: "bytes with its references" });
+        return Err(SchemaError::TooLarge {
+            limit: TOTAL_BYTES_MAX,
+            unit: "bytes with its references",
+        });
     }
     Ok(())
 }

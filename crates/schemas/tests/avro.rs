@@ -1,6 +1,8 @@
 //! The rules for Avro, one by one. `avro_judge` compares random schemas with Confluent's classes.
 
-use dohle_schemas::{Effort, Incompatibility, Reference, Schema, SchemaError, SchemaType, Strictness, TooComplex};
+use dohle_schemas::{
+    Effort, Incompatibility, Reference, Schema, SchemaError, SchemaType, Strictness, TooComplex,
+};
 
 /// The texts here have single quotes in place of double ones.
 fn json(text: &str) -> String {
@@ -8,8 +10,15 @@ fn json(text: &str) -> String {
 }
 
 fn parse(text: &str, references: &[&str], strictness: Strictness) -> Result<Schema, SchemaError> {
-    let named: Vec<_> = references.iter().enumerate().map(|(index, it)| (format!("r{index}"), json(it))).collect();
-    let references: Vec<_> = named.iter().map(|(name, text)| Reference { name, text }).collect();
+    let named: Vec<_> = references
+        .iter()
+        .enumerate()
+        .map(|(index, it)| (format!("r{index}"), json(it)))
+        .collect();
+    let references: Vec<_> = named
+        .iter()
+        .map(|(name, text)| Reference { name, text })
+        .collect();
     Schema::parse(SchemaType::Avro, &json(text), &references, strictness)
 }
 
@@ -33,7 +42,10 @@ fn compare(reader: &Schema, writer: &Schema) -> Result<Vec<Incompatibility>, Too
 /// The kinds and the paths.
 fn faults(reader: &str, writer: &str) -> Vec<String> {
     let found = compare(&new(reader, &[]), &new(writer, &[])).expect("the schemas are small");
-    found.iter().map(|it| format!("{} {}", it.kind, it.path)).collect()
+    found
+        .iter()
+        .map(|it| format!("{} {}", it.kind, it.path))
+        .collect()
 }
 
 /// Redpanda #4970 and #11912.
@@ -50,26 +62,51 @@ fn the_canonical_text_has_short_primitives_and_names() {
 
 #[test]
 fn the_normalised_text_sorts_properties_and_aliases_and_rewrites_defaults() {
-    let text = record("R", "{'name':'a','type':'double','default':1,'aliases':['z','b'],'y':{'d':1,'c':2},'x':0}");
-    let expected =
-        record("R", "{'name':'a','type':'double','default':1.0,'aliases':['b','z'],'x':0,'y':{'c':2,'d':1}}");
+    let text = record(
+        "R",
+        "{'name':'a','type':'double','default':1,'aliases':['z','b'],'y':{'d':1,'c':2},'x':0}",
+    );
+    let expected = record(
+        "R",
+        "{'name':'a','type':'double','default':1.0,'aliases':['b','z'],'x':0,'y':{'c':2,'d':1}}",
+    );
     assert_eq!(new(&text, &[]).normalized_text(), json(&expected));
 }
 
 /// Redpanda #7609.
 #[test]
 fn a_lookup_ignores_the_order_of_properties_and_where_a_type_is_defined() {
-    let with_type = |it: &str| record("R", &format!("{{'name':'a','type':{it}}},{{'name':'b','type':'F'}}"));
-    let inlined = new(&with_type("{'type':'fixed','name':'F','size':1,'x':1,'y':2}"), &[]);
+    let with_type = |it: &str| {
+        record(
+            "R",
+            &format!("{{'name':'a','type':{it}}},{{'name':'b','type':'F'}}"),
+        )
+    };
+    let inlined = new(
+        &with_type("{'type':'fixed','name':'F','size':1,'x':1,'y':2}"),
+        &[],
+    );
     let referring = |reference| new(&with_type("'F'"), &[reference]).lookup_text();
-    assert_eq!(referring("{'y':2,'x':1,'size':1,'name':'F','type':'fixed'}"), inlined.lookup_text());
-    assert_ne!(referring("{'y':2,'x':1,'size':2,'name':'F','type':'fixed'}"), inlined.lookup_text());
-    assert_ne!(referring("{'y':2,'x':1,'size':1,'name':'F','type':'fixed','doc':'d'}"), inlined.lookup_text());
+    assert_eq!(
+        referring("{'y':2,'x':1,'size':1,'name':'F','type':'fixed'}"),
+        inlined.lookup_text()
+    );
+    assert_ne!(
+        referring("{'y':2,'x':1,'size':2,'name':'F','type':'fixed'}"),
+        inlined.lookup_text()
+    );
+    assert_ne!(
+        referring("{'y':2,'x':1,'size':1,'name':'F','type':'fixed','doc':'d'}"),
+        inlined.lookup_text()
+    );
 }
 
 #[test]
 fn no_text_contains_a_reference() {
-    let outer = record("Outer", &format!("{{'name':'a','type':{}}}", fixed("Inner", 1)));
+    let outer = record(
+        "Outer",
+        &format!("{{'name':'a','type':{}}}", fixed("Inner", 1)),
+    );
     let union = format!("[{}]", fixed("Branch", 1));
     let schema = new("['Outer','Inner','Branch']", &[&outer, &union]);
     assert_eq!(schema.canonical_text(), json("['Outer','Inner','Branch']"));
@@ -78,34 +115,70 @@ fn no_text_contains_a_reference() {
 
 #[test]
 fn names_in_the_null_namespace_keep_their_meaning() {
-    let text =
-        json("{'type':'record','name':'F','namespace':'n','fields':[{'name':'a','type':'.F'}],'aliases':['.G']}");
+    let text = json(
+        "{'type':'record','name':'F','namespace':'n','fields':[{'name':'a','type':'.F'}],'aliases':['.G']}",
+    );
     let schema = new(&text, &[&fixed("F", 1)]);
-    assert_eq!([schema.canonical_text(), schema.normalized_text()], [text.as_str(); 2]);
+    assert_eq!(
+        [schema.canonical_text(), schema.normalized_text()],
+        [text.as_str(); 2]
+    );
 }
 
 #[test]
 fn only_a_new_schema_must_keep_all_rules() {
     let cases = [
         (fixed("a-b", 1), "\"a-b\" is no valid name of a type"),
-        (record("R", "{'name':'1','type':'int'}"), "\"1\" is no valid name of a field"),
-        (record("R", "{'name':'a','type':'int','default':1.0}"), "the default 1.0 of the field R.a does not fit"),
-        (record("R", "{'name':'a','type':['null','int'],'default':''}"), "does not fit its type union"),
-        (record("R", "{'name':'a','type':'R','default':{}}"), "does not fit its type R"),
-        (record("R", "{'name':'a','type':'int'},{'name':'a','type':'int'}"), "the record R has two fields a"),
-        ("{'type':'enum','name':'E','symbols':['A'],'default':'B'}".to_owned(), "none of its symbols"),
-        ("{'type':{'type':'int'}}".to_owned(), "remove the outer object"),
+        (
+            record("R", "{'name':'1','type':'int'}"),
+            "\"1\" is no valid name of a field",
+        ),
+        (
+            record("R", "{'name':'a','type':'int','default':1.0}"),
+            "the default 1.0 of the field R.a does not fit",
+        ),
+        (
+            record("R", "{'name':'a','type':['null','int'],'default':''}"),
+            "does not fit its type union",
+        ),
+        (
+            record("R", "{'name':'a','type':'R','default':{}}"),
+            "does not fit its type R",
+        ),
+        (
+            record("R", "{'name':'a','type':'int'},{'name':'a','type':'int'}"),
+            "the record R has two fields a",
+        ),
+        (
+            "{'type':'enum','name':'E','symbols':['A'],'default':'B'}".to_owned(),
+            "none of its symbols",
+        ),
+        (
+            "{'type':{'type':'int'}}".to_owned(),
+            "remove the outer object",
+        ),
         ("['int','int']".to_owned(), "a union has two branches int"),
-        (format!("[{0},{0}]", fixed("F", 1)), "the type F is defined twice"),
-        (format!("[{{'type':'map','values':'F'}},{}]", fixed("F", 1)), "the type F is not defined"),
+        (
+            format!("[{0},{0}]", fixed("F", 1)),
+            "the type F is defined twice",
+        ),
+        (
+            format!("[{{'type':'map','values':'F'}},{}]", fixed("F", 1)),
+            "the type F is not defined",
+        ),
     ];
     for (text, problem) in cases {
         let error = parse(&text, &[], Strictness::New).unwrap_err().to_string();
         assert!(error.contains(problem), "{error}");
         assert!(parse(&text, &[], Strictness::Stored).is_ok(), "{text}");
     }
-    let error = parse("'int'", &["'Missing'"], Strictness::New).unwrap_err().to_string();
-    assert!(error.starts_with("in the reference r0: the type Missing is not defined"), "{error}");
+    let error = parse("'int'", &["'Missing'"], Strictness::New)
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.starts_with("in the reference r0: the type Missing is not defined"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -115,12 +188,18 @@ fn a_default_may_fit_any_branch_or_be_no_number() {
             "{{'name':'a','type':['null','float'],'default':{zero}}},{{'name':'b','type':'double','default':'NaN'}}"
         )
     };
-    assert_eq!(new(&record("R", &fields("0")), &[]).normalized_text(), json(&record("R", &fields("0.0"))));
+    assert_eq!(
+        new(&record("R", &fields("0")), &[]).normalized_text(),
+        json(&record("R", &fields("0.0")))
+    );
 }
 
 #[test]
 fn a_number_beyond_its_range_stays_a_number() {
-    let text = json(&record("R", "{'name':'a','type':'float','default':1.0E39,'x':1e999}"));
+    let text = json(&record(
+        "R",
+        "{'name':'a','type':'float','default':1.0E39,'x':1e999}",
+    ));
     assert_eq!(new(&text, &[]).normalized_text(), text);
 }
 
@@ -129,7 +208,9 @@ fn namespaces_and_the_scale_of_a_decimal_are_ignored() {
     let price = |name, scale| {
         record(
             name,
-            &format!("{{'name':'a','type':{{'type':'bytes','logicalType':'decimal','precision':9,'scale':{scale}}}}}"),
+            &format!(
+                "{{'name':'a','type':{{'type':'bytes','logicalType':'decimal','precision':9,'scale':{scale}}}}}"
+            ),
         )
     };
     assert_eq!(faults(&price("old.R", 2), &price("new.R", 3)), [""; 0]);
@@ -139,45 +220,89 @@ fn namespaces_and_the_scale_of_a_decimal_are_ignored() {
 fn each_fault_has_its_kind_and_its_path() {
     let symbols = |list| format!("{{'type':'enum','name':'E','symbols':[{list}]}}");
     assert_eq!(faults("'int'", "'long'"), ["TYPE_MISMATCH int"]);
-    assert_eq!(faults(&fixed("F", 1), &fixed("G", 2)), ["FIXED_SIZE_MISMATCH F", "NAME_MISMATCH F"]);
-    assert_eq!(faults(&symbols("'A'"), &symbols("'A','B'")), ["MISSING_ENUM_SYMBOLS E"]);
-    assert_eq!(faults("['null','long']", "['int','string']"), ["MISSING_UNION_BRANCH union"]);
+    assert_eq!(
+        faults(&fixed("F", 1), &fixed("G", 2)),
+        ["FIXED_SIZE_MISMATCH F", "NAME_MISMATCH F"]
+    );
+    assert_eq!(
+        faults(&symbols("'A'"), &symbols("'A','B'")),
+        ["MISSING_ENUM_SYMBOLS E"]
+    );
+    assert_eq!(
+        faults("['null','long']", "['int','string']"),
+        ["MISSING_UNION_BRANCH union"]
+    );
     let order = |fields| {
-        let items = format!("{{'type':'array','items':['null',{}]}}", record("Item", fields));
+        let items = format!(
+            "{{'type':'array','items':['null',{}]}}",
+            record("Item", fields)
+        );
         record("shop.Order", &format!("{{'name':'items','type':{items}}}"))
     };
     assert_eq!(
         faults(&order("{'name':'price','type':'int'}"), &order("")),
-        ["READER_FIELD_MISSING_DEFAULT_VALUE Order.items[].price", "MISSING_UNION_BRANCH Order.items[]"]
+        [
+            "READER_FIELD_MISSING_DEFAULT_VALUE Order.items[].price",
+            "MISSING_UNION_BRANCH Order.items[]"
+        ]
     );
 }
 
 #[test]
 fn a_field_must_match_only_one_of_the_writer() {
     let writer = record("R", "{'name':'a','type':'int'},{'name':'b','type':'int'}");
-    let reader = |alias| record("R", &format!("{{'name':'a','type':'int','aliases':['{alias}']}}"));
+    let reader = |alias| {
+        record(
+            "R",
+            &format!("{{'name':'a','type':'int','aliases':['{alias}']}}"),
+        )
+    };
     assert_eq!(faults(&reader("b"), &writer), ["AMBIGUOUS_FIELD_ALIAS R.a"]);
     assert_eq!(faults(&reader("a"), &writer), [""; 0]);
 }
 
 #[test]
 fn a_fault_that_one_union_avoids_is_reported_where_it_matters() {
-    let reader = format!("{{'name':'a','type':[{},{}]}},{{'name':'b','type':'x.F'}}", fixed("x.F", 1), fixed("y.F", 2));
-    let writer = format!("{{'name':'a','type':{}}},{{'name':'b','type':'F'}}", fixed("F", 2));
-    assert_eq!(faults(&record("R", &reader), &record("R", &writer)), ["FIXED_SIZE_MISMATCH R.b"]);
+    let reader = format!(
+        "{{'name':'a','type':[{},{}]}},{{'name':'b','type':'x.F'}}",
+        fixed("x.F", 1),
+        fixed("y.F", 2)
+    );
+    let writer = format!(
+        "{{'name':'a','type':{}}},{{'name':'b','type':'F'}}",
+        fixed("F", 2)
+    );
+    assert_eq!(
+        faults(&record("R", &reader), &record("R", &writer)),
+        ["FIXED_SIZE_MISMATCH R.b"]
+    );
 }
 
 #[test]
 fn long_unions_take_linear_effort_and_few_faults_are_listed() {
-    let union = |size| format!("[{}]", Vec::from_iter((0..5000).map(|it| fixed(&format!("F{it}"), size))).join(","));
+    let union = |size| {
+        format!(
+            "[{}]",
+            Vec::from_iter((0..5000).map(|it| fixed(&format!("F{it}"), size))).join(",")
+        )
+    };
     assert_eq!(faults(&union(1), &union(1)), [""; 0]);
     assert_eq!(faults(&union(1), &union(2)).len(), 20);
 }
 
 #[test]
 fn a_long_chain_of_types_needs_no_deep_stack() {
-    let link = |index: usize| record(&format!("R{}", index + 1), &format!("{{'name':'a','type':'R{index}'}}"));
-    let chain = format!("[{},{}]", record("R0", ""), Vec::from_iter((0..10_000).map(link)).join(","));
+    let link = |index: usize| {
+        record(
+            &format!("R{}", index + 1),
+            &format!("{{'name':'a','type':'R{index}'}}"),
+        )
+    };
+    let chain = format!(
+        "[{},{}]",
+        record("R0", ""),
+        Vec::from_iter((0..10_000).map(link)).join(",")
+    );
     let schema = new("'R10000'", &[&chain]);
     assert_eq!(schema.lookup_text().lines().count(), 10_002);
     assert_eq!(compare(&schema, &schema), Err(TooComplex));
@@ -185,21 +310,39 @@ fn a_long_chain_of_types_needs_no_deep_stack() {
 
 #[test]
 fn the_deepest_nesting_fits_into_the_stack() {
-    let arrays = format!("{}'int'{}", "{'type':'array','items':".repeat(195), "}".repeat(195));
+    let arrays = format!(
+        "{}'int'{}",
+        "{'type':'array','items':".repeat(195),
+        "}".repeat(195)
+    );
     let default = format!("{}1{}", "[".repeat(195), "]".repeat(195));
-    let schema = new(&record("R", &format!("{{'name':'a','type':{arrays},'default':{default}}}")), &[]);
+    let schema = new(
+        &record(
+            "R",
+            &format!("{{'name':'a','type':{arrays},'default':{default}}}"),
+        ),
+        &[],
+    );
     assert_eq!(schema.normalized_text(), schema.canonical_text());
     assert_eq!(compare(&schema, &schema), Ok(Vec::new()));
 }
 
 #[test]
 fn costly_schemas_are_refused() {
-    let is_too_large = |text: &str| matches!(parse(text, &[], Strictness::New), Err(SchemaError::TooLarge { .. }));
+    let is_too_large = |text: &str| {
+        matches!(
+            parse(text, &[], Strictness::New),
+            Err(SchemaError::TooLarge { .. })
+        )
+    };
     assert!(is_too_large(&fixed(&"n".repeat(513), 1)));
     assert!(is_too_large(&format!("[{}'int']", "'int',".repeat(50_000))));
     // Each level of this default fits two records, until the innermost value fits none.
     let inner = record("B", "{'name':'a','type':['A','B']}");
     let outer = record("A", &format!("{{'name':'a','type':['A',{inner}]}}"));
     let default = format!("{}1{}", "{'a':".repeat(60), "}".repeat(60));
-    assert!(is_too_large(&record("R", &format!("{{'name':'a','type':{outer},'default':{default}}}"))));
+    assert!(is_too_large(&record(
+        "R",
+        &format!("{{'name':'a','type':{outer},'default':{default}}}")
+    )));
 }

@@ -17,13 +17,19 @@ impl Backoff {
     /// No pause exceeds `max`, even if `first` does.
     #[must_use]
     pub const fn new(first: Duration, max: Duration) -> Self {
-        Self { first, max, failures: 0 }
+        Self {
+            first,
+            max,
+            failures: 0,
+        }
     }
 
     /// The pause that follows so many earlier ones, for a caller that counts its failures itself.
     #[must_use]
     pub fn pause_after(&self, earlier_pauses: u32) -> Duration {
-        self.first.saturating_mul(2_u32.saturating_pow(earlier_pauses)).min(self.max)
+        self.first
+            .saturating_mul(2_u32.saturating_pow(earlier_pauses))
+            .min(self.max)
     }
 
     /// Counts a failure, and returns the pause before the next attempt.
@@ -70,15 +76,27 @@ mod tests {
     fn pauses_double_up_to_the_maximum_and_begin_anew_after_a_success() {
         let mut backoff = Backoff::new(SECOND, 5 * SECOND);
         let pauses = [(); 5].map(|()| (backoff.next_pause().as_secs(), backoff.has_reached_max()));
-        assert_eq!(pauses, [(1, false), (2, false), (4, false), (5, true), (5, true)]);
+        assert_eq!(
+            pauses,
+            [(1, false), (2, false), (4, false), (5, true), (5, true)]
+        );
         backoff.reset();
-        assert_eq!((backoff.has_reached_max(), backoff.next_pause()), (false, SECOND));
+        assert_eq!(
+            (backoff.has_reached_max(), backoff.next_pause()),
+            (false, SECOND)
+        );
     }
 
     #[test]
     fn no_number_of_failures_overflows() {
-        assert_eq!(Backoff::new(SECOND, 5 * SECOND).pause_after(u32::MAX), 5 * SECOND);
-        assert_eq!(Backoff::new(Duration::MAX, Duration::MAX).pause_after(1), Duration::MAX);
+        assert_eq!(
+            Backoff::new(SECOND, 5 * SECOND).pause_after(u32::MAX),
+            5 * SECOND
+        );
+        assert_eq!(
+            Backoff::new(Duration::MAX, Duration::MAX).pause_after(1),
+            Duration::MAX
+        );
     }
 
     #[test]
@@ -86,6 +104,9 @@ mod tests {
         let randomness = SeededRandomness::new(1);
         let times = [(); 100].map(|()| jitter(SECOND, &randomness));
         assert!(times.iter().all(|time| *time < SECOND));
-        assert!(times.iter().any(|time| *time < SECOND / 4) && times.iter().any(|time| *time > SECOND / 4 * 3));
+        assert!(
+            times.iter().any(|time| *time < SECOND / 4)
+                && times.iter().any(|time| *time > SECOND / 4 * 3)
+        );
     }
 }

@@ -63,11 +63,16 @@ impl Fault {
     #[must_use]
     pub fn of(error: &io::Error) -> Self {
         let shortages = [Errno::MFILE, Errno::NFILE, Errno::NOMEM].map(Errno::raw_os_error);
-        if without_path(error).raw_os_error().is_some_and(|code| shortages.contains(&code)) {
+        if without_path(error)
+            .raw_os_error()
+            .is_some_and(|code| shortages.contains(&code))
+        {
             return Self::Shortage;
         }
         match error.kind() {
-            io::ErrorKind::OutOfMemory | io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::Shortage,
+            io::ErrorKind::OutOfMemory
+            | io::ErrorKind::StorageFull
+            | io::ErrorKind::QuotaExceeded => Self::Shortage,
             io::ErrorKind::NotFound
             | io::ErrorKind::PermissionDenied
             | io::ErrorKind::InvalidData

@@ -65,15 +65,33 @@ mod tests {
     #[test]
     fn only_operations_under_way_without_any_progress_count() {
         let progress = DiskProgress::default();
-        assert_eq!([(); 3].map(|()| progress.intervals_without_progress()), [0, 0, 0], "an idle disk");
+        assert_eq!(
+            [(); 3].map(|()| progress.intervals_without_progress()),
+            [0, 0, 0],
+            "an idle disk"
+        );
         let stuck = Operation::begin(&progress);
         drop(Operation::begin(&progress));
-        assert_eq!([(); 3].map(|()| progress.intervals_without_progress()), [0, 1, 2]);
+        assert_eq!(
+            [(); 3].map(|()| progress.intervals_without_progress()),
+            [0, 1, 2]
+        );
         drop(Operation::begin(&progress));
-        assert_eq!([(); 2].map(|()| progress.intervals_without_progress()), [0, 1], "others still finish");
+        assert_eq!(
+            [(); 2].map(|()| progress.intervals_without_progress()),
+            [0, 1],
+            "others still finish"
+        );
         stuck.advance();
-        assert_eq!([(); 2].map(|()| progress.intervals_without_progress()), [0, 1], "one of its steps has finished");
+        assert_eq!(
+            [(); 2].map(|()| progress.intervals_without_progress()),
+            [0, 1],
+            "one of its steps has finished"
+        );
         drop(stuck);
-        assert_eq!([(); 2].map(|()| progress.intervals_without_progress()), [0, 0]);
+        assert_eq!(
+            [(); 2].map(|()| progress.intervals_without_progress()),
+            [0, 0]
+        );
     }
 }

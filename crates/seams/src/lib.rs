@@ -21,7 +21,9 @@ use std::sync::Arc;
 
 pub use backoff::{Backoff, jitter};
 pub use clock::WallClock;
-pub use disk::{DirectoryEntry, Disk, DiskFile, DiskLock, DiskSpace, Fault, FileFacts, OpenMode, reserve_bytes};
+pub use disk::{
+    DirectoryEntry, Disk, DiskFile, DiskLock, DiskSpace, Fault, FileFacts, OpenMode, reserve_bytes,
+};
 pub use disk_progress::{DiskProgress, Operation};
 pub use log_rate::LogRateLimiter;
 pub use named_errors::{NamingDisk, remove_path, with_path, without_path};

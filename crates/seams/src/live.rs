@@ -1,5 +1,8 @@
 //! The production implementation: the operating system's files, clock and randomness, and a thread pool.
-#![expect(clippy::disallowed_methods, reason = "this module implements the abstractions of the operating system")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "this module implements the abstractions of the operating system"
+)]
 
 mod thread_pool;
 
@@ -93,7 +96,8 @@ impl DiskFile for LiveFile {
                 for part in chunk {
                     let skip = written.saturating_sub(before).min(part.len());
                     if skip < part.len() {
-                        self.0.write_all_at(&part[skip..], position + (before + skip) as u64)?;
+                        self.0
+                            .write_all_at(&part[skip..], position + (before + skip) as u64)?;
                         written = before + part.len();
                     }
                     before += part.len();
@@ -125,11 +129,14 @@ impl DiskFile for LiveFile {
     }
 
     fn read_in_memory(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        read_fully(buffer, position, |rest, at| os::read_cached(&self.0, rest, at))
+        read_fully(buffer, position, |rest, at| {
+            os::read_cached(&self.0, rest, at)
+        })
     }
 
     fn read_past_cache(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        match os::bypass_cache(&self.0, true).and_then(|()| read_aligned(&self.0, buffer, position)) {
+        match os::bypass_cache(&self.0, true).and_then(|()| read_aligned(&self.0, buffer, position))
+        {
             // The file system does not support this, or has larger blocks.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                 os::bypass_cache(&self.0, false)?;
@@ -163,7 +170,9 @@ impl DiskFile for LiveFile {
     }
 
     fn is_in_memory(&self, position: u64, size_bytes: usize) -> bool {
-        probes(position, size_bytes).skip(1).all(|at| os::may_be_cached(&self.0, at))
+        probes(position, size_bytes)
+            .skip(1)
+            .all(|at| os::may_be_cached(&self.0, at))
     }
 
     fn load(&self, position: u64, size_bytes: usize) -> io::Result<()> {
@@ -193,8 +202,13 @@ fn read_aligned(file: &fs::File, buffer: &mut [u8], position: u64) -> io::Result
     let start = memory.as_ptr().align_offset(PAGE_BYTES);
     let pages = &mut memory[start..start + size];
     // Only the end of the file interrupts a read within a page.
-    let read_pages =
-        |rest: &mut [u8], at: u64| if at.is_multiple_of(PAGE_BYTES as u64) { file.read_at(rest, at) } else { Ok(0) };
+    let read_pages = |rest: &mut [u8], at: u64| {
+        if at.is_multiple_of(PAGE_BYTES as u64) {
+            file.read_at(rest, at)
+        } else {
+            Ok(0)
+        }
+    };
     let read = read_fully(pages, position - skipped as u64, read_pages)?;
     let count = read.saturating_sub(skipped).min(buffer.len());
     buffer[..count].copy_from_slice(&pages[skipped..skipped + count]);
@@ -232,7 +246,10 @@ const LOADED_AHEAD: u64 = 4;
 /// Returns the positions to probe in a region: one every `PROBE_BYTES`, and the last byte.
 fn probes(position: u64, size_bytes: usize) -> impl Iterator<Item = u64> {
     let last = size_bytes.checked_sub(1);
-    (0..last.unwrap_or(0)).step_by(PROBE_BYTES).chain(last).map(move |offset| position + offset as u64)
+    (0..last.unwrap_or(0))
+        .step_by(PROBE_BYTES)
+        .chain(last)
+        .map(move |offset| position + offset as u64)
 }
 
 fn retry<T>(mut call: impl FnMut() -> rustix::io::Result<T>) -> io::Result<T> {
@@ -284,7 +301,10 @@ impl Disk for LiveDisk {
         for entry in fs::read_dir(path)? {
             let entry = entry?;
             if let Ok(name) = entry.file_name().into_string() {
-                entries.push(DirectoryEntry { name, is_directory: entry.file_type()?.is_dir() });
+                entries.push(DirectoryEntry {
+                    name,
+                    is_directory: entry.file_type()?.is_dir(),
+                });
             }
         }
         entries.sort_by(|a, b| a.name.cmp(&b.name));
@@ -321,7 +341,9 @@ impl Disk for LiveDisk {
 
     fn open_files_max(&self) -> Option<usize> {
         let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
-        limit.current.map(|max| usize::try_from(max).unwrap_or(usize::MAX))
+        limit
+            .current
+            .map(|max| usize::try_from(max).unwrap_or(usize::MAX))
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
@@ -330,16 +352,26 @@ impl Disk for LiveDisk {
         if fs::metadata(path).is_ok_and(|facts| locked.contains(&id(facts))) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        let file = fs::OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
+        let file = fs::OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(path)?;
         lock_file(&file)?;
         let id = id(file.metadata()?);
         locked.insert(id);
-        Ok(Box::new(LiveLock { file: Some(file), id }))
+        Ok(Box::new(LiveLock {
+            file: Some(file),
+            id,
+        }))
     }
 }
 
 fn milliseconds(time: SystemTime) -> i64 {
-    time.duration_since(UNIX_EPOCH).map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+    time.duration_since(UNIX_EPOCH).map_or(0, |since| {
+        i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+    })
 }
 
 /// The system's wall clock.
@@ -360,7 +392,8 @@ impl Randomness for LiveRandomness {
     fn fill(&self, bytes: &mut [u8]) {
         let mut filled = 0;
         while filled < bytes.len() {
-            filled += os::read_random(&mut bytes[filled..]).expect("the kernel provides random bytes");
+            filled +=
+                os::read_random(&mut bytes[filled..]).expect("the kernel provides random bytes");
         }
     }
 }
@@ -371,12 +404,22 @@ mod tests {
 
     #[test]
     fn loaded_region_is_in_memory() {
-        let directory = std::env::temp_dir().join(format!("dohle-seams-load-{}", std::process::id()));
+        let directory =
+            std::env::temp_dir().join(format!("dohle-seams-load-{}", std::process::id()));
         LiveDisk.create_directories(&directory).unwrap();
-        let file = LiveDisk.open(&directory.join("file"), OpenMode::CreateOrOpen).unwrap();
-        file.write_vectored_at(&[IoSlice::new(&vec![7; 3 * PROBE_BYTES])], 0).unwrap();
+        let file = LiveDisk
+            .open(&directory.join("file"), OpenMode::CreateOrOpen)
+            .unwrap();
+        file.write_vectored_at(&[IoSlice::new(&vec![7; 3 * PROBE_BYTES])], 0)
+            .unwrap();
         file.sync().unwrap();
-        rustix::fs::fadvise(file.region_fd().unwrap(), 0, None, rustix::fs::Advice::DontNeed).unwrap();
+        rustix::fs::fadvise(
+            file.region_fd().unwrap(),
+            0,
+            None,
+            rustix::fs::Advice::DontNeed,
+        )
+        .unwrap();
         file.load(100, 3 * PROBE_BYTES - 100).unwrap();
         assert!(file.is_in_memory(100, 3 * PROBE_BYTES - 100));
         let beyond = file.load(3 * PROBE_BYTES as u64 - 1, 1000).unwrap_err();
@@ -384,17 +427,30 @@ mod tests {
         assert!(file.is_in_memory(3 * PROBE_BYTES as u64 - 1, 1000));
         assert!(file.is_in_memory(0, 0));
         let mut bytes = [0; 1000];
-        assert_eq!(file.read_in_memory(&mut bytes, 3 * PROBE_BYTES as u64 - 10).unwrap(), 10);
+        assert_eq!(
+            file.read_in_memory(&mut bytes, 3 * PROBE_BYTES as u64 - 10)
+                .unwrap(),
+            10
+        );
         // A read that must not wait still starts loading, and a virtual disk may deliver a few pages before the read
         // gives up.
         let mut large = vec![7; 32 << 20];
         file.write_vectored_at(&[IoSlice::new(&large)], 0).unwrap();
         file.sync().unwrap();
         let refusal = (0..10).find_map(|_| {
-            rustix::fs::fadvise(file.region_fd().unwrap(), 0, None, rustix::fs::Advice::DontNeed).unwrap();
+            rustix::fs::fadvise(
+                file.region_fd().unwrap(),
+                0,
+                None,
+                rustix::fs::Advice::DontNeed,
+            )
+            .unwrap();
             file.read_in_memory(&mut large, 0).err()
         });
-        assert_eq!(refusal.map(|error| error.kind()), Some(io::ErrorKind::WouldBlock));
+        assert_eq!(
+            refusal.map(|error| error.kind()),
+            Some(io::ErrorKind::WouldBlock)
+        );
         LiveDisk.remove_directory_all(&directory).unwrap();
     }
 
@@ -402,7 +458,8 @@ mod tests {
     fn set_size_releases_reserved_space() {
         let path = std::env::temp_dir().join(format!("dohle-seams-reserve-{}", std::process::id()));
         let file = LiveDisk.open(&path, OpenMode::CreateOrOpen).unwrap();
-        file.write_vectored_at(&[IoSlice::new(&[7; 5000])], 0).unwrap();
+        file.write_vectored_at(&[IoSlice::new(&[7; 5000])], 0)
+            .unwrap();
         let room = || fs::metadata(&path).unwrap().blocks() * BLOCK_BYTES;
         file.reserve(5000, 1 << 20).unwrap();
         assert_eq!(file.size_bytes().unwrap(), 5000);
@@ -416,9 +473,13 @@ mod tests {
     fn kinds_of_lock(path: &Path) -> Vec<String> {
         let inode = format!(":{}", fs::metadata(path).unwrap().ino());
         let locks = fs::read_to_string("/proc/locks").unwrap();
-        let fields = locks.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-        let mut kinds: Vec<_> =
-            fields.filter(|fields| fields[5].ends_with(&inode)).map(|fields| fields[1].to_owned()).collect();
+        let fields = locks
+            .lines()
+            .map(|line| line.split_whitespace().collect::<Vec<_>>());
+        let mut kinds: Vec<_> = fields
+            .filter(|fields| fields[5].ends_with(&inode))
+            .map(|fields| fields[1].to_owned())
+            .collect();
         kinds.sort();
         kinds
     }
@@ -428,8 +489,15 @@ mod tests {
         let path = std::env::temp_dir().join(format!("dohle-seams-lock-{}", std::process::id()));
         let lock = LiveDisk.lock(&path).unwrap();
         assert_eq!(kinds_of_lock(&path), ["FLOCK", "POSIX"]);
-        assert_eq!(LiveDisk.lock(&path).unwrap_err().kind(), io::ErrorKind::WouldBlock);
-        assert_eq!(kinds_of_lock(&path), ["FLOCK", "POSIX"], "the refused attempt releases nothing");
+        assert_eq!(
+            LiveDisk.lock(&path).unwrap_err().kind(),
+            io::ErrorKind::WouldBlock
+        );
+        assert_eq!(
+            kinds_of_lock(&path),
+            ["FLOCK", "POSIX"],
+            "the refused attempt releases nothing"
+        );
         drop(lock);
         assert!(kinds_of_lock(&path).is_empty());
         drop(LiveDisk.lock(&path).unwrap());
@@ -442,7 +510,11 @@ mod tests {
         LiveDisk.create_directories(&directory).unwrap();
         let path = directory.join("file");
         let file = LiveDisk.open(&path, OpenMode::CreateOrOpen).unwrap();
-        file.write_vectored_at(&[IoSlice::new(b"ab"), IoSlice::new(b""), IoSlice::new(b"cd")], 1).unwrap();
+        file.write_vectored_at(
+            &[IoSlice::new(b"ab"), IoSlice::new(b""), IoSlice::new(b"cd")],
+            1,
+        )
+        .unwrap();
         assert_eq!(LiveDisk.read_to_end(&path).unwrap(), b"\0abcd");
         LiveDisk.remove_directory_all(&directory).unwrap();
         assert_eq!(LiveDisk.facts(&path).unwrap(), None);

@@ -27,7 +27,11 @@ impl LogRateLimiter {
     /// A limiter that permits a whole burst.
     #[must_use]
     pub const fn new() -> Self {
-        Self(Mutex::new(LogBudget { owed: 0, counted: None, held_back: 0 }))
+        Self(Mutex::new(LogBudget {
+            owed: 0,
+            counted: None,
+            held_back: 0,
+        }))
     }
 
     /// Writes the line, unless too many were written recently. `write` gets the number of lines held back since the
@@ -47,7 +51,11 @@ impl LogBudget {
         let passed = now.saturating_duration_since(counted).as_nanos() / INTERVAL.as_nanos();
         let passed = u32::try_from(passed).unwrap_or(u32::MAX).min(self.owed);
         self.owed -= passed;
-        self.counted = Some(if self.owed == 0 { now } else { counted + INTERVAL * passed });
+        self.counted = Some(if self.owed == 0 {
+            now
+        } else {
+            counted + INTERVAL * passed
+        });
         if self.owed == BURST {
             self.held_back += 1;
             return None;
@@ -72,13 +80,25 @@ mod tests {
             assert_eq!(allowance.take(start), None);
         }
         assert_eq!(allowance.take(start + INTERVAL / 2), None);
-        assert_eq!(allowance.take(start + INTERVAL), Some(1001), "held-back lines are counted");
+        assert_eq!(
+            allowance.take(start + INTERVAL),
+            Some(1001),
+            "held-back lines are counted"
+        );
         assert_eq!(allowance.take(start + INTERVAL), None);
         assert_eq!(allowance.take(start + INTERVAL * 5 / 2), Some(1));
-        assert_eq!(allowance.take(start + INTERVAL * 3), Some(0), "fractions of an interval are not lost");
+        assert_eq!(
+            allowance.take(start + INTERVAL * 3),
+            Some(0),
+            "fractions of an interval are not lost"
+        );
         let later = start + INTERVAL * 1000;
         for _ in 0..BURST {
-            assert_eq!(allowance.take(later), Some(0), "a quiet period allows one burst, no more");
+            assert_eq!(
+                allowance.take(later),
+                Some(0),
+                "a quiet period allows one burst, no more"
+            );
         }
         assert_eq!(allowance.take(later), None);
     }

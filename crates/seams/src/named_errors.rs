@@ -21,7 +21,12 @@ impl fmt::Display for FileError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let path = self.path.display();
         match &self.target {
-            Some(target) => write!(f, "cannot rename {path} to {}: {}", target.display(), self.cause),
+            Some(target) => write!(
+                f,
+                "cannot rename {path} to {}: {}",
+                target.display(),
+                self.cause
+            ),
             None => write!(f, "{path}: {}", self.cause),
         }
     }
@@ -43,20 +48,33 @@ pub fn without_path(error: &io::Error) -> &io::Error {
 /// Like [`without_path`], for a caller that passes the error on to one that names the file.
 #[must_use]
 pub fn remove_path(error: io::Error) -> io::Error {
-    error.downcast::<FileError>().map_or_else(|unnamed| unnamed, |named| named.cause)
+    error
+        .downcast::<FileError>()
+        .map_or_else(|unnamed| unnamed, |named| named.cause)
 }
 
 /// Shows an error with the file that it names, or else with `path`.
 #[must_use]
 pub fn with_path(path: &Path, error: &io::Error) -> String {
-    if file_error(error).is_some() { error.to_string() } else { format!("{}: {error}", path.display()) }
+    if file_error(error).is_some() {
+        error.to_string()
+    } else {
+        format!("{}: {error}", path.display())
+    }
 }
 
 fn named<T>(path: &Path, result: io::Result<T>) -> io::Result<T> {
     result.map_err(|cause| match cause.kind() {
         // This is an ordinary answer to a read that must not wait, and nobody shows it.
         io::ErrorKind::WouldBlock => cause,
-        kind => io::Error::new(kind, FileError { path: path.to_owned(), target: None, cause }),
+        kind => io::Error::new(
+            kind,
+            FileError {
+                path: path.to_owned(),
+                target: None,
+                cause,
+            },
+        ),
     })
 }
 
@@ -75,7 +93,10 @@ struct NamedFile {
 impl Disk for NamingDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let file = named(path, self.0.open(path, mode))?;
-        Ok(Arc::new(NamedFile { path: path.into(), file }))
+        Ok(Arc::new(NamedFile {
+            path: path.into(),
+            file,
+        }))
     }
 
     fn create_directories(&self, path: &Path) -> io::Result<()> {
@@ -84,7 +105,14 @@ impl Disk for NamingDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.0.rename(from, to).map_err(|cause| {
-            io::Error::new(cause.kind(), FileError { path: from.to_owned(), target: Some(to.to_owned()), cause })
+            io::Error::new(
+                cause.kind(),
+                FileError {
+                    path: from.to_owned(),
+                    target: Some(to.to_owned()),
+                    cause,
+                },
+            )
         })
     }
 
@@ -188,18 +216,29 @@ mod tests {
         let simulated = SimulatedDisk::new(1);
         let disk = NamingDisk(simulated.clone());
         disk.create_directories(Path::new("/data")).unwrap();
-        let file = disk.open(Path::new("/data/0.log"), OpenMode::CreateNew).unwrap();
+        let file = disk
+            .open(Path::new("/data/0.log"), OpenMode::CreateNew)
+            .unwrap();
         simulated.set_capacity_bytes(Some(1));
 
-        let error = file.write_vectored_at(&[IoSlice::new(&[0; 10_000])], 0).unwrap_err();
+        let error = file
+            .write_vectored_at(&[IoSlice::new(&[0; 10_000])], 0)
+            .unwrap_err();
 
         assert_eq!(error.kind(), io::ErrorKind::StorageFull);
-        assert_eq!(with_path(Path::new("/data"), &error), format!("/data/0.log: {}", without_path(&error)));
+        assert_eq!(
+            with_path(Path::new("/data"), &error),
+            format!("/data/0.log: {}", without_path(&error))
+        );
     }
 
     #[test]
     fn named_error_keeps_its_fault() {
-        for (code, fault) in [(Errno::MFILE, Fault::Shortage), (Errno::ACCESS, Fault::File), (Errno::IO, Fault::Disk)] {
+        for (code, fault) in [
+            (Errno::MFILE, Fault::Shortage),
+            (Errno::ACCESS, Fault::File),
+            (Errno::IO, Fault::Disk),
+        ] {
             let error = named::<()>(Path::new("/data/0.log"), Err(code.into())).unwrap_err();
             assert_eq!(Fault::of(&error), fault, "{error}");
         }

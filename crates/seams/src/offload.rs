@@ -28,7 +28,10 @@ pub trait OffloadExt: Offload {
     ///
     /// # Panics
     /// If `work` panics, or the pool is shut down before it finishes.
-    fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> impl Future<Output = T> + Send {
+    fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> + Send {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         self.spawn(Box::new(move || {
             // If the receiver is gone, nobody needs the result.

@@ -26,7 +26,8 @@ macro_rules! of_this_system {
 #[inline]
 #[must_use]
 pub fn is_portable() -> bool {
-    static IS_CHOSEN: LazyLock<bool> = LazyLock::new(|| std::env::var_os("DOHLE_PORTABLE").is_some_and(|it| it == "1"));
+    static IS_CHOSEN: LazyLock<bool> =
+        LazyLock::new(|| std::env::var_os("DOHLE_PORTABLE").is_some_and(|it| it == "1"));
     cfg!(not(target_os = "linux")) || *IS_CHOSEN
 }
 
@@ -107,7 +108,11 @@ pub fn end_with_parent() -> io::Result<()> {
 /// # Errors
 /// Those of `sendmsg`.
 #[inline]
-pub fn send(socket: BorrowedFd<'_>, parts: &[IoSlice<'_>], has_more: bool) -> rustix::io::Result<usize> {
+pub fn send(
+    socket: BorrowedFd<'_>,
+    parts: &[IoSlice<'_>],
+    has_more: bool,
+) -> rustix::io::Result<usize> {
     of_this_system!(send(socket, parts, has_more))
 }
 
@@ -129,5 +134,9 @@ pub fn send_file(
 #[must_use]
 pub fn socket_buffer_option(size_bytes: usize) -> usize {
     // Linux doubles the number.
-    if cfg!(target_os = "linux") { size_bytes / 2 } else { size_bytes }
+    if cfg!(target_os = "linux") {
+        size_bytes / 2
+    } else {
+        size_bytes
+    }
 }

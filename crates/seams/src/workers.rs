@@ -80,7 +80,10 @@ impl Worker {
         if self.all.is_watchdog_asleep.load(Ordering::SeqCst) {
             self.all.wake_watchdog();
         }
-        Some(Call { worker: self, number })
+        Some(Call {
+            worker: self,
+            number,
+        })
     }
 }
 
@@ -135,7 +138,12 @@ impl Workers {
     pub fn average_busy(&self, runtime: &Handle) -> Duration {
         let metrics = runtime.metrics();
         let count = metrics.num_workers();
-        self.average_without_spares((0..count).map(|worker| metrics.worker_total_busy_duration(worker)).sum(), count)
+        self.average_without_spares(
+            (0..count)
+                .map(|worker| metrics.worker_total_busy_duration(worker))
+                .sum(),
+            count,
+        )
     }
 
     fn average_without_spares(&self, busy: Duration, count: usize) -> Duration {

@@ -34,7 +34,9 @@ impl AclBindingFilter {
     #[must_use]
     pub fn matches(&self, acl: &Acl) -> bool {
         let is = |filter: i8, code: i8| filter == EVERY || filter == code;
-        let names = |filter: &Option<String>, value: &str| filter.as_deref().is_none_or(|name| name == value);
+        let names = |filter: &Option<String>, value: &str| {
+            filter.as_deref().is_none_or(|name| name == value)
+        };
         is(self.resource, acl.resource.code())
             && self.selects_name(acl)
             && names(&self.principal, &acl.principal)
@@ -91,15 +93,39 @@ mod tests {
             permission: EVERY,
         };
         let selected = |filter: AclBindingFilter| -> Vec<usize> {
-            (0..acls.len()).filter(|number| filter.matches(&acls[*number])).collect()
+            (0..acls.len())
+                .filter(|number| filter.matches(&acls[*number]))
+                .collect()
         };
-        let named = |pattern| AclBindingFilter { name: Some("orders".to_owned()), pattern, ..every.clone() };
+        let named = |pattern| AclBindingFilter {
+            name: Some("orders".to_owned()),
+            pattern,
+            ..every.clone()
+        };
         assert_eq!(selected(every.clone()), [0, 1, 2, 3, 4]);
         assert_eq!(selected(named(EVERY)), [0, 3]);
         assert_eq!(selected(named(MATCHING)), [0, 1, 2, 3]);
         assert_eq!(selected(named(3)), [0]);
-        assert_eq!(selected(AclBindingFilter { pattern: 4, ..every.clone() }), [2, 3]);
-        assert_eq!(selected(AclBindingFilter { operation: 4, ..every.clone() }), []);
-        assert_eq!(selected(AclBindingFilter { principal: Some("User:bob".to_owned()), ..every }), []);
+        assert_eq!(
+            selected(AclBindingFilter {
+                pattern: 4,
+                ..every.clone()
+            }),
+            [2, 3]
+        );
+        assert_eq!(
+            selected(AclBindingFilter {
+                operation: 4,
+                ..every.clone()
+            }),
+            []
+        );
+        assert_eq!(
+            selected(AclBindingFilter {
+                principal: Some("User:bob".to_owned()),
+                ..every
+            }),
+            []
+        );
     }
 }

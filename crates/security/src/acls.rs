@@ -94,7 +94,9 @@ impl Acls {
 
     /// Changes the ACLs that have the resource pattern of `acl`.
     fn change_acls_like(&mut self, acl: &Acl, edit: impl FnOnce(&mut ResourceAcls)) {
-        change(&mut self.by_resource, &acl.resource, |names| change(names.of(acl.pattern), &acl.name, edit));
+        change(&mut self.by_resource, &acl.resource, |names| {
+            change(names.of(acl.pattern), &acl.name, edit)
+        });
     }
 
     /// Sets whether the ACLs for networks match clients, which at first they do not: all nodes of a cluster must agree
@@ -110,13 +112,19 @@ impl Acls {
 
     /// The ACLs whose host is a network, whether or not those are enabled.
     pub fn for_networks(&self) -> impl Iterator<Item = &Acl> {
-        self.for_networks.iter().filter_map(|id| self.by_id.get(id)).map(|acl| &**acl)
+        self.for_networks
+            .iter()
+            .filter_map(|id| self.by_id.get(id))
+            .map(|acl| &**acl)
     }
 
     /// The ACLs whose host matches no client, except those that `earlier` has, too.
     pub fn ineffective_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a Acl> {
         let disabled = (!self.are_networks_enabled).then_some(&self.for_networks);
-        let ids = disabled.into_iter().chain([&self.without_address]).flatten();
+        let ids = disabled
+            .into_iter()
+            .chain([&self.without_address])
+            .flatten();
         let new = ids.filter(|id| !earlier.by_id.contains_key(*id));
         new.filter_map(|id| self.by_id.get(id)).map(|acl| &**acl)
     }
@@ -157,14 +165,20 @@ impl Acls {
     }
 
     /// The ACLs that apply to one resource.
-    pub fn for_resource<'a>(&'a self, resource: ResourceType, name: &'a str) -> impl Iterator<Item = &'a Acl> {
+    pub fn for_resource<'a>(
+        &'a self,
+        resource: ResourceType,
+        name: &'a str,
+    ) -> impl Iterator<Item = &'a Acl> {
         self.matching(resource, name).flat_map(ResourceAcls::iter)
     }
 
     /// The ACLs for all resources of a type, whatever their names.
     pub(crate) fn of_type(&self, resource: ResourceType) -> impl Iterator<Item = &ResourceAcls> {
         let names = self.by_resource.get(&resource);
-        names.into_iter().flat_map(|names| names.literal.values().chain(names.prefixed.values()))
+        names
+            .into_iter()
+            .flat_map(|names| names.literal.values().chain(names.prefixed.values()))
     }
 
     /// The ACLs that match the name of a resource, whoever they are for.
@@ -175,10 +189,16 @@ impl Acls {
     ) -> impl Iterator<Item = &'a ResourceAcls> {
         let names = self.by_resource.get(&resource);
         let any = (name != ANY).then_some(ANY);
-        let literal = names
-            .into_iter()
-            .flat_map(move |names| [Some(name), any].into_iter().flatten().filter_map(|name| names.literal.get(name)));
-        let prefixed = names.into_iter().flat_map(move |names| Prefixes { names: &names.prefixed, rest: Some(name) });
+        let literal = names.into_iter().flat_map(move |names| {
+            [Some(name), any]
+                .into_iter()
+                .flatten()
+                .filter_map(|name| names.literal.get(name))
+        });
+        let prefixed = names.into_iter().flat_map(move |names| Prefixes {
+            names: &names.prefixed,
+            rest: Some(name),
+        });
         literal.chain(prefixed)
     }
 }
@@ -196,10 +216,16 @@ impl<'a> Iterator for Prefixes<'a> {
 
     fn next(&mut self) -> Option<&'a ResourceAcls> {
         while let Some(rest) = self.rest {
-            let (key, acls) = self.names.range::<str, _>((Bound::Unbounded, Bound::Included(rest))).next_back()?;
+            let (key, acls) = self
+                .names
+                .range::<str, _>((Bound::Unbounded, Bound::Included(rest)))
+                .next_back()?;
             let common = common_prefix(rest, key);
             if common.len() == key.len() {
-                self.rest = common.char_indices().next_back().map(|(last, _)| &common[..last]);
+                self.rest = common
+                    .char_indices()
+                    .next_back()
+                    .map(|(last, _)| &common[..last]);
                 return Some(acls);
             }
             self.rest = Some(common);
@@ -209,7 +235,11 @@ impl<'a> Iterator for Prefixes<'a> {
 }
 
 fn common_prefix<'a>(a: &'a str, b: &str) -> &'a str {
-    let differing = a.char_indices().zip(b.chars()).find(|((_, a), b)| a != b).map(|((at, _), _)| at);
+    let differing = a
+        .char_indices()
+        .zip(b.chars())
+        .find(|((_, a), b)| a != b)
+        .map(|((at, _), _)| at);
     &a[..differing.unwrap_or(a.len().min(b.len()))]
 }
 
@@ -225,7 +255,8 @@ mod tests {
     /// The ACLs that a decision about alice and a topic reads.
     fn read<'a>(acls: &'a Acls, topic: &'a str) -> impl Iterator<Item = &'a Acl> {
         let alice = Principal::new(Principal::USER, "alice");
-        acls.matching(ResourceType::Topic, topic).flat_map(move |acls| acls.of_client((&alice, HERE), true))
+        acls.matching(ResourceType::Topic, topic)
+            .flat_map(move |acls| acls.of_client((&alice, HERE), true))
     }
 
     fn acl(pattern: PatternType, name: &str) -> Acl {
@@ -263,8 +294,18 @@ mod tests {
             (Prefixed, "orders-"),
             (Prefixed, "a"),
         ]);
-        let found = |name| read(&acls, name).map(|acl| format!("{}:{}", acl.pattern, acl.name)).collect::<Vec<_>>();
-        let expected = ["LITERAL:orders", "LITERAL:*", "PREFIXED:orders", "PREFIXED:ord", "PREFIXED:o"];
+        let found = |name| {
+            read(&acls, name)
+                .map(|acl| format!("{}:{}", acl.pattern, acl.name))
+                .collect::<Vec<_>>()
+        };
+        let expected = [
+            "LITERAL:orders",
+            "LITERAL:*",
+            "PREFIXED:orders",
+            "PREFIXED:ord",
+            "PREFIXED:o",
+        ];
         assert_eq!(found("orders"), expected);
         assert_eq!(found("zebra"), ["LITERAL:*"]);
         assert_eq!(found("*"), ["LITERAL:*", "PREFIXED:*"]);
@@ -276,19 +317,33 @@ mod tests {
     fn search_finds_every_prefix() {
         let names: Vec<String> = (0..340_u32)
             .map(|number| {
-                let digits = (0..4).map(|place| (number / 4_u32.pow(place)) % 4).take_while(|digit| *digit > 0);
-                digits.map(|digit| ['a', 'é', 'z'][digit as usize - 1]).collect()
+                let digits = (0..4)
+                    .map(|place| (number / 4_u32.pow(place)) % 4)
+                    .take_while(|digit| *digit > 0);
+                digits
+                    .map(|digit| ['a', 'é', 'z'][digit as usize - 1])
+                    .collect()
             })
             .collect();
         for seed in 0..50_usize {
-            let chosen: Vec<_> =
-                names.iter().skip(seed).step_by(seed % 7 + 3).filter(|name| !name.is_empty()).collect();
-            let chosen: Vec<_> = chosen.iter().map(|name| (PatternType::Prefixed, name.as_str())).collect();
+            let chosen: Vec<_> = names
+                .iter()
+                .skip(seed)
+                .step_by(seed % 7 + 3)
+                .filter(|name| !name.is_empty())
+                .collect();
+            let chosen: Vec<_> = chosen
+                .iter()
+                .map(|name| (PatternType::Prefixed, name.as_str()))
+                .collect();
             let acls = acls(&chosen[..chosen.len().min(250)]);
             for name in &names {
                 let mut found: Vec<_> = read(&acls, name).map(|acl| &acl.name).collect();
-                let mut expected: Vec<_> =
-                    acls.iter().filter(|(_, acl)| name.starts_with(&acl.name)).map(|(_, acl)| &acl.name).collect();
+                let mut expected: Vec<_> = acls
+                    .iter()
+                    .filter(|(_, acl)| name.starts_with(&acl.name))
+                    .map(|(_, acl)| &acl.name)
+                    .collect();
                 found.sort_unstable();
                 expected.sort_unstable();
                 assert_eq!(found, expected, "{name}");
@@ -299,10 +354,16 @@ mod tests {
     #[test]
     fn removed_acl_leaves_nothing() {
         let mut acls = acls(&[(PatternType::Literal, "a"), (PatternType::Literal, "a")]);
-        assert!(!acls.insert(Uuid([0; 16]), acl(PatternType::Literal, "b")), "the id is taken");
+        assert!(
+            !acls.insert(Uuid([0; 16]), acl(PatternType::Literal, "b")),
+            "the id is taken"
+        );
         assert!(acls.remove(Uuid([0; 16])).is_some() && acls.remove(Uuid([0; 16])).is_none());
         assert_eq!((acls.len(), read(&acls, "a").count()), (1, 1));
-        assert!(acls.contains(&acl(PatternType::Literal, "a")) && !acls.contains(&acl(PatternType::Prefixed, "a")));
+        assert!(
+            acls.contains(&acl(PatternType::Literal, "a"))
+                && !acls.contains(&acl(PatternType::Prefixed, "a"))
+        );
         acls.remove(Uuid([1; 16]));
         assert_eq!(acls, Acls::default());
     }
@@ -310,26 +371,50 @@ mod tests {
     #[test]
     fn decision_reads_no_acls_of_other_clients() {
         let own = acl(PatternType::Prefixed, "telemetry-");
-        let of_device = |number| Acl { principal: format!("User:device-{number}"), ..own.clone() };
-        let of_host = |number| Acl { host: format!("10.0.0.{number}"), ..own.clone() };
-        let for_all = Acl { principal: "User:*".to_owned(), host: "127.0.0.1".to_owned(), ..own.clone() };
+        let of_device = |number| Acl {
+            principal: format!("User:device-{number}"),
+            ..own.clone()
+        };
+        let of_host = |number| Acl {
+            host: format!("10.0.0.{number}"),
+            ..own.clone()
+        };
+        let for_all = Acl {
+            principal: "User:*".to_owned(),
+            host: "127.0.0.1".to_owned(),
+            ..own.clone()
+        };
         let mut acls = Acls::default();
-        let of_network = |number| Acl { host: format!("{number}.0.0.0/8"), ..own.clone() };
-        let others = (0..100).map(of_device).chain((0..100).map(of_host)).chain((100..150).map(of_network));
+        let of_network = |number| Acl {
+            host: format!("{number}.0.0.0/8"),
+            ..own.clone()
+        };
+        let others = (0..100)
+            .map(of_device)
+            .chain((0..100).map(of_host))
+            .chain((100..150).map(of_network));
         let all = others.chain([own.clone(), for_all.clone()]);
         for (number, acl) in all.enumerate() {
             assert!(acls.insert(Uuid([number as u8; 16]), acl));
         }
-        assert_eq!(read(&acls, "telemetry-1").collect::<Vec<_>>(), [&own, &of_network(127), &for_all]);
+        assert_eq!(
+            read(&acls, "telemetry-1").collect::<Vec<_>>(),
+            [&own, &of_network(127), &for_all]
+        );
         assert!(acls.contains(&of_device(99)) && acls.contains(&of_host(99)));
         assert!(!acls.contains(&of_device(100)) && !acls.contains(&of_host(100)));
     }
 
     #[test]
     fn acls_whose_host_matches_no_client_are_named_once() {
-        let from = |host: &str| Acl { host: host.to_owned(), ..acl(PatternType::Literal, "a") };
+        let from = |host: &str| Acl {
+            host: host.to_owned(),
+            ..acl(PatternType::Literal, "a")
+        };
         let named = |now: &Acls, earlier: &Acls| -> Vec<String> {
-            now.ineffective_since(earlier).map(|acl| acl.host.clone()).collect()
+            now.ineffective_since(earlier)
+                .map(|acl| acl.host.clone())
+                .collect()
         };
         let mut first = Acls::default();
         for (number, host) in ["*", "127.0.0.0/8", "::1", ""].into_iter().enumerate() {

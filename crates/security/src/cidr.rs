@@ -17,11 +17,15 @@ impl Cidr {
         let host_bits = |all: u32| all.checked_sub(prefix_bits.into());
         let first = match address {
             IpAddr::V4(address) => {
-                let mask = u32::MAX.checked_shl(host_bits(Ipv4Addr::BITS)?).unwrap_or(0);
+                let mask = u32::MAX
+                    .checked_shl(host_bits(Ipv4Addr::BITS)?)
+                    .unwrap_or(0);
                 Ipv4Addr::from_bits(address.to_bits() & mask).into()
             }
             IpAddr::V6(address) => {
-                let mask = u128::MAX.checked_shl(host_bits(Ipv6Addr::BITS)?).unwrap_or(0);
+                let mask = u128::MAX
+                    .checked_shl(host_bits(Ipv6Addr::BITS)?)
+                    .unwrap_or(0);
                 Ipv6Addr::from_bits(address.to_bits() & mask).into()
             }
         };
@@ -30,7 +34,10 @@ impl Cidr {
 
     /// A bound that precedes all networks with a prefix of at least this length.
     pub(crate) fn lowest(prefix_bits: u8) -> Self {
-        Self { prefix_bits, first: Ipv4Addr::UNSPECIFIED.into() }
+        Self {
+            prefix_bits,
+            first: Ipv4Addr::UNSPECIFIED.into(),
+        }
     }
 }
 
@@ -64,15 +71,22 @@ impl FromStr for Cidr {
     type Err = CidrError;
 
     fn from_str(text: &str) -> Result<Self, CidrError> {
-        let Some((address, prefix)) = text.split_once('/') else { return Err(CidrError::Malformed(text.to_owned())) };
-        if text.contains(':') { ipv6(address, prefix, text) } else { ipv4(address, prefix, text) }
+        let Some((address, prefix)) = text.split_once('/') else {
+            return Err(CidrError::Malformed(text.to_owned()));
+        };
+        if text.contains(':') {
+            ipv6(address, prefix, text)
+        } else {
+            ipv4(address, prefix, text)
+        }
     }
 }
 
 /// Unlike Rust's parser, Kafka's takes leading zeros for decimal digits.
 fn ipv4(address: &str, prefix: &str, text: &str) -> Result<Cidr, CidrError> {
     let number = |digits: &str, length_max: usize| {
-        let is_plain = digits.len() <= length_max && digits.bytes().all(|byte| byte.is_ascii_digit());
+        let is_plain =
+            digits.len() <= length_max && digits.bytes().all(|byte| byte.is_ascii_digit());
         digits.parse::<u16>().ok().filter(|_| is_plain)
     };
     let parts: Option<Vec<u16>> = address.split('.').map(|part| number(part, 3)).collect();
@@ -86,11 +100,18 @@ fn ipv4(address: &str, prefix: &str, text: &str) -> Result<Cidr, CidrError> {
 }
 
 fn ipv6(address: &str, prefix: &str, text: &str) -> Result<Cidr, CidrError> {
-    let prefix: i32 = prefix.parse().map_err(|_| CidrError::MalformedPrefix(text.to_owned()))?;
+    let prefix: i32 = prefix
+        .parse()
+        .map_err(|_| CidrError::MalformedPrefix(text.to_owned()))?;
     let too_long = || CidrError::PrefixOutOfRange(text.to_owned());
     let prefix = u8::try_from(prefix).map_err(|_| too_long())?;
-    let plain = address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(address);
-    let parsed: Ipv6Addr = plain.parse().map_err(|_| CidrError::Malformed(address.to_owned()))?;
+    let plain = address
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'))
+        .unwrap_or(address);
+    let parsed: Ipv6Addr = plain
+        .parse()
+        .map_err(|_| CidrError::Malformed(address.to_owned()))?;
     // Clients with such addresses count as IPv4 clients, so the network would match none.
     if parsed.to_ipv4_mapped().is_some() {
         return Err(CidrError::Ipv4Mapped(address.to_owned()));
@@ -126,9 +147,15 @@ mod tests {
             ("10.0.0.256/8", "Value [256] not in range [0,255]"),
             ("10.0.0.0/33", "Value [33] not in range [0,32]"),
             ("::/x", "Could not parse [::/x] - invalid prefix length"),
-            ("::/129", "Could not parse [::/129] - prefix length must be between 0 and 128"),
+            (
+                "::/129",
+                "Could not parse [::/129] - prefix length must be between 0 and 128",
+            ),
             ("2001:::/32", "Could not parse [2001:::]"),
-            ("::ffff:10.0.0.0/104", "Could not parse [::ffff:10.0.0.0] - not an IPv6 address"),
+            (
+                "::ffff:10.0.0.0/104",
+                "Could not parse [::ffff:10.0.0.0] - not an IPv6 address",
+            ),
         ] {
             assert_eq!(text.parse::<Cidr>().unwrap_err().to_string(), reason);
         }

@@ -41,9 +41,17 @@ impl TryFrom<ForwardedClient> for ClientIdentity {
     type Error = InvalidIdentity;
 
     fn try_from(client: ForwardedClient) -> Result<Self, InvalidIdentity> {
-        let address = client.address.parse().map_err(|_| InvalidIdentity(client.address))?;
+        let address = client
+            .address
+            .parse()
+            .map_err(|_| InvalidIdentity(client.address))?;
         let principal = Principal::new(&client.principal_kind, &client.principal_name);
-        Ok(Self { principal, address, client_id: client.client_id, knows_quota_errors: client.knows_quota_errors })
+        Ok(Self {
+            principal,
+            address,
+            client_id: client.client_id,
+            knows_quota_errors: client.knows_quota_errors,
+        })
     }
 }
 
@@ -55,14 +63,27 @@ mod tests {
 
     #[test]
     fn client_is_the_same_after_forwarding() {
-        for address in [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()] {
+        for address in [
+            IpAddr::from(Ipv4Addr::LOCALHOST),
+            Ipv6Addr::LOCALHOST.into(),
+        ] {
             let principal = Principal::new(Principal::USER, "CN=a:b,O=c");
-            let client =
-                ClientIdentity { principal, address, client_id: Some("console".to_owned()), knows_quota_errors: true };
+            let client = ClientIdentity {
+                principal,
+                address,
+                client_id: Some("console".to_owned()),
+                knows_quota_errors: true,
+            };
             let forwarded = ForwardedClient::from(&client);
             assert_eq!(ClientIdentity::try_from(forwarded.clone()), Ok(client));
-            let elsewhere = ForwardedClient { address: "nowhere".to_owned(), ..forwarded };
-            assert_eq!(ClientIdentity::try_from(elsewhere), Err(InvalidIdentity("nowhere".to_owned())));
+            let elsewhere = ForwardedClient {
+                address: "nowhere".to_owned(),
+                ..forwarded
+            };
+            assert_eq!(
+                ClientIdentity::try_from(elsewhere),
+                Err(InvalidIdentity("nowhere".to_owned()))
+            );
         }
     }
 }

@@ -41,8 +41,14 @@ impl SecretKey {
     /// The keys against which a login with a token is checked. This takes some milliseconds.
     #[must_use]
     pub fn scram_keys(&self, token_id: &str, hash: ScramHash) -> ScramKeys {
-        let ScramKeys { salt, iterations, .. } = self.decoy(token_id, hash);
-        hash.keys(&hash.salted_password(&password(&self.hmac(token_id)), &salt, iterations), &salt, iterations)
+        let ScramKeys {
+            salt, iterations, ..
+        } = self.decoy(token_id, hash);
+        hash.keys(
+            &hash.salted_password(&password(&self.hmac(token_id)), &salt, iterations),
+            &salt,
+            iterations,
+        )
     }
 
     /// Keys with the salt and the iterations of [`scram_keys`](Self::scram_keys) that no password matches.
@@ -63,13 +69,16 @@ pub fn password(hmac: &[u8]) -> String {
 #[must_use]
 pub fn hmac_of(password: &str) -> Option<Vec<u8>> {
     // As in Java, the padding is optional.
-    base64::engine::general_purpose::STANDARD_NO_PAD.decode(password.trim_end_matches('=')).ok()
+    base64::engine::general_purpose::STANDARD_NO_PAD
+        .decode(password.trim_end_matches('='))
+        .ok()
 }
 
 /// Reads a principal as records store it, `User:alice`. Returns `None` if the text has no colon.
 #[must_use]
 pub fn parse_principal(text: &str) -> Option<Principal> {
-    text.split_once(':').map(|(kind, name)| Principal::new(kind, name))
+    text.split_once(':')
+        .map(|(kind, name)| Principal::new(kind, name))
 }
 
 /// The last millisecond since 1970 in which a token is valid, unless it is renewed.
@@ -86,7 +95,10 @@ mod tests {
     #[test]
     fn password_is_the_hmac_sha_512_of_the_id() {
         let hmac = SecretKey::new("Jefe").hmac("what do ya want for nothing?");
-        assert_eq!((hmac.len(), &hmac[..8]), (64, &[0x16, 0x4b, 0x7a, 0x7b, 0xfc, 0xf8, 0x19, 0xe2][..]));
+        assert_eq!(
+            (hmac.len(), &hmac[..8]),
+            (64, &[0x16, 0x4b, 0x7a, 0x7b, 0xfc, 0xf8, 0x19, 0xe2][..])
+        );
         let password = password(&hmac);
         assert_eq!(hmac_of(&password), Some(hmac.clone()));
         assert_eq!(hmac_of(password.trim_end_matches('=')), Some(hmac));

@@ -31,7 +31,9 @@ impl Account {
     /// The name of the mechanism, for SaslHandshake.
     #[must_use]
     pub fn mechanism(&self) -> &'static str {
-        self.hash.map_or(SaslMechanism::Plain, SaslMechanism::Scram).name()
+        self.hash
+            .map_or(SaslMechanism::Plain, SaslMechanism::Scram)
+            .name()
     }
 
     /// Begins a login. `nonce` is a random text without commas, which no other login has.
@@ -39,18 +41,30 @@ impl Account {
     pub fn begin(&self, nonce: &str) -> Exchange {
         let Some(hash) = self.hash else {
             let token = format!("\0{}\0{}", self.user, self.password).into_bytes();
-            return Exchange { token, awaited: ExpectedMessage::Success };
+            return Exchange {
+                token,
+                awaited: ExpectedMessage::Success,
+            };
         };
         let (client, token) = ScramClient::begin(hash, &self.user, &self.password, nonce);
-        Exchange { token, awaited: ExpectedMessage::Challenge(client) }
+        Exchange {
+            token,
+            awaited: ExpectedMessage::Challenge(client),
+        }
     }
 
     /// Like [`begin`](Self::begin), if the user is the id of a delegation token. As in Java, PLAIN ignores that.
     #[must_use]
     pub fn begin_with_token(&self, nonce: &str) -> Exchange {
-        let Some(hash) = self.hash else { return self.begin(nonce) };
-        let (client, token) = ScramClient::begin_with_token(hash, &self.user, &self.password, nonce);
-        Exchange { token, awaited: ExpectedMessage::Challenge(client) }
+        let Some(hash) = self.hash else {
+            return self.begin(nonce);
+        };
+        let (client, token) =
+            ScramClient::begin_with_token(hash, &self.user, &self.password, nonce);
+        Exchange {
+            token,
+            awaited: ExpectedMessage::Challenge(client),
+        }
     }
 }
 
@@ -99,13 +113,19 @@ impl Exchange {
     /// Begins a login with OAUTHBEARER (RFC 7628), whose first message contains the bearer token.
     #[must_use]
     pub fn of_bearer(message: Vec<u8>) -> Self {
-        Self { token: message, awaited: ExpectedMessage::SuccessOrStatus }
+        Self {
+            token: message,
+            awaited: ExpectedMessage::SuccessOrStatus,
+        }
     }
 
     /// Begins a login with GSSAPI (RFC 4752), with the first token of its context.
     #[must_use]
     pub fn of_security_context(token: Vec<u8>, context: Box<dyn SecurityContext>) -> Self {
-        Self { token, awaited: ExpectedMessage::Gssapi(context) }
+        Self {
+            token,
+            awaited: ExpectedMessage::Gssapi(context),
+        }
     }
 
     /// The content of the next SaslAuthenticate request.
@@ -123,11 +143,15 @@ impl Exchange {
             ExpectedMessage::Success => Ok(None),
             ExpectedMessage::SuccessOrStatus if answer.is_empty() => Ok(None),
             // The server ends the login once the client has acknowledged the reason.
-            ExpectedMessage::SuccessOrStatus => Ok(Some(Self { token: vec![1], awaited: ExpectedMessage::Failure })),
+            ExpectedMessage::SuccessOrStatus => Ok(Some(Self {
+                token: vec![1],
+                awaited: ExpectedMessage::Failure,
+            })),
             ExpectedMessage::Failure => Err(ScramError::InvalidCredentials.into()),
-            ExpectedMessage::Challenge(mut client) => {
-                Ok(Some(Self { token: client.prove(answer)?, awaited: ExpectedMessage::Signature(client) }))
-            }
+            ExpectedMessage::Challenge(mut client) => Ok(Some(Self {
+                token: client.prove(answer)?,
+                awaited: ExpectedMessage::Signature(client),
+            })),
             ExpectedMessage::Signature(client) => Ok(client.verify(answer).map(|()| None)?),
             ExpectedMessage::Gssapi(mut context) => {
                 let token = context.advance(answer).map_err(ExchangeError::Gssapi)?;
@@ -140,7 +164,10 @@ impl Exchange {
 /// The length of a session, from the last response of its login. `None` if it does not end.
 #[must_use]
 pub fn session_lifetime(session_lifetime_ms: i64) -> Option<Duration> {
-    u64::try_from(session_lifetime_ms).ok().filter(|lifetime| *lifetime > 0).map(Duration::from_millis)
+    u64::try_from(session_lifetime_ms)
+        .ok()
+        .filter(|lifetime| *lifetime > 0)
+        .map(Duration::from_millis)
 }
 
 #[cfg(test)]
@@ -149,7 +176,11 @@ mod tests {
     use crate::scram::{ITERATIONS_MIN, ScramServer};
 
     fn account(hash: Option<ScramHash>) -> Account {
-        Account { hash, user: "alice".to_owned(), password: "pencil".to_owned() }
+        Account {
+            hash,
+            user: "alice".to_owned(),
+            password: "pencil".to_owned(),
+        }
     }
 
     #[test]
@@ -162,9 +193,14 @@ mod tests {
     #[test]
     fn scram_is_complete_only_with_the_signature_of_the_server() {
         let hash = ScramHash::Sha256;
-        let keys = hash.keys(&hash.salted_password("pencil", b"salt", ITERATIONS_MIN), b"salt", ITERATIONS_MIN);
+        let keys = hash.keys(
+            &hash.salted_password("pencil", b"salt", ITERATIONS_MIN),
+            b"salt",
+            ITERATIONS_MIN,
+        );
         let first = || account(Some(hash)).begin("nonce");
-        let (server, challenge) = ScramServer::begin(hash, &first().token(), "n", b"s", |_| Some(keys)).unwrap();
+        let (server, challenge) =
+            ScramServer::begin(hash, &first().token(), "n", b"s", |_| Some(keys)).unwrap();
         let second = || first().advance(&challenge).unwrap().unwrap();
         let (_, signature) = server.finish(&second().token()).unwrap();
         assert!(second().advance(&signature).unwrap().is_none());

@@ -17,13 +17,17 @@ impl Principal {
     /// A principal of any kind. Neither part is restricted.
     #[must_use]
     pub fn new(kind: &str, name: &str) -> Self {
-        Self { kind: kind.into(), name: name.into() }
+        Self {
+            kind: kind.into(),
+            name: name.into(),
+        }
     }
 
     /// The principal of a connection that is not authenticated: `User:ANONYMOUS`.
     #[must_use]
     pub fn anonymous() -> Self {
-        static ANONYMOUS: LazyLock<Principal> = LazyLock::new(|| Principal::new(Principal::USER, "ANONYMOUS"));
+        static ANONYMOUS: LazyLock<Principal> =
+            LazyLock::new(|| Principal::new(Principal::USER, "ANONYMOUS"));
         ANONYMOUS.clone()
     }
 

@@ -28,13 +28,19 @@ impl Host {
         match acl.host.parse::<IpAddr>() {
             Ok(address) => Self::Address(address.to_canonical()),
             Err(_) if acl.host == ANY => Self::Any,
-            Err(_) => acl.host.parse().map_or_else(|_| Self::Other(acl.host.clone()), Self::Network),
+            Err(_) => acl
+                .host
+                .parse()
+                .map_or_else(|_| Self::Other(acl.host.clone()), Self::Network),
         }
     }
 }
 
 fn principal_of(acl: &Acl) -> Principal {
-    let (kind, name) = acl.principal.split_once(':').unwrap_or((&acl.principal, ""));
+    let (kind, name) = acl
+        .principal
+        .split_once(':')
+        .unwrap_or((&acl.principal, ""));
     Principal::new(kind, name)
 }
 
@@ -66,12 +72,19 @@ impl ResourceAcls {
     }
 
     pub(crate) fn contains(&self, acl: &Acl) -> bool {
-        let acls = self.0.get(&principal_of(acl)).and_then(|by_host| by_host.get(&Host::of(acl)));
+        let acls = self
+            .0
+            .get(&principal_of(acl))
+            .and_then(|by_host| by_host.get(&Host::of(acl)));
         acls.is_some_and(|acls| acls.iter().any(|other| **other == *acl))
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Acl> {
-        self.0.values().flat_map(|by_host| by_host.values()).flatten().map(|acl| &**acl)
+        self.0
+            .values()
+            .flat_map(|by_host| by_host.values())
+            .flatten()
+            .map(|acl| &**acl)
     }
 
     /// The ACLs that concern a client. Those for networks count only `with_networks`.
@@ -82,10 +95,21 @@ impl ResourceAcls {
     ) -> impl Iterator<Item = &'a Acl> + use<'a> {
         let address = address.to_canonical();
         let of_host = move |by_host: &'a ByHost| {
-            let of_networks = with_networks.then(|| of_networks(by_host, address)).into_iter().flatten();
-            [by_host.get(&Host::Address(address)), by_host.get(&Host::Any)].into_iter().flatten().chain(of_networks)
+            let of_networks = with_networks
+                .then(|| of_networks(by_host, address))
+                .into_iter()
+                .flatten();
+            [
+                by_host.get(&Host::Address(address)),
+                by_host.get(&Host::Any),
+            ]
+            .into_iter()
+            .flatten()
+            .chain(of_networks)
         };
-        let of_principal = [self.0.get(principal), self.0.get(&*ALL_USERS)].into_iter().flatten();
+        let of_principal = [self.0.get(principal), self.0.get(&*ALL_USERS)]
+            .into_iter()
+            .flatten();
         of_principal.flat_map(of_host).flatten().map(|acl| &**acl)
     }
 }
@@ -93,12 +117,19 @@ impl ResourceAcls {
 /// The ACLs for the networks that contain an address. Takes one look for each length of prefix in use, however many
 /// networks there are.
 fn of_networks(by_host: &ByHost, address: IpAddr) -> impl Iterator<Item = &Vec<Arc<Acl>>> {
-    let length_from = move |prefix_bits: u8| match by_host.range(Host::Network(Cidr::lowest(prefix_bits))..).next() {
+    let length_from = move |prefix_bits: u8| match by_host
+        .range(Host::Network(Cidr::lowest(prefix_bits))..)
+        .next()
+    {
         Some((Host::Network(network), _)) => Some(network.prefix_bits),
         _ => None,
     };
-    let lengths = std::iter::successors(length_from(0), move |prefix_bits| length_from(prefix_bits + 1));
-    lengths.filter_map(move |prefix_bits| by_host.get(&Host::Network(Cidr::around(address, prefix_bits)?)))
+    let lengths = std::iter::successors(length_from(0), move |prefix_bits| {
+        length_from(prefix_bits + 1)
+    });
+    lengths.filter_map(move |prefix_bits| {
+        by_host.get(&Host::Network(Cidr::around(address, prefix_bits)?))
+    })
 }
 
 /// Changes the value of a key. A missing value counts as empty, and an empty one is removed.

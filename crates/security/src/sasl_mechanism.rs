@@ -17,8 +17,13 @@ pub enum SaslMechanism {
 
 impl SaslMechanism {
     /// All mechanisms, beginning with the one to prefer for passwords.
-    pub const ALL: [Self; 5] =
-        [Self::Scram(ScramHash::Sha512), Self::Scram(ScramHash::Sha256), Self::Plain, Self::OAuthBearer, Self::Gssapi];
+    pub const ALL: [Self; 5] = [
+        Self::Scram(ScramHash::Sha512),
+        Self::Scram(ScramHash::Sha256),
+        Self::Plain,
+        Self::OAuthBearer,
+        Self::Gssapi,
+    ];
 
     /// The names of all mechanisms, for messages about one that is not supported.
     pub const SUPPORTED: &str = "SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER or GSSAPI";
@@ -26,7 +31,9 @@ impl SaslMechanism {
     /// Returns the mechanism with this name, or `None` if it is not supported. As in Kafka, the case matters.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
+        Self::ALL
+            .into_iter()
+            .find(|mechanism| mechanism.name() == name)
     }
 
     /// The name in settings and in SaslHandshake.

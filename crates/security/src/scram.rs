@@ -59,7 +59,9 @@ pub struct ScramKeys {
 /// The keys appear in no log.
 impl std::fmt::Debug for ScramKeys {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ScramKeys").field("iterations", &self.iterations).finish_non_exhaustive()
+        f.debug_struct("ScramKeys")
+            .field("iterations", &self.iterations)
+            .finish_non_exhaustive()
     }
 }
 
@@ -99,7 +101,9 @@ impl ScramHash {
             Self::Sha256 => hmac::HMAC_SHA256,
             Self::Sha512 => hmac::HMAC_SHA512,
         };
-        hmac::sign(&hmac::Key::new(algorithm, key), text).as_ref().to_vec()
+        hmac::sign(&hmac::Key::new(algorithm, key), text)
+            .as_ref()
+            .to_vec()
     }
 
     fn hash(self, text: &[u8]) -> Vec<u8> {
@@ -119,7 +123,13 @@ impl ScramHash {
         };
         let mut salted = vec![0; size];
         let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
-        pbkdf2::derive(algorithm, iterations, salt, password.as_bytes(), &mut salted);
+        pbkdf2::derive(
+            algorithm,
+            iterations,
+            salt,
+            password.as_bytes(),
+            &mut salted,
+        );
         salted
     }
 
@@ -137,7 +147,12 @@ impl ScramHash {
     /// Whether the keys are those of an empty password, salted or not. This takes as long as salting a password.
     #[must_use]
     pub fn has_empty_password(self, keys: &ScramKeys) -> bool {
-        let ScramKeys { salt, iterations, stored_key, .. } = keys;
+        let ScramKeys {
+            salt,
+            iterations,
+            stored_key,
+            ..
+        } = keys;
         [Vec::new(), self.salted_password("", salt, *iterations)]
             .iter()
             .any(|salted| self.keys(salted, salt, *iterations).stored_key == *stored_key)
@@ -154,7 +169,9 @@ fn attributes(text: &str) -> impl Iterator<Item = (char, &str)> {
 }
 
 fn attribute(text: &str, wanted: char) -> Option<&str> {
-    attributes(text).find(|(name, _)| *name == wanted).map(|(_, value)| value)
+    attributes(text)
+        .find(|(name, _)| *name == wanted)
+        .map(|(_, value)| value)
 }
 
 fn text_of(message: &[u8]) -> Result<&str, ScramError> {
@@ -164,7 +181,9 @@ fn text_of(message: &[u8]) -> Result<&str, ScramError> {
 /// Whether a client's first message names a delegation token instead of a user.
 #[must_use]
 pub fn names_delegation_token(first_message: &[u8]) -> bool {
-    first_message.split(|byte| *byte == b',').any(|part| part.eq_ignore_ascii_case(TOKEN_EXTENSION.as_bytes()))
+    first_message
+        .split(|byte| *byte == b',')
+        .any(|part| part.eq_ignore_ascii_case(TOKEN_EXTENSION.as_bytes()))
 }
 
 /// A server's side of one exchange.
@@ -181,7 +200,9 @@ pub struct ScramServer {
 
 impl std::fmt::Debug for ScramServer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ScramServer").field("user", &self.user).finish_non_exhaustive()
+        f.debug_struct("ScramServer")
+            .field("user", &self.user)
+            .finish_non_exhaustive()
     }
 }
 
@@ -199,8 +220,12 @@ impl ScramServer {
         keys_of: impl FnOnce(&str) -> Option<ScramKeys>,
     ) -> Result<(Self, Vec<u8>), ScramError> {
         let text = text_of(message)?;
-        let rest = text.strip_prefix(GS2_HEADER).ok_or(ScramError::Malformed("channel binding is not supported"))?;
-        let (authorization_id, bare) = rest.split_once(',').ok_or(ScramError::Malformed("the name is missing"))?;
+        let rest = text
+            .strip_prefix(GS2_HEADER)
+            .ok_or(ScramError::Malformed("channel binding is not supported"))?;
+        let (authorization_id, bare) = rest
+            .split_once(',')
+            .ok_or(ScramError::Malformed("the name is missing"))?;
         let user = attribute(bare, 'n').ok_or(ScramError::Malformed("the name is missing"))?;
         let user = user.replace("=2C", ",").replace("=3D", "=");
         let client_nonce = attribute(bare, 'r')
@@ -208,15 +233,31 @@ impl ScramServer {
             .ok_or(ScramError::Malformed("the nonce is missing"))?;
         let acts_for = authorization_id.strip_prefix("a=").unwrap_or_default();
         if !acts_for.is_empty() && acts_for.replace("=2C", ",").replace("=3D", "=") != user {
-            return Err(ScramError::Malformed("the client wants to act for another user"));
+            return Err(ScramError::Malformed(
+                "the client wants to act for another user",
+            ));
         }
         let known = keys_of(&user).filter(|keys| keys.iterations >= ITERATIONS_MIN);
         let is_known = known.is_some();
         let keys = known.unwrap_or_else(|| ScramKeys::decoy(hash, secret, &user, &[]));
         let nonce = format!("{client_nonce}{server_nonce}");
-        let response = format!("r={nonce},s={},i={}", BASE64.encode(&keys.salt), keys.iterations);
+        let response = format!(
+            "r={nonce},s={},i={}",
+            BASE64.encode(&keys.salt),
+            keys.iterations
+        );
         let signed = format!("{bare},{response}");
-        Ok((Self { hash, user, is_known, keys, nonce, signed }, response.into_bytes()))
+        Ok((
+            Self {
+                hash,
+                user,
+                is_known,
+                keys,
+                nonce,
+                signed,
+            },
+            response.into_bytes(),
+        ))
     }
 
     /// The keys against which the client's proof will be checked.
@@ -231,22 +272,33 @@ impl ScramServer {
     /// If the proof is wrong, the user is unknown, or the message is malformed.
     pub fn finish(self, message: &[u8]) -> Result<(String, Vec<u8>), ScramError> {
         let text = text_of(message)?;
-        let (bare, proof) = text.rsplit_once(",p=").ok_or(ScramError::Malformed("the proof is missing"))?;
+        let (bare, proof) = text
+            .rsplit_once(",p=")
+            .ok_or(ScramError::Malformed("the proof is missing"))?;
         if attribute(bare, 'r') != Some(&self.nonce) {
             return Err(ScramError::Malformed("the nonce is another one"));
         }
-        let proof = BASE64.decode(proof).map_err(|_| ScramError::Malformed("the proof is not in base64"))?;
+        let proof = BASE64
+            .decode(proof)
+            .map_err(|_| ScramError::Malformed("the proof is not in base64"))?;
         let signed = format!("{},{bare}", self.signed);
         let signature = self.hash.hmac(&self.keys.stored_key, signed.as_bytes());
         if proof.len() != signature.len() {
             return Err(ScramError::InvalidCredentials);
         }
-        let client_key: Vec<u8> = proof.iter().zip(&signature).map(|(proof, signature)| proof ^ signature).collect();
+        let client_key: Vec<u8> = proof
+            .iter()
+            .zip(&signature)
+            .map(|(proof, signature)| proof ^ signature)
+            .collect();
         let found = self.hash.hash(&client_key);
         if !self.is_known || !are_equal(&found, &self.keys.stored_key) {
             return Err(ScramError::InvalidCredentials);
         }
-        let response = format!("v={}", BASE64.encode(self.hash.hmac(&self.keys.server_key, signed.as_bytes())));
+        let response = format!(
+            "v={}",
+            BASE64.encode(self.hash.hmac(&self.keys.server_key, signed.as_bytes()))
+        );
         Ok((self.user, response.into_bytes()))
     }
 }
@@ -277,14 +329,40 @@ impl ScramClient {
 
     /// Like [`begin`](Self::begin), with the id and the password of a delegation token.
     #[must_use]
-    pub fn begin_with_token(hash: ScramHash, token_id: &str, password: &str, nonce: &str) -> (Self, Vec<u8>) {
-        Self::with_extensions(hash, token_id, password, nonce, &format!(",{TOKEN_EXTENSION}"))
+    pub fn begin_with_token(
+        hash: ScramHash,
+        token_id: &str,
+        password: &str,
+        nonce: &str,
+    ) -> (Self, Vec<u8>) {
+        Self::with_extensions(
+            hash,
+            token_id,
+            password,
+            nonce,
+            &format!(",{TOKEN_EXTENSION}"),
+        )
     }
 
-    fn with_extensions(hash: ScramHash, user: &str, password: &str, nonce: &str, extensions: &str) -> (Self, Vec<u8>) {
-        let bare = format!("n={},r={nonce}{extensions}", user.replace('=', "=3D").replace(',', "=2C"));
+    fn with_extensions(
+        hash: ScramHash,
+        user: &str,
+        password: &str,
+        nonce: &str,
+        extensions: &str,
+    ) -> (Self, Vec<u8>) {
+        let bare = format!(
+            "n={},r={nonce}{extensions}",
+            user.replace('=', "=3D").replace(',', "=2C")
+        );
         let message = format!("{GS2_HEADER},{bare}").into_bytes();
-        let client = Self { hash, password: password.to_owned(), nonce: nonce.to_owned(), bare, expected: Vec::new() };
+        let client = Self {
+            hash,
+            password: password.to_owned(),
+            nonce: nonce.to_owned(),
+            bare,
+            expected: Vec::new(),
+        };
         (client, message)
     }
 
@@ -301,14 +379,24 @@ impl ScramClient {
         let iterations = attribute(text, 'i').and_then(|count| count.parse().ok());
         let iterations = iterations
             .filter(|count| (ITERATIONS_MIN..=CLIENT_ITERATIONS_MAX).contains(count))
-            .ok_or(ScramError::Malformed("the number of iterations is not acceptable"))?;
+            .ok_or(ScramError::Malformed(
+                "the number of iterations is not acceptable",
+            ))?;
         let salted = self.hash.salted_password(&self.password, &salt, iterations);
         let client_key = self.hash.hmac(&salted, b"Client Key");
         let last = format!("c={},r={nonce}", BASE64.encode(format!("{GS2_HEADER},")));
         let signed = format!("{},{text},{last}", self.bare);
-        let signature = self.hash.hmac(&self.hash.hash(&client_key), signed.as_bytes());
-        self.expected = self.hash.hmac(&self.hash.hmac(&salted, b"Server Key"), signed.as_bytes());
-        let proof: Vec<u8> = client_key.iter().zip(&signature).map(|(key, signature)| key ^ signature).collect();
+        let signature = self
+            .hash
+            .hmac(&self.hash.hash(&client_key), signed.as_bytes());
+        self.expected = self
+            .hash
+            .hmac(&self.hash.hmac(&salted, b"Server Key"), signed.as_bytes());
+        let proof: Vec<u8> = client_key
+            .iter()
+            .zip(&signature)
+            .map(|(key, signature)| key ^ signature)
+            .collect();
         Ok(format!("{last},p={}", BASE64.encode(proof)).into_bytes())
     }
 
@@ -318,9 +406,13 @@ impl ScramClient {
     /// If the server does not know the credential.
     pub fn verify(&self, message: &[u8]) -> Result<(), ScramError> {
         let text = text_of(message)?;
-        let found = attribute(text, 'v').and_then(|proof| BASE64.decode(proof).ok()).unwrap_or_default();
+        let found = attribute(text, 'v')
+            .and_then(|proof| BASE64.decode(proof).ok())
+            .unwrap_or_default();
         if self.expected.is_empty() || !are_equal(&found, &self.expected) {
-            return Err(ScramError::UntrustedServer(attribute(text, 'e').unwrap_or("wrong signature").to_owned()));
+            return Err(ScramError::UntrustedServer(
+                attribute(text, 'e').unwrap_or("wrong signature").to_owned(),
+            ));
         }
         Ok(())
     }
@@ -330,12 +422,22 @@ impl ScramClient {
 mod tests {
     use super::*;
 
-    fn exchange(hash: ScramHash, user: &str, password: &str, typed: &str) -> Result<String, ScramError> {
+    fn exchange(
+        hash: ScramHash,
+        user: &str,
+        password: &str,
+        typed: &str,
+    ) -> Result<String, ScramError> {
         let salt = b"salt of at least 16 bytes";
-        let keys = hash.keys(&hash.salted_password(password, salt, ITERATIONS_MIN), salt, ITERATIONS_MIN);
+        let keys = hash.keys(
+            &hash.salted_password(password, salt, ITERATIONS_MIN),
+            salt,
+            ITERATIONS_MIN,
+        );
         let (mut client, first) = ScramClient::begin(hash, user, typed, "client-nonce");
         let keys_of = |name: &str| (name == "a=b,c").then_some(keys);
-        let (server, challenge) = ScramServer::begin(hash, &first, "server-nonce", b"secret", keys_of)?;
+        let (server, challenge) =
+            ScramServer::begin(hash, &first, "server-nonce", b"secret", keys_of)?;
         let (user, last) = server.finish(&client.prove(&challenge)?)?;
         client.verify(&last)?;
         Ok(user)
@@ -344,26 +446,45 @@ mod tests {
     #[test]
     fn right_password_is_accepted_and_others_are_not() {
         for hash in ScramHash::ALL {
-            assert_eq!(exchange(hash, "a=b,c", "pässword", "pässword"), Ok("a=b,c".to_owned()));
-            assert_eq!(exchange(hash, "a=b,c", "password", "Password"), Err(ScramError::InvalidCredentials));
-            assert_eq!(exchange(hash, "unknown", "password", "password"), Err(ScramError::InvalidCredentials));
+            assert_eq!(
+                exchange(hash, "a=b,c", "pässword", "pässword"),
+                Ok("a=b,c".to_owned())
+            );
+            assert_eq!(
+                exchange(hash, "a=b,c", "password", "Password"),
+                Err(ScramError::InvalidCredentials)
+            );
+            assert_eq!(
+                exchange(hash, "unknown", "password", "password"),
+                Err(ScramError::InvalidCredentials)
+            );
         }
     }
 
     #[test]
     fn only_the_extension_names_a_delegation_token() {
-        let (_, first) = ScramClient::begin_with_token(ScramHash::Sha256, "id", "password", "nonce");
+        let (_, first) =
+            ScramClient::begin_with_token(ScramHash::Sha256, "id", "password", "nonce");
         assert_eq!(first, b"n,,n=id,r=nonce,tokenauth=true");
-        assert!(names_delegation_token(&first) && names_delegation_token(b"n,,n=id,r=x,a=b,tokenauth=TRUE"));
-        let (_, of_user) = ScramClient::begin(ScramHash::Sha256, "a,tokenauth=true", "password", "nonce");
-        assert!(!names_delegation_token(&of_user) && !names_delegation_token(b"n,,n=id,r=x,tokenauth=false"));
+        assert!(
+            names_delegation_token(&first)
+                && names_delegation_token(b"n,,n=id,r=x,a=b,tokenauth=TRUE")
+        );
+        let (_, of_user) =
+            ScramClient::begin(ScramHash::Sha256, "a,tokenauth=true", "password", "nonce");
+        assert!(
+            !names_delegation_token(&of_user)
+                && !names_delegation_token(b"n,,n=id,r=x,tokenauth=false")
+        );
     }
 
     #[test]
     fn keys_of_empty_passwords_are_recognized() {
         for hash in ScramHash::ALL {
             let salted = |password| hash.salted_password(password, b"salt", ITERATIONS_MIN);
-            let is_empty = |salted: &[u8]| hash.has_empty_password(&hash.keys(salted, b"salt", ITERATIONS_MIN));
+            let is_empty = |salted: &[u8]| {
+                hash.has_empty_password(&hash.keys(salted, b"salt", ITERATIONS_MIN))
+            };
             assert!(is_empty(&salted("")) && is_empty(b""));
             assert!(!is_empty(&salted(" ")));
         }
@@ -372,14 +493,17 @@ mod tests {
     /// The example of RFC 7677.
     #[test]
     fn messages_are_those_of_the_standard() {
-        let (mut client, first) = ScramClient::begin(ScramHash::Sha256, "user", "pencil", "rOprNGfwEbeRWgbNEkqO");
+        let (mut client, first) =
+            ScramClient::begin(ScramHash::Sha256, "user", "pencil", "rOprNGfwEbeRWgbNEkqO");
         assert_eq!(first, b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
         let challenge = b"r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
         let proof = client.prove(challenge).unwrap();
         let expected = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                         p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
         assert_eq!(String::from_utf8(proof).unwrap(), expected);
-        client.verify(b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=").unwrap();
+        client
+            .verify(b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=")
+            .unwrap();
         assert!(client.verify(b"e=invalid-proof").is_err());
     }
 
@@ -387,7 +511,8 @@ mod tests {
     fn unknown_user_looks_like_a_known_one() {
         let begin = |user: &str, nonce: &str| {
             let (_, first) = ScramClient::begin(ScramHash::Sha512, user, "x", nonce);
-            let (_, challenge) = ScramServer::begin(ScramHash::Sha512, &first, "n", b"secret", |_| None).unwrap();
+            let (_, challenge) =
+                ScramServer::begin(ScramHash::Sha512, &first, "n", b"secret", |_| None).unwrap();
             let text = String::from_utf8(challenge).unwrap();
             attribute(&text, 's').unwrap().to_owned()
         };
@@ -401,14 +526,27 @@ mod tests {
         let (mut client, first) = ScramClient::begin(hash, "alice", "", "nonce");
         let decoy = |user: &str| Some(ScramKeys::decoy(hash, b"secret", user, &[]));
         let (server, challenge) = ScramServer::begin(hash, &first, "n", b"secret", decoy).unwrap();
-        assert_eq!(server.finish(&client.prove(&challenge).unwrap()), Err(ScramError::InvalidCredentials));
+        assert_eq!(
+            server.finish(&client.prove(&challenge).unwrap()),
+            Err(ScramError::InvalidCredentials)
+        );
     }
 
     #[test]
     fn malformed_messages_are_refused() {
-        let begin = |message: &[u8]| ScramServer::begin(ScramHash::Sha256, message, "n", b"s", |_| None).is_ok();
+        let begin = |message: &[u8]| {
+            ScramServer::begin(ScramHash::Sha256, message, "n", b"s", |_| None).is_ok()
+        };
         assert!(begin(b"n,,n=a,r=x") && begin(b"n,a=a,n=a,r=x"));
-        for message in [&b""[..], b"y,,n=a,r=x", b"n,a=b,n=a,r=x", b"n,,r=x", b"n,,n=a", b"n,,n=a,r=", b"\xff"] {
+        for message in [
+            &b""[..],
+            b"y,,n=a,r=x",
+            b"n,a=b,n=a,r=x",
+            b"n,,r=x",
+            b"n,,n=a",
+            b"n,,n=a,r=",
+            b"\xff",
+        ] {
             assert!(!begin(message), "{message:?}");
         }
     }

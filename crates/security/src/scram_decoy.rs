@@ -14,11 +14,18 @@ impl ScramKeys {
         let random = (0_u32..).flat_map(|block| hash.hmac(&seed, &block.to_be_bytes()));
         let model = models.get(usize::from(seed[0]) % models.len().max(1));
         let salt = match model {
-            Some((salt, _)) if !salt.iter().all(|byte| DIGITS.contains(byte)) => random.take(salt.len()).collect(),
+            Some((salt, _)) if !salt.iter().all(|byte| DIGITS.contains(byte)) => {
+                random.take(salt.len()).collect()
+            }
             _ => salt_of_java(random),
         };
         let iterations = model.map_or(ITERATIONS_MIN, |(_, iterations)| *iterations);
-        Self { salt, iterations, stored_key: Vec::new(), server_key: Vec::new() }
+        Self {
+            salt,
+            iterations,
+            stored_key: Vec::new(),
+            server_key: Vec::new(),
+        }
     }
 }
 
@@ -47,14 +54,22 @@ mod tests {
 
     #[test]
     fn decoys_have_the_forms_of_real_credentials() {
-        let models: [(&[u8], u32); 2] = [(&[0xff; 64], 8192), (b"1k2j3h4g5f6d7s8a9q0w1e2r3t", 4096)];
+        let models: [(&[u8], u32); 2] =
+            [(&[0xff; 64], 8192), (b"1k2j3h4g5f6d7s8a9q0w1e2r3t", 4096)];
         let form = |number: u32| {
             let keys = ScramKeys::decoy(ScramHash::Sha256, b"secret", &number.to_string(), &models);
-            (keys.salt.iter().all(|byte| DIGITS.contains(byte)), keys.salt.len(), keys.iterations)
+            (
+                keys.salt.iter().all(|byte| DIGITS.contains(byte)),
+                keys.salt.len(),
+                keys.iterations,
+            )
         };
         let mut forms: BTreeSet<_> = (0..50).map(form).collect();
         // One of Java's salts in 60 is shorter.
         forms.remove(&(true, 24, 4096));
-        assert_eq!(forms, BTreeSet::from([(false, 64, 8192), (true, 25, 4096), (true, 26, 4096)]));
+        assert_eq!(
+            forms,
+            BTreeSet::from([(false, 64, 8192), (true, 25, 4096), (true, 26, 4096)])
+        );
     }
 }

@@ -22,19 +22,29 @@ impl Session {
     /// A session that lasts as long as the connection.
     #[must_use]
     pub fn of(principal: Principal) -> Self {
-        Self { principal, ends_at: None, is_token_authenticated: false }
+        Self {
+            principal,
+            ends_at: None,
+            is_token_authenticated: false,
+        }
     }
 
     /// A session that ends at a certain time, unless the client authenticates again before.
     #[must_use]
     pub fn until(principal: Principal, ends_at: Instant) -> Self {
-        Self { ends_at: Some(ends_at), ..Self::of(principal) }
+        Self {
+            ends_at: Some(ends_at),
+            ..Self::of(principal)
+        }
     }
 
     /// Marks whether the client has logged in with a delegation token.
     #[must_use]
     pub fn token_authenticated(self, is_token_authenticated: bool) -> Self {
-        Self { is_token_authenticated, ..self }
+        Self {
+            is_token_authenticated,
+            ..self
+        }
     }
 
     /// Whether the client has logged in with a delegation token, so that it may not manage tokens.
@@ -75,6 +85,9 @@ mod tests {
         assert!(Session::until(alice.clone(), now).has_ended(now));
         assert!(!Session::until(alice, now + Duration::from_secs(60)).has_ended(now));
         assert!(!Session::anonymous().has_ended(now));
-        assert_eq!(Session::anonymous().principal().to_string(), "User:ANONYMOUS");
+        assert_eq!(
+            Session::anonymous().principal().to_string(),
+            "User:ANONYMOUS"
+        );
     }
 }

@@ -37,8 +37,15 @@ impl ArchivingRecords {
     /// The share partitions that have offsets in the delivery state "archiving".
     pub fn share_partitions(&self) -> impl Iterator<Item = &SharePartitionKey> {
         let is_archiving = |state: &StoredState| {
-            state.share_state().state_batches.iter().any(|batch| batch.delivery_state == ARCHIVING)
+            state
+                .share_state()
+                .state_batches
+                .iter()
+                .any(|batch| batch.delivery_state == ARCHIVING)
         };
-        self.states.iter().filter(move |(_, state)| is_archiving(state)).map(|(key, _)| key)
+        self.states
+            .iter()
+            .filter(move |(_, state)| is_archiving(state))
+            .map(|(key, _)| key)
     }
 }

@@ -42,18 +42,23 @@ pub(crate) struct StateBatches(Vec<StateBatch>);
 impl StateBatches {
     /// Combines batches in any order, without the offsets below `start_offset`.
     pub(crate) fn combined(batches: Vec<StateBatch>, start_offset: i64) -> Self {
-        let are_apart =
-            |pair: &[StateBatch]| pair[0].last_offset < pair[1].first_offset && !pair[0].is_continued_by(pair[1]);
-        let mut combined = if batches.iter().all(|batch| !batch.is_empty()) && batches.windows(2).all(are_apart) {
-            Self(batches)
-        } else {
-            let mut sorted = batches;
-            // In this order, most batches are added near the end, which moves few others.
-            sorted.sort_unstable_by_key(|batch| batch.first_offset);
-            let mut combined = Self::default();
-            sorted.into_iter().filter(|batch| !batch.is_empty()).for_each(|batch| combined.add(batch));
-            combined
+        let are_apart = |pair: &[StateBatch]| {
+            pair[0].last_offset < pair[1].first_offset && !pair[0].is_continued_by(pair[1])
         };
+        let mut combined =
+            if batches.iter().all(|batch| !batch.is_empty()) && batches.windows(2).all(are_apart) {
+                Self(batches)
+            } else {
+                let mut sorted = batches;
+                // In this order, most batches are added near the end, which moves few others.
+                sorted.sort_unstable_by_key(|batch| batch.first_offset);
+                let mut combined = Self::default();
+                sorted
+                    .into_iter()
+                    .filter(|batch| !batch.is_empty())
+                    .for_each(|batch| combined.add(batch));
+                combined
+            };
         combined.remove_below(start_offset);
         combined
     }
@@ -78,13 +83,23 @@ impl StateBatches {
 
     /// The number of offsets whose delivery is complete.
     pub(crate) fn complete_count(&self) -> i32 {
-        let complete = self.0.iter().filter(|batch| COMPLETE.contains(&batch.delivery_state));
-        let counts = complete.map(|batch| batch.last_offset.abs_diff(batch.first_offset).saturating_add(1));
+        let complete = self
+            .0
+            .iter()
+            .filter(|batch| COMPLETE.contains(&batch.delivery_state));
+        let counts = complete.map(|batch| {
+            batch
+                .last_offset
+                .abs_diff(batch.first_offset)
+                .saturating_add(1)
+        });
         i32::try_from(counts.fold(0, u64::saturating_add)).unwrap_or(i32::MAX)
     }
 
     fn remove_below(&mut self, start_offset: i64) {
-        let below = self.0.partition_point(|batch| batch.last_offset < start_offset);
+        let below = self
+            .0
+            .partition_point(|batch| batch.last_offset < start_offset);
         self.0.drain(..below);
         if let Some(first) = self.0.first_mut() {
             first.first_offset = first.first_offset.max(start_offset);
@@ -93,7 +108,9 @@ impl StateBatches {
 
     /// Adds a batch that is not empty.
     fn add(&mut self, new: StateBatch) {
-        let mut index = self.0.partition_point(|batch| batch.last_offset < new.first_offset);
+        let mut index = self
+            .0
+            .partition_point(|batch| batch.last_offset < new.first_offset);
         let mut first_offset = new.first_offset;
         // Each round settles the offsets from `first_offset` to the next boundary. `index` is the first batch that ends
         // there or later.
@@ -103,13 +120,29 @@ impl StateBatches {
                     let last_offset = old.last_offset.min(new.last_offset);
                     if old.rank() < new.rank() {
                         index = self.cut_out(index, first_offset, last_offset);
-                        index = self.insert(index, StateBatch { first_offset, last_offset, ..new });
+                        index = self.insert(
+                            index,
+                            StateBatch {
+                                first_offset,
+                                last_offset,
+                                ..new
+                            },
+                        );
                     }
                     last_offset
                 }
                 next => {
-                    let last_offset = next.map_or(new.last_offset, |next| new.last_offset.min(next.first_offset - 1));
-                    index = self.insert(index, StateBatch { first_offset, last_offset, ..new });
+                    let last_offset = next.map_or(new.last_offset, |next| {
+                        new.last_offset.min(next.first_offset - 1)
+                    });
+                    index = self.insert(
+                        index,
+                        StateBatch {
+                            first_offset,
+                            last_offset,
+                            ..new
+                        },
+                    );
                     last_offset
                 }
             };
@@ -126,19 +159,33 @@ impl StateBatches {
     /// Removes a range of offsets from the batch at `index`, which contains it. Returns the index of the gap.
     fn cut_out(&mut self, index: usize, first_offset: i64, last_offset: i64) -> usize {
         let old = self.0[index];
-        let before = (old.first_offset < first_offset).then(|| StateBatch { last_offset: first_offset - 1, ..old });
-        let after = (last_offset < old.last_offset).then(|| StateBatch { first_offset: last_offset + 1, ..old });
-        self.0.splice(index..=index, before.into_iter().chain(after));
+        let before = (old.first_offset < first_offset).then(|| StateBatch {
+            last_offset: first_offset - 1,
+            ..old
+        });
+        let after = (last_offset < old.last_offset).then(|| StateBatch {
+            first_offset: last_offset + 1,
+            ..old
+        });
+        self.0
+            .splice(index..=index, before.into_iter().chain(after));
         index + usize::from(before.is_some())
     }
 
     /// Inserts a batch into the gap at `index`, and merges it with its neighbours. Returns the index of the batch with
     /// its offsets.
     fn insert(&mut self, index: usize, mut batch: StateBatch) -> usize {
-        if self.0.get(index).is_some_and(|next| batch.is_continued_by(*next)) {
+        if self
+            .0
+            .get(index)
+            .is_some_and(|next| batch.is_continued_by(*next))
+        {
             batch.last_offset = self.0.remove(index).last_offset;
         }
-        match index.checked_sub(1).filter(|previous| self.0[*previous].is_continued_by(batch)) {
+        match index
+            .checked_sub(1)
+            .filter(|previous| self.0[*previous].is_continued_by(batch))
+        {
             Some(previous) => {
                 self.0[previous].last_offset = batch.last_offset;
                 previous

@@ -21,9 +21,21 @@ pub struct SharePartitionKey {
 impl SharePartitionKey {
     /// Creates the key of a partition in a group.
     #[must_use]
-    pub fn new(group_id: impl Into<Arc<str>>, topic_id: TopicId, partition: PartitionIndex) -> Self {
-        let key = Self { hash: 0, topic_id, partition, group_id: group_id.into() };
-        Self { hash: key_hash(&key.to_string()), ..key }
+    pub fn new(
+        group_id: impl Into<Arc<str>>,
+        topic_id: TopicId,
+        partition: PartitionIndex,
+    ) -> Self {
+        let key = Self {
+            hash: 0,
+            topic_id,
+            partition,
+            group_id: group_id.into(),
+        };
+        Self {
+            hash: key_hash(&key.to_string()),
+            ..key
+        }
     }
 
     /// Parses a coordinator key. The group id may contain colons. Returns `None` if a part is missing or malformed.
@@ -34,8 +46,14 @@ impl SharePartitionKey {
         let (group_id, topic_id) = rest.rsplit_once(':')?;
         // Java's decoder accepts base64 with its padding, too.
         let topic_id = topic_id.strip_suffix("==").unwrap_or(topic_id);
-        let (topic_id, partition) = (TopicId(topic_id.parse().ok()?), PartitionIndex(partition.parse().ok()?));
-        group_id.chars().any(|character| character > ' ').then(|| Self::new(group_id, topic_id, partition))
+        let (topic_id, partition) = (
+            TopicId(topic_id.parse().ok()?),
+            PartitionIndex(partition.parse().ok()?),
+        );
+        group_id
+            .chars()
+            .any(|character| character > ' ')
+            .then(|| Self::new(group_id, topic_id, partition))
     }
 
     /// The id of the share group.
@@ -77,7 +95,10 @@ mod tests {
     #[test]
     fn coordinator_keys_are_parsed_from_the_right() {
         let key = SharePartitionKey::parse(&format!("a:b:{TOPIC}:7")).unwrap();
-        assert_eq!((&**key.group_id(), key.partition()), ("a:b", PartitionIndex(7)));
+        assert_eq!(
+            (&**key.group_id(), key.partition()),
+            ("a:b", PartitionIndex(7))
+        );
         assert_eq!(key.to_string(), format!("a:b:{TOPIC}:7"));
     }
 
@@ -85,14 +106,29 @@ mod tests {
     fn all_spellings_of_a_key_have_one_coordinator() {
         // Kafka 4.3.1 chooses this partition.
         let expected = 42;
-        for text in [format!("g:{TOPIC}:7"), format!("g:{TOPIC}:+07"), format!("g:{TOPIC}==:7::")] {
-            assert_eq!(SharePartitionKey::parse(&text).unwrap().state_partition(50), expected, "{text}");
+        for text in [
+            format!("g:{TOPIC}:7"),
+            format!("g:{TOPIC}:+07"),
+            format!("g:{TOPIC}==:7::"),
+        ] {
+            assert_eq!(
+                SharePartitionKey::parse(&text).unwrap().state_partition(50),
+                expected,
+                "{text}"
+            );
         }
     }
 
     #[test]
     fn malformed_keys_are_refused() {
-        for text in ["", "g", "g:topic:0", &format!("{TOPIC}:0"), &format!(" :{TOPIC}:0"), &format!("g:{TOPIC}:x")] {
+        for text in [
+            "",
+            "g",
+            "g:topic:0",
+            &format!("{TOPIC}:0"),
+            &format!(" :{TOPIC}:0"),
+            &format!("g:{TOPIC}:x"),
+        ] {
             assert_eq!(SharePartitionKey::parse(text), None, "{text}");
         }
     }

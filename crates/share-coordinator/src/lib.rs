@@ -25,8 +25,8 @@ pub use batches::StateBatch;
 pub use config::ShareCoordinatorConfig;
 pub use key::SharePartitionKey;
 pub use operations::{
-    InitialState, ShareState, ShareStateError, StateSummary, StateUpdate, UNINITIALIZED_DELIVERY_COMPLETE_COUNT,
-    UNINITIALIZED_START_OFFSET,
+    InitialState, ShareState, ShareStateError, StateSummary, StateUpdate,
+    UNINITIALIZED_DELIVERY_COMPLETE_COUNT, UNINITIALIZED_START_OFFSET,
 };
 pub use service::{ShareCoordinator, StateFuture};
 pub use shard::TopicView;

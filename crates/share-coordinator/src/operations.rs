@@ -46,13 +46,18 @@ impl StateUpdate {
     /// An update that leaves the state as it is. It is still fenced and committed like any other. It repeats the
     /// delivery complete count, because the coordinator of Kafka 4.3 stores whichever it gets.
     #[must_use]
-    pub fn empty(state_epoch: i32, leader_epoch: LeaderEpoch, delivery_complete_count: Option<i32>) -> Self {
+    pub fn empty(
+        state_epoch: i32,
+        leader_epoch: LeaderEpoch,
+        delivery_complete_count: Option<i32>,
+    ) -> Self {
         Self {
             state_epoch,
             leader_epoch,
             is_epoch_current: true,
             start_offset: UNINITIALIZED_START_OFFSET,
-            delivery_complete_count: delivery_complete_count.unwrap_or(UNINITIALIZED_DELIVERY_COMPLETE_COUNT),
+            delivery_complete_count: delivery_complete_count
+                .unwrap_or(UNINITIALIZED_DELIVERY_COMPLETE_COUNT),
             state_batches: Vec::new(),
         }
     }
@@ -76,12 +81,19 @@ impl ShareState {
     /// Removes the offsets from `end` on. If there were any, returns how many of the others from the start offset on
     /// are acknowledged or archived.
     pub fn truncate(&mut self, end: i64) -> Option<i32> {
-        if self.start_offset <= end && self.state_batches.last().is_none_or(|last| last.last_offset < end) {
+        if self.start_offset <= end
+            && self
+                .state_batches
+                .last()
+                .is_none_or(|last| last.last_offset < end)
+        {
             return None;
         }
-        let mut batches = StateBatches::combined(std::mem::take(&mut self.state_batches), self.start_offset);
+        let mut batches =
+            StateBatches::combined(std::mem::take(&mut self.state_batches), self.start_offset);
         batches.remove_from(end);
-        (self.start_offset, self.state_batches) = (self.start_offset.min(end), batches.as_slice().to_vec());
+        (self.start_offset, self.state_batches) =
+            (self.start_offset.min(end), batches.as_slice().to_vec());
         Some(batches.complete_count())
     }
 }
@@ -124,9 +136,12 @@ pub struct ShareStateError {
 }
 
 impl ShareStateError {
-    pub(crate) const NEGATIVE_PARTITION: Self = Self::invalid("The partition id cannot be a negative number.");
-    pub(crate) const NEGATIVE_LEADER_EPOCH: Self = Self::invalid("The leader epoch cannot be a negative number.");
-    pub(crate) const NEGATIVE_STATE_EPOCH: Self = Self::invalid("The state epoch cannot be a negative number.");
+    pub(crate) const NEGATIVE_PARTITION: Self =
+        Self::invalid("The partition id cannot be a negative number.");
+    pub(crate) const NEGATIVE_LEADER_EPOCH: Self =
+        Self::invalid("The leader epoch cannot be a negative number.");
+    pub(crate) const NEGATIVE_STATE_EPOCH: Self =
+        Self::invalid("The state epoch cannot be a negative number.");
     pub(crate) const EMPTY_BATCH: Self =
         Self::invalid("The last offset of a state batch cannot be below its first offset.");
     pub(crate) const READ_UNINITIALIZED: Self =
@@ -145,13 +160,18 @@ impl ShareStateError {
         ErrorCode::CoordinatorLoadInProgress,
         "The coordinator has used up its memory. See memory.limit.bytes of the broker.",
     );
-    pub(crate) const UNKNOWN_PARTITION: Self =
-        Self::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.");
+    pub(crate) const UNKNOWN_PARTITION: Self = Self::new(
+        ErrorCode::UnknownTopicOrPartition,
+        "This server does not host this topic-partition.",
+    );
 
     /// Creates an error with a fixed message.
     #[must_use]
     pub const fn new(code: ErrorCode, message: &'static str) -> Self {
-        Self { code, message: Cow::Borrowed(message) }
+        Self {
+            code,
+            message: Cow::Borrowed(message),
+        }
     }
 
     const fn invalid(message: &'static str) -> Self {
@@ -162,11 +182,20 @@ impl ShareStateError {
     pub(crate) fn unable_to(action: &str, error: CoordinatorError) -> Self {
         let cause = match error {
             CoordinatorError::NotCoordinator => "This is not the correct coordinator.",
-            CoordinatorError::LoadInProgress => "The coordinator is loading and hence can't process requests.",
-            CoordinatorError::NotAvailable | CoordinatorError::ShuttingDown => "The coordinator is not available.",
-            CoordinatorError::RecordsTooLarge => "The state is larger than max.message.bytes of __share_group_state.",
+            CoordinatorError::LoadInProgress => {
+                "The coordinator is loading and hence can't process requests."
+            }
+            CoordinatorError::NotAvailable | CoordinatorError::ShuttingDown => {
+                "The coordinator is not available."
+            }
+            CoordinatorError::RecordsTooLarge => {
+                "The state is larger than max.message.bytes of __share_group_state."
+            }
             CoordinatorError::Refused(_) => "The log has refused the record.",
         };
-        Self { code: error.error_code(), message: format!("Unable to {action}: {cause}").into() }
+        Self {
+            code: error.error_code(),
+            message: format!("Unable to {action}: {cause}").into(),
+        }
     }
 }

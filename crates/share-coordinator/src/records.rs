@@ -5,7 +5,8 @@ use dohle_coordinator_runtime::ReplayError;
 use dohle_model::{LeaderEpoch, PartitionIndex, TopicId};
 use dohle_protocol::records::decode_versioned;
 use dohle_protocol::records::share::{
-    ShareSnapshotKey, ShareSnapshotValue, ShareUpdateKey, ShareUpdateValue, share_snapshot_value, share_update_value,
+    ShareSnapshotKey, ShareSnapshotValue, ShareUpdateKey, ShareUpdateValue, share_snapshot_value,
+    share_update_value,
 };
 use dohle_protocol::{DecodeError, Message, Reader, Writer};
 
@@ -98,7 +99,10 @@ impl ShareRecord {
                 delivery_complete_count: snapshot.delivery_complete_count,
                 create_timestamp: snapshot.create_timestamp_ms,
                 write_timestamp: snapshot.write_timestamp_ms,
-                state_batches: converted!(snapshot.state_batches.as_slice(), share_snapshot_value::StateBatch),
+                state_batches: converted!(
+                    snapshot.state_batches.as_slice(),
+                    share_snapshot_value::StateBatch
+                ),
                 offsets_epoch: snapshot.offsets_epoch.map_or(-1, |epoch| epoch.0),
             }
             .encode(value, VERSION),
@@ -107,7 +111,10 @@ impl ShareRecord {
                 leader_epoch: update.leader_epoch.0,
                 start_offset: update.start_offset,
                 delivery_complete_count: update.delivery_complete_count,
-                state_batches: converted!(update.state_batches.as_slice(), share_update_value::StateBatch),
+                state_batches: converted!(
+                    update.state_batches.as_slice(),
+                    share_update_value::StateBatch
+                ),
                 offsets_epoch: update.offsets_epoch.map_or(-1, |epoch| epoch.0),
             }
             .encode(value, VERSION),
@@ -120,14 +127,22 @@ impl ShareRecord {
     pub(crate) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Self, ReplayError> {
         let mut reader = Reader::new(key);
         let value = match (reader.int16()?, value) {
-            (ShareSnapshotKey::TYPE, Some(value)) => RecordValue::Snapshot(snapshot(decode_value(value)?)),
+            (ShareSnapshotKey::TYPE, Some(value)) => {
+                RecordValue::Snapshot(snapshot(decode_value(value)?))
+            }
             (ShareSnapshotKey::TYPE, None) => RecordValue::Tombstone,
-            (ShareUpdateKey::TYPE, Some(value)) => RecordValue::Update(update(decode_value(value)?)),
+            (ShareUpdateKey::TYPE, Some(value)) => {
+                RecordValue::Update(update(decode_value(value)?))
+            }
             (kind, _) => return Err(ReplayError::UnknownType(kind)),
         };
         // Both types of keys have the same fields.
         let key = ShareSnapshotKey::decode(&mut reader, VERSION)?;
-        let key = SharePartitionKey::new(key.group_id, TopicId(key.topic_id), PartitionIndex(key.partition));
+        let key = SharePartitionKey::new(
+            key.group_id,
+            TopicId(key.topic_id),
+            PartitionIndex(key.partition),
+        );
         Ok(Self { key, value })
     }
 }
@@ -149,7 +164,10 @@ fn snapshot(value: ShareSnapshotValue) -> ShareSnapshot {
         delivery_complete_count: value.delivery_complete_count,
         create_timestamp_ms: value.create_timestamp,
         write_timestamp_ms: value.write_timestamp,
-        state_batches: StateBatches::combined(converted!(value.state_batches, StateBatch), value.start_offset),
+        state_batches: StateBatches::combined(
+            converted!(value.state_batches, StateBatch),
+            value.start_offset,
+        ),
         offsets_epoch: (value.offsets_epoch >= 0).then_some(LeaderEpoch(value.offsets_epoch)),
     }
 }
@@ -160,7 +178,10 @@ fn update(value: ShareUpdateValue) -> ShareUpdate {
         leader_epoch: LeaderEpoch(value.leader_epoch),
         start_offset: value.start_offset,
         delivery_complete_count: value.delivery_complete_count,
-        state_batches: StateBatches::combined(converted!(value.state_batches, StateBatch), value.start_offset),
+        state_batches: StateBatches::combined(
+            converted!(value.state_batches, StateBatch),
+            value.start_offset,
+        ),
         offsets_epoch: (value.offsets_epoch >= 0).then_some(LeaderEpoch(value.offsets_epoch)),
     }
 }

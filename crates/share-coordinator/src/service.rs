@@ -12,8 +12,8 @@ use dohle_seams::Environment;
 
 use crate::shard::{Operation, ShareRequest, ShareShard, StateResponder};
 use crate::{
-    InitialState, ShareCoordinatorConfig, SharePartitionKey, ShareState, ShareStateError, StateSummary, StateUpdate,
-    TopicView,
+    InitialState, ShareCoordinatorConfig, SharePartitionKey, ShareState, ShareStateError,
+    StateSummary, StateUpdate, TopicView,
 };
 
 /// The topic that stores the state of share partitions.
@@ -38,7 +38,9 @@ pub struct ShareCoordinator(Arc<Shared>);
 
 impl fmt::Debug for ShareCoordinator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ShareCoordinator").field("runtime", &self.0.runtime).finish_non_exhaustive()
+        f.debug_struct("ShareCoordinator")
+            .field("runtime", &self.0.runtime)
+            .finish_non_exhaustive()
     }
 }
 
@@ -61,9 +63,15 @@ impl ShareCoordinator {
             budget: config.budget.clone(),
         };
         let (shard_config, shard_topics) = (Arc::clone(&config), Arc::clone(&topics));
-        let new_shard = move |_| ShareShard::new(Arc::clone(&shard_config), Arc::clone(&shard_topics));
+        let new_shard =
+            move |_| ShareShard::new(Arc::clone(&shard_config), Arc::clone(&shard_topics));
         let runtime = CoordinatorRuntime::new(runtime_config, logs, environment, new_shard);
-        Self(Arc::new(Shared { config, runtime, topics, partition_count: OnceLock::new() }))
+        Self(Arc::new(Shared {
+            config,
+            runtime,
+            topics,
+            partition_count: OnceLock::new(),
+        }))
     }
 
     /// Loads a partition of `__share_group_state` after this broker became its leader. Must be called in the order of
@@ -94,7 +102,9 @@ impl ShareCoordinator {
     pub fn partition_for(&self, key: &SharePartitionKey) -> i32 {
         let shared = &self.0;
         let count = shared.partition_count.get().copied().or_else(|| {
-            let count = i32::try_from(shared.topics.state_partition_count()?).ok().filter(|count| *count > 0)?;
+            let count = i32::try_from(shared.topics.state_partition_count()?)
+                .ok()
+                .filter(|count| *count > 0)?;
             Some(*shared.partition_count.get_or_init(|| count))
         });
         key.state_partition(count.unwrap_or(shared.config.topic_partitions.max(1)))
@@ -102,19 +112,29 @@ impl ShareCoordinator {
 
     /// Replaces the state of a share partition. Fails with `FENCED_STATE_EPOCH` if its state epoch is higher.
     pub fn initialize(&self, key: SharePartitionKey, state: InitialState) -> StateFuture<()> {
-        self.operate("initialize share group state", key, |responder| Operation::Initialize(state, responder))
+        self.operate("initialize share group state", key, |responder| {
+            Operation::Initialize(state, responder)
+        })
     }
 
     /// Reads the state for the leader of the partition, and fences earlier leaders. Fails with `FENCED_LEADER_EPOCH` if
     /// a later one has read it, and with `INVALID_REQUEST` if it is not initialized.
-    pub fn read(&self, key: SharePartitionKey, leader_epoch: LeaderEpoch) -> StateFuture<ShareState> {
-        self.operate("read share group state", key, |responder| Operation::Read(leader_epoch, responder))
+    pub fn read(
+        &self,
+        key: SharePartitionKey,
+        leader_epoch: LeaderEpoch,
+    ) -> StateFuture<ShareState> {
+        self.operate("read share group state", key, |responder| {
+            Operation::Read(leader_epoch, responder)
+        })
     }
 
     /// Changes the state. Fails like [`Self::read`], and with `FENCED_STATE_EPOCH` if it was initialized again in the
     /// meantime.
     pub fn write(&self, key: SharePartitionKey, update: StateUpdate) -> StateFuture<()> {
-        self.operate("write share group state", key, |responder| Operation::Write(update, responder))
+        self.operate("write share group state", key, |responder| {
+            Operation::Write(update, responder)
+        })
     }
 
     /// Deletes the state, if there is one.
@@ -124,13 +144,21 @@ impl ShareCoordinator {
 
     /// Reads the summary of the state, or [`StateSummary::UNINITIALIZED`].
     pub fn read_summary(&self, key: SharePartitionKey) -> StateFuture<StateSummary> {
-        self.operate("read share group state summary", key, Operation::ReadSummary)
+        self.operate(
+            "read share group state summary",
+            key,
+            Operation::ReadSummary,
+        )
     }
 
     /// Removes the state of the topics that the [`TopicView`] no longer has. A shard that cannot do so now does it once
     /// it is loaded, or when it next prunes its log.
     pub async fn on_topics_deleted(&self) {
-        let replies = self.0.runtime.request_all(ShareRequest::RemoveDeletedTopics).await;
+        let replies = self
+            .0
+            .runtime
+            .request_all(ShareRequest::RemoveDeletedTopics)
+            .await;
         for error in replies.into_iter().filter_map(Result::err) {
             tracing::debug!(%error, "the share state of deleted topics will be removed later");
         }
@@ -139,7 +167,10 @@ impl ShareCoordinator {
     /// Moves back the share partitions that are beyond new truncations. A shard that is loaded later finds them in the
     /// [`TopicView`].
     pub async fn on_truncated(&self, truncations: &Arc<Truncations>) {
-        self.0.runtime.request_all(|responder| ShareRequest::Truncated(Arc::clone(truncations), responder)).await;
+        self.0
+            .runtime
+            .request_all(|responder| ShareRequest::Truncated(Arc::clone(truncations), responder))
+            .await;
     }
 
     fn operate<T: Send + 'static>(
@@ -149,8 +180,14 @@ impl ShareCoordinator {
         operation: impl FnOnce(StateResponder<T>) -> Operation,
     ) -> StateFuture<T> {
         let partition = self.partition_for(&key);
-        let reply = self.0.runtime.request(partition, |responder| ShareRequest::Operate(key, operation(responder)));
-        StateFuture { reply, action, map: |output| output }
+        let reply = self.0.runtime.request(partition, |responder| {
+            ShareRequest::Operate(key, operation(responder))
+        });
+        StateFuture {
+            reply,
+            action,
+            map: |output| output,
+        }
     }
 }
 
@@ -177,6 +214,10 @@ impl<T> Future for StateFuture<T> {
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let Self { reply, action, map } = self.get_mut();
         let reply = Pin::new(reply).poll(context);
-        reply.map(|reply| reply.map_err(|error| ShareStateError::unable_to(action, error))?.map(*map))
+        reply.map(|reply| {
+            reply
+                .map_err(|error| ShareStateError::unable_to(action, error))?
+                .map(*map)
+        })
     }
 }

@@ -16,8 +16,8 @@ use dohle_protocol::mirrors::Truncations;
 use crate::records::{RecordValue, ShareRecord, ShareUpdate};
 use crate::state::{self, StoredState};
 use crate::{
-    InitialState, ShareCoordinatorConfig, SharePartitionKey, ShareState, ShareStateError, StateSummary, StateUpdate,
-    UNINITIALIZED_START_OFFSET,
+    InitialState, ShareCoordinatorConfig, SharePartitionKey, ShareState, ShareStateError,
+    StateSummary, StateUpdate, UNINITIALIZED_START_OFFSET,
 };
 
 const TRUNCATION_RECHECK_DELAY: Duration = Duration::from_millis(500);
@@ -101,20 +101,34 @@ impl ShareShard {
         }
     }
 
-    fn operate(&mut self, key: SharePartitionKey, operation: Operation, now_ms: i64, effects: &mut Effects<Self>) {
+    fn operate(
+        &mut self,
+        key: SharePartitionKey,
+        operation: Operation,
+        now_ms: i64,
+        effects: &mut Effects<Self>,
+    ) {
         let is_initialization = matches!(operation, Operation::Initialize(..));
         let value = match operation {
-            Operation::Initialize(state, responder) => {
-                answer(self.initialize(&key, state, now_ms, &mut effects.memory), responder, effects)
+            Operation::Initialize(state, responder) => answer(
+                self.initialize(&key, state, now_ms, &mut effects.memory),
+                responder,
+                effects,
+            ),
+            Operation::Read(epoch, responder) => {
+                answer(self.read(&key, epoch, now_ms), responder, effects)
             }
-            Operation::Read(epoch, responder) => answer(self.read(&key, epoch, now_ms), responder, effects),
             Operation::Write(update, responder) => {
                 // Acknowledgements are never refused, because they are what lets the batches shrink again.
-                effects.memory.take(size_of_val(update.state_batches.as_slice()));
+                effects
+                    .memory
+                    .take(size_of_val(update.state_batches.as_slice()));
                 answer(self.write(&key, update, now_ms), responder, effects)
             }
             Operation::Delete(responder) => answer(self.delete(&key), responder, effects),
-            Operation::ReadSummary(responder) => answer(self.read_summary(&key), responder, effects),
+            Operation::ReadSummary(responder) => {
+                answer(self.read_summary(&key), responder, effects)
+            }
         };
         if let Some(value) = value {
             // If a power cut takes any other record, jobs are only repeated. Without one of these, the group would skip
@@ -125,7 +139,10 @@ impl ShareShard {
                 self.unflushed.insert(key.clone(), self.flush_count);
             }
             self.unapplied.insert(key.clone());
-            effects.append(ShareRecord { key: key.clone(), value });
+            effects.append(ShareRecord {
+                key: key.clone(),
+                value,
+            });
         }
 
         if let Some(number) = self.unflushed.get(&key) {
@@ -135,7 +152,9 @@ impl ShareShard {
     }
 
     fn lacks_start_offset(&self, key: &SharePartitionKey) -> bool {
-        self.states.get(key).is_none_or(|state| state.summary().start_offset == UNINITIALIZED_START_OFFSET)
+        self.states
+            .get(key)
+            .is_none_or(|state| state.summary().start_offset == UNINITIALIZED_START_OFFSET)
     }
 
     // The operations check their conditions in Kafka's order, which decides about the error if several fail.
@@ -150,31 +169,50 @@ impl ShareShard {
         not_negative(key.partition().0, ShareStateError::NEGATIVE_PARTITION)?;
         not_negative(state.state_epoch, ShareStateError::NEGATIVE_STATE_EPOCH)?;
         let earlier = self.states.get(key);
-        earlier.map_or(Ok(()), |earlier| earlier.check_state_epoch(state.state_epoch))?;
+        earlier.map_or(Ok(()), |earlier| {
+            earlier.check_state_epoch(state.state_epoch)
+        })?;
         self.check_exists(key)?;
         // The group exists by now. Its own coordinator refuses new ones.
         if earlier.is_none() && !memory.try_take(Growth::Joining, key_bytes(key)) {
             return Err(ShareStateError::NO_MEMORY);
         }
-        let snapshot = StoredState::initial_snapshot(earlier, state, self.leader_epoch(key), now_ms);
+        let snapshot =
+            StoredState::initial_snapshot(earlier, state, self.leader_epoch(key), now_ms);
         Ok(((), Some(RecordValue::Snapshot(snapshot))))
     }
 
-    fn read(&self, key: &SharePartitionKey, leader_epoch: LeaderEpoch, now_ms: i64) -> Decision<ShareState> {
+    fn read(
+        &self,
+        key: &SharePartitionKey,
+        leader_epoch: LeaderEpoch,
+        now_ms: i64,
+    ) -> Decision<ShareState> {
         not_negative(key.partition().0, ShareStateError::NEGATIVE_PARTITION)?;
         not_negative(leader_epoch.0, ShareStateError::NEGATIVE_LEADER_EPOCH)?;
-        let state = self.states.get(key).ok_or(ShareStateError::READ_UNINITIALIZED)?;
+        let state = self
+            .states
+            .get(key)
+            .ok_or(ShareStateError::READ_UNINITIALIZED)?;
         state.check_leader_epoch(leader_epoch)?;
         self.check_exists(key)?;
-        let value = state.update_for_read(leader_epoch).map(|update| self.record_for(state, update, now_ms));
+        let value = state
+            .update_for_read(leader_epoch)
+            .map(|update| self.record_for(state, update, now_ms));
         Ok((state.share_state(), value))
     }
 
     fn write(&self, key: &SharePartitionKey, update: StateUpdate, now_ms: i64) -> Decision<()> {
         not_negative(key.partition().0, ShareStateError::NEGATIVE_PARTITION)?;
-        not_negative(update.leader_epoch.0, ShareStateError::NEGATIVE_LEADER_EPOCH)?;
+        not_negative(
+            update.leader_epoch.0,
+            ShareStateError::NEGATIVE_LEADER_EPOCH,
+        )?;
         not_negative(update.state_epoch, ShareStateError::NEGATIVE_STATE_EPOCH)?;
-        let state = self.states.get(key).ok_or(ShareStateError::WRITE_UNINITIALIZED)?;
+        let state = self
+            .states
+            .get(key)
+            .ok_or(ShareStateError::WRITE_UNINITIALIZED)?;
         state.check_leader_epoch(update.leader_epoch)?;
         state.check_state_epoch(update.state_epoch)?;
         state.check_offsets_epoch(&update)?;
@@ -182,19 +220,36 @@ impl ShareShard {
         if update.state_batches.iter().any(|batch| batch.is_empty()) {
             return Err(ShareStateError::EMPTY_BATCH);
         }
-        Ok(((), Some(self.record_for(state, state.update_for_write(update, self.leader_epoch(key)), now_ms))))
+        Ok((
+            (),
+            Some(self.record_for(
+                state,
+                state.update_for_write(update, self.leader_epoch(key)),
+                now_ms,
+            )),
+        ))
     }
 
     fn delete(&self, key: &SharePartitionKey) -> Decision<()> {
         not_negative(key.partition().0, ShareStateError::NEGATIVE_PARTITION)?;
         self.check_exists(key)?;
-        Ok(((), self.states.contains_key(key).then_some(RecordValue::Tombstone)))
+        Ok((
+            (),
+            self.states
+                .contains_key(key)
+                .then_some(RecordValue::Tombstone),
+        ))
     }
 
     fn read_summary(&self, key: &SharePartitionKey) -> Decision<StateSummary> {
         not_negative(key.partition().0, ShareStateError::NEGATIVE_PARTITION)?;
         self.check_exists(key)?;
-        Ok((self.states.get(key).map_or(StateSummary::UNINITIALIZED, StoredState::summary), None))
+        Ok((
+            self.states
+                .get(key)
+                .map_or(StateSummary::UNINITIALIZED, StoredState::summary),
+            None,
+        ))
     }
 
     fn record_for(&self, state: &StoredState, update: ShareUpdate, now_ms: i64) -> RecordValue {
@@ -208,27 +263,51 @@ impl ShareShard {
     fn check_exists(&self, key: &SharePartitionKey) -> Result<(), ShareStateError> {
         let count = self.topics.partition_count(key.topic_id()).unwrap_or(0);
         let exists = usize::try_from(key.partition().0).is_ok_and(|index| index < count);
-        if exists { Ok(()) } else { Err(ShareStateError::UNKNOWN_PARTITION) }
+        if exists {
+            Ok(())
+        } else {
+            Err(ShareStateError::UNKNOWN_PARTITION)
+        }
     }
 
     fn remove_deleted_topics(&self, effects: &mut Effects<Self>) {
         effects.allow_split();
-        for key in self.states.keys().filter(|key| self.topics.partition_count(key.topic_id()).is_none()) {
+        for key in self
+            .states
+            .keys()
+            .filter(|key| self.topics.partition_count(key.topic_id()).is_none())
+        {
             tracing::debug!(share_partition = %key, "removing the share state of a deleted topic");
-            effects.append(ShareRecord { key: key.clone(), value: RecordValue::Tombstone });
+            effects.append(ShareRecord {
+                key: key.clone(),
+                value: RecordValue::Tombstone,
+            });
         }
     }
 
     /// Moves share partitions back to where a mirror has truncated. They would skip the records that get these offsets.
-    fn follow_truncations(&mut self, truncations: &Truncations, now: Now, effects: &mut Effects<Self>) {
+    fn follow_truncations(
+        &mut self,
+        truncations: &Truncations,
+        now: Now,
+        effects: &mut Effects<Self>,
+    ) {
         for (key, state) in self.states.iter().take_while(|_| !truncations.is_empty()) {
             let truncations = truncations.get(&(key.topic_id(), key.partition()));
-            if let Some(mut snapshot) = truncations.and_then(|it| state.truncated_snapshot(it, now.wall_ms)) {
+            if let Some(mut snapshot) =
+                truncations.and_then(|it| state.truncated_snapshot(it, now.wall_ms))
+            {
                 // This fences a leader that has yet to learn of the truncation, and would write its start offset back.
-                snapshot.leader_epoch = self.leader_epoch(key).unwrap_or_default().max(snapshot.leader_epoch);
+                snapshot.leader_epoch = self
+                    .leader_epoch(key)
+                    .unwrap_or_default()
+                    .max(snapshot.leader_epoch);
                 self.unapplied.insert(key.clone());
                 effects.allow_split();
-                effects.append(ShareRecord { key: key.clone(), value: RecordValue::Snapshot(snapshot) });
+                effects.append(ShareRecord {
+                    key: key.clone(),
+                    value: RecordValue::Snapshot(snapshot),
+                });
                 self.set_timer(ShareTimer::Truncations, now, effects);
             }
         }
@@ -244,14 +323,22 @@ impl ShareShard {
         for (key, state) in &self.states {
             if state.snapshot_age(now_ms) >= self.config.cold_snapshot_interval {
                 let value = RecordValue::Snapshot(state.cold_snapshot(now_ms));
-                effects.append(ShareRecord { key: key.clone(), value });
+                effects.append(ShareRecord {
+                    key: key.clone(),
+                    value,
+                });
             }
         }
     }
 
     /// Deletes the records before the oldest of the latest snapshots.
     fn prune(&self, effects: &mut Effects<Self>) {
-        let first_needed = self.states.values().map(StoredState::snapshot_offset).min().unwrap_or(self.end_offset);
+        let first_needed = self
+            .states
+            .values()
+            .map(StoredState::snapshot_offset)
+            .min()
+            .unwrap_or(self.end_offset);
         if first_needed > 0 {
             effects.delete_records_before(first_needed);
         }
@@ -312,7 +399,12 @@ impl Coordinator for ShareShard {
         record.encode(key, value)
     }
 
-    fn replay(&mut self, position: RecordPosition, key: &Bytes, value: Option<&Bytes>) -> Result<(), ReplayError> {
+    fn replay(
+        &mut self,
+        position: RecordPosition,
+        key: &Bytes,
+        value: Option<&Bytes>,
+    ) -> Result<(), ReplayError> {
         self.apply(ShareRecord::decode(key, value)?, position);
         Ok(())
     }
@@ -333,7 +425,9 @@ impl Coordinator for ShareShard {
 
     fn decide(&mut self, input: Input<Self>, now: Now, effects: &mut Effects<Self>) {
         match input {
-            Input::Request(ShareRequest::Operate(key, operation)) => self.operate(key, operation, now.wall_ms, effects),
+            Input::Request(ShareRequest::Operate(key, operation)) => {
+                self.operate(key, operation, now.wall_ms, effects)
+            }
             Input::Request(ShareRequest::RemoveDeletedTopics(responder)) => {
                 self.remove_deleted_topics(effects);
                 effects.reply(responder, ());
@@ -342,7 +436,9 @@ impl Coordinator for ShareShard {
                 self.follow_truncations(&truncations, now, effects);
                 effects.reply(responder, ());
             }
-            Input::Timer(ShareTimer::Truncations) => self.follow_truncations(&self.topics.truncations(), now, effects),
+            Input::Timer(ShareTimer::Truncations) => {
+                self.follow_truncations(&self.topics.truncations(), now, effects)
+            }
             Input::Loaded => {
                 // The tombstones of deleted topics come last.
                 self.follow_truncations(&self.topics.truncations(), now, effects);
@@ -357,7 +453,8 @@ impl Coordinator for ShareShard {
             Input::Timer(ShareTimer::Pruning) => {
                 // The state is settled, so these are left from failed appends.
                 self.unapplied.clear();
-                self.unflushed.retain(|key, _| self.states.contains_key(key));
+                self.unflushed
+                    .retain(|key, _| self.states.contains_key(key));
                 self.prune(effects);
                 // The tombstones may have failed when the topics were deleted.
                 self.remove_deleted_topics(effects);
@@ -378,6 +475,9 @@ impl Coordinator for ShareShard {
     }
 
     fn memory_bytes(&self) -> usize {
-        self.states.iter().map(|(key, state)| key_bytes(key) + block_bytes(state.batches_bytes())).sum()
+        self.states
+            .iter()
+            .map(|(key, state)| key_bytes(key) + block_bytes(state.batches_bytes()))
+            .sum()
     }
 }

@@ -34,7 +34,10 @@ impl StoredState {
     /// snapshot before it. A later snapshot or tombstone then replaces the incomplete state.
     fn empty(offset: i64) -> Self {
         Self {
-            current: ShareSnapshot { start_offset: UNINITIALIZED_START_OFFSET, ..ShareSnapshot::default() },
+            current: ShareSnapshot {
+                start_offset: UNINITIALIZED_START_OFFSET,
+                ..ShareSnapshot::default()
+            },
             leader_epoch_max: LeaderEpoch(0),
             updates_since_snapshot: 0,
             snapshot_offset: offset,
@@ -43,7 +46,12 @@ impl StoredState {
 
     fn apply_snapshot(&mut self, snapshot: ShareSnapshot, offset: i64) {
         let leader_epoch_max = self.leader_epoch_max.max(snapshot.leader_epoch);
-        *self = Self { current: snapshot, leader_epoch_max, updates_since_snapshot: 0, snapshot_offset: offset };
+        *self = Self {
+            current: snapshot,
+            leader_epoch_max,
+            updates_since_snapshot: 0,
+            snapshot_offset: offset,
+        };
     }
 
     fn apply_update(&mut self, update: &ShareUpdate) {
@@ -62,34 +70,75 @@ impl StoredState {
     }
 
     pub(crate) fn share_state(&self) -> ShareState {
-        let ShareSnapshot { state_epoch, start_offset, ref state_batches, offsets_epoch, .. } = self.current;
-        ShareState { state_epoch, start_offset, state_batches: state_batches.as_slice().to_vec(), offsets_epoch }
+        let ShareSnapshot {
+            state_epoch,
+            start_offset,
+            ref state_batches,
+            offsets_epoch,
+            ..
+        } = self.current;
+        ShareState {
+            state_epoch,
+            start_offset,
+            state_batches: state_batches.as_slice().to_vec(),
+            offsets_epoch,
+        }
     }
 
     pub(crate) fn summary(&self) -> StateSummary {
-        let ShareSnapshot { state_epoch, leader_epoch, start_offset, delivery_complete_count, offsets_epoch, .. } =
-            self.current;
-        StateSummary { state_epoch, leader_epoch, start_offset, delivery_complete_count, offsets_epoch }
+        let ShareSnapshot {
+            state_epoch,
+            leader_epoch,
+            start_offset,
+            delivery_complete_count,
+            offsets_epoch,
+            ..
+        } = self.current;
+        StateSummary {
+            state_epoch,
+            leader_epoch,
+            start_offset,
+            delivery_complete_count,
+            offsets_epoch,
+        }
     }
 
-    pub(crate) fn check_leader_epoch(&self, leader_epoch: LeaderEpoch) -> Result<(), ShareStateError> {
-        if leader_epoch < self.leader_epoch_max { Err(ShareStateError::FENCED_LEADER_EPOCH) } else { Ok(()) }
+    pub(crate) fn check_leader_epoch(
+        &self,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<(), ShareStateError> {
+        if leader_epoch < self.leader_epoch_max {
+            Err(ShareStateError::FENCED_LEADER_EPOCH)
+        } else {
+            Ok(())
+        }
     }
 
     /// Fences a leader that is older than the offsets, although no successor has read them yet. Its own offsets would
     /// pass for those of the successor's log.
     pub(crate) fn check_offsets_epoch(&self, write: &StateUpdate) -> Result<(), ShareStateError> {
-        let is_deposed = write.is_epoch_current && Some(write.leader_epoch) < self.current.offsets_epoch;
-        if is_deposed { Err(ShareStateError::FENCED_LEADER_EPOCH) } else { Ok(()) }
+        let is_deposed =
+            write.is_epoch_current && Some(write.leader_epoch) < self.current.offsets_epoch;
+        if is_deposed {
+            Err(ShareStateError::FENCED_LEADER_EPOCH)
+        } else {
+            Ok(())
+        }
     }
 
     pub(crate) fn check_state_epoch(&self, state_epoch: i32) -> Result<(), ShareStateError> {
-        if state_epoch < self.current.state_epoch { Err(ShareStateError::FENCED_STATE_EPOCH) } else { Ok(()) }
+        if state_epoch < self.current.state_epoch {
+            Err(ShareStateError::FENCED_STATE_EPOCH)
+        } else {
+            Ok(())
+        }
     }
 
     /// The latest leader epoch that the partition is known to have. `in_metadata` may lag.
     fn known_epoch(&self, in_metadata: Option<LeaderEpoch>) -> Option<LeaderEpoch> {
-        in_metadata.max(Some(self.leader_epoch_max)).max(self.current.offsets_epoch)
+        in_metadata
+            .max(Some(self.leader_epoch_max))
+            .max(self.current.offsets_epoch)
     }
 
     /// The snapshot that replaces `earlier`, or begins a share partition. `in_metadata` is the partition's leader
@@ -106,7 +155,11 @@ impl StoredState {
             state_epoch: state.state_epoch,
             leader_epoch: LeaderEpoch(0),
             start_offset: state.start_offset,
-            delivery_complete_count: if has_start_offset { 0 } else { UNINITIALIZED_DELIVERY_COMPLETE_COUNT },
+            delivery_complete_count: if has_start_offset {
+                0
+            } else {
+                UNINITIALIZED_DELIVERY_COMPLETE_COUNT
+            },
             create_timestamp_ms: now_ms,
             write_timestamp_ms: now_ms,
             state_batches: StateBatches::default(),
@@ -130,7 +183,11 @@ impl StoredState {
     /// The update for a write. A write that arrives late lowers neither the start offset nor the delivery complete
     /// count. `in_metadata` is the partition's leader epoch. It counts only for a leader that does not send its own
     /// once that has risen, because it may be the epoch of a successor with a shorter log.
-    pub(crate) fn update_for_write(&self, write: StateUpdate, in_metadata: Option<LeaderEpoch>) -> ShareUpdate {
+    pub(crate) fn update_for_write(
+        &self,
+        write: StateUpdate,
+        in_metadata: Option<LeaderEpoch>,
+    ) -> ShareUpdate {
         let current = &self.current;
         let start_offset = write.start_offset.max(current.start_offset);
         let in_metadata = in_metadata.filter(|_| !write.is_epoch_current);
@@ -140,7 +197,9 @@ impl StoredState {
             start_offset,
             delivery_complete_count: match write.start_offset.cmp(&current.start_offset) {
                 Ordering::Less => current.delivery_complete_count,
-                Ordering::Equal => current.delivery_complete_count.max(write.delivery_complete_count),
+                Ordering::Equal => current
+                    .delivery_complete_count
+                    .max(write.delivery_complete_count),
                 Ordering::Greater => write.delivery_complete_count,
             },
             state_batches: StateBatches::combined(write.state_batches, start_offset),
@@ -149,11 +208,19 @@ impl StoredState {
     }
 
     /// The record for an update: the update itself, or a snapshot with it if the last one has enough updates.
-    pub(crate) fn record_for(&self, update: ShareUpdate, updates_per_snapshot: usize, now_ms: i64) -> RecordValue {
+    pub(crate) fn record_for(
+        &self,
+        update: ShareUpdate,
+        updates_per_snapshot: usize,
+        now_ms: i64,
+    ) -> RecordValue {
         if self.updates_since_snapshot < updates_per_snapshot {
             return RecordValue::Update(update);
         }
-        let mut snapshot = ShareSnapshot { create_timestamp_ms: now_ms, ..self.cold_snapshot(now_ms) };
+        let mut snapshot = ShareSnapshot {
+            create_timestamp_ms: now_ms,
+            ..self.cold_snapshot(now_ms)
+        };
         merge(&mut snapshot, &update);
         RecordValue::Snapshot(snapshot)
     }
@@ -165,20 +232,36 @@ impl StoredState {
 
     /// The time since the last snapshot.
     pub(crate) fn snapshot_age(&self, now_ms: i64) -> Duration {
-        Duration::from_millis(u64::try_from(now_ms.saturating_sub(self.current.write_timestamp_ms)).unwrap_or(0))
+        Duration::from_millis(
+            u64::try_from(now_ms.saturating_sub(self.current.write_timestamp_ms)).unwrap_or(0),
+        )
     }
 
     /// A snapshot that changes nothing.
     pub(crate) fn cold_snapshot(&self, now_ms: i64) -> ShareSnapshot {
-        ShareSnapshot { snapshot_epoch: self.next_snapshot_epoch(), write_timestamp_ms: now_ms, ..self.current.clone() }
+        ShareSnapshot {
+            snapshot_epoch: self.next_snapshot_epoch(),
+            write_timestamp_ms: now_ms,
+            ..self.current.clone()
+        }
     }
 
     /// The snapshot without the offsets that a mirror has truncated since the last one, if it has. Even a share
     /// partition that has not reached them needs one, because the updates that take it there later have no time.
-    pub(crate) fn truncated_snapshot(&self, truncations: &[Truncation], now_ms: i64) -> Option<ShareSnapshot> {
+    pub(crate) fn truncated_snapshot(
+        &self,
+        truncations: &[Truncation],
+        now_ms: i64,
+    ) -> Option<ShareSnapshot> {
         let end = Truncation::end_since(truncations, self.current.create_timestamp_ms)?.0;
-        let after_ms = truncations.iter().map(|it| it.at_ms.saturating_add(1)).fold(now_ms, i64::max);
-        let mut snapshot = ShareSnapshot { create_timestamp_ms: after_ms, ..self.cold_snapshot(after_ms) };
+        let after_ms = truncations
+            .iter()
+            .map(|it| it.at_ms.saturating_add(1))
+            .fold(now_ms, i64::max);
+        let mut snapshot = ShareSnapshot {
+            create_timestamp_ms: after_ms,
+            ..self.cold_snapshot(after_ms)
+        };
         snapshot.start_offset = snapshot.start_offset.min(end);
         snapshot.state_batches.remove_from(end);
         if snapshot.start_offset != UNINITIALIZED_START_OFFSET {
@@ -193,11 +276,21 @@ impl StoredState {
 }
 
 /// Applies the record at `offset` to the state of its share partition.
-pub(crate) fn apply(states: &mut BTreeMap<SharePartitionKey, StoredState>, record: ShareRecord, offset: i64) {
+pub(crate) fn apply(
+    states: &mut BTreeMap<SharePartitionKey, StoredState>,
+    record: ShareRecord,
+    offset: i64,
+) {
     let (ShareRecord { key, value }, empty) = (record, || StoredState::empty(offset));
     match value {
-        RecordValue::Snapshot(snapshot) => states.entry(key).or_insert_with(empty).apply_snapshot(snapshot, offset),
-        RecordValue::Update(update) => states.entry(key).or_insert_with(empty).apply_update(&update),
+        RecordValue::Snapshot(snapshot) => states
+            .entry(key)
+            .or_insert_with(empty)
+            .apply_snapshot(snapshot, offset),
+        RecordValue::Update(update) => states
+            .entry(key)
+            .or_insert_with(empty)
+            .apply_update(&update),
         RecordValue::Tombstone => {
             states.remove(&key);
         }
@@ -215,5 +308,7 @@ fn merge(snapshot: &mut ShareSnapshot, update: &ShareUpdate) {
     }
     snapshot.delivery_complete_count = update.delivery_complete_count;
     snapshot.offsets_epoch = update.offsets_epoch;
-    snapshot.state_batches.update(&update.state_batches, snapshot.start_offset);
+    snapshot
+        .state_batches
+        .update(&update.state_batches, snapshot.start_offset);
 }

@@ -23,7 +23,15 @@ pub enum AcknowledgeType {
 
 impl AcknowledgeType {
     fn from_code(code: i8) -> Option<Self> {
-        [Self::Gap, Self::Accept, Self::Release, Self::Reject, Self::Renew].get(usize::try_from(code).ok()?).copied()
+        [
+            Self::Gap,
+            Self::Accept,
+            Self::Release,
+            Self::Reject,
+            Self::Renew,
+        ]
+        .get(usize::try_from(code).ok()?)
+        .copied()
     }
 }
 
@@ -44,7 +52,11 @@ impl AcknowledgementBatch {
         let mut next = self.first_offset.0;
         self.types.chunk_by(|a, b| a == b).filter_map(move |run| {
             let start = next;
-            let end = if self.types.len() == 1 { self.last_offset.0 } else { start + (run.len() as i64 - 1) };
+            let end = if self.types.len() == 1 {
+                self.last_offset.0
+            } else {
+                start + (run.len() as i64 - 1)
+            };
             next = end.saturating_add(1);
             Some((start..next, AcknowledgeType::from_code(run[0])?))
         })
@@ -65,13 +77,28 @@ impl Acknowledgements {
     /// # Errors
     /// If batches are out of order, have the wrong number of types or an unknown one, or renew without the
     /// announcement.
-    pub fn new(batches: Vec<AcknowledgementBatch>, announces_renewal: bool) -> Result<Self, MalformedAcknowledgements> {
-        let highest = if announces_renewal { AcknowledgeType::Renew } else { AcknowledgeType::Reject } as i8;
+    pub fn new(
+        batches: Vec<AcknowledgementBatch>,
+        announces_renewal: bool,
+    ) -> Result<Self, MalformedAcknowledgements> {
+        let highest = if announces_renewal {
+            AcknowledgeType::Renew
+        } else {
+            AcknowledgeType::Reject
+        } as i8;
         let mut previous = Offset(-1);
-        for AcknowledgementBatch { first_offset, last_offset, types } in &batches {
+        for AcknowledgementBatch {
+            first_offset,
+            last_offset,
+            types,
+        } in &batches
+        {
             let is_in_order = previous <= *first_offset && first_offset <= last_offset;
-            let has_each = last_offset.0.checked_sub(first_offset.0) == Some(types.len() as i64 - 1);
-            if !is_in_order || !(types.len() == 1 || has_each) || types.iter().any(|code| !(0..=highest).contains(code))
+            let has_each =
+                last_offset.0.checked_sub(first_offset.0) == Some(types.len() as i64 - 1);
+            if !is_in_order
+                || !(types.len() == 1 || has_each)
+                || types.iter().any(|code| !(0..=highest).contains(code))
             {
                 return Err(MalformedAcknowledgements);
             }
@@ -91,7 +118,8 @@ impl Acknowledgements {
     pub fn counts(&self) -> [u64; 5] {
         let mut counts = [0_u64; 5];
         for (offsets, kind) in self.0.iter().flat_map(AcknowledgementBatch::runs) {
-            counts[kind as usize] = counts[kind as usize].saturating_add(offsets.end.abs_diff(offsets.start));
+            counts[kind as usize] =
+                counts[kind as usize].saturating_add(offsets.end.abs_diff(offsets.start));
         }
         counts
     }
@@ -136,15 +164,21 @@ impl AcknowledgeError {
     #[must_use]
     pub fn message(self) -> &'static str {
         match self {
-            Self::NothingInFlight => "Batch record not found. The request batch offsets are not found in the cache.",
+            Self::NothingInFlight => {
+                "Batch record not found. The request batch offsets are not found in the cache."
+            }
             Self::FirstOffsetNotInFlight => {
                 "Batch record not found. The first offset in request is past acquired records."
             }
             Self::LastOffsetNotInFlight => {
                 "Batch record not found. The last offset in request is past acquired records."
             }
-            Self::BatchNotAcquired => "The batch cannot be acknowledged. The batch is not in the acquired state.",
-            Self::OffsetNotAcquired => "The offset cannot be acknowledged. The offset is not acquired.",
+            Self::BatchNotAcquired => {
+                "The batch cannot be acknowledged. The batch is not in the acquired state."
+            }
+            Self::OffsetNotAcquired => {
+                "The offset cannot be acknowledged. The offset is not acquired."
+            }
             Self::BatchOfOtherMember => "Member is not the owner of batch record",
             Self::OffsetOfOtherMember => "Member is not the owner of offset",
             Self::RenewalDisabled => "Renewing acquisition locks is not enabled for the group.",

@@ -10,16 +10,17 @@ mod spans;
 mod window;
 
 pub use acknowledgements::{
-    AcknowledgeError, AcknowledgeType, AcknowledgementBatch, Acknowledgements, MalformedAcknowledgements,
+    AcknowledgeError, AcknowledgeType, AcknowledgementBatch, Acknowledgements,
+    MalformedAcknowledgements,
 };
 pub use sessions::{
-    FINAL_EPOCH, FetchOutcome, INITIAL_EPOCH, SessionError, SessionKey, SessionMember, ShareSession, ShareSessionCache,
-    TopicIdPartition,
+    FINAL_EPOCH, FetchOutcome, INITIAL_EPOCH, SessionError, SessionKey, SessionMember,
+    ShareSession, ShareSessionCache, TopicIdPartition,
 };
 pub use spans::DeadLetterCause;
 pub use window::{
-    AcquireLimits, AcquireMode, AcquiredRecords, Backoff, Blockage, DeadLetterRange, DeliveryState, FetchPlan,
-    LogBatch, Settings, StateBatch, StateWrite, Window, WindowSummary,
+    AcquireLimits, AcquireMode, AcquiredRecords, Backoff, Blockage, DeadLetterRange, DeliveryState,
+    FetchPlan, LogBatch, Settings, StateBatch, StateWrite, Window, WindowSummary,
 };
 
 #[cfg(test)]

@@ -102,7 +102,12 @@ pub struct ShareSession {
 
 impl Default for ShareSession {
     fn default() -> Self {
-        Self { next_epoch: 1, partitions: BTreeMap::new(), active: BTreeMap::new(), last_turn: 0 }
+        Self {
+            next_epoch: 1,
+            partitions: BTreeMap::new(),
+            active: BTreeMap::new(),
+            last_turn: 0,
+        }
     }
 }
 
@@ -138,10 +143,16 @@ impl ShareSession {
             self.partitions.entry(partition).or_insert_with(|| {
                 self.last_turn += 1;
                 self.active.insert(self.last_turn, (partition, true));
-                CachedPartition { turn: self.last_turn, must_respond }
+                CachedPartition {
+                    turn: self.last_turn,
+                    must_respond,
+                }
             });
         }
-        for cached in forgotten.into_iter().filter_map(|partition| self.partitions.remove(&partition)) {
+        for cached in forgotten
+            .into_iter()
+            .filter_map(|partition| self.partitions.remove(&partition))
+        {
             self.active.remove(&cached.turn);
         }
     }
@@ -149,14 +160,26 @@ impl ShareSession {
     /// Returns the partitions that are not idle, each with whether this is its first fetch. Those that have gone
     /// longest without records come first, so that a partition with a backlog does not starve the others.
     pub fn begin_fetch(&mut self) -> Vec<(TopicIdPartition, bool)> {
-        self.active.values_mut().map(|(partition, is_new)| (*partition, std::mem::take(is_new))).collect()
+        self.active
+            .values_mut()
+            .map(|(partition, is_new)| (*partition, std::mem::take(is_new)))
+            .collect()
     }
 
     /// Leaves a partition out of further fetches, if the client need not learn of it and `is_idle` agrees. Returns
     /// whether it does.
-    pub fn begin_idleness(&mut self, partition: TopicIdPartition, is_idle: impl FnOnce() -> bool) -> bool {
-        let cached = self.partitions.get(&partition).filter(|cached| !cached.must_respond && is_idle());
-        cached.and_then(|cached| self.active.remove(&cached.turn)).is_some()
+    pub fn begin_idleness(
+        &mut self,
+        partition: TopicIdPartition,
+        is_idle: impl FnOnce() -> bool,
+    ) -> bool {
+        let cached = self
+            .partitions
+            .get(&partition)
+            .filter(|cached| !cached.must_respond && is_idle());
+        cached
+            .and_then(|cached| self.active.remove(&cached.turn))
+            .is_some()
     }
 
     /// Gives an idle partition its turn back.
@@ -168,7 +191,9 @@ impl ShareSession {
 
     /// Notes what a fetch has found, and returns whether an incremental response has to include the partition.
     pub fn end_fetch(&mut self, partition: TopicIdPartition, outcome: FetchOutcome) -> bool {
-        let Some(cached) = self.partitions.get_mut(&partition) else { return true };
+        let Some(cached) = self.partitions.get_mut(&partition) else {
+            return true;
+        };
         if outcome == FetchOutcome::Records {
             self.last_turn += 1;
             if let Some(active) = self.active.remove(&cached.turn) {
@@ -176,7 +201,8 @@ impl ShareSession {
             }
             cached.turn = self.last_turn;
         }
-        std::mem::replace(&mut cached.must_respond, outcome == FetchOutcome::Failed) || outcome != FetchOutcome::Empty
+        std::mem::replace(&mut cached.must_respond, outcome == FetchOutcome::Failed)
+            || outcome != FetchOutcome::Empty
     }
 }
 
@@ -202,7 +228,11 @@ pub struct ShareSessionCache<S> {
 
 impl<S> Default for ShareSessionCache<S> {
     fn default() -> Self {
-        Self { sessions: BTreeMap::new(), connections: BTreeMap::new(), weight: 0 }
+        Self {
+            sessions: BTreeMap::new(),
+            connections: BTreeMap::new(),
+            weight: 0,
+        }
     }
 }
 
@@ -221,10 +251,21 @@ impl<S> ShareSessionCache<S> {
         if !self.close(key) && self.sessions.len() >= sessions_max {
             return Err(SessionError::LimitReached);
         }
-        self.connections.entry(connection).or_default().insert(key.clone());
+        self.connections
+            .entry(connection)
+            .or_default()
+            .insert(key.clone());
         let life = Arc::new(());
-        let session = new(SessionMember { id: Arc::clone(&key.member_id), session: Arc::downgrade(&life) });
-        let cached = CachedSession { session, _life: life, connection, weight: 0 };
+        let session = new(SessionMember {
+            id: Arc::clone(&key.member_id),
+            session: Arc::downgrade(&life),
+        });
+        let cached = CachedSession {
+            session,
+            _life: life,
+            connection,
+            weight: 0,
+        };
         Ok(&self.sessions.entry(key.clone()).or_insert(cached).session)
     }
 
@@ -236,7 +277,10 @@ impl<S> ShareSessionCache<S> {
         if epoch == INITIAL_EPOCH {
             return Err(SessionError::InvalidEpoch);
         }
-        self.sessions.get(key).map(|cached| &cached.session).ok_or(SessionError::NotFound)
+        self.sessions
+            .get(key)
+            .map(|cached| &cached.session)
+            .ok_or(SessionError::NotFound)
     }
 
     /// Counts the partitions that a session has now. A long group id counts as further ones.
@@ -250,7 +294,9 @@ impl<S> ShareSessionCache<S> {
         size: impl FnOnce(&S) -> usize,
         partitions_max: usize,
     ) -> Result<(), SessionError> {
-        let Some(cached) = self.sessions.get_mut(key) else { return Ok(()) };
+        let Some(cached) = self.sessions.get_mut(key) else {
+            return Ok(());
+        };
         let weight = size(&cached.session) + key.group_id.len() / BYTES_PER_PARTITION;
         let total = self.weight - cached.weight + weight;
         if weight > cached.weight.max(FREE_WEIGHT) && total > partitions_max {
@@ -262,7 +308,9 @@ impl<S> ShareSessionCache<S> {
 
     /// Ends a session. Returns whether there was one.
     pub fn close(&mut self, key: &SessionKey) -> bool {
-        let Some(session) = self.sessions.remove(key) else { return false };
+        let Some(session) = self.sessions.remove(key) else {
+            return false;
+        };
         self.weight -= session.weight;
         if let Some(opened) = self.connections.get_mut(&session.connection) {
             opened.remove(key);
@@ -274,7 +322,10 @@ impl<S> ShareSessionCache<S> {
     pub fn close_connection(&mut self, connection: u64) -> BTreeSet<SessionKey> {
         let opened = self.connections.remove(&connection).unwrap_or_default();
         for key in &opened {
-            self.weight -= self.sessions.remove(key).map_or(0, |session| session.weight);
+            self.weight -= self
+                .sessions
+                .remove(key)
+                .map_or(0, |session| session.weight);
         }
         opened
     }
@@ -295,8 +346,14 @@ impl<S> ShareSessionCache<S> {
     /// Whether any member of a group has a session.
     #[must_use]
     pub fn has_group(&self, group_id: &Arc<str>) -> bool {
-        let first = SessionKey { group_id: Arc::clone(group_id), member_id: Arc::default() };
-        self.sessions.range(first..).next().is_some_and(|(key, _)| key.group_id == *group_id)
+        let first = SessionKey {
+            group_id: Arc::clone(group_id),
+            member_id: Arc::default(),
+        };
+        self.sessions
+            .range(first..)
+            .next()
+            .is_some_and(|(key, _)| key.group_id == *group_id)
     }
 
     /// All sessions.

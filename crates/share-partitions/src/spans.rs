@@ -70,7 +70,10 @@ impl From<Outcome> for RecordState {
         match outcome {
             Outcome::Available => Self::Available,
             Outcome::Acknowledged => Self::Acknowledged,
-            Outcome::Archiving(cause) => Self::Archiving { cause, is_being_sent: false },
+            Outcome::Archiving(cause) => Self::Archiving {
+                cause,
+                is_being_sent: false,
+            },
             Outcome::Archived => Self::Archived,
         }
     }
@@ -115,7 +118,13 @@ impl Span {
     /// Offsets that have never been delivered.
     pub(crate) fn undelivered(offsets: Range<i64>) -> Self {
         let (state, persistence) = (RecordState::Available, Persistence::Written);
-        Self { offsets, batch: None, state, delivery_count: 0, persistence }
+        Self {
+            offsets,
+            batch: None,
+            state,
+            delivery_count: 0,
+            persistence,
+        }
     }
 
     /// The number of offsets.
@@ -162,7 +171,10 @@ impl Spans {
     /// Adds a span that starts at the end of the last one.
     pub(crate) fn push(&mut self, span: Span) {
         debug_assert!(
-            !span.offsets.is_empty() && self.last().is_none_or(|last| last.offsets.end == span.offsets.start)
+            !span.offsets.is_empty()
+                && self
+                    .last()
+                    .is_none_or(|last| last.offsets.end == span.offsets.start)
         );
         self.0.push(span);
     }
@@ -174,15 +186,30 @@ impl Spans {
 
     /// The spans that have any of `offsets`. The first and the last one may have others, too.
     pub(crate) fn overlapping(&self, offsets: Range<i64>) -> impl Iterator<Item = &Span> {
-        let end = if offsets.is_empty() { i64::MIN } else { offsets.end };
-        self[self.position(offsets.start)..].iter().take_while(move |span| span.offsets.start < end)
+        let end = if offsets.is_empty() {
+            i64::MIN
+        } else {
+            offsets.end
+        };
+        self[self.position(offsets.start)..]
+            .iter()
+            .take_while(move |span| span.offsets.start < end)
     }
 
     /// Makes `offset` a border between spans, and returns the position of the span after it.
     fn split_at(&mut self, offset: i64) -> usize {
         let at = self.position(offset);
-        let Some(span) = self.0.get_mut(at).filter(|span| span.offsets.start < offset) else { return at };
-        let rest = Span { offsets: offset..span.offsets.end, ..span.clone() };
+        let Some(span) = self
+            .0
+            .get_mut(at)
+            .filter(|span| span.offsets.start < offset)
+        else {
+            return at;
+        };
+        let rest = Span {
+            offsets: offset..span.offsets.end,
+            ..span.clone()
+        };
         span.offsets.end = offset;
         self.0.insert(at + 1, rest);
         at + 1

@@ -41,7 +41,11 @@ pub struct Settings {
 impl Settings {
     /// What becomes of records that cannot be processed.
     fn discarded(&self, cause: DeadLetterCause) -> Outcome {
-        if self.has_dead_letter_queue { Outcome::Archiving(cause) } else { Outcome::Archived }
+        if self.has_dead_letter_queue {
+            Outcome::Archiving(cause)
+        } else {
+            Outcome::Archived
+        }
     }
 
     /// What becomes of records whose delivery ends without a result.
@@ -54,7 +58,8 @@ impl Settings {
 
     /// What becomes of records whose lock ends by itself, or with its session.
     fn unlocked(&self, lock: &Lock, delivery_count: i16) -> Outcome {
-        lock.unwritten.unwrap_or_else(|| self.released(delivery_count))
+        lock.unwritten
+            .unwrap_or_else(|| self.released(delivery_count))
     }
 
     /// The number of deliveries from which on a batch is split.
@@ -137,12 +142,18 @@ impl Window {
 
     /// The offset after the records in flight.
     fn end(&self) -> i64 {
-        self.spans.last().map_or(self.start, |span| span.offsets.end)
+        self.spans
+            .last()
+            .map_or(self.start, |span| span.offsets.end)
     }
 
     /// How many more offsets fit. Negative if whole batches have exceeded the limit, or if it was lowered.
     fn room(&self, settings: &Settings) -> i64 {
-        let size = if settings.backoff.is_on() { self.unfinished_count() } else { self.length() };
+        let size = if settings.backoff.is_on() {
+            self.unfinished_count()
+        } else {
+            self.length()
+        };
         i64::from(settings.max_record_locks) - size
     }
 
@@ -162,7 +173,12 @@ impl Window {
 
     /// Moves the start offset past the finished records.
     fn advance(&mut self) {
-        if let Some(last) = self.spans.iter().take_while(|span| span.is_finished()).last() {
+        if let Some(last) = self
+            .spans
+            .iter()
+            .take_while(|span| span.is_finished())
+            .last()
+        {
             self.start = last.offsets.end;
             self.spans.remove_below(self.start);
         }
@@ -186,7 +202,9 @@ impl Window {
             match &span.state {
                 RecordState::Acquired(lock) if lock.expires <= now => {
                     let outcome = settings.unlocked(lock, span.delivery_count);
-                    span.state = settings.backoff.unlock(lock, outcome, span.delivery_count, now);
+                    span.state = settings
+                        .backoff
+                        .unlock(lock, outcome, span.delivery_count, now);
                     span.persistence = Persistence::Due;
                     self.expired_locks += span.count().unsigned_abs();
                 }
@@ -200,7 +218,11 @@ impl Window {
     #[must_use]
     pub fn summary(&self) -> WindowSummary {
         let count = |is_counted: fn(&RecordState) -> bool| {
-            self.spans.iter().filter(|span| is_counted(&span.state)).map(|span| span.count().unsigned_abs()).sum()
+            self.spans
+                .iter()
+                .filter(|span| is_counted(&span.state))
+                .map(|span| span.count().unsigned_abs())
+                .sum()
         };
         WindowSummary {
             start_offset: self.start_offset(),
@@ -228,14 +250,16 @@ impl Window {
             RecordState::Acquired(_) | RecordState::InTransition(..) => span.count(),
             _ => 1,
         };
-        usize::try_from(self.spans.iter().map(parts).fold(0, i64::saturating_add)).unwrap_or(usize::MAX)
+        usize::try_from(self.spans.iter().map(parts).fold(0, i64::saturating_add))
+            .unwrap_or(usize::MAX)
     }
 
     /// Whether the stored state has all but the pauses: no record is acquired, or waits for a write or a dead letter.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.spans.iter().all(|span| {
-            (span.is_available() || span.is_paused() || span.state.is_terminal()) && !span.persistence.is_pending()
+            (span.is_available() || span.is_paused() || span.state.is_terminal())
+                && !span.persistence.is_pending()
         })
     }
 

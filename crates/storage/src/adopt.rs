@@ -9,7 +9,8 @@ use anyhow::{Context, bail};
 use dohle_config::{AdvertisedAddress, ServerConfig};
 use dohle_log::LogDirectory;
 use dohle_quorum::{
-    AdoptedMetadata, Adoption, Finalization, MetadataLogStore, QuorumError, ReplicaKey, has_metadata_log,
+    AdoptedMetadata, Adoption, Finalization, MetadataLogStore, QuorumError, ReplicaKey,
+    has_metadata_log,
 };
 use dohle_seams::Disk;
 
@@ -33,7 +34,10 @@ pub(crate) fn adopt(
     let directories = LockedDirectories::open(disk, config)?;
     let adoption = if config.roles.broker {
         // Otherwise, the log may have an end that only Apache Kafka can repair.
-        if matches!(has_metadata_log(&**disk, &config.metadata_log_dir), Err(QuorumError::KafkasLog { .. })) {
+        if matches!(
+            has_metadata_log(&**disk, &config.metadata_log_dir),
+            Err(QuorumError::KafkasLog { .. })
+        ) {
             directories.check_shutdown("Apache Kafka")?;
         }
         Adoption::plan(disk, &config.metadata_log_dir, directories.replica)?
@@ -43,7 +47,10 @@ pub(crate) fn adopt(
     };
     match adoption.found() {
         Some(found) if !config.roles.broker => describe_voter(&found, &adoption.kept_in(), out)?,
-        None => writeln!(out, "An earlier adoption was interrupted. Its last steps will be repeated.")?,
+        None => writeln!(
+            out,
+            "An earlier adoption was interrupted. Its last steps will be repeated."
+        )?,
         Some(found) => {
             writeln!(
                 out,
@@ -51,7 +58,10 @@ pub(crate) fn adopt(
                 found.end_offset, found.epoch, found.topics, found.partitions
             )?;
             writeln!(out, "Dohle will continue there:")?;
-            writeln!(out, "  Records, committed offsets and settings stay as they are, in their folders.")?;
+            writeln!(
+                out,
+                "  Records, committed offsets and settings stay as they are, in their folders."
+            )?;
             for (name, present, new) in &found.lowered {
                 writeln!(
                     out,
@@ -59,10 +69,20 @@ pub(crate) fn adopt(
                 )?;
             }
             for network in &found.ineffective_networks {
-                writeln!(out, "  The ACLs for {network} have no effect until you raise metadata.version to 4.4-IV1.")?;
+                writeln!(
+                    out,
+                    "  The ACLs for {network} have no effect until you raise metadata.version to 4.4-IV1."
+                )?;
             }
-            writeln!(out, "  A copy of Apache Kafka's metadata stays in {}.", adoption.kept_in().display())?;
-            writeln!(out, "`dohle storage release` gives the log directories back to Apache Kafka.")?;
+            writeln!(
+                out,
+                "  A copy of Apache Kafka's metadata stays in {}.",
+                adoption.kept_in().display()
+            )?;
+            writeln!(
+                out,
+                "`dohle storage release` gives the log directories back to Apache Kafka."
+            )?;
         }
     }
     if is_dry_run {
@@ -71,7 +91,10 @@ pub(crate) fn adopt(
     }
     out.flush()?;
     adoption.carry_out(open_store)?;
-    writeln!(out, "Adopted. Start the node with `dohle server --config FILE`.")?;
+    writeln!(
+        out,
+        "Adopted. Start the node with `dohle server --config FILE`."
+    )?;
     Ok(())
 }
 
@@ -81,29 +104,54 @@ pub(crate) fn check_own_address(config: &ServerConfig) -> anyhow::Result<()> {
         .controller_listeners
         .first()
         .is_some_and(|it| matches!(it.advertised, AdvertisedAddress::Address { .. }));
-    let is_listed = config.static_voters.iter().any(|(id, ..)| *id == config.node_id.0);
+    let is_listed = config
+        .static_voters
+        .iter()
+        .any(|(id, ..)| *id == config.node_id.0);
     if !has_host && !is_listed && config.controller_addresses.len() > 1 {
-        bail!("the address of this controller is not known: name its host in listeners or advertised.listeners");
+        bail!(
+            "the address of this controller is not known: name its host in listeners or advertised.listeners"
+        );
     }
     Ok(())
 }
 
-fn describe_voter(found: &AdoptedMetadata, kept_in: &Path, out: &mut dyn Write) -> std::io::Result<()> {
-    let AdoptedMetadata { end_offset, epoch, topics, partitions, .. } = found;
+fn describe_voter(
+    found: &AdoptedMetadata,
+    kept_in: &Path,
+    out: &mut dyn Write,
+) -> std::io::Result<()> {
+    let AdoptedMetadata {
+        end_offset,
+        epoch,
+        topics,
+        partitions,
+        ..
+    } = found;
     writeln!(
         out,
         "Found metadata up to offset {end_offset} in epoch {epoch} (topics: {topics}, partitions: {partitions})."
     )?;
     writeln!(out, "This voter will continue there with Dohle:")?;
-    writeln!(out, "  It keeps its log and its vote. Dohle's voters elect a leader once they are the majority.")?;
+    writeln!(
+        out,
+        "  It keeps its log and its vote. Dohle's voters elect a leader once they are the majority."
+    )?;
     writeln!(
         out,
         "  Until all voters are converted, the quorum tolerates fewer failures. Convert them in one sitting."
     )?;
     for network in &found.ineffective_networks {
-        writeln!(out, "  The ACLs for {network} have no effect until you raise metadata.version to 4.4-IV1.")?;
+        writeln!(
+            out,
+            "  The ACLs for {network} have no effect until you raise metadata.version to 4.4-IV1."
+        )?;
     }
-    writeln!(out, "  A copy of Apache Kafka's metadata stays in {}.", kept_in.display())?;
+    writeln!(
+        out,
+        "  A copy of Apache Kafka's metadata stays in {}.",
+        kept_in.display()
+    )?;
     writeln!(
         out,
         "`dohle storage release` gives the voter back to Apache Kafka, until you run `dohle storage adopt --finalize`."
@@ -127,9 +175,15 @@ pub(crate) fn finalize(
     if finalization.is_done() {
         writeln!(out, "This voter has been finalized before.")?;
     } else {
-        writeln!(out, "This voter will no longer be able to return to Apache Kafka:")?;
+        writeln!(
+            out,
+            "This voter will no longer be able to return to Apache Kafka:"
+        )?;
         writeln!(out, "  The copy of Apache Kafka's metadata is deleted.")?;
-        writeln!(out, "  Once all voters are finalized, features can be raised to every level that Dohle supports.")?;
+        writeln!(
+            out,
+            "  Once all voters are finalized, features can be raised to every level that Dohle supports."
+        )?;
     }
     if is_dry_run {
         writeln!(out, "Nothing was changed.")?;
@@ -137,7 +191,10 @@ pub(crate) fn finalize(
     }
     out.flush()?;
     finalization.carry_out()?;
-    writeln!(out, "Finalized. Start the node with `dohle server --config FILE`.")?;
+    writeln!(
+        out,
+        "Finalized. Start the node with `dohle server --config FILE`."
+    )?;
     Ok(())
 }
 
@@ -177,28 +234,53 @@ impl LockedDirectories {
             );
         }
         // The other directories of a mere controller may be those of a running broker.
-        let paths =
-            if config.roles.broker { log_directories::paths(config) } else { vec![config.metadata_log_dir.clone()] };
+        let paths = if config.roles.broker {
+            log_directories::paths(config)
+        } else {
+            vec![config.metadata_log_dir.clone()]
+        };
         let open = |path: &PathBuf| LogDirectory::open(Arc::clone(disk), path);
         let locked: Vec<LogDirectory> = paths.iter().map(open).collect::<Result<_, _>>()?;
-        let metadata = locked.iter().find(|directory| directory.path() == config.metadata_log_dir);
-        let metadata = metadata.context("the metadata log directory is missing")?.meta();
+        let metadata = locked
+            .iter()
+            .find(|directory| directory.path() == config.metadata_log_dir);
+        let metadata = metadata
+            .context("the metadata log directory is missing")?
+            .meta();
         for directory in &locked {
             let (path, meta) = (directory.path().display(), directory.meta());
             if meta.node_id != config.node_id.0 {
-                bail!("{path} belongs to node {}, but node.id is {}", meta.node_id, config.node_id.0);
+                bail!(
+                    "{path} belongs to node {}, but node.id is {}",
+                    meta.node_id,
+                    config.node_id.0
+                );
             }
             if meta.cluster_id != metadata.cluster_id {
-                bail!("{path} belongs to cluster {}, and the metadata to {}", meta.cluster_id, metadata.cluster_id);
+                bail!(
+                    "{path} belongs to cluster {}, and the metadata to {}",
+                    meta.cluster_id,
+                    metadata.cluster_id
+                );
             }
         }
-        let replica = ReplicaKey { id: config.node_id.0, directory: metadata.directory_id };
+        let replica = ReplicaKey {
+            id: config.node_id.0,
+            directory: metadata.directory_id,
+        };
         // A directory with nothing but metadata has no mark.
         let unclean = locked.iter().filter(|directory| {
-            config.log_dirs.iter().any(|path| path == directory.path()) && !directory.was_cleanly_shut_down()
+            config.log_dirs.iter().any(|path| path == directory.path())
+                && !directory.was_cleanly_shut_down()
         });
-        let unclean = unclean.map(|directory| directory.path().to_owned()).collect();
-        Ok(Self { replica, unclean, locked })
+        let unclean = unclean
+            .map(|directory| directory.path().to_owned())
+            .collect();
+        Ok(Self {
+            replica,
+            unclean,
+            locked,
+        })
     }
 
     /// Checks that the last process of `broker` has closed all logs.
@@ -227,18 +309,28 @@ mod tests {
     use super::*;
 
     fn config(roles: &str, quorum: &str) -> ServerConfig {
-        let listeners = if roles == "broker" { "PLAINTEXT://:9092" } else { "PLAINTEXT://:9092,CONTROLLER://:9093" };
+        let listeners = if roles == "broker" {
+            "PLAINTEXT://:9092"
+        } else {
+            "PLAINTEXT://:9092,CONTROLLER://:9093"
+        };
         let text = format!(
             "process.roles={roles}\nnode.id=1\nlisteners={listeners}\ncontroller.listener.names=CONTROLLER\n\
              log.dirs=/d1,/d2\ncontroller.quorum.{quorum}\n"
         );
-        ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap()).unwrap().0
+        ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap())
+            .unwrap()
+            .0
     }
 
     fn format(disk: &SimulatedDisk, path: &str, node_id: i32, cluster_id: &str) {
         let _ = disk.remove_file(&Path::new(path).join("meta.properties"));
         let directory_id = DirectoryId(Uuid([7; 16]));
-        let meta = MetaProperties { cluster_id: cluster_id.to_owned(), node_id, directory_id };
+        let meta = MetaProperties {
+            cluster_id: cluster_id.to_owned(),
+            node_id,
+            directory_id,
+        };
         LogDirectory::format(disk, Path::new(path), &meta).unwrap();
     }
 
@@ -248,15 +340,27 @@ mod tests {
         let disk: Arc<dyn Disk> = Arc::clone(&shared) as Arc<dyn Disk>;
         let single = config("broker,controller", "bootstrap.servers=localhost:9093");
         let refusal = |config: &ServerConfig| {
-            let opened = LockedDirectories::open(&disk, config).and_then(|found| found.check_shutdown("Apache Kafka"));
-            opened.err().map(|error| error.to_string()).unwrap_or_default()
+            let opened = LockedDirectories::open(&disk, config)
+                .and_then(|found| found.check_shutdown("Apache Kafka"));
+            opened
+                .err()
+                .map(|error| error.to_string())
+                .unwrap_or_default()
         };
         let adopted = |config: &ServerConfig| {
             let open_store = |_: &Path| Err(std::io::Error::other("not reached"));
-            adopt(&disk, config, false, &open_store, &mut Vec::new()).unwrap_err().to_string()
+            adopt(&disk, config, false, &open_store, &mut Vec::new())
+                .unwrap_err()
+                .to_string()
         };
-        assert!(refusal(&config("broker", "bootstrap.servers=localhost:9093")).contains("process.roles"));
-        let several = config("broker,controller", "voters=1@localhost:9093,2@localhost:9094");
+        assert!(
+            refusal(&config("broker", "bootstrap.servers=localhost:9093"))
+                .contains("process.roles")
+        );
+        let several = config(
+            "broker,controller",
+            "voters=1@localhost:9093,2@localhost:9094",
+        );
         assert!(refusal(&several).contains("controller.quorum.voters lists several"));
         assert!(refusal(&single).contains("No `meta.properties` found in /d1"));
         format(&shared, "/d1", 1, "one");
@@ -268,7 +372,9 @@ mod tests {
         for (path, next) in [("/d1", "/d2 has no .kafka_cleanshutdown"), ("/d2", "")] {
             assert!(refusal(&single).contains(&format!("{path} has no .kafka_cleanshutdown")));
             let mark = Path::new(path).join(".kafka_cleanshutdown");
-            shared.replace_file(&mark, br#"{"version":0,"brokerEpoch":7}"#).unwrap();
+            shared
+                .replace_file(&mark, br#"{"version":0,"brokerEpoch":7}"#)
+                .unwrap();
             assert!(refusal(&single).contains(next));
         }
         assert_eq!(refusal(&single), "");

@@ -24,14 +24,22 @@ pub(crate) fn map(release: Option<&str>, out: &mut dyn Write) -> anyhow::Result<
         None => METADATA_VERSION_LEVEL,
         Some(release) => level_of(release).with_context(|| {
             let known: Vec<&str> = level_names().collect();
-            format!("Unknown metadata.version '{release}'. Supported metadata.version are: {}", known.join(", "))
+            format!(
+                "Unknown metadata.version '{release}'. Supported metadata.version are: {}",
+                known.join(", ")
+            )
         })?,
     };
-    let name = release.or_else(|| level_name(metadata_version)).unwrap_or_default();
+    let name = release
+        .or_else(|| level_name(metadata_version))
+        .unwrap_or_default();
     writeln!(out, "{METADATA_VERSION}={metadata_version} ({name})")?;
     let levels = features::new_cluster(metadata_version);
     for feature in FEATURES {
-        let level = levels.iter().find(|(name, _)| *name == feature).map_or(KRAFT_VERSION_LEVEL, |(_, level)| *level);
+        let level = levels
+            .iter()
+            .find(|(name, _)| *name == feature)
+            .map_or(KRAFT_VERSION_LEVEL, |(_, level)| *level);
         writeln!(out, "{}", shown(feature, level))?;
     }
     Ok(())
@@ -42,14 +50,23 @@ pub(crate) fn describe_dependencies(wanted: &[String], out: &mut dyn Write) -> a
     for entry in wanted {
         let parts: Vec<&str> = entry.split('=').collect();
         let [name, level] = parts[..] else {
-            bail!("Invalid feature format: {entry}. Expected format: 'feature=version' (e.g. 'group.version=1')")
+            bail!(
+                "Invalid feature format: {entry}. Expected format: 'feature=version' (e.g. 'group.version=1')"
+            )
         };
-        let Ok(level) = level.parse::<i16>() else { bail!("Invalid version format: {level} for feature {name}") };
+        let Ok(level) = level.parse::<i16>() else {
+            bail!("Invalid version format: {level} for feature {name}")
+        };
         check(name, level)?;
         match features::required_metadata_version(name, level) {
             None => writeln!(out, "{} has no dependencies.", shown(name, level))?,
             Some(required) => {
-                writeln!(out, "{} requires:\n    {}", shown(name, level), shown(METADATA_VERSION, required))?;
+                writeln!(
+                    out,
+                    "{} requires:\n    {}",
+                    shown(name, level),
+                    shown(METADATA_VERSION, required)
+                )?;
             }
         }
     }

@@ -20,23 +20,36 @@ pub(crate) fn config(extra: &str) -> ServerConfig {
     let mut text = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://:9092,CONTROLLER://:9093\n\
                     controller.listener.names=CONTROLLER\nlog.dirs=/d1,/d2\n"
         .to_owned();
-    text.push_str(if extra.is_empty() { "controller.quorum.bootstrap.servers=localhost:9093\n" } else { extra });
-    ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap()).unwrap().0
+    text.push_str(if extra.is_empty() {
+        "controller.quorum.bootstrap.servers=localhost:9093\n"
+    } else {
+        extra
+    });
+    ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap())
+        .unwrap()
+        .0
 }
 
 /// Returns the output of `format`, or its error.
-pub(crate) fn run_format(disk: &SimulatedDisk, config: &ServerConfig, options: &str) -> Result<String, String> {
+pub(crate) fn run_format(
+    disk: &SimulatedDisk,
+    config: &ServerConfig,
+    options: &str,
+) -> Result<String, String> {
     let line = format!("format -c s {options}");
-    let matches = FormatOptions::augment_args(Command::new("format")).try_get_matches_from(line.split_whitespace());
+    let matches = FormatOptions::augment_args(Command::new("format"))
+        .try_get_matches_from(line.split_whitespace());
     let options = FormatOptions::from_arg_matches(&matches.unwrap()).unwrap();
     let mut out = Vec::new();
-    format(disk, &SeededRandomness::new(1), config, &options, &mut out).map_err(|error| format!("{error:#}"))?;
+    format(disk, &SeededRandomness::new(1), config, &options, &mut out)
+        .map_err(|error| format!("{error:#}"))?;
     Ok(String::from_utf8(out).unwrap())
 }
 
 /// Writes a file durably, with the folders above it.
 pub(crate) fn put(disk: &SimulatedDisk, path: &str, bytes: &[u8]) {
-    disk.create_directories(Path::new(path).parent().unwrap()).unwrap();
+    disk.create_directories(Path::new(path).parent().unwrap())
+        .unwrap();
     disk.replace_file(Path::new(path), bytes).unwrap();
 }
 
@@ -70,6 +83,8 @@ impl Offload for AtOnce {
 }
 
 /// Opens the stores of stopped nodes.
-pub(crate) fn opener(disk: &SimulatedDisk) -> impl Fn(&Path) -> std::io::Result<Arc<dyn MetadataLogStore>> {
+pub(crate) fn opener(
+    disk: &SimulatedDisk,
+) -> impl Fn(&Path) -> std::io::Result<Arc<dyn MetadataLogStore>> {
     move |folder| Ok(Arc::new(FileStore::open(disk, Arc::new(AtOnce), folder)?))
 }

@@ -79,14 +79,31 @@ pub(crate) fn format(
             (false, _) => "data directory",
         };
         let release = new_cluster.release();
-        writeln!(out, "Formatting {kind} {} with {METADATA_VERSION} {release}.", path.display())?;
+        writeln!(
+            out,
+            "Formatting {kind} {} with {METADATA_VERSION} {release}.",
+            path.display()
+        )?;
         // First, so that an interrupted run can be repeated.
         if is_metadata {
-            let write = if config.roles.controller { NewCluster::write } else { NewCluster::write_for_broker };
-            write(&new_cluster, disk, &path).with_context(|| format!("cannot format {}", path.display()))?;
+            let write = if config.roles.controller {
+                NewCluster::write
+            } else {
+                NewCluster::write_for_broker
+            };
+            write(&new_cluster, disk, &path)
+                .with_context(|| format!("cannot format {}", path.display()))?;
         }
-        let directory_id = if is_metadata { metadata_directory_id } else { DirectoryId(randomness.uuid()) };
-        let meta = MetaProperties { cluster_id: options.cluster_id.clone(), node_id: config.node_id.0, directory_id };
+        let directory_id = if is_metadata {
+            metadata_directory_id
+        } else {
+            DirectoryId(randomness.uuid())
+        };
+        let meta = MetaProperties {
+            cluster_id: options.cluster_id.clone(),
+            node_id: config.node_id.0,
+            directory_id,
+        };
         LogDirectory::format(disk, &path, &meta)?;
     }
     Ok(())
@@ -96,25 +113,34 @@ pub(crate) fn format(
 fn initial_features(config: &ServerConfig, options: &FormatOptions) -> anyhow::Result<NewCluster> {
     let mut levels = Vec::new();
     for feature in &options.feature {
-        let (name, level) = feature
-            .split_once('=')
-            .with_context(|| format!("Can't parse feature=level string {feature}: equals sign not found."))?;
+        let (name, level) = feature.split_once('=').with_context(|| {
+            format!("Can't parse feature=level string {feature}: equals sign not found.")
+        })?;
         let (name, level) = (name.trim(), level.trim());
         let level: i16 = level.parse().with_context(|| {
-            format!("Can't parse feature=level string {feature}: unable to parse {level} as a short.")
+            format!(
+                "Can't parse feature=level string {feature}: unable to parse {level} as a short."
+            )
         })?;
         levels.push((name, level));
     }
     // The defaults of the other features depend on this level.
-    let metadata_version = levels.iter().find(|(name, _)| *name == METADATA_VERSION).map(|(_, level)| *level);
+    let metadata_version = levels
+        .iter()
+        .find(|(name, _)| *name == METADATA_VERSION)
+        .map(|(_, level)| *level);
     let mut new_cluster = match (options.release_version.as_deref(), metadata_version) {
         (Some(_), Some(_)) => {
-            bail!("Use --release-version instead of --feature {METADATA_VERSION}=X to avoid ambiguity.")
+            bail!(
+                "Use --release-version instead of --feature {METADATA_VERSION}=X to avoid ambiguity."
+            )
         }
-        (Some(release), None) => NewCluster::of_release(release)
-            .with_context(|| format!("--release-version {release} is not supported: use one from 3.3 to 4.4"))?,
-        (None, Some(level)) => NewCluster::of_metadata_version(level)
-            .with_context(|| format!("--feature {METADATA_VERSION}={level} is not supported yet"))?,
+        (Some(release), None) => NewCluster::of_release(release).with_context(|| {
+            format!("--release-version {release} is not supported: use one from 3.3 to 4.4")
+        })?,
+        (None, Some(level)) => NewCluster::of_metadata_version(level).with_context(|| {
+            format!("--feature {METADATA_VERSION}={level} is not supported yet")
+        })?,
         (None, None) => NewCluster::default(),
     };
     for (name, level) in levels {
@@ -183,7 +209,10 @@ fn choose_voters(
         None => {
             let directory = DirectoryId(randomness.uuid());
             if options.standalone {
-                let own = ReplicaKey { id: config.node_id.0, directory };
+                let own = ReplicaKey {
+                    id: config.node_id.0,
+                    directory,
+                };
                 new_cluster.set_founders(vec![(own, Endpoints::default())]);
             }
             Ok(directory)
@@ -191,7 +220,10 @@ fn choose_voters(
         Some(text) => {
             let voters = parse_voters(text, config)?;
             let Some((own, _)) = voters.iter().find(|(key, _)| key.id == config.node_id.0) else {
-                bail!("--initial-controllers {text} does not contain this node ({})", config.node_id.0);
+                bail!(
+                    "--initial-controllers {text} does not contain this node ({})",
+                    config.node_id.0
+                );
             };
             let directory_id = own.directory;
             new_cluster.set_founders(voters);
@@ -202,7 +234,11 @@ fn choose_voters(
 
 /// Parses `id@host:port:directory-id` entries.
 fn parse_voters(text: &str, config: &ServerConfig) -> anyhow::Result<Vec<(ReplicaKey, Endpoints)>> {
-    let listener = config.controller_listener_names.first().cloned().unwrap_or_default();
+    let listener = config
+        .controller_listener_names
+        .first()
+        .cloned()
+        .unwrap_or_default();
     let mut voters = Vec::<(ReplicaKey, Endpoints)>::new();
     for entry in text.split(',').map(str::trim) {
         let parsed = (|| {
@@ -210,12 +246,27 @@ fn parse_voters(text: &str, config: &ServerConfig) -> anyhow::Result<Vec<(Replic
             let (address, directory_id) = rest.rsplit_once(':')?;
             let (host, port) = address.rsplit_once(':')?;
             let port = port.parse::<u16>().ok().filter(|_| !host.is_empty())?;
-            let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-            let key = ReplicaKey { id: id.parse().ok()?, directory: DirectoryId(directory_id.parse::<Uuid>().ok()?) };
-            Some((key, Endpoints(vec![Endpoint { listener: listener.clone(), host, port }])))
+            let host = host
+                .trim_start_matches('[')
+                .trim_end_matches(']')
+                .to_owned();
+            let key = ReplicaKey {
+                id: id.parse().ok()?,
+                directory: DirectoryId(directory_id.parse::<Uuid>().ok()?),
+            };
+            Some((
+                key,
+                Endpoints(vec![Endpoint {
+                    listener: listener.clone(),
+                    host,
+                    port,
+                }]),
+            ))
         })();
         let (key, endpoints) = parsed.with_context(|| {
-            format!("--initial-controllers: '{entry}' does not have the form id@host:port:directory-id")
+            format!(
+                "--initial-controllers: '{entry}' does not have the form id@host:port:directory-id"
+            )
         })?;
         if voters.iter().any(|(other, _)| other.id == key.id) {
             bail!("--initial-controllers: node {} is listed twice", key.id);
@@ -260,8 +311,16 @@ mod tests {
         );
         let error = run_format(&disk, &config, "-t other -s -g").unwrap_err();
         let (cause, remedy) = error.split_once('\n').unwrap();
-        assert_eq!(cause, format!("Invalid cluster.id in: /d1/meta.properties. Expected other, but read {CLUSTER}"));
-        assert!(remedy.contains("To go on with its data, run `dohle server --config s`"), "{remedy}");
+        assert_eq!(
+            cause,
+            format!(
+                "Invalid cluster.id in: /d1/meta.properties. Expected other, but read {CLUSTER}"
+            )
+        );
+        assert!(
+            remedy.contains("To go on with its data, run `dohle server --config s`"),
+            "{remedy}"
+        );
     }
 
     #[test]
@@ -270,13 +329,25 @@ mod tests {
         let initial = format!("-I 1@a:9093:{id},2@b:9093:MkU3OEVBNTcwNTJENDM2Qg");
         let fixed = config("controller.quorum.voters=1@a:9093,2@b:9093,3@c:9093\n");
         let disk = SimulatedDisk::new(1);
-        run_format(&disk, &config(""), &format!("-t {CLUSTER} --no-initial-controllers")).unwrap();
+        run_format(
+            &disk,
+            &config(""),
+            &format!("-t {CLUSTER} --no-initial-controllers"),
+        )
+        .unwrap();
         for (config, options) in [(config(""), initial.as_str()), (fixed, "")] {
             let disk = SimulatedDisk::new(1);
             run_format(&disk, &config, &format!("-t {CLUSTER} {options}")).unwrap();
-            let founded = disk.read_to_end(Path::new("/d1/bootstrap.checkpoint")).unwrap();
-            assert!(founded.windows(10).any(|bytes| bytes == b"CONTROLLER"), "the addresses are recorded");
-            let meta = log_directories::owner(&*disk, Path::new("/d1")).unwrap().unwrap();
+            let founded = disk
+                .read_to_end(Path::new("/d1/bootstrap.checkpoint"))
+                .unwrap();
+            assert!(
+                founded.windows(10).any(|bytes| bytes == b"CONTROLLER"),
+                "the addresses are recorded"
+            );
+            let meta = log_directories::owner(&*disk, Path::new("/d1"))
+                .unwrap()
+                .unwrap();
             assert_eq!(meta.directory_id.0.to_string() == id, !options.is_empty());
         }
     }
@@ -286,7 +357,10 @@ mod tests {
         let disk = SimulatedDisk::new(1);
         let text = "process.roles=broker\nnode.id=2\nlisteners=PLAINTEXT://:9192\nlog.dirs=/d1,/d2\n\
                     controller.listener.names=CONTROLLER\ncontroller.quorum.bootstrap.servers=localhost:9093\n";
-        let config = ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap()).unwrap().0;
+        let config =
+            ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap())
+                .unwrap()
+                .0;
         let error = run_format(&disk, &config, &format!("-t {CLUSTER} -s")).unwrap_err();
         assert_eq!(error, "You can only use --standalone on a controller.");
         assert_eq!(
@@ -295,18 +369,38 @@ mod tests {
              Formatting data directory /d2 with metadata.version 4.4-IV2.\n"
         );
         let read_by_kafka = disk.facts(Path::new("/d1/bootstrap.checkpoint")).unwrap();
-        assert_eq!(read_by_kafka, None, "Apache Kafka would fail at its voters and levels");
+        assert_eq!(
+            read_by_kafka, None,
+            "Apache Kafka would fail at its voters and levels"
+        );
         disk.create_directories(Path::new("/d2/orders-0")).unwrap();
-        disk.replace_file(Path::new("/d2/orders-0/partition.metadata"), b"version: 0\n").unwrap();
-        let settled = log_directories::settle(disk.clone(), &SeededRandomness::new(2), &config, false);
-        assert_eq!(settled.unwrap(), CLUSTER, "its metadata is that of the controllers");
+        disk.replace_file(
+            Path::new("/d2/orders-0/partition.metadata"),
+            b"version: 0\n",
+        )
+        .unwrap();
+        let settled =
+            log_directories::settle(disk.clone(), &SeededRandomness::new(2), &config, false);
+        assert_eq!(
+            settled.unwrap(),
+            CLUSTER,
+            "its metadata is that of the controllers"
+        );
         let text = text.replace(
             "process.roles=broker\nnode.id=2\nlisteners=",
             "process.roles=broker,controller\nnode.id=2\nlisteners=CONTROLLER://:9193,",
         );
-        let config = ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap()).unwrap().0;
-        let settled = log_directories::settle(disk.clone(), &SeededRandomness::new(2), &config, false);
-        assert_eq!(settled.unwrap(), CLUSTER, "a controller that joins a quorum copies the metadata");
+        let config =
+            ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap())
+                .unwrap()
+                .0;
+        let settled =
+            log_directories::settle(disk.clone(), &SeededRandomness::new(2), &config, false);
+        assert_eq!(
+            settled.unwrap(),
+            CLUSTER,
+            "a controller that joins a quorum copies the metadata"
+        );
     }
 
     #[test]
@@ -331,9 +425,16 @@ mod tests {
         ] {
             run_format(&disk, config, &format!("-t {CLUSTER} {options}")).unwrap_err();
         }
-        assert_eq!(disk.facts(Path::new("/d1")).unwrap(), None, "nothing was written");
+        assert_eq!(
+            disk.facts(Path::new("/d1")).unwrap(),
+            None,
+            "nothing was written"
+        );
         let options = format!("-t {CLUSTER} -r 3.9 -f transaction.version=0 -f kraft.version=0");
         let text = run_format(&disk, &fixed, &options).unwrap();
-        assert!(text.starts_with("Formatting metadata directory /d1 with metadata.version 3.9-IV0."), "{text}");
+        assert!(
+            text.starts_with("Formatting metadata directory /d1 with metadata.version 3.9-IV0."),
+            "{text}"
+        );
     }
 }

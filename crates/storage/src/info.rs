@@ -9,7 +9,11 @@ use dohle_seams::Disk;
 use crate::log_directories;
 
 /// Prints the log directories, their owner, and any problems. Returns whether there are none.
-pub(crate) fn info(disk: &dyn Disk, config: &ServerConfig, out: &mut dyn Write) -> anyhow::Result<bool> {
+pub(crate) fn info(
+    disk: &dyn Disk,
+    config: &ServerConfig,
+    out: &mut dyn Write,
+) -> anyhow::Result<bool> {
     let mut problems = Vec::new();
     let mut found = Vec::new();
     let mut first: Option<MetaProperties> = None;
@@ -17,29 +21,46 @@ pub(crate) fn info(disk: &dyn Disk, config: &ServerConfig, out: &mut dyn Write) 
         let shown = path.display().to_string();
         match disk.facts(&path)? {
             None => problems.push(format!("{shown} does not exist")),
-            Some(facts) if !facts.is_directory => problems.push(format!("{shown} is not a directory")),
+            Some(facts) if !facts.is_directory => {
+                problems.push(format!("{shown} is not a directory"))
+            }
             Some(_) => {
                 match log_directories::owner(disk, &path) {
                     Ok(None) => problems.push(format!("{shown} is not formatted.")),
                     Ok(Some(meta)) => match &first {
                         None => first = Some(meta),
                         Some(first) if first.cluster_id != meta.cluster_id => {
-                            problems.push("Mismatched cluster IDs between storage directories.".to_owned());
+                            problems.push(
+                                "Mismatched cluster IDs between storage directories.".to_owned(),
+                            );
                         }
                         Some(first) if first.node_id != meta.node_id => {
-                            problems.push("Mismatched node IDs between storage directories.".to_owned());
+                            problems.push(
+                                "Mismatched node IDs between storage directories.".to_owned(),
+                            );
                         }
                         Some(_) => {}
                     },
-                    Err(error) => problems.push(format!("Error loading {shown}/meta.properties: {error}")),
+                    Err(error) => {
+                        problems.push(format!("Error loading {shown}/meta.properties: {error}"))
+                    }
                 }
                 found.push(shown);
             }
         }
     }
-    write_list(out, "Found log directory:", "Found log directories:", &found)?;
+    write_list(
+        out,
+        "Found log directory:",
+        "Found log directories:",
+        &found,
+    )?;
     if let Some(meta) = first {
-        let MetaProperties { cluster_id, node_id, directory_id } = meta;
+        let MetaProperties {
+            cluster_id,
+            node_id,
+            directory_id,
+        } = meta;
         writeln!(
             out,
             "Found metadata: {{cluster.id={cluster_id}, directory.id={directory_id}, node.id={node_id}, version=1}}\n"
@@ -49,7 +70,12 @@ pub(crate) fn info(disk: &dyn Disk, config: &ServerConfig, out: &mut dyn Write) 
     Ok(problems.is_empty())
 }
 
-fn write_list(out: &mut dyn Write, one: &str, several: &str, entries: &[String]) -> std::io::Result<()> {
+fn write_list(
+    out: &mut dyn Write,
+    one: &str,
+    several: &str,
+    entries: &[String],
+) -> std::io::Result<()> {
     if entries.is_empty() {
         return Ok(());
     }
@@ -78,9 +104,17 @@ mod tests {
         let (disk, config) = (SimulatedDisk::new(1), config(""));
         let (is_good, text) = run_info(&disk, &config);
         assert!(!is_good);
-        assert_eq!(text, "Found problems:\n  /d1 does not exist\n  /d2 does not exist\n\n");
+        assert_eq!(
+            text,
+            "Found problems:\n  /d1 does not exist\n  /d2 does not exist\n\n"
+        );
         let id = "3IBloumLRo-ZDk5duwRYIw";
-        run_format(&disk, &config, &format!("-t {CLUSTER} -I 1@localhost:9093:{id}")).unwrap();
+        run_format(
+            &disk,
+            &config,
+            &format!("-t {CLUSTER} -I 1@localhost:9093:{id}"),
+        )
+        .unwrap();
         let (is_good, text) = run_info(&disk, &config);
         assert!(is_good);
         assert_eq!(

@@ -28,7 +28,9 @@ pub(crate) fn open(
         open_files: OpenFiles::of(&**disk),
         directory: directory.partition_path(partition),
         topic_partition: partition.clone(),
-        topic_id: metadata.with_context(|| format!("partition.metadata of {partition} is missing"))?.topic_id,
+        topic_id: metadata
+            .with_context(|| format!("partition.metadata of {partition} is missing"))?
+            .topic_id,
         config: Arc::new(TopicConfig::resolve(&config.topic_defaults, &overrides)),
         recovery_point: directory.recovery_point(partition),
         log_start_offset: directory.log_start_offset(partition),
@@ -52,11 +54,20 @@ pub(crate) fn replay(
 ) -> anyhow::Result<()> {
     let mut next = log.log_start_offset();
     loop {
-        let slice = log.read(next, READ_BYTES, log.log_end_offset(), true, Waiting::ForDisk)?;
+        let slice = log.read(
+            next,
+            READ_BYTES,
+            log.log_end_offset(),
+            true,
+            Waiting::ForDisk,
+        )?;
         if slice.size_bytes == 0 {
             return Ok(());
         }
-        let (start, mut bytes) = (next, Bytes::from(slice.file.read_region(slice.position, slice.size_bytes)?));
+        let (start, mut bytes) = (
+            next,
+            Bytes::from(slice.file.read_region(slice.position, slice.size_bytes)?),
+        );
         while let Some(header) = BatchHeader::decode_complete(&bytes)? {
             let batch = bytes.split_to(header.size_bytes());
             next = Offset(header.last_offset() + 1);

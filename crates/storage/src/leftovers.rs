@@ -26,15 +26,22 @@ pub(crate) fn remove(
     directory: &LogDirectory,
     out: &mut dyn Write,
 ) -> anyhow::Result<()> {
-    let Some(broker_epoch) = directory.clean_broker_epoch() else { return Ok(()) };
-    for partition in directory.partitions()?.iter().filter(|it| it.topic.as_str() == "__consumer_offsets") {
+    let Some(broker_epoch) = directory.clean_broker_epoch() else {
+        return Ok(());
+    };
+    for partition in directory
+        .partitions()?
+        .iter()
+        .filter(|it| it.topic.as_str() == "__consumer_offsets")
+    {
         let mut log = internal_logs::open(disk, config, directory, partition)?;
         let mut stale_records = StaleRecords::default();
         let note = |key: &Bytes, value: Option<&Bytes>| {
             stale_records.note(key, value);
             Ok(())
         };
-        internal_logs::replay(&log.reader(), note).with_context(|| format!("cannot read {partition}"))?;
+        internal_logs::replay(&log.reader(), note)
+            .with_context(|| format!("cannot read {partition}"))?;
         let repairs: Vec<_> = stale_records.repairs().collect();
         // A write that is interrupted must lead to a recovery.
         if !repairs.is_empty() {
@@ -42,9 +49,13 @@ pub(crate) fn remove(
         }
         for (group_id, repair) in &repairs {
             append(&mut log, repair).with_context(|| format!("cannot append to {partition}"))?;
-            writeln!(out, "Removed the records of an earlier group {group_id} from {partition}.")?;
+            writeln!(
+                out,
+                "Removed the records of an earlier group {group_id} from {partition}."
+            )?;
         }
-        log.close().with_context(|| format!("cannot close {partition}"))?;
+        log.close()
+            .with_context(|| format!("cannot close {partition}"))?;
         if !repairs.is_empty() {
             directory.mark_clean_shutdown(broker_epoch)?;
         }
@@ -60,6 +71,7 @@ fn append(log: &mut PartitionLog, repair: &[RawRecord]) -> anyhow::Result<()> {
     }
     let batch = ValidatedBatch::own(batch.build(), TransactionCheck::Nothing)?;
     let leader_epoch = log.reader().latest_epoch().unwrap_or_default();
-    log.append_as_leader(&[&batch], leader_epoch, now_ms).remove(0)?;
+    log.append_as_leader(&[&batch], leader_epoch, now_ms)
+        .remove(0)?;
     Ok(())
 }

@@ -38,13 +38,16 @@ pub use crate::adopt::OpenStore;
 pub use crate::joining::{JoinReport, Obstacle};
 pub use crate::options::{AdoptOptions, MergeOptions, SplitOptions};
 pub use crate::options::{
-    DependencyOptions, FormatOptions, HandoverOptions, InfoOptions, KafkaVersion, MappingOptions, ReleaseOptions,
-    StorageCommand,
+    DependencyOptions, FormatOptions, HandoverOptions, InfoOptions, KafkaVersion, MappingOptions,
+    ReleaseOptions, StorageCommand,
 };
 pub use crate::recover::{RecoverCommand, Terminal, recover};
 pub use crate::verify::VerifyOptions;
 
-const LIVE_FILES: split::Files<'static> = split::Files { disk: &LiveDisk, inherit_access: &split::inherit_access };
+const LIVE_FILES: split::Files<'static> = split::Files {
+    disk: &LiveDisk,
+    inherit_access: &split::inherit_access,
+};
 
 /// Runs a command. `load` reads the configuration file of a node.
 ///
@@ -72,7 +75,11 @@ pub fn run(
         StorageCommand::Info(options) => {
             let config = load(&options.config)?;
             let is_good = info::info(&LiveDisk, &config, out)?;
-            Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+            Ok(if is_good {
+                ExitCode::SUCCESS
+            } else {
+                ExitCode::FAILURE
+            })
         }
         StorageCommand::Format(options) => {
             let config = load(&options.config)?;
@@ -86,19 +93,38 @@ pub fn run(
         }
         StorageCommand::Merge(options) => {
             let may_merge = |holder: &Path| {
-                ownership::keep(holder, || Ok(Adoption::check_taken_over(&live_disk(), holder, open_store)?))
+                ownership::keep(holder, || {
+                    Ok(Adoption::check_taken_over(
+                        &live_disk(),
+                        holder,
+                        open_store,
+                    )?)
+                })
             };
-            split::merge(&LIVE_FILES, &load(&options.config)?, options, &may_merge, out)?;
+            split::merge(
+                &LIVE_FILES,
+                &load(&options.config)?,
+                options,
+                &may_merge,
+                out,
+            )?;
             Ok(ExitCode::SUCCESS)
         }
-        StorageCommand::Adopt(AdoptOptions { handover: options, finalize: true }) => {
+        StorageCommand::Adopt(AdoptOptions {
+            handover: options,
+            finalize: true,
+        }) => {
             let config = load(&options.config)?;
             split::check_not_split(&LiveDisk, &config)?;
-            let finalize = || adopt::finalize(&live_disk(), &config, options.dry_run, open_store, out);
+            let finalize =
+                || adopt::finalize(&live_disk(), &config, options.dry_run, open_store, out);
             ownership::keep(&config.metadata_log_dir, finalize)?;
             Ok(ExitCode::SUCCESS)
         }
-        StorageCommand::Adopt(AdoptOptions { handover: options, finalize: false }) => {
+        StorageCommand::Adopt(AdoptOptions {
+            handover: options,
+            finalize: false,
+        }) => {
             let config = load(&options.config)?;
             split::check_not_split(&LiveDisk, &config)?;
             let adopt = || adopt::adopt(&live_disk(), &config, options.dry_run, open_store, out);

@@ -18,7 +18,13 @@ use dohle_seams::{DirectoryEntry, Disk, Randomness, RandomnessExt};
 
 /// Names in an otherwise empty folder: left by an interrupted start or by `rm -rf FOLDER/*`, or created by the file
 /// system.
-const UNUSED_NAMES: [&str; 5] = [".lock", ".kafka_cleanshutdown", ".spare-space", "meta.properties.tmp", "lost+found"];
+const UNUSED_NAMES: [&str; 5] = [
+    ".lock",
+    ".kafka_cleanshutdown",
+    ".spare-space",
+    "meta.properties.tmp",
+    "lost+found",
+];
 /// The folder in `./data` in which `make cluster` keeps its nodes, and the file by which it is recognised.
 const SAMPLE_CLUSTER: (&str, &str) = ("cluster", "cluster-id");
 
@@ -32,7 +38,10 @@ pub(crate) fn paths(config: &ServerConfig) -> Vec<PathBuf> {
 }
 
 /// Reads the owner of a log directory. Returns `None` if it is not formatted.
-pub(crate) fn owner(disk: &dyn Disk, path: &Path) -> Result<Option<MetaProperties>, LogDirectoryError> {
+pub(crate) fn owner(
+    disk: &dyn Disk,
+    path: &Path,
+) -> Result<Option<MetaProperties>, LogDirectoryError> {
     match LogDirectory::read_meta(disk, path) {
         Ok(meta) => Ok(Some(meta)),
         Err(LogDirectoryError::NotFormatted(_)) => Ok(None),
@@ -49,7 +58,8 @@ pub(crate) fn has_metadata(disk: &dyn Disk, config: &ServerConfig) -> anyhow::Re
     match find_metadata(disk, config) {
         // A broker takes the metadata from the controllers, and leaves the copy of Kafka's broker as it is.
         Err(error)
-            if !config.roles.controller && matches!(error.downcast_ref(), Some(QuorumError::KafkasLog { .. })) =>
+            if !config.roles.controller
+                && matches!(error.downcast_ref(), Some(QuorumError::KafkasLog { .. })) =>
         {
             Ok(true)
         }
@@ -59,7 +69,10 @@ pub(crate) fn has_metadata(disk: &dyn Disk, config: &ServerConfig) -> anyhow::Re
 
 fn find_metadata(disk: &dyn Disk, config: &ServerConfig) -> anyhow::Result<bool> {
     crate::split::check_not_split(disk, config)?;
-    for path in paths(config).into_iter().filter(|path| *path != config.metadata_log_dir) {
+    for path in paths(config)
+        .into_iter()
+        .filter(|path| *path != config.metadata_log_dir)
+    {
         let is_there = has_metadata_log(disk, &path);
         if !matches!(is_there, Ok(false) | Err(QuorumError::Storage { .. })) {
             is_there?;
@@ -172,8 +185,13 @@ pub fn settle(
     let cluster_id = cluster_id.map_or_else(|| randomness.uuid().to_string(), |(id, _)| id);
     for path in new {
         let directory_id = DirectoryId(randomness.uuid());
-        let meta = MetaProperties { cluster_id: cluster_id.clone(), node_id: config.node_id.0, directory_id };
-        LogDirectory::format(disk, path, &meta).with_context(|| format!("cannot format {}", path.display()))?;
+        let meta = MetaProperties {
+            cluster_id: cluster_id.clone(),
+            node_id: config.node_id.0,
+            directory_id,
+        };
+        LogDirectory::format(disk, path, &meta)
+            .with_context(|| format!("cannot format {}", path.display()))?;
         tracing::info!(directory = %path.display(), cluster_id, "formatted a log directory");
     }
     Ok(cluster_id)
@@ -181,7 +199,8 @@ pub fn settle(
 
 fn founds_alone(disk: &Arc<dyn Disk>, config: &ServerConfig) -> anyhow::Result<bool> {
     let folder = &config.metadata_log_dir;
-    NewCluster::is_founded_alone(disk, folder).with_context(|| format!("cannot read {}", folder.display()))
+    NewCluster::is_founded_alone(disk, folder)
+        .with_context(|| format!("cannot read {}", folder.display()))
 }
 
 /// Whether a folder may be formatted automatically: it does not exist, or it is empty and the only one. An empty folder
@@ -190,7 +209,8 @@ fn is_unused(disk: &dyn Disk, path: &Path, is_only: bool) -> anyhow::Result<bool
     let is_harmless = |entry: &DirectoryEntry| {
         let (folder, file) = SAMPLE_CLUSTER;
         UNUSED_NAMES.contains(&entry.name.as_str())
-            || entry.name == folder && matches!(disk.facts(&path.join(folder).join(file)), Ok(Some(_)))
+            || entry.name == folder
+                && matches!(disk.facts(&path.join(folder).join(file)), Ok(Some(_)))
     };
     match disk.list(path) {
         Ok(entries) => Ok(is_only && entries.iter().all(is_harmless)),
@@ -208,7 +228,8 @@ fn data_in(disk: &dyn Disk, path: &Path) -> anyhow::Result<Option<String>> {
     };
     for entry in entries.into_iter().filter(|entry| entry.is_directory) {
         // An interrupted start may have left an empty metadata folder.
-        let is_metadata = entry.name == METADATA_FOLDER && !matches!(has_metadata_log(disk, path), Ok(false));
+        let is_metadata =
+            entry.name == METADATA_FOLDER && !matches!(has_metadata_log(disk, path), Ok(false));
         // Ignore unreadable folders.
         if is_metadata || is_partition_folder(disk, &path.join(&entry.name)).unwrap_or(false) {
             return Ok(Some(entry.name));
@@ -231,7 +252,8 @@ mod tests {
     fn node_starts_only_in_its_own_log_directories() {
         let (disk, config) = (SimulatedDisk::new(1), config(""));
         let settle = |may_format| {
-            settle(disk.clone(), &SeededRandomness::new(2), &config, may_format).map_err(|error| format!("{error:#}"))
+            settle(disk.clone(), &SeededRandomness::new(2), &config, may_format)
+                .map_err(|error| format!("{error:#}"))
         };
         assert_eq!(
             settle(false).unwrap_err(),
@@ -244,10 +266,17 @@ mod tests {
         };
         LogDirectory::format(&*disk, Path::new("/d1"), &meta("a", 1)).unwrap();
         let error = settle(false).unwrap_err();
-        assert!(error.starts_with("No `meta.properties` found in /d2 ") && error.contains("not mounted"), "{error}");
+        assert!(
+            error.starts_with("No `meta.properties` found in /d2 ")
+                && error.contains("not mounted"),
+            "{error}"
+        );
         LogDirectory::format(&*disk, Path::new("/d2"), &meta("a", 1)).unwrap();
         assert_eq!(settle(false), Ok("a".to_owned()));
-        for (other, words) in [(meta("b", 1), "belongs to cluster b"), (meta("a", 2), "belongs to node 2")] {
+        for (other, words) in [
+            (meta("b", 1), "belongs to cluster b"),
+            (meta("a", 2), "belongs to node 2"),
+        ] {
             disk.remove_file(Path::new("/d2/meta.properties")).unwrap();
             LogDirectory::format(&*disk, Path::new("/d2"), &other).unwrap();
             let error = settle(true).unwrap_err();
@@ -260,25 +289,37 @@ mod tests {
         let (disk, randomness) = (SimulatedDisk::new(7), SeededRandomness::new(7));
         let config = config("");
         run_format(&disk, &config, &format!("-t {CLUSTER} -s")).unwrap();
-        let settle = || settle(disk.clone(), &randomness, &config, false).map_err(|error| error.to_string());
+        let settle =
+            || settle(disk.clone(), &randomness, &config, false).map_err(|error| error.to_string());
         let partition = Path::new("/d2/orders-0");
         disk.create_directories(partition).unwrap();
         settle().expect("an empty folder contains no data");
-        disk.replace_file(&partition.join("partition.metadata"), b"version: 0\n").unwrap();
+        disk.replace_file(&partition.join("partition.metadata"), b"version: 0\n")
+            .unwrap();
         let error = settle().unwrap_err();
         assert!(
-            error.contains("/d2 holds partitions (orders-0), but the metadata that knows them is missing"),
+            error.contains(
+                "/d2 holds partitions (orders-0), but the metadata that knows them is missing"
+            ),
             "{error}"
         );
-        disk.create_directories(Path::new("/d1/__cluster_metadata-0/quorum")).unwrap();
+        disk.create_directories(Path::new("/d1/__cluster_metadata-0/quorum"))
+            .unwrap();
         settle().expect_err("the store is empty");
-        disk.replace_file(Path::new("/d1/__cluster_metadata-0/quorum/CURRENT"), b"x").unwrap();
+        disk.replace_file(Path::new("/d1/__cluster_metadata-0/quorum/CURRENT"), b"x")
+            .unwrap();
         settle().unwrap();
         disk.remove_file(Path::new("/d2/meta.properties")).unwrap();
         let error = settle().unwrap_err();
-        assert!(error.contains("/d2 holds data (orders-0) but no meta.properties"), "{error}");
+        assert!(
+            error.contains("/d2 holds data (orders-0) but no meta.properties"),
+            "{error}"
+        );
         let error = run_format(&disk, &config, &format!("-t {CLUSTER} -s -g")).unwrap_err();
-        assert!(error.contains("/d2 holds data (orders-0) but no meta.properties"), "{error}");
+        assert!(
+            error.contains("/d2 holds data (orders-0) but no meta.properties"),
+            "{error}"
+        );
     }
 
     /// Returns all files below a folder, with their content.
@@ -300,53 +341,86 @@ mod tests {
         let disk = SimulatedDisk::new(1);
         // A node with everything in `log.dirs`, and one with a separate disk for the metadata.
         let combined = config("");
-        let separate = config("controller.quorum.bootstrap.servers=localhost:9093\nmetadata.log.dir=/m\n");
+        let separate =
+            config("controller.quorum.bootstrap.servers=localhost:9093\nmetadata.log.dir=/m\n");
         let meta = format!(
             "#\n#Fri Dec 18\nnode.id=1\ndirectory.id=Gw2_cqkdtVJ2RRyiRGsSag\nversion=1\ncluster.id={CLUSTER}\n"
         );
-        for file in ["/d1/orders-0/00000000000000000000.log", "/d1/.kafka_cleanshutdown", "/d1/.lock"] {
-            disk.create_directories(Path::new(file).parent().unwrap()).unwrap();
+        for file in [
+            "/d1/orders-0/00000000000000000000.log",
+            "/d1/.kafka_cleanshutdown",
+            "/d1/.lock",
+        ] {
+            disk.create_directories(Path::new(file).parent().unwrap())
+                .unwrap();
             disk.replace_file(Path::new(file), b"x").unwrap();
         }
         for (config, metadata) in [(&combined, "/d1"), (&separate, "/m")] {
             let folder = Path::new(metadata).join("__cluster_metadata-0");
             disk.create_directories(&folder).unwrap();
-            disk.replace_file(&folder.join("quorum-state"), b"{}").unwrap();
+            disk.replace_file(&folder.join("quorum-state"), b"{}")
+                .unwrap();
             for path in paths(config) {
                 disk.create_directories(&path).unwrap();
-                disk.replace_file(&path.join("meta.properties"), meta.as_bytes()).unwrap();
+                disk.replace_file(&path.join("meta.properties"), meta.as_bytes())
+                    .unwrap();
             }
             let before = files(&disk, Path::new("/"));
             let settled = settle(disk.clone(), &SeededRandomness::new(2), config, true);
             let formatted = run_format(&disk, config, &format!("-t {CLUSTER} -s -g"));
             for error in [settled.unwrap_err().to_string(), formatted.unwrap_err()] {
-                assert!(error.contains("holds the metadata of an Apache Kafka"), "{error}");
-                assert!(error.contains("a cluster of several nodes, run `dohle storage split"), "{error}");
+                assert!(
+                    error.contains("holds the metadata of an Apache Kafka"),
+                    "{error}"
+                );
+                assert!(
+                    error.contains("a cluster of several nodes, run `dohle storage split"),
+                    "{error}"
+                );
             }
             assert_eq!(files(&disk, Path::new("/")), before);
             disk.remove_directory_all(&folder).unwrap();
         }
         // Kafka's partitions without its metadata.
         let error = settle(disk.clone(), &SeededRandomness::new(2), &combined, true).unwrap_err();
-        assert!(error.to_string().contains("/d1 holds partitions (orders-0)"), "{error}");
+        assert!(
+            error
+                .to_string()
+                .contains("/d1 holds partitions (orders-0)"),
+            "{error}"
+        );
     }
 
     #[test]
     fn broker_starts_beside_kafkas_copy_of_the_metadata_and_leaves_it_unchanged() {
         let disk = SimulatedDisk::new(1);
-        let config = config("process.roles=broker\nlisteners=PLAINTEXT://:9092\ncontroller.quorum.voters=7@c:9093\n");
+        let config = config(
+            "process.roles=broker\nlisteners=PLAINTEXT://:9092\ncontroller.quorum.voters=7@c:9093\n",
+        );
         for path in paths(&config) {
-            let meta = MetaProperties { cluster_id: "a".to_owned(), node_id: 1, directory_id: DirectoryId(Uuid::ONE) };
+            let meta = MetaProperties {
+                cluster_id: "a".to_owned(),
+                node_id: 1,
+                directory_id: DirectoryId(Uuid::ONE),
+            };
             LogDirectory::format(&*disk, &path, &meta).unwrap();
         }
-        disk.create_directories(Path::new("/d1/__cluster_metadata-0")).unwrap();
-        disk.replace_file(Path::new("/d1/__cluster_metadata-0/quorum-state"), b"{}").unwrap();
+        disk.create_directories(Path::new("/d1/__cluster_metadata-0"))
+            .unwrap();
+        disk.replace_file(Path::new("/d1/__cluster_metadata-0/quorum-state"), b"{}")
+            .unwrap();
         let before = files(&disk, Path::new("/"));
-        assert_eq!(settle(disk.clone(), &SeededRandomness::new(2), &config, false).unwrap(), "a");
+        assert_eq!(
+            settle(disk.clone(), &SeededRandomness::new(2), &config, false).unwrap(),
+            "a"
+        );
         assert_eq!(files(&disk, Path::new("/")), before);
         disk.remove_directory_all(Path::new("/d2")).unwrap();
         let added = run_format(&disk, &config, "-t a --ignore-formatted").unwrap();
-        assert!(added.starts_with("Formatting data directory /d2"), "it can get a new disk: {added}");
+        assert!(
+            added.starts_with("Formatting data directory /d2"),
+            "it can get a new disk: {added}"
+        );
     }
 
     #[test]
@@ -362,40 +436,60 @@ mod tests {
     #[test]
     fn start_without_a_configuration_file_formats_only_new_folders() {
         let settle = |disk: &Arc<SimulatedDisk>| {
-            settle(disk.clone(), &SeededRandomness::new(3), &config(""), true).map_err(|error| error.to_string())
+            settle(disk.clone(), &SeededRandomness::new(3), &config(""), true)
+                .map_err(|error| error.to_string())
         };
         let disk = SimulatedDisk::new(1);
         disk.create_directories(Path::new("/d2")).unwrap();
         let error = settle(&disk).unwrap_err();
-        assert!(error.starts_with("No `meta.properties` found in /d2 "), "it may be a mount point: {error}");
+        assert!(
+            error.starts_with("No `meta.properties` found in /d2 "),
+            "it may be a mount point: {error}"
+        );
         let disk = SimulatedDisk::new(1);
         settle(&disk).unwrap();
         disk.remove_directory_all(Path::new("/d2")).unwrap();
         settle(&disk).expect("the node has not run yet");
-        disk.create_directories(Path::new("/d1/__cluster_metadata-0/quorum")).unwrap();
-        disk.replace_file(Path::new("/d1/__cluster_metadata-0/quorum/CURRENT"), b"x").unwrap();
+        disk.create_directories(Path::new("/d1/__cluster_metadata-0/quorum"))
+            .unwrap();
+        disk.replace_file(Path::new("/d1/__cluster_metadata-0/quorum/CURRENT"), b"x")
+            .unwrap();
         disk.remove_directory_all(Path::new("/d2")).unwrap();
         settle(&disk).unwrap_err();
 
         let only = ServerConfig::zero_config(None).unwrap();
-        let settle =
-            |disk: &Arc<SimulatedDisk>| super::settle(disk.clone(), &SeededRandomness::new(3), &only, true).is_ok();
-        for (name, may_be_formatted) in
-            [(".lock", true), (".kafka_cleanshutdown", true), (".spare-space", true), ("notes.txt", false)]
-        {
+        let settle = |disk: &Arc<SimulatedDisk>| {
+            super::settle(disk.clone(), &SeededRandomness::new(3), &only, true).is_ok()
+        };
+        for (name, may_be_formatted) in [
+            (".lock", true),
+            (".kafka_cleanshutdown", true),
+            (".spare-space", true),
+            ("notes.txt", false),
+        ] {
             let disk = SimulatedDisk::new(1);
             disk.create_directories(&only.metadata_log_dir).unwrap();
-            disk.replace_file(&only.metadata_log_dir.join(name), b"").unwrap();
+            disk.replace_file(&only.metadata_log_dir.join(name), b"")
+                .unwrap();
             assert_eq!(settle(&disk), may_be_formatted, "{name}");
         }
     }
 
     #[test]
     fn start_without_a_configuration_file_advises_another_folder_for_one_with_other_files() {
-        let (disk, config) = (SimulatedDisk::new(1), ServerConfig::zero_config(None).unwrap());
+        let (disk, config) = (
+            SimulatedDisk::new(1),
+            ServerConfig::zero_config(None).unwrap(),
+        );
         disk.create_directories(&config.metadata_log_dir).unwrap();
-        disk.replace_file(&config.metadata_log_dir.join("users.csv"), b"").unwrap();
-        let error = settle(disk, &SeededRandomness::new(3), &config, true).unwrap_err().to_string();
-        assert!(error.ends_with("name a new or empty folder with --data"), "{error}");
+        disk.replace_file(&config.metadata_log_dir.join("users.csv"), b"")
+            .unwrap();
+        let error = settle(disk, &SeededRandomness::new(3), &config, true)
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.ends_with("name a new or empty folder with --data"),
+            "{error}"
+        );
     }
 }

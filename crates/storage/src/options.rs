@@ -19,7 +19,10 @@ pub enum StorageCommand {
     VersionMapping(MappingOptions),
     /// Show the levels of other features that a feature level requires
     FeatureDependencies(DependencyOptions),
-    #[expect(missing_docs, reason = "a comment would replace the help text, which is that of the options")]
+    #[expect(
+        missing_docs,
+        reason = "a comment would replace the help text, which is that of the options"
+    )]
     Verify(VerifyOptions),
     /// Continue with the log directories of a stopped Apache Kafka: a single node, or one controller of a running
     /// cluster
@@ -84,7 +87,10 @@ pub struct HandoverOptions {
 #[derive(Debug, Args)]
 pub struct AdoptOptions {
     #[command(flatten)]
-    #[expect(missing_docs, reason = "a comment would replace the help text of the command")]
+    #[expect(
+        missing_docs,
+        reason = "a comment would replace the help text of the command"
+    )]
     pub handover: HandoverOptions,
 
     /// End the way back of a controller that was adopted earlier, so that features can rise beyond the levels of its
@@ -97,7 +103,10 @@ pub struct AdoptOptions {
 #[derive(Debug, Args)]
 pub struct ReleaseOptions {
     #[command(flatten)]
-    #[expect(missing_docs, reason = "a comment would replace the help text of the command")]
+    #[expect(
+        missing_docs,
+        reason = "a comment would replace the help text of the command"
+    )]
     pub handover: HandoverOptions,
 
     /// Version of the Kafka that continues [default: 4.4 for data from that release or with its metadata.version, else

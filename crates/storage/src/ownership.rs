@@ -20,16 +20,26 @@ const ROOT: u32 = 0;
 ///
 /// # Errors
 /// That of the command, or else the disk's.
-pub(crate) fn keep(directory: &Path, command: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+pub(crate) fn keep(
+    directory: &Path,
+    command: impl FnOnce() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     let result = command();
-    let Ok(owner) = std::fs::metadata(directory.join("meta.properties")) else { return result };
+    let Ok(owner) = std::fs::metadata(directory.join("meta.properties")) else {
+        return result;
+    };
     if owner.uid() == ROOT || !rustix::process::geteuid().is_root() {
         return result;
     }
     let given = [".lock", "bootstrap.checkpoint", METADATA_FOLDER]
         .iter()
         .try_for_each(|name| give(CWD, directory.join(name).as_os_str(), &owner));
-    result.and(given.with_context(|| format!("cannot give the files in {} back to their owner", directory.display())))
+    result.and(given.with_context(|| {
+        format!(
+            "cannot give the files in {} back to their owner",
+            directory.display()
+        )
+    }))
 }
 
 /// The owner may change the tree meanwhile, to get files of root from elsewhere. So this works relative to open
@@ -43,7 +53,13 @@ fn give(folder: BorrowedFd<'_>, name: &OsStr, owner: &Metadata) -> io::Result<()
     let is_folder = FileType::from_raw_mode(facts.st_mode) == FileType::Directory;
     if facts.st_uid == ROOT && (is_folder || facts.st_nlink == 1) {
         let (user, group) = (Uid::from_raw(owner.uid()), Gid::from_raw(owner.gid()));
-        chownat(folder, name, Some(user), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
+        chownat(
+            folder,
+            name,
+            Some(user),
+            Some(group),
+            AtFlags::SYMLINK_NOFOLLOW,
+        )?;
     }
     if is_folder {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;

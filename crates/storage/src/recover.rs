@@ -59,10 +59,14 @@ impl Terminal<'_> {
         if !options.yes {
             write!(self.out, "Type yes to go on: ")?;
             self.out.flush()?;
-            self.input.read_line(&mut answer).context("cannot read the answer")?;
+            self.input
+                .read_line(&mut answer)
+                .context("cannot read the answer")?;
             writeln!(self.out)?;
             if !answer.trim().eq_ignore_ascii_case("yes") {
-                bail!("nothing was changed, because the answer was not yes. Without a terminal, add --yes");
+                bail!(
+                    "nothing was changed, because the answer was not yes. Without a terminal, add --yes"
+                );
             }
         }
         self.out.flush()?;
@@ -91,14 +95,25 @@ impl LockedNode {
     fn open(disk: &Arc<dyn Disk>, path: &Path) -> anyhow::Result<Self> {
         let directory = LogDirectory::open(Arc::clone(disk), path)?;
         let cluster_id = directory.meta().cluster_id.clone();
-        Ok(Self { directory, node: StoppedNode { disk: Arc::clone(disk), directory: path.to_owned(), cluster_id } })
+        Ok(Self {
+            directory,
+            node: StoppedNode {
+                disk: Arc::clone(disk),
+                directory: path.to_owned(),
+                cluster_id,
+            },
+        })
     }
 
     fn of(disk: &Arc<dyn Disk>, config: &ServerConfig) -> anyhow::Result<Self> {
         let locked = Self::open(disk, &config.metadata_log_dir)?;
         let owner = locked.directory.meta().node_id;
         if owner != config.node_id.0 {
-            bail!("{} belongs to node {owner}, but node.id is {}", config.metadata_log_dir.display(), config.node_id);
+            bail!(
+                "{} belongs to node {owner}, but node.id is {}",
+                config.metadata_log_dir.display(),
+                config.node_id
+            );
         }
         Ok(locked)
     }
@@ -115,7 +130,16 @@ pub fn recover(
     open_store: OpenStore<'_>,
     terminal: &mut Terminal<'_>,
 ) -> anyhow::Result<ExitCode> {
-    run(command, load, &Machine { disk: live_disk(), open_store, running_controller }, terminal)?;
+    run(
+        command,
+        load,
+        &Machine {
+            disk: live_disk(),
+            open_store,
+            running_controller,
+        },
+        terminal,
+    )?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -126,10 +150,14 @@ fn run(
     terminal: &mut Terminal<'_>,
 ) -> anyhow::Result<()> {
     let open_store = machine.open_store;
-    let on_node = |options: &NodeOptions, work: &mut dyn FnMut(&ServerConfig, &LockedNode) -> anyhow::Result<()>| {
-        let config = load(&options.config)?;
-        ownership::keep(&config.metadata_log_dir, || work(&config, &LockedNode::of(&machine.disk, &config)?))
-    };
+    let on_node =
+        |options: &NodeOptions,
+         work: &mut dyn FnMut(&ServerConfig, &LockedNode) -> anyhow::Result<()>| {
+            let config = load(&options.config)?;
+            ownership::keep(&config.metadata_log_dir, || {
+                work(&config, &LockedNode::of(&machine.disk, &config)?)
+            })
+        };
     match command {
         RecoverCommand::Inspect(options) => {
             let mut folders = options.folders.clone();
@@ -137,20 +165,25 @@ fn run(
                 folders.push(load(file)?.metadata_log_dir);
             }
             if options.json {
-                inspect::inspect(&folders, machine, &mut std::io::stderr(), Some(terminal.out))
+                inspect::inspect(
+                    &folders,
+                    machine,
+                    &mut std::io::stderr(),
+                    Some(terminal.out),
+                )
             } else {
                 inspect::inspect(&folders, machine, terminal.out, None)
             }
         }
-        RecoverCommand::Rebuild(options) => {
-            on_node(&options.node, &mut |config, locked| rebuild(options, config, locked, machine, terminal))
-        }
-        RecoverCommand::Join(options) => {
-            on_node(&options.node, &mut |config, locked| join(options, config, &locked.node, machine, terminal))
-        }
-        RecoverCommand::Addresses(options) => {
-            on_node(&options.node, &mut |config, locked| addresses(options, config, &locked.node, open_store, terminal))
-        }
+        RecoverCommand::Rebuild(options) => on_node(&options.node, &mut |config, locked| {
+            rebuild(options, config, locked, machine, terminal)
+        }),
+        RecoverCommand::Join(options) => on_node(&options.node, &mut |config, locked| {
+            join(options, config, &locked.node, machine, terminal)
+        }),
+        RecoverCommand::Addresses(options) => on_node(&options.node, &mut |config, locked| {
+            addresses(options, config, &locked.node, open_store, terminal)
+        }),
     }
 }
 
@@ -171,7 +204,10 @@ fn rebuild(
     }
     let recovery = match Recovery::interrupted_rebuild(&locked.node)? {
         Some(rest) => {
-            writeln!(terminal.out, "An earlier rebuild was interrupted. Its last steps will be repeated.")?;
+            writeln!(
+                terminal.out,
+                "An earlier rebuild was interrupted. Its last steps will be repeated."
+            )?;
             rest
         }
         None => plan_rebuild(options, config, locked, machine, terminal.out)?,
@@ -181,17 +217,30 @@ fn rebuild(
     }
     let kept = recovery.carry_out(machine.open_store)?;
     let out = &mut *terminal.out;
-    writeln!(out, "Rebuilt. The former files of this node are in {}.", kept.display())?;
+    writeln!(
+        out,
+        "Rebuilt. The former files of this node are in {}.",
+        kept.display()
+    )?;
     writeln!(out, "1. Start this node.")?;
     writeln!(
         out,
         "2. Run `dohle recover join` for every other controller, after formatting any new disk, and start it."
     )?;
     if config.static_voters.is_empty() && !config.controller_quorum_auto_join_enable {
-        writeln!(out, "   Give each its vote with `kafka-metadata-quorum add-controller`.")?;
+        writeln!(
+            out,
+            "   Give each its vote with `kafka-metadata-quorum add-controller`."
+        )?;
     }
-    writeln!(out, "3. Start all brokers again. Remove those that are gone for good with `kafka-cluster unregister`.")?;
-    Ok(writeln!(out, "4. Check users and ACLs, and run `dohle recover topics` and `dohle status`.")?)
+    writeln!(
+        out,
+        "3. Start all brokers again. Remove those that are gone for good with `kafka-cluster unregister`."
+    )?;
+    Ok(writeln!(
+        out,
+        "4. Check users and ACLs, and run `dohle recover topics` and `dohle status`."
+    )?)
 }
 
 fn plan_rebuild(
@@ -201,7 +250,10 @@ fn plan_rebuild(
     machine: &Machine<'_>,
     out: &mut dyn Write,
 ) -> anyhow::Result<Recovery> {
-    let from = options.from.as_deref().filter(|from| !is_same_path(from, &node.directory));
+    let from = options
+        .from
+        .as_deref()
+        .filter(|from| !is_same_path(from, &node.directory));
     let stale = match from {
         None => node.metadata(machine.open_store)?,
         Some(from) => read_source(from, node, machine)?,
@@ -212,16 +264,26 @@ fn plan_rebuild(
             "{source} has no metadata. Find the latest with `dohle recover inspect`, and name its folder with --from"
         )
     })?;
-    if let Some((host, port)) = (machine.running_controller)(config).filter(|_| !options.ignore_running) {
+    if let Some((host, port)) =
+        (machine.running_controller)(config).filter(|_| !options.ignore_running)
+    {
         bail!(
             "the controller at {host}:{port} accepts connections. Stop all controllers first: those with metadata could go \
              on as a second quorum. If you know that it has none, add --ignore-running"
         );
     }
-    writeln!(out, "The quorum of cluster {} will be rebuilt from {source}:", node.cluster_id)?;
+    writeln!(
+        out,
+        "The quorum of cluster {} will be rebuilt from {source}:",
+        node.cluster_id
+    )?;
     inspect::describe(&stale, out)?;
     if let Some(own) = from.and_then(|_| node.metadata(machine.open_store).ok().flatten()) {
-        writeln!(out, "That replaces the metadata in {}:", node.directory.display())?;
+        writeln!(
+            out,
+            "That replaces the metadata in {}:",
+            node.directory.display()
+        )?;
         inspect::describe(&own, out)?;
         // It may be that of an earlier rebuild from the same copy, whose epochs are in the logs.
         stale.epoch = stale.epoch.max(own.epoch);
@@ -232,13 +294,27 @@ fn plan_rebuild(
         "  Node {} becomes the only voter. The cluster keeps its id, topics, users and ACLs.",
         config.node_id
     )?;
-    writeln!(out, "  No replica counts as in sync. Each partition waits for its replicas, and elects the best log.")?;
-    writeln!(out, "  Controllers of the former quorum are refused until `dohle recover join` has been run for them.")?;
-    for mirror in stale.image.mirrors().all().filter(|mirror| mirror.state.follows_source()) {
+    writeln!(
+        out,
+        "  No replica counts as in sync. Each partition waits for its replicas, and elects the best log."
+    )?;
+    writeln!(
+        out,
+        "  Controllers of the former quorum are refused until `dohle recover join` has been run for them."
+    )?;
+    for mirror in stale
+        .image
+        .mirrors()
+        .all()
+        .filter(|mirror| mirror.state.follows_source())
+    {
         writeln!(out, "  {}", paused_mirror(&mirror.name))?;
     }
     writeln!(out, "{LOSSES}")?;
-    let earlier = stale.image.brokers().filter(|broker| !broker.features.contains_key(REPORTS_LOGS.0));
+    let earlier = stale
+        .image
+        .brokers()
+        .filter(|broker| !broker.features.contains_key(REPORTS_LOGS.0));
     let earlier: Vec<i32> = earlier.map(|broker| broker.id.0).collect();
     if !earlier.is_empty() {
         writeln!(
@@ -255,12 +331,22 @@ fn plan_rebuild(
         )?;
     }
     let target = (node, config, directory.meta().directory_id);
-    Ok(Recovery::rebuild(target, &stale, LiveRandomness.uuid(), now_ms)?)
+    Ok(Recovery::rebuild(
+        target,
+        &stale,
+        LiveRandomness.uuid(),
+        now_ms,
+    )?)
 }
 
 /// Reads the metadata that `--from` names for a rebuild of `own`, which is locked already.
-fn read_source(from: &Path, own: &StoppedNode, machine: &Machine<'_>) -> anyhow::Result<Option<StoredMetadata>> {
-    let path = std::path::absolute(from).with_context(|| format!("cannot find {}", from.display()))?;
+fn read_source(
+    from: &Path,
+    own: &StoppedNode,
+    machine: &Machine<'_>,
+) -> anyhow::Result<Option<StoredMetadata>> {
+    let path =
+        std::path::absolute(from).with_context(|| format!("cannot find {}", from.display()))?;
     let set_aside_in = StoppedNode::directory_of_set_aside(&path);
     let read = |node: &StoppedNode| match set_aside_in {
         Some(_) => node.set_aside_metadata(&path, machine.open_store),
@@ -294,16 +380,26 @@ fn is_same_path(one: &Path, other: &Path) -> bool {
 
 /// What a rebuild or a restore does to a mirror that is not stopped.
 pub(crate) fn paused_mirror(name: &str) -> String {
-    format!("The mirror {name} is paused. Resume it, or stop it with --force if it was stopped after this metadata.")
+    format!(
+        "The mirror {name} is paused. Resume it, or stop it with --force if it was stopped after this metadata."
+    )
 }
 
 /// A controller of the configuration that accepts a connection. This node is locked, and so is not among them.
 fn running_controller(config: &ServerConfig) -> Option<Address> {
-    let founders = config.founders().into_iter().map(|(_, host, port)| (host, port));
-    config.controller_addresses.iter().cloned().chain(founders).find(|address| {
-        let mut resolved = address.to_socket_addrs().into_iter().flatten();
-        resolved.any(|address| TcpStream::connect_timeout(&address, CONNECT_MAX).is_ok())
-    })
+    let founders = config
+        .founders()
+        .into_iter()
+        .map(|(_, host, port)| (host, port));
+    config
+        .controller_addresses
+        .iter()
+        .cloned()
+        .chain(founders)
+        .find(|address| {
+            let mut resolved = address.to_socket_addrs().into_iter().flatten();
+            resolved.any(|address| TcpStream::connect_timeout(&address, CONNECT_MAX).is_ok())
+        })
 }
 
 fn join(
@@ -315,16 +411,26 @@ fn join(
 ) -> anyhow::Result<()> {
     let is_only_voter = matches!(config.static_voters[..], [(id, ..)] if id == config.node_id.0);
     if is_only_voter || config.controller_addresses.is_empty() {
-        bail!("the configuration of node {} names no other controller that it could join", config.node_id);
+        bail!(
+            "the configuration of node {} names no other controller that it could join",
+            config.node_id
+        );
     }
     let (recovery, out) = (Recovery::join(node, config)?, &mut *terminal.out);
     if recovery.is_interrupted() {
-        writeln!(out, "An earlier run was interrupted. Its last steps will be repeated.")?;
+        writeln!(
+            out,
+            "An earlier run was interrupted. Its last steps will be repeated."
+        )?;
     } else {
         let metadata = node.metadata(machine.open_store);
-        let is_just_rebuilt = matches!(&metadata, Ok(Some(metadata)) if metadata.is_unstarted_rebuild());
+        let is_just_rebuilt =
+            matches!(&metadata, Ok(Some(metadata)) if metadata.is_unstarted_rebuild());
         // A controller that runs may lead a second rebuilt quorum, in whose favour this one is given up.
-        if is_just_rebuilt && !options.discard_rebuild && (machine.running_controller)(config).is_none() {
+        if is_just_rebuilt
+            && !options.discard_rebuild
+            && (machine.running_controller)(config).is_none()
+        {
             bail!(
                 "the quorum has just been rebuilt on node {}, and no other controller runs, so there is none to join. Nothing \
                  was changed: start this node. If you keep a quorum that was rebuilt on another node, start that one first, or \
@@ -332,13 +438,21 @@ fn join(
                 config.node_id
             );
         }
-        writeln!(out, "Node {} will give up the metadata in {}:", config.node_id, node.directory.display())?;
+        writeln!(
+            out,
+            "Node {} will give up the metadata in {}:",
+            config.node_id,
+            node.directory.display()
+        )?;
         match metadata {
             Ok(Some(metadata)) => inspect::describe(&metadata, out)?,
             Ok(None) => writeln!(out, "  It has no metadata.")?,
             Err(error) => writeln!(out, "  It cannot be read: {error}")?,
         }
-        writeln!(out, "It will take the metadata of the quorum that it finds, and never found one itself.")?;
+        writeln!(
+            out,
+            "It will take the metadata of the quorum that it finds, and never found one itself."
+        )?;
         writeln!(
             out,
             "Its partitions stay. It sets aside those that the quorum lacks, and records that their leaders lack."
@@ -346,7 +460,11 @@ fn join(
     }
     if terminal.confirm(&options.node)? {
         let kept = recovery.carry_out(machine.open_store)?;
-        writeln!(terminal.out, "Done. The former metadata is in {}. Start the node.", kept.display())?;
+        writeln!(
+            terminal.out,
+            "Done. The former metadata is in {}. Start the node.",
+            kept.display()
+        )?;
     }
     Ok(())
 }
@@ -378,7 +496,10 @@ fn addresses(
             config.node_id
         )?;
     }
-    writeln!(terminal.out, "Nothing can be lost: the voters and their metadata stay as they are.")?;
+    writeln!(
+        terminal.out,
+        "Nothing can be lost: the voters and their metadata stay as they are."
+    )?;
     if terminal.confirm(&options.node)? {
         node.move_voters(&moves)?;
         writeln!(

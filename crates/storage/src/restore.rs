@@ -84,7 +84,10 @@ pub async fn restore(
     request: &Request,
     out: &mut dyn Write,
 ) -> anyhow::Result<Restored> {
-    let (first_broker, _) = *request.brokers.first().context("the new cluster needs a broker")?;
+    let (first_broker, _) = *request
+        .brokers
+        .first()
+        .context("the new cluster needs a broker")?;
     let _locks = node.prepare()?;
     let (claim, plan) = if request.takes_over {
         let taken = takeover::take_over(source, &node.config.topic_defaults, request, out).await;
@@ -92,14 +95,32 @@ pub async fn restore(
     } else {
         let plan = Plan::read(source, &node.config.topic_defaults, false, out).await?;
         request.check(&plan)?;
-        (BucketClaim { folder: plan.folder.clone(), generation: plan.generation, is_read_only: true }, plan)
+        (
+            BucketClaim {
+                folder: plan.folder.clone(),
+                generation: plan.generation,
+                is_read_only: true,
+            },
+            plan,
+        )
     };
     let is_broker = node.config.roles.broker;
-    let offsets_broker = if is_broker { node.config.node_id } else { first_broker };
-    let restored =
-        Restored { plan, offsets_broker, offsets_directory: DirectoryId(node.environment.randomness.uuid()) };
+    let offsets_broker = if is_broker {
+        node.config.node_id
+    } else {
+        first_broker
+    };
+    let restored = Restored {
+        plan,
+        offsets_broker,
+        offsets_directory: DirectoryId(node.environment.randomness.uuid()),
+    };
     let image = image::restored_image(&restored, request, &claim, node.environment)?;
-    node.write(&request.cluster_id, Some(image), is_broker.then_some((&restored.plan, restored.offsets_directory)))?;
+    node.write(
+        &request.cluster_id,
+        Some(image),
+        is_broker.then_some((&restored.plan, restored.offsets_directory)),
+    )?;
     Ok(restored)
 }
 
@@ -108,7 +129,11 @@ pub async fn restore(
 ///
 /// # Errors
 /// If they are not empty, or the disk fails. The call can be repeated.
-pub fn join(node: &NewNode<'_>, cluster_id: &str, offsets: Option<(&Plan, DirectoryId)>) -> anyhow::Result<()> {
+pub fn join(
+    node: &NewNode<'_>,
+    cluster_id: &str,
+    offsets: Option<(&Plan, DirectoryId)>,
+) -> anyhow::Result<()> {
     let _locks = node.prepare()?;
     node.write(cluster_id, None, offsets)
 }
@@ -119,7 +144,8 @@ async fn with_progress<T, E: Into<anyhow::Error>>(
     jobs: impl ExactSizeIterator<Item = impl Future<Output = Result<T, E>>>,
     out: &mut dyn Write,
 ) -> anyhow::Result<Vec<T>> {
-    let (count, mut results, mut next_line) = (jobs.len(), Vec::new(), Instant::now() + PROGRESS_INTERVAL);
+    let (count, mut results, mut next_line) =
+        (jobs.len(), Vec::new(), Instant::now() + PROGRESS_INTERVAL);
     let mut jobs = stream::iter(jobs).buffered(REQUESTS_MAX);
     while results.len() < count {
         if let Ok(result) = tokio::time::timeout_at(next_line, jobs.next()).await {

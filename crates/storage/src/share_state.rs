@@ -23,13 +23,23 @@ pub(crate) fn check_no_letters_wait(
 ) -> anyhow::Result<()> {
     let mut groups = BTreeSet::new();
     for directory in directories {
-        for partition in directory.partitions()?.iter().filter(|it| it.topic.as_str() == "__share_group_state") {
+        for partition in directory
+            .partitions()?
+            .iter()
+            .filter(|it| it.topic.as_str() == "__share_group_state")
+        {
             let mut log = internal_logs::open(disk, config, directory, partition)?;
             let mut archiving = ArchivingRecords::default();
-            let replayed = internal_logs::replay(&log.reader(), |key, value| Ok(archiving.note(key, value)?));
+            let replayed =
+                internal_logs::replay(&log.reader(), |key, value| Ok(archiving.note(key, value)?));
             replayed.with_context(|| format!("cannot read {partition}"))?;
-            log.close().with_context(|| format!("cannot close {partition}"))?;
-            groups.extend(archiving.share_partitions().map(|key| key.group_id().to_string()));
+            log.close()
+                .with_context(|| format!("cannot close {partition}"))?;
+            groups.extend(
+                archiving
+                    .share_partitions()
+                    .map(|key| key.group_id().to_string()),
+            );
         }
     }
     ensure!(

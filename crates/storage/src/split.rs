@@ -56,8 +56,11 @@ pub(crate) fn check_not_split(disk: &dyn Disk, config: &ServerConfig) -> anyhow:
     if !config.roles.controller {
         return Ok(());
     }
-    for path in if config.roles.broker { log_directories::paths(config) } else { vec![config.metadata_log_dir.clone()] }
-    {
+    for path in if config.roles.broker {
+        log_directories::paths(config)
+    } else {
+        vec![config.metadata_log_dir.clone()]
+    } {
         // A node starts without a failed disk, unless that has the metadata.
         let is_split = match has_moved(disk, &path) {
             Err(_) if path != config.metadata_log_dir => false,
@@ -75,7 +78,11 @@ pub(crate) fn check_not_split(disk: &dyn Disk, config: &ServerConfig) -> anyhow:
 
 /// Returns the controller's directory if the metadata has moved there from the log directory `home`.
 pub(crate) fn moved_to(disk: &dyn Disk, home: &Path) -> anyhow::Result<Option<PathBuf>> {
-    if has_moved(disk, home)? { location(disk, home) } else { Ok(None) }
+    if has_moved(disk, home)? {
+        location(disk, home)
+    } else {
+        Ok(None)
+    }
 }
 
 /// Splits a node that is not running, and writes the configuration files of its two parts.
@@ -90,22 +97,36 @@ pub(crate) fn split(
 ) -> anyhow::Result<()> {
     let (disk, home) = (files.disk, &config.metadata_log_dir);
     let _locks = lock_node(files, config)?;
-    let wanted = options.metadata_dir.as_deref().map(|path| disk.absolute(path)).transpose()?;
+    let wanted = options
+        .metadata_dir
+        .as_deref()
+        .map(|path| disk.absolute(path))
+        .transpose()?;
     let (is_shared, is_decided) = (config.log_dirs.contains(home), has_moved(disk, home)?);
-    let earlier = if is_shared { location(disk, home)? } else { Some(disk.absolute(home)?) };
+    let earlier = if is_shared {
+        location(disk, home)?
+    } else {
+        Some(disk.absolute(home)?)
+    };
     let target = match (wanted, earlier.clone()) {
         (Some(wanted), Some(earlier)) if wanted != earlier && is_shared => bail!(
             "an earlier split has chosen {}: repeat the command with that folder, or undo it with `dohle storage merge`",
             earlier.display()
         ),
         (Some(wanted), Some(earlier)) if wanted != earlier => {
-            bail!("the metadata has a folder of its own already, {}: leave out --metadata-dir", earlier.display())
+            bail!(
+                "the metadata has a folder of its own already, {}: leave out --metadata-dir",
+                earlier.display()
+            )
         }
         (_, Some(earlier)) => earlier,
         (_, None) if is_decided => bail!("{}", lost_location(home)),
         (Some(wanted), None) => wanted,
         (None, None) => {
-            bail!("the metadata is in {}, with partitions: name a new folder with --metadata-dir", home.display())
+            bail!(
+                "the metadata is in {}, with partitions: name a new folder with --metadata-dir",
+                home.display()
+            )
         }
     };
     if is_decided {
@@ -119,27 +140,63 @@ pub(crate) fn split(
     if !is_shared {
         marks(disk, config)?;
     }
-    let configurations = Configurations::plan(disk, config, options, &target, is_decided || is_marked)?;
-    let _lock = if is_shared && disk.facts(&target)?.is_some() { Some(lock(files, home, &target)?) } else { None };
+    let configurations =
+        Configurations::plan(disk, config, options, &target, is_decided || is_marked)?;
+    let _lock = if is_shared && disk.facts(&target)?.is_some() {
+        Some(lock(files, home, &target)?)
+    } else {
+        None
+    };
     let [broker, controller] = configurations.paths().map(Path::display);
     if options.dry_run {
-        for folder in configurations.paths().into_iter().filter_map(Path::parent).filter(|it| *it != Path::new("")) {
-            ensure!(disk.facts(folder)?.is_some(), "the folder {} does not exist", folder.display());
+        for folder in configurations
+            .paths()
+            .into_iter()
+            .filter_map(Path::parent)
+            .filter(|it| *it != Path::new(""))
+        {
+            ensure!(
+                disk.facts(folder)?.is_some(),
+                "the folder {} does not exist",
+                folder.display()
+            );
         }
-        writeln!(out, "The metadata would be in {}, and the settings in {controller} and {broker}.", target.display())?;
+        writeln!(
+            out,
+            "The metadata would be in {}, and the settings in {controller} and {broker}.",
+            target.display()
+        )?;
         return Ok(writeln!(out, "Nothing was changed.")?);
     }
     if is_shared && disk.facts(&target)?.is_none() {
         files.create_folder(home, &target)?;
     }
     configurations.write(files, &options.config)?;
-    let done =
-        if is_shared { move_out(files, home, &target, is_decided) } else { mark(files, &config.log_dirs[0], &target) };
+    let done = if is_shared {
+        move_out(files, home, &target, is_decided)
+    } else {
+        mark(files, &config.log_dirs[0], &target)
+    };
     done.context("the split is not complete: repeat the command")?;
-    writeln!(out, "Split. The metadata is in {}. Start the controller and the broker:", target.display())?;
-    let program = if is_kafkas { "kafka-server-start.sh" } else { "dohle server --config" };
-    writeln!(out, "  {program} {controller}\n  dohle server --config {broker}")?;
-    writeln!(out, "`dohle storage merge --config {}` makes them one node again.", options.config.display())?;
+    writeln!(
+        out,
+        "Split. The metadata is in {}. Start the controller and the broker:",
+        target.display()
+    )?;
+    let program = if is_kafkas {
+        "kafka-server-start.sh"
+    } else {
+        "dohle server --config"
+    };
+    writeln!(
+        out,
+        "  {program} {controller}\n  dohle server --config {broker}"
+    )?;
+    writeln!(
+        out,
+        "`dohle storage merge --config {}` makes them one node again.",
+        options.config.display()
+    )?;
     Ok(())
 }
 
@@ -169,7 +226,11 @@ fn move_out(files: &Files<'_>, home: &Path, target: &Path, is_decided: bool) -> 
 }
 
 fn write_location(files: &Files<'_>, directory: &Path, target: &Path) -> anyhow::Result<()> {
-    files.write(&directory.join(IDENTITY), &directory.join(LOCATION), format!("{}\n", target.display()).as_bytes())
+    files.write(
+        &directory.join(IDENTITY),
+        &directory.join(LOCATION),
+        format!("{}\n", target.display()).as_bytes(),
+    )
 }
 
 /// Keeps Apache Kafka's broker out of a log directory that has never had the metadata.
@@ -223,13 +284,20 @@ fn remove_mark(files: &Files<'_>, directory: &Path) -> anyhow::Result<()> {
 pub(crate) fn merge(
     files: &Files<'_>,
     config: &ServerConfig,
-    MergeOptions { config: file, dry_run }: &MergeOptions,
+    MergeOptions {
+        config: file,
+        dry_run,
+    }: &MergeOptions,
     may_merge: &dyn Fn(&Path) -> anyhow::Result<()>,
     out: &mut dyn Write,
 ) -> anyhow::Result<()> {
     let (disk, home) = (files.disk, &config.metadata_log_dir);
     let _locks = lock_node(files, config)?;
-    let marked = if config.log_dirs.contains(home) { Vec::new() } else { marks(disk, config)? };
+    let marked = if config.log_dirs.contains(home) {
+        Vec::new()
+    } else {
+        marks(disk, config)?
+    };
     let (source, is_away) = (location(disk, home)?, has_moved(disk, home)?);
     ensure!(source.is_some() || !is_away, "{}", lost_location(home));
     let holder = source.as_deref().filter(|_| is_away).unwrap_or(home);
@@ -247,15 +315,25 @@ pub(crate) fn merge(
         may_merge(holder)?;
     }
     if source.is_none() && marked.is_empty() {
-        writeln!(out, "The node is not split, and its metadata is in {}.", home.display())?;
+        writeln!(
+            out,
+            "The node is not split, and its metadata is in {}.",
+            home.display()
+        )?;
     } else if *dry_run {
-        writeln!(out, "The metadata would be in {}, and the files of the split would be renamed.", home.display())?;
+        writeln!(
+            out,
+            "The metadata would be in {}, and the files of the split would be renamed.",
+            home.display()
+        )?;
         return Ok(writeln!(out, "Nothing was changed.")?);
     } else {
         let retired = configurations::retire(files, file);
         let done = match &source {
             Some(source) => move_back(files, home, source, is_away),
-            None => marked.iter().try_for_each(|directory| remove_mark(files, directory)),
+            None => marked
+                .iter()
+                .try_for_each(|directory| remove_mark(files, directory)),
         };
         done.context("the merge is not complete: repeat the command")?;
         writeln!(out, "Merged. The metadata is in {}.", home.display())?;
@@ -270,8 +348,16 @@ pub(crate) fn merge(
             "Do not use the files of the split again. If you have edited them, repeat that in the original file."
         )?;
     }
-    let program = if is_kafkas { "kafka-server-start.sh" } else { "dohle server --config" };
-    writeln!(out, "Start the node as one process:\n  {program} {}", file.display())?;
+    let program = if is_kafkas {
+        "kafka-server-start.sh"
+    } else {
+        "dohle server --config"
+    };
+    writeln!(
+        out,
+        "Start the node as one process:\n  {program} {}",
+        file.display()
+    )?;
     Ok(())
 }
 
@@ -303,8 +389,15 @@ fn lock_node(files: &Files<'_>, config: &ServerConfig) -> anyhow::Result<Vec<Box
         "this command needs the configuration file of the whole node, with process.roles=broker,controller"
     );
     let locks = log_directories::paths(config).into_iter().map(|path| {
-        let (owner, node_id) = (LogDirectory::read_meta(files.disk, &path)?.node_id, config.node_id.0);
-        ensure!(owner == node_id, "{} belongs to node {owner}, but node.id is {node_id}", path.display());
+        let (owner, node_id) = (
+            LogDirectory::read_meta(files.disk, &path)?.node_id,
+            config.node_id.0,
+        );
+        ensure!(
+            owner == node_id,
+            "{} belongs to node {owner}, but node.id is {node_id}",
+            path.display()
+        );
         lock(files, &path, &path)
     });
     locks.collect()
@@ -314,15 +407,22 @@ fn lock_node(files: &Files<'_>, config: &ServerConfig) -> anyhow::Result<Vec<Box
 fn lock(files: &Files<'_>, home: &Path, directory: &Path) -> anyhow::Result<Box<dyn DiskLock>> {
     let path = directory.join(".lock");
     let is_new = files.disk.facts(&path)?.is_none();
-    let lock = files.disk.lock(&path).map_err(|source| match source.kind() {
-        std::io::ErrorKind::WouldBlock => {
-            anyhow::anyhow!(
-                "a process is using {}: stop the node first, both broker and controller",
-                directory.display()
-            )
-        }
-        _ => LogDirectoryError::NoLock { path: path.clone(), source }.into(),
-    })?;
+    let lock = files
+        .disk
+        .lock(&path)
+        .map_err(|source| match source.kind() {
+            std::io::ErrorKind::WouldBlock => {
+                anyhow::anyhow!(
+                    "a process is using {}: stop the node first, both broker and controller",
+                    directory.display()
+                )
+            }
+            _ => LogDirectoryError::NoLock {
+                path: path.clone(),
+                source,
+            }
+            .into(),
+        })?;
     if is_new {
         (files.inherit_access)(&home.join(IDENTITY), &path)?;
     }
@@ -334,7 +434,10 @@ fn is_kafkas(disk: &dyn Disk, directory: &Path) -> anyhow::Result<bool> {
     match has_metadata_log(disk, directory) {
         Ok(true) => Ok(false),
         Ok(false) => {
-            bail!("{} holds no metadata: start the node once, or correct its configuration", directory.display())
+            bail!(
+                "{} holds no metadata: start the node once, or correct its configuration",
+                directory.display()
+            )
         }
         Err(QuorumError::KafkasLog { .. }) => Ok(true),
         Err(error) => Err(error.into()),
@@ -342,21 +445,42 @@ fn is_kafkas(disk: &dyn Disk, directory: &Path) -> anyhow::Result<bool> {
 }
 
 /// Checks that the metadata may be copied to `target`. With `is_begun`, it may have what an interrupted split has left.
-fn check_target(disk: &dyn Disk, config: &ServerConfig, target: &Path, is_begun: bool) -> anyhow::Result<()> {
+fn check_target(
+    disk: &dyn Disk,
+    config: &ServerConfig,
+    target: &Path,
+    is_begun: bool,
+) -> anyhow::Result<()> {
     let shown = target.display();
-    let is_plain = target.to_str().is_some_and(|text| !text.contains([',', '\n']) && text.trim() == text);
-    ensure!(is_plain, "{shown} cannot be written as a value of log.dirs: choose another name");
+    let is_plain = target
+        .to_str()
+        .is_some_and(|text| !text.contains([',', '\n']) && text.trim() == text);
+    ensure!(
+        is_plain,
+        "{shown} cannot be written as a value of log.dirs: choose another name"
+    );
     for path in &config.log_dirs {
         // Kafka does not start with a folder in a log directory that is no partition.
-        ensure!(!target.starts_with(disk.absolute(path)?), "{shown} is in log.dirs: choose a folder outside of them");
+        ensure!(
+            !target.starts_with(disk.absolute(path)?),
+            "{shown} is in log.dirs: choose a folder outside of them"
+        );
     }
     if is_begun {
         return check_unformatted(disk, &config.metadata_log_dir, target);
     }
     if disk.facts(target)?.is_some() {
-        let entries = disk.list(target).with_context(|| format!("cannot read {shown}"))?;
-        if let Some(entry) = entries.iter().find(|entry| ![".lock", "lost+found"].contains(&entry.name.as_str())) {
-            bail!("{shown} is not empty (it has {}): choose an empty or a new folder", entry.name);
+        let entries = disk
+            .list(target)
+            .with_context(|| format!("cannot read {shown}"))?;
+        if let Some(entry) = entries
+            .iter()
+            .find(|entry| ![".lock", "lost+found"].contains(&entry.name.as_str()))
+        {
+            bail!(
+                "{shown} is not empty (it has {}): choose an empty or a new folder",
+                entry.name
+            );
         }
     }
     Ok(())
@@ -385,20 +509,31 @@ fn check_copy(disk: &dyn Disk, home: &Path, directory: &Path) -> anyhow::Result<
     );
     if let Some(found) = log_directories::owner(disk, directory)? {
         let own = LogDirectory::read_meta(disk, home)?;
-        ensure!(found == own, "{shown} was not split from {}: their meta.properties differ", home.display());
+        ensure!(
+            found == own,
+            "{shown} was not split from {}: their meta.properties differ",
+            home.display()
+        );
     }
     Ok(())
 }
 
 fn has_moved(disk: &dyn Disk, home: &Path) -> anyhow::Result<bool> {
-    Ok(files::read(disk, &home.join(METADATA_FOLDER).join(VOTE))?.is_some_and(|vote| vote.starts_with(MOVED_PREFIX)))
+    Ok(files::read(disk, &home.join(METADATA_FOLDER).join(VOTE))?
+        .is_some_and(|vote| vote.starts_with(MOVED_PREFIX)))
 }
 
 fn location(disk: &dyn Disk, home: &Path) -> anyhow::Result<Option<PathBuf>> {
     let file = home.join(LOCATION);
-    let Some(bytes) = files::read(disk, &file)? else { return Ok(None) };
+    let Some(bytes) = files::read(disk, &file)? else {
+        return Ok(None);
+    };
     let path = PathBuf::from(String::from_utf8_lossy(&bytes).trim());
-    ensure!(path.is_absolute(), "{} must contain the absolute path of the controller's directory", file.display());
+    ensure!(
+        path.is_absolute(),
+        "{} must contain the absolute path of the controller's directory",
+        file.display()
+    );
     Ok(Some(path))
 }
 

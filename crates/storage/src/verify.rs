@@ -81,41 +81,82 @@ impl Problems<'_> {
 }
 
 /// Checks all folders. Returns success if nothing is wrong.
-pub(crate) fn run(disk: &Arc<dyn Disk>, options: &VerifyOptions, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(
+    disk: &Arc<dyn Disk>,
+    options: &VerifyOptions,
+    out: &mut dyn Write,
+) -> anyhow::Result<ExitCode> {
     let started = Instant::now();
     if options.json {
         write!(out, "{{\"problems\": [")?;
     }
-    let mut problems = Problems { out, is_json: options.json, count: 0 };
+    let mut problems = Problems {
+        out,
+        is_json: options.json,
+        count: 0,
+    };
     let mut logs = Vec::new();
     for folder in &options.folders {
         match StoredLogs::find(disk, folder) {
             Ok(found) => {
                 if found.is_running {
                     let folder = folder.display();
-                    note(&format!("{folder} is in use: the records that the node is writing are not checked"));
+                    note(&format!(
+                        "{folder} is in use: the records that the node is writing are not checked"
+                    ));
                 }
-                found.findings.iter().try_for_each(|finding| problems.add_finding(finding))?;
+                found
+                    .findings
+                    .iter()
+                    .try_for_each(|finding| problems.add_finding(finding))?;
                 logs.extend(found.logs);
             }
             Err(error) => {
-                problems.add(&error, &json!({ "path": folder.to_string_lossy(), "problem": error.to_string() }))?;
+                problems.add(
+                    &error,
+                    &json!({ "path": folder.to_string_lossy(), "problem": error.to_string() }),
+                )?;
             }
         }
     }
-    let CheckedAmount { partitions, segments, batches, records, bytes, kept_files } = verify(logs, &mut problems)?;
-    let Problems { out, count: problems, .. } = problems;
-    let status = if problems == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    let CheckedAmount {
+        partitions,
+        segments,
+        batches,
+        records,
+        bytes,
+        kept_files,
+    } = verify(logs, &mut problems)?;
+    let Problems {
+        out,
+        count: problems,
+        ..
+    } = problems;
+    let status = if problems == 0 {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    };
     if options.json {
         let checked = json!({ "partitions": partitions, "segments": segments, "batches": batches, "records": records, "bytes": bytes });
-        writeln!(out, "\n], \"checked\": {checked}, \"kept_files\": {kept_files}}}")?;
+        writeln!(
+            out,
+            "\n], \"checked\": {checked}, \"kept_files\": {kept_files}}}"
+        )?;
         return Ok(status);
     }
     if kept_files > 0 {
         let files = counted(kept_files, "file");
-        writeln!(out, "{files} with data that earlier starts have removed from damaged logs (*.damaged)")?;
+        writeln!(
+            out,
+            "{files} with data that earlier starts have removed from damaged logs (*.damaged)"
+        )?;
     }
-    let result = if problems == 0 { "no problems".to_owned() } else { counted(problems as u64, "problem") };
+    let result = if problems == 0 {
+        "no problems".to_owned()
+    } else {
+        counted(problems as u64, "problem")
+    };
     writeln!(
         out,
         "{result} in {}, {}, {}, {}, {}; {:.1} seconds",
@@ -136,7 +177,9 @@ fn verify(mut logs: Vec<StoredLog>, problems: &mut Problems<'_>) -> anyhow::Resu
     let total = logs.iter().map(StoredLog::size_bytes).sum();
     let read = Arc::new(AtomicU64::new(0));
     let (sender, events) = sync_channel(QUEUED_MAX);
-    let threads = std::thread::available_parallelism().map_or(1, NonZeroUsize::get).min(THREADS_MAX);
+    let threads = std::thread::available_parallelism()
+        .map_or(1, NonZeroUsize::get)
+        .min(THREADS_MAX);
     let pool = ThreadPool::new("verify", threads);
     for log in logs {
         let (sender, read) = (sender.clone(), Arc::clone(&read));
@@ -150,7 +193,9 @@ fn verify(mut logs: Vec<StoredLog>, problems: &mut Problems<'_>) -> anyhow::Resu
 
 fn verify_one(log: &StoredLog, read: &AtomicU64, sender: &SyncSender<Event>) {
     // If the receiver is gone, the process is about to exit.
-    let verified = log.verify(read, &mut |finding| drop(sender.send(Event::Finding(finding))));
+    let verified = log.verify(read, &mut |finding| {
+        drop(sender.send(Event::Finding(finding)))
+    });
     let _ = sender.send(Event::Done(verified));
 }
 
@@ -200,14 +245,25 @@ struct Progress {
 impl Progress {
     fn new(total_bytes: u64, read_bytes: Arc<AtomicU64>) -> Self {
         let is_terminal = io::stderr().is_terminal();
-        Self { total_bytes, read_bytes, is_terminal, interval: Duration::from_secs(if is_terminal { 1 } else { 10 }) }
+        Self {
+            total_bytes,
+            read_bytes,
+            is_terminal,
+            interval: Duration::from_secs(if is_terminal { 1 } else { 10 }),
+        }
     }
 
     fn report(&self, problems: usize) {
-        let read = self.read_bytes.load(Ordering::Relaxed).min(self.total_bytes);
+        let read = self
+            .read_bytes
+            .load(Ordering::Relaxed)
+            .min(self.total_bytes);
         let percent = read * 100 / self.total_bytes.max(1);
-        let text =
-            format!("{percent} % of {} checked, {}", size(self.total_bytes), counted(problems as u64, "problem"));
+        let text = format!(
+            "{percent} % of {} checked, {}",
+            size(self.total_bytes),
+            counted(problems as u64, "problem")
+        );
         if self.is_terminal {
             let _ = write!(io::stderr(), "\r\x1b[K{text}");
         } else {

@@ -79,21 +79,38 @@ impl ExportQueue {
             outcomes: Arc::clone(&outcomes),
             last_warnings: BTreeMap::new(),
         };
-        (Self { sender, room, bytes_max, outcomes }, exporter)
+        (
+            Self {
+                sender,
+                room,
+                bytes_max,
+                outcomes,
+            },
+            exporter,
+        )
     }
 
     /// Adds a `MetricsData`. After either error, clients push again one interval later.
     ///
     /// Pushes with a clock skew get requests of their own, so that their refusal costs no others.
     pub(crate) fn add(&self, metrics: Vec<u8>, has_clock_skew: bool) -> Result<(), ErrorCode> {
-        let size = u32::try_from(metrics.len()).ok().filter(|size| *size <= self.bytes_max);
-        let room = Arc::clone(&self.room).try_acquire_many_owned(size.ok_or(ErrorCode::TelemetryTooLarge)?);
+        let size = u32::try_from(metrics.len())
+            .ok()
+            .filter(|size| *size <= self.bytes_max);
+        let room = Arc::clone(&self.room)
+            .try_acquire_many_owned(size.ok_or(ErrorCode::TelemetryTooLarge)?);
         let Ok(room) = room else {
             self.outcomes.overflowed.fetch_add(1, Ordering::Relaxed);
             return Err(ErrorCode::ThrottlingQuotaExceeded);
         };
-        let push = QueuedPush { metrics: metrics.into(), has_clock_skew, _room: room };
-        self.sender.send(push).map_err(|_| ErrorCode::ThrottlingQuotaExceeded)
+        let push = QueuedPush {
+            metrics: metrics.into(),
+            has_clock_skew,
+            _room: room,
+        };
+        self.sender
+            .send(push)
+            .map_err(|_| ErrorCode::ThrottlingQuotaExceeded)
     }
 
     pub(crate) fn size_bytes(&self) -> usize {
@@ -119,7 +136,8 @@ pub(crate) struct Exporter<C> {
 impl<C: Collector> Exporter<C> {
     pub(crate) async fn run(mut self) {
         while let Some(batch) = self.next_batch().await {
-            let (skewed, timely): (Vec<_>, Vec<_>) = batch.into_iter().partition(|push| push.has_clock_skew);
+            let (skewed, timely): (Vec<_>, Vec<_>) =
+                batch.into_iter().partition(|push| push.has_clock_skew);
             for part in [timely, skewed].into_iter().filter(|part| !part.is_empty()) {
                 self.export(part).await;
             }
@@ -144,15 +162,30 @@ impl<C: Collector> Exporter<C> {
         let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
         let mut over_limit = 0;
         let result = loop {
-            let request = batch.iter().map(|push| &*push.metrics).collect::<Vec<_>>().concat();
+            let request = batch
+                .iter()
+                .map(|push| &*push.metrics)
+                .collect::<Vec<_>>()
+                .concat();
             let result = self.collector.export(request).await;
             self.warn_of_overflow();
-            let Err(ExportError::Transient { reason, retry_after, is_over_limit }) = result else { break result };
+            let Err(ExportError::Transient {
+                reason,
+                retry_after,
+                is_over_limit,
+            }) = result
+            else {
+                break result;
+            };
             if self.is_warning_due(Problem::Outage) {
-                tracing::warn!(reason, "cannot export client metrics to the collector; trying again");
+                tracing::warn!(
+                    reason,
+                    "cannot export client metrics to the collector; trying again"
+                );
             }
             let pause = backoff.next_pause();
-            sleep(retry_after.clamp(pause, RETRY_AFTER_MAX) + jitter(pause / 2, &*self.randomness)).await;
+            sleep(retry_after.clamp(pause, RETRY_AFTER_MAX) + jitter(pause / 2, &*self.randomness))
+                .await;
             // After the pause, because the collector has asked it of the next request, too.
             over_limit += usize::from(is_over_limit);
             if over_limit == OVER_LIMIT_MAX {
@@ -160,29 +193,49 @@ impl<C: Collector> Exporter<C> {
             }
         };
         if matches!(result, Err(ExportError::TooLarge(_))) && count > 1 {
-            self.batch_bytes = self.batch_bytes.min(batch.iter().map(|push| push.metrics.len()).sum()) / 2;
+            self.batch_bytes = self
+                .batch_bytes
+                .min(batch.iter().map(|push| push.metrics.len()).sum())
+                / 2;
         }
         match result {
             Ok(()) => {
                 self.outcomes.exported.fetch_add(count, Ordering::Relaxed);
                 // It counts as a recovery once the warning is old. Otherwise, one faulty client would fill the log.
-                if self.last_warnings.values().max().is_some_and(|last| last.elapsed() >= WARNING_INTERVAL) {
+                if self
+                    .last_warnings
+                    .values()
+                    .max()
+                    .is_some_and(|last| last.elapsed() >= WARNING_INTERVAL)
+                {
                     self.last_warnings.clear();
                     tracing::info!("the collector accepts client metrics again");
                 }
             }
-            Err(ExportError::Partial { rejected_data_points, reason }) => {
+            Err(ExportError::Partial {
+                rejected_data_points,
+                reason,
+            }) => {
                 self.outcomes.exported.fetch_add(count, Ordering::Relaxed);
                 if self.is_warning_due(Problem::Objection) {
-                    tracing::warn!(rejected_data_points, reason, "the collector objects to some client metrics");
+                    tracing::warn!(
+                        rejected_data_points,
+                        reason,
+                        "the collector objects to some client metrics"
+                    );
                 }
             }
             Err(
-                ExportError::TooLarge(reason) | ExportError::Permanent(reason) | ExportError::Transient { reason, .. },
+                ExportError::TooLarge(reason)
+                | ExportError::Permanent(reason)
+                | ExportError::Transient { reason, .. },
             ) => {
                 self.outcomes.dropped.fetch_add(count, Ordering::Relaxed);
                 if self.is_warning_due(Problem::Rejection) {
-                    tracing::warn!(reason, "the collector rejects client metrics; they are dropped");
+                    tracing::warn!(
+                        reason,
+                        "the collector rejects client metrics; they are dropped"
+                    );
                 }
             }
         }
@@ -190,14 +243,22 @@ impl<C: Collector> Exporter<C> {
 
     /// A collector that is merely too slow answers every request with success, so nothing else would tell of the loss.
     fn warn_of_overflow(&mut self) {
-        if self.outcomes.overflowed.load(Ordering::Relaxed) > 0 && self.is_warning_due(Problem::Overflow) {
+        if self.outcomes.overflowed.load(Ordering::Relaxed) > 0
+            && self.is_warning_due(Problem::Overflow)
+        {
             let pushes = self.outcomes.overflowed.swap(0, Ordering::Relaxed);
-            tracing::warn!(pushes, "client metrics are lost, because telemetry.otlp.queue.max.bytes is reached");
+            tracing::warn!(
+                pushes,
+                "client metrics are lost, because telemetry.otlp.queue.max.bytes is reached"
+            );
         }
     }
 
     fn is_warning_due(&mut self, problem: Problem) -> bool {
-        let is_due = self.last_warnings.get(&problem).is_none_or(|last| last.elapsed() >= WARNING_INTERVAL);
+        let is_due = self
+            .last_warnings
+            .get(&problem)
+            .is_none_or(|last| last.elapsed() >= WARNING_INTERVAL);
         if is_due {
             self.last_warnings.insert(problem, Instant::now());
         }
@@ -224,7 +285,9 @@ mod tests {
     impl Collector for Recorder {
         async fn export(&self, request: Vec<u8>) -> Result<(), ExportError> {
             let (text, time) = (String::from_utf8(request).unwrap(), self.started.elapsed());
-            self.requests.lock().push(format!("{text:.9}@{}", time.as_millis()));
+            self.requests
+                .lock()
+                .push(format!("{text:.9}@{}", time.as_millis()));
             (self.answer)(&text, time)
         }
     }
@@ -241,25 +304,43 @@ mod tests {
     }
 
     fn start(bytes_max: u32, answer: Answer) -> (ExportQueue, Recorder) {
-        let recorder = Recorder { answer, started: Instant::now(), requests: Arc::default() };
+        let recorder = Recorder {
+            answer,
+            started: Instant::now(),
+            requests: Arc::default(),
+        };
         let (queue, exporter) = ExportQueue::new(bytes_max, recorder.clone(), Arc::new(Dice(0)));
         tokio::spawn(exporter.run());
         (queue, recorder)
     }
 
     /// Returns the requests, and the numbers of exported and dropped pushes.
-    async fn export(queue: &ExportQueue, recorder: &Recorder, pushes: &[&str]) -> (String, u64, u64) {
+    async fn export(
+        queue: &ExportQueue,
+        recorder: &Recorder,
+        pushes: &[&str],
+    ) -> (String, u64, u64) {
         for push in pushes {
             queue.add(push.as_bytes().to_vec(), false).unwrap();
         }
         queue.drain().await;
-        let Outcomes { exported, dropped, .. } = &*queue.outcomes;
-        (recorder.requests.lock().join(" "), exported.load(Ordering::Relaxed), dropped.load(Ordering::Relaxed))
+        let Outcomes {
+            exported, dropped, ..
+        } = &*queue.outcomes;
+        (
+            recorder.requests.lock().join(" "),
+            exported.load(Ordering::Relaxed),
+            dropped.load(Ordering::Relaxed),
+        )
     }
 
     fn transient(retry_after_seconds: u64) -> ExportError {
         let retry_after = Duration::from_secs(retry_after_seconds);
-        ExportError::Transient { reason: String::new(), retry_after, is_over_limit: false }
+        ExportError::Transient {
+            reason: String::new(),
+            retry_after,
+            is_over_limit: false,
+        }
     }
 
     #[tokio::test(start_paused = true)]
@@ -272,21 +353,44 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn client_with_a_wrong_clock_costs_no_other_its_metrics() {
-        let (queue, recorder) =
-            start(100, |text, _| if text.contains('!') { Err(ExportError::Permanent(String::new())) } else { Ok(()) });
+        let (queue, recorder) = start(100, |text, _| {
+            if text.contains('!') {
+                Err(ExportError::Permanent(String::new()))
+            } else {
+                Ok(())
+            }
+        });
         queue.add("!".into(), true).unwrap();
-        assert_eq!(export(&queue, &recorder, &["a", "b"]).await, ("ab@200 !@200".to_owned(), 2, 1));
+        assert_eq!(
+            export(&queue, &recorder, &["a", "b"]).await,
+            ("ab@200 !@200".to_owned(), 2, 1)
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn full_queue_refuses_pushes_and_keeps_its_own_until_the_collector_returns() {
-        let (queue, recorder) = start(4, |_, time| if time.as_secs() < 3 { Err(transient(0)) } else { Ok(()) });
+        let (queue, recorder) = start(4, |_, time| {
+            if time.as_secs() < 3 {
+                Err(transient(0))
+            } else {
+                Ok(())
+            }
+        });
         queue.add("abc".into(), false).unwrap();
         sleep(Duration::from_secs(1)).await;
-        assert_eq!((queue.add("de".into(), false), queue.size_bytes()), (Err(ErrorCode::ThrottlingQuotaExceeded), 3));
-        assert_eq!(queue.add("large".into(), false), Err(ErrorCode::TelemetryTooLarge));
+        assert_eq!(
+            (queue.add("de".into(), false), queue.size_bytes()),
+            (Err(ErrorCode::ThrottlingQuotaExceeded), 3)
+        );
+        assert_eq!(
+            queue.add("large".into(), false),
+            Err(ErrorCode::TelemetryTooLarge)
+        );
         let found = export(&queue, &recorder, &["f"]).await;
-        assert_eq!(found, ("abc@200 abc@700 abc@1700 abc@3700 f@3900".to_owned(), 2, 0));
+        assert_eq!(
+            found,
+            ("abc@200 abc@700 abc@1700 abc@3700 f@3900".to_owned(), 2, 0)
+        );
         assert_eq!(queue.size_bytes(), 0);
     }
 
@@ -297,37 +401,63 @@ mod tests {
             7 => Err(transient(u64::MAX)),
             _ => Ok(()),
         });
-        assert_eq!(export(&queue, &recorder, &["a"]).await, ("a@200 a@7200 a@3607200".to_owned(), 1, 0));
+        assert_eq!(
+            export(&queue, &recorder, &["a"]).await,
+            ("a@200 a@7200 a@3607200".to_owned(), 1, 0)
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn request_that_stays_over_a_limit_makes_way_but_one_that_waits_for_an_outage_does_not() {
         let (queue, recorder) = start(4, |text, time| match text {
-            "a" => {
-                Err(ExportError::Transient { reason: String::new(), retry_after: Duration::ZERO, is_over_limit: true })
-            }
+            "a" => Err(ExportError::Transient {
+                reason: String::new(),
+                retry_after: Duration::ZERO,
+                is_over_limit: true,
+            }),
             _ if time < Duration::from_hours(1) => Err(transient(0)),
             _ => Ok(()),
         });
         queue.add("a".into(), false).unwrap();
         sleep(Duration::from_secs(1)).await;
         let (requests, exported, dropped) = export(&queue, &recorder, &["b"]).await;
-        assert_eq!((requests.matches('a').count(), exported, dropped), (OVER_LIMIT_MAX, 1, 1));
+        assert_eq!(
+            (requests.matches('a').count(), exported, dropped),
+            (OVER_LIMIT_MAX, 1, 1)
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn pauses_are_up_to_half_longer_at_random() {
-        let answer: Answer = |_, time| if time.as_secs() < 2 { Err(transient(0)) } else { Ok(()) };
-        let recorder = Recorder { answer, started: Instant::now(), requests: Arc::default() };
+        let answer: Answer = |_, time| {
+            if time.as_secs() < 2 {
+                Err(transient(0))
+            } else {
+                Ok(())
+            }
+        };
+        let recorder = Recorder {
+            answer,
+            started: Instant::now(),
+            requests: Arc::default(),
+        };
         let (queue, exporter) = ExportQueue::new(1, recorder.clone(), Arc::new(Dice(800)));
         tokio::spawn(exporter.run());
-        assert_eq!(export(&queue, &recorder, &["a"]).await, ("a@200 a@900 a@2300".to_owned(), 1, 0));
+        assert_eq!(
+            export(&queue, &recorder, &["a"]).await,
+            ("a@200 a@900 a@2300".to_owned(), 1, 0)
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn request_that_is_too_large_is_not_repeated_and_shortens_later_ones() {
-        let (queue, recorder) =
-            start(8, |text, _| if text.len() > 2 { Err(ExportError::TooLarge(String::new())) } else { Ok(()) });
+        let (queue, recorder) = start(8, |text, _| {
+            if text.len() > 2 {
+                Err(ExportError::TooLarge(String::new()))
+            } else {
+                Ok(())
+            }
+        });
         export(&queue, &recorder, &["one"]).await;
         export(&queue, &recorder, &["a", "b", "c", "d"]).await;
         let found = export(&queue, &recorder, &["e", "f", "g", "h"]).await;
@@ -338,16 +468,26 @@ mod tests {
     async fn each_problem_has_its_own_warning_once_a_minute() {
         let answer: Answer = |text, time| match text {
             "a" if time.as_secs() < 1 => Err(transient(0)),
-            "a" => Err(ExportError::Partial { rejected_data_points: 1, reason: String::new() }),
+            "a" => Err(ExportError::Partial {
+                rejected_data_points: 1,
+                reason: String::new(),
+            }),
             "b" => Err(ExportError::Permanent(String::new())),
             _ => Ok(()),
         };
-        let recorder = Recorder { answer, started: Instant::now(), requests: Arc::default() };
+        let recorder = Recorder {
+            answer,
+            started: Instant::now(),
+            requests: Arc::default(),
+        };
         let (queue, mut exporter) = ExportQueue::new(1, recorder, Arc::new(Dice(0)));
         let mut warnings = Vec::new();
         for push in ["c", "a", "b", "a"] {
             queue.add(push.into(), false).unwrap();
-            assert_eq!(queue.add("x".into(), false), Err(ErrorCode::ThrottlingQuotaExceeded));
+            assert_eq!(
+                queue.add("x".into(), false),
+                Err(ErrorCode::ThrottlingQuotaExceeded)
+            );
             let batch = exporter.next_batch().await.unwrap();
             exporter.export(batch).await;
             warnings.push(exporter.last_warnings.clone());
@@ -360,6 +500,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn permanent_error_drops_the_batch_at_once() {
         let (queue, recorder) = start(4, |_, _| Err(ExportError::Permanent(String::new())));
-        assert_eq!(export(&queue, &recorder, &["a", "b"]).await, ("ab@200".to_owned(), 0, 2));
+        assert_eq!(
+            export(&queue, &recorder, &["a", "b"]).await,
+            ("ab@200".to_owned(), 0, 2)
+        );
     }
 }

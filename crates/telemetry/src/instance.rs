@@ -52,13 +52,16 @@ impl Instance {
     /// Notes a request for the subscription, unless it comes too early.
     pub(crate) fn admit_get(&mut self, now: Instant) -> Result<(), ErrorCode> {
         let is_due = match self.last_request {
-            Some(LastRequest::GetSubscription(last) | LastRequest::Push(last)) => now >= last + self.interval,
+            Some(LastRequest::GetSubscription(last) | LastRequest::Push(last)) => {
+                now >= last + self.interval
+            }
             None => true,
         };
         if !is_due && !self.needs_subscription {
             return Err(ErrorCode::ThrottlingQuotaExceeded);
         }
-        (self.last_request, self.needs_subscription) = (Some(LastRequest::GetSubscription(now)), false);
+        (self.last_request, self.needs_subscription) =
+            (Some(LastRequest::GetSubscription(now)), false);
         Ok(())
     }
 
@@ -80,7 +83,8 @@ impl Instance {
         }
         self.last_request = Some(LastRequest::Push(now));
         let compression = if request.subscription_id == self.subscription_id {
-            Compression::from_code(request.compression_type.into()).ok_or(ErrorCode::UnsupportedCompressionType)
+            Compression::from_code(request.compression_type.into())
+                .ok_or(ErrorCode::UnsupportedCompressionType)
         } else {
             Err(ErrorCode::UnknownSubscriptionId)
         };
@@ -107,7 +111,11 @@ mod tests {
 
     impl Timeline {
         fn new() -> Self {
-            let subscription = ClientSubscription { id: 5, prefixes: Vec::new(), interval_ms: 1000 };
+            let subscription = ClientSubscription {
+                id: 5,
+                prefixes: Vec::new(),
+                interval_ms: 1000,
+            };
             let mut timeline = Self(Instance::new(Uuid([7; 16]), &subscription), Instant::now());
             timeline.get(0).unwrap();
             timeline
@@ -117,10 +125,19 @@ mod tests {
             self.0.admit_get(self.1 + Duration::from_millis(ms))
         }
 
-        fn push(&mut self, ms: u64, change: fn(&mut PushTelemetryRequest)) -> Result<(), ErrorCode> {
-            let mut request = PushTelemetryRequest { subscription_id: 5, ..Default::default() };
+        fn push(
+            &mut self,
+            ms: u64,
+            change: fn(&mut PushTelemetryRequest),
+        ) -> Result<(), ErrorCode> {
+            let mut request = PushTelemetryRequest {
+                subscription_id: 5,
+                ..Default::default()
+            };
             change(&mut request);
-            self.0.admit_push(&request, 3, self.1 + Duration::from_millis(ms)).map(drop)
+            self.0
+                .admit_push(&request, 3, self.1 + Duration::from_millis(ms))
+                .map(drop)
         }
     }
 
@@ -140,34 +157,57 @@ mod tests {
     fn terminating_push_is_never_early_and_is_the_last() {
         let mut timeline = Timeline::new();
         timeline.push(0, |_| ()).unwrap();
-        assert_eq!(timeline.push(1, |request| request.terminating = true), Ok(()));
+        assert_eq!(
+            timeline.push(1, |request| request.terminating = true),
+            Ok(())
+        );
         assert_eq!(timeline.push(5000, |_| ()), Err(ErrorCode::InvalidRequest));
-        assert_eq!(timeline.push(9000, |request| request.terminating = true), Err(ErrorCode::InvalidRequest));
+        assert_eq!(
+            timeline.push(9000, |request| request.terminating = true),
+            Err(ErrorCode::InvalidRequest)
+        );
     }
 
     #[test]
     fn refused_terminating_push_may_be_repeated() {
         let mut timeline = Timeline::new();
-        let stale = timeline.push(1, |request| (request.terminating, request.subscription_id) = (true, 6));
+        let stale = timeline.push(1, |request| {
+            (request.terminating, request.subscription_id) = (true, 6)
+        });
         assert_eq!(stale, Err(ErrorCode::UnknownSubscriptionId));
-        assert_eq!(timeline.push(2, |request| request.terminating = true), Ok(()));
+        assert_eq!(
+            timeline.push(2, |request| request.terminating = true),
+            Ok(())
+        );
     }
 
     #[test]
     fn client_may_ask_once_after_a_stale_id_or_an_unknown_codec() {
         let mut timeline = Timeline::new();
-        assert_eq!(timeline.push(1, |request| request.subscription_id = 6), Err(ErrorCode::UnknownSubscriptionId));
+        assert_eq!(
+            timeline.push(1, |request| request.subscription_id = 6),
+            Err(ErrorCode::UnknownSubscriptionId)
+        );
         assert_eq!((timeline.get(2), timeline.get(3)), (Ok(()), Err(THROTTLED)));
         let refusal = timeline.push(4, |request| request.compression_type = 5);
         assert_eq!(refusal, Err(ErrorCode::UnsupportedCompressionType));
-        assert_eq!((timeline.get(5), timeline.push(6, |_| ())), (Ok(()), Ok(())));
+        assert_eq!(
+            (timeline.get(5), timeline.push(6, |_| ())),
+            (Ok(()), Ok(()))
+        );
     }
 
     #[test]
     fn push_above_the_limit_is_too_large() {
         let mut timeline = Timeline::new();
-        assert_eq!(timeline.push(0, |request| request.metrics = Bytes::from("abc")), Ok(()));
+        assert_eq!(
+            timeline.push(0, |request| request.metrics = Bytes::from("abc")),
+            Ok(())
+        );
         let refusal = timeline.push(1000, |request| request.metrics = Bytes::from("abcd"));
-        assert_eq!((refusal, timeline.get(1001)), (Err(ErrorCode::TelemetryTooLarge), Err(THROTTLED)));
+        assert_eq!(
+            (refusal, timeline.get(1001)),
+            (Err(ErrorCode::TelemetryTooLarge), Err(THROTTLED))
+        );
     }
 }

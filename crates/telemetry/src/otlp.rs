@@ -40,13 +40,25 @@ pub enum LabelError {
 ///
 /// # Errors
 /// If the outer levels are malformed, or the result is longer than `size_bytes_max`.
-pub fn add_labels(metrics: &[u8], labels: &[(&str, String)], size_bytes_max: usize) -> Result<Vec<u8>, LabelError> {
+pub fn add_labels(
+    metrics: &[u8],
+    labels: &[(&str, String)],
+    size_bytes_max: usize,
+) -> Result<Vec<u8>, LabelError> {
     let (mut result, mut pending) = (Vec::new(), None::<ResourceMetrics<'_>>);
     let mut write = |finished: Option<ResourceMetrics<'_>>| -> Result<(), LabelError> {
         if let Some(finished) = finished {
-            put(&mut result, METRICS_DATA_RESOURCE_METRICS, &finished.encode(labels)?);
+            put(
+                &mut result,
+                METRICS_DATA_RESOURCE_METRICS,
+                &finished.encode(labels)?,
+            );
         }
-        if result.len() > size_bytes_max { Err(LabelError::TooLarge) } else { Ok(()) }
+        if result.len() > size_bytes_max {
+            Err(LabelError::TooLarge)
+        } else {
+            Ok(())
+        }
     };
     for bytes in values_of(metrics, METRICS_DATA_RESOURCE_METRICS)? {
         let next = ResourceMetrics::decode(bytes)?;
@@ -97,12 +109,18 @@ impl<'a> ResourceMetrics<'a> {
 }
 
 /// Copies a `Resource` without the attributes by which a client could pass for another one.
-fn copy_without_labels(resource: &[u8], labels: &[(&str, String)], out: &mut Vec<u8>) -> Result<(), FormatError> {
+fn copy_without_labels(
+    resource: &[u8],
+    labels: &[(&str, String)],
+    out: &mut Vec<u8>,
+) -> Result<(), FormatError> {
     let is_label = |key: &&[u8]| labels.iter().any(|(name, _)| name.as_bytes() == *key);
     for (number, value) in protobuf_fields(resource)? {
         match value {
             ProtobufValue::Bytes(bytes) => {
-                if number != RESOURCE_ATTRIBUTES || !values_of(bytes, KEY_VALUE_KEY)?.iter().any(is_label) {
+                if number != RESOURCE_ATTRIBUTES
+                    || !values_of(bytes, KEY_VALUE_KEY)?.iter().any(is_label)
+                {
                     put(out, number, bytes);
                 }
             }
@@ -120,11 +138,17 @@ fn copy_without_labels(resource: &[u8], labels: &[(&str, String)], out: &mut Vec
 /// and why.
 pub(crate) fn partial_success(response: &[u8]) -> Option<(u64, String)> {
     let partial = values_of(response, RESPONSE_PARTIAL_SUCCESS).ok()?.pop()?;
-    let rejected = protobuf_fields(partial).ok()?.into_iter().find_map(|field| match field {
-        (PARTIAL_SUCCESS_REJECTED_DATA_POINTS, ProtobufValue::Varint(count)) => Some(count),
-        _ => None,
-    });
-    let reservation = (rejected.unwrap_or(0), text_of(partial, PARTIAL_SUCCESS_ERROR_MESSAGE));
+    let rejected = protobuf_fields(partial)
+        .ok()?
+        .into_iter()
+        .find_map(|field| match field {
+            (PARTIAL_SUCCESS_REJECTED_DATA_POINTS, ProtobufValue::Varint(count)) => Some(count),
+            _ => None,
+        });
+    let reservation = (
+        rejected.unwrap_or(0),
+        text_of(partial, PARTIAL_SUCCESS_ERROR_MESSAGE),
+    );
     // Collectors also send the field when it is empty.
     Some(reservation).filter(|(rejected, message)| *rejected > 0 || !message.is_empty())
 }
@@ -136,7 +160,12 @@ pub(crate) fn status_message(response: &[u8]) -> String {
 
 /// The start of a string field, for the log.
 fn text_of(message: &[u8], number: u64) -> String {
-    excerpt(values_of(message, number).unwrap_or_default().pop().unwrap_or_default())
+    excerpt(
+        values_of(message, number)
+            .unwrap_or_default()
+            .pop()
+            .unwrap_or_default(),
+    )
 }
 
 /// The start of a collector's text, for the log.
@@ -144,18 +173,33 @@ pub(crate) fn excerpt(text: &[u8]) -> String {
     String::from_utf8_lossy(text).chars().take(200).collect()
 }
 
-const WRONG_TYPE: FormatError = FormatError::Malformed("a field has another type than in OpenTelemetry's schema");
+const WRONG_TYPE: FormatError =
+    FormatError::Malformed("a field has another type than in OpenTelemetry's schema");
 
 /// All values of a field that holds strings or messages.
 fn values_of(message: &[u8], number: u64) -> Result<Vec<&[u8]>, FormatError> {
-    let fields = protobuf_fields(message)?.into_iter().filter(|(found, _)| *found == number);
-    fields.map(|(_, value)| if let ProtobufValue::Bytes(bytes) = value { Ok(bytes) } else { Err(WRONG_TYPE) }).collect()
+    let fields = protobuf_fields(message)?
+        .into_iter()
+        .filter(|(found, _)| *found == number);
+    fields
+        .map(|(_, value)| {
+            if let ProtobufValue::Bytes(bytes) = value {
+                Ok(bytes)
+            } else {
+                Err(WRONG_TYPE)
+            }
+        })
+        .collect()
 }
 
 /// A `KeyValue` with a string.
 fn attribute(name: &str, value: &str) -> Vec<u8> {
     let mut encoded = field(KEY_VALUE_KEY, name.as_bytes());
-    put(&mut encoded, KEY_VALUE_VALUE, &field(ANY_VALUE_STRING, value.as_bytes()));
+    put(
+        &mut encoded,
+        KEY_VALUE_VALUE,
+        &field(ANY_VALUE_STRING, value.as_bytes()),
+    );
     encoded
 }
 
@@ -184,9 +228,18 @@ mod tests {
     use super::*;
 
     fn resource_metrics(attributes: &[(&str, &str)], scopes: &[&str]) -> Vec<u8> {
-        let resource: Vec<u8> = attributes.iter().flat_map(|(name, value)| field(1, &attribute(name, value))).collect();
+        let resource: Vec<u8> = attributes
+            .iter()
+            .flat_map(|(name, value)| field(1, &attribute(name, value)))
+            .collect();
         let scopes = scopes.iter().flat_map(|scope| field(2, scope.as_bytes()));
-        field(1, &field(1, &resource).into_iter().chain(scopes).collect::<Vec<_>>())
+        field(
+            1,
+            &field(1, &resource)
+                .into_iter()
+                .chain(scopes)
+                .collect::<Vec<_>>(),
+        )
     }
 
     fn labelled(metrics: &[u8]) -> Result<Vec<u8>, LabelError> {
@@ -212,29 +265,58 @@ mod tests {
 
     #[test]
     fn neighbours_with_equal_resources_share_their_labels() {
-        let (a, b, label) = (("group_id", "a"), ("group_id", "b"), ("principal", "User:a"));
-        let pushed = [resource_metrics(&[a], &["1"]), resource_metrics(&[a], &["2"]), resource_metrics(&[b], &["3"])];
-        let expected = [resource_metrics(&[a, label], &["1", "2"]), resource_metrics(&[b, label], &["3"])];
+        let (a, b, label) = (
+            ("group_id", "a"),
+            ("group_id", "b"),
+            ("principal", "User:a"),
+        );
+        let pushed = [
+            resource_metrics(&[a], &["1"]),
+            resource_metrics(&[a], &["2"]),
+            resource_metrics(&[b], &["3"]),
+        ];
+        let expected = [
+            resource_metrics(&[a, label], &["1", "2"]),
+            resource_metrics(&[b, label], &["3"]),
+        ];
         assert_eq!(labelled(&pushed.concat()).unwrap(), expected.concat());
     }
 
     #[test]
     fn labels_cannot_multiply_a_push_beyond_the_limit() {
         let pair = [resource_metrics(&[], &[]), field(1, &[])].concat();
-        assert!(matches!(labelled(&pair.repeat(20)), Err(LabelError::TooLarge)));
+        assert!(matches!(
+            labelled(&pair.repeat(20)),
+            Err(LabelError::TooLarge)
+        ));
     }
 
     #[test]
     fn truncated_and_mistyped_messages_are_malformed() {
-        for pushed in [&b"\x0a\x05\x12"[..], b"\x08\x01", b"\x0a\x02\x10\x01", b"\x0a\x03\x0a\x01\xff", b"{}"] {
-            assert!(matches!(labelled(pushed), Err(LabelError::Malformed(_))), "{pushed:?}");
+        for pushed in [
+            &b"\x0a\x05\x12"[..],
+            b"\x08\x01",
+            b"\x0a\x02\x10\x01",
+            b"\x0a\x03\x0a\x01\xff",
+            b"{}",
+        ] {
+            assert!(
+                matches!(labelled(pushed), Err(LabelError::Malformed(_))),
+                "{pushed:?}"
+            );
         }
     }
 
     #[test]
     fn responses_of_collectors_are_explained() {
-        assert_eq!(partial_success(b"\x0a\x07\x08\x03\x12\x03old"), Some((3, "old".to_owned())));
-        assert_eq!((partial_success(b""), partial_success(b"\x0a\x00")), (None, None));
+        assert_eq!(
+            partial_success(b"\x0a\x07\x08\x03\x12\x03old"),
+            Some((3, "old".to_owned()))
+        );
+        assert_eq!(
+            (partial_success(b""), partial_success(b"\x0a\x00")),
+            (None, None)
+        );
         assert_eq!(status_message(b"\x08\x03\x12\x03bad"), "bad");
         assert_eq!(status_message(b"<html>"), "");
     }

@@ -27,16 +27,27 @@ enum Type {
 struct Fields(&'static [(&'static [u64], Type)]);
 
 static METRICS_DATA: Fields = Fields(&[(&[1], Message(&RESOURCE_METRICS))]);
-static RESOURCE_METRICS: Fields = Fields(&[(&[1], Message(&RESOURCE)), (&[2], Message(&SCOPE_METRICS)), (&[3], Text)]);
+static RESOURCE_METRICS: Fields = Fields(&[
+    (&[1], Message(&RESOURCE)),
+    (&[2], Message(&SCOPE_METRICS)),
+    (&[3], Text),
+]);
 static RESOURCE: Fields = Fields(&[(&[1], Message(&KEY_VALUE)), (&[2], Varint)]);
-static SCOPE_METRICS: Fields = Fields(&[(&[1], Message(&SCOPE)), (&[2], Message(&METRIC)), (&[3], Text)]);
+static SCOPE_METRICS: Fields = Fields(&[
+    (&[1], Message(&SCOPE)),
+    (&[2], Message(&METRIC)),
+    (&[3], Text),
+]);
 static SCOPE: Fields = Fields(&[(&[1, 2], Text), (&[3], Message(&KEY_VALUE)), (&[4], Varint)]);
 /// KIP-714 has gauges, sums and histograms.
 static METRIC: Fields = Fields(&[
     (&[1, 2, 3], Text),
     (&[5, 7], Message(&GAUGE_OR_SUM)),
     (&[9], Message(&HISTOGRAM)),
-    (&[10, 11], Message(&Fields(&[(&[1], Message(&Fields(&[])))]))),
+    (
+        &[10, 11],
+        Message(&Fields(&[(&[1], Message(&Fields(&[])))])),
+    ),
     (&[12], Message(&KEY_VALUE)),
 ]);
 static GAUGE_OR_SUM: Fields = Fields(&[(&[1], Message(&NUMBER_POINT)), (&[2, 3], Varint)]);
@@ -55,7 +66,11 @@ static HISTOGRAM_POINT: Fields = Fields(&[
     (&[9], Message(&KEY_VALUE)),
     (&[10], Varint),
 ]);
-static EXEMPLAR: Fields = Fields(&[(&[2, 3, 6], Fixed64), (&[4, 5], Bytes), (&[7], Message(&KEY_VALUE))]);
+static EXEMPLAR: Fields = Fields(&[
+    (&[2, 3, 6], Fixed64),
+    (&[4, 5], Bytes),
+    (&[7], Message(&KEY_VALUE)),
+]);
 static KEY_VALUE: Fields = Fields(&[(&[1], Text), (&[2], Message(&ANY_VALUE))]);
 static ANY_VALUE: Fields = Fields(&[
     (&[1], Text),
@@ -75,15 +90,30 @@ pub(crate) fn is_metrics_data(bytes: &[u8]) -> bool {
 
 /// Whether a data point of a `MetricsData` is so far from `now_ms` that a collector may refuse its request.
 pub(crate) fn has_clock_skew(bytes: &[u8], now_ms: i64) -> bool {
-    !fits(bytes, &METRICS_DATA, &(now_ms - CLOCK_SKEW_MAX_MS..=now_ms + CLOCK_SKEW_MAX_MS), 0)
+    !fits(
+        bytes,
+        &METRICS_DATA,
+        &(now_ms - CLOCK_SKEW_MAX_MS..=now_ms + CLOCK_SKEW_MAX_MS),
+        0,
+    )
 }
 
 fn fits(message: &[u8], fields: &Fields, times_ms: &RangeInclusive<i64>, depth: usize) -> bool {
     let is_valid = |(number, value)| {
-        let Some((_, kind)) = fields.0.iter().find(|(numbers, _)| numbers.contains(&number)) else { return true };
+        let Some((_, kind)) = fields
+            .0
+            .iter()
+            .find(|(numbers, _)| numbers.contains(&number))
+        else {
+            return true;
+        };
         match (kind, value) {
-            (Message(fields), ProtobufValue::Bytes(bytes)) => fits(bytes, fields, times_ms, depth + 1),
-            (Time, ProtobufValue::Fixed64(bytes)) => times_ms.contains(&(i64::from_le_bytes(bytes) / 1_000_000)),
+            (Message(fields), ProtobufValue::Bytes(bytes)) => {
+                fits(bytes, fields, times_ms, depth + 1)
+            }
+            (Time, ProtobufValue::Fixed64(bytes)) => {
+                times_ms.contains(&(i64::from_le_bytes(bytes) / 1_000_000))
+            }
             (Text, ProtobufValue::Bytes(bytes)) => str::from_utf8(bytes).is_ok(),
             (Bytes, ProtobufValue::Bytes(_))
             | (Varint, ProtobufValue::Varint(_))
@@ -101,7 +131,10 @@ mod tests {
 
     /// Puts bytes into the fields with these numbers, the outermost first.
     fn nested(numbers: &[u64], bytes: &[u8]) -> Vec<u8> {
-        numbers.iter().rev().fold(bytes.to_vec(), |inner, number| field(*number, &inner))
+        numbers
+            .iter()
+            .rev()
+            .fold(bytes.to_vec(), |inner, number| field(*number, &inner))
     }
 
     #[test]
@@ -117,7 +150,11 @@ mod tests {
             (&attribute, b"\x0a\x01a", true),
             (&attribute, b"\x0a\x02a", false),
         ] {
-            assert_eq!(is_metrics_data(&nested(numbers, bytes)), is_valid, "{numbers:?} {bytes:?}");
+            assert_eq!(
+                is_metrics_data(&nested(numbers, bytes)),
+                is_valid,
+                "{numbers:?} {bytes:?}"
+            );
         }
     }
 
@@ -126,7 +163,11 @@ mod tests {
         const NOW_MS: i64 = 1_800_000_000_000;
         for kind in [5, 7, 9] {
             let skews = [-6, -4, 0, 4, 6].map(|minutes: i64| {
-                let time = [&[0x19][..], &((NOW_MS + minutes * 60_000) * 1_000_000).to_le_bytes()].concat();
+                let time = [
+                    &[0x19][..],
+                    &((NOW_MS + minutes * 60_000) * 1_000_000).to_le_bytes(),
+                ]
+                .concat();
                 has_clock_skew(&nested(&[1, 2, 2, kind, 1], &time), NOW_MS)
             });
             assert_eq!(skews, [true, false, false, false, true]);

@@ -28,7 +28,12 @@ use crate::settings::{Settings, SettingsError, Temporality};
 use crate::subscriptions::{ClientSubscription, Subscription};
 
 /// In the order of preference.
-const CODECS: [Compression; 4] = [Compression::Zstd, Compression::Lz4, Compression::Gzip, Compression::Snappy];
+const CODECS: [Compression; 4] = [
+    Compression::Zstd,
+    Compression::Lz4,
+    Compression::Gzip,
+    Compression::Snappy,
+];
 /// How much labels may add to a push of the largest size. They repeat for each resource.
 const LABEL_BYTES_MAX: usize = 256 * 1024;
 const FLUSH_MAX: Duration = Duration::from_secs(2);
@@ -78,10 +83,15 @@ impl ClientTelemetry {
         network: Arc<dyn Connect>,
         environment: &Environment,
     ) -> Result<Option<Self>, SettingsError> {
-        let Some(settings) = Settings::read(config.static_values())? else { return Ok(None) };
+        let Some(settings) = Settings::read(config.static_values())? else {
+            return Ok(None);
+        };
         let collector = HttpCollector::new(&settings, network, environment)?;
-        let (queue, exporter) =
-            ExportQueue::new(settings.queue_bytes_max, collector, Arc::clone(&environment.randomness));
+        let (queue, exporter) = ExportQueue::new(
+            settings.queue_bytes_max,
+            collector,
+            Arc::clone(&environment.randomness),
+        );
         let mut task = JoinSet::new();
         task.spawn_on(exporter.run(), &environment.control_runtime);
         Ok(Some(Self {
@@ -91,7 +101,10 @@ impl ClientTelemetry {
             refused: AtomicU64::new(0),
             push_bytes_max: config.telemetry_max_bytes.try_into().unwrap_or(0),
             temporality: settings.temporality,
-            broker_labels: [("node_id", config.node_id.to_string()), ("cluster_id", cluster_id.to_owned())],
+            broker_labels: [
+                ("node_id", config.node_id.to_string()),
+                ("cluster_id", cluster_id.to_owned()),
+            ],
             clock: Arc::clone(&environment.clock),
             randomness: Arc::clone(&environment.randomness),
             _exporter: task,
@@ -99,10 +112,17 @@ impl ClientTelemetry {
     }
 
     /// Replaces all subscriptions, given by name and settings. Logs those that cannot be used.
-    pub fn set_subscriptions<'a>(&self, all: impl Iterator<Item = (&'a str, BTreeMap<String, String>)>) {
+    pub fn set_subscriptions<'a>(
+        &self,
+        all: impl Iterator<Item = (&'a str, BTreeMap<String, String>)>,
+    ) {
         let usable = all.filter_map(|(subscription, settings)| {
             let parsed = Subscription::new(&settings);
-            parsed.inspect_err(|error| tracing::warn!(subscription, %error, "the subscription has no effect")).ok()
+            parsed
+                .inspect_err(
+                    |error| tracing::warn!(subscription, %error, "the subscription has no effect"),
+                )
+                .ok()
         });
         self.subscriptions.store(Arc::new(usable.collect()));
     }
@@ -111,15 +131,32 @@ impl ClientTelemetry {
     ///
     /// # Errors
     /// THROTTLING_QUOTA_EXCEEDED if the client asks again before its interval has passed.
-    pub fn subscription(&self, client: &Client, id: Uuid) -> Result<GetTelemetrySubscriptionsResponse, ErrorCode> {
-        let id = if id.is_zero() { self.randomness.uuid() } else { id };
-        let subscription =
-            ClientSubscription::new(&self.subscriptions.load(), self.temporality, id, &client.selectors(id));
-        self.with_instance(client, id, &subscription, |instance| instance.admit_get(Instant::now()))?;
+    pub fn subscription(
+        &self,
+        client: &Client,
+        id: Uuid,
+    ) -> Result<GetTelemetrySubscriptionsResponse, ErrorCode> {
+        let id = if id.is_zero() {
+            self.randomness.uuid()
+        } else {
+            id
+        };
+        let subscription = ClientSubscription::new(
+            &self.subscriptions.load(),
+            self.temporality,
+            id,
+            &client.selectors(id),
+        );
+        self.with_instance(client, id, &subscription, |instance| {
+            instance.admit_get(Instant::now())
+        })?;
         Ok(GetTelemetrySubscriptionsResponse {
             client_instance_id: id,
             subscription_id: subscription.id,
-            accepted_compression_types: CODECS.iter().filter_map(|codec| codec.code().try_into().ok()).collect(),
+            accepted_compression_types: CODECS
+                .iter()
+                .filter_map(|codec| codec.code().try_into().ok())
+                .collect(),
             push_interval_ms: subscription.interval_ms,
             telemetry_max_bytes: self.push_bytes_max.try_into().unwrap_or(i32::MAX),
             delta_temporality: self.temporality == Temporality::Delta,
@@ -147,26 +184,38 @@ impl ClientTelemetry {
             return Err(ErrorCode::InvalidRequest);
         }
         let selectors = client.selectors(id);
-        let subscription = ClientSubscription::new(&self.subscriptions.load(), self.temporality, id, &selectors);
-        let admit = |instance: &mut Instance| instance.admit_push(request, self.push_bytes_max, Instant::now());
+        let subscription =
+            ClientSubscription::new(&self.subscriptions.load(), self.temporality, id, &selectors);
+        let admit = |instance: &mut Instance| {
+            instance.admit_push(request, self.push_bytes_max, Instant::now())
+        };
         let compression = self.with_instance(client, id, &subscription, admit)?;
         // Clients without a matching metric name their codec, but send no byte.
         if request.metrics.is_empty() {
             return Ok(());
         }
         // Clients never push again after INVALID_RECORD, so metrics that are only too many get another error.
-        let plain = decompress(compression, &request.metrics, self.push_bytes_max).map_err(|error| {
-            let is_too_large = error.kind() == io::ErrorKind::FileTooLarge;
-            if is_too_large { ErrorCode::TelemetryTooLarge } else { ErrorCode::InvalidRecord }
-        })?;
+        let plain =
+            decompress(compression, &request.metrics, self.push_bytes_max).map_err(|error| {
+                let is_too_large = error.kind() == io::ErrorKind::FileTooLarge;
+                if is_too_large {
+                    ErrorCode::TelemetryTooLarge
+                } else {
+                    ErrorCode::InvalidRecord
+                }
+            })?;
         if !is_metrics_data(&plain) {
             return Err(ErrorCode::InvalidRecord);
         }
-        let labels = selectors.into_iter().chain([("principal", client.principal.clone())]);
+        let labels = selectors
+            .into_iter()
+            .chain([("principal", client.principal.clone())]);
         let labels: Vec<_> = labels.chain(self.broker_labels.clone()).collect();
         match otlp::add_labels(&plain, &labels, self.push_bytes_max + LABEL_BYTES_MAX) {
             Ok(metrics) if metrics.is_empty() => Ok(()),
-            Ok(metrics) => self.queue.add(metrics, has_clock_skew(&plain, self.clock.now_ms())),
+            Ok(metrics) => self
+                .queue
+                .add(metrics, has_clock_skew(&plain, self.clock.now_ms())),
             Err(LabelError::Malformed(_)) => Err(ErrorCode::InvalidRecord),
             Err(LabelError::TooLarge) => Err(ErrorCode::TelemetryTooLarge),
         }
@@ -188,7 +237,10 @@ impl ClientTelemetry {
     /// Waits for up to two seconds until the collector has all accepted pushes, and logs if it does not.
     pub async fn flush(&self) {
         if timeout(FLUSH_MAX, self.queue.drain()).await.is_err() {
-            tracing::warn!(size_bytes = self.queue.size_bytes(), "client metrics have not reached the collector");
+            tracing::warn!(
+                size_bytes = self.queue.size_bytes(),
+                "client metrics have not reached the collector"
+            );
         }
     }
 

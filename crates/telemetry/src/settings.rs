@@ -51,7 +51,9 @@ pub(crate) struct Settings<'a> {
 impl<'a> Settings<'a> {
     /// Reads the static settings of a node. Returns `None` if they name no collector.
     pub(crate) fn read(all: &'a BTreeMap<String, String>) -> Result<Option<Self>, SettingsError> {
-        let own = all.iter().filter_map(|(name, value)| Some((name.strip_prefix(PREFIX)?, value.trim())));
+        let own = all
+            .iter()
+            .filter_map(|(name, value)| Some((name.strip_prefix(PREFIX)?, value.trim())));
         let values: BTreeMap<_, _> = own.filter(|(_, value)| !value.is_empty()).collect();
         let Some(endpoint) = values.get("endpoint") else {
             for name in values.keys() {
@@ -67,18 +69,30 @@ impl<'a> Settings<'a> {
         }
         let headers = parse_headers(values.get("headers").copied().unwrap_or_default())?;
         // The configuration has checked the number.
-        let queue_bytes_max = values.get("queue.max.bytes").and_then(|text| text.parse().ok());
-        let queue_bytes_max = queue_bytes_max.or_else(default_queue_bytes).expect("the property has a default");
+        let queue_bytes_max = values
+            .get("queue.max.bytes")
+            .and_then(|text| text.parse().ok());
+        let queue_bytes_max = queue_bytes_max
+            .or_else(default_queue_bytes)
+            .expect("the property has a default");
         let temporality = match values.get("temporality") {
             Some(&"cumulative") => Temporality::Cumulative,
             _ => Temporality::Delta,
         };
-        Ok(Some(Self { url, headers, queue_bytes_max, temporality, values }))
+        Ok(Some(Self {
+            url,
+            headers,
+            queue_bytes_max,
+            temporality,
+            values,
+        }))
     }
 
     /// Looks up one of Kafka's `ssl.*` settings. Unknown properties were reported as ignored, and so they are.
     pub(crate) fn tls(&self, name: &str) -> Option<&'a str> {
-        properties().find(Scope::Dohle, &format!("{PREFIX}{name}")).and(self.values.get(name).copied())
+        properties()
+            .find(Scope::Dohle, &format!("{PREFIX}{name}"))
+            .and(self.values.get(name).copied())
     }
 }
 
@@ -90,14 +104,23 @@ fn default_queue_bytes() -> Option<u32> {
 /// A URL without a path gets the usual one.
 fn parse_url(text: &str) -> Option<Uri> {
     let url: Uri = text.parse().ok()?;
-    let scheme = url.scheme_str().filter(|scheme| matches!(*scheme, "http" | "https"))?;
+    let scheme = url
+        .scheme_str()
+        .filter(|scheme| matches!(*scheme, "http" | "https"))?;
     let (address, host) = (url.authority()?.as_str(), url.host()?);
     // The parser takes a URL with an invalid port for one without a port.
     if host.is_empty() || address.contains('@') || (host != address && url.port().is_none()) {
         return None;
     }
-    let path = if url.path() == "/" { DEFAULT_PATH } else { url.path() };
-    let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let path = if url.path() == "/" {
+        DEFAULT_PATH
+    } else {
+        url.path()
+    };
+    let query = url
+        .query()
+        .map(|query| format!("?{query}"))
+        .unwrap_or_default();
     format!("{scheme}://{address}{path}{query}").parse().ok()
 }
 
@@ -105,11 +128,17 @@ fn parse_url(text: &str) -> Option<Uri> {
 fn parse_headers(text: &str) -> Result<HeaderMap, SettingsError> {
     let header = |entry: &str| {
         let (name, value) = entry.split_once('=')?;
-        let value = HeaderValue::from_bytes(&percent_decode_str(value.trim()).collect::<Vec<_>>()).ok()?;
+        let value =
+            HeaderValue::from_bytes(&percent_decode_str(value.trim()).collect::<Vec<_>>()).ok()?;
         Some((name.trim().parse::<HeaderName>().ok()?, value))
     };
-    let entries = text.split(',').zip(1..).filter(|(entry, _)| !entry.trim().is_empty());
-    entries.map(|(entry, position)| header(entry).ok_or(SettingsError::InvalidHeader(position))).collect()
+    let entries = text
+        .split(',')
+        .zip(1..)
+        .filter(|(entry, _)| !entry.trim().is_empty());
+    entries
+        .map(|(entry, position)| header(entry).ok_or(SettingsError::InvalidHeader(position)))
+        .collect()
 }
 
 #[cfg(test)]
@@ -121,32 +150,51 @@ mod tests {
         for (text, expected) in [
             ("http://collector:4318", "http://collector:4318/v1/metrics"),
             ("HTTP://[::1]:4318/", "http://[::1]:4318/v1/metrics"),
-            ("https://collector/otlp/v1/metrics?tenant=a", "https://collector/otlp/v1/metrics?tenant=a"),
+            (
+                "https://collector/otlp/v1/metrics?tenant=a",
+                "https://collector/otlp/v1/metrics?tenant=a",
+            ),
         ] {
             assert_eq!(parse_url(text).unwrap().to_string(), expected);
         }
-        for text in
-            ["collector:4318", "grpc://collector:4317", "http://a:b@collector:1", "http://collector:x", "http://:1"]
-        {
+        for text in [
+            "collector:4318",
+            "grpc://collector:4317",
+            "http://a:b@collector:1",
+            "http://collector:x",
+            "http://:1",
+        ] {
             assert_eq!(parse_url(text), None, "{text}");
         }
     }
 
     #[test]
     fn headers_have_the_format_of_opentelemetry() {
-        let headers = parse_headers("Authorization=Basic%20YTpi==, X-Scope-OrgID = a%2Cb c,").unwrap();
+        let headers =
+            parse_headers("Authorization=Basic%20YTpi==, X-Scope-OrgID = a%2Cb c,").unwrap();
         assert_eq!(headers["authorization"], "Basic YTpi==");
         assert_eq!(headers["x-scope-orgid"], "a,b c");
         for text in ["a=b,Authorization: secret", "a=b,c=secret%0Aline"] {
             let message = parse_headers(text).unwrap_err().to_string();
-            assert!(message.starts_with("entry 2 of telemetry.otlp.headers") && !message.contains("secret"));
+            assert!(
+                message.starts_with("entry 2 of telemetry.otlp.headers")
+                    && !message.contains("secret")
+            );
         }
     }
 
     #[test]
     fn settings_for_tls_are_refused_with_plain_http() {
-        let all = [("endpoint", "http://collector"), ("ssl.truststore.location", "ca.pem")];
-        let all = all.map(|(name, value)| (format!("{PREFIX}{name}"), value.to_owned())).into();
-        assert!(matches!(Settings::read(&all), Err(SettingsError::TlsWithoutHttps(_))));
+        let all = [
+            ("endpoint", "http://collector"),
+            ("ssl.truststore.location", "ca.pem"),
+        ];
+        let all = all
+            .map(|(name, value)| (format!("{PREFIX}{name}"), value.to_owned()))
+            .into();
+        assert!(matches!(
+            Settings::read(&all),
+            Err(SettingsError::TlsWithoutHttps(_))
+        ));
     }
 }

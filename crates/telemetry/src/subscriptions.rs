@@ -35,12 +35,26 @@ pub(crate) struct Subscription {
 
 impl Subscription {
     pub(crate) fn new(settings: &BTreeMap<String, String>) -> Result<Self, SubscriptionError> {
-        let value = |name: &str| match (properties().find(Scope::ClientMetrics, name), settings.get(name)) {
-            (Some(property), Some(text)) => property.parse(text).map_err(SubscriptionError::InvalidValue),
+        let value = |name: &str| match (
+            properties().find(Scope::ClientMetrics, name),
+            settings.get(name),
+        ) {
+            (Some(property), Some(text)) => property
+                .parse(text)
+                .map_err(SubscriptionError::InvalidValue),
             _ => Ok(Value::Null),
         };
-        let list = |name: &str| value(name).map(|value| if let Value::List(list) = value { list } else { Vec::new() });
-        let pattern = |text: String| parse_pattern(&text).ok_or(SubscriptionError::UnsupportedPattern(text));
+        let list = |name: &str| {
+            value(name).map(|value| {
+                if let Value::List(list) = value {
+                    list
+                } else {
+                    Vec::new()
+                }
+            })
+        };
+        let pattern =
+            |text: String| parse_pattern(&text).ok_or(SubscriptionError::UnsupportedPattern(text));
         Ok(Self {
             prefixes: list("metrics")?,
             interval_ms: if let Value::Int(interval_ms) = value("interval.ms")? {
@@ -48,14 +62,19 @@ impl Subscription {
             } else {
                 INTERVAL_MAX_MS
             },
-            patterns: list("match")?.into_iter().map(pattern).collect::<Result<_, _>>()?,
+            patterns: list("match")?
+                .into_iter()
+                .map(pattern)
+                .collect::<Result<_, _>>()?,
         })
     }
 
     fn matches(&self, selectors: &Selectors) -> bool {
         self.patterns.iter().all(|(selector, pattern)| {
             // A match that backtracks too often ends with an error.
-            selectors.iter().any(|(name, value)| name == selector && pattern.is_match(value.as_str()).unwrap_or(false))
+            selectors.iter().any(|(name, value)| {
+                name == selector && pattern.is_match(value.as_str()).unwrap_or(false)
+            })
         })
     }
 }
@@ -63,7 +82,11 @@ impl Subscription {
 /// Reads `selector=regular expression`. The expression must match the whole value.
 fn parse_pattern(text: &str) -> Option<(String, Regex)> {
     let (selector, expression) = text.split_once('=')?;
-    let pattern = Regex::new(&format!(r"\A(?:{})\z", expression.trim_end_matches('=').trim())).ok()?;
+    let pattern = Regex::new(&format!(
+        r"\A(?:{})\z",
+        expression.trim_end_matches('=').trim()
+    ))
+    .ok()?;
     Some((selector.trim().to_owned(), pattern))
 }
 
@@ -86,7 +109,10 @@ impl ClientSubscription {
         selectors: &Selectors,
     ) -> Self {
         let (mut prefixes, mut interval_ms) = (BTreeSet::new(), INTERVAL_MAX_MS);
-        for subscription in subscriptions.iter().filter(|subscription| subscription.matches(selectors)) {
+        for subscription in subscriptions
+            .iter()
+            .filter(|subscription| subscription.matches(selectors))
+        {
             prefixes.extend(subscription.prefixes.iter().map(String::as_str));
             interval_ms = interval_ms.min(subscription.interval_ms);
         }
@@ -95,9 +121,19 @@ impl ClientSubscription {
         }
         let prefixes: Vec<String> = prefixes.into_iter().map(str::to_owned).collect();
         // Running clients learn of another temporality only through another id.
-        let mark = if temporality == Temporality::Cumulative { "cumulative," } else { "" };
-        let id = crc32c::crc32c(format!("{mark}{instance_id},{interval_ms},{}", prefixes.join(",")).as_bytes());
-        Self { id: id.cast_signed(), prefixes, interval_ms }
+        let mark = if temporality == Temporality::Cumulative {
+            "cumulative,"
+        } else {
+            ""
+        };
+        let id = crc32c::crc32c(
+            format!("{mark}{instance_id},{interval_ms},{}", prefixes.join(",")).as_bytes(),
+        );
+        Self {
+            id: id.cast_signed(),
+            prefixes,
+            interval_ms,
+        }
     }
 
     pub(crate) fn interval(&self) -> Duration {
@@ -113,11 +149,19 @@ mod tests {
     const INSTANCE: Uuid = Uuid([7; 16]);
 
     fn subscription(settings: &[(&str, &str)]) -> Result<Subscription, SubscriptionError> {
-        Subscription::new(&settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect())
+        Subscription::new(
+            &settings
+                .iter()
+                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+                .collect(),
+        )
     }
 
     fn union(all: &[&[(&str, &str)]]) -> ClientSubscription {
-        let all: Vec<_> = all.iter().map(|settings| subscription(settings).unwrap()).collect();
+        let all: Vec<_> = all
+            .iter()
+            .map(|settings| subscription(settings).unwrap())
+            .collect();
         ClientSubscription::new(
             &all,
             Temporality::Delta,
@@ -131,16 +175,32 @@ mod tests {
         let found = union(&[
             &[("metrics", "b, a"), ("interval.ms", "2000")],
             &[("metrics", "c,a"), ("interval.ms", "1000")],
-            &[("metrics", "d"), ("interval.ms", "100"), ("match", "client_id=payments")],
+            &[
+                ("metrics", "d"),
+                ("interval.ms", "100"),
+                ("match", "client_id=payments"),
+            ],
         ]);
-        assert_eq!((found.prefixes.join(" ").as_str(), found.interval_ms), ("a b c", 1000));
-        assert_eq!(union(&[&[("metrics", "a")], &[("metrics", "*")]]).prefixes, ["*"]);
+        assert_eq!(
+            (found.prefixes.join(" ").as_str(), found.interval_ms),
+            ("a b c", 1000)
+        );
+        assert_eq!(
+            union(&[&[("metrics", "a")], &[("metrics", "*")]]).prefixes,
+            ["*"]
+        );
     }
 
     #[test]
     fn interval_is_at_most_five_minutes() {
-        let (none, slow) = (union(&[]), union(&[&[("metrics", "a"), ("interval.ms", "3600000")]]));
-        assert_eq!((none.prefixes.len(), none.interval_ms, slow.interval_ms), (0, 300_000, 300_000));
+        let (none, slow) = (
+            union(&[]),
+            union(&[&[("metrics", "a"), ("interval.ms", "3600000")]]),
+        );
+        assert_eq!(
+            (none.prefixes.len(), none.interval_ms, slow.interval_ms),
+            (0, 300_000, 300_000)
+        );
     }
 
     #[test]
@@ -151,29 +211,69 @@ mod tests {
             ("client_id=order", "10.0.0.7:5000", false),
             ("client_id=order|orders", "10.0.0.7:5000", true),
             ("client_id=x|ders", "10.0.0.7:5000", false),
-            (" client_id = (?!payments).* , client_software_name=librdkafka", "10.0.0.7:5000", true),
-            ("client_id=orders,client_software_version=1.*", "10.0.0.7:5000", false),
+            (
+                " client_id = (?!payments).* , client_software_name=librdkafka",
+                "10.0.0.7:5000",
+                true,
+            ),
+            (
+                "client_id=orders,client_software_version=1.*",
+                "10.0.0.7:5000",
+                false,
+            ),
             ("client_id=payments,client_id=orders", "10.0.0.7:5000", true),
-            ("client_instance_id=BwcHBwcHBwcHBwcHBwcHBw", "10.0.0.7:5000", true),
-            (r"client_source_address=10\.0\..*,client_source_port=5000", "[::ffff:10.0.0.7]:5000", true),
-            ("client_source_address=fd00:0:0:0:0:0:0:a", "[fd00::a]:5000", true),
+            (
+                "client_instance_id=BwcHBwcHBwcHBwcHBwcHBw",
+                "10.0.0.7:5000",
+                true,
+            ),
+            (
+                r"client_source_address=10\.0\..*,client_source_port=5000",
+                "[::ffff:10.0.0.7]:5000",
+                true,
+            ),
+            (
+                "client_source_address=fd00:0:0:0:0:0:0:a",
+                "[fd00::a]:5000",
+                true,
+            ),
         ] {
             let selectors = Client::example("orders", address).selectors(INSTANCE);
-            assert_eq!(subscription(&[("match", patterns)]).unwrap().matches(&selectors), expected, "{patterns}");
+            assert_eq!(
+                subscription(&[("match", patterns)])
+                    .unwrap()
+                    .matches(&selectors),
+                expected,
+                "{patterns}"
+            );
         }
     }
 
     #[test]
     fn id_changes_only_with_what_the_client_is_asked_for() {
         let id = union(&[&[("metrics", "a,b")]]).id;
-        assert_eq!(union(&[&[("metrics", "b")], &[("metrics", "a")], &[("match", "client_id=x")]]).id, id);
+        assert_eq!(
+            union(&[
+                &[("metrics", "b")],
+                &[("metrics", "a")],
+                &[("match", "client_id=x")]
+            ])
+            .id,
+            id
+        );
         assert_ne!(union(&[&[("metrics", "ab")]]).id, id);
-        assert_ne!(union(&[&[("metrics", "a,b"), ("interval.ms", "1000")]]).id, id);
+        assert_ne!(
+            union(&[&[("metrics", "a,b"), ("interval.ms", "1000")]]).id,
+            id
+        );
     }
 
     #[test]
     fn pattern_that_only_java_understands_is_named() {
         let error = subscription(&[("match", r"client_id=\p{javaLowerCase}")]).unwrap_err();
-        assert_eq!(error.to_string(), r"the pattern client_id=\p{javaLowerCase} is not supported");
+        assert_eq!(
+            error.to_string(),
+            r"the pattern client_id=\p{javaLowerCase} is not supported"
+        );
     }
 }

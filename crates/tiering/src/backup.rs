@@ -56,7 +56,11 @@ impl Subject {
     }
 
     fn kind(self) -> [u8; 4] {
-        if self == Self::Metadata { *b"DBM0" } else { *b"DBO0" }
+        if self == Self::Metadata {
+            *b"DBM0"
+        } else {
+            *b"DBO0"
+        }
     }
 }
 
@@ -83,8 +87,14 @@ impl Backup {
 
     fn decode(subject: Subject, bytes: &Bytes) -> Option<Self> {
         let mut decoder = Decoder(unseal(subject.kind(), bytes)?);
-        let (generation, position, taken_at_ms) = (decoder.number()?, decoder.number()?, decoder.number()?);
-        Some(Self { generation, position, taken_at_ms, content: bytes.slice_ref(decoder.0) })
+        let (generation, position, taken_at_ms) =
+            (decoder.number()?, decoder.number()?, decoder.number()?);
+        Some(Self {
+            generation,
+            position,
+            taken_at_ms,
+            content: bytes.slice_ref(decoder.0),
+        })
     }
 
     /// Writes a backup again in the name of this generation, unless it is missing or damaged.
@@ -93,10 +103,23 @@ impl Backup {
     /// The bucket's, or that a later generation has taken over.
     pub async fn fence(store: &Store, subject: Subject) -> Result<(), TieringError> {
         let (key, generation) = (subject.key(store), store.claim().generation);
-        let Some(object) = store.bucket().get(&key).await? else { return Ok(()) };
-        if let Some(stored) = Self::decode(subject, &object.bytes).filter(|it| it.generation < generation) {
-            let bytes = Self { generation, position: 0, ..stored }.encode(subject);
-            store.writable().await?.put_if(&key, bytes, Some(&object.version)).await?;
+        let Some(object) = store.bucket().get(&key).await? else {
+            return Ok(());
+        };
+        if let Some(stored) =
+            Self::decode(subject, &object.bytes).filter(|it| it.generation < generation)
+        {
+            let bytes = Self {
+                generation,
+                position: 0,
+                ..stored
+            }
+            .encode(subject);
+            store
+                .writable()
+                .await?
+                .put_if(&key, bytes, Some(&object.version))
+                .await?;
         }
         Ok(())
     }
@@ -107,7 +130,9 @@ impl Backup {
     /// The bucket's, or that it is missing or damaged.
     pub async fn read(store: &Store, subject: Subject) -> Result<Self, TieringError> {
         let key = subject.key(store);
-        let Some(object) = store.bucket().get(&key).await? else { return Err(TieringError::Missing(key)) };
+        let Some(object) = store.bucket().get(&key).await? else {
+            return Err(TieringError::Missing(key));
+        };
         Self::decode(subject, &object.bytes).ok_or(TieringError::Damaged(key))
     }
 }
@@ -130,14 +155,24 @@ impl BackupWriter {
     /// `rebuilt_at` is the first metadata offset of a rebuilt quorum, and otherwise 0.
     #[must_use]
     pub fn new(subject: Subject, rebuilt_at: i64) -> Self {
-        Self { subject, rebuilt_at, is_after_start: false, written: None, doubt_count: 0, behind: None }
+        Self {
+            subject,
+            rebuilt_at,
+            is_after_start: false,
+            written: None,
+            doubt_count: 0,
+            behind: None,
+        }
     }
 
     /// Sets whether this process has yet to store a backup of the subject. It cannot tell whether its disks are older
     /// than the stored one, and so keeps a copy of that.
     #[must_use]
     pub fn after_start(self, is_after_start: bool) -> Self {
-        Self { is_after_start, ..self }
+        Self {
+            is_after_start,
+            ..self
+        }
     }
 
     /// Stores a backup, unless the same content was stored recently. After a failure it writes in any case, which
@@ -150,8 +185,14 @@ impl BackupWriter {
         hasher.write(&backup.content);
         let hash = hasher.finish();
         let former_doubt_count = std::mem::replace(&mut self.doubt_count, store.doubt_count());
-        self.written.take_if(|(.., at)| at.elapsed() >= REFRESH_INTERVAL || former_doubt_count != self.doubt_count);
-        if self.written.as_ref().is_some_and(|(stored, ..)| *stored == hash) {
+        self.written.take_if(|(.., at)| {
+            at.elapsed() >= REFRESH_INTERVAL || former_doubt_count != self.doubt_count
+        });
+        if self
+            .written
+            .as_ref()
+            .is_some_and(|(stored, ..)| *stored == hash)
+        {
             return Ok(());
         }
         let former = match self.written.take() {
@@ -159,18 +200,31 @@ impl BackupWriter {
             None => self.replaceable(store, backup).await?,
         };
         let (key, bytes) = (self.subject.key(store), backup.encode(self.subject));
-        let version = store.writable().await?.put_if(&key, bytes, former.as_ref()).await?;
-        (self.written, self.behind, self.is_after_start) = (Some((hash, version, Instant::now())), None, false);
+        let version = store
+            .writable()
+            .await?
+            .put_if(&key, bytes, former.as_ref())
+            .await?;
+        (self.written, self.behind, self.is_after_start) =
+            (Some((hash, version, Instant::now())), None, false);
         Ok(())
     }
 
     /// The version of the stored object, unless a later writer has written that. One of another history may be newer
     /// whatever its position, so a copy of it is kept.
-    async fn replaceable(&mut self, store: &Store, backup: &Backup) -> Result<Option<Version>, TieringError> {
+    async fn replaceable(
+        &mut self,
+        store: &Store,
+        backup: &Backup,
+    ) -> Result<Option<Version>, TieringError> {
         let key = self.subject.key(store);
-        let Some(object) = store.bucket().get(&key).await? else { return Ok(None) };
+        let Some(object) = store.bucket().get(&key).await? else {
+            return Ok(None);
+        };
         let stored = match Backup::decode(self.subject, &object.bytes) {
-            Some(stored) if stored.generation > backup.generation => return Err(TieringError::TakenOver),
+            Some(stored) if stored.generation > backup.generation => {
+                return Err(TieringError::TakenOver);
+            }
             Some(stored) if stored.generation == backup.generation => stored,
             _ => return Ok(Some(object.version)),
         };
@@ -186,7 +240,10 @@ impl BackupWriter {
             let stem = store.key(&format!("kept/{}.", self.subject.name()));
             let copy = format!("{stem}{}", stored.taken_at_ms);
             store.writable().await?.put(&copy, object.bytes).await?;
-            tracing::info!(copy, "kept the former backup, in case the disks of this cluster are older");
+            tracing::info!(
+                copy,
+                "kept the former backup, in case the disks of this cluster are older"
+            );
             if let Err(error) = prune_kept(store, &stem, backup.taken_at_ms).await {
                 tracing::warn!(%error, "cannot delete old copies of a backup");
             }
@@ -207,11 +264,17 @@ impl BackupWriter {
 async fn prune_kept(store: &Store, stem: &str, now_ms: i64) -> Result<(), TieringError> {
     let (folder, name) = stem.rsplit_once('/').unwrap_or_default();
     let objects = store.bucket().list(folder).await?.objects;
-    let times = objects.iter().filter_map(|object| object.strip_prefix(name)?.parse::<i64>().ok());
-    let mut old: BTreeSet<i64> = times.filter(|time_ms| *time_ms < now_ms - KEPT_FOR_MS).collect();
+    let times = objects
+        .iter()
+        .filter_map(|object| object.strip_prefix(name)?.parse::<i64>().ok());
+    let mut old: BTreeSet<i64> = times
+        .filter(|time_ms| *time_ms < now_ms - KEPT_FOR_MS)
+        .collect();
     old.pop_last();
     for time_ms in old {
-        store.remove(BucketRemoval::old_backup(format!("{stem}{time_ms}"))).await?;
+        store
+            .remove(BucketRemoval::old_backup(format!("{stem}{time_ms}")))
+            .await?;
     }
     Ok(())
 }

@@ -56,14 +56,25 @@ fn epoch_key(store: &Store, broker: BrokerId, epoch: BrokerEpoch) -> String {
 }
 
 fn writes_epoch(broker: &BrokerImage) -> bool {
-    broker.is_active() && broker.features.get(REMOTE_STORAGE.0).is_some_and(|range| range.max >= 2)
+    broker.is_active()
+        && broker
+            .features
+            .get(REMOTE_STORAGE.0)
+            .is_some_and(|range| range.max >= 2)
 }
 
 impl BucketWatch {
     pub(crate) fn new(services: Arc<Services>, broker_epoch: BrokerEpoch) -> Self {
         let started = Instant::now();
         let others = BTreeMap::new();
-        Self { services, broker_epoch, started, has_probed: false, has_written_epoch: false, others }
+        Self {
+            services,
+            broker_epoch,
+            started,
+            has_probed: false,
+            has_written_epoch: false,
+            others,
+        }
     }
 
     /// Runs until the manager is dropped.
@@ -72,13 +83,23 @@ impl BucketWatch {
         let mut backoff = Backoff::new(LOOK_INTERVAL_MIN, LOOK_INTERVAL_MAX);
         loop {
             let result = self.look().await;
-            let Some(manager) = manager.upgrade() else { return };
-            let mut interval = services.config().task_interval.clamp(LOOK_INTERVAL_MIN, LOOK_INTERVAL_MAX);
-            let awaits_renewal = result == Err(TieringError::NotReady) && services.store.get().is_some();
+            let Some(manager) = manager.upgrade() else {
+                return;
+            };
+            let mut interval = services
+                .config()
+                .task_interval
+                .clamp(LOOK_INTERVAL_MIN, LOOK_INTERVAL_MAX);
+            let awaits_renewal =
+                result == Err(TieringError::NotReady) && services.store.get().is_some();
             if awaits_renewal || self.awaits_others() {
                 interval = LOOK_INTERVAL_MIN;
             }
-            let pause = if result.is_ok() { interval } else { backoff.next_pause().min(interval) };
+            let pause = if result.is_ok() {
+                interval
+            } else {
+                backoff.next_pause().min(interval)
+            };
             if result.is_ok() || services.store.get().is_none() {
                 backoff.reset();
             }
@@ -105,7 +126,13 @@ impl BucketWatch {
     /// Every start waits for a renewal of the token, which is no problem unless it lasts.
     fn renewal_problem(&self) -> Option<TieringError> {
         let has_lasted = self.started.elapsed() >= self.renewal_wait_max() + EPOCH_DELAY_MAX;
-        has_lasted.then(|| self.services.renewal_problem.lock().clone().unwrap_or(TieringError::NotReady))
+        has_lasted.then(|| {
+            self.services
+                .renewal_problem
+                .lock()
+                .clone()
+                .unwrap_or(TieringError::NotReady)
+        })
     }
 
     /// Checks the bucket until it has passed once, and afterwards only that it answers and who owns it.
@@ -128,9 +155,17 @@ impl BucketWatch {
             store.remove(BucketRemoval::probes(probes)).await?;
             let folder = epoch_folder(store, self.services.node_id);
             let names = store.bucket().list(&folder).await?.objects;
-            for epoch in names.iter().filter_map(|name| name.parse().ok()).filter(|it| *it < self.broker_epoch.0) {
+            for epoch in names
+                .iter()
+                .filter_map(|name| name.parse().ok())
+                .filter(|it| *it < self.broker_epoch.0)
+            {
                 store
-                    .remove(BucketRemoval::former_epoch(epoch_key(store, self.services.node_id, BrokerEpoch(epoch))))
+                    .remove(BucketRemoval::former_epoch(epoch_key(
+                        store,
+                        self.services.node_id,
+                        BrokerEpoch(epoch),
+                    )))
                     .await?;
             }
             self.has_probed = false;
@@ -146,14 +181,24 @@ impl BucketWatch {
     async fn look_for_others(&mut self, store: &Store) -> Result<(), TieringError> {
         let image = self.services.image.load_full();
         let mut sightings = BTreeMap::new();
-        for broker in image.brokers().filter(|broker| broker.id != self.services.node_id && writes_epoch(broker)) {
+        for broker in image
+            .brokers()
+            .filter(|broker| broker.id != self.services.node_id && writes_epoch(broker))
+        {
             let mut sighting = self.others.get(&(broker.id, broker.epoch)).copied();
             if !matches!(sighting, Some(Sighting::Seen))
-                && store.bucket().get(&epoch_key(store, broker.id, broker.epoch)).await?.is_some()
+                && store
+                    .bucket()
+                    .get(&epoch_key(store, broker.id, broker.epoch))
+                    .await?
+                    .is_some()
             {
                 sighting = Some(Sighting::Seen);
             }
-            sightings.insert((broker.id, broker.epoch), sighting.unwrap_or(Sighting::MissingSince(Instant::now())));
+            sightings.insert(
+                (broker.id, broker.epoch),
+                sighting.unwrap_or(Sighting::MissingSince(Instant::now())),
+            );
         }
         self.others = sightings;
         Ok(())
@@ -162,10 +207,12 @@ impl BucketWatch {
     /// The brokers whose objects are missing, each with whether that has lasted too long.
     fn missing(&self) -> impl Iterator<Item = ((BrokerId, BrokerEpoch), bool)> {
         let patience = EPOCH_DELAY_MAX + self.renewal_wait_max();
-        self.others.iter().filter_map(move |(broker, sighting)| match sighting {
-            Sighting::Seen => None,
-            Sighting::MissingSince(since) => Some((*broker, since.elapsed() >= patience)),
-        })
+        self.others
+            .iter()
+            .filter_map(move |(broker, sighting)| match sighting {
+                Sighting::Seen => None,
+                Sighting::MissingSince(since) => Some((*broker, since.elapsed() >= patience)),
+            })
     }
 
     fn awaits_others(&self) -> bool {
@@ -174,6 +221,9 @@ impl BucketWatch {
 
     fn mismatch(&self) -> Option<TieringError> {
         let ((broker, epoch), _) = self.missing().find(|(_, has_lasted)| *has_lasted)?;
-        Some(TieringError::OtherBucket(broker, epoch_key(self.services.store.get()?, broker, epoch)))
+        Some(TieringError::OtherBucket(
+            broker,
+            epoch_key(self.services.store.get()?, broker, epoch),
+        ))
     }
 }

@@ -57,7 +57,12 @@ pub(crate) struct Cache<K, V> {
 
 impl<K: Ord + Copy, V: Clone> Cache<K, V> {
     pub(crate) fn new(size_bytes_max: u64, count_max: usize) -> Self {
-        Self { entries: BTreeMap::new(), size_bytes: 0, size_bytes_max, count_max }
+        Self {
+            entries: BTreeMap::new(),
+            size_bytes: 0,
+            size_bytes_max,
+            count_max,
+        }
     }
 
     pub(crate) fn size_bytes(&self) -> u64 {
@@ -81,7 +86,9 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
 
     /// Notes that a reader has had to go without an entry, and will come back for it.
     pub(crate) fn note_awaited(&mut self, key: K) {
-        self.entries.entry(key).and_modify(|entry| entry.is_awaited = true);
+        self.entries
+            .entry(key)
+            .and_modify(|entry| entry.is_awaited = true);
     }
 
     /// Shortens the protection of an entry from which a reader has got something.
@@ -101,8 +108,14 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
 
     /// Whether a download that nobody waits for would leave half of the room to those that readers need.
     pub(crate) fn has_spare_room(&self, size_bytes: u64) -> bool {
-        let needed = || self.entries.values().filter(|entry| !entry.is_passed).map(|entry| entry.size_bytes);
-        needed().sum::<u64>() + size_bytes <= self.size_bytes_max / 2 && needed().count() < self.count_max / 2
+        let needed = || {
+            self.entries
+                .values()
+                .filter(|entry| !entry.is_passed)
+                .map(|entry| entry.size_bytes)
+        };
+        needed().sum::<u64>() + size_bytes <= self.size_bytes_max / 2
+            && needed().count() < self.count_max / 2
     }
 
     /// Makes room for a download, and returns whether it may begin. [`Self::finish`] then has to follow.
@@ -110,7 +123,12 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         self.remove(key);
         let has_room = self.make_room(expected_bytes);
         if has_room {
-            self.set(key, Err(RemoteError::Downloading), expected_bytes, PROTECTION);
+            self.set(
+                key,
+                Err(RemoteError::Downloading),
+                expected_bytes,
+                PROTECTION,
+            );
         }
         has_room
     }
@@ -137,7 +155,10 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
     }
 
     pub(crate) fn remove(&mut self, key: K) {
-        self.size_bytes -= self.entries.remove(&key).map_or(0, |entry| entry.size_bytes);
+        self.size_bytes -= self
+            .entries
+            .remove(&key)
+            .map_or(0, |entry| entry.size_bytes);
     }
 
     /// Removes the entries whose value meets a condition.
@@ -147,24 +168,46 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
 
     /// Removes the entries that nobody has used for `idle_max`. A reader may take much longer to come back.
     pub(crate) fn remove_idle(&mut self, idle_max: Duration) {
-        self.retain(|entry| entry.used.elapsed() < if entry.is_awaited { AWAITED_IDLE_MAX } else { idle_max });
+        self.retain(|entry| {
+            entry.used.elapsed()
+                < if entry.is_awaited {
+                    AWAITED_IDLE_MAX
+                } else {
+                    idle_max
+                }
+        });
     }
 
     fn retain(&mut self, stays: impl Fn(&Entry<V>) -> bool) {
-        self.entries.retain(|_, entry| entry.is_downloading() || stays(entry));
+        self.entries
+            .retain(|_, entry| entry.is_downloading() || stays(entry));
         self.size_bytes = self.entries.values().map(|entry| entry.size_bytes).sum();
     }
 
-    fn set(&mut self, key: K, content: Result<V, RemoteError>, size_bytes: u64, protection: Duration) {
+    fn set(
+        &mut self,
+        key: K,
+        content: Result<V, RemoteError>,
+        size_bytes: u64,
+        protection: Duration,
+    ) {
         let now = Instant::now();
         self.size_bytes += size_bytes;
-        let entry =
-            Entry { content, size_bytes, arrived: now, used: now, protection, is_passed: false, is_awaited: false };
+        let entry = Entry {
+            content,
+            size_bytes,
+            arrived: now,
+            used: now,
+            protection,
+            is_passed: false,
+            is_awaited: false,
+        };
         self.entries.insert(key, entry);
     }
 
     fn has_room(&self, size_bytes: u64, count: usize) -> bool {
-        let fits = self.size_bytes + size_bytes <= self.size_bytes_max && self.entries.len() + count <= self.count_max;
+        let fits = self.size_bytes + size_bytes <= self.size_bytes_max
+            && self.entries.len() + count <= self.count_max;
         fits || self.entries.is_empty()
     }
 
@@ -173,12 +216,20 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         if self.has_room(size_bytes, 1) {
             return true;
         }
-        let evictable = self.entries.iter().filter(|(_, entry)| entry.is_evictable());
-        let mut by_use: Vec<_> = evictable.map(|(key, entry)| (!entry.is_passed, entry.used, *key)).collect();
+        let evictable = self
+            .entries
+            .iter()
+            .filter(|(_, entry)| entry.is_evictable());
+        let mut by_use: Vec<_> = evictable
+            .map(|(key, entry)| (!entry.is_passed, entry.used, *key))
+            .collect();
         by_use.sort_unstable();
         for (.., key) in by_use {
             // A little more than is needed, so that not every download has to sort.
-            if self.has_room(size_bytes + self.size_bytes_max / 32, 1 + self.count_max / 32) {
+            if self.has_room(
+                size_bytes + self.size_bytes_max / 32,
+                1 + self.count_max / 32,
+            ) {
                 break;
             }
             self.remove(key);
@@ -216,7 +267,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn entry_beyond_the_size_is_alone_and_an_error_expires() {
-        let (mut cache, error) = (Cache::<i32, ()>::new(20, 10), RemoteError::Unavailable("down".into()));
+        let (mut cache, error) = (
+            Cache::<i32, ()>::new(20, 10),
+            RemoteError::Unavailable("down".into()),
+        );
         assert!(cache.begin(1, 100) && !cache.begin(2, 1));
         cache.finish(1, Err(error.clone()), 0);
         assert_eq!(cache.get(1), Some(Err(error)));

@@ -85,8 +85,12 @@ pub(crate) fn has_room(space: DirectorySpace, size_bytes: u64) -> bool {
 impl Downloads {
     pub(crate) fn new(config: &ServerConfig, environment: &Environment, lookups: usize) -> Self {
         let (budget, settings) = (config.memory_budget(), config.remote_log());
-        let indexes_bytes = budget.map_or(INDEXES_BYTES, |budget| budget.remote_indexes_bytes) as u64;
-        let files_max = environment.disk.open_files_max().map_or(4096, |all| (all / 16).clamp(1, 4096));
+        let indexes_bytes =
+            budget.map_or(INDEXES_BYTES, |budget| budget.remote_indexes_bytes) as u64;
+        let files_max = environment
+            .disk
+            .open_files_max()
+            .map_or(4096, |all| (all / 16).clamp(1, 4096));
         Self {
             manifests: Mutex::new(Cache::new(indexes_bytes / 4 * 3, usize::MAX / 2)),
             indexes: Mutex::new(Cache::new(indexes_bytes / 4, usize::MAX / 2)),
@@ -98,7 +102,10 @@ impl Downloads {
     }
 
     /// Waits for the turn of a download whose size is unknown, and until earlier ones no longer overfill its cache.
-    async fn lookup<K: Ord + Copy, V: Clone>(&self, cache: &Mutex<Cache<K, V>>) -> SemaphorePermit<'_> {
+    async fn lookup<K: Ord + Copy, V: Clone>(
+        &self,
+        cache: &Mutex<Cache<K, V>>,
+    ) -> SemaphorePermit<'_> {
         loop {
             let permit = self.lookups.acquire().await.expect("never closed");
             if cache.lock().make_room(0) {
@@ -113,7 +120,9 @@ impl Downloads {
     /// Drops the chunks that are unused, or whose room is needed.
     pub(crate) fn tidy_chunks(&self) {
         let is_in_the_way = |cached: &Arc<CachedChunk>| match &cached.directory {
-            Some((at, _)) => at.upgrade().is_none_or(|at| at.failure().is_some() || !has_room(at.recent_space(), 0)),
+            Some((at, _)) => at
+                .upgrade()
+                .is_none_or(|at| at.failure().is_some() || !has_room(at.recent_space(), 0)),
             None => cached.arrived.elapsed() >= MEMORY_CHUNK_TIME,
         };
         let mut chunks = self.chunks.lock();
@@ -151,19 +160,36 @@ impl TieredReplica {
             self.services.spawn(async move {
                 let result = download.await;
                 this.note_download(end, result.as_ref().map(drop));
-                let size_bytes = ENTRY_BYTES + result.as_ref().map_or(0, |(_, size_bytes)| *size_bytes as u64);
-                let content = result.map(|(value, _)| Arc::new(value)).map_err(RemoteError::from);
-                cache(&this.services.downloads).lock().finish(key, content, size_bytes);
-                this.partition.upgrade().inspect(|partition| partition.wake_watchers());
+                let size_bytes = ENTRY_BYTES
+                    + result
+                        .as_ref()
+                        .map_or(0, |(_, size_bytes)| *size_bytes as u64);
+                let content = result
+                    .map(|(value, _)| Arc::new(value))
+                    .map_err(RemoteError::from);
+                cache(&this.services.downloads)
+                    .lock()
+                    .finish(key, content, size_bytes);
+                this.partition
+                    .upgrade()
+                    .inspect(|partition| partition.wake_watchers());
             });
         }
         Err(RemoteError::Downloading)
     }
 
     fn note_download(&self, end: Offset, result: Result<(), &TieringError>) {
-        self.count_attempt(RemoteCount::FetchRequests, RemoteCount::FetchErrors, &result);
+        self.count_attempt(
+            RemoteCount::FetchRequests,
+            RemoteCount::FetchErrors,
+            &result,
+        );
         match result {
-            Ok(()) => drop(self.damage.lock().take_if(|(damaged_end, _)| *damaged_end == end)),
+            Ok(()) => drop(
+                self.damage
+                    .lock()
+                    .take_if(|(damaged_end, _)| *damaged_end == end),
+            ),
             Err(error) => {
                 if error.is_damage() {
                     *self.damage.lock() = Some((end, error.clone()));
@@ -177,22 +203,50 @@ impl TieredReplica {
         let download = async |this: Arc<Self>| {
             let (manifest, version) = this.download_manifest().await?;
             let size_bytes = manifest.memory_bytes();
-            Ok((CachedManifest { manifest, version, arrived: Instant::now() }, size_bytes))
+            Ok((
+                CachedManifest {
+                    manifest,
+                    version,
+                    arrived: Instant::now(),
+                },
+                size_bytes,
+            ))
         };
-        self.cached(|all| &all.manifests, self.key, (Offset(i64::MAX), 0), |this| download(this).boxed())
+        self.cached(
+            |all| &all.manifests,
+            self.key,
+            (Offset(i64::MAX), 0),
+            |this| download(this).boxed(),
+        )
     }
 
     async fn download_manifest(&self) -> Result<(Manifest, Version), TieringError> {
-        let (remote, _permit) =
-            (self.remote()?, self.services.downloads.lookup(&self.services.downloads.manifests).await);
-        remote.manifest().await?.ok_or_else(|| TieringError::Missing(remote.manifest_key()))
+        let (remote, _permit) = (
+            self.remote()?,
+            self.services
+                .downloads
+                .lookup(&self.services.downloads.manifests)
+                .await,
+        );
+        remote
+            .manifest()
+            .await?
+            .ok_or_else(|| TieringError::Missing(remote.manifest_key()))
     }
 
     /// Gives the readers a manifest that this broker has just read or written.
     pub(crate) fn publish(&self, manifest: Manifest, version: Version) -> Arc<CachedManifest> {
         let size_bytes = ENTRY_BYTES + manifest.memory_bytes() as u64;
-        let cached = Arc::new(CachedManifest { manifest, version, arrived: Instant::now() });
-        self.services.downloads.manifests.lock().replace(self.key, Arc::clone(&cached), size_bytes);
+        let cached = Arc::new(CachedManifest {
+            manifest,
+            version,
+            arrived: Instant::now(),
+        });
+        self.services
+            .downloads
+            .manifests
+            .lock()
+            .replace(self.key, Arc::clone(&cached), size_bytes);
         cached
     }
 
@@ -204,16 +258,29 @@ impl TieredReplica {
     ) -> Result<T, TieringError> {
         if let Err(TieringError::Missing(_)) = result {
             let (manifest, version) = self.download_manifest().await?;
-            if !self.publish(manifest, version).manifest.segments.iter().any(|listed| listed.id == segment) {
+            if !self
+                .publish(manifest, version)
+                .manifest
+                .segments
+                .iter()
+                .any(|listed| listed.id == segment)
+            {
                 return Err(TieringError::Outdated);
             }
         }
         result
     }
 
-    pub(crate) fn index(self: &Arc<Self>, segment: &RemoteSegment) -> Result<Arc<SegmentIndex>, RemoteError> {
+    pub(crate) fn index(
+        self: &Arc<Self>,
+        segment: &RemoteSegment,
+    ) -> Result<Arc<SegmentIndex>, RemoteError> {
         let download = async |this: Arc<Self>, segment: RemoteSegment| {
-            let permit = this.services.downloads.lookup(&this.services.downloads.indexes).await;
+            let permit = this
+                .services
+                .downloads
+                .lookup(&this.services.downloads.indexes)
+                .await;
             let index = this.remote()?.index(&segment).await;
             drop(permit);
             let index = this.unless_deleted(segment.id, index).await?;
@@ -221,7 +288,12 @@ impl TieredReplica {
             Ok((index, size_bytes))
         };
         let key = (self.key, segment.id);
-        self.cached(|all| &all.indexes, key, (segment.offsets.end, 0), |this| download(this, segment.clone()).boxed())
+        self.cached(
+            |all| &all.indexes,
+            key,
+            (segment.offsets.end, 0),
+            |this| download(this, segment.clone()).boxed(),
+        )
     }
 
     pub(crate) fn chunk(
@@ -229,9 +301,15 @@ impl TieredReplica {
         segment: SegmentId,
         entry: &ChunkEntry,
     ) -> Result<Arc<CachedChunk>, RemoteError> {
-        let (end, download) =
-            (entry.offsets.end, |this: Arc<Self>| this.download_chunk(segment, entry.clone()).boxed());
-        self.cached(|all| &all.chunks, (self.key, segment, end), (end, entry.size_bytes.into()), download)
+        let (end, download) = (entry.offsets.end, |this: Arc<Self>| {
+            this.download_chunk(segment, entry.clone()).boxed()
+        });
+        self.cached(
+            |all| &all.chunks,
+            (self.key, segment, end),
+            (end, entry.size_bytes.into()),
+            download,
+        )
     }
 
     async fn download_chunk(
@@ -239,7 +317,11 @@ impl TieredReplica {
         segment: SegmentId,
         entry: ChunkEntry,
     ) -> Result<(CachedChunk, usize), TieringError> {
-        let (remote, downloads, size_bytes) = (self.remote()?, &self.services.downloads, entry.size_bytes as usize);
+        let (remote, downloads, size_bytes) = (
+            self.remote()?,
+            &self.services.downloads,
+            entry.size_bytes as usize,
+        );
         downloads.quota.take(size_bytes).await;
         let permit = downloads.memory.take(size_bytes).await;
         let key = remote.chunk_key(segment, entry.offsets.start);
@@ -247,35 +329,79 @@ impl TieredReplica {
         self.count(RemoteCount::FetchBytes, bytes.len());
         let offline = || TieringError::Local("the replica is offline".to_owned());
         let partition = self.partition.upgrade().ok_or_else(offline)?;
-        let (directory, this, content) = (Arc::clone(partition.directory()), Arc::clone(&self), bytes.clone());
+        let (directory, this, content) = (
+            Arc::clone(partition.directory()),
+            Arc::clone(&self),
+            bytes.clone(),
+        );
         let store = move || {
             if content.len() != size_bytes || checksum(&content) != entry.checksum {
                 return Err(TieringError::Damaged(key));
             }
-            Ok(write_unnamed(&this.services.environment, &partition, &content).map(|file| Chunk::new(&content, file)))
+            Ok(
+                write_unnamed(&this.services.environment, &partition, &content)
+                    .map(|file| Chunk::new(&content, file)),
+            )
         };
         // The permit stays here, so that a disk that hangs does not keep it.
-        let stored = directory.unless_failed(directory.pools().fetches.run(store)).await.ok_or_else(offline)??;
+        let stored = directory
+            .unless_failed(directory.pools().fetches.run(store))
+            .await
+            .ok_or_else(offline)??;
         let (chunk, directory) = match stored {
-            Ok(chunk) => (chunk, Some((Arc::downgrade(&directory), Arc::clone(&directory.pools().deletions)))),
+            Ok(chunk) => (
+                chunk,
+                Some((
+                    Arc::downgrade(&directory),
+                    Arc::clone(&directory.pools().deletions),
+                )),
+            ),
             Err(error) => {
                 tracing::debug!(%error, "keeping downloaded records in memory");
-                (Chunk::new(&bytes, Arc::new(MemoryFile { bytes: bytes.clone(), _permit: permit })), None)
+                (
+                    Chunk::new(
+                        &bytes,
+                        Arc::new(MemoryFile {
+                            bytes: bytes.clone(),
+                            _permit: permit,
+                        }),
+                    ),
+                    None,
+                )
             }
         };
-        Ok((CachedChunk { chunk: Arc::new(chunk), directory, arrived: Instant::now() }, size_bytes))
+        Ok((
+            CachedChunk {
+                chunk: Arc::new(chunk),
+                directory,
+                arrived: Instant::now(),
+            },
+            size_bytes,
+        ))
     }
 }
 
 /// Writes a file beside the partition's segments that disappears when it is closed. Blocks.
-fn write_unnamed(environment: &Environment, partition: &Partition, bytes: &[u8]) -> io::Result<Arc<dyn DiskFile>> {
-    let (Environment { disk, randomness, .. }, directory) = (environment, partition.directory());
+fn write_unnamed(
+    environment: &Environment,
+    partition: &Partition,
+    bytes: &[u8],
+) -> io::Result<Arc<dyn DiskFile>> {
+    let (
+        Environment {
+            disk, randomness, ..
+        },
+        directory,
+    ) = (environment, partition.directory());
     let _reading = directory.reading();
     if !has_room(directory.read_space(&**disk)?, bytes.len() as u64) {
         return Err(io::ErrorKind::StorageFull.into());
     }
     // A start removes files with this suffix.
-    let path = partition.reader().active_file().with_file_name(format!("{:x}.deleted", randomness.below(u64::MAX)));
+    let path = partition
+        .reader()
+        .active_file()
+        .with_file_name(format!("{:x}.deleted", randomness.below(u64::MAX)));
     let file = disk.open(&path, OpenMode::CreateNew)?;
     disk.remove_file(&path)?;
     file.write_vectored_at(&[IoSlice::new(bytes)], 0)?;

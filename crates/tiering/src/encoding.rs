@@ -22,7 +22,9 @@ pub fn seal(kind: [u8; 4], content: &[u8]) -> Bytes {
 #[must_use]
 pub fn unseal(kind: [u8; 4], bytes: &[u8]) -> Option<&[u8]> {
     let (covered, stored) = bytes.split_last_chunk()?;
-    covered.strip_prefix(&kind).filter(|_| checksum(covered).to_be_bytes() == *stored)
+    covered
+        .strip_prefix(&kind)
+        .filter(|_| checksum(covered).to_be_bytes() == *stored)
 }
 
 #[derive(Default)]
@@ -51,7 +53,9 @@ impl Encoder {
     }
 
     pub(crate) fn epochs(&mut self, epochs: &[(LeaderEpoch, Offset)]) {
-        self.list(epochs, |out, (epoch, start)| out.numbers([epoch.0.into(), start.0]));
+        self.list(epochs, |out, (epoch, start)| {
+            out.numbers([epoch.0.into(), start.0])
+        });
     }
 }
 
@@ -61,8 +65,15 @@ pub(crate) struct Decoder<'a>(pub(crate) &'a [u8]);
 impl<'a> Decoder<'a> {
     pub(crate) fn number<T: TryFrom<i64>>(&mut self) -> Option<T> {
         let size = self.0.iter().take(10).position(|byte| *byte < 0x80)? + 1;
-        let bits = self.0.split_off(..size)?.iter().rev().fold(0_u64, |bits, byte| bits << 7 | u64::from(byte & 0x7f));
-        ((bits >> 1).cast_signed() ^ -(bits & 1).cast_signed()).try_into().ok()
+        let bits = self
+            .0
+            .split_off(..size)?
+            .iter()
+            .rev()
+            .fold(0_u64, |bits, byte| bits << 7 | u64::from(byte & 0x7f));
+        ((bits >> 1).cast_signed() ^ -(bits & 1).cast_signed())
+            .try_into()
+            .ok()
     }
 
     /// Reads the difference to `base`.
@@ -70,8 +81,13 @@ impl<'a> Decoder<'a> {
         Some(base.wrapping_add(self.number()?))
     }
 
-    pub(crate) fn list<T>(&mut self, mut decode: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
-        let mut items: Vec<T> = (0..self.number::<usize>()?).map(|_| decode(self)).collect::<Option<_>>()?;
+    pub(crate) fn list<T>(
+        &mut self,
+        mut decode: impl FnMut(&mut Self) -> Option<T>,
+    ) -> Option<Vec<T>> {
+        let mut items: Vec<T> = (0..self.number::<usize>()?)
+            .map(|_| decode(self))
+            .collect::<Option<_>>()?;
         items.shrink_to_fit();
         Some(items)
     }

@@ -18,7 +18,9 @@ pub enum TieringError {
     #[error("the object {0} is missing")]
     Missing(String),
     /// A listing lacks objects of segments that the manifest has.
-    #[error("the bucket lacks objects of {count} of the listed segments, first in {first}: check its lifecycle rules")]
+    #[error(
+        "the bucket lacks objects of {count} of the listed segments, first in {first}: check its lifecycle rules"
+    )]
     SegmentsMissing {
         /// Their number.
         count: usize,
@@ -29,16 +31,22 @@ pub enum TieringError {
     #[error("the object {0} is damaged, or a later release has written it")]
     Damaged(String),
     /// The first and the last offset of records that are neither local nor remote.
-    #[error("the manifest lacks the offsets from {0} to {1}: put its newest version back, or delete these records")]
+    #[error(
+        "the manifest lacks the offsets from {0} to {1}: put its newest version back, or delete these records"
+    )]
     Gap(Offset, Offset),
     /// The first and the last offset of records that were uploaded in tails.
-    #[error("the folder tails lacks the offsets from {0} to {1}, so the later records there cannot be restored either")]
+    #[error(
+        "the folder tails lacks the offsets from {0} to {1}, so the later records there cannot be restored either"
+    )]
     TailsMissing(Offset, Offset),
     /// A leader has yet to fit the manifest to its log.
     #[error("the manifest does not match this replica yet")]
     Outdated,
     /// Another leader has written the manifest.
-    #[error("the manifest has the later leader epoch {0}; if that lasts, the metadata is older than the bucket")]
+    #[error(
+        "the manifest has the later leader epoch {0}; if that lasts, the metadata is older than the bucket"
+    )]
     LaterLeader(LeaderEpoch),
     /// `dohle restore` has given the bucket to another cluster.
     #[error("a restored cluster has taken over the bucket, so this one no longer writes there")]
@@ -57,7 +65,9 @@ pub enum TieringError {
     )]
     LaterRecords(String),
     /// A partition that keeps this cluster from claiming the bucket.
-    #[error("{0} is offline, so the bucket may have records that it lacks. Claim it once all partitions have a leader")]
+    #[error(
+        "{0} is offline, so the bucket may have records that it lacks. Claim it once all partitions have a leader"
+    )]
     Offline(String),
     /// The key of the token, which this cluster has written.
     #[error(
@@ -66,7 +76,9 @@ pub enum TieringError {
     )]
     MissingToken(String),
     /// A broker, and the key of the object that it should have written.
-    #[error("broker {0} has not written {1}, so it uses another bucket or prefix, or cannot use this one")]
+    #[error(
+        "broker {0} has not written {1}, so it uses another bucket or prefix, or cannot use this one"
+    )]
     OtherBucket(BrokerId, String),
     /// The topic's settings are from before it was tiered, or were lost.
     #[error(
@@ -93,7 +105,10 @@ impl From<PartitionError> for TieringError {
 impl TieringError {
     /// Whether the cluster stops writing until an operator decides.
     pub(crate) fn needs_operator(&self) -> bool {
-        matches!(self, Self::TakenOver | Self::ForeignToken(_) | Self::MissingToken(_))
+        matches!(
+            self,
+            Self::TakenOver | Self::ForeignToken(_) | Self::MissingToken(_)
+        )
     }
 
     /// Whether records are lost, unless an operator brings objects back.
@@ -105,6 +120,10 @@ impl TieringError {
 impl From<TieringError> for RemoteError {
     fn from(error: TieringError) -> Self {
         let text = error.to_string().into();
-        if error.is_damage() { Self::Damaged(text) } else { Self::Unavailable(text) }
+        if error.is_damage() {
+            Self::Damaged(text)
+        } else {
+            Self::Unavailable(text)
+        }
     }
 }

@@ -91,8 +91,14 @@ impl RemoteLogManager {
         manager.follow(&image, image.topics().map(|topic| topic.id));
         services.spawn(watch.run(Arc::downgrade(&manager)));
         services.spawn(keep_renewing(Arc::clone(&services)));
-        services.spawn(keep_uploading(Arc::downgrade(&manager), Arc::clone(&services)));
-        services.spawn(keep_collecting(Arc::downgrade(&manager), Arc::clone(&services)));
+        services.spawn(keep_uploading(
+            Arc::downgrade(&manager),
+            Arc::clone(&services),
+        ));
+        services.spawn(keep_collecting(
+            Arc::downgrade(&manager),
+            Arc::clone(&services),
+        ));
         services.spawn(keep_gathering(Arc::clone(&services)));
         manager.services.spawn(async move {
             loop {
@@ -112,16 +118,24 @@ impl RemoteLogManager {
     pub fn follow(&self, image: &Image, topics: impl Iterator<Item = TopicId>) {
         let (services, config) = (&self.services, self.services.config());
         services.upload_quota.0.set(config.copy_bytes_per_second);
-        services.downloads.quota.0.set(config.fetch_bytes_per_second);
+        services
+            .downloads
+            .quota
+            .0
+            .set(config.fetch_bytes_per_second);
         if services.store.get().is_none()
             && let Some(claim) = image.bucket_claim(&self.cluster_id)
         {
-            services.store.get_or_init(|| Store::of_broker(Arc::clone(&self.bucket), claim, image.bucket_tokens()));
+            services.store.get_or_init(|| {
+                Store::of_broker(Arc::clone(&self.bucket), claim, image.bucket_tokens())
+            });
         }
         if let Some(tokens) = services.store.get().and_then(|store| store.tokens.as_ref()) {
             tokens.set(image.bucket_tokens());
         }
-        self.add_replicas(topics, |partition| is_or_was_tiered(partition) || partition.may_have_backup());
+        self.add_replicas(topics, |partition| {
+            is_or_was_tiered(partition) || partition.may_have_backup()
+        });
     }
 
     /// Gives a task to the replicas of all topics that have objects. Nothing else shows that a topic was compacted, and
@@ -132,18 +146,31 @@ impl RemoteLogManager {
     }
 
     /// Wakes the tasks of these topics, forgets those of closed replicas, and starts the missing ones.
-    fn add_replicas(&self, topics: impl Iterator<Item = TopicId>, needs_task: impl Fn(&Partition) -> bool) {
-        let Some(replicas) = self.services.replicas.upgrade() else { return };
+    fn add_replicas(
+        &self,
+        topics: impl Iterator<Item = TopicId>,
+        needs_task: impl Fn(&Partition) -> bool,
+    ) {
+        let Some(replicas) = self.services.replicas.upgrade() else {
+            return;
+        };
         for topic in topics {
             let of_topic = (topic, PartitionIndex(0))..=(topic, PartitionIndex(i32::MAX));
             let (mut tiered, mut counts) = (self.tiered.lock(), None);
             let closed = tiered.extract_if(of_topic, |_, replica| {
                 replica.changed.notify_one();
                 counts.get_or_insert_with(|| Arc::clone(&replica.topic_counts));
-                replica.partition.upgrade().is_none_or(|partition| partition.is_closed())
+                replica
+                    .partition
+                    .upgrade()
+                    .is_none_or(|partition| partition.is_closed())
             });
             closed.for_each(drop);
-            for partition in replicas.topic_by_id(topic).iter().flat_map(|hosted| hosted.partitions()) {
+            for partition in replicas
+                .topic_by_id(topic)
+                .iter()
+                .flat_map(|hosted| hosted.partitions())
+            {
                 if needs_task(partition) {
                     tiered
                         .entry(partition.key())
@@ -153,7 +180,11 @@ impl RemoteLogManager {
         }
     }
 
-    fn add(&self, partition: &Arc<Partition>, topic_counts: &Arc<RemoteCounts>) -> Arc<TieredReplica> {
+    fn add(
+        &self,
+        partition: &Arc<Partition>,
+        topic_counts: &Arc<RemoteCounts>,
+    ) -> Arc<TieredReplica> {
         let replica = Arc::new(TieredReplica {
             services: Arc::clone(&self.services),
             partition: Arc::downgrade(partition),
@@ -163,15 +194,24 @@ impl RemoteLogManager {
             progress: Mutex::default(),
             damage: Mutex::default(),
         });
-        partition.reader().set_remote_log(Arc::new(RemoteReader(Arc::clone(&replica))));
-        self.services.spawn(ReplicaTask { replica: Arc::clone(&replica), partition: Arc::clone(partition) }.run());
+        partition
+            .reader()
+            .set_remote_log(Arc::new(RemoteReader(Arc::clone(&replica))));
+        self.services.spawn(
+            ReplicaTask {
+                replica: Arc::clone(&replica),
+                partition: Arc::clone(partition),
+            }
+            .run(),
+        );
         replica
     }
 
     /// The cluster's folder, once the bucket has passed its check. `None` if the cluster only reads it.
     #[must_use]
     pub fn writable_store(&self) -> Option<Arc<Store>> {
-        let is_writable = self.services.is_checked.load(Ordering::Acquire) && !self.services.only_reads();
+        let is_writable =
+            self.services.is_checked.load(Ordering::Acquire) && !self.services.only_reads();
         self.services.store.get().filter(|_| is_writable).cloned()
     }
 
@@ -181,15 +221,27 @@ impl RemoteLogManager {
         // Under the controller of an earlier release, the cluster has no folder yet, and no topic can be tiered.
         let problem = self.services.store.get().and_then(|store| {
             let is_replaced = store.is_taken_over() && !store.claim().is_read_only;
-            let problem = self.problem.lock().clone().filter(|_| !self.is_waiting.load(Ordering::Relaxed));
-            if is_replaced { Some(TieringError::TakenOver) } else { problem }
+            let problem = self
+                .problem
+                .lock()
+                .clone()
+                .filter(|_| !self.is_waiting.load(Ordering::Relaxed));
+            if is_replaced {
+                Some(TieringError::TakenOver)
+            } else {
+                problem
+            }
         });
         let tails = self.services.tails.lock();
         BucketStatus {
             tail_upload_problem: tails.upload_problem.as_ref().map(TieringError::to_string),
             tail_deletion_problem: tails.deletion_problem.as_ref().map(TieringError::to_string),
             location: self.bucket.to_string(),
-            is_read_only: self.services.store.get().is_some_and(|store| store.claim().is_read_only),
+            is_read_only: self
+                .services
+                .store
+                .get()
+                .is_some_and(|store| store.claim().is_read_only),
             problem: problem.map(|error| error.to_string()),
             mismatch: self.mismatch.lock().as_ref().map(TieringError::to_string),
             cached_bytes: self.services.downloads.chunks.lock().size_bytes(),
@@ -205,7 +257,11 @@ impl RemoteLogManager {
     /// The time by which a topic must have been deleted for its objects to go now, in milliseconds since 1970.
     #[must_use]
     pub fn latest_deletable_ms(&self) -> i64 {
-        let now_ms = self.services.replicas.upgrade().and_then(|replicas| replicas.expiry_time_ms());
+        let now_ms = self
+            .services
+            .replicas
+            .upgrade()
+            .and_then(|replicas| replicas.expiry_time_ms());
         match self.services.delete_delay_ms() {
             0 => i64::MAX,
             delay_ms => now_ms.map_or(i64::MIN, |now_ms| now_ms.saturating_sub(delay_ms)),
@@ -218,8 +274,13 @@ impl RemoteLogManager {
     /// # Errors
     /// If the bucket or the controller fails, the cluster may only read the bucket, or the claim would hide records of
     /// a partition that this broker leads.
-    pub async fn claim_bucket(&self, only_validates: bool) -> Result<Option<TieringError>, TieringError> {
-        self.services.claim_bucket(&self.replicas(), only_validates).await
+    pub async fn claim_bucket(
+        &self,
+        only_validates: bool,
+    ) -> Result<Option<TieringError>, TieringError> {
+        self.services
+            .claim_bucket(&self.replicas(), only_validates)
+            .await
     }
 
     pub(crate) fn note_mismatch(&self, mismatch: Option<TieringError>) {
@@ -236,7 +297,10 @@ impl RemoteLogManager {
     /// All replicas that are or were tiered, or are compacted, with those of a topic together.
     #[must_use]
     pub fn partitions(&self) -> Vec<PartitionStatus> {
-        self.replicas().iter().filter_map(|replica| replica.status()).collect()
+        self.replicas()
+            .iter()
+            .filter_map(|replica| replica.status())
+            .collect()
     }
 
     /// One such replica.
@@ -255,7 +319,11 @@ impl RemoteLogManager {
     /// Counts an attempt to give a follower the state before the local records.
     pub fn count_state_for_follower<T, E>(&self, partition: &Partition, result: &Result<T, E>) {
         if let Some(replica) = self.tiered.lock().get(&partition.key()) {
-            replica.count_attempt(RemoteCount::BuildStateRequests, RemoteCount::BuildStateErrors, result);
+            replica.count_attempt(
+                RemoteCount::BuildStateRequests,
+                RemoteCount::BuildStateErrors,
+                result,
+            );
         }
     }
 
@@ -265,9 +333,17 @@ impl RemoteLogManager {
         let of_topic = |it: Arc<TieredReplica>| {
             let partition = it.partition.upgrade()?;
             let uses_bucket = matches!(it.duty(&partition), Duty::Tiering | Duty::Backup);
-            uses_bucket.then(|| (partition.topic_partition().topic.clone(), Arc::clone(&it.topic_counts)))
+            uses_bucket.then(|| {
+                (
+                    partition.topic_partition().topic.clone(),
+                    Arc::clone(&it.topic_counts),
+                )
+            })
         };
-        (self.replicas().into_iter().filter_map(of_topic).collect(), &self.services.totals)
+        (
+            self.replicas().into_iter().filter_map(of_topic).collect(),
+            &self.services.totals,
+        )
     }
 
     /// Notes that the bucket answers, and that this broker waits for a renewal of the token.
@@ -278,15 +354,21 @@ impl RemoteLogManager {
 
     pub(crate) fn note_look(&self, result: Result<(), TieringError>) {
         self.is_waiting.store(false, Ordering::Relaxed);
-        let (bucket, before) = (&self.bucket, std::mem::replace(&mut *self.problem.lock(), result.clone().err()));
-        let is_news =
-            |error: &TieringError| matches!(before, None | Some(TieringError::NotReady)) || error.needs_operator();
+        let (bucket, before) = (
+            &self.bucket,
+            std::mem::replace(&mut *self.problem.lock(), result.clone().err()),
+        );
+        let is_news = |error: &TieringError| {
+            matches!(before, None | Some(TieringError::NotReady)) || error.needs_operator()
+        };
         match &result {
             Ok(()) if before.is_some() => {
                 let claim = self.services.store.get().map(|store| store.claim());
                 let (folder, only_reads) = (claim.map(|it| &it.folder), self.services.only_reads());
                 tracing::info!(%bucket, folder, only_reads, "the bucket works");
-                self.replicas().iter().for_each(|replica| replica.changed.notify_one());
+                self.replicas()
+                    .iter()
+                    .for_each(|replica| replica.changed.notify_one());
             }
             Err(error) if is_news(error) && before.as_ref() != Some(error) => {
                 tracing::error!(%bucket, %error, "cannot use the bucket; tiered topics keep their new records on the disks");
@@ -298,29 +380,55 @@ impl RemoteLogManager {
 
 impl TieredReplica {
     fn status(&self) -> Option<PartitionStatus> {
-        let partition = self.partition.upgrade().filter(|partition| !partition.is_closed())?;
+        let partition = self
+            .partition
+            .upgrade()
+            .filter(|partition| !partition.is_closed())?;
         let is_backed_up = self.duty(&partition) == Duty::Backup;
-        let (reader, epoch, progress) = (partition.reader(), partition.leader_epoch(), self.progress.lock());
+        let (reader, epoch, progress) = (
+            partition.reader(),
+            partition.leader_epoch(),
+            self.progress.lock(),
+        );
         let progress = Some(&*progress).filter(|progress| progress.epoch == epoch);
         let remote = progress.and_then(|progress| progress.remote.clone());
-        let is_readable = |end: Offset| reader.has_remote_records() && end > reader.log_start_offset();
-        let damage = self.damage.lock().clone().filter(|(end, _)| is_readable(*end)).map(|(_, error)| error);
-        let gap = remote.as_ref().and_then(|remote| remote.gap.clone()).filter(|gap| is_readable(gap.end));
-        let problem = gap.map(|gap| TieringError::Gap(gap.start, gap.end.plus(-1))).or(damage);
+        let is_readable =
+            |end: Offset| reader.has_remote_records() && end > reader.log_start_offset();
+        let damage = self
+            .damage
+            .lock()
+            .clone()
+            .filter(|(end, _)| is_readable(*end))
+            .map(|(_, error)| error);
+        let gap = remote
+            .as_ref()
+            .and_then(|remote| remote.gap.clone())
+            .filter(|gap| is_readable(gap.end));
+        let problem = gap
+            .map(|gap| TieringError::Gap(gap.start, gap.end.plus(-1)))
+            .or(damage);
         let config = partition.config();
-        let is_forgotten =
-            !config.remote_storage_enable && !config.remote_log_delete_on_disable && reader.has_remote_records();
-        let problem = problem.or((is_forgotten && epoch.is_some()).then_some(TieringError::NotTiered));
-        let (delete_lag_segments, delete_lag_bytes) = progress.map_or((0, 0), |progress| progress.delete_lag);
+        let is_forgotten = !config.remote_storage_enable
+            && !config.remote_log_delete_on_disable
+            && reader.has_remote_records();
+        let problem =
+            problem.or((is_forgotten && epoch.is_some()).then_some(TieringError::NotTiered));
+        let (delete_lag_segments, delete_lag_bytes) =
+            progress.map_or((0, 0), |progress| progress.delete_lag);
         let now_ms = self.services.environment.clock.now_ms();
         Some(PartitionStatus {
             is_leader: epoch.or_else(|| partition.restoring_epoch()).is_some(),
             wants_uploads: (wants_uploads(&config) || is_backed_up) && !self.services.only_reads(),
             is_backed_up,
             has_age_limit: is_backed_up || !config.delays_remote_copy(),
-            pending: progress.and_then(Progress::uploaded_end).map(|end| reader.local_tail(end)),
-            pending_age: progress.and_then(|progress| progress.pending_age(reader.log_end_offset(), now_ms)),
-            problem: problem.or_else(|| progress?.first_problem()).map(|error| error.to_string()),
+            pending: progress
+                .and_then(Progress::uploaded_end)
+                .map(|end| reader.local_tail(end)),
+            pending_age: progress
+                .and_then(|progress| progress.pending_age(reader.log_end_offset(), now_ms)),
+            problem: problem
+                .or_else(|| progress?.first_problem())
+                .map(|error| error.to_string()),
             remote,
             delete_lag_segments,
             delete_lag_bytes,

@@ -37,7 +37,11 @@ pub struct SegmentId {
 
 impl fmt::Display for SegmentId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:020}-{}-{:08x}", self.base_offset.0, self.leader_epoch.0, self.attempt)
+        write!(
+            f,
+            "{:020}-{}-{:08x}",
+            self.base_offset.0, self.leader_epoch.0, self.attempt
+        )
     }
 }
 
@@ -102,8 +106,17 @@ pub(crate) struct LocalLog {
 impl LocalLog {
     pub(crate) fn of(reader: &LogReader) -> Self {
         // In this order, a deletion in between does not make records seem remote.
-        let (local_base, end, epochs) = (reader.first_base_offset(), reader.log_end_offset(), reader.leader_epochs());
-        Self { start: reader.log_start_offset(), local_base, end, epochs }
+        let (local_base, end, epochs) = (
+            reader.first_base_offset(),
+            reader.log_end_offset(),
+            reader.leader_epochs(),
+        );
+        Self {
+            start: reader.log_start_offset(),
+            local_base,
+            end,
+            epochs,
+        }
     }
 
     /// The offset up to which records with these `epochs`, which end at `end`, are those of this log. Two logs with the
@@ -112,37 +125,70 @@ impl LocalLog {
         let known_from = |epochs: &Epochs, end| epochs.first().map_or(end, |(_, start)| *start);
         let comparable_from = known_from(epochs, end).max(known_from(&self.epochs, self.end));
         let shared_end = |(at, (epoch, start)): (usize, &(LeaderEpoch, Offset))| {
-            let own = self.epochs.binary_search_by_key(epoch, |(epoch, _)| *epoch).ok()?;
+            let own = self
+                .epochs
+                .binary_search_by_key(epoch, |(epoch, _)| *epoch)
+                .ok()?;
             let own_start = self.epochs[own].1;
-            let end =
-                epochs.get(at + 1).map_or(end, |it| it.1).min(self.epochs.get(own + 1).map_or(self.end, |it| it.1));
+            let end = epochs
+                .get(at + 1)
+                .map_or(end, |it| it.1)
+                .min(self.epochs.get(own + 1).map_or(self.end, |it| it.1));
             // Nodes that come back from a backup use epochs a second time, from other offsets on.
             let floor = comparable_from.max(self.local_base);
-            (own_start.max(floor) == floor.max(*start) && own_start.max(*start) < end).then_some(end)
+            (own_start.max(floor) == floor.max(*start) && own_start.max(*start) < end)
+                .then_some(end)
         };
         // Records whose epochs one side has forgotten are deleted, or were compared earlier.
-        epochs.iter().enumerate().rev().find_map(shared_end).unwrap_or(comparable_from).min(end).min(self.end)
+        epochs
+            .iter()
+            .enumerate()
+            .rev()
+            .find_map(shared_end)
+            .unwrap_or(comparable_from)
+            .min(end)
+            .min(self.end)
     }
 }
 
 /// The entries of `epochs` for a range of offsets.
 pub(crate) fn epochs_in(epochs: &Epochs, offsets: &Range<Offset>) -> Epochs {
-    let first = epochs.partition_point(|(_, start)| *start <= offsets.start).saturating_sub(1);
-    let entries = epochs[first..].iter().map(|(epoch, start)| (*epoch, offsets.start.max(*start)));
-    entries.take_while(|(_, start)| *start < offsets.end).collect()
+    let first = epochs
+        .partition_point(|(_, start)| *start <= offsets.start)
+        .saturating_sub(1);
+    let entries = epochs[first..]
+        .iter()
+        .map(|(epoch, start)| (*epoch, offsets.start.max(*start)));
+    entries
+        .take_while(|(_, start)| *start < offsets.end)
+        .collect()
 }
 
 /// The end offset of each of `epochs`, but at most `end`.
-fn epoch_ends(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> impl Iterator<Item = (LeaderEpoch, Offset)> {
-    let ends = epochs.iter().skip(1).map(move |(_, next)| end.min(*next)).chain([end]);
+fn epoch_ends(
+    epochs: &[(LeaderEpoch, Offset)],
+    end: Offset,
+) -> impl Iterator<Item = (LeaderEpoch, Offset)> {
+    let ends = epochs
+        .iter()
+        .skip(1)
+        .map(move |(_, next)| end.min(*next))
+        .chain([end]);
     epochs.iter().map(|(epoch, _)| *epoch).zip(ends)
 }
 
 /// Notes that a log with these `epochs` is deleted up to `end`.
-fn note_cleared(cleared: &mut BTreeMap<LeaderEpoch, Offset>, epochs: &[(LeaderEpoch, Offset)], end: Offset) {
+fn note_cleared(
+    cleared: &mut BTreeMap<LeaderEpoch, Offset>,
+    epochs: &[(LeaderEpoch, Offset)],
+    end: Offset,
+) {
     let begun = &epochs[..epochs.partition_point(|(_, start)| *start <= end)];
     for (epoch, end) in epoch_ends(begun, end).filter(|(_, end)| end.0 > 0) {
-        cleared.entry(epoch).and_modify(|known| *known = end.max(*known)).or_insert(end);
+        cleared
+            .entry(epoch)
+            .and_modify(|known| *known = end.max(*known))
+            .or_insert(end);
         if cleared.len() > CLEARED_EPOCHS_MAX {
             cleared.pop_first();
         }
@@ -160,7 +206,8 @@ pub(crate) struct Retention {
 
 impl Retention {
     pub(crate) fn is_old(self, segment: &RemoteSegment) -> bool {
-        self.oldest_ms.is_some_and(|oldest| segment.newest_ms < oldest)
+        self.oldest_ms
+            .is_some_and(|oldest| segment.newest_ms < oldest)
     }
 
     /// Whether the first segment of a log expires.
@@ -216,28 +263,41 @@ impl Default for Manifest {
 impl Manifest {
     /// All segments whose objects have to stay. One may appear twice.
     pub fn listed(&self) -> impl Iterator<Item = &RemoteSegment> {
-        self.segments.iter().chain(self.set_aside.iter().map(|(segment, _)| segment))
+        self.segments
+            .iter()
+            .chain(self.set_aside.iter().map(|(segment, _)| segment))
     }
 
     /// Whether it does not list a segment, and nobody can list that any more. A later leader may be uploading one.
     pub(crate) fn is_garbage(&self, segment: SegmentId) -> bool {
-        segment.leader_epoch <= self.leader_epoch && self.listed().all(|listed| listed.id != segment)
+        segment.leader_epoch <= self.leader_epoch
+            && self.listed().all(|listed| listed.id != segment)
     }
 
     /// The segments after which an empty log can continue, beginning with the last one.
     pub(crate) fn restorable(&self) -> impl Iterator<Item = &RemoteSegment> {
-        self.segments.iter().rev().filter(|segment| segment.offsets.end == segment.stored_end)
+        self.segments
+            .iter()
+            .rev()
+            .filter(|segment| segment.offsets.end == segment.stored_end)
     }
 
     /// The offset at which an empty log continues.
     #[must_use]
     pub fn restorable_end(&self) -> Offset {
-        self.restorable().next().map_or(self.offsets.start, |segment| segment.stored_end)
+        self.restorable()
+            .next()
+            .map_or(self.offsets.start, |segment| segment.stored_end)
     }
 
     /// The segments with any of these offsets. Offsets that no segment has appear as errors between them.
-    pub fn segments_in(&self, offsets: Range<Offset>) -> impl Iterator<Item = Result<&RemoteSegment, Range<Offset>>> {
-        let first = self.segments.partition_point(|segment| segment.offsets.end <= offsets.start);
+    pub fn segments_in(
+        &self,
+        offsets: Range<Offset>,
+    ) -> impl Iterator<Item = Result<&RemoteSegment, Range<Offset>>> {
+        let first = self
+            .segments
+            .partition_point(|segment| segment.offsets.end <= offsets.start);
         let (mut rest, mut next) = (self.segments[first..].iter().peekable(), offsets.start);
         std::iter::from_fn(move || {
             let from = Some(next).filter(|next| *next < offsets.end)?;
@@ -245,7 +305,9 @@ impl Manifest {
                 next = segment.offsets.end;
                 return Some(Ok(segment));
             }
-            next = rest.peek().map_or(offsets.end, |segment| segment.offsets.start);
+            next = rest
+                .peek()
+                .map_or(offsets.end, |segment| segment.offsets.start);
             Some(Err(from..next))
         })
     }
@@ -277,17 +339,23 @@ impl Manifest {
 
     /// Where the records of leaders begin that have never written this manifest.
     fn inherited_end(&self, log: &LocalLog) -> Offset {
-        log.epochs.iter().find(|(epoch, _)| *epoch > self.leader_epoch).map_or(log.end, |(_, start)| *start)
+        log.epochs
+            .iter()
+            .find(|(epoch, _)| *epoch > self.leader_epoch)
+            .map_or(log.end, |(_, start)| *start)
     }
 
     fn common_end(&self, log: &LocalLog) -> Offset {
-        log.common_end(&self.epochs, self.offsets.end).min(self.inherited_end(log))
+        log.common_end(&self.epochs, self.offsets.end)
+            .min(self.inherited_end(log))
     }
 
     /// A time that none of the remote records of this log exceeds. `None` unless it has them all.
     pub(crate) fn newest_before(&self, log: &LocalLog) -> Option<i64> {
         let remote = log.start.max(self.offsets.start)..log.local_base;
-        let newest_ms = self.segments_in(remote).try_fold(-1, |newest, found| Some(found.ok()?.newest_ms.max(newest)));
+        let newest_ms = self
+            .segments_in(remote)
+            .try_fold(-1, |newest, found| Some(found.ok()?.newest_ms.max(newest)));
         newest_ms.filter(|_| self.common_end(log) >= log.local_base)
     }
 
@@ -307,13 +375,17 @@ impl Manifest {
             return log.local_base;
         }
         let local = log.local_base.max(log.start)..self.common_end(log);
-        self.segments_in(local.clone()).find_map(Result::err).map_or(local.end, |gap| gap.start)
+        self.segments_in(local.clone())
+            .find_map(Result::err)
+            .map_or(local.end, |gap| gap.start)
     }
 
     /// Makes it the manifest of a new leader with this log.
     pub(crate) fn fit(&mut self, log: &LocalLog, leader_epoch: LeaderEpoch) {
         // An earlier leader may have deleted records without this one's knowledge, but not those of its successors.
-        let start = log.start.max(self.offsets.start.min(self.inherited_end(log)));
+        let start = log
+            .start
+            .max(self.offsets.start.min(self.inherited_end(log)));
         let uploaded_end = self.uploaded_end(log);
         self.set_aside_from(uploaded_end);
         self.offsets.end = uploaded_end;
@@ -332,9 +404,14 @@ impl Manifest {
     }
 
     /// The unlisted ones of `stored` in which its writer or a later leader has uploaded [`Self::skipped`] records.
-    pub(crate) fn later_uploads(&self, log: &LocalLog, mut stored: Vec<SegmentId>) -> Vec<SegmentId> {
+    pub(crate) fn later_uploads(
+        &self,
+        log: &LocalLog,
+        mut stored: Vec<SegmentId>,
+    ) -> Vec<SegmentId> {
         let skipped = self.skipped(log);
-        stored.retain(|id| id.leader_epoch >= self.leader_epoch && skipped.contains(&id.base_offset));
+        stored
+            .retain(|id| id.leader_epoch >= self.leader_epoch && skipped.contains(&id.base_offset));
         stored.retain(|id| !self.set_aside.iter().any(|(segment, _)| segment.id == *id));
         stored
     }
@@ -346,17 +423,25 @@ impl Manifest {
 
     /// Lets missing records from the start on count as a gap, which keeps their objects.
     pub(crate) fn forget_cleared(&mut self) {
-        self.cleared.values_mut().for_each(|end| *end = self.offsets.start.min(*end));
+        self.cleared
+            .values_mut()
+            .for_each(|end| *end = self.offsets.start.min(*end));
     }
 
     /// The offset up to which the records before the local ones of this log were deleted on purpose.
     fn cleared_end(&self, log: &LocalLog) -> Option<Offset> {
-        let known =
-            epoch_ends(&log.epochs, log.end).filter_map(|(epoch, end)| Some(end.min(*self.cleared.get(&epoch)?)));
+        let known = epoch_ends(&log.epochs, log.end)
+            .filter_map(|(epoch, end)| Some(end.min(*self.cleared.get(&epoch)?)));
         // A log forgets the epochs of the records that it deletes.
-        let forgotten =
-            self.cleared.values().max().map(|end| log.epochs.first().map_or(*end, |first| first.1.min(*end)));
-        known.chain(forgotten).max().map(|end| end.min(log.local_base))
+        let forgotten = self
+            .cleared
+            .values()
+            .max()
+            .map(|end| log.epochs.first().map_or(*end, |first| first.1.min(*end)));
+        known
+            .chain(forgotten)
+            .max()
+            .map(|end| end.min(log.local_base))
     }
 
     /// Sets aside for good what it lists in the place of local records, because another cluster may have uploaded it.
@@ -367,17 +452,26 @@ impl Manifest {
         let trusted_end = log.local_base.clamp(self.offsets.start, self.offsets.end);
         self.set_aside_from(trusted_end);
         self.offsets.end = trusted_end;
-        for (segment, epochs) in self.set_aside.iter_mut().filter(|(segment, _)| segment.offsets.end > trusted_end) {
+        for (segment, epochs) in self
+            .set_aside
+            .iter_mut()
+            .filter(|(segment, _)| segment.offsets.end > trusted_end)
+        {
             // No log has this epoch, so none takes the segment back.
             *epochs = vec![(LeaderEpoch(-1), segment.offsets.start)];
         }
     }
 
     fn set_aside_from(&mut self, end: Offset) {
-        let kept = self.segments.partition_point(|segment| segment.offsets.end <= end);
+        let kept = self
+            .segments
+            .partition_point(|segment| segment.offsets.end <= end);
         for segment in self.segments.split_off(kept) {
             if segment.offsets.start < end {
-                self.segments.push(RemoteSegment { offsets: segment.offsets.start..end, ..segment.clone() });
+                self.segments.push(RemoteSegment {
+                    offsets: segment.offsets.start..end,
+                    ..segment.clone()
+                });
             }
             let epochs = epochs_in(&self.epochs, &segment.offsets);
             self.set_aside.push((segment, epochs));
@@ -388,13 +482,19 @@ impl Manifest {
     /// Continues with the segments that were set aside, as far as they are part of this log.
     fn take_back(&mut self, log: &LocalLog) {
         let (inherited_end, end) = (self.inherited_end(log), &mut self.offsets.end);
-        self.set_aside.sort_by_key(|(segment, _)| segment.offsets.start);
+        self.set_aside
+            .sort_by_key(|(segment, _)| segment.offsets.start);
         self.set_aside.retain(|(segment, epochs)| {
-            let common_end = log.common_end(epochs, segment.offsets.end).min(inherited_end);
+            let common_end = log
+                .common_end(epochs, segment.offsets.end)
+                .min(inherited_end);
             if !(segment.offsets.start..common_end).contains(end) {
                 return true;
             }
-            self.segments.push(RemoteSegment { offsets: *end..common_end, ..segment.clone() });
+            self.segments.push(RemoteSegment {
+                offsets: *end..common_end,
+                ..segment.clone()
+            });
             *end = common_end;
             common_end < segment.offsets.end
         });
@@ -403,7 +503,11 @@ impl Manifest {
     /// Keeps the older epochs, which a replica may have lost with their file.
     fn adopt_epochs(&mut self, log: &LocalLog) {
         note_cleared(&mut self.cleared, &log.epochs, self.offsets.start);
-        self.epochs.retain(|old| log.epochs.first().is_none_or(|first| old.0 <= first.0 && old.1 < first.1));
+        self.epochs.retain(|old| {
+            log.epochs
+                .first()
+                .is_none_or(|first| old.0 <= first.0 && old.1 < first.1)
+        });
         self.epochs.extend(&log.epochs);
         self.epochs.dedup_by_key(|(epoch, _)| *epoch);
         self.epochs = epochs_in(&self.epochs, &self.offsets);
@@ -423,23 +527,36 @@ impl Manifest {
             if segment.offsets.end > start && !retention.expires(segment) {
                 break;
             }
-            retention.excess_bytes = retention.excess_bytes.and_then(|it| it.checked_sub(segment.size_bytes()));
+            retention.excess_bytes = retention
+                .excess_bytes
+                .and_then(|it| it.checked_sub(segment.size_bytes()));
             start = start.max(segment.offsets.end);
         }
         self.raise_start(start.max(self.offsets.start));
         // These records may never have been uploaded.
         note_cleared(&mut self.cleared, &[(self.leader_epoch, start)], start);
         // They expire from the front, too, in case their leader returns.
-        let mut front = self.cleared.values().copied().fold(self.offsets.start, Offset::max);
+        let mut front = self
+            .cleared
+            .values()
+            .copied()
+            .fold(self.offsets.start, Offset::max);
         self.remove_set_aside(|segment| {
             let expires = segment.offsets.start <= front && retention.is_old(segment);
-            front = front.max(if expires { segment.offsets.end } else { Offset(0) });
+            front = front.max(if expires {
+                segment.offsets.end
+            } else {
+                Offset(0)
+            });
             expires
         });
     }
 
     fn remove_set_aside(&mut self, mut is_removed: impl FnMut(&RemoteSegment) -> bool) {
-        for (segment, epochs) in self.set_aside.extract_if(.., |(segment, _)| is_removed(segment)) {
+        for (segment, epochs) in self
+            .set_aside
+            .extract_if(.., |(segment, _)| is_removed(segment))
+        {
             note_cleared(&mut self.cleared, &epochs, segment.offsets.end);
         }
     }
@@ -456,12 +573,20 @@ impl Manifest {
     pub(crate) fn is_backup_of(&self, log: &LocalLog) -> bool {
         let own_end = LogEnd::of(self.offsets.end, &self.epochs);
         let is_deleted = self.offsets.end <= log.start;
-        let has_same_end = own_end.epoch.is_none() || own_end == LogEnd::of(self.offsets.end, &log.epochs);
-        self.offsets.start <= log.start && self.offsets.end <= log.end && (is_deleted || has_same_end)
+        let has_same_end =
+            own_end.epoch.is_none() || own_end == LogEnd::of(self.offsets.end, &log.epochs);
+        self.offsets.start <= log.start
+            && self.offsets.end <= log.end
+            && (is_deleted || has_same_end)
     }
 
     /// Makes it a new backup of a compacted log. The former one is set aside if that log lacks some of its records.
-    pub(crate) fn replace(&mut self, offsets: Range<Offset>, segments: Vec<RemoteSegment>, log: &LocalLog) {
+    pub(crate) fn replace(
+        &mut self,
+        offsets: Range<Offset>,
+        segments: Vec<RemoteSegment>,
+        log: &LocalLog,
+    ) {
         if !self.is_backup_of(log) || offsets.end < self.offsets.end {
             self.set_aside_from(self.offsets.start);
         }

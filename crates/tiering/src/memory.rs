@@ -21,13 +21,20 @@ pub(crate) struct TransferMemory {
 impl TransferMemory {
     pub(crate) fn new(budget_bytes: Option<usize>) -> Self {
         let size_bytes = budget_bytes.unwrap_or(usize::MAX).min(TRANSFERS_BYTES_MAX);
-        Self { size_bytes, free: Arc::new(Semaphore::new(size_bytes)) }
+        Self {
+            size_bytes,
+            free: Arc::new(Semaphore::new(size_bytes)),
+        }
     }
 
     /// Waits for its turn. A small object counts with the buffers of its connection.
     pub(crate) async fn take(&self, size_bytes: usize) -> OwnedSemaphorePermit {
-        let permits = u32::try_from(size_bytes.max(1 << 20).min(self.size_bytes)).expect("the budget fits");
-        Arc::clone(&self.free).acquire_many_owned(permits).await.expect("never closed")
+        let permits =
+            u32::try_from(size_bytes.max(1 << 20).min(self.size_bytes)).expect("the budget fits");
+        Arc::clone(&self.free)
+            .acquire_many_owned(permits)
+            .await
+            .expect("never closed")
     }
 
     /// Whether a transfer would begin at once.
@@ -45,7 +52,10 @@ pub(crate) struct MemoryFile {
 
 impl DiskFile for MemoryFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        let mut rest = usize::try_from(position).ok().and_then(|at| self.bytes.get(at..)).unwrap_or_default();
+        let mut rest = usize::try_from(position)
+            .ok()
+            .and_then(|at| self.bytes.get(at..))
+            .unwrap_or_default();
         io::Read::read(&mut rest, buffer)
     }
 

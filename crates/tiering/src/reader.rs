@@ -35,24 +35,47 @@ fn parts(
 ) -> impl Iterator<Item = Result<(&RemoteSegment, Range<Offset>), TieringError>> {
     manifest.segments_in(offsets.clone()).map(move |found| {
         let segment = found.map_err(|gap| TieringError::Gap(gap.start, gap.end.plus(-1)))?;
-        Ok((segment, segment.offsets.start.max(offsets.start)..segment.offsets.end.min(offsets.end)))
+        Ok((
+            segment,
+            segment.offsets.start.max(offsets.start)..segment.offsets.end.min(offsets.end),
+        ))
     })
 }
 
 impl RemoteReader {
     /// A manifest that has this log's records from `offset` up to `local_base`.
-    fn manifest(&self, offset: Offset, local_base: Offset) -> Result<Arc<CachedManifest>, RemoteError> {
+    fn manifest(
+        &self,
+        offset: Offset,
+        local_base: Offset,
+    ) -> Result<Arc<CachedManifest>, RemoteError> {
         let (replica, last) = (&self.0, local_base.plus(-1));
-        let epoch = replica.partition.upgrade().ok_or(TieringError::Outdated)?.reader().leader_epoch_at(last);
+        let epoch = replica
+            .partition
+            .upgrade()
+            .ok_or(TieringError::Outdated)?
+            .reader()
+            .leader_epoch_at(last);
         let cached = replica.manifest()?;
         // An operator may have mended the manifest.
         let has_old_gap = cached.arrived.elapsed() >= DAMAGE_PAUSE
-            && cached.manifest.segments_in(offset..offset.plus(1)).any(|it| it.is_err());
-        if cached.manifest.offsets.start <= offset && cached.manifest.agrees_at(last, epoch) && !has_old_gap {
+            && cached
+                .manifest
+                .segments_in(offset..offset.plus(1))
+                .any(|it| it.is_err());
+        if cached.manifest.offsets.start <= offset
+            && cached.manifest.agrees_at(last, epoch)
+            && !has_old_gap
+        {
             return Ok(cached);
         }
         if cached.arrived.elapsed() >= RETRY_PAUSE {
-            replica.services.downloads.manifests.lock().remove(replica.key);
+            replica
+                .services
+                .downloads
+                .manifests
+                .lock()
+                .remove(replica.key);
             replica.manifest()?;
         }
         Err(TieringError::Outdated.into())
@@ -65,17 +88,33 @@ impl RemoteReader {
             if cached.arrived.elapsed() < RETRY_PAUSE {
                 return Ok(None);
             }
-            self.0.services.downloads.manifests.lock().remove(self.0.key);
+            self.0
+                .services
+                .downloads
+                .manifests
+                .lock()
+                .remove(self.0.key);
             return self.0.manifest().and(Err(RemoteError::Downloading));
         };
         let index = self.0.index(segment)?;
-        let entry = index.chunks_in(offset..offset.plus(1)).next().expect("an index covers its segment");
+        let entry = index
+            .chunks_in(offset..offset.plus(1))
+            .next()
+            .expect("an index covers its segment");
         Ok(Some(Arc::clone(&self.0.chunk(segment.id, entry)?.chunk)))
     }
 
     /// The chunk that ends at `offset`.
     fn key_before(&self, manifest: &Manifest, offset: Offset) -> Option<ChunkKey> {
-        Some((self.0.key, manifest.segments_in(offset.plus(-1)..offset).next()?.ok()?.id, offset))
+        Some((
+            self.0.key,
+            manifest
+                .segments_in(offset.plus(-1)..offset)
+                .next()?
+                .ok()?
+                .id,
+            offset,
+        ))
     }
 
     /// Notes that a reader has passed a chunk, and returns whether it was quick. A slow reader would not reach further
@@ -84,7 +123,10 @@ impl RemoteReader {
         let mut chunks = self.0.services.downloads.chunks.lock();
         let passed = chunks.pass(key);
         // The next download may need its memory.
-        if passed.as_ref().is_some_and(|cached| cached.directory.is_none()) {
+        if passed
+            .as_ref()
+            .is_some_and(|cached| cached.directory.is_none())
+        {
             chunks.remove(key);
             return false;
         }
@@ -105,12 +147,21 @@ impl RemoteReader {
             };
             for entry in index.chunks_in(offsets).take(count) {
                 count -= 1;
-                if downloads.chunks.lock().contains((self.0.key, segment.id, entry.offsets.end)) {
+                if downloads
+                    .chunks
+                    .lock()
+                    .contains((self.0.key, segment.id, entry.offsets.end))
+                {
                     continue;
                 }
                 let is_busy = !downloads.memory.has_room(entry.size_bytes as usize)
                     || downloads.quota.0.blocked_until().is_some();
-                if is_busy || !downloads.chunks.lock().has_spare_room(entry.size_bytes.into()) {
+                if is_busy
+                    || !downloads
+                        .chunks
+                        .lock()
+                        .has_spare_room(entry.size_bytes.into())
+                {
                     return;
                 }
                 // Whoever needs it learns of an error.
@@ -121,14 +172,25 @@ impl RemoteReader {
 }
 
 impl RemoteLog for RemoteReader {
-    fn chunk(&self, offset: Offset, local_base: Offset) -> Result<(Arc<Chunk>, Offset), RemoteError> {
+    fn chunk(
+        &self,
+        offset: Offset,
+        local_base: Offset,
+    ) -> Result<(Arc<Chunk>, Offset), RemoteError> {
         let manifest = &self.manifest(offset, local_base)?.manifest;
-        let (segment, offsets) = parts(manifest, offset..local_base).next().ok_or(TieringError::Outdated)??;
+        let (segment, offsets) = parts(manifest, offset..local_base)
+            .next()
+            .ok_or(TieringError::Outdated)??;
         let index = self.0.index(segment)?;
-        let entry = index.chunks_in(offsets.clone()).next().expect("an index covers its segment");
+        let entry = index
+            .chunks_in(offsets.clone())
+            .next()
+            .expect("an index covers its segment");
         let end = entry.offsets.end.min(offsets.end);
         // A reader within a chunk has not just arrived there, and may not be the one that has read the chunk before.
-        let before = self.key_before(manifest, offset).filter(|_| offset == entry.offsets.start);
+        let before = self
+            .key_before(manifest, offset)
+            .filter(|_| offset == entry.offsets.start);
         let reads_on = before.is_some_and(|before| self.pass(before));
         let cached = self.0.chunk(segment.id, entry);
         if reads_on {
@@ -136,7 +198,11 @@ impl RemoteLog for RemoteReader {
         }
         let key = (self.0.key, segment.id, entry.offsets.end);
         let chunks = &self.0.services.downloads.chunks;
-        let chunk = Arc::clone(&cached.inspect_err(|_| chunks.lock().note_awaited(key))?.chunk);
+        let chunk = Arc::clone(
+            &cached
+                .inspect_err(|_| chunks.lock().note_awaited(key))?
+                .chunk,
+        );
         chunks.lock().note_served(key);
         Ok((chunk, end))
     }
@@ -167,7 +233,9 @@ impl RemoteLog for RemoteReader {
         for part in parts(manifest, range.start..local_base) {
             let (segment, offsets) = part?;
             let index = self.0.index(segment)?;
-            let later = &index.aborted[index.aborted.partition_point(|it| it.last_offset < offsets.start)..];
+            let later = &index.aborted[index
+                .aborted
+                .partition_point(|it| it.last_offset < offsets.start)..];
             for aborted in later.iter().take_while(|it| it.last_offset < offsets.end) {
                 found.extend(Some(*aborted).filter(|it| it.first_offset < range.end));
                 if aborted.last_stable_offset >= range.end {
@@ -191,8 +259,11 @@ impl RemoteLog for RemoteReader {
         // A gap costs only its own records.
         for (segment, offsets) in parts(manifest, offset..local_base).flatten() {
             if segment.newest_ms >= timestamp
-                && let Some(chunk) =
-                    self.0.index(segment)?.chunks_in(offsets.clone()).find(|it| it.max_timestamp >= timestamp)
+                && let Some(chunk) = self
+                    .0
+                    .index(segment)?
+                    .chunks_in(offsets.clone())
+                    .find(|it| it.max_timestamp >= timestamp)
             {
                 return Ok(Some(chunk.offsets.start.max(offsets.start)));
             }
@@ -202,7 +273,11 @@ impl RemoteLog for RemoteReader {
 
     fn max_timestamp(&self, offset: Offset, local_base: Offset) -> Result<i64, RemoteError> {
         let manifest = &self.manifest(offset, local_base)?.manifest;
-        Ok(parts(manifest, offset..local_base).flatten().map(|(segment, _)| segment.newest_ms).max().unwrap_or(-1))
+        Ok(parts(manifest, offset..local_base)
+            .flatten()
+            .map(|(segment, _)| segment.newest_ms)
+            .max()
+            .unwrap_or(-1))
     }
 
     fn find_data(&self, offset: Offset, local_base: Offset) -> Result<NextData, RemoteError> {
@@ -211,8 +286,14 @@ impl RemoteLog for RemoteReader {
         }
         let found = self.search_data(offset, local_base);
         if found == Err(RemoteError::Downloading) {
-            self.0.progress.lock().next_data.set(offset, local_base, None);
-            self.0.services.spawn(Self(Arc::clone(&self.0)).await_data(offset, local_base));
+            self.0
+                .progress
+                .lock()
+                .next_data
+                .set(offset, local_base, None);
+            self.0
+                .services
+                .spawn(Self(Arc::clone(&self.0)).await_data(offset, local_base));
         }
         found
     }
@@ -248,7 +329,11 @@ impl KnownData {
     fn set(&mut self, offset: Offset, local_base: Offset, found: Option<NextData>) {
         self.forget(offset);
         self.0.truncate(KNOWN_DATA_MAX - 1);
-        self.0.push_front(DataSearch { offset, local_base, found });
+        self.0.push_front(DataSearch {
+            offset,
+            local_base,
+            found,
+        });
     }
 
     fn forget(&mut self, offset: Offset) {
@@ -258,7 +343,10 @@ impl KnownData {
 
 impl RemoteReader {
     fn search_data(&self, offset: Offset, local_base: Offset) -> Result<NextData, RemoteError> {
-        for part in parts(&self.manifest(offset, local_base)?.manifest, offset..local_base) {
+        for part in parts(
+            &self.manifest(offset, local_base)?.manifest,
+            offset..local_base,
+        ) {
             let (segment, offsets) = part?;
             for chunk in self.0.index(segment)?.chunks_in(offsets.clone()) {
                 let first = chunk.offsets.start.max(offsets.start);

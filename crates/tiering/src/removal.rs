@@ -79,8 +79,20 @@ pub(crate) struct UnlistedSegments {
 impl UnlistedSegments {
     /// Logs them. To be called once the manifest is written.
     pub(crate) fn log(&self, topic_partition: &TopicPartition) {
-        let Some(start) = self.segments.iter().map(|segment| segment.offsets.start).min() else { return };
-        let end = self.segments.iter().map(|segment| segment.offsets.end).max().unwrap_or(start);
+        let Some(start) = self
+            .segments
+            .iter()
+            .map(|segment| segment.offsets.start)
+            .min()
+        else {
+            return;
+        };
+        let end = self
+            .segments
+            .iter()
+            .map(|segment| segment.offsets.end)
+            .max()
+            .unwrap_or(start);
         tracing::info!(
             %topic_partition,
             reason = %self.reason,
@@ -114,10 +126,15 @@ pub(crate) fn change_manifest(
             // The segments of a topic that was tiered begin a backup.
             manifest.is_backup = manifest.has_backup();
         }
-        ManifestChange::NewBackup(offsets, segments) => manifest.replace(offsets.clone(), segments.clone(), log),
+        ManifestChange::NewBackup(offsets, segments) => {
+            manifest.replace(offsets.clone(), segments.clone(), log)
+        }
         ManifestChange::Upload(segment) if segment.offsets.start != manifest.offsets.end => {
             let end = manifest.offsets.end;
-            return Err(TieringError::Forbidden(format!("{} does not continue the manifest at {end}", segment.id)));
+            return Err(TieringError::Forbidden(format!(
+                "{} does not continue the manifest at {end}",
+                segment.id
+            )));
         }
         ManifestChange::Upload(segment) => manifest.append(segment.clone(), log),
         ManifestChange::Retention(retention) => manifest.expire(log.start, *retention),
@@ -126,8 +143,14 @@ pub(crate) fn change_manifest(
     }
     let still_listed: HashSet<SegmentId> = manifest.listed().map(|segment| segment.id).collect();
     segments.retain(|segment| !still_listed.contains(&segment.id));
-    if let Some(segment) = segments.iter().find(|segment| !change.may_unlist(segment, manifest)) {
-        return Err(TieringError::Forbidden(format!("a change for {reason} would unlist {}", segment.id)));
+    if let Some(segment) = segments
+        .iter()
+        .find(|segment| !change.may_unlist(segment, manifest))
+    {
+        return Err(TieringError::Forbidden(format!(
+            "a change for {reason} would unlist {}",
+            segment.id
+        )));
     }
     Ok(UnlistedSegments { reason, segments })
 }
@@ -161,20 +184,30 @@ impl BucketRemoval {
         segment: SegmentId,
     ) -> Result<Self, TieringError> {
         if !manifest.is_garbage(segment) {
-            return Err(TieringError::Forbidden(format!("a manifest lists {segment}, or may still do so")));
+            return Err(TieringError::Forbidden(format!(
+                "a manifest lists {segment}, or may still do so"
+            )));
         }
-        Ok(Self(Objects::UnlistedSegment(partition.segment_folder(segment))))
+        Ok(Self(Objects::UnlistedSegment(
+            partition.segment_folder(segment),
+        )))
     }
 
     /// All objects of a topic whose deletion a backup of the metadata has recorded. `None` if `image` has the topic.
     #[must_use]
     pub fn deleted_topic(topic: TopicId, image: &Image) -> Option<Self> {
-        image.topic_by_id(topic).is_none().then_some(Self(Objects::DeletedTopic(topic)))
+        image
+            .topic_by_id(topic)
+            .is_none()
+            .then_some(Self(Objects::DeletedTopic(topic)))
     }
 
     /// The tails in an object, apart from the `needed` ones, whose records are neither listed nor expired.
     pub(crate) fn obsolete_tails(key: String, needed: &[Tail]) -> Self {
-        Self(Objects::ObsoleteTails(key, (!needed.is_empty()).then(|| Tail::encode_all(needed))))
+        Self(Objects::ObsoleteTails(
+            key,
+            (!needed.is_empty()).then(|| Tail::encode_all(needed)),
+        ))
     }
 
     /// An object with tails that may be those of the cluster from which an operator claims the bucket. It is moved.
@@ -216,20 +249,30 @@ impl Store {
             Objects::ObsoleteTails(key, remaining) => {
                 match remaining {
                     Some(object) => self.put(&key, object).await?,
-                    None => self.writable().await?.delete(std::slice::from_ref(&key)).await?,
+                    None => {
+                        self.writable()
+                            .await?
+                            .delete(std::slice::from_ref(&key))
+                            .await?
+                    }
                 }
                 tracing::debug!(reason = %"obsolete-tails", key, "deleted temporary copies from the bucket");
             }
             // The token is still the other cluster's.
             Objects::ForeignTails(key) => {
-                let Some(object) = self.bucket().get(&key).await? else { return Ok(()) };
+                let Some(object) = self.bucket().get(&key).await? else {
+                    return Ok(());
+                };
                 let kept = self.key(&format!("kept/{}", key.trim_start_matches(&self.key(""))));
                 self.bucket().put(&kept, object.bytes).await?;
                 self.bucket().delete(std::slice::from_ref(&key)).await?;
                 tracing::info!(reason = %"foreign-tails", kept, "moved temporary copies of records in the bucket");
             }
             Objects::OldBackup(key) => {
-                self.writable().await?.delete(std::slice::from_ref(&key)).await?;
+                self.writable()
+                    .await?
+                    .delete(std::slice::from_ref(&key))
+                    .await?;
                 tracing::info!(key, "deleted an old copy of a backup");
             }
             Objects::Probes(folder) => self.delete_objects_in(&folder).await?,
@@ -247,7 +290,9 @@ impl Store {
             // records still go.
             result = result.and(self.delete_objects_in(partition).await);
             let segments = stream::iter(self.bucket().list(partition).await?.folders);
-            let delete = |name: String| async move { self.delete_objects_in(&format!("{partition}/{name}")).await };
+            let delete = |name: String| async move {
+                self.delete_objects_in(&format!("{partition}/{name}")).await
+            };
             let mut deletions = segments.map(delete).buffered(DELETIONS_MAX);
             while let Some(deleted) = deletions.next().await {
                 result = result.and(deleted);
@@ -259,7 +304,10 @@ impl Store {
     /// Deletes the objects in the folder with this key, but not those in its folders.
     async fn delete_objects_in(&self, folder: &str) -> Result<(), TieringError> {
         let objects = self.bucket().list(folder).await?.objects;
-        let keys: Vec<String> = objects.iter().map(|name| format!("{folder}/{name}")).collect();
+        let keys: Vec<String> = objects
+            .iter()
+            .map(|name| format!("{folder}/{name}"))
+            .collect();
         if !keys.is_empty() {
             self.writable().await?.delete(&keys).await?;
         }

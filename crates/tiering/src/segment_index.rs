@@ -45,8 +45,12 @@ impl SegmentIndex {
 
     /// The chunks with any of these offsets.
     pub(crate) fn chunks_in(&self, offsets: Range<Offset>) -> impl Iterator<Item = &ChunkEntry> {
-        let first = self.chunks.partition_point(|chunk| chunk.offsets.end <= offsets.start);
-        self.chunks[first..].iter().take_while(move |chunk| chunk.offsets.start < offsets.end)
+        let first = self
+            .chunks
+            .partition_point(|chunk| chunk.offsets.end <= offsets.start);
+        self.chunks[first..]
+            .iter()
+            .take_while(move |chunk| chunk.offsets.start < offsets.end)
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
@@ -57,12 +61,26 @@ impl SegmentIndex {
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Encoder::default();
-        out.numbers([self.last_stable_offset.0, self.offsets().map_or(0, |offsets| offsets.start.0)]);
+        out.numbers([
+            self.last_stable_offset.0,
+            self.offsets().map_or(0, |offsets| offsets.start.0),
+        ]);
         out.list(&self.chunks, |out, it| {
-            out.numbers([it.offsets.end.0, it.data_end.0, it.max_timestamp, it.size_bytes.into(), it.checksum.into()]);
+            out.numbers([
+                it.offsets.end.0,
+                it.data_end.0,
+                it.max_timestamp,
+                it.size_bytes.into(),
+                it.checksum.into(),
+            ]);
         });
         out.list(&self.aborted, |out, it| {
-            out.numbers([it.producer_id.0, it.first_offset.0, it.last_offset.0, it.last_stable_offset.0]);
+            out.numbers([
+                it.producer_id.0,
+                it.first_offset.0,
+                it.last_offset.0,
+                it.last_stable_offset.0,
+            ]);
         });
         seal(Self::KIND, &out.0)
     }
@@ -73,7 +91,8 @@ impl SegmentIndex {
         let mut from = Decoder(unseal(Self::KIND, bytes)?);
         let (last_stable_offset, mut end) = (Offset(from.number()?), Offset(from.number()?));
         let chunks = from.list(|from| {
-            let offsets = Some(end..Offset(from.number()?)).filter(|offsets| !offsets.is_empty())?;
+            let offsets =
+                Some(end..Offset(from.number()?)).filter(|offsets| !offsets.is_empty())?;
             end = offsets.end;
             Some(ChunkEntry {
                 offsets,
@@ -91,6 +110,10 @@ impl SegmentIndex {
                 last_stable_offset: Offset(from.number()?),
             })
         })?;
-        from.0.is_empty().then_some(Self { chunks, aborted, last_stable_offset })
+        from.0.is_empty().then_some(Self {
+            chunks,
+            aborted,
+            last_stable_offset,
+        })
     }
 }

@@ -95,7 +95,9 @@ impl Services {
         let environment = options.environment.clone();
         let config = options.effective.load_full();
         let budget = config.memory_budget();
-        let manifests = budget.map_or(usize::MAX, |it| it.remote_indexes_bytes / MANIFEST_BYTES).clamp(2, 32);
+        let manifests = budget
+            .map_or(usize::MAX, |it| it.remote_indexes_bytes / MANIFEST_BYTES)
+            .clamp(2, 32);
         Self {
             node_id: options.replicas.node_id(),
             downloads: Downloads::new(&config, &environment, manifests),
@@ -115,7 +117,10 @@ impl Services {
             manifests: Semaphore::new(manifests),
             tails: Mutex::default(),
             tail_requests: TailRequests::default(),
-            selection: Mutex::new(BackupSelection { patterns: config.backup_topics(), config: Arc::clone(&config) }),
+            selection: Mutex::new(BackupSelection {
+                patterns: config.backup_topics(),
+                config: Arc::clone(&config),
+            }),
             totals: RemoteCounts::default(),
             warned: Mutex::new(None),
             tasks: Mutex::new(Some(JoinSet::new())),
@@ -139,31 +144,50 @@ impl Services {
         let config = self.effective.load_full();
         let mut selection = self.selection.lock();
         if !Arc::ptr_eq(&selection.config, &config) {
-            *selection = BackupSelection { patterns: config.backup_topics(), config };
+            *selection = BackupSelection {
+                patterns: config.backup_topics(),
+                config,
+            };
         }
-        selection.patterns.as_ref().is_some_and(|patterns| patterns.matches(topic.as_str()))
+        selection
+            .patterns
+            .as_ref()
+            .is_some_and(|patterns| patterns.matches(topic.as_str()))
     }
 
     /// Whether a compacted topic is to have a backup. `None` for all other topics, and for internal ones.
     pub(crate) fn has_backup(&self, image: &Image, topic: &TopicName) -> Option<bool> {
-        let config = TopicConfig::resolve(&self.effective.load().topic_defaults, &image.topic_overrides(topic));
-        let is_compacted = config.cleanup_policy.compact && !config.remote_storage_enable && !topic.is_internal();
+        let config = TopicConfig::resolve(
+            &self.effective.load().topic_defaults,
+            &image.topic_overrides(topic),
+        );
+        let is_compacted =
+            config.cleanup_policy.compact && !config.remote_storage_enable && !topic.is_internal();
         is_compacted.then(|| self.backs_up(topic))
     }
 
     /// The time for the start of a grace period, which a clock that is behind would shorten.
     pub(crate) fn timestamp_ms(&self) -> i64 {
-        self.replicas.upgrade().map_or_else(|| self.environment.clock.now_ms(), |replicas| replicas.timestamp_ms())
+        self.replicas.upgrade().map_or_else(
+            || self.environment.clock.now_ms(),
+            |replicas| replicas.timestamp_ms(),
+        )
     }
 
     /// The grace period of objects with records, in milliseconds.
     pub(crate) fn delete_delay_ms(&self) -> i64 {
-        if self.guards_bucket() { i64::try_from(self.config().delete_delay.as_millis()).unwrap_or(i64::MAX) } else { 0 }
+        if self.guards_bucket() {
+            i64::try_from(self.config().delete_delay.as_millis()).unwrap_or(i64::MAX)
+        } else {
+            0
+        }
     }
 
     /// Whether the cluster only reads the bucket: it is a rehearsal, or another one has taken over.
     pub(crate) fn only_reads(&self) -> bool {
-        self.store.get().is_some_and(|store| store.claim().is_read_only || store.is_taken_over())
+        self.store
+            .get()
+            .is_some_and(|store| store.claim().is_read_only || store.is_taken_over())
     }
 
     /// Starts a task that ends with the broker.
@@ -190,7 +214,9 @@ pub(crate) enum Duty {
 /// Whether a partition's topic is tiered, or may have left objects from such a time.
 pub(crate) fn is_or_was_tiered(partition: &Partition) -> bool {
     let config = partition.config();
-    config.remote_storage_enable || config.remote_log_delete_on_disable || partition.reader().was_tiered()
+    config.remote_storage_enable
+        || config.remote_log_delete_on_disable
+        || partition.reader().was_tiered()
 }
 
 /// A replica of a topic that is or was tiered, or is compacted.
@@ -210,14 +236,23 @@ pub(crate) struct TieredReplica {
 
 impl TieredReplica {
     pub(crate) fn remote(&self) -> Result<RemotePartition, TieringError> {
-        Ok(self.services.store.get().ok_or(TieringError::NotReady)?.partition(self.key.0, self.key.1))
+        Ok(self
+            .services
+            .store
+            .get()
+            .ok_or(TieringError::NotReady)?
+            .partition(self.key.0, self.key.1))
     }
 
     pub(crate) fn duty(&self, partition: &Partition) -> Duty {
         let has_backups = self.services.guards_bucket();
         if has_backups && partition.may_have_backup() {
             let is_selected = self.services.backs_up(&partition.topic_partition().topic);
-            if is_selected { Duty::Backup } else { Duty::FormerBackup }
+            if is_selected {
+                Duty::Backup
+            } else {
+                Duty::FormerBackup
+            }
         } else if is_or_was_tiered(partition) {
             Duty::Tiering
         } else if has_backups {
@@ -232,16 +267,26 @@ impl TieredReplica {
         self.services.totals.add(count, amount);
     }
 
-    pub(crate) fn count_attempt<T, E>(&self, requests: RemoteCount, errors: RemoteCount, result: &Result<T, E>) {
+    pub(crate) fn count_attempt<T, E>(
+        &self,
+        requests: RemoteCount,
+        errors: RemoteCount,
+        result: &Result<T, E>,
+    ) {
         self.count(requests, 1);
         self.count(errors, result.is_err().into());
     }
 
     /// Logs a failure, unless the broker has just logged one.
     pub(crate) fn warn(&self, error: &TieringError, message: &str) {
-        let (Some(partition), mut warned) = (self.partition.upgrade(), self.services.warned.lock()) else { return };
+        let (Some(partition), mut warned) = (self.partition.upgrade(), self.services.warned.lock())
+        else {
+            return;
+        };
         let topic_partition = partition.topic_partition();
-        if *error == TieringError::NotReady || warned.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
+        if *error == TieringError::NotReady
+            || warned.is_some_and(|at| at.elapsed() < WARNING_INTERVAL)
+        {
             tracing::debug!(%topic_partition, %error, "{message}");
         } else {
             *warned = Some(Instant::now());

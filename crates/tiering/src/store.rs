@@ -62,13 +62,29 @@ impl Store {
     /// Reads nothing yet.
     #[must_use]
     pub fn new(bucket: Arc<dyn Bucket>, claim: BucketClaim) -> Arc<Self> {
-        Arc::new(Self { bucket, claim, owner: Mutex::new(None), tokens: None, token_check: Mutex::new(None) })
+        Arc::new(Self {
+            bucket,
+            claim,
+            owner: Mutex::new(None),
+            tokens: None,
+            token_check: Mutex::new(None),
+        })
     }
 
     /// The store of a broker, which also obeys the token. Its metadata has these `tokens` now.
-    pub(crate) fn of_broker(bucket: Arc<dyn Bucket>, claim: BucketClaim, tokens: BucketTokens) -> Arc<Self> {
+    pub(crate) fn of_broker(
+        bucket: Arc<dyn Bucket>,
+        claim: BucketClaim,
+        tokens: BucketTokens,
+    ) -> Arc<Self> {
         let tokens = (!claim.is_read_only).then(|| KnownTokens::new(tokens));
-        Arc::new(Self { bucket, claim, owner: Mutex::new(None), tokens, token_check: Mutex::new(None) })
+        Arc::new(Self {
+            bucket,
+            claim,
+            owner: Mutex::new(None),
+            tokens,
+            token_check: Mutex::new(None),
+        })
     }
 
     /// The folder, and this cluster's right to it.
@@ -97,7 +113,11 @@ impl Store {
         if self.claim.is_read_only {
             return Err(TieringError::ReadOnly);
         }
-        let is_known = || self.owner.lock().is_some_and(|(asked_at, _)| asked_at.elapsed() < OWNER_CHECK_INTERVAL);
+        let is_known = || {
+            self.owner
+                .lock()
+                .is_some_and(|(asked_at, _)| asked_at.elapsed() < OWNER_CHECK_INTERVAL)
+        };
         let is_recent = is_known() && self.recent_token_check().is_some();
         if !is_recent && !self.is_taken_over() {
             let asked_at = Instant::now();
@@ -115,7 +135,10 @@ impl Store {
             Some(None) => Ok(&*self.bucket),
             Some(Some(objection)) => Err(objection),
             None => {
-                let slow = format!("reading {} took more than {OWNER_CHECK_INTERVAL:?}", self.key(OWNER));
+                let slow = format!(
+                    "reading {} took more than {OWNER_CHECK_INTERVAL:?}",
+                    self.key(OWNER)
+                );
                 Err(BucketError::Unavailable(slow).into())
             }
         }
@@ -128,17 +151,24 @@ impl Store {
 
     fn recent_token_check(&self) -> Option<Option<TieringError>> {
         let check = self.token_check.lock();
-        check.as_ref().filter(|(asked_at, _)| asked_at.elapsed() < OWNER_CHECK_INTERVAL).map(|it| it.1.clone())
+        check
+            .as_ref()
+            .filter(|(asked_at, _)| asked_at.elapsed() < OWNER_CHECK_INTERVAL)
+            .map(|it| it.1.clone())
     }
 
     /// Forgets an objection, because the token has been replaced.
     pub(crate) fn forget_token_check(&self) {
-        self.token_check.lock().take_if(|(_, objection)| objection.is_some());
+        self.token_check
+            .lock()
+            .take_if(|(_, objection)| objection.is_some());
     }
 
     /// Whether a later generation is known to own the folder.
     pub(crate) fn is_taken_over(&self) -> bool {
-        self.owner.lock().is_some_and(|(_, generation)| generation > self.claim.generation)
+        self.owner
+            .lock()
+            .is_some_and(|(_, generation)| generation > self.claim.generation)
     }
 
     /// Reads the generation of the owner, and the version of its object if there is one.
@@ -148,12 +178,25 @@ impl Store {
     pub async fn owner(&self) -> Result<(u32, Option<Version>), TieringError> {
         let (key, asked_at) = (self.key(OWNER), Instant::now());
         let object = self.bucket.get(&key).await?;
-        let generation = object.as_ref().map_or(Some(0), |it| str::from_utf8(&it.bytes).ok()?.trim().parse().ok());
+        let generation = object.as_ref().map_or(Some(0), |it| {
+            str::from_utf8(&it.bytes).ok()?.trim().parse().ok()
+        });
         let generation = generation.ok_or(TieringError::Damaged(key))?;
         let (is_own, expected) = if self.claim.is_read_only {
-            (!self.bucket.list(&self.key("backups")).await?.objects.is_empty(), "backups/metadata".to_owned())
+            (
+                !self
+                    .bucket
+                    .list(&self.key("backups"))
+                    .await?
+                    .objects
+                    .is_empty(),
+                "backups/metadata".to_owned(),
+            )
         } else {
-            (generation >= self.claim.generation, format!("{OWNER} with the text {}", self.claim.generation))
+            (
+                generation >= self.claim.generation,
+                format!("{OWNER} with the text {}", self.claim.generation),
+            )
         };
         if !is_own {
             let (bucket, key) = (&self.bucket, self.key(&expected));
@@ -161,7 +204,9 @@ impl Store {
             return Err(BucketError::Unsuitable(format!("{bucket} lacks {key}: {remedy}")).into());
         }
         let mut owner = self.owner.lock();
-        *owner = (*owner).filter(|(_, known)| *known > generation).or(Some((asked_at, generation)));
+        *owner = (*owner)
+            .filter(|(_, known)| *known > generation)
+            .or(Some((asked_at, generation)));
         Ok((generation, object.map(|object| object.version)))
     }
 
@@ -171,7 +216,9 @@ impl Store {
     /// If the object cannot be replaced.
     pub async fn become_owner(&self, former: Option<&Version>) -> Result<(), TieringError> {
         let text = format!("{}\n", self.claim.generation);
-        self.bucket.put_if(&self.key(OWNER), text.into(), former).await?;
+        self.bucket
+            .put_if(&self.key(OWNER), text.into(), former)
+            .await?;
         Ok(())
     }
 
@@ -181,13 +228,19 @@ impl Store {
     /// The bucket's.
     pub async fn stored_topics(&self) -> Result<BTreeSet<TopicId>, TieringError> {
         let folders = self.bucket().list(&self.key(Self::TOPICS)).await?.folders;
-        Ok(folders.iter().filter_map(|name| name.parse().ok().map(TopicId)).collect())
+        Ok(folders
+            .iter()
+            .filter_map(|name| name.parse().ok().map(TopicId))
+            .collect())
     }
 
     /// The objects of a partition.
     #[must_use]
     pub fn partition(self: &Arc<Self>, topic: TopicId, index: PartitionIndex) -> RemotePartition {
-        RemotePartition { store: Arc::clone(self), folder: self.key(&format!("{}/{topic}/{}", Self::TOPICS, index.0)) }
+        RemotePartition {
+            store: Arc::clone(self),
+            folder: self.key(&format!("{}/{topic}/{}", Self::TOPICS, index.0)),
+        }
     }
 }
 
@@ -262,7 +315,13 @@ impl RemotePartition {
 
     /// Reads an object that has to exist.
     pub(crate) async fn get(&self, key: &str) -> Result<Bytes, TieringError> {
-        Ok(self.store.bucket.get(key).await?.ok_or_else(|| TieringError::Missing(key.to_owned()))?.bytes)
+        Ok(self
+            .store
+            .bucket
+            .get(key)
+            .await?
+            .ok_or_else(|| TieringError::Missing(key.to_owned()))?
+            .bytes)
     }
 
     /// Reads the manifest. `None` if no leader has written one.
@@ -271,8 +330,13 @@ impl RemotePartition {
     /// The bucket's, or that it is damaged.
     pub async fn manifest(&self) -> Result<Option<(Manifest, Version)>, TieringError> {
         let key = self.manifest_key();
-        let Some(object) = self.store.bucket.get(&key).await? else { return Ok(None) };
-        Ok(Some((Manifest::decode(&object.bytes).ok_or(TieringError::Damaged(key))?, object.version)))
+        let Some(object) = self.store.bucket.get(&key).await? else {
+            return Ok(None);
+        };
+        Ok(Some((
+            Manifest::decode(&object.bytes).ok_or(TieringError::Damaged(key))?,
+            object.version,
+        )))
     }
 
     /// Replaces the manifest with the version `former`, in the name of this generation.
@@ -289,11 +353,18 @@ impl RemotePartition {
         }
         if !manifest.is_ordered() {
             // Nobody could read it again.
-            return Err(TieringError::Forbidden("the segments of the new manifest are out of order".to_owned()));
+            return Err(TieringError::Forbidden(
+                "the segments of the new manifest are out of order".to_owned(),
+            ));
         }
         manifest.generation = self.store.claim.generation;
         manifest.write_count = manifest.write_count.wrapping_add(1);
-        Ok(self.store.writable().await?.put_if(&self.manifest_key(), manifest.encode(), former).await?)
+        Ok(self
+            .store
+            .writable()
+            .await?
+            .put_if(&self.manifest_key(), manifest.encode(), former)
+            .await?)
     }
 
     /// Reads the index of a segment.
@@ -301,9 +372,14 @@ impl RemotePartition {
     /// # Errors
     /// The bucket's, or that it is missing or damaged.
     pub async fn index(&self, segment: &RemoteSegment) -> Result<SegmentIndex, TieringError> {
-        let (key, stored) = (self.index_key(segment.id), segment.id.base_offset..segment.stored_end);
+        let (key, stored) = (
+            self.index_key(segment.id),
+            segment.id.base_offset..segment.stored_end,
+        );
         let index = SegmentIndex::decode(&self.get(&key).await?);
-        index.filter(|index| index.offsets() == Some(stored)).ok_or(TieringError::Damaged(key))
+        index
+            .filter(|index| index.offsets() == Some(stored))
+            .ok_or(TieringError::Damaged(key))
     }
 
     /// Reads what an empty log needs to continue at [`Manifest::restorable_end`]. If the snapshot there is missing or
@@ -326,10 +402,18 @@ impl RemotePartition {
     ) -> Result<(LogState, Option<TieringError>), TieringError> {
         let log_start_offset = manifest.offsets.start;
         let epochs = manifest.epochs.clone();
-        let mut state =
-            LogState { log_start_offset, offset: log_start_offset, epochs, producer_snapshot: Bytes::new() };
+        let mut state = LogState {
+            log_start_offset,
+            offset: log_start_offset,
+            epochs,
+            producer_snapshot: Bytes::new(),
+        };
         let mut damage = None;
-        for (skipped_count, segment) in manifest.restorable().filter(|it| it.stored_end <= end).enumerate() {
+        for (skipped_count, segment) in manifest
+            .restorable()
+            .filter(|it| it.stored_end <= end)
+            .enumerate()
+        {
             if let Some(damage) = damage.take_if(|_| skipped_count > SKIPPED_SEGMENTS_MAX) {
                 return Err(damage);
             }
@@ -338,7 +422,11 @@ impl RemotePartition {
                 damage.get_or_insert(TieringError::Missing(key));
                 continue;
             };
-            let found = LogState { offset: segment.stored_end, producer_snapshot: object.bytes, ..state.clone() };
+            let found = LogState {
+                offset: segment.stored_end,
+                producer_snapshot: object.bytes,
+                ..state.clone()
+            };
             if !found.producer_snapshot.is_empty() && found.is_valid() {
                 state = found;
                 break;
@@ -352,10 +440,14 @@ impl RemotePartition {
     }
 
     /// Lists the objects of all segments that have any, whether or not the manifest has them.
-    pub(crate) async fn segment_objects(&self) -> Result<BTreeMap<SegmentId, SegmentObjects>, TieringError> {
+    pub(crate) async fn segment_objects(
+        &self,
+    ) -> Result<BTreeMap<SegmentId, SegmentObjects>, TieringError> {
         let mut segments = BTreeMap::<_, SegmentObjects>::new();
         let mut note = |key: &str, size_bytes: u64| {
-            let Some((folder, name)) = key.split_once('/') else { return };
+            let Some((folder, name)) = key.split_once('/') else {
+                return;
+            };
             if let Some(id) = SegmentId::parse(folder) {
                 segments.entry(id).or_default().add(name, size_bytes);
             }
@@ -365,10 +457,16 @@ impl RemotePartition {
     }
 
     /// Lists the objects of one segment.
-    pub(crate) async fn objects_of(&self, segment: SegmentId) -> Result<SegmentObjects, TieringError> {
+    pub(crate) async fn objects_of(
+        &self,
+        segment: SegmentId,
+    ) -> Result<SegmentObjects, TieringError> {
         let mut objects = SegmentObjects::default();
         let mut note = |name: &str, size_bytes: u64| objects.add(name, size_bytes);
-        self.store.bucket.walk(&self.segment_folder(segment), &mut note).await?;
+        self.store
+            .bucket
+            .walk(&self.segment_folder(segment), &mut note)
+            .await?;
         Ok(objects)
     }
 
@@ -377,6 +475,14 @@ impl RemotePartition {
     /// # Errors
     /// The bucket's.
     pub async fn stored_segments(&self) -> Result<Vec<SegmentId>, TieringError> {
-        Ok(self.store.bucket.list(&self.folder).await?.folders.iter().filter_map(|it| SegmentId::parse(it)).collect())
+        Ok(self
+            .store
+            .bucket
+            .list(&self.folder)
+            .await?
+            .folders
+            .iter()
+            .filter_map(|it| SegmentId::parse(it))
+            .collect())
     }
 }

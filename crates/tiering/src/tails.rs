@@ -67,14 +67,21 @@ pub(crate) struct LogEnd {
 impl LogEnd {
     /// The end of a log with these leader epochs.
     pub(crate) fn of(offset: Offset, epochs: &[(LeaderEpoch, Offset)]) -> Self {
-        Self { offset, epoch: epochs.iter().rfind(|(_, start)| *start < offset).map(|(epoch, _)| *epoch) }
+        Self {
+            offset,
+            epoch: epochs
+                .iter()
+                .rfind(|(_, start)| *start < offset)
+                .map(|(epoch, _)| *epoch),
+        }
     }
 }
 
 impl Tail {
     /// Two logs with the same epoch at one offset are equal up to there (KIP-101).
     fn continues(&self, end: LogEnd) -> bool {
-        self.offsets.contains(&end.offset) && (end.epoch.is_none() || LogEnd::of(end.offset, &self.epochs) == end)
+        self.offsets.contains(&end.offset)
+            && (end.epoch.is_none() || LogEnd::of(end.offset, &self.epochs) == end)
     }
 }
 
@@ -84,7 +91,9 @@ pub(crate) fn continuation(tails: &[Tail], mut end: LogEnd) -> Vec<&Tail> {
     let mut chosen = Vec::new();
     loop {
         let fitting = tails.iter().filter(|tail| tail.continues(end));
-        let Some(next) = fitting.max_by_key(|tail| (tail.leader_epoch, tail.offsets.end)) else { return chosen };
+        let Some(next) = fitting.max_by_key(|tail| (tail.leader_epoch, tail.offsets.end)) else {
+            return chosen;
+        };
         end = LogEnd::of(next.offsets.end, &next.epochs);
         chosen.push(next);
     }
@@ -108,12 +117,20 @@ impl Store {
     async fn tail_folders(&self) -> Result<Vec<String>, TieringError> {
         let folder = self.key(FOLDER);
         let listing = retrying(|| async { Ok(self.bucket().list(&folder).await?) }).await?;
-        Ok(listing.folders.iter().map(|broker| format!("{folder}/{broker}")).collect())
+        Ok(listing
+            .folders
+            .iter()
+            .map(|broker| format!("{folder}/{broker}"))
+            .collect())
     }
 
     async fn tail_keys_in(&self, folder: &str) -> Result<Vec<String>, TieringError> {
         let listing = retrying(|| async { Ok(self.bucket().list(folder).await?) }).await?;
-        Ok(listing.objects.iter().map(|name| format!("{folder}/{name}")).collect())
+        Ok(listing
+            .objects
+            .iter()
+            .map(|name| format!("{folder}/{name}"))
+            .collect())
     }
 
     /// The keys of all objects with tails.
@@ -134,7 +151,9 @@ impl Store {
     /// The bucket's, or that the object is damaged.
     pub async fn tails(&self, key: &str) -> Result<Vec<Tail>, TieringError> {
         let object = retrying(|| async { Ok(self.bucket().get(key).await?) }).await?;
-        let Some(object) = object else { return Ok(Vec::new()) };
+        let Some(object) = object else {
+            return Ok(Vec::new());
+        };
         Tail::decode_all(&object.bytes).ok_or_else(|| TieringError::Damaged(key.to_owned()))
     }
 }

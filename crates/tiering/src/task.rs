@@ -78,11 +78,15 @@ impl ReplicaTask {
             }
             failures = if result.is_err() { failures + 1 } else { 0 };
             let has_more = result == Ok(Backlog::More);
-            self.replica.progress.lock().problem = result.err().filter(|error| *error != TieringError::NotReady);
+            self.replica.progress.lock().problem = result
+                .err()
+                .filter(|error| *error != TieringError::NotReady);
             let until = Instant::now() + self.pause(failures);
             // Any change of a topic wakes all of its tasks.
             while !has_more
-                && timeout_at(until, self.replica.changed.notified()).await.is_ok()
+                && timeout_at(until, self.replica.changed.notified())
+                    .await
+                    .is_ok()
                 && self.circumstances() == before
             {}
         }
@@ -90,18 +94,33 @@ impl ReplicaTask {
 
     /// A change of these calls for a round.
     fn circumstances(&self) -> impl PartialEq + use<> {
-        let (partition, is_checked) = (&self.partition, self.replica.services.is_checked.load(Ordering::Acquire));
-        (partition.leader_epoch(), partition.restoring_epoch(), partition.is_closed(), partition.config(), is_checked)
+        let (partition, is_checked) = (
+            &self.partition,
+            self.replica.services.is_checked.load(Ordering::Acquire),
+        );
+        (
+            partition.leader_epoch(),
+            partition.restoring_epoch(),
+            partition.is_closed(),
+            partition.config(),
+            is_checked,
+        )
     }
 
     fn pause(&self, failures: u32) -> Duration {
         let (services, config) = (&self.replica.services, self.replica.services.config());
         let mut pause = match failures {
             0 => config.task_interval,
-            _ => Backoff::new(config.retry_backoff, config.retry_backoff_max).pause_after(failures - 1),
+            _ => Backoff::new(config.retry_backoff, config.retry_backoff_max)
+                .pause_after(failures - 1),
         };
-        pause = pause.min(config.copy_max_age.map_or(Duration::from_hours(24), |age| age / 8));
-        let may_restore = self.partition.reader().is_unconfirmed() && self.partition.config().remote_storage_enable;
+        pause = pause.min(
+            config
+                .copy_max_age
+                .map_or(Duration::from_hours(24), |age| age / 8),
+        );
+        let may_restore = self.partition.reader().is_unconfirmed()
+            && self.partition.config().remote_storage_enable;
         if may_restore || self.partition.restoring_epoch().is_some() {
             pause = pause.min(RESTORING_PAUSE_MAX);
         }
@@ -118,20 +137,33 @@ impl ReplicaTask {
         let reader = self.partition.reader();
         let epoch = self.partition.leader_epoch();
         let duty = self.replica.duty(&self.partition);
-        let doubt_count = self.replica.services.store.get().map_or(0, |store| store.doubt_count());
-        let known = leadership.as_ref().map(|it| (it.epoch(), it.duty, it.doubt_count));
+        let doubt_count = self
+            .replica
+            .services
+            .store
+            .get()
+            .map_or(0, |store| store.doubt_count());
+        let known = leadership
+            .as_ref()
+            .map(|it| (it.epoch(), it.duty, it.doubt_count));
         if known != epoch.map(|epoch| (epoch, duty, doubt_count)) {
             *leadership = epoch.map(|epoch| Leadership::new(epoch, duty, doubt_count));
             *self.replica.progress.lock() = Progress::of(epoch);
         }
         if let Some(epoch) = self.partition.restoring_epoch() {
             let restored = self.restore(epoch, restoring).await;
-            self.replica.count_attempt(RemoteCount::BuildStateRequests, RemoteCount::BuildStateErrors, &restored);
+            self.replica.count_attempt(
+                RemoteCount::BuildStateRequests,
+                RemoteCount::BuildStateErrors,
+                &restored,
+            );
             return restored.map(|()| Backlog::None);
         }
         if duty != Duty::Tiering {
             return match leadership {
-                Some(leadership) if !self.replica.services.only_reads() => self.use_bucket(leadership).await,
+                Some(leadership) if !self.replica.services.only_reads() => {
+                    self.use_bucket(leadership).await
+                }
                 _ => {
                     *self.replica.progress.lock() = Progress::of(epoch);
                     Ok(Backlog::None)
@@ -139,7 +171,8 @@ impl ReplicaTask {
             };
         }
         if config.remote_storage_enable && !reader.was_tiered() && !reader.is_unconfirmed() {
-            self.on_disk(|partition| partition.change_log(|log| log.begin_tiering())).await?;
+            self.on_disk(|partition| partition.change_log(|log| log.begin_tiering()))
+                .await?;
         }
         if config.remote_storage_enable && reader.lacks_first_snapshot() {
             self.restore_first_snapshot().await?;
@@ -149,7 +182,9 @@ impl ReplicaTask {
             self.give_up_remote_records().await?;
         }
         match leadership {
-            Some(leadership) if self.replica.services.only_reads() => self.follow_owner(leadership.epoch()).await?,
+            Some(leadership) if self.replica.services.only_reads() => {
+                self.follow_owner(leadership.epoch()).await?
+            }
             Some(leadership) => return self.use_bucket(leadership).await,
             None => self.follow().await?,
         }
@@ -175,7 +210,9 @@ impl ReplicaTask {
         work: impl FnOnce(&Partition) -> Result<T, PartitionError> + Send + 'static,
     ) -> Result<T, TieringError> {
         let (partition, directory) = (Arc::clone(&self.partition), self.partition.directory());
-        let done = directory.unless_failed(directory.pools().tiering.run(move || work(&partition))).await;
+        let done = directory
+            .unless_failed(directory.pools().tiering.run(move || work(&partition)))
+            .await;
         Ok(done.ok_or_else(|| TieringError::Local("the log directory is offline".to_owned()))??)
     }
 
@@ -188,17 +225,24 @@ impl ReplicaTask {
         &self,
         choose: impl FnOnce(&Partition) -> Option<Removal<'static>> + Send + 'static,
     ) -> Result<(), TieringError> {
-        self.on_disk(|partition| partition.remove_records(|| choose(partition))).await
+        self.on_disk(|partition| partition.remove_records(|| choose(partition)))
+            .await
     }
 
     /// Adopts the start of the manifest, as far as records are committed, unless the leader epoch has ended.
-    async fn follow_remote_start(&self, start: Offset, epoch: LeaderEpoch) -> Result<(), TieringError> {
+    async fn follow_remote_start(
+        &self,
+        start: Offset,
+        epoch: LeaderEpoch,
+    ) -> Result<(), TieringError> {
         if start <= self.partition.reader().log_start_offset() {
             return Ok(());
         }
         self.remove_records(move |partition| {
             let is_current = partition.leader_epoch() == Some(epoch);
-            is_current.then(|| Removal::RemoteRetention { start: start.min(partition.high_watermark()) })
+            is_current.then(|| Removal::RemoteRetention {
+                start: start.min(partition.high_watermark()),
+            })
         })
         .await?;
         self.partition.wake_watchers();
@@ -209,7 +253,8 @@ impl ReplicaTask {
     async fn give_up_remote_records(&self) -> Result<(), TieringError> {
         let reader = self.partition.reader();
         if reader.first_base_offset() > reader.log_start_offset() {
-            self.remove_records(|_| Some(Removal::RemoteStorageDisabled)).await?;
+            self.remove_records(|_| Some(Removal::RemoteStorageDisabled))
+                .await?;
             self.partition.wake_watchers();
         }
         Ok(())
@@ -218,7 +263,13 @@ impl ReplicaTask {
     /// Follows the retention of the cluster that owns the bucket.
     async fn follow_owner(&self, epoch: LeaderEpoch) -> Result<(), TieringError> {
         let permit = self.replica.services.manifests.acquire().await;
-        let mut manifest = self.replica.remote()?.manifest().await?.map(|(manifest, _)| manifest).unwrap_or_default();
+        let mut manifest = self
+            .replica
+            .remote()?
+            .manifest()
+            .await?
+            .map(|(manifest, _)| manifest)
+            .unwrap_or_default();
         let reader = self.partition.reader();
         manifest.fit(&LocalLog::of(reader), epoch);
         let start = manifest.offsets.start.min(reader.first_base_offset());

@@ -68,7 +68,8 @@ impl KnownTokens {
     }
 
     pub(crate) fn set(&self, tokens: BucketTokens) {
-        self.newest.send_if_modified(|known| std::mem::replace(known, tokens) != tokens);
+        self.newest
+            .send_if_modified(|known| std::mem::replace(known, tokens) != tokens);
     }
 
     /// Whether the cluster had a token before this broker's start, so that the broker may be part of a copy.
@@ -104,25 +105,51 @@ impl Store {
         let object = self.bucket().get(&key).await?;
         let parse = |bytes: &[u8]| {
             let mut words = str::from_utf8(bytes).ok()?.split_whitespace();
-            let (generation, token) = (words.next()?.parse::<u32>().ok()?, words.next()?.parse::<Uuid>().ok()?);
-            Some((generation, token, words.next().map(str::parse::<i64>).transpose().ok()?))
+            let (generation, token) = (
+                words.next()?.parse::<u32>().ok()?,
+                words.next()?.parse::<Uuid>().ok()?,
+            );
+            Some((
+                generation,
+                token,
+                words.next().map(str::parse::<i64>).transpose().ok()?,
+            ))
         };
         let parsed = object.as_ref().map(|object| parse(&object.bytes));
-        let current = parsed.flatten().filter(|(generation, ..)| *generation >= self.claim().generation);
+        let current = parsed
+            .flatten()
+            .filter(|(generation, ..)| *generation >= self.claim().generation);
         let (token, claimed_ms) = (current.map(|it| it.1), current.and_then(|it| it.2));
-        let was_claimed = known.is_freshly_claimed.swap(claimed_ms.is_some(), Ordering::AcqRel);
-        known.doubt_count.fetch_add((claimed_ms.is_some() && !was_claimed).into(), Ordering::AcqRel);
+        let was_claimed = known
+            .is_freshly_claimed
+            .swap(claimed_ms.is_some(), Ordering::AcqRel);
+        known.doubt_count.fetch_add(
+            (claimed_ms.is_some() && !was_claimed).into(),
+            Ordering::AcqRel,
+        );
         let mut newest = known.newest.subscribe();
         let is_explained = before.explain(token)
-            || timeout(METADATA_DELAY_MAX, newest.wait_for(|tokens| tokens.explain(token))).await.is_ok();
+            || timeout(
+                METADATA_DELAY_MAX,
+                newest.wait_for(|tokens| tokens.explain(token)),
+            )
+            .await
+            .is_ok();
         let objection = match token {
             _ if parsed == Some(None) => Some(TieringError::ForeignToken(key)),
             _ if is_explained => None,
             Some(_) => Some(TieringError::ForeignToken(key)),
             None => Some(TieringError::MissingToken(key)),
         };
-        known.doubt_count.fetch_add(objection.is_some().into(), Ordering::AcqRel);
-        Ok(StoredToken { token, claimed_ms, version: object.map(|object| object.version), objection })
+        known
+            .doubt_count
+            .fetch_add(objection.is_some().into(), Ordering::AcqRel);
+        Ok(StoredToken {
+            token,
+            claimed_ms,
+            version: object.map(|object| object.version),
+            objection,
+        })
     }
 
     /// Replaces the object with the version `former`.
@@ -134,35 +161,50 @@ impl Store {
     ) -> Result<(), TieringError> {
         let claimed = claimed_ms.map(|ms| format!(" {ms}")).unwrap_or_default();
         let text = format!("{} {token}{claimed}\n", self.claim().generation);
-        self.bucket().put_if(&self.key(TOKEN), text.into(), former).await?;
+        self.bucket()
+            .put_if(&self.key(TOKEN), text.into(), former)
+            .await?;
         Ok(())
     }
 
     /// Whether a manifest may list the uploads of another cluster in the place of this one's local records.
     /// The answer is as recent as the last call of [`Self::writable`].
     pub(crate) fn is_freshly_claimed(&self) -> bool {
-        self.tokens.as_ref().is_some_and(|known| known.is_freshly_claimed.load(Ordering::Acquire))
+        self.tokens
+            .as_ref()
+            .is_some_and(|known| known.is_freshly_claimed.load(Ordering::Acquire))
     }
 
     /// Changes whenever the token is missing, foreign or newly claimed. What this broker has written before may then be
     /// gone or replaced.
     pub(crate) fn doubt_count(&self) -> u32 {
-        self.tokens.as_ref().map_or(0, |known| known.doubt_count.load(Ordering::Acquire))
+        self.tokens
+            .as_ref()
+            .map_or(0, |known| known.doubt_count.load(Ordering::Acquire))
     }
 
     /// Reads the token, and returns why it forbids writes, if it does.
     pub(crate) async fn check_token(&self) -> Result<Option<TieringError>, TieringError> {
-        let Some(known) = &self.tokens else { return Ok(None) };
+        let Some(known) = &self.tokens else {
+            return Ok(None);
+        };
         let stored = self.read_token(known).await?;
         let is_old = known.is_inherited() && known.at_start.explain(stored.token);
-        Ok(stored.objection.or(is_old.then_some(TieringError::NotReady)))
+        Ok(stored
+            .objection
+            .or(is_old.then_some(TieringError::NotReady)))
     }
 }
 
 impl Services {
     /// Makes a new token, or completes the renewal that another broker has begun. With `is_claim`, it does so whatever
     /// token the bucket has.
-    async fn renew_token(&self, store: &Store, known: &KnownTokens, is_claim: bool) -> Result<(), TieringError> {
+    async fn renew_token(
+        &self,
+        store: &Store,
+        known: &KnownTokens,
+        is_claim: bool,
+    ) -> Result<(), TieringError> {
         store.owner().await?;
         if store.is_taken_over() {
             return Err(TieringError::TakenOver);
@@ -174,22 +216,39 @@ impl Services {
         }
         let token = match tokens.current {
             // Another token would disown a write of this one that is still under way.
-            Some(current) if stored.objection.is_none() && stored.token != tokens.current => current,
+            Some(current) if stored.objection.is_none() && stored.token != tokens.current => {
+                current
+            }
             _ => {
                 let new_token = self.environment.randomness.uuid();
                 let current_token = tokens.current.unwrap_or(Uuid::ZERO);
                 let stored_token = stored.token.unwrap_or(Uuid::ZERO);
-                let request = RenewBucketTokenRequest { current_token, stored_token, new_token };
-                self.controller.renew(request).await.map_err(TieringError::Local)?;
+                let request = RenewBucketTokenRequest {
+                    current_token,
+                    stored_token,
+                    new_token,
+                };
+                self.controller
+                    .renew(request)
+                    .await
+                    .map_err(TieringError::Local)?;
                 new_token
             }
         };
         let now_ms = self.environment.clock.now_ms();
-        let distrust = self.config().retry_backoff_max.saturating_mul(DISTRUST_PAUSES);
+        let distrust = self
+            .config()
+            .retry_backoff_max
+            .saturating_mul(DISTRUST_PAUSES);
         // The cluster may have been stopped since, in order to rebuild its quorum.
-        let time_for_leaders = |ms: i64| Duration::from_millis(now_ms.abs_diff(ms)).min(known.started.elapsed());
-        let claimed_ms = stored.claimed_ms.filter(|ms| time_for_leaders(*ms) < distrust);
-        store.write_token(token, claimed_ms, stored.version.as_ref()).await?;
+        let time_for_leaders =
+            |ms: i64| Duration::from_millis(now_ms.abs_diff(ms)).min(known.started.elapsed());
+        let claimed_ms = stored
+            .claimed_ms
+            .filter(|ms| time_for_leaders(*ms) < distrust);
+        store
+            .write_token(token, claimed_ms, stored.version.as_ref())
+            .await?;
         store.forget_token_check();
         self.look_again.notify_one();
         Ok(())
@@ -226,7 +285,11 @@ impl Services {
     }
 
     /// Prepares a claim, before any broker of this cluster can write again.
-    async fn distrust_uploads(&self, store: &Store, stored: &StoredToken) -> Result<(), TieringError> {
+    async fn distrust_uploads(
+        &self,
+        store: &Store,
+        stored: &StoredToken,
+    ) -> Result<(), TieringError> {
         store.owner().await?;
         if store.is_taken_over() {
             return Err(TieringError::TakenOver);
@@ -234,8 +297,16 @@ impl Services {
         for key in store.tail_keys().await? {
             store.remove(BucketRemoval::foreign_tails(key)).await?;
         }
-        let token = stored.token.unwrap_or_else(|| self.environment.randomness.uuid());
-        store.write_token(token, Some(self.environment.clock.now_ms()), stored.version.as_ref()).await
+        let token = stored
+            .token
+            .unwrap_or_else(|| self.environment.randomness.uuid());
+        store
+            .write_token(
+                token,
+                Some(self.environment.clock.now_ms()),
+                stored.version.as_ref(),
+            )
+            .await
     }
 }
 
@@ -245,7 +316,8 @@ pub(crate) async fn keep_renewing(services: Arc<Services>) {
     loop {
         let interval = renewal_interval(&services);
         let store = services.store.get().filter(|_| services.guards_bucket());
-        let Some((store, known)) = store.and_then(|store| Some((store, store.tokens.as_ref()?))) else {
+        let Some((store, known)) = store.and_then(|store| Some((store, store.tokens.as_ref()?)))
+        else {
             sleep(interval.min(Duration::from_secs(1))).await;
             continue;
         };
@@ -255,7 +327,10 @@ pub(crate) async fn keep_renewing(services: Arc<Services>) {
             false => interval,
         };
         let pause = pause + jitter(interval / 4, &*services.environment.randomness);
-        if timeout(pause, known.newest.subscribe().changed()).await.is_ok() {
+        if timeout(pause, known.newest.subscribe().changed())
+            .await
+            .is_ok()
+        {
             continue;
         }
         // The look at the bucket reports what lasts, and two brokers may well try at once.

@@ -34,6 +34,8 @@ impl Acceptor for TlsAcceptor {
     }
 
     fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Box<dyn ByteStream>>> {
-        self.acceptor.poll_accept(context).map_ok(|stream| self.tls.accept(stream))
+        self.acceptor
+            .poll_accept(context)
+            .map_ok(|stream| self.tls.accept(stream))
     }
 }

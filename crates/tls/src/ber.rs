@@ -32,17 +32,36 @@ fn rewritten(element: Any<'_>, data: Data, depth_left: usize) -> Option<Vec<u8>>
     }
     let content = match children(&element)?.as_slice() {
         [kind, content] if is_data(kind) && data == Data::Rewritten => {
-            let inner = rewritten(Any::from_ber(&joined(content, depth_left)?).ok()?.1, data, depth_left)?;
-            let string = Any::from_tag_and_data(Tag::OctetString, &inner).to_der_vec().ok()?;
-            [kind.to_der_vec().ok()?, Any::new(content.header.clone(), &string).to_der_vec().ok()?].concat()
+            let inner = rewritten(
+                Any::from_ber(&joined(content, depth_left)?).ok()?.1,
+                data,
+                depth_left,
+            )?;
+            let string = Any::from_tag_and_data(Tag::OctetString, &inner)
+                .to_der_vec()
+                .ok()?;
+            [
+                kind.to_der_vec().ok()?,
+                Any::new(content.header.clone(), &string)
+                    .to_der_vec()
+                    .ok()?,
+            ]
+            .concat()
         }
         // Encrypted content is a string, too, but its tag does not say so.
         [kind, algorithm, encrypted] if is_data(kind) => {
             let encrypted = as_primitive(encrypted, &joined(encrypted, depth_left)?)?;
-            [kind.to_der_vec().ok()?, rewritten(algorithm.clone(), data, depth_left)?, encrypted].concat()
+            [
+                kind.to_der_vec().ok()?,
+                rewritten(algorithm.clone(), data, depth_left)?,
+                encrypted,
+            ]
+            .concat()
         }
         children => {
-            let children = children.iter().map(|child| rewritten(child.clone(), data, depth_left));
+            let children = children
+                .iter()
+                .map(|child| rewritten(child.clone(), data, depth_left));
             children.collect::<Option<Vec<_>>>()?.concat()
         }
     };
@@ -66,13 +85,18 @@ fn joined(string: &Any<'_>, depth_left: usize) -> Option<Vec<u8>> {
     }
     let mut bytes = Vec::new();
     for piece in children(string)? {
-        bytes.extend(joined(&Some(piece).filter(is_octet_string)?, depth_left.checked_sub(1)?)?);
+        bytes.extend(joined(
+            &Some(piece).filter(is_octet_string)?,
+            depth_left.checked_sub(1)?,
+        )?);
     }
     Some(bytes)
 }
 
 fn as_primitive(element: &Any<'_>, content: &[u8]) -> Option<Vec<u8>> {
-    Any::new(element.header.clone().with_constructed(false), content).to_der_vec().ok()
+    Any::new(element.header.clone().with_constructed(false), content)
+        .to_der_vec()
+        .ok()
 }
 
 fn is_octet_string(element: &Any<'_>) -> bool {

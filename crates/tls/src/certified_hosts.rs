@@ -35,6 +35,8 @@ impl CertifiedHosts {
     /// Whether one of the names covers a host name.
     #[must_use]
     pub fn covers(&self, host: &str) -> bool {
-        self.names.iter().any(|pattern| host_name::covers(pattern, host))
+        self.names
+            .iter()
+            .any(|pattern| host_name::covers(pattern, host))
     }
 }

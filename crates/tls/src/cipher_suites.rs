@@ -7,9 +7,21 @@ use crate::error::TlsError;
 
 /// Each suite with Java's name and OpenSSL's, the preferred first.
 const NAMES: [(CipherSuite, &str, &str); 9] = [
-    (CipherSuite::TLS13_AES_256_GCM_SHA384, "TLS_AES_256_GCM_SHA384", "TLS_AES_256_GCM_SHA384"),
-    (CipherSuite::TLS13_AES_128_GCM_SHA256, "TLS_AES_128_GCM_SHA256", "TLS_AES_128_GCM_SHA256"),
-    (CipherSuite::TLS13_CHACHA20_POLY1305_SHA256, "TLS_CHACHA20_POLY1305_SHA256", "TLS_CHACHA20_POLY1305_SHA256"),
+    (
+        CipherSuite::TLS13_AES_256_GCM_SHA384,
+        "TLS_AES_256_GCM_SHA384",
+        "TLS_AES_256_GCM_SHA384",
+    ),
+    (
+        CipherSuite::TLS13_AES_128_GCM_SHA256,
+        "TLS_AES_128_GCM_SHA256",
+        "TLS_AES_128_GCM_SHA256",
+    ),
+    (
+        CipherSuite::TLS13_CHACHA20_POLY1305_SHA256,
+        "TLS_CHACHA20_POLY1305_SHA256",
+        "TLS_CHACHA20_POLY1305_SHA256",
+    ),
     (
         CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
         "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
@@ -48,8 +60,15 @@ const NAMES: [(CipherSuite, &str, &str); 9] = [
 )]
 fn cryptography() -> CryptoProvider {
     // The order of Java and OpenSSL. The library begins with P-384, with which a handshake takes several times as long.
-    let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1, ring::kx_group::SECP384R1];
-    CryptoProvider { kx_groups, ..ring::default_provider() }
+    let kx_groups = vec![
+        ring::kx_group::X25519,
+        ring::kx_group::SECP256R1,
+        ring::kx_group::SECP384R1,
+    ];
+    CryptoProvider {
+        kx_groups,
+        ..ring::default_provider()
+    }
 }
 
 /// The cryptography with the given cipher suites in the given order; with all if there are none.
@@ -58,13 +77,26 @@ pub(crate) fn provider(names: &[String]) -> Result<CryptoProvider, TlsError> {
     if names.is_empty() {
         return Ok(all);
     }
-    let cipher_suites = names.iter().map(|name| suite(&all, name.trim())).collect::<Result<_, _>>()?;
-    Ok(CryptoProvider { cipher_suites, ..all })
+    let cipher_suites = names
+        .iter()
+        .map(|name| suite(&all, name.trim()))
+        .collect::<Result<_, _>>()?;
+    Ok(CryptoProvider {
+        cipher_suites,
+        ..all
+    })
 }
 
 fn suite(provider: &CryptoProvider, name: &str) -> Result<SupportedCipherSuite, TlsError> {
-    let known = NAMES.iter().find(|(_, java, openssl)| name == *java || name == *openssl);
-    let suite = known.and_then(|(wanted, ..)| provider.cipher_suites.iter().find(|suite| suite.suite() == *wanted));
+    let known = NAMES
+        .iter()
+        .find(|(_, java, openssl)| name == *java || name == *openssl);
+    let suite = known.and_then(|(wanted, ..)| {
+        provider
+            .cipher_suites
+            .iter()
+            .find(|suite| suite.suite() == *wanted)
+    });
     suite.copied().ok_or_else(|| {
         let supported: Vec<_> = NAMES.iter().map(|(_, java, _)| *java).collect();
         TlsError::CipherSuite(name.to_owned(), supported.join(", "))
@@ -73,7 +105,9 @@ fn suite(provider: &CryptoProvider, name: &str) -> Result<SupportedCipherSuite, 
 
 /// The protocol versions with the given names; all if there are none. Versions that Java knows but refuses to speak are
 /// ignored beside others, because old configurations list them.
-pub(crate) fn versions(names: &[String]) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
+pub(crate) fn versions(
+    names: &[String],
+) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
     if names.is_empty() {
         return Ok(rustls::ALL_VERSIONS.to_vec());
     }
@@ -86,7 +120,11 @@ pub(crate) fn versions(names: &[String]) -> Result<Vec<&'static SupportedProtoco
             other => return Err(TlsError::Protocol(other.to_owned())),
         }
     }
-    if versions.is_empty() { Err(TlsError::Protocol(names.join(","))) } else { Ok(versions) }
+    if versions.is_empty() {
+        Err(TlsError::Protocol(names.join(",")))
+    } else {
+        Ok(versions)
+    }
 }
 
 #[cfg(test)]
@@ -103,15 +141,25 @@ mod tests {
         assert_eq!(suites.len(), NAMES.len());
         for (suite, java, openssl) in NAMES {
             for name in [java, openssl] {
-                assert_eq!(provider(&names(&[name])).unwrap().cipher_suites[0].suite(), suite);
+                assert_eq!(
+                    provider(&names(&[name])).unwrap().cipher_suites[0].suite(),
+                    suite
+                );
             }
         }
     }
 
     #[test]
     fn unsafe_suites_are_refused_by_name() {
-        for name in ["TLS_RSA_WITH_AES_128_CBC_SHA", "TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA384", "AES128-SHA", "x"] {
-            let error = provider(&names(&["TLS_AES_128_GCM_SHA256", name])).unwrap_err().to_string();
+        for name in [
+            "TLS_RSA_WITH_AES_128_CBC_SHA",
+            "TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA384",
+            "AES128-SHA",
+            "x",
+        ] {
+            let error = provider(&names(&["TLS_AES_128_GCM_SHA256", name]))
+                .unwrap_err()
+                .to_string();
             assert!(error.contains(name), "{error}");
         }
     }

@@ -12,17 +12,30 @@ impl TlsOptions {
     /// # Errors
     /// If there is no trust store, and the system has none either.
     pub fn of_client<'a>(setting: &dyn Fn(&str) -> Option<&'a str>) -> Result<Self, TlsError> {
-        let text = |name: &str| setting(name).filter(|text| !text.is_empty()).map(str::to_owned);
+        let text = |name: &str| {
+            setting(name)
+                .filter(|text| !text.is_empty())
+                .map(str::to_owned)
+        };
         let file = |kind: &str| {
             let path = PathBuf::from(text(&format!("{kind}.location"))?);
-            Some(Store::File { path, password: text(&format!("{kind}.password")) })
+            Some(Store::File {
+                path,
+                password: text(&format!("{kind}.password")),
+            })
         };
         let keys = match text("ssl.keystore.certificate.chain") {
-            Some(certificates) => Some(Store::Pem { certificates, key: text("ssl.keystore.key") }),
+            Some(certificates) => Some(Store::Pem {
+                certificates,
+                key: text("ssl.keystore.key"),
+            }),
             None => file("ssl.keystore"),
         };
         let trust = match text("ssl.truststore.certificates") {
-            Some(certificates) => Some(Store::Pem { certificates, key: None }),
+            Some(certificates) => Some(Store::Pem {
+                certificates,
+                key: None,
+            }),
             None => file("ssl.truststore"),
         };
         let list = |name| {

@@ -25,8 +25,10 @@ const TEXT_TAGS: [u8; 6] = [12, 19, 20, 22, 27, 30];
 /// The name, its last attribute first. Attributes that the RFC does not name have their id, and their value as
 /// hexadecimal digits.
 pub(crate) fn text(name: &X509Name<'_>) -> String {
-    let mut parts: Vec<_> =
-        name.iter_rdn().map(|part| part.iter().map(attribute).collect::<Vec<_>>().join("+")).collect();
+    let mut parts: Vec<_> = name
+        .iter_rdn()
+        .map(|part| part.iter().map(attribute).collect::<Vec<_>>().join("+"))
+        .collect();
     parts.reverse();
     parts.join(",")
 }
@@ -39,7 +41,10 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     match KEYWORDS.iter().find(|(known, _)| *known == id) {
         // Java decodes all of them as UTF-8, also those that are not.
         Some((_, keyword)) if TEXT_TAGS.contains(&tag) => {
-            format!("{keyword}={}", escaped(&String::from_utf8_lossy(value.data)))
+            format!(
+                "{keyword}={}",
+                escaped(&String::from_utf8_lossy(value.data))
+            )
         }
         Some((_, keyword)) => format!("{keyword}=#{}", encoded(value)),
         None => format!("{id}=#{}", encoded(value)),
@@ -57,7 +62,12 @@ pub(crate) fn decoded(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let value = attribute.attr_value();
     match value.tag() {
         Tag::BmpString => {
-            let units = value.data.as_chunks().0.iter().map(|unit| u16::from_be_bytes(*unit));
+            let units = value
+                .data
+                .as_chunks()
+                .0
+                .iter()
+                .map(|unit| u16::from_be_bytes(*unit));
             char::decode_utf16(units).collect::<Result<_, _>>().ok()
         }
         Tag::T61String => Some(value.data.iter().copied().map(char::from).collect()),
@@ -86,7 +96,9 @@ impl CanonicalName {
         let canonical = |attribute: &AttributeTypeAndValue<'_>| {
             let value = attribute.attr_value();
             let value = match (value.tag(), attribute.as_str()) {
-                (Tag::Utf8String | Tag::PrintableString, Ok(text)) => CanonicalValue::Text(normalized(text)),
+                (Tag::Utf8String | Tag::PrintableString, Ok(text)) => {
+                    CanonicalValue::Text(normalized(text))
+                }
                 _ => CanonicalValue::Encoded {
                     bytes: encoded(value),
                     text: decoded(attribute).map(|text| normalized(&text)),
@@ -94,7 +106,10 @@ impl CanonicalName {
             };
             (attribute.attr_type().as_bytes().to_vec(), value)
         };
-        let mut parts: Vec<Vec<_>> = name.iter_rdn().map(|part| part.iter().map(canonical).collect()).collect();
+        let mut parts: Vec<Vec<_>> = name
+            .iter_rdn()
+            .map(|part| part.iter().map(canonical).collect())
+            .collect();
         parts.iter_mut().for_each(|part| part.sort());
         Self(parts)
     }
@@ -107,8 +122,11 @@ impl CanonicalName {
             return Some(true);
         }
         let mut parts = self.0.iter().zip(&base.0);
-        let differs =
-            parts.any(|(own, base)| ascii_texts(own).zip(ascii_texts(base)).is_some_and(|(own, base)| own != base));
+        let differs = parts.any(|(own, base)| {
+            ascii_texts(own)
+                .zip(ascii_texts(base))
+                .is_some_and(|(own, base)| own != base)
+        });
         (differs || self.0.len() < base.0.len()).then_some(false)
     }
 }
@@ -131,7 +149,11 @@ fn ascii_texts(part: &[(Vec<u8>, CanonicalValue)]) -> Option<BTreeSet<(&[u8], &s
 
 /// The text in lower case, with single blanks between its words.
 fn normalized(text: &str) -> String {
-    text.split(' ').filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ").to_lowercase()
+    text.split(' ')
+        .filter(|word| !word.is_empty())
+        .collect::<Vec<_>>()
+        .join(" ")
+        .to_lowercase()
 }
 
 fn escaped(value: &str) -> String {

@@ -48,13 +48,19 @@ impl ServerTls {
     /// # Errors
     /// If a store cannot be read, or a setting is not supported.
     pub fn new(options: &TlsOptions) -> Result<Self, TlsError> {
-        Ok(Self { served: Arc::new(ArcSwap::new(Arc::new(ServerSettings::new(options)?))), rules: None })
+        Ok(Self {
+            served: Arc::new(ArcSwap::new(Arc::new(ServerSettings::new(options)?))),
+            rules: None,
+        })
     }
 
     /// Names clients by the rules, instead of by the whole name in their certificate.
     #[must_use]
     pub fn with_rules(self, rules: PrincipalRules) -> Self {
-        Self { rules: Some(Arc::new(rules)), ..self }
+        Self {
+            rules: Some(Arc::new(rules)),
+            ..self
+        }
     }
 
     /// Returns at once; the handshake runs when the stream is polled.
@@ -63,8 +69,8 @@ impl ServerTls {
     /// Never: the configuration has served a connection before it was taken.
     #[must_use]
     pub fn accept(&self, stream: Box<dyn ByteStream>) -> Box<dyn ByteStream> {
-        let connection =
-            ServerConnection::new(Arc::clone(&self.served.load().config)).expect("the configuration was tried");
+        let connection = ServerConnection::new(Arc::clone(&self.served.load().config))
+            .expect("the configuration was tried");
         Box::new(TlsStream::new(stream, connection.into()).with_rules(self.rules.clone()))
     }
 
@@ -73,15 +79,26 @@ impl ServerTls {
     /// # Errors
     /// As for [`Self::new`].
     pub fn reload(&self, options: &TlsOptions) -> Result<(), TlsError> {
-        self.reload_within(options, NameChanges { distinguished: true, alternative: true })
+        self.reload_within(
+            options,
+            NameChanges {
+                distinguished: true,
+                alternative: true,
+            },
+        )
     }
 
     /// Like [`Self::reload`], but refuses certificates whose names have changed in a way that is not allowed.
     ///
     /// # Errors
     /// As for [`Self::new`], and [`TlsError::NameChange`].
-    pub fn reload_within(&self, options: &TlsOptions, allowed: NameChanges) -> Result<(), TlsError> {
-        self.served.store(Arc::new(self.successor(options, allowed)?));
+    pub fn reload_within(
+        &self,
+        options: &TlsOptions,
+        allowed: NameChanges,
+    ) -> Result<(), TlsError> {
+        self.served
+            .store(Arc::new(self.successor(options, allowed)?));
         Ok(())
     }
 
@@ -93,7 +110,11 @@ impl ServerTls {
         self.successor(options, allowed).map(drop)
     }
 
-    fn successor(&self, options: &TlsOptions, allowed: NameChanges) -> Result<ServerSettings, TlsError> {
+    fn successor(
+        &self,
+        options: &TlsOptions,
+        allowed: NameChanges,
+    ) -> Result<ServerSettings, TlsError> {
         let newer = ServerSettings::new(options)?;
         self.served.load().keys.permit(&newer.keys, allowed)?;
         Ok(newer)
@@ -105,7 +126,8 @@ impl ServerSettings {
         let provider = Arc::new(cipher_suites::provider(&options.cipher_suites)?);
         let versions = cipher_suites::versions(&options.protocols)?;
         let keys = Arc::new(CertifiedKeys::load(options, &provider)?.ok_or(TlsError::NoKeys)?);
-        let builder = ServerConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&versions)?;
+        let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
+            .with_protocol_versions(&versions)?;
         let builder = match options.client_auth {
             ClientAuth::None => builder.with_no_client_auth(),
             ClientAuth::Required if options.trust.is_none() => return Err(TlsError::NoTrust),
@@ -114,7 +136,8 @@ impl ServerSettings {
                 builder.with_client_cert_verifier(Arc::new(ClientVerifier { trust, client_auth }))
             }
         };
-        let mut config = builder.with_cert_resolver(Arc::clone(&keys) as Arc<dyn ResolvesServerCert>);
+        let mut config =
+            builder.with_cert_resolver(Arc::clone(&keys) as Arc<dyn ResolvesServerCert>);
         // As with Java, the server chooses the cipher suite.
         config.ignore_client_order = true;
         let config = Arc::new(config);
@@ -147,7 +170,11 @@ impl ClientTls {
     ///
     /// # Errors
     /// If `host` cannot be the name of a host.
-    pub fn connect(&self, host: &str, stream: Box<dyn ByteStream>) -> Result<Box<dyn ByteStream>, TlsError> {
+    pub fn connect(
+        &self,
+        host: &str,
+        stream: Box<dyn ByteStream>,
+    ) -> Result<Box<dyn ByteStream>, TlsError> {
         let connection = ClientConnection::new(self.0.load_full(), server_name(host)?)?;
         Ok(Box::new(TlsStream::new(stream, connection.into())))
     }
@@ -168,10 +195,16 @@ impl ClientTls {
 /// # Errors
 /// If a store cannot be read, or [`TlsError::Handshake`].
 pub fn try_handshake(client: &TlsOptions, server: &TlsOptions) -> Result<(), TlsError> {
-    let client = client_config(&TlsOptions { checks_host_name: false, ..client.clone() })?;
+    let client = client_config(&TlsOptions {
+        checks_host_name: false,
+        ..client.clone()
+    })?;
     let mut sender = Connection::from(ClientConnection::new(client, Ipv4Addr::LOCALHOST.into())?);
-    let mut receiver = Connection::from(ServerConnection::new(ServerSettings::new(server)?.config)?);
-    let failed = |error: std::io::Error| TlsError::Handshake(rustls::Error::Other(rustls::OtherError(Arc::new(error))));
+    let mut receiver =
+        Connection::from(ServerConnection::new(ServerSettings::new(server)?.config)?);
+    let failed = |error: std::io::Error| {
+        TlsError::Handshake(rustls::Error::Other(rustls::OtherError(Arc::new(error))))
+    };
     while sender.wants_write() {
         let mut flight = Vec::new();
         while sender.wants_write() {
@@ -180,7 +213,9 @@ pub fn try_handshake(client: &TlsOptions, server: &TlsOptions) -> Result<(), Tls
         let mut rest = &flight[..];
         while !rest.is_empty() {
             receiver.read_tls(&mut rest).map_err(failed)?;
-            receiver.process_new_packets().map_err(TlsError::Handshake)?;
+            receiver
+                .process_new_packets()
+                .map_err(TlsError::Handshake)?;
         }
         std::mem::swap(&mut sender, &mut receiver);
     }
@@ -198,10 +233,17 @@ pub fn check_server_certificate(
     hosts: &[String],
     time: Duration,
 ) -> Result<(), TlsError> {
-    let (provider, now) = (cipher_suites::provider(&[])?, UnixTime::since_unix_epoch(time));
-    let (servers, chain) = (servers(client, &provider)?, chain(server, &provider, Purpose::Server, now)?);
+    let (provider, now) = (
+        cipher_suites::provider(&[])?,
+        UnixTime::since_unix_epoch(time),
+    );
+    let (servers, chain) = (
+        servers(client, &provider)?,
+        chain(server, &provider, Purpose::Server, now)?,
+    );
     for host in hosts {
-        let verified = servers.verify_server_cert(&chain[0], &chain[1..], &server_name(host)?, &[], now);
+        let verified =
+            servers.verify_server_cert(&chain[0], &chain[1..], &server_name(host)?, &[], now);
         verified.map_err(TlsError::Handshake)?;
     }
     Ok(())
@@ -212,11 +254,22 @@ pub fn check_server_certificate(
 ///
 /// # Errors
 /// If a store cannot be read, or [`TlsError::Handshake`].
-pub fn check_client_certificate(client: &TlsOptions, server: &TlsOptions, time: Duration) -> Result<(), TlsError> {
-    let (provider, now) = (cipher_suites::provider(&[])?, UnixTime::since_unix_epoch(time));
-    let (trust, chain) =
-        (TrustStore::load(server.trust.as_ref(), &provider)?, chain(client, &provider, Purpose::Client, now)?);
-    trust.check(&chain[0], &chain[1..], now, Purpose::Client, None).map_err(TlsError::Handshake)
+pub fn check_client_certificate(
+    client: &TlsOptions,
+    server: &TlsOptions,
+    time: Duration,
+) -> Result<(), TlsError> {
+    let (provider, now) = (
+        cipher_suites::provider(&[])?,
+        UnixTime::since_unix_epoch(time),
+    );
+    let (trust, chain) = (
+        TrustStore::load(server.trust.as_ref(), &provider)?,
+        chain(client, &provider, Purpose::Client, now)?,
+    );
+    trust
+        .check(&chain[0], &chain[1..], now, Purpose::Client, None)
+        .map_err(TlsError::Handshake)
 }
 
 /// The certificates that one end would send, at least one.
@@ -227,12 +280,21 @@ fn chain(
     now: UnixTime,
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let keys = CertifiedKeys::load(options, provider)?.ok_or(TlsError::NoKeys)?;
-    let schemes = provider.signature_verification_algorithms.supported_schemes();
-    Ok(keys.choose(&schemes, purpose, now, |_| true).ok_or(TlsError::NoKeys)?.cert.clone())
+    let schemes = provider
+        .signature_verification_algorithms
+        .supported_schemes();
+    Ok(keys
+        .choose(&schemes, purpose, now, |_| true)
+        .ok_or(TlsError::NoKeys)?
+        .cert
+        .clone())
 }
 
 fn server_name(host: &str) -> Result<ServerName<'static>, TlsError> {
-    let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    let bare = host
+        .strip_prefix('[')
+        .and_then(|host| host.strip_suffix(']'))
+        .unwrap_or(host);
     ServerName::try_from(bare.to_owned()).map_err(|_| TlsError::Host(host.to_owned()))
 }
 
@@ -241,7 +303,10 @@ fn servers(options: &TlsOptions, provider: &CryptoProvider) -> Result<ServerVeri
         Some(store) => TrustStore::load(Some(store), provider)?,
         None => TrustStore::of_system(provider)?,
     };
-    Ok(ServerVerifier { trust, checks_host_name: options.checks_host_name })
+    Ok(ServerVerifier {
+        trust,
+        checks_host_name: options.checks_host_name,
+    })
 }
 
 fn client_config(options: &TlsOptions) -> Result<Arc<ClientConfig>, TlsError> {

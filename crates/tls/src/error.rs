@@ -71,7 +71,10 @@ pub enum TlsError {
 
 /// How the new certificates of a listener differ from the old ones.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages explain the variants and their fields")]
+#[expect(
+    missing_docs,
+    reason = "the messages explain the variants and their fields"
+)]
 pub enum NameChangeError {
     #[error("{new} keys instead of {old}")]
     KeyCount { old: usize, new: usize },

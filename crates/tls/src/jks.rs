@@ -23,7 +23,10 @@ const DIGEST_BYTES: usize = 20;
 
 /// An entry, as slices of the file. So a store never needs more memory than its file.
 enum Entry<'a> {
-    Key { protected: &'a [u8], chain: Vec<&'a [u8]> },
+    Key {
+        protected: &'a [u8],
+        chain: Vec<&'a [u8]>,
+    },
     Certificate(&'a [u8]),
 }
 
@@ -59,7 +62,9 @@ impl<'a> Input<'a> {
         if version > 1 {
             let kind = self.text()?;
             if !matches!(kind, b"X.509" | b"X509") {
-                return Err(JksError::UnknownCertificateType(String::from_utf8_lossy(kind).into_owned()));
+                return Err(JksError::UnknownCertificateType(
+                    String::from_utf8_lossy(kind).into_owned(),
+                ));
             }
         }
         self.block()
@@ -68,10 +73,15 @@ impl<'a> Input<'a> {
 
 /// Reads all entries. Checks the digest if there is a password, like Java.
 fn entries<'a>(bytes: &'a [u8], password: Option<&str>) -> Result<Vec<Entry<'a>>, StoreError> {
-    let (content, digest) = bytes.split_last_chunk::<DIGEST_BYTES>().ok_or(JksError::Truncated)?;
+    let (content, digest) = bytes
+        .split_last_chunk::<DIGEST_BYTES>()
+        .ok_or(JksError::Truncated)?;
     if let Some(password) = password {
-        let expected =
-            Sha1::new().chain_update(encoded(password)).chain_update(DIGEST_INPUT).chain_update(content).finalize();
+        let expected = Sha1::new()
+            .chain_update(encoded(password))
+            .chain_update(DIGEST_INPUT)
+            .chain_update(content)
+            .finalize();
         if expected[..] != digest[..] {
             return Err(StoreError::WrongPassword);
         }
@@ -92,7 +102,9 @@ fn entries<'a>(bytes: &'a [u8], password: Option<&str>) -> Result<Vec<Entry<'a>>
             1 => {
                 let protected = input.block()?;
                 let certificates = input.number()?;
-                let chain = (0..certificates).map(|_| input.certificate(version)).collect::<Result<_, JksError>>()?;
+                let chain = (0..certificates)
+                    .map(|_| input.certificate(version))
+                    .collect::<Result<_, JksError>>()?;
                 Entry::Key { protected, chain }
             }
             2 => Entry::Certificate(input.certificate(version)?),
@@ -113,20 +125,33 @@ pub(crate) fn keys(
     let mut keys = Vec::new();
     for entry in entries {
         if let Entry::Key { protected, chain } = entry {
-            let certificates = chain.into_iter().map(|bytes| CertificateDer::from(bytes.to_vec())).collect();
-            keys.push(KeyEntry { key: decrypt(protected, password)?, certificates });
+            let certificates = chain
+                .into_iter()
+                .map(|bytes| CertificateDer::from(bytes.to_vec()))
+                .collect();
+            keys.push(KeyEntry {
+                key: decrypt(protected, password)?,
+                certificates,
+            });
         }
     }
     Ok(keys)
 }
 
 /// The trusted certificates: those without a key, and the own certificate of each key.
-pub(crate) fn trusted(bytes: &[u8], password: Option<&str>) -> Result<Vec<CertificateDer<'static>>, StoreError> {
-    let certificates = entries(bytes, password)?.into_iter().filter_map(|entry| match entry {
-        Entry::Certificate(bytes) => Some(bytes),
-        Entry::Key { chain, .. } => chain.first().copied(),
-    });
-    Ok(certificates.map(|bytes| CertificateDer::from(bytes.to_vec())).collect())
+pub(crate) fn trusted(
+    bytes: &[u8],
+    password: Option<&str>,
+) -> Result<Vec<CertificateDer<'static>>, StoreError> {
+    let certificates = entries(bytes, password)?
+        .into_iter()
+        .filter_map(|entry| match entry {
+            Entry::Certificate(bytes) => Some(bytes),
+            Entry::Key { chain, .. } => chain.first().copied(),
+        });
+    Ok(certificates
+        .map(|bytes| CertificateDer::from(bytes.to_vec()))
+        .collect())
 }
 
 /// UTF-16, as Java keeps passwords.
@@ -135,21 +160,35 @@ fn encoded(password: &str) -> Vec<u8> {
 }
 
 fn decrypt(protected: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, JksError> {
-    let protected = EncryptedPrivateKeyInfo::from_der(protected).map_err(|_| JksError::MalformedKey)?;
+    let protected =
+        EncryptedPrivateKeyInfo::from_der(protected).map_err(|_| JksError::MalformedKey)?;
     if protected.encryption_algorithm.oid != KEY_PROTECTION {
         return Err(JksError::UnknownKeyProtection);
     }
     let encrypted = protected.encrypted_data.as_bytes();
-    let (salt, encrypted) = encrypted.split_first_chunk::<DIGEST_BYTES>().ok_or(JksError::MalformedKey)?;
-    let (encrypted, digest) = encrypted.split_last_chunk::<DIGEST_BYTES>().ok_or(JksError::MalformedKey)?;
+    let (salt, encrypted) = encrypted
+        .split_first_chunk::<DIGEST_BYTES>()
+        .ok_or(JksError::MalformedKey)?;
+    let (encrypted, digest) = encrypted
+        .split_last_chunk::<DIGEST_BYTES>()
+        .ok_or(JksError::MalformedKey)?;
     let password = encoded(password);
     let mut last: [u8; DIGEST_BYTES] = *salt;
     let mut key = Vec::with_capacity(encrypted.len());
     for block in encrypted.chunks(DIGEST_BYTES) {
-        last = Sha1::new().chain_update(&password).chain_update(last).finalize().into();
+        last = Sha1::new()
+            .chain_update(&password)
+            .chain_update(last)
+            .finalize()
+            .into();
         key.extend(block.iter().zip(last).map(|(byte, mask)| byte ^ mask));
     }
-    if Sha1::new().chain_update(&password).chain_update(&key).finalize()[..] != digest[..] {
+    if Sha1::new()
+        .chain_update(&password)
+        .chain_update(&key)
+        .finalize()[..]
+        != digest[..]
+    {
         return Err(JksError::WrongKeyPassword);
     }
     Ok(PrivatePkcs8KeyDer::from(key).into())

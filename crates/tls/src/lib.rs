@@ -39,7 +39,9 @@ mod verifiers;
 
 pub use acceptor::TlsAcceptor;
 pub use certified_hosts::CertifiedHosts;
-pub use endpoint::{ClientTls, ServerTls, check_client_certificate, check_server_certificate, try_handshake};
+pub use endpoint::{
+    ClientTls, ServerTls, check_client_certificate, check_server_certificate, try_handshake,
+};
 pub use error::{NameChangeError, TlsError};
 pub use options::{ClientAuth, NameChanges, Store, TlsOptions};
 pub use principal_rules::{MappingRuleError, PrincipalRules};

@@ -33,10 +33,14 @@ impl Store {
 impl fmt::Debug for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::File { path, .. } => f.debug_struct("File").field("path", path).finish_non_exhaustive(),
-            Self::Pem { certificates, .. } => {
-                f.debug_struct("Pem").field("certificates", certificates).finish_non_exhaustive()
-            }
+            Self::File { path, .. } => f
+                .debug_struct("File")
+                .field("path", path)
+                .finish_non_exhaustive(),
+            Self::Pem { certificates, .. } => f
+                .debug_struct("Pem")
+                .field("certificates", certificates)
+                .finish_non_exhaustive(),
         }
     }
 }

@@ -5,7 +5,9 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use pkcs8::EncryptedPrivateKeyInfoRef;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer};
+use rustls::pki_types::{
+    CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer,
+};
 
 use crate::pkcs12;
 use crate::store_error::PemError;
@@ -26,21 +28,29 @@ impl Section<'_> {
             return Err(PemError::OldEncryption);
         }
         let text: String = self.body.split_whitespace().collect();
-        STANDARD.decode(text).map_err(|error| PemError::MalformedSection(self.label.to_owned(), error.into()))
+        STANDARD
+            .decode(text)
+            .map_err(|error| PemError::MalformedSection(self.label.to_owned(), error.into()))
     }
 }
 
 pub(crate) fn is_pem(bytes: &[u8]) -> bool {
-    bytes.windows(BEGIN.len()).any(|window| window == BEGIN.as_bytes())
+    bytes
+        .windows(BEGIN.len())
+        .any(|window| window == BEGIN.as_bytes())
 }
 
 fn sections(text: &str) -> Result<Vec<Section<'_>>, PemError> {
     let mut sections = Vec::new();
     let mut rest = text;
     while let Some((_, after)) = rest.split_once(BEGIN) {
-        let (label, after) = after.split_once(DASHES).ok_or(PemError::UnterminatedLabel)?;
+        let (label, after) = after
+            .split_once(DASHES)
+            .ok_or(PemError::UnterminatedLabel)?;
         let end = format!("{DASHES}END {label}{DASHES}");
-        let (body, after) = after.split_once(&end).ok_or_else(|| PemError::UnterminatedSection(label.to_owned()))?;
+        let (body, after) = after
+            .split_once(&end)
+            .ok_or_else(|| PemError::UnterminatedSection(label.to_owned()))?;
         sections.push(Section { label, body });
         rest = after;
     }
@@ -50,20 +60,33 @@ fn sections(text: &str) -> Result<Vec<Section<'_>>, PemError> {
 /// All certificates, in order.
 pub(crate) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, PemError> {
     let sections = sections(text)?;
-    let certificates = sections.iter().filter(|section| matches!(section.label, "CERTIFICATE" | "X509 CERTIFICATE"));
-    let certificates: Vec<_> =
-        certificates.map(|section| section.bytes().map(CertificateDer::from)).collect::<Result<_, _>>()?;
-    if sections.iter().any(|section| section.label == "TRUSTED CERTIFICATE") {
+    let certificates = sections
+        .iter()
+        .filter(|section| matches!(section.label, "CERTIFICATE" | "X509 CERTIFICATE"));
+    let certificates: Vec<_> = certificates
+        .map(|section| section.bytes().map(CertificateDer::from))
+        .collect::<Result<_, _>>()?;
+    if sections
+        .iter()
+        .any(|section| section.label == "TRUSTED CERTIFICATE")
+    {
         if certificates.is_empty() {
             return Err(PemError::TrustSettings);
         }
-        tracing::warn!("a PEM store has certificates that are left out, because {}", PemError::TrustSettings);
+        tracing::warn!(
+            "a PEM store has certificates that are left out, because {}",
+            PemError::TrustSettings
+        );
     }
     Ok(certificates)
 }
 
 /// The private keys, each with all certificates.
-pub(crate) fn keys(key: &str, certificates: &str, password: Option<&str>) -> Result<Vec<KeyEntry>, PemError> {
+pub(crate) fn keys(
+    key: &str,
+    certificates: &str,
+    password: Option<&str>,
+) -> Result<Vec<KeyEntry>, PemError> {
     let certificates = self::certificates(certificates)?;
     let mut entries = Vec::new();
     for section in sections(key)? {
@@ -74,7 +97,10 @@ pub(crate) fn keys(key: &str, certificates: &str, password: Option<&str>) -> Res
             "ENCRYPTED PRIVATE KEY" => decrypt(&section.bytes()?, password)?,
             _ => continue,
         };
-        entries.push(KeyEntry { key, certificates: certificates.clone() });
+        entries.push(KeyEntry {
+            key,
+            certificates: certificates.clone(),
+        });
     }
     Ok(entries)
 }
@@ -84,12 +110,14 @@ fn decrypt(bytes: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static
     if pkcs12::has_encrypted(bytes) {
         return pkcs12::decrypt_key(bytes, password);
     }
-    let encrypted =
-        EncryptedPrivateKeyInfoRef::try_from(bytes).map_err(|error| PemError::MalformedKey(error.into()))?;
+    let encrypted = EncryptedPrivateKeyInfoRef::try_from(bytes)
+        .map_err(|error| PemError::MalformedKey(error.into()))?;
     if encrypted.encryption_algorithm.pbes2().is_none() {
         return Err(PemError::OldEncryption);
     }
-    let key = encrypted.decrypt(password).map_err(|error| PemError::Decryption(error.into()))?;
+    let key = encrypted
+        .decrypt(password)
+        .map_err(|error| PemError::Decryption(error.into()))?;
     Ok(PrivatePkcs8KeyDer::from(key.as_bytes().to_vec()).into())
 }
 
@@ -99,7 +127,10 @@ mod tests {
 
     #[test]
     fn line_breaks_and_text_between_sections_do_not_matter() {
-        let expected = [CertificateDer::from(vec![1, 2, 3]), CertificateDer::from(vec![4, 5, 6])];
+        let expected = [
+            CertificateDer::from(vec![1, 2, 3]),
+            CertificateDer::from(vec![4, 5, 6]),
+        ];
         for text in [
             "-----BEGIN CERTIFICATE-----\nAQID\n-----END CERTIFICATE-----\n-----BEGIN CERTIFICATE-----\r\nBA\r\nUG\r\n-----END CERTIFICATE-----",
             "-----BEGIN CERTIFICATE----- AQID -----END CERTIFICATE----- -----BEGIN CERTIFICATE-----BAUG-----END CERTIFICATE-----",
@@ -113,17 +144,31 @@ mod tests {
     #[test]
     fn damage_is_reported() {
         for (text, reason) in [
-            ("-----BEGIN CERTIFICATE-----\nAQID\n", "CERTIFICATE has no end"),
-            ("-----BEGIN CERTIFICATE-----\nAQI\n-----END CERTIFICATE-----", "malformed CERTIFICATE"),
+            (
+                "-----BEGIN CERTIFICATE-----\nAQID\n",
+                "CERTIFICATE has no end",
+            ),
+            (
+                "-----BEGIN CERTIFICATE-----\nAQI\n-----END CERTIFICATE-----",
+                "malformed CERTIFICATE",
+            ),
             (
                 "-----BEGIN TRUSTED CERTIFICATE-----AQID-----END TRUSTED CERTIFICATE-----",
                 "sections TRUSTED CERTIFICATE",
             ),
             ("-----BEGIN ", "a section has no end"),
         ] {
-            assert!(certificates(text).unwrap_err().to_string().contains(reason), "{text}");
+            assert!(
+                certificates(text).unwrap_err().to_string().contains(reason),
+                "{text}"
+            );
         }
         let old = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\nAQID\n-----END RSA PRIVATE KEY-----";
-        assert!(keys(old, "", None).unwrap_err().to_string().contains("openssl pkcs8 -topk8"));
+        assert!(
+            keys(old, "", None)
+                .unwrap_err()
+                .to_string()
+                .contains("openssl pkcs8 -topk8")
+        );
     }
 }

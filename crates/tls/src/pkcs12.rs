@@ -14,14 +14,20 @@ use crate::ber::{self, Data};
 use crate::store_error::{PemError, Pkcs12Error, StoreError};
 use crate::stores::KeyEntry;
 
-fn open(bytes: &[u8], password: Option<&str>, key_password: Option<&str>) -> Result<Pkcs12Archive, StoreError> {
+fn open(
+    bytes: &[u8],
+    password: Option<&str>,
+    key_password: Option<&str>,
+) -> Result<Pkcs12Archive, StoreError> {
     read(bytes, password.unwrap_or_default(), key_password).map_err(|error| match error {
         Error::MacError(_) if password.is_none() => Pkcs12Error::NoPassword.into(),
         Error::MacError(_) => StoreError::WrongPassword,
         Error::Pkcs5Error(_) | Error::UnpadError | Error::InvalidPrivateKey => {
             Pkcs12Error::Decryption(error.into()).into()
         }
-        Error::UnsupportedEncryptionScheme | Error::UnsupportedMacAlgorithm => Pkcs12Error::UnsupportedAlgorithm.into(),
+        Error::UnsupportedEncryptionScheme | Error::UnsupportedMacAlgorithm => {
+            Pkcs12Error::UnsupportedAlgorithm.into()
+        }
         error => Pkcs12Error::Malformed(error.into()).into(),
     })
 }
@@ -34,8 +40,12 @@ fn read(bytes: &[u8], password: &str, key_password: Option<&str>) -> Result<Pkcs
     match Pkcs12Archive::from_pkcs12(&store, password) {
         // Only these two things can cause such an error before the MAC has been verified. For one key in 256, a wrong
         // password gives a valid padding, and so an invalid key.
-        Err(Error::DerError(_) | Error::Pkcs5Error(_) | Error::UnpadError | Error::InvalidPrivateKey)
-            if Pfx::from_der(&store).is_ok() && BmpString::from_utf8(password).is_ok() => {}
+        Err(
+            Error::DerError(_)
+            | Error::Pkcs5Error(_)
+            | Error::UnpadError
+            | Error::InvalidPrivateKey,
+        ) if Pfx::from_der(&store).is_ok() && BmpString::from_utf8(password).is_ok() => {}
         result => return result,
     }
     let store = Pfx::from_der(&ber::to_der(&store, Data::Rewritten).ok_or(Error::InvalidData)?)?;
@@ -48,7 +58,9 @@ fn read(bytes: &[u8], password: &str, key_password: Option<&str>) -> Result<Pkcs
             .map_err(|error| match error {
                 // A wrong password that happens to give a valid padding gives malformed content. An unknown OID is a
                 // cipher's.
-                Error::DerError(cause) if is_encrypted && !matches!(cause.kind(), ErrorKind::OidUnknown { .. }) => {
+                Error::DerError(cause)
+                    if is_encrypted && !matches!(cause.kind(), ErrorKind::OidUnknown { .. }) =>
+                {
                     Error::Pkcs5Error(cause.to_string())
                 }
                 error => error,
@@ -61,11 +73,19 @@ fn read(bytes: &[u8], password: &str, key_password: Option<&str>) -> Result<Pkcs
 
 /// A store with one part, and without a MAC.
 fn store_of(part: ContentInfo) -> der::Result<Vec<u8>> {
-    Pfx { version: Version::V3, auth_safe: data(&vec![part])?, mac_data: None }.to_der()
+    Pfx {
+        version: Version::V3,
+        auth_safe: data(&vec![part])?,
+        mac_data: None,
+    }
+    .to_der()
 }
 
 fn data(content: &impl Encode) -> der::Result<ContentInfo> {
-    Ok(ContentInfo { content_type: ber::DATA, content: Any::encode_from(&OctetString::new(content.to_der()?)?)? })
+    Ok(ContentInfo {
+        content_type: ber::DATA,
+        content: Any::encode_from(&OctetString::new(content.to_der()?)?)?,
+    })
 }
 
 fn certificate(bag: &CertificateBag) -> CertificateDer<'static> {
@@ -81,8 +101,10 @@ pub(crate) fn keys(
     let archive = open(bytes, password.or(key_password), key_password)?;
     let entry = |key: &p12_keystore::PrivateKeyBag| {
         let id = key.local_key_id.as_ref().map(AsRef::as_ref);
-        let (own, others): (Vec<_>, Vec<_>) =
-            archive.certs.iter().partition(|bag| id.is_some() && bag.local_key_id.as_deref() == id);
+        let (own, others): (Vec<_>, Vec<_>) = archive
+            .certs
+            .iter()
+            .partition(|bag| id.is_some() && bag.local_key_id.as_deref() == id);
         KeyEntry {
             key: PrivatePkcs8KeyDer::from(key.key.as_der().to_vec()).into(),
             certificates: own.into_iter().chain(others).map(certificate).collect(),
@@ -93,13 +115,26 @@ pub(crate) fn keys(
 
 /// The certificates that Java's tools have marked as trusted, and the own certificate of each key. OpenSSL marks none.
 /// So if neither exists, all certificates are trusted.
-pub(crate) fn trusted(bytes: &[u8], password: Option<&str>) -> Result<Vec<CertificateDer<'static>>, StoreError> {
+pub(crate) fn trusted(
+    bytes: &[u8],
+    password: Option<&str>,
+) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     let archive = open(bytes, password, None)?;
     let is_own = |bag: &CertificateBag| {
-        let mut ids = archive.keys.iter().filter_map(|key| key.local_key_id.as_ref());
-        bag.local_key_id.as_deref().is_some_and(|id| ids.any(|key| key.as_ref() == id))
+        let mut ids = archive
+            .keys
+            .iter()
+            .filter_map(|key| key.local_key_id.as_ref());
+        bag.local_key_id
+            .as_deref()
+            .is_some_and(|id| ids.any(|key| key.as_ref() == id))
     };
-    let marked: Vec<_> = archive.certs.iter().filter(|bag| bag.trusted || is_own(bag)).map(certificate).collect();
+    let marked: Vec<_> = archive
+        .certs
+        .iter()
+        .filter(|bag| bag.trusted || is_own(bag))
+        .map(certificate)
+        .collect();
     if marked.is_empty() && archive.keys.is_empty() {
         return Ok(archive.certs.iter().map(certificate).collect());
     }
@@ -110,14 +145,25 @@ pub(crate) fn trusted(bytes: &[u8], password: Option<&str>) -> Result<Vec<Certif
 /// because Java has long been unable to read the default of OpenSSL.
 pub(crate) fn has_encrypted(key: &[u8]) -> bool {
     const SCHEMES: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.1");
-    EncryptedPrivateKeyInfo::from_der(key).is_ok_and(|key| key.encryption_algorithm.oid.parent() == Some(SCHEMES))
+    EncryptedPrivateKeyInfo::from_der(key)
+        .is_ok_and(|key| key.encryption_algorithm.oid.parent() == Some(SCHEMES))
 }
 
 /// Decrypts such a key. The library does so only within a store, so this builds one around it.
 pub(crate) fn decrypt_key(key: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, PemError> {
-    let bag = SafeBag { bag_id: pkcs12::PKCS_12_PKCS8_KEY_BAG_OID, bag_value: key.to_vec(), bag_attributes: None };
-    let store = data(&vec![bag]).and_then(store_of).map_err(|error| PemError::Decryption(error.into()))?;
-    let archive = Pkcs12Archive::from_pkcs12(&store, password).map_err(|error| PemError::Decryption(error.into()))?;
-    let key = archive.keys.first().ok_or_else(|| PemError::Decryption("it is not a private key".into()))?;
+    let bag = SafeBag {
+        bag_id: pkcs12::PKCS_12_PKCS8_KEY_BAG_OID,
+        bag_value: key.to_vec(),
+        bag_attributes: None,
+    };
+    let store = data(&vec![bag])
+        .and_then(store_of)
+        .map_err(|error| PemError::Decryption(error.into()))?;
+    let archive = Pkcs12Archive::from_pkcs12(&store, password)
+        .map_err(|error| PemError::Decryption(error.into()))?;
+    let key = archive
+        .keys
+        .first()
+        .ok_or_else(|| PemError::Decryption("it is not a private key".into()))?;
     Ok(PrivatePkcs8KeyDer::from(key.key.as_der().to_vec()).into())
 }

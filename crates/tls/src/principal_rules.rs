@@ -63,7 +63,10 @@ impl PrincipalRules {
         let mut parsed = Vec::new();
         let mut rest = rules.trim();
         while !rest.is_empty() {
-            let invalid = |reason| TlsError::Rule { rules: rest.to_owned(), reason };
+            let invalid = |reason| TlsError::Rule {
+                rules: rest.to_owned(),
+                reason,
+            };
             let after = if rest.starts_with(',') {
                 rest
             } else if let Some(after) = rest.strip_prefix("DEFAULT") {
@@ -99,7 +102,9 @@ impl PrincipalRules {
     #[must_use]
     pub fn apply(&self, distinguished_name: &str) -> Option<String> {
         for rule in &self.0 {
-            let Rule::Replace(replacement) = rule else { return Some(distinguished_name.to_owned()) };
+            let Rule::Replace(replacement) = rule else {
+                return Some(distinguished_name.to_owned());
+            };
             // A pattern that takes too long might have matched. So no later rule may decide.
             if replacement.filter.matches_whole(distinguished_name)? {
                 return replacement.apply(distinguished_name);
@@ -123,7 +128,11 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
 impl Replacement {
     fn new(pattern: &str, replacement: &str, case: Case) -> Result<Self, MappingRuleError> {
         let filter = JavaPattern::new(pattern).map_err(SubstitutionError::from)?;
-        Ok(Self { filter, substitution: Substitution::new(pattern, replacement, UnknownGroups::AreText)?, case })
+        Ok(Self {
+            filter,
+            substitution: Substitution::new(pattern, replacement, UnknownGroups::AreText)?,
+            case,
+        })
     }
 
     fn apply(&self, name: &str) -> Option<String> {

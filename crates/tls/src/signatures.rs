@@ -42,7 +42,10 @@ pub(crate) fn verify(
     if *algorithm != certificate.signature_algorithm {
         return Err(SignatureError::Invalid);
     }
-    let (message, signature) = (certificate.tbs_certificate.as_ref(), &*certificate.signature_value.data);
+    let (message, signature) = (
+        certificate.tbs_certificate.as_ref(),
+        &*certificate.signature_value.data,
+    );
     let unsupported = || {
         SignatureError::Unsupported(format!(
             "{} with {} is not supported",
@@ -59,29 +62,62 @@ pub(crate) fn verify(
             && Some(usual.signature_alg_id().as_ref()) == signature_id.as_deref()
     });
     let is_valid = match usual {
-        Some(usual) => Some(usual.verify_signature(&key.subject_public_key.data, message, signature).is_ok()),
-        None if algorithm.algorithm == ids::OID_SIG_ECDSA_WITH_SHA512 => is_ecdsa_sha512(key, message, signature),
-        None if algorithm.algorithm == ids::OID_PKCS1_RSASSAPSS => is_rsa_pss(key, algorithm, message, signature),
+        Some(usual) => Some(
+            usual
+                .verify_signature(&key.subject_public_key.data, message, signature)
+                .is_ok(),
+        ),
+        None if algorithm.algorithm == ids::OID_SIG_ECDSA_WITH_SHA512 => {
+            is_ecdsa_sha512(key, message, signature)
+        }
+        None if algorithm.algorithm == ids::OID_PKCS1_RSASSAPSS => {
+            is_rsa_pss(key, algorithm, message, signature)
+        }
         None => None,
     };
-    if is_valid.ok_or_else(unsupported)? { Ok(()) } else { Err(SignatureError::Invalid) }
+    if is_valid.ok_or_else(unsupported)? {
+        Ok(())
+    } else {
+        Err(SignatureError::Invalid)
+    }
 }
 
 /// The form by which rustls identifies an algorithm.
 fn encoded(algorithm: &AlgorithmIdentifier<'_>) -> Option<Vec<u8>> {
-    let parameters = algorithm.parameters.as_ref().map(ToDer::to_der_vec).transpose().ok()?;
-    Some([algorithm.algorithm.to_der_vec().ok()?, parameters.unwrap_or_default()].concat())
+    let parameters = algorithm
+        .parameters
+        .as_ref()
+        .map(ToDer::to_der_vec)
+        .transpose()
+        .ok()?;
+    Some(
+        [
+            algorithm.algorithm.to_der_vec().ok()?,
+            parameters.unwrap_or_default(),
+        ]
+        .concat(),
+    )
 }
 
 /// Whether the signature is valid. `None` for another kind of key.
-fn is_ecdsa_sha512(key: &SubjectPublicKeyInfo<'_>, message: &[u8], signature: &[u8]) -> Option<bool> {
-    let (curve, point, digest) = (curve(key)?, &*key.subject_public_key.data, Sha512::digest(message));
+fn is_ecdsa_sha512(
+    key: &SubjectPublicKeyInfo<'_>,
+    message: &[u8],
+    signature: &[u8],
+) -> Option<bool> {
+    let (curve, point, digest) = (
+        curve(key)?,
+        &*key.subject_public_key.data,
+        Sha512::digest(message),
+    );
     let verified = if curve == ids::OID_EC_P256 {
-        p256::ecdsa::VerifyingKey::from_sec1_bytes(point)
-            .and_then(|key| key.verify_prehash(&digest, &p256::ecdsa::Signature::from_der(signature)?))
+        p256::ecdsa::VerifyingKey::from_sec1_bytes(point).and_then(|key| {
+            key.verify_prehash(&digest, &p256::ecdsa::Signature::from_der(signature)?)
+        })
     } else if curve == ids::OID_NIST_EC_P384 {
-        p384::ecdsa::VerifyingKey::from_sec1_bytes(point)
-            .and_then(|key| key.verify_prehash(&digest, &p384::ecdsa::Signature::from_der(signature)?))
+        p384::ecdsa::VerifyingKey::from_sec1_bytes(point).and_then(|key| {
+            key.verify_prehash(&digest, &p384::ecdsa::Signature::from_der(signature)?)
+        })
     } else {
         return None;
     };
@@ -95,9 +131,16 @@ fn is_rsa_pss(
     message: &[u8],
     signature: &[u8],
 ) -> Option<bool> {
-    fn with<D: Digest + FixedOutputReset>(key: rsa::PublicKey, salt: usize, message: &[u8], signature: &[u8]) -> bool {
+    fn with<D: Digest + FixedOutputReset>(
+        key: rsa::PublicKey,
+        salt: usize,
+        message: &[u8],
+        signature: &[u8],
+    ) -> bool {
         let key = pss::VerifyingKey::<D>::new_with_salt_len(key, salt);
-        pss::Signature::try_from(signature).and_then(|it| key.verify_prehash(&D::digest(message), &it)).is_ok()
+        pss::Signature::try_from(signature)
+            .and_then(|it| key.verify_prehash(&D::digest(message), &it))
+            .is_ok()
     }
     let (digest, salt_bytes) = pss_parameters(algorithm)?;
     // A key that is only for PSS may prescribe the digest, and the least length of the salt.
@@ -108,11 +151,14 @@ fn is_rsa_pss(
         }
     }
     let numbers = rsa_numbers(key)?;
-    let [modulus, exponent] =
-        [numbers.modulus, numbers.exponent].map(|number| BoxedUint::from_be_slice_vartime(significant(number)));
+    let [modulus, exponent] = [numbers.modulus, numbers.exponent]
+        .map(|number| BoxedUint::from_be_slice_vartime(significant(number)));
     let key = rsa::PublicKey::new(modulus, exponent).ok()?;
     let verifiers = [
-        (ids::OID_NIST_HASH_SHA256, with::<Sha256> as fn(rsa::PublicKey, usize, &[u8], &[u8]) -> bool),
+        (
+            ids::OID_NIST_HASH_SHA256,
+            with::<Sha256> as fn(rsa::PublicKey, usize, &[u8], &[u8]) -> bool,
+        ),
         (ids::OID_NIST_HASH_SHA384, with::<Sha384>),
         (ids::OID_NIST_HASH_SHA512, with::<Sha512>),
     ];
@@ -124,19 +170,31 @@ fn is_rsa_pss(
 fn pss_parameters(algorithm: &AlgorithmIdentifier<'_>) -> Option<(Oid<'static>, usize)> {
     const MGF1: &str = "1.2.840.113549.1.1.8";
     let parameters = RsaSsaPssParams::try_from(algorithm.parameters.as_ref()?).ok()?;
-    let (digest, mask) = (parameters.hash_algorithm_oid().to_owned(), parameters.mask_gen_algorithm().ok()?);
-    let is_usual = mask.mgf.to_id_string() == MGF1 && mask.hash == digest && parameters.trailer_field() == 1;
+    let (digest, mask) = (
+        parameters.hash_algorithm_oid().to_owned(),
+        parameters.mask_gen_algorithm().ok()?,
+    );
+    let is_usual =
+        mask.mgf.to_id_string() == MGF1 && mask.hash == digest && parameters.trailer_field() == 1;
     is_usual.then_some((digest, parameters.salt_length() as usize))
 }
 
 fn curve<'a>(key: &SubjectPublicKeyInfo<'a>) -> Option<Oid<'a>> {
     let parameters = key.algorithm.parameters.as_ref();
-    parameters.filter(|_| key.algorithm.algorithm == ids::OID_KEY_TYPE_EC_PUBLIC_KEY)?.clone().oid().ok()
+    parameters
+        .filter(|_| key.algorithm.algorithm == ids::OID_KEY_TYPE_EC_PUBLIC_KEY)?
+        .clone()
+        .oid()
+        .ok()
 }
 
 fn rsa_numbers<'a>(key: &'a SubjectPublicKeyInfo<'_>) -> Option<RSAPublicKey<'a>> {
-    let is_rsa = [ids::OID_PKCS1_RSAENCRYPTION, ids::OID_PKCS1_RSASSAPSS].contains(&key.algorithm.algorithm);
-    RSAPublicKey::from_der(&key.subject_public_key.data).ok().filter(|_| is_rsa).map(|(_, numbers)| numbers)
+    let is_rsa =
+        [ids::OID_PKCS1_RSAENCRYPTION, ids::OID_PKCS1_RSASSAPSS].contains(&key.algorithm.algorithm);
+    RSAPublicKey::from_der(&key.subject_public_key.data)
+        .ok()
+        .filter(|_| is_rsa)
+        .map(|(_, numbers)| numbers)
 }
 
 /// A big-endian number without leading zeros.
@@ -146,7 +204,12 @@ fn significant(number: &[u8]) -> &[u8] {
 
 fn rsa_bits(key: &SubjectPublicKeyInfo<'_>) -> Option<usize> {
     let modulus = significant(rsa_numbers(key)?.modulus);
-    Some(modulus.len() * 8 - modulus.first().map_or(0, |byte| byte.leading_zeros() as usize))
+    Some(
+        modulus.len() * 8
+            - modulus
+                .first()
+                .map_or(0, |byte| byte.leading_zeros() as usize),
+    )
 }
 
 /// Whether this is an RSA key that is too small or too large. The library would only say that its signatures are wrong.
@@ -158,10 +221,14 @@ pub(crate) fn has_unsupported_size(key: &SubjectPublicKeyInfo<'_>) -> bool {
 pub(crate) fn describe_key(key: &SubjectPublicKeyInfo<'_>) -> String {
     let kind = &key.algorithm.algorithm;
     match (rsa_bits(key), curve(key)) {
-        (Some(bits), _) if *kind == ids::OID_PKCS1_RSASSAPSS => format!("an RSASSA-PSS key with {bits} bits"),
+        (Some(bits), _) if *kind == ids::OID_PKCS1_RSASSAPSS => {
+            format!("an RSASSA-PSS key with {bits} bits")
+        }
         (Some(bits), _) => format!("an RSA key with {bits} bits"),
         (_, Some(curve)) => format!("an EC key on the curve {}", name(&curve)),
-        _ if *kind == ids::OID_KEY_TYPE_DSA => "a DSA key (the default of keytool before Java 14)".to_owned(),
+        _ if *kind == ids::OID_KEY_TYPE_DSA => {
+            "a DSA key (the default of keytool before Java 14)".to_owned()
+        }
         _ => format!("a key of the kind {}", name(kind)),
     }
 }

@@ -42,12 +42,22 @@ impl SigningKey {
     /// # Errors
     /// If there is none, or the password does not fit.
     pub fn from_pem(text: &str, password: Option<&str>) -> Result<Self, SigningError> {
-        let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || byte.is_ascii_whitespace() || b"+/=".contains(&byte);
+        let is_base64 = |byte: u8| {
+            byte.is_ascii_alphanumeric() || byte.is_ascii_whitespace() || b"+/=".contains(&byte)
+        };
         let is_bare = !text.trim().is_empty() && text.bytes().all(is_base64);
-        let label = if password.is_some() { "ENCRYPTED PRIVATE KEY" } else { "PRIVATE KEY" };
+        let label = if password.is_some() {
+            "ENCRYPTED PRIVATE KEY"
+        } else {
+            "PRIVATE KEY"
+        };
         let framed = is_bare.then(|| format!("-----BEGIN {label}-----{text}-----END {label}-----"));
-        let first = pem::keys(framed.as_deref().unwrap_or(text), "", password)?.into_iter().next();
-        first.map(|entry| Self(entry.key)).ok_or(SigningError::NoKey)
+        let first = pem::keys(framed.as_deref().unwrap_or(text), "", password)?
+            .into_iter()
+            .next();
+        first
+            .map(|entry| Self(entry.key))
+            .ok_or(SigningError::NoKey)
     }
 
     /// Signs with RSA, the padding of PKCS1 and SHA-256.
@@ -55,9 +65,12 @@ impl SigningKey {
     /// # Errors
     /// [`SigningError::NotRsa`]
     pub fn sign_rs256(&self, message: &[u8]) -> Result<Vec<u8>, SigningError> {
-        let signer =
-            any_supported_type(&self.0).ok().and_then(|key| key.choose_scheme(&[SignatureScheme::RSA_PKCS1_SHA256]));
-        signer.and_then(|signer| signer.sign(message).ok()).ok_or(SigningError::NotRsa)
+        let signer = any_supported_type(&self.0)
+            .ok()
+            .and_then(|key| key.choose_scheme(&[SignatureScheme::RSA_PKCS1_SHA256]));
+        signer
+            .and_then(|signer| signer.sign(message).ok())
+            .ok_or(SigningError::NotRsa)
     }
 
     /// Signs with ECDSA and SHA-256. The result is two numbers of 32 bytes each, as in JSON Web Signatures.
@@ -65,7 +78,8 @@ impl SigningKey {
     /// # Errors
     /// [`SigningError::NotP256`]
     pub fn sign_es256(&self, message: &[u8]) -> Result<Vec<u8>, SigningError> {
-        let signature: p256::ecdsa::Signature = self.p256().ok_or(SigningError::NotP256)?.sign(message);
+        let signature: p256::ecdsa::Signature =
+            self.p256().ok_or(SigningError::NotP256)?.sign(message);
         Ok(signature.to_bytes().to_vec())
     }
 
@@ -74,7 +88,10 @@ impl SigningKey {
         let (curve, key) = match &self.0 {
             PrivateKeyDer::Pkcs8(key) => {
                 let info = PrivateKeyInfoRef::from_der(key.secret_pkcs8_der()).ok()?;
-                (info.algorithm.parameters_oid().ok()?, EcPrivateKey::from_der(info.private_key.as_bytes()).ok()?)
+                (
+                    info.algorithm.parameters_oid().ok()?,
+                    EcPrivateKey::from_der(info.private_key.as_bytes()).ok()?,
+                )
             }
             PrivateKeyDer::Sec1(key) => {
                 let key = EcPrivateKey::from_der(key.secret_sec1_der()).ok()?;
@@ -82,6 +99,8 @@ impl SigningKey {
             }
             _ => return None,
         };
-        p256::ecdsa::SigningKey::from_slice(key.private_key).ok().filter(|_| curve == P_256)
+        p256::ecdsa::SigningKey::from_slice(key.private_key)
+            .ok()
+            .filter(|_| curve == P_256)
     }
 }

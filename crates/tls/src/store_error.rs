@@ -85,7 +85,9 @@ pub enum Pkcs12Error {
     #[error("a PKCS12 store needs a password")]
     NoPassword,
     /// A part of the store cannot be decrypted.
-    #[error("cannot decrypt the PKCS12 store; the password of the store or of its key may be wrong: {0}")]
+    #[error(
+        "cannot decrypt the PKCS12 store; the password of the store or of its key may be wrong: {0}"
+    )]
     Decryption(Cause),
     /// The store is protected with an unusual algorithm.
     #[error(
@@ -116,7 +118,9 @@ pub enum PemError {
     )]
     TrustSettings,
     /// A key is encrypted neither with PBES2 nor with a scheme of PKCS12.
-    #[error("the private key is encrypted in an old format; convert it with `openssl pkcs8 -topk8`")]
+    #[error(
+        "the private key is encrypted in an old format; convert it with `openssl pkcs8 -topk8`"
+    )]
     OldEncryption,
     /// A key is encrypted, and no password was given.
     #[error("the private key is encrypted, but no password is set")]

@@ -52,12 +52,17 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     /// A dynamic setting can name any file, also one without an end. A system's certificates take 200 KB.
     const BYTES_MAX: u64 = 16 << 20;
     let mut bytes = Vec::new();
-    let error = match std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes)) {
+    let error = match std::fs::File::open(path)
+        .and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes))
+    {
         Ok(count) if (count as u64) < BYTES_MAX => return Ok(bytes),
         Ok(_) => ErrorKind::FileTooLarge.into(),
         Err(error) => error,
     };
-    Err(TlsError::Unreadable { path: path.to_owned(), error })
+    Err(TlsError::Unreadable {
+        path: path.to_owned(),
+        error,
+    })
 }
 
 /// An error that names the store.
@@ -70,7 +75,11 @@ pub(crate) fn bad(store: &Store, reason: StoreError) -> TlsError {
 }
 
 /// Refuses an empty store.
-fn non_empty<T>(store: &Store, content: Result<Vec<T>, StoreError>, missing: StoreError) -> Result<Vec<T>, TlsError> {
+fn non_empty<T>(
+    store: &Store,
+    content: Result<Vec<T>, StoreError>,
+    missing: StoreError,
+) -> Result<Vec<T>, TlsError> {
     match content {
         Ok(content) if content.is_empty() => Err(bad(store, missing)),
         other => other.map_err(|reason| bad(store, reason)),
@@ -81,9 +90,12 @@ fn non_empty<T>(store: &Store, content: Result<Vec<T>, StoreError>, missing: Sto
 pub(crate) fn keys(store: &Store, key_password: Option<&str>) -> Result<Vec<KeyEntry>, TlsError> {
     let keys = match store {
         Store::File { path, password } if path.is_dir() => {
-            let text = |name| read(&path.join(name)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+            let text = |name| {
+                read(&path.join(name)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+            };
             let [key, certificates] = Store::FILES_IN_FOLDER.map(text);
-            pem::keys(&key?, &certificates?, key_password.or(password.as_deref())).map_err(StoreError::Pem)
+            pem::keys(&key?, &certificates?, key_password.or(password.as_deref()))
+                .map_err(StoreError::Pem)
         }
         Store::File { path, password } => {
             let bytes = read(path)?;
@@ -91,12 +103,17 @@ pub(crate) fn keys(store: &Store, key_password: Option<&str>) -> Result<Vec<KeyE
             Format::of(&bytes).and_then(|format| match format {
                 Format::Jks => jks::keys(&bytes, password, key_password),
                 Format::Pkcs12 => pkcs12::keys(&bytes, password, key_password),
-                Format::Pem(text) => pem::keys(&text, &text, key_password.or(password)).map_err(StoreError::Pem),
+                Format::Pem(text) => {
+                    pem::keys(&text, &text, key_password.or(password)).map_err(StoreError::Pem)
+                }
             })
         }
-        Store::Pem { certificates, key } => {
-            pem::keys(key.as_deref().unwrap_or_default(), certificates, key_password).map_err(StoreError::Pem)
-        }
+        Store::Pem { certificates, key } => pem::keys(
+            key.as_deref().unwrap_or_default(),
+            certificates,
+            key_password,
+        )
+        .map_err(StoreError::Pem),
     };
     non_empty(store, keys, StoreError::NoPrivateKey)
 }

@@ -66,7 +66,10 @@ pub(crate) struct TlsStream {
 
 impl fmt::Debug for TlsStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TlsStream").field("stream", &self.stream).field("stage", &self.stage).finish_non_exhaustive()
+        f.debug_struct("TlsStream")
+            .field("stream", &self.stream)
+            .field("stage", &self.stage)
+            .finish_non_exhaustive()
     }
 }
 
@@ -134,9 +137,11 @@ impl TlsStream {
         let name = distinguished_name::text(certificate.subject());
         match &self.rules {
             None => Ok(name),
-            Some(rules) => rules
-                .apply(&name)
-                .ok_or_else(|| invalid(format!("no rule in ssl.principal.mapping.rules matches {name}"))),
+            Some(rules) => rules.apply(&name).ok_or_else(|| {
+                invalid(format!(
+                    "no rule in ssl.principal.mapping.rules matches {name}"
+                ))
+            }),
         }
     }
 
@@ -146,9 +151,17 @@ impl TlsStream {
     }
 
     /// Ready when everything encrypted is sent.
-    fn poll_flush(&mut self, context: &mut Context<'_>, following: WriteHint) -> Poll<io::Result<()>> {
+    fn poll_flush(
+        &mut self,
+        context: &mut Context<'_>,
+        following: WriteHint,
+    ) -> Poll<io::Result<()>> {
         while self.connection.wants_write() {
-            let mut sending = StreamWriter { stream: self.stream.as_mut(), context, following };
+            let mut sending = StreamWriter {
+                stream: self.stream.as_mut(),
+                context,
+                following,
+            };
             match self.connection.write_tls(&mut sending) {
                 Ok(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 Ok(_) => {}
@@ -168,8 +181,14 @@ impl TlsStream {
     }
 
     /// Receives bytes, about as many as are needed to decrypt `wanted_bytes`. Returns their number, 0 at the end.
-    fn poll_receive(&mut self, context: &mut Context<'_>, wanted_bytes: usize) -> Poll<io::Result<usize>> {
-        let limit = wanted_bytes.saturating_add(OVERHEAD_BYTES).clamp(RECEIVED_BYTES_MIN, RECEIVED_BYTES_MAX);
+    fn poll_receive(
+        &mut self,
+        context: &mut Context<'_>,
+        wanted_bytes: usize,
+    ) -> Poll<io::Result<usize>> {
+        let limit = wanted_bytes
+            .saturating_add(OVERHEAD_BYTES)
+            .clamp(RECEIVED_BYTES_MIN, RECEIVED_BYTES_MAX);
         self.received.reserve(limit);
         let result = self.stream.poll_read(context, &mut self.received, limit);
         if result.is_pending() && self.received.is_empty() {
@@ -225,14 +244,25 @@ impl TlsStream {
             }
             if self.received.is_empty() && ready!(self.poll_receive(context, 0))? == 0 {
                 return Poll::Ready(Err(if self.has_received {
-                    io::Error::new(io::ErrorKind::UnexpectedEof, "the peer closed the connection in the middle of it")
+                    io::Error::new(
+                        io::ErrorKind::UnexpectedEof,
+                        "the peer closed the connection in the middle of it",
+                    )
                 } else {
                     io::ErrorKind::ConnectionReset.into()
                 }));
             }
-            if !self.has_received && !self.received.first().is_some_and(|first| FIRST_BYTES.contains(first)) {
+            if !self.has_received
+                && !self
+                    .received
+                    .first()
+                    .is_some_and(|first| FIRST_BYTES.contains(first))
+            {
                 // An alert could be taken for the size of a response.
-                return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, "the peer does not speak TLS")));
+                return Poll::Ready(Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "the peer does not speak TLS",
+                )));
             }
             self.has_received = true;
             if let Err(error) = self.decrypt() {
@@ -260,7 +290,11 @@ impl TlsStream {
             IoSlice::advance_slices(&mut rest, skipped);
             writer.write_vectored(rest)?
         };
-        if encrypted_bytes == 0 { Err(io::ErrorKind::WriteZero.into()) } else { Ok(encrypted_bytes) }
+        if encrypted_bytes == 0 {
+            Err(io::ErrorKind::WriteZero.into())
+        } else {
+            Ok(encrypted_bytes)
+        }
     }
 }
 
@@ -292,7 +326,10 @@ impl ByteStream for TlsStream {
             Stage::Handshake => {}
             Stage::Open => return Poll::Ready(Ok(())),
             Stage::Failed(reason) => {
-                return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, reason.clone())));
+                return Poll::Ready(Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    reason.clone(),
+                )));
             }
         }
         let mut result = ready!(self.poll_handshake(context));
@@ -324,7 +361,12 @@ impl ByteStream for TlsStream {
         self.stream.poll_readable(context)
     }
 
-    fn poll_read(&mut self, context: &mut Context<'_>, buffer: &mut BytesMut, limit: usize) -> Poll<io::Result<usize>> {
+    fn poll_read(
+        &mut self,
+        context: &mut Context<'_>,
+        buffer: &mut BytesMut,
+        limit: usize,
+    ) -> Poll<io::Result<usize>> {
         ready!(self.poll_established(context))?;
         let mut count = 0;
         while count < limit {
@@ -392,7 +434,10 @@ impl ByteStream for TlsStream {
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_established(context))?;
         let total: usize = parts.iter().map(|part| part.len()).sum();
-        debug_assert!(self.encrypted_bytes <= total, "a pending write is repeated with the same bytes");
+        debug_assert!(
+            self.encrypted_bytes <= total,
+            "a pending write is repeated with the same bytes"
+        );
         // The tickets leave in the same write as these bytes.
         if total > 0 && std::mem::take(&mut self.holds_tickets) {
             self.encrypted_bytes = self.encrypt(parts, 0)?;
@@ -422,7 +467,9 @@ impl Drop for TlsStream {
         }
         self.connection.send_close_notify();
         // One attempt: a peer that reads nothing need not know. It must not depend on the task's remaining budget.
-        let sending = tokio::task::unconstrained(poll_fn(|context| self.poll_flush(context, WriteHint::Flush)));
+        let sending = tokio::task::unconstrained(poll_fn(|context| {
+            self.poll_flush(context, WriteHint::Flush)
+        }));
         let _ = pin!(sending).poll(&mut Context::from_waker(Waker::noop()));
     }
 }

@@ -81,10 +81,14 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let host = self.checks_host_name.then_some(server_name);
-        self.trust.check(end_entity, intermediates, now, Purpose::Server, host)?;
+        self.trust
+            .check(end_entity, intermediates, now, Purpose::Server, host)?;
         if self.checks_host_name {
             host_name::check(&parse(end_entity)?, server_name).map_err(|presented| {
-                CertificateError::NotValidForNameContext { expected: server_name.to_owned(), presented }
+                CertificateError::NotValidForNameContext {
+                    expected: server_name.to_owned(),
+                    presented,
+                }
             })?;
         }
         Ok(ServerCertVerified::assertion())

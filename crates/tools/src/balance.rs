@@ -40,12 +40,22 @@ const PROPAGATION_MAX: Duration = Duration::from_secs(15);
 /// Runs `dohle rebalance`, and returns its exit status.
 #[must_use]
 pub fn rebalance(options: &RebalanceOptions) -> ExitCode {
-    let goal = Goal::Balance { tolerance_percent: options.tolerance };
-    let task = Task { goal, draining: BTreeSet::new(), timeout: Duration::from_secs(options.timeout.into()) };
+    let goal = Goal::Balance {
+        tolerance_percent: options.tolerance,
+    };
+    let task = Task {
+        goal,
+        draining: BTreeSet::new(),
+        timeout: Duration::from_secs(options.timeout.into()),
+    };
     finish(block_on(async {
         let admin = &options.common.cluster.connect(CLIENT_ID).await?;
         let common = &options.common;
-        if common.cancel { cancel(admin, &task, common.dry_run).await } else { task.perform(admin, common).await }
+        if common.cancel {
+            cancel(admin, &task, common.dry_run).await
+        } else {
+            task.perform(admin, common).await
+        }
     }))
 }
 
@@ -53,7 +63,11 @@ pub fn rebalance(options: &RebalanceOptions) -> ExitCode {
 #[must_use]
 pub fn drain(options: &DrainOptions) -> ExitCode {
     let timeout = Duration::from_secs(options.timeout.into());
-    let task = Task { goal: Goal::Drain, draining: options.ids.iter().copied().collect(), timeout };
+    let task = Task {
+        goal: Goal::Drain,
+        draining: options.ids.iter().copied().collect(),
+        timeout,
+    };
     finish(block_on(async {
         let admin = &options.common.cluster.connect(CLIENT_ID).await?;
         let is_dry_run = options.common.dry_run;
@@ -86,7 +100,13 @@ fn finish(ended: Ended) -> ExitCode {
         Failure::Client(error) => Failure::text(error.message()),
         other => other,
     });
-    end(ended, &mut Output { out: &mut std::io::stdout(), err: &mut std::io::stderr() })
+    end(
+        ended,
+        &mut Output {
+            out: &mut std::io::stdout(),
+            err: &mut std::io::stderr(),
+        },
+    )
 }
 
 /// Prints a line. A closed pipe must not end a run halfway, with throttles in place.
@@ -96,7 +116,10 @@ fn say(line: impl Display) {
 
 /// Such as "3 4".
 fn listed(ids: impl IntoIterator<Item: Display>, separator: &str) -> String {
-    ids.into_iter().map(|id| id.to_string()).collect::<Vec<_>>().join(separator)
+    ids.into_iter()
+        .map(|id| id.to_string())
+        .collect::<Vec<_>>()
+        .join(separator)
 }
 
 /// Stops the run that is under way, or cleans up after one that was killed. A drain stops only a drain of its brokers.
@@ -105,12 +128,21 @@ async fn cancel(admin: &Admin, task: &Task, is_dry_run: bool) -> Ended {
         Err(ClientError::Unsupported(_)) => None,
         journal => journal?,
     };
-    match journal.filter(|it| task.draining.is_empty() || it.draining.iter().any(|id| task.draining.contains(&id.0))) {
+    match journal.filter(|it| {
+        task.draining.is_empty() || it.draining.iter().any(|id| task.draining.contains(&id.0))
+    }) {
         Some(journal) if is_dry_run => {
             let (command, moves) = (journal.command(), counted(journal.running.len(), "move"));
-            say(format!("This would end `{command}`, cancel {moves}, and restore the throttles. Nothing was changed."));
+            say(format!(
+                "This would end `{command}`, cancel {moves}, and restore the throttles. Nothing was changed."
+            ));
         }
-        Some(_) => Run::take_over(admin, &task.draining, task.timeout).await?.cancel().await?,
+        Some(_) => {
+            Run::take_over(admin, &task.draining, task.timeout)
+                .await?
+                .cancel()
+                .await?
+        }
         None => say("There is no run to cancel."),
     }
     Ok(ExitCode::SUCCESS)
@@ -132,8 +164,16 @@ impl Task {
             return Err(Failure::text(format!("{reasons}\nNothing was changed.")));
         }
         // A remark names such a broker. Draining it would succeed, although its id is probably mistyped.
-        if plan.survey.unregistered.iter().any(|id| !plan.survey.held.contains_key(id)) {
-            return Err(Failure::text(format!("{}\nNothing was changed.", plan.remarks.join("\n"))));
+        if plan
+            .survey
+            .unregistered
+            .iter()
+            .any(|id| !plan.survey.held.contains_key(id))
+        {
+            return Err(Failure::text(format!(
+                "{}\nNothing was changed.",
+                plan.remarks.join("\n")
+            )));
         }
         if options.json {
             print_json(&report::as_json(&plan), &mut std::io::stdout())?;
@@ -184,21 +224,38 @@ impl Task {
             }
             if self.goal != Goal::Drain && !is_outdated {
                 let moved: BTreeSet<_> = plan.moves.iter().map(|it| &it.partition).collect();
-                let unmoved =
-                    plan.survey.needing_preferred_election.iter().filter(|it| !moved.contains(it)).cloned().collect();
+                let unmoved = plan
+                    .survey
+                    .needing_preferred_election
+                    .iter()
+                    .filter(|it| !moved.contains(it))
+                    .cloned()
+                    .collect();
                 if plan.deferred > 0 {
-                    say("Run the command again for the moves that had no room, once the brokers have deleted the \
-                         replicas that left them. That takes about a minute.");
+                    say(
+                        "Run the command again for the moves that had no room, once the brokers have deleted the \
+                         replicas that left them. That takes about a minute.",
+                    );
                 }
                 return Ok(run::elect(admin, &unmoved).await?);
             }
             // Topics may have been created or moved meanwhile, so only a new look says whether a drain is complete.
             let earlier = std::mem::replace(&mut plan, self.plan_again(admin, run, &needed).await?);
-            plan.remarks.iter().filter(|remark| !earlier.remarks.contains(remark)).for_each(say);
+            plan.remarks
+                .iter()
+                .filter(|remark| !earlier.remarks.contains(remark))
+                .for_each(say);
             if !plan.moves.is_empty() {
-                say(format!("A new plan for the rest changes {}.", counted(plan.moves.len(), "partition")));
+                say(format!(
+                    "A new plan for the rest changes {}.",
+                    counted(plan.moves.len(), "partition")
+                ));
             }
-            let left: usize = self.draining.iter().filter_map(|id| plan.survey.held.get(id)).sum();
+            let left: usize = self
+                .draining
+                .iter()
+                .filter_map(|id| plan.survey.held.get(id))
+                .sum();
             if self.goal == Goal::Drain && left == 0 && plan.survey.unlisted_topics.is_empty() {
                 return Ok(());
             }
@@ -212,7 +269,10 @@ impl Task {
                     idle_since = Instant::now();
                     self.watch_others(admin, &plan, &mut others).await?;
                     if !std::mem::replace(&mut has_said_why, true) {
-                        say(format!("Waiting for moves that others have started: {}.", others.names()));
+                        say(format!(
+                            "Waiting for moves that others have started: {}.",
+                            others.names()
+                        ));
                     }
                 } else if idle_since.elapsed() > PROPAGATION_MAX {
                     return Err(Halt::Failed(incomplete(&plan, left)));
@@ -223,11 +283,17 @@ impl Task {
     }
 
     /// Plans the rest. A plan that is made while one of the `needed` brokers restarts would leave out its partitions.
-    async fn plan_again(&self, admin: &Admin, run: &mut Run<'_>, needed: &BTreeSet<i32>) -> Result<BalancePlan, Halt> {
+    async fn plan_again(
+        &self,
+        admin: &Admin,
+        run: &mut Run<'_>,
+        needed: &BTreeSet<i32>,
+    ) -> Result<BalancePlan, Halt> {
         loop {
             run.check_ownership().await?;
             let survey = admin.survey(&self.draining).await?;
-            let is_drained = self.goal == Goal::Drain && self.draining.iter().all(|id| !survey.held.contains_key(id));
+            let is_drained = self.goal == Goal::Drain
+                && self.draining.iter().all(|id| !survey.held.contains_key(id));
             if is_drained || !run.waits_for(needed, survey.paths.keys().copied().collect()) {
                 return Ok(BalancePlan::new(survey, self.goal));
             }
@@ -241,21 +307,40 @@ impl Task {
         let moving = survey.pins.iter().filter(|(_, pin)| **pin == Pin::Moving);
         let mut targets = moving.flat_map(|(at, _)| &survey.cluster.partitions[*at].replicas);
         let is_leaving = plan.loads.iter().any(|(id, [load, _])| {
-            self.draining.contains(&id.0) && survey.held.get(&id.0).is_some_and(|held| *held > load.replicas)
+            self.draining.contains(&id.0)
+                && survey
+                    .held
+                    .get(&id.0)
+                    .is_some_and(|held| *held > load.replicas)
         });
         is_leaving || targets.any(|replica| self.draining.contains(&replica.broker.0))
     }
 
     /// Fails if the moves that a drain waits for make no progress. They are not the run's, so it does not cancel them.
-    async fn watch_others(&self, admin: &Admin, plan: &BalancePlan, others: &mut StallWatch) -> Result<(), Halt> {
-        let moving = plan.survey.pins.iter().filter(|(_, pin)| **pin == Pin::Moving);
-        let held = |at: usize| plan.survey.cluster.partitions[at].brokers().any(|id| self.draining.contains(&id.0));
-        let watched: BTreeSet<_> =
-            moving.filter(|(at, _)| held(**at)).map(|(at, _)| plan.survey.names[*at].clone()).collect();
-        let running = admin.describe_moves(&watched).await?.moves;
-        let awaited = running
+    async fn watch_others(
+        &self,
+        admin: &Admin,
+        plan: &BalancePlan,
+        others: &mut StallWatch,
+    ) -> Result<(), Halt> {
+        let moving = plan
+            .survey
+            .pins
             .iter()
-            .filter(|(name, it)| watched.contains(*name) || it.from.iter().any(|id| self.draining.contains(id)));
+            .filter(|(_, pin)| **pin == Pin::Moving);
+        let held = |at: usize| {
+            plan.survey.cluster.partitions[at]
+                .brokers()
+                .any(|id| self.draining.contains(&id.0))
+        };
+        let watched: BTreeSet<_> = moving
+            .filter(|(at, _)| held(**at))
+            .map(|(at, _)| plan.survey.names[*at].clone())
+            .collect();
+        let running = admin.describe_moves(&watched).await?.moves;
+        let awaited = running.iter().filter(|(name, it)| {
+            watched.contains(*name) || it.from.iter().any(|id| self.draining.contains(id))
+        });
         match others.observe(awaited, Instant::now()) {
             None => Ok(()),
             Some(stall) => Err(Halt::Failed(Failure::text(format!(
@@ -276,13 +361,18 @@ impl Task {
             None => {
                 run.close().await?;
                 match self.goal {
-                    Goal::Drain => self.draining.iter().for_each(|id| say(format!("Broker {id} holds no replicas."))),
+                    Goal::Drain => self
+                        .draining
+                        .iter()
+                        .for_each(|id| say(format!("Broker {id} holds no replicas."))),
                     Goal::Balance { .. } => say("The plan is carried out."),
                 }
                 return Ok(ExitCode::SUCCESS);
             }
             Some(Halt::Superseded) => {
-                return Err(Failure::text("Another run has taken over, or has cancelled this one."));
+                return Err(Failure::text(
+                    "Another run has taken over, or has cancelled this one.",
+                ));
             }
             Some(Halt::Failed(Failure::Client(error))) if error.is_temporary() => {
                 return Err(Failure::text(format!(
@@ -300,7 +390,9 @@ impl Task {
         };
         let cancelled = run.cancel().await;
         if self.goal == Goal::Drain {
-            say(format!("The same command resumes the drain. `dohle drain {ids} --cancel` lifts its cordons."));
+            say(format!(
+                "The same command resumes the drain. `dohle drain {ids} --cancel` lifts its cordons."
+            ));
         }
         match (ended, cancelled) {
             (Err(failure), Err(also)) => {
@@ -318,9 +410,12 @@ impl Task {
 fn incomplete(plan: &BalancePlan, left: usize) -> Failure {
     let mut lines = plan.remarks.clone();
     let unlisted = plan.survey.unlisted_topics.first();
-    lines.extend(
-        unlisted.map(|topic| format!("The disks still hold topics that the metadata does not list, such as {topic}.")),
-    );
-    lines.push(format!("The drain is not complete, with {} left.", counted(left, "replica")));
+    lines.extend(unlisted.map(|topic| {
+        format!("The disks still hold topics that the metadata does not list, such as {topic}.")
+    }));
+    lines.push(format!(
+        "The drain is not complete, with {} left.",
+        counted(left, "replica")
+    ));
     Failure::text(lines.join("\n"))
 }

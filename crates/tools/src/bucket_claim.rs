@@ -26,25 +26,45 @@ pub struct ClaimBucketOptions {
 /// Runs the command, and returns its exit status.
 #[must_use]
 pub fn claim_bucket(options: &ClaimBucketOptions) -> ExitCode {
-    let ended = block_on(claim(options, &mut std::io::stdin().lock(), &mut std::io::stdout()));
+    let ended = block_on(claim(
+        options,
+        &mut std::io::stdin().lock(),
+        &mut std::io::stdout(),
+    ));
     finish(ended, "Alter on the cluster")
 }
 
-async fn claim(options: &ClaimBucketOptions, input: &mut dyn BufRead, out: &mut dyn Write) -> Ended {
+async fn claim(
+    options: &ClaimBucketOptions,
+    input: &mut dyn BufRead,
+    out: &mut dyn Write,
+) -> Ended {
     let admin = options.cluster.connect("dohle-recover").await?;
     let Some(problem) = admin.claim_bucket(true).await? else {
-        writeln!(out, "This cluster knows the token of its bucket, so nothing was changed.")?;
+        writeln!(
+            out,
+            "This cluster knows the token of its bucket, so nothing was changed."
+        )?;
         return Ok(ExitCode::SUCCESS);
     };
     admin.check_bucket_claim().await?;
     writeln!(out, "This cluster does not write to its bucket: {problem}.")?;
-    writeln!(out, "After the claim, it does, and any other cluster that uses the same folder no longer can.")?;
+    writeln!(
+        out,
+        "After the claim, it does, and any other cluster that uses the same folder no longer can."
+    )?;
     writeln!(
         out,
         "Its leaders will set aside remote records that differ from their own, and apply their retention to the rest."
     )?;
-    writeln!(out, "If another cluster has written there, they will also upload their local records again.")?;
-    writeln!(out, "If this cluster is a copy for a test, do not go on: give it a copy of the bucket instead.")?;
+    writeln!(
+        out,
+        "If another cluster has written there, they will also upload their local records again."
+    )?;
+    writeln!(
+        out,
+        "If this cluster is a copy for a test, do not go on: give it a copy of the bucket instead."
+    )?;
     if options.dry_run {
         writeln!(out, "Nothing was changed.")?;
         return Ok(ExitCode::SUCCESS);

@@ -23,7 +23,12 @@ complete -F _dohle_tool -o bashdefault -o default"#;
 #[must_use]
 pub fn completion_script(shell: Shell, binary: Command) -> Vec<u8> {
     let mut script = Vec::new();
-    generate(shell, &mut binary.subcommands(TOOLS.iter().map(command)), "dohle", &mut script);
+    generate(
+        shell,
+        &mut binary.subcommands(TOOLS.iter().map(command)),
+        "dohle",
+        &mut script,
+    );
     if shell == Shell::Bash {
         let names = TOOLS.iter().map(|tool| format!(" {0} {0}.sh", tool.name));
         script.extend(format!("{BASH_TOOLS}{}\n", names.collect::<String>()).bytes());
@@ -31,7 +36,12 @@ pub fn completion_script(shell: Shell, binary: Command) -> Vec<u8> {
     }
     for tool in TOOLS {
         for ending in ["", ".sh"] {
-            generate(shell, &mut command(tool), format!("{}{ending}", tool.name), &mut script);
+            generate(
+                shell,
+                &mut command(tool),
+                format!("{}{ending}", tool.name),
+                &mut script,
+            );
         }
     }
     script
@@ -39,9 +49,9 @@ pub fn completion_script(shell: Shell, binary: Command) -> Vec<u8> {
 
 fn command(tool: &Tool) -> Command {
     match tool.syntax {
-        Syntax::Options(specs) => {
-            Command::new(tool.name).about(tool.purpose).args(specs.iter().chain([&VERSION]).map(option))
-        }
+        Syntax::Options(specs) => Command::new(tool.name)
+            .about(tool.purpose)
+            .args(specs.iter().chain([&VERSION]).map(option)),
         Syntax::Commands(command) => command(),
     }
 }
@@ -51,7 +61,11 @@ fn option((name, takes, help): &Spec) -> Arg {
     match takes {
         Takes::Nothing => option.action(ArgAction::SetTrue),
         Takes::Value(value) | Takes::MaybeValue(value) => {
-            option.value_hint(if value.starts_with("FILE") { ValueHint::FilePath } else { ValueHint::Other })
+            option.value_hint(if value.starts_with("FILE") {
+                ValueHint::FilePath
+            } else {
+                ValueHint::Other
+            })
         }
     }
 }

@@ -31,7 +31,9 @@ pub(crate) fn properties_and_group(
     ];
     for (old, new) in renamed {
         if options.has(old) && options.has(new) {
-            return Err(options.usage(&format!("Options --{old} and --{new} cannot be specified together.")));
+            return Err(options.usage(&format!(
+                "Options --{old} and --{new} cannot be specified together."
+            )));
         }
         if options.has(old) {
             writeln!(
@@ -42,8 +44,17 @@ pub(crate) fn properties_and_group(
     }
     let mut properties = merged(options, &["command-config", former_config], &[])?;
     let of_line = merged(options, &[], &["command-property", "consumer-property"])?;
-    let group_of = |properties: &Properties| properties.clone().resolved().get("group.id").map(str::to_owned);
-    let mut groups: BTreeSet<String> = [&properties, &of_line].into_iter().filter_map(group_of).collect();
+    let group_of = |properties: &Properties| {
+        properties
+            .clone()
+            .resolved()
+            .get("group.id")
+            .map(str::to_owned)
+    };
+    let mut groups: BTreeSet<String> = [&properties, &of_line]
+        .into_iter()
+        .filter_map(group_of)
+        .collect();
     properties.extend(of_line);
     let mut properties = properties.resolved();
     groups.extend(options.value("group")?.map(str::to_owned));
@@ -62,7 +73,10 @@ pub(crate) fn properties_and_group(
 
 /// Reads `--timeout-ms`. A negative value means none.
 pub(crate) fn timeout(options: &Options) -> Result<Option<Duration>, Failure> {
-    Ok(options.number::<i64>("timeout-ms")?.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis))
+    Ok(options
+        .number::<i64>("timeout-ms")?
+        .and_then(|ms| u64::try_from(ms).ok())
+        .map(Duration::from_millis))
 }
 
 /// The failure of a tool whose `--timeout-ms` has passed.
@@ -72,7 +86,10 @@ pub(crate) fn timed_out() -> Failure {
 
 fn formatter_properties(options: &Options) -> Result<Properties, Failure> {
     let mut properties = merged(options, &["formatter-config"], &[])?;
-    for (option, property) in [("key-deserializer", "key.deserializer"), ("value-deserializer", "value.deserializer")] {
+    for (option, property) in [
+        ("key-deserializer", "key.deserializer"),
+        ("value-deserializer", "value.deserializer"),
+    ] {
         if let Some(class) = options.value(option)? {
             properties.set(property, class);
         }
@@ -116,8 +133,13 @@ impl Printing {
     /// Reads `--max-messages` and the options of the formatter.
     pub(crate) fn new(options: &Options, on_error: Option<&'static str>) -> Result<Self, Failure> {
         Ok(Self {
-            max: options.number::<i64>("max-messages")?.and_then(|max| u64::try_from(max).ok()),
-            formatter: Formatter::named(options.value("formatter")?, &formatter_properties(options)?)?,
+            max: options
+                .number::<i64>("max-messages")?
+                .and_then(|max| u64::try_from(max).ok()),
+            formatter: Formatter::named(
+                options.value("formatter")?,
+                &formatter_properties(options)?,
+            )?,
             on_error,
             has_refused: false,
             count: 0,
@@ -133,12 +155,17 @@ impl Printing {
         if self.is_closed || self.failure.is_some() {
             return 0;
         }
-        self.max.and_then(|max| usize::try_from(max - self.count).ok()).unwrap_or(usize::MAX)
+        self.max
+            .and_then(|max| usize::try_from(max - self.count).ok())
+            .unwrap_or(usize::MAX)
     }
 
     /// Writes records from the front, and returns the outcomes of those that it has taken. It takes all unless it wants
     /// no more afterwards. May be cancelled, and is then called again with the same records.
-    pub(crate) async fn print<'a>(&mut self, records: impl Iterator<Item = Delivered<'a>>) -> Vec<PrintOutcome> {
+    pub(crate) async fn print<'a>(
+        &mut self,
+        records: impl Iterator<Item = Delivered<'a>>,
+    ) -> Vec<PrintOutcome> {
         if self.ends.is_none() {
             self.ends = Some(self.begin(records));
         }
@@ -149,7 +176,10 @@ impl Printing {
         }
         let (written, error) = self.out.outcome().await;
         let ends = self.ends.take().unwrap_or_default().into_iter();
-        let taken: Vec<_> = ends.take_while(|(end, _)| *end <= written).map(|(_, outcome)| outcome).collect();
+        let taken: Vec<_> = ends
+            .take_while(|(end, _)| *end <= written)
+            .map(|(_, outcome)| outcome)
+            .collect();
         self.count += taken.len() as u64;
         let Some(error) = error else { return taken };
         standard_error::write_line("Unable to write to standard out, closing consumer.".to_owned());
@@ -160,18 +190,33 @@ impl Printing {
     }
 
     /// Begins to write the records that are still wanted, up to one that ends the tool. Returns where each ends.
-    fn begin<'a>(&mut self, records: impl Iterator<Item = Delivered<'a>>) -> Vec<(usize, PrintOutcome)> {
+    fn begin<'a>(
+        &mut self,
+        records: impl Iterator<Item = Delivered<'a>>,
+    ) -> Vec<(usize, PrintOutcome)> {
         let (mut text, mut ends) = (Vec::new(), Vec::new());
         for (record, delivery_count) in records.take(self.wanted()) {
             let formatted = self.formatter.write(record, delivery_count, &mut text);
-            ends.push((text.len(), if formatted.is_ok() { PrintOutcome::Written } else { PrintOutcome::Refused }));
+            ends.push((
+                text.len(),
+                if formatted.is_ok() {
+                    PrintOutcome::Written
+                } else {
+                    PrintOutcome::Refused
+                },
+            ));
             if let Err(error) = formatted {
-                let failure = Failure::text(format!("org.apache.kafka.common.errors.SerializationException: {error}"));
+                let failure = Failure::text(format!(
+                    "org.apache.kafka.common.errors.SerializationException: {error}"
+                ));
                 let Some(verb) = self.on_error else {
                     self.failure = Some(failure);
                     break;
                 };
-                report(&format!("Error processing message, {verb} this message:"), &failure);
+                report(
+                    &format!("Error processing message, {verb} this message:"),
+                    &failure,
+                );
                 self.has_refused = true;
             }
         }
@@ -181,13 +226,20 @@ impl Printing {
 
     /// The exit status once it wants no more records.
     pub(crate) fn exit_status(&self) -> ExitCode {
-        if self.failure.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+        if self.failure.is_some() {
+            ExitCode::FAILURE
+        } else {
+            ExitCode::SUCCESS
+        }
     }
 
     /// Writes the last lines to standard error. As in Kafka, an error of the consumer leaves the status at 0.
     pub(crate) fn end(&self, ended: Ended) -> ExitCode {
         if let Err(failure @ (Failure::Client(_) | Failure::Text(_))) = &ended {
-            report("Error processing message, terminating consumer process:", failure);
+            report(
+                "Error processing message, terminating consumer process:",
+                failure,
+            );
         }
         standard_error::write_line(format!("Processed a total of {} messages", self.count));
         if let Some(failure) = &self.failure {
@@ -202,7 +254,11 @@ fn report(words: &str, failure: &Failure) {
 }
 
 /// Runs the consumer of a tool, and reports its end if `--enable-systest-events` asks for that.
-pub(crate) fn run_consumer(options: &Options, out: &mut dyn Write, consumer: impl Future<Output = Ended>) -> Ended {
+pub(crate) fn run_consumer(
+    options: &Options,
+    out: &mut dyn Write,
+    consumer: impl Future<Output = Ended>,
+) -> Ended {
     out.flush()?;
     let status = block_on(standard_error::in_background(consumer))?;
     if options.has("enable-systest-events") {

@@ -34,12 +34,18 @@ pub(crate) fn subscription(options: &Options) -> Result<Subscription, Failure> {
         return Ok(Subscription::Topic(options.text("topic")?.to_owned()));
     };
     let filter = TopicFilter::new(text)?;
-    Ok(Subscription::Matching(Box::new(move |topic| filter.matches(topic))))
+    Ok(Subscription::Matching(Box::new(move |topic| {
+        filter.matches(topic)
+    })))
 }
 
 /// Reads until the sink is done, no record arrives within `patience`, or a signal ends the tool. Then commits and
 /// leaves the group.
-pub(crate) async fn consume(mut consumer: Consumer, sink: &mut impl ToolSink, patience: Option<Duration>) -> Ended {
+pub(crate) async fn consume(
+    mut consumer: Consumer,
+    sink: &mut impl ToolSink,
+    patience: Option<Duration>,
+) -> Ended {
     let ended = tokio::select! {
         biased;
         status = interrupted() => Err(status),
@@ -58,7 +64,9 @@ pub(crate) async fn consume(mut consumer: Consumer, sink: &mut impl ToolSink, pa
         _ = interrupted() => false,
     };
     if !is_closed {
-        warn("The consumer has not left its group, whose next member may read the last records again");
+        warn(
+            "The consumer has not left its group, whose next member may read the last records again",
+        );
     }
     ended.unwrap_or_else(Ok)
 }

@@ -10,7 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use dohle_client::admin::{
-    DeadLetter, DeadLetterLimits, DeadLetters, LetterContent, LetterState, RecordName, Resent, counted,
+    DeadLetter, DeadLetterLimits, DeadLetters, LetterContent, LetterState, RecordName, Resent,
+    counted,
 };
 use tokio::time::Instant;
 
@@ -32,7 +33,10 @@ Examples:
 /// A list shows so many bytes of a key, a value or a header.
 const SHOWN_BYTES_MAX: usize = 200;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-const LIMITS: DeadLetterLimits = DeadLetterLimits { letters_max: usize::MAX, unpacked_bytes_max: 1 << 30 };
+const LIMITS: DeadLetterLimits = DeadLetterLimits {
+    letters_max: usize::MAX,
+    unpacked_bytes_max: 1 << 30,
+};
 
 /// The options of `dohle dead-letters`.
 #[derive(Debug, Args)]
@@ -81,8 +85,12 @@ pub struct DeadLettersOptions {
 /// Runs `dohle dead-letters`, and returns its exit status.
 #[must_use]
 pub fn dead_letters(options: &DeadLettersOptions) -> ExitCode {
-    let output = &mut Output { out: &mut BufWriter::new(std::io::stdout()), err: &mut std::io::stderr() };
-    let ended = block_on(run(options, output)).and_then(|code| Ok(output.out.flush().map(|()| code)?));
+    let output = &mut Output {
+        out: &mut BufWriter::new(std::io::stdout()),
+        err: &mut std::io::stderr(),
+    };
+    let ended =
+        block_on(run(options, output)).and_then(|code| Ok(output.out.flush().map(|()| code)?));
     let ended = ended.map_err(|failure| match failure {
         Failure::Client(error) if error.is_authorization_failure() => Failure::text(format!(
             "{} Listing needs DescribeConfigs on the group, and Read on its topics, on the dead-letter topic and on that \
@@ -114,10 +122,18 @@ async fn run(options: &DeadLettersOptions, output: &mut Output<'_>) -> Ended {
             counted(listed.other_record_count, "record")
         )?;
     }
-    let unknown = |name| Failure::text(format!("The group {group} has no letter for {name} in {topic}."));
+    let unknown = |name| {
+        Failure::text(format!(
+            "The group {group} has no letter for {name} in {topic}."
+        ))
+    };
     let mut letters = listed.select(&options.records).map_err(unknown)?;
     let is_unsent = |letter: &DeadLetter| listed.state(letter) != LetterState::Sent;
-    let unsent: Vec<_> = letters.iter().filter(|letter| is_unsent(letter)).cloned().collect();
+    let unsent: Vec<_> = letters
+        .iter()
+        .filter(|letter| is_unsent(letter))
+        .cloned()
+        .collect();
     if options.resend {
         for warning in listed.warnings(&unsent).await {
             writeln!(output.err, "Warning: {}", escaped(warning.as_bytes()))?;
@@ -133,11 +149,22 @@ async fn run(options: &DeadLettersOptions, output: &mut Output<'_>) -> Ended {
     if options.json {
         return json::list(&mut listed, &letters, output.out).await;
     }
-    let bytes_max = if options.records.is_empty() { SHOWN_BYTES_MAX } else { usize::MAX };
+    let bytes_max = if options.records.is_empty() {
+        SHOWN_BYTES_MAX
+    } else {
+        usize::MAX
+    };
     let code = list(&mut listed, &letters, bytes_max, output.out).await?;
-    writeln!(output.out, "{} waiting, {sent_count} sent again.", counted(unsent.len(), "letter"))?;
+    writeln!(
+        output.out,
+        "{} waiting, {sent_count} sent again.",
+        counted(unsent.len(), "letter")
+    )?;
     if options.resend {
-        writeln!(output.out, "Nothing was sent. Add --yes to send the records of the waiting letters.")?;
+        writeln!(
+            output.out,
+            "Nothing was sent. Add --yes to send the records of the waiting letters."
+        )?;
     }
     Ok(code)
 }
@@ -152,38 +179,72 @@ async fn resend(
     let report = |done: usize| {
         if reported_at.elapsed() >= PROGRESS_INTERVAL {
             // A closed pipe must not end the command halfway.
-            let _ = writeln!(output.err, "{done} of {} are done.", counted(letters.len(), "letter"));
+            let _ = writeln!(
+                output.err,
+                "{done} of {} are done.",
+                counted(letters.len(), "letter")
+            );
             reported_at = Instant::now();
         }
     };
-    let result = listed.resend(letters, includes_uncertain, &mut resent, report).await;
+    let result = listed
+        .resend(letters, includes_uncertain, &mut resent, report)
+        .await;
     for skipped in &resent.skipped {
         writeln!(output.out, "Skipped {}: {}", skipped.record, skipped.reason)?;
     }
     writeln!(output.out, "{}", resent.summary())?;
     if result.is_err() {
-        writeln!(output.out, "The command has not finished. Repeat it to send the rest.")?;
+        writeln!(
+            output.out,
+            "The command has not finished. Repeat it to send the rest."
+        )?;
     }
     result?;
-    Ok(if resent.skipped.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if resent.skipped.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }
 
 /// Prints letters with their records. Fails in the end if one of these could not be read.
-async fn list(listed: &mut DeadLetters, letters: &[DeadLetter], bytes_max: usize, out: &mut dyn Write) -> Ended {
+async fn list(
+    listed: &mut DeadLetters,
+    letters: &[DeadLetter],
+    bytes_max: usize,
+    out: &mut dyn Write,
+) -> Ended {
     let times = DateFormat::new("yyyy-MM-dd HH:mm:ss")?;
     let mut reader = RecordReader::default();
     for letter in letters {
-        let (name, state, time) = (&letter.record, listed.state(letter), times.format(letter.timestamp_ms));
-        let deliveries = letter.delivery_count.map_or_else(String::new, |count| format!("  delivery {count}"));
-        writeln!(out, "{name}  {state}  {time} UTC{deliveries}  {}", escaped(letter.cause.as_bytes()))?;
+        let (name, state, time) = (
+            &letter.record,
+            listed.state(letter),
+            times.format(letter.timestamp_ms),
+        );
+        let deliveries = letter
+            .delivery_count
+            .map_or_else(String::new, |count| format!("  delivery {count}"));
+        writeln!(
+            out,
+            "{name}  {state}  {time} UTC{deliveries}  {}",
+            escaped(letter.cause.as_bytes())
+        )?;
         let record = match reader.read(listed, letter).await {
             Ok(LetterContent::Original(record)) => record,
             Ok(LetterContent::Uncertain(record)) => {
-                writeln!(out, "  This record is dated after its letter, and may be another.")?;
+                writeln!(
+                    out,
+                    "  This record is dated after its letter, and may be another."
+                )?;
                 record
             }
             Ok(LetterContent::Copy(record)) => {
-                writeln!(out, "  The record is gone. This is its copy, which has no headers.")?;
+                writeln!(
+                    out,
+                    "  The record is gone. This is its copy, which has no headers."
+                )?;
                 record
             }
             Ok(LetterContent::Gone) => {
@@ -196,7 +257,12 @@ async fn list(listed: &mut DeadLetters, letters: &[DeadLetter], bytes_max: usize
             }
         };
         for (header, value) in &record.headers {
-            writeln!(out, "  header {}: {}", escaped(header.as_bytes()), shown(value.as_ref(), bytes_max))?;
+            writeln!(
+                out,
+                "  header {}: {}",
+                escaped(header.as_bytes()),
+                shown(value.as_ref(), bytes_max)
+            )?;
         }
         if record.key.is_some() {
             writeln!(out, "  key: {}", shown(record.key.as_ref(), bytes_max))?;
@@ -211,20 +277,33 @@ async fn list(listed: &mut DeadLetters, letters: &[DeadLetter], bytes_max: usize
 struct RecordReader(Option<(RecordName, String)>);
 
 impl RecordReader {
-    async fn read(&mut self, listed: &mut DeadLetters, letter: &DeadLetter) -> Result<LetterContent, String> {
+    async fn read(
+        &mut self,
+        listed: &mut DeadLetters,
+        letter: &DeadLetter,
+    ) -> Result<LetterContent, String> {
         let name = &letter.record;
         // Each further letter of a partition without a leader would wait as long as the first.
-        if let Some((_, message)) =
-            self.0.as_ref().filter(|(it, _)| it.topic == name.topic && it.partition == name.partition)
+        if let Some((_, message)) = self
+            .0
+            .as_ref()
+            .filter(|(it, _)| it.topic == name.topic && it.partition == name.partition)
         {
             return Err(message.clone());
         }
-        let content = listed.content(letter).await.map_err(|error| error.message());
+        let content = listed
+            .content(letter)
+            .await
+            .map_err(|error| error.message());
         content.inspect_err(|message| self.0 = Some((name.clone(), message.clone())))
     }
 
     fn status(&self) -> ExitCode {
-        if self.0.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        if self.0.is_none() {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::FAILURE
+        }
     }
 }
 
@@ -232,7 +311,11 @@ fn shown(bytes: Option<&Bytes>, bytes_max: usize) -> String {
     match bytes {
         None => "null".to_owned(),
         Some(bytes) if bytes.len() > bytes_max => {
-            format!("{}... ({} bytes)", escaped(&bytes[..bytes_max]), bytes.len())
+            format!(
+                "{}... ({} bytes)",
+                escaped(&bytes[..bytes_max]),
+                bytes.len()
+            )
         }
         Some(bytes) => escaped(bytes),
     }
@@ -244,7 +327,10 @@ mod tests {
 
     #[test]
     fn record_stays_on_its_line_and_controls_no_terminal() {
-        assert_eq!(escaped(b"{\"\xc3\xa4\"}\n\x1b[2J\xff"), "{\"ä\"}\\n\\u{1b}[2J\\xff");
+        assert_eq!(
+            escaped(b"{\"\xc3\xa4\"}\n\x1b[2J\xff"),
+            "{\"ä\"}\\n\\u{1b}[2J\\xff"
+        );
         assert_eq!(shown(Some(&Bytes::from("abcdef")), 3), "abc... (6 bytes)");
     }
 }

@@ -47,23 +47,34 @@ pub(crate) enum Formatter {
 impl Formatter {
     /// The formatter with the name of this Java class, or the default one.
     pub(crate) fn named(class: Option<&str>, properties: &Properties) -> Result<Self, Failure> {
-        let formatter = match class.map_or(Some("DefaultMessageFormatter"), |class| class.strip_prefix(FORMATTERS)) {
+        let formatter = match class.map_or(Some("DefaultMessageFormatter"), |class| {
+            class.strip_prefix(FORMATTERS)
+        }) {
             // The second one also logs each record, at a level that Kafka's tools do not show.
             Some("DefaultMessageFormatter" | "LoggingMessageFormatter") => {
                 Self::Default(DefaultFormatter::of(properties)?)
             }
             Some("NoOpMessageFormatter") => Self::NoOp,
-            Some("OffsetsMessageFormatter") => Self::Coordinator { log: CoordinatorLog::Group, kinds: &[0, 1] },
-            Some("GroupMetadataMessageFormatter") => Self::Coordinator { log: CoordinatorLog::Group, kinds: &[2] },
-            Some("TransactionLogMessageFormatter") => {
-                Self::Coordinator { log: CoordinatorLog::Transaction, kinds: &[0] }
-            }
-            Some("ShareGroupMessageFormatter") => {
-                Self::Coordinator { log: CoordinatorLog::Group, kinds: &[10, 11, 12, 13, 14, 15] }
-            }
-            Some("group.share.ShareGroupStateMessageFormatter") => {
-                Self::Coordinator { log: CoordinatorLog::Share, kinds: &[0, 1] }
-            }
+            Some("OffsetsMessageFormatter") => Self::Coordinator {
+                log: CoordinatorLog::Group,
+                kinds: &[0, 1],
+            },
+            Some("GroupMetadataMessageFormatter") => Self::Coordinator {
+                log: CoordinatorLog::Group,
+                kinds: &[2],
+            },
+            Some("TransactionLogMessageFormatter") => Self::Coordinator {
+                log: CoordinatorLog::Transaction,
+                kinds: &[0],
+            },
+            Some("ShareGroupMessageFormatter") => Self::Coordinator {
+                log: CoordinatorLog::Group,
+                kinds: &[10, 11, 12, 13, 14, 15],
+            },
+            Some("group.share.ShareGroupStateMessageFormatter") => Self::Coordinator {
+                log: CoordinatorLog::Share,
+                kinds: &[0, 1],
+            },
             _ => {
                 return Err(Failure::text(format!(
                     "--formatter {}: Java classes cannot be loaded. DefaultMessageFormatter, LoggingMessageFormatter, \
@@ -74,7 +85,15 @@ impl Formatter {
                 )));
             }
         };
-        warn_of_unknown(properties, if matches!(formatter, Self::Default(_)) { &PROPERTIES } else { &[] }, "formatter");
+        warn_of_unknown(
+            properties,
+            if matches!(formatter, Self::Default(_)) {
+                &PROPERTIES
+            } else {
+                &[]
+            },
+            "formatter",
+        );
         Ok(formatter)
     }
 
@@ -91,9 +110,10 @@ impl Formatter {
             Self::NoOp => Ok(()),
             Self::Coordinator { log, kinds } => match coordinator_json(*log, kinds, record) {
                 Ok(json) => text.write_all(json.as_bytes()),
-                Err(error) => {
-                    Err(io::Error::other(format!("Could not read record at offset {} due to: {error}", record.offset)))
-                }
+                Err(error) => Err(io::Error::other(format!(
+                    "Could not read record at offset {} due to: {error}",
+                    record.offset
+                ))),
             },
         }
     }
@@ -102,7 +122,9 @@ impl Formatter {
 /// The JSON of a value as the tools of Kafka 4.4 print it.
 pub(crate) fn in_kafkas_form(log: CoordinatorLog, json: String) -> String {
     // They skip this field, which is newer than they are. It is the last one.
-    let known = json.rsplit_once(r#","lastProducerEpoch":"#).filter(|_| log == CoordinatorLog::Transaction);
+    let known = json
+        .rsplit_once(r#","lastProducerEpoch":"#)
+        .filter(|_| log == CoordinatorLog::Transaction);
     let without_newer_field = known.map(|(known, _)| format!("{known}}}"));
     with_status_name(log, without_newer_field.unwrap_or(json))
 }
@@ -123,27 +145,47 @@ fn with_status_name(log: CoordinatorLog, json: String) -> String {
         "PrepareEpochFence",
     ];
     let named = || {
-        let (before, rest) = json.split_once(FIELD).filter(|_| log == CoordinatorLog::Transaction)?;
+        let (before, rest) = json
+            .split_once(FIELD)
+            .filter(|_| log == CoordinatorLog::Transaction)?;
         let (number, after) = rest.split_once(',')?;
-        let name = number.parse().ok().and_then(|status: usize| NAMES.get(status).copied()).unwrap_or(number);
+        let name = number
+            .parse()
+            .ok()
+            .and_then(|status: usize| NAMES.get(status).copied())
+            .unwrap_or(number);
         Some(format!(r#"{before}{FIELD}"{name}",{after}"#))
     };
     named().unwrap_or(json)
 }
 
 /// Empty for a record of another type. As in Kafka, no line feed follows.
-fn coordinator_json(log: CoordinatorLog, kinds: &[i16], record: &ConsumerRecord) -> Result<String, DecodeError> {
-    let Some(mut key) = record.key.as_ref().map(Reader::new) else { return Ok(String::new()) };
+fn coordinator_json(
+    log: CoordinatorLog,
+    kinds: &[i16],
+    record: &ConsumerRecord,
+) -> Result<String, DecodeError> {
+    let Some(mut key) = record.key.as_ref().map(Reader::new) else {
+        return Ok(String::new());
+    };
     let kind = key.int16()?;
-    let Some(record_type) = log.record_type(kind).filter(|_| kinds.contains(&kind)) else { return Ok(String::new()) };
+    let Some(record_type) = log.record_type(kind).filter(|_| kinds.contains(&kind)) else {
+        return Ok(String::new());
+    };
     let value = match &record.value {
         Some(value) => {
             let (version, data) = record_type.value_json(value, Embedded::Base64)?;
-            format!(r#"{{"version":{version},"data":{}}}"#, in_kafkas_form(log, data))
+            format!(
+                r#"{{"version":{version},"data":{}}}"#,
+                in_kafkas_form(log, data)
+            )
         }
         None => "null".to_owned(),
     };
-    Ok(format!(r#"{{"key":{{"type":{kind},"data":{}}},"value":{value}}}"#, record_type.key_json(&mut key)?))
+    Ok(format!(
+        r#"{{"key":{{"type":{kind},"data":{}}},"value":{value}}}"#,
+        record_type.key_json(&mut key)?
+    ))
 }
 
 /// How the bytes of a key, value or header become text.
@@ -182,19 +224,34 @@ impl Deserializer {
     /// Returns the text, or why the bytes are no such value.
     fn text(self, bytes: &[u8]) -> io::Result<Vec<u8>> {
         let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
-        let wrong =
-            |class: &str, size: usize| invalid(format!("Size of data received by {class}Deserializer is not {size}"));
+        let wrong = |class: &str, size: usize| {
+            invalid(format!(
+                "Size of data received by {class}Deserializer is not {size}"
+            ))
+        };
         fn sized<const SIZE: usize>(bytes: &[u8]) -> Option<[u8; SIZE]> {
             bytes.try_into().ok()
         }
         let text = match self {
             Self::Text => return Ok(bytes.to_vec()),
-            Self::Boolean => (sized::<1>(bytes).ok_or_else(|| wrong("Boolean", 1))?[0] != 0).to_string(),
-            Self::Short => i16::from_be_bytes(sized(bytes).ok_or_else(|| wrong("Short", 2))?).to_string(),
-            Self::Integer => i32::from_be_bytes(sized(bytes).ok_or_else(|| wrong("Integer", 4))?).to_string(),
-            Self::Long => i64::from_be_bytes(sized(bytes).ok_or_else(|| wrong("Long", 8))?).to_string(),
-            Self::Float => java::float(f32::from_be_bytes(sized(bytes).ok_or_else(|| wrong("", 4))?)),
-            Self::Double => java::double(f64::from_be_bytes(sized(bytes).ok_or_else(|| wrong("", 8))?)),
+            Self::Boolean => {
+                (sized::<1>(bytes).ok_or_else(|| wrong("Boolean", 1))?[0] != 0).to_string()
+            }
+            Self::Short => {
+                i16::from_be_bytes(sized(bytes).ok_or_else(|| wrong("Short", 2))?).to_string()
+            }
+            Self::Integer => {
+                i32::from_be_bytes(sized(bytes).ok_or_else(|| wrong("Integer", 4))?).to_string()
+            }
+            Self::Long => {
+                i64::from_be_bytes(sized(bytes).ok_or_else(|| wrong("Long", 8))?).to_string()
+            }
+            Self::Float => java::float(f32::from_be_bytes(
+                sized(bytes).ok_or_else(|| wrong("", 4))?,
+            )),
+            Self::Double => java::double(f64::from_be_bytes(
+                sized(bytes).ok_or_else(|| wrong("", 8))?,
+            )),
             Self::Uuid => {
                 let text = String::from_utf8_lossy(bytes).to_ascii_lowercase();
                 let is_digit = |(at, letter): (usize, char)| match at {
@@ -235,7 +292,11 @@ impl DefaultFormatter {
     fn of(properties: &Properties) -> Result<Self, Failure> {
         let is_set = |name, default| is_set(properties, name, default);
         let text = |name, default: &str| properties.get(name).unwrap_or(default).to_owned();
-        let deserializer = |name| properties.get(name).map_or(Ok(Deserializer::Text), Deserializer::named);
+        let deserializer = |name| {
+            properties
+                .get(name)
+                .map_or(Ok(Deserializer::Text), Deserializer::named)
+        };
         Ok(Self {
             timestamp: is_set("print.timestamp", false),
             partition: is_set("print.partition", false),
@@ -260,12 +321,25 @@ impl DefaultFormatter {
         deserializer.text(bytes)
     }
 
-    fn write(&self, record: &ConsumerRecord, delivery_count: Option<i16>, out: &mut dyn Write) -> io::Result<()> {
+    fn write(
+        &self,
+        record: &ConsumerRecord,
+        delivery_count: Option<i16>,
+        out: &mut dyn Write,
+    ) -> io::Result<()> {
         let mut parts: Vec<Vec<u8>> = Vec::new();
         if self.timestamp {
-            let kind = if record.is_log_append_time { "LogAppendTime" } else { "CreateTime" };
+            let kind = if record.is_log_append_time {
+                "LogAppendTime"
+            } else {
+                "CreateTime"
+            };
             let has_time = record.timestamp_ms >= 0 || record.is_log_append_time;
-            let text = if has_time { format!("{kind}:{}", record.timestamp_ms) } else { format!("{kind}:-1") };
+            let text = if has_time {
+                format!("{kind}:{}", record.timestamp_ms)
+            } else {
+                format!("{kind}:-1")
+            };
             parts.push(text.into_bytes());
         }
         if self.partition {
@@ -275,7 +349,8 @@ impl DefaultFormatter {
             parts.push(format!("Offset:{}", record.offset).into_bytes());
         }
         if self.delivery {
-            let count = delivery_count.map_or_else(|| "NOT_PRESENT".to_owned(), |count| count.to_string());
+            let count =
+                delivery_count.map_or_else(|| "NOT_PRESENT".to_owned(), |count| count.to_string());
             parts.push(format!("Delivery:{count}").into_bytes());
         }
         // Kafka's tools do not pass it to their formatter.
@@ -306,7 +381,11 @@ impl DefaultFormatter {
             let value = self.bytes(value.as_ref(), self.headers_deserializer)?;
             Ok([name.as_bytes(), b":", &value].concat())
         };
-        let headers: Vec<_> = record.headers.iter().map(header).collect::<io::Result<_>>()?;
+        let headers: Vec<_> = record
+            .headers
+            .iter()
+            .map(header)
+            .collect::<io::Result<_>>()?;
         Ok(headers.join(self.headers_separator.as_bytes()))
     }
 }
@@ -335,7 +414,10 @@ mod tests {
             properties.set(name, value);
         }
         let mut out = Vec::new();
-        DefaultFormatter::of(&properties).unwrap().write(&record(), None, &mut out).unwrap();
+        DefaultFormatter::of(&properties)
+            .unwrap()
+            .write(&record(), None, &mut out)
+            .unwrap();
         String::from_utf8(out).unwrap()
     }
 
@@ -345,10 +427,22 @@ mod tests {
         let formatter = Formatter::named(Some(&class), &Properties::default()).unwrap();
         let text = |key: &'static [u8]| {
             let mut text = Vec::new();
-            formatter.write(&ConsumerRecord { key: Some(key.into()), ..record() }, None, &mut text).unwrap();
+            formatter
+                .write(
+                    &ConsumerRecord {
+                        key: Some(key.into()),
+                        ..record()
+                    },
+                    None,
+                    &mut text,
+                )
+                .unwrap();
             String::from_utf8(text).unwrap()
         };
-        assert_eq!(text(b"\0\x0b\0\x01g"), r#"{"key":{"type":11,"data":{"groupId":"g"}},"value":null}"#);
+        assert_eq!(
+            text(b"\0\x0b\0\x01g"),
+            r#"{"key":{"type":11,"data":{"groupId":"g"}},"value":null}"#
+        );
         assert_eq!(text(b"\0\x02\0\x01g"), "");
     }
 
@@ -356,7 +450,10 @@ mod tests {
     fn parts_are_separated_like_in_kafka() {
         assert_eq!(written(""), "null\n");
         let all = "print.timestamp=true print.partition=true print.offset=true print.epoch=true print.headers=true";
-        assert_eq!(written(all), "CreateTime:7\tPartition:2\tOffset:5\tEpoch:NOT_PRESENT\th:v,i:null\tnull\n");
+        assert_eq!(
+            written(all),
+            "CreateTime:7\tPartition:2\tOffset:5\tEpoch:NOT_PRESENT\th:v,i:null\tnull\n"
+        );
         let key = "print.key=true print.value=false key.deserializer=org.apache.kafka.common.serialization.IntegerDeserializer";
         assert_eq!(written(key), "9\n");
         assert_eq!(written("print.value=false"), "");

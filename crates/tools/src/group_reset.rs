@@ -18,9 +18,13 @@ pub(crate) async fn scope(options: &Options, admin: &Admin) -> Result<ResetScope
         return Ok(ResetScope::Committed);
     }
     if !options.has("topic") && !options.has("from-file") {
-        return Err(options.usage("One of the reset scopes should be defined: --all-topics, --topic."));
+        return Err(
+            options.usage("One of the reset scopes should be defined: --all-topics, --topic.")
+        );
     }
-    named_partitions(options, "topic", admin).await.map(ResetScope::Partitions)
+    named_partitions(options, "topic", admin)
+        .await
+        .map(ResetScope::Partitions)
 }
 
 /// The partitions that the values of `option` name, as `TOPIC` or `TOPIC:0,1`. All of them must exist.
@@ -29,8 +33,12 @@ pub(crate) async fn named_partitions(
     option: &str,
     admin: &Admin,
 ) -> Result<BTreeSet<PartitionName>, Failure> {
-    let names: Vec<_> = options.values(option).map(|it| it.split(':').next().unwrap_or_default().to_owned()).collect();
-    let described = all(admin.describe_topics(&names).await).map_err(|error| Failure::Text(error.message()))?;
+    let names: Vec<_> = options
+        .values(option)
+        .map(|it| it.split(':').next().unwrap_or_default().to_owned())
+        .collect();
+    let described =
+        all(admin.describe_topics(&names).await).map_err(|error| Failure::Text(error.message()))?;
     let mut partitions = BTreeSet::new();
     for (topic, name) in options.values(option).zip(&names) {
         let known: BTreeSet<PartitionName> = partitions_of(name, &described[name]).collect();
@@ -39,9 +47,16 @@ pub(crate) async fn named_partitions(
             continue;
         }
         let asked = parse_partitions(topic).map_err(|wrong| options.usage(&wrong.to_string()))?;
-        let missing: Vec<_> = asked.iter().filter(|it| !known.contains(it)).map(java::partition).collect();
+        let missing: Vec<_> = asked
+            .iter()
+            .filter(|it| !known.contains(it))
+            .map(java::partition)
+            .collect();
         if !missing.is_empty() {
-            return Err(Failure::text(format!("The partitions \"{}\" do not exist", missing.join(","))));
+            return Err(Failure::text(format!(
+                "The partitions \"{}\" do not exist",
+                missing.join(",")
+            )));
         }
         partitions.extend(asked);
     }
@@ -71,7 +86,16 @@ pub(crate) fn review(
     if matches!(target, ResetTarget::Listed(groups) if !groups.contains_key(id)) {
         report(out, &format!("No reset plan for group {id} found."))?;
     }
-    for ((topic, index), OffsetReset { committed, wanted, offset, .. }) in plan {
+    for (
+        (topic, index),
+        OffsetReset {
+            committed,
+            wanted,
+            offset,
+            ..
+        },
+    ) in plan
+    {
         match (target, wanted) {
             (ResetTarget::ShiftBy(_), _) if committed.is_none() => {
                 return Err(options.usage(&format!(
@@ -85,7 +109,11 @@ pub(crate) fn review(
                 )?;
             }
             (_, Some(wanted)) if wanted != offset => {
-                let relation = if wanted > offset { "higher than latest" } else { "lower than earliest" };
+                let relation = if wanted > offset {
+                    "higher than latest"
+                } else {
+                    "lower than earliest"
+                };
                 warn(&format!(
                     "New offset ({wanted}) is {relation} offset for topic partition {topic}-{index}. Value will be set to {offset}"
                 ));
@@ -97,7 +125,9 @@ pub(crate) fn review(
 }
 
 pub(crate) fn new_offsets(plan: &OffsetResetPlan) -> Offsets {
-    plan.iter().map(|(partition, reset)| (partition.clone(), reset.offset)).collect()
+    plan.iter()
+        .map(|(partition, reset)| (partition.clone(), reset.offset))
+        .collect()
 }
 
 /// Writes the new offsets as a table, or as CSV with `--export`, whose lines begin with the group if it `names_groups`.
@@ -116,11 +146,23 @@ pub(crate) fn write_offsets(
     }
     let width = |lengths: &mut dyn Iterator<Item = usize>| lengths.max().unwrap_or(0).max(15);
     let group_width = width(&mut results.keys().map(String::len));
-    let topic_width = width(&mut results.values().flat_map(Offsets::keys).map(|(topic, _)| topic.len()));
-    write!(out, "\n{:group_width$} {:topic_width$} {:10} NEW-OFFSET", "GROUP", "TOPIC", "PARTITION")?;
+    let topic_width = width(
+        &mut results
+            .values()
+            .flat_map(Offsets::keys)
+            .map(|(topic, _)| topic.len()),
+    );
+    write!(
+        out,
+        "\n{:group_width$} {:topic_width$} {:10} NEW-OFFSET",
+        "GROUP", "TOPIC", "PARTITION"
+    )?;
     for (id, offsets) in results {
         for ((topic, index), offset) in offsets {
-            write!(out, "\n{id:group_width$} {topic:topic_width$} {index:<10} {offset}")?;
+            write!(
+                out,
+                "\n{id:group_width$} {topic:topic_width$} {index:<10} {offset}"
+            )?;
         }
     }
     writeln!(out)

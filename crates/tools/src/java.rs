@@ -17,10 +17,20 @@ pub(crate) fn tight_hash_order<T>(items: Vec<T>, name: impl Fn(&T) -> &str) -> V
 }
 
 /// The same for a map whose keys are partitions.
-pub(crate) fn partition_order<T>(items: impl IntoIterator<Item = (PartitionName, T)>) -> Vec<(PartitionName, T)> {
-    in_buckets(items.into_iter().collect(), DEFAULT_BUCKETS, |((topic, index), _)| {
-        index.cast_unsigned().wrapping_add(31).wrapping_mul(31).wrapping_add(string_hash(topic))
-    })
+pub(crate) fn partition_order<T>(
+    items: impl IntoIterator<Item = (PartitionName, T)>,
+) -> Vec<(PartitionName, T)> {
+    in_buckets(
+        items.into_iter().collect(),
+        DEFAULT_BUCKETS,
+        |((topic, index), _)| {
+            index
+                .cast_unsigned()
+                .wrapping_add(31)
+                .wrapping_mul(31)
+                .wrapping_add(string_hash(topic))
+        },
+    )
 }
 
 /// A partition: `orders-0`.
@@ -30,12 +40,19 @@ pub(crate) fn partition((topic, index): &PartitionName) -> String {
 
 /// The names of partitions in the order of a `HashSet`.
 pub(crate) fn partition_set(partitions: impl IntoIterator<Item = PartitionName>) -> Vec<String> {
-    partition_order(partitions.into_iter().map(|name| (name, ()))).iter().map(|(name, ())| partition(name)).collect()
+    partition_order(partitions.into_iter().map(|name| (name, ())))
+        .iter()
+        .map(|(name, ())| partition(name))
+        .collect()
 }
 
 /// Items with a separator between them.
 pub(crate) fn joined(items: impl IntoIterator<Item: Display>, separator: &str) -> String {
-    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(separator)
+    items
+        .into_iter()
+        .map(|item| item.to_string())
+        .collect::<Vec<_>>()
+        .join(separator)
 }
 
 /// A list: `[a, b]`.
@@ -45,7 +62,10 @@ pub(crate) fn list(items: impl IntoIterator<Item: Display>) -> String {
 
 /// An `Optional` or one of its relatives: `OptionalLong[3]`, `OptionalLong.empty`.
 pub(crate) fn optional(class: &str, value: Option<impl Display>) -> String {
-    value.map_or_else(|| format!("{class}.empty"), |value| format!("{class}[{value}]"))
+    value.map_or_else(
+        || format!("{class}.empty"),
+        |value| format!("{class}[{value}]"),
+    )
 }
 
 #[cfg(test)]
@@ -56,9 +76,15 @@ mod tests {
     fn names_are_ordered_by_their_hashes() {
         let names = ["retention.ms", "flush.ms", "min.insync.replicas"];
         let filler: Vec<String> = (0..32).map(|number| format!("filler-{number}")).collect();
-        let all = names.into_iter().chain(filler.iter().map(String::as_str)).collect();
+        let all = names
+            .into_iter()
+            .chain(filler.iter().map(String::as_str))
+            .collect();
         let ordered = hash_order(all, |name| name);
-        let ordered: Vec<_> = ordered.into_iter().filter(|name| names.contains(name)).collect();
+        let ordered: Vec<_> = ordered
+            .into_iter()
+            .filter(|name| names.contains(name))
+            .collect();
         assert_eq!(ordered, ["min.insync.replicas", "flush.ms", "retention.ms"]);
     }
 }

@@ -23,9 +23,22 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 
 /// Prints the APIs of each node.
 pub(crate) async fn show(admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
-    for (Node { id, host, port, rack, is_fenced }, versions) in admin.describe_api_versions().await? {
+    for (
+        Node {
+            id,
+            host,
+            port,
+            rack,
+            is_fenced,
+        },
+        versions,
+    ) in admin.describe_api_versions().await?
+    {
         let rack = rack.unwrap_or_else(|| "null".to_owned());
-        write!(out, "{host}:{port} (id: {id} rack: {rack} isFenced: {is_fenced}) -> ")?;
+        write!(
+            out,
+            "{host}:{port} (id: {id} rack: {rack} isFenced: {is_fenced}) -> "
+        )?;
         match versions {
             Ok(versions) => writeln!(out, "(\n\t{}\n)", lines(&versions).join(",\n\t"))?,
             Err(error) => writeln!(out, "ERROR: {error}")?,
@@ -48,9 +61,21 @@ struct Known {
 fn known() -> BTreeMap<i16, Known> {
     let api = |line: &'static str| {
         let mut columns = line.split('\t');
-        let (key, name, listeners) = (columns.next()?.parse().ok()?, columns.next()?, columns.nth(1)?);
+        let (key, name, listeners) = (
+            columns.next()?.parse().ok()?,
+            columns.next()?,
+            columns.nth(1)?,
+        );
         let (min, max) = (columns.next()?.parse().ok()?, columns.next()?.parse().ok()?);
-        Some((key, Known { name, is_for_clients: listeners.contains("broker"), min, max }))
+        Some((
+            key,
+            Known {
+                name,
+                is_for_clients: listeners.contains("broker"),
+                min,
+                max,
+            },
+        ))
     };
     APIS.lines().filter_map(api).collect()
 }
@@ -59,9 +84,15 @@ fn known() -> BTreeMap<i16, Known> {
 fn lines(theirs: &[ApiVersion]) -> Vec<String> {
     let known = known();
     let absent = known.iter().filter(|(_, api)| api.is_for_clients);
-    let mut by_key: BTreeMap<i16, String> =
-        absent.map(|(key, api)| (*key, format!("{}({key}): UNSUPPORTED", api.name))).collect();
-    for &ApiVersion { api_key, min_version, max_version } in theirs {
+    let mut by_key: BTreeMap<i16, String> = absent
+        .map(|(key, api)| (*key, format!("{}({key}): UNSUPPORTED", api.name)))
+        .collect();
+    for &ApiVersion {
+        api_key,
+        min_version,
+        max_version,
+    } in theirs
+    {
         let range = if min_version == max_version {
             min_version.to_string()
         } else {
@@ -91,11 +122,18 @@ mod tests {
 
     #[test]
     fn versions_are_compared_with_those_of_kafka() {
-        let api = |api_key, min_version, max_version| ApiVersion { api_key, min_version, max_version };
+        let api = |api_key, min_version, max_version| ApiVersion {
+            api_key,
+            min_version,
+            max_version,
+        };
         let lines = lines(&[api(999, 0, 0), api(1, 4, 20), api(0, 0, 2), api(2, 50, 60)]);
         assert_eq!(lines[0], "Produce(0): 0 to 2 [usable: 2]");
         assert_eq!(lines[1], "Fetch(1): 4 to 20 [usable: 18]");
-        assert_eq!(lines[2], "ListOffsets(2): 50 to 60 [unusable: node too new]");
+        assert_eq!(
+            lines[2],
+            "ListOffsets(2): 50 to 60 [unusable: node too new]"
+        );
         assert_eq!(lines[3], "Metadata(3): UNSUPPORTED");
         assert_eq!(lines.last().unwrap(), "UNKNOWN(999): 0");
     }

@@ -12,21 +12,46 @@ use crate::java;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::tool::{Ended, Failure, Output, admin_of_brokers, block_on, end_on_output};
 
-const PURPOSE: &str = "Shows and changes the subscriptions to metrics of clients. An empty value resets a setting.";
+const PURPOSE: &str =
+    "Shows and changes the subscriptions to metrics of clients. An empty value resets a setting.";
 /// All settings of a subscription, each after its option.
-const SETTINGS: [(&str, &str); 3] = [("interval", "interval.ms"), ("match", "match"), ("metrics", "metrics")];
+const SETTINGS: [(&str, &str); 3] = [
+    ("interval", "interval.ms"),
+    ("match", "match"),
+    ("metrics", "metrics"),
+];
 pub(crate) const OPTIONS: [Spec; 11] = [
     BOOTSTRAP_SERVER,
     COMMAND_CONFIG,
     ("alter", Takes::Nothing, "Create or change a subscription"),
     ("delete", Takes::Nothing, "Delete a subscription"),
-    ("describe", Takes::Nothing, "Show the settings of one subscription, or of all"),
+    (
+        "describe",
+        Takes::Nothing,
+        "Show the settings of one subscription, or of all",
+    ),
     ("list", Takes::Nothing, "List the subscriptions"),
     ("name", Takes::Value("NAME"), "The subscription"),
-    ("generate-name", Takes::Nothing, "Give the new subscription a random name"),
-    ("interval", Takes::Value("MS"), "The time between two reports of a client"),
-    ("match", Takes::Value("SELECTOR=REGEX,..."), "The clients, for example by client_id or client_software_name"),
-    ("metrics", Takes::Value("PREFIX,..."), "The metrics; * stands for all"),
+    (
+        "generate-name",
+        Takes::Nothing,
+        "Give the new subscription a random name",
+    ),
+    (
+        "interval",
+        Takes::Value("MS"),
+        "The time between two reports of a client",
+    ),
+    (
+        "match",
+        Takes::Value("SELECTOR=REGEX,..."),
+        "The clients, for example by client_id or client_software_name",
+    ),
+    (
+        "metrics",
+        Takes::Value("PREFIX,..."),
+        "The metrics; * stands for all",
+    ),
 ];
 
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
@@ -38,12 +63,18 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     } else {
         block_on(show(&options, admin, output.out))
     };
-    end_on_output(done, "Error while executing client metrics command : ", output.out)
+    end_on_output(
+        done,
+        "Error while executing client metrics command : ",
+        output.out,
+    )
 }
 
 fn check(options: &Options) -> Result<(), Failure> {
     let Some(action) = options.only(&["alter", "delete", "describe", "list"]) else {
-        return Err(options.usage("Command must include exactly one action: --alter, --delete, --describe or --list."));
+        return Err(options.usage(
+            "Command must include exactly one action: --alter, --delete, --describe or --list.",
+        ));
     };
     options.exclude("list", &["name"])?;
     if action != "alter" {
@@ -65,13 +96,30 @@ fn check(options: &Options) -> Result<(), Failure> {
 }
 
 async fn change(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
-    let name = options.value("name")?.map_or_else(|| LiveRandomness.uuid().to_string(), str::to_owned);
+    let name = options
+        .value("name")?
+        .map_or_else(|| LiveRandomness.uuid().to_string(), str::to_owned);
     let deletes = options.has("delete");
-    let changed = SETTINGS.into_iter().filter(|(option, _)| deletes || options.has(option));
+    let changed = SETTINGS
+        .into_iter()
+        .filter(|(option, _)| deletes || options.has(option));
     let value = |option| Some(options.list(option).join(",")).filter(|value| !value.is_empty());
-    let changes = changed.map(|(option, setting)| (setting.to_owned(), value(option))).collect();
-    only(admin.incremental_alter_configs(&[(ClientMetrics.named(&name), changes)].into(), Execution::Apply).await)?;
-    Ok(writeln!(out, "{} client metrics config for {name}.", if deletes { "Deleted" } else { "Altered" })?)
+    let changes = changed
+        .map(|(option, setting)| (setting.to_owned(), value(option)))
+        .collect();
+    only(
+        admin
+            .incremental_alter_configs(
+                &[(ClientMetrics.named(&name), changes)].into(),
+                Execution::Apply,
+            )
+            .await,
+    )?;
+    Ok(writeln!(
+        out,
+        "{} client metrics config for {name}.",
+        if deletes { "Deleted" } else { "Altered" }
+    )?)
 }
 
 async fn show(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
@@ -82,14 +130,25 @@ async fn show(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(
     if let Some(wanted) = options.value("name")? {
         names.retain(|name| name == wanted);
         if names.is_empty() {
-            writeln!(out, "The client metric resource {wanted} doesn't exist and doesn't have dynamic config.")?;
+            writeln!(
+                out,
+                "The client metric resource {wanted} doesn't exist and doesn't have dynamic config."
+            )?;
         }
     }
     let resources: Vec<_> = names.iter().map(|name| ClientMetrics.named(name)).collect();
-    for (resource, settings) in all(admin.describe_configs(&resources, &DescribeConfigsOptions::default()).await)? {
+    for (resource, settings) in all(admin
+        .describe_configs(&resources, &DescribeConfigsOptions::default())
+        .await)?
+    {
         writeln!(out, "Client metrics configs for {} are:", resource.name)?;
         for setting in java::hash_order(settings, |setting| &setting.name) {
-            writeln!(out, "  {}={}", setting.name, setting.value.as_deref().unwrap_or("null"))?;
+            writeln!(
+                out,
+                "  {}={}",
+                setting.name,
+                setting.value.as_deref().unwrap_or("null")
+            )?;
         }
     }
     Ok(())

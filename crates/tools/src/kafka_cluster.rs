@@ -60,10 +60,20 @@ enum Command {
 #[derive(Debug, Args)]
 struct Connection {
     /// Brokers to connect to first
-    #[arg(long, short, value_name = "HOST:PORT,...", required_unless_present = "bootstrap_controller")]
+    #[arg(
+        long,
+        short,
+        value_name = "HOST:PORT,...",
+        required_unless_present = "bootstrap_controller"
+    )]
     bootstrap_server: Option<String>,
     /// Controllers to connect to, instead of brokers
-    #[arg(long, short = 'C', value_name = "HOST:PORT,...", conflicts_with = "bootstrap_server")]
+    #[arg(
+        long,
+        short = 'C',
+        value_name = "HOST:PORT,...",
+        conflicts_with = "bootstrap_server"
+    )]
     bootstrap_controller: Option<String>,
     /// Properties of the client
     #[arg(long, short = 'c', value_name = "FILE")]
@@ -76,7 +86,9 @@ struct Connection {
 impl Connection {
     fn admin(&self, out: &mut dyn Write) -> Result<Admin, Failure> {
         if self.config.is_some() && self.command_config.is_some() {
-            return Err(Failure::text("--config and --command-config cannot be specified together."));
+            return Err(Failure::text(
+                "--config and --command-config cannot be specified together.",
+            ));
         }
         if self.config.is_some() {
             report_deprecated("config", "command-config", out)?;
@@ -91,7 +103,11 @@ impl Connection {
 }
 
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
-    block_on(carry_out(commands::parse::<CommandLine>(arguments)?.command, output.out)).map(|()| ExitCode::SUCCESS)
+    block_on(carry_out(
+        commands::parse::<CommandLine>(arguments)?.command,
+        output.out,
+    ))
+    .map(|()| ExitCode::SUCCESS)
 }
 
 async fn carry_out(command: Command, out: &mut dyn Write) -> Result<(), Failure> {
@@ -108,8 +124,13 @@ async fn carry_out(command: Command, out: &mut dyn Write) -> Result<(), Failure>
             let result = connection.admin(out)?.unregister_controller(id).await;
             report_unregistration("Controller", id, result, out)
         }
-        Command::ApiVersions { connection } => kafka_broker_api_versions::show(&connection.admin(out)?, out).await,
-        Command::ListEndpoints { connection, include_fenced_brokers } => {
+        Command::ApiVersions { connection } => {
+            kafka_broker_api_versions::show(&connection.admin(out)?, out).await
+        }
+        Command::ListEndpoints {
+            connection,
+            include_fenced_brokers,
+        } => {
             let admin = connection.admin(out)?;
             let endpoint = admin.cluster().endpoint();
             let described = match (include_fenced_brokers, endpoint) {
@@ -121,7 +142,13 @@ async fn carry_out(command: Command, out: &mut dyn Write) -> Result<(), Failure>
                     ));
                 }
             };
-            list(&described.map_err(|error| error.naming_feature("--include-fenced-brokers"))?.nodes, endpoint, out)
+            list(
+                &described
+                    .map_err(|error| error.naming_feature("--include-fenced-brokers"))?
+                    .nodes,
+                endpoint,
+                out,
+            )
         }
     }
 }
@@ -133,7 +160,11 @@ fn report_unregistration(
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     if result.as_ref().is_err_and(is_unsupported) {
-        writeln!(out, "The target cluster does not support the {} unregistration API.", role.to_lowercase())?;
+        writeln!(
+            out,
+            "The target cluster does not support the {} unregistration API.",
+            role.to_lowercase()
+        )?;
     }
     result?;
     Ok(writeln!(out, "{role} {id} is no longer registered.")?)
@@ -141,7 +172,8 @@ fn report_unregistration(
 
 /// Whether the cluster lacks an API, or the feature level for it.
 pub(crate) fn is_unsupported(error: &ClientError) -> bool {
-    matches!(error, ClientError::Unsupported(_)) || error.code() == Some(ErrorCode::UnsupportedVersion)
+    matches!(error, ClientError::Unsupported(_))
+        || error.code() == Some(ErrorCode::UnsupportedVersion)
 }
 
 fn list(nodes: &[Node], endpoint: Endpoint, out: &mut dyn Write) -> Result<(), Failure> {
@@ -159,8 +191,19 @@ fn list(nodes: &[Node], endpoint: Endpoint, out: &mut dyn Write) -> Result<(), F
     for node in nodes {
         let (id, port) = (node.id.to_string(), node.port.to_string());
         let state = if node.is_fenced { "fenced" } else { "unfenced" };
-        let kind = if endpoint == Endpoint::Broker { "broker" } else { "controller" };
-        row(&id, &node.host, &port, node.rack.as_deref().unwrap_or("null"), state, kind)?;
+        let kind = if endpoint == Endpoint::Broker {
+            "broker"
+        } else {
+            "controller"
+        };
+        row(
+            &id,
+            &node.host,
+            &port,
+            node.rack.as_deref().unwrap_or("null"),
+            state,
+            kind,
+        )?;
     }
     Ok(())
 }
@@ -177,9 +220,11 @@ mod tests {
         let parse = |line: &str| CommandLine::try_parse_from(line.split(' '));
         parse("kafka-cluster unregister -b a:1 -i 3").unwrap();
         parse("kafka-cluster cluster-id -C a:1 -c f").unwrap();
-        for wrong in
-            ["kafka-cluster cluster-id", "kafka-cluster cluster-id -b a:1 -C b:1", "kafka-cluster unregister -b a:1"]
-        {
+        for wrong in [
+            "kafka-cluster cluster-id",
+            "kafka-cluster cluster-id -b a:1 -C b:1",
+            "kafka-cluster unregister -b a:1",
+        ] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
     }
@@ -194,7 +239,12 @@ mod tests {
             is_fenced: id == 2,
         };
         let mut out = Vec::new();
-        list(&[node(1, Some("rack1")), node(2, None)], Endpoint::Broker, &mut out).unwrap();
+        list(
+            &[node(1, Some("rack1")), node(2, None)],
+            Endpoint::Broker,
+            &mut out,
+        )
+        .unwrap();
         let expected = "\
 ID         HOST      PORT       RACK  STATE      ENDPOINT_TYPE  \n\
 1          127.0.0.1 9092       rack1 unfenced   broker         \n\

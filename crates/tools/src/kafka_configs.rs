@@ -11,7 +11,9 @@ use std::process::ExitCode;
 
 use dohle_client::{Admin, Cluster};
 
-use crate::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
+use crate::options::{
+    BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes,
+};
 use crate::tool::{Ended, Failure, Output, block_on, command_config, read_properties, warn};
 use entities::{Entities, EntityType};
 
@@ -26,29 +28,85 @@ pub(crate) const OPTIONS: [Spec; 24] = [
     COMMAND_CONFIG,
     ("describe", Takes::Nothing, "Show settings"),
     ("alter", Takes::Nothing, "Change settings"),
-    ("all", Takes::Nothing, "Show defaults and settings from files, too"),
+    (
+        "all",
+        Takes::Nothing,
+        "Show defaults and settings from files, too",
+    ),
     (
         "entity-type",
         Takes::Value("TYPE"),
         "topics, brokers, broker-loggers, groups, client-metrics, users, clients or ips",
     ),
-    ("entity-name", Takes::Value("NAME"), "Name or id of the entity"),
-    ("entity-default", Takes::Nothing, "The defaults for all users, clients, brokers or ips"),
-    ("add-config", Takes::Value("NAME=VALUE,..."), "Settings to change; [a,b] for a value with commas"),
-    ("add-config-file", Takes::Value("FILE"), "Properties file with settings to change"),
-    ("delete-config", Takes::Value("NAME,..."), "Settings to reset"),
+    (
+        "entity-name",
+        Takes::Value("NAME"),
+        "Name or id of the entity",
+    ),
+    (
+        "entity-default",
+        Takes::Nothing,
+        "The defaults for all users, clients, brokers or ips",
+    ),
+    (
+        "add-config",
+        Takes::Value("NAME=VALUE,..."),
+        "Settings to change; [a,b] for a value with commas",
+    ),
+    (
+        "add-config-file",
+        Takes::Value("FILE"),
+        "Properties file with settings to change",
+    ),
+    (
+        "delete-config",
+        Takes::Value("NAME,..."),
+        "Settings to reset",
+    ),
     ("topic", Takes::Value("NAME"), "The settings of this topic"),
     ("client", Takes::Value("ID"), "The quotas of this client id"),
-    ("client-defaults", Takes::Nothing, "The quotas of client ids without their own"),
-    ("user", Takes::Value("NAME"), "The quotas and credentials of this user"),
-    ("user-defaults", Takes::Nothing, "The quotas of users without their own"),
+    (
+        "client-defaults",
+        Takes::Nothing,
+        "The quotas of client ids without their own",
+    ),
+    (
+        "user",
+        Takes::Value("NAME"),
+        "The quotas and credentials of this user",
+    ),
+    (
+        "user-defaults",
+        Takes::Nothing,
+        "The quotas of users without their own",
+    ),
     ("broker", Takes::Value("ID"), "The settings of this broker"),
-    ("broker-defaults", Takes::Nothing, "The settings of all brokers"),
-    ("broker-logger", Takes::Value("ID"), "The log levels of this broker"),
-    ("ip", Takes::Value("ADDRESS"), "The connection quota of this address"),
-    ("ip-defaults", Takes::Nothing, "The connection quota of addresses without their own"),
+    (
+        "broker-defaults",
+        Takes::Nothing,
+        "The settings of all brokers",
+    ),
+    (
+        "broker-logger",
+        Takes::Value("ID"),
+        "The log levels of this broker",
+    ),
+    (
+        "ip",
+        Takes::Value("ADDRESS"),
+        "The connection quota of this address",
+    ),
+    (
+        "ip-defaults",
+        Takes::Nothing,
+        "The connection quota of addresses without their own",
+    ),
     ("group", Takes::Value("ID"), "The settings of this group"),
-    ("client-metrics", Takes::Value("NAME"), "This subscription to client metrics"),
+    (
+        "client-metrics",
+        Takes::Value("NAME"),
+        "This subscription to client metrics",
+    ),
 ];
 
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
@@ -74,7 +132,11 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         Err(failure @ (Failure::Property(_) | Failure::File(_))) => failure.to_string(),
         Err(other) => return Err(other),
     };
-    writeln!(output.err, "Error while executing config command with args '{}'\n{cause}", shown(arguments))?;
+    writeln!(
+        output.err,
+        "Error while executing config command with args '{}'\n{cause}",
+        shown(arguments)
+    )?;
     Ok(ExitCode::FAILURE)
 }
 
@@ -96,7 +158,11 @@ fn connect(options: &Options) -> Result<Admin, Failure> {
     } else if let Some(servers) = options.value("bootstrap-server")? {
         properties.set("bootstrap.servers", servers);
     }
-    Ok(Admin::new(Cluster::new(&properties, "kafka-configs", warn)?))
+    Ok(Admin::new(Cluster::new(
+        &properties,
+        "kafka-configs",
+        warn,
+    )?))
 }
 
 /// Changes of settings.
@@ -119,13 +185,23 @@ impl Changes {
         }
         // The loggers of Dohle's modules have colons in their names.
         let signs = if are_loggers { "$._-:" } else { "$._-" };
-        let is_valid = |name: &&String| name.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c));
+        let is_valid = |name: &&String| {
+            name.chars()
+                .all(|c| c.is_ascii_alphanumeric() || signs.contains(c))
+        };
         if let Some(wrong) = set.keys().find(|name| !is_valid(name)) {
-            return Err(Failure::text(format!("Invalid character found for config key: {wrong}")));
+            return Err(Failure::text(format!(
+                "Invalid character found for config key: {wrong}"
+            )));
         }
-        let deleted =
-            options.values("delete-config").flat_map(|names| names.split(',')).map(|name| name.trim().to_owned());
-        Ok(Self { set, deleted: deleted.collect() })
+        let deleted = options
+            .values("delete-config")
+            .flat_map(|names| names.split(','))
+            .map(|name| name.trim().to_owned());
+        Ok(Self {
+            set,
+            deleted: deleted.collect(),
+        })
     }
 }
 
@@ -145,12 +221,20 @@ fn parse_settings(text: &str) -> Result<Vec<(String, String)>, Failure> {
     }
     // As in Java, commas at the end separate nothing.
     if parts.len() > 1 {
-        parts.truncate(parts.iter().rposition(|part| !part.is_empty()).map_or(0, |last| last + 1));
+        parts.truncate(
+            parts
+                .iter()
+                .rposition(|part| !part.is_empty())
+                .map_or(0, |last| last + 1),
+        );
     }
     let setting = |part: &String| {
         let mut sides = part.split('=');
         let (name, value) = (sides.next()?.trim(), sides.next()?.trim());
-        sides.next().is_none().then(|| (name.to_owned(), value.replace('\0', "=")))
+        sides
+            .next()
+            .is_none()
+            .then(|| (name.to_owned(), value.replace('\0', "=")))
     };
     parts.iter().map(setting).collect::<Option<_>>().ok_or_else(|| {
         Failure::text(
@@ -160,9 +244,16 @@ fn parse_settings(text: &str) -> Result<Vec<(String, String)>, Failure> {
     })
 }
 
-async fn alter(options: &Options, entities: &Entities, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
+async fn alter(
+    options: &Options,
+    entities: &Entities,
+    admin: &Admin,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     if entities.types.len() != entities.names.len() {
-        return Err(Failure::text("An entity name must be specified for every entity type"));
+        return Err(Failure::text(
+            "An entity name must be specified for every entity type",
+        ));
     }
     let changes = Changes::of(options, entities.types == [EntityType::BrokerLoggers])?;
     let (kind, name) = (entities.types[0], entities.names[0].as_str());
@@ -172,19 +263,39 @@ async fn alter(options: &Options, entities: &Entities, admin: &Admin, out: &mut 
         resources::alter(kind, name, &changes, admin).await?;
     }
     if name.is_empty() {
-        writeln!(out, "Completed updating default config for {} in the cluster.", kind.name())?;
+        writeln!(
+            out,
+            "Completed updating default config for {} in the cluster.",
+            kind.name()
+        )?;
     } else {
-        writeln!(out, "Completed updating config for {} {name}.", kind.singular())?;
+        writeln!(
+            out,
+            "Completed updating config for {} {name}.",
+            kind.singular()
+        )?;
     }
     Ok(())
 }
 
-async fn describe(options: &Options, entities: &Entities, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
+async fn describe(
+    options: &Options,
+    entities: &Entities,
+    admin: &Admin,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let kind = entities.types[0];
     if kind.has_quotas() {
         quotas::describe(entities, admin, out).await
     } else {
-        resources::describe(kind, entities.names.first().map(String::as_str), options.has("all"), admin, out).await
+        resources::describe(
+            kind,
+            entities.names.first().map(String::as_str),
+            options.has("all"),
+            admin,
+            out,
+        )
+        .await
     }
 }
 
@@ -194,18 +305,31 @@ mod tests {
 
     #[test]
     fn errors_show_no_passwords() {
-        let arguments = ["--alter", "--add-config", "SCRAM-SHA-256=[iterations=8192,password=s3cret]"];
+        let arguments = [
+            "--alter",
+            "--add-config",
+            "SCRAM-SHA-256=[iterations=8192,password=s3cret]",
+        ];
         let text = shown(&arguments.map(str::to_owned));
-        assert_eq!(text, "--alter --add-config SCRAM-SHA-256=[iterations=8192,password=[hidden]");
+        assert_eq!(
+            text,
+            "--alter --add-config SCRAM-SHA-256=[iterations=8192,password=[hidden]"
+        );
     }
 
     #[test]
     fn values_with_commas_are_grouped() {
         let parse = |text| parse_settings(text).unwrap();
         let owned = |pairs: &[(&str, &str)]| -> Vec<(String, String)> {
-            pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+            pairs
+                .iter()
+                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+                .collect()
         };
-        assert_eq!(parse("a=1, b = [x,y],c="), owned(&[("a", "1"), ("b", "x,y"), ("c", "")]));
+        assert_eq!(
+            parse("a=1, b = [x,y],c="),
+            owned(&[("a", "1"), ("b", "x,y"), ("c", "")])
+        );
         assert_eq!(
             parse("SCRAM-SHA-256=[iterations=8192,password=s]"),
             owned(&[("SCRAM-SHA-256", "iterations=8192,password=s")])

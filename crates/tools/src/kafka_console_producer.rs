@@ -24,34 +24,106 @@ pub(crate) const OPTIONS: [Spec; 23] = [
     BOOTSTRAP_SERVER,
     COMMAND_CONFIG,
     ("topic", Takes::Value("NAME"), "The topic"),
-    ("sync", Takes::Nothing, "Wait for each record before the next one is read"),
+    (
+        "sync",
+        Takes::Nothing,
+        "Wait for each record before the next one is read",
+    ),
     (
         "compression-codec",
         Takes::MaybeValue("CODEC"),
         "none, gzip, snappy, lz4 or zstd [default: none; without a value: gzip]",
     ),
-    ("batch-size", Takes::Value("BYTES"), "Size of a batch [default: 16384]"),
-    ("timeout", Takes::Value("MS"), "How long a record waits for others in its batch [default: 1000]"),
-    ("request-required-acks", Takes::Value("ACKS"), "0, 1 or all [default: all]"),
-    ("request-timeout-ms", Takes::Value("MS"), "How long to wait for an answer before trying again"),
+    (
+        "batch-size",
+        Takes::Value("BYTES"),
+        "Size of a batch [default: 16384]",
+    ),
+    (
+        "timeout",
+        Takes::Value("MS"),
+        "How long a record waits for others in its batch [default: 1000]",
+    ),
+    (
+        "request-required-acks",
+        Takes::Value("ACKS"),
+        "0, 1 or all [default: all]",
+    ),
+    (
+        "request-timeout-ms",
+        Takes::Value("MS"),
+        "How long to wait for an answer before trying again",
+    ),
     (
         "message-send-max-retries",
         Takes::Value("COUNT"),
         "How often a batch is sent again [default: until delivery.timeout.ms is over]",
     ),
-    ("retry-backoff-ms", Takes::Value("MS"), "Pause before an attempt is repeated [default: 100]"),
-    ("max-block-ms", Takes::Value("MS"), "How long to wait for the topic [default: 60000]"),
-    ("metadata-expiry-ms", Takes::Value("MS"), "How soon new partitions are used [default: 300000]"),
-    ("max-memory-bytes", Takes::Value("BYTES"), "Size of the records that wait to be sent [default: 33554432]"),
-    ("max-partition-memory-bytes", Takes::Value("BYTES"), "Deprecated name of --batch-size"),
-    ("socket-buffer-size", Takes::Value("BYTES"), "The size of the socket's send buffer [default: the system chooses]"),
-    ("line-reader", Takes::Value("CLASS"), "Only Kafka's LineMessageReader, the default"),
-    ("reader-property", Takes::Value("NAME=VALUE"), READER_PROPERTIES),
-    ("reader-config", Takes::Value("FILE"), "Properties file for the same"),
-    ("property", Takes::Value("NAME=VALUE"), "Deprecated name of --reader-property"),
-    ("command-property", Takes::Value("NAME=VALUE"), "Property of the producer; may be repeated"),
-    ("producer-property", Takes::Value("NAME=VALUE"), "Deprecated name of --command-property"),
-    ("producer.config", Takes::Value("FILE"), "Deprecated name of --command-config"),
+    (
+        "retry-backoff-ms",
+        Takes::Value("MS"),
+        "Pause before an attempt is repeated [default: 100]",
+    ),
+    (
+        "max-block-ms",
+        Takes::Value("MS"),
+        "How long to wait for the topic [default: 60000]",
+    ),
+    (
+        "metadata-expiry-ms",
+        Takes::Value("MS"),
+        "How soon new partitions are used [default: 300000]",
+    ),
+    (
+        "max-memory-bytes",
+        Takes::Value("BYTES"),
+        "Size of the records that wait to be sent [default: 33554432]",
+    ),
+    (
+        "max-partition-memory-bytes",
+        Takes::Value("BYTES"),
+        "Deprecated name of --batch-size",
+    ),
+    (
+        "socket-buffer-size",
+        Takes::Value("BYTES"),
+        "The size of the socket's send buffer [default: the system chooses]",
+    ),
+    (
+        "line-reader",
+        Takes::Value("CLASS"),
+        "Only Kafka's LineMessageReader, the default",
+    ),
+    (
+        "reader-property",
+        Takes::Value("NAME=VALUE"),
+        READER_PROPERTIES,
+    ),
+    (
+        "reader-config",
+        Takes::Value("FILE"),
+        "Properties file for the same",
+    ),
+    (
+        "property",
+        Takes::Value("NAME=VALUE"),
+        "Deprecated name of --reader-property",
+    ),
+    (
+        "command-property",
+        Takes::Value("NAME=VALUE"),
+        "Property of the producer; may be repeated",
+    ),
+    (
+        "producer-property",
+        Takes::Value("NAME=VALUE"),
+        "Deprecated name of --command-property",
+    ),
+    (
+        "producer.config",
+        Takes::Value("FILE"),
+        "Deprecated name of --command-config",
+    ),
 ];
 const READER_PROPERTIES: &str = "How a line is read; may be repeated: parse.key=true, key.separator (tab), parse.headers=true, \
                                  headers.delimiter (tab), headers.separator (,), headers.key.separator (:), null.marker, \
@@ -65,19 +137,29 @@ const INTEGERS: [&str; 5] = [
     "request-timeout-ms",
     "socket-buffer-size",
 ];
-const LONG_INTEGERS: [&str; 5] =
-    ["max-block-ms", "max-memory-bytes", "metadata-expiry-ms", "retry-backoff-ms", "timeout"];
+const LONG_INTEGERS: [&str; 5] = [
+    "max-block-ms",
+    "max-memory-bytes",
+    "metadata-expiry-ms",
+    "retry-backoff-ms",
+    "timeout",
+];
 
 /// Each deprecated option with the one to use.
-const RENAMED: [(&str, &str); 3] =
-    [("producer-property", "command-property"), ("producer.config", "command-config"), ("property", "reader-property")];
+const RENAMED: [(&str, &str); 3] = [
+    ("producer-property", "command-property"),
+    ("producer.config", "command-config"),
+    ("property", "reader-property"),
+];
 
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
     options.require(&["topic"])?;
     for (old, new) in RENAMED {
         if options.has(old) && options.has(new) {
-            return Err(options.usage(&format!("Options --{new} and --{old} cannot be specified together.")));
+            return Err(options.usage(&format!(
+                "Options --{new} and --{old} cannot be specified together."
+            )));
         }
         if options.has(old) {
             writeln!(
@@ -98,7 +180,10 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     for option in LONG_INTEGERS {
         options.number::<i64>(option)?;
     }
-    if let Some(class) = options.value("line-reader")?.filter(|class| *class != LINE_READER) {
+    if let Some(class) = options
+        .value("line-reader")?
+        .filter(|class| *class != LINE_READER)
+    {
         return Err(Failure::text(format!(
             "--line-reader {class}: Java classes cannot be loaded. Turn the input into lines, and describe them with \
              --reader-property"
@@ -106,29 +191,53 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     }
     options.require(&["bootstrap-server"])?;
     output.out.flush()?;
-    let format = LineFormat::of(&merged(&options, &["reader-config"], &["reader-property", "property"])?)?;
+    let format = LineFormat::of(&merged(
+        &options,
+        &["reader-config"],
+        &["reader-property", "property"],
+    )?)?;
     let properties = producer_properties(&options)?;
     let topic = options.text("topic")?.to_owned();
     let producer = Producer::new(&properties, "console-producer", &topic, warn)?;
     let is_sync = options.has("sync");
     block_on(
-        Sending { producer, topic, format, is_sync, has_full_batch: false, lines: read_lines(), taken: 0, settled: 0 }
-            .run(),
+        Sending {
+            producer,
+            topic,
+            format,
+            is_sync,
+            has_full_batch: false,
+            lines: read_lines(),
+            taken: 0,
+            settled: 0,
+        }
+        .run(),
     )
 }
 
 fn producer_properties(options: &Options) -> Result<Properties, Failure> {
-    let mut properties =
-        merged(options, &["command-config", "producer.config"], &["command-property", "producer-property"])?.resolved();
+    let mut properties = merged(
+        options,
+        &["command-config", "producer.config"],
+        &["command-property", "producer-property"],
+    )?
+    .resolved();
     properties.set_default("linger.ms", "1000");
-    properties.set("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default());
+    properties.set(
+        "bootstrap.servers",
+        options.value("bootstrap-server")?.unwrap_or_default(),
+    );
     if properties.get("transactional.id").is_some() {
-        return Err(Failure::text("transactional.id is not supported: this tool begins no transactions"));
+        return Err(Failure::text(
+            "transactional.id is not supported: this tool begins no transactions",
+        ));
     }
     // Keeps the order of the lines without idempotence, too.
     properties.set_default("max.in.flight.requests.per.connection", "1");
     if options.has("compression-codec") {
-        let codec = options.value("compression-codec")?.filter(|codec| !codec.is_empty());
+        let codec = options
+            .value("compression-codec")?
+            .filter(|codec| !codec.is_empty());
         properties.set("compression.type", codec.unwrap_or("gzip"));
     }
     for (option, property) in [
@@ -180,7 +289,11 @@ impl Sending {
             }
         };
         if self.settled < self.taken {
-            warn(&format!("{} of the first {} lines may not have arrived", self.taken - self.settled, self.taken));
+            warn(&format!(
+                "{} of the first {} lines may not have arrived",
+                self.taken - self.settled,
+                self.taken
+            ));
         }
         if !self.lines.is_empty() {
             warn(&format!("The input after line {} was not sent", self.taken));
@@ -225,7 +338,10 @@ impl Sending {
     }
 
     /// Lets the producer work until there is a line and room for it. Returns `None` at the end of the input.
-    async fn next_line(&mut self, stop: &Notify) -> Result<Option<std::io::Result<Vec<u8>>>, Failure> {
+    async fn next_line(
+        &mut self,
+        stop: &Notify,
+    ) -> Result<Option<std::io::Result<Vec<u8>>>, Failure> {
         // Lines that are there already join their batches first.
         if !self.has_full_batch
             && !self.producer.is_full()
@@ -250,15 +366,24 @@ impl Sending {
     }
 
     /// Divides the line that was taken last. Warns of the first one that is not UTF-8.
-    fn record(&self, line: std::io::Result<Vec<u8>>, is_all_text: &mut bool) -> Result<ProducerRecord, Failure> {
+    fn record(
+        &self,
+        line: std::io::Result<Vec<u8>>,
+        is_all_text: &mut bool,
+    ) -> Result<ProducerRecord, Failure> {
         let number = self.taken;
-        let line = line.map_err(|error| Failure::text(format!("cannot read line {number}: {error}")))?;
+        let line =
+            line.map_err(|error| Failure::text(format!("cannot read line {number}: {error}")))?;
         let text = String::from_utf8_lossy(&line);
         if matches!(text, Cow::Owned(_)) && std::mem::take(is_all_text) {
-            warn(&format!("Line {number} is not UTF-8. In it and in later lines, invalid bytes become U+FFFD"));
+            warn(&format!(
+                "Line {number} is not UTF-8. In it and in later lines, invalid bytes become U+FFFD"
+            ));
         }
         let record = self.format.record(&text, number, now_ms());
-        record.map_err(|error| Failure::text(format!("org.apache.kafka.common.KafkaException: {error}")))
+        record.map_err(|error| {
+            Failure::text(format!("org.apache.kafka.common.KafkaException: {error}"))
+        })
     }
 
     /// Sends what waits, and reports every refusal even if the first one ends the tool.
@@ -284,19 +409,28 @@ impl Sending {
     /// Reports records that the cluster has refused. They end the tool only with `--sync`.
     fn refused(&self, records: &[ProducerRecord], error: ClientError) -> Result<(), Failure> {
         if self.is_sync {
-            return Err(Failure::text(format!("java.util.concurrent.ExecutionException: {error}")));
+            return Err(Failure::text(format!(
+                "java.util.concurrent.ExecutionException: {error}"
+            )));
         }
         for record in records {
             report(&self.topic, record, &error);
         }
         // The rest of the input would have the same fate.
-        if error.code() == Some(ErrorCode::TopicAuthorizationFailed) { Err(error.into()) } else { Ok(()) }
+        if error.code() == Some(ErrorCode::TopicAuthorizationFailed) {
+            Err(error.into())
+        } else {
+            Ok(())
+        }
     }
 }
 
 fn report(topic: &str, record: &ProducerRecord, error: &ClientError) {
-    let size =
-        |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or("null".to_owned(), |it| format!("{} bytes", it.len()));
+    let size = |bytes: &Option<bytes::Bytes>| {
+        bytes
+            .as_ref()
+            .map_or("null".to_owned(), |it| format!("{} bytes", it.len()))
+    };
     let _ = writeln!(
         std::io::stderr(),
         "[{}] ERROR Error when sending message to topic {topic} with key: {}, value: {} with error: \

@@ -9,15 +9,15 @@ use dohle_client::{AcknowledgeType, AcquiredRecord, ShareConsumer};
 use dohle_protocol::ErrorCode;
 
 use crate::console::{
-    FORMATTER_PROPERTIES, PrintOutcome, Printing, properties_and_group, run_consumer, timed_out, timeout,
+    FORMATTER_PROPERTIES, PrintOutcome, Printing, properties_and_group, run_consumer, timed_out,
+    timeout,
 };
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::share_consumer::close;
 use crate::signals::{interrupted, within_grace};
 use crate::tool::{Ended, Failure, Output, warn};
 
-const PURPOSE: &str =
-    "This tool helps to read data from Kafka topics using share groups and outputs it to standard output.";
+const PURPOSE: &str = "This tool helps to read data from Kafka topics using share groups and outputs it to standard output.";
 /// The default of both the group and the client id.
 const NAME: &str = "console-share-consumer";
 
@@ -25,34 +25,98 @@ pub(crate) const OPTIONS: [Spec; 19] = [
     BOOTSTRAP_SERVER,
     COMMAND_CONFIG,
     ("topic", Takes::Value("NAME"), "The topic"),
-    ("group", Takes::Value("ID"), "The share group [default: console-share-consumer]"),
-    ("max-messages", Takes::Value("COUNT"), "End after so many records"),
-    ("timeout-ms", Takes::Value("MS"), "End if no record arrives for so long"),
-    ("release", Takes::Nothing, "Release the records instead of accepting them, so that they are delivered again"),
-    ("reject", Takes::Nothing, "Reject the records instead of accepting them"),
-    ("reject-message-on-error", Takes::Nothing, "Reject a record that cannot be formatted, and go on"),
-    ("enable-systest-events", Takes::Nothing, "Report the end on standard output"),
+    (
+        "group",
+        Takes::Value("ID"),
+        "The share group [default: console-share-consumer]",
+    ),
+    (
+        "max-messages",
+        Takes::Value("COUNT"),
+        "End after so many records",
+    ),
+    (
+        "timeout-ms",
+        Takes::Value("MS"),
+        "End if no record arrives for so long",
+    ),
+    (
+        "release",
+        Takes::Nothing,
+        "Release the records instead of accepting them, so that they are delivered again",
+    ),
+    (
+        "reject",
+        Takes::Nothing,
+        "Reject the records instead of accepting them",
+    ),
+    (
+        "reject-message-on-error",
+        Takes::Nothing,
+        "Reject a record that cannot be formatted, and go on",
+    ),
+    (
+        "enable-systest-events",
+        Takes::Nothing,
+        "Report the end on standard output",
+    ),
     (
         "formatter",
         Takes::Value("CLASS"),
         "One of Kafka's, such as org.apache.kafka.tools.consumer.NoOpMessageFormatter",
     ),
-    ("formatter-property", Takes::Value("NAME=VALUE"), FORMATTER_PROPERTIES),
-    ("formatter-config", Takes::Value("FILE"), "Properties file for the same"),
-    ("property", Takes::Value("NAME=VALUE"), "Deprecated name of --formatter-property"),
-    ("key-deserializer", Takes::Value("CLASS"), "One of Kafka's, for numbers"),
-    ("value-deserializer", Takes::Value("CLASS"), "One of Kafka's, for numbers"),
-    ("command-property", Takes::Value("NAME=VALUE"), "Property of the consumer; may be repeated"),
-    ("consumer-property", Takes::Value("NAME=VALUE"), "Deprecated name of --command-property"),
-    ("consumer-config", Takes::Value("FILE"), "Deprecated name of --command-config"),
+    (
+        "formatter-property",
+        Takes::Value("NAME=VALUE"),
+        FORMATTER_PROPERTIES,
+    ),
+    (
+        "formatter-config",
+        Takes::Value("FILE"),
+        "Properties file for the same",
+    ),
+    (
+        "property",
+        Takes::Value("NAME=VALUE"),
+        "Deprecated name of --formatter-property",
+    ),
+    (
+        "key-deserializer",
+        Takes::Value("CLASS"),
+        "One of Kafka's, for numbers",
+    ),
+    (
+        "value-deserializer",
+        Takes::Value("CLASS"),
+        "One of Kafka's, for numbers",
+    ),
+    (
+        "command-property",
+        Takes::Value("NAME=VALUE"),
+        "Property of the consumer; may be repeated",
+    ),
+    (
+        "consumer-property",
+        Takes::Value("NAME=VALUE"),
+        "Deprecated name of --command-property",
+    ),
+    (
+        "consumer-config",
+        Takes::Value("FILE"),
+        "Deprecated name of --command-config",
+    ),
 ];
 
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse_or_help(PURPOSE, &OPTIONS, None, arguments)?;
-    let topic = options.value("topic")?.ok_or_else(|| options.usage("--topic is a required argument"))?;
+    let topic = options
+        .value("topic")?
+        .ok_or_else(|| options.usage("--topic is a required argument"))?;
     options.require(&["bootstrap-server"])?;
     let kind = match (options.has("reject"), options.has("release")) {
-        (true, true) => return Err(options.usage("At most one of --reject and --release may be specified.")),
+        (true, true) => {
+            return Err(options.usage("At most one of --reject and --release may be specified."));
+        }
         (true, false) => AcknowledgeType::Reject,
         (false, true) => AcknowledgeType::Release,
         (false, false) => AcknowledgeType::Accept,
@@ -65,14 +129,29 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let (timeout, rejects_errors) = (timeout(&options)?, options.has("reject-message-on-error"));
     let mut printing = Printing::new(&options, rejects_errors.then_some("rejecting"))?;
     run_consumer(&options, output.out, async {
-        let consumer = ShareConsumer::new(&properties, NAME, group.as_deref().unwrap_or(NAME), topic, warn)?;
-        let worker = Worker { consumer, printing: &mut printing, kind, rejects_errors, records: Vec::new() };
+        let consumer = ShareConsumer::new(
+            &properties,
+            NAME,
+            group.as_deref().unwrap_or(NAME),
+            topic,
+            warn,
+        )?;
+        let worker = Worker {
+            consumer,
+            printing: &mut printing,
+            kind,
+            rejects_errors,
+            records: Vec::new(),
+        };
         let ended = worker.run(timeout).await;
-        let is_damaged =
-            matches!(&ended, Err(Failure::Client(error)) if error.code() == Some(ErrorCode::CorruptMessage));
+        let is_damaged = matches!(&ended, Err(Failure::Client(error)) if error.code() == Some(ErrorCode::CorruptMessage));
         let status = printing.end(ended);
         // Kafka's tool succeeds, although it has rejected records without writing them.
-        Ok(if is_damaged { ExitCode::FAILURE } else { status })
+        Ok(if is_damaged {
+            ExitCode::FAILURE
+        } else {
+            status
+        })
     })
 }
 
@@ -116,7 +195,14 @@ impl Worker<'_> {
 
     /// Writes the records, and then acknowledges them. May be cancelled and called again.
     async fn print(&mut self) {
-        let outcomes = self.printing.print(self.records.iter().map(|it| (&it.record, Some(it.delivery_count)))).await;
+        let outcomes = self
+            .printing
+            .print(
+                self.records
+                    .iter()
+                    .map(|it| (&it.record, Some(it.delivery_count))),
+            )
+            .await;
         for (record, outcome) in self.records.drain(..).zip(outcomes) {
             match outcome {
                 PrintOutcome::Written => self.consumer.acknowledge(&record, self.kind),

@@ -13,8 +13,7 @@ use crate::java;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::tool::{Ended, Failure, Output, admin_of_brokers, block_on};
 
-const PURPOSE: &str =
-    "Creates, renews, expires and shows delegation tokens, with which clients log in on behalf of a user.";
+const PURPOSE: &str = "Creates, renews, expires and shows delegation tokens, with which clients log in on behalf of a user.";
 const OWNER: &str = "owner-principal";
 const RENEWER: &str = "renewer-principal";
 const MAX_LIFETIME: &str = "max-life-time-period";
@@ -29,34 +28,72 @@ pub(crate) const OPTIONS: [Spec; 12] = [
     ("create", Takes::Nothing, "Create a token"),
     ("renew", Takes::Nothing, "Let a token last longer"),
     ("expire", Takes::Nothing, "End a token, now or later"),
-    ("describe", Takes::Nothing, "Show the tokens that you may see"),
+    (
+        "describe",
+        Takes::Nothing,
+        "Show the tokens that you may see",
+    ),
     (
         OWNER,
         Takes::MaybeValue("User:NAME"),
         "The owner of the new token; with --describe, only the tokens of these users",
     ),
-    (RENEWER, Takes::MaybeValue("User:NAME"), "A user who may renew and expire the new token; can be repeated"),
-    (MAX_LIFETIME, Takes::Value("MS"), "How long the new token can be renewed; -1 for the cluster's maximum"),
-    (RENEW_PERIOD, Takes::Value("MS"), "How long the token lasts from now on; -1 for the cluster's maximum"),
-    (EXPIRY_PERIOD, Takes::Value("MS"), "The time until the token ends; -1 removes it at once"),
-    (HMAC, Takes::Value("BASE64"), "The password of the token to renew or expire"),
+    (
+        RENEWER,
+        Takes::MaybeValue("User:NAME"),
+        "A user who may renew and expire the new token; can be repeated",
+    ),
+    (
+        MAX_LIFETIME,
+        Takes::Value("MS"),
+        "How long the new token can be renewed; -1 for the cluster's maximum",
+    ),
+    (
+        RENEW_PERIOD,
+        Takes::Value("MS"),
+        "How long the token lasts from now on; -1 for the cluster's maximum",
+    ),
+    (
+        EXPIRY_PERIOD,
+        Takes::Value("MS"),
+        "The time until the token ends; -1 removes it at once",
+    ),
+    (
+        HMAC,
+        Takes::Value("BASE64"),
+        "The password of the token to renew or expire",
+    ),
 ];
 
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
     let Some(action) = options.only(&["create", "renew", "expire", "describe"]) else {
-        return Err(options.usage("Command must include exactly one action: --create, --renew, --expire or --describe"));
+        return Err(options.usage(
+            "Command must include exactly one action: --create, --renew, --expire or --describe",
+        ));
     };
     options.require(&["bootstrap-server", "command-config"])?;
     let (required, invalid): (&[&str], &[&str]) = match action {
         "create" => (&[MAX_LIFETIME], &[HMAC, RENEW_PERIOD, EXPIRY_PERIOD]),
-        "renew" => (&[HMAC, RENEW_PERIOD], &[RENEWER, MAX_LIFETIME, EXPIRY_PERIOD, OWNER]),
-        "expire" => (&[HMAC, EXPIRY_PERIOD], &[RENEWER, MAX_LIFETIME, RENEW_PERIOD, OWNER]),
-        _ => (&[], &[RENEWER, RENEW_PERIOD, MAX_LIFETIME, HMAC, EXPIRY_PERIOD]),
+        "renew" => (
+            &[HMAC, RENEW_PERIOD],
+            &[RENEWER, MAX_LIFETIME, EXPIRY_PERIOD, OWNER],
+        ),
+        "expire" => (
+            &[HMAC, EXPIRY_PERIOD],
+            &[RENEWER, MAX_LIFETIME, RENEW_PERIOD, OWNER],
+        ),
+        _ => (
+            &[],
+            &[RENEWER, RENEW_PERIOD, MAX_LIFETIME, HMAC, EXPIRY_PERIOD],
+        ),
     };
     options.require(required)?;
     options.exclude(action, invalid)?;
-    let (admin, out) = (admin_of_brokers(&options, "delegation-token-tool")?, &mut *output.out);
+    let (admin, out) = (
+        admin_of_brokers(&options, "delegation-token-tool")?,
+        &mut *output.out,
+    );
     match action {
         "create" => block_on(create(&options, &admin, out)),
         "describe" => block_on(describe(&options, &admin, out)),
@@ -70,23 +107,51 @@ async fn create(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result
     let max_lifetime_ms: i64 = options.number(MAX_LIFETIME)?.unwrap_or(-1);
     let owner = new_owner(options)?;
     let shown = java::list(&renewers);
-    writeln!(out, "Calling create token operation with renewers :{shown} , max-life-time-period :{max_lifetime_ms}")?;
-    let token = admin.create_delegation_token(NewDelegationToken { owner, renewers, max_lifetime_ms }).await?;
+    writeln!(
+        out,
+        "Calling create token operation with renewers :{shown} , max-life-time-period :{max_lifetime_ms}"
+    )?;
+    let token = admin
+        .create_delegation_token(NewDelegationToken {
+            owner,
+            renewers,
+            max_lifetime_ms,
+        })
+        .await?;
     writeln!(out, "Created delegation token with tokenId : {}", token.id)?;
     print(&[token], out)
 }
 
 /// `action` is `renew` or `expire`.
-async fn change_expiry(action: &str, options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
+async fn change_expiry(
+    action: &str,
+    options: &Options,
+    admin: &Admin,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let (text, is_renewal) = (options.text(HMAC)?, action == "renew");
-    let period_ms: i64 = options.number(if is_renewal { RENEW_PERIOD } else { EXPIRY_PERIOD })?.unwrap_or(-1);
-    writeln!(out, "Calling {action} token operation with hmac :{text} , {action}-time-period :{period_ms}")?;
-    let hmac = hmac_of(text.trim()).ok_or_else(|| Failure::text("--hmac takes the HMAC of a token, in base64"))?;
+    let period_ms: i64 = options
+        .number(if is_renewal {
+            RENEW_PERIOD
+        } else {
+            EXPIRY_PERIOD
+        })?
+        .unwrap_or(-1);
+    writeln!(
+        out,
+        "Calling {action} token operation with hmac :{text} , {action}-time-period :{period_ms}"
+    )?;
+    let hmac = hmac_of(text.trim())
+        .ok_or_else(|| Failure::text("--hmac takes the HMAC of a token, in base64"))?;
     let expiry = match is_renewal {
         true => admin.renew_delegation_token(&hmac, period_ms).await?,
         false => admin.expire_delegation_token(&hmac, period_ms).await?,
     };
-    Ok(writeln!(out, "Completed {action} operation. New expiry date : {}", date(expiry))?)
+    Ok(writeln!(
+        out,
+        "Completed {action} operation. New expiry date : {}",
+        date(expiry)
+    )?)
 }
 
 async fn describe(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
@@ -94,7 +159,11 @@ async fn describe(options: &Options, admin: &Admin, out: &mut dyn Write) -> Resu
     if users.is_empty() {
         writeln!(out, "Calling describe token operation for current user.")?;
     } else {
-        writeln!(out, "Calling describe token operation for owners: {}", java::list(&users))?;
+        writeln!(
+            out,
+            "Calling describe token operation for owners: {}",
+            java::list(&users)
+        )?;
     }
     let tokens = admin.describe_delegation_tokens(&users).await?;
     write!(out, "Total number of tokens : {}", tokens.len())?;
@@ -105,7 +174,9 @@ async fn describe(options: &Options, admin: &Admin, out: &mut dyn Write) -> Resu
 /// its scheduler.
 fn new_owner(options: &Options) -> Result<Option<Principal>, Failure> {
     match options.value(OWNER)? {
-        None if options.has(OWNER) => Err(Failure::text(format!("Option {OWNER} requires an argument"))),
+        None if options.has(OWNER) => Err(Failure::text(format!(
+            "Option {OWNER} requires an argument"
+        ))),
         owner => owner.map(principal).transpose(),
     }
 }
@@ -118,13 +189,25 @@ fn principal(text: &str) -> Result<Principal, Failure> {
     let text = text.trim();
     // A broker would take an owner without a name for the client itself.
     let principal = parse_principal(text).filter(|principal| !principal.name().is_empty());
-    principal
-        .ok_or_else(|| Failure::text(format!("expected a string in format principalType:principalName but got {text}")))
+    principal.ok_or_else(|| {
+        Failure::text(format!(
+            "expected a string in format principalType:principalName but got {text}"
+        ))
+    })
 }
 
 fn print(tokens: &[DelegationToken], out: &mut dyn Write) -> Result<(), Failure> {
     const WIDTHS: [usize; 8] = [15, 30, 15, 15, 25, 15, 15, 15];
-    let titles = ["TOKENID", "HMAC", "OWNER", "REQUESTER", "RENEWERS", "ISSUEDATE", "EXPIRYDATE", "MAXDATE"];
+    let titles = [
+        "TOKENID",
+        "HMAC",
+        "OWNER",
+        "REQUESTER",
+        "RENEWERS",
+        "ISSUEDATE",
+        "EXPIRYDATE",
+        "MAXDATE",
+    ];
     let rows = tokens.iter().map(|token| {
         [
             token.id.clone(),
@@ -138,7 +221,10 @@ fn print(tokens: &[DelegationToken], out: &mut dyn Write) -> Result<(), Failure>
         ]
     });
     for row in std::iter::once(titles.map(str::to_owned)).chain(rows) {
-        let cells = row.iter().zip(WIDTHS).map(|(cell, width)| format!("{cell:width$}"));
+        let cells = row
+            .iter()
+            .zip(WIDTHS)
+            .map(|(cell, width)| format!("{cell:width$}"));
         writeln!(out, "\n{}", java::joined(cells, " "))?;
     }
     Ok(())
@@ -146,7 +232,8 @@ fn print(tokens: &[DelegationToken], out: &mut dyn Write) -> Result<(), Failure>
 
 /// In UTC. A token without an end gets the latest date that can be written.
 fn date(milliseconds: i64) -> String {
-    let time = DateTime::from_timestamp_millis(milliseconds).unwrap_or(DateTime::<chrono::Utc>::MAX_UTC);
+    let time =
+        DateTime::from_timestamp_millis(milliseconds).unwrap_or(DateTime::<chrono::Utc>::MAX_UTC);
     time.format("%Y-%m-%dT%H:%M").to_string()
 }
 
@@ -161,8 +248,15 @@ mod tests {
             new_owner(&Options::parse(PURPOSE, &OPTIONS, &arguments).unwrap()).ok()
         };
         assert_eq!(owner("--create"), Some(None));
-        assert_eq!(owner("--create --owner-principal User:a"), Some(Some(Principal::new(Principal::USER, "a"))));
-        for line in ["--owner-principal --create", "--create --owner-principal=", "--create --owner-principal User:"] {
+        assert_eq!(
+            owner("--create --owner-principal User:a"),
+            Some(Some(Principal::new(Principal::USER, "a")))
+        );
+        for line in [
+            "--owner-principal --create",
+            "--create --owner-principal=",
+            "--create --owner-principal User:",
+        ] {
             assert_eq!(owner(line), None, "{line}");
         }
     }

@@ -9,10 +9,14 @@ use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::tool::{Ended, Failure, Output, admin_of_brokers, block_on};
 use crate::{files, java, json_file};
 
-const PURPOSE: &str = "Deletes the records of partitions before an offset; -1 stands for the end of a partition.";
+const PURPOSE: &str =
+    "Deletes the records of partitions before an offset; -1 stands for the end of a partition.";
 const EXAMPLE: &str = r#"{"partitions": [{"topic": "orders", "partition": 0, "offset": 100}]}"#;
-pub(crate) const OPTIONS: [Spec; 3] =
-    [BOOTSTRAP_SERVER, COMMAND_CONFIG, ("offset-json-file", Takes::Value("FILE"), EXAMPLE)];
+pub(crate) const OPTIONS: [Spec; 3] = [
+    BOOTSTRAP_SERVER,
+    COMMAND_CONFIG,
+    ("offset-json-file", Takes::Value("FILE"), EXAMPLE),
+];
 
 #[derive(Deserialize)]
 struct OffsetFile {
@@ -39,7 +43,10 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     writeln!(output.out, "Records delete operation completed:")?;
     for ((topic, index), outcome) in java::partition_order(outcomes) {
         match outcome {
-            Ok(offset) => writeln!(output.out, "partition: {topic}-{index}\tlow_watermark: {offset}")?,
+            Ok(offset) => writeln!(
+                output.out,
+                "partition: {topic}-{index}\tlow_watermark: {offset}"
+            )?,
             Err(error) => writeln!(output.out, "partition: {topic}-{index}\terror: {error}")?,
         }
     }
@@ -50,10 +57,20 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 fn read(path: &str) -> Result<Offsets, Failure> {
     let file: OffsetFile = json_file::read(path, EXAMPLE)?;
     json_file::check_version(file.version)?;
-    let repeated = files::repeated(file.partitions.iter().map(|entry| (entry.topic.clone(), entry.partition)));
+    let repeated = files::repeated(
+        file.partitions
+            .iter()
+            .map(|entry| (entry.topic.clone(), entry.partition)),
+    );
     if !repeated.is_empty() {
         let names = java::partition_set(repeated).join(",");
-        return Err(Failure::text(format!("Offset json file contains duplicate topic partitions: {names}")));
+        return Err(Failure::text(format!(
+            "Offset json file contains duplicate topic partitions: {names}"
+        )));
     }
-    Ok(file.partitions.into_iter().map(|entry| ((entry.topic, entry.partition), entry.offset)).collect())
+    Ok(file
+        .partitions
+        .into_iter()
+        .map(|entry| ((entry.topic, entry.partition), entry.offset))
+        .collect())
 }

@@ -21,20 +21,76 @@ pub(crate) const OPTIONS: [Spec; 15] = [
         Takes::Value("FILE,..."),
         "Files that end in .log, .index, .timeindex, .txnindex, .snapshot or .checkpoint",
     ),
-    ("deep-iteration", Takes::Nothing, "Show each record, not only each batch"),
-    ("print-data-log", Takes::Nothing, "Show the keys and values, too; every decoder implies it"),
-    ("skip-record-metadata", Takes::Nothing, "Leave out the offset, time and sizes of each record"),
-    ("max-bytes", Takes::Value("BYTES"), "Read only the beginning of each segment"),
-    ("max-message-size", Takes::Value("BYTES"), "No effect: batches may have any size"),
-    ("verify-index-only", Takes::Nothing, "Compare indexes with their segments, without showing the entries"),
-    ("index-sanity-check", Takes::Nothing, "Only check the size and the last entry of indexes"),
-    ("offsets-decoder", Takes::Nothing, "The records are those of __consumer_offsets"),
-    ("transaction-log-decoder", Takes::Nothing, "The records are those of __transaction_state"),
-    ("cluster-metadata-decoder", Takes::Nothing, "The records are those of __cluster_metadata"),
-    ("remote-log-metadata-decoder", Takes::Nothing, "Not supported"),
-    ("share-group-state-decoder", Takes::Nothing, "The records are those of __share_group_state"),
-    ("key-decoder-class", Takes::MaybeValue("CLASS"), "Kafka's StringDecoder [default], IntegerDecoder or LongDecoder"),
-    ("value-decoder-class", Takes::MaybeValue("CLASS"), "The same for values"),
+    (
+        "deep-iteration",
+        Takes::Nothing,
+        "Show each record, not only each batch",
+    ),
+    (
+        "print-data-log",
+        Takes::Nothing,
+        "Show the keys and values, too; every decoder implies it",
+    ),
+    (
+        "skip-record-metadata",
+        Takes::Nothing,
+        "Leave out the offset, time and sizes of each record",
+    ),
+    (
+        "max-bytes",
+        Takes::Value("BYTES"),
+        "Read only the beginning of each segment",
+    ),
+    (
+        "max-message-size",
+        Takes::Value("BYTES"),
+        "No effect: batches may have any size",
+    ),
+    (
+        "verify-index-only",
+        Takes::Nothing,
+        "Compare indexes with their segments, without showing the entries",
+    ),
+    (
+        "index-sanity-check",
+        Takes::Nothing,
+        "Only check the size and the last entry of indexes",
+    ),
+    (
+        "offsets-decoder",
+        Takes::Nothing,
+        "The records are those of __consumer_offsets",
+    ),
+    (
+        "transaction-log-decoder",
+        Takes::Nothing,
+        "The records are those of __transaction_state",
+    ),
+    (
+        "cluster-metadata-decoder",
+        Takes::Nothing,
+        "The records are those of __cluster_metadata",
+    ),
+    (
+        "remote-log-metadata-decoder",
+        Takes::Nothing,
+        "Not supported",
+    ),
+    (
+        "share-group-state-decoder",
+        Takes::Nothing,
+        "The records are those of __share_group_state",
+    ),
+    (
+        "key-decoder-class",
+        Takes::MaybeValue("CLASS"),
+        "Kafka's StringDecoder [default], IntegerDecoder or LongDecoder",
+    ),
+    (
+        "value-decoder-class",
+        Takes::MaybeValue("CLASS"),
+        "The same for values",
+    ),
 ];
 
 /// Inconsistencies, which follow the content of all files: lines below headings.
@@ -44,7 +100,10 @@ struct Findings(BTreeMap<String, Vec<String>>);
 impl Findings {
     fn add(&mut self, heading: &str, path: &str, line: String) {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.into());
-        self.0.entry(format!("{heading}{}", path.display())).or_default().push(line);
+        self.0
+            .entry(format!("{heading}{}", path.display()))
+            .or_default()
+            .push(line);
     }
 }
 
@@ -79,7 +138,14 @@ fn file_name(path: &str) -> &str {
 
 /// The first offset of a segment, which is in the names of its files.
 fn base_offset(path: &str) -> Result<i64, Failure> {
-    let offset = file_name(path).split('.').next().and_then(|stem| stem.parse().ok());
-    offset
-        .ok_or_else(|| Failure::File(format!("{path}: the name must be the segment's first offset, such as {:020}", 0)))
+    let offset = file_name(path)
+        .split('.')
+        .next()
+        .and_then(|stem| stem.parse().ok());
+    offset.ok_or_else(|| {
+        Failure::File(format!(
+            "{path}: the name must be the segment's first offset, such as {:020}",
+            0
+        ))
+    })
 }

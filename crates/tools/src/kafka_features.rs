@@ -101,19 +101,39 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 
 async fn carry_out(line: &CommandLine, out: &mut dyn Write) -> Result<(), Failure> {
     let admin = || line.target.admin("kafka-features");
-    let downgrade =
-        |is_unsafe: &bool| if *is_unsafe { UpgradeType::UnsafeDowngrade } else { UpgradeType::SafeDowngrade };
+    let downgrade = |is_unsafe: &bool| {
+        if *is_unsafe {
+            UpgradeType::UnsafeDowngrade
+        } else {
+            UpgradeType::SafeDowngrade
+        }
+    };
     let update = match &line.command {
-        Command::VersionMapping { release_version } => return releases::write_mapping(release_version.as_deref(), out),
+        Command::VersionMapping { release_version } => {
+            return releases::write_mapping(release_version.as_deref(), out);
+        }
         Command::FeatureDependencies { feature } => {
-            return feature.iter().try_for_each(|text| releases::write_dependencies(text, out));
+            return feature
+                .iter()
+                .try_for_each(|text| releases::write_dependencies(text, out));
         }
         Command::Describe { node_id } => return describe(&admin()?, *node_id, out).await,
         Command::Upgrade(levels) => levels.update("upgrade", UpgradeType::Upgrade, out)?,
-        Command::Downgrade { levels, is_unsafe } => levels.update("downgrade", downgrade(is_unsafe), out)?,
-        Command::Disable { feature, is_unsafe, dry_run } => {
+        Command::Downgrade { levels, is_unsafe } => {
+            levels.update("downgrade", downgrade(is_unsafe), out)?
+        }
+        Command::Disable {
+            feature,
+            is_unsafe,
+            dry_run,
+        } => {
             let levels = feature.iter().map(|name| (name.as_str(), 0)).collect();
-            Update { verb: "disable", kind: downgrade(is_unsafe), levels, is_dry_run: *dry_run }
+            Update {
+                verb: "disable",
+                kind: downgrade(is_unsafe),
+                levels,
+                is_dry_run: *dry_run,
+            }
         }
     };
     update.check()?;
@@ -123,77 +143,135 @@ async fn carry_out(line: &CommandLine, out: &mut dyn Write) -> Result<(), Failur
 
 async fn describe(admin: &Admin, node: Option<i32>, out: &mut dyn Write) -> Result<(), Failure> {
     if let Some(id @ ..0) = node {
-        return Err(Failure::text(format!("Invalid node id {id}: must be non-negative.")));
+        return Err(Failure::text(format!(
+            "Invalid node id {id}: must be non-negative."
+        )));
     }
     let FeatureMetadata { features, epoch } = admin.describe_features(node).await?;
     let epoch = epoch.map_or_else(|| "-".to_owned(), |epoch| epoch.to_string());
-    for (name, FeatureLevels { min, max, finalized }) in features {
+    for (
+        name,
+        FeatureLevels {
+            min,
+            max,
+            finalized,
+        },
+    ) in features
+    {
         let [min, max, finalized] = [min, max, finalized].map(|level| match level_name(level) {
             _ if name != METADATA_VERSION => level.to_string(),
             Some(release) => release.to_owned(),
             None => format!("UNKNOWN {level}"),
         });
-        write!(out, "Feature: {name:40}  SupportedMinVersion: {min:15}  SupportedMaxVersion: {max:15}  ")?;
+        write!(
+            out,
+            "Feature: {name:40}  SupportedMinVersion: {min:15}  SupportedMaxVersion: {max:15}  "
+        )?;
         writeln!(out, "FinalizedVersionLevel: {finalized:15}  Epoch: {epoch}")?;
     }
     Ok(())
 }
 
 impl Levels {
-    fn update(&self, verb: &'static str, kind: UpgradeType, out: &mut dyn Write) -> Result<Update<'_>, Failure> {
+    fn update(
+        &self,
+        verb: &'static str,
+        kind: UpgradeType,
+        out: &mut dyn Write,
+    ) -> Result<Update<'_>, Failure> {
         let mut levels = Vec::new();
         if let Some(release) = &self.release_version {
             if self.metadata.is_some() || !self.feature.is_empty() {
-                return Err(Failure::text("Can not specify `release-version` with other feature flags."));
+                return Err(Failure::text(
+                    "Can not specify `release-version` with other feature flags.",
+                ));
             }
             let level = releases::metadata_version(release)?;
             levels.push((METADATA_VERSION, level));
             levels.extend(
-                releases::levels(level).into_iter().filter(|(_, level)| kind != UpgradeType::Upgrade || *level > 0),
+                releases::levels(level)
+                    .into_iter()
+                    .filter(|(_, level)| kind != UpgradeType::Upgrade || *level > 0),
             );
         }
         if let Some(release) = &self.metadata {
-            writeln!(out, " `metadata` flag is deprecated and may be removed in a future release.")?;
+            writeln!(
+                out,
+                " `metadata` flag is deprecated and may be removed in a future release."
+            )?;
             levels.push((METADATA_VERSION, releases::metadata_version(release)?));
         }
         for text in &self.feature {
             levels.push(releases::name_and_level(text)?);
         }
-        Ok(Update { verb, kind, levels, is_dry_run: self.dry_run })
+        Ok(Update {
+            verb,
+            kind,
+            levels,
+            is_dry_run: self.dry_run,
+        })
     }
 }
 
 impl Update<'_> {
     fn check(&self) -> Result<(), Failure> {
         if let Some(name) = files::repeated(self.levels.iter().map(|(name, _)| name)).first() {
-            return Err(Failure::text(format!("Feature {name} was specified more than once.")));
+            return Err(Failure::text(format!(
+                "Feature {name} was specified more than once."
+            )));
         }
         if self.levels.is_empty() {
-            return Err(Failure::text(format!("You must specify at least one feature to {}", self.verb)));
+            return Err(Failure::text(format!(
+                "You must specify at least one feature to {}",
+                self.verb
+            )));
         }
-        match self.levels.iter().find(|(_, level)| *level < i16::from(self.kind == UpgradeType::Upgrade)) {
-            Some((name, level)) => {
-                Err(Failure::text(format!("Cannot {} {name} to {level}. The command disable turns it off.", self.verb)))
-            }
+        match self
+            .levels
+            .iter()
+            .find(|(_, level)| *level < i16::from(self.kind == UpgradeType::Upgrade))
+        {
+            Some((name, level)) => Err(Failure::text(format!(
+                "Cannot {} {name} to {level}. The command disable turns it off.",
+                self.verb
+            ))),
             None => Ok(()),
         }
     }
 
     async fn send(&self, admin: &Admin) -> Results<String, ()> {
-        let levels = self.levels.iter().map(|(name, level)| ((*name).to_owned(), *level)).collect();
+        let levels = self
+            .levels
+            .iter()
+            .map(|(name, level)| ((*name).to_owned(), *level))
+            .collect();
         // An error names the first feature that fails.
         let levels = java::hash_order(levels, |(name, _)| name);
-        let execution = if self.is_dry_run { Execution::ValidateOnly } else { Execution::Apply };
+        let execution = if self.is_dry_run {
+            Execution::ValidateOnly
+        } else {
+            Execution::Apply
+        };
         admin.update_features(&levels, self.kind, execution).await
     }
 
     fn report(&self, results: &Results<String, ()>, out: &mut dyn Write) -> Result<(), Failure> {
         let verb = self.verb;
-        let (success, failure) = if self.is_dry_run { ("can be", "Can not") } else { ("was", "Could not") };
+        let (success, failure) = if self.is_dry_run {
+            ("can be", "Can not")
+        } else {
+            ("was", "Could not")
+        };
         let mut failed = 0;
         for (name, level) in self.levels.iter().copied().collect::<BTreeMap<_, _>>() {
-            let outcome = results[name].clone().map_err(|error| error.naming_feature("--dry-run"));
-            let goal = if verb == "disable" { String::new() } else { format!(" to {level}") };
+            let outcome = results[name]
+                .clone()
+                .map_err(|error| error.naming_feature("--dry-run"));
+            let goal = if verb == "disable" {
+                String::new()
+            } else {
+                format!(" to {level}")
+            };
             failed += usize::from(outcome.is_err());
             match outcome {
                 Ok(()) => writeln!(out, "{name} {success} {verb}d{goal}.")?,
@@ -202,7 +280,10 @@ impl Update<'_> {
         }
         match failed {
             0 => Ok(()),
-            _ => Err(Failure::text(format!("{failed} out of {} operation(s) failed.", self.levels.len()))),
+            _ => Err(Failure::text(format!(
+                "{failed} out of {} operation(s) failed.",
+                self.levels.len()
+            ))),
         }
     }
 }

@@ -19,15 +19,31 @@ const SCOPES: [&str; 3] = ["topic", "all-topic-partitions", "path-to-json-file"]
 pub(crate) const OPTIONS: [Spec; 8] = [
     BOOTSTRAP_SERVER,
     COMMAND_CONFIG,
-    ("admin.config", Takes::Value("FILE"), "Deprecated name of --command-config"),
+    (
+        "admin.config",
+        Takes::Value("FILE"),
+        "Deprecated name of --command-config",
+    ),
     (
         "election-type",
         Takes::Value("TYPE"),
         "preferred: the first replica; unclean: any replica if none leads, which may lose records",
     ),
-    ("all-topic-partitions", Takes::Nothing, "All partitions that need the election"),
-    ("topic", Takes::Value("NAME"), "The topic of a single partition"),
-    ("partition", Takes::Value("INDEX"), "The index of this partition"),
+    (
+        "all-topic-partitions",
+        Takes::Nothing,
+        "All partitions that need the election",
+    ),
+    (
+        "topic",
+        Takes::Value("NAME"),
+        "The topic of a single partition",
+    ),
+    (
+        "partition",
+        Takes::Value("INDEX"),
+        "The index of this partition",
+    ),
     ("path-to-json-file", Takes::Value("FILE"), EXAMPLE),
 ];
 
@@ -45,9 +61,15 @@ struct Entry {
 
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
-    let missing: Vec<_> = ["bootstrap-server", "election-type"].into_iter().filter(|name| !options.has(name)).collect();
+    let missing: Vec<_> = ["bootstrap-server", "election-type"]
+        .into_iter()
+        .filter(|name| !options.has(name))
+        .collect();
     if !missing.is_empty() {
-        return Err(Failure::text(format!("Missing required option(s): {}", missing.join(", "))));
+        return Err(Failure::text(format!(
+            "Missing required option(s): {}",
+            missing.join(", ")
+        )));
     }
     let partitions = partitions(&options)?;
     let kind = options.text("election-type")?.to_ascii_uppercase();
@@ -61,10 +83,16 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     properties.set_default("default.api.timeout.ms", "30000");
     properties.set_default("request.timeout.ms", "15000");
     let admin = Admin::new(prepare(&properties, "kafka-leader-election")?);
-    let text = match block_on(async { Ok(admin.elect_leaders(election_type, partitions.as_ref()).await?) }) {
+    let text = match block_on(async {
+        Ok(admin
+            .elect_leaders(election_type, partitions.as_ref())
+            .await?)
+    }) {
         Ok(outcomes) => return report(outcomes, &kind, output.out),
         Err(Failure::Client(ClientError::TimedOut(_))) => "Timeout waiting for election results",
-        Err(Failure::Client(error)) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
+        Err(Failure::Client(error))
+            if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) =>
+        {
             "Not authorized to perform leader election"
         }
         Err(failure) => return Err(failure),
@@ -76,14 +104,23 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 /// `None` stands for all partitions.
 fn partitions(options: &Options) -> Result<Option<BTreeSet<PartitionName>>, Failure> {
     let mistake = match (options.only(&SCOPES), options.number("partition")?) {
-        (None, _) => format!("One and only one of the following options is required: {}", SCOPES.join(", ")),
-        (Some("topic"), Some(index)) => return Ok(Some([(options.text("topic")?.to_owned(), index)].into())),
+        (None, _) => format!(
+            "One and only one of the following options is required: {}",
+            SCOPES.join(", ")
+        ),
+        (Some("topic"), Some(index)) => {
+            return Ok(Some([(options.text("topic")?.to_owned(), index)].into()));
+        }
         (Some("topic"), None) => "Missing required option(s): partition".to_owned(),
         (_, Some(_)) => "Option partition is only allowed if topic is used".to_owned(),
         (Some("all-topic-partitions"), None) => return Ok(None),
         (Some(option), None) => {
             let file: PartitionFile = json_file::read(options.text(option)?, EXAMPLE)?;
-            let partitions: Vec<_> = file.partitions.into_iter().map(|entry| (entry.topic, entry.partition)).collect();
+            let partitions: Vec<_> = file
+                .partitions
+                .into_iter()
+                .map(|entry| (entry.topic, entry.partition))
+                .collect();
             let repeated = files::repeated(partitions.clone());
             if repeated.is_empty() {
                 return Ok(Some(partitions.into_iter().collect()));
@@ -102,23 +139,37 @@ fn report(outcomes: Results<PartitionName, ()>, kind: &str, out: &mut dyn Write)
     for (partition, outcome) in outcomes {
         match outcome {
             Ok(()) => elected.push(partition),
-            Err(error) if error.code() == Some(ErrorCode::ElectionNotNeeded) => unchanged.push(partition),
+            Err(error) if error.code() == Some(ErrorCode::ElectionNotNeeded) => {
+                unchanged.push(partition)
+            }
             Err(error) => failed.push((partition, error)),
         }
     }
     let success = format!("Successfully completed leader election ({kind})");
-    for (words, partitions) in [(success.as_str(), elected), ("Valid replica already elected", unchanged)] {
+    for (words, partitions) in [
+        (success.as_str(), elected),
+        ("Valid replica already elected", unchanged),
+    ] {
         if !partitions.is_empty() {
-            writeln!(out, "{words} for partitions {}", java::partition_set(partitions).join(", "))?;
+            writeln!(
+                out,
+                "{words} for partitions {}",
+                java::partition_set(partitions).join(", ")
+            )?;
         }
     }
     let count = failed.len();
     for ((topic, index), error) in java::partition_order(failed) {
-        writeln!(out, "Error completing leader election ({kind}) for partition: {topic}-{index}: {error}")?;
+        writeln!(
+            out,
+            "Error completing leader election ({kind}) for partition: {topic}-{index}: {error}"
+        )?;
     }
     if count == 0 {
         Ok(ExitCode::SUCCESS)
     } else {
-        Err(Failure::text(format!("{count} replica(s) could not be elected")))
+        Err(Failure::text(format!(
+            "{count} replica(s) could not be elected"
+        )))
     }
 }

@@ -12,12 +12,21 @@ use crate::java;
 use crate::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, Takes};
 use crate::tool::{Ended, Failure, Output, admin_of_brokers, block_on};
 
-const PURPOSE: &str = "Shows the replicas in each log directory with their sizes in bytes, as one line of JSON.";
+const PURPOSE: &str =
+    "Shows the replicas in each log directory with their sizes in bytes, as one line of JSON.";
 pub(crate) const OPTIONS: [Spec; 5] = [
     BOOTSTRAP_SERVER,
     COMMAND_CONFIG,
-    ("describe", Takes::Nothing, "Show the log directories; required"),
-    ("topic-list", Takes::Value("NAME,..."), "Only the replicas of these topics"),
+    (
+        "describe",
+        Takes::Nothing,
+        "Show the log directories; required",
+    ),
+    (
+        "topic-list",
+        Takes::Value("NAME,..."),
+        "Only the replicas of these topics",
+    ),
     ("broker-list", Takes::Value("ID,..."), "Only these brokers"),
 ];
 
@@ -55,7 +64,11 @@ struct Replica {
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     let options = Options::parse(PURPOSE, &OPTIONS, arguments)?;
     options.require(&["bootstrap-server", "describe"])?;
-    block_on(report(&options, &admin_of_brokers(&options, "log-dirs-tool")?, output.out))
+    block_on(report(
+        &options,
+        &admin_of_brokers(&options, "log-dirs-tool")?,
+        output.out,
+    ))
 }
 
 async fn report(options: &Options, admin: &Admin, out: &mut dyn Write) -> Ended {
@@ -74,16 +87,36 @@ async fn report(options: &Options, admin: &Admin, out: &mut dyn Write) -> Ended 
     let mut brokers = Vec::new();
     for (broker, described) in all(admin.describe_log_dirs(&ids).await)? {
         let described = java::tight_hash_order(described, |directory| &directory.path);
-        brokers.push(Broker { broker, log_dirs: described.into_iter().map(|it| directory(it, &topics)).collect() });
+        brokers.push(Broker {
+            broker,
+            log_dirs: described
+                .into_iter()
+                .map(|it| directory(it, &topics))
+                .collect(),
+        });
     }
-    writeln!(out, "Received log directory information from brokers {}", java::joined(ids, ","))?;
-    serde_json::to_writer(&mut *out, &Report { brokers, version: 1 }).map_err(std::io::Error::from)?;
+    writeln!(
+        out,
+        "Received log directory information from brokers {}",
+        java::joined(ids, ",")
+    )?;
+    serde_json::to_writer(
+        &mut *out,
+        &Report {
+            brokers,
+            version: 1,
+        },
+    )
+    .map_err(std::io::Error::from)?;
     writeln!(out)?;
     Ok(ExitCode::SUCCESS)
 }
 
 fn directory(described: LogDirDescription, topics: &[String]) -> Directory {
-    let shown = described.replicas.into_iter().filter(|it| topics.is_empty() || topics.contains(&it.partition.0));
+    let shown = described
+        .replicas
+        .into_iter()
+        .filter(|it| topics.is_empty() || topics.contains(&it.partition.0));
     let replicas = java::partition_order(shown.map(|it| (it.partition.clone(), it)));
     let replicas = replicas.into_iter().map(|(name, it)| Replica {
         partition: java::partition(&name),
@@ -95,5 +128,9 @@ fn directory(described: LogDirDescription, topics: &[String]) -> Directory {
         ClientError::Refused { code, .. } => exception_of(code),
         other => other.to_string(),
     });
-    Directory { partitions: replicas.collect(), error, log_dir: described.path }
+    Directory {
+        partitions: replicas.collect(),
+        error,
+        log_dir: described.path,
+    }
 }

@@ -73,60 +73,125 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 async fn carry_out(line: CommandLine, out: &mut dyn Write) -> Result<(), Failure> {
     let admin = &line.target.admin("kafka-metadata-quorum")?;
     match line.command {
-        Command::Describe { status, replication, human_readable } => {
+        Command::Describe {
+            status,
+            replication,
+            human_readable,
+        } => {
             let mistake = match (status, replication, human_readable) {
                 (true, false, false) => return description::status(admin, out).await,
-                (false, true, _) => return description::replication(admin, human_readable, out).await,
+                (false, true, _) => {
+                    return description::replication(admin, human_readable, out).await;
+                }
                 (true, true, _) => {
                     "Only one of --status or --replication should be specified with describe sub-command"
                 }
-                (true, false, true) => "The option --human-readable is only supported along with --replication",
-                (false, false, _) => "One of --status or --replication must be specified with describe sub-command",
+                (true, false, true) => {
+                    "The option --human-readable is only supported along with --replication"
+                }
+                (false, false, _) => {
+                    "One of --status or --replication must be specified with describe sub-command"
+                }
             };
             Err(Failure::text(mistake))
         }
         Command::AddController { dry_run } => {
-            let missing =
-                "You must supply the configuration file of the controller you are adding when using add-controller.";
-            let path = line.target.command_config.ok_or_else(|| Failure::text(missing))?;
-            let NewVoter { id, directory, endpoints } = NewVoter::read(&client_properties(&path)?)?;
+            let missing = "You must supply the configuration file of the controller you are adding when using add-controller.";
+            let path = line
+                .target
+                .command_config
+                .ok_or_else(|| Failure::text(missing))?;
+            let NewVoter {
+                id,
+                directory,
+                endpoints,
+            } = NewVoter::read(&client_properties(&path)?)?;
             if !dry_run {
                 admin.add_raft_voter(id, directory, &endpoints).await?;
             }
             let endpoints = java::joined(endpoints.iter().map(endpoint), ", ");
-            let done = if dry_run { "DRY RUN of adding" } else { "Added" };
-            Ok(writeln!(out, "{done} controller {id} with directory id {directory} and endpoints: {endpoints}")?)
+            let done = if dry_run {
+                "DRY RUN of adding"
+            } else {
+                "Added"
+            };
+            Ok(writeln!(
+                out,
+                "{done} controller {id} with directory id {directory} and endpoints: {endpoints}"
+            )?)
         }
-        Command::RemoveController { controller_id: id, controller_directory_id, dry_run, unregister } => {
+        Command::RemoveController {
+            controller_id: id,
+            controller_directory_id,
+            dry_run,
+            unregister,
+        } => {
             if id < 0 {
-                return Err(Failure::text(format!("Invalid negative --controller-id: {id}")));
+                return Err(Failure::text(format!(
+                    "Invalid negative --controller-id: {id}"
+                )));
             }
-            let wrong = |error| Failure::text(format!("Failed to parse --controller-directory-id: {error}"));
+            let wrong = |error| {
+                Failure::text(format!(
+                    "Failed to parse --controller-directory-id: {error}"
+                ))
+            };
             let directory: Uuid = controller_directory_id.parse().map_err(wrong)?;
             if !dry_run {
                 remove_voter(admin, id, directory, unregister).await?;
             }
-            let done = if dry_run { "DRY RUN of removing" } else { "Removed" };
-            writeln!(out, "{done} KRaft controller {id} with directory id {directory}")?;
-            if unregister { unregister_controller(admin, id, dry_run, out).await } else { Ok(()) }
+            let done = if dry_run {
+                "DRY RUN of removing"
+            } else {
+                "Removed"
+            };
+            writeln!(
+                out,
+                "{done} KRaft controller {id} with directory id {directory}"
+            )?;
+            if unregister {
+                unregister_controller(admin, id, dry_run, out).await
+            } else {
+                Ok(())
+            }
         }
     }
 }
 
-async fn remove_voter(admin: &Admin, id: i32, directory: Uuid, will_unregister: bool) -> Result<(), Failure> {
+async fn remove_voter(
+    admin: &Admin,
+    id: i32,
+    directory: Uuid,
+    will_unregister: bool,
+) -> Result<(), Failure> {
     match admin.remove_raft_voter(id, directory).await {
-        Err(error) if will_unregister && (is_unsupported(&error) || error.code() == Some(ErrorCode::VoterNotFound)) => {
+        Err(error)
+            if will_unregister
+                && (is_unsupported(&error) || error.code() == Some(ErrorCode::VoterNotFound)) =>
+        {
             Err(still_registered("remove KRaft voter", id, &error))
         }
         other => Ok(other?),
     }
 }
 
-async fn unregister_controller(admin: &Admin, id: i32, is_dry_run: bool, out: &mut dyn Write) -> Result<(), Failure> {
+async fn unregister_controller(
+    admin: &Admin,
+    id: i32,
+    is_dry_run: bool,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     if !is_dry_run {
-        admin.unregister_controller(id).await.map_err(|error| still_registered("unregister controller", id, &error))?;
+        admin
+            .unregister_controller(id)
+            .await
+            .map_err(|error| still_registered("unregister controller", id, &error))?;
     }
-    let done = if is_dry_run { "DRY RUN of unregistering" } else { "Unregistered" };
+    let done = if is_dry_run {
+        "DRY RUN of unregistering"
+    } else {
+        "Unregistered"
+    };
     Ok(writeln!(out, "{done} KRaft controller {id}")?)
 }
 
@@ -139,5 +204,9 @@ fn still_registered(step: &str, id: i32, error: &ClientError) -> Failure {
 }
 
 fn endpoint(RaftVoterEndpoint { name, host, port }: &RaftVoterEndpoint) -> String {
-    if host.contains(':') { format!("{name}://[{host}]:{port}") } else { format!("{name}://{host}:{port}") }
+    if host.contains(':') {
+        format!("{name}://[{host}]:{port}")
+    } else {
+        format!("{name}://{host}:{port}")
+    }
 }

@@ -33,12 +33,18 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         shell.run(&line.command, output.out)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let prompt = if std::io::stdin().is_terminal() { ">> " } else { "" };
+    let prompt = if std::io::stdin().is_terminal() {
+        ">> "
+    } else {
+        ""
+    };
     let mut lines = std::io::stdin().lines();
     loop {
         write!(output.out, "{prompt}")?;
         output.out.flush()?;
-        let Some(line) = lines.next() else { return Ok(ExitCode::SUCCESS) };
+        let Some(line) = lines.next() else {
+            return Ok(ExitCode::SUCCESS);
+        };
         match shlex::split(line?.trim_start_matches('\u{feff}')) {
             Some(words) if words == ["exit"] => return Ok(ExitCode::SUCCESS),
             Some(words) => shell.run(&words, output.out)?,

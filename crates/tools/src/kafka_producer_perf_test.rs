@@ -15,7 +15,9 @@ use tokio::time::Instant;
 
 use crate::payloads::Payloads;
 use crate::splittable_random::SplittableRandom;
-use crate::tool::{Ended, Failure, Output, block_on, now_ms, read_properties, report_deprecated, warn};
+use crate::tool::{
+    Ended, Failure, Output, block_on, now_ms, read_properties, report_deprecated, warn,
+};
 use crate::{commands, files};
 use report::Report;
 
@@ -60,7 +62,12 @@ pub(crate) struct CommandLine {
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..1 << 31))]
     record_key_range: Option<u32>,
     /// Runs with the same seed send the same keys and values
-    #[arg(long, value_name = "NUMBER", default_value_t = 0, allow_negative_numbers = true)]
+    #[arg(
+        long,
+        value_name = "NUMBER",
+        default_value_t = 0,
+        allow_negative_numbers = true
+    )]
     random_seed: i64,
     /// Properties of the producer, such as acks, batch.size, linger.ms and compression.type
     #[arg(long, value_name = "NAME=VALUE", num_args = 1..)]
@@ -72,7 +79,11 @@ pub(crate) struct CommandLine {
     #[arg(long, value_name = "NAME=VALUE", num_args = 1.., conflicts_with = "command_property")]
     producer_props: Vec<String>,
     /// Deprecated name of --command-config
-    #[arg(long = "producer.config", value_name = "FILE", conflicts_with = "command_config")]
+    #[arg(
+        long = "producer.config",
+        value_name = "FILE",
+        conflicts_with = "command_config"
+    )]
     producer_config: Option<String>,
     /// Send the records in transactions with this id
     #[arg(long, value_name = "ID")]
@@ -105,24 +116,35 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         _ => commands::parse(arguments)?,
     };
     if line.warmup_records >= line.num_records {
-        return Err(Failure::text("--warmup-records must be less than --num-records"));
+        return Err(Failure::text(
+            "--warmup-records must be less than --num-records",
+        ));
     }
     if !line.throughput.is_normal() {
-        return Err(Failure::text("--throughput must be above 0, or -1 for no limit"));
+        return Err(Failure::text(
+            "--throughput must be above 0, or -1 for no limit",
+        ));
     }
     if (line.key_distribution == KeyDistribution::None) != line.record_key_range.is_none() {
-        return Err(Failure::text("--record-key-range and --key-distribution range or random need each other"));
+        return Err(Failure::text(
+            "--record-key-range and --key-distribution range or random need each other",
+        ));
     }
     let payloads = line.payloads(output.out)?;
     let properties = line.properties(output.out)?;
     let mut producer = Producer::new(&properties, CLIENT_ID, &line.topic, warn)?;
-    let transaction =
-        properties.get("transactional.id").map(|_| Duration::from_millis(line.transaction_duration_ms.unwrap_or(3000)));
+    let transaction = properties
+        .get("transactional.id")
+        .map(|_| Duration::from_millis(line.transaction_duration_ms.unwrap_or(3000)));
     block_on(async {
         producer.connect().await?;
-        let mut report =
-            Report::begin(line.warmup_records, Duration::from_millis(line.reporting_interval), output.out)?;
-        line.send(&mut producer, &payloads, transaction, &mut report).await?;
+        let mut report = Report::begin(
+            line.warmup_records,
+            Duration::from_millis(line.reporting_interval),
+            output.out,
+        )?;
+        line.send(&mut producer, &payloads, transaction, &mut report)
+            .await?;
         report.write_totals()?;
         if line.print_metrics {
             report.write_metrics(properties.get("client.id").unwrap_or(CLIENT_ID))?;
@@ -134,15 +156,22 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
 impl CommandLine {
     fn payloads(&self, out: &mut dyn Write) -> Result<Payloads, Failure> {
         let Some(path) = &self.payload_file else {
-            return Ok(self
-                .record_size
-                .map_or(Payloads::Numbers, |size| Payloads::letters(size as usize, self.random_seed)));
+            return Ok(self.record_size.map_or(Payloads::Numbers, |size| {
+                Payloads::letters(size as usize, self.random_seed)
+            }));
         };
         let text = files::decode(path, &files::bytes(path)?)?;
-        writeln!(out, "Reading payloads from: {}", std::path::absolute(path)?.display())?;
+        writeln!(
+            out,
+            "Reading payloads from: {}",
+            std::path::absolute(path)?.display()
+        )?;
         let delimiter = regex::Regex::new(&self.payload_delimiter)
             .map_err(|error| Failure::text(format!("--payload-delimiter: {error}")))?;
-        let mut samples: Vec<Bytes> = delimiter.split(&text).map(|sample| sample.to_owned().into()).collect();
+        let mut samples: Vec<Bytes> = delimiter
+            .split(&text)
+            .map(|sample| sample.to_owned().into())
+            .collect();
         samples.pop_if(|last| last.is_empty());
         if samples.is_empty() {
             return Err(Failure::File(format!("{path} is empty")));
@@ -158,21 +187,28 @@ impl CommandLine {
         if self.producer_config.is_some() {
             report_deprecated("producer.config", "command-config", out)?;
         }
-        let file = self.command_config.as_deref().or(self.producer_config.as_deref());
+        let file = self
+            .command_config
+            .as_deref()
+            .or(self.producer_config.as_deref());
         let mut properties = file.map(read_properties).transpose()?.unwrap_or_default();
         for text in self.command_property.iter().chain(&self.producer_props) {
-            let (name, value) = text
-                .split_once('=')
-                .ok_or_else(|| Failure::text(format!("Invalid property: {text}. Write NAME=VALUE.")))?;
+            let (name, value) = text.split_once('=').ok_or_else(|| {
+                Failure::text(format!("Invalid property: {text}. Write NAME=VALUE."))
+            })?;
             properties.set(name, value);
         }
-        for (name, value) in
-            [("bootstrap.servers", &self.bootstrap_server), ("transactional.id", &self.transactional_id)]
-        {
+        for (name, value) in [
+            ("bootstrap.servers", &self.bootstrap_server),
+            ("transactional.id", &self.transactional_id),
+        ] {
             value.iter().for_each(|value| properties.set(name, value));
         }
         if self.transaction_duration_ms.is_some() {
-            properties.set_default("transactional.id", &format!("performance-producer-{}", LiveRandomness.uuid()));
+            properties.set_default(
+                "transactional.id",
+                &format!("performance-producer-{}", LiveRandomness.uuid()),
+            );
         }
         properties
             .get("bootstrap.servers")
@@ -210,17 +246,27 @@ impl CommandLine {
         let (mut next, mut last_commit) = (0, began);
         let mut random = SplittableRandom::new(self.random_seed);
         while next < self.num_records {
-            let (elapsed, timestamp_ms, end) = (began.elapsed(), now_ms(), self.num_records.min(next + BURST_MAX));
+            let (elapsed, timestamp_ms, end) = (
+                began.elapsed(),
+                now_ms(),
+                self.num_records.min(next + BURST_MAX),
+            );
             while next < end && !producer.is_full() && self.due(next) <= elapsed {
                 let value = Some(payloads.value(next, &mut random));
-                let record =
-                    ProducerRecord { key: self.key(next, &mut random), value, timestamp_ms, ..Default::default() };
+                let record = ProducerRecord {
+                    key: self.key(next, &mut random),
+                    value,
+                    timestamp_ms,
+                    ..Default::default()
+                };
                 next += 1;
                 if producer.add(record) {
                     break;
                 }
             }
-            if next == self.num_records || transaction.is_some_and(|length| last_commit.elapsed() >= length) {
+            if next == self.num_records
+                || transaction.is_some_and(|length| last_commit.elapsed() >= length)
+            {
                 while !producer.is_idle() {
                     report.count(producer.advance(None).await)?;
                 }
@@ -231,7 +277,8 @@ impl CommandLine {
                     last_commit = Instant::now();
                 }
             } else {
-                let until = (!producer.is_full()).then(|| began + self.due(next).min(elapsed + PAUSE_MAX));
+                let until =
+                    (!producer.is_full()).then(|| began + self.due(next).min(elapsed + PAUSE_MAX));
                 report.count(producer.advance(until).await)?;
             }
         }

@@ -18,7 +18,9 @@ use tokio::time::{Instant, sleep_until};
 use crate::java;
 use crate::options::{COMMAND_CONFIG, Options, Spec, Takes};
 use crate::signals::interrupted;
-use crate::tool::{Ended, Failure, Output, block_on, command_config, log_time, prepare, shows_progress, warn};
+use crate::tool::{
+    Ended, Failure, Output, block_on, command_config, log_time, prepare, shows_progress, warn,
+};
 use crate::topics::{self, TopicFilter};
 use comparison::{Copies, compare};
 
@@ -34,16 +36,36 @@ const IDLE_ROUND: Duration = Duration::from_millis(100);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) const OPTIONS: [Spec; 7] = [
     COMMAND_CONFIG,
-    ("broker-list", Takes::Value("HOST:PORT,..."), "Brokers to connect to first"),
-    ("topics-include", Takes::Value("REGEX"), "The topics [default: all]"),
+    (
+        "broker-list",
+        Takes::Value("HOST:PORT,..."),
+        "Brokers to connect to first",
+    ),
+    (
+        "topics-include",
+        Takes::Value("REGEX"),
+        "The topics [default: all]",
+    ),
     (
         "time",
         Takes::Value("TIME"),
         "Begin at these milliseconds since 1970, at the end (-1) [default] or the start (-2)",
     ),
-    ("fetch-size", Takes::Value("BYTES"), "How much to read of a replica at once [default: 1048576]"),
-    ("max-wait-ms", Takes::Value("MS"), "How long a broker waits for new records [default: 1000]"),
-    ("report-interval-ms", Takes::Value("MS"), "The time between reports of the largest lag [default: 30000]"),
+    (
+        "fetch-size",
+        Takes::Value("BYTES"),
+        "How much to read of a replica at once [default: 1048576]",
+    ),
+    (
+        "max-wait-ms",
+        Takes::Value("MS"),
+        "How long a broker waits for new records [default: 1000]",
+    ),
+    (
+        "report-interval-ms",
+        Takes::Value("MS"),
+        "The time between reports of the largest lag [default: 30000]",
+    ),
 ];
 
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
@@ -79,16 +101,26 @@ impl Verification {
         let mut properties = command_config(options)?;
         properties.set("bootstrap.servers", options.text("broker-list")?);
         let admin = Admin::new(prepare(&properties, "kafka-replica-verification")?);
-        let filter = options.value("topics-include")?.map(TopicFilter::new).transpose()?;
+        let filter = options
+            .value("topics-include")?
+            .map(TopicFilter::new)
+            .transpose()?;
         let replicas = topics::replicas(topics::matching(&admin, filter.as_ref(), false).await?);
         if replicas.is_empty() {
             return Err(Failure::text("No topics found. Check --topics-include."));
         }
         let partitions = replicas.keys().cloned().collect();
-        let ends = admin.list_all_offsets(&partitions, OffsetSpec::Latest).await?;
+        let ends = admin
+            .list_all_offsets(&partitions, OffsetSpec::Latest)
+            .await?;
         let mut positions = ends.clone();
         for (partition, offset) in admin
-            .list_offsets(&partitions, options.number("time")?.map_or(OffsetSpec::Latest, OffsetSpec::from_code))
+            .list_offsets(
+                &partitions,
+                options
+                    .number("time")?
+                    .map_or(OffsetSpec::Latest, OffsetSpec::from_code),
+            )
             .await?
         {
             if let offset @ 0.. = offset? {
@@ -109,22 +141,37 @@ impl Verification {
     }
 
     async fn run(mut self, interval: Duration, output: &mut Output<'_>) -> Ended {
-        writeln!(output.out, "{}: verification process is started", log_time())?;
-        let (mut last_report, mut last_progress, mut compared, mut shown) = (Instant::now(), Instant::now(), 0, 0);
+        writeln!(
+            output.out,
+            "{}: verification process is started",
+            log_time()
+        )?;
+        let (mut last_report, mut last_progress, mut compared, mut shown) =
+            (Instant::now(), Instant::now(), 0, 0);
         loop {
             output.out.flush()?;
             let (began, before) = (Instant::now(), compared);
             for (partition, copies) in self.fetch().await? {
                 let comparison = compare(&copies, self.positions[&partition]);
                 for finding in &comparison.findings {
-                    writeln!(output.out, "{}: partition {}{finding}", log_time(), java::partition(&partition))?;
+                    writeln!(
+                        output.out,
+                        "{}: partition {}{finding}",
+                        log_time(),
+                        java::partition(&partition)
+                    )?;
                 }
-                let Some(next) = comparison.next_offset else { return Ok(ExitCode::FAILURE) };
+                let Some(next) = comparison.next_offset else {
+                    return Ok(ExitCode::FAILURE);
+                };
                 compared += next - self.positions.insert(partition, next).unwrap_or(next);
             }
-            let lags =
-                self.positions.iter().map(|(partition, offset)| (self.ends[partition] - offset, partition, offset));
-            if shows_progress() && compared > shown && last_progress.elapsed() >= PROGRESS_INTERVAL {
+            let lags = self
+                .positions
+                .iter()
+                .map(|(partition, offset)| (self.ends[partition] - offset, partition, offset));
+            if shows_progress() && compared > shown && last_progress.elapsed() >= PROGRESS_INTERVAL
+            {
                 writeln!(
                     output.err,
                     "{compared} offsets compared, {} to go",
@@ -160,13 +207,23 @@ impl Verification {
                 }
             }
         }
-        let calls = self.connections.iter_mut().map(async |(broker, connection)| {
-            (*broker, connection.call_at_most(FETCH_VERSION_MAX, &requests[broker]).await)
-        });
+        let calls = self
+            .connections
+            .iter_mut()
+            .map(async |(broker, connection)| {
+                (
+                    *broker,
+                    connection
+                        .call_at_most(FETCH_VERSION_MAX, &requests[broker])
+                        .await,
+                )
+            });
         let mut all: BTreeMap<PartitionName, Copies> = BTreeMap::new();
         let mut outside = BTreeSet::new();
         for (broker, answer) in join_all(calls).await {
-            let topics = match answer.and_then(|it| ClientError::check(it.error_code, None).map(|()| it.responses)) {
+            let topics = match answer
+                .and_then(|it| ClientError::check(it.error_code, None).map(|()| it.responses))
+            {
                 Ok(topics) => topics,
                 Err(error) => {
                     self.connections.remove(&broker);
@@ -174,24 +231,43 @@ impl Verification {
                     continue;
                 }
             };
-            for (topic, data) in topics.iter().flat_map(|it| it.partitions.iter().map(|data| (&it.topic, data))) {
+            for (topic, data) in topics
+                .iter()
+                .flat_map(|it| it.partitions.iter().map(|data| (&it.topic, data)))
+            {
                 let partition = (topic.clone(), data.partition_index);
-                let Some(end) = self.ends.get_mut(&partition) else { continue };
+                let Some(end) = self.ends.get_mut(&partition) else {
+                    continue;
+                };
                 *end = data.high_watermark.max(*end);
                 match ClientError::check(data.error_code, None) {
-                    Ok(()) => all.entry(partition).or_default().push((broker, data.clone())),
-                    Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => drop(outside.insert(partition)),
-                    Err(error) => self.report(&format!("{} on broker {broker}", java::partition(&partition)), error)?,
+                    Ok(()) => all
+                        .entry(partition)
+                        .or_default()
+                        .push((broker, data.clone())),
+                    Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
+                        drop(outside.insert(partition))
+                    }
+                    Err(error) => self.report(
+                        &format!("{} on broker {broker}", java::partition(&partition)),
+                        error,
+                    )?,
                 }
             }
         }
         // Either a follower lags, or retention has overtaken the comparison.
-        for (partition, start) in self.admin.list_offsets(&outside, OffsetSpec::Earliest).await? {
+        for (partition, start) in self
+            .admin
+            .list_offsets(&outside, OffsetSpec::Earliest)
+            .await?
+        {
             let start = match start {
                 Err(error) if error.is_missing_leader() => continue,
                 start => start?,
             };
-            self.positions.entry(partition).and_modify(|position| *position = start.max(*position));
+            self.positions
+                .entry(partition)
+                .and_modify(|position| *position = start.max(*position));
         }
         all.retain(|partition, copies| copies.len() == self.replicas[partition].len());
         Ok(all)
@@ -212,14 +288,26 @@ impl Verification {
         // Each partition is the first in turn, because only that one gets a batch that exceeds the limits.
         self.round = (self.round + 1) % self.replicas.len();
         let mut hosted: BTreeMap<i32, Vec<&PartitionName>> = BTreeMap::new();
-        for (partition, brokers) in self.replicas.iter().cycle().skip(self.round).take(self.replicas.len()) {
-            brokers.iter().for_each(|broker| hosted.entry(*broker).or_default().push(partition));
+        for (partition, brokers) in self
+            .replicas
+            .iter()
+            .cycle()
+            .skip(self.round)
+            .take(self.replicas.len())
+        {
+            brokers
+                .iter()
+                .for_each(|broker| hosted.entry(*broker).or_default().push(partition));
         }
         // A broker without news must not hold up the others.
-        let is_behind = self.positions.iter().any(|(partition, position)| *position < self.ends[partition]);
+        let is_behind = self
+            .positions
+            .iter()
+            .any(|(partition, position)| *position < self.ends[partition]);
         let request = |partitions: Vec<&PartitionName>| {
-            let mut topics: Vec<_> =
-                by_topic(partitions.iter().copied()).map(|(name, indexes)| self.topic(name, indexes)).collect();
+            let mut topics: Vec<_> = by_topic(partitions.iter().copied())
+                .map(|(name, indexes)| self.topic(name, indexes))
+                .collect();
             topics.sort_by_key(|it| it.topic < partitions[0].0);
             let max_wait_ms = if is_behind { 0 } else { self.max_wait_ms };
             FetchRequest {
@@ -231,7 +319,10 @@ impl Verification {
                 ..Default::default()
             }
         };
-        hosted.into_iter().map(|(broker, partitions)| (broker, request(partitions))).collect()
+        hosted
+            .into_iter()
+            .map(|(broker, partitions)| (broker, request(partitions)))
+            .collect()
     }
 
     fn topic(&self, topic: String, indexes: Vec<i32>) -> FetchTopic {
@@ -241,6 +332,10 @@ impl Verification {
             partition_max_bytes: self.partition_max_bytes,
             ..Default::default()
         });
-        FetchTopic { partitions: partitions.collect(), topic, ..Default::default() }
+        FetchTopic {
+            partitions: partitions.collect(),
+            topic,
+            ..Default::default()
+        }
     }
 }

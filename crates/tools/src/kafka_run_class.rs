@@ -5,7 +5,10 @@ use std::ffi::OsString;
 use crate::TOOLS;
 
 /// The classes whose counterparts are commands of the binary itself.
-const OTHERS: [(&str, &str); 2] = [("Kafka", "kafka-server-start"), ("StorageTool", "kafka-storage")];
+const OTHERS: [(&str, &str); 2] = [
+    ("Kafka", "kafka-server-start"),
+    ("StorageTool", "kafka-storage"),
+];
 
 /// Why `kafka-run-class` runs no tool. The message is for the user.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,12 +26,19 @@ pub enum RunClassError {
 
 /// The known classes, each with the name of its tool.
 fn classes() -> impl Iterator<Item = (&'static str, &'static str)> {
-    TOOLS.iter().map(|tool| (tool.class, tool.name)).chain(OTHERS)
+    TOOLS
+        .iter()
+        .map(|tool| (tool.class, tool.name))
+        .chain(OTHERS)
 }
 
 fn usage() -> String {
-    let rows: String = classes().map(|(class, name)| format!("\n  {class:26} {name}")).collect();
-    format!("Usage: kafka-run-class PACKAGE.CLASS [ARGUMENT...]\nThese classes of Apache Kafka are built in:{rows}")
+    let rows: String = classes()
+        .map(|(class, name)| format!("\n  {class:26} {name}"))
+        .collect();
+    format!(
+        "Usage: kafka-run-class PACKAGE.CLASS [ARGUMENT...]\nThese classes of Apache Kafka are built in:{rows}"
+    )
 }
 
 /// Turns the arguments of `kafka-run-class` into the command line of a tool, which begins with its name.
@@ -44,17 +54,27 @@ pub fn command_of_class(arguments: &[OsString]) -> Result<Vec<OsString>, RunClas
         "-loggc" => command_of_class(rest),
         "-name" => command_of_class(rest.get(1..).unwrap_or_default()),
         class => {
-            let simple =
-                class.rsplit('.').next().filter(|_| class.trim_start_matches("org.apache.").starts_with("kafka."));
+            let simple = class.rsplit('.').next().filter(|_| {
+                class
+                    .trim_start_matches("org.apache.")
+                    .starts_with("kafka.")
+            });
             let found = classes().find(|(known, _)| Some(*known) == simple);
             let (_, name) = found.ok_or_else(|| RunClassError::UnknownClass(class.to_owned()))?;
             // Scripts that call this one by its class have the option of Kafka 3.
-            let renamed = |argument: &OsString| match argument.to_str().and_then(|it| it.strip_prefix("--broker-list"))
+            let renamed = |argument: &OsString| match argument
+                .to_str()
+                .and_then(|it| it.strip_prefix("--broker-list"))
             {
-                Some(value) if name == "kafka-get-offsets" => format!("--bootstrap-server{value}").into(),
+                Some(value) if name == "kafka-get-offsets" => {
+                    format!("--bootstrap-server{value}").into()
+                }
                 _ => argument.clone(),
             };
-            Ok([name.into()].into_iter().chain(rest.iter().map(renamed)).collect())
+            Ok([name.into()]
+                .into_iter()
+                .chain(rest.iter().map(renamed))
+                .collect())
         }
     }
 }
@@ -71,19 +91,33 @@ mod tests {
 
     #[test]
     fn classes_of_all_releases_are_found() {
-        assert_eq!(command("org.apache.kafka.tools.DumpLogSegments --files a").unwrap(), "kafka-dump-log --files a");
+        assert_eq!(
+            command("org.apache.kafka.tools.DumpLogSegments --files a").unwrap(),
+            "kafka-dump-log --files a"
+        );
         assert_eq!(
             command("kafka.tools.GetOffsetShell --broker-list=a:1").unwrap(),
             "kafka-get-offsets --bootstrap-server=a:1"
         );
-        assert_eq!(command("-name kafkaServer -loggc kafka.Kafka file").unwrap(), "kafka-server-start file");
+        assert_eq!(
+            command("-name kafkaServer -loggc kafka.Kafka file").unwrap(),
+            "kafka-server-start file"
+        );
     }
 
     #[test]
     fn other_classes_are_refused() {
         for class in ["org.example.TopicCommand", "kafka.tools.JmxTool"] {
-            assert!(command(class).unwrap_err().contains("Java classes cannot be loaded"));
+            assert!(
+                command(class)
+                    .unwrap_err()
+                    .contains("Java classes cannot be loaded")
+            );
         }
-        assert!(command("-daemon kafka.Kafka").unwrap_err().contains("service manager"));
+        assert!(
+            command("-daemon kafka.Kafka")
+                .unwrap_err()
+                .contains("service manager")
+        );
     }
 }

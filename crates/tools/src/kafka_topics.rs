@@ -20,8 +20,12 @@ use description::describe;
 const PURPOSE: &str = "This tool helps to create, delete, describe, or change a topic.";
 const ACTIONS: [&str; 5] = ["alter", "create", "delete", "describe", "list"];
 /// Describes only partitions in a certain state.
-const REPORTS: [&str; 4] =
-    ["under-replicated-partitions", "under-min-isr-partitions", "at-min-isr-partitions", "unavailable-partitions"];
+const REPORTS: [&str; 4] = [
+    "under-replicated-partitions",
+    "under-min-isr-partitions",
+    "at-min-isr-partitions",
+    "unavailable-partitions",
+];
 /// Partitions in one response to DescribeTopicPartitions.
 const PAGE: i32 = 2000;
 const PAGE_OPTION: &str = "partition-size-limit-per-response";
@@ -30,30 +34,106 @@ pub(crate) const OPTIONS: [Spec; 23] = [
     BOOTSTRAP_SERVER,
     COMMAND_CONFIG,
     ("list", Takes::Nothing, "List topics"),
-    ("describe", Takes::Nothing, "Show the settings and partitions of topics"),
+    (
+        "describe",
+        Takes::Nothing,
+        "Show the settings and partitions of topics",
+    ),
     ("create", Takes::Nothing, "Create a topic"),
-    ("alter", Takes::Nothing, "Add partitions to a topic; kafka-configs changes its settings"),
+    (
+        "alter",
+        Takes::Nothing,
+        "Add partitions to a topic; kafka-configs changes its settings",
+    ),
     ("delete", Takes::Nothing, "Delete topics"),
-    ("topic", Takes::Value("NAME"), "The topic; a regular expression unless it is created"),
-    ("topic-id", Takes::Value("ID"), "The id of the topic to describe"),
-    ("config", Takes::Value("NAME=VALUE"), "A setting of the new topic; may be repeated"),
-    ("delete-config", Takes::Value("NAME"), "No longer supported: use kafka-configs"),
-    ("partitions", Takes::Value("COUNT"), "Partitions of the topic [default for a new one: that of the cluster]"),
-    ("replication-factor", Takes::Value("COUNT"), "Replicas of each partition [default: that of the cluster]"),
-    ("replica-assignment", Takes::Value("1:2,2:3"), "The brokers of each partition, the preferred leader first"),
-    ("under-replicated-partitions", Takes::Nothing, "Describe only partitions with replicas out of sync"),
-    ("under-min-isr-partitions", Takes::Nothing, "Describe only partitions that refuse acks=all"),
-    ("at-min-isr-partitions", Takes::Nothing, "Describe only partitions that may lose no further replica"),
-    ("unavailable-partitions", Takes::Nothing, "Describe only partitions without a leader"),
-    ("topics-with-overrides", Takes::Nothing, "Describe only topics with settings of their own, without partitions"),
-    ("if-exists", Takes::Nothing, "Do nothing if the topic does not exist"),
-    ("if-not-exists", Takes::Nothing, "Do nothing if the topic exists"),
-    ("exclude-internal", Takes::Nothing, "Leave out internal topics"),
-    (PAGE_OPTION, Takes::Value("COUNT"), "Partitions to ask for at a time [default: 2000]"),
+    (
+        "topic",
+        Takes::Value("NAME"),
+        "The topic; a regular expression unless it is created",
+    ),
+    (
+        "topic-id",
+        Takes::Value("ID"),
+        "The id of the topic to describe",
+    ),
+    (
+        "config",
+        Takes::Value("NAME=VALUE"),
+        "A setting of the new topic; may be repeated",
+    ),
+    (
+        "delete-config",
+        Takes::Value("NAME"),
+        "No longer supported: use kafka-configs",
+    ),
+    (
+        "partitions",
+        Takes::Value("COUNT"),
+        "Partitions of the topic [default for a new one: that of the cluster]",
+    ),
+    (
+        "replication-factor",
+        Takes::Value("COUNT"),
+        "Replicas of each partition [default: that of the cluster]",
+    ),
+    (
+        "replica-assignment",
+        Takes::Value("1:2,2:3"),
+        "The brokers of each partition, the preferred leader first",
+    ),
+    (
+        "under-replicated-partitions",
+        Takes::Nothing,
+        "Describe only partitions with replicas out of sync",
+    ),
+    (
+        "under-min-isr-partitions",
+        Takes::Nothing,
+        "Describe only partitions that refuse acks=all",
+    ),
+    (
+        "at-min-isr-partitions",
+        Takes::Nothing,
+        "Describe only partitions that may lose no further replica",
+    ),
+    (
+        "unavailable-partitions",
+        Takes::Nothing,
+        "Describe only partitions without a leader",
+    ),
+    (
+        "topics-with-overrides",
+        Takes::Nothing,
+        "Describe only topics with settings of their own, without partitions",
+    ),
+    (
+        "if-exists",
+        Takes::Nothing,
+        "Do nothing if the topic does not exist",
+    ),
+    (
+        "if-not-exists",
+        Takes::Nothing,
+        "Do nothing if the topic exists",
+    ),
+    (
+        "exclude-internal",
+        Takes::Nothing,
+        "Leave out internal topics",
+    ),
+    (
+        PAGE_OPTION,
+        Takes::Value("COUNT"),
+        "Partitions to ask for at a time [default: 2000]",
+    ),
 ];
 
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
-    let purpose = if arguments.is_empty() { "Create, delete, describe, or change a topic." } else { PURPOSE };
+    let purpose = if arguments.is_empty() {
+        "Create, delete, describe, or change a topic."
+    } else {
+        PURPOSE
+    };
     let options = Options::parse(purpose, &OPTIONS, arguments)?;
     if ACTIONS.iter().filter(|action| options.has(action)).count() != 1 {
         return Err(
@@ -72,9 +152,17 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
     match block_on(carry_out(&options, &admin, output.out)) {
         Err(Failure::Output(error)) => Err(error.into()),
         Err(failure) => {
-            writeln!(output.out, "Error while executing topic command : {}", failure.message())?;
+            writeln!(
+                output.out,
+                "Error while executing topic command : {}",
+                failure.message()
+            )?;
             output.out.flush()?;
-            writeln!(output.err, "[{}] ERROR {failure}\n (org.apache.kafka.tools.TopicCommand)", log_time())?;
+            writeln!(
+                output.err,
+                "[{}] ERROR {failure}\n (org.apache.kafka.tools.TopicCommand)",
+                log_time()
+            )?;
             Ok(ExitCode::FAILURE)
         }
         Ok(()) => Ok(ExitCode::SUCCESS),
@@ -86,7 +174,11 @@ fn check(options: &Options) -> Result<(), Failure> {
     if !options.has("bootstrap-server") {
         return Err(Failure::text("--bootstrap-server must be specified"));
     }
-    if options.has("describe") && options.has("if-exists") && !options.has("topic") && !options.has("topic-id") {
+    if options.has("describe")
+        && options.has("if-exists")
+        && !options.has("topic")
+        && !options.has("topic-id")
+    {
         return Err(options.usage("--topic or --topic-id is required to describe a topic"));
     }
     if !options.has("list") && !options.has("describe") {
@@ -102,8 +194,12 @@ fn check(options: &Options) -> Result<(), Failure> {
         options.require(&["partitions"])?;
     }
     let only_with = |option: &str, actions: &[&str], others: &[&str]| {
-        let invalid: Vec<&str> =
-            ACTIONS.iter().chain(others).copied().filter(|name| !actions.contains(name) && *name != option).collect();
+        let invalid: Vec<&str> = ACTIONS
+            .iter()
+            .chain(others)
+            .copied()
+            .filter(|name| !actions.contains(name) && *name != option)
+            .collect();
         options.exclude(option, &invalid)
     };
     only_with("config", &["alter", "create"], &[])?;
@@ -139,17 +235,22 @@ async fn carry_out(options: &Options, admin: &Admin, out: &mut dyn Write) -> Res
     if options.has("list") {
         return Ok(writeln!(out, "{}", names.join("\n"))?);
     }
-    if let (true, false, Some(name)) =
-        (topics.is_empty(), options.has("if-exists"), name.filter(|name| !name.is_empty()))
-    {
-        return Err(Failure::text(format!("Topic '{name}' does not exist as expected")));
+    if let (true, false, Some(name)) = (
+        topics.is_empty(),
+        options.has("if-exists"),
+        name.filter(|name| !name.is_empty()),
+    ) {
+        return Err(Failure::text(format!(
+            "Topic '{name}' does not exist as expected"
+        )));
     }
     if topics.is_empty() {
         return Ok(());
     }
     if options.has("describe") {
-        let described =
-            all(admin.describe_topic_partitions(&names, options.number(PAGE_OPTION)?.unwrap_or(PAGE)).await)?;
+        let described = all(admin
+            .describe_topic_partitions(&names, options.number(PAGE_OPTION)?.unwrap_or(PAGE))
+            .await)?;
         describe(options, admin, described, out).await
     } else if options.has("alter") {
         grow(options, admin, topics).await
@@ -162,12 +263,17 @@ async fn carry_out(options: &Options, admin: &Admin, out: &mut dyn Write) -> Res
 fn why_no_id(text: &str) -> String {
     // With padding.
     const LENGTH_MAX: usize = 24;
-    if let Some(wrong) = text.chars().find(|letter| !letter.is_ascii_alphanumeric() && !"-_=".contains(*letter)) {
+    if let Some(wrong) = text
+        .chars()
+        .find(|letter| !letter.is_ascii_alphanumeric() && !"-_=".contains(*letter))
+    {
         return format!("Illegal base64 character {:x}", u32::from(wrong));
     }
     if text.len() > LENGTH_MAX {
         let prefix = &text[..LENGTH_MAX];
-        return format!("Input string with prefix `{prefix}` is too long to be decoded as a base64 UUID");
+        return format!(
+            "Input string with prefix `{prefix}` is too long to be decoded as a base64 UUID"
+        );
     }
     let bytes = text.trim_end_matches('=').len() * 6 / 8;
     format!(
@@ -179,8 +285,11 @@ fn why_no_id(text: &str) -> String {
 fn replica_assignment(text: &str) -> Result<Vec<Vec<i32>>, Failure> {
     let mut partitions: Vec<Vec<i32>> = Vec::new();
     for (index, partition) in text.split(',').enumerate() {
-        let id =
-            |id: &str| id.trim().parse().map_err(|_| Failure::text(format!("For input string: \"{}\"", id.trim())));
+        let id = |id: &str| {
+            id.trim()
+                .parse()
+                .map_err(|_| Failure::text(format!("For input string: \"{}\"", id.trim())))
+        };
         let brokers: Vec<i32> = partition.split(':').map(id).collect::<Result<_, _>>()?;
         let repeated = files::repeated(&brokers);
         if !repeated.is_empty() {
@@ -189,8 +298,13 @@ fn replica_assignment(text: &str) -> Result<Vec<Vec<i32>>, Failure> {
                 "Partition replica lists may not contain duplicate entries: {repeated}"
             )));
         }
-        if partitions.first().is_some_and(|first| first.len() != brokers.len()) {
-            return Err(Failure::text(format!("Partition {index} has different replication factor: {brokers:?}")));
+        if partitions
+            .first()
+            .is_some_and(|first| first.len() != brokers.len())
+        {
+            return Err(Failure::text(format!(
+                "Partition {index} has different replication factor: {brokers:?}"
+            )));
         }
         partitions.push(brokers);
     }
@@ -201,8 +315,13 @@ async fn create(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result
     let name = options.value("topic")?.unwrap_or_default();
     let partitions = options.number::<i32>("partitions")?;
     let replicas = options.number::<i32>("replication-factor")?;
-    let assignment = options.value("replica-assignment")?.filter(|text| !text.is_empty());
-    let assignment = assignment.map(replica_assignment).transpose()?.unwrap_or_default();
+    let assignment = options
+        .value("replica-assignment")?
+        .filter(|text| !text.is_empty());
+    let assignment = assignment
+        .map(replica_assignment)
+        .transpose()?
+        .unwrap_or_default();
     let mut configs = Vec::new();
     for config in options.values("config") {
         // Java's `split` drops an empty value, and a second `=` makes a third part.
@@ -224,43 +343,82 @@ async fn create(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result
         )?;
     }
     if replicas.is_some_and(|count| !(1..=i32::from(i16::MAX)).contains(&count)) {
-        return Err(Failure::text("The replication factor must be between 1 and 32767 inclusive"));
+        return Err(Failure::text(
+            "The replication factor must be between 1 and 32767 inclusive",
+        ));
     }
     if partitions.is_some_and(|count| count < 1) {
         return Err(Failure::text("The partitions must be greater than 0"));
     }
     if name.is_empty() {
-        return Err(Failure::text("The given topic name '' cannot be represented in a request."));
+        return Err(Failure::text(
+            "The given topic name '' cannot be represented in a request.",
+        ));
     }
     let replication_factor = replicas.and_then(|count| i16::try_from(count).ok());
-    let topic = NewTopic { name: name.to_owned(), partitions, replication_factor, assignment, configs };
+    let topic = NewTopic {
+        name: name.to_owned(),
+        partitions,
+        replication_factor,
+        assignment,
+        configs,
+    };
     match only(admin.create_topics(&[topic], Execution::Apply).await) {
         Ok(()) => Ok(writeln!(out, "Created topic {name}.")?),
-        Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) && options.has("if-not-exists") => Ok(()),
+        Err(error)
+            if error.code() == Some(ErrorCode::TopicAlreadyExists)
+                && options.has("if-not-exists") =>
+        {
+            Ok(())
+        }
         Err(error) => Err(error.into()),
     }
 }
 
-async fn grow(options: &Options, admin: &Admin, topics: BTreeMap<String, TopicDescription>) -> Result<(), Failure> {
+async fn grow(
+    options: &Options,
+    admin: &Admin,
+    topics: BTreeMap<String, TopicDescription>,
+) -> Result<(), Failure> {
     let total_count = options.number::<i32>("partitions")?.unwrap_or(-1);
-    let assignment = options.value("replica-assignment")?.filter(|text| !text.is_empty());
+    let assignment = options
+        .value("replica-assignment")?
+        .filter(|text| !text.is_empty());
     let assignment = assignment.map(replica_assignment).transpose()?;
     let grown = topics.into_iter().map(|(name, topic)| {
         // The list begins with the partitions that exist.
-        let assignment = assignment.as_ref().map(|all| all.iter().skip(topic.partitions.len()).cloned().collect());
-        (name, NewPartitions { total_count, assignment })
+        let assignment = assignment
+            .as_ref()
+            .map(|all| all.iter().skip(topic.partitions.len()).cloned().collect());
+        (
+            name,
+            NewPartitions {
+                total_count,
+                assignment,
+            },
+        )
     });
-    Ok(all(admin.create_partitions(&grown.collect(), Execution::Apply).await).map(drop)?)
+    Ok(all(admin
+        .create_partitions(&grown.collect(), Execution::Apply)
+        .await)
+    .map(drop)?)
 }
 
-async fn describe_by_id(options: &Options, admin: &Admin, id: Uuid, out: &mut dyn Write) -> Result<(), Failure> {
+async fn describe_by_id(
+    options: &Options,
+    admin: &Admin,
+    id: Uuid,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     // Kafka 3.0 finds a topic only by its name.
     let mut topics = topics::matching(admin, None, options.has("exclude-internal")).await?;
     topics.retain(|_, topic| topic.id == id);
     match (topics.is_empty(), options.has("if-exists")) {
         (false, _) => describe(options, admin, topics, out).await,
         (true, true) => Ok(()),
-        (true, false) => Err(Failure::text(format!("TopicId '{id}' does not exist as expected"))),
+        (true, false) => Err(Failure::text(format!(
+            "TopicId '{id}' does not exist as expected"
+        ))),
     }
 }
 
@@ -271,8 +429,18 @@ mod tests {
     #[test]
     fn assignments_are_read_and_checked() {
         assert_eq!(replica_assignment("1:2, 2:3").unwrap(), [[1, 2], [2, 3]]);
-        for (text, words) in [("1:1", "duplicate entries: 1"), ("1,1:2", "Partition 1 has different"), ("a", "\"a\"")] {
-            assert!(replica_assignment(text).unwrap_err().to_string().contains(words), "{text}");
+        for (text, words) in [
+            ("1:1", "duplicate entries: 1"),
+            ("1,1:2", "Partition 1 has different"),
+            ("a", "\"a\""),
+        ] {
+            assert!(
+                replica_assignment(text)
+                    .unwrap_err()
+                    .to_string()
+                    .contains(words),
+                "{text}"
+            );
         }
     }
 
@@ -285,10 +453,22 @@ mod tests {
     fn wrong_combinations_are_refused() {
         for (line, words) in [
             ("--list", "--bootstrap-server must be specified"),
-            ("--bootstrap-server a --create", "Missing required argument \"[topic]\""),
-            ("--bootstrap-server a --alter --topic t", "Missing required argument \"[partitions]\""),
-            ("--bootstrap-server a --list --partitions 3", "\"[partitions]\" can't be used with option \"[list]\""),
-            ("--bootstrap-server a --delete --topic t --if-not-exists", "\"[if-not-exists]\" can't be used with"),
+            (
+                "--bootstrap-server a --create",
+                "Missing required argument \"[topic]\"",
+            ),
+            (
+                "--bootstrap-server a --alter --topic t",
+                "Missing required argument \"[partitions]\"",
+            ),
+            (
+                "--bootstrap-server a --list --partitions 3",
+                "\"[partitions]\" can't be used with option \"[list]\"",
+            ),
+            (
+                "--bootstrap-server a --delete --topic t --if-not-exists",
+                "\"[if-not-exists]\" can't be used with",
+            ),
         ] {
             let refused = parsed(line).unwrap_err().to_string();
             assert!(refused.contains(words), "{line}: {refused}");

@@ -88,9 +88,23 @@ impl Partition {
 }
 
 pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
-    let CommandLine { bootstrap_server, command_config, command, .. } = commands::parse(arguments)?;
-    let target = Target { bootstrap_server: Some(bootstrap_server), bootstrap_controller: None, command_config };
-    block_on(carry_out(command, &target.admin("kafka-transactions")?, output.out)).map(|()| ExitCode::SUCCESS)
+    let CommandLine {
+        bootstrap_server,
+        command_config,
+        command,
+        ..
+    } = commands::parse(arguments)?;
+    let target = Target {
+        bootstrap_server: Some(bootstrap_server),
+        bootstrap_controller: None,
+        command_config,
+    };
+    block_on(carry_out(
+        command,
+        &target.admin("kafka-transactions")?,
+        output.out,
+    ))
+    .map(|()| ExitCode::SUCCESS)
 }
 
 /// Names the step in which an error occurred.
@@ -100,28 +114,45 @@ fn failed_to(step: impl Into<String>) -> impl FnOnce(ClientError) -> Failure {
 
 async fn carry_out(command: Command, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
     match command {
-        Command::List { duration_filter, transactional_id_pattern } => {
-            let newest =
-                if transactional_id_pattern.is_some() { "--transactional-id-pattern" } else { "--duration-filter" };
+        Command::List {
+            duration_filter,
+            transactional_id_pattern,
+        } => {
+            let newest = if transactional_id_pattern.is_some() {
+                "--transactional-id-pattern"
+            } else {
+                "--duration-filter"
+            };
             let filter = TransactionFilter {
                 duration_min_ms: duration_filter,
                 id_pattern: transactional_id_pattern,
                 ..Default::default()
             };
-            let listed = admin.list_transactions(&filter).await.map_err(|error| error.naming_feature(newest));
-            let mut table = Table::new(["TransactionalId", "Coordinator", "ProducerId", "TransactionState"]);
+            let listed = admin
+                .list_transactions(&filter)
+                .await
+                .map_err(|error| error.naming_feature(newest));
+            let mut table = Table::new([
+                "TransactionalId",
+                "Coordinator",
+                "ProducerId",
+                "TransactionState",
+            ]);
             for it in listed.map_err(failed_to("list transactions"))? {
                 table.add([&it.id, &it.coordinator, &it.producer_id, &it.state]);
             }
             Ok(table.write(out)?)
         }
         Command::Describe { transactional_id } => describe(admin, &transactional_id, out).await,
-        Command::DescribeProducers { partition, broker_id } => {
-            describe_producers(admin, partition.name(), broker_id, out).await
-        }
+        Command::DescribeProducers {
+            partition,
+            broker_id,
+        } => describe_producers(admin, partition.name(), broker_id, out).await,
         Command::Abort(abort) => abort.run(admin).await,
         Command::FindHanging(search) => search.run(admin, out).await,
-        Command::Terminate { transactional_id: id } => admin
+        Command::Terminate {
+            transactional_id: id,
+        } => admin
             .force_terminate_transaction(&id)
             .await
             .map_err(failed_to(format!("force terminate transactionalId `{id}`"))),
@@ -136,7 +167,9 @@ async fn describe(admin: &Admin, id: &str, out: &mut dyn Write) -> Result<(), Fa
     let step = format!("describe transaction state of transactional-id `{id}`");
     let it = match only(admin.describe_transactions(&[id.to_owned()]).await) {
         Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {
-            return Err(Failure::text(format!("Failed to {step}: the ID could not be found")));
+            return Err(Failure::text(format!(
+                "Failed to {step}: the ID could not be found"
+            )));
         }
         described => described.map_err(failed_to(step))?,
     };
@@ -173,7 +206,10 @@ async fn describe_producers(
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let replica = broker.map_or_else(|| "leader".to_owned(), |id| format!("broker {id}"));
-    let step = format!("describe producers for partition {} on {replica}", java::partition(&partition));
+    let step = format!(
+        "describe producers for partition {} on {replica}",
+        java::partition(&partition)
+    );
     let mut table = Table::new([
         "ProducerId",
         "ProducerEpoch",
@@ -182,7 +218,13 @@ async fn describe_producers(
         "LastTimestamp",
         "CurrentTransactionStartOffset",
     ]);
-    for it in only(admin.describe_producers(&BTreeSet::from([partition]), broker).await).map_err(failed_to(step))? {
+    for it in only(
+        admin
+            .describe_producers(&BTreeSet::from([partition]), broker)
+            .await,
+    )
+    .map_err(failed_to(step))?
+    {
         let start = or_none(Some(it.current_txn_start_offset).filter(|offset| *offset >= 0));
         table.add([
             &it.producer_id,

@@ -331,7 +331,10 @@ pub fn tools() -> impl Iterator<Item = (&'static str, &'static str)> {
 pub fn named(program: &OsStr) -> Option<&'static str> {
     let name = std::path::Path::new(program).file_name()?.to_str()?;
     let name = name.strip_suffix(".sh").unwrap_or(name);
-    TOOLS.iter().find(|tool| tool.name == name).map(|tool| tool.name)
+    TOOLS
+        .iter()
+        .find(|tool| tool.name == name)
+        .map(|tool| tool.name)
 }
 
 /// Runs a tool with its arguments, and returns its exit status.
@@ -340,15 +343,23 @@ pub fn named(program: &OsStr) -> Option<&'static str> {
 /// If there is no such tool: see [`named`].
 #[must_use]
 pub fn run(name: &str, arguments: &[String]) -> ExitCode {
-    let tool = TOOLS.iter().find(|tool| tool.name == name).expect("the name is that of a tool");
+    let tool = TOOLS
+        .iter()
+        .find(|tool| tool.name == name)
+        .expect("the name is that of a tool");
     // Not locked: the console producer prompts from another thread.
     let (mut out, mut err) = (BufWriter::new(std::io::stdout()), std::io::stderr());
-    let mut output = Output { out: &mut out, err: &mut err };
+    let mut output = Output {
+        out: &mut out,
+        err: &mut err,
+    };
     let ended = (tool.run)(arguments, &mut output);
     let code = end(ended, &mut output);
     match output.out.flush() {
         // The reader of a closed pipe has seen enough.
-        Err(error) if code == ExitCode::SUCCESS && error.kind() != std::io::ErrorKind::BrokenPipe => {
+        Err(error)
+            if code == ExitCode::SUCCESS && error.kind() != std::io::ErrorKind::BrokenPipe =>
+        {
             end(Err(error.into()), &mut output)
         }
         _ => code,
@@ -361,7 +372,11 @@ mod tests {
 
     #[test]
     fn tools_are_found_under_all_their_names() {
-        for program in ["kafka-topics", "kafka-topics.sh", "/opt/kafka/bin/kafka-topics.sh"] {
+        for program in [
+            "kafka-topics",
+            "kafka-topics.sh",
+            "/opt/kafka/bin/kafka-topics.sh",
+        ] {
             assert_eq!(named(OsStr::new(program)), Some("kafka-topics"));
         }
         assert_eq!(named(OsStr::new("dohle")), None);

@@ -47,7 +47,9 @@ impl LineFormat {
             key_separator: text("key.separator", "\t"),
             headers_delimiter: text("headers.delimiter", "\t"),
             headers_separator: text("headers.separator", ","),
-            headers_pattern: Regex::new(&text("headers.separator", ",")).ok().filter(|pattern| !pattern.is_match("")),
+            headers_pattern: Regex::new(&text("headers.separator", ","))
+                .ok()
+                .filter(|pattern| !pattern.is_match("")),
             headers_key_separator: text("headers.key.separator", ":"),
             null_marker: properties.get("null.marker").map(str::to_owned),
             ignores_errors: is_set("ignore.error"),
@@ -58,17 +60,35 @@ impl LineFormat {
             ))),
             false => Ok(()),
         };
-        let Self { headers_delimiter, headers_separator, headers_key_separator, key_separator, .. } = &format;
-        different(("headers.delimiter", "headers.separator"), headers_delimiter == headers_separator)?;
-        different(("headers.delimiter", "headers.key.separator"), headers_delimiter == headers_key_separator)?;
-        different(("headers.separator", "headers.key.separator"), headers_separator == headers_key_separator)?;
+        let Self {
+            headers_delimiter,
+            headers_separator,
+            headers_key_separator,
+            key_separator,
+            ..
+        } = &format;
+        different(
+            ("headers.delimiter", "headers.separator"),
+            headers_delimiter == headers_separator,
+        )?;
+        different(
+            ("headers.delimiter", "headers.key.separator"),
+            headers_delimiter == headers_key_separator,
+        )?;
+        different(
+            ("headers.separator", "headers.key.separator"),
+            headers_separator == headers_key_separator,
+        )?;
         for (name, separator) in [
             ("key.separator", key_separator),
             ("headers.separator", headers_separator),
             ("headers.delimiter", headers_delimiter),
             ("headers.key.separator", headers_key_separator),
         ] {
-            different(("null.marker", name), format.null_marker.as_ref() == Some(separator))?;
+            different(
+                ("null.marker", name),
+                format.null_marker.as_ref() == Some(separator),
+            )?;
         }
         Ok(format)
     }
@@ -78,7 +98,12 @@ impl LineFormat {
     }
 
     /// Divides a line. `number` counts from 1.
-    pub(crate) fn record(&self, line: &str, number: usize, timestamp_ms: i64) -> Result<ProducerRecord, Failure> {
+    pub(crate) fn record(
+        &self,
+        line: &str,
+        number: usize,
+        timestamp_ms: i64,
+    ) -> Result<ProducerRecord, Failure> {
         let mut rest = line;
         let mut take = |is_enabled: bool, separator: &str, name: &str| {
             if !is_enabled {
@@ -90,16 +115,29 @@ impl LineFormat {
                     Ok(Some(part))
                 }
                 None if self.ignores_errors => Ok(None),
-                None => Err(Failure::text(format!("No {name} found on line number {number}: '{line}'"))),
+                None => Err(Failure::text(format!(
+                    "No {name} found on line number {number}: '{line}'"
+                ))),
             }
         };
-        let headers = take(self.parses_headers, &self.headers_delimiter, "headers delimiter")?;
+        let headers = take(
+            self.parses_headers,
+            &self.headers_delimiter,
+            "headers delimiter",
+        )?;
         let key = take(self.parses_key, &self.key_separator, "key separator")?;
         let headers = match headers {
-            Some(text) if self.null_marker.as_deref() != Some(text) => self.headers(text, number)?,
+            Some(text) if self.null_marker.as_deref() != Some(text) => {
+                self.headers(text, number)?
+            }
             _ => Vec::new(),
         };
-        Ok(ProducerRecord { key: key.and_then(|key| self.bytes(key)), value: self.bytes(rest), headers, timestamp_ms })
+        Ok(ProducerRecord {
+            key: key.and_then(|key| self.bytes(key)),
+            value: self.bytes(rest),
+            headers,
+            timestamp_ms,
+        })
     }
 
     fn headers(&self, text: &str, number: usize) -> Result<Vec<(String, Option<Bytes>)>, Failure> {
@@ -129,33 +167,72 @@ mod tests {
 
     fn format(settings: &[(&str, &str)]) -> Result<LineFormat, Failure> {
         let mut properties = Properties::default();
-        settings.iter().for_each(|(name, value)| properties.set(name, value));
+        settings
+            .iter()
+            .for_each(|(name, value)| properties.set(name, value));
         LineFormat::of(&properties)
     }
 
     #[test]
     fn lines_are_divided() {
         let plain = format(&[]).unwrap().record("a\tb", 1, 5).unwrap();
-        assert_eq!(plain, ProducerRecord { value: Some("a\tb".into()), timestamp_ms: 5, ..Default::default() });
-        let all = [("parse.key", "true"), ("parse.headers", "TRUE"), ("null.marker", "NULL")];
-        let record = format(&all).unwrap().record("h1:v1,h2:NULL\tk\tNULL", 1, 0).unwrap();
+        assert_eq!(
+            plain,
+            ProducerRecord {
+                value: Some("a\tb".into()),
+                timestamp_ms: 5,
+                ..Default::default()
+            }
+        );
+        let all = [
+            ("parse.key", "true"),
+            ("parse.headers", "TRUE"),
+            ("null.marker", "NULL"),
+        ];
+        let record = format(&all)
+            .unwrap()
+            .record("h1:v1,h2:NULL\tk\tNULL", 1, 0)
+            .unwrap();
         assert_eq!((record.key, record.value), (Some("k".into()), None));
-        assert_eq!(record.headers, [("h1".to_owned(), Some("v1".into())), ("h2".to_owned(), None)]);
+        assert_eq!(
+            record.headers,
+            [
+                ("h1".to_owned(), Some("v1".into())),
+                ("h2".to_owned(), None)
+            ]
+        );
     }
 
     #[test]
     fn headers_are_separated_by_a_regular_expression_and_may_end_with_it() {
-        for (separator, line) in [("\\|", "a:1|b:2\tv"), ("|", "a:1|b:2\tv"), ("; *", "a:1;  b:2;\tv")] {
-            let format = format(&[("parse.headers", "true"), ("headers.separator", separator)]).unwrap();
+        for (separator, line) in [
+            ("\\|", "a:1|b:2\tv"),
+            ("|", "a:1|b:2\tv"),
+            ("; *", "a:1;  b:2;\tv"),
+        ] {
+            let format =
+                format(&[("parse.headers", "true"), ("headers.separator", separator)]).unwrap();
             let headers = format.record(line, 1, 0).unwrap().headers;
-            assert_eq!(headers, [("a".to_owned(), Some("1".into())), ("b".to_owned(), Some("2".into()))]);
+            assert_eq!(
+                headers,
+                [
+                    ("a".to_owned(), Some("1".into())),
+                    ("b".to_owned(), Some("2".into()))
+                ]
+            );
         }
     }
 
     #[test]
     fn missing_separator_is_an_error_unless_ignored() {
-        let error = format(&[("parse.key", "true")]).unwrap().record("a", 3, 0).unwrap_err();
-        assert_eq!(error.to_string(), "No key separator found on line number 3: 'a'");
+        let error = format(&[("parse.key", "true")])
+            .unwrap()
+            .record("a", 3, 0)
+            .unwrap_err();
+        assert_eq!(
+            error.to_string(),
+            "No key separator found on line number 3: 'a'"
+        );
         let ignoring = format(&[("parse.key", "true"), ("ignore.error", "true")]).unwrap();
         assert_eq!(ignoring.record("a", 3, 0).unwrap().value, Some("a".into()));
         assert!(format(&[("null.marker", "\t")]).is_err());

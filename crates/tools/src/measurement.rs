@@ -23,7 +23,13 @@ impl Volume {
 
     /// Records and mebibytes per second. Both are 0 if no time has passed.
     pub(crate) fn rates(self, time: Duration) -> (f64, f64) {
-        let rate = |amount: f64| if time.is_zero() { 0.0 } else { amount / time.as_secs_f64() };
+        let rate = |amount: f64| {
+            if time.is_zero() {
+                0.0
+            } else {
+                amount / time.as_secs_f64()
+            }
+        };
         (rate(self.records as f64), rate(mebibytes(self.bytes)))
     }
 }
@@ -38,12 +44,17 @@ impl Latencies {
     }
 
     pub(crate) fn mean(&self) -> f64 {
-        self.0.iter().map(|(latency, count)| latency * count).sum::<u64>() as f64
+        self.0
+            .iter()
+            .map(|(latency, count)| latency * count)
+            .sum::<u64>() as f64
             / self.0.values().sum::<u64>().max(1) as f64
     }
 
     pub(crate) fn max(&self) -> f64 {
-        self.0.last_key_value().map_or(0.0, |(latency, _)| *latency as f64)
+        self.0
+            .last_key_value()
+            .map_or(0.0, |(latency, _)| *latency as f64)
     }
 
     /// The latency of the record that follows the fastest `per_mille` (0 to 999) of all.
@@ -59,10 +70,15 @@ impl Latencies {
 
 /// The table of `--print-metrics`, without a line feed at its end. The metrics have the names of the Java client's.
 pub(crate) fn metrics_table(group: &str, client_id: &str, metrics: &[(&str, f64)]) -> String {
-    let rows: BTreeMap<_, _> =
-        metrics.iter().map(|(name, value)| (format!("{group}:{name}:{{client-id={client_id}}}"), value)).collect();
+    let rows: BTreeMap<_, _> = metrics
+        .iter()
+        .map(|(name, value)| (format!("{group}:{name}:{{client-id={client_id}}}"), value))
+        .collect();
     let width = rows.keys().map(String::len).max().unwrap_or(0);
-    let rows: String = rows.iter().map(|(name, value)| format!("\n{name:width$} : {value:.3}")).collect();
+    let rows: String = rows
+        .iter()
+        .map(|(name, value)| format!("\n{name:width$} : {value:.3}"))
+        .collect();
     format!("\n{:width$}   Value{rows}", "Metric Name")
 }
 
@@ -73,8 +89,13 @@ mod tests {
     #[test]
     fn every_record_counts_for_the_quantiles() {
         let mut latencies = Latencies::default();
-        [(100, 1), (1, 500), (2, 499)].into_iter().for_each(|(latency, count)| latencies.add(latency, count));
-        assert_eq!([499, 500, 998, 999].map(|per_mille| latencies.quantile(per_mille)), [1, 2, 2, 100]);
+        [(100, 1), (1, 500), (2, 499)]
+            .into_iter()
+            .for_each(|(latency, count)| latencies.add(latency, count));
+        assert_eq!(
+            [499, 500, 998, 999].map(|per_mille| latencies.quantile(per_mille)),
+            [1, 2, 2, 100]
+        );
         assert_eq!((latencies.mean(), latencies.max()), (1.598, 100.0));
     }
 }

@@ -17,7 +17,9 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use dohle_client::admin::mirrors::{MirrorDescription, MirrorOperation, MirroredTopic, TopicSelection};
+use dohle_client::admin::mirrors::{
+    MirrorDescription, MirrorOperation, MirroredTopic, TopicSelection,
+};
 use dohle_client::admin::{Results, rounded_time};
 use dohle_client::{Admin, ClientError};
 use dohle_config::NamePatterns;
@@ -43,8 +45,10 @@ pub fn mirror(options: &MirrorOptions) -> ExitCode {
     let ended = block_on(async {
         let admin = options.cluster.connect(CLIENT_ID).await?;
         // The others have nothing to say at a signal, which thus also ends them while their output is blocked.
-        let is_change =
-            !matches!(options.verb, Verb::Check(_) | Verb::List { .. } | Verb::Describe(_) | Verb::Verify(_));
+        let is_change = !matches!(
+            options.verb,
+            Verb::Check(_) | Verb::List { .. } | Verb::Describe(_) | Verb::Verify(_)
+        );
         tokio::select! {
             ended = run(&admin, options) => ended,
             status = interrupted(), if is_change => {
@@ -53,7 +57,13 @@ pub fn mirror(options: &MirrorOptions) -> ExitCode {
             }
         }
     });
-    end(ended.map_err(explained), &mut Output { out: &mut io::stdout(), err: &mut io::stderr() })
+    end(
+        ended.map_err(explained),
+        &mut Output {
+            out: &mut io::stdout(),
+            err: &mut io::stderr(),
+        },
+    )
 }
 
 async fn run(admin: &Admin, MirrorOptions { verb, cluster }: &MirrorOptions) -> Ended {
@@ -64,8 +74,12 @@ async fn run(admin: &Admin, MirrorOptions { verb, cluster }: &MirrorOptions) -> 
         Verb::List { json } => description::list(admin, *json).await,
         Verb::Describe(options) => description::describe(admin, options).await,
         Verb::Verify(options) => verification::verify(admin, options, cluster).await,
-        Verb::Pause(options) => states::change(admin, options, MirrorOperation::Pause, "Paused").await,
-        Verb::Resume(options) => states::change(admin, options, MirrorOperation::Resume, "Resumed").await,
+        Verb::Pause(options) => {
+            states::change(admin, options, MirrorOperation::Pause, "Paused").await
+        }
+        Verb::Resume(options) => {
+            states::change(admin, options, MirrorOperation::Resume, "Resumed").await
+        }
         Verb::Recover(options) => recovery::recover(admin, options).await,
         Verb::Stop(options) => stopping::stop(admin, options).await,
         Verb::Reverse(options) => reversal::reverse(admin, options).await,
@@ -76,7 +90,9 @@ async fn run(admin: &Admin, MirrorOptions { verb, cluster }: &MirrorOptions) -> 
 }
 
 fn explained(failure: Failure) -> Failure {
-    let Failure::Client(error) = failure else { return failure };
+    let Failure::Client(error) = failure else {
+        return failure;
+    };
     let advice = match &error {
         ClientError::Unsupported(_) => {
             "\nApache Kafka and earlier builds of Dohle have no mirrors. --bootstrap-server names the destination."
@@ -91,7 +107,11 @@ fn explained(failure: Failure) -> Failure {
 
 /// Text that controls no terminal, whatever a source has put into it. The backslashes of patterns stay single.
 fn plain(text: impl Display) -> String {
-    text.to_string().split('\\').map(|part| escaped(part.as_bytes())).collect::<Vec<_>>().join("\\")
+    text.to_string()
+        .split('\\')
+        .map(|part| escaped(part.as_bytes()))
+        .collect::<Vec<_>>()
+        .join("\\")
 }
 
 /// Prints a line of the result.
@@ -114,7 +134,12 @@ fn tell(line: impl Display) {
 /// The first names, and the number of the others.
 fn named(names: impl IntoIterator<Item: Display>) -> String {
     let mut names = names.into_iter().fuse();
-    let first = names.by_ref().take(NAMED_MAX).map(|name| name.to_string()).collect::<Vec<_>>().join(", ");
+    let first = names
+        .by_ref()
+        .take(NAMED_MAX)
+        .map(|name| name.to_string())
+        .collect::<Vec<_>>()
+        .join(", ");
     match names.count() {
         0 => first,
         others => format!("{first} and {others} more"),
@@ -130,11 +155,17 @@ fn ago(age: Option<Duration>) -> String {
 }
 
 fn unknown_mirror(name: &str) -> Failure {
-    Failure::text(format!("This cluster has no mirror {name}. `dohle mirror list` shows its mirrors."))
+    Failure::text(format!(
+        "This cluster has no mirror {name}. `dohle mirror list` shows its mirrors."
+    ))
 }
 
 async fn find(admin: &Admin, name: &str) -> Result<Option<MirrorDescription>, ClientError> {
-    Ok(admin.describe_mirrors(Some(name)).await?.by_name.remove(name))
+    Ok(admin
+        .describe_mirrors(Some(name))
+        .await?
+        .by_name
+        .remove(name))
 }
 
 async fn require(admin: &Admin, name: &str) -> Result<MirrorDescription, Failure> {
@@ -148,7 +179,14 @@ fn require_matches<'a>(
     kind: &str,
 ) -> Result<(), Failure> {
     let unmatched = patterns.unmatched(names.map(String::as_str));
-    if unmatched.is_empty() { Ok(()) } else { Err(Failure::text(format!("No {kind} matches {}.", named(unmatched)))) }
+    if unmatched.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::text(format!(
+            "No {kind} matches {}.",
+            named(unmatched)
+        )))
+    }
 }
 
 /// All partitions of these topics.
@@ -158,7 +196,9 @@ fn whole<'a>(names: impl IntoIterator<Item = &'a String>) -> TopicSelection {
 
 impl Selection {
     fn includes(&self, topic: &str) -> bool {
-        self.topics.as_ref().is_none_or(|patterns| patterns.matches(topic))
+        self.topics
+            .as_ref()
+            .is_none_or(|patterns| patterns.matches(topic))
     }
 
     /// The mirror with only the selected topics.
@@ -179,14 +219,25 @@ impl Selection {
 
 /// Names the topics that an operation has changed, after the `words`, and those that it has not. Fails for the latter.
 fn report(results: &Results<String, ()>, words: &str) -> Ended {
-    let changed: Vec<_> = results.iter().filter(|(_, result)| result.is_ok()).map(|(name, _)| name).collect();
+    let changed: Vec<_> = results
+        .iter()
+        .filter(|(_, result)| result.is_ok())
+        .map(|(name, _)| name)
+        .collect();
     if !changed.is_empty() {
         say(format!("{words}: {}", named(&changed)))?;
     }
-    for (name, error) in results.iter().filter_map(|(name, result)| Some((name, result.as_ref().err()?))) {
+    for (name, error) in results
+        .iter()
+        .filter_map(|(name, result)| Some((name, result.as_ref().err()?)))
+    {
         tell(format!("{name} is unchanged: {}", error.message()));
     }
-    Ok(if changed.len() == results.len() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if changed.len() == results.len() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }
 
 /// A limited wait that says now and then what it is for.
@@ -198,7 +249,10 @@ struct Wait {
 impl Wait {
     fn new(time: Duration) -> Self {
         // A short wait needs no explanation.
-        Self { deadline: Instant::now() + time, report_at: Instant::now() + REPORT_EVERY / 2 }
+        Self {
+            deadline: Instant::now() + time,
+            report_at: Instant::now() + REPORT_EVERY / 2,
+        }
     }
 
     /// Pauses before the next attempt. Returns `false` instead if the time is over.
@@ -207,7 +261,10 @@ impl Wait {
             return false;
         }
         if Instant::now() >= self.report_at {
-            reasons.iter().take(NAMED_MAX).for_each(|reason| tell(format!("Waiting: {reason}")));
+            reasons
+                .iter()
+                .take(NAMED_MAX)
+                .for_each(|reason| tell(format!("Waiting: {reason}")));
             self.report_at = Instant::now() + REPORT_EVERY;
         }
         sleep(POLL).await;

@@ -22,12 +22,26 @@ pub(crate) type Spec = (&'static str, Takes, &'static str);
 
 /// The options that all tools have.
 pub(crate) const HELP: Spec = ("help", Takes::Nothing, "Show this help");
-pub(crate) const VERSION: Spec = ("version", Takes::Nothing, "Show the version of Kafka that the tool corresponds to");
-pub(crate) const BOOTSTRAP_SERVER: Spec =
-    ("bootstrap-server", Takes::Value("HOST:PORT,..."), "Brokers to connect to first");
-pub(crate) const BOOTSTRAP_CONTROLLER: Spec =
-    ("bootstrap-controller", Takes::Value("HOST:PORT,..."), "Controllers to connect to, instead of brokers");
-pub(crate) const COMMAND_CONFIG: Spec = ("command-config", Takes::Value("FILE"), "Properties of the client");
+pub(crate) const VERSION: Spec = (
+    "version",
+    Takes::Nothing,
+    "Show the version of Kafka that the tool corresponds to",
+);
+pub(crate) const BOOTSTRAP_SERVER: Spec = (
+    "bootstrap-server",
+    Takes::Value("HOST:PORT,..."),
+    "Brokers to connect to first",
+);
+pub(crate) const BOOTSTRAP_CONTROLLER: Spec = (
+    "bootstrap-controller",
+    Takes::Value("HOST:PORT,..."),
+    "Controllers to connect to, instead of brokers",
+);
+pub(crate) const COMMAND_CONFIG: Spec = (
+    "command-config",
+    Takes::Value("FILE"),
+    "Properties of the client",
+);
 
 /// The options of a command line.
 #[derive(Debug)]
@@ -44,7 +58,12 @@ impl Options {
     fn none(purpose: &'static str, specs: &[Spec]) -> Self {
         let mut specs = [specs, &[HELP, VERSION]].concat();
         specs.sort_by_key(|(name, ..)| *name);
-        Self { purpose, specs, given: Vec::new(), ignored: Vec::new() }
+        Self {
+            purpose,
+            specs,
+            given: Vec::new(),
+            ignored: Vec::new(),
+        }
     }
 
     /// Like [`parse`](Self::parse), for tools that show their help after every mistake. They miss `required` before all
@@ -57,7 +76,9 @@ impl Options {
     ) -> Result<Self, Failure> {
         let none = Self::none(purpose, specs);
         let parsed = Self::parse(purpose, specs, arguments);
-        let is_missing = |name: &&str| arguments.is_empty() || parsed.as_ref().is_ok_and(|options| !options.has(name));
+        let is_missing = |name: &&str| {
+            arguments.is_empty() || parsed.as_ref().is_ok_and(|options| !options.has(name))
+        };
         match (required.filter(is_missing), parsed) {
             (Some(name), _) => Err(none.usage(&format!("Missing required option(s) [{name}]"))),
             (None, Err(Failure::Text(mistake))) => Err(none.usage(&mistake)),
@@ -66,7 +87,11 @@ impl Options {
     }
 
     /// Reads the arguments. Without any, and with `--help`, the result is the help; with `--version`, the version.
-    pub(crate) fn parse(purpose: &'static str, specs: &[Spec], arguments: &[String]) -> Result<Self, Failure> {
+    pub(crate) fn parse(
+        purpose: &'static str,
+        specs: &[Spec],
+        arguments: &[String],
+    ) -> Result<Self, Failure> {
         let mut options = Self::none(purpose, specs);
         let mut rest = arguments.iter().peekable();
         while let Some(argument) = rest.next() {
@@ -84,17 +109,23 @@ impl Options {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (dashed, None),
             };
-            let Some((name, takes, _)) = options.specs.iter().find(|(known, ..)| *known == name).copied() else {
+            let Some((name, takes, _)) = options
+                .specs
+                .iter()
+                .find(|(known, ..)| *known == name)
+                .copied()
+            else {
                 return Err(Failure::text(format!("{name} is not a recognized option")));
             };
-            let value = match takes {
-                Takes::Nothing => None,
-                _ if attached.is_some() => attached,
-                Takes::Value(_) => Some(
-                    rest.next().cloned().ok_or_else(|| Failure::text(format!("Option {name} requires an argument")))?,
-                ),
-                Takes::MaybeValue(_) => rest.next_if(|next| !next.starts_with('-')).cloned(),
-            };
+            let value =
+                match takes {
+                    Takes::Nothing => None,
+                    _ if attached.is_some() => attached,
+                    Takes::Value(_) => Some(rest.next().cloned().ok_or_else(|| {
+                        Failure::text(format!("Option {name} requires an argument"))
+                    })?),
+                    Takes::MaybeValue(_) => rest.next_if(|next| !next.starts_with('-')).cloned(),
+                };
             options.given.push((name, value));
         }
         if arguments.is_empty() || options.has("help") {
@@ -105,25 +136,39 @@ impl Options {
         }
         for position in &options.ignored {
             // Its text is not shown, since it may be the second word of a password.
-            warn(&format!("Argument {position} is ignored, because it belongs to no option"));
+            warn(&format!(
+                "Argument {position} is ignored, because it belongs to no option"
+            ));
         }
         Ok(options)
     }
 
     /// Whether the option was given.
     pub(crate) fn has(&self, name: &str) -> bool {
-        debug_assert!(self.specs.iter().any(|(known, ..)| *known == name), "{name} is not declared");
+        debug_assert!(
+            self.specs.iter().any(|(known, ..)| *known == name),
+            "{name} is not declared"
+        );
         self.given.iter().any(|(given, _)| *given == name)
     }
 
     /// All values of an option.
     pub(crate) fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.given.iter().filter(move |(given, _)| *given == name).filter_map(|(_, value)| value.as_deref())
+        self.given
+            .iter()
+            .filter(move |(given, _)| *given == name)
+            .filter_map(|(_, value)| value.as_deref())
     }
 
     /// The values of several options in the order of the command line. `None` for those without one.
-    pub(crate) fn in_order<'a>(&'a self, names: &'a [&str]) -> impl Iterator<Item = Option<&'a str>> {
-        self.given.iter().filter(|(given, _)| names.contains(given)).map(|(_, value)| value.as_deref())
+    pub(crate) fn in_order<'a>(
+        &'a self,
+        names: &'a [&str],
+    ) -> impl Iterator<Item = Option<&'a str>> {
+        self.given
+            .iter()
+            .filter(|(given, _)| names.contains(given))
+            .map(|(_, value)| value.as_deref())
     }
 
     /// The value of an option that may be given once.
@@ -131,18 +176,21 @@ impl Options {
         let mut values = self.values(name);
         let first = values.next();
         match values.next() {
-            Some(_) => {
-                Err(Failure::text(format!("Found multiple arguments for option {name}, but you asked for only one")))
-            }
+            Some(_) => Err(Failure::text(format!(
+                "Found multiple arguments for option {name}, but you asked for only one"
+            ))),
             None => Ok(first),
         }
     }
 
     /// The value of an option that is a number.
     pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Failure> {
-        let Some(text) = self.value(name)? else { return Ok(None) };
-        let number =
-            text.parse().map_err(|_| Failure::text(format!("Cannot parse argument '{text}' of option {name}")));
+        let Some(text) = self.value(name)? else {
+            return Ok(None);
+        };
+        let number = text
+            .parse()
+            .map_err(|_| Failure::text(format!("Cannot parse argument '{text}' of option {name}")));
         number.map(Some)
     }
 
@@ -162,8 +210,15 @@ impl Options {
 
     /// The ids of brokers between commas.
     pub(crate) fn broker_ids(&self, name: &str) -> Result<Vec<i32>, Failure> {
-        let wrong = |id| Failure::text(format!("--{name} takes ids of brokers, such as 1,2,3, not \"{id}\""));
-        self.list(name).into_iter().map(|id| id.trim().parse().map_err(|_| wrong(id))).collect()
+        let wrong = |id| {
+            Failure::text(format!(
+                "--{name} takes ids of brokers, such as 1,2,3, not \"{id}\""
+            ))
+        };
+        self.list(name)
+            .into_iter()
+            .map(|id| id.trim().parse().map_err(|_| wrong(id)))
+            .collect()
     }
 
     /// The names of the options, in the order of the command line.
@@ -193,7 +248,9 @@ impl Options {
     /// Refuses options together with `used`.
     pub(crate) fn exclude(&self, used: &str, invalid: &[&str]) -> Result<(), Failure> {
         match invalid.iter().find(|name| self.has(used) && self.has(name)) {
-            Some(name) => Err(self.usage(&format!("Option \"[{used}]\" can't be used with option \"[{name}]\""))),
+            Some(name) => Err(self.usage(&format!(
+                "Option \"[{used}]\" can't be used with option \"[{name}]\""
+            ))),
             None => Ok(()),
         }
     }
@@ -205,7 +262,13 @@ impl Options {
             Takes::Value(value) => format!("--{name} <{value}>"),
             Takes::MaybeValue(value) => format!("--{name} [<{value}>]"),
         };
-        let width = self.specs.iter().map(|spec| label(spec).len()).max().unwrap_or(0).min(LABEL_WIDTH_MAX);
+        let width = self
+            .specs
+            .iter()
+            .map(|spec| label(spec).len())
+            .max()
+            .unwrap_or(0)
+            .min(LABEL_WIDTH_MAX);
         let mut text = format!("{message}\n");
         if message != self.purpose {
             let _ = writeln!(text, "{}", self.purpose);
@@ -229,8 +292,11 @@ const LABEL_WIDTH_MAX: usize = 40;
 mod tests {
     use super::*;
 
-    const SPECS: [Spec; 3] =
-        [("topic", Takes::Value("NAME"), "t"), ("list", Takes::Nothing, "l"), ("state", Takes::MaybeValue("S"), "s")];
+    const SPECS: [Spec; 3] = [
+        ("topic", Takes::Value("NAME"), "t"),
+        ("list", Takes::Nothing, "l"),
+        ("state", Takes::MaybeValue("S"), "s"),
+    ];
 
     fn parse(line: &str) -> Result<Options, Failure> {
         let arguments: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
@@ -239,20 +305,37 @@ mod tests {
 
     #[test]
     fn every_spelling_is_read() {
-        for line in
-            ["--topic a --list", "--topic=a --list", "-topic a -list", "x --topic a y --list=z", "--list --topic a"]
-        {
+        for line in [
+            "--topic a --list",
+            "--topic=a --list",
+            "-topic a -list",
+            "x --topic a y --list=z",
+            "--list --topic a",
+        ] {
             let options = parse(line).unwrap();
-            assert_eq!((options.value("topic").unwrap(), options.has("list")), (Some("a"), true), "{line}");
+            assert_eq!(
+                (options.value("topic").unwrap(), options.has("list")),
+                (Some("a"), true),
+                "{line}"
+            );
         }
-        assert_eq!(parse("--state a --list").unwrap().value("state").unwrap(), Some("a"));
-        assert_eq!(parse("--state --list").unwrap().value("state").unwrap(), None);
+        assert_eq!(
+            parse("--state a --list").unwrap().value("state").unwrap(),
+            Some("a")
+        );
+        assert_eq!(
+            parse("--state --list").unwrap().value("state").unwrap(),
+            None
+        );
         assert!(!parse("--state -- --list").unwrap().has("list"));
     }
 
     #[test]
     fn arguments_without_an_option_are_noted() {
-        assert_eq!(parse("x --topic a y --state b -- --list").unwrap().ignored, [1, 4, 8]);
+        assert_eq!(
+            parse("x --topic a y --state b -- --list").unwrap().ignored,
+            [1, 4, 8]
+        );
         assert!(parse("--topic a --list").unwrap().ignored.is_empty());
     }
 
@@ -262,11 +345,24 @@ mod tests {
         assert_eq!(text(parse("--top a")), "top is not a recognized option");
         assert_eq!(text(parse("--topic")), "Option topic requires an argument");
         let twice = parse("--topic a --topic b").unwrap();
-        assert!(twice.value("topic").unwrap_err().to_string().starts_with("Found multiple arguments for option topic"));
+        assert!(
+            twice
+                .value("topic")
+                .unwrap_err()
+                .to_string()
+                .starts_with("Found multiple arguments for option topic")
+        );
         assert!(parse("--topic a").unwrap().number::<i32>("topic").is_err());
         assert!(text(parse("")).starts_with("purpose\n"));
         assert!(matches!(parse("--version"), Err(Failure::Version)));
-        let missing = parse("--list").unwrap().require(&["topic"]).unwrap_err().to_string();
-        assert!(missing.starts_with("Missing required argument \"[topic]\"\npurpose\n--help"), "{missing}");
+        let missing = parse("--list")
+            .unwrap()
+            .require(&["topic"])
+            .unwrap_err()
+            .to_string();
+        assert!(
+            missing.starts_with("Missing required argument \"[topic]\"\npurpose\n--help"),
+            "{missing}"
+        );
     }
 }

@@ -13,7 +13,13 @@ use crate::tool::{Ended, Failure, Output, end, optional_properties, prepare};
 #[derive(Debug, Args)]
 pub(crate) struct ClusterOptions {
     /// Address of a broker, or of several, separated by commas [default: that of the client's file, or localhost:9092]
-    #[arg(long, short, global = true, value_name = "HOST:PORT", display_order = 100)]
+    #[arg(
+        long,
+        short,
+        global = true,
+        value_name = "HOST:PORT",
+        display_order = 100
+    )]
     bootstrap_server: Option<String>,
 
     /// File with properties of a Java client, for clusters with TLS or SASL
@@ -37,7 +43,11 @@ impl ClusterOptions {
 
     /// Fails at once if no address answers, unless the options or the properties say to wait. Once the command is at
     /// work, its requests are retried in any case.
-    pub(crate) async fn connect_with(&self, properties: &Properties, client_id: &str) -> Result<Admin, Failure> {
+    pub(crate) async fn connect_with(
+        &self,
+        properties: &Properties,
+        client_id: &str,
+    ) -> Result<Admin, Failure> {
         let cluster = prepare(properties, client_id)?;
         if !self.wait && properties.get("default.api.timeout.ms").is_none() {
             cluster.reach().await.map_err(|error| match error {
@@ -69,7 +79,13 @@ pub(crate) fn finish(ended: Ended, rights: &str) -> ExitCode {
         Failure::Client(error) => Failure::text(error.message()),
         other => other,
     });
-    end(ended, &mut Output { out: &mut io::stdout(), err: &mut io::stderr() })
+    end(
+        ended,
+        &mut Output {
+            out: &mut io::stdout(),
+            err: &mut io::stderr(),
+        },
+    )
 }
 
 pub(crate) fn confirm(input: &mut dyn BufRead, out: &mut dyn Write) -> Result<(), Failure> {
@@ -81,5 +97,7 @@ pub(crate) fn confirm(input: &mut dyn BufRead, out: &mut dyn Write) -> Result<()
     if answer.trim().eq_ignore_ascii_case("yes") {
         return Ok(());
     }
-    Err(Failure::text("Nothing was changed, because the answer was not yes. Without a terminal, add --yes."))
+    Err(Failure::text(
+        "Nothing was changed, because the answer was not yes. Without a terminal, add --yes.",
+    ))
 }

@@ -21,8 +21,13 @@ pub(crate) enum Payloads {
 impl Payloads {
     pub(crate) fn letters(size_bytes: usize, seed: i64) -> Self {
         let mut random = SplittableRandom::new(seed);
-        let text: Vec<u8> = (0..LETTERS_BYTES_MIN + size_bytes).map(|_| b'A' + random.below(26) as u8).collect();
-        Self::Letters { text: text.into(), size_bytes }
+        let text: Vec<u8> = (0..LETTERS_BYTES_MIN + size_bytes)
+            .map(|_| b'A' + random.below(26) as u8)
+            .collect();
+        Self::Letters {
+            text: text.into(),
+            size_bytes,
+        }
     }
 
     /// The value of the record with this number.

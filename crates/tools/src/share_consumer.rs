@@ -8,8 +8,15 @@ use crate::tool::warn;
 
 /// Sends the last acknowledgements, leaves the group, and warns if any acknowledgement has failed. After a signal, it
 /// waits less.
-pub(crate) async fn close(consumers: impl IntoIterator<Item = ShareConsumer>, was_interrupted: bool) {
-    let patience = if was_interrupted { GRACE } else { ShareConsumer::CLOSE_TIMEOUT };
+pub(crate) async fn close(
+    consumers: impl IntoIterator<Item = ShareConsumer>,
+    was_interrupted: bool,
+) {
+    let patience = if was_interrupted {
+        GRACE
+    } else {
+        ShareConsumer::CLOSE_TIMEOUT
+    };
     tokio::select! {
         failed = join_all(consumers.into_iter().map(|consumer| consumer.close(patience))) => {
             let failed: u64 = failed.into_iter().sum();

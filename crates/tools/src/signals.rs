@@ -38,6 +38,8 @@ pub(crate) async fn within_grace<T>(work: impl Future<Output = T>) -> Option<T> 
 fn heeds_hangup() -> bool {
     let status = files::bytes("/proc/self/status").unwrap_or_default();
     let status = String::from_utf8_lossy(&status);
-    let ignored = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    let ignored = status
+        .lines()
+        .find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
     ignored.is_some_and(|signals| signals & 1 == 0)
 }

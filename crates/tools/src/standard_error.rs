@@ -54,7 +54,10 @@ pub(crate) async fn flush() {
 pub(crate) async fn in_background(work: impl Future<Output = Ended>) -> Ended {
     let (sender, mut messages) = mpsc::unbounded_channel();
     *queue() = Some(sender);
-    #[expect(clippy::disallowed_methods, reason = "a tool runs in the real world only")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a tool runs in the real world only"
+    )]
     std::thread::spawn(move || std::iter::from_fn(|| messages.blocking_recv()).for_each(handle));
     let mut work = std::pin::pin!(work);
     let ended = tokio::select! {

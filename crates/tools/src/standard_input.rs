@@ -15,20 +15,28 @@ pub(crate) fn read_lines() -> Lines {
     let (sender, lines) = mpsc::channel(LINES_AHEAD);
     let shows_prompt = io::stdin().is_terminal() && io::stdout().is_terminal();
     let read = move || {
-        let mut reader = LineReader { input: io::stdin().lock(), follows_return: false };
+        let mut reader = LineReader {
+            input: io::stdin().lock(),
+            follows_return: false,
+        };
         loop {
             if shows_prompt {
                 let mut out = io::stdout().lock();
                 let _ = write!(out, ">").and_then(|()| out.flush());
             }
-            let Some(line) = reader.line().transpose() else { return };
+            let Some(line) = reader.line().transpose() else {
+                return;
+            };
             let has_failed = line.is_err();
             if sender.blocking_send(line).is_err() || has_failed {
                 return;
             }
         }
     };
-    #[expect(clippy::disallowed_methods, reason = "a tool runs in the real world only")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a tool runs in the real world only"
+    )]
     std::thread::spawn(read);
     lines
 }
@@ -72,7 +80,10 @@ mod tests {
     fn lines_end_as_in_java_wherever_a_read_ends() {
         for capacity in [1, 2, 100] {
             let input = io::BufReader::with_capacity(capacity, &b"a\rb\r\n\ncd\n\re"[..]);
-            let mut reader = LineReader { input, follows_return: false };
+            let mut reader = LineReader {
+                input,
+                follows_return: false,
+            };
             let lines: Vec<_> = std::iter::from_fn(|| reader.line().unwrap()).collect();
             assert_eq!(lines, ["a", "b", "", "cd", "", "e"].map(str::as_bytes));
         }

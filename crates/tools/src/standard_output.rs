@@ -25,7 +25,10 @@ impl StandardOutput {
         let mut file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         let (texts, mut waiting) = mpsc::unbounded_channel::<Vec<u8>>();
         let (report, outcomes) = mpsc::unbounded_channel();
-        #[expect(clippy::disallowed_methods, reason = "a tool runs in the real world only")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "a tool runs in the real world only"
+        )]
         std::thread::spawn(move || {
             while let Some(text) = waiting.blocking_recv() {
                 // The tool may have ended.
@@ -43,7 +46,10 @@ impl StandardOutput {
 
     /// Waits until the text is written. May be cancelled and called again.
     pub(crate) async fn outcome(&mut self) -> Written {
-        self.outcomes.recv().await.unwrap_or_else(|| (0, Some(io::Error::other("the writing thread has ended"))))
+        self.outcomes
+            .recv()
+            .await
+            .unwrap_or_else(|| (0, Some(io::Error::other("the writing thread has ended"))))
     }
 }
 
@@ -57,7 +63,11 @@ pub(crate) struct ReportWriter {
 
 impl ReportWriter {
     pub(crate) fn open() -> io::Result<Self> {
-        Ok(Self { out: StandardOutput::open()?, waiting: Vec::new(), is_writing: false })
+        Ok(Self {
+            out: StandardOutput::open()?,
+            waiting: Vec::new(),
+            is_writing: false,
+        })
     }
 
     /// Adds a line, and begins to write it unless earlier ones are still being written.

@@ -16,10 +16,18 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
     }
 
     pub(crate) fn write(&self, out: &mut dyn Write) -> std::io::Result<()> {
-        let width = |column: usize| self.0.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+        let width = |column: usize| {
+            self.0
+                .iter()
+                .map(|row| row[column].chars().count())
+                .max()
+                .unwrap_or(0)
+        };
         let widths: [usize; COLUMNS] = std::array::from_fn(width);
         for row in &self.0 {
-            row.iter().zip(widths).try_for_each(|(cell, width)| write!(out, "{cell:width$}\t"))?;
+            row.iter()
+                .zip(widths)
+                .try_for_each(|(cell, width)| write!(out, "{cell:width$}\t"))?;
             writeln!(out)?;
         }
         Ok(())

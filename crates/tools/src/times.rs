@@ -9,24 +9,41 @@ use crate::tool::Failure;
 pub(crate) fn date_time(text: &str) -> Result<i64, Failure> {
     let invalid = |reason: &str| Failure::Text(format!("java.text.ParseException: {reason}"));
     let Some((_, time)) = text.split_once('T') else {
-        return Err(invalid("Error parsing timestamp. It does not contain a 'T' according to ISO8601 format"));
+        return Err(invalid(
+            "Error parsing timestamp. It does not contain a 'T' according to ISO8601 format",
+        ));
     };
-    let zoned = if time.contains(['+', '-', 'Z']) { text.to_owned() } else { format!("{text}Z") };
+    let zoned = if time.contains(['+', '-', 'Z']) {
+        text.to_owned()
+    } else {
+        format!("{text}Z")
+    };
     let mut numeric = zoned.replace('Z', "+00:00");
-    match numeric.rsplit(['+', '-']).next().filter(|zone| zone.is_ascii()).map(str::len) {
+    match numeric
+        .rsplit(['+', '-'])
+        .next()
+        .filter(|zone| zone.is_ascii())
+        .map(str::len)
+    {
         Some(2) => numeric += ":00",
         Some(4) => numeric.insert(numeric.len() - 2, ':'),
         _ => {}
     }
     // Without this, other numbers of digits would do.
     let is_complete = numeric.len() == "2026-01-31T23:59:59.999+00:00".len();
-    let time = DateTime::parse_from_str(&numeric, "%Y-%m-%dT%H:%M:%S%.f%:z").ok().filter(|_| is_complete);
-    time.map(|time| time.timestamp_millis()).ok_or_else(|| invalid(&format!("Unparseable date: \"{zoned}\"")))
+    let time = DateTime::parse_from_str(&numeric, "%Y-%m-%dT%H:%M:%S%.f%:z")
+        .ok()
+        .filter(|_| is_complete);
+    time.map(|time| time.timestamp_millis())
+        .ok_or_else(|| invalid(&format!("Unparseable date: \"{zoned}\"")))
 }
 
 /// A time in milliseconds since 1970 as in the logs of Kafka's tools, `2026-01-31 23:59:59,999`, in UTC.
 pub(crate) fn log_time(milliseconds: i64) -> String {
-    DateTime::from_timestamp_millis(milliseconds).unwrap_or_default().format("%Y-%m-%d %H:%M:%S,%3f").to_string()
+    DateTime::from_timestamp_millis(milliseconds)
+        .unwrap_or_default()
+        .format("%Y-%m-%d %H:%M:%S,%3f")
+        .to_string()
 }
 
 /// A pattern of Java's `SimpleDateFormat`, in the notation of `chrono`.
@@ -45,8 +62,11 @@ impl DateFormat {
             } else if is_quoted || !run[0].is_ascii_alphabetic() {
                 format += &text.replace('%', "%%");
             } else {
-                format += date_field(&text)
-                    .ok_or_else(|| Failure::Text(format!("{text} is not supported in the date format {pattern}")))?;
+                format += date_field(&text).ok_or_else(|| {
+                    Failure::Text(format!(
+                        "{text} is not supported in the date format {pattern}"
+                    ))
+                })?;
             }
         }
         Ok(Self(format))
@@ -54,7 +74,10 @@ impl DateFormat {
 
     /// Writes milliseconds since 1970, in UTC.
     pub(crate) fn format(&self, milliseconds: i64) -> String {
-        DateTime::from_timestamp_millis(milliseconds).unwrap_or_default().format(&self.0).to_string()
+        DateTime::from_timestamp_millis(milliseconds)
+            .unwrap_or_default()
+            .format(&self.0)
+            .to_string()
     }
 }
 
@@ -91,7 +114,10 @@ mod tests {
     #[test]
     fn date_formats_are_javas() {
         let format = DateFormat::new("yyyy-MM-dd'T'HH:mm:ss.SSSX h 'o''clock' %").unwrap();
-        assert_eq!(format.format(1_798_761_599_123), "2026-12-31T23:59:59.123Z 11 o'clock %");
+        assert_eq!(
+            format.format(1_798_761_599_123),
+            "2026-12-31T23:59:59.123Z 11 o'clock %"
+        );
         assert!(DateFormat::new("ww").is_err());
     }
 
@@ -106,10 +132,23 @@ mod tests {
         ] {
             assert_eq!(date_time(text).unwrap(), milliseconds, "{text}");
         }
-        assert!(date_time("2000-02-29").unwrap_err().to_string().contains("does not contain a 'T'"));
-        for wrong in ["2000-02-29T00:00:00", "2000-13-01T00:00:00.000", "2026-02-31T00:00:00.000Z", "2000-01-01Tnoon"] {
+        assert!(
+            date_time("2000-02-29")
+                .unwrap_err()
+                .to_string()
+                .contains("does not contain a 'T'")
+        );
+        for wrong in [
+            "2000-02-29T00:00:00",
+            "2000-13-01T00:00:00.000",
+            "2026-02-31T00:00:00.000Z",
+            "2000-01-01Tnoon",
+        ] {
             let message = date_time(wrong).unwrap_err().to_string();
-            assert!(message.starts_with("java.text.ParseException: Unparseable date: "), "{wrong}");
+            assert!(
+                message.starts_with("java.text.ParseException: Unparseable date: "),
+                "{wrong}"
+            );
         }
     }
 

@@ -137,19 +137,30 @@ pub(crate) fn renamed_command_config(
     out: &mut dyn Write,
 ) -> Result<Properties, Failure> {
     options.exclude(former, &["command-config"])?;
-    let Some(path) = options.value(former)? else { return command_config(options) };
+    let Some(path) = options.value(former)? else {
+        return command_config(options);
+    };
     report_deprecated(former, "command-config", out)?;
     client_properties(path)
 }
 
 /// Names the successor of an option.
-pub(crate) fn report_deprecated(former: &str, new: &str, out: &mut dyn Write) -> std::io::Result<()> {
-    writeln!(out, "Option --{former} has been deprecated and will be removed in a future version. Use --{new} instead.")
+pub(crate) fn report_deprecated(
+    former: &str,
+    new: &str,
+    out: &mut dyn Write,
+) -> std::io::Result<()> {
+    writeln!(
+        out,
+        "Option --{former} has been deprecated and will be removed in a future version. Use --{new} instead."
+    )
 }
 
 /// Ends a tool that reports its errors on standard output, after these words.
 pub(crate) fn end_on_output(done: Result<(), Failure>, words: &str, out: &mut dyn Write) -> Ended {
-    let Err(failure) = done else { return Ok(ExitCode::SUCCESS) };
+    let Err(failure) = done else {
+        return Ok(ExitCode::SUCCESS);
+    };
     writeln!(out, "{words}{}", failure.message())?;
     Ok(ExitCode::FAILURE)
 }
@@ -167,7 +178,8 @@ pub(crate) fn client_properties(path: &str) -> Result<Properties, Failure> {
 
 /// Reads a file of properties.
 pub(crate) fn read_properties(path: &str) -> Result<Properties, Failure> {
-    Properties::from_file(&files::bytes(path)?).map_err(|error| Failure::File(format!("{path}: {error}")))
+    Properties::from_file(&files::bytes(path)?)
+        .map_err(|error| Failure::File(format!("{path}: {error}")))
 }
 
 /// Prepares to connect to the brokers of `--bootstrap-server`.
@@ -191,8 +203,13 @@ pub(crate) fn warn(text: &str) {
 
 /// The time in milliseconds since 1970.
 pub(crate) fn now_ms() -> i64 {
-    #[expect(clippy::disallowed_methods, reason = "a tool runs in the real world only")]
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a tool runs in the real world only"
+    )]
+    let since = std::time::SystemTime::now()
+        .duration_since(std::time::UNIX_EPOCH)
+        .unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(0)
 }
 
@@ -205,7 +222,10 @@ pub(crate) fn log_time() -> String {
 pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     /// Not generic, so that the runtime's scheduler is compiled once instead of for each tool.
     fn run(future: Pin<&mut dyn Future<Output = ()>>) -> std::io::Result<()> {
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(future);
+        tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?
+            .block_on(future);
         Ok(())
     }
     let (mut result, future) = (None, Box::pin(future));

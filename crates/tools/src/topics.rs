@@ -19,7 +19,9 @@ impl TopicFilter {
         let plain = text.trim().replace(',', "|").replace(' ', "");
         let plain = plain.trim_matches(['"', '\'']);
         let whole = Regex::new(&format!("^(?:{plain})$"));
-        whole.map(Self).map_err(|_| Failure::text(format!("{plain} is an invalid regex.")))
+        whole
+            .map(Self)
+            .map_err(|_| Failure::text(format!("{plain} is an invalid regex.")))
     }
 
     pub(crate) fn matches(&self, topic: &str) -> bool {
@@ -35,14 +37,19 @@ pub(crate) async fn matching(
     without_internal: bool,
 ) -> Result<BTreeMap<String, TopicDescription>, Failure> {
     let mut topics = admin.list_topics().await?;
-    topics.retain(|name, it| !(without_internal && it.is_internal) && filter.is_none_or(|filter| filter.matches(name)));
+    topics.retain(|name, it| {
+        !(without_internal && it.is_internal) && filter.is_none_or(|filter| filter.matches(name))
+    });
     Ok(topics)
 }
 
 /// The replicas of all partitions of these topics.
 pub(crate) fn replicas(topics: BTreeMap<String, TopicDescription>) -> Replicas {
     let partitions = topics.into_iter().flat_map(|(name, topic)| {
-        topic.partitions.into_iter().map(move |partition| ((name.clone(), partition.index), partition.replicas))
+        topic
+            .partitions
+            .into_iter()
+            .map(move |partition| ((name.clone(), partition.index), partition.replicas))
     });
     partitions.collect()
 }

@@ -10,14 +10,30 @@ use crate::transaction::{
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
     /// InitProducerId: a producer starts, or continues after an error.
-    InitProducerId { timeout_ms: i32, expected: Option<ProducerIdAndEpoch>, new_producer_id: Option<i64> },
+    InitProducerId {
+        timeout_ms: i32,
+        expected: Option<ProducerIdAndEpoch>,
+        new_producer_id: Option<i64>,
+    },
     /// AddPartitionsToTxn and AddOffsetsToTxn.
-    AddPartitions { producer: ProducerIdAndEpoch, partitions: Partitions, client_version: i16 },
+    AddPartitions {
+        producer: ProducerIdAndEpoch,
+        partitions: Partitions,
+        client_version: i16,
+    },
     /// EndTxn.
-    EndTxn { producer: ProducerIdAndEpoch, is_commit: bool, client_version: i16, new_producer_id: Option<i64> },
+    EndTxn {
+        producer: ProducerIdAndEpoch,
+        is_commit: bool,
+        client_version: i16,
+        new_producer_id: Option<i64>,
+    },
     /// The logs of these partitions have the producer in this epoch. If that is beyond the coordinator's, its id is
     /// given up. Otherwise the operation fails, and changes nothing.
-    CompareEpoch { logged: ProducerIdAndEpoch, partitions: Partitions },
+    CompareEpoch {
+        logged: ProducerIdAndEpoch,
+        partitions: Partitions,
+    },
 }
 
 /// The successful reply to an [`Operation`].
@@ -50,18 +66,39 @@ impl Decision {
     }
 
     fn changed(next: TransactionMetadata) -> Self {
-        Self::Reply(OperationResult::Producer(next.producer_afterwards()), Some(next))
+        Self::Reply(
+            OperationResult::Producer(next.producer_afterwards()),
+            Some(next),
+        )
     }
 }
 
 impl Operation {
     /// Decides about the operation. `feature_level` is that of `transaction.version` in the cluster.
-    pub(crate) fn decide(&self, known: Option<&TransactionMetadata>, feature_level: i16, now_ms: i64) -> Decision {
+    pub(crate) fn decide(
+        &self,
+        known: Option<&TransactionMetadata>,
+        feature_level: i16,
+        now_ms: i64,
+    ) -> Decision {
         match self {
-            Self::InitProducerId { timeout_ms, expected, new_producer_id } => match known {
-                Some(known) => init_producer_id(known, *timeout_ms, *expected, *new_producer_id, feature_level, now_ms),
+            Self::InitProducerId {
+                timeout_ms,
+                expected,
+                new_producer_id,
+            } => match known {
+                Some(known) => init_producer_id(
+                    known,
+                    *timeout_ms,
+                    *expected,
+                    *new_producer_id,
+                    feature_level,
+                    now_ms,
+                ),
                 None => match new_producer_id {
-                    Some(id) => Decision::changed(TransactionMetadata::new(*id, *timeout_ms, now_ms)),
+                    Some(id) => {
+                        Decision::changed(TransactionMetadata::new(*id, *timeout_ms, now_ms))
+                    }
                     None => Decision::Reply(OperationResult::NeedsProducerId, None),
                 },
             },
@@ -69,7 +106,11 @@ impl Operation {
             Self::AddPartitions { .. } if known.is_some_and(|known| known.state.is_ending()) => {
                 Decision::AwaitCompletion
             }
-            Self::AddPartitions { producer, partitions, client_version } => match check(known, *producer) {
+            Self::AddPartitions {
+                producer,
+                partitions,
+                client_version,
+            } => match check(known, *producer) {
                 Err(error) => Decision::Fail(error),
                 // Older clients use one epoch for many transactions, so a coordinator that was replaced without knowing
                 // it could take a new transaction for the one that it remembers. It finds out when it
@@ -81,21 +122,39 @@ impl Operation {
                 {
                     Decision::unchanged(*producer)
                 }
-                Ok(known) => Decision::changed(known.with_partitions(partitions, *client_version, now_ms)),
-            },
-            Self::EndTxn { producer, is_commit, client_version, new_producer_id } => match known {
-                None => Decision::Fail(ErrorCode::InvalidProducerIdMapping),
-                Some(known) if *client_version >= EPOCH_PER_TRANSACTION => {
-                    end(known, *producer, *is_commit, *client_version, *new_producer_id, now_ms)
+                Ok(known) => {
+                    Decision::changed(known.with_partitions(partitions, *client_version, now_ms))
                 }
+            },
+            Self::EndTxn {
+                producer,
+                is_commit,
+                client_version,
+                new_producer_id,
+            } => match known {
+                None => Decision::Fail(ErrorCode::InvalidProducerIdMapping),
+                Some(known) if *client_version >= EPOCH_PER_TRANSACTION => end(
+                    known,
+                    *producer,
+                    *is_commit,
+                    *client_version,
+                    *new_producer_id,
+                    now_ms,
+                ),
                 Some(_) => end_with_same_epoch(known, *producer, *is_commit, now_ms),
             },
             Self::CompareEpoch { logged, partitions } => match known {
-                Some(known) if known.producer.id == logged.id && known.producer.epoch < logged.epoch => {
+                Some(known)
+                    if known.producer.id == logged.id && known.producer.epoch < logged.epoch =>
+                {
                     if known.state.is_ending() {
                         Decision::AwaitCompletion
                     } else {
-                        Decision::changed(known.exhausted(partitions, now_ms).fenced(feature_level, now_ms))
+                        Decision::changed(
+                            known
+                                .exhausted(partitions, now_ms)
+                                .fenced(feature_level, now_ms),
+                        )
                     }
                 }
                 _ => Decision::Fail(ErrorCode::ProducerFenced),
@@ -140,7 +199,8 @@ fn init_producer_id(
     let current = known.producer;
     let is_known = |expected: ProducerIdAndEpoch| {
         // The client may not have received the new id that follows the last epoch.
-        expected.id == current.id || (expected.id == known.previous_producer_id && expected.is_exhausted())
+        expected.id == current.id
+            || (expected.id == known.previous_producer_id && expected.is_exhausted())
     };
     if !expected.is_none_or(is_known) {
         return Decision::Fail(ErrorCode::ProducerFenced);
@@ -149,7 +209,8 @@ fn init_producer_id(
         return Decision::Retry(known.fenced(feature_level, now_ms));
     }
     // A client that continues may repeat the request.
-    let is_repeated = expected.is_some_and(|expected| expected.epoch >= 0 && expected.epoch == known.last_epoch);
+    let is_repeated =
+        expected.is_some_and(|expected| expected.epoch >= 0 && expected.epoch == known.last_epoch);
     if expected.is_some_and(|expected| expected.epoch != current.epoch) && !is_repeated {
         return Decision::Fail(ErrorCode::ProducerFenced);
     }
@@ -175,15 +236,17 @@ fn end_with_same_epoch(
         Err(error) => return Decision::Fail(error),
     };
     match known.state {
-        TransactionState::PrepareCommit | TransactionState::PrepareAbort => Decision::AwaitCompletion,
+        TransactionState::PrepareCommit | TransactionState::PrepareAbort => {
+            Decision::AwaitCompletion
+        }
         TransactionState::Ongoing => Decision::changed(known.decided(is_commit, 0, -1, now_ms)),
         // This is a repeated request, unless the coordinator was replaced and has missed a later transaction. Only the
         // current one can commit the state again.
         TransactionState::CompleteCommit if is_commit => Decision::changed(known.clone()),
         TransactionState::CompleteAbort if !is_commit => Decision::changed(known.clone()),
-        TransactionState::Empty | TransactionState::CompleteCommit | TransactionState::CompleteAbort => {
-            Decision::Fail(ErrorCode::InvalidTxnState)
-        }
+        TransactionState::Empty
+        | TransactionState::CompleteCommit
+        | TransactionState::CompleteAbort => Decision::Fail(ErrorCode::InvalidTxnState),
     }
 }
 
@@ -208,7 +271,8 @@ fn end(
     if producer.id != current.id && !is_repeated_with_old_id {
         return Decision::Fail(ErrorCode::InvalidProducerIdMapping);
     }
-    let is_repeated = known.state.is_complete() && (is_repeated_with_old_id || current.is_next_of(producer));
+    let is_repeated =
+        known.state.is_complete() && (is_repeated_with_old_id || current.is_next_of(producer));
     if !is_repeated && producer != current {
         return Decision::Fail(ErrorCode::ProducerFenced);
     }
@@ -230,7 +294,9 @@ fn end(
         return Decision::FailIfCurrent(ErrorCode::InvalidTxnState, known.clone());
     }
     match new_producer_id {
-        _ if !current.is_exhausted() => Decision::changed(known.decided(is_commit, client_version, -1, now_ms)),
+        _ if !current.is_exhausted() => {
+            Decision::changed(known.decided(is_commit, client_version, -1, now_ms))
+        }
         Some(id) => Decision::changed(known.decided(is_commit, client_version, id, now_ms)),
         None => Decision::Reply(OperationResult::NeedsProducerId, None),
     }

@@ -19,8 +19,9 @@ pub(crate) fn id_bytes(id: &str) -> usize {
 
 /// The partitions of a transaction.
 pub(crate) fn partitions_bytes(partitions: &Partitions) -> usize {
-    let topics =
-        partitions.iter().map(|(name, numbers)| text_bytes(name.as_str()) + tree_bytes::<i32, ()>(numbers.len()));
+    let topics = partitions
+        .iter()
+        .map(|(name, numbers)| text_bytes(name.as_str()) + tree_bytes::<i32, ()>(numbers.len()));
     tree_bytes::<TopicName, BTreeSet<i32>>(partitions.len()) + topics.sum::<usize>()
 }
 
@@ -44,7 +45,8 @@ pub(crate) fn admit(
         // This includes the request for a producer id, so that refused clients do not use those up.
         (None, Operation::InitProducerId { .. }, _) => memory.try_take(Growth::New, id_bytes(id)),
         (Some(known), Operation::AddPartitions { .. }, Decision::Reply(_, Some(next))) => {
-            let bytes = partitions_bytes(&next.partitions).saturating_sub(partitions_bytes(&known.partitions));
+            let bytes = partitions_bytes(&next.partitions)
+                .saturating_sub(partitions_bytes(&known.partitions));
             memory.try_take(Growth::Running, bytes)
         }
         _ => true,

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::describe_transactions_response::{TopicData, TransactionState as DescribedTransaction};
+use dohle_protocol::messages::describe_transactions_response::{
+    TopicData, TransactionState as DescribedTransaction,
+};
 use dohle_protocol::messages::list_transactions_response::TransactionState as ListedTransaction;
 use regex::Regex;
 
@@ -26,22 +28,38 @@ pub(crate) struct ListFilter {
 }
 
 impl ListFilter {
-    fn matches(&self, transactional_id: &str, transaction: &TransactionMetadata, now_ms: i64) -> bool {
+    fn matches(
+        &self,
+        transactional_id: &str,
+        transaction: &TransactionMetadata,
+        now_ms: i64,
+    ) -> bool {
         let is_wanted = (!self.has_states || self.states.contains(transaction.state.name()))
-            && (self.producer_ids.is_empty() || self.producer_ids.contains(&transaction.producer.id));
-        let has_duration = self.duration_ms < 0 || now_ms.saturating_sub(transaction.started_ms) > self.duration_ms;
-        is_wanted && has_duration && self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(transactional_id))
+            && (self.producer_ids.is_empty()
+                || self.producer_ids.contains(&transaction.producer.id));
+        let has_duration = self.duration_ms < 0
+            || now_ms.saturating_sub(transaction.started_ms) > self.duration_ms;
+        is_wanted
+            && has_duration
+            && self
+                .pattern
+                .as_ref()
+                .is_none_or(|pattern| pattern.is_match(transactional_id))
     }
 }
 
 impl TransactionShard {
     pub(crate) fn list(&self, filter: &ListFilter, now_ms: i64) -> Vec<ListedTransaction> {
-        let listed = |(id, transaction): (&std::sync::Arc<str>, &TransactionMetadata)| ListedTransaction {
-            transactional_id: id.to_string(),
-            producer_id: transaction.producer.id,
-            transaction_state: transaction.state.name().to_owned(),
-        };
-        let matching = self.transactions.iter().filter(|(id, transaction)| filter.matches(id, transaction, now_ms));
+        let listed =
+            |(id, transaction): (&std::sync::Arc<str>, &TransactionMetadata)| ListedTransaction {
+                transactional_id: id.to_string(),
+                producer_id: transaction.producer.id,
+                transaction_state: transaction.state.name().to_owned(),
+            };
+        let matching = self
+            .transactions
+            .iter()
+            .filter(|(id, transaction)| filter.matches(id, transaction, now_ms));
         matching.map(listed).collect()
     }
 
@@ -53,10 +71,13 @@ impl TransactionShard {
                 ..DescribedTransaction::default()
             };
         };
-        let topics = transaction.partitions.iter().map(|(topic, partitions)| TopicData {
-            topic: topic.as_str().to_owned(),
-            partitions: partitions.iter().copied().collect(),
-        });
+        let topics = transaction
+            .partitions
+            .iter()
+            .map(|(topic, partitions)| TopicData {
+                topic: topic.as_str().to_owned(),
+                partitions: partitions.iter().copied().collect(),
+            });
         DescribedTransaction {
             error_code: ErrorCode::None.code(),
             transactional_id: transactional_id.to_owned(),

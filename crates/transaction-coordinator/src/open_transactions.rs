@@ -6,7 +6,9 @@
 
 use std::sync::Arc;
 
-use dohle_protocol::messages::describe_open_transactions_response::{OpenTransaction, OpenTransactionTopic};
+use dohle_protocol::messages::describe_open_transactions_response::{
+    OpenTransaction, OpenTransactionTopic,
+};
 use dohle_security::ClientIdentity;
 
 use crate::shard::TransactionShard;
@@ -23,30 +25,54 @@ impl ProducerClient {
     /// Whether the transaction is this client's. It is not if the write of the client's epoch has failed.
     fn owns(&self, transaction: &TransactionMetadata) -> bool {
         // The coordinator raises the epoch when it aborts a transaction itself.
-        let is_fenced = transaction.state.is_ending() && transaction.producer.is_next_of(self.producer);
+        let is_fenced =
+            transaction.state.is_ending() && transaction.producer.is_next_of(self.producer);
         is_fenced || transaction.producer_afterwards() == self.producer
     }
 }
 
 impl TransactionShard {
     /// The transactions that have begun and are not complete: that of one transactional id, or with `None` all.
-    pub(crate) fn open_transactions(&self, only: Option<&str>, now_ms: i64) -> Vec<OpenTransaction> {
+    pub(crate) fn open_transactions(
+        &self,
+        only: Option<&str>,
+        now_ms: i64,
+    ) -> Vec<OpenTransaction> {
         let describe = |(id, transaction): (&Arc<str>, &TransactionMetadata)| {
-            let is_open = transaction.state == TransactionState::Ongoing || transaction.state.is_ending();
+            let is_open =
+                transaction.state == TransactionState::Ongoing || transaction.state.is_ending();
             is_open.then(|| self.open_transaction(id, transaction, now_ms))
         };
         match only {
-            Some(id) => self.transactions.get_key_value(id).and_then(describe).into_iter().collect(),
+            Some(id) => self
+                .transactions
+                .get_key_value(id)
+                .and_then(describe)
+                .into_iter()
+                .collect(),
             None => self.transactions.iter().filter_map(describe).collect(),
         }
     }
 
-    fn open_transaction(&self, id: &str, transaction: &TransactionMetadata, now_ms: i64) -> OpenTransaction {
-        let client = self.clients.get(id).filter(|known| known.owns(transaction)).map(|known| &known.client);
-        let topics = transaction.partitions.iter().map(|(topic, partitions)| OpenTransactionTopic {
-            name: topic.as_str().to_owned(),
-            partitions: partitions.iter().copied().collect(),
-        });
+    fn open_transaction(
+        &self,
+        id: &str,
+        transaction: &TransactionMetadata,
+        now_ms: i64,
+    ) -> OpenTransaction {
+        let client = self
+            .clients
+            .get(id)
+            .filter(|known| known.owns(transaction))
+            .map(|known| &known.client);
+        let topics =
+            transaction
+                .partitions
+                .iter()
+                .map(|(topic, partitions)| OpenTransactionTopic {
+                    name: topic.as_str().to_owned(),
+                    partitions: partitions.iter().copied().collect(),
+                });
         OpenTransaction {
             transactional_id: id.to_owned(),
             state: transaction.state.name().to_owned(),

@@ -28,11 +28,17 @@ impl TransactionRecord {
     pub(crate) fn encode(&self, key: &mut Writer, value: &mut Writer) -> bool {
         key.int16(KEY_VERSION);
         key.string(&self.transactional_id, false);
-        let Some(transaction) = &self.transaction else { return false };
-        let partitions = transaction.partitions.iter().map(|(topic, partitions)| PartitionsSchema {
-            topic: topic.as_str().to_owned(),
-            partition_ids: partitions.iter().copied().collect(),
-        });
+        let Some(transaction) = &self.transaction else {
+            return false;
+        };
+        let partitions =
+            transaction
+                .partitions
+                .iter()
+                .map(|(topic, partitions)| PartitionsSchema {
+                    topic: topic.as_str().to_owned(),
+                    partition_ids: partitions.iter().copied().collect(),
+                });
         value.int16(self.version);
         TransactionLogValue {
             producer_id: transaction.producer.id,
@@ -43,7 +49,8 @@ impl TransactionRecord {
             transaction_timeout_ms: transaction.timeout_ms,
             transaction_status: transaction.state.code(),
             // As in Kafka.
-            transaction_partitions: (transaction.state != TransactionState::Empty).then(|| partitions.collect()),
+            transaction_partitions: (transaction.state != TransactionState::Empty)
+                .then(|| partitions.collect()),
             transaction_last_update_timestamp_ms: transaction.updated_ms,
             transaction_start_timestamp_ms: transaction.started_ms,
             client_transaction_version: transaction.client_version,
@@ -60,8 +67,16 @@ impl TransactionRecord {
         if kind != KEY_VERSION {
             return Err(ReplayError::UnknownType(kind));
         }
-        let transactional_id = TransactionLogKey::decode(&mut reader, KEY_VERSION)?.transactional_id.into();
-        let Some(value) = value else { return Ok(Self { transactional_id, transaction: None, version: 1 }) };
+        let transactional_id = TransactionLogKey::decode(&mut reader, KEY_VERSION)?
+            .transactional_id
+            .into();
+        let Some(value) = value else {
+            return Ok(Self {
+                transactional_id,
+                transaction: None,
+                version: 1,
+            });
+        };
         let version = Reader::new(value).int16()?;
         let value = match decode_versioned::<TransactionLogValue>(value) {
             // Left behind by a newer release. Kafka ignores it, too.
@@ -69,20 +84,31 @@ impl TransactionRecord {
             value => value?,
         };
         let state = TransactionState::from_code(value.transaction_status);
-        let state = state.ok_or(DecodeError::Malformed("the status of a transaction is unknown"))?;
+        let state = state.ok_or(DecodeError::Malformed(
+            "the status of a transaction is unknown",
+        ))?;
         let partitions = value.transaction_partitions.unwrap_or_default().into_iter();
         let transaction = TransactionMetadata {
-            producer: ProducerIdAndEpoch { id: value.producer_id, epoch: value.producer_epoch },
+            producer: ProducerIdAndEpoch {
+                id: value.producer_id,
+                epoch: value.producer_epoch,
+            },
             previous_producer_id: value.previous_producer_id,
             next_producer_id: value.next_producer_id,
             last_epoch: value.last_producer_epoch,
             timeout_ms: value.transaction_timeout_ms,
             state,
-            partitions: partitions.map(|it| (it.topic.into(), it.partition_ids.into_iter().collect())).collect(),
+            partitions: partitions
+                .map(|it| (it.topic.into(), it.partition_ids.into_iter().collect()))
+                .collect(),
             started_ms: value.transaction_start_timestamp_ms,
             updated_ms: value.transaction_last_update_timestamp_ms,
             client_version: value.client_transaction_version,
         };
-        Ok(Self { transactional_id, transaction: Some(transaction), version })
+        Ok(Self {
+            transactional_id,
+            transaction: Some(transaction),
+            version,
+        })
     }
 }

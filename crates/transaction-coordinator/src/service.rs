@@ -6,14 +6,16 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dohle_coordinator_runtime::{
-    CoordinatorError, CoordinatorRuntime, PartitionLogs, ReplyFuture, Responder, RuntimeConfig, partition_for,
+    CoordinatorError, CoordinatorRuntime, PartitionLogs, ReplyFuture, Responder, RuntimeConfig,
+    partition_for,
 };
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_open_transactions_response::OpenTransaction;
 use dohle_protocol::messages::describe_transactions_response::TransactionState as DescribedTransaction;
 use dohle_protocol::messages::{
-    DescribeTransactionsRequest, DescribeTransactionsResponse, EndTxnRequest, EndTxnResponse, InitProducerIdRequest,
-    InitProducerIdResponse, ListTransactionsRequest, ListTransactionsResponse,
+    DescribeTransactionsRequest, DescribeTransactionsResponse, EndTxnRequest, EndTxnResponse,
+    InitProducerIdRequest, InitProducerIdResponse, ListTransactionsRequest,
+    ListTransactionsResponse,
 };
 use dohle_seams::Environment;
 use dohle_security::ClientIdentity;
@@ -77,16 +79,27 @@ pub struct TransactionCoordinator(Arc<Shared>);
 
 impl fmt::Debug for TransactionCoordinator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TransactionCoordinator").field("runtime", &self.0.runtime).finish_non_exhaustive()
+        f.debug_struct("TransactionCoordinator")
+            .field("runtime", &self.0.runtime)
+            .finish_non_exhaustive()
     }
 }
 
 impl TransactionCoordinator {
     /// Creates a coordinator that does not lead any partition yet.
     #[must_use]
-    pub fn new(config: TransactionCoordinatorConfig, dependencies: TransactionDependencies) -> Self {
-        let TransactionDependencies { logs, environment, outbox, producer_ids, partition_count, version } =
-            dependencies;
+    pub fn new(
+        config: TransactionCoordinatorConfig,
+        dependencies: TransactionDependencies,
+    ) -> Self {
+        let TransactionDependencies {
+            logs,
+            environment,
+            outbox,
+            producer_ids,
+            partition_count,
+            version,
+        } = dependencies;
         let config = Arc::new(config);
         let runtime_config = RuntimeConfig {
             topic: TRANSACTION_TOPIC.to_owned(),
@@ -97,8 +110,14 @@ impl TransactionCoordinator {
             budget: config.budget.clone(),
         };
         let shard_config = Arc::clone(&config);
-        let new_shard =
-            move |led| TransactionShard::new(Arc::clone(&shard_config), led, Arc::clone(&outbox), Arc::clone(&version));
+        let new_shard = move |led| {
+            TransactionShard::new(
+                Arc::clone(&shard_config),
+                led,
+                Arc::clone(&outbox),
+                Arc::clone(&version),
+            )
+        };
         Self(Arc::new(Shared {
             config,
             runtime: CoordinatorRuntime::new(runtime_config, logs, environment, new_shard),
@@ -144,7 +163,9 @@ impl TransactionCoordinator {
         transactional_id: &str,
         request: impl FnOnce(Responder<T>) -> TransactionRequest,
     ) -> ReplyFuture<T> {
-        self.0.runtime.request(self.partition_for(transactional_id), request)
+        self.0
+            .runtime
+            .request(self.partition_for(transactional_id), request)
     }
 
     /// Carries out an operation, with a new producer id if it needs one.
@@ -161,13 +182,18 @@ impl TransactionCoordinator {
         let mut new_producer_id = None;
         loop {
             let reply = self.request(&id, |responder| {
-                let request =
-                    OperationRequest { operation: operation(new_producer_id), client: client.clone(), responder };
+                let request = OperationRequest {
+                    operation: operation(new_producer_id),
+                    client: client.clone(),
+                    responder,
+                };
                 TransactionRequest::Operate(Arc::clone(&id), request)
             });
             match reply.await.map_err(CoordinatorError::error_code)?? {
                 OperationResult::Producer(producer) => return Ok(producer),
-                OperationResult::NeedsProducerId => new_producer_id = Some(self.0.producer_ids.next().await?),
+                OperationResult::NeedsProducerId => {
+                    new_producer_id = Some(self.0.producer_ids.next().await?)
+                }
             }
         }
     }
@@ -181,18 +207,25 @@ impl TransactionCoordinator {
     ) -> InitProducerIdResponse {
         let timeout_ms = request.transaction_timeout_ms;
         let timeout_max = i32::try_from(self.0.config.timeout_max.as_millis()).unwrap_or(i32::MAX);
-        let expected = ProducerIdAndEpoch { id: request.producer_id, epoch: request.producer_epoch };
+        let expected = ProducerIdAndEpoch {
+            id: request.producer_id,
+            epoch: request.producer_epoch,
+        };
         let expected = Some(expected).filter(|expected| expected.id >= 0);
         let begun = if transactional_id.is_empty() {
             Err(ErrorCode::InvalidRequest)
         } else if timeout_ms <= 0 || timeout_ms > timeout_max {
             Err(ErrorCode::InvalidTransactionTimeout)
         } else {
-            self.operate(transactional_id, Some(Arc::new(client)), |new_producer_id| Operation::InitProducerId {
-                timeout_ms,
-                expected,
-                new_producer_id,
-            })
+            self.operate(
+                transactional_id,
+                Some(Arc::new(client)),
+                |new_producer_id| Operation::InitProducerId {
+                    timeout_ms,
+                    expected,
+                    new_producer_id,
+                },
+            )
             .await
         };
         match begun {
@@ -222,8 +255,16 @@ impl TransactionCoordinator {
         partitions: &Partitions,
         has_own_epoch: bool,
     ) -> Result<(), ErrorCode> {
-        let client_version = if has_own_epoch { EPOCH_PER_TRANSACTION } else { 0 };
-        let add = |_| Operation::AddPartitions { producer, partitions: partitions.clone(), client_version };
+        let client_version = if has_own_epoch {
+            EPOCH_PER_TRANSACTION
+        } else {
+            0
+        };
+        let add = |_| Operation::AddPartitions {
+            producer,
+            partitions: partitions.clone(),
+            client_version,
+        };
         self.operate(transactional_id, None, add).await.map(drop)
     }
 
@@ -245,16 +286,25 @@ impl TransactionCoordinator {
         verify_only: bool,
     ) -> Result<Partitions, ErrorCode> {
         let missing = if verify_only {
-            self.missing_partitions(transactional_id, producer, partitions.clone()).await
+            self.missing_partitions(transactional_id, producer, partitions.clone())
+                .await
         } else {
-            self.add_partitions(transactional_id, producer, partitions, true).await.map(|()| Partitions::new())
+            self.add_partitions(transactional_id, producer, partitions, true)
+                .await
+                .map(|()| Partitions::new())
         };
         let is_refused = logged_epoch > producer.epoch || missing == Err(ErrorCode::ProducerFenced);
         if !is_refused {
             return missing;
         }
-        let logged = ProducerIdAndEpoch { epoch: logged_epoch, ..producer };
-        let compare = |_| Operation::CompareEpoch { logged, partitions: partitions.clone() };
+        let logged = ProducerIdAndEpoch {
+            epoch: logged_epoch,
+            ..producer
+        };
+        let compare = |_| Operation::CompareEpoch {
+            logged,
+            partitions: partitions.clone(),
+        };
         if self.operate(transactional_id, None, compare).await.is_err() {
             // The producer is an ordinary zombie, or its next batch repeats the comparison.
             return missing;
@@ -285,7 +335,9 @@ impl TransactionCoordinator {
             partitions,
             responder,
         };
-        self.request(transactional_id, request).await.map_err(CoordinatorError::error_code)?
+        self.request(transactional_id, request)
+            .await
+            .map_err(CoordinatorError::error_code)?
     }
 
     /// EndTxn, versions 0 to 5. Resolves when the outcome is committed.
@@ -296,18 +348,30 @@ impl TransactionCoordinator {
         client: ClientIdentity,
     ) -> EndTxnResponse {
         let has_own_epoch = api_version >= NEW_EPOCH_FROM;
-        let client_version = if has_own_epoch { EPOCH_PER_TRANSACTION } else { 0 };
-        let producer = ProducerIdAndEpoch { id: request.producer_id, epoch: request.producer_epoch };
+        let client_version = if has_own_epoch {
+            EPOCH_PER_TRANSACTION
+        } else {
+            0
+        };
+        let producer = ProducerIdAndEpoch {
+            id: request.producer_id,
+            epoch: request.producer_epoch,
+        };
         let end = |new_producer_id| Operation::EndTxn {
             producer,
             is_commit: request.committed,
             client_version,
             new_producer_id,
         };
-        match self.operate(&request.transactional_id, Some(Arc::new(client)), end).await {
-            Ok(producer) if has_own_epoch => {
-                EndTxnResponse { producer_id: producer.id, producer_epoch: producer.epoch, ..EndTxnResponse::default() }
-            }
+        match self
+            .operate(&request.transactional_id, Some(Arc::new(client)), end)
+            .await
+        {
+            Ok(producer) if has_own_epoch => EndTxnResponse {
+                producer_id: producer.id,
+                producer_epoch: producer.epoch,
+                ..EndTxnResponse::default()
+            },
             ended => EndTxnResponse {
                 error_code: ended.err().unwrap_or(ErrorCode::None).code(),
                 producer_id: -1,
@@ -321,9 +385,19 @@ impl TransactionCoordinator {
     /// another coordinator writes the markers again, or has already done so.
     pub async fn markers_written(&self, markers: &OutgoingMarkers) {
         while markers.lease.is_valid() {
-            let (transactional_id, lease) = (Arc::clone(&markers.transactional_id), markers.lease.clone());
-            let request = |responder| TransactionRequest::MarkersWritten { transactional_id, lease, responder };
-            match self.0.runtime.request(markers.coordinator_partition, request).await {
+            let (transactional_id, lease) =
+                (Arc::clone(&markers.transactional_id), markers.lease.clone());
+            let request = |responder| TransactionRequest::MarkersWritten {
+                transactional_id,
+                lease,
+                responder,
+            };
+            match self
+                .0
+                .runtime
+                .request(markers.coordinator_partition, request)
+                .await
+            {
                 Ok(()) => return self.replace_exhausted_id(markers).await,
                 // The partition sends markers before it accepts requests, and nothing else would complete the
                 // transaction.
@@ -342,32 +416,60 @@ impl TransactionCoordinator {
     /// took over without that, it would give the producer the reserved epoch, in which it cannot commit.
     async fn replace_exhausted_id(&self, markers: &OutgoingMarkers) {
         let client_version = i16::from(markers.transaction_version);
-        if !markers.producer.is_reserved() || markers.marker.is_commit || client_version < EPOCH_PER_TRANSACTION {
+        if !markers.producer.is_reserved()
+            || markers.marker.is_commit
+            || client_version < EPOCH_PER_TRANSACTION
+        {
             return;
         }
-        let producer = ProducerIdAndEpoch { epoch: markers.producer.epoch - 1, ..markers.producer };
-        let abort = |new_producer_id| Operation::EndTxn { producer, is_commit: false, client_version, new_producer_id };
+        let producer = ProducerIdAndEpoch {
+            epoch: markers.producer.epoch - 1,
+            ..markers.producer
+        };
+        let abort = |new_producer_id| Operation::EndTxn {
+            producer,
+            is_commit: false,
+            client_version,
+            new_producer_id,
+        };
         if let Err(error) = self.operate(&markers.transactional_id, None, abort).await {
             // A producer has continued already, or gets the new id with its next request.
-            tracing::debug!(?error, "did not replace a producer id without further epochs");
+            tracing::debug!(
+                ?error,
+                "did not replace a producer id without further epochs"
+            );
         }
     }
 
     /// DescribeTransactions, version 0.
-    pub async fn describe(&self, request: DescribeTransactionsRequest) -> DescribeTransactionsResponse {
-        let descriptions = request.transactional_ids.into_iter().map(|transactional_id| async move {
-            let described = if transactional_id.is_empty() {
-                Err(ErrorCode::InvalidRequest)
-            } else {
-                let request = |responder| TransactionRequest::Describe(transactional_id.as_str().into(), responder);
-                self.request(&transactional_id, request).await.map_err(CoordinatorError::error_code)
-            };
-            described.unwrap_or_else(|error| DescribedTransaction {
-                error_code: error.code(),
-                transactional_id,
-                ..DescribedTransaction::default()
-            })
-        });
+    pub async fn describe(
+        &self,
+        request: DescribeTransactionsRequest,
+    ) -> DescribeTransactionsResponse {
+        let descriptions =
+            request
+                .transactional_ids
+                .into_iter()
+                .map(|transactional_id| async move {
+                    let described = if transactional_id.is_empty() {
+                        Err(ErrorCode::InvalidRequest)
+                    } else {
+                        let request = |responder| {
+                            TransactionRequest::Describe(
+                                transactional_id.as_str().into(),
+                                responder,
+                            )
+                        };
+                        self.request(&transactional_id, request)
+                            .await
+                            .map_err(CoordinatorError::error_code)
+                    };
+                    described.unwrap_or_else(|error| DescribedTransaction {
+                        error_code: error.code(),
+                        transactional_id,
+                        ..DescribedTransaction::default()
+                    })
+                });
         DescribeTransactionsResponse {
             transaction_states: join_all(descriptions).await,
             ..DescribeTransactionsResponse::default()
@@ -379,8 +481,13 @@ impl TransactionCoordinator {
     ///
     /// # Errors
     /// The error code for the client, if a partition is loading or unavailable.
-    pub async fn open_transactions(&self, transactional_id: Option<&str>) -> Result<Vec<OpenTransaction>, ErrorCode> {
-        let request = |responder| TransactionRequest::DescribeOpen(transactional_id.map(Arc::from), responder);
+    pub async fn open_transactions(
+        &self,
+        transactional_id: Option<&str>,
+    ) -> Result<Vec<OpenTransaction>, ErrorCode> {
+        let request = |responder| {
+            TransactionRequest::DescribeOpen(transactional_id.map(Arc::from), responder)
+        };
         let replies = match transactional_id {
             Some(id) => vec![self.request(id, request).await],
             None => self.0.runtime.request_all(request).await,
@@ -402,12 +509,19 @@ impl TransactionCoordinator {
             error_code: error.code(),
             ..ListTransactionsResponse::default()
         };
-        let pattern = request.transactional_id_pattern.filter(|pattern| !pattern.is_empty());
-        let Ok(pattern) = pattern.map(|pattern| Regex::new(&format!("^(?:{pattern})$"))).transpose() else {
+        let pattern = request
+            .transactional_id_pattern
+            .filter(|pattern| !pattern.is_empty());
+        let Ok(pattern) = pattern
+            .map(|pattern| Regex::new(&format!("^(?:{pattern})$")))
+            .transpose()
+        else {
             return refuse(ErrorCode::InvalidRegularExpression);
         };
-        let (states, unknown): (BTreeSet<String>, BTreeSet<String>) =
-            request.state_filters.into_iter().partition(|name| TransactionState::has_name(name));
+        let (states, unknown): (BTreeSet<String>, BTreeSet<String>) = request
+            .state_filters
+            .into_iter()
+            .partition(|name| TransactionState::has_name(name));
         let filter = ListFilter {
             has_states: !states.is_empty() || !unknown.is_empty(),
             states,
@@ -415,9 +529,15 @@ impl TransactionCoordinator {
             duration_ms: request.duration_filter,
             pattern,
         };
-        let mut response =
-            ListTransactionsResponse { unknown_state_filters: unknown.into_iter().collect(), ..Default::default() };
-        for listed in self.0.runtime.request_all(|responder| TransactionRequest::List(filter.clone(), responder)).await
+        let mut response = ListTransactionsResponse {
+            unknown_state_filters: unknown.into_iter().collect(),
+            ..Default::default()
+        };
+        for listed in self
+            .0
+            .runtime
+            .request_all(|responder| TransactionRequest::List(filter.clone(), responder))
+            .await
         {
             match listed {
                 Ok(transactions) => response.transaction_states.extend(transactions),

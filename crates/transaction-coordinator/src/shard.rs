@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_coordinator_runtime::{
-    Allowance, Coordinator, CoordinatorError, Effects, Input, LedPartition, Now, RecordPosition, ReplayError, Responder,
+    Allowance, Coordinator, CoordinatorError, Effects, Input, LedPartition, Now, RecordPosition,
+    ReplayError, Responder,
 };
 use dohle_protocol::messages::describe_open_transactions_response::OpenTransaction;
 use dohle_protocol::messages::describe_transactions_response::TransactionState as DescribedTransaction;
@@ -153,13 +154,28 @@ impl TransactionShard {
     }
 
     /// Writes the new state of an id.
-    fn write(&mut self, id: &Arc<str>, transaction: Option<TransactionMetadata>, effects: &mut TransactionEffects) {
+    fn write(
+        &mut self,
+        id: &Arc<str>,
+        transaction: Option<TransactionMetadata>,
+        effects: &mut TransactionEffects,
+    ) {
         let version = i16::from((self.version)() > 0);
-        effects.append(TransactionRecord { transactional_id: Arc::clone(id), transaction, version });
+        effects.append(TransactionRecord {
+            transactional_id: Arc::clone(id),
+            transaction,
+            version,
+        });
         self.last_write += 1;
         let unwritten = self.writing.insert(Arc::clone(id), self.last_write);
-        assert_eq!(unwritten, None, "a change of {id} was decided without regard to the one before");
-        effects.when_committed(StateWritten { id: Arc::clone(id), write: self.last_write });
+        assert_eq!(
+            unwritten, None,
+            "a change of {id} was decided without regard to the one before"
+        );
+        effects.when_committed(StateWritten {
+            id: Arc::clone(id),
+            write: self.last_write,
+        });
     }
 
     /// Decides operations on one id, in order. Partitions that several brokers add at the same time end up in one
@@ -180,18 +196,33 @@ impl TransactionShard {
                 continue;
             }
             let known = draft.as_ref().or_else(|| self.transactions.get(id));
-            let mut decision = request.operation.decide(known, (self.version)(), now.wall_ms);
-            if !admit(id, known, &request.operation, &decision, &mut effects.memory) {
+            let mut decision = request
+                .operation
+                .decide(known, (self.version)(), now.wall_ms);
+            if !admit(
+                id,
+                known,
+                &request.operation,
+                &decision,
+                &mut effects.memory,
+            ) {
                 // Producers repeat the request with a backoff.
                 decision = Decision::Fail(ErrorCode::CoordinatorLoadInProgress);
             }
             match decision {
                 Decision::Reply(result, next) => {
-                    if let (OperationResult::Producer(producer), Some(client)) = (result, request.client) {
-                        self.remember_client(id, ProducerClient { producer, client }, &mut effects.memory);
+                    if let (OperationResult::Producer(producer), Some(client)) =
+                        (result, request.client)
+                    {
+                        self.remember_client(
+                            id,
+                            ProducerClient { producer, client },
+                            &mut effects.memory,
+                        );
                     }
                     effects.reply(request.responder, Ok(result));
-                    must_wait = next.is_some() && !matches!(request.operation, Operation::AddPartitions { .. });
+                    must_wait = next.is_some()
+                        && !matches!(request.operation, Operation::AddPartitions { .. });
                     draft = next.or(draft);
                 }
                 Decision::Retry(next) => {
@@ -216,7 +247,10 @@ impl TransactionShard {
                 TransactionTimer::WaitTimeout(Arc::clone(id)),
                 now.instant + self.config.concurrent_wait_max,
             );
-            self.waiting.entry(Arc::clone(id)).or_default().extend(waiting);
+            self.waiting
+                .entry(Arc::clone(id))
+                .or_default()
+                .extend(waiting);
         }
     }
 
@@ -224,7 +258,10 @@ impl TransactionShard {
     /// way.
     fn remember_client(&mut self, id: &Arc<str>, client: ProducerClient, memory: &mut Allowance) {
         let further_bytes = || {
-            let known_bytes = self.clients.get(id).map_or(0, |known| client_bytes(id, &known.client));
+            let known_bytes = self
+                .clients
+                .get(id)
+                .map_or(0, |known| client_bytes(id, &known.client));
             client_bytes(id, &client.client).saturating_sub(known_bytes)
         };
         if !memory.is_limited() || memory.try_take_optional(further_bytes()) {
@@ -244,8 +281,10 @@ impl TransactionShard {
 
     /// Sends the markers of a transaction whose outcome is committed, unless that has been done.
     fn send_markers(&mut self, id: &Arc<str>, now: Now, effects: &mut TransactionEffects) {
-        let (Some(ending), Some(transaction)) = (self.pending_completions.get_mut(id), self.transactions.get(id))
-        else {
+        let (Some(ending), Some(transaction)) = (
+            self.pending_completions.get_mut(id),
+            self.transactions.get(id),
+        ) else {
             return;
         };
         if !matches!(ending.progress, MarkerProgress::Decided) {
@@ -274,7 +313,10 @@ impl TransactionShard {
 
     /// Stores that a transaction is complete, once all its partitions have the marker.
     fn complete(&mut self, id: &Arc<str>, now: Now, effects: &mut TransactionEffects) {
-        if self.pending_completions.get(id).is_some_and(|ending| matches!(ending.progress, MarkerProgress::Written))
+        if self
+            .pending_completions
+            .get(id)
+            .is_some_and(|ending| matches!(ending.progress, MarkerProgress::Written))
             && !self.writing.contains_key(id)
             && let Some(transaction) = self.transactions.get(id)
         {
@@ -299,11 +341,18 @@ impl TransactionShard {
                 self.clients.remove(&id);
             }
             if self.pending_completions.contains_key(&id) {
-                effects.set_timer(TransactionTimer::Resume(Arc::clone(&id)), now.instant + RESUME_AFTER);
+                effects.set_timer(
+                    TransactionTimer::Resume(Arc::clone(&id)),
+                    now.instant + RESUME_AFTER,
+                );
             }
             return self.fail_waiting(&id, effects);
         }
-        if self.pending_completions.get(&id).is_some_and(|ending| ending.decision == write) {
+        if self
+            .pending_completions
+            .get(&id)
+            .is_some_and(|ending| ending.decision == write)
+        {
             self.send_markers(&id, now, effects);
         }
         self.retry_waiting(&id, now, effects);
@@ -318,11 +367,24 @@ impl TransactionShard {
     /// Continues to end a transaction, after its state is known to be committed.
     fn resume(&mut self, id: &Arc<str>, now: Now, effects: &mut TransactionEffects) {
         match self.pending_completions.get(id) {
-            Some(PendingCompletion { progress: MarkerProgress::Decided, decision }) => {
-                effects.when_committed(StateWritten { id: Arc::clone(id), write: *decision });
+            Some(PendingCompletion {
+                progress: MarkerProgress::Decided,
+                decision,
+            }) => {
+                effects.when_committed(StateWritten {
+                    id: Arc::clone(id),
+                    write: *decision,
+                });
             }
-            Some(PendingCompletion { progress: MarkerProgress::Written, .. }) => self.complete(id, now, effects),
-            Some(PendingCompletion { progress: MarkerProgress::Sent(_), .. }) | None => {}
+            Some(PendingCompletion {
+                progress: MarkerProgress::Written,
+                ..
+            }) => self.complete(id, now, effects),
+            Some(PendingCompletion {
+                progress: MarkerProgress::Sent(_),
+                ..
+            })
+            | None => {}
         }
     }
 
@@ -330,38 +392,59 @@ impl TransactionShard {
     fn abort_overdue(&mut self, now: Now, effects: &mut TransactionEffects) {
         let watched_before = std::mem::take(&mut self.watched_since);
         let mut overdue = Vec::new();
-        for (id, open) in self.transactions.iter().filter(|(_, known)| known.state == TransactionState::Ongoing) {
+        for (id, open) in self
+            .transactions
+            .iter()
+            .filter(|(_, known)| known.state == TransactionState::Ongoing)
+        {
             let key = (open.producer.id, open.started_ms);
             let since = watched_before.get(&key).copied().unwrap_or(now);
             self.watched_since.insert(key, since);
-            if open.is_overdue(now.wall_ms, now.instant - since.instant) && !self.writing.contains_key(id) {
+            if open.is_overdue(now.wall_ms, now.instant - since.instant)
+                && !self.writing.contains_key(id)
+            {
                 overdue.push((Arc::clone(id), open.fenced((self.version)(), now.wall_ms)));
             }
         }
         // After an outage, there may be more than one batch can hold.
         effects.allow_split();
         for (id, fenced) in overdue {
-            tracing::info!(transactional_id = &*id, "aborting a transaction that takes too long");
+            tracing::info!(
+                transactional_id = &*id,
+                "aborting a transaction that takes too long"
+            );
             self.write(&id, Some(fenced), effects);
         }
     }
 
-    fn timer_expired(&mut self, timer: TransactionTimer, now: Now, effects: &mut TransactionEffects) {
+    fn timer_expired(
+        &mut self,
+        timer: TransactionTimer,
+        now: Now,
+        effects: &mut TransactionEffects,
+    ) {
         match timer {
             TransactionTimer::WaitTimeout(id) => self.fail_waiting(&id, effects),
             TransactionTimer::Resume(id) => self.resume(&id, now, effects),
             TransactionTimer::Timeouts => {
                 self.abort_overdue(now, effects);
-                effects.set_timer(TransactionTimer::Timeouts, now.instant + self.config.timeout_check_interval);
+                effects.set_timer(
+                    TransactionTimer::Timeouts,
+                    now.instant + self.config.timeout_check_interval,
+                );
             }
             TransactionTimer::Expiry => {
-                let age_max = i64::try_from(self.config.id_expiration.as_millis()).unwrap_or(i64::MAX);
+                let age_max =
+                    i64::try_from(self.config.id_expiration.as_millis()).unwrap_or(i64::MAX);
                 let is_unused = |transaction: &TransactionMetadata| {
                     !transaction.state.is_ending()
                         && transaction.state != TransactionState::Ongoing
                         && now.wall_ms.saturating_sub(transaction.updated_ms) >= age_max
                 };
-                let unused = self.transactions.iter().filter(|(_, transaction)| is_unused(transaction));
+                let unused = self
+                    .transactions
+                    .iter()
+                    .filter(|(_, transaction)| is_unused(transaction));
                 let unused: Vec<_> = unused.map(|(id, _)| Arc::clone(id)).collect();
                 for id in unused {
                     if !self.writing.contains_key(&id) {
@@ -369,7 +452,10 @@ impl TransactionShard {
                     }
                 }
                 effects.allow_split();
-                effects.set_timer(TransactionTimer::Expiry, now.instant + self.config.id_expiration_check_interval);
+                effects.set_timer(
+                    TransactionTimer::Expiry,
+                    now.instant + self.config.id_expiration_check_interval,
+                );
             }
         }
     }
@@ -395,12 +481,23 @@ impl TransactionShard {
 
     fn request(&mut self, request: TransactionRequest, now: Now, effects: &mut TransactionEffects) {
         match request {
-            TransactionRequest::Operate(id, request) => self.operate(&id, vec![request], now, effects),
-            TransactionRequest::Verify { transactional_id, producer, partitions, responder } => {
+            TransactionRequest::Operate(id, request) => {
+                self.operate(&id, vec![request], now, effects)
+            }
+            TransactionRequest::Verify {
+                transactional_id,
+                producer,
+                partitions,
+                responder,
+            } => {
                 let reply = self.verify(&transactional_id, producer, partitions);
                 effects.reply(responder, reply);
             }
-            TransactionRequest::MarkersWritten { transactional_id: id, lease, responder } => {
+            TransactionRequest::MarkersWritten {
+                transactional_id: id,
+                lease,
+                responder,
+            } => {
                 if let Some(ending) = self.pending_completions.get_mut(&id)
                     && matches!(&ending.progress, MarkerProgress::Sent(owner) if owner.has_issued(&lease))
                 {
@@ -416,7 +513,10 @@ impl TransactionShard {
                 effects.reply(responder, self.list(&filter, now.wall_ms));
             }
             TransactionRequest::DescribeOpen(id, responder) => {
-                effects.reply(responder, self.open_transactions(id.as_deref(), now.wall_ms));
+                effects.reply(
+                    responder,
+                    self.open_transactions(id.as_deref(), now.wall_ms),
+                );
             }
         }
     }
@@ -436,7 +536,12 @@ impl Coordinator for TransactionShard {
         record.encode(key, value)
     }
 
-    fn replay(&mut self, position: RecordPosition, key: &Bytes, value: Option<&Bytes>) -> Result<(), ReplayError> {
+    fn replay(
+        &mut self,
+        position: RecordPosition,
+        key: &Bytes,
+        value: Option<&Bytes>,
+    ) -> Result<(), ReplayError> {
         self.apply(TransactionRecord::decode(key, value)?, position);
         Ok(())
     }
@@ -453,10 +558,19 @@ impl Coordinator for TransactionShard {
         match input {
             Input::Loaded => {
                 for (id, ending) in &self.pending_completions {
-                    effects.when_committed(StateWritten { id: Arc::clone(id), write: ending.decision });
+                    effects.when_committed(StateWritten {
+                        id: Arc::clone(id),
+                        write: ending.decision,
+                    });
                 }
-                effects.set_timer(TransactionTimer::Timeouts, now.instant + self.config.timeout_check_interval);
-                effects.set_timer(TransactionTimer::Expiry, now.instant + self.config.id_expiration_check_interval);
+                effects.set_timer(
+                    TransactionTimer::Timeouts,
+                    now.instant + self.config.timeout_check_interval,
+                );
+                effects.set_timer(
+                    TransactionTimer::Expiry,
+                    now.instant + self.config.id_expiration_check_interval,
+                );
             }
             Input::Request(request) => self.request(request, now, effects),
             Input::Timer(timer) => self.timer_expired(timer, now, effects),
@@ -470,8 +584,13 @@ impl Coordinator for TransactionShard {
         match record.transaction {
             Some(transaction) => {
                 if transaction.state.is_ending() {
-                    self.pending_completions
-                        .insert(Arc::clone(&id), PendingCompletion { decision, progress: MarkerProgress::Decided });
+                    self.pending_completions.insert(
+                        Arc::clone(&id),
+                        PendingCompletion {
+                            decision,
+                            progress: MarkerProgress::Decided,
+                        },
+                    );
                 } else {
                     self.pending_completions.remove(&id);
                 }
@@ -486,7 +605,15 @@ impl Coordinator for TransactionShard {
     }
 
     fn memory_bytes(&self) -> usize {
-        let ids = self.transactions.iter().map(|(id, known)| id_bytes(id) + partitions_bytes(&known.partitions));
-        ids.chain(self.clients.iter().map(|(id, known)| client_bytes(id, &known.client))).sum()
+        let ids = self
+            .transactions
+            .iter()
+            .map(|(id, known)| id_bytes(id) + partitions_bytes(&known.partitions));
+        ids.chain(
+            self.clients
+                .iter()
+                .map(|(id, known)| client_bytes(id, &known.client)),
+        )
+        .sum()
     }
 }

@@ -37,7 +37,10 @@ impl ProducerIdAndEpoch {
     }
 
     pub(crate) fn next(self) -> Self {
-        Self { epoch: self.epoch.saturating_add(1), ..self }
+        Self {
+            epoch: self.epoch.saturating_add(1),
+            ..self
+        }
     }
 }
 
@@ -75,11 +78,15 @@ impl TransactionState {
 
     /// Whether Kafka has a state of this name, including those that only exist in memory there.
     pub(crate) fn has_name(name: &str) -> bool {
-        matches!(name, "Dead" | "PrepareEpochFence") || Self::ALL.iter().any(|(_, _, known)| *known == name)
+        matches!(name, "Dead" | "PrepareEpochFence")
+            || Self::ALL.iter().any(|(_, _, known)| *known == name)
     }
 
     pub(crate) fn from_code(code: i8) -> Option<Self> {
-        Self::ALL.iter().find(|(_, known, _)| *known == code).map(|(state, ..)| *state)
+        Self::ALL
+            .iter()
+            .find(|(_, known, _)| *known == code)
+            .map(|(state, ..)| *state)
     }
 
     /// Whether the outcome is decided and the partitions are being notified.
@@ -118,7 +125,10 @@ impl TransactionMetadata {
     /// The state of a new transactional id.
     pub(crate) fn new(producer_id: i64, timeout_ms: i32, now_ms: i64) -> Self {
         Self {
-            producer: ProducerIdAndEpoch { id: producer_id, epoch: 0 },
+            producer: ProducerIdAndEpoch {
+                id: producer_id,
+                epoch: 0,
+            },
             previous_producer_id: producer_id,
             next_producer_id: -1,
             last_epoch: -1,
@@ -132,7 +142,12 @@ impl TransactionMetadata {
     }
 
     fn step(&self, state: TransactionState, now_ms: i64) -> Self {
-        Self { state, previous_producer_id: self.producer.id, updated_ms: now_ms, ..self.clone() }
+        Self {
+            state,
+            previous_producer_id: self.producer.id,
+            updated_ms: now_ms,
+            ..self.clone()
+        }
     }
 
     /// A new instance of the producer has started.
@@ -155,27 +170,51 @@ impl TransactionMetadata {
 
     pub(crate) fn has_partitions(&self, partitions: &Partitions) -> bool {
         partitions.iter().all(|(topic, partitions)| {
-            partitions.is_empty() || self.partitions.get(topic).is_some_and(|known| partitions.is_subset(known))
+            partitions.is_empty()
+                || self
+                    .partitions
+                    .get(topic)
+                    .is_some_and(|known| partitions.is_subset(known))
         })
     }
 
     /// Adds partitions to the open transaction, or opens one.
-    pub(crate) fn with_partitions(&self, partitions: &Partitions, client_version: i16, now_ms: i64) -> Self {
+    pub(crate) fn with_partitions(
+        &self,
+        partitions: &Partitions,
+        client_version: i16,
+        now_ms: i64,
+    ) -> Self {
         let mut next = self.step(TransactionState::Ongoing, now_ms);
         if self.state != TransactionState::Ongoing {
             next.started_ms = now_ms;
         }
         next.client_version = client_version;
         for (topic, partitions) in partitions {
-            next.partitions.entry(topic.clone()).or_default().extend(partitions);
+            next.partitions
+                .entry(topic.clone())
+                .or_default()
+                .extend(partitions);
         }
         next
     }
 
     /// Decides the outcome. `next_producer_id` is -1 unless the epochs of the current id are used up.
-    pub(crate) fn decided(&self, is_commit: bool, client_version: i16, next_producer_id: i64, now_ms: i64) -> Self {
-        let mut next =
-            self.step(if is_commit { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort }, now_ms);
+    pub(crate) fn decided(
+        &self,
+        is_commit: bool,
+        client_version: i16,
+        next_producer_id: i64,
+        now_ms: i64,
+    ) -> Self {
+        let mut next = self.step(
+            if is_commit {
+                TransactionState::PrepareCommit
+            } else {
+                TransactionState::PrepareAbort
+            },
+            now_ms,
+        );
         if self.state != TransactionState::Ongoing {
             next.started_ms = now_ms;
         }
@@ -195,19 +234,32 @@ impl TransactionMetadata {
         if feature_level >= EPOCH_PER_TRANSACTION {
             return self.decided(false, EPOCH_PER_TRANSACTION, -1, now_ms);
         }
-        Self { producer: self.producer.next(), last_epoch: -1, ..self.decided(false, 0, -1, now_ms) }
+        Self {
+            producer: self.producer.next(),
+            last_epoch: -1,
+            ..self.decided(false, 0, -1, now_ms)
+        }
     }
 
     /// Skips to the last epoch, with an open transaction that includes `partitions`. A coordinator that has lost epochs
     /// cannot know how many, but every partition accepts the abort in the reserved one, and a new id follows it.
     pub(crate) fn exhausted(&self, partitions: &Partitions, now_ms: i64) -> Self {
-        let producer = ProducerIdAndEpoch { epoch: i16::MAX - 1, ..self.producer };
-        Self { producer, ..self.with_partitions(partitions, self.client_version, now_ms) }
+        let producer = ProducerIdAndEpoch {
+            epoch: i16::MAX - 1,
+            ..self.producer
+        };
+        Self {
+            producer,
+            ..self.with_partitions(partitions, self.client_version, now_ms)
+        }
     }
 
     /// Replaces a producer id whose reserved epoch has ended the last transaction.
     pub(crate) fn with_new_id(&self, id: i64, now_ms: i64) -> Self {
-        Self { producer: ProducerIdAndEpoch { id, epoch: 0 }, ..self.step(self.state, now_ms) }
+        Self {
+            producer: ProducerIdAndEpoch { id, epoch: 0 },
+            ..self.step(self.state, now_ms)
+        }
     }
 
     /// The producer after a decided transaction, as the client learns it at the decision.

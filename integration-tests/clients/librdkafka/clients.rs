@@ -68,7 +68,9 @@ pub(crate) struct Sender {
 
 impl Sender {
     pub(crate) fn new(play: &Play, more: &[(&str, &str)]) -> Result<Self> {
-        let producer = settings(play, more).create_with_context(Reporting::default()).context("producer")?;
+        let producer = settings(play, more)
+            .create_with_context(Reporting::default())
+            .context("producer")?;
         Ok(Self { producer, sent: 0 })
     }
 
@@ -84,7 +86,10 @@ impl Sender {
         let mut record = BaseRecord::to(topic).payload(value);
         record.partition = partition;
         record.key = key;
-        self.producer.send(record).map_err(|(error, _)| error).context("send")?;
+        self.producer
+            .send(record)
+            .map_err(|(error, _)| error)
+            .context("send")?;
         self.sent += 1;
         self.producer.poll(Duration::ZERO);
         while self.sent - self.producer.context().answered.load(Ordering::Relaxed) > unanswered {
@@ -95,7 +100,9 @@ impl Sender {
 
     /// Waits until all records are acknowledged.
     pub(crate) fn finish(self) -> Result<()> {
-        self.producer.flush(Duration::from_secs(120)).context("flush")
+        self.producer
+            .flush(Duration::from_secs(120))
+            .context("flush")
     }
 }
 
@@ -139,8 +146,14 @@ impl ConsumerContext for Watching {
             return;
         }
         // A consumer that is being closed has no assignment.
-        let Ok(assignment) = consumer.assignment() else { return };
-        let mut partitions: Vec<i32> = assignment.elements().iter().map(|entry| entry.partition()).collect();
+        let Ok(assignment) = consumer.assignment() else {
+            return;
+        };
+        let mut partitions: Vec<i32> = assignment
+            .elements()
+            .iter()
+            .map(|entry| entry.partition())
+            .collect();
         partitions.sort_unstable();
         if let Err(error) = print(&Event::Assigned(partitions)) {
             fail(&error);
@@ -151,14 +164,21 @@ impl ConsumerContext for Watching {
         if !self.commits.load(Ordering::Relaxed) {
             return;
         }
-        if let Err(error) = result.context("commit").and_then(|()| print_committed(offsets)) {
+        if let Err(error) = result
+            .context("commit")
+            .and_then(|()| print_committed(offsets))
+        {
             fail(&error);
         }
         self.commit_answered.store(true, Ordering::Relaxed);
     }
 }
 
-pub(crate) fn consumer(play: &Play, watching: Watching, more: &[(&str, &str)]) -> Result<BaseConsumer<Watching>> {
+pub(crate) fn consumer(
+    play: &Play,
+    watching: Watching,
+    more: &[(&str, &str)],
+) -> Result<BaseConsumer<Watching>> {
     let mut settings = settings(play, &[("group.id", &play.group)]);
     for (name, value) in more {
         settings.set(*name, *value);
@@ -191,7 +211,9 @@ pub(crate) fn is_passing(error: &KafkaError) -> bool {
 
 /// Kafka's name of an error, such as `TOPIC_ALREADY_EXISTS`, or librdkafka's name of its own errors.
 pub(crate) fn name(error: &KafkaError) -> String {
-    error.rdkafka_error_code().map_or_else(|| error.to_string(), kafkas_name)
+    error
+        .rdkafka_error_code()
+        .map_or_else(|| error.to_string(), kafkas_name)
 }
 
 /// Same as [`name`], for an error code.

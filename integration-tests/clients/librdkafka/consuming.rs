@@ -9,7 +9,9 @@ use dohle_integration_tests::observer::record;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{Offset, TopicPartitionList};
 
-use crate::clients::{PATIENCE, POLL, STORED_BY_HAND, Sender, Watching, consumer, is_passing, print_committed};
+use crate::clients::{
+    PATIENCE, POLL, STORED_BY_HAND, Sender, Watching, consumer, is_passing, print_committed,
+};
 use crate::{Play, print};
 
 /// Sends one record to a topic that does not exist yet, and reads it.
@@ -17,7 +19,11 @@ pub(crate) fn hello(play: &Play) -> Result<()> {
     let mut sender = Sender::new(play, &[])?;
     sender.send(&play.topic, None, None, "Hello, Kafka!", usize::MAX)?;
     sender.finish()?;
-    let consumer = consumer(play, Watching::default(), &[("auto.offset.reset", "earliest")])?;
+    let consumer = consumer(
+        play,
+        Watching::default(),
+        &[("auto.offset.reset", "earliest")],
+    )?;
     consumer.subscribe(&[&play.topic])?;
     report(&consumer, 1).map(|_| ())
 }
@@ -36,7 +42,9 @@ pub(crate) fn automatic(play: &Play) -> Result<()> {
         let consumer = consumer(play, Watching::default(), &settings)?;
         consumer.subscribe(&[&play.topic])?;
         // Storing an offset commits the one after it.
-        let store = |record: &Record| Ok(consumer.store_offset(&play.topic, record.partition, record.offset)?);
+        let store = |record: &Record| {
+            Ok(consumer.store_offset(&play.topic, record.partition, record.offset)?)
+        };
         report_each(&consumer, count, store)?;
     }
     Ok(())
@@ -47,20 +55,28 @@ pub(crate) fn automatic(play: &Play) -> Result<()> {
 /// commits.
 pub(crate) fn manual(play: &Play) -> Result<()> {
     let records: usize = play.number("records")?;
-    let settings = [("auto.offset.reset", "earliest"), ("enable.auto.commit", "false")];
+    let settings = [
+        ("auto.offset.reset", "earliest"),
+        ("enable.auto.commit", "false"),
+    ];
     print(&Event::Part("committed".to_owned()))?;
     let first = consumer(play, Watching::default(), &settings)?;
     first.subscribe(&[&play.topic])?;
     let read = report(&first, records / 3)?;
-    first.commit_consumer_state(CommitMode::Sync).context("commit")?;
+    first
+        .commit_consumer_state(CommitMode::Sync)
+        .context("commit")?;
     print_committed(&first.committed(PATIENCE).context("committed offsets")?)?;
     print(&Event::Part("uncommitted".to_owned()))?;
     report(&first, records / 3)?;
     drop(first);
 
     print(&Event::Part("again".to_owned()))?;
-    let settings =
-        [("auto.offset.reset", "earliest"), ("enable.auto.offset.store", "false"), ("auto.commit.interval.ms", "100")];
+    let settings = [
+        ("auto.offset.reset", "earliest"),
+        ("enable.auto.offset.store", "false"),
+        ("auto.commit.interval.ms", "100"),
+    ];
     let second = consumer(play, Watching::default(), &settings)?;
     second.subscribe(&[&play.topic])?;
     let mut positions = BTreeMap::new();
@@ -81,8 +97,15 @@ pub(crate) fn manual(play: &Play) -> Result<()> {
         ensure!(second.poll(POLL).is_none(), "received an unexpected record");
     }
     watching.commits.store(false, Ordering::Relaxed);
-    for entry in second.committed_offsets(offsets, PATIENCE).context("committed offsets")?.elements() {
-        print(&Event::Fact("metadata".to_owned(), entry.metadata().to_owned()))?;
+    for entry in second
+        .committed_offsets(offsets, PATIENCE)
+        .context("committed offsets")?
+        .elements()
+    {
+        print(&Event::Fact(
+            "metadata".to_owned(),
+            entry.metadata().to_owned(),
+        ))?;
     }
     Ok(())
 }
@@ -93,8 +116,14 @@ pub(crate) fn own_offsets(play: &Play) -> Result<()> {
     let mut kept: BTreeMap<i32, i64> = BTreeMap::new();
     for part in ["first", "second"] {
         print(&Event::Part(part.to_owned()))?;
-        let consumer = consumer(play, Watching::default(), &[("enable.auto.commit", "false")])?;
-        let metadata = consumer.fetch_metadata(Some(&play.topic), PATIENCE).context("metadata")?;
+        let consumer = consumer(
+            play,
+            Watching::default(),
+            &[("enable.auto.commit", "false")],
+        )?;
+        let metadata = consumer
+            .fetch_metadata(Some(&play.topic), PATIENCE)
+            .context("metadata")?;
         let topic = metadata.topics().first().context("the topic is unknown")?;
         let mut assignment = TopicPartitionList::new();
         let mut left = BTreeMap::new();
@@ -105,9 +134,13 @@ pub(crate) fn own_offsets(play: &Play) -> Result<()> {
         }
         consumer.assign(&assignment)?;
         while left.values().any(|left| *left > 0) {
-            let Some(message) = consumer.poll(POLL) else { continue };
+            let Some(message) = consumer.poll(POLL) else {
+                continue;
+            };
             let record = record(&message?);
-            let Some(left) = left.get_mut(&record.partition).filter(|left| **left > 0) else { continue };
+            let Some(left) = left.get_mut(&record.partition).filter(|left| **left > 0) else {
+                continue;
+            };
             *left -= 1;
             kept.insert(record.partition, record.offset + 1);
             print(&Event::Received(record))?;
@@ -119,16 +152,26 @@ pub(crate) fn own_offsets(play: &Play) -> Result<()> {
     Ok(())
 }
 
-fn offsets(play: &Play, consumer: &BaseConsumer<Watching>, partitions: impl Iterator<Item = i32>) -> Result<()> {
+fn offsets(
+    play: &Play,
+    consumer: &BaseConsumer<Watching>,
+    partitions: impl Iterator<Item = i32>,
+) -> Result<()> {
     let mut times = TopicPartitionList::new();
     for partition in partitions {
-        let (first, end) = consumer.fetch_watermarks(&play.topic, partition, PATIENCE).context("offsets")?;
+        let (first, end) = consumer
+            .fetch_watermarks(&play.topic, partition, PATIENCE)
+            .context("offsets")?;
         print(&Event::Offset("beginning".to_owned(), partition, first))?;
         print(&Event::Offset("end".to_owned(), partition, end))?;
         // The timestamp in milliseconds since 1970 is passed as an offset.
         times.add_partition_offset(&play.topic, partition, Offset::Offset(1))?;
     }
-    for entry in consumer.offsets_for_times(times, PATIENCE).context("offsets for times")?.elements() {
+    for entry in consumer
+        .offsets_for_times(times, PATIENCE)
+        .context("offsets for times")?
+        .elements()
+    {
         entry.error()?;
         let offset = entry.offset().to_raw().context("an offset")?;
         print(&Event::Offset("time".to_owned(), entry.partition(), offset))?;

@@ -31,9 +31,19 @@ pub(crate) fn play(play: &Play) -> Result<()> {
             settings.push((setting, value));
         }
     }
-    let consumer = consumer(play, Watching { assignments: true, ..Watching::default() }, &settings)?;
+    let consumer = consumer(
+        play,
+        Watching {
+            assignments: true,
+            ..Watching::default()
+        },
+        &settings,
+    )?;
     consumer.subscribe(&[&play.topic])?;
-    let retries_logins = play.parameters.get("logins").is_some_and(|it| it == "retry");
+    let retries_logins = play
+        .parameters
+        .get("logins")
+        .is_some_and(|it| it == "retry");
     while !told.load(Ordering::Relaxed) {
         match consumer.poll(POLL) {
             None => {}
@@ -48,7 +58,8 @@ pub(crate) fn play(play: &Play) -> Result<()> {
             Some(Err(error)) if is_passing(&error) => {}
             // librdkafka reports a login without an answer as one that has failed, and then tries again.
             Some(Err(error))
-                if retries_logins && error.rdkafka_error_code() == Some(RDKafkaErrorCode::Authentication) => {}
+                if retries_logins
+                    && error.rdkafka_error_code() == Some(RDKafkaErrorCode::Authentication) => {}
             Some(Err(error)) => return Err(error).context("poll"),
         }
     }

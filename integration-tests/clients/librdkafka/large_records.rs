@@ -19,23 +19,36 @@ pub(crate) fn play(play: &Play) -> Result<()> {
     let size: usize = play.number("size")?;
     let (answers, outcomes) = mpsc::channel();
     let settings = settings(play, &[("message.max.bytes", "10000000")]);
-    let producer: BaseProducer<Answers> = settings.create_with_context(Answers(answers)).context("producer")?;
+    let producer: BaseProducer<Answers> = settings
+        .create_with_context(Answers(answers))
+        .context("producer")?;
     let mut acknowledged = 0;
     for value in ["x".repeat(size), "x".repeat(size + 1), "after".to_owned()] {
         let start = Instant::now();
-        let record = BaseRecord::<(), str>::to(&play.topic).partition(0).payload(&value);
-        producer.send(record).map_err(|(error, _)| error).context("send")?;
+        let record = BaseRecord::<(), str>::to(&play.topic)
+            .partition(0)
+            .payload(&value);
+        producer
+            .send(record)
+            .map_err(|(error, _)| error)
+            .context("send")?;
         producer.flush(PATIENCE).context("flush")?;
         match outcomes.try_recv().context("no answer")? {
             Ok(record) => {
                 print(&Event::Acked(record))?;
                 acknowledged += 1;
             }
-            Err(error) => print(&Event::Refused(name(&error), u64::try_from(start.elapsed().as_millis())?))?,
+            Err(error) => print(&Event::Refused(
+                name(&error),
+                u64::try_from(start.elapsed().as_millis())?,
+            ))?,
         }
     }
     read_all(play, acknowledged, |message| {
-        print(&Event::Fact("received-length".to_owned(), message.payload_len().to_string()))
+        print(&Event::Fact(
+            "received-length".to_owned(),
+            message.payload_len().to_string(),
+        ))
     })
 }
 

@@ -62,31 +62,52 @@ struct Play {
 impl Play {
     fn from_arguments(arguments: Vec<String>) -> Result<Self> {
         let mut arguments = arguments.into_iter();
-        let mut next = |what: &str| arguments.next().with_context(|| format!("argument {what} is missing"));
+        let mut next = |what: &str| {
+            arguments
+                .next()
+                .with_context(|| format!("argument {what} is missing"))
+        };
         let (scenario, bootstrap) = (next("SCENARIO")?, next("BOOTSTRAP")?);
         let (topic, group) = (next("TOPIC")?, next("GROUP")?);
         let mut parameters = BTreeMap::new();
         for argument in arguments {
-            let (name, value) = argument.split_once('=').with_context(|| format!("not NAME=VALUE: {argument}"))?;
+            let (name, value) = argument
+                .split_once('=')
+                .with_context(|| format!("not NAME=VALUE: {argument}"))?;
             parameters.insert(name.to_owned(), value.to_owned());
         }
         let security = security::settings(&parameters)?;
-        Ok(Self { scenario, bootstrap, topic, group, parameters, security })
+        Ok(Self {
+            scenario,
+            bootstrap,
+            topic,
+            group,
+            parameters,
+            security,
+        })
     }
 
     fn text(&self, name: &str) -> Result<&str> {
-        self.parameters.get(name).map(String::as_str).with_context(|| format!("parameter {name} is missing"))
+        self.parameters
+            .get(name)
+            .map(String::as_str)
+            .with_context(|| format!("parameter {name} is missing"))
     }
 
     fn number<N: std::str::FromStr>(&self, name: &str) -> Result<N> {
-        self.text(name)?.parse().ok().with_context(|| format!("parameter {name} is not a number"))
+        self.text(name)?
+            .parse()
+            .ok()
+            .with_context(|| format!("parameter {name} is not a number"))
     }
 }
 
 /// Prints an event as a line.
 fn print(event: &Event) -> Result<()> {
     let mut output = std::io::stdout().lock();
-    writeln!(output, "{event}").and_then(|()| output.flush()).context("write to standard output")
+    writeln!(output, "{event}")
+        .and_then(|()| output.flush())
+        .context("write to standard output")
 }
 
 /// Becomes true once standard input has ended, which asks the program to finish its work and exit.

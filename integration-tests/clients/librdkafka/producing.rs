@@ -14,11 +14,21 @@ pub(crate) fn callbacks(play: &Play) -> Result<()> {
     for codec in play.text("codecs")?.split(',') {
         print(&Event::Part(codec.to_owned()))?;
         // Batches must have several records for compression to matter.
-        let settings = [("compression.type", codec), ("linger.ms", "5"), ("acks", "all")];
+        let settings = [
+            ("compression.type", codec),
+            ("linger.ms", "5"),
+            ("acks", "all"),
+        ];
         let mut sender = Sender::new(play, &settings)?;
         for number in 0..2 * records {
             let key = (number < records).then(|| format!("key-{}", number % 5));
-            sender.send(&play.topic, None, key.as_deref(), &format!("{codec}-{number}"), usize::MAX)?;
+            sender.send(
+                &play.topic,
+                None,
+                key.as_deref(),
+                &format!("{codec}-{number}"),
+                usize::MAX,
+            )?;
         }
         sender.finish()?;
     }
@@ -55,7 +65,13 @@ fn idempotent_in_batches(play: &Play, batch_size: &str) -> Result<()> {
     ];
     let mut sender = Sender::new(play, &settings)?;
     for number in 0..play.number("records")? {
-        sender.send(&play.topic, Some(0), None, &format!("value-{number}"), usize::MAX)?;
+        sender.send(
+            &play.topic,
+            Some(0),
+            None,
+            &format!("value-{number}"),
+            usize::MAX,
+        )?;
     }
     sender.finish()
 }
@@ -69,7 +85,10 @@ pub(crate) fn until_told(play: &Play) -> Result<()> {
         ("enable.idempotence", is_idempotent),
         ("acks", "all"),
         ("batch.num.messages", "20"),
-        ("max.in.flight.requests.per.connection", if is_idempotent == "true" { "5" } else { "1" }),
+        (
+            "max.in.flight.requests.per.connection",
+            if is_idempotent == "true" { "5" } else { "1" },
+        ),
         ("retries", "2147483647"),
         ("reconnect.backoff.max.ms", "200"),
     ];
@@ -78,7 +97,13 @@ pub(crate) fn until_told(play: &Play) -> Result<()> {
         if told.load(Ordering::Relaxed) {
             break;
         }
-        sender.send(&play.topic, Some(number % 2), None, &number.to_string(), 100)?;
+        sender.send(
+            &play.topic,
+            Some(number % 2),
+            None,
+            &number.to_string(),
+            100,
+        )?;
     }
     sender.finish()
 }
@@ -86,12 +111,25 @@ pub(crate) fn until_told(play: &Play) -> Result<()> {
 /// Sends the value of each line of standard input to the partitions that follow it. This client has a request of its
 /// own for each partition.
 pub(crate) fn as_told(play: &Play) -> Result<()> {
-    let mut sender = Sender::new(play, &[("enable.idempotence", "true"), ("batch.size", "512"), ("linger.ms", "50")])?;
+    let mut sender = Sender::new(
+        play,
+        &[
+            ("enable.idempotence", "true"),
+            ("batch.size", "512"),
+            ("linger.ms", "50"),
+        ],
+    )?;
     for line in std::io::stdin().lines() {
         let line = line.context("read standard input")?;
         let (value, partitions) = line.split_once(' ').context("a line names no partition")?;
         for partition in partitions.split(' ') {
-            sender.send(&play.topic, Some(partition.parse()?), None, value, usize::MAX)?;
+            sender.send(
+                &play.topic,
+                Some(partition.parse()?),
+                None,
+                value,
+                usize::MAX,
+            )?;
         }
     }
     sender.finish()

@@ -13,7 +13,11 @@ use crate::clients::{POLL, STORED_BY_HAND, Watching, consumer, fail, settings};
 use crate::{Play, print, told_to_end};
 
 pub(crate) fn play(play: &Play) -> Result<()> {
-    let client = if play.text("role")? == "producer" { produce } else { consume };
+    let client = if play.text("role")? == "producer" {
+        produce
+    } else {
+        consume
+    };
     let (clients, told) = (play.number::<usize>("clients")?, told_to_end());
     std::thread::scope(|scope| {
         for _ in 0..clients {
@@ -45,7 +49,11 @@ fn produce(play: &Play, told: &AtomicBool) -> Result<()> {
 }
 
 fn consume(play: &Play, told: &AtomicBool) -> Result<()> {
-    let consumer = consumer(play, Watching::default(), &[("client.id", &play.group), STORED_BY_HAND])?;
+    let consumer = consumer(
+        play,
+        Watching::default(),
+        &[("client.id", &play.group), STORED_BY_HAND],
+    )?;
     let mut partitions = TopicPartitionList::new();
     partitions.add_partition_offset(&play.topic, 0, Offset::Beginning)?;
     consumer.assign(&partitions)?;

@@ -12,27 +12,38 @@ use rdkafka::{Message, Offset, TopicPartitionList};
 use crate::clients::{PATIENCE, POLL, Watching, consumer};
 use crate::{Play, print};
 
-const SETTINGS: [(&str, &str); 2] = [("enable.auto.commit", "false"), ("enable.partition.eof", "true")];
+const SETTINGS: [(&str, &str); 2] = [
+    ("enable.auto.commit", "false"),
+    ("enable.partition.eof", "true"),
+];
 
 pub(crate) fn seek(play: &Play) -> Result<()> {
     let consumer = consumer(play, Watching::default(), &SETTINGS)?;
     print(&Event::Part("beginning".to_owned()))?;
     start_elsewhere(play, &consumer, &[0])?;
-    consumer.seek(&play.topic, 0, Offset::Beginning, PATIENCE).context("seek")?;
+    consumer
+        .seek(&play.topic, 0, Offset::Beginning, PATIENCE)
+        .context("seek")?;
     report(&consumer, 3)?;
 
     print(&Event::Part("offset".to_owned()))?;
     start_elsewhere(play, &consumer, &[1])?;
-    consumer.seek(&play.topic, 1, Offset::Offset(7), PATIENCE).context("seek")?;
+    consumer
+        .seek(&play.topic, 1, Offset::Offset(7), PATIENCE)
+        .context("seek")?;
     report_to_end(&consumer, &[1])?;
 
     print(&Event::Part("end".to_owned()))?;
     start_elsewhere(play, &consumer, &[0])?;
-    consumer.seek(&play.topic, 0, Offset::End, PATIENCE).context("seek")?;
+    consumer
+        .seek(&play.topic, 0, Offset::End, PATIENCE)
+        .context("seek")?;
     report_to_end(&consumer, &[0])?;
     // This client has no position before it has read a record. Reaching the end without a record shows that the seek
     // worked.
-    let (_, end) = consumer.fetch_watermarks(&play.topic, 0, PATIENCE).context("offsets")?;
+    let (_, end) = consumer
+        .fetch_watermarks(&play.topic, 0, PATIENCE)
+        .context("offsets")?;
     print(&Event::Offset("position".to_owned(), 0, end))?;
 
     print(&Event::Part("time".to_owned()))?;
@@ -41,12 +52,20 @@ pub(crate) fn seek(play: &Play) -> Result<()> {
         // The timestamp in milliseconds since 1970 is passed as an offset.
         times.add_partition_offset(&play.topic, partition, Offset::Offset(1_000_000_004_500))?;
     }
-    let found = consumer.offsets_for_times(times, PATIENCE).context("offsets for times")?;
+    let found = consumer
+        .offsets_for_times(times, PATIENCE)
+        .context("offsets for times")?;
     start_elsewhere(play, &consumer, &[0, 1])?;
     for entry in found.elements() {
         entry.error()?;
-        print(&Event::Offset("time".to_owned(), entry.partition(), entry.offset().to_raw().context("an offset")?))?;
-        consumer.seek(&play.topic, entry.partition(), entry.offset(), PATIENCE).context("seek")?;
+        print(&Event::Offset(
+            "time".to_owned(),
+            entry.partition(),
+            entry.offset().to_raw().context("an offset")?,
+        ))?;
+        consumer
+            .seek(&play.topic, entry.partition(), entry.offset(), PATIENCE)
+            .context("seek")?;
     }
     report_to_end(&consumer, &[0, 1])
 }
@@ -69,7 +88,11 @@ pub(crate) fn pause(play: &Play) -> Result<()> {
 
 /// Assigns partitions and reads a record from each, so that the next position results from the seek alone. Earlier, the
 /// library may refuse to seek, or seek and then continue at the initial position.
-fn start_elsewhere(play: &Play, consumer: &BaseConsumer<Watching>, partitions: &[i32]) -> Result<()> {
+fn start_elsewhere(
+    play: &Play,
+    consumer: &BaseConsumer<Watching>,
+    partitions: &[i32],
+) -> Result<()> {
     assign(play, consumer, partitions, Offset::Offset(2))?;
     let mut waiting: BTreeSet<i32> = partitions.iter().copied().collect();
     while !waiting.is_empty() {
@@ -83,8 +106,15 @@ fn start_elsewhere(play: &Play, consumer: &BaseConsumer<Watching>, partitions: &
     Ok(())
 }
 
-fn assign(play: &Play, consumer: &BaseConsumer<Watching>, partitions: &[i32], offset: Offset) -> Result<()> {
-    consumer.assign(&list(play, partitions, offset)?).context("assign")
+fn assign(
+    play: &Play,
+    consumer: &BaseConsumer<Watching>,
+    partitions: &[i32],
+    offset: Offset,
+) -> Result<()> {
+    consumer
+        .assign(&list(play, partitions, offset)?)
+        .context("assign")
 }
 
 fn list(play: &Play, partitions: &[i32], offset: Offset) -> Result<TopicPartitionList> {

@@ -46,11 +46,18 @@ pub(crate) fn play(play: &Play) -> Result<()> {
 fn copy(play: &Play, end: i64, begun: &mut usize) -> Result<()> {
     let output = play.text("output")?;
     let transactional = settings(play, &[("transactional.id", &play.group), RECOVERY, QUICK]);
-    let producer: BaseProducer<Quiet> = transactional.create_with_context(Quiet).context("producer")?;
+    let producer: BaseProducer<Quiet> = transactional
+        .create_with_context(Quiet)
+        .context("producer")?;
     // Ends the transaction of a previous producer, which decides whether its offsets are committed.
     producer.init_transactions(PATIENCE).context("initialize")?;
     // Reading a batch again has to wait for the current fetch.
-    let reading = [("enable.auto.commit", "false"), ("fetch.wait.max.ms", "50"), RECOVERY, QUICK];
+    let reading = [
+        ("enable.auto.commit", "false"),
+        ("fetch.wait.max.ms", "50"),
+        RECOVERY,
+        QUICK,
+    ];
     let consumer = consumer(play, Watching::default(), &reading)?;
     let mut next = committed(play, &consumer)?;
     assign(play, &consumer, next)?;
@@ -60,14 +67,21 @@ fn copy(play: &Play, end: i64, begun: &mut usize) -> Result<()> {
         let _in_time = start_again_after(LIMIT);
         producer.begin_transaction().context("begin")?;
         for message in &batch {
-            let copy = BaseRecord::<(), [u8]>::to(output).partition(0).payload(message.payload().unwrap_or_default());
-            producer.send(copy).map_err(|(error, _)| error).context("send")?;
+            let copy = BaseRecord::<(), [u8]>::to(output)
+                .partition(0)
+                .payload(message.payload().unwrap_or_default());
+            producer
+                .send(copy)
+                .map_err(|(error, _)| error)
+                .context("send")?;
         }
         producer.flush(PATIENCE).context("flush")?;
         let mut offsets = TopicPartitionList::new();
         offsets.add_partition_offset(&play.topic, 0, Offset::Offset(last.offset() + 1))?;
         let group = consumer.group_metadata().context("no group")?;
-        producer.send_offsets_to_transaction(&offsets, &group, PATIENCE).context("send offsets")?;
+        producer
+            .send_offsets_to_transaction(&offsets, &group, PATIENCE)
+            .context("send offsets")?;
         print(&Event::Fact("sent".to_owned(), next.to_string()))?;
         *begun += 1;
         if begun.is_multiple_of(ABORTED) {
@@ -108,10 +122,20 @@ fn report(error: &anyhow::Error) {
 fn committed(play: &Play, consumer: &BaseConsumer<Watching>) -> Result<i64> {
     let mut wanted = TopicPartitionList::new();
     wanted.add_partition(&play.topic, 0);
-    let committed = consumer.committed_offsets(wanted, PATIENCE).context("committed offset")?;
-    let entry = committed.elements().into_iter().next().context("no answer")?;
+    let committed = consumer
+        .committed_offsets(wanted, PATIENCE)
+        .context("committed offset")?;
+    let entry = committed
+        .elements()
+        .into_iter()
+        .next()
+        .context("no answer")?;
     entry.error().context("committed offset")?;
-    Ok(if let Offset::Offset(offset) = entry.offset() { offset } else { 0 })
+    Ok(if let Offset::Offset(offset) = entry.offset() {
+        offset
+    } else {
+        0
+    })
 }
 
 /// Continues reading at this offset.

@@ -21,22 +21,39 @@ pub(super) struct Library {
 
 pub(super) fn toolchain() -> Result<(), Missing> {
     static TOOLCHAIN: OnceLock<Result<(), Missing>> = OnceLock::new();
-    TOOLCHAIN.get_or_init(|| program("go", "version", "the Go clients")).clone()
+    TOOLCHAIN
+        .get_or_init(|| program("go", "version", "the Go clients"))
+        .clone()
 }
 
 impl Library {
     pub(super) fn driver(&self) -> Result<Command> {
         let module = clients("go");
-        let folders = [module.clone(), module.join("driver"), module.join(self.folder)];
+        let folders = [
+            module.clone(),
+            module.join("driver"),
+            module.join(self.folder),
+        ];
         let sources = sources(&folders, &[".go", "go.mod", "go.sum"])?;
         let version = version("go", "version")?;
-        let made = made_once(&format!("go-{}", self.folder), &texts(&sources, &[&version]), |folder| {
-            let mut go = Command::new("go");
-            go.current_dir(&module).env("CGO_ENABLED", "0");
-            go.args(["build", "-mod=readonly", "-buildvcs=false", "-trimpath", "-o"]).arg(folder.join("driver"));
-            go.arg(format!("./{}", self.folder));
-            run_to_end(go)
-        })?;
+        let made = made_once(
+            &format!("go-{}", self.folder),
+            &texts(&sources, &[&version]),
+            |folder| {
+                let mut go = Command::new("go");
+                go.current_dir(&module).env("CGO_ENABLED", "0");
+                go.args([
+                    "build",
+                    "-mod=readonly",
+                    "-buildvcs=false",
+                    "-trimpath",
+                    "-o",
+                ])
+                .arg(folder.join("driver"));
+                go.arg(format!("./{}", self.folder));
+                run_to_end(go)
+            },
+        )?;
         Ok(Command::new(made.join("driver")))
     }
 }

@@ -21,7 +21,9 @@ pub(super) struct Client {
 
 pub(super) fn toolchain() -> Result<(), Missing> {
     static TOOLCHAIN: OnceLock<Result<(), Missing>> = OnceLock::new();
-    TOOLCHAIN.get_or_init(|| check_toolchain("the Java clients")).clone()
+    TOOLCHAIN
+        .get_or_init(|| check_toolchain("the Java clients"))
+        .clone()
 }
 
 impl Client {

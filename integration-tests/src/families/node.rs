@@ -19,7 +19,9 @@ pub(super) struct Library {
 
 pub(super) fn toolchain() -> Result<(), Missing> {
     static TOOLCHAIN: OnceLock<Result<(), Missing>> = OnceLock::new();
-    TOOLCHAIN.get_or_init(|| check_toolchain("the clients for Node.js")).clone()
+    TOOLCHAIN
+        .get_or_init(|| check_toolchain("the clients for Node.js"))
+        .clone()
 }
 
 impl Library {

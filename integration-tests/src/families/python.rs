@@ -24,16 +24,22 @@ pub(super) struct Library {
 
 pub(super) fn toolchain() -> Result<(), Missing> {
     static TOOLCHAIN: OnceLock<Result<(), Missing>> = OnceLock::new();
-    TOOLCHAIN.get_or_init(|| program("python3", "--version", "the Python clients")).clone()
+    TOOLCHAIN
+        .get_or_init(|| program("python3", "--version", "the Python clients"))
+        .clone()
 }
 
 impl Library {
     pub(super) fn driver(&self) -> Result<Command> {
         let environment = environment(self.folder)?;
         let mut command = Command::new(environment.join("bin").join("python"));
-        let imported = std::iter::once("shared").chain(self.shares_with).map(|folder| clients("python").join(folder));
+        let imported = std::iter::once("shared")
+            .chain(self.shares_with)
+            .map(|folder| clients("python").join(folder));
         command.env("PYTHONPATH", std::env::join_paths(imported)?);
-        command.arg("-B").arg(clients("python").join(self.folder).join("driver.py"));
+        command
+            .arg("-B")
+            .arg(clients("python").join(self.folder).join("driver.py"));
         Ok(command)
     }
 }
@@ -45,14 +51,25 @@ impl Library {
 pub fn environment(name: &str) -> Result<PathBuf> {
     let requirements = sources(&[clients("python").join(name)], &["requirements.txt"])?;
     let version = version("python3", "--version")?;
-    made_once(&format!("python-{name}"), &texts(&requirements, &[&version]), |folder| {
-        let mut python = Command::new("python3");
-        python.args(["-m", "venv"]).arg(folder);
-        run_to_end(python)?;
-        let mut pip = Command::new(folder.join("bin").join("python"));
-        pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps"]);
-        pip.args(["--only-binary", ":all:", "--requirement"])
-            .arg(clients("python").join(name).join("requirements.txt"));
-        run_to_end(pip)
-    })
+    made_once(
+        &format!("python-{name}"),
+        &texts(&requirements, &[&version]),
+        |folder| {
+            let mut python = Command::new("python3");
+            python.args(["-m", "venv"]).arg(folder);
+            run_to_end(python)?;
+            let mut pip = Command::new(folder.join("bin").join("python"));
+            pip.args([
+                "-m",
+                "pip",
+                "install",
+                "--quiet",
+                "--disable-pip-version-check",
+                "--no-deps",
+            ]);
+            pip.args(["--only-binary", ":all:", "--requirement"])
+                .arg(clients("python").join(name).join("requirements.txt"));
+            run_to_end(pip)
+        },
+    )
 }

@@ -28,7 +28,13 @@ pub(super) struct Azurite {
 
 impl Azurite {
     pub(super) fn create(program: PathBuf, folder: TempDir, host: &'static str) -> Result<Self> {
-        let mut store = Self { process: None, program, folder, host, port: free_port() };
+        let mut store = Self {
+            process: None,
+            program,
+            folder,
+            host,
+            port: free_port(),
+        };
         store.start()?;
         store.ask_container("PUT", "")?;
         Ok(store)
@@ -40,7 +46,9 @@ impl Azurite {
 
     fn ask_container(&self, method: &str, query: &str) -> Result<String> {
         let request = format!("{method} /{ACCOUNT}/{BUCKET}?restype=container&{query}{SIGNATURE}");
-        Ok(read_to_string(ask(&self.address(), &request)?.context("Azurite has no container")?)?)
+        Ok(read_to_string(
+            ask(&self.address(), &request)?.context("Azurite has no container")?,
+        )?)
     }
 }
 
@@ -64,17 +72,34 @@ impl Store for Azurite {
 
     fn start(&mut self) -> Result<()> {
         let mut command = Command::new(&self.program);
-        command.current_dir(&self.folder).env("AZURITE_ACCOUNTS", format!("{ACCOUNT}:{ACCOUNT_KEY}"));
-        command.args(["--blobHost", self.host, "--blobPort", &self.port.to_string()]);
+        command
+            .current_dir(&self.folder)
+            .env("AZURITE_ACCOUNTS", format!("{ACCOUNT}:{ACCOUNT_KEY}"));
+        command.args([
+            "--blobHost",
+            self.host,
+            "--blobPort",
+            &self.port.to_string(),
+        ]);
         // It does not verify the checksums of uploads, and otherwise refuses them.
-        command.args(["--loose", "--silent", "--disableTelemetry", "--skipApiVersionCheck"]);
+        command.args([
+            "--loose",
+            "--silent",
+            "--disableTelemetry",
+            "--skipApiVersionCheck",
+        ]);
         let address = self.address();
-        self.process.insert(Running::start("Azurite", command)?).wait_until_listening(&address)
+        self.process
+            .insert(Running::start("Azurite", command)?)
+            .wait_until_listening(&address)
     }
 
     fn objects(&self) -> Result<Vec<String>> {
         let listing = self.ask_container("GET", "comp=list&")?;
-        let names = listing.split("<Name>").skip(1).filter_map(|rest| rest.split_once("</Name>"));
+        let names = listing
+            .split("<Name>")
+            .skip(1)
+            .filter_map(|rest| rest.split_once("</Name>"));
         Ok(names.map(|(name, _)| name.to_owned()).collect())
     }
 }

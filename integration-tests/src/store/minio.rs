@@ -21,7 +21,12 @@ pub(super) struct Minio {
 
 impl Minio {
     pub(super) fn create(program: PathBuf, folder: TempDir, host: &str) -> Result<Self> {
-        let mut store = Self { process: None, program, folder, address: format!("{host}:{}", free_port()) };
+        let mut store = Self {
+            process: None,
+            program,
+            folder,
+            address: format!("{host}:{}", free_port()),
+        };
         fs::create_dir_all(store.bucket_folder())?;
         store.start()?;
         Ok(store)
@@ -39,22 +44,42 @@ impl Store for Minio {
     }
 
     fn kill(&mut self) -> Result<()> {
-        self.process.take().map(|mut process| process.kill()).context("MinIO is not running")
+        self.process
+            .take()
+            .map(|mut process| process.kill())
+            .context("MinIO is not running")
     }
 
     fn start(&mut self) -> Result<()> {
         let mut command = Command::new(&self.program);
-        command.env_clear().current_dir(&self.folder).env("HOME", self.folder.path());
-        command.env("MINIO_ROOT_USER", KEY_ID).env("MINIO_ROOT_PASSWORD", SECRET);
+        command
+            .env_clear()
+            .current_dir(&self.folder)
+            .env("HOME", self.folder.path());
+        command
+            .env("MINIO_ROOT_USER", KEY_ID)
+            .env("MINIO_ROOT_PASSWORD", SECRET);
         // It would look for updates, and listen for browsers on all addresses.
-        command.env("MINIO_UPDATE", "off").env("MINIO_BROWSER", "off");
+        command
+            .env("MINIO_UPDATE", "off")
+            .env("MINIO_BROWSER", "off");
         command.args(["server", "--quiet", "--address", &self.address, "drive"]);
-        self.process.insert(Running::start("MinIO", command)?).wait_until_listening(&self.address)?;
-        wait_for("MinIO to be ready", PATIENCE, || ask(&self.address, "GET /minio/health/cluster").ok()?.map(drop))
+        self.process
+            .insert(Running::start("MinIO", command)?)
+            .wait_until_listening(&self.address)?;
+        wait_for("MinIO to be ready", PATIENCE, || {
+            ask(&self.address, "GET /minio/health/cluster")
+                .ok()?
+                .map(drop)
+        })
     }
 
     fn objects(&self) -> Result<Vec<String>> {
         let files = files_below(&self.bucket_folder())?;
-        Ok(files.iter().filter_map(|file| file.strip_suffix("/xl.meta")).map(str::to_owned).collect())
+        Ok(files
+            .iter()
+            .filter_map(|file| file.strip_suffix("/xl.meta"))
+            .map(str::to_owned)
+            .collect())
     }
 }

@@ -36,7 +36,12 @@ impl Administration {
     pub(crate) fn new(seed: u64) -> Self {
         let image = Arc::<Image>::default();
         let observer = KafkaObserver::new(CLUSTER_ID, Arc::clone(&image), -1);
-        Self { random: SeededRandomness::new(seed), observer, image, observed: BTreeMap::new() }
+        Self {
+            random: SeededRandomness::new(seed),
+            observer,
+            image,
+            observed: BTreeMap::new(),
+        }
     }
 
     /// Administers one life of the controller. The observer finds the new leader, and then starts over as after a
@@ -44,8 +49,11 @@ impl Administration {
     pub(crate) fn run(&mut self, address: &str, steps: u64) -> Result<()> {
         let mut kafka = Connection::open(address)?;
         self.observe(&mut kafka)?;
-        self.observer =
-            KafkaObserver::new(CLUSTER_ID, Arc::clone(&self.image), self.observer.view().leader_epoch.into());
+        self.observer = KafkaObserver::new(
+            CLUSTER_ID,
+            Arc::clone(&self.image),
+            self.observer.view().leader_epoch.into(),
+        );
         self.observe(&mut kafka)?;
         for step in 0..steps {
             if self.below(2) == 0 {
@@ -55,7 +63,13 @@ impl Administration {
             }
             if step % STEPS_UNOBSERVED == 0 {
                 // Something to observe, whatever Kafka has refused.
-                set(&mut kafka, CLIENT_METRICS, "step", "interval.ms", Some((1000 + step).to_string()))?;
+                set(
+                    &mut kafka,
+                    CLIENT_METRICS,
+                    "step",
+                    "interval.ms",
+                    Some((1000 + step).to_string()),
+                )?;
                 self.observe(&mut kafka)?;
             }
         }
@@ -67,14 +81,21 @@ impl Administration {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let response = kafka.call(&self.observer.question())?;
-            match self.observer.on_response(&response).map_err(|reason| anyhow!(reason))? {
+            match self
+                .observer
+                .on_response(&response)
+                .map_err(|reason| anyhow!(reason))?
+            {
                 Observation::Followed(Some((change, end))) => {
                     self.observed.insert(end.offset, Image::clone(&change.to));
                     self.image = change.to;
                     return Ok(());
                 }
                 Observation::Failed(reason) => bail!(reason),
-                other => ensure!(Instant::now() < deadline, "the observer does not get beyond {other:?}"),
+                other => ensure!(
+                    Instant::now() < deadline,
+                    "the observer does not get beyond {other:?}"
+                ),
             }
         }
     }
@@ -88,17 +109,22 @@ impl Administration {
     }
 
     fn partition(&self) -> Option<(&TopicImage, i32, &PartitionImage)> {
-        self.any(self.image.partitions()).map(|(topic, index, partition)| (&**topic, index.0, partition))
+        self.any(self.image.partitions())
+            .map(|(topic, index, partition)| (&**topic, index.0, partition))
     }
 
     fn epoch_of(&self, broker: i32) -> i64 {
-        self.image.broker(BrokerId(broker)).map_or(-1, |broker| broker.epoch.0)
+        self.image
+            .broker(BrokerId(broker))
+            .map_or(-1, |broker| broker.epoch.0)
     }
 
     fn act_as_broker(&self, kafka: &mut Connection) -> Result<()> {
         let broker_id = 10 + self.below(BROKERS);
         let broker_epoch = self.epoch_of(broker_id);
-        let directory = |number: i32| Uuid((1000 + u128::from((broker_id * 2 + number).unsigned_abs())).to_be_bytes());
+        let directory = |number: i32| {
+            Uuid((1000 + u128::from((broker_id * 2 + number).unsigned_abs())).to_be_bytes())
+        };
         let heartbeat = m::BrokerHeartbeatRequest {
             broker_id,
             broker_epoch,
@@ -106,24 +132,54 @@ impl Administration {
             want_fence: false,
             ..Default::default()
         };
-        let is_leaving = self.image.broker(BrokerId(broker_id)).is_none_or(|broker| broker.in_controlled_shutdown);
+        let is_leaving = self
+            .image
+            .broker(BrokerId(broker_id))
+            .is_none_or(|broker| broker.in_controlled_shutdown);
         match self.below(40) {
             0 if is_leaving => kafka.send(m::UnregisterBrokerRequest { broker_id }),
             choice if choice < 3 || (is_leaving && choice < 15) => {
-                kafka.send(m::BrokerHeartbeatRequest { want_shut_down: true, ..heartbeat })?;
+                kafka.send(m::BrokerHeartbeatRequest {
+                    want_shut_down: true,
+                    ..heartbeat
+                })?;
                 self.register(kafka, broker_id, vec![directory(1), directory(0)])
             }
-            3..=6 => kafka.send(m::BrokerHeartbeatRequest { want_fence: true, ..heartbeat }),
-            7 => kafka.send(m::BrokerHeartbeatRequest { offline_log_dirs: vec![directory(1)], ..heartbeat }),
-            8 => kafka.send(m::BrokerHeartbeatRequest { cordoned_log_dirs: Some(vec![directory(1)]), ..heartbeat }),
-            9 => kafka.send(m::AllocateProducerIdsRequest { broker_id, broker_epoch }),
+            3..=6 => kafka.send(m::BrokerHeartbeatRequest {
+                want_fence: true,
+                ..heartbeat
+            }),
+            7 => kafka.send(m::BrokerHeartbeatRequest {
+                offline_log_dirs: vec![directory(1)],
+                ..heartbeat
+            }),
+            8 => kafka.send(m::BrokerHeartbeatRequest {
+                cordoned_log_dirs: Some(vec![directory(1)]),
+                ..heartbeat
+            }),
+            9 => kafka.send(m::AllocateProducerIdsRequest {
+                broker_id,
+                broker_epoch,
+            }),
             10..=12 => {
                 use m::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
-                let Some((topic, partition_index, _)) = self.partition() else { return Ok(()) };
-                let topics =
-                    vec![TopicData { topic_id: topic.id.0, partitions: vec![PartitionData { partition_index }] }];
-                let directories = vec![DirectoryData { id: directory(self.below(2)), topics }];
-                kafka.send(m::AssignReplicasToDirsRequest { has_lost_end: false, broker_id, broker_epoch, directories })
+                let Some((topic, partition_index, _)) = self.partition() else {
+                    return Ok(());
+                };
+                let topics = vec![TopicData {
+                    topic_id: topic.id.0,
+                    partitions: vec![PartitionData { partition_index }],
+                }];
+                let directories = vec![DirectoryData {
+                    id: directory(self.below(2)),
+                    topics,
+                }];
+                kafka.send(m::AssignReplicasToDirsRequest {
+                    has_lost_end: false,
+                    broker_id,
+                    broker_epoch,
+                    directories,
+                })
             }
             13..=24 => self.change_isr(kafka),
             _ => kafka.send(heartbeat),
@@ -132,13 +188,21 @@ impl Administration {
 
     fn register(&self, kafka: &mut Connection, broker_id: i32, log_dirs: Vec<Uuid>) -> Result<()> {
         use m::broker_registration_request::{Feature, Listener};
-        let features = kafka.versions.supported_features.iter().map(|feature| Feature {
-            name: feature.name.clone(),
-            min_supported_version: feature.min_version,
-            max_supported_version: feature.max_version,
-        });
-        let listener =
-            Listener { name: "PLAINTEXT".to_owned(), host: "localhost".to_owned(), port: 9092, security_protocol: 0 };
+        let features = kafka
+            .versions
+            .supported_features
+            .iter()
+            .map(|feature| Feature {
+                name: feature.name.clone(),
+                min_supported_version: feature.min_version,
+                max_supported_version: feature.max_version,
+            });
+        let listener = Listener {
+            name: "PLAINTEXT".to_owned(),
+            host: "localhost".to_owned(),
+            port: 9092,
+            security_protocol: 0,
+        };
         let request = m::BrokerRegistrationRequest {
             broker_id,
             cluster_id: CLUSTER_ID.to_owned(),
@@ -149,28 +213,48 @@ impl Administration {
             rack: None,
             is_migrating_zk_broker: false,
             log_dirs,
-            previous_broker_epoch: if self.below(2) == 0 { self.epoch_of(broker_id) } else { -1 },
+            previous_broker_epoch: if self.below(2) == 0 {
+                self.epoch_of(broker_id)
+            } else {
+                -1
+            },
         };
         kafka.send(request)
     }
 
     fn change_isr(&self, kafka: &mut Connection) -> Result<()> {
         use m::alter_partition_request::{BrokerState, PartitionData, TopicData};
-        let Some((topic, partition_index, state)) = self.partition() else { return Ok(()) };
-        let Some(leader) = state.leader else { return Ok(()) };
-        let isr =
-            state.replicas.iter().filter(|id| **id == leader || (self.image.is_active(**id) && self.below(4) > 0));
+        let Some((topic, partition_index, state)) = self.partition() else {
+            return Ok(());
+        };
+        let Some(leader) = state.leader else {
+            return Ok(());
+        };
+        let isr = state
+            .replicas
+            .iter()
+            .filter(|id| **id == leader || (self.image.is_active(**id) && self.below(4) > 0));
         let partition = PartitionData {
             partition_index,
             leader_epoch: state.leader_epoch.0,
             partition_epoch: state.partition_epoch.0,
             new_isr_with_epochs: isr
-                .map(|id| BrokerState { broker_id: id.0, broker_epoch: self.epoch_of(id.0) })
+                .map(|id| BrokerState {
+                    broker_id: id.0,
+                    broker_epoch: self.epoch_of(id.0),
+                })
                 .collect(),
             ..Default::default()
         };
-        let topics = vec![TopicData { topic_id: topic.id.0, partitions: vec![partition] }];
-        kafka.send(m::AlterPartitionRequest { broker_id: leader.0, broker_epoch: self.epoch_of(leader.0), topics })
+        let topics = vec![TopicData {
+            topic_id: topic.id.0,
+            partitions: vec![partition],
+        }];
+        kafka.send(m::AlterPartitionRequest {
+            broker_id: leader.0,
+            broker_epoch: self.epoch_of(leader.0),
+            topics,
+        })
     }
 
     fn act_as_administrator(&self, kafka: &mut Connection) -> Result<()> {
@@ -182,43 +266,84 @@ impl Administration {
         let name = topic.name.as_str().to_owned();
         match choice {
             4 => {
-                let topics = vec![m::delete_topics_request::DeleteTopicState { name: None, topic_id: topic.id.0 }];
-                kafka.send(m::DeleteTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() })
+                let topics = vec![m::delete_topics_request::DeleteTopicState {
+                    name: None,
+                    topic_id: topic.id.0,
+                }];
+                kafka.send(m::DeleteTopicsRequest {
+                    topics,
+                    timeout_ms: 30_000,
+                    ..Default::default()
+                })
             }
             5 => {
                 let count = partition_index + 2;
-                let topics =
-                    vec![m::create_partitions_request::CreatePartitionsTopic { name, count, assignments: None }];
-                kafka.send(m::CreatePartitionsRequest { topics, timeout_ms: 30_000, validate_only: false })
+                let topics = vec![m::create_partitions_request::CreatePartitionsTopic {
+                    name,
+                    count,
+                    assignments: None,
+                }];
+                kafka.send(m::CreatePartitionsRequest {
+                    topics,
+                    timeout_ms: 30_000,
+                    validate_only: false,
+                })
             }
             6..=8 => set(kafka, TOPIC, &name, "min.insync.replicas", value),
             9 => set(kafka, BROKER, "", "min.insync.replicas", value),
-            10 => set(kafka, BROKER, &(10 + self.below(BROKERS)).to_string(), "log.cleaner.threads", value),
+            10 => set(
+                kafka,
+                BROKER,
+                &(10 + self.below(BROKERS)).to_string(),
+                "log.cleaner.threads",
+                value,
+            ),
             11..=13 => {
-                use m::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+                use m::alter_partition_reassignments_request::{
+                    ReassignablePartition, ReassignableTopic,
+                };
                 let first = self.below(BROKERS);
-                let replicas =
-                    value.map(|_| (0..2 + self.below(2)).map(|next| 10 + (first + next) % BROKERS).collect());
+                let replicas = value.map(|_| {
+                    (0..2 + self.below(2))
+                        .map(|next| 10 + (first + next) % BROKERS)
+                        .collect()
+                });
                 let topics = vec![ReassignableTopic {
                     name,
-                    partitions: vec![ReassignablePartition { partition_index, replicas }],
+                    partitions: vec![ReassignablePartition {
+                        partition_index,
+                        replicas,
+                    }],
                 }];
-                kafka.send(m::AlterPartitionReassignmentsRequest { topics, ..Default::default() })
+                kafka.send(m::AlterPartitionReassignmentsRequest {
+                    topics,
+                    ..Default::default()
+                })
             }
             14 | 15 => {
                 let election_type = i8::from(choice == 15);
-                kafka.send(m::ElectLeadersRequest { election_type, topic_partitions: None, timeout_ms: 30_000 })
+                kafka.send(m::ElectLeadersRequest {
+                    election_type,
+                    topic_partitions: None,
+                    timeout_ms: 30_000,
+                })
             }
             16 => {
-                let feature =
-                    self.any([features::GROUP_VERSION, features::SHARE_VERSION, features::TRANSACTION_VERSION]);
+                let feature = self.any([
+                    features::GROUP_VERSION,
+                    features::SHARE_VERSION,
+                    features::TRANSACTION_VERSION,
+                ]);
                 let update = m::update_features_request::FeatureUpdateKey {
                     feature: feature.unwrap_or_default().to_owned(),
                     max_version_level: i16::from(value.is_some()),
                     upgrade_type: 1 + i8::from(self.below(2) == 0),
                     ..Default::default()
                 };
-                kafka.send(m::UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() })
+                kafka.send(m::UpdateFeaturesRequest {
+                    feature_updates: vec![update],
+                    ..Default::default()
+                })
             }
             _ => self.change_account(kafka),
         }
@@ -236,14 +361,22 @@ impl Administration {
             num_partitions: 1 + self.below(3),
             replication_factor: 2 + i16::from(self.below(2) == 0),
             assignments: Vec::new(),
-            configs: vec![CreatableTopicConfig { name: "min.insync.replicas".to_owned(), value: Some("2".to_owned()) }],
+            configs: vec![CreatableTopicConfig {
+                name: "min.insync.replicas".to_owned(),
+                value: Some("2".to_owned()),
+            }],
         };
-        kafka.send(m::CreateTopicsRequest { topics: vec![topic], ..Default::default() })
+        kafka.send(m::CreateTopicsRequest {
+            topics: vec![topic],
+            ..Default::default()
+        })
     }
 
     fn change_account(&self, kafka: &mut Connection) -> Result<()> {
         use m::alter_client_quotas_request::{EntityData, EntryData, OpData};
-        use m::alter_user_scram_credentials_request::{ScramCredentialDeletion, ScramCredentialUpsertion};
+        use m::alter_user_scram_credentials_request::{
+            ScramCredentialDeletion, ScramCredentialUpsertion,
+        };
         let name = format!("user{}", self.below(3));
         let mechanism = 1 + i8::from(self.below(2) == 0);
         match self.below(6) {
@@ -257,7 +390,9 @@ impl Administration {
                     operation: 3,
                     permission_type: 3,
                 };
-                kafka.send(m::CreateAclsRequest { creations: vec![creation] })
+                kafka.send(m::CreateAclsRequest {
+                    creations: vec![creation],
+                })
             }
             2 => {
                 let filter = m::delete_acls_request::DeleteAclsFilter {
@@ -269,36 +404,76 @@ impl Administration {
                     operation: 1,
                     permission_type: 1,
                 };
-                kafka.send(m::DeleteAclsRequest { filters: vec![filter; 2] })
+                kafka.send(m::DeleteAclsRequest {
+                    filters: vec![filter; 2],
+                })
             }
             3 => {
                 let entity_name = (self.below(3) > 0).then_some(name);
-                let entity = vec![EntityData { entity_type: "user".to_owned(), entity_name }];
+                let entity = vec![EntityData {
+                    entity_type: "user".to_owned(),
+                    entity_name,
+                }];
                 let (value, remove) = (f64::from(1 + self.below(1000)), self.below(3) == 0);
                 let entries = vec![EntryData {
                     entity,
-                    ops: vec![OpData { key: "producer_byte_rate".to_owned(), value, remove }],
+                    ops: vec![OpData {
+                        key: "producer_byte_rate".to_owned(),
+                        value,
+                        remove,
+                    }],
                 }];
-                kafka.send(m::AlterClientQuotasRequest { entries, validate_only: false })
+                kafka.send(m::AlterClientQuotasRequest {
+                    entries,
+                    validate_only: false,
+                })
             }
             4 => {
                 let (salt, salted_password) = (name.clone().into(), vec![7; 32].into());
-                let upsertions =
-                    vec![ScramCredentialUpsertion { name, mechanism, iterations: 4096, salt, salted_password }];
-                kafka.send(m::AlterUserScramCredentialsRequest { upsertions, deletions: Vec::new() })
+                let upsertions = vec![ScramCredentialUpsertion {
+                    name,
+                    mechanism,
+                    iterations: 4096,
+                    salt,
+                    salted_password,
+                }];
+                kafka.send(m::AlterUserScramCredentialsRequest {
+                    upsertions,
+                    deletions: Vec::new(),
+                })
             }
             _ => {
                 let deletions = vec![ScramCredentialDeletion { name, mechanism }];
-                kafka.send(m::AlterUserScramCredentialsRequest { upsertions: Vec::new(), deletions })
+                kafka.send(m::AlterUserScramCredentialsRequest {
+                    upsertions: Vec::new(),
+                    deletions,
+                })
             }
         }
     }
 }
 
 /// Sets a property, or deletes it.
-fn set(kafka: &mut Connection, resource_type: i8, resource: &str, name: &str, value: Option<String>) -> Result<()> {
+fn set(
+    kafka: &mut Connection,
+    resource_type: i8,
+    resource: &str,
+    name: &str,
+    value: Option<String>,
+) -> Result<()> {
     use m::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-    let configs = vec![AlterableConfig { name: name.to_owned(), config_operation: i8::from(value.is_none()), value }];
-    let resources = vec![AlterConfigsResource { resource_type, resource_name: resource.to_owned(), configs }];
-    kafka.send(m::IncrementalAlterConfigsRequest { resources, validate_only: false })
+    let configs = vec![AlterableConfig {
+        name: name.to_owned(),
+        config_operation: i8::from(value.is_none()),
+        value,
+    }];
+    let resources = vec![AlterConfigsResource {
+        resource_type,
+        resource_name: resource.to_owned(),
+        configs,
+    }];
+    kafka.send(m::IncrementalAlterConfigsRequest {
+        resources,
+        validate_only: false,
+    })
 }

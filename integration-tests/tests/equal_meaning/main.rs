@@ -40,7 +40,9 @@ fn batches_of(path: &Path) -> Result<Vec<Bytes>> {
 }
 
 fn files_in(folder: &Path, extension: &str) -> Result<Vec<PathBuf>> {
-    let mut paths = fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    let mut paths = fs::read_dir(folder)?
+        .map(|entry| Ok(entry?.path()))
+        .collect::<Result<Vec<_>>>()?;
     paths.retain(|path| path.extension().is_some_and(|it| it == extension));
     paths.sort();
     Ok(paths)
@@ -63,7 +65,10 @@ fn contents(image: &Image) -> Vec<MetadataRecord> {
 fn ensure_equal(ours: &Image, kafkas: &Image) -> Result<()> {
     let (offset, ours, kafkas) = (kafkas.metadata_offset(), contents(ours), contents(kafkas));
     let only_in = |one: &[MetadataRecord], other: &[MetadataRecord]| -> Vec<MetadataRecord> {
-        one.iter().filter(|record| !other.contains(record)).cloned().collect()
+        one.iter()
+            .filter(|record| !other.contains(record))
+            .cloned()
+            .collect()
     };
     ensure!(
         ours == kafkas,
@@ -79,16 +84,22 @@ fn ensure_equal(ours: &Image, kafkas: &Image) -> Result<()> {
 fn compare(folder: &Path, observed: &BTreeMap<i64, Image>) -> Result<usize> {
     let mut checkpoints = BTreeMap::new();
     for path in files_in(folder, "checkpoint")? {
-        let name = path.file_stem().and_then(|name| name.to_str()?.split_once('-'));
+        let name = path
+            .file_stem()
+            .and_then(|name| name.to_str()?.split_once('-'));
         let (end_offset, epoch) = name.context("a checkpoint is named after its end")?;
-        let checkpoint = Translator::from_checkpoint(end_offset.parse()?, epoch.parse()?, &batches_of(&path)?)?;
-        checkpoints.extend((checkpoint.end_offset() > 0).then(|| (checkpoint.end_offset(), checkpoint)));
+        let checkpoint =
+            Translator::from_checkpoint(end_offset.parse()?, epoch.parse()?, &batches_of(&path)?)?;
+        checkpoints
+            .extend((checkpoint.end_offset() > 0).then(|| (checkpoint.end_offset(), checkpoint)));
     }
     let count = checkpoints.len();
     let mut translators = [Translator::default(), Translator::default()];
     for segment in files_in(folder, "log")? {
         for batch in batches_of(&segment)? {
-            translators.iter_mut().try_for_each(|translator| translator.translate(&batch).map(drop))?;
+            translators
+                .iter_mut()
+                .try_for_each(|translator| translator.translate(&batch).map(drop))?;
             let end_offset = translators[0].end_offset();
             if let Some(image) = observed.get(&(end_offset - 1)) {
                 ensure_equal(image, translators[0].image()).context("the observer's image")?;
@@ -102,7 +113,11 @@ fn compare(folder: &Path, observed: &BTreeMap<i64, Image>) -> Result<usize> {
             }
         }
     }
-    ensure!(checkpoints.is_empty(), "no batch ends at {:?}", checkpoints.keys());
+    ensure!(
+        checkpoints.is_empty(),
+        "no batch ends at {:?}",
+        checkpoints.keys()
+    );
     Ok(count)
 }
 
@@ -126,8 +141,14 @@ fn recorded_logs_clear_the_eligible_replicas_of_a_partition_without_isr() -> Res
     for release in RELEASES {
         let mut translator = Translator::default();
         for batch in batches_of(&files_in(&recorded(release), "log")?[0])? {
-            let translated = translator.translate(&batch)?.context("the log has each offset once")?;
-            let offline = translated.change.from.partitions().filter(|(_, _, partition)| partition.isr.is_empty());
+            let translated = translator
+                .translate(&batch)?
+                .context("the log has each offset once")?;
+            let offline = translated
+                .change
+                .from
+                .partitions()
+                .filter(|(_, _, partition)| partition.isr.is_empty());
             let clearings = offline.map(|(topic, index, _)| PartitionChangeRecord {
                 topic_id: topic.id.0,
                 partition_id: index.0,
@@ -135,7 +156,9 @@ fn recorded_logs_clear_the_eligible_replicas_of_a_partition_without_isr() -> Res
                 last_known_elr: Some(Vec::new()),
                 ..Default::default()
             });
-            cleared += clearings.filter(|record| translated.records.contains(&record.clone().into())).count();
+            cleared += clearings
+                .filter(|record| translated.records.contains(&record.clone().into()))
+                .count();
         }
     }
     ensure!(cleared > 0);
@@ -143,32 +166,53 @@ fn recorded_logs_clear_the_eligible_replicas_of_a_partition_without_isr() -> Res
 }
 
 fn number(variable: &str, default: u64) -> Result<u64> {
-    std::env::var(variable).map_or(Ok(default), |value| value.parse().context(variable.to_owned()))
+    std::env::var(variable).map_or(Ok(default), |value| {
+        value.parse().context(variable.to_owned())
+    })
 }
 
 /// Odd seeds have a dynamic quorum.
 fn administer(release: &str, seed: u64, steps: u64) -> Result<()> {
     let kafka = nodes::kafka_release(release)?;
-    let quorum = if seed % 2 == 1 { Quorum::Dynamic } else { Quorum::Static };
-    let mut nodes =
-        nodes::separate(1, 0)?.quorum(quorum).each(|node| node.program = kafka.clone()).settings(SETTINGS).format()?;
+    let quorum = if seed % 2 == 1 {
+        Quorum::Dynamic
+    } else {
+        Quorum::Static
+    };
+    let mut nodes = nodes::separate(1, 0)?
+        .quorum(quorum)
+        .each(|node| node.program = kafka.clone())
+        .settings(SETTINGS)
+        .format()?;
     let controller = nodes.iter().next().context("there is a controller")?;
     let (id, address) = (controller.id, controller.listener("CONTROLLER")?.address());
     let mut administration = Administration::new(seed);
     for life in 0..LIVES {
         nodes.start(id)?;
-        administration.run(&address, steps / LIVES).with_context(|| nodes.last_words())?;
-        if life % 2 == 1 { nodes[id].kill() } else { nodes[id].stop()? }
+        administration
+            .run(&address, steps / LIVES)
+            .with_context(|| nodes.last_words())?;
+        if life % 2 == 1 {
+            nodes[id].kill()
+        } else {
+            nodes[id].stop()?
+        }
     }
     let folder = nodes[id].data().join(METADATA_FOLDER);
     if let Some(copies) = std::env::var_os("RECORD_TO") {
         let copy = Path::new(&copies).join(release);
         fs::create_dir_all(&copy)?;
         for path in [files_in(&folder, "log")?, files_in(&folder, "checkpoint")?].concat() {
-            fs::copy(&path, copy.join(path.file_name().context("a file has a name")?))?;
+            fs::copy(
+                &path,
+                copy.join(path.file_name().context("a file has a name")?),
+            )?;
         }
     }
-    ensure!(compare(&folder, &administration.observed)? >= 3, "Kafka has written too few checkpoints");
+    ensure!(
+        compare(&folder, &administration.observed)? >= 3,
+        "Kafka has written too few checkpoints"
+    );
     Ok(())
 }
 
@@ -178,7 +222,8 @@ fn administer(release: &str, seed: u64, steps: u64) -> Result<()> {
 fn live_kafkas_mean_the_same_after_random_administration_and_failures() -> Result<()> {
     let (seed, steps) = (number("SEED", 0)?, number("STEPS", 3000)?);
     for (release, seed) in RELEASES.into_iter().zip(seed..) {
-        administer(release, seed, steps).with_context(|| format!("Kafka {release}, seed {seed}"))?;
+        administer(release, seed, steps)
+            .with_context(|| format!("Kafka {release}, seed {seed}"))?;
     }
     Ok(())
 }

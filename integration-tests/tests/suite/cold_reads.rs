@@ -15,14 +15,17 @@ use crate::stage::{same, trial_with_brokers};
 const TOPIC: &str = "cold";
 
 pub(crate) fn trials() -> Vec<Trial> {
-    vec![trial_with_brokers("cold_reads::evicted_records_are_read_from_disk", || {
-        if !eviction_shows()? {
-            return Ok(Completion::ignored_with(
-                "SKIPPED, missing: a temporary folder on a disk whose reads are counted",
-            ));
-        }
-        evicted_records_are_read_from_disk().map(|()| Completion::Completed)
-    })]
+    vec![trial_with_brokers(
+        "cold_reads::evicted_records_are_read_from_disk",
+        || {
+            if !eviction_shows()? {
+                return Ok(Completion::ignored_with(
+                    "SKIPPED, missing: a temporary folder on a disk whose reads are counted",
+                ));
+            }
+            evicted_records_are_read_from_disk().map(|()| Completion::Completed)
+        },
+    )]
 }
 
 /// Reads several segments, none of which is in the page cache.
@@ -34,18 +37,29 @@ fn evicted_records_are_read_from_disk() -> Result<()> {
     let process = broker.process()?.id().to_string();
     let before = bytes_from_disk(&process)?;
     evict(&broker.data().join(format!("{TOPIC}-0")))?;
-    same("records", &sent, &Observer::new(&broker.bootstrap())?.records(TOPIC)?)?;
+    same(
+        "records",
+        &sent,
+        &Observer::new(&broker.bootstrap())?.records(TOPIC)?,
+    )?;
     // The kernel may keep a page that is in use.
-    let (read, stored) =
-        (bytes_from_disk(&process)? - before, sent.iter().map(|record| record.value.len()).sum::<usize>());
-    ensure!(read >= stored / 10 * 9, "only {read} of {stored} bytes came from the disk");
+    let (read, stored) = (
+        bytes_from_disk(&process)? - before,
+        sent.iter().map(|record| record.value.len()).sum::<usize>(),
+    );
+    ensure!(
+        read >= stored / 10 * 9,
+        "only {read} of {stored} bytes came from the disk"
+    );
     Ok(())
 }
 
 /// Whether the temporary folder lets files be evicted, and the kernel counts reading them again. A folder in memory
 /// does not.
 fn eviction_shows() -> Result<bool> {
-    let Ok(before) = bytes_from_disk("thread-self") else { return Ok(false) };
+    let Ok(before) = bytes_from_disk("thread-self") else {
+        return Ok(false);
+    };
     let folder = temporary_folder()?;
     let (file, content) = (folder.path().join("probe"), vec![1; 1 << 20]);
     fs::write(&file, &content)?;
@@ -57,7 +71,11 @@ fn eviction_shows() -> Result<bool> {
 /// How much the kernel has read from disks for a process, given by its folder in `/proc`.
 fn bytes_from_disk(process: &str) -> Result<usize> {
     let counters = fs::read_to_string(format!("/proc/{process}/io"))?;
-    Ok(counters.lines().find_map(|line| line.strip_prefix("read_bytes: ")).context("no read_bytes")?.parse()?)
+    Ok(counters
+        .lines()
+        .find_map(|line| line.strip_prefix("read_bytes: "))
+        .context("no read_bytes")?
+        .parse()?)
 }
 
 /// Drops the files in a folder from the page cache.

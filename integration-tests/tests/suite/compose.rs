@@ -8,7 +8,9 @@ use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::checkout::package_folder;
 use serde::Deserialize;
 
-use crate::containers::deployment::{Awaited, Container, Deployment, Mount, Source, is_ours, yaml_files};
+use crate::containers::deployment::{
+    Awaited, Container, Deployment, Mount, Source, is_ours, yaml_files,
+};
 
 /// A compose file, as far as it matters here.
 #[derive(Deserialize)]
@@ -106,10 +108,16 @@ impl Variables {
         match self {
             Self::Lines(lines) => lines
                 .iter()
-                .map(|line| line.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())))
+                .map(|line| {
+                    line.split_once('=')
+                        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                })
                 .map(|pair| pair.context("a variable without a value"))
                 .collect(),
-            Self::Map(map) => map.iter().map(|(name, value)| Ok((name.clone(), text(value)?))).collect(),
+            Self::Map(map) => map
+                .iter()
+                .map(|(name, value)| Ok((name.clone(), text(value)?)))
+                .collect(),
         }
     }
 }
@@ -118,18 +126,29 @@ impl Port {
     /// The port on the user's machine, and that of the service.
     fn pair(&self) -> Result<(u16, u16)> {
         let (published, target) = match self {
-            Self::Short(text) => text.rsplit_once(':').with_context(|| format!("{text}: no published port"))?,
+            Self::Short(text) => text
+                .rsplit_once(':')
+                .with_context(|| format!("{text}: no published port"))?,
             Self::Long { target, published } => return Ok((published.parse()?, *target)),
         };
-        Ok((published.rsplit(':').next().unwrap_or(published).parse()?, target.parse()?))
+        Ok((
+            published.rsplit(':').next().unwrap_or(published).parse()?,
+            target.parse()?,
+        ))
     }
 }
 
 impl Dependencies {
     fn awaited(&self) -> BTreeMap<String, Awaited> {
         match self {
-            Self::Names(names) => names.iter().map(|name| (name.clone(), Awaited::Start)).collect(),
-            Self::Conditions(map) => map.iter().map(|(name, condition)| (name.clone(), condition.condition)).collect(),
+            Self::Names(names) => names
+                .iter()
+                .map(|name| (name.clone(), Awaited::Start))
+                .collect(),
+            Self::Conditions(map) => map
+                .iter()
+                .map(|(name, condition)| (name.clone(), condition.condition))
+                .collect(),
         }
     }
 }
@@ -138,7 +157,9 @@ impl Words {
     /// The words of a line are those that a shell would see.
     fn split(&self) -> Result<Vec<String>> {
         match self {
-            Self::Line(line) => shlex::split(line).with_context(|| format!("unbalanced quotes: {line}")),
+            Self::Line(line) => {
+                shlex::split(line).with_context(|| format!("unbalanced quotes: {line}"))
+            }
             Self::List(words) => Ok(words.clone()),
         }
     }
@@ -147,28 +168,51 @@ impl Words {
 impl Service {
     fn container(&self, name: &str, files: &Path, storage: &Path) -> Result<Container> {
         let variables = self.environment.pairs()?;
-        let ports = self.ports.iter().map(Port::pair).collect::<Result<Vec<_>>>()?;
+        let ports = self
+            .ports
+            .iter()
+            .map(Port::pair)
+            .collect::<Result<Vec<_>>>()?;
         let is_advertised = |port: u16| {
             let names = ["localhost", "127.0.0.1"].map(|host| format!("{host}:{port}"));
-            variables
-                .iter()
-                .any(|(_, value)| value.split(',').any(|part| names.iter().any(|name| part.ends_with(name))))
+            variables.iter().any(|(_, value)| {
+                value
+                    .split(',')
+                    .any(|part| names.iter().any(|name| part.ends_with(name)))
+            })
         };
-        let client_port = ports.iter().find(|(port, _)| is_advertised(*port)).or(ports.first());
+        let client_port = ports
+            .iter()
+            .find(|(port, _)| is_advertised(*port))
+            .or(ports.first());
         let user = self.user.as_deref().unwrap_or("1000");
         let hostname = self.hostname.clone().unwrap_or_else(|| name.to_owned());
         Ok(Container {
             name: name.to_owned(),
-            addresses: [hostname.clone(), name.to_owned()].into_iter().chain(self.container_name.clone()).collect(),
+            addresses: [hostname.clone(), name.to_owned()]
+                .into_iter()
+                .chain(self.container_name.clone())
+                .collect(),
             hostname,
             entrypoint: self.entrypoint.split()?,
             command: self.command.split()?,
-            user: if user.contains(':') { user.to_owned() } else { format!("{user}:0") },
+            user: if user.contains(':') {
+                user.to_owned()
+            } else {
+                format!("{user}:0")
+            },
             is_read_only: self.read_only,
             mounts: self.mounts(files, storage),
-            is_node: !ports.is_empty() || variables.iter().any(|(name, _)| name.ends_with("PROCESS_ROLES")),
+            is_node: !ports.is_empty()
+                || variables
+                    .iter()
+                    .any(|(name, _)| name.ends_with("PROCESS_ROLES")),
             client_address: client_port.map(|(port, _)| format!("localhost:{port}")),
-            checks: self.healthcheck.iter().map(HealthCheck::command).collect::<Result<_>>()?,
+            checks: self
+                .healthcheck
+                .iter()
+                .map(HealthCheck::command)
+                .collect::<Result<_>>()?,
             awaited: self.depends_on.awaited(),
             variables,
             ports,
@@ -185,9 +229,17 @@ impl Service {
                 _ => Source::Volume(storage.join(format!("volumes/{}/_data", parts[0]))),
             };
             let target = (*parts.get(1).unwrap_or(&parts[0])).to_owned();
-            Mount { target, source, is_read_only: parts.get(2) == Some(&"ro") }
+            Mount {
+                target,
+                source,
+                is_read_only: parts.get(2) == Some(&"ro"),
+            }
         });
-        let in_memory = |target: &String| Mount { target: target.clone(), source: Source::Memory, is_read_only: false };
+        let in_memory = |target: &String| Mount {
+            target: target.clone(),
+            source: Source::Memory,
+            is_read_only: false,
+        };
         volumes.chain(self.tmpfs.iter().map(in_memory)).collect()
     }
 }
@@ -223,8 +275,17 @@ fn read(name: String, text: &str, files: &Path) -> Result<Deployment> {
 /// The files in the folder `compose`.
 pub(crate) fn samples() -> Result<Vec<Deployment>> {
     let folder = package_folder().join("compose");
-    let read_file = |file: &Path| read(file.display().to_string(), &fs::read_to_string(file)?, &folder);
-    yaml_files(&folder)?.iter().map(|file| read_file(file).with_context(|| file.display().to_string())).collect()
+    let read_file = |file: &Path| {
+        read(
+            file.display().to_string(),
+            &fs::read_to_string(file)?,
+            &folder,
+        )
+    };
+    yaml_files(&folder)?
+        .iter()
+        .map(|file| read_file(file).with_context(|| file.display().to_string()))
+        .collect()
 }
 
 /// The compose files in the page about installation, each with the commands of the block that follows it.
@@ -234,20 +295,33 @@ pub(crate) fn of_the_manual() -> Result<Vec<Deployment>> {
     let blocks: Vec<&str> = page.split("```").skip(1).step_by(2).collect();
     let mut deployments = Vec::new();
     for pair in blocks.windows(2) {
-        let Some(file) = pair[0].strip_prefix("yaml\n") else { continue };
+        let Some(file) = pair[0].strip_prefix("yaml\n") else {
+            continue;
+        };
         let name = format!("compose file {} of installation.md", deployments.len() + 1);
         let mut deployment = read(name.clone(), file, &folder).context(name)?;
-        let commands = pair[1].strip_prefix("sh\n").context("no commands follow a compose file")?.replace("\\\n", " ");
+        let commands = pair[1]
+            .strip_prefix("sh\n")
+            .context("no commands follow a compose file")?
+            .replace("\\\n", " ");
         let mut commands = commands.lines();
-        ensure!(commands.next() == Some("docker compose up --wait"), "the first command starts the services");
+        ensure!(
+            commands.next() == Some("docker compose up --wait"),
+            "the first command starts the services"
+        );
         for line in commands {
-            let words = line.strip_prefix("docker compose exec ").and_then(shlex::split);
+            let words = line
+                .strip_prefix("docker compose exec ")
+                .and_then(shlex::split);
             let mut words = words.with_context(|| format!("{line} cannot be run here"))?;
             deployment.commands.push((words.remove(0), words));
         }
         deployment.keeps_records = true;
         deployments.push(deployment);
     }
-    ensure!(deployments.len() == 2, "the page has a file for one node, and one for three");
+    ensure!(
+        deployments.len() == 2,
+        "the page has a file for one node, and one for three"
+    );
     Ok(deployments)
 }

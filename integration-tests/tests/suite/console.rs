@@ -8,7 +8,9 @@ use dohle_integration_tests::broker::binary;
 use dohle_integration_tests::checkout::package_folder;
 use dohle_integration_tests::java::{self, JvmPermits};
 use dohle_integration_tests::node_js;
-use dohle_integration_tests::nodes::{Builder, Nodes, Program, Roles, dohle, folder_in_memory, kafka};
+use dohle_integration_tests::nodes::{
+    Builder, Nodes, Program, Roles, dohle, folder_in_memory, kafka,
+};
 use dohle_integration_tests::ports::free_port;
 use dohle_integration_tests::process::Running;
 use dohle_integration_tests::requirement::{Missing, program, skip};
@@ -20,7 +22,12 @@ use crate::stage::trial_with_brokers;
 const NEEDED_BY: &str = "the tests of the console";
 /// The names of Chromium in Debian and in other systems. The first one has no windows, and loads a page in half the
 /// time.
-const BROWSERS: [&str; 4] = ["chromium-headless-shell", "chromium", "chromium-browser", "google-chrome"];
+const BROWSERS: [&str; 4] = [
+    "chromium-headless-shell",
+    "chromium",
+    "chromium-browser",
+    "google-chrome",
+];
 /// The time for all tests against one cluster. They take less than a minute on an idle machine.
 const TIME_MAX: Duration = Duration::from_secs(900);
 
@@ -54,9 +61,11 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial_with_brokers("console::balance", || run("balance", two_brokers)),
         trial_with_brokers("console::dead_letters", || run("dead-letters", one_node)),
         trial_with_brokers("console::outage", || run("outage", three_controllers)),
-        trial_with_brokers("console::apache_kafka", || match java::check_toolchain(NEEDED_BY) {
-            Ok(()) => run("apache-kafka", apache_kafka),
-            Err(missing) => skip(&missing),
+        trial_with_brokers("console::apache_kafka", || {
+            match java::check_toolchain(NEEDED_BY) {
+                Ok(()) => run("apache-kafka", apache_kafka),
+                Err(missing) => skip(&missing),
+            }
         }),
     ]
 }
@@ -79,42 +88,65 @@ fn open() -> Result<Cluster> {
 }
 
 fn two_brokers() -> Result<Cluster> {
-    let nodes = describe(&dohle()?, &[(1, Roles::Combined), (2, Roles::Broker)])?.settings(OF_DOHLE).start()?;
+    let nodes = describe(&dohle()?, &[(1, Roles::Combined), (2, Roles::Broker)])?
+        .settings(OF_DOHLE)
+        .start()?;
     console_of(&nodes, 2)?;
     Ok(Cluster { nodes, _jvm: None })
 }
 
 fn one_node() -> Result<Cluster> {
-    Ok(Cluster { nodes: describe(&dohle()?, &[(1, Roles::Combined)])?.settings(OF_DOHLE).start()?, _jvm: None })
+    Ok(Cluster {
+        nodes: describe(&dohle()?, &[(1, Roles::Combined)])?
+            .settings(OF_DOHLE)
+            .start()?,
+        _jvm: None,
+    })
 }
 
 fn three_controllers() -> Result<Cluster> {
-    let nodes = describe(&dohle()?, &[1, 2, 3].map(|id| (id, Roles::Combined)))?.settings(OF_DOHLE).start()?;
+    let nodes = describe(&dohle()?, &[1, 2, 3].map(|id| (id, Roles::Combined)))?
+        .settings(OF_DOHLE)
+        .start()?;
     Ok(Cluster { nodes, _jvm: None })
 }
 
 fn secured() -> Result<Cluster> {
-    let builder = describe(&dohle()?, &[(1, Roles::Combined)])?.protocol("PLAINTEXT", "SASL_PLAINTEXT");
-    let nodes = builder.format_options(&["--add-scram", ADMINISTRATOR]).settings(OF_DOHLE).settings(SCRAM).start()?;
+    let builder =
+        describe(&dohle()?, &[(1, Roles::Combined)])?.protocol("PLAINTEXT", "SASL_PLAINTEXT");
+    let nodes = builder
+        .format_options(&["--add-scram", ADMINISTRATOR])
+        .settings(OF_DOHLE)
+        .settings(SCRAM)
+        .start()?;
     Ok(Cluster { nodes, _jvm: None })
 }
 
 fn apache_kafka() -> Result<Cluster> {
-    let builder = describe(&kafka()?, &[(1, Roles::Combined)])?.settings("log.cleaner.dedupe.buffer.size=4194304");
+    let builder = describe(&kafka()?, &[(1, Roles::Combined)])?
+        .settings("log.cleaner.dedupe.buffer.size=4194304");
     let permit = JvmPermits::acquire(1);
-    Ok(Cluster { nodes: builder.start()?, _jvm: Some(permit) })
+    Ok(Cluster {
+        nodes: builder.start()?,
+        _jvm: Some(permit),
+    })
 }
 
 /// The address that a node logs once it is ready.
 fn console_of(nodes: &Nodes, id: i32) -> Result<String> {
     let line = nodes[id].wait_for_log(&["the console is at"])?;
-    let url = line.split_whitespace().find(|word| word.starts_with("http://"));
-    url.map(str::to_owned).with_context(|| format!("no address in: {line}"))
+    let url = line
+        .split_whitespace()
+        .find(|word| word.starts_with("http://"));
+    url.map(str::to_owned)
+        .with_context(|| format!("no address in: {line}"))
 }
 
 fn browser() -> Result<&'static str, Missing> {
     node_js::check_toolchain(NEEDED_BY)?;
-    let found = BROWSERS.into_iter().find(|name| program(name, "--version", NEEDED_BY).is_ok());
+    let found = BROWSERS
+        .into_iter()
+        .find(|name| program(name, "--version", NEEDED_BY).is_ok());
     found.ok_or_else(|| Missing(format!("chromium, needed by {NEEDED_BY}")))
 }
 
@@ -124,15 +156,27 @@ fn run(name: &str, start: fn() -> Result<Cluster>) -> Result<Completion> {
         Ok(browser) => browser,
         Err(missing) => return skip(&missing),
     };
-    let file = node_js::installed(&package_folder().join("console"))?.join(format!("{name}.test.mjs"));
+    let file =
+        node_js::installed(&package_folder().join("console"))?.join(format!("{name}.test.mjs"));
     let cluster = start()?;
     let nodes = &cluster.nodes;
 
     let mut command = Command::new("node");
-    command.arg("--test-reporter=spec").arg(file).current_dir(nodes.folder());
-    command.env("DOHLE_BIN", binary()?).env("CHROMIUM", browser).env("BOOTSTRAP_SERVER", nodes[1].address());
-    command.env("SPARE_PORT", free_port().to_string()).env("CHECKOUT", package_folder().join(".."));
-    let others = nodes.iter().skip(1).filter_map(|node| Some(node.process().ok()?.id().to_string()));
+    command
+        .arg("--test-reporter=spec")
+        .arg(file)
+        .current_dir(nodes.folder());
+    command
+        .env("DOHLE_BIN", binary()?)
+        .env("CHROMIUM", browser)
+        .env("BOOTSTRAP_SERVER", nodes[1].address());
+    command
+        .env("SPARE_PORT", free_port().to_string())
+        .env("CHECKOUT", package_folder().join(".."));
+    let others = nodes
+        .iter()
+        .skip(1)
+        .filter_map(|node| Some(node.process().ok()?.id().to_string()));
     command.env("OTHER_NODES", Vec::from_iter(others).join(","));
     if matches!(nodes[1].program, Program::Dohle(_)) {
         command.env("CONSOLE_URL", console_of(nodes, 1)?);
@@ -142,6 +186,8 @@ fn run(name: &str, start: fn() -> Result<Cluster>) -> Result<Completion> {
         // Unlike SIGKILL, this lets it end its browser and its consoles.
         tests.terminate();
     }
-    tests.succeed(PATIENCE).with_context(|| format!("the logs end with:\n{}", nodes.last_words()))?;
+    tests
+        .succeed(PATIENCE)
+        .with_context(|| format!("the logs end with:\n{}", nodes.last_words()))?;
     Ok(Completion::Completed)
 }

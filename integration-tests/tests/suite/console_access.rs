@@ -24,13 +24,27 @@ const MODULES: &str = "org.apache.kafka.common.security";
 
 pub(crate) fn trials() -> Vec<Trial> {
     let trial = |name: &str, body: fn() -> Result<()>| {
-        trial_with_brokers(format!("console_access::{name}"), move || body().map(|()| Completion::Completed))
+        trial_with_brokers(format!("console_access::{name}"), move || {
+            body().map(|()| Completion::Completed)
+        })
     };
     vec![
-        trial("viewers_have_their_own_rights", viewers_have_their_own_rights),
-        trial("command_config_lends_its_account_or_asks_for_one", command_config_lends_its_account_or_asks_for_one),
-        trial("node_starts_without_a_port_but_not_unprotected", node_starts_without_a_port_but_not_unprotected),
-        trial("page_does_not_wait_for_a_hung_cluster", page_does_not_wait_for_a_hung_cluster),
+        trial(
+            "viewers_have_their_own_rights",
+            viewers_have_their_own_rights,
+        ),
+        trial(
+            "command_config_lends_its_account_or_asks_for_one",
+            command_config_lends_its_account_or_asks_for_one,
+        ),
+        trial(
+            "node_starts_without_a_port_but_not_unprotected",
+            node_starts_without_a_port_but_not_unprotected,
+        ),
+        trial(
+            "page_does_not_wait_for_a_hung_cluster",
+            page_does_not_wait_for_a_hung_cluster,
+        ),
     ]
 }
 
@@ -43,15 +57,28 @@ struct Visitor {
 impl Visitor {
     /// `line` ends with the address of a console.
     fn of(line: &str) -> Result<Self> {
-        let address =
-            line.split_once("http://").and_then(|(_, rest)| rest.split('/').next()).context(line.to_owned())?;
-        Ok(Self { address: address.to_owned(), cookie: String::new() })
+        let address = line
+            .split_once("http://")
+            .and_then(|(_, rest)| rest.split('/').next())
+            .context(line.to_owned())?;
+        Ok(Self {
+            address: address.to_owned(),
+            cookie: String::new(),
+        })
     }
 
     /// Returns the status and the whole response.
     fn send(&mut self, request: &str, form: &[(&str, &str)]) -> Result<(u16, String)> {
-        let encoded = |text: &str| text.bytes().map(|byte| format!("%{byte:02X}")).collect::<String>();
-        let form = form.iter().map(|(name, value)| format!("{name}={}", encoded(value))).collect::<Vec<_>>().join("&");
+        let encoded = |text: &str| {
+            text.bytes()
+                .map(|byte| format!("%{byte:02X}"))
+                .collect::<String>()
+        };
+        let form = form
+            .iter()
+            .map(|(name, value)| format!("{name}={}", encoded(value)))
+            .collect::<Vec<_>>()
+            .join("&");
         let Self { address, cookie } = &*self;
         let text = format!(
             "{request} HTTP/1.0\r\nHost: {address}\r\nOrigin: http://{address}\r\nCookie: {cookie}\r\n\
@@ -63,14 +90,29 @@ impl Visitor {
         stream.write_all(text.as_bytes())?;
         let mut response = String::new();
         stream.read_to_string(&mut response)?;
-        if let Some(cookie) = response.lines().find_map(|line| line.strip_prefix("set-cookie: ")?.split(';').next()) {
+        if let Some(cookie) = response
+            .lines()
+            .find_map(|line| line.strip_prefix("set-cookie: ")?.split(';').next())
+        {
             cookie.clone_into(&mut self.cookie);
         }
-        Ok((response.split(' ').nth(1).context("no status")?.parse()?, response))
+        Ok((
+            response.split(' ').nth(1).context("no status")?.parse()?,
+            response,
+        ))
     }
 
     fn log_in(&mut self, mechanism: &str, user: &str, password: &str) -> Result<u16> {
-        Ok(self.send("POST /login", &[("mechanism", mechanism), ("user", user), ("password", password)])?.0)
+        Ok(self
+            .send(
+                "POST /login",
+                &[
+                    ("mechanism", mechanism),
+                    ("user", user),
+                    ("password", password),
+                ],
+            )?
+            .0)
     }
 
     fn sees_the_topic(&mut self) -> Result<bool> {
@@ -89,7 +131,10 @@ fn dohle(arguments: &[&str]) -> Result<Running> {
 /// A node with a console and the topic `salaries`, which only `admin` may see. The node itself is the super user
 /// `ANONYMOUS`. Returns the properties of a client of the listener `USERS`, too, without an account.
 fn secured_node() -> Result<(Nodes, String)> {
-    let builder = combined(1)?.quorum(Quorum::Standalone).listener("USERS", "SASL_SSL", Purpose::Clients);
+    let builder =
+        combined(1)?
+            .quorum(Quorum::Standalone)
+            .listener("USERS", "SASL_SSL", Purpose::Clients);
     let certificates = Certificates::make(builder.folder(), &[], "unused")?;
     let settings = format!(
         "console.listener=127.0.0.1:0\n\
@@ -104,25 +149,66 @@ fn secured_node() -> Result<(Nodes, String)> {
         certificates.node_settings()?
     );
     let bob = format!("SCRAM-SHA-512=[name=bob,password={ODD_PASSWORD}]");
-    let nodes = builder.settings(&settings).format_options(&["--add-scram", &bob]).start()?;
-    dohle(&["kafka-topics", "--bootstrap-server", &nodes.bootstrap(), "--create", "--topic", "salaries"])?
-        .succeed(PATIENCE)?;
-    Ok((nodes, format!("security.protocol=SASL_SSL\n{}\n", certificates.trust_settings()?)))
+    let nodes = builder
+        .settings(&settings)
+        .format_options(&["--add-scram", &bob])
+        .start()?;
+    dohle(&[
+        "kafka-topics",
+        "--bootstrap-server",
+        &nodes.bootstrap(),
+        "--create",
+        "--topic",
+        "salaries",
+    ])?
+    .succeed(PATIENCE)?;
+    Ok((
+        nodes,
+        format!(
+            "security.protocol=SASL_SSL\n{}\n",
+            certificates.trust_settings()?
+        ),
+    ))
 }
 
 fn viewers_have_their_own_rights() -> Result<()> {
     let (mut nodes, _) = secured_node()?;
     let line = nodes[1].wait_for_log(&["the console is at"])?;
-    let [mut admin, mut bob, mut carol, mut guesser] = [(); 4].map(|()| Visitor::of(&line).expect("an address"));
+    let [mut admin, mut bob, mut carol, mut guesser] =
+        [(); 4].map(|()| Visitor::of(&line).expect("an address"));
     ensure!(guesser.send("GET /topics", &[])?.0 == 303);
     ensure!(admin.log_in("PLAIN", "admin", "admin-secret")? == 303 && admin.sees_the_topic()?);
     ensure!(bob.log_in("SCRAM-SHA-512", "bob", ODD_PASSWORD)? == 303 && !bob.sees_the_topic()?);
-    ensure!(carol.send("POST /login", &[("mechanism", "OAUTHBEARER"), ("bearer", "a.b.c")])?.0 == 401);
-    ensure!(carol.send("POST /login", &[("mechanism", "OAUTHBEARER"), ("bearer", TOKEN)])?.0 == 303);
+    ensure!(
+        carol
+            .send(
+                "POST /login",
+                &[("mechanism", "OAUTHBEARER"), ("bearer", "a.b.c")]
+            )?
+            .0
+            == 401
+    );
+    ensure!(
+        carol
+            .send(
+                "POST /login",
+                &[("mechanism", "OAUTHBEARER"), ("bearer", TOKEN)]
+            )?
+            .0
+            == 303
+    );
     ensure!(!carol.sees_the_topic()? && carol.send("GET /topics", &[])?.1.contains("carol"));
 
     ensure!(guesser.log_in("SCRAM-SHA-256", "bob", "guess")? == 400);
-    ensure!(guesser.send("GET /login?mechanism=PLAIN&user=admin&password=admin-secret", &[])?.0 == 200);
+    ensure!(
+        guesser
+            .send(
+                "GET /login?mechanism=PLAIN&user=admin&password=admin-secret",
+                &[]
+            )?
+            .0
+            == 200
+    );
     for _ in 0..5 {
         ensure!(guesser.log_in("PLAIN", "admin", "guess")? == 401);
     }
@@ -130,24 +216,50 @@ fn viewers_have_their_own_rights() -> Result<()> {
     ensure!(admin.sees_the_topic()?);
 
     let log = nodes[1].whole_log().join("\n");
-    ensure!(["admin-secret", "nonexistent", TOKEN].iter().all(|secret| !log.contains(secret)), "{log}");
+    ensure!(
+        ["admin-secret", "nonexistent", TOKEN]
+            .iter()
+            .all(|secret| !log.contains(secret)),
+        "{log}"
+    );
     nodes[1].stop()
 }
 
 fn command_config_lends_its_account_or_asks_for_one() -> Result<()> {
     let (mut nodes, client) = secured_node()?;
-    let (file, broker) = (nodes.folder().join("client.properties"), nodes[1].listener("USERS")?.address());
+    let (file, broker) = (
+        nodes.folder().join("client.properties"),
+        nodes[1].listener("USERS")?.address(),
+    );
     let start = |properties: &str| {
         fs::write(&file, properties)?;
-        let console = dohle(&["console", "-b", &broker, "-c", &file.display().to_string(), "--listen", "127.0.0.1:0"])?;
+        let console = dohle(&[
+            "console",
+            "-b",
+            &broker,
+            "-c",
+            &file.display().to_string(),
+            "--listen",
+            "127.0.0.1:0",
+        ])?;
         let line = console.wait_for("the address", PATIENCE, |lines| lines.first().cloned())?;
         anyhow::Ok((console, line))
     };
-    let account = format!("{MODULES}.plain.PlainLoginModule required username=admin password=\"admin-secret\";");
-    let (console, line) = start(&format!("{client}sasl.mechanism=PLAIN\nsasl.jaas.config={account}"))?;
+    let account = format!(
+        "{MODULES}.plain.PlainLoginModule required username=admin password=\"admin-secret\";"
+    );
+    let (console, line) = start(&format!(
+        "{client}sasl.mechanism=PLAIN\nsasl.jaas.config={account}"
+    ))?;
     let mut visitor = Visitor::of(&line)?;
-    ensure!(visitor.send("GET /topics", &[])?.0 == 303 && visitor.log_in("PLAIN", "admin", "admin-secret")? == 401);
-    visitor.send(&format!("GET /login?{}", line.split_once('?').context("no token")?.1), &[])?;
+    ensure!(
+        visitor.send("GET /topics", &[])?.0 == 303
+            && visitor.log_in("PLAIN", "admin", "admin-secret")? == 401
+    );
+    visitor.send(
+        &format!("GET /login?{}", line.split_once('?').context("no token")?.1),
+        &[],
+    )?;
     ensure!(visitor.sees_the_topic()?);
     console.terminate();
     console.succeed(PATIENCE)?;
@@ -155,14 +267,33 @@ fn command_config_lends_its_account_or_asks_for_one() -> Result<()> {
     let (_console, line) = start(&format!("{client}default.api.timeout.ms=3000"))?;
     let mut visitor = Visitor::of(&line)?;
     ensure!(!line.contains("token") && visitor.send("GET /topics", &[])?.0 == 303);
-    ensure!(visitor.log_in("SCRAM-SHA-512", "bob", ODD_PASSWORD)? == 303 && !visitor.sees_the_topic()?);
+    ensure!(
+        visitor.log_in("SCRAM-SHA-512", "bob", ODD_PASSWORD)? == 303
+            && !visitor.sees_the_topic()?
+    );
 
     // The session ends when a new connection shows that its password no longer works.
-    let change = ["--alter", "--user", "bob", "--add-config", "SCRAM-SHA-512=[password=new]"];
-    dohle(&[&["kafka-configs", "--bootstrap-server", &nodes.bootstrap()], &change[..]].concat())?.succeed(PATIENCE)?;
+    let change = [
+        "--alter",
+        "--user",
+        "bob",
+        "--add-config",
+        "SCRAM-SHA-512=[password=new]",
+    ];
+    dohle(
+        &[
+            &["kafka-configs", "--bootstrap-server", &nodes.bootstrap()],
+            &change[..],
+        ]
+        .concat(),
+    )?
+    .succeed(PATIENCE)?;
     nodes[1].stop()?;
     let (status, page) = visitor.send("GET /topics", &[])?;
-    ensure!(status == 503 && page.contains(&format!("cannot connect to {broker}")), "{page}");
+    ensure!(
+        status == 503 && page.contains(&format!("cannot connect to {broker}")),
+        "{page}"
+    );
     nodes.start(1)?;
     ensure!(visitor.send("GET /topics", &[])?.0 == 303);
     ensure!(visitor.log_in("SCRAM-SHA-512", "bob", "new")? == 303);
@@ -171,31 +302,55 @@ fn command_config_lends_its_account_or_asks_for_one() -> Result<()> {
 
 fn page_does_not_wait_for_a_hung_cluster() -> Result<()> {
     let nodes = single()?.start()?;
-    let console = dohle(&["console", "-b", &nodes.bootstrap(), "--listen", "127.0.0.1:0"])?;
-    let mut visitor = Visitor::of(&console.wait_for("the address", PATIENCE, |lines| lines.first().cloned())?)?;
+    let console = dohle(&[
+        "console",
+        "-b",
+        &nodes.bootstrap(),
+        "--listen",
+        "127.0.0.1:0",
+    ])?;
+    let mut visitor =
+        Visitor::of(&console.wait_for("the address", PATIENCE, |lines| lines.first().cloned())?)?;
     let mut await_page = |status: u16, text: &str| {
         let is_expected = |page: &(u16, String)| page.0 == status && page.1.contains(text);
-        wait_for(text, PATIENCE, || visitor.send("GET /topics", &[]).ok().filter(is_expected)).map(|page| page.1)
+        wait_for(text, PATIENCE, || {
+            visitor.send("GET /topics", &[]).ok().filter(is_expected)
+        })
+        .map(|page| page.1)
     };
     await_page(200, "Topics")?;
     nodes[1].signal(Signal::STOP)?;
-    let page = await_page(503, "No broker has answered within 1.6s. Check that a broker runs at");
+    let page = await_page(
+        503,
+        "No broker has answered within 1.6s. Check that a broker runs at",
+    );
     nodes[1].signal(Signal::CONT)?;
-    ensure!(!page?.contains("cannot reach a broker"), "the page has waited for a new connection as well");
+    ensure!(
+        !page?.contains("cannot reach a broker"),
+        "the page has waited for a new connection as well"
+    );
     await_page(200, "Topics").map(drop)
 }
 
 fn node_starts_without_a_port_but_not_unprotected() -> Result<()> {
     let occupant = TcpListener::bind("127.0.0.1:0")?;
-    let nodes = single()?.settings(&format!("console.listener={}", occupant.local_addr()?)).start()?;
+    let nodes = single()?
+        .settings(&format!("console.listener={}", occupant.local_addr()?))
+        .start()?;
     nodes[1].wait_for_log(&["WARN", "the console cannot listen"])?;
     nodes[1].wait_for_log(&["ready"])?;
 
     let unprotected = single()?.settings("console.listener=0.0.0.0:0").build();
     let node = Running::start("a node", unprotected.command(1)?)?;
-    for refused in [node, dohle(&["console", "-b", &nodes.bootstrap(), "--listen", "0.0.0.0:0"])?] {
+    for refused in [
+        node,
+        dohle(&["console", "-b", &nodes.bootstrap(), "--listen", "0.0.0.0:0"])?,
+    ] {
         let said = refused.finish(PATIENCE)?;
-        ensure!(said.status.code() == Some(1) && said.text().contains("without TLS"), "{said:?}");
+        ensure!(
+            said.status.code() == Some(1) && said.text().contains("without TLS"),
+            "{said:?}"
+        );
     }
     Ok(())
 }

@@ -16,7 +16,10 @@ pub(crate) fn automatic(scene: &Scene<'_>) -> Result<()> {
     let all = filled(scene)?;
     let events = scene.play("consume-automatic", &[("records", RECORDS.to_string())])?;
     let first = received(part(&events, "first"));
-    ensure!(first.len() < RECORDS, "the first consumer received everything and left nothing for the second");
+    ensure!(
+        first.len() < RECORDS,
+        "the first consumer received everything and left nothing for the second"
+    );
     let mut both = received(&events);
     both.sort();
     same("received exactly once by either consumer", &all, &both)?;
@@ -24,7 +27,10 @@ pub(crate) fn automatic(scene: &Scene<'_>) -> Result<()> {
     let end = i64::try_from(RECORDS_PER_PARTITION)?;
     for partition in 0..PARTITIONS {
         let offset = committed.get(&partition).map(|(offset, _)| *offset);
-        ensure!(offset == Some(end), "partition {partition}: the committed offset is {offset:?}, not the end {end}");
+        ensure!(
+            offset == Some(end),
+            "partition {partition}: the committed offset is {offset:?}, not the end {end}"
+        );
     }
     Ok(())
 }
@@ -41,24 +47,46 @@ pub(crate) fn manual(scene: &Scene<'_>) -> Result<()> {
         "committed {confirmed:?} at positions {:?}",
         positions(&before_commit)
     );
-    ensure!(!received(part(&events, "uncommitted")).is_empty(), "no records were read without being committed");
+    ensure!(
+        !received(part(&events, "uncommitted")).is_empty(),
+        "no records were read without being committed"
+    );
 
     let before_commit: BTreeSet<Record> = before_commit.into_iter().collect();
-    let expected: Vec<Record> = all.iter().filter(|record| !before_commit.contains(record)).cloned().collect();
+    let expected: Vec<Record> = all
+        .iter()
+        .filter(|record| !before_commit.contains(record))
+        .cloned()
+        .collect();
     let mut again = received(part(&events, "again"));
     again.sort();
     same("received by the second consumer", &expected, &again)?;
 
     let answered = part(&events, "callback");
-    ensure!(committed(answered) == positions(&again), "the callback reported {:?}", committed(answered));
-    let metadata = |event: &Event| *event == Event::Fact("metadata".to_owned(), "read by hand".to_owned());
-    ensure!(answered.iter().any(metadata), "the metadata of the commit is missing: {answered:?}");
+    ensure!(
+        committed(answered) == positions(&again),
+        "the callback reported {:?}",
+        committed(answered)
+    );
+    let metadata =
+        |event: &Event| *event == Event::Fact("metadata".to_owned(), "read by hand".to_owned());
+    ensure!(
+        answered.iter().any(metadata),
+        "the metadata of the commit is missing: {answered:?}"
+    );
     let end = i64::try_from(RECORDS_PER_PARTITION)?;
-    let as_sent = if scene.leaves_out.contains("metadata-as-given") { "read by hand\0" } else { "read by hand" };
+    let as_sent = if scene.leaves_out.contains("metadata-as-given") {
+        "read by hand\0"
+    } else {
+        "read by hand"
+    };
     let in_the_end = scene.observer.committed(&scene.group, &scene.topic)?;
     for partition in positions(&again).keys() {
         let found = in_the_end.get(partition).cloned();
-        ensure!(found == Some((end, as_sent.to_owned())), "partition {partition}: committed {found:?}");
+        ensure!(
+            found == Some((end, as_sent.to_owned())),
+            "partition {partition}: committed {found:?}"
+        );
     }
     Ok(())
 }
@@ -67,18 +95,33 @@ pub(crate) fn own_offsets(scene: &Scene<'_>) -> Result<()> {
     const START: usize = 10;
     const COUNT: usize = 15;
     let all = filled(scene)?;
-    let events = scene.play("consume-own-offsets", &[("start", START.to_string()), ("count", COUNT.to_string())])?;
+    let events = scene.play(
+        "consume-own-offsets",
+        &[("start", START.to_string()), ("count", COUNT.to_string())],
+    )?;
     for (name, first) in [("first", START), ("second", START + COUNT)] {
         let wanted = i64::try_from(first)?..i64::try_from(first + COUNT)?;
-        let expected: Vec<Record> = all.iter().filter(|record| wanted.contains(&record.offset)).cloned().collect();
+        let expected: Vec<Record> = all
+            .iter()
+            .filter(|record| wanted.contains(&record.offset))
+            .cloned()
+            .collect();
         let mut found = received(part(&events, name));
         found.sort_by_key(|record| record.partition);
         same(name, &expected, &found)?;
     }
     for partition in 0..PARTITIONS {
-        for (question, answer) in [("beginning", 0), ("end", i64::try_from(RECORDS_PER_PARTITION)?), ("time", 0)] {
+        for (question, answer) in [
+            ("beginning", 0),
+            ("end", i64::try_from(RECORDS_PER_PARTITION)?),
+            ("time", 0),
+        ] {
             let answer = Event::Offset(question.to_owned(), partition, answer);
-            ensure!(events.contains(&answer), "{answer:?} is not among {:?}", part(&events, "second"));
+            ensure!(
+                events.contains(&answer),
+                "{answer:?} is not among {:?}",
+                part(&events, "second")
+            );
         }
     }
     Ok(())
@@ -90,7 +133,12 @@ fn filled(scene: &Scene<'_>) -> Result<Vec<Record>> {
     let mut records = Vec::new();
     for partition in 0..PARTITIONS {
         let value = format!("value-{partition}");
-        records.extend(scene.observer.send_numbered(&scene.topic, partition, &value, RECORDS_PER_PARTITION)?);
+        records.extend(scene.observer.send_numbered(
+            &scene.topic,
+            partition,
+            &value,
+            RECORDS_PER_PARTITION,
+        )?);
     }
     Ok(records)
 }

@@ -39,15 +39,35 @@ struct Image {
 pub(crate) fn all_ways_lead_to_a_broker(context: &Path) -> Result<()> {
     let image = Image::unpack(context)?;
     // While the image is as it was built.
-    let deployments = [kubernetes::samples()?, compose::of_the_manual()?, compose::samples()?];
-    in_parallel(deployments.iter().flatten(), |deployment| deployment.check(&image.root, &image.command))?;
-    let cases = [mounts::CASES, protections::CASES, variables::CASES, bitnami::CASES, testcontainers::CASES];
-    in_parallel(cases.concat(), |(name, case)| case(&Engine::new(&image.root)?).context(name))?;
+    let deployments = [
+        kubernetes::samples()?,
+        compose::of_the_manual()?,
+        compose::samples()?,
+    ];
+    in_parallel(deployments.iter().flatten(), |deployment| {
+        deployment.check(&image.root, &image.command)
+    })?;
+    let cases = [
+        mounts::CASES,
+        protections::CASES,
+        variables::CASES,
+        bitnami::CASES,
+        testcontainers::CASES,
+    ];
+    in_parallel(cases.concat(), |(name, case)| {
+        case(&Engine::new(&image.root)?).context(name)
+    })?;
     image.runs_own_commands().context("dohle server")?;
     image.runs_alone().context("without a role")?;
-    image.forms_clusters().context("three nodes of a compose file")?;
-    image.takes_settings_of_bitnami().context("Bitnami's variables")?;
-    image.runs_changed_scripts().context("a start script that changes others")
+    image
+        .forms_clusters()
+        .context("three nodes of a compose file")?;
+    image
+        .takes_settings_of_bitnami()
+        .context("Bitnami's variables")?;
+    image
+        .runs_changed_scripts()
+        .context("a start script that changes others")
 }
 
 /// Runs independent checks side by side: new consumer groups wait for three seconds, and so would each check for the
@@ -58,12 +78,18 @@ fn in_parallel<T>(
 ) -> Result<()> {
     let items = Mutex::new(items.into_iter());
     let next = || items.lock().unwrap_or_else(PoisonError::into_inner).next();
-    let work = || std::iter::from_fn(next).filter_map(|item| check(item).err()).collect::<Vec<_>>();
+    let work = || {
+        std::iter::from_fn(next)
+            .filter_map(|item| check(item).err())
+            .collect::<Vec<_>>()
+    };
     let failures: Vec<String> = std::thread::scope(|scope| {
         let workers: Vec<_> = (0..CHECKS_AT_ONCE).map(|_| scope.spawn(work)).collect();
-        let errors = workers
-            .into_iter()
-            .flat_map(|worker| worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+        let errors = workers.into_iter().flat_map(|worker| {
+            worker
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        });
         errors.map(|error| format!("{error:#}")).collect()
     });
     ensure!(failures.is_empty(), "{}", failures.join("\n\n"));
@@ -71,7 +97,10 @@ fn in_parallel<T>(
 }
 
 fn variables(pairs: &[(&str, String)]) -> Vec<(String, String)> {
-    pairs.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect()
+    pairs
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), value.clone()))
+        .collect()
 }
 
 impl Image {
@@ -92,16 +121,27 @@ impl Image {
             open.arg("a+rx").arg(folder);
             run_to_end(open)?;
         }
-        Ok(Self { root, command: serde_json::from_str(command.trim())? })
+        Ok(Self {
+            root,
+            command: serde_json::from_str(command.trim())?,
+        })
     }
 
     fn command(&self, variables: &[(String, String)], arguments: &[&str]) -> Command {
         let script = "mount --rbind /dev dev && mount -t proc none proc && \
                       exec chroot --userspec 1000:0 . /usr/bin/entrypoint \"$@\"";
         let mut command = Command::new("unshare");
-        command.args(["--mount", "sh", "-c", script, "container"]).current_dir(&self.root).env_clear();
-        command.env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin:/opt/kafka/bin:/opt/bitnami/kafka/bin");
-        command.env("DOHLE_LOG_AS_KAFKA", "1").envs(variables.iter().cloned());
+        command
+            .args(["--mount", "sh", "-c", script, "container"])
+            .current_dir(&self.root)
+            .env_clear();
+        command.env(
+            "PATH",
+            "/usr/sbin:/usr/bin:/sbin:/bin:/opt/kafka/bin:/opt/bitnami/kafka/bin",
+        );
+        command
+            .env("DOHLE_LOG_AS_KAFKA", "1")
+            .envs(variables.iter().cloned());
         match arguments {
             [] => command.args(&self.command),
             _ => command.args(arguments),
@@ -110,11 +150,19 @@ impl Image {
     }
 
     /// Starts a container with data and metrics of its own.
-    fn start(&self, name: &str, settings: &[(&str, String)], arguments: &[&str]) -> Result<Running> {
+    fn start(
+        &self,
+        name: &str,
+        settings: &[(&str, String)],
+        arguments: &[&str],
+    ) -> Result<Running> {
         let mut all = variables(settings);
         all.extend(variables(&[
             ("KAFKA_LOG_DIRS", format!("/data/{name}")),
-            ("KAFKA_MONITORING_LISTENER", format!("localhost:{}", free_port())),
+            (
+                "KAFKA_MONITORING_LISTENER",
+                format!("localhost:{}", free_port()),
+            ),
         ]));
         Running::start(name, self.command(&all, arguments))
     }
@@ -122,8 +170,19 @@ impl Image {
     fn runs_own_commands(&self) -> Result<()> {
         let port = free_port();
         let listen = format!("localhost:{port}");
-        let arguments = ["server", "--data", "/data/own", "--listen", &listen, "--override", "monitoring.listener="];
-        use_broker(&mut Running::start("own", self.command(&[], &arguments))?, port)
+        let arguments = [
+            "server",
+            "--data",
+            "/data/own",
+            "--listen",
+            &listen,
+            "--override",
+            "monitoring.listener=",
+        ];
+        use_broker(
+            &mut Running::start("own", self.command(&[], &arguments))?,
+            port,
+        )
     }
 
     /// Old tests configure a ZooKeeper, and wait for a line that Kafka wrote then.
@@ -133,7 +192,10 @@ impl Image {
             ("KAFKA_BROKER_ID", "1".to_owned()),
             ("KAFKA_ZOOKEEPER_CONNECT", "localhost:2181".to_owned()),
             ("KAFKA_LISTENERS", format!("PLAINTEXT://localhost:{port}")),
-            ("KAFKA_ADVERTISED_LISTENERS", format!("PLAINTEXT://localhost:{port}")),
+            (
+                "KAFKA_ADVERTISED_LISTENERS",
+                format!("PLAINTEXT://localhost:{port}"),
+            ),
         ];
         let mut container = self.start("alone", &settings, &[])?;
         container.wait_for_error(&["KAFKA_ZOOKEEPER_CONNECT has no effect"], PATIENCE)?;
@@ -150,7 +212,9 @@ impl Image {
 
     fn forms_clusters(&self) -> Result<()> {
         let ports: Vec<_> = (0..3).map(|_| (free_port(), free_port())).collect();
-        let voters = (1..).zip(&ports).map(|(id, (_, controller))| format!("{id}@localhost:{controller}"));
+        let voters = (1..)
+            .zip(&ports)
+            .map(|(id, (_, controller))| format!("{id}@localhost:{controller}"));
         let voters = voters.collect::<Vec<_>>().join(",");
         let mut nodes = Vec::new();
         for (id, (port, controller)) in (1..).zip(&ports) {
@@ -160,8 +224,14 @@ impl Image {
                 ("KAFKA_PROCESS_ROLES", "broker,controller".to_owned()),
                 ("KAFKA_CONTROLLER_QUORUM_VOTERS", voters.clone()),
                 ("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER".to_owned()),
-                ("KAFKA_LISTENERS", format!("PLAINTEXT://localhost:{port},CONTROLLER://localhost:{controller}")),
-                ("KAFKA_ADVERTISED_LISTENERS", format!("PLAINTEXT://localhost:{port}")),
+                (
+                    "KAFKA_LISTENERS",
+                    format!("PLAINTEXT://localhost:{port},CONTROLLER://localhost:{controller}"),
+                ),
+                (
+                    "KAFKA_ADVERTISED_LISTENERS",
+                    format!("PLAINTEXT://localhost:{port}"),
+                ),
             ];
             // The settings file has one name in all containers.
             let node = self.start(&format!("node-{id}"), &settings, &[])?;
@@ -176,11 +246,18 @@ impl Image {
         let observer = Observer::new(&server)?;
         observer.create_replicated_topic("orders", 1, 3, &[])?;
         observer.send_numbered("orders", 0, "order", 3)?;
-        ensure!(observer.records("orders")?.len() == 3, "three records were sent");
+        ensure!(
+            observer.records("orders")?.len() == 3,
+            "three records were sent"
+        );
         // One by one, the last ones would wait for a majority.
         nodes.iter().for_each(Running::terminate);
         for node in &mut nodes {
-            ensure!(node.wait(PATIENCE)?.success(), "no clean shutdown\n{}", node.last_words());
+            ensure!(
+                node.wait(PATIENCE)?.success(),
+                "no clean shutdown\n{}",
+                node.last_words()
+            );
         }
         Ok(())
     }
@@ -191,11 +268,23 @@ impl Image {
             ("ALLOW_PLAINTEXT_LISTENER", "yes".to_owned()),
             ("KAFKA_CFG_NODE_ID", "0".to_owned()),
             ("KAFKA_CFG_PROCESS_ROLES", "controller,broker".to_owned()),
-            ("KAFKA_CFG_LISTENERS", format!("PLAINTEXT://localhost:{port},CONTROLLER://localhost:{controller}")),
-            ("KAFKA_CFG_CONTROLLER_QUORUM_VOTERS", format!("0@localhost:{controller}")),
-            ("KAFKA_CFG_CONTROLLER_LISTENER_NAMES", "CONTROLLER".to_owned()),
+            (
+                "KAFKA_CFG_LISTENERS",
+                format!("PLAINTEXT://localhost:{port},CONTROLLER://localhost:{controller}"),
+            ),
+            (
+                "KAFKA_CFG_CONTROLLER_QUORUM_VOTERS",
+                format!("0@localhost:{controller}"),
+            ),
+            (
+                "KAFKA_CFG_CONTROLLER_LISTENER_NAMES",
+                "CONTROLLER".to_owned(),
+            ),
         ];
-        let scripts = ["/opt/bitnami/scripts/kafka/entrypoint.sh", "/opt/bitnami/scripts/kafka/run.sh"];
+        let scripts = [
+            "/opt/bitnami/scripts/kafka/entrypoint.sh",
+            "/opt/bitnami/scripts/kafka/run.sh",
+        ];
         use_broker(&mut self.start("bitnami", &settings, &scripts)?, port)
     }
 
@@ -206,7 +295,10 @@ impl Image {
             ("KAFKA_NODE_ID", "1".to_owned()),
             ("KAFKA_PROCESS_ROLES", "broker,controller".to_owned()),
             ("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER".to_owned()),
-            ("KAFKA_LISTENERS", format!("PLAINTEXT://localhost:{port},CONTROLLER://localhost:{controller}")),
+            (
+                "KAFKA_LISTENERS",
+                format!("PLAINTEXT://localhost:{port},CONTROLLER://localhost:{controller}"),
+            ),
         ];
         let wait = "while [ ! -f /tmp/start.sh ]; do sleep 0.1; done; exec bash /tmp/start.sh";
         let mut container = self.start("changed", &settings, &["sh", "-c", wait])?;

@@ -26,7 +26,8 @@ use crate::monitoring::get;
 use crate::stage::{trial, trial_with_brokers};
 
 /// The labels by which Strimzi's dashboards select a cluster and its nodes.
-const STRIMZI: &str = r#"namespace="kafka",strimzi_io_cluster="main",kubernetes_pod_name=~"main-.*""#;
+const STRIMZI: &str =
+    r#"namespace="kafka",strimzi_io_cluster="main",kubernetes_pod_name=~"main-.*""#;
 
 /// The metrics that Strimzi's dashboards for Kafka, KRaft and Kafka exporter show, without those of the JVM and of
 /// containers.
@@ -101,15 +102,27 @@ pub(crate) fn trials() -> Vec<Trial> {
             "monitoring::every_panel_and_alert_finds_data",
             with_prometheus(every_panel_and_alert_finds_data),
         ),
-        trial("monitoring::every_alert_fires_and_ends", with_prometheus(every_alert_fires_and_ends)),
+        trial(
+            "monitoring::every_alert_fires_and_ends",
+            with_prometheus(every_alert_fires_and_ends),
+        ),
     ]
 }
 
 fn every_alert_fires_and_ends(program: &Path) -> Result<()> {
-    let (rules, tests) = (monitoring().join("alerts.yml"), monitoring().join("alerts.test.yml"));
+    let (rules, tests) = (
+        monitoring().join("alerts.yml"),
+        monitoring().join("alerts.test.yml"),
+    );
     let (rules, cases) = (fs::read_to_string(rules)?, fs::read_to_string(&tests)?);
-    for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
-        ensure!(cases.contains(&format!("- alertname: {alert}\n")), "monitoring/alerts.test.yml lacks {alert}");
+    for alert in rules
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("- alert: "))
+    {
+        ensure!(
+            cases.contains(&format!("- alertname: {alert}\n")),
+            "monitoring/alerts.test.yml lacks {alert}"
+        );
     }
     let mut promtool = Command::new(program.with_file_name("promtool"));
     promtool.args(["test", "rules"]).arg(tests);
@@ -135,11 +148,19 @@ fn prometheus() -> Result<PathBuf, Missing> {
             download()?;
         }
         let mut unpack = Command::new("sh");
-        unpack.args(["-c", "dpkg-deb --extract prometheus_*.deb . && rm prometheus_*.deb"]).current_dir(folder);
+        unpack
+            .args([
+                "-c",
+                "dpkg-deb --extract prometheus_*.deb . && rm prometheus_*.deb",
+            ])
+            .current_dir(folder);
         run_to_end(unpack)
     });
-    let unpacked =
-        unpacked.map_err(|error| Missing(format!("{PACKAGE}, needed by the tests of dashboards: {error:#}")))?;
+    let unpacked = unpacked.map_err(|error| {
+        Missing(format!(
+            "{PACKAGE}, needed by the tests of dashboards: {error:#}"
+        ))
+    })?;
     Ok(unpacked.join("usr/bin/prometheus"))
 }
 
@@ -150,37 +171,66 @@ fn monitoring() -> PathBuf {
 
 /// The expressions of all panels of the dashboard, with its variables replaced.
 fn panels() -> Result<Vec<String>> {
-    let dashboard: Value = serde_json::from_str(&fs::read_to_string(monitoring().join("dashboard.json"))?)?;
-    let panels = dashboard["panels"].as_array().context("the dashboard has no panels")?;
-    let collapsed = panels.iter().flat_map(|row| row["panels"].as_array().into_iter().flatten());
-    let targets = panels.iter().chain(collapsed).flat_map(|panel| panel["targets"].as_array().into_iter().flatten());
+    let dashboard: Value =
+        serde_json::from_str(&fs::read_to_string(monitoring().join("dashboard.json"))?)?;
+    let panels = dashboard["panels"]
+        .as_array()
+        .context("the dashboard has no panels")?;
+    let collapsed = panels
+        .iter()
+        .flat_map(|row| row["panels"].as_array().into_iter().flatten());
+    let targets = panels
+        .iter()
+        .chain(collapsed)
+        .flat_map(|panel| panel["targets"].as_array().into_iter().flatten());
     let expressions = targets.filter_map(|target| target["expr"].as_str());
-    Ok(expressions.map(|text| text.replace("$job", ".+").replace("$__rate_interval", "10s")).collect())
+    Ok(expressions
+        .map(|text| {
+            text.replace("$job", ".+")
+                .replace("$__rate_interval", "10s")
+        })
+        .collect())
 }
 
 /// The expressions of all alerts.
 fn alerts() -> Result<Vec<String>> {
     let rules: Value = serde_yaml::from_str(&fs::read_to_string(monitoring().join("alerts.yml"))?)?;
-    let rules = rules["groups"][0]["rules"].as_array().context("there are no alerts")?;
+    let rules = rules["groups"][0]["rules"]
+        .as_array()
+        .context("there are no alerts")?;
     rules
         .iter()
-        .map(|rule| rule["expr"].as_str().map(str::to_owned).context("an alert without an expression"))
+        .map(|rule| {
+            rule["expr"]
+                .as_str()
+                .map(str::to_owned)
+                .context("an alert without an expression")
+        })
         .collect()
 }
 
 /// Reads the nodes with the configuration for `make cluster`, but every second.
 fn start_prometheus(program: &Path, ports: [u16; 3], folder: &TempDir) -> Result<(Running, u16)> {
-    let mut settings = fs::read_to_string(monitoring().join("prometheus.yml"))?.replace(": 10s", ": 1s");
+    let mut settings =
+        fs::read_to_string(monitoring().join("prometheus.yml"))?.replace(": 10s", ": 1s");
     for (sample, own) in (9404..).zip(ports) {
         let port = format!("localhost:{sample}");
-        ensure!(settings.contains(&port), "monitoring/prometheus.yml lacks {port}");
+        ensure!(
+            settings.contains(&port),
+            "monitoring/prometheus.yml lacks {port}"
+        );
         settings = settings.replace(&port, &format!("localhost:{own}"));
     }
     fs::write(folder.path().join("prometheus.yml"), settings)?;
-    fs::copy(monitoring().join("alerts.yml"), folder.path().join("alerts.yml"))?;
+    fs::copy(
+        monitoring().join("alerts.yml"),
+        folder.path().join("alerts.yml"),
+    )?;
     let port = free_port();
     let mut command = Command::new(program);
-    command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]).current_dir(folder.path());
+    command
+        .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"])
+        .current_dir(folder.path());
     command.arg(format!("--web.listen-address=127.0.0.1:{port}"));
     Ok((Running::start("prometheus", command)?, port))
 }
@@ -191,7 +241,10 @@ fn series(port: u16, expression: &str) -> Result<usize> {
     for byte in expression.bytes() {
         write!(query, "%{byte:02x}")?;
     }
-    let (status, body) = get(port, &format!("/api/v1/query?query={}", String::from_utf8(query)?))?;
+    let (status, body) = get(
+        port,
+        &format!("/api/v1/query?query={}", String::from_utf8(query)?),
+    )?;
     ensure!(status.ends_with("200 OK"), "{expression}: {status}\n{body}");
     let answer: Value = serde_json::from_str(&body)?;
     Ok(answer["data"]["result"].as_array().map_or(0, Vec::len))
@@ -220,7 +273,9 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
         });
     }
     // Only a node with a limit has budgets.
-    let mut nodes = builder.node(1, |node| node.set("memory.limit.bytes=1073741824")).start()?;
+    let mut nodes = builder
+        .node(1, |node| node.set("memory.limit.bytes=1073741824"))
+        .start()?;
     let observer = Observer::new(&nodes.bootstrap())?;
     observer.await_tiering()?;
     observer.create_topic("orders", 3, &[("remote.storage.enable", "true")])?;
@@ -232,7 +287,9 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
     let conditions = alerts()?;
     // Without the comparison, an alert that does not fire must find data, too.
     let compared = conditions.iter().filter_map(|alert| {
-        [" > ", " < ", " == ", " != "].iter().find_map(|operator| Some(alert.rsplit_once(operator)?.0.to_owned()))
+        [" > ", " < ", " == ", " != "]
+            .iter()
+            .find_map(|operator| Some(alert.rsplit_once(operator)?.0.to_owned()))
     });
     let (panels, compared) = (panels()?, Vec::from_iter(compared));
     ensure!(
@@ -240,44 +297,88 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
         "expressions are missing: {panels:?}, {compared:?}"
     );
     let is_about_queues = |expression: &String| expression.contains("sharegroup");
-    let (mut of_queues, expressions): (Vec<_>, Vec<_>) = panels.into_iter().chain(compared).partition(is_about_queues);
+    let (mut of_queues, expressions): (Vec<_>, Vec<_>) = panels
+        .into_iter()
+        .chain(compared)
+        .partition(is_about_queues);
     // These series exist only in trouble.
-    let (of_offsets, mut expressions): (Vec<_>, Vec<_>) =
-        expressions.into_iter().partition(|expression| expression.starts_with("dohle_group_"));
+    let (of_offsets, mut expressions): (Vec<_>, Vec<_>) = expressions
+        .into_iter()
+        .partition(|expression| expression.starts_with("dohle_group_"));
     // This alert must fire. The other one does so only after a minute.
     of_queues.retain(|expression| !expression.contains("given_up"));
-    of_queues.extend(conditions.iter().filter(|alert| alert.contains("given_up")).cloned());
+    of_queues.extend(
+        conditions
+            .iter()
+            .filter(|alert| alert.contains("given_up"))
+            .cloned(),
+    );
     expressions.push("sum(dohle_remote_unknown_partitions) == 0".to_owned());
     expressions.extend(GAUGES.iter().map(|metric| select(metric, STRIMZI)));
-    expressions.extend(COUNTERS.iter().map(|metric| format!("irate({}[10s])", select(metric, STRIMZI))));
+    expressions.extend(
+        COUNTERS
+            .iter()
+            .map(|metric| format!("irate({}[10s])", select(metric, STRIMZI))),
+    );
     let mut answers = Vec::new();
     let all_answered = wait_for("data for all expressions", PATIENCE, || {
         ensure_running(&mut process).ok()?;
-        answers = expressions.iter().map(|expression| (expression.clone(), series(port, expression))).collect();
-        answers.iter().all(|(_, series)| series.as_ref().is_ok_and(|series| *series > 0)).then_some(())
+        answers = expressions
+            .iter()
+            .map(|expression| (expression.clone(), series(port, expression)))
+            .collect();
+        answers
+            .iter()
+            .all(|(_, series)| series.as_ref().is_ok_and(|series| *series > 0))
+            .then_some(())
     });
     if all_answered.is_err() {
-        let empty: Vec<_> =
-            answers.iter().filter(|(_, series)| !series.as_ref().is_ok_and(|series| *series > 0)).collect();
+        let empty: Vec<_> = answers
+            .iter()
+            .filter(|(_, series)| !series.as_ref().is_ok_and(|series| *series > 0))
+            .collect();
         anyhow::bail!("no data for {empty:#?}\n{}", process.last_words());
     }
-    let lag = series(port, r#"kafka_consumergroup_lag{consumergroup="billing",topic="orders",partition="1"} == 2"#)?;
-    ensure!(lag == 1, "the group is 2 records behind, reported by one node");
-    let seconds = r#"kafka_consumergroup_lag_seconds{consumergroup="billing",partition="1"} > 0 < 120"#;
-    ensure!(series(port, seconds)? == 1, "the age of the sixth record is known");
+    let lag = series(
+        port,
+        r#"kafka_consumergroup_lag{consumergroup="billing",topic="orders",partition="1"} == 2"#,
+    )?;
+    ensure!(
+        lag == 1,
+        "the group is 2 records behind, reported by one node"
+    );
+    let seconds =
+        r#"kafka_consumergroup_lag_seconds{consumergroup="billing",partition="1"} > 0 < 120"#;
+    ensure!(
+        series(port, seconds)? == 1,
+        "the age of the sixth record is known"
+    );
     for alert in &conditions {
-        ensure!(series(port, alert)? == 0, "a healthy cluster raises an alert: {alert}");
+        ensure!(
+            series(port, alert)? == 0,
+            "a healthy cluster raises an alert: {alert}"
+        );
     }
     observer.commit("misled", "orders", &[(0, 50, ""), (1, 1, "")])?;
     let offsets = folder.path().join("offsets.json");
-    fs::write(&offsets, r#"{"version": 1, "partitions": [{"topic": "orders", "partition": 1, "offset": 3}]}"#)?;
+    fs::write(
+        &offsets,
+        r#"{"version": 1, "partitions": [{"topic": "orders", "partition": 1, "offset": 3}]}"#,
+    )?;
     let mut deletion = Command::new(binary()?);
     deletion
-        .args(["kafka-delete-records", "--bootstrap-server", &nodes.bootstrap(), "--offset-json-file"])
+        .args([
+            "kafka-delete-records",
+            "--bootstrap-server",
+            &nodes.bootstrap(),
+            "--offset-json-file",
+        ])
         .arg(offsets);
     run_to_end(deletion)?;
     for expression in &of_offsets {
-        wait_for(expression, PATIENCE, || series(port, expression).ok().filter(|series| *series == 1))?;
+        wait_for(expression, PATIENCE, || {
+            series(port, expression).ok().filter(|series| *series == 1)
+        })?;
     }
     queues::check_trouble(&mut nodes, port, &of_queues).with_context(|| nodes.last_words())
 }

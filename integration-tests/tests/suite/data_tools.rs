@@ -31,7 +31,10 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
         ("transactions", transactions),
         ("groups_of_all_types", groups_of_all_types),
         ("delete_groups_and_offsets", delete_groups_and_offsets),
-        ("groups_and_offsets_in_use_are_not_deleted", groups_and_offsets_in_use_are_not_deleted),
+        (
+            "groups_and_offsets_in_use_are_not_deleted",
+            groups_and_offsets_in_use_are_not_deleted,
+        ),
         ("performance", performance),
     ];
     let shared = |(name, test): (&str, Test)| {
@@ -44,8 +47,10 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
         })
     };
     // With `--all-groups`, Kafka's tool fails if another test deletes a group that it has just listed.
-    let with_all_groups: [(&str, Test); 2] =
-        [("list_and_describe_groups", list_and_describe_groups), ("reset_offsets", reset_offsets)];
+    let with_all_groups: [(&str, Test); 2] = [
+        ("list_and_describe_groups", list_and_describe_groups),
+        ("reset_offsets", reset_offsets),
+    ];
     let alone = |(name, test): (&str, Test)| {
         let suite = Arc::clone(suite);
         trial(format!("data_tools::{name}"), move || {
@@ -55,19 +60,36 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
             })
         })
     };
-    let mut trials: Vec<Trial> = tests.into_iter().map(shared).chain(with_all_groups.map(alone)).collect();
-    trials.push(trial_with_brokers("data_tools::unreadable_log_directory", || with_tools(unreadable_log_directory)));
+    let mut trials: Vec<Trial> = tests
+        .into_iter()
+        .map(shared)
+        .chain(with_all_groups.map(alone))
+        .collect();
+    trials.push(trial_with_brokers(
+        "data_tools::unreadable_log_directory",
+        || with_tools(unreadable_log_directory),
+    ));
     trials
 }
 
 /// The standard output of a tool that must succeed.
-fn lines(tools: &KafkaTools, bootstrap: &str, tool: &str, arguments: &[&str]) -> Result<Vec<String>> {
+fn lines(
+    tools: &KafkaTools,
+    bootstrap: &str,
+    tool: &str,
+    arguments: &[&str],
+) -> Result<Vec<String>> {
     let arguments = [&["--bootstrap-server", bootstrap][..], arguments].concat();
     Ok(tools.succeed(tool, &arguments, "")?.output)
 }
 
 /// The standard output and standard error of a tool that must succeed.
-fn said(tools: &KafkaTools, bootstrap: &str, tool: &str, arguments: &[&str]) -> Result<Vec<String>> {
+fn said(
+    tools: &KafkaTools,
+    bootstrap: &str,
+    tool: &str,
+    arguments: &[&str],
+) -> Result<Vec<String>> {
     let arguments = [&["--bootstrap-server", bootstrap][..], arguments].concat();
     let finished = tools.succeed(tool, &arguments, "")?;
     Ok([finished.output, finished.errors].concat())
@@ -75,12 +97,19 @@ fn said(tools: &KafkaTools, bootstrap: &str, tool: &str, arguments: &[&str]) -> 
 
 /// The words of each non-empty line.
 fn rows(output: &[String]) -> Vec<Vec<&str>> {
-    output.iter().map(|line| line.split_whitespace().collect::<Vec<_>>()).filter(|row| !row.is_empty()).collect()
+    output
+        .iter()
+        .map(|line| line.split_whitespace().collect::<Vec<_>>())
+        .filter(|row| !row.is_empty())
+        .collect()
 }
 
 /// `TOPIC:PARTITION:OFFSET` for each of these offsets.
 fn offsets(topic: &str, offsets: &[(i32, i64)]) -> Vec<String> {
-    offsets.iter().map(|(partition, offset)| format!("{topic}:{partition}:{offset}")).collect()
+    offsets
+        .iter()
+        .map(|(partition, offset)| format!("{topic}:{partition}:{offset}"))
+        .collect()
 }
 
 fn get_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
@@ -90,7 +119,12 @@ fn get_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()>
     observer.send_at(&topic, 0, "a", &[1_000, 3_000, 2_000])?;
     observer.send_at(&topic, 2, "b", &[5_000, 5_000])?;
     let ask = |arguments: &[&str]| {
-        lines(tools, bootstrap, "kafka-get-offsets", &[&["--topic", &topic][..], arguments].concat())
+        lines(
+            tools,
+            bootstrap,
+            "kafka-get-offsets",
+            &[&["--topic", &topic][..], arguments].concat(),
+        )
     };
     let cases: [(&str, &[(i32, i64)]); 7] = [
         ("latest", &[(0, 3), (1, 0), (2, 2)]),
@@ -102,13 +136,29 @@ fn get_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()>
         ("2500", &[(0, 1), (2, 0)]),
     ];
     for (time, expected) in cases {
-        same(&format!("offsets for {time}"), &offsets(&topic, expected), &ask(&["--time", time])?)?;
+        same(
+            &format!("offsets for {time}"),
+            &offsets(&topic, expected),
+            &ask(&["--time", time])?,
+        )?;
     }
-    same("two partitions", &offsets(&topic, &[(0, 3), (2, 2)]), &ask(&["--partitions", "0,2"])?)?;
-    let missing = ["--bootstrap-server", bootstrap, "--topic", &format!("not-{topic}")];
+    same(
+        "two partitions",
+        &offsets(&topic, &[(0, 3), (2, 2)]),
+        &ask(&["--partitions", "0,2"])?,
+    )?;
+    let missing = [
+        "--bootstrap-server",
+        bootstrap,
+        "--topic",
+        &format!("not-{topic}"),
+    ];
     let missing = tools.run("kafka-get-offsets", &missing, "")?;
     let said = "Could not match any topic-partitions with the specified filters";
-    ensure!(missing.status.code() == Some(1) && missing.text().contains(said), "{missing:?}");
+    ensure!(
+        missing.status.code() == Some(1) && missing.text().contains(said),
+        "{missing:?}"
+    );
     Ok(())
 }
 
@@ -126,8 +176,15 @@ fn delete_records(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<
     let delete = |wanted: &[(&str, i32, i64)]| -> Result<Finished> {
         let partition = |(topic, partition, offset): &(&str, i32, i64)| json!({"topic": topic, "partition": partition, "offset": offset});
         let partitions: Vec<Value> = wanted.iter().map(partition).collect();
-        fs::write(path, json!({"version": 1, "partitions": partitions}).to_string())?;
-        tools.run("kafka-delete-records", &["--bootstrap-server", bootstrap, "--offset-json-file", path], "")
+        fs::write(
+            path,
+            json!({"version": 1, "partitions": partitions}).to_string(),
+        )?;
+        tools.run(
+            "kafka-delete-records",
+            &["--bootstrap-server", bootstrap, "--offset-json-file", path],
+            "",
+        )
     };
     let deleted = delete(&[(&topic, 0, 4), (&topic, 1, -1)])?;
     for (partition, low_watermark) in [(0, 4), (1, 10)] {
@@ -135,19 +192,31 @@ fn delete_records(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<
         ensure!(deleted.output.contains(&line), "no {line:?} in {deleted:?}");
         ensure!(observer.watermarks(&topic, partition)? == (low_watermark, 10));
     }
-    let values: Vec<String> = observer.records(&topic)?.into_iter().map(|record| record.value).collect();
+    let values: Vec<String> = observer
+        .records(&topic)?
+        .into_iter()
+        .map(|record| record.value)
+        .collect();
     let expected: Vec<String> = (4..10).map(|number| format!("record-{number}")).collect();
     same("remaining records", &expected, &values)?;
 
-    let refused = delete(&[(&topic, 0, 11), (&compacted, 0, 0), ("__consumer_offsets", 0, 0)])?;
+    let refused = delete(&[
+        (&topic, 0, 11),
+        (&compacted, 0, 0),
+        ("__consumer_offsets", 0, 0),
+    ])?;
     ensure!(refused.status.success(), "{refused:?}");
     for (partition, error) in [
         (format!("{topic}-0"), "OffsetOutOfRangeException"),
         (format!("{compacted}-0"), "PolicyViolationException"),
         ("__consumer_offsets-0".to_owned(), "InvalidTopicException"),
     ] {
-        let line = format!("partition: {partition}\terror: org.apache.kafka.common.errors.{error}: ");
-        ensure!(refused.output.iter().any(|said| said.starts_with(&line)), "no {line:?} in {refused:?}");
+        let line =
+            format!("partition: {partition}\terror: org.apache.kafka.common.errors.{error}: ");
+        ensure!(
+            refused.output.iter().any(|said| said.starts_with(&line)),
+            "no {line:?} in {refused:?}"
+        );
     }
     Ok(())
 }
@@ -158,25 +227,70 @@ fn log_dirs(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     observer.create_topic(&topic, 2, &[])?;
     observer.send_numbered(&topic, 0, "record", 3)?;
     let describe = |arguments: &[&str]| -> Result<Value> {
-        let output = lines(tools, bootstrap, "kafka-log-dirs", &[&["--describe"][..], arguments].concat())?;
-        let line = output.iter().find(|line| line.starts_with('{')).context("no JSON")?;
+        let output = lines(
+            tools,
+            bootstrap,
+            "kafka-log-dirs",
+            &[&["--describe"][..], arguments].concat(),
+        )?;
+        let line = output
+            .iter()
+            .find(|line| line.starts_with('{'))
+            .context("no JSON")?;
         serde_json::from_str(line).with_context(|| line.clone())
     };
     let described = describe(&["--topic-list", &topic])?;
     ensure!(described["brokers"][0]["broker"] == 1, "{described}");
-    let directories = described["brokers"][0]["logDirs"].as_array().context("no directories")?;
-    ensure!(directories.iter().all(|directory| directory["error"].is_null()), "{described}");
-    let mut partitions: Vec<&Value> =
-        directories.iter().filter_map(|directory| directory["partitions"].as_array()).flatten().collect();
+    let directories = described["brokers"][0]["logDirs"]
+        .as_array()
+        .context("no directories")?;
+    ensure!(
+        directories
+            .iter()
+            .all(|directory| directory["error"].is_null()),
+        "{described}"
+    );
+    let mut partitions: Vec<&Value> = directories
+        .iter()
+        .filter_map(|directory| directory["partitions"].as_array())
+        .flatten()
+        .collect();
     partitions.sort_by_key(|partition| partition["partition"].to_string());
-    let named: Vec<String> =
-        partitions.iter().filter_map(|partition| partition["partition"].as_str()).map(str::to_owned).collect();
-    same("partitions", &[format!("{topic}-0"), format!("{topic}-1")], &named)?;
-    ensure!(partitions[0]["size"].as_i64() > Some(0) && partitions[1]["size"] == 0, "{described}");
-    ensure!(partitions.iter().all(|found| found["offsetLag"] == 0 && found["isFuture"] == false), "{described}");
-    let nothing = describe(&["--broker-list", "1", "--topic-list", &format!("not-{topic}")])?;
-    let directories = nothing["brokers"][0]["logDirs"].as_array().context("no directories")?;
-    ensure!(directories.iter().all(|directory| directory["partitions"] == json!([])), "{nothing}");
+    let named: Vec<String> = partitions
+        .iter()
+        .filter_map(|partition| partition["partition"].as_str())
+        .map(str::to_owned)
+        .collect();
+    same(
+        "partitions",
+        &[format!("{topic}-0"), format!("{topic}-1")],
+        &named,
+    )?;
+    ensure!(
+        partitions[0]["size"].as_i64() > Some(0) && partitions[1]["size"] == 0,
+        "{described}"
+    );
+    ensure!(
+        partitions
+            .iter()
+            .all(|found| found["offsetLag"] == 0 && found["isFuture"] == false),
+        "{described}"
+    );
+    let nothing = describe(&[
+        "--broker-list",
+        "1",
+        "--topic-list",
+        &format!("not-{topic}"),
+    ])?;
+    let directories = nothing["brokers"][0]["logDirs"]
+        .as_array()
+        .context("no directories")?;
+    ensure!(
+        directories
+            .iter()
+            .all(|directory| directory["partitions"] == json!([])),
+        "{nothing}"
+    );
     Ok(())
 }
 
@@ -195,19 +309,31 @@ fn unreadable_log_directory(tools: &KafkaTools) -> Result<()> {
     broker.stop()?;
     let lies_there = |partition: &i32| second.join(format!("spread-{partition}")).is_dir();
     let (offline, online): (Vec<i32>, Vec<i32>) = (0..PARTITIONS).partition(lies_there);
-    ensure!(!offline.is_empty() && !online.is_empty(), "one directory has no partitions: {offline:?} and {online:?}");
+    ensure!(
+        !offline.is_empty() && !online.is_empty(),
+        "one directory has no partitions: {offline:?} and {online:?}"
+    );
 
     let (mark, aside) = (second.join("meta.properties"), second.join("aside"));
     fs::rename(&mark, &aside)?;
     fs::create_dir(&mark)?;
     broker.start_again()?;
     let described = lines(tools, &bootstrap, "kafka-log-dirs", &["--describe"])?;
-    let described = described.iter().find(|line| line.starts_with('{')).context("no JSON")?;
+    let described = described
+        .iter()
+        .find(|line| line.starts_with('{'))
+        .context("no JSON")?;
     let described: Value = serde_json::from_str(described)?;
-    for directory in described["brokers"][0]["logDirs"].as_array().context("no directories")? {
+    for directory in described["brokers"][0]["logDirs"]
+        .as_array()
+        .context("no directories")?
+    {
         let is_read = directory["logDir"] == json!(first);
         let error = directory["error"].as_str().unwrap_or_default();
-        ensure!(error.contains("KafkaStorageException") != is_read, "{described}");
+        ensure!(
+            error.contains("KafkaStorageException") != is_read,
+            "{described}"
+        );
     }
     let watermarks = |partition: &i32| Observer::new(&bootstrap)?.watermarks("spread", *partition);
     for partition in &online {
@@ -241,14 +367,39 @@ fn describe_producers(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Res
     for more in [&[][..], &["--broker-id", "1"]] {
         let described = describe(&topic, "0", more)?;
         let rows = rows(&described.output);
-        let header = ["ProducerId", "ProducerEpoch", "LatestCoordinatorEpoch", "LastSequence", "LastTimestamp"];
-        ensure!(rows.first().is_some_and(|row| row.starts_with(&header)), "{described:?}");
-        let producer = rows.get(1).with_context(|| format!("no producer in {described:?}"))?;
-        ensure!(producer[1..4] == ["0", "-1", "2"] && producer[5] == "None", "{described:?}");
+        let header = [
+            "ProducerId",
+            "ProducerEpoch",
+            "LatestCoordinatorEpoch",
+            "LastSequence",
+            "LastTimestamp",
+        ];
+        ensure!(
+            rows.first().is_some_and(|row| row.starts_with(&header)),
+            "{described:?}"
+        );
+        let producer = rows
+            .get(1)
+            .with_context(|| format!("no producer in {described:?}"))?;
+        ensure!(
+            producer[1..4] == ["0", "-1", "2"] && producer[5] == "None",
+            "{described:?}"
+        );
     }
-    let hanging = ["--bootstrap-server", bootstrap, "find-hanging", "--topic", &topic, "--partition", "0"];
+    let hanging = [
+        "--bootstrap-server",
+        bootstrap,
+        "find-hanging",
+        "--topic",
+        &topic,
+        "--partition",
+        "0",
+    ];
     let hanging = tools.succeed("kafka-transactions", &hanging, "")?;
-    ensure!(rows(&hanging.output).len() == 1, "transactions are reported as hanging: {hanging:?}");
+    ensure!(
+        rows(&hanging.output).len() == 1,
+        "transactions are reported as hanging: {hanging:?}"
+    );
     Ok(())
 }
 
@@ -259,34 +410,59 @@ fn transactions(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()
     let observer = Observer::new(bootstrap)?;
     observer.create_topic(&topic, 1, &[])?;
     let mut settings = ClientConfig::new();
-    settings.set("bootstrap.servers", bootstrap).set("transactional.id", &id);
+    settings
+        .set("bootstrap.servers", bootstrap)
+        .set("transactional.id", &id);
     let producer: BaseProducer<DefaultProducerContext> = settings.create()?;
     producer.init_transactions(PATIENCE)?;
     producer.begin_transaction()?;
-    let record = BaseRecord::<(), str>::to(&topic).partition(0).payload("aborted");
+    let record = BaseRecord::<(), str>::to(&topic)
+        .partition(0)
+        .payload("aborted");
     producer.send(record).map_err(|(error, _)| error)?;
     producer.flush(PATIENCE)?;
 
     let tool = |arguments: &[&str]| lines(tools, bootstrap, "kafka-transactions", arguments);
     let listed = tool(&["list"])?;
-    let row =
-        rows(&listed).into_iter().find(|row| row[0] == id).with_context(|| format!("{id} is not in {listed:?}"))?;
+    let row = rows(&listed)
+        .into_iter()
+        .find(|row| row[0] == id)
+        .with_context(|| format!("{id} is not in {listed:?}"))?;
     ensure!(row[1] == "1" && row[3] == "Ongoing", "{listed:?}");
     let described = tool(&["describe", "--transactional-id", &id])?;
-    let row = rows(&described).into_iter().nth(1).with_context(|| format!("{described:?}"))?;
-    ensure!(row[1] == id && row[4] == "Ongoing" && row[8] == format!("{topic}-0"), "{described:?}");
+    let row = rows(&described)
+        .into_iter()
+        .nth(1)
+        .with_context(|| format!("{described:?}"))?;
+    ensure!(
+        row[1] == id && row[4] == "Ongoing" && row[8] == format!("{topic}-0"),
+        "{described:?}"
+    );
 
     let partition = ["--topic", &topic, "--partition", "0"];
     let start_offset = || -> Result<String> {
         let described = tool(&[&["describe-producers"][..], &partition].concat())?;
-        let row = rows(&described).into_iter().nth(1).with_context(|| format!("no producer in {described:?}"))?;
+        let row = rows(&described)
+            .into_iter()
+            .nth(1)
+            .with_context(|| format!("no producer in {described:?}"))?;
         Ok(row[5].to_owned())
     };
-    ensure!(start_offset()? == "0", "the transaction does not start at the first record");
+    ensure!(
+        start_offset()? == "0",
+        "the transaction does not start at the first record"
+    );
     tool(&[&["abort"][..], &partition, &["--start-offset", "0"]].concat())?;
-    ensure!(start_offset()? == "None", "the partition still has a transaction");
+    ensure!(
+        start_offset()? == "None",
+        "the partition still has a transaction"
+    );
     observer.send_numbered(&topic, 0, "after", 1)?;
-    let readable: Vec<String> = observer.records(&topic)?.into_iter().map(|record| record.value).collect();
+    let readable: Vec<String> = observer
+        .records(&topic)?
+        .into_iter()
+        .map(|record| record.value)
+        .collect();
     same("committed records", &["after-0".to_owned()], &readable)
 }
 
@@ -323,7 +499,10 @@ impl Groups {
     /// The group's committed offsets by partition.
     fn committed(&self, topic: &str) -> Result<Vec<(i32, i64)>> {
         let committed = self.observer.committed(&self.group, topic)?;
-        Ok(committed.into_iter().map(|(partition, (offset, _))| (partition, offset)).collect())
+        Ok(committed
+            .into_iter()
+            .map(|(partition, (offset, _))| (partition, offset))
+            .collect())
     }
 }
 
@@ -331,42 +510,103 @@ const GROUPS: &str = "kafka-consumer-groups";
 
 fn list_and_describe_groups(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     let groups = Groups::prepare(suite, bootstrap, "listed")?;
-    let Groups { topic, other_topic, group, other_group, .. } = &groups;
+    let Groups {
+        topic,
+        other_topic,
+        group,
+        other_group,
+        ..
+    } = &groups;
     for (arguments, row) in [
         (&["--list"][..], &[group.as_str()][..]),
         (&["--list", "--state"], &[group, "Empty"]),
         (&["--list", "--state", "empty,stable"], &[group, "Empty"]),
         (&["--list", "--type"], &[group, "Classic"]),
-        (&["--list", "--type", "classic", "--state"], &[group, "Classic", "Empty"]),
+        (
+            &["--list", "--type", "classic", "--state"],
+            &[group, "Classic", "Empty"],
+        ),
     ] {
         let output = lines(tools, bootstrap, GROUPS, arguments)?;
-        ensure!(rows(&output).contains(&row.to_vec()), "no {row:?} in {output:?}");
+        ensure!(
+            rows(&output).contains(&row.to_vec()),
+            "no {row:?} in {output:?}"
+        );
     }
     for filter in [["--state", "Stable"], ["--type", "consumer"]] {
-        let output = lines(tools, bootstrap, GROUPS, &[&["--list"][..], &filter].concat())?;
-        ensure!(!rows(&output).iter().any(|row| row.contains(&group.as_str())), "{output:?}");
+        let output = lines(
+            tools,
+            bootstrap,
+            GROUPS,
+            &[&["--list"][..], &filter].concat(),
+        )?;
+        ensure!(
+            !rows(&output)
+                .iter()
+                .any(|row| row.contains(&group.as_str())),
+            "{output:?}"
+        );
     }
-    let describe = |arguments: &[&str]| lines(tools, bootstrap, GROUPS, &[&["--describe"][..], arguments].concat());
+    let describe = |arguments: &[&str]| {
+        lines(
+            tools,
+            bootstrap,
+            GROUPS,
+            &[&["--describe"][..], arguments].concat(),
+        )
+    };
     let positions = describe(&["--all-groups"])?;
     for row in [
         [group, topic, "0", "4", "10", "6", "-", "-", "-"],
         [group, topic, "1", "7", "10", "3", "-", "-", "-"],
-        [other_group, other_topic, "0", "10", "10", "0", "-", "-", "-"],
+        [
+            other_group,
+            other_topic,
+            "0",
+            "10",
+            "10",
+            "0",
+            "-",
+            "-",
+            "-",
+        ],
     ] {
-        ensure!(rows(&positions).contains(&row.to_vec()), "no {row:?} in {positions:?}");
+        ensure!(
+            rows(&positions).contains(&row.to_vec()),
+            "no {row:?} in {positions:?}"
+        );
     }
     let positions = describe(&["--group", group, "--offsets", "--verbose"])?;
     let row = [group, topic, "1", "-", "7", "10", "3", "-", "-", "-"];
-    ensure!(rows(&positions).contains(&row.to_vec()), "no {row:?} in {positions:?}");
-    let members = said(tools, bootstrap, GROUPS, &["--describe", "--group", group, "--members", "--verbose"])?;
-    ensure!(members.iter().any(|line| line.contains(&format!("'{group}' has no active members"))), "{members:?}");
+    ensure!(
+        rows(&positions).contains(&row.to_vec()),
+        "no {row:?} in {positions:?}"
+    );
+    let members = said(
+        tools,
+        bootstrap,
+        GROUPS,
+        &["--describe", "--group", group, "--members", "--verbose"],
+    )?;
+    ensure!(
+        members
+            .iter()
+            .any(|line| line.contains(&format!("'{group}' has no active members"))),
+        "{members:?}"
+    );
     let states = describe(&["--group", group, "--state"])?;
     let states = rows(&states);
-    let row = states.iter().find(|row| row.first() == Some(&group.as_str())).context("no state")?;
+    let row = states
+        .iter()
+        .find(|row| row.first() == Some(&group.as_str()))
+        .context("no state")?;
     ensure!(row[2..] == ["(1)", "-", "Empty", "0"], "{states:?}");
     let missing = describe(&["--group", &format!("not-{group}")])?;
     let said = format!("GroupIdNotFoundException: Group not-{group} not found.");
-    ensure!(missing.iter().any(|line| line.contains(&said)), "{missing:?}");
+    ensure!(
+        missing.iter().any(|line| line.contains(&said)),
+        "{missing:?}"
+    );
     Ok(())
 }
 
@@ -383,18 +623,42 @@ fn groups_of_all_types(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Re
         (&["--protocol", "consumer"], false),
     ];
     for (filter, is_listed) in filters {
-        let output = lines(tools, bootstrap, "kafka-groups", &[&["--list"][..], filter].concat())?;
-        ensure!(rows(&output).first().is_some_and(|header| *header == ["GROUP", "TYPE", "PROTOCOL"]), "{output:?}");
-        ensure!(rows(&output).contains(&row) == is_listed, "{filter:?}: {output:?}");
+        let output = lines(
+            tools,
+            bootstrap,
+            "kafka-groups",
+            &[&["--list"][..], filter].concat(),
+        )?;
+        ensure!(
+            rows(&output)
+                .first()
+                .is_some_and(|header| *header == ["GROUP", "TYPE", "PROTOCOL"]),
+            "{output:?}"
+        );
+        ensure!(
+            rows(&output).contains(&row) == is_listed,
+            "{filter:?}: {output:?}"
+        );
     }
     Ok(())
 }
 
 fn reset_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     let groups = Groups::prepare(suite, bootstrap, "reset")?;
-    let Groups { topic, other_topic, group, other_group, .. } = &groups;
+    let Groups {
+        topic,
+        other_topic,
+        group,
+        other_group,
+        ..
+    } = &groups;
     let reset = |arguments: &[&str]| {
-        lines(tools, bootstrap, GROUPS, &[&["--reset-offsets", "--group", group][..], arguments].concat())
+        lines(
+            tools,
+            bootstrap,
+            GROUPS,
+            &[&["--reset-offsets", "--group", group][..], arguments].concat(),
+        )
     };
     let one = format!("{topic}:0");
     let cases: [(&[&str], i64); 9] = [
@@ -411,57 +675,134 @@ fn reset_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<(
     for (form, expected) in cases {
         let output = reset(&[&["--topic", &one, "--execute"][..], form].concat())?;
         let offset = expected.to_string();
-        ensure!(rows(&output).contains(&vec![group.as_str(), topic, "0", &offset]), "{form:?}: {output:?}");
-        same("committed", &[(0, expected), (1, 7)], &groups.committed(topic)?)?;
+        ensure!(
+            rows(&output).contains(&vec![group.as_str(), topic, "0", &offset]),
+            "{form:?}: {output:?}"
+        );
+        same(
+            "committed",
+            &[(0, expected), (1, 7)],
+            &groups.committed(topic)?,
+        )?;
     }
     let exported = reset(&["--all-topics", "--to-offset", "5", "--dry-run", "--export"])?;
     for partition in 0..2 {
-        ensure!(exported.contains(&format!("{topic},{partition},5")), "{exported:?}");
+        ensure!(
+            exported.contains(&format!("{topic},{partition},5")),
+            "{exported:?}"
+        );
     }
     let file = tempfile::NamedTempFile::new().context("create a file for the tool")?;
     fs::write(file.path(), format!("{topic},0,2\n{other_topic},0,3\n"))?;
-    reset(&["--from-file", file.path().to_str().context("the path is not UTF-8")?, "--execute"])?;
+    reset(&[
+        "--from-file",
+        file.path().to_str().context("the path is not UTF-8")?,
+        "--execute",
+    ])?;
     same("committed", &[(0, 2), (1, 7)], &groups.committed(topic)?)?;
     same("committed", &[(0, 3)], &groups.committed(other_topic)?)?;
-    let all = ["--reset-offsets", "--all-groups", "--topic", other_topic, "--to-earliest", "--dry-run"];
+    let all = [
+        "--reset-offsets",
+        "--all-groups",
+        "--topic",
+        other_topic,
+        "--to-earliest",
+        "--dry-run",
+    ];
     let output = lines(tools, bootstrap, GROUPS, &all)?;
     for group in [group, other_group] {
-        ensure!(rows(&output).contains(&vec![group.as_str(), other_topic, "0", "0"]), "{output:?}");
+        ensure!(
+            rows(&output).contains(&vec![group.as_str(), other_topic, "0", "0"]),
+            "{output:?}"
+        );
     }
     Ok(())
 }
 
 fn delete_groups_and_offsets(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
     let groups = Groups::prepare(suite, bootstrap, "deleted")?;
-    let Groups { topic, group, other_group, observer, .. } = &groups;
+    let Groups {
+        topic,
+        group,
+        other_group,
+        observer,
+        ..
+    } = &groups;
     let run = |arguments: &[&str]| lines(tools, bootstrap, GROUPS, arguments);
-    let deleted = run(&["--delete-offsets", "--group", group, "--topic", &format!("{topic}:0")])?;
-    ensure!(rows(&deleted).contains(&vec![topic.as_str(), "0", "Successful"]), "{deleted:?}");
+    let deleted = run(&[
+        "--delete-offsets",
+        "--group",
+        group,
+        "--topic",
+        &format!("{topic}:0"),
+    ])?;
+    ensure!(
+        rows(&deleted).contains(&vec![topic.as_str(), "0", "Successful"]),
+        "{deleted:?}"
+    );
     same("committed", &[(1, 7)], &groups.committed(topic)?)?;
-    let unknown = run(&["--delete-offsets", "--group", group, "--topic", &format!("not-{topic}")])?;
-    ensure!(unknown.iter().any(|line| line.contains("UnknownTopicOrPartitionException")), "{unknown:?}");
+    let unknown = run(&[
+        "--delete-offsets",
+        "--group",
+        group,
+        "--topic",
+        &format!("not-{topic}"),
+    ])?;
+    ensure!(
+        unknown
+            .iter()
+            .any(|line| line.contains("UnknownTopicOrPartitionException")),
+        "{unknown:?}"
+    );
     let missing = format!("not-{group}");
     let nobody = run(&["--delete-offsets", "--group", &missing, "--topic", topic])?;
-    ensure!(nobody.iter().any(|line| line.contains("Error: The group id does not exist.")), "{nobody:?}");
+    ensure!(
+        nobody
+            .iter()
+            .any(|line| line.contains("Error: The group id does not exist.")),
+        "{nobody:?}"
+    );
 
-    let deleted = run(&["--delete", "--group", group, "--group", &missing, "--group", other_group])?;
+    let deleted = run(&[
+        "--delete",
+        "--group",
+        group,
+        "--group",
+        &missing,
+        "--group",
+        other_group,
+    ])?;
     let refusal = format!(
         "* Group '{missing}' could not be deleted due to: org.apache.kafka.common.errors.GroupIdNotFoundException: The group id does not exist."
     );
     ensure!(deleted.contains(&refusal), "{deleted:?}");
     let left = observer.groups()?;
-    ensure!(!left.contains_key(group) && !left.contains_key(other_group), "{left:?}");
+    ensure!(
+        !left.contains_key(group) && !left.contains_key(other_group),
+        "{left:?}"
+    );
     same("committed", &[], &groups.committed(topic)?)
 }
 
-fn groups_and_offsets_in_use_are_not_deleted(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()> {
+fn groups_and_offsets_in_use_are_not_deleted(
+    suite: &Suite,
+    tools: &KafkaTools,
+    bootstrap: &str,
+) -> Result<()> {
     let topic = suite.name("data-in-use");
     let group = suite.name("data-in-use-group");
     let observer = Observer::new(bootstrap)?;
     observer.create_topic(&topic, 1, &[])?;
     observer.send_numbered(&topic, 0, "record", 5)?;
-    let parameters = [("session_ms", "30000".to_owned()), ("heartbeat_ms", "1000".to_owned())];
-    let family = suite.families.iter().find(|family| family.name() == "librdkafka").context("no librdkafka")?;
+    let parameters = [
+        ("session_ms", "30000".to_owned()),
+        ("heartbeat_ms", "1000".to_owned()),
+    ];
+    let family = suite
+        .families
+        .iter()
+        .find(|family| family.name() == "librdkafka")
+        .context("no librdkafka")?;
     let member = family.start(&Play {
         scenario: "group-member",
         bootstrap,
@@ -470,15 +811,35 @@ fn groups_and_offsets_in_use_are_not_deleted(suite: &Suite, tools: &KafkaTools, 
         parameters: &parameters,
     })?;
     member.wait_for_lines("received\t", 5, PATIENCE)?;
-    let run = |arguments: &[&str]| lines(tools, bootstrap, GROUPS, &[arguments, &["--group", &group]].concat());
+    let run = |arguments: &[&str]| {
+        lines(
+            tools,
+            bootstrap,
+            GROUPS,
+            &[arguments, &["--group", &group]].concat(),
+        )
+    };
     let deleted = run(&["--delete"])?;
     ensure!(
-        deleted.iter().any(|line| line.ends_with("GroupNotEmptyException: The group is not empty.")),
+        deleted
+            .iter()
+            .any(|line| line.ends_with("GroupNotEmptyException: The group is not empty.")),
         "{deleted:?}"
     );
     let deleted = run(&["--delete-offsets", "--topic", &topic])?;
-    ensure!(deleted.iter().any(|line| line.contains("GroupSubscribedToTopicException")), "{deleted:?}");
-    let reset = run(&["--reset-offsets", "--topic", &topic, "--to-earliest", "--execute"])?;
+    ensure!(
+        deleted
+            .iter()
+            .any(|line| line.contains("GroupSubscribedToTopicException")),
+        "{deleted:?}"
+    );
+    let reset = run(&[
+        "--reset-offsets",
+        "--topic",
+        &topic,
+        "--to-earliest",
+        "--execute",
+    ])?;
     let refusal = format!(
         "Error: Assignments can only be reset if the group '{group}' is inactive, but the current state is Stable."
     );
@@ -491,22 +852,66 @@ fn performance(suite: &Suite, tools: &KafkaTools, bootstrap: &str) -> Result<()>
     let topic = suite.name("data-performance");
     let observer = Observer::new(bootstrap)?;
     observer.create_topic(&topic, 2, &[])?;
-    let arguments = ["--topic", &topic, "--num-records", "1000", "--throughput", "-1", "--record-size", "100"];
+    let arguments = [
+        "--topic",
+        &topic,
+        "--num-records",
+        "1000",
+        "--throughput",
+        "-1",
+        "--record-size",
+        "100",
+    ];
     let produced = lines(tools, bootstrap, "kafka-producer-perf-test", &arguments)?;
-    ensure!(produced.iter().any(|line| line.starts_with("1000 records sent, ")), "{produced:?}");
+    ensure!(
+        produced
+            .iter()
+            .any(|line| line.starts_with("1000 records sent, ")),
+        "{produced:?}"
+    );
     let end = observer.watermarks(&topic, 0)?.1 + observer.watermarks(&topic, 1)?.1;
     ensure!(end == 1000, "the topic has {end} records");
-    let arguments = ["--topic", &topic, "--num-records", "1000", "--timeout", "30000", "--hide-header"];
+    let arguments = [
+        "--topic",
+        &topic,
+        "--num-records",
+        "1000",
+        "--timeout",
+        "30000",
+        "--hide-header",
+    ];
     let consumed = lines(tools, bootstrap, "kafka-consumer-perf-test", &arguments)?;
-    let line = consumed.iter().find(|line| line.split(", ").count() == 10).context("no result")?;
+    let line = consumed
+        .iter()
+        .find(|line| line.split(", ").count() == 10)
+        .context("no result")?;
     ensure!(line.split(", ").nth(4) == Some("1000"), "{consumed:?}");
-    let arguments = ["--topic", &topic, "--num-records", "20", "--producer-acks", "all", "--record-size", "20"];
+    let arguments = [
+        "--topic",
+        &topic,
+        "--num-records",
+        "20",
+        "--producer-acks",
+        "all",
+        "--record-size",
+        "20",
+    ];
     let latency = lines(tools, bootstrap, "kafka-e2e-latency", &arguments)?;
-    ensure!(latency.iter().any(|line| line.starts_with("Percentiles: ")), "{latency:?}");
+    ensure!(
+        latency.iter().any(|line| line.starts_with("Percentiles: ")),
+        "{latency:?}"
+    );
 
     // This tool does not exit on its own.
     let _permit = JvmPermits::acquire(1);
-    let arguments = ["--broker-list", bootstrap, "--topics-include", &topic, "--report-interval-ms", "500"];
+    let arguments = [
+        "--broker-list",
+        bootstrap,
+        "--topics-include",
+        &topic,
+        "--report-interval-ms",
+        "500",
+    ];
     let mut verification = tools.start("kafka-replica-verification", &arguments)?;
     let said = format!("max lag is 0 for partition {topic}-");
     let found = |lines: &[String]| lines.iter().any(|line| line.contains(&said)).then_some(());

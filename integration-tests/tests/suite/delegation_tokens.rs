@@ -18,7 +18,10 @@ const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule req
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 
 pub(crate) fn trials() -> Vec<Trial> {
-    vec![trial_with_brokers("delegation_tokens::tools_manage_a_token_and_log_in_with_it", || with_tools(run))]
+    vec![trial_with_brokers(
+        "delegation_tokens::tools_manage_a_token_and_log_in_with_it",
+        || with_tools(run),
+    )]
 }
 
 fn run(tools: &KafkaTools) -> Result<()> {
@@ -28,7 +31,10 @@ fn run(tools: &KafkaTools) -> Result<()> {
          sasl.mechanism.inter.broker.protocol=PLAIN\n\
          listener.name.clients.plain.sasl.jaas.config={PLAIN} username=alice password=a user_alice=a user_bob=b;\n"
     );
-    let nodes = builder.protocol("CLIENTS", "SASL_PLAINTEXT").settings(&settings).start()?;
+    let nodes = builder
+        .protocol("CLIENTS", "SASL_PLAINTEXT")
+        .settings(&settings)
+        .start()?;
     play(tools, &nodes).with_context(|| nodes.last_words())
 }
 
@@ -37,9 +43,15 @@ fn login(nodes: &Nodes, name: &str, mechanism: &str, module: &str) -> Result<Str
     let file = nodes.folder().join(name);
     fs::write(
         &file,
-        format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\nsasl.jaas.config={module};"),
+        format!(
+            "security.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\nsasl.jaas.config={module};"
+        ),
     )?;
-    Ok(format!("--bootstrap-server {} --command-config {}", nodes[2].address(), file.display()))
+    Ok(format!(
+        "--bootstrap-server {} --command-config {}",
+        nodes[2].address(),
+        file.display()
+    ))
 }
 
 fn words(line: &str) -> Vec<&str> {
@@ -55,16 +67,38 @@ fn ours(line: &str) -> Result<Finished> {
 fn expect(line: &str, succeeds: bool, expected: &str) -> Result<String> {
     let finished = ours(line)?;
     let text = finished.text();
-    ensure!(finished.status.success() == succeeds && text.contains(expected), "{line}: {text}");
+    ensure!(
+        finished.status.success() == succeeds && text.contains(expected),
+        "{line}: {text}"
+    );
     Ok(text)
 }
 
 fn play(tools: &KafkaTools, nodes: &Nodes) -> Result<()> {
-    let alice = login(nodes, "alice", "PLAIN", &format!("{PLAIN} username=alice password=a"))?;
-    let bob = login(nodes, "bob", "PLAIN", &format!("{PLAIN} username=bob password=b"))?;
+    let alice = login(
+        nodes,
+        "alice",
+        "PLAIN",
+        &format!("{PLAIN} username=alice password=a"),
+    )?;
+    let bob = login(
+        nodes,
+        "bob",
+        "PLAIN",
+        &format!("{PLAIN} username=bob password=b"),
+    )?;
     let create = "--create --max-life-time-period -1 --renewer-principal User:carol --renewer-principal User:dave";
-    let created = expect(&format!("{TOOL} {alice} {create}"), true, "Created delegation token")?;
-    let row = words(created.lines().find(|line| line.contains("User:alice")).context("no row")?);
+    let created = expect(
+        &format!("{TOOL} {alice} {create}"),
+        true,
+        "Created delegation token",
+    )?;
+    let row = words(
+        created
+            .lines()
+            .find(|line| line.contains("User:alice"))
+            .context("no row")?,
+    );
     let (id, hmac) = (row[0], row[1]);
 
     let describe = format!("{alice} --describe --owner-principal User:carol");
@@ -72,22 +106,58 @@ fn play(tools: &KafkaTools, nodes: &Nodes) -> Result<()> {
     let own = ours(&format!("{TOOL} {describe}"))?.output;
     // Java prints local times.
     let without_dates = |lines: &[String]| -> Vec<String> {
-        lines.iter().filter_map(|line| line.split(" 20").next().map(str::to_owned)).collect()
+        lines
+            .iter()
+            .filter_map(|line| line.split(" 20").next().map(str::to_owned))
+            .collect()
     };
-    ensure!(without_dates(&own) == without_dates(&of_kafka) && own.concat().contains(hmac), "{own:?}, {of_kafka:?}");
+    ensure!(
+        without_dates(&own) == without_dates(&of_kafka) && own.concat().contains(hmac),
+        "{own:?}, {of_kafka:?}"
+    );
     expect(&format!("{TOOL} {alice} --describe"), true, id)?;
 
     let module = format!("{SCRAM} username=\"{id}\" password=\"{hmac}\" tokenauth=true");
     let holder = login(nodes, "holder", "SCRAM-SHA-512", &module)?;
-    tools.succeed("kafka-topics", &words(&format!("{holder} --create --topic of-the-job")), "")?;
+    tools.succeed(
+        "kafka-topics",
+        &words(&format!("{holder} --create --topic of-the-job")),
+        "",
+    )?;
     expect(&format!("kafka-topics {holder} --list"), true, "of-the-job")?;
-    expect(&format!("{TOOL} {holder} {create}"), false, "UnsupportedByAuthenticationException")?;
+    expect(
+        &format!("{TOOL} {holder} {create}"),
+        false,
+        "UnsupportedByAuthenticationException",
+    )?;
 
     let renew = format!("--renew --renew-time-period -1 --hmac {hmac}");
-    expect(&format!("{TOOL} {bob} {renew}"), false, "DelegationTokenOwnerMismatchException")?;
-    expect(&format!("{TOOL} {alice} {renew}"), true, "Completed renew operation. New expiry date : 20")?;
-    expect(&format!("{TOOL} {alice} --expire --expiry-time-period -1 --hmac {hmac}"), true, "Completed expire")?;
-    expect(&format!("kafka-topics {holder} --list"), false, "invalid credentials")?;
-    ensure!(!nodes.iter().flat_map(|node| node.whole_log()).any(|line| line.contains(hmac)), "a password is logged");
+    expect(
+        &format!("{TOOL} {bob} {renew}"),
+        false,
+        "DelegationTokenOwnerMismatchException",
+    )?;
+    expect(
+        &format!("{TOOL} {alice} {renew}"),
+        true,
+        "Completed renew operation. New expiry date : 20",
+    )?;
+    expect(
+        &format!("{TOOL} {alice} --expire --expiry-time-period -1 --hmac {hmac}"),
+        true,
+        "Completed expire",
+    )?;
+    expect(
+        &format!("kafka-topics {holder} --list"),
+        false,
+        "invalid credentials",
+    )?;
+    ensure!(
+        !nodes
+            .iter()
+            .flat_map(|node| node.whole_log())
+            .any(|line| line.contains(hmac)),
+        "a password is logged"
+    );
     Ok(())
 }

@@ -22,13 +22,22 @@ type Test = fn(&Path) -> Result<()>;
 
 pub(crate) fn trials() -> Vec<Trial> {
     let tests: [(&str, Test); 7] = [
-        ("topics_are_ready_and_variables_are_ignored", topics_are_ready_and_variables_are_ignored),
+        (
+            "topics_are_ready_and_variables_are_ignored",
+            topics_are_ready_and_variables_are_ignored,
+        ),
         ("exit_status_is_passed_on", exit_status_is_passed_on),
-        ("records_survive_killed_and_frozen_nodes", records_survive_killed_and_frozen_nodes),
+        (
+            "records_survive_killed_and_frozen_nodes",
+            records_survive_killed_and_frozen_nodes,
+        ),
         ("nothing_outlives_a_kill", nothing_outlives_a_kill),
         ("named_folder_is_kept", named_folder_is_kept),
         ("mistakes_are_named", mistakes_are_named),
-        ("fallbacks_for_other_systems_serve_records", fallbacks_for_other_systems_serve_records),
+        (
+            "fallbacks_for_other_systems_serve_records",
+            fallbacks_for_other_systems_serve_records,
+        ),
     ];
     let trial = |(name, test): (&str, Test)| {
         trial_with_brokers(format!("dev::{name}"), move || {
@@ -41,12 +50,20 @@ pub(crate) fn trials() -> Vec<Trial> {
 /// A shell with the command line `line`, in which `$0` is the binary.
 fn shell(folder: &Path, line: &str) -> Result<Command> {
     let mut command = Command::new("sh");
-    command.args(["-c", line]).arg(binary()?).env("TMPDIR", folder).current_dir(folder);
+    command
+        .args(["-c", line])
+        .arg(binary()?)
+        .env("TMPDIR", folder)
+        .current_dir(folder);
     Ok(command)
 }
 
 fn run(folder: &Path, arguments: &str) -> Result<Finished> {
-    Running::start("dohle dev", shell(folder, &format!("exec \"$0\" dev {arguments}"))?)?.finish(PATIENCE)
+    Running::start(
+        "dohle dev",
+        shell(folder, &format!("exec \"$0\" dev {arguments}"))?,
+    )?
+    .finish(PATIENCE)
 }
 
 /// A cluster that is ready.
@@ -57,17 +74,25 @@ struct Dev {
 
 impl Dev {
     fn start(folder: &Path, arguments: &str) -> Result<Self> {
-        Self::start_with(shell(folder, &format!("exec \"$0\" dev --port 0 --json {arguments}"))?)
+        Self::start_with(shell(
+            folder,
+            &format!("exec \"$0\" dev --port 0 --json {arguments}"),
+        )?)
     }
 
     fn start_with(command: Command) -> Result<Self> {
         let process = Running::start("dohle dev", command)?;
         let line = process.wait_for("the addresses", PATIENCE, |lines| lines.first().cloned())?;
-        Ok(Self { addresses: serde_json::from_str(&line)?, process })
+        Ok(Self {
+            addresses: serde_json::from_str(&line)?,
+            process,
+        })
     }
 
     fn text(&self, name: &str) -> Result<&str> {
-        self.addresses[name].as_str().with_context(|| format!("no {name} in {}", self.addresses))
+        self.addresses[name]
+            .as_str()
+            .with_context(|| format!("no {name} in {}", self.addresses))
     }
 
     fn observer(&self) -> Result<Observer> {
@@ -75,7 +100,10 @@ impl Dev {
     }
 
     fn control(&self, action: &str, node: i32) -> Result<()> {
-        let finished = run(Path::new("/"), &format!("{action} {node} --control {}", self.text("control")?))?;
+        let finished = run(
+            Path::new("/"),
+            &format!("{action} {node} --control {}", self.text("control")?),
+        )?;
         ensure!(finished.status.success(), "{}", finished.text());
         Ok(())
     }
@@ -99,8 +127,16 @@ fn topics_are_ready_and_variables_are_ignored(folder: &Path) -> Result<()> {
     for (name, partitions) in [("orders", 3), ("users", 1)] {
         ensure!(topics.get(name) == Some(&partitions), "{topics:?}");
     }
-    for name in ["__consumer_offsets", "__transaction_state", "__share_group_state", "orders"] {
-        ensure!(observer.leaders(name)?.iter().all(|leader| *leader == 1), "{name} lacks a leader");
+    for name in [
+        "__consumer_offsets",
+        "__transaction_state",
+        "__share_group_state",
+        "orders",
+    ] {
+        ensure!(
+            observer.leaders(name)?.iter().all(|leader| *leader == 1),
+            "{name} lacks a leader"
+        );
     }
     ensure!(observer.topic_config("users", "cleanup.policy")? == "compact");
     ensure!(observer.topic_config("users", "retention.ms")? == "12345678");
@@ -109,54 +145,109 @@ fn topics_are_ready_and_variables_are_ignored(folder: &Path) -> Result<()> {
     observer.send_numbered("own", 0, "order", 1)?;
     let said = dev.stop()?.text();
     for name in ["orders", "own"] {
-        ensure!(said.contains(&format!("the topic {name} asks for 3 replicas and gets 1")), "{said}");
+        ensure!(
+            said.contains(&format!("the topic {name} asks for 3 replicas and gets 1")),
+            "{said}"
+        );
     }
     ensure!(is_empty(folder), "the temporary folder is left");
     Ok(())
 }
 
 fn exit_status_is_passed_on(folder: &Path) -> Result<()> {
-    let lists =
-        "-- sh -c '\"$0\" kafka-topics --bootstrap-server $KAFKA_BOOTSTRAP_SERVERS --list --exclude-internal' \"$0\"";
+    let lists = "-- sh -c '\"$0\" kafka-topics --bootstrap-server $KAFKA_BOOTSTRAP_SERVERS --list --exclude-internal' \"$0\"";
     let listed = run(folder, &format!("--topic orders {lists}"))?;
-    ensure!(listed.status.success() && listed.output == ["orders"], "{}", listed.text());
-    for (command, expected) in [("sh -c 'exit 42'", 42), ("sh -c 'kill -9 $$'", 137), ("./missing", 127)] {
+    ensure!(
+        listed.status.success() && listed.output == ["orders"],
+        "{}",
+        listed.text()
+    );
+    for (command, expected) in [
+        ("sh -c 'exit 42'", 42),
+        ("sh -c 'kill -9 $$'", 137),
+        ("./missing", 127),
+    ] {
         let finished = run(folder, &format!("-- {command}"))?;
-        ensure!(finished.status.code() == Some(expected), "{command}: {}\n{}", finished.status, finished.text());
+        ensure!(
+            finished.status.code() == Some(expected),
+            "{command}: {}\n{}",
+            finished.status,
+            finished.text()
+        );
     }
-    let dev = Dev::start(folder, "-- sh -c 'trap \"exit 3\" TERM; echo waiting; while :; do sleep 0.1; done'")?;
+    let dev = Dev::start(
+        folder,
+        "-- sh -c 'trap \"exit 3\" TERM; echo waiting; while :; do sleep 0.1; done'",
+    )?;
     dev.process.wait_for_line("waiting", PATIENCE)?;
     dev.process.terminate();
-    ensure!(dev.process.finish(PATIENCE)?.status.code() == Some(3), "the command has not received SIGTERM");
+    ensure!(
+        dev.process.finish(PATIENCE)?.status.code() == Some(3),
+        "the command has not received SIGTERM"
+    );
     ensure!(is_empty(folder), "a temporary folder is left");
     Ok(())
 }
 
 fn records_survive_killed_and_frozen_nodes(folder: &Path) -> Result<()> {
-    let dev = Dev::start(folder, "--nodes 3 --topic orders --override broker.session.timeout.ms=4000")?;
+    let dev = Dev::start(
+        folder,
+        "--nodes 3 --topic orders --override broker.session.timeout.ms=4000",
+    )?;
     let observer = dev.observer()?;
     observer.send_numbered("orders", 0, "before", 1)?;
     for action in ["kill", "freeze"] {
         let leader = observer.leaders("orders")?[0];
         dev.control(action, leader)?;
-        let others = dev.addresses["nodes"].as_array().context("no nodes")?.iter().filter(|node| node["id"] != leader);
-        let witness = Observer::new(&others.filter_map(|node| node["address"].as_str()).collect::<Vec<_>>().join(","))?;
+        let others = dev.addresses["nodes"]
+            .as_array()
+            .context("no nodes")?
+            .iter()
+            .filter(|node| node["id"] != leader);
+        let witness = Observer::new(
+            &others
+                .filter_map(|node| node["address"].as_str())
+                .collect::<Vec<_>>()
+                .join(","),
+        )?;
         wait_for("another leader", PATIENCE, || {
-            witness.leaders("orders").ok().filter(|it| ![leader, -1].contains(&it[0]))
+            witness
+                .leaders("orders")
+                .ok()
+                .filter(|it| ![leader, -1].contains(&it[0]))
         })?;
         witness.send_numbered("orders", 0, action, 1)?;
         dev.control("start", leader)?;
     }
-    ensure!(observer.records("orders")?.len() == 3, "three records were acknowledged");
+    ensure!(
+        observer.records("orders")?.len() == 3,
+        "three records were acknowledged"
+    );
     for action in ["kill", "start"] {
         (1..=3).try_for_each(|node| dev.control(action, node))?;
     }
-    let address = dev.addresses["bootstrap_servers"].as_str().context("no address")?;
+    let address = dev.addresses["bootstrap_servers"]
+        .as_str()
+        .context("no address")?;
     let mut describe = Command::new(binary()?);
-    describe.args(["kafka-topics", "--describe", "--under-replicated-partitions", "--bootstrap-server", address]);
-    let short = Running::start("kafka-topics", describe)?.succeed(PATIENCE)?.output;
-    ensure!(short.is_empty(), "the last start has returned too early: {short:?}");
-    ensure!(dev.control("kill", 4).is_err_and(|error| error.to_string().contains("there is no node 4")));
+    describe.args([
+        "kafka-topics",
+        "--describe",
+        "--under-replicated-partitions",
+        "--bootstrap-server",
+        address,
+    ]);
+    let short = Running::start("kafka-topics", describe)?
+        .succeed(PATIENCE)?
+        .output;
+    ensure!(
+        short.is_empty(),
+        "the last start has returned too early: {short:?}"
+    );
+    ensure!(
+        dev.control("kill", 4)
+            .is_err_and(|error| error.to_string().contains("there is no node 4"))
+    );
     dev.stop().map(drop)
 }
 
@@ -174,10 +265,18 @@ fn nothing_outlives_a_kill(folder: &Path) -> Result<()> {
         dev.process.signal(Signal::KILL);
         for node in dev.addresses["nodes"].as_array().context("no nodes")? {
             // A process that nobody has waited for has no command line any more.
-            let has_ended = || fs::read(format!("/proc/{}/cmdline", node["pid"])).unwrap_or_default().is_empty();
-            wait_for(&format!("the end of {node}"), PATIENCE, || has_ended().then_some(()))?;
+            let has_ended = || {
+                fs::read(format!("/proc/{}/cmdline", node["pid"]))
+                    .unwrap_or_default()
+                    .is_empty()
+            };
+            wait_for(&format!("the end of {node}"), PATIENCE, || {
+                has_ended().then_some(())
+            })?;
         }
-        wait_for("the removal of the folder", PATIENCE, || is_empty(folder).then_some(()))?;
+        wait_for("the removal of the folder", PATIENCE, || {
+            is_empty(folder).then_some(())
+        })?;
     }
     Ok(())
 }
@@ -186,17 +285,36 @@ fn named_folder_is_kept(folder: &Path) -> Result<()> {
     fs::write(folder.join("notes"), "mine")?;
     let dev = Dev::start(folder, "--data . --nodes 3 --topic orders")?;
     dev.observer()?.send_numbered("orders", 0, "order", 2)?;
-    ensure!(run(folder, "--data . -- true")?.text().contains("another dohle dev uses"));
+    ensure!(
+        run(folder, "--data . -- true")?
+            .text()
+            .contains("another dohle dev uses")
+    );
     dev.stop()?;
-    ensure!(run(folder, "--data . --nodes 1 -- true")?.text().contains("was made with --nodes 3"));
+    ensure!(
+        run(folder, "--data . --nodes 1 -- true")?
+            .text()
+            .contains("was made with --nodes 3")
+    );
     // All ports are different now.
     let dev = Dev::start(folder, "--data . --topic orders")?;
-    ensure!(dev.observer()?.records("orders")?.len() == 2, "two records were acknowledged");
+    ensure!(
+        dev.observer()?.records("orders")?.len() == 2,
+        "two records were acknowledged"
+    );
     dev.stop()?;
     fs::remove_dir_all(folder.join("node-2"))?;
-    ensure!(run(folder, "--data . -- true")?.text().contains("node-2 is missing"));
+    ensure!(
+        run(folder, "--data . -- true")?
+            .text()
+            .contains("node-2 is missing")
+    );
     fs::create_dir(folder.join("node-2"))?;
-    ensure!(run(folder, "--data . -- true")?.text().contains("node-2 is missing, or has lost its files"));
+    ensure!(
+        run(folder, "--data . -- true")?
+            .text()
+            .contains("node-2 is missing, or has lost its files")
+    );
     ensure!(fs::read(folder.join("notes"))? == b"mine");
     Ok(())
 }
@@ -204,17 +322,27 @@ fn named_folder_is_kept(folder: &Path) -> Result<()> {
 fn mistakes_are_named(folder: &Path) -> Result<()> {
     let busy = TcpListener::bind("127.0.0.1:0")?;
     for (arguments, expected) in [
-        (&*format!("--port {}", busy.local_addr()?.port()), "is in use"),
+        (
+            &*format!("--port {}", busy.local_addr()?.port()),
+            "is in use",
+        ),
         ("--topic 'a b'", "--topic a b: "),
         ("--topic a:retention=1", "retention"),
         ("--override num.partitions=many", "num.partitions"),
         ("--override log.dirs=/", "see --data"),
-        ("--override authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users"),
+        (
+            "--override authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "super.users",
+        ),
         ("true", "put '--' before a command"),
     ] {
         let finished = run(folder, &format!("{arguments} -- echo started"))?;
         let is_refused = finished.status.code() == Some(1) && finished.output.is_empty();
-        ensure!(is_refused && finished.text().contains(expected), "{arguments}: {}", finished.text());
+        ensure!(
+            is_refused && finished.text().contains(expected),
+            "{arguments}: {}",
+            finished.text()
+        );
     }
     ensure!(is_empty(folder), "a temporary folder is left");
     Ok(())
@@ -222,13 +350,19 @@ fn mistakes_are_named(folder: &Path) -> Result<()> {
 
 /// `make test-portable` runs the whole short suite in this way.
 fn fallbacks_for_other_systems_serve_records(folder: &Path) -> Result<()> {
-    let dev =
-        Dev::start_with(shell(folder, "DOHLE_PORTABLE=1 exec \"$0\" dev --port 0 --json --nodes 2 --topic orders")?)?;
+    let dev = Dev::start_with(shell(
+        folder,
+        "DOHLE_PORTABLE=1 exec \"$0\" dev --port 0 --json --nodes 2 --topic orders",
+    )?)?;
     let observer = dev.observer()?;
     // Linux would send so many from the file.
     observer.send_numbered("orders", 0, &"x".repeat(10_000), 100)?;
     ensure!(observer.records("orders")?.len() == 100);
     dev.control("freeze", 2)?;
     dev.process.signal(Signal::KILL);
-    wait_for("the removal of the folder, after all nodes", PATIENCE, || is_empty(folder).then_some(()))
+    wait_for(
+        "the removal of the folder, after all nodes",
+        PATIENCE,
+        || is_empty(folder).then_some(()),
+    )
 }

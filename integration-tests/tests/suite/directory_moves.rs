@@ -19,17 +19,35 @@ use crate::stage::{Suite, trial_with_brokers, with_tools};
 
 pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
     let suite = Arc::clone(suite);
-    vec![trial_with_brokers("directory_moves::replicas_move_under_load_and_through_a_kill", move || {
-        let Some(family) = suite.families.iter().find(|family| family.name() == "librdkafka") else {
-            return Ok(Completion::ignored_with("librdkafka is not selected"));
-        };
-        let _permits = family.permits(2);
-        with_tools(|tools| {
-            let mut moving = Moving::start(tools)?;
-            let played = play(&mut moving, family, keeps_order(family)?, 2, Protocol::Classic);
-            played.with_context(|| format!("the broker's log ends with:\n{}", moving.broker.last_words()))
-        })
-    })]
+    vec![trial_with_brokers(
+        "directory_moves::replicas_move_under_load_and_through_a_kill",
+        move || {
+            let Some(family) = suite
+                .families
+                .iter()
+                .find(|family| family.name() == "librdkafka")
+            else {
+                return Ok(Completion::ignored_with("librdkafka is not selected"));
+            };
+            let _permits = family.permits(2);
+            with_tools(|tools| {
+                let mut moving = Moving::start(tools)?;
+                let played = play(
+                    &mut moving,
+                    family,
+                    keeps_order(family)?,
+                    2,
+                    Protocol::Classic,
+                );
+                played.with_context(|| {
+                    format!(
+                        "the broker's log ends with:\n{}",
+                        moving.broker.last_words()
+                    )
+                })
+            })
+        },
+    )]
 }
 
 /// A partition that the clients of the test write and read.
@@ -48,16 +66,26 @@ impl<'a> Moving<'a> {
         let folder = TempDir::with_prefix("dohle-test-")?;
         let directories = ["one", "two"].map(|name| folder.path().join(name).display().to_string());
         let log_dirs = format!("log.dirs={}", directories.join(","));
-        let quick = ["group.initial.rebalance.delay.ms=0", "group.min.session.timeout.ms=1000"];
+        let quick = [
+            "group.initial.rebalance.delay.ms=0",
+            "group.min.session.timeout.ms=1000",
+        ];
         let broker = Broker::start(BrokerOptions::with(&[&log_dirs, quick[0], quick[1]]))?;
-        Ok(Self { tools, broker, folder })
+        Ok(Self {
+            tools,
+            broker,
+            folder,
+        })
     }
 
     /// The directory that holds the partition, and the other one.
     fn directories(&self) -> Result<[PathBuf; 2]> {
         let [one, two] = ["one", "two"].map(|name| self.folder.path().join(name));
         let is_in = |directory: &PathBuf| directory.join(PARTITION).is_dir();
-        ensure!(is_in(&one) != is_in(&two), "the partition is in both directories, or in none");
+        ensure!(
+            is_in(&one) != is_in(&two),
+            "the partition is in both directories, or in none"
+        );
         Ok(if is_in(&one) { [one, two] } else { [two, one] })
     }
 
@@ -71,23 +99,43 @@ impl<'a> Moving<'a> {
     fn execute(&self, more: &[&str]) -> Result<(String, PathBuf)> {
         let [_, target] = self.directories()?;
         let (topic, _) = PARTITION.rsplit_once('-').context("a topic and an index")?;
-        let moves = json!([{"topic": topic, "partition": 0, "replicas": [1], "log_dirs": [target]}]);
+        let moves =
+            json!([{"topic": topic, "partition": 0, "replicas": [1], "log_dirs": [target]}]);
         let file = self.folder.path().join("moves.json");
-        fs::write(&file, json!({"version": 1, "partitions": moves}).to_string())?;
+        fs::write(
+            &file,
+            json!({"version": 1, "partitions": moves}).to_string(),
+        )?;
         let file = file.display().to_string();
-        let executed = self.run(TOOL, &[&["--reassignment-json-file", &file, "--execute"][..], more].concat())?;
-        let started = format!("Successfully started moving log directory to {}", target.display());
+        let executed = self.run(
+            TOOL,
+            &[&["--reassignment-json-file", &file, "--execute"][..], more].concat(),
+        )?;
+        let started = format!(
+            "Successfully started moving log directory to {}",
+            target.display()
+        );
         ensure!(executed.contains(&started), "{executed}");
         Ok((file, target))
     }
 
     fn verify(&self, file: &str) -> Result<String> {
-        self.run(TOOL, &["--reassignment-json-file", file, "--verify", "--preserve-throttles"])
+        self.run(
+            TOOL,
+            &[
+                "--reassignment-json-file",
+                file,
+                "--verify",
+                "--preserve-throttles",
+            ],
+        )
     }
 
     fn wait_until_moved(&self, target: &PathBuf) -> Result<()> {
         wait_for("the partition to arrive", PATIENCE, || {
-            self.directories().is_ok_and(|[current, _]| current == *target).then_some(())
+            self.directories()
+                .is_ok_and(|[current, _]| current == *target)
+                .then_some(())
         })
     }
 
@@ -97,14 +145,32 @@ impl<'a> Moving<'a> {
         let verified = self.verify(&file)?;
         let continues = format!("Reassignment of replica {PARTITION}-1 is still in progress.");
         ensure!(verified.contains(&continues), "{verified}");
-        let described = self.run("kafka-log-dirs", &["--describe", "--topic-list", "idempotent"])?;
-        let described = described.lines().find(|line| line.starts_with('{')).context("no JSON")?;
+        let described = self.run(
+            "kafka-log-dirs",
+            &["--describe", "--topic-list", "idempotent"],
+        )?;
+        let described = described
+            .lines()
+            .find(|line| line.starts_with('{'))
+            .context("no JSON")?;
         let described: Value = serde_json::from_str(described)?;
-        let directories = described["brokers"][0]["logDirs"].as_array().context("no directories")?;
-        let in_target = directories.iter().find(|directory| directory["logDir"] == json!(target));
-        let replicas = in_target.and_then(|directory| directory["partitions"].as_array()).context("no target")?;
-        let future = replicas.iter().find(|replica| replica["isFuture"] == true).context("no future replica")?;
-        ensure!(future["partition"] == PARTITION && future["offsetLag"].as_i64() > Some(0), "{described}");
+        let directories = described["brokers"][0]["logDirs"]
+            .as_array()
+            .context("no directories")?;
+        let in_target = directories
+            .iter()
+            .find(|directory| directory["logDir"] == json!(target));
+        let replicas = in_target
+            .and_then(|directory| directory["partitions"].as_array())
+            .context("no target")?;
+        let future = replicas
+            .iter()
+            .find(|replica| replica["isFuture"] == true)
+            .context("no future replica")?;
+        ensure!(
+            future["partition"] == PARTITION && future["offsetLag"].as_i64() > Some(0),
+            "{described}"
+        );
         self.broker.kill();
         self.broker.start_again()?;
         self.run(

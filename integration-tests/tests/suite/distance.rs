@@ -14,11 +14,14 @@ use crate::stage::{same, trial_with_brokers};
 const ROUND_TRIP: Duration = Duration::from_millis(150);
 
 pub(crate) fn trials() -> Vec<Trial> {
-    vec![trial_with_brokers("distance::secured_cluster_elects_a_controller_and_serves_a_write", || {
-        let nodes = secure(combined(3)?, &[])?.distance(ROUND_TRIP).start()?;
-        write_to_all_replicas(&nodes).with_context(|| nodes.last_words())?;
-        Ok(Completion::Completed)
-    })]
+    vec![trial_with_brokers(
+        "distance::secured_cluster_elects_a_controller_and_serves_a_write",
+        || {
+            let nodes = secure(combined(3)?, &[])?.distance(ROUND_TRIP).start()?;
+            write_to_all_replicas(&nodes).with_context(|| nodes.last_words())?;
+            Ok(Completion::Completed)
+        },
+    )]
 }
 
 /// The ACLs and the topic need an active controller, and the records need both followers.

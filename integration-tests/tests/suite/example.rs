@@ -15,8 +15,14 @@ use crate::stage::{Suite, trial_with_brokers};
 static PORT_9092: Mutex<()> = Mutex::new(());
 
 pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
-    let families = suite.families.iter().filter(|family| family.has_example()).cloned();
-    let trial = |family: Family| trial_with_brokers(format!("{}::example", family.name()), move || run(&family));
+    let families = suite
+        .families
+        .iter()
+        .filter(|family| family.has_example())
+        .cloned();
+    let trial = |family: Family| {
+        trial_with_brokers(format!("{}::example", family.name()), move || run(&family))
+    };
     families.map(trial).collect()
 }
 
@@ -26,10 +32,17 @@ fn run(family: &Family) -> Result<Completion> {
     }
     let _port = PORT_9092.lock().unwrap_or_else(PoisonError::into_inner);
     let _permit = family.permits(1);
-    let broker = Broker::start(BrokerOptions { without_options: true, ..BrokerOptions::default() })?;
-    let example = family.start_example()?.context("the family has the example")?;
+    let broker = Broker::start(BrokerOptions {
+        without_options: true,
+        ..BrokerOptions::default()
+    })?;
+    let example = family
+        .start_example()?
+        .context("the family has the example")?;
     let said = "Received: Hello, Kafka!";
-    let outcome = example.wait_for(said, PATIENCE, |lines| lines.iter().any(|line| line == said).then_some(()));
+    let outcome = example.wait_for(said, PATIENCE, |lines| {
+        lines.iter().any(|line| line == said).then_some(())
+    });
     outcome.with_context(|| format!("the broker's log ends with:\n{}", broker.last_words()))?;
     Ok(Completion::Completed)
 }

@@ -19,15 +19,26 @@ const FAMILIES: [&str; 2] = ["librdkafka", "java-4.4.0"];
 type Test = fn(&Family, Option<Login>) -> Result<()>;
 
 const TESTS: [(&str, Test); 3] = [
-    ("failover", |family, login| produce_through_failovers(family, login, Protocol::Classic)),
-    ("failover-consumer-protocol", |family, login| produce_through_failovers(family, login, Protocol::Consumer)),
-    ("transactions::three-brokers", transactions_through_failovers),
+    ("failover", |family, login| {
+        produce_through_failovers(family, login, Protocol::Classic)
+    }),
+    ("failover-consumer-protocol", |family, login| {
+        produce_through_failovers(family, login, Protocol::Consumer)
+    }),
+    (
+        "transactions::three-brokers",
+        transactions_through_failovers,
+    ),
 ];
 
 /// The tests through secured listeners are ignored unless requested.
 pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
     let mut trials = Vec::new();
-    for family in suite.families.iter().filter(|family| FAMILIES.contains(&family.name())) {
+    for family in suite
+        .families
+        .iter()
+        .filter(|family| FAMILIES.contains(&family.name()))
+    {
         for (name, test) in TESTS {
             let name = format!("{}::{name}", family.name());
             let with = |login| {
@@ -38,7 +49,8 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
                 }
             };
             trials.extend(LOGINS.map(|(login, suffix)| {
-                trial_with_brokers(format!("{name}::{suffix}"), with(Some(login))).with_ignored_flag(true)
+                trial_with_brokers(format!("{name}::{suffix}"), with(Some(login)))
+                    .with_ignored_flag(true)
             }));
             trials.push(trial_with_brokers(name, with(None)));
         }

@@ -13,10 +13,17 @@ const RENAMED: (&str, &str) = ("java-4.3.1", "java-4.4.0");
 
 /// Lets the filters of a run select a family by its earlier name.
 pub(crate) fn rename_former(arguments: &mut Arguments) {
-    arguments.filter.iter_mut().chain(&mut arguments.skip).for_each(|filter| *filter = with_current_names(filter));
+    arguments
+        .filter
+        .iter_mut()
+        .chain(&mut arguments.skip)
+        .for_each(|filter| *filter = with_current_names(filter));
 }
 
-#[expect(clippy::print_stderr, reason = "a run must say that it tests another version")]
+#[expect(
+    clippy::print_stderr,
+    reason = "a run must say that it tests another version"
+)]
 fn with_current_names(text: &str) -> String {
     let (former, current) = RENAMED;
     if text.contains(former) {
@@ -31,23 +38,55 @@ fn with_current_names(text: &str) -> String {
 /// # Errors
 /// The variable names an unknown family.
 #[expect(clippy::print_stderr, reason = "a run must say what it leaves out")]
-pub(crate) fn apply(trials: Vec<Trial>, families: &[Family], arguments: &Arguments) -> Result<Vec<Trial>> {
-    let default = if everything_is_required() || arguments.filter.is_some() { ALL } else { DEFAULT_FAMILIES };
-    let asked = std::env::var("DOHLE_FAMILIES").ok().filter(|names| !names.trim().is_empty());
+pub(crate) fn apply(
+    trials: Vec<Trial>,
+    families: &[Family],
+    arguments: &Arguments,
+) -> Result<Vec<Trial>> {
+    let default = if everything_is_required() || arguments.filter.is_some() {
+        ALL
+    } else {
+        DEFAULT_FAMILIES
+    };
+    let asked = std::env::var("DOHLE_FAMILIES")
+        .ok()
+        .filter(|names| !names.trim().is_empty());
     let asked = asked.as_deref().map(with_current_names);
-    let selected: Vec<&str> = asked.as_deref().unwrap_or(default).split(',').map(str::trim).collect();
+    let selected: Vec<&str> = asked
+        .as_deref()
+        .unwrap_or(default)
+        .split(',')
+        .map(str::trim)
+        .collect();
     let known: Vec<&str> = families.iter().map(Family::name).collect();
     for name in &selected {
-        ensure!(*name == ALL || known.contains(name), "unknown family {name:?}: use {ALL}, or {}", known.join(", "));
+        ensure!(
+            *name == ALL || known.contains(name),
+            "unknown family {name:?}: use {ALL}, or {}",
+            known.join(", ")
+        );
     }
-    let left_out: Vec<&str> = known.into_iter().filter(|name| !selected.contains(name)).collect();
+    let left_out: Vec<&str> = known
+        .into_iter()
+        .filter(|name| !selected.contains(name))
+        .collect();
     if selected.contains(&ALL) || left_out.is_empty() {
         return Ok(trials);
     }
-    eprintln!("Ignoring the tests of {}. `make test FAMILIES=all` runs them.", left_out.join(", "));
+    eprintln!(
+        "Ignoring the tests of {}. `make test FAMILIES=all` runs them.",
+        left_out.join(", ")
+    );
     let mark = |trial: Trial| {
-        let is_left_out = trial.name().split("::").any(|part| left_out.contains(&part));
-        if is_left_out { trial.with_ignored_flag(true) } else { trial }
+        let is_left_out = trial
+            .name()
+            .split("::")
+            .any(|part| left_out.contains(&part));
+        if is_left_out {
+            trial.with_ignored_flag(true)
+        } else {
+            trial
+        }
     };
     Ok(trials.into_iter().map(mark).collect())
 }

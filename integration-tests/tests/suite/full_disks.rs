@@ -27,23 +27,35 @@ const TOPIC: &str = "filling";
 
 pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
     let suite = Arc::clone(suite);
-    let continues = trial_with_brokers("full_disks::producers_continue_once_there_is_room", move || {
-        if std::env::var_os("DOHLE_PORTABLE").is_some_and(|value| value == "1") {
-            return Ok(Completion::ignored_with("SKIPPED: only Linux allocates the spare space for a start"));
-        }
-        let family = suite.families.iter().find(|family| family.name() == "librdkafka").context("no librdkafka")?;
-        with_disk(SIZE, |disk| produce_through_a_full_disk(disk, family))
-    });
-    let crowded = trial_with_brokers("full_disks::dev_takes_records_on_a_crowded_disk_or_says_why_not", || {
-        with_disk(CROWDED_SIZE, start_dev_on_a_crowded_disk)
-    });
+    let continues = trial_with_brokers(
+        "full_disks::producers_continue_once_there_is_room",
+        move || {
+            if std::env::var_os("DOHLE_PORTABLE").is_some_and(|value| value == "1") {
+                return Ok(Completion::ignored_with(
+                    "SKIPPED: only Linux allocates the spare space for a start",
+                ));
+            }
+            let family = suite
+                .families
+                .iter()
+                .find(|family| family.name() == "librdkafka")
+                .context("no librdkafka")?;
+            with_disk(SIZE, |disk| produce_through_a_full_disk(disk, family))
+        },
+    );
+    let crowded = trial_with_brokers(
+        "full_disks::dev_takes_records_on_a_crowded_disk_or_says_why_not",
+        || with_disk(CROWDED_SIZE, start_dev_on_a_crowded_disk),
+    );
     vec![continues, crowded]
 }
 
 fn with_disk(size: &str, test: impl FnOnce(&SmallDisk) -> Result<()>) -> Result<Completion> {
     let folder = TempDir::with_prefix("dohle-disk-")?;
     let Ok(disk) = SmallDisk::mount(folder.path(), size) else {
-        return Ok(Completion::ignored_with("SKIPPED, missing: the permission to mount a small disk"));
+        return Ok(Completion::ignored_with(
+            "SKIPPED, missing: the permission to mount a small disk",
+        ));
     };
     test(&disk).map(|()| Completion::Completed)
 }
@@ -58,15 +70,27 @@ impl SmallDisk {
     fn mount(folder: &Path, size: &str) -> Result<Self> {
         let script = format!("mount -t tmpfs -o size={size} none \"$PWD\" && echo mounted && cat");
         let mut command = Command::new("unshare");
-        command.args(["--mount", "sh", "-c", &script]).current_dir(folder);
+        command
+            .args(["--mount", "sh", "-c", &script])
+            .current_dir(folder);
         let holder = Running::start("small disk", command)?;
         holder.wait_for_line("mounted", PATIENCE)?;
-        Ok(Self { holder, folder: folder.to_owned() })
+        Ok(Self {
+            holder,
+            folder: folder.to_owned(),
+        })
     }
 
     fn start_broker(&self) -> Result<Nodes> {
         let builder = single()?.each(|node| {
-            node.wrapper = ["nsenter", "--mount", "--target", &self.holder.id().to_string()].map(Into::into).into();
+            node.wrapper = [
+                "nsenter",
+                "--mount",
+                "--target",
+                &self.holder.id().to_string(),
+            ]
+            .map(Into::into)
+            .into();
             node.log_directories = vec![self.folder.join("data")];
         });
         builder.start()
@@ -74,8 +98,15 @@ impl SmallDisk {
 
     /// The path of a file on the disk for this process, which does not see the mount.
     fn path(&self, name: &str) -> PathBuf {
-        let inside = self.folder.strip_prefix("/").unwrap_or(&self.folder).join(name);
-        Path::new("/proc").join(self.holder.id().to_string()).join("root").join(inside)
+        let inside = self
+            .folder
+            .strip_prefix("/")
+            .unwrap_or(&self.folder)
+            .join(name);
+        Path::new("/proc")
+            .join(self.holder.id().to_string())
+            .join("root")
+            .join(inside)
     }
 
     fn free_bytes(&self) -> Result<u64> {
@@ -114,7 +145,10 @@ fn produce_through_a_full_disk(disk: &SmallDisk, family: &Family) -> Result<()> 
     disk.fill("others", 4_000_000)?;
     nodes[1].wait_for_log(&["the disk is almost full"])?;
     let end = |observer: &Observer| {
-        Ok::<_, anyhow::Error>((observer.watermarks(TOPIC, 0)?.1, observer.watermarks(TOPIC, 1)?.1))
+        Ok::<_, anyhow::Error>((
+            observer.watermarks(TOPIC, 0)?.1,
+            observer.watermarks(TOPIC, 1)?.1,
+        ))
     };
     let refused = end(&observer)?;
     observer.commit("readers", TOPIC, &[(0, 7, "")])?;
@@ -126,7 +160,13 @@ fn produce_through_a_full_disk(disk: &SmallDisk, family: &Family) -> Result<()> 
     nodes[1].kill();
     nodes.start(1)?;
     ensure!(end(&observer)? == refused, "records were accepted or lost");
-    ensure!(observer.committed("readers", TOPIC)?.get(&0).is_some_and(|(offset, _)| *offset == 7), "an offset is lost");
+    ensure!(
+        observer
+            .committed("readers", TOPIC)?
+            .get(&0)
+            .is_some_and(|(offset, _)| *offset == 7),
+        "an offset is lost"
+    );
     observer.delete_topic("more")?;
 
     let so_far = producer.count_lines("acked\t");
@@ -136,11 +176,27 @@ fn produce_through_a_full_disk(disk: &SmallDisk, family: &Family) -> Result<()> 
     producer.wait_for_lines("acked\t", so_far + 1000, PATIENCE)?;
     let mut records = acked(&Event::parse_all(&producer.succeed(PATIENCE)?.output)?);
     records.sort_by_key(|record| record.partition);
-    same("records acknowledged and records in the topic", &records, &observer.records(TOPIC)?)?;
-    wait_for("the log of the broker to show that producers continue", PATIENCE, || {
-        nodes[1].log().iter().any(|line| line.contains("producers may continue")).then_some(())
-    })?;
-    if nodes[1].log().iter().any(|line| line.contains("log directory failed")) {
+    same(
+        "records acknowledged and records in the topic",
+        &records,
+        &observer.records(TOPIC)?,
+    )?;
+    wait_for(
+        "the log of the broker to show that producers continue",
+        PATIENCE,
+        || {
+            nodes[1]
+                .log()
+                .iter()
+                .any(|line| line.contains("producers may continue"))
+                .then_some(())
+        },
+    )?;
+    if nodes[1]
+        .log()
+        .iter()
+        .any(|line| line.contains("log directory failed"))
+    {
         bail!("a log directory went offline\n{}", nodes.last_words());
     }
     Ok(())
@@ -151,18 +207,33 @@ fn start_dev_on_a_crowded_disk(disk: &SmallDisk) -> Result<()> {
         "$0" kafka-get-offsets --bootstrap-server "$KAFKA_BOOTSTRAP_SERVERS" --topic parcels"#;
     let run = || {
         let mut command = Command::new("nsenter");
-        command.args(["--mount", "--target", &disk.holder.id().to_string()]).env("TMPDIR", &disk.folder);
-        command.arg(binary()?).args(["dev", "--topic=parcels", "--", "sh", "-c", ROUND_TRIP]).arg(binary()?);
+        command
+            .args(["--mount", "--target", &disk.holder.id().to_string()])
+            .env("TMPDIR", &disk.folder);
+        command
+            .arg(binary()?)
+            .args(["dev", "--topic=parcels", "--", "sh", "-c", ROUND_TRIP])
+            .arg(binary()?);
         Running::start("dohle dev", command)?.finish(PATIENCE)
     };
 
     disk.fill("others", 100_000_000)?;
     let finished = run()?;
-    ensure!(finished.output == ["parcels:0:1"], "the record has not arrived: {}", finished.text());
+    ensure!(
+        finished.output == ["parcels:0:1"],
+        "the record has not arrived: {}",
+        finished.text()
+    );
 
     disk.fill("more", 40_000_000)?;
     let finished = run()?;
-    let names_disk = finished.text().contains(&format!("the disk of {}", disk.folder.display()));
-    ensure!(finished.status.code() == Some(1) && names_disk, "the start is not refused: {}", finished.text());
+    let names_disk = finished
+        .text()
+        .contains(&format!("the disk of {}", disk.folder.display()));
+    ensure!(
+        finished.status.code() == Some(1) && names_disk,
+        "the start is not refused: {}",
+        finished.text()
+    );
     Ok(())
 }

@@ -20,14 +20,29 @@ pub(crate) fn cooperative(scene: &Scene<'_>, protocol: Protocol) -> Result<()> {
     let _permits = scene.family.permits(2);
     let assignor = (protocol == Protocol::Classic).then_some(("assignor", "cooperative-sticky"));
     let first = protocol.member(scene, SESSION_MS, assignor)?;
-    wait_for_assignment(&first, "all partitions for the only member", |partitions| partitions.len() == 4)?;
+    wait_for_assignment(&first, "all partitions for the only member", |partitions| {
+        partitions.len() == 4
+    })?;
     let second = protocol.member(scene, SESSION_MS, assignor)?;
-    let of_second = wait_for_assignment(&second, "half of the partitions", |partitions| partitions.len() == 2)?;
-    let of_first = wait_for_assignment(&first, "half of the partitions", |partitions| partitions.len() == 2)?;
-    ensure!(of_first.iter().all(|partition| !of_second.contains(partition)), "{of_first:?} and {of_second:?}");
+    let of_second = wait_for_assignment(&second, "half of the partitions", |partitions| {
+        partitions.len() == 2
+    })?;
+    let of_first = wait_for_assignment(&first, "half of the partitions", |partitions| {
+        partitions.len() == 2
+    })?;
+    ensure!(
+        of_first
+            .iter()
+            .all(|partition| !of_second.contains(partition)),
+        "{of_first:?} and {of_second:?}"
+    );
     let had_none = |line: &String| line == "assigned\t";
     ensure!(
-        !first.output().iter().skip_while(|line| had_none(line)).any(had_none),
+        !first
+            .output()
+            .iter()
+            .skip_while(|line| had_none(line))
+            .any(had_none),
         "the first member gave up everything"
     );
     sent.extend(send(scene, "shared")?);
@@ -36,7 +51,11 @@ pub(crate) fn cooperative(scene: &Scene<'_>, protocol: Protocol) -> Result<()> {
     // A member that leaves notifies the coordinator, so the rebalance need not wait for a session timeout.
     let mut left = first;
     left.close_input();
-    wait_for_assignment(&second, "all partitions after the other member left", |partitions| partitions.len() == 4)?;
+    wait_for_assignment(
+        &second,
+        "all partitions after the other member left",
+        |partitions| partitions.len() == 4,
+    )?;
     sent.extend(send(scene, "after")?);
     wait_until_received(&sent, &[&left, &second])?;
     left.succeed(PATIENCE)?;
@@ -49,9 +68,13 @@ pub(crate) fn static_member(scene: &Scene<'_>, protocol: Protocol) -> Result<()>
     let _permits = scene.family.permits(2);
     let start = |instance: &str| protocol.member(scene, SESSION_MS, Some(("instance", instance)));
     let stays = start("stays")?;
-    wait_for_assignment(&stays, "all partitions for the only member", |partitions| partitions.len() == 4)?;
+    wait_for_assignment(&stays, "all partitions for the only member", |partitions| {
+        partitions.len() == 4
+    })?;
     let mut comes_back = start("comes-back")?;
-    let had = wait_for_assignment(&comes_back, "half of the partitions", |partitions| partitions.len() == 2)?;
+    let had = wait_for_assignment(&comes_back, "half of the partitions", |partitions| {
+        partitions.len() == 2
+    })?;
     wait_for_assignment(&stays, "the other half", |partitions| partitions.len() == 2)?;
     let assignments = stays.count_lines("assigned\t");
     let mut sent: BTreeSet<Record> = send(scene, "before")?;
@@ -66,7 +89,9 @@ pub(crate) fn static_member(scene: &Scene<'_>, protocol: Protocol) -> Result<()>
         }
     }
     let back = start("comes-back")?;
-    wait_for_assignment(&back, "the partitions it had", |partitions| partitions == had)?;
+    wait_for_assignment(&back, "the partitions it had", |partitions| {
+        partitions == had
+    })?;
     sent.extend(send(scene, "after")?);
     wait_until_received(&sent, &[&stays, &comes_back, &back])?;
     ensure!(
@@ -86,7 +111,9 @@ pub(crate) fn migration(scene: &Scene<'_>) -> Result<()> {
     wait_until_received(&send(scene, "before")?, &[&classic])?;
 
     let modern = Protocol::Consumer.member(scene, SESSION_MS, None)?;
-    let taken = wait_for_assignment(&modern, "half of the partitions", |partitions| partitions.len() == 2)?;
+    let taken = wait_for_assignment(&modern, "half of the partitions", |partitions| {
+        partitions.len() == 2
+    })?;
     wait_for_assignment(&classic, "the other half", |rest| {
         rest.len() == 2 && !rest.iter().any(|it| taken.contains(it))
     })?;

@@ -15,9 +15,16 @@ pub(crate) enum Protocol {
 
 impl Protocol {
     /// The parameters of `group-member`. With the consumer protocol, the broker sets the times.
-    pub(crate) fn parameters(self, session_ms: u128, heartbeat_ms: u128) -> Vec<(&'static str, String)> {
+    pub(crate) fn parameters(
+        self,
+        session_ms: u128,
+        heartbeat_ms: u128,
+    ) -> Vec<(&'static str, String)> {
         match self {
-            Self::Classic => vec![("session_ms", session_ms.to_string()), ("heartbeat_ms", heartbeat_ms.to_string())],
+            Self::Classic => vec![
+                ("session_ms", session_ms.to_string()),
+                ("heartbeat_ms", heartbeat_ms.to_string()),
+            ],
             Self::Consumer => vec![("protocol", "consumer".to_owned())],
         }
     }
@@ -36,7 +43,17 @@ impl Protocol {
             let settings = format!(
                 "consumer.session.timeout.ms={session_ms},consumer.heartbeat.interval.ms=500,consumer.assignment.interval.ms=0"
             );
-            tool(scene, "kafka-configs", &["--alter", "--group", &scene.group, "--add-config", &settings])?;
+            tool(
+                scene,
+                "kafka-configs",
+                &[
+                    "--alter",
+                    "--group",
+                    &scene.group,
+                    "--add-config",
+                    &settings,
+                ],
+            )?;
         }
         let mut parameters = self.parameters(session_ms, 300);
         parameters.extend(more.map(|(name, value)| (name, value.to_owned())));
@@ -45,14 +62,27 @@ impl Protocol {
 
     /// Checks the type of the scene's group: some clients fall back to the classic protocol without a word.
     pub(crate) fn check(self, scene: &Scene<'_>) -> Result<()> {
-        let listed = tool(scene, "kafka-consumer-groups", &["--list", "--type", &format!("{self:?}")])?;
-        ensure!(listed.contains(&scene.group), "the group's type is not {self:?}: {listed}");
+        let listed = tool(
+            scene,
+            "kafka-consumer-groups",
+            &["--list", "--type", &format!("{self:?}")],
+        )?;
+        ensure!(
+            listed.contains(&scene.group),
+            "the group's type is not {self:?}: {listed}"
+        );
         Ok(())
     }
 }
 
 fn tool(scene: &Scene<'_>, name: &str, arguments: &[&str]) -> Result<String> {
-    let finished = dohle(&[&[name, "--bootstrap-server", scene.cluster.bootstrap()], arguments].concat())?;
+    let finished = dohle(
+        &[
+            &[name, "--bootstrap-server", scene.cluster.bootstrap()],
+            arguments,
+        ]
+        .concat(),
+    )?;
     ensure!(finished.status.success(), "{finished:?}");
     Ok(finished.text())
 }

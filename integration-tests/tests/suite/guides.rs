@@ -34,35 +34,62 @@ const QUICK_START: Guide = ("README.md", Some("Quick start"));
 /// Each test follows its guides one after the other in the same folder.
 const TESTS: [(&str, &[Guide]); 13] = [
     ("quick_start", &[QUICK_START]),
-    ("tests_of_the_readme", &[("README.md", Some("In your tests"))]),
-    ("quick_start_of_the_manual", &[("docs/README.md", Some("Quick start"))]),
-    ("one_node_becomes_three", &[QUICK_START, ("docs/guides/one-node-to-three.md", None)]),
+    (
+        "tests_of_the_readme",
+        &[("README.md", Some("In your tests"))],
+    ),
+    (
+        "quick_start_of_the_manual",
+        &[("docs/README.md", Some("Quick start"))],
+    ),
+    (
+        "one_node_becomes_three",
+        &[QUICK_START, ("docs/guides/one-node-to-three.md", None)],
+    ),
     ("disaster_recovery", &[("docs/disaster-recovery.md", None)]),
     ("tiered_storage", &[("docs/guides/tiered-storage.md", None)]),
     ("mirror_trial", &[("docs/guides/mirror-trial.md", None)]),
-    ("mirror_cut_over", &[("docs/guides/mirror-cut-over.md", None)]),
+    (
+        "mirror_cut_over",
+        &[("docs/guides/mirror-cut-over.md", None)],
+    ),
     ("mirror_teams", &[("docs/guides/mirror-teams.md", None)]),
-    ("mirror_failover", &[("docs/guides/mirror-failover.md", None)]),
+    (
+        "mirror_failover",
+        &[("docs/guides/mirror-failover.md", None)],
+    ),
     ("queues", &[("docs/queues.md", None)]),
-    ("secured_cluster", &[("docs/guides/secured-cluster.md", None)]),
+    (
+        "secured_cluster",
+        &[("docs/guides/secured-cluster.md", None)],
+    ),
     ("security", &[("docs/security.md", None)]),
 ];
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let mut trials = vec![trial("guides::notation_accepts_only_what_is_shown", page::check_notation)];
+    let mut trials = vec![trial(
+        "guides::notation_accepts_only_what_is_shown",
+        page::check_notation,
+    )];
     trials.extend(TESTS.map(|(name, guides)| {
-        guide_trial(name, move || in_terminal(|terminal| guides.iter().try_for_each(|guide| follow(*guide, terminal))))
+        guide_trial(name, move || {
+            in_terminal(|terminal| guides.iter().try_for_each(|guide| follow(*guide, terminal)))
+        })
     }));
     trials.extend(applications::trials());
     trials.extend(in_your_tests::trials());
-    trials.push(guide_trial("sample_cluster_ends_as_a_whole", || in_terminal(sample_cluster::ends_as_a_whole)));
+    trials.push(guide_trial("sample_cluster_ends_as_a_whole", || {
+        in_terminal(sample_cluster::ends_as_a_whole)
+    }));
     trials
 }
 
 fn guide_trial(name: &str, body: impl FnOnce() -> Result<Completion> + Send + 'static) -> Trial {
     trial_with_brokers(format!("guides::{name}"), move || {
         if said("id", &["-u"])?.trim() != "0" {
-            return skip(&Missing("root, needed by the tests of the guides".to_owned()));
+            return skip(&Missing(
+                "root, needed by the tests of the guides".to_owned(),
+            ));
         }
         body()
     })
@@ -89,12 +116,20 @@ fn follow_steps(file: &str, steps: &[Step], terminal: &mut Terminal) -> Result<(
     }
     terminal.stop_make_run()?;
     let left = terminal.run("jobs -r")?;
-    ensure!(left.is_empty(), "{file} leaves processes running:\n{}", left.join("\n"));
+    ensure!(
+        left.is_empty(),
+        "{file} leaves processes running:\n{}",
+        left.join("\n")
+    );
     Ok(())
 }
 
 fn run(step: &Step, terminal: &mut Terminal) -> Result<()> {
-    let is_make_run = |line: &&str| line.split('#').next().is_some_and(|command| command.trim() == "make run");
+    let is_make_run = |line: &&str| {
+        line.split('#')
+            .next()
+            .is_some_and(|command| command.trim() == "make run")
+    };
     let lines: Vec<&str> = step.commands.lines().collect();
     let mut printed = Vec::new();
     for (index, commands) in lines.split(is_make_run).enumerate() {
@@ -105,7 +140,10 @@ fn run(step: &Step, terminal: &mut Terminal) -> Result<()> {
     }
     if let Some(shown) = &step.output {
         let printed = printed.join("\n");
-        ensure!(is_shown_as(&printed, shown), "the page shows:\n{shown}\nbut the commands print:\n{printed}");
+        ensure!(
+            is_shown_as(&printed, shown),
+            "the page shows:\n{shown}\nbut the commands print:\n{printed}"
+        );
     }
     Ok(())
 }

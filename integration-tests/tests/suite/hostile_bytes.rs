@@ -13,8 +13,8 @@ use dohle_integration_tests::observer::Observer;
 use libtest_mimic::{Completion, Trial};
 
 use crate::raw_connection::{
-    API_VERSIONS, FETCH, JOIN_GROUP, METADATA, PRODUCE, RECORD, RawConnection, Witness, batch, frame, header,
-    metadata_request, produce_request, produced,
+    API_VERSIONS, FETCH, JOIN_GROUP, METADATA, PRODUCE, RECORD, RawConnection, Witness, batch,
+    frame, header, metadata_request, produce_request, produced,
 };
 use crate::stage::{Suite, explained_by, same, trial};
 
@@ -32,18 +32,29 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
         ("frames_cut_at_every_byte", frames_cut_at_every_byte),
         ("frames_that_never_end", frames_that_never_end),
         ("requests_sent_byte_by_byte", requests_sent_byte_by_byte),
-        ("arrays_of_more_than_a_million", arrays_of_more_than_a_million),
+        (
+            "arrays_of_more_than_a_million",
+            arrays_of_more_than_a_million,
+        ),
         ("short_lived_connections", short_lived_connections),
         ("future_api_versions", future_api_versions),
         ("names_that_are_not_utf8", names_that_are_not_utf8),
         ("invalid_batches", invalid_batches),
         ("decompression_bombs", decompression_bombs),
-        ("decompression_bombs_in_every_codec", decompression_bombs_in_every_codec),
-        ("successive_decompression_bombs", successive_decompression_bombs),
+        (
+            "decompression_bombs_in_every_codec",
+            decompression_bombs_in_every_codec,
+        ),
+        (
+            "successive_decompression_bombs",
+            successive_decompression_bombs,
+        ),
     ];
     let trial = |(name, test): (&'static str, Test)| {
         let suite = Arc::clone(suite);
-        trial(format!("hostile_bytes::{name}"), move || run(&suite, name, test))
+        trial(format!("hostile_bytes::{name}"), move || {
+            run(&suite, name, test)
+        })
     };
     tests.into_iter().map(trial).collect()
 }
@@ -73,13 +84,24 @@ fn run(suite: &Suite, name: &str, test: Test) -> Result<Completion> {
         let mut records: Vec<Record> = observer.send_numbered(&topic, 0, "before", 10)?;
         let witness = Witness::of(cluster.bootstrap(), &witnessed)?;
         let before = cluster.broker().map(Broker::memory).transpose()?;
-        let mut target = Target { bootstrap: cluster.bootstrap(), topic: &topic, witness, broker: cluster.broker() };
+        let mut target = Target {
+            bootstrap: cluster.bootstrap(),
+            topic: &topic,
+            witness,
+            broker: cluster.broker(),
+        };
         test(&mut target)?;
         target.witness.looks()?;
         if let (Some(before), Some(broker)) = (before, cluster.broker()) {
             let grown = broker.memory()?.peak.saturating_sub(before.peak);
-            ensure!(grown <= MEMORY_BYTES_MAX, "the broker's peak memory grew by {grown} bytes");
-            ensure!(!broker.log().iter().any(|line| line.contains("panicked")), "the broker panicked");
+            ensure!(
+                grown <= MEMORY_BYTES_MAX,
+                "the broker's peak memory grew by {grown} bytes"
+            );
+            ensure!(
+                !broker.log().iter().any(|line| line.contains("panicked")),
+                "the broker panicked"
+            );
         }
         let later = Observer::new(cluster.bootstrap())?;
         records.extend(later.send_numbered(&topic, 0, "after", 10)?);
@@ -92,14 +114,28 @@ fn run(suite: &Suite, name: &str, test: Test) -> Result<Completion> {
 fn connections_are_closed(target: &mut Target<'_>) -> Result<()> {
     // Kafka limits the size of a request to socket.request.max.bytes, 100 MiB by default.
     let too_big = 100 * 1024 * 1024 + 1_u32;
-    let noise: Vec<u8> = (0..64_u32).map(|number| (number * 73 + 41).to_le_bytes()[0]).collect();
+    let noise: Vec<u8> = (0..64_u32)
+        .map(|number| (number * 73 + 41).to_le_bytes()[0])
+        .collect();
     let metadata = |version, body: &[u8]| frame(&[&header(METADATA, version)[..], body].concat());
     let elements = "more than 1000000 elements";
     // A description, the bytes to send, and the expected log text.
     let cases: [(&str, Vec<u8>, &str); 17] = [
-        ("another protocol", b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n".to_vec(), "looks like HTTP"),
-        ("a TLS hello", [vec![0x16, 3, 1, 0, 200, 1, 0, 0, 196, 3, 3], vec![0; 194]].concat(), "looks like TLS"),
-        ("a size of 2 GiB", vec![0x7f, 0xff, 0xff, 0xff], "invalid frame size 2147483647"),
+        (
+            "another protocol",
+            b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n".to_vec(),
+            "looks like HTTP",
+        ),
+        (
+            "a TLS hello",
+            [vec![0x16, 3, 1, 0, 200, 1, 0, 0, 196, 3, 3], vec![0; 194]].concat(),
+            "looks like TLS",
+        ),
+        (
+            "a size of 2 GiB",
+            vec![0x7f, 0xff, 0xff, 0xff],
+            "invalid frame size 2147483647",
+        ),
         (
             "a size just above the limit",
             [too_big.to_be_bytes().to_vec(), header(METADATA, 4)].concat(),
@@ -108,22 +144,58 @@ fn connections_are_closed(target: &mut Target<'_>) -> Result<()> {
         ("a size of -1", vec![0xff; 4], "invalid frame size -1"),
         ("an empty frame", vec![0; 4], "malformed request: header"),
         ("noise", frame(&noise), "malformed request: header"),
-        ("half a header", frame(&[0, 3, 0, 4]), "malformed request: header"),
+        (
+            "half a header",
+            frame(&[0, 3, 0, 4]),
+            "malformed request: header",
+        ),
         (
             "a client id that is longer than the frame",
             frame(&[0, 3, 0, 4, 0, 0, 0, 1, 0x7f, 0xff, b'x']),
             "malformed request: header",
         ),
         ("an unknown API", frame(&header(0x7fff, 0)), "API key 32767"),
-        ("an unknown API below 0", frame(&header(-1, 0)), "API key -1"),
-        ("a future version", frame(&[header(PRODUCE, 99), vec![0; 10]].concat()), "Produce (API key 0) version 99"),
-        ("a version below 0", metadata(-1, &[0; 10]), "Metadata (API key 3) version -1"),
-        ("2 147 483 647 topics", metadata(4, &[0x7f, 0xff, 0xff, 0xff]), elements),
-        ("4 294 967 294 topics in a compact array", metadata(12, &[0, 0xff, 0xff, 0xff, 0xff, 0x0f]), elements),
-        ("4 294 967 295 tagged fields", metadata(12, &[0xff, 0xff, 0xff, 0xff, 0x0f]), "length 4294967295"),
+        (
+            "an unknown API below 0",
+            frame(&header(-1, 0)),
+            "API key -1",
+        ),
+        (
+            "a future version",
+            frame(&[header(PRODUCE, 99), vec![0; 10]].concat()),
+            "Produce (API key 0) version 99",
+        ),
+        (
+            "a version below 0",
+            metadata(-1, &[0; 10]),
+            "Metadata (API key 3) version -1",
+        ),
+        (
+            "2 147 483 647 topics",
+            metadata(4, &[0x7f, 0xff, 0xff, 0xff]),
+            elements,
+        ),
+        (
+            "4 294 967 294 topics in a compact array",
+            metadata(12, &[0, 0xff, 0xff, 0xff, 0xff, 0x0f]),
+            elements,
+        ),
+        (
+            "4 294 967 295 tagged fields",
+            metadata(12, &[0xff, 0xff, 0xff, 0xff, 0x0f]),
+            "length 4294967295",
+        ),
         (
             "2 147 483 647 topics to fetch",
-            frame(&[header(FETCH, 4), vec![0xff; 4], vec![0; 13], vec![0x7f, 0xff, 0xff, 0xff]].concat()),
+            frame(
+                &[
+                    header(FETCH, 4),
+                    vec![0xff; 4],
+                    vec![0; 13],
+                    vec![0x7f, 0xff, 0xff, 0xff],
+                ]
+                .concat(),
+            ),
             elements,
         ),
     ];
@@ -134,11 +206,20 @@ fn connections_are_closed(target: &mut Target<'_>) -> Result<()> {
         ensure!(answer.is_empty(), "{what} was answered: {answer:02x?}");
         if let Some(broker) = target.broker {
             let name = connection.name()?;
-            broker.wait_for_log(&[&name, why]).with_context(|| what.to_owned())?;
-            let lines = broker.log().iter().filter(|line| line.contains(&name)).count();
+            broker
+                .wait_for_log(&[&name, why])
+                .with_context(|| what.to_owned())?;
+            let lines = broker
+                .log()
+                .iter()
+                .filter(|line| line.contains(&name))
+                .count();
             ensure!(lines == 1, "{what}: {lines} log lines for one connection");
         }
-        target.witness.looks().with_context(|| format!("after {what}"))?;
+        target
+            .witness
+            .looks()
+            .with_context(|| format!("after {what}"))?;
     }
     Ok(())
 }
@@ -175,27 +256,44 @@ fn frames_cut_at_every_byte(target: &mut Target<'_>) -> Result<()> {
         let mut whole = RawConnection::to(target.bootstrap)?;
         // The complete request must be valid.
         if what != "Produce" {
-            whole.call(&request).with_context(|| format!("complete {what}"))?;
+            whole
+                .call(&request)
+                .with_context(|| format!("complete {what}"))?;
         }
         for length in 0..request.len().min(until) {
             let mut told = RawConnection::to(target.bootstrap)?;
             told.send(&frame(&request[..length]))?;
-            let answer = told.until_closed().with_context(|| format!("{length} bytes of {what}"))?;
-            ensure!(answer.is_empty(), "{length} bytes of {what} were answered: {answer:02x?}");
+            let answer = told
+                .until_closed()
+                .with_context(|| format!("{length} bytes of {what}"))?;
+            ensure!(
+                answer.is_empty(),
+                "{length} bytes of {what} were answered: {answer:02x?}"
+            );
             let mut broken = RawConnection::to(target.bootstrap)?;
             broken.send(&frame(&request)[..length])?;
             broken.send_no_more()?;
             let answer = broken
                 .until_closed()
                 .with_context(|| format!("{length} bytes of {what}, then the end of the stream"))?;
-            ensure!(answer.is_empty(), "{length} bytes of {what} were answered: {answer:02x?}");
+            ensure!(
+                answer.is_empty(),
+                "{length} bytes of {what} were answered: {answer:02x?}"
+            );
         }
-        target.witness.looks().with_context(|| format!("after {what}"))?;
+        target
+            .witness
+            .looks()
+            .with_context(|| format!("after {what}"))?;
     }
     if let Some(broker) = target.broker {
         // There are so many that most are only counted, not logged.
         broker.wait_for_log(&["malformed request: Produce version 7", "bytes early"])?;
-        let lines = broker.log().iter().filter(|line| line.contains("malformed request")).count();
+        let lines = broker
+            .log()
+            .iter()
+            .filter(|line| line.contains("malformed request"))
+            .count();
         ensure!(lines < 60, "{lines} lines were logged");
     }
     Ok(())
@@ -205,7 +303,11 @@ fn frames_cut_at_every_byte(target: &mut Target<'_>) -> Result<()> {
 fn frames_that_never_end(target: &mut Target<'_>) -> Result<()> {
     // An announced size must not cost memory. Other brokers allocate it at once and would run out of memory with a
     // hundred times the limit.
-    let size = if target.broker.is_none() { 1024 * 1024 } else { 100 * 1024 * 1024_u32 };
+    let size = if target.broker.is_none() {
+        1024 * 1024
+    } else {
+        100 * 1024 * 1024_u32
+    };
     let mut connections = Vec::new();
     for number in 0..200 {
         let mut connection = RawConnection::to(target.bootstrap)?;
@@ -218,9 +320,15 @@ fn frames_that_never_end(target: &mut Target<'_>) -> Result<()> {
         }
     }
     let observer = Observer::new(target.bootstrap)?;
-    ensure!(observer.topics()?.contains_key(target.topic), "the topic is gone");
+    ensure!(
+        observer.topics()?.contains_key(target.topic),
+        "the topic is gone"
+    );
     for connection in &mut connections {
-        ensure!(connection.is_open()?, "an incomplete request's connection was closed");
+        ensure!(
+            connection.is_open()?,
+            "an incomplete request's connection was closed"
+        );
     }
     Ok(())
 }
@@ -228,8 +336,9 @@ fn frames_that_never_end(target: &mut Target<'_>) -> Result<()> {
 /// Clients that send one byte at a time are all answered once their requests are complete.
 fn requests_sent_byte_by_byte(target: &mut Target<'_>) -> Result<()> {
     let request = frame(&metadata_request(target.topic));
-    let mut connections: Vec<RawConnection> =
-        (0..300).map(|_| RawConnection::to(target.bootstrap)).collect::<Result<_>>()?;
+    let mut connections: Vec<RawConnection> = (0..300)
+        .map(|_| RawConnection::to(target.bootstrap))
+        .collect::<Result<_>>()?;
     for byte in &request {
         for connection in &mut connections {
             connection.send(&[*byte])?;
@@ -245,7 +354,13 @@ fn requests_sent_byte_by_byte(target: &mut Target<'_>) -> Result<()> {
 /// Arrays that have all their elements, but too many of them: one large array, and many nested ones.
 fn arrays_of_more_than_a_million(target: &mut Target<'_>) -> Result<()> {
     let topics = 1_000_001_u32;
-    let wide = [&header(METADATA, 4)[..], &topics.to_be_bytes(), &vec![0; topics as usize * 2], &[0]].concat();
+    let wide = [
+        &header(METADATA, 4)[..],
+        &topics.to_be_bytes(),
+        &vec![0; topics as usize * 2],
+        &[0],
+    ]
+    .concat();
     // 1001 topics with 1000 partitions of 16 bytes each.
     let mut deep = [header(FETCH, 4), vec![0xff; 4], vec![0; 13]].concat();
     deep.extend(1001_u32.to_be_bytes());
@@ -254,7 +369,10 @@ fn arrays_of_more_than_a_million(target: &mut Target<'_>) -> Result<()> {
         deep.extend(1000_u32.to_be_bytes());
         deep.extend(vec![0; 16 * 1000]);
     }
-    for (what, request, why) in [("wide", wide, "Metadata version 4"), ("deep", deep, "Fetch version 4")] {
+    for (what, request, why) in [
+        ("wide", wide, "Metadata version 4"),
+        ("deep", deep, "Fetch version 4"),
+    ] {
         let mut connections = Vec::new();
         for _ in 0..4 {
             let mut connection = RawConnection::to(target.bootstrap)?;
@@ -265,7 +383,11 @@ fn arrays_of_more_than_a_million(target: &mut Target<'_>) -> Result<()> {
             // Brokers without such a limit answer the request.
             if let Some(broker) = target.broker {
                 let answer = connection.until_closed()?;
-                ensure!(answer.is_empty(), "{what} was answered with {} bytes", answer.len());
+                ensure!(
+                    answer.is_empty(),
+                    "{what} was answered with {} bytes",
+                    answer.len()
+                );
                 broker.wait_for_log(&[&connection.name()?, why, "more than 1000000 elements"])?;
             }
         }
@@ -279,7 +401,11 @@ fn short_lived_connections(target: &mut Target<'_>) -> Result<()> {
     for number in 0..500 {
         let mut connection = RawConnection::to(target.bootstrap)?;
         // Disconnects before the answer, after a complete request or half of one.
-        let length = if number % 2 == 0 { metadata.len() } else { metadata.len() / 2 };
+        let length = if number % 2 == 0 {
+            metadata.len()
+        } else {
+            metadata.len() / 2
+        };
         connection.send(&metadata[..length])?;
         if number % 3 == 0 {
             connection.send_no_more()?;
@@ -293,12 +419,21 @@ fn future_api_versions(target: &mut Target<'_>) -> Result<()> {
     let mut connection = RawConnection::to(target.bootstrap)?;
     for _ in 0..2 {
         let answer = connection.call(&[header(API_VERSIONS, 99), vec![0]].concat())?;
-        ensure!(answer[..2] == UNSUPPORTED_VERSION.to_be_bytes(), "unexpected error: {answer:02x?}");
+        ensure!(
+            answer[..2] == UNSUPPORTED_VERSION.to_be_bytes(),
+            "unexpected error: {answer:02x?}"
+        );
         // Version 0: an array of (API, lowest, highest).
         let count = i32::from_be_bytes(answer[2..6].try_into()?);
-        ensure!(answer.len() == 6 + 6 * usize::try_from(count)?, "not version 0: {answer:02x?}");
+        ensure!(
+            answer.len() == 6 + 6 * usize::try_from(count)?,
+            "not version 0: {answer:02x?}"
+        );
         let mut entries = answer[6..].chunks_exact(6);
-        ensure!(entries.any(|entry| entry[..2] == API_VERSIONS.to_be_bytes()), "ApiVersions is not in {answer:02x?}");
+        ensure!(
+            entries.any(|entry| entry[..2] == API_VERSIONS.to_be_bytes()),
+            "ApiVersions is not in {answer:02x?}"
+        );
     }
     Ok(())
 }
@@ -313,7 +448,12 @@ fn names_that_are_not_utf8(target: &mut Target<'_>) -> Result<()> {
         let error = INVALID_TOPIC_EXCEPTION.to_be_bytes();
         // The name is returned with replacement characters.
         let replaced = [&error[..], &[0, 7], "\u{fffd}(\u{fffd}".as_bytes()].concat();
-        ensure!(answer.windows(replaced.len()).any(|window| window == replaced), "unexpected answer: {answer:02x?}");
+        ensure!(
+            answer
+                .windows(replaced.len())
+                .any(|window| window == replaced),
+            "unexpected answer: {answer:02x?}"
+        );
     }
     Ok(())
 }
@@ -332,30 +472,73 @@ fn invalid_batches(target: &mut Target<'_>) -> Result<()> {
         ("nothing", vec![], INVALID_RECORD),
         ("1 byte", vec![0x55; 1], INVALID_RECORD),
         ("11 bytes", vec![0x55; 11], INVALID_RECORD),
-        ("20 bytes of another format", vec![0x55; 20], CORRUPT_MESSAGE),
-        ("200 bytes of another format", vec![0x55; 200], CORRUPT_MESSAGE),
+        (
+            "20 bytes of another format",
+            vec![0x55; 20],
+            CORRUPT_MESSAGE,
+        ),
+        (
+            "200 bytes of another format",
+            vec![0x55; 200],
+            CORRUPT_MESSAGE,
+        ),
         ("a wrong CRC", changed(17, &[1, 2, 3, 4]), CORRUPT_MESSAGE),
-        ("a changed record", changed(good.len() - 2, b"!"), CORRUPT_MESSAGE),
-        ("a length beyond the end", changed(8, &[0, 0, 1, 0]), INVALID_RECORD),
-        ("a length of 2 GiB", changed(8, &[0x7f, 0xff, 0xff, 0xff]), INVALID_RECORD),
+        (
+            "a changed record",
+            changed(good.len() - 2, b"!"),
+            CORRUPT_MESSAGE,
+        ),
+        (
+            "a length beyond the end",
+            changed(8, &[0, 0, 1, 0]),
+            INVALID_RECORD,
+        ),
+        (
+            "a length of 2 GiB",
+            changed(8, &[0x7f, 0xff, 0xff, 0xff]),
+            INVALID_RECORD,
+        ),
         ("a length of -1", changed(8, &[0xff; 4]), CORRUPT_MESSAGE),
         ("a length of 0", changed(8, &[0; 4]), CORRUPT_MESSAGE),
         ("no records", batch(0, 0, &[]), INVALID_RECORD),
-        ("fewer records than declared", batch(0, 3, &RECORD), INVALID_RECORD),
-        ("more records than declared", batch(0, 1, &[RECORD, RECORD].concat()), INVALID_RECORD),
-        ("2 147 483 647 records", batch(0, i32::MAX, &RECORD), INVALID_RECORD),
-        ("a record of 2 GiB", batch(0, 1, &[0xfe, 0xff, 0xff, 0xff, 0x0f, 0, 0]), INVALID_RECORD),
+        (
+            "fewer records than declared",
+            batch(0, 3, &RECORD),
+            INVALID_RECORD,
+        ),
+        (
+            "more records than declared",
+            batch(0, 1, &[RECORD, RECORD].concat()),
+            INVALID_RECORD,
+        ),
+        (
+            "2 147 483 647 records",
+            batch(0, i32::MAX, &RECORD),
+            INVALID_RECORD,
+        ),
+        (
+            "a record of 2 GiB",
+            batch(0, 1, &[0xfe, 0xff, 0xff, 0xff, 0x0f, 0, 0]),
+            INVALID_RECORD,
+        ),
     ];
     for (what, batch, expected) in cases {
-        let answer = connection.call(&produce_request(target.topic, &batch)).with_context(|| what.to_owned())?;
+        let answer = connection
+            .call(&produce_request(target.topic, &batch))
+            .with_context(|| what.to_owned())?;
         let (error, _) = produced(target.topic, &answer)?;
-        ensure!(error == expected, "{what}: expected error {expected}, got {error}");
+        ensure!(
+            error == expected,
+            "{what}: expected error {expected}, got {error}"
+        );
     }
     Ok(())
 }
 
 /// The start of a record of 2 GiB, without a key and with a value of almost that size.
-const RECORD_OF_2_GIB: [u8; 14] = [0xfe, 0xff, 0xff, 0xff, 0x0f, 0, 0, 0, 1, 0x80, 0xff, 0xff, 0xff, 0x0f];
+const RECORD_OF_2_GIB: [u8; 14] = [
+    0xfe, 0xff, 0xff, 0xff, 0x0f, 0, 0, 0, 1, 0x80, 0xff, 0xff, 0xff, 0x0f,
+];
 
 /// A Zstandard frame that starts with a record of 2 GiB, followed by `block_count` blocks that expand from four bytes
 /// to 128 KiB.
@@ -399,9 +582,13 @@ fn gzip_bomb(compressed_bytes: usize, pieces_max: usize) -> Result<Vec<u8>> {
 
 /// Frames of one megabyte whose single record decompresses to 32 GB.
 fn decompression_bombs(target: &mut Target<'_>) -> Result<()> {
-    let bomb = frame(&produce_request(target.topic, &batch(4, 1, &zstd_bomb(250_000))));
-    let mut connections: Vec<RawConnection> =
-        (0..4).map(|_| RawConnection::to(target.bootstrap)).collect::<Result<_>>()?;
+    let bomb = frame(&produce_request(
+        target.topic,
+        &batch(4, 1, &zstd_bomb(250_000)),
+    ));
+    let mut connections: Vec<RawConnection> = (0..4)
+        .map(|_| RawConnection::to(target.bootstrap))
+        .collect::<Result<_>>()?;
     for connection in &mut connections {
         connection.send(&bomb)?;
     }
@@ -429,7 +616,9 @@ fn decompression_bombs_in_every_codec(target: &mut Target<'_>) -> Result<()> {
 
     // Blocks with length prefixes, as all clients frame them, and one block that claims to hold 4 GiB.
     let framed = |blocks: &mut dyn Iterator<Item = Vec<u8>>| -> Result<Vec<u8>> {
-        let mut framed = vec![0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0, 0, 0, 0, 1, 0, 0, 0, 1];
+        let mut framed = vec![
+            0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0, 0, 0, 0, 1, 0, 0, 0, 1,
+        ];
         for block in blocks {
             framed.extend(u32::try_from(block.len())?.to_be_bytes());
             framed.extend(block);
@@ -442,12 +631,25 @@ fn decompression_bombs_in_every_codec(target: &mut Target<'_>) -> Result<()> {
     let snappy = framed(&mut std::iter::once(begin).chain(std::iter::repeat_n(block, count)))?;
     let lie = framed(&mut std::iter::once(vec![0xff, 0xff, 0xff, 0xff, 0x0f, 0]))?;
 
-    let cases = [("gzip", 1, gzip), ("lz4", 3, lz4), ("snappy", 2, snappy), ("snappy with a false length", 2, lie)];
+    let cases = [
+        ("gzip", 1, gzip),
+        ("lz4", 3, lz4),
+        ("snappy", 2, snappy),
+        ("snappy with a false length", 2, lie),
+    ];
     for (what, codec, compressed) in cases {
-        ensure!(compressed.len() <= COMPRESSED_BYTES_MAX, "{what}: {} bytes", compressed.len());
-        let request = frame(&produce_request(target.topic, &batch(codec, 1, &compressed)));
-        let mut connections: Vec<RawConnection> =
-            (0..4).map(|_| RawConnection::to(target.bootstrap)).collect::<Result<_>>()?;
+        ensure!(
+            compressed.len() <= COMPRESSED_BYTES_MAX,
+            "{what}: {} bytes",
+            compressed.len()
+        );
+        let request = frame(&produce_request(
+            target.topic,
+            &batch(codec, 1, &compressed),
+        ));
+        let mut connections: Vec<RawConnection> = (0..4)
+            .map(|_| RawConnection::to(target.bootstrap))
+            .collect::<Result<_>>()?;
         for connection in &mut connections {
             connection.send(&request)?;
         }
@@ -466,9 +668,13 @@ fn successive_decompression_bombs(target: &mut Target<'_>) -> Result<()> {
     const CONNECTIONS: usize = 8;
     const BATCHES: usize = 3;
     // Slower to decompress than the other codecs.
-    let bomb = frame(&produce_request(target.topic, &batch(1, 1, &gzip_bomb(usize::MAX, 380)?)));
-    let mut connections: Vec<RawConnection> =
-        (0..CONNECTIONS).map(|_| RawConnection::to(target.bootstrap)).collect::<Result<_>>()?;
+    let bomb = frame(&produce_request(
+        target.topic,
+        &batch(1, 1, &gzip_bomb(usize::MAX, 380)?),
+    ));
+    let mut connections: Vec<RawConnection> = (0..CONNECTIONS)
+        .map(|_| RawConnection::to(target.bootstrap))
+        .collect::<Result<_>>()?;
     for connection in &mut connections {
         connection.send(&bomb.repeat(BATCHES))?;
     }
@@ -494,7 +700,10 @@ fn successive_decompression_bombs(target: &mut Target<'_>) -> Result<()> {
         for reader in readers {
             reader.join().map_err(|_| anyhow!("a reader panicked"))??;
         }
-        ensure!(before <= CONNECTIONS * BATCHES / 2, "the other connection had to wait for {before} bombs");
+        ensure!(
+            before <= CONNECTIONS * BATCHES / 2,
+            "the other connection had to wait for {before} bombs"
+        );
         Ok(())
     })
 }

@@ -9,7 +9,9 @@ use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 use libtest_mimic::Trial;
 
 use crate::command_line::dohle;
-use crate::raw_connection::{METADATA, RECORD, RawConnection, batch, header, produce_request, produced};
+use crate::raw_connection::{
+    METADATA, RECORD, RawConnection, batch, header, produce_request, produced,
+};
 use crate::stage::{Suite, trial_with_brokers, with_tools};
 
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
@@ -40,8 +42,12 @@ const TAGS: &[u8] = &[0];
 
 pub(crate) fn trials(_suite: &Arc<Suite>) -> Vec<Trial> {
     let trial = |release: &'static str| {
-        let name = format!("joining_brokers::kafka_{}_gets_no_harm_and_denies_clients", release.replace('.', "_"));
-        trial_with_brokers(name, move || with_tools(|_| join(release))).with_ignored_flag(release != "4.4")
+        let name = format!(
+            "joining_brokers::kafka_{}_gets_no_harm_and_denies_clients",
+            release.replace('.', "_")
+        );
+        trial_with_brokers(name, move || with_tools(|_| join(release)))
+            .with_ignored_flag(release != "4.4")
     };
     ["3.9", "4.0", "4.1", "4.2", "4.3", "4.4"].map(trial).into()
 }
@@ -57,8 +63,15 @@ fn join(release: &str) -> Result<()> {
         .start()?;
     let outcome = replicate(&nodes).and_then(|()| {
         // Afterwards, Kafka logs an exception for each denied request, whichever broker has forwarded it.
-        let traces: Vec<_> = nodes[1].whole_log().into_iter().filter(|line| line.contains("Exception")).collect();
-        ensure!(traces.is_empty(), "Kafka has logged exceptions: {traces:#?}");
+        let traces: Vec<_> = nodes[1]
+            .whole_log()
+            .into_iter()
+            .filter(|line| line.contains("Exception"))
+            .collect();
+        ensure!(
+            traces.is_empty(),
+            "Kafka has logged exceptions: {traces:#?}"
+        );
         check_rights(&nodes, release)
     });
     outcome.with_context(|| nodes.last_words())
@@ -67,12 +80,24 @@ fn join(release: &str) -> Result<()> {
 /// Each kind of broker leads a topic, whose record needs the other one.
 fn replicate(nodes: &Nodes) -> Result<()> {
     for (topic, leader, replicas) in [("t", 1, "1:2"), ("u", 2, "2:1")] {
-        let create = ["kafka-topics", "--create", "--topic", topic, "--replica-assignment", replicas];
+        let create = [
+            "kafka-topics",
+            "--create",
+            "--topic",
+            topic,
+            "--replica-assignment",
+            replicas,
+        ];
         let created = dohle(&[&create[..], &["--bootstrap-server", &nodes[2].address()]].concat())?;
-        ensure!(created.status.success(), "cannot create {topic}: {created:?}");
+        ensure!(
+            created.status.success(),
+            "cannot create {topic}: {created:?}"
+        );
         let mut connection = RawConnection::to(&nodes[leader].address())?;
         wait_for("a record on both replicas", PATIENCE, || {
-            let answer = connection.call(&produce_request(topic, &batch(0, 1, &RECORD))).ok()?;
+            let answer = connection
+                .call(&produce_request(topic, &batch(0, 1, &RECORD)))
+                .ok()?;
             (produced(topic, &answer).ok()?.0 == 0).then_some(())
         })?;
     }
@@ -83,15 +108,22 @@ fn log_in(nodes: &Nodes, user: &str) -> Result<RawConnection> {
     let mut connection = RawConnection::to(&nodes[2].listener("USERS")?.address())?;
     let token = format!("\0{user}\0secret");
     let size = u32::try_from(token.len())?.to_be_bytes();
-    for request in [[&header(17, 1), &b"\0\x05PLAIN"[..], &[]], [&header(36, 1), &size[..], token.as_bytes()]] {
-        ensure!(code_at(&connection.call(&request.concat())?, 0)? == 0, "{user} cannot log in");
+    for request in [
+        [&header(17, 1), &b"\0\x05PLAIN"[..], &[]],
+        [&header(36, 1), &size[..], token.as_bytes()],
+    ] {
+        ensure!(
+            code_at(&connection.call(&request.concat())?, 0)? == 0,
+            "{user} cannot log in"
+        );
     }
     Ok(connection)
 }
 
 fn code_at(answer: &[u8], position: usize) -> Result<i16> {
     let code = answer.get(position..).and_then(<[u8]>::first_chunk);
-    code.map(|code| i16::from_be_bytes(*code)).with_context(|| format!("truncated answer: {answer:02x?}"))
+    code.map(|code| i16::from_be_bytes(*code))
+        .with_context(|| format!("truncated answer: {answer:02x?}"))
 }
 
 /// A request by its API, version and the parts of its body, with the position of the error code in its response, and
@@ -105,24 +137,132 @@ fn check_rights(nodes: &Nodes, release: &str) -> Result<()> {
     let retention: &[u8] = b"\0\x0cretention.ms";
     let voter: &[u8] = &[[0, 0, 0, 7], [9; 4], [9; 4], [9; 4], [9; 4]].concat();
     let denials: [Denial<'_>; 18] = [
-        (19, 4, &[ONE, b"\0\x01n", ONE, &[0, 1], NONE, NONE, TIMEOUT, &[0]], 11, topic),
+        (
+            19,
+            4,
+            &[ONE, b"\0\x01n", ONE, &[0, 1], NONE, NONE, TIMEOUT, &[0]],
+            11,
+            topic,
+        ),
         (20, 3, &[ONE, b"\0\x01t", TIMEOUT], 11, topic),
         (30, 1, &[ONE, acl], 8, cluster),
         (31, 1, &[ONE, acl], 8, cluster),
-        (33, 1, &[ONE, b"\x02\0\x01t", ONE, retention, b"\0\x011", &[0]], 8, topic),
-        (37, 1, &[ONE, b"\0\x01t", &[0, 0, 0, 2], NULL, TIMEOUT, &[0]], 11, topic),
-        (38, 3, &[TAGS, b"\x05User\x04bob\x01", HOUR, TAGS], 1, DELEGATION_TOKEN_AUTHORIZATION_FAILED),
+        (
+            33,
+            1,
+            &[ONE, b"\x02\0\x01t", ONE, retention, b"\0\x011", &[0]],
+            8,
+            topic,
+        ),
+        (
+            37,
+            1,
+            &[ONE, b"\0\x01t", &[0, 0, 0, 2], NULL, TIMEOUT, &[0]],
+            11,
+            topic,
+        ),
+        (
+            38,
+            3,
+            &[TAGS, b"\x05User\x04bob\x01", HOUR, TAGS],
+            1,
+            DELEGATION_TOKEN_AUTHORIZATION_FAILED,
+        ),
         (43, 1, &[&[0], NULL, TIMEOUT], 4, cluster),
-        (44, 0, &[ONE, b"\x02\0\x01t", ONE, retention, b"\0\0\x011", &[0]], 8, topic),
-        (45, 0, &[TAGS, TIMEOUT, b"\x02\x02t\x02", NONE, &[2], ONE, TAGS, TAGS, TAGS], 5, cluster),
-        (49, 0, &[ONE, ONE, b"\0\x04user\0\x03bob", ONE, b"\0\x12producer_byte_rate", &[0; 8], &[1, 0]], 8, cluster),
-        (51, 0, &[TAGS, b"\x02\x04bob\x01", TAGS, &[1], TAGS], 10, cluster),
-        (55, 0, &[TAGS, b"\x02\x13__cluster_metadata\x02", NONE, TAGS, TAGS, TAGS], 1, cluster),
-        (57, 1, &[TAGS, TIMEOUT, b"\x02\x0egroup.version\0\0\x02", TAGS, &[0], TAGS], 5, cluster),
+        (
+            44,
+            0,
+            &[ONE, b"\x02\0\x01t", ONE, retention, b"\0\0\x011", &[0]],
+            8,
+            topic,
+        ),
+        (
+            45,
+            0,
+            &[
+                TAGS,
+                TIMEOUT,
+                b"\x02\x02t\x02",
+                NONE,
+                &[2],
+                ONE,
+                TAGS,
+                TAGS,
+                TAGS,
+            ],
+            5,
+            cluster,
+        ),
+        (
+            49,
+            0,
+            &[
+                ONE,
+                ONE,
+                b"\0\x04user\0\x03bob",
+                ONE,
+                b"\0\x12producer_byte_rate",
+                &[0; 8],
+                &[1, 0],
+            ],
+            8,
+            cluster,
+        ),
+        (
+            51,
+            0,
+            &[TAGS, b"\x02\x04bob\x01", TAGS, &[1], TAGS],
+            10,
+            cluster,
+        ),
+        (
+            55,
+            0,
+            &[
+                TAGS,
+                b"\x02\x13__cluster_metadata\x02",
+                NONE,
+                TAGS,
+                TAGS,
+                TAGS,
+            ],
+            1,
+            cluster,
+        ),
+        (
+            57,
+            1,
+            &[
+                TAGS,
+                TIMEOUT,
+                b"\x02\x0egroup.version\0\0\x02",
+                TAGS,
+                &[0],
+                TAGS,
+            ],
+            5,
+            cluster,
+        ),
         (64, 0, &[TAGS, ONE, TAGS], 5, cluster),
-        (80, 0, &[TAGS, b"\x02c", TIMEOUT, voter, &[1], TAGS], 5, cluster),
+        (
+            80,
+            0,
+            &[TAGS, b"\x02c", TIMEOUT, voter, &[1], TAGS],
+            5,
+            cluster,
+        ),
         (81, 0, &[TAGS, b"\x02c", voter, TAGS], 5, cluster),
-        (94, 0, &[TAGS, &[0, 0, 0, 7], TAGS], 5, if release == "4.4" { cluster } else { UNSUPPORTED_VERSION }),
+        (
+            94,
+            0,
+            &[TAGS, &[0, 0, 0, 7], TAGS],
+            5,
+            if release == "4.4" {
+                cluster
+            } else {
+                UNSUPPORTED_VERSION
+            },
+        ),
     ];
     let (mut alice, mut bob) = (log_in(nodes, "alice")?, log_in(nodes, "bob")?);
     let mut wrong = Vec::new();
@@ -130,7 +270,10 @@ fn check_rights(nodes: &Nodes, release: &str) -> Result<()> {
         let answer = alice.call(&[header(api_key, version), body.concat()].concat());
         let answer = answer.with_context(|| format!("API {api_key}"))?;
         if code_at(&answer, position)? != expected {
-            wrong.push(format!("API {api_key} is not refused with {expected}: {}", answer.escape_ascii()));
+            wrong.push(format!(
+                "API {api_key} is not refused with {expected}: {}",
+                answer.escape_ascii()
+            ));
         }
     }
     ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
@@ -146,10 +289,21 @@ fn check_rights(nodes: &Nodes, release: &str) -> Result<()> {
     })?;
     for api_key in [39, 40] {
         let request = [&header(api_key, 1), hmac, HOUR].concat();
-        let codes = [code_at(&alice.call(&request)?, 0)?, code_at(&bob.call(&request)?, 0)?];
-        ensure!(codes == [DELEGATION_TOKEN_OWNER_MISMATCH, 0], "API {api_key} answers {codes:?}");
+        let codes = [
+            code_at(&alice.call(&request)?, 0)?,
+            code_at(&bob.call(&request)?, 0)?,
+        ];
+        ensure!(
+            codes == [DELEGATION_TOKEN_OWNER_MISMATCH, 0],
+            "API {api_key} answers {codes:?}"
+        );
     }
 
     alice.call(&[&header(METADATA, 4), ONE, b"\0\x01n", &[1]].concat())?;
-    nodes[2].wait_for_log(&["cannot create a topic on first use", "TopicAuthorizationFailed"]).map(drop)
+    nodes[2]
+        .wait_for_log(&[
+            "cannot create a topic on first use",
+            "TopicAuthorizationFailed",
+        ])
+        .map(drop)
 }

@@ -19,13 +19,18 @@ use crate::stage::{Suite, trial_with_brokers};
 
 pub(crate) fn trials(_: &Arc<Suite>) -> Vec<Trial> {
     let name = "joining_commands::node_is_split_and_merged".to_owned();
-    vec![trial_with_brokers(name, || node_is_split_and_merged().map(|()| Completion::Completed))]
+    vec![trial_with_brokers(name, || {
+        node_is_split_and_merged().map(|()| Completion::Completed)
+    })]
 }
 
 /// Runs a command, and checks its outcome and its words.
 fn expect(arguments: &[&str], is_success: bool, words: &str) -> Result<()> {
     let said = dohle(arguments)?;
-    ensure!(said.status.success() == is_success && format!("{said:?}").contains(words), "{arguments:?}: {said:?}");
+    ensure!(
+        said.status.success() == is_success && format!("{said:?}").contains(words),
+        "{arguments:?}: {said:?}"
+    );
     Ok(())
 }
 
@@ -43,26 +48,70 @@ fn node_is_split_and_merged() -> Result<()> {
     // Usually another file system.
     let elsewhere = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
     let (file, folder) = (path.to_string_lossy(), elsewhere.path().join("metadata"));
-    let split = ["storage", "split", "--config", &file, "--metadata-dir", &folder.to_string_lossy()].map(str::to_owned);
-    let (split, merge) = (split.each_ref().map(String::as_str), ["storage", "merge", "--config", &file]);
+    let split = [
+        "storage",
+        "split",
+        "--config",
+        &file,
+        "--metadata-dir",
+        &folder.to_string_lossy(),
+    ]
+    .map(str::to_owned);
+    let (split, merge) = (
+        split.each_ref().map(String::as_str),
+        ["storage", "merge", "--config", &file],
+    );
     let topics = |arguments: &[&str], words| {
-        expect(&[&["kafka-topics", "--bootstrap-server", &address], arguments].concat(), true, words)
+        expect(
+            &[&["kafka-topics", "--bootstrap-server", &address], arguments].concat(),
+            true,
+            words,
+        )
     };
     topics(&["--create", "--topic", "before"], "Created")?;
-    expect(&["check-join", "--config", &file], true, "nothing stands in the way")?;
-    expect(&["check-join", "--config", &file, "--override", "security.providers=a.B"], false, "1 obstacle")?;
+    expect(
+        &["check-join", "--config", &file],
+        true,
+        "nothing stands in the way",
+    )?;
+    expect(
+        &[
+            "check-join",
+            "--config",
+            &file,
+            "--override",
+            "security.providers=a.B",
+        ],
+        false,
+        "1 obstacle",
+    )?;
     expect(&split, false, "stop the node first")?;
 
     nodes[1].stop()?;
     expect(&split, true, "Split.")?;
     expect(&["server", &file], false, "dohle storage merge")?;
-    expect(&["storage", "adopt", "--config", &file], false, "dohle storage merge")?;
-    let files = ["controller", "broker"].map(|role| path.with_file_name(format!("server-{role}.properties")));
-    ensure!(std::fs::metadata(&files[1])?.permissions().mode() & 0o777 == 0o600, "the settings may contain passwords");
+    expect(
+        &["storage", "adopt", "--config", &file],
+        false,
+        "dohle storage merge",
+    )?;
+    let files = ["controller", "broker"]
+        .map(|role| path.with_file_name(format!("server-{role}.properties")));
+    ensure!(
+        std::fs::metadata(&files[1])?.permissions().mode() & 0o777 == 0o600,
+        "the settings may contain passwords"
+    );
     let (controller, broker) = (server(&files[0])?, server(&files[1])?);
-    let status = || dohle(&["status", "--bootstrap-server", &address]).ok().filter(|said| said.status.success());
+    let status = || {
+        dohle(&["status", "--bootstrap-server", &address])
+            .ok()
+            .filter(|said| said.status.success())
+    };
     let said = wait_for("a healthy cluster", PATIENCE, status)?;
-    ensure!(said.output.last().is_some_and(|line| line == "no problems"), "{said:?}");
+    ensure!(
+        said.output.last().is_some_and(|line| line == "no problems"),
+        "{said:?}"
+    );
     topics(&["--create", "--topic", "between"], "Created")?;
     for process in [broker, controller] {
         expect(&merge, false, "stop the node first")?;
@@ -71,8 +120,15 @@ fn node_is_split_and_merged() -> Result<()> {
     }
 
     expect(&merge, true, "Merged.")?;
-    ensure!(!files[1].exists(), "a service could start with the broker's file");
-    expect(&["server", &format!("{}.merged", files[0].display())], false, "meta.properties")?;
+    ensure!(
+        !files[1].exists(),
+        "a service could start with the broker's file"
+    );
+    expect(
+        &["server", &format!("{}.merged", files[0].display())],
+        false,
+        "meta.properties",
+    )?;
     nodes.start(1)?;
     topics(&["--list"], r#"["before", "between"]"#)?;
 
@@ -82,8 +138,15 @@ fn node_is_split_and_merged() -> Result<()> {
     if std::fs::metadata(&identity)?.uid() == 0 {
         chown(&identity, Some(nobody), None)?;
     }
-    expect(&["storage", "release", "--config", &file], true, "Released.")?;
+    expect(
+        &["storage", "release", "--config", &file],
+        true,
+        "Released.",
+    )?;
     let vote = nodes[1].data().join("__cluster_metadata-0/quorum-state");
-    ensure!(std::fs::metadata(vote)?.uid() == std::fs::metadata(identity)?.uid(), "Kafka could not write its vote");
+    ensure!(
+        std::fs::metadata(vote)?.uid() == std::fs::metadata(identity)?.uid(),
+        "Kafka could not write its vote"
+    );
     Ok(())
 }

@@ -16,49 +16,78 @@ const KAFKA: i32 = 2;
 const DOHLE: i32 = 3;
 
 pub(crate) fn trials() -> Vec<Trial> {
-    vec![trial_with_brokers("joining_divergence::uncommitted_record_below_kafkas_log_start_is_never_served", || {
-        with_tools(|_| run())
-    })]
+    vec![trial_with_brokers(
+        "joining_divergence::uncommitted_record_below_kafkas_log_start_is_never_served",
+        || with_tools(|_| run()),
+    )]
 }
 
 fn run() -> Result<()> {
     let (kafka, _permits) = (kafka()?, JvmPermits::acquire(2));
-    let mut nodes =
-        nodes::with_roles([(CONTROLLER, Roles::Controller), (KAFKA, Roles::Broker), (DOHLE, Roles::Broker)])?
-            .quorum(Quorum::Static)
-            .settings("log.cleaner.enable=false")
-            .node(CONTROLLER, |node| node.program = kafka.clone())
-            .node(KAFKA, |node| node.program = kafka)
-            .start()?;
+    let mut nodes = nodes::with_roles([
+        (CONTROLLER, Roles::Controller),
+        (KAFKA, Roles::Broker),
+        (DOHLE, Roles::Broker),
+    ])?
+    .quorum(Quorum::Static)
+    .settings("log.cleaner.enable=false")
+    .node(CONTROLLER, |node| node.program = kafka.clone())
+    .node(KAFKA, |node| node.program = kafka)
+    .start()?;
     diverge_and_return(&mut nodes).with_context(|| nodes.last_words())
 }
 
 fn diverge_and_return(nodes: &mut Nodes) -> Result<()> {
     let (kafka, dohle) = (nodes[KAFKA].address(), nodes[DOHLE].address());
     let has_state = |address: &str, leader: i32, in_sync: &[&str]| {
-        until(&format!("kafka-topics --bootstrap-server {address} --describe --topic t"), |lines| {
-            let has = |field: String| lines.iter().any(|line| line.split('\t').any(|it| it == field));
-            has(format!("Leader: {leader}")) && in_sync.iter().any(|replicas| has(format!("Isr: {replicas}")))
-        })
+        until(
+            &format!("kafka-topics --bootstrap-server {address} --describe --topic t"),
+            |lines| {
+                let has = |field: String| {
+                    lines
+                        .iter()
+                        .any(|line| line.split('\t').any(|it| it == field))
+                };
+                has(format!("Leader: {leader}"))
+                    && in_sync
+                        .iter()
+                        .any(|replicas| has(format!("Isr: {replicas}")))
+            },
+        )
     };
     let create = "--create --topic t --replica-assignment 3:2 --config min.insync.replicas=2";
-    until(&format!("kafka-topics --bootstrap-server {dohle} {create}"), |_| true)?;
+    until(
+        &format!("kafka-topics --bootstrap-server {dohle} {create}"),
+        |_| true,
+    )?;
     has_state(&dohle, DOHLE, &["3,2"])?;
     Observer::new(&dohle)?.send_numbered("t", 0, "committed", 2)?;
 
     nodes[KAFKA].stop()?;
     let uncommitted = ["uncommitted", "uncommitted"].map(|value| (None, value.to_owned()));
-    let unsafely = [("enable.idempotence", "false"), ("acks", "1"), ("batch.num.messages", "1")];
+    let unsafely = [
+        ("enable.idempotence", "false"),
+        ("acks", "1"),
+        ("batch.num.messages", "1"),
+    ];
     Observer::new(&dohle)?.send("t", 0, uncommitted, &unsafely)?;
     nodes[DOHLE].stop()?;
 
     nodes.start(KAFKA)?;
     has_state(&kafka, KAFKA, &["2"])?;
-    call(&format!("kafka-configs --bootstrap-server {kafka} --alter --topic t --add-config min.insync.replicas=1"))?;
+    call(&format!(
+        "kafka-configs --bootstrap-server {kafka} --alter --topic t --add-config min.insync.replicas=1"
+    ))?;
     Observer::new(&kafka)?.send_numbered("t", 0, "deleted", 1)?;
     let offsets = nodes.folder().join("offsets.json");
-    std::fs::write(&offsets, r#"{"version":1,"partitions":[{"topic":"t","partition":0,"offset":3}]}"#)?;
-    let delete = format!("kafka-delete-records --bootstrap-server {kafka} --offset-json-file {}", offsets.display());
+    std::fs::write(
+        &offsets,
+        r#"{"version":1,"partitions":[{"topic":"t","partition":0,"offset":3}]}"#,
+    )?;
+    let delete = format!(
+        "kafka-delete-records --bootstrap-server {kafka} --offset-json-file {}",
+        offsets.display()
+    );
     until(&delete, |lines| lines.concat().contains("low_watermark: 3"))?;
 
     nodes.start(DOHLE)?;
@@ -67,5 +96,9 @@ fn diverge_and_return(nodes: &mut Nodes) -> Result<()> {
     has_state(&dohle, DOHLE, &["3"])?;
     let observer = Observer::new(&dohle)?;
     let expected = observer.send_numbered("t", 0, "after", 1)?;
-    same("the records of the returned replica", &expected, &observer.records("t")?)
+    same(
+        "the records of the returned replica",
+        &expected,
+        &observer.records("t")?,
+    )
 }

@@ -60,7 +60,13 @@ struct Plan {
 const NEW_BROKER: i32 = 9;
 
 const COMBINED: &[(i32, Roles)] = &[(1, Combined), (2, Combined), (3, Combined)];
-const SEPARATE: &[(i32, Roles)] = &[(1, Controller), (2, Controller), (3, Controller), (4, Broker), (5, Broker)];
+const SEPARATE: &[(i32, Roles)] = &[
+    (1, Controller),
+    (2, Controller),
+    (3, Controller),
+    (4, Broker),
+    (5, Broker),
+];
 const MIXED: &[(i32, Roles)] = &[(1, Combined), (2, Controller), (3, Controller), (4, Broker)];
 const GROWING: &[(i32, Roles)] = &[(1, Controller), (2, Broker), (NEW_BROKER, Broker)];
 
@@ -74,14 +80,33 @@ const SHORT: Plan = Plan {
     is_secured: false,
     has_streams: false,
 };
-const HARSH: Plan = Plan { ending: Ending::Kill, is_secured: true, ..SHORT };
-const JOINING: Plan = Plan { nodes: GROWING, quorum: Quorum::Static, goal: Goal::Brokers, ..SHORT };
+const HARSH: Plan = Plan {
+    ending: Ending::Kill,
+    is_secured: true,
+    ..SHORT
+};
+const JOINING: Plan = Plan {
+    nodes: GROWING,
+    quorum: Quorum::Static,
+    goal: Goal::Brokers,
+    ..SHORT
+};
 
 /// Each of 3.9, 4.3 and 4.4 meets both kinds of nodes, both kinds of quorums, security and kills.
 const PLANS: [Plan; 11] = [
     SHORT,
-    Plan { name: "kafka_4_4_combined_fixed_secured_killed", nodes: COMBINED, quorum: Quorum::Static, ..HARSH },
-    Plan { name: "kafka_4_3_separate_dynamic_secured_killed", release: "4.3", nodes: SEPARATE, ..HARSH },
+    Plan {
+        name: "kafka_4_4_combined_fixed_secured_killed",
+        nodes: COMBINED,
+        quorum: Quorum::Static,
+        ..HARSH
+    },
+    Plan {
+        name: "kafka_4_3_separate_dynamic_secured_killed",
+        release: "4.3",
+        nodes: SEPARATE,
+        ..HARSH
+    },
     Plan {
         name: "kafka_4_3_combined_fixed_streams",
         release: "4.3",
@@ -97,12 +122,43 @@ const PLANS: [Plan; 11] = [
         quorum: Quorum::Static,
         ..HARSH
     },
-    Plan { name: "kafka_3_9_combined_dynamic", release: "3.9", nodes: COMBINED, ..SHORT },
-    Plan { name: "kafka_3_9_finalized", release: "3.9", goal: Goal::Finalize, ..JOINING },
-    Plan { name: "kafka_4_0_brokers_killed", release: "4.0", ending: Ending::Kill, ..JOINING },
-    Plan { name: "kafka_4_1_brokers_secured", release: "4.1", is_secured: true, ..JOINING },
-    Plan { name: "kafka_4_2_brokers_streams", release: "4.2", has_streams: true, ..JOINING },
-    Plan { name: "kafka_alone", nodes: COMBINED, goal: Goal::RestartKafka, is_secured: true, ..SHORT },
+    Plan {
+        name: "kafka_3_9_combined_dynamic",
+        release: "3.9",
+        nodes: COMBINED,
+        ..SHORT
+    },
+    Plan {
+        name: "kafka_3_9_finalized",
+        release: "3.9",
+        goal: Goal::Finalize,
+        ..JOINING
+    },
+    Plan {
+        name: "kafka_4_0_brokers_killed",
+        release: "4.0",
+        ending: Ending::Kill,
+        ..JOINING
+    },
+    Plan {
+        name: "kafka_4_1_brokers_secured",
+        release: "4.1",
+        is_secured: true,
+        ..JOINING
+    },
+    Plan {
+        name: "kafka_4_2_brokers_streams",
+        release: "4.2",
+        has_streams: true,
+        ..JOINING
+    },
+    Plan {
+        name: "kafka_alone",
+        nodes: COMBINED,
+        goal: Goal::RestartKafka,
+        is_secured: true,
+        ..SHORT
+    },
 ];
 
 /// Few threads and partitions, short waits, and a snapshot of the metadata every few steps.
@@ -119,8 +175,10 @@ const ASKING_INTERVAL: Duration = Duration::from_millis(300);
 
 pub(crate) fn trials() -> Vec<Trial> {
     let trial = |plan: Plan| {
-        trial_with_brokers(format!("journeys::{}", plan.name), move || with_tools(|_| run(&plan)))
-            .with_ignored_flag(true)
+        trial_with_brokers(format!("journeys::{}", plan.name), move || {
+            with_tools(|_| run(&plan))
+        })
+        .with_ignored_flag(true)
     };
     PLANS.map(trial).into()
 }
@@ -131,36 +189,67 @@ fn run(plan: &Plan) -> Result<()> {
     let mut cluster = format(plan)?;
     let mut report = String::new();
     let travelled = traveller::travel(plan, &mut cluster, &mut report);
-    eprintln!("\n{}: the time of each step, and its longest pauses\n{report}", plan.name);
+    eprintln!(
+        "\n{}: the time of each step, and its longest pauses\n{report}",
+        plan.name
+    );
     let faults = cluster.close();
-    let faults = (!faults.is_empty()).then(|| format!("the logs show faults:\n{}", faults.join("\n")));
+    let faults =
+        (!faults.is_empty()).then(|| format!("the logs show faults:\n{}", faults.join("\n")));
     let error = match (travelled, faults) {
         (Ok(()), None) => return Ok(()),
         (Ok(()), Some(faults)) => anyhow!(faults),
         (Err(error), faults) => anyhow!("{error:#}\n{}", faults.unwrap_or_default()),
     };
-    Err(error.context(format!("the logs of all processes are in {}", cluster.save_logs(plan.name)?.display())))
+    Err(error.context(format!(
+        "the logs of all processes are in {}",
+        cluster.save_logs(plan.name)?.display()
+    )))
 }
 
 /// Lets Kafka format its nodes.
 fn format(plan: &Plan) -> Result<Cluster> {
     let kafka = kafka_release(plan.release)?.with_times_in_log();
-    let replicas = plan.nodes.iter().filter(|(_, roles)| *roles != Controller).count();
-    let mut builder = Builder::new(folder_in_memory()?, &kafka, plan.nodes.iter().copied()).quorum(plan.quorum);
-    for topic in ["default", "offsets.topic", "transaction.state.log", "share.coordinator.state.topic"] {
+    let replicas = plan
+        .nodes
+        .iter()
+        .filter(|(_, roles)| *roles != Controller)
+        .count();
+    let mut builder =
+        Builder::new(folder_in_memory()?, &kafka, plan.nodes.iter().copied()).quorum(plan.quorum);
+    for topic in [
+        "default",
+        "offsets.topic",
+        "transaction.state.log",
+        "share.coordinator.state.topic",
+    ] {
         builder = builder.settings(&format!("{topic}.replication.factor={replicas}"));
     }
-    for minimum in ["min.insync.replicas", "transaction.state.log.min.isr", "share.coordinator.state.topic.min.isr"] {
+    for minimum in [
+        "min.insync.replicas",
+        "transaction.state.log.min.isr",
+        "share.coordinator.state.topic.min.isr",
+    ] {
         builder = builder.settings(&format!("{minimum}={}", replicas - 1));
     }
     builder = builder.settings(SETTINGS);
     if plan.has_streams {
         builder = builder.settings(&crate::streams_groups::QUICK_STREAMS.join("\n"));
     }
-    let nodes = if plan.is_secured { secure(builder)? } else { builder }.build();
+    let nodes = if plan.is_secured {
+        secure(builder)?
+    } else {
+        builder
+    }
+    .build();
     side_by_side(plan.nodes, |(id, _)| {
         // The commands of the page format a new broker, so it only needs its file of settings.
-        if *id == NEW_BROKER { nodes.command(*id).map(drop) } else { nodes.format(*id) }.context("format")
+        if *id == NEW_BROKER {
+            nodes.command(*id).map(drop)
+        } else {
+            nodes.format(*id)
+        }
+        .context("format")
     })?;
     let entrance = Entrance::new(&nodes, plan.is_secured);
     Ok(Cluster::new(nodes, entrance, kafka))
@@ -178,10 +267,20 @@ fn ask<T>(what: &str, attempt: impl Fn() -> Result<T>) -> Result<T> {
 }
 
 /// Works on each item in a thread of its own.
-fn side_by_side<T: Send>(items: impl IntoIterator<Item = T>, work: impl Fn(T) -> Result<()> + Sync) -> Result<()> {
+fn side_by_side<T: Send>(
+    items: impl IntoIterator<Item = T>,
+    work: impl Fn(T) -> Result<()> + Sync,
+) -> Result<()> {
     let work = &work;
     std::thread::scope(|scope| {
-        let threads: Vec<_> = items.into_iter().map(|item| scope.spawn(move || work(item))).collect();
-        threads.into_iter().try_for_each(|thread| thread.join().map_err(|_| anyhow!("a thread has panicked"))?)
+        let threads: Vec<_> = items
+            .into_iter()
+            .map(|item| scope.spawn(move || work(item)))
+            .collect();
+        threads.into_iter().try_for_each(|thread| {
+            thread
+                .join()
+                .map_err(|_| anyhow!("a thread has panicked"))?
+        })
     })
 }

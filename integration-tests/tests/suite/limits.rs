@@ -13,7 +13,8 @@ use libtest_mimic::{Completion, Trial};
 use rustix::process::Signal;
 
 use crate::raw_connection::{
-    API_VERSIONS, RECORD, RawConnection, Witness, batch, frame, header, metadata_request, produce_request, produced,
+    API_VERSIONS, RECORD, RawConnection, Witness, batch, frame, header, metadata_request,
+    produce_request, produced,
 };
 use crate::stage::{Suite, trial_with_brokers};
 
@@ -26,19 +27,36 @@ pub(crate) fn trials(_: &Arc<Suite>) -> Vec<Trial> {
     let tests: [(&'static str, Test); 12] = [
         ("request_size", request_size),
         ("idle_connections", idle_connections),
-        ("connections", || concurrent_connections("max.connections=6")),
-        ("connections_per_listener", || concurrent_connections("listener.name.plaintext.max.connections=6")),
-        ("connections_per_address", || connections_per_address("max.connections.per.ip=4")),
-        ("connections_of_specific_address", || connections_per_address("max.connections.per.ip.overrides=127.0.0.1:4")),
-        ("connection_rate", || connection_rate("max.connection.creation.rate=5")),
-        ("connection_rate_per_listener", || connection_rate("listener.name.plaintext.max.connection.creation.rate=5")),
+        ("connections", || {
+            concurrent_connections("max.connections=6")
+        }),
+        ("connections_per_listener", || {
+            concurrent_connections("listener.name.plaintext.max.connections=6")
+        }),
+        ("connections_per_address", || {
+            connections_per_address("max.connections.per.ip=4")
+        }),
+        ("connections_of_specific_address", || {
+            connections_per_address("max.connections.per.ip.overrides=127.0.0.1:4")
+        }),
+        ("connection_rate", || {
+            connection_rate("max.connection.creation.rate=5")
+        }),
+        ("connection_rate_per_listener", || {
+            connection_rate("listener.name.plaintext.max.connection.creation.rate=5")
+        }),
         ("request_memory", request_memory),
         ("memory_limit", memory_limit),
-        ("memory_limit_with_a_paused_follower", memory_limit_with_a_paused_follower),
+        (
+            "memory_limit_with_a_paused_follower",
+            memory_limit_with_a_paused_follower,
+        ),
         ("open_files", open_files),
     ];
     let trial = |(name, test): (&'static str, Test)| {
-        trial_with_brokers(format!("limits::{name}"), move || test().map(|()| Completion::Completed))
+        trial_with_brokers(format!("limits::{name}"), move || {
+            test().map(|()| Completion::Completed)
+        })
     };
     tests.into_iter().map(trial).collect()
 }
@@ -73,7 +91,10 @@ fn request_size() -> Result<()> {
         RawConnection::to(&broker.bootstrap())?.call(&request_of(10_000))?;
         let mut connection = RawConnection::to(&broker.bootstrap())?;
         connection.send(&frame(&request_of(10_001)))?;
-        ensure!(connection.until_closed()?.is_empty(), "the request was answered");
+        ensure!(
+            connection.until_closed()?.is_empty(),
+            "the request was answered"
+        );
         broker.wait_for_log(&[&connection.name()?, "invalid frame size 10001"])?;
         witness.looks()
     })
@@ -96,9 +117,15 @@ fn idle_connections() -> Result<()> {
                 Err(error) => Some(Err(error)),
             }
         })??;
-        broker.wait_for_log(&[&begun.name()?, "idle for too long, with 50 bytes of a request received"])?;
+        broker.wait_for_log(&[
+            &begun.name()?,
+            "idle for too long, with 50 bytes of a request received",
+        ])?;
         let name = idle.name()?;
-        ensure!(!broker.log().iter().any(|line| line.contains(&name)), "an idle connection was logged");
+        ensure!(
+            !broker.log().iter().any(|line| line.contains(&name)),
+            "an idle connection was logged"
+        );
         witness.looks()
     })
 }
@@ -121,10 +148,17 @@ fn concurrent_connections(setting: &str) -> Result<()> {
                 Err(error) => Some(Err(error)),
             }
         })??;
-        ensure!(connections.len() >= 6, "only {} connections were accepted besides the witness", connections.len());
+        ensure!(
+            connections.len() >= 6,
+            "only {} connections were accepted besides the witness",
+            connections.len()
+        );
         let mut last = connections.pop().context("there are connections")?;
         witness.looks()?;
-        ensure!(last.is_open()?, "a connection above the limit was answered or closed");
+        ensure!(
+            last.is_open()?,
+            "a connection above the limit was answered or closed"
+        );
         connections.clear();
         last.answer().context("wait for a free place")?;
         witness.looks()
@@ -150,8 +184,15 @@ fn connections_per_address(setting: &str) -> Result<()> {
                 Err(error) => Some(Err(error)),
             }
         })??;
-        ensure!(connections.len() <= 3, "{} connections were accepted besides the witness", connections.len());
-        ensure!(refused.until_closed()?.is_empty(), "the refused connection was answered");
+        ensure!(
+            connections.len() <= 3,
+            "{} connections were accepted besides the witness",
+            connections.len()
+        );
+        ensure!(
+            refused.until_closed()?.is_empty(),
+            "the refused connection was answered"
+        );
         broker.wait_for_log(&[
             "rejected a connection: too many from its address",
             "peer=127.0.0.1",
@@ -160,7 +201,9 @@ fn connections_per_address(setting: &str) -> Result<()> {
         witness.looks()?;
         connections.clear();
         wait_for("a new connection to be accepted", PATIENCE, || {
-            RawConnection::to(&broker.bootstrap()).and_then(|mut connection| connection.call(&request_of(10))).ok()
+            RawConnection::to(&broker.bootstrap())
+                .and_then(|mut connection| connection.call(&request_of(10)))
+                .ok()
         })?;
         Ok(())
     })
@@ -175,8 +218,9 @@ fn connection_rate(setting: &str) -> Result<()> {
     let (broker, mut witness) = start(BrokerOptions::with(&[setting]))?;
     explained(&broker, || {
         let begin = Instant::now();
-        let mut connections: Vec<RawConnection> =
-            (0..CONNECTIONS).map(|_| RawConnection::to(&broker.bootstrap())).collect::<Result<_>>()?;
+        let mut connections: Vec<RawConnection> = (0..CONNECTIONS)
+            .map(|_| RawConnection::to(&broker.bootstrap()))
+            .collect::<Result<_>>()?;
         for connection in &mut connections {
             connection.send(&frame(&request_of(10)))?;
         }
@@ -186,20 +230,30 @@ fn connection_rate(setting: &str) -> Result<()> {
             connection.answer()?;
         }
         let at_least = Duration::from_secs(1) * (CONNECTIONS - AT_ONCE) / RATE;
-        ensure!(begin.elapsed() >= at_least, "all connections were served within {:?}", begin.elapsed());
+        ensure!(
+            begin.elapsed() >= at_least,
+            "all connections were served within {:?}",
+            begin.elapsed()
+        );
         witness.looks()
     })
 }
 
 /// Requests that arrive slowly and together exceed the memory limit for requests are all served.
 fn request_memory() -> Result<()> {
-    let (broker, mut witness) =
-        start(BrokerOptions::with(&["socket.request.max.bytes=200000", "queued.max.request.bytes=200000"]))?;
+    let (broker, mut witness) = start(BrokerOptions::with(&[
+        "socket.request.max.bytes=200000",
+        "queued.max.request.bytes=200000",
+    ]))?;
     explained(&broker, || {
         // All records have the same offset, so the batch is refused, but only after it was read completely.
-        let request = frame(&produce_request(TOPIC, &batch(0, 9000, &RECORD.repeat(9000))));
-        let mut connections: Vec<RawConnection> =
-            (0..50).map(|_| RawConnection::to(&broker.bootstrap())).collect::<Result<_>>()?;
+        let request = frame(&produce_request(
+            TOPIC,
+            &batch(0, 9000, &RECORD.repeat(9000)),
+        ));
+        let mut connections: Vec<RawConnection> = (0..50)
+            .map(|_| RawConnection::to(&broker.bootstrap()))
+            .collect::<Result<_>>()?;
         let (first, rest) = request.split_at(request.len() / 2);
         for connection in &mut connections {
             connection.send(first)?;
@@ -209,7 +263,10 @@ fn request_memory() -> Result<()> {
         }
         for connection in &mut connections {
             let (error, _) = produced(TOPIC, &connection.answer()?)?;
-            ensure!(error != 0, "a batch whose records have equal offsets was accepted");
+            ensure!(
+                error != 0,
+                "a batch whose records have equal offsets was accepted"
+            );
         }
         witness.looks()
     })
@@ -218,7 +275,11 @@ fn request_memory() -> Result<()> {
 /// A request with a record of 1 MB.
 fn large_request(topic: &str) -> Vec<u8> {
     // The varints are the sizes of the record and of its value.
-    let record = [&[0x90, 0x89, 0x7a, 0, 0, 0, 1, 0x80, 0x89, 0x7a][..], &vec![0; 1_000_001]].concat();
+    let record = [
+        &[0x90, 0x89, 0x7a, 0, 0, 0, 1, 0x80, 0x89, 0x7a][..],
+        &vec![0; 1_000_001],
+    ]
+    .concat();
     frame(&produce_request(topic, &batch(0, 1, &record)))
 }
 
@@ -226,11 +287,15 @@ fn large_request(topic: &str) -> Vec<u8> {
 /// loads, in cgroups.
 fn memory_limit() -> Result<()> {
     const LIMIT_BYTES: u64 = 64 << 20;
-    let (broker, mut witness) = start(BrokerOptions::with(&[&format!("memory.limit.bytes={LIMIT_BYTES}")]))?;
+    let (broker, mut witness) = start(BrokerOptions::with(&[&format!(
+        "memory.limit.bytes={LIMIT_BYTES}"
+    )]))?;
     explained(&broker, || {
         let (request, before) = (large_request(TOPIC), broker.memory()?);
         let (first, last) = request.split_at(request.len() - 1);
-        let connections = (0..135).map(|_| RawConnection::to(&broker.bootstrap())).collect::<Result<Vec<_>>>()?;
+        let connections = (0..135)
+            .map(|_| RawConnection::to(&broker.bootstrap()))
+            .collect::<Result<Vec<_>>>()?;
         let pause_end = Instant::now() + Duration::from_secs(2);
         let produce = |mut connection: RawConnection| {
             connection.send(first)?;
@@ -241,19 +306,29 @@ fn memory_limit() -> Result<()> {
             Ok(())
         };
         std::thread::scope(|scope| {
-            let producers: Vec<_> = connections.into_iter().map(|it| scope.spawn(move || produce(it))).collect();
-            producers.into_iter().try_for_each(|producer| producer.join().expect("a producer does not panic"))
+            let producers: Vec<_> = connections
+                .into_iter()
+                .map(|it| scope.spawn(move || produce(it)))
+                .collect();
+            producers
+                .into_iter()
+                .try_for_each(|producer| producer.join().expect("a producer does not panic"))
         })?;
         // The peak includes the pages of the program, whose number depends on the build.
         let growth = broker.memory()?.peak - before.peak;
-        ensure!(before.own + growth < LIMIT_BYTES, "the broker grew by {growth} bytes from {before:?}");
+        ensure!(
+            before.own + growth < LIMIT_BYTES,
+            "the broker grew by {growth} bytes from {before:?}"
+        );
         witness.looks()
     })
 }
 
 /// Requests that wait for a follower do not keep their memory, so other topics are served meanwhile.
 fn memory_limit_with_a_paused_follower() -> Result<()> {
-    let cluster = combined(3)?.settings("memory.limit.bytes=67108864\nbroker.session.timeout.ms=60000").start()?;
+    let cluster = combined(3)?
+        .settings("memory.limit.bytes=67108864\nbroker.session.timeout.ms=60000")
+        .start()?;
     let (address, program) = (cluster[1].address(), binary()?.display().to_string());
     for (topic, replicas) in [(TOPIC, "1:2"), (WITNESSED, "1")] {
         let line = format!(
@@ -267,27 +342,47 @@ fn memory_limit_with_a_paused_follower() -> Result<()> {
         ensure!(error == 0, "error code {error}");
         Ok(())
     };
-    wait_for("the topics", PATIENCE, || produce(TOPIC, &replicated).and(produce(WITNESSED, &alone)).ok())?;
+    wait_for("the topics", PATIENCE, || {
+        produce(TOPIC, &replicated)
+            .and(produce(WITNESSED, &alone))
+            .ok()
+    })?;
     cluster[2].signal(Signal::STOP)?;
     // Three times the budget for requests.
-    let mut waiting = (0..16).map(|_| RawConnection::to(&address)).collect::<Result<Vec<_>>>()?;
-    waiting.iter_mut().try_for_each(|connection| connection.send(&replicated))?;
+    let mut waiting = (0..16)
+        .map(|_| RawConnection::to(&address))
+        .collect::<Result<Vec<_>>>()?;
+    waiting
+        .iter_mut()
+        .try_for_each(|connection| connection.send(&replicated))?;
     let segment = cluster[1].data().join(format!("{TOPIC}-0/{:020}.log", 0));
-    wait_for("the leader to write them", PATIENCE, || (segment.metadata().ok()?.len() > 17_000_000).then_some(()))?;
+    wait_for("the leader to write them", PATIENCE, || {
+        (segment.metadata().ok()?.len() > 17_000_000).then_some(())
+    })?;
     produce(WITNESSED, &alone)?;
     cluster[2].signal(Signal::CONT)?;
     for connection in &mut waiting {
         let (error, _) = produced(TOPIC, &connection.answer()?)?;
-        ensure!(error == 0, "error code {error}: memory became free only when requests timed out");
+        ensure!(
+            error == 0,
+            "error code {error}: memory became free only when requests timed out"
+        );
     }
     Ok(())
 }
 
 /// Opens connections until no more are accepted. The broker must still have enough file descriptors for its logs.
 fn open_files() -> Result<()> {
-    let (broker, mut witness) = start(BrokerOptions { open_files_max: Some(800), ..BrokerOptions::default() })?;
+    let (broker, mut witness) = start(BrokerOptions {
+        open_files_max: Some(800),
+        ..BrokerOptions::default()
+    })?;
     explained(&broker, || {
-        broker.wait_for_log(&["limit of open files", "open_files_max=800", "connections_max=600"])?;
+        broker.wait_for_log(&[
+            "limit of open files",
+            "open_files_max=800",
+            "connections_max=600",
+        ])?;
         let observer = Observer::new(&broker.bootstrap())?;
         // This connects the observer to the controller before the connection limit is reached.
         observer.create_topic("created-before", 1, &[])?;

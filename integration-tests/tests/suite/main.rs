@@ -97,7 +97,9 @@ fn main() -> anyhow::Result<ExitCode> {
     let mut arguments = Arguments::from_args();
     family_selection::rename_former(&mut arguments);
     arguments.test_threads.get_or_insert(TESTS_AT_ONCE);
-    let suite = Arc::new(Suite::new(families(Path::new(env!("CARGO_BIN_EXE_librdkafka-driver")))));
+    let suite = Arc::new(Suite::new(families(Path::new(env!(
+        "CARGO_BIN_EXE_librdkafka-driver"
+    )))));
     let mut trials: Vec<Trial> = Vec::new();
     // This test takes minutes on one core, so it must not be the last to start.
     trials.extend(packages::trials());

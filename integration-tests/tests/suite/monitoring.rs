@@ -24,21 +24,28 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial_with_brokers("monitoring::metrics_show_the_use_of_memory_budgets", || {
             metrics_show_the_use_of_memory_budgets().map(|()| Completion::Completed)
         }),
-        trial_with_brokers("monitoring::controller_without_a_majority_is_not_ready", || {
-            controller_without_a_majority_is_not_ready().map(|()| Completion::Completed)
-        }),
+        trial_with_brokers(
+            "monitoring::controller_without_a_majority_is_not_ready",
+            || controller_without_a_majority_is_not_ready().map(|()| Completion::Completed),
+        ),
     ]
 }
 
 /// Returns the status line and the body.
 pub(crate) fn get(port: u16, path: &str) -> Result<(String, String)> {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).with_context(|| format!("connect to port {port}"))?;
+    let mut stream = TcpStream::connect(("127.0.0.1", port))
+        .with_context(|| format!("connect to port {port}"))?;
     stream.set_read_timeout(Some(PATIENCE))?;
     write!(stream, "GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
     let mut response = String::new();
     stream.read_to_string(&mut response)?;
-    let (head, body) = response.split_once("\r\n\r\n").context("a response without a body")?;
-    Ok((head.lines().next().unwrap_or_default().to_owned(), body.to_owned()))
+    let (head, body) = response
+        .split_once("\r\n\r\n")
+        .context("a response without a body")?;
+    Ok((
+        head.lines().next().unwrap_or_default().to_owned(),
+        body.to_owned(),
+    ))
 }
 
 fn metrics_show_the_state_of_a_node() -> Result<()> {
@@ -54,28 +61,61 @@ fn metrics_show_the_state_of_a_node() -> Result<()> {
 
     let (status, text) = get(port, "/metrics")?;
     ensure!(status.ends_with("200 OK"), "{status}");
-    let samples = text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '));
+    let samples = text
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .filter_map(|line| line.rsplit_once(' '));
     let samples: BTreeMap<&str, &str> = samples.collect();
     let expected = [
-        ("kafka_controller_kafkacontroller_activecontrollercount", "1.0"),
-        ("kafka_controller_kafkacontroller_offlinepartitionscount", "0.0"),
+        (
+            "kafka_controller_kafkacontroller_activecontrollercount",
+            "1.0",
+        ),
+        (
+            "kafka_controller_kafkacontroller_offlinepartitionscount",
+            "0.0",
+        ),
         ("kafka_controller_kafkacontroller_activebrokercount", "1.0"),
-        ("kafka_server_replicamanager_underreplicatedpartitions", "0.0"),
-        ("kafka_server_raftmetrics_current_state{current_state=\"leader\"}", "1.0"),
-        ("kafka_cluster_partition_insyncreplicascount{topic=\"orders\",partition=\"1\"}", "1.0"),
-        ("kafka_log_log_logendoffset{topic=\"orders\",partition=\"1\"}", "7.0"),
+        (
+            "kafka_server_replicamanager_underreplicatedpartitions",
+            "0.0",
+        ),
+        (
+            "kafka_server_raftmetrics_current_state{current_state=\"leader\"}",
+            "1.0",
+        ),
+        (
+            "kafka_cluster_partition_insyncreplicascount{topic=\"orders\",partition=\"1\"}",
+            "1.0",
+        ),
+        (
+            "kafka_log_log_logendoffset{topic=\"orders\",partition=\"1\"}",
+            "7.0",
+        ),
     ];
     for (name, value) in expected {
-        ensure!(samples.get(name) == Some(&value), "{name} is {:?}, not {value}", samples.get(name));
+        ensure!(
+            samples.get(name) == Some(&value),
+            "{name} is {:?}, not {value}",
+            samples.get(name)
+        );
     }
-    ensure!(!text.contains("dohle_memory_budget_used_ratio{"), "a node without a limit has budgets");
+    ensure!(
+        !text.contains("dohle_memory_budget_used_ratio{"),
+        "a node without a limit has budgets"
+    );
     let page = fs::read_to_string(package_folder().join("../docs/metrics.md"))?;
     for sample in samples.keys() {
         let name = sample.split('{').next().unwrap_or_default();
         // A histogram consists of three metrics.
-        let of_histogram = ["_bucket", "_sum", "_count"].iter().find_map(|suffix| name.strip_suffix(suffix));
+        let of_histogram = ["_bucket", "_sum", "_count"]
+            .iter()
+            .find_map(|suffix| name.strip_suffix(suffix));
         let is_listed = |name: &str| page.contains(&format!("`{name}`"));
-        ensure!(is_listed(name) || of_histogram.is_some_and(is_listed), "docs/metrics.md lacks {name}");
+        ensure!(
+            is_listed(name) || of_histogram.is_some_and(is_listed),
+            "docs/metrics.md lacks {name}"
+        );
     }
 
     // Monitoring is not worth a refused start.
@@ -88,15 +128,27 @@ fn metrics_show_the_state_of_a_node() -> Result<()> {
 fn metrics_show_the_use_of_memory_budgets() -> Result<()> {
     let port = free_port();
     let listener = format!("monitoring.listener=127.0.0.1:{port}");
-    let broker = Broker::start(BrokerOptions::with(&[&listener, "memory.limit.bytes=67108864"]))?;
+    let broker = Broker::start(BrokerOptions::with(&[
+        &listener,
+        "memory.limit.bytes=67108864",
+    ]))?;
     broker.wait_for_log(&["ready"])?;
     let used = |budget: &str| -> Result<f64> {
-        let (name, text) =
-            (format!("dohle_memory_budget_used_ratio{{budget=\"{budget}\"}} "), get(port, "/metrics")?.1);
-        Ok(text.lines().find_map(|line| line.strip_prefix(&name)).context(name)?.parse()?)
+        let (name, text) = (
+            format!("dohle_memory_budget_used_ratio{{budget=\"{budget}\"}} "),
+            get(port, "/metrics")?.1,
+        );
+        Ok(text
+            .lines()
+            .find_map(|line| line.strip_prefix(&name))
+            .context(name)?
+            .parse()?)
     };
     for budget in ["partitions", "coordinators", "producers"] {
-        ensure!(used(budget)? < f64::EPSILON, "an empty node uses its budget for {budget}");
+        ensure!(
+            used(budget)? < f64::EPSILON,
+            "an empty node uses its budget for {budget}"
+        );
     }
     let observer = Observer::new(&broker.bootstrap())?;
     observer.create_topic("orders", 500, &[])?;
@@ -114,11 +166,19 @@ fn metrics_show_the_use_of_memory_budgets() -> Result<()> {
 
 fn controller_without_a_majority_is_not_ready() -> Result<()> {
     let ports = BTreeMap::from([1, 2].map(|id| (id, free_port())));
-    let nodes = separate(2, 0)?.each(|node| node.set(&format!("monitoring.listener=127.0.0.1:{}", ports[&node.id])));
+    let nodes = separate(2, 0)?.each(|node| {
+        node.set(&format!(
+            "monitoring.listener=127.0.0.1:{}",
+            ports[&node.id]
+        ))
+    });
     let mut nodes = nodes.start()?;
     let answers = |id: i32, expected: &str| {
-        let is_expected = || get(ports[&id], "/health/ready").is_ok_and(|(status, _)| status.contains(expected));
-        wait_for(&format!("status {expected} of node {id}"), PATIENCE, || is_expected().then_some(()))
+        let is_expected =
+            || get(ports[&id], "/health/ready").is_ok_and(|(status, _)| status.contains(expected));
+        wait_for(&format!("status {expected} of node {id}"), PATIENCE, || {
+            is_expected().then_some(())
+        })
     };
     for (gone, left) in [(1, 2), (2, 1)] {
         answers(left, "200")?;

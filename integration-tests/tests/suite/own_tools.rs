@@ -84,9 +84,11 @@ const SCRIPTS: [&str; 21] = [
 ];
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let compared = SCRIPTS
-        .into_iter()
-        .map(|name| trial_with_brokers(format!("own_tools::{name}"), move || with_tools(|_| compare(name))));
+    let compared = SCRIPTS.into_iter().map(|name| {
+        trial_with_brokers(format!("own_tools::{name}"), move || {
+            with_tools(|_| compare(name))
+        })
+    });
     let complete = trial_with_brokers("own_tools::every_option_is_called", || {
         every_option_is_called().map(|()| Completion::Completed)
     });
@@ -123,21 +125,37 @@ enum Expectation<'a> {
 
 /// A line of a script.
 enum Step<'a> {
-    File { name: &'a str, text: String },
+    File {
+        name: &'a str,
+        text: String,
+    },
     Background(&'a str),
-    Preparation { line: &'a str, input: String },
-    Wait { words: &'a str, line: &'a str },
+    Preparation {
+        line: &'a str,
+        input: String,
+    },
+    Wait {
+        words: &'a str,
+        line: &'a str,
+    },
     Kill(&'a str),
     Shell(&'a str),
     Streams(&'a str),
-    Call { line: &'a str, input: String, expected: Expectation<'a> },
+    Call {
+        line: &'a str,
+        input: String,
+        expected: Expectation<'a>,
+    },
 }
 
 fn steps(script: &str) -> Vec<Step<'_>> {
     let mut lines = script
         .lines()
         .filter(|line| {
-            !line.is_empty() && !line.starts_with('#') && !line.starts_with("cluster ") && !line.starts_with("peer ")
+            !line.is_empty()
+                && !line.starts_with('#')
+                && !line.starts_with("cluster ")
+                && !line.starts_with("peer ")
         })
         .peekable();
     let mut steps = Vec::new();
@@ -150,7 +168,10 @@ fn steps(script: &str) -> Vec<Step<'_>> {
             Step::Background(line)
         } else if let Some(line) = line.strip_prefix("! ") {
             Step::Preparation { line, input }
-        } else if let Some((words, line)) = line.strip_prefix("until ").and_then(|rest| rest.split_once(" <- ")) {
+        } else if let Some((words, line)) = line
+            .strip_prefix("until ")
+            .and_then(|rest| rest.split_once(" <- "))
+        {
             Step::Wait { words, line }
         } else if let Some(id) = line.strip_prefix("kill ") {
             Step::Kill(id)
@@ -159,9 +180,15 @@ fn steps(script: &str) -> Vec<Step<'_>> {
         } else if let Some(line) = line.strip_prefix("streams ") {
             Step::Streams(line)
         } else if let Some(line) = line.strip_prefix("= ") {
-            Step::Call { line, input, expected: Expectation::Identical }
+            Step::Call {
+                line,
+                input,
+                expected: Expectation::Identical,
+            }
         } else {
-            let expected = lines.next_if(|next| next.starts_with("    ")).map_or("", str::trim_start);
+            let expected = lines
+                .next_if(|next| next.starts_with("    "))
+                .map_or("", str::trim_start);
             let expected = match expected.split_once(": ") {
                 Some(("refused", words)) => Expectation::Refused(words),
                 Some(("in own words", words)) => Expectation::OwnWords(words),
@@ -169,30 +196,64 @@ fn steps(script: &str) -> Vec<Step<'_>> {
                 _ if expected == "same options" => Expectation::SameOptions,
                 _ => Expectation::Same,
             };
-            Step::Call { line, input, expected }
+            Step::Call {
+                line,
+                input,
+                expected,
+            }
         });
     }
     steps
 }
 
 /// Makes a call with Kafka's tool.
-fn run_original(kafka: &mut ToolSession, line: &str, input: &str, side: &mut Side) -> Result<Outcome> {
+fn run_original(
+    kafka: &mut ToolSession,
+    line: &str,
+    input: &str,
+    side: &mut Side,
+) -> Result<Outcome> {
     let arguments = side.arguments(line);
     let class = match arguments[0].as_str() {
         "kafka-storage" => "kafka.tools.StorageTool".to_owned(),
         "kafka-metadata-shell" if arguments[1] == "--snapshot" => "SnapshotShell".to_owned(),
         name => main_class(name)?,
     };
-    let Finished { status, output, errors } = kafka.run(&class, &arguments[1..], input)?;
-    Ok(side.outcome(status.code().context("the JVM was killed")?, &output, &errors))
+    let Finished {
+        status,
+        output,
+        errors,
+    } = kafka.run(&class, &arguments[1..], input)?;
+    Ok(side.outcome(
+        status.code().context("the JVM was killed")?,
+        &output,
+        &errors,
+    ))
 }
 
 /// Makes a call, and returns a description if its result is not as expected.
-fn difference(call: &Step<'_>, ours: &mut Side, theirs: &mut Side, kafka: &mut ToolSession) -> Result<Option<String>> {
-    let Step::Call { line, input, expected } = call else { return Ok(None) };
+fn difference(
+    call: &Step<'_>,
+    ours: &mut Side,
+    theirs: &mut Side,
+    kafka: &mut ToolSession,
+) -> Result<Option<String>> {
+    let Step::Call {
+        line,
+        input,
+        expected,
+    } = call
+    else {
+        return Ok(None);
+    };
     let expected = *expected;
     let own = ours.run(line, input)?;
-    let says = |words: &str| own.output.iter().chain(&own.first_error).any(|line| line.contains(words));
+    let says = |words: &str| {
+        own.output
+            .iter()
+            .chain(&own.first_error)
+            .any(|line| line.contains(words))
+    };
     let expected = match expected {
         Expectation::Refused(words) if own.status == 1 && says(words) => return Ok(None),
         Expectation::Refused(words) => format!("refused: {words}"),
@@ -201,7 +262,10 @@ fn difference(call: &Step<'_>, ours: &mut Side, theirs: &mut Side, kafka: &mut T
             let said = run_original(kafka, line, input, ours)?;
             match same("the output", &ours.last_output, &letters) {
                 Err(difference) => {
-                    return Ok(Some(format!("{line}\n  {difference}\n  {:?}", (said.first_error, own.first_error))));
+                    return Ok(Some(format!(
+                        "{line}\n  {difference}\n  {:?}",
+                        (said.first_error, own.first_error)
+                    )));
                 }
                 Ok(()) if own == said => return Ok(None),
                 Ok(()) => format!("{said:?}"),
@@ -210,10 +274,16 @@ fn difference(call: &Step<'_>, ours: &mut Side, theirs: &mut Side, kafka: &mut T
         _ => {
             let said = run_original(kafka, line, input, theirs)?;
             match expected {
-                Expectation::OwnWords(words) if own.status == said.status && says(words) => return Ok(None),
-                Expectation::OwnWords(words) => format!("in own words: {words}, and not as Kafka: {said:?}"),
+                Expectation::OwnWords(words) if own.status == said.status && says(words) => {
+                    return Ok(None);
+                }
+                Expectation::OwnWords(words) => {
+                    format!("in own words: {words}, and not as Kafka: {said:?}")
+                }
                 Expectation::SameShape if own.shape() == said.shape() => return Ok(None),
-                Expectation::SameOptions if (own.status, &own.options) == (said.status, &said.options) => {
+                Expectation::SameOptions
+                    if (own.status, &own.options) == (said.status, &said.options) =>
+                {
                     return Ok(None);
                 }
                 _ if own == said => return Ok(None),
@@ -221,7 +291,9 @@ fn difference(call: &Step<'_>, ours: &mut Side, theirs: &mut Side, kafka: &mut T
             }
         }
     };
-    Ok(Some(format!("{line}\n  expected: {expected}\n  ours:     {own:?}")))
+    Ok(Some(format!(
+        "{line}\n  expected: {expected}\n  ours:     {own:?}"
+    )))
 }
 
 fn compare(name: &str) -> Result<()> {
@@ -235,14 +307,19 @@ fn compare(name: &str) -> Result<()> {
             continue;
         }
         for side in [&mut ours, &mut theirs] {
-            side.prepare(&step).with_context(|| differences.join("\n"))?;
+            side.prepare(&step)
+                .with_context(|| differences.join("\n"))?;
         }
         differences.extend(difference(&step, &mut ours, &mut theirs, &mut kafka)?);
     }
     if differences.is_empty() {
         Ok(())
     } else {
-        bail!("{} calls differ:\n{}", differences.len(), differences.join("\n"))
+        bail!(
+            "{} calls differ:\n{}",
+            differences.len(),
+            differences.join("\n")
+        )
     }
 }
 
@@ -267,18 +344,35 @@ fn every_option_is_called() -> Result<()> {
     for tool in tools {
         let help = help(&[&tool])?;
         // Those with commands list them below this line.
-        let commands = help.iter().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+        let commands = help
+            .iter()
+            .skip_while(|line| *line != "Commands:")
+            .skip(1)
+            .take_while(|line| !line.is_empty());
         let commands = commands.filter_map(|line| line.split_whitespace().next());
-        let mut options: BTreeSet<String> = help.iter().filter_map(|line| option_of(line)).collect();
+        let mut options: BTreeSet<String> =
+            help.iter().filter_map(|line| option_of(line)).collect();
         for command in commands.filter(|command| !OWN_COMMANDS.contains(command)) {
             options.insert(command.to_owned());
-            options.extend(self::help(&[&tool, command])?.iter().filter_map(|line| option_of(line)));
+            options.extend(
+                self::help(&[&tool, command])?
+                    .iter()
+                    .filter_map(|line| option_of(line)),
+            );
         }
         ensure!(options.len() > 1, "{tool}: {help:?}");
         options.retain(|option| !OWN_OPTIONS.contains(&option.as_str()));
-        missing.extend(options.into_iter().map(|option| (tool.clone(), option)).filter(|it| !called.contains(it)));
+        missing.extend(
+            options
+                .into_iter()
+                .map(|option| (tool.clone(), option))
+                .filter(|it| !called.contains(it)),
+        );
     }
-    ensure!(missing.is_empty(), "no script in own_tools has a call with {missing:?}");
+    ensure!(
+        missing.is_empty(),
+        "no script in own_tools has a call with {missing:?}"
+    );
     Ok(())
 }
 
@@ -290,6 +384,7 @@ const OWN_OPTIONS: [&str; 1] = ["--add-scram-file"];
 fn help(call: &[&str]) -> Result<Vec<String>> {
     let mut command = Command::new(binary()?);
     command.args(call).arg("--help");
-    let Finished { output, errors, .. } = Running::start(call.join(" "), command)?.finish(PATIENCE)?;
+    let Finished { output, errors, .. } =
+        Running::start(call.join(" "), command)?.finish(PATIENCE)?;
     Ok([output, errors].concat())
 }

@@ -34,40 +34,77 @@ fn install_and_serve() -> Result<()> {
     let packages = folder.path().join("packages");
     // Hardened machines have such a mask, and CI services ask for colours.
     let mut pack = Command::new("sh");
-    pack.args(["-c", "umask 077 && exec \"$0\" \"$@\""]).env("CARGO_TERM_COLOR", "always");
+    pack.args(["-c", "umask 077 && exec \"$0\" \"$@\""])
+        .env("CARGO_TERM_COLOR", "always");
     pack.arg(package_folder().join("../scripts/package"));
     // Compression takes a minute.
-    pack.arg(binary()?).arg(&packages).env("DPKG_DEB_COMPRESSOR_TYPE", "none");
+    pack.arg(binary()?)
+        .arg(&packages)
+        .env("DPKG_DEB_COMPRESSOR_TYPE", "none");
     run_to_end(pack)?;
     checksums_and_bills_are_right(&packages)?;
     later_glibc_is_refused(&folder.path().join("refused"))?;
-    static_cpp_library_needs_no_later_glibc(&folder.path().join("libraries")).context("the C++ library")?;
+    static_cpp_library_needs_no_later_glibc(&folder.path().join("libraries"))
+        .context("the C++ library")?;
     tarball_runs(&find(&packages, ".tar.gz")?, folder.path()).context("the tarball")?;
     containers::all_ways_lead_to_a_broker(&packages.join("container")).context("the container")?;
     let debian_package = find(&packages, ".deb")?;
     debian_package_runs(&debian_package).context("the Debian package")?;
-    only_a_standalone_node_is_formatted(&debian_package).context("the Debian package on a prepared machine")
+    only_a_standalone_node_is_formatted(&debian_package)
+        .context("the Debian package on a prepared machine")
 }
 
 fn checksums_and_bills_are_right(packages: &Path) -> Result<()> {
     let mut check = Command::new("sha256sum");
-    check.args(["--check", "--strict", "SHA256SUMS"]).current_dir(packages);
-    let checked = Running::start("sha256sum", check)?.succeed(PATIENCE)?.output;
-    ensure!(checked.len() == 6, "four packages and two bills should have checksums: {checked:?}");
+    check
+        .args(["--check", "--strict", "SHA256SUMS"])
+        .current_dir(packages);
+    let checked = Running::start("sha256sum", check)?
+        .succeed(PATIENCE)?
+        .output;
+    ensure!(
+        checked.len() == 6,
+        "four packages and two bills should have checksums: {checked:?}"
+    );
 
-    let bill: Value = serde_json::from_slice(&fs::read(packages.join("container/root/licenses/dohle.cdx.json"))?)?;
-    let components = bill["components"].as_array().context("the bill has no components")?;
+    let bill: Value = serde_json::from_slice(&fs::read(
+        packages.join("container/root/licenses/dohle.cdx.json"),
+    )?)?;
+    let components = bill["components"]
+        .as_array()
+        .context("the bill has no components")?;
     let named = |name: &str| components.iter().find(|it| it["name"] == name);
-    for name in ["rustls", "librocksdb-sys", "libc6", "bash", "ca-certificates"] {
+    for name in [
+        "rustls",
+        "librocksdb-sys",
+        "libc6",
+        "bash",
+        "ca-certificates",
+    ] {
         ensure!(named(name).is_some(), "the bill of the image lacks {name}");
     }
     let has_source = named("libc6").is_some_and(|it| it["properties"][0]["value"] == "glibc");
     let has_system = components.iter().any(|it| it["type"] == "operating-system");
-    ensure!(has_source && has_system, "scanners need the system and the source packages to find advisories");
-    ensure!(named("proptest").is_none(), "the bill has a crate that only tests use");
-    for it in components.iter().filter(|it| it["purl"].as_str().is_some_and(|url| url.starts_with("pkg:cargo/"))) {
-        let has_hash = it["hashes"][0]["content"].as_str().is_some_and(|hash| hash.len() == 64);
-        ensure!(has_hash && it["licenses"][0]["expression"].is_string(), "a checksum or licence is missing: {it}");
+    ensure!(
+        has_source && has_system,
+        "scanners need the system and the source packages to find advisories"
+    );
+    ensure!(
+        named("proptest").is_none(),
+        "the bill has a crate that only tests use"
+    );
+    for it in components.iter().filter(|it| {
+        it["purl"]
+            .as_str()
+            .is_some_and(|url| url.starts_with("pkg:cargo/"))
+    }) {
+        let has_hash = it["hashes"][0]["content"]
+            .as_str()
+            .is_some_and(|hash| hash.len() == 64);
+        ensure!(
+            has_hash && it["licenses"][0]["expression"].is_string(),
+            "a checksum or licence is missing: {it}"
+        );
     }
     Ok(())
 }
@@ -76,7 +113,10 @@ fn later_glibc_is_refused(out: &Path) -> Result<()> {
     let mut pack = Command::new(package_folder().join("../scripts/package"));
     let output = pack.arg(binary()?).arg(out).env("GLIBC", "2.9").output()?;
     let message = String::from_utf8_lossy(&output.stderr);
-    ensure!(!output.status.success() && message.contains("the packages are for glibc 2.9"), "not refused: {message}");
+    ensure!(
+        !output.status.success() && message.contains("the packages are for glibc 2.9"),
+        "not refused: {message}"
+    );
     Ok(())
 }
 
@@ -89,18 +129,42 @@ fn static_cpp_library_needs_no_later_glibc(folder: &Path) -> Result<()> {
     let source = "#include <random>\nint main() { std::random_device device; return device() == device() && device() == device(); }";
     fs::write(folder.join("probe.cc"), source)?;
     let mut link = Command::new("c++");
-    link.args("probe.cc -o probe -L . -Wl,--whole-archive libstdc++.a -Wl,--no-whole-archive".split(' '));
+    link.args(
+        "probe.cc -o probe -L . -Wl,--whole-archive libstdc++.a -Wl,--no-whole-archive".split(' '),
+    );
     link.current_dir(folder);
     run_to_end(link)?;
     run_to_end(Command::new(folder.join("probe")))?;
-    let symbols = said("objdump", &["--dynamic-syms", &folder.join("probe").display().to_string()])?;
-    let minor = |text: &str| text.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u32>().ok();
-    let needed = symbols.split("GLIBC_2.").skip(1).filter_map(minor).max().context("no symbols of glibc")?;
+    let symbols = said(
+        "objdump",
+        &[
+            "--dynamic-syms",
+            &folder.join("probe").display().to_string(),
+        ],
+    )?;
+    let minor = |text: &str| {
+        text.split(|c: char| !c.is_ascii_digit())
+            .next()?
+            .parse::<u32>()
+            .ok()
+    };
+    let needed = symbols
+        .split("GLIBC_2.")
+        .skip(1)
+        .filter_map(minor)
+        .max()
+        .context("no symbols of glibc")?;
     let manual = fs::read_to_string(package_folder().join("../docs/installation.md"))?;
-    let promise = manual.lines().find(|line| line.starts_with("The binary needs "));
-    let promised =
-        promise.and_then(|line| minor(line.split_once("glibc 2.")?.1)).context("the manual names no glibc")?;
-    ensure!(needed <= promised && !symbols.contains("GLIBCXX"), "it needs more than glibc 2.{promised}:\n{symbols}");
+    let promise = manual
+        .lines()
+        .find(|line| line.starts_with("The binary needs "));
+    let promised = promise
+        .and_then(|line| minor(line.split_once("glibc 2.")?.1))
+        .context("the manual names no glibc")?;
+    ensure!(
+        needed <= promised && !symbols.contains("GLIBCXX"),
+        "it needs more than glibc 2.{promised}:\n{symbols}"
+    );
     Ok(())
 }
 
@@ -117,11 +181,19 @@ fn ports() -> (u16, Vec<String>) {
     let (port, controller) = (free_port(), free_port());
     let settings = [
         format!("listeners=PLAINTEXT://localhost:{port},CONTROLLER://localhost:{controller}"),
-        format!("advertised.listeners=PLAINTEXT://localhost:{port},CONTROLLER://localhost:{controller}"),
+        format!(
+            "advertised.listeners=PLAINTEXT://localhost:{port},CONTROLLER://localhost:{controller}"
+        ),
         format!("controller.quorum.bootstrap.servers=localhost:{controller}"),
         "monitoring.listener=".to_owned(),
     ];
-    (port, settings.into_iter().flat_map(|setting| ["--override".to_owned(), setting]).collect())
+    (
+        port,
+        settings
+            .into_iter()
+            .flat_map(|setting| ["--override".to_owned(), setting])
+            .collect(),
+    )
 }
 
 /// Checks that a broker takes and returns records, and stops it.
@@ -130,13 +202,20 @@ pub(crate) fn use_broker(server: &mut Running, port: u16) -> Result<()> {
     let observer = Observer::new(&format!("localhost:{port}"))?;
     observer.create_topic("orders", 1, &[])?;
     observer.send_numbered("orders", 0, "order", 3)?;
-    ensure!(observer.records("orders")?.len() == 3, "three records were sent");
+    ensure!(
+        observer.records("orders")?.len() == 3,
+        "three records were sent"
+    );
     stop(server)
 }
 
 fn stop(server: &mut Running) -> Result<()> {
     server.terminate();
-    ensure!(server.wait(PATIENCE)?.success(), "no clean shutdown\n{}", server.last_words());
+    ensure!(
+        server.wait(PATIENCE)?.success(),
+        "no clean shutdown\n{}",
+        server.last_words()
+    );
     Ok(())
 }
 
@@ -144,25 +223,54 @@ fn tarball_runs(tarball: &Path, folder: &Path) -> Result<()> {
     let mut unpack = Command::new("tar");
     unpack.arg("-xzf").arg(tarball).arg("-C").arg(folder);
     run_to_end(unpack)?;
-    let name = tarball.file_name().unwrap_or_default().to_string_lossy().replace(".tar.gz", "");
+    let name = tarball
+        .file_name()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .replace(".tar.gz", "");
     let unpacked = folder.join(name);
-    for file in ["config/server.properties", "LICENSE", "dohle.cdx.json", "dohle.service", "bin/kafka-run-class"] {
+    for file in [
+        "config/server.properties",
+        "LICENSE",
+        "dohle.cdx.json",
+        "dohle.service",
+        "bin/kafka-run-class",
+    ] {
         ensure!(unpacked.join(file).exists(), "{file} is missing");
     }
-    for tool in ["kafka-acls", "kafka-reassign-partitions", "kafka-transactions", "kafka-topics.sh"] {
+    for tool in [
+        "kafka-acls",
+        "kafka-reassign-partitions",
+        "kafka-transactions",
+        "kafka-topics.sh",
+    ] {
         let mut version = Command::new(unpacked.join("bin").join(tool));
         version.arg("--version");
         run_to_end(version)?;
     }
     let licences = fs::read_to_string(unpacked.join("THIRD-PARTY-LICENSES.txt"))?;
     for library in ["tokio-", "librocksdb-sys-", "openraft-"] {
-        ensure!(licences.contains(library), "the licence of {library} is missing");
+        ensure!(
+            licences.contains(library),
+            "the licence of {library} is missing"
+        );
     }
     let port = free_port();
     let mut command = Command::new(unpacked.join("dohle"));
-    command.args(["server", "--data", "data", "--listen", &format!("localhost:{port}")]);
-    command.args(["--override", "monitoring.listener="]).current_dir(&unpacked);
-    use_broker(&mut Running::start("server from the tarball", command)?, port)
+    command.args([
+        "server",
+        "--data",
+        "data",
+        "--listen",
+        &format!("localhost:{port}"),
+    ]);
+    command
+        .args(["--override", "monitoring.listener="])
+        .current_dir(&unpacked);
+    use_broker(
+        &mut Running::start("server from the tarball", command)?,
+        port,
+    )
 }
 
 /// A copy of this machine's system, whose changes are kept in memory. It disappears with the process.
@@ -175,7 +283,9 @@ impl Machine {
                       mount --rbind /proc root/proc && mount --rbind /dev root/dev && mount -t tmpfs none root/run && \
                       echo mounted && cat";
         let mut command = Command::new("unshare");
-        command.args(["--mount", "sh", "-c", script]).current_dir(folder);
+        command
+            .args(["--mount", "sh", "-c", script])
+            .current_dir(folder);
         let machine = Running::start("a copy of the system", command)?;
         machine.wait_for_line("mounted", PATIENCE)?;
         Ok(Self(machine))
@@ -184,47 +294,91 @@ impl Machine {
     /// A command that will run on this machine as root.
     fn command(&self, folder: &Path, program: &str, arguments: &[&str]) -> Command {
         let mut command = Command::new("nsenter");
-        command.args(["--mount", "--target", &self.0.id().to_string(), "chroot"]).arg(folder.join("root"));
-        command.arg(program).args(arguments).env("DEBIAN_FRONTEND", "noninteractive");
+        command
+            .args(["--mount", "--target", &self.0.id().to_string(), "chroot"])
+            .arg(folder.join("root"));
+        command
+            .arg(program)
+            .args(arguments)
+            .env("DEBIAN_FRONTEND", "noninteractive");
         command
     }
 }
 
 fn debian_package_runs(package: &Path) -> Result<()> {
-    let (folder, released) = (TempDir::with_prefix("dohle-test-")?, TempDir::with_prefix("dohle-test-")?);
+    let (folder, released) = (
+        TempDir::with_prefix("dohle-test-")?,
+        TempDir::with_prefix("dohle-test-")?,
+    );
     let state = package_folder().join("released/e840f18");
     // The copy of the system shows only what existed before it.
     let node = unpack(&state, "stopped", released.path())?.remove(0);
     let machine = Machine::start(folder.path())?;
-    let run = |program: &str, arguments: &[&str]| run_to_end(machine.command(folder.path(), program, arguments));
+    let run = |program: &str, arguments: &[&str]| {
+        run_to_end(machine.command(folder.path(), program, arguments))
+    };
     let output = |program: &str, arguments: &[&str]| -> Result<Vec<String>> {
-        Ok(Running::start(program, machine.command(folder.path(), program, arguments))?.succeed(PATIENCE)?.output)
+        Ok(
+            Running::start(program, machine.command(folder.path(), program, arguments))?
+                .succeed(PATIENCE)?
+                .output,
+        )
     };
     let package = package.display().to_string();
     let install = ["--install", package.as_str()];
     let server = |settings: &[String]| {
-        let as_service = ["--reuid=dohle", "--regid=dohle", "--init-groups", "/usr/bin/dohle", "server"];
+        let as_service = [
+            "--reuid=dohle",
+            "--regid=dohle",
+            "--init-groups",
+            "/usr/bin/dohle",
+            "server",
+        ];
         let mut command = machine.command(folder.path(), "setpriv", &as_service);
-        command.args(["--config", "/etc/dohle/server.properties"]).args(settings);
+        command
+            .args(["--config", "/etc/dohle/server.properties"])
+            .args(settings);
         Running::start("server from the Debian package", command)
     };
 
     let notice = output("dpkg", &install)?.join(" ");
-    ensure!(notice.contains("all interfaces") && notice.contains("no login"), "the installation says: {notice}");
-    let access = output("stat", &["--format", "%a %U:%G", "/etc/dohle/server.properties"])?;
-    ensure!(access == ["640 root:dohle"], "the settings have the mode and owner {access:?}");
-    run("systemd-analyze", &["verify", "/usr/lib/systemd/system/dohle.service"])?;
-    run("test", &["-L", "/etc/systemd/system/multi-user.target.wants/dohle.service"]).context("enable the service")?;
+    ensure!(
+        notice.contains("all interfaces") && notice.contains("no login"),
+        "the installation says: {notice}"
+    );
+    let access = output(
+        "stat",
+        &["--format", "%a %U:%G", "/etc/dohle/server.properties"],
+    )?;
+    ensure!(
+        access == ["640 root:dohle"],
+        "the settings have the mode and owner {access:?}"
+    );
+    run(
+        "systemd-analyze",
+        &["verify", "/usr/lib/systemd/system/dohle.service"],
+    )?;
+    run(
+        "test",
+        &[
+            "-L",
+            "/etc/systemd/system/multi-user.target.wants/dohle.service",
+        ],
+    )
+    .context("enable the service")?;
     let (port, settings) = ports();
     use_broker(&mut server(&settings)?, port)?;
     run("dpkg", &install).context("upgrade")?;
     let mut restarted = server(&settings)?;
     wait_until_listening(&mut restarted, port)?;
-    let kept = Observer::new(&format!("localhost:{port}"))?.records("orders")?.len();
+    let kept = Observer::new(&format!("localhost:{port}"))?
+        .records("orders")?
+        .len();
     ensure!(kept == 3, "an upgrade keeps {kept} of 3 records");
     stop(&mut restarted)?;
     run("dpkg", &["--purge", "dohle"])?;
-    run("test", &["-e", "/var/lib/dohle/meta.properties"]).context("the data survives a removal")?;
+    run("test", &["-e", "/var/lib/dohle/meta.properties"])
+        .context("the data survives a removal")?;
 
     // Data that is already there stays as it is.
     run("rm", &["-r", "/var/lib/dohle"])?;
@@ -232,13 +386,23 @@ fn debian_package_runs(package: &Path) -> Result<()> {
     run("dpkg", &install).context("with released data")?;
     run("chown", &["-R", "dohle:", "/var/lib/dohle"])?;
     let (port, mut settings) = ports();
-    let released =
-        ["log.dirs=/var/lib/dohle/one,/var/lib/dohle/two", "log.retention.ms=-1", "offsets.retention.minutes=5256000"];
-    settings.extend(released.iter().flat_map(|setting| ["--override".to_owned(), (*setting).to_owned()]));
+    let released = [
+        "log.dirs=/var/lib/dohle/one,/var/lib/dohle/two",
+        "log.retention.ms=-1",
+        "offsets.retention.minutes=5256000",
+    ];
+    settings.extend(
+        released
+            .iter()
+            .flat_map(|setting| ["--override".to_owned(), (*setting).to_owned()]),
+    );
     let mut with_released = server(&settings)?;
     wait_until_listening(&mut with_released, port)?;
     let found = contents(&Observer::new(&format!("localhost:{port}"))?)?;
-    ensure!(Some(found) == expected(&state.join("contents.json"))?, "the released data differs");
+    ensure!(
+        Some(found) == expected(&state.join("contents.json"))?,
+        "the released data differs"
+    );
     stop(&mut with_released)
 }
 
@@ -252,19 +416,46 @@ fn only_a_standalone_node_is_formatted(package: &Path) -> Result<()> {
     let package = package.display().to_string();
     for (quorum, is_standalone) in [
         ("controller.quorum.bootstrap.servers=localhost:9093", true),
-        (" controller.quorum.bootstrap.servers = host2:9093\r\n", true),
+        (
+            " controller.quorum.bootstrap.servers = host2:9093\r\n",
+            true,
+        ),
         ("controller.quorum.bootstrap.servers: host1:9093", false),
-        ("controller.quorum.bootstrap.servers=host2:9093,\\\n host1:9093,host3:9093", false),
-        ("controller.quorum.voters=1@host1:9093,2@host2:9093,3@host3:9093", false),
+        (
+            "controller.quorum.bootstrap.servers=host2:9093,\\\n host1:9093,host3:9093",
+            false,
+        ),
+        (
+            "controller.quorum.voters=1@host1:9093,2@host2:9093,3@host3:9093",
+            false,
+        ),
     ] {
         let folder = TempDir::with_prefix("dohle-test-")?;
         let machine = Machine::start(folder.path())?;
-        let command = machine.command(folder.path(), "sh", &["-c", install, &package, &format!("{common}{quorum}")]);
-        let notice = Running::start("dpkg", command)?.succeed(PATIENCE).context(quorum)?.output.join(" ");
-        let mut look = machine.command(folder.path(), "test", &["-e", "/var/lib/dohle/meta.properties"]);
+        let command = machine.command(
+            folder.path(),
+            "sh",
+            &["-c", install, &package, &format!("{common}{quorum}")],
+        );
+        let notice = Running::start("dpkg", command)?
+            .succeed(PATIENCE)
+            .context(quorum)?
+            .output
+            .join(" ");
+        let mut look = machine.command(
+            folder.path(),
+            "test",
+            &["-e", "/var/lib/dohle/meta.properties"],
+        );
         let is_formatted = look.status()?.success();
-        ensure!(is_formatted == is_standalone, "{quorum}: formatted is {is_formatted}");
-        ensure!(notice.contains("neither formatted") != is_formatted, "{quorum}: the installation says: {notice}");
+        ensure!(
+            is_formatted == is_standalone,
+            "{quorum}: formatted is {is_formatted}"
+        );
+        ensure!(
+            notice.contains("neither formatted") != is_formatted,
+            "{quorum}: the installation says: {notice}"
+        );
     }
     Ok(())
 }

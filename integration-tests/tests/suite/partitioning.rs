@@ -11,17 +11,27 @@ const PARTITIONS: u32 = 6;
 const KEYS: usize = 100;
 
 pub(crate) fn partitioning(scene: &Scene<'_>) -> Result<()> {
-    scene.observer.create_topic(&scene.topic, i32::try_from(PARTITIONS)?, &[])?;
+    scene
+        .observer
+        .create_topic(&scene.topic, i32::try_from(PARTITIONS)?, &[])?;
     let events = scene.play("partitioning", &[("keys", KEYS.to_string())])?;
     let mut acknowledged = acked(&events);
     acknowledged.sort();
-    same("records acknowledged and records in the topic", &acknowledged, &scene.observer.records(&scene.topic)?)?;
+    same(
+        "records acknowledged and records in the topic",
+        &acknowledged,
+        &scene.observer.records(&scene.topic)?,
+    )?;
 
     let partitioner = scene.family.partitioner();
     let mut expected = Vec::new();
     for number in 0..KEYS {
         let key = format!("key-{number}");
-        expected.push((i32::try_from(partitioner.partition(key.as_bytes(), PARTITIONS))?, Some(key.clone()), key));
+        expected.push((
+            i32::try_from(partitioner.partition(key.as_bytes(), PARTITIONS))?,
+            Some(key.clone()),
+            key,
+        ));
     }
     expected.sort();
     let place = |record: Record| (record.partition, record.key, record.value);

@@ -10,7 +10,11 @@ type Header = (&'static str, Option<&'static str>);
 
 /// Key, value and headers of the records to send. Drivers that cannot express one leave it out and report its number.
 const RECORDS: [(Option<&str>, Option<&str>, &[Header]); 6] = [
-    (Some("k"), Some("v"), &[("a", Some("1")), ("b", Some("2")), ("a", Some("3"))]),
+    (
+        Some("k"),
+        Some("v"),
+        &[("a", Some("1")), ("b", Some("2")), ("a", Some("3"))],
+    ),
     (None, Some("only-value"), &[]),
     (Some("tombstone"), None, &[]),
     (Some(""), Some(""), &[]),
@@ -22,7 +26,11 @@ pub(crate) fn payloads(scene: &Scene<'_>) -> Result<()> {
     scene.observer.create_topic(&scene.topic, 1, &[])?;
     let events = scene.play("payloads", &[])?;
     let left_out = facts(&events, "leaves-out");
-    ensure!(scene.leaves_out.iter().eq(&left_out), "left out: {left_out:?}, expected: {:?}", scene.leaves_out);
+    ensure!(
+        scene.leaves_out.iter().eq(&left_out),
+        "left out: {left_out:?}, expected: {:?}",
+        scene.leaves_out
+    );
 
     let mut expected = Vec::new();
     for (number, (key, value, headers)) in (1..).zip(RECORDS) {
@@ -32,10 +40,17 @@ pub(crate) fn payloads(scene: &Scene<'_>) -> Result<()> {
                 offset: i64::try_from(expected.len())?,
                 key: key.map(str::to_owned),
                 value: value.map(str::to_owned),
-                headers: headers.iter().map(|(name, value)| ((*name).to_owned(), value.map(str::to_owned))).collect(),
+                headers: headers
+                    .iter()
+                    .map(|(name, value)| ((*name).to_owned(), value.map(str::to_owned)))
+                    .collect(),
             });
         }
     }
-    same("in the topic", &expected, &scene.observer.payloads(&scene.topic)?)?;
+    same(
+        "in the topic",
+        &expected,
+        &scene.observer.payloads(&scene.topic)?,
+    )?;
     same("received", &expected, &received(&events))
 }

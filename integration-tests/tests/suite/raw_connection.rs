@@ -23,7 +23,8 @@ pub(crate) struct RawConnection(TcpStream);
 
 impl RawConnection {
     pub(crate) fn to(bootstrap: &str) -> Result<Self> {
-        let stream = TcpStream::connect(bootstrap).with_context(|| format!("connect to {bootstrap}"))?;
+        let stream =
+            TcpStream::connect(bootstrap).with_context(|| format!("connect to {bootstrap}"))?;
         stream.set_read_timeout(Some(PATIENCE))?;
         stream.set_nodelay(true)?;
         Ok(Self(stream))
@@ -46,13 +47,21 @@ impl RawConnection {
     /// Reads the next answer and returns it without its correlation id.
     pub(crate) fn answer(&mut self) -> Result<Vec<u8>> {
         let mut size = [0; 4];
-        self.0.read_exact(&mut size).context("read the size of an answer")?;
+        self.0
+            .read_exact(&mut size)
+            .context("read the size of an answer")?;
         let size = u32::from_be_bytes(size);
-        ensure!((4..ANSWER_BYTES_MAX).contains(&size), "an answer of {size} bytes");
+        ensure!(
+            (4..ANSWER_BYTES_MAX).contains(&size),
+            "an answer of {size} bytes"
+        );
         let mut answer = vec![0; usize::try_from(size)?];
         self.0.read_exact(&mut answer).context("read an answer")?;
         let body = answer.split_off(CORRELATION_ID.len());
-        ensure!(answer == CORRELATION_ID, "unexpected correlation id: {answer:02x?}");
+        ensure!(
+            answer == CORRELATION_ID,
+            "unexpected correlation id: {answer:02x?}"
+        );
         Ok(body)
     }
 
@@ -89,11 +98,21 @@ pub(crate) fn header(api_key: i16, version: i16) -> Vec<u8> {
 }
 
 pub(crate) fn frame(request: &[u8]) -> Vec<u8> {
-    [&u32::try_from(request.len()).unwrap_or(u32::MAX).to_be_bytes(), request].concat()
+    [
+        &u32::try_from(request.len())
+            .unwrap_or(u32::MAX)
+            .to_be_bytes(),
+        request,
+    ]
+    .concat()
 }
 
 fn string(text: &str) -> Vec<u8> {
-    [&u16::try_from(text.len()).unwrap_or(u16::MAX).to_be_bytes(), text.as_bytes()].concat()
+    [
+        &u16::try_from(text.len()).unwrap_or(u16::MAX).to_be_bytes(),
+        text.as_bytes(),
+    ]
+    .concat()
 }
 
 const ONE: [u8; 4] = [0, 0, 0, 1];
@@ -108,15 +127,32 @@ pub(crate) fn produce_request(topic: &str, batch: &[u8]) -> Vec<u8> {
     let size = u32::try_from(batch.len()).unwrap_or(u32::MAX).to_be_bytes();
     // No transactional id; acks=all; a timeout of ten seconds.
     let fixed = [0xff, 0xff, 0xff, 0xff, 0, 0, 0x27, 0x10];
-    [&header(PRODUCE, 7)[..], &fixed, &ONE, &string(topic), &ONE, &[0; 4], &size, batch].concat()
+    [
+        &header(PRODUCE, 7)[..],
+        &fixed,
+        &ONE,
+        &string(topic),
+        &ONE,
+        &[0; 4],
+        &size,
+        batch,
+    ]
+    .concat()
 }
 
 /// The error and base offset in the answer to [`produce_request`].
 pub(crate) fn produced(topic: &str, answer: &[u8]) -> Result<(i16, i64)> {
     let at = 4 + 2 + topic.len() + 4 + 4;
-    let error = answer.get(at..at + 2).with_context(|| format!("truncated answer: {answer:02x?}"))?;
-    let offset = answer.get(at + 2..at + 10).with_context(|| format!("truncated answer: {answer:02x?}"))?;
-    Ok((i16::from_be_bytes(error.try_into()?), i64::from_be_bytes(offset.try_into()?)))
+    let error = answer
+        .get(at..at + 2)
+        .with_context(|| format!("truncated answer: {answer:02x?}"))?;
+    let offset = answer
+        .get(at + 2..at + 10)
+        .with_context(|| format!("truncated answer: {answer:02x?}"))?;
+    Ok((
+        i16::from_be_bytes(error.try_into()?),
+        i64::from_be_bytes(offset.try_into()?),
+    ))
 }
 
 /// A batch with these bytes as its records, and a correct CRC.
@@ -124,7 +160,10 @@ pub(crate) fn batch(codec: u8, record_count: i32, records: &[u8]) -> Vec<u8> {
     let mut checked = vec![0, codec];
     checked.extend((record_count - 1).to_be_bytes());
     // Both timestamps are the current time, or retention would delete the records.
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+        .as_millis();
     checked.extend([i64::try_from(now).unwrap_or(i64::MAX).to_be_bytes(); 2].concat());
     // Not idempotent: producer id, epoch and sequence are -1.
     checked.extend([0xff; 14]);
@@ -132,7 +171,15 @@ pub(crate) fn batch(codec: u8, record_count: i32, records: &[u8]) -> Vec<u8> {
     checked.extend(records);
     let length = u32::try_from(checked.len() + 9).unwrap_or(u32::MAX);
     let crc = crc32c::crc32c(&checked);
-    [&[0; 8][..], &length.to_be_bytes(), &[0; 4], &[2], &crc.to_be_bytes(), &checked].concat()
+    [
+        &[0; 8][..],
+        &length.to_be_bytes(),
+        &[0; 4],
+        &[2],
+        &crc.to_be_bytes(),
+        &checked,
+    ]
+    .concat()
 }
 
 /// A record without a key and with a value of four bytes.
@@ -148,17 +195,29 @@ pub(crate) struct Witness {
 impl Witness {
     /// Creates a witness that writes to its own topic, which must exist and be empty.
     pub(crate) fn of(bootstrap: &str, topic: &str) -> Result<Self> {
-        let mut witness = Self { connection: RawConnection::to(bootstrap)?, topic: topic.to_owned(), next_offset: 0 };
+        let mut witness = Self {
+            connection: RawConnection::to(bootstrap)?,
+            topic: topic.to_owned(),
+            next_offset: 0,
+        };
         witness.looks()?;
         Ok(witness)
     }
 
     /// Requests the topic's metadata and writes a record.
     pub(crate) fn looks(&mut self) -> Result<()> {
-        let answer = self.connection.call(&metadata_request(&self.topic)).context("the witness requests metadata")?;
+        let answer = self
+            .connection
+            .call(&metadata_request(&self.topic))
+            .context("the witness requests metadata")?;
         let name = string(&self.topic);
-        ensure!(answer.windows(name.len()).any(|window| window == name), "the topic is not in {answer:02x?}");
-        let answer = self.connection.call(&produce_request(&self.topic, &batch(0, 1, &RECORD)));
+        ensure!(
+            answer.windows(name.len()).any(|window| window == name),
+            "the topic is not in {answer:02x?}"
+        );
+        let answer = self
+            .connection
+            .call(&produce_request(&self.topic, &batch(0, 1, &RECORD)));
         let answer = answer.context("the witness writes a record")?;
         ensure!(
             produced(&self.topic, &answer)? == (0, self.next_offset),

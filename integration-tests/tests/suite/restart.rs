@@ -29,12 +29,15 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
     ];
     let trial = |(name, test): (&'static str, Test)| {
         let suite = Arc::clone(suite);
-        trial_with_brokers(format!("restart::{name}"), move || test(&suite).map(|()| Completion::Completed))
+        trial_with_brokers(format!("restart::{name}"), move || {
+            test(&suite).map(|()| Completion::Completed)
+        })
     };
     let mut trials: Vec<Trial> = tests.into_iter().map(trial).collect();
-    trials.push(trial_with_brokers("restart::kafka_tools_report_same_state", || {
-        with_tools(kafka_tools_report_same_state)
-    }));
+    trials.push(trial_with_brokers(
+        "restart::kafka_tools_report_same_state",
+        || with_tools(kafka_tools_report_same_state),
+    ));
     trials
 }
 
@@ -55,11 +58,15 @@ fn contents(bootstrap: &str) -> Result<Contents> {
     let (mut records, mut offsets) = (BTreeMap::new(), BTreeMap::new());
     for (topic, partitions) in &topics {
         records.insert(topic.clone(), observer.records(topic)?);
-        let watermarks = (0..i32::try_from(*partitions)?).map(|partition| observer.watermarks(topic, partition));
+        let watermarks =
+            (0..i32::try_from(*partitions)?).map(|partition| observer.watermarks(topic, partition));
         offsets.insert(topic.clone(), watermarks.collect::<Result<Vec<_>>>()?);
     }
     let configs = ["cleanup.policy", "retention.ms", "max.message.bytes"];
-    let configs = configs.iter().map(|name| observer.topic_config("keyed", name)).collect::<Result<Vec<_>>>()?;
+    let configs = configs
+        .iter()
+        .map(|name| observer.topic_config("keyed", name))
+        .collect::<Result<Vec<_>>>()?;
     let mut committed = BTreeMap::new();
     for (group, topic) in [("by-hand", "keyed"), ("with-members", "plain")] {
         committed.insert(group.to_owned(), observer.committed(group, topic)?);
@@ -67,21 +74,40 @@ fn contents(bootstrap: &str) -> Result<Contents> {
     let mut groups = observer.groups()?;
     // The observer belongs to no group, but its placeholder group may be listed meanwhile.
     groups.remove("observer");
-    Ok(Contents { topics, records, offsets, configs, committed, groups })
+    Ok(Contents {
+        topics,
+        records,
+        offsets,
+        configs,
+        committed,
+        groups,
+    })
 }
 
 fn state_survives_restarts(suite: &Suite) -> Result<()> {
     let mut broker = Broker::start(BrokerOptions::with_quick_groups())?;
     let bootstrap = broker.bootstrap();
     let observer = Observer::new(&bootstrap)?;
-    observer.create_topic("keyed", 3, &[("cleanup.policy", "compact,delete"), ("retention.ms", "86400000")])?;
+    observer.create_topic(
+        "keyed",
+        3,
+        &[
+            ("cleanup.policy", "compact,delete"),
+            ("retention.ms", "86400000"),
+        ],
+    )?;
     observer.create_topic("plain", 1, &[])?;
     observer.create_topic("gone", 1, &[])?;
     observer.send_numbered("gone", 0, "gone", 10)?;
     observer.delete_topic("gone")?;
     for partition in 0..3 {
         let codec = ["gzip", "zstd", "none"][usize::try_from(partition)?];
-        let records = (0..500).map(|number| (Some(format!("key-{number}")), format!("{partition}-{number}")));
+        let records = (0..500).map(|number| {
+            (
+                Some(format!("key-{number}")),
+                format!("{partition}-{number}"),
+            )
+        });
         observer.send("keyed", partition, records, &[("compression.codec", codec)])?;
     }
     observer.send_numbered("plain", 0, "first", 100)?;
@@ -91,9 +117,21 @@ fn state_survives_restarts(suite: &Suite) -> Result<()> {
     member.succeed(PATIENCE)?;
 
     let before = contents(&bootstrap)?;
-    ensure!(before.topics.keys().eq(["keyed", "plain"]), "{:?}", before.topics);
-    ensure!(before.committed["with-members"][&0].0 == 100, "{:?}", before.committed);
-    ensure!(before.groups.keys().eq(["by-hand", "with-members"]), "{:?}", before.groups);
+    ensure!(
+        before.topics.keys().eq(["keyed", "plain"]),
+        "{:?}",
+        before.topics
+    );
+    ensure!(
+        before.committed["with-members"][&0].0 == 100,
+        "{:?}",
+        before.committed
+    );
+    ensure!(
+        before.groups.keys().eq(["by-hand", "with-members"]),
+        "{:?}",
+        before.groups
+    );
     broker.stop()?;
     broker.start_again()?;
     compare("after a stop", &before, &contents(&bootstrap)?)?;
@@ -107,8 +145,14 @@ fn state_survives_restarts(suite: &Suite) -> Result<()> {
     let member = reader(suite, &bootstrap, "plain", "with-members")?;
     member.wait_for_lines("received\t", 10, PATIENCE)?;
     let received = member.succeed(PATIENCE)?;
-    let second = received.output.iter().filter(|line| line.starts_with("received\t"));
-    ensure!(second.clone().count() == 10 && second.clone().all(|line| line.contains("second-")), "{received:?}");
+    let second = received
+        .output
+        .iter()
+        .filter(|line| line.starts_with("received\t"));
+    ensure!(
+        second.clone().count() == 10 && second.clone().all(|line| line.contains("second-")),
+        "{received:?}"
+    );
     let before = contents(&bootstrap)?;
     broker.stop()?;
     broker.start_again()?;
@@ -117,16 +161,31 @@ fn state_survives_restarts(suite: &Suite) -> Result<()> {
 
 fn compare(when: &str, before: &Contents, after: &Contents) -> Result<()> {
     for (topic, records) in &before.records {
-        let found = after.records.get(topic).with_context(|| format!("{when}: {topic} is gone"))?;
+        let found = after
+            .records
+            .get(topic)
+            .with_context(|| format!("{when}: {topic} is gone"))?;
         same(&format!("{when}: records of {topic}"), records, found)?;
     }
-    ensure!(before == after, "{when}: before {:?}\nafter {:?}", without_records(before), without_records(after));
+    ensure!(
+        before == after,
+        "{when}: before {:?}\nafter {:?}",
+        without_records(before),
+        without_records(after)
+    );
     Ok(())
 }
 
 /// Everything except the records, short enough for an error message.
 fn without_records(contents: &Contents) -> impl std::fmt::Debug {
-    let Contents { topics, offsets, configs, committed, groups, .. } = contents;
+    let Contents {
+        topics,
+        offsets,
+        configs,
+        committed,
+        groups,
+        ..
+    } = contents;
     format!("{topics:?} {offsets:?} {configs:?} {committed:?} {groups:?}")
 }
 
@@ -143,21 +202,42 @@ fn busy_broker_stops_quickly(suite: &Suite) -> Result<()> {
     member.wait_for_lines("received\t", 10, PATIENCE)?;
     let start = Instant::now();
     broker.stop()?;
-    ensure!(start.elapsed() < SOON, "it took {:?} to stop", start.elapsed());
+    ensure!(
+        start.elapsed() < SOON,
+        "it took {:?} to stop",
+        start.elapsed()
+    );
     drop(idle);
     broker.start_again()?;
     let observer = Observer::new(&bootstrap)?;
     observer.send_numbered("watched", 0, "after", 10)?;
     member.wait_for_lines("received\t", 20, PATIENCE)?;
     let received = received(&Event::parse_all(&member.succeed(PATIENCE)?.output)?);
-    same("records received and records in the topic", &observer.records("watched")?, &received)
+    same(
+        "records received and records in the topic",
+        &observer.records("watched")?,
+        &received,
+    )
 }
 
 /// Starts a group member that runs until its input is closed.
 fn reader(suite: &Suite, bootstrap: &str, topic: &str, group: &str) -> Result<Running> {
-    let family = suite.families.iter().find(|family| family.name() == "librdkafka").context("no librdkafka")?;
-    let parameters = [("session_ms", "30000".to_owned()), ("heartbeat_ms", "1000".to_owned())];
-    family.start(&Play { scenario: "group-member", bootstrap, topic, group, parameters: &parameters })
+    let family = suite
+        .families
+        .iter()
+        .find(|family| family.name() == "librdkafka")
+        .context("no librdkafka")?;
+    let parameters = [
+        ("session_ms", "30000".to_owned()),
+        ("heartbeat_ms", "1000".to_owned()),
+    ];
+    family.start(&Play {
+        scenario: "group-member",
+        bootstrap,
+        topic,
+        group,
+        parameters: &parameters,
+    })
 }
 
 fn kafka_tools_report_same_state(tools: &KafkaTools) -> Result<()> {
@@ -168,8 +248,18 @@ fn kafka_tools_report_same_state(tools: &KafkaTools) -> Result<()> {
     observer.send_numbered("described", 1, "record", 10)?;
     observer.commit("describing", "described", &[(1, 4, "")])?;
     let look = || -> Result<Vec<String>> {
-        let topics = tools.succeed("kafka-topics", &["--bootstrap-server", &bootstrap, "--describe"], "")?;
-        let groups = ["--bootstrap-server", &bootstrap, "--describe", "--group", "describing"];
+        let topics = tools.succeed(
+            "kafka-topics",
+            &["--bootstrap-server", &bootstrap, "--describe"],
+            "",
+        )?;
+        let groups = [
+            "--bootstrap-server",
+            &bootstrap,
+            "--describe",
+            "--group",
+            "describing",
+        ];
         let groups = tools.succeed("kafka-consumer-groups", &groups, "")?;
         // The order of topics in the output is arbitrary.
         let mut topics = topics.output;
@@ -179,5 +269,9 @@ fn kafka_tools_report_same_state(tools: &KafkaTools) -> Result<()> {
     let before = look()?;
     broker.stop()?;
     broker.start_again()?;
-    same("output of kafka-topics and kafka-consumer-groups before and after the restart", &before, &look()?)
+    same(
+        "output of kafka-topics and kafka-consumer-groups before and after the restart",
+        &before,
+        &look()?,
+    )
 }

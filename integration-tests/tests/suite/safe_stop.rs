@@ -20,12 +20,14 @@ const SETTINGS: &str = "safe.shutdown.timeout.ms=600000\nbroker.heartbeat.interv
 
 pub(crate) fn trials() -> Vec<Trial> {
     vec![
-        trial_with_brokers("safe_stop::nodes_that_get_sigterm_at_once_stop_in_turn", || {
-            nodes_stop_in_turn().map(|()| Completion::Completed)
-        }),
-        trial_with_brokers("safe_stop::empty_nodes_found_one_cluster_and_a_lost_volume_joins_it", || {
-            lost_volume_joins().map(|()| Completion::Completed)
-        }),
+        trial_with_brokers(
+            "safe_stop::nodes_that_get_sigterm_at_once_stop_in_turn",
+            || nodes_stop_in_turn().map(|()| Completion::Completed),
+        ),
+        trial_with_brokers(
+            "safe_stop::empty_nodes_found_one_cluster_and_a_lost_volume_joins_it",
+            || lost_volume_joins().map(|()| Completion::Completed),
+        ),
     ]
 }
 
@@ -46,12 +48,24 @@ fn passes_check(port: u16) -> bool {
 fn lost_volume_joins() -> Result<()> {
     let (nodes, ports) = monitored_nodes()?;
     let mut nodes = nodes.quorum(Quorum::Dynamic).build();
-    let founders = nodes.iter().map(|node| Ok(format!("{}@{}", node.id, node.listener("CONTROLLER")?.address())));
+    let founders = nodes.iter().map(|node| {
+        Ok(format!(
+            "{}@{}",
+            node.id,
+            node.listener("CONTROLLER")?.address()
+        ))
+    });
     let founders = founders.collect::<Result<Vec<_>>>()?.join(",");
     for node in nodes.iter_mut() {
-        node.set(&format!("cluster.id={CLUSTER_ID}\ncontroller.quorum.founders={founders}"));
+        node.set(&format!(
+            "cluster.id={CLUSTER_ID}\ncontroller.quorum.founders={founders}"
+        ));
     }
-    let catches_up = |id: i32| wait_for("a node to catch up", PATIENCE, || passes_check(ports[&id]).then_some(()));
+    let catches_up = |id: i32| {
+        wait_for("a node to catch up", PATIENCE, || {
+            passes_check(ports[&id]).then_some(())
+        })
+    };
     nodes.start_all()?;
     nodes[1].wait_for_log(&["founded the metadata quorum"])?;
     let observer = Observer::new(&nodes.bootstrap())?;
@@ -66,13 +80,24 @@ fn lost_volume_joins() -> Result<()> {
     fs::remove_dir_all(nodes[1].data())?;
     nodes.spawn(1)?;
     nodes[1].wait_for_log(&["waiting for the other founders", "node 2", "node 3"])?;
-    ensure!(!passes_check(ports[&1]), "a node without a cluster has caught up");
+    ensure!(
+        !passes_check(ports[&1]),
+        "a node without a cluster has caught up"
+    );
     [2, 3].into_iter().try_for_each(|id| nodes.spawn(id))?;
-    [2, 3].into_iter().try_for_each(|id| nodes[id].wait_until_listening())?;
+    [2, 3]
+        .into_iter()
+        .try_for_each(|id| nodes[id].wait_until_listening())?;
     // The check passes over a partition until that has a leader again.
     Observer::new(&nodes[3].address())?.send_numbered("orders", 0, "meanwhile", 2)?;
     [1, 2, 3].into_iter().try_for_each(catches_up)?;
-    ensure!(!nodes[1].log().iter().any(|line| line.contains("founded the metadata quorum")), "a second cluster");
+    ensure!(
+        !nodes[1]
+            .log()
+            .iter()
+            .any(|line| line.contains("founded the metadata quorum")),
+        "a second cluster"
+    );
 
     // The majority and min.insync.replicas now depend on its vote and on its copy.
     nodes[2].kill();
@@ -91,23 +116,39 @@ fn nodes_stop_in_turn() -> Result<()> {
     observer.create_replicated_topic("orders", 1, 3, &[])?;
     let mut waiting: Vec<i32> = ports.keys().copied().collect();
     for id in &waiting {
-        wait_for("a new node to catch up", PATIENCE, || has_caught_up(*id).then_some(()))?;
+        wait_for("a new node to catch up", PATIENCE, || {
+            has_caught_up(*id).then_some(())
+        })?;
         nodes[*id].signal(Signal::TERM)?;
     }
     while !waiting.is_empty() {
-        let stopped = wait_for("a node to stop", PATIENCE, || waiting.iter().position(|id| !nodes[*id].is_running()))?;
+        let stopped = wait_for("a node to stop", PATIENCE, || {
+            waiting.iter().position(|id| !nodes[*id].is_running())
+        })?;
         let stopped = waiting.remove(stopped);
         let (status, log) = nodes[stopped].wait_for_exit()?;
-        ensure!(status.success() && log.iter().any(|line| line.contains("has admitted the stop")), "{log:#?}");
+        ensure!(
+            status.success()
+                && log
+                    .iter()
+                    .any(|line| line.contains("has admitted the stop")),
+            "{log:#?}"
+        );
         for id in &waiting {
             // The controller goes on naming the partitions that it has found earlier, which may be either of the two.
-            let obstacle = format!("-0 has min.insync.replicas=2, and broker {stopped} is out of sync");
+            let obstacle =
+                format!("-0 has min.insync.replicas=2, and broker {stopped} is out of sync");
             nodes[*id].wait_for_log(&["waiting until the cluster can do without", &obstacle])?;
-            ensure!(has_caught_up(*id), "node {id} does not serve while it waits");
+            ensure!(
+                has_caught_up(*id),
+                "node {id} does not serve while it waits"
+            );
         }
         observer.send_numbered("orders", 0, "order", 3)?;
         nodes.start(stopped)?;
-        wait_for("the node to catch up", PATIENCE, || has_caught_up(stopped).then_some(()))?;
+        wait_for("the node to catch up", PATIENCE, || {
+            has_caught_up(stopped).then_some(())
+        })?;
     }
 
     let ids: Vec<i32> = ports.keys().copied().collect();
@@ -120,6 +161,9 @@ fn nodes_stop_in_turn() -> Result<()> {
         (impatient.signal(Signal::TERM).is_err() || !impatient.is_running()).then_some(())
     })?;
     let (status, log) = impatient.wait_for_exit()?;
-    ensure!(!status.success() && log.iter().any(|line| line.contains("by a second signal")), "{log:#?}");
+    ensure!(
+        !status.success() && log.iter().any(|line| line.contains("by a second signal")),
+        "{log:#?}"
+    );
     Ok(())
 }

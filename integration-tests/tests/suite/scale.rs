@@ -28,7 +28,9 @@ const CONNECTION_BYTES_MAX: u64 = 10 * 1024;
 
 pub(crate) fn trials(_: &Arc<Suite>) -> Vec<Trial> {
     vec![
-        trial_with_brokers("scale::a_thousand_topics", || a_thousand_topics().map(|()| Completion::Completed)),
+        trial_with_brokers("scale::a_thousand_topics", || {
+            a_thousand_topics().map(|()| Completion::Completed)
+        }),
         trial_with_brokers("scale::ten_thousand_connections", ten_thousand_connections),
     ]
 }
@@ -75,9 +77,19 @@ fn answered(answer: &[u8], rest: usize) -> Result<u32> {
     let count = u32::from_be_bytes(answer.get(4..8).context(short)?.try_into()?);
     let mut left = &answer[8..];
     for _ in 0..count {
-        let length = usize::from(u16::from_be_bytes(left.get(..2).context(short)?.try_into()?));
-        let error = i16::from_be_bytes(left.get(2 + length..4 + length).context(short)?.try_into()?);
-        ensure!(error == 0, "{} has error {error}", String::from_utf8_lossy(&left[2..2 + length]));
+        let length = usize::from(u16::from_be_bytes(
+            left.get(..2).context(short)?.try_into()?,
+        ));
+        let error = i16::from_be_bytes(
+            left.get(2 + length..4 + length)
+                .context(short)?
+                .try_into()?,
+        );
+        ensure!(
+            error == 0,
+            "{} has error {error}",
+            String::from_utf8_lossy(&left[2..2 + length])
+        );
         left = left.get(4 + length + rest..).context(short)?;
     }
     Ok(count)
@@ -86,7 +98,9 @@ fn answered(answer: &[u8], rest: usize) -> Result<u32> {
 /// Waits until there are so many partition folders. On a slow disk, the answers to requests come first.
 fn wait_for_folders(broker: &Broker, count: u32) -> Result<()> {
     let data = broker.data();
-    wait_for(&format!("{count} partition folders"), PATIENCE, || (folders(&data).ok()? == count as usize).then_some(()))
+    wait_for(&format!("{count} partition folders"), PATIENCE, || {
+        (folders(&data).ok()? == count as usize).then_some(())
+    })
 }
 
 /// The number of partition folders that belong to the test's topics.
@@ -110,13 +124,21 @@ fn play_topics(broker: &mut Broker) -> Result<()> {
     let mut connection = RawConnection::to(&broker.bootstrap())?;
     for first in (0..TOPICS).step_by(TOPICS_AT_ONCE) {
         let count = create(&mut connection, first..first + TOPICS_AT_ONCE as u32)?;
-        ensure!(count as usize == TOPICS_AT_ONCE, "the answer has {count} topics");
+        ensure!(
+            count as usize == TOPICS_AT_ONCE,
+            "the answer has {count} topics"
+        );
     }
     wait_for_folders(broker, TOPICS * PARTITIONS)?;
     let observer = Observer::new(&broker.bootstrap())?;
     let topics = observer.topics()?;
     ensure!(topics.len() == TOPICS as usize, "{} topics", topics.len());
-    ensure!(topics.values().all(|partitions| *partitions == PARTITIONS as usize), "{topics:?}");
+    ensure!(
+        topics
+            .values()
+            .all(|partitions| *partitions == PARTITIONS as usize),
+        "{topics:?}"
+    );
     let last = name_of(TOPICS - 1);
     observer.send_numbered(&last, 9, "record", 10)?;
     broker.stop()?;
@@ -124,12 +146,21 @@ fn play_topics(broker: &mut Broker) -> Result<()> {
     // The broker listens before it has opened ten thousand logs.
     broker.wait_for_log(&["ready"])?;
     let observer = Observer::new(&broker.bootstrap())?;
-    ensure!(observer.topics()?.len() == TOPICS as usize, "topics are gone after a restart");
-    ensure!(observer.records(&last)?.len() == 10, "records are gone after a restart");
+    ensure!(
+        observer.topics()?.len() == TOPICS as usize,
+        "topics are gone after a restart"
+    );
+    ensure!(
+        observer.records(&last)?.len() == 10,
+        "records are gone after a restart"
+    );
     let mut connection = RawConnection::to(&broker.bootstrap())?;
     for first in (0..TOPICS).step_by(TOPICS_AT_ONCE) {
         let count = delete(&mut connection, first..first + TOPICS_AT_ONCE as u32)?;
-        ensure!(count as usize == TOPICS_AT_ONCE, "the answer has {count} topics");
+        ensure!(
+            count as usize == TOPICS_AT_ONCE,
+            "the answer has {count} topics"
+        );
     }
     wait_for_folders(broker, 0)?;
     ensure!(observer.topics()?.is_empty(), "topics are left");
@@ -140,7 +171,13 @@ fn play_topics(broker: &mut Broker) -> Result<()> {
 fn raise_open_files_limit() -> u64 {
     let limit = getrlimit(Resource::Nofile);
     // If raising it fails, the returned value shows that.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
+    let _ = setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: limit.maximum,
+            maximum: limit.maximum,
+        },
+    );
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
@@ -149,10 +186,13 @@ fn ten_thousand_connections() -> Result<Completion> {
     let needed = CONNECTIONS as u64 * 4 / 3 + 1000;
     let open_files_max = raise_open_files_limit();
     if open_files_max < needed {
-        return skip(&Missing(format!("{needed} open files: the system allows {open_files_max} (ulimit -Hn)")));
+        return skip(&Missing(format!(
+            "{needed} open files: the system allows {open_files_max} (ulimit -Hn)"
+        )));
     }
     let broker = Broker::start(BrokerOptions::default())?;
-    play_connections(&broker).with_context(|| format!("the broker's log ends with:\n{}", broker.last_words()))?;
+    play_connections(&broker)
+        .with_context(|| format!("the broker's log ends with:\n{}", broker.last_words()))?;
     Ok(Completion::Completed)
 }
 
@@ -171,8 +211,13 @@ fn play_connections(broker: &Broker) -> Result<()> {
     witness.looks()?;
     let after = broker.memory()?;
     let each = after.own.saturating_sub(before.own) / CONNECTIONS as u64;
-    ensure!(each < CONNECTION_BYTES_MAX, "a connection costs {each} bytes: {before:?}, {after:?}");
+    ensure!(
+        each < CONNECTION_BYTES_MAX,
+        "a connection costs {each} bytes: {before:?}, {after:?}"
+    );
     drop((first, more));
-    wait_for("a new connection to be accepted", PATIENCE, || connect().ok())?;
+    wait_for("a new connection to be accepted", PATIENCE, || {
+        connect().ok()
+    })?;
     witness.looks()
 }

@@ -19,8 +19,8 @@ use libtest_mimic::{Completion, Trial};
 use crate::group_protocol::Protocol::{Classic, Consumer};
 use crate::stage::{LOGINS, Suite, explained_by, trial, trial_with_brokers};
 use crate::{
-    admin, consuming, expired_producers, group_members, group_takeover, kills, large_records, partitioning, payloads,
-    producing, queues, seeking, topics, transactions,
+    admin, consuming, expired_producers, group_members, group_takeover, kills, large_records,
+    partitioning, payloads, producing, queues, seeking, topics, transactions,
 };
 
 /// The context of one scenario with one family, on shared brokers.
@@ -39,7 +39,12 @@ pub(crate) struct Scene<'a> {
 impl Scene<'_> {
     /// Starts the family's driver.
     pub(crate) fn start(&self, scenario: &str, parameters: &[(&str, String)]) -> Result<Running> {
-        self.cluster.access().start(self.family, scenario, (&self.topic, &self.group), parameters)
+        self.cluster.access().start(
+            self.family,
+            scenario,
+            (&self.topic, &self.group),
+            parameters,
+        )
     }
 
     /// Runs the family's driver until it exits, and returns its events.
@@ -79,15 +84,17 @@ fn judge(id: &str) -> Result<Judge> {
         "hello" => Judge::OnSharedBroker(producing::hello),
         "produce-callbacks" => Judge::OnSharedBroker(producing::callbacks),
         "produce-idempotent" => Judge::OnSharedBroker(producing::idempotent),
-        "produce-through-kills" => {
-            Judge::WithBrokerOfItsOwn(|family, out, login| kills::produce_through_kills(family, out, login, Classic))
-        }
+        "produce-through-kills" => Judge::WithBrokerOfItsOwn(|family, out, login| {
+            kills::produce_through_kills(family, out, login, Classic)
+        }),
         "produce-through-kills-consumer-protocol" => {
-            Judge::WithBrokerOfItsOwn(|family, out, login| kills::produce_through_kills(family, out, login, Consumer))
+            Judge::WithBrokerOfItsOwn(|family, out, login| {
+                kills::produce_through_kills(family, out, login, Consumer)
+            })
         }
-        "produce-after-expiry" => {
-            Judge::WithBrokerOfItsOwn(|family, _, login| expired_producers::produce_after_expiry(family, login))
-        }
+        "produce-after-expiry" => Judge::WithBrokerOfItsOwn(|family, _, login| {
+            expired_producers::produce_after_expiry(family, login)
+        }),
         "in-flight" => Judge::OnSharedBroker(producing::in_flight),
         "partitioning" => Judge::OnSharedBroker(partitioning::partitioning),
         "payloads" => Judge::OnSharedBroker(payloads::payloads),
@@ -99,12 +106,18 @@ fn judge(id: &str) -> Result<Judge> {
         "consume-manual" => Judge::OnSharedBroker(consuming::manual),
         "consume-own-offsets" => Judge::OnSharedBroker(consuming::own_offsets),
         "group-takeover" => Judge::OnSharedBroker(|scene| group_takeover::takeover(scene, Classic)),
-        "group-takeover-consumer-protocol" => Judge::OnSharedBroker(|scene| group_takeover::takeover(scene, Consumer)),
-        "group-cooperative" => Judge::OnSharedBroker(|scene| group_members::cooperative(scene, Classic)),
+        "group-takeover-consumer-protocol" => {
+            Judge::OnSharedBroker(|scene| group_takeover::takeover(scene, Consumer))
+        }
+        "group-cooperative" => {
+            Judge::OnSharedBroker(|scene| group_members::cooperative(scene, Classic))
+        }
         "group-cooperative-consumer-protocol" => {
             Judge::OnSharedBroker(|scene| group_members::cooperative(scene, Consumer))
         }
-        "group-static-member" => Judge::OnSharedBroker(|scene| group_members::static_member(scene, Classic)),
+        "group-static-member" => {
+            Judge::OnSharedBroker(|scene| group_members::static_member(scene, Classic))
+        }
         "group-static-member-consumer-protocol" => {
             Judge::OnSharedBroker(|scene| group_members::static_member(scene, Consumer))
         }
@@ -124,27 +137,41 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Result<Vec<Trial>> {
     let mut trials = Vec::new();
     for scenario in scenarios()? {
         let mut named = scenario.not_for.keys().chain(scenario.leaves_out.keys());
-        let unknown = named.find(|name| !suite.families.iter().any(|family| family.name() == name.as_str()));
-        ensure!(unknown.is_none(), "{}: unknown family {unknown:?}", scenario.id);
+        let unknown = named.find(|name| {
+            !suite
+                .families
+                .iter()
+                .any(|family| family.name() == name.as_str())
+        });
+        ensure!(
+            unknown.is_none(),
+            "{}: unknown family {unknown:?}",
+            scenario.id
+        );
     }
     for family in &suite.families {
         for scenario in scenarios()? {
             let judge = judge(&scenario.id)?;
             let name = format!("{}::{}", family.name(), scenario.id);
             let on = |stage| {
-                let (suite, family, scenario) = (Arc::clone(suite), family.clone(), scenario.clone());
+                let (suite, family, scenario) =
+                    (Arc::clone(suite), family.clone(), scenario.clone());
                 move || run(&suite, &family, &scenario, &judge, stage)
             };
             // Some scenarios start their own brokers.
             let shares_brokers = matches!(judge, Judge::OnSharedBroker(_));
             if shares_brokers {
-                let trial = trial_with_brokers(format!("{name}::three-brokers"), on(Stage::ThreeBrokers));
+                let trial =
+                    trial_with_brokers(format!("{name}::three-brokers"), on(Stage::ThreeBrokers));
                 trials.push(trial.with_ignored_flag(!ON_THREE_BROKERS.contains(&family.name())));
             }
             let is_always_secured = ALWAYS_SECURED_SCENARIOS.contains(&scenario.id.as_str())
                 || shares_brokers && family.name() == ALWAYS_SECURED_FAMILY;
             for (login, suffix) in LOGINS {
-                let trial = trial_with_brokers(format!("{name}::{suffix}"), on(Stage::SecuredBroker(login)));
+                let trial = trial_with_brokers(
+                    format!("{name}::{suffix}"),
+                    on(Stage::SecuredBroker(login)),
+                );
                 trials.push(trial.with_ignored_flag(!is_always_secured));
             }
             trials.push(trial(name, on(Stage::OneBroker)));
@@ -153,7 +180,13 @@ pub(crate) fn trials(suite: &Arc<Suite>) -> Result<Vec<Trial>> {
     Ok(trials)
 }
 
-fn run(suite: &Suite, family: &Family, scenario: &Scenario, judge: &Judge, stage: Stage) -> Result<Completion> {
+fn run(
+    suite: &Suite,
+    family: &Family,
+    scenario: &Scenario,
+    judge: &Judge,
+    stage: Stage,
+) -> Result<Completion> {
     if let Some(reason) = scenario.not_for.get(family.name()) {
         return Ok(Completion::ignored_with(reason));
     }
@@ -162,7 +195,9 @@ fn run(suite: &Suite, family: &Family, scenario: &Scenario, judge: &Judge, stage
     }
     let is_external = external_bootstrap().is_some();
     let leaves_out = scenario.leaves_out.get(family.name());
-    let leaves_out = leaves_out.map(|reasons| reasons.keys().cloned().collect()).unwrap_or_default();
+    let leaves_out = leaves_out
+        .map(|reasons| reasons.keys().cloned().collect())
+        .unwrap_or_default();
     match judge {
         Judge::WithBrokerOfItsOwn(_) if is_external => {
             return Ok(Completion::ignored_with("starts its own brokers"));
@@ -179,7 +214,14 @@ fn run(suite: &Suite, family: &Family, scenario: &Scenario, judge: &Judge, stage
             };
             let observer = Observer::new(cluster.bootstrap())?;
             let topic = suite.name(&format!("{}-{}", scenario.id, family.name()));
-            let scene = Scene { family, cluster, observer, group: format!("{topic}-group"), topic, leaves_out };
+            let scene = Scene {
+                family,
+                cluster,
+                observer,
+                group: format!("{topic}-group"),
+                topic,
+                leaves_out,
+            };
             let result = play(&scene).with_context(|| scenario.about.clone());
             explained_by(&scene.cluster, result)?;
         }

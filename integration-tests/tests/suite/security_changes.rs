@@ -5,7 +5,9 @@ use std::os::unix::fs::symlink;
 
 use anyhow::{Result, ensure};
 use dohle_integration_tests::broker::binary;
-use dohle_integration_tests::nodes::{Listener, Nodes, Purpose, Quorum, Roles, combined, with_roles};
+use dohle_integration_tests::nodes::{
+    Listener, Nodes, Purpose, Quorum, Roles, combined, with_roles,
+};
 use dohle_integration_tests::process::said;
 use libtest_mimic::{Completion, Trial};
 
@@ -16,26 +18,46 @@ const PROVIDER: &str = "config.providers=file\n\
 
 pub(crate) fn trials() -> Vec<Trial> {
     let trial = |name: &str, body: fn() -> Result<()>| {
-        trial_with_brokers(format!("security::{name}"), move || body().map(|()| Completion::Completed))
+        trial_with_brokers(format!("security::{name}"), move || {
+            body().map(|()| Completion::Completed)
+        })
     };
     vec![
-        trial("key_store_changes_with_a_dynamic_setting", key_store_changes_with_a_dynamic_setting),
-        trial("key_store_in_a_folder_is_read_again", key_store_in_a_folder_is_read_again),
+        trial(
+            "key_store_changes_with_a_dynamic_setting",
+            key_store_changes_with_a_dynamic_setting,
+        ),
+        trial(
+            "key_store_in_a_folder_is_read_again",
+            key_store_in_a_folder_is_read_again,
+        ),
         trial("controllers_found_a_cluster_with_an_account_each", || {
             Controllers::start(Quorum::Static, "NEW")?.create_topic(0)
         }),
-        trial("static_voters_change_their_listener_one_by_one", || change_listener(Quorum::Static)),
-        trial("dynamic_voters_change_their_listener_one_by_one", || change_listener(Quorum::Dynamic)),
+        trial("static_voters_change_their_listener_one_by_one", || {
+            change_listener(Quorum::Static)
+        }),
+        trial("dynamic_voters_change_their_listener_one_by_one", || {
+            change_listener(Quorum::Dynamic)
+        }),
     ]
 }
 
 /// Runs a command whose arguments have no blanks.
 fn dohle(arguments: &str) -> Result<String> {
-    said(&binary()?.display().to_string(), &arguments.split_whitespace().collect::<Vec<_>>())
+    said(
+        &binary()?.display().to_string(),
+        &arguments.split_whitespace().collect::<Vec<_>>(),
+    )
 }
 
 fn refused(outcome: Result<String>, words: &str) -> Result<()> {
-    ensure!(outcome.as_ref().is_err_and(|error| error.to_string().contains(words)), "no {words:?} in {outcome:?}");
+    ensure!(
+        outcome
+            .as_ref()
+            .is_err_and(|error| error.to_string().contains(words)),
+        "no {words:?} in {outcome:?}"
+    );
     Ok(())
 }
 
@@ -43,13 +65,29 @@ fn key_store_changes_with_a_dynamic_setting() -> Result<()> {
     let builder = combined(1)?;
     let root = builder.folder().display().to_string();
     for authority in ["old", "new"] {
-        dohle(&format!("certificates --out {root}/{authority} --node localhost"))?;
-        let from = |name: &str| format!("{name}=${{file:{root}/{authority}/trust/client.properties:{name}}}\n");
-        let client = ["security.protocol", "ssl.truststore.location", "ssl.truststore.password"].map(from).concat();
-        fs::write(format!("{root}/{authority}.properties"), format!("{PROVIDER}{client}"))?;
+        dohle(&format!(
+            "certificates --out {root}/{authority} --node localhost"
+        ))?;
+        let from = |name: &str| {
+            format!("{name}=${{file:{root}/{authority}/trust/client.properties:{name}}}\n")
+        };
+        let client = [
+            "security.protocol",
+            "ssl.truststore.location",
+            "ssl.truststore.password",
+        ]
+        .map(from)
+        .concat();
+        fs::write(
+            format!("{root}/{authority}.properties"),
+            format!("{PROVIDER}{client}"),
+        )?;
     }
     let stores = fs::read_to_string(format!("{root}/old/localhost/tls.properties"))?;
-    let stores: String = stores.split_inclusive('\n').filter(|line| line.starts_with("ssl.")).collect();
+    let stores: String = stores
+        .split_inclusive('\n')
+        .filter(|line| line.starts_with("ssl."))
+        .collect();
     let builder = builder.each(|node| {
         node.set_host("localhost");
         (node.listeners[0].name, node.listeners[0].protocol) = ("SSL", "SSL");
@@ -57,31 +95,56 @@ fn key_store_changes_with_a_dynamic_setting() -> Result<()> {
             "{stores}ssl.client.auth=none\n{PROVIDER}config.providers.file.param.allowed.paths={root}/new"
         ));
     });
-    let mut cluster = builder.listener("CLIENTS", "SSL", Purpose::Clients).start()?;
-    let (nodes, clients) = (&cluster[1].address(), &cluster[1].listener("CLIENTS")?.address());
+    let mut cluster = builder
+        .listener("CLIENTS", "SSL", Purpose::Clients)
+        .start()?;
+    let (nodes, clients) = (
+        &cluster[1].address(),
+        &cluster[1].listener("CLIENTS")?.address(),
+    );
     let configs = |address: &str, client: &str, arguments: &str| {
-        let to = format!("--bootstrap-server {address} --command-config {root}/{client}.properties");
-        dohle(&format!("kafka-configs {to} --entity-type brokers --entity-name 1 {arguments}"))
+        let to =
+            format!("--bootstrap-server {address} --command-config {root}/{client}.properties");
+        dohle(&format!(
+            "kafka-configs {to} --entity-type brokers --entity-name 1 {arguments}"
+        ))
     };
     let change = |listener: &str, password: &str| {
         let store = format!("listener.name.{listener}.ssl.keystore");
-        let settings = format!("{store}.location={root}/new/localhost/node.p12,{store}.password={password}");
+        let settings =
+            format!("{store}.location={root}/new/localhost/node.p12,{store}.password={password}");
         configs(nodes, "old", &format!("--alter --add-config {settings}"))
     };
-    let password = |of: &str| format!("${{file:{root}/{of}/localhost/tls.properties:ssl.keystore.password}}");
+    let password =
+        |of: &str| format!("${{file:{root}/{of}/localhost/tls.properties:ssl.keystore.password}}");
 
     refused(change("clients", "guess"), "listener CLIENTS cannot use")?;
-    refused(change("clients", &password("old")), "not within allowed.paths")?;
+    refused(
+        change("clients", &password("old")),
+        "not within allowed.paths",
+    )?;
     refused(change("ssl", &password("new")), "would refuse each other")?;
-    refused(configs(clients, "new", "--describe"), "SSL handshake failed")?;
+    refused(
+        configs(clients, "new", "--describe"),
+        "SSL handshake failed",
+    )?;
     change("clients", &password("new"))?;
-    refused(configs(clients, "old", "--describe"), "SSL handshake failed")?;
+    refused(
+        configs(clients, "old", "--describe"),
+        "SSL handshake failed",
+    )?;
     cluster.restart(1)?;
     let described = configs(clients, "new", "--describe")?;
-    ensure!(described.contains("clients.ssl.keystore.password=null"), "{described}");
+    ensure!(
+        described.contains("clients.ssl.keystore.password=null"),
+        "{described}"
+    );
 
     fs::remove_dir_all(format!("{root}/new/trust"))?;
-    refused(configs(clients, "new", "--describe"), "security.protocol: cannot read")
+    refused(
+        configs(clients, "new", "--describe"),
+        "security.protocol: cannot read",
+    )
 }
 
 /// The files are links, which the kubelet points to the new content of a Secret without touching their folder.
@@ -89,30 +152,56 @@ fn key_store_in_a_folder_is_read_again() -> Result<()> {
     let builder = combined(1)?;
     let root = builder.folder().display().to_string();
     for authority in ["old", "new"] {
-        dohle(&format!("certificates --out {root}/{authority} --node localhost"))?;
-        let trust = format!("ssl.truststore.type=PEM\nssl.truststore.location={root}/{authority}/localhost/ca.pem");
-        fs::write(format!("{root}/{authority}.properties"), format!("security.protocol=SSL\n{trust}"))?;
+        dohle(&format!(
+            "certificates --out {root}/{authority} --node localhost"
+        ))?;
+        let trust = format!(
+            "ssl.truststore.type=PEM\nssl.truststore.location={root}/{authority}/localhost/ca.pem"
+        );
+        fs::write(
+            format!("{root}/{authority}.properties"),
+            format!("security.protocol=SSL\n{trust}"),
+        )?;
     }
     fs::create_dir(format!("{root}/secret"))?;
-    for (name, target) in [("tls.key", "key/node.key"), ("tls.crt", "certificate/node.pem")] {
+    for (name, target) in [
+        ("tls.key", "key/node.key"),
+        ("tls.crt", "certificate/node.pem"),
+    ] {
         symlink(format!("{root}/{target}"), format!("{root}/secret/{name}"))?;
     }
     let point = |part: &str, authority: &str| {
-        symlink(format!("{root}/{authority}/localhost"), format!("{root}/next"))?;
+        symlink(
+            format!("{root}/{authority}/localhost"),
+            format!("{root}/next"),
+        )?;
         fs::rename(format!("{root}/next"), format!("{root}/{part}"))
     };
     point("key", "old")?;
     point("certificate", "old")?;
-    let builder = builder.each(|node| node.set_host("localhost")).listener("CLIENTS", "SSL", Purpose::Clients);
-    let cluster = builder.settings(&format!("ssl.keystore.location={root}/secret")).start()?;
-    let (plain, clients) = (cluster[1].address(), cluster[1].listener("CLIENTS")?.address());
+    let builder = builder.each(|node| node.set_host("localhost")).listener(
+        "CLIENTS",
+        "SSL",
+        Purpose::Clients,
+    );
+    let cluster = builder
+        .settings(&format!("ssl.keystore.location={root}/secret"))
+        .start()?;
+    let (plain, clients) = (
+        cluster[1].address(),
+        cluster[1].listener("CLIENTS")?.address(),
+    );
     let list = |client: &str| {
-        dohle(&format!("kafka-topics --bootstrap-server {clients} --command-config {root}/{client}.properties --list"))
+        dohle(&format!(
+            "kafka-topics --bootstrap-server {clients} --command-config {root}/{client}.properties --list"
+        ))
     };
     // A node looks at the files after every change of its settings, and otherwise only twice a minute.
     let change = |retention_ms: u32| {
         let broker = format!("--bootstrap-server {plain} --entity-type brokers --entity-default");
-        dohle(&format!("kafka-configs {broker} --alter --add-config log.retention.ms={retention_ms}"))
+        dohle(&format!(
+            "kafka-configs {broker} --alter --add-config log.retention.ms={retention_ms}"
+        ))
     };
 
     point("key", "new")?;
@@ -149,19 +238,33 @@ impl Controllers {
             let account = format!("SCRAM-SHA-256=[name=node{id},password=secret{id}]");
             builder = builder.format_options(&["--add-scram", &account]);
         }
-        Ok(Self { nodes: builder.start()?, topics: 0 })
+        Ok(Self {
+            nodes: builder.start()?,
+            topics: 0,
+        })
     }
 
     /// Needs an active controller that this node can reach.
     fn create_topic(&mut self, id: i32) -> Result<()> {
         self.topics += 1;
         let (address, topic) = (self.nodes[id].address(), self.topics);
-        dohle(&format!("kafka-topics --bootstrap-server {address} --create --topic t{topic}")).map(drop)
+        dohle(&format!(
+            "kafka-topics --bootstrap-server {address} --create --topic t{topic}"
+        ))
+        .map(drop)
     }
 }
 
 fn listener_for_controllers(name: &'static str) -> Listener {
-    Listener::new(name, if name == "OLD" { "PLAINTEXT" } else { "SASL_PLAINTEXT" }, Purpose::Controllers)
+    Listener::new(
+        name,
+        if name == "OLD" {
+            "PLAINTEXT"
+        } else {
+            "SASL_PLAINTEXT"
+        },
+        Purpose::Controllers,
+    )
 }
 
 fn change_listener(quorum: Quorum) -> Result<()> {

@@ -27,9 +27,18 @@ pub(crate) struct Suite {
 
 impl Suite {
     pub(crate) fn new(families: Vec<Family>) -> Self {
-        let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let since_1970 = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
         let [one, three, with_scram, with_certificates] = Default::default();
-        Self { families, run: since_1970.as_millis().to_string(), one, three, with_scram, with_certificates }
+        Self {
+            families,
+            run: since_1970.as_millis().to_string(),
+            one,
+            three,
+            with_scram,
+            with_certificates,
+        }
     }
 
     /// The broker for tests that neither stop it nor depend on its total content.
@@ -37,7 +46,9 @@ impl Suite {
     /// # Errors
     /// The broker does not start.
     pub(crate) fn cluster(&self) -> Result<Arc<Cluster>> {
-        shared(&self.one, || Cluster::start(BrokerOptions::with_quick_groups()))
+        shared(&self.one, || {
+            Cluster::start(BrokerOptions::with_quick_groups())
+        })
     }
 
     /// Three brokers for the same tests.
@@ -57,7 +68,12 @@ impl Suite {
             Login::Scram => &self.with_scram,
             Login::Certificate => &self.with_certificates,
         };
-        shared(place, || Cluster::start(BrokerOptions { login: Some(login), ..BrokerOptions::with_quick_groups() }))
+        shared(place, || {
+            Cluster::start(BrokerOptions {
+                login: Some(login),
+                ..BrokerOptions::with_quick_groups()
+            })
+        })
     }
 
     /// A name for a topic or group that is unique to this run.
@@ -67,18 +83,28 @@ impl Suite {
 
     /// Stops the shared brokers.
     pub(crate) fn end(&self) {
-        for cluster in [&self.one, &self.three, &self.with_scram, &self.with_certificates] {
+        for cluster in [
+            &self.one,
+            &self.three,
+            &self.with_scram,
+            &self.with_certificates,
+        ] {
             *cluster.lock().unwrap_or_else(PoisonError::into_inner) = None;
         }
     }
 }
 
 /// The kinds of logins, with the ends of the names of their tests.
-pub(crate) const LOGINS: [(Login, &str); 2] =
-    [(Login::Scram, "secured-by-scram"), (Login::Certificate, "secured-by-certificate")];
+pub(crate) const LOGINS: [(Login, &str); 2] = [
+    (Login::Scram, "secured-by-scram"),
+    (Login::Certificate, "secured-by-certificate"),
+];
 
 /// Returns the shared brokers, which the first caller starts.
-fn shared(place: &Mutex<Option<Arc<Cluster>>>, start: impl FnOnce() -> Result<Cluster>) -> Result<Arc<Cluster>> {
+fn shared(
+    place: &Mutex<Option<Arc<Cluster>>>,
+    start: impl FnOnce() -> Result<Cluster>,
+) -> Result<Arc<Cluster>> {
     let mut shared = place.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(cluster) = shared.as_ref() {
         return Ok(Arc::clone(cluster));
@@ -89,7 +115,10 @@ fn shared(place: &Mutex<Option<Arc<Cluster>>>, start: impl FnOnce() -> Result<Cl
 }
 
 /// Creates a test.
-pub(crate) fn trial(name: impl Into<String>, body: impl FnOnce() -> Result<Completion> + Send + 'static) -> Trial {
+pub(crate) fn trial(
+    name: impl Into<String>,
+    body: impl FnOnce() -> Result<Completion> + Send + 'static,
+) -> Trial {
     Trial::ignorable_test(name, || {
         body().map_err(|error| {
             let causes: Vec<String> = error.chain().map(ToString::to_string).collect();
@@ -126,9 +155,17 @@ pub(crate) fn explained_by(cluster: &Cluster, result: Result<()>) -> Result<()> 
 }
 
 /// Fails unless both are equal. Shows the first difference instead of thousands of records.
-pub(crate) fn same<T: PartialEq + std::fmt::Debug>(what: &str, expected: &[T], found: &[T]) -> Result<()> {
-    let at = expected.iter().zip(found).position(|(expected, found)| expected != found);
-    let at = at.or_else(|| (expected.len() != found.len()).then(|| expected.len().min(found.len())));
+pub(crate) fn same<T: PartialEq + std::fmt::Debug>(
+    what: &str,
+    expected: &[T],
+    found: &[T],
+) -> Result<()> {
+    let at = expected
+        .iter()
+        .zip(found)
+        .position(|(expected, found)| expected != found);
+    let at =
+        at.or_else(|| (expected.len() != found.len()).then(|| expected.len().min(found.len())));
     let Some(at) = at else { return Ok(()) };
     Err(anyhow!(
         "{what}: expected {}, found {}; first difference at {at}:\n  expected {:?}\n  found    {:?}",

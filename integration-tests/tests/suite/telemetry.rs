@@ -23,10 +23,16 @@ use crate::tool_cluster::call;
 const FIRST: &str = "org.apache.kafka.producer.connection.creation.total";
 const LATER: &str = "org.apache.kafka.producer.record.queue.time.max";
 /// The `client.id` and the name of the software.
-const CLIENTS: [(&str, &str); 2] = [("of-java", "apache-kafka-java"), ("of-librdkafka", "librdkafka")];
+const CLIENTS: [(&str, &str); 2] = [
+    ("of-java", "apache-kafka-java"),
+    ("of-librdkafka", "librdkafka"),
+];
 
 pub(crate) fn trials() -> Vec<Trial> {
-    vec![trial_with_brokers("telemetry::metrics_of_clients_reach_the_collector", || with_tools(|_| run()))]
+    vec![trial_with_brokers(
+        "telemetry::metrics_of_clients_reach_the_collector",
+        || with_tools(|_| run()),
+    )]
 }
 
 fn run() -> Result<()> {
@@ -43,23 +49,38 @@ fn run() -> Result<()> {
     let nodes = builder.settings(&settings).start()?;
     let address = nodes.bootstrap();
     let subscribe = |metrics: &str| {
-        let options = format!("--name all --interval 200 --match client_id=of-.* --metrics {metrics}");
-        call(&format!("kafka-client-metrics --bootstrap-server {address} --alter {options}"))
+        let options =
+            format!("--name all --interval 200 --match client_id=of-.* --metrics {metrics}");
+        call(&format!(
+            "kafka-client-metrics --bootstrap-server {address} --alter {options}"
+        ))
     };
     subscribe(FIRST)?;
-    call(&format!("kafka-topics --bootstrap-server {address} --create --topic orders"))?;
+    call(&format!(
+        "kafka-topics --bootstrap-server {address} --create --topic orders"
+    ))?;
 
     // Clients notice nothing of a collector that is away.
-    let producer: BaseProducer =
-        ClientConfig::new().set("bootstrap.servers", &address).set("client.id", CLIENTS[1].0).create()?;
-    producer.send(BaseRecord::<str, str>::to("orders").payload("order")).map_err(|(error, _)| error)?;
+    let producer: BaseProducer = ClientConfig::new()
+        .set("bootstrap.servers", &address)
+        .set("client.id", CLIENTS[1].0)
+        .create()?;
+    producer
+        .send(BaseRecord::<str, str>::to("orders").payload("order"))
+        .map_err(|(error, _)| error)?;
     producer.flush(PATIENCE)?;
     nodes[1].wait_for_log(&["WARN", "cannot export client metrics"])?;
 
     let password = fs::read_to_string(certificates.path("localhost/password"))?;
     let mut command = java(&[compiled, jars.join("*")]);
-    command.arg(format!("-Djavax.net.ssl.keyStore={}", certificates.path("localhost/node.p12")));
-    command.arg(format!("-Djavax.net.ssl.keyStorePassword={}", password.trim()));
+    command.arg(format!(
+        "-Djavax.net.ssl.keyStore={}",
+        certificates.path("localhost/node.p12")
+    ));
+    command.arg(format!(
+        "-Djavax.net.ssl.keyStorePassword={}",
+        password.trim()
+    ));
     command.arg("Collector").arg(port.to_string()).arg(&address);
     let collector = Running::start("the collector", command)?;
     let expect = |metric: &str| {
@@ -72,16 +93,24 @@ fn run() -> Result<()> {
                 "principal=User:ANONYMOUS".to_owned(),
             ];
             let is_expected = |line: &String| {
-                line.starts_with(metric) && labels.iter().all(|it| line.split(' ').any(|word| word == it))
+                line.starts_with(metric)
+                    && labels
+                        .iter()
+                        .all(|it| line.split(' ').any(|word| word == it))
             };
             let what = format!("{metric} of {id}");
-            let found = collector.wait_for(&what, PATIENCE, |lines| lines.iter().any(is_expected).then_some(()));
+            let found = collector.wait_for(&what, PATIENCE, |lines| {
+                lines.iter().any(is_expected).then_some(())
+            });
             found.with_context(|| nodes.last_words())
         })
     };
     expect(FIRST)?;
     let lines = collector.output();
-    ensure!(lines.iter().all(|line| line.starts_with(FIRST)), "nobody has asked for some of {lines:?}");
+    ensure!(
+        lines.iter().all(|line| line.starts_with(FIRST)),
+        "nobody has asked for some of {lines:?}"
+    );
     subscribe(LATER)?;
     expect(LATER)
 }

@@ -12,7 +12,8 @@ use dohle_integration_tests::certificates::Certificates;
 use dohle_integration_tests::java::java;
 use dohle_integration_tests::kafka_tools::earlier_kafka_jars;
 use dohle_integration_tests::nodes::{
-    Builder, Listener, Nodes, Program, Purpose, Quorum, Roles, dohle, earlier_kafka, kafka, with_roles,
+    Builder, Listener, Nodes, Program, Purpose, Quorum, Roles, dohle, earlier_kafka, kafka,
+    with_roles,
 };
 use dohle_integration_tests::ports::free_port;
 use dohle_integration_tests::process::Running;
@@ -53,7 +54,9 @@ impl<'a> Server<'a> {
         match self {
             Self::Dohle => dohle(),
             Self::Kafka => kafka(),
-            Self::EarlierKafka(version) | Self::KafkaWithZooKeeper(version) => earlier_kafka(version),
+            Self::EarlierKafka(version) | Self::KafkaWithZooKeeper(version) => {
+                earlier_kafka(version)
+            }
         }
     }
 
@@ -78,7 +81,9 @@ impl ToolCluster {
         let (program, folder) = (server.program()?, builder.folder().display().to_string());
         let mut builder = builder.each(|node| {
             node.program = program.clone();
-            node.log_directories = ["a", "b"].map(|disk| format!("{folder}/{}{disk}", node.id).into()).into();
+            node.log_directories = ["a", "b"]
+                .map(|disk| format!("{folder}/{}{disk}", node.id).into())
+                .into();
             node.set(&format!("broker.rack=rack{}", node.id));
         });
         let (mut ids, mut zookeeper): (Vec<i32>, _) = ((1..=count).collect(), None);
@@ -99,9 +104,15 @@ impl ToolCluster {
                 _ => builder.settings(&setting.replace("FOLDER", &folder)),
             };
         }
-        let mut cluster = Self { _zookeeper: zookeeper, nodes: builder.format()? };
+        let mut cluster = Self {
+            _zookeeper: zookeeper,
+            nodes: builder.format()?,
+        };
         ids.iter().try_for_each(|id| cluster.nodes.start(*id))?;
-        until(&format!("kafka-cluster list-endpoints -b {}", cluster.address()), |lines| lines.len() > ids.len())?;
+        until(
+            &format!("kafka-cluster list-endpoints -b {}", cluster.address()),
+            |lines| lines.len() > ids.len(),
+        )?;
         Ok(cluster)
     }
 
@@ -112,16 +123,24 @@ impl ToolCluster {
 
     /// The address of one of its listeners. Nothing listens there if it has no such listener.
     pub(crate) fn address_of(&self, listener: &str) -> String {
-        self.nodes[1].listener(listener).map_or_else(|_| "127.0.0.1:0".to_owned(), Listener::address)
+        self.nodes[1]
+            .listener(listener)
+            .map_or_else(|_| "127.0.0.1:0".to_owned(), Listener::address)
     }
 }
 
 /// Starts the ZooKeeper that comes with this version of Kafka.
 pub(crate) fn start_zookeeper(version: &str, folder: &str, port: u16) -> Result<Running> {
     let file = format!("{folder}/zookeeper.properties");
-    fs::write(&file, format!("clientPortAddress=127.0.0.1\nclientPort={port}\ndataDir={folder}/zookeeper\n"))?;
+    fs::write(
+        &file,
+        format!("clientPortAddress=127.0.0.1\nclientPort={port}\ndataDir={folder}/zookeeper\n"),
+    )?;
     let mut command = java(&[earlier_kafka_jars(version)?.join("*")]);
-    command.args(["-Dzookeeper.admin.enableServer=false", "-Dzookeeper.forceSync=no"]);
+    command.args([
+        "-Dzookeeper.admin.enableServer=false",
+        "-Dzookeeper.forceSync=no",
+    ]);
     command.args(["org.apache.zookeeper.server.ZooKeeperServerMain", &file]);
     let mut zookeeper = Running::start("ZooKeeper", command)?;
     wait_until_listening(&mut zookeeper, port)?;
@@ -136,11 +155,21 @@ fn secure(builder: Builder) -> Result<Builder> {
         let account = format!(
             "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n{login} username=\"{user}\" password=\"secret\";\n"
         );
-        fs::write(builder.folder().join(format!("{file}.properties")), account + &certificates.trust_settings()?)?;
+        fs::write(
+            builder.folder().join(format!("{file}.properties")),
+            account + &certificates.trust_settings()?,
+        )?;
     }
-    let users = format!("listener.name.sasl_ssl.plain.{login} user_admin=\"secret\" user_guest=\"secret\";");
-    let settings = format!("sasl.enabled.mechanisms=PLAIN\n{users}\n{}", certificates.node_settings()?);
-    Ok(builder.listener("SASL_SSL", "SASL_SSL", Purpose::Clients).settings(&settings))
+    let users = format!(
+        "listener.name.sasl_ssl.plain.{login} user_admin=\"secret\" user_guest=\"secret\";"
+    );
+    let settings = format!(
+        "sasl.enabled.mechanisms=PLAIN\n{users}\n{}",
+        certificates.node_settings()?
+    );
+    Ok(builder
+        .listener("SASL_SSL", "SASL_SSL", Purpose::Clients)
+        .settings(&settings))
 }
 
 /// Starts the binary with the words of a line.
@@ -157,6 +186,10 @@ pub(crate) fn call(line: &str) -> Result<Vec<String>> {
 
 /// Repeats a call until its output is as expected.
 pub(crate) fn until(line: &str, is_expected: impl Fn(&[String]) -> bool) -> Result<()> {
-    let waited = wait_for(line, PATIENCE, || call(line).is_ok_and(|lines| is_expected(&lines)).then_some(()));
+    let waited = wait_for(line, PATIENCE, || {
+        call(line)
+            .is_ok_and(|lines| is_expected(&lines))
+            .then_some(())
+    });
     waited.with_context(|| format!("the last result: {:?}", call(line)))
 }

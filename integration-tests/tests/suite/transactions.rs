@@ -39,23 +39,32 @@ enum Killed {
     Broker,
 }
 
-pub(crate) fn transactions(family: &Family, leaves_out: &BTreeSet<String>, login: Option<Login>) -> Result<()> {
+pub(crate) fn transactions(
+    family: &Family,
+    leaves_out: &BTreeSet<String>,
+    login: Option<Login>,
+) -> Result<()> {
     ensure!(leaves_out.is_empty(), "cannot leave out {leaves_out:?}");
     let _permits = family.permits(1);
-    let mut broker = Broker::start(BrokerOptions { login, ..BrokerOptions::with_quick_groups() })?;
+    let mut broker = Broker::start(BrokerOptions {
+        login,
+        ..BrokerOptions::with_quick_groups()
+    })?;
     // It sends the version of AddPartitionsToTxn that is meant for brokers, which needs this right in Apache Kafka,
     // too.
     if login.is_some() && family.name() == "platformatic-kafka" {
         allow(&broker.bootstrap(), &["--cluster"], &["ClusterAction"])?;
     }
-    play(&mut broker, family).with_context(|| format!("the broker's log ends with:\n{}", broker.last_words()))
+    play(&mut broker, family)
+        .with_context(|| format!("the broker's log ends with:\n{}", broker.last_words()))
 }
 
 /// The same with three brokers, which are killed in turn. The others carry on in the meantime.
 pub(crate) fn transactions_through_failovers(family: &Family, login: Option<Login>) -> Result<()> {
     let _permits = family.permits(1);
     let mut cluster = start_with_access(sample_cluster()?, login)?;
-    play(&mut cluster, family).with_context(|| format!("the logs end with:\n{}", cluster.0.last_words()))
+    play(&mut cluster, family)
+        .with_context(|| format!("the logs end with:\n{}", cluster.0.last_words()))
 }
 
 fn play(brokers: &mut dyn Brokers, family: &Family) -> Result<()> {
@@ -65,7 +74,10 @@ fn play(brokers: &mut dyn Brokers, family: &Family) -> Result<()> {
         observer.create_replicated_topic(topic, 1, brokers.replicas(), &[])?;
     }
     let records = ADDED * (INTERRUPTIONS.len() + 1);
-    let parameters = [("output", OUTPUT.to_owned()), ("records", records.to_string())];
+    let parameters = [
+        ("output", OUTPUT.to_owned()),
+        ("records", records.to_string()),
+    ];
     let access = brokers.access();
     let start = || access.start(family, "transactions", (INPUT, GROUP), &parameters);
     let mut input = Vec::with_capacity(records);
@@ -79,8 +91,9 @@ fn play(brokers: &mut dyn Brokers, family: &Family) -> Result<()> {
                 driver.kill();
                 driver = start()?;
             }
-            Killed::Broker => brokers
-                .interrupt(number, &|| carries_on(&observer, input.len()).with_context(|| driver.last_words()))?,
+            Killed::Broker => brokers.interrupt(number, &|| {
+                carries_on(&observer, input.len()).with_context(|| driver.last_words())
+            })?,
         }
     }
     input.extend(observer.send_numbered(INPUT, 0, "rest", ADDED)?);
@@ -89,26 +102,42 @@ fn play(brokers: &mut dyn Brokers, family: &Family) -> Result<()> {
     // A reader of committed records only receives this one after the end of all transactions.
     let last = observer.send(OUTPUT, 0, [(None, "last".to_owned())], &[])?;
     let last = last.first().context("the last record was not sent")?;
-    wait_for("the end of all transactions", PATIENCE, || match observer.watermarks(OUTPUT, 0) {
-        Ok((_, end)) => (end > last.offset).then_some(Ok(())),
-        Err(error) => Some(Err(error)),
+    wait_for("the end of all transactions", PATIENCE, || {
+        match observer.watermarks(OUTPUT, 0) {
+            Ok((_, end)) => (end > last.offset).then_some(Ok(())),
+            Err(error) => Some(Err(error)),
+        }
     })??;
     let expected = [values(&input), vec!["last".to_owned()]].concat();
     let committed = values(&observer.records(OUTPUT)?);
-    same("records of the input and their committed copies", &expected, &committed)?;
+    same(
+        "records of the input and their committed copies",
+        &expected,
+        &committed,
+    )?;
     // Otherwise, no transaction was aborted after its records had been written.
     let all = Observer::of_uncommitted(&bootstrap)?.records(OUTPUT)?;
-    ensure!(all.len() > committed.len(), "the output has no records of aborted transactions");
+    ensure!(
+        all.len() > committed.len(),
+        "the output has no records of aborted transactions"
+    );
     Ok(())
 }
 
 /// Waits until this many records of the input have been copied.
 fn carries_on(observer: &Observer, records: usize) -> Result<()> {
     let end = i64::try_from(records)?;
-    wait_for("the group to commit all records", PATIENCE, || match observer.committed(GROUP, INPUT) {
-        Ok(committed) => committed.get(&0).is_some_and(|(offset, _)| *offset == end).then_some(Ok(())),
-        Err(error) => Some(Err(error)),
-    })?
+    wait_for(
+        "the group to commit all records",
+        PATIENCE,
+        || match observer.committed(GROUP, INPUT) {
+            Ok(committed) => committed
+                .get(&0)
+                .is_some_and(|(offset, _)| *offset == end)
+                .then_some(Ok(())),
+            Err(error) => Some(Err(error)),
+        },
+    )?
 }
 
 fn values(records: &[Record]) -> Vec<String> {

@@ -26,7 +26,10 @@ impl<T> Histogram<T> {
     /// Creates an empty histogram. It allocates no memory until the first value is recorded.
     #[must_use]
     pub fn new() -> Self {
-        Self { counts: Vec::new(), marker: PhantomData }
+        Self {
+            counts: Vec::new(),
+            marker: PhantomData,
+        }
     }
 
     /// Records `value` once.
@@ -46,7 +49,9 @@ impl<T> Histogram<T> {
     /// The number of recorded values.
     #[must_use]
     pub fn total(&self) -> u64 {
-        self.counts.iter().fold(0, |sum, count| sum.saturating_add(*count))
+        self.counts
+            .iter()
+            .fold(0, |sum, count| sum.saturating_add(*count))
     }
 
     /// Returns the lower bound of the bucket that contains the given per-mille rank, or 0 if the histogram is empty.
@@ -93,7 +98,11 @@ fn bucket_of(value: u64) -> usize {
 
 fn smallest_of(bucket: usize) -> u64 {
     let bucket = bucket as u64;
-    if bucket < SPLIT { bucket } else { (SPLIT + bucket % SPLIT) << (bucket / SPLIT - 1) }
+    if bucket < SPLIT {
+        bucket
+    } else {
+        (SPLIT + bucket % SPLIT) << (bucket / SPLIT - 1)
+    }
 }
 
 /// The distribution of a histogram's values. For example, 99 % of the values are at most `p99`, with a precision of one
@@ -115,8 +124,18 @@ pub struct PercentileStats {
 
 impl fmt::Display for PercentileStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { samples, p50, p90, p99, p99_9, .. } = self;
-        write!(f, "{samples} samples: p50 {p50}, p90 {p90}, p99 {p99}, p99.9 {p99_9}")
+        let Self {
+            samples,
+            p50,
+            p90,
+            p99,
+            p99_9,
+            ..
+        } = self;
+        write!(
+            f,
+            "{samples} samples: p50 {p50}, p90 {p90}, p99 {p99}, p99.9 {p99_9}"
+        )
     }
 }
 
@@ -148,7 +167,9 @@ impl AsciiChart {
 
 impl fmt::Display for AsciiChart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|(name, stats)| writeln!(f, "{name}: {stats}"))
+        self.0
+            .iter()
+            .try_for_each(|(name, stats)| writeln!(f, "{name}: {stats}"))
     }
 }
 
@@ -159,7 +180,10 @@ mod tests {
     #[test]
     fn buckets_are_at_most_one_eighth_wide() {
         let powers = (0..64).map(|bits| 1_u64 << bits);
-        for value in powers.flat_map(|power| [power - 1, power, power + power / 3]).chain([u64::MAX]) {
+        for value in powers
+            .flat_map(|power| [power - 1, power, power + power / 3])
+            .chain([u64::MAX])
+        {
             let smallest = smallest_of(bucket_of(value));
             assert!(
                 smallest <= value && value - smallest <= value / SPLIT,
@@ -177,7 +201,10 @@ mod tests {
         }
         histogram.record_n(7, 0);
         let stats = histogram.percentile_stats();
-        assert_eq!((stats.samples, stats.p1, stats.p5, stats.p50), (100, 1, 5, 48));
+        assert_eq!(
+            (stats.samples, stats.p1, stats.p5, stats.p50),
+            (100, 1, 5, 48)
+        );
         assert_eq!((stats.p99, stats.p99_9), (96, 96));
     }
 }

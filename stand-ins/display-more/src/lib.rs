@@ -50,7 +50,13 @@ pub trait DisplaySliceExt {
 
 impl<T: Display> DisplaySliceExt for [T] {
     fn display_n(&self, max: usize) -> impl Display {
-        from_fn(move |out| write_list(out, &mut self.iter().map(|element| element as &dyn Display), max))
+        from_fn(move |out| {
+            write_list(
+                out,
+                &mut self.iter().map(|element| element as &dyn Display),
+                max,
+            )
+        })
     }
 }
 
@@ -62,7 +68,13 @@ pub trait DisplayBTreeSetExt {
 
 impl<T: Display> DisplayBTreeSetExt for BTreeSet<T> {
     fn display(&self) -> impl Display {
-        from_fn(move |out| write_list(out, &mut self.iter().map(|element| element as &dyn Display), ELEMENTS_MAX))
+        from_fn(move |out| {
+            write_list(
+                out,
+                &mut self.iter().map(|element| element as &dyn Display),
+                ELEMENTS_MAX,
+            )
+        })
     }
 }
 
@@ -90,6 +102,9 @@ mod tests {
     #[test]
     fn a_long_list_keeps_its_first_elements_and_its_last_one() {
         let shown = |count: u8| (1..=count).collect::<Vec<_>>().display().to_string();
-        assert_eq!([0, 1, 5, 7].map(shown), ["[]", "[1]", "[1,2,3,4,5]", "[1,2,3,4,..,7]"]);
+        assert_eq!(
+            [0, 1, 5, 7].map(shown),
+            ["[]", "[1]", "[1,2,3,4,5]", "[1,2,3,4,..,7]"]
+        );
     }
 }

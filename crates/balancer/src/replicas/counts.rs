@@ -29,11 +29,15 @@ impl Brokers<'_, '_> {
     /// 2+2 in four racks needs two steps to become 1+1+1+1. In three racks it stays, because 2+1+1 has the same spread.
     fn steps_to_lower_spread(&self, partition: usize) -> Option<Vec<Step>> {
         let placement = &*self.placement;
-        let spread = Some(placement.spread(&placement.current[partition])).filter(|spread| *spread > 1)?;
+        let spread =
+            Some(placement.spread(&placement.current[partition])).filter(|spread| *spread > 1)?;
         let (mut holders, mut steps) = (placement.current[partition].clone(), Vec::new());
         let load = |broker: usize| (self.topic_count(partition, broker), self.held[broker].count);
         while placement.spread(&holders) == spread {
-            let givers = holders.iter().copied().filter(|it| placement.in_rack_of(&holders, *it) == spread);
+            let givers = holders
+                .iter()
+                .copied()
+                .filter(|it| placement.in_rack_of(&holders, *it) == spread);
             let givers = givers.filter(|it| placement.nodes[*it].state == BrokerState::Open);
             let from = givers
                 .filter(|it| self.may_give(partition, *it))
@@ -45,8 +49,15 @@ impl Brokers<'_, '_> {
                     && placement.has_room(partition, *it)
             });
             let to = takers.min_by_key(|it| (placement.in_rack_of(&holders, *it), load(*it)))?;
-            holders.iter_mut().filter(|it| **it == from).for_each(|it| *it = to);
-            steps.push(Step { partition, from, to });
+            holders
+                .iter_mut()
+                .filter(|it| **it == from)
+                .for_each(|it| *it = to);
+            steps.push(Step {
+                partition,
+                from,
+                to,
+            });
         }
         Some(steps)
     }
@@ -58,21 +69,29 @@ impl Brokers<'_, '_> {
         for (index, partition) in self.placement.cluster.partitions.iter().enumerate() {
             topics.entry(partition.topic).or_default().push(index);
         }
-        let mut topics: Vec<Vec<usize>> = topics.into_values().filter(|partitions| partitions.len() > 1).collect();
+        let mut topics: Vec<Vec<usize>> = topics
+            .into_values()
+            .filter(|partitions| partitions.len() > 1)
+            .collect();
         // The large topics offer the most choice, so they come last and make up for the others.
         topics.sort_by_key(Vec::len);
         let mut has_moved = false;
         for partitions in topics {
             let (mut held, mut fruitless) = (vec![Vec::new(); self.held.len()], Fruitless::new());
             for partition in partitions {
-                self.placement.current[partition].iter().for_each(|broker| held[*broker].push(partition));
+                self.placement.current[partition]
+                    .iter()
+                    .for_each(|broker| held[*broker].push(partition));
             }
             while let Some(step) = self.next_step(
                 |broker| held[broker].len(),
                 1,
                 &mut fruitless,
                 |from, to| {
-                    let arrivals = held[from].iter().copied().filter(|it| self.placement.is_arrival(*it, from));
+                    let arrivals = held[from]
+                        .iter()
+                        .copied()
+                        .filter(|it| self.placement.is_arrival(*it, from));
                     self.most_fitting(&Vec::from_iter(arrivals), &held[from], from, to)
                 },
             ) {
@@ -92,7 +111,14 @@ impl Brokers<'_, '_> {
             |broker| self.held[broker].count,
             self.slack,
             &mut fruitless,
-            |from, to| self.most_fitting(&self.held[from].arrivals, &self.held[from].movable.size, from, to),
+            |from, to| {
+                self.most_fitting(
+                    &self.held[from].arrivals,
+                    &self.held[from].movable.size,
+                    from,
+                    to,
+                )
+            },
         ) {
             self.shift(step);
             has_moved = true;
@@ -114,12 +140,21 @@ impl Brokers<'_, '_> {
             return None;
         }
         let mut order = self.open.clone();
-        order.sort_unstable_by_key(|it| (count(*it), self.held[*it].count, self.held[*it].load, *it));
+        order.sort_unstable_by_key(|it| {
+            (count(*it), self.held[*it].count, self.held[*it].load, *it)
+        });
         for &from in order.iter().rev() {
-            for &to in order.iter().take_while(|to| count(from) > count(**to) + slack) {
+            for &to in order
+                .iter()
+                .take_while(|to| count(from) > count(**to) + slack)
+            {
                 if self.racks_allow(from, to) && !fruitless.contains(&(from, to)) {
                     if let Some(partition) = choose(from, to) {
-                        return Some(Step { partition, from, to });
+                        return Some(Step {
+                            partition,
+                            from,
+                            to,
+                        });
                     }
                     fruitless.insert((from, to));
                 }
@@ -130,10 +165,19 @@ impl Brokers<'_, '_> {
 
     /// The replica whose move narrows the difference in bytes and traffic in step with that in replicas. It is one of
     /// the giver's `arrivals` if possible, because to redirect those adds no copy.
-    fn most_fitting(&self, arrivals: &[usize], all: &[usize], from: usize, to: usize) -> Option<usize> {
+    fn most_fitting(
+        &self,
+        arrivals: &[usize],
+        all: &[usize],
+        from: usize,
+        to: usize,
+    ) -> Option<usize> {
         let (giver, taker) = (&self.held[from], &self.held[to]);
-        let fits =
-            |it: usize| self.may_give(it, from) && self.may_move(it, from, to) && self.keeps_topic_even(it, from, to);
+        let fits = |it: usize| {
+            self.may_give(it, from)
+                && self.may_move(it, from, to)
+                && self.keeps_topic_even(it, from, to)
+        };
         let mut candidates = sample(arrivals, fits);
         if candidates.is_empty() && self.goal != Goal::Drain {
             candidates = sample(all, fits);
@@ -142,16 +186,29 @@ impl Brokers<'_, '_> {
         let penalty = |partition: usize| {
             let in_mean_replicas = |resource: Resource| {
                 let wanted = (giver.load[resource] - taker.load[resource]) as f64 / steps;
-                (self.weights[partition][resource] as f64 - wanted) * self.mean_count / self.scale[resource]
+                (self.weights[partition][resource] as f64 - wanted) * self.mean_count
+                    / self.scale[resource]
             };
             // Taking from the fullest disk spares moves between the disks.
-            let on_its_disk = self.placement.disk_of(partition, from).and_then(|disk| giver.disks.get(disk));
-            let shortfall = giver.disks.iter().max().zip(on_its_disk).map_or(0, |(most, count)| (most - count).min(2));
+            let on_its_disk = self
+                .placement
+                .disk_of(partition, from)
+                .and_then(|disk| giver.disks.get(disk));
+            let shortfall = giver
+                .disks
+                .iter()
+                .max()
+                .zip(on_its_disk)
+                .map_or(0, |(most, count)| (most - count).min(2));
             in_mean_replicas(Resource::Size).powi(2)
                 + in_mean_replicas(Resource::Traffic).powi(2)
                 + f64::from(shortfall)
         };
-        let ranked = candidates.into_iter().map(|it| (self.placement.added_copies(it, from, to), penalty(it), it));
-        ranked.min_by(|a, b| a.0.cmp(&b.0).then(a.1.total_cmp(&b.1))).map(|(.., it)| it)
+        let ranked = candidates
+            .into_iter()
+            .map(|it| (self.placement.added_copies(it, from, to), penalty(it), it));
+        ranked
+            .min_by(|a, b| a.0.cmp(&b.0).then(a.1.total_cmp(&b.1)))
+            .map(|(.., it)| it)
     }
 }

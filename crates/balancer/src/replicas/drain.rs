@@ -10,12 +10,19 @@ use crate::{BrokerState, Stuck, StuckCause};
 /// Takes all replicas off the draining brokers, and pins the partitions for which that is impossible.
 pub(super) fn drain(placement: &mut Placement<'_>) -> Vec<Stuck> {
     let open = placement.brokers_in(&[BrokerState::Open]);
-    let is_draining: Vec<bool> = placement.nodes.iter().map(|node| node.state == BrokerState::Draining).collect();
+    let is_draining: Vec<bool> = placement
+        .nodes
+        .iter()
+        .map(|node| node.state == BrokerState::Draining)
+        .collect();
     let mut loads = vec![(0_usize, 0_i128); placement.nodes.len()];
     let mut affected = Vec::new();
     for (partition, holders) in placement.current.iter().enumerate() {
         for broker in holders {
-            loads[*broker] = (loads[*broker].0 + 1, loads[*broker].1 + placement.size(partition));
+            loads[*broker] = (
+                loads[*broker].0 + 1,
+                loads[*broker].1 + placement.size(partition),
+            );
         }
         if holders.iter().any(|broker| is_draining[*broker]) {
             affected.push(partition);
@@ -25,8 +32,9 @@ pub(super) fn drain(placement: &mut Placement<'_>) -> Vec<Stuck> {
     affected.sort_by_key(|partition| Reverse(weights(placement, *partition)));
     let mut stuck = Vec::new();
     for partition in affected {
-        let (leaving, staying): (Vec<usize>, Vec<usize>) =
-            placement.current[partition].iter().partition(|broker| is_draining[**broker]);
+        let (leaving, staying): (Vec<usize>, Vec<usize>) = placement.current[partition]
+            .iter()
+            .partition(|broker| is_draining[**broker]);
         match successors(placement, partition, staying, &open, &loads) {
             Ok(successors) => {
                 for (from, to) in leaving.into_iter().zip(successors) {
@@ -36,7 +44,11 @@ pub(super) fn drain(placement: &mut Placement<'_>) -> Vec<Stuck> {
             }
             Err(cause) => {
                 placement.is_pinned[partition] = true;
-                stuck.extend(leaving.into_iter().map(|it| Stuck { partition, broker: placement.nodes[it].id, cause }));
+                stuck.extend(leaving.into_iter().map(|it| Stuck {
+                    partition,
+                    broker: placement.nodes[it].id,
+                    cause,
+                }));
             }
         }
     }
@@ -55,9 +67,19 @@ fn successors(
 ) -> Result<Vec<usize>, StuckCause> {
     let (before, kept) = (&placement.current[partition], staying.len());
     let rack_count = |brokers: &[usize]| {
-        brokers.iter().map(|it| placement.nodes[*it].rack).filter(|it| *it != NO_RACK).collect::<BTreeSet<_>>().len()
+        brokers
+            .iter()
+            .map(|it| placement.nodes[*it].rack)
+            .filter(|it| *it != NO_RACK)
+            .collect::<BTreeSet<_>>()
+            .len()
     };
-    if open.iter().filter(|broker| !staying.contains(broker)).count() < before.len() - kept {
+    if open
+        .iter()
+        .filter(|broker| !staying.contains(broker))
+        .count()
+        < before.len() - kept
+    {
         return Err(StuckCause::TooFewBrokers);
     } else if rack_count(&[open, &staying].concat()) < rack_count(before) {
         return Err(StuckCause::TooFewRacks);
@@ -65,9 +87,18 @@ fn successors(
         return Err(StuckCause::Pinned);
     }
     while staying.len() < before.len() {
-        let candidates = open.iter().copied().filter(|it| !staying.contains(it) && placement.has_room(partition, *it));
+        let candidates = open
+            .iter()
+            .copied()
+            .filter(|it| !staying.contains(it) && placement.has_room(partition, *it));
         // A broker without a rack is worse than a new rack, and better than one that has a replica.
-        let rank = |it: &usize| (placement.in_rack_of(&staying, *it), placement.nodes[*it].rack == NO_RACK, loads[*it]);
+        let rank = |it: &usize| {
+            (
+                placement.in_rack_of(&staying, *it),
+                placement.nodes[*it].rack == NO_RACK,
+                loads[*it],
+            )
+        };
         staying.push(candidates.min_by_key(rank).ok_or(StuckCause::NoRoom)?);
     }
     Ok(staying.split_off(kept))

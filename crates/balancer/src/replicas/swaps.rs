@@ -30,12 +30,16 @@ impl Comparison {
 
     /// How much a swap lowers the sum of squared loads. It is positive only if the swap is of use.
     fn gain(&self, heavy: PerResource<i64>, light: PerResource<i64>) -> f64 {
-        if !narrows(self.gap, (heavy[self.resource] - light[self.resource]).into()) {
+        if !narrows(
+            self.gap,
+            (heavy[self.resource] - light[self.resource]).into(),
+        ) {
             return 0.0;
         }
         let fall = |resource: Resource| {
             let amount = (heavy[resource] - light[resource]) as f64;
-            amount * (self.float_gaps[resource] - amount) / (self.scale[resource] * self.scale[resource])
+            amount * (self.float_gaps[resource] - amount)
+                / (self.scale[resource] * self.scale[resource])
         };
         // The other resource may suffer, but by clearly less than this one gains.
         fall(self.resource) * 0.9 + fall(self.resource.other())
@@ -61,7 +65,8 @@ impl Brokers<'_, '_> {
             // A plan aims well inside the tolerance as long as that is free.
             let strictness = if budget == Budget::Copies { 1 } else { 4 };
             self.passes += 1;
-            let last_pass = std::mem::replace(&mut self.last_pass[budget as usize][resource], self.passes);
+            let last_pass =
+                std::mem::replace(&mut self.last_pass[budget as usize][resource], self.passes);
             let mut order = self.open.clone();
             order.sort_by_key(|broker| self.held[*broker].load[resource]);
             while let Some(from) = order.pop() {
@@ -71,15 +76,24 @@ impl Brokers<'_, '_> {
                         return None;
                     }
                     let [heavy, light] = [from, to].map(|broker| self.held[broker].load[resource]);
-                    let is_uneven = (heavy - light) * strictness > tolerated(self.goal, resource, heavy + light);
+                    let is_uneven = (heavy - light) * strictness
+                        > tolerated(self.goal, resource, heavy + light);
                     let swap = is_uneven.then(|| self.best_swap(from, to, resource, budget));
                     Some((at, swap.flatten()?))
                 });
                 if let Some((at, (given, taken))) = partner {
                     let to = order.remove(at);
-                    self.shift(Step { partition: given, from, to });
+                    self.shift(Step {
+                        partition: given,
+                        from,
+                        to,
+                    });
                     if let Some(taken) = taken {
-                        self.shift(Step { partition: taken, from: to, to: from });
+                        self.shift(Step {
+                            partition: taken,
+                            from: to,
+                            to: from,
+                        });
                     }
                     has_swapped = true;
                 }
@@ -92,8 +106,11 @@ impl Brokers<'_, '_> {
     /// bring the difference back, so if it were worth copies, each new broker would cause swaps among all others.
     fn granularity(&self, from: usize, to: usize, resource: Resource) -> i128 {
         let (giver, taker) = (&self.held[from], &self.held[to]);
-        let largest = giver.movable[resource].last().map_or(0, |partition| self.weights[*partition][resource]);
-        let mean = (giver.load[resource] + taker.load[resource]) as f64 / (giver.count + taker.count) as f64;
+        let largest = giver.movable[resource]
+            .last()
+            .map_or(0, |partition| self.weights[*partition][resource]);
+        let mean = (giver.load[resource] + taker.load[resource]) as f64
+            / (giver.count + taker.count) as f64;
         // One broker may lose its largest replica while the other gains one as large.
         (2 * largest).min((mean * REPLICA_COUNT_MIN * self.goal.tolerance()) as i128)
     }
@@ -121,13 +138,20 @@ impl Brokers<'_, '_> {
 
     /// A sample of the replicas that the heavier broker may give.
     fn offers(&self, from: usize, to: usize, resource: Resource) -> Vec<usize> {
-        let (list, gap) = (&self.held[from].movable[resource], self.gap(from, to, resource));
-        let up_to = |limit: i128| &list[..list.partition_point(|it| self.weights[*it][resource] <= limit)];
+        let (list, gap) = (
+            &self.held[from].movable[resource],
+            self.gap(from, to, resource),
+        );
+        let up_to =
+            |limit: i128| &list[..list.partition_point(|it| self.weights[*it][resource] <= limit)];
         let fits = |partition| self.may_move(partition, from, to);
         let mut offers = sample(up_to(gap * 2), fits);
         // A few large replicas often make the whole difference, and a sample would miss them.
         let fitting = up_to(gap * 4 / 5);
-        offers.extend(sample(&fitting[fitting.len().saturating_sub(SAMPLE / 2)..], fits));
+        offers.extend(sample(
+            &fitting[fitting.len().saturating_sub(SAMPLE / 2)..],
+            fits,
+        ));
         offers
     }
 
@@ -145,7 +169,13 @@ impl Brokers<'_, '_> {
 
     /// The replica that the heavier broker gives, and the one that it takes. A broker with more replicas than the other
     /// may take none.
-    fn best_swap(&self, from: usize, to: usize, resource: Resource, budget: Budget) -> Option<(usize, Option<usize>)> {
+    fn best_swap(
+        &self,
+        from: usize,
+        to: usize,
+        resource: Resource,
+        budget: Budget,
+    ) -> Option<(usize, Option<usize>)> {
         let (giver, taker) = (&self.held[from], &self.held[to]);
         let has_no_swap = match budget {
             Budget::NoCopies => giver.arrivals.is_empty() && taker.arrivals.is_empty(),
@@ -155,10 +185,15 @@ impl Brokers<'_, '_> {
             return None;
         }
         let comparison = self.compare(from, to, resource);
-        let (mut offers, mut returns) = (self.offers(from, to, resource), self.returns(from, to, resource));
+        let (mut offers, mut returns) = (
+            self.offers(from, to, resource),
+            self.returns(from, to, resource),
+        );
         if budget == Budget::NoCopies {
             offers.extend(sample(&giver.arrivals, |it| self.may_move(it, from, to)));
-            returns.extend(sample(&taker.arrivals, |it| self.placement.keeps_spread(it, to, from)));
+            returns.extend(sample(&taker.arrivals, |it| {
+                self.placement.keeps_spread(it, to, from)
+            }));
         }
         // A drain copies nothing but the replicas of the draining brokers.
         offers.retain(|it| self.may_give(*it, from));
@@ -170,9 +205,14 @@ impl Brokers<'_, '_> {
             keeps_topic_even: self.keeps_topic_even(it, to, from),
         };
         let mut returns: Vec<Return> = returns.into_iter().map(as_return).collect();
-        returns.extend((giver.count > taker.count).then_some(Return { keeps_topic_even: true, ..Return::default() }));
+        returns.extend((giver.count > taker.count).then_some(Return {
+            keeps_topic_even: true,
+            ..Return::default()
+        }));
         let fewest_back = returns.iter().map(|it| it.copies).min()?;
-        let least_free = comparison.least_amount.min(comparison.gap / FREE_SWAPS_PER_GAP);
+        let least_free = comparison
+            .least_amount
+            .min(comparison.gap / FREE_SWAPS_PER_GAP);
         let mut best = (0.0, None);
         for given in offers {
             let copies_there = self.placement.added_copies(given, from, to);
@@ -186,15 +226,25 @@ impl Brokers<'_, '_> {
                 Resource::Traffic => self.placement.rooms[from].largest(),
             };
             let may_go_alone = self.keeps_topic_even(given, from, to);
-            for &Return { partition: taken, weights: light, copies: copies_back, keeps_topic_even } in &returns {
-                let keeps_topics_even =
-                    (may_go_alone && keeps_topic_even) || taken.is_some_and(|it| self.topic(it) == self.topic(given));
-                if !keeps_topics_even || taken.is_some_and(|it| !self.placement.fits(it, from, room)) {
+            for &Return {
+                partition: taken,
+                weights: light,
+                copies: copies_back,
+                keeps_topic_even,
+            } in &returns
+            {
+                let keeps_topics_even = (may_go_alone && keeps_topic_even)
+                    || taken.is_some_and(|it| self.topic(it) == self.topic(given));
+                if !keeps_topics_even
+                    || taken.is_some_and(|it| !self.placement.fits(it, from, room))
+                {
                     continue;
                 }
                 let copies = copies_there + copies_back;
-                let is_free_gain = copies <= 0 && i128::from(heavy[resource] - light[resource]) >= least_free;
-                let is_worth_it = is_free_gain || (budget == Budget::Copies && comparison.is_large(heavy, light));
+                let is_free_gain =
+                    copies <= 0 && i128::from(heavy[resource] - light[resource]) >= least_free;
+                let is_worth_it =
+                    is_free_gain || (budget == Budget::Copies && comparison.is_large(heavy, light));
                 if !is_worth_it {
                     continue;
                 }
@@ -204,8 +254,11 @@ impl Brokers<'_, '_> {
                     continue;
                 }
                 // Bytes that go both ways are copied twice, and even out nothing.
-                let bytes = i64::from(copies_there) * heavy.size + i64::from(copies_back) * light.size;
-                let waste = (bytes - (heavy.size - light.size).abs()).max(0) as f64 * self.mean_count / self.scale.size;
+                let bytes =
+                    i64::from(copies_there) * heavy.size + i64::from(copies_back) * light.size;
+                let waste = (bytes - (heavy.size - light.size).abs()).max(0) as f64
+                    * self.mean_count
+                    / self.scale.size;
                 let gain = gain / (1.0 + 2.0 * waste);
                 if gain > best.0 {
                     best = (gain, Some((given, taken)));

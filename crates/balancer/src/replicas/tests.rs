@@ -11,7 +11,11 @@ fn brokers_that_are_not_compared_again_have_nothing_to_swap() {
         let mut brokers = Brokers::new(&mut placement, BALANCE, 1);
         brokers.settle();
         brokers.last_pass = Default::default();
-        assert!(!brokers.even_out_weights(Budget::NoCopies) && !brokers.even_out_weights(Budget::Copies), "{seed}");
+        assert!(
+            !brokers.even_out_weights(Budget::NoCopies)
+                && !brokers.even_out_weights(Budget::Copies),
+            "{seed}"
+        );
     }
 }
 
@@ -21,7 +25,12 @@ fn replicas_that_stay_keep_their_positions() {
         let cluster = cluster_with_giants(seed, 6, 0, 8);
         let placement = place(&cluster, BALANCE, 1).placement;
         for (old, new) in placement.original.iter().zip(&placement.current) {
-            assert!(old.iter().zip(new).all(|(was, is)| was == is || !old.contains(is)), "{old:?} to {new:?}");
+            assert!(
+                old.iter()
+                    .zip(new)
+                    .all(|(was, is)| was == is || !old.contains(is)),
+                "{old:?} to {new:?}"
+            );
         }
     }
 }

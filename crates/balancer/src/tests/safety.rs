@@ -22,9 +22,19 @@ fn nearly_full_cluster(seed: u64) -> Cluster {
     for broker in &mut cluster.brokers {
         let count = 1 + rng.below(3);
         let room = |_| [0, rng.below(3000) as u64 * MIB, 1 << 40][rng.below(3)];
-        broker.disks = (0..count).map(room).map(|it| Disk { is_cordoned: false, room_bytes: Some(it) }).collect();
+        broker.disks = (0..count)
+            .map(room)
+            .map(|it| Disk {
+                is_cordoned: false,
+                room_bytes: Some(it),
+            })
+            .collect();
     }
-    for replica in cluster.partitions.iter_mut().flat_map(|partition| &mut partition.replicas) {
+    for replica in cluster
+        .partitions
+        .iter_mut()
+        .flat_map(|partition| &mut partition.replicas)
+    {
         replica.disk = Some(rng.below(cluster.brokers[replica.broker.0 as usize].disks.len()));
     }
     cluster
@@ -39,20 +49,36 @@ fn carry_out(cluster: &mut Cluster, moves: &[Move]) {
     let mut before = cluster.clone();
     for planned in moves {
         let old = before.partitions[planned.partition].clone();
-        for new in planned.replicas.iter().filter(|it| !old.replicas.contains(it)) {
-            assert_ne!(disk_of(&mut before, *new).room_bytes, Some(0), "a full disk gets a replica");
+        for new in planned
+            .replicas
+            .iter()
+            .filter(|it| !old.replicas.contains(it))
+        {
+            assert_ne!(
+                disk_of(&mut before, *new).room_bytes,
+                Some(0),
+                "a full disk gets a replica"
+            );
             let room = disk_of(cluster, *new).room_bytes.as_mut().unwrap();
             *room = room.checked_sub(old.size_bytes).expect("the replica fits");
         }
     }
     for planned in moves {
         let old = &before.partitions[planned.partition];
-        for gone in old.replicas.iter().filter(|it| !planned.replicas.contains(it)) {
+        for gone in old
+            .replicas
+            .iter()
+            .filter(|it| !planned.replicas.contains(it))
+        {
             *disk_of(cluster, *gone).room_bytes.as_mut().unwrap() += old.size_bytes;
         }
     }
     cluster.apply(moves);
-    cluster.partitions.iter_mut().flat_map(|it| &mut it.replicas).for_each(|it| it.disk = it.disk.or(Some(0)));
+    cluster
+        .partitions
+        .iter_mut()
+        .flat_map(|it| &mut it.replicas)
+        .for_each(|it| it.disk = it.disk.or(Some(0)));
 }
 
 /// Plans and moves until no replica is left to copy.
@@ -69,40 +95,72 @@ fn carry_out_all(cluster: &mut Cluster) {
 
 fn spread(cluster: &Cluster, brokers: impl Iterator<Item = BrokerId>) -> usize {
     let mut counts = BTreeMap::<_, usize>::new();
-    brokers.for_each(|id| *counts.entry(&cluster.brokers[id.0 as usize].rack).or_default() += 1);
+    brokers.for_each(|id| {
+        *counts
+            .entry(&cluster.brokers[id.0 as usize].rack)
+            .or_default() += 1
+    });
     counts.into_values().max().unwrap()
 }
 
 /// The lowest spread of a partition on any choice of brokers that includes those which must `stay`, and otherwise only
 /// those that `may_hold` it.
-fn least_spread(cluster: &Cluster, count: usize, stay: &[BrokerId], may_hold: impl Fn(&Broker) -> bool) -> usize {
-    let sets = (0..1_usize << cluster.brokers.len()).filter(|set| set.count_ones() as usize == count);
+fn least_spread(
+    cluster: &Cluster,
+    count: usize,
+    stay: &[BrokerId],
+    may_hold: impl Fn(&Broker) -> bool,
+) -> usize {
+    let sets =
+        (0..1_usize << cluster.brokers.len()).filter(|set| set.count_ones() as usize == count);
     let spreads = sets.filter_map(|set| {
-        let chosen = || cluster.brokers.iter().filter(move |it| set >> it.id.0 & 1 == 1);
-        let is_allowed =
-            stay.iter().all(|id| set >> id.0 & 1 == 1) && chosen().all(|it| stay.contains(&it.id) || may_hold(it));
+        let chosen = || {
+            cluster
+                .brokers
+                .iter()
+                .filter(move |it| set >> it.id.0 & 1 == 1)
+        };
+        let is_allowed = stay.iter().all(|id| set >> id.0 & 1 == 1)
+            && chosen().all(|it| stay.contains(&it.id) || may_hold(it));
         is_allowed.then(|| spread(cluster, chosen().map(|it| it.id)))
     });
     spreads.min().unwrap_or(usize::MAX)
 }
 
 fn has_room(broker: &Broker, partition: &Partition) -> bool {
-    broker.disks.iter().any(|disk| disk.room_bytes >= Some(partition.size_bytes))
+    broker
+        .disks
+        .iter()
+        .any(|disk| disk.room_bytes >= Some(partition.size_bytes))
 }
 
 /// Brokers 0 to 2 with one disk each, and topics whose partitions have one replica and the same size in MiB.
 fn three_brokers(rooms: [u64; 3], topics: &[(u64, &[i32])]) -> Cluster {
-    let disks = |id: usize| vec![Disk { is_cordoned: false, room_bytes: Some(rooms[id] * MIB) }];
+    let disks = |id: usize| {
+        vec![Disk {
+            is_cordoned: false,
+            room_bytes: Some(rooms[id] * MIB),
+        }]
+    };
     let partitions = topics.iter().zip(0..).flat_map(|((size, ids), topic)| {
         ids.iter().map(move |id| Partition {
             topic,
-            replicas: vec![Replica { broker: BrokerId(*id), disk: Some(0) }],
+            replicas: vec![Replica {
+                broker: BrokerId(*id),
+                disk: Some(0),
+            }],
             size_bytes: size * MIB,
             ..Partition::default()
         })
     });
-    let brokers = (0..3).map(|id| Broker { disks: disks(id), ..broker(id, 0) });
-    Cluster { brokers: brokers.collect(), partitions: partitions.collect() }
+    let brokers = (0..3).map(|id| Broker {
+        disks: disks(id),
+        ..broker(id, 0)
+    });
+    Cluster {
+        brokers: brokers.collect(),
+        partitions: partitions.collect(),
+    }
 }
 
 proptest! {
@@ -201,16 +259,29 @@ fn drain_keeps_two_replicas_at_each_of_two_sites() {
     cluster.brokers[5].state = BrokerState::Draining;
     let cluster = after(&cluster, Goal::Drain);
     assert_eq!(cluster.loads()[&BrokerId(5)].replicas, 0);
-    assert!(cluster.partitions.iter().all(|it| spread(&cluster, it.brokers()) == 2));
+    assert!(
+        cluster
+            .partitions
+            .iter()
+            .all(|it| spread(&cluster, it.brokers()) == 2)
+    );
 }
 
 #[test]
 fn full_disk_is_relieved_first_and_gets_its_share_from_the_next_plan() {
     let mut cluster = three_brokers([0, 1000, 1000], &[(28, &[0; 6]), (3, &[1, 2].repeat(12))]);
     let first = plan(&cluster, BALANCE);
-    assert_eq!((copied(&cluster, &first.moves), first.deferred), ((4, 4 * 28 * MIB), 8));
+    assert_eq!(
+        (copied(&cluster, &first.moves), first.deferred),
+        ((4, 4 * 28 * MIB), 8)
+    );
     carry_out_all(&mut cluster);
-    assert!(cluster.loads().values().all(|it| (it.replicas, it.size_bytes) == (10, 80 * MIB)));
+    assert!(
+        cluster
+            .loads()
+            .values()
+            .all(|it| (it.replicas, it.size_bytes) == (10, 80 * MIB))
+    );
 }
 
 #[test]

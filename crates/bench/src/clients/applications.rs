@@ -28,7 +28,11 @@ impl Applications {
         trust_store: &Path,
         topics: &[String],
     ) -> Result<()> {
-        self.0.write_line(&format!("open\t{group}\t{bootstrap}\t{}\t{}", trust_store.display(), topics.join(",")))
+        self.0.write_line(&format!(
+            "open\t{group}\t{bootstrap}\t{}\t{}",
+            trust_store.display(),
+            topics.join(",")
+        ))
     }
 
     /// Waits until one more application will consume all that is sent from now on.
@@ -45,14 +49,19 @@ impl Applications {
         key: usize,
         value_bytes: usize,
     ) -> Result<()> {
-        self.0.write_line(&format!("send\t{group}\t{topic}\t{partition}\t{key}\t{value_bytes}"))
+        self.0.write_line(&format!(
+            "send\t{group}\t{topic}\t{partition}\t{key}\t{value_bytes}"
+        ))
     }
 
     /// Waits for a consumed record. Returns its key, and the time since 1970 at which it was consumed.
     pub(crate) fn receive(&mut self, deadline: Instant) -> Result<(usize, Duration)> {
         let line = self.0.read_line(deadline)?;
-        let parsed = line.split_once('\t').and_then(|(key, micros)| key.parse().ok().zip(micros.parse().ok()));
-        let (key, micros) = parsed.with_context(|| format!("expected a record, but read {line:?}"))?;
+        let parsed = line
+            .split_once('\t')
+            .and_then(|(key, micros)| key.parse().ok().zip(micros.parse().ok()));
+        let (key, micros) =
+            parsed.with_context(|| format!("expected a record, but read {line:?}"))?;
         Ok((key, Duration::from_micros(micros)))
     }
 
@@ -63,7 +72,10 @@ impl Applications {
     }
 
     fn expect(&mut self, expected: &str) -> Result<()> {
-        let line = self.0.read_line(Instant::now() + LIMIT).with_context(|| format!("wait for {expected:?}"))?;
+        let line = self
+            .0
+            .read_line(Instant::now() + LIMIT)
+            .with_context(|| format!("wait for {expected:?}"))?;
         ensure!(line == expected, "expected {expected:?}, but read {line:?}");
         Ok(())
     }

@@ -19,7 +19,12 @@ const TRAFFIC: &str = include_str!("../../kafka/Traffic.java");
 /// The second compiler would take a large part of a core from the brokers for many minutes.
 const FIRST_COMPILER_ONLY: &str = "-XX:TieredStopAtLevel=1";
 /// The heap that kafka-producer-perf-test.sh sets. The locale fixes the format of the numbers in the output.
-const JVM: [&str; 4] = ["-Xmx512M", "-XX:+UseG1GC", "-Duser.language=en", "-Duser.country=US"];
+const JVM: [&str; 4] = [
+    "-Xmx512M",
+    "-XX:+UseG1GC",
+    "-Duser.language=en",
+    "-Duser.country=US",
+];
 const END_OF_OUTPUT: &str = ".";
 
 /// Runs Kafka's tools.
@@ -37,7 +42,12 @@ impl JavaTools {
     /// # Errors
     /// If no temporary folder can be created.
     pub(crate) fn new(kafka: Kafka) -> Result<Self> {
-        Ok(Self { kafka, folder: tempfile::tempdir()?, jvm: RefCell::new(None), traffic: RefCell::new(None) })
+        Ok(Self {
+            kafka,
+            folder: tempfile::tempdir()?,
+            jvm: RefCell::new(None),
+            traffic: RefCell::new(None),
+        })
     }
 
     /// Runs a main class of `org.apache.kafka.tools`, and returns its output. Blanks separate the words of `line`.
@@ -45,7 +55,10 @@ impl JavaTools {
     /// # Errors
     /// If the tool fails or does not end in time. The next call then starts a new JVM.
     pub(crate) fn call(&self, line: &str) -> Result<Vec<String>> {
-        let mut jvm = self.jvm.take().map_or_else(|| self.start("RunTools.java", RUN_TOOLS, &[]), Ok)?;
+        let mut jvm = self
+            .jvm
+            .take()
+            .map_or_else(|| self.start("RunTools.java", RUN_TOOLS, &[]), Ok)?;
         jvm.write_line(&format!("org.apache.kafka.tools.{line}"))?;
         let deadline = Instant::now() + LIMIT;
         let mut lines = Vec::new();
@@ -64,15 +77,22 @@ impl JavaTools {
     /// # Errors
     /// If it cannot be started.
     pub(crate) fn applications(&self) -> Result<Applications> {
-        self.start("Applications.java", APPLICATIONS, &[FIRST_COMPILER_ONLY]).map(Applications)
+        self.start("Applications.java", APPLICATIONS, &[FIRST_COMPILER_ONLY])
+            .map(Applications)
     }
 
     /// Calls `drive` with the JVM for producers and a group, which all calls share.
     ///
     /// # Errors
     /// If the JVM cannot be started, or `drive` fails. The next call then starts a new JVM.
-    pub(crate) fn with_traffic<T>(&self, drive: impl FnOnce(&mut Traffic) -> Result<T>) -> Result<T> {
-        let start = || self.start("Traffic.java", TRAFFIC, &[FIRST_COMPILER_ONLY]).map(Traffic::new);
+    pub(crate) fn with_traffic<T>(
+        &self,
+        drive: impl FnOnce(&mut Traffic) -> Result<T>,
+    ) -> Result<T> {
+        let start = || {
+            self.start("Traffic.java", TRAFFIC, &[FIRST_COMPILER_ONLY])
+                .map(Traffic::new)
+        };
         let mut traffic = self.traffic.take().map_or_else(start, Ok)?;
         let outcome = drive(&mut traffic)?;
         self.traffic.replace(Some(traffic));
@@ -82,7 +102,10 @@ impl JavaTools {
     /// The command that runs MirrorMaker 2 with this file of properties, and with the heap of its start script.
     pub(crate) fn mirror_maker(&self, properties: &Path) -> Command {
         let mut command = self.kafka.java();
-        command.args(STOCK_JVM).args(["-Xmx2G", "org.apache.kafka.connect.mirror.MirrorMaker"]).arg(properties);
+        command
+            .args(STOCK_JVM)
+            .args(["-Xmx2G", "org.apache.kafka.connect.mirror.MirrorMaker"])
+            .arg(properties);
         command
     }
 

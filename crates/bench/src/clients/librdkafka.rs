@@ -46,9 +46,16 @@ impl Librdkafka {
     ///
     /// # Errors
     /// If `disturb` fails, a record is not delivered, or the producer does not recover in time.
-    pub(crate) fn pause(&self, bootstrap: &str, topic: &str, disturb: impl FnOnce() -> Result<()>) -> Result<Report> {
+    pub(crate) fn pause(
+        &self,
+        bootstrap: &str,
+        topic: &str,
+        disturb: impl FnOnce() -> Result<()>,
+    ) -> Result<Report> {
         let mut process = self.start(&format!("pause {bootstrap} {topic}"))?;
-        process.read_line(Instant::now() + LIMIT).context("wait for the producer to settle")?;
+        process
+            .read_line(Instant::now() + LIMIT)
+            .context("wait for the producer to settle")?;
         disturb()?;
         process.close_input();
         report(process)
@@ -59,9 +66,19 @@ impl Librdkafka {
     /// # Errors
     /// If the cluster or the task fails.
     pub(crate) fn round_trip_within(&self, mut dev: Command, topic: &str) -> Result<Report> {
-        let output = dev.arg("--").arg(&self.0).args(["round-trip", topic]).output().context("start dohle dev")?;
-        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        serde_json::from_slice(&output.stdout).with_context(|| format!("read the report of {PROGRAM}"))
+        let output = dev
+            .arg("--")
+            .arg(&self.0)
+            .args(["round-trip", topic])
+            .output()
+            .context("start dohle dev")?;
+        ensure!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        serde_json::from_slice(&output.stdout)
+            .with_context(|| format!("read the report of {PROGRAM}"))
     }
 
     /// Starts a process for applications.

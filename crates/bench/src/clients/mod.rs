@@ -44,7 +44,9 @@ impl Clients {
     /// # Errors
     /// If they are not available.
     pub(crate) fn java(&self) -> Result<&JavaTools> {
-        self.java.as_ref().context("Java or the jars of Apache Kafka are not available")
+        self.java
+            .as_ref()
+            .context("Java or the jars of Apache Kafka are not available")
     }
 
     /// The program that drives librdkafka.
@@ -52,7 +54,9 @@ impl Clients {
     /// # Errors
     /// If it is not available.
     pub(crate) fn librdkafka(&self) -> Result<&Librdkafka> {
-        self.librdkafka.as_ref().context("dohle-bench-librdkafka has not been built (cargo feature librdkafka)")
+        self.librdkafka
+            .as_ref()
+            .context("dohle-bench-librdkafka has not been built (cargo feature librdkafka)")
     }
 
     /// Checks that a client is available.

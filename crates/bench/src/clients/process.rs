@@ -29,7 +29,10 @@ impl Process {
         let output = child.stdout.take().context("the client has no output")?;
         let (sender, lines) = channel();
         std::thread::spawn(move || {
-            BufReader::new(output).lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
+            BufReader::new(output)
+                .lines()
+                .map_while(Result::ok)
+                .try_for_each(|line| sender.send(line))
         });
         Ok(Self { name, child, lines })
     }
@@ -37,7 +40,9 @@ impl Process {
     /// Writes a line to the standard input.
     pub(super) fn write_line(&mut self, line: &str) -> Result<()> {
         let input = self.child.stdin.as_mut().context("the input is closed")?;
-        input.write_all(format!("{line}\n").as_bytes()).with_context(|| format!("write to {}", self.name))
+        input
+            .write_all(format!("{line}\n").as_bytes())
+            .with_context(|| format!("write to {}", self.name))
     }
 
     /// Ends the standard input.
@@ -49,11 +54,17 @@ impl Process {
     pub(super) fn read_line(&mut self, deadline: Instant) -> Result<String> {
         loop {
             interrupt::check()?;
-            ensure!(Instant::now() < deadline, "{} did not finish in time", self.name);
+            ensure!(
+                Instant::now() < deadline,
+                "{} did not finish in time",
+                self.name
+            );
             match self.lines.recv_timeout(CHECK_EVERY) {
                 Ok(line) => return Ok(line),
                 Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => bail!("{} has ended with {}", self.name, self.child.wait()?),
+                Err(RecvTimeoutError::Disconnected) => {
+                    bail!("{} has ended with {}", self.name, self.child.wait()?)
+                }
             }
         }
     }

@@ -62,7 +62,11 @@ pub(crate) struct Traffic {
 
 impl Traffic {
     pub(super) fn new(process: Process) -> Self {
-        Self { process, phases: 0, is_warm: false }
+        Self {
+            process,
+            phases: 0,
+            is_warm: false,
+        }
     }
 
     /// Whether the JVM has served an earlier topic, and so has compiled its code.
@@ -71,10 +75,21 @@ impl Traffic {
     }
 
     /// Starts the clients, and waits until each consumer has partitions.
-    pub(crate) fn open(&mut self, bootstrap: SocketAddr, topic: &str, participants: Participants) -> Result<()> {
-        let Participants { producers, consumers, has_keys } = participants;
+    pub(crate) fn open(
+        &mut self,
+        bootstrap: SocketAddr,
+        topic: &str,
+        participants: Participants,
+    ) -> Result<()> {
+        let Participants {
+            producers,
+            consumers,
+            has_keys,
+        } = participants;
         self.phases = 0;
-        self.call(&format!("open {bootstrap} {topic} {producers} {consumers} {has_keys}"))
+        self.call(&format!(
+            "open {bootstrap} {topic} {producers} {consumers} {has_keys}"
+        ))
     }
 
     /// Sends records, and waits until all are acknowledged.
@@ -108,9 +123,19 @@ impl Traffic {
         self.process.write_line(&format!("times {phase}"))?;
         let mut line = || -> Result<Vec<Duration>> {
             let line = self.process.read_line(Instant::now() + LIMIT)?;
-            line.split(' ').map(|word| word.parse().map(Duration::from_nanos).context("read a time")).collect()
+            line.split(' ')
+                .map(|word| {
+                    word.parse()
+                        .map(Duration::from_nanos)
+                        .context("read a time")
+                })
+                .collect()
         };
-        let times = Times { planned: line()?, acknowledged: line()?, consumed: line()? };
+        let times = Times {
+            planned: line()?,
+            acknowledged: line()?,
+            consumed: line()?,
+        };
         self.await_done("times").map(|()| times)
     }
 
@@ -126,8 +151,14 @@ impl Traffic {
     }
 
     fn await_done(&mut self, command: &str) -> Result<()> {
-        let line = self.process.read_line(Instant::now() + LIMIT).with_context(|| format!("wait for {command:?}"))?;
-        ensure!(line == "done", "expected the end of {command:?}, but read {line:?}");
+        let line = self
+            .process
+            .read_line(Instant::now() + LIMIT)
+            .with_context(|| format!("wait for {command:?}"))?;
+        ensure!(
+            line == "done",
+            "expected the end of {command:?}, but read {line:?}"
+        );
         Ok(())
     }
 }

@@ -105,7 +105,11 @@ impl Connection {
     }
 
     fn frame(&mut self, range: Range<usize>, pending: &mut Vec<Pending>) -> Result<()> {
-        let key = i16::from_be_bytes(*self.buffer[range.clone()].first_chunk().context("empty frame")?);
+        let key = i16::from_be_bytes(
+            *self.buffer[range.clone()]
+                .first_chunk()
+                .context("empty frame")?,
+        );
         // Any other request must be answered after the produce requests before it.
         if key != ApiKey::Produce.code() {
             self.write(pending)?;
@@ -118,7 +122,12 @@ impl Connection {
     }
 
     /// Answers a frame. Produce requests are queued for [`write`](Self::write).
-    fn answer(&mut self, frame: &[u8], frame_start: usize, pending: &mut Vec<Pending>) -> Result<()> {
+    fn answer(
+        &mut self,
+        frame: &[u8],
+        frame_start: usize,
+        pending: &mut Vec<Pending>,
+    ) -> Result<()> {
         let mut cursor = Cursor::new(frame);
         let key = cursor.int16()?;
         cursor.int16()?;
@@ -127,10 +136,19 @@ impl Connection {
             cursor.short_string()?;
             cursor.tagged_fields()?;
             let request = produce::read(&mut cursor, frame_start)?;
-            let known = self.topic.as_ref().is_some_and(|(known, _)| known == request.topic);
-            ensure!(known || pending.is_empty(), "requests for two topics in one read");
+            let known = self
+                .topic
+                .as_ref()
+                .is_some_and(|(known, _)| known == request.topic);
+            ensure!(
+                known || pending.is_empty(),
+                "requests for two topics in one read"
+            );
             self.find(request.topic)?;
-            pending.push(Pending { correlation_id, batches: request.batches });
+            pending.push(Pending {
+                correlation_id,
+                batches: request.batches,
+            });
         } else if key == ApiKey::Fetch.code() {
             cursor.short_string()?;
             cursor.tagged_fields()?;
@@ -158,7 +176,9 @@ impl Connection {
         {
             return Ok(Arc::clone(topic));
         }
-        let Some(topic) = self.topics.find(name) else { bail!("no such topic") };
+        let Some(topic) = self.topics.find(name) else {
+            bail!("no such topic")
+        };
         self.topic = Some((name.to_owned(), Arc::clone(&topic)));
         Ok(topic)
     }
@@ -168,24 +188,36 @@ impl Connection {
         if pending.is_empty() {
             return Ok(());
         }
-        let (name, topic) = self.topic.as_ref().context("no topic for pending requests")?;
+        let (name, topic) = self
+            .topic
+            .as_ref()
+            .context("no topic for pending requests")?;
         // Split the buffer between batches so that each can be changed in place.
         let mut by_partition: HashMap<usize, Vec<(&mut [u8], i64)>> = HashMap::new();
         let mut rest = &mut self.buffer[..];
         let mut cut = 0;
         for placed in pending.iter().flat_map(|request| &request.batches) {
             let (batch, after) = rest[placed.range.start - cut..].split_at_mut(placed.range.len());
-            by_partition.entry(placed.partition).or_default().push((batch, placed.records));
+            by_partition
+                .entry(placed.partition)
+                .or_default()
+                .push((batch, placed.records));
             (rest, cut) = (after, placed.range.end);
         }
         for (index, batches) in &mut by_partition {
-            topic.get(*index).context("no such partition")?.append(batches)?;
+            topic
+                .get(*index)
+                .context("no such partition")?
+                .append(batches)?;
         }
         for request in pending.drain(..) {
             let buffer = &self.buffer;
             let base_offset = |placed: &Placed| {
                 let bytes = buffer[placed.range.clone()].first_chunk::<8>();
-                (placed.partition, bytes.map_or(-1, |bytes| i64::from_be_bytes(*bytes)))
+                (
+                    placed.partition,
+                    bytes.map_or(-1, |bytes| i64::from_be_bytes(*bytes)),
+                )
             };
             let partitions = request.batches.iter().map(base_offset);
             produce::respond(&mut self.out, request.correlation_id, name, partitions);
@@ -210,12 +242,21 @@ impl Connection {
         }
         let mut sent = 0;
         while sent < self.out.len() {
-            sent += send(self.stream.tcp(), &self.out[sent..], SendFlags::MORE | SendFlags::NOSIGNAL)?;
+            sent += send(
+                self.stream.tcp(),
+                &self.out[sent..],
+                SendFlags::MORE | SendFlags::NOSIGNAL,
+            )?;
         }
         self.out.clear();
         let (mut position, mut left) = (slice.position, slice.size);
         while left > 0 {
-            let count = sendfile(self.stream.tcp(), topic[request.partition].file(), Some(&mut position), left)?;
+            let count = sendfile(
+                self.stream.tcp(),
+                topic[request.partition].file(),
+                Some(&mut position),
+                left,
+            )?;
             ensure!(count > 0, "the file is shorter than expected");
             left -= count;
         }
@@ -225,13 +266,21 @@ impl Connection {
 
     /// Sends the head of a response with the first piece of its records, and the tail with the last one.
     fn send_encrypted(&mut self, file: &File, slice: Slice) -> Result<()> {
-        self.piece.resize(self.out.len() + PIECE_BYTES + fetch::TAIL.len(), 0);
+        self.piece
+            .resize(self.out.len() + PIECE_BYTES + fetch::TAIL.len(), 0);
         for start in (0..slice.size).step_by(PIECE_BYTES) {
             let (head, count) = (self.out.len(), PIECE_BYTES.min(slice.size - start));
-            let tail: &[u8] = if start + count == slice.size { &fetch::TAIL } else { &[] };
+            let tail: &[u8] = if start + count == slice.size {
+                &fetch::TAIL
+            } else {
+                &[]
+            };
             let piece = &mut self.piece[..head + count + tail.len()];
             piece[..head].copy_from_slice(&self.out);
-            file.read_exact_at(&mut piece[head..head + count], slice.position + start as u64)?;
+            file.read_exact_at(
+                &mut piece[head..head + count],
+                slice.position + start as u64,
+            )?;
             piece[head + count..].copy_from_slice(tail);
             self.stream.write_all(piece)?;
             self.stream.flush()?;

@@ -38,18 +38,32 @@ pub(super) fn read<'a>(cursor: &mut Cursor<'a>) -> Result<FetchRequest<'a>> {
     cursor.take(8)?;
     ensure!(cursor.length()? == Some(1), "expected exactly one topic");
     let topic = cursor.compact()?;
-    ensure!(cursor.length()? == Some(1), "expected exactly one partition");
+    ensure!(
+        cursor.length()? == Some(1),
+        "expected exactly one partition"
+    );
     let partition = usize::try_from(cursor.int32()?)?;
     cursor.int32()?;
     let offset = cursor.int64()?;
     // Last fetched epoch, log start.
     cursor.take(12)?;
     let max_bytes = usize::try_from(cursor.int32()?)?.min(response_max_bytes);
-    Ok(FetchRequest { topic, partition, offset, max_bytes, wait })
+    Ok(FetchRequest {
+        topic,
+        partition,
+        offset,
+        max_bytes,
+        wait,
+    })
 }
 
 /// Writes the response up to the records, which [`TAIL`] must follow.
-pub(super) fn head(out: &mut Vec<u8>, correlation_id: i32, request: &FetchRequest<'_>, slice: Slice) {
+pub(super) fn head(
+    out: &mut Vec<u8>,
+    correlation_id: i32,
+    request: &FetchRequest<'_>,
+    slice: Slice,
+) {
     let start = out.len();
     out.extend([0; 4]);
     out.extend(correlation_id.to_be_bytes());
@@ -59,7 +73,11 @@ pub(super) fn head(out: &mut Vec<u8>, correlation_id: i32, request: &FetchReques
     put_varint(out, request.topic.len() + 1);
     out.extend(request.topic);
     put_varint(out, 2);
-    out.extend(u32::try_from(request.partition).unwrap_or(u32::MAX).to_be_bytes());
+    out.extend(
+        u32::try_from(request.partition)
+            .unwrap_or(u32::MAX)
+            .to_be_bytes(),
+    );
     out.extend(0_i16.to_be_bytes());
     out.extend(slice.end_offset.to_be_bytes());
     out.extend(slice.end_offset.to_be_bytes());
@@ -86,7 +104,14 @@ mod tests {
 
     #[test]
     fn requests_of_the_load_generator_are_understood() {
-        let mut fetch = Fetch::new("events", 3, FetchLimits { max_bytes: 65_536, max_wait_ms: 500 });
+        let mut fetch = Fetch::new(
+            "events",
+            3,
+            FetchLimits {
+                max_bytes: 65_536,
+                max_wait_ms: 500,
+            },
+        );
         fetch.set_offset(77);
         let mut cursor = Cursor::new(&fetch.frame()[4..]);
         cursor.take(8).unwrap();
@@ -94,12 +119,28 @@ mod tests {
         cursor.tagged_fields().unwrap();
         let request = read(&mut cursor).unwrap();
         let wait = Duration::from_millis(500);
-        let expected = FetchRequest { topic: b"events", partition: 3, offset: 77, max_bytes: 65_536, wait };
+        let expected = FetchRequest {
+            topic: b"events",
+            partition: 3,
+            offset: 77,
+            max_bytes: 65_536,
+            wait,
+        };
         assert_eq!(request, expected);
         let mut out = Vec::new();
-        let slice = Slice { position: 0, size: 100_000, end_offset: 90 };
+        let slice = Slice {
+            position: 0,
+            size: 100_000,
+            end_offset: 90,
+        };
         head(&mut out, CORRELATION_ID, &request, slice);
-        assert_eq!(fetched(&out[4..]).unwrap(), Fetched { high_watermark: 90, records_bytes: 100_000 });
+        assert_eq!(
+            fetched(&out[4..]).unwrap(),
+            Fetched {
+                high_watermark: 90,
+                records_bytes: 100_000
+            }
+        );
         let length = u32::from_be_bytes(out[..4].try_into().unwrap()) as usize;
         assert_eq!(length, out.len() - 4 + 100_000 + TAIL.len());
     }

@@ -13,7 +13,11 @@ const INTERVAL_MS: i32 = 5000;
 ///
 /// # Errors
 /// If the request is too short.
-pub(super) fn respond(out: &mut Vec<u8>, correlation_id: i32, cursor: &mut Cursor<'_>) -> Result<()> {
+pub(super) fn respond(
+    out: &mut Vec<u8>,
+    correlation_id: i32,
+    cursor: &mut Cursor<'_>,
+) -> Result<()> {
     // The group.
     cursor.compact()?;
     let member_id = cursor.compact()?;

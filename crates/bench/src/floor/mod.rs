@@ -27,22 +27,40 @@ use crate::tls::server_config;
 ///
 /// # Errors
 /// If the server cannot listen, or cannot store data.
-pub(crate) fn serve(FloorOptions { listen, listen_tls, key_store, data }: FloorOptions) -> Result<()> {
+pub(crate) fn serve(
+    FloorOptions {
+        listen,
+        listen_tls,
+        key_store,
+        data,
+    }: FloorOptions,
+) -> Result<()> {
     std::fs::create_dir_all(&data).with_context(|| format!("create {}", data.display()))?;
     let topics = Arc::new(Topics::new(data));
-    let bind = |address: SocketAddr| TcpListener::bind(address).with_context(|| format!("listen on {address}"));
+    let bind = |address: SocketAddr| {
+        TcpListener::bind(address).with_context(|| format!("listen on {address}"))
+    };
     if let Some((address, key_store)) = listen_tls.zip(key_store) {
-        let (listener, config, topics) = (bind(address)?, server_config(&key_store)?, Arc::clone(&topics));
+        let (listener, config, topics) = (
+            bind(address)?,
+            server_config(&key_store)?,
+            Arc::clone(&topics),
+        );
         std::thread::Builder::new().spawn(move || accept(&listener, Some(&config), &topics))?;
     }
     accept(&bind(listen)?, None, &topics)
 }
 
-fn accept(listener: &TcpListener, tls: Option<&Arc<ServerConfig>>, topics: &Arc<Topics>) -> Result<()> {
+fn accept(
+    listener: &TcpListener,
+    tls: Option<&Arc<ServerConfig>>,
+    topics: &Arc<Topics>,
+) -> Result<()> {
     loop {
         let (stream, _) = listener.accept().context("accept a connection")?;
         let (tls, topics) = (tls.cloned(), Arc::clone(topics));
         // Errors of a connection are left for the client to notice.
-        std::thread::Builder::new().spawn(move || Connection::new(Socket::accept(stream, tls)?, topics).run())?;
+        std::thread::Builder::new()
+            .spawn(move || Connection::new(Socket::accept(stream, tls)?, topics).run())?;
     }
 }

@@ -48,10 +48,21 @@ impl Partition {
     /// # Errors
     /// If the file cannot be created.
     pub(super) fn create(path: &Path, flushes: bool) -> Result<Self> {
-        let file = File::options().read(true).write(true).create(true).truncate(true).open(path);
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .open(path);
         let file = file.with_context(|| format!("create {}", path.display()))?;
         let path = path.to_owned();
-        Ok(Self { path, file, flushes, end: Mutex::default(), grown: Condvar::new() })
+        Ok(Self {
+            path,
+            file,
+            flushes,
+            end: Mutex::default(),
+            grown: Condvar::new(),
+        })
     }
 
     /// The file to send from.
@@ -78,7 +89,10 @@ impl Partition {
             offset += *records;
             position += batch.len() as u64;
         }
-        let parts: Vec<IoSlice<'_>> = batches.iter().map(|(batch, _)| IoSlice::new(batch)).collect();
+        let parts: Vec<IoSlice<'_>> = batches
+            .iter()
+            .map(|(batch, _)| IoSlice::new(batch))
+            .collect();
         let mut at = end.position;
         for parts in parts.chunks(PARTS_MAX) {
             let size: usize = parts.iter().map(|part| part.len()).sum();
@@ -108,17 +122,35 @@ impl Partition {
             if left.is_zero() {
                 break;
             }
-            end = self.grown.wait_timeout(end, left).unwrap_or_else(PoisonError::into_inner).0;
+            end = self
+                .grown
+                .wait_timeout(end, left)
+                .unwrap_or_else(PoisonError::into_inner)
+                .0;
         }
         if end.offset <= offset || end.removed {
-            return Slice { position: end.position, size: 0, end_offset: end.offset };
+            return Slice {
+                position: end.position,
+                size: 0,
+                end_offset: end.offset,
+            };
         }
-        let batch = end.batches.partition_point(|(base_offset, _)| *base_offset <= offset).saturating_sub(1);
+        let batch = end
+            .batches
+            .partition_point(|(base_offset, _)| *base_offset <= offset)
+            .saturating_sub(1);
         let position = end.batches[batch].1;
-        let batch_end = end.batches.get(batch + 1).map_or(end.position, |(_, position)| *position);
+        let batch_end = end
+            .batches
+            .get(batch + 1)
+            .map_or(end.position, |(_, position)| *position);
         // The first batch is always returned whole, even if it exceeds the limit.
         let size = (end.position - position).min((max_bytes as u64).max(batch_end - position));
-        Slice { position, size: usize::try_from(size).unwrap_or(usize::MAX), end_offset: end.offset }
+        Slice {
+            position,
+            size: usize::try_from(size).unwrap_or(usize::MAX),
+            end_offset: end.offset,
+        }
     }
 
     /// Removes the file and wakes all waiting fetches.
@@ -143,13 +175,37 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let partition = Partition::create(&folder.path().join("t-0"), true).unwrap();
         let (mut first, mut second) = ([1; 100], [2; 50]);
-        partition.append(&mut [(&mut first, 10), (&mut second, 5)]).unwrap();
+        partition
+            .append(&mut [(&mut first, 10), (&mut second, 5)])
+            .unwrap();
         assert_eq!(second[..8], 10_i64.to_be_bytes());
         assert_eq!(partition.end_offset(), 15);
         let read = |offset, max_bytes| partition.read(offset, max_bytes, Duration::ZERO);
-        assert_eq!(read(0, 1000), Slice { position: 0, size: 150, end_offset: 15 });
-        assert_eq!(read(9, 10), Slice { position: 0, size: 100, end_offset: 15 }, "the first batch is returned whole");
-        assert_eq!(read(10, 1000), Slice { position: 100, size: 50, end_offset: 15 });
+        assert_eq!(
+            read(0, 1000),
+            Slice {
+                position: 0,
+                size: 150,
+                end_offset: 15
+            }
+        );
+        assert_eq!(
+            read(9, 10),
+            Slice {
+                position: 0,
+                size: 100,
+                end_offset: 15
+            },
+            "the first batch is returned whole"
+        );
+        assert_eq!(
+            read(10, 1000),
+            Slice {
+                position: 100,
+                size: 50,
+                end_offset: 15
+            }
+        );
         assert_eq!(read(15, 1000).size, 0);
         partition.remove();
         assert_eq!(

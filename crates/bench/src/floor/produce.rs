@@ -42,11 +42,25 @@ pub(super) fn read<'a>(cursor: &mut Cursor<'a>, frame_start: usize) -> Result<Pr
         let partition = usize::try_from(cursor.int32()?)?;
         let batch = cursor.compact()?;
         let end = frame_start + cursor.position();
-        let stored = u32::from_be_bytes(*batch.get(17..).and_then(<[u8]>::first_chunk).context("missing batch")?);
+        let stored = u32::from_be_bytes(
+            *batch
+                .get(17..)
+                .and_then(<[u8]>::first_chunk)
+                .context("missing batch")?,
+        );
         ensure!(crc32c::crc32c(&batch[21..]) == stored, "wrong CRC");
-        let records = i32::from_be_bytes(*batch.get(57..).and_then(<[u8]>::first_chunk).context("missing batch")?);
+        let records = i32::from_be_bytes(
+            *batch
+                .get(57..)
+                .and_then(<[u8]>::first_chunk)
+                .context("missing batch")?,
+        );
         cursor.tagged_fields()?;
-        batches.push(Placed { partition, range: end - batch.len()..end, records: records.into() });
+        batches.push(Placed {
+            partition,
+            range: end - batch.len()..end,
+            records: records.into(),
+        });
     }
     Ok(ProduceRequest { topic, batches })
 }
@@ -113,12 +127,27 @@ mod tests {
         cursor.tagged_fields().unwrap();
         let request = read(&mut cursor, 4).unwrap();
         assert_eq!(request.topic, b"events");
-        assert_eq!(request.batches.iter().map(|batch| batch.partition).collect::<Vec<_>>(), [0, 200]);
+        assert_eq!(
+            request
+                .batches
+                .iter()
+                .map(|batch| batch.partition)
+                .collect::<Vec<_>>(),
+            [0, 200]
+        );
         for placed in &request.batches {
-            assert_eq!((&frame[placed.range.clone()], placed.records), (&batch.bytes[..], 3));
+            assert_eq!(
+                (&frame[placed.range.clone()], placed.records),
+                (&batch.bytes[..], 3)
+            );
         }
         let mut out = Vec::new();
-        respond(&mut out, CORRELATION_ID, request.topic, [(0, 70), (200, 90)].into_iter());
+        respond(
+            &mut out,
+            CORRELATION_ID,
+            request.topic,
+            [(0, 70), (200, 90)].into_iter(),
+        );
         assert_eq!(check_produce(&out[4..]).unwrap(), 70);
     }
 

@@ -10,7 +10,9 @@ use dohle_protocol::record_batch::BatchBuilder;
 /// The timestamp of all records, in milliseconds: when the first batch was built. With a fixed timestamp, retention
 /// could delete the records during a measurement.
 static TIMESTAMP_MS: LazyLock<i64> = LazyLock::new(|| {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let since = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 });
 
@@ -28,7 +30,11 @@ pub(crate) struct Shape {
 impl Shape {
     /// Creates a shape for uncompressed records.
     pub(crate) const fn plain(records: usize, value_bytes: usize) -> Self {
-        Self { records, value_bytes, compression: Compression::None }
+        Self {
+            records,
+            value_bytes,
+            compression: Compression::None,
+        }
     }
 
     /// Builds the batch.
@@ -40,7 +46,10 @@ impl Shape {
     pub(crate) fn build_for(self, producer: Option<Producer>) -> Batch {
         let builder = BatchBuilder::new(self.compression);
         let builder = match producer {
-            Some(Producer { producer_id, producer_epoch }) => builder.producer(producer_id, producer_epoch, 0),
+            Some(Producer {
+                producer_id,
+                producer_epoch,
+            }) => builder.producer(producer_id, producer_epoch, 0),
             None => builder,
         };
         self.fill(builder, None)
@@ -53,8 +62,12 @@ impl Shape {
 
     /// Builds a batch of a transaction.
     pub(crate) fn build_transactional(self, producer: Producer, sequence: i32) -> Batch {
-        let Producer { producer_id, producer_epoch } = producer;
-        let builder = BatchBuilder::new(self.compression).producer(producer_id, producer_epoch, sequence);
+        let Producer {
+            producer_id,
+            producer_epoch,
+        } = producer;
+        let builder =
+            BatchBuilder::new(self.compression).producer(producer_id, producer_epoch, sequence);
         self.fill(builder.transactional(), None)
     }
 
@@ -63,10 +76,19 @@ impl Shape {
         for number in 0..self.records as u64 {
             let value = words.value(self.value_bytes);
             let key = first_key.map(|first| (first + number).to_be_bytes());
-            builder.record(*TIMESTAMP_MS, key.as_ref().map(<[u8; 8]>::as_slice), Some(&value), &[]);
+            builder.record(
+                *TIMESTAMP_MS,
+                key.as_ref().map(<[u8; 8]>::as_slice),
+                Some(&value),
+                &[],
+            );
         }
         let uncompressed_bytes = builder.size_bytes();
-        Batch { bytes: builder.build(), records: self.records, uncompressed_bytes }
+        Batch {
+            bytes: builder.build(),
+            records: self.records,
+            uncompressed_bytes,
+        }
     }
 }
 
@@ -91,8 +113,16 @@ pub(crate) struct Batch {
 }
 
 /// Builds a compressed batch of about `target_bytes`, from as many records of `value_bytes` as needed.
-pub(crate) fn compressed_to(compression: Compression, value_bytes: usize, target_bytes: usize) -> Batch {
-    let shape = |records| Shape { records, value_bytes, compression };
+pub(crate) fn compressed_to(
+    compression: Compression,
+    value_bytes: usize,
+    target_bytes: usize,
+) -> Batch {
+    let shape = |records| Shape {
+        records,
+        value_bytes,
+        compression,
+    };
     let trial = shape(512).build();
     let records = (512 * target_bytes / trial.bytes.len()).max(1);
     shape(records).build()
@@ -125,7 +155,9 @@ impl Words {
             let number = self.next();
             let kind = KINDS[(number % 6) as usize];
             let (user, page) = (number >> 8 & 0xff_ffff, number >> 32 & 0xffff);
-            text += &format!(r#"{{"event":"{kind}","user":{user},"page":"/items/{page}","agent":"Mozilla/5.0"}},"#);
+            text += &format!(
+                r#"{{"event":"{kind}","user":{user},"page":"/items/{page}","agent":"Mozilla/5.0"}},"#
+            );
         }
         text.truncate(size);
         text.into_bytes()
@@ -142,10 +174,17 @@ mod tests {
     fn batch_matches_its_shape() {
         let batch = Shape::plain(16, 1024).build();
         let header = BatchHeader::decode(&batch.bytes).unwrap();
-        assert_eq!((header.record_count, header.size_bytes()), (16, batch.bytes.len()));
+        assert_eq!(
+            (header.record_count, header.size_bytes()),
+            (16, batch.bytes.len())
+        );
         assert!(crc_is_right(&batch.bytes));
         assert_eq!(batch.uncompressed_bytes, batch.bytes.len());
-        assert_eq!(batch.bytes, Shape::plain(16, 1024).build().bytes, "batches are reproducible");
+        assert_eq!(
+            batch.bytes,
+            Shape::plain(16, 1024).build().bytes,
+            "batches are reproducible"
+        );
         assert!((16 * 1024..17 * 1024).contains(&batch.bytes.len()));
     }
 
@@ -153,7 +192,11 @@ mod tests {
     fn compressed_batches_are_close_to_their_target_size() {
         for compression in [Compression::Lz4, Compression::Zstd] {
             let batch = compressed_to(compression, 100, 64 * 1024);
-            assert!((48 * 1024..80 * 1024).contains(&batch.bytes.len()), "{compression:?} {}", batch.bytes.len());
+            assert!(
+                (48 * 1024..80 * 1024).contains(&batch.bytes.len()),
+                "{compression:?} {}",
+                batch.bytes.len()
+            );
             let ratio = batch.uncompressed_bytes as f64 / batch.bytes.len() as f64;
             assert!((2.0..8.0).contains(&ratio), "{compression:?} {ratio}");
         }

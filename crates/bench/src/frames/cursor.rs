@@ -25,8 +25,16 @@ impl<'a> Cursor<'a> {
     /// # Errors
     /// If there are fewer.
     pub(crate) fn take(&mut self, count: usize) -> Result<&'a [u8]> {
-        let Some(taken) = self.bytes.get(self.position..).and_then(|rest| rest.get(..count)) else {
-            bail!("cannot read {count} bytes at position {} of {}", self.position, self.bytes.len());
+        let Some(taken) = self
+            .bytes
+            .get(self.position..)
+            .and_then(|rest| rest.get(..count))
+        else {
+            bail!(
+                "cannot read {count} bytes at position {} of {}",
+                self.position,
+                self.bytes.len()
+            );
         };
         self.position += count;
         Ok(taken)
@@ -139,7 +147,10 @@ mod tests {
         writer.int32(5);
         let bytes = writer.into_bytes();
         let mut cursor = Cursor::new(&bytes);
-        assert_eq!((cursor.int16().unwrap(), cursor.int64().unwrap()), (-2, 1 << 40));
+        assert_eq!(
+            (cursor.int16().unwrap(), cursor.int64().unwrap()),
+            (-2, 1 << 40)
+        );
         assert_eq!(cursor.compact().unwrap(), b"topic");
         assert_eq!(cursor.compact().unwrap(), b"");
         assert_eq!(cursor.short_string().unwrap(), b"client");

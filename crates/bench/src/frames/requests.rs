@@ -5,7 +5,9 @@ use bytes::Bytes;
 use dohle_protocol::header::RequestHeader;
 use dohle_protocol::messages::FetchRequest;
 use dohle_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use dohle_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use dohle_protocol::messages::produce_request::{
+    PartitionProduceData, ProduceRequest, TopicProduceData,
+};
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::{ApiKey, Message, Writer};
 
@@ -35,11 +37,30 @@ pub(crate) fn frame(api_key: ApiKey, version: i16, request: &impl Message) -> By
 }
 
 /// Encodes a Produce request with a copy of `batch` for each of `partitions`.
-pub(crate) fn produce(topic: &str, partitions: impl IntoIterator<Item = i32>, batch: &Bytes, acks: i16) -> Bytes {
-    let partition_data =
-        partitions.into_iter().map(|index| PartitionProduceData { index, records: Some(batch.clone()) }).collect();
-    let topic_data = vec![TopicProduceData { name: topic.to_owned(), partition_data, ..Default::default() }];
-    let request = ProduceRequest { transactional_id: None, acks, timeout_ms: TIMEOUT_MS, topic_data };
+pub(crate) fn produce(
+    topic: &str,
+    partitions: impl IntoIterator<Item = i32>,
+    batch: &Bytes,
+    acks: i16,
+) -> Bytes {
+    let partition_data = partitions
+        .into_iter()
+        .map(|index| PartitionProduceData {
+            index,
+            records: Some(batch.clone()),
+        })
+        .collect();
+    let topic_data = vec![TopicProduceData {
+        name: topic.to_owned(),
+        partition_data,
+        ..Default::default()
+    }];
+    let request = ProduceRequest {
+        transactional_id: None,
+        acks,
+        timeout_ms: TIMEOUT_MS,
+        topic_data,
+    };
     frame(ApiKey::Produce, versions::PRODUCE, &request)
 }
 
@@ -56,7 +77,9 @@ pub(crate) struct SequencedProduce {
 impl SequencedProduce {
     /// Finds the copies of `batch`, which must have sequence number 0, in a frame created by [`produce`].
     pub(crate) fn new(frame: &Bytes, batch: &Bytes) -> Self {
-        let records = BatchHeader::decode(batch).expect("the batch was built here").record_count;
+        let records = BatchHeader::decode(batch)
+            .expect("the batch was built here")
+            .record_count;
         let mut batches = Vec::new();
         let mut position = 0;
         while position + batch.len() <= frame.len() {
@@ -67,7 +90,12 @@ impl SequencedProduce {
                 position += 1;
             }
         }
-        Self { frame: frame.to_vec(), batches, records, next_sequence: records }
+        Self {
+            frame: frame.to_vec(),
+            batches,
+            records,
+            next_sequence: records,
+        }
     }
 
     /// The frame to send next.
@@ -79,7 +107,8 @@ impl SequencedProduce {
     pub(crate) fn advance(&mut self) {
         for batch in &self.batches {
             let batch = &mut self.frame[batch.clone()];
-            batch[SEQUENCE_POSITION..SEQUENCE_POSITION + 4].copy_from_slice(&self.next_sequence.to_be_bytes());
+            batch[SEQUENCE_POSITION..SEQUENCE_POSITION + 4]
+                .copy_from_slice(&self.next_sequence.to_be_bytes());
             let crc = crc32c::crc32c(&batch[ATTRIBUTES_POSITION..]);
             batch[CRC_POSITION..ATTRIBUTES_POSITION].copy_from_slice(&crc.to_be_bytes());
         }
@@ -126,14 +155,20 @@ impl Fetch {
             ..Default::default()
         };
         let frame = frame(ApiKey::Fetch, versions::FETCH, &request).to_vec();
-        let offset_position =
-            frame.windows(8).position(|window| window == MARK.to_be_bytes()).expect("the offset is in the request");
-        Self { frame, offset_position }
+        let offset_position = frame
+            .windows(8)
+            .position(|window| window == MARK.to_be_bytes())
+            .expect("the offset is in the request");
+        Self {
+            frame,
+            offset_position,
+        }
     }
 
     /// Sets the offset.
     pub(crate) fn set_offset(&mut self, offset: i64) {
-        self.frame[self.offset_position..self.offset_position + 8].copy_from_slice(&offset.to_be_bytes());
+        self.frame[self.offset_position..self.offset_position + 8]
+            .copy_from_slice(&offset.to_be_bytes());
     }
 
     /// The frame to send next.
@@ -143,7 +178,10 @@ impl Fetch {
 }
 
 /// The part of a Fetch request for these partitions and offsets of a topic.
-pub(crate) fn fetch_topic(topic: &str, positions: impl IntoIterator<Item = (i32, i64)>) -> FetchTopic {
+pub(crate) fn fetch_topic(
+    topic: &str,
+    positions: impl IntoIterator<Item = (i32, i64)>,
+) -> FetchTopic {
     let partition = |(partition, fetch_offset)| FetchPartition {
         partition,
         fetch_offset,
@@ -168,7 +206,10 @@ mod tests {
 
     fn body(frame: &[u8]) -> (RequestHeader, Bytes) {
         let bytes = Bytes::copy_from_slice(&frame[4..]);
-        assert_eq!(frame[..4], i32::try_from(bytes.len()).unwrap().to_be_bytes());
+        assert_eq!(
+            frame[..4],
+            i32::try_from(bytes.len()).unwrap().to_be_bytes()
+        );
         let mut reader = Reader::new(&bytes);
         let header = RequestHeader::decode(&mut reader).unwrap();
         (header, bytes.slice(reader.position()..))
@@ -181,13 +222,26 @@ mod tests {
         assert_eq!((header.api_key, header.api_version), (0, versions::PRODUCE));
         let view = ProduceView::decode(&body, header.api_version).unwrap();
         assert_eq!((view.acks, view.topics[0].name()), (1, "events"));
-        assert_eq!(view.partitions.iter().map(|partition| partition.index).collect::<Vec<_>>(), [3, 1]);
-        assert!(view.partitions.iter().all(|partition| partition.records.as_ref() == Some(&batch)));
+        assert_eq!(
+            view.partitions
+                .iter()
+                .map(|partition| partition.index)
+                .collect::<Vec<_>>(),
+            [3, 1]
+        );
+        assert!(
+            view.partitions
+                .iter()
+                .all(|partition| partition.records.as_ref() == Some(&batch))
+        );
     }
 
     #[test]
     fn sequence_numbers_advance_in_every_batch() {
-        let producer = Producer { producer_id: 4000, producer_epoch: 0 };
+        let producer = Producer {
+            producer_id: 4000,
+            producer_epoch: 0,
+        };
         let batch = Shape::plain(3, 50).build_for(Some(producer)).bytes;
         let mut sequenced = SequencedProduce::new(&produce("events", 0..5, &batch, 1), &batch);
         for sequence in [0, 3, 6] {
@@ -206,13 +260,27 @@ mod tests {
 
     #[test]
     fn fetches_request_the_offset_that_was_set() {
-        let mut fetch = Fetch::new("events", 7, FetchLimits { max_bytes: 1 << 20, max_wait_ms: 500 });
+        let mut fetch = Fetch::new(
+            "events",
+            7,
+            FetchLimits {
+                max_bytes: 1 << 20,
+                max_wait_ms: 500,
+            },
+        );
         fetch.set_offset(123_456);
         let (header, body) = body(fetch.frame());
         let request = FetchRequest::decode(&mut Reader::new(&body), header.api_version).unwrap();
         let partition = &request.topics[0].partitions[0];
         assert_eq!((partition.partition, partition.fetch_offset), (7, 123_456));
-        assert_eq!((request.session_id, request.session_epoch), (0, -1), "the fetch does not use a session");
-        assert_eq!((request.replica_id, request.min_bytes, request.max_wait_ms), (-1, 1, 500));
+        assert_eq!(
+            (request.session_id, request.session_epoch),
+            (0, -1),
+            "the fetch does not use a session"
+        );
+        assert_eq!(
+            (request.replica_id, request.min_bytes, request.max_wait_ms),
+            (-1, 1, 500)
+        );
     }
 }

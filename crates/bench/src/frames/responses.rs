@@ -23,7 +23,10 @@ pub(crate) fn check_produce(response: &[u8]) -> Result<i64> {
         for _ in 0..cursor.length()?.context("no partitions")? {
             let index = cursor.int32()?;
             let error_code = cursor.int16()?;
-            ensure!(error_code == 0, "produce to partition {index}: error {error_code}");
+            ensure!(
+                error_code == 0,
+                "produce to partition {index}: error {error_code}"
+            );
             let base_offset = cursor.int64()?;
             first.get_or_insert(base_offset);
             // Log append time and log start offset.
@@ -66,10 +69,16 @@ pub(crate) fn fetched(head: &[u8]) -> Result<Fetched> {
     cursor.int32()?;
     ensure!(cursor.length()? == Some(1), "expected exactly one topic");
     cursor.compact()?;
-    ensure!(cursor.length()? == Some(1), "expected exactly one partition");
+    ensure!(
+        cursor.length()? == Some(1),
+        "expected exactly one partition"
+    );
     let index = cursor.int32()?;
     let error_code = cursor.int16()?;
-    ensure!(error_code == 0, "fetch of partition {index}: error {error_code}");
+    ensure!(
+        error_code == 0,
+        "fetch of partition {index}: error {error_code}"
+    );
     let high_watermark = cursor.int64()?;
     // Last stable offset and log start offset.
     cursor.take(16)?;
@@ -79,7 +88,10 @@ pub(crate) fn fetched(head: &[u8]) -> Result<Fetched> {
     }
     // Preferred read replica.
     cursor.int32()?;
-    Ok(Fetched { high_watermark, records_bytes: cursor.length()?.unwrap_or(0) })
+    Ok(Fetched {
+        high_watermark,
+        records_bytes: cursor.length()?.unwrap_or(0),
+    })
 }
 
 /// Checks a response whose body starts with the throttle time and the error code, such as Heartbeat.
@@ -118,7 +130,10 @@ pub(crate) fn check_offset_commit(response: &[u8]) -> Result<()> {
 
 fn header(cursor: &mut Cursor<'_>) -> Result<()> {
     let correlation_id = cursor.int32()?;
-    ensure!(correlation_id == CORRELATION_ID, "correlation id {correlation_id:#x} was never sent");
+    ensure!(
+        correlation_id == CORRELATION_ID,
+        "correlation id {correlation_id:#x} was never sent"
+    );
     cursor.tagged_fields()
 }
 
@@ -126,12 +141,16 @@ fn header(cursor: &mut Cursor<'_>) -> Result<()> {
 mod tests {
     use bytes::Bytes;
     use dohle_protocol::header::encode_response_header;
-    use dohle_protocol::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
+    use dohle_protocol::messages::fetch_response::{
+        FetchResponse, FetchableTopicResponse, PartitionData,
+    };
     use dohle_protocol::messages::heartbeat_response::HeartbeatResponse;
     use dohle_protocol::messages::offset_commit_response::{
         OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
     };
-    use dohle_protocol::messages::produce_response::{PartitionProduceResponse, ProduceResponse, TopicProduceResponse};
+    use dohle_protocol::messages::produce_response::{
+        PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
+    };
     use dohle_protocol::{ApiKey, Message, Writer};
 
     use super::*;
@@ -152,9 +171,21 @@ mod tests {
             error_message: (error_code != 0).then(|| "no".to_owned()),
             ..Default::default()
         };
-        let partition_responses = error_codes.iter().copied().enumerate().map(partition).collect();
-        let topic = TopicProduceResponse { name: "events".to_owned(), partition_responses, ..Default::default() };
-        let response = ProduceResponse { responses: vec![topic], ..Default::default() };
+        let partition_responses = error_codes
+            .iter()
+            .copied()
+            .enumerate()
+            .map(partition)
+            .collect();
+        let topic = TopicProduceResponse {
+            name: "events".to_owned(),
+            partition_responses,
+            ..Default::default()
+        };
+        let response = ProduceResponse {
+            responses: vec![topic],
+            ..Default::default()
+        };
         encoded(ApiKey::Produce, versions::PRODUCE, &response)
     }
 
@@ -163,7 +194,10 @@ mod tests {
         assert_eq!(check_produce(&produced(&[0, 0])).unwrap(), 40);
         let error = check_produce(&produced(&[0, 3])).unwrap_err();
         assert_eq!(error.to_string(), "produce to partition 1: error 3");
-        assert!(check_produce(&produced(&[0])[..20]).is_err(), "the response is truncated");
+        assert!(
+            check_produce(&produced(&[0])[..20]).is_err(),
+            "the response is truncated"
+        );
     }
 
     #[test]
@@ -181,28 +215,57 @@ mod tests {
                 partitions: vec![partition],
                 ..Default::default()
             };
-            let response = FetchResponse { responses: vec![topic], ..Default::default() };
+            let response = FetchResponse {
+                responses: vec![topic],
+                ..Default::default()
+            };
             let encoded = encoded(ApiKey::Fetch, versions::FETCH, &response);
             fetched(&encoded[..encoded.len().min(FETCH_HEAD_BYTES - 4)])
         };
-        assert_eq!(check(2, 0, &[1; 100_000]).unwrap(), Fetched { high_watermark: 99, records_bytes: 100_000 });
+        assert_eq!(
+            check(2, 0, &[1; 100_000]).unwrap(),
+            Fetched {
+                high_watermark: 99,
+                records_bytes: 100_000
+            }
+        );
         assert_eq!(check(0, 0, &[]).unwrap().records_bytes, 0);
-        assert_eq!(check(2, 1, &[]).unwrap_err().to_string(), "fetch of partition 2: error 1");
+        assert_eq!(
+            check(2, 1, &[]).unwrap_err().to_string(),
+            "fetch of partition 2: error 1"
+        );
     }
 
     #[test]
     fn errors_of_group_requests_are_detected() {
         let heartbeat = |error_code| {
-            let response = HeartbeatResponse { error_code, ..Default::default() };
+            let response = HeartbeatResponse {
+                error_code,
+                ..Default::default()
+            };
             check_throttle_then_error(&encoded(ApiKey::Heartbeat, versions::HEARTBEAT, &response))
         };
         assert!(heartbeat(0).is_ok());
         assert_eq!(heartbeat(27).unwrap_err().to_string(), "error 27");
         let commit = |error_code| {
-            let partitions = vec![OffsetCommitResponsePartition { partition_index: 0, error_code }];
-            let topics = vec![OffsetCommitResponseTopic { name: "t".to_owned(), partitions, ..Default::default() }];
-            let response = OffsetCommitResponse { topics, ..Default::default() };
-            check_offset_commit(&encoded(ApiKey::OffsetCommit, versions::OFFSET_COMMIT, &response))
+            let partitions = vec![OffsetCommitResponsePartition {
+                partition_index: 0,
+                error_code,
+            }];
+            let topics = vec![OffsetCommitResponseTopic {
+                name: "t".to_owned(),
+                partitions,
+                ..Default::default()
+            }];
+            let response = OffsetCommitResponse {
+                topics,
+                ..Default::default()
+            };
+            check_offset_commit(&encoded(
+                ApiKey::OffsetCommit,
+                versions::OFFSET_COMMIT,
+                &response,
+            ))
         };
         assert!(commit(0).is_ok());
         assert!(commit(25).is_err());

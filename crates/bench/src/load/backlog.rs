@@ -45,13 +45,23 @@ mod tests {
         let pending: Vec<TcpStream> = (0..PENDING_MAX).map(open).collect();
         let (accepted, all_accepted) = mpsc::channel();
         std::thread::spawn(move || {
-            listener.incoming().take(PENDING_MAX).for_each(|stream| accepted.send(stream.unwrap()).unwrap());
+            listener
+                .incoming()
+                .take(PENDING_MAX)
+                .for_each(|stream| accepted.send(stream.unwrap()).unwrap());
             let (mut probe, _) = listener.accept().unwrap();
             let mut body = Writer::new();
-            encode_response_header(&mut body, ApiKey::ApiVersions, versions::API_VERSIONS, CORRELATION_ID);
+            encode_response_header(
+                &mut body,
+                ApiKey::ApiVersions,
+                versions::API_VERSIONS,
+                CORRELATION_ID,
+            );
             ApiVersionsResponse::default().encode(&mut body, versions::API_VERSIONS);
             let body = body.into_bytes();
-            probe.write_all(&[&u32::try_from(body.len()).unwrap().to_be_bytes()[..], &body].concat()).unwrap();
+            probe
+                .write_all(&[&u32::try_from(body.len()).unwrap().to_be_bytes()[..], &body].concat())
+                .unwrap();
             probe.read_to_end(&mut Vec::new()).unwrap();
         });
         await_room(&target, pending.len()).unwrap();

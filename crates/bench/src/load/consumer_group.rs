@@ -66,7 +66,12 @@ impl ConsumerGroup {
     ///
     /// # Errors
     /// If the system refuses.
-    pub(crate) fn new(address: SocketAddr, group_id: String, topic: &str, partitions: usize) -> Result<Self> {
+    pub(crate) fn new(
+        address: SocketAddr,
+        group_id: String,
+        topic: &str,
+        partitions: usize,
+    ) -> Result<Self> {
         Ok(Self {
             address,
             group_id,
@@ -92,7 +97,8 @@ impl ConsumerGroup {
     /// If the broker does not listen.
     pub(crate) fn connect(&self, count: u64) -> Result<Vec<Link>> {
         let target = self.address.into();
-        let open = |opened| await_room(&target, opened).and_then(|()| Link::connect(self.address, None));
+        let open =
+            |opened| await_room(&target, opened).and_then(|()| Link::connect(self.address, None));
         (0..usize::try_from(count)?).map(open).collect()
     }
 
@@ -118,7 +124,8 @@ impl ConsumerGroup {
             });
         }
         self.run_until("balanced", |group| {
-            group.ownership.is_balanced() && group.members.iter().all(|member| member.epoch != JOINING)
+            group.ownership.is_balanced()
+                && group.members.iter().all(|member| member.epoch != JOINING)
         })?;
         Ok(self.ownership.take_gaps())
     }
@@ -142,7 +149,12 @@ impl ConsumerGroup {
             }
             self.run_for(2 * INTERVAL)?;
         }
-        self.run_until("stable", |group| group.members.iter().all(|member| member.epoch == group.members[0].epoch))
+        self.run_until("stable", |group| {
+            group
+                .members
+                .iter()
+                .all(|member| member.epoch == group.members[0].epoch)
+        })
     }
 
     /// Spreads the heartbeats evenly over the next interval again. After a pause, they would all be due at once.
@@ -165,13 +177,21 @@ impl ConsumerGroup {
     /// Drops the heartbeats that are due, and waits for those in flight.
     fn await_responses(&mut self) -> Result<()> {
         self.due.clear();
-        self.run_until("answered", |group| group.members.iter().all(|member| member.in_flight == 0))
+        self.run_until("answered", |group| {
+            group.members.iter().all(|member| member.in_flight == 0)
+        })
     }
 
     fn schedule_within(&mut self, time: Duration) {
         let (now, count) = (Instant::now(), self.members.len() as f64);
-        let waiting = self.members.iter().enumerate().filter(|(_, member)| member.in_flight == 0);
-        self.due = waiting.map(|(index, _)| Reverse((now + time.mul_f64(index as f64 / count), index))).collect();
+        let waiting = self
+            .members
+            .iter()
+            .enumerate()
+            .filter(|(_, member)| member.in_flight == 0);
+        self.due = waiting
+            .map(|(index, _)| Reverse((now + time.mul_f64(index as f64 / count), index)))
+            .collect();
     }
 
     /// Sends heartbeats for some time. Returns the number of responses.
@@ -194,7 +214,9 @@ impl ConsumerGroup {
             self.members[index].epoch = LEAVING;
             self.send(index)?;
         }
-        self.run_until("empty", |group| group.members.iter().all(|member| member.in_flight == 0))
+        self.run_until("empty", |group| {
+            group.members.iter().all(|member| member.in_flight == 0)
+        })
     }
 
     /// The next heartbeat of a member. It leaves out the fields that have not changed.
@@ -221,7 +243,10 @@ impl ConsumerGroup {
         let (mut ready, mut responses) = (Vec::new(), Vec::new());
         while !is_reached(self) {
             interrupt::check()?;
-            ensure!(Instant::now() < limit, "the group is not {state} after {LIMIT:?}");
+            ensure!(
+                Instant::now() < limit,
+                "the group is not {state} after {LIMIT:?}"
+            );
             let pause = self.send_due()?;
             self.poller.wait(&mut ready, Some(pause))?;
             for &index in &ready {
@@ -229,7 +254,9 @@ impl ConsumerGroup {
                     responses.push(Bytes::copy_from_slice(response));
                     Ok(())
                 })?;
-                responses.drain(..).try_for_each(|response| self.receive(index, &response))?;
+                responses
+                    .drain(..)
+                    .try_for_each(|response| self.receive(index, &response))?;
             }
         }
         Ok(())
@@ -253,7 +280,11 @@ impl ConsumerGroup {
     fn send(&mut self, index: usize) -> Result<()> {
         let frame = self.heartbeat(index);
         let member = &mut self.members[index];
-        ensure!(member.link.send(&frame)?, "a heartbeat of {} bytes does not fit into its socket", frame.len());
+        ensure!(
+            member.link.send(&frame)?,
+            "a heartbeat of {} bytes does not fit into its socket",
+            frame.len()
+        );
         (member.sent_at, member.unacknowledged) = (Instant::now(), None);
         member.in_flight += 1;
         Ok(())
@@ -275,19 +306,33 @@ impl ConsumerGroup {
         }
         succeeded("heartbeat", response.error_code)?;
         member.epoch = response.member_epoch;
-        if let Some(topics) = response.assignment.map(|assignment| assignment.topic_partitions) {
-            let assigned = topics.iter().flat_map(|topic| &topic.partitions).map(|index| usize::try_from(*index));
-            let has_changed = self.ownership.assign(index, assigned.collect::<Result<_, _>>()?, now)?;
+        if let Some(topics) = response
+            .assignment
+            .map(|assignment| assignment.topic_partitions)
+        {
+            let assigned = topics
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+                .map(|index| usize::try_from(*index));
+            let has_changed =
+                self.ownership
+                    .assign(index, assigned.collect::<Result<_, _>>()?, now)?;
             // The first assignment is acknowledged even if it is empty.
             if !std::mem::replace(&mut member.has_assignment, true) || has_changed {
-                let owned =
-                    topics.into_iter().map(|it| TopicPartitions { topic_id: it.topic_id, partitions: it.partitions });
+                let owned = topics.into_iter().map(|it| TopicPartitions {
+                    topic_id: it.topic_id,
+                    partitions: it.partitions,
+                });
                 member.unacknowledged = Some(owned.collect());
                 return self.send(index);
             }
         }
         let interval = Duration::from_millis(u64::try_from(response.heartbeat_interval_ms)?);
-        let interval = if self.is_hurried { interval.min(HURRIED_INTERVAL) } else { interval };
+        let interval = if self.is_hurried {
+            interval.min(HURRIED_INTERVAL)
+        } else {
+            interval
+        };
         self.due.push(Reverse((member.sent_at + interval, index)));
         Ok(())
     }

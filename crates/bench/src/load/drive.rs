@@ -103,7 +103,13 @@ impl Plan<'_> {
         for closed in self.closed {
             let pace = Pace::InFlight(closed.in_flight);
             await_room(&self.target, lanes.len())?;
-            lanes.push(Lane::open(&self.target, closed.exchange, pace, &poller, lanes.len())?);
+            lanes.push(Lane::open(
+                &self.target,
+                closed.exchange,
+                pace,
+                &poller,
+                lanes.len(),
+            )?);
             endings.push(closed.ending);
         }
         let first_scheduled = lanes.len();
@@ -112,15 +118,30 @@ impl Plan<'_> {
             per_second = Some(scheduled.per_second);
             for exchange in scheduled.exchanges {
                 await_room(&self.target, lanes.len())?;
-                lanes.push(Lane::open(&self.target, exchange, Pace::Scheduled, &poller, lanes.len())?);
+                lanes.push(Lane::open(
+                    &self.target,
+                    exchange,
+                    Pace::Scheduled,
+                    &poller,
+                    lanes.len(),
+                )?);
                 endings.push(Ending::Drained);
             }
         }
         let schedule = per_second.map(|per_second| Schedule::new(Instant::now(), per_second));
         let meter = Meter::new(self.window, self.cpu);
         let (closed, scheduled) = (Tally::default(), Tally::default());
-        let mut drive =
-            Drive { poller, lanes, endings, first_scheduled, schedule, next_due: 0, meter, closed, scheduled };
+        let mut drive = Drive {
+            poller,
+            lanes,
+            endings,
+            first_scheduled,
+            schedule,
+            next_due: 0,
+            meter,
+            closed,
+            scheduled,
+        };
         drive.run()?;
         let (seconds, cpu_seconds_of_each) = drive.meter.used();
         Ok(Outcome {
@@ -167,7 +188,10 @@ impl Drive<'_> {
                 if self.is_drained() {
                     return Ok(());
                 }
-                ensure!(now < ended + DRAIN_LIMIT, "requests are still in flight after {DRAIN_LIMIT:?}");
+                ensure!(
+                    now < ended + DRAIN_LIMIT,
+                    "requests are still in flight after {DRAIN_LIMIT:?}"
+                );
             } else {
                 self.send_due(now)?;
             }
@@ -181,16 +205,24 @@ impl Drive<'_> {
     }
 
     fn is_drained(&self) -> bool {
-        let (read, produced) = (self.closed.moved_in_all.records, self.scheduled.moved_in_all.records);
-        self.lanes.iter().zip(&self.endings).all(|(lane, ending)| match ending {
-            Ending::Drained => lane.is_quiet(),
-            Ending::Dropped | Ending::Uncounted => true,
-            Ending::Following => read >= produced,
-        })
+        let (read, produced) = (
+            self.closed.moved_in_all.records,
+            self.scheduled.moved_in_all.records,
+        );
+        self.lanes
+            .iter()
+            .zip(&self.endings)
+            .all(|(lane, ending)| match ending {
+                Ending::Drained => lane.is_quiet(),
+                Ending::Dropped | Ending::Uncounted => true,
+                Ending::Following => read >= produced,
+            })
     }
 
     fn send_due(&mut self, now: Instant) -> Result<()> {
-        let Some(schedule) = self.schedule else { return Ok(()) };
+        let Some(schedule) = self.schedule else {
+            return Ok(());
+        };
         let count = (self.lanes.len() - self.first_scheduled) as u64;
         while schedule.due(self.next_due) <= now {
             let turn = usize::try_from(self.next_due % count)?;
@@ -221,7 +253,11 @@ impl Drive<'_> {
             return lane.send(&self.poller, over);
         }
         let on_schedule = lane.pace() == Pace::Scheduled;
-        let tally = if on_schedule { &mut self.scheduled } else { &mut self.closed };
+        let tally = if on_schedule {
+            &mut self.scheduled
+        } else {
+            &mut self.closed
+        };
         let meter = &self.meter;
         let counting = meter.phase() == Phase::Counting;
         lane.receive(now, |since, moved| {
@@ -234,10 +270,17 @@ impl Drive<'_> {
             }
             // A scheduled request counts if it was due within the window, however late its response. For a closed loop,
             // the response must arrive within the window.
-            if if on_schedule { meter.covers(since) } else { counting } {
+            if if on_schedule {
+                meter.covers(since)
+            } else {
+                counting
+            } {
                 tally.latencies.record(now.saturating_duration_since(since));
             }
         })?;
-        lane.send(&self.poller, over && self.endings[token] != Ending::Following)
+        lane.send(
+            &self.poller,
+            over && self.endings[token] != Ending::Following,
+        )
     }
 }

@@ -27,7 +27,9 @@ pub(crate) fn join(mut sent: Vec<Sent>, seen: &[Seen]) -> Result<Latencies> {
     let mut seen = seen.iter().peekable();
     for Sent { due, offset } in sent {
         while seen.next_if(|seen| seen.next_offset <= offset).is_some() {}
-        let found = seen.peek().with_context(|| format!("the consumer never received offset {offset}"))?;
+        let found = seen
+            .peek()
+            .with_context(|| format!("the consumer never received offset {offset}"))?;
         latencies.record(found.at.saturating_duration_since(due));
     }
     Ok(latencies)
@@ -43,19 +45,46 @@ mod tests {
     fn record_arrives_with_the_first_fetch_past_its_offset() {
         let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
-        let seen = [Seen { next_offset: 2, at: at(10) }, Seen { next_offset: 3, at: at(30) }];
-        let sent = [(20, 2), (0, 0), (5, 1)].map(|(due, offset)| Sent { due: at(due), offset });
+        let seen = [
+            Seen {
+                next_offset: 2,
+                at: at(10),
+            },
+            Seen {
+                next_offset: 3,
+                at: at(30),
+            },
+        ];
+        let sent = [(20, 2), (0, 0), (5, 1)].map(|(due, offset)| Sent {
+            due: at(due),
+            offset,
+        });
         let latencies = join(sent.to_vec(), &seen).unwrap();
         assert_eq!(latencies.count(), 3);
-        assert!((latencies.micros_at(0.0) / 1000.0 - 5.0).abs() < 0.01, "offset 1: due at 5, seen at 10");
+        assert!(
+            (latencies.micros_at(0.0) / 1000.0 - 5.0).abs() < 0.01,
+            "offset 1: due at 5, seen at 10"
+        );
         assert!((latencies.micros_at(100.0) / 1000.0 - 10.0).abs() < 0.01);
     }
 
     #[test]
     fn missing_records_are_an_error() {
         let start = Instant::now();
-        let seen = [Seen { next_offset: 1, at: start }];
-        assert!(join(vec![Sent { due: start, offset: 1 }], &seen).is_err());
+        let seen = [Seen {
+            next_offset: 1,
+            at: start,
+        }];
+        assert!(
+            join(
+                vec![Sent {
+                    due: start,
+                    offset: 1
+                }],
+                &seen
+            )
+            .is_err()
+        );
         assert_eq!(join(vec![], &seen).unwrap().count(), 0);
     }
 }

@@ -51,7 +51,12 @@ pub(crate) struct Produce {
 impl Produce {
     /// Sends `frames`, each of which contains `batches` copies of `batch`.
     pub(crate) fn new(frames: Vec<Bytes>, batch: &Batch, batches: usize) -> Self {
-        Self { frames, next: 0, moved: moved_by(batch, batches), base_offsets: None }
+        Self {
+            frames,
+            next: 0,
+            moved: moved_by(batch, batches),
+            base_offsets: None,
+        }
     }
 
     /// Keeps the base offsets of all responses.
@@ -94,7 +99,10 @@ pub(crate) struct ProduceSequenced {
 impl ProduceSequenced {
     /// Sends `frame`, which contains `batches` copies of `batch`, with increasing sequence numbers.
     pub(crate) fn new(frame: &Bytes, batch: &Batch, batches: usize) -> Self {
-        Self { frame: SequencedProduce::new(frame, &batch.bytes), moved: moved_by(batch, batches) }
+        Self {
+            frame: SequencedProduce::new(frame, &batch.bytes),
+            moved: moved_by(batch, batches),
+        }
     }
 }
 
@@ -156,7 +164,14 @@ impl Consume {
         let mut fetch = Fetch::new(topic, partition, limits);
         fetch.set_offset(offset);
         let (batch_bytes, batch_records) = (batch.bytes.len(), batch.records);
-        Self { fetch, batch_bytes, batch_records, next_offset: offset, at_end, seen: None }
+        Self {
+            fetch,
+            batch_bytes,
+            batch_records,
+            next_offset: offset,
+            at_end,
+            seen: None,
+        }
     }
 
     /// Records when offsets are seen.
@@ -190,14 +205,20 @@ impl Exchange for Consume {
         if records > 0
             && let Some(seen) = &mut self.seen
         {
-            seen.push(Seen { next_offset: self.next_offset, at: now });
+            seen.push(Seen {
+                next_offset: self.next_offset,
+                at: now,
+            });
         }
         if self.at_end == AtEnd::BeginAgain && self.next_offset >= fetched.high_watermark {
             self.next_offset = 0;
         }
         self.fetch.set_offset(self.next_offset);
         // Only complete batches count: a broker gets no credit for partial batches that have to be sent again.
-        Ok(Moved { records: records as u64, bytes: (batches * self.batch_bytes) as u64 })
+        Ok(Moved {
+            records: records as u64,
+            bytes: (batches * self.batch_bytes) as u64,
+        })
     }
 
     fn head_bytes(&self) -> Option<usize> {
@@ -231,5 +252,8 @@ impl Exchange for Repeat {
 }
 
 fn moved_by(batch: &Batch, batches: usize) -> Moved {
-    Moved { records: (batch.records * batches) as u64, bytes: (batch.bytes.len() * batches) as u64 }
+    Moved {
+        records: (batch.records * batches) as u64,
+        bytes: (batch.bytes.len() * batches) as u64,
+    }
 }

@@ -64,19 +64,43 @@ struct Member {
 ///
 /// # Errors
 /// If the groups do not become stable in time, or the broker refuses a request.
-pub(crate) fn join(address: SocketAddr, groups: &[String], members: usize) -> Result<Vec<(Joined, Link)>> {
-    let mut storm = Storm { poller: Poller::new()?, members: Vec::new(), per_group: members };
+pub(crate) fn join(
+    address: SocketAddr,
+    groups: &[String],
+    members: usize,
+) -> Result<Vec<(Joined, Link)>> {
+    let mut storm = Storm {
+        poller: Poller::new()?,
+        members: Vec::new(),
+        per_group: members,
+    };
     for group_id in groups {
         for _ in 0..members {
             let link = Link::connect(address, None)?;
-            storm.poller.add(&link, storm.members.len(), Interest::Read)?;
-            let joined = Joined { group_id: group_id.clone(), member_id: String::new(), generation_id: -1 };
+            storm
+                .poller
+                .add(&link, storm.members.len(), Interest::Read)?;
+            let joined = Joined {
+                group_id: group_id.clone(),
+                member_id: String::new(),
+                generation_id: -1,
+            };
             let (state, unsent, interest) = (State::Joining, None, Interest::Read);
-            storm.members.push(Member { link, joined, state, unsent, interest });
+            storm.members.push(Member {
+                link,
+                joined,
+                state,
+                unsent,
+                interest,
+            });
         }
     }
     storm.run()?;
-    Ok(storm.members.into_iter().map(|member| (member.joined, member.link)).collect())
+    Ok(storm
+        .members
+        .into_iter()
+        .map(|member| (member.joined, member.link))
+        .collect())
 }
 
 struct Storm {
@@ -95,8 +119,12 @@ impl Storm {
         let mut ready = Vec::new();
         while !self.is_stable() {
             interrupt::check()?;
-            ensure!(Instant::now() < limit, "the groups are not stable after {LIMIT:?}");
-            self.poller.wait(&mut ready, Some(Duration::from_millis(10)))?;
+            ensure!(
+                Instant::now() < limit,
+                "the groups are not stable after {LIMIT:?}"
+            );
+            self.poller
+                .wait(&mut ready, Some(Duration::from_millis(10)))?;
             for index in ready.drain(..) {
                 let mut responses = Vec::new();
                 self.members[index].link.receive(|response| {
@@ -126,7 +154,8 @@ impl Storm {
     fn heartbeat(&mut self) -> Result<()> {
         let now = Instant::now();
         for index in 0..self.members.len() {
-            if matches!(self.members[index].state, State::Stable { next_heartbeat } if next_heartbeat <= now) {
+            if matches!(self.members[index].state, State::Stable { next_heartbeat } if next_heartbeat <= now)
+            {
                 self.members[index].ask_heartbeat();
                 self.flush(index)?;
             }
@@ -136,7 +165,9 @@ impl Storm {
 
     fn flush(&mut self, index: usize) -> Result<()> {
         let member = &mut self.members[index];
-        let Some(frame) = &member.unsent else { return Ok(()) };
+        let Some(frame) = &member.unsent else {
+            return Ok(());
+        };
         let interest = if member.link.send(frame)? {
             member.unsent = None;
             Interest::Read
@@ -158,7 +189,10 @@ impl Member {
     }
 
     fn ask_join(&mut self) {
-        let protocol = JoinGroupRequestProtocol { name: PROTOCOL.to_owned(), metadata: subscription() };
+        let protocol = JoinGroupRequestProtocol {
+            name: PROTOCOL.to_owned(),
+            metadata: subscription(),
+        };
         let request = JoinGroupRequest {
             group_id: self.joined.group_id.clone(),
             session_timeout_ms: SESSION_TIMEOUT_MS,
@@ -168,7 +202,12 @@ impl Member {
             protocols: vec![protocol],
             ..Default::default()
         };
-        self.ask(ApiKey::JoinGroup, versions::JOIN_GROUP, &request, State::Joining);
+        self.ask(
+            ApiKey::JoinGroup,
+            versions::JOIN_GROUP,
+            &request,
+            State::Joining,
+        );
     }
 
     fn ask_sync(&mut self, members: &[String]) {
@@ -188,25 +227,39 @@ impl Member {
             assignments,
             ..Default::default()
         };
-        self.ask(ApiKey::SyncGroup, versions::SYNC_GROUP, &request, State::Syncing);
+        self.ask(
+            ApiKey::SyncGroup,
+            versions::SYNC_GROUP,
+            &request,
+            State::Syncing,
+        );
     }
 
     fn ask_heartbeat(&mut self) {
         let request = heartbeat(&self.joined);
-        self.ask(ApiKey::Heartbeat, versions::HEARTBEAT, &request, State::Heartbeating);
+        self.ask(
+            ApiKey::Heartbeat,
+            versions::HEARTBEAT,
+            &request,
+            State::Heartbeating,
+        );
     }
 
     fn answered(&mut self, response: &Bytes) -> Result<()> {
         match self.state {
             State::Joining => {
-                let response: JoinGroupResponse = decode_response(ApiKey::JoinGroup, versions::JOIN_GROUP, response)?;
+                let response: JoinGroupResponse =
+                    decode_response(ApiKey::JoinGroup, versions::JOIN_GROUP, response)?;
                 match ErrorCode::from_code(response.error_code) {
                     Some(ErrorCode::None) => {
                         self.joined.member_id = response.member_id;
                         self.joined.generation_id = response.generation_id;
                         // Only the leader receives the list of members.
-                        let members: Vec<String> =
-                            response.members.into_iter().map(|member| member.member_id).collect();
+                        let members: Vec<String> = response
+                            .members
+                            .into_iter()
+                            .map(|member| member.member_id)
+                            .collect();
                         self.ask_sync(&members);
                     }
                     Some(ErrorCode::MemberIdRequired) => {
@@ -218,11 +271,13 @@ impl Member {
                 }
             }
             State::Syncing => {
-                let response: SyncGroupResponse = decode_response(ApiKey::SyncGroup, versions::SYNC_GROUP, response)?;
+                let response: SyncGroupResponse =
+                    decode_response(ApiKey::SyncGroup, versions::SYNC_GROUP, response)?;
                 self.after_sync_or_heartbeat(response.error_code)?;
             }
             State::Heartbeating => {
-                let response: HeartbeatResponse = decode_response(ApiKey::Heartbeat, versions::HEARTBEAT, response)?;
+                let response: HeartbeatResponse =
+                    decode_response(ApiKey::Heartbeat, versions::HEARTBEAT, response)?;
                 self.after_sync_or_heartbeat(response.error_code)?;
             }
             State::Stable { .. } => bail!("unexpected response"),
@@ -232,7 +287,11 @@ impl Member {
 
     fn after_sync_or_heartbeat(&mut self, error_code: i16) -> Result<()> {
         match ErrorCode::from_code(error_code).context("unknown error code")? {
-            ErrorCode::None => self.state = State::Stable { next_heartbeat: Instant::now() + HEARTBEAT_EVERY },
+            ErrorCode::None => {
+                self.state = State::Stable {
+                    next_heartbeat: Instant::now() + HEARTBEAT_EVERY,
+                }
+            }
             ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration => self.ask_join(),
             ErrorCode::UnknownMemberId => {
                 self.joined.member_id.clear();
@@ -265,7 +324,10 @@ pub(crate) fn heartbeat(member: &Joined) -> HeartbeatRequest {
 pub(crate) fn generations(members: &[Joined]) -> BTreeMap<&str, Vec<i32>> {
     let mut generations: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for member in members {
-        generations.entry(&member.group_id).or_default().push(member.generation_id);
+        generations
+            .entry(&member.group_id)
+            .or_default()
+            .push(member.generation_id);
     }
     generations
 }

@@ -49,7 +49,16 @@ impl<'a> Lane<'a> {
         let link = Link::connect(target.clone(), exchange.head_bytes())?;
         poller.add(&link, token, Interest::Read)?;
         let (waiting, under_way) = (VecDeque::new(), VecDeque::new());
-        Ok(Self { link, exchange, token, pace, waiting, under_way, interest: Interest::Read, began: None })
+        Ok(Self {
+            link,
+            exchange,
+            token,
+            pace,
+            waiting,
+            under_way,
+            interest: Interest::Read,
+            began: None,
+        })
     }
 
     /// The pace of the requests.
@@ -80,7 +89,8 @@ impl<'a> Lane<'a> {
             };
             if self.link.send(self.exchange.request())? {
                 self.exchange.sent();
-                self.under_way.push_back(began.context("no request is due")?);
+                self.under_way
+                    .push_back(began.context("no request is due")?);
                 self.began = None;
                 if self.pace == Pace::Scheduled {
                     self.waiting.pop_front();
@@ -89,7 +99,11 @@ impl<'a> Lane<'a> {
                 blocked = true;
             }
         }
-        let interest = if blocked { Interest::ReadAndWrite } else { Interest::Read };
+        let interest = if blocked {
+            Interest::ReadAndWrite
+        } else {
+            Interest::Read
+        };
         if interest != self.interest {
             self.interest = interest;
             poller.change(&self.link, self.token, interest)?;
@@ -100,7 +114,9 @@ impl<'a> Lane<'a> {
     fn may_send(&self, ending: bool) -> bool {
         match self.pace {
             Pace::Scheduled => !self.waiting.is_empty(),
-            Pace::InFlight(limit) => self.link.is_sending() || (!ending && self.under_way.len() < limit),
+            Pace::InFlight(limit) => {
+                self.link.is_sending() || (!ending && self.under_way.len() < limit)
+            }
         }
     }
 
@@ -109,7 +125,11 @@ impl<'a> Lane<'a> {
     ///
     /// # Errors
     /// If the connection has ended, or a response is an error.
-    pub(crate) fn receive(&mut self, now: Instant, mut on_answer: impl FnMut(Instant, Moved)) -> Result<()> {
+    pub(crate) fn receive(
+        &mut self,
+        now: Instant,
+        mut on_answer: impl FnMut(Instant, Moved),
+    ) -> Result<()> {
         let (exchange, under_way) = (&mut self.exchange, &mut self.under_way);
         self.link.receive(|response| {
             let since = under_way.pop_front().context("unexpected response")?;

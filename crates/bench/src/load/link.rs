@@ -41,7 +41,11 @@ impl Link {
     pub(crate) fn connect(target: impl Into<Target>, head_bytes: Option<usize>) -> Result<Self> {
         let stream = Socket::connect(target.into())?;
         stream.tcp().set_nonblocking(true)?;
-        let sink = if head_bytes.is_some() { vec![0; DISCARD_BYTES] } else { Vec::new() };
+        let sink = if head_bytes.is_some() {
+            vec![0; DISCARD_BYTES]
+        } else {
+            Vec::new()
+        };
         Ok(Self {
             stream,
             sent: 0,
@@ -92,7 +96,10 @@ impl Link {
     ///
     /// # Errors
     /// If the connection has ended, or `on_response` fails.
-    pub(crate) fn receive(&mut self, mut on_response: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
+    pub(crate) fn receive(
+        &mut self,
+        mut on_response: impl FnMut(&[u8]) -> Result<()>,
+    ) -> Result<()> {
         loop {
             let (wanted, received) = if self.discard > 0 {
                 let wanted = self.discard.min(self.sink.len());
@@ -129,8 +136,12 @@ impl Link {
     fn deliver(&mut self, on_response: &mut impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
         let mut start = 0;
         while let Some(length) = self.buffer[start..self.filled].first_chunk::<4>() {
-            let length = usize::try_from(i32::from_be_bytes(*length)).context("negative response length")?;
-            ensure!(length <= RESPONSE_BYTES_MAX, "the response is too large: {length} bytes");
+            let length =
+                usize::try_from(i32::from_be_bytes(*length)).context("negative response length")?;
+            ensure!(
+                length <= RESPONSE_BYTES_MAX,
+                "the response is too large: {length} bytes"
+            );
             let end = start + 4 + length;
             if end <= self.filled {
                 on_response(&self.buffer[start + 4..end])?;
@@ -207,7 +218,10 @@ mod tests {
         let all = [response(3, 1), response(200, 2), response(0, 3)].concat();
         let expected = vec![vec![1; 3], vec![2; 200], vec![]];
         assert_eq!(received(None, vec![all.clone()], 3), expected);
-        assert_eq!(received(None, all.chunks(1).map(<[u8]>::to_vec).collect(), 3), expected);
+        assert_eq!(
+            received(None, all.chunks(1).map(<[u8]>::to_vec).collect(), 3),
+            expected
+        );
     }
 
     #[test]
@@ -222,14 +236,25 @@ mod tests {
         let mut large = 3_000_000_i32.to_be_bytes().to_vec();
         large.resize(3_000_004, 7);
         let pieces = vec![large, response(10, 8), response(100, 9)];
-        assert_eq!(received(Some(40), pieces, 3), [vec![7; 36], vec![8; 10], vec![9; 36]]);
+        assert_eq!(
+            received(Some(40), pieces, 3),
+            [vec![7; 36], vec![8; 10], vec![9; 36]]
+        );
     }
 
     #[test]
     fn large_frames_pass_through_tls_in_both_directions() {
-        let (listener, folder) = (TcpListener::bind("127.0.0.1:0").unwrap(), tempfile::tempdir().unwrap());
+        let (listener, folder) = (
+            TcpListener::bind("127.0.0.1:0").unwrap(),
+            tempfile::tempdir().unwrap(),
+        );
         let tls = TlsListener::new(folder.path(), listener.local_addr().unwrap()).unwrap();
-        let frame = [&9_000_000_i32.to_be_bytes()[..], &vec![7; 9_000_000], &response(10, 8)].concat();
+        let frame = [
+            &9_000_000_i32.to_be_bytes()[..],
+            &vec![7; 9_000_000],
+            &response(10, 8),
+        ]
+        .concat();
         let mut echoed = vec![0; frame.len()];
         let echo = std::thread::spawn(move || {
             let config = server_config(&tls.key_store).unwrap();
@@ -251,7 +276,9 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut link = Link::connect(listener.local_addr().unwrap(), None).unwrap();
         let (mut peer, _) = listener.accept().unwrap();
-        let frame: Vec<u8> = (0..20_000_000_u32).map(|index| index.to_le_bytes()[0]).collect();
+        let frame: Vec<u8> = (0..20_000_000_u32)
+            .map(|index| index.to_le_bytes()[0])
+            .collect();
         let reader = std::thread::spawn(move || {
             let mut received = vec![0; 20_000_000];
             peer.read_exact(&mut received).unwrap();

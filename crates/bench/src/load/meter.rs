@@ -63,7 +63,14 @@ impl Meter {
     /// Starts a measurement.
     pub(crate) fn new(window: Window, cpu: Vec<CpuClock>) -> Self {
         let phase_end = Instant::now() + window.warm;
-        Self { window, cpu, phase: Phase::Warm, phase_end, counted: None, cpu_used: Vec::new() }
+        Self {
+            window,
+            cpu,
+            phase: Phase::Warm,
+            phase_end,
+            counted: None,
+            cpu_used: Vec::new(),
+        }
     }
 
     /// Moves to the next phase if it is time, or if enough `bytes` have been moved. Returns the current phase.
@@ -82,7 +89,9 @@ impl Meter {
             Phase::Counting if now >= self.phase_end || bytes >= self.window.bytes_max => {
                 self.phase = Phase::Cool;
                 let used = self.cpu_now()?.into_iter().zip(&self.cpu_used);
-                self.cpu_used = used.map(|(now, before)| now.saturating_sub(*before)).collect();
+                self.cpu_used = used
+                    .map(|(now, before)| now.saturating_sub(*before))
+                    .collect();
                 self.counted = self.counted.map(|(begin, _)| (begin, now));
                 self.phase_end = now + self.window.cool;
             }
@@ -117,8 +126,13 @@ impl Meter {
 
     /// The length of the window and the CPU time that each broker used in it, in seconds.
     pub(crate) fn used(&self) -> (f64, Vec<f64>) {
-        let seconds = self.counted.map_or(0.0, |(begin, end)| (end - begin).as_secs_f64());
-        (seconds, self.cpu_used.iter().map(Duration::as_secs_f64).collect())
+        let seconds = self
+            .counted
+            .map_or(0.0, |(begin, end)| (end - begin).as_secs_f64());
+        (
+            seconds,
+            self.cpu_used.iter().map(Duration::as_secs_f64).collect(),
+        )
     }
 
     /// Start and end of the window. Both are equal if there has been no window yet.
@@ -133,7 +147,12 @@ mod tests {
 
     fn meter(bytes_max: u64) -> (Meter, Instant) {
         let second = Duration::from_secs(1);
-        let window = Window { warm: second, length: second, cool: second, bytes_max };
+        let window = Window {
+            warm: second,
+            length: second,
+            cool: second,
+            bytes_max,
+        };
         let meter = Meter::new(window, vec![CpuClock::of(std::process::id()).unwrap()]);
         let start = meter.next_change() - second;
         (meter, start)
@@ -145,7 +164,10 @@ mod tests {
         let at = |millis| start + Duration::from_millis(millis);
         assert_eq!(meter.advance(at(500), 0).unwrap(), Phase::Warm);
         assert_eq!(meter.advance(at(1100), 0).unwrap(), Phase::Counting);
-        assert!(meter.covers(at(1100)) && !meter.covers(at(1000)), "requests due before the window do not count");
+        assert!(
+            meter.covers(at(1100)) && !meter.covers(at(1000)),
+            "requests due before the window do not count"
+        );
         assert_eq!(meter.advance(at(2050), 0).unwrap(), Phase::Counting);
         assert_eq!(meter.advance(at(2100), 0).unwrap(), Phase::Cool);
         assert!(meter.covers(at(2099)) && !meter.covers(at(2100)));
@@ -164,8 +186,18 @@ mod tests {
     fn window_ends_at_its_byte_limit() {
         let (mut meter, start) = meter(100);
         meter.advance(start + Duration::from_secs(1), 0).unwrap();
-        assert_eq!(meter.advance(start + Duration::from_millis(1200), 99).unwrap(), Phase::Counting);
-        assert_eq!(meter.advance(start + Duration::from_millis(1500), 100).unwrap(), Phase::Cool);
+        assert_eq!(
+            meter
+                .advance(start + Duration::from_millis(1200), 99)
+                .unwrap(),
+            Phase::Counting
+        );
+        assert_eq!(
+            meter
+                .advance(start + Duration::from_millis(1500), 100)
+                .unwrap(),
+            Phase::Cool
+        );
         assert!((meter.used().0 - 0.5).abs() < 1e-9);
     }
 }

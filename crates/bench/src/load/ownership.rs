@@ -22,7 +22,11 @@ pub(crate) struct Ownership {
 impl Ownership {
     /// Begins without members.
     pub(crate) fn new(partitions: usize) -> Self {
-        Self { partitions: vec![Partition::New; partitions], members: Vec::new(), gaps: Vec::new() }
+        Self {
+            partitions: vec![Partition::New; partitions],
+            members: Vec::new(),
+            gaps: Vec::new(),
+        }
     }
 
     /// Adds a member without partitions, with the next number.
@@ -34,13 +38,24 @@ impl Ownership {
     ///
     /// # Errors
     /// If one of them does not exist, or has another owner.
-    pub(crate) fn assign(&mut self, member: usize, mut assigned: Vec<usize>, now: Instant) -> Result<bool> {
+    pub(crate) fn assign(
+        &mut self,
+        member: usize,
+        mut assigned: Vec<usize>,
+        now: Instant,
+    ) -> Result<bool> {
         assigned.sort_unstable();
-        for &index in self.members[member].iter().filter(|index| assigned.binary_search(index).is_err()) {
+        for &index in self.members[member]
+            .iter()
+            .filter(|index| assigned.binary_search(index).is_err())
+        {
             self.partitions[index] = Partition::Released { at: now };
         }
         for &index in &assigned {
-            let partition = self.partitions.get_mut(index).with_context(|| format!("there is no partition {index}"))?;
+            let partition = self
+                .partitions
+                .get_mut(index)
+                .with_context(|| format!("there is no partition {index}"))?;
             match std::mem::replace(partition, Partition::Owned { member }) {
                 Partition::Owned { member: other } if other != member => {
                     bail!("partition {index} has two owners: members {other} and {member}")
@@ -56,7 +71,9 @@ impl Ownership {
     pub(crate) fn is_balanced(&self) -> bool {
         let least = self.partitions.len() / self.members.len().max(1);
         let shares = self.members.iter().map(Vec::len);
-        shares.clone().all(|share| share == least || share == least + 1)
+        shares
+            .clone()
+            .all(|share| share == least || share == least + 1)
             && shares.sum::<usize>() == self.partitions.len()
     }
 
@@ -93,7 +110,12 @@ mod tests {
     #[test]
     fn second_owner_is_an_error() {
         let now = Instant::now();
-        let error = first_of_two_has_all(now).assign(1, vec![2], now).unwrap_err();
-        assert_eq!(error.to_string(), "partition 2 has two owners: members 0 and 1");
+        let error = first_of_two_has_all(now)
+            .assign(1, vec![2], now)
+            .unwrap_err();
+        assert_eq!(
+            error.to_string(),
+            "partition 2 has two owners: members 0 and 1"
+        );
     }
 }

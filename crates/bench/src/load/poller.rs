@@ -40,7 +40,8 @@ impl Poller {
     /// If the system refuses.
     pub(crate) fn new() -> Result<Self> {
         // By default, the kernel may delay timeouts by 50 us to group them.
-        rustix::thread::set_current_timer_slack(std::num::NonZeroU64::new(1)).context("timer slack")?;
+        rustix::thread::set_current_timer_slack(std::num::NonZeroU64::new(1))
+            .context("timer slack")?;
         Ok(Self(epoll::create(CreateFlags::CLOEXEC).context("epoll")?))
     }
 
@@ -49,7 +50,12 @@ impl Poller {
     /// # Errors
     /// If the system refuses.
     pub(crate) fn add(&self, source: impl AsFd, token: usize, interest: Interest) -> Result<()> {
-        Ok(epoll::add(&self.0, source, EventData::new_u64(token as u64), interest.flags())?)
+        Ok(epoll::add(
+            &self.0,
+            source,
+            EventData::new_u64(token as u64),
+            interest.flags(),
+        )?)
     }
 
     /// Changes the events to watch `source` for.
@@ -57,7 +63,12 @@ impl Poller {
     /// # Errors
     /// If the system refuses.
     pub(crate) fn change(&self, source: impl AsFd, token: usize, interest: Interest) -> Result<()> {
-        Ok(epoll::modify(&self.0, source, EventData::new_u64(token as u64), interest.flags())?)
+        Ok(epoll::modify(
+            &self.0,
+            source,
+            EventData::new_u64(token as u64),
+            interest.flags(),
+        )?)
     }
 
     /// Waits for events until `timeout` has passed or a signal arrives. Stores the tokens of the ready sources in
@@ -76,7 +87,11 @@ impl Poller {
             Ok(_) | Err(Errno::INTR) => {}
             Err(error) => return Err(error).context("epoll"),
         }
-        tokens.extend(events.iter().map(|event| usize::try_from(event.data.u64()).unwrap_or(usize::MAX)));
+        tokens.extend(
+            events
+                .iter()
+                .map(|event| usize::try_from(event.data.u64()).unwrap_or(usize::MAX)),
+        );
         Ok(())
     }
 }

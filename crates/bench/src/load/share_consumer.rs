@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use dohle_protocol::ApiKey;
-use dohle_protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
+use dohle_protocol::messages::share_fetch_request::{
+    AcknowledgementBatch, FetchPartition, FetchTopic,
+};
 use dohle_protocol::messages::share_group_heartbeat_response::TopicPartitions;
 use dohle_protocol::messages::{
     ShareFetchRequest, ShareFetchResponse, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
@@ -54,17 +56,29 @@ impl ShareConsumer {
         let mut member = Self::new(connection, group_id, number);
         let limit = Instant::now() + LIMIT;
         while member.assignment.partitions.is_empty() {
-            ensure!(Instant::now() < limit, "no partition is assigned after {LIMIT:?}");
-            let response = member.heartbeat((member.member_epoch == 0).then(|| vec![topic.to_owned()]))?;
+            ensure!(
+                Instant::now() < limit,
+                "no partition is assigned after {LIMIT:?}"
+            );
+            let response =
+                member.heartbeat((member.member_epoch == 0).then(|| vec![topic.to_owned()]))?;
             if may_pass(response.error_code) {
                 pause(RETRY_AFTER)?;
                 continue;
             }
             succeeded("heartbeat", response.error_code)?;
             member.member_epoch = response.member_epoch;
-            match response.assignment.and_then(|assignment| assignment.topic_partitions.into_iter().next()) {
-                Some(assignment) if !assignment.partitions.is_empty() => member.assignment = assignment,
-                _ => pause(Duration::from_millis(u64::try_from(response.heartbeat_interval_ms)?).min(interval_max))?,
+            match response
+                .assignment
+                .and_then(|assignment| assignment.topic_partitions.into_iter().next())
+            {
+                Some(assignment) if !assignment.partitions.is_empty() => {
+                    member.assignment = assignment
+                }
+                _ => pause(
+                    Duration::from_millis(u64::try_from(response.heartbeat_interval_ms)?)
+                        .min(interval_max),
+                )?,
             }
         }
         Ok(member)
@@ -85,7 +99,11 @@ impl ShareConsumer {
 
     /// The number of records that the last fetch has acquired.
     pub(crate) fn records_acquired(&self) -> u64 {
-        self.acquired.values().flatten().map(|(first, last)| last.abs_diff(*first) + 1).sum()
+        self.acquired
+            .values()
+            .flatten()
+            .map(|(first, last)| last.abs_diff(*first) + 1)
+            .sum()
     }
 
     /// Acknowledges the acquired records, and acquires the next. Returns the number of confirmed acknowledgements.
@@ -94,16 +112,28 @@ impl ShareConsumer {
     /// If the broker reports an error, or delivers a record for the second time.
     pub(crate) fn fetch(&mut self) -> Result<u64> {
         let acknowledged = self.records_acquired();
-        let named = if self.session_epoch == 0 { &self.assignment.partitions[..] } else { &[] };
+        let named = if self.session_epoch == 0 {
+            &self.assignment.partitions[..]
+        } else {
+            &[]
+        };
         let mut partitions = std::mem::take(&mut self.acquired);
         partitions.extend(named.iter().map(|index| (*index, Vec::new())));
         let response = self.share_fetch(partitions)?;
         self.session_epoch += 1;
-        for partition in response.responses.into_iter().flat_map(|topic| topic.partitions) {
+        for partition in response
+            .responses
+            .into_iter()
+            .flat_map(|topic| topic.partitions)
+        {
             succeeded("fetch of a partition", partition.error_code)?;
             succeeded("acknowledgement", partition.acknowledge_error_code)?;
             for range in partition.acquired_records {
-                ensure!(range.delivery_count == 1, "offset {} is delivered again", range.first_offset);
+                ensure!(
+                    range.delivery_count == 1,
+                    "offset {} is delivered again",
+                    range.first_offset
+                );
                 let ranges = self.acquired.entry(partition.partition_index).or_default();
                 ranges.push((range.first_offset, range.last_offset));
             }
@@ -124,7 +154,10 @@ impl ShareConsumer {
         succeeded("leave", self.heartbeat(None)?.error_code)
     }
 
-    fn heartbeat(&mut self, subscribed_topic_names: Option<Vec<String>>) -> Result<ShareGroupHeartbeatResponse> {
+    fn heartbeat(
+        &mut self,
+        subscribed_topic_names: Option<Vec<String>>,
+    ) -> Result<ShareGroupHeartbeatResponse> {
         let request = ShareGroupHeartbeatRequest {
             group_id: self.group_id.clone(),
             member_id: self.member_id.clone(),
@@ -132,10 +165,17 @@ impl ShareConsumer {
             subscribed_topic_names,
             ..Default::default()
         };
-        self.connection.call(ApiKey::ShareGroupHeartbeat, versions::SHARE_GROUP_HEARTBEAT, &request)
+        self.connection.call(
+            ApiKey::ShareGroupHeartbeat,
+            versions::SHARE_GROUP_HEARTBEAT,
+            &request,
+        )
     }
 
-    fn share_fetch(&mut self, partitions: BTreeMap<i32, Vec<(i64, i64)>>) -> Result<ShareFetchResponse> {
+    fn share_fetch(
+        &mut self,
+        partitions: BTreeMap<i32, Vec<(i64, i64)>>,
+    ) -> Result<ShareFetchResponse> {
         let accept = |(first_offset, last_offset)| AcknowledgementBatch {
             first_offset,
             last_offset,
@@ -159,10 +199,16 @@ impl ShareConsumer {
             max_bytes: 50 << 20,
             max_records: RECORDS_MAX,
             batch_size: RECORDS_MAX,
-            topics: if topic.partitions.is_empty() { Vec::new() } else { vec![topic] },
+            topics: if topic.partitions.is_empty() {
+                Vec::new()
+            } else {
+                vec![topic]
+            },
             ..Default::default()
         };
-        let response: ShareFetchResponse = self.connection.call(ApiKey::ShareFetch, versions::SHARE_FETCH, &request)?;
+        let response: ShareFetchResponse =
+            self.connection
+                .call(ApiKey::ShareFetch, versions::SHARE_FETCH, &request)?;
         succeeded("fetch", response.error_code)?;
         Ok(response)
     }

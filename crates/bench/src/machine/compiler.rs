@@ -9,16 +9,24 @@ use anyhow::{Context, Result};
 /// # Errors
 /// If the process does not exist.
 pub(crate) fn compiler_cpu(pid: u32) -> Result<Duration> {
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).context("the measured process has ended")?;
+    let threads =
+        std::fs::read_dir(format!("/proc/{pid}/task")).context("the measured process has ended")?;
     // A thread may end while the others are read.
-    let stats = threads.flatten().filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok());
+    let stats = threads
+        .flatten()
+        .filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok());
     Ok(stats.filter_map(|stat| compiler_cpu_in(&stat)).sum())
 }
 
 /// Reads the user and system time from a thread's `stat` (proc(5)), if its name is that of a compiler.
 fn compiler_cpu_in(stat: &str) -> Option<Duration> {
     let (_, fields) = stat.split_once(" CompilerThre) ")?;
-    let ticks: Option<u64> = fields.split(' ').skip(11).take(2).map(|field| field.parse::<u64>().ok()).sum();
+    let ticks: Option<u64> = fields
+        .split(' ')
+        .skip(11)
+        .take(2)
+        .map(|field| field.parse::<u64>().ok())
+        .sum();
     Some(Duration::from_millis(10 * ticks?))
 }
 
@@ -29,7 +37,10 @@ mod tests {
     #[test]
     fn only_threads_of_the_compilers_count_for_them() {
         let stat = |name| format!("81 ({name}) S 1 70 70 0 -1 4194368 900 0 0 0 120 3 7 7 20 0 19");
-        assert_eq!(compiler_cpu_in(&stat("C2 CompilerThre")), Some(Duration::from_millis(1230)));
+        assert_eq!(
+            compiler_cpu_in(&stat("C2 CompilerThre")),
+            Some(Duration::from_millis(1230))
+        );
         assert_eq!(compiler_cpu_in(&stat("data-plane-kafk")), None);
     }
 }

@@ -39,8 +39,14 @@ impl Facts {
     pub(crate) fn gather(work: &Path, network: String, page_cache: &PageCache) -> Self {
         let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let field = |text: &str, name: &str| {
-            let line = text.lines().find(|line| line.starts_with(name)).unwrap_or_default().to_owned();
-            line.split_once(':').map(|(_, value)| value.trim().to_owned()).unwrap_or_default()
+            let line = text
+                .lines()
+                .find(|line| line.starts_with(name))
+                .unwrap_or_default()
+                .to_owned();
+            line.split_once(':')
+                .map(|(_, value)| value.trim().to_owned())
+                .unwrap_or_default()
         };
         Self {
             processor: field(&text("/proc/cpuinfo"), "model name"),
@@ -48,27 +54,49 @@ impl Facts {
             memory_bytes: meminfo_bytes("MemTotal").unwrap_or(0),
             has_full_page_cache: matches!(page_cache, PageCache::Full(_)),
             kernel: text("/proc/sys/kernel/osrelease").trim().to_owned(),
-            file_system: first_line(Command::new("df").args(["--output=fstype,source"]).arg(work), |line| {
-                !line.starts_with("Type")
-            })
-            .map_or_else(String::new, |line| line.split_whitespace().collect::<Vec<_>>().join(" on ")),
+            file_system: first_line(
+                Command::new("df")
+                    .args(["--output=fstype,source"])
+                    .arg(work),
+                |line| !line.starts_with("Type"),
+            )
+            .map_or_else(String::new, |line| {
+                line.split_whitespace().collect::<Vec<_>>().join(" on ")
+            }),
             network,
             java: first_line(Command::new("java").arg("-version"), |_| true),
-            commit: first_line(Command::new("git").args(["describe", "--always", "--dirty"]), |_| true),
-            began: first_line(Command::new("date").args(["--utc", "+%Y-%m-%d %H:%M"]), |_| true).unwrap_or_default(),
+            commit: first_line(
+                Command::new("git").args(["describe", "--always", "--dirty"]),
+                |_| true,
+            ),
+            began: first_line(
+                Command::new("date").args(["--utc", "+%Y-%m-%d %H:%M"]),
+                |_| true,
+            )
+            .unwrap_or_default(),
         }
     }
 
     /// The processor without its trademark signs, and the number of cores.
     pub(crate) fn short_name(&self) -> String {
-        let processor = self.processor.replace("(R)", "").replace("(TM)", "").replace(" Processor", "");
+        let processor = self
+            .processor
+            .replace("(R)", "")
+            .replace("(TM)", "")
+            .replace(" Processor", "");
         format!("{processor}, {} cores", self.cpus)
     }
 }
 
 /// Returns the first line of a program's output that `wanted` accepts, if the program succeeds.
 fn first_line(command: &mut Command, wanted: impl Fn(&str) -> bool) -> Option<String> {
-    let output = command.output().ok().filter(|output| output.status.success())?;
+    let output = command
+        .output()
+        .ok()
+        .filter(|output| output.status.success())?;
     let text = [output.stdout, output.stderr].concat();
-    String::from_utf8_lossy(&text).lines().find(|line| wanted(line)).map(|line| line.trim().to_owned())
+    String::from_utf8_lossy(&text)
+        .lines()
+        .find(|line| wanted(line))
+        .map(|line| line.trim().to_owned())
 }

@@ -12,8 +12,14 @@ use anyhow::{Context, Result, ensure};
 /// If `cp` is missing or fails.
 pub(crate) fn copy(from: &Path, to: &Path) -> Result<()> {
     let mut cp = Command::new("cp");
-    cp.args(["--archive", "--no-target-directory", "--reflink=never"]).arg(from).arg(to);
+    cp.args(["--archive", "--no-target-directory", "--reflink=never"])
+        .arg(from)
+        .arg(to);
     let output = cp.output().context("start cp")?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    ensure!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     Ok(())
 }

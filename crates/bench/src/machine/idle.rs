@@ -36,19 +36,30 @@ pub(crate) struct Ticks {
 
 impl Ticks {
     pub(crate) fn now() -> Result<Self> {
-        Self::parse(&std::fs::read_to_string("/proc/stat")?).context("unexpected format of /proc/stat")
+        Self::parse(&std::fs::read_to_string("/proc/stat")?)
+            .context("unexpected format of /proc/stat")
     }
 
     fn parse(text: &str) -> Option<Self> {
         let line = text.lines().find_map(|line| line.strip_prefix("cpu "))?;
-        let numbers: Vec<u64> = line.split_whitespace().map_while(|number| number.parse().ok()).collect();
+        let numbers: Vec<u64> = line
+            .split_whitespace()
+            .map_while(|number| number.parse().ok())
+            .collect();
         // user nice system idle iowait irq softirq steal. The fields after these are already included in user and nice.
-        Some(Self { idle: numbers.get(3)? + numbers.get(4)?, all: numbers.iter().take(8).sum() })
+        Some(Self {
+            idle: numbers.get(3)? + numbers.get(4)?,
+            all: numbers.iter().take(8).sum(),
+        })
     }
 
     pub(crate) fn idle_share_since(self, before: Self) -> f64 {
         let all = self.all.saturating_sub(before.all);
-        if all == 0 { 1.0 } else { self.idle.saturating_sub(before.idle) as f64 / all as f64 }
+        if all == 0 {
+            1.0
+        } else {
+            self.idle.saturating_sub(before.idle) as f64 / all as f64
+        }
     }
 }
 
@@ -59,7 +70,13 @@ mod tests {
     #[test]
     fn idle_time_includes_waiting_for_disks() {
         let before = Ticks::parse("cpu  100 0 50 800 50 0 0 0 7 7\ncpu0 1 2 3\n").unwrap();
-        assert_eq!(before, Ticks { idle: 850, all: 1000 });
+        assert_eq!(
+            before,
+            Ticks {
+                idle: 850,
+                all: 1000
+            }
+        );
         let after = Ticks::parse("cpu  105 0 55 880 60 0 0 0 9 9\n").unwrap();
         assert!((after.idle_share_since(before) - 0.9).abs() < 1e-9);
         assert_eq!(Ticks::parse("intr 1"), None);

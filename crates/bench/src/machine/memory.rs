@@ -56,7 +56,8 @@ impl PageCache {
             Self::Recycled(folder) => {
                 // Closing the file drops its pages before they are written back.
                 let (mut file, piece) = (temporary_file(folder)?, vec![0xa5; PIECE]);
-                (0..bytes.div_ceil(PIECE as u64)).try_for_each(|_| file.write_all(&piece).context("prime memory"))
+                (0..bytes.div_ceil(PIECE as u64))
+                    .try_for_each(|_| file.write_all(&piece).context("prime memory"))
             }
         }
     }
@@ -68,8 +69,16 @@ impl PageCache {
 /// If it has no line with this name.
 pub(super) fn meminfo_bytes(name: &str) -> Result<u64> {
     let text = std::fs::read_to_string("/proc/meminfo")?;
-    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.strip_suffix(" kB"));
-    Ok(value.with_context(|| format!("/proc/meminfo has no {name}"))?.trim().parse::<u64>()? * 1024)
+    let value = text.lines().find_map(|line| {
+        line.strip_prefix(name)?
+            .strip_prefix(':')?
+            .strip_suffix(" kB")
+    });
+    Ok(value
+        .with_context(|| format!("/proc/meminfo has no {name}"))?
+        .trim()
+        .parse::<u64>()?
+        * 1024)
 }
 
 fn is_full() -> Result<bool> {
@@ -81,7 +90,9 @@ fn fill(mut filler: &File) -> Result<()> {
     let mut piece = vec![0; PIECE];
     for _ in 0..meminfo_bytes("MemFree")? / PIECE as u64 {
         interrupt::check()?;
-        filler.read_exact(&mut piece).context("fill the page cache")?;
+        filler
+            .read_exact(&mut piece)
+            .context("fill the page cache")?;
     }
     Ok(())
 }

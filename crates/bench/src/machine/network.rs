@@ -19,12 +19,18 @@ const LOOPBACK_INDEX: u32 = 1;
 /// If the namespace was created, but its loopback interface cannot be brought up.
 pub(crate) fn isolate() -> Result<String> {
     if let Err(error) = unshare(CloneFlags::CLONE_NEWNET) {
-        return Ok(format!("the host's namespace (unshare: {error}), {}", congestion_control()));
+        return Ok(format!(
+            "the host's namespace (unshare: {error}), {}",
+            congestion_control()
+        ));
     }
     bring_loopback_up().context("bring up loopback in the new network namespace")?;
     let refused = fs::write(CONGESTION_CONTROL, WANTED).err();
     let refused = refused.map_or_else(String::new, |error| format!(" ({WANTED}: {error})"));
-    Ok(format!("a separate namespace, {}{refused}", congestion_control()))
+    Ok(format!(
+        "a separate namespace, {}{refused}",
+        congestion_control()
+    ))
 }
 
 /// Returns a warning if the network with this description may distort the figures.
@@ -35,14 +41,20 @@ pub(crate) fn warning(description: &str) -> Option<String> {
 }
 
 fn congestion_control() -> String {
-    fs::read_to_string(CONGESTION_CONTROL).map_or_else(|error| error.to_string(), |name| name.trim().to_owned())
+    fs::read_to_string(CONGESTION_CONTROL)
+        .map_or_else(|error| error.to_string(), |name| name.trim().to_owned())
 }
 
 /// Equivalent to `ip link set lo up`.
 fn bring_loopback_up() -> Result<()> {
     // Protocol 0 is NETLINK_ROUTE.
     let netlink = socket(AddressFamily::NETLINK, SocketType::RAW, None)?;
-    sendto(&netlink, &set_link_up(LOOPBACK_INDEX), SendFlags::empty(), &SocketAddrNetlink::new(0, 0))?;
+    sendto(
+        &netlink,
+        &set_link_up(LOOPBACK_INDEX),
+        SendFlags::empty(),
+        &SocketAddrNetlink::new(0, 0),
+    )?;
     let mut answer = [0; 256];
     let (_, size) = recv(&netlink, &mut answer[..], RecvFlags::empty())?;
     // The answer is an error message: a 16-byte header followed by 0 or a negative errno.

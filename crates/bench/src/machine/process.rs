@@ -17,7 +17,9 @@ impl CpuClock {
     /// If the process does not exist.
     pub(crate) fn of(pid: u32) -> Result<Self> {
         let pid = Pid::from_raw(i32::try_from(pid)?);
-        Ok(Self(clock_getcpuclockid(pid).with_context(|| format!("CPU clock of process {pid}"))?))
+        Ok(Self(
+            clock_getcpuclockid(pid).with_context(|| format!("CPU clock of process {pid}"))?,
+        ))
     }
 
     /// Returns the CPU time used so far.
@@ -25,7 +27,11 @@ impl CpuClock {
     /// # Errors
     /// If the process has ended.
     pub(crate) fn now(&self) -> Result<Duration> {
-        Ok(self.0.now().context("the measured process has ended")?.into())
+        Ok(self
+            .0
+            .now()
+            .context("the measured process has ended")?
+            .into())
     }
 }
 
@@ -35,7 +41,10 @@ impl CpuClock {
 /// If the process does not exist.
 pub(crate) fn resident_bytes(pid: u32) -> Result<f64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let kibibytes = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
+    let kibibytes = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmRSS:"))
+        .context("no VmRSS")?;
     Ok(kibibytes.trim().trim_end_matches(" kB").parse::<f64>()? * 1024.0)
 }
 

@@ -27,7 +27,11 @@ pub(super) struct Bar {
 pub(super) fn bars(title: &str, bars: &[Bar]) -> String {
     let height = TOP + STEP * bars.len() as f64 + BOTTOM;
     let mut svg = Svg::new(WIDTH, height, title);
-    let stable = || bars.iter().map(|bar| bar.ratio).filter(|ratio| ratio.claim().is_some());
+    let stable = || {
+        bars.iter()
+            .map(|bar| bar.ratio)
+            .filter(|ratio| ratio.claim().is_some())
+    };
     let all = || stable().flat_map(|ratio| [ratio.low, ratio.high]);
     let low = all().fold(1.0_f64, f64::min).max(0.001) * 0.9;
     let high = all().fold(1.0_f64, f64::max) * 1.1;
@@ -45,9 +49,18 @@ pub(super) fn bars(title: &str, bars: &[Bar]) -> String {
         if let Some(value) = bar.ratio.claim() {
             let x = scale.place(value);
             svg.rectangle(one.min(x), y + 2.0, (x - one).abs().max(1.0), 14.0, BAR);
-            svg.line((scale.place(bar.ratio.low), y + 9.0), (scale.place(bar.ratio.high), y + 9.0), SPREAD, 2.0);
+            svg.line(
+                (scale.place(bar.ratio.low), y + 9.0),
+                (scale.place(bar.ratio.high), y + 9.0),
+                SPREAD,
+                2.0,
+            );
         }
-        svg.text((WIDTH - 12.0, y + 13.0), Anchor::End, &ratio(Some(bar.ratio)));
+        svg.text(
+            (WIDTH - 12.0, y + 13.0),
+            Anchor::End,
+            &ratio(Some(bar.ratio)),
+        );
     }
     svg.line((one, TOP - 8.0), (one, end), SPREAD, 1.0);
     svg.legend(&[("spread".to_owned(), SPREAD)]);

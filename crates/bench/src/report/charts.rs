@@ -31,26 +31,55 @@ pub(super) struct Chart {
 
 impl Chart {
     fn new(file: String, title: &str, svg: String) -> Self {
-        Self { named: Named { file, title: title.to_owned() }, svg }
+        Self {
+            named: Named {
+                file,
+                title: title.to_owned(),
+            },
+            svg,
+        }
     }
 }
 
 /// Creates the charts for all available measurements.
 pub(super) fn charts(results: &Results) -> Vec<Chart> {
     let mut charts = Vec::new();
-    for server in results.servers.iter().filter(|server| matches!(server.role, Role::Kafka | Role::Peer)) {
-        let title = format!("How many times better Dohle is than {}, in the metric beside each bar", server.name);
-        let found = bars_of(results, |judged, metric| judged.times_better(metric, &server.name));
+    for server in results
+        .servers
+        .iter()
+        .filter(|server| matches!(server.role, Role::Kafka | Role::Peer))
+    {
+        let title = format!(
+            "How many times better Dohle is than {}, in the metric beside each bar",
+            server.name
+        );
+        let found = bars_of(results, |judged, metric| {
+            judged.times_better(metric, &server.name)
+        });
         if !found.is_empty() {
-            charts.push(Chart::new(format!("vs-{}.svg", server.name), &title, bars(&title, &found)));
+            charts.push(Chart::new(
+                format!("vs-{}.svg", server.name),
+                &title,
+                bars(&title, &found),
+            ));
         }
     }
-    let title = "Dohle's cost relative to the floor, in the metric beside each bar (lower is better)";
+    let title =
+        "Dohle's cost relative to the floor, in the metric beside each bar (lower is better)";
     let found = bars_of(results, |judged, metric| judged.over_floor(metric));
     if !found.is_empty() {
-        charts.push(Chart::new("vs-floor.svg".to_owned(), title, bars(title, &found)));
+        charts.push(Chart::new(
+            "vs-floor.svg".to_owned(),
+            title,
+            bars(title, &found),
+        ));
     }
-    charts.extend(results.cases.iter().filter_map(|case| distribution(results, case)));
+    charts.extend(
+        results
+            .cases
+            .iter()
+            .filter_map(|case| distribution(results, case)),
+    );
     charts.extend(results.cases.iter().flat_map(|case| curves(results, case)));
     charts
 }
@@ -60,7 +89,10 @@ fn bars_of(results: &Results, ratio: impl Fn(&Judged<'_>, &Metric) -> Option<Fin
     let bar = |case: &CaseResult| {
         let metric = case.spec.metrics.first()?;
         let label = format!("{}: {}", case.spec.name, metric.label);
-        Some(Bar { label, ratio: ratio(&Judged::new(results, case), metric)? })
+        Some(Bar {
+            label,
+            ratio: ratio(&Judged::new(results, case), metric)?,
+        })
     };
     results.cases.iter().filter_map(bar).collect()
 }
@@ -70,7 +102,11 @@ fn distribution(results: &Results, case: &CaseResult) -> Option<Chart> {
     let mut drawn = Vec::new();
     for (index, server) in results.servers.iter().enumerate() {
         let mut by_place: BTreeMap<usize, Vec<CurvePoint>> = BTreeMap::new();
-        for sample in case.rounds.iter().filter_map(|round| round.samples.get(&server.name)) {
+        for sample in case
+            .rounds
+            .iter()
+            .filter_map(|round| round.samples.get(&server.name))
+        {
             for (place, point) in sample.latencies.iter().enumerate() {
                 by_place.entry(place).or_default().push(*point);
             }
@@ -84,11 +120,16 @@ fn distribution(results: &Results, case: &CaseResult) -> Option<Chart> {
             })
             .collect();
         if !points.is_empty() {
-            drawn.push(Line { name: server.name.clone(), color: color(server.role, index), points });
+            drawn.push(Line {
+                name: server.name.clone(),
+                color: color(server.role, index),
+                points,
+            });
         }
     }
-    let ticks: Ticks =
-        [0.0, 50.0, 90.0, 99.0, 99.9, 99.99].map(|percentile| (one_in(percentile), format!("{percentile} %"))).into();
+    let ticks: Ticks = [0.0, 50.0, 90.0, 99.0, 99.9, 99.99]
+        .map(|percentile| (one_in(percentile), format!("{percentile} %")))
+        .into();
     let title = format!("{}: latency distribution", case.spec.name);
     let axes = ("percentile", "ms");
     let file = format!("{}.svg", case.spec.name);
@@ -108,7 +149,10 @@ fn curves(results: &Results, case: &CaseResult) -> Vec<Chart> {
             && let Ok(number) = number.parse::<f64>()
         {
             // Zero is drawn at the left end of the logarithmic axis.
-            by_name.entry(name).or_default().push((number.max(1.0), metric));
+            by_name
+                .entry(name)
+                .or_default()
+                .push((number.max(1.0), metric));
         }
     }
     let mut charts = Vec::new();
@@ -117,11 +161,17 @@ fn curves(results: &Results, case: &CaseResult) -> Vec<Chart> {
         for (index, server) in results.servers.iter().enumerate() {
             let mut placed: Vec<(f64, f64)> = points
                 .iter()
-                .filter_map(|(number, metric)| Some((*number, case.figures(metric, &server.name)?.median)))
+                .filter_map(|(number, metric)| {
+                    Some((*number, case.figures(metric, &server.name)?.median))
+                })
                 .collect();
             placed.sort_by(|one, other| one.0.total_cmp(&other.0));
             if !placed.is_empty() {
-                drawn.push(Line { name: server.name.clone(), color: color(server.role, index), points: placed });
+                drawn.push(Line {
+                    name: server.name.clone(),
+                    color: color(server.role, index),
+                    points: placed,
+                });
             }
         }
         if drawn.is_empty() {
@@ -129,11 +179,21 @@ fn curves(results: &Results, case: &CaseResult) -> Vec<Chart> {
         }
         let label = case.spec.metric(name).map_or(name, |metric| &metric.label);
         let unit = points.first().map_or("", |(_, metric)| &metric.unit);
-        let counted = if case.spec.name.starts_with("partitions") { "partitions" } else { "idle connections" };
-        let ticks = [1.0, 10.0, 100.0, 1000.0, 10_000.0].map(|number: f64| (number, number.to_string())).into();
+        let counted = if case.spec.name.starts_with("partitions") {
+            "partitions"
+        } else {
+            "idle connections"
+        };
+        let ticks = [1.0, 10.0, 100.0, 1000.0, 10_000.0]
+            .map(|number: f64| (number, number.to_string()))
+            .into();
         let title = format!("{}: {label}", case.spec.name);
         let file = format!("{}-growth.svg", case.spec.name);
-        charts.push(Chart::new(file, &title, lines(&title, (counted, unit), &ticks, &drawn)));
+        charts.push(Chart::new(
+            file,
+            &title,
+            lines(&title, (counted, unit), &ticks, &drawn),
+        ));
     }
     charts
 }
@@ -155,7 +215,10 @@ mod tests {
     use crate::rows::spec::Sample;
 
     fn names(results: &Results) -> Vec<String> {
-        charts(results).into_iter().map(|chart| chart.named.file).collect()
+        charts(results)
+            .into_iter()
+            .map(|chart| chart.named.file)
+            .collect()
     }
 
     #[test]
@@ -164,24 +227,45 @@ mod tests {
         assert_eq!(names(&results), ["vs-kafka.svg", "vs-floor.svg"]);
         let sample = results.cases[0].rounds[0].samples.get_mut("dohle").unwrap();
         sample.latencies = vec![
-            CurvePoint { percentile: 50.0, micros: 100.0 },
-            CurvePoint { percentile: 99.0, micros: 1000.0 },
-            CurvePoint { percentile: 100.0, micros: 9000.0 },
+            CurvePoint {
+                percentile: 50.0,
+                micros: 100.0,
+            },
+            CurvePoint {
+                percentile: 99.0,
+                micros: 1000.0,
+            },
+            CurvePoint {
+                percentile: 100.0,
+                micros: 9000.0,
+            },
         ];
-        assert_eq!(names(&results), ["vs-kafka.svg", "vs-floor.svg", "case.svg"]);
+        assert_eq!(
+            names(&results),
+            ["vs-kafka.svg", "vs-floor.svg", "case.svg"]
+        );
         let spec = &mut results.cases[0].spec;
         let mut point = spec.metrics[0].clone();
         point.name = "cpu@10".into();
         spec.metrics.push(point);
-        assert_eq!(names(&results).len(), 3, "there are no measurements for the curve");
+        assert_eq!(
+            names(&results).len(),
+            3,
+            "there are no measurements for the curve"
+        );
         let sample = results.cases[0].rounds[0].samples.get_mut("dohle").unwrap();
         *sample = Sample::default().with("cpu", 2.0).with("cpu@10", 3.0);
-        assert_eq!(names(&results), ["vs-kafka.svg", "vs-floor.svg", "case-growth.svg"]);
+        assert_eq!(
+            names(&results),
+            ["vs-kafka.svg", "vs-floor.svg", "case-growth.svg"]
+        );
     }
 
     #[test]
     fn unstable_ratio_is_not_drawn() {
-        let unstable = charts(&results(&[(1.0, 1.0, 10.0), (1.0, 1.0, 20.0)])).remove(0).svg;
+        let unstable = charts(&results(&[(1.0, 1.0, 10.0), (1.0, 1.0, 20.0)]))
+            .remove(0)
+            .svg;
         assert!(unstable.contains(">unstable<") && !unstable.contains("15.0x"));
     }
 

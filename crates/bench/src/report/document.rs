@@ -22,7 +22,11 @@ pub(super) const DETAILS: &str = "results.md";
 
 /// Generates the first page.
 pub(super) fn comparison(results: &Results) -> String {
-    format!("# Benchmarks\n\n{GENERATED}\n\n## How does it compare?\n\n{}{}", summary::page(results), overview(results))
+    format!(
+        "# Benchmarks\n\n{GENERATED}\n\n## How does it compare?\n\n{}{}",
+        summary::page(results),
+        overview(results)
+    )
 }
 
 /// Generates the page with all figures.
@@ -30,8 +34,16 @@ pub(super) fn details(results: &Results, charts: &[Named]) -> String {
     let mut page = format!(
         "# Benchmark results\n\n{GENERATED}\n\nThis page has all figures behind the [summary](../{FOLDER}.md).\n\n"
     );
-    page += &list("Where Kafka is ahead", &shortfalls::behind(results), "No other broker is ahead in any metric.");
-    page += &list("Gaps in the measurement", &shortfalls::doubts(results), "There are none.");
+    page += &list(
+        "Where Kafka is ahead",
+        &shortfalls::behind(results),
+        "No other broker is ahead in any metric.",
+    );
+    page += &list(
+        "Gaps in the measurement",
+        &shortfalls::doubts(results),
+        "There are none.",
+    );
     page += "## Charts\n\nThe section of each case names its machine and its build.\n\n";
     for chart in charts {
         let _ = write!(page, "![{}]({})\n\n", chart.title, chart.file);
@@ -66,39 +78,71 @@ fn overview(results: &Results) -> String {
 }
 
 fn list(heading: &str, lines: &[String], if_empty: &str) -> String {
-    let body = if lines.is_empty() { if_empty.to_owned() } else { format!("- {}", lines.join("\n- ")) };
+    let body = if lines.is_empty() {
+        if_empty.to_owned()
+    } else {
+        format!("- {}", lines.join("\n- "))
+    };
     format!("## {heading}\n\n{body}\n\n")
 }
 
 /// The number of rounds of the servers that took part in a case.
 fn rounds(results: &Results, case: &CaseResult) -> String {
-    figures::rounds(results.servers.iter().map(|server| case.rounds_of(&server.name)).filter(|count| *count > 0))
+    figures::rounds(
+        results
+            .servers
+            .iter()
+            .map(|server| case.rounds_of(&server.name))
+            .filter(|count| *count > 0),
+    )
 }
 
 fn rows(results: &Results) -> String {
     let mut text = "## All figures\n\n".to_owned();
     for case in &results.cases {
         let spec = &case.spec;
-        let _ = write!(text, "### Row {}: {}\n\n{}.\n\n", spec.row, spec.name, spec.about);
-        let names: Vec<&str> = results.servers.iter().map(|server| server.name.as_str()).collect();
+        let _ = write!(
+            text,
+            "### Row {}: {}\n\n{}.\n\n",
+            spec.row, spec.name, spec.about
+        );
+        let names: Vec<&str> = results
+            .servers
+            .iter()
+            .map(|server| server.name.as_str())
+            .collect();
         let others: Vec<&str> = results
             .servers
             .iter()
             .filter(|server| matches!(server.role, Role::Kafka | Role::Peer))
             .map(|server| server.name.as_str())
             .collect();
-        let vs: String = others.iter().map(|name| format!(" improvement over {name} |")).collect();
+        let vs: String = others
+            .iter()
+            .map(|name| format!(" improvement over {name} |"))
+            .collect();
         let rule = " --- |".repeat(2 + names.len() + others.len());
         let _ = writeln!(text, "| | {} | vs floor |{vs}\n|{rule}", names.join(" | "));
         for metric in &spec.metrics {
             text += &figure(results, case, metric, &names, &others);
         }
-        let _ = write!(text, "\n{}; {}.", rounds(results, case), results.setup(case));
+        let _ = write!(
+            text,
+            "\n{}; {}.",
+            rounds(results, case),
+            results.setup(case)
+        );
         for (server, warm_up) in &case.warm_ups {
             let (passes, seconds) = (warm_up.costs.len(), warm_up.seconds);
-            let outcome = if warm_up.steady { "steady" } else { "**not seen to be steady**" };
-            let _ =
-                write!(text, " Warming of {server}: {outcome} after pass {passes} ({seconds:.0} s before the rounds).");
+            let outcome = if warm_up.steady {
+                "steady"
+            } else {
+                "**not seen to be steady**"
+            };
+            let _ = write!(
+                text,
+                " Warming of {server}: {outcome} after pass {passes} ({seconds:.0} s before the rounds)."
+            );
         }
         if let Some(measured) = &case.measured {
             let _ = write!(text, " Measured in a run of its own: {measured}.");
@@ -108,14 +152,33 @@ fn rows(results: &Results) -> String {
     text
 }
 
-fn figure(results: &Results, case: &CaseResult, metric: &Metric, names: &[&str], others: &[&str]) -> String {
+fn figure(
+    results: &Results,
+    case: &CaseResult,
+    metric: &Metric,
+    names: &[&str],
+    others: &[&str],
+) -> String {
     let judged = Judged::new(results, case);
-    let own: Vec<String> = names.iter().map(|name| figures::with_spread(case.figures(metric, name))).collect();
-    let unit = if metric.unit.is_empty() { String::new() } else { format!(", {}", metric.unit) };
+    let own: Vec<String> = names
+        .iter()
+        .map(|name| figures::with_spread(case.figures(metric, name)))
+        .collect();
+    let unit = if metric.unit.is_empty() {
+        String::new()
+    } else {
+        format!(", {}", metric.unit)
+    };
     let floor = figures::ratio(judged.over_floor(metric));
-    let vs: String =
-        others.iter().map(|name| format!(" {} |", figures::ratio(judged.times_better(metric, name)))).collect();
-    format!("| {}{unit} | {} | {floor} |{vs}\n", metric.label, own.join(" | "))
+    let vs: String = others
+        .iter()
+        .map(|name| format!(" {} |", figures::ratio(judged.times_better(metric, name))))
+        .collect();
+    format!(
+        "| {}{unit} | {} | {floor} |{vs}\n",
+        metric.label,
+        own.join(" | ")
+    )
 }
 
 /// Describes each run, and its machine.
@@ -130,8 +193,16 @@ fn conditions(results: &Results) -> String {
             let names: Vec<&str> = cases.iter().map(|case| &*case.spec.name).collect();
             writeln!(text, "- {when}: {}.", names.join(", "))
         } else {
-            let which = if runs.len() > 1 { "the cases that are not named below" } else { "all cases" };
-            let end = if results.finished { "" } else { ", interrupted" };
+            let which = if runs.len() > 1 {
+                "the cases that are not named below"
+            } else {
+                "all cases"
+            };
+            let end = if results.finished {
+                ""
+            } else {
+                ", interrupted"
+            };
             writeln!(text, "- {}{end}: {which}.", results.when())
         };
         text += &machine(results.machine_of(cases[0]));
@@ -144,10 +215,22 @@ fn conditions(results: &Results) -> String {
 }
 
 fn machine(machine: &Facts) -> String {
-    let Facts { kernel, file_system, network, .. } = machine;
+    let Facts {
+        kernel,
+        file_system,
+        network,
+        ..
+    } = machine;
     let gibibytes = machine.memory_bytes as f64 / (1_u64 << 30) as f64;
-    let cache = if machine.has_full_page_cache { "full" } else { "not full; free pages were recycled" };
-    let java = machine.java.as_ref().map_or_else(String::new, |java| format!("  - Java: {java}\n"));
+    let cache = if machine.has_full_page_cache {
+        "full"
+    } else {
+        "not full; free pages were recycled"
+    };
+    let java = machine
+        .java
+        .as_ref()
+        .map_or_else(String::new, |java| format!("  - Java: {java}\n"));
     format!(
         "  - {}, {gibibytes:.0} GiB\n  - Linux {kernel}, {file_system}\n  - network: {network}\n  - page cache: {cache}\n{java}",
         machine.short_name()
@@ -159,8 +242,10 @@ fn parts() -> String {
     for (part, row) in Part::all_rows() {
         rows.entry(part).or_default().push(row.to_string());
     }
-    let lines: String =
-        rows.iter().map(|(part, rows)| format!("| `{}` | {} |\n", part.name(), rows.join(", "))).collect();
+    let lines: String = rows
+        .iter()
+        .map(|(part, rows)| format!("| `{}` | {} |\n", part.name(), rows.join(", ")))
+        .collect();
     format!("| Part | Rows |\n| --- | --- |\n{lines}")
 }
 
@@ -180,7 +265,10 @@ mod tests {
 
     #[test]
     fn page_without_shortfalls_says_so() {
-        let charts = [Named { file: "vs-kafka.svg".to_owned(), title: "t".to_owned() }];
+        let charts = [Named {
+            file: "vs-kafka.svg".to_owned(),
+            title: "t".to_owned(),
+        }];
         let results = results(&[(1.0, 1.1, 9.0)]);
         let page = details(&results, &charts);
         assert!(page.contains("No other broker is ahead") && page.contains("![t](vs-kafka.svg)"));
@@ -190,7 +278,10 @@ mod tests {
     #[test]
     fn unstable_case_shows_its_spread_and_claims_nothing() {
         let page = details(&results(&[(1.0, 1.0, 10.0), (1.0, 1.0, 20.0)]), &[]);
-        assert!(page.contains("| 15.0~ (10.0 to 20.0) | 1.00x | unstable |\n\n2 rounds;"), "{page}");
+        assert!(
+            page.contains("| 15.0~ (10.0 to 20.0) | 1.00x | unstable |\n\n2 rounds;"),
+            "{page}"
+        );
         assert!(!page.contains("15.0x"));
     }
 
@@ -207,9 +298,13 @@ mod tests {
         let is_gap = |rounds, headline| {
             let mut results = results(&vec![(1.0, 1.0, 9.0); rounds]);
             results.cases[0].spec.headline = headline;
-            details(&results, &[]).contains("- Row 1, case: it had fewer than the five rounds that its ratios need.")
+            details(&results, &[])
+                .contains("- Row 1, case: it had fewer than the five rounds that its ratios need.")
         };
-        assert_eq!([is_gap(3, true), is_gap(5, true), is_gap(1, false)], [true, false, false]);
+        assert_eq!(
+            [is_gap(3, true), is_gap(5, true), is_gap(1, false)],
+            [true, false, false]
+        );
     }
 
     #[test]
@@ -224,7 +319,10 @@ mod tests {
         case.add_once("dohle", &Sample::default().with("create", 2.0));
         case.add_once("kafka", &Sample::default().with("create", 8.0));
         let page = details(&results, &[]);
-        assert!(page.contains("| creation, us | - | 2.00 | 8.00 | - | - |"), "{page}");
+        assert!(
+            page.contains("| creation, us | - | 2.00 | 8.00 | - | - |"),
+            "{page}"
+        );
     }
 
     #[test]
@@ -233,7 +331,10 @@ mod tests {
         let page = details(&unstable, &[]);
         assert!(page.contains("kafka is ahead in CPU (unstable)."), "{page}");
         assert!(comparison(&unstable).contains("only with figures that are unstable"));
-        assert!(comparison(&results(&[(1.0, 10.0, 1.0); 2])).contains("in 1 of them with stable figures"));
+        assert!(
+            comparison(&results(&[(1.0, 10.0, 1.0); 2]))
+                .contains("in 1 of them with stable figures")
+        );
     }
 
     #[test]

@@ -18,24 +18,43 @@ pub(super) fn round_number(value: f64) -> String {
     if value < 0.0 {
         return format!("-{}", round_number(-value));
     }
-    let step = if value == 0.0 { 1.0 } else { 10_f64.powf(value.log10().floor() - 1.0) };
+    let step = if value == 0.0 {
+        1.0
+    } else {
+        10_f64.powf(value.log10().floor() - 1.0)
+    };
     let value = (value / step).round() * step;
     let mut text = format!("{value:.*}", usize::from(decimals(value).saturating_sub(1)));
     let whole_digits = text.find('.').unwrap_or(text.len());
-    (1..whole_digits).rev().skip(2).step_by(3).for_each(|place| text.insert(place, ','));
+    (1..whole_digits)
+        .rev()
+        .skip(2)
+        .step_by(3)
+        .for_each(|place| text.insert(place, ','));
     text
 }
 
 /// Formats a median, with a `~` if it is unstable, or a dash if there is none.
 pub(super) fn median(summary: Option<Summary>) -> String {
-    let Some(summary) = summary else { return "-".to_owned() };
-    format!("{}{}", number(summary.median), if summary.is_unstable() { "~" } else { "" })
+    let Some(summary) = summary else {
+        return "-".to_owned();
+    };
+    format!(
+        "{}{}",
+        number(summary.median),
+        if summary.is_unstable() { "~" } else { "" }
+    )
 }
 
 /// Formats a median with its spread.
 pub(super) fn with_spread(summary: Option<Summary>) -> String {
     match summary {
-        Some(Summary { low, high, count: 2.., .. }) => {
+        Some(Summary {
+            low,
+            high,
+            count: 2..,
+            ..
+        }) => {
             format!("{} ({} to {})", median(summary), number(low), number(high))
         }
         _ => median(summary),
@@ -44,13 +63,22 @@ pub(super) fn with_spread(summary: Option<Summary>) -> String {
 
 /// Formats a ratio, if it may be claimed.
 pub(super) fn ratio(finding: Option<Finding>) -> String {
-    let Some(finding) = finding else { return "-".to_owned() };
-    finding.claim().map_or_else(|| reason_for_no_claim(finding).to_owned(), |value| format!("{}x", number(value)))
+    let Some(finding) = finding else {
+        return "-".to_owned();
+    };
+    finding.claim().map_or_else(
+        || reason_for_no_claim(finding).to_owned(),
+        |value| format!("{}x", number(value)),
+    )
 }
 
 /// Why a ratio may not be claimed.
 pub(super) fn reason_for_no_claim(finding: Finding) -> &'static str {
-    if finding.is_saturated { "saturated" } else { "unstable" }
+    if finding.is_saturated {
+        "saturated"
+    } else {
+        "unstable"
+    }
 }
 
 /// Whether Dohle's improvement over another broker means that the other one is ahead.
@@ -64,17 +92,34 @@ pub(super) fn comparison(times_better: Option<Finding>) -> String {
         None => "not compared".to_owned(),
         Some(finding) if finding.is_saturated => "not compared".to_owned(),
         Some(finding) if !finding.is_stable => smallest_ratio(finding),
-        Some(finding) if is_behind(finding) => format!("{}x worse", round_number(1.0 / finding.value)),
+        Some(finding) if is_behind(finding) => {
+            format!("{}x worse", round_number(1.0 / finding.value))
+        }
         Some(finding) if finding.value > PAR => format!("{}x better", round_number(finding.value)),
         Some(_) => "on a par".to_owned(),
     }
 }
 
 /// Puts an unstable improvement into words: the ratio of the closest ends of the two ranges, unless they overlap.
-fn smallest_ratio(Finding { low, high, has_bounds, .. }: Finding) -> String {
-    let (times, word) = if low > 1.0 { (low, "better") } else { (1.0 / high, "worse") };
+fn smallest_ratio(
+    Finding {
+        low,
+        high,
+        has_bounds,
+        ..
+    }: Finding,
+) -> String {
+    let (times, word) = if low > 1.0 {
+        (low, "better")
+    } else {
+        (1.0 / high, "worse")
+    };
     // Rounded down, because it is a lower bound.
-    let (times, decimals) = if times < 10.0 { ((times * 10.0).floor() / 10.0, 1) } else { (times.floor(), 0) };
+    let (times, decimals) = if times < 10.0 {
+        ((times * 10.0).floor() / 10.0, 1)
+    } else {
+        (times.floor(), 0)
+    };
     if has_bounds && times > PAR {
         format!("at least {times:.decimals$}x {word}")
     } else {
@@ -85,7 +130,10 @@ fn smallest_ratio(Finding { low, high, has_bounds, .. }: Finding) -> String {
 /// Formats the numbers of rounds of several servers or cases.
 pub(super) fn rounds(counts: impl IntoIterator<Item = usize>) -> String {
     let counts: Vec<usize> = counts.into_iter().collect();
-    match (counts.iter().min().unwrap_or(&0), counts.iter().max().unwrap_or(&0)) {
+    match (
+        counts.iter().min().unwrap_or(&0),
+        counts.iter().max().unwrap_or(&0),
+    ) {
         (1, 1) => "1 round".to_owned(),
         (least, most) if least == most => format!("{most} rounds"),
         (least, most) => format!("{least} to {most} rounds"),
@@ -95,7 +143,9 @@ pub(super) fn rounds(counts: impl IntoIterator<Item = usize>) -> String {
 /// The unit of a goal, after a blank. `None` for a ratio.
 fn unit(spec: &Spec, goal: &Goal) -> Option<String> {
     let is_absolute = matches!(goal.wanted, Wanted::AtMost(_) | Wanted::AtLeast(_));
-    let metric = spec.metric(&goal.metric).filter(|metric| is_absolute && !metric.unit.is_empty())?;
+    let metric = spec
+        .metric(&goal.metric)
+        .filter(|metric| is_absolute && !metric.unit.is_empty())?;
     Some(format!(" {}", metric.unit))
 }
 
@@ -104,7 +154,9 @@ pub(super) fn goal(spec: &Spec, goal: &Goal) -> String {
     let unit = unit(spec, goal).unwrap_or_default();
     match goal.wanted {
         Wanted::TimesKafka(times) => format!("{times}x better than Kafka"),
-        Wanted::TimesKafkaOrFloor(times, within) => format!("{times}x better than Kafka, or else {within}x the floor"),
+        Wanted::TimesKafkaOrFloor(times, within) => {
+            format!("{times}x better than Kafka, or else {within}x the floor")
+        }
         Wanted::WithinFloor(times) => format!("within {times}x of the floor"),
         Wanted::AtMost(limit) => format!("at most {limit}{unit}"),
         Wanted::AtLeast(limit) => format!("at least {limit}{unit}"),
@@ -113,12 +165,28 @@ pub(super) fn goal(spec: &Spec, goal: &Goal) -> String {
 
 /// Describes a verdict and the result that it is based on.
 pub(super) fn verdict(spec: &Spec, goal: &Goal, verdict: Verdict) -> (&'static str, String) {
-    let found = |value| format!("{}{}", number(value), unit(spec, goal).as_deref().unwrap_or("x"));
+    let found = |value| {
+        format!(
+            "{}{}",
+            number(value),
+            unit(spec, goal).as_deref().unwrap_or("x")
+        )
+    };
     match verdict {
         Verdict::Met(value) => ("met", found(value)),
-        Verdict::MetAtFloor { times_kafka, over_floor } => {
+        Verdict::MetAtFloor {
+            times_kafka,
+            over_floor,
+        } => {
             let raw = spec.same_batches.as_deref().unwrap_or_default();
-            ("met at the floor", format!("{}; {} the floor in {raw}", found(times_kafka), found(over_floor)))
+            (
+                "met at the floor",
+                format!(
+                    "{}; {} the floor in {raw}",
+                    found(times_kafka),
+                    found(over_floor)
+                ),
+            )
         }
         Verdict::Missed(value) => ("missed", found(value)),
         Verdict::Unstable => ("unstable", "-".to_owned()),
@@ -148,8 +216,28 @@ mod tests {
 
     #[test]
     fn round_numbers_have_two_digits() {
-        let values = [0.0, 0.0578, 0.996, 9.13, 272.0, 3945.0, 316_957.0, 1_260_000.0, -5432.0];
-        let expected = ["0", "0.058", "1.0", "9.1", "270", "3,900", "320,000", "1,300,000", "-5,400"];
+        let values = [
+            0.0,
+            0.0578,
+            0.996,
+            9.13,
+            272.0,
+            3945.0,
+            316_957.0,
+            1_260_000.0,
+            -5432.0,
+        ];
+        let expected = [
+            "0",
+            "0.058",
+            "1.0",
+            "9.1",
+            "270",
+            "3,900",
+            "320,000",
+            "1,300,000",
+            "-5,400",
+        ];
         assert_eq!(values.map(round_number), expected);
     }
 
@@ -157,11 +245,27 @@ mod tests {
     fn unstable_figures_are_marked() {
         assert_eq!(median(Summary::of([1.0, 1.0, 1.0])), "1.00");
         assert_eq!(median(Summary::of([1.0, 2.0, 3.0])), "2.00~");
-        assert_eq!(with_spread(Summary::of([1.0, 2.0, 3.0])), "2.00~ (1.00 to 3.00)");
-        let unstable =
-            Finding { value: 2.0, low: 1.0, high: 3.0, is_stable: false, has_bounds: true, is_saturated: false };
+        assert_eq!(
+            with_spread(Summary::of([1.0, 2.0, 3.0])),
+            "2.00~ (1.00 to 3.00)"
+        );
+        let unstable = Finding {
+            value: 2.0,
+            low: 1.0,
+            high: 3.0,
+            is_stable: false,
+            has_bounds: true,
+            is_saturated: false,
+        };
         assert_eq!(ratio(Some(unstable)), "unstable");
-        assert_eq!(ratio(Some(Finding { is_stable: true, is_saturated: true, ..unstable })), "saturated");
+        assert_eq!(
+            ratio(Some(Finding {
+                is_stable: true,
+                is_saturated: true,
+                ..unstable
+            })),
+            "saturated"
+        );
         assert_eq!(ratio(None), "-");
     }
 }

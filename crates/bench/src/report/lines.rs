@@ -31,7 +31,10 @@ pub(super) fn lines(title: &str, axes: (&str, &str), ticks: &Ticks, lines: &[Lin
     let points = || lines.iter().flat_map(|line| &line.points);
     let range = |part: fn(&(f64, f64)) -> f64| {
         let values = || points().map(part);
-        (values().fold(f64::INFINITY, f64::min), values().fold(0.0, f64::max))
+        (
+            values().fold(f64::INFINITY, f64::min),
+            values().fold(0.0, f64::max),
+        )
     };
     let ((left, right), (low, high)) = (range(|point| point.0), range(|point| point.1));
     let across = LogScale::new(left, right, LEFT, WIDTH - RIGHT);
@@ -46,13 +49,24 @@ pub(super) fn lines(title: &str, axes: (&str, &str), ticks: &Ticks, lines: &[Lin
         svg.line((x, TOP), (x, HEIGHT - BOTTOM), GRID, 1.0);
         svg.text((x, HEIGHT - BOTTOM + 18.0), Anchor::Middle, label);
     }
-    svg.text(((LEFT + WIDTH - RIGHT) / 2.0, HEIGHT - BOTTOM + 38.0), Anchor::Middle, axes.0);
+    svg.text(
+        ((LEFT + WIDTH - RIGHT) / 2.0, HEIGHT - BOTTOM + 38.0),
+        Anchor::Middle,
+        axes.0,
+    );
     svg.text((LEFT, TOP - 8.0), Anchor::End, axes.1);
     for line in lines {
-        let placed: Vec<(f64, f64)> = line.points.iter().map(|(x, y)| (across.place(*x), up.place(*y))).collect();
+        let placed: Vec<(f64, f64)> = line
+            .points
+            .iter()
+            .map(|(x, y)| (across.place(*x), up.place(*y)))
+            .collect();
         svg.polyline(&placed, line.color);
     }
-    let legend: Vec<(String, &str)> = lines.iter().map(|line| (line.name.clone(), line.color)).collect();
+    let legend: Vec<(String, &str)> = lines
+        .iter()
+        .map(|line| (line.name.clone(), line.color))
+        .collect();
     svg.legend(&legend);
     svg.finish()
 }

@@ -28,7 +28,9 @@ use crate::saving::RESULTS;
 /// If the output cannot be written.
 pub(crate) fn show(results: &Results, out: &Path) -> Result<()> {
     write_charts(results, out)?;
-    std::io::stdout().write_all(table::table(results).as_bytes()).context("print the table")
+    std::io::stdout()
+        .write_all(table::table(results).as_bytes())
+        .context("print the table")
 }
 
 /// Writes the pages, their charts and the README's summary. The results are saved beside them, so that anybody can
@@ -39,7 +41,9 @@ pub(crate) fn show(results: &Results, out: &Path) -> Result<()> {
 pub(crate) fn write(options: &ReportOptions) -> Result<()> {
     let mut results = Results::load(&options.results)?;
     for later in &options.add {
-        results.add_of_any_setup(Results::load(later)?).with_context(|| later.display().to_string())?;
+        results
+            .add_of_any_setup(Results::load(later)?)
+            .with_context(|| later.display().to_string())?;
     }
     let samples = serde_json::to_string(&results)? + "\n";
     note_missing_cases(&mut results);
@@ -52,7 +56,10 @@ pub(crate) fn write(options: &ReportOptions) -> Result<()> {
     let charts = write_charts(&results, &folder)?;
     let files = [
         (folder.join(RESULTS), samples),
-        (folder.join(document::DETAILS), document::details(&results, &charts)),
+        (
+            folder.join(document::DETAILS),
+            document::details(&results, &charts),
+        ),
         (folder.with_extension("md"), document::comparison(&results)),
     ];
     for (path, text) in files {
@@ -63,11 +70,14 @@ pub(crate) fn write(options: &ReportOptions) -> Result<()> {
 
 /// Removes the charts that the present page in `folder` shows, because the new results may not have all of them.
 fn remove_charts(folder: &Path) -> Result<()> {
-    let Ok(page) = std::fs::read_to_string(folder.join(document::DETAILS)) else { return Ok(()) };
+    let Ok(page) = std::fs::read_to_string(folder.join(document::DETAILS)) else {
+        return Ok(());
+    };
     for entry in std::fs::read_dir(folder).with_context(|| format!("list {}", folder.display()))? {
         let entry = entry?;
         if page.contains(&format!("]({})", entry.file_name().display())) {
-            std::fs::remove_file(entry.path()).with_context(|| format!("remove {}", entry.path().display()))?;
+            std::fs::remove_file(entry.path())
+                .with_context(|| format!("remove {}", entry.path().display()))?;
         }
     }
     Ok(())
@@ -75,10 +85,17 @@ fn remove_charts(folder: &Path) -> Result<()> {
 
 /// Results may come from some parts only, or from a run that was interrupted. The page must say what they lack.
 fn note_missing_cases(results: &mut Results) {
-    let explained: Vec<u32> = results.left_out.iter().map(|left_out| left_out.row).collect();
+    let explained: Vec<u32> = results
+        .left_out
+        .iter()
+        .map(|left_out| left_out.row)
+        .collect();
     for spec in all().iter().map(|case| case.spec()) {
         if results.case(&spec.name).is_none() && !explained.contains(&spec.row) {
-            results.left_out.push(LeftOut { row: spec.row, reason: format!("{} was not run", spec.name) });
+            results.left_out.push(LeftOut {
+                row: spec.row,
+                reason: format!("{} was not run", spec.name),
+            });
         }
     }
 }
@@ -95,11 +112,19 @@ fn update_readme(path: &Path, results: &Results) -> Result<()> {
 pub(crate) fn list_rows() -> Result<()> {
     let line = |spec: Spec| {
         let quick = if spec.guard.is_some() { " [quick]" } else { "" };
-        let part = Part::all_rows().find(|(_, row)| *row == spec.row).map(|(part, _)| part.name()).unwrap_or_default();
-        format!("{:2} {}: {} [part {part}]{quick}\n", spec.row, spec.name, spec.about)
+        let part = Part::all_rows()
+            .find(|(_, row)| *row == spec.row)
+            .map(|(part, _)| part.name())
+            .unwrap_or_default();
+        format!(
+            "{:2} {}: {} [part {part}]{quick}\n",
+            spec.row, spec.name, spec.about
+        )
     };
     let text: String = all().iter().map(|case| line(case.spec())).collect();
-    std::io::stdout().write_all(text.as_bytes()).context("print the rows")
+    std::io::stdout()
+        .write_all(text.as_bytes())
+        .context("print the rows")
 }
 
 /// Writes the charts and returns their file names and titles.
@@ -122,8 +147,16 @@ mod tests {
     #[test]
     fn report_replaces_its_own_charts_and_keeps_other_files() {
         let docs = tempfile::tempdir().unwrap();
-        let (saved, folder) = (docs.path().join(RESULTS), docs.path().join(document::FOLDER));
-        let options = ReportOptions { results: saved, add: Vec::new(), docs: docs.path().to_owned(), readme: None };
+        let (saved, folder) = (
+            docs.path().join(RESULTS),
+            docs.path().join(document::FOLDER),
+        );
+        let options = ReportOptions {
+            results: saved,
+            add: Vec::new(),
+            docs: docs.path().to_owned(),
+            readme: None,
+        };
         let mut results = results(&[(1.0, 2.0, 3.0)]);
         results.save(&options.results).unwrap();
         write(&options).unwrap();

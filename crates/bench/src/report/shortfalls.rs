@@ -10,18 +10,29 @@ use crate::verdict::{Finding, Judged};
 /// are named too, because to drop them would favor Dohle.
 pub(super) fn behind(results: &Results) -> Vec<String> {
     let line = |lead: Lead<'_>| {
-        let metrics = lead.metrics.iter().map(|(label, times)| match times.claim() {
-            Some(times) => format!("{label} ({}x)", number(1.0 / times)),
-            None => format!("{label} ({})", figures::reason_for_no_claim(*times)),
-        });
-        format!("{}: {} is ahead in {}.", title(lead.case), lead.server, metrics.collect::<Vec<_>>().join("; "))
+        let metrics = lead
+            .metrics
+            .iter()
+            .map(|(label, times)| match times.claim() {
+                Some(times) => format!("{label} ({}x)", number(1.0 / times)),
+                None => format!("{label} ({})", figures::reason_for_no_claim(*times)),
+            });
+        format!(
+            "{}: {} is ahead in {}.",
+            title(lead.case),
+            lead.server,
+            metrics.collect::<Vec<_>>().join("; ")
+        )
     };
     leads(results).into_iter().map(line).collect()
 }
 
 /// The number of lines of [`behind`] that rest on a stable figure.
 pub(super) fn stably_behind(results: &Results) -> usize {
-    leads(results).iter().filter(|lead| lead.metrics.iter().any(|(_, times)| times.is_stable)).count()
+    leads(results)
+        .iter()
+        .filter(|lead| lead.metrics.iter().any(|(_, times)| times.is_stable))
+        .count()
 }
 
 /// Another broker's lead in a case.
@@ -35,12 +46,23 @@ struct Lead<'a> {
 fn leads(results: &Results) -> Vec<Lead<'_>> {
     let mut leads = Vec::new();
     for case in &results.cases {
-        for server in results.servers.iter().filter(|server| matches!(server.role, Role::Kafka | Role::Peer)) {
+        for server in results
+            .servers
+            .iter()
+            .filter(|server| matches!(server.role, Role::Kafka | Role::Peer))
+        {
             let metrics = case.spec.metrics.iter().filter_map(|metric| {
                 let times = Judged::new(results, case).times_better(metric, &server.name);
-                Some((&*metric.label, times.filter(|times| figures::is_behind(*times))?))
+                Some((
+                    &*metric.label,
+                    times.filter(|times| figures::is_behind(*times))?,
+                ))
             });
-            leads.push(Lead { case, server: &server.name, metrics: metrics.collect() });
+            leads.push(Lead {
+                case,
+                server: &server.name,
+                metrics: metrics.collect(),
+            });
         }
     }
     leads.retain(|lead| !lead.metrics.is_empty());
@@ -55,18 +77,35 @@ pub(super) fn doubts(results: &Results) -> Vec<String> {
         let failed = |(server, failure)| format!("{}: {server} failed: {failure}", title(case));
         lines.extend(case.failures.iter().map(failed));
         for (server, _) in case.warm_ups.iter().filter(|(_, warm_up)| !warm_up.steady) {
-            lines.push(format!("{}: warming ended before the cost of {server} was seen to be steady.", title(case)));
+            lines.push(format!(
+                "{}: warming ended before the cost of {server} was seen to be steady.",
+                title(case)
+            ));
         }
-        let measured =
-            results.servers.iter().map(|server| server.name.as_str()).filter(|name| case.rounds_of(name) > 0);
+        let measured = results
+            .servers
+            .iter()
+            .map(|server| server.name.as_str())
+            .filter(|name| case.rounds_of(name) > 0);
         let gap = match need(case, &measured.collect::<Vec<_>>()) {
             Need::Unstable => "it is unstable and had fewer than five rounds",
-            Need::Required if case.spec.headline => "it had fewer than the five rounds that its ratios need",
+            Need::Required if case.spec.headline => {
+                "it had fewer than the five rounds that its ratios need"
+            }
             Need::Required | Need::Wanted | Need::None => continue,
         };
-        lines.push(format!("{}: {gap}. `--rows {}` repeats it.", title(case), case.spec.name));
+        lines.push(format!(
+            "{}: {gap}. `--rows {}` repeats it.",
+            title(case),
+            case.spec.name
+        ));
     }
-    lines.extend(results.left_out.iter().map(|left_out| format!("Row {}: {}.", left_out.row, left_out.reason)));
+    lines.extend(
+        results
+            .left_out
+            .iter()
+            .map(|left_out| format!("Row {}: {}.", left_out.row, left_out.reason)),
+    );
     lines
 }
 

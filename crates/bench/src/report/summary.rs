@@ -29,7 +29,10 @@ const DETAILS: &str = "\
 
 /// The table of the first page, with further lines and with details.
 pub(super) fn page(results: &Results) -> String {
-    format!("{}\n{DETAILS}", table(results, &[&HEADLINES[..], &FURTHER_LINES].concat()))
+    format!(
+        "{}\n{DETAILS}",
+        table(results, &[&HEADLINES[..], &FURTHER_LINES].concat())
+    )
 }
 
 /// Replaces what stands between the markers of a README.
@@ -37,38 +40,71 @@ pub(super) fn page(results: &Results) -> String {
 /// # Errors
 /// If a marker is missing.
 pub(super) fn into_readme(readme: &str, results: &Results) -> Result<String> {
-    let (before, rest) = readme.split_once(BEGIN).with_context(|| format!("there is no line {BEGIN}"))?;
-    let (_, after) = rest.split_once(END).with_context(|| format!("there is no line {END} after {BEGIN}"))?;
-    Ok(format!("{before}{BEGIN}\n\n{}\n{END}{after}", table(results, &HEADLINES)))
+    let (before, rest) = readme
+        .split_once(BEGIN)
+        .with_context(|| format!("there is no line {BEGIN}"))?;
+    let (_, after) = rest
+        .split_once(END)
+        .with_context(|| format!("there is no line {END} after {BEGIN}"))?;
+    Ok(format!(
+        "{before}{BEGIN}\n\n{}\n{END}{after}",
+        table(results, &HEADLINES)
+    ))
 }
 
 /// The lines that were measured, and what a reader needs to judge them. The page with all figures names missing cases.
 fn table(results: &Results, lines: &[Headline]) -> String {
-    let mut text =
-        format!("| | Dohle | {} | Dohle is | Setup |\n| --- | --: | --: | --: | :-: |\n", results.kafka_release());
+    let mut text = format!(
+        "| | Dohle | {} | Dohle is | Setup |\n| --- | --: | --: | --: | :-: |\n",
+        results.kafka_release()
+    );
     let (mut setups, mut has_saturated, mut has_cold) = (Vec::new(), false, false);
     for line in lines {
-        let Some(case) = results.case(line.case) else { continue };
-        let Some(metric) = case.spec.metric(line.metric) else { continue };
+        let Some(case) = results.case(line.case) else {
+            continue;
+        };
+        let Some(metric) = case.spec.metric(line.metric) else {
+            continue;
+        };
         let setup = results.setup(case);
-        let index = setups.iter().position(|other| *other == setup).unwrap_or_else(|| {
-            setups.push(setup);
-            setups.len() - 1
-        });
-        let cell = |role| figure(results.server(role).and_then(|server| case.figures(metric, server)), metric);
+        let index = setups
+            .iter()
+            .position(|other| *other == setup)
+            .unwrap_or_else(|| {
+                setups.push(setup);
+                setups.len() - 1
+            });
+        let cell = |role| {
+            figure(
+                results
+                    .server(role)
+                    .and_then(|server| case.figures(metric, server)),
+                metric,
+            )
+        };
         let times = Judged::new(results, case).times_kafka(metric);
         has_saturated |= times.is_some_and(|times| times.is_saturated);
         has_cold |= !is_warm(case);
         // A label in lower case continues the line above it.
-        let indent = if line.label.starts_with(char::is_lowercase) { "&emsp;" } else { "" };
-        let (ours, kafka, mark) = (cell(Role::Ours), cell(Role::Kafka), if is_warm(case) { "" } else { " †" });
+        let indent = if line.label.starts_with(char::is_lowercase) {
+            "&emsp;"
+        } else {
+            ""
+        };
+        let (ours, kafka, mark) = (
+            cell(Role::Ours),
+            cell(Role::Kafka),
+            if is_warm(case) { "" } else { " †" },
+        );
         let (label, comparison, setup) = (line.label, figures::comparison(times), index + 1);
-        let _ = writeln!(text, "| {indent}{label} | {ours} | {kafka}{mark} | {comparison} | {setup} |");
+        let _ = writeln!(
+            text,
+            "| {indent}{label} | {ours} | {kafka}{mark} | {comparison} | {setup} |"
+        );
     }
     let _ = writeln!(text, "\n{LOADS}");
     if has_saturated {
-        text +=
-            "Where either broker saturates the machine, latencies are not compared, and the machine caps its CPU.\n";
+        text += "Where either broker saturates the machine, latencies are not compared, and the machine caps its CPU.\n";
     }
     if has_cold {
         text += "† Kafka's cost was not yet steady.\n";
@@ -88,7 +124,12 @@ fn figure(found: Option<Summary>, metric: &Metric) -> String {
     match found {
         None => "-".to_owned(),
         Some(found) if found.is_unstable() => {
-            format!("{} to {} {}", round_number(found.low), round_number(found.high), metric.unit)
+            format!(
+                "{} to {} {}",
+                round_number(found.low),
+                round_number(found.high),
+                metric.unit
+            )
         }
         Some(found) => format!("{} {}", round_number(found.median), metric.unit),
     }
@@ -112,7 +153,11 @@ mod tests {
         let case = &mut results.cases[0];
         case.spec.name = name.into();
         (case.spec.metrics[0].name, case.spec.metrics[0].unit) = (metric.into(), "ms".into());
-        for sample in case.rounds.iter_mut().flat_map(|round| round.samples.values_mut()) {
+        for sample in case
+            .rounds
+            .iter_mut()
+            .flat_map(|round| round.samples.values_mut())
+        {
             *sample = sample.clone().with(metric, sample.metrics["cpu"]);
         }
         results
@@ -128,9 +173,18 @@ mod tests {
             ([3.0; 5], "| 3.0 ms | 9.0 ms | 3.0x better |"),
             ([18.0; 5], "| 18 ms | 9.0 ms | 2.0x worse |"),
             ([9.0; 5], "| 9.0 ms | 9.0 ms | on a par |"),
-            ([1.0, 2.0, 3.0, 4.0, 5.0], "| 2.0 to 4.0 ms | 9.0 ms | at least 2.2x better |"),
-            ([10.0, 18.0, 30.0, 40.0, 50.0], "| 18 to 40 ms | 9.0 ms | at least 2.0x worse |"),
-            ([1.0, 2.0, 3.0, 10.0, 11.0], "| 2.0 to 10 ms | 9.0 ms | unstable: no claim |"),
+            (
+                [1.0, 2.0, 3.0, 4.0, 5.0],
+                "| 2.0 to 4.0 ms | 9.0 ms | at least 2.2x better |",
+            ),
+            (
+                [10.0, 18.0, 30.0, 40.0, 50.0],
+                "| 18 to 40 ms | 9.0 ms | at least 2.0x worse |",
+            ),
+            (
+                [1.0, 2.0, 3.0, 10.0, 11.0],
+                "| 2.0 to 10 ms | 9.0 ms | unstable: no claim |",
+            ),
         ] {
             let text = page(&start(ours));
             assert!(text.contains(expected), "{text}");
@@ -140,24 +194,44 @@ mod tests {
     #[test]
     fn kafka_that_was_not_steady_is_named_and_not_compared() {
         let mut results = start([3.0; 5]);
-        results.cases[0].warm_ups.insert("kafka".to_owned(), WarmUp::default());
+        results.cases[0]
+            .warm_ups
+            .insert("kafka".to_owned(), WarmUp::default());
         let text = page(&results);
-        assert!(text.contains("9.0 ms † | unstable: no claim") && text.contains("not yet steady"), "{text}");
+        assert!(
+            text.contains("9.0 ms † | unstable: no claim") && text.contains("not yet steady"),
+            "{text}"
+        );
     }
 
     #[test]
     fn latencies_have_no_ratio_if_either_broker_saturates_the_machine() {
-        for (ours, kafka, expected) in
-            [(50.0, 5.0, "not compared"), (5.0, 50.0, "not compared"), (50.0, 30.0, "3.0x better")]
-        {
+        for (ours, kafka, expected) in [
+            (50.0, 5.0, "not compared"),
+            (5.0, 50.0, "not compared"),
+            (50.0, 30.0, "3.0x better"),
+        ] {
             let mut results = measured("cluster-10k", "p99_ms", [3.0; 5]);
             results.cases[0].spec.metrics.push(machine_idle());
-            for (server, sample) in results.cases[0].rounds.iter_mut().flat_map(|round| &mut round.samples) {
-                sample.metrics.insert(MACHINE_IDLE.to_owned(), if server == "kafka" { kafka } else { ours });
+            for (server, sample) in results.cases[0]
+                .rounds
+                .iter_mut()
+                .flat_map(|round| &mut round.samples)
+            {
+                sample.metrics.insert(
+                    MACHINE_IDLE.to_owned(),
+                    if server == "kafka" { kafka } else { ours },
+                );
             }
             let text = page(&results);
-            assert!(text.contains(&format!("| 3.0 ms | 9.0 ms | {expected} |")), "{text}");
-            assert_eq!(text.contains("saturates the machine"), expected == "not compared");
+            assert!(
+                text.contains(&format!("| 3.0 ms | 9.0 ms | {expected} |")),
+                "{text}"
+            );
+            assert_eq!(
+                text.contains("saturates the machine"),
+                expected == "not compared"
+            );
         }
     }
 
@@ -165,7 +239,8 @@ mod tests {
     fn each_line_names_its_machine_and_its_build() {
         let (mut all, mut later) = (start([3.0; 5]), measured("cluster-10k", "p99_ms", [3.0; 5]));
         (all.machine.processor, all.machine.cpus) = ("AMD EPYC".to_owned(), 2);
-        (later.machine.processor, later.machine.cpus) = ("Intel(R) Xeon(R) Processor".to_owned(), 4);
+        (later.machine.processor, later.machine.cpus) =
+            ("Intel(R) Xeon(R) Processor".to_owned(), 4);
         later.build = Build::Quick;
         all.add_of_any_setup(later).unwrap();
         let text = page(&all);

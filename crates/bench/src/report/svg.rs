@@ -21,7 +21,11 @@ pub(super) enum Anchor {
 impl Svg {
     /// Creates an empty drawing with a title at the top.
     pub(super) fn new(width: f64, height: f64, title: &str) -> Self {
-        let mut svg = Self { width, height, body: String::new() };
+        let mut svg = Self {
+            width,
+            height,
+            body: String::new(),
+        };
         svg.rectangle(0.0, 0.0, width, height, "#ffffff");
         svg.push(&format!(
             r##"<text x="16" y="26" font-size="15" font-weight="600" fill="#1c1e21">{}</text>"##,
@@ -45,11 +49,18 @@ impl Svg {
 
     /// Draws a line through points, with a dot at each.
     pub(super) fn polyline(&mut self, points: &[(f64, f64)], color: &str) {
-        let list: Vec<String> = points.iter().map(|(x, y)| format!("{x:.1},{y:.1}")).collect();
+        let list: Vec<String> = points
+            .iter()
+            .map(|(x, y)| format!("{x:.1},{y:.1}"))
+            .collect();
         let list = list.join(" ");
-        self.push(&format!(r#"<polyline points="{list}" fill="none" stroke="{color}" stroke-width="2"/>"#));
+        self.push(&format!(
+            r#"<polyline points="{list}" fill="none" stroke="{color}" stroke-width="2"/>"#
+        ));
         for (x, y) in points {
-            self.push(&format!(r#"<circle cx="{x:.1}" cy="{y:.1}" r="2.5" fill="{color}"/>"#));
+            self.push(&format!(
+                r#"<circle cx="{x:.1}" cy="{y:.1}" r="2.5" fill="{color}"/>"#
+            ));
         }
     }
 
@@ -109,7 +120,12 @@ impl LogScale {
     pub(super) fn new(low: f64, high: f64, from: f64, to: f64) -> Self {
         let low = if low > 0.0 { low } else { 1.0 };
         let high = if high > low { high } else { low * 10.0 };
-        Self { low, high, from, to }
+        Self {
+            low,
+            high,
+            from,
+            to,
+        }
     }
 
     /// Returns the position of a value. Values outside the range are moved to its ends.
@@ -121,16 +137,24 @@ impl LogScale {
     /// Returns round values within the range: powers of ten and, if the range is short, two and five times these.
     pub(super) fn ticks(&self) -> Vec<f64> {
         let decades = (self.high / self.low).log10();
-        let steps: &[f64] = if decades > 3.0 { &[1.0] } else { &[1.0, 2.0, 5.0] };
+        let steps: &[f64] = if decades > 3.0 {
+            &[1.0]
+        } else {
+            &[1.0, 2.0, 5.0]
+        };
         let first = self.low.log10().floor() as i32;
         let last = self.high.log10().ceil() as i32;
-        let all = (first..=last).flat_map(|power| steps.iter().map(move |step| step * 10_f64.powi(power)));
-        all.filter(|tick| (self.low * 0.999..=self.high * 1.001).contains(tick)).collect()
+        let all = (first..=last)
+            .flat_map(|power| steps.iter().map(move |step| step * 10_f64.powi(power)));
+        all.filter(|tick| (self.low * 0.999..=self.high * 1.001).contains(tick))
+            .collect()
     }
 }
 
 fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+    text.replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('>', "&gt;")
 }
 
 #[cfg(test)]

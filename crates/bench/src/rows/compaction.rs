@@ -39,7 +39,10 @@ impl Case for Compaction {
             lower("compaction_s", "time until the log is compacted", "s"),
         ];
         Spec {
-            goals: vec![Goal { metric: MB_PER_CPU.into(), wanted: Wanted::TimesKafka(2.0) }],
+            goals: vec![Goal {
+                metric: MB_PER_CPU.into(),
+                wanted: Wanted::TimesKafka(2.0),
+            }],
             floor: false,
             rounds: LONG_ROUNDS,
             seconds: 8.0,
@@ -55,31 +58,63 @@ impl Case for Compaction {
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
         let segment_bytes = SEGMENT_BYTES.to_string();
-        let configs = [("segment.bytes", segment_bytes.as_str()), ("min.cleanable.dirty.ratio", "0.01")];
-        context.running.admin()?.alter_config(ConfigOwner::Brokers, BACKOFF.0, BACKOFF.1)?;
+        let configs = [
+            ("segment.bytes", segment_bytes.as_str()),
+            ("min.cleanable.dirty.ratio", "0.01"),
+        ];
+        context
+            .running
+            .admin()?
+            .alter_config(ConfigOwner::Brokers, BACKOFF.0, BACKOFF.1)?;
         context.with_topic("compaction", 1, &configs, |topic| {
             let records = u64::try_from(SHAPE.records)?;
             let keys = context.count(KEYS, records) / records * records;
-            let batches: Vec<_> = (0..keys / records).map(|batch| SHAPE.build_keyed(batch * records)).collect();
-            let frames: Vec<Bytes> =
-                batches.iter().map(|batch| requests::produce(topic, [0], &batch.bytes, 1)).collect();
+            let batches: Vec<_> = (0..keys / records)
+                .map(|batch| SHAPE.build_keyed(batch * records))
+                .collect();
+            let frames: Vec<Bytes> = batches
+                .iter()
+                .map(|batch| requests::produce(topic, [0], &batch.bytes, 1))
+                .collect();
             let unique: u64 = batches.iter().map(|batch| batch.bytes.len() as u64).sum();
             let bytes_max = context.count(BYTES, 8 * SEGMENT_BYTES);
             let mut producer = Produce::new(frames, &batches[0], 1);
-            let window = Window { warm: Duration::ZERO, length: LIMIT, cool: Duration::ZERO, bytes_max };
+            let window = Window {
+                warm: Duration::ZERO,
+                length: LIMIT,
+                cool: Duration::ZERO,
+                bytes_max,
+            };
             context
-                .plan(window, vec![Closed { exchange: &mut producer, in_flight: 5, ending: Ending::Drained }], None)
+                .plan(
+                    window,
+                    vec![Closed {
+                        exchange: &mut producer,
+                        in_flight: 5,
+                        ending: Ending::Drained,
+                    }],
+                    None,
+                )
                 .run()?;
 
             let folder = context.partition_folder(topic, 0)?;
             let before = bytes_in(&folder)?;
             // The active segment is not compacted, and the one before it may have been sealed in the meantime.
             let compacted = unique * 11 / 10 + 2 * SEGMENT_BYTES;
-            ensure!(before > compacted, "the log is too small to be compacted: {before} bytes");
+            ensure!(
+                before > compacted,
+                "the log is too small to be compacted: {before} bytes"
+            );
             let (cpu, started) = (context.running.cpu(), Instant::now());
             let cpu_before = cpu.now()?;
-            context.running.admin()?.alter_config(ConfigOwner::Topic(topic), "cleanup.policy", "compact")?;
-            wait_for("the compaction", LIMIT, LOOK_EVERY, || Ok((bytes_in(&folder)? <= compacted).then_some(())))?;
+            context.running.admin()?.alter_config(
+                ConfigOwner::Topic(topic),
+                "cleanup.policy",
+                "compact",
+            )?;
+            wait_for("the compaction", LIMIT, LOOK_EVERY, || {
+                Ok((bytes_in(&folder)? <= compacted).then_some(()))
+            })?;
             let used = (cpu.now()? - cpu_before).as_secs_f64();
             Ok(Sample::default()
                 .with(MB_PER_CPU, before as f64 / 1e6 / used)

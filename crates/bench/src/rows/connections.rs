@@ -25,17 +25,32 @@ pub(super) struct Connections;
 impl Case for Connections {
     fn spec(&self) -> Spec {
         let mut metrics = vec![
-            lower(CPU, "broker CPU per record, with 5000 idle connections", "us"),
+            lower(
+                CPU,
+                "broker CPU per record, with 5000 idle connections",
+                "us",
+            ),
             // The total memory with all connections open. The growth of a JVM depends more on earlier garbage than on
             // the connections.
             memory(),
-            lower(MEMORY, "additional resident memory per idle connection", "KB"),
+            lower(
+                MEMORY,
+                "additional resident memory per idle connection",
+                "KB",
+            ),
         ];
         metrics.extend(percentiles());
         metrics.extend(IDLE.map(|count| {
-            lower(format!("{CPU}@{count}"), format!("broker CPU per record, with {count} idle connections"), "us")
+            lower(
+                format!("{CPU}@{count}"),
+                format!("broker CPU per record, with {count} idle connections"),
+                "us",
+            )
         }));
-        let goal = |metric: &'static str, times| Goal { metric: metric.into(), wanted: Wanted::TimesKafka(times) };
+        let goal = |metric: &'static str, times| Goal {
+            metric: metric.into(),
+            wanted: Wanted::TimesKafka(times),
+        };
         let about = "50 connections produce single records of 1 KiB, one request at a time; 5000 more are idle";
         Spec {
             goals: vec![goal(CPU, 5.0), goal("resident_mb", 10.0)],
@@ -62,7 +77,11 @@ impl Case for Connections {
             let mut idle = Vec::new();
             let mut sample = Sample::default();
             for count in IDLE {
-                let count = if count == 0 { 0 } else { context.count(count, 1) };
+                let count = if count == 0 {
+                    0
+                } else {
+                    context.count(count, 1)
+                };
                 open_more(context.running.address(), count, &mut idle)?;
                 let outcome = context.run_closed(context.window(0.5), 1, &mut producers(topic)?)?;
                 let cpu = outcome.cpu_micros_per_request();

@@ -37,7 +37,10 @@ fn members(context: &Context<'_>) -> u64 {
 }
 
 fn create_topic(context: &Context<'_>, partitions: u64) -> Result<Sample> {
-    context.running.admin()?.create_topic(TOPIC, i32::try_from(partitions)?, &[])?;
+    context
+        .running
+        .admin()?
+        .create_topic(TOPIC, i32::try_from(partitions)?, &[])?;
     Ok(Sample::default())
 }
 
@@ -48,7 +51,10 @@ fn form(context: &Context<'_>, partitions: u64, holds_heartbeats: bool) -> Resul
     let partitions = if context.launcher.role() == Role::Floor {
         0
     } else {
-        context.running.admin()?.await_coordinators(std::slice::from_ref(&group_id))?;
+        context
+            .running
+            .admin()?
+            .await_coordinators(std::slice::from_ref(&group_id))?;
         usize::try_from(partitions)?
     };
     let mut group = ConsumerGroup::new(context.running.address(), group_id, TOPIC, partitions)?;
@@ -70,12 +76,27 @@ impl Case for Rebalance {
     fn spec(&self) -> Spec {
         let metrics = vec![
             lower(MOVED, "time until all partitions have moved", "s"),
-            lower(GAP_MAX, "longest time of a partition without an owner", "ms"),
-            lower(GAP_MEAN, "mean time of a moved partition without an owner", "ms"),
-            lower(REBALANCE_CPU, "broker CPU until all partitions have moved", "ms"),
+            lower(
+                GAP_MAX,
+                "longest time of a partition without an owner",
+                "ms",
+            ),
+            lower(
+                GAP_MEAN,
+                "mean time of a moved partition without an owner",
+                "ms",
+            ),
+            lower(
+                REBALANCE_CPU,
+                "broker CPU until all partitions have moved",
+                "ms",
+            ),
             lower(MOVES, "moves of partitions", ""),
         ];
-        let goal = |metric: &'static str, limit| Goal { metric: metric.into(), wanted: Wanted::AtMost(limit) };
+        let goal = |metric: &'static str, limit| Goal {
+            metric: metric.into(),
+            wanted: Wanted::AtMost(limit),
+        };
         let about = "100 consumers join a group of 1000 with 10 000 partitions (KIP-848), one connection each; all then time their \
                      heartbeats as the Java client does, and no partition may have two owners";
         let spec = Spec {
@@ -107,18 +128,31 @@ impl Case for Rebalance {
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        let mut group = form(context, members(context) * PARTITIONS_OF_EACH, self.holds_heartbeats)?;
+        let mut group = form(
+            context,
+            members(context) * PARTITIONS_OF_EACH,
+            self.holds_heartbeats,
+        )?;
         let newcomers = group.connect(context.count(NEWCOMERS, 1))?;
         group.settle()?;
         let (before, began) = (context.running.cpu().now()?, Instant::now());
         let gaps = group.join(newcomers)?;
-        let (took, cpu) = (began.elapsed(), context.running.cpu().now()?.saturating_sub(before));
+        let (took, cpu) = (
+            began.elapsed(),
+            context.running.cpu().now()?.saturating_sub(before),
+        );
         group.leave()?;
         let milliseconds = |time: Duration| time.as_secs_f64() * 1e3;
         Ok(Sample::default()
             .with(MOVED, took.as_secs_f64())
-            .with(GAP_MAX, milliseconds(*gaps.iter().max().context("no partition has moved")?))
-            .with(GAP_MEAN, milliseconds(gaps.iter().sum()) / gaps.len() as f64)
+            .with(
+                GAP_MAX,
+                milliseconds(*gaps.iter().max().context("no partition has moved")?),
+            )
+            .with(
+                GAP_MEAN,
+                milliseconds(gaps.iter().sum()) / gaps.len() as f64,
+            )
             .with(REBALANCE_CPU, milliseconds(cpu))
             .with(MOVES, gaps.len() as f64))
     }
@@ -153,7 +187,10 @@ impl Case for Heartbeats {
             lower(BUSY_CPU, "broker CPU per heartbeat without pauses", "us"),
             lower(PACED_CPU, "broker CPU per heartbeat at the interval", "us"),
         ];
-        let goal = |metric: &'static str| Goal { metric: metric.into(), wanted: Wanted::WithinFloor(1.3) };
+        let goal = |metric: &'static str| Goal {
+            metric: metric.into(),
+            wanted: Wanted::WithinFloor(1.3),
+        };
         let about = "1000 stable members of a group (KIP-848) send a heartbeat every 5 s, where the broker's idle work counts, too; \
                      then 50 of them send heartbeats without pauses";
         Spec {
@@ -176,20 +213,32 @@ impl Case for Heartbeats {
         let before = context.running.cpu().now()?;
         let paced = group.run_for(INTERVAL / 2)?;
         let cpu = context.running.cpu().now()?.saturating_sub(before);
-        let repeat =
-            |index| Box::new(Repeat::new(group.heartbeat(index), check_throttle_then_error)) as Box<dyn Exchange>;
+        let repeat = |index| {
+            Box::new(Repeat::new(
+                group.heartbeat(index),
+                check_throttle_then_error,
+            )) as Box<dyn Exchange>
+        };
         let mut heartbeats: Vec<_> = (0..BUSY_MEMBERS).map(repeat).collect();
         // This warms the code for the load that is measured next.
         context.run_closed(context.window(1.0), 1, &mut heartbeats)?;
         let busy = context.run_closed(context.window(0.6), 1, &mut heartbeats)?;
-        ensure!(paced > 0 && busy.closed.requests > 0, "no heartbeats were answered");
-        self.groups.borrow_mut().insert(context.running.address(), group);
+        ensure!(
+            paced > 0 && busy.closed.requests > 0,
+            "no heartbeats were answered"
+        );
+        self.groups
+            .borrow_mut()
+            .insert(context.running.address(), group);
         Ok(Sample::default()
             .with(BUSY_CPU, busy.cpu_micros_per_request())
             .with(PACED_CPU, cpu.as_secs_f64() * 1e6 / paced as f64))
     }
 
     fn clean(&self, context: &Context<'_>) -> Result<()> {
-        self.groups.borrow_mut().remove(&context.running.address()).map_or(Ok(()), ConsumerGroup::leave)
+        self.groups
+            .borrow_mut()
+            .remove(&context.running.address())
+            .map_or(Ok(()), ConsumerGroup::leave)
     }
 }

@@ -64,12 +64,21 @@ impl Context<'_> {
 
     /// Creates a window with a scaled length in seconds.
     pub(crate) fn window(&self, seconds: f64) -> Window {
-        Window { warm: WARM, length: self.seconds(seconds), cool: Duration::ZERO, bytes_max: self.count(BYTES_MAX, 1) }
+        Window {
+            warm: WARM,
+            length: self.seconds(seconds),
+            cool: Duration::ZERO,
+            bytes_max: self.count(BYTES_MAX, 1),
+        }
     }
 
     /// Creates a window for load on a schedule.
     pub(crate) fn scheduled_window(&self, seconds: f64) -> Window {
-        Window { cool: COOL, bytes_max: u64::MAX, ..self.window(seconds) }
+        Window {
+            cool: COOL,
+            bytes_max: u64::MAX,
+            ..self.window(seconds)
+        }
     }
 
     /// Primes memory for about as much new data as is written within a window.
@@ -101,7 +110,9 @@ impl Context<'_> {
     /// # Errors
     /// If a broker has ended.
     pub(crate) fn cpu_of_all(&self) -> Result<Duration> {
-        let clocks = self.cluster.map_or_else(|| vec![self.running.cpu()], Cluster::cpu);
+        let clocks = self
+            .cluster
+            .map_or_else(|| vec![self.running.cpu()], Cluster::cpu);
         clocks.iter().map(|clock| clock.now()).sum()
     }
 
@@ -110,12 +121,16 @@ impl Context<'_> {
     /// # Errors
     /// If a broker has ended.
     pub(crate) fn resident_bytes_of_all(&self) -> Result<f64> {
-        self.cluster.map_or_else(|| self.running.resident_bytes(), Cluster::resident_bytes)
+        self.cluster
+            .map_or_else(|| self.running.resident_bytes(), Cluster::resident_bytes)
     }
 
     /// Whether this is Kafka or another peer. These are measured with smaller sizes in some cases.
     pub(crate) fn is_peer(&self) -> bool {
-        matches!(self.launcher.role(), crate::server::Role::Kafka | crate::server::Role::Peer)
+        matches!(
+            self.launcher.role(),
+            crate::server::Role::Kafka | crate::server::Role::Peer
+        )
     }
 
     /// Creates a topic, calls `measure` with its name, and deletes the topic.
@@ -130,7 +145,9 @@ impl Context<'_> {
         measure: impl FnOnce(&str) -> Result<T>,
     ) -> Result<T> {
         let topic = format!("{name}-{}", self.round);
-        self.running.admin()?.create_topic(&topic, partitions, configs)?;
+        self.running
+            .admin()?
+            .create_topic(&topic, partitions, configs)?;
         let outcome = measure(&topic)?;
         self.running.admin()?.delete_topic(&topic)?;
         Ok(outcome)
@@ -148,7 +165,11 @@ impl Context<'_> {
     ) -> Result<Outcome> {
         let closed = exchanges
             .iter_mut()
-            .map(|exchange| Closed { exchange: exchange.as_mut(), in_flight, ending: Ending::Drained })
+            .map(|exchange| Closed {
+                exchange: exchange.as_mut(),
+                in_flight,
+                ending: Ending::Drained,
+            })
             .collect();
         self.plan(window, closed, None).run()
     }
@@ -160,7 +181,13 @@ impl Context<'_> {
         closed: Vec<Closed<'a>>,
         scheduled: Option<Scheduled<'a>>,
     ) -> Plan<'a> {
-        Plan { target: self.target.clone(), cpu: vec![self.running.cpu()], window, closed, scheduled }
+        Plan {
+            target: self.target.clone(),
+            cpu: vec![self.running.cpu()],
+            window,
+            closed,
+            scheduled,
+        }
     }
 
     /// Returns the folder of a partition of the shared server.
@@ -168,7 +195,10 @@ impl Context<'_> {
     /// # Errors
     /// If the folder does not exist.
     pub(crate) fn partition_folder(&self, topic: &str, partition: i32) -> Result<PathBuf> {
-        let folder = self.launcher.data(self.folder).join(format!("{topic}-{partition}"));
+        let folder = self
+            .launcher
+            .data(self.folder)
+            .join(format!("{topic}-{partition}"));
         anyhow::ensure!(folder.is_dir(), "no folder {}", folder.display());
         Ok(folder)
     }
@@ -188,7 +218,9 @@ impl Context<'_> {
             std::fs::remove_dir_all(&folder)?;
         }
         std::fs::create_dir_all(&folder)?;
-        self.launcher.format(&folder, self.own_address).context("prepare the data folder")?;
+        self.launcher
+            .format(&folder, self.own_address)
+            .context("prepare the data folder")?;
         Ok(folder)
     }
 }

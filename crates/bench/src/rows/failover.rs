@@ -34,7 +34,12 @@ impl Case for Failover {
             warming_seconds: 0.0,
             cluster: true,
             client: Some(Client::Librdkafka),
-            ..Spec::new(30, "failover", about, vec![lower(PAUSE, "longest time without an acknowledgement", "s")])
+            ..Spec::new(
+                30,
+                "failover",
+                about,
+                vec![lower(PAUSE, "longest time without an acknowledgement", "s")],
+            )
         }
     }
 
@@ -43,8 +48,13 @@ impl Case for Failover {
         let topic = format!("failover-{}", context.round);
         cluster.create_topic(&topic, &[REPLICAS, [3, 1, LEADER], [1, LEADER, 3]])?;
         cluster.await_in_sync(&topic)?;
-        let bootstrap: Vec<String> = (1..=Cluster::SIZE).map(|id| cluster.address(id).to_string()).collect();
-        let report = context.clients.librdkafka()?.pause(&bootstrap.join(","), &topic, || cluster.kill(LEADER))?;
+        let bootstrap: Vec<String> = (1..=Cluster::SIZE)
+            .map(|id| cluster.address(id).to_string())
+            .collect();
+        let report = context
+            .clients
+            .librdkafka()?
+            .pause(&bootstrap.join(","), &topic, || cluster.kill(LEADER))?;
         let written = cluster.end_offset(&topic, &REPLICAS[1..])?;
         ensure!(
             written >= i64::try_from(report.records)?,

@@ -10,7 +10,8 @@ use super::Case;
 use super::context::Context;
 use super::latency::producers;
 use super::metrics::{
-    CPU_PER_GB, cpu_per_gb, cpu_per_request, higher, lower, memory, percentiles, throughput_sample, with_percentiles,
+    CPU_PER_GB, cpu_per_gb, cpu_per_request, higher, lower, memory, percentiles, throughput_sample,
+    with_percentiles,
 };
 use super::spec::{Goal, Guard, LONG_ROUNDS, Sample, Spec, Wanted};
 use crate::frames::batches::{Batch, Shape};
@@ -28,9 +29,24 @@ const IN_FLIGHT: usize = 5;
 /// The cases.
 pub(super) fn cases() -> Vec<Box<dyn Case>> {
     vec![
-        Box::new(Hot { name: "fetch-hot", max_bytes: MIB, consumers: 1, recorded: 4.5 }),
-        Box::new(Hot { name: "fetch-hot-64k", max_bytes: 64 * 1024, consumers: 1, recorded: 4.6 }),
-        Box::new(Hot { name: "fetch-hot-4", max_bytes: MIB, consumers: 4, recorded: 3.0 }),
+        Box::new(Hot {
+            name: "fetch-hot",
+            max_bytes: MIB,
+            consumers: 1,
+            recorded: 4.5,
+        }),
+        Box::new(Hot {
+            name: "fetch-hot-64k",
+            max_bytes: 64 * 1024,
+            consumers: 1,
+            recorded: 4.6,
+        }),
+        Box::new(Hot {
+            name: "fetch-hot-4",
+            max_bytes: MIB,
+            consumers: 4,
+            recorded: 3.0,
+        }),
         Box::new(Cold),
         Box::new(FanOut),
     ]
@@ -45,14 +61,34 @@ fn stored_batch() -> Batch {
 fn fill(context: &Context<'_>, topic: &str, batch: &Batch, bytes: u64) -> Result<i64> {
     let frame = requests::produce(topic, [0], &batch.bytes, 1);
     let mut producer = Produce::new(vec![frame], batch, 1);
-    let closed = vec![Closed { exchange: &mut producer, in_flight: IN_FLIGHT, ending: Ending::Drained }];
+    let closed = vec![Closed {
+        exchange: &mut producer,
+        in_flight: IN_FLIGHT,
+        ending: Ending::Drained,
+    }];
     // The window ends at its byte limit, not at this time.
     let length = std::time::Duration::from_secs(600);
-    let window = Window { length, bytes_max: bytes, ..context.window(1.0) };
-    let outcome = context.plan(Window { warm: std::time::Duration::ZERO, ..window }, closed, None).run()?;
+    let window = Window {
+        length,
+        bytes_max: bytes,
+        ..context.window(1.0)
+    };
+    let outcome = context
+        .plan(
+            Window {
+                warm: std::time::Duration::ZERO,
+                ..window
+            },
+            closed,
+            None,
+        )
+        .run()?;
     let records = i64::try_from(outcome.closed.moved_in_all.records)?;
     let end = context.running.admin()?.end_offsets(topic, 1)?;
-    ensure!(end == [records], "{records} records were acknowledged, but the log ends at {end:?}");
+    ensure!(
+        end == [records],
+        "{records} records were acknowledged, but the log ends at {end:?}"
+    );
     Ok(records)
 }
 
@@ -66,7 +102,10 @@ struct Hot {
 
 impl Hot {
     fn consumers(&self, topic: &str, end_offset: i64) -> Vec<Box<dyn Exchange>> {
-        let limits = FetchLimits { max_bytes: self.max_bytes, max_wait_ms: 500 };
+        let limits = FetchLimits {
+            max_bytes: self.max_bytes,
+            max_wait_ms: 500,
+        };
         let batch = stored_batch();
         let records = i64::try_from(batch.records).unwrap_or(i64::MAX);
         let batches = end_offset / records;
@@ -82,7 +121,11 @@ impl Hot {
 
 impl Case for Hot {
     fn spec(&self) -> Spec {
-        let mut metrics = vec![cpu_per_gb(), cpu_per_request(), higher("gb_per_s", "throughput", "GB/s")];
+        let mut metrics = vec![
+            cpu_per_gb(),
+            cpu_per_request(),
+            higher("gb_per_s", "throughput", "GB/s"),
+        ];
         metrics.extend(percentiles());
         metrics.push(memory());
         let about = format!(
@@ -91,11 +134,20 @@ impl Case for Hot {
             self.consumers,
             if self.consumers > 1 { "s" } else { "" }
         );
-        let goal = |wanted| Goal { metric: CPU_PER_GB.into(), wanted };
+        let goal = |wanted| Goal {
+            metric: CPU_PER_GB.into(),
+            wanted,
+        };
         let plain = self.name == "fetch-hot";
         Spec {
-            goals: vec![goal(Wanted::TimesKafka(2.5)), goal(Wanted::WithinFloor(1.4))],
-            guard: plain.then(|| Guard { metric: CPU_PER_GB.into(), ratio_max: 2.5 }),
+            goals: vec![
+                goal(Wanted::TimesKafka(2.5)),
+                goal(Wanted::WithinFloor(1.4)),
+            ],
+            guard: plain.then(|| Guard {
+                metric: CPU_PER_GB.into(),
+                ratio_max: 2.5,
+            }),
             recorded_kafka_over_floor: Some(self.recorded),
             seconds: 1.5,
             ..Spec::new(12, self.name, about, metrics)
@@ -109,7 +161,10 @@ impl Case for Hot {
             let bytes = context.count(HOT_BYTES, 4 << 20);
             context.prime_for(bytes)?;
             let end_offset = fill(context, topic, &stored_batch(), bytes)?;
-            let window = Window { bytes_max: u64::MAX, ..context.window(0.6) };
+            let window = Window {
+                bytes_max: u64::MAX,
+                ..context.window(0.6)
+            };
             let outcome = context.run_closed(window, 1, &mut self.consumers(topic, end_offset))?;
             throughput_sample(context, &outcome)
         })
@@ -129,16 +184,27 @@ impl Case for Cold {
     fn spec(&self) -> Spec {
         let metrics = vec![
             lower(UNHURT, "producer's p99 relative to a quiet period", ""),
-            lower(UNHURT_999, "producer's p99.9 relative to a quiet period", ""),
+            lower(
+                UNHURT_999,
+                "producer's p99.9 relative to a quiet period",
+                "",
+            ),
             lower("p99_us", "producer's p99 during the read", "us"),
             lower("quiet_p99_us", "producer's p99 in a quiet period", "us"),
             higher("gb_per_s", "throughput of the reader", "GB/s"),
             // This shows when a broker is warm. The latencies vary too much for that.
-            lower(BOTH_CPU, "broker CPU for the quiet period and the read", "ms"),
+            lower(
+                BOTH_CPU,
+                "broker CPU for the quiet period and the read",
+                "ms",
+            ),
         ];
         let about = "2000 requests/s of 1 KiB at a fixed rate, while a consumer reads a log that is not in memory";
         Spec {
-            goals: vec![Goal { metric: UNHURT.into(), wanted: Wanted::AtMost(1.5) }],
+            goals: vec![Goal {
+                metric: UNHURT.into(),
+                wanted: Wanted::AtMost(1.5),
+            }],
             floor: false,
             rounds: LONG_ROUNDS,
             seconds: 6.0,
@@ -158,32 +224,67 @@ impl Case for Cold {
                 evict(&context.partition_folder(cold, 0)?)?;
                 wait_until_idle(context.seconds(SETTLING_SECONDS))?;
                 let quiet = producing(context, live, None, u64::MAX)?;
-                let limits = FetchLimits { max_bytes: MIB, max_wait_ms: 500 };
+                let limits = FetchLimits {
+                    max_bytes: MIB,
+                    max_wait_ms: 500,
+                };
                 let mut reader = Consume::new(cold, 0, limits, &batch, 0, AtEnd::Wait);
                 // The window ends when all cold data has been read.
                 let cold = producing(context, live, Some(&mut reader), bytes)?;
-                let (quiet_latencies, latencies) = (&quiet.scheduled.latencies, &cold.scheduled.latencies);
-                let over = |percentile| latencies.micros_at(percentile) / quiet_latencies.micros_at(percentile);
+                let (quiet_latencies, latencies) =
+                    (&quiet.scheduled.latencies, &cold.scheduled.latencies);
+                let over = |percentile| {
+                    latencies.micros_at(percentile) / quiet_latencies.micros_at(percentile)
+                };
                 Ok(Sample::default()
                     .with(UNHURT, over(99.0))
                     .with(UNHURT_999, over(99.9))
                     .with("p99_us", latencies.micros_at(99.0))
                     .with("quiet_p99_us", quiet_latencies.micros_at(99.0))
                     .with(BOTH_CPU, (quiet.cpu_seconds + cold.cpu_seconds) * 1e3)
-                    .with("gb_per_s", cold.closed.moved.bytes as f64 / 1e9 / cold.seconds))
+                    .with(
+                        "gb_per_s",
+                        cold.closed.moved.bytes as f64 / 1e9 / cold.seconds,
+                    ))
             })
         })
     }
 }
 
 /// Runs the producers of row 10 together with an optional reader.
-fn producing(context: &Context<'_>, topic: &str, reader: Option<&mut Consume>, bytes_max: u64) -> Result<Outcome> {
+fn producing(
+    context: &Context<'_>,
+    topic: &str,
+    reader: Option<&mut Consume>,
+    bytes_max: u64,
+) -> Result<Outcome> {
     let mut producers = producers(topic, &Shape::plain(1, 1024).build());
-    let exchanges = producers.iter_mut().map(|producer| producer as &mut dyn Exchange).collect();
-    let closed =
-        reader.into_iter().map(|exchange| Closed { exchange, in_flight: 1, ending: Ending::Dropped }).collect();
-    let window = Window { bytes_max, ..context.scheduled_window(1.5) };
-    context.plan(window, closed, Some(Scheduled { per_second: 2000.0, exchanges })).run()
+    let exchanges = producers
+        .iter_mut()
+        .map(|producer| producer as &mut dyn Exchange)
+        .collect();
+    let closed = reader
+        .into_iter()
+        .map(|exchange| Closed {
+            exchange,
+            in_flight: 1,
+            ending: Ending::Dropped,
+        })
+        .collect();
+    let window = Window {
+        bytes_max,
+        ..context.scheduled_window(1.5)
+    };
+    context
+        .plan(
+            window,
+            closed,
+            Some(Scheduled {
+                per_second: 2000.0,
+                exchanges,
+            }),
+        )
+        .run()
 }
 
 /// Drops the log files of a partition from the page cache.
@@ -214,9 +315,15 @@ impl Case for FanOut {
             higher("delivered_mb_per_s", "delivered", "MB/s"),
         ];
         metrics.extend(percentiles());
-        let goal = |wanted| Goal { metric: CPU_PER_DELIVERED.into(), wanted };
+        let goal = |wanted| Goal {
+            metric: CPU_PER_DELIVERED.into(),
+            wanted,
+        };
         Spec {
-            goals: vec![goal(Wanted::TimesKafka(3.0)), goal(Wanted::WithinFloor(1.4))],
+            goals: vec![
+                goal(Wanted::TimesKafka(3.0)),
+                goal(Wanted::WithinFloor(1.4)),
+            ],
             seconds: 2.1,
             ..Spec::new(
                 14,

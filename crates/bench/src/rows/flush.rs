@@ -23,7 +23,10 @@ struct Flush {
 
 /// The cases.
 pub(super) fn cases() -> Vec<Box<dyn Case>> {
-    vec![Box::new(Flush { connections: 1 }), Box::new(Flush { connections: 16 })]
+    vec![
+        Box::new(Flush { connections: 1 }),
+        Box::new(Flush { connections: 16 }),
+    ]
 }
 
 impl Case for Flush {
@@ -36,14 +39,31 @@ impl Case for Flush {
         metrics.extend(percentiles());
         metrics.push(lower("raw_sync_p50_us", "raw fdatasync, p50", "us"));
         let many = self.connections > 1;
-        let name = if many { "produce-fsync-16" } else { "produce-fsync-1" };
-        let about = format!("flush.messages=1, 1 KiB per request, {} connection(s) x 1 in flight", self.connections);
-        let mut goals = vec![Goal { metric: APPENDS.into(), wanted: Wanted::TimesKafka(3.0) }];
+        let name = if many {
+            "produce-fsync-16"
+        } else {
+            "produce-fsync-1"
+        };
+        let about = format!(
+            "flush.messages=1, 1 KiB per request, {} connection(s) x 1 in flight",
+            self.connections
+        );
+        let mut goals = vec![Goal {
+            metric: APPENDS.into(),
+            wanted: Wanted::TimesKafka(3.0),
+        }];
         if many {
             // Group commit must exceed the rate of individual syncs.
-            goals.push(Goal { metric: OVER_RAW.into(), wanted: Wanted::AtLeast(1.0) });
+            goals.push(Goal {
+                metric: OVER_RAW.into(),
+                wanted: Wanted::AtLeast(1.0),
+            });
         }
-        Spec { goals, seconds: 1.3, ..Spec::new(9, name, about, metrics) }
+        Spec {
+            goals,
+            seconds: 1.3,
+            ..Spec::new(9, name, about, metrics)
+        }
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
@@ -51,7 +71,8 @@ impl Case for Flush {
             let raw = sync_latencies(context.work, context.seconds(RAW_SECONDS))?.micros_at(50.0);
             let batch = Shape::plain(1, 1024).build();
             let frame = requests::produce(topic, [0], &batch.bytes, 1);
-            let exchange = || Box::new(Produce::new(vec![frame.clone()], &batch, 1)) as Box<dyn Exchange>;
+            let exchange =
+                || Box::new(Produce::new(vec![frame.clone()], &batch, 1)) as Box<dyn Exchange>;
             let mut exchanges: Vec<_> = (0..self.connections).map(|_| exchange()).collect();
             let outcome = context.run_closed(context.window(SECONDS), 1, &mut exchanges)?;
             let appends = outcome.closed.requests as f64 / outcome.seconds;

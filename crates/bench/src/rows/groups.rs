@@ -31,16 +31,27 @@ impl Case for Groups {
     fn spec(&self) -> Spec {
         let metrics = vec![
             lower(COMMIT_CPU, "broker CPU per offset commit", "us"),
-            lower(STABLE, "time from the first join until all groups are stable", "s"),
+            lower(
+                STABLE,
+                "time from the first join until all groups are stable",
+                "s",
+            ),
             lower(STORM_CPU, "broker CPU until all groups are stable", "s"),
             lower("cpu_us_per_heartbeat", "broker CPU per heartbeat", "us"),
             lower("commit_p99_us", "p99 of offset commits", "us"),
             lower("resident_mb", "resident memory", "MB"),
         ];
-        let goal = |metric: &'static str, times| Goal { metric: metric.into(), wanted: Wanted::TimesKafka(times) };
+        let goal = |metric: &'static str, times| Goal {
+            metric: metric.into(),
+            wanted: Wanted::TimesKafka(times),
+        };
         let about = "200 groups x 4 members, one connection each: all join at once, send heartbeats and commit offsets";
         Spec {
-            goals: vec![goal(COMMIT_CPU, 5.0), goal(STORM_CPU, 5.0), goal("resident_mb", 10.0)],
+            goals: vec![
+                goal(COMMIT_CPU, 5.0),
+                goal(STORM_CPU, 5.0),
+                goal("resident_mb", 10.0),
+            ],
             floor: false,
             fresh: true,
             seconds: 4.5,
@@ -56,16 +67,27 @@ impl Case for Groups {
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
         let count = context.count(GROUPS, 2);
-        let groups: Vec<String> = (0..count).map(|number| format!("group-{}-{number}", context.round)).collect();
+        let groups: Vec<String> = (0..count)
+            .map(|number| format!("group-{}-{number}", context.round))
+            .collect();
         // Looking up the first coordinator creates the offsets topic, which is not part of the measurement.
         context.running.admin()?.await_coordinators(&groups)?;
         let (before, began) = (context.running.cpu().now()?, Instant::now());
         let members = join(context.running.address(), &groups, MEMBERS)?;
         let took = began.elapsed().as_secs_f64();
-        let storm_cpu = context.running.cpu().now()?.saturating_sub(before).as_secs_f64();
+        let storm_cpu = context
+            .running
+            .cpu()
+            .now()?
+            .saturating_sub(before)
+            .as_secs_f64();
         let joined: Vec<Joined> = members.iter().map(|(joined, _)| joined.clone()).collect();
         let generations = generations(&joined);
-        ensure!(generations.len() as u64 == count, "only {} of {count} groups have formed", generations.len());
+        ensure!(
+            generations.len() as u64 == count,
+            "only {} of {count} groups have formed",
+            generations.len()
+        );
 
         let beats = joined.iter().map(|member| {
             let frame = frame(ApiKey::Heartbeat, versions::HEARTBEAT, &heartbeat(member));
@@ -77,8 +99,12 @@ impl Case for Groups {
             let frame = frame(ApiKey::OffsetCommit, versions::OFFSET_COMMIT, &request);
             Box::new(Repeat::new(frame, check_offset_commit)) as Box<dyn Exchange>
         });
-        let commits = context.run_closed(context.window(1.0), 1, &mut commits.collect::<Vec<_>>())?;
-        ensure!(beats.closed.requests > 0 && commits.closed.requests > 0, "no requests were answered");
+        let commits =
+            context.run_closed(context.window(1.0), 1, &mut commits.collect::<Vec<_>>())?;
+        ensure!(
+            beats.closed.requests > 0 && commits.closed.requests > 0,
+            "no requests were answered"
+        );
         let sample = Sample::default()
             .with(COMMIT_CPU, commits.cpu_micros_per_request())
             .with(STABLE, took)
@@ -103,8 +129,11 @@ fn commit(member: &Joined, partition_index: i32) -> OffsetCommitRequest {
         committed_leader_epoch: -1,
         committed_metadata: Some(String::new()),
     };
-    let topic =
-        OffsetCommitRequestTopic { name: "groups".to_owned(), partitions: vec![partition], ..Default::default() };
+    let topic = OffsetCommitRequestTopic {
+        name: "groups".to_owned(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
     OffsetCommitRequest {
         group_id: member.group_id.clone(),
         generation_id_or_member_epoch: member.generation_id,

@@ -40,16 +40,18 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         same_batches: Some("fetch-hot"),
         ..full
     };
-    vec![Box::new(JavaClient { workload: full }), Box::new(JavaClient { workload: consume })]
+    vec![
+        Box::new(JavaClient { workload: full }),
+        Box::new(JavaClient { workload: consume }),
+    ]
 }
 
 impl JavaClient {
     fn call(&self, context: &Context<'_>, tool: &str, topic: &str) -> Result<Vec<String>> {
         let (bootstrap, records) = (context.running.address(), self.workload.count(context));
-        context
-            .clients
-            .java()?
-            .call(&format!("{tool} --bootstrap-server {bootstrap} --topic {topic} --num-records {records}"))
+        context.clients.java()?.call(&format!(
+            "{tool} --bootstrap-server {bootstrap} --topic {topic} --num-records {records}"
+        ))
     }
 
     fn produce(&self, context: &Context<'_>, topic: &str) -> Result<Sample> {
@@ -68,8 +70,14 @@ impl JavaClient {
     fn consume(&self, context: &Context<'_>, topic: &str) -> Result<Sample> {
         let tool = format!("ConsumerPerformance --group java-consume-{}", context.round);
         let lines = self.call(context, &tool, topic)?;
-        let (read, records) = (column(&lines, "data.consumed.in.nMsg")?, self.workload.count(context));
-        ensure!(read >= records as f64, "only {read} of {records} records were consumed");
+        let (read, records) = (
+            column(&lines, "data.consumed.in.nMsg")?,
+            self.workload.count(context),
+        );
+        ensure!(
+            read >= records as f64,
+            "only {read} of {records} records were consumed"
+        );
         Ok(Sample::default().with(RECORDS_PER_SECOND, column(&lines, "fetch.nMsg.sec")?))
     }
 }
@@ -78,12 +86,21 @@ impl Case for JavaClient {
     fn spec(&self) -> Spec {
         let spec = self.workload.spec(27, 4.5);
         // The first load of a real client reaches much code that Kafka has not compiled yet.
-        let warming_seconds = if self.workload.consumes { spec.warming_seconds } else { 45.0 };
-        Spec { client: Some(Client::Java), warming_seconds, ..spec }
+        let warming_seconds = if self.workload.consumes {
+            spec.warming_seconds
+        } else {
+            45.0
+        };
+        Spec {
+            client: Some(Client::Java),
+            warming_seconds,
+            ..spec
+        }
     }
 
     fn prepare(&self, context: &Context<'_>) -> Result<Sample> {
-        self.workload.prepare(context, |topic| self.produce(context, topic))?;
+        self.workload
+            .prepare(context, |topic| self.produce(context, topic))?;
         // The client must be warm even for a broker that is not warmed.
         if !context.launcher.wants_warming() {
             self.measure(context)?;
@@ -92,7 +109,11 @@ impl Case for JavaClient {
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        self.workload.measure(context, |topic| self.produce(context, topic), |topic| self.consume(context, topic))
+        self.workload.measure(
+            context,
+            |topic| self.produce(context, topic),
+            |topic| self.consume(context, topic),
+        )
     }
 
     fn clean(&self, context: &Context<'_>) -> Result<()> {

@@ -28,13 +28,20 @@ impl Case for StartStop {
     fn spec(&self) -> Spec {
         let metrics = vec![
             lower(START, "time from start to first acknowledgement", "ms"),
-            lower("first_start_ms", "first start on a new folder, including topic creation (measured once)", "ms"),
+            lower(
+                "first_start_ms",
+                "first start on a new folder, including topic creation (measured once)",
+                "ms",
+            ),
             lower("start_cpu_ms", "broker CPU for startup", "ms"),
             lower(MEMORY, "resident memory when idle", "MB"),
             lower("idle_cpu_percent", "CPU when idle, share of one core", "%"),
             lower("stop_ms", "time from SIGTERM to exit", "ms"),
         ];
-        let goal = |metric: &'static str, times| Goal { metric: metric.into(), wanted: Wanted::TimesKafka(times) };
+        let goal = |metric: &'static str, times| Goal {
+            metric: metric.into(),
+            wanted: Wanted::TimesKafka(times),
+        };
         Spec {
             goals: vec![goal(START, 20.0), goal(MEMORY, 10.0)],
             headline: true,
@@ -44,7 +51,10 @@ impl Case for StartStop {
             warming_seconds: 0.0,
             // The floor server uses next to no memory, and a broker needs more. This catches only a different order of
             // magnitude.
-            guard: Some(Guard { metric: MEMORY.into(), ratio_max: 20.0 }),
+            guard: Some(Guard {
+                metric: MEMORY.into(),
+                ratio_max: 20.0,
+            }),
             ..Spec::new(
                 18,
                 "start-stop",
@@ -55,7 +65,9 @@ impl Case for StartStop {
     }
 
     fn prepare(&self, context: &Context<'_>) -> Result<Sample> {
-        let mut running = context.launcher.start(&context.new_own_folder()?, context.own_address)?;
+        let mut running = context
+            .launcher
+            .start(&context.new_own_folder()?, context.own_address)?;
         let mut admin = running.await_ready()?;
         admin.create_topic(TOPIC, 1, &[])?;
         admin.produce(&one_record())?;
@@ -66,7 +78,9 @@ impl Case for StartStop {
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
         let frame = one_record();
-        let mut running = context.launcher.start(&context.own_folder(), context.own_address)?;
+        let mut running = context
+            .launcher
+            .start(&context.own_folder(), context.own_address)?;
         let mut admin = running.await_ready()?;
         // The floor server does not keep topics.
         if context.launcher.role() == crate::server::Role::Floor {
@@ -80,7 +94,8 @@ impl Case for StartStop {
         pause(context.seconds(SETTLE))?;
         let (before, began) = (running.cpu().now()?, Instant::now());
         pause(context.seconds(IDLE))?;
-        let idle = running.cpu().now()?.saturating_sub(before).as_secs_f64() / began.elapsed().as_secs_f64();
+        let idle = running.cpu().now()?.saturating_sub(before).as_secs_f64()
+            / began.elapsed().as_secs_f64();
         let resident = running.resident_bytes()?;
         let stop = running.stop()?;
         Ok(Sample::default()

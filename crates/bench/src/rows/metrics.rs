@@ -8,12 +8,20 @@ use crate::load::meter::Tally;
 
 /// Creates a metric for which lower is better.
 pub(super) fn lower(name: impl Into<Text>, label: impl Into<Text>, unit: &'static str) -> Metric {
-    Metric { name: name.into(), label: label.into(), unit: unit.into(), better: Better::Lower }
+    Metric {
+        name: name.into(),
+        label: label.into(),
+        unit: unit.into(),
+        better: Better::Lower,
+    }
 }
 
 /// Creates a metric for which higher is better.
 pub(super) fn higher(name: impl Into<Text>, label: impl Into<Text>, unit: &'static str) -> Metric {
-    Metric { better: Better::Higher, ..lower(name, label, unit) }
+    Metric {
+        better: Better::Higher,
+        ..lower(name, label, unit)
+    }
 }
 
 pub(super) const CPU_PER_GB: &str = "cpu_s_per_gb";
@@ -54,7 +62,11 @@ pub(crate) fn machine_idle() -> Metric {
 
 /// Latency percentiles.
 pub(super) fn percentiles() -> Vec<Metric> {
-    vec![lower("p50_us", "p50", "us"), lower(P99, "p99", "us"), lower(P999, "p99.9", "us")]
+    vec![
+        lower("p50_us", "p50", "us"),
+        lower(P99, "p99", "us"),
+        lower(P999, "p99.9", "us"),
+    ]
 }
 
 /// The metrics of a closed loop, starting with `headline`.
@@ -89,13 +101,23 @@ pub(super) fn with_percentiles(sample: Sample, latencies: &Latencies) -> Sample 
 ///
 /// # Errors
 /// If the broker has ended, or no request was answered within the window.
-pub(super) fn throughput_sample(context: &Context<'_>, outcome: &Outcome) -> anyhow::Result<Sample> {
+pub(super) fn throughput_sample(
+    context: &Context<'_>,
+    outcome: &Outcome,
+) -> anyhow::Result<Sample> {
     let tally: &Tally = &outcome.closed;
-    anyhow::ensure!(tally.requests > 0, "no requests were answered within {} s", outcome.seconds);
+    anyhow::ensure!(
+        tally.requests > 0,
+        "no requests were answered within {} s",
+        outcome.seconds
+    );
     let gigabytes = tally.moved.bytes as f64 / 1e9;
     let sample = Sample::default()
         .with(CPU_PER_GB, outcome.cpu_seconds / gigabytes)
-        .with(CPU_PER_MILLION, outcome.cpu_seconds * 1e6 / tally.moved.records as f64)
+        .with(
+            CPU_PER_MILLION,
+            outcome.cpu_seconds * 1e6 / tally.moved.records as f64,
+        )
         .with(CPU_PER_REQUEST, outcome.cpu_micros_per_request())
         .with("gb_per_s", gigabytes / outcome.seconds)
         .with("requests_per_s", tally.requests as f64 / outcome.seconds)

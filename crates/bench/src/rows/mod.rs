@@ -83,8 +83,12 @@ pub(crate) fn all() -> Vec<Box<dyn Case>> {
     cases.extend(transactions::cases());
     cases.push(Box::new(compaction::Compaction));
     cases.extend(tls::cases());
-    cases.push(Box::new(consumer_groups::Rebalance { holds_heartbeats: false }));
-    cases.push(Box::new(consumer_groups::Rebalance { holds_heartbeats: true }));
+    cases.push(Box::new(consumer_groups::Rebalance {
+        holds_heartbeats: false,
+    }));
+    cases.push(Box::new(consumer_groups::Rebalance {
+        holds_heartbeats: true,
+    }));
     cases.push(Box::new(consumer_groups::Heartbeats::default()));
     cases.extend(tools::cases());
     cases.extend(java_client::cases());
@@ -118,17 +122,39 @@ mod tests {
         let mut names = BTreeSet::new();
         for case in all() {
             let spec = case.spec();
-            assert!(names.insert(spec.name.clone()), "duplicate name {}", spec.name);
+            assert!(
+                names.insert(spec.name.clone()),
+                "duplicate name {}",
+                spec.name
+            );
             let metrics: BTreeSet<&str> = spec.metrics.iter().map(|metric| &*metric.name).collect();
-            assert_eq!(metrics.len(), spec.metrics.len(), "{}: duplicate metric", spec.name);
-            let wanted =
-                spec.goals.iter().map(|goal| &*goal.metric).chain(spec.guard.iter().map(|guard| &*guard.metric));
+            assert_eq!(
+                metrics.len(),
+                spec.metrics.len(),
+                "{}: duplicate metric",
+                spec.name
+            );
+            let wanted = spec
+                .goals
+                .iter()
+                .map(|goal| &*goal.metric)
+                .chain(spec.guard.iter().map(|guard| &*guard.metric));
             for metric in wanted {
                 assert!(metrics.contains(metric), "{}: {metric}", spec.name);
             }
-            assert!(spec.guard.is_none() || spec.floor, "{}: a guard needs the floor", spec.name);
-            let guarded = spec.guard.as_ref().and_then(|guard| spec.metric(&guard.metric));
-            assert!(guarded.is_none_or(|metric| metric.better == spec::Better::Lower), "a guard limits a cost");
+            assert!(
+                spec.guard.is_none() || spec.floor,
+                "{}: a guard needs the floor",
+                spec.name
+            );
+            let guarded = spec
+                .guard
+                .as_ref()
+                .and_then(|guard| spec.metric(&guard.metric));
+            assert!(
+                guarded.is_none_or(|metric| metric.better == spec::Better::Lower),
+                "a guard limits a cost"
+            );
             assert!(spec.rounds > 0 && spec.seconds > 0.0);
         }
     }
@@ -137,14 +163,21 @@ mod tests {
     fn cases_with_the_same_batches_exist_and_have_a_floor() {
         let specs: Vec<Spec> = all().iter().map(|case| case.spec()).collect();
         for name in specs.iter().filter_map(|spec| spec.same_batches.as_ref()) {
-            assert!(specs.iter().any(|spec| spec.name == *name && spec.floor), "{name}");
+            assert!(
+                specs.iter().any(|spec| spec.name == *name && spec.floor),
+                "{name}"
+            );
         }
     }
 
     #[test]
     fn short_form_guards_its_seven_rows() {
-        let guarded: BTreeSet<u32> =
-            all().iter().map(|case| case.spec()).filter(|spec| spec.guard.is_some()).map(|spec| spec.row).collect();
+        let guarded: BTreeSet<u32> = all()
+            .iter()
+            .map(|case| case.spec())
+            .filter(|spec| spec.guard.is_some())
+            .map(|spec| spec.row)
+            .collect();
         assert_eq!(guarded, BTreeSet::from([1, 2, 4, 10, 12, 18, 32]));
     }
 }

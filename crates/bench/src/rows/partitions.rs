@@ -46,24 +46,45 @@ impl Case for Partitions {
             // The total memory with all partitions. The growth of a JVM depends more on earlier garbage than on the
             // partitions.
             memory(),
-            lower(MEMORY, "additional resident memory per partition (measured once)", "KB"),
+            lower(
+                MEMORY,
+                "additional resident memory per partition (measured once)",
+                "KB",
+            ),
             lower(CREATION, "time to create a partition (measured once)", "ms"),
-            lower(METADATA, "time of a Metadata request for all partitions", "ms"),
-            lower(SESSION_CPU, "broker CPU per record and fetch in a session of 1000 partitions", "us"),
+            lower(
+                METADATA,
+                "time of a Metadata request for all partitions",
+                "ms",
+            ),
+            lower(
+                SESSION_CPU,
+                "broker CPU per record and fetch in a session of 1000 partitions",
+                "us",
+            ),
         ];
         metrics.extend(CURVE.map(|count| {
-            let label = format!("broker CPU per record, across {count} partition{}", if count > 1 { "s" } else { "" });
+            let label = format!(
+                "broker CPU per record, across {count} partition{}",
+                if count > 1 { "s" } else { "" }
+            );
             lower(format!("{CPU}@{count}"), label, "us")
         }));
-        metrics.push(lower(format!("{CPU}@{OURS}"), format!("broker CPU per record, across {OURS} partitions"), "us"));
+        metrics.push(lower(
+            format!("{CPU}@{OURS}"),
+            format!("broker CPU per record, across {OURS} partitions"),
+            "us",
+        ));
         metrics.push(lower(
             format!("{CPU}@{PEERS}"),
             format!("broker CPU per record, across {PEERS} partitions"),
             "us",
         ));
-        let goal = |metric: &'static str, times| Goal { metric: metric.into(), wanted: Wanted::TimesKafka(times) };
-        let about =
-            "10 000 partitions (2000 on others): single records of 100 B to each in turn, Metadata, a fetch session";
+        let goal = |metric: &'static str, times| Goal {
+            metric: metric.into(),
+            wanted: Wanted::TimesKafka(times),
+        };
+        let about = "10 000 partitions (2000 on others): single records of 100 B to each in turn, Metadata, a fetch session";
         Spec {
             goals: vec![goal(CPU, 5.0), goal("resident_mb", 10.0)],
             floor: false,
@@ -82,7 +103,9 @@ impl Case for Partitions {
         context.running.admin()?.create_topic(TOPIC, count, &[])?;
         let took = began.elapsed().as_secs_f64();
         let grown = context.running.resident_bytes()? - before;
-        Ok(Sample::default().with(CREATION, took * 1e3 / f64::from(count)).with(MEMORY, grown / 1e3 / f64::from(count)))
+        Ok(Sample::default()
+            .with(CREATION, took * 1e3 / f64::from(count))
+            .with(MEMORY, grown / 1e3 / f64::from(count)))
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
@@ -108,7 +131,9 @@ impl Case for Partitions {
 }
 
 fn partitions(context: &Context<'_>) -> Result<i32> {
-    Ok(i32::try_from(context.count(if context.is_peer() { PEERS } else { OURS }, 20))?)
+    Ok(i32::try_from(
+        context.count(if context.is_peer() { PEERS } else { OURS }, 20),
+    )?)
 }
 
 /// Returns the CPU time per record in microseconds when producing to the first `count` partitions in turn.
@@ -118,7 +143,9 @@ fn produce(context: &Context<'_>, count: i32) -> Result<f64> {
     for connection in 0..CONNECTIONS {
         let first = i32::try_from(connection)? % count;
         let own = (first..count).step_by(CONNECTIONS);
-        let frames = own.map(|partition| requests::produce(TOPIC, [partition], &batch.bytes, 1)).collect();
+        let frames = own
+            .map(|partition| requests::produce(TOPIC, [partition], &batch.bytes, 1))
+            .collect();
         exchanges.push(Box::new(Produce::new(frames, &batch, 1)));
     }
     let outcome = context.run_closed(context.window(0.4), IN_FLIGHT, &mut exchanges)?;
@@ -127,16 +154,27 @@ fn produce(context: &Context<'_>, count: i32) -> Result<f64> {
 
 /// Returns the median time to fetch the metadata of all partitions, in milliseconds.
 fn metadata(admin: &mut Admin, partitions: i32) -> Result<f64> {
-    let frame = requests::frame(ApiKey::Metadata, versions::METADATA, &MetadataRequest::default_all());
+    let frame = requests::frame(
+        ApiKey::Metadata,
+        versions::METADATA,
+        &MetadataRequest::default_all(),
+    );
     let mut latencies = Latencies::default();
     for _ in 0..METADATA_ASKED {
         let began = Instant::now();
         let response = admin.exchange(&frame)?;
         latencies.record(began.elapsed());
-        let response: MetadataResponse = decode_response(ApiKey::Metadata, versions::METADATA, &response)?;
-        let topic = response.topics.iter().find(|topic| topic.name.as_deref() == Some(TOPIC));
+        let response: MetadataResponse =
+            decode_response(ApiKey::Metadata, versions::METADATA, &response)?;
+        let topic = response
+            .topics
+            .iter()
+            .find(|topic| topic.name.as_deref() == Some(TOPIC));
         let found = topic.map_or(0, |topic| topic.partitions.len());
-        ensure!(found == usize::try_from(partitions)?, "Metadata lists {found} of {partitions} partitions");
+        ensure!(
+            found == usize::try_from(partitions)?,
+            "Metadata lists {found} of {partitions} partitions"
+        );
     }
     Ok(latencies.micros_at(50.0) / 1000.0)
 }
@@ -148,7 +186,10 @@ trait AllTopics {
 
 impl AllTopics for MetadataRequest {
     fn default_all() -> Self {
-        Self { topics: None, ..Self::default() }
+        Self {
+            topics: None,
+            ..Self::default()
+        }
     }
 }
 
@@ -158,7 +199,9 @@ fn session(context: &Context<'_>, admin: &mut Admin, all: i32) -> Result<f64> {
     let count = i32::try_from(context.count(SESSION, 10))?.min(all);
     let mut ends = admin.end_offsets(TOPIC, count)?;
     let batch = Shape::plain(1, 100).build();
-    let frames: Vec<_> = (0..count).map(|partition| requests::produce(TOPIC, [partition], &batch.bytes, 1)).collect();
+    let frames: Vec<_> = (0..count)
+        .map(|partition| requests::produce(TOPIC, [partition], &batch.bytes, 1))
+        .collect();
     let everything: Vec<(i32, i64)> = (0..count).zip(ends.iter().copied()).collect();
     let first = fetch(admin, 0, 0, &everything)?;
     let session_id = first.session_id;
@@ -172,12 +215,25 @@ fn session(context: &Context<'_>, admin: &mut Admin, all: i32) -> Result<f64> {
         let partition = turns % count;
         let index = usize::try_from(partition)?;
         let offset = admin.produce(&frames[index])?;
-        ensure!(offset == ends[index], "partition {partition} ends at {offset} instead of {}", ends[index]);
+        ensure!(
+            offset == ends[index],
+            "partition {partition} ends at {offset} instead of {}",
+            ends[index]
+        );
         let response = fetch(admin, session_id, turns + 1, &moved)?;
-        let brought = response.responses.iter().flat_map(|topic| &topic.partitions);
-        let with_records =
-            brought.filter(|partition| partition.records.as_ref().is_some_and(|records| !records.is_empty()));
-        let indexes: Vec<i32> = with_records.map(|partition| partition.partition_index).collect();
+        let brought = response
+            .responses
+            .iter()
+            .flat_map(|topic| &topic.partitions);
+        let with_records = brought.filter(|partition| {
+            partition
+                .records
+                .as_ref()
+                .is_some_and(|records| !records.is_empty())
+        });
+        let indexes: Vec<i32> = with_records
+            .map(|partition| partition.partition_index)
+            .collect();
         ensure!(
             indexes == [partition],
             "produced a record to partition {partition}, but the fetch returned {indexes:?}"
@@ -190,7 +246,12 @@ fn session(context: &Context<'_>, admin: &mut Admin, all: i32) -> Result<f64> {
     Ok(used.as_secs_f64() * 1e6 / f64::from(turns))
 }
 
-fn fetch(admin: &mut Admin, session_id: i32, session_epoch: i32, partitions: &[(i32, i64)]) -> Result<FetchResponse> {
+fn fetch(
+    admin: &mut Admin,
+    session_id: i32,
+    session_epoch: i32,
+    partitions: &[(i32, i64)],
+) -> Result<FetchResponse> {
     let topic = requests::fetch_topic(TOPIC, partitions.iter().copied());
     let request = FetchRequest {
         // The first fetch creates the session and returns no records, so it need not wait for any.
@@ -199,7 +260,11 @@ fn fetch(admin: &mut Admin, session_id: i32, session_epoch: i32, partitions: &[(
         max_bytes: 1 << 20,
         session_id,
         session_epoch,
-        topics: if topic.partitions.is_empty() { Vec::new() } else { vec![topic] },
+        topics: if topic.partitions.is_empty() {
+            Vec::new()
+        } else {
+            vec![topic]
+        },
         ..Default::default()
     };
     admin.fetch(&request)

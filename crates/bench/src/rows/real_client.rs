@@ -52,33 +52,61 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         same_batches: None,
         ..large
     };
-    let cases = [(small, "none"), (large, "none"), (lz4, "lz4"), (consume, "none")];
-    cases.map(|(workload, compression)| Box::new(RealClient { workload, compression }) as Box<dyn Case>).into()
+    let cases = [
+        (small, "none"),
+        (large, "none"),
+        (lz4, "lz4"),
+        (consume, "none"),
+    ];
+    cases
+        .map(|(workload, compression)| {
+            Box::new(RealClient {
+                workload,
+                compression,
+            }) as Box<dyn Case>
+        })
+        .into()
 }
 
 impl RealClient {
     fn run(&self, context: &Context<'_>, task: &str, topic: &str) -> Result<Sample> {
         let (records, value_bytes) = (self.workload.count(context), self.workload.value_bytes);
         let bootstrap = context.running.address();
-        let line = format!("{task} {bootstrap} {topic} {records} {value_bytes} --partitions {PARTITIONS}");
+        let line =
+            format!("{task} {bootstrap} {topic} {records} {value_bytes} --partitions {PARTITIONS}");
         let report = context.clients.librdkafka()?.call(&line)?;
-        ensure!(report.records == records, "{} of {records} records", report.records);
+        ensure!(
+            report.records == records,
+            "{} of {records} records",
+            report.records
+        );
         let sample = Sample::default().with(RECORDS_PER_SECOND, records as f64 / report.seconds);
-        Ok(report.p99_ms.into_iter().fold(sample, |sample, p99| sample.with(P99_MS, p99)))
+        Ok(report
+            .p99_ms
+            .into_iter()
+            .fold(sample, |sample, p99| sample.with(P99_MS, p99)))
     }
 
     fn produce(&self, context: &Context<'_>, topic: &str) -> Result<Sample> {
-        self.run(context, &format!("produce --compression {}", self.compression), topic)
+        self.run(
+            context,
+            &format!("produce --compression {}", self.compression),
+            topic,
+        )
     }
 }
 
 impl Case for RealClient {
     fn spec(&self) -> Spec {
-        Spec { client: Some(Client::Librdkafka), ..self.workload.spec(20, 2.6) }
+        Spec {
+            client: Some(Client::Librdkafka),
+            ..self.workload.spec(20, 2.6)
+        }
     }
 
     fn prepare(&self, context: &Context<'_>) -> Result<Sample> {
-        self.workload.prepare(context, |topic| self.produce(context, topic))?;
+        self.workload
+            .prepare(context, |topic| self.produce(context, topic))?;
         Ok(Sample::default())
     }
 

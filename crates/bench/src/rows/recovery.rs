@@ -82,7 +82,10 @@ impl Case for Recovery {
             lower("restart_cpu_ms", "broker CPU until then", "ms"),
         ];
         Spec {
-            goals: vec![Goal { metric: RESTART.into(), wanted: Wanted::TimesKafka(10.0) }],
+            goals: vec![Goal {
+                metric: RESTART.into(),
+                wanted: Wanted::TimesKafka(10.0),
+            }],
             floor: false,
             rounds: LONG_ROUNDS,
             // A start is cold by nature.
@@ -97,12 +100,22 @@ impl Case for Recovery {
         let folder = context.new_own_folder()?;
         let partitions = i32::try_from(context.count(self.partitions, 4).min(self.partitions))?;
         let mut running = context.launcher.start(&folder, context.own_address)?;
-        running.await_ready()?.create_topic(TOPIC, partitions, &[])?;
-        let acknowledged = fill(&running, partitions, &(self.batch)(), context.count(self.bytes, 1_000_000))?;
+        running
+            .await_ready()?
+            .create_topic(TOPIC, partitions, &[])?;
+        let acknowledged = fill(
+            &running,
+            partitions,
+            &(self.batch)(),
+            context.count(self.bytes, 1_000_000),
+        )?;
         let ends = running.admin()?.end_offsets(TOPIC, partitions)?;
         running.kill()?;
         let records = u64::try_from(ends.iter().sum::<i64>())?;
-        ensure!(records == acknowledged, "the logs have {records} records, but {acknowledged} were acknowledged");
+        ensure!(
+            records == acknowledged,
+            "the logs have {records} records, but {acknowledged} were acknowledged"
+        );
         self.clean(context)?;
         std::fs::rename(&folder, killed_folder(context))?;
         // Otherwise the kernel would write these files during a round.
@@ -113,7 +126,12 @@ impl Case for Recovery {
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        let mut expected = self.ends.borrow().get(&context.own_address).context("the case is not prepared")?.clone();
+        let mut expected = self
+            .ends
+            .borrow()
+            .get(&context.own_address)
+            .context("the case is not prepared")?
+            .clone();
         let (folder, batch) = (context.own_folder(), (self.batch)());
         copy(&killed_folder(context), &folder)?;
 
@@ -128,13 +146,18 @@ impl Case for Recovery {
         let found = wait_for("all partitions", LIMIT, Duration::from_millis(5), || {
             Ok(admin.end_offsets(TOPIC, partitions).ok())
         })?;
-        ensure!(found == expected, "the end offsets differ from those before the kill");
+        ensure!(
+            found == expected,
+            "the end offsets differ from those before the kill"
+        );
         if self.verified.borrow_mut().insert(context.own_address) {
             read_back(&running, &batch, &found)?;
         }
         running.kill()?;
         std::fs::remove_dir_all(&folder)?;
-        Ok(Sample::default().with(RESTART, restart.as_secs_f64() * 1e3).with("restart_cpu_ms", cpu.as_secs_f64() * 1e3))
+        Ok(Sample::default()
+            .with(RESTART, restart.as_secs_f64() * 1e3)
+            .with("restart_cpu_ms", cpu.as_secs_f64() * 1e3))
     }
 
     fn clean(&self, context: &Context<'_>) -> Result<()> {
@@ -154,25 +177,59 @@ fn killed_folder(context: &Context<'_>) -> PathBuf {
 /// Produces about `bytes` to all partitions, but at least one batch to each. Returns the number of acknowledged
 /// records.
 fn fill(running: &Running, partitions: i32, batch: &Batch, bytes: u64) -> Result<u64> {
-    let frames: Vec<Bytes> =
-        (0..partitions).map(|partition| requests::produce(TOPIC, [partition], &batch.bytes, 1)).collect();
+    let frames: Vec<Bytes> = (0..partitions)
+        .map(|partition| requests::produce(TOPIC, [partition], &batch.bytes, 1))
+        .collect();
     let mut producer = Produce::new(frames, batch, 1);
     let window = until_bytes(bytes.max(batch.bytes.len() as u64 * u64::try_from(partitions)?));
-    let closed = vec![Closed { exchange: &mut producer, in_flight: 5, ending: Ending::Drained }];
-    let plan = Plan { target: running.address().into(), cpu: vec![running.cpu()], window, closed, scheduled: None };
+    let closed = vec![Closed {
+        exchange: &mut producer,
+        in_flight: 5,
+        ending: Ending::Drained,
+    }];
+    let plan = Plan {
+        target: running.address().into(),
+        cpu: vec![running.cpu()],
+        window,
+        closed,
+        scheduled: None,
+    };
     Ok(plan.run()?.closed.moved_in_all.records)
 }
 
 /// Reads each partition from start to end.
 fn read_back(running: &Running, batch: &Batch, ends: &[i64]) -> Result<()> {
-    let limits = FetchLimits { max_bytes: 8 << 20, max_wait_ms: 500 };
+    let limits = FetchLimits {
+        max_bytes: 8 << 20,
+        max_wait_ms: 500,
+    };
     for (partition, end) in ends.iter().enumerate() {
-        let mut reader = Consume::new(TOPIC, i32::try_from(partition)?, limits, batch, 0, AtEnd::Wait);
+        let mut reader = Consume::new(
+            TOPIC,
+            i32::try_from(partition)?,
+            limits,
+            batch,
+            0,
+            AtEnd::Wait,
+        );
         let bytes = u64::try_from(*end)? / batch.records as u64 * batch.bytes.len() as u64;
         // The window ends with the last complete batch. Partial batches that are fetched again do not count.
-        let closed = vec![Closed { exchange: &mut reader, in_flight: 1, ending: Ending::Dropped }];
-        let window = Window { bytes_max: bytes, ..until_bytes(bytes) };
-        let plan = Plan { target: running.address().into(), cpu: vec![running.cpu()], window, closed, scheduled: None };
+        let closed = vec![Closed {
+            exchange: &mut reader,
+            in_flight: 1,
+            ending: Ending::Dropped,
+        }];
+        let window = Window {
+            bytes_max: bytes,
+            ..until_bytes(bytes)
+        };
+        let plan = Plan {
+            target: running.address().into(),
+            cpu: vec![running.cpu()],
+            window,
+            closed,
+            scheduled: None,
+        };
         plan.run()?;
         ensure!(
             reader.next_offset() == *end,
@@ -185,15 +242,29 @@ fn read_back(running: &Running, batch: &Batch, ends: &[i64]) -> Result<()> {
 
 /// Creates a window that ends at its byte limit.
 fn until_bytes(bytes_max: u64) -> Window {
-    Window { warm: Duration::ZERO, length: LIMIT, cool: Duration::ZERO, bytes_max }
+    Window {
+        warm: Duration::ZERO,
+        length: LIMIT,
+        cool: Duration::ZERO,
+        bytes_max,
+    }
 }
 
 /// Repeats a produce request until it is acknowledged: the partition may not have a leader at first.
 ///
 /// # Errors
 /// If the request is not acknowledged in time, or the server ends.
-pub(super) fn await_acknowledged(running: &mut Running, admin: &mut Admin, frame: &[u8]) -> Result<()> {
-    wait_for("an acknowledgement", LIMIT, Duration::from_millis(1), || Ok(admin.produce(frame).ok()))
-        .map_err(|error| running.explained(&error))?;
+pub(super) fn await_acknowledged(
+    running: &mut Running,
+    admin: &mut Admin,
+    frame: &[u8],
+) -> Result<()> {
+    wait_for(
+        "an acknowledgement",
+        LIMIT,
+        Duration::from_millis(1),
+        || Ok(admin.produce(frame).ok()),
+    )
+    .map_err(|error| running.explained(&error))?;
     Ok(())
 }

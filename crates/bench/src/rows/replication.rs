@@ -31,7 +31,10 @@ const COPIES: u64 = 3;
 /// The size of the records that a returning follower lacks.
 const MISSED_BYTES: u64 = 200_000_000;
 /// Kafka's limits for replica fetches.
-const FOLLOWING: FetchLimits = FetchLimits { max_bytes: 1 << 20, max_wait_ms: 500 };
+const FOLLOWING: FetchLimits = FetchLimits {
+    max_bytes: 1 << 20,
+    max_wait_ms: 500,
+};
 
 /// Cost and latency of replicated writes.
 pub(super) struct Replication;
@@ -46,7 +49,10 @@ impl Case for Replication {
             lower(P99, "p99 at 1000 requests/s", "us"),
             lower("p999_us", "p99.9 at 1000 requests/s", "us"),
         ];
-        let goal = |metric: &'static str, wanted| Goal { metric: metric.into(), wanted };
+        let goal = |metric: &'static str, wanted| Goal {
+            metric: metric.into(),
+            wanted,
+        };
         Spec {
             goals: vec![
                 goal(ALL_CPU, Wanted::TimesKafka(4.0)),
@@ -69,7 +75,13 @@ impl Case for Replication {
         if context.launcher.role() == Role::Floor {
             return context.with_topic(TOPIC, 1, &[], |topic| {
                 let address = context.running.address();
-                let outcome = Load { context, address, servers: vec![context.running.cpu()], topic }.produce(true)?;
+                let outcome = Load {
+                    context,
+                    address,
+                    servers: vec![context.running.cpu()],
+                    topic,
+                }
+                .produce(true)?;
                 Ok(Sample::default().with(LEADER_CPU, outcome.cpu_seconds / gigabytes(&outcome)))
             });
         }
@@ -88,7 +100,11 @@ pub(super) struct CatchUp;
 
 impl Case for CatchUp {
     fn spec(&self) -> Spec {
-        let metrics = vec![lower(CATCH_UP, "time until a restarted follower is in sync, per GB that it lacks", "s")];
+        let metrics = vec![lower(
+            CATCH_UP,
+            "time until a restarted follower is in sync, per GB that it lacks",
+            "s",
+        )];
         let about = "three brokers and replicas: a follower is stopped, misses 200 MB, and is started again";
         Spec {
             floor: false,
@@ -101,18 +117,33 @@ impl Case for CatchUp {
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        with_load(context, |load| Ok(Sample::default().with(CATCH_UP, catch_up(context, load.topic)?)))
+        with_load(context, |load| {
+            Ok(Sample::default().with(CATCH_UP, catch_up(context, load.topic)?))
+        })
     }
 }
 
 /// Calls `measure` with the load for a new topic that node 1 leads.
-fn with_load(context: &Context<'_>, measure: impl FnOnce(&Load<'_>) -> Result<Sample>) -> Result<Sample> {
+fn with_load(
+    context: &Context<'_>,
+    measure: impl FnOnce(&Load<'_>) -> Result<Sample>,
+) -> Result<Sample> {
     let cluster = context.cluster()?;
     let topic = format!("{TOPIC}-{}", context.round);
     cluster.create_topic(&topic, &Cluster::SPREAD[..1])?;
     // The acknowledgement shows that the followers have begun to fetch.
-    context.running.admin()?.produce(&requests::produce(&topic, [0], &Shape::plain(1, 100).build().bytes, ACKS_ALL))?;
-    let sample = measure(&Load { context, address: cluster.address(1), servers: cluster.cpu(), topic: &topic })?;
+    context.running.admin()?.produce(&requests::produce(
+        &topic,
+        [0],
+        &Shape::plain(1, 100).build().bytes,
+        ACKS_ALL,
+    ))?;
+    let sample = measure(&Load {
+        context,
+        address: cluster.address(1),
+        servers: cluster.cpu(),
+        topic: &topic,
+    })?;
     context.running.admin()?.delete_topic(&topic)?;
     Ok(sample)
 }
@@ -121,7 +152,12 @@ fn with_load(context: &Context<'_>, measure: impl FnOnce(&Load<'_>) -> Result<Sa
 fn catch_up(context: &Context<'_>, topic: &str) -> Result<f64> {
     let (cluster, follower) = (context.cluster()?, Cluster::SIZE);
     cluster.stop(follower)?;
-    let load = Load { context, address: cluster.address(1), servers: cluster.cpu(), topic };
+    let load = Load {
+        context,
+        address: cluster.address(1),
+        servers: cluster.cpu(),
+        topic,
+    };
     let outcome = load.produce_bytes(context.count(MISSED_BYTES, 1 << 20))?;
     cluster.restart(context.launcher, follower)?;
     let began = Instant::now();
@@ -148,7 +184,9 @@ impl Load<'_> {
     fn closed(&self, window: Window, are_followed: bool) -> Result<Outcome> {
         let batch = Shape::plain(16, 1024).build();
         let frame = requests::produce(self.topic, [0], &batch.bytes, ACKS_ALL);
-        let mut producers: Vec<_> = (0..CONNECTIONS).map(|_| Produce::new(vec![frame.clone()], &batch, 1)).collect();
+        let mut producers: Vec<_> = (0..CONNECTIONS)
+            .map(|_| Produce::new(vec![frame.clone()], &batch, 1))
+            .collect();
         let followers = if are_followed { COPIES - 1 } else { 0 };
         let follower = |_| Consume::new(self.topic, 0, FOLLOWING, &batch, 0, AtEnd::Wait);
         let mut followers: Vec<_> = (0..followers).map(follower).collect();
@@ -166,27 +204,61 @@ impl Load<'_> {
         self.plan(window, closed, None).run()
     }
 
-    fn plan<'a>(&self, window: Window, closed: Vec<Closed<'a>>, scheduled: Option<Scheduled<'a>>) -> Plan<'a> {
-        Plan { target: self.address.into(), cpu: self.servers.clone(), window, closed, scheduled }
+    fn plan<'a>(
+        &self,
+        window: Window,
+        closed: Vec<Closed<'a>>,
+        scheduled: Option<Scheduled<'a>>,
+    ) -> Plan<'a> {
+        Plan {
+            target: self.address.into(),
+            cpu: self.servers.clone(),
+            window,
+            closed,
+            scheduled,
+        }
     }
 
     fn produce(&self, are_followed: bool) -> Result<Outcome> {
         let window = self.context.window(1.5);
-        self.closed(Window { bytes_max: window.bytes_max / COPIES, ..window }, are_followed)
+        self.closed(
+            Window {
+                bytes_max: window.bytes_max / COPIES,
+                ..window
+            },
+            are_followed,
+        )
     }
 
     fn produce_bytes(&self, bytes: u64) -> Result<Outcome> {
-        let window = Window { warm: Duration::ZERO, bytes_max: bytes, ..self.context.window(600.0) };
+        let window = Window {
+            warm: Duration::ZERO,
+            bytes_max: bytes,
+            ..self.context.window(600.0)
+        };
         self.closed(window, false)
     }
 
     fn on_schedule(&self) -> Result<Outcome> {
         let single = Shape::plain(1, 1024).build();
         let frame = requests::produce(self.topic, [0], &single.bytes, ACKS_ALL);
-        let mut producers: Vec<_> = (0..CONNECTIONS).map(|_| Produce::new(vec![frame.clone()], &single, 1)).collect();
-        let exchanges = producers.iter_mut().map(|producer| producer as &mut dyn Exchange).collect();
-        let scheduled = Scheduled { per_second: 1000.0, exchanges };
-        self.plan(self.context.scheduled_window(1.5), Vec::new(), Some(scheduled)).run()
+        let mut producers: Vec<_> = (0..CONNECTIONS)
+            .map(|_| Produce::new(vec![frame.clone()], &single, 1))
+            .collect();
+        let exchanges = producers
+            .iter_mut()
+            .map(|producer| producer as &mut dyn Exchange)
+            .collect();
+        let scheduled = Scheduled {
+            per_second: 1000.0,
+            exchanges,
+        };
+        self.plan(
+            self.context.scheduled_window(1.5),
+            Vec::new(),
+            Some(scheduled),
+        )
+        .run()
     }
 
     /// Measures CPU time and throughput at full speed.
@@ -194,7 +266,10 @@ impl Load<'_> {
         self.context.prime()?;
         let outcome = self.produce(false)?;
         let per_gigabyte = |cpu_seconds: f64| cpu_seconds / gigabytes(&outcome);
-        let leader = outcome.cpu_seconds_of_each.first().context("the leader's CPU time")?;
+        let leader = outcome
+            .cpu_seconds_of_each
+            .first()
+            .context("the leader's CPU time")?;
         Ok(Sample::default()
             .with(ALL_CPU, per_gigabyte(outcome.cpu_seconds))
             .with(LEADER_CPU, per_gigabyte(*leader))

@@ -81,7 +81,12 @@ pub(crate) struct Spec {
 
 impl Spec {
     /// Creates a case with the given metrics and default settings.
-    pub(crate) fn new(row: u32, name: impl Into<Text>, about: impl Into<Text>, metrics: Vec<Metric>) -> Self {
+    pub(crate) fn new(
+        row: u32,
+        name: impl Into<Text>,
+        about: impl Into<Text>,
+        metrics: Vec<Metric>,
+    ) -> Self {
         Self {
             row,
             name: name.into(),
@@ -110,13 +115,18 @@ impl Spec {
 
     /// The main metric, and those with a goal, a guard or a line in the README.
     pub(crate) fn decisive_metrics(&self) -> impl Iterator<Item = &Metric> {
-        self.metrics.iter().enumerate().filter_map(|(index, metric)| {
-            let is_decisive = index == 0
-                || self.goals.iter().any(|goal| goal.metric == metric.name)
-                || self.guard.iter().any(|guard| guard.metric == metric.name)
-                || HEADLINES.iter().any(|line| line.case == self.name && line.metric == metric.name);
-            is_decisive.then_some(metric)
-        })
+        self.metrics
+            .iter()
+            .enumerate()
+            .filter_map(|(index, metric)| {
+                let is_decisive = index == 0
+                    || self.goals.iter().any(|goal| goal.metric == metric.name)
+                    || self.guard.iter().any(|guard| guard.metric == metric.name)
+                    || HEADLINES
+                        .iter()
+                        .any(|line| line.case == self.name && line.metric == metric.name);
+                is_decisive.then_some(metric)
+            })
     }
 
     /// Finds a metric by name.
@@ -205,6 +215,11 @@ impl Sample {
 
     /// Adds all values of another sample.
     pub(crate) fn merge(&mut self, other: &Self) {
-        self.metrics.extend(other.metrics.iter().map(|(name, value)| (name.clone(), *value)));
+        self.metrics.extend(
+            other
+                .metrics
+                .iter()
+                .map(|(name, value)| (name.clone(), *value)),
+        );
     }
 }

@@ -25,16 +25,25 @@ pub(super) struct TestRun {
 
 impl Case for TestRun {
     fn spec(&self) -> Spec {
-        let (name, size, goal) =
-            if self.nodes == 1 { ("test-run", "one node", 0.5) } else { ("test-run-cluster", "three nodes", 1.5) };
+        let (name, size, goal) = if self.nodes == 1 {
+            ("test-run", "one node", 0.5)
+        } else {
+            ("test-run-cluster", "three nodes", 1.5)
+        };
         let about = format!(
             "format and start {size}, create a topic of one partition, produce a record and consume it in a group with librdkafka, kill \
              the nodes and delete their data. Dohle runs as `dohle dev`; Kafka has no rebalance delay either, and as few \
              partitions for offsets"
         );
-        let metrics = vec![lower(TOTAL, "time of the whole run", "s"), lower(CLIENT, "of that, in the client", "s")];
+        let metrics = vec![
+            lower(TOTAL, "time of the whole run", "s"),
+            lower(CLIENT, "of that, in the client", "s"),
+        ];
         Spec {
-            goals: vec![Goal { metric: TOTAL.into(), wanted: Wanted::AtMost(goal) }],
+            goals: vec![Goal {
+                metric: TOTAL.into(),
+                wanted: Wanted::AtMost(goal),
+            }],
             floor: false,
             rounds: ENOUGH_ROUNDS,
             seconds: 5.0 * f64::from(self.nodes),
@@ -50,8 +59,15 @@ impl Case for TestRun {
         let began = Instant::now();
         let report = match context.launcher.dev_command() {
             Some(mut dev) => {
-                dev.args([format!("--nodes={}", self.nodes), format!("--topic={TOPIC}")]).env("TMPDIR", context.work);
-                context.clients.librdkafka()?.round_trip_within(dev, TOPIC)?
+                dev.args([
+                    format!("--nodes={}", self.nodes),
+                    format!("--topic={TOPIC}"),
+                ])
+                .env("TMPDIR", context.work);
+                context
+                    .clients
+                    .librdkafka()?
+                    .round_trip_within(dev, TOPIC)?
             }
             None => {
                 let report = self.with_servers(context);
@@ -59,7 +75,9 @@ impl Case for TestRun {
                 report?
             }
         };
-        Ok(Sample::default().with(TOTAL, began.elapsed().as_secs_f64()).with(CLIENT, report.seconds))
+        Ok(Sample::default()
+            .with(TOTAL, began.elapsed().as_secs_f64())
+            .with(CLIENT, report.seconds))
     }
 }
 
@@ -67,12 +85,25 @@ impl TestRun {
     /// Does what `dohle dev` does, for a broker that has no such command. The servers are killed when they are dropped.
     fn with_servers(&self, context: &Context<'_>) -> Result<Report> {
         let (launcher, folder) = (context.launcher, context.own_folder());
-        let settings = format!("offsets.topic.num.partitions={0}\noffsets.topic.replication.factor={0}", self.nodes);
-        let round_trip = |address| context.clients.librdkafka()?.call(&format!("round-trip {TOPIC} {address}"));
+        let settings = format!(
+            "offsets.topic.num.partitions={0}\noffsets.topic.replication.factor={0}",
+            self.nodes
+        );
+        let round_trip = |address| {
+            context
+                .clients
+                .librdkafka()?
+                .call(&format!("round-trip {TOPIC} {address}"))
+        };
         std::fs::create_dir_all(&folder)?;
         if self.nodes == 1 {
-            let command = launcher.single(&folder, context.own_address)?.settings(&settings).format()?.command(1)?;
-            let mut running = Running::start(launcher.name(), command, &folder, context.own_address)?;
+            let command = launcher
+                .single(&folder, context.own_address)?
+                .settings(&settings)
+                .format()?
+                .command(1)?;
+            let mut running =
+                Running::start(launcher.name(), command, &folder, context.own_address)?;
             running.await_ready()?.create_topic(TOPIC, 1, &[])?;
             return round_trip(running.address());
         }

@@ -23,13 +23,20 @@ const HANDSHAKES: &str = "handshakes_per_s";
 pub(super) fn cases() -> Vec<Box<dyn Case>> {
     let plain = produce::cases().into_iter().chain(fetch::cases());
     let repeated = plain.filter(|case| REPEATED.contains(&&*case.spec().name));
-    let mut cases: Vec<_> = repeated.map(|case| Box::new(Encrypted(case)) as Box<dyn Case>).collect();
+    let mut cases: Vec<_> = repeated
+        .map(|case| Box::new(Encrypted(case)) as Box<dyn Case>)
+        .collect();
     cases.push(Box::new(Handshakes));
     cases
 }
 
 fn goals(metric: &'static str) -> Vec<Goal> {
-    [Wanted::TimesKafka(3.0), Wanted::WithinFloor(1.3)].map(|wanted| Goal { metric: metric.into(), wanted }).into()
+    [Wanted::TimesKafka(3.0), Wanted::WithinFloor(1.3)]
+        .map(|wanted| Goal {
+            metric: metric.into(),
+            wanted,
+        })
+        .into()
 }
 
 /// A case without preparation, on the listener with TLS.
@@ -37,9 +44,20 @@ struct Encrypted(Box<dyn Case>);
 
 impl Case for Encrypted {
     fn spec(&self) -> Spec {
-        let Spec { name, about, metrics, seconds, .. } = self.0.spec();
+        let Spec {
+            name,
+            about,
+            metrics,
+            seconds,
+            ..
+        } = self.0.spec();
         let about = format!("{about}; TLS 1.3 with AES-256-GCM, on the floor with Dohle's library");
-        Spec { goals: goals(CPU_PER_GB), tls: true, seconds, ..Spec::new(ROW, format!("tls-{name}"), about, metrics) }
+        Spec {
+            goals: goals(CPU_PER_GB),
+            tls: true,
+            seconds,
+            ..Spec::new(ROW, format!("tls-{name}"), about, metrics)
+        }
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
@@ -54,7 +72,11 @@ impl Case for Handshakes {
     fn spec(&self) -> Spec {
         let metrics = vec![
             lower(CPU_PER_HANDSHAKE, "broker CPU per connection", "us"),
-            higher(HANDSHAKES, "handshakes, with the clients on the same cores", "1/s"),
+            higher(
+                HANDSHAKES,
+                "handshakes, with the clients on the same cores",
+                "1/s",
+            ),
         ];
         let about = "4 clients connect, make a full handshake (TLS 1.3, X25519, ECDSA P-256), send ApiVersions and close; the floor \
                      starts a thread for each connection";
@@ -75,10 +97,17 @@ impl Case for Handshakes {
         };
         let (before, began) = (context.running.cpu().now()?, Instant::now());
         std::thread::scope(|scope| {
-            let clients: Vec<_> = (0..CLIENTS).map(|_| scope.spawn(|| (0..each).try_for_each(connect))).collect();
-            clients.into_iter().try_for_each(|client| client.join().map_err(|_| anyhow!("a client panicked"))?)
+            let clients: Vec<_> = (0..CLIENTS)
+                .map(|_| scope.spawn(|| (0..each).try_for_each(connect)))
+                .collect();
+            clients
+                .into_iter()
+                .try_for_each(|client| client.join().map_err(|_| anyhow!("a client panicked"))?)
         })?;
-        let (cpu, count) = (context.running.cpu().now()?.saturating_sub(before), (each * CLIENTS) as f64);
+        let (cpu, count) = (
+            context.running.cpu().now()?.saturating_sub(before),
+            (each * CLIENTS) as f64,
+        );
         Ok(Sample::default()
             .with(CPU_PER_HANDSHAKE, cpu.as_secs_f64() * 1e6 / count)
             .with(HANDSHAKES, count / began.elapsed().as_secs_f64()))

@@ -51,7 +51,10 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
 }
 
 fn spec(name: &'static str, about: &'static str, metrics: Vec<Metric>) -> Spec {
-    Spec { floor: false, ..Spec::new(ROW, name, about, metrics) }
+    Spec {
+        floor: false,
+        ..Spec::new(ROW, name, about, metrics)
+    }
 }
 
 /// Runs a tool against the shared server, and returns the lines of its output. `line` has words without blanks.
@@ -62,10 +65,20 @@ fn call(context: &Context<'_>, line: &str) -> Result<Vec<String>> {
     // This one takes the option after its command, the others before.
     let at = if words[0] == "kafka-cluster" { 2 } else { 1 };
     words.splice(at..at, ["--bootstrap-server", &address]);
-    let output = Command::new(&context.clients.dohle).args(words).stdin(Stdio::null()).output();
+    let output = Command::new(&context.clients.dohle)
+        .args(words)
+        .stdin(Stdio::null())
+        .output();
     let output = output.with_context(|| format!("start {line}"))?;
-    ensure!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect())
+    ensure!(
+        output.status.success(),
+        "{line}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    Ok(String::from_utf8_lossy(&output.stdout)
+        .lines()
+        .map(str::to_owned)
+        .collect())
 }
 
 /// `kafka-producer-perf-test`, then `kafka-consumer-perf-test`.
@@ -74,14 +87,29 @@ struct Throughput;
 impl Case for Throughput {
     fn spec(&self) -> Spec {
         let metrics = vec![
-            lower(CPU_TO_PRODUCE, "broker CPU per million records produced", "s"),
+            lower(
+                CPU_TO_PRODUCE,
+                "broker CPU per million records produced",
+                "s",
+            ),
             higher(PRODUCED, "records produced", "1/s"),
-            lower(CPU_TO_CONSUME, "broker CPU per million records consumed", "s"),
-            higher(CONSUMED, "records consumed, after the group has formed", "1/s"),
+            lower(
+                CPU_TO_CONSUME,
+                "broker CPU per million records consumed",
+                "s",
+            ),
+            higher(
+                CONSUMED,
+                "records consumed, after the group has formed",
+                "1/s",
+            ),
         ];
         let about = "`dohle kafka-producer-perf-test --num-records 1000000 --record-size 100 --throughput -1` on 4 partitions, then \
                      `dohle kafka-consumer-perf-test`";
-        Spec { seconds: 1.8, ..spec("tools-throughput", about, metrics) }
+        Spec {
+            seconds: 1.8,
+            ..spec("tools-throughput", about, metrics)
+        }
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
@@ -90,14 +118,21 @@ impl Case for Throughput {
             context.prime_for(records * STORED_BYTES)?;
             let run = |tool: &str| {
                 let before = context.running.cpu().now()?;
-                let lines = call(context, &format!("{tool} --topic {topic} --num-records {records}"))?;
+                let lines = call(
+                    context,
+                    &format!("{tool} --topic {topic} --num-records {records}"),
+                )?;
                 let used = context.running.cpu().now()?.saturating_sub(before);
                 anyhow::Ok((lines, used.as_secs_f64() * 1e6 / records as f64))
             };
-            let (produced, cpu_to_produce) = run("kafka-producer-perf-test --record-size 100 --throughput -1")?;
+            let (produced, cpu_to_produce) =
+                run("kafka-producer-perf-test --record-size 100 --throughput -1")?;
             let (consumed, cpu_to_consume) = run("kafka-consumer-perf-test")?;
             let read = column(&consumed, "data.consumed.in.nMsg")?;
-            ensure!(read >= records as f64, "only {read} of {records} records were consumed");
+            ensure!(
+                read >= records as f64,
+                "only {read} of {records} records were consumed"
+            );
             Ok(Sample::default()
                 .with(CPU_TO_PRODUCE, cpu_to_produce)
                 .with(PRODUCED, number_before(&produced, " records/sec")?)
@@ -112,15 +147,21 @@ struct Latency;
 
 impl Case for Latency {
     fn spec(&self) -> Spec {
-        let about = "`dohle kafka-e2e-latency --num-records 4000 --producer-acks all --record-size 100`";
+        let about =
+            "`dohle kafka-e2e-latency --num-records 4000 --producer-acks all --record-size 100`";
         let metrics = vec![lower(LATENCY, "mean time from producer to consumer", "us")];
-        Spec { seconds: 1.5, ..spec("tools-latency", about, metrics) }
+        Spec {
+            seconds: 1.5,
+            ..spec("tools-latency", about, metrics)
+        }
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
         context.with_topic("tools-latency", 1, &[], |topic| {
             let records = context.count(ROUND_TRIPS, 10);
-            let options = format!("--topic {topic} --num-records {records} --producer-acks all --record-size 100");
+            let options = format!(
+                "--topic {topic} --num-records {records} --producer-acks all --record-size 100"
+            );
             let lines = call(context, &format!("kafka-e2e-latency {options}"))?;
             Ok(Sample::default().with(LATENCY, number_before(&lines, " ms")? * 1000.0))
         })
@@ -138,8 +179,15 @@ impl Case for Calls {
         ];
         let about = "13 of Dohle's tools list or describe something, 10 times each; the median time from the start of the process to \
                      its exit";
-        let goals = vec![Goal { metric: SLOWEST_CALL.into(), wanted: Wanted::AtMost(10.0) }];
-        Spec { goals, seconds: 1.5, ..spec("tools-calls", about, metrics) }
+        let goals = vec![Goal {
+            metric: SLOWEST_CALL.into(),
+            wanted: Wanted::AtMost(10.0),
+        }];
+        Spec {
+            goals,
+            seconds: 1.5,
+            ..spec("tools-calls", about, metrics)
+        }
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
@@ -150,15 +198,23 @@ impl Case for Calls {
                     let began = Instant::now();
                     call(context, &line).map(|_| began.elapsed().as_secs_f64() * 1000.0)
                 };
-                median((0..context.count(CALLS_OF_EACH, 1)).map(time_ms).collect::<Result<_>>()?)
+                median(
+                    (0..context.count(CALLS_OF_EACH, 1))
+                        .map(time_ms)
+                        .collect::<Result<_>>()?,
+                )
             };
             let times: Vec<f64> = CALLS.into_iter().map(median_ms).collect::<Result<_>>()?;
             let slowest = times.iter().copied().fold(0.0, f64::max);
-            Ok(Sample::default().with(SLOWEST_CALL, slowest).with(MEDIAN_CALL, median(times)?))
+            Ok(Sample::default()
+                .with(SLOWEST_CALL, slowest)
+                .with(MEDIAN_CALL, median(times)?))
         })
     }
 }
 
 fn median(values: Vec<f64>) -> Result<f64> {
-    Summary::of(values).map(|summary| summary.median).context("there are no values")
+    Summary::of(values)
+        .map(|summary| summary.median)
+        .context("there are no values")
 }

@@ -4,7 +4,9 @@ use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
-use dohle_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use dohle_protocol::messages::produce_request::{
+    PartitionProduceData, ProduceRequest, TopicProduceData,
+};
 use dohle_protocol::messages::{EndTxnRequest, EndTxnResponse, ProduceResponse};
 use dohle_protocol::{ApiKey, ErrorCode};
 
@@ -58,7 +60,10 @@ impl Case for Transactions {
             lower(COMMIT_P99, "p99 of commits", "us"),
             higher("transactions_per_s", "transactions", "1/s"),
         ];
-        let goal = |metric: &'static str, times| Goal { metric: metric.into(), wanted: Wanted::TimesKafka(times) };
+        let goal = |metric: &'static str, times| Goal {
+            metric: metric.into(),
+            wanted: Wanted::TimesKafka(times),
+        };
         Spec {
             goals: vec![goal(CPU, 3.0), goal(COMMIT_P99, 2.0)],
             floor: false,
@@ -74,19 +79,36 @@ impl Case for Transactions {
                 .map(|partition| {
                     let transactional_id = format!("{topic}-{partition}");
                     let producer = admin.init_transactions(&transactional_id)?;
-                    Ok(Transact::new(topic, partition, transactional_id, producer, self))
+                    Ok(Transact::new(
+                        topic,
+                        partition,
+                        transactional_id,
+                        producer,
+                        self,
+                    ))
                 })
                 .collect();
             let mut producers = producers?;
             let loops = producers
                 .iter_mut()
-                .map(|exchange| Closed { exchange, in_flight: 1, ending: Ending::Drained })
+                .map(|exchange| Closed {
+                    exchange,
+                    in_flight: 1,
+                    ending: Ending::Drained,
+                })
                 .collect();
             let outcome = context.plan(context.window(1.5), loops, None).run()?;
-            let transactions = outcome.closed.moved.records as f64 / (self.shape.records * self.batches) as f64;
-            ensure!(transactions > 0.0, "no transaction was committed within {} s", outcome.seconds);
+            let transactions =
+                outcome.closed.moved.records as f64 / (self.shape.records * self.batches) as f64;
+            ensure!(
+                transactions > 0.0,
+                "no transaction was committed within {} s",
+                outcome.seconds
+            );
             let mut commits = Latencies::default();
-            producers.iter().for_each(|producer| commits.add(&producer.commits));
+            producers
+                .iter()
+                .for_each(|producer| commits.add(&producer.commits));
             Ok(Sample::default()
                 .with(CPU, outcome.cpu_seconds * 1e6 / transactions)
                 .with("commit_p50_us", commits.micros_at(50.0))
@@ -112,7 +134,13 @@ struct Transact {
 }
 
 impl Transact {
-    fn new(topic: &str, partition: i32, transactional_id: String, producer: Producer, case: &Transactions) -> Self {
+    fn new(
+        topic: &str,
+        partition: i32,
+        transactional_id: String,
+        producer: Producer,
+        case: &Transactions,
+    ) -> Self {
         let mut transact = Self {
             topic: topic.to_owned(),
             partition,
@@ -131,24 +159,52 @@ impl Transact {
 
     fn next(&self) -> Bytes {
         let transactional_id = self.transactional_id.clone();
-        let Producer { producer_id, producer_epoch } = self.producer;
+        let Producer {
+            producer_id,
+            producer_epoch,
+        } = self.producer;
         if self.written == self.batches {
-            let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed: true };
+            let request = EndTxnRequest {
+                transactional_id,
+                producer_id,
+                producer_epoch,
+                committed: true,
+            };
             return frame(ApiKey::EndTxn, versions::END_TXN, &request);
         }
         let sequence = i32::try_from(self.written * self.shape.records).unwrap_or(0);
-        let records = Some(self.shape.build_transactional(self.producer, sequence).bytes);
-        let partition_data = vec![PartitionProduceData { index: self.partition, records }];
-        let topic_data = vec![TopicProduceData { name: self.topic.clone(), partition_data, ..Default::default() }];
-        let request =
-            ProduceRequest { transactional_id: Some(transactional_id), acks: -1, timeout_ms: 30_000, topic_data };
+        let records = Some(
+            self.shape
+                .build_transactional(self.producer, sequence)
+                .bytes,
+        );
+        let partition_data = vec![PartitionProduceData {
+            index: self.partition,
+            records,
+        }];
+        let topic_data = vec![TopicProduceData {
+            name: self.topic.clone(),
+            partition_data,
+            ..Default::default()
+        }];
+        let request = ProduceRequest {
+            transactional_id: Some(transactional_id),
+            acks: -1,
+            timeout_ms: 30_000,
+            topic_data,
+        };
         frame(ApiKey::Produce, versions::PRODUCE, &request)
     }
 }
 
 /// Whether the broker still ends the transaction before. Clients then repeat the request.
 fn is_early(error_code: i16) -> bool {
-    [ErrorCode::ConcurrentTransactions, ErrorCode::NotEnoughReplicas].iter().any(|error| error.code() == error_code)
+    [
+        ErrorCode::ConcurrentTransactions,
+        ErrorCode::NotEnoughReplicas,
+    ]
+    .iter()
+    .any(|error| error.code() == error_code)
 }
 
 impl Exchange for Transact {
@@ -164,14 +220,19 @@ impl Exchange for Transact {
         let response = Bytes::copy_from_slice(response);
         let mut moved = Moved::default();
         let error_code = if self.written < self.batches {
-            let response: ProduceResponse = decode_response(ApiKey::Produce, versions::PRODUCE, &response)?;
+            let response: ProduceResponse =
+                decode_response(ApiKey::Produce, versions::PRODUCE, &response)?;
             let error_code = response.responses[0].partition_responses[0].error_code;
             self.written += usize::from(error_code == 0);
             error_code
         } else {
-            let response: EndTxnResponse = decode_response(ApiKey::EndTxn, versions::END_TXN, &response)?;
+            let response: EndTxnResponse =
+                decode_response(ApiKey::EndTxn, versions::END_TXN, &response)?;
             if response.error_code == 0 {
-                self.producer = Producer { producer_id: response.producer_id, producer_epoch: response.producer_epoch };
+                self.producer = Producer {
+                    producer_id: response.producer_id,
+                    producer_epoch: response.producer_epoch,
+                };
                 self.written = 0;
                 self.commits.record(now.duration_since(self.sent));
                 moved.records = (self.shape.records * self.batches) as u64;

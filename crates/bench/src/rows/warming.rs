@@ -29,7 +29,12 @@ pub(crate) fn warm(context: &Context<'_>, seconds: f64) -> Result<()> {
         return warm_cluster(context, cluster, seconds);
     }
     let length = context.seconds(seconds / STRETCHES);
-    let window = Window { warm: Duration::ZERO, length, cool: Duration::ZERO, bytes_max: 2_000_000_000 };
+    let window = Window {
+        warm: Duration::ZERO,
+        length,
+        cool: Duration::ZERO,
+        bytes_max: 2_000_000_000,
+    };
     let shapes: [(Batch, i32); 6] = [
         (Shape::plain(1, 100).build(), 1),
         (Shape::plain(16, 1024).build(), 1),
@@ -48,7 +53,11 @@ pub(crate) fn warm(context: &Context<'_>, seconds: f64) -> Result<()> {
             let connections = if *count == 1 { 4 } else { 1 };
             let mut exchanges: Vec<_> = (0..connections).map(exchange).collect();
             context.run_closed(window, 5, &mut exchanges)?;
-            if number == READ_SHAPE { fetch(context, topic, batch, window) } else { Ok(()) }
+            if number == READ_SHAPE {
+                fetch(context, topic, batch, window)
+            } else {
+                Ok(())
+            }
         })?;
     }
     Ok(())
@@ -59,35 +68,77 @@ fn warm_cluster(context: &Context<'_>, cluster: &Cluster, seconds: f64) -> Resul
     const ACKS_ALL: i16 = -1;
     const TURNS: usize = 9;
     let length = context.seconds(seconds / TURNS as f64);
-    let window = Window { warm: Duration::ZERO, length, cool: Duration::ZERO, bytes_max: u64::MAX };
+    let window = Window {
+        warm: Duration::ZERO,
+        length,
+        cool: Duration::ZERO,
+        bytes_max: u64::MAX,
+    };
     let batch = Shape::plain(4, 1024).build();
     cluster.create_topic(TOPIC, &Cluster::SPREAD)?;
     for (partition, replicas) in (0..).zip(Cluster::SPREAD).cycle().take(TURNS) {
         let frame = requests::produce(TOPIC, [partition], &batch.bytes, ACKS_ALL);
-        let mut producers: Vec<_> = (0..4).map(|_| Produce::new(vec![frame.clone()], &batch, 1)).collect();
-        let closed = producers.iter_mut().map(|exchange| Closed { exchange, in_flight: 5, ending: Ending::Drained });
+        let mut producers: Vec<_> = (0..4)
+            .map(|_| Produce::new(vec![frame.clone()], &batch, 1))
+            .collect();
+        let closed = producers.iter_mut().map(|exchange| Closed {
+            exchange,
+            in_flight: 5,
+            ending: Ending::Drained,
+        });
         let target = cluster.address(replicas[0]).into();
-        Plan { target, cpu: cluster.cpu(), window, closed: closed.collect(), scheduled: None }.run()?;
+        Plan {
+            target,
+            cpu: cluster.cpu(),
+            window,
+            closed: closed.collect(),
+            scheduled: None,
+        }
+        .run()?;
     }
     context.running.admin()?.delete_topic(TOPIC)
 }
 
 fn fetch(context: &Context<'_>, topic: &str, batch: &Batch, window: Window) -> Result<()> {
-    let window = Window { bytes_max: u64::MAX, ..window };
+    let window = Window {
+        bytes_max: u64::MAX,
+        ..window
+    };
     for max_bytes in [1 << 20, 64 * 1024] {
-        let limits = FetchLimits { max_bytes, max_wait_ms: 500 };
+        let limits = FetchLimits {
+            max_bytes,
+            max_wait_ms: 500,
+        };
         let mut consumer = Consume::new(topic, 0, limits, batch, 0, AtEnd::BeginAgain);
-        let closed = vec![Closed { exchange: &mut consumer, in_flight: 1, ending: Ending::Drained }];
+        let closed = vec![Closed {
+            exchange: &mut consumer,
+            in_flight: 1,
+            ending: Ending::Drained,
+        }];
         context.plan(window, closed, None).run()?;
     }
     // A consumer at the end of a previously empty partition, with production at a fixed rate.
     let last = PARTITIONS - 1;
     let single = Shape::plain(1, 1024).build();
-    let mut producer = Produce::new(vec![requests::produce(topic, [last], &single.bytes, 1)], &single, 1);
-    let limits = FetchLimits { max_bytes: 1 << 20, max_wait_ms: 500 };
+    let mut producer = Produce::new(
+        vec![requests::produce(topic, [last], &single.bytes, 1)],
+        &single,
+        1,
+    );
+    let limits = FetchLimits {
+        max_bytes: 1 << 20,
+        max_wait_ms: 500,
+    };
     let mut consumer = Consume::new(topic, last, limits, &single, 0, AtEnd::Wait);
-    let closed = vec![Closed { exchange: &mut consumer, in_flight: 1, ending: Ending::Dropped }];
-    let scheduled = Scheduled { per_second: 2000.0, exchanges: vec![&mut producer] };
+    let closed = vec![Closed {
+        exchange: &mut consumer,
+        in_flight: 1,
+        ending: Ending::Dropped,
+    }];
+    let scheduled = Scheduled {
+        per_second: 2000.0,
+        exchanges: vec![&mut producer],
+    };
     context.plan(window, closed, Some(scheduled)).run()?;
     Ok(())
 }

@@ -37,16 +37,25 @@ pub(super) struct Workload {
 impl Workload {
     /// The definition of the case, for a client that takes about `seconds`.
     pub(super) fn spec(&self, row: u32, seconds: f64) -> Spec {
-        let mut metrics = vec![cpu_per_million(), higher(RECORDS_PER_SECOND, "throughput", "records/s")];
+        let mut metrics = vec![
+            cpu_per_million(),
+            higher(RECORDS_PER_SECOND, "throughput", "records/s"),
+        ];
         metrics.extend((!self.consumes).then(|| lower(P99_MS, "p99", "ms")));
         metrics.push(memory());
         let wanted = match self.same_batches {
             Some(_) => Wanted::TimesKafkaOrFloor(self.times_kafka, WITHIN_FLOOR),
             None => Wanted::TimesKafka(self.times_kafka),
         };
-        let about = format!("{}; {} records in a round; one node, {PARTITIONS} partitions", self.about, self.records);
+        let about = format!(
+            "{}; {} records in a round; one node, {PARTITIONS} partitions",
+            self.about, self.records
+        );
         Spec {
-            goals: vec![Goal { metric: CPU_PER_MILLION.into(), wanted }],
+            goals: vec![Goal {
+                metric: CPU_PER_MILLION.into(),
+                wanted,
+            }],
             same_batches: self.same_batches.map(Into::into),
             floor: false,
             headline: true,
@@ -63,9 +72,16 @@ impl Workload {
     }
 
     /// For a consumer, creates its topic and lets `produce` fill it.
-    pub(super) fn prepare(&self, context: &Context<'_>, produce: impl FnOnce(&str) -> Result<Sample>) -> Result<()> {
+    pub(super) fn prepare(
+        &self,
+        context: &Context<'_>,
+        produce: impl FnOnce(&str) -> Result<Sample>,
+    ) -> Result<()> {
         if self.consumes {
-            context.running.admin()?.create_topic(self.name, PARTITIONS, &[])?;
+            context
+                .running
+                .admin()?
+                .create_topic(self.name, PARTITIONS, &[])?;
             produce(self.name)?;
         }
         Ok(())
@@ -94,13 +110,25 @@ impl Workload {
     }
 
     /// Measures a producer on a new topic, and checks that all its records are in the log.
-    fn measure_producer(&self, context: &Context<'_>, produce: impl FnOnce(&str) -> Result<Sample>) -> Result<Sample> {
+    fn measure_producer(
+        &self,
+        context: &Context<'_>,
+        produce: impl FnOnce(&str) -> Result<Sample>,
+    ) -> Result<Sample> {
         let records = self.count(context);
         let sample = context.with_topic(self.name, PARTITIONS, &[], |topic| {
             context.prime_for(records * self.stored_bytes)?;
             let sample = self.with_costs(context, || produce(topic))?;
-            let written: i64 = context.running.admin()?.end_offsets(topic, PARTITIONS)?.iter().sum();
-            ensure!(u64::try_from(written)? == records, "{written} instead of {records} records are in the log");
+            let written: i64 = context
+                .running
+                .admin()?
+                .end_offsets(topic, PARTITIONS)?
+                .iter()
+                .sum();
+            ensure!(
+                u64::try_from(written)? == records,
+                "{written} instead of {records} records are in the log"
+            );
             Ok(sample)
         })?;
         pause(UNTIL_DELETION)?;
@@ -108,7 +136,11 @@ impl Workload {
     }
 
     /// Adds the CPU time and the memory of the broker to what a client reports.
-    fn with_costs(&self, context: &Context<'_>, client: impl FnOnce() -> Result<Sample>) -> Result<Sample> {
+    fn with_costs(
+        &self,
+        context: &Context<'_>,
+        client: impl FnOnce() -> Result<Sample>,
+    ) -> Result<Sample> {
         let before = context.cpu_of_all()?;
         let sample = client()?;
         let used = context.cpu_of_all()?.saturating_sub(before).as_secs_f64();

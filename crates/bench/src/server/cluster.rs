@@ -55,13 +55,26 @@ impl Cluster {
         settings: &str,
     ) -> Result<Self> {
         std::fs::create_dir_all(folder)?;
-        let tls = has_tls.then(|| TlsListener::new(&absolute(folder)?, tls_address(first, 1))).transpose()?;
-        let others = if has_tls { Roles::Combined } else { Roles::Broker };
+        let tls = has_tls
+            .then(|| TlsListener::new(&absolute(folder)?, tls_address(first, 1)))
+            .transpose()?;
+        let others = if has_tls {
+            Roles::Combined
+        } else {
+            Roles::Broker
+        };
         let roles = [(1, Roles::Combined), (2, others), (3, others)];
-        let mut builder = launcher.builder(folder, &roles)?.settings("min.insync.replicas=2").settings(settings);
+        let mut builder = launcher
+            .builder(folder, &roles)?
+            .settings("min.insync.replicas=2")
+            .settings(settings);
         for id in 1..=Self::SIZE {
             builder = builder.node(id.into(), |node| {
-                listen_at(node, address(first, id), address(first, 2 * Self::SIZE + id).port());
+                listen_at(
+                    node,
+                    address(first, id),
+                    address(first, 2 * Self::SIZE + id).port(),
+                );
                 if let Some(tls) = &tls {
                     secure(node, tls, tls_address(first, id));
                     node.set("offsets.topic.replication.factor=3");
@@ -78,7 +91,13 @@ impl Cluster {
         wait_for("registration of all brokers", LIMIT, ASK_EVERY, || {
             Ok((controller.admin()?.broker_count()? == usize::from(Self::SIZE)).then_some(()))
         })?;
-        Ok(Self { controller, brokers: RefCell::new(brokers), nodes, first, tls })
+        Ok(Self {
+            controller,
+            brokers: RefCell::new(brokers),
+            nodes,
+            first,
+            tls,
+        })
     }
 
     /// Node 1.
@@ -104,12 +123,18 @@ impl Cluster {
     /// # Errors
     /// If the cluster has no TLS.
     pub(crate) fn tls_target(&self, id: u16) -> Result<Target> {
-        Ok(Target { address: tls_address(self.first, id), ..self.tls()?.target.clone() })
+        Ok(Target {
+            address: tls_address(self.first, id),
+            ..self.tls()?.target.clone()
+        })
     }
 
     /// The CPU clocks of the running nodes, ordered by their ids.
     pub(crate) fn cpu(&self) -> Vec<CpuClock> {
-        once(&self.controller).chain(self.brokers.borrow().values()).map(Running::cpu).collect()
+        once(&self.controller)
+            .chain(self.brokers.borrow().values())
+            .map(Running::cpu)
+            .collect()
     }
 
     /// The CPU time that the running nodes have spent on compiling their code.
@@ -117,12 +142,20 @@ impl Cluster {
     /// # Errors
     /// If one has ended.
     pub(crate) fn compiler_cpu(&self) -> Result<Duration> {
-        once(&self.controller).chain(self.brokers.borrow().values()).map(Running::compiler_cpu).sum()
+        once(&self.controller)
+            .chain(self.brokers.borrow().values())
+            .map(Running::compiler_cpu)
+            .sum()
     }
 
     /// The end of the output of each running node. Any of them may be the active controller.
     pub(crate) fn last_words(&self) -> String {
-        Vec::from_iter(once(&self.controller).chain(self.brokers.borrow().values()).map(Running::last_words)).join("\n")
+        Vec::from_iter(
+            once(&self.controller)
+                .chain(self.brokers.borrow().values())
+                .map(Running::last_words),
+        )
+        .join("\n")
     }
 
     /// The resident memory of all running nodes.
@@ -130,7 +163,10 @@ impl Cluster {
     /// # Errors
     /// If one has ended.
     pub(crate) fn resident_bytes(&self) -> Result<f64> {
-        once(&self.controller).chain(self.brokers.borrow().values()).map(Running::resident_bytes).sum()
+        once(&self.controller)
+            .chain(self.brokers.borrow().values())
+            .map(Running::resident_bytes)
+            .sum()
     }
 
     /// Creates a topic with these replicas for each partition, and waits until the first of each leads.
@@ -138,9 +174,15 @@ impl Cluster {
     /// # Errors
     /// If the controller refuses, or a partition does not become available.
     pub(crate) fn create_topic(&self, topic: &str, replicas: &[[u16; 3]]) -> Result<()> {
-        self.controller.admin()?.create_replicated_topic(topic, replicas)?;
+        self.controller
+            .admin()?
+            .create_replicated_topic(topic, replicas)?;
         for id in 1..=Self::SIZE {
-            let led: Vec<i32> = (0..).zip(replicas).filter(|(_, it)| it[0] == id).map(|(index, _)| index).collect();
+            let led: Vec<i32> = (0..)
+                .zip(replicas)
+                .filter(|(_, it)| it[0] == id)
+                .map(|(index, _)| index)
+                .collect();
             if !led.is_empty() {
                 Admin::connect(self.address(id))?.await_end_offsets(topic, &led)?;
             }
@@ -165,8 +207,13 @@ impl Cluster {
     /// If none does in time.
     pub(crate) fn end_offset(&self, topic: &str, candidates: &[u16]) -> Result<i64> {
         wait_for(&format!("leader of {topic}"), LIMIT, ASK_EVERY, || {
-            let ask = |id: &u16| Admin::connect(self.address(*id)).and_then(|mut admin| admin.end_offset(topic, 0));
-            candidates.iter().find_map(|id| ask(id).transpose()).transpose()
+            let ask = |id: &u16| {
+                Admin::connect(self.address(*id)).and_then(|mut admin| admin.end_offset(topic, 0))
+            };
+            candidates
+                .iter()
+                .find_map(|id| ask(id).transpose())
+                .transpose()
         })
     }
 
@@ -191,7 +238,9 @@ impl Cluster {
     /// # Errors
     /// If the program cannot be started.
     pub(crate) fn restart(&self, launcher: &dyn Launcher, id: u16) -> Result<()> {
-        self.brokers.borrow_mut().insert(id, start(launcher, &self.nodes, self.first, id)?);
+        self.brokers
+            .borrow_mut()
+            .insert(id, start(launcher, &self.nodes, self.first, id)?);
         Ok(())
     }
 
@@ -200,11 +249,17 @@ impl Cluster {
     /// # Errors
     /// If one ends or does not respond in time.
     pub(crate) fn await_ready(&self) -> Result<()> {
-        self.brokers.borrow_mut().values_mut().try_for_each(|running| running.await_ready().map(drop))
+        self.brokers
+            .borrow_mut()
+            .values_mut()
+            .try_for_each(|running| running.await_ready().map(drop))
     }
 
     fn take(&self, id: u16) -> Result<Running> {
-        self.brokers.borrow_mut().remove(&id).with_context(|| format!("node {id} cannot be stopped"))
+        self.brokers
+            .borrow_mut()
+            .remove(&id)
+            .with_context(|| format!("node {id} cannot be stopped"))
     }
 }
 
@@ -218,17 +273,32 @@ fn tls_address(first: SocketAddr, id: u16) -> SocketAddr {
 
 /// Adds a listener with TLS for clients and brokers, and has the controllers use TLS, too.
 fn secure(node: &mut Node, tls: &TlsListener, address: SocketAddr) {
-    for listener in node.listeners.iter_mut().filter(|listener| listener.purpose == Purpose::Controllers) {
+    for listener in node
+        .listeners
+        .iter_mut()
+        .filter(|listener| listener.purpose == Purpose::Controllers)
+    {
         listener.protocol = "SSL";
     }
     let mut listener = Listener::new("SSL", "SSL", Purpose::Brokers).on(&address.ip().to_string());
     listener.port = address.port();
     node.listeners.push(listener);
-    for (store, file) in [("keystore", &tls.key_store), ("truststore", &tls.trust_store)] {
-        node.set(&format!("ssl.{store}.type=PEM\nssl.{store}.location={}", file.display()));
+    for (store, file) in [
+        ("keystore", &tls.key_store),
+        ("truststore", &tls.trust_store),
+    ] {
+        node.set(&format!(
+            "ssl.{store}.type=PEM\nssl.{store}.location={}",
+            file.display()
+        ));
     }
 }
 
 fn start(launcher: &dyn Launcher, nodes: &Nodes, first: SocketAddr, id: u16) -> Result<Running> {
-    Running::start(launcher.name(), nodes.command(id.into())?, &nodes[id.into()].folder, address(first, id))
+    Running::start(
+        launcher.name(),
+        nodes.command(id.into())?,
+        &nodes[id.into()].folder,
+        address(first, id),
+    )
 }

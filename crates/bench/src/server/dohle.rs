@@ -30,7 +30,11 @@ impl Dohle {
             "there is no binary {}: build it with `make build`, or specify another one with --dohle",
             binary.display()
         );
-        Ok(Self { name: "dohle".to_owned(), role: Role::Ours, program: Program::Dohle(absolute(binary)?) })
+        Ok(Self {
+            name: "dohle".to_owned(),
+            role: Role::Ours,
+            program: Program::Dohle(absolute(binary)?),
+        })
     }
 
     /// Creates a launcher for another build, from `NAME=FILE`.
@@ -41,7 +45,11 @@ impl Dohle {
         let (name, binary) = text.split_once('=').context("expected NAME=FILE")?;
         check_name(name)?;
         ensure!(Path::new(binary).is_file(), "there is no binary {binary}");
-        Ok(Self { name: name.to_owned(), role: Role::Peer, ..Self::new(binary.into())? })
+        Ok(Self {
+            name: name.to_owned(),
+            role: Role::Peer,
+            ..Self::new(binary.into())?
+        })
     }
 }
 
@@ -55,7 +63,9 @@ impl Launcher for Dohle {
     }
 
     fn description(&self) -> String {
-        let settings = COMMON_SETTINGS.map(|(name, value)| format!(" --override {name}={value}")).concat();
+        let settings = COMMON_SETTINGS
+            .map(|(name, value)| format!(" --override {name}={value}"))
+            .concat();
         format!("dohle server --listen HOST:PORT --data FOLDER{settings}")
     }
 
@@ -63,20 +73,38 @@ impl Launcher for Dohle {
         self.start_with_own_settings(folder, address, &[])
     }
 
-    fn start_with_own_settings(&self, folder: &Path, address: SocketAddr, settings: &[Text]) -> Result<Running> {
-        let builder = self.single(folder, address)?.quorum(Quorum::BuiltIn).each(|node| node.listeners.truncate(1));
-        Running::start(self.name(), builder.settings(&settings.join("\n")).build().command(1)?, folder, address)
+    fn start_with_own_settings(
+        &self,
+        folder: &Path,
+        address: SocketAddr,
+        settings: &[Text],
+    ) -> Result<Running> {
+        let builder = self
+            .single(folder, address)?
+            .quorum(Quorum::BuiltIn)
+            .each(|node| node.listeners.truncate(1));
+        Running::start(
+            self.name(),
+            builder.settings(&settings.join("\n")).build().command(1)?,
+            folder,
+            address,
+        )
     }
 
     fn dev_command(&self) -> Option<Command> {
-        let Program::Dohle(binary) = &self.program else { return None };
+        let Program::Dohle(binary) = &self.program else {
+            return None;
+        };
         let mut command = Command::new(binary);
         command.arg("dev");
         Some(command)
     }
 
     fn builder(&self, folder: &Path, nodes: &[(i32, Roles)]) -> Result<Builder> {
-        Ok(Builder::new(absolute(folder)?, &self.program, nodes.iter().copied()).settings(&common_settings()))
+        Ok(
+            Builder::new(absolute(folder)?, &self.program, nodes.iter().copied())
+                .settings(&common_settings()),
+        )
     }
 }
 
@@ -89,7 +117,14 @@ mod tests {
         let binary = tempfile::NamedTempFile::new().unwrap();
         let named = |name| Dohle::peer(&format!("{name}={}", binary.path().display()));
         let peer = named("0.2.0").unwrap();
-        assert_eq!((peer.name(), peer.role(), peer.is_configurable()), ("0.2.0", Role::Peer, true));
-        assert!(named("dohle").is_err() && Dohle::peer("0.2.0").is_err() && Dohle::peer("0.2.0=missing").is_err());
+        assert_eq!(
+            (peer.name(), peer.role(), peer.is_configurable()),
+            ("0.2.0", Role::Peer, true)
+        );
+        assert!(
+            named("dohle").is_err()
+                && Dohle::peer("0.2.0").is_err()
+                && Dohle::peer("0.2.0=missing").is_err()
+        );
     }
 }

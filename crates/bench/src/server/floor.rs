@@ -32,9 +32,18 @@ impl Launcher for Floor {
         Running::start(self.name(), self.command(folder, address)?, folder, address)
     }
 
-    fn start_with_tls(&self, folder: &Path, address: SocketAddr, tls: &TlsListener) -> Result<Running> {
+    fn start_with_tls(
+        &self,
+        folder: &Path,
+        address: SocketAddr,
+        tls: &TlsListener,
+    ) -> Result<Running> {
         let mut command = self.command(folder, address)?;
-        command.arg("--listen-tls").arg(tls.target.address.to_string()).arg("--key-store").arg(&tls.key_store);
+        command
+            .arg("--listen-tls")
+            .arg(tls.target.address.to_string())
+            .arg("--key-store")
+            .arg(&tls.key_store);
         Running::start(self.name(), command, folder, address)
     }
 }
@@ -42,7 +51,12 @@ impl Launcher for Floor {
 impl Floor {
     fn command(&self, folder: &Path, address: SocketAddr) -> Result<Command> {
         let mut command = Command::new(std::env::current_exe().context("this program")?);
-        command.arg("floor").arg("--listen").arg(address.to_string()).arg("--data").arg(self.data(folder));
+        command
+            .arg("floor")
+            .arg("--listen")
+            .arg(address.to_string())
+            .arg("--data")
+            .arg(self.data(folder));
         Ok(command)
     }
 }

@@ -41,12 +41,18 @@ impl Kafka {
     /// # Errors
     /// If Java or the distribution is missing, or Maven fails.
     pub(crate) fn prepare(home: Option<&Path>) -> Result<Self> {
-        ensure!(succeeds(Command::new("java").arg("-version")), "java is not installed");
+        ensure!(
+            succeeds(Command::new("java").arg("-version")),
+            "java is not installed"
+        );
         let jars = match home {
             Some(home) => home.join("libs"),
             None => fetched_jars()?,
         };
-        Ok(Self { version: version_in(&jars)?, jars: absolute(jars)? })
+        Ok(Self {
+            version: version_in(&jars)?,
+            jars: absolute(jars)?,
+        })
     }
 
     /// A command that starts Java with Kafka's jars.
@@ -67,7 +73,9 @@ impl Launcher for Kafka {
     }
 
     fn description(&self) -> String {
-        let settings = COMMON_SETTINGS.map(|(name, value)| format!(" {name}={value}")).concat();
+        let settings = COMMON_SETTINGS
+            .map(|(name, value)| format!(" {name}={value}"))
+            .concat();
         format!(
             "Apache Kafka {}, one node, broker and controller; java {}; the distribution's server.properties and{settings}",
             self.version,
@@ -87,7 +95,12 @@ impl Launcher for Kafka {
     }
 
     fn start(&self, folder: &Path, address: SocketAddr) -> Result<Running> {
-        Running::start(self.name(), self.single(folder, address)?.build().command(1)?, folder, address)
+        Running::start(
+            self.name(),
+            self.single(folder, address)?.build().command(1)?,
+            folder,
+            address,
+        )
     }
 
     fn builder(&self, folder: &Path, nodes: &[(i32, Roles)]) -> Result<Builder> {
@@ -97,9 +110,17 @@ impl Launcher for Kafka {
         std::fs::write(&logging, LOGGING)?;
         let mut jvm_options: Vec<String> = STOCK_JVM.map(Into::into).into();
         jvm_options.push(format!("-Dlog4j2.configurationFile={}", logging.display()));
-        let builder =
-            Builder::new(folder, &Program::Kafka { jars: self.jars.clone(), jvm_options }, nodes.iter().copied());
-        Ok(builder.settings(STOCK_PROPERTIES).settings(&common_settings()))
+        let builder = Builder::new(
+            folder,
+            &Program::Kafka {
+                jars: self.jars.clone(),
+                jvm_options,
+            },
+            nodes.iter().copied(),
+        );
+        Ok(builder
+            .settings(STOCK_PROPERTIES)
+            .settings(&common_settings()))
     }
 
     fn wants_warming(&self) -> bool {
@@ -111,7 +132,14 @@ impl Launcher for Kafka {
 fn version_in(jars: &Path) -> Result<String> {
     let entries = std::fs::read_dir(jars).with_context(|| format!("list {}", jars.display()))?;
     let mut versions = entries.flatten().filter_map(|entry| {
-        Some(entry.file_name().to_str()?.strip_prefix("kafka-clients-")?.strip_suffix(".jar")?.to_owned())
+        Some(
+            entry
+                .file_name()
+                .to_str()?
+                .strip_prefix("kafka-clients-")?
+                .strip_suffix(".jar")?
+                .to_owned(),
+        )
     });
     versions
         .find(|version| !version.ends_with("-test"))
@@ -122,9 +150,10 @@ fn version_in(jars: &Path) -> Result<String> {
 fn fetched_jars() -> Result<PathBuf> {
     let cache = match std::env::var_os("XDG_CACHE_HOME").filter(|value| !value.is_empty()) {
         Some(folder) => PathBuf::from(folder),
-        None => {
-            PathBuf::from(std::env::var_os("HOME").context("neither XDG_CACHE_HOME nor HOME is set")?).join(".cache")
-        }
+        None => PathBuf::from(
+            std::env::var_os("HOME").context("neither XDG_CACHE_HOME nor HOME is set")?,
+        )
+        .join(".cache"),
     };
     let parent = cache.join("dohle").join("bench");
     let folder = parent.join(format!("kafka-{VERSION}-with-mirror-maker"));
@@ -133,21 +162,36 @@ fn fetched_jars() -> Result<PathBuf> {
     }
     std::fs::create_dir_all(&parent)?;
     // Uses a temporary name first, so that a folder with the final name is always complete.
-    let making = tempfile::Builder::new().prefix(".making-").tempdir_in(&parent)?;
+    let making = tempfile::Builder::new()
+        .prefix(".making-")
+        .tempdir_in(&parent)?;
     let pom = making.path().join("pom.xml");
     std::fs::write(&pom, include_str!("../../kafka/pom.xml"))?;
     let jars = making.path().join("jars");
     let mut maven = Command::new("mvn");
-    maven.args(["--batch-mode", "--quiet", "--file"]).arg(&pom).arg("dependency:copy-dependencies");
-    maven.arg(format!("-Dkafka.version={VERSION}")).arg(format!("-DoutputDirectory={}", jars.display()));
+    maven
+        .args(["--batch-mode", "--quiet", "--file"])
+        .arg(&pom)
+        .arg("dependency:copy-dependencies");
+    maven
+        .arg(format!("-Dkafka.version={VERSION}"))
+        .arg(format!("-DoutputDirectory={}", jars.display()));
     let output = maven.output().context("start mvn")?;
-    ensure!(output.status.success(), "mvn: {}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+    ensure!(
+        output.status.success(),
+        "mvn: {}",
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
+    );
     std::fs::rename(&jars, &folder)?;
     Ok(folder)
 }
 
 fn succeeds(command: &mut Command) -> bool {
-    command.stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok_and(|status| status.success())
+    command
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .status()
+        .is_ok_and(|status| status.success())
 }
 
 #[cfg(test)]
@@ -158,7 +202,11 @@ mod tests {
     fn release_is_that_of_the_jars() {
         let jars = tempfile::tempdir().unwrap();
         assert!(version_in(jars.path()).is_err());
-        for name in ["kafka-clients-3.9.1-test.jar", "kafka-clients-3.9.1.jar", "lz4-java-1.8.0.jar"] {
+        for name in [
+            "kafka-clients-3.9.1-test.jar",
+            "kafka-clients-3.9.1.jar",
+            "lz4-java-1.8.0.jar",
+        ] {
             std::fs::write(jars.path().join(name), "").unwrap();
         }
         assert_eq!(version_in(jars.path()).unwrap(), "3.9.1");

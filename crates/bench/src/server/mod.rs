@@ -63,7 +63,12 @@ pub(crate) trait Launcher {
     ///
     /// # Errors
     /// If the program cannot be started.
-    fn start_with_own_settings(&self, folder: &Path, address: SocketAddr, settings: &[Text]) -> Result<Running> {
+    fn start_with_own_settings(
+        &self,
+        folder: &Path,
+        address: SocketAddr,
+        settings: &[Text],
+    ) -> Result<Running> {
         let _ = settings;
         self.start(folder, address)
     }
@@ -72,14 +77,23 @@ pub(crate) trait Launcher {
     ///
     /// # Errors
     /// If the preparation fails, or the program cannot be started.
-    fn start_with_tls(&self, folder: &Path, address: SocketAddr, tls: &TlsListener) -> Result<Running> {
+    fn start_with_tls(
+        &self,
+        folder: &Path,
+        address: SocketAddr,
+        tls: &TlsListener,
+    ) -> Result<Running> {
         let builder = self.single(folder, address)?.each(|node| {
             // The last listener to open is the one whose response is awaited.
             node.listeners[0].purpose = Purpose::Brokers;
-            let mut listener = Listener::new("SSL", "SSL", Purpose::Clients).on(&node.listeners[0].host);
+            let mut listener =
+                Listener::new("SSL", "SSL", Purpose::Clients).on(&node.listeners[0].host);
             listener.port = tls.target.address.port();
             node.listeners.insert(0, listener);
-            node.set(&format!("ssl.keystore.type=PEM\nssl.keystore.location={}", tls.key_store.display()));
+            node.set(&format!(
+                "ssl.keystore.type=PEM\nssl.keystore.location={}",
+                tls.key_store.display()
+            ));
         });
         Running::start(self.name(), builder.format()?.command(1)?, folder, address)
     }
@@ -129,18 +143,26 @@ pub(crate) trait Launcher {
 /// Settings that differ from the defaults, the same for all brokers. Data of deleted topics is removed immediately. By
 /// default, this would happen a minute later, in the middle of another measurement. Groups do not wait three seconds
 /// for more members, because this would hide the time needed to form them.
-pub(crate) const COMMON_SETTINGS: [(&str, &str); 2] =
-    [("log.segment.delete.delay.ms", "500"), ("group.initial.rebalance.delay.ms", "0")];
+pub(crate) const COMMON_SETTINGS: [(&str, &str); 2] = [
+    ("log.segment.delete.delay.ms", "500"),
+    ("group.initial.rebalance.delay.ms", "0"),
+];
 
 /// [`COMMON_SETTINGS`] as lines.
 fn common_settings() -> String {
-    COMMON_SETTINGS.map(|(name, value)| format!("{name}={value}\n")).concat()
+    COMMON_SETTINGS
+        .map(|(name, value)| format!("{name}={value}\n"))
+        .concat()
 }
 
 /// Has a node serve clients at `address`, and be a controller, if it is one, on that port of the same host.
 fn listen_at(node: &mut Node, address: SocketAddr, controller_port: u16) {
     node.set_host(&address.ip().to_string());
     for listener in &mut node.listeners {
-        listener.port = if listener.purpose == Purpose::Controllers { controller_port } else { address.port() };
+        listener.port = if listener.purpose == Purpose::Controllers {
+            controller_port
+        } else {
+            address.port()
+        };
     }
 }

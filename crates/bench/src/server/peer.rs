@@ -22,8 +22,14 @@ impl std::str::FromStr for Peer {
     fn from_str(text: &str) -> Result<Self> {
         let (name, command) = text.split_once('=').context("expected NAME=COMMAND")?;
         check_name(name)?;
-        ensure!(command.contains("{port}"), "the command does not contain {{port}}");
-        Ok(Self { name: name.to_owned(), command: command.to_owned() })
+        ensure!(
+            command.contains("{port}"),
+            "the command does not contain {{port}}"
+        );
+        Ok(Self {
+            name: name.to_owned(),
+            command: command.to_owned(),
+        })
     }
 }
 
@@ -32,7 +38,10 @@ impl std::str::FromStr for Peer {
 /// # Errors
 /// If it is empty, or that of another server.
 pub(super) fn check_name(name: &str) -> Result<()> {
-    ensure!(!["", "floor", "dohle", "kafka"].contains(&name), "{name:?} cannot be used as the name of a peer");
+    ensure!(
+        !["", "floor", "dohle", "kafka"].contains(&name),
+        "{name:?} cannot be used as the name of a peer"
+    );
     Ok(())
 }
 
@@ -72,7 +81,10 @@ mod tests {
     #[test]
     fn peers_consist_of_a_name_and_a_command() {
         let peer: Peer = "other=broker --port {port} --option=1".parse().unwrap();
-        assert_eq!((peer.name(), peer.description().as_str()), ("other", "broker --port {port} --option=1"));
+        assert_eq!(
+            (peer.name(), peer.description().as_str()),
+            ("other", "broker --port {port} --option=1")
+        );
         assert!("broker --port {port}".parse::<Peer>().is_err());
         assert!("kafka=broker {port}".parse::<Peer>().is_err());
         assert!("other=broker".parse::<Peer>().is_err());

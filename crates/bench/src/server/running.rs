@@ -37,17 +37,34 @@ impl Running {
     ///
     /// # Errors
     /// If the program cannot be started.
-    pub(crate) fn start(name: &str, mut command: Command, folder: &Path, address: SocketAddr) -> Result<Self> {
+    pub(crate) fn start(
+        name: &str,
+        mut command: Command,
+        folder: &Path,
+        address: SocketAddr,
+    ) -> Result<Self> {
         std::fs::create_dir_all(folder)?;
         let log = folder.join(LOG);
         let output = File::options().create(true).append(true).open(&log)?;
-        command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
+        command
+            .stdin(Stdio::null())
+            .stdout(output.try_clone()?)
+            .stderr(output);
         // A separate process group: Ctrl-C must reach only the benchmark, which then stops its servers.
         command.process_group(0);
         let started = Instant::now();
-        let child = command.spawn().with_context(|| format!("start {name}: {:?}", command.get_program()))?;
+        let child = command
+            .spawn()
+            .with_context(|| format!("start {name}: {:?}", command.get_program()))?;
         let cpu = CpuClock::of(child.id())?;
-        Ok(Self { name: name.to_owned(), child, address, log, cpu, started })
+        Ok(Self {
+            name: name.to_owned(),
+            child,
+            address,
+            log,
+            cpu,
+            started,
+        })
     }
 
     /// The address on which the server listens.
@@ -99,7 +116,9 @@ impl Running {
             if let Some(status) = self.child.try_wait()? {
                 bail!("{} has ended with {status}", self.name);
             }
-            let Ok(mut admin) = Admin::connect(self.address) else { return Ok(None) };
+            let Ok(mut admin) = Admin::connect(self.address) else {
+                return Ok(None);
+            };
             Ok(admin.api_versions().is_ok().then_some(admin))
         });
         outcome.map_err(|error| self.explained(&error))
@@ -112,8 +131,13 @@ impl Running {
     pub(crate) fn stop(mut self) -> Result<Duration> {
         let began = Instant::now();
         self.signal(Signal::TERM)?;
-        wait_for(&format!("end of {}", self.name), STOP_LIMIT, ASK_EVERY, || Ok(self.child.try_wait()?))
-            .map_err(|error| self.explained(&error))?;
+        wait_for(
+            &format!("end of {}", self.name),
+            STOP_LIMIT,
+            ASK_EVERY,
+            || Ok(self.child.try_wait()?),
+        )
+        .map_err(|error| self.explained(&error))?;
         Ok(began.elapsed())
     }
 
@@ -134,15 +158,18 @@ impl Running {
 
     /// The end of the server's output.
     pub(crate) fn last_words(&self) -> String {
-        let text =
-            std::fs::read(&self.log).map_or_else(|_| String::new(), |text| String::from_utf8_lossy(&text).into());
+        let text = std::fs::read(&self.log).map_or_else(
+            |_| String::new(),
+            |text| String::from_utf8_lossy(&text).into(),
+        );
         let lines: Vec<&str> = text.lines().collect();
         let shown = lines[lines.len().saturating_sub(SHOWN_LINES)..].join("\n");
         format!("last output of {}:\n{shown}", self.name)
     }
 
     fn signal(&self, signal: Signal) -> Result<()> {
-        let pid = Pid::from_raw(i32::try_from(self.child.id())?).context("the server has no process id")?;
+        let pid = Pid::from_raw(i32::try_from(self.child.id())?)
+            .context("the server has no process id")?;
         Ok(kill_process(pid, signal)?)
     }
 }

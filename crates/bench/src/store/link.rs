@@ -23,11 +23,16 @@ impl Head {
 
     pub(super) fn header(&self, name: &str) -> Option<&str> {
         let mut headers = self.0.lines().filter_map(|line| line.split_once(':'));
-        headers.find(|(found, _)| found.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim())
+        headers
+            .find(|(found, _)| found.eq_ignore_ascii_case(name))
+            .map(|(_, value)| value.trim())
     }
 
     pub(super) fn body_bytes(&self) -> Result<usize> {
-        ensure!(self.header("transfer-encoding").is_none(), "a body has no length");
+        ensure!(
+            self.header("transfer-encoding").is_none(),
+            "a body has no length"
+        );
         Ok(self.header("content-length").map_or(Ok(0), str::parse)?)
     }
 }
@@ -41,13 +46,20 @@ pub(super) struct Link {
 impl Link {
     pub(super) fn new(stream: TcpStream, bytes_per_second: Option<f64>) -> Result<Self> {
         stream.set_nodelay(true)?;
-        Ok(Self { stream: BufReader::new(stream), bytes_per_second, piece: vec![0; PIECE_BYTES] })
+        Ok(Self {
+            stream: BufReader::new(stream),
+            bytes_per_second,
+            piece: vec![0; PIECE_BYTES],
+        })
     }
 
     pub(super) fn read_head(&mut self) -> Result<Head> {
         let mut text = String::new();
         while !text.ends_with("\r\n\r\n") {
-            ensure!(self.stream.read_line(&mut text)? > 0, "the connection has ended");
+            ensure!(
+                self.stream.read_line(&mut text)? > 0,
+                "the connection has ended"
+            );
         }
         Ok(Head(text))
     }
@@ -62,7 +74,12 @@ impl Link {
     /// Receives a body without the cost of copying it.
     pub(super) fn skip_body(&mut self, size_bytes: usize) -> Result<()> {
         self.transfer(size_bytes, |stream, piece| match stream.buffer() {
-            [] => Ok(recv(stream.get_ref(), piece, RecvFlags::TRUNC | RecvFlags::WAITALL)?.1),
+            [] => Ok(recv(
+                stream.get_ref(),
+                piece,
+                RecvFlags::TRUNC | RecvFlags::WAITALL,
+            )?
+            .1),
             _ => Ok(stream.read(piece)?),
         })
     }
@@ -74,7 +91,12 @@ impl Link {
     pub(super) fn write_body(&mut self, size_bytes: usize, from: &File) -> Result<()> {
         let mut position = 0;
         self.transfer(size_bytes, |stream, piece| {
-            Ok(sendfile(stream.get_ref(), from, Some(&mut position), piece.len())?)
+            Ok(sendfile(
+                stream.get_ref(),
+                from,
+                Some(&mut position),
+                piece.len(),
+            )?)
         })
     }
 
@@ -88,7 +110,9 @@ impl Link {
         while done < size_bytes {
             let end = size_bytes.min(done + PIECE_BYTES);
             if let Some(rate) = self.bytes_per_second {
-                std::thread::sleep(Duration::from_secs_f64(end as f64 / rate).saturating_sub(began.elapsed()));
+                std::thread::sleep(
+                    Duration::from_secs_f64(end as f64 / rate).saturating_sub(began.elapsed()),
+                );
             }
             let moved = step(&mut self.stream, &mut self.piece[..end - done])?;
             ensure!(moved > 0, "a body ends after {done} of {size_bytes} bytes");

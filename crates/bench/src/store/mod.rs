@@ -46,7 +46,11 @@ impl Object {
     fn new(size_bytes: usize) -> Result<Self> {
         static WRITES: AtomicUsize = AtomicUsize::new(0);
         let file = Arc::new(memfd_create("object", MemfdFlags::CLOEXEC)?.into());
-        Ok(Self { file, size_bytes, version: format!("\"{}\"", WRITES.fetch_add(1, Ordering::Relaxed)) })
+        Ok(Self {
+            file,
+            size_bytes,
+            version: format!("\"{}\"", WRITES.fetch_add(1, Ordering::Relaxed)),
+        })
     }
 }
 
@@ -76,10 +80,16 @@ impl Store {
     /// If it cannot listen.
     pub(crate) fn start(bytes_per_second: Option<f64>, chunks: Chunks) -> Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let contents =
-            Arc::new(Contents { objects: Mutex::default(), chunks, served_chunk_bytes: AtomicUsize::new(0) });
-        let store =
-            Self { listener: listener.try_clone()?, address: listener.local_addr()?, contents: Arc::clone(&contents) };
+        let contents = Arc::new(Contents {
+            objects: Mutex::default(),
+            chunks,
+            served_chunk_bytes: AtomicUsize::new(0),
+        });
+        let store = Self {
+            listener: listener.try_clone()?,
+            address: listener.local_addr()?,
+            contents: Arc::clone(&contents),
+        };
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
                 let contents = Arc::clone(&contents);
@@ -111,12 +121,19 @@ impl Store {
     /// The objects whose keys have this end, in the order of the keys.
     pub(crate) fn objects(&self, suffix: &str) -> Vec<(String, Object)> {
         let objects = self.contents.objects();
-        objects.iter().filter(|(key, _)| key.ends_with(suffix)).map(|(key, it)| (key.clone(), it.clone())).collect()
+        objects
+            .iter()
+            .filter(|(key, _)| key.ends_with(suffix))
+            .map(|(key, it)| (key.clone(), it.clone()))
+            .collect()
     }
 
     /// The size of the records that were uploaded.
     pub(crate) fn chunk_bytes(&self) -> usize {
-        self.objects(CHUNK_SUFFIX).iter().map(|(_, chunk)| chunk.size_bytes).sum()
+        self.objects(CHUNK_SUFFIX)
+            .iter()
+            .map(|(_, chunk)| chunk.size_bytes)
+            .sum()
     }
 
     /// The size of the records that were asked for.
@@ -142,11 +159,16 @@ impl Store {
     pub(crate) fn download(&self, keys: &[&str], connections: usize) -> Result<usize> {
         let next = AtomicUsize::new(0);
         let download = || {
-            let (mut link, mut size_bytes) = (Link::new(TcpStream::connect(self.address)?, None)?, 0);
+            let (mut link, mut size_bytes) =
+                (Link::new(TcpStream::connect(self.address)?, None)?, 0);
             while let Some(key) = keys.get(next.fetch_add(1, Ordering::Relaxed)) {
                 link.write(&format!("GET /{BUCKET}/{key} HTTP/1.1\r\n\r\n"))?;
                 let head = link.read_head()?;
-                ensure!(head.word(1) == "200", "download {key}: status {}", head.word(1));
+                ensure!(
+                    head.word(1) == "200",
+                    "download {key}: status {}",
+                    head.word(1)
+                );
                 link.read_body(head.body_bytes()?, &mut std::io::sink())?;
                 size_bytes += head.body_bytes()?;
             }
@@ -154,7 +176,10 @@ impl Store {
         };
         std::thread::scope(|scope| {
             let threads: Vec<_> = (0..connections).map(|_| scope.spawn(download)).collect();
-            threads.into_iter().map(|thread| thread.join().map_err(|_| anyhow!("a download panicked"))?).sum()
+            threads
+                .into_iter()
+                .map(|thread| thread.join().map_err(|_| anyhow!("a download panicked"))?)
+                .sum()
         })
     }
 }
@@ -190,18 +215,31 @@ mod tests {
             store.insert(key, b"abc").unwrap();
         }
         let list = |query: &str| {
-            let (mut link, mut body) =
-                (Link::new(TcpStream::connect(store.address).unwrap(), None).unwrap(), Vec::new());
-            link.write(&format!("GET /{BUCKET}?list-type=2&{query} HTTP/1.1\r\n\r\n")).unwrap();
+            let (mut link, mut body) = (
+                Link::new(TcpStream::connect(store.address).unwrap(), None).unwrap(),
+                Vec::new(),
+            );
+            link.write(&format!(
+                "GET /{BUCKET}?list-type=2&{query} HTTP/1.1\r\n\r\n"
+            ))
+            .unwrap();
             let head = link.read_head().unwrap();
-            link.read_body(head.body_bytes().unwrap(), &mut body).unwrap();
+            link.read_body(head.body_bytes().unwrap(), &mut body)
+                .unwrap();
             String::from_utf8(body).unwrap()
         };
         let all = list("prefix=topic%2F");
-        assert!(all.contains("<Key>topic/segment/0.log</Key><Size>3</Size>"), "{all}");
+        assert!(
+            all.contains("<Key>topic/segment/0.log</Key><Size>3</Size>"),
+            "{all}"
+        );
         assert!(!all.contains("<Prefix>") && !all.contains("other"), "{all}");
         let top = list("delimiter=%2F&prefix=topic%2F");
-        assert!(top.contains("<Key>topic/manifest</Key>") && top.contains("<Prefix>topic/segment/</Prefix>"), "{top}");
+        assert!(
+            top.contains("<Key>topic/manifest</Key>")
+                && top.contains("<Prefix>topic/segment/</Prefix>"),
+            "{top}"
+        );
         assert!(!top.contains("0.log"), "{top}");
     }
 }

@@ -39,7 +39,12 @@ impl ElementBudget {
     pub(crate) fn new(elements: usize) -> Self {
         let elements = u32::try_from(elements.min(Semaphore::MAX_PERMITS)).unwrap_or(u32::MAX);
         let permits = || Arc::new(Semaphore::new(elements as usize));
-        Self { producers: permits(), members: permits(), others: permits(), elements }
+        Self {
+            producers: permits(),
+            members: permits(),
+            others: permits(),
+            elements,
+        }
     }
 
     fn permits(&self, key: ApiKey) -> Arc<Semaphore> {
@@ -82,8 +87,19 @@ pub(crate) struct MustWait {
 }
 
 impl<'a> Admission<'a> {
-    pub(crate) fn new(budget: &'a ElementBudget, connection: &'a Connection, key: ApiKey, body_bytes: usize) -> Self {
-        Self { budget, connection, key, body_bytes, permit: Mutex::new(None) }
+    pub(crate) fn new(
+        budget: &'a ElementBudget,
+        connection: &'a Connection,
+        key: ApiKey,
+        body_bytes: usize,
+    ) -> Self {
+        Self {
+            budget,
+            connection,
+            key,
+            body_bytes,
+            permit: Mutex::new(None),
+        }
     }
 
     /// Reserves the memory of a request that was decoded with so many elements in its arrays.
@@ -92,11 +108,22 @@ impl<'a> Admission<'a> {
     /// If there is no room now. The handler must then return at once.
     pub(crate) fn admit(&self, elements: usize) -> Result<(), MustWait> {
         // Records stay in their frame, which has its own reservation.
-        let copied_bytes = if self.key == ApiKey::Produce { 0 } else { self.body_bytes };
-        let weight = if self.key == ApiKey::DescribeConfigs { CONFIG_RESOURCE_ELEMENTS } else { 1 };
+        let copied_bytes = if self.key == ApiKey::Produce {
+            0
+        } else {
+            self.body_bytes
+        };
+        let weight = if self.key == ApiKey::DescribeConfigs {
+            CONFIG_RESOURCE_ELEMENTS
+        } else {
+            1
+        };
         let elements = elements * weight + copied_bytes / ELEMENT_BYTES;
-        let exempt_max =
-            if has_own_budget(self.key) { self.budget.elements() / LARGE_DIVISOR } else { EXEMPT_ELEMENTS_MAX };
+        let exempt_max = if has_own_budget(self.key) {
+            self.budget.elements() / LARGE_DIVISOR
+        } else {
+            EXEMPT_ELEMENTS_MAX
+        };
         if elements <= exempt_max {
             return Ok(());
         }
@@ -104,10 +131,20 @@ impl<'a> Admission<'a> {
         if permit.is_some() {
             return Ok(());
         }
-        let elements = u32::try_from(elements).unwrap_or(u32::MAX).min(self.budget.elements);
-        let acquired = self.budget.permits(self.key).try_acquire_many_owned(elements).ok();
+        let elements = u32::try_from(elements)
+            .unwrap_or(u32::MAX)
+            .min(self.budget.elements);
+        let acquired = self
+            .budget
+            .permits(self.key)
+            .try_acquire_many_owned(elements)
+            .ok();
         *permit = acquired.filter(|_| !self.lacks_response_memory(elements));
-        if permit.is_some() { Ok(()) } else { Err(MustWait { elements }) }
+        if permit.is_some() {
+            Ok(())
+        } else {
+            Err(MustWait { elements })
+        }
     }
 
     /// Waits in line until the request is admitted.
@@ -117,7 +154,12 @@ impl<'a> Admission<'a> {
             while self.lacks_response_memory(elements) {
                 tokio::time::sleep(RESPONSE_MEMORY_WAIT).await;
             }
-            let permit = self.budget.permits(self.key).acquire_many_owned(elements).await.expect("never closed");
+            let permit = self
+                .budget
+                .permits(self.key)
+                .acquire_many_owned(elements)
+                .await
+                .expect("never closed");
             if !self.lacks_response_memory(elements) {
                 *self.permit.lock() = Some(permit);
                 return;
@@ -126,7 +168,8 @@ impl<'a> Admission<'a> {
     }
 
     fn lacks_response_memory(&self, elements: u32) -> bool {
-        elements as usize > self.budget.elements() / LARGE_DIVISOR && self.connection.lacks_response_memory()
+        elements as usize > self.budget.elements() / LARGE_DIVISOR
+            && self.connection.lacks_response_memory()
     }
 
     /// Keeps the reservation until the response is ready.
@@ -146,7 +189,10 @@ impl<'a> Admission<'a> {
 /// Whether another budget counts these requests while they wait. They wait for other clients, who must not be in line
 /// behind them.
 fn has_own_budget(key: ApiKey) -> bool {
-    matches!(key, ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::JoinGroup | ApiKey::SyncGroup)
+    matches!(
+        key,
+        ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::JoinGroup | ApiKey::SyncGroup
+    )
 }
 
 #[cfg(test)]
@@ -178,14 +224,33 @@ mod tests {
         let mut line = Box::pin(second.wait(must_wait));
         assert!(line.as_mut().now_or_never().is_none());
 
-        assert!(Admission::new(&budget, &CONNECTION, ApiKey::Metadata, 0).admit(128).is_ok());
         assert!(
-            Admission::new(&budget, &CONNECTION, ApiKey::DescribeConfigs, 0).admit(9).is_err(),
+            Admission::new(&budget, &CONNECTION, ApiKey::Metadata, 0)
+                .admit(128)
+                .is_ok()
+        );
+        assert!(
+            Admission::new(&budget, &CONNECTION, ApiKey::DescribeConfigs, 0)
+                .admit(9)
+                .is_err(),
             "their settings count"
         );
-        assert!(Admission::new(&budget, &CONNECTION, ApiKey::Fetch, 0).admit(2000).is_ok());
-        assert!(Admission::new(&budget, &CONNECTION, ApiKey::Fetch, 0).admit(2001).is_err());
-        assert!(Admission::new(&budget, &CONNECTION, ApiKey::CreateTopics, 1 << 20).admit(1).is_err(), "strings count");
+        assert!(
+            Admission::new(&budget, &CONNECTION, ApiKey::Fetch, 0)
+                .admit(2000)
+                .is_ok()
+        );
+        assert!(
+            Admission::new(&budget, &CONNECTION, ApiKey::Fetch, 0)
+                .admit(2001)
+                .is_err()
+        );
+        assert!(
+            Admission::new(&budget, &CONNECTION, ApiKey::CreateTopics, 1 << 20)
+                .admit(1)
+                .is_err(),
+            "strings count"
+        );
 
         drop(first);
         assert!(line.now_or_never().is_some());
@@ -195,11 +260,21 @@ mod tests {
     #[test]
     fn producers_members_and_others_wait_only_for_their_own_kind() {
         let budget = ElementBudget::new(16_000);
-        let keys = [ApiKey::Produce, ApiKey::ConsumerGroupHeartbeat, ApiKey::ListOffsets];
+        let keys = [
+            ApiKey::Produce,
+            ApiKey::ConsumerGroupHeartbeat,
+            ApiKey::ListOffsets,
+        ];
         let _first = keys.map(|key| waiting(&budget, key, 16_000));
-        assert!(keys.iter().all(|key| Admission::new(&budget, &CONNECTION, *key, 0).admit(129).is_err()));
+        assert!(keys.iter().all(|key| {
+            Admission::new(&budget, &CONNECTION, *key, 0)
+                .admit(129)
+                .is_err()
+        }));
         assert!(
-            Admission::new(&budget, &CONNECTION, ApiKey::Produce, 1 << 20).admit(128).is_ok(),
+            Admission::new(&budget, &CONNECTION, ApiKey::Produce, 1 << 20)
+                .admit(128)
+                .is_ok(),
             "records do not count"
         );
     }
@@ -208,6 +283,10 @@ mod tests {
     fn members_that_wait_for_each_other_hold_nothing() {
         let budget = ElementBudget::new(16_000);
         let _joining = waiting(&budget, ApiKey::JoinGroup, 16_000);
-        assert!(Admission::new(&budget, &CONNECTION, ApiKey::SyncGroup, 64 << 20).admit(16_000).is_ok());
+        assert!(
+            Admission::new(&budget, &CONNECTION, ApiKey::SyncGroup, 64 << 20)
+                .admit(16_000)
+                .is_ok()
+        );
     }
 }

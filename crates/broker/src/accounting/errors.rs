@@ -41,14 +41,41 @@ mod tests {
     #[test]
     fn errors_are_found_at_every_level() {
         let errors = RequestErrors::default();
-        let topic = |error_code| CreatableTopicResult { error_code, topic_config_error_code: 29, ..Default::default() };
-        let created = CreateTopicsResponse { topics: vec![topic(0), topic(36), topic(36)], ..Default::default() };
+        let topic = |error_code| CreatableTopicResult {
+            error_code,
+            topic_config_error_code: 29,
+            ..Default::default()
+        };
+        let created = CreateTopicsResponse {
+            topics: vec![topic(0), topic(36), topic(36)],
+            ..Default::default()
+        };
         errors.count_all(ApiKey::CreateTopics, &created);
-        let partition = OffsetFetchResponsePartitions { error_code: 3, ..Default::default() };
-        let topic = OffsetFetchResponseTopics { partitions: vec![partition], ..Default::default() };
-        let group = OffsetFetchResponseGroup { topics: vec![topic], error_code: 15, ..Default::default() };
-        errors.count_all(ApiKey::OffsetFetch, &OffsetFetchResponse { groups: vec![group], ..Default::default() });
-        let expected = [((ApiKey::OffsetFetch, 3), 1), ((ApiKey::OffsetFetch, 15), 1), ((ApiKey::CreateTopics, 36), 2)];
+        let partition = OffsetFetchResponsePartitions {
+            error_code: 3,
+            ..Default::default()
+        };
+        let topic = OffsetFetchResponseTopics {
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let group = OffsetFetchResponseGroup {
+            topics: vec![topic],
+            error_code: 15,
+            ..Default::default()
+        };
+        errors.count_all(
+            ApiKey::OffsetFetch,
+            &OffsetFetchResponse {
+                groups: vec![group],
+                ..Default::default()
+            },
+        );
+        let expected = [
+            ((ApiKey::OffsetFetch, 3), 1),
+            ((ApiKey::OffsetFetch, 15), 1),
+            ((ApiKey::CreateTopics, 36), 2),
+        ];
         assert_eq!(errors.load(), BTreeMap::from(expected));
     }
 }

@@ -26,7 +26,12 @@ impl ShardedLedger {
 
     /// See [`Ledger::usage`].
     pub(super) fn usage(&self, now: Duration) -> Vec<Usage> {
-        Usage::closest_to_limits(self.0.iter().flat_map(|shard| shard.lock().usage(now)).collect())
+        Usage::closest_to_limits(
+            self.0
+                .iter()
+                .flat_map(|shard| shard.lock().usage(now))
+                .collect(),
+        )
     }
 }
 
@@ -38,16 +43,36 @@ mod tests {
 
     #[test]
     fn holders_keep_their_debts_in_all_shards_and_a_thousand_are_reported() {
-        let (ledger, now) = (ShardedLedger::new(QuotaKind::Produce, QuotaWindow::new(11, 1)), Duration::ZERO);
+        let (ledger, now) = (
+            ShardedLedger::new(QuotaKind::Produce, QuotaWindow::new(11, 1)),
+            Duration::ZERO,
+        );
         let mut table = QuotaTable::default();
-        table.set(&[("client-id".to_owned(), None)], "producer_byte_rate", Some(100.0));
-        let quota = |number: u32| table.of_client(QuotaKind::Produce, "", Some(&number.to_string())).unwrap();
-        let charge = |number, amount| ledger.lock(&quota(number)).charge(&quota(number), amount, now);
+        table.set(
+            &[("client-id".to_owned(), None)],
+            "producer_byte_rate",
+            Some(100.0),
+        );
+        let quota = |number: u32| {
+            table
+                .of_client(QuotaKind::Produce, "", Some(&number.to_string()))
+                .unwrap()
+        };
+        let charge = |number, amount| {
+            ledger
+                .lock(&quota(number))
+                .charge(&quota(number), amount, now)
+        };
         for number in 0..3000 {
             charge(number, if number < 1000 { 1500.0 } else { 1.0 });
         }
         assert!((0..1000).all(|number| charge(number, 0.0) == Duration::from_secs(5)));
-        assert!(ledger.0.iter().all(|shard| !shard.lock().usage(now).is_empty()));
+        assert!(
+            ledger
+                .0
+                .iter()
+                .all(|shard| !shard.lock().usage(now).is_empty())
+        );
         let usage = ledger.usage(now);
         assert_eq!(usage.len(), 1000);
         assert!(usage.iter().all(|usage| !usage.delay.is_zero()));

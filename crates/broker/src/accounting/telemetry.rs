@@ -50,28 +50,46 @@ impl Telemetry {
         cluster_id: &str,
         context: &OAuthContext,
     ) -> Result<Self, SettingsError> {
-        let shared = ClientTelemetry::start(config, cluster_id, Arc::clone(&context.network), &context.environment)?
-            .map(|service| Shared {
-                service,
-                offload: Arc::clone(&context.environment.offload),
-                permits: Semaphore::new(CONCURRENCY_MAX),
-            });
+        let shared = ClientTelemetry::start(
+            config,
+            cluster_id,
+            Arc::clone(&context.network),
+            &context.environment,
+        )?
+        .map(|service| Shared {
+            service,
+            offload: Arc::clone(&context.environment.offload),
+            permits: Semaphore::new(CONCURRENCY_MAX),
+        });
         Ok(Self(shared.map(Arc::new)))
     }
 
     /// Whether ApiVersions may list an API. Clients do not collect metrics for a broker that lists none for telemetry.
     pub(crate) fn advertises(&self, key: ApiKey) -> bool {
-        self.0.is_some() || !matches!(key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry)
+        self.0.is_some()
+            || !matches!(
+                key,
+                ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry
+            )
     }
 
     pub(crate) fn load_subscriptions(&self, image: &Image) {
-        let mut names = (image.configured())
-            .filter_map(|resource| if let ConfigResource::ClientMetrics(name) = resource { Some(name) } else { None });
+        let mut names = (image.configured()).filter_map(|resource| {
+            if let ConfigResource::ClientMetrics(name) = resource {
+                Some(name)
+            } else {
+                None
+            }
+        });
         match &self.0 {
-            Some(shared) => shared.service.set_subscriptions(names.map(|it| (it.as_str(), image.client_metrics(it)))),
+            Some(shared) => shared
+                .service
+                .set_subscriptions(names.map(|it| (it.as_str(), image.client_metrics(it)))),
             // That of the journal is meant to have no effect.
             None if names.any(|name| name != JOURNAL_SUBSCRIPTION) => {
-                tracing::warn!("subscriptions to client metrics have no effect without telemetry.otlp.endpoint");
+                tracing::warn!(
+                    "subscriptions to client metrics have no effect without telemetry.otlp.endpoint"
+                );
             }
             None => {}
         }
@@ -104,18 +122,27 @@ impl Telemetry {
     ) -> Result<T, ErrorCode> {
         let shared = self.0.as_ref().ok_or(ErrorCode::UnsupportedVersion)?;
         if shared.service.connect(connection.id()) {
-            connection.keep(InstanceGuard { connection: connection.id(), shared: Arc::downgrade(shared) });
+            connection.keep(InstanceGuard {
+                connection: connection.id(),
+                shared: Arc::downgrade(shared),
+            });
         }
         let _permit = shared.permits.acquire().await.expect("never closed");
         let (working, client) = (Arc::clone(shared), client_of(connection, header));
-        shared.offload.run(move || meter.time_work(|| work(&working.service, &client))).await
+        shared
+            .offload
+            .run(move || meter.time_work(|| work(&working.service, &client)))
+            .await
     }
 }
 
 fn client_of(connection: &Connection, header: &RequestHeader) -> Client {
     let software = connection.client_software();
-    let (name, version) =
-        software.as_ref().map_or((UNKNOWN_SOFTWARE, UNKNOWN_SOFTWARE), |it| (it.name.as_str(), it.version.as_str()));
+    let (name, version) = software
+        .as_ref()
+        .map_or((UNKNOWN_SOFTWARE, UNKNOWN_SOFTWARE), |it| {
+            (it.name.as_str(), it.version.as_str())
+        });
     Client {
         connection: connection.id(),
         id: header.client_id.clone().unwrap_or_default(),

@@ -57,35 +57,60 @@ impl Authenticators {
         users: &ScramUsers,
         oauth: &OAuthContext,
     ) -> Result<Self, SaslConfigError> {
-        let secured = listeners.iter().filter(|listener| listener.protocol.has_sasl());
+        let secured = listeners
+            .iter()
+            .filter(|listener| listener.protocol.has_sasl());
         let authenticators = secured.map(|listener| {
             let authenticator = Authenticator::new(&listener.name, config, users.clone(), oauth)?;
             Ok((listener.name.clone(), Arc::new(authenticator)))
         });
-        Ok(Self(Arc::new(authenticators.collect::<Result<_, SaslConfigError>>()?)))
+        Ok(Self(Arc::new(
+            authenticators.collect::<Result<_, SaslConfigError>>()?,
+        )))
     }
 
     /// The size limit for frames in bytes, as long as the client has to log in.
     pub(crate) fn receive_max(&self, connection: &Connection) -> Option<usize> {
-        let ConnectionLogin { authenticator, login } = self.login_of(connection)?;
+        let ConnectionLogin {
+            authenticator,
+            login,
+        } = self.login_of(connection)?;
         (!login.lock().is_authenticated()).then_some(authenticator.receive_max)
     }
 
     /// Handles a frame that belongs to a login, or comes too early or too late. Returns `None` if the request may be
     /// served, which allocates nothing.
-    pub(crate) fn intercept<'a>(&self, connection: &'a Connection, frame: &Bytes) -> Option<BoxFuture<'a, Outcome>> {
-        let ConnectionLogin { authenticator, login } = self.login_of(connection)?;
+    pub(crate) fn intercept<'a>(
+        &self,
+        connection: &'a Connection,
+        frame: &Bytes,
+    ) -> Option<BoxFuture<'a, Outcome>> {
+        let ConnectionLogin {
+            authenticator,
+            login,
+        } = self.login_of(connection)?;
         let (action, form) = {
             let mut login = login.lock();
             let (input, form) = frames::decode(frame, login.framing());
-            (login.on_frame(input, &authenticator.enabled, Instant::now()), form)
+            (
+                login.on_frame(input, &authenticator.enabled, Instant::now()),
+                form,
+            )
         };
         match action {
             Action::Serve => None,
             Action::Reply(reply) => Some(Box::pin(authenticator.apply(connection, reply, form))),
-            Action::Evaluate { mechanism, exchange, token } => Some(Box::pin(async move {
-                let reply = authenticator.evaluate(login, mechanism, exchange, &token).await;
-                authenticator.apply(connection, reply, form.of_mechanism(mechanism)).await
+            Action::Evaluate {
+                mechanism,
+                exchange,
+                token,
+            } => Some(Box::pin(async move {
+                let reply = authenticator
+                    .evaluate(login, mechanism, exchange, &token)
+                    .await;
+                authenticator
+                    .apply(connection, reply, form.of_mechanism(mechanism))
+                    .await
             })),
         }
     }
@@ -97,7 +122,10 @@ impl Authenticators {
         }
         let new_login = || {
             let authenticator = Arc::clone(self.0.get(connection.listener_name())?);
-            Some(ConnectionLogin { authenticator, login: Mutex::default() })
+            Some(ConnectionLogin {
+                authenticator,
+                login: Mutex::default(),
+            })
         };
         connection.remember(new_login).as_ref()
     }
@@ -110,8 +138,13 @@ impl Authenticator {
         users: ScramUsers,
         oauth: &OAuthContext,
     ) -> Result<Self, SaslConfigError> {
-        let milliseconds =
-            |text: Option<String>| text?.parse().ok().filter(|value| *value > 0).map(Duration::from_millis);
+        let milliseconds = |text: Option<String>| {
+            text?
+                .parse()
+                .ok()
+                .filter(|value| *value > 0)
+                .map(Duration::from_millis)
+        };
         let (mut enabled, mut mechanisms) = (Vec::new(), Vec::new());
         for name in config.list_of_listener(listener, "sasl.enabled.mechanisms") {
             let mechanism = SaslMechanism::from_name(&name).ok_or_else(|| {
@@ -120,17 +153,26 @@ impl Authenticator {
                     SaslMechanism::SUPPORTED
                 ))
             })?;
-            let session_max = milliseconds(config.text_of_mechanism(listener, &name, "connections.max.reauth.ms"));
+            let session_max = milliseconds(config.text_of_mechanism(
+                listener,
+                &name,
+                "connections.max.reauth.ms",
+            ));
             enabled.push(mechanism);
-            mechanisms.push((Mechanism::new(mechanism, config, listener, &users, oauth)?, session_max));
+            mechanisms.push((
+                Mechanism::new(mechanism, config, listener, &users, oauth)?,
+                session_max,
+            ));
         }
         Ok(Self {
             enabled,
             mechanisms,
             users,
             randomness: Arc::clone(&oauth.environment.randomness),
-            failure_delay: milliseconds(config.text_of_listener(listener, "connection.failed.authentication.delay.ms"))
-                .unwrap_or_default(),
+            failure_delay: milliseconds(
+                config.text_of_listener(listener, "connection.failed.authentication.delay.ms"),
+            )
+            .unwrap_or_default(),
             receive_max: config
                 .text_of_listener(listener, "sasl.server.max.receive.size")
                 .and_then(|text| text.parse().ok())
@@ -146,10 +188,18 @@ impl Authenticator {
         exchange: Option<Exchange>,
         token: &[u8],
     ) -> Reply {
-        let index = self.enabled.iter().position(|enabled| *enabled == mechanism);
-        let (mechanism, session_max) = &self.mechanisms[index.expect("a login accepts only enabled mechanisms")];
-        let evaluation = mechanism.evaluate(exchange, token, &self.users, &*self.randomness).await;
-        login.lock().on_evaluation(evaluation, *session_max, Instant::now())
+        let index = self
+            .enabled
+            .iter()
+            .position(|enabled| *enabled == mechanism);
+        let (mechanism, session_max) =
+            &self.mechanisms[index.expect("a login accepts only enabled mechanisms")];
+        let evaluation = mechanism
+            .evaluate(exchange, token, &self.users, &*self.randomness)
+            .await;
+        login
+            .lock()
+            .on_evaluation(evaluation, *session_max, Instant::now())
     }
 
     /// Carries out what the login has decided.
@@ -163,7 +213,10 @@ impl Authenticator {
                 tracing::info!(listener = connection.listener_name(), peer = %connection.peer_address().ip(), "failed authentication");
                 sleep(self.failure_delay).await;
             }
-            Reply::MechanismAccepted | Reply::Challenge(_) | Reply::AlreadyAuthenticated | Reply::Close(_) => {}
+            Reply::MechanismAccepted
+            | Reply::Challenge(_)
+            | Reply::AlreadyAuthenticated
+            | Reply::Close(_) => {}
         }
         frames::outcome(reply, form, &self.enabled)
     }

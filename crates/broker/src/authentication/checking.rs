@@ -10,10 +10,15 @@ use dohle_seams::Environment;
 use dohle_security::SaslMechanism;
 
 use crate::outbound::dialer::Dialer;
-use crate::settings::sasl::{SaslConfigError, login_module, with_kerberos_settings, with_oauth_settings};
+use crate::settings::sasl::{
+    SaslConfigError, login_module, with_kerberos_settings, with_oauth_settings,
+};
 
 /// The packages of the login modules that come with Apache Kafka and with Java.
-const STANDARD_MODULES: [&str; 2] = ["org.apache.kafka.common.security.", "com.sun.security.auth.module."];
+const STANDARD_MODULES: [&str; 2] = [
+    "org.apache.kafka.common.security.",
+    "com.sun.security.auth.module.",
+];
 
 /// Returns each reason why clients could not log in at this node as they do at Apache Kafka, or this node not at
 /// others. It reads keytabs. Nothing is sent unless the runtimes of `environment` run. Blocks.
@@ -23,13 +28,27 @@ pub fn check_logins(
     environment: Environment,
     network: Arc<dyn Connect>,
 ) -> Vec<SaslConfigError> {
-    let oauth = OAuthContext { network, environment };
+    let oauth = OAuthContext {
+        network,
+        environment,
+    };
     let mut errors: Vec<SaslConfigError> = Vec::new();
-    for listener in config.listeners.iter().chain(&config.controller_listeners).filter(|it| it.protocol.has_sasl()) {
+    for listener in config
+        .listeners
+        .iter()
+        .chain(&config.controller_listeners)
+        .filter(|it| it.protocol.has_sasl())
+    {
         let mechanisms = config.list_of_listener(&listener.name, "sasl.enabled.mechanisms");
-        errors.extend(mechanisms.iter().filter_map(|name| check_mechanism(config, &listener.name, name, &oauth).err()));
+        errors.extend(
+            mechanisms
+                .iter()
+                .filter_map(|name| check_mechanism(config, &listener.name, name, &oauth).err()),
+        );
     }
-    let own = Dialer::new(oauth, config, "").err().filter(|own| errors.iter().all(|error| error.0 != own.0));
+    let own = Dialer::new(oauth, config, "")
+        .err()
+        .filter(|own| errors.iter().all(|error| error.0 != own.0));
     errors.extend(own);
     errors
 }
@@ -42,7 +61,9 @@ fn check_mechanism(
 ) -> Result<(), SaslConfigError> {
     let module = login_module(config, listener, name);
     if let Ok(module) = &module
-        && !STANDARD_MODULES.iter().any(|package| module.class.starts_with(package))
+        && !STANDARD_MODULES
+            .iter()
+            .any(|package| module.class.starts_with(package))
     {
         let class = &module.class;
         return Err(SaslConfigError(format!(
@@ -54,13 +75,16 @@ fn check_mechanism(
             "listener {listener}: the SASL mechanism {name} is not supported. Dohle has {}",
             SaslMechanism::SUPPORTED
         ))),
-        Some(SaslMechanism::OAuthBearer) => {
-            with_oauth_settings(config, listener, |settings| Validator::start(settings, oauth)).map(drop)
-        }
+        Some(SaslMechanism::OAuthBearer) => with_oauth_settings(config, listener, |settings| {
+            Validator::start(settings, oauth)
+        })
+        .map(drop),
         Some(SaslMechanism::Gssapi) => {
             let offload = &*oauth.environment.offload;
-            with_kerberos_settings(config, listener, "sasl.enabled.mechanisms", |it| Acceptor::new(it, offload))
-                .map(drop)
+            with_kerberos_settings(config, listener, "sasl.enabled.mechanisms", |it| {
+                Acceptor::new(it, offload)
+            })
+            .map(drop)
         }
         Some(SaslMechanism::Plain) => module.map(drop),
         // A server needs no account of its own.

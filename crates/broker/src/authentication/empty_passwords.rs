@@ -29,7 +29,11 @@ impl EmptyPasswords {
         }
         let is_empty = hash.has_empty_password(keys);
         if is_empty {
-            tracing::warn!(mechanism = hash.mechanism(), user, "a user cannot log in, because its password is empty");
+            tracing::warn!(
+                mechanism = hash.mechanism(),
+                user,
+                "a user cannot log in, because its password is empty"
+            );
         }
         let mut results = self.0.lock();
         if results.len() >= RESULTS_MAX {

@@ -67,7 +67,11 @@ pub(super) enum Reply {
     /// The client must answer this token.
     Challenge(Vec<u8>),
     /// The login is complete. The client gets a last token, and the lifetime of its session if that ends.
-    Authenticated { session: Session, token: Vec<u8>, lifetime: Option<Duration> },
+    Authenticated {
+        session: Session,
+        token: Vec<u8>,
+        lifetime: Option<Duration>,
+    },
     /// The request has no effect, because the client is logged in. The connection stays open.
     AlreadyAuthenticated,
     /// The client gets an error after a delay, and the connection is closed. Clients do not try again.
@@ -134,34 +138,63 @@ impl Login {
     }
 
     /// Takes the next frame. `enabled` are the mechanisms of the listener.
-    pub(super) fn on_frame(&mut self, input: Input, enabled: &[SaslMechanism], now: Instant) -> Action {
+    pub(super) fn on_frame(
+        &mut self,
+        input: Input,
+        enabled: &[SaslMechanism],
+        now: Instant,
+    ) -> Action {
         let session = self.authenticated.as_ref().map(|(_, session)| session);
         let reply = match (input, &mut self.state, session) {
             (Input::Malformed(reason), ..) => Reply::Close(reason),
-            (Input::Token(token), State::Authenticate { mechanism, framing, exchange }, _) => {
+            (
+                Input::Token(token),
+                State::Authenticate {
+                    mechanism,
+                    framing,
+                    exchange,
+                },
+                _,
+            ) => {
                 let (mechanism, framing, exchange) = (*mechanism, *framing, exchange.take());
                 self.state = State::Evaluate { mechanism, framing };
-                return Action::Evaluate { mechanism, exchange, token };
+                return Action::Evaluate {
+                    mechanism,
+                    exchange,
+                    token,
+                };
             }
             (Input::Token(_), _, Some(_)) => Reply::AlreadyAuthenticated,
             (Input::Handshake { mechanism, .. }, _, Some(_)) => self.reauthenticate(mechanism),
-            (Input::Handshake { mechanism, framing }, State::HandshakeOrVersions | State::Handshake, None) => {
-                match mechanism.filter(|mechanism| enabled.contains(mechanism)) {
-                    Some(mechanism) => self.begin(mechanism, framing),
-                    None => Reply::Failed(Failure::UnsupportedMechanism),
-                }
-            }
+            (
+                Input::Handshake { mechanism, framing },
+                State::HandshakeOrVersions | State::Handshake,
+                None,
+            ) => match mechanism.filter(|mechanism| enabled.contains(mechanism)) {
+                Some(mechanism) => self.begin(mechanism, framing),
+                None => Reply::Failed(Failure::UnsupportedMechanism),
+            },
             // A re-authentication that has only begun proves nothing, and so does not prolong the session.
-            (_, _, Some(session)) if session.has_ended(now) => Reply::Close("the session has ended"),
+            (_, _, Some(session)) if session.has_ended(now) => {
+                Reply::Close("the session has ended")
+            }
             // This includes requests between the steps of a re-authentication, which nodes of earlier releases send.
             (_, _, Some(_)) => return Action::Serve,
-            (Input::ApiVersions { is_supported_version }, State::HandshakeOrVersions, None) => {
+            (
+                Input::ApiVersions {
+                    is_supported_version,
+                },
+                State::HandshakeOrVersions,
+                None,
+            ) => {
                 if is_supported_version {
                     self.state = State::Handshake;
                 }
                 return Action::Serve;
             }
-            (Input::ApiVersions { .. }, State::Authenticate { .. }, None) => Reply::Failed(Failure::IllegalState),
+            (Input::ApiVersions { .. }, State::Authenticate { .. }, None) => {
+                Reply::Failed(Failure::IllegalState)
+            }
             (_, _, None) => Reply::Close("a request before the login is complete"),
         };
         Action::Reply(self.ending_on_failure(reply))
@@ -178,24 +211,47 @@ impl Login {
         let State::Evaluate { mechanism, framing } = self.state else {
             return self.ending_on_failure(Reply::Close("no token is being evaluated"));
         };
-        let former = self.authenticated.as_ref().map(|(_, session)| session.principal());
+        let former = self
+            .authenticated
+            .as_ref()
+            .map(|(_, session)| session.principal());
         let reply = match evaluation {
             Evaluation::Challenge(token, exchange) => {
-                self.state = State::Authenticate { mechanism, framing, exchange: Some(exchange) };
+                self.state = State::Authenticate {
+                    mechanism,
+                    framing,
+                    exchange: Some(exchange),
+                };
                 Reply::Challenge(token)
             }
-            Evaluation::Success { principal, .. } if former.is_some_and(|former| *former != principal) => {
-                Reply::Failed(Failure::Authentication("Cannot change principals during re-authentication".to_owned()))
+            Evaluation::Success { principal, .. }
+                if former.is_some_and(|former| *former != principal) =>
+            {
+                Reply::Failed(Failure::Authentication(
+                    "Cannot change principals during re-authentication".to_owned(),
+                ))
             }
-            Evaluation::Success { principal, token, lifetime, is_token_authenticated } => {
+            Evaluation::Success {
+                principal,
+                token,
+                lifetime,
+                is_token_authenticated,
+            } => {
                 let lifetime = lifetime.into_iter().chain(session_max).min();
                 let session = match lifetime {
                     Some(lifetime) => Session::until(principal, now + lifetime),
                     None => Session::of(principal),
                 };
                 let session = session.token_authenticated(is_token_authenticated);
-                *self = Self { state: State::Complete, authenticated: Some((mechanism, session.clone())) };
-                Reply::Authenticated { session, token, lifetime }
+                *self = Self {
+                    state: State::Complete,
+                    authenticated: Some((mechanism, session.clone())),
+                };
+                Reply::Authenticated {
+                    session,
+                    token,
+                    lifetime,
+                }
             }
             Evaluation::Failure(message) => Reply::Failed(Failure::Authentication(message)),
             // The credentials may be valid, and an error would make the client give up.
@@ -205,7 +261,11 @@ impl Login {
     }
 
     fn begin(&mut self, mechanism: SaslMechanism, framing: Framing) -> Reply {
-        self.state = State::Authenticate { mechanism, framing, exchange: None };
+        self.state = State::Authenticate {
+            mechanism,
+            framing,
+            exchange: None,
+        };
         Reply::MechanismAccepted
     }
 
@@ -213,7 +273,9 @@ impl Login {
         match &self.authenticated {
             // A session without an end cannot be renewed.
             Some((_, session)) if !session.is_limited() => Reply::AlreadyAuthenticated,
-            &Some((mechanism, _)) if requested == Some(mechanism) => self.begin(mechanism, Framing::Requests),
+            &Some((mechanism, _)) if requested == Some(mechanism) => {
+                self.begin(mechanism, Framing::Requests)
+            }
             _ => Reply::Close("another mechanism than before"),
         }
     }
@@ -221,7 +283,10 @@ impl Login {
     /// Makes sure that frames which have arrived behind a failure are not served.
     fn ending_on_failure(&mut self, reply: Reply) -> Reply {
         if matches!(reply, Reply::Failed(_) | Reply::Close(_)) {
-            *self = Self { state: State::Failed, authenticated: None };
+            *self = Self {
+                state: State::Failed,
+                authenticated: None,
+            };
         }
         reply
     }
@@ -236,7 +301,9 @@ mod tests {
 
     const TOO_EARLY: Reply = Reply::Close("a request before the login is complete");
     const ENDED: Reply = Reply::Close("the session has ended");
-    const VERSIONS: Input = Input::ApiVersions { is_supported_version: true };
+    const VERSIONS: Input = Input::ApiVersions {
+        is_supported_version: true,
+    };
 
     /// A login on a listener with PLAIN and OAUTHBEARER, and its clock.
     struct Fixture {
@@ -250,7 +317,10 @@ mod tests {
     }
 
     fn handshake(mechanism: SaslMechanism) -> Input {
-        Input::Handshake { mechanism: Some(mechanism), framing: Framing::Requests }
+        Input::Handshake {
+            mechanism: Some(mechanism),
+            framing: Framing::Requests,
+        }
     }
 
     fn token() -> Input {
@@ -267,7 +337,11 @@ mod tests {
 
     impl Fixture {
         fn new() -> Self {
-            Self { login: Login::default(), now: Instant::now(), session_max: None }
+            Self {
+                login: Login::default(),
+                now: Instant::now(),
+                session_max: None,
+            }
         }
 
         fn after_handshake() -> Self {
@@ -278,7 +352,10 @@ mod tests {
 
         fn of_alice(lifetime: Option<Duration>) -> Self {
             let mut fixture = Self::after_handshake();
-            assert!(matches!(fixture.evaluate(success("alice", lifetime)), Reply::Authenticated { .. }));
+            assert!(matches!(
+                fixture.evaluate(success("alice", lifetime)),
+                Reply::Authenticated { .. }
+            ));
             fixture
         }
 
@@ -299,8 +376,15 @@ mod tests {
 
         /// Sends a token, for which the mechanism returns `evaluation`.
         fn evaluate(&mut self, evaluation: Evaluation) -> Reply {
-            assert!(matches!(self.send(token()), Action::Evaluate { mechanism: Plain, .. }));
-            self.login.on_evaluation(evaluation, self.session_max, self.now)
+            assert!(matches!(
+                self.send(token()),
+                Action::Evaluate {
+                    mechanism: Plain,
+                    ..
+                }
+            ));
+            self.login
+                .on_evaluation(evaluation, self.session_max, self.now)
         }
     }
 
@@ -308,8 +392,14 @@ mod tests {
     fn nothing_is_served_before_the_login_is_complete() {
         assert_eq!(Fixture::new().reply(Input::OtherRequest), TOO_EARLY);
         assert_eq!(Fixture::new().reply(token()), TOO_EARLY);
-        assert_eq!(Fixture::after_handshake().reply(Input::OtherRequest), TOO_EARLY);
-        assert_eq!(Fixture::after_handshake().reply(handshake(Plain)), TOO_EARLY);
+        assert_eq!(
+            Fixture::after_handshake().reply(Input::OtherRequest),
+            TOO_EARLY
+        );
+        assert_eq!(
+            Fixture::after_handshake().reply(handshake(Plain)),
+            TOO_EARLY
+        );
         let mut challenged = Fixture::after_handshake();
         assert_eq!(challenged.evaluate(challenge()), Reply::Challenge(vec![1]));
         assert_eq!(challenged.reply(Input::OtherRequest), TOO_EARLY);
@@ -322,17 +412,25 @@ mod tests {
     #[test]
     fn versions_are_answered_once_before_the_handshake() {
         let mut fixture = Fixture::new();
-        assert!(fixture.serves(Input::ApiVersions { is_supported_version: false }));
+        assert!(fixture.serves(Input::ApiVersions {
+            is_supported_version: false
+        }));
         assert!(fixture.serves(VERSIONS));
         assert_eq!(fixture.reply(VERSIONS), TOO_EARLY);
-        assert_eq!(Fixture::after_handshake().reply(VERSIONS), Reply::Failed(Failure::IllegalState));
+        assert_eq!(
+            Fixture::after_handshake().reply(VERSIONS),
+            Reply::Failed(Failure::IllegalState)
+        );
         assert!(Fixture::of_alice(None).serves(VERSIONS));
     }
 
     #[test]
     fn handshake_needs_an_enabled_mechanism() {
         for mechanism in [None, Some(SaslMechanism::Scram(ScramHash::Sha256))] {
-            let reply = Fixture::new().reply(Input::Handshake { mechanism, framing: Framing::Requests });
+            let reply = Fixture::new().reply(Input::Handshake {
+                mechanism,
+                framing: Framing::Requests,
+            });
             assert_eq!(reply, Reply::Failed(Failure::UnsupportedMechanism));
         }
     }
@@ -343,13 +441,19 @@ mod tests {
         fixture.evaluate(challenge());
         assert!(matches!(
             fixture.send(token()),
-            Action::Evaluate { exchange: Some(Exchange::InvalidBearerToken(_)), .. }
+            Action::Evaluate {
+                exchange: Some(Exchange::InvalidBearerToken(_)),
+                ..
+            }
         ));
     }
 
     #[test]
     fn tokens_are_raw_only_during_the_first_login() {
-        let raw = || Input::Handshake { mechanism: Some(Plain), framing: Framing::Raw };
+        let raw = || Input::Handshake {
+            mechanism: Some(Plain),
+            framing: Framing::Raw,
+        };
         let mut fixture = Fixture::new();
         fixture.reply(raw());
         fixture.evaluate(challenge());
@@ -362,12 +466,19 @@ mod tests {
 
     #[test]
     fn session_ends_with_the_credentials_or_the_limit_of_the_listener() {
-        for (of_credentials, of_listener, expected) in
-            [(Some(5), Some(9), 5), (Some(9), Some(5), 5), (None, Some(9), 9)]
-        {
-            let mut fixture = Fixture { session_max: of_listener.map(seconds), ..Fixture::after_handshake() };
+        for (of_credentials, of_listener, expected) in [
+            (Some(5), Some(9), 5),
+            (Some(9), Some(5), 5),
+            (None, Some(9), 9),
+        ] {
+            let mut fixture = Fixture {
+                session_max: of_listener.map(seconds),
+                ..Fixture::after_handshake()
+            };
             let reply = fixture.evaluate(success("alice", of_credentials.map(seconds)));
-            assert!(matches!(reply, Reply::Authenticated { lifetime, .. } if lifetime == Some(seconds(expected))));
+            assert!(
+                matches!(reply, Reply::Authenticated { lifetime, .. } if lifetime == Some(seconds(expected)))
+            );
             fixture.now += seconds(expected - 1);
             assert!(fixture.serves(Input::OtherRequest));
             fixture.now += seconds(1);
@@ -382,7 +493,11 @@ mod tests {
             assert_eq!(fixture.reply(handshake(Plain)), Reply::MechanismAccepted);
             assert!(fixture.serves(Input::OtherRequest));
             fixture.now += seconds(10);
-            fixture.evaluate(if is_completed { success("alice", Some(seconds(10))) } else { challenge() });
+            fixture.evaluate(if is_completed {
+                success("alice", Some(seconds(10)))
+            } else {
+                challenge()
+            });
             assert_eq!(fixture.serves(Input::OtherRequest), is_completed);
         }
     }
@@ -390,10 +505,16 @@ mod tests {
     #[test]
     fn reauthentication_keeps_mechanism_and_principal() {
         let limited = || Fixture::of_alice(Some(seconds(10)));
-        assert_eq!(limited().reply(handshake(OAuthBearer)), Reply::Close("another mechanism than before"));
+        assert_eq!(
+            limited().reply(handshake(OAuthBearer)),
+            Reply::Close("another mechanism than before")
+        );
         let mut fixture = limited();
         fixture.reply(handshake(Plain));
-        assert!(matches!(fixture.evaluate(success("bob", None)), Reply::Failed(Failure::Authentication(_))));
+        assert!(matches!(
+            fixture.evaluate(success("bob", None)),
+            Reply::Failed(Failure::Authentication(_))
+        ));
     }
 
     #[test]
@@ -407,8 +528,14 @@ mod tests {
     #[test]
     fn failure_ends_the_session_and_permits_no_second_attempt() {
         for (evaluation, expected) in [
-            (Evaluation::Failure("wrong".to_owned()), Reply::Failed(Failure::Authentication("wrong".to_owned()))),
-            (Evaluation::Unavailable, Reply::Close("the token cannot be validated now")),
+            (
+                Evaluation::Failure("wrong".to_owned()),
+                Reply::Failed(Failure::Authentication("wrong".to_owned())),
+            ),
+            (
+                Evaluation::Unavailable,
+                Reply::Close("the token cannot be validated now"),
+            ),
         ] {
             let mut fixture = Fixture::of_alice(Some(seconds(10)));
             fixture.reply(handshake(Plain));

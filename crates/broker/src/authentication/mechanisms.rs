@@ -8,13 +8,17 @@ use dohle_oauth::{OAuthContext, ValidatedToken, ValidationError, Validator};
 use dohle_protocol::records::metadata::DelegationTokenRecord;
 use dohle_seams::Randomness;
 use dohle_security::jaas::LoginModule;
-use dohle_security::scram::{ScramError, ScramHash, ScramKeys, ScramServer, names_delegation_token};
+use dohle_security::scram::{
+    ScramError, ScramHash, ScramKeys, ScramServer, names_delegation_token,
+};
 use dohle_security::{Principal, SaslMechanism};
 
 use super::empty_passwords::EmptyPasswords;
 use super::token_logins::{TokenLogin, TokenLogins};
 use crate::outbound::login::nonce;
-use crate::settings::sasl::{SaslConfigError, login_module, with_kerberos_settings, with_oauth_settings};
+use crate::settings::sasl::{
+    SaslConfigError, login_module, with_kerberos_settings, with_oauth_settings,
+};
 
 /// The SCRAM credentials of a cluster.
 pub(super) trait ScramCredentials: Sync {
@@ -50,7 +54,12 @@ pub(super) enum Evaluation {
     /// The client must answer this token with another one.
     Challenge(Vec<u8>, Exchange),
     /// The client is this principal, for the lifetime of its credentials if they expire. It gets a last token.
-    Success { principal: Principal, token: Vec<u8>, lifetime: Option<Duration>, is_token_authenticated: bool },
+    Success {
+        principal: Principal,
+        token: Vec<u8>,
+        lifetime: Option<Duration>,
+        is_token_authenticated: bool,
+    },
     /// The credentials are wrong. The message is for the client.
     Failure(String),
     /// The credentials cannot be checked now.
@@ -107,18 +116,22 @@ impl Mechanism {
     ) -> Result<Self, SaslConfigError> {
         let name = mechanism.name();
         match mechanism {
-            SaslMechanism::OAuthBearer => {
-                with_oauth_settings(config, listener, |settings| Validator::start(settings, oauth))
-                    .map(Self::OAuthBearer)
-            }
+            SaslMechanism::OAuthBearer => with_oauth_settings(config, listener, |settings| {
+                Validator::start(settings, oauth)
+            })
+            .map(Self::OAuthBearer),
             SaslMechanism::Gssapi => {
                 let offload = &*oauth.environment.offload;
-                with_kerberos_settings(config, listener, "sasl.enabled.mechanisms", |it| Acceptor::new(it, offload))
-                    .map(Self::Gssapi)
+                with_kerberos_settings(config, listener, "sasl.enabled.mechanisms", |it| {
+                    Acceptor::new(it, offload)
+                })
+                .map(Self::Gssapi)
             }
             SaslMechanism::Plain => {
                 let module = login_module(config, listener, name)?;
-                module.users_without_password().for_each(|user| warn_of_empty_password(listener, name, user));
+                module
+                    .users_without_password()
+                    .for_each(|user| warn_of_empty_password(listener, name, user));
                 Ok(Self::Plain(module))
             }
             SaslMechanism::Scram(hash) => {
@@ -129,7 +142,10 @@ impl Mechanism {
                     warn_of_empty_password(listener, name, user);
                 }
                 let tokens = TokenLogins::new(hash, config, &oauth.environment.clock);
-                Ok(Self::Scram(Box::new(ScramMechanism { tokens, ..ScramMechanism::new(hash, own_account, users) })))
+                Ok(Self::Scram(Box::new(ScramMechanism {
+                    tokens,
+                    ..ScramMechanism::new(hash, own_account, users)
+                })))
             }
         }
     }
@@ -148,7 +164,9 @@ impl Mechanism {
                 Ok(user) => Evaluation::user(&user, Vec::new(), None),
                 Err(reason) => Evaluation::Failure(format!("Authentication failed: {reason}")),
             },
-            (Self::Scram(scram), Some(Exchange::Scram(server))) => scram.finish(*server, token, users),
+            (Self::Scram(scram), Some(Exchange::Scram(server))) => {
+                scram.finish(*server, token, users)
+            }
             (Self::Scram(scram), Some(Exchange::DelegationToken(server))) => {
                 scram.finish_with_token(*server, token, users)
             }
@@ -156,7 +174,9 @@ impl Mechanism {
                 scram.begin_with_token(token, users, randomness)
             }
             (Self::Scram(scram), _) => scram.begin(token, users, randomness),
-            (Self::OAuthBearer(_), Some(Exchange::InvalidBearerToken(status))) => Evaluation::Failure(status),
+            (Self::OAuthBearer(_), Some(Exchange::InvalidBearerToken(status))) => {
+                Evaluation::Failure(status)
+            }
             (Self::OAuthBearer(validator), _) => bearer(validator.validate(token).await),
             (Self::Gssapi(acceptor), Some(Exchange::Gssapi(context))) => {
                 kerberos(acceptor.evaluate(Some(context), token).await)
@@ -167,39 +187,85 @@ impl Mechanism {
 }
 
 impl ScramMechanism {
-    fn new(hash: ScramHash, own_account: Option<(&str, &str)>, users: &dyn ScramCredentials) -> Self {
+    fn new(
+        hash: ScramHash,
+        own_account: Option<(&str, &str)>,
+        users: &dyn ScramCredentials,
+    ) -> Self {
         let own_account = own_account.map(|(user, password)| {
-            let ScramKeys { salt, iterations, .. } = ScramKeys::decoy(hash, users.secret(), user, &[]);
-            (user.to_owned(), hash.keys(&hash.salted_password(password, &salt, iterations), &salt, iterations))
+            let ScramKeys {
+                salt, iterations, ..
+            } = ScramKeys::decoy(hash, users.secret(), user, &[]);
+            (
+                user.to_owned(),
+                hash.keys(
+                    &hash.salted_password(password, &salt, iterations),
+                    &salt,
+                    iterations,
+                ),
+            )
         });
-        Self { hash, own_account, empty_passwords: EmptyPasswords::default(), tokens: None }
+        Self {
+            hash,
+            own_account,
+            empty_passwords: EmptyPasswords::default(),
+            tokens: None,
+        }
     }
 
     /// The keys with which a user may log in now.
     fn keys(&self, user: &str, users: &dyn ScramCredentials) -> Option<ScramKeys> {
-        let is_unknown = || ScramHash::ALL.into_iter().all(|hash| users.find(user, hash).is_none());
-        let own_account = self.own_account.as_ref().filter(|(name, _)| name == user && is_unknown());
-        users.find(user, self.hash).or_else(|| own_account.map(|(_, keys)| keys.clone()))
+        let is_unknown = || {
+            ScramHash::ALL
+                .into_iter()
+                .all(|hash| users.find(user, hash).is_none())
+        };
+        let own_account = self
+            .own_account
+            .as_ref()
+            .filter(|(name, _)| name == user && is_unknown());
+        users
+            .find(user, self.hash)
+            .or_else(|| own_account.map(|(_, keys)| keys.clone()))
     }
 
-    fn begin(&self, token: &[u8], users: &dyn ScramCredentials, randomness: &dyn Randomness) -> Evaluation {
+    fn begin(
+        &self,
+        token: &[u8],
+        users: &dyn ScramCredentials,
+        randomness: &dyn Randomness,
+    ) -> Evaluation {
         let keys_of = |user: &str| {
             // Every user gets a decoy, so that the time does not reveal who exists.
             let decoy = users.decoy(user, self.hash);
             Some(self.keys(user, users).unwrap_or(decoy))
         };
-        match ScramServer::begin(self.hash, token, &nonce(randomness), users.secret(), keys_of) {
-            Ok((server, challenge)) => Evaluation::Challenge(challenge, Exchange::Scram(Box::new(server))),
+        match ScramServer::begin(
+            self.hash,
+            token,
+            &nonce(randomness),
+            users.secret(),
+            keys_of,
+        ) {
+            Ok((server, challenge)) => {
+                Evaluation::Challenge(challenge, Exchange::Scram(Box::new(server)))
+            }
             Err(error) => self.failure(&error),
         }
     }
 
-    fn finish(&self, server: ScramServer, token: &[u8], users: &dyn ScramCredentials) -> Evaluation {
+    fn finish(
+        &self,
+        server: ScramServer,
+        token: &[u8],
+        users: &dyn ScramCredentials,
+    ) -> Evaluation {
         let keys = server.keys().clone();
         // The client decides when it sends its proof, so the password may have been replaced or removed since the
         // challenge.
         let is_valid = |user: &str| {
-            self.keys(user, users).as_ref() == Some(&keys) && !self.empty_passwords.includes(user, self.hash, &keys)
+            self.keys(user, users).as_ref() == Some(&keys)
+                && !self.empty_passwords.includes(user, self.hash, &keys)
         };
         match server.finish(token) {
             Ok((user, signature)) if is_valid(&user) => Evaluation::user(&user, signature, None),
@@ -215,19 +281,32 @@ impl ScramMechanism {
         randomness: &dyn Randomness,
     ) -> Evaluation {
         let Some(tokens) = &self.tokens else {
-            tracing::info!("refusing a delegation token, because this node has no delegation.token.secret.key");
+            tracing::info!(
+                "refusing a delegation token, because this node has no delegation.token.secret.key"
+            );
             return self.failure(&ScramError::InvalidCredentials);
         };
         match tokens.begin(message, &nonce(randomness), &|id| users.token(id)) {
-            Ok((server, challenge)) => Evaluation::Challenge(challenge, Exchange::DelegationToken(Box::new(server))),
+            Ok((server, challenge)) => {
+                Evaluation::Challenge(challenge, Exchange::DelegationToken(Box::new(server)))
+            }
             Err(error) => self.failure(&error),
         }
     }
 
-    fn finish_with_token(&self, server: ScramServer, message: &[u8], users: &dyn ScramCredentials) -> Evaluation {
+    fn finish_with_token(
+        &self,
+        server: ScramServer,
+        message: &[u8],
+        users: &dyn ScramCredentials,
+    ) -> Evaluation {
         let tokens = self.tokens.as_ref().ok_or(ScramError::InvalidCredentials);
         match tokens.and_then(|tokens| tokens.finish(server, message, &|id| users.token(id))) {
-            Ok(TokenLogin { owner, lifetime, signature }) => Evaluation::Success {
+            Ok(TokenLogin {
+                owner,
+                lifetime,
+                signature,
+            }) => Evaluation::Success {
                 principal: owner,
                 token: signature,
                 lifetime: Some(lifetime),
@@ -251,22 +330,33 @@ fn invalid_credentials(mechanism: &str) -> Evaluation {
 }
 
 fn kerberos(step: Result<Step, AcceptError>) -> Evaluation {
-    match step.inspect_err(|error| tracing::info!(reason = error.to_string(), "refusing a Kerberos login")) {
-        Ok(Step::Challenge(token, context)) => Evaluation::Challenge(token, Exchange::Gssapi(context)),
+    match step.inspect_err(|error| {
+        tracing::info!(reason = error.to_string(), "refusing a Kerberos login")
+    }) {
+        Ok(Step::Challenge(token, context)) => {
+            Evaluation::Challenge(token, Exchange::Gssapi(context))
+        }
         // As in Kafka, a session outlasts its ticket.
         Ok(Step::Complete(user)) => Evaluation::user(&user, Vec::new(), None),
         Err(AcceptError::Invalid(_)) => invalid_credentials(dohle_kerberos::MECHANISM),
-        Err(AcceptError::Unmapped(reason)) => Evaluation::Failure(format!("Authentication failed: {reason}")),
+        Err(AcceptError::Unmapped(reason)) => {
+            Evaluation::Failure(format!("Authentication failed: {reason}"))
+        }
         Err(AcceptError::Transient(_)) => Evaluation::Unavailable,
     }
 }
 
 fn bearer(validation: Result<ValidatedToken, ValidationError>) -> Evaluation {
     match validation {
-        Ok(ValidatedToken { user, lifetime }) => Evaluation::user(&user, Vec::new(), Some(lifetime)),
+        Ok(ValidatedToken { user, lifetime }) => {
+            Evaluation::user(&user, Vec::new(), Some(lifetime))
+        }
         Err(ValidationError::Invalid { status, reason }) => {
             tracing::info!(reason = reason.to_string(), "refusing a token");
-            Evaluation::Challenge(status.clone().into_bytes(), Exchange::InvalidBearerToken(status))
+            Evaluation::Challenge(
+                status.clone().into_bytes(),
+                Exchange::InvalidBearerToken(status),
+            )
         }
         Err(ValidationError::KeysUnavailable(reason)) => {
             tracing::info!(reason = reason.to_string(), "cannot validate a token");
@@ -294,10 +384,12 @@ fn plain(users: &LoginModule, token: &[u8]) -> Result<String, PlainError> {
     match text.split('\0').collect::<Vec<_>>()[..] {
         [_, "", _] => Err(PlainError::MissingUser),
         [_, _, ""] => Err(PlainError::MissingPassword),
-        [acts_for, user, password] if users.permits(user, password) => match acts_for.is_empty() || acts_for == user {
-            true => Ok(user.to_owned()),
-            false => Err(PlainError::ActsForOther),
-        },
+        [acts_for, user, password] if users.permits(user, password) => {
+            match acts_for.is_empty() || acts_for == user {
+                true => Ok(user.to_owned()),
+                false => Err(PlainError::ActsForOther),
+            }
+        }
         _ => Err(PlainError::Invalid),
     }
 }
@@ -329,7 +421,11 @@ mod tests {
     impl ScramCredentials for Alice {
         fn find(&self, user: &str, hash: ScramHash) -> Option<ScramKeys> {
             let password = self.0.filter(|_| user == "alice")?;
-            Some(hash.keys(&hash.salted_password(password, b"salt", ITERATIONS_MIN), b"salt", ITERATIONS_MIN))
+            Some(hash.keys(
+                &hash.salted_password(password, b"salt", ITERATIONS_MIN),
+                b"salt",
+                ITERATIONS_MIN,
+            ))
         }
 
         fn token(&self, _: &str) -> Option<DelegationTokenRecord> {
@@ -345,8 +441,16 @@ mod tests {
         }
     }
 
-    fn evaluate(mechanism: &Mechanism, exchange: Option<Exchange>, token: &[u8], users: &Alice) -> Evaluation {
-        mechanism.evaluate(exchange, token, users, &LiveRandomness).now_or_never().unwrap()
+    fn evaluate(
+        mechanism: &Mechanism,
+        exchange: Option<Exchange>,
+        token: &[u8],
+        users: &Alice,
+    ) -> Evaluation {
+        mechanism
+            .evaluate(exchange, token, users, &LiveRandomness)
+            .now_or_never()
+            .unwrap()
     }
 
     /// Returns the principal or the error message.
@@ -360,7 +464,8 @@ mod tests {
 
     #[test]
     fn plain_accepts_only_a_user_who_acts_for_itself() {
-        let mechanism = Mechanism::Plain(parse_module("Module required user_alice=pencil;").unwrap());
+        let mechanism =
+            Mechanism::Plain(parse_module("Module required user_alice=pencil;").unwrap());
         for (token, expected) in [
             ("\0alice\0pencil", "User:alice"),
             ("alice\0alice\0pencil", "User:alice"),
@@ -376,7 +481,11 @@ mod tests {
 
     #[test]
     fn scram_accepts_only_the_password_that_is_valid_at_the_time_of_the_proof() {
-        let mechanism = Mechanism::Scram(Box::new(ScramMechanism::new(HASH, Some(("alice", "own")), &Alice(None))));
+        let mechanism = Mechanism::Scram(Box::new(ScramMechanism::new(
+            HASH,
+            Some(("alice", "own")),
+            &Alice(None),
+        )));
         for (typed, at_challenge, at_proof, is_accepted) in [
             ("pencil", Some("pencil"), Some("pencil"), true),
             ("pen", Some("pencil"), Some("pencil"), false),
@@ -386,15 +495,32 @@ mod tests {
             ("own", None, None, true),
             ("own", Some("pencil"), Some("pencil"), false),
         ] {
-            let client =
-                Account { hash: Some(HASH), user: "alice".to_owned(), password: typed.to_owned() }.begin("nonce");
+            let client = Account {
+                hash: Some(HASH),
+                user: "alice".to_owned(),
+                password: typed.to_owned(),
+            }
+            .begin("nonce");
             let first = evaluate(&mechanism, None, &client.token(), &Alice(at_challenge));
-            let Evaluation::Challenge(challenge, exchange) = first else { panic!("{first:?}") };
+            let Evaluation::Challenge(challenge, exchange) = first else {
+                panic!("{first:?}")
+            };
             let proof = client.advance(&challenge).unwrap().unwrap().token();
-            let found = text(evaluate(&mechanism, Some(exchange), &proof, &Alice(at_proof)));
-            let expected =
-                if is_accepted { "User:alice" } else { "invalid credentials with SASL mechanism SCRAM-SHA-256" };
-            assert!(found.ends_with(expected), "{typed:?} {at_challenge:?} {at_proof:?}: {found}");
+            let found = text(evaluate(
+                &mechanism,
+                Some(exchange),
+                &proof,
+                &Alice(at_proof),
+            ));
+            let expected = if is_accepted {
+                "User:alice"
+            } else {
+                "invalid credentials with SASL mechanism SCRAM-SHA-256"
+            };
+            assert!(
+                found.ends_with(expected),
+                "{typed:?} {at_challenge:?} {at_proof:?}: {found}"
+            );
         }
     }
 }

@@ -20,7 +20,12 @@ pub(crate) struct ScramUsers {
 
 fn keys(salt: &[u8], iterations: i32, stored_key: &[u8], server_key: &[u8]) -> ScramKeys {
     let iterations = u32::try_from(iterations).unwrap_or(0);
-    ScramKeys { salt: salt.to_vec(), iterations, stored_key: stored_key.to_vec(), server_key: server_key.to_vec() }
+    ScramKeys {
+        salt: salt.to_vec(),
+        iterations,
+        stored_key: stored_key.to_vec(),
+        server_key: server_key.to_vec(),
+    }
 }
 
 impl ScramUsers {
@@ -31,10 +36,18 @@ impl ScramUsers {
         bootstrap_users: &[UserScramCredentialRecord],
     ) -> Self {
         let bootstrap_user = |it: &UserScramCredentialRecord| {
-            (it.name.clone(), it.mechanism, keys(&it.salt, it.iterations, &it.stored_key, &it.server_key))
+            (
+                it.name.clone(),
+                it.mechanism,
+                keys(&it.salt, it.iterations, &it.stored_key, &it.server_key),
+            )
         };
         let bootstrap_users = bootstrap_users.iter().map(bootstrap_user).collect();
-        Self { metadata: metadata.clone(), cluster_id: cluster_id.to_owned(), bootstrap_users }
+        Self {
+            metadata: metadata.clone(),
+            cluster_id: cluster_id.to_owned(),
+            bootstrap_users,
+        }
     }
 }
 
@@ -47,12 +60,19 @@ impl ScramCredentials for ScramUsers {
     fn find(&self, user: &str, hash: ScramHash) -> Option<ScramKeys> {
         let image = self.metadata.image();
         if image.is_empty() {
-            let bootstrap_user =
-                self.bootstrap_users.iter().find(|(name, code, _)| name == user && *code == hash.code());
+            let bootstrap_user = self
+                .bootstrap_users
+                .iter()
+                .find(|(name, code, _)| name == user && *code == hash.code());
             return bootstrap_user.map(|(.., keys)| keys.clone());
         }
         let stored = image.accounts().credential(user, hash.code())?;
-        Some(keys(&stored.salt, stored.iterations, &stored.stored_key, &stored.server_key))
+        Some(keys(
+            &stored.salt,
+            stored.iterations,
+            &stored.stored_key,
+            &stored.server_key,
+        ))
     }
 
     fn token(&self, id: &str) -> Option<DelegationTokenRecord> {
@@ -61,8 +81,14 @@ impl ScramCredentials for ScramUsers {
 
     fn decoy(&self, user: &str, hash: ScramHash) -> ScramKeys {
         let image = self.metadata.image();
-        let models = image.accounts().credentials().take(MODELS_MAX).filter(|(_, code, _)| *code == hash.code());
-        let models: Vec<_> = models.map(|(.., it)| (&it.salt[..], it.iterations.unsigned_abs())).collect();
+        let models = image
+            .accounts()
+            .credentials()
+            .take(MODELS_MAX)
+            .filter(|(_, code, _)| *code == hash.code());
+        let models: Vec<_> = models
+            .map(|(.., it)| (&it.salt[..], it.iterations.unsigned_abs()))
+            .collect();
         ScramKeys::decoy(hash, self.secret(), user, &models)
     }
 }

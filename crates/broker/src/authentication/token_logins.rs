@@ -48,9 +48,18 @@ pub(super) struct TokenLogin {
 
 impl TokenLogins {
     /// Returns `None` if tokens are disabled.
-    pub(super) fn new(hash: ScramHash, config: &ServerConfig, clock: &Arc<dyn WallClock>) -> Option<Self> {
+    pub(super) fn new(
+        hash: ScramHash,
+        config: &ServerConfig,
+        clock: &Arc<dyn WallClock>,
+    ) -> Option<Self> {
         let secret = SecretKey::new(config.delegation_token_secret_key()?);
-        Some(Self { hash, secret, clock: Arc::clone(clock), keys: Mutex::default() })
+        Some(Self {
+            hash,
+            secret,
+            clock: Arc::clone(clock),
+            keys: Mutex::default(),
+        })
     }
 
     /// Reads the client's first message, and returns the exchange and the challenge. An unknown id gets a challenge,
@@ -61,7 +70,9 @@ impl TokenLogins {
         nonce: &str,
         find: FindToken<'_>,
     ) -> Result<(ScramServer, Vec<u8>), ScramError> {
-        let keys_of = |id: &str| Some(find(id).map_or_else(|| self.secret.decoy(id, self.hash), |_| self.keys_of(id)));
+        let keys_of = |id: &str| {
+            Some(find(id).map_or_else(|| self.secret.decoy(id, self.hash), |_| self.keys_of(id)))
+        };
         ScramServer::begin(self.hash, message, nonce, &[], keys_of)
     }
 
@@ -77,13 +88,21 @@ impl TokenLogins {
         let left_ms = valid_until_ms(&token).saturating_sub(self.clock.now_ms());
         // Clients take a lifetime of 0 for a session without an end.
         if left_ms <= 0 {
-            tracing::info!(token_id, owner = token.owner, "refusing a delegation token that has expired");
+            tracing::info!(
+                token_id,
+                owner = token.owner,
+                "refusing a delegation token that has expired"
+            );
             return Err(ScramError::InvalidCredentials);
         }
         // As in Kafka, the client is a user, whatever kind of principal the owner is.
         let owner = parse_principal(&token.owner).ok_or(ScramError::InvalidCredentials)?;
         let lifetime = Duration::from_millis(left_ms.unsigned_abs()).min(SESSION_MAX);
-        Ok(TokenLogin { owner: Principal::new(Principal::USER, owner.name()), lifetime, signature })
+        Ok(TokenLogin {
+            owner: Principal::new(Principal::USER, owner.name()),
+            lifetime,
+            signature,
+        })
     }
 
     fn keys_of(&self, token_id: &str) -> ScramKeys {

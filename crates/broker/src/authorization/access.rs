@@ -13,7 +13,8 @@ use dohle_network::{Connection, Occurrences, RecentEvents, shortened};
 use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_seams::Environment;
 use dohle_security::{
-    Acls, AuthorizationResult, Authorizer, CLUSTER_NAME, ClientIdentity, Operation, Principal, Reason, ResourceType,
+    Acls, AuthorizationResult, Authorizer, CLUSTER_NAME, ClientIdentity, Operation, Principal,
+    Reason, ResourceType,
 };
 
 use crate::authorization::audit_log::{AuditLog, Decision};
@@ -23,8 +24,13 @@ use crate::authorization::denials::{Denial, denying_acl};
 const LOGGER: &str = "kafka.authorizer.logger";
 
 /// Operations that change something. The audit log has them even if they are allowed.
-const CHANGES: [Operation; 5] =
-    [Operation::Create, Operation::Delete, Operation::Alter, Operation::AlterConfigs, Operation::CreateTokens];
+const CHANGES: [Operation; 5] = [
+    Operation::Create,
+    Operation::Delete,
+    Operation::Alter,
+    Operation::AlterConfigs,
+    Operation::CreateTokens,
+];
 
 /// A node's authorizer, and the log of its decisions.
 #[derive(Debug)]
@@ -38,17 +44,36 @@ impl AuditedAuthorizer {
     /// Returns the authorizer for a node's settings, or `None` if everyone may do everything.
     pub(crate) fn new(config: &ServerConfig, environment: &Environment) -> Option<Arc<Self>> {
         let settings = config.authorizer()?;
-        let super_users = settings.super_users.iter().map(|(kind, name)| Principal::new(kind, name)).collect();
-        let standard =
-            Authorizer { super_users, allow_everyone_if_no_acl_found: settings.allow_everyone_if_no_acl_found };
-        let audit_log = settings.audit_log.map(|path| AuditLog::new(path, environment));
-        Some(Arc::new(Self { standard, audit_log, denials: Arc::default() }))
+        let super_users = settings
+            .super_users
+            .iter()
+            .map(|(kind, name)| Principal::new(kind, name))
+            .collect();
+        let standard = Authorizer {
+            super_users,
+            allow_everyone_if_no_acl_found: settings.allow_everyone_if_no_acl_found,
+        };
+        let audit_log = settings
+            .audit_log
+            .map(|path| AuditLog::new(path, environment));
+        Some(Arc::new(Self {
+            standard,
+            audit_log,
+            denials: Arc::default(),
+        }))
     }
 
     /// Returns the authorizer for a node that does not know the ACLs yet. As in Kafka, it admits only super users.
     pub(crate) fn before_acls_are_loaded(&self) -> Arc<Self> {
-        let standard = Authorizer { allow_everyone_if_no_acl_found: false, ..self.standard.clone() };
-        Arc::new(Self { standard, audit_log: self.audit_log.clone(), denials: Arc::clone(&self.denials) })
+        let standard = Authorizer {
+            allow_everyone_if_no_acl_found: false,
+            ..self.standard.clone()
+        };
+        Arc::new(Self {
+            standard,
+            audit_log: self.audit_log.clone(),
+            denials: Arc::clone(&self.denials),
+        })
     }
 
     /// The denials of the last hour.
@@ -110,19 +135,35 @@ impl Access {
         api: ApiKey,
     ) -> Self {
         let (principal, host) = (client.principal.clone(), client.address);
-        Self { authorizer, image, principal, host, api, creates_topics: false, is_second_check: true }
+        Self {
+            authorizer,
+            image,
+            principal,
+            host,
+            api,
+            creates_topics: false,
+            is_second_check: true,
+        }
     }
 
     /// The topics that the client may see under the ACLs of the moment, for a request that waits for a long time.
     pub(crate) fn visible_topics(&self, image: &Arc<ArcSwap<Image>>) -> TopicFilter {
         let (access, image) = (self.clone(), Arc::clone(image));
         TopicFilter::new(move |name| {
-            Self { image: image.load_full(), ..access.clone() }.permits(Operation::Describe, ResourceType::Topic, name)
+            Self {
+                image: image.load_full(),
+                ..access.clone()
+            }
+            .permits(Operation::Describe, ResourceType::Topic, name)
         })
     }
 
     pub(crate) fn rights(&self) -> Rights {
-        Rights { principal: self.principal.clone(), host: self.host, acls: self.image.acls().clone() }
+        Rights {
+            principal: self.principal.clone(),
+            host: self.host,
+            acls: self.image.acls().clone(),
+        }
     }
 
     /// The principal of the client.
@@ -151,11 +192,23 @@ impl Access {
         operation: Operation,
         first: &'a str,
     ) -> impl Iterator<Item = &'a Arc<TopicImage>> {
-        self.image.topics_from(first).filter(move |topic| self.permits(operation, ResourceType::Topic, &topic.name))
+        self.image
+            .topics_from(first)
+            .filter(move |topic| self.permits(operation, ResourceType::Topic, &topic.name))
     }
 
-    fn authorize<'a>(&'a self, operation: Operation, resource: ResourceType, name: &'a str) -> AuthorizationResult<'a> {
-        self.authorizer.standard.authorize(self.image.acls(), (&self.principal, self.host), operation, (resource, name))
+    fn authorize<'a>(
+        &'a self,
+        operation: Operation,
+        resource: ResourceType,
+        name: &'a str,
+    ) -> AuthorizationResult<'a> {
+        self.authorizer.standard.authorize(
+            self.image.acls(),
+            (&self.principal, self.host),
+            operation,
+            (resource, name),
+        )
     }
 
     /// Whether the client may do what it has asked for. A denial is logged as in Kafka.
@@ -172,7 +225,13 @@ impl Access {
     }
 
     #[cold]
-    fn keep_denial(&self, reason: Reason<'_>, operation: Operation, resource: ResourceType, name: &str) {
+    fn keep_denial(
+        &self,
+        reason: Reason<'_>,
+        operation: Operation,
+        resource: ResourceType,
+        name: &str,
+    ) {
         self.authorizer.denials.add(Denial {
             principal: shortened(&self.principal.to_string()),
             host: self.host,
@@ -185,7 +244,13 @@ impl Access {
     }
 
     /// Adds a decision to the audit log, unless it allows an operation that changes nothing in the metadata.
-    pub(crate) fn record(&self, allowed: bool, operation: Operation, resource: ResourceType, name: &str) {
+    pub(crate) fn record(
+        &self,
+        allowed: bool,
+        operation: Operation,
+        resource: ResourceType,
+        name: &str,
+    ) {
         if let Some(log) = &self.authorizer.audit_log
             && (!allowed || (CHANGES.contains(&operation) && !self.is_second_check))
         {
@@ -208,10 +273,20 @@ impl Access {
         resource: ResourceType,
         name: &str,
     ) -> String {
-        let (outcome, api) = (if result.is_allowed { "Allowed" } else { "Denied" }, self.api.name());
+        let (outcome, api) = (
+            if result.is_allowed {
+                "Allowed"
+            } else {
+                "Denied"
+            },
+            self.api.name(),
+        );
         let rule = match result.reason {
             Reason::SuperUser => "SuperUser".to_owned(),
-            Reason::Default => format!("Default{}", if result.is_allowed { "Allow" } else { "Deny" }),
+            Reason::Default => format!(
+                "Default{}",
+                if result.is_allowed { "Allow" } else { "Deny" }
+            ),
             Reason::MatchingAcl(acl) => format!(
                 "MatchingAcl(acl=StandardAcl(resourceType={}, resourceName={}, patternType={}, principal={}, host={}, \
                  operation={}, permissionType={}))",
@@ -239,17 +314,24 @@ impl Access {
     /// Like [`topic`](Self::topic), for a topic with a name or an id. An unknown id has no name to check, and reveals
     /// nothing. It passes, so the caller must not find the topic in newer metadata.
     pub(crate) fn topic_or_id(&self, operation: Operation, name: &str, id: Uuid) -> bool {
-        if id.is_zero() { self.topic(operation, name) } else { self.topic_id(operation, id) }
+        if id.is_zero() {
+            self.topic(operation, name)
+        } else {
+            self.topic_id(operation, id)
+        }
     }
 
     /// Like [`topic_or_id`](Self::topic_or_id), for a topic with an id.
     pub(crate) fn topic_id(&self, operation: Operation, id: Uuid) -> bool {
-        self.name_of(id).is_none_or(|name| self.topic(operation, name))
+        self.name_of(id)
+            .is_none_or(|name| self.topic(operation, name))
     }
 
     /// The name of the topic with this id.
     pub(crate) fn name_of(&self, id: Uuid) -> Option<&str> {
-        self.image.topic_by_id(TopicId(id)).map(|topic| topic.name.as_str())
+        self.image
+            .topic_by_id(TopicId(id))
+            .map(|topic| topic.name.as_str())
     }
 
     /// Whether a topic exists.
@@ -284,7 +366,9 @@ impl Access {
 
     /// Adds an operation on the cluster to the recent denials, for a refusal that Kafka does not log.
     pub(crate) fn keep_cluster_denial(&self, operation: Operation) {
-        let reason = self.authorize(operation, ResourceType::Cluster, CLUSTER_NAME).reason;
+        let reason = self
+            .authorize(operation, ResourceType::Cluster, CLUSTER_NAME)
+            .reason;
         self.keep_denial(reason, operation, ResourceType::Cluster, CLUSTER_NAME);
     }
 
@@ -303,9 +387,12 @@ impl Access {
     pub(crate) fn operations(&self, operations: i32, resource: ResourceType, name: &str) -> i32 {
         let is_allowed = |code: &i8| {
             operations & (1 << code) != 0
-                && Operation::from_code(*code).is_some_and(|operation| self.permits(operation, resource, name))
+                && Operation::from_code(*code)
+                    .is_some_and(|operation| self.permits(operation, resource, name))
         };
-        (0..31).filter(is_allowed).fold(0, |field, code| field | (1 << code))
+        (0..31)
+            .filter(is_allowed)
+            .fold(0, |field, code| field | (1 << code))
     }
 }
 

@@ -35,7 +35,11 @@ pub(crate) enum Authorization<R> {
 impl<R> Authorization<R> {
     /// Denies the whole request unless it is allowed.
     pub(crate) fn all_or_nothing(is_allowed: bool, denial: impl FnOnce() -> R) -> Self {
-        if is_allowed { Self::Allowed } else { Self::Denied(denial()) }
+        if is_allowed {
+            Self::Allowed
+        } else {
+            Self::Denied(denial())
+        }
     }
 
     /// Allows the rest of the request. `complete` adds the errors of the denied parts to its response.

@@ -63,9 +63,18 @@ impl PendingLines {
         }
         let time = DateTime::from_timestamp_millis(now_ms).unwrap_or_default();
         let time = time.to_rfc3339_opts(SecondsFormat::Millis, true);
-        let count = |name: &str, count: u64| if count > 0 { format!("\"{name}\":{count},") } else { String::new() };
+        let count = |name: &str, count: u64| {
+            if count > 0 {
+                format!("\"{name}\":{count},")
+            } else {
+                String::new()
+            }
+        };
         let counts = count("repeated", repeated) + &count("lost", std::mem::take(&mut self.lost));
-        let line = format!("{{\"time\":\"{time}\",{counts}{}\n", decision.trim_start_matches('{'));
+        let line = format!(
+            "{{\"time\":\"{time}\",{counts}{}\n",
+            decision.trim_start_matches('{')
+        );
         self.lines.extend_from_slice(line.as_bytes());
         self.recent.insert(decision, (now_ms, 0));
     }
@@ -83,12 +92,19 @@ pub(crate) struct AuditLog {
 impl AuditLog {
     pub(crate) fn new(path: PathBuf, environment: &Environment) -> Arc<Self> {
         let writing = environment.offload.pool("audit-log", 1);
-        Arc::new(Self { path, environment: environment.clone(), writing, pending: Mutex::default() })
+        Arc::new(Self {
+            path,
+            environment: environment.clone(),
+            writing,
+            pending: Mutex::default(),
+        })
     }
 
     /// Adds a decision. Does not wait for the disk.
     pub(crate) fn record(self: &Arc<Self>, decision: &Decision<'_>) {
-        let Ok(text) = serde_json::to_string(decision) else { return };
+        let Ok(text) = serde_json::to_string(decision) else {
+            return;
+        };
         let mut pending = self.pending.lock();
         pending.add(text, self.environment.clock.now_ms());
         if !pending.is_writing && !pending.lines.is_empty() {
@@ -116,7 +132,11 @@ impl AuditLog {
 
     fn append(&self, lines: &[u8]) -> io::Result<()> {
         let disk = &self.environment.disk;
-        if let Some(folder) = self.path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
+        if let Some(folder) = self
+            .path
+            .parent()
+            .filter(|folder| !folder.as_os_str().is_empty())
+        {
             disk.create_directories(folder)?;
         }
         let mut file = disk.open(&self.path, OpenMode::CreateOrOpen)?;
@@ -152,6 +172,9 @@ mod tests {
         assert_eq!(text.trim_end(), expected);
         pending.add("{\"name\":\"d\"}".to_owned(), 13_000);
         let text = String::from_utf8(pending.lines).unwrap();
-        assert_eq!(text, "{\"time\":\"1970-01-01T00:00:13.000Z\",\"lost\":1,\"name\":\"d\"}\n");
+        assert_eq!(
+            text,
+            "{\"time\":\"1970-01-01T00:00:13.000Z\",\"lost\":1,\"name\":\"d\"}\n"
+        );
     }
 }

@@ -21,9 +21,21 @@ pub(crate) struct Denial {
 
 /// Describes the ACL that has denied an operation. `None` if it was denied because no ACL allows it.
 pub(super) fn denying_acl(reason: Reason<'_>) -> Option<String> {
-    let Reason::MatchingAcl(Acl { resource, pattern, name, principal, host, operation, .. }) = reason else {
+    let Reason::MatchingAcl(Acl {
+        resource,
+        pattern,
+        name,
+        principal,
+        host,
+        operation,
+        ..
+    }) = reason
+    else {
         return None;
     };
     let (name, principal) = (shortened(name), shortened(principal));
-    Some(format!("{operation} on {resource}:{pattern}:{name} to {principal} from host {}", shortened(host)))
+    Some(format!(
+        "{operation} on {resource}:{pattern}:{name} to {principal} from host {}",
+        shortened(host)
+    ))
 }

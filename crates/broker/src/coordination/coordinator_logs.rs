@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use dohle_coordinator_runtime::{AppendedRange, LedPartition, LogAccessError, LogBounds, PartitionLogs};
+use dohle_coordinator_runtime::{
+    AppendedRange, LedPartition, LogAccessError, LogBounds, PartitionLogs,
+};
 use dohle_log::{AppendError, ReadError, Waiting, batch_headers};
 use dohle_metadata::Image;
 use dohle_model::{LeaderEpoch, Offset, PartitionIndex};
@@ -15,8 +17,8 @@ use dohle_protocol::record_batch::crc_is_right;
 use dohle_protocol::transactions::TransactionCheck;
 use dohle_protocol::validation::ValidatedBatch;
 use dohle_replication::{
-    AppendCompletion, AwaitedEnd, DeleteRecordsError, FetchWaiter, Partition, PartitionError, ProduceError,
-    ReplicaManager, RequiredAcks,
+    AppendCompletion, AwaitedEnd, DeleteRecordsError, FetchWaiter, Partition, PartitionError,
+    ProduceError, ReplicaManager, RequiredAcks,
 };
 use dohle_seams::{Fault, OffloadExt};
 use futures_util::future::BoxFuture;
@@ -63,20 +65,33 @@ impl CoordinatorLogs {
         replicas: Arc<ReplicaManager>,
         image: Arc<ArcSwap<Image>>,
     ) -> Self {
-        Self { topic, codec, replicas, image }
+        Self {
+            topic,
+            codec,
+            replicas,
+            image,
+        }
     }
 
     /// Whether this broker leads the partition in the metadata that requests see. They see it a moment before the
     /// broker gives up its leadership.
     fn leads_in_image(&self, index: i32) -> bool {
         let image = self.image.load();
-        let partition = image.topic(self.topic).and_then(|topic| topic.partition(PartitionIndex(index)));
+        let partition = image
+            .topic(self.topic)
+            .and_then(|topic| topic.partition(PartitionIndex(index)));
         partition.is_some_and(|partition| partition.leader == Some(self.replicas.node_id()))
     }
 
     fn partition(&self, index: i32) -> Result<Arc<Partition>, LogAccessError> {
-        let topic = self.replicas.topic(self.topic).ok_or(LogAccessError::UnknownPartition)?;
-        topic.partition(PartitionIndex(index)).cloned().ok_or(LogAccessError::NotLeader)
+        let topic = self
+            .replicas
+            .topic(self.topic)
+            .ok_or(LogAccessError::UnknownPartition)?;
+        topic
+            .partition(PartitionIndex(index))
+            .cloned()
+            .ok_or(LogAccessError::NotLeader)
     }
 
     fn led_partition(&self, led: LedPartition) -> Result<Arc<Partition>, LogAccessError> {
@@ -104,13 +119,17 @@ impl CoordinatorLogs {
 /// The high watermark, provided that the leadership lasts.
 fn committed_in(partition: &Partition, led: LedPartition) -> Result<i64, LogAccessError> {
     let committed = partition.committed_in(LeaderEpoch(led.leader_epoch));
-    committed.map(|offset| offset.0).map_err(|error| access_error(&error))
+    committed
+        .map(|offset| offset.0)
+        .map_err(|error| access_error(&error))
 }
 
 /// See [`Partition::flushed_in`].
 fn flushed_in(partition: &Partition, led: LedPartition) -> Result<i64, LogAccessError> {
     let flushed = partition.flushed_in(LeaderEpoch(led.leader_epoch));
-    flushed.map(|offset| offset.0).map_err(|error| access_error(&error))
+    flushed
+        .map(|offset| offset.0)
+        .map_err(|error| access_error(&error))
 }
 
 fn access_error(error: &PartitionError) -> LogAccessError {
@@ -128,7 +147,9 @@ fn append_error(error: &ProduceError) -> LogAccessError {
     match error {
         ProduceError::NotLeader => LogAccessError::NotLeader,
         ProduceError::NotHosted => LogAccessError::UnknownPartition,
-        ProduceError::NotEnoughReplicas { .. } | ProduceError::NoSpace(_) => LogAccessError::NotEnoughReplicas,
+        ProduceError::NotEnoughReplicas { .. } | ProduceError::NoSpace(_) => {
+            LogAccessError::NotEnoughReplicas
+        }
         ProduceError::ReadOnly(reason) => LogAccessError::Refused(reason.error_code()),
         ProduceError::BehindRefusedBatch(error) => LogAccessError::Refused(*error),
         ProduceError::TimedOut { .. } => LogAccessError::TimedOut,
@@ -141,15 +162,31 @@ fn append_error(error: &ProduceError) -> LogAccessError {
 }
 
 /// Reads up to `max_bytes` of batches, or one that is larger, and verifies them. Blocks.
-pub(crate) fn read_records(partition: &Partition, offset: Offset, max_bytes: usize) -> Result<Bytes, PartitionError> {
+pub(crate) fn read_records(
+    partition: &Partition,
+    offset: Offset,
+    max_bytes: usize,
+) -> Result<Bytes, PartitionError> {
     let reader = partition.reader();
-    let records = reader.read(offset, max_bytes, reader.log_end_offset(), true, Waiting::ForDisk).and_then(|slice| {
-        let bytes = slice.file.read_region(slice.position, slice.size_bytes);
-        let whole = bytes.and_then(|bytes| {
-            if bytes.len() < slice.size_bytes { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(bytes) }
+    let records = reader
+        .read(
+            offset,
+            max_bytes,
+            reader.log_end_offset(),
+            true,
+            Waiting::ForDisk,
+        )
+        .and_then(|slice| {
+            let bytes = slice.file.read_region(slice.position, slice.size_bytes);
+            let whole = bytes.and_then(|bytes| {
+                if bytes.len() < slice.size_bytes {
+                    Err(io::ErrorKind::UnexpectedEof.into())
+                } else {
+                    Ok(bytes)
+                }
+            });
+            whole.map_err(|error| reader.slice_error(offset, error))
         });
-        whole.map_err(|error| reader.slice_error(offset, error))
-    });
     let records = Bytes::from(records.map_err(|error| partition.read_error(error))?);
     let mut intact_bytes = 0;
     for header in batch_headers(&records) {
@@ -208,7 +245,13 @@ impl PartitionLogs for CoordinatorLogs {
             batch.header.base_sequence = -1;
             let completion = AppendCompletion::new(1);
             let epoch = LeaderEpoch(led.leader_epoch);
-            partition.enqueue_append(batch, RequiredAcks::AllToldEarly, &completion, 0, Some(epoch));
+            partition.enqueue_append(
+                batch,
+                RequiredAcks::AllToldEarly,
+                &completion,
+                0,
+                Some(epoch),
+            );
             partition.drain_appends();
             completion.wait().await;
             match completion.take_results().remove(0) {
@@ -222,11 +265,19 @@ impl PartitionLogs for CoordinatorLogs {
         })
     }
 
-    fn committed(&self, led: LedPartition, end_offset: i64) -> BoxFuture<'_, Result<(), LogAccessError>> {
+    fn committed(
+        &self,
+        led: LedPartition,
+        end_offset: i64,
+    ) -> BoxFuture<'_, Result<(), LogAccessError>> {
         Box::pin(self.reached(led, end_offset, committed_in))
     }
 
-    fn flushed(&self, led: LedPartition, end_offset: i64) -> BoxFuture<'_, Result<(), LogAccessError>> {
+    fn flushed(
+        &self,
+        led: LedPartition,
+        end_offset: i64,
+    ) -> BoxFuture<'_, Result<(), LogAccessError>> {
         Box::pin(self.reached(led, end_offset, flushed_in))
     }
 
@@ -239,7 +290,10 @@ impl PartitionLogs for CoordinatorLogs {
     }
 
     fn led_since(&self, partition: i32) -> Option<i32> {
-        self.partition(partition).ok()?.leading_since().map(|epoch| epoch.0)
+        self.partition(partition)
+            .ok()?
+            .leading_since()
+            .map(|epoch| epoch.0)
     }
 
     fn high_watermark(&self, led: LedPartition) -> Option<i64> {
@@ -248,10 +302,14 @@ impl PartitionLogs for CoordinatorLogs {
     }
 
     fn delete_records(&self, led: LedPartition, offset: i64) {
-        let Ok(partition) = self.led_partition(led) else { return };
+        let Ok(partition) = self.led_partition(led) else {
+            return;
+        };
         if partition.reader().log_start_offset().0 < offset {
             let pool = Arc::clone(&partition.directory().pools().upkeep);
-            pool.spawn(Box::new(move || delete_redundant_records(&partition, Offset(offset))));
+            pool.spawn(Box::new(move || {
+                delete_redundant_records(&partition, Offset(offset))
+            }));
         }
     }
 
@@ -271,10 +329,18 @@ impl PartitionLogs for CoordinatorLogs {
     fn bounds(&self, led: LedPartition) -> Result<LogBounds, LogAccessError> {
         let partition = self.led_partition(led)?;
         let reader = partition.reader();
-        Ok(LogBounds { log_start_offset: reader.log_start_offset().0, log_end_offset: reader.log_end_offset().0 })
+        Ok(LogBounds {
+            log_start_offset: reader.log_start_offset().0,
+            log_end_offset: reader.log_end_offset().0,
+        })
     }
 
-    fn read(&self, led: LedPartition, offset: i64, max_bytes: usize) -> BoxFuture<'_, Result<Bytes, LogAccessError>> {
+    fn read(
+        &self,
+        led: LedPartition,
+        offset: i64,
+        max_bytes: usize,
+    ) -> BoxFuture<'_, Result<Bytes, LogAccessError>> {
         Box::pin(async move {
             loop {
                 let partition = self.led_partition(led)?;
@@ -289,7 +355,9 @@ impl PartitionLogs for CoordinatorLogs {
                         tokio::time::sleep(SHORTAGE_PAUSE).await;
                     }
                     // Likewise until the records are repaired or given up, or another replica leads.
-                    Err(PartitionError::Read(ReadError::Damaged(_))) => tokio::time::sleep(DAMAGE_PAUSE).await,
+                    Err(PartitionError::Read(ReadError::Damaged(_))) => {
+                        tokio::time::sleep(DAMAGE_PAUSE).await
+                    }
                     other => return other.map_err(|error| access_error(&error)),
                 }
             }

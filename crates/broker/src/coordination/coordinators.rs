@@ -7,7 +7,9 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use dohle_config::{ServerConfig, built_in_assignor};
 use dohle_coordinator_runtime::CoordinatorBudget;
-use dohle_group_coordinator::{Assignor, GroupCoordinator, GroupCoordinatorConfig, MigrationPolicy};
+use dohle_group_coordinator::{
+    Assignor, GroupCoordinator, GroupCoordinatorConfig, MigrationPolicy,
+};
 use dohle_metadata::features::TRANSACTION_VERSION;
 use dohle_metadata::{Delta, Image, TopicImage};
 use dohle_model::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, TopicName};
@@ -18,7 +20,8 @@ use dohle_replication::ReplicaManager;
 use dohle_seams::Environment;
 use dohle_share_coordinator::{ShareCoordinator, ShareCoordinatorConfig, TopicView};
 use dohle_transaction_coordinator::{
-    MarkerOutbox, ProducerIdSource, TransactionCoordinator, TransactionCoordinatorConfig, TransactionDependencies,
+    MarkerOutbox, ProducerIdSource, TransactionCoordinator, TransactionCoordinatorConfig,
+    TransactionDependencies,
 };
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
@@ -92,7 +95,13 @@ impl TopicView for PublishedTopics {
     }
 
     fn leader_epoch(&self, topic_id: TopicId, partition: PartitionIndex) -> Option<LeaderEpoch> {
-        Some(self.0.load().topic_by_id(topic_id)?.partition(partition)?.leader_epoch)
+        Some(
+            self.0
+                .load()
+                .topic_by_id(topic_id)?
+                .partition(partition)?
+                .leader_epoch,
+        )
     }
 
     fn truncations(&self) -> Truncations {
@@ -122,12 +131,30 @@ impl Coordinators {
         outbox: Arc<dyn MarkerOutbox>,
     ) -> Self {
         let config = &settings.load();
-        let budget = config.memory_budget().map(|budget| Arc::new(CoordinatorBudget::new(budget.coordinators_bytes)));
-        let logs = |topic, codec| Arc::new(CoordinatorLogs::new(topic, codec, Arc::clone(replicas), Arc::clone(image)));
+        let budget = config
+            .memory_budget()
+            .map(|budget| Arc::new(CoordinatorBudget::new(budget.coordinators_bytes)));
+        let logs = |topic, codec| {
+            Arc::new(CoordinatorLogs::new(
+                topic,
+                codec,
+                Arc::clone(replicas),
+                Arc::clone(image),
+            ))
+        };
         let groups = GroupCoordinator::new(
-            GroupCoordinatorConfig { budget: budget.clone(), ..group_coordinator_config(config) },
-            logs(CONSUMER_OFFSETS, codec(config.offsets_topic_compression_codec)),
-            Arc::new(PublishedCluster { image: Arc::clone(image), settings: Arc::clone(settings) }),
+            GroupCoordinatorConfig {
+                budget: budget.clone(),
+                ..group_coordinator_config(config)
+            },
+            logs(
+                CONSUMER_OFFSETS,
+                codec(config.offsets_topic_compression_codec),
+            ),
+            Arc::new(PublishedCluster {
+                image: Arc::clone(image),
+                settings: Arc::clone(settings),
+            }),
             environment.clone(),
         );
         let (topics, features) = (Arc::clone(image), Arc::clone(image));
@@ -141,15 +168,29 @@ impl Coordinators {
             outbox,
             producer_ids,
             partition_count: Box::new(partition_count),
-            version: Arc::new(move || features.load().feature_level(TRANSACTION_VERSION).unwrap_or(0)),
+            version: Arc::new(move || {
+                features
+                    .load()
+                    .feature_level(TRANSACTION_VERSION)
+                    .unwrap_or(0)
+            }),
         };
         let transactions = TransactionCoordinator::new(
-            TransactionCoordinatorConfig { budget: budget.clone(), ..transaction_coordinator_config(config) },
+            TransactionCoordinatorConfig {
+                budget: budget.clone(),
+                ..transaction_coordinator_config(config)
+            },
             dependencies,
         );
         let shares = ShareCoordinator::new(
-            ShareCoordinatorConfig { budget: budget.clone(), ..share_coordinator_config(config) },
-            logs(SHARE_GROUP_STATE, codec(config.share_coordinator_state_topic_compression_codec)),
+            ShareCoordinatorConfig {
+                budget: budget.clone(),
+                ..share_coordinator_config(config)
+            },
+            logs(
+                SHARE_GROUP_STATE,
+                codec(config.share_coordinator_state_topic_compression_codec),
+            ),
             Arc::new(PublishedTopics(Arc::clone(image))),
             environment.clone(),
         );
@@ -170,7 +211,11 @@ impl Coordinators {
     }
 
     fn by_topic(&self) -> [(&'static str, &dyn Shards); 3] {
-        [(CONSUMER_OFFSETS, &self.groups), (TRANSACTION_STATE, &self.transactions), (SHARE_GROUP_STATE, &self.shares)]
+        [
+            (CONSUMER_OFFSETS, &self.groups),
+            (TRANSACTION_STATE, &self.transactions),
+            (SHARE_GROUP_STATE, &self.shares),
+        ]
     }
 
     /// Notifies the coordinators about the partitions that they gain or lose through a metadata change.
@@ -179,8 +224,14 @@ impl Coordinators {
             let is_meant = |topic: &&Arc<TopicImage>| topic.name.as_str() == name;
             for id in delta.touched.topics() {
                 let now = delta.to.topic_by_id(id);
-                if let Some(gone) = delta.from.topic_by_id(id).filter(is_meant).filter(|_| now.is_none()) {
-                    gone.partitions().for_each(|(index, _)| shards.resigned(index.0, None));
+                if let Some(gone) = delta
+                    .from
+                    .topic_by_id(id)
+                    .filter(is_meant)
+                    .filter(|_| now.is_none())
+                {
+                    gone.partitions()
+                        .for_each(|(index, _)| shards.resigned(index.0, None));
                 }
             }
             for id in delta.touched.topics() {
@@ -192,14 +243,28 @@ impl Coordinators {
     }
 
     /// Moves groups back to where a metadata change truncates mirror partitions. `None` if it truncates none.
-    pub(crate) fn follow_truncations(&self, delta: &Delta) -> Option<impl Future<Output = ()> + use<>> {
-        let mut truncations = Some(delta.new_truncations()).filter(|truncations| !truncations.is_empty())?;
+    pub(crate) fn follow_truncations(
+        &self,
+        delta: &Delta,
+    ) -> Option<impl Future<Output = ()> + use<>> {
+        let mut truncations =
+            Some(delta.new_truncations()).filter(|truncations| !truncations.is_empty())?;
         // Until now, this broker has taken offsets for the former records, whatever the controller's clock says.
         let now_ms = self.environment.clock.now_ms();
-        truncations.values_mut().flatten().for_each(|truncation| truncation.at_ms = truncation.at_ms.max(now_ms));
-        let (groups, shares, truncations) = (self.groups.clone(), self.shares.clone(), Arc::new(truncations));
+        truncations
+            .values_mut()
+            .flatten()
+            .for_each(|truncation| truncation.at_ms = truncation.at_ms.max(now_ms));
+        let (groups, shares, truncations) = (
+            self.groups.clone(),
+            self.shares.clone(),
+            Arc::new(truncations),
+        );
         Some(async move {
-            tokio::join!(groups.on_truncated(&truncations), shares.on_truncated(&truncations));
+            tokio::join!(
+                groups.on_truncated(&truncations),
+                shares.on_truncated(&truncations)
+            );
         })
     }
 
@@ -247,16 +312,27 @@ fn count(value: i32) -> usize {
 }
 
 fn codec(code: i32) -> Compression {
-    i16::try_from(code).ok().and_then(Compression::from_code).unwrap_or(Compression::None)
+    i16::try_from(code)
+        .ok()
+        .and_then(Compression::from_code)
+        .unwrap_or(Compression::None)
 }
 
 /// Derives the group coordinator's configuration from the node's.
 fn group_coordinator_config(config: &ServerConfig) -> GroupCoordinatorConfig {
     let defaults = GroupCoordinatorConfig::default();
-    let assignors = config.group_consumer_assignors.iter().filter_map(|entry| built_in_assignor(entry));
+    let assignors = config
+        .group_consumer_assignors
+        .iter()
+        .filter_map(|entry| built_in_assignor(entry));
     let assignors: Vec<_> = assignors.filter_map(Assignor::named).collect();
-    let allows =
-        |way| [way, "bidirectional"].iter().any(|it| config.group_consumer_migration_policy.eq_ignore_ascii_case(it));
+    let allows = |way| {
+        [way, "bidirectional"].iter().any(|it| {
+            config
+                .group_consumer_migration_policy
+                .eq_ignore_ascii_case(it)
+        })
+    };
     GroupCoordinatorConfig {
         offsets_topic_partitions: config.offsets_topic_num_partitions,
         session_timeout_min: milliseconds(config.group_min_session_timeout_ms),
@@ -267,13 +343,24 @@ fn group_coordinator_config(config: &ServerConfig) -> GroupCoordinatorConfig {
         share_group_size_max: count(config.group_share_max_size),
         streams_group_size_max: count(config.group_streams_max_size),
         share_initialize_retry_interval: milliseconds(
-            config.group_share_initialize_retry_interval_ms.max(config.offsets_commit_timeout_ms),
+            config
+                .group_share_initialize_retry_interval_ms
+                .max(config.offsets_commit_timeout_ms),
         ),
-        assignors: if assignors.is_empty() { defaults.assignors } else { assignors },
-        migration: MigrationPolicy { upgrades: allows("upgrade"), downgrades: allows("downgrade") },
+        assignors: if assignors.is_empty() {
+            defaults.assignors
+        } else {
+            assignors
+        },
+        migration: MigrationPolicy {
+            upgrades: allows("upgrade"),
+            downgrades: allows("downgrade"),
+        },
         holds_heartbeats: config.holds_heartbeats(),
         offset_metadata_length_max: count(config.offset_metadata_max_bytes),
-        offsets_retention: Duration::from_secs(60 * u64::try_from(config.offsets_retention_minutes).unwrap_or(0)),
+        offsets_retention: Duration::from_secs(
+            60 * u64::try_from(config.offsets_retention_minutes).unwrap_or(0),
+        ),
         offsets_retention_check_interval: Duration::from_millis(
             u64::try_from(config.offsets_retention_check_interval_ms).unwrap_or(0),
         ),
@@ -289,9 +376,13 @@ fn transaction_coordinator_config(config: &ServerConfig) -> TransactionCoordinat
     TransactionCoordinatorConfig {
         topic_partitions: config.transaction_state_log_num_partitions,
         timeout_max: milliseconds(config.transaction_max_timeout_ms),
-        timeout_check_interval: milliseconds(config.transaction_abort_timed_out_transaction_cleanup_interval_ms),
+        timeout_check_interval: milliseconds(
+            config.transaction_abort_timed_out_transaction_cleanup_interval_ms,
+        ),
         id_expiration: milliseconds(config.transactional_id_expiration_ms),
-        id_expiration_check_interval: milliseconds(config.transaction_remove_expired_transaction_cleanup_interval_ms),
+        id_expiration_check_interval: milliseconds(
+            config.transaction_remove_expired_transaction_cleanup_interval_ms,
+        ),
         commit_timeout: milliseconds(config.request_timeout_ms),
         load_buffer_bytes: count(config.transaction_state_log_load_buffer_size),
         batch_bytes_max: count(config.topic_defaults.max_message_bytes),
@@ -304,7 +395,9 @@ fn share_coordinator_config(config: &ServerConfig) -> ShareCoordinatorConfig {
     ShareCoordinatorConfig {
         topic_partitions: config.share_coordinator_state_topic_num_partitions,
         updates_per_snapshot: count(config.share_coordinator_snapshot_update_records_per_snapshot),
-        cold_snapshot_interval: milliseconds(config.share_coordinator_cold_partition_snapshot_interval_ms),
+        cold_snapshot_interval: milliseconds(
+            config.share_coordinator_cold_partition_snapshot_interval_ms,
+        ),
         prune_interval: milliseconds(config.share_coordinator_state_topic_prune_interval_ms),
         commit_timeout: milliseconds(config.share_coordinator_write_timeout_ms),
         load_buffer_bytes: count(config.share_coordinator_load_buffer_size),

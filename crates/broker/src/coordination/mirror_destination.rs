@@ -12,7 +12,9 @@ use dohle_model::{BrokerId, PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::sync_mirror_request::CopiedGroup;
 use dohle_protocol::messages::sync_mirror_response::{OwnOffset, RefusedGroup};
-use dohle_protocol::messages::{SyncMirrorRequest, SyncMirrorResponse, UpdateMirrorRequest, UpdateMirrorResponse};
+use dohle_protocol::messages::{
+    SyncMirrorRequest, SyncMirrorResponse, UpdateMirrorRequest, UpdateMirrorResponse,
+};
 use dohle_replication::ReplicaManager;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout};
@@ -42,17 +44,38 @@ pub(crate) struct MirrorDestination {
 }
 
 impl Destination for MirrorDestination {
-    fn update(&self, request: UpdateMirrorRequest) -> BoxFuture<'_, Result<UpdateMirrorResponse, DestinationError>> {
-        let BrokerConnections { node_id, broker_epoch, controller, .. } = &*self.peers;
-        let request = UpdateMirrorRequest { broker_id: node_id.0, broker_epoch: broker_epoch.0, ..request };
+    fn update(
+        &self,
+        request: UpdateMirrorRequest,
+    ) -> BoxFuture<'_, Result<UpdateMirrorResponse, DestinationError>> {
+        let BrokerConnections {
+            node_id,
+            broker_epoch,
+            controller,
+            ..
+        } = &*self.peers;
+        let request = UpdateMirrorRequest {
+            broker_id: node_id.0,
+            broker_epoch: broker_epoch.0,
+            ..request
+        };
         Box::pin(async move {
-            let unconfirmed = |error: &dyn Display| DestinationError::Unconfirmed(error.to_string());
-            let response = controller.ask(request).await.map_err(|error| unconfirmed(&error))?;
+            let unconfirmed =
+                |error: &dyn Display| DestinationError::Unconfirmed(error.to_string());
+            let response = controller
+                .ask(request)
+                .await
+                .map_err(|error| unconfirmed(&error))?;
             DestinationError::check(response.error_code, response.error_message.as_deref())?;
-            let offset = controller.committed_offset().await.map_err(|error| unconfirmed(&error))?;
+            let offset = controller
+                .committed_offset()
+                .await
+                .map_err(|error| unconfirmed(&error))?;
             match timeout(CHANGE_TIMEOUT, self.published.wait_for(offset)).await {
                 Ok(()) => Ok(response),
-                Err(_) => Err(unconfirmed(&"the change has not reached this broker in time")),
+                Err(_) => Err(unconfirmed(
+                    &"the change has not reached this broker in time",
+                )),
             }
         })
     }
@@ -62,7 +85,12 @@ impl Destination for MirrorDestination {
         broker: BrokerId,
         request: SyncMirrorRequest,
     ) -> BoxFuture<'_, Result<SyncMirrorResponse, DestinationError>> {
-        let deadline = Instant::now() + if request.groups.is_empty() { PROGRESS_TIMEOUT } else { CHANGE_TIMEOUT };
+        let deadline = Instant::now()
+            + if request.groups.is_empty() {
+                PROGRESS_TIMEOUT
+            } else {
+                CHANGE_TIMEOUT
+            };
         Box::pin(async move {
             tokio::select! {
                 biased;
@@ -77,25 +105,45 @@ impl Destination for MirrorDestination {
     fn group_coordinator(&self, group_id: &str) -> Option<BrokerId> {
         let image = self.published.image.load();
         let Some(topic) = image.topic(CONSUMER_OFFSETS) else {
-            self.topic_creation.create_in_background(&[CONSUMER_OFFSETS.into()], None);
+            self.topic_creation
+                .create_in_background(&[CONSUMER_OFFSETS.into()], None);
             return None;
         };
-        topic.partition(PartitionIndex(self.groups.partition_for(group_id)))?.leader
+        topic
+            .partition(PartitionIndex(self.groups.partition_for(group_id)))?
+            .leader
     }
 
-    fn copy_offsets(&self, mut groups: Vec<CopiedGroup>, fence: CopyFence) -> BoxFuture<'_, Vec<RefusedGroup>> {
-        let stores_shares = has_share_groups(&self.published.image.load()) && self.share_state.stores_state();
+    fn copy_offsets(
+        &self,
+        mut groups: Vec<CopiedGroup>,
+        fence: CopyFence,
+    ) -> BoxFuture<'_, Vec<RefusedGroup>> {
+        let stores_shares =
+            has_share_groups(&self.published.image.load()) && self.share_state.stores_state();
         let unsupported = groups.extract_if(.., |group| group.is_share_group && !stores_shares);
         let reason = ErrorCode::UnsupportedVersion.code();
-        let mut refused: Vec<_> = unsupported.map(|group| RefusedGroup { group_id: group.group_id, reason }).collect();
+        let mut refused: Vec<_> = unsupported
+            .map(|group| RefusedGroup {
+                group_id: group.group_id,
+                reason,
+            })
+            .collect();
         let mirrored = TopicFilter::new(fence);
         Box::pin(async move {
-            refused.extend(self.groups.copy_offsets(groups, &mirrored, &self.share_group_states).await);
+            refused.extend(
+                self.groups
+                    .copy_offsets(groups, &mirrored, &self.share_group_states)
+                    .await,
+            );
             refused
         })
     }
 
-    fn own_offsets(&self, topics: BTreeMap<TopicId, i64>) -> BoxFuture<'_, Result<Vec<OwnOffset>, ErrorCode>> {
+    fn own_offsets(
+        &self,
+        topics: BTreeMap<TopicId, i64>,
+    ) -> BoxFuture<'_, Result<Vec<OwnOffset>, ErrorCode>> {
         Box::pin(self.groups.own_offsets(topics, &self.share_group_states))
     }
 

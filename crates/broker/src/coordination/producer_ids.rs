@@ -21,7 +21,11 @@ pub(crate) struct ProducerIds {
 
 impl ProducerIds {
     pub(crate) fn new(controller: ControllerHandle, broker: BrokerId) -> Self {
-        Self { controller, broker, block: Mutex::default() }
+        Self {
+            controller,
+            broker,
+            block: Mutex::default(),
+        }
     }
 
     /// Returns the next id. Waits for a new block if the current one is used up.
@@ -32,7 +36,10 @@ impl ProducerIds {
         let mut block = self.block.lock().await;
         if block.next >= block.end {
             let (first, count) = self.controller.allocate_producer_ids(self.broker).await?;
-            *block = Block { next: first.0, end: first.0 + i64::from(count) };
+            *block = Block {
+                next: first.0,
+                end: first.0 + i64::from(count),
+            };
         }
         let id = ProducerId(block.next);
         block.next += 1;

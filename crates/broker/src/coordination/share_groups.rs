@@ -16,8 +16,8 @@ use dohle_protocol::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponseTopic as DescribedTopic,
 };
 use dohle_share_coordinator::{
-    InitialState, SharePartitionKey, ShareStateError, StateSummary, UNINITIALIZED_DELIVERY_COMPLETE_COUNT,
-    UNINITIALIZED_START_OFFSET,
+    InitialState, SharePartitionKey, ShareStateError, StateSummary,
+    UNINITIALIZED_DELIVERY_COMPLETE_COUNT, UNINITIALIZED_START_OFFSET,
 };
 use tokio::time::{Instant, sleep};
 
@@ -44,8 +44,23 @@ impl SharePersister for ShareGroupStates {
         start_offset: i64,
     ) -> Result<(), GroupError> {
         let key = SharePartitionKey::new(Arc::clone(group_id), topic_id, partition);
-        let earlier = self.0.share_state.read_summary(&key).await.map_err(group_error)?;
-        self.0.share_state.initialize(&key, InitialState { state_epoch, start_offset }).await.map_err(group_error)?;
+        let earlier = self
+            .0
+            .share_state
+            .read_summary(&key)
+            .await
+            .map_err(group_error)?;
+        self.0
+            .share_state
+            .initialize(
+                &key,
+                InitialState {
+                    state_epoch,
+                    start_offset,
+                },
+            )
+            .await
+            .map_err(group_error)?;
         if earlier != StateSummary::UNINITIALIZED {
             self.outlast_leases().await;
         }
@@ -56,12 +71,25 @@ impl SharePersister for ShareGroupStates {
         sleep(LEASE).await;
     }
 
-    async fn state_epoch(&self, group_id: &Arc<str>, (topic_id, partition): Partition) -> Result<i32, GroupError> {
+    async fn state_epoch(
+        &self,
+        group_id: &Arc<str>,
+        (topic_id, partition): Partition,
+    ) -> Result<i32, GroupError> {
         let key = SharePartitionKey::new(Arc::clone(group_id), topic_id, partition);
-        self.0.share_state.read_summary(&key).await.map(|summary| summary.state_epoch).map_err(group_error)
+        self.0
+            .share_state
+            .read_summary(&key)
+            .await
+            .map(|summary| summary.state_epoch)
+            .map_err(group_error)
     }
 
-    async fn progress(&self, group_id: &Arc<str>, (topic_id, partition): Partition) -> Result<(i64, i32), GroupError> {
+    async fn progress(
+        &self,
+        group_id: &Arc<str>,
+        (topic_id, partition): Partition,
+    ) -> Result<(i64, i32), GroupError> {
         let key = SharePartitionKey::new(Arc::clone(group_id), topic_id, partition);
         self.0
             .share_state
@@ -71,16 +99,30 @@ impl SharePersister for ShareGroupStates {
             .map_err(group_error)
     }
 
-    async fn corrected_start_offset(&self, group_id: &Arc<str>, partition: Partition) -> Result<i64, GroupError> {
+    async fn corrected_start_offset(
+        &self,
+        group_id: &Arc<str>,
+        partition: Partition,
+    ) -> Result<i64, GroupError> {
         let key = SharePartitionKey::new(Arc::clone(group_id), partition.0, partition.1);
-        let summary = share_states::summaries(&self.0, &[key], END_OFFSET_TIMEOUT).await.remove(0);
+        let summary = share_states::summaries(&self.0, &[key], END_OFFSET_TIMEOUT)
+            .await
+            .remove(0);
         summary.map(|it| it.start_offset).map_err(group_error)
     }
 
-    async fn delete_state(&self, group_id: &Arc<str>, (topic_id, partition): Partition) -> Result<(), GroupError> {
+    async fn delete_state(
+        &self,
+        group_id: &Arc<str>,
+        (topic_id, partition): Partition,
+    ) -> Result<(), GroupError> {
         self.0
             .share_state
-            .delete(&SharePartitionKey::new(Arc::clone(group_id), topic_id, partition))
+            .delete(&SharePartitionKey::new(
+                Arc::clone(group_id),
+                topic_id,
+                partition,
+            ))
             .await
             .map_err(group_error)?;
         self.outlast_leases().await;
@@ -89,7 +131,10 @@ impl SharePersister for ShareGroupStates {
 }
 
 fn group_error(error: ShareStateError) -> GroupError {
-    GroupError { code: error.code, message: Some(error.message.into_owned()) }
+    GroupError {
+        code: error.code,
+        message: Some(error.message.into_owned()),
+    }
 }
 
 /// Describes the offsets of a group in the requested partitions, or in all that it has initialized. As in Kafka, only
@@ -104,7 +149,10 @@ pub(crate) async fn describe_offsets(
     let mut requested = BTreeMap::<String, BTreeSet<i32>>::new();
     if let Some(topics) = topics {
         for topic in topics {
-            requested.entry(topic.topic_name).or_default().extend(topic.partitions);
+            requested
+                .entry(topic.topic_name)
+                .or_default()
+                .extend(topic.partitions);
         }
     } else {
         let partitions = match groups.initialized_share_partitions(&group_id).await {
@@ -121,22 +169,39 @@ pub(crate) async fn describe_offsets(
         };
         for (topic_id, index) in partitions {
             if let Some(topic) = image.topic_by_id(topic_id) {
-                requested.entry(topic.name.to_string()).or_default().insert(index.0);
+                requested
+                    .entry(topic.name.to_string())
+                    .or_default()
+                    .insert(index.0);
             }
         }
     }
 
     let mut existing = Vec::new();
-    for (topic, indexes) in requested.iter().filter_map(|(name, indexes)| Some((image.topic(name)?, indexes))) {
-        let indexes = indexes.iter().copied().map(PartitionIndex).filter(|index| topic.partition(*index).is_some());
+    for (topic, indexes) in requested
+        .iter()
+        .filter_map(|(name, indexes)| Some((image.topic(name)?, indexes)))
+    {
+        let indexes = indexes
+            .iter()
+            .copied()
+            .map(PartitionIndex)
+            .filter(|index| topic.partition(*index).is_some());
         existing.extend(indexes.map(|index| (topic.id, index)));
     }
     let mut described = describe_partitions(monitor, &group_id.as_str().into(), existing).await;
 
     let mut topics = Vec::new();
     for (topic_name, indexes) in requested {
-        let id = image.topic(&topic_name).map(|topic| topic.id).unwrap_or_default();
-        let describe = |index| described.remove(&(id, PartitionIndex(index))).unwrap_or_else(|| without_offset(index));
+        let id = image
+            .topic(&topic_name)
+            .map(|topic| topic.id)
+            .unwrap_or_default();
+        let describe = |index| {
+            described
+                .remove(&(id, PartitionIndex(index)))
+                .unwrap_or_else(|| without_offset(index))
+        };
         topics.push(DescribedTopic {
             topic_name,
             topic_id: id.0,
@@ -145,12 +210,20 @@ pub(crate) async fn describe_offsets(
     }
     // Kafka reports unknown topics last.
     topics.sort_by_key(|topic| topic.topic_id.is_zero());
-    DescribedGroup { group_id, topics, ..DescribedGroup::default() }
+    DescribedGroup {
+        group_id,
+        topics,
+        ..DescribedGroup::default()
+    }
 }
 
 /// The description of a partition in which a group has no offset.
 pub(crate) fn without_offset(partition_index: i32) -> DescribedPartition {
-    DescribedPartition { partition_index, start_offset: UNINITIALIZED_START_OFFSET, ..DescribedPartition::default() }
+    DescribedPartition {
+        partition_index,
+        start_offset: UNINITIALIZED_START_OFFSET,
+        ..DescribedPartition::default()
+    }
 }
 
 /// Reads the start offsets from the share coordinators, and then the ends from the leaders, so that no start is past
@@ -160,15 +233,23 @@ async fn describe_partitions(
     group_id: &Arc<str>,
     partitions: Vec<Partition>,
 ) -> BTreeMap<Partition, DescribedPartition> {
-    let key = |(topic_id, index): &Partition| SharePartitionKey::new(Arc::clone(group_id), *topic_id, *index);
+    let key = |(topic_id, index): &Partition| {
+        SharePartitionKey::new(Arc::clone(group_id), *topic_id, *index)
+    };
     let keys = Vec::from_iter(partitions.iter().map(key));
     let summaries = share_states::summaries(monitor, &keys, END_OFFSET_TIMEOUT).await;
     let summaries = Vec::from_iter(partitions.into_iter().zip(summaries));
-    let started: Vec<_> =
-        summaries.iter().filter(|(_, read)| read.as_ref().is_ok_and(has_lag)).map(|it| it.0).collect();
+    let started: Vec<_> = summaries
+        .iter()
+        .filter(|(_, read)| read.as_ref().is_ok_and(has_lag))
+        .map(|it| it.0)
+        .collect();
     let ends = lag::end_offsets(monitor, &started, Instant::now() + END_OFFSET_TIMEOUT).await;
     let describe = |(partition, summary): (Partition, _)| {
-        let end = ends.get(&partition).copied().unwrap_or(Err(ErrorCode::LeaderNotAvailable.code()));
+        let end = ends
+            .get(&partition)
+            .copied()
+            .unwrap_or(Err(ErrorCode::LeaderNotAvailable.code()));
         (partition, describe_partition(partition.1.0, summary, end))
     };
     summaries.into_iter().map(describe).collect()
@@ -187,18 +268,32 @@ fn describe_partition(
     summary: Result<StateSummary, ShareStateError>,
     end_offset: Result<i64, i16>,
 ) -> DescribedPartition {
-    let failed =
-        |error_code, message| DescribedPartition { error_code, error_message: Some(message), ..without_offset(index) };
+    let failed = |error_code, message| DescribedPartition {
+        error_code,
+        error_message: Some(message),
+        ..without_offset(index)
+    };
     let summary = match summary {
         Ok(summary) => summary,
         Err(error) => return failed(error.code.code(), error.message.into_owned()),
     };
-    let StateSummary { start_offset, leader_epoch, delivery_complete_count, .. } = summary;
-    let described = DescribedPartition { start_offset, leader_epoch: leader_epoch.0, ..without_offset(index) };
+    let StateSummary {
+        start_offset,
+        leader_epoch,
+        delivery_complete_count,
+        ..
+    } = summary;
+    let described = DescribedPartition {
+        start_offset,
+        leader_epoch: leader_epoch.0,
+        ..without_offset(index)
+    };
     match end_offset {
         _ if !has_lag(&summary) => described,
         Ok(end) => {
-            let lag = end.saturating_sub(start_offset).saturating_sub(delivery_complete_count.into());
+            let lag = end
+                .saturating_sub(start_offset)
+                .saturating_sub(delivery_complete_count.into());
             DescribedPartition { lag, ..described }
         }
         Err(error_code) => failed(error_code, NO_END_OFFSET.to_owned()),
@@ -211,24 +306,40 @@ mod tests {
 
     const NO_LEADER: i16 = ErrorCode::LeaderNotAvailable.code();
 
-    fn described(summary: Result<StateSummary, ShareStateError>, end_offset: Result<i64, i16>) -> (i64, i64, i16) {
+    fn described(
+        summary: Result<StateSummary, ShareStateError>,
+        end_offset: Result<i64, i16>,
+    ) -> (i64, i64, i16) {
         let partition = describe_partition(0, summary, end_offset);
         (partition.start_offset, partition.lag, partition.error_code)
     }
 
     #[test]
     fn the_lag_leaves_out_finished_records_after_the_start_offset() {
-        let summary = StateSummary { start_offset: 10, delivery_complete_count: 3, ..StateSummary::UNINITIALIZED };
+        let summary = StateSummary {
+            start_offset: 10,
+            delivery_complete_count: 3,
+            ..StateSummary::UNINITIALIZED
+        };
         assert_eq!(described(Ok(summary), Ok(25)), (10, 12, 0));
         assert_eq!(described(Ok(summary), Err(NO_LEADER)), (-1, -1, NO_LEADER));
-        let uncounted = StateSummary { delivery_complete_count: UNINITIALIZED_DELIVERY_COMPLETE_COUNT, ..summary };
+        let uncounted = StateSummary {
+            delivery_complete_count: UNINITIALIZED_DELIVERY_COMPLETE_COUNT,
+            ..summary
+        };
         assert_eq!(described(Ok(uncounted), Err(NO_LEADER)), (10, -1, 0));
     }
 
     #[test]
     fn unreadable_state_is_not_reported_as_missing() {
         let error = ShareStateError::new(ErrorCode::CoordinatorNotAvailable, "no coordinator");
-        assert_eq!(described(Err(error), Ok(25)), (-1, -1, ErrorCode::CoordinatorNotAvailable.code()));
-        assert_eq!(described(Ok(StateSummary::UNINITIALIZED), Err(NO_LEADER)), (-1, -1, 0));
+        assert_eq!(
+            described(Err(error), Ok(25)),
+            (-1, -1, ErrorCode::CoordinatorNotAvailable.code())
+        );
+        assert_eq!(
+            described(Ok(StateSummary::UNINITIALIZED), Err(NO_LEADER)),
+            (-1, -1, 0)
+        );
     }
 }

@@ -16,7 +16,8 @@ use dohle_model::{BrokerId, LeaderEpoch, PartitionIndex};
 use dohle_protocol::ErrorCode;
 use dohle_seams::Backoff;
 use dohle_share_coordinator::{
-    InitialState, ShareCoordinator, SharePartitionKey, ShareState, ShareStateError, StateSummary, StateUpdate,
+    InitialState, ShareCoordinator, SharePartitionKey, ShareState, ShareStateError, StateSummary,
+    StateUpdate,
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -42,8 +43,10 @@ const RESPONSE_MARGIN: Duration = Duration::from_secs(2);
 /// state was replaced or deleted, so such a change is only complete after this time.
 pub(crate) const LEASE: Duration = Duration::from_secs(1);
 
-const NO_COORDINATOR: ShareStateError =
-    ShareStateError::new(ErrorCode::CoordinatorNotAvailable, "The share coordinator is not available.");
+const NO_COORDINATOR: ShareStateError = ShareStateError::new(
+    ErrorCode::CoordinatorNotAvailable,
+    "The share coordinator is not available.",
+);
 
 /// Reads and changes the stored state of share partitions. Cheap to clone.
 ///
@@ -71,7 +74,8 @@ struct Shared {
 
 impl fmt::Debug for ShareStatePersister {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ShareStatePersister").finish_non_exhaustive()
+        f.debug_struct("ShareStatePersister")
+            .finish_non_exhaustive()
     }
 }
 
@@ -92,8 +96,9 @@ impl ShareStatePersister {
                  gets another leader or a group's last member leaves"
             );
         }
-        let write_timeout =
-            Duration::from_millis(u64::try_from(config.share_coordinator_write_timeout_ms).unwrap_or(0));
+        let write_timeout = Duration::from_millis(
+            u64::try_from(config.share_coordinator_write_timeout_ms).unwrap_or(0),
+        );
         let (runtime, timeout) = (&peers.runtime, write_timeout + RESPONSE_MARGIN);
         Self(Arc::new(Shared {
             stores_state,
@@ -121,7 +126,11 @@ impl ShareStatePersister {
     }
 
     /// Replaces the state.
-    pub(crate) async fn initialize(&self, key: &SharePartitionKey, state: InitialState) -> Result<(), ShareStateError> {
+    pub(crate) async fn initialize(
+        &self,
+        key: &SharePartitionKey,
+        state: InitialState,
+    ) -> Result<(), ShareStateError> {
         self.0.persist(&self.0.initializations, key, state).await
     }
 
@@ -131,11 +140,17 @@ impl ShareStatePersister {
         key: &SharePartitionKey,
         leader_epoch: LeaderEpoch,
     ) -> Result<ShareState, ShareStateError> {
-        self.0.persist(&self.0.reads, key, StateRead::new(leader_epoch)).await
+        self.0
+            .persist(&self.0.reads, key, StateRead::new(leader_epoch))
+            .await
     }
 
     /// Changes the state. Returns once the change is committed.
-    pub(crate) async fn write(&self, key: &SharePartitionKey, update: StateUpdate) -> Result<(), ShareStateError> {
+    pub(crate) async fn write(
+        &self,
+        key: &SharePartitionKey,
+        update: StateUpdate,
+    ) -> Result<(), ShareStateError> {
         self.0.persist(&self.0.writes, key, update).await
     }
 
@@ -146,8 +161,19 @@ impl ShareStatePersister {
     }
 
     /// Reads the summary of the state, or [`StateSummary::UNINITIALIZED`].
-    pub(crate) async fn read_summary(&self, key: &SharePartitionKey) -> Result<StateSummary, ShareStateError> {
-        self.0.persist(&self.0.summaries, key, SummaryRead { wants_offsets_epoch: true }).await
+    pub(crate) async fn read_summary(
+        &self,
+        key: &SharePartitionKey,
+    ) -> Result<StateSummary, ShareStateError> {
+        self.0
+            .persist(
+                &self.0.summaries,
+                key,
+                SummaryRead {
+                    wants_offsets_epoch: true,
+                },
+            )
+            .await
     }
 }
 
@@ -194,7 +220,9 @@ impl Shared {
         operation: O,
     ) -> Result<O::Output, ShareStateError> {
         match self.find_coordinator(key) {
-            Some(coordinator) if coordinator == self.node_id => self.local.call(key.clone(), operation).await,
+            Some(coordinator) if coordinator == self.node_id => {
+                self.local.call(key.clone(), operation).await
+            }
             Some(coordinator) => tokio::select! {
                 biased;
                 result = remote.call(coordinator, key.clone(), operation) => result,
@@ -208,10 +236,13 @@ impl Shared {
     fn find_coordinator(&self, key: &SharePartitionKey) -> Option<BrokerId> {
         let image = self.image.load();
         let Some(topic) = image.topic(SHARE_GROUP_STATE) else {
-            self.topic_creation.create_in_background(&[SHARE_GROUP_STATE.into()], None);
+            self.topic_creation
+                .create_in_background(&[SHARE_GROUP_STATE.into()], None);
             return None;
         };
-        topic.partition(PartitionIndex(self.local.coordinator().partition_for(key)))?.leader
+        topic
+            .partition(PartitionIndex(self.local.coordinator().partition_for(key)))?
+            .leader
     }
 
     /// Waits until `coordinator` no longer coordinates the key, so that a machine that has vanished is not waited for.
@@ -227,13 +258,15 @@ impl Shared {
 
     fn is_transient(&self, error: &ShareStateError, key: &SharePartitionKey) -> bool {
         match error.code {
-            ErrorCode::CoordinatorNotAvailable | ErrorCode::CoordinatorLoadInProgress | ErrorCode::NotCoordinator => {
-                true
-            }
+            ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::CoordinatorLoadInProgress
+            | ErrorCode::NotCoordinator => true,
             // If this broker knows the partition, one of the two has older metadata and will catch up.
             ErrorCode::UnknownTopicOrPartition => {
                 let image = self.image.load();
-                image.topic_by_id(key.topic_id()).is_some_and(|topic| topic.partition(key.partition()).is_some())
+                image
+                    .topic_by_id(key.topic_id())
+                    .is_some_and(|topic| topic.partition(key.partition()).is_some())
             }
             _ => false,
         }

@@ -10,7 +10,9 @@ use dohle_metadata::Image;
 use dohle_model::{BrokerId, PartitionIndex, TopicName};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::WriteTxnMarkersRequest;
-use dohle_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use dohle_protocol::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic,
+};
 use dohle_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
@@ -92,7 +94,10 @@ impl RunningSends {
         coordinator_epoch: i32,
         send: impl Future<Output = ()> + Send + 'static,
     ) {
-        let before = self.latest.remove(transactional_id).filter(|(epoch, _)| *epoch == coordinator_epoch);
+        let before = self
+            .latest
+            .remove(transactional_id)
+            .filter(|(epoch, _)| *epoch == coordinator_epoch);
         let task = runtime.spawn(async move {
             if let Some((_, before)) = before {
                 // A task that has panicked sends nothing any more.
@@ -100,7 +105,8 @@ impl RunningSends {
             }
             send.await;
         });
-        self.latest.insert(Arc::clone(transactional_id), (coordinator_epoch, task));
+        self.latest
+            .insert(Arc::clone(transactional_id), (coordinator_epoch, task));
         if self.latest.len() > self.remembered_max {
             self.latest.retain(|_, (_, task)| !task.is_finished());
             self.remembered_max = 100 + 2 * self.latest.len();
@@ -109,15 +115,33 @@ impl RunningSends {
 }
 
 /// Writes markers until the broker stops.
-pub(crate) async fn run(weak: Weak<MarkerWriter>, mut outbox: mpsc::UnboundedReceiver<OutgoingMarkers>) {
-    let Some(runtime) = weak.upgrade().map(|writer| writer.environment.data_runtime.clone()) else { return };
+pub(crate) async fn run(
+    weak: Weak<MarkerWriter>,
+    mut outbox: mpsc::UnboundedReceiver<OutgoingMarkers>,
+) {
+    let Some(runtime) = weak
+        .upgrade()
+        .map(|writer| writer.environment.data_runtime.clone())
+    else {
+        return;
+    };
     let sender = weak.clone();
-    let send = move |leader, markers| -> BoxFuture<'static, _> { Box::pin(deliver(sender.clone(), leader, markers)) };
+    let send = move |leader, markers| -> BoxFuture<'static, _> {
+        Box::pin(deliver(sender.clone(), leader, markers))
+    };
     let calls = Arc::new(PendingMarkers::new(runtime.clone(), send));
     let mut sends = RunningSends::default();
     while let Some(markers) = outbox.recv().await {
-        let (id, coordinator_epoch) = (Arc::clone(&markers.transactional_id), markers.marker.coordinator_epoch);
-        sends.start(&runtime, &id, coordinator_epoch, write(weak.clone(), Arc::clone(&calls), markers));
+        let (id, coordinator_epoch) = (
+            Arc::clone(&markers.transactional_id),
+            markers.marker.coordinator_epoch,
+        );
+        sends.start(
+            &runtime,
+            &id,
+            coordinator_epoch,
+            write(weak.clone(), Arc::clone(&calls), markers),
+        );
     }
 }
 
@@ -129,18 +153,39 @@ async fn write(weak: Weak<MarkerWriter>, calls: Arc<PendingMarkers>, mut markers
         let image = writer.metadata.image.load_full();
         drop(writer);
         let by_leader = by_leader(&image, &mut markers.partitions).into_iter();
-        let call = |partitions| PendingMarker { marker: marker_of(&markers, partitions), lease: markers.lease.clone() };
-        let answers: Vec<_> = by_leader.map(|(leader, partitions)| calls.call(leader, call(partitions))).collect();
+        let call = |partitions| PendingMarker {
+            marker: marker_of(&markers, partitions),
+            lease: markers.lease.clone(),
+        };
+        let answers: Vec<_> = by_leader
+            .map(|(leader, partitions)| calls.call(leader, call(partitions)))
+            .collect();
         let mut is_fenced = false;
-        for topic in join_all(answers).await.into_iter().flatten().flat_map(|result| result.topics) {
+        for topic in join_all(answers)
+            .await
+            .into_iter()
+            .flatten()
+            .flat_map(|result| result.topics)
+        {
             let fenced = |code| code == ErrorCode::TransactionCoordinatorFenced.code();
-            is_fenced |= topic.partitions.iter().any(|partition| fenced(partition.error_code));
-            let Some(left) = markers.partitions.get_mut(topic.name.as_str()) else { continue };
-            for partition in topic.partitions.iter().filter(|partition| is_final(partition.error_code)) {
+            is_fenced |= topic
+                .partitions
+                .iter()
+                .any(|partition| fenced(partition.error_code));
+            let Some(left) = markers.partitions.get_mut(topic.name.as_str()) else {
+                continue;
+            };
+            for partition in topic
+                .partitions
+                .iter()
+                .filter(|partition| is_final(partition.error_code))
+            {
                 left.remove(&partition.partition_index);
             }
         }
-        markers.partitions.retain(|_, partitions| !partitions.is_empty());
+        markers
+            .partitions
+            .retain(|_, partitions| !partitions.is_empty());
         if markers.partitions.is_empty() {
             let Some(writer) = weak.upgrade() else { return };
             let transactions = writer.coordinators.transactions.clone();
@@ -148,10 +193,16 @@ async fn write(weak: Weak<MarkerWriter>, calls: Arc<PendingMarkers>, mut markers
             return transactions.markers_written(&markers).await;
         }
         if is_fenced && !std::mem::replace(&mut was_fenced, true) {
-            let (transactional_id, coordinator_epoch) = (&markers.transactional_id, markers.marker.coordinator_epoch);
+            let (transactional_id, coordinator_epoch) =
+                (&markers.transactional_id, markers.marker.coordinator_epoch);
             tracing::warn!(%transactional_id, coordinator_epoch, "partitions know a later coordinator of this transaction");
         }
-        sleep(if is_fenced { FENCED_RETRY_AFTER } else { RETRY_AFTER }).await;
+        sleep(if is_fenced {
+            FENCED_RETRY_AFTER
+        } else {
+            RETRY_AFTER
+        })
+        .await;
     }
 }
 
@@ -159,7 +210,9 @@ async fn write(weak: Weak<MarkerWriter>, calls: Arc<PendingMarkers>, mut markers
 /// partition that knows a later coordinator has not taken the marker: usually this broker learns of that coordinator
 /// soon, which ends the lease.
 fn is_final(error_code: i16) -> bool {
-    [ErrorCode::None, ErrorCode::InvalidProducerEpoch].iter().any(|ended| ended.code() == error_code)
+    [ErrorCode::None, ErrorCode::InvalidProducerEpoch]
+        .iter()
+        .any(|ended| ended.code() == error_code)
 }
 
 /// Groups partitions by their leaders. Removes deleted partitions, and leaves out those without a leader.
@@ -168,9 +221,17 @@ fn by_leader(image: &Image, partitions: &mut Partitions) -> BTreeMap<BrokerId, P
     for (name, indexes) in partitions.iter_mut() {
         let topic = image.topic(name);
         indexes.retain(|index| {
-            let Some(partition) = topic.and_then(|topic| topic.partition(PartitionIndex(*index))) else { return false };
+            let Some(partition) = topic.and_then(|topic| topic.partition(PartitionIndex(*index)))
+            else {
+                return false;
+            };
             if let Some(leader) = partition.leader {
-                by_leader.entry(leader).or_default().entry(name.clone()).or_default().insert(*index);
+                by_leader
+                    .entry(leader)
+                    .or_default()
+                    .entry(name.clone())
+                    .or_default()
+                    .insert(*index);
             }
             true
         });
@@ -179,10 +240,11 @@ fn by_leader(image: &Image, partitions: &mut Partitions) -> BTreeMap<BrokerId, P
 }
 
 fn marker_of(markers: &OutgoingMarkers, partitions: Partitions) -> WritableTxnMarker {
-    let topic = |(name, partitions): (TopicName, std::collections::BTreeSet<i32>)| WritableTxnMarkerTopic {
-        name: name.as_str().to_owned(),
-        partition_indexes: partitions.into_iter().collect(),
-    };
+    let topic =
+        |(name, partitions): (TopicName, std::collections::BTreeSet<i32>)| WritableTxnMarkerTopic {
+            name: name.as_str().to_owned(),
+            partition_indexes: partitions.into_iter().collect(),
+        };
     WritableTxnMarker {
         producer_id: markers.producer.id,
         producer_epoch: markers.producer.epoch,
@@ -199,7 +261,9 @@ async fn deliver(
     leader: BrokerId,
     calls: Vec<PendingMarker>,
 ) -> Vec<WritableTxnMarkerResult> {
-    let Some(writer) = weak.upgrade() else { return Vec::new() };
+    let Some(writer) = weak.upgrade() else {
+        return Vec::new();
+    };
     // Some markers may have waited for so long that they are not needed any more. Each of the others has its own
     // producer, by which the response tells them apart.
     let (mut markers, mut producers) = (Vec::new(), Vec::new());
@@ -209,11 +273,18 @@ async fn deliver(
         markers.extend(is_needed.then_some(marker));
     }
     let in_order = |results: Vec<WritableTxnMarkerResult>| {
-        let results = results.into_iter().map(|result| (result.producer_id, result.topics));
+        let results = results
+            .into_iter()
+            .map(|result| (result.producer_id, result.topics));
         let mut results: BTreeMap<_, _> = results.collect();
         let result_of = |producer_id: Option<i64>| {
-            let topics = producer_id.and_then(|id| results.remove(&id)).unwrap_or_default();
-            WritableTxnMarkerResult { producer_id: producer_id.unwrap_or_default(), topics }
+            let topics = producer_id
+                .and_then(|id| results.remove(&id))
+                .unwrap_or_default();
+            WritableTxnMarkerResult {
+                producer_id: producer_id.unwrap_or_default(),
+                topics,
+            }
         };
         producers.into_iter().map(result_of).collect()
     };
@@ -238,47 +309,84 @@ async fn deliver(
 }
 
 /// Writes markers to partitions that this broker leads, and waits until they are committed.
-pub(crate) async fn write_here(writer: &MarkerWriter, markers: Vec<WritableTxnMarker>) -> Vec<WritableTxnMarkerResult> {
+pub(crate) async fn write_here(
+    writer: &MarkerWriter,
+    markers: Vec<WritableTxnMarker>,
+) -> Vec<WritableTxnMarkerResult> {
     join_all(markers.into_iter().map(|marker| write_one(writer, marker))).await
 }
 
 async fn write_one(writer: &MarkerWriter, marker: WritableTxnMarker) -> WritableTxnMarkerResult {
     let topics = marker.topics.iter().map(|topic| async {
-        let errors: Vec<ErrorCode> =
-            if marker.producer_id < 0 || marker.producer_epoch < 0 || marker.transaction_version < 0 {
-                // Kafka fails, too.
-                vec![ErrorCode::UnknownServerError; topic.partition_indexes.len()]
-            } else if topic.name == CONSUMER_OFFSETS {
-                let ended = ended_transaction(&marker);
-                let end = |partition: &i32| writer.coordinators.groups.end_transaction(*partition, ended);
-                let ended = join_all(topic.partition_indexes.iter().map(end)).await;
-                ended.into_iter().map(|ended| ended.err().unwrap_or(ErrorCode::None)).collect()
-            } else {
-                append(writer, &marker, topic).await
+        let errors: Vec<ErrorCode> = if marker.producer_id < 0
+            || marker.producer_epoch < 0
+            || marker.transaction_version < 0
+        {
+            // Kafka fails, too.
+            vec![ErrorCode::UnknownServerError; topic.partition_indexes.len()]
+        } else if topic.name == CONSUMER_OFFSETS {
+            let ended = ended_transaction(&marker);
+            let end = |partition: &i32| {
+                writer
+                    .coordinators
+                    .groups
+                    .end_transaction(*partition, ended)
             };
-        let result = |(partition_index, error): (&i32, ErrorCode)| WritableTxnMarkerPartitionResult {
-            partition_index: *partition_index,
-            error_code: error.code(),
+            let ended = join_all(topic.partition_indexes.iter().map(end)).await;
+            ended
+                .into_iter()
+                .map(|ended| ended.err().unwrap_or(ErrorCode::None))
+                .collect()
+        } else {
+            append(writer, &marker, topic).await
         };
+        let result =
+            |(partition_index, error): (&i32, ErrorCode)| WritableTxnMarkerPartitionResult {
+                partition_index: *partition_index,
+                error_code: error.code(),
+            };
         WritableTxnMarkerTopicResult {
             name: topic.name.clone(),
-            partitions: topic.partition_indexes.iter().zip(errors).map(result).collect(),
+            partitions: topic
+                .partition_indexes
+                .iter()
+                .zip(errors)
+                .map(result)
+                .collect(),
         }
     });
-    WritableTxnMarkerResult { producer_id: marker.producer_id, topics: join_all(topics).await }
+    WritableTxnMarkerResult {
+        producer_id: marker.producer_id,
+        topics: join_all(topics).await,
+    }
 }
 
 fn ended_transaction(marker: &WritableTxnMarker) -> EndedTransaction {
-    let check = if marker.transaction_version >= 2 { TransactionCheck::HasNewEpoch } else { TransactionCheck::Nothing };
+    let check = if marker.transaction_version >= 2 {
+        TransactionCheck::HasNewEpoch
+    } else {
+        TransactionCheck::Nothing
+    };
     let (producer_id, producer_epoch) = (marker.producer_id, marker.producer_epoch);
     EndedTransaction {
-        producer: TransactionalProducer { producer_id, producer_epoch, check },
-        marker: TransactionMarker { is_commit: marker.transaction_result, coordinator_epoch: marker.coordinator_epoch },
+        producer: TransactionalProducer {
+            producer_id,
+            producer_epoch,
+            check,
+        },
+        marker: TransactionMarker {
+            is_commit: marker.transaction_result,
+            coordinator_epoch: marker.coordinator_epoch,
+        },
     }
 }
 
 /// Appends a marker to partitions of one topic. Returns their error codes in order.
-async fn append(writer: &MarkerWriter, marker: &WritableTxnMarker, topic: &WritableTxnMarkerTopic) -> Vec<ErrorCode> {
+async fn append(
+    writer: &MarkerWriter,
+    marker: &WritableTxnMarker,
+    topic: &WritableTxnMarkerTopic,
+) -> Vec<ErrorCode> {
     let EndedTransaction { producer, marker } = ended_transaction(marker);
     let now_ms = writer.environment.clock.now_ms();
     let bytes = marker.encode(producer.producer_id, producer.producer_epoch, now_ms);
@@ -288,9 +396,14 @@ async fn append(writer: &MarkerWriter, marker: &WritableTxnMarker, topic: &Writa
         .partition_indexes
         .iter()
         .map(|index| {
-            let partition = hosted.as_ref().and_then(|topic| topic.partition(PartitionIndex(*index))).cloned();
+            let partition = hosted
+                .as_ref()
+                .and_then(|topic| topic.partition(PartitionIndex(*index)))
+                .cloned();
             let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-            partition.check_leadership(None).map_err(|error| error.error_code())?;
+            partition
+                .check_leadership(None)
+                .map_err(|error| error.error_code())?;
             Ok(partition)
         })
         .collect();
@@ -322,7 +435,9 @@ mod tests {
 
     #[test]
     fn marker_that_a_partition_refuses_for_a_later_coordinator_is_not_written() {
-        assert!(is_final(ErrorCode::None.code()) && is_final(ErrorCode::InvalidProducerEpoch.code()));
+        assert!(
+            is_final(ErrorCode::None.code()) && is_final(ErrorCode::InvalidProducerEpoch.code())
+        );
         assert!(!is_final(ErrorCode::TransactionCoordinatorFenced.code()));
     }
 
@@ -345,6 +460,9 @@ mod tests {
         sends.start(&Handle::current(), &id, 2, send("next coordinator", None));
         assert_eq!(seen.recv().await, Some("next coordinator"));
         end.send(()).unwrap();
-        assert_eq!((seen.recv().await, seen.recv().await), (Some("first"), Some("same coordinator")));
+        assert_eq!(
+            (seen.recv().await, seen.recv().await),
+            (Some("first"), Some("same coordinator"))
+        );
     }
 }

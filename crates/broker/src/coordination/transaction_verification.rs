@@ -9,7 +9,9 @@ use arc_swap::ArcSwap;
 use dohle_config::ServerConfig;
 use dohle_model::{BrokerId, PartitionIndex, ProducerEpoch, ProducerId, TopicName, TopicPartition};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::add_partitions_to_txn_request::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction};
+use dohle_protocol::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
 use dohle_protocol::messages::add_partitions_to_txn_response::AddPartitionsToTxnResult;
 use dohle_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 use dohle_protocol::record_batch::BatchHeader;
@@ -62,10 +64,20 @@ impl TransactionVerifier {
             let (peers, deadline) = (Arc::clone(&peers), Instant::now() + REQUEST_TIMEOUT);
             Box::pin(send_all(coordinator, transactions, move |request| {
                 let peers = Arc::clone(&peers);
-                async move { peers.add_partitions_to_transactions(coordinator, &request, deadline).await }
+                async move {
+                    peers
+                        .add_partitions_to_transactions(coordinator, &request, deadline)
+                        .await
+                }
             }))
         };
-        Self { node_id, effective, metadata, local, remote: GatheredCalls::new(runtime, send) }
+        Self {
+            node_id,
+            effective,
+            metadata,
+            local,
+            remote: GatheredCalls::new(runtime, send),
+        }
     }
 
     /// Returns the condition under which the log of `partition` accepts a batch of the producer.
@@ -75,15 +87,27 @@ impl TransactionVerifier {
         header: &BatchHeader,
         client: ClientKind,
     ) -> Option<TransactionCheck> {
-        if !self.effective.load().transaction_partition_verification_enable && client != ClientKind::WritesOnly {
+        if !self
+            .effective
+            .load()
+            .transaction_partition_verification_enable
+            && client != ClientKind::WritesOnly
+        {
             return Some(TransactionCheck::Nothing);
         }
         let has_own_epoch = client == ClientKind::WritesOnly;
         if let Ok(check) = partition.try_begin_verification(header, has_own_epoch) {
             return check;
         }
-        let (directory, partition, header) = (Arc::clone(partition.directory()), Arc::clone(partition), *header);
-        let check = directory.pools().reads.run(move || partition.begin_verification(&header, has_own_epoch));
+        let (directory, partition, header) = (
+            Arc::clone(partition.directory()),
+            Arc::clone(partition),
+            *header,
+        );
+        let check = directory
+            .pools()
+            .reads
+            .run(move || partition.begin_verification(&header, has_own_epoch));
         // In a directory that has failed, the append is refused anyway.
         directory.unless_failed(check).await.flatten()
     }
@@ -99,26 +123,43 @@ impl TransactionVerifier {
     ) -> Vec<ErrorCode> {
         let mut logged_epoch = -1;
         for partition in asked {
-            logged_epoch = logged_epoch.max(epoch_in(partition, ProducerId(producer.id)).await.map_or(-1, |it| it.0));
+            logged_epoch = logged_epoch.max(
+                epoch_in(partition, ProducerId(producer.id))
+                    .await
+                    .map_or(-1, |it| it.0),
+            );
         }
         let verify_only = client != ClientKind::WritesOnly;
-        let partitions: Vec<&TopicPartition> = asked.iter().map(|partition| partition.topic_partition()).collect();
+        let partitions: Vec<&TopicPartition> = asked
+            .iter()
+            .map(|partition| partition.topic_partition())
+            .collect();
         let all = |error: ErrorCode| vec![for_client(error, client); partitions.len()];
         let mut by_topic = Partitions::new();
         for TopicPartition { topic, partition } in &partitions {
-            by_topic.entry(topic.clone()).or_default().insert(partition.0);
+            by_topic
+                .entry(topic.clone())
+                .or_default()
+                .insert(partition.0);
         }
         let coordinators = &self.local;
         let index = PartitionIndex(coordinators.partition_for(transactional_id));
         let image = self.metadata.image.load();
-        let leader = image.topic(TRANSACTION_STATE).and_then(|topic| topic.partition(index)).and_then(|it| it.leader);
-        let Some(leader) = leader else { return all(ErrorCode::CoordinatorNotAvailable) };
+        let leader = image
+            .topic(TRANSACTION_STATE)
+            .and_then(|topic| topic.partition(index))
+            .and_then(|it| it.leader);
+        let Some(leader) = leader else {
+            return all(ErrorCode::CoordinatorNotAvailable);
+        };
         drop(image);
         if leader != self.node_id {
-            let topics = by_topic.into_iter().map(|(name, partitions)| AddPartitionsToTxnTopic {
-                name: name.as_str().to_owned(),
-                partitions: partitions.into_iter().collect(),
-            });
+            let topics = by_topic
+                .into_iter()
+                .map(|(name, partitions)| AddPartitionsToTxnTopic {
+                    name: name.as_str().to_owned(),
+                    partitions: partitions.into_iter().collect(),
+                });
             let transaction = AddPartitionsToTxnTransaction {
                 transactional_id: transactional_id.to_owned(),
                 producer_id: producer.id,
@@ -133,23 +174,49 @@ impl TransactionVerifier {
             };
             return match answer {
                 Ok(errors) => {
-                    let error_of =
-                        |it: &TopicPartition| errors.get(it).copied().unwrap_or(ErrorCode::CoordinatorNotAvailable);
-                    partitions.into_iter().map(|partition| for_client(error_of(partition), client)).collect()
+                    let error_of = |it: &TopicPartition| {
+                        errors
+                            .get(it)
+                            .copied()
+                            .unwrap_or(ErrorCode::CoordinatorNotAvailable)
+                    };
+                    partitions
+                        .into_iter()
+                        .map(|partition| for_client(error_of(partition), client))
+                        .collect()
                 }
                 Err(error) => all(error),
             };
         }
-        let missing =
-            coordinators.confirm_partitions(transactional_id, producer, logged_epoch, &by_topic, verify_only).await;
+        let missing = coordinators
+            .confirm_partitions(
+                transactional_id,
+                producer,
+                logged_epoch,
+                &by_topic,
+                verify_only,
+            )
+            .await;
         let missing = match missing {
             Ok(missing) => missing,
             Err(error) => return all(error),
         };
-        let is_missing =
-            |it: &TopicPartition| missing.get(&it.topic).is_some_and(|topic| topic.contains(&it.partition.0));
-        let error_of = |it| if is_missing(it) { ErrorCode::TransactionAbortable } else { ErrorCode::None };
-        partitions.into_iter().map(|partition| for_client(error_of(partition), client)).collect()
+        let is_missing = |it: &TopicPartition| {
+            missing
+                .get(&it.topic)
+                .is_some_and(|topic| topic.contains(&it.partition.0))
+        };
+        let error_of = |it| {
+            if is_missing(it) {
+                ErrorCode::TransactionAbortable
+            } else {
+                ErrorCode::None
+            }
+        };
+        partitions
+            .into_iter()
+            .map(|partition| for_client(error_of(partition), client))
+            .collect()
     }
 
     async fn ask_remote(
@@ -157,14 +224,24 @@ impl TransactionVerifier {
         coordinator: BrokerId,
         transaction: AddPartitionsToTxnTransaction,
     ) -> Result<BTreeMap<TopicPartition, ErrorCode>, ErrorCode> {
-        let result =
-            self.remote.call(coordinator, transaction).await.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
+        let result = self
+            .remote
+            .call(coordinator, transaction)
+            .await
+            .map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
         let errors = result.topic_results.into_iter().flat_map(|topic| {
             let name = TopicName::from(topic.name.as_str());
             topic.results_by_partition.into_iter().map(move |result| {
                 let partition = PartitionIndex(result.partition_index);
-                let error = ErrorCode::from_code(result.partition_error_code).unwrap_or(ErrorCode::UnknownServerError);
-                (TopicPartition { topic: name.clone(), partition }, error)
+                let error = ErrorCode::from_code(result.partition_error_code)
+                    .unwrap_or(ErrorCode::UnknownServerError);
+                (
+                    TopicPartition {
+                        topic: name.clone(),
+                        partition,
+                    },
+                    error,
+                )
             })
         });
         Ok(errors.collect())
@@ -177,7 +254,10 @@ async fn epoch_in(partition: &Arc<Partition>, producer_id: ProducerId) -> Option
         return epoch;
     }
     let (directory, partition) = (Arc::clone(partition.directory()), Arc::clone(partition));
-    let epoch = directory.pools().reads.run(move || partition.producer_epoch(producer_id));
+    let epoch = directory
+        .pools()
+        .reads
+        .run(move || partition.producer_epoch(producer_id));
     directory.unless_failed(epoch).await.flatten()
 }
 
@@ -199,11 +279,19 @@ where
         let mut positions = BTreeMap::new();
         let transactions = waiting
             .extract_if(.., |(position, it)| {
-                *positions.entry(it.transactional_id.clone()).or_insert(*position) == *position
+                *positions
+                    .entry(it.transactional_id.clone())
+                    .or_insert(*position)
+                    == *position
             })
             .map(|(_, transaction)| transaction)
             .collect();
-        let response = match send(AddPartitionsToTxnRequest { transactions, ..Default::default() }).await {
+        let response = match send(AddPartitionsToTxnRequest {
+            transactions,
+            ..Default::default()
+        })
+        .await
+        {
             Ok(response) => response,
             Err(error) => {
                 tracing::debug!(%coordinator, %error, "cannot ask a transaction coordinator");
@@ -211,7 +299,8 @@ where
             }
         };
         if response.error_code != ErrorCode::None.code() {
-            let error = ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
+            let error =
+                ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
             tracing::warn!(%coordinator, ?error, "a transaction coordinator refuses this broker's requests");
             break;
         }
@@ -249,24 +338,48 @@ mod tests {
     /// Answers as Kafka may: in another order, and with the topics of the first entry that has the transactional id.
     fn answer_like_kafka(request: &AddPartitionsToTxnRequest) -> AddPartitionsToTxnResponse {
         let results = request.transactions.iter().rev().map(|asked| {
-            let first = request.transactions.iter().find(|it| it.transactional_id == asked.transactional_id).unwrap();
-            let topic = AddPartitionsToTxnTopicResult { name: first.topics[0].name.clone(), ..Default::default() };
-            AddPartitionsToTxnResult { transactional_id: asked.transactional_id.clone(), topic_results: vec![topic] }
+            let first = request
+                .transactions
+                .iter()
+                .find(|it| it.transactional_id == asked.transactional_id)
+                .unwrap();
+            let topic = AddPartitionsToTxnTopicResult {
+                name: first.topics[0].name.clone(),
+                ..Default::default()
+            };
+            AddPartitionsToTxnResult {
+                transactional_id: asked.transactional_id.clone(),
+                topic_results: vec![topic],
+            }
         });
-        AddPartitionsToTxnResponse { results_by_transaction: results.collect(), ..Default::default() }
+        AddPartitionsToTxnResponse {
+            results_by_transaction: results.collect(),
+            ..Default::default()
+        }
     }
 
     #[tokio::test]
     async fn each_transaction_gets_its_own_result_from_kafka() {
-        let asked = [("a", "orders"), ("b", "orders"), ("a", "payments"), ("c", "refunds")];
+        let asked = [
+            ("a", "orders"),
+            ("b", "orders"),
+            ("a", "payments"),
+            ("c", "refunds"),
+        ];
         let transactions = asked.map(|(id, topic)| AddPartitionsToTxnTransaction {
             transactional_id: id.to_owned(),
-            topics: vec![AddPartitionsToTxnTopic { name: topic.to_owned(), partitions: vec![0] }],
+            topics: vec![AddPartitionsToTxnTopic {
+                name: topic.to_owned(),
+                partitions: vec![0],
+            }],
             ..Default::default()
         });
         let send = |request| std::future::ready(Ok(answer_like_kafka(&request)));
         let results = send_all(BrokerId(1), transactions.into(), send).await;
-        let answered: Vec<_> = results.iter().map(|it| (&*it.transactional_id, &*it.topic_results[0].name)).collect();
+        let answered: Vec<_> = results
+            .iter()
+            .map(|it| (&*it.transactional_id, &*it.topic_results[0].name))
+            .collect();
         assert_eq!(answered, asked);
     }
 }

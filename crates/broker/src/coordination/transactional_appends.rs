@@ -34,8 +34,13 @@ impl TransactionalRequest {
     ) -> Result<Option<Self>, ErrorCode> {
         let mut producers = batches
             .filter(|batch| batch.header.is_transactional())
-            .map(|batch| ProducerIdAndEpoch { id: batch.header.producer_id, epoch: batch.header.producer_epoch });
-        let Some(producer) = producers.next() else { return Ok(None) };
+            .map(|batch| ProducerIdAndEpoch {
+                id: batch.header.producer_id,
+                epoch: batch.header.producer_epoch,
+            });
+        let Some(producer) = producers.next() else {
+            return Ok(None);
+        };
         let Some(transactional_id) = transactional_id else {
             return Err(ErrorCode::TransactionalIdAuthorizationFailed);
         };
@@ -47,7 +52,11 @@ impl TransactionalRequest {
             ABORTABLE_FROM.. => ClientKind::AddsPartitions,
             _ => ClientKind::Old,
         };
-        Ok(Some(Self { transactional_id: transactional_id.to_owned(), producer, client }))
+        Ok(Some(Self {
+            transactional_id: transactional_id.to_owned(),
+            producer,
+            client,
+        }))
     }
 
     /// Sets the condition for each transactional batch. Returns whether the coordinator must be asked first.
@@ -71,19 +80,35 @@ impl TransactionalRequest {
         verifier: &TransactionVerifier,
         batches: &[(&Arc<Partition>, &ValidatedBatch)],
     ) -> Vec<ErrorCode> {
-        let asked = batches.iter().filter(|(_, batch)| is_verification(batch.transaction));
+        let asked = batches
+            .iter()
+            .filter(|(_, batch)| is_verification(batch.transaction));
         let partitions: Vec<_> = asked.map(|(partition, _)| *partition).collect();
-        let answers = verifier.ask(&self.transactional_id, self.producer, &partitions, self.client).await;
+        let answers = verifier
+            .ask(
+                &self.transactional_id,
+                self.producer,
+                &partitions,
+                self.client,
+            )
+            .await;
         let mut answers = answers.into_iter();
         let mut error_of = |batch: &ValidatedBatch| {
-            if is_verification(batch.transaction) { answers.next().unwrap_or(ErrorCode::None) } else { ErrorCode::None }
+            if is_verification(batch.transaction) {
+                answers.next().unwrap_or(ErrorCode::None)
+            } else {
+                ErrorCode::None
+            }
         };
         batches.iter().map(|(_, batch)| error_of(batch)).collect()
     }
 }
 
 fn is_verification(check: TransactionCheck) -> bool {
-    matches!(check, TransactionCheck::Verified(_) | TransactionCheck::IsOpenAndAdded)
+    matches!(
+        check,
+        TransactionCheck::Verified(_) | TransactionCheck::IsOpenAndAdded
+    )
 }
 
 #[cfg(test)]
@@ -94,7 +119,11 @@ mod tests {
 
     fn batch(producer_id: i64, is_transactional: bool) -> ValidatedBatch {
         let builder = BatchBuilder::default().producer(producer_id, 0, 0);
-        let mut builder = if is_transactional { builder.transactional() } else { builder };
+        let mut builder = if is_transactional {
+            builder.transactional()
+        } else {
+            builder
+        };
         builder.record(1, None, Some(b"v"), &[]);
         ValidatedBatch::own(builder.build(), TransactionCheck::default()).unwrap()
     }
@@ -106,9 +135,19 @@ mod tests {
     #[test]
     fn request_has_one_transactional_producer() {
         let (plain, first, second) = (batch(1, false), batch(2, true), batch(3, true));
-        assert!(TransactionalRequest::new(None, 12, [&plain].into_iter()).unwrap().is_none());
+        assert!(
+            TransactionalRequest::new(None, 12, [&plain].into_iter())
+                .unwrap()
+                .is_none()
+        );
         assert_eq!(error_of(Some("t"), &[plain, first.clone()]), None);
-        assert_eq!(error_of(None, std::slice::from_ref(&first)), Some(ErrorCode::TransactionalIdAuthorizationFailed));
-        assert_eq!(error_of(Some("t"), &[first, second]), Some(ErrorCode::InvalidProducerIdMapping));
+        assert_eq!(
+            error_of(None, std::slice::from_ref(&first)),
+            Some(ErrorCode::TransactionalIdAuthorizationFailed)
+        );
+        assert_eq!(
+            error_of(Some("t"), &[first, second]),
+            Some(ErrorCode::InvalidProducerIdMapping)
+        );
     }
 }

@@ -28,23 +28,55 @@ const FIRST_SIGN_MAX: Duration = Duration::from_millis(5);
 pub(crate) struct BrokerApis(pub(crate) Arc<BrokerState>);
 
 impl BrokerApis {
-    fn context<'a>(&'a self, request: &Request<'a>, admission: Option<&'a Admission<'a>>) -> RequestContext<'a> {
-        let &Request { connection, header, key, size_bytes, .. } = request;
+    fn context<'a>(
+        &'a self,
+        request: &Request<'a>,
+        admission: Option<&'a Admission<'a>>,
+    ) -> RequestContext<'a> {
+        let &Request {
+            connection,
+            header,
+            key,
+            size_bytes,
+            ..
+        } = request;
         let image = self.0.image.load_full();
         let access = self.0.authorizer.as_ref().map(|authorizer| {
             let creates_topics = self.0.static_config.auto_create_topics_enable;
-            Access::new(Arc::clone(authorizer), Arc::clone(&image), connection, key, creates_topics)
+            Access::new(
+                Arc::clone(authorizer),
+                Arc::clone(&image),
+                connection,
+                key,
+                creates_topics,
+            )
         });
         // Neither quotas nor the requests of clients may hold up replication or transactions. Nodes never produce.
         let is_from_node = || {
-            (matches!(request.sender, Sender::Node(_)) || is_between_brokers(key, header.api_version))
+            (matches!(request.sender, Sender::Node(_))
+                || is_between_brokers(key, header.api_version))
                 && key != ApiKey::Produce
-                && access.as_ref().is_none_or(|access| access.permits_on_cluster(Operation::ClusterAction))
+                && access
+                    .as_ref()
+                    .is_none_or(|access| access.permits_on_cluster(Operation::ClusterAction))
         };
         let admission = admission.filter(|_| !is_from_node());
         let is_metered = image.accounts().quota_table().limits_clients() && !is_from_node();
-        let meter = if is_metered { self.0.quota_manager.meter(&image, connection, header) } else { Meter::default() };
-        RequestContext { broker: &self.0, connection, header, size_bytes, image, access, meter, admission }
+        let meter = if is_metered {
+            self.0.quota_manager.meter(&image, connection, header)
+        } else {
+            Meter::default()
+        };
+        RequestContext {
+            broker: &self.0,
+            connection,
+            header,
+            size_bytes,
+            image,
+            access,
+            meter,
+            admission,
+        }
     }
 }
 
@@ -52,19 +84,34 @@ impl Apis for BrokerApis {
     type Turn = ProduceTurn;
 
     fn versions(&self, key: ApiKey) -> Option<VersionRange> {
-        Some(handlers::with_unstable(key, handlers::served_versions(key)?, self.0.static_config.as_started()))
+        Some(handlers::with_unstable(
+            key,
+            handlers::served_versions(key)?,
+            self.0.static_config.as_started(),
+        ))
     }
 
-    async fn serve(&self, request: Request<'_>, turn: &mut ProduceTurn) -> Result<Outcome, DecodeError> {
+    async fn serve(
+        &self,
+        request: Request<'_>,
+        turn: &mut ProduceTurn,
+    ) -> Result<Outcome, DecodeError> {
         let budget = self.0.request_elements.as_ref();
-        let admission =
-            budget.map(|budget| Admission::new(budget, request.connection, request.key, request.body.len()));
+        let admission = budget.map(|budget| {
+            Admission::new(budget, request.connection, request.key, request.body.len())
+        });
         loop {
             let outcome = {
                 let context = self.context(&request, admission.as_ref());
                 if context.meter.is_timed() {
                     // Boxed, so that connections without this quota have a smaller task.
-                    Box::pin(context.meter.time_request(dispatch(&context, request.key, &request.body, turn))).await
+                    Box::pin(context.meter.time_request(dispatch(
+                        &context,
+                        request.key,
+                        &request.body,
+                        turn,
+                    )))
+                    .await
                 } else {
                     dispatch(&context, request.key, &request.body, turn).await
                 }
@@ -80,7 +127,11 @@ impl Apis for BrokerApis {
                 Err(NotHandled::MustWait(must_wait)) => {
                     // The earlier requests of this turn may hold the memory.
                     std::mem::take(turn).finish();
-                    admission.as_ref().expect("only an admission makes a request wait").wait(must_wait).await;
+                    admission
+                        .as_ref()
+                        .expect("only an admission makes a request wait")
+                        .wait(must_wait)
+                        .await;
                 }
             }
         }
@@ -134,7 +185,10 @@ async fn dispatch(
 
 /// Whether the cluster has other live brokers.
 fn has_peers(context: &RequestContext<'_>) -> bool {
-    context.image.brokers().any(|broker| !broker.fenced && broker.id != context.broker.node_id)
+    context
+        .image
+        .brokers()
+        .any(|broker| !broker.fenced && broker.id != context.broker.node_id)
 }
 
 /// Waits for the controller's decision about brokers that seem to be gone, so that the response does not name them.
@@ -156,9 +210,21 @@ async fn dispatch_after_election(
         sleep(FIRST_SIGN_MAX).await;
     }
     let may_wait_long = key == ApiKey::Metadata && !context.connection.has_carried_records();
-    let age_max = if may_wait_long { DECISION_MAX } else { HOLD_MAX };
-    broker.suspected.settled(&broker.image, broker.published.offset.clone(), age_max).await;
+    let age_max = if may_wait_long {
+        DECISION_MAX
+    } else {
+        HOLD_MAX
+    };
+    broker
+        .suspected
+        .settled(&broker.image, broker.published.offset.clone(), age_max)
+        .await;
     let (access, meter) = (context.access.clone(), context.meter.clone());
-    let context = RequestContext { image: broker.image.load_full(), access, meter, ..*context };
+    let context = RequestContext {
+        image: broker.image.load_full(),
+        access,
+        meter,
+        ..*context
+    };
     handlers::handle(&context, key, body).await
 }

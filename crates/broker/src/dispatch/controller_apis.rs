@@ -8,17 +8,20 @@ use dohle_controller::Requester;
 use dohle_network::{CLIENT_SOFTWARE_NAME, Connection, ExpectedNode, Outcome};
 use dohle_protocol::header::{RequestHeader, Sender};
 use dohle_protocol::messages::{
-    AddRaftVoterRequest, AdmitStopRequest, AllocateProducerIdsRequest, AlterClientQuotasRequest, AlterConfigsRequest,
-    AlterMirrorRequest, AlterPartitionReassignmentsRequest, AlterPartitionRequest, AlterUserScramCredentialsRequest,
-    ApiVersionsRequest, ApiVersionsResponse, AssignReplicasToDirsRequest, BrokerHeartbeatRequest,
+    AddRaftVoterRequest, AdmitStopRequest, AllocateProducerIdsRequest, AlterClientQuotasRequest,
+    AlterConfigsRequest, AlterMirrorRequest, AlterPartitionReassignmentsRequest,
+    AlterPartitionRequest, AlterUserScramCredentialsRequest, ApiVersionsRequest,
+    ApiVersionsResponse, AssignReplicasToDirsRequest, BrokerHeartbeatRequest,
     BrokerRegistrationRequest, ConsensusRequest, ControllerRegistrationRequest, CreateAclsRequest,
-    CreateDelegationTokenRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest, DeleteTopicsRequest,
-    DescribeAclsRequest, DescribeClusterRequest, DescribeConfigsRequest, DescribeDelegationTokenRequest,
-    DescribeQuorumOutageRequest, DescribeQuorumRequest, ElectLeadersRequest, ExpireDelegationTokenRequest,
-    FollowMetadataRequest, IncrementalAlterConfigsRequest, ListPartitionReassignmentsRequest, RemoveRaftVoterRequest,
-    RenewBucketTokenRequest, RenewDelegationTokenRequest, ReportLoadRequest, ReportLogsRequest, RestoreTopicRequest,
-    SaslAuthenticateRequest, SaslHandshakeRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
-    UpdateFeaturesRequest, UpdateMirrorRequest, UpdateRaftVoterRequest,
+    CreateDelegationTokenRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest,
+    DeleteTopicsRequest, DescribeAclsRequest, DescribeClusterRequest, DescribeConfigsRequest,
+    DescribeDelegationTokenRequest, DescribeQuorumOutageRequest, DescribeQuorumRequest,
+    ElectLeadersRequest, ExpireDelegationTokenRequest, FollowMetadataRequest,
+    IncrementalAlterConfigsRequest, ListPartitionReassignmentsRequest, RemoveRaftVoterRequest,
+    RenewBucketTokenRequest, RenewDelegationTokenRequest, ReportLoadRequest, ReportLogsRequest,
+    RestoreTopicRequest, SaslAuthenticateRequest, SaslHandshakeRequest, UnregisterBrokerRequest,
+    UnregisterControllerRequest, UpdateFeaturesRequest, UpdateMirrorRequest,
+    UpdateRaftVoterRequest,
 };
 use dohle_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, Request as _, VersionRange};
 use dohle_security::{InvalidIdentity, Operation};
@@ -28,7 +31,9 @@ use crate::authorization::access::Access;
 use crate::authorization::api::Api;
 use crate::dispatch::dispatcher::{Apis, Request};
 use crate::handlers::controller::{brokers, decide, describing, kafka_voters, quorum};
-use crate::handlers::{api_versions, delegation_tokens, describe_delegation_token, describe_quorum_outage};
+use crate::handlers::{
+    api_versions, delegation_tokens, describe_delegation_token, describe_quorum_outage,
+};
 use crate::request::context::client_identity;
 use crate::request::controller_context::ControllerContext;
 use crate::request::response::malformed_header;
@@ -114,33 +119,68 @@ impl Apis for ControllerApis {
     type Turn = ();
 
     fn versions(&self, key: ApiKey) -> Option<VersionRange> {
-        let for_kafka = || self.0.replica.way_back().and(kafka_voters::APIS.into_iter().find(|(api, _)| *api == key));
-        SERVED.get(&key).copied().or_else(|| for_kafka().map(|(_, versions)| versions))
+        let for_kafka = || {
+            self.0
+                .replica
+                .way_back()
+                .and(kafka_voters::APIS.into_iter().find(|(api, _)| *api == key))
+        };
+        SERVED
+            .get(&key)
+            .copied()
+            .or_else(|| for_kafka().map(|(_, versions)| versions))
     }
 
     async fn serve(&self, request: Request<'_>, (): &mut ()) -> Result<Outcome, DecodeError> {
-        let Request { connection, header, sender, key, body, .. } = request;
+        let Request {
+            connection,
+            header,
+            sender,
+            key,
+            body,
+            ..
+        } = request;
         let access = self.0.access(connection, key);
         let precedes_metadata = access.as_ref().is_some_and(Access::lacks_metadata);
         let is_for_active = matches!(sender, Sender::Node(_)) && key != ApiKey::Consensus;
-        let is_node = access.as_ref().is_none_or(|access| access.permits_on_cluster(Operation::ClusterAction));
+        let is_node = access
+            .as_ref()
+            .is_none_or(|access| access.permits_on_cluster(Operation::ClusterAction));
         let requester = match requester(connection, header, sender, is_node) {
             Ok(requester) => requester,
             Err(error) => return Ok(malformed_header(&error)),
         };
-        let is_direct = matches!(requester, Requester::Client { is_forwarded: false, .. });
+        let is_direct = matches!(
+            requester,
+            Requester::Client {
+                is_forwarded: false,
+                ..
+            }
+        );
         let access = match &requester {
-            Requester::Client { is_forwarded: false, .. } => access,
-            Requester::Client { client, is_forwarded: true } => self
-                .0
-                .authorizer
-                .clone()
-                .map(|authorizer| Access::at_controller(authorizer, self.0.controller.image(), client, key)),
+            Requester::Client {
+                is_forwarded: false,
+                ..
+            } => access,
+            Requester::Client {
+                client,
+                is_forwarded: true,
+            } => self.0.authorizer.clone().map(|authorizer| {
+                Access::at_controller(authorizer, self.0.controller.image(), client, key)
+            }),
             Requester::Node | Requester::ThisProcess => None,
         };
-        let meter = is_direct.then(|| self.0.quota_manager.meter(&self.0.controller.image(), connection, header));
+        let meter = is_direct.then(|| {
+            self.0
+                .quota_manager
+                .meter(&self.0.controller.image(), connection, header)
+        });
         let timing = meter.clone().filter(Meter::is_timed);
-        let RequestHeader { api_version: version, correlation_id, .. } = *header;
+        let RequestHeader {
+            api_version: version,
+            correlation_id,
+            ..
+        } = *header;
         let context = ControllerContext {
             state: &self.0,
             connection,
@@ -181,31 +221,40 @@ fn requester(
 ) -> Result<Requester, InvalidIdentity> {
     Ok(match sender {
         Sender::Node(None) if acts_as_node => Requester::Node,
-        Sender::Node(Some(client)) if acts_as_node => {
-            Requester::Client { client: client.try_into()?, is_forwarded: true }
-        }
-        Sender::Client | Sender::Node(_) => {
-            Requester::Client { client: client_identity(connection, header), is_forwarded: false }
-        }
+        Sender::Node(Some(client)) if acts_as_node => Requester::Client {
+            client: client.try_into()?,
+            is_forwarded: true,
+        },
+        Sender::Client | Sender::Node(_) => Requester::Client {
+            client: client_identity(connection, header),
+            is_forwarded: false,
+        },
     })
 }
 
 async fn describe_apis(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
     let image = context.state.controller.image();
-    let request = ApiVersionsRequest::decode(&mut Reader::new(&context.body), context.version).unwrap_or_default();
+    let request = ApiVersionsRequest::decode(&mut Reader::new(&context.body), context.version)
+        .unwrap_or_default();
     let is_own_client = request.client_software_name == CLIENT_SOFTWARE_NAME;
     // Kafka's controllers do not check whom a client expects (KIP-1242), so only our own nodes and tools are told.
     let is_meant = request.cluster_id.is_none_or(|cluster_id| {
         cluster_id == context.state.cluster_id
-            && [context.state.config.node_id.0, ExpectedNode::ANY_CONTROLLER].contains(&request.node_id)
+            && [context.state.config.node_id.0, ExpectedNode::ANY_CONTROLLER]
+                .contains(&request.node_id)
     });
     if is_own_client && !is_meant {
         let error_code = ErrorCode::RebootstrapRequired.code();
-        return Ok(context.answer_now(ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() }));
+        return Ok(context.answer_now(ApiVersionsResponse {
+            error_code,
+            ..ApiVersionsResponse::default()
+        }));
     }
     // Messages of our own are between our own nodes, which take the two oldest for granted.
-    let is_hidden =
-        |key: ApiKey| matches!(key, ApiKey::FollowMetadata | ApiKey::Consensus) || (key.is_own() && !is_own_client);
+    let is_hidden = |key: ApiKey| {
+        matches!(key, ApiKey::FollowMetadata | ApiKey::Consensus)
+            || (key.is_own() && !is_own_client)
+    };
     let mut apis = SERVED.clone();
     apis.retain(|key, _| !is_hidden(*key));
     // Our own nodes and tools recognize a controller of Apache Kafka by its Fetch.
@@ -214,11 +263,21 @@ async fn describe_apis(context: ControllerContext<'_>) -> Result<Outcome, Decode
         apis.extend(kafka_voters::APIS);
     }
     // The authenticator serves these.
-    if context.state.config.protocol_of(context.connection.listener_name()).has_sasl() {
+    if context
+        .state
+        .config
+        .protocol_of(context.connection.listener_name())
+        .has_sasl()
+    {
         apis.insert(ApiKey::SaslHandshake, SaslHandshakeRequest::VERSIONS);
         apis.insert(ApiKey::SaslAuthenticate, SaslAuthenticateRequest::VERSIONS);
     }
-    let mut response = api_versions::describe(apis.into_iter(), &image, &context.state.config, context.version);
+    let mut response = api_versions::describe(
+        apis.into_iter(),
+        &image,
+        &context.state.config,
+        context.version,
+    );
     response.founding = image.founding_state().to_field().filter(|_| is_own_client);
     // The first active controller asks the other voters which of the levels of a new cluster they support.
     if !(is_own_client && image.is_empty()) {
@@ -241,7 +300,12 @@ mod tests {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 9093));
         let connection = Connection::new(1, "CONTROLLER".into(), address, address);
         let client_id = Some("sender".to_owned());
-        let header = RequestHeader { api_key: 0, api_version: 0, correlation_id: 0, client_id: client_id.clone() };
+        let header = RequestHeader {
+            api_key: 0,
+            api_version: 0,
+            correlation_id: 0,
+            client_id: client_id.clone(),
+        };
         let requester = |sender| requester(&connection, &header, sender, true);
 
         assert_eq!(requester(Sender::Node(None)), Ok(Requester::Node));
@@ -251,14 +315,29 @@ mod tests {
             client_id,
             knows_quota_errors: true,
         };
-        assert_eq!(requester(Sender::Client), Ok(Requester::Client { client: client.clone(), is_forwarded: false }));
-        let other = ClientIdentity { principal: Principal::new("Team", "a"), ..client };
+        assert_eq!(
+            requester(Sender::Client),
+            Ok(Requester::Client {
+                client: client.clone(),
+                is_forwarded: false
+            })
+        );
+        let other = ClientIdentity {
+            principal: Principal::new("Team", "a"),
+            ..client
+        };
         let forwarded = ForwardedClient::from(&other);
         assert_eq!(
             requester(Sender::Node(Some(forwarded.clone()))),
-            Ok(Requester::Client { client: other, is_forwarded: true })
+            Ok(Requester::Client {
+                client: other,
+                is_forwarded: true
+            })
         );
-        let nowhere = ForwardedClient { address: String::new(), ..forwarded };
+        let nowhere = ForwardedClient {
+            address: String::new(),
+            ..forwarded
+        };
         assert!(requester(Sender::Node(Some(nowhere))).is_err());
     }
 }

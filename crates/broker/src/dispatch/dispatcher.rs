@@ -70,20 +70,46 @@ impl<A: Apis> Service for Dispatcher<A> {
         connection.note_client_id(header.client_id.as_deref());
         let (api_key, version) = (header.api_key, header.api_version);
         let listener = connection.listener_name();
-        tracing::trace!(api_key, version, correlation_id = header.correlation_id, listener, "request");
-        let served = ApiKey::from_code(api_key).and_then(|key| Some((key, self.apis.versions(key)?)));
+        tracing::trace!(
+            api_key,
+            version,
+            correlation_id = header.correlation_id,
+            listener,
+            "request"
+        );
+        let served =
+            ApiKey::from_code(api_key).and_then(|key| Some((key, self.apis.versions(key)?)));
         let key = match served {
             Some((key, versions)) if versions.contains(version) => key,
             // Clients ask for the newest version first, and then for one that the response names.
             Some((ApiKey::ApiVersions, _)) => {
                 let response = api_versions::unsupported_version();
-                return Outcome::Now(encode(ApiKey::ApiVersions, 0, header.correlation_id, &response));
+                return Outcome::Now(encode(
+                    ApiKey::ApiVersions,
+                    0,
+                    header.correlation_id,
+                    &response,
+                ));
             }
-            _ => return Outcome::Close { reason: not_served(&header) },
+            _ => {
+                return Outcome::Close {
+                    reason: not_served(&header),
+                };
+            }
         };
         let body = frame.slice(reader.position()..);
-        let request = Request { connection, header: &header, sender, key, body, size_bytes: frame.len() };
-        self.apis.serve(request, turn).await.unwrap_or_else(|error| malformed(&header, key, &error))
+        let request = Request {
+            connection,
+            header: &header,
+            sender,
+            key,
+            body,
+            size_bytes: frame.len(),
+        };
+        self.apis
+            .serve(request, turn)
+            .await
+            .unwrap_or_else(|error| malformed(&header, key, &error))
     }
 
     fn receive_max(&self, connection: &Connection) -> Option<usize> {
@@ -100,7 +126,11 @@ impl<A: Apis> Service for Dispatcher<A> {
 }
 
 fn not_served(header: &RequestHeader) -> CloseReason {
-    let RequestHeader { api_key, api_version, .. } = header;
+    let RequestHeader {
+        api_key,
+        api_version,
+        ..
+    } = header;
     CloseReason::UnsupportedVersion(match ApiKey::from_code(*api_key) {
         Some(key) => format!("{} (API key {api_key}) version {api_version}", key.name()),
         None => format!("API key {api_key} version {api_version}"),

@@ -32,9 +32,14 @@ impl ColdRead {
         mut visited: impl Iterator<Item = &'a Arc<Partition>>,
         has_idle: bool,
     ) -> Self {
-        let delays_other_disks =
-            visited.any(|it| !Arc::ptr_eq(it.directory(), directory) || (has_idle && it.has_other_directories()));
-        Self { directory: Arc::clone(directory), fetcher, delays_other_disks }
+        let delays_other_disks = visited.any(|it| {
+            !Arc::ptr_eq(it.directory(), directory) || (has_idle && it.has_other_directories())
+        });
+        Self {
+            directory: Arc::clone(directory),
+            fetcher,
+            delays_other_disks,
+        }
     }
 
     /// Runs `read` on a thread of the directory, which may never return what `read` owns.
@@ -69,15 +74,26 @@ pub(crate) async fn offset_for_timestamp(
         let search = move || {
             let _reading = log.directory().reading();
             let reader = log.reader();
-            timestamp.map_or_else(|| reader.max_timestamp(end), |timestamp| reader.offset_for_timestamp(timestamp, end))
+            timestamp.map_or_else(
+                || reader.max_timestamp(end),
+                |timestamp| reader.offset_for_timestamp(timestamp, end),
+            )
         };
-        let found = partition.directory().read_for(Fetcher::Consumer, None, search).await;
+        let found = partition
+            .directory()
+            .read_for(Fetcher::Consumer, None, search)
+            .await;
         match found.ok_or(ErrorCode::KafkaStorageError)? {
             Err(ReadError::Remote(RemoteError::Downloading)) if Instant::now() < deadline => {
-                let _ = timeout_at(deadline.min(Instant::now() + DOWNLOAD_RETRY), watch.woken()).await;
-                partition.check_leadership(None).map_err(|error| error.error_code())?;
+                let _ =
+                    timeout_at(deadline.min(Instant::now() + DOWNLOAD_RETRY), watch.woken()).await;
+                partition
+                    .check_leadership(None)
+                    .map_err(|error| error.error_code())?;
             }
-            Err(ReadError::Remote(RemoteError::Downloading)) => return Err(ErrorCode::RequestTimedOut),
+            Err(ReadError::Remote(RemoteError::Downloading)) => {
+                return Err(ErrorCode::RequestTimedOut);
+            }
             found => return found.map_err(|error| partition.read_error(error).error_code()),
         }
     }

@@ -13,7 +13,8 @@ use dohle_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::fetch::FetchPartitionHead;
 use dohle_replication::{
-    AwaitedEnd, FollowerFetch, HostedDirectory, Partition, PartitionError, ReplicaManager, Throttle, TopicCount,
+    AwaitedEnd, FollowerFetch, HostedDirectory, Partition, PartitionError, ReplicaManager,
+    Throttle, TopicCount,
 };
 use tokio::time::{Instant, sleep_until};
 
@@ -69,12 +70,21 @@ pub(crate) struct ReadResult {
 impl ReadResult {
     fn failed(index: i32, error: ErrorCode, is_urgent: bool) -> Self {
         let head = FetchPartitionHead::failed(index, error.code());
-        Self { head, records: None, is_urgent, has_new_high_watermark: false, is_unread: false, is_downloading: false }
+        Self {
+            head,
+            records: None,
+            is_urgent,
+            has_new_high_watermark: false,
+            is_unread: false,
+            is_downloading: false,
+        }
     }
 
     /// The size of the records in bytes.
     pub(crate) fn size_bytes(&self) -> usize {
-        self.records.as_ref().map_or(0, |records| records.size_bytes)
+        self.records
+            .as_ref()
+            .map_or(0, |records| records.size_bytes)
     }
 
     /// Returns the result in the form needed by the session.
@@ -200,13 +210,20 @@ impl FetchOperation {
 
     /// Waits until there is enough data, until the disk is needed, or until the deadline.
     pub(crate) async fn wait(&mut self) {
-        let awaited = if self.limits.follower.is_some() { AwaitedEnd::Log } else { AwaitedEnd::HighWatermark };
-        let mut watch = PartitionWatch::new(self.partitions.iter().flatten().cloned().collect(), awaited);
+        let awaited = if self.limits.follower.is_some() {
+            AwaitedEnd::Log
+        } else {
+            AwaitedEnd::HighWatermark
+        };
+        let mut watch =
+            PartitionWatch::new(self.partitions.iter().flatten().cloned().collect(), awaited);
         loop {
             self.add_marked(&mut watch);
             // Checked again after registering, because earlier changes do not wake this request.
             if self.has_moved() || self.is_downloading() {
-                self.read_where(None, |operation, partition, index| !operation.is_still_at_end(partition, index));
+                self.read_where(None, |operation, partition, index| {
+                    !operation.is_still_at_end(partition, index)
+                });
             }
             if self.is_ready() || self.has_unread() {
                 return;
@@ -223,7 +240,8 @@ impl FetchOperation {
 
     /// Whether the client had all records of the target at `index` when it was read.
     fn was_at_end(&self, index: usize) -> bool {
-        self.snapshots[index].is_some_and(|snapshot| snapshot.end.0 == self.context.targets[index].position.offset)
+        self.snapshots[index]
+            .is_some_and(|snapshot| snapshot.end.0 == self.context.targets[index].position.offset)
     }
 
     /// Whether another read of the target at `index` would find nothing again.
@@ -254,8 +272,12 @@ impl FetchOperation {
         for partition in self.context.add_marked() {
             let target = &self.context.targets[self.results.len()];
             // This stays the result of a partition that is gone.
-            let error = error_code(&PartitionError::NotHosted, matches!(target.topic, FetchTopicKey::Id(_)));
-            self.results.push(ReadResult::failed(target.partition, error, true));
+            let error = error_code(
+                &PartitionError::NotHosted,
+                matches!(target.topic, FetchTopicKey::Id(_)),
+            );
+            self.results
+                .push(ReadResult::failed(target.partition, error, true));
             match &partition {
                 Some(partition) => watch.add(Arc::clone(partition)),
                 None => self.is_urgent = true,
@@ -267,17 +289,33 @@ impl FetchOperation {
 
     /// Lets the session's next requests pass over the partitions in which its client has everything.
     pub(crate) fn note_idle(&self) {
-        let at_end = self.partitions.iter().enumerate().filter(|(index, _)| self.was_at_end(*index));
+        let at_end = self
+            .partitions
+            .iter()
+            .enumerate()
+            .filter(|(index, _)| self.was_at_end(*index));
         let candidates = at_end.filter_map(|(index, partition)| Some((index, partition.as_ref()?)));
         self.context.note_idle(candidates, |partition, target| {
             let end = self.end(partition);
             // Whether a follower can serve the consumer changes without a mark.
-            if end.0 != target.position.offset || self.nearby.iter().any(|broker| partition.has_follower(*broker)) {
+            if end.0 != target.position.offset
+                || self
+                    .nearby
+                    .iter()
+                    .any(|broker| partition.has_follower(*broker))
+            {
                 return None;
             }
-            let remaining = RemainingLimits { bytes: 0, files: 0, is_first: false };
-            let result = self.read_partition(partition, target, end, remaining, Waiting::Never).ok()?;
-            (self.limits.follower.is_none() || !result.has_new_high_watermark).then(|| result.summary())
+            let remaining = RemainingLimits {
+                bytes: 0,
+                files: 0,
+                is_first: false,
+            };
+            let result = self
+                .read_partition(partition, target, end, remaining, Waiting::Never)
+                .ok()?;
+            (self.limits.follower.is_none() || !result.has_new_high_watermark)
+                .then(|| result.summary())
         });
     }
 
@@ -294,20 +332,29 @@ impl FetchOperation {
         let end = self.end(partition);
         let log_start_offset = partition.reader().log_start_offset();
         let high_watermark = partition.high_watermark();
-        LogSnapshot { end, log_start_offset, leader_epoch: partition.leader_epoch(), high_watermark }
+        LogSnapshot {
+            end,
+            log_start_offset,
+            leader_epoch: partition.leader_epoch(),
+            high_watermark,
+        }
     }
 
     fn has_moved(&self) -> bool {
         let pairs = self.partitions.iter().zip(&self.snapshots);
         pairs.into_iter().any(|(partition, snapshot)| {
-            partition.as_ref().is_some_and(|partition| *snapshot != Some(self.snapshot(partition)))
+            partition
+                .as_ref()
+                .is_some_and(|partition| *snapshot != Some(self.snapshot(partition)))
         })
     }
 
     /// Reads all partitions in order, without waiting for a disk. With `directory`, waits for its disk instead, and
     /// touches no other one: those partitions keep what was read, as far as it still fits.
     fn read(&mut self, directory: Option<&Arc<HostedDirectory>>) {
-        self.read_where(directory, |_, partition, _| directory.is_none_or(|it| Arc::ptr_eq(partition.directory(), it)));
+        self.read_where(directory, |_, partition, _| {
+            directory.is_none_or(|it| Arc::ptr_eq(partition.directory(), it))
+        });
     }
 
     /// Like [`Self::read`], for the partitions that are selected. `is_selected` also gets the index of the target.
@@ -321,23 +368,35 @@ impl FetchOperation {
         self.readable_bytes = 0;
         self.is_urgent = false;
         for index in 0..self.results.len() {
-            let remaining =
-                RemainingLimits { bytes: bytes_left, files: files_left, is_first: self.readable_bytes == 0 };
+            let remaining = RemainingLimits {
+                bytes: bytes_left,
+                files: files_left,
+                is_first: self.readable_bytes == 0,
+            };
             match &self.partitions[index] {
                 Some(partition) if is_selected(self, partition, index) => {
                     let snapshot = self.snapshot(partition);
                     let target = &self.context.targets[index];
-                    let waiting = if directory.is_some() { Waiting::ForDisk } else { Waiting::Never };
+                    let waiting = if directory.is_some() {
+                        Waiting::ForDisk
+                    } else {
+                        Waiting::Never
+                    };
                     let _reading = directory.map(|directory| directory.reading());
-                    let result = self.read_partition(partition, target, snapshot.end, remaining, waiting);
+                    let result =
+                        self.read_partition(partition, target, snapshot.end, remaining, waiting);
                     let by_id = matches!(target.topic, FetchTopicKey::Id(_));
-                    let failed = |error| ReadResult::failed(target.partition, error_code(&error, by_id), true);
+                    let failed = |error| {
+                        ReadResult::failed(target.partition, error_code(&error, by_id), true)
+                    };
                     self.results[index] = result.unwrap_or_else(failed);
                     self.snapshots[index] = Some(snapshot);
                 }
                 _ => {
                     let result = &mut self.results[index];
-                    if !remaining.is_first && (result.size_bytes() > remaining.bytes || remaining.files == 0) {
+                    if !remaining.is_first
+                        && (result.size_bytes() > remaining.bytes || remaining.files == 0)
+                    {
                         result.records = None;
                     }
                 }
@@ -352,16 +411,26 @@ impl FetchOperation {
         // KafkaJS discards a whole response for one error, so an outage of the bucket would hold up its local records.
         if self.readable_bytes > 0 {
             let outage = ErrorCode::ReplicaNotAvailable.code();
-            for result in self.results.iter_mut().filter(|it| it.head.error_code == outage && !it.is_urgent) {
+            for result in self
+                .results
+                .iter_mut()
+                .filter(|it| it.head.error_code == outage && !it.is_urgent)
+            {
                 result.head.error_code = ErrorCode::None.code();
             }
         }
         // A follower should soon have the current high watermark, in case it becomes the leader.
         if let Some(follower) = self.limits.follower
             && self.readable_bytes < self.limits.min_bytes
-            && self.results.iter().any(|result| result.has_new_high_watermark)
+            && self
+                .results
+                .iter()
+                .any(|result| result.has_new_high_watermark)
         {
-            self.limits.deadline = self.limits.deadline.min(Instant::now() + follower.high_watermark_delay);
+            self.limits.deadline = self
+                .limits
+                .deadline
+                .min(Instant::now() + follower.high_watermark_delay);
         }
     }
 
@@ -374,7 +443,8 @@ impl FetchOperation {
         waiting: Waiting,
     ) -> Result<ReadResult, PartitionError> {
         let position = &target.position;
-        let known_epoch = (position.current_leader_epoch >= 0).then_some(LeaderEpoch(position.current_leader_epoch));
+        let known_epoch = (position.current_leader_epoch >= 0)
+            .then_some(LeaderEpoch(position.current_leader_epoch));
         let current = if self.limits.reads_followers {
             partition.check_readable(known_epoch)?
         } else {
@@ -390,7 +460,8 @@ impl FetchOperation {
         }
         let reads_committed = self.limits.read_committed && self.limits.follower.is_none();
         let reader = partition.reader();
-        let last_fetched = (position.last_fetched_epoch >= 0).then_some(LeaderEpoch(position.last_fetched_epoch));
+        let last_fetched =
+            (position.last_fetched_epoch >= 0).then_some(LeaderEpoch(position.last_fetched_epoch));
         // Read before the start, by which a follower learns that the epoch of its last record may have been deleted.
         let known_epoch_end = last_fetched.and_then(|epoch| partition.end_offset_for_epoch(epoch));
         let log_start_offset = reader.log_start_offset();
@@ -413,7 +484,8 @@ impl FetchOperation {
         let offset = Offset(position.offset);
         if let Some(last_fetched) = last_fetched {
             // Such records are from another quorum, whose node has joined this one. The follower sets them aside.
-            let has_foreign_epoch = self.limits.follower.is_some() && known_epoch.is_some() && last_fetched > current;
+            let has_foreign_epoch =
+                self.limits.follower.is_some() && known_epoch.is_some() && last_fetched > current;
             let (epoch, epoch_end) = match known_epoch_end {
                 Some(known) if offset >= log_start_offset => known,
                 None if has_foreign_epoch && offset >= log_start_offset => (current, end),
@@ -441,7 +513,11 @@ impl FetchOperation {
             return Err(out_of_range(offset, log_start_offset, end));
         }
         if self.limits.follower.is_some() && reader.is_remote(offset) {
-            return Ok(ReadResult::failed(target.partition, ErrorCode::OffsetMovedToTieredStorage, true));
+            return Ok(ReadResult::failed(
+                target.partition,
+                ErrorCode::OffsetMovedToTieredStorage,
+                true,
+            ));
         }
         if self.is_throttled(partition) {
             // The high watermark alone is no reason to respond: a follower that lags would ask again at once, without
@@ -451,7 +527,10 @@ impl FetchOperation {
         }
         // The client usually has all records already.
         if offset == end
-            || self.skipped_directories.iter().any(|directory| Arc::ptr_eq(directory, partition.directory()))
+            || self
+                .skipped_directories
+                .iter()
+                .any(|directory| Arc::ptr_eq(directory, partition.directory()))
         {
             return Ok(result);
         }
@@ -460,7 +539,9 @@ impl FetchOperation {
             result.is_urgent = true;
             return Ok(result);
         }
-        let max_bytes = usize::try_from(position.max_bytes).unwrap_or(0).min(remaining.bytes);
+        let max_bytes = usize::try_from(position.max_bytes)
+            .unwrap_or(0)
+            .min(remaining.bytes);
         if max_bytes == 0 && !remaining.is_first && reader.is_remote(offset) {
             return Ok(result);
         }
@@ -468,14 +549,19 @@ impl FetchOperation {
             if !reads_committed {
                 return reader.read(offset, max_bytes, end, remaining.is_first, waiting);
             }
-            let (slice, aborted) = reader.read_committed(offset, max_bytes, end, remaining.is_first, waiting)?;
-            let aborted = aborted.iter().map(|it| (it.producer_id.0, it.first_offset.0));
+            let (slice, aborted) =
+                reader.read_committed(offset, max_bytes, end, remaining.is_first, waiting)?;
+            let aborted = aborted
+                .iter()
+                .map(|it| (it.producer_id.0, it.first_offset.0));
             result.head.aborted_transactions = Some(aborted.collect());
             Ok(slice)
         };
         let read = match waiting {
             Waiting::ForDisk => read(),
-            Waiting::Never => partition.try_disk(read).unwrap_or(Err(ReadError::NotInMemory)),
+            Waiting::Never => partition
+                .try_disk(read)
+                .unwrap_or(Err(ReadError::NotInMemory)),
         };
         match read {
             Ok(slice) => {
@@ -483,7 +569,8 @@ impl FetchOperation {
                 result.records = Some(slice).filter(|slice| slice.size_bytes > 0);
                 if self.limits.follower.is_some() {
                     // It is raised before the append, so it must be read after the records.
-                    result.head.flush_offset = Some(reader.flush_offset().0).filter(|end| *end > offset.0);
+                    result.head.flush_offset =
+                        Some(reader.flush_offset().0).filter(|end| *end > offset.0);
                 }
             }
             Err(ReadError::NotInMemory) => result.is_unread = true,
@@ -497,16 +584,29 @@ impl FetchOperation {
 
     /// Whether a follower has to wait for the partition's records, because they exceed the rate of throttled replicas.
     fn is_throttled(&self, partition: &Partition) -> bool {
-        let (Some(throttle), Some(follower)) = (&self.throttle, &self.limits.follower) else { return false };
-        throttle.blocked_until().is_some() && throttle.covers(partition) && !partition.has_in_sync(follower.id)
+        let (Some(throttle), Some(follower)) = (&self.throttle, &self.limits.follower) else {
+            return false;
+        };
+        throttle.blocked_until().is_some()
+            && throttle.covers(partition)
+            && !partition.has_in_sync(follower.id)
     }
 
     /// Counts the records of throttled replicas, which are about to be sent.
     pub(crate) fn count_throttled(&self) {
-        let Some(throttle) = &self.throttle else { return };
-        let throttled = self.partitions.iter().zip(&self.results).filter(|(partition, result)| {
-            result.size_bytes() > 0 && partition.as_ref().is_some_and(|partition| throttle.covers(partition))
-        });
+        let Some(throttle) = &self.throttle else {
+            return;
+        };
+        let throttled = self
+            .partitions
+            .iter()
+            .zip(&self.results)
+            .filter(|(partition, result)| {
+                result.size_bytes() > 0
+                    && partition
+                        .as_ref()
+                        .is_some_and(|partition| throttle.covers(partition))
+            });
         throttle.record(throttled.map(|(_, result)| result.size_bytes()).sum());
     }
 
@@ -517,12 +617,16 @@ impl FetchOperation {
             None => TopicCount::BytesOut,
         };
         let found = self.partitions.iter().zip(&self.results);
-        let mut found = found.filter_map(|(partition, result)| Some((partition.as_ref()?, result))).peekable();
+        let mut found = found
+            .filter_map(|(partition, result)| Some((partition.as_ref()?, result)))
+            .peekable();
         while let Some((partition, result)) = found.next() {
             // The partitions of a topic usually follow each other.
             let traffic = partition.traffic();
             let (mut requests, mut bytes) = (1, result.size_bytes());
-            while let Some((_, result)) = found.next_if(|(next, _)| Arc::ptr_eq(next.traffic(), traffic)) {
+            while let Some((_, result)) =
+                found.next_if(|(next, _)| Arc::ptr_eq(next.traffic(), traffic))
+            {
                 requests += 1;
                 bytes += result.size_bytes();
             }
@@ -542,8 +646,22 @@ impl FetchOperation {
 
     /// Updates the position of the requesting follower, if any, which the leader derives from the requested offsets.
     pub(crate) fn note_follower(&self, replicas: &ReplicaManager) {
-        let Some(Follower { id, epoch, is_eligible, .. }) = self.limits.follower else { return };
-        for ((target, partition), result) in self.context.targets.iter().zip(&self.partitions).zip(&self.results) {
+        let Some(Follower {
+            id,
+            epoch,
+            is_eligible,
+            ..
+        }) = self.limits.follower
+        else {
+            return;
+        };
+        for ((target, partition), result) in self
+            .context
+            .targets
+            .iter()
+            .zip(&self.partitions)
+            .zip(&self.results)
+        {
             if let Some(partition) = partition
                 && !result.summary().is_irregular
             {
@@ -553,7 +671,8 @@ impl FetchOperation {
                 let fetch = FollowerFetch {
                     broker_epoch: epoch,
                     log_start_offset: (log_start_offset >= 0).then_some(Offset(log_start_offset)),
-                    unflushed_offset: Some(Offset(target.position.unflushed_offset)).filter(|offset| offset.0 >= 0),
+                    unflushed_offset: Some(Offset(target.position.unflushed_offset))
+                        .filter(|offset| offset.0 >= 0),
                     is_eligible,
                     ..FollowerFetch::new(id, followed_epoch, Offset(target.position.offset))
                 };
@@ -563,8 +682,16 @@ impl FetchOperation {
     }
 }
 
-fn out_of_range(requested: Offset, log_start_offset: Offset, log_end_offset: Offset) -> PartitionError {
-    PartitionError::Read(ReadError::OutOfRange { requested, log_start_offset, log_end_offset })
+fn out_of_range(
+    requested: Offset,
+    log_start_offset: Offset,
+    log_end_offset: Offset,
+) -> PartitionError {
+    PartitionError::Read(ReadError::OutOfRange {
+        requested,
+        log_start_offset,
+        log_end_offset,
+    })
 }
 
 fn error_code(error: &PartitionError, by_id: bool) -> ErrorCode {

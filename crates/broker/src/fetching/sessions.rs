@@ -143,14 +143,23 @@ impl FetchContext {
     /// Waits until an idle partition may have been marked.
     pub(crate) async fn marked(&self) {
         match &self.kind {
-            FetchKind::Incremental { marks: Some(marks), .. } => marks.woken().await,
+            FetchKind::Incremental {
+                marks: Some(marks), ..
+            } => marks.woken().await,
             _ => std::future::pending().await,
         }
     }
 
     /// Adds the idle partitions that have been marked to the targets. Returns them, or `None` for one that is gone.
     pub(crate) fn add_marked(&mut self) -> Vec<Option<Arc<Partition>>> {
-        let FetchKind::Incremental { session, epoch, places, marks: marks @ Some(_), .. } = &mut self.kind else {
+        let FetchKind::Incremental {
+            session,
+            epoch,
+            places,
+            marks: marks @ Some(_),
+            ..
+        } = &mut self.kind
+        else {
             return Vec::new();
         };
         let mut session = session.lock();
@@ -177,10 +186,21 @@ impl FetchContext {
         candidates: impl Iterator<Item = (usize, &'a Arc<Partition>)>,
         visit: impl Fn(&Partition, &FetchTarget) -> Option<ReadSummary>,
     ) {
-        let FetchKind::Incremental { session, epoch, places, .. } = &self.kind else { return };
+        let FetchKind::Incremental {
+            session,
+            epoch,
+            places,
+            ..
+        } = &self.kind
+        else {
+            return;
+        };
         let mut session = session.lock();
         if session.epoch == *epoch {
-            session.note_idle(candidates.map(|(index, partition)| (places[index], partition)), visit);
+            session.note_idle(
+                candidates.map(|(index, partition)| (places[index], partition)),
+                visit,
+            );
         }
     }
 }
@@ -218,13 +238,19 @@ pub(crate) struct SessionResponse {
 
 impl SessionResponse {
     fn included(&self, index: usize) -> bool {
-        self.included.as_ref().is_none_or(|included| included[index])
+        self.included
+            .as_ref()
+            .is_none_or(|included| included[index])
     }
 
     /// Returns the items whose targets are included. `items` has one for each target.
     pub(crate) fn filter<'a, T>(&'a self, items: &'a [T]) -> impl Iterator<Item = &'a T> + Clone {
         let is_valid = self.error == ErrorCode::None;
-        items.iter().enumerate().filter(move |(index, _)| is_valid && self.included(*index)).map(|(_, item)| item)
+        items
+            .iter()
+            .enumerate()
+            .filter(move |(index, _)| is_valid && self.included(*index))
+            .map(|(_, item)| item)
     }
 }
 
@@ -240,13 +266,24 @@ pub(crate) struct FetchSessions {
 impl FetchSessions {
     /// Creates a cache with at most `slots_max` sessions (`max.incremental.fetch.session.cache.slots`).
     pub(crate) fn new(slots_max: usize) -> Self {
-        let cache = Cache { slots_max, partitions_max: PARTITIONS_MAX, partitions: 0, sessions: BTreeMap::new() };
-        Self { cache: RwLock::new(cache), waiting_room: WaitingRoom::default() }
+        let cache = Cache {
+            slots_max,
+            partitions_max: PARTITIONS_MAX,
+            partitions: 0,
+            sessions: BTreeMap::new(),
+        };
+        Self {
+            cache: RwLock::new(cache),
+            waiting_room: WaitingRoom::default(),
+        }
     }
 
     /// Applies the budget of a node whose memory is limited.
     pub(crate) fn within(mut self, budget: Option<MemoryBudget>) -> Self {
-        if let Some(MemoryBudget { fetched_partitions, .. }) = budget {
+        if let Some(MemoryBudget {
+            fetched_partitions, ..
+        }) = budget
+        {
             self.cache.get_mut().partitions_max = PARTITIONS_MAX.min(fetched_partitions);
             self.waiting_room = WaitingRoom::new(fetched_partitions);
         }
@@ -257,7 +294,11 @@ impl FetchSessions {
     ///
     /// # Errors
     /// Returns the error of the whole response if the request does not match its session.
-    pub(crate) fn begin(&self, request: SessionRequest, now_ms: i64) -> Result<FetchContext, ErrorCode> {
+    pub(crate) fn begin(
+        &self,
+        request: SessionRequest,
+        now_ms: i64,
+    ) -> Result<FetchContext, ErrorCode> {
         if matches!(request.session_epoch, INITIAL_EPOCH | FINAL_EPOCH) {
             if request.session_id != NO_SESSION {
                 let closed = self.cache.write().remove(request.session_id);
@@ -267,11 +308,21 @@ impl FetchSessions {
             let kind = if request.session_epoch == FINAL_EPOCH {
                 FetchKind::Sessionless
             } else {
-                FetchKind::Full { by_id: request.by_id, privileged: request.terms.follower.is_some() }
+                FetchKind::Full {
+                    by_id: request.by_id,
+                    privileged: request.terms.follower.is_some(),
+                }
             };
-            return Ok(FetchContext { targets: request.targets, kind });
+            return Ok(FetchContext {
+                targets: request.targets,
+                kind,
+            });
         }
-        let session = self.cache.read().get(request.session_id, now_ms).ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        let session = self
+            .cache
+            .read()
+            .get(request.session_id, now_ms)
+            .ok_or(ErrorCode::FetchSessionIdNotFound)?;
         let mut locked = session.lock();
         if locked.epoch != request.session_epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
@@ -283,7 +334,10 @@ impl FetchSessions {
         locked.update(request.terms, request.targets, &request.forgotten);
         if locked.is_empty() {
             self.cache.write().remove(locked.id);
-            return Ok(FetchContext { targets: Vec::new(), kind: FetchKind::Sessionless });
+            return Ok(FetchContext {
+                targets: Vec::new(),
+                kind: FetchKind::Sessionless,
+            });
         }
         if locked.size() != size_before && !self.cache.write().resize(locked.id, locked.size()) {
             return Err(ErrorCode::FetchSessionIdNotFound);
@@ -292,7 +346,16 @@ impl FetchSessions {
         let (epoch, size, marks) = (locked.epoch, locked.size(), locked.marks());
         let (places, targets) = locked.active().unzip();
         drop(locked);
-        Ok(FetchContext { targets, kind: FetchKind::Incremental { session, epoch, places, size, marks } })
+        Ok(FetchContext {
+            targets,
+            kind: FetchKind::Incremental {
+                session,
+                epoch,
+                places,
+                size,
+                marks,
+            },
+        })
     }
 
     /// Returns what to include in the response, given the result for each target. `random_id` generates ids for new
@@ -304,7 +367,11 @@ impl FetchSessions {
         now_ms: i64,
         random_id: impl FnMut() -> i32,
     ) -> SessionResponse {
-        let all = |session_id| SessionResponse { error: ErrorCode::None, session_id, included: None };
+        let all = |session_id| SessionResponse {
+            error: ErrorCode::None,
+            session_id,
+            included: None,
+        };
         match &context.kind {
             FetchKind::Sessionless => all(NO_SESSION),
             FetchKind::Full { by_id, privileged } => {
@@ -312,23 +379,40 @@ impl FetchSessions {
                 let mut evicted = Vec::new();
                 let mut cache = self.cache.write();
                 let size = context.targets.len();
-                let Some(id) = cache.make_room(*privileged, size, now_ms, random_id, &mut evicted) else {
+                let Some(id) = cache.make_room(*privileged, size, now_ms, random_id, &mut evicted)
+                else {
                     return all(NO_SESSION);
                 };
                 let session = FetchSession::new(id, *by_id, &context.targets, found);
                 cache.insert(session, *privileged, now_ms);
                 all(id)
             }
-            FetchKind::Incremental { session, epoch, places, .. } => {
+            FetchKind::Incremental {
+                session,
+                epoch,
+                places,
+                ..
+            } => {
                 let mut session = session.lock();
                 if session.epoch != *epoch {
                     // A newer request of the session has been received.
                     let error = ErrorCode::InvalidFetchSessionEpoch;
-                    return SessionResponse { error, session_id: session.id, included: None };
+                    return SessionResponse {
+                        error,
+                        session_id: session.id,
+                        included: None,
+                    };
                 }
-                let included =
-                    places.iter().zip(found).map(|(place, found)| session.must_respond(*place, found)).collect();
-                SessionResponse { error: ErrorCode::None, session_id: session.id, included: Some(included) }
+                let included = places
+                    .iter()
+                    .zip(found)
+                    .map(|(place, found)| session.must_respond(*place, found))
+                    .collect();
+                SessionResponse {
+                    error: ErrorCode::None,
+                    session_id: session.id,
+                    included: Some(included),
+                }
             }
         }
     }
@@ -390,7 +474,9 @@ impl Cache {
     /// Records that a session now has `size` partitions. Removes it and returns false if it has become too large to
     /// keep.
     fn resize(&mut self, id: i32, size: usize) -> bool {
-        let Some(slot) = self.remove(id) else { return true };
+        let Some(slot) = self.remove(id) else {
+            return true;
+        };
         let fits = size <= slot.size || self.has_room_for(size, slot.privileged);
         if fits {
             self.partitions += size;
@@ -400,19 +486,35 @@ impl Cache {
     }
 
     fn remove(&mut self, id: i32) -> Option<Slot> {
-        self.sessions.remove(&id).inspect(|slot| self.partitions -= slot.size)
+        self.sessions
+            .remove(&id)
+            .inspect(|slot| self.partitions -= slot.size)
     }
 
     /// Whether there is room for this many additional partitions.
     fn has_room_for(&self, partitions: usize, privileged: bool) -> bool {
-        self.partitions + partitions <= if privileged { PARTITIONS_MAX } else { self.partitions_max }
+        self.partitions + partitions
+            <= if privileged {
+                PARTITIONS_MAX
+            } else {
+                self.partitions_max
+            }
     }
 
     fn insert(&mut self, session: FetchSession, privileged: bool, now_ms: i64) {
         let (id, size) = (session.id, session.size());
         let (session, last_used_ms) = (Arc::new(Mutex::new(session)), AtomicI64::new(now_ms));
         self.partitions += size;
-        self.sessions.insert(id, Slot { session, privileged, size, created_ms: now_ms, last_used_ms });
+        self.sessions.insert(
+            id,
+            Slot {
+                session,
+                privileged,
+                size,
+                created_ms: now_ms,
+                last_used_ms,
+            },
+        );
     }
 
     /// Returns an unused id for a new session with `size` partitions. Returns `None` if all slots are taken by sessions
@@ -430,7 +532,9 @@ impl Cache {
             evicted.extend(self.remove(id));
         }
         if !self.has_room_for(size, privileged) {
-            let unused = self.sessions.extract_if(.., |_, slot| now_ms - slot.last_used_ms() > EVICTION_MS);
+            let unused = self
+                .sessions
+                .extract_if(.., |_, slot| now_ms - slot.last_used_ms() > EVICTION_MS);
             evicted.extend(unused.map(|(_, slot)| slot));
             self.partitions = self.sessions.values().map(|slot| slot.size).sum();
             if !self.has_room_for(size, privileged) {
@@ -448,11 +552,17 @@ impl Cache {
     /// Returns the session to evict: the one unused for the longest time if that is long enough, otherwise the least
     /// valuable replaceable one if the new session is worth more.
     fn evictable(&self, privileged: bool, size: usize, now_ms: i64) -> Option<i32> {
-        let (stalest, slot) = self.sessions.iter().min_by_key(|(_, slot)| slot.last_used_ms())?;
+        let (stalest, slot) = self
+            .sessions
+            .iter()
+            .min_by_key(|(_, slot)| slot.last_used_ms())?;
         if now_ms - slot.last_used_ms() > EVICTION_MS {
             return Some(*stalest);
         }
-        let evictable = self.sessions.iter().filter(|(_, slot)| slot.is_evictable_for(privileged));
+        let evictable = self
+            .sessions
+            .iter()
+            .filter(|(_, slot)| slot.is_evictable_for(privileged));
         let least = evictable.map(|(id, slot)| slot.evictable_key(*id)).min()?;
         let new: EvictableKey = (privileged, size, 0);
         (new >= least).then_some(least.2)
@@ -473,20 +583,39 @@ mod tests {
             current_leader_epoch: -1,
             last_fetched_epoch: -1,
         };
-        FetchTarget { topic: FetchTopicKey::Name("t".into()), partition, position }
+        FetchTarget {
+            topic: FetchTopicKey::Name("t".into()),
+            partition,
+            position,
+        }
     }
 
     fn request(session_id: i32, session_epoch: i32, targets: Vec<FetchTarget>) -> SessionRequest {
         let terms = FetchTerms::default();
-        SessionRequest { session_id, session_epoch, by_id: false, terms, targets, forgotten: Vec::new() }
+        SessionRequest {
+            session_id,
+            session_epoch,
+            by_id: false,
+            terms,
+            targets,
+            forgotten: Vec::new(),
+        }
     }
 
     fn quiet(high_watermark: i64) -> ReadSummary {
-        ReadSummary { has_records: false, is_irregular: false, high_watermark, log_start_offset: 0 }
+        ReadSummary {
+            has_records: false,
+            is_irregular: false,
+            high_watermark,
+            log_start_offset: 0,
+        }
     }
 
     fn records(high_watermark: i64) -> ReadSummary {
-        ReadSummary { has_records: true, ..quiet(high_watermark) }
+        ReadSummary {
+            has_records: true,
+            ..quiet(high_watermark)
+        }
     }
 
     fn ids() -> impl FnMut() -> i32 {
@@ -501,14 +630,24 @@ mod tests {
     fn open(sessions: &FetchSessions, count: i32, privileged: bool, now_ms: i64) -> i32 {
         let targets: Vec<_> = (0..count).map(|partition| target(partition, 0)).collect();
         let found = vec![quiet(10); targets.len()];
-        let terms = FetchTerms { follower: privileged.then_some((BrokerId(2), None)), ..FetchTerms::default() };
-        let request = SessionRequest { terms, ..request(0, 0, targets) };
+        let terms = FetchTerms {
+            follower: privileged.then_some((BrokerId(2), None)),
+            ..FetchTerms::default()
+        };
+        let request = SessionRequest {
+            terms,
+            ..request(0, 0, targets)
+        };
         let context = sessions.begin(request, now_ms).unwrap();
         sessions.finish(&context, &found, now_ms, ids()).session_id
     }
 
     fn order(context: &FetchContext) -> Vec<i32> {
-        context.targets.iter().map(|target| target.partition).collect()
+        context
+            .targets
+            .iter()
+            .map(|target| target.partition)
+            .collect()
     }
 
     #[test]
@@ -517,14 +656,22 @@ mod tests {
         let id = open(&sessions, 3, false, 0);
         let context = sessions.begin(request(id, 1, vec![]), 1).unwrap();
         assert_eq!(order(&context), [0, 1, 2]);
-        let error = ReadSummary { is_irregular: true, high_watermark: -1, log_start_offset: -1, has_records: false };
+        let error = ReadSummary {
+            is_irregular: true,
+            high_watermark: -1,
+            log_start_offset: -1,
+            has_records: false,
+        };
         let answer = sessions.finish(&context, &[records(11), quiet(10), error], 1, ids());
         assert_eq!(answer.included, Some(vec![true, false, true]));
         // Partitions that had records come last. One that had an error is included again once it has recovered.
         let context = sessions.begin(request(id, 2, vec![]), 1).unwrap();
         assert_eq!(order(&context), [1, 2, 0]);
         let answer = sessions.finish(&context, &[quiet(12), quiet(10), quiet(11)], 1, ids());
-        assert_eq!((answer.session_id, answer.included), (id, Some(vec![true, true, false])));
+        assert_eq!(
+            (answer.session_id, answer.included),
+            (id, Some(vec![true, true, false]))
+        );
     }
 
     #[test]
@@ -538,18 +685,30 @@ mod tests {
         let context = sessions.begin(changed, 1).unwrap();
         assert_eq!(context.targets, [target(1, 7), target(5, 8)]);
         let answer = sessions.finish(&context, &[quiet(10), quiet(0)], 1, ids());
-        assert_eq!(answer.included, Some(vec![false, true]), "a new partition is always included");
+        assert_eq!(
+            answer.included,
+            Some(vec![false, true]),
+            "a new partition is always included"
+        );
     }
 
     #[test]
     fn session_without_partitions_is_closed() {
         let sessions = FetchSessions::new(10);
         let id = open(&sessions, 1, false, 0);
-        let emptied =
-            SessionRequest { forgotten: vec![(FetchTopicKey::Name("t".into()), 0)], ..request(id, 1, vec![]) };
+        let emptied = SessionRequest {
+            forgotten: vec![(FetchTopicKey::Name("t".into()), 0)],
+            ..request(id, 1, vec![])
+        };
         let context = sessions.begin(emptied, 1).unwrap();
-        assert_eq!(sessions.finish(&context, &[], 1, ids()).session_id, NO_SESSION);
-        assert_eq!(sessions.begin(request(id, 2, vec![]), 1).unwrap_err(), ErrorCode::FetchSessionIdNotFound);
+        assert_eq!(
+            sessions.finish(&context, &[], 1, ids()).session_id,
+            NO_SESSION
+        );
+        assert_eq!(
+            sessions.begin(request(id, 2, vec![]), 1).unwrap_err(),
+            ErrorCode::FetchSessionIdNotFound
+        );
     }
 
     #[test]
@@ -557,15 +716,29 @@ mod tests {
         let sessions = FetchSessions::new(10);
         let id = open(&sessions, 1, false, 0);
         let error = |request| sessions.begin(request, 1).unwrap_err();
-        assert_eq!(error(request(id + 1, 1, vec![])), ErrorCode::FetchSessionIdNotFound);
-        assert_eq!(error(request(id, 2, vec![])), ErrorCode::InvalidFetchSessionEpoch);
         assert_eq!(
-            error(SessionRequest { by_id: true, ..request(id, 1, vec![]) }),
+            error(request(id + 1, 1, vec![])),
+            ErrorCode::FetchSessionIdNotFound
+        );
+        assert_eq!(
+            error(request(id, 2, vec![])),
+            ErrorCode::InvalidFetchSessionEpoch
+        );
+        assert_eq!(
+            error(SessionRequest {
+                by_id: true,
+                ..request(id, 1, vec![])
+            }),
             ErrorCode::FetchSessionTopicIdError
         );
         // A full request closes the session that it names.
-        sessions.begin(request(id, FINAL_EPOCH, vec![target(0, 0)]), 1).unwrap();
-        assert_eq!(error(request(id, 1, vec![])), ErrorCode::FetchSessionIdNotFound);
+        sessions
+            .begin(request(id, FINAL_EPOCH, vec![target(0, 0)]), 1)
+            .unwrap();
+        assert_eq!(
+            error(request(id, 1, vec![])),
+            ErrorCode::FetchSessionIdNotFound
+        );
     }
 
     #[test]
@@ -574,21 +747,37 @@ mod tests {
         let id = open(&sessions, 1, false, 0);
         let first = sessions.begin(request(id, 1, vec![]), 1).unwrap();
         let second = sessions.begin(request(id, 2, vec![]), 1).unwrap();
-        assert_eq!(sessions.finish(&first, &[quiet(10)], 1, ids()).error, ErrorCode::InvalidFetchSessionEpoch);
-        assert_eq!(sessions.finish(&second, &[quiet(10)], 1, ids()).error, ErrorCode::None);
+        assert_eq!(
+            sessions.finish(&first, &[quiet(10)], 1, ids()).error,
+            ErrorCode::InvalidFetchSessionEpoch
+        );
+        assert_eq!(
+            sessions.finish(&second, &[quiet(10)], 1, ids()).error,
+            ErrorCode::None
+        );
     }
 
     #[test]
     fn epochs_wrap_to_one() {
-        assert_eq!((next_epoch(0), next_epoch(5), next_epoch(i32::MAX)), (1, 6, 1));
+        assert_eq!(
+            (next_epoch(0), next_epoch(5), next_epoch(i32::MAX)),
+            (1, 6, 1)
+        );
     }
 
     #[test]
     fn duplicate_partition_is_stored_once() {
         let sessions = FetchSessions::new(10);
-        let context = sessions.begin(request(0, 0, vec![target(0, 1), target(0, 2)]), 0).unwrap();
-        let id = sessions.finish(&context, &[quiet(1), quiet(1)], 0, ids()).session_id;
-        assert_eq!(sessions.begin(request(id, 1, vec![]), 0).unwrap().targets, [target(0, 2)]);
+        let context = sessions
+            .begin(request(0, 0, vec![target(0, 1), target(0, 2)]), 0)
+            .unwrap();
+        let id = sessions
+            .finish(&context, &[quiet(1), quiet(1)], 0, ids())
+            .session_id;
+        assert_eq!(
+            sessions.begin(request(id, 1, vec![]), 0).unwrap().targets,
+            [target(0, 2)]
+        );
     }
 
     #[test]
@@ -600,7 +789,11 @@ mod tests {
             NO_SESSION,
             "the first is neither stale nor old enough to be replaced"
         );
-        assert_ne!(open(&sessions, 1, true, 2), NO_SESSION, "a follower's session is worth more than a consumer's");
+        assert_ne!(
+            open(&sessions, 1, true, 2),
+            NO_SESSION,
+            "a follower's session is worth more than a consumer's"
+        );
         assert_eq!(open(&sessions, 9, false, 3), NO_SESSION);
         assert_ne!(
             open(&sessions, 1, false, 2 + EVICTION_MS + 1),
@@ -613,7 +806,9 @@ mod tests {
     fn old_session_is_only_replaced_by_a_larger_one() {
         let sessions = FetchSessions::new(1);
         let id = open(&sessions, 2, false, 0);
-        sessions.begin(request(id, 1, vec![]), EVICTION_MS + 1).unwrap();
+        sessions
+            .begin(request(id, 1, vec![]), EVICTION_MS + 1)
+            .unwrap();
         assert_eq!(open(&sessions, 1, false, EVICTION_MS + 2), NO_SESSION);
         assert_ne!(open(&sessions, 3, false, EVICTION_MS + 2), NO_SESSION);
     }
@@ -625,12 +820,30 @@ mod tests {
         let id = open(&sessions, 3, false, 0);
         assert_eq!(open(&sessions, 3, false, 0), NO_SESSION);
         assert_ne!(open(&sessions, 1, false, 0), NO_SESSION);
-        sessions.begin(request(id, 1, vec![target(3, 0)]), 0).unwrap();
+        sessions
+            .begin(request(id, 1, vec![target(3, 0)]), 0)
+            .unwrap();
         let grown = sessions.begin(request(id, 2, vec![target(4, 0)]), 0);
-        assert_eq!(grown.unwrap_err(), ErrorCode::FetchSessionIdNotFound, "the client must send a full request");
-        assert_ne!(open(&sessions, 4, false, 0), NO_SESSION, "the closed session has made room");
-        assert_ne!(open(&sessions, 4, true, 0), NO_SESSION, "a follower does not depend on consumers");
-        assert_ne!(open(&sessions, 5, false, EVICTION_MS + 1), NO_SESSION, "unused sessions make room");
+        assert_eq!(
+            grown.unwrap_err(),
+            ErrorCode::FetchSessionIdNotFound,
+            "the client must send a full request"
+        );
+        assert_ne!(
+            open(&sessions, 4, false, 0),
+            NO_SESSION,
+            "the closed session has made room"
+        );
+        assert_ne!(
+            open(&sessions, 4, true, 0),
+            NO_SESSION,
+            "a follower does not depend on consumers"
+        );
+        assert_ne!(
+            open(&sessions, 5, false, EVICTION_MS + 1),
+            NO_SESSION,
+            "unused sessions make room"
+        );
     }
 
     #[test]

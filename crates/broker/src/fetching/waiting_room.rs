@@ -23,10 +23,15 @@ impl WaitingRoom {
 
     /// Takes the room for a fetch. `None` if too little is left.
     pub(crate) fn enter(&self, partitions: usize) -> Option<WaitingPlace> {
-        let Some(left) = self.0.as_ref().filter(|_| partitions > UNCOUNTED_PARTITIONS_MAX) else {
+        let Some(left) = self
+            .0
+            .as_ref()
+            .filter(|_| partitions > UNCOUNTED_PARTITIONS_MAX)
+        else {
             return Some(WaitingPlace::default());
         };
-        left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(partitions)).ok()?;
+        left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(partitions))
+            .ok()?;
         Some(WaitingPlace(Some((Arc::clone(left), partitions))))
     }
 }

@@ -20,26 +20,38 @@ impl Api for AcceptLossRequest {
     }
 }
 
-pub(crate) async fn handle(context: &RequestContext<'_>, request: AcceptLossRequest) -> Answer<AcceptLossResponse> {
-    let partition = match context.partition(&request.topic_name, PartitionIndex(request.partition_index)) {
-        Ok(partition) if partition.is_closed() => return Answer::Now(failure(ErrorCode::KafkaStorageError)),
-        Ok(partition) => partition,
-        Err(error) => return Answer::Now(failure(error)),
-    };
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: AcceptLossRequest,
+) -> Answer<AcceptLossResponse> {
+    let partition =
+        match context.partition(&request.topic_name, PartitionIndex(request.partition_index)) {
+            Ok(partition) if partition.is_closed() => {
+                return Answer::Now(failure(ErrorCode::KafkaStorageError));
+            }
+            Ok(partition) => partition,
+            Err(error) => return Answer::Now(failure(error)),
+        };
     let directory = Arc::clone(partition.directory());
     let offsets = Offset(request.start_offset)..Offset(request.end_offset);
     let accept = move || match partition.accept_loss(&offsets, request.ignores_absent) {
         Ok(()) => AcceptLossResponse::default(),
-        Err(error) => {
-            AcceptLossResponse { error_code: error.error_code().code(), error_message: Some(error.to_string()) }
-        }
+        Err(error) => AcceptLossResponse {
+            error_code: error.error_code().code(),
+            error_message: Some(error.to_string()),
+        },
     };
     Answer::Later(Box::pin(async move {
-        let response = directory.unless_failed(directory.pools().upkeep.run(accept)).await;
+        let response = directory
+            .unless_failed(directory.pools().upkeep.run(accept))
+            .await;
         response.unwrap_or_else(|| failure(ErrorCode::KafkaStorageError))
     }))
 }
 
 fn failure(error: ErrorCode) -> AcceptLossResponse {
-    AcceptLossResponse { error_code: error.code(), ..AcceptLossResponse::default() }
+    AcceptLossResponse {
+        error_code: error.code(),
+        ..AcceptLossResponse::default()
+    }
 }

@@ -20,7 +20,10 @@ impl Api for AddOffsetsToTxnRequest {
         } else {
             return Authorization::Allowed;
         };
-        Authorization::Denied(AddOffsetsToTxnResponse { error_code: error.code(), ..Default::default() })
+        Authorization::Denied(AddOffsetsToTxnResponse {
+            error_code: error.code(),
+            ..Default::default()
+        })
     }
 }
 
@@ -32,8 +35,20 @@ pub(crate) async fn handle(
     let coordinators = &context.broker.coordinators;
     let partition = coordinators.groups.partition_for(&request.group_id);
     let partitions = Partitions::from([(CONSUMER_OFFSETS.into(), [partition].into())]);
-    let producer = ProducerIdAndEpoch { id: request.producer_id, epoch: request.producer_epoch };
-    let added = coordinators.transactions.add_partitions(&request.transactional_id, producer, &partitions, false).await;
-    let error_code = for_version(added.err().unwrap_or(ErrorCode::None).code(), context.header.api_version);
-    Answer::Now(AddOffsetsToTxnResponse { error_code, ..AddOffsetsToTxnResponse::default() })
+    let producer = ProducerIdAndEpoch {
+        id: request.producer_id,
+        epoch: request.producer_epoch,
+    };
+    let added = coordinators
+        .transactions
+        .add_partitions(&request.transactional_id, producer, &partitions, false)
+        .await;
+    let error_code = for_version(
+        added.err().unwrap_or(ErrorCode::None).code(),
+        context.header.api_version,
+    );
+    Answer::Now(AddOffsetsToTxnResponse {
+        error_code,
+        ..AddOffsetsToTxnResponse::default()
+    })
 }

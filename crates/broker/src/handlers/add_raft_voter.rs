@@ -20,6 +20,9 @@ impl Api for AddRaftVoterRequest {
 }
 
 /// Responds when the active controller has made the change.
-pub(crate) async fn handle(context: &RequestContext<'_>, request: AddRaftVoterRequest) -> Answer<AddRaftVoterResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: AddRaftVoterRequest,
+) -> Answer<AddRaftVoterResponse> {
     forward_voter_change(context, request)
 }

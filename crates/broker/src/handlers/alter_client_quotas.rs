@@ -36,9 +36,15 @@ pub(crate) async fn handle(
     let mut refused = Vec::new();
     for entry in std::mem::take(&mut request.entries) {
         match limited_host(&entry) {
-            Some(host) if addresses_of(host, &*context.broker.network).await.is_empty() => {
+            Some(host)
+                if addresses_of(host, &*context.broker.network)
+                    .await
+                    .is_empty() =>
+            {
                 let message = format!("{host} is not a valid IP or resolvable host.");
-                refused.extend(refuse(vec![entry], ErrorCode::InvalidRequest.code(), Some(message)).entries);
+                refused.extend(
+                    refuse(vec![entry], ErrorCode::InvalidRequest.code(), Some(message)).entries,
+                );
             }
             _ => request.entries.push(entry),
         }
@@ -48,9 +54,13 @@ pub(crate) async fn handle(
 
 /// The host for which an entry sets a limit. The quota of a host that is gone can still be removed.
 fn limited_host(entry: &alter_client_quotas_request::EntryData) -> Option<&str> {
-    let [part] = &entry.entity[..] else { return None };
+    let [part] = &entry.entity[..] else {
+        return None;
+    };
     let sets_limit = part.entity_type == IP && entry.ops.iter().any(|change| !change.remove);
-    part.entity_name.as_deref().filter(|host| sets_limit && !host.is_empty())
+    part.entity_name
+        .as_deref()
+        .filter(|host| sets_limit && !host.is_empty())
 }
 
 impl Forwarded for AlterClientQuotasRequest {
@@ -78,8 +88,14 @@ fn refuse(
         entity: entry
             .entity
             .into_iter()
-            .map(|entity| EntityData { entity_type: entity.entity_type, entity_name: entity.entity_name })
+            .map(|entity| EntityData {
+                entity_type: entity.entity_type,
+                entity_name: entity.entity_name,
+            })
             .collect(),
     });
-    AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }
+    AlterClientQuotasResponse {
+        entries: entries.collect(),
+        ..Default::default()
+    }
 }

@@ -12,15 +12,16 @@ use crate::authorization::access::{Access, message};
 use crate::authorization::api::{Api, Authorization};
 use crate::metadata::controller_change::{ErrorResponse, Forwarded, error_fields};
 use crate::request::config_requests::{
-    AlterConfigError, ControllerResults, Step, authorization_error, check_broker_settings, check_entries, check_stores,
-    layer_of, preprocess, results, unknown_resource_type,
+    AlterConfigError, ControllerResults, Step, authorization_error, check_broker_settings,
+    check_entries, check_stores, layer_of, preprocess, results, unknown_resource_type,
 };
 
 impl Api for AlterConfigsRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<AlterConfigsResponse> {
         let mut refused = Vec::new();
         self.resources.retain(|resource| {
-            let error = authorization_error(access, resource.resource_type, &resource.resource_name);
+            let error =
+                authorization_error(access, resource.resource_type, &resource.resource_name);
             refused.extend(error.map(|error| AlterConfigsResourceResponse {
                 error_code: error.code(),
                 error_message: message(error),
@@ -29,13 +30,19 @@ impl Api for AlterConfigsRequest {
             }));
             error.is_none()
         });
-        Authorization::partial(move |response: &mut AlterConfigsResponse| response.responses.extend(refused))
+        Authorization::partial(move |response: &mut AlterConfigsResponse| {
+            response.responses.extend(refused)
+        })
     }
 }
 
 impl Forwarded for AlterConfigsRequest {
     fn error_response(&self) -> ErrorResponse<AlterConfigsResponse> {
-        let resources: Vec<_> = self.resources.iter().map(|it| (it.resource_type, it.resource_name.clone())).collect();
+        let resources: Vec<_> = self
+            .resources
+            .iter()
+            .map(|it| (it.resource_type, it.resource_name.clone()))
+            .collect();
         Box::new(move |error| {
             let (error_code, error_message) = error_fields(error);
             let result = |(resource_type, resource_name)| AlterConfigsResourceResponse {
@@ -44,19 +51,35 @@ impl Forwarded for AlterConfigsRequest {
                 resource_type,
                 resource_name,
             };
-            AlterConfigsResponse { responses: resources.into_iter().map(result).collect(), ..Default::default() }
+            AlterConfigsResponse {
+                responses: resources.into_iter().map(result).collect(),
+                ..Default::default()
+            }
         })
     }
 }
 
 /// Responds when the changes are in effect on this broker, or after `request.timeout.ms`.
-pub(crate) async fn handle(context: &RequestContext<'_>, request: AlterConfigsRequest) -> Answer<AlterConfigsResponse> {
-    let AlterConfigsRequest { resources, validate_only } = request;
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: AlterConfigsRequest,
+) -> Answer<AlterConfigsResponse> {
+    let AlterConfigsRequest {
+        resources,
+        validate_only,
+    } = request;
     let key = |it: &AlterConfigsResource| (it.resource_type, it.resource_name.clone());
-    let outcomes =
-        preprocess(&resources, |it| (it.resource_type, &it.resource_name), |resource| check(context, resource)).await;
+    let outcomes = preprocess(
+        &resources,
+        |it| (it.resource_type, &it.resource_name),
+        |resource| check(context, resource),
+    )
+    .await;
     let keys: Vec<_> = resources.iter().map(key).collect();
-    let left = resources.into_iter().zip(&outcomes).filter(|(_, outcome)| **outcome == Ok(Step::Forward));
+    let left = resources
+        .into_iter()
+        .zip(&outcomes)
+        .filter(|(_, outcome)| **outcome == Ok(Step::Forward));
     let left: Vec<_> = left.map(|(resource, _)| resource).collect();
     if left.is_empty() {
         return Answer::Now(answer(keys, outcomes, &ControllerResults::new()));
@@ -64,28 +87,53 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: AlterConfigsRe
     let (broker, client) = (Arc::clone(context.broker), context.client());
     Answer::Later(Box::pin(async move {
         let left_keys: Vec<_> = left.iter().map(key).collect();
-        let change = AlterConfigsRequest { resources: left, validate_only };
+        let change = AlterConfigsRequest {
+            resources: left,
+            validate_only,
+        };
         let decided: ControllerResults = match broker.forwarder.after_change(change, client).await {
             Ok(response) => response
                 .responses
                 .into_iter()
-                .map(|it| ((it.resource_type, it.resource_name), (it.error_code, it.error_message)))
+                .map(|it| {
+                    (
+                        (it.resource_type, it.resource_name),
+                        (it.error_code, it.error_message),
+                    )
+                })
                 .collect(),
-            Err(error) => left_keys.into_iter().map(|key| (key, error_fields(&error))).collect(),
+            Err(error) => left_keys
+                .into_iter()
+                .map(|key| (key, error_fields(&error)))
+                .collect(),
         };
         answer(keys, outcomes, &decided)
     }))
 }
 
-async fn check(context: &RequestContext<'_>, resource: &AlterConfigsResource) -> Result<Step, AlterConfigError> {
+async fn check(
+    context: &RequestContext<'_>,
+    resource: &AlterConfigsResource,
+) -> Result<Step, AlterConfigError> {
     let configs = &resource.configs;
-    let has_no_value = configs.iter().filter(|it| it.value.is_none()).map(|it| it.name.as_str());
+    let has_no_value = configs
+        .iter()
+        .filter(|it| it.value.is_none())
+        .map(|it| it.name.as_str());
     check_entries(configs.iter().map(|it| it.name.as_str()), has_no_value)?;
     match resource.resource_type {
         BROKER => {
             let layer = layer_of(context.broker.node_id, &resource.resource_name)?;
-            let settings = configs.iter().filter_map(|it| Some((it.name.clone(), it.value.clone()?))).collect();
-            let changed = check_broker_settings(&context.broker.effective.load(), &context.image, layer, &settings)?;
+            let settings = configs
+                .iter()
+                .filter_map(|it| Some((it.name.clone(), it.value.clone()?)))
+                .collect();
+            let changed = check_broker_settings(
+                &context.broker.effective.load(),
+                &context.image,
+                layer,
+                &settings,
+            )?;
             check_stores(context.broker, layer, changed).await?;
             Ok(Step::Forward)
         }
@@ -101,12 +149,19 @@ fn answer(
     decided: &ControllerResults,
 ) -> AlterConfigsResponse {
     let responses = results(keys, outcomes, decided)
-        .map(|((resource_type, resource_name), (error_code, error_message))| AlterConfigsResourceResponse {
-            error_code,
-            error_message,
-            resource_type,
-            resource_name,
-        })
+        .map(
+            |((resource_type, resource_name), (error_code, error_message))| {
+                AlterConfigsResourceResponse {
+                    error_code,
+                    error_message,
+                    resource_type,
+                    resource_name,
+                }
+            },
+        )
         .collect();
-    AlterConfigsResponse { responses, ..Default::default() }
+    AlterConfigsResponse {
+        responses,
+        ..Default::default()
+    }
 }

@@ -20,7 +20,10 @@ impl Api for AlterMirrorRequest {
     }
 }
 
-pub(crate) async fn handle(context: &RequestContext<'_>, request: AlterMirrorRequest) -> Answer<AlterMirrorResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: AlterMirrorRequest,
+) -> Answer<AlterMirrorResponse> {
     forward(context, request)
 }
 
@@ -28,7 +31,11 @@ impl Forwarded for AlterMirrorRequest {
     fn error_response(&self) -> ErrorResponse<AlterMirrorResponse> {
         Box::new(|error| {
             let (error_code, error_message) = error_fields(error);
-            AlterMirrorResponse { error_code, error_message, ..Default::default() }
+            AlterMirrorResponse {
+                error_code,
+                error_message,
+                ..Default::default()
+            }
         })
     }
 }

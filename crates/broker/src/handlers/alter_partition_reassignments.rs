@@ -5,7 +5,9 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
-use dohle_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
+use dohle_protocol::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+};
 use dohle_quorum::QuorumError;
 use dohle_security::Operation;
 
@@ -16,7 +18,11 @@ use crate::metadata::controller_change::{ErrorResponse, Forwarded, error_fields}
 use crate::request::forwarding::forward;
 
 impl Api for AlterPartitionReassignmentsRequest {
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<AlterPartitionReassignmentsResponse> {
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<AlterPartitionReassignmentsResponse> {
         Authorization::all_or_nothing(access.cluster(Operation::Alter), || {
             self.error_response()(&QuorumError::Refused(ErrorCode::ClusterAuthorizationFailed))
         })
@@ -43,7 +49,11 @@ impl Forwarded for AlterPartitionReassignmentsRequest {
             };
             let responses = asked.into_iter().map(|topic| ReassignableTopicResponse {
                 name: topic.name,
-                partitions: topic.partitions.into_iter().map(|asked| refuse(asked.partition_index)).collect(),
+                partitions: topic
+                    .partitions
+                    .into_iter()
+                    .map(|asked| refuse(asked.partition_index))
+                    .collect(),
             });
             AlterPartitionReassignmentsResponse {
                 error_code,

@@ -27,12 +27,17 @@ impl Api for AlterReplicaLogDirsRequest {
             partition_index,
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),
         };
-        let topics = std::mem::take(&mut self.dirs).into_iter().flat_map(|directory| directory.topics);
+        let topics = std::mem::take(&mut self.dirs)
+            .into_iter()
+            .flat_map(|directory| directory.topics);
         let results = topics.map(|topic| AlterReplicaLogDirTopicResult {
             topic_name: topic.name,
             partitions: topic.partitions.into_iter().map(refuse).collect(),
         });
-        Authorization::Denied(AlterReplicaLogDirsResponse { results: results.collect(), ..Default::default() })
+        Authorization::Denied(AlterReplicaLogDirsResponse {
+            results: results.collect(),
+            ..Default::default()
+        })
     }
 }
 
@@ -66,14 +71,22 @@ pub(crate) async fn handle(
             }
             Err(error) => error,
         };
-        let partition = AlterReplicaLogDirPartitionResult { partition_index, error_code: error.code() };
+        let partition = AlterReplicaLogDirPartitionResult {
+            partition_index,
+            error_code: error.code(),
+        };
         match results.last_mut().filter(|last| *last.topic_name == *topic) {
             Some(last) => last.partitions.push(partition),
-            None => results
-                .push(AlterReplicaLogDirTopicResult { topic_name: topic.to_string(), partitions: vec![partition] }),
+            None => results.push(AlterReplicaLogDirTopicResult {
+                topic_name: topic.to_string(),
+                partitions: vec![partition],
+            }),
         }
     }
-    let response = AlterReplicaLogDirsResponse { results, ..AlterReplicaLogDirsResponse::default() };
+    let response = AlterReplicaLogDirsResponse {
+        results,
+        ..AlterReplicaLogDirsResponse::default()
+    };
     let replicas = Arc::clone(&context.broker.replicas);
     Answer::Later(Box::pin(async move {
         if !moves.is_empty() {
@@ -94,19 +107,33 @@ fn find(
         return Err(ErrorCode::InvalidTopicException);
     }
     let replicas = &context.broker.replicas;
-    let directory = replicas.directory_at(path).map_err(|error| error.error_code())?;
+    let directory = replicas
+        .directory_at(path)
+        .map_err(|error| error.error_code())?;
     if replicas.is_cordoned(directory) {
         return Err(ErrorCode::InvalidReplicaAssignment);
     }
     let index = PartitionIndex(index);
-    let partition = context.partition(topic, index).map_err(|error| match error {
-        ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition => {
-            replicas.prefer_directory(TopicPartition { topic: topic.into(), partition: index }, directory);
-            // This API has its own error code in Kafka.
-            if error == ErrorCode::NotLeaderOrFollower { ErrorCode::ReplicaNotAvailable } else { error }
-        }
-        other => other,
-    })?;
+    let partition = context
+        .partition(topic, index)
+        .map_err(|error| match error {
+            ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition => {
+                replicas.prefer_directory(
+                    TopicPartition {
+                        topic: topic.into(),
+                        partition: index,
+                    },
+                    directory,
+                );
+                // This API has its own error code in Kafka.
+                if error == ErrorCode::NotLeaderOrFollower {
+                    ErrorCode::ReplicaNotAvailable
+                } else {
+                    error
+                }
+            }
+            other => other,
+        })?;
     if partition.directory().failure().is_some() {
         return Err(ErrorCode::KafkaStorageError);
     }

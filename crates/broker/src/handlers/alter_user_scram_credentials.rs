@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
-use dohle_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
+use dohle_protocol::messages::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
@@ -15,9 +17,15 @@ use crate::metadata::controller_change::{ErrorResponse, Forwarded, error_fields}
 use crate::request::forwarding::forward;
 
 impl Api for AlterUserScramCredentialsRequest {
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<AlterUserScramCredentialsResponse> {
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<AlterUserScramCredentialsResponse> {
         let error = ErrorCode::ClusterAuthorizationFailed;
-        Authorization::all_or_nothing(access.cluster(Operation::Alter), || refuse(self, (error.code(), message(error))))
+        Authorization::all_or_nothing(access.cluster(Operation::Alter), || {
+            refuse(self, (error.code(), message(error)))
+        })
     }
 }
 
@@ -33,14 +41,21 @@ fn refuse(
     request: &AlterUserScramCredentialsRequest,
     (error_code, error_message): (i16, Option<String>),
 ) -> AlterUserScramCredentialsResponse {
-    let names = request.deletions.iter().map(|it| &it.name).chain(request.upsertions.iter().map(|it| &it.name));
+    let names = request
+        .deletions
+        .iter()
+        .map(|it| &it.name)
+        .chain(request.upsertions.iter().map(|it| &it.name));
     let users: BTreeSet<&String> = names.collect();
     let refuse = |user: &String| AlterUserScramCredentialsResult {
         user: user.clone(),
         error_code,
         error_message: error_message.clone(),
     };
-    AlterUserScramCredentialsResponse { results: users.into_iter().map(refuse).collect(), ..Default::default() }
+    AlterUserScramCredentialsResponse {
+        results: users.into_iter().map(refuse).collect(),
+        ..Default::default()
+    }
 }
 
 impl Forwarded for AlterUserScramCredentialsRequest {

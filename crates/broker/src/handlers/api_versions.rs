@@ -5,7 +5,9 @@ use dohle_config::ServerConfig;
 use dohle_metadata::{FeatureRange, Image, features};
 use dohle_model::BrokerId;
 use dohle_network::CLIENT_SOFTWARE_NAME;
-use dohle_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
+use dohle_protocol::messages::api_versions_response::{
+    ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
+};
 use dohle_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use dohle_protocol::{ApiKey, ErrorCode, VersionRange};
 
@@ -25,13 +27,27 @@ const FEATURES_FROM_LEVEL_0_FROM: i16 = 4;
 const SOFTWARE_FROM: i16 = 3;
 
 /// Returns the APIs declared by the handlers. Only Dohle's own client learns of those that Kafka lacks.
-pub(crate) async fn handle(context: &RequestContext<'_>, request: ApiVersionsRequest) -> Answer<ApiVersionsResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: ApiVersionsRequest,
+) -> Answer<ApiVersionsResponse> {
     let version = context.header.api_version;
-    if let Err(error) = validate(&request, version, &context.broker.cluster_id, context.broker.node_id) {
-        return Answer::Now(ApiVersionsResponse { error_code: error.code(), ..ApiVersionsResponse::default() });
+    if let Err(error) = validate(
+        &request,
+        version,
+        &context.broker.cluster_id,
+        context.broker.node_id,
+    ) {
+        return Answer::Now(ApiVersionsResponse {
+            error_code: error.code(),
+            ..ApiVersionsResponse::default()
+        });
     }
     if version >= SOFTWARE_FROM {
-        context.remember_client_software(&request.client_software_name, &request.client_software_version);
+        context.remember_client_software(
+            &request.client_software_name,
+            &request.client_software_version,
+        );
     }
     let config = context.broker.static_config.as_started();
     let is_own_client = request.client_software_name == CLIENT_SOFTWARE_NAME;
@@ -41,17 +57,29 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: ApiVersionsReq
     let mut response = describe(apis, &context.image, config, version);
     hide_own_feature(&mut response, &context.image);
     if let Some(level) = context.broker.controller.remote_kraft_version() {
-        response.finalized_features.retain(|feature| feature.name != features::KRAFT_VERSION);
+        response
+            .finalized_features
+            .retain(|feature| feature.name != features::KRAFT_VERSION);
         let level = (level > 0).then_some((features::KRAFT_VERSION, level));
-        response.finalized_features.extend(finalized_features(level.into_iter()));
+        response
+            .finalized_features
+            .extend(finalized_features(level.into_iter()));
     }
     Answer::Now(response)
 }
 
 /// Checks the names of the client's software, and that the client means this broker of this cluster, if it says whom it
 /// means.
-fn validate(request: &ApiVersionsRequest, version: i16, cluster_id: &str, node_id: BrokerId) -> Result<(), ErrorCode> {
-    let names = [&request.client_software_name, &request.client_software_version];
+fn validate(
+    request: &ApiVersionsRequest,
+    version: i16,
+    cluster_id: &str,
+    node_id: BrokerId,
+) -> Result<(), ErrorCode> {
+    let names = [
+        &request.client_software_name,
+        &request.client_software_version,
+    ];
     if version >= SOFTWARE_FROM && !names.into_iter().all(|name| is_software_name(name)) {
         return Err(ErrorCode::InvalidRequest);
     }
@@ -75,7 +103,11 @@ pub(crate) fn describe(
     let kraft_version = lacks_record.then_some((features::KRAFT_VERSION, 1));
     ApiVersionsResponse {
         api_keys: apis
-            .map(|(key, range)| ApiVersion { api_key: key.code(), min_version: range.min, max_version: range.max })
+            .map(|(key, range)| ApiVersion {
+                api_key: key.code(),
+                min_version: range.min,
+                max_version: range.max,
+            })
             .collect(),
         supported_features: supported_features(&features::SUPPORTED, version),
         finalized_features_epoch: image.metadata_offset(),
@@ -87,12 +119,19 @@ pub(crate) fn describe(
 /// Clients and tools find exactly Kafka's features until an operator has turned on `dohle.version`.
 pub(crate) fn hide_own_feature(response: &mut ApiVersionsResponse, image: &Image) {
     if !features::has_dohle_state(image) {
-        response.supported_features.retain(|feature| feature.name != features::DOHLE_VERSION);
+        response
+            .supported_features
+            .retain(|feature| feature.name != features::DOHLE_VERSION);
     }
 }
 
-fn supported_features(supported: &[(&str, FeatureRange)], version: i16) -> Vec<SupportedFeatureKey> {
-    let shown = supported.iter().filter(|(_, range)| range.min > 0 || version >= FEATURES_FROM_LEVEL_0_FROM);
+fn supported_features(
+    supported: &[(&str, FeatureRange)],
+    version: i16,
+) -> Vec<SupportedFeatureKey> {
+    let shown = supported
+        .iter()
+        .filter(|(_, range)| range.min > 0 || version >= FEATURES_FROM_LEVEL_0_FROM);
     let key = |(name, range): &(&str, FeatureRange)| SupportedFeatureKey {
         name: (*name).to_owned(),
         min_version: range.min,
@@ -102,7 +141,9 @@ fn supported_features(supported: &[(&str, FeatureRange)], version: i16) -> Vec<S
 }
 
 /// The level of a feature is both its minimum and its maximum. Disabled features are not in the image.
-fn finalized_features<'a>(levels: impl Iterator<Item = (&'a str, i16)>) -> Vec<FinalizedFeatureKey> {
+fn finalized_features<'a>(
+    levels: impl Iterator<Item = (&'a str, i16)>,
+) -> Vec<FinalizedFeatureKey> {
     let key = |(name, level): (&str, i16)| FinalizedFeatureKey {
         name: name.to_owned(),
         max_version_level: level,
@@ -131,7 +172,9 @@ fn is_software_name(text: &str) -> bool {
     let bytes = text.as_bytes();
     match (bytes.first(), bytes.last()) {
         (Some(first), Some(last)) => {
-            first.is_ascii_alphanumeric() && last.is_ascii_alphanumeric() && bytes.iter().all(|b| inner(*b))
+            first.is_ascii_alphanumeric()
+                && last.is_ascii_alphanumeric()
+                && bytes.iter().all(|b| inner(*b))
         }
         _ => false,
     }
@@ -145,13 +188,21 @@ mod tests {
 
     #[test]
     fn old_versions_omit_features_that_may_be_disabled() {
-        let supported =
-            [("metadata.version", FeatureRange { min: 7, max: 30 }), ("x", FeatureRange { min: 0, max: 1 })];
+        let supported = [
+            ("metadata.version", FeatureRange { min: 7, max: 30 }),
+            ("x", FeatureRange { min: 0, max: 1 }),
+        ];
         let shown = |version| {
             let features = supported_features(&supported, version);
-            features.into_iter().map(|key| (key.name, key.min_version, key.max_version)).collect::<Vec<_>>()
+            features
+                .into_iter()
+                .map(|key| (key.name, key.min_version, key.max_version))
+                .collect::<Vec<_>>()
         };
-        let (metadata, other) = (("metadata.version".to_owned(), 7, 30), ("x".to_owned(), 0, 1));
+        let (metadata, other) = (
+            ("metadata.version".to_owned(), 7, 30),
+            ("x".to_owned(), 0, 1),
+        );
         assert_eq!(shown(3), std::slice::from_ref(&metadata));
         assert_eq!(shown(4), [metadata, other]);
     }
@@ -159,13 +210,23 @@ mod tests {
     #[test]
     fn finalized_level_is_minimum_and_maximum() {
         let keys = finalized_features([("a", 30), ("b", 1)].into_iter());
-        let keys = keys.into_iter().map(|key| (key.name, key.min_version_level, key.max_version_level));
-        assert_eq!(keys.collect::<Vec<_>>(), [("a".to_owned(), 30, 30), ("b".to_owned(), 1, 1)]);
+        let keys = keys
+            .into_iter()
+            .map(|key| (key.name, key.min_version_level, key.max_version_level));
+        assert_eq!(
+            keys.collect::<Vec<_>>(),
+            [("a".to_owned(), 30, 30), ("b".to_owned(), 1, 1)]
+        );
     }
 
     #[test]
     fn software_names_follow_kip_511() {
-        for good in ["apache-kafka-java", "4.3.1", "a", "confluent-kafka-python-1.0"] {
+        for good in [
+            "apache-kafka-java",
+            "4.3.1",
+            "a",
+            "confluent-kafka-python-1.0",
+        ] {
             assert!(is_software_name(good), "{good}");
         }
         for bad in ["", "-a", "a-", "a b", "a_b", "ä"] {

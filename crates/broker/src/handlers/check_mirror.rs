@@ -21,7 +21,10 @@ impl Api for CheckMirrorRequest {
     }
 }
 
-pub(crate) async fn handle(context: &RequestContext<'_>, request: CheckMirrorRequest) -> Answer<CheckMirrorResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: CheckMirrorRequest,
+) -> Answer<CheckMirrorResponse> {
     let broker = &context.broker;
     let options = CheckOptions {
         cluster_id: broker.cluster_id.clone(),

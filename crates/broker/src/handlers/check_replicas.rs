@@ -23,9 +23,11 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: CheckReplicasRequest,
 ) -> Answer<CheckReplicasResponse> {
-    let is_wanted = |index: PartitionIndex| [ALL_PARTITIONS, index.0].contains(&request.partition_index);
+    let is_wanted =
+        |index: PartitionIndex| [ALL_PARTITIONS, index.0].contains(&request.partition_index);
     let topic = context.image.topic(&request.topic_name);
-    let Some(topic) = topic.filter(|topic| topic.partitions().any(|(index, _)| is_wanted(index))) else {
+    let Some(topic) = topic.filter(|topic| topic.partitions().any(|(index, _)| is_wanted(index)))
+    else {
         return Answer::Now(failure(ErrorCode::UnknownTopicOrPartition));
     };
     let mut response = CheckReplicasResponse::default();
@@ -40,5 +42,8 @@ pub(crate) async fn handle(
 }
 
 fn failure(error: ErrorCode) -> CheckReplicasResponse {
-    CheckReplicasResponse { error_code: error.code(), ..CheckReplicasResponse::default() }
+    CheckReplicasResponse {
+        error_code: error.code(),
+        ..CheckReplicasResponse::default()
+    }
 }

@@ -16,7 +16,10 @@ impl Api for ClaimBucketRequest {
     }
 }
 
-pub(crate) async fn handle(context: &RequestContext<'_>, request: ClaimBucketRequest) -> Answer<ClaimBucketResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: ClaimBucketRequest,
+) -> Answer<ClaimBucketResponse> {
     let Some(remote_logs) = context.broker.remote_logs.clone() else {
         let message = format!("Broker {} has no bucket.", context.broker.node_id);
         return Answer::Now(failure(ErrorCode::InvalidRequest, Some(message)));
@@ -29,8 +32,14 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: ClaimBucketReq
         match remote_logs.claim_bucket(request.validate_only).await {
             // No token keeps another cluster out, so all is not well.
             Ok(None) if !has_guards => needs_level(),
-            Ok(problem) => ClaimBucketResponse { problem: problem.map(|it| it.to_string()), ..Default::default() },
-            Err(error) => failure(ErrorCode::UnknownServerError, Some(format!("The claim has failed: {error}."))),
+            Ok(problem) => ClaimBucketResponse {
+                problem: problem.map(|it| it.to_string()),
+                ..Default::default()
+            },
+            Err(error) => failure(
+                ErrorCode::UnknownServerError,
+                Some(format!("The claim has failed: {error}.")),
+            ),
         }
     }))
 }
@@ -41,5 +50,9 @@ fn needs_level() -> ClaimBucketResponse {
 }
 
 fn failure(error: ErrorCode, error_message: Option<String>) -> ClaimBucketResponse {
-    ClaimBucketResponse { error_code: error.code(), error_message, problem: None }
+    ClaimBucketResponse {
+        error_code: error.code(),
+        error_message,
+        problem: None,
+    }
 }

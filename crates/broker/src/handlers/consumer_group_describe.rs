@@ -18,30 +18,64 @@ impl Api for ConsumerGroupDescribeRequest {
         limit_names(&mut self.group_ids);
     }
 
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ConsumerGroupDescribeResponse> {
-        let denied: Vec<String> = self.group_ids.extract_if(.., |id| !access.group(Operation::Describe, id)).collect();
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<ConsumerGroupDescribeResponse> {
+        let denied: Vec<String> = self
+            .group_ids
+            .extract_if(.., |id| !access.group(Operation::Describe, id))
+            .collect();
         let access = access.clone();
         Authorization::partial(move |response: &mut ConsumerGroupDescribeResponse| {
-            response.groups.iter_mut().for_each(|group| restrict(group, &access));
-            response.groups.splice(..0, denied.into_iter().map(|id| refusal(id, ErrorCode::GroupAuthorizationFailed)));
+            response
+                .groups
+                .iter_mut()
+                .for_each(|group| restrict(group, &access));
+            response.groups.splice(
+                ..0,
+                denied
+                    .into_iter()
+                    .map(|id| refusal(id, ErrorCode::GroupAuthorizationFailed)),
+            );
         })
     }
 }
 
 fn refusal(group_id: String, error: ErrorCode) -> DescribedGroup {
-    DescribedGroup { group_id, error_code: error.code(), ..Default::default() }
+    DescribedGroup {
+        group_id,
+        error_code: error.code(),
+        ..Default::default()
+    }
 }
 
 /// Hides a group that reads a topic which the client may not see.
 fn restrict(group: &mut DescribedGroup, access: &Access) {
-    let assignments = group.members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
-    let topics: BTreeSet<_> = assignments.flat_map(|it| &it.topic_partitions).map(|topic| &topic.topic_name).collect();
-    if !topics.into_iter().all(|name| access.topic(Operation::Describe, name)) {
-        *group = refusal(std::mem::take(&mut group.group_id), ErrorCode::TopicAuthorizationFailed);
-        group.error_message =
-            Some("The group has described topic(s) that the client is not authorized to describe.".to_owned());
+    let assignments = group
+        .members
+        .iter()
+        .flat_map(|member| [&member.assignment, &member.target_assignment]);
+    let topics: BTreeSet<_> = assignments
+        .flat_map(|it| &it.topic_partitions)
+        .map(|topic| &topic.topic_name)
+        .collect();
+    if !topics
+        .into_iter()
+        .all(|name| access.topic(Operation::Describe, name))
+    {
+        *group = refusal(
+            std::mem::take(&mut group.group_id),
+            ErrorCode::TopicAuthorizationFailed,
+        );
+        group.error_message = Some(
+            "The group has described topic(s) that the client is not authorized to describe."
+                .to_owned(),
+        );
     } else if group.authorized_operations != i32::MIN {
-        group.authorized_operations = access.operations(GROUP_OPERATIONS, ResourceType::Group, &group.group_id);
+        group.authorized_operations =
+            access.operations(GROUP_OPERATIONS, ResourceType::Group, &group.group_id);
     }
 }
 
@@ -51,15 +85,28 @@ pub(crate) async fn handle(
     request: ConsumerGroupDescribeRequest,
 ) -> Answer<ConsumerGroupDescribeResponse> {
     if !context.serves_consumer_groups() {
-        let groups = request.group_ids.into_iter().map(|id| refusal(id, ErrorCode::UnsupportedVersion)).collect();
-        return Answer::Now(ConsumerGroupDescribeResponse { groups, ..Default::default() });
+        let groups = request
+            .group_ids
+            .into_iter()
+            .map(|id| refusal(id, ErrorCode::UnsupportedVersion))
+            .collect();
+        return Answer::Now(ConsumerGroupDescribeResponse {
+            groups,
+            ..Default::default()
+        });
     }
     let coordinator = context.broker.coordinators.groups.clone();
     Answer::Later(Box::pin(async move {
         let mut groups = coordinator.consumer_group_describe(request.group_ids).await;
-        for group in groups.iter_mut().filter(|group| request.include_authorized_operations && group.error_code == 0) {
+        for group in groups
+            .iter_mut()
+            .filter(|group| request.include_authorized_operations && group.error_code == 0)
+        {
             group.authorized_operations = GROUP_OPERATIONS;
         }
-        ConsumerGroupDescribeResponse { groups, ..Default::default() }
+        ConsumerGroupDescribeResponse {
+            groups,
+            ..Default::default()
+        }
     }))
 }

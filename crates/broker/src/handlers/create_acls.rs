@@ -30,9 +30,18 @@ impl Api for CreateAclsRequest {
 }
 
 /// Responds once this broker applies the new ACLs.
-pub(crate) async fn handle(context: &RequestContext<'_>, request: CreateAclsRequest) -> Answer<CreateAclsResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: CreateAclsRequest,
+) -> Answer<CreateAclsResponse> {
     let is_unknown = |acl: &AclCreation| {
-        [acl.resource_type, acl.resource_pattern_type, acl.operation, acl.permission_type].contains(&UNKNOWN)
+        [
+            acl.resource_type,
+            acl.resource_pattern_type,
+            acl.operation,
+            acl.permission_type,
+        ]
+        .contains(&UNKNOWN)
     };
     if request.creations.iter().any(is_unknown) {
         return Answer::Malformed("an ACL contains an UNKNOWN element");
@@ -41,17 +50,32 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: CreateAclsRequ
         return forward(context, request);
     }
     let message = Some("No Authorizer is configured.".to_owned());
-    Answer::Now(refuse(request.creations.len(), (ErrorCode::SecurityDisabled.code(), message)))
+    Answer::Now(refuse(
+        request.creations.len(),
+        (ErrorCode::SecurityDisabled.code(), message),
+    ))
 }
 
 fn refuse(count: usize, (error_code, error_message): (i16, Option<String>)) -> CreateAclsResponse {
-    CreateAclsResponse { results: vec![AclCreationResult { error_code, error_message }; count], ..Default::default() }
+    CreateAclsResponse {
+        results: vec![
+            AclCreationResult {
+                error_code,
+                error_message
+            };
+            count
+        ],
+        ..Default::default()
+    }
 }
 
 impl Forwarded for CreateAclsRequest {
     /// An ACL for a network gets the same error, but permanently, so it must not wait.
     fn needs_registrations(&self) -> bool {
-        !self.creations.iter().all(|creation| is_network(&creation.host))
+        !self
+            .creations
+            .iter()
+            .all(|creation| is_network(&creation.host))
     }
 
     fn error_response(&self) -> ErrorResponse<CreateAclsResponse> {

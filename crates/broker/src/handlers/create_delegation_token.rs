@@ -14,10 +14,14 @@ use crate::authorization::api::{Api, Authorization};
 use crate::metadata::controller_change::{ErrorResponse, Forwarded};
 
 impl Api for CreateDelegationTokenRequest {
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<CreateDelegationTokenResponse> {
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<CreateDelegationTokenResponse> {
         let client = access.principal();
-        let is_allowed =
-            named_owner(self).is_none_or(|owner| owner == *client || access.user(Operation::CreateTokens, &owner));
+        let is_allowed = named_owner(self)
+            .is_none_or(|owner| owner == *client || access.user(Operation::CreateTokens, &owner));
         Authorization::all_or_nothing(is_allowed, || {
             self.refusal(client, ErrorCode::DelegationTokenAuthorizationFailed)
         })
@@ -28,7 +32,12 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: CreateDelegationTokenRequest,
 ) -> Answer<CreateDelegationTokenResponse> {
-    let secret = context.broker.static_config.as_started().delegation_token_secret_key().map(SecretKey::new);
+    let secret = context
+        .broker
+        .static_config
+        .as_started()
+        .delegation_token_secret_key()
+        .map(SecretKey::new);
     forward(context, request).completed(Box::new(move |response: &mut CreateDelegationTokenResponse| {
         // Otherwise the only sign of this mistake would be logins that fail.
         if !response.hmac.is_empty() && secret.is_some_and(|it| it.hmac(&response.token_id) != response.hmac) {

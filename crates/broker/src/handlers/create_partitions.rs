@@ -14,13 +14,18 @@ use crate::request::forwarding::forward;
 
 impl Api for CreatePartitionsRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<CreatePartitionsResponse> {
-        let denied: Vec<_> = self.topics.extract_if(.., |topic| !access.topic(Operation::Alter, &topic.name)).collect();
+        let denied: Vec<_> = self
+            .topics
+            .extract_if(.., |topic| !access.topic(Operation::Alter, &topic.name))
+            .collect();
         Authorization::partial(move |response: &mut CreatePartitionsResponse| {
-            response.results.extend(denied.into_iter().map(|topic| CreatePartitionsTopicResult {
-                name: topic.name,
-                error_code: ErrorCode::TopicAuthorizationFailed.code(),
-                error_message: None,
-            }));
+            response
+                .results
+                .extend(denied.into_iter().map(|topic| CreatePartitionsTopicResult {
+                    name: topic.name,
+                    error_code: ErrorCode::TopicAuthorizationFailed.code(),
+                    error_message: None,
+                }));
         })
     }
 }
@@ -38,8 +43,15 @@ impl Forwarded for CreatePartitionsRequest {
         let names: Vec<String> = self.topics.iter().map(|topic| topic.name.clone()).collect();
         Box::new(move |error| {
             let (error_code, error_message) = error_fields(error);
-            let refuse = |name| CreatePartitionsTopicResult { name, error_code, error_message: error_message.clone() };
-            CreatePartitionsResponse { results: names.into_iter().map(refuse).collect(), ..Default::default() }
+            let refuse = |name| CreatePartitionsTopicResult {
+                name,
+                error_code,
+                error_message: error_message.clone(),
+            };
+            CreatePartitionsResponse {
+                results: names.into_iter().map(refuse).collect(),
+                ..Default::default()
+            }
         })
     }
 }

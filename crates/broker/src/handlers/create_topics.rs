@@ -18,35 +18,54 @@ impl Api for CreateTopicsRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<CreateTopicsResponse> {
         let mut seen = BTreeSet::new();
         let names = self.topics.iter().map(|topic| topic.name.as_str());
-        let repeated: BTreeSet<String> = names.filter(|name| !seen.insert(*name)).map(str::to_owned).collect();
+        let repeated: BTreeSet<String> = names
+            .filter(|name| !seen.insert(*name))
+            .map(str::to_owned)
+            .collect();
         let creates_any = access.permits_on_cluster(Operation::Create);
         // As in Kafka, a repeated name is an error of its own.
         let is_denied = |topic: &mut CreatableTopic| {
             if creates_any {
                 access.record(true, Operation::Create, ResourceType::Topic, &topic.name);
             }
-            !creates_any && !repeated.contains(&topic.name) && !access.topic(Operation::Create, &topic.name)
+            !creates_any
+                && !repeated.contains(&topic.name)
+                && !access.topic(Operation::Create, &topic.name)
         };
         let denied: Vec<CreatableTopic> = self.topics.extract_if(.., is_denied).collect();
         let access = access.clone();
         Authorization::partial(move |response: &mut CreateTopicsResponse| {
-            let shows = |name: &str| access.permits(Operation::DescribeConfigs, ResourceType::Topic, name);
-            for topic in response.topics.iter_mut().filter(|topic| topic.error_code == 0 && !shows(&topic.name)) {
+            let shows =
+                |name: &str| access.permits(Operation::DescribeConfigs, ResourceType::Topic, name);
+            for topic in response
+                .topics
+                .iter_mut()
+                .filter(|topic| topic.error_code == 0 && !shows(&topic.name))
+            {
                 topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
-                (topic.num_partitions, topic.replication_factor, topic.configs) = (-1, -1, None);
+                (
+                    topic.num_partitions,
+                    topic.replication_factor,
+                    topic.configs,
+                ) = (-1, -1, None);
             }
-            response.topics.extend(denied.into_iter().map(|topic| CreatableTopicResult {
-                name: topic.name,
-                error_code: ErrorCode::TopicAuthorizationFailed.code(),
-                error_message: Some("Authorization failed.".to_owned()),
-                ..Default::default()
-            }));
+            response
+                .topics
+                .extend(denied.into_iter().map(|topic| CreatableTopicResult {
+                    name: topic.name,
+                    error_code: ErrorCode::TopicAuthorizationFailed.code(),
+                    error_message: Some("Authorization failed.".to_owned()),
+                    ..Default::default()
+                }));
         })
     }
 }
 
 /// Responds when the topics can be written to on this broker, or after the request's timeout.
-pub(crate) async fn handle(context: &RequestContext<'_>, request: CreateTopicsRequest) -> Answer<CreateTopicsResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: CreateTopicsRequest,
+) -> Answer<CreateTopicsResponse> {
     forward(context, request)
 }
 
@@ -62,7 +81,10 @@ impl Forwarded for CreateTopicsRequest {
                 ..CreatableTopicResult::default()
             };
             let topics = names.into_iter().map(refuse).collect();
-            CreateTopicsResponse { topics, ..CreateTopicsResponse::default() }
+            CreateTopicsResponse {
+                topics,
+                ..CreateTopicsResponse::default()
+            }
         })
     }
 }

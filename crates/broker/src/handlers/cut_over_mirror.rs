@@ -26,5 +26,7 @@ pub(crate) async fn handle(
     let mirrors = Arc::clone(&context.broker.mirrors);
     // An operator who interrupts the command does not want the topics to stop minutes later.
     let called_off = context.connection.next_frame();
-    Answer::Later(Box::pin(async move { mirrors.cut_over(request, called_off).await }))
+    Answer::Later(Box::pin(async move {
+        mirrors.cut_over(request, called_off).await
+    }))
 }

@@ -23,7 +23,10 @@ pub(crate) trait TokenChange: Forwarded {
 /// # Errors
 /// DELEGATION_TOKEN_REQUEST_NOT_ALLOWED if the client has not authenticated, or has done so with a token: it could
 /// otherwise replace its token before that expires. DELEGATION_TOKEN_AUTH_DISABLED if the node has no secret.
-pub(super) fn admit(config: &ServerConfig, connection: &Connection) -> Result<SecretKey, ErrorCode> {
+pub(super) fn admit(
+    config: &ServerConfig,
+    connection: &Connection,
+) -> Result<SecretKey, ErrorCode> {
     let session = connection.session();
     let is_authenticated = match config.protocol_of(connection.listener_name()) {
         SecurityProtocol::Plaintext => false,
@@ -33,12 +36,21 @@ pub(super) fn admit(config: &ServerConfig, connection: &Connection) -> Result<Se
     if !is_authenticated || session.is_token_authenticated() {
         return Err(ErrorCode::DelegationTokenRequestNotAllowed);
     }
-    config.delegation_token_secret_key().map(SecretKey::new).ok_or(ErrorCode::DelegationTokenAuthDisabled)
+    config
+        .delegation_token_secret_key()
+        .map(SecretKey::new)
+        .ok_or(ErrorCode::DelegationTokenAuthDisabled)
 }
 
 /// Forwards a change to the controller, and responds once it applies to logins on this broker.
-pub(super) fn forward<Q: TokenChange>(context: &RequestContext<'_>, request: Q) -> Answer<Q::Response> {
-    match admit(context.broker.static_config.as_started(), context.connection) {
+pub(super) fn forward<Q: TokenChange>(
+    context: &RequestContext<'_>,
+    request: Q,
+) -> Answer<Q::Response> {
+    match admit(
+        context.broker.static_config.as_started(),
+        context.connection,
+    ) {
         Ok(_) => forwarding::forward(context, request),
         Err(error) => Answer::Now(request.refusal(context.connection.session().principal(), error)),
     }
@@ -46,7 +58,9 @@ pub(super) fn forward<Q: TokenChange>(context: &RequestContext<'_>, request: Q) 
 
 /// Handles a change on the listener of a controller. If a broker forwards it, that broker has checked the client's
 /// connection.
-pub(crate) async fn at_controller<Q: TokenChange>(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
+pub(crate) async fn at_controller<Q: TokenChange>(
+    context: ControllerContext<'_>,
+) -> Result<Outcome, DecodeError> {
     let session = context.connection.session();
     let is_checked = context.is_forwarded() && !session.is_token_authenticated();
     if !is_checked && let Err(error) = admit(&context.state.config, context.connection) {

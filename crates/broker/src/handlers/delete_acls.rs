@@ -31,10 +31,17 @@ impl Api for DeleteAclsRequest {
 }
 
 /// Responds once this broker no longer applies the ACLs.
-pub(crate) async fn handle(context: &RequestContext<'_>, request: DeleteAclsRequest) -> Answer<DeleteAclsResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: DeleteAclsRequest,
+) -> Answer<DeleteAclsResponse> {
     let is_unknown = |filter: &DeleteAclsFilter| {
-        let elements =
-            [filter.resource_type_filter, filter.pattern_type_filter, filter.operation, filter.permission_type];
+        let elements = [
+            filter.resource_type_filter,
+            filter.pattern_type_filter,
+            filter.operation,
+            filter.permission_type,
+        ];
         elements.contains(&UNKNOWN)
     };
     if request.filters.iter().any(is_unknown) {
@@ -44,12 +51,22 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: DeleteAclsRequ
         return forward(context, request);
     }
     let message = Some("No Authorizer is configured.".to_owned());
-    Answer::Now(refuse(request.filters.len(), (ErrorCode::SecurityDisabled.code(), message)))
+    Answer::Now(refuse(
+        request.filters.len(),
+        (ErrorCode::SecurityDisabled.code(), message),
+    ))
 }
 
 fn refuse(count: usize, (error_code, error_message): (i16, Option<String>)) -> DeleteAclsResponse {
-    let refused = DeleteAclsFilterResult { error_code, error_message, matching_acls: Vec::new() };
-    DeleteAclsResponse { filter_results: vec![refused; count], ..Default::default() }
+    let refused = DeleteAclsFilterResult {
+        error_code,
+        error_message,
+        matching_acls: Vec::new(),
+    };
+    DeleteAclsResponse {
+        filter_results: vec![refused; count],
+        ..Default::default()
+    }
 }
 
 impl Forwarded for DeleteAclsRequest {

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use dohle_model::{Offset, PartitionIndex, TopicName};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
+use dohle_protocol::messages::delete_records_response::{
+    DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
+};
 use dohle_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use dohle_replication::Partition;
 use dohle_security::Operation;
@@ -19,17 +21,25 @@ use crate::records::deletion::{DeletionResult, delete_records};
 
 impl Api for DeleteRecordsRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DeleteRecordsResponse> {
-        let denied: Vec<_> =
-            self.topics.extract_if(.., |topic| !access.topic(Operation::Delete, &topic.name)).collect();
+        let denied: Vec<_> = self
+            .topics
+            .extract_if(.., |topic| !access.topic(Operation::Delete, &topic.name))
+            .collect();
         Authorization::partial(move |response: &mut DeleteRecordsResponse| {
             let refuse = |partition_index| DeleteRecordsPartitionResult {
                 partition_index,
                 low_watermark: -1,
                 error_code: ErrorCode::TopicAuthorizationFailed.code(),
             };
-            response.topics.extend(denied.into_iter().map(|topic| DeleteRecordsTopicResult {
-                name: topic.name,
-                partitions: topic.partitions.into_iter().map(|asked| refuse(asked.partition_index)).collect(),
+            response.topics.extend(denied.into_iter().map(|topic| {
+                DeleteRecordsTopicResult {
+                    name: topic.name,
+                    partitions: topic
+                        .partitions
+                        .into_iter()
+                        .map(|asked| refuse(asked.partition_index))
+                        .collect(),
+                }
             }));
         })
     }
@@ -47,7 +57,8 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: DeleteRecordsRequest,
 ) -> Answer<DeleteRecordsResponse> {
-    let deadline = Instant::now() + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let deadline =
+        Instant::now() + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let mut offsets = BTreeMap::new();
     for topic in request.topics {
         // Shared, because a request may have a long name with many partitions.
@@ -60,7 +71,11 @@ pub(crate) async fn handle(
     let mut deletable = Vec::new();
     for (key, offset) in offsets {
         match find(context, &key) {
-            Ok(partition) => deletable.push((key, partition, (offset != HIGH_WATERMARK).then_some(Offset(offset)))),
+            Ok(partition) => deletable.push((
+                key,
+                partition,
+                (offset != HIGH_WATERMARK).then_some(Offset(offset)),
+            )),
             Err(error) => {
                 answers.insert(key, DeletionResult::refused(error));
             }
@@ -71,17 +86,27 @@ pub(crate) async fn handle(
     }
     let broker = Arc::clone(context.broker);
     Answer::Later(Box::pin(async move {
-        let (keys, asked): (Vec<PartitionKey>, Vec<_>) =
-            deletable.into_iter().map(|(key, partition, before)| (key, (partition, before))).unzip();
+        let (keys, asked): (Vec<PartitionKey>, Vec<_>) = deletable
+            .into_iter()
+            .map(|(key, partition, before)| (key, (partition, before)))
+            .unzip();
         let deleted = delete_records(&broker.published, asked, deadline).await;
         answers.extend(keys.into_iter().zip(deleted));
         respond(answers)
     }))
 }
 
-fn find(context: &RequestContext<'_>, (topic, index): &PartitionKey) -> Result<Arc<Partition>, ErrorCode> {
+fn find(
+    context: &RequestContext<'_>,
+    (topic, index): &PartitionKey,
+) -> Result<Arc<Partition>, ErrorCode> {
     let index = PartitionIndex(*index);
-    if context.image.topic(topic.as_str()).and_then(|topic| topic.partition(index)).is_none() {
+    if context
+        .image
+        .topic(topic.as_str())
+        .and_then(|topic| topic.partition(index))
+        .is_none()
+    {
         return Err(ErrorCode::UnknownTopicOrPartition);
     }
     if topic.is_internal() {
@@ -92,12 +117,29 @@ fn find(context: &RequestContext<'_>, (topic, index): &PartitionKey) -> Result<A
 
 fn respond(answers: BTreeMap<PartitionKey, DeletionResult>) -> DeleteRecordsResponse {
     let mut topics: Vec<DeleteRecordsTopicResult> = Vec::new();
-    for ((topic, partition_index), DeletionResult { error, low_watermark }) in answers {
-        let partition = DeleteRecordsPartitionResult { partition_index, low_watermark, error_code: error.code() };
+    for (
+        (topic, partition_index),
+        DeletionResult {
+            error,
+            low_watermark,
+        },
+    ) in answers
+    {
+        let partition = DeleteRecordsPartitionResult {
+            partition_index,
+            low_watermark,
+            error_code: error.code(),
+        };
         match topics.last_mut().filter(|last| last.name == topic.as_str()) {
             Some(last) => last.partitions.push(partition),
-            None => topics.push(DeleteRecordsTopicResult { name: topic.to_string(), partitions: vec![partition] }),
+            None => topics.push(DeleteRecordsTopicResult {
+                name: topic.to_string(),
+                partitions: vec![partition],
+            }),
         }
     }
-    DeleteRecordsResponse { topics, ..DeleteRecordsResponse::default() }
+    DeleteRecordsResponse {
+        topics,
+        ..DeleteRecordsResponse::default()
+    }
 }

@@ -14,12 +14,22 @@ use crate::authorization::access::{Access, message};
 use crate::authorization::api::{Api, Authorization};
 
 impl Api for DeleteShareGroupOffsetsRequest {
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DeleteShareGroupOffsetsResponse> {
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<DeleteShareGroupOffsetsResponse> {
         if !access.group(Operation::Delete, &self.group_id) {
             let code = ErrorCode::GroupAuthorizationFailed;
-            return Authorization::Denied(refusal(GroupError { code, message: message(code) }));
+            return Authorization::Denied(refusal(GroupError {
+                code,
+                message: message(code),
+            }));
         }
-        let denied: Vec<_> = self.topics.extract_if(.., |it| !access.topic(Operation::Read, &it.topic_name)).collect();
+        let denied: Vec<_> = self
+            .topics
+            .extract_if(.., |it| !access.topic(Operation::Read, &it.topic_name))
+            .collect();
         Authorization::partial(move |response: &mut DeleteShareGroupOffsetsResponse| {
             if response.error_code == ErrorCode::None.code() {
                 let error = ErrorCode::TopicAuthorizationFailed;
@@ -36,7 +46,11 @@ impl Api for DeleteShareGroupOffsetsRequest {
 }
 
 fn refusal(GroupError { code, message }: GroupError) -> DeleteShareGroupOffsetsResponse {
-    DeleteShareGroupOffsetsResponse { error_code: code.code(), error_message: message, ..Default::default() }
+    DeleteShareGroupOffsetsResponse {
+        error_code: code.code(),
+        error_message: message,
+        ..Default::default()
+    }
 }
 
 /// Forwards the request to the group coordinator, which responds once the share coordinators have deleted the state.
@@ -45,10 +59,16 @@ pub(crate) async fn handle(
     request: DeleteShareGroupOffsetsRequest,
 ) -> Answer<DeleteShareGroupOffsetsResponse> {
     if !has_share_groups(&context.image) {
-        return Answer::Now(refusal(GroupError::from(ErrorCode::UnsupportedVersion).with_default_message()));
+        return Answer::Now(refusal(
+            GroupError::from(ErrorCode::UnsupportedVersion).with_default_message(),
+        ));
     }
     let broker = Arc::clone(context.broker);
     Answer::Later(Box::pin(async move {
-        broker.coordinators.groups.delete_share_group_offsets(request, &broker.share_group_states).await
+        broker
+            .coordinators
+            .groups
+            .delete_share_group_offsets(request, &broker.share_group_states)
+            .await
     }))
 }

@@ -9,7 +9,11 @@ use crate::authorization::api::{Api, Authorization};
 use crate::coordination::share_state::operations::StateDeletion;
 
 impl Api for DeleteShareGroupStateRequest {
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DeleteShareGroupStateResponse> {
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<DeleteShareGroupStateResponse> {
         share_group_state::authorize(self, access)
     }
 }

@@ -17,18 +17,32 @@ use crate::request::forwarding::forward;
 impl Api for DeleteTopicsRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DeleteTopicsResponse> {
         if access.permits_on_cluster(Operation::Delete) {
-            let record = |name: &str| access.record(true, Operation::Delete, ResourceType::Topic, name);
+            let record =
+                |name: &str| access.record(true, Operation::Delete, ResourceType::Topic, name);
             self.topic_names.iter().for_each(|name| record(name));
             for topic in &self.topics {
-                topic.name.as_deref().or_else(|| access.name_of(topic.topic_id)).into_iter().for_each(record);
+                topic
+                    .name
+                    .as_deref()
+                    .or_else(|| access.name_of(topic.topic_id))
+                    .into_iter()
+                    .for_each(record);
             }
             return Authorization::Allowed;
         }
         let mut refused = Vec::new();
-        let mut passes = |name: Option<&str>, id| denial(access, name, id).map(|it| refused.push(it)).is_none();
-        self.topic_names.retain(|name| passes(Some(name), Uuid::ZERO));
-        self.topics.retain(|topic| passes(topic.name.as_deref(), topic.topic_id));
-        Authorization::partial(move |response: &mut DeleteTopicsResponse| response.responses.extend(refused))
+        let mut passes = |name: Option<&str>, id| {
+            denial(access, name, id)
+                .map(|it| refused.push(it))
+                .is_none()
+        };
+        self.topic_names
+            .retain(|name| passes(Some(name), Uuid::ZERO));
+        self.topics
+            .retain(|topic| passes(topic.name.as_deref(), topic.topic_id));
+        Authorization::partial(move |response: &mut DeleteTopicsResponse| {
+            response.responses.extend(refused)
+        })
     }
 }
 
@@ -50,7 +64,9 @@ fn denial(access: &Access, name: Option<&str>, topic_id: Uuid) -> Option<Deletab
     if may(Operation::Describe) && !may(Operation::Delete) && !access.has_topic(known) {
         let text = "This server does not host this topic-partition.".to_owned();
         // It also refuses one with both.
-        return topic_id.is_zero().then(|| result(name, ErrorCode::UnknownTopicOrPartition, Some(text)));
+        return topic_id
+            .is_zero()
+            .then(|| result(name, ErrorCode::UnknownTopicOrPartition, Some(text)));
     }
     let error = ErrorCode::TopicAuthorizationFailed;
     let shown = name.or(may(Operation::Describe).then_some(known));
@@ -61,10 +77,16 @@ fn denial(access: &Access, name: Option<&str>, topic_id: Uuid) -> Option<Deletab
 const DELETION_DISABLED_FROM: i16 = 3;
 
 /// Responds when this broker has stopped serving the topics, or after the request's timeout.
-pub(crate) async fn handle(context: &RequestContext<'_>, request: DeleteTopicsRequest) -> Answer<DeleteTopicsResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: DeleteTopicsRequest,
+) -> Answer<DeleteTopicsResponse> {
     if !context.broker.static_config.delete_topic_enable {
         let version = context.header.api_version;
-        return Answer::Now(refuse_all(request.in_newest_form(version).topics, deletion_disabled(version)));
+        return Answer::Now(refuse_all(
+            request.in_newest_form(version).topics,
+            deletion_disabled(version),
+        ));
     }
     forward(context, request)
 }
@@ -72,9 +94,20 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: DeleteTopicsRe
 impl Forwarded for DeleteTopicsRequest {
     /// Converts the plain names of versions below 6 to the entries of version 6.
     fn in_newest_form(self, _version: i16) -> Self {
-        let Self { mut topics, topic_names, timeout_ms } = self;
-        topics.extend(topic_names.into_iter().map(|name| DeleteTopicState { name: Some(name), topic_id: Uuid::ZERO }));
-        Self { topics, timeout_ms, ..Self::default() }
+        let Self {
+            mut topics,
+            topic_names,
+            timeout_ms,
+        } = self;
+        topics.extend(topic_names.into_iter().map(|name| DeleteTopicState {
+            name: Some(name),
+            topic_id: Uuid::ZERO,
+        }));
+        Self {
+            topics,
+            timeout_ms,
+            ..Self::default()
+        }
     }
 
     fn error_response(&self) -> ErrorResponse<DeleteTopicsResponse> {
@@ -88,7 +121,10 @@ fn deletion_disabled(version: i16) -> (i16, Option<String>) {
         let message = "This version does not support topic deletion being disabled.";
         return (ErrorCode::InvalidRequest.code(), Some(message.to_owned()));
     }
-    (ErrorCode::TopicDeletionDisabled.code(), Some("Topic deletion is disabled.".to_owned()))
+    (
+        ErrorCode::TopicDeletionDisabled.code(),
+        Some("Topic deletion is disabled.".to_owned()),
+    )
 }
 
 fn refuse_all(
@@ -101,5 +137,8 @@ fn refuse_all(
         error_code,
         error_message: error_message.clone(),
     };
-    DeleteTopicsResponse { responses: topics.into_iter().map(refuse).collect(), ..DeleteTopicsResponse::default() }
+    DeleteTopicsResponse {
+        responses: topics.into_iter().map(refuse).collect(),
+        ..DeleteTopicsResponse::default()
+    }
 }

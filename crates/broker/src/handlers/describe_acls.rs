@@ -13,10 +13,12 @@ use crate::authorization::api::{Api, Authorization};
 
 impl Api for DescribeAclsRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeAclsResponse> {
-        Authorization::all_or_nothing(access.cluster(Operation::Describe), || DescribeAclsResponse {
-            error_code: ErrorCode::ClusterAuthorizationFailed.code(),
-            error_message: message(ErrorCode::ClusterAuthorizationFailed),
-            ..Default::default()
+        Authorization::all_or_nothing(access.cluster(Operation::Describe), || {
+            DescribeAclsResponse {
+                error_code: ErrorCode::ClusterAuthorizationFailed.code(),
+                error_message: message(ErrorCode::ClusterAuthorizationFailed),
+                ..Default::default()
+            }
         })
     }
 }
@@ -25,7 +27,10 @@ impl Api for DescribeAclsRequest {
 pub(crate) const UNKNOWN: i8 = 0;
 
 /// Responds from the metadata.
-pub(crate) async fn handle(context: &RequestContext<'_>, request: DescribeAclsRequest) -> Answer<DescribeAclsResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: DescribeAclsRequest,
+) -> Answer<DescribeAclsResponse> {
     match respond(&context.image, context.access.is_some(), request) {
         Ok(response) => Answer::Now(response),
         Err(why) => Answer::Malformed(why),
@@ -50,7 +55,14 @@ pub(crate) fn respond(
         operation: request.operation,
         permission: request.permission_type,
     };
-    if [filter.resource, filter.pattern, filter.operation, filter.permission].contains(&UNKNOWN) {
+    if [
+        filter.resource,
+        filter.pattern,
+        filter.operation,
+        filter.permission,
+    ]
+    .contains(&UNKNOWN)
+    {
         return Err("the filter contains an UNKNOWN element");
     }
     if !has_authorizer {
@@ -60,22 +72,32 @@ pub(crate) fn respond(
             ..Default::default()
         });
     }
-    let mut acls: Vec<&Acl> = image.acls().iter().map(|(_, acl)| acl).filter(|acl| filter.matches(acl)).collect();
+    let mut acls: Vec<&Acl> = image
+        .acls()
+        .iter()
+        .map(|(_, acl)| acl)
+        .filter(|acl| filter.matches(acl))
+        .collect();
     acls.sort_unstable();
     let resource = |acl: &Acl| (acl.resource, acl.pattern, acl.name.clone());
-    let resources = acls.chunk_by(|a, b| resource(a) == resource(b)).map(|acls| DescribeAclsResource {
-        resource_type: acls[0].resource.code(),
-        resource_name: acls[0].name.clone(),
-        pattern_type: acls[0].pattern.code(),
-        acls: acls
-            .iter()
-            .map(|acl| AclDescription {
-                principal: acl.principal.clone(),
-                host: acl.host.clone(),
-                operation: acl.operation.code(),
-                permission_type: acl.permission.code(),
-            })
-            .collect(),
-    });
-    Ok(DescribeAclsResponse { resources: resources.collect(), ..Default::default() })
+    let resources = acls
+        .chunk_by(|a, b| resource(a) == resource(b))
+        .map(|acls| DescribeAclsResource {
+            resource_type: acls[0].resource.code(),
+            resource_name: acls[0].name.clone(),
+            pattern_type: acls[0].pattern.code(),
+            acls: acls
+                .iter()
+                .map(|acl| AclDescription {
+                    principal: acl.principal.clone(),
+                    host: acl.host.clone(),
+                    operation: acl.operation.code(),
+                    permission_type: acl.permission.code(),
+                })
+                .collect(),
+        });
+    Ok(DescribeAclsResponse {
+        resources: resources.collect(),
+        ..Default::default()
+    })
 }

@@ -15,12 +15,18 @@ use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
 
 impl Api for DescribeClientQuotasRequest {
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeClientQuotasResponse> {
-        Authorization::all_or_nothing(access.cluster(Operation::DescribeConfigs), || DescribeClientQuotasResponse {
-            error_code: ErrorCode::ClusterAuthorizationFailed.code(),
-            error_message: None,
-            entries: None,
-            ..Default::default()
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<DescribeClientQuotasResponse> {
+        Authorization::all_or_nothing(access.cluster(Operation::DescribeConfigs), || {
+            DescribeClientQuotasResponse {
+                error_code: ErrorCode::ClusterAuthorizationFailed.code(),
+                error_message: None,
+                entries: None,
+                ..Default::default()
+            }
         })
     }
 }
@@ -36,13 +42,28 @@ pub(crate) async fn handle(
 ) -> Answer<DescribeClientQuotasResponse> {
     Answer::Now(match check_filter(&request.components) {
         Ok(()) => {
-            let found = context.image.accounts().quotas().filter(|(entity, _)| matches(&request, entity));
-            let part = |(entity_type, entity_name)| EntityData { entity_type, entity_name };
+            let found = context
+                .image
+                .accounts()
+                .quotas()
+                .filter(|(entity, _)| matches(&request, entity));
+            let part = |(entity_type, entity_name)| EntityData {
+                entity_type,
+                entity_name,
+            };
             let entries = found.map(|(entity, limits)| EntryData {
                 entity: entity.iter().cloned().map(part).collect(),
-                values: limits.map(|(key, value)| ValueData { key: key.to_owned(), value }).collect(),
+                values: limits
+                    .map(|(key, value)| ValueData {
+                        key: key.to_owned(),
+                        value,
+                    })
+                    .collect(),
             });
-            DescribeClientQuotasResponse { entries: Some(entries.collect()), ..Default::default() }
+            DescribeClientQuotasResponse {
+                entries: Some(entries.collect()),
+                ..Default::default()
+            }
         }
         Err((error, message)) => DescribeClientQuotasResponse {
             error_code: error.code(),
@@ -56,7 +77,9 @@ pub(crate) async fn handle(
 /// Whether an entity has all components of a valid filter, and with a strict one no others.
 fn matches(filter: &DescribeClientQuotasRequest, entity: &QuotaEntity) -> bool {
     let has = |wanted: &ComponentData| {
-        let part = entity.iter().find(|(entity_type, _)| *entity_type == wanted.entity_type);
+        let part = entity
+            .iter()
+            .find(|(entity_type, _)| *entity_type == wanted.entity_type);
         part.is_some_and(|(_, name)| wanted.match_type == MATCH_ANY || *name == wanted.r#match)
     };
     filter.components.iter().all(has) && (!filter.strict || entity.len() == filter.components.len())
@@ -72,15 +95,26 @@ fn check_filter(components: &[ComponentData]) -> Result<(), (ErrorCode, String)>
             return invalid("Invalid empty entity type.".to_owned());
         }
         if kinds.contains(kind) {
-            return invalid(format!("Entity type {kind} cannot appear more than once in the filter."));
+            return invalid(format!(
+                "Entity type {kind} cannot appear more than once in the filter."
+            ));
         }
         if ![USER, CLIENT_ID, IP].contains(&kind) {
-            return Err((ErrorCode::UnsupportedVersion, format!("Unsupported entity type {kind}")));
+            return Err((
+                ErrorCode::UnsupportedVersion,
+                format!("Unsupported entity type {kind}"),
+            ));
         }
-        let unwanted_name = |name| invalid(format!("Request specified {name}, but also specified a match string."));
+        let unwanted_name = |name| {
+            invalid(format!(
+                "Request specified {name}, but also specified a match string."
+            ))
+        };
         match (component.match_type, &component.r#match) {
             (MATCH_EXACT, None) => {
-                return invalid("Request specified MATCH_TYPE_EXACT, but set match string to null.".to_owned());
+                return invalid(
+                    "Request specified MATCH_TYPE_EXACT, but set match string to null.".to_owned(),
+                );
             }
             (MATCH_DEFAULT, Some(_)) => return unwanted_name("MATCH_TYPE_DEFAULT"),
             (MATCH_ANY, Some(_)) => return unwanted_name("MATCH_TYPE_SPECIFIED"),
@@ -104,14 +138,21 @@ mod tests {
     use super::*;
 
     fn component(entity_type: &str, match_type: i8, name: Option<&str>) -> ComponentData {
-        ComponentData { entity_type: entity_type.to_owned(), match_type, r#match: name.map(str::to_owned) }
+        ComponentData {
+            entity_type: entity_type.to_owned(),
+            match_type,
+            r#match: name.map(str::to_owned),
+        }
     }
 
     #[test]
     fn valid_filters_are_accepted() {
         for components in [
             vec![],
-            vec![component(USER, MATCH_ANY, None), component(CLIENT_ID, MATCH_DEFAULT, None)],
+            vec![
+                component(USER, MATCH_ANY, None),
+                component(CLIENT_ID, MATCH_DEFAULT, None),
+            ],
             vec![component(IP, MATCH_EXACT, Some("1.2.3.4"))],
             vec![component(USER, MATCH_EXACT, Some(""))],
         ] {
@@ -124,9 +165,15 @@ mod tests {
     fn invalid_filters_are_rejected() {
         let name = Some("x");
         for (components, message) in [
-            (vec![component("", MATCH_ANY, None)], "Invalid empty entity type."),
             (
-                vec![component(USER, MATCH_EXACT, name), component(USER, MATCH_DEFAULT, None)],
+                vec![component("", MATCH_ANY, None)],
+                "Invalid empty entity type.",
+            ),
+            (
+                vec![
+                    component(USER, MATCH_EXACT, name),
+                    component(USER, MATCH_DEFAULT, None),
+                ],
                 "Entity type user cannot appear more than once in the filter.",
             ),
             (
@@ -143,14 +190,26 @@ mod tests {
             ),
             (vec![component(USER, 3, name)], "Unknown match type 3"),
             (
-                vec![component(IP, MATCH_ANY, None), component(CLIENT_ID, MATCH_ANY, None)],
+                vec![
+                    component(IP, MATCH_ANY, None),
+                    component(CLIENT_ID, MATCH_ANY, None),
+                ],
                 "Invalid entity filter component combination. IP filter component should not be used with user or \
                  clientId filter component.",
             ),
         ] {
-            assert_eq!(check_filter(&components), Err((ErrorCode::InvalidRequest, message.to_owned())));
+            assert_eq!(
+                check_filter(&components),
+                Err((ErrorCode::InvalidRequest, message.to_owned()))
+            );
         }
         let unknown = check_filter(&[component("group", MATCH_ANY, name)]);
-        assert_eq!(unknown, Err((ErrorCode::UnsupportedVersion, "Unsupported entity type group".to_owned())));
+        assert_eq!(
+            unknown,
+            Err((
+                ErrorCode::UnsupportedVersion,
+                "Unsupported entity type group".to_owned()
+            ))
+        );
     }
 }

@@ -24,9 +24,15 @@ pub(crate) async fn handle(
         return Answer::Now(failure(ErrorCode::InvalidRequest));
     }
     let time_ms = context.broker.environment.clock.now_ms();
-    Answer::Now(DescribeClockResponse { error_code: ErrorCode::None.code(), time_ms })
+    Answer::Now(DescribeClockResponse {
+        error_code: ErrorCode::None.code(),
+        time_ms,
+    })
 }
 
 fn failure(error: ErrorCode) -> DescribeClockResponse {
-    DescribeClockResponse { error_code: error.code(), ..DescribeClockResponse::default() }
+    DescribeClockResponse {
+        error_code: error.code(),
+        ..DescribeClockResponse::default()
+    }
 }

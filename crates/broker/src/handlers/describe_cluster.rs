@@ -52,7 +52,12 @@ pub(crate) async fn handle(
                     .to_owned(),
             );
         }
-        other => return refuse(ErrorCode::UnsupportedEndpointType, format!("Unsupported endpoint type {other}")),
+        other => {
+            return refuse(
+                ErrorCode::UnsupportedEndpointType,
+                format!("Unsupported endpoint type {other}"),
+            );
+        }
     }
     let brokers = context
         .image

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dohle_config::{
-    ConfigSource, ConfigSynonym, ConfigType, DescribedConfig, ServerConfig, describe_broker, describe_broker_default,
-    describe_client_metrics, describe_group, describe_topic,
+    ConfigSource, ConfigSynonym, ConfigType, DescribedConfig, ServerConfig, describe_broker,
+    describe_broker_default, describe_client_metrics, describe_group, describe_topic,
 };
 use dohle_metadata::Image;
 use dohle_metadata::config_resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
@@ -39,7 +39,8 @@ impl Api for DescribeConfigsRequest {
                 Some(ErrorCode::GroupAuthorizationFailed)
             }
             TOPIC | GROUP => None,
-            _ => (!access.cluster(Operation::DescribeConfigs)).then_some(ErrorCode::ClusterAuthorizationFailed),
+            _ => (!access.cluster(Operation::DescribeConfigs))
+                .then_some(ErrorCode::ClusterAuthorizationFailed),
         };
         let mut refused = Vec::new();
         self.resources.retain(|resource| {
@@ -53,7 +54,9 @@ impl Api for DescribeConfigsRequest {
             }));
             error.is_none()
         });
-        Authorization::partial(move |response: &mut DescribeConfigsResponse| response.results.extend(refused))
+        Authorization::partial(move |response: &mut DescribeConfigsResponse| {
+            response.results.extend(refused)
+        })
     }
 }
 
@@ -78,12 +81,19 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
     match context.authorize(&mut request) {
         Authorization::Allowed => {}
         Authorization::Partial(complete) => complete(&mut refused),
-        Authorization::Denied(response) => return Ok(super::finish(context, KEY, Answer::Now(response))),
+        Authorization::Denied(response) => {
+            return Ok(super::finish(context, KEY, Answer::Now(response)));
+        }
     }
     let delay = context.meter.throttle(&mut refused);
     let (broker, version) = (context.broker, context.header.api_version);
     let (config, loggers) = (&broker.effective.load(), &*broker.loggers);
-    let node = ConfigSources { node_id: broker.node_id, config, image: &context.image, loggers };
+    let node = ConfigSources {
+        node_id: broker.node_id,
+        config,
+        image: &context.image,
+        loggers,
+    };
 
     let is_flexible = version >= FIRST_FLEXIBLE_VERSION;
     let mut writer = response_writer(KEY, version, context.header.correlation_id);
@@ -96,22 +106,39 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
     if is_flexible {
         writer.unsigned_varint(0);
     }
-    Ok(Outcome::Now(Response::from_writer(writer).with_throttle(delay)))
+    Ok(Outcome::Now(
+        Response::from_writer(writer).with_throttle(delay),
+    ))
 }
 
 /// Returns the whole response.
-pub(crate) fn respond(node: &ConfigSources<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    DescribeConfigsResponse { results: results(node, request).collect(), ..DescribeConfigsResponse::default() }
+pub(crate) fn respond(
+    node: &ConfigSources<'_>,
+    request: DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
+    DescribeConfigsResponse {
+        results: results(node, request).collect(),
+        ..DescribeConfigsResponse::default()
+    }
 }
 
 /// Returns a separate result for each resource. If any resource type is unknown, all resources are rejected.
-fn results(node: &ConfigSources<'_>, request: DescribeConfigsRequest) -> impl Iterator<Item = DescribeConfigsResult> {
+fn results(
+    node: &ConfigSources<'_>,
+    request: DescribeConfigsRequest,
+) -> impl Iterator<Item = DescribeConfigsResult> {
     let (synonyms, documentation) = (request.include_synonyms, request.include_documentation);
     let is_known = |it: &DescribeConfigsResource| {
-        matches!(it.resource_type, TOPIC | BROKER | BROKER_LOGGER | CLIENT_METRICS | GROUP)
+        matches!(
+            it.resource_type,
+            TOPIC | BROKER | BROKER_LOGGER | CLIENT_METRICS | GROUP
+        )
     };
     let all_are_known = request.resources.iter().all(is_known);
-    let mut room = node.config.memory_budget().map(|budget| ResponseRoom::new(budget.described_configs_bytes));
+    let mut room = node
+        .config
+        .memory_budget()
+        .map(|budget| ResponseRoom::new(budget.described_configs_bytes));
     request.resources.into_iter().map(move |resource| {
         let settings = || describe(node, &resource, synonyms, documentation);
         let described = match (all_are_known, &mut room) {
@@ -143,7 +170,10 @@ struct ResponseRoom {
 
 impl ResponseRoom {
     fn new(left_bytes: usize) -> Self {
-        Self { left_bytes, described_topics: BTreeSet::new() }
+        Self {
+            left_bytes,
+            described_topics: BTreeSet::new(),
+        }
     }
 
     /// Returns the settings of a resource if there is room for them.
@@ -160,10 +190,14 @@ impl ResponseRoom {
             return settings();
         }
         if self.left_bytes == 0 {
-            return Err(invalid("Too many resources in one request for memory.limit.bytes".to_owned()));
+            return Err(invalid(
+                "Too many resources in one request for memory.limit.bytes".to_owned(),
+            ));
         }
         let settings = settings()?;
-        self.left_bytes = self.left_bytes.saturating_sub(settings.iter().map(size_bytes).sum());
+        self.left_bytes = self
+            .left_bytes
+            .saturating_sub(settings.iter().map(size_bytes).sum());
         Ok(settings)
     }
 }
@@ -173,8 +207,14 @@ fn size_bytes(setting: &DescribedConfig) -> usize {
     let pair = |name: &str, value: Option<&str>| {
         size_of::<DescribeConfigsResourceResult>() + name.len() + value.map_or(0, str::len)
     };
-    let synonyms: usize = setting.synonyms.iter().map(|it| pair(&it.name, it.value.as_deref())).sum();
-    pair(&setting.name, setting.value.as_deref()) + synonyms + setting.documentation.map_or(0, str::len)
+    let synonyms: usize = setting
+        .synonyms
+        .iter()
+        .map(|it| pair(&it.name, it.value.as_deref()))
+        .sum();
+    pair(&setting.name, setting.value.as_deref())
+        + synonyms
+        + setting.documentation.map_or(0, str::len)
 }
 
 fn describe(
@@ -183,24 +223,44 @@ fn describe(
     synonyms: bool,
     documentation: bool,
 ) -> Result<Vec<DescribedConfig>, DescribeConfigError> {
-    let ConfigSources { node_id: own, config, image, loggers } = *node;
+    let ConfigSources {
+        node_id: own,
+        config,
+        image,
+        loggers,
+    } = *node;
     let name = resource.resource_name.as_str();
     let keys = wanted(resource.configuration_keys.as_deref());
     match resource.resource_type {
         TOPIC => {
             let name = TopicName::from(name);
-            name.validate().map_err(|error| (ErrorCode::InvalidTopicException, error.to_string()))?;
+            name.validate()
+                .map_err(|error| (ErrorCode::InvalidTopicException, error.to_string()))?;
             if image.topic(&name).is_none() {
                 return Err((ErrorCode::UnknownTopicOrPartition, String::new()));
             }
-            Ok(describe_topic(config, &image.topic_overrides(&name), keys, synonyms, documentation))
+            Ok(describe_topic(
+                config,
+                &image.topic_overrides(&name),
+                keys,
+                synonyms,
+                documentation,
+            ))
         }
-        BROKER if name.is_empty() => Ok(describe_broker_default(config, keys, synonyms, documentation)),
+        BROKER if name.is_empty() => Ok(describe_broker_default(
+            config,
+            keys,
+            synonyms,
+            documentation,
+        )),
         BROKER => {
             // The console reads the run of automatic balancing from any broker.
-            let run = (broker_id(name)? == BALANCE_RUN_BROKER_ID.0).then(|| image.balance_run().to_settings());
+            let run = (broker_id(name)? == BALANCE_RUN_BROKER_ID.0)
+                .then(|| image.balance_run().to_settings());
             if let Some(stored) = run.filter(|settings| !settings.is_empty()) {
-                let wanted = stored.into_iter().filter(|(name, _)| keys.is_none_or(|keys| keys.contains(name)));
+                let wanted = stored
+                    .into_iter()
+                    .filter(|(name, _)| keys.is_none_or(|keys| keys.contains(name)));
                 let fixed = |(name, value)| DescribedConfig {
                     read_only: true,
                     ..bare(name, value, ConfigSource::DynamicBroker)
@@ -217,29 +277,45 @@ fn describe(
         BROKER_LOGGER if name.is_empty() => Err(invalid("Broker id must not be empty".to_owned())),
         BROKER_LOGGER => {
             if broker_id(name)? != own.0 {
-                return Err(invalid(format!("Unexpected broker id, expected {own} but received {name}")));
+                return Err(invalid(format!(
+                    "Unexpected broker id, expected {own} but received {name}"
+                )));
             }
             Ok(describe_loggers(loggers, keys))
         }
-        CLIENT_METRICS if name.is_empty() => {
-            Err(invalid("Client metrics subscription name must not be empty".to_owned()))
-        }
-        CLIENT_METRICS => Ok(describe_client_metrics(&image.client_metrics(name), keys, synonyms, documentation)),
+        CLIENT_METRICS if name.is_empty() => Err(invalid(
+            "Client metrics subscription name must not be empty".to_owned(),
+        )),
+        CLIENT_METRICS => Ok(describe_client_metrics(
+            &image.client_metrics(name),
+            keys,
+            synonyms,
+            documentation,
+        )),
         GROUP if name.is_empty() => Err(invalid("Group name must not be empty".to_owned())),
-        GROUP => Ok(describe_group(config, &image.group_overrides(name), keys, synonyms, documentation)),
+        GROUP => Ok(describe_group(
+            config,
+            &image.group_overrides(name),
+            keys,
+            synonyms,
+            documentation,
+        )),
         _ => Err(invalid(INVALID_REQUEST.to_owned())),
     }
 }
 
 fn broker_id(name: &str) -> Result<i32, DescribeConfigError> {
-    name.parse().map_err(|_| invalid(format!("Broker id must be an integer, but it is: {name}")))
+    name.parse()
+        .map_err(|_| invalid(format!("Broker id must be an integer, but it is: {name}")))
 }
 
 /// Returns the level of each logger. As in Kafka, there are no further details, even if they are requested.
 fn describe_loggers(loggers: &dyn Loggers, keys: Option<&[String]>) -> Vec<DescribedConfig> {
     let levels = loggers.levels().into_iter();
     let wanted = levels.filter(|(name, _)| keys.is_none_or(|keys| keys.contains(name)));
-    wanted.map(|(name, level)| bare(name, level.name().to_owned(), ConfigSource::BrokerLogger)).collect()
+    wanted
+        .map(|(name, level)| bare(name, level.name().to_owned(), ConfigSource::BrokerLogger))
+        .collect()
 }
 
 /// A setting that is no property, and so has neither a type nor documentation.

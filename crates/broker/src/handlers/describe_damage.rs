@@ -32,18 +32,36 @@ pub(crate) async fn handle(
     request: DescribeDamageRequest,
 ) -> Answer<DescribeDamageResponse> {
     let replicas = &context.broker.replicas;
-    let is_wanted = |topic: &str| request.topic_name.as_ref().is_none_or(|wanted| wanted == topic);
+    let is_wanted = |topic: &str| {
+        request
+            .topic_name
+            .as_ref()
+            .is_none_or(|wanted| wanted == topic)
+    };
     // Counted first, so that no check ends unnoticed after its findings were read.
     let checked = replicas.partitions_being_checked();
-    let pending_checks = checked.iter().filter(|it| is_wanted(it.topic_partition().topic.as_str())).count();
+    let pending_checks = checked
+        .iter()
+        .filter(|it| is_wanted(it.topic_partition().topic.as_str()))
+        .count();
     let mut damage = replicas.damage();
     damage.retain(|report| is_wanted(report.topic_partition.topic.as_str()));
-    let ages = replicas.directories().iter().map(|directory| replicas.last_check_age(directory));
-    let oldest_age = ages.collect::<Option<Vec<_>>>().and_then(|ages| ages.into_iter().max());
+    let ages = replicas
+        .directories()
+        .iter()
+        .map(|directory| replicas.last_check_age(directory));
+    let oldest_age = ages
+        .collect::<Option<Vec<_>>>()
+        .and_then(|ages| ages.into_iter().max());
     let count = |number: usize| i32::try_from(number).unwrap_or(i32::MAX);
-    let offline = replicas.offline_replicas(&context.image).into_iter().filter(|it| is_wanted(it.topic.as_str()));
-    let offline =
-        offline.map(|it| OfflineReplica { topic_name: it.topic.to_string(), partition_index: it.partition.0 });
+    let offline = replicas
+        .offline_replicas(&context.image)
+        .into_iter()
+        .filter(|it| is_wanted(it.topic.as_str()));
+    let offline = offline.map(|it| OfflineReplica {
+        topic_name: it.topic.to_string(),
+        partition_index: it.partition.0,
+    });
     let mut response = DescribeDamageResponse {
         error_code: ErrorCode::None.code(),
         omitted_entries: count(damage.len().saturating_sub(ENTRIES_MAX)),
@@ -53,11 +71,19 @@ pub(crate) async fn handle(
         repaired_segments: i64::try_from(replicas.repaired_segments()).unwrap_or(i64::MAX),
         offline_replicas: offline.take(ENTRIES_MAX).collect(),
         set_aside_bytes: count_field(
-            replicas.directories().iter().map(|it| it.truncated_sizes().last_copy_bytes()).sum(),
+            replicas
+                .directories()
+                .iter()
+                .map(|it| it.truncated_sizes().last_copy_bytes())
+                .sum(),
         ),
         ..DescribeDamageResponse::default()
     };
-    let rebuild = context.image.founding().and_then(Founding::rebuild).filter(|_| request.topic_name.is_none());
+    let rebuild = context
+        .image
+        .founding()
+        .and_then(Founding::rebuild)
+        .filter(|_| request.topic_name.is_none());
     let replicas = Arc::clone(replicas);
     Answer::Later(Box::pin(async move {
         if replicas.clock_lead().or(replicas.clock_lag()).is_some() {
@@ -68,14 +94,25 @@ pub(crate) async fn handle(
         }
         if let Some(rebuild) = rebuild {
             let strays = replicas.stray_partitions(rebuild).await;
-            let names: BTreeSet<_> = strays.iter().map(|stray| stray.partition.topic.to_string()).collect();
-            response.stray_topic_names.extend(names.into_iter().take(ENTRIES_MAX));
+            let names: BTreeSet<_> = strays
+                .iter()
+                .map(|stray| stray.partition.topic.to_string())
+                .collect();
+            response
+                .stray_topic_names
+                .extend(names.into_iter().take(ENTRIES_MAX));
         }
         response
     }))
 }
 
-fn entry(DamageReport { topic_partition, offsets, prospect }: DamageReport) -> DamageEntry {
+fn entry(
+    DamageReport {
+        topic_partition,
+        offsets,
+        prospect,
+    }: DamageReport,
+) -> DamageEntry {
     let entry = DamageEntry {
         topic_name: topic_partition.topic.as_str().to_owned(),
         partition_index: topic_partition.partition.0,
@@ -85,13 +122,22 @@ fn entry(DamageReport { topic_partition, offsets, prospect }: DamageReport) -> D
     };
     match prospect {
         Prospect::Repair { obstacle } => DamageEntry { obstacle, ..entry },
-        Prospect::Lost { absent } => {
-            DamageEntry { is_lost: true, absent_broker_ids: absent.iter().map(|id| id.0).collect(), ..entry }
-        }
-        Prospect::Reused => DamageEntry { is_lost: true, is_reused: true, ..entry },
+        Prospect::Lost { absent } => DamageEntry {
+            is_lost: true,
+            absent_broker_ids: absent.iter().map(|id| id.0).collect(),
+            ..entry
+        },
+        Prospect::Reused => DamageEntry {
+            is_lost: true,
+            is_reused: true,
+            ..entry
+        },
     }
 }
 
 fn failure(error: ErrorCode) -> DescribeDamageResponse {
-    DescribeDamageResponse { error_code: error.code(), ..DescribeDamageResponse::default() }
+    DescribeDamageResponse {
+        error_code: error.code(),
+        ..DescribeDamageResponse::default()
+    }
 }

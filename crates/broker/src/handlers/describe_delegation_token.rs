@@ -42,10 +42,22 @@ pub(crate) async fn handle(
 
 /// Handles the request on the listener of a controller. No broker forwards it, so the client is that of the connection.
 pub(crate) async fn at_controller(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
-    let ControllerContext { state, connection, key, version, .. } = context;
+    let ControllerContext {
+        state,
+        connection,
+        key,
+        version,
+        ..
+    } = context;
     let request = DescribeDelegationTokenRequest::decode(&mut Reader::new(&context.body), version)?;
     let access = state.access(connection, key);
-    Ok(context.answer_now(describe(&state.config, &state.controller.image(), connection, access.as_ref(), request)))
+    Ok(context.answer_now(describe(
+        &state.config,
+        &state.controller.image(),
+        connection,
+        access.as_ref(),
+        request,
+    )))
 }
 
 fn describe(
@@ -57,30 +69,52 @@ fn describe(
 ) -> DescribeDelegationTokenResponse {
     let secret = match admit(config, connection) {
         Ok(secret) => secret,
-        Err(error) => return DescribeDelegationTokenResponse { error_code: error.code(), ..Default::default() },
+        Err(error) => {
+            return DescribeDelegationTokenResponse {
+                error_code: error.code(),
+                ..Default::default()
+            };
+        }
     };
     let client = connection.session().principal().to_string();
-    let asked: Option<BTreeSet<String>> = request
-        .owners
-        .map(|owners| owners.iter().map(|it| format!("{}:{}", it.principal_type, it.principal_name)).collect());
+    let asked: Option<BTreeSet<String>> = request.owners.map(|owners| {
+        owners
+            .iter()
+            .map(|it| format!("{}:{}", it.principal_type, it.principal_name))
+            .collect()
+    });
     let is_asked_for = |token: &&DelegationTokenRecord| {
-        asked.as_ref().is_none_or(|asked| principals(token).any(|principal| asked.contains(principal)))
+        asked
+            .as_ref()
+            .is_none_or(|asked| principals(token).any(|principal| asked.contains(principal)))
     };
     let is_visible = |token: &&DelegationTokenRecord| {
         principals(token).any(|principal| *principal == client)
             || access.is_none_or(|access| {
-                access.permits(Operation::Describe, ResourceType::DelegationToken, &token.token_id)
-                    || access.permits(Operation::DescribeTokens, ResourceType::User, &token.owner)
+                access.permits(
+                    Operation::Describe,
+                    ResourceType::DelegationToken,
+                    &token.token_id,
+                ) || access.permits(Operation::DescribeTokens, ResourceType::User, &token.owner)
             })
     };
-    let tokens = image.accounts().tokens().filter(is_asked_for).filter(is_visible);
+    let tokens = image
+        .accounts()
+        .tokens()
+        .filter(is_asked_for)
+        .filter(is_visible);
     let tokens = tokens.map(|token| described(token, &secret)).collect();
-    DescribeDelegationTokenResponse { tokens, ..Default::default() }
+    DescribeDelegationTokenResponse {
+        tokens,
+        ..Default::default()
+    }
 }
 
 /// The owner, the requester and the renewers.
 fn principals(token: &DelegationTokenRecord) -> impl Iterator<Item = &String> {
-    [&token.owner, &token.requester].into_iter().chain(&token.renewers)
+    [&token.owner, &token.requester]
+        .into_iter()
+        .chain(&token.renewers)
 }
 
 fn described(token: &DelegationTokenRecord, secret: &SecretKey) -> DescribedDelegationToken {
@@ -92,7 +126,10 @@ fn described(token: &DelegationTokenRecord, secret: &SecretKey) -> DescribedDele
     let (token_requester_principal_type, token_requester_principal_name) = parts(&token.requester);
     let renewers = token.renewers.iter().map(|renewer| {
         let (principal_type, principal_name) = parts(renewer);
-        DescribedDelegationTokenRenewer { principal_type, principal_name }
+        DescribedDelegationTokenRenewer {
+            principal_type,
+            principal_name,
+        }
     });
     DescribedDelegationToken {
         principal_type,

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use dohle_group_coordinator::GroupSummary;
 use dohle_model::TopicId;
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::describe_group_lag_response::{GroupLagPartition, GroupLagResult, GroupLagTopic};
+use dohle_protocol::messages::describe_group_lag_response::{
+    GroupLagPartition, GroupLagResult, GroupLagTopic,
+};
 use dohle_protocol::messages::{DescribeGroupLagRequest, DescribeGroupLagResponse};
 use dohle_security::{Operation, ResourceType};
 use futures_util::future::join_all;
@@ -27,10 +29,18 @@ impl Api for DescribeGroupLagRequest {
         if let Some(names) = &mut self.topic_names {
             names.retain(|name| access.topic(Operation::Describe, name));
         }
-        let Some(ids) = &mut self.group_ids else { return Authorization::Allowed };
-        let denied: Vec<_> = ids.extract_if(.., |id| !access.group(Operation::Describe, id)).collect();
+        let Some(ids) = &mut self.group_ids else {
+            return Authorization::Allowed;
+        };
+        let denied: Vec<_> = ids
+            .extract_if(.., |id| !access.group(Operation::Describe, id))
+            .collect();
         Authorization::partial(move |response: &mut DescribeGroupLagResponse| {
-            response.groups.extend(denied.into_iter().map(|id| refusal(id, ErrorCode::GroupAuthorizationFailed)));
+            response.groups.extend(
+                denied
+                    .into_iter()
+                    .map(|id| refusal(id, ErrorCode::GroupAuthorizationFailed)),
+            );
         })
     }
 }
@@ -42,8 +52,14 @@ pub(crate) async fn handle(
     let (broker, access) = (Arc::clone(context.broker), context.access.clone());
     Answer::Later(Box::pin(async move {
         match describe(&broker, access, request).await {
-            Ok(groups) => DescribeGroupLagResponse { error_code: ErrorCode::None.code(), groups },
-            Err(code) => DescribeGroupLagResponse { error_code: code.code(), groups: Vec::new() },
+            Ok(groups) => DescribeGroupLagResponse {
+                error_code: ErrorCode::None.code(),
+                groups,
+            },
+            Err(code) => DescribeGroupLagResponse {
+                error_code: code.code(),
+                groups: Vec::new(),
+            },
         }
     }))
 }
@@ -51,9 +67,16 @@ pub(crate) async fn handle(
 async fn describe(
     broker: &BrokerState,
     access: Option<Access>,
-    DescribeGroupLagRequest { group_ids, topic_names, include_partitions }: DescribeGroupLagRequest,
+    DescribeGroupLagRequest {
+        group_ids,
+        topic_names,
+        include_partitions,
+    }: DescribeGroupLagRequest,
 ) -> Result<Vec<GroupLagResult>, ErrorCode> {
-    let (coordinator, topics) = (&broker.coordinators.groups, topic_names.map(BTreeSet::from_iter));
+    let (coordinator, topics) = (
+        &broker.coordinators.groups,
+        topic_names.map(BTreeSet::from_iter),
+    );
     let (mut groups, mut results) = (Vec::new(), Vec::new());
     match group_ids.map(BTreeSet::from_iter) {
         None => groups = coordinator.list_summaries(topics.clone()).await?,
@@ -70,21 +93,34 @@ async fn describe(
 
     // What the client may not see is removed first, so that it is neither measured nor counted.
     let image = broker.image.load_full();
-    let may_see =
-        |resource, name: &str| access.as_ref().is_none_or(|it| it.permits(Operation::Describe, resource, name));
-    let is_shown =
-        |name: &str| topics.as_ref().is_none_or(|it| it.contains(name)) && may_see(ResourceType::Topic, name);
+    let may_see = |resource, name: &str| {
+        access
+            .as_ref()
+            .is_none_or(|it| it.permits(Operation::Describe, resource, name))
+    };
+    let is_shown = |name: &str| {
+        topics.as_ref().is_none_or(|it| it.contains(name)) && may_see(ResourceType::Topic, name)
+    };
     groups.retain(|group| may_see(ResourceType::Group, &group.group_id));
     for group in &mut groups {
         group.offsets.retain(|(topic, ..)| is_shown(topic));
         group.uncommitted.retain(|it| is_shown(&it.topic));
-        let has_shown_name = |id: TopicId| image.topic_by_id(id).is_some_and(|topic| is_shown(&topic.name));
+        let has_shown_name = |id: TopicId| {
+            image
+                .topic_by_id(id)
+                .is_some_and(|topic| is_shown(&topic.name))
+        };
         group.share_partitions.retain(|(id, _)| has_shown_name(*id));
         // There may be thousands of groups, and other connections share the worker.
         consume_budget().await;
     }
 
-    let measured = lag::measure(&broker.lag, &Vec::from_iter(&groups), REQUEST_PARTITIONS_MAX).await;
+    let measured = lag::measure(
+        &broker.lag,
+        &Vec::from_iter(&groups),
+        REQUEST_PARTITIONS_MAX,
+    )
+    .await;
     for (group, partitions) in groups.into_iter().zip(measured) {
         results.push(result(group, partitions, include_partitions));
         consume_budget().await;
@@ -93,11 +129,22 @@ async fn describe(
 }
 
 fn refusal(group_id: String, code: ErrorCode) -> GroupLagResult {
-    GroupLagResult { group_id, error_code: code.code(), ..GroupLagResult::default() }
+    GroupLagResult {
+        group_id,
+        error_code: code.code(),
+        ..GroupLagResult::default()
+    }
 }
 
-fn result(group: GroupSummary, partitions: Option<Vec<PartitionProgress>>, include_partitions: bool) -> GroupLagResult {
-    let topics = partitions.as_deref().unwrap_or_default().chunk_by(|a, b| a.topic == b.topic);
+fn result(
+    group: GroupSummary,
+    partitions: Option<Vec<PartitionProgress>>,
+    include_partitions: bool,
+) -> GroupLagResult {
+    let topics = partitions
+        .as_deref()
+        .unwrap_or_default()
+        .chunk_by(|a, b| a.topic == b.topic);
     GroupLagResult {
         group_id: group.group_id,
         error_code: ErrorCode::None.code(),
@@ -107,7 +154,9 @@ fn result(group: GroupSummary, partitions: Option<Vec<PartitionProgress>>, inclu
         member_count: i32::try_from(group.members).unwrap_or(i32::MAX),
         rebalanced_at_ms: group.last_rebalance.map_or(-1, |(_, at_ms)| at_ms),
         is_lag_omitted: partitions.is_none(),
-        topics: topics.map(|partitions| topic(partitions, include_partitions)).collect(),
+        topics: topics
+            .map(|partitions| topic(partitions, include_partitions))
+            .collect(),
     }
 }
 
@@ -117,13 +166,18 @@ fn topic(partitions: &[PartitionProgress], include_partitions: bool) -> GroupLag
         partition_index: it.partition,
         committed_offset: it.offset().unwrap_or(-1),
         // From this, the client counts what the group has missed.
-        log_start_offset: it.lag.filter(|_| it.deleted_unread() > 0).map_or(-1, |lag| lag.log_start_offset),
+        log_start_offset: it
+            .lag
+            .filter(|_| it.deleted_unread() > 0)
+            .map_or(-1, |lag| lag.log_start_offset),
         end_offset: it.lag.map_or(-1, |lag| lag.high_watermark),
         last_stable_offset: it.lag.map_or(-1, |lag| lag.last_stable_offset),
         lag: it.records().unwrap_or(-1),
         age_ms: it.age().map_or(-1, milliseconds_field),
     };
-    let (sum, count) = (LagSum::of(partitions), |count: usize| i32::try_from(count).unwrap_or(i32::MAX));
+    let (sum, count) = (LagSum::of(partitions), |count: usize| {
+        i32::try_from(count).unwrap_or(i32::MAX)
+    });
     GroupLagTopic {
         topic_name: partitions[0].topic.to_string(),
         lag: sum.records.unwrap_or(-1),
@@ -133,6 +187,10 @@ fn topic(partitions: &[PartitionProgress], include_partitions: bool) -> GroupLag
         beyond_end_partition_count: count(sum.beyond_end),
         deleted_unread: sum.deleted_unread,
         lacks_an_age: sum.undated > 0,
-        partitions: if include_partitions { partitions.iter().map(partition).collect() } else { Vec::new() },
+        partitions: if include_partitions {
+            partitions.iter().map(partition).collect()
+        } else {
+            Vec::new()
+        },
     }
 }

@@ -17,18 +17,30 @@ impl Api for DescribeGroupsRequest {
     }
 
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeGroupsResponse> {
-        let denied: Vec<String> = self.groups.extract_if(.., |id| !access.group(Operation::Describe, id)).collect();
+        let denied: Vec<String> = self
+            .groups
+            .extract_if(.., |id| !access.group(Operation::Describe, id))
+            .collect();
         let access = access.clone();
         Authorization::partial(move |response: &mut DescribeGroupsResponse| {
-            for group in response.groups.iter_mut().filter(|group| group.authorized_operations != i32::MIN) {
-                group.authorized_operations =
-                    access.operations(group.authorized_operations, ResourceType::Group, &group.group_id);
+            for group in response
+                .groups
+                .iter_mut()
+                .filter(|group| group.authorized_operations != i32::MIN)
+            {
+                group.authorized_operations = access.operations(
+                    group.authorized_operations,
+                    ResourceType::Group,
+                    &group.group_id,
+                );
             }
-            response.groups.extend(denied.into_iter().map(|group_id| DescribedGroup {
-                group_id,
-                error_code: ErrorCode::GroupAuthorizationFailed.code(),
-                ..Default::default()
-            }));
+            response
+                .groups
+                .extend(denied.into_iter().map(|group_id| DescribedGroup {
+                    group_id,
+                    error_code: ErrorCode::GroupAuthorizationFailed.code(),
+                    ..Default::default()
+                }));
         })
     }
 }
@@ -46,7 +58,11 @@ pub(crate) async fn handle(
     Answer::Later(Box::pin(async move {
         let mut response = groups.describe_groups(&info, request).await;
         if include_operations {
-            for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
+            for group in response
+                .groups
+                .iter_mut()
+                .filter(|group| group.error_code == 0)
+            {
                 group.authorized_operations = GROUP_OPERATIONS;
             }
         }

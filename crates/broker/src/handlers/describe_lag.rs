@@ -12,11 +12,19 @@ use crate::coordination::lag;
 
 impl Api for DescribeLagRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeLagResponse> {
-        Authorization::all_or_nothing(access.cluster(Operation::ClusterAction), DescribeLagResponse::default)
+        Authorization::all_or_nothing(
+            access.cluster(Operation::ClusterAction),
+            DescribeLagResponse::default,
+        )
     }
 }
 
-pub(crate) async fn handle(context: &RequestContext<'_>, request: DescribeLagRequest) -> Answer<DescribeLagResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: DescribeLagRequest,
+) -> Answer<DescribeLagResponse> {
     let replicas = Arc::clone(&context.broker.replicas);
-    Answer::Later(Box::pin(async move { lag::describe(&replicas, &request).await }))
+    Answer::Later(Box::pin(
+        async move { lag::describe(&replicas, &request).await },
+    ))
 }

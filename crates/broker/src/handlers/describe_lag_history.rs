@@ -22,9 +22,16 @@ const GROUPS_MAX: usize = 8;
 /// others.
 impl Api for DescribeLagHistoryRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeLagHistoryResponse> {
-        if self.group_id.as_ref().is_some_and(|id| !access.group(Operation::Describe, id)) {
+        if self
+            .group_id
+            .as_ref()
+            .is_some_and(|id| !access.group(Operation::Describe, id))
+        {
             let error_code = ErrorCode::GroupAuthorizationFailed.code();
-            return Authorization::Denied(DescribeLagHistoryResponse { error_code, groups: Vec::new() });
+            return Authorization::Denied(DescribeLagHistoryResponse {
+                error_code,
+                groups: Vec::new(),
+            });
         }
         Authorization::Allowed
     }
@@ -35,21 +42,45 @@ pub(crate) async fn handle(
     request: DescribeLagHistoryRequest,
 ) -> Answer<DescribeLagHistoryResponse> {
     let (history, now) = (context.broker.lag.history.lock(), Instant::now());
-    let may_see =
-        |resource, name: &str| context.access.as_ref().is_none_or(|it| it.permits(Operation::Describe, resource, name));
-    let mut groups: Vec<_> =
-        history.groups().filter(|(id, _)| request.group_id.as_deref().is_none_or(|wanted| wanted == *id)).collect();
-    groups.sort_by_cached_key(|(id, _)| Reverse(history.points(id, now).filter_map(|(_, point)| point.time()).max()));
+    let may_see = |resource, name: &str| {
+        context
+            .access
+            .as_ref()
+            .is_none_or(|it| it.permits(Operation::Describe, resource, name))
+    };
+    let mut groups: Vec<_> = history
+        .groups()
+        .filter(|(id, _)| {
+            request
+                .group_id
+                .as_deref()
+                .is_none_or(|wanted| wanted == *id)
+        })
+        .collect();
+    groups.sort_by_cached_key(|(id, _)| {
+        Reverse(
+            history
+                .points(id, now)
+                .filter_map(|(_, point)| point.time())
+                .max(),
+        )
+    });
     let visible = groups.into_iter().filter_map(|(id, mut topics)| {
-        (may_see(ResourceType::Group, id) && topics.all(|topic| may_see(ResourceType::Topic, topic))).then_some(id)
+        (may_see(ResourceType::Group, id)
+            && topics.all(|topic| may_see(ResourceType::Topic, topic)))
+        .then_some(id)
     });
     let sample = |(age, point): (_, LagPoint)| LagSample {
         age_ms: milliseconds_field(age),
         lag: point.records,
         lag_ms: point.time().map_or(-1, milliseconds_field),
     };
-    let groups = visible
-        .take(GROUPS_MAX)
-        .map(|id| GroupLagHistory { group_id: id.to_owned(), samples: history.points(id, now).map(sample).collect() });
-    Answer::Now(DescribeLagHistoryResponse { error_code: ErrorCode::None.code(), groups: groups.collect() })
+    let groups = visible.take(GROUPS_MAX).map(|id| GroupLagHistory {
+        group_id: id.to_owned(),
+        samples: history.points(id, now).map(sample).collect(),
+    });
+    Answer::Now(DescribeLagHistoryResponse {
+        error_code: ErrorCode::None.code(),
+        groups: groups.collect(),
+    })
 }

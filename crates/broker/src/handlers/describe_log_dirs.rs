@@ -20,9 +20,11 @@ use crate::authorization::api::{Api, Authorization};
 
 impl Api for DescribeLogDirsRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeLogDirsResponse> {
-        Authorization::all_or_nothing(access.cluster(Operation::Describe), || DescribeLogDirsResponse {
-            error_code: ErrorCode::ClusterAuthorizationFailed.code(),
-            ..Default::default()
+        Authorization::all_or_nothing(access.cluster(Operation::Describe), || {
+            DescribeLogDirsResponse {
+                error_code: ErrorCode::ClusterAuthorizationFailed.code(),
+                ..Default::default()
+            }
         })
     }
 }
@@ -38,7 +40,10 @@ pub(crate) async fn handle(
     let wanted: RequestedPartitions = request.topics.map(|topics| {
         let mut wanted = BTreeMap::<_, BTreeSet<_>>::new();
         for topic in topics {
-            wanted.entry(topic.topic).or_default().extend(topic.partitions.into_iter().map(PartitionIndex));
+            wanted
+                .entry(topic.topic)
+                .or_default()
+                .extend(topic.partitions.into_iter().map(PartitionIndex));
         }
         wanted
     });
@@ -46,25 +51,44 @@ pub(crate) async fn handle(
     Answer::Later(Box::pin(async move {
         let directories = replicas.describe_directories().await;
         DescribeLogDirsResponse {
-            results: directories.into_iter().map(|directory| result(directory, &wanted, request.wants_room)).collect(),
+            results: directories
+                .into_iter()
+                .map(|directory| result(directory, &wanted, request.wants_room))
+                .collect(),
             ..DescribeLogDirsResponse::default()
         }
     }))
 }
 
 /// Only Dohle's own client asks for the fields about the room, so that no other one meets unknown tags.
-fn result(directory: DirectoryDescription, wanted: &RequestedPartitions, wants_room: bool) -> DescribeLogDirsResult {
+fn result(
+    directory: DirectoryDescription,
+    wanted: &RequestedPartitions,
+    wants_room: bool,
+) -> DescribeLogDirsResult {
     let log_dir = text(&directory.path);
     match directory.content {
-        Ok(DirectoryContent { space, disposable_bytes, replicas }) => DescribeLogDirsResult {
+        Ok(DirectoryContent {
+            space,
+            disposable_bytes,
+            replicas,
+        }) => DescribeLogDirsResult {
             error_code: ErrorCode::None.code(),
             log_dir,
             topics: topics(replicas, wanted),
             total_bytes: bytes(space.total_bytes),
             usable_bytes: bytes(space.usable_bytes),
             is_cordoned: directory.is_cordoned,
-            reserve_bytes: if wants_room { bytes(space.reserve_bytes) } else { -1 },
-            disposable_bytes: if wants_room { bytes(disposable_bytes) } else { 0 },
+            reserve_bytes: if wants_room {
+                bytes(space.reserve_bytes)
+            } else {
+                -1
+            },
+            disposable_bytes: if wants_room {
+                bytes(disposable_bytes)
+            } else {
+                0
+            },
         },
         Err(reason) => {
             tracing::warn!(directory = log_dir, %reason, "cannot describe an offline log directory");
@@ -77,12 +101,24 @@ fn result(directory: DirectoryDescription, wanted: &RequestedPartitions, wants_r
     }
 }
 
-fn topics(replicas: Vec<ReplicaDescription>, wanted: &RequestedPartitions) -> Vec<DescribeLogDirsTopic> {
+fn topics(
+    replicas: Vec<ReplicaDescription>,
+    wanted: &RequestedPartitions,
+) -> Vec<DescribeLogDirsTopic> {
     let mut topics: Vec<DescribeLogDirsTopic> = Vec::new();
-    for ReplicaDescription { topic_partition, size_bytes, offset_lag, is_future } in replicas {
+    for ReplicaDescription {
+        topic_partition,
+        size_bytes,
+        offset_lag,
+        is_future,
+    } in replicas
+    {
         let name = topic_partition.topic.as_str();
         let has_partition = |indexes: &BTreeSet<_>| indexes.contains(&topic_partition.partition);
-        if wanted.as_ref().is_some_and(|wanted| !wanted.get(name).is_some_and(has_partition)) {
+        if wanted
+            .as_ref()
+            .is_some_and(|wanted| !wanted.get(name).is_some_and(has_partition))
+        {
             continue;
         }
         let partition = DescribeLogDirsPartition {
@@ -93,7 +129,10 @@ fn topics(replicas: Vec<ReplicaDescription>, wanted: &RequestedPartitions) -> Ve
         };
         match topics.last_mut().filter(|last| last.name == name) {
             Some(last) => last.partitions.push(partition),
-            None => topics.push(DescribeLogDirsTopic { name: name.to_owned(), partitions: vec![partition] }),
+            None => topics.push(DescribeLogDirsTopic {
+                name: name.to_owned(),
+                partitions: vec![partition],
+            }),
         }
     }
     topics

@@ -14,9 +14,11 @@ use crate::authorization::api::{Api, Authorization};
 
 impl Api for DescribeMirrorsRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeMirrorsResponse> {
-        Authorization::all_or_nothing(access.cluster(Operation::Describe), || DescribeMirrorsResponse {
-            error_code: ErrorCode::ClusterAuthorizationFailed.code(),
-            ..Default::default()
+        Authorization::all_or_nothing(access.cluster(Operation::Describe), || {
+            DescribeMirrorsResponse {
+                error_code: ErrorCode::ClusterAuthorizationFailed.code(),
+                ..Default::default()
+            }
         })
     }
 }
@@ -26,10 +28,14 @@ pub(crate) async fn handle(
     request: DescribeMirrorsRequest,
 ) -> Answer<DescribeMirrorsResponse> {
     let (image, access) = (Arc::clone(&context.image), context.access.clone());
-    let (mirrors, offload) = (Arc::clone(&context.broker.mirrors), Arc::clone(&context.broker.environment.offload));
+    let (mirrors, offload) = (
+        Arc::clone(&context.broker.mirrors),
+        Arc::clone(&context.broker.environment.offload),
+    );
     // Reads the state of thousands of partitions.
     let describe = move || {
-        let mut response = mirrors.describe(&image, request.names.as_deref(), request.include_partitions);
+        let mut response =
+            mirrors.describe(&image, request.names.as_deref(), request.include_partitions);
         if let Some(access) = access {
             restrict(&mut response, &access);
         }
@@ -46,7 +52,9 @@ fn restrict(response: &mut DescribeMirrorsResponse, access: &Access) {
     response.read_only_topics.retain(sees_topic);
     for mirror in &mut response.mirrors {
         mirror.moved_topics.retain(sees_topic);
-        mirror.findings.retain(|finding| finding.topic.iter().all(sees_topic) && finding.group.iter().all(sees_group));
+        mirror.findings.retain(|finding| {
+            finding.topic.iter().all(sees_topic) && finding.group.iter().all(sees_group)
+        });
         if !access.permits_on_cluster(Operation::DescribeConfigs) {
             mirror.configs.clear();
         }

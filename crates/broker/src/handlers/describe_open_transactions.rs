@@ -17,10 +17,18 @@ const TRANSACTIONS_MAX: usize = 1000;
 /// The permissions are those of DescribeTransactions. The handler applies them to a list, because hidden transactions
 /// must neither be counted nor displace others.
 impl Api for DescribeOpenTransactionsRequest {
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeOpenTransactionsResponse> {
-        let is_allowed =
-            self.transactional_id.as_ref().is_none_or(|id| access.transactional_id(Operation::Describe, id));
-        Authorization::all_or_nothing(is_allowed, || refusal(ErrorCode::TransactionalIdAuthorizationFailed))
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<DescribeOpenTransactionsResponse> {
+        let is_allowed = self
+            .transactional_id
+            .as_ref()
+            .is_none_or(|id| access.transactional_id(Operation::Describe, id));
+        Authorization::all_or_nothing(is_allowed, || {
+            refusal(ErrorCode::TransactionalIdAuthorizationFailed)
+        })
     }
 }
 
@@ -28,31 +36,56 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: DescribeOpenTransactionsRequest,
 ) -> Answer<DescribeOpenTransactionsResponse> {
-    let (coordinator, access) = (context.broker.coordinators.transactions.clone(), context.access.clone());
+    let (coordinator, access) = (
+        context.broker.coordinators.transactions.clone(),
+        context.access.clone(),
+    );
     // Otherwise all brokers would report no transaction, although it may be open.
-    if let (Some(id), Some(topic)) = (&request.transactional_id, context.image.topic(TRANSACTION_STATE))
-        && topic.partition(PartitionIndex(coordinator.partition_for(id))).is_some_and(|it| it.leader.is_none())
+    if let (Some(id), Some(topic)) = (
+        &request.transactional_id,
+        context.image.topic(TRANSACTION_STATE),
+    ) && topic
+        .partition(PartitionIndex(coordinator.partition_for(id)))
+        .is_some_and(|it| it.leader.is_none())
     {
         return Answer::Now(refusal(ErrorCode::CoordinatorNotAvailable));
     }
     Answer::Later(Box::pin(async move {
-        let mut transactions = match coordinator.open_transactions(request.transactional_id.as_deref()).await {
+        let mut transactions = match coordinator
+            .open_transactions(request.transactional_id.as_deref())
+            .await
+        {
             Ok(transactions) => transactions,
             Err(error) => return refusal(error),
         };
-        let shows =
-            |resource, name: &str| access.as_ref().is_none_or(|it| it.permits(Operation::Describe, resource, name));
+        let shows = |resource, name: &str| {
+            access
+                .as_ref()
+                .is_none_or(|it| it.permits(Operation::Describe, resource, name))
+        };
         transactions.retain(|open| shows(ResourceType::TransactionalId, &open.transactional_id));
         let open_count = i32::try_from(transactions.len()).unwrap_or(i32::MAX);
         transactions.sort_by_key(|open| open.start_time_ms);
-        transactions.truncate(usize::try_from(request.transactions_max).unwrap_or(0).min(TRANSACTIONS_MAX));
+        transactions.truncate(
+            usize::try_from(request.transactions_max)
+                .unwrap_or(0)
+                .min(TRANSACTIONS_MAX),
+        );
         for open in &mut transactions {
-            open.topics.retain(|topic| shows(ResourceType::Topic, &topic.name));
+            open.topics
+                .retain(|topic| shows(ResourceType::Topic, &topic.name));
         }
-        DescribeOpenTransactionsResponse { error_code: ErrorCode::None.code(), open_count, transactions }
+        DescribeOpenTransactionsResponse {
+            error_code: ErrorCode::None.code(),
+            open_count,
+            transactions,
+        }
     }))
 }
 
 fn refusal(error: ErrorCode) -> DescribeOpenTransactionsResponse {
-    DescribeOpenTransactionsResponse { error_code: error.code(), ..Default::default() }
+    DescribeOpenTransactionsResponse {
+        error_code: error.code(),
+        ..Default::default()
+    }
 }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_out_of_sync_replicas_response::ReplicaEntry;
-use dohle_protocol::messages::{DescribeOutOfSyncReplicasRequest, DescribeOutOfSyncReplicasResponse};
+use dohle_protocol::messages::{
+    DescribeOutOfSyncReplicasRequest, DescribeOutOfSyncReplicasResponse,
+};
 use dohle_replication::OutOfSyncReplica;
 use dohle_seams::OffloadExt;
 use dohle_security::{Operation, ResourceType};
@@ -20,8 +22,15 @@ const REPLICAS_MAX: usize = 10_000;
 
 /// As in Metadata, the replicas of a topic need Describe on it.
 impl Api for DescribeOutOfSyncReplicasRequest {
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeOutOfSyncReplicasResponse> {
-        let is_allowed = self.topic_name.as_ref().is_none_or(|name| access.topic(Operation::Describe, name));
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<DescribeOutOfSyncReplicasResponse> {
+        let is_allowed = self
+            .topic_name
+            .as_ref()
+            .is_none_or(|name| access.topic(Operation::Describe, name));
         Authorization::all_or_nothing(is_allowed, || failure(ErrorCode::TopicAuthorizationFailed))
     }
 }
@@ -31,21 +40,34 @@ pub(crate) async fn handle(
     request: DescribeOutOfSyncReplicasRequest,
 ) -> Answer<DescribeOutOfSyncReplicasResponse> {
     let (image, access) = (Arc::clone(&context.image), context.access.clone());
-    if request.topic_name.as_ref().is_some_and(|name| image.topic(name).is_none()) {
+    if request
+        .topic_name
+        .as_ref()
+        .is_some_and(|name| image.topic(name).is_none())
+    {
         return Answer::Now(failure(ErrorCode::UnknownTopicOrPartition));
     }
     let replicas = Arc::clone(&context.broker.replicas);
     let offload = Arc::clone(&context.broker.environment.offload);
     // Reads the state of thousands of partitions.
     let describe = move || {
-        let is_visible =
-            |name: &str| access.as_ref().is_none_or(|it| it.permits(Operation::Describe, ResourceType::Topic, name));
+        let is_visible = |name: &str| {
+            access
+                .as_ref()
+                .is_none_or(|it| it.permits(Operation::Describe, ResourceType::Topic, name))
+        };
         // The errors contain paths and addresses.
-        let shows_details = access.as_ref().is_none_or(|it| it.permits_on_cluster(Operation::Describe));
+        let shows_details = access
+            .as_ref()
+            .is_none_or(|it| it.permits_on_cluster(Operation::Describe));
         let mut response = DescribeOutOfSyncReplicasResponse::default();
         for topic in image.topics() {
             let name = topic.name.as_str();
-            if request.topic_name.as_ref().is_some_and(|wanted| wanted != name) {
+            if request
+                .topic_name
+                .as_ref()
+                .is_some_and(|wanted| wanted != name)
+            {
                 continue;
             }
             let found = replicas.out_of_sync_replicas(&image, topic);
@@ -68,7 +90,15 @@ pub(crate) async fn handle(
 }
 
 fn entry(topic: &str, replica: OutOfSyncReplica) -> ReplicaEntry {
-    let OutOfSyncReplica { index, broker, leader, is_being_added, cause, detail, lag } = replica;
+    let OutOfSyncReplica {
+        index,
+        broker,
+        leader,
+        is_being_added,
+        cause,
+        detail,
+        lag,
+    } = replica;
     ReplicaEntry {
         topic_name: topic.to_owned(),
         partition_index: index.0,
@@ -78,11 +108,16 @@ fn entry(topic: &str, replica: OutOfSyncReplica) -> ReplicaEntry {
         cause: cause.code(),
         detail,
         records_behind: lag.map_or(-1, |lag| lag.records),
-        since_caught_up_ms: lag.and_then(|lag| lag.since_caught_up).map_or(-1, milliseconds_field),
+        since_caught_up_ms: lag
+            .and_then(|lag| lag.since_caught_up)
+            .map_or(-1, milliseconds_field),
         since_fetch_ms: lag.map_or(-1, |lag| milliseconds_field(lag.since_fetch)),
     }
 }
 
 fn failure(error: ErrorCode) -> DescribeOutOfSyncReplicasResponse {
-    DescribeOutOfSyncReplicasResponse { error_code: error.code(), ..Default::default() }
+    DescribeOutOfSyncReplicasResponse {
+        error_code: error.code(),
+        ..Default::default()
+    }
 }

@@ -21,12 +21,18 @@ use crate::request::repeats::PartitionMentions;
 impl Api for DescribeProducersRequest {
     fn limit_repeats(&mut self) {
         let mut mentions = PartitionMentions::default();
-        self.topics
-            .retain_mut(|topic| mentions.limit(topic.name.clone(), &mut topic.partition_indexes, |index| *index));
+        self.topics.retain_mut(|topic| {
+            mentions.limit(topic.name.clone(), &mut topic.partition_indexes, |index| {
+                *index
+            })
+        });
     }
 
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeProducersResponse> {
-        let denied: Vec<_> = self.topics.extract_if(.., |topic| !access.topic(Operation::Read, &topic.name)).collect();
+        let denied: Vec<_> = self
+            .topics
+            .extract_if(.., |topic| !access.topic(Operation::Read, &topic.name))
+            .collect();
         Authorization::partial(move |response: &mut DescribeProducersResponse| {
             let refuse = |partition_index| PartitionResponse {
                 partition_index,
@@ -34,10 +40,12 @@ impl Api for DescribeProducersRequest {
                 error_message: message(ErrorCode::TopicAuthorizationFailed),
                 ..Default::default()
             };
-            response.topics.extend(denied.into_iter().map(|topic| TopicResponse {
-                name: topic.name,
-                partitions: topic.partition_indexes.into_iter().map(refuse).collect(),
-            }));
+            response
+                .topics
+                .extend(denied.into_iter().map(|topic| TopicResponse {
+                    name: topic.name,
+                    partitions: topic.partition_indexes.into_iter().map(refuse).collect(),
+                }));
         })
     }
 }
@@ -55,30 +63,54 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: DescribeProducersRequest,
 ) -> Answer<DescribeProducersResponse> {
-    let asked: Vec<(String, Vec<RequestedPartition>)> =
-        request.topics.into_iter().map(|topic| find(context, topic)).collect();
+    let asked: Vec<(String, Vec<RequestedPartition>)> = request
+        .topics
+        .into_iter()
+        .map(|topic| find(context, topic))
+        .collect();
     Answer::Later(Box::pin(async move {
         // Waits for the locks of logs that are being written.
-        let described = run_for_topics(asked, |(_, found)| found.as_ref().ok(), |pools| &pools.reads, describe).await;
-        let topics = described.into_iter().map(|(name, partitions)| TopicResponse { name, partitions }).collect();
-        DescribeProducersResponse { topics, ..DescribeProducersResponse::default() }
+        let described = run_for_topics(
+            asked,
+            |(_, found)| found.as_ref().ok(),
+            |pools| &pools.reads,
+            describe,
+        )
+        .await;
+        let topics = described
+            .into_iter()
+            .map(|(name, partitions)| TopicResponse { name, partitions })
+            .collect();
+        DescribeProducersResponse {
+            topics,
+            ..DescribeProducersResponse::default()
+        }
     }))
 }
 
 fn find(context: &RequestContext<'_>, topic: TopicRequest) -> (String, Vec<RequestedPartition>) {
-    let topic_error =
-        context.image.topic(&topic.name).is_none().then(|| match TopicName::from(topic.name.as_str()).validate() {
-            Ok(()) => (ErrorCode::UnknownTopicOrPartition, Some(NOT_HOSTED.to_owned())),
+    let topic_error = context.image.topic(&topic.name).is_none().then(|| {
+        match TopicName::from(topic.name.as_str()).validate() {
+            Ok(()) => (
+                ErrorCode::UnknownTopicOrPartition,
+                Some(NOT_HOSTED.to_owned()),
+            ),
             // The message quotes the name, and each partition has a copy of it.
-            Err(_) if topic.name.len() > TopicName::LENGTH_MAX && context.connection.is_memory_limited() => {
+            Err(_)
+                if topic.name.len() > TopicName::LENGTH_MAX
+                    && context.connection.is_memory_limited() =>
+            {
                 (ErrorCode::InvalidTopicException, None)
             }
             Err(error) => (ErrorCode::InvalidTopicException, Some(error.to_string())),
-        });
+        }
+    });
     let partition = |index: i32| {
         let found = match &topic_error {
             Some(topic_error) => Err(topic_error.clone()),
-            None => context.partition(&topic.name, PartitionIndex(index)).map_err(|error| (error, None)),
+            None => context
+                .partition(&topic.name, PartitionIndex(index))
+                .map_err(|error| (error, None)),
         };
         (index, found)
     };
@@ -87,7 +119,11 @@ fn find(context: &RequestContext<'_>, topic: TopicRequest) -> (String, Vec<Reque
 }
 
 fn describe((partition_index, found): RequestedPartition) -> PartitionResponse {
-    let producers = found.and_then(|partition| partition.producers().map_err(|error| (error.error_code(), None)));
+    let producers = found.and_then(|partition| {
+        partition
+            .producers()
+            .map_err(|error| (error.error_code(), None))
+    });
     let (producers, (error, error_message)) = match producers {
         Ok(producers) => (producers, (ErrorCode::None, None)),
         Err(error) => (Vec::new(), error),

@@ -27,9 +27,11 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// The permission that DescribeQuorum needs.
 impl Api for DescribeProgramsRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeProgramsResponse> {
-        Authorization::all_or_nothing(access.cluster(Operation::Describe), || DescribeProgramsResponse {
-            error_code: ErrorCode::ClusterAuthorizationFailed.code(),
-            ..Default::default()
+        Authorization::all_or_nothing(access.cluster(Operation::Describe), || {
+            DescribeProgramsResponse {
+                error_code: ErrorCode::ClusterAuthorizationFailed.code(),
+                ..Default::default()
+            }
         })
     }
 }
@@ -43,9 +45,14 @@ pub(crate) async fn handle(
     Answer::Later(Box::pin(async move {
         let image = broker.image.load_full();
         let is_wanted = |id: i32| request.voter_ids.is_empty() || request.voter_ids.contains(&id);
-        let controllers: Vec<_> =
-            image.controllers().filter(|it| is_wanted(it.id)).map(|it| examine(&broker, it)).collect();
-        let dohle_brokers = image.brokers().filter(|it| it.features.contains_key(READABLE_RECORDS.0));
+        let controllers: Vec<_> = image
+            .controllers()
+            .filter(|it| is_wanted(it.id))
+            .map(|it| examine(&broker, it))
+            .collect();
+        let dohle_brokers = image
+            .brokers()
+            .filter(|it| it.features.contains_key(READABLE_RECORDS.0));
         let dohle_broker_ids = dohle_brokers.map(|it| it.id.0).collect();
         DescribeProgramsResponse {
             error_code: ErrorCode::None.code(),
@@ -69,18 +76,31 @@ async fn examine(broker: &BrokerState, controller: &ControllerImage) -> Controll
     if !registered.is_kafka && !registered.can_go_back {
         return registered;
     }
-    let unreachable = |reason: String| ControllerProgram { unreachable: Some(reason), ..registered.clone() };
+    let unreachable = |reason: String| ControllerProgram {
+        unreachable: Some(reason),
+        ..registered.clone()
+    };
     let Some((host, port)) = address(broker, controller) else {
-        return unreachable("it has registered no address for this broker's controller listener".to_owned());
+        return unreachable(
+            "it has registered no address for this broker's controller listener".to_owned(),
+        );
     };
     let peers = &broker.peers;
     let destination = Destination::Replica(controller.id);
-    let dialing = peers.routes.dialer.dial(destination, (host, port), &peers.client_id, &peers.runtime);
+    let dialing =
+        peers
+            .routes
+            .dialer
+            .dial(destination, (host, port), &peers.client_id, &peers.runtime);
     match timeout(ANSWER_MAX, dialing).await {
         Ok(Ok(client)) => {
             // A voter cannot be finalized before it has registered as Dohle's.
             let is_kafka = client.is_kafkas_controller();
-            ControllerProgram { is_kafka, can_go_back: !is_kafka, ..registered.clone() }
+            ControllerProgram {
+                is_kafka,
+                can_go_back: !is_kafka,
+                ..registered.clone()
+            }
         }
         Ok(Err(error)) => unreachable(error.to_string()),
         Err(_) => unreachable(format!("{host}:{port} does not answer")),
@@ -90,10 +110,19 @@ async fn examine(broker: &BrokerState, controller: &ControllerImage) -> Controll
 /// The address in `controller.quorum.voters` comes first, because a controller may register a host that only it can
 /// resolve.
 fn address<'a>(broker: &'a BrokerState, controller: &'a ControllerImage) -> Option<(&'a str, u16)> {
-    let configured = broker.static_config.static_voters.iter().find(|(id, ..)| *id == controller.id);
-    configured.map(|(_, host, port)| (host.as_str(), *port)).or_else(|| {
-        let listener = broker.static_config.controller_listener_names.first()?;
-        let endpoint = controller.endpoints.iter().find(|it| it.name.eq_ignore_ascii_case(listener))?;
-        (!endpoint.host.is_empty()).then_some((endpoint.host.as_str(), endpoint.port))
-    })
+    let configured = broker
+        .static_config
+        .static_voters
+        .iter()
+        .find(|(id, ..)| *id == controller.id);
+    configured
+        .map(|(_, host, port)| (host.as_str(), *port))
+        .or_else(|| {
+            let listener = broker.static_config.controller_listener_names.first()?;
+            let endpoint = controller
+                .endpoints
+                .iter()
+                .find(|it| it.name.eq_ignore_ascii_case(listener))?;
+            (!endpoint.host.is_empty()).then_some((endpoint.host.as_str(), endpoint.port))
+        })
 }

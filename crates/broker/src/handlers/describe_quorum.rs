@@ -5,7 +5,9 @@ use std::sync::Arc;
 use dohle_config::ServerConfig;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_quorum_request;
-use dohle_protocol::messages::describe_quorum_response::{Listener, Node, PartitionData, ReplicaState, TopicData};
+use dohle_protocol::messages::describe_quorum_response::{
+    Listener, Node, PartitionData, ReplicaState, TopicData,
+};
 use dohle_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use dohle_quorum::{CLUSTER_METADATA, QuorumError, QuorumState};
 use dohle_security::Operation;
@@ -17,10 +19,12 @@ use crate::request::forwarding::denial_by_own_controller;
 
 impl Api for DescribeQuorumRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeQuorumResponse> {
-        Authorization::all_or_nothing(access.cluster(Operation::Describe), || DescribeQuorumResponse {
-            error_code: ErrorCode::ClusterAuthorizationFailed.code(),
-            error_message: message(ErrorCode::ClusterAuthorizationFailed),
-            ..Default::default()
+        Authorization::all_or_nothing(access.cluster(Operation::Describe), || {
+            DescribeQuorumResponse {
+                error_code: ErrorCode::ClusterAuthorizationFailed.code(),
+                error_message: message(ErrorCode::ClusterAuthorizationFailed),
+                ..Default::default()
+            }
         })
     }
 }
@@ -37,15 +41,19 @@ pub(crate) async fn handle(
         return Answer::Now(denial);
     }
     let broker = context.broker;
-    let (controller, config) = (broker.controller.clone(), Arc::clone(broker.static_config.as_started()));
+    let (controller, config) = (
+        broker.controller.clone(),
+        Arc::clone(broker.static_config.as_started()),
+    );
     let (clock, client) = (Arc::clone(&broker.environment.clock), context.client());
     Answer::Later(Box::pin(async move {
         match controller.relay(&request, client).await {
             None => respond(&request, controller.quorum_state(), &config, clock.now_ms()),
             Some(Ok(response)) => response,
-            Some(Err(error)) => {
-                DescribeQuorumResponse { error_code: error.error_code().code(), ..DescribeQuorumResponse::default() }
-            }
+            Some(Err(error)) => DescribeQuorumResponse {
+                error_code: error.error_code().code(),
+                ..DescribeQuorumResponse::default()
+            },
         }
     }))
 }
@@ -74,16 +82,25 @@ pub(crate) fn respond(
                  leader. For requests intended for any replica, this error indicates that the broker is not a replica \
                  of the topic partition.",
             );
-            let topics = vec![TopicData { topic_name: CLUSTER_METADATA.to_owned(), partitions: vec![partition] }];
-            DescribeQuorumResponse { topics, ..Default::default() }
+            let topics = vec![TopicData {
+                topic_name: CLUSTER_METADATA.to_owned(),
+                partitions: vec![partition],
+            }];
+            DescribeQuorumResponse {
+                topics,
+                ..Default::default()
+            }
         }
     }
 }
 
 fn asks_for_the_quorum(topics: &[describe_quorum_request::TopicData]) -> bool {
     let [topic] = topics else { return false };
-    let is_partition = |partition: &describe_quorum_request::PartitionData| partition.partition_index == PARTITION;
-    topic.topic_name == CLUSTER_METADATA && topic.partitions.len() == 1 && topic.partitions.iter().all(is_partition)
+    let is_partition =
+        |partition: &describe_quorum_request::PartitionData| partition.partition_index == PARTITION;
+    topic.topic_name == CLUSTER_METADATA
+        && topic.partitions.len() == 1
+        && topic.partitions.iter().all(is_partition)
 }
 
 fn unknown_partitions(asked: &[describe_quorum_request::TopicData]) -> DescribeQuorumResponse {
@@ -93,9 +110,16 @@ fn unknown_partitions(asked: &[describe_quorum_request::TopicData]) -> DescribeQ
     };
     let topics = asked.iter().map(|topic| TopicData {
         topic_name: topic.topic_name.clone(),
-        partitions: topic.partitions.iter().map(|partition| unknown(partition.partition_index)).collect(),
+        partitions: topic
+            .partitions
+            .iter()
+            .map(|partition| unknown(partition.partition_index))
+            .collect(),
     });
-    DescribeQuorumResponse { topics: topics.collect(), ..Default::default() }
+    DescribeQuorumResponse {
+        topics: topics.collect(),
+        ..Default::default()
+    }
 }
 
 fn refuse(partition_index: i32, error: ErrorCode, message: &str) -> PartitionData {
@@ -116,7 +140,9 @@ fn describe(state: QuorumState, config: &ServerConfig, now_ms: i64) -> DescribeQ
             ..Default::default()
         };
         let at = |since: Option<std::time::Duration>| {
-            since.map_or(-1, |since| now_ms - i64::try_from(since.as_millis()).unwrap_or(now_ms))
+            since.map_or(-1, |since| {
+                now_ms - i64::try_from(since.as_millis()).unwrap_or(now_ms)
+            })
         };
         described.last_fetch_timestamp = at(of.progress.since_fetch);
         described.last_caught_up_timestamp = at(of.progress.since_caught_up);
@@ -132,8 +158,12 @@ fn describe(state: QuorumState, config: &ServerConfig, now_ms: i64) -> DescribeQ
         host: host.clone(),
         port: *port,
     };
-    let listeners: Vec<Listener> =
-        config.controller_listeners.iter().zip(&config.controller_addresses).map(listener).collect();
+    let listeners: Vec<Listener> = config
+        .controller_listeners
+        .iter()
+        .zip(&config.controller_addresses)
+        .map(listener)
+        .collect();
     let node = |voter: &dohle_quorum::ReplicaState| {
         let added_with = voter.endpoints.0.iter().map(|endpoint| Listener {
             name: endpoint.listener.clone(),
@@ -143,7 +173,11 @@ fn describe(state: QuorumState, config: &ServerConfig, now_ms: i64) -> DescribeQ
         let added_with: Vec<Listener> = added_with.collect();
         Node {
             node_id: voter.replica.id,
-            listeners: if added_with.is_empty() { listeners.clone() } else { added_with },
+            listeners: if added_with.is_empty() {
+                listeners.clone()
+            } else {
+                added_with
+            },
         }
     };
     let partition = PartitionData {
@@ -156,7 +190,10 @@ fn describe(state: QuorumState, config: &ServerConfig, now_ms: i64) -> DescribeQ
         ..Default::default()
     };
     DescribeQuorumResponse {
-        topics: vec![TopicData { topic_name: CLUSTER_METADATA.to_owned(), partitions: vec![partition] }],
+        topics: vec![TopicData {
+            topic_name: CLUSTER_METADATA.to_owned(),
+            partitions: vec![partition],
+        }],
         nodes: state.voters.iter().map(node).collect(),
         ..Default::default()
     }

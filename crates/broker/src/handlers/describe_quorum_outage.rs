@@ -13,10 +13,16 @@ use crate::request::controller_context::{ControllerContext, NO_REDIRECTION};
 
 /// The permission that DescribeQuorum needs.
 impl Api for DescribeQuorumOutageRequest {
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeQuorumOutageResponse> {
-        Authorization::all_or_nothing(access.cluster(Operation::Describe), || DescribeQuorumOutageResponse {
-            error_code: ErrorCode::ClusterAuthorizationFailed.code(),
-            ..Default::default()
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<DescribeQuorumOutageResponse> {
+        Authorization::all_or_nothing(access.cluster(Operation::Describe), || {
+            DescribeQuorumOutageResponse {
+                error_code: ErrorCode::ClusterAuthorizationFailed.code(),
+                ..Default::default()
+            }
         })
     }
 }
@@ -33,5 +39,9 @@ pub(crate) async fn at_controller(context: ControllerContext<'_>) -> Result<Outc
         return Ok(denial);
     }
     let outages = context.state.outages.clone();
-    Ok(context.answer(Box::pin(async move { (outages.describe().await, NO_REDIRECTION) })).await)
+    Ok(context
+        .answer(Box::pin(async move {
+            (outages.describe().await, NO_REDIRECTION)
+        }))
+        .await)
 }

@@ -31,8 +31,15 @@ const HIDDEN_PROBLEM: &str = "to see the cause, you need the permission Describe
 
 /// As in Metadata, the partitions of a topic need Describe on it.
 impl Api for DescribeRemoteStorageRequest {
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeRemoteStorageResponse> {
-        let is_allowed = self.topic_name.as_ref().is_none_or(|name| access.topic(Operation::Describe, name));
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<DescribeRemoteStorageResponse> {
+        let is_allowed = self
+            .topic_name
+            .as_ref()
+            .is_none_or(|name| access.topic(Operation::Describe, name));
         Authorization::all_or_nothing(is_allowed, || failure(ErrorCode::TopicAuthorizationFailed))
     }
 }
@@ -41,33 +48,62 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: DescribeRemoteStorageRequest,
 ) -> Answer<DescribeRemoteStorageResponse> {
-    let (image, access, broker) = (Arc::clone(&context.image), context.access.clone(), &context.broker);
-    if request.topic_name.as_ref().is_some_and(|name| image.topic(name).is_none()) {
+    let (image, access, broker) = (
+        Arc::clone(&context.image),
+        context.access.clone(),
+        &context.broker,
+    );
+    if request
+        .topic_name
+        .as_ref()
+        .is_some_and(|name| image.topic(name).is_none())
+    {
         return Answer::Now(failure(ErrorCode::UnknownTopicOrPartition));
     }
     let (replicas, manager) = (Arc::clone(&broker.replicas), broker.remote_logs.clone());
     let copy_max_age = broker.effective.load().remote_log().copy_max_age;
-    let (mut response, offload) = (bucket(broker, copy_max_age), Arc::clone(&broker.environment.offload));
+    let (mut response, offload) = (
+        bucket(broker, copy_max_age),
+        Arc::clone(&broker.environment.offload),
+    );
     // Reads the state of thousands of partitions.
     let describe = move || {
         let is_visible = |name: &str| {
             image.topic(name).is_some()
-                && access.as_ref().is_none_or(|it| it.permits(Operation::Describe, ResourceType::Topic, name))
+                && access
+                    .as_ref()
+                    .is_none_or(|it| it.permits(Operation::Describe, ResourceType::Topic, name))
         };
         let found = find(&replicas, manager.as_deref(), request.topic_name.as_deref()).into_iter();
         let visible = found.filter(|((topic, _), _)| is_visible(topic));
-        let mut entries: Vec<_> = visible.map(|(key, replicas)| entry(key, &replicas, copy_max_age)).collect();
+        let mut entries: Vec<_> = visible
+            .map(|(key, replicas)| entry(key, &replicas, copy_max_age))
+            .collect();
         if let Some(manager) = &manager {
-            let is_wanted = |name: &str| request.topic_name.as_ref().is_none_or(|wanted| wanted == name);
-            let topics = image.topics().map(|topic| &topic.name).filter(|name| is_wanted(name.as_str()));
-            let lacking = topics.filter(|name| manager.lacks_backup(&image, name) && is_visible(name.as_str()));
-            response.topics_without_backup = lacking.take(ENTRIES_MAX).map(ToString::to_string).collect();
+            let is_wanted = |name: &str| {
+                request
+                    .topic_name
+                    .as_ref()
+                    .is_none_or(|wanted| wanted == name)
+            };
+            let topics = image
+                .topics()
+                .map(|topic| &topic.name)
+                .filter(|name| is_wanted(name.as_str()));
+            let lacking = topics
+                .filter(|name| manager.lacks_backup(&image, name) && is_visible(name.as_str()));
+            response.topics_without_backup =
+                lacking.take(ENTRIES_MAX).map(ToString::to_string).collect();
         }
         // Healthy entries are the first to be left out.
         entries.sort_by_key(|entry| entry.problem.is_none() && entry.overdue_partitions == 0);
-        response.omitted_entries = i32::try_from(entries.len().saturating_sub(ENTRIES_MAX)).unwrap_or(i32::MAX);
+        response.omitted_entries =
+            i32::try_from(entries.len().saturating_sub(ENTRIES_MAX)).unwrap_or(i32::MAX);
         entries.truncate(ENTRIES_MAX);
-        if access.as_ref().is_some_and(|it| !it.permits_on_cluster(Operation::Describe)) {
+        if access
+            .as_ref()
+            .is_some_and(|it| !it.permits_on_cluster(Operation::Describe))
+        {
             response.bucket = None;
             let of_entries = entries.iter_mut().map(|entry| &mut entry.problem);
             let of_bucket = [
@@ -88,7 +124,9 @@ pub(crate) async fn handle(
 
 /// The response without its entries.
 fn bucket(broker: &BrokerState, copy_max_age: Option<Duration>) -> DescribeRemoteStorageResponse {
-    let Some(manager) = &broker.remote_logs else { return DescribeRemoteStorageResponse::default() };
+    let Some(manager) = &broker.remote_logs else {
+        return DescribeRemoteStorageResponse::default();
+    };
     let (bucket, (backup_age, backup_problem)) = (manager.bucket_status(), backups(broker));
     DescribeRemoteStorageResponse {
         has_bucket: true,
@@ -97,7 +135,12 @@ fn bucket(broker: &BrokerState, copy_max_age: Option<Duration>) -> DescribeRemot
         problem: bucket.problem,
         backup_age_ms: backup_age.map_or(-1, milliseconds_field),
         backup_problem,
-        deletion_problem: broker.backups.lock().deletion_problem.clone().or(bucket.tail_deletion_problem),
+        deletion_problem: broker
+            .backups
+            .lock()
+            .deletion_problem
+            .clone()
+            .or(bucket.tail_deletion_problem),
         mismatch: bucket.mismatch,
         copy_max_age_ms: copy_max_age.map_or(-1, milliseconds_field),
         ..Default::default()
@@ -112,12 +155,23 @@ fn find(
 ) -> BTreeMap<(String, i32), Vec<PartitionStatus>> {
     let key = |partition: &Partition| {
         let topic = partition.topic_partition().topic.as_str();
-        let index = if wanted.is_some() { partition.index().0 } else { ALL_PARTITIONS };
-        wanted.is_none_or(|wanted| wanted == topic).then(|| (topic.to_owned(), index))
+        let index = if wanted.is_some() {
+            partition.index().0
+        } else {
+            ALL_PARTITIONS
+        };
+        wanted
+            .is_none_or(|wanted| wanted == topic)
+            .then(|| (topic.to_owned(), index))
     };
     let Some(manager) = manager else {
-        let offline = replicas.partitions().into_iter().filter(|partition| partition.lacks_remote_storage());
-        return offline.filter_map(|partition| Some((key(&partition)?, Vec::new()))).collect();
+        let offline = replicas
+            .partitions()
+            .into_iter()
+            .filter(|partition| partition.lacks_remote_storage());
+        return offline
+            .filter_map(|partition| Some((key(&partition)?, Vec::new())))
+            .collect();
     };
     let mut found = BTreeMap::<_, Vec<_>>::new();
     for status in manager.partitions().into_iter().filter(uses_bucket) {
@@ -128,12 +182,19 @@ fn find(
     found
 }
 
-fn entry(key: (String, i32), replicas: &[PartitionStatus], copy_max_age: Option<Duration>) -> RemoteEntry {
+fn entry(
+    key: (String, i32),
+    replicas: &[PartitionStatus],
+    copy_max_age: Option<Duration>,
+) -> RemoteEntry {
     let ((topic_name, partition_index), mut sum) = (key, RemoteSum::default());
-    replicas.iter().for_each(|status| sum.add(status, copy_max_age));
+    replicas
+        .iter()
+        .for_each(|status| sum.add(status, copy_max_age));
     // A replica that waits for the bucket before it leads does not know its offsets yet.
-    let leader =
-        replicas.first().filter(|it| partition_index != ALL_PARTITIONS && it.partition.leader_epoch().is_some());
+    let leader = replicas
+        .first()
+        .filter(|it| partition_index != ALL_PARTITIONS && it.partition.leader_epoch().is_some());
     RemoteEntry {
         topic_name,
         partition_index,
@@ -146,12 +207,18 @@ fn entry(key: (String, i32), replicas: &[PartitionStatus], copy_max_age: Option<
         pending_bytes: sum.pending_bytes.cast_signed(),
         pending_age_ms: sum.pending_age.map_or(-1, milliseconds_field),
         log_start_offset: leader.map_or(-1, |it| it.partition.reader().log_start_offset().0),
-        local_start_offset: leader.map_or(-1, |it| it.partition.reader().local_log_start_offset().0),
-        uploaded_end_offset: leader.and_then(|it| it.remote.as_ref()).map_or(-1, |remote| remote.offsets.end.0),
+        local_start_offset: leader
+            .map_or(-1, |it| it.partition.reader().local_log_start_offset().0),
+        uploaded_end_offset: leader
+            .and_then(|it| it.remote.as_ref())
+            .map_or(-1, |remote| remote.offsets.end.0),
         problem: replicas.iter().find_map(|status| status.problem.clone()),
     }
 }
 
 fn failure(error: ErrorCode) -> DescribeRemoteStorageResponse {
-    DescribeRemoteStorageResponse { error_code: error.code(), ..Default::default() }
+    DescribeRemoteStorageResponse {
+        error_code: error.code(),
+        ..Default::default()
+    }
 }

@@ -14,10 +14,16 @@ use crate::metrics::share_groups;
 
 /// The permission that shows all groups in ListGroups, and all partitions in DescribeLogDirs.
 impl Api for DescribeShareGroupHealthRequest {
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeShareGroupHealthResponse> {
-        Authorization::all_or_nothing(access.cluster(Operation::Describe), || DescribeShareGroupHealthResponse {
-            error_code: ErrorCode::ClusterAuthorizationFailed.code(),
-            groups: Vec::new(),
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<DescribeShareGroupHealthResponse> {
+        Authorization::all_or_nothing(access.cluster(Operation::Describe), || {
+            DescribeShareGroupHealthResponse {
+                error_code: ErrorCode::ClusterAuthorizationFailed.code(),
+                groups: Vec::new(),
+            }
         })
     }
 }
@@ -30,8 +36,14 @@ pub(crate) async fn handle(
     let blocking_records_max = usize::try_from(request.blocking_records_max).unwrap_or(0);
     Answer::Later(Box::pin(async move {
         match share_groups::health(&broker, blocking_records_max, request.omits_backlog).await {
-            Ok(groups) => DescribeShareGroupHealthResponse { error_code: ErrorCode::None.code(), groups },
-            Err(code) => DescribeShareGroupHealthResponse { error_code: code.code(), groups: Vec::new() },
+            Ok(groups) => DescribeShareGroupHealthResponse {
+                error_code: ErrorCode::None.code(),
+                groups,
+            },
+            Err(code) => DescribeShareGroupHealthResponse {
+                error_code: code.code(),
+                groups: Vec::new(),
+            },
         }
     }))
 }

@@ -10,7 +10,9 @@ use dohle_protocol::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponsePartition as DescribedPartition,
     DescribeShareGroupOffsetsResponseTopic as DescribedTopic,
 };
-use dohle_protocol::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
+use dohle_protocol::messages::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
+};
 use dohle_security::Operation;
 use futures_util::future::join_all;
 
@@ -33,18 +35,27 @@ impl Api for DescribeShareGroupOffsetsRequest {
     fn limit_repeats(&mut self) {
         // The results for named partitions are small.
         let mut mentions = Mentions::default();
-        self.groups.retain(|group| group.topics.is_some() || mentions.admit(group.group_id.clone()));
+        self.groups
+            .retain(|group| group.topics.is_some() || mentions.admit(group.group_id.clone()));
     }
 
     /// A request may name a group twice, so entries of the response are matched by their positions.
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeShareGroupOffsetsResponse> {
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<DescribeShareGroupOffsetsResponse> {
         let mut denials = Vec::new();
         self.groups.retain_mut(|group| {
             let is_allowed = access.group(Operation::Describe, &group.group_id);
             denials.push(match &mut group.topics {
                 _ if !is_allowed => Denial::Group(std::mem::take(&mut group.group_id)),
                 Some(topics) => Denial::Topics(
-                    topics.extract_if(.., |topic| !access.topic(Operation::Describe, &topic.topic_name)).collect(),
+                    topics
+                        .extract_if(.., |topic| {
+                            !access.topic(Operation::Describe, &topic.topic_name)
+                        })
+                        .collect(),
                 ),
                 None => Denial::Undecided,
             });
@@ -53,7 +64,11 @@ impl Api for DescribeShareGroupOffsetsRequest {
         let access = access.clone();
         Authorization::partial(move |response: &mut DescribeShareGroupOffsetsResponse| {
             let mut described = std::mem::take(&mut response.groups).into_iter();
-            response.groups.extend(denials.into_iter().filter_map(|denial| restrict(denial, &mut described, &access)));
+            response.groups.extend(
+                denials
+                    .into_iter()
+                    .filter_map(|denial| restrict(denial, &mut described, &access)),
+            );
         })
     }
 }
@@ -74,21 +89,39 @@ fn restrict(
             group
         }),
         Denial::Undecided => described.next().map(|mut group| {
-            group.topics.retain(|topic| access.topic(Operation::Describe, &topic.topic_name));
+            group
+                .topics
+                .retain(|topic| access.topic(Operation::Describe, &topic.topic_name));
             group
         }),
     }
 }
 
-fn denied_topic(RequestedTopic { topic_name, partitions }: RequestedTopic) -> DescribedTopic {
+fn denied_topic(
+    RequestedTopic {
+        topic_name,
+        partitions,
+    }: RequestedTopic,
+) -> DescribedTopic {
     let error = ErrorCode::TopicAuthorizationFailed;
-    let denied =
-        |index| DescribedPartition { error_code: error.code(), error_message: message(error), ..without_offset(index) };
-    DescribedTopic { topic_name, partitions: partitions.into_iter().map(denied).collect(), ..Default::default() }
+    let denied = |index| DescribedPartition {
+        error_code: error.code(),
+        error_message: message(error),
+        ..without_offset(index)
+    };
+    DescribedTopic {
+        topic_name,
+        partitions: partitions.into_iter().map(denied).collect(),
+        ..Default::default()
+    }
 }
 
 fn refusal(group_id: String, error: ErrorCode) -> DescribedGroup {
-    DescribedGroup { group_id, error_code: error.code(), ..Default::default() }
+    DescribedGroup {
+        group_id,
+        error_code: error.code(),
+        ..Default::default()
+    }
 }
 
 /// Answers each entry of the request, in its order.
@@ -97,13 +130,24 @@ pub(crate) async fn handle(
     request: DescribeShareGroupOffsetsRequest,
 ) -> Answer<DescribeShareGroupOffsetsResponse> {
     if !has_share_groups(&context.image) {
-        let groups = request.groups.into_iter().map(|it| refusal(it.group_id, ErrorCode::UnsupportedVersion)).collect();
-        return Answer::Now(DescribeShareGroupOffsetsResponse { groups, ..Default::default() });
+        let groups = request
+            .groups
+            .into_iter()
+            .map(|it| refusal(it.group_id, ErrorCode::UnsupportedVersion))
+            .collect();
+        return Answer::Now(DescribeShareGroupOffsetsResponse {
+            groups,
+            ..Default::default()
+        });
     }
     let (broker, image) = (Arc::clone(context.broker), Arc::clone(&context.image));
     Answer::Later(Box::pin(async move {
-        let describe = |group| describe_offsets(&broker.coordinators.groups, &broker.lag, &image, group);
+        let describe =
+            |group| describe_offsets(&broker.coordinators.groups, &broker.lag, &image, group);
         let groups = join_all(request.groups.into_iter().map(describe)).await;
-        DescribeShareGroupOffsetsResponse { groups, ..Default::default() }
+        DescribeShareGroupOffsetsResponse {
+            groups,
+            ..Default::default()
+        }
     }))
 }

@@ -15,10 +15,16 @@ use crate::authorization::api::{Api, Authorization};
 
 /// The permission that DescribeLogDirs needs, which shows the names of all topics, too.
 impl Api for DescribeStrayPartitionsRequest {
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeStrayPartitionsResponse> {
-        Authorization::all_or_nothing(access.cluster(Operation::Describe), || DescribeStrayPartitionsResponse {
-            error_code: ErrorCode::ClusterAuthorizationFailed.code(),
-            ..Default::default()
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<DescribeStrayPartitionsResponse> {
+        Authorization::all_or_nothing(access.cluster(Operation::Describe), || {
+            DescribeStrayPartitionsResponse {
+                error_code: ErrorCode::ClusterAuthorizationFailed.code(),
+                ..Default::default()
+            }
         })
     }
 }
@@ -30,7 +36,9 @@ pub(crate) async fn handle(
     let Some(rebuild) = context.image.founding().and_then(Founding::rebuild) else {
         return Answer::Now(DescribeStrayPartitionsResponse {
             error_code: ErrorCode::InvalidRequest.code(),
-            error_message: Some("The metadata quorum of this cluster has not been rebuilt.".to_owned()),
+            error_message: Some(
+                "The metadata quorum of this cluster has not been rebuilt.".to_owned(),
+            ),
             ..Default::default()
         });
     };
@@ -44,6 +52,9 @@ pub(crate) async fn handle(
             partition_index: stray.partition.partition.0,
             size_bytes: i64::try_from(stray.size_bytes).unwrap_or(i64::MAX),
         });
-        DescribeStrayPartitionsResponse { partitions: partitions.collect(), ..Default::default() }
+        DescribeStrayPartitionsResponse {
+            partitions: partitions.collect(),
+            ..Default::default()
+        }
     }))
 }

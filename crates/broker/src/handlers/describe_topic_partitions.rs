@@ -19,7 +19,11 @@ use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
 
 impl Api for DescribeTopicPartitionsRequest {
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeTopicPartitionsResponse> {
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<DescribeTopicPartitionsResponse> {
         authorize_topics(self, access)
     }
 }
@@ -36,22 +40,40 @@ pub(crate) async fn handle(
         return Answer::Now(refuse(request.topics, ErrorCode::UnknownServerError));
     }
     // The cursor names a topic that was not requested, or an invalid partition.
-    if request.cursor.as_ref().is_some_and(|at| at.partition_index < 0 || !(all || is_named(&at.topic_name))) {
+    if request
+        .cursor
+        .as_ref()
+        .is_some_and(|at| at.partition_index < 0 || !(all || is_named(&at.topic_name)))
+    {
         return Answer::Now(refuse(request.topics, ErrorCode::InvalidRequest));
     }
-    let (first_topic, first_index) =
-        request.cursor.map_or_else(Default::default, |cursor| (cursor.topic_name, cursor.partition_index));
-    let limit =
-        request.response_partition_limit.min(context.broker.static_config.max_request_partition_size_limit).max(1);
+    let (first_topic, first_index) = request.cursor.map_or_else(Default::default, |cursor| {
+        (cursor.topic_name, cursor.partition_index)
+    });
+    let limit = request
+        .response_partition_limit
+        .min(
+            context
+                .broker
+                .static_config
+                .max_request_partition_size_limit,
+        )
+        .max(1);
     let names = if all {
         names_for_page(context.image.topics_from(&first_topic), limit)
     } else {
-        BTreeSet::from_iter(request.topics.into_iter().map(|topic| topic.name)).split_off(&first_topic)
+        BTreeSet::from_iter(request.topics.into_iter().map(|topic| topic.name))
+            .split_off(&first_topic)
     };
     let mut left = usize::try_from(limit).unwrap_or(1);
     let mut response = DescribeTopicPartitionsResponse::default();
     for name in names {
-        let next = |partition_index| Some(Cursor { topic_name: name.clone(), partition_index });
+        let next = |partition_index| {
+            Some(Cursor {
+                topic_name: name.clone(),
+                partition_index,
+            })
+        };
         if left == 0 {
             response.next_cursor = next(0);
             break;
@@ -60,8 +82,11 @@ pub(crate) async fn handle(
             // A topic deleted between two pages is omitted.
             if !all {
                 let is_valid = TopicName::from(name.as_str()).validate().is_ok();
-                let error =
-                    if is_valid { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::InvalidTopicException };
+                let error = if is_valid {
+                    ErrorCode::UnknownTopicOrPartition
+                } else {
+                    ErrorCode::InvalidTopicException
+                };
                 response.topics.push(failed(error, name));
             }
             continue;
@@ -69,7 +94,9 @@ pub(crate) async fn handle(
         let first = if name == first_topic { first_index } else { 0 };
         let mut rest = topic.partitions().filter(|(index, _)| index.0 >= first);
         let shown = rest.by_ref().take(left);
-        let partitions: Vec<_> = shown.map(|(index, partition)| describe(context, index, partition)).collect();
+        let partitions: Vec<_> = shown
+            .map(|(index, partition)| describe(context, index, partition))
+            .collect();
         left -= partitions.len();
         response.next_cursor = rest.next().and_then(|(index, _)| next(index.0));
         response.topics.push(DescribeTopicPartitionsResponseTopic {
@@ -88,7 +115,10 @@ pub(crate) async fn handle(
 }
 
 /// The first of `topics`: enough for a page of `limit` partitions and its cursor, wherever in the first one it begins.
-fn names_for_page<'a>(topics: impl Iterator<Item = &'a Arc<TopicImage>>, limit: i32) -> BTreeSet<String> {
+fn names_for_page<'a>(
+    topics: impl Iterator<Item = &'a Arc<TopicImage>>,
+    limit: i32,
+) -> BTreeSet<String> {
     let (mut names, mut left) = (BTreeSet::new(), usize::try_from(limit).unwrap_or(0).max(1));
     for topic in topics {
         names.insert(topic.name.as_str().to_owned());
@@ -108,10 +138,14 @@ fn describe(
     partition: &PartitionImage,
 ) -> DescribeTopicPartitionsResponsePartition {
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect::<Vec<_>>();
-    let reachable_leader = partition.leader.filter(|leader| context.has_endpoint(*leader));
+    let reachable_leader = partition
+        .leader
+        .filter(|leader| context.has_endpoint(*leader));
     let error = match (partition.leader, reachable_leader) {
         (_, Some(_)) => ErrorCode::None,
-        (Some(leader), None) if context.image.broker(leader).is_some() => ErrorCode::ListenerNotFound,
+        (Some(leader), None) if context.image.broker(leader).is_some() => {
+            ErrorCode::ListenerNotFound
+        }
         (_, None) => ErrorCode::LeaderNotAvailable,
     };
     DescribeTopicPartitionsResponsePartition {
@@ -157,36 +191,57 @@ fn authorize_topics(
 ) -> Authorization<DescribeTopicPartitionsResponse> {
     let mut denied = Vec::new();
     if request.topics.is_empty() {
-        let first = request.cursor.as_ref().map_or("", |cursor| &cursor.topic_name);
-        let names =
-            names_for_page(access.permitted_topics(Operation::Describe, first), request.response_partition_limit);
+        let first = request
+            .cursor
+            .as_ref()
+            .map_or("", |cursor| &cursor.topic_name);
+        let names = names_for_page(
+            access.permitted_topics(Operation::Describe, first),
+            request.response_partition_limit,
+        );
         // The topic of the cursor may be gone, or hidden by now.
-        if let Some(cursor) = request.cursor.as_mut().filter(|cursor| !names.contains(&cursor.topic_name)) {
+        if let Some(cursor) = request
+            .cursor
+            .as_mut()
+            .filter(|cursor| !names.contains(&cursor.topic_name))
+        {
             let Some(next) = names.first() else {
                 return Authorization::Denied(DescribeTopicPartitionsResponse::default());
             };
             *cursor = Default::default();
             cursor.topic_name.clone_from(next);
         }
-        request.topics = names.into_iter().map(|name| TopicRequest { name }).collect();
+        request.topics = names
+            .into_iter()
+            .map(|name| TopicRequest { name })
+            .collect();
     } else {
-        denied = request.topics.extract_if(.., |topic| !access.topic(Operation::Describe, &topic.name)).collect();
+        denied = request
+            .topics
+            .extract_if(.., |topic| !access.topic(Operation::Describe, &topic.name))
+            .collect();
         denied.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         denied.dedup();
     }
-    let refused = denied.into_iter().map(|topic| DescribeTopicPartitionsResponseTopic {
-        topic_authorized_operations: i32::MIN,
-        ..failed(ErrorCode::TopicAuthorizationFailed, topic.name)
-    });
+    let refused = denied
+        .into_iter()
+        .map(|topic| DescribeTopicPartitionsResponseTopic {
+            topic_authorized_operations: i32::MIN,
+            ..failed(ErrorCode::TopicAuthorizationFailed, topic.name)
+        });
     let refused: Vec<_> = refused.collect();
     if request.topics.is_empty() {
-        return Authorization::Denied(DescribeTopicPartitionsResponse { topics: refused, ..Default::default() });
+        return Authorization::Denied(DescribeTopicPartitionsResponse {
+            topics: refused,
+            ..Default::default()
+        });
     }
     let access = access.clone();
     Authorization::partial(move |response: &mut DescribeTopicPartitionsResponse| {
         for topic in &mut response.topics {
             let name = topic.name.as_deref().unwrap_or_default();
-            topic.topic_authorized_operations = access.operations(TOPIC_OPERATIONS, ResourceType::Topic, name);
+            topic.topic_authorized_operations =
+                access.operations(TOPIC_OPERATIONS, ResourceType::Topic, name);
         }
         response.topics.extend(refused);
     })

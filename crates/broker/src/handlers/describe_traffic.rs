@@ -26,11 +26,16 @@ impl Api for DescribeTrafficRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeTrafficResponse> {
         if self.include_history && !access.cluster(Operation::Describe) {
             let error_code = ErrorCode::ClusterAuthorizationFailed.code();
-            return Authorization::Denied(DescribeTrafficResponse { error_code, ..Default::default() });
+            return Authorization::Denied(DescribeTrafficResponse {
+                error_code,
+                ..Default::default()
+            });
         }
         let access = access.clone();
         Authorization::partial(move |response: &mut DescribeTrafficResponse| {
-            response.topics.retain(|topic| access.permits(Operation::Describe, ResourceType::Topic, &topic.topic_name));
+            response.topics.retain(|topic| {
+                access.permits(Operation::Describe, ResourceType::Topic, &topic.topic_name)
+            });
         })
     }
 }
@@ -43,13 +48,21 @@ pub(crate) async fn handle(
     let offload = Arc::clone(&context.broker.environment.offload);
     // Reads the counters of thousands of topics.
     let describe = move || {
-        let history = if request.include_history { replicas.traffic_history() } else { Vec::new() };
+        let history = if request.include_history {
+            replicas.traffic_history()
+        } else {
+            Vec::new()
+        };
         let names: Option<BTreeSet<String>> = request.topic_names.map(BTreeSet::from_iter);
         let (window, mut topics) = match &names {
             Some(names) if names.is_empty() => (WINDOW_MIN, Vec::new()),
             _ => replicas.recent_topic_traffic(),
         };
-        topics.retain(|(name, _)| names.as_ref().is_none_or(|names| names.contains(name.as_str())));
+        topics.retain(|(name, _)| {
+            names
+                .as_ref()
+                .is_none_or(|names| names.contains(name.as_str()))
+        });
         let rate = |count: u64| count as f64 / window.max(WINDOW_MIN).as_secs_f64();
         let topics = topics.into_iter().map(|(name, traffic)| TopicRate {
             topic_name: name.to_string(),
@@ -58,7 +71,11 @@ pub(crate) async fn handle(
             records_in: rate(traffic.records_in),
         });
         let history = history.into_iter().map(sample).collect();
-        DescribeTrafficResponse { error_code: ErrorCode::None.code(), history, topics: topics.collect() }
+        DescribeTrafficResponse {
+            error_code: ErrorCode::None.code(),
+            history,
+            topics: topics.collect(),
+        }
     };
     Answer::Later(Box::pin(async move { offload.run(describe).await }))
 }

@@ -15,19 +15,27 @@ impl Api for DescribeTransactionsRequest {
         limit_names(&mut self.transactional_ids);
     }
 
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeTransactionsResponse> {
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<DescribeTransactionsResponse> {
         let is_denied = |id: &mut String| !access.transactional_id(Operation::Describe, id);
         let denied: Vec<String> = self.transactional_ids.extract_if(.., is_denied).collect();
         let access = access.clone();
         Authorization::partial(move |response: &mut DescribeTransactionsResponse| {
             for state in &mut response.transaction_states {
-                state.topics.retain(|topic| access.topic(Operation::Describe, &topic.topic));
+                state
+                    .topics
+                    .retain(|topic| access.topic(Operation::Describe, &topic.topic));
             }
-            response.transaction_states.extend(denied.into_iter().map(|transactional_id| TransactionState {
-                transactional_id,
-                error_code: ErrorCode::TransactionalIdAuthorizationFailed.code(),
-                ..Default::default()
-            }));
+            response
+                .transaction_states
+                .extend(denied.into_iter().map(|transactional_id| TransactionState {
+                    transactional_id,
+                    error_code: ErrorCode::TransactionalIdAuthorizationFailed.code(),
+                    ..Default::default()
+                }));
         })
     }
 }
@@ -37,5 +45,7 @@ pub(crate) async fn handle(
     request: DescribeTransactionsRequest,
 ) -> Answer<DescribeTransactionsResponse> {
     let transactions = context.broker.coordinators.transactions.clone();
-    Answer::Later(Box::pin(async move { transactions.describe(request).await }))
+    Answer::Later(Box::pin(
+        async move { transactions.describe(request).await },
+    ))
 }

@@ -7,7 +7,9 @@ use dohle_protocol::messages::describe_user_scram_credentials_request::UserName;
 use dohle_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
-use dohle_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
+use dohle_protocol::messages::{
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+};
 use dohle_security::Operation;
 use dohle_security::scram::ScramHash;
 
@@ -16,16 +18,25 @@ use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
 
 impl Api for DescribeUserScramCredentialsRequest {
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeUserScramCredentialsResponse> {
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<DescribeUserScramCredentialsResponse> {
         let error_code = ErrorCode::ClusterAuthorizationFailed.code();
         // As in Kafka, the results do not name the users.
-        let refuse =
-            |_: &UserName| DescribeUserScramCredentialsResult { error_code, error_message: None, ..Default::default() };
-        Authorization::all_or_nothing(access.cluster(Operation::Describe), || DescribeUserScramCredentialsResponse {
+        let refuse = |_: &UserName| DescribeUserScramCredentialsResult {
             error_code,
             error_message: None,
-            results: self.users.iter().flatten().map(refuse).collect(),
             ..Default::default()
+        };
+        Authorization::all_or_nothing(access.cluster(Operation::Describe), || {
+            DescribeUserScramCredentialsResponse {
+                error_code,
+                error_message: None,
+                results: self.users.iter().flatten().map(refuse).collect(),
+                ..Default::default()
+            }
         })
     }
 }
@@ -38,8 +49,14 @@ pub(crate) async fn handle(
     let accounts = context.image.accounts();
     let mut users: BTreeMap<String, usize> = BTreeMap::new();
     match request.users.filter(|users| !users.is_empty()) {
-        Some(asked) => asked.into_iter().for_each(|user| *users.entry(user.name).or_default() += 1),
-        None => users.extend(accounts.credentials().map(|(user, ..)| (user.to_owned(), 1))),
+        Some(asked) => asked
+            .into_iter()
+            .for_each(|user| *users.entry(user.name).or_default() += 1),
+        None => users.extend(
+            accounts
+                .credentials()
+                .map(|(user, ..)| (user.to_owned(), 1)),
+        ),
     }
     let results = users.into_iter().map(|(user, times)| {
         let known = ScramHash::ALL.into_iter().filter_map(|hash| {
@@ -64,5 +81,8 @@ pub(crate) async fn handle(
             credential_infos: if times > 1 { Vec::new() } else { credential_infos },
         }
     });
-    Answer::Now(DescribeUserScramCredentialsResponse { results: results.collect(), ..Default::default() })
+    Answer::Now(DescribeUserScramCredentialsResponse {
+        results: results.collect(),
+        ..Default::default()
+    })
 }

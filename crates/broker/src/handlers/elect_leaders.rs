@@ -21,7 +21,10 @@ impl Api for ElectLeadersRequest {
 }
 
 /// Responds when this broker has applied the results, or after the request's timeout.
-pub(crate) async fn handle(context: &RequestContext<'_>, request: ElectLeadersRequest) -> Answer<ElectLeadersResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: ElectLeadersRequest,
+) -> Answer<ElectLeadersResponse> {
     forward(context, request)
 }
 
@@ -30,13 +33,20 @@ impl Forwarded for ElectLeadersRequest {
         let asked = self.topic_partitions.clone().unwrap_or_default();
         Box::new(move |error| {
             let (error_code, error_message) = error_fields(error);
-            let refuse =
-                |partition_id| PartitionResult { partition_id, error_code, error_message: error_message.clone() };
+            let refuse = |partition_id| PartitionResult {
+                partition_id,
+                error_code,
+                error_message: error_message.clone(),
+            };
             let results = asked.into_iter().map(|asked| ReplicaElectionResult {
                 topic: asked.topic,
                 partition_result: asked.partitions.into_iter().map(refuse).collect(),
             });
-            ElectLeadersResponse { error_code, replica_election_results: results.collect(), ..Default::default() }
+            ElectLeadersResponse {
+                error_code,
+                replica_election_results: results.collect(),
+                ..Default::default()
+            }
         })
     }
 }

@@ -11,18 +11,33 @@ use crate::authorization::api::{Api, Authorization};
 
 impl Api for EndTxnRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<EndTxnResponse> {
-        Authorization::all_or_nothing(access.transactional_id(Operation::Write, &self.transactional_id), || {
-            EndTxnResponse { error_code: ErrorCode::TransactionalIdAuthorizationFailed.code(), ..Default::default() }
-        })
+        Authorization::all_or_nothing(
+            access.transactional_id(Operation::Write, &self.transactional_id),
+            || EndTxnResponse {
+                error_code: ErrorCode::TransactionalIdAuthorizationFailed.code(),
+                ..Default::default()
+            },
+        )
     }
 }
 
 /// Responds once the outcome is committed.
-pub(crate) async fn handle(context: &RequestContext<'_>, request: EndTxnRequest) -> Answer<EndTxnResponse> {
-    let (transactions, version) = (context.broker.coordinators.transactions.clone(), context.header.api_version);
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: EndTxnRequest,
+) -> Answer<EndTxnResponse> {
+    let (transactions, version) = (
+        context.broker.coordinators.transactions.clone(),
+        context.header.api_version,
+    );
     let client = context.client();
     Answer::Later(Box::pin(async move {
-        let response = transactions.end_transaction(version, &request, client).await;
-        EndTxnResponse { error_code: for_version(response.error_code, version), ..response }
+        let response = transactions
+            .end_transaction(version, &request, client)
+            .await;
+        EndTxnResponse {
+            error_code: for_version(response.error_code, version),
+            ..response
+        }
     }))
 }

@@ -23,7 +23,9 @@ use super::{NotHandled, RequestContext, decode, response_writer};
 use crate::accounting::metering::Meter;
 use crate::authorization::access::Access;
 use crate::fetching::reading::{FetchLimits, FetchOperation, Follower, ReadResult};
-use crate::fetching::sessions::{FetchPosition, FetchTarget, FetchTerms, FetchTopicKey, ReadSummary, SessionRequest};
+use crate::fetching::sessions::{
+    FetchPosition, FetchTarget, FetchTerms, FetchTopicKey, ReadSummary, SessionRequest,
+};
 use crate::request::context::ClientListener;
 use crate::request::leader_hints::LeaderHints;
 use crate::state::BrokerState;
@@ -60,13 +62,18 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
     };
     if !matches!(request.isolation_level, READ_UNCOMMITTED | READ_COMMITTED) {
         // Kafka fails with an unexpected exception.
-        return Ok(Outcome::Now(pending.refuse_each(&request, ErrorCode::UnknownServerError)));
+        return Ok(Outcome::Now(
+            pending.refuse_each(&request, ErrorCode::UnknownServerError),
+        ));
     }
     let mut limits = limits(context, &request);
     // A denied follower must not move the high watermark.
     let is_follower = limits.follower.is_some();
-    let is_denied =
-        is_follower && context.access.as_ref().is_some_and(|access| !access.cluster(Operation::ClusterAction));
+    let is_denied = is_follower
+        && context
+            .access
+            .as_ref()
+            .is_some_and(|access| !access.cluster(Operation::ClusterAction));
     if is_denied {
         limits.follower = None;
     }
@@ -77,11 +84,17 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
     limits.max_bytes = limits.max_bytes.min(pending.meter.fetch_max_bytes());
     limits.min_bytes = limits.min_bytes.min(limits.max_bytes);
     let has_valid_limit = request.max_bytes >= 0;
-    let nearby = if limits.reads_followers { nearby(context, &request.rack_id) } else { Vec::new() };
+    let nearby = if limits.reads_followers {
+        nearby(context, &request.rack_id)
+    } else {
+        Vec::new()
+    };
     // A follower needs no right to read.
     let access = context.access.as_ref().filter(|_| !is_follower);
     let terms = FetchTerms {
-        follower: limits.follower.map(|follower| (follower.id, follower.epoch)),
+        follower: limits
+            .follower
+            .map(|follower| (follower.id, follower.epoch)),
         read_committed: limits.read_committed,
         reads_followers: limits.reads_followers,
         nearby: nearby.clone(),
@@ -89,7 +102,10 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
         rights: access.map(Access::rights),
     };
     let session = session_request(request, pending.version, terms);
-    let fetch = match broker.fetch_sessions.begin(session, broker.environment.clock.now_ms()) {
+    let fetch = match broker
+        .fetch_sessions
+        .begin(session, broker.environment.clock.now_ms())
+    {
         Ok(fetch) => fetch,
         Err(error) => return Ok(Outcome::Now(pending.refuse(error))),
     };
@@ -99,16 +115,23 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
         find_partitions(context, access, &fetch.targets, has_valid_limit)
     };
     let throttle = broker.replicas.leader_throttle();
-    let throttle = (limits.follower.is_some() && throttle.is_limited()).then(|| Arc::clone(throttle));
+    let throttle =
+        (limits.follower.is_some() && throttle.is_limited()).then(|| Arc::clone(throttle));
     let mut operation = FetchOperation::start(fetch, partitions, limits, nearby, throttle);
     operation.note_follower(&broker.replicas);
     operation.allow_for_downloads(|| broker.effective.load().remote_log().fetch_max_wait);
     if operation.is_ready() && !operation.needs_disk() {
         return Ok(Outcome::Now(pending.respond(&mut operation)));
     }
-    let counted = if operation.limits.follower.is_some() { 0 } else { operation.context.size() };
+    let counted = if operation.limits.follower.is_some() {
+        0
+    } else {
+        operation.context.size()
+    };
     let Some(place) = broker.fetch_sessions.waiting_room.enter(counted) else {
-        return Ok(Outcome::Later(Box::pin(respond_without_watching(pending, operation))));
+        return Ok(Outcome::Later(Box::pin(respond_without_watching(
+            pending, operation,
+        ))));
     };
     Ok(Outcome::Later(Box::pin(async move {
         let _place = place;
@@ -124,9 +147,17 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
 
 /// Responds with the records that exist now. If they are too few, the response is delayed, so that the consumer does
 /// not ask again at once. The response takes far less memory than the operation.
-async fn respond_without_watching(pending: PendingResponse, mut operation: FetchOperation) -> Response {
+async fn respond_without_watching(
+    pending: PendingResponse,
+    mut operation: FetchOperation,
+) -> Response {
     operation.load().await;
-    let until = (!operation.is_ready()).then(|| operation.limits.deadline.min(Instant::now() + NO_ROOM_DELAY));
+    let until = (!operation.is_ready()).then(|| {
+        operation
+            .limits
+            .deadline
+            .min(Instant::now() + NO_ROOM_DELAY)
+    });
     let response = pending.respond(&mut operation);
     drop(operation);
     if let Some(until) = until {
@@ -142,7 +173,11 @@ fn limits(context: &RequestContext<'_>, request: &FetchRequest) -> FetchLimits {
         request.replica_id
     };
     let bytes = |count: i32| usize::try_from(count).unwrap_or(0);
-    let max_bytes = bytes(request.max_bytes.min(context.broker.static_config.fetch_max_bytes));
+    let max_bytes = bytes(
+        request
+            .max_bytes
+            .min(context.broker.static_config.fetch_max_bytes),
+    );
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     FetchLimits {
         deadline: Instant::now() + wait,
@@ -159,29 +194,59 @@ fn limits(context: &RequestContext<'_>, request: &FetchRequest) -> FetchLimits {
 /// that rack itself.
 fn nearby(context: &RequestContext<'_>, rack: &str) -> Vec<BrokerId> {
     let config = &context.broker.static_config;
-    if rack.is_empty() || !config.selects_replicas_by_rack || config.broker_rack.as_deref() == Some(rack) {
+    if rack.is_empty()
+        || !config.selects_replicas_by_rack
+        || config.broker_rack.as_deref() == Some(rack)
+    {
         return Vec::new();
     }
-    let is_near = |broker: &&BrokerImage| broker.is_active() && broker.rack.as_deref() == Some(rack);
-    context.image.brokers().filter(is_near).map(|broker| broker.id).collect()
+    let is_near =
+        |broker: &&BrokerImage| broker.is_active() && broker.rack.as_deref() == Some(rack);
+    context
+        .image
+        .brokers()
+        .filter(is_near)
+        .map(|broker| broker.id)
+        .collect()
 }
 
 fn follower(context: &RequestContext<'_>, request: &FetchRequest, id: BrokerId) -> Follower {
     let epoch = Some(BrokerEpoch(request.replica_state.replica_epoch)).filter(|epoch| epoch.0 >= 0);
-    let is_current = |broker: &BrokerImage| broker.is_active() && epoch.is_none_or(|epoch| epoch == broker.epoch);
+    let is_current = |broker: &BrokerImage| {
+        broker.is_active() && epoch.is_none_or(|epoch| epoch == broker.epoch)
+    };
     // Consumers that read from a follower see new records only once it knows the high watermark.
     let serves_consumers = context.broker.static_config.selects_replicas_by_rack;
-    let high_watermark_delay = if serves_consumers { Duration::ZERO } else { HIGH_WATERMARK_DELAY };
-    Follower { id, epoch, is_eligible: context.image.broker(id).is_some_and(is_current), high_watermark_delay }
+    let high_watermark_delay = if serves_consumers {
+        Duration::ZERO
+    } else {
+        HIGH_WATERMARK_DELAY
+    };
+    Follower {
+        id,
+        epoch,
+        is_eligible: context.image.broker(id).is_some_and(is_current),
+        high_watermark_delay,
+    }
 }
 
 /// Extracts the part of a request that concerns its session.
 fn session_request(request: FetchRequest, version: i16, terms: FetchTerms) -> SessionRequest {
     let by_id = version >= TOPIC_IDS_FROM;
     let key = |name: String, id: Uuid| {
-        if by_id { FetchTopicKey::Id(TopicId(id)) } else { FetchTopicKey::Name(TopicName::from(name)) }
+        if by_id {
+            FetchTopicKey::Id(TopicId(id))
+        } else {
+            FetchTopicKey::Name(TopicName::from(name))
+        }
     };
-    let mut targets = Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
+    let mut targets = Vec::with_capacity(
+        request
+            .topics
+            .iter()
+            .map(|topic| topic.partitions.len())
+            .sum(),
+    );
     for topic in request.topics {
         let key = key(topic.topic, topic.topic_id);
         targets.extend(topic.partitions.into_iter().map(|asked| FetchTarget {
@@ -202,7 +267,12 @@ fn session_request(request: FetchRequest, version: i16, terms: FetchTerms) -> Se
     let mut forgotten = Vec::new();
     for topic in request.forgotten_topics_data {
         let key = key(topic.topic, topic.topic_id);
-        forgotten.extend(topic.partitions.into_iter().map(|partition| (key.clone(), partition)));
+        forgotten.extend(
+            topic
+                .partitions
+                .into_iter()
+                .map(|partition| (key.clone(), partition)),
+        );
     }
     SessionRequest {
         session_id: request.session_id,
@@ -216,7 +286,9 @@ fn session_request(request: FetchRequest, version: i16, terms: FetchTerms) -> Se
 
 /// Removes duplicate partitions. Each keeps its first place in the order, with the values given last.
 fn without_duplicates(targets: Vec<FetchTarget>) -> Vec<FetchTarget> {
-    let follows = |pair: &[FetchTarget]| (&pair[0].topic, pair[0].partition) < (&pair[1].topic, pair[1].partition);
+    let follows = |pair: &[FetchTarget]| {
+        (&pair[0].topic, pair[0].partition) < (&pair[1].topic, pair[1].partition)
+    };
     if targets.windows(2).all(follows) {
         return targets;
     }
@@ -247,7 +319,12 @@ fn find_partitions(
     let mut last: Option<(&FetchTopicKey, Option<Arc<HostedTopic>>)> = None;
     let mut is_denied = false;
     let mut found = Vec::with_capacity(targets.len());
-    for FetchTarget { topic, partition, position } in targets {
+    for FetchTarget {
+        topic,
+        partition,
+        position,
+    } in targets
+    {
         let index = PartitionIndex(*partition);
         if last.as_ref().is_none_or(|(key, _)| *key != topic) {
             is_denied = access.is_some_and(|access| !may_read(access, topic));
@@ -263,16 +340,20 @@ fn find_partitions(
             found.push(Err(ErrorCode::TopicAuthorizationFailed));
             continue;
         }
-        let hosted = last.as_ref().and_then(|(_, hosted)| hosted.as_ref()?.partition(index));
+        let hosted = last
+            .as_ref()
+            .and_then(|(_, hosted)| hosted.as_ref()?.partition(index));
         let partition = match (hosted, topic) {
             (Some(partition), _) => Ok(Arc::clone(partition)),
             (None, FetchTopicKey::Name(name)) => context.partition(name, index),
             (None, FetchTopicKey::Id(id)) => context.partition_by_id(*id, index),
         };
         let has_valid_limit = has_valid_limit && position.max_bytes >= 0;
-        found.push(
-            partition.and_then(|partition| has_valid_limit.then_some(partition).ok_or(ErrorCode::UnknownServerError)),
-        );
+        found.push(partition.and_then(|partition| {
+            has_valid_limit
+                .then_some(partition)
+                .ok_or(ErrorCode::UnknownServerError)
+        }));
     }
     found
 }
@@ -296,7 +377,9 @@ struct PendingResponse {
 impl PendingResponse {
     /// Rejects a request that does not match its session.
     fn refuse(&self, error: ErrorCode) -> Response {
-        self.broker.request_errors.count(ApiKey::Fetch, error.code());
+        self.broker
+            .request_errors
+            .count(ApiKey::Fetch, error.code());
         self.empty(error, 0, Duration::ZERO)
     }
 
@@ -304,7 +387,10 @@ impl PendingResponse {
     /// time.
     fn encoder(&self, delay: Duration) -> (FetchEncoder, Duration) {
         let delay = delay.max(self.meter.delay_for_time());
-        (FetchEncoder::new(self.version).with_throttle_time_ms(throttle_time_ms(delay)), delay)
+        (
+            FetchEncoder::new(self.version).with_throttle_time_ms(throttle_time_ms(delay)),
+            delay,
+        )
     }
 
     /// A response without partitions.
@@ -323,13 +409,26 @@ impl PendingResponse {
         }
         let (encoder, delay) = self.encoder(Duration::ZERO);
         let mut writer = response_writer(ApiKey::Fetch, self.version, self.correlation_id);
-        encoder.begin(&mut writer, error.code(), request.session_id, request.topics.len());
+        encoder.begin(
+            &mut writer,
+            error.code(),
+            request.session_id,
+            request.topics.len(),
+        );
         for topic in &request.topics {
-            encoder.topic(&mut writer, &topic.topic, Uuid::ZERO, topic.partitions.len());
+            encoder.topic(
+                &mut writer,
+                &topic.topic,
+                Uuid::ZERO,
+                topic.partitions.len(),
+            );
             for asked in &topic.partitions {
                 // Includes an empty list of aborted transactions, which is omitted for read uncommitted.
                 let failed = FetchPartitionHead::failed(asked.partition, error.code());
-                let head = FetchPartitionHead { aborted_transactions: Some(Vec::new()), ..failed };
+                let head = FetchPartitionHead {
+                    aborted_transactions: Some(Vec::new()),
+                    ..failed
+                };
                 encoder.partition_head(&mut writer, &head, 0);
                 encoder.partition_tail(&mut writer, &head);
             }
@@ -340,17 +439,28 @@ impl PendingResponse {
     }
 
     fn respond(&self, operation: &mut FetchOperation) -> Response {
-        let records_bytes = |results: &[ReadResult]| results.iter().map(ReadResult::size_bytes).sum::<usize>();
+        let records_bytes =
+            |results: &[ReadResult]| results.iter().map(ReadResult::size_bytes).sum::<usize>();
         // This must happen before the session records changes that the client would not receive.
-        if let Err(delay) = self.meter.admit_fetched(|| records_bytes(&operation.results)) {
-            return self.empty(ErrorCode::None, operation.context.existing_session_id(), delay);
+        if let Err(delay) = self
+            .meter
+            .admit_fetched(|| records_bytes(&operation.results))
+        {
+            return self.empty(
+                ErrorCode::None,
+                operation.context.existing_session_id(),
+                delay,
+            );
         }
         operation.count_throttled();
         operation.count_traffic();
         let image = self.broker.image.load();
         let mut hints = LeaderHints::new(&self.broker, &self.listener, &image);
         for index in 0..operation.results.len() {
-            let (target, result) = (&operation.context.targets[index], &mut operation.results[index]);
+            let (target, result) = (
+                &operation.context.targets[index],
+                &mut operation.results[index],
+            );
             if result.head.error_code != ErrorCode::None.code() {
                 let topic = match &target.topic {
                     FetchTopicKey::Name(name) => image.topic(name),
@@ -366,25 +476,46 @@ impl PendingResponse {
         }
         let found: Vec<ReadSummary> = operation.results.iter().map(ReadResult::summary).collect();
         let environment = &self.broker.environment;
-        let random_id = || 1 + i32::try_from(environment.randomness.below(i32::MAX as u64 - 1)).unwrap_or(0);
-        let answer =
-            self.broker.fetch_sessions.finish(&operation.context, &found, environment.clock.now_ms(), random_id);
+        let random_id =
+            || 1 + i32::try_from(environment.randomness.below(i32::MAX as u64 - 1)).unwrap_or(0);
+        let answer = self.broker.fetch_sessions.finish(
+            &operation.context,
+            &found,
+            environment.clock.now_ms(),
+            random_id,
+        );
         operation.note_idle();
 
         let targets: Vec<&FetchTarget> = answer.filter(&operation.context.targets).collect();
         let mut results = answer.filter(&operation.results);
         let (encoder, delay) = self.encoder(Duration::ZERO);
-        let mut builder =
-            ResponseBuilder::from_writer(response_writer(ApiKey::Fetch, self.version, self.correlation_id));
+        let mut builder = ResponseBuilder::from_writer(response_writer(
+            ApiKey::Fetch,
+            self.version,
+            self.correlation_id,
+        ));
         let topics = || targets.chunk_by(|a, b| a.topic == b.topic);
-        encoder.begin(builder.writer(), answer.error.code(), answer.session_id, topics().count());
+        encoder.begin(
+            builder.writer(),
+            answer.error.code(),
+            answer.session_id,
+            topics().count(),
+        );
         for partitions in topics() {
             match &partitions[0].topic {
-                FetchTopicKey::Name(name) => encoder.topic(builder.writer(), name, Uuid::ZERO, partitions.len()),
-                FetchTopicKey::Id(id) => encoder.topic(builder.writer(), "", id.0, partitions.len()),
+                FetchTopicKey::Name(name) => {
+                    encoder.topic(builder.writer(), name, Uuid::ZERO, partitions.len())
+                }
+                FetchTopicKey::Id(id) => {
+                    encoder.topic(builder.writer(), "", id.0, partitions.len())
+                }
             }
             for ReadResult { head, records, .. } in results.by_ref().take(partitions.len()) {
-                encoder.partition_head(builder.writer(), head, records.as_ref().map_or(0, |slice| slice.size_bytes));
+                encoder.partition_head(
+                    builder.writer(),
+                    head,
+                    records.as_ref().map_or(0, |slice| slice.size_bytes),
+                );
                 if let Some(slice) = records {
                     builder.region(Arc::clone(&slice.file), slice.position, slice.size_bytes);
                 }
@@ -393,15 +524,32 @@ impl PendingResponse {
             encoder.topic_end(builder.writer());
         }
         // Followers already know the endpoints of other brokers.
-        let endpoints = if operation.limits.follower.is_some() { &[] } else { hints.endpoints() };
+        let endpoints = if operation.limits.follower.is_some() {
+            &[]
+        } else {
+            hints.endpoints()
+        };
         encoder.end(builder.writer(), endpoints);
         let response = builder.finish().with_throttle(delay);
-        self.meter.count_fetched(|| response.size_bytes().saturating_sub(records_bytes(&operation.results)));
-        if operation.limits.follower.is_some() { response.for_replication() } else { response }
+        self.meter.count_fetched(|| {
+            response
+                .size_bytes()
+                .saturating_sub(records_bytes(&operation.results))
+        });
+        if operation.limits.follower.is_some() {
+            response.for_replication()
+        } else {
+            response
+        }
     }
 
     /// Converts an error to one that this version supports, and adds the leader if the client should contact it.
-    fn complete_error(&self, result: &mut ReadResult, topic: Option<&TopicImage>, hints: &mut LeaderHints<'_>) {
+    fn complete_error(
+        &self,
+        result: &mut ReadResult,
+        topic: Option<&TopicImage>,
+        hints: &mut LeaderHints<'_>,
+    ) {
         let head = &mut result.head;
         let is = |error: ErrorCode| head.error_code == error.code();
         if is(ErrorCode::KafkaStorageError) && self.version < STORAGE_ERROR_FROM {
@@ -409,7 +557,8 @@ impl PendingResponse {
         } else if self.version >= LEADER_HINTS_FROM
             && (is(ErrorCode::NotLeaderOrFollower) || is(ErrorCode::FencedLeaderEpoch))
         {
-            head.current_leader = topic.and_then(|topic| hints.of(topic, PartitionIndex(head.partition_index)));
+            head.current_leader =
+                topic.and_then(|topic| hints.of(topic, PartitionIndex(head.partition_index)));
         }
     }
 }
@@ -436,8 +585,16 @@ mod tests {
         };
         let in_order = vec![target("a", 0, 1), target("a", 1, 2), target("b", 0, 3)];
         assert_eq!(without_duplicates(in_order.clone()), in_order);
-        let named = vec![target("b", 1, 1), target("a", 0, 2), target("b", 1, 3), target("b", 0, 4)];
-        assert_eq!(without_duplicates(named), [target("b", 1, 3), target("a", 0, 2), target("b", 0, 4)]);
+        let named = vec![
+            target("b", 1, 1),
+            target("a", 0, 2),
+            target("b", 1, 3),
+            target("b", 0, 4),
+        ];
+        assert_eq!(
+            without_duplicates(named),
+            [target("b", 1, 3), target("a", 0, 2), target("b", 0, 4)]
+        );
     }
 
     #[test]
@@ -447,7 +604,11 @@ mod tests {
             topics: vec![FetchTopic {
                 topic: "t".to_owned(),
                 topic_id: Uuid([7; 16]),
-                partitions: vec![FetchPartition { partition: 3, fetch_offset: 9, ..FetchPartition::default() }],
+                partitions: vec![FetchPartition {
+                    partition: 3,
+                    fetch_offset: 9,
+                    ..FetchPartition::default()
+                }],
             }],
             forgotten_topics_data: vec![ForgottenTopic {
                 topic: "t".to_owned(),
@@ -460,7 +621,13 @@ mod tests {
         assert_eq!(named.targets[0].topic, FetchTopicKey::Name("t".into()));
         assert_eq!(named.forgotten.len(), 2);
         let numbered = session_request(request, 13, FetchTerms::default());
-        assert_eq!(numbered.targets[0].topic, FetchTopicKey::Id(TopicId(Uuid([7; 16]))));
-        assert_eq!((numbered.targets[0].position.offset, numbered.by_id), (9, true));
+        assert_eq!(
+            numbered.targets[0].topic,
+            FetchTopicKey::Id(TopicId(Uuid([7; 16])))
+        );
+        assert_eq!(
+            (numbered.targets[0].position.offset, numbered.by_id),
+            (9, true)
+        );
     }
 }

@@ -30,17 +30,32 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: FetchLogStateRequest,
 ) -> Answer<FetchLogStateResponse> {
-    let partition = match context.partition_by_id(TopicId(request.topic_id), PartitionIndex(request.partition_index)) {
+    let partition = match context.partition_by_id(
+        TopicId(request.topic_id),
+        PartitionIndex(request.partition_index),
+    ) {
         Ok(partition) => partition,
         Err(error) => return Answer::Now(failure(error)),
     };
     let remote_logs = context.broker.remote_logs.clone();
     Answer::Later(Box::pin(async move {
-        let skipped =
-            remote_logs.as_ref().filter(|_| request.skips_uploaded).and_then(|it| it.uploaded_end(&partition));
-        let (leader, epoch) = (Arc::clone(&partition), LeaderEpoch(request.current_leader_epoch));
-        let read = move || leader.state_for_follower(epoch, skipped.unwrap_or(Offset(0))).map_err(|it| it.error_code());
-        let state = partition.directory().read_for(Fetcher::Follower, Some(DISK_PATIENCE), read).await;
+        let skipped = remote_logs
+            .as_ref()
+            .filter(|_| request.skips_uploaded)
+            .and_then(|it| it.uploaded_end(&partition));
+        let (leader, epoch) = (
+            Arc::clone(&partition),
+            LeaderEpoch(request.current_leader_epoch),
+        );
+        let read = move || {
+            leader
+                .state_for_follower(epoch, skipped.unwrap_or(Offset(0)))
+                .map_err(|it| it.error_code())
+        };
+        let state = partition
+            .directory()
+            .read_for(Fetcher::Follower, Some(DISK_PATIENCE), read)
+            .await;
         let state = state.unwrap_or(Err(ErrorCode::KafkaStorageError));
         if let Some(remote_logs) = remote_logs {
             remote_logs.count_state_for_follower(&partition, &state);
@@ -50,7 +65,10 @@ pub(crate) async fn handle(
 }
 
 fn success(state: LogState) -> FetchLogStateResponse {
-    let epochs = state.epochs.iter().map(|(epoch, start)| EpochEntry { leader_epoch: epoch.0, start_offset: start.0 });
+    let epochs = state.epochs.iter().map(|(epoch, start)| EpochEntry {
+        leader_epoch: epoch.0,
+        start_offset: start.0,
+    });
     FetchLogStateResponse {
         error_code: ErrorCode::None.code(),
         log_start_offset: state.log_start_offset.0,
@@ -61,5 +79,8 @@ fn success(state: LogState) -> FetchLogStateResponse {
 }
 
 fn failure(error: ErrorCode) -> FetchLogStateResponse {
-    FetchLogStateResponse { error_code: error.code(), ..FetchLogStateResponse::default() }
+    FetchLogStateResponse {
+        error_code: error.code(),
+        ..FetchLogStateResponse::default()
+    }
 }

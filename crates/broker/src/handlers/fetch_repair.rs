@@ -20,23 +20,39 @@ impl Api for FetchRepairRequest {
     }
 }
 
-pub(crate) async fn handle(context: &RequestContext<'_>, request: FetchRepairRequest) -> Answer<FetchRepairResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: FetchRepairRequest,
+) -> Answer<FetchRepairResponse> {
     let offsets = Offset(request.start_offset)..Offset(request.end_offset);
     if offsets.start < Offset(0) || offsets.is_empty() {
         return Answer::Now(failure(ErrorCode::InvalidRequest));
     }
-    let partition = match context.partition_by_id(TopicId(request.topic_id), PartitionIndex(request.partition_index)) {
+    let partition = match context.partition_by_id(
+        TopicId(request.topic_id),
+        PartitionIndex(request.partition_index),
+    ) {
         Ok(partition) => partition,
         Err(error) => return Answer::Now(failure(error)),
     };
     Answer::Later(Box::pin(async move {
         let source = Arc::clone(&partition);
-        let read = move || source.records_for_repair(&offsets).unwrap_or_else(|error| failure(error.error_code()));
-        let response = partition.directory().read_for(Fetcher::Consumer, None, read).await;
+        let read = move || {
+            source
+                .records_for_repair(&offsets)
+                .unwrap_or_else(|error| failure(error.error_code()))
+        };
+        let response = partition
+            .directory()
+            .read_for(Fetcher::Consumer, None, read)
+            .await;
         response.unwrap_or_else(|| failure(ErrorCode::KafkaStorageError))
     }))
 }
 
 fn failure(error: ErrorCode) -> FetchRepairResponse {
-    FetchRepairResponse { error_code: error.code(), ..FetchRepairResponse::default() }
+    FetchRepairResponse {
+        error_code: error.code(),
+        ..FetchRepairResponse::default()
+    }
 }

@@ -18,7 +18,11 @@ use crate::authorization::api::{Api, Authorization};
 use crate::metadata::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 
 impl Api for FindCoordinatorRequest {
-    fn authorize(&mut self, access: &Access, version: i16) -> Authorization<FindCoordinatorResponse> {
+    fn authorize(
+        &mut self,
+        access: &Access,
+        version: i16,
+    ) -> Authorization<FindCoordinatorResponse> {
         let (key_type, error) = (self.key_type, denial(self.key_type));
         let may_find = |key: &str| match key_type {
             GROUP => access.group(Operation::Describe, key),
@@ -27,24 +31,31 @@ impl Api for FindCoordinatorRequest {
             _ => true,
         };
         if version < SEVERAL_FROM {
-            return Authorization::all_or_nothing(may_find(&self.key), || FindCoordinatorResponse {
-                error_code: error.code(),
-                error_message: message(error),
-                node_id: -1,
-                port: -1,
-                ..Default::default()
+            return Authorization::all_or_nothing(may_find(&self.key), || {
+                FindCoordinatorResponse {
+                    error_code: error.code(),
+                    error_message: message(error),
+                    node_id: -1,
+                    port: -1,
+                    ..Default::default()
+                }
             });
         }
-        let denied: Vec<String> = self.coordinator_keys.extract_if(.., |key| !may_find(key)).collect();
+        let denied: Vec<String> = self
+            .coordinator_keys
+            .extract_if(.., |key| !may_find(key))
+            .collect();
         Authorization::partial(move |response: &mut FindCoordinatorResponse| {
-            response.coordinators.extend(denied.into_iter().map(|key| Coordinator {
-                key,
-                node_id: -1,
-                port: -1,
-                error_code: error.code(),
-                error_message: Some(String::new()),
-                ..Default::default()
-            }));
+            response
+                .coordinators
+                .extend(denied.into_iter().map(|key| Coordinator {
+                    key,
+                    node_id: -1,
+                    port: -1,
+                    error_code: error.code(),
+                    error_message: Some(String::new()),
+                    ..Default::default()
+                }));
         })
     }
 }
@@ -90,8 +101,13 @@ pub(crate) async fn handle(
         });
     }
     let keys = request.coordinator_keys.into_iter();
-    let coordinators = keys.map(|key| find(context, image, key, request.key_type)).collect();
-    Answer::Now(FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() })
+    let coordinators = keys
+        .map(|key| find(context, image, key, request.key_type))
+        .collect();
+    Answer::Now(FindCoordinatorResponse {
+        coordinators,
+        ..FindCoordinatorResponse::default()
+    })
 }
 
 /// Returns the metadata for the answer. If the topic of the groups has just been created, waits until it is served.
@@ -103,7 +119,11 @@ async fn image_for(context: &RequestContext<'_>, key_type: i8) -> Arc<Image> {
         let newest = context.broker.controller.image();
         if newest.topic(CONSUMER_OFFSETS).is_some() {
             // After a timeout, the client learns that no coordinator is available.
-            let _ = timeout(OPENING_TIME_MAX, context.broker.published.wait_for(newest.metadata_offset())).await;
+            let _ = timeout(
+                OPENING_TIME_MAX,
+                context.broker.published.wait_for(newest.metadata_offset()),
+            )
+            .await;
             return context.broker.image.load_full();
         }
     }
@@ -123,16 +143,27 @@ fn find(context: &RequestContext<'_>, image: &Image, key: String, key_type: i8) 
     let coordinators = &context.broker.coordinators;
     let (name, partition) = match key_type {
         GROUP => (CONSUMER_OFFSETS, coordinators.groups.partition_for(&key)),
-        TRANSACTION => (TRANSACTION_STATE, coordinators.transactions.partition_for(&key)),
-        SHARE if context.header.api_version < SHARE_FROM => return refuse(key, ErrorCode::InvalidRequest, ""),
+        TRANSACTION => (
+            TRANSACTION_STATE,
+            coordinators.transactions.partition_for(&key),
+        ),
+        SHARE if context.header.api_version < SHARE_FROM => {
+            return refuse(key, ErrorCode::InvalidRequest, "");
+        }
         SHARE => match SharePartitionKey::parse(&key) {
-            Some(share_partition) => (SHARE_GROUP_STATE, coordinators.shares.partition_for(&share_partition)),
+            Some(share_partition) => (
+                SHARE_GROUP_STATE,
+                coordinators.shares.partition_for(&share_partition),
+            ),
             None => return refuse(key, ErrorCode::InvalidRequest, ""),
         },
         _ => return refuse(key, ErrorCode::InvalidRequest, INVALID_REQUEST),
     };
     let Some(topic) = image.topic(name) else {
-        context.broker.topic_creation.create_in_background(&[name.into()], None);
+        context
+            .broker
+            .topic_creation
+            .create_in_background(&[name.into()], None);
         return refuse(key, ErrorCode::CoordinatorNotAvailable, "");
     };
     let endpoint = topic

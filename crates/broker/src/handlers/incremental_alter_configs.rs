@@ -12,15 +12,21 @@ use crate::authorization::access::{Access, message};
 use crate::authorization::api::{Api, Authorization};
 use crate::metadata::controller_change::{ErrorResponse, Forwarded, error_fields};
 use crate::request::config_requests::{
-    AlterConfigError, ControllerResults, Step, authorization_error, change_loggers, check_broker_changes,
-    check_entries, check_stores, layer_of, preprocess, results, unknown_resource_type,
+    AlterConfigError, ControllerResults, Step, authorization_error, change_loggers,
+    check_broker_changes, check_entries, check_stores, layer_of, preprocess, results,
+    unknown_resource_type,
 };
 
 impl Api for IncrementalAlterConfigsRequest {
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<IncrementalAlterConfigsResponse> {
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<IncrementalAlterConfigsResponse> {
         let mut refused = Vec::new();
         self.resources.retain(|resource| {
-            let error = authorization_error(access, resource.resource_type, &resource.resource_name);
+            let error =
+                authorization_error(access, resource.resource_type, &resource.resource_name);
             refused.extend(error.map(|error| AlterConfigsResourceResponse {
                 error_code: error.code(),
                 // As in Kafka, whose brokers decide about loggers themselves.
@@ -30,13 +36,19 @@ impl Api for IncrementalAlterConfigsRequest {
             }));
             error.is_none()
         });
-        Authorization::partial(move |response: &mut IncrementalAlterConfigsResponse| response.responses.extend(refused))
+        Authorization::partial(move |response: &mut IncrementalAlterConfigsResponse| {
+            response.responses.extend(refused)
+        })
     }
 }
 
 impl Forwarded for IncrementalAlterConfigsRequest {
     fn error_response(&self) -> ErrorResponse<IncrementalAlterConfigsResponse> {
-        let resources: Vec<_> = self.resources.iter().map(|it| (it.resource_type, it.resource_name.clone())).collect();
+        let resources: Vec<_> = self
+            .resources
+            .iter()
+            .map(|it| (it.resource_type, it.resource_name.clone()))
+            .collect();
         Box::new(move |error| {
             let (error_code, error_message) = error_fields(error);
             let result = |(resource_type, resource_name)| AlterConfigsResourceResponse {
@@ -46,7 +58,10 @@ impl Forwarded for IncrementalAlterConfigsRequest {
                 resource_name,
             };
             let responses = resources.into_iter().map(result).collect();
-            IncrementalAlterConfigsResponse { responses, ..Default::default() }
+            IncrementalAlterConfigsResponse {
+                responses,
+                ..Default::default()
+            }
         })
     }
 }
@@ -58,7 +73,10 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: IncrementalAlterConfigsRequest,
 ) -> Answer<IncrementalAlterConfigsResponse> {
-    let IncrementalAlterConfigsRequest { resources, validate_only } = request;
+    let IncrementalAlterConfigsRequest {
+        resources,
+        validate_only,
+    } = request;
     let key = |it: &AlterConfigsResource| (it.resource_type, it.resource_name.clone());
     let outcomes = preprocess(
         &resources,
@@ -67,7 +85,10 @@ pub(crate) async fn handle(
     )
     .await;
     let keys: Vec<_> = resources.iter().map(key).collect();
-    let left = resources.into_iter().zip(&outcomes).filter(|(_, outcome)| **outcome == Ok(Step::Forward));
+    let left = resources
+        .into_iter()
+        .zip(&outcomes)
+        .filter(|(_, outcome)| **outcome == Ok(Step::Forward));
     let left: Vec<_> = left.map(|(resource, _)| resource).collect();
     if left.is_empty() {
         return Answer::Now(answer(keys, outcomes, &ControllerResults::new()));
@@ -75,14 +96,25 @@ pub(crate) async fn handle(
     let (broker, client) = (Arc::clone(context.broker), context.client());
     Answer::Later(Box::pin(async move {
         let left_keys: Vec<_> = left.iter().map(key).collect();
-        let change = IncrementalAlterConfigsRequest { resources: left, validate_only };
+        let change = IncrementalAlterConfigsRequest {
+            resources: left,
+            validate_only,
+        };
         let decided: ControllerResults = match broker.forwarder.after_change(change, client).await {
             Ok(response) => response
                 .responses
                 .into_iter()
-                .map(|it| ((it.resource_type, it.resource_name), (it.error_code, it.error_message)))
+                .map(|it| {
+                    (
+                        (it.resource_type, it.resource_name),
+                        (it.error_code, it.error_message),
+                    )
+                })
                 .collect(),
-            Err(error) => left_keys.into_iter().map(|key| (key, error_fields(&error))).collect(),
+            Err(error) => left_keys
+                .into_iter()
+                .map(|key| (key, error_fields(&error)))
+                .collect(),
         };
         answer(keys, outcomes, &decided)
     }))
@@ -94,17 +126,29 @@ async fn check(
     validate_only: bool,
 ) -> Result<Step, AlterConfigError> {
     let changes = &resource.configs;
-    let has_no_value = changes.iter().filter(|it| it.config_operation != DELETE && it.value.is_none());
-    check_entries(changes.iter().map(|it| it.name.as_str()), has_no_value.map(|it| it.name.as_str()))?;
+    let has_no_value = changes
+        .iter()
+        .filter(|it| it.config_operation != DELETE && it.value.is_none());
+    check_entries(
+        changes.iter().map(|it| it.name.as_str()),
+        has_no_value.map(|it| it.name.as_str()),
+    )?;
     let (broker, name) = (context.broker, resource.resource_name.as_str());
     match resource.resource_type {
         BROKER_LOGGER => {
-            change_loggers(&*broker.loggers, broker.node_id, name, changes, validate_only)?;
+            change_loggers(
+                &*broker.loggers,
+                broker.node_id,
+                name,
+                changes,
+                validate_only,
+            )?;
             Ok(Step::Done)
         }
         BROKER => {
             let layer = layer_of(broker.node_id, name)?;
-            let changed = check_broker_changes(&broker.effective.load(), &context.image, layer, changes)?;
+            let changed =
+                check_broker_changes(&broker.effective.load(), &context.image, layer, changes)?;
             check_stores(broker, layer, changed).await?;
             Ok(Step::Forward)
         }
@@ -120,12 +164,19 @@ fn answer(
     decided: &ControllerResults,
 ) -> IncrementalAlterConfigsResponse {
     let responses = results(keys, outcomes, decided)
-        .map(|((resource_type, resource_name), (error_code, error_message))| AlterConfigsResourceResponse {
-            error_code,
-            error_message,
-            resource_type,
-            resource_name,
-        })
+        .map(
+            |((resource_type, resource_name), (error_code, error_message))| {
+                AlterConfigsResourceResponse {
+                    error_code,
+                    error_message,
+                    resource_type,
+                    resource_name,
+                }
+            },
+        )
         .collect();
-    IncrementalAlterConfigsResponse { responses, ..Default::default() }
+    IncrementalAlterConfigsResponse {
+        responses,
+        ..Default::default()
+    }
 }

@@ -14,12 +14,14 @@ impl Api for InitProducerIdRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<InitProducerIdResponse> {
         let error = match &self.transactional_id {
             Some(id) => {
-                let needs_both = self.enable2_pc && !access.transactional_id(Operation::TwoPhaseCommit, id);
+                let needs_both =
+                    self.enable2_pc && !access.transactional_id(Operation::TwoPhaseCommit, id);
                 let is_denied = !access.transactional_id(Operation::Write, id) || needs_both;
                 is_denied.then_some(ErrorCode::TransactionalIdAuthorizationFailed)
             }
             None => {
-                let is_allowed = access.permits_on_cluster(Operation::IdempotentWrite) || access.writes_any_topic();
+                let is_allowed = access.permits_on_cluster(Operation::IdempotentWrite)
+                    || access.writes_any_topic();
                 if !is_allowed {
                     access.keep_cluster_denial(Operation::IdempotentWrite);
                 }
@@ -71,13 +73,26 @@ pub(crate) async fn handle(
         if request.keep_prepared_txn && !transactional_id.is_empty() {
             return refuse(ErrorCode::UnsupportedVersion);
         }
-        let (transactions, version) = (context.broker.coordinators.transactions.clone(), context.header.api_version);
+        let (transactions, version) = (
+            context.broker.coordinators.transactions.clone(),
+            context.header.api_version,
+        );
         let client = context.client();
         return Answer::Later(Box::pin(async move {
-            let response = transactions.init_producer_id(&transactional_id, &request, client).await;
-            let is_unknown = version < FENCED_FROM && response.error_code == ErrorCode::ProducerFenced.code();
-            let error_code = if is_unknown { ErrorCode::InvalidProducerEpoch.code() } else { response.error_code };
-            InitProducerIdResponse { error_code, ..response }
+            let response = transactions
+                .init_producer_id(&transactional_id, &request, client)
+                .await;
+            let is_unknown =
+                version < FENCED_FROM && response.error_code == ErrorCode::ProducerFenced.code();
+            let error_code = if is_unknown {
+                ErrorCode::InvalidProducerEpoch.code()
+            } else {
+                response.error_code
+            };
+            InitProducerIdResponse {
+                error_code,
+                ..response
+            }
         }));
     }
     match context.broker.producer_ids.next().await {

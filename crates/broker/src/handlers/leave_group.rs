@@ -10,16 +10,23 @@ use crate::authorization::api::{Api, Authorization};
 
 impl Api for LeaveGroupRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<LeaveGroupResponse> {
-        Authorization::all_or_nothing(access.group(Operation::Read, &self.group_id), || LeaveGroupResponse {
-            error_code: ErrorCode::GroupAuthorizationFailed.code(),
-            ..Default::default()
+        Authorization::all_or_nothing(access.group(Operation::Read, &self.group_id), || {
+            LeaveGroupResponse {
+                error_code: ErrorCode::GroupAuthorizationFailed.code(),
+                ..Default::default()
+            }
         })
     }
 }
 
 /// Forwards the request to the group coordinator, which responds once the underlying state is committed.
-pub(crate) async fn handle(context: &RequestContext<'_>, request: LeaveGroupRequest) -> Answer<LeaveGroupResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: LeaveGroupRequest,
+) -> Answer<LeaveGroupResponse> {
     let groups = context.broker.coordinators.groups.clone();
     let info = context.group_request_info();
-    Answer::Later(Box::pin(async move { groups.leave_group(&info, request).await }))
+    Answer::Later(Box::pin(
+        async move { groups.leave_group(&info, request).await },
+    ))
 }

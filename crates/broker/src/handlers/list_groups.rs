@@ -14,14 +14,21 @@ impl Api for ListGroupsRequest {
         }
         let access = access.clone();
         Authorization::partial(move |response: &mut ListGroupsResponse| {
-            response.groups.retain(|group| access.permits(Operation::Describe, ResourceType::Group, &group.group_id));
+            response.groups.retain(|group| {
+                access.permits(Operation::Describe, ResourceType::Group, &group.group_id)
+            });
         })
     }
 }
 
 /// Forwards the request to the group coordinator, which responds once the underlying state is committed.
-pub(crate) async fn handle(context: &RequestContext<'_>, request: ListGroupsRequest) -> Answer<ListGroupsResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: ListGroupsRequest,
+) -> Answer<ListGroupsResponse> {
     let groups = context.broker.coordinators.groups.clone();
     let info = context.group_request_info();
-    Answer::Later(Box::pin(async move { groups.list_groups(&info, request).await }))
+    Answer::Later(Box::pin(
+        async move { groups.list_groups(&info, request).await },
+    ))
 }

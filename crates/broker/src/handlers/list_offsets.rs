@@ -7,7 +7,9 @@ use std::time::Duration;
 use dohle_model::{LeaderEpoch, Offset, PartitionIndex};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use dohle_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+use dohle_protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
 use dohle_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use dohle_replication::{Partition, run_for_topics};
 use dohle_security::Operation;
@@ -27,15 +29,22 @@ impl Api for ListOffsetsRequest {
         if self.replica_id >= 0 && access.permits_on_cluster(Operation::ClusterAction) {
             return Authorization::Allowed;
         }
-        let denied: Vec<_> =
-            self.topics.extract_if(.., |topic| !access.topic(Operation::Describe, &topic.name)).collect();
+        let denied: Vec<_> = self
+            .topics
+            .extract_if(.., |topic| !access.topic(Operation::Describe, &topic.name))
+            .collect();
         Authorization::partial(move |response: &mut ListOffsetsResponse| {
             let refused = denied.into_iter().map(|topic| ListOffsetsTopicResponse {
                 name: topic.name,
                 partitions: topic
                     .partitions
                     .iter()
-                    .map(|asked| respond(asked.partition_index, Err(ErrorCode::TopicAuthorizationFailed)))
+                    .map(|asked| {
+                        respond(
+                            asked.partition_index,
+                            Err(ErrorCode::TopicAuthorizationFailed),
+                        )
+                    })
                     .collect(),
             });
             response.topics.extend(refused);
@@ -69,14 +78,18 @@ const READ_COMMITTED: i8 = 1;
 const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
 
 /// Returns one result per topic and partition. Partitions named more than once are rejected.
-pub(crate) async fn handle(context: &RequestContext<'_>, request: ListOffsetsRequest) -> Answer<ListOffsetsResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: ListOffsetsRequest,
+) -> Answer<ListOffsetsResponse> {
     let version = context.header.api_version;
     if !matches!(request.isolation_level, READ_UNCOMMITTED | READ_COMMITTED) {
         return Answer::Now(refuse_all(request, ErrorCode::UnknownServerError));
     }
     let duplicates = duplicates(&request);
     let mut refused = BTreeSet::new();
-    let mut topics: Vec<(String, Vec<RequestedPartition>)> = Vec::with_capacity(request.topics.len());
+    let mut topics: Vec<(String, Vec<RequestedPartition>)> =
+        Vec::with_capacity(request.topics.len());
     let mut places = BTreeMap::new();
     for topic in &request.topics {
         let place = *places.entry(topic.name.as_str()).or_insert_with(|| {
@@ -107,42 +120,76 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: ListOffsetsReq
     let remote_logs = context.broker.remote_logs.clone();
     let look_up = move |(asked, partition): &RequestedPartition| {
         let partition = partition.as_ref().map_err(|error| *error);
-        let answer = partition.and_then(|it| lookup(it, asked, version, reader, remote_logs.as_deref()));
+        let answer =
+            partition.and_then(|it| lookup(it, asked, version, reader, remote_logs.as_deref()));
         respond(asked.partition_index, answer)
     };
-    if !request.topics.iter().flat_map(|topic| &topic.partitions).any(|asked| is_looked_up(asked.timestamp)) {
-        let answer = |(name, partitions): (String, Vec<RequestedPartition>)| ListOffsetsTopicResponse {
-            name,
-            partitions: partitions.iter().map(&look_up).collect(),
-        };
+    if !request
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .any(|asked| is_looked_up(asked.timestamp))
+    {
+        let answer =
+            |(name, partitions): (String, Vec<RequestedPartition>)| ListOffsetsTopicResponse {
+                name,
+                partitions: partitions.iter().map(&look_up).collect(),
+            };
         let topics = topics.into_iter().map(answer).collect();
-        return Answer::Now(ListOffsetsResponse { topics, ..ListOffsetsResponse::default() });
+        return Answer::Now(ListOffsetsResponse {
+            topics,
+            ..ListOffsetsResponse::default()
+        });
     }
-    let asked_timeout = u64::try_from(request.timeout_ms).ok().filter(|it| *it > 0).map(Duration::from_millis);
-    let timeout = asked_timeout.unwrap_or_else(|| context.broker.effective.load().remote_log().list_offsets_timeout);
+    let asked_timeout = u64::try_from(request.timeout_ms)
+        .ok()
+        .filter(|it| *it > 0)
+        .map(Duration::from_millis);
+    let timeout = asked_timeout.unwrap_or_else(|| {
+        context
+            .broker
+            .effective
+            .load()
+            .remote_log()
+            .list_offsets_timeout
+    });
     let deadline = Instant::now() + timeout.min(Duration::from_hours(24));
     // Lookups by timestamp may have to read the disk, which must not block a worker.
     Answer::Later(Box::pin(async move {
         let first_look = move |requested| (look_up(&requested), requested);
-        let mut answers = run_for_topics(topics, |(_, it)| it.as_ref().ok(), |pools| &pools.reads, first_look).await;
+        let mut answers = run_for_topics(
+            topics,
+            |(_, it)| it.as_ref().ok(),
+            |pools| &pools.reads,
+            first_look,
+        )
+        .await;
         let mut searches = Vec::new();
-        for (answer, (asked, partition)) in answers.iter_mut().flat_map(|(_, partitions)| partitions) {
+        for (answer, (asked, partition)) in
+            answers.iter_mut().flat_map(|(_, partitions)| partitions)
+        {
             if let Ok(partition) = partition
                 && (asked.timestamp >= 0 || asked.timestamp == MAX_TIMESTAMP)
                 && answer.error_code == ErrorCode::ReplicaNotAvailable.code()
             {
                 searches.push(async move {
-                    let found = search_remote(partition, asked.timestamp, version, reader, deadline).await;
+                    let found =
+                        search_remote(partition, asked.timestamp, version, reader, deadline).await;
                     *answer = respond(asked.partition_index, found);
                 });
             }
         }
         join_all(searches).await;
-        let topics = answers.into_iter().map(|(name, partitions)| ListOffsetsTopicResponse {
-            name,
-            partitions: partitions.into_iter().map(|(answer, _)| answer).collect(),
-        });
-        ListOffsetsResponse { topics: topics.collect(), ..ListOffsetsResponse::default() }
+        let topics = answers
+            .into_iter()
+            .map(|(name, partitions)| ListOffsetsTopicResponse {
+                name,
+                partitions: partitions.into_iter().map(|(answer, _)| answer).collect(),
+            });
+        ListOffsetsResponse {
+            topics: topics.collect(),
+            ..ListOffsetsResponse::default()
+        }
     }))
 }
 
@@ -179,9 +226,16 @@ fn is_looked_up(timestamp: i64) -> bool {
 fn refuse_all(request: ListOffsetsRequest, error: ErrorCode) -> ListOffsetsResponse {
     let refuse = |topic: ListOffsetsTopic| ListOffsetsTopicResponse {
         name: topic.name,
-        partitions: topic.partitions.iter().map(|asked| respond(asked.partition_index, Err(error))).collect(),
+        partitions: topic
+            .partitions
+            .iter()
+            .map(|asked| respond(asked.partition_index, Err(error)))
+            .collect(),
     };
-    ListOffsetsResponse { topics: request.topics.into_iter().map(refuse).collect(), ..ListOffsetsResponse::default() }
+    ListOffsetsResponse {
+        topics: request.topics.into_iter().map(refuse).collect(),
+        ..ListOffsetsResponse::default()
+    }
 }
 
 /// Returns the partitions named more than once.
@@ -207,12 +261,19 @@ struct TimestampAndOffset {
 }
 
 impl TimestampAndOffset {
-    const NOTHING: Self = Self { offset: None, timestamp: -1, leader_epoch: None };
+    const NOTHING: Self = Self {
+        offset: None,
+        timestamp: -1,
+        leader_epoch: None,
+    };
 }
 
 /// Whether this version supports the timestamp.
 fn is_supported(timestamp: i64, version: i16) -> bool {
-    timestamp >= 0 || SINCE.iter().any(|(special, since)| *special == timestamp && version >= *since)
+    timestamp >= 0
+        || SINCE
+            .iter()
+            .any(|(special, since)| *special == timestamp && version >= *since)
 }
 
 fn lookup(
@@ -222,8 +283,12 @@ fn lookup(
     asker: FetchIsolation,
     remote_logs: Option<&RemoteLogManager>,
 ) -> Result<TimestampAndOffset, ErrorCode> {
-    let requested = Some(asked.current_leader_epoch).filter(|epoch| *epoch != NO_LEADER_EPOCH).map(LeaderEpoch);
-    let leader_epoch = partition.check_leadership(requested).map_err(|error| error.error_code())?;
+    let requested = Some(asked.current_leader_epoch)
+        .filter(|epoch| *epoch != NO_LEADER_EPOCH)
+        .map(LeaderEpoch);
+    let leader_epoch = partition
+        .check_leadership(requested)
+        .map_err(|error| error.error_code())?;
     let reader = partition.reader();
     let end = asker.end(partition);
     let at = |offset| TimestampAndOffset {
@@ -242,21 +307,41 @@ fn lookup(
         LATEST => {
             check_progress(partition, leader_epoch, version, asker)?;
             // The next records of a mirror have an epoch of its source.
-            let leader_epoch =
-                if partition.mirror_epoch().is_some() { at(end).leader_epoch } else { Some(leader_epoch) };
-            return Ok(TimestampAndOffset { offset: Some(end), timestamp: -1, leader_epoch });
+            let leader_epoch = if partition.mirror_epoch().is_some() {
+                at(end).leader_epoch
+            } else {
+                Some(leader_epoch)
+            };
+            return Ok(TimestampAndOffset {
+                offset: Some(end),
+                timestamp: -1,
+                leader_epoch,
+            });
         }
         MAX_TIMESTAMP => reader.max_timestamp(end).map_err(failed)?,
-        timestamp => reader.offset_for_timestamp(timestamp, end).map_err(failed)?,
+        timestamp => reader
+            .offset_for_timestamp(timestamp, end)
+            .map_err(failed)?,
     };
     conclude(partition, found, leader_epoch, version, asker)
 }
 
 /// The last uploaded offset, or the next one to upload.
-fn tiered_offset(partition: &Partition, timestamp: i64, remote_logs: Option<&RemoteLogManager>) -> Option<Offset> {
-    let remote = remote_logs.filter(|_| partition.config().remote_storage_enable)?.partition(partition)?.remote;
-    let (reader, uploaded_end) =
-        (partition.reader(), remote.filter(|it| it.segment_count > 0).map(|it| it.offsets.end));
+fn tiered_offset(
+    partition: &Partition,
+    timestamp: i64,
+    remote_logs: Option<&RemoteLogManager>,
+) -> Option<Offset> {
+    let remote = remote_logs
+        .filter(|_| partition.config().remote_storage_enable)?
+        .partition(partition)?
+        .remote;
+    let (reader, uploaded_end) = (
+        partition.reader(),
+        remote
+            .filter(|it| it.segment_count > 0)
+            .map(|it| it.offsets.end),
+    );
     match uploaded_end {
         _ if timestamp == LATEST_TIERED => uploaded_end.map(|end| end.plus(-1)),
         Some(end) => Some(end.max(reader.log_start_offset())),
@@ -275,7 +360,15 @@ async fn search_remote(
 ) -> Result<TimestampAndOffset, ErrorCode> {
     let timestamp = Some(timestamp).filter(|timestamp| *timestamp != MAX_TIMESTAMP);
     let found = offset_for_timestamp(partition, timestamp, asker.end(partition), deadline).await?;
-    conclude(partition, found, partition.check_leadership(None).map_err(|error| error.error_code())?, version, asker)
+    conclude(
+        partition,
+        found,
+        partition
+            .check_leadership(None)
+            .map_err(|error| error.error_code())?,
+        version,
+        asker,
+    )
 }
 
 /// The answer to a search by time.
@@ -287,9 +380,11 @@ fn conclude(
     asker: FetchIsolation,
 ) -> Result<TimestampAndOffset, ErrorCode> {
     match found {
-        Some((offset, timestamp, leader_epoch)) => {
-            Ok(TimestampAndOffset { offset: Some(offset), timestamp, leader_epoch: Some(leader_epoch) })
-        }
+        Some((offset, timestamp, leader_epoch)) => Ok(TimestampAndOffset {
+            offset: Some(offset),
+            timestamp,
+            leader_epoch: Some(leader_epoch),
+        }),
         None => {
             check_progress(partition, leader_epoch, version, asker)?;
             Ok(TimestampAndOffset::NOTHING)
@@ -315,7 +410,10 @@ fn check_progress(
     })
 }
 
-fn respond(partition_index: i32, answer: Result<TimestampAndOffset, ErrorCode>) -> ListOffsetsPartitionResponse {
+fn respond(
+    partition_index: i32,
+    answer: Result<TimestampAndOffset, ErrorCode>,
+) -> ListOffsetsPartitionResponse {
     match answer {
         Ok(found) => ListOffsetsPartitionResponse {
             partition_index,

@@ -11,8 +11,11 @@ impl Api for ListTransactionsRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ListTransactionsResponse> {
         let access = access.clone();
         Authorization::partial(move |response: &mut ListTransactionsResponse| {
-            let shows = |id: &str| access.permits(Operation::Describe, ResourceType::TransactionalId, id);
-            response.transaction_states.retain(|state| shows(&state.transactional_id));
+            let shows =
+                |id: &str| access.permits(Operation::Describe, ResourceType::TransactionalId, id);
+            response
+                .transaction_states
+                .retain(|state| shows(&state.transactional_id));
         })
     }
 }

@@ -32,7 +32,10 @@ const AUTO_CREATION_CHOICE_FROM: i16 = 4;
 
 /// Responds from the metadata image. Missing topics are created in the background if the request and
 /// `auto.create.topics.enable` permit it. Until then, the response contains an error that clients retry.
-pub(crate) async fn handle(context: &RequestContext<'_>, request: MetadataRequest) -> Answer<MetadataResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: MetadataRequest,
+) -> Answer<MetadataResponse> {
     let version = context.header.api_version;
     let authorized = request.include_topic_authorized_operations;
     let topics = match request.topics {
@@ -43,7 +46,11 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: MetadataReques
             if has_early_ids(&topics, version) {
                 return Answer::Now(refuse(topics, ErrorCode::InvalidRequest));
             }
-            let ids: BTreeSet<_> = topics.iter().map(|topic| topic.topic_id).filter(|id| !id.is_zero()).collect();
+            let ids: BTreeSet<_> = topics
+                .iter()
+                .map(|topic| topic.topic_id)
+                .filter(|id| !id.is_zero())
+                .collect();
             // If there is any id, Kafka ignores the names.
             if ids.is_empty() {
                 if topics.iter().any(|topic| topic.name.is_none()) {
@@ -77,18 +84,36 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: MetadataReques
 fn live_brokers(context: &RequestContext<'_>) -> Vec<MetadataResponseBroker> {
     let describe = |broker: &BrokerImage| {
         let (host, port) = context.endpoint_of(broker)?;
-        Some(MetadataResponseBroker { node_id: broker.id.0, host, port: i32::from(port), rack: broker.rack.clone() })
+        Some(MetadataResponseBroker {
+            node_id: broker.id.0,
+            host,
+            port: i32::from(port),
+            rack: broker.rack.clone(),
+        })
     };
-    let mut brokers: Vec<_> = context.image.brokers().filter(|broker| !broker.fenced).filter_map(describe).collect();
+    let mut brokers: Vec<_> = context
+        .image
+        .brokers()
+        .filter(|broker| !broker.fenced)
+        .filter_map(describe)
+        .collect();
     if brokers.is_empty() {
-        brokers.extend(context.image.broker(context.broker.node_id).and_then(describe));
+        brokers.extend(
+            context
+                .image
+                .broker(context.broker.node_id)
+                .and_then(describe),
+        );
     }
     brokers
 }
 
 /// Whether a version without topic ids asks for a topic other than by its name.
 fn has_early_ids(topics: &[MetadataRequestTopic], version: i16) -> bool {
-    version < TOPIC_IDS_FROM && topics.iter().any(|topic| topic.name.is_none() || !topic.topic_id.is_zero())
+    version < TOPIC_IDS_FROM
+        && topics
+            .iter()
+            .any(|topic| topic.name.is_none() || !topic.topic_id.is_zero())
 }
 
 /// The response to an invalid request, or one that its version does not support.
@@ -105,10 +130,18 @@ fn refuse(topics: Vec<MetadataRequestTopic>, error: ErrorCode) -> MetadataRespon
 }
 
 fn all_topics(context: &RequestContext<'_>, authorized: bool) -> Vec<MetadataResponseTopic> {
-    context.image.topics().map(|topic| describe(context, topic, authorized)).collect()
+    context
+        .image
+        .topics()
+        .map(|topic| describe(context, topic, authorized))
+        .collect()
 }
 
-fn topics_by_id(context: &RequestContext<'_>, ids: BTreeSet<Uuid>, authorized: bool) -> Vec<MetadataResponseTopic> {
+fn topics_by_id(
+    context: &RequestContext<'_>,
+    ids: BTreeSet<Uuid>,
+    authorized: bool,
+) -> Vec<MetadataResponseTopic> {
     let by_id = |id| match context.image.topic_by_id(TopicId(id)) {
         Some(found) => describe(context, found, authorized),
         None => failed(ErrorCode::UnknownTopicId, None, id),
@@ -143,7 +176,10 @@ fn topics_by_name(
     };
     let described = names.into_iter().map(by_name).collect();
     if create {
-        context.broker.topic_creation.create_in_background(&missing, Some(context.client()));
+        context
+            .broker
+            .topic_creation
+            .create_in_background(&missing, Some(context.client()));
     }
     described
 }
@@ -151,7 +187,9 @@ fn topics_by_name(
 fn failed(error: ErrorCode, name: Option<String>, topic_id: Uuid) -> MetadataResponseTopic {
     MetadataResponseTopic {
         error_code: error.code(),
-        is_internal: name.as_deref().is_some_and(|name| TopicName::from(name).is_internal()),
+        is_internal: name
+            .as_deref()
+            .is_some_and(|name| TopicName::from(name).is_internal()),
         name,
         topic_id,
         ..MetadataResponseTopic::default()
@@ -163,7 +201,11 @@ fn operations(wanted: bool) -> i32 {
     if wanted { TOPIC_OPERATIONS } else { i32::MIN }
 }
 
-fn describe(context: &RequestContext<'_>, topic: &TopicImage, authorized: bool) -> MetadataResponseTopic {
+fn describe(
+    context: &RequestContext<'_>,
+    topic: &TopicImage,
+    authorized: bool,
+) -> MetadataResponseTopic {
     MetadataResponseTopic {
         error_code: ErrorCode::None.code(),
         name: Some(topic.name.as_str().to_owned()),
@@ -194,11 +236,15 @@ fn describe_partition(
     let leader = context.leader_of(partition);
     let reachable_leader = leader.filter(|leader| context.has_endpoint(*leader));
     let error = match (leader, reachable_leader) {
-        (Some(leader), None) if version >= LISTENER_NOT_FOUND_FROM && context.image.broker(leader).is_some() => {
+        (Some(leader), None)
+            if version >= LISTENER_NOT_FOUND_FROM && context.image.broker(leader).is_some() =>
+        {
             ErrorCode::ListenerNotFound
         }
         (_, None) => ErrorCode::LeaderNotAvailable,
-        _ if replica_nodes.len() < partition.replicas.len() || isr_nodes.len() < partition.isr.len() => {
+        _ if replica_nodes.len() < partition.replicas.len()
+            || isr_nodes.len() < partition.isr.len() =>
+        {
             ErrorCode::ReplicaNotAvailable
         }
         _ => ErrorCode::None,
@@ -215,34 +261,50 @@ fn describe_partition(
 }
 
 /// Removes the topics that the client may not see or create, and hides such topics where it asks for all.
-fn authorize_topics(request: &mut MetadataRequest, access: &Access, version: i16) -> Authorization<MetadataResponse> {
-    if let Some(topics) = request.topics.take_if(|topics| has_early_ids(topics, version)) {
+fn authorize_topics(
+    request: &mut MetadataRequest,
+    access: &Access,
+    version: i16,
+) -> Authorization<MetadataResponse> {
+    if let Some(topics) = request
+        .topics
+        .take_if(|topics| has_early_ids(topics, version))
+    {
         return Authorization::Denied(refuse(topics, ErrorCode::InvalidRequest));
     }
-    let creates = access.creates_topics() && (version < AUTO_CREATION_CHOICE_FROM || request.allow_auto_topic_creation);
+    let creates = access.creates_topics()
+        && (version < AUTO_CREATION_CHOICE_FROM || request.allow_auto_topic_creation);
     let creates_any = access.permits_on_cluster(Operation::Create);
     let is_denied = |name: &str| {
         let would_create = creates && !creates_any && !access.has_topic(name);
-        !access.topic(Operation::Describe, name) || (would_create && !access.topic(Operation::Create, name))
+        !access.topic(Operation::Describe, name)
+            || (would_create && !access.topic(Operation::Create, name))
     };
     let error = ErrorCode::TopicAuthorizationFailed;
     let mut denied = Vec::new();
-    let asked = request.topics.as_mut().filter(|topics| version > 0 || !topics.is_empty());
+    let asked = request
+        .topics
+        .as_mut()
+        .filter(|topics| version > 0 || !topics.is_empty());
     let wants_all = asked.is_none();
     if let Some(topics) = asked {
         topics.retain(|topic| {
             let refused = match &topic.name {
-                _ if !topic.topic_id.is_zero() => {
-                    (!access.topic_id(Operation::Describe, topic.topic_id)).then(|| failed(error, None, topic.topic_id))
+                _ if !topic.topic_id.is_zero() => (!access
+                    .topic_id(Operation::Describe, topic.topic_id))
+                .then(|| failed(error, None, topic.topic_id)),
+                Some(name) => {
+                    is_denied(name).then(|| failed(error, Some(name.clone()), Uuid::ZERO))
                 }
-                Some(name) => is_denied(name).then(|| failed(error, Some(name.clone()), Uuid::ZERO)),
                 None => None,
             };
             let is_left = refused.is_none();
             denied.extend(refused);
             is_left
         });
-        denied.sort_unstable_by(|one, other| (&one.name, one.topic_id).cmp(&(&other.name, other.topic_id)));
+        denied.sort_unstable_by(|one, other| {
+            (&one.name, one.topic_id).cmp(&(&other.name, other.topic_id))
+        });
         denied.dedup();
     }
     // Version 0 takes an empty list for all topics.
@@ -253,10 +315,17 @@ fn authorize_topics(request: &mut MetadataRequest, access: &Access, version: i16
             response.topics.clear();
         }
         let shows = |name: &str| access.permits(Operation::Describe, ResourceType::Topic, name);
-        response.topics.retain(|topic| !wants_all || topic.name.as_deref().is_some_and(shows));
-        for topic in response.topics.iter_mut().filter(|topic| topic.topic_authorized_operations != i32::MIN) {
+        response
+            .topics
+            .retain(|topic| !wants_all || topic.name.as_deref().is_some_and(shows));
+        for topic in response
+            .topics
+            .iter_mut()
+            .filter(|topic| topic.topic_authorized_operations != i32::MIN)
+        {
             let name = topic.name.as_deref().unwrap_or_default();
-            topic.topic_authorized_operations = access.operations(TOPIC_OPERATIONS, ResourceType::Topic, name);
+            topic.topic_authorized_operations =
+                access.operations(TOPIC_OPERATIONS, ResourceType::Topic, name);
         }
         if response.cluster_authorized_operations != i32::MIN {
             response.cluster_authorized_operations = cluster_operations(&access);

@@ -119,30 +119,36 @@ use dohle_config::ServerConfig;
 use dohle_network::Outcome;
 use dohle_protocol::messages::{
     AcceptLossRequest, AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AddRaftVoterRequest,
-    AlterClientQuotasRequest, AlterConfigsRequest, AlterMirrorRequest, AlterPartitionReassignmentsRequest,
-    AlterReplicaLogDirsRequest, AlterShareGroupOffsetsRequest, AlterUserScramCredentialsRequest, ApiVersionsRequest,
-    CheckMirrorRequest, CheckReplicasRequest, ClaimBucketRequest, ConsumerGroupDescribeRequest,
-    ConsumerGroupHeartbeatRequest, CreateAclsRequest, CreateDelegationTokenRequest, CreatePartitionsRequest,
-    CreateTopicsRequest, CutOverMirrorRequest, DeleteAclsRequest, DeleteGroupsRequest, DeleteRecordsRequest,
-    DeleteShareGroupOffsetsRequest, DeleteShareGroupStateRequest, DeleteTopicsRequest, DescribeAclsRequest,
-    DescribeClientQuotasRequest, DescribeClientsRequest, DescribeClockRequest, DescribeClusterRequest,
-    DescribeConfigsRequest, DescribeDamageRequest, DescribeDelegationTokenRequest, DescribeGroupLagRequest,
-    DescribeGroupsRequest, DescribeLagHistoryRequest, DescribeLagRequest, DescribeLogDirsRequest,
-    DescribeMirrorsRequest, DescribeOpenTransactionsRequest, DescribeOutOfSyncReplicasRequest,
-    DescribeProducersRequest, DescribeProgramsRequest, DescribeQuorumOutageRequest, DescribeQuorumRequest,
+    AlterClientQuotasRequest, AlterConfigsRequest, AlterMirrorRequest,
+    AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, AlterShareGroupOffsetsRequest,
+    AlterUserScramCredentialsRequest, ApiVersionsRequest, CheckMirrorRequest, CheckReplicasRequest,
+    ClaimBucketRequest, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest,
+    CreateAclsRequest, CreateDelegationTokenRequest, CreatePartitionsRequest, CreateTopicsRequest,
+    CutOverMirrorRequest, DeleteAclsRequest, DeleteGroupsRequest, DeleteRecordsRequest,
+    DeleteShareGroupOffsetsRequest, DeleteShareGroupStateRequest, DeleteTopicsRequest,
+    DescribeAclsRequest, DescribeClientQuotasRequest, DescribeClientsRequest, DescribeClockRequest,
+    DescribeClusterRequest, DescribeConfigsRequest, DescribeDamageRequest,
+    DescribeDelegationTokenRequest, DescribeGroupLagRequest, DescribeGroupsRequest,
+    DescribeLagHistoryRequest, DescribeLagRequest, DescribeLogDirsRequest, DescribeMirrorsRequest,
+    DescribeOpenTransactionsRequest, DescribeOutOfSyncReplicasRequest, DescribeProducersRequest,
+    DescribeProgramsRequest, DescribeQuorumOutageRequest, DescribeQuorumRequest,
     DescribeRebalancesRequest, DescribeRemoteStorageRequest, DescribeShareGroupHealthRequest,
-    DescribeShareGroupOffsetsRequest, DescribeStrayPartitionsRequest, DescribeTopicPartitionsRequest,
-    DescribeTrafficRequest, DescribeTransactionsRequest, DescribeUserScramCredentialsRequest, ElectLeadersRequest,
-    EndTxnRequest, ExpireDelegationTokenRequest, FetchLogStateRequest, FetchRepairRequest, FindCoordinatorRequest,
-    GetTelemetrySubscriptionsRequest, HeartbeatRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest,
-    InitializeShareGroupStateRequest, JoinGroupRequest, LeaveGroupRequest, ListConfigResourcesRequest,
-    ListGroupsRequest, ListOffsetsRequest, ListPartitionReassignmentsRequest, ListTransactionsRequest, MetadataRequest,
-    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest, PushTelemetryRequest,
-    ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest, RemoveRaftVoterRequest, RenewDelegationTokenRequest,
-    RestoreTopicRequest, SaslAuthenticateRequest, SaslHandshakeRequest, ShareAcknowledgeRequest,
-    ShareGroupDescribeRequest, ShareGroupHeartbeatRequest, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
-    StreamsGroupTopologyDescriptionUpdateRequest, SyncGroupRequest, SyncMirrorRequest, TxnOffsetCommitRequest,
-    UnregisterBrokerRequest, UnregisterControllerRequest, UpdateFeaturesRequest, WriteShareGroupStateRequest,
+    DescribeShareGroupOffsetsRequest, DescribeStrayPartitionsRequest,
+    DescribeTopicPartitionsRequest, DescribeTrafficRequest, DescribeTransactionsRequest,
+    DescribeUserScramCredentialsRequest, ElectLeadersRequest, EndTxnRequest,
+    ExpireDelegationTokenRequest, FetchLogStateRequest, FetchRepairRequest, FindCoordinatorRequest,
+    GetTelemetrySubscriptionsRequest, HeartbeatRequest, IncrementalAlterConfigsRequest,
+    InitProducerIdRequest, InitializeShareGroupStateRequest, JoinGroupRequest, LeaveGroupRequest,
+    ListConfigResourcesRequest, ListGroupsRequest, ListOffsetsRequest,
+    ListPartitionReassignmentsRequest, ListTransactionsRequest, MetadataRequest,
+    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest,
+    PushTelemetryRequest, ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest,
+    RemoveRaftVoterRequest, RenewDelegationTokenRequest, RestoreTopicRequest,
+    SaslAuthenticateRequest, SaslHandshakeRequest, ShareAcknowledgeRequest,
+    ShareGroupDescribeRequest, ShareGroupHeartbeatRequest, StreamsGroupDescribeRequest,
+    StreamsGroupHeartbeatRequest, StreamsGroupTopologyDescriptionUpdateRequest, SyncGroupRequest,
+    SyncMirrorRequest, TxnOffsetCommitRequest, UnregisterBrokerRequest,
+    UnregisterControllerRequest, UpdateFeaturesRequest, WriteShareGroupStateRequest,
     WriteTxnMarkersRequest,
 };
 use dohle_protocol::{ApiKey, DecodeError, Message, Reader, Request as _, VersionRange};
@@ -335,9 +341,17 @@ handlers! {
 }
 
 /// Adds the version of an API that is still in development if the configuration permits it.
-pub(crate) fn with_unstable(key: ApiKey, stable: VersionRange, config: &ServerConfig) -> VersionRange {
+pub(crate) fn with_unstable(
+    key: ApiKey,
+    stable: VersionRange,
+    config: &ServerConfig,
+) -> VersionRange {
     let has_unstable = key == ApiKey::InitProducerId && config.unstable_api_versions_enable;
-    if has_unstable { VersionRange::new(stable.min, init_producer_id::UNSTABLE_VERSION) } else { stable }
+    if has_unstable {
+        VersionRange::new(stable.min, init_producer_id::UNSTABLE_VERSION)
+    } else {
+        stable
+    }
 }
 
 /// Reads the body of a request within the broker's limits. A handler does so before anything else, because it is called
@@ -347,15 +361,23 @@ fn read<R>(
     body: &Bytes,
     decode: fn(&mut Reader<'_>, i16) -> Result<R, DecodeError>,
 ) -> Result<R, NotHandled> {
-    let factor = if context.admission.is_some() { 1 } else { NODE_ELEMENTS_FACTOR };
+    let factor = if context.admission.is_some() {
+        1
+    } else {
+        NODE_ELEMENTS_FACTOR
+    };
     let budget = context.broker.request_elements.as_ref();
-    let elements_max = budget.map_or(usize::MAX, |budget| budget.elements().saturating_mul(factor));
+    let elements_max = budget.map_or(usize::MAX, |budget| {
+        budget.elements().saturating_mul(factor)
+    });
     let mut reader = Reader::new(body).with_elements_max(elements_max);
     let allowed = reader.elements_left();
     // As in Kafka, trailing bytes are ignored.
     let request = decode(&mut reader, context.header.api_version)?;
     if let Some(admission) = context.admission {
-        admission.admit(allowed - reader.elements_left()).map_err(NotHandled::MustWait)?;
+        admission
+            .admit(allowed - reader.elements_left())
+            .map_err(NotHandled::MustWait)?;
     }
     Ok(request)
 }
@@ -364,7 +386,11 @@ fn decode<R: Message>(context: &RequestContext<'_>, body: &Bytes) -> Result<R, N
     read(context, body, R::decode)
 }
 
-fn finish<R: Message + Send + 'static>(context: &RequestContext<'_>, key: ApiKey, answer: Answer<R>) -> Outcome {
+fn finish<R: Message + Send + 'static>(
+    context: &RequestContext<'_>,
+    key: ApiKey,
+    answer: Answer<R>,
+) -> Outcome {
     let version = context.header.api_version;
     let correlation_id = context.header.correlation_id;
     let (broker, meter) = (Arc::clone(context.broker), context.meter.clone());

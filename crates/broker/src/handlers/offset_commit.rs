@@ -18,25 +18,48 @@ impl Api for OffsetCommitRequest {
             denied_all || !access.topic_or_id(Operation::Read, &topic.name, topic.topic_id)
         };
         let denied: Vec<_> = self.topics.extract_if(.., is_denied).collect();
-        let error_code =
-            if denied_all { ErrorCode::GroupAuthorizationFailed } else { ErrorCode::TopicAuthorizationFailed }.code();
-        let refused = denied.into_iter().map(move |topic| OffsetCommitResponseTopic {
-            name: topic.name,
-            topic_id: topic.topic_id,
-            partitions: topic
-                .partitions
-                .into_iter()
-                .map(|asked| OffsetCommitResponsePartition { partition_index: asked.partition_index, error_code })
-                .collect(),
-        });
-        if denied_all {
-            return Authorization::Denied(OffsetCommitResponse { topics: refused.collect(), ..Default::default() });
+        let error_code = if denied_all {
+            ErrorCode::GroupAuthorizationFailed
+        } else {
+            ErrorCode::TopicAuthorizationFailed
         }
-        Authorization::partial(move |response: &mut OffsetCommitResponse| response.topics.extend(refused))
+        .code();
+        let refused = denied
+            .into_iter()
+            .map(move |topic| OffsetCommitResponseTopic {
+                name: topic.name,
+                topic_id: topic.topic_id,
+                partitions: topic
+                    .partitions
+                    .into_iter()
+                    .map(|asked| OffsetCommitResponsePartition {
+                        partition_index: asked.partition_index,
+                        error_code,
+                    })
+                    .collect(),
+            });
+        if denied_all {
+            return Authorization::Denied(OffsetCommitResponse {
+                topics: refused.collect(),
+                ..Default::default()
+            });
+        }
+        Authorization::partial(move |response: &mut OffsetCommitResponse| {
+            response.topics.extend(refused)
+        })
     }
 }
 
 /// Forwards the request to the group coordinator, which responds once the underlying state is committed.
-pub(crate) async fn handle(context: &RequestContext<'_>, request: OffsetCommitRequest) -> Answer<OffsetCommitResponse> {
-    Answer::Later(Box::pin(context.broker.coordinators.groups.offset_commit(context.header.api_version, request)))
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: OffsetCommitRequest,
+) -> Answer<OffsetCommitResponse> {
+    Answer::Later(Box::pin(
+        context
+            .broker
+            .coordinators
+            .groups
+            .offset_commit(context.header.api_version, request),
+    ))
 }

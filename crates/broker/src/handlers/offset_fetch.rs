@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use dohle_model::Uuid;
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::offset_fetch_request::{OffsetFetchRequestTopic, OffsetFetchRequestTopics};
+use dohle_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+};
 use dohle_protocol::messages::offset_fetch_response::{
-    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopic,
-    OffsetFetchResponseTopics,
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use dohle_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use dohle_security::{Operation, ResourceType};
@@ -22,14 +24,30 @@ impl Api for OffsetFetchRequest {
         // Each offset has its metadata, so even the result for one partition can be large.
         if let Some(topics) = &mut self.topics {
             let mut mentions = PartitionMentions::default();
-            topics.retain_mut(|topic| mentions.limit(topic.name.clone(), &mut topic.partition_indexes, |index| *index));
-        }
-        let (mut whole, mut named) = (Mentions::default(), BTreeMap::<_, PartitionMentions<_>>::new());
-        self.groups.retain_mut(|group| {
-            let Some(topics) = &mut group.topics else { return whole.admit(group.group_id.clone()) };
-            let (mentions, count) = (named.entry(group.group_id.clone()).or_default(), topics.len());
             topics.retain_mut(|topic| {
-                mentions.limit((topic.name.clone(), topic.topic_id), &mut topic.partition_indexes, |index| *index)
+                mentions.limit(topic.name.clone(), &mut topic.partition_indexes, |index| {
+                    *index
+                })
+            });
+        }
+        let (mut whole, mut named) = (
+            Mentions::default(),
+            BTreeMap::<_, PartitionMentions<_>>::new(),
+        );
+        self.groups.retain_mut(|group| {
+            let Some(topics) = &mut group.topics else {
+                return whole.admit(group.group_id.clone());
+            };
+            let (mentions, count) = (
+                named.entry(group.group_id.clone()).or_default(),
+                topics.len(),
+            );
+            topics.retain_mut(|topic| {
+                mentions.limit(
+                    (topic.name.clone(), topic.topic_id),
+                    &mut topic.partition_indexes,
+                    |index| *index,
+                )
             });
             count == 0 || !topics.is_empty()
         });
@@ -41,10 +59,15 @@ impl Api for OffsetFetchRequest {
 }
 
 /// Forwards the request to the group coordinator, which responds once the underlying state is committed.
-pub(crate) async fn handle(context: &RequestContext<'_>, request: OffsetFetchRequest) -> Answer<OffsetFetchResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: OffsetFetchRequest,
+) -> Answer<OffsetFetchResponse> {
     let groups = context.broker.coordinators.groups.clone();
     let info = context.group_request_info();
-    Answer::Later(Box::pin(async move { groups.offset_fetch(&info, request).await }))
+    Answer::Later(Box::pin(async move {
+        groups.offset_fetch(&info, request).await
+    }))
 }
 
 /// The first version with several groups.
@@ -61,8 +84,12 @@ fn authorize_groups(
     if version < SEVERAL_FROM {
         return authorize_single(request, access, version);
     }
-    let denied_groups: Vec<_> =
-        request.groups.extract_if(.., |group| !access.group(Operation::Describe, &group.group_id)).collect();
+    let denied_groups: Vec<_> = request
+        .groups
+        .extract_if(.., |group| {
+            !access.group(Operation::Describe, &group.group_id)
+        })
+        .collect();
     // The coordinator responds in the same order. The position matters, because a group may appear twice, once for all
     // topics and once for some.
     let mut denied_topics = Vec::with_capacity(request.groups.len());
@@ -70,14 +97,19 @@ fn authorize_groups(
         let is_denied = |topic: &mut OffsetFetchRequestTopics| {
             !access.topic_or_id(Operation::Describe, &topic.name, topic.topic_id)
         };
-        let denied: Option<Vec<_>> = group.topics.as_mut().map(|topics| topics.extract_if(.., is_denied).collect());
+        let denied: Option<Vec<_>> = group
+            .topics
+            .as_mut()
+            .map(|topics| topics.extract_if(.., is_denied).collect());
         denied_topics.push(denied);
     }
     let access = access.clone();
     Authorization::partial(move |response: &mut OffsetFetchResponse| {
         for (group, denied) in response.groups.iter_mut().zip(denied_topics) {
             match denied {
-                None => group.topics.retain(|topic| is_shown(&access, &topic.name, topic.topic_id)),
+                None => group
+                    .topics
+                    .retain(|topic| is_shown(&access, &topic.name, topic.topic_id)),
                 Some(denied) => group.topics.extend(denied.into_iter().map(|topic| {
                     OffsetFetchResponseTopics {
                         name: topic.name,
@@ -97,16 +129,24 @@ fn authorize_groups(
                 })),
             }
         }
-        response.groups.extend(denied_groups.into_iter().map(|group| OffsetFetchResponseGroup {
-            group_id: group.group_id,
-            error_code: ErrorCode::GroupAuthorizationFailed.code(),
-            ..Default::default()
-        }));
+        response.groups.extend(
+            denied_groups
+                .into_iter()
+                .map(|group| OffsetFetchResponseGroup {
+                    group_id: group.group_id,
+                    error_code: ErrorCode::GroupAuthorizationFailed.code(),
+                    ..Default::default()
+                }),
+        );
     })
 }
 
 fn is_shown(access: &Access, name: &str, id: Uuid) -> bool {
-    let name = if id.is_zero() { Some(name) } else { access.name_of(id) };
+    let name = if id.is_zero() {
+        Some(name)
+    } else {
+        access.name_of(id)
+    };
     name.is_some_and(|name| access.permits(Operation::Describe, ResourceType::Topic, name))
 }
 
@@ -116,35 +156,51 @@ fn authorize_single(
     version: i16,
 ) -> Authorization<OffsetFetchResponse> {
     let refuse = |topics: Vec<OffsetFetchRequestTopic>, error: ErrorCode| {
-        topics.into_iter().map(move |topic| OffsetFetchResponseTopic {
-            name: topic.name,
-            partitions: topic
-                .partition_indexes
-                .into_iter()
-                .map(|partition_index| OffsetFetchResponsePartition {
-                    partition_index,
-                    committed_offset: -1,
-                    metadata: Some(String::new()),
-                    error_code: error.code(),
-                    ..Default::default()
-                })
-                .collect(),
-        })
+        topics
+            .into_iter()
+            .map(move |topic| OffsetFetchResponseTopic {
+                name: topic.name,
+                partitions: topic
+                    .partition_indexes
+                    .into_iter()
+                    .map(|partition_index| OffsetFetchResponsePartition {
+                        partition_index,
+                        committed_offset: -1,
+                        metadata: Some(String::new()),
+                        error_code: error.code(),
+                        ..Default::default()
+                    })
+                    .collect(),
+            })
     };
     if !access.group(Operation::Describe, &request.group_id) {
         let error = ErrorCode::GroupAuthorizationFailed;
-        let topics = request.topics.take().filter(|_| version < GROUP_ERROR_FROM).unwrap_or_default();
+        let topics = request
+            .topics
+            .take()
+            .filter(|_| version < GROUP_ERROR_FROM)
+            .unwrap_or_default();
         let topics = refuse(topics, error).collect();
-        return Authorization::Denied(OffsetFetchResponse { error_code: error.code(), topics, ..Default::default() });
+        return Authorization::Denied(OffsetFetchResponse {
+            error_code: error.code(),
+            topics,
+            ..Default::default()
+        });
     }
     let Some(topics) = &mut request.topics else {
         let access = access.clone();
         return Authorization::partial(move |response: &mut OffsetFetchResponse| {
-            response.topics.retain(|topic| is_shown(&access, &topic.name, Uuid::ZERO));
+            response
+                .topics
+                .retain(|topic| is_shown(&access, &topic.name, Uuid::ZERO));
         });
     };
-    let denied: Vec<_> = topics.extract_if(.., |topic| !access.topic(Operation::Describe, &topic.name)).collect();
+    let denied: Vec<_> = topics
+        .extract_if(.., |topic| !access.topic(Operation::Describe, &topic.name))
+        .collect();
     Authorization::partial(move |response: &mut OffsetFetchResponse| {
-        response.topics.extend(refuse(denied, ErrorCode::TopicAuthorizationFailed))
+        response
+            .topics
+            .extend(refuse(denied, ErrorCode::TopicAuthorizationFailed))
     })
 }

@@ -11,13 +11,18 @@ use dohle_log::{AppendError, LogAppendInfo};
 use dohle_metadata::Image;
 use dohle_model::{PartitionIndex, TopicId};
 use dohle_network::{CloseReason, Outcome, Response};
-use dohle_protocol::produce::{PartitionOutcome, ProducePartition, ProduceTopic, ProduceView, encode_response};
+use dohle_protocol::produce::{
+    PartitionOutcome, ProducePartition, ProduceTopic, ProduceView, encode_response,
+};
 use dohle_protocol::record_batch::BatchHeader;
-use dohle_protocol::validation::{ValidatedBatch, ValidationError, ValidationRules, validate_small};
+use dohle_protocol::validation::{
+    ValidatedBatch, ValidationError, ValidationRules, validate_small,
+};
 use dohle_protocol::{ApiKey, ErrorCode, VersionRange};
 use dohle_quotas::throttle_time_ms;
 use dohle_replication::{
-    AppendCompletion, Partition, PartitionError, ProduceError, RequestedTopic, RequiredAcks, TopicCount,
+    AppendCompletion, Partition, PartitionError, ProduceError, RequestedTopic, RequiredAcks,
+    TopicCount,
 };
 use dohle_security::Operation;
 use tokio::time::timeout;
@@ -56,14 +61,22 @@ pub(crate) struct ProduceTurn {
 
 impl ProduceTurn {
     fn touch(&mut self, partition: &Arc<Partition>) {
-        if !self.touched.iter().any(|known| Arc::ptr_eq(known, partition)) {
+        if !self
+            .touched
+            .iter()
+            .any(|known| Arc::ptr_eq(known, partition))
+        {
             self.touched.push(Arc::clone(partition));
         }
     }
 
     /// Writes the queued batches, with one gathered write per partition.
     pub(crate) fn finish(self) {
-        self.meter.time_work(|| self.touched.iter().for_each(|partition| partition.drain_appends()));
+        self.meter.time_work(|| {
+            self.touched
+                .iter()
+                .for_each(|partition| partition.drain_appends())
+        });
     }
 }
 
@@ -98,11 +111,17 @@ pub(crate) fn handle<'a>(
     view.merge_repeated();
     let now_ms = context.broker.replicas.timestamp_ms();
     let mut checks = Vec::with_capacity(view.partitions.len());
-    let denied_id = context.access.as_ref().and_then(|access| denied_transactional_id(access, &view));
+    let denied_id = context
+        .access
+        .as_ref()
+        .and_then(|access| denied_transactional_id(access, &view));
     let mut rest = view.partitions.iter_mut();
     for topic in &view.topics {
         let denied = denied_id.or_else(|| {
-            context.access.as_ref().and_then(|access| denied_topic(access, topic, context.header.api_version))
+            context
+                .access
+                .as_ref()
+                .and_then(|access| denied_topic(access, topic, context.header.api_version))
         });
         for asked in rest.by_ref().take(topic.partition_count) {
             checks.push(match denied {
@@ -125,14 +144,25 @@ pub(crate) fn handle<'a>(
                     Ok((partition, Batch::Validated(batch))) => Ok((partition, batch)),
                     Ok((partition, Batch::Large(records, rules))) => {
                         let meter = context.meter.clone();
-                        match context.broker.large_batches.run(records, rules, now_ms, meter).await {
+                        match context
+                            .broker
+                            .large_batches
+                            .run(records, rules, now_ms, meter)
+                            .await
+                        {
                             Ok(batch) => Ok((partition, batch)),
                             Err(error) => Err(invalid(context, error, &partition)),
                         }
                     }
                 });
             }
-            verify_transaction(context, view.transactional_id.as_deref(), &mut checked, turn).await;
+            verify_transaction(
+                context,
+                view.transactional_id.as_deref(),
+                &mut checked,
+                turn,
+            )
+            .await;
             queue(context, view, checked, turn)
         })));
     }
@@ -142,7 +172,12 @@ pub(crate) fn handle<'a>(
             Batch::Large(..) => unreachable!("there are no large batches"),
         })
     });
-    Ok(Validation::Done(queue(context, view, checked.collect(), turn)))
+    Ok(Validation::Done(queue(
+        context,
+        view,
+        checked.collect(),
+        turn,
+    )))
 }
 
 /// The error if the client may not write to a topic. Without a name, the id is unknown, which the client learns.
@@ -157,8 +192,13 @@ fn denied_topic(access: &Access, topic: &ProduceTopic, version: i16) -> Option<E
 
 /// The error if there are batches of a transaction whose id the client may not use.
 fn denied_transactional_id(access: &Access, view: &ProduceView) -> Option<ErrorCode> {
-    let records = view.partitions.iter().filter_map(|partition| partition.records.as_ref());
-    let is_transactional = |records: &Bytes| BatchHeader::decode(records).is_ok_and(|header| header.is_transactional());
+    let records = view
+        .partitions
+        .iter()
+        .filter_map(|partition| partition.records.as_ref());
+    let is_transactional = |records: &Bytes| {
+        BatchHeader::decode(records).is_ok_and(|header| header.is_transactional())
+    };
     if !records.into_iter().any(is_transactional) {
         return None;
     }
@@ -176,22 +216,41 @@ async fn verify_transaction(
 ) {
     let refuse = |error: ErrorCode| PartitionOutcome::failed(error.code(), None);
     let valid = checked.iter().flatten().map(|(_, batch)| batch);
-    let request = match TransactionalRequest::new(transactional_id, context.header.api_version, valid) {
-        Ok(Some(request)) => request,
-        Ok(None) => return,
-        Err(error) => return checked.iter_mut().for_each(|check| *check = Err(refuse(error))),
-    };
+    let request =
+        match TransactionalRequest::new(transactional_id, context.header.api_version, valid) {
+            Ok(Some(request)) => request,
+            Ok(None) => return,
+            Err(error) => {
+                return checked
+                    .iter_mut()
+                    .for_each(|check| *check = Err(refuse(error)));
+            }
+        };
 
-    if !request.begin(&context.broker.verifications, valid_batches(checked)).await {
+    if !request
+        .begin(&context.broker.verifications, valid_batches(checked))
+        .await
+    {
         return;
     }
     // The coordinator may take a while, and an earlier request of this turn may have opened the transaction.
     // Without its meter, because this request is being timed already.
-    ProduceTurn { meter: Meter::default(), ..std::mem::take(turn) }.finish();
-    if !request.begin(&context.broker.verifications, valid_batches(checked)).await {
+    ProduceTurn {
+        meter: Meter::default(),
+        ..std::mem::take(turn)
+    }
+    .finish();
+    if !request
+        .begin(&context.broker.verifications, valid_batches(checked))
+        .await
+    {
         return;
     }
-    let valid: Vec<_> = checked.iter().flatten().map(|(partition, batch)| (partition, batch)).collect();
+    let valid: Vec<_> = checked
+        .iter()
+        .flatten()
+        .map(|(partition, batch)| (partition, batch))
+        .collect();
     let errors = request.ask(&context.broker.verifications, &valid).await;
     for (check, error) in checked.iter_mut().filter(|check| check.is_ok()).zip(errors) {
         if error != ErrorCode::None {
@@ -199,10 +258,12 @@ async fn verify_transaction(
                 partition.note_refusal(&batch.header, error);
             }
             let message = match error {
-                ErrorCode::InvalidTxnState => Some("Partition was not added to the transaction".to_owned()),
-                ErrorCode::NotEnoughReplicas => {
-                    Some("Unable to verify the partition has been added to the transaction.".to_owned())
+                ErrorCode::InvalidTxnState => {
+                    Some("Partition was not added to the transaction".to_owned())
                 }
+                ErrorCode::NotEnoughReplicas => Some(
+                    "Unable to verify the partition has been added to the transaction.".to_owned(),
+                ),
                 _ => None,
             };
             *check = Err(PartitionOutcome::failed(error.code(), message));
@@ -213,7 +274,10 @@ async fn verify_transaction(
 fn valid_batches(
     checked: &mut [BatchResult<ValidatedBatch>],
 ) -> impl Iterator<Item = (&Arc<Partition>, &mut ValidatedBatch)> {
-    checked.iter_mut().flatten().map(|(partition, batch)| (&*partition, batch))
+    checked
+        .iter_mut()
+        .flatten()
+        .map(|(partition, batch)| (&*partition, batch))
 }
 
 /// Queues the valid batches.
@@ -223,16 +287,33 @@ fn queue(
     mut checked: Vec<BatchResult<ValidatedBatch>>,
     turn: &mut ProduceTurn,
 ) -> Outcome {
-    let ProduceView { acks, timeout_ms, topics, partitions, .. } = view;
+    let ProduceView {
+        acks,
+        timeout_ms,
+        topics,
+        partitions,
+        ..
+    } = view;
     // As in Kafka, a batch with a damaged header fails the whole request.
     let is_damaged = |outcome: &&PartitionOutcome| {
         outcome.error_code == ErrorCode::CorruptMessage.code() && outcome.error_message.is_some()
     };
-    if let Some(damaged) = checked.iter().filter_map(|result| result.as_ref().err()).find(is_damaged).cloned() {
-        checked.iter_mut().for_each(|result| *result = Err(damaged.clone()));
+    if let Some(damaged) = checked
+        .iter()
+        .filter_map(|result| result.as_ref().err())
+        .find(is_damaged)
+        .cloned()
+    {
+        checked
+            .iter_mut()
+            .for_each(|result| *result = Err(damaged.clone()));
     }
     let completion = AppendCompletion::new(checked.iter().filter(|result| result.is_ok()).count());
-    let required_acks = if acks == ALL_ACKS { RequiredAcks::All } else { RequiredAcks::Leader };
+    let required_acks = if acks == ALL_ACKS {
+        RequiredAcks::All
+    } else {
+        RequiredAcks::Leader
+    };
     let mut queued = 0;
     let appends = checked
         .into_iter()
@@ -246,8 +327,15 @@ fn queue(
         .collect();
     turn.meter = context.meter.clone();
     // As in Kafka, request time does not delay a producer that gets no responses.
-    let for_time = if acks == NO_ACKS { Duration::ZERO } else { context.meter.delay_for_time() };
-    let delay = context.meter.charge_produced(context.size_bytes).max(for_time);
+    let for_time = if acks == NO_ACKS {
+        Duration::ZERO
+    } else {
+        context.meter.delay_for_time()
+    };
+    let delay = context
+        .meter
+        .charge_produced(context.size_bytes)
+        .max(for_time);
     let mut response = PendingResponse {
         throttle_time_ms: throttle_time_ms(delay),
         broker: Arc::clone(context.broker),
@@ -262,7 +350,9 @@ fn queue(
     if queued == 0 {
         let outcome = match acks {
             NO_ACKS if response.appends.is_empty() => Outcome::NoResponse,
-            NO_ACKS => Outcome::Close { reason: CloseReason::UnansweredFailure },
+            NO_ACKS => Outcome::Close {
+                reason: CloseReason::UnansweredFailure,
+            },
             _ => Outcome::Now(response.respond(&completion)),
         };
         return outcome.with_throttle(delay);
@@ -307,8 +397,9 @@ fn check(
     };
     // Missing records are treated like an empty batch.
     let records = asked.records.take().unwrap_or_default();
-    let partition =
-        found.inspect_err(|error| note_not_hosted(context, topic, index, &records, *error)).map_err(refuse)?;
+    let partition = found
+        .inspect_err(|error| note_not_hosted(context, topic, index, &records, *error))
+        .map_err(refuse)?;
     if !matches!(acks, NO_ACKS | LEADER_ACKS | ALL_ACKS) {
         return Err(refuse(ErrorCode::InvalidRequiredAcks));
     }
@@ -344,32 +435,60 @@ fn note_not_hosted(
     records: &[u8],
     error: ErrorCode,
 ) {
-    let Ok(header) = BatchHeader::decode(records) else { return };
+    let Ok(header) = BatchHeader::decode(records) else {
+        return;
+    };
     let topic = if context.header.api_version >= TOPIC_IDS_FROM {
         RequestedTopic::Id(TopicId(topic.id))
     } else {
         RequestedTopic::Name(topic.name().into())
     };
-    context.broker.replicas.note_refusal(topic, index, &header, error);
+    context
+        .broker
+        .replicas
+        .note_refusal(topic, index, &header, error);
 }
 
-fn invalid(context: &RequestContext<'_>, error: ValidationError, partition: &Partition) -> PartitionOutcome {
+fn invalid(
+    context: &RequestContext<'_>,
+    error: ValidationError,
+    partition: &Partition,
+) -> PartitionOutcome {
     // As in Kafka, these errors are the client's, and do not count as failures of the broker.
-    if !matches!(error.code, ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge | ErrorCode::CorruptMessage) {
-        partition.traffic().add(TopicCount::FailedProduceRequests, 1);
+    if !matches!(
+        error.code,
+        ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge | ErrorCode::CorruptMessage
+    ) {
+        partition
+            .traffic()
+            .add(TopicCount::FailedProduceRequests, 1);
     }
-    context.broker.refusals.add(&context.client(), partition.topic_partition(), &error);
+    context
+        .broker
+        .refusals
+        .add(&context.client(), partition.topic_partition(), &error);
     let refused = PartitionOutcome {
         record_errors: error.record_errors,
         ..PartitionOutcome::failed(error.code.code(), error.is_told.then_some(error.message))
     };
-    if error.as_a_whole { refused } else { with_log_start(refused, partition) }
+    if error.as_a_whole {
+        refused
+    } else {
+        with_log_start(refused, partition)
+    }
 }
 
-fn not_appended(error: &ProduceError, partition: &Partition, image: &Image, version: i16) -> PartitionOutcome {
+fn not_appended(
+    error: &ProduceError,
+    partition: &Partition,
+    image: &Image,
+    version: i16,
+) -> PartitionOutcome {
     let code = match error {
         // The replica has moved away. Some clients give up on a topic whose id is unknown.
-        ProduceError::NotHosted if image.topic_by_id(partition.topic_id()).is_some() => ErrorCode::NotLeaderOrFollower,
+        ProduceError::NotHosted if image.topic_by_id(partition.topic_id()).is_some() => {
+            ErrorCode::NotLeaderOrFollower
+        }
         ProduceError::NotHosted if version >= TOPIC_IDS_FROM => ErrorCode::UnknownTopicId,
         error => error.error_code(),
     };
@@ -378,13 +497,17 @@ fn not_appended(error: &ProduceError, partition: &Partition, image: &Image, vers
     let failed = PartitionOutcome::failed(code.code(), None);
     match error {
         // The batch may still be committed, so the response contains its offset.
-        ProduceError::TimedOut { appended: Some(appended) } => {
-            PartitionOutcome { error_code: code.code(), ..appended_outcome(appended) }
-        }
+        ProduceError::TimedOut {
+            appended: Some(appended),
+        } => PartitionOutcome {
+            error_code: code.code(),
+            ..appended_outcome(appended)
+        },
         ProduceError::NotEnoughReplicas { .. } => with_log_start(failed, partition),
-        ProduceError::NoSpace(_) | ProduceError::ReadOnly(_) => {
-            PartitionOutcome { error_message: Some(error.to_string()), ..failed }
-        }
+        ProduceError::NoSpace(_) | ProduceError::ReadOnly(_) => PartitionOutcome {
+            error_message: Some(error.to_string()),
+            ..failed
+        },
         ProduceError::Append(error) => match **error {
             AppendError::Producer(_) => with_log_start(failed, partition),
             AppendError::Storage(_) => failed,
@@ -398,7 +521,10 @@ fn not_appended(error: &ProduceError, partition: &Partition, image: &Image, vers
 }
 
 fn with_log_start(outcome: PartitionOutcome, partition: &Partition) -> PartitionOutcome {
-    PartitionOutcome { log_start_offset: partition.reader().log_start_offset().0, ..outcome }
+    PartitionOutcome {
+        log_start_offset: partition.reader().log_start_offset().0,
+        ..outcome
+    }
 }
 
 fn appended_outcome(appended: &LogAppendInfo) -> PartitionOutcome {
@@ -429,7 +555,9 @@ impl PendingResponse {
     /// hold the memory that the producers of other partitions need.
     fn leave_frame(&mut self) {
         self.topics.iter_mut().for_each(ProduceTopic::leave_frame);
-        self.partitions.iter_mut().for_each(|partition| partition.records = None);
+        self.partitions
+            .iter_mut()
+            .for_each(|partition| partition.records = None);
     }
 
     /// Creates the response after all appends are complete. Without acks, a failure closes the connection, so that the
@@ -442,8 +570,11 @@ impl PendingResponse {
             Ok(partition) => match results.next() {
                 Some(Ok(appended)) => appended_outcome(&appended),
                 Some(Err(error)) => {
-                    if matches!(&error, ProduceError::Append(error) if matches!(**error, AppendError::Producer(_))) {
-                        partition.traffic().add(TopicCount::FailedProduceRequests, 1);
+                    if matches!(&error, ProduceError::Append(error) if matches!(**error, AppendError::Producer(_)))
+                    {
+                        partition
+                            .traffic()
+                            .add(TopicCount::FailedProduceRequests, 1);
                     }
                     not_appended(&error, &partition, &self.broker.image.load(), version)
                 }
@@ -451,17 +582,34 @@ impl PendingResponse {
             },
         };
         let mut outcomes: Vec<PartitionOutcome> = self.appends.into_iter().map(outcome).collect();
-        for failed in outcomes.iter().filter(|outcome| outcome.error_code != ErrorCode::None.code()) {
-            self.broker.request_errors.count(ApiKey::Produce, failed.error_code);
+        for failed in outcomes
+            .iter()
+            .filter(|outcome| outcome.error_code != ErrorCode::None.code())
+        {
+            self.broker
+                .request_errors
+                .count(ApiKey::Produce, failed.error_code);
         }
         if self.acks == NO_ACKS {
-            let is_good = outcomes.iter().all(|outcome| outcome.error_code == ErrorCode::None.code());
-            return if is_good { Response::nothing() } else { Response::close(CloseReason::UnansweredFailure) };
+            let is_good = outcomes
+                .iter()
+                .all(|outcome| outcome.error_code == ErrorCode::None.code());
+            return if is_good {
+                Response::nothing()
+            } else {
+                Response::close(CloseReason::UnansweredFailure)
+            };
         }
         let image = self.broker.image.load();
         let mut hints = LeaderHints::new(&self.broker, &self.listener, &image);
         if version >= LEADER_HINTS_FROM {
-            add_current_leaders(&self.topics, &self.partitions, &mut outcomes, &image, &mut hints);
+            add_current_leaders(
+                &self.topics,
+                &self.partitions,
+                &mut outcomes,
+                &image,
+                &mut hints,
+            );
         }
         let mut writer = response_writer(ApiKey::Produce, version, self.correlation_id);
         encode_response(
@@ -488,9 +636,13 @@ fn add_current_leaders(
     for topic in topics {
         for (partition, outcome) in rest.by_ref().take(topic.partition_count) {
             if outcome.error_code == ErrorCode::NotLeaderOrFollower.code() {
-                let found =
-                    if topic.id.is_zero() { image.topic(topic.name()) } else { image.topic_by_id(TopicId(topic.id)) };
-                outcome.current_leader = found.and_then(|topic| hints.of(topic, PartitionIndex(partition.index)));
+                let found = if topic.id.is_zero() {
+                    image.topic(topic.name())
+                } else {
+                    image.topic_by_id(TopicId(topic.id))
+                };
+                outcome.current_leader =
+                    found.and_then(|topic| hints.of(topic, PartitionIndex(partition.index)));
             }
         }
     }

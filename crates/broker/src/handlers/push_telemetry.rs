@@ -19,10 +19,22 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: PushTelemetryRequest,
 ) -> Answer<PushTelemetryResponse> {
-    let RequestContext { broker, connection, header, meter, .. } = context;
-    let pushed = broker
-        .telemetry
-        .serve(connection, header, meter.clone(), move |telemetry, client| telemetry.push(client, &request));
+    let RequestContext {
+        broker,
+        connection,
+        header,
+        meter,
+        ..
+    } = context;
+    let pushed = broker.telemetry.serve(
+        connection,
+        header,
+        meter.clone(),
+        move |telemetry, client| telemetry.push(client, &request),
+    );
     let error_code = pushed.await.err().unwrap_or(ErrorCode::None).code();
-    Answer::Now(PushTelemetryResponse { error_code, ..Default::default() })
+    Answer::Now(PushTelemetryResponse {
+        error_code,
+        ..Default::default()
+    })
 }

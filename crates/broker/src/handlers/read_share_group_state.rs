@@ -13,7 +13,9 @@ use crate::request::repeats::PartitionMentions;
 impl Api for ReadShareGroupStateRequest {
     fn limit_repeats(&mut self) {
         let mut mentions = PartitionMentions::default();
-        self.topics.retain_mut(|topic| mentions.limit(topic.topic_id, &mut topic.partitions, |it| it.partition));
+        self.topics.retain_mut(|topic| {
+            mentions.limit(topic.topic_id, &mut topic.partitions, |it| it.partition)
+        });
     }
 
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ReadShareGroupStateResponse> {

@@ -11,10 +11,12 @@ use crate::request::forwarding::forward_voter_change;
 
 impl Api for RemoveRaftVoterRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<RemoveRaftVoterResponse> {
-        Authorization::all_or_nothing(access.cluster(Operation::Alter), || RemoveRaftVoterResponse {
-            error_code: ErrorCode::ClusterAuthorizationFailed.code(),
-            error_message: message(ErrorCode::ClusterAuthorizationFailed),
-            ..Default::default()
+        Authorization::all_or_nothing(access.cluster(Operation::Alter), || {
+            RemoveRaftVoterResponse {
+                error_code: ErrorCode::ClusterAuthorizationFailed.code(),
+                error_message: message(ErrorCode::ClusterAuthorizationFailed),
+                ..Default::default()
+            }
         })
     }
 }

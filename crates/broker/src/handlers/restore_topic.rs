@@ -20,7 +20,10 @@ impl Api for RestoreTopicRequest {
     }
 }
 
-pub(crate) async fn handle(context: &RequestContext<'_>, request: RestoreTopicRequest) -> Answer<RestoreTopicResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: RestoreTopicRequest,
+) -> Answer<RestoreTopicResponse> {
     forward(context, request)
 }
 
@@ -28,7 +31,10 @@ impl Forwarded for RestoreTopicRequest {
     fn error_response(&self) -> ErrorResponse<RestoreTopicResponse> {
         Box::new(|error| {
             let (error_code, error_message) = error_fields(error);
-            RestoreTopicResponse { error_code, error_message }
+            RestoreTopicResponse {
+                error_code,
+                error_message,
+            }
         })
     }
 }

@@ -17,7 +17,10 @@ impl Api for SaslAuthenticateRequest {
 const AUTHENTICATED: &str = "SaslAuthenticate request received after successful authentication";
 
 /// Rejects the request like a PLAINTEXT listener of Kafka. The connection stays open.
-pub(crate) async fn handle(_: &RequestContext<'_>, _: SaslAuthenticateRequest) -> Answer<SaslAuthenticateResponse> {
+pub(crate) async fn handle(
+    _: &RequestContext<'_>,
+    _: SaslAuthenticateRequest,
+) -> Answer<SaslAuthenticateResponse> {
     Answer::Now(SaslAuthenticateResponse {
         error_code: ErrorCode::IllegalSaslState.code(),
         error_message: Some(AUTHENTICATED.to_owned()),

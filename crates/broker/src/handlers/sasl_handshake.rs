@@ -15,6 +15,12 @@ impl Api for SaslHandshakeRequest {
 }
 
 /// Rejects the request without naming a mechanism, like a PLAINTEXT listener of Kafka. The connection stays open.
-pub(crate) async fn handle(_: &RequestContext<'_>, _: SaslHandshakeRequest) -> Answer<SaslHandshakeResponse> {
-    Answer::Now(SaslHandshakeResponse { error_code: ErrorCode::IllegalSaslState.code(), mechanisms: Vec::new() })
+pub(crate) async fn handle(
+    _: &RequestContext<'_>,
+    _: SaslHandshakeRequest,
+) -> Answer<SaslHandshakeResponse> {
+    Answer::Now(SaslHandshakeResponse {
+        error_code: ErrorCode::IllegalSaslState.code(),
+        mechanisms: Vec::new(),
+    })
 }

@@ -15,7 +15,9 @@ use dohle_protocol::messages::share_acknowledge_response::{
 };
 use dohle_protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use dohle_security::Operation;
-use dohle_share_partitions::{AcknowledgementBatch, Acknowledgements, FINAL_EPOCH, SessionKey, TopicIdPartition};
+use dohle_share_partitions::{
+    AcknowledgementBatch, Acknowledgements, FINAL_EPOCH, SessionKey, TopicIdPartition,
+};
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
@@ -35,7 +37,10 @@ impl Api for ShareAcknowledgeRequest {
 }
 
 fn refusal(error: ErrorCode) -> ShareAcknowledgeResponse {
-    ShareAcknowledgeResponse { error_code: error.code(), ..Default::default() }
+    ShareAcknowledgeResponse {
+        error_code: error.code(),
+        ..Default::default()
+    }
 }
 
 /// Responds once the acknowledgements are written.
@@ -43,9 +48,14 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: ShareAcknowledgeRequest,
 ) -> Answer<ShareAcknowledgeResponse> {
-    let (manager, epoch) = (&context.broker.share_partitions, request.share_session_epoch);
+    let (manager, epoch) = (
+        &context.broker.share_partitions,
+        request.share_session_epoch,
+    );
     let entered = session_key(context, request.group_id, request.member_id).and_then(|key| {
-        let (_, lock_duration) = manager.continue_session(&key, epoch).map_err(|it| it.error_code())?;
+        let (_, lock_duration) = manager
+            .continue_session(&key, epoch)
+            .map_err(|it| it.error_code())?;
         Ok((key, lock_duration))
     });
     let (key, lock_duration) = match entered {
@@ -55,7 +65,10 @@ pub(crate) async fn handle(
     let mut batches = BatchesByPartition::new();
     for topic in request.topics {
         for partition in topic.partitions {
-            let id = (TopicId(topic.topic_id), PartitionIndex(partition.partition_index));
+            let id = (
+                TopicId(topic.topic_id),
+                PartitionIndex(partition.partition_index),
+            );
             let sent = partition.acknowledgement_batches.into_iter();
             let sent = sent.map(|it| batch(it.first_offset, it.last_offset, it.acknowledge_types));
             batches.entry(id).or_default().extend(sent);
@@ -64,7 +77,13 @@ pub(crate) async fn handle(
     if epoch == FINAL_EPOCH {
         manager.hand_over(&key);
     }
-    let pending = acknowledge(context, &mut TopicChecks::new(context), &key, batches, request.is_renew_ack);
+    let pending = acknowledge(
+        context,
+        &mut TopicChecks::new(context),
+        &key,
+        batches,
+        request.is_renew_ack,
+    );
     if epoch == FINAL_EPOCH {
         manager.close_session(&key);
     }
@@ -78,22 +97,40 @@ pub(crate) async fn handle(
         let mut hints = LeaderHints::new(&broker, &listener, &image);
         let mut responses: Vec<ShareAcknowledgeTopicResponse> = Vec::new();
         for (id @ (TopicId(topic_id), index), refusal) in results {
-            let error = refusal.as_ref().map_or(ErrorCode::None, |refusal| refusal.code);
-            let (leader_id, leader_epoch) = current_leader(&mut hints, &image, id, error).unwrap_or_default();
+            let error = refusal
+                .as_ref()
+                .map_or(ErrorCode::None, |refusal| refusal.code);
+            let (leader_id, leader_epoch) =
+                current_leader(&mut hints, &image, id, error).unwrap_or_default();
             let partition = PartitionData {
                 partition_index: index.0,
                 error_code: error.code(),
-                error_message: refusal.and_then(|refusal| refusal.message).map(Cow::into_owned),
-                current_leader: LeaderIdAndEpoch { leader_id, leader_epoch },
+                error_message: refusal
+                    .and_then(|refusal| refusal.message)
+                    .map(Cow::into_owned),
+                current_leader: LeaderIdAndEpoch {
+                    leader_id,
+                    leader_epoch,
+                },
             };
-            match responses.last_mut().filter(|topic| topic.topic_id == topic_id) {
+            match responses
+                .last_mut()
+                .filter(|topic| topic.topic_id == topic_id)
+            {
                 Some(topic) => topic.partitions.push(partition),
-                None => responses.push(ShareAcknowledgeTopicResponse { topic_id, partitions: vec![partition] }),
+                None => responses.push(ShareAcknowledgeTopicResponse {
+                    topic_id,
+                    partitions: vec![partition],
+                }),
             }
         }
         let endpoints = hints.endpoints().iter().cloned();
-        let endpoints =
-            endpoints.map(|it| NodeEndpoint { node_id: it.node_id, host: it.host, port: it.port, rack: it.rack });
+        let endpoints = endpoints.map(|it| NodeEndpoint {
+            node_id: it.node_id,
+            host: it.host,
+            port: it.port,
+            rack: it.rack,
+        });
         ShareAcknowledgeResponse {
             acquisition_lock_timeout_ms: milliseconds(lock_duration),
             responses,
@@ -117,9 +154,13 @@ pub(super) fn session_key(
     if !has_share_groups(&context.image) {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    let member_id = member_id.filter(|id| (1..=MEMBER_ID_LENGTH_MAX).contains(&id.encode_utf16().count()));
+    let member_id =
+        member_id.filter(|id| (1..=MEMBER_ID_LENGTH_MAX).contains(&id.encode_utf16().count()));
     let (group_id, member_id) = group_id.zip(member_id).ok_or(ErrorCode::InvalidRequest)?;
-    Ok(SessionKey { group_id: group_id.into(), member_id: member_id.into() })
+    Ok(SessionKey {
+        group_id: group_id.into(),
+        member_id: member_id.into(),
+    })
 }
 
 /// Checks that partitions exist and that the client may read them, with one decision for each topic.
@@ -131,18 +172,33 @@ pub(super) struct TopicChecks<'a> {
 
 impl<'a> TopicChecks<'a> {
     pub(super) fn new(context: &'a RequestContext<'a>) -> Self {
-        Self { context, topics: BTreeMap::new() }
+        Self {
+            context,
+            topics: BTreeMap::new(),
+        }
     }
 
     pub(super) fn check(&mut self, (topic_id, index): TopicIdPartition) -> Result<(), ErrorCode> {
         let RequestContext { image, access, .. } = self.context;
         let count = (*self.topics.entry(topic_id).or_insert_with(|| {
-            let topic = image.topic_by_id(topic_id).ok_or(ErrorCode::UnknownTopicId)?;
-            let is_allowed = access.as_ref().is_none_or(|access| access.topic(Operation::Read, &topic.name));
-            if is_allowed { Ok(topic.partition_count()) } else { Err(ErrorCode::TopicAuthorizationFailed) }
+            let topic = image
+                .topic_by_id(topic_id)
+                .ok_or(ErrorCode::UnknownTopicId)?;
+            let is_allowed = access
+                .as_ref()
+                .is_none_or(|access| access.topic(Operation::Read, &topic.name));
+            if is_allowed {
+                Ok(topic.partition_count())
+            } else {
+                Err(ErrorCode::TopicAuthorizationFailed)
+            }
         }))?;
         let exists = usize::try_from(index.0).is_ok_and(|index| index < count);
-        if exists { Ok(()) } else { Err(ErrorCode::UnknownTopicOrPartition) }
+        if exists {
+            Ok(())
+        } else {
+            Err(ErrorCode::UnknownTopicOrPartition)
+        }
     }
 }
 
@@ -150,7 +206,11 @@ impl<'a> TopicChecks<'a> {
 pub(super) type BatchesByPartition = BTreeMap<TopicIdPartition, Vec<AcknowledgementBatch>>;
 
 pub(super) fn batch(first_offset: i64, last_offset: i64, types: Vec<i8>) -> AcknowledgementBatch {
-    AcknowledgementBatch { first_offset: Offset(first_offset), last_offset: Offset(last_offset), types }
+    AcknowledgementBatch {
+        first_offset: Offset(first_offset),
+        last_offset: Offset(last_offset),
+        types,
+    }
 }
 
 /// Applies the acknowledgements of a request, and returns the results in the order of the partitions.
@@ -163,24 +223,34 @@ pub(super) fn acknowledge(
 ) -> Vec<(TopicIdPartition, PendingAcknowledgement)> {
     let mut has_applied = false;
     let apply = |(id, batches)| {
-        let checked = match (checks.check(id), Acknowledgements::new(batches, announces_renewal)) {
+        let checked = match (
+            checks.check(id),
+            Acknowledgements::new(batches, announces_renewal),
+        ) {
             (Err(error @ ErrorCode::UnknownTopicId), _) | (Err(error), Ok(_)) => Err(error),
             (_, Err(_)) => Err(ErrorCode::InvalidRequest),
             (Ok(()), Ok(acknowledgements)) => Ok(acknowledgements),
         };
         let pending = match checked {
             Err(error) => PendingAcknowledgement::Done(Err(error.into())),
-            Ok(acknowledgements) if acknowledgements.is_empty() => PendingAcknowledgement::Done(Ok(())),
+            Ok(acknowledgements) if acknowledgements.is_empty() => {
+                PendingAcknowledgement::Done(Ok(()))
+            }
             Ok(acknowledgements) => {
                 has_applied = true;
-                context.broker.share_partitions.acknowledge(key, id, &acknowledgements)
+                context
+                    .broker
+                    .share_partitions
+                    .acknowledge(key, id, &acknowledgements)
             }
         };
         (id, pending)
     };
     let mut results: Vec<_> = batches.into_iter().map(apply).collect();
     // Kafka reports partitions without acknowledgements only beside others that have valid ones.
-    results.retain(|(_, pending)| has_applied || !matches!(pending, PendingAcknowledgement::Done(Ok(()))));
+    results.retain(|(_, pending)| {
+        has_applied || !matches!(pending, PendingAcknowledgement::Done(Ok(())))
+    });
     results
 }
 
@@ -191,8 +261,16 @@ pub(super) fn current_leader(
     (topic_id, index): TopicIdPartition,
     error: ErrorCode,
 ) -> Option<(i32, i32)> {
-    matches!(error, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
-        .then(|| image.topic_by_id(topic_id).and_then(|topic| hints.of(topic, index)).unwrap_or((-1, -1)))
+    matches!(
+        error,
+        ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
+    )
+    .then(|| {
+        image
+            .topic_by_id(topic_id)
+            .and_then(|topic| hints.of(topic, index))
+            .unwrap_or((-1, -1))
+    })
 }
 
 pub(super) fn milliseconds(duration: Duration) -> i32 {

@@ -13,12 +13,14 @@ use dohle_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
 use dohle_protocol::{ApiKey, ErrorCode, VersionRange};
 use dohle_quotas::throttle_time_ms;
 use dohle_share_partitions::{
-    AcquireLimits, AcquireMode, FINAL_EPOCH, INITIAL_EPOCH, SessionError, SessionKey, TopicIdPartition,
+    AcquireLimits, AcquireMode, FINAL_EPOCH, INITIAL_EPOCH, SessionError, SessionKey,
+    TopicIdPartition,
 };
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::share_acknowledge::{
-    BatchesByPartition, TopicChecks, acknowledge, batch, current_leader, may_use_group, milliseconds, session_key,
+    BatchesByPartition, TopicChecks, acknowledge, batch, current_leader, may_use_group,
+    milliseconds, session_key,
 };
 use super::{Answer, NotHandled, RequestContext, decode, finish, response_writer};
 use crate::accounting::metering::Meter;
@@ -54,20 +56,40 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
 }
 
 fn refusal(error: ErrorCode) -> ShareFetchResponse {
-    ShareFetchResponse { error_code: error.code(), ..Default::default() }
+    ShareFetchResponse {
+        error_code: error.code(),
+        ..Default::default()
+    }
 }
 
 /// The error is that of the whole request.
-fn serve(context: &RequestContext<'_>, mut request: ShareFetchRequest) -> Result<Outcome, ErrorCode> {
-    if context.access.as_ref().is_some_and(|access| !may_use_group(access, request.group_id.as_deref())) {
+fn serve(
+    context: &RequestContext<'_>,
+    mut request: ShareFetchRequest,
+) -> Result<Outcome, ErrorCode> {
+    if context
+        .access
+        .as_ref()
+        .is_some_and(|access| !may_use_group(access, request.group_id.as_deref()))
+    {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
     let key = session_key(context, request.group_id.take(), request.member_id.take())?;
     let limits = limits(context, &request)?;
-    let (manager, epoch) = (&context.broker.share_partitions, request.share_session_epoch);
+    let (manager, epoch) = (
+        &context.broker.share_partitions,
+        request.share_session_epoch,
+    );
     let batches = take_acknowledgements(&mut request);
     let named = request.topics.iter().map(|topic| topic.partitions.len());
-    let count: usize = named.chain(request.forgotten_topics_data.iter().map(|topic| topic.partitions.len())).sum();
+    let count: usize = named
+        .chain(
+            request
+                .forgotten_topics_data
+                .iter()
+                .map(|topic| topic.partitions.len()),
+        )
+        .sum();
     if count > REQUEST_PARTITIONS_MAX || (epoch == INITIAL_EPOCH && !batches.is_empty()) {
         return Err(ErrorCode::InvalidRequest);
     }
@@ -78,7 +100,13 @@ fn serve(context: &RequestContext<'_>, mut request: ShareFetchRequest) -> Result
         Err(error @ (SessionError::LimitReached | SessionError::NoRoom)) => {
             if error == SessionError::NoRoom {
                 // Clients do not send them again, and the end of the session would release their records.
-                drop(acknowledge(context, &mut TopicChecks::new(context), &key, batches, request.is_renew_ack));
+                drop(acknowledge(
+                    context,
+                    &mut TopicChecks::new(context),
+                    &key,
+                    batches,
+                    request.is_renew_ack,
+                ));
                 manager.close_session(&key);
             }
             // Clients ask again at once, so they wait here until that may succeed.
@@ -93,7 +121,11 @@ fn serve(context: &RequestContext<'_>, mut request: ShareFetchRequest) -> Result
                 }
                 refusal(error.error_code())
             };
-            return Ok(finish(context, ApiKey::ShareFetch, Answer::Later(Box::pin(refused))));
+            return Ok(finish(
+                context,
+                ApiKey::ShareFetch,
+                Answer::Later(Box::pin(refused)),
+            ));
         }
         Err(error) => return Err(error.error_code()),
     };
@@ -102,21 +134,42 @@ fn serve(context: &RequestContext<'_>, mut request: ShareFetchRequest) -> Result
     }
     let mut checks = TopicChecks::new(context);
     let acknowledged = acknowledge(context, &mut checks, &key, batches, request.is_renew_ack);
-    let (mut session, mut partitions) = session.begin_fetch(context.access.as_ref().map(Access::rights));
+    let (mut session, mut partitions) =
+        session.begin_fetch(context.access.as_ref().map(Access::rights));
     if epoch == FINAL_EPOCH {
         (partitions, session.idle_count) = (Vec::new(), 0);
     }
-    let place = context.broker.fetch_sessions.waiting_room.enter(partitions.len() + session.idle_count);
-    let (mut fetch, mut results) = start_fetch(context, &mut checks, (&key, session.clone()), limits, partitions);
+    let place = context
+        .broker
+        .fetch_sessions
+        .waiting_room
+        .enter(partitions.len() + session.idle_count);
+    let (mut fetch, mut results) = start_fetch(
+        context,
+        &mut checks,
+        (&key, session.clone()),
+        limits,
+        partitions,
+    );
     if place.is_none() {
         fetch.forgo_waiting();
     }
-    let is_short = place.is_none() || results.iter().any(|(_, fetched)| matches!(fetched, Fetched::Failed(NO_ROOM)));
+    let is_short = place.is_none()
+        || results
+            .iter()
+            .any(|(_, fetched)| matches!(fetched, Fetched::Failed(NO_ROOM)));
     // The client would ask again at once.
-    let pause =
-        is_short.then(|| (context.connection.next_frame(), limits.deadline.min(Instant::now() + NO_ROOM_DELAY)));
+    let pause = is_short.then(|| {
+        (
+            context.connection.next_frame(),
+            limits.deadline.min(Instant::now() + NO_ROOM_DELAY),
+        )
+    });
     let unknown = results.iter().filter(|(_, fetched)| {
-        matches!(fetched, Fetched::Failed(ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition))
+        matches!(
+            fetched,
+            Fetched::Failed(ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition)
+        )
     });
     if epoch == FINAL_EPOCH || unknown.count() > UNKNOWN_PARTITIONS_MAX {
         manager.close_session(&key);
@@ -138,7 +191,12 @@ fn serve(context: &RequestContext<'_>, mut request: ShareFetchRequest) -> Result
     };
     Ok(Outcome::Later(Box::pin(async move {
         let mut findings = fetch.run(interrupted).await;
-        let pause = pause.filter(|_| !findings.fetched.iter().any(|(_, it)| matches!(it, Fetched::Records(..))));
+        let pause = pause.filter(|_| {
+            !findings
+                .fetched
+                .iter()
+                .any(|(_, it)| matches!(it, Fetched::Records(..)))
+        });
         findings.fetched.extend(results);
         let response = pending.respond(findings, acknowledged).await;
         drop(place);
@@ -149,8 +207,18 @@ fn serve(context: &RequestContext<'_>, mut request: ShareFetchRequest) -> Result
     })))
 }
 
-fn limits(context: &RequestContext<'_>, request: &ShareFetchRequest) -> Result<ShareFetchLimits, ErrorCode> {
-    let ShareFetchRequest { max_wait_ms, min_bytes, max_bytes, max_records, batch_size, .. } = *request;
+fn limits(
+    context: &RequestContext<'_>,
+    request: &ShareFetchRequest,
+) -> Result<ShareFetchLimits, ErrorCode> {
+    let ShareFetchRequest {
+        max_wait_ms,
+        min_bytes,
+        max_bytes,
+        max_records,
+        batch_size,
+        ..
+    } = *request;
     // A renewal must not wait for records, or its locks could expire before the response (KIP-1222).
     if request.is_renew_ack && [max_wait_ms, min_bytes, max_bytes, max_records] != [0; 4] {
         return Err(ErrorCode::InvalidRequest);
@@ -162,10 +230,15 @@ fn limits(context: &RequestContext<'_>, request: &ShareFetchRequest) -> Result<S
         _ => return Err(ErrorCode::UnknownServerError),
     };
     let bytes = |count: i32| usize::try_from(count).unwrap_or(0);
-    let max_bytes =
-        bytes(max_bytes.min(context.broker.static_config.fetch_max_bytes)).min(context.meter.fetch_max_bytes());
+    let max_bytes = bytes(max_bytes.min(context.broker.static_config.fetch_max_bytes))
+        .min(context.meter.fetch_max_bytes());
     Ok(ShareFetchLimits {
-        records: AcquireLimits { mode, max_records, batch_size, has_other_records: false },
+        records: AcquireLimits {
+            mode,
+            max_records,
+            batch_size,
+            has_other_records: false,
+        },
         deadline: Instant::now() + Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0)),
         min_bytes: bytes(min_bytes).min(max_bytes),
         max_bytes,
@@ -176,12 +249,20 @@ fn limits(context: &RequestContext<'_>, request: &ShareFetchRequest) -> Result<S
 /// Returns an entry for every partition of the request if any has acknowledgements, and otherwise none.
 fn take_acknowledgements(request: &mut ShareFetchRequest) -> BatchesByPartition {
     let mut batches = BatchesByPartition::new();
-    if request.topics.iter().flat_map(|topic| &topic.partitions).all(|it| it.acknowledgement_batches.is_empty()) {
+    if request
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .all(|it| it.acknowledgement_batches.is_empty())
+    {
         return batches;
     }
     for topic in &mut request.topics {
         for partition in &mut topic.partitions {
-            let id = (TopicId(topic.topic_id), PartitionIndex(partition.partition_index));
+            let id = (
+                TopicId(topic.topic_id),
+                PartitionIndex(partition.partition_index),
+            );
             let sent = partition.acknowledgement_batches.drain(..);
             let sent = sent.map(|it| batch(it.first_offset, it.last_offset, it.acknowledge_types));
             batches.entry(id).or_default().extend(sent);
@@ -196,20 +277,33 @@ fn enter_session(
     key: &SessionKey,
     request: &ShareFetchRequest,
 ) -> Result<(Arc<Session>, Duration), SessionError> {
-    let (manager, epoch) = (&context.broker.share_partitions, request.share_session_epoch);
+    let (manager, epoch) = (
+        &context.broker.share_partitions,
+        request.share_session_epoch,
+    );
     let (session, lock_duration) = match epoch {
         INITIAL_EPOCH => manager.open_session(key, context.connection)?,
         _ => manager.continue_session(key, epoch)?,
     };
     let named = request.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|partition| (TopicId(topic.topic_id), PartitionIndex(partition.partition_index)))
+        topic.partitions.iter().map(|partition| {
+            (
+                TopicId(topic.topic_id),
+                PartitionIndex(partition.partition_index),
+            )
+        })
     });
     // A new session has nothing to forget.
     let forgotten = request
         .forgotten_topics_data
         .iter()
         .filter(|_| epoch != INITIAL_EPOCH)
-        .flat_map(|topic| topic.partitions.iter().map(|index| (TopicId(topic.topic_id), PartitionIndex(*index))));
+        .flat_map(|topic| {
+            topic
+                .partitions
+                .iter()
+                .map(|index| (TopicId(topic.topic_id), PartitionIndex(*index)))
+        });
     // A final request frees its session in any case, and its acknowledgements should count.
     if epoch != FINAL_EPOCH && (session.update(named, forgotten) || epoch == INITIAL_EPOCH) {
         manager.weigh_session(key)?;
@@ -232,10 +326,17 @@ fn start_fetch(
     let mut failed = Vec::new();
     partitions.retain(|(id, _)| {
         // Checked each time: any connection may continue any session, and the ACLs may have changed.
-        checks.check(*id).map_err(|error| failed.push((*id, Fetched::Failed(error)))).is_ok()
+        checks
+            .check(*id)
+            .map_err(|error| failed.push((*id, Fetched::Failed(error))))
+            .is_ok()
     });
     let find_log = |(topic_id, index)| context.partition_by_id(topic_id, index);
-    let found = context.broker.share_partitions.share_partitions(&key.group_id, &partitions, find_log);
+    let found =
+        context
+            .broker
+            .share_partitions
+            .share_partitions(&key.group_id, &partitions, find_log);
     let mut shares = Vec::with_capacity(found.len());
     for ((id, _), share) in partitions.into_iter().zip(found).filter(|_| wants_records) {
         match share {
@@ -243,7 +344,10 @@ fn start_fetch(
             Err(error) => failed.push((id, Fetched::Failed(error))),
         }
     }
-    (ShareFetch::new(session, limits, context.meter.clone(), shares), failed)
+    (
+        ShareFetch::new(session, limits, context.meter.clone(), shares),
+        failed,
+    )
 }
 
 /// Everything needed to respond.
@@ -275,12 +379,18 @@ impl PendingResponse {
             }
             results
         });
-        if let Some(results) = self.session.timeout(self.lock_duration / 4, &mut results).await {
+        if let Some(results) = self
+            .session
+            .timeout(self.lock_duration / 4, &mut results)
+            .await
+        {
             return results;
         }
         for (id, fetched) in fetched {
             if let Fetched::Records(acquired, _) = fetched {
-                self.broker.share_partitions.take_back(&self.key, *id, acquired);
+                self.broker
+                    .share_partitions
+                    .take_back(&self.key, *id, acquired);
                 *fetched = Fetched::Nothing;
             }
         }
@@ -292,15 +402,26 @@ impl PendingResponse {
         findings: Findings,
         acknowledged: Vec<(TopicIdPartition, PendingAcknowledgement)>,
     ) -> Response {
-        let Findings { mut fetched, quiet, quota_delay } = findings;
+        let Findings {
+            mut fetched,
+            quiet,
+            quota_delay,
+        } = findings;
         let refusals = self.confirm(&mut fetched, acknowledged).await;
         self.session.end(&quiet, |session| {
-            fetched.retain(|(id, fetched)| session.end_fetch(*id, fetched.outcome()) || !self.is_incremental);
+            fetched.retain(|(id, fetched)| {
+                session.end_fetch(*id, fetched.outcome()) || !self.is_incremental
+            });
         });
-        let mut partitions: BTreeMap<_, PartitionResponse> =
-            fetched.into_iter().map(|(id, fetched)| (id, fetched.into())).collect();
+        let mut partitions: BTreeMap<_, PartitionResponse> = fetched
+            .into_iter()
+            .map(|(id, fetched)| (id, fetched.into()))
+            .collect();
         for (id, refusal) in refusals {
-            partitions.entry(id).or_insert_with(|| Fetched::Nothing.into()).refusal = refusal;
+            partitions
+                .entry(id)
+                .or_insert_with(|| Fetched::Nothing.into())
+                .refusal = refusal;
         }
         let image = self.broker.image.load();
         let mut hints = LeaderHints::new(&self.broker, &self.listener, &image);
@@ -308,15 +429,22 @@ impl PendingResponse {
             let errors @ [fetch_error, _] = partition.errors();
             partition.current_leader = current_leader(&mut hints, &image, *id, fetch_error);
             for error in errors {
-                self.broker.request_errors.count(ApiKey::ShareFetch, error.code());
+                self.broker
+                    .request_errors
+                    .count(ApiKey::ShareFetch, error.code());
             }
         }
         let acquisition_lock_timeout_ms = milliseconds(self.lock_duration);
-        let result =
-            ShareFetchResult { acquisition_lock_timeout_ms, partitions: &partitions, endpoints: hints.endpoints() };
+        let result = ShareFetchResult {
+            acquisition_lock_timeout_ms,
+            partitions: &partitions,
+            endpoints: hints.endpoints(),
+        };
         self.meter.count_fetched(|| result.bytes_without_records());
         let delay = quota_delay.max(self.meter.delay_for_time());
         let writer = response_writer(ApiKey::ShareFetch, self.version, self.correlation_id);
-        result.encode(writer, throttle_time_ms(delay)).with_throttle(delay)
+        result
+            .encode(writer, throttle_time_ms(delay))
+            .with_throttle(delay)
     }
 }

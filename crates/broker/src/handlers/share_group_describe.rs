@@ -20,29 +20,56 @@ impl Api for ShareGroupDescribeRequest {
     }
 
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ShareGroupDescribeResponse> {
-        let denied: Vec<String> = self.group_ids.extract_if(.., |id| !access.group(Operation::Describe, id)).collect();
+        let denied: Vec<String> = self
+            .group_ids
+            .extract_if(.., |id| !access.group(Operation::Describe, id))
+            .collect();
         let access = access.clone();
         Authorization::partial(move |response: &mut ShareGroupDescribeResponse| {
-            response.groups.iter_mut().for_each(|group| restrict(group, &access));
-            response.groups.splice(..0, denied.into_iter().map(|id| refusal(id, ErrorCode::GroupAuthorizationFailed)));
+            response
+                .groups
+                .iter_mut()
+                .for_each(|group| restrict(group, &access));
+            response.groups.splice(
+                ..0,
+                denied
+                    .into_iter()
+                    .map(|id| refusal(id, ErrorCode::GroupAuthorizationFailed)),
+            );
         })
     }
 }
 
 fn refusal(group_id: String, error: ErrorCode) -> DescribedGroup {
-    DescribedGroup { group_id, error_code: error.code(), ..Default::default() }
+    DescribedGroup {
+        group_id,
+        error_code: error.code(),
+        ..Default::default()
+    }
 }
 
 /// Hides a group that reads a topic which the client may not see.
 fn restrict(group: &mut DescribedGroup, access: &Access) {
-    let assigned = group.members.iter().flat_map(|member| &member.assignment.topic_partitions);
+    let assigned = group
+        .members
+        .iter()
+        .flat_map(|member| &member.assignment.topic_partitions);
     let topics: BTreeSet<_> = assigned.map(|topic| &topic.topic_name).collect();
-    if !topics.into_iter().all(|name| access.topic(Operation::Describe, name)) {
-        *group = refusal(std::mem::take(&mut group.group_id), ErrorCode::TopicAuthorizationFailed);
-        group.error_message =
-            Some("The group has described topic(s) that the client is not authorized to describe.".to_owned());
+    if !topics
+        .into_iter()
+        .all(|name| access.topic(Operation::Describe, name))
+    {
+        *group = refusal(
+            std::mem::take(&mut group.group_id),
+            ErrorCode::TopicAuthorizationFailed,
+        );
+        group.error_message = Some(
+            "The group has described topic(s) that the client is not authorized to describe."
+                .to_owned(),
+        );
     } else if group.authorized_operations != i32::MIN {
-        group.authorized_operations = access.operations(GROUP_OPERATIONS, ResourceType::Group, &group.group_id);
+        group.authorized_operations =
+            access.operations(GROUP_OPERATIONS, ResourceType::Group, &group.group_id);
     }
 }
 
@@ -52,15 +79,28 @@ pub(crate) async fn handle(
     request: ShareGroupDescribeRequest,
 ) -> Answer<ShareGroupDescribeResponse> {
     if !has_share_groups(&context.image) {
-        let groups = request.group_ids.into_iter().map(|id| refusal(id, ErrorCode::UnsupportedVersion)).collect();
-        return Answer::Now(ShareGroupDescribeResponse { groups, ..Default::default() });
+        let groups = request
+            .group_ids
+            .into_iter()
+            .map(|id| refusal(id, ErrorCode::UnsupportedVersion))
+            .collect();
+        return Answer::Now(ShareGroupDescribeResponse {
+            groups,
+            ..Default::default()
+        });
     }
     let coordinator = context.broker.coordinators.groups.clone();
     Answer::Later(Box::pin(async move {
         let mut groups = coordinator.share_group_describe(request.group_ids).await;
-        for group in groups.iter_mut().filter(|group| request.include_authorized_operations && group.error_code == 0) {
+        for group in groups
+            .iter_mut()
+            .filter(|group| request.include_authorized_operations && group.error_code == 0)
+        {
             group.authorized_operations = GROUP_OPERATIONS;
         }
-        ShareGroupDescribeResponse { groups, ..Default::default() }
+        ShareGroupDescribeResponse {
+            groups,
+            ..Default::default()
+        }
     }))
 }

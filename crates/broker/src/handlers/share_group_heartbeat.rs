@@ -16,13 +16,20 @@ impl Api for ShareGroupHeartbeatRequest {
         if !access.group(Operation::Read, &self.group_id) {
             return Authorization::Denied(refusal(ErrorCode::GroupAuthorizationFailed));
         }
-        let sees_all = self.subscribed_topic_names.iter().flatten().all(|name| access.topic(Operation::Describe, name));
+        let sees_all = self
+            .subscribed_topic_names
+            .iter()
+            .flatten()
+            .all(|name| access.topic(Operation::Describe, name));
         Authorization::all_or_nothing(sees_all, || refusal(ErrorCode::TopicAuthorizationFailed))
     }
 }
 
 fn refusal(error: ErrorCode) -> ShareGroupHeartbeatResponse {
-    ShareGroupHeartbeatResponse { error_code: error.code(), ..Default::default() }
+    ShareGroupHeartbeatResponse {
+        error_code: error.code(),
+        ..Default::default()
+    }
 }
 
 /// Forwards the request to the group coordinator.
@@ -35,6 +42,10 @@ pub(crate) async fn handle(
     }
     let (broker, info) = (Arc::clone(context.broker), context.group_request_info());
     Answer::Later(Box::pin(async move {
-        broker.coordinators.groups.share_group_heartbeat(info, request, &broker.share_group_states).await
+        broker
+            .coordinators
+            .groups
+            .share_group_heartbeat(info, request, &broker.share_group_states)
+            .await
     }))
 }

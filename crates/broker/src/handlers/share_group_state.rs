@@ -15,13 +15,25 @@ use crate::coordination::share_state::messages::StateRequest;
 use crate::coordination::share_state::operations::StateOperation;
 
 /// Allows the request if its client may act as a broker.
-pub(super) fn authorize<Q: StateRequest>(request: &mut Q, access: &Access) -> Authorization<Q::Response> {
+pub(super) fn authorize<Q: StateRequest>(
+    request: &mut Q,
+    access: &Access,
+) -> Authorization<Q::Response> {
     Authorization::all_or_nothing(access.cluster(Operation::ClusterAction), || {
         let code = ErrorCode::ClusterAuthorizationFailed;
-        let error = ShareStateError { code, message: message(code).unwrap_or_default().into() };
+        let error = ShareStateError {
+            code,
+            message: message(code).unwrap_or_default().into(),
+        };
         let (_, topics) = request.take_parts();
         let results = topics.into_iter().map(|(topic_id, partitions)| {
-            (topic_id, partitions.into_iter().map(|(index, _)| (index, Err(error.clone()))).collect())
+            (
+                topic_id,
+                partitions
+                    .into_iter()
+                    .map(|(index, _)| (index, Err(error.clone())))
+                    .collect(),
+            )
         });
         Q::response(results.collect())
     })
@@ -55,7 +67,10 @@ pub(super) fn handle<O: StateOperation>(
         );
         return Answer::Now(O::Request::response(Vec::new()));
     }
-    let (group_id, coordinator) = (Arc::<str>::from(group_id), context.broker.share_state.local());
+    let (group_id, coordinator) = (
+        Arc::<str>::from(group_id),
+        context.broker.share_state.local(),
+    );
     let (mut partitions, mut started) = (Vec::new(), Vec::new());
     for (topic_id, operations) in topics {
         for (index, data) in operations {
@@ -73,7 +88,9 @@ pub(super) fn handle<O: StateOperation>(
                 results.insert(index, output.map(O::output_to_result));
             }
         }
-        let results = by_topic.into_iter().map(|(topic_id, partitions)| (topic_id, partitions.into_iter().collect()));
+        let results = by_topic
+            .into_iter()
+            .map(|(topic_id, partitions)| (topic_id, partitions.into_iter().collect()));
         O::Request::response(results.collect())
     }))
 }

@@ -18,34 +18,71 @@ impl Api for StreamsGroupDescribeRequest {
         limit_names(&mut self.group_ids);
     }
 
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<StreamsGroupDescribeResponse> {
-        let denied: Vec<String> = self.group_ids.extract_if(.., |id| !access.group(Operation::Describe, id)).collect();
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<StreamsGroupDescribeResponse> {
+        let denied: Vec<String> = self
+            .group_ids
+            .extract_if(.., |id| !access.group(Operation::Describe, id))
+            .collect();
         let access = access.clone();
         Authorization::partial(move |response: &mut StreamsGroupDescribeResponse| {
-            response.groups.iter_mut().for_each(|group| restrict(group, &access));
-            response.groups.splice(..0, denied.into_iter().map(|id| refusal(id, ErrorCode::GroupAuthorizationFailed)));
+            response
+                .groups
+                .iter_mut()
+                .for_each(|group| restrict(group, &access));
+            response.groups.splice(
+                ..0,
+                denied
+                    .into_iter()
+                    .map(|id| refusal(id, ErrorCode::GroupAuthorizationFailed)),
+            );
         })
     }
 }
 
 fn refusal(group_id: String, error: ErrorCode) -> DescribedGroup {
-    DescribedGroup { group_id, error_code: error.code(), ..Default::default() }
+    DescribedGroup {
+        group_id,
+        error_code: error.code(),
+        ..Default::default()
+    }
 }
 
 /// Hides a group whose topology has a topic that the client may not see.
 fn restrict(group: &mut DescribedGroup, access: &Access) {
-    let subtopologies = group.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten());
+    let subtopologies = group
+        .topology
+        .iter()
+        .flat_map(|topology| topology.subtopologies.iter().flatten());
     let topics = subtopologies.flat_map(|it| {
-        let internal = it.repartition_source_topics.iter().chain(&it.state_changelog_topics);
-        it.source_topics.iter().chain(&it.repartition_sink_topics).chain(internal.map(|topic| &topic.name))
+        let internal = it
+            .repartition_source_topics
+            .iter()
+            .chain(&it.state_changelog_topics);
+        it.source_topics
+            .iter()
+            .chain(&it.repartition_sink_topics)
+            .chain(internal.map(|topic| &topic.name))
     });
-    let sees_all = topics.collect::<BTreeSet<_>>().into_iter().all(|name| access.topic(Operation::Describe, name));
+    let sees_all = topics
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .all(|name| access.topic(Operation::Describe, name));
     if !sees_all {
-        *group = refusal(std::mem::take(&mut group.group_id), ErrorCode::TopicAuthorizationFailed);
-        group.error_message =
-            Some("The described group uses topics that the client is not authorized to describe.".to_owned());
+        *group = refusal(
+            std::mem::take(&mut group.group_id),
+            ErrorCode::TopicAuthorizationFailed,
+        );
+        group.error_message = Some(
+            "The described group uses topics that the client is not authorized to describe."
+                .to_owned(),
+        );
     } else if group.authorized_operations != i32::MIN {
-        group.authorized_operations = access.operations(GROUP_OPERATIONS, ResourceType::Group, &group.group_id);
+        group.authorized_operations =
+            access.operations(GROUP_OPERATIONS, ResourceType::Group, &group.group_id);
     }
 }
 
@@ -55,16 +92,30 @@ pub(crate) async fn handle(
     request: StreamsGroupDescribeRequest,
 ) -> Answer<StreamsGroupDescribeResponse> {
     if !context.serves_streams_groups() {
-        let groups = request.group_ids.into_iter().map(|id| refusal(id, ErrorCode::UnsupportedVersion)).collect();
-        return Answer::Now(StreamsGroupDescribeResponse { groups, ..Default::default() });
+        let groups = request
+            .group_ids
+            .into_iter()
+            .map(|id| refusal(id, ErrorCode::UnsupportedVersion))
+            .collect();
+        return Answer::Now(StreamsGroupDescribeResponse {
+            groups,
+            ..Default::default()
+        });
     }
     let coordinator = context.broker.coordinators.groups.clone();
     Answer::Later(Box::pin(async move {
-        let mut groups =
-            coordinator.streams_group_describe(request.group_ids, request.include_topology_description).await;
-        for group in groups.iter_mut().filter(|group| request.include_authorized_operations && group.error_code == 0) {
+        let mut groups = coordinator
+            .streams_group_describe(request.group_ids, request.include_topology_description)
+            .await;
+        for group in groups
+            .iter_mut()
+            .filter(|group| request.include_authorized_operations && group.error_code == 0)
+        {
             group.authorized_operations = GROUP_OPERATIONS;
         }
-        StreamsGroupDescribeResponse { groups, ..Default::default() }
+        StreamsGroupDescribeResponse {
+            groups,
+            ..Default::default()
+        }
     }))
 }

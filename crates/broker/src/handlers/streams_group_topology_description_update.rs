@@ -14,15 +14,20 @@ use crate::authorization::api::{Api, Authorization};
 
 impl Api for UpdateRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<UpdateResponse> {
-        Authorization::all_or_nothing(access.group(Operation::Read, &self.group_id), || UpdateResponse {
-            error_code: ErrorCode::GroupAuthorizationFailed.code(),
-            ..Default::default()
+        Authorization::all_or_nothing(access.group(Operation::Read, &self.group_id), || {
+            UpdateResponse {
+                error_code: ErrorCode::GroupAuthorizationFailed.code(),
+                ..Default::default()
+            }
         })
     }
 }
 
 /// Refuses the request as Kafka does without a plug-in.
-pub(crate) async fn handle(context: &RequestContext<'_>, _: UpdateRequest) -> Answer<UpdateResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    _: UpdateRequest,
+) -> Answer<UpdateResponse> {
     let reason = "The broker has no streams group topology description plugin configured.";
     Answer::Now(UpdateResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),

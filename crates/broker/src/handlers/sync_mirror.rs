@@ -12,14 +12,19 @@ use crate::authorization::api::{Api, Authorization};
 
 impl Api for SyncMirrorRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<SyncMirrorResponse> {
-        Authorization::all_or_nothing(access.cluster(Operation::ClusterAction), || SyncMirrorResponse {
-            error_code: ErrorCode::ClusterAuthorizationFailed.code(),
-            ..Default::default()
+        Authorization::all_or_nothing(access.cluster(Operation::ClusterAction), || {
+            SyncMirrorResponse {
+                error_code: ErrorCode::ClusterAuthorizationFailed.code(),
+                ..Default::default()
+            }
         })
     }
 }
 
-pub(crate) async fn handle(context: &RequestContext<'_>, request: SyncMirrorRequest) -> Answer<SyncMirrorResponse> {
+pub(crate) async fn handle(
+    context: &RequestContext<'_>,
+    request: SyncMirrorRequest,
+) -> Answer<SyncMirrorResponse> {
     let mirrors = Arc::clone(&context.broker.mirrors);
     Answer::Later(Box::pin(async move { mirrors.sync(request).await }))
 }

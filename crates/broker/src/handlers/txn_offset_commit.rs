@@ -32,11 +32,18 @@ impl Api for TxnOffsetCommitRequest {
         };
         let denied: Vec<_> = self.topics.extract_if(.., is_denied).collect();
         let denial = error.unwrap_or(ErrorCode::TopicAuthorizationFailed);
-        let refused = denied.into_iter().map(move |topic| refuse_topic(topic, |_| denial));
+        let refused = denied
+            .into_iter()
+            .map(move |topic| refuse_topic(topic, |_| denial));
         if error.is_some() || self.topics.is_empty() {
-            return Authorization::Denied(TxnOffsetCommitResponse { topics: refused.collect(), ..Default::default() });
+            return Authorization::Denied(TxnOffsetCommitResponse {
+                topics: refused.collect(),
+                ..Default::default()
+            });
         }
-        Authorization::partial(move |response: &mut TxnOffsetCommitResponse| response.topics.extend(refused))
+        Authorization::partial(move |response: &mut TxnOffsetCommitResponse| {
+            response.topics.extend(refused)
+        })
     }
 }
 
@@ -60,7 +67,9 @@ pub(crate) async fn handle(
         version >= TOPIC_IDS_FROM && context.image.topic_by_id(TopicId(topic.topic_id)).is_none()
     };
     let unknown = request.topics.extract_if(.., is_unknown);
-    let unknown: Vec<_> = unknown.map(|topic| refuse_topic(topic, |_| ErrorCode::UnknownTopicId)).collect();
+    let unknown: Vec<_> = unknown
+        .map(|topic| refuse_topic(topic, |_| ErrorCode::UnknownTopicId))
+        .collect();
     let check = match verify_transaction(context, &request).await {
         Ok(check) => check,
         Err(error) => {
@@ -69,11 +78,21 @@ pub(crate) async fn handle(
             return Answer::Now(response);
         }
     };
-    let committing = context.broker.coordinators.groups.txn_offset_commit(version, request, check);
+    let committing = context
+        .broker
+        .coordinators
+        .groups
+        .txn_offset_commit(version, request, check);
     Answer::Later(Box::pin(async move {
         let mut response = committing.await;
-        for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-            if version < LOADING_FROM && partition.error_code == ErrorCode::CoordinatorLoadInProgress.code() {
+        for partition in response
+            .topics
+            .iter_mut()
+            .flat_map(|topic| &mut topic.partitions)
+        {
+            if version < LOADING_FROM
+                && partition.error_code == ErrorCode::CoordinatorLoadInProgress.code()
+            {
                 partition.error_code = ErrorCode::CoordinatorNotAvailable.code();
             }
         }
@@ -92,24 +111,40 @@ async fn verify_transaction(
     let broker = context.broker;
     let index = PartitionIndex(broker.coordinators.groups.partition_for(&request.group_id));
     let topic = broker.replicas.topic(CONSUMER_OFFSETS);
-    let partition = topic.as_ref().and_then(|topic| topic.partition(index)).ok_or(ErrorCode::NotCoordinator)?;
+    let partition = topic
+        .as_ref()
+        .and_then(|topic| topic.partition(index))
+        .ok_or(ErrorCode::NotCoordinator)?;
     let client = match context.header.api_version {
         WRITES_ONLY_FROM.. => ClientKind::WritesOnly,
         ABORTABLE_FROM.. => ClientKind::AddsPartitions,
         _ => ClientKind::Old,
     };
-    let producer = ProducerIdAndEpoch { id: request.producer_id, epoch: request.producer_epoch };
+    let producer = ProducerIdAndEpoch {
+        id: request.producer_id,
+        epoch: request.producer_epoch,
+    };
     // The header of the batch that the group coordinator will write.
-    let batch = BatchBuilder::default().producer(producer.id, producer.epoch, -1).transactional().build();
+    let batch = BatchBuilder::default()
+        .producer(producer.id, producer.epoch, -1)
+        .transactional()
+        .build();
     let header = BatchHeader::decode(&batch).expect("built here");
     let Some(check) = broker.verifications.begin(partition, &header, client).await else {
         return Ok(TransactionCheck::IsOpen);
     };
     if check == TransactionCheck::Nothing {
         // No coordinator vouches for the producer. Kafka can neither build nor compact a batch without a valid one.
-        return if producer.id < 0 || producer.epoch < 0 { Err(ErrorCode::UnknownServerError) } else { Ok(check) };
+        return if producer.id < 0 || producer.epoch < 0 {
+            Err(ErrorCode::UnknownServerError)
+        } else {
+            Ok(check)
+        };
     }
-    let errors = broker.verifications.ask(&request.transactional_id, producer, &[partition], client).await;
+    let errors = broker
+        .verifications
+        .ask(&request.transactional_id, producer, &[partition], client)
+        .await;
     match errors[0] {
         ErrorCode::None => Ok(check),
         ErrorCode::NotEnoughReplicas => Err(ErrorCode::CoordinatorNotAvailable),
@@ -118,26 +153,49 @@ async fn verify_transaction(
 }
 
 /// Refuses all partitions. As in Kafka, those that do not exist have their own error.
-fn refuse(context: &RequestContext<'_>, request: TxnOffsetCommitRequest, error: ErrorCode) -> TxnOffsetCommitResponse {
+fn refuse(
+    context: &RequestContext<'_>,
+    request: TxnOffsetCommitRequest,
+    error: ErrorCode,
+) -> TxnOffsetCommitResponse {
     let has_ids = context.header.api_version >= TOPIC_IDS_FROM;
-    let topics = request.topics.into_iter().filter(|topic| !topic.partitions.is_empty()).map(|topic| {
-        let known =
-            if has_ids { context.image.topic_by_id(TopicId(topic.topic_id)) } else { context.image.topic(&topic.name) };
-        refuse_topic(topic, |index| match known.and_then(|known| known.partition(index)) {
-            Some(_) => error,
-            None => ErrorCode::UnknownTopicOrPartition,
-        })
-    });
-    TxnOffsetCommitResponse { topics: topics.collect(), ..TxnOffsetCommitResponse::default() }
+    let topics = request
+        .topics
+        .into_iter()
+        .filter(|topic| !topic.partitions.is_empty())
+        .map(|topic| {
+            let known = if has_ids {
+                context.image.topic_by_id(TopicId(topic.topic_id))
+            } else {
+                context.image.topic(&topic.name)
+            };
+            refuse_topic(topic, |index| {
+                match known.and_then(|known| known.partition(index)) {
+                    Some(_) => error,
+                    None => ErrorCode::UnknownTopicOrPartition,
+                }
+            })
+        });
+    TxnOffsetCommitResponse {
+        topics: topics.collect(),
+        ..TxnOffsetCommitResponse::default()
+    }
 }
 
 fn refuse_topic(
     topic: TxnOffsetCommitRequestTopic,
     error_of: impl Fn(PartitionIndex) -> ErrorCode,
 ) -> TxnOffsetCommitResponseTopic {
-    let partitions = topic.partitions.iter().map(|partition| TxnOffsetCommitResponsePartition {
-        partition_index: partition.partition_index,
-        error_code: error_of(PartitionIndex(partition.partition_index)).code(),
-    });
-    TxnOffsetCommitResponseTopic { partitions: partitions.collect(), name: topic.name, topic_id: topic.topic_id }
+    let partitions = topic
+        .partitions
+        .iter()
+        .map(|partition| TxnOffsetCommitResponsePartition {
+            partition_index: partition.partition_index,
+            error_code: error_of(PartitionIndex(partition.partition_index)).code(),
+        });
+    TxnOffsetCommitResponseTopic {
+        partitions: partitions.collect(),
+        name: topic.name,
+        topic_id: topic.topic_id,
+    }
 }

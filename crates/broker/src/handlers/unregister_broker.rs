@@ -32,7 +32,11 @@ impl Forwarded for UnregisterBrokerRequest {
     fn error_response(&self) -> ErrorResponse<UnregisterBrokerResponse> {
         Box::new(|error| {
             let (error_code, error_message) = error_fields(error);
-            UnregisterBrokerResponse { error_code, error_message, ..Default::default() }
+            UnregisterBrokerResponse {
+                error_code,
+                error_message,
+                ..Default::default()
+            }
         })
     }
 }

@@ -12,7 +12,11 @@ use crate::metadata::controller_change::{ErrorResponse, Forwarded, error_fields}
 use crate::request::forwarding::forward;
 
 impl Api for UnregisterControllerRequest {
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<UnregisterControllerResponse> {
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<UnregisterControllerResponse> {
         Authorization::all_or_nothing(access.cluster(Operation::Alter), || {
             self.error_response()(&QuorumError::Refused(ErrorCode::ClusterAuthorizationFailed))
         })
@@ -31,7 +35,11 @@ impl Forwarded for UnregisterControllerRequest {
     fn error_response(&self) -> ErrorResponse<UnregisterControllerResponse> {
         Box::new(|error| {
             let (error_code, error_message) = error_fields(error);
-            UnregisterControllerResponse { error_code, error_message, ..Default::default() }
+            UnregisterControllerResponse {
+                error_code,
+                error_message,
+                ..Default::default()
+            }
         })
     }
 }

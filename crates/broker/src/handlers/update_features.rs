@@ -35,7 +35,11 @@ impl Forwarded for UpdateFeaturesRequest {
     fn error_response(&self) -> ErrorResponse<UpdateFeaturesResponse> {
         Box::new(|error| {
             let (error_code, error_message) = error_fields(error);
-            UpdateFeaturesResponse { error_code, error_message, ..Default::default() }
+            UpdateFeaturesResponse {
+                error_code,
+                error_message,
+                ..Default::default()
+            }
         })
     }
 

@@ -9,7 +9,11 @@ use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
 
 impl Api for WriteShareGroupStateRequest {
-    fn authorize(&mut self, access: &Access, _: i16) -> Authorization<WriteShareGroupStateResponse> {
+    fn authorize(
+        &mut self,
+        access: &Access,
+        _: i16,
+    ) -> Authorization<WriteShareGroupStateResponse> {
         share_group_state::authorize(self, access)
     }
 }

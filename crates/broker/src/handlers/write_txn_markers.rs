@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::write_txn_markers_response::WritableTxnMarkerPartitionResult;
-use dohle_protocol::messages::write_txn_markers_response::{WritableTxnMarkerResult, WritableTxnMarkerTopicResult};
+use dohle_protocol::messages::write_txn_markers_response::{
+    WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+};
 use dohle_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use dohle_security::Operation;
 
@@ -24,18 +26,23 @@ impl Api for WriteTxnMarkersRequest {
             partition_index,
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),
         };
-        let markers = std::mem::take(&mut self.markers).into_iter().map(|marker| WritableTxnMarkerResult {
-            producer_id: marker.producer_id,
-            topics: marker
-                .topics
+        let markers =
+            std::mem::take(&mut self.markers)
                 .into_iter()
-                .map(|topic| WritableTxnMarkerTopicResult {
-                    name: topic.name,
-                    partitions: topic.partition_indexes.into_iter().map(refuse).collect(),
-                })
-                .collect(),
-        });
-        Authorization::Denied(WriteTxnMarkersResponse { markers: markers.collect() })
+                .map(|marker| WritableTxnMarkerResult {
+                    producer_id: marker.producer_id,
+                    topics: marker
+                        .topics
+                        .into_iter()
+                        .map(|topic| WritableTxnMarkerTopicResult {
+                            name: topic.name,
+                            partitions: topic.partition_indexes.into_iter().map(refuse).collect(),
+                        })
+                        .collect(),
+                });
+        Authorization::Denied(WriteTxnMarkersResponse {
+            markers: markers.collect(),
+        })
     }
 }
 
@@ -47,15 +54,24 @@ pub(crate) async fn handle(
 ) -> Answer<WriteTxnMarkersResponse> {
     let writer = Arc::clone(&context.broker.markers);
     let mut markers = request.markers;
-    markers.iter_mut().for_each(|marker| marker.topics.retain(|topic| !topic.partition_indexes.is_empty()));
+    markers.iter_mut().for_each(|marker| {
+        marker
+            .topics
+            .retain(|topic| !topic.partition_indexes.is_empty())
+    });
     markers.retain(|marker| !marker.topics.is_empty());
     Answer::Later(Box::pin(async move {
-        let epochs: Vec<_> = markers.iter().map(|marker| (marker.producer_epoch, marker.coordinator_epoch)).collect();
+        let epochs: Vec<_> = markers
+            .iter()
+            .map(|marker| (marker.producer_epoch, marker.coordinator_epoch))
+            .collect();
         let results = transaction_markers::write_here(&writer, markers).await;
         // The refusal of an outdated marker must not make the coordinator give up the current one.
         let mut results: Vec<_> = epochs.into_iter().zip(results).collect();
         results.sort_by_key(|(epochs, _)| *epochs);
-        WriteTxnMarkersResponse { markers: merge(results.into_iter().map(|(_, result)| result)) }
+        WriteTxnMarkersResponse {
+            markers: merge(results.into_iter().map(|(_, result)| result)),
+        }
     }))
 }
 
@@ -63,18 +79,36 @@ pub(crate) async fn handle(
 /// one entry for each former leader, but reads only one result per producer, and forgets partitions that this lacks.
 fn merge(results: impl Iterator<Item = WritableTxnMarkerResult>) -> Vec<WritableTxnMarkerResult> {
     let mut by_producer = BTreeMap::<i64, BTreeMap<String, BTreeMap<i32, _>>>::new();
-    for WritableTxnMarkerResult { producer_id, topics } in results {
+    for WritableTxnMarkerResult {
+        producer_id,
+        topics,
+    } in results
+    {
         for topic in topics {
-            let partitions = by_producer.entry(producer_id).or_default().entry(topic.name).or_default();
-            partitions.extend(topic.partitions.into_iter().map(|result| (result.partition_index, result)));
+            let partitions = by_producer
+                .entry(producer_id)
+                .or_default()
+                .entry(topic.name)
+                .or_default();
+            partitions.extend(
+                topic
+                    .partitions
+                    .into_iter()
+                    .map(|result| (result.partition_index, result)),
+            );
         }
     }
     let results = by_producer.into_iter().map(|(producer_id, topics)| {
-        let topics = topics.into_iter().map(|(name, partitions)| WritableTxnMarkerTopicResult {
-            name,
-            partitions: partitions.into_values().collect(),
-        });
-        WritableTxnMarkerResult { producer_id, topics: topics.collect() }
+        let topics = topics
+            .into_iter()
+            .map(|(name, partitions)| WritableTxnMarkerTopicResult {
+                name,
+                partitions: partitions.into_values().collect(),
+            });
+        WritableTxnMarkerResult {
+            producer_id,
+            topics: topics.collect(),
+        }
     });
     results.collect()
 }

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use dohle_controller::{Controller, Requester};
 use dohle_protocol::{ErrorCode, Message};
-use dohle_quorum::{CommittedResponse, ControllerHandle, ControllerRequest, Decide, QuorumError, VoterRequest};
+use dohle_quorum::{
+    CommittedResponse, ControllerHandle, ControllerRequest, Decide, QuorumError, VoterRequest,
+};
 use dohle_security::ClientIdentity;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -47,12 +49,19 @@ pub(crate) trait Forwarded: ControllerRequest + Api {
 
 /// Has the controller decide what the client may do of a request, by the ACLs that result from all its earlier
 /// decisions. So a right whose removal has been answered is gone, whichever broker the client asks.
-pub(crate) fn if_authorized<Q: Forwarded>(authorizer: Option<Arc<AuditedAuthorizer>>) -> impl Decide<Q> {
+pub(crate) fn if_authorized<Q: Forwarded>(
+    authorizer: Option<Arc<AuditedAuthorizer>>,
+) -> impl Decide<Q> {
     move |request: &Q, controller: &mut Controller, requester: &Requester, now: Duration| {
         let (Some(authorizer), Requester::Client { client, .. }) = (authorizer, requester) else {
             return request.decide(controller, requester, now);
         };
-        let access = Access::at_controller(authorizer, Arc::new(controller.image().clone()), client, Q::KEY);
+        let access = Access::at_controller(
+            authorizer,
+            Arc::new(controller.image().clone()),
+            client,
+            Q::KEY,
+        );
         let mut allowed = request.clone();
         match allowed.authorize(&access, Q::MAX_VERSION) {
             Authorization::Allowed => allowed.decide(controller, requester, now),
@@ -88,7 +97,8 @@ impl Forwarder {
             let mut codes = Vec::new();
             response.visit_errors(&mut |code| codes.push(code));
             let has = |code: ErrorCode| codes.contains(&code.code());
-            if !has(ErrorCode::UnsupportedVersion) || has(ErrorCode::None) || Instant::now() >= end {
+            if !has(ErrorCode::UnsupportedVersion) || has(ErrorCode::None) || Instant::now() >= end
+            {
                 return Ok(response);
             }
             sleep(REGISTRATIONS_PAUSE).await;
@@ -107,7 +117,10 @@ impl Forwarder {
     ) -> Result<Q::Response, QuorumError> {
         let deadline = Instant::now() + self.controller.time_for(&request);
         let decide = if_authorized(self.authorizer.clone());
-        let CommittedResponse { response, metadata_offset } = self.controller.forward(request, client, decide).await?;
+        let CommittedResponse {
+            response,
+            metadata_offset,
+        } = self.controller.forward(request, client, decide).await?;
         let visible = async {
             let committed = match metadata_offset {
                 Some(offset) => Ok(offset),
@@ -115,11 +128,15 @@ impl Forwarder {
             };
             match committed {
                 Ok(committed) => self.published.wait_for(committed).await,
-                Err(error) => tracing::warn!(%error, "cannot get the committed offset from the controller"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot get the committed offset from the controller")
+                }
             }
         };
         if timeout_at(deadline, visible).await.is_err() {
-            tracing::warn!("a metadata change did not reach this broker within the timeout of its request");
+            tracing::warn!(
+                "a metadata change did not reach this broker within the timeout of its request"
+            );
         }
         Ok(response)
     }
@@ -131,10 +148,13 @@ pub(crate) async fn change_voters<Q: VoterRequest>(
     request: Q,
     client: Option<ClientIdentity>,
 ) -> Q::Response {
-    controller.change_voters(&request, client).await.unwrap_or_else(|error| {
-        let (error_code, error_message) = error_fields(&error);
-        Q::response(error_code, error_message)
-    })
+    controller
+        .change_voters(&request, client)
+        .await
+        .unwrap_or_else(|error| {
+            let (error_code, error_message) = error_fields(&error);
+            Q::response(error_code, error_message)
+        })
 }
 
 /// Returns the error code and message for a request that the controller did not answer. As in Kafka, a timeout has no
@@ -142,7 +162,9 @@ pub(crate) async fn change_voters<Q: VoterRequest>(
 pub(crate) fn error_fields(error: &QuorumError) -> (i16, Option<String>) {
     let message = match error {
         QuorumError::TimedOut => None,
-        QuorumError::Refused(code) => Some(access::message(*code).unwrap_or_else(|| error.to_string())),
+        QuorumError::Refused(code) => {
+            Some(access::message(*code).unwrap_or_else(|| error.to_string()))
+        }
         _ => Some(error.to_string()),
     };
     (error.error_code().code(), message)

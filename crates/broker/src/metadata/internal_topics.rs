@@ -19,7 +19,10 @@ pub(crate) fn creatable(name: &str, config: &ServerConfig) -> Option<CreatableTo
             vec![
                 ("cleanup.policy", "compact".to_owned()),
                 ("compression.type", "producer".to_owned()),
-                ("segment.bytes", config.offsets_topic_segment_bytes.to_string()),
+                (
+                    "segment.bytes",
+                    config.offsets_topic_segment_bytes.to_string(),
+                ),
             ],
         ),
         TRANSACTION_STATE => (
@@ -29,8 +32,14 @@ pub(crate) fn creatable(name: &str, config: &ServerConfig) -> Option<CreatableTo
                 ("unclean.leader.election.enable", "false".to_owned()),
                 ("compression.type", "uncompressed".to_owned()),
                 ("cleanup.policy", "compact".to_owned()),
-                ("min.insync.replicas", config.transaction_state_log_min_isr.to_string()),
-                ("segment.bytes", config.transaction_state_log_segment_bytes.to_string()),
+                (
+                    "min.insync.replicas",
+                    config.transaction_state_log_min_isr.to_string(),
+                ),
+                (
+                    "segment.bytes",
+                    config.transaction_state_log_segment_bytes.to_string(),
+                ),
             ],
         ),
         SHARE_GROUP_STATE => (
@@ -41,14 +50,26 @@ pub(crate) fn creatable(name: &str, config: &ServerConfig) -> Option<CreatableTo
                 ("cleanup.policy", "delete".to_owned()),
                 ("retention.ms", "-1".to_owned()),
                 ("compression.type", "producer".to_owned()),
-                ("min.insync.replicas", config.share_coordinator_state_topic_min_isr.to_string()),
-                ("segment.bytes", config.share_coordinator_state_topic_segment_bytes.to_string()),
+                (
+                    "min.insync.replicas",
+                    config.share_coordinator_state_topic_min_isr.to_string(),
+                ),
+                (
+                    "segment.bytes",
+                    config
+                        .share_coordinator_state_topic_segment_bytes
+                        .to_string(),
+                ),
             ],
         ),
         _ => return None,
     };
-    let configs =
-        configs.into_iter().map(|(name, value)| CreatableTopicConfig { name: name.to_owned(), value: Some(value) });
+    let configs = configs
+        .into_iter()
+        .map(|(name, value)| CreatableTopicConfig {
+            name: name.to_owned(),
+            value: Some(value),
+        });
     Some(CreatableTopic {
         name: name.to_owned(),
         num_partitions,

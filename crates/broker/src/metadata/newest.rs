@@ -54,20 +54,28 @@ pub(crate) struct NewestMetadata {
 impl NewestMetadata {
     /// The node's own metadata, until a [`MetadataFetcher`] finds newer.
     pub(crate) fn of(controller: ControllerHandle) -> Self {
-        Self { controller, fetched: Arc::default(), is_new_cluster: Arc::default() }
+        Self {
+            controller,
+            fetched: Arc::default(),
+            is_new_cluster: Arc::default(),
+        }
     }
 
     /// The newest image.
     pub(crate) fn image(&self) -> Arc<Image> {
         // In this order, because the fetched image is dropped once the own one has reached it.
         let (fetched, own) = (self.fetched.load_full(), self.controller.image());
-        fetched.filter(|it| it.1.offset > own.metadata_offset()).map_or(own, |it| Arc::clone(&it.0))
+        fetched
+            .filter(|it| it.1.offset > own.metadata_offset())
+            .map_or(own, |it| Arc::clone(&it.0))
     }
 
     /// The newest image, and the point by which another controller recognizes its history.
     fn image_with_point(&self) -> (Arc<Image>, MetadataProvenance) {
         let (fetched, own) = (self.fetched.load_full(), self.controller.image_with_point());
-        fetched.filter(|it| it.1.offset > own.1.offset).map_or(own, Arc::unwrap_or_clone)
+        fetched
+            .filter(|it| it.1.offset > own.1.offset)
+            .map_or(own, Arc::unwrap_or_clone)
     }
 
     /// Whether the image says anything about the cluster's ACLs. With a new disk, it lacks them even if there are some.
@@ -79,7 +87,9 @@ impl NewestMetadata {
     fn offer(&self, image: Arc<Image>, point: MetadataProvenance) {
         let offered = Arc::new((image, point));
         self.fetched.rcu(|known| {
-            let newer = known.as_ref().filter(|known| known.1.offset >= point.offset);
+            let newer = known
+                .as_ref()
+                .filter(|known| known.1.offset >= point.offset);
             Some(Arc::clone(newer.unwrap_or(&offered)))
         });
     }
@@ -89,7 +99,11 @@ impl NewestMetadata {
     fn release(&self, is_up_to_date: bool) {
         let own = self.controller.image();
         if !own.is_empty() {
-            self.fetched.rcu(|known| known.clone().filter(|it| !is_up_to_date && it.1.offset > own.metadata_offset()));
+            self.fetched.rcu(|known| {
+                known
+                    .clone()
+                    .filter(|it| !is_up_to_date && it.1.offset > own.metadata_offset())
+            });
         }
     }
 }
@@ -125,13 +139,20 @@ impl MetadataFetcher {
             let is_active = active_in.borrow_and_update().is_some();
             let is_up_to_date = is_active || fetcher.newest.controller.has_caught_up();
             has_been_up_to_date |= is_up_to_date;
-            let doubts_voters = !has_been_up_to_date && started.elapsed() >= UNTIL_CONFIGURED_ADDRESSES;
-            let wanted = if is_up_to_date { BTreeSet::new() } else { fetcher.addresses(doubts_voters) };
-            followed.extract_if(.., |address, _| !wanted.contains(address)).for_each(|(_, task)| task.abort());
+            let doubts_voters =
+                !has_been_up_to_date && started.elapsed() >= UNTIL_CONFIGURED_ADDRESSES;
+            let wanted = if is_up_to_date {
+                BTreeSet::new()
+            } else {
+                fetcher.addresses(doubts_voters)
+            };
+            followed
+                .extract_if(.., |address, _| !wanted.contains(address))
+                .for_each(|(_, task)| task.abort());
             for address in wanted {
-                followed
-                    .entry(address.clone())
-                    .or_insert_with(|| tasks.spawn(Arc::clone(&fetcher).follow(address, Arc::clone(&empty))));
+                followed.entry(address.clone()).or_insert_with(|| {
+                    tasks.spawn(Arc::clone(&fetcher).follow(address, Arc::clone(&empty)))
+                });
             }
             while tasks.try_join_next().is_some() {}
             fetcher.newest.release(is_up_to_date);
@@ -152,11 +173,20 @@ impl MetadataFetcher {
         }
         let voters = self.newest.controller.voters();
         // A voter that has founded its quorum alone has no address at first.
-        let lacks_address = voters.is_empty() || voters.iter().any(|(_, Endpoints(endpoints))| endpoints.is_empty());
-        let configured = self.config.controller_addresses.iter().filter(|_| doubts_voters || lacks_address);
+        let lacks_address = voters.is_empty()
+            || voters
+                .iter()
+                .any(|(_, Endpoints(endpoints))| endpoints.is_empty());
+        let configured = self
+            .config
+            .controller_addresses
+            .iter()
+            .filter(|_| doubts_voters || lacks_address);
         let mut addresses: BTreeSet<Address> = configured.cloned().collect();
         for (id, Endpoints(endpoints)) in voters {
-            let Some(endpoint) = endpoints.into_iter().next() else { continue };
+            let Some(endpoint) = endpoints.into_iter().next() else {
+                continue;
+            };
             let address = (endpoint.host, endpoint.port);
             if id == self.config.node_id.0 {
                 addresses.remove(&address);
@@ -179,14 +209,24 @@ impl MetadataFetcher {
                 }
                 Err(FetchError::Refused(reason)) if last_refusal.as_ref() != Some(&reason) => {
                     let (host, port) = &address;
-                    tracing::warn!(host, port, reason, "cannot get the users and ACLs from another controller");
+                    tracing::warn!(
+                        host,
+                        port,
+                        reason,
+                        "cannot get the users and ACLs from another controller"
+                    );
                     last_refusal = Some(reason);
                 }
                 Err(FetchError::Refused(reason) | FetchError::Unavailable(reason)) => {
                     tracing::debug!(reason, "another controller sends no metadata");
                 }
             }
-            sleep(if self.newest.is_loaded() { INTERVAL } else { INTERVAL_WITHOUT_METADATA }).await;
+            sleep(if self.newest.is_loaded() {
+                INTERVAL
+            } else {
+                INTERVAL_WITHOUT_METADATA
+            })
+            .await;
         }
     }
 
@@ -196,7 +236,10 @@ impl MetadataFetcher {
         let mut empty = empty.lock();
         empty.insert(address.clone());
         let empty_voters = voters.iter().filter(|(id, Endpoints(endpoints))| {
-            *id == own_id || endpoints.iter().any(|it| empty.contains(&(it.host.clone(), it.port)))
+            *id == own_id
+                || endpoints
+                    .iter()
+                    .any(|it| empty.contains(&(it.host.clone(), it.port)))
         });
         if voters.iter().any(|(id, _)| *id == own_id) && empty_voters.count() > voters.len() / 2 {
             self.newest.is_new_cluster.store(true, Ordering::Relaxed);
@@ -204,18 +247,29 @@ impl MetadataFetcher {
     }
 
     /// Asks one controller for what follows the newest image. `connection` is kept as long as it answers.
-    async fn fetch(&self, (host, port): &Address, connection: &mut Option<Client>) -> Result<(), FetchError> {
+    async fn fetch(
+        &self,
+        (host, port): &Address,
+        connection: &mut Option<Client>,
+    ) -> Result<(), FetchError> {
         let client = match connection.take().filter(|client| !client.has_ended()) {
             Some(client) => client,
             None => {
                 let client_id = format!("controller-{}", self.config.node_id);
                 let runtime = &self.environment.control_runtime;
                 // A voter that two names lead to must not count twice among the empty ones.
-                let voter = self.newest.controller.voters().into_iter().find(|(_, Endpoints(endpoints))| {
-                    endpoints.iter().any(|endpoint| endpoint.host == *host && endpoint.port == *port)
-                });
-                let destination = voter.map_or(Destination::Controller, |(id, _)| Destination::Replica(id));
-                self.dialer.dial(destination, (host, *port), &client_id, runtime).await?
+                let voter = self.newest.controller.voters().into_iter().find(
+                    |(_, Endpoints(endpoints))| {
+                        endpoints
+                            .iter()
+                            .any(|endpoint| endpoint.host == *host && endpoint.port == *port)
+                    },
+                );
+                let destination =
+                    voter.map_or(Destination::Controller, |(id, _)| Destination::Replica(id));
+                self.dialer
+                    .dial(destination, (host, *port), &client_id, runtime)
+                    .await?
             }
         };
         if client.is_kafkas_controller() {
@@ -223,7 +277,10 @@ impl MetadataFetcher {
             return Err(FetchError::Unavailable("it runs Apache Kafka".to_owned()));
         }
         let (known, point) = self.newest.image_with_point();
-        let (own, told) = (known.founding_state(), FoundingState::from_field(client.versions().founding.as_deref()));
+        let (own, told) = (
+            known.founding_state(),
+            FoundingState::from_field(client.versions().founding.as_deref()),
+        );
         // A controller that had no metadata when the connection opened may have any founding by now.
         if own.conflicts_with(told) || (own.has_metadata() && told == FoundingState::Empty) {
             return Err(FetchError::Unavailable(format!("it has {told}")));
@@ -240,30 +297,53 @@ impl MetadataFetcher {
         let answer = client.request(&request, Instant::now() + ANSWER_MAX).await;
         // Controllers of earlier releases answer only while they are active.
         if matches!(answer, Ok(_) | Err(CallError::Redirected(_))) {
-            let is_served = answer.as_ref().is_ok_and(|answer| answer.error_code == ErrorCode::None.code());
-            *connection = Some(client).filter(|client| is_served || !self.dialer.on_refusal(host, client));
+            let is_served = answer
+                .as_ref()
+                .is_ok_and(|answer| answer.error_code == ErrorCode::None.code());
+            *connection =
+                Some(client).filter(|client| is_served || !self.dialer.on_refusal(host, client));
         }
-        self.take(known, answer.map_err(|error| FetchError::Unavailable(error.to_string()))?).await
+        self.take(
+            known,
+            answer.map_err(|error| FetchError::Unavailable(error.to_string()))?,
+        )
+        .await
     }
 
     /// Takes the response to a request for what follows `known`.
-    async fn take(&self, known: Arc<Image>, answer: FollowMetadataResponse) -> Result<(), FetchError> {
+    async fn take(
+        &self,
+        known: Arc<Image>,
+        answer: FollowMetadataResponse,
+    ) -> Result<(), FetchError> {
         match ErrorCode::from_code(answer.error_code) {
             Some(ErrorCode::None) => {}
-            Some(ErrorCode::InvalidRequest) => return Err(FetchError::Unavailable("it is this controller".to_owned())),
+            Some(ErrorCode::InvalidRequest) => {
+                return Err(FetchError::Unavailable("it is this controller".to_owned()));
+            }
             error => {
                 let name = || error.map_or("an unknown error", ErrorCode::name).to_owned();
-                return Err(FetchError::Refused(answer.error_message.unwrap_or_else(name)));
+                return Err(FetchError::Refused(
+                    answer.error_message.unwrap_or_else(name),
+                ));
             }
         }
         if answer.snapshot.is_none() && answer.entries.is_empty() {
             return Ok(());
         }
         let (epoch, decided_at_ms) = (answer.entry_epoch, answer.decided_at_ms);
-        let replayed = self.environment.offload.run(move || replay_response(known, &answer, drop)).await;
+        let replayed = self
+            .environment
+            .offload
+            .run(move || replay_response(known, &answer, drop))
+            .await;
         let image = replayed.map_err(|error| FetchError::Refused(error.to_string()))?;
         if !image.is_empty() {
-            let point = MetadataProvenance { offset: image.metadata_offset(), epoch, decided_at_ms };
+            let point = MetadataProvenance {
+                offset: image.metadata_offset(),
+                epoch,
+                decided_at_ms,
+            };
             self.newest.offer(image, point);
         }
         Ok(())

@@ -28,7 +28,8 @@ const REPORT_AGAIN: Duration = Duration::from_secs(30);
 const WHAT_WORKS: &str = "Running brokers go on serving the partitions that they lead, as long as all their in-sync \
     replicas run. No leader is elected, no topic changes, and no broker can start.";
 
-const KEEP_ONE: &str = "Keep one quorum: stop the controllers of the other, and run `dohle recover join` for them.";
+const KEEP_ONE: &str =
+    "Keep one quorum: stop the controllers of the other, and run `dohle recover join` for them.";
 
 /// A host and a port.
 type Address = (String, u16);
@@ -68,7 +69,12 @@ impl OutageWatch {
         controller: ControllerHandle,
     ) -> Self {
         let (dialer, runtime) = (dialer.clone(), environment.control_runtime.clone());
-        Self { dialer, runtime, config: Arc::clone(config), controller }
+        Self {
+            dialer,
+            runtime,
+            config: Arc::clone(config),
+            controller,
+        }
     }
 
     /// Logs outages, and returns only with the reason why this node must stop.
@@ -84,7 +90,12 @@ impl OutageWatch {
                     tracing::error!("{rivals} {KEEP_ONE}");
                 }
             }
-            let Some(Outage { cause, advice, is_outvoted }) = self.examine().await else {
+            let Some(Outage {
+                cause,
+                advice,
+                is_outvoted,
+            }) = self.examine().await
+            else {
                 if self.controller.has_controller() && reported.take().is_some() {
                     tracing::info!("the metadata quorum has an active controller again");
                 }
@@ -92,9 +103,13 @@ impl OutageWatch {
                 continue;
             };
             if is_outvoted {
-                return format!("{cause} This node has stopped, and its data is unchanged. {advice}");
+                return format!(
+                    "{cause} This node has stopped, and its data is unchanged. {advice}"
+                );
             }
-            if last_seen.elapsed() >= UNTIL_REPORT && reported.is_none_or(|at| at.elapsed() >= REPORT_AGAIN) {
+            if last_seen.elapsed() >= UNTIL_REPORT
+                && reported.is_none_or(|at| at.elapsed() >= REPORT_AGAIN)
+            {
                 tracing::warn!("{cause} {WHAT_WORKS} {advice}");
                 reported = Some(Instant::now());
             }
@@ -105,8 +120,15 @@ impl OutageWatch {
     pub(crate) async fn describe(self) -> DescribeQuorumOutageResponse {
         let Some(Outage { cause, advice, .. }) = self.examine().await else {
             let cause = self.rivals().await;
-            let advice = cause.as_ref().map(|_| KEEP_ONE.to_owned()).unwrap_or_default();
-            return DescribeQuorumOutageResponse { cause, advice, ..Default::default() };
+            let advice = cause
+                .as_ref()
+                .map(|_| KEEP_ONE.to_owned())
+                .unwrap_or_default();
+            return DescribeQuorumOutageResponse {
+                cause,
+                advice,
+                ..Default::default()
+            };
         };
         DescribeQuorumOutageResponse {
             cause: Some(cause),
@@ -117,67 +139,128 @@ impl OutageWatch {
 
     /// `None` if there is a controller, or if Apache Kafka has a part in the quorum.
     async fn examine(&self) -> Option<Outage> {
-        let has_outage = || !self.controller.has_controller() && self.controller.kind() == ControllerKind::Dohle;
+        let has_outage =
+            || !self.controller.has_controller() && self.controller.kind() == ControllerKind::Dohle;
         if !has_outage() {
             return None;
         }
-        let visits = self.voters().into_iter().map(|(id, address)| self.visit(id, address));
+        let visits = self
+            .voters()
+            .into_iter()
+            .map(|(id, address)| self.visit(id, address));
         let voters: Vec<_> = join_all(visits).await.into_iter().collect::<Option<_>>()?;
-        diagnose(self.controller.founding(), self.config.roles.controller, &voters)
-            .or_else(|| diagnose_without_metadata(&voters).filter(|_| self.controller.knows_cluster()))
-            .filter(|_| has_outage())
+        diagnose(
+            self.controller.founding(),
+            self.config.roles.controller,
+            &voters,
+        )
+        .or_else(|| diagnose_without_metadata(&voters).filter(|_| self.controller.knows_cluster()))
+        .filter(|_| has_outage())
     }
 
     /// The voters, each with its `node.id` if that is known. A broker takes those of its configuration.
     fn voters(&self) -> Vec<(Option<i32>, Address)> {
         let logged = self.controller.voters().into_iter().map(|(id, endpoints)| {
-            (Some(id), endpoints.0.into_iter().next().map(|it| (it.host, it.port)).unwrap_or_default())
+            (
+                Some(id),
+                endpoints
+                    .0
+                    .into_iter()
+                    .next()
+                    .map(|it| (it.host, it.port))
+                    .unwrap_or_default(),
+            )
         });
-        Some(logged.collect::<Vec<_>>()).filter(|voters| !voters.is_empty()).unwrap_or_else(|| self.configured())
+        Some(logged.collect::<Vec<_>>())
+            .filter(|voters| !voters.is_empty())
+            .unwrap_or_else(|| self.configured())
     }
 
     fn configured(&self) -> Vec<(Option<i32>, Address)> {
-        let listed = self.config.static_voters.iter().cloned().chain(self.config.founders());
-        let listed: Vec<_> = listed.map(|(id, host, port)| (Some(id), (host, port))).collect();
-        let addresses = self.config.controller_addresses.iter().map(|address| (None, address.clone()));
-        if listed.is_empty() { addresses.collect() } else { listed }
+        let listed = self
+            .config
+            .static_voters
+            .iter()
+            .cloned()
+            .chain(self.config.founders());
+        let listed: Vec<_> = listed
+            .map(|(id, host, port)| (Some(id), (host, port)))
+            .collect();
+        let addresses = self
+            .config
+            .controller_addresses
+            .iter()
+            .map(|address| (None, address.clone()));
+        if listed.is_empty() {
+            addresses.collect()
+        } else {
+            listed
+        }
     }
 
     /// Describes the configured controllers of other foundings, if this quorum was rebuilt. It may have a leader
     /// although its lost voters have returned, or although a second controller was rebuilt.
     async fn rivals(&self) -> Option<String> {
-        let own @ FoundingState::Named(founding) = self.controller.founding() else { return None };
+        let own @ FoundingState::Named(founding) = self.controller.founding() else {
+            return None;
+        };
         founding.rebuild()?;
-        let visits = self.configured().into_iter().map(|(id, address)| self.visit(id, address));
-        let rivals = join_all(visits).await.into_iter().flatten().filter_map(|(name, presence)| match presence {
-            Presence::Running(other) if own.conflicts_with(other) => Some(format!("{name} has {other}.")),
-            _ => None,
-        });
+        let visits = self
+            .configured()
+            .into_iter()
+            .map(|(id, address)| self.visit(id, address));
+        let rivals = join_all(visits)
+            .await
+            .into_iter()
+            .flatten()
+            .filter_map(|(name, presence)| match presence {
+                Presence::Running(other) if own.conflicts_with(other) => {
+                    Some(format!("{name} has {other}."))
+                }
+                _ => None,
+            });
         let rivals = rivals.collect::<Vec<_>>().join(" ");
-        (!rivals.is_empty()).then(|| format!("This cluster has a second quorum. This node has {own}. {rivals}"))
+        (!rivals.is_empty())
+            .then(|| format!("This cluster has a second quorum. This node has {own}. {rivals}"))
     }
 
     /// Returns the name of a voter and its state. `None` if it runs Apache Kafka.
     async fn visit(&self, id: Option<i32>, (host, port): Address) -> Option<(String, Presence)> {
-        let name = id.map_or_else(|| format!("The controller at {host}:{port}"), |id| format!("Controller {id}"));
+        let name = id.map_or_else(
+            || format!("The controller at {host}:{port}"),
+            |id| format!("Controller {id}"),
+        );
         if id == Some(self.config.node_id.0) && self.config.roles.controller {
             return Some((name, Presence::Running(self.controller.founding())));
         }
-        let (destination, client_id) =
-            (id.map_or(Destination::Controller, Destination::Replica), format!("node-{}", self.config.node_id));
-        let presence =
-            match timeout(ANSWER_MAX, self.dialer.dial(destination, (&host, port), &client_id, &self.runtime)).await {
-                Ok(Ok(client)) if client.is_kafkas_controller() => return None,
-                Ok(Ok(client)) => Presence::Running(FoundingState::from_field(client.versions().founding.as_deref())),
-                Ok(Err(error)) => Presence::Missing(error.to_string()),
-                Err(_) => Presence::Missing(format!("{host}:{port} does not answer")),
-            };
+        let (destination, client_id) = (
+            id.map_or(Destination::Controller, Destination::Replica),
+            format!("node-{}", self.config.node_id),
+        );
+        let presence = match timeout(
+            ANSWER_MAX,
+            self.dialer
+                .dial(destination, (&host, port), &client_id, &self.runtime),
+        )
+        .await
+        {
+            Ok(Ok(client)) if client.is_kafkas_controller() => return None,
+            Ok(Ok(client)) => Presence::Running(FoundingState::from_field(
+                client.versions().founding.as_deref(),
+            )),
+            Ok(Err(error)) => Presence::Missing(error.to_string()),
+            Err(_) => Presence::Missing(format!("{host}:{port} does not answer")),
+        };
         Some((name, presence))
     }
 }
 
 /// `own` is the founding of this node. `None` for a cluster that has yet to be founded, as far as this node can see.
-fn diagnose(own: FoundingState, is_controller: bool, voters: &[(String, Presence)]) -> Option<Outage> {
+fn diagnose(
+    own: FoundingState,
+    is_controller: bool,
+    voters: &[(String, Presence)],
+) -> Option<Outage> {
     let (mut findings, mut running, mut missing, mut foreign) = (Vec::new(), 0, 0, Vec::new());
     let mut exists = own.has_metadata();
     for (name, presence) in voters {
@@ -197,7 +280,9 @@ fn diagnose(own: FoundingState, is_controller: bool, voters: &[(String, Presence
                 ));
             }
             // A broker follows a quorum that replaces its own.
-            Presence::Running(other) if own.conflicts_with(*other) && (is_controller || !other.replaces(own)) => {
+            Presence::Running(other)
+                if own.conflicts_with(*other) && (is_controller || !other.replaces(own)) =>
+            {
                 foreign.push(*other);
                 findings.push(format!("{name} has {other}, and this node has {own}."));
             }
@@ -214,7 +299,8 @@ fn diagnose(own: FoundingState, is_controller: bool, voters: &[(String, Presence
         )
     } else if is_outvoted {
         (
-            "The majority of the controllers belongs to another founding of this cluster.".to_owned(),
+            "The majority of the controllers belongs to another founding of this cluster."
+                .to_owned(),
             "If they were founded after a loss of disks, this node may have the last copy of the metadata: stop them, and \
              run `dohle recover inspect`. To give this node's metadata up instead, run `dohle recover join`.",
         )
@@ -239,7 +325,11 @@ fn diagnose(own: FoundingState, is_controller: bool, voters: &[(String, Presence
         )
     };
     findings.insert(0, summary);
-    (exists && !voters.is_empty()).then(|| Outage { cause: findings.join(" "), advice: advice.to_owned(), is_outvoted })
+    (exists && !voters.is_empty()).then(|| Outage {
+        cause: findings.join(" "),
+        advice: advice.to_owned(),
+        is_outvoted,
+    })
 }
 
 /// The outage of a cluster that is known to exist, although neither this node nor a voter that runs has its metadata.
@@ -259,7 +349,11 @@ fn diagnose_without_metadata(voters: &[(String, Presence)]) -> Option<Outage> {
     let advice = format!(
         "{first_step}, and run `dohle recover inspect` for each. It also finds metadata that `dohle recover join` has set aside."
     );
-    (!voters.is_empty()).then(|| Outage { cause: findings.join(" "), advice, is_outvoted: false })
+    (!voters.is_empty()).then(|| Outage {
+        cause: findings.join(" "),
+        advice,
+        is_outvoted: false,
+    })
 }
 
 #[cfg(test)]
@@ -269,16 +363,35 @@ mod tests {
 
     use super::*;
 
-    const OWN: FoundingState = FoundingState::Named(Founding { id: Uuid([1; 16]), kind: FoundingKind::New });
-    const OTHER: FoundingState = FoundingState::Named(Founding { id: Uuid([2; 16]), kind: FoundingKind::New });
+    const OWN: FoundingState = FoundingState::Named(Founding {
+        id: Uuid([1; 16]),
+        kind: FoundingKind::New,
+    });
+    const OTHER: FoundingState = FoundingState::Named(Founding {
+        id: Uuid([2; 16]),
+        kind: FoundingKind::New,
+    });
     const REBUILT: FoundingState = FoundingState::Named(Founding {
         id: Uuid([3; 16]),
-        kind: FoundingKind::Rebuilt(Rebuild { origin: Uuid([1; 16]), offset: 9, leader_epoch: LeaderEpoch(9) }),
+        kind: FoundingKind::Rebuilt(Rebuild {
+            origin: Uuid([1; 16]),
+            offset: 9,
+            leader_epoch: LeaderEpoch(9),
+        }),
     });
 
-    fn outage(own: FoundingState, is_controller: bool, voters: [Option<FoundingState>; 3]) -> Option<Outage> {
-        let presence = |state: Option<_>| state.map_or(Presence::Missing("refused".to_owned()), Presence::Running);
-        let voters: Vec<_> = (1..).zip(voters).map(|(id, it)| (format!("Controller {id}"), presence(it))).collect();
+    fn outage(
+        own: FoundingState,
+        is_controller: bool,
+        voters: [Option<FoundingState>; 3],
+    ) -> Option<Outage> {
+        let presence = |state: Option<_>| {
+            state.map_or(Presence::Missing("refused".to_owned()), Presence::Running)
+        };
+        let voters: Vec<_> = (1..)
+            .zip(voters)
+            .map(|(id, it)| (format!("Controller {id}"), presence(it)))
+            .collect();
         diagnose(own, is_controller, &voters)
     }
 
@@ -291,39 +404,86 @@ mod tests {
              Controller 3 has no metadata, and so no vote."
         );
         assert!(one_lost.advice.starts_with("Wait if"));
-        let two_lost = outage(OWN, true, [Some(OWN), Some(FoundingState::Empty), Some(FoundingState::Empty)]).unwrap();
+        let two_lost = outage(
+            OWN,
+            true,
+            [
+                Some(OWN),
+                Some(FoundingState::Empty),
+                Some(FoundingState::Empty),
+            ],
+        )
+        .unwrap();
         assert!(two_lost.advice.starts_with("Waiting does not help") && !two_lost.is_outvoted);
-        assert_eq!(outage(FoundingState::Empty, true, [Some(FoundingState::Empty), None, None]), None);
+        assert_eq!(
+            outage(
+                FoundingState::Empty,
+                true,
+                [Some(FoundingState::Empty), None, None]
+            ),
+            None
+        );
     }
 
     #[test]
     fn new_disks_report_the_outage_beside_a_survivor_of_an_earlier_release() {
-        let voters = [FoundingState::Empty, FoundingState::Empty, FoundingState::Untold].map(Some);
-        assert!(outage(FoundingState::Empty, true, voters).unwrap().advice.starts_with("Waiting does not help"));
+        let voters = [
+            FoundingState::Empty,
+            FoundingState::Empty,
+            FoundingState::Untold,
+        ]
+        .map(Some);
+        assert!(
+            outage(FoundingState::Empty, true, voters)
+                .unwrap()
+                .advice
+                .starts_with("Waiting does not help")
+        );
     }
 
     #[test]
     fn controllers_that_have_all_joined_wait_only_for_a_missing_one() {
         let voter = |id: u8, presence| (format!("Controller {id}"), presence);
         let empty = || Presence::Running(FoundingState::Empty);
-        let all_joined = diagnose_without_metadata(&[voter(1, empty()), voter(2, empty())]).unwrap();
-        assert_eq!(all_joined.cause, "No controller that runs has the metadata of this cluster.");
+        let all_joined =
+            diagnose_without_metadata(&[voter(1, empty()), voter(2, empty())]).unwrap();
+        assert_eq!(
+            all_joined.cause,
+            "No controller that runs has the metadata of this cluster."
+        );
         assert!(all_joined.advice.starts_with("Waiting does not help"));
         let missing = Presence::Missing("refused".to_owned());
-        let one_missing = diagnose_without_metadata(&[voter(1, empty()), voter(2, missing)]).unwrap();
-        assert!(one_missing.cause.ends_with("Controller 2 is missing (refused)."));
-        assert!(one_missing.advice.starts_with("Start the missing controllers"));
+        let one_missing =
+            diagnose_without_metadata(&[voter(1, empty()), voter(2, missing)]).unwrap();
+        assert!(
+            one_missing
+                .cause
+                .ends_with("Controller 2 is missing (refused).")
+        );
+        assert!(
+            one_missing
+                .advice
+                .starts_with("Start the missing controllers")
+        );
     }
 
     #[test]
     fn node_stops_only_if_the_majority_has_another_founding() {
         let stops = |is_controller, voters| outage(OWN, is_controller, voters).unwrap().is_outvoted;
         assert!(!stops(true, [Some(OWN), Some(OTHER), None]));
-        assert!(stops(true, [Some(OWN), Some(OTHER), Some(OTHER)]) && stops(false, [None, Some(OTHER), Some(OTHER)]));
-        assert!(stops(true, [Some(OWN), Some(REBUILT), Some(REBUILT)]));
-        assert!(!stops(false, [Some(REBUILT); 3]), "a broker joins the rebuilt quorum");
         assert!(
-            !outage(REBUILT, false, [Some(OWN), Some(OWN), None]).unwrap().is_outvoted,
+            stops(true, [Some(OWN), Some(OTHER), Some(OTHER)])
+                && stops(false, [None, Some(OTHER), Some(OTHER)])
+        );
+        assert!(stops(true, [Some(OWN), Some(REBUILT), Some(REBUILT)]));
+        assert!(
+            !stops(false, [Some(REBUILT); 3]),
+            "a broker joins the rebuilt quorum"
+        );
+        assert!(
+            !outage(REBUILT, false, [Some(OWN), Some(OWN), None])
+                .unwrap()
+                .is_outvoted,
             "lost voters have returned"
         );
     }

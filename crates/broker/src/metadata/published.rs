@@ -27,7 +27,12 @@ impl PublishedMetadata {
     /// Waits until the controller has fenced another broker, so that a response from it is no longer needed.
     pub(crate) async fn wait_for_fencing(&self, broker: BrokerId) {
         let mut published = self.offset.clone();
-        while self.image.load().broker(broker).is_some_and(|registered| !registered.fenced) {
+        while self
+            .image
+            .load()
+            .broker(broker)
+            .is_some_and(|registered| !registered.fenced)
+        {
             if published.changed().await.is_err() {
                 return std::future::pending().await;
             }

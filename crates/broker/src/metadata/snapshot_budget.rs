@@ -29,14 +29,24 @@ pub(crate) type Reservation = oneshot::Sender<()>;
 impl SnapshotBudget {
     pub(crate) fn new() -> Self {
         let size_bytes = ConnectionLimits::default().unsent_response_bytes_max;
-        Self { free: Arc::new(Semaphore::new(size_bytes)), size_bytes }
+        Self {
+            free: Arc::new(Semaphore::new(size_bytes)),
+            size_bytes,
+        }
     }
 
     /// Waits for room, and returns `None` if the broker has to ask again. Two snapshots always fit, and more than
     /// eight never do, because the thread that sends them also sends the heartbeats of the quorum.
     pub(crate) async fn reserve(&self, size_bytes: usize) -> Option<Reservation> {
-        let size_bytes = u32::try_from(size_bytes.clamp(self.size_bytes / 8, self.size_bytes / 2)).ok()?;
-        let permit = timeout(WAIT_MAX, Arc::clone(&self.free).acquire_many_owned(size_bytes)).await.ok()?.ok()?;
+        let size_bytes =
+            u32::try_from(size_bytes.clamp(self.size_bytes / 8, self.size_bytes / 2)).ok()?;
+        let permit = timeout(
+            WAIT_MAX,
+            Arc::clone(&self.free).acquire_many_owned(size_bytes),
+        )
+        .await
+        .ok()?
+        .ok()?;
         let (reservation, dropped) = oneshot::channel();
         tokio::spawn(async move {
             let _ = timeout(RESERVED_MAX, dropped).await;
@@ -73,12 +83,21 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn two_to_eight_snapshots_are_sent_at_a_time() {
-        assert_eq!(turns(5, 900_000_000, Duration::from_secs(3)).await, [0, 0, 3, 3, 6]);
-        assert_eq!(turns(9, 2_000_000, Duration::from_secs(3)).await[7..], [0, 3]);
+        assert_eq!(
+            turns(5, 900_000_000, Duration::from_secs(3)).await,
+            [0, 0, 3, 3, 6]
+        );
+        assert_eq!(
+            turns(9, 2_000_000, Duration::from_secs(3)).await[7..],
+            [0, 3]
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn brokers_that_do_not_read_lose_their_reservations() {
-        assert_eq!(turns(3, 120_000_000, Duration::from_secs(600)).await, [0, 0, 10]);
+        assert_eq!(
+            turns(3, 120_000_000, Duration::from_secs(600)).await,
+            [0, 0, 10]
+        );
     }
 }

@@ -54,12 +54,21 @@ impl Backoffs {
         let (mut known, now) = (self.0.lock(), Instant::now());
         known.retain(|_, (end, _)| *end > now);
         let room = IN_FLIGHT_MAX.saturating_sub(known.len());
-        known.extend(failures.into_iter().take(room).map(|(topic, reason)| (topic, (now + duration, reason))));
+        known.extend(
+            failures
+                .into_iter()
+                .take(room)
+                .map(|(topic, reason)| (topic, (now + duration, reason))),
+        );
     }
 
     /// Why the latest attempt has failed, if the back-off after it lasts.
     fn reason(&self, topic: &str) -> Option<String> {
-        self.0.lock().get(topic).filter(|(end, _)| *end > Instant::now()).map(|(_, reason)| reason.clone())
+        self.0
+            .lock()
+            .get(topic)
+            .filter(|(end, _)| *end > Instant::now())
+            .map(|(_, reason)| reason.clone())
     }
 }
 
@@ -108,8 +117,9 @@ impl InFlightTopics {
     /// Returns those of `topics` that are not being created yet, up to the limit.
     fn begin(&self, topics: Vec<CreatableTopic>) -> Vec<CreatableTopic> {
         let mut in_flight = self.0.lock();
-        let mut is_new =
-            |topic: &CreatableTopic| in_flight.len() < IN_FLIGHT_MAX && in_flight.insert(topic.name.as_str().into());
+        let mut is_new = |topic: &CreatableTopic| {
+            in_flight.len() < IN_FLIGHT_MAX && in_flight.insert(topic.name.as_str().into())
+        };
         topics.into_iter().filter(|topic| is_new(topic)).collect()
     }
 
@@ -150,7 +160,11 @@ impl TopicCreation {
             internal if name.is_internal() => internal_topics::creatable(internal, &self.config),
             name => Some(CreatableTopic {
                 name: name.to_owned(),
-                num_partitions: if is_set("num.partitions") { self.config.num_partitions } else { -1 },
+                num_partitions: if is_set("num.partitions") {
+                    self.config.num_partitions
+                } else {
+                    -1
+                },
                 replication_factor: if is_set("default.replication.factor") {
                     i16::try_from(self.config.default_replication_factor).unwrap_or(i16::MAX)
                 } else {
@@ -159,7 +173,14 @@ impl TopicCreation {
                 ..CreatableTopic::default()
             }),
         };
-        self.create(self.unmirrored(names).into_iter().filter_map(topic).collect(), client, None);
+        self.create(
+            self.unmirrored(names)
+                .into_iter()
+                .filter_map(topic)
+                .collect(),
+            client,
+            None,
+        );
     }
 
     /// Leaves out the names that a mirror includes. A reader may ask for a topic before the mirror has created it, and
@@ -170,9 +191,17 @@ impl TopicCreation {
             return names;
         }
         let (image, mut configs) = (self.controller.image(), self.mirror_configs.lock());
-        for mirror in image.mirrors().all().filter(|mirror| mirror.state.follows_source()) {
-            let Some(config) = configs.get(&image, &mirror.name) else { continue };
-            let is_awaited = |name: &str| config.includes_topic(name) && !image.mirrors().has_moved(&mirror.name, name);
+        for mirror in image
+            .mirrors()
+            .all()
+            .filter(|mirror| mirror.state.follows_source())
+        {
+            let Some(config) = configs.get(&image, &mirror.name) else {
+                continue;
+            };
+            let is_awaited = |name: &str| {
+                config.includes_topic(name) && !image.mirrors().has_moved(&mirror.name, name)
+            };
             for topic in names.extract_if(.., |name| !name.is_internal() && is_awaited(name)) {
                 if self.failures.is_excess_due(Instant::now()) {
                     tracing::warn!(%topic, mirror = mirror.name, "a topic that a mirror includes is not created on first use");
@@ -203,28 +232,56 @@ impl TopicCreation {
         failed
     }
 
-    fn create(&self, topics: Vec<CreatableTopic>, client: Option<ClientIdentity>, backoff: Option<Duration>) {
+    fn create(
+        &self,
+        topics: Vec<CreatableTopic>,
+        client: Option<ClientIdentity>,
+        backoff: Option<Duration>,
+    ) {
         let topics = self.in_flight.begin(topics);
         if topics.is_empty() {
             return;
         }
-        let (controller, decide) = (self.controller.clone(), if_authorized(self.authorizer.clone()));
-        let (in_flight, failures, backoffs) = (self.in_flight.clone(), self.failures.clone(), self.backoffs.clone());
+        let (controller, decide) = (
+            self.controller.clone(),
+            if_authorized(self.authorizer.clone()),
+        );
+        let (in_flight, failures, backoffs) = (
+            self.in_flight.clone(),
+            self.failures.clone(),
+            self.backoffs.clone(),
+        );
         self.runtime.spawn(async move {
-            let names: Vec<TopicName> = topics.iter().map(|topic| topic.name.as_str().into()).collect();
-            let request = CreateTopicsRequest { topics, timeout_ms: 30_000, ..CreateTopicsRequest::default() };
+            let names: Vec<TopicName> = topics
+                .iter()
+                .map(|topic| topic.name.as_str().into())
+                .collect();
+            let request = CreateTopicsRequest {
+                topics,
+                timeout_ms: 30_000,
+                ..CreateTopicsRequest::default()
+            };
             let answer = match client {
-                Some(client) => controller.forward(request, client, decide).await.map(|decided| decided.response),
+                Some(client) => controller
+                    .forward(request, client, decide)
+                    .await
+                    .map(|decided| decided.response),
                 None => controller.ask(request).await,
             };
             let failed: Vec<_> = match answer {
                 Ok(response) => {
-                    response.topics.iter().for_each(|result| log_result(result, &failures));
+                    response
+                        .topics
+                        .iter()
+                        .for_each(|result| log_result(result, &failures));
                     response.topics.into_iter().filter_map(failure).collect()
                 }
                 Err(error) => {
                     tracing::warn!(?names, %error, "cannot create topics on first use");
-                    names.iter().map(|name| (name.clone(), error.to_string())).collect()
+                    names
+                        .iter()
+                        .map(|name| (name.clone(), error.to_string()))
+                        .collect()
                 }
             };
             if let Some(backoff) = backoff {
@@ -239,7 +296,8 @@ impl TopicCreation {
 fn split_into_requests(topics: Vec<CreatableTopic>) -> Vec<Vec<CreatableTopic>> {
     let (mut requests, mut room) = (Vec::<Vec<_>>::new(), 0);
     for topic in topics {
-        let record_count = 1 + topic.configs.len() + usize::try_from(topic.num_partitions).unwrap_or(0);
+        let record_count =
+            1 + topic.configs.len() + usize::try_from(topic.num_partitions).unwrap_or(0);
         match requests.last_mut().filter(|_| record_count <= room) {
             Some(request) => request.push(topic),
             None => {
@@ -259,12 +317,18 @@ fn failure(result: CreatableTopicResult) -> Option<(TopicName, String)> {
         return None;
     }
     let message = result.error_message.filter(|message| !message.is_empty());
-    Some((result.name.into(), message.unwrap_or_else(|| error.name().to_owned())))
+    Some((
+        result.name.into(),
+        message.unwrap_or_else(|| error.name().to_owned()),
+    ))
 }
 
 /// Logs the result for a topic.
 fn log_result(result: &CreatableTopicResult, failures: &LoggedFailures) {
-    let (topic, message) = (result.name.as_str(), result.error_message.as_deref().unwrap_or_default());
+    let (topic, message) = (
+        result.name.as_str(),
+        result.error_message.as_deref().unwrap_or_default(),
+    );
     let is_news = |error| match error {
         Some(ErrorCode::PolicyViolation) => failures.is_excess_due(Instant::now()),
         _ => failures.is_new(topic, message),
@@ -279,7 +343,12 @@ fn log_result(result: &CreatableTopicResult, failures: &LoggedFailures) {
         error if is_news(error) => {
             tracing::warn!(topic, ?error, message, "cannot create a topic on first use");
         }
-        error => tracing::debug!(topic, ?error, message, "still cannot create a topic on first use"),
+        error => tracing::debug!(
+            topic,
+            ?error,
+            message,
+            "still cannot create a topic on first use"
+        ),
     }
 }
 
@@ -288,7 +357,12 @@ mod tests {
     use super::*;
 
     fn topics(numbers: std::ops::Range<usize>) -> Vec<CreatableTopic> {
-        numbers.map(|number| CreatableTopic { name: format!("t{number}"), ..CreatableTopic::default() }).collect()
+        numbers
+            .map(|number| CreatableTopic {
+                name: format!("t{number}"),
+                ..CreatableTopic::default()
+            })
+            .collect()
     }
 
     #[test]
@@ -297,21 +371,32 @@ mod tests {
         assert_eq!(in_flight.begin(topics(0..3)), topics(0..3));
         assert_eq!(in_flight.begin(topics(1..5)), topics(3..5));
         in_flight.end(&["t1".into(), "t4".into()]);
-        let again: Vec<_> = in_flight.begin(topics(0..5)).into_iter().map(|topic| topic.name).collect();
+        let again: Vec<_> = in_flight
+            .begin(topics(0..5))
+            .into_iter()
+            .map(|topic| topic.name)
+            .collect();
         assert_eq!(again, ["t1", "t4"]);
     }
 
     #[test]
     fn requests_stay_within_the_limit_of_the_controller() {
-        let sized = |num_partitions| CreatableTopic { num_partitions, ..CreatableTopic::default() };
+        let sized = |num_partitions| CreatableTopic {
+            num_partitions,
+            ..CreatableTopic::default()
+        };
         let requests = split_into_requests([4999, 4999, 1, 20_000, 1, 1].map(sized).to_vec());
-        assert_eq!(requests.iter().map(Vec::len).collect::<Vec<_>>(), [2, 1, 1, 2]);
+        assert_eq!(
+            requests.iter().map(Vec::len).collect::<Vec<_>>(),
+            [2, 1, 1, 2]
+        );
     }
 
     #[test]
     fn each_reason_is_logged_once() {
         let failures = LoggedFailures::default();
-        let logged = ["few brokers", "few brokers", "no disk", "few brokers"].map(|why| failures.is_new("t", why));
+        let logged = ["few brokers", "few brokers", "no disk", "few brokers"]
+            .map(|why| failures.is_new("t", why));
         assert_eq!(logged, [true, false, true, true]);
         assert!(failures.is_new("u", "few brokers"));
         failures.forget("t");
@@ -321,16 +406,28 @@ mod tests {
     #[test]
     fn topics_beyond_a_limit_are_logged_at_intervals() {
         let (failures, start) = (LoggedFailures::default(), Instant::now());
-        let logged = [0, 9, 10, 19].map(|seconds| failures.is_excess_due(start + Duration::from_secs(seconds)));
+        let logged = [0, 9, 10, 19]
+            .map(|seconds| failures.is_excess_due(start + Duration::from_secs(seconds)));
         assert_eq!(logged, [true, false, true, false]);
     }
 
     #[test]
     fn number_of_pending_topics_is_limited() {
         let in_flight = InFlightTopics::default();
-        assert_eq!(in_flight.begin(topics(0..IN_FLIGHT_MAX + 5)), topics(0..IN_FLIGHT_MAX));
-        assert_eq!(in_flight.begin(topics(IN_FLIGHT_MAX..IN_FLIGHT_MAX + 1)), []);
+        assert_eq!(
+            in_flight.begin(topics(0..IN_FLIGHT_MAX + 5)),
+            topics(0..IN_FLIGHT_MAX)
+        );
+        assert_eq!(
+            in_flight.begin(topics(IN_FLIGHT_MAX..IN_FLIGHT_MAX + 1)),
+            []
+        );
         in_flight.end(&["t7".into()]);
-        assert_eq!(in_flight.begin(topics(IN_FLIGHT_MAX..IN_FLIGHT_MAX + 2)).len(), 1);
+        assert_eq!(
+            in_flight
+                .begin(topics(IN_FLIGHT_MAX..IN_FLIGHT_MAX + 2))
+                .len(),
+            1
+        );
     }
 }

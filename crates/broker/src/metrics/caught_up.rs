@@ -48,10 +48,14 @@ pub(super) fn lagging_replicas(
             && !partition.isr.contains(&broker)
             && !partition.adding_replicas.contains(&broker)
             && partition.leader.is_some()
-            && min_while_full(topic, *index).is_none_or(|min| (2..=min).contains(&partition.isr.len()))
+            && min_while_full(topic, *index)
+                .is_none_or(|min| (2..=min).contains(&partition.isr.len()))
     });
     let (topic, index, _) = lagging.next()?;
-    let first = TopicPartition { topic: topic.name.clone(), partition: index };
+    let first = TopicPartition {
+        topic: topic.name.clone(),
+        partition: index,
+    };
     Some(match lagging.count() {
         0 => HealthError::ReplicaOutOfSync(first),
         more => HealthError::ReplicasOutOfSync(first, more),
@@ -71,30 +75,50 @@ mod tests {
         lagging_while_full(partitions, None)
     }
 
-    fn lagging_while_full(partitions: &[(i32, &[i32], &[i32])], min: Option<usize>) -> Option<String> {
+    fn lagging_while_full(
+        partitions: &[(i32, &[i32], &[i32])],
+        min: Option<usize>,
+    ) -> Option<String> {
         let topic_id = Uuid([7; 16]);
-        let mut records = vec![MetadataRecord::from(TopicRecord { name: "t".to_owned(), topic_id })];
-        records.extend((0..).zip(partitions).map(|(partition_id, (leader, isr, adding))| {
-            MetadataRecord::from(PartitionRecord {
-                partition_id,
-                topic_id,
-                replicas: vec![1, 2, 3, 4],
-                directories: vec![Uuid::ZERO; 4],
-                isr: isr.to_vec(),
-                adding_replicas: adding.to_vec(),
-                leader: *leader,
-                ..Default::default()
-            })
-        }));
+        let mut records = vec![MetadataRecord::from(TopicRecord {
+            name: "t".to_owned(),
+            topic_id,
+        })];
+        records.extend(
+            (0..)
+                .zip(partitions)
+                .map(|(partition_id, (leader, isr, adding))| {
+                    MetadataRecord::from(PartitionRecord {
+                        partition_id,
+                        topic_id,
+                        replicas: vec![1, 2, 3, 4],
+                        directories: vec![Uuid::ZERO; 4],
+                        isr: isr.to_vec(),
+                        adding_replicas: adding.to_vec(),
+                        leader: *leader,
+                        ..Default::default()
+                    })
+                }),
+        );
         let image = Image::from_records(0, &records).unwrap();
         lagging_replicas(&image, BrokerId(2), |_, _| min).map(|error| error.to_string())
     }
 
     #[test]
     fn leaderless_partitions_and_new_replicas_do_not_count() {
-        assert_eq!(lagging(&[(1, &[1, 2], &[]), (-1, &[1], &[]), (1, &[1], &[2])]), None);
-        assert_eq!(lagging(&[(1, &[1, 2], &[]), (1, &[1], &[])]).unwrap(), "the replica of t-1 is out of sync");
-        assert!(lagging(&[(1, &[1], &[]), (1, &[1], &[])]).unwrap().contains("t-0 and of 1 more"));
+        assert_eq!(
+            lagging(&[(1, &[1, 2], &[]), (-1, &[1], &[]), (1, &[1], &[2])]),
+            None
+        );
+        assert_eq!(
+            lagging(&[(1, &[1, 2], &[]), (1, &[1], &[])]).unwrap(),
+            "the replica of t-1 is out of sync"
+        );
+        assert!(
+            lagging(&[(1, &[1], &[]), (1, &[1], &[])])
+                .unwrap()
+                .contains("t-0 and of 1 more")
+        );
     }
 
     #[test]

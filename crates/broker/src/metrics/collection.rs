@@ -58,10 +58,17 @@ impl NodeMonitor {
     /// Requests are only measured if the node has a listener for metrics.
     pub(crate) fn new(sources: Sources, has_listener: bool) -> Self {
         if has_listener {
-            sources.servers.iter().for_each(ServerMonitor::measure_requests);
+            sources
+                .servers
+                .iter()
+                .for_each(ServerMonitor::measure_requests);
         }
         let recent = Arc::new(Mutex::new(Recent::new(Instant::now(), sources.counters())));
-        Self { sources, recent, has_caught_up: Arc::default() }
+        Self {
+            sources,
+            recent,
+            has_caught_up: Arc::default(),
+        }
     }
 
     /// Checks whether the node does its work: a broker serves clients, a controller is in contact with the active one.
@@ -74,7 +81,9 @@ impl NodeMonitor {
             if !broker.image.load().is_active(broker.node_id) {
                 return Err(HealthError::BrokerFenced);
             }
-        } else if self.sources.controller.active_controller().is_none() || !self.sources.controller.has_live_leader() {
+        } else if self.sources.controller.active_controller().is_none()
+            || !self.sources.controller.has_live_leader()
+        {
             return Err(HealthError::NoActiveController);
         }
         Ok(())
@@ -92,11 +101,18 @@ impl NodeMonitor {
         }
         self.check_ready()?;
         let controller = &self.sources.controller;
-        if controller.replica_status().is_some() && !controller.is_active() && !controller.has_caught_up() {
+        if controller.replica_status().is_some()
+            && !controller.is_active()
+            && !controller.has_caught_up()
+        {
             return Err(HealthError::ControllerBehind);
         }
         // With a new disk, it holds a vote that nobody can cast until it has taken the place of its former self.
-        if self.sources.joins_voters && controller.replica_status().is_some_and(|status| status.state == "observer") {
+        if self.sources.joins_voters
+            && controller
+                .replica_status()
+                .is_some_and(|status| status.state == "observer")
+        {
             return Err(HealthError::NotVoter);
         }
         if let Some(broker) = self.sources.broker.as_ref().and_then(Weak::upgrade) {
@@ -104,12 +120,21 @@ impl NodeMonitor {
             if caught_up::lagging_replicas(&image, broker.node_id, |_, _| None).is_some() {
                 let default_min = broker.effective.load().topic_defaults.min_insync_replicas;
                 let min_while_full = |topic: &TopicImage, index| {
-                    broker.replicas.topic_by_id(topic.id)?.partition(index).filter(|it| it.waits_for_space())?;
+                    broker
+                        .replicas
+                        .topic_by_id(topic.id)?
+                        .partition(index)
+                        .filter(|it| it.waits_for_space())?;
                     let own = image.topic_override(&topic.name, "min.insync.replicas");
-                    usize::try_from(own.and_then(|text| text.trim().parse().ok()).unwrap_or(default_min)).ok()
+                    usize::try_from(
+                        own.and_then(|text| text.trim().parse().ok())
+                            .unwrap_or(default_min),
+                    )
+                    .ok()
                 };
                 // This is not remembered, so that a rolling restart waits for these replicas once they have room.
-                return caught_up::lagging_replicas(&image, broker.node_id, min_while_full).map_or(Ok(()), Err);
+                return caught_up::lagging_replicas(&image, broker.node_id, min_while_full)
+                    .map_or(Ok(()), Err);
             }
         }
         self.has_caught_up.store(true, Ordering::Relaxed);
@@ -132,7 +157,13 @@ impl NodeMonitor {
         let read = move || {
             monitor.read(&mut values, broker.as_deref());
             used.extend(monitor.sources.quota_manager.usage());
-            used.extend(monitor.sources.servers.iter().flat_map(ServerMonitor::address_usage));
+            used.extend(
+                monitor
+                    .sources
+                    .servers
+                    .iter()
+                    .flat_map(ServerMonitor::address_usage),
+            );
             quotas::quotas(&mut values, &used);
             values.0
         };
@@ -140,7 +171,13 @@ impl NodeMonitor {
     }
 
     fn read(&self, values: &mut Values, broker: Option<&BrokerState>) {
-        let Sources { controller, replica_traffic, servers, errors, .. } = &self.sources;
+        let Sources {
+            controller,
+            replica_traffic,
+            servers,
+            errors,
+            ..
+        } = &self.sources;
         if let Some(traffic) = replica_traffic {
             controller::controller(values, controller);
             controller::channel(values, traffic);
@@ -171,7 +208,11 @@ impl NodeMonitor {
         }
         requests::requests(values, &counters.requests, &before.requests, errors.load());
         let busy = counters.busy.saturating_sub(before.busy).number();
-        let idle = if elapsed.is_zero() { 1.0 } else { (1.0 - busy / elapsed.number()).clamp(0.0, 1.0) };
+        let idle = if elapsed.is_zero() {
+            1.0
+        } else {
+            (1.0 - busy / elapsed.number()).clamp(0.0, 1.0)
+        };
         values.set(&NETWORK_IDLE, idle);
         values.set(&HANDLERS_IDLE, idle);
         recent.keep(now, counters);
@@ -184,8 +225,15 @@ impl Sources {
         for (kind, statistics) in self.servers.iter().flat_map(ServerMonitor::requests) {
             requests.entry(kind).or_default().add(&statistics);
         }
-        let busy = self.environment.workers.average_busy(&self.environment.data_runtime);
-        Counters { requests, busy, replica: self.controller.replica_status() }
+        let busy = self
+            .environment
+            .workers
+            .average_busy(&self.environment.data_runtime);
+        Counters {
+            requests,
+            busy,
+            replica: self.controller.replica_status(),
+        }
     }
 }
 
@@ -195,7 +243,9 @@ async fn waiting_stops(controller: &ControllerHandle) -> Option<usize> {
     if !controller.is_active() {
         return None;
     }
-    tokio::time::timeout(WAIT_MAX, controller.inspect(Controller::waiting_stops)).await.ok()?
+    tokio::time::timeout(WAIT_MAX, controller.inspect(Controller::waiting_stops))
+        .await
+        .ok()?
 }
 
 fn connections(values: &mut Values, servers: &[ServerMonitor]) {
@@ -204,7 +254,9 @@ fn connections(values: &mut Values, servers: &[ServerMonitor]) {
     for ((listener, software), count) in servers.iter().flat_map(ServerMonitor::connections) {
         *by_listener.entry(listener.to_string()).or_default() += count;
         if let Some(software) = software {
-            *by_software.entry(vec![software.name, software.version, listener.to_string()]).or_default() += count;
+            *by_software
+                .entry(vec![software.name, software.version, listener.to_string()])
+                .or_default() += count;
         }
     }
     values.by_label(&CONNECTIONS, by_listener);

@@ -8,11 +8,23 @@ use crate::state::BrokerState;
 
 /// Adds the use of each budget, if the broker has a memory limit.
 pub(super) fn budgets(values: &mut Values, image: &Image, state: &BrokerState) {
-    let Some(budget) = state.static_config.memory_budget else { return };
-    let producers = state.replicas.producer_budget().map(|it| (it.used_bytes(), it.admission_limit_bytes()));
-    let coordinators = state.coordinators.budget.as_ref().map(|it| (it.used_bytes(), budget.coordinators_bytes));
+    let Some(budget) = state.static_config.memory_budget else {
+        return;
+    };
+    let producers = state
+        .replicas
+        .producer_budget()
+        .map(|it| (it.used_bytes(), it.admission_limit_bytes()));
+    let coordinators = state
+        .coordinators
+        .budget
+        .as_ref()
+        .map(|it| (it.used_bytes(), budget.coordinators_bytes));
     let uses = [
-        ("partitions", partition_budget_use(state.static_config.as_started(), image)),
+        (
+            "partitions",
+            partition_budget_use(state.static_config.as_started(), image),
+        ),
         ("coordinators", coordinators),
         ("producers", producers),
     ];

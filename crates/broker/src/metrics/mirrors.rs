@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use dohle_protocol::messages::DescribeMirrorsResponse;
-use dohle_protocol::messages::describe_mirrors_response::{DescribedMirror, DescribedPartition, DescribedTopic};
+use dohle_protocol::messages::describe_mirrors_response::{
+    DescribedMirror, DescribedPartition, DescribedTopic,
+};
 use dohle_protocol::mirrors::{MirrorSeverity, MirrorState};
 
 use super::*;
@@ -20,18 +22,38 @@ pub(super) fn mirrors(values: &mut Values, described: &DescribeMirrorsResponse) 
 }
 
 fn of_leader(values: &mut Values, topics: &[DescribedTopic]) {
-    let (mut failed, mut stalled, mut records, mut times) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    for topic in topics.iter().filter(|it| MirrorState::from_code(it.state).is_some_and(MirrorState::follows_source)) {
+    let (mut failed, mut stalled, mut records, mut times) =
+        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    for topic in topics
+        .iter()
+        .filter(|it| MirrorState::from_code(it.state).is_some_and(MirrorState::follows_source))
+    {
         let led = || topic.partitions.iter().filter(|it| it.leader_epoch >= 0);
         if led().next().is_none() {
             continue;
         }
-        failed.push((labels(topic), led().filter(|it| it.failure_cause != 0).count()));
+        failed.push((
+            labels(topic),
+            led().filter(|it| it.failure_cause != 0).count(),
+        ));
         if topic.state == MirrorState::Mirroring.code() {
             let working = || led().filter(|it| it.failure_cause == 0);
-            stalled.push((labels(topic), working().filter(|it| lag_records(it).is_none()).count()));
-            records.extend(led().map(lag_records).sum::<Option<f64>>().map(|sum| (labels(topic), sum)));
-            times.extend(working().filter_map(|it| time(it.lag_ms)).max().map(|max| (labels(topic), max)));
+            stalled.push((
+                labels(topic),
+                working().filter(|it| lag_records(it).is_none()).count(),
+            ));
+            records.extend(
+                led()
+                    .map(lag_records)
+                    .sum::<Option<f64>>()
+                    .map(|sum| (labels(topic), sum)),
+            );
+            times.extend(
+                working()
+                    .filter_map(|it| time(it.lag_ms))
+                    .max()
+                    .map(|max| (labels(topic), max)),
+            );
         }
     }
     values.all(&MIRROR_FAILED, failed);
@@ -45,17 +67,32 @@ fn lag_records(partition: &DescribedPartition) -> Option<f64> {
         && partition.problem.is_none()
         && (0..=CONTACT_AGE_MAX_MS).contains(&partition.contact_age_ms)
         && partition.source_end.min(partition.mirrored_end) >= 0;
-    is_known.then(|| (partition.source_end - partition.mirrored_end).max(0).number())
+    is_known.then(|| {
+        (partition.source_end - partition.mirrored_end)
+            .max(0)
+            .number()
+    })
 }
 
 fn of_coordinator(values: &mut Values, described: &DescribeMirrorsResponse) {
     let (mut counts, mut active) = (Vec::new(), Vec::new());
     for mirror in described.mirrors.iter().filter(|it| it.is_coordinator) {
         let count = |state: MirrorState| {
-            described.topics.iter().filter(|it| it.state == state.code() && it.mirror_name == mirror.name).count()
+            described
+                .topics
+                .iter()
+                .filter(|it| it.state == state.code() && it.mirror_name == mirror.name)
+                .count()
         };
-        let states = [MirrorState::Mirroring, MirrorState::Paused, MirrorState::Stopping, MirrorState::Stopped];
-        counts.extend(states.map(|state| ([mirror.name.clone(), state.name().to_owned()], count(state))));
+        let states = [
+            MirrorState::Mirroring,
+            MirrorState::Paused,
+            MirrorState::Stopping,
+            MirrorState::Stopped,
+        ];
+        counts.extend(
+            states.map(|state| ([mirror.name.clone(), state.name().to_owned()], count(state))),
+        );
         // After a failover, the source is expected to be gone.
         if mirror.state == MirrorState::Mirroring.code() || count(MirrorState::Mirroring) > 0 {
             active.push(mirror);
@@ -63,16 +100,43 @@ fn of_coordinator(values: &mut Values, described: &DescribeMirrorsResponse) {
     }
     values.all(&MIRROR_TOPICS, counts);
     let mut by_mirror = |definition, value: fn(&DescribedMirror) -> Option<f64>| {
-        values.by_label(definition, active.iter().filter_map(|it| Some((it.name.as_str(), value(it)?))));
+        values.by_label(
+            definition,
+            active
+                .iter()
+                .filter_map(|it| Some((it.name.as_str(), value(it)?))),
+        );
     };
-    by_mirror(&MIRROR_SOURCE_FAILING, |it| Some(it.source_problem.is_some().number()));
-    by_mirror(&MIRROR_OFFSETS_AGE, |it| time(it.offsets_age_ms).or(time(it.coordinating_ms)).map(Number::number));
-    by_mirror(&MIRROR_METADATA_AGE, |it| time(it.metadata_age_ms).or(time(it.coordinating_ms)).map(Number::number));
-    by_mirror(&MIRROR_ERRORS, |it| {
-        Some(it.findings.iter().filter(|it| it.severity == MirrorSeverity::Error.code()).count().number())
+    by_mirror(&MIRROR_SOURCE_FAILING, |it| {
+        Some(it.source_problem.is_some().number())
     });
-    let watched = described.topics.iter().filter(|it| it.uncopied_records >= 0);
-    values.all(&MIRROR_UNCOPIED, watched.map(|it| (labels(it), it.uncopied_records)));
+    by_mirror(&MIRROR_OFFSETS_AGE, |it| {
+        time(it.offsets_age_ms)
+            .or(time(it.coordinating_ms))
+            .map(Number::number)
+    });
+    by_mirror(&MIRROR_METADATA_AGE, |it| {
+        time(it.metadata_age_ms)
+            .or(time(it.coordinating_ms))
+            .map(Number::number)
+    });
+    by_mirror(&MIRROR_ERRORS, |it| {
+        Some(
+            it.findings
+                .iter()
+                .filter(|it| it.severity == MirrorSeverity::Error.code())
+                .count()
+                .number(),
+        )
+    });
+    let watched = described
+        .topics
+        .iter()
+        .filter(|it| it.uncopied_records >= 0);
+    values.all(
+        &MIRROR_UNCOPIED,
+        watched.map(|it| (labels(it), it.uncopied_records)),
+    );
 }
 
 fn labels(topic: &DescribedTopic) -> [String; 2] {
@@ -99,11 +163,23 @@ mod tests {
         }
     }
 
-    fn described(state: MirrorState, partitions: Vec<DescribedPartition>) -> DescribeMirrorsResponse {
+    fn described(
+        state: MirrorState,
+        partitions: Vec<DescribedPartition>,
+    ) -> DescribeMirrorsResponse {
         let state = state.code();
         DescribeMirrorsResponse {
-            mirrors: vec![DescribedMirror { state, is_coordinator: true, coordinating_ms: 9000, ..Default::default() }],
-            topics: vec![DescribedTopic { state, partitions, ..Default::default() }],
+            mirrors: vec![DescribedMirror {
+                state,
+                is_coordinator: true,
+                coordinating_ms: 9000,
+                ..Default::default()
+            }],
+            topics: vec![DescribedTopic {
+                state,
+                partitions,
+                ..Default::default()
+            }],
             ..Default::default()
         }
     }
@@ -111,7 +187,14 @@ mod tests {
     fn value(described: &DescribeMirrorsResponse, definition: &Definition) -> Option<f64> {
         let mut values = Values::default();
         mirrors(&mut values, described);
-        match values.0.iter().find(|it| it.definition.name == definition.name)?.samples.first()?.value {
+        match values
+            .0
+            .iter()
+            .find(|it| it.definition.name == definition.name)?
+            .samples
+            .first()?
+            .value
+        {
             Value::Number(number) => Some(number),
             Value::Histogram { .. } => None,
         }
@@ -121,15 +204,56 @@ mod tests {
     fn lag_in_records_is_missing_unless_all_led_partitions_know_it() {
         for (other, lag, stalled, failed) in [
             (led(), Some(6.0), 0.0, 0.0),
-            (DescribedPartition { failure_cause: 1, ..Default::default() }, Some(3.0), 0.0, 0.0),
-            (DescribedPartition { failure_cause: 1, ..led() }, None, 0.0, 1.0),
-            (DescribedPartition { leader_epoch: 1, ..Default::default() }, None, 1.0, 0.0),
-            (DescribedPartition { contact_age_ms: 31_000, ..led() }, None, 1.0, 0.0),
+            (
+                DescribedPartition {
+                    failure_cause: 1,
+                    ..Default::default()
+                },
+                Some(3.0),
+                0.0,
+                0.0,
+            ),
+            (
+                DescribedPartition {
+                    failure_cause: 1,
+                    ..led()
+                },
+                None,
+                0.0,
+                1.0,
+            ),
+            (
+                DescribedPartition {
+                    leader_epoch: 1,
+                    ..Default::default()
+                },
+                None,
+                1.0,
+                0.0,
+            ),
+            (
+                DescribedPartition {
+                    contact_age_ms: 31_000,
+                    ..led()
+                },
+                None,
+                1.0,
+                0.0,
+            ),
         ] {
             let described = described(MirrorState::Mirroring, vec![led(), other]);
-            let found =
-                [&MIRROR_LAG, &MIRROR_STALLED, &MIRROR_FAILED, &MIRROR_LAG_SECONDS].map(|it| value(&described, it));
-            assert_eq!(found, [lag, Some(stalled), Some(failed), Some(2.0)], "{described:?}");
+            let found = [
+                &MIRROR_LAG,
+                &MIRROR_STALLED,
+                &MIRROR_FAILED,
+                &MIRROR_LAG_SECONDS,
+            ]
+            .map(|it| value(&described, it));
+            assert_eq!(
+                found,
+                [lag, Some(stalled), Some(failed), Some(2.0)],
+                "{described:?}"
+            );
         }
     }
 
@@ -146,8 +270,18 @@ mod tests {
     #[test]
     fn paused_or_stopped_mirror_needs_no_source() {
         for state in [MirrorState::Paused, MirrorState::Stopped] {
-            for definition in [&MIRROR_SOURCE_FAILING, &MIRROR_OFFSETS_AGE, &MIRROR_STALLED, &MIRROR_LAG_SECONDS] {
-                assert_eq!(value(&described(state, vec![led()]), definition), None, "{}", definition.name);
+            for definition in [
+                &MIRROR_SOURCE_FAILING,
+                &MIRROR_OFFSETS_AGE,
+                &MIRROR_STALLED,
+                &MIRROR_LAG_SECONDS,
+            ] {
+                assert_eq!(
+                    value(&described(state, vec![led()]), definition),
+                    None,
+                    "{}",
+                    definition.name
+                );
             }
         }
     }

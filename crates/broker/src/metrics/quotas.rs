@@ -6,16 +6,29 @@ use super::*;
 
 /// Adds the limit, the rate and the delay of each quota in use.
 pub(super) fn quotas(values: &mut Values, used: &[Usage]) {
-    values.all(&QUOTA_LIMIT, used.iter().map(|usage| (labels(usage), usage.limit)));
-    values.all(&QUOTA_THROTTLE_TIME, used.iter().map(|usage| (labels(usage), usage.delay.number() * 1000.0)));
+    values.all(
+        &QUOTA_LIMIT,
+        used.iter().map(|usage| (labels(usage), usage.limit)),
+    );
+    values.all(
+        &QUOTA_THROTTLE_TIME,
+        used.iter()
+            .map(|usage| (labels(usage), usage.delay.number() * 1000.0)),
+    );
     for (definition, kinds) in [
-        (&QUOTA_BYTE_RATE, &[QuotaKind::Produce, QuotaKind::Fetch][..]),
+        (
+            &QUOTA_BYTE_RATE,
+            &[QuotaKind::Produce, QuotaKind::Fetch][..],
+        ),
         (&QUOTA_REQUEST_TIME, &[QuotaKind::Request]),
         (&QUOTA_MUTATION_RATE, &[QuotaKind::ControllerMutation]),
         (&QUOTA_CONNECTION_RATE, &[QuotaKind::Connection]),
     ] {
         let of_kinds = used.iter().filter(|usage| kinds.contains(&usage.kind));
-        values.all(definition, of_kinds.map(|usage| (labels(usage), usage.rate)));
+        values.all(
+            definition,
+            of_kinds.map(|usage| (labels(usage), usage.rate)),
+        );
     }
 }
 
@@ -27,7 +40,11 @@ fn labels(usage: &Usage) -> [String; 4] {
     };
     let resource = format!("{:?}", usage.kind);
     match &usage.holder {
-        QuotaOwner::Clients { user, client_id } => [resource, label(user), label(client_id), String::new()],
-        QuotaOwner::Address(address) => [resource, String::new(), String::new(), address.to_string()],
+        QuotaOwner::Clients { user, client_id } => {
+            [resource, label(user), label(client_id), String::new()]
+        }
+        QuotaOwner::Address(address) => {
+            [resource, String::new(), String::new(), address.to_string()]
+        }
     }
 }

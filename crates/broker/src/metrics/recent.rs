@@ -21,7 +21,11 @@ impl<T> Recent<T> {
 
     /// The newest value that is older than the window, or the first one, and the time since.
     pub(super) fn before(&mut self, now: Instant) -> (Duration, &T) {
-        while self.0.get(1).is_some_and(|(at, _)| now.duration_since(*at) >= WINDOW) {
+        while self
+            .0
+            .get(1)
+            .is_some_and(|(at, _)| now.duration_since(*at) >= WINDOW)
+        {
             self.0.pop_front();
         }
         let (at, value) = &self.0[0];
@@ -30,7 +34,11 @@ impl<T> Recent<T> {
 
     /// Keeps the current value for later.
     pub(super) fn keep(&mut self, now: Instant, value: T) {
-        if self.0.back().is_none_or(|(at, _)| now.duration_since(*at) >= SPACING) {
+        if self
+            .0
+            .back()
+            .is_none_or(|(at, _)| now.duration_since(*at) >= SPACING)
+        {
             self.0.push_back((now, value));
         }
     }

@@ -39,7 +39,9 @@ impl RemoteSum {
             return;
         }
         self.leaders += 1;
-        self.unknown += i32::from(status.remote.is_none() || (status.wants_uploads && status.pending_age.is_none()));
+        self.unknown += i32::from(
+            status.remote.is_none() || (status.wants_uploads && status.pending_age.is_none()),
+        );
         self.local_bytes += status.partition.reader().size_bytes();
         if let Some(remote) = &status.remote {
             self.remote_bytes += remote.size_bytes;
@@ -53,7 +55,10 @@ impl RemoteSum {
         if status.wants_uploads {
             self.copy_lag_bytes += pending.sealed_bytes;
             self.copy_lag_segments += pending.sealed_segments as u64;
-            let is_old = status.pending_age.zip(copy_max_age).is_some_and(|(age, max)| age > max);
+            let is_old = status
+                .pending_age
+                .zip(copy_max_age)
+                .is_some_and(|(age, max)| age > max);
             self.overdue += i32::from(is_old && status.has_age_limit);
         }
     }
@@ -65,15 +70,28 @@ pub(crate) fn uses_bucket(status: &PartitionStatus) -> bool {
         || status.is_backed_up
         || status.problem.is_some()
         || status.delete_lag_segments > 0
-        || status.remote.as_ref().is_some_and(|remote| remote.segment_count > 0)
+        || status
+            .remote
+            .as_ref()
+            .is_some_and(|remote| remote.segment_count > 0)
 }
 
 /// The age of this broker's backups, and why they are behind. One that hangs has no error to show.
 pub(crate) fn backups(state: &BrokerState) -> (Option<Duration>, Option<String>) {
     let (age, problem) = state.backup_status();
-    let age_max = state.effective.load().remote_log().backup_interval.saturating_add(BACKUP_DELAY_MAX);
-    let delay = age.filter(|age| *age > age_max).map(|age| format!("none has finished for {} min", age.as_secs() / 60));
-    let of_tails = state.remote_logs.as_ref().and_then(|manager| manager.bucket_status().tail_upload_problem);
+    let age_max = state
+        .effective
+        .load()
+        .remote_log()
+        .backup_interval
+        .saturating_add(BACKUP_DELAY_MAX);
+    let delay = age
+        .filter(|age| *age > age_max)
+        .map(|age| format!("none has finished for {} min", age.as_secs() / 60));
+    let of_tails = state
+        .remote_logs
+        .as_ref()
+        .and_then(|manager| manager.bucket_status().tail_upload_problem);
     (age, problem.or(delay).or(of_tails))
 }
 
@@ -91,8 +109,13 @@ pub(super) fn remote_storage(values: &mut Values, state: &BrokerState) {
         (&REMOTE_STATE_REQUESTS, RemoteCount::BuildStateRequests),
         (&REMOTE_STATE_ERRORS, RemoteCount::BuildStateErrors),
     ];
-    let Some(manager) = &state.remote_logs else { return };
-    let (bucket, copy_max_age) = (manager.bucket_status(), state.effective.load().remote_log().copy_max_age);
+    let Some(manager) = &state.remote_logs else {
+        return;
+    };
+    let (bucket, copy_max_age) = (
+        manager.bucket_status(),
+        state.effective.load().remote_log().copy_max_age,
+    );
     values.set(&BUCKET_USABLE, bucket.problem.is_none());
     values.set(&BUCKET_READ_ONLY, bucket.is_read_only);
     values.set(&REMOTE_CACHE, bucket.cached_bytes);
@@ -103,8 +126,13 @@ pub(super) fn remote_storage(values: &mut Values, state: &BrokerState) {
 
     let (topics, total) = manager.counts();
     for (definition, count) in COUNTERS {
-        let by_topic = topics.iter().map(|(topic, counts)| (vec![topic.to_string()], counts.get(count)));
-        values.all(definition, std::iter::once((Vec::new(), total.get(count))).chain(by_topic));
+        let by_topic = topics
+            .iter()
+            .map(|(topic, counts)| (vec![topic.to_string()], counts.get(count)));
+        values.all(
+            definition,
+            std::iter::once((Vec::new(), total.get(count))).chain(by_topic),
+        );
     }
     partitions(values, &manager.partitions(), copy_max_age);
 }
@@ -112,12 +140,19 @@ pub(super) fn remote_storage(values: &mut Values, state: &BrokerState) {
 fn partitions(values: &mut Values, replicas: &[PartitionStatus], copy_max_age: Option<Duration>) {
     let (mut topics, mut total) = (BTreeMap::<&str, RemoteSum>::new(), RemoteSum::default());
     for status in replicas.iter().filter(|status| uses_bucket(status)) {
-        topics.entry(status.partition.topic_partition().topic.as_str()).or_default().add(status, copy_max_age);
+        topics
+            .entry(status.partition.topic_partition().topic.as_str())
+            .or_default()
+            .add(status, copy_max_age);
         total.add(status, copy_max_age);
     }
     let mut where_known = |definition, value: fn(&RemoteSum) -> u64| {
-        let by_topic = topics.iter().map(|(topic, sum)| (vec![(*topic).to_owned()], sum));
-        let known = std::iter::once((Vec::new(), &total)).chain(by_topic).filter(|(_, sum)| sum.unknown == 0);
+        let by_topic = topics
+            .iter()
+            .map(|(topic, sum)| (vec![(*topic).to_owned()], sum));
+        let known = std::iter::once((Vec::new(), &total))
+            .chain(by_topic)
+            .filter(|(_, sum)| sum.unknown == 0);
         values.all(definition, known.map(|(labels, sum)| (labels, value(sum))));
     };
     where_known(&REMOTE_SIZE, |sum| sum.remote_bytes);
@@ -126,8 +161,22 @@ fn partitions(values: &mut Values, replicas: &[PartitionStatus], copy_max_age: O
     where_known(&REMOTE_COPY_LAG_SEGMENTS, |sum| sum.copy_lag_segments);
     where_known(&REMOTE_DELETE_LAG_BYTES, |sum| sum.delete_lag_bytes);
     where_known(&REMOTE_DELETE_LAG_SEGMENTS, |sum| sum.delete_lag_segments);
-    values.by_label(&REMOTE_COPY_AGE, topics.iter().filter_map(|(topic, sum)| Some((*topic, sum.pending_age?))));
-    values.by_label(&REMOTE_OVERDUE, topics.iter().map(|(topic, sum)| (*topic, sum.overdue)));
-    values.by_label(&REMOTE_UNKNOWN, topics.iter().map(|(topic, sum)| (*topic, sum.unknown)));
-    values.by_label(&REMOTE_FAILING, topics.iter().map(|(topic, sum)| (*topic, sum.failing)));
+    values.by_label(
+        &REMOTE_COPY_AGE,
+        topics
+            .iter()
+            .filter_map(|(topic, sum)| Some((*topic, sum.pending_age?))),
+    );
+    values.by_label(
+        &REMOTE_OVERDUE,
+        topics.iter().map(|(topic, sum)| (*topic, sum.overdue)),
+    );
+    values.by_label(
+        &REMOTE_UNKNOWN,
+        topics.iter().map(|(topic, sum)| (*topic, sum.unknown)),
+    );
+    values.by_label(
+        &REMOTE_FAILING,
+        topics.iter().map(|(topic, sum)| (*topic, sum.failing)),
+    );
 }

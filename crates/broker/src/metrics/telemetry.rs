@@ -5,11 +5,17 @@ use crate::state::BrokerState;
 
 /// Adds nothing for a broker without a collector.
 pub(super) fn add_telemetry(values: &mut Values, state: &BrokerState) {
-    let Some(statistics) = state.telemetry.statistics() else { return };
+    let Some(statistics) = state.telemetry.statistics() else {
+        return;
+    };
     values.set(&TELEMETRY_INSTANCES, statistics.instances);
     values.set(&TELEMETRY_QUEUED, statistics.queued_bytes);
     values.by_label(
         &TELEMETRY_PUSHES,
-        [("exported", statistics.exported), ("dropped", statistics.dropped), ("refused", statistics.refused)],
+        [
+            ("exported", statistics.exported),
+            ("dropped", statistics.dropped),
+            ("refused", statistics.refused),
+        ],
     );
 }

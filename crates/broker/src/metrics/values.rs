@@ -55,7 +55,12 @@ impl Values {
         definition: &'static Definition,
         samples: impl IntoIterator<Item = (L, N)>,
     ) {
-        self.all(definition, samples.into_iter().map(|(label, value)| ([label.into()], value)));
+        self.all(
+            definition,
+            samples
+                .into_iter()
+                .map(|(label, value)| ([label.into()], value)),
+        );
     }
 
     /// Adds a metric with any labels.
@@ -64,8 +69,14 @@ impl Values {
         definition: &'static Definition,
         samples: impl IntoIterator<Item = (L, N)>,
     ) {
-        let sample = |(labels, value): (L, N)| Sample { labels: labels.into(), value: Value::Number(value.number()) };
-        self.0.push(Family { definition, samples: samples.into_iter().map(sample).collect() });
+        let sample = |(labels, value): (L, N)| Sample {
+            labels: labels.into(),
+            value: Value::Number(value.number()),
+        };
+        self.0.push(Family {
+            definition,
+            samples: samples.into_iter().map(sample).collect(),
+        });
     }
 }
 

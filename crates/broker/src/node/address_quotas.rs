@@ -33,13 +33,25 @@ pub(crate) async fn follow(
             };
             let addresses = addresses_of(host, &*network).await;
             if addresses.is_empty() {
-                tracing::warn!(host, "a connection quota is not in effect: its host cannot be resolved");
+                tracing::warn!(
+                    host,
+                    "a connection quota is not in effect: its host cannot be resolved"
+                );
                 is_complete = false;
             }
-            addresses.into_iter().for_each(|address| quotas.add(Some(address), limit));
+            addresses
+                .into_iter()
+                .for_each(|address| quotas.add(Some(address), limit));
         }
         server.set_address_quotas(quotas, window);
-        let has_changed = |_: &i64| image.load().accounts().quota_table().of_hosts().ne(table.of_hosts());
+        let has_changed = |_: &i64| {
+            image
+                .load()
+                .accounts()
+                .quota_table()
+                .of_hosts()
+                .ne(table.of_hosts())
+        };
         tokio::select! {
             biased;
             changed = published.wait_for(has_changed) => if changed.is_err() { return },

@@ -42,7 +42,9 @@ pub(crate) async fn balance(
                 settings = BalanceSettings::of(config.effective());
                 balancer.follow_settings(settings.clone());
             }
-            Err(errors) => tracing::error!(%errors, "automatic balancing keeps its former settings"),
+            Err(errors) => {
+                tracing::error!(%errors, "automatic balancing keeps its former settings")
+            }
         }
         let is_busy = term.is_some() && !image.balance_run().is_empty();
         let has_work = settings.is_enabled || is_busy;
@@ -54,7 +56,11 @@ pub(crate) async fn balance(
         }
         // Another controller may have been active between two terms.
         let has_led = std::mem::replace(&mut last_term, term) == term && term.is_some() && has_work;
-        let reports = if has_led { controller.inspect(Controller::load_reports).await } else { None };
+        let reports = if has_led {
+            controller.inspect(Controller::load_reports).await
+        } else {
+            None
+        };
         let (image, now) = (controller.image(), started.elapsed());
         let check = move || {
             let step = match reports {
@@ -69,7 +75,10 @@ pub(crate) async fn balance(
         let step;
         (balancer, step) = offload.run(check).await;
         if let Some(step) = step
-            && (*active_in.borrow() != term || !controller.act(move |controller| controller.balance(&step)).await)
+            && (*active_in.borrow() != term
+                || !controller
+                    .act(move |controller| controller.balance(&step))
+                    .await)
         {
             last_term = None;
         }

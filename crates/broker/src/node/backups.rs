@@ -43,7 +43,10 @@ pub(super) struct Backups {
 }
 
 fn rebuilt_at(image: &Image) -> i64 {
-    image.founding().and_then(Founding::rebuild).map_or(0, |rebuild| rebuild.offset)
+    image
+        .founding()
+        .and_then(Founding::rebuild)
+        .map_or(0, |rebuild| rebuild.offset)
 }
 
 impl Backups {
@@ -80,14 +83,15 @@ impl Backups {
             let (duties, mut has_failed) = (self.duties(&image), false);
             let rebuilt_at = rebuilt_at(&image);
             if !self.is_first(&image) {
-                self.deletable.send_if_modified(|known| !std::mem::take(known).is_empty());
+                self.deletable
+                    .send_if_modified(|known| !std::mem::take(known).is_empty());
             }
             writers.retain(|duty, _| duties.contains(duty));
             // One at a time, which bounds the memory.
             for &duty @ (subject, _) in &duties {
-                let writer = writers
-                    .entry(duty)
-                    .or_insert_with(|| BackupWriter::new(subject, rebuilt_at).after_start(!written.contains(&subject)));
+                let writer = writers.entry(duty).or_insert_with(|| {
+                    BackupWriter::new(subject, rebuilt_at).after_start(!written.contains(&subject))
+                });
                 let Err(error) = self.back_up(writer, &store, &image, subject).await else {
                     written.insert(subject);
                     continue;
@@ -95,7 +99,14 @@ impl Backups {
                 has_failed = true;
                 // Short failures are usual when leaders change.
                 let lasts = failing_since.get_or_insert(began).elapsed() >= RETRY_PAUSE;
-                if lasts && self.status.lock().problem.replace(error.to_string()).is_none() {
+                if lasts
+                    && self
+                        .status
+                        .lock()
+                        .problem
+                        .replace(error.to_string())
+                        .is_none()
+                {
                     tracing::warn!(%error, "cannot back up the metadata or committed offsets; retrying");
                 }
             }
@@ -106,16 +117,30 @@ impl Backups {
                 status.problem = None;
             }
             drop(image);
-            sleep(if has_failed { self.interval.min(RETRY_PAUSE) } else { self.interval }).await;
+            sleep(if has_failed {
+                self.interval.min(RETRY_PAUSE)
+            } else {
+                self.interval
+            })
+            .await;
         }
     }
 
     /// What this broker has to back up, each with a number that changes when the duty begins anew.
     fn duties(&self, image: &Image) -> BTreeSet<(Subject, i64)> {
-        let partitions = image.topic(CONSUMER_OFFSETS).into_iter().flat_map(|topic| topic.partitions());
+        let partitions = image
+            .topic(CONSUMER_OFFSETS)
+            .into_iter()
+            .flat_map(|topic| topic.partitions());
         let led = partitions.filter(|(_, partition)| partition.leader == Some(self.node_id));
-        let offsets = led.map(|(index, partition)| (Subject::Offsets(index.0), partition.leader_epoch.0.into()));
-        offsets.chain(self.is_first(image).then(|| (Subject::Metadata, rebuilt_at(image)))).collect()
+        let offsets = led
+            .map(|(index, partition)| (Subject::Offsets(index.0), partition.leader_epoch.0.into()));
+        offsets
+            .chain(
+                self.is_first(image)
+                    .then(|| (Subject::Metadata, rebuilt_at(image))),
+            )
+            .collect()
     }
 
     fn is_first(&self, image: &Image) -> bool {
@@ -133,17 +158,35 @@ impl Backups {
         let content = match subject {
             Subject::Metadata => {
                 let (cluster_id, image) = (self.cluster_id.clone(), Arc::clone(image));
-                self.environment.offload.run(move || encode_metadata(&cluster_id, &image)).await
+                self.environment
+                    .offload
+                    .run(move || encode_metadata(&cluster_id, &image))
+                    .await
             }
-            Subject::Offsets(partition) => self.groups.back_up_offsets(partition).await.map_err(|error| {
-                TieringError::Local(format!("cannot read the offsets in {CONSUMER_OFFSETS}-{partition}: {error}"))
-            })?,
+            Subject::Offsets(partition) => {
+                self.groups
+                    .back_up_offsets(partition)
+                    .await
+                    .map_err(|error| {
+                        TieringError::Local(format!(
+                            "cannot read the offsets in {CONSUMER_OFFSETS}-{partition}: {error}"
+                        ))
+                    })?
+            }
         };
-        let backup = Backup { generation: store.claim().generation, position, taken_at_ms, content };
+        let backup = Backup {
+            generation: store.claim().generation,
+            position,
+            taken_at_ms,
+            content,
+        };
         writer.write(store, &backup).await?;
         if subject == Subject::Metadata {
-            let deleted = BTreeSet::from_iter(image.remote_topics_deleted_by(self.remote_logs.latest_deletable_ms()));
-            self.deletable.send_if_modified(|known| std::mem::replace(known, deleted) != *known);
+            let deleted = BTreeSet::from_iter(
+                image.remote_topics_deleted_by(self.remote_logs.latest_deletable_ms()),
+            );
+            self.deletable
+                .send_if_modified(|known| std::mem::replace(known, deleted) != *known);
         }
         Ok(())
     }
@@ -153,7 +196,9 @@ impl Backups {
         let mut backoff = Backoff::new(self.interval, SWEEP_PAUSE_MAX);
         let mut failures = 0;
         loop {
-            let has_changed = timeout(backoff.next_pause(), deletable.changed()).await.is_ok();
+            let has_changed = timeout(backoff.next_pause(), deletable.changed())
+                .await
+                .is_ok();
             let topics = deletable.borrow_and_update().clone();
             let error = self.sweep(&topics).await.err();
             failures = if error.is_some() { failures + 1 } else { 0 };
@@ -170,7 +215,13 @@ impl Backups {
 
     /// Costs one listing if nothing is left of these topics.
     async fn sweep(&self, topics: &BTreeSet<TopicId>) -> Result<(), TieringError> {
-        let Some(store) = self.remote_logs.writable_store().filter(|_| !topics.is_empty()) else { return Ok(()) };
+        let Some(store) = self
+            .remote_logs
+            .writable_store()
+            .filter(|_| !topics.is_empty())
+        else {
+            return Ok(());
+        };
         // An object that the store holds must not keep those of other topics.
         let mut result = Ok(());
         for topic in store.stored_topics().await?.intersection(topics) {

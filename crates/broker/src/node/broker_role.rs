@@ -21,8 +21,8 @@ use dohle_protocol::messages::broker_registration_request::Feature;
 use dohle_quorum::{ControllerHandle, ControllerKind, DeltaSubscription};
 use dohle_quotas::QuotaWindow;
 use dohle_replication::{
-    CompactionSettings, FetcherSettings, MaintenanceIntervals, Peers, ReplicaManager, ReplicaManagerOptions,
-    StartError, UnopenedDirectory,
+    CompactionSettings, FetcherSettings, MaintenanceIntervals, Peers, ReplicaManager,
+    ReplicaManagerOptions, StartError, UnopenedDirectory,
 };
 use dohle_seams::workers::rescuable;
 use dohle_seams::{Environment, OffloadExt, RandomnessExt};
@@ -141,22 +141,57 @@ pub(crate) struct BrokerRole {
 
 impl BrokerRole {
     /// Starts the broker. It serves clients when this function returns.
-    pub(crate) async fn start(context: &NodeContext, mut options: BrokerOptions) -> Result<Self, BrokerError> {
-        let NodeContext { environment, config, network, .. } = context;
+    pub(crate) async fn start(
+        context: &NodeContext,
+        mut options: BrokerOptions,
+    ) -> Result<Self, BrokerError> {
+        let NodeContext {
+            environment,
+            config,
+            network,
+            ..
+        } = context;
         let telemetry = Telemetry::start(config, &context.cluster_id, context.dialer.oauth())?;
         let (broker_epoch, image) = enter_cluster(context, &mut options).await?;
-        let BrokerOptions { controller, metadata, logs, unopened, listeners, failures, .. } = options;
+        let BrokerOptions {
+            controller,
+            metadata,
+            logs,
+            unopened,
+            listeners,
+            failures,
+            ..
+        } = options;
         telemetry.load_subscriptions(&image);
-        let settings = DynamicSettings::start(Arc::clone(config), &image, Arc::clone(network)).await;
+        let settings =
+            DynamicSettings::start(Arc::clone(config), &image, Arc::clone(network)).await;
         let effective = Arc::clone(settings.effective());
-        let followed_limits = Arc::new(FollowedLimits::new(Arc::clone(network), Arc::clone(&effective)));
+        let followed_limits = Arc::new(FollowedLimits::new(
+            Arc::clone(network),
+            Arc::clone(&effective),
+        ));
         let runtime = &environment.control_runtime;
-        let (interval, offset) = (milliseconds(config.broker_heartbeat_interval_ms), image.metadata_offset());
-        let lifecycle =
-            Arc::new(Lifecycle::start(controller.clone(), config.node_id, broker_epoch, interval, offset, runtime));
+        let (interval, offset) = (
+            milliseconds(config.broker_heartbeat_interval_ms),
+            image.metadata_offset(),
+        );
+        let lifecycle = Arc::new(Lifecycle::start(
+            controller.clone(),
+            config.node_id,
+            broker_epoch,
+            interval,
+            offset,
+            runtime,
+        ));
 
-        let peers = Arc::new(broker_connections(context, controller, broker_epoch, Arc::clone(&image)));
-        let manager_options = replica_manager_options(environment, &effective, logs, unopened, &peers);
+        let peers = Arc::new(broker_connections(
+            context,
+            controller,
+            broker_epoch,
+            Arc::clone(&image),
+        ));
+        let manager_options =
+            replica_manager_options(environment, &effective, logs, unopened, &peers);
         let replicas = ReplicaManager::start(manager_options, &image).await?;
         replicas.set_throttled_rates(&effective.load());
         replicas.set_followers_skip_uploaded(&effective.load());
@@ -165,8 +200,15 @@ impl BrokerRole {
 
         let (outbox, outgoing_markers) = Outbox::new();
         let (published_sender, published) = watch::channel(offset);
-        let state =
-            Arc::new(broker_state(context, effective, peers, Arc::clone(&replicas), outbox, published, telemetry));
+        let state = Arc::new(broker_state(
+            context,
+            effective,
+            peers,
+            Arc::clone(&replicas),
+            outbox,
+            published,
+            telemetry,
+        ));
         let publisher = MetadataPublisher {
             node_id: config.node_id,
             subscription: metadata,
@@ -185,21 +227,50 @@ impl BrokerRole {
             log_reports: Arc::default(),
             runtime: runtime.clone(),
         };
-        let mut tasks = spawn_metadata_tasks(&state, publisher, options.metadata_directory, &failures);
-        let users = ScramUsers::new(&NewestMetadata::of(state.controller.clone()), &context.cluster_id, &[]);
-        let authenticators = Authenticators::new(&config.listeners, config, &users, context.dialer.oauth())?;
-        tasks.spawn_on(transaction_markers::run(Arc::downgrade(&state.markers), outgoing_markers), runtime);
+        let mut tasks =
+            spawn_metadata_tasks(&state, publisher, options.metadata_directory, &failures);
+        let users = ScramUsers::new(
+            &NewestMetadata::of(state.controller.clone()),
+            &context.cluster_id,
+            &[],
+        );
+        let authenticators =
+            Authenticators::new(&config.listeners, config, &users, context.dialer.oauth())?;
+        tasks.spawn_on(
+            transaction_markers::run(Arc::downgrade(&state.markers), outgoing_markers),
+            runtime,
+        );
         lifecycle.want_unfenced();
-        unfenced(config.node_id, broker_epoch, &state.image, state.published.offset.clone()).await;
+        unfenced(
+            config.node_id,
+            broker_epoch,
+            &state.image,
+            state.published.offset.clone(),
+        )
+        .await;
 
         let (addresses, data_runtime) = (listeners.addresses(), &environment.data_runtime);
-        let service = Arc::new(Dispatcher { apis: BrokerApis(Arc::clone(&state)), authenticators });
-        let server = Server::start(listeners.listen(data_runtime)?, service, context.limits.clone(), data_runtime);
+        let service = Arc::new(Dispatcher {
+            apis: BrokerApis(Arc::clone(&state)),
+            authenticators,
+        });
+        let server = Server::start(
+            listeners.listen(data_runtime)?,
+            service,
+            context.limits.clone(),
+            data_runtime,
+        );
         state.server.get_or_init(|| server.monitor());
         followed_limits.begin(server.live_limits()).await;
         let window = QuotaWindow::new(config.quota_window_num, config.quota_window_size_seconds);
         let (image, published) = (Arc::clone(&state.image), state.published.offset.clone());
-        let quotas = address_quotas::follow(image, published, Arc::clone(network), server.live_limits(), window);
+        let quotas = address_quotas::follow(
+            image,
+            published,
+            Arc::clone(network),
+            server.live_limits(),
+            window,
+        );
         tasks.spawn_on(quotas, runtime);
         tasks.spawn_on(lag::sampling::run(Arc::downgrade(&state.lag)), runtime);
         tasks.spawn_on(report_load(Arc::downgrade(&state)), runtime);
@@ -274,7 +345,12 @@ fn broker_connections(
     broker_epoch: BrokerEpoch,
     image: Arc<Image>,
 ) -> BrokerConnections {
-    let NodeContext { environment, config, dialer, .. } = context;
+    let NodeContext {
+        environment,
+        config,
+        dialer,
+        ..
+    } = context;
     BrokerConnections {
         node_id: config.node_id,
         broker_epoch,
@@ -301,17 +377,41 @@ fn broker_state(
     published: watch::Receiver<i64>,
     telemetry: Telemetry,
 ) -> BrokerState {
-    let NodeContext { environment, config, authorizer, .. } = context;
+    let NodeContext {
+        environment,
+        config,
+        authorizer,
+        ..
+    } = context;
     let (controller, image) = (peers.controller.clone(), Arc::clone(&peers.routes.image));
     let producer_ids = Arc::new(ProducerIds::new(controller.clone(), config.node_id));
-    let stamping = Environment { clock: replicas.timestamp_clock(), ..environment.clone() };
-    let coordinators =
-        Coordinators::start(&effective, &stamping, &replicas, &image, Arc::clone(&producer_ids), Arc::new(outbox));
+    let stamping = Environment {
+        clock: replicas.timestamp_clock(),
+        ..environment.clone()
+    };
+    let coordinators = Coordinators::start(
+        &effective,
+        &stamping,
+        &replicas,
+        &image,
+        Arc::clone(&producer_ids),
+        Arc::new(outbox),
+    );
     let runtime = environment.control_runtime.clone();
-    let topic_creation =
-        Arc::new(TopicCreation::new(Arc::clone(config), controller.clone(), authorizer.clone(), runtime));
+    let topic_creation = Arc::new(TopicCreation::new(
+        Arc::clone(config),
+        controller.clone(),
+        authorizer.clone(),
+        runtime,
+    ));
     let shares = coordinators.shares.clone();
-    let share_state = ShareStatePersister::new(config, shares, &peers, Arc::clone(&topic_creation), published.clone());
+    let share_state = ShareStatePersister::new(
+        config,
+        shares,
+        &peers,
+        Arc::clone(&topic_creation),
+        published.clone(),
+    );
     let dead_letters = DeadLetterQueue::new(DeadLetterQueueOptions {
         effective: Arc::clone(&effective),
         replicas: Arc::clone(&replicas),
@@ -326,10 +426,17 @@ fn broker_state(
         persister: share_state.clone(),
         dead_letters: dead_letters.clone(),
     });
-    let published = PublishedMetadata { image: Arc::clone(&image), offset: published };
+    let published = PublishedMetadata {
+        image: Arc::clone(&image),
+        offset: published,
+    };
     let transactions = coordinators.transactions.clone();
-    let verifications =
-        TransactionVerifier::new(Arc::clone(&effective), published.clone(), transactions, Arc::clone(&peers));
+    let verifications = TransactionVerifier::new(
+        Arc::clone(&effective),
+        published.clone(),
+        transactions,
+        Arc::clone(&peers),
+    );
     let markers = Arc::new(MarkerWriter {
         environment: environment.clone(),
         metadata: published.clone(),
@@ -338,10 +445,18 @@ fn broker_state(
         coordinators: coordinators.clone(),
     });
     let groups = coordinators.groups.clone();
-    let lag = Arc::new(LagMonitor::new(Arc::clone(&replicas), Arc::clone(&peers), groups, share_state.clone()));
+    let lag = Arc::new(LagMonitor::new(
+        Arc::clone(&replicas),
+        Arc::clone(&peers),
+        groups,
+        share_state.clone(),
+    ));
     let share_group_states = ShareGroupStates(Arc::clone(&lag));
-    let forwarder =
-        Forwarder { controller: controller.clone(), authorizer: authorizer.clone(), published: published.clone() };
+    let forwarder = Forwarder {
+        controller: controller.clone(),
+        authorizer: authorizer.clone(),
+        published: published.clone(),
+    };
     let remote_logs = context.bucket.clone().map(|bucket| {
         let options = RemoteLogManagerOptions {
             bucket,
@@ -370,7 +485,9 @@ fn broker_state(
         outages: OutageWatch::new(&context.dialer, environment, config, controller.clone()),
         cluster_id: context.cluster_id.clone(),
         static_config: StaticConfig::new(Arc::clone(config)),
-        request_elements: config.memory_budget().map(|budget| ElementBudget::new(budget.request_elements)),
+        request_elements: config
+            .memory_budget()
+            .map(|budget| ElementBudget::new(budget.request_elements)),
         effective,
         authorizer: authorizer.clone(),
         loggers: Arc::clone(&context.loggers),
@@ -394,7 +511,10 @@ fn broker_state(
             usize::try_from(config.max_incremental_fetch_session_cache_slots).unwrap_or(0),
         )
         .within(config.memory_budget()),
-        large_batches: LargeBatchValidator::new(Arc::clone(&environment.offload), config.memory_budget()),
+        large_batches: LargeBatchValidator::new(
+            Arc::clone(&environment.offload),
+            config.memory_budget(),
+        ),
         refusals: Refusals::default(),
         telemetry,
         lag,
@@ -415,7 +535,10 @@ fn start_mirrors(
     replicas: &Arc<ReplicaManager>,
     destination: MirrorDestination,
 ) -> Arc<MirrorManager> {
-    let PublishedMetadata { image, offset: published } = destination.published.clone();
+    let PublishedMetadata {
+        image,
+        offset: published,
+    } = destination.published.clone();
     MirrorManager::start(MirrorManagerOptions {
         cluster_id: context.cluster_id.clone(),
         environment: context.environment.clone(),
@@ -436,18 +559,39 @@ fn spawn_metadata_tasks(
     metadata_directory: Option<DirectoryId>,
     failures: &Failures,
 ) -> JoinSet<()> {
-    let BrokerState { environment, effective, controller, replicas, image, peers, .. } = state;
-    let report_timeout = Duration::from_millis(effective.load().log_dir_failure_timeout_ms.unsigned_abs());
-    let directories_failed =
-        watch_directories(Arc::clone(replicas), Arc::clone(&publisher.lifecycle), metadata_directory, report_timeout);
+    let BrokerState {
+        environment,
+        effective,
+        controller,
+        replicas,
+        image,
+        peers,
+        ..
+    } = state;
+    let report_timeout =
+        Duration::from_millis(effective.load().log_dir_failure_timeout_ms.unsigned_abs());
+    let directories_failed = watch_directories(
+        Arc::clone(replicas),
+        Arc::clone(&publisher.lifecycle),
+        metadata_directory,
+        report_timeout,
+    );
     let replica_directories = Arc::clone(&publisher.replica_directories);
     replica_directories.check(image.load().topics().map(|topic| topic.id));
-    let reporting =
-        replica_directories.run(controller.clone(), peers.broker_epoch, Arc::clone(replicas), Arc::clone(image));
+    let reporting = replica_directories.run(
+        controller.clone(),
+        peers.broker_epoch,
+        Arc::clone(replicas),
+        Arc::clone(image),
+    );
     let log_reports = Arc::clone(&publisher.log_reports);
     log_reports.check(image.load().topics().map(|topic| topic.id));
-    let reporting_logs =
-        log_reports.run(controller.clone(), peers.broker_epoch, Arc::clone(replicas), Arc::clone(image));
+    let reporting_logs = log_reports.run(
+        controller.clone(),
+        peers.broker_epoch,
+        Arc::clone(replicas),
+        Arc::clone(image),
+    );
     let (publishing, publisher_panicked) = with_panics(publisher.run());
     let publisher_failed = async move {
         publisher_panicked.await;
@@ -473,22 +617,38 @@ async fn enter_cluster(
     context: &NodeContext,
     options: &mut BrokerOptions,
 ) -> Result<(BrokerEpoch, Arc<Image>), BrokerError> {
-    let NodeContext { environment, config, network, .. } = context;
+    let NodeContext {
+        environment,
+        config,
+        network,
+        ..
+    } = context;
     let deadline = Instant::now() + milliseconds(config.initial_broker_registration_timeout_ms);
-    let (image, node_id) = (first_image(&mut options.metadata, deadline).await, config.node_id);
+    let (image, node_id) = (
+        first_image(&mut options.metadata, deadline).await,
+        config.node_id,
+    );
     let is_under_kafka = options.controller.kind() == ControllerKind::Kafka;
     if is_under_kafka {
         joining::check_settings(config)?;
     }
     if is_under_kafka && image.metadata_offset() < 0 {
         let last = "Apache Kafka's controller was still sending the metadata".to_owned();
-        return Err(RegistrationError::TimedOut { broker: node_id, last }.into());
+        return Err(RegistrationError::TimedOut {
+            broker: node_id,
+            last,
+        }
+        .into());
     }
     if !config.roles.controller {
         let listeners = options.listeners.without_host();
-        options.own_host = joining::own_host(&image, node_id, &listeners, is_under_kafka, &**network).await;
+        options.own_host =
+            joining::own_host(&image, node_id, &listeners, is_under_kafka, &**network).await;
     }
-    let (logs, has_all) = (std::mem::take(&mut options.logs), options.unopened.is_empty());
+    let (logs, has_all) = (
+        std::mem::take(&mut options.logs),
+        options.unopened.is_empty(),
+    );
     let disk = Arc::clone(&environment.disk);
     let check = move || {
         if is_under_kafka {
@@ -502,7 +662,13 @@ async fn enter_cluster(
     };
     options.logs = environment.offload.run(check).await?;
     let registration = registration(context, options);
-    let broker_epoch = register(&options.controller, &registration, deadline, &*environment.randomness).await?;
+    let broker_epoch = register(
+        &options.controller,
+        &registration,
+        deadline,
+        &*environment.randomness,
+    )
+    .await?;
     let image = registered_image(&mut options.metadata, node_id, broker_epoch).await;
     if options.controller.kind() == ControllerKind::Kafka {
         joining::check_settings(config)?;
@@ -529,10 +695,17 @@ async fn first_image(metadata: &mut DeltaSubscription, deadline: Instant) -> Arc
 
 /// Waits until the subscription contains the broker's own registration, and thus everything committed before. Only then
 /// can stray folders of partitions be identified.
-async fn registered_image(metadata: &mut DeltaSubscription, node_id: BrokerId, epoch: BrokerEpoch) -> Arc<Image> {
+async fn registered_image(
+    metadata: &mut DeltaSubscription,
+    node_id: BrokerId,
+    epoch: BrokerEpoch,
+) -> Arc<Image> {
     loop {
         let image = metadata.image();
-        if image.broker(node_id).is_some_and(|broker| broker.epoch >= epoch) {
+        if image
+            .broker(node_id)
+            .is_some_and(|broker| broker.epoch >= epoch)
+        {
             return image;
         }
         if metadata.next().await.is_none() {
@@ -543,9 +716,18 @@ async fn registered_image(metadata: &mut DeltaSubscription, node_id: BrokerId, e
 }
 
 /// Waits until this registration is visible to requests as unfenced.
-async fn unfenced(node_id: BrokerId, epoch: BrokerEpoch, image: &ArcSwap<Image>, mut published: watch::Receiver<i64>) {
+async fn unfenced(
+    node_id: BrokerId,
+    epoch: BrokerEpoch,
+    image: &ArcSwap<Image>,
+    mut published: watch::Receiver<i64>,
+) {
     loop {
-        if image.load().broker(node_id).is_some_and(|broker| broker.epoch == epoch && !broker.fenced) {
+        if image
+            .load()
+            .broker(node_id)
+            .is_some_and(|broker| broker.epoch == epoch && !broker.fenced)
+        {
             return;
         }
         if published.changed().await.is_err() {
@@ -555,29 +737,52 @@ async fn unfenced(node_id: BrokerId, epoch: BrokerEpoch, image: &ArcSwap<Image>,
 }
 
 fn registration(context: &NodeContext, options: &BrokerOptions) -> BrokerRegistrationRequest {
-    let NodeContext { environment, config, cluster_id, .. } = context;
-    let BrokerOptions { logs, unopened, listeners, own_host, .. } = options;
+    let NodeContext {
+        environment,
+        config,
+        cluster_id,
+        ..
+    } = context;
+    let BrokerOptions {
+        logs,
+        unopened,
+        listeners,
+        own_host,
+        ..
+    } = options;
     let feature = |(name, range): (&str, FeatureRange)| Feature {
         name: name.to_owned(),
         min_supported_version: range.min,
         max_supported_version: range.max,
     };
-    let own_features = [features::READABLE_RECORDS, features::RETAINS_DELETES, features::REPORTS_LOGS]
-        .into_iter()
-        .chain(context.bucket.is_some().then_some(features::REMOTE_STORAGE))
-        .chain(partition_budget_feature(config));
+    let own_features = [
+        features::READABLE_RECORDS,
+        features::RETAINS_DELETES,
+        features::REPORTS_LOGS,
+    ]
+    .into_iter()
+    .chain(context.bucket.is_some().then_some(features::REMOTE_STORAGE))
+    .chain(partition_budget_feature(config));
     // Only known if the same broker epoch cleanly closed all directories.
     let mut epochs = logs.iter().map(LogDirectory::clean_broker_epoch);
     let first = epochs.next().flatten();
-    let previous_broker_epoch = first.filter(|first| unopened.is_empty() && epochs.all(|epoch| epoch == Some(*first)));
+    let previous_broker_epoch =
+        first.filter(|first| unopened.is_empty() && epochs.all(|epoch| epoch == Some(*first)));
     BrokerRegistrationRequest {
         broker_id: config.node_id.0,
         cluster_id: cluster_id.clone(),
         incarnation_id: environment.randomness.uuid(),
         listeners: listeners.registered(own_host),
-        features: features::SUPPORTED.into_iter().chain(own_features).map(feature).collect(),
+        features: features::SUPPORTED
+            .into_iter()
+            .chain(own_features)
+            .map(feature)
+            .collect(),
         rack: config.broker_rack.clone(),
-        log_dirs: logs.iter().map(|directory| directory.meta().directory_id.0).collect(),
+        log_dirs: logs
+            .iter()
+            .map(|directory| directory.meta().directory_id.0)
+            .collect(),
         previous_broker_epoch: previous_broker_epoch.unwrap_or(-1),
         ..BrokerRegistrationRequest::default()
     }
@@ -598,13 +803,17 @@ fn replica_manager_options(
         directories,
         unopened_directories,
         reserve_bytes_max: config.log_dir_reserve_bytes_max(),
-        resolve_topic_config: Box::new(move |overrides| TopicConfig::resolve(&server.load().topic_defaults, overrides)),
+        resolve_topic_config: Box::new(move |overrides| {
+            TopicConfig::resolve(&server.load().topic_defaults, overrides)
+        }),
         is_cordoned: Box::new(move |log_dir| {
-            server_now.load().is_cordoned(log_dir) && features::can_cordon_directories(&image.load())
+            server_now.load().is_cordoned(log_dir)
+                && features::can_cordon_directories(&image.load())
         }),
         producer_id_expiration_ms: i64::from(config.producer_id_expiration_ms),
         producers_bytes: config.memory_budget().map(|budget| budget.producers_bytes),
-        recovery_threads_per_directory: usize::try_from(config.num_recovery_threads_per_data_dir).unwrap_or(1),
+        recovery_threads_per_directory: usize::try_from(config.num_recovery_threads_per_data_dir)
+            .unwrap_or(1),
         broker_epoch: peers.broker_epoch,
         peers: Arc::clone(peers) as Arc<dyn Peers>,
         fetcher: FetcherSettings {
@@ -617,7 +826,9 @@ fn replica_manager_options(
             request_timeout: milliseconds(config.replica_socket_timeout_ms),
         },
         throttle_window: throttle_window(&config),
-        replica_lag_max: Duration::from_millis(u64::try_from(config.replica_lag_time_max_ms).unwrap_or(0)),
+        replica_lag_max: Duration::from_millis(
+            u64::try_from(config.replica_lag_time_max_ms).unwrap_or(0),
+        ),
         compaction: CompactionSettings::of(&config),
         maintenance: MaintenanceIntervals::of(&config),
     }
@@ -625,6 +836,11 @@ fn replica_manager_options(
 
 /// As in Kafka, the rate is computed from complete samples: the current one does not count.
 fn throttle_window(config: &ServerConfig) -> Duration {
-    let samples = u32::try_from(config.replication_quota_window_num - 1).unwrap_or(0).max(1);
-    samples * Duration::from_secs(u64::try_from(config.replication_quota_window_size_seconds).unwrap_or(1))
+    let samples = u32::try_from(config.replication_quota_window_num - 1)
+        .unwrap_or(0)
+        .max(1);
+    samples
+        * Duration::from_secs(
+            u64::try_from(config.replication_quota_window_size_seconds).unwrap_or(1),
+        )
 }

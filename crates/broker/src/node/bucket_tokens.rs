@@ -12,11 +12,20 @@ pub(super) struct BucketTokens(pub(super) ControllerHandle);
 impl TokenController for BucketTokens {
     fn renew(&self, request: RenewBucketTokenRequest) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
-            let response = self.0.ask(request).await.map_err(|error| format!("cannot store a token: {error}"))?;
+            let response = self
+                .0
+                .ask(request)
+                .await
+                .map_err(|error| format!("cannot store a token: {error}"))?;
             match ErrorCode::from_code(response.error_code) {
                 Some(ErrorCode::None) => Ok(()),
-                Some(ErrorCode::InvalidUpdateVersion) => Err("another broker has just renewed the token".to_owned()),
-                _ => Err(format!("the controller refuses a token with the error {}", response.error_code)),
+                Some(ErrorCode::InvalidUpdateVersion) => {
+                    Err("another broker has just renewed the token".to_owned())
+                }
+                _ => Err(format!(
+                    "the controller refuses a token with the error {}",
+                    response.error_code
+                )),
             }
         })
     }

@@ -30,14 +30,21 @@ pub(crate) async fn connection_limits(
     network: &dyn Listen,
 ) -> Result<ConnectionLimits, SettingError> {
     let limit = |value: i32| usize::try_from(value).unwrap_or(0);
-    let has_listener_of_its_own =
-        config.listeners.iter().any(|listener| listener.name != config.inter_broker_listener_name);
+    let has_listener_of_its_own = config
+        .listeners
+        .iter()
+        .any(|listener| listener.name != config.inter_broker_listener_name);
     let room = network.connections_max().unwrap_or(usize::MAX);
     let mut listeners = BTreeMap::new();
     for listener in &config.listeners {
         let name = &listener.name;
         let own = ListenerLimits {
-            connections_max: of_listener(config, name, "max.connections", "not a number of connections")?,
+            connections_max: of_listener(
+                config,
+                name,
+                "max.connections",
+                "not a number of connections",
+            )?,
             connection_creation_rate_max: of_listener(
                 config,
                 name,
@@ -61,16 +68,25 @@ pub(crate) async fn connection_limits(
             .unsent_response_bytes_max
             .min(budget.map_or(usize::MAX, |it| it.responses_bytes / 2)),
         connections_max: limit(config.max_connections).min(room),
-        inter_broker_listener: has_listener_of_its_own.then(|| config.inter_broker_listener_name.clone()),
+        inter_broker_listener: has_listener_of_its_own
+            .then(|| config.inter_broker_listener_name.clone()),
         connection_creation_rate_max: u32::try_from(config.max_connection_creation_rate)
             .ok()
             .filter(|rate| *rate < i32::MAX as u32),
         listeners,
         connections_per_ip_max: limit(config.max_connections_per_ip),
-        connections_per_ip_overrides: per_ip_overrides(&config.max_connections_per_ip_overrides, network).await?,
-        idle_max: u64::try_from(config.connections_max_idle_ms).ok().map(Duration::from_millis),
+        connections_per_ip_overrides: per_ip_overrides(
+            &config.max_connections_per_ip_overrides,
+            network,
+        )
+        .await?,
+        idle_max: u64::try_from(config.connections_max_idle_ms)
+            .ok()
+            .map(Duration::from_millis),
         request_size_max_bytes: limit(config.socket_request_max_bytes),
-        queued_request_bytes_max: usize::try_from(config.queued_max_request_bytes).ok().filter(|bytes| *bytes > 0),
+        queued_request_bytes_max: usize::try_from(config.queued_max_request_bytes)
+            .ok()
+            .filter(|bytes| *bytes > 0),
         ..defaults
     })
 }
@@ -92,22 +108,36 @@ pub(crate) fn between_controllers(limits: ConnectionLimits) -> ConnectionLimits 
 }
 
 /// `host1:100,127.0.0.1:200`
-async fn per_ip_overrides(text: &str, network: &dyn Listen) -> Result<BTreeMap<std::net::IpAddr, usize>, SettingError> {
+async fn per_ip_overrides(
+    text: &str,
+    network: &dyn Listen,
+) -> Result<BTreeMap<std::net::IpAddr, usize>, SettingError> {
     let mut overrides = BTreeMap::new();
-    for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
+    for entry in text
+        .split(',')
+        .map(str::trim)
+        .filter(|entry| !entry.is_empty())
+    {
         let error = |reason: String| SettingError {
             name: "max.connections.per.ip.overrides".to_owned(),
             value: text.to_owned(),
             reason,
         };
-        let (host, count) =
-            entry.rsplit_once(':').ok_or_else(|| error(format!("'{entry}' is not HOST:CONNECTIONS")))?;
-        let count = count.trim().parse().map_err(|_| error(format!("'{count}' is not a number of connections")))?;
+        let (host, count) = entry
+            .rsplit_once(':')
+            .ok_or_else(|| error(format!("'{entry}' is not HOST:CONNECTIONS")))?;
+        let count = count
+            .trim()
+            .parse()
+            .map_err(|_| error(format!("'{count}' is not a number of connections")))?;
         let host = host.trim().trim_start_matches('[').trim_end_matches(']');
         let addresses = match host.parse() {
             Ok(address) => vec![address],
             Err(_) => {
-                let found = network.resolve(host, 0).await.map_err(|cause| error(format!("'{host}': {cause}")))?;
+                let found = network
+                    .resolve(host, 0)
+                    .await
+                    .map_err(|cause| error(format!("'{host}': {cause}")))?;
                 found.iter().map(|address| address.ip()).collect()
             }
         };
@@ -145,7 +175,11 @@ pub(crate) struct FollowedLimits {
 
 impl FollowedLimits {
     pub(crate) fn new(network: Arc<dyn Listen>, effective: Arc<ArcSwap<ServerConfig>>) -> Self {
-        Self { network, effective, server: Mutex::new(None) }
+        Self {
+            network,
+            effective,
+            server: Mutex::new(None),
+        }
     }
 
     /// Attaches the started server and applies the current settings.

@@ -35,7 +35,11 @@ pub(crate) fn registration(
         controller_id: node_id,
         incarnation_id: randomness.uuid(),
         listeners: endpoints.iter().map(listener).collect(),
-        features: features::SUPPORTED.into_iter().chain([READABLE_RECORDS]).map(feature).collect(),
+        features: features::SUPPORTED
+            .into_iter()
+            .chain([READABLE_RECORDS])
+            .map(feature)
+            .collect(),
         ..Default::default()
     }
 }
@@ -47,14 +51,30 @@ pub(crate) fn with_way_back(
     way_back: Option<&WayBack>,
     is_broker: bool,
 ) -> ControllerRegistrationRequest {
-    let Some(way_back) = way_back else { return registration };
-    let marks = [READABLE_RECORDS, WAY_BACK].into_iter().chain(is_broker.then_some(COMBINED_NODE));
-    let features = way_back.supported_features().into_iter().chain(marks).map(feature).collect();
-    ControllerRegistrationRequest { features, ..registration }
+    let Some(way_back) = way_back else {
+        return registration;
+    };
+    let marks = [READABLE_RECORDS, WAY_BACK]
+        .into_iter()
+        .chain(is_broker.then_some(COMBINED_NODE));
+    let features = way_back
+        .supported_features()
+        .into_iter()
+        .chain(marks)
+        .map(feature)
+        .collect();
+    ControllerRegistrationRequest {
+        features,
+        ..registration
+    }
 }
 
 fn feature((name, range): (&str, FeatureRange)) -> Feature {
-    Feature { name: name.to_owned(), min_supported_version: range.min, max_supported_version: range.max }
+    Feature {
+        name: name.to_owned(),
+        min_supported_version: range.min,
+        max_supported_version: range.max,
+    }
 }
 
 /// Registers this controller, and again whenever it is unregistered while it runs, as in Kafka.
@@ -65,7 +85,11 @@ pub(crate) async fn register(
 ) {
     loop {
         register_once(&controller, &request).await;
-        while controller.image().controller(request.controller_id).is_some() {
+        while controller
+            .image()
+            .controller(request.controller_id)
+            .is_some()
+        {
             if metadata.next().await.is_none() {
                 return;
             }
@@ -102,6 +126,9 @@ async fn register_once(controller: &ControllerHandle, request: &ControllerRegist
 }
 
 fn can_register(image: &Image, controller: i32) -> bool {
-    let reads_all = |features: &BTreeMap<String, FeatureRange>| features.contains_key(READABLE_RECORDS.0);
-    image.controller(controller).is_some_and(|controller| reads_all(&controller.features))
+    let reads_all =
+        |features: &BTreeMap<String, FeatureRange>| features.contains_key(READABLE_RECORDS.0);
+    image
+        .controller(controller)
+        .is_some_and(|controller| reads_all(&controller.features))
 }

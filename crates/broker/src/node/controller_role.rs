@@ -11,8 +11,8 @@ use dohle_network::{Server, ServerMonitor};
 use dohle_protocol::messages::ElectLeadersRequest;
 use dohle_protocol::messages::elect_leaders_request::TopicPartitions;
 use dohle_quorum::{
-    ControllerHandle, ControllerLink, Endpoint, Endpoints, OpenStore, Quorum, QuorumError, QuorumOptions, is_large,
-    lock_kafka_out, offload_if,
+    ControllerHandle, ControllerLink, Endpoint, Endpoints, OpenStore, Quorum, QuorumError,
+    QuorumOptions, is_large, lock_kafka_out, offload_if,
 };
 use dohle_seams::{Offload, OffloadExt};
 use tokio::task::JoinSet;
@@ -97,17 +97,37 @@ pub(crate) struct ControllerRole {
 impl ControllerRole {
     /// Starts the quorum and serves its listeners. When this function returns, there is an active controller, on this
     /// node or on another one.
-    pub(crate) async fn start(context: &NodeContext, options: ControllerOptions) -> Result<Self, ControllerError> {
-        let NodeContext { environment, config, cluster_id, .. } = context;
-        let ControllerOptions { directory_id, listeners, open_store, replicas, controllers } = options;
+    pub(crate) async fn start(
+        context: &NodeContext,
+        options: ControllerOptions,
+    ) -> Result<Self, ControllerError> {
+        let NodeContext {
+            environment,
+            config,
+            cluster_id,
+            ..
+        } = context;
+        let ControllerOptions {
+            directory_id,
+            listeners,
+            open_store,
+            replicas,
+            controllers,
+        } = options;
         let configured_host = voter_host(config);
-        let registration =
-            registration(config.node_id.0, &*environment.randomness, &listeners.registered(&configured_host));
-        let own_endpoints = listeners.registered(&configured_host).into_iter().map(|listener| Endpoint {
-            listener: listener.name,
-            host: listener.host,
-            port: listener.port,
-        });
+        let registration = registration(
+            config.node_id.0,
+            &*environment.randomness,
+            &listeners.registered(&configured_host),
+        );
+        let own_endpoints = listeners
+            .registered(&configured_host)
+            .into_iter()
+            .map(|listener| Endpoint {
+                listener: listener.name,
+                host: listener.host,
+                port: listener.port,
+            });
         let own_endpoints = Endpoints(own_endpoints.collect());
         let own_host = match own_endpoints.0.first() {
             Some(endpoint) if configured_host.is_empty() => endpoint.host.clone(),
@@ -130,42 +150,84 @@ impl ControllerRole {
             own_endpoints,
         })
         .await?;
-        if config.controller_listeners.iter().any(|listener| listener.protocol.has_tls()) {
+        if config
+            .controller_listeners
+            .iter()
+            .any(|listener| listener.protocol.has_tls())
+        {
             use_stored_stores(config, &quorum.controller().image(), &*context.network).await;
         }
         let addresses = listeners.addresses();
         let restores_leaders = config.auto_leader_rebalance_enable;
-        let balance_interval =
-            Duration::from_secs(u64::try_from(config.leader_imbalance_check_interval_seconds).unwrap_or(u64::MAX));
-        let unclean_interval =
-            Duration::from_millis(u64::try_from(config.unclean_leader_election_interval_ms).unwrap_or(u64::MAX));
+        let balance_interval = Duration::from_secs(
+            u64::try_from(config.leader_imbalance_check_interval_seconds).unwrap_or(u64::MAX),
+        );
+        let unclean_interval = Duration::from_millis(
+            u64::try_from(config.unclean_leader_election_interval_ms).unwrap_or(u64::MAX),
+        );
         let unclean_interval = unclean_interval.max(UNCLEAN_INTERVAL_MIN);
         let mut tasks = JoinSet::new();
-        let server = (!addresses.is_empty()).then(|| serve(context, &quorum, listeners, &mut tasks)).transpose()?;
+        let server = (!addresses.is_empty())
+            .then(|| serve(context, &quorum, listeners, &mut tasks))
+            .transpose()?;
         tokio::select! {
             led = quorum.wait_for_leader() => led?,
             reason = OutageWatch::new(&context.dialer, environment, config, quorum.controller()).run() => {
                 return Err(ControllerError::OtherFounding(reason));
             }
         }
-        let (disk, directory) = (Arc::clone(&environment.disk), config.metadata_log_dir.clone());
-        if let Err(error) = environment.offload.run(move || lock_kafka_out(&*disk, &directory)).await {
+        let (disk, directory) = (
+            Arc::clone(&environment.disk),
+            config.metadata_log_dir.clone(),
+        );
+        if let Err(error) = environment
+            .offload
+            .run(move || lock_kafka_out(&*disk, &directory))
+            .await
+        {
             tracing::warn!(%error, "cannot write quorum-state, which keeps Apache Kafka out of the metadata");
         }
         let runtime = &environment.control_runtime;
-        let registration = with_way_back(registration, quorum.service().way_back(), config.roles.broker);
+        let registration = with_way_back(
+            registration,
+            quorum.service().way_back(),
+            config.roles.broker,
+        );
         let incarnation_id = registration.incarnation_id;
-        tasks.spawn_on(register(quorum.controller(), quorum.subscribe(), registration), runtime);
+        tasks.spawn_on(
+            register(quorum.controller(), quorum.subscribe(), registration),
+            runtime,
+        );
         if restores_leaders {
             let offload = Arc::clone(&environment.offload);
-            tasks.spawn_on(restore_preferred_leaders(quorum.controller(), balance_interval, offload), runtime);
+            tasks.spawn_on(
+                restore_preferred_leaders(quorum.controller(), balance_interval, offload),
+                runtime,
+            );
         }
-        tasks.spawn_on(elect_unclean_leaders(quorum.controller(), unclean_interval), runtime);
+        tasks.spawn_on(
+            elect_unclean_leaders(quorum.controller(), unclean_interval),
+            runtime,
+        );
         let (file, offload) = (Arc::clone(config), Arc::clone(&environment.offload));
-        tasks.spawn_on(balance(quorum.controller(), quorum.active_in(), file, offload), runtime);
+        tasks.spawn_on(
+            balance(quorum.controller(), quorum.active_in(), file, offload),
+            runtime,
+        );
         let expiry_interval_ms = config.delegation_token_expiry_check_interval_ms;
-        tasks.spawn_on(remove_expired_tokens(quorum.controller(), expiry_interval_ms), runtime);
-        Ok(Self { quorum, own_host, incarnation_id, server, addresses, replica_traffic, _tasks: tasks })
+        tasks.spawn_on(
+            remove_expired_tokens(quorum.controller(), expiry_interval_ms),
+            runtime,
+        );
+        Ok(Self {
+            quorum,
+            own_host,
+            incarnation_id,
+            server,
+            addresses,
+            replica_traffic,
+            _tasks: tasks,
+        })
     }
 
     /// An observer of the listeners, if there are any.
@@ -190,15 +252,35 @@ fn serve(
     listeners: Listeners,
     tasks: &mut JoinSet<()>,
 ) -> Result<Server, ControllerError> {
-    let NodeContext { environment, config, cluster_id, dialer, authorizer, .. } = context;
+    let NodeContext {
+        environment,
+        config,
+        cluster_id,
+        dialer,
+        authorizer,
+        ..
+    } = context;
     let (runtime, controller) = (&environment.control_runtime, quorum.controller());
     let listener_name = config.inter_broker_listener_name.clone();
-    let reachable = Arc::new(ReachableBrokers::new(config.node_id, dialer.clone(), listener_name, runtime.clone()));
+    let reachable = Arc::new(ReachableBrokers::new(
+        config.node_id,
+        dialer.clone(),
+        listener_name,
+        runtime.clone(),
+    ));
     tasks.spawn_on(Arc::clone(&reachable).follow(quorum.subscribe()), runtime);
     let lost_brokers = LostBrokers::new(reachable, controller.clone(), runtime.clone());
-    tasks.spawn_on(Arc::clone(&lost_brokers).check_after_elections(config.node_id, quorum.active_in()), runtime);
+    tasks.spawn_on(
+        Arc::clone(&lost_brokers).check_after_elections(config.node_id, quorum.active_in()),
+        runtime,
+    );
     let newest = NewestMetadata::of(controller.clone());
-    if authorizer.is_some() || config.controller_listeners.iter().any(|listener| listener.protocol.has_sasl()) {
+    if authorizer.is_some()
+        || config
+            .controller_listeners
+            .iter()
+            .any(|listener| listener.protocol.has_sasl())
+    {
         let fetcher = MetadataFetcher {
             newest: newest.clone(),
             config: Arc::clone(config),
@@ -211,7 +293,8 @@ fn serve(
         tasks.spawn_on(fetcher.run(), runtime);
     }
     let users = ScramUsers::new(&newest, cluster_id, quorum.first_accounts());
-    let authenticators = Authenticators::new(&config.controller_listeners, config, &users, dialer.oauth())?;
+    let authenticators =
+        Authenticators::new(&config.controller_listeners, config, &users, dialer.oauth())?;
     let state = ControllerState {
         outages: OutageWatch::new(dialer, environment, config, controller.clone()),
         authorizer: authorizer.clone(),
@@ -230,15 +313,27 @@ fn serve(
         endpoints: listeners.registered(""),
     };
     // On the control runtime, because heartbeats must not wait for produce requests.
-    let service = Arc::new(Dispatcher { apis: ControllerApis(Arc::new(state)), authenticators });
-    Ok(Server::start(listeners.listen(runtime)?, service, between_controllers(context.limits.clone()), runtime))
+    let service = Arc::new(Dispatcher {
+        apis: ControllerApis(Arc::new(state)),
+        authenticators,
+    });
+    Ok(Server::start(
+        listeners.listen(runtime)?,
+        service,
+        between_controllers(context.limits.clone()),
+        runtime,
+    ))
 }
 
 /// The host at which other controllers reach this one, where `advertised.listeners` names none: that of its entry in
 /// the configuration. Empty if that is not clear.
 fn voter_host(config: &ServerConfig) -> String {
     let founders = config.founders();
-    let voter = config.static_voters.iter().chain(&founders).find(|(id, ..)| *id == config.node_id.0);
+    let voter = config
+        .static_voters
+        .iter()
+        .chain(&founders)
+        .find(|(id, ..)| *id == config.node_id.0);
     match (voter, &config.controller_addresses[..]) {
         (Some((_, host, _)), _) | (None, [(host, _)]) => host.clone(),
         _ => String::new(),
@@ -247,7 +342,11 @@ fn voter_host(config: &ServerConfig) -> String {
 
 /// Returns leadership to the preferred replicas from time to time: after a broker has been away, the others lead its
 /// partitions.
-async fn restore_preferred_leaders(controller: ControllerHandle, interval: Duration, offload: Arc<dyn Offload>) {
+async fn restore_preferred_leaders(
+    controller: ControllerHandle,
+    interval: Duration,
+    offload: Arc<dyn Offload>,
+) {
     let mut pause = interval;
     loop {
         sleep(std::mem::replace(&mut pause, interval)).await;
@@ -256,15 +355,29 @@ async fn restore_preferred_leaders(controller: ControllerHandle, interval: Durat
         if !controller.is_active() || imbalanced == 0 {
             continue;
         }
-        let topic_partitions = offload_if(is_large(&image), &*offload, move || partitions_led_by_others(&image)).await;
+        let topic_partitions = offload_if(is_large(&image), &*offload, move || {
+            partitions_led_by_others(&image)
+        })
+        .await;
         if topic_partitions.is_empty() {
             continue;
         }
-        let count: usize = topic_partitions.iter().map(|topic| topic.partitions.len()).sum();
-        let request = ElectLeadersRequest { topic_partitions: Some(topic_partitions), ..Default::default() };
+        let count: usize = topic_partitions
+            .iter()
+            .map(|topic| topic.partitions.len())
+            .sum();
+        let request = ElectLeadersRequest {
+            topic_partitions: Some(topic_partitions),
+            ..Default::default()
+        };
         match controller.ask(request).await {
-            Ok(_) => tracing::info!(partitions = count, "returned leadership to the preferred replicas"),
-            Err(error) => tracing::warn!(%error, "cannot return leadership to the preferred replicas"),
+            Ok(_) => tracing::info!(
+                partitions = count,
+                "returned leadership to the preferred replicas"
+            ),
+            Err(error) => {
+                tracing::warn!(%error, "cannot return leadership to the preferred replicas")
+            }
         }
         if count == ELECTIONS_MAX && controller.image().partition_counts().imbalanced < imbalanced {
             pause = NEXT_ELECTIONS_PAUSE;
@@ -293,12 +406,18 @@ fn partitions_led_by_others(image: &Image) -> Vec<TopicPartitions> {
                 && image.broker(*preferred).is_some_and(BrokerImage::is_active)
         })
     };
-    let misplaced = image.partitions().filter(|(.., partition)| is_misplaced(partition));
-    for (topic, index, _) in misplaced.take(ELECTIONS_MAX.min(image.partition_counts().imbalanced)) {
+    let misplaced = image
+        .partitions()
+        .filter(|(.., partition)| is_misplaced(partition));
+    for (topic, index, _) in misplaced.take(ELECTIONS_MAX.min(image.partition_counts().imbalanced))
+    {
         let name = topic.name.as_str();
         match found.last_mut().filter(|last| last.topic == name) {
             Some(last) => last.partitions.push(index.0),
-            None => found.push(TopicPartitions { topic: name.to_owned(), partitions: vec![index.0] }),
+            None => found.push(TopicPartitions {
+                topic: name.to_owned(),
+                partitions: vec![index.0],
+            }),
         }
     }
     found

@@ -48,22 +48,38 @@ pub(crate) async fn open_directories(
     config: &Arc<ServerConfig>,
     cluster_id: &str,
 ) -> Result<Directories, DirectoriesError> {
-    let (disk, config, cluster_id) = (Arc::clone(&environment.disk), Arc::clone(config), cluster_id.to_owned());
+    let (disk, config, cluster_id) = (
+        Arc::clone(&environment.disk),
+        Arc::clone(config),
+        cluster_id.to_owned(),
+    );
     let open = move || {
         let open_one = |path: &PathBuf| {
             let directory = LogDirectory::open(Arc::clone(&disk), path)?;
             release_spare_space(&*disk, path);
             let meta = directory.meta();
             if meta.cluster_id != cluster_id || meta.node_id != config.node_id.0 {
-                let MetaProperties { node_id, cluster_id, .. } = meta.clone();
-                return Err(DirectoriesError::Foreign { path: path.clone(), node_id, cluster_id });
+                let MetaProperties {
+                    node_id,
+                    cluster_id,
+                    ..
+                } = meta.clone();
+                return Err(DirectoriesError::Foreign {
+                    path: path.clone(),
+                    node_id,
+                    cluster_id,
+                });
             }
             Ok(directory)
         };
         let mut failure = None;
         let mut logs = Vec::new();
         let mut unopened = Vec::new();
-        let log_dirs = if config.roles.broker { &config.log_dirs[..] } else { &[] };
+        let log_dirs = if config.roles.broker {
+            &config.log_dirs[..]
+        } else {
+            &[]
+        };
         for (position, path) in log_dirs.iter().enumerate() {
             match open_one(path) {
                 Ok(directory) => logs.push(directory),
@@ -71,7 +87,11 @@ pub(crate) async fn open_directories(
                     if error.is_of_the_disk() && *path != config.metadata_log_dir =>
                 {
                     tracing::error!(directory = %path.display(), %error, "a log directory cannot be opened; it is offline");
-                    unopened.push(UnopenedDirectory { position, path: path.clone(), reason: error.to_string().into() });
+                    unopened.push(UnopenedDirectory {
+                        position,
+                        path: path.clone(),
+                        reason: error.to_string().into(),
+                    });
                     failure.get_or_insert(error);
                 }
                 Err(error) => return Err(error),
@@ -80,7 +100,9 @@ pub(crate) async fn open_directories(
         if let Some(error) = failure.filter(|_| logs.is_empty()) {
             return Err(error.into());
         }
-        let shared = logs.iter().find(|directory| directory.path() == config.metadata_log_dir);
+        let shared = logs
+            .iter()
+            .find(|directory| directory.path() == config.metadata_log_dir);
         let (metadata, metadata_id) = match shared {
             Some(directory) => (None, directory.meta().directory_id),
             None => {
@@ -89,7 +111,12 @@ pub(crate) async fn open_directories(
                 (Some(directory), id)
             }
         };
-        Ok(Directories { logs, unopened, metadata, metadata_id })
+        Ok(Directories {
+            logs,
+            unopened,
+            metadata,
+            metadata_id,
+        })
     };
     environment.offload.run(open).await
 }
@@ -104,7 +131,8 @@ pub(crate) async fn has_partitions(environment: &Environment, config: &ServerCon
             Ok(entries) => entries.iter().any(|entry| {
                 let is_candidate = entry.is_directory && entry.name != METADATA_FOLDER;
                 // `lost+found` cannot be read without root.
-                is_candidate && is_partition_folder(&*disk, &path.join(&entry.name)).unwrap_or(false)
+                is_candidate
+                    && is_partition_folder(&*disk, &path.join(&entry.name)).unwrap_or(false)
             }),
             Err(error) => may_be_hidden && error.kind() != ErrorKind::NotFound,
         })

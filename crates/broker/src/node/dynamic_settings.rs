@@ -23,9 +23,18 @@ pub(crate) struct DynamicSettings {
 
 impl DynamicSettings {
     /// Starts with the settings in `image`.
-    pub(crate) async fn start(file: Arc<ServerConfig>, image: &Image, network: Arc<dyn Listen>) -> Self {
+    pub(crate) async fn start(
+        file: Arc<ServerConfig>,
+        image: &Image,
+        network: Arc<dyn Listen>,
+    ) -> Self {
         let effective = Arc::new(ArcSwap::new(Arc::clone(&file)));
-        let mut settings = Self { config: DynamicConfig::new(Arc::clone(&file)), file, effective, network };
+        let mut settings = Self {
+            config: DynamicConfig::new(Arc::clone(&file)),
+            file,
+            effective,
+            network,
+        };
         settings.follow(image).await;
         settings
     }
@@ -44,7 +53,10 @@ impl DynamicSettings {
 
     /// Applies the settings of a metadata change. Returns whether the effective settings have changed.
     pub(crate) async fn follow_change(&mut self, delta: &Delta) -> bool {
-        let is_concerned = delta.touched.broker_configs().any(|broker| broker.is_none_or(|id| id == self.file.node_id));
+        let is_concerned = delta
+            .touched
+            .broker_configs()
+            .any(|broker| broker.is_none_or(|id| id == self.file.node_id));
         is_concerned && self.follow(&delta.to).await
     }
 
@@ -57,11 +69,15 @@ impl DynamicSettings {
 
     /// Settings that conflict with each other or with the file are not applied: the node keeps its previous ones.
     fn update(&mut self, image: &Image) -> bool {
-        let (default, own) = (image.broker_overrides(None), image.broker_overrides(Some(self.file.node_id)));
+        let (default, own) = (
+            image.broker_overrides(None),
+            image.broker_overrides(Some(self.file.node_id)),
+        );
         match self.config.update(default, own) {
             Ok(None) => false,
             Ok(Some(warnings)) => {
-                let lowered = lowered_min_isr(&self.file, &self.effective.load(), self.config.effective());
+                let lowered =
+                    lowered_min_isr(&self.file, &self.effective.load(), self.config.effective());
                 for warning in warnings.into_iter().chain(lowered) {
                     tracing::warn!("{warning}");
                 }
@@ -81,8 +97,13 @@ impl DynamicSettings {
 
 /// A warning if a new stored `min.insync.replicas` is below that of the file. A cluster stores this setting without
 /// being asked, so an operator who raises it in the files expects a protection that is not there.
-fn lowered_min_isr(file: &ServerConfig, before: &ServerConfig, after: &ServerConfig) -> Option<String> {
-    let [wanted, before, stored] = [file, before, after].map(|config| config.topic_defaults.min_insync_replicas);
+fn lowered_min_isr(
+    file: &ServerConfig,
+    before: &ServerConfig,
+    after: &ServerConfig,
+) -> Option<String> {
+    let [wanted, before, stored] =
+        [file, before, after].map(|config| config.topic_defaults.min_insync_replicas);
     (stored < wanted && stored != before).then(|| {
         format!(
             "min.insync.replicas={wanted} in this node's settings has no effect, because the cluster has stored {stored}; \
@@ -93,9 +114,16 @@ fn lowered_min_isr(file: &ServerConfig, before: &ServerConfig, after: &ServerCon
 
 /// Lets connections use the key and trust stores that a starting controller has in its own metadata. With those of its
 /// file, it may never reach the others, and so never get as far as following the settings. Faults are logged then.
-pub(crate) async fn use_stored_stores(file: &Arc<ServerConfig>, image: &Image, network: &dyn Listen) {
+pub(crate) async fn use_stored_stores(
+    file: &Arc<ServerConfig>,
+    image: &Image,
+    network: &dyn Listen,
+) {
     let mut config = DynamicConfig::new(Arc::clone(file));
-    if let Ok(Some(_)) = config.update(image.broker_overrides(None), image.broker_overrides(Some(file.node_id))) {
+    if let Ok(Some(_)) = config.update(
+        image.broker_overrides(None),
+        image.broker_overrides(Some(file.node_id)),
+    ) {
         network.use_stores(Arc::clone(config.effective())).await;
     }
 }
@@ -103,20 +131,43 @@ pub(crate) async fn use_stored_stores(file: &Arc<ServerConfig>, image: &Image, n
 /// Logs a warning for new settings of topics, groups and client metrics subscriptions that have no effect.
 pub(crate) fn warn_of_no_effect(delta: &Delta) {
     for name in delta.touched.topic_configs() {
-        let (before, after) = (delta.from.topic_overrides(&name), delta.to.topic_overrides(&name));
+        let (before, after) = (
+            delta.from.topic_overrides(&name),
+            delta.to.topic_overrides(&name),
+        );
         warn_of_new(Scope::Topic, name.as_str(), &before, &after);
     }
     for name in delta.touched.group_configs() {
-        warn_of_new(Scope::Group, name, &delta.from.group_overrides(name), &delta.to.group_overrides(name));
+        warn_of_new(
+            Scope::Group,
+            name,
+            &delta.from.group_overrides(name),
+            &delta.to.group_overrides(name),
+        );
     }
     for name in delta.touched.client_metrics() {
-        warn_of_new(Scope::ClientMetrics, name, &delta.from.client_metrics(name), &delta.to.client_metrics(name));
+        warn_of_new(
+            Scope::ClientMetrics,
+            name,
+            &delta.from.client_metrics(name),
+            &delta.to.client_metrics(name),
+        );
     }
 }
 
-fn warn_of_new(scope: Scope, name: &str, before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) {
+fn warn_of_new(
+    scope: Scope,
+    name: &str,
+    before: &BTreeMap<String, String>,
+    after: &BTreeMap<String, String>,
+) {
     for (setting, why) in without_effect(scope, before, after) {
-        tracing::warn!(of = name, setting, why, "setting is stored, but has no effect yet");
+        tracing::warn!(
+            of = name,
+            setting,
+            why,
+            "setting is stored, but has no effect yet"
+        );
     }
 }
 
@@ -127,8 +178,13 @@ fn without_effect(
     after: &BTreeMap<String, String>,
 ) -> Vec<(String, &'static str)> {
     let missing = |(name, value): (&String, &String)| {
-        let property = properties().find(scope, name).filter(|_| before.get(name) != Some(value))?;
-        Some((name.clone(), property.missing_for(&property.parse(value).ok()?)?))
+        let property = properties()
+            .find(scope, name)
+            .filter(|_| before.get(name) != Some(value))?;
+        Some((
+            name.clone(),
+            property.missing_for(&property.parse(value).ok()?)?,
+        ))
     };
     after.iter().filter_map(missing).collect()
 }
@@ -143,10 +199,16 @@ mod tests {
     fn stored_min_isr_below_that_of_the_file_causes_one_warning() {
         let [one, two, three] = [1, 2, 3].map(|count| {
             let mut settings = Settings::built_in();
-            settings.set_override(&format!("min.insync.replicas={count}")).unwrap();
+            settings
+                .set_override(&format!("min.insync.replicas={count}"))
+                .unwrap();
             ServerConfig::resolve(&settings).unwrap().0
         });
-        assert!(lowered_min_isr(&two, &two, &one).unwrap().contains("=2 in this node's settings has no effect"));
+        assert!(
+            lowered_min_isr(&two, &two, &one)
+                .unwrap()
+                .contains("=2 in this node's settings has no effect")
+        );
         for (before, after) in [(&one, &one), (&one, &two), (&two, &three)] {
             assert_eq!(lowered_min_isr(&two, before, after), None);
         }
@@ -155,12 +217,25 @@ mod tests {
     #[test]
     fn warnings_name_only_new_settings_without_effect() {
         let map = |entries: &[(&str, &str)]| -> BTreeMap<String, String> {
-            entries.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+            entries
+                .iter()
+                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+                .collect()
         };
         let unused = ("streams.num.warmup.replicas", "7");
-        let after = map(&[unused, ("consumer.session.timeout.ms", "50000"), ("share.assignor.offload.enable", "true")]);
+        let after = map(&[
+            unused,
+            ("consumer.session.timeout.ms", "50000"),
+            ("share.assignor.offload.enable", "true"),
+        ]);
         let found = without_effect(Scope::Group, &BTreeMap::new(), &after);
-        assert_eq!(found, [(unused.0.to_owned(), "no warm-up tasks are assigned, as in Kafka")]);
+        assert_eq!(
+            found,
+            [(
+                unused.0.to_owned(),
+                "no warm-up tasks are assigned, as in Kafka"
+            )]
+        );
         assert!(without_effect(Scope::Group, &map(&[unused]), &after).is_empty());
     }
 }

@@ -33,7 +33,11 @@ impl Failures {
     /// Resolves with the first failure.
     pub(crate) async fn next(&self) -> NodeFailure {
         let mut failure = self.0.subscribe();
-        let failure = failure.wait_for(Option::is_some).await.ok().and_then(|failure| failure.clone());
+        let failure = failure
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|failure| failure.clone());
         match failure {
             Some(failure) => failure,
             // Unreachable, because `self` contains the sender.
@@ -44,7 +48,9 @@ impl Failures {
 
 /// Wraps a task. Returns the task to run, and a future that resolves if it panics. If the task returns normally, the
 /// node is shutting down and the future never resolves.
-pub(crate) fn with_panics(task: impl Future<Output = ()>) -> (impl Future<Output = ()>, impl Future<Output = ()>) {
+pub(crate) fn with_panics(
+    task: impl Future<Output = ()>,
+) -> (impl Future<Output = ()>, impl Future<Output = ()>) {
     let (panicked, noticed) = oneshot::channel();
     let task = async move {
         match AssertUnwindSafe(task).catch_unwind().await {
@@ -73,14 +79,19 @@ mod tests {
             panicked.await;
             "it panicked".to_owned()
         }));
-        tokio::spawn(task).await.unwrap_or_else(|error| panic!("the panic was not caught: {error}"));
+        tokio::spawn(task)
+            .await
+            .unwrap_or_else(|error| panic!("the panic was not caught: {error}"));
         let failure = tokio::time::timeout(Duration::from_secs(1), failures.next()).await;
         failure.ok().map(|failure| failure.to_string())
     }
 
     #[tokio::test(start_paused = true)]
     async fn panic_of_a_task_fails_the_node() {
-        assert_eq!(failure_after(async { panic!("intended by the test") }).await, Some("it panicked".to_owned()));
+        assert_eq!(
+            failure_after(async { panic!("intended by the test") }).await,
+            Some("it panicked".to_owned())
+        );
     }
 
     #[tokio::test(start_paused = true)]

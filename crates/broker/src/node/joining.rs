@@ -9,10 +9,13 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use dohle_config::ServerConfig;
-use dohle_log::{LogDirectory, OLD_MESSAGES_REMEDY, PartitionMetadata, PartitionOrigin, first_old_segment};
+use dohle_log::{
+    LogDirectory, OLD_MESSAGES_REMEDY, PartitionMetadata, PartitionOrigin, first_old_segment,
+};
 use dohle_metadata::Image;
 use dohle_metadata::joining::{
-    Obstacle, feature_obstacles, is_dohle_broker, is_tiered, remote_storage_obstacle, tiering_obstacle,
+    Obstacle, feature_obstacles, is_dohle_broker, is_tiered, remote_storage_obstacle,
+    tiering_obstacle,
 };
 use dohle_model::BrokerId;
 use dohle_seams::Disk;
@@ -32,7 +35,11 @@ pub struct JoinRefused(Vec<Obstacle>);
 /// # Errors
 /// It has remote storage.
 pub(super) fn check_settings(config: &ServerConfig) -> Result<(), JoinRefused> {
-    if config.remote_log().system_enable { Err(JoinRefused(vec![remote_storage_obstacle()])) } else { Ok(()) }
+    if config.remote_log().system_enable {
+        Err(JoinRefused(vec![remote_storage_obstacle()]))
+    } else {
+        Ok(())
+    }
 }
 
 /// Looks for obstacles in the metadata, and in logs that Kafka has written last. Blocks.
@@ -51,21 +58,38 @@ pub(super) fn check(
         // the remote ones. The logs of a topic that became tiered while Dohle had them are whole, and only stay
         // offline.
         let tiered = image.topics().filter(|topic| is_tiered(image, &topic.name));
-        let placed = tiered.filter(|topic| topic.partitions().any(|(_, it)| it.replicas.contains(&node_id)));
-        obstacles.extend(tiering_obstacle(&placed.map(|topic| topic.name.as_str()).collect::<Vec<_>>()));
-        let old = directories.iter().find_map(|directory| old_segment(disk, directory));
+        let placed = tiered.filter(|topic| {
+            topic
+                .partitions()
+                .any(|(_, it)| it.replicas.contains(&node_id))
+        });
+        obstacles.extend(tiering_obstacle(
+            &placed.map(|topic| topic.name.as_str()).collect::<Vec<_>>(),
+        ));
+        let old = directories
+            .iter()
+            .find_map(|directory| old_segment(disk, directory));
         obstacles.extend(old.map(|path| Obstacle {
-            problem: format!("{} has messages of format 0 or 1, which Dohle cannot read.", path.display()),
+            problem: format!(
+                "{} has messages of format 0 or 1, which Dohle cannot read.",
+                path.display()
+            ),
             remedy: OLD_MESSAGES_REMEDY.to_owned(),
         }));
     }
-    if obstacles.is_empty() { Ok(()) } else { Err(JoinRefused(obstacles)) }
+    if obstacles.is_empty() {
+        Ok(())
+    } else {
+        Err(JoinRefused(obstacles))
+    }
 }
 
 /// What cannot be read fails when its log is opened.
 fn old_segment(disk: &dyn Disk, directory: &LogDirectory) -> Option<PathBuf> {
     let partitions = directory.partitions().ok()?;
-    partitions.iter().find_map(|partition| first_old_segment(disk, &directory.partition_path(partition)).ok()?)
+    partitions
+        .iter()
+        .find_map(|partition| first_old_segment(disk, &directory.partition_path(partition)).ok()?)
 }
 
 /// Names this cluster in the folders that Kafka has made for topics which were deleted since it stopped. They are then
@@ -75,12 +99,21 @@ pub(super) fn claim_deleted_topics(image: &Image, directories: &[LogDirectory]) 
     for directory in directories {
         // What cannot be read or written is reported when the logs are opened.
         for partition in directory.partitions().unwrap_or_default() {
-            if let Ok(Some(PartitionMetadata { topic_id, placed_by: None })) = directory.partition_metadata(&partition)
+            if let Ok(Some(PartitionMetadata {
+                topic_id,
+                placed_by: None,
+            })) = directory.partition_metadata(&partition)
                 && image.topic_by_id(topic_id).is_none()
             {
                 let cluster_id = directory.meta().cluster_id.clone();
-                let placed_by = Some(PartitionOrigin { cluster_id, metadata_offset: image.metadata_offset() });
-                let metadata = PartitionMetadata { topic_id, placed_by };
+                let placed_by = Some(PartitionOrigin {
+                    cluster_id,
+                    metadata_offset: image.metadata_offset(),
+                });
+                let metadata = PartitionMetadata {
+                    topic_id,
+                    placed_by,
+                };
                 if let Err(error) = directory.write_partition_metadata(&partition, &metadata) {
                     tracing::warn!(%partition, %error, "cannot write partition.metadata");
                 }
@@ -101,17 +134,31 @@ pub(super) async fn own_host(
     is_under_kafka: bool,
     network: &dyn Listen,
 ) -> String {
-    let endpoints = image.broker(node_id).into_iter().flat_map(|broker| &broker.endpoints);
-    let hosts: BTreeMap<&str, &str> = endpoints.map(|at| (at.name.as_str(), at.host.as_str())).collect();
-    let former = listeners.iter().find_map(|listener| hosts.get(listener).copied());
+    let endpoints = image
+        .broker(node_id)
+        .into_iter()
+        .flat_map(|broker| &broker.endpoints);
+    let hosts: BTreeMap<&str, &str> = endpoints
+        .map(|at| (at.name.as_str(), at.host.as_str()))
+        .collect();
+    let former = listeners
+        .iter()
+        .find_map(|listener| hosts.get(listener).copied());
     let former = former.filter(|host| is_under_kafka || host.parse::<IpAddr>().is_err());
     if listeners.is_empty() || (former.is_none() && !is_under_kafka) {
         return String::new();
     }
-    let Some(name) = network.host_name().await else { return String::new() };
+    let Some(name) = network.host_name().await else {
+        return String::new();
+    };
     if let Some(former) = former {
         let own = addresses_of(&name, network).await;
-        if former == name || addresses_of(former, network).await.iter().any(|address| own.contains(address)) {
+        if former == name
+            || addresses_of(former, network)
+                .await
+                .iter()
+                .any(|address| own.contains(address))
+        {
             return former.to_owned();
         }
     }
@@ -138,7 +185,10 @@ mod tests {
 
     /// A tiered topic with its replica on broker 1, which has registered with `feature`.
     fn image(feature: &str) -> Image {
-        let features = vec![BrokerFeature { name: feature.to_owned(), ..Default::default() }];
+        let features = vec![BrokerFeature {
+            name: feature.to_owned(),
+            ..Default::default()
+        }];
         let (replicas, directories) = (vec![1], vec![Uuid::ZERO]);
         let partition = PartitionRecord {
             partition_id: 0,
@@ -150,8 +200,17 @@ mod tests {
             ..Default::default()
         };
         let records = [
-            RegisterBrokerRecord { broker_id: 1, broker_epoch: 1, features, ..Default::default() }.into(),
-            MetadataRecord::Topic(TopicRecord { name: "orders".to_owned(), topic_id: ORDERS }),
+            RegisterBrokerRecord {
+                broker_id: 1,
+                broker_epoch: 1,
+                features,
+                ..Default::default()
+            }
+            .into(),
+            MetadataRecord::Topic(TopicRecord {
+                name: "orders".to_owned(),
+                topic_id: ORDERS,
+            }),
             MetadataRecord::Partition(partition),
             MetadataRecord::Config(ConfigRecord {
                 resource_type: 2,
@@ -167,15 +226,24 @@ mod tests {
     fn remote_storage_is_an_obstacle() {
         let mut settings = Settings::built_in();
         check_settings(&ServerConfig::resolve(&settings).unwrap().0).unwrap();
-        settings.set_override("remote.log.storage.system.enable=true").unwrap();
-        let refusal = check_settings(&ServerConfig::resolve(&settings).unwrap().0).unwrap_err().to_string();
-        assert!(refusal.contains("remote.log.storage.system.enable is true"), "{refusal}");
+        settings
+            .set_override("remote.log.storage.system.enable=true")
+            .unwrap();
+        let refusal = check_settings(&ServerConfig::resolve(&settings).unwrap().0)
+            .unwrap_err()
+            .to_string();
+        assert!(
+            refusal.contains("remote.log.storage.system.enable is true"),
+            "{refusal}"
+        );
     }
 
     #[test]
     fn replica_of_a_tiered_topic_is_an_obstacle_only_if_kafka_had_it_last() {
         let (disk, of_kafka) = (SimulatedDisk::new(1), image(METADATA_VERSION));
-        let refusal = check(&of_kafka, BrokerId(1), &*disk, &[]).unwrap_err().to_string();
+        let refusal = check(&of_kafka, BrokerId(1), &*disk, &[])
+            .unwrap_err()
+            .to_string();
         assert!(refusal.contains("tiered topics: orders."), "{refusal}");
         check(&of_kafka, BrokerId(2), &*disk, &[]).unwrap();
         check(&image(READABLE_RECORDS.0), BrokerId(1), &*disk, &[]).unwrap();
@@ -184,17 +252,44 @@ mod tests {
     #[test]
     fn only_folders_of_deleted_topics_are_claimed() {
         let disk = SimulatedDisk::new(1);
-        let meta = MetaProperties { cluster_id: "c".to_owned(), node_id: 1, directory_id: DirectoryId(Uuid([9; 16])) };
+        let meta = MetaProperties {
+            cluster_id: "c".to_owned(),
+            node_id: 1,
+            directory_id: DirectoryId(Uuid([9; 16])),
+        };
         LogDirectory::format(&*disk, Path::new("/d"), &meta).unwrap();
         let directories = [LogDirectory::open(disk, Path::new("/d")).unwrap()];
         let partitions = [("orders", ORDERS), ("deleted", Uuid([2; 16]))].map(|(name, id)| {
-            let partition = TopicPartition { topic: name.into(), partition: PartitionIndex(0) };
-            let metadata = PartitionMetadata { topic_id: TopicId(id), placed_by: None };
-            directories[0].make_partition_folder(&partition, &metadata).unwrap();
+            let partition = TopicPartition {
+                topic: name.into(),
+                partition: PartitionIndex(0),
+            };
+            let metadata = PartitionMetadata {
+                topic_id: TopicId(id),
+                placed_by: None,
+            };
+            directories[0]
+                .make_partition_folder(&partition, &metadata)
+                .unwrap();
             partition
         });
         claim_deleted_topics(&image(METADATA_VERSION), &directories);
-        let origins = partitions.map(|it| directories[0].partition_metadata(&it).unwrap().unwrap().placed_by);
-        assert_eq!(origins, [None, Some(PartitionOrigin { cluster_id: "c".to_owned(), metadata_offset: 7 })]);
+        let origins = partitions.map(|it| {
+            directories[0]
+                .partition_metadata(&it)
+                .unwrap()
+                .unwrap()
+                .placed_by
+        });
+        assert_eq!(
+            origins,
+            [
+                None,
+                Some(PartitionOrigin {
+                    cluster_id: "c".to_owned(),
+                    metadata_offset: 7
+                })
+            ]
+        );
     }
 }

@@ -33,7 +33,9 @@ pub enum RegistrationError {
         error: ErrorCode,
     },
     /// Registration did not succeed within `initial.broker.registration.timeout.ms`.
-    #[error("broker {broker} could not be registered within initial.broker.registration.timeout.ms: {last}")]
+    #[error(
+        "broker {broker} could not be registered within initial.broker.registration.timeout.ms: {last}"
+    )]
     TimedOut {
         /// The broker.
         broker: BrokerId,
@@ -45,12 +47,16 @@ pub enum RegistrationError {
 /// Explains an error of the controller.
 fn why(error: ErrorCode) -> String {
     let reason = match error {
-        ErrorCode::InconsistentClusterId => "its log directories were formatted for another cluster",
+        ErrorCode::InconsistentClusterId => {
+            "its log directories were formatted for another cluster"
+        }
         ErrorCode::DuplicateBrokerRegistration => {
             "another running broker has the same node.id, or has stopped less than broker.session.timeout.ms ago"
         }
         ErrorCode::UnsupportedVersion => "it does not support a feature level of the cluster",
-        ErrorCode::ClusterAuthorizationFailed => "its principal needs an ACL that allows ClusterAction on the cluster",
+        ErrorCode::ClusterAuthorizationFailed => {
+            "its principal needs an ACL that allows ClusterAction on the cluster"
+        }
         _ => return error.name().to_owned(),
     };
     format!("{reason} ({})", error.name())
@@ -147,12 +153,29 @@ impl Lifecycle {
             offline_directories: Vec::new(),
             cordoned_directories: None,
         });
-        let (replies, reply) = watch::channel(HeartbeatReply { fenced: true, should_shut_down: false });
+        let (replies, reply) = watch::channel(HeartbeatReply {
+            fenced: true,
+            should_shut_down: false,
+        });
         let (silence, silent_since) = watch::channel(None);
         let (acknowledgements, acknowledged_offline) = watch::channel(Vec::new());
-        let heartbeats =
-            HeartbeatSender { controller, broker, epoch, interval, reports, replies, silence, acknowledgements };
-        Self { report, reply, silent_since, acknowledged_offline, task: runtime.spawn(heartbeats.run()) }
+        let heartbeats = HeartbeatSender {
+            controller,
+            broker,
+            epoch,
+            interval,
+            reports,
+            replies,
+            silence,
+            acknowledgements,
+        };
+        Self {
+            report,
+            reply,
+            silent_since,
+            acknowledged_offline,
+            task: runtime.spawn(heartbeats.run()),
+        }
     }
 
     /// Reports that the broker is ready to lead partitions.
@@ -162,14 +185,21 @@ impl Lifecycle {
 
     /// Reports that the broker has applied the metadata up to `offset`.
     pub(crate) fn metadata_published(&self, offset: i64) {
-        self.report.send_modify(|report| report.metadata_offset = offset);
+        self.report
+            .send_modify(|report| report.metadata_offset = offset);
     }
 
     /// Reports the failed log directories, and waits until the controller has accepted a heartbeat with them.
     async fn report_failed_directories(&self, directories: Vec<DirectoryId>) {
-        self.report.send_modify(|report| report.offline_directories.clone_from(&directories));
+        self.report
+            .send_modify(|report| report.offline_directories.clone_from(&directories));
         // The sender ends only with this lifecycle.
-        let _ = self.acknowledged_offline.clone().wait_for(|acknowledged| *acknowledged == directories).await.map(drop);
+        let _ = self
+            .acknowledged_offline
+            .clone()
+            .wait_for(|acknowledged| *acknowledged == directories)
+            .await
+            .map(drop);
     }
 
     /// Reports the complete list of cordoned log directories.
@@ -184,7 +214,8 @@ impl Lifecycle {
 
     /// Requests permission to shut down and waits for it, while other brokers take over this one's leaderships.
     pub(crate) async fn controlled_shutdown(&self) {
-        self.report.send_modify(|report| report.want_shut_down = true);
+        self.report
+            .send_modify(|report| report.want_shut_down = true);
         let mut reply = self.reply.clone();
         let granted = reply.wait_for(|reply| reply.should_shut_down);
         tokio::select! {
@@ -202,12 +233,19 @@ impl Lifecycle {
     async fn controller_gone(&self) {
         let mut silent_since = self.silent_since.clone();
         loop {
-            let Ok(since) = silent_since.wait_for(Option::is_some).await.map(|since| *since) else {
+            let Ok(since) = silent_since
+                .wait_for(Option::is_some)
+                .await
+                .map(|since| *since)
+            else {
                 return std::future::pending().await;
             };
             let Some(since) = since else { continue };
             let answered = silent_since.wait_for(Option::is_none);
-            if timeout_at(since + CONTROLLER_SILENT_MAX, answered).await.is_err() {
+            if timeout_at(since + CONTROLLER_SILENT_MAX, answered)
+                .await
+                .is_err()
+            {
                 return;
             }
         }
@@ -257,8 +295,12 @@ impl HeartbeatSender {
             }
             let report = self.reports.borrow_and_update();
             // The offset only matters to the controller during unfencing and shutdown.
-            let waits_for_offset = (self.replies.borrow().fenced && !report.want_fence) || report.want_shut_down;
-            let rest_changed = Report { metadata_offset: told.metadata_offset, ..report.clone() } != *told;
+            let waits_for_offset =
+                (self.replies.borrow().fenced && !report.want_fence) || report.want_shut_down;
+            let rest_changed = Report {
+                metadata_offset: told.metadata_offset,
+                ..report.clone()
+            } != *told;
             if rest_changed || waits_for_offset {
                 return;
             }
@@ -288,11 +330,19 @@ impl HeartbeatSender {
         };
         if response.error_code != ErrorCode::None.code() {
             let error = ErrorCode::from_code(response.error_code);
-            tracing::warn!(?error, code = response.error_code, "the controller rejects heartbeats");
+            tracing::warn!(
+                ?error,
+                code = response.error_code,
+                "the controller rejects heartbeats"
+            );
             return true;
         }
-        self.acknowledgements.send_replace(report.offline_directories.clone());
-        let reply = HeartbeatReply { fenced: response.is_fenced, should_shut_down: response.should_shut_down };
+        self.acknowledgements
+            .send_replace(report.offline_directories.clone());
+        let reply = HeartbeatReply {
+            fenced: response.is_fenced,
+            should_shut_down: response.should_shut_down,
+        };
         let changed = self.replies.send_if_modified(|current| {
             let changed = *current != reply;
             *current = reply;
@@ -315,8 +365,14 @@ fn ids(directories: &[DirectoryId]) -> Vec<Uuid> {
 
 /// Adds why each log directory has failed. The last line of a node is often the only one that an operator reads.
 fn with_causes(failure: &str, replicas: &dohle_replication::ReplicaManager) -> String {
-    let causes = replicas.directories().iter().filter_map(|directory| directory.failure());
-    format!("{failure}: {}", causes.map(AsRef::as_ref).collect::<Vec<_>>().join("; "))
+    let causes = replicas
+        .directories()
+        .iter()
+        .filter_map(|directory| directory.failure());
+    format!(
+        "{failure}: {}",
+        causes.map(AsRef::as_ref).collect::<Vec<_>>().join("; ")
+    )
 }
 
 /// Reports failed log directories to the controller. Returns when the node can no longer serve from any, or when the

@@ -34,18 +34,40 @@ struct BoundListener {
 pub(crate) struct Listeners(Vec<BoundListener>);
 
 impl Listeners {
-    pub(crate) async fn open(listeners: &[Listener], network: &dyn Listen) -> Result<Self, ListenError> {
+    pub(crate) async fn open(
+        listeners: &[Listener],
+        network: &dyn Listen,
+    ) -> Result<Self, ListenError> {
         let opening = listeners.iter().map(|listener| async move {
             let acceptors = network.listen(listener).await.and_then(|acceptors| {
-                let none = || io::Error::new(io::ErrorKind::AddrNotAvailable, "the host has no address here");
-                if acceptors.is_empty() { Err(none()) } else { Ok(acceptors) }
+                let none = || {
+                    io::Error::new(
+                        io::ErrorKind::AddrNotAvailable,
+                        "the host has no address here",
+                    )
+                };
+                if acceptors.is_empty() {
+                    Err(none())
+                } else {
+                    Ok(acceptors)
+                }
             });
             match acceptors {
-                Ok(acceptors) => Ok(BoundListener { listener: listener.clone(), acceptors }),
-                Err(source) => Err(ListenError { listener: listener.to_string(), source }),
+                Ok(acceptors) => Ok(BoundListener {
+                    listener: listener.clone(),
+                    acceptors,
+                }),
+                Err(source) => Err(ListenError {
+                    listener: listener.to_string(),
+                    source,
+                }),
             }
         });
-        join_all(opening).await.into_iter().collect::<Result<_, _>>().map(Self)
+        join_all(opening)
+            .await
+            .into_iter()
+            .collect::<Result<_, _>>()
+            .map(Self)
     }
 
     /// Returns the names of the listeners and their bound addresses.
@@ -53,7 +75,10 @@ impl Listeners {
         self.0
             .iter()
             .flat_map(|opened| {
-                opened.acceptors.iter().map(|acceptor| (opened.listener.name.clone(), acceptor.local_address()))
+                opened
+                    .acceptors
+                    .iter()
+                    .map(|acceptor| (opened.listener.name.clone(), acceptor.local_address()))
             })
             .collect()
     }
@@ -61,7 +86,8 @@ impl Listeners {
     /// Returns the names of the advertised listeners that have no host of their own.
     pub(crate) fn without_host(&self) -> Vec<&str> {
         let listeners = self.0.iter().map(|opened| &opened.listener);
-        let hostless = listeners.filter(|it| matches!(it.advertised, AdvertisedAddress::LocalAddress { .. }));
+        let hostless =
+            listeners.filter(|it| matches!(it.advertised, AdvertisedAddress::LocalAddress { .. }));
         hostless.map(|listener| listener.name.as_str()).collect()
     }
 
@@ -74,7 +100,11 @@ impl Listeners {
                 AdvertisedAddress::LocalAddress { port } => (host.to_owned(), *port),
                 AdvertisedAddress::Nowhere => return None,
             };
-            let port = if port == 0 { opened.acceptors[0].local_address().port() } else { port };
+            let port = if port == 0 {
+                opened.acceptors[0].local_address().port()
+            } else {
+                port
+            };
             Some(broker_registration_request::Listener {
                 name: opened.listener.name.clone(),
                 host,
@@ -89,11 +119,21 @@ impl Listeners {
     pub(crate) fn listen(self, runtime: &Handle) -> Result<Vec<ListenerOptions>, ListenError> {
         let _in_the_runtime_of_the_connections = runtime.enter();
         let mut options = Vec::new();
-        for BoundListener { listener, acceptors } in self.0 {
+        for BoundListener {
+            listener,
+            acceptors,
+        } in self.0
+        {
             for mut acceptor in acceptors {
-                let refused = |source| ListenError { listener: listener.to_string(), source };
+                let refused = |source| ListenError {
+                    listener: listener.to_string(),
+                    source,
+                };
                 acceptor.listen().map_err(refused)?;
-                options.push(ListenerOptions { name: listener.name.clone(), acceptor });
+                options.push(ListenerOptions {
+                    name: listener.name.clone(),
+                    acceptor,
+                });
             }
         }
         Ok(options)

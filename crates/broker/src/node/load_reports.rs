@@ -30,7 +30,9 @@ type LogEnds = BTreeMap<(TopicId, PartitionIndex), i64>;
 pub(crate) async fn report_load(broker: Weak<BrokerState>) {
     let (mut ends, mut has_warned) = (LogEnds::new(), false);
     loop {
-        let Some(state) = broker.upgrade() else { return };
+        let Some(state) = broker.upgrade() else {
+            return;
+        };
         let mut published = state.published.offset.clone();
         // The settings are in effect before their metadata counts as published.
         published.mark_unchanged();
@@ -56,7 +58,12 @@ pub(crate) async fn report_load(broker: Weak<BrokerState>) {
                 "auto.balance.enable has no effect yet: the active controller is Apache Kafka's or of an earlier release"
             );
         }
-        sleep(if is_unsupported { UNSUPPORTED_PAUSE } else { settings.report_interval() }).await;
+        sleep(if is_unsupported {
+            UNSUPPORTED_PAUSE
+        } else {
+            settings.report_interval()
+        })
+        .await;
     }
 }
 
@@ -73,21 +80,34 @@ fn measure(state: &BrokerState, before: &LogEnds) -> (ReportLoadRequest, LogEnds
     let seconds = window.as_secs_f64().max(1.0);
     let (mut partitions, mut ends) = (Vec::new(), LogEnds::new());
     for topic in state.image.load().topics() {
-        let Some(hosted) = state.replicas.topic_by_id(topic.id) else { continue };
+        let Some(hosted) = state.replicas.topic_by_id(topic.id) else {
+            continue;
+        };
         let mut led = Vec::new();
         for partition in hosted.partitions() {
             let (index, log) = (partition.index(), partition.reader());
             let end = log.log_end_offset().0;
             ends.insert((topic.id, index), end);
-            if topic.partition(index).is_some_and(|placed| placed.leader == Some(state.node_id)) {
-                let growth = before.get(&(topic.id, index)).map_or(0, |before| (end - before).max(0));
+            if topic
+                .partition(index)
+                .is_some_and(|placed| placed.leader == Some(state.node_id))
+            {
+                let growth = before
+                    .get(&(topic.id, index))
+                    .map_or(0, |before| (end - before).max(0));
                 led.push((index, log.size_bytes(), growth));
             }
         }
-        let (bytes_in, bytes_out) = traffic.get(&topic.name).map_or((0, 0), |it| (it.bytes_in, it.bytes_out));
+        let (bytes_in, bytes_out) = traffic
+            .get(&topic.name)
+            .map_or((0, 0), |it| (it.bytes_in, it.bytes_out));
         let all_growth: i64 = led.iter().map(|(.., growth)| growth).sum();
         partitions.extend(led.iter().map(|(index, size_bytes, growth)| {
-            let share = if all_growth > 0 { *growth as f64 / all_growth as f64 } else { 1.0 / led.len() as f64 };
+            let share = if all_growth > 0 {
+                *growth as f64 / all_growth as f64
+            } else {
+                1.0 / led.len() as f64
+            };
             let rate = |bytes: u64| (bytes as f64 * share / seconds) as i64;
             PartitionLoad {
                 topic_id: topic.id.0,
@@ -99,8 +119,11 @@ fn measure(state: &BrokerState, before: &LogEnds) -> (ReportLoadRequest, LogEnds
         }));
     }
     // A new replica may land on any of them.
-    let open =
-        state.replicas.directories().iter().filter(|it| it.failure().is_none() && !state.replicas.is_cordoned(it));
+    let open = state
+        .replicas
+        .directories()
+        .iter()
+        .filter(|it| it.failure().is_none() && !state.replicas.is_cordoned(it));
     let room_bytes = open.filter_map(|directory| room_bytes(directory)).min();
     let request = ReportLoadRequest {
         broker_id: state.node_id.0,

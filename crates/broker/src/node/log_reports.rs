@@ -60,12 +60,16 @@ impl LogReports {
             let count = logs.len();
             let partitions: Vec<_> = logs.into_iter().filter_map(|(_, log)| log).collect();
             let is_complete = partitions.len() == count;
-            let request =
-                ReportLogsRequest { broker_id: replicas.node_id().0, broker_epoch: broker_epoch.0, partitions };
+            let request = ReportLogsRequest {
+                broker_id: replicas.node_id().0,
+                broker_epoch: broker_epoch.0,
+                partitions,
+            };
             let pause = match controller.ask(request).await {
                 Err(error) if lacks_api(&error) => UNSUPPORTED_PAUSE,
                 // The next report follows anyway.
-                _ => PAUSE_MAX.min(PAUSE + PAUSE_PER_PARTITION * u32::try_from(count).unwrap_or(u32::MAX)),
+                _ => PAUSE_MAX
+                    .min(PAUSE + PAUSE_PER_PARTITION * u32::try_from(count).unwrap_or(u32::MAX)),
             };
             sleep(pause).await;
             if is_complete {

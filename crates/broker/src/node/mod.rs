@@ -121,17 +121,51 @@ impl MetadataSource {
         listeners: Listeners,
         open_store: OpenStore,
     ) -> Result<Self, ControllerError> {
-        let NodeContext { environment, config, cluster_id, dialer, .. } = context;
-        let client_id = format!("{}-{}", if config.roles.broker { "broker" } else { "controller" }, config.node_id);
-        let (addresses, runtime) = (config.controller_addresses.clone(), environment.control_runtime.clone());
-        let controllers =
-            Arc::new(ControllerConnections::new(dialer.clone(), addresses, client_id.clone(), runtime.clone()));
+        let NodeContext {
+            environment,
+            config,
+            cluster_id,
+            dialer,
+            ..
+        } = context;
+        let client_id = format!(
+            "{}-{}",
+            if config.roles.broker {
+                "broker"
+            } else {
+                "controller"
+            },
+            config.node_id
+        );
+        let (addresses, runtime) = (
+            config.controller_addresses.clone(),
+            environment.control_runtime.clone(),
+        );
+        let controllers = Arc::new(ControllerConnections::new(
+            dialer.clone(),
+            addresses,
+            client_id.clone(),
+            runtime.clone(),
+        ));
         if !config.roles.controller {
-            return Ok(Self::Followed(Box::new(MetadataFollower::start(controllers, environment, config, cluster_id))));
+            return Ok(Self::Followed(Box::new(MetadataFollower::start(
+                controllers,
+                environment,
+                config,
+                cluster_id,
+            ))));
         }
         let replicas = Arc::new(ReplicaConnections::new(dialer.clone(), client_id, runtime));
-        let options = ControllerOptions { directory_id, listeners, open_store, replicas, controllers };
-        Ok(Self::Controller(Box::new(ControllerRole::start(context, options).await?)))
+        let options = ControllerOptions {
+            directory_id,
+            listeners,
+            open_store,
+            replicas,
+            controllers,
+        };
+        Ok(Self::Controller(Box::new(
+            ControllerRole::start(context, options).await?,
+        )))
     }
 
     fn controller_role(&self) -> Option<&ControllerRole> {
@@ -158,12 +192,15 @@ impl MetadataSource {
     /// Resolves with the reason once no more metadata can arrive.
     fn failed(&self) -> BoxFuture<'static, String> {
         match self {
-            Self::Controller(role) => {
-                role.quorum.failed().map(|reason| format!("the metadata quorum has stopped: {reason}")).boxed()
-            }
-            Self::Followed(follower) => {
-                follower.failed().map(|reason| format!("cannot follow the metadata: {reason}")).boxed()
-            }
+            Self::Controller(role) => role
+                .quorum
+                .failed()
+                .map(|reason| format!("the metadata quorum has stopped: {reason}"))
+                .boxed(),
+            Self::Followed(follower) => follower
+                .failed()
+                .map(|reason| format!("cannot follow the metadata: {reason}"))
+                .boxed(),
         }
     }
 }
@@ -196,17 +233,33 @@ impl Node {
     }
 
     async fn start_roles(options: NodeOptions) -> Result<Self, NodeError> {
-        let NodeOptions { environment, config, cluster_id, network, bucket, loggers, open_store } = options;
+        let NodeOptions {
+            environment,
+            config,
+            cluster_id,
+            network,
+            bucket,
+            loggers,
+            open_store,
+        } = options;
         let (directories, listeners, controller_listeners) = futures_util::future::join3(
             open_directories(&environment, &config, &cluster_id),
             Listeners::open(&config.listeners, &*network),
             Listeners::open(&config.controller_listeners, &*network),
         )
         .await;
-        let Directories { logs, unopened, metadata: metadata_directory, metadata_id } = directories?;
+        let Directories {
+            logs,
+            unopened,
+            metadata: metadata_directory,
+            metadata_id,
+        } = directories?;
         let (listeners, controller_listeners) = (listeners?, controller_listeners?);
         let limits = connection_limits(&config, &*network).await?;
-        let oauth = OAuthContext { network: Arc::clone(&network) as _, environment: environment.clone() };
+        let oauth = OAuthContext {
+            network: Arc::clone(&network) as _,
+            environment: environment.clone(),
+        };
         let context = NodeContext {
             errors: Arc::default(),
             quota_manager: Arc::new(ClientQuotaManager::new(&config)),
@@ -220,21 +273,38 @@ impl Node {
             loggers,
             limits,
         };
-        let NodeContext { environment, config, .. } = &context;
+        let NodeContext {
+            environment,
+            config,
+            ..
+        } = &context;
         let (failures, mut tasks) = (Failures::new(), JoinSet::new());
 
-        let metadata = MetadataSource::start(&context, metadata_id, controller_listeners, open_store).await?;
-        tasks.spawn_on(failures.clone().watch(metadata.failed()), &environment.data_runtime);
+        let metadata =
+            MetadataSource::start(&context, metadata_id, controller_listeners, open_store).await?;
+        tasks.spawn_on(
+            failures.clone().watch(metadata.failed()),
+            &environment.data_runtime,
+        );
         let outages = OutageWatch::new(&context.dialer, environment, config, metadata.controller());
-        tasks.spawn_on(failures.clone().watch(outages.run()), &environment.control_runtime);
+        tasks.spawn_on(
+            failures.clone().watch(outages.run()),
+            &environment.control_runtime,
+        );
         let (controller, subscription) = (metadata.controller(), metadata.subscribe());
         if context.authorizer.is_some() {
-            tasks.spawn_on(warn_of_ineffective_acls(metadata.subscribe()), &environment.control_runtime);
+            tasks.spawn_on(
+                warn_of_ineffective_acls(metadata.subscribe()),
+                &environment.control_runtime,
+            );
         }
         let broker = if config.roles.broker {
             let options = BrokerOptions {
                 controller,
-                own_host: metadata.controller_role().map(|role| role.own_host.clone()).unwrap_or_default(),
+                own_host: metadata
+                    .controller_role()
+                    .map(|role| role.own_host.clone())
+                    .unwrap_or_default(),
                 metadata: subscription,
                 logs,
                 unopened,
@@ -248,16 +318,33 @@ impl Node {
                 failed = failures.next() => return Err(BrokerError::from(failed).into()),
             }
         } else {
-            if config.controller_listeners.iter().any(|listener| listener.protocol.has_tls()) {
+            if config
+                .controller_listeners
+                .iter()
+                .any(|listener| listener.protocol.has_tls())
+            {
                 let (config, network) = (Arc::clone(config), Arc::clone(&context.network));
                 let settings = DynamicSettings::start(config, &controller.image(), network).await;
                 tasks.spawn_on(settings.run(subscription), &environment.control_runtime);
             }
             None
         };
-        let of_controller = metadata.controller_role().into_iter().flat_map(|role| &role.addresses);
-        let addresses = broker.iter().flat_map(|role| &role.addresses).chain(of_controller).cloned().collect();
-        let safe_stop = SafeStop::new(config, metadata.controller(), broker.as_ref(), metadata.controller_role());
+        let of_controller = metadata
+            .controller_role()
+            .into_iter()
+            .flat_map(|role| &role.addresses);
+        let addresses = broker
+            .iter()
+            .flat_map(|role| &role.addresses)
+            .chain(of_controller)
+            .cloned()
+            .collect();
+        let safe_stop = SafeStop::new(
+            config,
+            metadata.controller(),
+            broker.as_ref(),
+            metadata.controller_role(),
+        );
         let monitor = monitor(context, &metadata, broker.as_ref());
         Ok(Self {
             broker,
@@ -305,7 +392,11 @@ impl Node {
     }
 }
 
-fn monitor(context: NodeContext, metadata: &MetadataSource, broker: Option<&BrokerRole>) -> NodeMonitor {
+fn monitor(
+    context: NodeContext,
+    metadata: &MetadataSource,
+    broker: Option<&BrokerRole>,
+) -> NodeMonitor {
     let controller_role = metadata.controller_role();
     let controller_server = controller_role.and_then(ControllerRole::server_monitor);
     let sources = Sources {
@@ -313,7 +404,11 @@ fn monitor(context: NodeContext, metadata: &MetadataSource, broker: Option<&Brok
         controller: metadata.controller(),
         replica_traffic: controller_role.map(|role| Arc::clone(&role.replica_traffic)),
         broker: broker.map(|broker| broker.state.clone()),
-        servers: broker.map(BrokerRole::server_monitor).into_iter().chain(controller_server).collect(),
+        servers: broker
+            .map(BrokerRole::server_monitor)
+            .into_iter()
+            .chain(controller_server)
+            .collect(),
         errors: context.errors,
         quota_manager: context.quota_manager,
         joins_voters: context.config.controller_quorum_auto_join_enable,

@@ -28,20 +28,43 @@ pub struct RemovedDirectory {
 ///
 /// # Errors
 /// If a log directory is missing, and the log of a partition that is placed on this node is, too.
-pub(crate) fn check(image: &Image, node_id: BrokerId, directories: &[LogDirectory]) -> Result<(), RemovedDirectory> {
-    let Some(broker) = image.broker(node_id) else { return Ok(()) };
-    let before: BTreeSet<_> = broker.log_directories.iter().copied().collect();
-    let now: BTreeSet<_> = directories.iter().map(|directory| directory.meta().directory_id).collect();
-    let Some(directory) = before.difference(&now).next().copied().filter(|_| now.is_subset(&before)) else {
+pub(crate) fn check(
+    image: &Image,
+    node_id: BrokerId,
+    directories: &[LogDirectory],
+) -> Result<(), RemovedDirectory> {
+    let Some(broker) = image.broker(node_id) else {
         return Ok(());
     };
-    let placed = image.partitions().filter(|(.., partition)| partition.replicas.contains(&node_id));
-    let placed = placed.map(|(topic, index, _)| TopicPartition { topic: topic.name.clone(), partition: index });
+    let before: BTreeSet<_> = broker.log_directories.iter().copied().collect();
+    let now: BTreeSet<_> = directories
+        .iter()
+        .map(|directory| directory.meta().directory_id)
+        .collect();
+    let Some(directory) = before
+        .difference(&now)
+        .next()
+        .copied()
+        .filter(|_| now.is_subset(&before))
+    else {
+        return Ok(());
+    };
+    let placed = image
+        .partitions()
+        .filter(|(.., partition)| partition.replicas.contains(&node_id));
+    let placed = placed.map(|(topic, index, _)| TopicPartition {
+        topic: topic.name.clone(),
+        partition: index,
+    });
     // A directory that cannot be read fails when its logs are opened.
     let is_missing = |partition: &TopicPartition| {
-        !directories.iter().any(|directory| directory.has_partition(partition).unwrap_or(true))
+        !directories
+            .iter()
+            .any(|directory| directory.has_partition(partition).unwrap_or(true))
     };
-    let mut missing = placed.filter(is_missing).map(|partition| partition.to_string());
+    let mut missing = placed
+        .filter(is_missing)
+        .map(|partition| partition.to_string());
     let mut partitions: Vec<String> = missing.by_ref().take(NAMED_MAX).collect();
     if partitions.is_empty() {
         return Ok(());
@@ -49,5 +72,8 @@ pub(crate) fn check(image: &Image, node_id: BrokerId, directories: &[LogDirector
     if missing.next().is_some() {
         partitions.push("...".to_owned());
     }
-    Err(RemovedDirectory { directory, partitions: partitions.join(",") })
+    Err(RemovedDirectory {
+        directory,
+        partitions: partitions.join(","),
+    })
 }

@@ -10,7 +10,9 @@ use dohle_metadata::Image;
 use dohle_model::{BrokerEpoch, BrokerId, DirectoryId, PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::AssignReplicasToDirsRequest;
-use dohle_protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
+use dohle_protocol::messages::assign_replicas_to_dirs_request::{
+    DirectoryData, PartitionData, TopicData,
+};
 use dohle_quorum::ControllerHandle;
 use dohle_replication::ReplicaManager;
 use parking_lot::Mutex;
@@ -68,7 +70,10 @@ impl ReplicaDirectories {
                     Ok(response) => format!("{:?}", ErrorCode::from_code(response.error_code)),
                     Err(error) => error.to_string(),
                 };
-                tracing::debug!(error, "cannot report the log directories of replicas yet; retrying");
+                tracing::debug!(
+                    error,
+                    "cannot report the log directories of replicas yet; retrying"
+                );
                 sleep(RETRY).await;
                 self.check(replicas_of_request.iter().map(|(_, topic, _)| *topic));
             }
@@ -85,7 +90,10 @@ pub(crate) async fn report_shortened(
     image: &Image,
 ) {
     let shortened = replicas.shortened_replicas(image);
-    let lost: Vec<_> = shortened.into_iter().map(|(topic, index)| (DirectoryId::LOST, topic, index)).collect();
+    let lost: Vec<_> = shortened
+        .into_iter()
+        .map(|(topic, index)| (DirectoryId::LOST, topic, index))
+        .collect();
     if !lost.is_empty() {
         tracing::warn!(
             count = lost.len(),
@@ -94,27 +102,53 @@ pub(crate) async fn report_shortened(
         );
     }
     for chunk in lost.chunks(REPLICAS_MAX) {
-        let request =
-            AssignReplicasToDirsRequest { has_lost_end: true, ..request(replicas.node_id(), broker_epoch, chunk) };
+        let request = AssignReplicasToDirsRequest {
+            has_lost_end: true,
+            ..request(replicas.node_id(), broker_epoch, chunk)
+        };
         // A controller that knows no log directories can do nothing about it.
         let final_codes = [ErrorCode::None, ErrorCode::UnsupportedVersion].map(ErrorCode::code);
-        while !controller.ask(request.clone()).await.is_ok_and(|it| final_codes.contains(&it.error_code)) {
+        while !controller
+            .ask(request.clone())
+            .await
+            .is_ok_and(|it| final_codes.contains(&it.error_code))
+        {
             tracing::debug!("cannot report replicas that have lost records yet; retrying");
             sleep(RETRY).await;
         }
     }
 }
 
-fn request(broker: BrokerId, epoch: BrokerEpoch, replicas: &[DirectoryAssignment]) -> AssignReplicasToDirsRequest {
-    let mut directories: BTreeMap<DirectoryId, BTreeMap<TopicId, Vec<PartitionData>>> = BTreeMap::new();
+fn request(
+    broker: BrokerId,
+    epoch: BrokerEpoch,
+    replicas: &[DirectoryAssignment],
+) -> AssignReplicasToDirsRequest {
+    let mut directories: BTreeMap<DirectoryId, BTreeMap<TopicId, Vec<PartitionData>>> =
+        BTreeMap::new();
     for (directory, topic, index) in replicas {
-        let partitions = directories.entry(*directory).or_default().entry(*topic).or_default();
-        partitions.push(PartitionData { partition_index: index.0 });
+        let partitions = directories
+            .entry(*directory)
+            .or_default()
+            .entry(*topic)
+            .or_default();
+        partitions.push(PartitionData {
+            partition_index: index.0,
+        });
     }
-    let topic = |(id, partitions): (TopicId, _)| TopicData { topic_id: id.0, partitions };
-    let directories = directories
-        .into_iter()
-        .map(|(id, topics)| DirectoryData { id: id.0, topics: topics.into_iter().map(topic).collect() });
+    let topic = |(id, partitions): (TopicId, _)| TopicData {
+        topic_id: id.0,
+        partitions,
+    };
+    let directories = directories.into_iter().map(|(id, topics)| DirectoryData {
+        id: id.0,
+        topics: topics.into_iter().map(topic).collect(),
+    });
     let directories = directories.collect();
-    AssignReplicasToDirsRequest { broker_id: broker.0, broker_epoch: epoch.0, directories, has_lost_end: false }
+    AssignReplicasToDirsRequest {
+        broker_id: broker.0,
+        broker_epoch: epoch.0,
+        directories,
+        has_lost_end: false,
+    }
 }

@@ -48,8 +48,11 @@ impl SafeStop {
             timeout: safe_shutdown_timeout(config),
             node_id: config.node_id,
             controller,
-            broker: broker_role.map(|role| role.state.clone()).unwrap_or_default(),
-            controller_incarnation_id: controller_role.map_or(Uuid::ZERO, |role| role.incarnation_id),
+            broker: broker_role
+                .map(|role| role.state.clone())
+                .unwrap_or_default(),
+            controller_incarnation_id: controller_role
+                .map_or(Uuid::ZERO, |role| role.incarnation_id),
             joins_by_itself: !config.founders().is_empty(),
         }
     }
@@ -60,14 +63,30 @@ impl SafeStop {
         let Some(limit) = self.timeout else { return };
         // Nothing depends on a controller that has yet to join, and before the cluster is founded, nobody could admit
         // its stop.
-        let has_vote = self.controller.voters().iter().any(|(id, _)| *id == self.node_id.0);
+        let has_vote = self
+            .controller
+            .voters()
+            .iter()
+            .any(|(id, _)| *id == self.node_id.0);
         if self.joins_by_itself && !has_vote && self.broker.upgrade().is_none() {
             return;
         }
-        let mut log = WaitLog { started: Instant::now(), limit, obstacles: String::new(), written: None };
+        let mut log = WaitLog {
+            started: Instant::now(),
+            limit,
+            obstacles: String::new(),
+            written: None,
+        };
         if timeout(limit, self.until_admitted(&mut log)).await.is_err() {
-            let obstacles = if log.obstacles.is_empty() { "no controller has answered" } else { &log.obstacles };
-            tracing::warn!(obstacles, "stopping although it is not safe: safe.shutdown.timeout.ms has passed");
+            let obstacles = if log.obstacles.is_empty() {
+                "no controller has answered"
+            } else {
+                &log.obstacles
+            };
+            tracing::warn!(
+                obstacles,
+                "stopping although it is not safe: safe.shutdown.timeout.ms has passed"
+            );
         }
     }
 
@@ -75,14 +94,22 @@ impl SafeStop {
         loop {
             match self.controller.ask(self.request()).await {
                 Ok(response) if response.is_admitted => {
-                    return tracing::info!(waited_ms = log.waited_ms(), "the controller has admitted the stop");
+                    return tracing::info!(
+                        waited_ms = log.waited_ms(),
+                        "the controller has admitted the stop"
+                    );
                 }
-                Ok(response) if response.error_code == ErrorCode::None.code() => log.note(&response.obstacles),
+                Ok(response) if response.error_code == ErrorCode::None.code() => {
+                    log.note(&response.obstacles)
+                }
                 Ok(response) => {
-                    let error = ErrorCode::from_code(response.error_code).map_or("an unknown error", ErrorCode::name);
+                    let error = ErrorCode::from_code(response.error_code)
+                        .map_or("an unknown error", ErrorCode::name);
                     log.note(&[format!("the controller answers with {error}")]);
                 }
-                Err(error) if lacks_api(&error) => return self.until_partitions_are_safe(log).await,
+                Err(error) if lacks_api(&error) => {
+                    return self.until_partitions_are_safe(log).await;
+                }
                 Err(error) => log.note(&[format!("no active controller answers: {error}")]),
             }
             sleep(PAUSE).await;
@@ -96,10 +123,16 @@ impl SafeStop {
              until its own metadata shows that its partitions keep min.insync.replicas: stop one node at a time"
         );
         loop {
-            let AdmitStopRequest { broker_epoch, min_insync_replicas, .. } = self.request();
+            let AdmitStopRequest {
+                broker_epoch,
+                min_insync_replicas,
+                ..
+            } = self.request();
             let obstacles = match broker_epoch {
                 ..0 => Vec::new(),
-                _ => partitions_in_need(&self.controller.image(), self.node_id, min_insync_replicas),
+                _ => {
+                    partitions_in_need(&self.controller.image(), self.node_id, min_insync_replicas)
+                }
             };
             if obstacles.is_empty() {
                 return tracing::info!(waited_ms = log.waited_ms(), "no partition needs this node");
@@ -113,9 +146,13 @@ impl SafeStop {
         let broker = self.broker.upgrade();
         AdmitStopRequest {
             node_id: self.node_id.0,
-            broker_epoch: broker.as_ref().map_or(-1, |broker| broker.peers.broker_epoch.0),
+            broker_epoch: broker
+                .as_ref()
+                .map_or(-1, |broker| broker.peers.broker_epoch.0),
             controller_incarnation_id: self.controller_incarnation_id,
-            min_insync_replicas: broker.map_or(1, |broker| broker.effective.load().topic_defaults.min_insync_replicas),
+            min_insync_replicas: broker.map_or(1, |broker| {
+                broker.effective.load().topic_defaults.min_insync_replicas
+            }),
         }
     }
 }
@@ -142,7 +179,12 @@ impl WaitLog {
     fn note(&mut self, obstacles: &[String]) {
         self.obstacles = obstacles.join("; ");
         let is_due = self.written.as_ref().is_none_or(|(at, obstacles)| {
-            at.elapsed() >= if *obstacles == self.obstacles { LOG_INTERVAL_MAX } else { LOG_INTERVAL_MIN }
+            at.elapsed()
+                >= if *obstacles == self.obstacles {
+                    LOG_INTERVAL_MAX
+                } else {
+                    LOG_INTERVAL_MIN
+                }
         });
         if is_due {
             let seconds_left = self.limit.saturating_sub(self.started.elapsed()).as_secs();

@@ -10,7 +10,9 @@ pub(super) async fn remove_expired_tokens(controller: ControllerHandle, interval
     loop {
         sleep(Duration::from_millis(interval_ms.unsigned_abs())).await;
         // One batch may not suffice, and a busy cluster would otherwise gain tokens faster than it removes them.
-        while controller.is_active() && controller.inspect(|it, _| it.has_expired_tokens()).await == Some(true) {
+        while controller.is_active()
+            && controller.inspect(|it, _| it.has_expired_tokens()).await == Some(true)
+        {
             controller.remove_expired_tokens().await;
         }
     }

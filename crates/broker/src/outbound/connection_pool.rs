@@ -36,12 +36,19 @@ struct Entry {
 
 impl Entry {
     fn has_failed(&self) -> bool {
-        self.outcome.borrow().as_ref().is_some_and(|outcome| !outcome.as_ref().is_ok_and(|client| !client.has_ended()))
+        self.outcome
+            .borrow()
+            .as_ref()
+            .is_some_and(|outcome| !outcome.as_ref().is_ok_and(|client| !client.has_ended()))
     }
 
     /// `None` unless connecting has succeeded.
     fn peer_address(&self) -> Option<SocketAddr> {
-        self.outcome.borrow().as_ref().and_then(|outcome| outcome.as_ref().ok()).map(Client::peer_address)
+        self.outcome
+            .borrow()
+            .as_ref()
+            .and_then(|outcome| outcome.as_ref().ok())
+            .map(Client::peer_address)
     }
 
     fn holds(&self, client: &Client) -> bool {
@@ -67,7 +74,12 @@ pub(crate) struct ConnectionPool<P> {
 impl<P: Copy + Ord> ConnectionPool<P> {
     /// Connections are opened and served on `runtime`.
     pub(crate) fn new(dialer: Dialer, client_id: String, runtime: Handle) -> Self {
-        Self { dialer, client_id, runtime, entries: Mutex::default() }
+        Self {
+            dialer,
+            client_id,
+            runtime,
+            entries: Mutex::default(),
+        }
     }
 
     /// Begins to connect, unless a connection is open or on its way.
@@ -75,17 +87,28 @@ impl<P: Copy + Ord> ConnectionPool<P> {
         self.outcome(destination, address, purpose);
     }
 
-    fn outcome(&self, destination: Destination, address: &Address, purpose: P) -> watch::Receiver<ConnectResult> {
+    fn outcome(
+        &self,
+        destination: Destination,
+        address: &Address,
+        purpose: P,
+    ) -> watch::Receiver<ConnectResult> {
         let key = (address.clone(), purpose);
         let mut entries = self.entries.lock();
         if let Some(entry) = entries.get(&key).filter(|entry| !entry.has_failed()) {
             return entry.outcome.clone();
         }
         let (done, outcome) = watch::channel(None);
-        let (dialer, client_id, runtime) = (self.dialer.clone(), self.client_id.clone(), self.runtime.clone());
+        let (dialer, client_id, runtime) = (
+            self.dialer.clone(),
+            self.client_id.clone(),
+            self.runtime.clone(),
+        );
         let (host, port) = address.clone();
         let connecting = self.runtime.spawn(rescuable(async move {
-            let client = dialer.dial(destination, (&host, port), &client_id, &runtime).await;
+            let client = dialer
+                .dial(destination, (&host, port), &client_id, &runtime)
+                .await;
             done.send_replace(Some(client.map_err(Arc::new)));
         }));
         entries.insert(
@@ -111,18 +134,35 @@ impl<P: Copy + Ord> ConnectionPool<P> {
         purpose: P,
     ) -> Result<Client, Arc<io::Error>> {
         let mut outcome = self.outcome(destination, address, purpose);
-        let outcome = outcome.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
-        outcome.unwrap_or_else(|| Err(Arc::new(io::Error::other("the connection is no longer needed"))))
+        let outcome = outcome
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|outcome| outcome.clone());
+        outcome.unwrap_or_else(|| {
+            Err(Arc::new(io::Error::other(
+                "the connection is no longer needed",
+            )))
+        })
     }
 
     /// The `node.id` that was recorded for the peer of a connection.
     pub(crate) fn node_id(&self, client: &Client) -> Option<i32> {
-        self.entries.lock().values().find(|entry| entry.holds(client))?.node_id
+        self.entries
+            .lock()
+            .values()
+            .find(|entry| entry.holds(client))?
+            .node_id
     }
 
     /// Records the `node.id` of the peer of a connection.
     pub(crate) fn set_node_id(&self, client: &Client, node_id: i32) {
-        if let Some(entry) = self.entries.lock().values_mut().find(|entry| entry.holds(client)) {
+        if let Some(entry) = self
+            .entries
+            .lock()
+            .values_mut()
+            .find(|entry| entry.holds(client))
+        {
             entry.node_id = Some(node_id);
         }
     }
@@ -140,7 +180,9 @@ impl<P: Copy + Ord> ConnectionPool<P> {
     /// peer's machine may be gone, which TCP takes minutes to detect. Returns whether it is.
     pub(crate) fn on_timeout(&self, client: &Client, sent: Instant) -> bool {
         let mut entries = self.entries.lock();
-        let Some(entry) = entries.values_mut().find(|entry| entry.holds(client)) else { return false };
+        let Some(entry) = entries.values_mut().find(|entry| entry.holds(client)) else {
+            return false;
+        };
         let is_dead = *entry.first_timeout.get_or_insert_with(Instant::now) <= sent;
         entries.retain(|_, entry| !is_dead || !entry.holds(client));
         is_dead
@@ -150,7 +192,9 @@ impl<P: Copy + Ord> ConnectionPool<P> {
     /// closed in time, because its host may have another address by now.
     pub(crate) fn on_refusal(&self, address: &Address, purpose: P) {
         let (key, mut entries) = ((address.clone(), purpose), self.entries.lock());
-        let client = entries.get(&key).and_then(|entry| entry.outcome.borrow().clone()?.ok());
+        let client = entries
+            .get(&key)
+            .and_then(|entry| entry.outcome.borrow().clone()?.ok());
         if client.is_some_and(|client| self.dialer.on_refusal(&address.0, &client)) {
             entries.remove(&key);
         }
@@ -159,8 +203,15 @@ impl<P: Copy + Ord> ConnectionPool<P> {
     /// Closes the connections to `address` that have reached another IP address than the one for `purpose`.
     pub(crate) fn close_other_peers(&self, address: &Address, purpose: P) {
         let mut entries = self.entries.lock();
-        let Some(peer) = entries.get(&(address.clone(), purpose)).and_then(Entry::peer_address) else { return };
-        entries.retain(|(other, _), entry| other != address || entry.peer_address().is_none_or(|it| it == peer));
+        let Some(peer) = entries
+            .get(&(address.clone(), purpose))
+            .and_then(Entry::peer_address)
+        else {
+            return;
+        };
+        entries.retain(|(other, _), entry| {
+            other != address || entry.peer_address().is_none_or(|it| it == peer)
+        });
     }
 
     /// Closes a connection once the requests that use it have ended.

@@ -23,8 +23,8 @@ use dohle_network::{Call, CallError, Client, ClientResponse};
 use dohle_protocol::messages::DescribeQuorumResponse;
 use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_quorum::{
-    ControllerCall, ControllerLink, ControllerResponse, EitherCall, EitherResponse, OwnFounding, QuorumError,
-    describe_quorum_request,
+    ControllerCall, ControllerLink, ControllerResponse, EitherCall, EitherResponse, OwnFounding,
+    QuorumError, describe_quorum_request,
 };
 use dohle_seams::Backoff;
 use futures_util::StreamExt;
@@ -99,7 +99,10 @@ fn is_safe_to_repeat(api_key: ApiKey) -> bool {
 
 /// Whether a second attempt could do more than the first one, or would hide what that has done without any error.
 fn must_not_be_repeated(api_key: ApiKey) -> bool {
-    matches!(api_key, ApiKey::DeleteTopics | ApiKey::DeleteAcls | ApiKey::CreateDelegationToken)
+    matches!(
+        api_key,
+        ApiKey::DeleteTopics | ApiKey::DeleteAcls | ApiKey::CreateDelegationToken
+    )
 }
 
 /// What has become of the earlier attempts to send a request.
@@ -116,7 +119,11 @@ impl Attempts {
     /// If no other one may follow.
     fn note_unanswered(&mut self, call: &ControllerCall) -> Result<(), QuorumError> {
         self.has_unanswered = true;
-        if must_not_be_repeated(call.api_key) { Err(QuorumError::OutcomeUnknown) } else { Ok(()) }
+        if must_not_be_repeated(call.api_key) {
+            Err(QuorumError::OutcomeUnknown)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -124,7 +131,9 @@ impl Attempts {
 fn leader_id(answer: &ClientResponse) -> i32 {
     let response: DescribeQuorumResponse = answer.decode().unwrap_or_default();
     let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-    partitions.find(|it| it.error_code == ErrorCode::None.code()).map_or(-1, |it| it.leader_id)
+    partitions
+        .find(|it| it.error_code == ErrorCode::None.code())
+        .map_or(-1, |it| it.leader_id)
 }
 
 /// What this node knows about the active controller.
@@ -165,7 +174,8 @@ impl Location {
     /// Records that the controller at `address` has answered as the active one.
     fn confirm(&mut self, address: &Address, is_kafkas: bool) {
         self.set_active(Some(address.clone()));
-        (self.is_confirmed, self.avoided, self.signs, self.is_kafkas) = (true, None, self.signs + 1, is_kafkas);
+        (self.is_confirmed, self.avoided, self.signs, self.is_kafkas) =
+            (true, None, self.signs + 1, is_kafkas);
         self.silent_voters = 0;
     }
 
@@ -190,7 +200,10 @@ impl Route {
         let is_needed = self.controller_id.is_none()
             && !self.client.is_kafkas_controller()
             && !is_safe_to_repeat(call.api_key)
-            && self.client.common_version(call.api_key, call.versions).is_ok();
+            && self
+                .client
+                .common_version(call.api_key, call.versions)
+                .is_ok();
         is_needed.then(|| ControllerCall::new(describe_quorum_request(), None))
     }
 }
@@ -211,7 +224,12 @@ pub(crate) struct ControllerConnections {
 
 impl ControllerConnections {
     /// Connections are opened by the first request that needs them, and served on `runtime`.
-    pub(crate) fn new(dialer: Dialer, addresses: Vec<Address>, client_id: String, runtime: Handle) -> Self {
+    pub(crate) fn new(
+        dialer: Dialer,
+        addresses: Vec<Address>,
+        client_id: String,
+        runtime: Handle,
+    ) -> Self {
         let may_ask_kafka = !dialer.is_controller();
         let pool = ConnectionPool::new(dialer, client_id, runtime);
         Self {
@@ -228,7 +246,13 @@ impl ControllerConnections {
     /// is known.
     fn candidates(&self, known: &Location, turn: usize) -> Vec<Address> {
         let mut addresses = self.addresses.clone();
-        addresses.extend(self.voters.lock().iter().filter(|voter| !self.addresses.contains(voter)).cloned());
+        addresses.extend(
+            self.voters
+                .lock()
+                .iter()
+                .filter(|voter| !self.addresses.contains(voter))
+                .cloned(),
+        );
         let first = turn.checked_rem(addresses.len()).unwrap_or(0);
         addresses.rotate_left(first);
         addresses.retain(|address| known.active.as_ref() != Some(address));
@@ -239,13 +263,19 @@ impl ControllerConnections {
     /// Returns the connection to a controller, unless that may have another founding than this node.
     async fn connect(&self, address: &Address, purpose: Purpose) -> Result<Client, String> {
         let open = async || {
-            let client =
-                self.pool.client(Destination::Controller, address, purpose).await.map_err(|it| it.to_string())?;
+            let client = self
+                .pool
+                .client(Destination::Controller, address, purpose)
+                .await
+                .map_err(|it| it.to_string())?;
             let told = FoundingState::from_field(client.versions().founding.as_deref());
             Ok::<_, String>((client, told))
         };
         let (mut client, mut told) = open().await?;
-        let own = self.founding.get().map_or(FoundingState::Empty, OwnFounding::get);
+        let own = self
+            .founding
+            .get()
+            .map_or(FoundingState::Empty, OwnFounding::get);
         // A controller tells its founding when the connection opens. One that had none then may have any by now.
         let is_undecided = |told| own.has_metadata() && told == FoundingState::Empty;
         if is_undecided(told) {
@@ -255,7 +285,10 @@ impl ControllerConnections {
         let joins_rebuilt = purpose == Purpose::Metadata && told.replaces(own);
         if is_undecided(told) || (own.conflicts_with(told) && !joins_rebuilt) {
             self.pool.on_refusal(address, purpose);
-            return Err(format!("the controller at {}:{} has {told}, and this node has {own}", address.0, address.1));
+            return Err(format!(
+                "the controller at {}:{} has {told}, and this node has {own}",
+                address.0, address.1
+            ));
         }
         Ok(client)
     }
@@ -271,11 +304,18 @@ impl ControllerConnections {
             loop {
                 let next = candidates.next();
                 let is_last = next.is_none();
-                attempts.extend(next.map(|address| async move { (self.connect(&address, purpose).await, address) }));
+                attempts.extend(next.map(|address| async move {
+                    (self.connect(&address, purpose).await, address)
+                }));
                 match timeout(UNTIL_NEXT_ADDRESS, attempts.next()).await {
                     _ if self.location.borrow().changes != known.changes => continue 'again,
                     Ok(Some((Ok(client), address))) => {
-                        return Ok(Route { address, controller_id: self.pool.node_id(&client), client, known });
+                        return Ok(Route {
+                            address,
+                            controller_id: self.pool.node_id(&client),
+                            client,
+                            known,
+                        });
                     }
                     Ok(Some((Err(error), _))) => reason = error,
                     Ok(None) => return Err(QuorumError::Unreachable(reason)),
@@ -296,8 +336,14 @@ impl ControllerConnections {
             self.pool.retain(|address| *address == route.address);
             location.confirm(&route.address, route.client.is_kafkas_controller());
             if !location.is_kafkas {
-                let feature = route.client.versions().finalized_features.iter().find(|it| it.name == KRAFT_VERSION);
-                location.kraft_version = Some(feature.map_or(0, |feature| feature.max_version_level));
+                let feature = route
+                    .client
+                    .versions()
+                    .finalized_features
+                    .iter()
+                    .find(|it| it.name == KRAFT_VERSION);
+                location.kraft_version =
+                    Some(feature.map_or(0, |feature| feature.max_version_level));
             }
             true
         });
@@ -318,7 +364,11 @@ impl ControllerConnections {
             self.pool.retain(|address| *address != route.address);
         }
         self.location.send_modify(|location| {
-            if location.active.as_ref().is_none_or(|active| *active == route.address) {
+            if location
+                .active
+                .as_ref()
+                .is_none_or(|active| *active == route.address)
+            {
                 location.set_active(None);
                 location.losses += u64::from(is_lost);
             }
@@ -337,14 +387,28 @@ impl ControllerConnections {
         call: &ControllerCall,
         deadline: Instant,
     ) -> Option<Result<ClientResponse, CallError>> {
-        let Route { address, client, known, .. } = route;
+        let Route {
+            address,
+            client,
+            known,
+            ..
+        } = route;
         let answer = async {
             if client.is_kafkas_controller() {
                 return kafka_controllers::call(client, call, deadline).await;
             }
-            let (api_key, version) = (call.api_key, client.common_version(call.api_key, call.versions)?);
+            let (api_key, version) = (
+                call.api_key,
+                client.common_version(call.api_key, call.versions)?,
+            );
             let asker = call.client.as_ref().map(Into::into);
-            let encoded = Call { api_key, version, body: call.body(version), client: asker, expects_response: true };
+            let encoded = Call {
+                api_key,
+                version,
+                body: call.body(version),
+                client: asker,
+                expects_response: true,
+            };
             client.call(encoded, deadline).await
         };
         let outdated = async {
@@ -355,7 +419,12 @@ impl ControllerConnections {
                 has_moved || now.losses != known.losses
             };
             // The sender lives as long as this link.
-            let _ = self.location.subscribe().wait_for(is_outdated).await.map(drop);
+            let _ = self
+                .location
+                .subscribe()
+                .wait_for(is_outdated)
+                .await
+                .map(drop);
             match is_safe_to_repeat(call.api_key) {
                 true => {}
                 false if client.is_kafkas_controller() => std::future::pending().await,
@@ -385,7 +454,10 @@ impl ControllerConnections {
         let mut location = self.location.subscribe();
         loop {
             // The sender lives as long as this link.
-            let _ = location.wait_for(|now| !now.has_confirmed(&route.address)).await.map(drop);
+            let _ = location
+                .wait_for(|now| !now.has_confirmed(&route.address))
+                .await
+                .map(drop);
             let silent_voters = location.borrow().silent_voters;
             sleep(UNTIL_NEXT_VOTER.pause_after(silent_voters)).await;
             if !location.borrow().has_confirmed(&route.address) {
@@ -408,7 +480,13 @@ impl ControllerConnections {
             let has_kafka_taken_over = || self.location.borrow().is_kafkas;
             while !has_kafka_taken_over() {
                 let answered = self
-                    .send_to_active(&question, None, 0, Instant::now() + QUESTION_MAX, &mut Attempts::default())
+                    .send_to_active(
+                        &question,
+                        None,
+                        0,
+                        Instant::now() + QUESTION_MAX,
+                        &mut Attempts::default(),
+                    )
                     .await;
                 if answered.is_ok_and(is_another) {
                     return;
@@ -426,9 +504,9 @@ impl ControllerConnections {
     /// The error of a request that has found only controllers of Apache Kafka to which it may not go.
     fn without_kafkas_leader(&self) -> QuorumError {
         match self.may_ask_kafka {
-            true => {
-                QuorumError::Unreachable("no controller of Apache Kafka serves the metadata to this broker".to_owned())
-            }
+            true => QuorumError::Unreachable(
+                "no controller of Apache Kafka serves the metadata to this broker".to_owned(),
+            ),
             false => QuorumError::NotController { leader: None },
         }
     }
@@ -457,10 +535,18 @@ impl ControllerConnections {
             Ok(())
         };
         loop {
-            let is_for_envelope =
-                call.client.is_some() && (self.location.borrow().is_kafkas || call.api_key == ApiKey::ElectLeaders);
-            let connection = if is_for_envelope { Purpose::Envelopes } else { purpose };
-            let route = timeout_at(deadline, self.route(connection, turn.wrapping_add(redirections))).await;
+            let is_for_envelope = call.client.is_some()
+                && (self.location.borrow().is_kafkas || call.api_key == ApiKey::ElectLeaders);
+            let connection = if is_for_envelope {
+                Purpose::Envelopes
+            } else {
+                purpose
+            };
+            let route = timeout_at(
+                deadline,
+                self.route(connection, turn.wrapping_add(redirections)),
+            )
+            .await;
             let route = match route.map_err(|_| QuorumError::TimedOut)? {
                 Ok(route) => route,
                 Err(error) if purpose == Purpose::Requests => {
@@ -481,9 +567,15 @@ impl ControllerConnections {
             let question = route.question_before(call);
             let next = substitute.or(question.as_ref()).unwrap_or(call);
             let outcome = self.call(&route, next, deadline).await;
-            if question.is_none() && matches!(outcome, None | Some(Err(CallError::Closed(_) | CallError::Malformed(_))))
+            if question.is_none()
+                && matches!(
+                    outcome,
+                    None | Some(Err(CallError::Closed(_) | CallError::Malformed(_)))
+                )
             {
-                attempts.note_unanswered(call).inspect_err(|_| self.pool.close(&route.client))?;
+                attempts
+                    .note_unanswered(call)
+                    .inspect_err(|_| self.pool.close(&route.client))?;
             }
             let Some(outcome) = outcome else { continue };
             match outcome {
@@ -539,14 +631,33 @@ impl ControllerConnections {
 }
 
 impl ControllerLink for ControllerConnections {
-    fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>> {
+    fn send(
+        &self,
+        call: ControllerCall,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>> {
         Box::pin(async move {
             let mut attempts = Attempts::default();
-            match self.send_to_active(&call, None, 0, deadline, &mut attempts).await {
-                Ok((ClientResponse { body, version, metadata_offset }, _)) => {
-                    Ok(ControllerResponse { body, version, metadata_offset, is_repeated: attempts.has_unanswered })
-                }
-                Err(QuorumError::NotController { .. }) if attempts.has_unanswered && call.client.is_some() => {
+            match self
+                .send_to_active(&call, None, 0, deadline, &mut attempts)
+                .await
+            {
+                Ok((
+                    ClientResponse {
+                        body,
+                        version,
+                        metadata_offset,
+                    },
+                    _,
+                )) => Ok(ControllerResponse {
+                    body,
+                    version,
+                    metadata_offset,
+                    is_repeated: attempts.has_unanswered,
+                }),
+                Err(QuorumError::NotController { .. })
+                    if attempts.has_unanswered && call.client.is_some() =>
+                {
                     Err(QuorumError::OutcomeUnknown)
                 }
                 Err(error) => Err(error),
@@ -554,14 +665,40 @@ impl ControllerLink for ControllerConnections {
         })
     }
 
-    fn send_either(&self, call: EitherCall, deadline: Instant) -> BoxFuture<'_, Result<EitherResponse, QuorumError>> {
+    fn send_either(
+        &self,
+        call: EitherCall,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<EitherResponse, QuorumError>> {
         Box::pin(async move {
             let mut attempts = Attempts::default();
-            let (ClientResponse { body, version, metadata_offset }, route) =
-                self.send_to_active(&call.dohle, Some(&call.kafka), call.turn, deadline, &mut attempts).await?;
-            let response = ControllerResponse { body, version, metadata_offset, is_repeated: attempts.has_unanswered };
+            let (
+                ClientResponse {
+                    body,
+                    version,
+                    metadata_offset,
+                },
+                route,
+            ) = self
+                .send_to_active(
+                    &call.dohle,
+                    Some(&call.kafka),
+                    call.turn,
+                    deadline,
+                    &mut attempts,
+                )
+                .await?;
+            let response = ControllerResponse {
+                body,
+                version,
+                metadata_offset,
+                is_repeated: attempts.has_unanswered,
+            };
             Ok(match route.client.is_kafkas_controller() {
-                true => EitherResponse::Kafka { address: route.address, response },
+                true => EitherResponse::Kafka {
+                    address: route.address,
+                    response,
+                },
                 false => EitherResponse::Dohle(response),
             })
         })
@@ -580,14 +717,17 @@ impl ControllerLink for ControllerConnections {
             }
             self.pool.on_refusal(asked, Purpose::Metadata);
             // A voter that has lost its majority may go on naming its last leader.
-            let is_news = location.active.as_ref() == Some(asked) || (leader.is_some() && !location.is_confirmed);
+            let is_news = location.active.as_ref() == Some(asked)
+                || (leader.is_some() && !location.is_confirmed);
             is_news && location.set_active(leader)
         });
     }
 
     fn on_other_cluster(&self) {
         self.location.send_modify(|location| {
-            let Some(active) = location.active.clone() else { return };
+            let Some(active) = location.active.clone() else {
+                return;
+            };
             self.pool.on_refusal(&active, Purpose::Metadata);
             self.pool.retain(|address| *address != active);
             location.avoided = Some(active);

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use dohle_config::{SecurityProtocol, ServerConfig};
 use dohle_metadata::BrokerEndpoint;
 use dohle_model::BrokerId;
-use dohle_network::{ByteStream, CallError, Client, ClientOptions, Connect, ConnectError, Connector, ExpectedNode};
+use dohle_network::{
+    ByteStream, CallError, Client, ClientOptions, Connect, ConnectError, Connector, ExpectedNode,
+};
 use dohle_oauth::OAuthContext;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
@@ -71,8 +73,15 @@ impl ListenerSecurity {
         oauth: &OAuthContext,
     ) -> Result<Arc<Self>, SaslConfigError> {
         let protocol = config.protocol_of(listener);
-        let login = protocol.has_sasl().then(|| Login::new(config, listener, mechanism, oauth)).transpose()?;
-        Ok(Arc::new(Self { listener: listener.to_owned(), protocol, login }))
+        let login = protocol
+            .has_sasl()
+            .then(|| Login::new(config, listener, mechanism, oauth))
+            .transpose()?;
+        Ok(Arc::new(Self {
+            listener: listener.to_owned(),
+            protocol,
+            login,
+        }))
     }
 
     /// The listener whose settings encrypt the connections, if they are encrypted.
@@ -86,12 +95,31 @@ impl Dialer {
     ///
     /// # Errors
     /// If a listener needs an account, and there is none.
-    pub(crate) fn new(oauth: OAuthContext, config: &ServerConfig, cluster_id: &str) -> Result<Self, SaslConfigError> {
-        let controllers = config.controller_listener_names.first().map_or("", String::as_str);
+    pub(crate) fn new(
+        oauth: OAuthContext,
+        config: &ServerConfig,
+        cluster_id: &str,
+    ) -> Result<Self, SaslConfigError> {
+        let controllers = config
+            .controller_listener_names
+            .first()
+            .map_or("", String::as_str);
         let brokers = &config.inter_broker_listener_name;
-        let to_brokers = || ListenerSecurity::new(config, brokers, "sasl.mechanism.inter.broker.protocol", &oauth);
+        let to_brokers = || {
+            ListenerSecurity::new(
+                config,
+                brokers,
+                "sasl.mechanism.inter.broker.protocol",
+                &oauth,
+            )
+        };
         let to_brokers = config.roles.broker.then(to_brokers).transpose()?;
-        let to_controllers = ListenerSecurity::new(config, controllers, "sasl.mechanism.controller.protocol", &oauth)?;
+        let to_controllers = ListenerSecurity::new(
+            config,
+            controllers,
+            "sasl.mechanism.controller.protocol",
+            &oauth,
+        )?;
         Ok(Self {
             cluster_id: cluster_id.into(),
             network: Arc::clone(&oauth.network),
@@ -127,9 +155,13 @@ impl Dialer {
         runtime: &Handle,
     ) -> io::Result<Client> {
         let (security, node_id) = match destination {
-            Destination::Broker(BrokerId(node_id)) | Destination::KafkaBroker(BrokerId(node_id)) => {
-                (self.to_brokers.as_ref().ok_or_else(|| io::Error::other("this node is no broker"))?, node_id)
-            }
+            Destination::Broker(BrokerId(node_id))
+            | Destination::KafkaBroker(BrokerId(node_id)) => (
+                self.to_brokers
+                    .as_ref()
+                    .ok_or_else(|| io::Error::other("this node is no broker"))?,
+                node_id,
+            ),
             Destination::Controller => (&self.to_controllers, ExpectedNode::ANY_CONTROLLER),
             Destination::Replica(node_id) => (&self.to_controllers, node_id),
         };
@@ -137,16 +169,25 @@ impl Dialer {
             client_id: client_id.to_owned(),
             is_node: !matches!(destination, Destination::KafkaBroker(_)),
             credentials: security.login.as_ref().map(|login| login.at(host)),
-            expected_node: Some(ExpectedNode { cluster_id: self.cluster_id.to_string(), node_id }),
+            expected_node: Some(ExpectedNode {
+                cluster_id: self.cluster_id.to_string(),
+                node_id,
+            }),
         };
-        self.open((host, port), security.tls_listener(), &options, runtime).await.map_err(|error| {
-            io::Error::new(error.kind(), format!("cannot connect to the {destination} at {host}:{port}: {error}"))
-        })
+        self.open((host, port), security.tls_listener(), &options, runtime)
+            .await
+            .map_err(|error| {
+                io::Error::new(
+                    error.kind(),
+                    format!("cannot connect to the {destination} at {host}:{port}: {error}"),
+                )
+            })
     }
 
     /// Whether this node has the settings to [`identify`](Self::identify) the broker at an endpoint.
     pub(crate) fn can_identify(&self, endpoint: &BrokerEndpoint) -> bool {
-        let is_plain = |it: &SecurityProtocol| it.code() == endpoint.security_protocol && !it.has_tls();
+        let is_plain =
+            |it: &SecurityProtocol| it.code() == endpoint.security_protocol && !it.has_tls();
         self.to_brokers.is_some() || SecurityProtocol::ALL.iter().any(is_plain)
     }
 
@@ -160,10 +201,29 @@ impl Dialer {
         endpoint: &BrokerEndpoint,
         client_id: String,
     ) -> io::Result<SocketAddr> {
-        let expected_node = Some(ExpectedNode { cluster_id: self.cluster_id.to_string(), node_id: broker.0 });
-        let options = ClientOptions { client_id, is_node: false, credentials: None, expected_node };
-        let tls_listener = self.to_brokers.as_ref().and_then(|security| security.tls_listener());
-        Ok(self.open((&endpoint.host, endpoint.port), tls_listener, &options, &Handle::current()).await?.peer_address())
+        let expected_node = Some(ExpectedNode {
+            cluster_id: self.cluster_id.to_string(),
+            node_id: broker.0,
+        });
+        let options = ClientOptions {
+            client_id,
+            is_node: false,
+            credentials: None,
+            expected_node,
+        };
+        let tls_listener = self
+            .to_brokers
+            .as_ref()
+            .and_then(|security| security.tls_listener());
+        Ok(self
+            .open(
+                (&endpoint.host, endpoint.port),
+                tls_listener,
+                &options,
+                &Handle::current(),
+            )
+            .await?
+            .peer_address())
     }
 
     async fn open(
@@ -181,16 +241,26 @@ impl Dialer {
                 if let Some(listener) = tls_listener {
                     stream = self.network.encrypt(listener, host, stream).await?;
                 }
-                Client::open(stream, options.clone(), runtime, deadline).await.map_err(|error| match error {
-                    CallError::TimedOut => io::ErrorKind::TimedOut.into(),
-                    CallError::Login(error) => io::Error::new(io::ErrorKind::PermissionDenied, error),
-                    CallError::Closed(error) => io::Error::new(error.kind(), error),
-                    other => io::Error::other(other),
-                })
+                Client::open(stream, options.clone(), runtime, deadline)
+                    .await
+                    .map_err(|error| match error {
+                        CallError::TimedOut => io::ErrorKind::TimedOut.into(),
+                        CallError::Login(error) => {
+                            io::Error::new(io::ErrorKind::PermissionDenied, error)
+                        }
+                        CallError::Closed(error) => io::Error::new(error.kind(), error),
+                        other => io::Error::other(other),
+                    })
             };
-            timeout_at(deadline, opening).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+            timeout_at(deadline, opening)
+                .await
+                .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         };
-        let connected = self.connector.connect((host, port), deadline, handshakes).await.map_err(io::Error::from);
+        let connected = self
+            .connector
+            .connect((host, port), deadline, handshakes)
+            .await
+            .map_err(io::Error::from);
         match connected {
             Ok(_) => self.setup_timeouts.on_connected(&address),
             Err(_) if Instant::now() >= deadline => self.setup_timeouts.on_timeout(address, limit),
@@ -214,6 +284,10 @@ impl Dialer {
         address: (&str, u16),
         deadline: Instant,
     ) -> Result<SocketAddr, ConnectError<io::Error>> {
-        self.connector.connect(address, deadline, |stream| std::future::ready(Ok(stream.peer_address()))).await
+        self.connector
+            .connect(address, deadline, |stream| {
+                std::future::ready(Ok(stream.peer_address()))
+            })
+            .await
     }
 }

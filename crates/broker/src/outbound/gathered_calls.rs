@@ -39,7 +39,11 @@ impl<T: Send + 'static, R: Send + 'static> GatheredCalls<T, R> {
         runtime: Handle,
         send: impl Fn(BrokerId, Vec<T>) -> BoxFuture<'static, Vec<R>> + Send + Sync + 'static,
     ) -> Self {
-        Self { queues: Mutex::default(), send: Arc::new(send), runtime }
+        Self {
+            queues: Mutex::default(),
+            send: Arc::new(send),
+            runtime,
+        }
     }
 
     /// Calls a broker. The receiver fails if the call does. Dropping it withdraws a call that is still waiting.
@@ -48,7 +52,12 @@ impl<T: Send + 'static, R: Send + 'static> GatheredCalls<T, R> {
         let mut queues = self.queues.lock();
         let queue = queues.entry(broker).or_insert_with(|| {
             let (sender, receiver) = mpsc::unbounded_channel();
-            self.runtime.spawn(rescuable(deliver(broker, receiver, Arc::clone(&self.send), self.runtime.clone())));
+            self.runtime.spawn(rescuable(deliver(
+                broker,
+                receiver,
+                Arc::clone(&self.send),
+                self.runtime.clone(),
+            )));
             sender
         });
         // Fails only when the runtime stops.
@@ -123,7 +132,10 @@ mod tests {
         gate.add_permits(UNDER_WAY_MAX + 1);
         assert_eq!(seen.recv().await, Some(100 - UNDER_WAY_MAX));
         for (number, answer) in answers.into_iter().enumerate() {
-            assert_eq!(answer.await.ok(), Some(number).filter(|number| *number < 99));
+            assert_eq!(
+                answer.await.ok(),
+                Some(number).filter(|number| *number < 99)
+            );
         }
     }
 }

@@ -32,13 +32,21 @@ impl IdleConnections {
     /// Takes out a connection to `target`, and closes those to other registrations of its broker in that lane.
     pub(crate) fn take(&mut self, target: Target) -> Option<Client> {
         let idle = self.0.get_mut(&(target.broker, target.lane))?;
-        idle.retain(|connection| connection.epoch == target.epoch && !connection.client.has_ended());
+        idle.retain(|connection| {
+            connection.epoch == target.epoch && !connection.client.has_ended()
+        });
         idle.pop().map(|connection| connection.client)
     }
 
     /// Keeps a connection for the next request.
     pub(crate) fn put(&mut self, target: Target, client: Client) {
-        self.0.entry((target.broker, target.lane)).or_default().push(IdleConnection { client, epoch: target.epoch });
+        self.0
+            .entry((target.broker, target.lane))
+            .or_default()
+            .push(IdleConnection {
+                client,
+                epoch: target.epoch,
+            });
     }
 
     /// Keeps a connection that nobody waits for any more, unless there is one already.

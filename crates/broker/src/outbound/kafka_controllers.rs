@@ -5,8 +5,9 @@
 
 use dohle_network::{Call, CallError, Client, ClientResponse};
 use dohle_protocol::messages::{
-    AllocateProducerIdsResponse, AlterPartitionResponse, AssignReplicasToDirsResponse, BrokerHeartbeatResponse,
-    BrokerRegistrationRequest, BrokerRegistrationResponse, CreateTopicsResponse,
+    AllocateProducerIdsResponse, AlterPartitionResponse, AssignReplicasToDirsResponse,
+    BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
+    CreateTopicsResponse,
 };
 use dohle_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader};
 use dohle_quorum::ControllerCall;
@@ -43,28 +44,54 @@ pub(super) async fn call(
         ApiKey::CreateTopics => has_not_controller::<CreateTopicsResponse>,
         _ => {
             let name = api_key.name();
-            return Err(CallError::Unsupported(format!("Apache Kafka's controllers take no {name} from a broker")));
+            return Err(CallError::Unsupported(format!(
+                "Apache Kafka's controllers take no {name} from a broker"
+            )));
         }
     };
     let version = client.common_version(api_key, call.versions)?;
     let body = call.body(version);
     if api_key == ApiKey::BrokerRegistration {
-        check_hosts(&BrokerRegistrationRequest::decode(&mut Reader::new(&body), version)?)?;
+        check_hosts(&BrokerRegistrationRequest::decode(
+            &mut Reader::new(&body),
+            version,
+        )?)?;
     }
-    let answer = client.call(Call { api_key, version, body, client: None, expects_response: true }, deadline).await?;
-    if is_refusal(&answer)? { Err(CallError::Redirected(None)) } else { Ok(answer) }
+    let answer = client
+        .call(
+            Call {
+                api_key,
+                version,
+                body,
+                client: None,
+                expects_response: true,
+            },
+            deadline,
+        )
+        .await?;
+    if is_refusal(&answer)? {
+        Err(CallError::Redirected(None))
+    } else {
+        Ok(answer)
+    }
 }
 
 fn has_not_controller<R: Message>(answer: &ClientResponse) -> Result<bool, DecodeError> {
     let mut is_found = false;
-    answer.decode::<R>()?.visit_errors(&mut |code| is_found |= code == ErrorCode::NotController.code());
+    answer
+        .decode::<R>()?
+        .visit_errors(&mut |code| is_found |= code == ErrorCode::NotController.code());
     Ok(is_found)
 }
 
 /// Dohle's controllers fill in an empty host. Kafka's active controller fails at one and resigns, and so would each
 /// successor.
 fn check_hosts(registration: &BrokerRegistrationRequest) -> Result<(), CallError> {
-    match registration.listeners.iter().find(|listener| listener.host.is_empty()) {
+    match registration
+        .listeners
+        .iter()
+        .find(|listener| listener.host.is_empty())
+    {
         Some(listener) => Err(CallError::Unsupported(format!(
             "Apache Kafka's controllers need a host for the listener {}: name one in advertised.listeners",
             listener.name

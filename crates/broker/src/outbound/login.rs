@@ -11,7 +11,9 @@ use dohle_security::SaslMechanism;
 use dohle_security::login::{Account, Exchange};
 use futures_util::future::BoxFuture;
 
-use crate::settings::sasl::{SaslConfigError, login_module, with_kerberos_settings, with_oauth_settings};
+use crate::settings::sasl::{
+    SaslConfigError, login_module, with_kerberos_settings, with_oauth_settings,
+};
 
 /// The account of this node.
 #[derive(Clone, Debug)]
@@ -49,15 +51,23 @@ impl Login {
         let mechanism = config.value(property).text().unwrap_or_default();
         let Some(supported) = SaslMechanism::from_name(&mechanism) else {
             let names = SaslMechanism::SUPPORTED;
-            return Err(SaslConfigError(format!("{property}={mechanism} is not supported: set it to {names}")));
+            return Err(SaslConfigError(format!(
+                "{property}={mechanism} is not supported: set it to {names}"
+            )));
         };
         if supported == SaslMechanism::OAuthBearer {
             let source = with_oauth_settings(config, listener, TokenSource::new)?;
-            return Ok(Self { credential: Credential::Token(Arc::new(source)), oauth: oauth.clone() });
+            return Ok(Self {
+                credential: Credential::Token(Arc::new(source)),
+                oauth: oauth.clone(),
+            });
         }
         if supported == SaslMechanism::Gssapi {
             let initiator = with_kerberos_settings(config, listener, property, Initiator::new)?;
-            return Ok(Self { credential: Credential::Kerberos(Arc::new(initiator)), oauth: oauth.clone() });
+            return Ok(Self {
+                credential: Credential::Kerberos(Arc::new(initiator)),
+                oauth: oauth.clone(),
+            });
         }
         let module = login_module(config, listener, &mechanism)?;
         if supported.scram_hash().is_some() && module.has_delegation_token() {
@@ -72,13 +82,23 @@ impl Login {
                                 this node logs in at others"
             ))
         })?;
-        let account = Account { hash: supported.scram_hash(), user: user.to_owned(), password: password.to_owned() };
-        Ok(Self { credential: Credential::Password(account), oauth: oauth.clone() })
+        let account = Account {
+            hash: supported.scram_hash(),
+            user: user.to_owned(),
+            password: password.to_owned(),
+        };
+        Ok(Self {
+            credential: Credential::Password(account),
+            oauth: oauth.clone(),
+        })
     }
 
     /// The credentials of a connection to `host`.
     pub(crate) fn at(&self, host: &str) -> Arc<dyn Credentials> {
-        Arc::new(ConnectionLogin { login: self.clone(), host: host.to_owned() })
+        Arc::new(ConnectionLogin {
+            login: self.clone(),
+            host: host.to_owned(),
+        })
     }
 }
 
@@ -95,13 +115,18 @@ impl Credentials for ConnectionLogin {
         let Login { credential, oauth } = &self.login;
         Box::pin(async move {
             let exchange = match credential {
-                Credential::Password(account) => Ok(account.begin(&nonce(&*oauth.environment.randomness))),
-                Credential::Token(source) => {
-                    source.message(oauth).await.map(Exchange::of_bearer).map_err(|error| error.to_string())
+                Credential::Password(account) => {
+                    Ok(account.begin(&nonce(&*oauth.environment.randomness)))
                 }
-                Credential::Kerberos(initiator) => {
-                    initiator.begin(&self.host, &oauth.environment).await.map_err(|error| error.to_string())
-                }
+                Credential::Token(source) => source
+                    .message(oauth)
+                    .await
+                    .map(Exchange::of_bearer)
+                    .map_err(|error| error.to_string()),
+                Credential::Kerberos(initiator) => initiator
+                    .begin(&self.host, &oauth.environment)
+                    .await
+                    .map_err(|error| error.to_string()),
             };
             // A node tries again after every kind of failure.
             exchange.map_err(LoginError::Failed)

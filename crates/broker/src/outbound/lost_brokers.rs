@@ -73,16 +73,42 @@ impl Drop for ConnectionGuard {
 }
 
 impl LostBrokers {
-    pub(crate) fn new(reachable: Arc<ReachableBrokers>, controller: ControllerHandle, runtime: Handle) -> Arc<Self> {
-        Arc::new_cyclic(|this| Self { this: this.clone(), reachable, controller, runtime, known: Mutex::default() })
+    pub(crate) fn new(
+        reachable: Arc<ReachableBrokers>,
+        controller: ControllerHandle,
+        runtime: Handle,
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|this| Self {
+            this: this.clone(),
+            reachable,
+            controller,
+            runtime,
+            known: Mutex::default(),
+        })
     }
 
     /// Records a heartbeat from an unfenced broker.
-    pub(crate) fn on_heartbeat(&self, connection: &Connection, broker: BrokerId, epoch: BrokerEpoch) {
+    pub(crate) fn on_heartbeat(
+        &self,
+        connection: &Connection,
+        broker: BrokerId,
+        epoch: BrokerEpoch,
+    ) {
         let id = connection.id();
-        let before = self.known.lock().insert(broker, BrokerSession { epoch, connection: id, has_ended: false });
+        let before = self.known.lock().insert(
+            broker,
+            BrokerSession {
+                epoch,
+                connection: id,
+                has_ended: false,
+            },
+        );
         if before.is_none_or(|before| before.connection != id) {
-            connection.keep(ConnectionGuard { brokers: self.this.clone(), broker, connection: id });
+            connection.keep(ConnectionGuard {
+                brokers: self.this.clone(),
+                broker,
+                connection: id,
+            });
         }
     }
 
@@ -91,12 +117,23 @@ impl LostBrokers {
     pub(crate) async fn on_registration(&self, request: &BrokerRegistrationRequest) {
         let broker = BrokerId(request.broker_id);
         let known = self.known.lock().get(&broker).copied();
-        let Some(BrokerSession { epoch, has_ended: true, .. }) = known else { return };
-        let is_successor = self.controller.image().broker(broker).is_some_and(|registered| {
-            registered.epoch == epoch
-                && registered.incarnation_id != request.incarnation_id
-                && registered.has_log_directories(&request.log_dirs)
-        });
+        let Some(BrokerSession {
+            epoch,
+            has_ended: true,
+            ..
+        }) = known
+        else {
+            return;
+        };
+        let is_successor = self
+            .controller
+            .image()
+            .broker(broker)
+            .is_some_and(|registered| {
+                registered.epoch == epoch
+                    && registered.incarnation_id != request.incarnation_id
+                    && registered.has_log_directories(&request.log_dirs)
+            });
         if is_successor {
             self.known.lock().remove(&broker);
             tracing::info!(%broker, "the broker was restarted; fencing its previous process");
@@ -118,10 +155,17 @@ impl LostBrokers {
             let is_silent = |broker: &&BrokerImage| {
                 broker.id != own && !broker.fenced && !self.known.lock().contains_key(&broker.id)
             };
-            for (broker, epoch) in image.brokers().filter(is_silent).map(|broker| (broker.id, broker.epoch)) {
+            for (broker, epoch) in image
+                .brokers()
+                .filter(is_silent)
+                .map(|broker| (broker.id, broker.epoch))
+            {
                 let this = Arc::clone(&self);
                 self.runtime.spawn(async move {
-                    if this.proves_dead(broker, epoch, || this.known.lock().contains_key(&broker)).await {
+                    if this
+                        .proves_dead(broker, epoch, || this.known.lock().contains_key(&broker))
+                        .await
+                    {
                         tracing::warn!(%broker, "fencing a broker whose process has died");
                         this.controller.fence_lost_broker(broker, epoch).await;
                     }
@@ -134,14 +178,35 @@ impl LostBrokers {
     }
 
     async fn connection_ended(&self, broker: BrokerId, connection: u64) {
-        if let Some(known) = self.known.lock().get_mut(&broker).filter(|known| known.connection == connection) {
+        if let Some(known) = self
+            .known
+            .lock()
+            .get_mut(&broker)
+            .filter(|known| known.connection == connection)
+        {
             known.has_ended = true;
         }
-        let still_lost = || self.known.lock().get(&broker).copied().filter(|known| known.connection == connection);
-        let Some(BrokerSession { epoch, .. }) = still_lost() else { return };
-        if self.proves_dead(broker, epoch, || still_lost().is_none()).await {
+        let still_lost = || {
+            self.known
+                .lock()
+                .get(&broker)
+                .copied()
+                .filter(|known| known.connection == connection)
+        };
+        let Some(BrokerSession { epoch, .. }) = still_lost() else {
+            return;
+        };
+        if self
+            .proves_dead(broker, epoch, || still_lost().is_none())
+            .await
+        {
             self.known.lock().remove(&broker);
-            if !self.controller.image().broker(broker).is_some_and(|broker| broker.in_controlled_shutdown) {
+            if !self
+                .controller
+                .image()
+                .broker(broker)
+                .is_some_and(|broker| broker.in_controlled_shutdown)
+            {
                 tracing::warn!(%broker, "fencing a broker whose process has died");
             }
             self.controller.fence_lost_broker(broker, epoch).await;
@@ -153,13 +218,26 @@ impl LostBrokers {
     /// gone.
     ///
     /// On a busy machine, the system may take a second to close the listener of a dead process.
-    async fn proves_dead(&self, broker: BrokerId, epoch: BrokerEpoch, is_back: impl Fn() -> bool + Send) -> bool {
-        let Some(address) = self.reachable.address_of(broker, epoch) else { return false };
+    async fn proves_dead(
+        &self,
+        broker: BrokerId,
+        epoch: BrokerEpoch,
+        is_back: impl Fn() -> bool + Send,
+    ) -> bool {
+        let Some(address) = self.reachable.address_of(broker, epoch) else {
+            return false;
+        };
         let mut backoff = Backoff::new(BETWEEN_ATTEMPTS, BETWEEN_ATTEMPTS_MAX);
         loop {
             let is_refused = self.refuses(broker, address).await;
             let is_in_session = |broker: &BrokerImage| broker.epoch == epoch && !broker.fenced;
-            if is_back() || !self.controller.image().broker(broker).is_some_and(is_in_session) {
+            if is_back()
+                || !self
+                    .controller
+                    .image()
+                    .broker(broker)
+                    .is_some_and(is_in_session)
+            {
                 return false;
             }
             if is_refused {
@@ -172,10 +250,16 @@ impl LostBrokers {
     /// Whether the broker refuses connections, several in a row. The system closes the sockets of a dead process one
     /// after the other, the listener possibly last.
     async fn refuses(&self, broker: BrokerId, address: SocketAddr) -> bool {
-        let Some(broker) = self.controller.image().broker(broker).cloned() else { return false };
+        let Some(broker) = self.controller.image().broker(broker).cloned() else {
+            return false;
+        };
         let mut refused = 0;
         for _ in 0..ATTEMPTS_MAX {
-            refused = if self.reachable.refuses_at(&broker, address).await { refused + 1 } else { 0 };
+            refused = if self.reachable.refuses_at(&broker, address).await {
+                refused + 1
+            } else {
+                0
+            };
             if refused == REFUSALS {
                 return true;
             }

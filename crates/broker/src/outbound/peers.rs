@@ -10,10 +10,11 @@ use dohle_metadata::joining::is_dohle_broker;
 use dohle_model::{BrokerEpoch, BrokerId};
 use dohle_network::{CallError, Client};
 use dohle_protocol::messages::{
-    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AlterPartitionRequest, AlterPartitionResponse,
-    DescribeClockRequest, DescribeLagRequest, DescribeLagResponse, FetchLogStateRequest, FetchLogStateResponse,
-    FetchRepairRequest, FetchRepairResponse, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
-    ProduceRequest, ProduceResponse, SyncMirrorRequest, SyncMirrorResponse, WriteTxnMarkersRequest,
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AlterPartitionRequest,
+    AlterPartitionResponse, DescribeClockRequest, DescribeLagRequest, DescribeLagResponse,
+    FetchLogStateRequest, FetchLogStateResponse, FetchRepairRequest, FetchRepairResponse,
+    FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, ProduceRequest,
+    ProduceResponse, SyncMirrorRequest, SyncMirrorResponse, WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode, Request};
@@ -54,18 +55,30 @@ pub(crate) struct Routes {
 impl Routes {
     fn address_of(&self, broker: BrokerId) -> io::Result<(String, u16)> {
         let image = self.image.load_full();
-        let endpoints = image.broker(broker).map(|broker| &broker.endpoints[..]).unwrap_or_default();
-        let endpoint = endpoints.iter().find(|endpoint| endpoint.name == self.listener_name);
+        let endpoints = image
+            .broker(broker)
+            .map(|broker| &broker.endpoints[..])
+            .unwrap_or_default();
+        let endpoint = endpoints
+            .iter()
+            .find(|endpoint| endpoint.name == self.listener_name);
         let Some(endpoint) = endpoint.filter(|endpoint| !endpoint.host.is_empty()) else {
             let name = &self.listener_name;
-            return Err(io::Error::other(format!("broker {broker} has no known address for the listener {name}")));
+            return Err(io::Error::other(format!(
+                "broker {broker} has no known address for the listener {name}"
+            )));
         };
         Ok((endpoint.host.clone(), endpoint.port))
     }
 
     async fn accepts_connections(&self, broker: BrokerId) -> bool {
-        let Ok((host, port)) = self.address_of(broker) else { return false };
-        self.dialer.probe((&host, port), Instant::now() + PROBE_MAX).await.is_ok()
+        let Ok((host, port)) = self.address_of(broker) else {
+            return false;
+        };
+        self.dialer
+            .probe((&host, port), Instant::now() + PROBE_MAX)
+            .await
+            .is_ok()
     }
 }
 
@@ -87,12 +100,20 @@ impl BrokerConnections {
     /// Whether a broker runs Apache Kafka. Dohle's first release registers like one, but only with Dohle's controllers.
     pub(crate) fn runs_kafka(&self, broker: BrokerId) -> bool {
         self.controller.kind() == ControllerKind::Kafka
-            && !self.routes.image.load().broker(broker).is_some_and(is_dohle_broker)
+            && !self
+                .routes
+                .image
+                .load()
+                .broker(broker)
+                .is_some_and(is_dohle_broker)
     }
 
     fn suspect(&self, broker: BrokerId) {
         let image = self.routes.image.load();
-        if let Some(registered) = image.broker(broker).filter(|registered| self.suspected.suspect(registered)) {
+        if let Some(registered) = image
+            .broker(broker)
+            .filter(|registered| self.suspected.suspect(registered))
+        {
             let epoch = registered.epoch;
             let (suspected, routes) = (Arc::clone(&self.suspected), self.routes.clone());
             self.runtime.spawn(rescuable(async move {
@@ -126,12 +147,21 @@ impl BrokerConnections {
     async fn dial(&self, target: Target) -> io::Result<Client> {
         let broker = target.broker;
         let (host, port) = self.routes.address_of(broker)?;
-        let (dialer, client_id, runtime) = (self.routes.dialer.clone(), self.client_id.clone(), self.runtime.clone());
-        let destination =
-            if self.runs_kafka(broker) { Destination::KafkaBroker(broker) } else { Destination::Broker(broker) };
+        let (dialer, client_id, runtime) = (
+            self.routes.dialer.clone(),
+            self.client_id.clone(),
+            self.runtime.clone(),
+        );
+        let destination = if self.runs_kafka(broker) {
+            Destination::KafkaBroker(broker)
+        } else {
+            Destination::Broker(broker)
+        };
         let (open, (done, outcome)) = (Arc::downgrade(&self.open), oneshot::channel());
         self.runtime.spawn(rescuable(async move {
-            let client = dialer.dial(destination, (&host, port), &client_id, &runtime).await;
+            let client = dialer
+                .dial(destination, (&host, port), &client_id, &runtime)
+                .await;
             if let (Err(Ok(client)), Some(open)) = (done.send(client), open.upgrade()) {
                 open.lock().offer(target, client);
             }
@@ -146,8 +176,20 @@ impl BrokerConnections {
         request: &Q,
         deadline: Instant,
     ) -> Result<Q::Response, PeerError> {
-        let epoch = self.routes.image.load().broker(broker).map(|registered| registered.epoch);
-        let (target, began) = (Target { broker, lane, epoch }, Instant::now());
+        let epoch = self
+            .routes
+            .image
+            .load()
+            .broker(broker)
+            .map(|registered| registered.epoch);
+        let (target, began) = (
+            Target {
+                broker,
+                lane,
+                epoch,
+            },
+            Instant::now(),
+        );
         let client = timeout_at(deadline, self.client(target)).await;
         let too_late = || PeerError(format!("no connection to broker {broker} in time"));
         let client = client.map_err(|_| too_late())??;
@@ -159,8 +201,14 @@ impl BrokerConnections {
         }
         // The metadata may lag behind a broker that has gone back to Apache Kafka, which would log an error and close
         // the connection.
-        if Q::KEY.is_own() && self.controller.kind() == ControllerKind::Kafka && !lists(&client, Q::KEY) {
-            return Err(PeerError(format!("broker {broker} does not support {}", Q::KEY.name())));
+        if Q::KEY.is_own()
+            && self.controller.kind() == ControllerKind::Kafka
+            && !lists(&client, Q::KEY)
+        {
+            return Err(PeerError(format!(
+                "broker {broker} does not support {}",
+                Q::KEY.name()
+            )));
         }
         // If the call fails or is given up, the connection is not used again: the leader may still be processing the
         // request, which would delay the response to the next one.
@@ -223,7 +271,8 @@ impl BrokerConnections {
         request: &Q,
         deadline: Instant,
     ) -> Result<Q::Response, PeerError> {
-        self.call(coordinator, SHARE_STATE_LANE, request, deadline).await
+        self.call(coordinator, SHARE_STATE_LANE, request, deadline)
+            .await
     }
 
     /// Sends a request of a mirror's coordinator.
@@ -253,12 +302,17 @@ impl BrokerConnections {
         request: &AddPartitionsToTxnRequest,
         deadline: Instant,
     ) -> Result<AddPartitionsToTxnResponse, PeerError> {
-        self.call(coordinator, VERIFICATION_LANE, request, deadline).await
+        self.call(coordinator, VERIFICATION_LANE, request, deadline)
+            .await
     }
 }
 
 fn lists(client: &Client, api_key: ApiKey) -> bool {
-    client.versions().api_keys.iter().any(|api| api.api_key == api_key.code())
+    client
+        .versions()
+        .api_keys
+        .iter()
+        .any(|api| api.api_key == api_key.code())
 }
 
 impl Peers for BrokerConnections {
@@ -301,9 +355,15 @@ impl Peers for BrokerConnections {
         Box::pin(async move { self.call(broker, REPAIR_LANE, &request, deadline).await })
     }
 
-    fn time_ms(&self, broker: BrokerId, deadline: Instant) -> BoxFuture<'_, Result<i64, PeerError>> {
+    fn time_ms(
+        &self,
+        broker: BrokerId,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<i64, PeerError>> {
         Box::pin(async move {
-            let request = DescribeClockRequest { broker_id: self.node_id.0 };
+            let request = DescribeClockRequest {
+                broker_id: self.node_id.0,
+            };
             let response = self.call(broker, REPAIR_LANE, &request, deadline).await?;
             let is_answered = response.error_code == ErrorCode::None.code();
             is_answered
@@ -316,7 +376,16 @@ impl Peers for BrokerConnections {
         &self,
         request: AlterPartitionRequest,
     ) -> BoxFuture<'_, Result<AlterPartitionResponse, PeerError>> {
-        let request = AlterPartitionRequest { broker_id: self.node_id.0, broker_epoch: self.broker_epoch.0, ..request };
-        Box::pin(async move { self.controller.ask(request).await.map_err(|error| PeerError(error.to_string())) })
+        let request = AlterPartitionRequest {
+            broker_id: self.node_id.0,
+            broker_epoch: self.broker_epoch.0,
+            ..request
+        };
+        Box::pin(async move {
+            self.controller
+                .ask(request)
+                .await
+                .map_err(|error| PeerError(error.to_string()))
+        })
     }
 }

@@ -50,13 +50,28 @@ pub(crate) struct ReachableBrokers {
 
 impl ReachableBrokers {
     /// `own` is the id of this node, which may be a broker, too.
-    pub(crate) fn new(own: BrokerId, dialer: Dialer, listener_name: String, runtime: Handle) -> Self {
-        Self { own, dialer, listener_name, runtime, registrations: Mutex::default() }
+    pub(crate) fn new(
+        own: BrokerId,
+        dialer: Dialer,
+        listener_name: String,
+        runtime: Handle,
+    ) -> Self {
+        Self {
+            own,
+            dialer,
+            listener_name,
+            runtime,
+            registrations: Mutex::default(),
+        }
     }
 
     /// The address at which this registration of a broker has accepted a connection.
     pub(crate) fn address_of(&self, broker: BrokerId, epoch: BrokerEpoch) -> Option<SocketAddr> {
-        self.registrations.lock().get(&broker).filter(|known| known.epoch == epoch)?.address
+        self.registrations
+            .lock()
+            .get(&broker)
+            .filter(|known| known.epoch == epoch)?
+            .address
     }
 
     /// Connects to all brokers of the metadata, and to those that it gets, until the quorum stops.
@@ -74,13 +89,25 @@ impl ReachableBrokers {
     /// Forgets the registrations that are gone, and returns those that have to be tried.
     fn new_registrations(&self, image: &Image) -> Vec<BrokerImage> {
         let mut registrations = self.registrations.lock();
-        registrations.retain(|id, known| image.broker(*id).is_some_and(|broker| broker.epoch == known.epoch));
+        registrations.retain(|id, known| {
+            image
+                .broker(*id)
+                .is_some_and(|broker| broker.epoch == known.epoch)
+        });
         let is_new = |broker: &&BrokerImage| {
             // A fenced broker may not listen yet.
             !broker.fenced && broker.id != self.own && !registrations.contains_key(&broker.id)
         };
         let new: Vec<BrokerImage> = image.brokers().filter(is_new).cloned().collect();
-        let unknown = |broker: &BrokerImage| (broker.id, Registration { epoch: broker.epoch, address: None });
+        let unknown = |broker: &BrokerImage| {
+            (
+                broker.id,
+                Registration {
+                    epoch: broker.epoch,
+                    address: None,
+                },
+            )
+        };
         registrations.extend(new.iter().map(unknown));
         new
     }
@@ -90,7 +117,12 @@ impl ReachableBrokers {
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
             let address = self.find(&broker).await;
-            match self.registrations.lock().get_mut(&broker.id).filter(|known| known.epoch == broker.epoch) {
+            match self
+                .registrations
+                .lock()
+                .get_mut(&broker.id)
+                .filter(|known| known.epoch == broker.epoch)
+            {
                 Some(known) => known.address = address,
                 None => return,
             }
@@ -105,19 +137,40 @@ impl ReachableBrokers {
     async fn find(&self, broker: &BrokerImage) -> Option<SocketAddr> {
         let endpoint = self.endpoint_of(broker)?;
         if is_name(&endpoint.host) && self.dialer.can_identify(endpoint) {
-            return self.dialer.identify(broker.id, endpoint, format!("controller-{}", self.own)).await.ok();
+            return self
+                .dialer
+                .identify(broker.id, endpoint, format!("controller-{}", self.own))
+                .await
+                .ok();
         }
-        self.dialer.probe((&endpoint.host, endpoint.port), Instant::now() + ATTEMPT_MAX).await.ok()
+        self.dialer
+            .probe(
+                (&endpoint.host, endpoint.port),
+                Instant::now() + ATTEMPT_MAX,
+            )
+            .await
+            .ok()
     }
 
     /// Whether a broker refuses a connection at `address`, and accepts none at the other addresses of its name.
     pub(crate) async fn refuses_at(&self, broker: &BrokerImage, address: SocketAddr) -> bool {
-        let Some(endpoint) = self.endpoint_of(broker) else { return false };
-        let outcome = self.dialer.probe((&endpoint.host, endpoint.port), Instant::now() + ATTEMPT_MAX).await;
+        let Some(endpoint) = self.endpoint_of(broker) else {
+            return false;
+        };
+        let outcome = self
+            .dialer
+            .probe(
+                (&endpoint.host, endpoint.port),
+                Instant::now() + ATTEMPT_MAX,
+            )
+            .await;
         matches!(outcome, Err(ConnectError::Unreachable { refusing, .. }) if refusing.contains(&address))
     }
 
     fn endpoint_of<'a>(&self, broker: &'a BrokerImage) -> Option<&'a BrokerEndpoint> {
-        broker.endpoints.iter().find(|endpoint| endpoint.name == self.listener_name && !endpoint.host.is_empty())
+        broker
+            .endpoints
+            .iter()
+            .find(|endpoint| endpoint.name == self.listener_name && !endpoint.host.is_empty())
     }
 }

@@ -43,7 +43,10 @@ pub(crate) struct ReplicaConnections {
 impl ReplicaConnections {
     /// Connections are opened by the first message that needs them, and served on `runtime`.
     pub(crate) fn new(dialer: Dialer, client_id: String, runtime: Handle) -> Self {
-        Self { pool: ConnectionPool::new(dialer, client_id, runtime), traffic: Arc::default() }
+        Self {
+            pool: ConnectionPool::new(dialer, client_id, runtime),
+            traffic: Arc::default(),
+        }
     }
 
     pub(crate) fn traffic(&self) -> &Arc<ReplicaTraffic> {
@@ -72,10 +75,15 @@ impl ReplicaLink for ReplicaConnections {
             }
             let unreachable = |error: &dyn Display| QuorumError::Unreachable(error.to_string());
             let client = timeout_at(deadline, self.pool.client(destination, &address, lane)).await;
-            let client = client.map_err(|_| QuorumError::TimedOut)?.map_err(|error| unreachable(&error))?;
+            let client = client
+                .map_err(|_| QuorumError::TimedOut)?
+                .map_err(|error| unreachable(&error))?;
             if client.is_kafkas_controller() {
                 self.pool.on_refusal(&address, lane);
-                return Err(unreachable(&format!("the voter at {}:{} still runs Apache Kafka", address.0, address.1)));
+                return Err(unreachable(&format!(
+                    "the voter at {}:{} still runs Apache Kafka",
+                    address.0, address.1
+                )));
             }
             let call = Call::new(&message, ConsensusRequest::MAX_VERSION);
             let count = |counter: &AtomicU64, amount| counter.fetch_add(amount, Ordering::Relaxed);
@@ -91,9 +99,13 @@ impl ReplicaLink for ReplicaConnections {
             self.pool.on_response(&client);
             count(&self.traffic.responses, 1);
             count(&self.traffic.received_bytes, answer.body.len() as u64);
-            let response: ConsensusResponse = answer.decode().map_err(|error| unreachable(&error))?;
+            let response: ConsensusResponse =
+                answer.decode().map_err(|error| unreachable(&error))?;
             // A controller of an earlier release tells only now that it is another one.
-            if MISROUTED.iter().any(|error| error.code() == response.error_code) {
+            if MISROUTED
+                .iter()
+                .any(|error| error.code() == response.error_code)
+            {
                 self.pool.on_refusal(&address, lane);
             }
             Ok(response)
@@ -108,10 +120,14 @@ impl ReplicaLink for ReplicaConnections {
     ) -> BoxFuture<'_, Option<FetchResponse>> {
         Box::pin(async move {
             let address = (of.host, of.port);
-            let client = timeout_at(deadline, self.pool.client(Destination::Controller, &address, Lane::Votes))
-                .await
-                .ok()?
-                .ok()?;
+            let client = timeout_at(
+                deadline,
+                self.pool
+                    .client(Destination::Controller, &address, Lane::Votes),
+            )
+            .await
+            .ok()?
+            .ok()?;
             if !client.is_kafkas_controller() {
                 return None;
             }
@@ -127,16 +143,29 @@ impl ReplicaLink for ReplicaConnections {
         })
     }
 
-    fn supported_features(&self, of: Endpoint, deadline: Instant) -> BoxFuture<'_, Option<BTreeMap<String, i16>>> {
+    fn supported_features(
+        &self,
+        of: Endpoint,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Option<BTreeMap<String, i16>>> {
         Box::pin(async move {
             // Every connection begins with ApiVersions.
             let address = (of.host, of.port);
-            let client = timeout_at(deadline, self.pool.client(Destination::Controller, &address, Lane::Heartbeats))
-                .await
-                .ok()?
-                .ok()?;
+            let client = timeout_at(
+                deadline,
+                self.pool
+                    .client(Destination::Controller, &address, Lane::Heartbeats),
+            )
+            .await
+            .ok()?
+            .ok()?;
             let supported = &client.versions().supported_features;
-            Some(supported.iter().map(|feature| (feature.name.clone(), feature.max_version)).collect())
+            Some(
+                supported
+                    .iter()
+                    .map(|feature| (feature.name.clone(), feature.max_version))
+                    .collect(),
+            )
         })
     }
 }

@@ -33,12 +33,18 @@ impl SetupTimeouts {
 
     /// The limit of the next attempt.
     pub(super) fn of(&self, address: &Address) -> Duration {
-        self.raised.lock().get(address).copied().unwrap_or(self.initial)
+        self.raised
+            .lock()
+            .get(address)
+            .copied()
+            .unwrap_or(self.initial)
     }
 
     /// Records that an attempt has used up its `limit`. Attempts that ran side by side thus count as one.
     pub(super) fn on_timeout(&self, address: Address, limit: Duration) {
-        self.raised.lock().insert(address, limit.saturating_mul(2).min(self.max));
+        self.raised
+            .lock()
+            .insert(address, limit.saturating_mul(2).min(self.max));
     }
 
     pub(super) fn on_connected(&self, address: &Address) {

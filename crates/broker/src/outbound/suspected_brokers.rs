@@ -62,13 +62,18 @@ impl SuspectedBrokers {
     /// A broker has closed a connection, or refuses them. The time counts from the first sign. Returns whether this is
     /// the first one; the caller must then [`check`](Self::check) the broker.
     pub(crate) fn suspect(&self, broker: &BrokerImage) -> bool {
-        let suspicion = Suspicion { epoch: broker.epoch, since: Instant::now() };
+        let suspicion = Suspicion {
+            epoch: broker.epoch,
+            since: Instant::now(),
+        };
         let mut is_new = false;
         if broker.fenced || self.reached.lock().get(&broker.id) != Some(&broker.epoch) {
             return false;
         }
         self.change(|by_id| {
-            is_new = by_id.get(&broker.id).is_none_or(|known| known.epoch != broker.epoch);
+            is_new = by_id
+                .get(&broker.id)
+                .is_none_or(|known| known.epoch != broker.epoch);
             if is_new {
                 by_id.insert(broker.id, suspicion);
             }
@@ -86,8 +91,18 @@ impl SuspectedBrokers {
         image: &ArcSwap<Image>,
         accepts: impl Fn() -> F,
     ) {
-        let is_suspected = || self.by_id.lock().get(&broker).is_some_and(|suspicion| suspicion.epoch == epoch);
-        let is_alive = || image.load().broker(broker).is_some_and(|known| known.epoch == epoch && !known.fenced);
+        let is_suspected = || {
+            self.by_id
+                .lock()
+                .get(&broker)
+                .is_some_and(|suspicion| suspicion.epoch == epoch)
+        };
+        let is_alive = || {
+            image
+                .load()
+                .broker(broker)
+                .is_some_and(|known| known.epoch == epoch && !known.fenced)
+        };
         // The system may close the listener of a dying process after its connections.
         let keeps_accepting = || async {
             accepts().await && {
@@ -98,7 +113,9 @@ impl SuspectedBrokers {
         let mut backoff = Backoff::new(CHECK_FIRST, CHECK_MAX);
         while is_suspected() {
             if !is_alive() || keeps_accepting().await {
-                self.change(|by_id| by_id.retain(|id, suspicion| *id != broker || suspicion.epoch != epoch));
+                self.change(|by_id| {
+                    by_id.retain(|id, suspicion| *id != broker || suspicion.epoch != epoch)
+                });
                 return;
             }
             sleep(backoff.next_pause()).await;
@@ -121,14 +138,20 @@ impl SuspectedBrokers {
 
     /// Whether this registration of a broker is suspected, and the controller may still be about to fence it.
     pub(crate) fn contains(&self, broker: &BrokerImage) -> bool {
-        let is_open =
-            |suspicion: &Suspicion| suspicion.epoch == broker.epoch && suspicion.since.elapsed() < DECISION_MAX;
+        let is_open = |suspicion: &Suspicion| {
+            suspicion.epoch == broker.epoch && suspicion.since.elapsed() < DECISION_MAX
+        };
         !self.is_empty() && !broker.fenced && self.by_id.lock().get(&broker.id).is_some_and(is_open)
     }
 
     /// Waits until each suspicion has ended, is settled by the published metadata, or is older than `age_max`. The call
     /// itself takes no longer than that either.
-    pub(crate) async fn settled(&self, image: &ArcSwap<Image>, mut published: watch::Receiver<i64>, age_max: Duration) {
+    pub(crate) async fn settled(
+        &self,
+        image: &ArcSwap<Image>,
+        mut published: watch::Receiver<i64>,
+        age_max: Duration,
+    ) {
         let end = Instant::now() + age_max;
         loop {
             let ended = self.ended.notified();
@@ -136,15 +159,21 @@ impl SuspectedBrokers {
             let current = image.load_full();
             self.change(|by_id| {
                 by_id.retain(|id, suspicion| {
-                    current.broker(*id).is_some_and(|broker| broker.epoch == suspicion.epoch && !broker.fenced)
+                    current
+                        .broker(*id)
+                        .is_some_and(|broker| broker.epoch == suspicion.epoch && !broker.fenced)
                 });
             });
             let oldest_deadline = |now: Instant| {
                 let by_id = self.by_id.lock();
-                let deadlines = by_id.values().map(|suspicion| end.min(suspicion.since + age_max));
+                let deadlines = by_id
+                    .values()
+                    .map(|suspicion| end.min(suspicion.since + age_max));
                 deadlines.filter(|deadline| *deadline > now).min()
             };
-            let Some(deadline) = oldest_deadline(Instant::now()) else { return };
+            let Some(deadline) = oldest_deadline(Instant::now()) else {
+                return;
+            };
             let news = async {
                 tokio::select! {
                     biased;
@@ -169,7 +198,12 @@ mod tests {
     const ID: BrokerId = BrokerId(2);
 
     fn image(fenced: bool) -> Arc<Image> {
-        let record = RegisterBrokerRecord { broker_id: ID.0, broker_epoch: 7, fenced, ..Default::default() };
+        let record = RegisterBrokerRecord {
+            broker_id: ID.0,
+            broker_epoch: 7,
+            fenced,
+            ..Default::default()
+        };
         Arc::new(Image::from_records(1, &[record.into()]).unwrap())
     }
 
@@ -182,8 +216,14 @@ mod tests {
         suspected.accepts(broker);
         suspected.suspect(broker);
         let started = Instant::now();
-        suspected.settled(&current, published.clone(), HOLD_MAX).await;
-        assert_eq!(started.elapsed(), HOLD_MAX, "the controller has not decided");
+        suspected
+            .settled(&current, published.clone(), HOLD_MAX)
+            .await;
+        assert_eq!(
+            started.elapsed(),
+            HOLD_MAX,
+            "the controller has not decided"
+        );
         assert!(suspected.contains(broker));
 
         suspected.accepts(broker);
@@ -217,10 +257,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_second_suspicion_does_not_prolong_a_wait_beyond_its_limit() {
-        let register =
-            |id| RegisterBrokerRecord { broker_id: id, broker_epoch: id.into(), fenced: false, ..Default::default() };
-        let image = Arc::new(Image::from_records(1, &[register(2).into(), register(3).into()]).unwrap());
-        let (suspected, current) = (SuspectedBrokers::default(), ArcSwap::new(Arc::clone(&image)));
+        let register = |id| RegisterBrokerRecord {
+            broker_id: id,
+            broker_epoch: id.into(),
+            fenced: false,
+            ..Default::default()
+        };
+        let image =
+            Arc::new(Image::from_records(1, &[register(2).into(), register(3).into()]).unwrap());
+        let (suspected, current) = (
+            SuspectedBrokers::default(),
+            ArcSwap::new(Arc::clone(&image)),
+        );
         let (_publish, published) = watch::channel(1);
         image.brokers().for_each(|broker| suspected.accepts(broker));
         suspected.suspect(image.broker(ID).unwrap());
@@ -242,7 +290,11 @@ mod tests {
         let started = Instant::now();
         let is_listening = || async { started.elapsed() < CHECK_FIRST / 2 };
         let checking = suspected.check(ID, broker.epoch, &current, is_listening);
-        assert!(timeout_at(started + DECISION_MAX / 2, checking).await.is_err());
+        assert!(
+            timeout_at(started + DECISION_MAX / 2, checking)
+                .await
+                .is_err()
+        );
         assert!(suspected.contains(&broker));
     }
 
@@ -254,7 +306,9 @@ mod tests {
         assert!(suspected.suspect(&registered) && !suspected.suspect(&registered));
         let started = Instant::now();
         let is_restarted = || async { started.elapsed() >= Duration::from_secs(2) };
-        suspected.check(ID, registered.epoch, &current, is_restarted).await;
+        suspected
+            .check(ID, registered.epoch, &current, is_restarted)
+            .await;
         assert!(suspected.is_empty() && started.elapsed() >= Duration::from_secs(2));
 
         suspected.suspect(&registered);
@@ -262,9 +316,18 @@ mod tests {
             sleep(Duration::from_secs(9)).await;
             current.store(image(true));
         };
-        tokio::join!(suspected.check(ID, registered.epoch, &current, || async { false }), decide);
-        assert!(!suspected.contains(&registered), "the controller may unfence it");
-        assert!(!suspected.suspect(current.load().broker(ID).unwrap()), "it is fenced");
+        tokio::join!(
+            suspected.check(ID, registered.epoch, &current, || async { false }),
+            decide
+        );
+        assert!(
+            !suspected.contains(&registered),
+            "the controller may unfence it"
+        );
+        assert!(
+            !suspected.suspect(current.load().broker(ID).unwrap()),
+            "it is fenced"
+        );
         assert!(suspected.is_empty());
     }
 
@@ -272,12 +335,21 @@ mod tests {
     async fn the_controller_has_the_last_word_about_a_broker_that_cannot_be_reached() {
         let (suspected, current) = (SuspectedBrokers::default(), image(false));
         let broker = current.broker(ID).unwrap();
-        assert!(!suspected.suspect(broker) && !suspected.contains(broker), "it has never accepted a connection");
+        assert!(
+            !suspected.suspect(broker) && !suspected.contains(broker),
+            "it has never accepted a connection"
+        );
 
         suspected.accepts(broker);
         assert!(suspected.suspect(broker) && suspected.contains(broker));
         sleep(DECISION_MAX).await;
-        assert!(!suspected.contains(broker), "the controller has had time to fence it");
-        assert!(!suspected.suspect(broker) && !suspected.contains(broker), "another refusal is no news");
+        assert!(
+            !suspected.contains(broker),
+            "the controller has had time to fence it"
+        );
+        assert!(
+            !suspected.suspect(broker) && !suspected.contains(broker),
+            "another refusal is no news"
+        );
     }
 }

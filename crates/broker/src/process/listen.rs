@@ -29,7 +29,10 @@ pub trait Listen: Connect + Debug {
     ///
     /// # Errors
     /// Returns the network's error, such as `AddrInUse` or a host without an address.
-    fn listen<'a>(&'a self, listener: &'a Listener) -> BoxFuture<'a, io::Result<Vec<Box<dyn Acceptor>>>>;
+    fn listen<'a>(
+        &'a self,
+        listener: &'a Listener,
+    ) -> BoxFuture<'a, io::Result<Vec<Box<dyn Acceptor>>>>;
 
     /// The name of this machine, with its domain if that is known. `None` if it has none.
     fn host_name(&self) -> BoxFuture<'_, Option<String>> {
@@ -69,7 +72,12 @@ pub(crate) async fn addresses_of(host: &str, network: &dyn Listen) -> Vec<IpAddr
         Ok(address) => vec![address],
         Err(_) => {
             let found = timeout(RESOLUTION_MAX, network.resolve(host, 0)).await;
-            found.iter().flatten().flatten().map(SocketAddr::ip).collect()
+            found
+                .iter()
+                .flatten()
+                .flatten()
+                .map(SocketAddr::ip)
+                .collect()
         }
     }
 }

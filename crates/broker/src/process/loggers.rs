@@ -29,7 +29,14 @@ pub enum LogLevel {
 
 impl LogLevel {
     /// The levels that can be set, ordered by name.
-    pub const SETTABLE: [Self; 6] = [Self::Debug, Self::Error, Self::Fatal, Self::Info, Self::Trace, Self::Warn];
+    pub const SETTABLE: [Self; 6] = [
+        Self::Debug,
+        Self::Error,
+        Self::Fatal,
+        Self::Info,
+        Self::Trace,
+        Self::Warn,
+    ];
 
     /// Returns Kafka's name, in upper case.
     #[must_use]
@@ -48,7 +55,9 @@ impl LogLevel {
     /// Returns the settable level with this name. Case-sensitive, as in Kafka.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::SETTABLE.into_iter().find(|level| level.name() == name)
+        Self::SETTABLE
+            .into_iter()
+            .find(|level| level.name() == name)
     }
 }
 
@@ -82,14 +91,21 @@ impl RememberedLevels {
     #[must_use]
     pub fn new(root: LogLevel, names: &[&str]) -> Self {
         let names = names.iter().map(|name| (*name).to_owned()).collect();
-        Self { names, root: Mutex::new(root), own: Mutex::default() }
+        Self {
+            names,
+            root: Mutex::new(root),
+            own: Mutex::default(),
+        }
     }
 }
 
 impl Loggers for RememberedLevels {
     fn levels(&self) -> BTreeMap<String, LogLevel> {
         let (root, own) = (*self.root.lock(), self.own.lock());
-        let below = self.names.iter().map(|name| (name.clone(), own.get(name).copied().unwrap_or(root)));
+        let below = self
+            .names
+            .iter()
+            .map(|name| (name.clone(), own.get(name).copied().unwrap_or(root)));
         below.chain([(ROOT.to_owned(), root)]).collect()
     }
 

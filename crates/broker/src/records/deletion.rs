@@ -24,7 +24,10 @@ pub(crate) struct DeletionResult {
 
 impl DeletionResult {
     pub(crate) fn refused(error: ErrorCode) -> Self {
-        Self { error, low_watermark: UNKNOWN }
+        Self {
+            error,
+            low_watermark: UNKNOWN,
+        }
     }
 }
 
@@ -43,9 +46,19 @@ pub(crate) async fn delete_records(
     asked: Vec<(Arc<Partition>, Option<Offset>)>,
     deadline: Instant,
 ) -> Vec<DeletionResult> {
-    let partitions: Vec<_> = asked.iter().map(|(partition, _)| Arc::clone(partition)).collect();
-    let delete = |(partition, before): (Arc<Partition>, Option<Offset>)| partition.delete_records(before);
-    let outcomes = run_by_directory(asked, |(partition, _)| Some(partition), |pools| &pools.upkeep, delete).await;
+    let partitions: Vec<_> = asked
+        .iter()
+        .map(|(partition, _)| Arc::clone(partition))
+        .collect();
+    let delete =
+        |(partition, before): (Arc<Partition>, Option<Offset>)| partition.delete_records(before);
+    let outcomes = run_by_directory(
+        asked,
+        |(partition, _)| Some(partition),
+        |pools| &pools.upkeep,
+        delete,
+    )
+    .await;
 
     let mut answers = Vec::with_capacity(outcomes.len());
     let mut pending = Vec::new();
@@ -78,20 +91,29 @@ async fn wait_for_replicas(
     answers: &mut [DeletionResult],
 ) {
     let watch = PartitionWatch::new(
-        pending.iter().map(|pending| Arc::clone(&pending.partition)).collect(),
+        pending
+            .iter()
+            .map(|pending| Arc::clone(&pending.partition))
+            .collect(),
         AwaitedEnd::HighWatermark,
     );
     // Replicas that are no longer live are not waited for.
     let mut published = metadata.offset.clone();
     loop {
-        pending.retain(|PendingDeletion { index, partition, required }| {
-            let answer = check(metadata, partition, *required);
-            let is_final = answer.error != ErrorCode::RequestTimedOut;
-            if is_final {
-                answers[*index] = answer;
-            }
-            !is_final
-        });
+        pending.retain(
+            |PendingDeletion {
+                 index,
+                 partition,
+                 required,
+             }| {
+                let answer = check(metadata, partition, *required);
+                let is_final = answer.error != ErrorCode::RequestTimedOut;
+                if is_final {
+                    answers[*index] = answer;
+                }
+                !is_final
+            },
+        );
         if pending.is_empty() {
             return;
         }
@@ -113,7 +135,11 @@ fn check(metadata: &PublishedMetadata, partition: &Partition, required: Offset) 
     let is_live = |id: BrokerId| image.broker(id).is_some_and(|broker| !broker.fenced);
     match partition.low_watermark(is_live) {
         Ok(low) => DeletionResult {
-            error: if low >= Some(required) { ErrorCode::None } else { ErrorCode::RequestTimedOut },
+            error: if low >= Some(required) {
+                ErrorCode::None
+            } else {
+                ErrorCode::RequestTimedOut
+            },
             low_watermark: low.map_or(UNKNOWN, |low| low.0),
         },
         Err(error) => DeletionResult::refused(error.error_code()),

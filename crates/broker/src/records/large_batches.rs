@@ -9,7 +9,9 @@ use dohle_config::{CompressionType, MemoryBudget, TimestampType, TopicConfig};
 use dohle_model::TopicPartition;
 use dohle_protocol::compression::Compression;
 use dohle_protocol::record_batch::{BatchError, DECOMPRESSED_BYTES_MAX};
-use dohle_protocol::validation::{ValidatedBatch, ValidationError, ValidationRules, validate_small};
+use dohle_protocol::validation::{
+    ValidatedBatch, ValidationError, ValidationRules, validate_small,
+};
 use dohle_seams::{Offload, OffloadExt};
 use tokio::sync::Semaphore;
 
@@ -47,11 +49,18 @@ impl LargeBatchValidator {
         now_ms: i64,
         meter: Meter,
     ) -> Result<ValidatedBatch, ValidationError> {
-        let at_once = u32::try_from(self.decompressed_bytes / DECOMPRESSED_BYTES_MAX).unwrap_or(u32::MAX).max(1);
-        let _permits = self.permits.acquire_many(self.cores.div_ceil(at_once)).await.expect("never closed");
+        let at_once = u32::try_from(self.decompressed_bytes / DECOMPRESSED_BYTES_MAX)
+            .unwrap_or(u32::MAX)
+            .max(1);
+        let _permits = self
+            .permits
+            .acquire_many(self.cores.div_ceil(at_once))
+            .await
+            .expect("never closed");
         let limit = self.decompressed_bytes.min(DECOMPRESSED_BYTES_MAX);
         let validate = move || {
-            validate_small(&records, &rules, now_ms, limit).unwrap_or_else(|| Err(BatchError::Expands(limit).into()))
+            validate_small(&records, &rules, now_ms, limit)
+                .unwrap_or_else(|| Err(BatchError::Expands(limit).into()))
         };
         self.offload.run(move || meter.time_work(validate)).await
     }
@@ -101,10 +110,26 @@ mod tests {
             max_message_bytes: 100,
             ..TopicConfig::default()
         };
-        let partition = TopicPartition { topic: "t".into(), partition: PartitionIndex(0) };
+        let partition = TopicPartition {
+            topic: "t".into(),
+            partition: PartitionIndex(0),
+        };
         let stamped = validation_rules(&partition, &config, 9);
-        assert_eq!(stamped.target_compression, Some((Compression::Zstd, Some(7))));
-        assert_eq!((stamped.max_message_bytes, stamped.log_append_time, stamped.compacted), (100, true, false));
-        assert_eq!(validation_rules(&partition, &TopicConfig::default(), 9).target_compression, None);
+        assert_eq!(
+            stamped.target_compression,
+            Some((Compression::Zstd, Some(7)))
+        );
+        assert_eq!(
+            (
+                stamped.max_message_bytes,
+                stamped.log_append_time,
+                stamped.compacted
+            ),
+            (100, true, false)
+        );
+        assert_eq!(
+            validation_rules(&partition, &TopicConfig::default(), 9).target_compression,
+            None
+        );
     }
 }

@@ -29,15 +29,32 @@ pub(crate) struct Refusals {
 
 impl Refusals {
     #[cold]
-    pub(crate) fn add(&self, client: &ClientIdentity, topic_partition: &TopicPartition, error: &ValidationError) {
-        let (address, client_id) = (client.address, shortened(client.client_id.as_deref().unwrap_or_default()));
+    pub(crate) fn add(
+        &self,
+        client: &ClientIdentity,
+        topic_partition: &TopicPartition,
+        error: &ValidationError,
+    ) {
+        let (address, client_id) = (
+            client.address,
+            shortened(client.client_id.as_deref().unwrap_or_default()),
+        );
         let (cause, reason) = (error.cause, &error.message);
         self.lines.line(|held_back| {
             let remedy = cause.remedy();
             tracing::warn!(%topic_partition, client_id, %address, reason, held_back, "refused records: {cause}. {remedy}");
         });
-        let (topic, principal) = (topic_partition.topic.to_string(), shortened(&client.principal.to_string()));
-        self.recent.add(Refusal { topic, principal, address, client_id, cause });
+        let (topic, principal) = (
+            topic_partition.topic.to_string(),
+            shortened(&client.principal.to_string()),
+        );
+        self.recent.add(Refusal {
+            topic,
+            principal,
+            address,
+            client_id,
+            cause,
+        });
     }
 
     pub(crate) fn list(&self) -> Vec<(Refusal, Occurrences)> {

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_config::property::Scope;
 use dohle_config::{
-    ConfigOperation, DynamicLayers, Layer, ServerConfig, change_broker_settings, validate_dynamic_settings,
+    ConfigOperation, DynamicLayers, Layer, ServerConfig, change_broker_settings,
+    validate_dynamic_settings,
 };
 use dohle_controller::check_own_setting;
 use dohle_metadata::Image;
@@ -36,11 +37,24 @@ fn invalid(message: impl Into<String>) -> AlterConfigError {
 }
 
 /// The error if a client may not change the settings of a resource.
-pub(crate) fn authorization_error(access: &Access, resource_type: i8, name: &str) -> Option<ErrorCode> {
+pub(crate) fn authorization_error(
+    access: &Access,
+    resource_type: i8,
+    name: &str,
+) -> Option<ErrorCode> {
     let (is_allowed, error) = match resource_type {
-        TOPIC => (access.topic(Operation::AlterConfigs, name), ErrorCode::TopicAuthorizationFailed),
-        GROUP => (access.group(Operation::AlterConfigs, name), ErrorCode::GroupAuthorizationFailed),
-        _ => (access.cluster(Operation::AlterConfigs), ErrorCode::ClusterAuthorizationFailed),
+        TOPIC => (
+            access.topic(Operation::AlterConfigs, name),
+            ErrorCode::TopicAuthorizationFailed,
+        ),
+        GROUP => (
+            access.group(Operation::AlterConfigs, name),
+            ErrorCode::GroupAuthorizationFailed,
+        ),
+        _ => (
+            access.cluster(Operation::AlterConfigs),
+            ErrorCode::ClusterAuthorizationFailed,
+        ),
     };
     (!is_allowed).then_some(error)
 }
@@ -99,7 +113,14 @@ pub(crate) fn check_entries<'a>(
         }
     }
     let nulls: Vec<&str> = without_value.collect();
-    if nulls.is_empty() { Ok(()) } else { Err(invalid(format!("Null value not supported for : {}", nulls.join(", ")))) }
+    if nulls.is_empty() {
+        Ok(())
+    } else {
+        Err(invalid(format!(
+            "Null value not supported for : {}",
+            nulls.join(", ")
+        )))
+    }
 }
 
 /// Kafka's error for an unknown resource type, or one that the request does not support.
@@ -112,10 +133,14 @@ pub(crate) fn layer_of(node_id: BrokerId, name: &str) -> Result<Layer, AlterConf
     if name.is_empty() {
         return Ok(Layer::Default);
     }
-    let id: i32 = name.parse().map_err(|_| invalid(format!("Node id must be an integer, but it is: {name}")))?;
+    let id: i32 = name
+        .parse()
+        .map_err(|_| invalid(format!("Node id must be an integer, but it is: {name}")))?;
     // Here Kafka accepts `01` as 1, and then stores settings that apply to no broker.
     if id != node_id.0 || name != id.to_string() {
-        return Err(invalid(format!("Unexpected broker id, expected {node_id}, but received {name}")));
+        return Err(invalid(format!(
+            "Unexpected broker id, expected {node_id}, but received {name}"
+        )));
     }
     Ok(Layer::Broker)
 }
@@ -128,12 +153,15 @@ pub(crate) fn check_broker_settings(
     settings: &BTreeMap<String, String>,
 ) -> Result<ServerConfig, AlterConfigError> {
     // A controller of Apache Kafka or of an earlier release would store any setting of a broker.
-    for (name, value) in
-        settings.iter().filter(|(name, value)| effective.layers().layer(layer).get(*name) != Some(value))
+    for (name, value) in settings
+        .iter()
+        .filter(|(name, value)| effective.layers().layer(layer).get(*name) != Some(value))
     {
-        check_own_setting(image, Scope::Broker, name, value).map_err(|error| invalid(error.to_string()))?;
+        check_own_setting(image, Scope::Broker, name, value)
+            .map_err(|error| invalid(error.to_string()))?;
     }
-    validate_dynamic_settings(effective, layer, settings).map_err(|error| invalid(error.to_string()))
+    validate_dynamic_settings(effective, layer, settings)
+        .map_err(|error| invalid(error.to_string()))
 }
 
 /// Tries the key and trust stores of a configuration that a change of `layer` would lead to. A broken file that only
@@ -143,11 +171,21 @@ pub(crate) async fn check_stores(
     layer: Layer,
     changed: ServerConfig,
 ) -> Result<(), AlterConfigError> {
-    let has_tls = |config: &ServerConfig| config.layers().layer(layer).keys().any(|name| name.contains("ssl."));
+    let has_tls = |config: &ServerConfig| {
+        config
+            .layers()
+            .layer(layer)
+            .keys()
+            .any(|name| name.contains("ssl."))
+    };
     if !has_tls(&changed) && !has_tls(&broker.effective.load()) {
         return Ok(());
     }
-    broker.network.check_stores(changed).await.map_err(|error| invalid(error.reason))
+    broker
+        .network
+        .check_stores(changed)
+        .await
+        .map_err(|error| invalid(error.reason))
 }
 
 /// Same as [`check_broker_settings`], for individual changes to the layer's settings in `image`.
@@ -159,9 +197,17 @@ pub(crate) fn check_broker_changes(
 ) -> Result<ServerConfig, AlterConfigError> {
     let mut operations = Vec::with_capacity(changes.len());
     for change in changes {
-        let operation = ConfigOperation::from_code(change.config_operation)
-            .ok_or_else(|| invalid(format!("Unknown operations type {}", change.config_operation)))?;
-        operations.push((change.name.as_str(), operation, change.value.as_deref().unwrap_or_default()));
+        let operation = ConfigOperation::from_code(change.config_operation).ok_or_else(|| {
+            invalid(format!(
+                "Unknown operations type {}",
+                change.config_operation
+            ))
+        })?;
+        operations.push((
+            change.name.as_str(),
+            operation,
+            change.value.as_deref().unwrap_or_default(),
+        ));
     }
     let stored = |id| image.broker_overrides(id);
     // Stored settings that are not in effect must not prevent valid changes.
@@ -182,11 +228,18 @@ pub(crate) fn change_loggers(
     changes: &[AlterableConfig],
     validate_only: bool,
 ) -> Result<(), AlterConfigError> {
-    let id: i32 = name.parse().map_err(|_| invalid(format!("Node id must be an integer, but it is: {name}")))?;
+    let id: i32 = name
+        .parse()
+        .map_err(|_| invalid(format!("Node id must be an integer, but it is: {name}")))?;
     if id != node_id.0 {
-        return Err(invalid(format!("Unexpected node id. Expected {node_id}, but received {id}")));
+        return Err(invalid(format!(
+            "Unexpected node id. Expected {node_id}, but received {id}"
+        )));
     }
-    let levels = changes.iter().map(|change| new_level(loggers, change)).collect::<Result<Vec<_>, _>>()?;
+    let levels = changes
+        .iter()
+        .map(|change| new_level(loggers, change))
+        .collect::<Result<Vec<_>, _>>()?;
     if validate_only {
         return Ok(());
     }
@@ -207,11 +260,17 @@ pub(crate) fn change_loggers(
 }
 
 /// Returns the logger's new level, or `None` if it inherits one.
-fn new_level(loggers: &dyn Loggers, change: &AlterableConfig) -> Result<Option<LogLevel>, AlterConfigError> {
+fn new_level(
+    loggers: &dyn Loggers,
+    change: &AlterableConfig,
+) -> Result<Option<LogLevel>, AlterConfigError> {
     let logger = change.name.as_str();
     let exists = || match loggers.exists(logger) {
         true => Ok(()),
-        false => Err((ErrorCode::InvalidConfig, Some(format!("Logger {logger} does not exist!")))),
+        false => Err((
+            ErrorCode::InvalidConfig,
+            Some(format!("Logger {logger} does not exist!")),
+        )),
     };
     match ConfigOperation::from_code(change.config_operation) {
         Some(ConfigOperation::Set) => {
@@ -230,13 +289,17 @@ fn new_level(loggers: &dyn Loggers, change: &AlterableConfig) -> Result<Option<L
         Some(ConfigOperation::Delete) => {
             exists()?;
             if logger == ROOT {
-                return Err(invalid(format!("Removing the log level of the {ROOT} logger is not allowed")));
+                return Err(invalid(format!(
+                    "Removing the log level of the {ROOT} logger is not allowed"
+                )));
             }
             Ok(None)
         }
         Some(operation) => {
             let operation = operation.name();
-            Err(invalid(format!("{operation} operation is not allowed for the BROKER_LOGGER resource")))
+            Err(invalid(format!(
+                "{operation} operation is not allowed for the BROKER_LOGGER resource"
+            )))
         }
         // Kafka fails with an unexpected exception.
         None => Err((ErrorCode::UnknownServerError, None)),
@@ -249,34 +312,58 @@ mod tests {
     use crate::process::loggers::RememberedLevels;
 
     fn change(name: &str, config_operation: i8, value: &str) -> AlterableConfig {
-        AlterableConfig { name: name.to_owned(), config_operation, value: Some(value.to_owned()) }
+        AlterableConfig {
+            name: name.to_owned(),
+            config_operation,
+            value: Some(value.to_owned()),
+        }
     }
 
     #[test]
     fn repeated_resource_is_rejected_every_time() {
         let resources = [(2, "a"), (4, "a"), (2, "a"), (2, "b")];
-        let outcomes = preprocess(&resources, |it| (it.0, it.1), |_| async { Ok(Step::Forward) });
+        let outcomes = preprocess(
+            &resources,
+            |it| (it.0, it.1),
+            |_| async { Ok(Step::Forward) },
+        );
         let outcomes = futures_util::FutureExt::now_or_never(outcomes).unwrap();
         let twice = Err(invalid("Each resource must appear at most once."));
-        assert_eq!(outcomes, [twice.clone(), Ok(Step::Forward), twice, Ok(Step::Forward)]);
+        assert_eq!(
+            outcomes,
+            [twice.clone(), Ok(Step::Forward), twice, Ok(Step::Forward)]
+        );
     }
 
     #[test]
     fn broker_name_must_be_empty_or_the_own_id() {
-        let layer = |name| layer_of(BrokerId(1), name).map_err(|(_, message)| message.unwrap_or_default());
-        assert_eq!((layer(""), layer("1")), (Ok(Layer::Default), Ok(Layer::Broker)));
+        let layer =
+            |name| layer_of(BrokerId(1), name).map_err(|(_, message)| message.unwrap_or_default());
+        assert_eq!(
+            (layer(""), layer("1")),
+            (Ok(Layer::Default), Ok(Layer::Broker))
+        );
         for name in ["2", "01", "+1", "-1"] {
-            assert_eq!(layer(name), Err(format!("Unexpected broker id, expected 1, but received {name}")));
+            assert_eq!(
+                layer(name),
+                Err(format!(
+                    "Unexpected broker id, expected 1, but received {name}"
+                ))
+            );
         }
-        assert_eq!(layer("x"), Err("Node id must be an integer, but it is: x".to_owned()));
+        assert_eq!(
+            layer("x"),
+            Err("Node id must be an integer, but it is: x".to_owned())
+        );
     }
 
     #[test]
     fn changes_apply_to_valid_stored_settings() {
         let server = ServerConfig::zero_config(None).unwrap();
         let check = |changes: &[AlterableConfig]| {
-            check_broker_changes(&server, &Image::default(), Layer::Broker, changes).map(drop).map_err(
-                |(code, message)| {
+            check_broker_changes(&server, &Image::default(), Layer::Broker, changes)
+                .map(drop)
+                .map_err(|(code, message)| {
                     let message = message.unwrap_or_default();
                     assert_eq!(
                         code == ErrorCode::InvalidConfig,
@@ -284,12 +371,23 @@ mod tests {
                         "{message}"
                     );
                     message
-                },
-            )
+                })
         };
-        assert_eq!(check(&[change("log.retention.ms", 0, "5"), change("log.cleanup.policy", 2, "compact")]), Ok(()));
-        assert_eq!(check(&[change("zzz", 7, "5")]), Err("Unknown operations type 7".to_owned()));
-        assert_eq!(check(&[change("zzz", 2, "5")]), Err("Unknown config name: zzz".to_owned()));
+        assert_eq!(
+            check(&[
+                change("log.retention.ms", 0, "5"),
+                change("log.cleanup.policy", 2, "compact")
+            ]),
+            Ok(())
+        );
+        assert_eq!(
+            check(&[change("zzz", 7, "5")]),
+            Err("Unknown operations type 7".to_owned())
+        );
+        assert_eq!(
+            check(&[change("zzz", 2, "5")]),
+            Err("Unknown config name: zzz".to_owned())
+        );
         assert_eq!(
             check(&[change("node.id", 0, "5")]),
             Err("Cannot update these configs dynamically: [node.id]".to_owned())
@@ -311,20 +409,51 @@ mod tests {
                 "Cannot set the log level of root to info as it is not a supported log level. Valid log levels are DEBUG, \
                  ERROR, FATAL, INFO, TRACE, WARN",
             ),
-            (change("root", 1, ""), "Removing the log level of the root logger is not allowed"),
-            (change("root", 2, "INFO"), "APPEND operation is not allowed for the BROKER_LOGGER resource"),
-            (change("root", 3, "INFO"), "SUBTRACT operation is not allowed for the BROKER_LOGGER resource"),
+            (
+                change("root", 1, ""),
+                "Removing the log level of the root logger is not allowed",
+            ),
+            (
+                change("root", 2, "INFO"),
+                "APPEND operation is not allowed for the BROKER_LOGGER resource",
+            ),
+            (
+                change("root", 3, "INFO"),
+                "SUBTRACT operation is not allowed for the BROKER_LOGGER resource",
+            ),
             (change("root", 9, "INFO"), ""),
         ] {
-            assert_eq!(change_all(&[change("root", 0, "DEBUG"), wrong], false), Err(message.to_owned()));
+            assert_eq!(
+                change_all(&[change("root", 0, "DEBUG"), wrong], false),
+                Err(message.to_owned())
+            );
         }
         assert_eq!(change_all(&[change("root", 0, "DEBUG")], true), Ok(()));
-        assert_eq!(loggers.levels()["root"], LogLevel::Info, "nothing has changed yet");
-        assert_eq!(change_all(&[change("root", 0, "WARN"), change("dohle_broker", 0, "TRACE")], false), Ok(()));
-        assert_eq!((loggers.levels()["root"], loggers.levels()["dohle_broker"]), (LogLevel::Warn, LogLevel::Trace));
+        assert_eq!(
+            loggers.levels()["root"],
+            LogLevel::Info,
+            "nothing has changed yet"
+        );
+        assert_eq!(
+            change_all(
+                &[
+                    change("root", 0, "WARN"),
+                    change("dohle_broker", 0, "TRACE")
+                ],
+                false
+            ),
+            Ok(())
+        );
+        assert_eq!(
+            (loggers.levels()["root"], loggers.levels()["dohle_broker"]),
+            (LogLevel::Warn, LogLevel::Trace)
+        );
         assert_eq!(change_all(&[change("dohle_broker", 1, "")], false), Ok(()));
         assert_eq!(loggers.levels()["dohle_broker"], LogLevel::Warn);
         let other = change_loggers(&loggers, BrokerId(1), "2", &[], false);
-        assert_eq!(other, Err(invalid("Unexpected node id. Expected 1, but received 2")));
+        assert_eq!(
+            other,
+            Err(invalid("Unexpected node id. Expected 1, but received 2"))
+        );
     }
 }

@@ -32,9 +32,18 @@ impl ClientListener {
     /// state of this broker: if its own listener has neither an advertised nor a bound host, the address is the one
     /// that the client is already connected to, unless this broker has taken over the name that Apache Kafka
     /// advertised.
-    pub(crate) fn endpoint_of(&self, own: &BrokerState, broker: &BrokerImage) -> Option<(String, u16)> {
-        let endpoint = broker.endpoints.iter().find(|endpoint| *endpoint.name == *self.name)?;
-        let has_no_host = |listener: &Listener| matches!(listener.advertised, AdvertisedAddress::LocalAddress { .. });
+    pub(crate) fn endpoint_of(
+        &self,
+        own: &BrokerState,
+        broker: &BrokerImage,
+    ) -> Option<(String, u16)> {
+        let endpoint = broker
+            .endpoints
+            .iter()
+            .find(|endpoint| *endpoint.name == *self.name)?;
+        let has_no_host = |listener: &Listener| {
+            matches!(listener.advertised, AdvertisedAddress::LocalAddress { .. })
+        };
         let mut own_listeners = own.static_config.listeners.iter();
         if broker.id == own.node_id
             && (own.static_config.roles.controller
@@ -76,7 +85,10 @@ impl RequestContext<'_> {
 
     /// Returns the listener that the client is connected to.
     pub(crate) fn listener(&self) -> ClientListener {
-        ClientListener { name: Arc::clone(self.connection.listener()), local_address: self.connection.local_address() }
+        ClientListener {
+            name: Arc::clone(self.connection.listener()),
+            local_address: self.connection.local_address(),
+        }
     }
 
     /// Returns the address of `broker` for clients of this connection's listener, or `None` if it has no such listener.
@@ -87,20 +99,30 @@ impl RequestContext<'_> {
     /// Whether the broker has this connection's listener.
     pub(crate) fn has_endpoint(&self, broker: BrokerId) -> bool {
         let listener = self.connection.listener_name();
-        self.image.broker(broker).is_some_and(|broker| broker.endpoints.iter().any(|at| at.name == listener))
+        self.image
+            .broker(broker)
+            .is_some_and(|broker| broker.endpoints.iter().any(|at| at.name == listener))
     }
 
     /// Returns the leader to name for a partition, or `None` if there is none, or if the controller seems to be about
     /// to replace it.
     pub(crate) fn leader_of(&self, partition: &PartitionImage) -> Option<BrokerId> {
-        let is_suspected =
-            |leader| self.image.broker(leader).is_some_and(|leader| self.broker.suspected.contains(leader));
-        partition.leader.filter(|leader| self.broker.suspected.is_empty() || !is_suspected(*leader))
+        let is_suspected = |leader| {
+            self.image
+                .broker(leader)
+                .is_some_and(|leader| self.broker.suspected.contains(leader))
+        };
+        partition
+            .leader
+            .filter(|leader| self.broker.suspected.is_empty() || !is_suspected(*leader))
     }
 
     /// Returns the node to name as the controller: this broker if it is live, since it forwards requests; otherwise -1.
     pub(crate) fn controller_id(&self) -> i32 {
-        let live = self.image.broker(self.broker.node_id).is_some_and(|broker| !broker.fenced);
+        let live = self
+            .image
+            .broker(self.broker.node_id)
+            .is_some_and(|broker| !broker.fenced);
         if live { self.broker.node_id.0 } else { -1 }
     }
 
@@ -108,7 +130,9 @@ impl RequestContext<'_> {
     /// directory.
     pub(crate) fn offline_replicas(&self, partition: &PartitionImage) -> Vec<i32> {
         let is_online = |id: BrokerId| {
-            let Some(broker) = self.image.broker(id) else { return false };
+            let Some(broker) = self.image.broker(id) else {
+                return false;
+            };
             let has_directory = match partition.directory_of(id) {
                 Some(DirectoryId::LOST) => false,
                 None | Some(DirectoryId::UNASSIGNED | DirectoryId::MIGRATING) => true,
@@ -116,12 +140,26 @@ impl RequestContext<'_> {
             };
             !broker.fenced && has_directory && self.has_endpoint(id)
         };
-        partition.replicas.iter().filter(|id| !is_online(**id)).map(|id| id.0).collect()
+        partition
+            .replicas
+            .iter()
+            .filter(|id| !is_online(**id))
+            .map(|id| id.0)
+            .collect()
     }
 
     /// Finds a hosted partition by topic name.
-    pub(crate) fn partition(&self, topic: &str, index: PartitionIndex) -> Result<Arc<Partition>, ErrorCode> {
-        match self.broker.replicas.topic(topic).and_then(|topic| topic.partition(index).cloned()) {
+    pub(crate) fn partition(
+        &self,
+        topic: &str,
+        index: PartitionIndex,
+    ) -> Result<Arc<Partition>, ErrorCode> {
+        match self
+            .broker
+            .replicas
+            .topic(topic)
+            .and_then(|topic| topic.partition(index).cloned())
+        {
             Some(partition) => Ok(partition),
             None => Err(self.why_not_hosted(self.image.topic(topic), index)),
         }
@@ -131,12 +169,22 @@ impl RequestContext<'_> {
     /// With an authorizer it is unknown until then.
     pub(crate) fn hosted_by_id(&self, id: TopicId) -> Option<Arc<HostedTopic>> {
         let is_authorized = self.access.is_none() || self.image.topic_by_id(id).is_some();
-        self.broker.replicas.topic_by_id(id).filter(|_| is_authorized)
+        self.broker
+            .replicas
+            .topic_by_id(id)
+            .filter(|_| is_authorized)
     }
 
     /// Finds a hosted partition by topic id.
-    pub(crate) fn partition_by_id(&self, id: TopicId, index: PartitionIndex) -> Result<Arc<Partition>, ErrorCode> {
-        match self.hosted_by_id(id).and_then(|topic| topic.partition(index).cloned()) {
+    pub(crate) fn partition_by_id(
+        &self,
+        id: TopicId,
+        index: PartitionIndex,
+    ) -> Result<Arc<Partition>, ErrorCode> {
+        match self
+            .hosted_by_id(id)
+            .and_then(|topic| topic.partition(index).cloned())
+        {
             Some(partition) => Ok(partition),
             None => match self.image.topic_by_id(id) {
                 Some(topic) => Err(self.why_not_hosted(Some(topic), index)),
@@ -146,7 +194,9 @@ impl RequestContext<'_> {
     }
 
     fn why_not_hosted(&self, topic: Option<&Arc<TopicImage>>, index: PartitionIndex) -> ErrorCode {
-        let Some((topic, partition)) = topic.and_then(|topic| Some((topic, topic.partition(index)?))) else {
+        let Some((topic, partition)) =
+            topic.and_then(|topic| Some((topic, topic.partition(index)?)))
+        else {
             return ErrorCode::UnknownTopicOrPartition;
         };
         let belongs_here = partition.replicas.contains(&self.broker.node_id);
@@ -167,7 +217,11 @@ impl RequestContext<'_> {
             client_id: self.header.client_id.clone().unwrap_or_default(),
             client_address: self.connection.peer_address().ip(),
             api_version: self.header.api_version,
-            visible_topics: self.access.as_ref().map(|it| it.visible_topics(&self.broker.image)).unwrap_or_default(),
+            visible_topics: self
+                .access
+                .as_ref()
+                .map(|it| it.visible_topics(&self.broker.image))
+                .unwrap_or_default(),
         }
     }
 
@@ -192,7 +246,12 @@ impl RequestContext<'_> {
     /// Stores the client library's name and version for logs and metrics (KIP-511).
     pub(crate) fn remember_client_software(&self, name: &str, version: &str) {
         self.connection.set_client_software(name, version);
-        tracing::debug!(connection = self.connection.id(), name, version, "client software");
+        tracing::debug!(
+            connection = self.connection.id(),
+            name,
+            version,
+            "client software"
+        );
     }
 }
 

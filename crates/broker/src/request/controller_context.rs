@@ -18,10 +18,13 @@ use crate::state::ControllerState;
 pub(crate) type ResponseAndResponder<R> = (R, ResponderRole);
 
 /// The header of a response that points to no other controller and names no offset.
-pub(crate) const NO_REDIRECTION: ResponderRole = ResponderRole::Active { metadata_offset: None };
+pub(crate) const NO_REDIRECTION: ResponderRole = ResponderRole::Active {
+    metadata_offset: None,
+};
 
 /// The allowed part of a request with the function that completes its response, or the response to a denied request.
-pub(crate) type Authorized<Q> = Result<(Q, Completion<<Q as dohle_protocol::Request>::Response>), Outcome>;
+pub(crate) type Authorized<Q> =
+    Result<(Q, Completion<<Q as dohle_protocol::Request>::Response>), Outcome>;
 
 /// One request, before its body is decoded.
 pub(crate) struct ControllerContext<'a> {
@@ -45,12 +48,21 @@ pub(crate) struct ControllerContext<'a> {
 
 impl ControllerContext<'_> {
     /// Returns the function that counts, throttles and encodes the response.
-    pub(crate) fn encoder<R: Message>(&self) -> impl FnOnce(ResponseAndResponder<R>) -> Response + use<R> {
-        let Self { key, version, correlation_id, .. } = *self;
+    pub(crate) fn encoder<R: Message>(
+        &self,
+    ) -> impl FnOnce(ResponseAndResponder<R>) -> Response + use<R> {
+        let Self {
+            key,
+            version,
+            correlation_id,
+            ..
+        } = *self;
         let (errors, meter) = (Arc::clone(&self.state.request_errors), self.meter.clone());
         move |(mut response, responder)| {
             errors.count_all(key, &response);
-            let delay = meter.map(|meter| meter.throttle(&mut response)).unwrap_or_default();
+            let delay = meter
+                .map(|meter| meter.throttle(&mut response))
+                .unwrap_or_default();
             let mut writer = Response::writer();
             encode_response_header_of(&mut writer, key, version, correlation_id, &responder);
             response.encode(&mut writer, version);
@@ -71,13 +83,21 @@ impl ControllerContext<'_> {
             Authorization::Allowed => Ok((request, Box::new(|_: &mut Q::Response| {}))),
             Authorization::Partial(complete) => Ok((request, complete)),
             // The ACLs of another controller than the active one may be out of date, too.
-            Authorization::Denied(response) if self.is_for_active => Err(self.answer_as_controller(response)),
+            Authorization::Denied(response) if self.is_for_active => {
+                Err(self.answer_as_controller(response))
+            }
             Authorization::Denied(response) => Err(self.answer_now(response)),
         })
     }
 
     pub(crate) fn is_forwarded(&self) -> bool {
-        matches!(self.requester, Requester::Client { is_forwarded: true, .. })
+        matches!(
+            self.requester,
+            Requester::Client {
+                is_forwarded: true,
+                ..
+            }
+        )
     }
 
     pub(crate) fn answer_now<R: Message>(&self, response: R) -> Outcome {
@@ -87,8 +107,11 @@ impl ControllerContext<'_> {
     /// Answers a request that only the active controller can answer fully. Any other controller names it in the header.
     pub(crate) fn answer_as_controller<R: Message>(&self, response: R) -> Outcome {
         let controller = &self.state.controller;
-        let responder =
-            if controller.is_active() { NO_REDIRECTION } else { self.state.redirect(self.connection.listener_name()) };
+        let responder = if controller.is_active() {
+            NO_REDIRECTION
+        } else {
+            self.state.redirect(self.connection.listener_name())
+        };
         Outcome::Now(self.encoder()((response, responder)))
     }
 

@@ -11,9 +11,16 @@ use crate::request::response::Answer;
 /// Checks a request about the quorum, which is allowed or denied as a whole, for the case that the active controller is
 /// in this process: its ACLs may be newer than those that the broker has published. Returns the response if the request
 /// is denied.
-pub(crate) fn denial_by_own_controller<Q: Api>(context: &RequestContext<'_>, request: &mut Q) -> Option<Q::Response> {
+pub(crate) fn denial_by_own_controller<Q: Api>(
+    context: &RequestContext<'_>,
+    request: &mut Q,
+) -> Option<Q::Response> {
     let controller = &context.broker.controller;
-    let authorizer = context.broker.authorizer.clone().filter(|_| controller.link().is_none())?;
+    let authorizer = context
+        .broker
+        .authorizer
+        .clone()
+        .filter(|_| controller.link().is_none())?;
     let access = Access::at_controller(authorizer, controller.image(), &context.client(), Q::KEY);
     match request.authorize(&access, context.header.api_version) {
         Authorization::Denied(response) => Some(response),
@@ -22,8 +29,15 @@ pub(crate) fn denial_by_own_controller<Q: Api>(context: &RequestContext<'_>, req
 }
 
 /// Forwards a request to the controller, and responds once the change is visible to requests on this broker.
-pub(crate) fn forward<Q: Forwarded>(context: &RequestContext<'_>, request: Q) -> Answer<Q::Response> {
-    let (broker, version, client) = (context.broker.clone(), context.header.api_version, context.client());
+pub(crate) fn forward<Q: Forwarded>(
+    context: &RequestContext<'_>,
+    request: Q,
+) -> Answer<Q::Response> {
+    let (broker, version, client) = (
+        context.broker.clone(),
+        context.header.api_version,
+        context.client(),
+    );
     let request = request.in_newest_form(version);
     Answer::Later(Box::pin(async move {
         let error_response = request.error_response();
@@ -31,7 +45,10 @@ pub(crate) fn forward<Q: Forwarded>(context: &RequestContext<'_>, request: Q) ->
             true => broker.forwarder.after_registrations(request, client).await,
             false => broker.forwarder.after_change(request, client).await,
         };
-        Q::in_form_of(response.unwrap_or_else(|error| error_response(&error)), version)
+        Q::in_form_of(
+            response.unwrap_or_else(|error| error_response(&error)),
+            version,
+        )
     }))
 }
 
@@ -44,5 +61,7 @@ pub(crate) fn forward_voter_change<Q: VoterRequest + Api>(
         return Answer::Now(denial);
     }
     let (controller, client) = (context.broker.controller.clone(), Some(context.client()));
-    Answer::Later(Box::pin(async move { change_voters(&controller, request, client).await }))
+    Answer::Later(Box::pin(async move {
+        change_voters(&controller, request, client).await
+    }))
 }

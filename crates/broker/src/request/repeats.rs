@@ -38,7 +38,12 @@ pub(crate) struct PartitionMentions<T>(BTreeMap<T, Mentions<i32>>);
 
 impl<T: Ord> PartitionMentions<T> {
     /// Removes the partitions that are repeated too often. Returns `false` if that has emptied the list.
-    pub(crate) fn limit<P>(&mut self, topic: T, partitions: &mut Vec<P>, index: impl Fn(&P) -> i32) -> bool {
+    pub(crate) fn limit<P>(
+        &mut self,
+        topic: T,
+        partitions: &mut Vec<P>,
+        index: impl Fn(&P) -> i32,
+    ) -> bool {
         let (mentions, count) = (self.0.entry(topic).or_default(), partitions.len());
         partitions.retain(|partition| mentions.admit(index(partition)));
         count == 0 || !partitions.is_empty()

@@ -40,7 +40,12 @@ impl<R: Send + 'static> Answer<R> {
 }
 
 /// Encodes a response.
-pub(crate) fn encode<R: Message>(key: ApiKey, version: i16, correlation_id: i32, response: &R) -> Response {
+pub(crate) fn encode<R: Message>(
+    key: ApiKey,
+    version: i16,
+    correlation_id: i32,
+    response: &R,
+) -> Response {
     let mut writer = response_writer(key, version, correlation_id);
     response.encode(&mut writer, version);
     Response::from_writer(writer)
@@ -55,13 +60,17 @@ pub(crate) fn response_writer(key: ApiKey, version: i16, correlation_id: i32) ->
 
 /// Closes the connection because of a request whose header is invalid.
 pub(crate) fn malformed_header(why: &dyn Display) -> Outcome {
-    Outcome::Close { reason: CloseReason::Malformed(format!("header: {why}")) }
+    Outcome::Close {
+        reason: CloseReason::Malformed(format!("header: {why}")),
+    }
 }
 
 /// Closes the connection because of a request whose body is invalid.
 pub(crate) fn malformed(header: &RequestHeader, key: ApiKey, why: &dyn Display) -> Outcome {
     let text = format!("{} version {}: {why}", key.name(), header.api_version);
-    Outcome::Close { reason: CloseReason::Malformed(text) }
+    Outcome::Close {
+        reason: CloseReason::Malformed(text),
+    }
 }
 
 /// A time as a field of a response has it.

@@ -17,11 +17,18 @@ pub(crate) fn login_module(
     listener: &str,
     mechanism: &str,
 ) -> Result<LoginModule, SaslConfigError> {
-    let property =
-        format!("listener.name.{}.{}.sasl.jaas.config", listener.to_ascii_lowercase(), mechanism.to_ascii_lowercase());
+    let property = format!(
+        "listener.name.{}.{}.sasl.jaas.config",
+        listener.to_ascii_lowercase(),
+        mechanism.to_ascii_lowercase()
+    );
     let text = config
         .jaas_of_listener(listener, mechanism)
-        .ok_or_else(|| SaslConfigError(format!("listener {listener} uses {mechanism}, but {property} is missing")))?;
+        .ok_or_else(|| {
+            SaslConfigError(format!(
+                "listener {listener} uses {mechanism}, but {property} is missing"
+            ))
+        })?;
     parse_module(text).map_err(|error| SaslConfigError(format!("{property}: {error}")))
 }
 
@@ -43,11 +50,18 @@ pub(crate) fn with_kerberos_settings<T>(
             )),
         }
     })?;
-    let in_listener =
-        |reason: String| SaslConfigError(format!("listener.name.{}.gssapi: {reason}", listener.to_ascii_lowercase()));
+    let in_listener = |reason: String| {
+        SaslConfigError(format!(
+            "listener.name.{}.gssapi: {reason}",
+            listener.to_ascii_lowercase()
+        ))
+    };
     let property = |name: &str| config.text_of_mechanism(listener, MECHANISM, name);
-    read(&dohle_kerberos::Settings { property: &property, module: &module })
-        .map_err(|error| in_listener(error.to_string()))
+    read(&dohle_kerberos::Settings {
+        property: &property,
+        module: &module,
+    })
+    .map_err(|error| in_listener(error.to_string()))
 }
 
 /// Reads the settings of OAUTHBEARER on a listener.
@@ -58,7 +72,14 @@ pub(crate) fn with_oauth_settings<T>(
 ) -> Result<T, SaslConfigError> {
     let module = login_module(config, listener, dohle_oauth::MECHANISM)?;
     let property = |name: &str| config.text_of_mechanism(listener, dohle_oauth::MECHANISM, name);
-    read(&Settings { property: &property, module: &module }).map_err(|error| {
-        SaslConfigError(format!("listener.name.{}.oauthbearer: {error}", listener.to_ascii_lowercase()))
+    read(&Settings {
+        property: &property,
+        module: &module,
+    })
+    .map_err(|error| {
+        SaslConfigError(format!(
+            "listener.name.{}.oauthbearer: {error}",
+            listener.to_ascii_lowercase()
+        ))
     })
 }

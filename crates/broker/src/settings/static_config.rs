@@ -40,7 +40,9 @@ impl StaticConfig {
             delete_topic_enable: config.delete_topic_enable,
             fetch_max_bytes: config.fetch_max_bytes,
             max_request_partition_size_limit: config.max_request_partition_size_limit,
-            group_coordinator_rebalance_protocols: config.group_coordinator_rebalance_protocols.clone(),
+            group_coordinator_rebalance_protocols: config
+                .group_coordinator_rebalance_protocols
+                .clone(),
             memory_budget: config.memory_budget(),
             as_started: config,
         }

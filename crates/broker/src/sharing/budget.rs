@@ -31,17 +31,34 @@ pub(super) struct ShareBudget {
 
 impl ShareBudget {
     pub(super) fn new(budget: MemoryBudget) -> Self {
-        Self::with_limits(budget.fetched_partitions, budget.share_partitions, budget.share_records)
+        Self::with_limits(
+            budget.fetched_partitions,
+            budget.share_partitions,
+            budget.share_records,
+        )
     }
 
     fn with_limits(entries_max: usize, loaded_max: usize, ranges_max: usize) -> Self {
         let (loaded, ranges) = (AtomicUsize::new(0), AtomicUsize::new(0));
-        Self { entries_max, loaded_max, ranges_max, loaded, ranges, last_warning: Mutex::default() }
+        Self {
+            entries_max,
+            loaded_max,
+            ranges_max,
+            loaded,
+            ranges,
+            last_warning: Mutex::default(),
+        }
     }
 
     /// Counts a further share partition, or returns [`NO_ROOM`].
     pub(super) fn load(&self) -> Result<(), ErrorCode> {
-        if self.loaded.fetch_update(Relaxed, Relaxed, |count| (count < self.loaded_max).then_some(count + 1)).is_err() {
+        if self
+            .loaded
+            .fetch_update(Relaxed, Relaxed, |count| {
+                (count < self.loaded_max).then_some(count + 1)
+            })
+            .is_err()
+        {
             self.warn(
                 "further share partitions deliver no records until idle ones make room",
                 "use fewer share groups",
@@ -65,7 +82,10 @@ impl ShareBudget {
     /// Notes that the number of ranges in one window has changed.
     pub(super) fn recount_ranges(&self, before: usize, now: usize) {
         // Small windows leave the counter alone, which all workers share.
-        let (before, now) = (before.saturating_sub(FREE_RANGES), now.saturating_sub(FREE_RANGES));
+        let (before, now) = (
+            before.saturating_sub(FREE_RANGES),
+            now.saturating_sub(FREE_RANGES),
+        );
         if now > before {
             self.ranges.fetch_add(now - before, Relaxed);
         } else if now < before {
@@ -78,7 +98,11 @@ impl ShareBudget {
     pub(super) fn acquirable(&self, ranges: usize, is_idle: impl FnOnce() -> bool) -> usize {
         let shared = self.ranges_max.saturating_sub(self.ranges.load(Relaxed));
         let room = shared + FREE_RANGES.saturating_sub(ranges);
-        if room < FREE_RANGES && is_idle() { FREE_RANGES } else { room }
+        if room < FREE_RANGES && is_idle() {
+            FREE_RANGES
+        } else {
+            room
+        }
     }
 
     /// Logs that a fetch gets fewer records than it could.
@@ -108,7 +132,10 @@ mod tests {
     #[test]
     fn share_partition_is_loaded_only_while_there_is_room() {
         let budget = ShareBudget::with_limits(32, 2, 128);
-        assert_eq!([(); 3].map(|()| budget.load()), [Ok(()), Ok(()), Err(NO_ROOM)]);
+        assert_eq!(
+            [(); 3].map(|()| budget.load()),
+            [Ok(()), Ok(()), Err(NO_ROOM)]
+        );
         budget.unload(0);
         assert_eq!([(); 2].map(|()| budget.load()), [Ok(()), Err(NO_ROOM)]);
     }
@@ -119,7 +146,10 @@ mod tests {
         budget.load().unwrap();
         assert_eq!(budget.acquirable(0, || true), FREE_RANGES + 100);
         budget.recount_ranges(0, FREE_RANGES + 100);
-        assert_eq!([0, 10, 200].map(|ranges| budget.acquirable(ranges, || false)), [FREE_RANGES, FREE_RANGES - 10, 0]);
+        assert_eq!(
+            [0, 10, 200].map(|ranges| budget.acquirable(ranges, || false)),
+            [FREE_RANGES, FREE_RANGES - 10, 0]
+        );
         assert_eq!(budget.acquirable(200, || true), FREE_RANGES);
         budget.unload(FREE_RANGES + 100);
         assert_eq!(budget.acquirable(200, || false), 100);

@@ -23,7 +23,9 @@ use dohle_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use dohle_protocol::messages::{CreateTopicsRequest, ProduceRequest, ProduceResponse};
 use dohle_protocol::validation::validate;
 use dohle_protocol::{ErrorCode, Message};
-use dohle_replication::{AppendCompletion, Partition, PartitionError, ReplicaManager, RequiredAcks};
+use dohle_replication::{
+    AppendCompletion, Partition, PartitionError, ReplicaManager, RequiredAcks,
+};
 use dohle_seams::{Backoff, Fault, Offload, OffloadExt, WallClock};
 use dohle_share_partitions::DeadLetterRange;
 use parking_lot::Mutex;
@@ -69,10 +71,19 @@ pub(crate) struct DeadLetters {
 impl DeadLetters {
     /// Removes the letters up to and including `offset`, and returns them.
     fn take_until(&mut self, offset: Offset) -> Vec<DeadLetterRange> {
-        let complete = self.ranges.partition_point(|range| range.last_offset <= offset);
+        let complete = self
+            .ranges
+            .partition_point(|range| range.last_offset <= offset);
         let mut taken: Vec<_> = self.ranges.drain(..complete).collect();
-        if let Some(split) = self.ranges.first_mut().filter(|range| range.first_offset <= offset) {
-            taken.push(DeadLetterRange { last_offset: offset, ..*split });
+        if let Some(split) = self
+            .ranges
+            .first_mut()
+            .filter(|range| range.first_offset <= offset)
+        {
+            taken.push(DeadLetterRange {
+                last_offset: offset,
+                ..*split
+            });
             split.first_offset = offset.plus(1);
         }
         taken
@@ -105,7 +116,12 @@ impl WriteError {
     /// The result for an error code of Produce or CreateTopics.
     fn check(code: i16, message: Option<&str>) -> Result<(), Self> {
         let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
-        let reason = || message.map_or_else(|| error.to_string(), |message| format!("{error}: {message}"));
+        let reason = || {
+            message.map_or_else(
+                || error.to_string(),
+                |message| format!("{error}: {message}"),
+            )
+        };
         match error {
             ErrorCode::None => Ok(()),
             ErrorCode::KafkaStorageError
@@ -156,12 +172,19 @@ impl DeadLetterQueue {
     pub(crate) fn new(options: DeadLetterQueueOptions) -> Self {
         let budget = options.effective.load().memory_budget();
         // A target that hangs must not take all attempts.
-        let attempts = budget
-            .map_or(ATTEMPTS_MAX, |budget| budget.dead_letter_writes.clamp(2 * ATTEMPTS_PER_TARGET_MAX, ATTEMPTS_MAX));
+        let attempts = budget.map_or(ATTEMPTS_MAX, |budget| {
+            budget
+                .dead_letter_writes
+                .clamp(2 * ATTEMPTS_PER_TARGET_MAX, ATTEMPTS_MAX)
+        });
         Self {
             options: Arc::new(options),
             attempts: Arc::new(Semaphore::new(attempts)),
-            copying: Arc::new(Semaphore::new(if budget.is_some() { 1 } else { ATTEMPTS_MAX })),
+            copying: Arc::new(Semaphore::new(if budget.is_some() {
+                1
+            } else {
+                ATTEMPTS_MAX
+            })),
             unpacked_bytes_max: budget.map(|budget| budget.dead_letter_batch_bytes),
             targets: Arc::default(),
             counts: Arc::default(),
@@ -188,8 +211,10 @@ impl DeadLetterQueue {
             if letters.source.leading_since() != Some(leadership) {
                 return Err(LeadershipEnded);
             }
-            let (last_offset, omitted, result) =
-                self.attempt(&letters, started).await.unwrap_or_else(|error| (last_offset, 0, Err(error)));
+            let (last_offset, omitted, result) = self
+                .attempt(&letters, started)
+                .await
+                .unwrap_or_else(|error| (last_offset, 0, Err(error)));
             if let Err(WriteError::Transient(reason)) = &result {
                 let has_warned = backoff.has_reached_max();
                 let pause = backoff.next_pause();
@@ -202,11 +227,16 @@ impl DeadLetterQueue {
             }
             backoff.reset();
             let finished = letters.take_until(last_offset);
-            let counts = finished.iter().map(|range| range.last_offset.0.abs_diff(range.first_offset.0) + 1);
+            let counts = finished
+                .iter()
+                .map(|range| range.last_offset.0.abs_diff(range.first_offset.0) + 1);
             let count = counts.sum::<u64>() - omitted;
             if let Err(WriteError::Permanent(reason)) = result {
                 let (group, source) = (&letters.group_id, letters.source.topic_partition());
-                let offsets: Vec<_> = finished.iter().map(|range| range.first_offset.0..=range.last_offset.0).collect();
+                let offsets: Vec<_> = finished
+                    .iter()
+                    .map(|range| range.first_offset.0..=range.last_offset.0)
+                    .collect();
                 tracing::error!(%group, %source, ?offsets, reason, "gave up writing dead letters");
                 self.count(group, |counts| counts.given_up += count);
             } else {
@@ -224,7 +254,12 @@ impl DeadLetterQueue {
         let mut counts = self.counts.lock();
         if counts.len() >= COUNTED_GROUPS_MAX && !counts.contains_key(group_id) {
             let (image, server) = (self.image(), self.options.effective.load());
-            counts.retain(|id, _| self.applies_to(&ShareGroupConfig::resolve(&server, &image.group_overrides(id))));
+            counts.retain(|id, _| {
+                self.applies_to(&ShareGroupConfig::resolve(
+                    &server,
+                    &image.group_overrides(id),
+                ))
+            });
         }
         add(counts.entry(Arc::clone(group_id)).or_default());
     }
@@ -237,49 +272,88 @@ impl DeadLetterQueue {
         letters: &DeadLetters,
         started: Instant,
     ) -> Result<(Offset, u64, Result<(), WriteError>), WriteError> {
-        let found =
-            destination::find(&self.image(), &self.options.effective.load(), &letters.group_id, letters.source.index());
+        let found = destination::find(
+            &self.image(),
+            &self.options.effective.load(),
+            &letters.group_id,
+            letters.source.index(),
+        );
         let target = match found? {
             Destination::Existing(target) => target,
             Destination::Missing(topic) => {
                 self.create_topic(&topic, started).await?;
-                return Err(WriteError::Transient(format!("this broker does not know the new topic {topic} yet")));
+                return Err(WriteError::Transient(format!(
+                    "this broker does not know the new topic {topic} yet"
+                )));
             }
         };
         let permits = self.permits_of(&target);
         let _of_target = permits.acquire().await.expect("never closed");
         let _of_broker = self.attempts.acquire().await.expect("never closed");
         let batch = self.build(letters, &target).await?;
-        Ok((batch.last_offset, batch.omitted, self.produce(letters, &target, batch).await))
+        Ok((
+            batch.last_offset,
+            batch.omitted,
+            self.produce(letters, &target, batch).await,
+        ))
     }
 
     fn permits_of(&self, target: &Target) -> Arc<Semaphore> {
         let (mut targets, key) = (self.targets.lock(), (target.topic_id, target.partition));
-        targets.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let permits = Arc::new(Semaphore::new(ATTEMPTS_PER_TARGET_MAX));
-            targets.retain(|_, permits| permits.strong_count() > 0);
-            targets.insert(key, Arc::downgrade(&permits));
-            permits
-        })
+        targets
+            .get(&key)
+            .and_then(Weak::upgrade)
+            .unwrap_or_else(|| {
+                let permits = Arc::new(Semaphore::new(ATTEMPTS_PER_TARGET_MAX));
+                targets.retain(|_, permits| permits.strong_count() > 0);
+                targets.insert(key, Arc::downgrade(&permits));
+                permits
+            })
     }
 
-    async fn build(&self, letters: &DeadLetters, target: &Target) -> Result<LetterBatch, WriteError> {
+    async fn build(
+        &self,
+        letters: &DeadLetters,
+        target: &Target,
+    ) -> Result<LetterBatch, WriteError> {
         let (size_bytes_max, now_ms) = (target.batch_bytes_max, self.options.clock.now_ms());
         let build = move |letters: &DeadLetters, originals| {
-            let DeadLetters { group_id, source, ranges } = letters;
-            batch::build(source.topic_partition(), group_id, ranges, originals, size_bytes_max, now_ms)
+            let DeadLetters {
+                group_id,
+                source,
+                ranges,
+            } = letters;
+            batch::build(
+                source.topic_partition(),
+                group_id,
+                ranges,
+                originals,
+                size_bytes_max,
+                now_ms,
+            )
         };
         let are_copied = target.copies_records;
         if !are_copied && !letters.source.config().cleanup_policy.compact {
             return Ok(build(letters, None));
         }
-        let (pool, letters) = (Arc::clone(&letters.source.directory().pools().reads), letters.clone());
+        let (pool, letters) = (
+            Arc::clone(&letters.source.directory().pools().reads),
+            letters.clone(),
+        );
         let read = move || read_originals(&letters).map(|originals| (letters, originals));
         let read = timeout(STEP_TIMEOUT, pool.run(read)).await;
-        let (letters, originals) = read.map_err(|_| WriteError::Transient("the disk does not answer".to_owned()))??;
-        let originals = Originals { unpacked_bytes_max: self.unpacked_bytes_max, are_copied, ..originals };
+        let (letters, originals) =
+            read.map_err(|_| WriteError::Transient("the disk does not answer".to_owned()))??;
+        let originals = Originals {
+            unpacked_bytes_max: self.unpacked_bytes_max,
+            are_copied,
+            ..originals
+        };
         // Taken after the read, so that a slow disk does not delay the letters from others.
-        let permit = Arc::clone(&self.copying).acquire_owned().await.expect("never closed");
+        let permit = Arc::clone(&self.copying)
+            .acquire_owned()
+            .await
+            .expect("never closed");
         let copy = move || {
             let _permit = permit;
             build(&letters, Some(originals))
@@ -289,11 +363,22 @@ impl DeadLetterQueue {
 
     async fn create_topic(&self, topic: &TopicName, started: Instant) -> Result<(), WriteError> {
         let topics = vec![destination::creatable(topic)];
-        let request = CreateTopicsRequest { topics, timeout_ms: timeout_ms(), ..CreateTopicsRequest::default() };
+        let request = CreateTopicsRequest {
+            topics,
+            timeout_ms: timeout_ms(),
+            ..CreateTopicsRequest::default()
+        };
         let response = self.options.peers.controller.ask(request).await;
-        for result in response.map_err(|error| WriteError::Transient(error.to_string()))?.topics {
-            if result.error_code == ErrorCode::InvalidReplicationFactor.code() && started.elapsed() < BROKERS_WAIT_MAX {
-                return Err(WriteError::Transient(result.error_message.unwrap_or_default()));
+        for result in response
+            .map_err(|error| WriteError::Transient(error.to_string()))?
+            .topics
+        {
+            if result.error_code == ErrorCode::InvalidReplicationFactor.code()
+                && started.elapsed() < BROKERS_WAIT_MAX
+            {
+                return Err(WriteError::Transient(
+                    result.error_message.unwrap_or_default(),
+                ));
             }
             WriteError::check(result.error_code, result.error_message.as_deref())?;
             tracing::info!(%topic, "created a dead-letter topic");
@@ -302,8 +387,18 @@ impl DeadLetterQueue {
     }
 
     /// Appends a batch as a producer with `acks=all` would.
-    async fn produce(&self, letters: &DeadLetters, target: &Target, batch: LetterBatch) -> Result<(), WriteError> {
-        let LetterBatch { bytes, last_offset, uncopied, .. } = batch;
+    async fn produce(
+        &self,
+        letters: &DeadLetters,
+        target: &Target,
+        batch: LetterBatch,
+    ) -> Result<(), WriteError> {
+        let LetterBatch {
+            bytes,
+            last_offset,
+            uncopied,
+            ..
+        } = batch;
         if bytes.is_empty() {
             return Ok(());
         }
@@ -328,13 +423,23 @@ impl DeadLetterQueue {
 
     async fn append_here(&self, target: &Target, batch: Bytes) -> Result<(), WriteError> {
         let topic = self.options.replicas.topic_by_id(target.topic_id);
-        let Some(partition) = topic.and_then(|topic| topic.partition(target.partition).cloned()) else {
+        let Some(partition) = topic.and_then(|topic| topic.partition(target.partition).cloned())
+        else {
             return WriteError::check(ErrorCode::UnknownTopicOrPartition.code(), None);
         };
-        let rules = validation_rules(partition.topic_partition(), &partition.config(), ProduceRequest::MAX_VERSION);
+        let rules = validation_rules(
+            partition.topic_partition(),
+            &partition.config(),
+            ProduceRequest::MAX_VERSION,
+        );
         let now_ms = self.options.clock.now_ms();
         // The topic's codec may require that the batch is compressed.
-        let batch = match self.options.offload.run(move || validate(batch, &rules, now_ms)).await {
+        let batch = match self
+            .options
+            .offload
+            .run(move || validate(batch, &rules, now_ms))
+            .await
+        {
             Ok(batch) => batch,
             Err(error) => return WriteError::check(error.code.code(), Some(&error.message)),
         };
@@ -351,13 +456,32 @@ impl DeadLetterQueue {
     }
 
     async fn send_to_leader(&self, target: &Target, batch: Bytes) -> Result<(), WriteError> {
-        let partition_data = vec![PartitionProduceData { index: target.partition.0, records: Some(batch) }];
-        let topic = TopicProduceData { name: target.topic.to_string(), topic_id: target.topic_id.0, partition_data };
-        let request =
-            ProduceRequest { transactional_id: None, acks: -1, timeout_ms: timeout_ms(), topic_data: vec![topic] };
-        let response = self.options.peers.produce(target.leader, &request, Instant::now() + STEP_TIMEOUT).await;
-        let ProduceResponse { responses, .. } = response.map_err(|error| WriteError::Transient(error.to_string()))?;
-        match responses.first().and_then(|topic| topic.partition_responses.first()) {
+        let partition_data = vec![PartitionProduceData {
+            index: target.partition.0,
+            records: Some(batch),
+        }];
+        let topic = TopicProduceData {
+            name: target.topic.to_string(),
+            topic_id: target.topic_id.0,
+            partition_data,
+        };
+        let request = ProduceRequest {
+            transactional_id: None,
+            acks: -1,
+            timeout_ms: timeout_ms(),
+            topic_data: vec![topic],
+        };
+        let response = self
+            .options
+            .peers
+            .produce(target.leader, &request, Instant::now() + STEP_TIMEOUT)
+            .await;
+        let ProduceResponse { responses, .. } =
+            response.map_err(|error| WriteError::Transient(error.to_string()))?;
+        match responses
+            .first()
+            .and_then(|topic| topic.partition_responses.first())
+        {
             Some(result) if result.error_code == ErrorCode::TopicAuthorizationFailed.code() => {
                 let Target { leader, topic, .. } = target;
                 Err(WriteError::Permanent(format!(
@@ -366,7 +490,10 @@ impl DeadLetterQueue {
                 )))
             }
             Some(result) => WriteError::check(result.error_code, result.error_message.as_deref()),
-            None => Err(WriteError::Transient(format!("the response of broker {} is empty", target.leader))),
+            None => Err(WriteError::Transient(format!(
+                "the response of broker {} is empty",
+                target.leader
+            ))),
         }
     }
 }
@@ -376,13 +503,28 @@ fn timeout_ms() -> i32 {
 }
 
 /// Reads batches from the one with the first letter's record on. There are none if the records cannot be read. Blocks.
-fn read_originals(DeadLetters { source, ranges, .. }: &DeadLetters) -> Result<Originals, WriteError> {
+fn read_originals(
+    DeadLetters { source, ranges, .. }: &DeadLetters,
+) -> Result<Originals, WriteError> {
     let log_start_offset = source.reader().log_start_offset();
-    let first = ranges.first().map_or(log_start_offset, |range| range.first_offset.max(log_start_offset));
-    let count = ranges.last().and_then(|range| usize::try_from(range.last_offset.0 - first.0 + 1).ok()).unwrap_or(0);
-    let batches = match read_records(source, first, count.saturating_mul(READ_BYTES_PER_RECORD).min(BATCH_BYTES_MAX)) {
+    let first = ranges.first().map_or(log_start_offset, |range| {
+        range.first_offset.max(log_start_offset)
+    });
+    let count = ranges
+        .last()
+        .and_then(|range| usize::try_from(range.last_offset.0 - first.0 + 1).ok())
+        .unwrap_or(0);
+    let batches = match read_records(
+        source,
+        first,
+        count
+            .saturating_mul(READ_BYTES_PER_RECORD)
+            .min(BATCH_BYTES_MAX),
+    ) {
         Ok(batches) => batches,
-        Err(PartitionError::Read(ReadError::Storage { source: cause, .. })) if Fault::of(&cause) == Fault::Shortage => {
+        Err(PartitionError::Read(ReadError::Storage { source: cause, .. }))
+            if Fault::of(&cause) == Fault::Shortage =>
+        {
             return Err(WriteError::Transient(cause.to_string()));
         }
         Err(PartitionError::Read(ReadError::Remote(
@@ -395,8 +537,14 @@ fn read_originals(DeadLetters { source, ranges, .. }: &DeadLetters) -> Result<Or
             return Err(WriteError::Transient(error.to_string()));
         }
         // If its disk has failed, the next leader has the records.
-        Err(error) if source.check_leadership(None).is_err() => return Err(WriteError::Transient(error.to_string())),
+        Err(error) if source.check_leadership(None).is_err() => {
+            return Err(WriteError::Transient(error.to_string()));
+        }
         Err(_) => Bytes::new(),
     };
-    Ok(Originals { batches, log_start_offset, ..Originals::default() })
+    Ok(Originals {
+        batches,
+        log_start_offset,
+        ..Originals::default()
+    })
 }

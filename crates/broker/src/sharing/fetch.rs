@@ -11,7 +11,9 @@ use std::time::Duration;
 use dohle_log::{BatchQuery, ListedBatch, LogSlice, ReadError, RemoteError, Waiting};
 use dohle_protocol::ErrorCode;
 use dohle_replication::{AwaitedEnd, Fetcher, Partition, TopicCount};
-use dohle_share_partitions::{AcquireLimits, AcquiredRecords, FetchOutcome, LogBatch, TopicIdPartition};
+use dohle_share_partitions::{
+    AcquireLimits, AcquiredRecords, FetchOutcome, LogBatch, TopicIdPartition,
+};
 use futures_util::future::OptionFuture;
 use tokio::time::{Instant, sleep_until};
 
@@ -69,7 +71,13 @@ struct Target {
 
 impl Target {
     fn new(share: Arc<SharePartition>) -> Self {
-        Self { share, fetched: None, is_skipped: false, awaits_downloads: false, is_quiet: false }
+        Self {
+            share,
+            fetched: None,
+            is_skipped: false,
+            awaits_downloads: false,
+            is_quiet: false,
+        }
     }
 }
 
@@ -148,10 +156,16 @@ impl ShareFetch {
     pub(crate) async fn run(mut self, interrupted: impl Future<Output = ()>) -> Findings {
         let mut interrupted = pin!(interrupted);
         while self.partition_count > 0 && self.session.member().id().is_some() {
-            let Some(marked) = self.session.take_marked(&self.waiter) else { break };
+            let Some(marked) = self.session.take_marked(&self.waiter) else {
+                break;
+            };
             self.targets.extend(marked.into_iter().map(Target::new));
             let is_late = Instant::now() >= self.limits.deadline;
-            let step = if is_late || self.has_enough() { self.acquire().await } else { Step::Wait };
+            let step = if is_late || self.has_enough() {
+                self.acquire().await
+            } else {
+                Step::Wait
+            };
             if is_late || step == Step::Respond || !self.quota_delay.is_zero() {
                 break;
             }
@@ -171,13 +185,28 @@ impl ShareFetch {
         }
         self.leave();
         let fetched = Vec::with_capacity(self.targets.len());
-        let mut findings = Findings { fetched, quiet: Vec::new(), quota_delay: self.quota_delay };
-        for Target { share, fetched, is_quiet, .. } in self.targets.drain(..) {
+        let mut findings = Findings {
+            fetched,
+            quiet: Vec::new(),
+            quota_delay: self.quota_delay,
+        };
+        for Target {
+            share,
+            fetched,
+            is_quiet,
+            ..
+        } in self.targets.drain(..)
+        {
             if let Some(Fetched::Records(_, slice)) = &fetched {
-                share.log().traffic().add(TopicCount::BytesOut, slice.size_bytes);
+                share
+                    .log()
+                    .traffic()
+                    .add(TopicCount::BytesOut, slice.size_bytes);
                 findings.quota_delay = Duration::ZERO;
             }
-            findings.fetched.extend(fetched.map(|fetched| (share.id(), fetched)));
+            findings
+                .fetched
+                .extend(fetched.map(|fetched| (share.id(), fetched)));
             findings.quiet.extend(is_quiet.then_some(share));
         }
         findings
@@ -204,12 +233,18 @@ impl ShareFetch {
         self.visited = self.targets.len();
         let (mut available, max_bytes) = (0, self.partition_max_bytes());
         for Target { share, .. } in self.targets.iter().filter(|target| !target.is_skipped) {
-            let Acquirable { plan, end, .. } = match share.peek(&self.waiter, &self.limits.records) {
+            let Acquirable { plan, end, .. } = match share.peek(&self.waiter, &self.limits.records)
+            {
                 Availability::Records(acquirable) => acquirable,
                 Availability::Closed(_) => return true,
                 _ => continue,
             };
-            let read = || share.log().reader().read(plan.fetch_offset, max_bytes, end, true, Waiting::Never);
+            let read = || {
+                share
+                    .log()
+                    .reader()
+                    .read(plan.fetch_offset, max_bytes, end, true, Waiting::Never)
+            };
             match share.log().try_disk(read) {
                 Some(Ok(slice)) if !slice.more_follows => available += slice.size_bytes,
                 _ => return true,
@@ -221,12 +256,14 @@ impl ShareFetch {
     /// Acquires what the partitions have now, in their order.
     async fn acquire(&mut self) -> Step {
         let (mut step, mut is_loading) = (Step::Wait, false);
-        let (mut limits, mut bytes_left, mut files) = (self.limits.records, self.limits.max_bytes, 0);
+        let (mut limits, mut bytes_left, mut files) =
+            (self.limits.records, self.limits.max_bytes, 0);
         for index in 0..self.targets.len() {
             if self.targets[index].is_skipped {
                 continue;
             }
-            let is_full = files > 0 && (limits.max_records <= 0 || bytes_left == 0 || files >= self.limits.files_max);
+            let is_full = files > 0
+                && (limits.max_records <= 0 || bytes_left == 0 || files >= self.limits.files_max);
             if is_full || self.has_last_delivery || !self.quota_delay.is_zero() {
                 self.targets[index].fetched.get_or_insert(Fetched::Nothing);
                 continue;
@@ -263,21 +300,30 @@ impl ShareFetch {
                 Availability::Empty => Some(Fetched::Nothing),
                 Availability::Records(claim) => {
                     let max_bytes = self.partition_max_bytes().min(bytes_left);
-                    let fetched = self.acquire_in(index, claim, &limits, max_bytes, files == 0).await;
-                    let can_wait = matches!(fetched, Fetched::Nothing) || self.targets[index].is_skipped;
-                    step = step.max(if can_wait { Step::LookAgain } else { Step::Respond });
+                    let fetched = self
+                        .acquire_in(index, claim, &limits, max_bytes, files == 0)
+                        .await;
+                    let can_wait =
+                        matches!(fetched, Fetched::Nothing) || self.targets[index].is_skipped;
+                    step = step.max(if can_wait {
+                        Step::LookAgain
+                    } else {
+                        Step::Respond
+                    });
                     Some(fetched)
                 }
             };
             if let Some(Fetched::Records(acquired, slice)) = &fetched {
-                let count = i32::try_from(acquired.iter().map(AcquiredRecords::count).sum::<i64>()).unwrap_or(i32::MAX);
+                let count = i32::try_from(acquired.iter().map(AcquiredRecords::count).sum::<i64>())
+                    .unwrap_or(i32::MAX);
                 limits.max_records = limits.max_records.saturating_sub(count);
                 (bytes_left, files) = (bytes_left.saturating_sub(slice.size_bytes), files + 1);
             }
             self.targets[index].fetched = fetched;
         }
         let is_empty = |target: &Target| matches!(target.fetched, Some(Fetched::Nothing));
-        let has_asked = || self.targets.len() < self.partition_count || self.targets.iter().any(is_empty);
+        let has_asked =
+            || self.targets.len() < self.partition_count || self.targets.iter().any(is_empty);
         if step == Step::Wait && self.limits.min_bytes == 0 && !is_loading && has_asked() {
             Step::Respond
         } else {
@@ -289,16 +335,23 @@ impl ShareFetch {
     /// side, so that it has the same records as if none had lapsed.
     async fn wait_for_leases(&mut self, first: usize) {
         let (mut wanted, mut awaited) = (i64::from(self.limits.records.max_records), Vec::new());
-        for (index, target) in self.targets.iter().enumerate().skip(first).filter(|(_, target)| !target.is_skipped) {
+        for (index, target) in self
+            .targets
+            .iter()
+            .enumerate()
+            .skip(first)
+            .filter(|(_, target)| !target.is_skipped)
+        {
             self.visited = self.visited.max(index + 1);
-            let Acquirable { plan, end, .. } = match target.share.peek(&self.waiter, &self.limits.records) {
-                Availability::Verifying(since, acquirable) => {
-                    awaited.push((index, since));
-                    acquirable
-                }
-                Availability::Records(acquirable) => acquirable,
-                _ => continue,
-            };
+            let Acquirable { plan, end, .. } =
+                match target.share.peek(&self.waiter, &self.limits.records) {
+                    Availability::Verifying(since, acquirable) => {
+                        awaited.push((index, since));
+                        acquirable
+                    }
+                    Availability::Records(acquirable) => acquirable,
+                    _ => continue,
+                };
             wanted -= plan.count.min(end.0 - plan.fetch_offset.0);
             if wanted <= 0 {
                 break;
@@ -325,7 +378,11 @@ impl ShareFetch {
         max_bytes: usize,
         is_first: bool,
     ) -> Fetched {
-        let Acquirable { plan, end, reads_committed } = claim.acquirable;
+        let Acquirable {
+            plan,
+            end,
+            reads_committed,
+        } = claim.acquirable;
         let query = BatchQuery {
             offset: plan.fetch_offset,
             count: plan.count,
@@ -335,7 +392,10 @@ impl ShareFetch {
             marks_aborted: reads_committed,
         };
         let log = self.targets[index].share.log();
-        let listed = match log.try_disk(|| list_in_memory(log, &query)).unwrap_or(Err(ReadError::NotInMemory)) {
+        let listed = match log
+            .try_disk(|| list_in_memory(log, &query))
+            .unwrap_or(Err(ReadError::NotInMemory))
+        {
             // The locks of the other records are running. This partition comes before theirs in the next request.
             Err(ReadError::NotInMemory) if !is_first => None,
             Err(ReadError::NotInMemory) => self.load(index, query).await,
@@ -358,18 +418,34 @@ impl ShareFetch {
             }
             return Fetched::Nothing;
         }
-        if let Err(delay) = self.meter.admit_fetched(|| listed.iter().map(|batch| batch.size_bytes).sum()) {
+        if let Err(delay) = self
+            .meter
+            .admit_fetched(|| listed.iter().map(|batch| batch.size_bytes).sum())
+        {
             self.quota_delay = delay;
             return Fetched::Nothing;
         }
         let batches = deliverable(&listed);
         let (acquired, is_alone) = claim.acquire(self.session.member(), limits, &batches);
         self.has_last_delivery = is_alone;
-        let (Some(first), Some(last)) = (acquired.first(), acquired.last()) else { return Fetched::Nothing };
-        let position_of = |offset| listed.partition_point(|batch| batch.base_offset <= offset).saturating_sub(1);
+        let (Some(first), Some(last)) = (acquired.first(), acquired.last()) else {
+            return Fetched::Nothing;
+        };
+        let position_of = |offset| {
+            listed
+                .partition_point(|batch| batch.base_offset <= offset)
+                .saturating_sub(1)
+        };
         let sent = &listed[position_of(first.first_offset)..=position_of(last.last_offset)];
         let size_bytes = sent.iter().map(|batch| batch.size_bytes).sum();
-        Fetched::Records(acquired, LogSlice { position: sent[0].position, size_bytes, ..slice })
+        Fetched::Records(
+            acquired,
+            LogSlice {
+                position: sent[0].position,
+                size_bytes,
+                ..slice
+            },
+        )
     }
 
     /// Skips a target until a download of its partition has ended. Other targets do not wait for the bucket.
@@ -377,8 +453,9 @@ impl ShareFetch {
         let target = &mut self.targets[index];
         // The first time, it looks again: the download may have ended before the watch began.
         if !std::mem::replace(&mut target.awaits_downloads, true) {
-            let watch =
-                self.downloads.get_or_insert_with(|| PartitionWatch::new(Vec::new(), AwaitedEnd::HighWatermark));
+            let watch = self
+                .downloads
+                .get_or_insert_with(|| PartitionWatch::new(Vec::new(), AwaitedEnd::HighWatermark));
             watch.add(Arc::clone(target.share.log()));
             if *error == RemoteError::Downloading {
                 return Fetched::Nothing;
@@ -386,17 +463,27 @@ impl ShareFetch {
         }
         target.is_skipped = true;
         target.share.leave(&self.waiter);
-        if *error == RemoteError::Downloading { Fetched::Nothing } else { Fetched::Failed(error.error_code()) }
+        if *error == RemoteError::Downloading {
+            Fetched::Nothing
+        } else {
+            Fetched::Failed(error.error_code())
+        }
     }
 
     /// Lists and loads batches on a thread of their log directory. Returns `None`, and skips the target from then on,
     /// if the directory has failed or keeps the request's other directories waiting.
-    async fn load(&mut self, index: usize, query: BatchQuery) -> Option<Result<Listing, ReadError>> {
+    async fn load(
+        &mut self,
+        index: usize,
+        query: BatchQuery,
+    ) -> Option<Result<Listing, ReadError>> {
         // Other partitions must not count on this request in the meantime.
         self.leave();
         let log = Arc::clone(self.targets[index].share.log());
-        let (logs, has_idle) =
-            (self.targets.iter().map(|it| it.share.log()), self.targets.len() < self.partition_count);
+        let (logs, has_idle) = (
+            self.targets.iter().map(|it| it.share.log()),
+            self.targets.len() < self.partition_count,
+        );
         let cold_read = ColdRead::new(log.directory(), Fetcher::Consumer, logs, has_idle);
         let read = move || {
             let _reading = log.directory().reading();
@@ -419,9 +506,14 @@ impl Drop for ShareFetch {
 /// Lists batches if both that and sending them need no disk.
 fn list_in_memory(log: &Partition, query: &BatchQuery) -> Result<Listing, ReadError> {
     let (slice, listed) = log.reader().list_batches(query, Waiting::Never)?;
-    let is_in_memory =
-        slice.is_recent || listed.is_empty() || slice.file.is_in_memory(slice.position, slice.size_bytes);
-    if is_in_memory { Ok((slice, listed)) } else { Err(ReadError::NotInMemory) }
+    let is_in_memory = slice.is_recent
+        || listed.is_empty()
+        || slice.file.is_in_memory(slice.position, slice.size_bytes);
+    if is_in_memory {
+        Ok((slice, listed))
+    } else {
+        Err(ReadError::NotInMemory)
+    }
 }
 
 /// The batches that a window may acquire. Clients keep an entry for each acquired offset, and the placeholder of a
@@ -430,15 +522,30 @@ fn deliverable(listed: &[ListedBatch]) -> Vec<LogBatch> {
     let is_void = |batch: &ListedBatch| !batch.has_data && batch.base_offset < batch.last_offset;
     if let Some(&ListedBatch { last_offset, .. }) = listed.first().filter(|batch| is_void(batch)) {
         // The window archives the gap before a batch, and an aborted batch.
-        return vec![LogBatch { base_offset: last_offset, last_offset, is_aborted: true, has_data: false }];
+        return vec![LogBatch {
+            base_offset: last_offset,
+            last_offset,
+            is_aborted: true,
+            has_data: false,
+        }];
     }
-    let batch = |&ListedBatch { base_offset, last_offset, is_aborted, has_data, .. }| LogBatch {
+    let batch = |&ListedBatch {
+                     base_offset,
+                     last_offset,
+                     is_aborted,
+                     has_data,
+                     ..
+                 }| LogBatch {
         base_offset,
         last_offset,
         is_aborted,
         has_data,
     };
-    listed.iter().take_while(|batch| !is_void(batch)).map(batch).collect()
+    listed
+        .iter()
+        .take_while(|batch| !is_void(batch))
+        .map(batch)
+        .collect()
 }
 
 #[cfg(test)]
@@ -457,8 +564,18 @@ mod tests {
             is_aborted: false,
             has_data,
         };
-        let listed = [batch(0, 3, true), batch(4, 4, false), batch(5, 1 << 30, false)];
-        let shape = |listed| Vec::from_iter(deliverable(listed).iter().map(|it| (it.base_offset.0, it.is_aborted)));
+        let listed = [
+            batch(0, 3, true),
+            batch(4, 4, false),
+            batch(5, 1 << 30, false),
+        ];
+        let shape = |listed| {
+            Vec::from_iter(
+                deliverable(listed)
+                    .iter()
+                    .map(|it| (it.base_offset.0, it.is_aborted)),
+            )
+        };
         assert_eq!(shape(&listed), [(0, false), (4, false)]);
         assert_eq!(shape(&listed[2..]), [(1 << 30, true)]);
     }

@@ -120,11 +120,17 @@ mod tests {
     fn window_without_records_is_verified_after_a_gap_and_otherwise_seldom() {
         let mut lease = Lease::default();
         lease.renew(Duration::ZERO, Duration::ZERO);
-        let first = (1..100).map(|fetch| fetch * LEASE / 2).find(|now| lease.visit(*now)).unwrap();
+        let first = (1..100)
+            .map(|fetch| fetch * LEASE / 2)
+            .find(|now| lease.visit(*now))
+            .unwrap();
         assert_eq!(first, LEASE + IDLE_INTERVAL);
         lease.renew(first, first);
         assert!(lease.visit(first + LEASE));
         lease.note_idle_fetch(first + 3 * LEASE);
-        assert!(!lease.visit(first + 3 * LEASE + LEASE / 2), "fetches for which it is idle leave no gap");
+        assert!(
+            !lease.visit(first + 3 * LEASE + LEASE / 2),
+            "fetches for which it is idle leave no gap"
+        );
     }
 }

@@ -31,8 +31,8 @@ use dohle_protocol::ErrorCode;
 use dohle_replication::Partition;
 use dohle_seams::Environment;
 use dohle_share_partitions::{
-    AcknowledgeType, Acknowledgements, AcquiredRecords, Backoff, Blockage, SessionError, SessionKey, Settings,
-    ShareSessionCache, TopicIdPartition,
+    AcknowledgeType, Acknowledgements, AcquiredRecords, Backoff, Blockage, SessionError,
+    SessionKey, Settings, ShareSessionCache, TopicIdPartition,
 };
 use futures_util::future::join_all;
 use parking_lot::{Mutex, RwLock};
@@ -105,7 +105,10 @@ struct Group {
 impl Group {
     /// The share partition, if requests may use it. With `verifies`, it starts checking its stored state.
     fn current(&self, id: TopicIdPartition, verifies: bool) -> Option<Arc<SharePartition>> {
-        let share = self.partitions.get(&id).filter(|share| share.is_current())?;
+        let share = self
+            .partitions
+            .get(&id)
+            .filter(|share| share.is_current())?;
         if verifies {
             share.verify();
         }
@@ -114,7 +117,9 @@ impl Group {
 
     /// Closes and drops the share partitions for which `is_obsolete` is true.
     fn drop_partitions(&mut self, is_obsolete: impl Fn(&SharePartition) -> bool) {
-        self.partitions.extract_if(.., |_, share| is_obsolete(share)).for_each(|(_, share)| share.close());
+        self.partitions
+            .extract_if(.., |_, share| is_obsolete(share))
+            .for_each(|(_, share)| share.close());
     }
 }
 
@@ -142,7 +147,10 @@ impl Registry {
             return None;
         }
         group.drop_partitions(|share| share.is_settled() && !share.has_pauses());
-        group.partitions.values().for_each(SharePartition::verify_if_waiting);
+        group
+            .partitions
+            .values()
+            .for_each(SharePartition::verify_if_waiting);
         let unsettled = group.partitions.values().next().cloned();
         if unsettled.is_none() {
             self.groups.remove(group_id);
@@ -173,7 +181,9 @@ struct ConnectionSessions {
 
 impl Drop for ConnectionSessions {
     fn drop(&mut self) {
-        let Some(manager) = self.shared.upgrade().map(SharePartitionManager) else { return };
+        let Some(manager) = self.shared.upgrade().map(SharePartitionManager) else {
+            return;
+        };
         let mut registry = manager.0.registry.write();
         for key in registry.sessions.close_connection(self.connection) {
             manager.release(&mut registry, &key);
@@ -183,7 +193,13 @@ impl Drop for ConnectionSessions {
 
 impl SharePartitionManager {
     pub(crate) fn new(options: SharePartitionManagerOptions) -> Self {
-        let SharePartitionManagerOptions { effective, image, environment, persister, dead_letters } = options;
+        let SharePartitionManagerOptions {
+            effective,
+            image,
+            environment,
+            persister,
+            dead_letters,
+        } = options;
         let services = Arc::new(Services {
             environment,
             persister,
@@ -193,12 +209,20 @@ impl SharePartitionManager {
             unrecorded_reads: Mutex::default(),
             budget: effective.load().memory_budget().map(ShareBudget::new),
         });
-        Self(Arc::new(Shared { effective, image, services, registry: RwLock::default(), session_ended: Notify::new() }))
+        Self(Arc::new(Shared {
+            effective,
+            image,
+            services,
+            registry: RwLock::default(),
+            session_ended: Notify::new(),
+        }))
     }
 
     fn settings_of(&self, group_id: &str) -> GroupSettings {
-        let config =
-            ShareGroupConfig::resolve(&self.0.effective.load(), &self.0.image.load().group_overrides(group_id));
+        let config = ShareGroupConfig::resolve(
+            &self.0.effective.load(),
+            &self.0.image.load().group_overrides(group_id),
+        );
         GroupSettings {
             window: Settings {
                 lock_duration: config.record_lock_duration,
@@ -226,16 +250,27 @@ impl SharePartitionManager {
         key: &SessionKey,
         connection: &Connection,
     ) -> Result<(Arc<Session>, Duration), SessionError> {
-        let Registry { sessions, groups, .. } = &mut *self.0.registry.write();
+        let Registry {
+            sessions, groups, ..
+        } = &mut *self.0.registry.write();
         let is_known = sessions.knows_connection(connection.id());
-        let sessions_max = usize::try_from(self.0.effective.load().group_share_max_share_sessions).unwrap_or(0);
+        let sessions_max =
+            usize::try_from(self.0.effective.load().group_share_max_share_sessions).unwrap_or(0);
         let session = sessions.open(key, connection.id(), sessions_max, Session::new)?;
         if !is_known {
-            connection.keep(ConnectionSessions { shared: Arc::downgrade(&self.0), connection: connection.id() });
+            connection.keep(ConnectionSessions {
+                shared: Arc::downgrade(&self.0),
+                connection: connection.id(),
+            });
         }
-        let new_group =
-            || Group { settings: self.settings_of(&key.group_id), partitions: BTreeMap::new(), is_retiring: false };
-        let group = groups.entry(Arc::clone(&key.group_id)).or_insert_with(new_group);
+        let new_group = || Group {
+            settings: self.settings_of(&key.group_id),
+            partitions: BTreeMap::new(),
+            is_retiring: false,
+        };
+        let group = groups
+            .entry(Arc::clone(&key.group_id))
+            .or_insert_with(new_group);
         Ok((Arc::clone(session), group.settings.window.lock_duration))
     }
 
@@ -250,7 +285,11 @@ impl SharePartitionManager {
     ) -> Result<(Arc<Session>, Duration), SessionError> {
         let registry = self.0.registry.read();
         let session = Arc::clone(registry.sessions.find(key, epoch)?);
-        let settings = registry.groups.get(&key.group_id).ok_or(SessionError::NotFound)?.settings;
+        let settings = registry
+            .groups
+            .get(&key.group_id)
+            .ok_or(SessionError::NotFound)?
+            .settings;
         drop(registry);
         session.advance(epoch)?;
         Ok((session, settings.window.lock_duration))
@@ -261,10 +300,19 @@ impl SharePartitionManager {
     /// # Errors
     /// [`SessionError::NoRoom`]. The caller must close the session, and can apply acknowledgements before that.
     pub(crate) fn weigh_session(&self, key: &SessionKey) -> Result<(), SessionError> {
-        let Some(budget) = &self.0.services.budget else { return Ok(()) };
-        let weighed = self.0.registry.write().sessions.weigh(key, |session| session.size(), budget.entries_max);
+        let Some(budget) = &self.0.services.budget else {
+            return Ok(());
+        };
+        let weighed = self.0.registry.write().sessions.weigh(
+            key,
+            |session| session.size(),
+            budget.entries_max,
+        );
         weighed.inspect_err(|_| {
-            budget.warn("sessions with further partitions are refused", "use fewer members or partitions");
+            budget.warn(
+                "sessions with further partitions are refused",
+                "use fewer members or partitions",
+            );
         })
     }
 
@@ -276,8 +324,14 @@ impl SharePartitionManager {
     /// Notes that a member has sent the last request of its session. What it releases from now on gets no pause.
     pub(crate) fn hand_over(&self, key: &SessionKey) {
         let registry = self.0.registry.read();
-        let group = registry.groups.get(&key.group_id).filter(|group| group.settings.window.backoff.is_on());
-        for share in group.into_iter().flat_map(|group| group.partitions.values()) {
+        let group = registry
+            .groups
+            .get(&key.group_id)
+            .filter(|group| group.settings.window.backoff.is_on());
+        for share in group
+            .into_iter()
+            .flat_map(|group| group.partitions.values())
+        {
             share.hand_over(&key.member_id);
         }
     }
@@ -293,16 +347,23 @@ impl SharePartitionManager {
     /// Releases the records of a session that has ended. The group's last one takes the share partitions with it.
     fn release(&self, registry: &mut Registry, key: &SessionKey) {
         self.0.session_ended.notify_one();
-        let Some(group) = registry.groups.get_mut(&key.group_id) else { return };
+        let Some(group) = registry.groups.get_mut(&key.group_id) else {
+            return;
+        };
         for share in group.partitions.values() {
             share.release_all(&key.member_id);
         }
-        if registry.sessions.has_group(&key.group_id) || std::mem::replace(&mut group.is_retiring, true) {
+        if registry.sessions.has_group(&key.group_id)
+            || std::mem::replace(&mut group.is_retiring, true)
+        {
             return;
         }
         let (shared, group_id) = (Arc::downgrade(&self.0), Arc::clone(&key.group_id));
         self.0.services.spawn(async move {
-            while let Some(unsettled) = shared.upgrade().and_then(|shared| shared.registry.write().retire(&group_id)) {
+            while let Some(unsettled) = shared
+                .upgrade()
+                .and_then(|shared| shared.registry.write().retire(&group_id))
+            {
                 if unsettled.has_pauses() {
                     sleep(RETIRED_CHECK_INTERVAL).await;
                 } else {
@@ -321,16 +382,33 @@ impl SharePartitionManager {
         partitions: &[(TopicIdPartition, bool)],
         find_log: impl Fn(TopicIdPartition) -> Result<Arc<Partition>, ErrorCode>,
     ) -> Vec<Result<Arc<SharePartition>, ErrorCode>> {
-        let loaded =
-            self.0.registry.read().groups.get(group_id).and_then(|group| {
-                partitions.iter().map(|&(id, verifies)| group.current(id, verifies).map(Ok)).collect()
+        let loaded = self
+            .0
+            .registry
+            .read()
+            .groups
+            .get(group_id)
+            .and_then(|group| {
+                partitions
+                    .iter()
+                    .map(|&(id, verifies)| group.current(id, verifies).map(Ok))
+                    .collect()
             });
         if let Some(loaded) = loaded {
             return loaded;
         }
-        let Registry { sessions, groups, turns } = &mut *self.0.registry.write();
+        let Registry {
+            sessions,
+            groups,
+            turns,
+        } = &mut *self.0.registry.write();
         // Another connection may have closed the session by now. Nobody would drop a new share partition then.
-        let Some(group) = groups.get_mut(group_id).filter(|_| sessions.has_group(group_id)) else { return Vec::new() };
+        let Some(group) = groups
+            .get_mut(group_id)
+            .filter(|_| sessions.has_group(group_id))
+        else {
+            return Vec::new();
+        };
         let (settings, services) = (group.settings, &self.0.services);
         let find = |&(id, verifies): &(TopicIdPartition, bool)| {
             if let Some(share) = group.current(id, verifies) {
@@ -339,14 +417,22 @@ impl SharePartitionManager {
             if let Some(obsolete) = group.partitions.remove(&id) {
                 obsolete.close();
             }
-            let share = SharePartition::open(group_id, find_log(id)?, settings, services, || false)?;
+            let share =
+                SharePartition::open(group_id, find_log(id)?, settings, services, || false)?;
             group.partitions.insert(id, Arc::clone(&share));
             Ok(share)
         };
         let mut found: Vec<_> = partitions.iter().map(find).collect();
-        for (result, &(id, _)) in found.iter_mut().zip(partitions).filter(|(result, _)| matches!(result, Err(NO_ROOM)))
+        for (result, &(id, _)) in found
+            .iter_mut()
+            .zip(partitions)
+            .filter(|(result, _)| matches!(result, Err(NO_ROOM)))
         {
-            let open = |log| SharePartition::open(group_id, log, settings, services, || turns.make_room(groups));
+            let open = |log| {
+                SharePartition::open(group_id, log, settings, services, || {
+                    turns.make_room(groups)
+                })
+            };
             *result = find_log(id).and_then(open);
             if let (Ok(share), Some(group)) = (&*result, groups.get_mut(group_id)) {
                 group.partitions.insert(id, Arc::clone(share));
@@ -373,19 +459,33 @@ impl SharePartitionManager {
     }
 
     /// Undoes the acquisition of records that a member will not receive.
-    pub(crate) fn take_back(&self, key: &SessionKey, id: TopicIdPartition, acquired: &[AcquiredRecords]) {
+    pub(crate) fn take_back(
+        &self,
+        key: &SessionKey,
+        id: TopicIdPartition,
+        acquired: &[AcquiredRecords],
+    ) {
         if let Some(share) = self.find(key, id) {
             share.take_back(&key.member_id, acquired);
         }
     }
 
     fn find(&self, key: &SessionKey, id: TopicIdPartition) -> Option<Arc<SharePartition>> {
-        self.0.registry.read().groups.get(&key.group_id)?.partitions.get(&id).cloned()
+        self.0
+            .registry
+            .read()
+            .groups
+            .get(&key.group_id)?
+            .partitions
+            .get(&id)
+            .cloned()
     }
 
     /// Follows a change of the metadata, once the replicas have their new roles and requests see the image.
     pub(crate) fn metadata_applied(&self, delta: &Delta) {
-        let Registry { sessions, groups, .. } = &mut *self.0.registry.write();
+        let Registry {
+            sessions, groups, ..
+        } = &mut *self.0.registry.write();
         if groups.is_empty() {
             return;
         }
@@ -395,29 +495,49 @@ impl SharePartitionManager {
             return;
         }
         let touched = &delta.touched;
-        let concerns_all = touched.features().next().is_some() || touched.broker_configs().next().is_some();
-        let (topics, configured): (BTreeSet<_>, BTreeSet<_>) =
-            (touched.topics().collect(), touched.group_configs().collect());
+        let concerns_all =
+            touched.features().next().is_some() || touched.broker_configs().next().is_some();
+        let (topics, configured): (BTreeSet<_>, BTreeSet<_>) = (
+            touched.topics().collect(),
+            touched.group_configs().collect(),
+        );
         for (group_id, group) in groups {
             if concerns_all || configured.contains(&**group_id) {
                 group.settings = self.settings_of(group_id);
-                group.partitions.values().for_each(|share| share.set_settings(group.settings));
+                group
+                    .partitions
+                    .values()
+                    .for_each(|share| share.set_settings(group.settings));
             }
             if !topics.is_empty() {
-                group.drop_partitions(|share| topics.contains(&share.log().topic_id()) && !share.is_current());
+                group.drop_partitions(|share| {
+                    topics.contains(&share.log().topic_id()) && !share.is_current()
+                });
             }
         }
     }
 
     fn all_partitions(&self) -> Vec<Arc<SharePartition>> {
-        self.0.registry.read().groups.values().flat_map(|group| group.partitions.values().cloned()).collect()
+        self.0
+            .registry
+            .read()
+            .groups
+            .values()
+            .flat_map(|group| group.partitions.values().cloned())
+            .collect()
     }
 
     /// Waits briefly for the running writes, and drops all share partitions. The listeners must be closed, and the
     /// coordinators not yet.
     pub(crate) async fn shutdown(&self) {
         let shares = self.all_partitions();
-        if timeout(SHUTDOWN_WAIT_MAX, join_all(shares.iter().map(|share| share.settled()))).await.is_err() {
+        if timeout(
+            SHUTDOWN_WAIT_MAX,
+            join_all(shares.iter().map(|share| share.settled())),
+        )
+        .await
+        .is_err()
+        {
             tracing::info!("shutting down before the state of all share partitions is written");
         }
         self.0.registry.write().groups.clear();
@@ -425,18 +545,29 @@ impl SharePartitionManager {
 
     /// One entry for each share partition that is loaded.
     pub(crate) fn snapshots(&self) -> Vec<SharePartitionSnapshot> {
-        self.all_partitions().iter().filter_map(|share| share.snapshot()).collect()
+        self.all_partitions()
+            .iter()
+            .filter_map(|share| share.snapshot())
+            .collect()
     }
 
     /// The number of share sessions, and of the partitions in them.
     pub(crate) fn session_counts(&self) -> (usize, usize) {
         let cache = &self.0.registry.read().sessions;
-        (cache.sessions().len(), cache.sessions().map(|session| session.size()).sum())
+        (
+            cache.sessions().len(),
+            cache.sessions().map(|session| session.size()).sum(),
+        )
     }
 
     /// The acknowledgements that have succeeded.
     pub(crate) fn acknowledgement_counts(&self) -> AcknowledgementCounts {
-        let counts = self.0.services.acknowledged.each_ref().map(|count| count.load(Ordering::Relaxed));
+        let counts = self
+            .0
+            .services
+            .acknowledged
+            .each_ref()
+            .map(|count| count.load(Ordering::Relaxed));
         AcknowledgementCounts {
             accepted: counts[AcknowledgeType::Accept as usize],
             released: counts[AcknowledgeType::Release as usize],

@@ -24,8 +24,8 @@ use dohle_seams::Environment;
 use dohle_seams::workers::rescuable;
 use dohle_share_coordinator::SharePartitionKey;
 use dohle_share_partitions::{
-    AcknowledgeError, Acknowledgements, AcquireLimits, AcquireMode, AcquiredRecords, FetchPlan, LogBatch,
-    SessionMember, Settings, TopicIdPartition, Window,
+    AcknowledgeError, Acknowledgements, AcquireLimits, AcquireMode, AcquiredRecords, FetchPlan,
+    LogBatch, SessionMember, Settings, TopicIdPartition, Window,
 };
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -58,12 +58,22 @@ pub(super) struct Services {
 
 impl Services {
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
-        self.environment.data_runtime.spawn(rescuable(task)).abort_handle()
+        self.environment
+            .data_runtime
+            .spawn(rescuable(task))
+            .abort_handle()
     }
 
     fn count_acknowledged(&self, counts: [u64; 5]) {
-        for (total, count) in self.acknowledged.iter().zip(counts).filter(|(_, count)| *count > 0) {
-            let _ = total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| Some(it.saturating_add(count)));
+        for (total, count) in self
+            .acknowledged
+            .iter()
+            .zip(counts)
+            .filter(|(_, count)| *count > 0)
+        {
+            let _ = total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| {
+                Some(it.saturating_add(count))
+            });
         }
     }
 }
@@ -85,13 +95,19 @@ pub(crate) struct Refusal {
 
 impl Refusal {
     pub(super) fn new(code: ErrorCode, message: impl Into<Cow<'static, str>>) -> Self {
-        Self { code, message: Some(message.into()) }
+        Self {
+            code,
+            message: Some(message.into()),
+        }
     }
 }
 
 impl From<ErrorCode> for Refusal {
     fn from(code: ErrorCode) -> Self {
-        Self { code, message: None }
+        Self {
+            code,
+            message: None,
+        }
     }
 }
 
@@ -113,7 +129,9 @@ impl PendingAcknowledgement {
         match self {
             Self::Done(result) => result,
             // The task of a write only disappears with its runtime.
-            Self::Writing(written) => written.await.unwrap_or_else(|_| Err(ErrorCode::NotLeaderOrFollower.into())),
+            Self::Writing(written) => written
+                .await
+                .unwrap_or_else(|_| Err(ErrorCode::NotLeaderOrFollower.into())),
         }
     }
 }
@@ -176,7 +194,10 @@ impl State {
 
     fn abort_tasks(&mut self) {
         let timer = self.lock_timer.take().map(|(_, task)| task);
-        [timer, self.dead_letter_task.take()].into_iter().flatten().for_each(|task| task.abort());
+        [timer, self.dead_letter_task.take()]
+            .into_iter()
+            .flatten()
+            .for_each(|task| task.abort());
     }
 }
 
@@ -227,7 +248,9 @@ pub(crate) struct SharePartition {
 
 impl std::fmt::Debug for SharePartition {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SharePartition").field("key", &self.key).finish_non_exhaustive()
+        f.debug_struct("SharePartition")
+            .field("key", &self.key)
+            .finish_non_exhaustive()
     }
 }
 
@@ -284,11 +307,15 @@ impl SharePartition {
     ) -> Result<Arc<Self>, ErrorCode> {
         // In this order, a change in between makes the share partition obsolete at once.
         let leading_since = log.leading_since();
-        let leader_epoch = log.check_leadership(None).map_err(|error| error_code(&error))?;
+        let leader_epoch = log
+            .check_leadership(None)
+            .map_err(|error| error_code(&error))?;
         let leading_since = leading_since.ok_or(ErrorCode::NotLeaderOrFollower)?;
         // Dropping the share partition returns this room.
         if let Some(budget) = &services.budget {
-            budget.load().or_else(|error| make_room().then(|| budget.load_instead()).ok_or(error))?;
+            budget
+                .load()
+                .or_else(|error| make_room().then(|| budget.load_instead()).ok_or(error))?;
         }
         let state = State {
             phase: Phase::Loading,
@@ -308,14 +335,20 @@ impl SharePartition {
             dead_letter_task: None,
         };
         let share = Arc::new_cyclic(|this| {
-            let watcher = Arc::new(LogWatcher { share: this.clone(), is_awaited: AtomicBool::new(false) });
+            let watcher = Arc::new(LogWatcher {
+                share: this.clone(),
+                is_awaited: AtomicBool::new(false),
+            });
             Self {
                 key: SharePartitionKey::new(Arc::clone(group_id), log.topic_id(), log.index()),
                 log,
                 leading_since,
                 opened: Instant::now(),
                 services: Arc::clone(services),
-                registration: FetchWaiter::with_waker(AwaitedEnd::HighWatermark, Waker::from(Arc::clone(&watcher))),
+                registration: FetchWaiter::with_waker(
+                    AwaitedEnd::HighWatermark,
+                    Waker::from(Arc::clone(&watcher)),
+                ),
                 watcher,
                 has_ended: AtomicBool::new(false),
                 state: Mutex::new(state),
@@ -338,13 +371,20 @@ impl SharePartition {
 
     /// Whether requests may use it: it has not ended, and neither has its leadership.
     pub(super) fn is_current(&self) -> bool {
-        !self.has_ended.load(Ordering::Acquire) && self.log.leading_since() == Some(self.leading_since)
+        !self.has_ended.load(Ordering::Acquire)
+            && self.log.leading_since() == Some(self.leading_since)
     }
 
     /// Checks that the leadership goes on, and that the log's disk works.
     pub(super) fn check_leadership(&self) -> Result<(), ErrorCode> {
-        self.log.check_leadership(None).map_err(|error| error_code(&error))?;
-        if self.log.leading_since() == Some(self.leading_since) { Ok(()) } else { Err(ErrorCode::NotLeaderOrFollower) }
+        self.log
+            .check_leadership(None)
+            .map_err(|error| error_code(&error))?;
+        if self.log.leading_since() == Some(self.leading_since) {
+            Ok(())
+        } else {
+            Err(ErrorCode::NotLeaderOrFollower)
+        }
     }
 
     /// Ends the share partition, and the wait of its fetches.
@@ -403,7 +443,11 @@ impl SharePartition {
 
     /// The offset up to which the group may read.
     fn log_end(&self, state: &State) -> Offset {
-        if state.settings.reads_committed { self.log.last_stable_offset() } else { self.log.high_watermark() }
+        if state.settings.reads_committed {
+            self.log.last_stable_offset()
+        } else {
+            self.log.high_watermark()
+        }
     }
 
     /// Tells the budget, if there is one, of a change of the window.
@@ -417,20 +461,30 @@ impl SharePartition {
 
     /// Lowers `limits` if the budget has no room for as many as `count` further acquired records.
     fn within_budget(&self, state: &State, limits: &AcquireLimits, count: i64) -> AcquireLimits {
-        let Some(budget) = &self.services.budget else { return *limits };
+        let Some(budget) = &self.services.budget else {
+            return *limits;
+        };
         // Paused records must not let a window grow beyond the budget.
         let is_idle = || state.window.is_idle() && !state.window.has_pauses();
-        let room = i32::try_from(budget.acquirable(state.counted_ranges, is_idle)).unwrap_or(i32::MAX);
+        let room =
+            i32::try_from(budget.acquirable(state.counted_ranges, is_idle)).unwrap_or(i32::MAX);
         if count <= room.into() {
             return *limits;
         }
         budget.warn_of_records();
-        AcquireLimits { mode: AcquireMode::RecordLimit, max_records: limits.max_records.min(room), ..*limits }
+        AcquireLimits {
+            mode: AcquireMode::RecordLimit,
+            max_records: limits.max_records.min(room),
+            ..*limits
+        }
     }
 
     /// Whether the log has records that the window would deliver.
     fn has_records(&self, state: &State) -> bool {
-        let (next, end) = (state.window.next_fetch_offset(&state.settings.window), self.log_end(state));
+        let (next, end) = (
+            state.window.next_fetch_offset(&state.settings.window),
+            self.log_end(state),
+        );
         next.is_some_and(|next| next < end && state.empty_range != Some((next, end)))
     }
 
@@ -446,15 +500,26 @@ impl SharePartition {
     }
 
     /// Says what `waiter` could acquire, and wakes it at later changes until it leaves.
-    pub(super) fn peek(self: &Arc<Self>, waiter: &Arc<Waiter>, limits: &AcquireLimits) -> Availability<Acquirable> {
+    pub(super) fn peek(
+        self: &Arc<Self>,
+        waiter: &Arc<Waiter>,
+        limits: &AcquireLimits,
+    ) -> Availability<Acquirable> {
         self.visit(waiter, limits, |_, acquirable| acquirable)
     }
 
     /// Like [`Self::peek`], but keeps other fetches from the records.
-    pub(super) fn claim(self: &Arc<Self>, waiter: &Arc<Waiter>, limits: &AcquireLimits) -> Availability<Claim> {
+    pub(super) fn claim(
+        self: &Arc<Self>,
+        waiter: &Arc<Waiter>,
+        limits: &AcquireLimits,
+    ) -> Availability<Claim> {
         self.visit(waiter, limits, |state, acquirable| {
             state.is_claimed = true;
-            Claim { share: Arc::clone(self), acquirable }
+            Claim {
+                share: Arc::clone(self),
+                acquirable,
+            }
         })
     }
 
@@ -483,11 +548,18 @@ impl SharePartition {
         if state.lease.visit(now) {
             self.start_verifying(&mut state);
         }
-        let GroupSettings { window: settings, reads_committed, .. } = state.settings;
+        let GroupSettings {
+            window: settings,
+            reads_committed,
+            ..
+        } = state.settings;
         let wanted = i64::from(limits.max_records).min(settings.max_record_locks.into());
         let limits = &self.within_budget(&state, limits, wanted);
         let (log_start_offset, end) = (self.log.reader().log_start_offset(), self.log_end(&state));
-        let batches_end = state.empty_range.filter(|(_, until)| *until == end).map_or(end, |(from, _)| from);
+        let batches_end = state
+            .empty_range
+            .filter(|(_, until)| *until == end)
+            .map_or(end, |(from, _)| from);
         let mut plan = state.window.plan_fetch(limits, batches_end, &settings);
         // Not earlier, so that a member can still reject the records that it has, and their dead letters are written.
         if plan.is_some_and(|plan| plan.fetch_offset < log_start_offset) {
@@ -495,11 +567,20 @@ impl SharePartition {
             self.mark(&mut state);
             plan = state.window.plan_fetch(limits, batches_end, &settings);
         }
-        let Some(plan) = plan else { return Availability::Full };
-        if state.is_claimed || plan.fetch_offset >= end || state.empty_range == Some((plan.fetch_offset, end)) {
+        let Some(plan) = plan else {
+            return Availability::Full;
+        };
+        if state.is_claimed
+            || plan.fetch_offset >= end
+            || state.empty_range == Some((plan.fetch_offset, end))
+        {
             return Availability::Empty;
         }
-        let acquirable = Acquirable { plan, end, reads_committed };
+        let acquirable = Acquirable {
+            plan,
+            end,
+            reads_committed,
+        };
         if !self.has_lease(&state, now) {
             self.start_verifying(&mut state);
             return Availability::Verifying(state.lease.await_renewal(now), acquirable);
@@ -538,7 +619,10 @@ impl SharePartition {
             return PendingAcknowledgement::Done(Err(ErrorCode::NotLeaderOrFollower.into()));
         }
         let (now, settings) = (self.now(), state.settings.window);
-        let needs_write = match state.window.acknowledge(member, acknowledgements, now, &settings) {
+        let needs_write = match state
+            .window
+            .acknowledge(member, acknowledgements, now, &settings)
+        {
             Ok(needs_write) => needs_write,
             Err(error) => return PendingAcknowledgement::Done(Err(error.into())),
         };
@@ -551,7 +635,9 @@ impl SharePartition {
             return PendingAcknowledgement::Done(Ok(()));
         }
         let (reply, written) = oneshot::channel();
-        state.unwritten.push(UnwrittenAcknowledgement { reply, counts });
+        state
+            .unwritten
+            .push(UnwrittenAcknowledgement { reply, counts });
         self.write_if_due(state);
         PendingAcknowledgement::Writing(written)
     }
@@ -582,7 +668,12 @@ impl SharePartition {
     /// Makes sure that the locks are checked no later than `at`. Steady traffic needs one timer for each duration of a
     /// lock.
     fn check_locks_at(self: &Arc<Self>, state: &mut State, at: Duration) {
-        if state.phase != Phase::Active || state.lock_timer.as_ref().is_some_and(|(planned, _)| *planned <= at) {
+        if state.phase != Phase::Active
+            || state
+                .lock_timer
+                .as_ref()
+                .is_some_and(|(planned, _)| *planned <= at)
+        {
             return;
         }
         let (this, deadline) = (Arc::downgrade(self), self.services.origin + at);
@@ -608,7 +699,9 @@ impl SharePartition {
         let state = &mut *self.state.lock();
         // Otherwise this timer was replaced or cancelled while it fired.
         if state.lock_timer.take_if(|(at, _)| *at == planned).is_some() {
-            state.window.expire_locks(self.now(), &state.settings.window);
+            state
+                .window
+                .expire_locks(self.now(), &state.settings.window);
             state.window.repeat_failed_write();
             self.plan_expiry(state);
             self.write_if_due(state);
@@ -632,7 +725,9 @@ impl SharePartition {
             in_flight: summary.in_flight,
             redeliveries: summary.redeliveries,
             expired_locks: summary.expired_locks,
-            blockage: state.window.blockage(self.log_end(&state), &state.settings.window),
+            blockage: state
+                .window
+                .blockage(self.log_end(&state), &state.settings.window),
         })
     }
 }
@@ -655,27 +750,44 @@ impl Claim {
         let share = &self.share;
         let state = &mut *share.state.lock();
         // Checked under the lock, so that the end of the session either prevents this or releases the records.
-        let Some(member) = member.id().filter(|_| state.phase == Phase::Active) else { return (Vec::new(), false) };
+        let Some(member) = member.id().filter(|_| state.phase == Phase::Active) else {
+            return (Vec::new(), false);
+        };
         let (now, settings) = (share.now(), state.settings.window);
         let fetch_offset = self.acquirable.plan.fetch_offset;
         // Whole batches can have far more records than the fetch wants.
         let ends = batches.first().zip(batches.last());
-        let count = ends.map_or(0, |(first, last)| last.last_offset.0 - first.base_offset.max(fetch_offset).0 + 1);
+        let count = ends.map_or(0, |(first, last)| {
+            last.last_offset.0 - first.base_offset.max(fetch_offset).0 + 1
+        });
         // A gap that compaction has left is acquired only as far as the window reaches.
-        let stored: i64 = batches.iter().map(|batch| batch.last_offset.0 - batch.base_offset.0 + 1).sum();
-        let limits = share.within_budget(state, limits, count.min(stored + i64::from(settings.max_record_locks)));
-        let acquired = state.window.acquire(member, &limits, (fetch_offset, batches), now, &settings);
+        let stored: i64 = batches
+            .iter()
+            .map(|batch| batch.last_offset.0 - batch.base_offset.0 + 1)
+            .sum();
+        let limits = share.within_budget(
+            state,
+            limits,
+            count.min(stored + i64::from(settings.max_record_locks)),
+        );
+        let acquired =
+            state
+                .window
+                .acquire(member, &limits, (fetch_offset, batches), now, &settings);
         if !acquired.is_empty() {
             share.check_locks_at(state, now + settings.lock_duration);
         }
         share.write_if_due(state);
-        let is_alone = acquired.first().is_some_and(|records| settings.is_delivered_alone(records.delivery_count));
+        let is_alone = acquired
+            .first()
+            .is_some_and(|records| settings.is_delivered_alone(records.delivery_count));
         (acquired, is_alone)
     }
 
     /// Reports that the log has no batch there, so that no fetch is woken for it again.
     pub(super) fn find_nothing(self) {
-        self.share.state.lock().empty_range = Some((self.acquirable.plan.fetch_offset, self.acquirable.end));
+        self.share.state.lock().empty_range =
+            Some((self.acquirable.plan.fetch_offset, self.acquirable.end));
     }
 }
 

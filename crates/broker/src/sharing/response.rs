@@ -27,15 +27,28 @@ pub(crate) struct PartitionResponse {
 
 impl From<Fetched> for PartitionResponse {
     fn from(fetched: Fetched) -> Self {
-        Self { fetched, refusal: None, current_leader: None }
+        Self {
+            fetched,
+            refusal: None,
+            current_leader: None,
+        }
     }
 }
 
 impl PartitionResponse {
     /// The error of the fetch, and that of the acknowledgements.
     pub(crate) fn errors(&self) -> [ErrorCode; 2] {
-        let fetch = if let Fetched::Failed(error) = self.fetched { error } else { ErrorCode::None };
-        [fetch, self.refusal.as_ref().map_or(ErrorCode::None, |refusal| refusal.code)]
+        let fetch = if let Fetched::Failed(error) = self.fetched {
+            error
+        } else {
+            ErrorCode::None
+        };
+        [
+            fetch,
+            self.refusal
+                .as_ref()
+                .map_or(ErrorCode::None, |refusal| refusal.code),
+        ]
     }
 
     fn encode(&self, builder: &mut ResponseBuilder) {
@@ -45,7 +58,12 @@ impl PartitionResponse {
         // Kafka sends no message with the error of a fetch.
         writer.null_string(FLEXIBLE);
         writer.int16(acknowledge_error.code());
-        nullable_string(writer, self.refusal.as_ref().and_then(|refusal| refusal.message.as_deref()));
+        nullable_string(
+            writer,
+            self.refusal
+                .as_ref()
+                .and_then(|refusal| refusal.message.as_deref()),
+        );
         let (leader_id, leader_epoch) = self.current_leader.unwrap_or_default();
         writer.int32(leader_id);
         writer.int32(leader_epoch);

@@ -67,18 +67,35 @@ impl State {
     }
 
     fn take_marked(&mut self) -> Vec<Weak<SharePartition>> {
-        self.marks.take().into_iter().filter_map(|id| self.end_idleness(id)).collect()
+        self.marks
+            .take()
+            .into_iter()
+            .filter_map(|id| self.end_idleness(id))
+            .collect()
     }
 
     /// Panics if a visit would find news in an idle partition, which has had the time to mark it.
     fn check(&mut self, now: Instant) {
-        let has_news = |share: &Weak<SharePartition>| share.upgrade().is_none_or(|share| share.has_news());
-        let (found, earlier) = (self.idle.iter().find(|(_, share)| has_news(share)), self.unmarked.take());
+        let has_news =
+            |share: &Weak<SharePartition>| share.upgrade().is_none_or(|share| share.has_news());
+        let (found, earlier) = (
+            self.idle.iter().find(|(_, share)| has_news(share)),
+            self.unmarked.take(),
+        );
         let Some((&id, _)) = found else { return };
-        let since = earlier.filter(|(other, _)| *other == id).map_or(now, |(_, since)| since);
+        let since = earlier
+            .filter(|(other, _)| *other == id)
+            .map_or(now, |(_, since)| since);
         let is_simulated = Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread;
-        let delay_max = if is_simulated { Duration::ZERO } else { MARK_DELAY_MAX };
-        assert!(now - since <= delay_max, "the share partition {id:?} has news, but was not marked");
+        let delay_max = if is_simulated {
+            Duration::ZERO
+        } else {
+            MARK_DELAY_MAX
+        };
+        assert!(
+            now - since <= delay_max,
+            "the share partition {id:?} has news, but was not marked"
+        );
         self.unmarked = Some((id, since));
     }
 }
@@ -103,7 +120,10 @@ impl Session {
             unmarked: None,
             timer: None,
         };
-        Arc::new(Self { member, state: Mutex::new(state) })
+        Arc::new(Self {
+            member,
+            state: Mutex::new(state),
+        })
     }
 
     /// See [`ShareSession::advance`].
@@ -145,16 +165,30 @@ impl Session {
             state.check(now);
         }
         // Nothing marks a partition whose offsets were altered. A visit finds that out at the times of the lease.
-        if rights != state.rights || now - state.last_fetch >= LEASE || now - state.last_full_visit >= IDLE_INTERVAL {
+        if rights != state.rights
+            || now - state.last_fetch >= LEASE
+            || now - state.last_full_visit >= IDLE_INTERVAL
+        {
             state.end_all_idleness();
             state.last_full_visit = now;
         }
         // Also if the rights are equal, because only clones of the same ACLs are quick to compare.
         (state.rights, state.last_fetch) = (rights, now);
         state.fetches += 1;
-        let (number, idle_count, partitions) = (state.fetches, state.idle.len(), state.partitions.begin_fetch());
+        let (number, idle_count, partitions) = (
+            state.fetches,
+            state.idle.len(),
+            state.partitions.begin_fetch(),
+        );
         drop(state);
-        (SessionFetch { session: self, number, idle_count }, partitions)
+        (
+            SessionFetch {
+                session: self,
+                number,
+                idle_count,
+            },
+            partitions,
+        )
     }
 }
 
@@ -195,8 +229,19 @@ impl SessionFetch {
     }
 
     /// Lets `note_results` work on the session. Then makes those of `quiet` idle that still have no news.
-    pub(crate) fn end(&self, quiet: &[Arc<SharePartition>], note_results: impl FnOnce(&mut ShareSession)) {
-        let State { partitions, idle, marks, fetches, last_fetch, .. } = &mut *self.session.state.lock();
+    pub(crate) fn end(
+        &self,
+        quiet: &[Arc<SharePartition>],
+        note_results: impl FnOnce(&mut ShareSession),
+    ) {
+        let State {
+            partitions,
+            idle,
+            marks,
+            fetches,
+            last_fetch,
+            ..
+        } = &mut *self.session.state.lock();
         note_results(partitions);
         for share in quiet.iter().filter(|_| *fetches == self.number) {
             if partitions.begin_idleness(share.id(), || share.begin_idleness(marks, *last_fetch)) {
@@ -206,8 +251,15 @@ impl SessionFetch {
     }
 
     /// Waits for `future` with the timer of the session. `None` if it takes longer than `duration`.
-    pub(crate) async fn timeout<T>(&self, duration: Duration, future: impl Future<Output = T>) -> Option<T> {
-        let (deadline, kept) = (Instant::now() + duration, self.session.state.lock().timer.take());
+    pub(crate) async fn timeout<T>(
+        &self,
+        duration: Duration,
+        future: impl Future<Output = T>,
+    ) -> Option<T> {
+        let (deadline, kept) = (
+            Instant::now() + duration,
+            self.session.state.lock().timer.take(),
+        );
         let mut timer = kept.unwrap_or_else(|| Box::pin(sleep_until(deadline)));
         timer.as_mut().reset(deadline);
         let output = tokio::select! {

@@ -22,19 +22,33 @@ pub(super) struct Turns {
 impl Turns {
     /// Closes and drops a share partition that is idle. Returns whether there was one.
     pub(super) fn make_room(&mut self, groups: &mut BTreeMap<Arc<str>, Group>) -> bool {
-        if self.searched.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL) {
+        if self
+            .searched
+            .is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL)
+        {
             let mut found = Vec::new();
             for (group_id, group) in &*groups {
                 let partitions = group.partitions.iter();
-                found.extend(partitions.filter_map(|(id, share)| Some((share.prepare_unloading()?, group_id, *id))));
+                found.extend(
+                    partitions.filter_map(|(id, share)| {
+                        Some((share.prepare_unloading()?, group_id, *id))
+                    }),
+                );
             }
             found.sort_unstable();
-            self.candidates = found.into_iter().rev().map(|(_, group_id, id)| (Arc::clone(group_id), id)).collect();
+            self.candidates = found
+                .into_iter()
+                .rev()
+                .map(|(_, group_id, id)| (Arc::clone(group_id), id))
+                .collect();
             self.searched = Some(Instant::now());
         }
         while let Some((group_id, id)) = self.candidates.pop() {
             if let Some(group) = groups.get_mut(&group_id)
-                && group.partitions.get(&id).is_some_and(|share| share.unload())
+                && group
+                    .partitions
+                    .get(&id)
+                    .is_some_and(|share| share.unload())
             {
                 group.partitions.remove(&id);
                 return true;

@@ -31,7 +31,12 @@ pub(super) struct Waiter {
 impl Waiter {
     pub(super) fn new(is_selective: bool) -> Arc<Self> {
         let ticket = NEXT_TICKET.fetch_add(1, Ordering::Relaxed);
-        Arc::new(Self { ticket, is_selective, notify: Notify::new(), joined: Mutex::default() })
+        Arc::new(Self {
+            ticket,
+            is_selective,
+            notify: Notify::new(),
+            joined: Mutex::default(),
+        })
     }
 
     /// Waits until a partition has woken this fetch since the last call.
@@ -60,7 +65,10 @@ struct MarksState {
 
 impl Marks {
     pub(super) fn new() -> Arc<Self> {
-        Arc::new(Self { ticket: NEXT_TICKET.fetch_add(1, Ordering::Relaxed), state: Mutex::default() })
+        Arc::new(Self {
+            ticket: NEXT_TICKET.fetch_add(1, Ordering::Relaxed),
+            state: Mutex::default(),
+        })
     }
 
     pub(super) fn take(&self) -> Vec<TopicIdPartition> {
@@ -74,7 +82,10 @@ impl Marks {
 
     /// Reverses [`Self::attach`], and returns the share partitions that the fetch has to leave.
     pub(super) fn detach(&self, waiter: &Waiter) -> Vec<Arc<SharePartition>> {
-        self.state.lock().waiter.take_if(|attached| attached.ticket == waiter.ticket);
+        self.state
+            .lock()
+            .waiter
+            .take_if(|attached| attached.ticket == waiter.ticket);
         std::mem::take(&mut waiter.joined.lock())
     }
 }
@@ -120,13 +131,17 @@ impl Waiters {
     /// Notes that a fetch looks at the partition now, and waits from now on.
     pub(super) fn visit(&mut self, waiter: &Arc<Waiter>) {
         self.woken.take_if(|ticket| *ticket == waiter.ticket);
-        self.waiting.entry(waiter.place()).or_insert_with(|| Arc::clone(waiter));
+        self.waiting
+            .entry(waiter.place())
+            .or_insert_with(|| Arc::clone(waiter));
     }
 
     /// Removes a fetch. Returns whether it was woken in vain, so that another one has to be.
     pub(super) fn leave(&mut self, waiter: &Waiter) -> bool {
         self.waiting.remove(&waiter.place());
-        self.woken.take_if(|ticket| *ticket == waiter.ticket).is_some()
+        self.woken
+            .take_if(|ticket| *ticket == waiter.ticket)
+            .is_some()
     }
 
     /// Wakes a fetch that takes whatever there is, unless one is on its way, and all that wait for more bytes.
@@ -145,7 +160,9 @@ impl Waiters {
     }
 
     pub(super) fn wake_all(&self) {
-        self.waiting.values().for_each(|waiter| waiter.notify.notify_one());
+        self.waiting
+            .values()
+            .for_each(|waiter| waiter.notify.notify_one());
     }
 }
 
@@ -158,18 +175,29 @@ mod tests {
     #[test]
     fn one_fetch_is_woken_at_a_time_beside_those_that_wait_for_more_bytes() {
         let all = [false, false, true, false].map(Waiter::new);
-        let woken = || all.each_ref().map(|waiter| waiter.woken().now_or_never().is_some());
+        let woken = || {
+            all.each_ref()
+                .map(|waiter| waiter.woken().now_or_never().is_some())
+        };
         let mut waiters = Waiters::default();
         all.iter().for_each(|waiter| waiters.visit(waiter));
         waiters.wake_next();
         assert_eq!(woken(), [true, false, true, false]);
         waiters.wake_next();
-        assert_eq!(woken(), [false, false, true, false], "the first has yet to look");
+        assert_eq!(
+            woken(),
+            [false, false, true, false],
+            "the first has yet to look"
+        );
         assert!(!waiters.leave(&all[2]) && waiters.leave(&all[0]));
         waiters.wake_next();
         assert_eq!(woken(), [false, true, false, false]);
         waiters.visit(&all[1]);
         waiters.wake_next();
-        assert_eq!(woken(), [false, true, false, false], "it has found nothing, and keeps its place");
+        assert_eq!(
+            woken(),
+            [false, true, false, false],
+            "it has found nothing, and keeps its place"
+        );
     }
 }

@@ -112,6 +112,9 @@ impl BrokerState {
     /// reason why they fail.
     pub(crate) fn backup_status(&self) -> (Option<Duration>, Option<String>) {
         let status = self.backups.lock();
-        (status.current_at.map(|at| at.elapsed()), status.problem.clone())
+        (
+            status.current_at.map(|at| at.elapsed()),
+            status.problem.clone(),
+        )
     }
 }

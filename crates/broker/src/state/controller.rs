@@ -51,19 +51,39 @@ impl ControllerState {
         // Without metadata, FollowMetadata only reveals that there is none. That is how founders learn that their
         // cluster is new.
         let is_loaded = key == ApiKey::FollowMetadata || self.newest.is_loaded();
-        let authorizer = if is_loaded { Arc::clone(authorizer) } else { authorizer.before_acls_are_loaded() };
-        Some(Access::new(authorizer, self.newest.image(), connection, key, false))
+        let authorizer = if is_loaded {
+            Arc::clone(authorizer)
+        } else {
+            authorizer.before_acls_are_loaded()
+        };
+        Some(Access::new(
+            authorizer,
+            self.newest.image(),
+            connection,
+            key,
+            false,
+        ))
     }
 
     /// The host and port of a listener of another controller. `controller.quorum.voters` names only one listener of
     /// each voter; its registration has all, and those of an observer.
     pub(crate) fn address_of(&self, id: i32, listener: &str) -> Option<(String, u16)> {
-        let voter = self.controller.voters().into_iter().find(|(voter, _)| *voter == id);
-        if let Some(endpoint) = voter.and_then(|(_, all)| all.0.into_iter().find(|it| it.listener == listener)) {
+        let voter = self
+            .controller
+            .voters()
+            .into_iter()
+            .find(|(voter, _)| *voter == id);
+        if let Some(endpoint) =
+            voter.and_then(|(_, all)| all.0.into_iter().find(|it| it.listener == listener))
+        {
             return Some((endpoint.host, endpoint.port));
         }
         let image = self.controller.image();
-        let endpoint = image.controller(id)?.endpoints.iter().find(|it| it.name == listener && !it.host.is_empty())?;
+        let endpoint = image
+            .controller(id)?
+            .endpoints
+            .iter()
+            .find(|it| it.name == listener && !it.host.is_empty())?;
         Some((endpoint.host.clone(), endpoint.port))
     }
 
@@ -72,7 +92,10 @@ impl ControllerState {
         ResponderRole::Inactive(match &self.config.controller_listeners[..] {
             [_] => self.controller.other_controller(),
             _ => {
-                let active = self.controller.active_controller().filter(|id| *id != self.config.node_id.0);
+                let active = self
+                    .controller
+                    .active_controller()
+                    .filter(|id| *id != self.config.node_id.0);
                 active.and_then(|id| self.address_of(id, listener))
             }
         })
@@ -80,8 +103,15 @@ impl ControllerState {
 
     /// Names the active controller if a request failed because this node is not the active one, or no longer part of
     /// the quorum.
-    pub(crate) fn redirection(&self, listener: &str, error: Option<&QuorumError>) -> Option<ResponderRole> {
-        let goes_elsewhere = matches!(error, Some(QuorumError::NotController { .. } | QuorumError::Stopped));
+    pub(crate) fn redirection(
+        &self,
+        listener: &str,
+        error: Option<&QuorumError>,
+    ) -> Option<ResponderRole> {
+        let goes_elsewhere = matches!(
+            error,
+            Some(QuorumError::NotController { .. } | QuorumError::Stopped)
+        );
         goes_elsewhere.then(|| self.redirect(listener))
     }
 }

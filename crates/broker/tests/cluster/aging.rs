@@ -52,12 +52,13 @@ pub(crate) const PROPERTIES: &str = "log.cleaner.backoff.ms=200\nlog.initial.tas
     log.retention.check.interval.ms=700\nproducer.id.expiration.check.interval.ms=400\n\
     offsets.retention.check.interval.ms=700\ntransaction.remove.expired.transaction.cleanup.interval.ms=700\n";
 /// The metadata is aged in its log, so there must be no snapshot before.
-pub(crate) const WITHOUT_SNAPSHOTS: &str =
-    "metadata.log.max.record.bytes.between.snapshots=20971520\nmetadata.log.max.snapshot.interval.ms=3600000\n";
+pub(crate) const WITHOUT_SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=20971520\nmetadata.log.max.snapshot.interval.ms=3600000\n";
 
 /// The offsets of the records in an old log.
 pub(crate) fn old_offsets() -> impl Iterator<Item = i64> {
-    SEGMENTS.into_iter().flat_map(|(_, offsets)| offsets.iter().copied())
+    SEGMENTS
+        .into_iter()
+        .flat_map(|(_, offsets)| offsets.iter().copied())
 }
 
 /// Ages a running cluster that has its topics. The node `absent` has just returned afterwards.
@@ -66,7 +67,12 @@ pub(crate) fn age(cluster: &mut Cluster, scenario: &Scenario, ledgers: &[Arc<Led
     let (network, registering) = (Arc::clone(&cluster.network), ledgers.to_vec());
     cluster.run(async move {
         // This creates the topic of the group coordinator.
-        let _ = connect(&network, 1).await.unwrap().find_coordinator("any").await.unwrap();
+        let _ = connect(&network, 1)
+            .await
+            .unwrap()
+            .find_coordinator("any")
+            .await
+            .unwrap();
         for ledger in registering {
             ledger.register().await;
         }
@@ -77,7 +83,11 @@ pub(crate) fn age(cluster: &mut Cluster, scenario: &Scenario, ledgers: &[Arc<Led
         cluster.reconfigure(node, &format!("\n{}", scenario.property_lines()));
     }
     let has_jumps = scenario.mirror.is_some() || !scenario.acts.is_empty();
-    let epochs = if has_jumps { EPOCHS_BEFORE_JUMPS } else { PARTITION_EPOCHS };
+    let epochs = if has_jumps {
+        EPOCHS_BEFORE_JUMPS
+    } else {
+        PARTITION_EPOCHS
+    };
     for &node in &nodes {
         let disk = Arc::clone(cluster.disk(node));
         age_logs(&disk, ledgers);
@@ -85,8 +95,11 @@ pub(crate) fn age(cluster: &mut Cluster, scenario: &Scenario, ledgers: &[Arc<Led
             cluster.run(async move { age_metadata(&disk, epochs) });
         }
     }
-    let set_clocks =
-        |cluster: &mut Cluster, ago_ms: i64| nodes.iter().for_each(|node| cluster.set_clock_error(*node, -ago_ms));
+    let set_clocks = |cluster: &mut Cluster, ago_ms: i64| {
+        nodes
+            .iter()
+            .for_each(|node| cluster.set_clock_error(*node, -ago_ms))
+    };
     set_clocks(cluster, 3 * MONTH_MS);
     cluster.start(&nodes);
     for months_ago in [3, 2, 1] {
@@ -94,15 +107,21 @@ pub(crate) fn age(cluster: &mut Cluster, scenario: &Scenario, ledgers: &[Arc<Led
         for ledger in ledgers {
             cluster.spawn(ledger.produce(months_ago * MONTH_MS));
         }
-        cluster.wait_until("producers have their ids", |_| ledgers.iter().all(|ledger| ledger.has_begun()));
+        cluster.wait_until("producers have their ids", |_| {
+            ledgers.iter().all(|ledger| ledger.has_begun())
+        });
         if cluster.is_alive(absent) {
             cluster.run_for(MONTHLY_WORK);
-            cluster.wait_until("a transaction is open", |_| ledgers.first().is_none_or(|it| it.is_about_to_abort()));
+            cluster.wait_until("a transaction is open", |_| {
+                ledgers.first().is_none_or(|it| it.is_about_to_abort())
+            });
             cluster.kill(absent);
         }
         cluster.run_for(MONTHLY_WORK);
         ledgers.iter().for_each(|ledger| ledger.end());
-        cluster.wait_until("the last transactions end", |_| ledgers.iter().all(|ledger| ledger.has_ended()));
+        cluster.wait_until("the last transactions end", |_| {
+            ledgers.iter().all(|ledger| ledger.has_ended())
+        });
     }
     set_clocks(cluster, 0);
     cluster.set_round_trip(scenario.round_trip);
@@ -113,7 +132,9 @@ fn batch_at(offset: i64, key: &[u8], value: &[u8]) -> Bytes {
     let mut batch = BatchBuilder::default();
     batch.record(START_MS, Some(key), Some(value), &[]);
     let batch = batch.build();
-    let prefix = BatchHeader::decode(&batch).unwrap().patched_prefix(offset, 0);
+    let prefix = BatchHeader::decode(&batch)
+        .unwrap()
+        .patched_prefix(offset, 0);
     [&prefix[..], &batch[prefix.len()..]].concat().into()
 }
 
@@ -125,7 +146,9 @@ fn age_logs(disk: &SimulatedDisk, ledgers: &[Arc<Ledger>]) {
         else {
             continue;
         };
-        let ledger = ledgers.get(index.parse::<usize>().unwrap()).filter(|_| topic == LEDGER);
+        let ledger = ledgers
+            .get(index.parse::<usize>().unwrap())
+            .filter(|_| topic == LEDGER);
         let batch = |offset: &i64| match ledger {
             Some(ledger) => {
                 let (key, value) = ledger.old_record(*offset);
@@ -136,7 +159,12 @@ fn age_logs(disk: &SimulatedDisk, ledgers: &[Arc<Ledger>]) {
         };
         let folder = Path::new("/data").join(&entry.name);
         let mut stored = Vec::new();
-        for file in disk.list(&folder).unwrap().iter().filter(|file| file.name != "partition.metadata") {
+        for file in disk
+            .list(&folder)
+            .unwrap()
+            .iter()
+            .filter(|file| file.name != "partition.metadata")
+        {
             if file.name.ends_with(".log") {
                 stored.extend(disk.read_to_end(&folder.join(&file.name)).unwrap());
             }
@@ -147,7 +175,8 @@ fn age_logs(disk: &SimulatedDisk, ledgers: &[Arc<Ledger>]) {
             if base == LAST_SEGMENT {
                 batches.extend(aged_transactional_ids(stored.clone().into()));
             }
-            disk.replace_file(&folder.join(format!("{base:020}.log")), &batches.concat()).unwrap();
+            disk.replace_file(&folder.join(format!("{base:020}.log")), &batches.concat())
+                .unwrap();
         }
     }
 }
@@ -157,8 +186,12 @@ fn age_logs(disk: &SimulatedDisk, ledgers: &[Arc<Ledger>]) {
 fn aged_transactional_ids(mut stored: Bytes) -> Vec<Bytes> {
     /// It follows the version and the producer id.
     const EPOCH_AT: usize = 10;
-    let sizes: Vec<usize> = batch_headers(&stored).map(|header| header.size_bytes()).collect();
-    let all = sizes.into_iter().flat_map(|size| records(&stored.split_to(size)).unwrap());
+    let sizes: Vec<usize> = batch_headers(&stored)
+        .map(|header| header.size_bytes())
+        .collect();
+    let all = sizes
+        .into_iter()
+        .flat_map(|size| records(&stored.split_to(size)).unwrap());
     all.map(|record| {
         let mut value = record.value.unwrap().to_vec();
         value[EPOCH_AT..EPOCH_AT + 2].copy_from_slice(&PRODUCER_EPOCH.to_be_bytes());
@@ -172,14 +205,24 @@ fn age_metadata(disk: &Arc<SimulatedDisk>, epochs: i32) {
     /// The version of the frame, and the type and version of a PartitionRecord.
     const FRAME_START: [u8; 3] = [1, 3, 2];
     let offload = world(0, Arc::clone(disk)).offload;
-    let store = FileStore::open(&**disk, offload, &Path::new("/data").join(METADATA_FOLDER).join("quorum")).unwrap();
-    let mut change = Change { removed: Some(0..u64::MAX), ..Change::default() };
+    let store = FileStore::open(
+        &**disk,
+        offload,
+        &Path::new("/data").join(METADATA_FOLDER).join("quorum"),
+    )
+    .unwrap();
+    let mut change = Change {
+        removed: Some(0..u64::MAX),
+        ..Change::default()
+    };
     let mut partitions = 0;
     for (index, entry) in (0..).zip(store.entries(0..u64::MAX, usize::MAX).unwrap()) {
         let mut aged = entry.to_vec();
         for at in (0..entry.len()).filter(|at| entry[*at..].starts_with(&FRAME_START)) {
             let decoded = MetadataRecord::decode_frame(&mut Reader::new(&entry.slice(at..)));
-            let Ok(MetadataRecord::Partition(mut record)) = decoded else { continue };
+            let Ok(MetadataRecord::Partition(mut record)) = decoded else {
+                continue;
+            };
             (record.leader_epoch, record.partition_epoch) = (epochs, epochs);
             let mut writer = Writer::new();
             MetadataRecord::Partition(record).encode_frame(&mut writer);

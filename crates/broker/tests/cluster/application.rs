@@ -29,10 +29,12 @@ pub(crate) async fn create_topics(site: &Site<'_>) {
         ("min.cleanable.dirty.ratio", "0.1"),
         ("segment.ms", "2500"),
     ];
-    site.create_topic(INPUT.0, 2, &[("segment.ms", "5000")]).await;
+    site.create_topic(INPUT.0, 2, &[("segment.ms", "5000")])
+        .await;
     site.create_topic(ACCOUNTS.0, 1, &compacted).await;
     site.history().add_topic(INPUT.0, 2, Policy::Unlimited);
-    site.history().add_topic(ACCOUNTS.0, 1, Policy::Compact { forgets: false });
+    site.history()
+        .add_topic(ACCOUNTS.0, 1, Policy::Compact { forgets: false });
 }
 
 /// A group whose offset keeps changing in a cluster, also after its mirror has stopped.
@@ -56,7 +58,11 @@ pub(crate) struct Application<'a> {
 }
 
 impl<'a> Application<'a> {
-    pub(crate) fn new(site: &'a Site<'a>, position: &'a Cell<i64>, is_over: &'a Cell<bool>) -> Self {
+    pub(crate) fn new(
+        site: &'a Site<'a>,
+        position: &'a Cell<i64>,
+        is_over: &'a Cell<bool>,
+    ) -> Self {
         Self {
             site,
             position,
@@ -84,11 +90,22 @@ impl<'a> Application<'a> {
         !self.is_over.get() && !is_refused
     }
 
-    fn note(&self, partition: Partition, offset: i64, records: &[&str], producer: Option<&Producer>) {
+    fn note(
+        &self,
+        partition: Partition,
+        offset: i64,
+        records: &[&str],
+        producer: Option<&Producer>,
+    ) {
         tracing::debug!(?partition, offset, ?records, "acknowledged");
-        let origin = Origin { timestamp: None, transaction: producer.map(|it| (it.id, it.epoch)) };
+        let origin = Origin {
+            timestamp: None,
+            transaction: producer.map(|it| (it.id, it.epoch)),
+        };
         let contents = records.iter().map(|record| Content::of(record));
-        self.site.model(partition, |model| model.note_acknowledged(offset, contents, origin));
+        self.site.model(partition, |model| {
+            model.note_acknowledged(offset, contents, origin)
+        });
     }
 
     async fn write_input(&self) {
@@ -96,7 +113,9 @@ impl<'a> Application<'a> {
         self.producer_id.set(Some(id));
         let next_values = || {
             let values = [(); 2].map(|()| format!("input{}", self.site.serial()));
-            self.site.model(INPUT, |model| values.iter().for_each(|value| model.note_sent(value)));
+            self.site.model(INPUT, |model| {
+                values.iter().for_each(|value| model.note_sent(value))
+            });
             values
         };
         let (mut values, mut sequence, mut last) = (next_values(), 0, Ok(0));
@@ -112,7 +131,10 @@ impl<'a> Application<'a> {
     }
 
     async fn write_accounts(&self) {
-        let (versions, mut last) = (self.site.pick(&[Versions::NEWEST, Versions::LIBRDKAFKA]), Ok(()));
+        let (versions, mut last) = (
+            self.site.pick(&[Versions::NEWEST, Versions::LIBRDKAFKA]),
+            Ok(()),
+        );
         let mut producer = self.site.transactional_producer(ACCOUNTS.0, versions).await;
         while self.goes_on(&last, 1500).await {
             last = self.transact(&mut producer).await;
@@ -124,15 +146,24 @@ impl<'a> Application<'a> {
 
     async fn transact(&self, producer: &mut Producer) -> Answer<()> {
         let commits = !self.site.one_in(3);
-        let value = format!("{}{}", self.site.serial(), if commits { "" } else { ABORTED });
+        let value = format!(
+            "{}{}",
+            self.site.serial(),
+            if commits { "" } else { ABORTED }
+        );
         let key = || self.site.pick(&["a", "b", "c", "d"]);
         let records = [format!("{}=", key()), format!("{}={value}", key())];
         let records = records.each_ref().map(String::as_str);
-        let offset = self.site.send_in_transaction(producer, ACCOUNTS, &records).await?;
+        let offset = self
+            .site
+            .send_in_transaction(producer, ACCOUNTS, &records)
+            .await?;
         self.note(ACCOUNTS, offset, &records, Some(producer));
         self.site.pause(1500).await;
         self.site.end_transaction(producer, commits).await?;
-        self.site.model(ACCOUNTS, |model| (offset..offset + 2).for_each(|offset| model.note_outcome(offset, commits)));
+        self.site.model(ACCOUNTS, |model| {
+            (offset..offset + 2).for_each(|offset| model.note_outcome(offset, commits))
+        });
         Ok(())
     }
 
@@ -140,13 +171,25 @@ impl<'a> Application<'a> {
     async fn process(&self) {
         let (has_transactions, mut last) = (self.site.one_in(2), Ok(()));
         let begin = async || match has_transactions {
-            true => Some(self.site.transactional_producer(APPLICATION, Versions::NEWEST).await),
+            true => Some(
+                self.site
+                    .transactional_producer(APPLICATION, Versions::NEWEST)
+                    .await,
+            ),
             false => None,
         };
         let mut producer = begin().await;
-        until(async || self.site.commit(APPLICATION, INPUT, self.position.get()).await).await;
+        until(async || {
+            self.site
+                .commit(APPLICATION, INPUT, self.position.get())
+                .await
+        })
+        .await;
         while self.goes_on(&last, 1800).await {
-            last = self.process_from(self.position.get(), producer.as_mut()).await.map(|next| self.position.set(next));
+            last = self
+                .process_from(self.position.get(), producer.as_mut())
+                .await
+                .map(|next| self.position.set(next));
             if last.is_err() {
                 producer = begin().await;
             }
@@ -158,30 +201,49 @@ impl<'a> Application<'a> {
         let (site, input) = (self.site, self.site.read_from(INPUT, position).await?);
         site.model(INPUT, |model| model.note(&input));
         let values = input.entries.values().filter_map(Entry::value);
-        let values: Vec<_> = values.map(|value| format!("{} from {value}", site.serial())).collect();
+        let values: Vec<_> = values
+            .map(|value| format!("{} from {value}", site.serial()))
+            .collect();
         let records: Vec<_> = values.iter().map(String::as_str).collect();
         if records.is_empty() {
             return Ok(position);
         }
-        site.model(OUTPUT, |model| records.iter().for_each(|value| model.note_sent(value)));
+        site.model(OUTPUT, |model| {
+            records.iter().for_each(|value| model.note_sent(value))
+        });
         let Some(producer) = producer else {
-            self.note(OUTPUT, site.send(OUTPUT, None, &records).await?, &records, None);
-            return site.commit(APPLICATION, INPUT, input.end).await.map(|()| input.end);
+            self.note(
+                OUTPUT,
+                site.send(OUTPUT, None, &records).await?,
+                &records,
+                None,
+            );
+            return site
+                .commit(APPLICATION, INPUT, input.end)
+                .await
+                .map(|()| input.end);
         };
         let offset = site.send_in_transaction(producer, OUTPUT, &records).await?;
         self.note(OUTPUT, offset, &records, Some(producer));
-        site.commit_in_transaction(producer, APPLICATION, INPUT, input.end).await?;
-        site.end_transaction(producer, true).await.map(|()| input.end)
+        site.commit_in_transaction(producer, APPLICATION, INPUT, input.end)
+            .await?;
+        site.end_transaction(producer, true)
+            .await
+            .map(|()| input.end)
     }
 
     /// Deletes the input that has been processed, as Kafka Streams does, but never overtakes the mirror.
     async fn delete_processed(&self) {
         let site = self.site;
         while self.goes_on(&Ok(()), 3000).await {
-            let (known_end, mirrored_end) = site.model(INPUT, |model| (model.known_end(), model.mirrored_end));
+            let (known_end, mirrored_end) =
+                site.model(INPUT, |model| (model.known_end(), model.mirrored_end));
             let _ = site.commit(&bookmark(site), INPUT, known_end).await;
-            let offset =
-                self.position.get().min(mirrored_end - i64::from(self.keeps_last_copy)) - site.pick(&[0, 0, 1]);
+            let offset = self
+                .position
+                .get()
+                .min(mirrored_end - i64::from(self.keeps_last_copy))
+                - site.pick(&[0, 0, 1]);
             if offset > site.model(INPUT, |model| model.start_max()) {
                 site.model(INPUT, |model| model.release(Reason::DeleteRecords, offset));
                 let _ = site.delete_records(INPUT, offset).await;
@@ -196,12 +258,21 @@ pub(crate) async fn check(site: &Site<'_>) -> i64 {
     until(async || site.commit(APPLICATION, OUTPUT, 0).await).await;
     let offset = site.offset(APPLICATION, INPUT).await.max(0);
     let start = site.check_log(INPUT).await.start;
-    assert!(start <= offset, "the input starts at {start}, and the application at {offset}");
+    assert!(
+        start <= offset,
+        "the input starts at {start}, and the application at {offset}"
+    );
     check_transactions(site, ACCOUNTS, &site.check_log(ACCOUNTS).await).await;
     let outputs = check_transactions(site, OUTPUT, &site.check_log(OUTPUT).await).await;
-    let processed: BTreeSet<_> = outputs.iter().map(|value| value.split_once(" from ").unwrap().1).collect();
+    let processed: BTreeSet<_> = outputs
+        .iter()
+        .map(|value| value.split_once(" from ").unwrap().1)
+        .collect();
     for input in site.model(INPUT, |model| model.values_below(offset)) {
-        assert!(processed.contains(input.as_str()), "5: the application is at {offset}, and {input} has no output");
+        assert!(
+            processed.contains(input.as_str()),
+            "5: the application is at {offset}, and {input} has no output"
+        );
     }
     offset
 }
@@ -210,7 +281,10 @@ pub(crate) async fn check(site: &Site<'_>) -> i64 {
 /// these values.
 async fn check_transactions(site: &Site<'_>, partition: Partition, log: &Log) -> Vec<String> {
     let visible = site.read_committed(partition, log.end).await;
-    assert!(!visible.iter().any(|value| value.ends_with(ABORTED)), "{partition:?} shows {visible:?}");
+    assert!(
+        !visible.iter().any(|value| value.ends_with(ABORTED)),
+        "{partition:?} shows {visible:?}"
+    );
     let (mut outcomes, mut keys) = (BTreeMap::new(), BTreeSet::new());
     // The last markers may have arrived since the log was read.
     for (offset, entry) in site.check_log(partition).await.entries.iter().rev() {
@@ -219,9 +293,13 @@ async fn check_transactions(site: &Site<'_>, partition: Partition, log: &Log) ->
             continue;
         };
         // Compaction may have removed all but the last record of a key meanwhile.
-        let is_committed = !entry.is_transactional || outcomes.get(&entry.producer.0) == Some(&true);
+        let is_committed =
+            !entry.is_transactional || outcomes.get(&entry.producer.0) == Some(&true);
         if is_committed && keys.insert(key) && *offset < log.end {
-            assert!(value.as_ref().is_none_or(|it| visible.contains(it)), "{partition:?} hides {entry:?} at {offset}");
+            assert!(
+                value.as_ref().is_none_or(|it| visible.contains(it)),
+                "{partition:?} hides {entry:?} at {offset}"
+            );
         }
     }
     visible

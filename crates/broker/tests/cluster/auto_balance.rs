@@ -36,17 +36,31 @@ async fn assignment_and_throttles(client: &mut Client, node: u8) -> (Vec<Vec<i32
         resource_name,
         configuration_keys: None,
     };
-    let of_topics = topics.iter().filter_map(|topic| Some(resource(2, topic.name.clone()?)));
+    let of_topics = topics
+        .iter()
+        .filter_map(|topic| Some(resource(2, topic.name.clone()?)));
     let request = DescribeConfigsRequest {
         resources: of_topics.chain([resource(4, node.to_string())]).collect(),
         ..DescribeConfigsRequest::default()
     };
-    let response: DescribeConfigsResponse = client.call(ApiKey::DescribeConfigs, 4, &request).await.unwrap();
-    let settings = response.results.into_iter().flat_map(|result| result.configs);
+    let response: DescribeConfigsResponse = client
+        .call(ApiKey::DescribeConfigs, 4, &request)
+        .await
+        .unwrap();
+    let settings = response
+        .results
+        .into_iter()
+        .flat_map(|result| result.configs);
     // These sources are the dynamic settings of a topic and of a broker.
-    let throttles = settings.filter(|it| it.name.contains(".throttled.") && [1, 2].contains(&it.config_source));
+    let throttles =
+        settings.filter(|it| it.name.contains(".throttled.") && [1, 2].contains(&it.config_source));
     let partitions = topics.into_iter().flat_map(|topic| topic.partitions);
-    (partitions.map(|partition| partition.replica_nodes).collect(), throttles.map(|it| it.name).collect())
+    (
+        partitions
+            .map(|partition| partition.replica_nodes)
+            .collect(),
+        throttles.map(|it| it.name).collect(),
+    )
 }
 
 /// Checks that the balancer of a healthy cluster comes to rest, and removes its throttles.
@@ -54,14 +68,18 @@ pub(crate) fn wait_for_rest(cluster: &mut Cluster, nodes: u8) {
     let (end, mut last, mut since) = (cluster.time() + BALANCING_MAX, Vec::new(), cluster.time());
     for node in (1..=nodes).cycle() {
         let network = Arc::clone(&cluster.network);
-        let (assignment, throttles) = cluster
-            .run(async move { assignment_and_throttles(&mut connect(&network, node).await.unwrap(), node).await });
+        let (assignment, throttles) = cluster.run(async move {
+            assignment_and_throttles(&mut connect(&network, node).await.unwrap(), node).await
+        });
         if assignment != last || !throttles.is_empty() {
             (last, since) = (assignment, cluster.time());
         } else if cluster.time() >= since + REST {
             return;
         }
-        assert!(cluster.time() < end, "automatic balancing does not end: {throttles:?} at node {node}, and {last:?}");
+        assert!(
+            cluster.time() < end,
+            "automatic balancing does not end: {throttles:?} at node {node}, and {last:?}"
+        );
         cluster.run_for(Duration::from_secs(1));
     }
 }
@@ -69,23 +87,41 @@ pub(crate) fn wait_for_rest(cluster: &mut Cluster, nodes: u8) {
 /// The number of replicas on each broker, and of the partitions that are being moved or lack a replica.
 fn placement(cluster: &mut Cluster, node: u8) -> (Vec<(i32, usize)>, usize) {
     let network = Arc::clone(&cluster.network);
-    let metadata = cluster.run(async move { connect(&network, node).await.unwrap().metadata().await.unwrap() });
+    let metadata = cluster.run(async move {
+        connect(&network, node)
+            .await
+            .unwrap()
+            .metadata()
+            .await
+            .unwrap()
+    });
     let (mut counts, mut unsettled) = (BTreeMap::new(), 0);
     for partition in metadata.topics.iter().flat_map(|topic| &topic.partitions) {
-        partition.replica_nodes.iter().for_each(|id| *counts.entry(*id).or_default() += 1);
-        unsettled += usize::from(partition.replica_nodes.len() != 3 || partition.isr_nodes.len() != 3);
+        partition
+            .replica_nodes
+            .iter()
+            .for_each(|id| *counts.entry(*id).or_default() += 1);
+        unsettled +=
+            usize::from(partition.replica_nodes.len() != 3 || partition.isr_nodes.len() != 3);
     }
     (counts.into_iter().collect(), unsettled)
 }
 
-fn wait_for_placement(cluster: &mut Cluster, node: u8, holds: impl Fn(&[(i32, usize)], usize) -> bool) {
+fn wait_for_placement(
+    cluster: &mut Cluster,
+    node: u8,
+    holds: impl Fn(&[(i32, usize)], usize) -> bool,
+) {
     let end = cluster.time() + Duration::from_secs(60);
     loop {
         let (counts, unsettled) = placement(cluster, node);
         if holds(&counts, unsettled) {
             return;
         }
-        assert!(cluster.time() < end, "replicas {counts:?}, with {unsettled} unsettled partitions");
+        assert!(
+            cluster.time() < end,
+            "replicas {counts:?}, with {unsettled} unsettled partitions"
+        );
         cluster.run_for(Duration::from_millis(100));
     }
 }
@@ -95,7 +131,12 @@ fn three_of_four_nodes(seed: u64, settings: &str) -> Cluster {
     cluster.start(&[1, 2, 3]);
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
-        connect(&network, 1).await.unwrap().create_replicated_topic(TOPIC, PARTITIONS, 3, &[]).await.unwrap();
+        connect(&network, 1)
+            .await
+            .unwrap()
+            .create_replicated_topic(TOPIC, PARTITIONS, 3, &[])
+            .await
+            .unwrap();
         for number in 0..3 * PARTITIONS {
             produce(&network, NODES, number % PARTITIONS, &"x".repeat(10_000)).await;
         }
@@ -121,7 +162,9 @@ fn fill_and_drain(seed: u64) {
     });
 
     cluster.kill(2);
-    wait_for_placement(&mut cluster, 4, |counts, unsettled| unsettled == 0 && counts == [(1, 8), (3, 8), (4, 8)]);
+    wait_for_placement(&mut cluster, 4, |counts, unsettled| {
+        unsettled == 0 && counts == [(1, 8), (3, 8), (4, 8)]
+    });
     // Leaders change once more after the last move.
     cluster.run_for(Duration::from_secs(1));
     load.finish(&mut cluster, NODES);
@@ -136,33 +179,61 @@ fn auto_balance_fills_a_new_broker_and_drains_a_dead_one_while_nodes_fail() {
 }
 
 #[test]
-fn repair_ends_although_its_throttle_is_too_low_and_names_the_partitions_that_it_piles_into_one_rack() {
-    let settings = format!("{}auto.balance.move.timeout.ms=20000\n", SETTINGS.replace("=40000", "=1"));
+fn repair_ends_although_its_throttle_is_too_low_and_names_the_partitions_that_it_piles_into_one_rack()
+ {
+    let settings = format!(
+        "{}auto.balance.move.timeout.ms=20000\n",
+        SETTINGS.replace("=40000", "=1")
+    );
     let log = capture(|| {
         let mut cluster = Cluster::with_controllers(1, 5, 3, &settings);
         for (id, rack) in (1..).zip(["a", "a", "a", "b", "b"]) {
-            cluster.reconfigure(id, &format!("broker.rack={rack}\nreplica.fetch.max.bytes=10000\n"));
+            cluster.reconfigure(
+                id,
+                &format!("broker.rack={rack}\nreplica.fetch.max.bytes=10000\n"),
+            );
         }
         cluster.start(&[1, 2, 3, 4, 5]);
         let network = Arc::clone(&cluster.network);
         cluster.run(async move {
-            connect(&network, 1).await.unwrap().create_replicated_topic(TOPIC, 1, 4, &[]).await.unwrap();
+            connect(&network, 1)
+                .await
+                .unwrap()
+                .create_replicated_topic(TOPIC, 1, 4, &[])
+                .await
+                .unwrap();
             for _ in 0..100 {
                 produce(&network, NODES, 0, &"x".repeat(10_000)).await;
             }
         });
         cluster.kill(5);
-        wait_for_placement(&mut cluster, 1, |counts, _| counts == [(1, 1), (2, 1), (3, 1), (4, 1)]);
+        wait_for_placement(&mut cluster, 1, |counts, _| {
+            counts == [(1, 1), (2, 1), (3, 1), (4, 1)]
+        });
     });
-    for warning in ["and go on without a throttle", "puts more replicas of these partitions into one rack"] {
-        assert!(log.lines().any(|line| line.contains(warning) && line.contains(&format!("{TOPIC}-0"))), "{warning}");
+    for warning in [
+        "and go on without a throttle",
+        "puts more replicas of these partitions into one rack",
+    ] {
+        assert!(
+            log.lines()
+                .any(|line| line.contains(warning) && line.contains(&format!("{TOPIC}-0"))),
+            "{warning}"
+        );
     }
 }
 
 /// Sets a default of all brokers. Returns the message of an error.
 fn set_default(cluster: &mut Cluster, name: &'static str, value: &'static str) -> Option<String> {
     let network = Arc::clone(&cluster.network);
-    cluster.run(async move { connect(&network, 1).await.unwrap().set_config(4, "", name, value).await.unwrap() })
+    cluster.run(async move {
+        connect(&network, 1)
+            .await
+            .unwrap()
+            .set_config(4, "", name, value)
+            .await
+            .unwrap()
+    })
 }
 
 #[test]
@@ -173,12 +244,27 @@ fn balancing_is_turned_on_and_off_while_the_cluster_runs() {
     let refusal = set_default(&mut cluster, ENABLE, "true").unwrap();
     assert!(refusal.contains("--feature dohle.version=1"), "{refusal}");
     let network = Arc::clone(&cluster.network);
-    cluster.run(async move { connect(&network, 1).await.unwrap().raise_dohle_version().await.unwrap().unwrap() });
-    assert!(set_default(&mut cluster, ENABLE, "yes").unwrap().starts_with("Invalid value yes"));
+    cluster.run(async move {
+        connect(&network, 1)
+            .await
+            .unwrap()
+            .raise_dohle_version()
+            .await
+            .unwrap()
+            .unwrap()
+    });
+    assert!(
+        set_default(&mut cluster, ENABLE, "yes")
+            .unwrap()
+            .starts_with("Invalid value yes")
+    );
     cluster.run_for(REST);
     assert_eq!(placement(&mut cluster, 4).0.len(), 3);
 
-    assert_eq!(set_default(&mut cluster, "auto.balance.max.concurrent.moves", "1"), None);
+    assert_eq!(
+        set_default(&mut cluster, "auto.balance.max.concurrent.moves", "1"),
+        None
+    );
     assert_eq!(set_default(&mut cluster, ENABLE, "true"), None);
     wait_for_placement(&mut cluster, 4, |counts, _| counts.len() == 4);
     assert_eq!(set_default(&mut cluster, ENABLE, "false"), None);
@@ -187,7 +273,9 @@ fn balancing_is_turned_on_and_off_while_the_cluster_runs() {
     assert!(unsettled == 0 && counts[3].1 < 6, "{counts:?}");
 
     assert_eq!(set_default(&mut cluster, ENABLE, "true"), None);
-    wait_for_placement(&mut cluster, 4, |counts, unsettled| unsettled == 0 && counts[3] == (4, 6));
+    wait_for_placement(&mut cluster, 4, |counts, unsettled| {
+        unsettled == 0 && counts[3] == (4, 6)
+    });
 
     // What a user moves while balancing is off stays there.
     assert_eq!(set_default(&mut cluster, ENABLE, "false"), None);
@@ -196,11 +284,17 @@ fn balancing_is_turned_on_and_off_while_the_cluster_runs() {
     cluster.run(async move {
         let mut client = connect(&network, 1).await.unwrap();
         for partition in 0..PARTITIONS {
-            assign(&mut client, TOPIC, partition, &[1, 2, 3]).await.unwrap().unwrap();
+            assign(&mut client, TOPIC, partition, &[1, 2, 3])
+                .await
+                .unwrap()
+                .unwrap();
         }
     });
     wait_for_rest(&mut cluster, 4);
     assert_eq!(set_default(&mut cluster, ENABLE, "true"), None);
     wait_for_rest(&mut cluster, 4);
-    assert_eq!(placement(&mut cluster, 4), (vec![(1, 8), (2, 8), (3, 8)], 0));
+    assert_eq!(
+        placement(&mut cluster, 4),
+        (vec![(1, 8), (2, 8), (3, 8)], 0)
+    );
 }

@@ -73,13 +73,16 @@ thread_local! {
 /// The kernel's id of the calling thread.
 fn this_thread() -> i32 {
     let link = fs::read_link("/proc/thread-self").expect("/proc is mounted");
-    link.file_name().and_then(|id| id.to_str()?.parse().ok()).expect("the link ends with a thread id")
+    link.file_name()
+        .and_then(|id| id.to_str()?.parse().ok())
+        .expect("the link ends with a thread id")
 }
 
 /// Whether a thread sleeps in the kernel, for example because it waits for a lock.
 fn sleeps(thread: i32) -> bool {
     let stat = fs::read_to_string(format!("/proc/self/task/{thread}/stat")).unwrap_or_default();
-    stat.rsplit_once(')').is_some_and(|(_, rest)| rest.starts_with(" S"))
+    stat.rsplit_once(')')
+        .is_some_and(|(_, rest)| rest.starts_with(" S"))
 }
 
 /// Lets simulated time pass, and with it the rest of the node. Does nothing for work that must not wait. Returns false
@@ -87,7 +90,10 @@ fn sleeps(thread: i32) -> bool {
 /// killed.
 pub(crate) fn sleep(time: Duration) -> bool {
     // Killed work unwinds. Its destructors must not do so again, which would end the whole test.
-    !std::thread::panicking() && WORK.with_borrow(Clone::clone).is_none_or(|work| work.sleep(time))
+    !std::thread::panicking()
+        && WORK
+            .with_borrow(Clone::clone)
+            .is_none_or(|work| work.sleep(time))
 }
 
 /// Whether the calling thread can wait for simulated time.
@@ -114,7 +120,8 @@ impl Shared {
         }
         let has_passed = !matches!(*turn, Turn::Both);
         if has_passed {
-            self.running.store(self.thread.load(Ordering::SeqCst), Ordering::SeqCst);
+            self.running
+                .store(self.thread.load(Ordering::SeqCst), Ordering::SeqCst);
         }
         drop(turn);
         if self.is_killed.load(Ordering::SeqCst) {
@@ -127,7 +134,11 @@ impl Shared {
 
 impl BlockingWork {
     /// Starts work that belongs to a runtime. It first runs in [`proceed`](Self::proceed).
-    pub(crate) fn start(runtime: Handle, is_killed: Arc<AtomicBool>, work: Box<dyn FnOnce() + Send>) -> Self {
+    pub(crate) fn start(
+        runtime: Handle,
+        is_killed: Arc<AtomicBool>,
+        work: Box<dyn FnOnce() + Send>,
+    ) -> Self {
         let shared = Arc::new(Shared {
             turn: Mutex::new(Turn::Simulation(Duration::ZERO)),
             changed: Condvar::new(),
@@ -147,9 +158,15 @@ impl BlockingWork {
                     shared.changed.wait(&mut turn);
                 }
             }
-            shared.running.store(shared.thread.load(Ordering::SeqCst), Ordering::SeqCst);
+            shared
+                .running
+                .store(shared.thread.load(Ordering::SeqCst), Ordering::SeqCst);
             let is_killed = shared.is_killed.load(Ordering::SeqCst);
-            let panic = if is_killed { None } else { catch_unwind(AssertUnwindSafe(work)).err() };
+            let panic = if is_killed {
+                None
+            } else {
+                catch_unwind(AssertUnwindSafe(work)).err()
+            };
             let mut turn = shared.turn.lock();
             if matches!(*turn, Turn::Work) {
                 shared.running.store(CHANGING, Ordering::SeqCst);
@@ -157,9 +174,18 @@ impl BlockingWork {
             *turn = Turn::Done(panic.filter(|panic| !panic.is::<Killed>()));
             shared.changed.notify_all();
         };
-        #[expect(clippy::disallowed_methods, reason = "this is the simulation's Offload")]
-        let thread = std::thread::Builder::new().name("blocking work".to_owned()).stack_size(1024 * 1024).spawn(run);
-        Self { shared, thread: Some(thread.expect("threads can be started")) }
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "this is the simulation's Offload"
+        )]
+        let thread = std::thread::Builder::new()
+            .name("blocking work".to_owned())
+            .stack_size(1024 * 1024)
+            .spawn(run);
+        Self {
+            shared,
+            thread: Some(thread.expect("threads can be started")),
+        }
     }
 
     /// Lets the work run until it waits or ends. Returns how long it waits, or `None` at its end.
@@ -173,7 +199,9 @@ impl BlockingWork {
             self.shared.running.store(CHANGING, Ordering::SeqCst);
             self.shared.changed.notify_all();
         } else {
-            self.shared.running.store(self.shared.thread.load(Ordering::SeqCst), Ordering::SeqCst);
+            self.shared
+                .running
+                .store(self.shared.thread.load(Ordering::SeqCst), Ordering::SeqCst);
         }
         while matches!(*turn, Turn::Work | Turn::Both) {
             self.shared.changed.wait(&mut turn);
@@ -184,7 +212,9 @@ impl BlockingWork {
             Turn::Done(panic) => {
                 if let Some(panic) = panic.take() {
                     let message = panic.downcast_ref::<String>().map(String::as_str);
-                    let message = message.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
+                    let message = message
+                        .or_else(|| panic.downcast_ref::<&str>().copied())
+                        .unwrap_or("no message");
                     panic!("blocking work panicked: {message}");
                 }
                 None

@@ -29,8 +29,8 @@ impl Totals {
 
 impl fmt::Display for Totals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.counts
-            .iter()
-            .try_for_each(|(case, count)| writeln!(f, "{count:>8} in {:>4} runs: {case}", self.runs[case]))
+        self.counts.iter().try_for_each(|(case, count)| {
+            writeln!(f, "{count:>8} in {:>4} runs: {case}", self.runs[case])
+        })
     }
 }

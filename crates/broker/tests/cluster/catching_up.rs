@@ -6,16 +6,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_metadata::Image;
-use dohle_network::{Acceptor, Connection, ConnectionLimits, ListenerOptions, Outcome, Response, Server, Service};
+use dohle_network::{
+    Acceptor, Connection, ConnectionLimits, ListenerOptions, Outcome, Response, Server, Service,
+};
 use dohle_protocol::header::{RequestHeader, ResponderRole, encode_response_header_of};
-use dohle_protocol::messages::{ApiVersionsResponse, FollowMetadataRequest, FollowMetadataResponse};
+use dohle_protocol::messages::{
+    ApiVersionsResponse, FollowMetadataRequest, FollowMetadataResponse,
+};
 use dohle_protocol::{ApiKey, Message, Reader};
 use dohle_quorum::replay_response;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::controllers::wait_for_members;
-use crate::node_rights::{AUTHORIZER, allow_cluster_action, connect_to_controller, refuses_a_stranger};
+use crate::node_rights::{
+    AUTHORIZER, allow_cluster_action, connect_to_controller, refuses_a_stranger,
+};
 use crate::world::{CLUSTER_ID, Cluster, connect};
 
 const NODES: [u8; 3] = [1, 2, 3];
@@ -25,13 +31,26 @@ const ROUNDS: Duration = Duration::from_secs(3);
 
 /// The request of a controller without metadata.
 fn first_request() -> FollowMetadataRequest {
-    FollowMetadataRequest { cluster_id: CLUSTER_ID.to_owned(), broker_id: -1, controller_id: 9, ..Default::default() }
+    FollowMetadataRequest {
+        cluster_id: CLUSTER_ID.to_owned(),
+        broker_id: -1,
+        controller_id: 9,
+        ..Default::default()
+    }
 }
 
-fn follow(cluster: &mut Cluster, host: [u8; 4], request: FollowMetadataRequest) -> FollowMetadataResponse {
+fn follow(
+    cluster: &mut Cluster,
+    host: [u8; 4],
+    request: FollowMetadataRequest,
+) -> FollowMetadataResponse {
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
-        connect_to_controller(&network, host).await.call(ApiKey::FollowMetadata, 0, &request).await.unwrap()
+        connect_to_controller(&network, host)
+            .await
+            .call(ApiKey::FollowMetadata, 0, &request)
+            .await
+            .unwrap()
     })
 }
 
@@ -42,10 +61,16 @@ impl Service for Successor {
     type Turn = ();
 
     async fn call(&self, _: &Connection, frame: Bytes, (): &mut ()) -> Outcome {
-        let RequestHeader { api_key, api_version, correlation_id, .. } =
-            RequestHeader::decode(&mut Reader::new(&frame)).unwrap();
+        let RequestHeader {
+            api_key,
+            api_version,
+            correlation_id,
+            ..
+        } = RequestHeader::decode(&mut Reader::new(&frame)).unwrap();
         let (key, mut writer) = (ApiKey::from_code(api_key).unwrap(), Response::writer());
-        let responder = ResponderRole::Active { metadata_offset: None };
+        let responder = ResponderRole::Active {
+            metadata_offset: None,
+        };
         encode_response_header_of(&mut writer, key, api_version, correlation_id, &responder);
         match key {
             ApiKey::ApiVersions => ApiVersionsResponse::default().encode(&mut writer, api_version),
@@ -67,19 +92,40 @@ impl Service for Successor {
 fn cluster_with_a_retired_address() -> Cluster {
     let mut cluster = Cluster::with_one_founder(1, true);
     let servers = "controller.quorum.bootstrap.servers=10.0.0.1:9093,10.0.0.2:9093,10.0.0.3:9093,10.0.0.4:9093\n";
-    NODES.into_iter().for_each(|id| cluster.reconfigure(id, &format!("{servers}{AUTHORIZER}{OPEN_WITHOUT_ACLS}")));
+    NODES.into_iter().for_each(|id| {
+        cluster.reconfigure(id, &format!("{servers}{AUTHORIZER}{OPEN_WITHOUT_ACLS}"))
+    });
     cluster.start(&NODES);
     wait_for_members(&mut cluster, 1, &NODES.map(|id| (i32::from(id), id)), &[]);
     let without_acls = follow(&mut cluster, [10, 0, 0, 1], first_request());
     assert!(without_acls.snapshot.is_some());
-    allow_cluster_action(&mut cluster, "User:ANONYMOUS", &["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
+    allow_cluster_action(
+        &mut cluster,
+        "User:ANONYMOUS",
+        &["10.0.0.1", "10.0.0.2", "10.0.0.3"],
+    );
     let network = Arc::clone(&cluster.network);
     cluster.spawn(async move {
-        let mut acceptor = Box::new(network.listen("retired", SocketAddr::from(([10, 0, 0, 4], 9093))).unwrap());
+        let mut acceptor = Box::new(
+            network
+                .listen("retired", SocketAddr::from(([10, 0, 0, 4], 9093)))
+                .unwrap(),
+        );
         acceptor.listen().unwrap();
-        let listeners = vec![ListenerOptions { name: "CONTROLLER".to_owned(), acceptor }];
-        let successor = Successor(FollowMetadataResponse { snapshot_offset: 1_000_000, ..without_acls });
-        let _server = Server::start(listeners, Arc::new(successor), ConnectionLimits::default(), &Handle::current());
+        let listeners = vec![ListenerOptions {
+            name: "CONTROLLER".to_owned(),
+            acceptor,
+        }];
+        let successor = Successor(FollowMetadataResponse {
+            snapshot_offset: 1_000_000,
+            ..without_acls
+        });
+        let _server = Server::start(
+            listeners,
+            Arc::new(successor),
+            ConnectionLimits::default(),
+            &Handle::current(),
+        );
         std::future::pending::<()>().await;
     });
     cluster
@@ -106,9 +152,15 @@ fn starting_controller_asks_a_retired_address_last_and_forgets_its_acls_once_it_
     NODES.into_iter().for_each(|id| cluster.kill(id));
     cluster.begin(3);
     cluster.run_for(ROUNDS);
-    assert!(refuses_a_stranger(&mut cluster, [10, 0, 0, 3]), "it asks the voters first");
+    assert!(
+        refuses_a_stranger(&mut cluster, [10, 0, 0, 3]),
+        "it asks the voters first"
+    );
     cluster.run_for(Duration::from_secs(10));
-    assert!(!refuses_a_stranger(&mut cluster, [10, 0, 0, 3]), "for all it knows, the quorum has moved to that address");
+    assert!(
+        !refuses_a_stranger(&mut cluster, [10, 0, 0, 3]),
+        "for all it knows, the quorum has moved to that address"
+    );
     cluster.start(&[1, 2]);
     cluster.run_for(ROUNDS);
     assert_eq!(refusals(&mut cluster), [true; 3]);
@@ -121,9 +173,14 @@ fn controller_with_another_history_gets_an_error_and_one_that_is_ahead_gets_noth
     cluster.start(&[1]);
     let end = follow(&mut cluster, HOST, first_request());
     let network = Arc::clone(&cluster.network);
-    cluster.run(
-        async move { connect(&network, 1).await.unwrap().create_replicated_topic("new", 1, 1, &[]).await.unwrap() },
-    );
+    cluster.run(async move {
+        connect(&network, 1)
+            .await
+            .unwrap()
+            .create_replicated_topic("new", 1, 1, &[])
+            .await
+            .unwrap()
+    });
     let known = FollowMetadataRequest {
         offset: end.committed_offset,
         entry_epoch: end.entry_epoch,
@@ -131,24 +188,52 @@ fn controller_with_another_history_gets_an_error_and_one_that_is_ahead_gets_noth
         ..first_request()
     };
     let same_history = follow(&mut cluster, HOST, known.clone());
-    assert_eq!((same_history.error_code, same_history.entries[0].offset), (0, known.offset + 1));
+    assert_eq!(
+        (same_history.error_code, same_history.entries[0].offset),
+        (0, known.offset + 1)
+    );
 
-    let other_epoch = FollowMetadataRequest { entry_epoch: known.entry_epoch + 1, ..known.clone() };
-    let other_time = FollowMetadataRequest { decided_at_ms: known.decided_at_ms + 1, ..known.clone() };
+    let other_epoch = FollowMetadataRequest {
+        entry_epoch: known.entry_epoch + 1,
+        ..known.clone()
+    };
+    let other_time = FollowMetadataRequest {
+        decided_at_ms: known.decided_at_ms + 1,
+        ..known.clone()
+    };
     for request in [other_epoch, other_time] {
         let response = follow(&mut cluster, HOST, request);
-        assert!(response.error_code != 0 && response.entries.is_empty(), "{response:?}");
-        assert!(response.error_message.unwrap().contains("restored from a backup"));
+        assert!(
+            response.error_code != 0 && response.entries.is_empty(),
+            "{response:?}"
+        );
+        assert!(
+            response
+                .error_message
+                .unwrap()
+                .contains("restored from a backup")
+        );
     }
 
-    let ahead = follow(&mut cluster, HOST, FollowMetadataRequest { offset: 1_000_000, ..known });
-    assert!(ahead.error_code == 0 && ahead.entries.is_empty() && ahead.snapshot.is_none(), "{ahead:?}");
+    let ahead = follow(
+        &mut cluster,
+        HOST,
+        FollowMetadataRequest {
+            offset: 1_000_000,
+            ..known
+        },
+    );
+    assert!(
+        ahead.error_code == 0 && ahead.entries.is_empty() && ahead.snapshot.is_none(),
+        "{ahead:?}"
+    );
 }
 
 /// The metadata for which it would wait may have ACLs that deny the request.
 #[test]
 fn request_that_was_authorized_without_metadata_does_not_wait_for_some() {
-    let mut cluster = Cluster::with_controllers(3, 3, 3, &format!("{AUTHORIZER}{OPEN_WITHOUT_ACLS}"));
+    let mut cluster =
+        Cluster::with_controllers(3, 3, 3, &format!("{AUTHORIZER}{OPEN_WITHOUT_ACLS}"));
     // The first leader needs this long for its first decision.
     let round_trip = Duration::from_millis(150);
     cluster.set_round_trip(round_trip);
@@ -169,8 +254,15 @@ fn request_that_was_authorized_without_metadata_does_not_wait_for_some() {
                 max_wait_ms: 10_000,
                 ..first_request()
             };
-            let response = client.call(ApiKey::FollowMetadata, 0, &request).await.unwrap();
-            assert!(sent.elapsed() < round_trip / 3, "the request was held for {:?}", sent.elapsed());
+            let response = client
+                .call(ApiKey::FollowMetadata, 0, &request)
+                .await
+                .unwrap();
+            assert!(
+                sent.elapsed() < round_trip / 3,
+                "the request was held for {:?}",
+                sent.elapsed()
+            );
             image = replay_response(image, &response, drop).unwrap();
             if !image.is_empty() {
                 return;

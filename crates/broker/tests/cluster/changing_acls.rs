@@ -29,7 +29,9 @@ fn denials() -> CreateAclsRequest {
     };
     let deny = |resource_type, name| acl(resource_type, name, format!("10.0.0.{CLIENTS}"), 2);
     let allow_nodes = acl(4, "kafka-cluster", "*".to_owned(), 3);
-    CreateAclsRequest { creations: vec![deny(2, "orders"), deny(4, "kafka-cluster"), allow_nodes] }
+    CreateAclsRequest {
+        creations: vec![deny(2, "orders"), deny(4, "kafka-cluster"), allow_nodes],
+    }
 }
 
 /// The controller's disk is slow, so no broker knows the denial yet when the request arrives. Node 1 has the controller
@@ -41,21 +43,41 @@ fn denial_that_no_broker_knows_yet_stops_a_later_request() {
         let mut cluster = Cluster::with_settings(1, 2, SETTINGS);
         cluster.start(&[1, 2]);
         cluster.run_for(Duration::from_secs(1));
-        cluster.set_pace(1, Pace { sync: SYNC, ..Pace::default() });
+        cluster.set_pace(
+            1,
+            Pace {
+                sync: SYNC,
+                ..Pace::default()
+            },
+        );
         let network = Arc::clone(&cluster.network);
         cluster.run(async move {
-            let (mut admin, mut client) =
-                (connect(&network, 1).await.unwrap(), connect(&network, broker).await.unwrap());
+            let (mut admin, mut client) = (
+                connect(&network, 1).await.unwrap(),
+                connect(&network, broker).await.unwrap(),
+            );
             let denying = async {
-                let response: CreateAclsResponse = admin.call(ApiKey::CreateAcls, 3, &denials()).await.unwrap();
-                assert!(response.results.iter().all(|result| result.error_code == 0), "{response:?}");
+                let response: CreateAclsResponse =
+                    admin.call(ApiKey::CreateAcls, 3, &denials()).await.unwrap();
+                assert!(
+                    response.results.iter().all(|result| result.error_code == 0),
+                    "{response:?}"
+                );
             };
             let creating = async {
                 tokio::time::sleep(SYNC / 4).await;
-                client.try_to_create_topic("orders", 1, 1, &[]).await.unwrap().0
+                client
+                    .try_to_create_topic("orders", 1, 1, &[])
+                    .await
+                    .unwrap()
+                    .0
             };
             let ((), code) = tokio::join!(denying, creating);
-            assert_eq!(code, ErrorCode::TopicAuthorizationFailed.code(), "through broker {broker}");
+            assert_eq!(
+                code,
+                ErrorCode::TopicAuthorizationFailed.code(),
+                "through broker {broker}"
+            );
         });
     }
 }

@@ -4,7 +4,10 @@
 //! a file. A seed that fails leaves its scenario in a file. `make simulate-tiering`, `-mirroring`, `-damage` and
 //! `-power-cuts` take the same options, and generate cheaper scenarios for their subjects.
 #![expect(clippy::print_stdout, reason = "prints the results of all seeds")]
-#![expect(clippy::disallowed_methods, reason = "the threads and the files are outside the simulations")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the threads and the files are outside the simulations"
+)]
 
 use std::cell::RefCell;
 use std::fs;
@@ -16,8 +19,8 @@ use std::time::Duration;
 
 use crate::cases::{Cases, Totals};
 use crate::generator::{
-    damage_scenario, gentle_scenario, mirroring_scenario, scenario, synced_scenario, tiering_scenario,
-    unsynced_scenario,
+    damage_scenario, gentle_scenario, mirroring_scenario, scenario, synced_scenario,
+    tiering_scenario, unsynced_scenario,
 };
 use crate::runs::{Report, run};
 use crate::scenario::Scenario;
@@ -40,7 +43,9 @@ fn remember_panics() {
     INSTALLED.call_once(|| {
         let print = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            let is_run = std::thread::current().name().is_some_and(|name| name.starts_with(THREAD));
+            let is_run = std::thread::current()
+                .name()
+                .is_some_and(|name| name.starts_with(THREAD));
             if !is_run {
                 return print(panic);
             }
@@ -61,12 +66,21 @@ const THREAD: &str = "scenarios";
 /// The CPU time that this thread has used.
 fn cpu_time() -> Duration {
     let used = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
-    Duration::from_nanos(used.split(' ').next().and_then(|used| used.parse().ok()).unwrap_or_default())
+    Duration::from_nanos(
+        used.split(' ')
+            .next()
+            .and_then(|used| used.parse().ok())
+            .unwrap_or_default(),
+    )
 }
 
 fn number<T: std::str::FromStr>(name: &str) -> Option<T> {
     let value = std::env::var(name).ok().filter(|value| !value.is_empty())?;
-    Some(value.parse().unwrap_or_else(|_| panic!("{name} must be a number")))
+    Some(
+        value
+            .parse()
+            .unwrap_or_else(|_| panic!("{name} must be a number")),
+    )
 }
 
 /// Runs a scenario. Returns the reason if it fails.
@@ -78,16 +92,27 @@ fn attempt(scenario: &Scenario) -> Result<Report, String> {
 /// The part of a reason that two runs with the same fault have in common: where it was found.
 fn place(reason: &str) -> &str {
     // All waits of a story end in one function, which names its caller.
-    let caller = reason.lines().nth(1).and_then(|line| line.strip_prefix("timed out at ")?.split(' ').next());
+    let caller = reason
+        .lines()
+        .nth(1)
+        .and_then(|line| line.strip_prefix("timed out at ")?.split(' ').next());
     caller.or(reason.lines().next()).unwrap_or_default()
 }
 
 /// Writes a failed scenario to a file, and prints it.
 fn save(name: &str, reason: &str, scenario: &Scenario) {
-    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{}.plan", name.replace(' ', "-")));
-    let comment: String = reason.lines().take(REASON_LINES_MAX).map(|line| format!("# {line}\n")).collect();
+    let file =
+        Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{}.plan", name.replace(' ', "-")));
+    let comment: String = reason
+        .lines()
+        .take(REASON_LINES_MAX)
+        .map(|line| format!("# {line}\n"))
+        .collect();
     let saved = fs::write(&file, format!("# {name}\n{comment}{scenario}"));
-    println!("{name} FAILED: {reason}\n{scenario}To replay it: make simulate PLAN={} ({saved:?})", file.display());
+    println!(
+        "{name} FAILED: {reason}\n{scenario}To replay it: make simulate PLAN={} ({saved:?})",
+        file.display()
+    );
 }
 
 /// Runs a scenario. Prints its result, and returns its cases unless it has failed.
@@ -96,8 +121,16 @@ fn run_and_print(name: &str, scenario: &Scenario) -> Option<Cases> {
     let report = attempt(scenario);
     let cpu = (cpu_time() - started).as_secs_f64();
     match report {
-        Ok(Report { acknowledged, healing, cases, .. }) => {
-            println!("{name}: {acknowledged} values, healed after {:.1} s, {cpu:.2} s of CPU", healing.as_secs_f64());
+        Ok(Report {
+            acknowledged,
+            healing,
+            cases,
+            ..
+        }) => {
+            println!(
+                "{name}: {acknowledged} values, healed after {:.1} s, {cpu:.2} s of CPU",
+                healing.as_secs_f64()
+            );
             Some(cases)
         }
         Err(reason) => {
@@ -110,7 +143,8 @@ fn run_and_print(name: &str, scenario: &Scenario) -> Option<Cases> {
 /// Runs scenarios, `JOBS` at a time (by default as many as there are processors). Panics at the end if any failed.
 fn run_all(count: usize, scenario: impl Fn(usize) -> (String, Scenario) + Sync) -> Totals {
     remember_panics();
-    let jobs = number("JOBS").unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
+    let jobs = number("JOBS")
+        .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     let (next, failed) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let totals = Mutex::new(Totals::default());
     std::thread::scope(|scope| {
@@ -128,12 +162,20 @@ fn run_all(count: usize, scenario: impl Fn(usize) -> (String, Scenario) + Sync) 
                     }
                 }
             };
-            std::thread::Builder::new().name(THREAD.to_owned()).spawn_scoped(scope, work).unwrap();
+            std::thread::Builder::new()
+                .name(THREAD.to_owned())
+                .spawn_scoped(scope, work)
+                .unwrap();
         }
     });
     let (failed, totals) = (failed.into_inner().unwrap(), totals.into_inner().unwrap());
     print!("{totals}");
-    assert!(failed.is_empty(), "{} of {count} failed: {}", failed.len(), failed.join(", "));
+    assert!(
+        failed.is_empty(),
+        "{} of {count} failed: {}",
+        failed.len(),
+        failed.join(", ")
+    );
     totals
 }
 
@@ -161,7 +203,8 @@ fn run_seeds_reaching(cases: &[&str], count: u64, scenario: impl Fn(u64) -> Scen
 
 fn read(file: &Path) -> Scenario {
     let text = fs::read_to_string(file).unwrap();
-    text.parse().unwrap_or_else(|error| panic!("{}: {error}", file.display()))
+    text.parse()
+        .unwrap_or_else(|error| panic!("{}: {error}", file.display()))
 }
 
 /// Removes what the failure of a scenario does not need. Each attempt is a whole run.
@@ -171,7 +214,9 @@ fn shrink_file(file: &Path) {
     let work = || {
         let reason = attempt(&scenario).err().expect("the scenario fails");
         let fails = |smaller: &Scenario| {
-            let fails = attempt(smaller).err().is_some_and(|other| place(&other) == place(&reason));
+            let fails = attempt(smaller)
+                .err()
+                .is_some_and(|other| place(&other) == place(&reason));
             print!("{}", if fails { "-" } else { "." });
             fails
         };
@@ -179,13 +224,23 @@ fn shrink_file(file: &Path) {
     };
     remember_panics();
     std::thread::scope(|scope| {
-        std::thread::Builder::new().name(THREAD.to_owned()).spawn_scoped(scope, work).unwrap();
+        std::thread::Builder::new()
+            .name(THREAD.to_owned())
+            .spawn_scoped(scope, work)
+            .unwrap();
     });
 }
 
 fn run_files(files: &[PathBuf]) {
     run_all(files.len(), |index| {
-        (files[index].file_stem().unwrap().to_string_lossy().into_owned(), read(&files[index]))
+        (
+            files[index]
+                .file_stem()
+                .unwrap()
+                .to_string_lossy()
+                .into_owned(),
+            read(&files[index]),
+        )
     });
 }
 
@@ -201,7 +256,12 @@ fn cluster_survives_random_faults_with_further_seeds() {
 
 #[test]
 fn tiered_topic_survives_random_faults() {
-    let cases = ["remote reads", "remote reads from followers", "aborted remote records hidden", "searches by time"];
+    let cases = [
+        "remote reads",
+        "remote reads from followers",
+        "aborted remote records hidden",
+        "searches by time",
+    ];
     run_seeds_reaching(&cases, 6, tiering_scenario);
 }
 
@@ -220,7 +280,11 @@ fn mirror_survives_random_faults() {
 
 #[test]
 fn damaged_replicas_are_repaired_after_random_faults() {
-    let cases = ["repaired segments", "replicas damaged at their end", "replicas damaged before their end"];
+    let cases = [
+        "repaired segments",
+        "replicas damaged at their end",
+        "replicas damaged before their end",
+    ];
     run_seeds_reaching(&cases, 4, damage_scenario);
 }
 
@@ -237,8 +301,12 @@ fn power_cuts_lock_no_application_out() {
 /// The comment of each scenario says what it is for. Most have shown a fault.
 #[test]
 fn cluster_survives_kept_scenarios() {
-    let entries = fs::read_dir("tests/cluster/plans").unwrap().map(|entry| entry.unwrap().path());
-    let mut files: Vec<_> = entries.filter(|path| path.extension().is_some_and(|it| it == "plan")).collect();
+    let entries = fs::read_dir("tests/cluster/plans")
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let mut files: Vec<_> = entries
+        .filter(|path| path.extension().is_some_and(|it| it == "plan"))
+        .collect();
     files.sort();
     run_files(&files);
 }
@@ -247,7 +315,10 @@ fn cluster_survives_kept_scenarios() {
 fn same_scenario_gives_the_same_run() {
     let scenario = gentle_scenario(3);
     let (first, second) = (run(&scenario).events, run(&scenario).events);
-    let differs = first.lines().zip(second.lines()).find(|(first, second)| first != second);
+    let differs = first
+        .lines()
+        .zip(second.lines())
+        .find(|(first, second)| first != second);
     assert_eq!(differs, None);
     assert_eq!(first.len(), second.len());
     let scenario = mirroring_scenario(1);
@@ -258,12 +329,20 @@ fn same_scenario_gives_the_same_run() {
 /// seeds from `FROM` on.
 fn run_as_told(scenario: fn(u64) -> Scenario) {
     if let Some(file) = std::env::var_os("PLAN").filter(|file| !file.is_empty()) {
-        if number::<u8>("SHRINK").is_some() { shrink_file(Path::new(&file)) } else { run_files(&[file.into()]) }
+        if number::<u8>("SHRINK").is_some() {
+            shrink_file(Path::new(&file))
+        } else {
+            run_files(&[file.into()])
+        }
     } else if let Some(seed) = number("SEED") {
         println!("{}", scenario(seed));
         run_seeds(seed, 1, scenario);
     } else {
-        run_seeds(number("FROM").unwrap_or(0), number("SEEDS").unwrap_or(100), scenario);
+        run_seeds(
+            number("FROM").unwrap_or(0),
+            number("SEEDS").unwrap_or(100),
+            scenario,
+        );
     }
 }
 

@@ -13,7 +13,9 @@ use dohle_protocol::messages::{
     UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 
-use crate::replication::{PARTITIONS, ask_for_leaders, cluster_heals, create_topic, produce, read_all};
+use crate::replication::{
+    PARTITIONS, ask_for_leaders, cluster_heals, create_topic, produce, read_all,
+};
 use crate::world::{Cluster, connect, connect_to_port};
 
 const NODES: &[u8] = &[1, 2, 3];
@@ -35,11 +37,20 @@ fn cluster_goes_on_without_any_one_controller() {
         let replaced = cluster.run(async move {
             let started = tokio::time::Instant::now();
             for number in 0..10 {
-                produce(&network, living, number % PARTITIONS, &format!("without {dead}: {number}")).await;
+                produce(
+                    &network,
+                    living,
+                    number % PARTITIONS,
+                    &format!("without {dead}: {number}"),
+                )
+                .await;
             }
             started.elapsed()
         });
-        assert!(replaced < Duration::from_secs(2), "service without node {dead} only after {replaced:?}");
+        assert!(
+            replaced < Duration::from_secs(2),
+            "service without node {dead} only after {replaced:?}"
+        );
         cluster.start(&[*dead]);
         cluster_heals(&mut cluster);
     }
@@ -65,39 +76,75 @@ fn broker_alone_follows_whichever_controller_is_active() {
         let answered = cluster.run(async move {
             let started = tokio::time::Instant::now();
             let mut client = connect(&network, 4).await.unwrap();
-            client.create_replicated_topic(&format!("without-{stopped}"), 1, 3, &[]).await.unwrap();
+            client
+                .create_replicated_topic(&format!("without-{stopped}"), 1, 3, &[])
+                .await
+                .unwrap();
             // Its own image has the topic once the change is answered.
             let metadata = client.metadata().await.unwrap();
             assert_eq!(metadata.topics.len(), usize::from(*stopped));
             started.elapsed()
         });
-        assert!(answered < Duration::from_millis(500), "without node {stopped}: answered after {answered:?}");
+        assert!(
+            answered < Duration::from_millis(500),
+            "without node {stopped}: answered after {answered:?}"
+        );
         cluster.start(&[*stopped]);
     }
 }
 
 /// The voters by `node.id` and directory, and the observers, as the active controller describes them. Empty while there
 /// is none.
-pub(crate) async fn members(network: &Arc<SimulatedNetwork>, node: u8) -> (Vec<(i32, Uuid)>, Vec<i32>) {
+pub(crate) async fn members(
+    network: &Arc<SimulatedNetwork>,
+    node: u8,
+) -> (Vec<(i32, Uuid)>, Vec<i32>) {
     let mut client = connect(network, node).await.unwrap();
     let partition = PartitionData { partition_index: 0 };
-    let topic = TopicData { topic_name: "__cluster_metadata".to_owned(), partitions: vec![partition] };
-    let request = DescribeQuorumRequest { topics: vec![topic] };
-    let response: DescribeQuorumResponse = client.call(ApiKey::DescribeQuorum, 2, &request).await.unwrap();
-    let Some(partition) = response.topics.first().and_then(|topic| topic.partitions.first()) else {
+    let topic = TopicData {
+        topic_name: "__cluster_metadata".to_owned(),
+        partitions: vec![partition],
+    };
+    let request = DescribeQuorumRequest {
+        topics: vec![topic],
+    };
+    let response: DescribeQuorumResponse = client
+        .call(ApiKey::DescribeQuorum, 2, &request)
+        .await
+        .unwrap();
+    let Some(partition) = response
+        .topics
+        .first()
+        .and_then(|topic| topic.partitions.first())
+    else {
         return (Vec::new(), Vec::new());
     };
-    let voters = partition.current_voters.iter().map(|voter| (voter.replica_id, voter.replica_directory_id));
+    let voters = partition
+        .current_voters
+        .iter()
+        .map(|voter| (voter.replica_id, voter.replica_directory_id));
     let mut voters: Vec<_> = voters.collect();
     voters.sort_unstable();
-    let mut observers: Vec<i32> = partition.observers.iter().map(|observer| observer.replica_id).collect();
+    let mut observers: Vec<i32> = partition
+        .observers
+        .iter()
+        .map(|observer| observer.replica_id)
+        .collect();
     observers.sort_unstable();
     (voters, observers)
 }
 
 /// Waits until the members are as expected. `node` is asked.
-pub(crate) fn wait_for_members(cluster: &mut Cluster, node: u8, voters: &[(i32, u8)], observers: &[i32]) {
-    let voters: Vec<_> = voters.iter().map(|(id, directory)| (*id, Uuid([*directory; 16]))).collect();
+pub(crate) fn wait_for_members(
+    cluster: &mut Cluster,
+    node: u8,
+    voters: &[(i32, u8)],
+    observers: &[i32],
+) {
+    let voters: Vec<_> = voters
+        .iter()
+        .map(|(id, directory)| (*id, Uuid([*directory; 16])))
+        .collect();
     let expected = (voters, observers.to_vec());
     let started = cluster.time();
     loop {
@@ -106,7 +153,10 @@ pub(crate) fn wait_for_members(cluster: &mut Cluster, node: u8, voters: &[(i32, 
         if found == expected {
             return;
         }
-        assert!(cluster.time() - started < Duration::from_secs(15), "the members are {found:?}, not {expected:?}");
+        assert!(
+            cluster.time() - started < Duration::from_secs(15),
+            "the members are {found:?}, not {expected:?}"
+        );
         cluster.run_for(Duration::from_millis(50));
     }
 }
@@ -165,13 +215,26 @@ fn every_controller_lists_those_without_a_vote() {
         let network = Arc::clone(&cluster.network);
         let described: DescribeClusterResponse = cluster.run(async move {
             let mut client = connect_to_port(&network, *node, 9093).await.unwrap();
-            let request = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
-            client.call(ApiKey::DescribeCluster, 1, &request).await.unwrap()
+            let request = DescribeClusterRequest {
+                endpoint_type: 2,
+                ..Default::default()
+            };
+            client
+                .call(ApiKey::DescribeCluster, 1, &request)
+                .await
+                .unwrap()
         });
-        let listed = described.brokers.iter().map(|it| format!("{}@{}:{}", it.broker_id, it.host, it.port));
+        let listed = described
+            .brokers
+            .iter()
+            .map(|it| format!("{}@{}:{}", it.broker_id, it.host, it.port));
         let mut listed: Vec<String> = listed.collect();
         listed.sort();
-        assert_eq!(listed, ["1@10.0.0.1:9093", "2@10.0.0.2:9093", "3@10.0.0.3:9093"], "asked node {node}");
+        assert_eq!(
+            listed,
+            ["1@10.0.0.1:9093", "2@10.0.0.2:9093", "3@10.0.0.3:9093"],
+            "asked node {node}"
+        );
     }
 }
 
@@ -185,7 +248,10 @@ fn decide(cluster: &mut Cluster, node: u8, topic: String) {
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let mut client = connect(&network, node).await.unwrap();
-        client.create_replicated_topic(&topic, 1, 2, &[]).await.unwrap();
+        client
+            .create_replicated_topic(&topic, 1, 2, &[])
+            .await
+            .unwrap();
     });
 }
 
@@ -212,8 +278,17 @@ fn controllers_move_to_other_ports_one_by_one() {
 fn kraft_version(cluster: &mut Cluster, node: u8) -> i16 {
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
-        let features = connect(&network, node).await.unwrap().api_versions().await.unwrap().finalized_features;
-        features.iter().find(|feature| feature.name == "kraft.version").map_or(0, |feature| feature.max_version_level)
+        let features = connect(&network, node)
+            .await
+            .unwrap()
+            .api_versions()
+            .await
+            .unwrap()
+            .finalized_features;
+        features
+            .iter()
+            .find(|feature| feature.name == "kraft.version")
+            .map_or(0, |feature| feature.max_version_level)
     })
 }
 
@@ -225,7 +300,10 @@ fn broker_tells_the_kind_of_the_quorum_whichever_way_its_file_names_the_controll
         let mut cluster = Cluster::with_controllers(8, 2, 1, of_controller);
         cluster.reconfigure(2, &format!("\n{of_broker}"));
         cluster.start(&[1, 2]);
-        assert_eq!([1, 2].map(|node| kraft_version(&mut cluster, node)), [level; 2]);
+        assert_eq!(
+            [1, 2].map(|node| kraft_version(&mut cluster, node)),
+            [level; 2]
+        );
     }
 }
 
@@ -238,9 +316,20 @@ fn static_quorum_becomes_dynamic_and_replaces_a_disk() {
     cluster.run(async move {
         let mut client = connect(&network, 4).await.unwrap();
         let feature = "kraft.version".to_owned();
-        let update = FeatureUpdateKey { feature, max_version_level: 1, upgrade_type: 1, ..Default::default() };
-        let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
-        let response: UpdateFeaturesResponse = client.call(ApiKey::UpdateFeatures, 2, &request).await.unwrap();
+        let update = FeatureUpdateKey {
+            feature,
+            max_version_level: 1,
+            upgrade_type: 1,
+            ..Default::default()
+        };
+        let request = UpdateFeaturesRequest {
+            feature_updates: vec![update],
+            ..Default::default()
+        };
+        let response: UpdateFeaturesResponse = client
+            .call(ApiKey::UpdateFeatures, 2, &request)
+            .await
+            .unwrap();
         assert_eq!((response.error_code, response.error_message), (0, None));
     });
     assert_eq!(kraft_version(&mut cluster, 4), 1);
@@ -253,7 +342,10 @@ fn static_quorum_becomes_dynamic_and_replaces_a_disk() {
         cluster.start(&[id]);
     }
     cluster.stop(4);
-    cluster.reconfigure(4, &format!("\n{dynamic}controller.quorum.auto.join.enable=false\n"));
+    cluster.reconfigure(
+        4,
+        &format!("\n{dynamic}controller.quorum.auto.join.enable=false\n"),
+    );
     cluster.start(&[4]);
     cluster.kill(3);
     decide(&mut cluster, 1, "without-the-third".to_owned());

@@ -47,12 +47,22 @@ macro_rules! until_done {
 pub(crate) async fn place(client: &mut Client, topic: &str, brokers: &[i32]) {
     reassign(client, topic, brokers.to_vec()).await;
     loop {
-        let elect = ElectLeadersRequest { topic_partitions: None, timeout_ms: 10_000, election_type: 0 };
+        let elect = ElectLeadersRequest {
+            topic_partitions: None,
+            timeout_ms: 10_000,
+            election_type: 0,
+        };
         let _: ElectLeadersResponse = client.call(ApiKey::ElectLeaders, 2, &elect).await.unwrap();
         let metadata = client.metadata().await.unwrap();
-        let found = metadata.topics.iter().find(|found| found.name.as_deref() == Some(topic)).unwrap();
+        let found = metadata
+            .topics
+            .iter()
+            .find(|found| found.name.as_deref() == Some(topic))
+            .unwrap();
         let placed = &found.partitions[0];
-        if placed.leader_id == brokers[0] && placed.replica_nodes == brokers && placed.isr_nodes.len() == brokers.len()
+        if placed.leader_id == brokers[0]
+            && placed.replica_nodes == brokers
+            && placed.isr_nodes.len() == brokers.len()
         {
             return;
         }
@@ -62,17 +72,34 @@ pub(crate) async fn place(client: &mut Client, topic: &str, brokers: &[i32]) {
 
 fn coordinate(cluster: &mut Cluster, brokers: [i32; 2]) {
     let network = Arc::clone(&cluster.network);
-    cluster.run(async move { place(&mut connect(&network, 1).await.unwrap(), TRANSACTIONS, &brokers).await });
+    cluster.run(async move {
+        place(
+            &mut connect(&network, 1).await.unwrap(),
+            TRANSACTIONS,
+            &brokers,
+        )
+        .await
+    });
 }
 
-async fn write(network: &Arc<SimulatedNetwork>, producer: &mut Producer, coordinator: u8, value: &str) {
+async fn write(
+    network: &Arc<SimulatedNetwork>,
+    producer: &mut Producer,
+    coordinator: u8,
+    value: &str,
+) {
     let mut coordinator = connect(network, coordinator).await.unwrap();
     let mut leader = connect(network, 4).await.unwrap();
     until_done!(producer.add(&mut coordinator, TOPIC, 0));
     until_done!(producer.produce(&mut leader, TOPIC, 0, &[value.to_owned()]));
 }
 
-async fn end(network: &Arc<SimulatedNetwork>, producer: &mut Producer, coordinator: u8, is_committed: bool) {
+async fn end(
+    network: &Arc<SimulatedNetwork>,
+    producer: &mut Producer,
+    coordinator: u8,
+    is_committed: bool,
+) {
     let mut coordinator = connect(network, coordinator).await.unwrap();
     until_done!(producer.end(&mut coordinator, is_committed));
 }
@@ -84,7 +111,10 @@ fn marker_of_a_former_coordinator_does_not_end_the_next_transaction() {
     let network = Arc::clone(&cluster.network);
     let mut producer = cluster.run(async move {
         let mut client = connect(&network, 1).await.unwrap();
-        client.create_topic(TOPIC, 1, &[("min.insync.replicas", "1")]).await.unwrap();
+        client
+            .create_topic(TOPIC, 1, &[("min.insync.replicas", "1")])
+            .await
+            .unwrap();
         place(&mut client, TOPIC, &[4]).await;
         until_done!(client.find_transaction_coordinator(ID));
         let mut producer = None;
@@ -143,7 +173,9 @@ fn marker_of_a_former_coordinator_does_not_end_the_next_transaction() {
         let mut client = connect(&network, 4).await.unwrap();
         loop {
             let committed = client.read_committed(TOPIC, 0, 0).await.unwrap().unwrap();
-            if committed.last_stable_offset == client.latest_offset(TOPIC, 0, -1).await.unwrap().unwrap() {
+            if committed.last_stable_offset
+                == client.latest_offset(TOPIC, 0, -1).await.unwrap().unwrap()
+            {
                 return committed.values;
             }
             sleep(RETRY).await;

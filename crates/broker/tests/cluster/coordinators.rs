@@ -7,12 +7,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_network::simulated::SimulatedNetwork;
-use dohle_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use dohle_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use dohle_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use dohle_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
 use dohle_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use dohle_protocol::messages::{
-    HeartbeatRequest, HeartbeatResponse, InitProducerIdRequest, InitProducerIdResponse, OffsetCommitRequest,
-    OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse, SyncGroupRequest, SyncGroupResponse,
+    HeartbeatRequest, HeartbeatResponse, InitProducerIdRequest, InitProducerIdResponse,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
+    SyncGroupRequest, SyncGroupResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_seams::simulated::SeededRandomness;
@@ -30,7 +35,12 @@ const OFFSETS: &str = "__consumer_offsets";
 /// Waits until the group has a coordinator, and returns it.
 async fn find_coordinator(network: &Arc<SimulatedNetwork>) -> u8 {
     loop {
-        let found = connect(network, 1).await.unwrap().find_coordinator(GROUP).await.unwrap();
+        let found = connect(network, 1)
+            .await
+            .unwrap()
+            .find_coordinator(GROUP)
+            .await
+            .unwrap();
         if let Ok(node) = found {
             return u8::try_from(node).unwrap();
         }
@@ -44,7 +54,10 @@ fn commit(group: &str) -> OffsetCommitRequest {
         generation_id_or_member_epoch: -1,
         topics: vec![OffsetCommitRequestTopic {
             name: TOPIC.to_owned(),
-            partitions: vec![OffsetCommitRequestPartition { committed_offset: 1, ..Default::default() }],
+            partitions: vec![OffsetCommitRequestPartition {
+                committed_offset: 1,
+                ..Default::default()
+            }],
             ..OffsetCommitRequestTopic::default()
         }],
         ..OffsetCommitRequest::default()
@@ -54,7 +67,10 @@ fn commit(group: &str) -> OffsetCommitRequest {
 /// Waits until the coordinator has loaded its partition.
 async fn commit_first(client: &mut Client) {
     loop {
-        let response: OffsetCommitResponse = client.call(ApiKey::OffsetCommit, 8, &commit("other")).await.unwrap();
+        let response: OffsetCommitResponse = client
+            .call(ApiKey::OffsetCommit, 8, &commit("other"))
+            .await
+            .unwrap();
         if response.topics[0].partitions[0].error_code == 0 {
             return;
         }
@@ -66,8 +82,14 @@ async fn commit_first(client: &mut Client) {
 fn first_group_finds_its_coordinator_in_the_three_attempts_of_librdkafka_although_a_disk_is_slow() {
     let mut cluster = Cluster::with_settings(1, 3, "offsets.topic.num.partitions=50\n");
     cluster.start(&[1, 2, 3]);
-    cluster
-        .set_pace(2, Pace { sync: Duration::from_millis(20), operation: Duration::from_millis(3), ..Pace::default() });
+    cluster.set_pace(
+        2,
+        Pace {
+            sync: Duration::from_millis(20),
+            operation: Duration::from_millis(3),
+            ..Pace::default()
+        },
+    );
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let mut client = connect(&network, 2).await.unwrap();
@@ -77,9 +99,16 @@ fn first_group_finds_its_coordinator_in_the_three_attempts_of_librdkafka_althoug
             sleep(Duration::from_millis(backoff_ms)).await;
             answers.push(client.find_coordinator(GROUP).await.unwrap());
         }
-        assert_eq!(answers[0], Err(ErrorCode::CoordinatorNotAvailable.code()), "as in Kafka");
+        assert_eq!(
+            answers[0],
+            Err(ErrorCode::CoordinatorNotAvailable.code()),
+            "as in Kafka"
+        );
         assert!(answers[2].is_ok(), "{answers:?}");
-        assert!(started.elapsed() > Duration::from_millis(500), "the disk was too fast for this test");
+        assert!(
+            started.elapsed() > Duration::from_millis(500),
+            "the disk was too fast for this test"
+        );
     });
 }
 
@@ -98,21 +127,40 @@ fn new_member_gets_its_id_while_a_follower_hangs() {
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let mut other = connect(&network, coordinator).await.unwrap();
-        other.send(ApiKey::OffsetCommit, 8, &commit("other")).await.unwrap();
+        other
+            .send(ApiKey::OffsetCommit, 8, &commit("other"))
+            .await
+            .unwrap();
         sleep(Duration::from_millis(50)).await;
         let asked = Instant::now();
-        let joined = connect(&network, coordinator).await.unwrap().join_group(GROUP, "").await.unwrap();
+        let joined = connect(&network, coordinator)
+            .await
+            .unwrap()
+            .join_group(GROUP, "")
+            .await
+            .unwrap();
         assert_eq!(joined.error_code, ErrorCode::MemberIdRequired.code());
-        assert!(asked.elapsed() < Duration::from_millis(100), "only after {:?}", asked.elapsed());
+        assert!(
+            asked.elapsed() < Duration::from_millis(100),
+            "only after {:?}",
+            asked.elapsed()
+        );
     });
 }
 
 /// The replicas of the group's partition, and those that are in sync.
 async fn replicas(client: &mut Client) -> (BTreeSet<i32>, BTreeSet<i32>) {
     let metadata = client.metadata().await.unwrap();
-    let topic = metadata.topics.into_iter().find(|topic| topic.name.as_deref() == Some(OFFSETS)).unwrap();
+    let topic = metadata
+        .topics
+        .into_iter()
+        .find(|topic| topic.name.as_deref() == Some(OFFSETS))
+        .unwrap();
     let partition = topic.partitions.into_iter().next().unwrap();
-    (partition.replica_nodes.into_iter().collect(), partition.isr_nodes.into_iter().collect())
+    (
+        partition.replica_nodes.into_iter().collect(),
+        partition.isr_nodes.into_iter().collect(),
+    )
 }
 
 /// Replaces the follower of the group's partition, which has two replicas.
@@ -130,8 +178,7 @@ async fn replace_follower(network: &Arc<SimulatedNetwork>, leader: u8) {
 
 #[test]
 fn coordinator_keeps_its_state_when_a_replica_is_replaced() {
-    let settings =
-        "offsets.topic.num.partitions=1\noffsets.topic.replication.factor=2\ngroup.initial.rebalance.delay.ms=0\n";
+    let settings = "offsets.topic.num.partitions=1\noffsets.topic.replication.factor=2\ngroup.initial.rebalance.delay.ms=0\n";
     let mut cluster = Cluster::with_settings(2, 3, settings);
     cluster.start(&[1, 2, 3]);
     let network = Arc::clone(&cluster.network);
@@ -147,7 +194,10 @@ fn coordinator_keeps_its_state_when_a_replica_is_replaced() {
             group_id: GROUP.to_owned(),
             generation_id: joined.generation_id,
             member_id: id.clone(),
-            assignments: vec![SyncGroupRequestAssignment { member_id: id.clone(), assignment: Bytes::new() }],
+            assignments: vec![SyncGroupRequestAssignment {
+                member_id: id.clone(),
+                assignment: Bytes::new(),
+            }],
             ..SyncGroupRequest::default()
         };
         let synced: SyncGroupResponse = member.call(ApiKey::SyncGroup, 3, &sync).await.unwrap();
@@ -156,7 +206,8 @@ fn coordinator_keeps_its_state_when_a_replica_is_replaced() {
         // Another member joins, which only the coordinator's memory knows.
         let mut other = connect(&network, coordinator).await.unwrap();
         let other_id = other.join_group(GROUP, "").await.unwrap().member_id;
-        let joining = tokio::spawn(async move { other.join_group(GROUP, &other_id).await.unwrap() });
+        let joining =
+            tokio::spawn(async move { other.join_group(GROUP, &other_id).await.unwrap() });
         sleep(Duration::from_millis(50)).await;
         replace_follower(&network, coordinator).await;
 
@@ -166,10 +217,15 @@ fn coordinator_keeps_its_state_when_a_replica_is_replaced() {
             member_id: id.clone(),
             group_instance_id: None,
         };
-        let response: HeartbeatResponse = member.call(ApiKey::Heartbeat, 4, &heartbeat).await.unwrap();
+        let response: HeartbeatResponse =
+            member.call(ApiKey::Heartbeat, 4, &heartbeat).await.unwrap();
         assert_eq!(response.error_code, ErrorCode::RebalanceInProgress.code());
         assert_eq!(member.join_group(GROUP, &id).await.unwrap().error_code, 0);
-        assert_eq!(joining.await.unwrap().error_code, 0, "the request of the new member has waited");
+        assert_eq!(
+            joining.await.unwrap().error_code,
+            0,
+            "the request of the new member has waited"
+        );
     });
 }
 
@@ -180,7 +236,10 @@ async fn commit_many(client: &mut Client) {
         let partition = &mut request.topics[0].partitions[0];
         partition.committed_offset = number;
         partition.committed_metadata = Some("x".repeat(usize::try_from(number * 7 % 97).unwrap()));
-        let response: OffsetCommitResponse = client.call(ApiKey::OffsetCommit, 8, &request).await.unwrap();
+        let response: OffsetCommitResponse = client
+            .call(ApiKey::OffsetCommit, 8, &request)
+            .await
+            .unwrap();
         assert_eq!(response.topics[0].partitions[0].error_code, 0);
     }
 }
@@ -194,10 +253,18 @@ async fn fetch(client: &mut Client) -> i64 {
         partition_indexes: vec![0],
         ..OffsetFetchRequestTopics::default()
     };
-    let group = OffsetFetchRequestGroup { group_id: GROUP.to_owned(), topics: Some(vec![topic]), ..Default::default() };
-    let request = OffsetFetchRequest { groups: vec![group], ..OffsetFetchRequest::default() };
+    let group = OffsetFetchRequestGroup {
+        group_id: GROUP.to_owned(),
+        topics: Some(vec![topic]),
+        ..Default::default()
+    };
+    let request = OffsetFetchRequest {
+        groups: vec![group],
+        ..OffsetFetchRequest::default()
+    };
     loop {
-        let response: OffsetFetchResponse = client.call(ApiKey::OffsetFetch, 9, &request).await.unwrap();
+        let response: OffsetFetchResponse =
+            client.call(ApiKey::OffsetFetch, 9, &request).await.unwrap();
         if response.groups[0].error_code == 0 {
             return response.groups[0].topics[0].partitions[0].committed_offset;
         }
@@ -215,7 +282,10 @@ async fn begin(client: &mut Client, transactional_id: &str) -> i16 {
         ..InitProducerIdRequest::default()
     };
     loop {
-        let response: InitProducerIdResponse = client.call(ApiKey::InitProducerId, 4, &request).await.unwrap();
+        let response: InitProducerIdResponse = client
+            .call(ApiKey::InitProducerId, 4, &request)
+            .await
+            .unwrap();
         if response.error_code == 0 {
             return response.producer_epoch;
         }
@@ -236,7 +306,12 @@ fn coordinators_load_logs_of_many_reads() {
         find_coordinator(&network).await;
         commit_first(&mut client).await;
         commit_many(&mut client).await;
-        while client.find_transaction_coordinator("id").await.unwrap().is_err() {
+        while client
+            .find_transaction_coordinator("id")
+            .await
+            .unwrap()
+            .is_err()
+        {
             sleep(Duration::from_millis(20)).await;
         }
         for number in 0..50 {
@@ -255,8 +330,16 @@ fn coordinators_load_logs_of_many_reads() {
         let network = Arc::clone(&cluster.network);
         cluster.run(async move {
             let mut client = connect(&network, 1).await.unwrap();
-            assert_eq!(fetch(&mut client).await, COMMITS, "{offsets} bytes at a time");
-            assert_eq!(begin(&mut client, "idxxx").await, epoch, "{transactions} bytes at a time");
+            assert_eq!(
+                fetch(&mut client).await,
+                COMMITS,
+                "{offsets} bytes at a time"
+            );
+            assert_eq!(
+                begin(&mut client, "idxxx").await,
+                epoch,
+                "{transactions} bytes at a time"
+            );
         });
     }
 }

@@ -29,12 +29,20 @@ fn leadership(cluster: &mut Cluster) -> (u8, i32) {
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let partitions = vec![PartitionData { partition_index: 0 }];
-        let topics = vec![TopicData { topic_name: "__cluster_metadata".to_owned(), partitions }];
+        let topics = vec![TopicData {
+            topic_name: "__cluster_metadata".to_owned(),
+            partitions,
+        }];
         let mut client = connect(&network, BROKER).await.unwrap();
-        let response: DescribeQuorumResponse =
-            client.call(ApiKey::DescribeQuorum, 2, &DescribeQuorumRequest { topics }).await.unwrap();
+        let response: DescribeQuorumResponse = client
+            .call(ApiKey::DescribeQuorum, 2, &DescribeQuorumRequest { topics })
+            .await
+            .unwrap();
         let partition = &response.topics[0].partitions[0];
-        (u8::try_from(partition.leader_id).unwrap(), partition.leader_epoch)
+        (
+            u8::try_from(partition.leader_id).unwrap(),
+            partition.leader_epoch,
+        )
     })
 }
 
@@ -42,7 +50,12 @@ fn leadership(cluster: &mut Cluster) -> (u8, i32) {
 fn decide(cluster: &mut Cluster, node: u8, topic: String) -> Duration {
     let (network, started) = (Arc::clone(&cluster.network), cluster.time());
     cluster.run(async move {
-        connect(&network, node).await.unwrap().create_replicated_topic(&topic, 1, 2, &[]).await.unwrap();
+        connect(&network, node)
+            .await
+            .unwrap()
+            .create_replicated_topic(&topic, 1, 2, &[])
+            .await
+            .unwrap();
     });
     cluster.time() - started
 }
@@ -101,7 +114,15 @@ fn timeouts_grow_with_the_pauses_of_a_leader() {
 #[test]
 fn controllers_with_slow_disks_keep_their_leader() {
     let mut cluster = secured_cluster(3, Duration::ZERO, "");
-    CONTROLLERS.into_iter().for_each(|id| cluster.set_pace(id, Pace { sync: 400 * MS, ..Pace::default() }));
+    CONTROLLERS.into_iter().for_each(|id| {
+        cluster.set_pace(
+            id,
+            Pace {
+                sync: 400 * MS,
+                ..Pace::default()
+            },
+        )
+    });
     assert_stable(&mut cluster, "with syncs of 400 ms");
 }
 
@@ -112,7 +133,10 @@ fn another_controller_decides_within_a_second_unless_it_is_far_away() {
         let (dead, _) = leadership(&mut cluster);
         cluster.kill(dead);
         let time = decide(&mut cluster, BROKER, "after".to_owned());
-        assert!(time < limit * MS, "{round_trip} ms apart: decided after {time:?}");
+        assert!(
+            time < limit * MS,
+            "{round_trip} ms apart: decided after {time:?}"
+        );
     }
 }
 
@@ -122,7 +146,10 @@ fn another_controller_decides_within_a_second_unless_it_is_far_away() {
 fn waiting_requests_follow_a_new_active_controller() {
     for (round_trip, lag_ms, limit) in [(0, 200, 3000), (80, 1200, 8000)] {
         let time = shrink_without_the_active_controller(round_trip * MS, lag_ms);
-        assert!(time < limit * MS, "{round_trip} ms apart: acknowledged after {time:?}");
+        assert!(
+            time < limit * MS,
+            "{round_trip} ms apart: acknowledged after {time:?}"
+        );
     }
 }
 
@@ -136,7 +163,12 @@ fn shrink_without_the_active_controller(round_trip: Duration, lag_ms: u32) -> Du
     let observer = hanging % 3 + 1;
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
-        connect(&network, observer).await.unwrap().create_replicated_topic(TOPIC, 4, 4, &[]).await.unwrap();
+        connect(&network, observer)
+            .await
+            .unwrap()
+            .create_replicated_topic(TOPIC, 4, 4, &[])
+            .await
+            .unwrap();
     });
     // Every node has a connection for requests to the active controller.
     for node in CONTROLLERS {
@@ -147,12 +179,22 @@ fn shrink_without_the_active_controller(round_trip: Duration, lag_ms: u32) -> Du
     let started = cluster.time();
     cluster.run(async move {
         let mut client = connect(&network, observer).await.unwrap();
-        let is_ours = |leader: i32| CONTROLLERS.into_iter().any(|id| id != hanging && i32::from(id) == leader);
+        let is_ours = |leader: i32| {
+            CONTROLLERS
+                .into_iter()
+                .any(|id| id != hanging && i32::from(id) == leader)
+        };
         for (partition, (leader, _)) in leaders(&client.metadata().await.unwrap()) {
             if is_ours(leader) {
                 // Acknowledged once the hanging follower has left the ISR.
-                let mut client = connect(&network, u8::try_from(leader).unwrap()).await.unwrap();
-                client.produce(TOPIC, partition, &["value".to_owned()]).await.unwrap().unwrap();
+                let mut client = connect(&network, u8::try_from(leader).unwrap())
+                    .await
+                    .unwrap();
+                client
+                    .produce(TOPIC, partition, &["value".to_owned()])
+                    .await
+                    .unwrap()
+                    .unwrap();
             }
         }
     });

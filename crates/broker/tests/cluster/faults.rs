@@ -109,7 +109,11 @@ impl Fault {
 
     /// A node without its latest entries needs the others to repair it, and the end of tiering must reach all brokers.
     fn needs_calm(&self) -> bool {
-        matches!(self, Self::Restore(_) | Self::Intervention(Intervention::Crash(..) | Intervention::EndTiering))
+        matches!(
+            self,
+            Self::Restore(_)
+                | Self::Intervention(Intervention::Crash(..) | Intervention::EndTiering)
+        )
     }
 
     fn disturbs_nodes(&self) -> bool {
@@ -135,14 +139,26 @@ impl Fault {
             Self::Split(one, other) => vec![Target::Link(one, other), Target::Link(other, one)],
             Self::Late { node, .. } => {
                 let controllers = (1..=3).chain(11..=13);
-                controllers.flat_map(|other| [Target::Link(node, other), Target::Link(other, node)]).collect()
+                controllers
+                    .flat_map(|other| [Target::Link(node, other), Target::Link(other, node)])
+                    .collect()
             }
-            Self::SlowDisk { node, .. } | Self::StuckDisk(node) | Self::StalledDisk(node) => vec![Target::Pace(node)],
+            Self::SlowDisk { node, .. } | Self::StuckDisk(node) | Self::StalledDisk(node) => {
+                vec![Target::Pace(node)]
+            }
             Self::FullDisk { node, .. } => vec![Target::Capacity(node)],
-            Self::Move { ref topic, partition, .. } => vec![Target::Partition(topic, partition)],
-            Self::Intervention(ref intervention) if intervention.strikes_bucket() => vec![Target::Bucket],
+            Self::Move {
+                ref topic,
+                partition,
+                ..
+            } => vec![Target::Partition(topic, partition)],
+            Self::Intervention(ref intervention) if intervention.strikes_bucket() => {
+                vec![Target::Bucket]
+            }
             Self::Intervention(Intervention::PauseMirror) => vec![Target::Mirror],
-            Self::Elect | Self::RaiseDohleVersion | Self::Names(_) | Self::Intervention(_) => Vec::new(),
+            Self::Elect | Self::RaiseDohleVersion | Self::Names(_) | Self::Intervention(_) => {
+                Vec::new()
+            }
         }
     }
 }
@@ -158,7 +174,12 @@ struct Ongoing<'a> {
 
 impl<'a> Ongoing<'a> {
     fn new(fault: &'a Fault, operator: &'a Operator) -> Self {
-        Self { fault, operator, is_over: Arc::default(), copy: None }
+        Self {
+            fault,
+            operator,
+            is_over: Arc::default(),
+            copy: None,
+        }
     }
 
     fn begin(&mut self, cluster: &mut Cluster) {
@@ -171,41 +192,82 @@ impl<'a> Ongoing<'a> {
             }
             Fault::RestartAll => cluster.begin_restart_of_all(),
             Fault::Pause(node) => cluster.pause(node),
-            Fault::Starve { node, pause_ms } => cluster.starve(node, Some(Duration::from_millis(pause_ms))),
+            Fault::Starve { node, pause_ms } => {
+                cluster.starve(node, Some(Duration::from_millis(pause_ms)))
+            }
             Fault::Cut(from, to) => cluster.cut(from, to),
             Fault::Split(one, other) => {
                 cluster.cut(one, other);
                 cluster.cut(other, one);
             }
             Fault::Late { node, .. } => cluster.cut_controllers(node),
-            Fault::SlowDisk { node, sync_ms, operation_ms } => {
-                let (sync, operation) = (Duration::from_millis(sync_ms), Duration::from_millis(operation_ms));
+            Fault::SlowDisk {
+                node,
+                sync_ms,
+                operation_ms,
+            } => {
+                let (sync, operation) = (
+                    Duration::from_millis(sync_ms),
+                    Duration::from_millis(operation_ms),
+                );
                 cluster.supervise(node);
-                cluster.set_pace(node, Pace { sync, operation, ..Pace::default() });
+                cluster.set_pace(
+                    node,
+                    Pace {
+                        sync,
+                        operation,
+                        ..Pace::default()
+                    },
+                );
             }
             Fault::StuckDisk(node) => {
                 cluster.supervise(node);
-                cluster.set_pace(node, Pace { is_stuck: true, ..Pace::default() });
+                cluster.set_pace(
+                    node,
+                    Pace {
+                        is_stuck: true,
+                        ..Pace::default()
+                    },
+                );
             }
             Fault::StalledDisk(node) => {
                 cluster.supervise(node);
-                cluster.set_pace(node, Pace { is_stalled: true, ..Pace::default() });
+                cluster.set_pace(
+                    node,
+                    Pace {
+                        is_stalled: true,
+                        ..Pace::default()
+                    },
+                );
             }
             Fault::FullDisk { node, left } => {
                 cluster.supervise(node);
                 let disk = cluster.disk(node);
                 disk.set_capacity_bytes(Some(disk.used_bytes() + left));
             }
-            Fault::Restore(node) => self.copy = Some(FolderCopy::new(cluster.disk(node), Path::new(METADATA))),
-            Fault::Move { ref topic, partition, ref replicas } => {
+            Fault::Restore(node) => {
+                self.copy = Some(FolderCopy::new(cluster.disk(node), Path::new(METADATA)))
+            }
+            Fault::Move {
+                ref topic,
+                partition,
+                ref replicas,
+            } => {
                 self.operator.moving.fetch_add(1, Ordering::Relaxed);
                 let (operator, is_over) = (self.operator.clone(), Arc::clone(&self.is_over));
-                cluster.spawn(operator.move_away(topic.clone(), partition, replicas.clone(), is_over));
+                cluster.spawn(operator.move_away(
+                    topic.clone(),
+                    partition,
+                    replicas.clone(),
+                    is_over,
+                ));
             }
             Fault::Names(fault) => fault.begin(cluster),
-            Fault::RaiseDohleVersion => {
-                cluster.spawn(self.operator.clone().raise_dohle_version(Arc::clone(&self.is_over)))
-            }
+            Fault::RaiseDohleVersion => cluster.spawn(
+                self.operator
+                    .clone()
+                    .raise_dohle_version(Arc::clone(&self.is_over)),
+            ),
             Fault::Elect => cluster.spawn(self.operator.clone().elect(Arc::clone(&self.is_over))),
             Fault::Intervention(_) => {}
         }
@@ -234,11 +296,16 @@ impl<'a> Ongoing<'a> {
             Fault::FullDisk { node, .. } => cluster.disk(node).set_capacity_bytes(None),
             Fault::Restore(node) => {
                 cluster.kill(node);
-                self.copy.take().expect("the fault has begun").restore(cluster.disk(node));
+                self.copy
+                    .take()
+                    .expect("the fault has begun")
+                    .restore(cluster.disk(node));
                 cluster.begin(node);
             }
             Fault::Names(fault) => cluster.names.remove(fault),
-            Fault::Move { .. } | Fault::Elect | Fault::RaiseDohleVersion => self.is_over.store(true, Ordering::Relaxed),
+            Fault::Move { .. } | Fault::Elect | Fault::RaiseDohleVersion => {
+                self.is_over.store(true, Ordering::Relaxed)
+            }
             Fault::Intervention(_) => {}
         }
     }
@@ -249,7 +316,11 @@ struct Address(u8);
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.0 == CLIENTS { f.write_str("clients") } else { write!(f, "{}", self.0) }
+        if self.0 == CLIENTS {
+            f.write_str("clients")
+        } else {
+            write!(f, "{}", self.0)
+        }
     }
 }
 
@@ -265,12 +336,20 @@ impl fmt::Display for Fault {
             Self::Cut(from, to) => write!(f, "cut {} {}", Address(from), Address(to)),
             Self::Split(one, other) => write!(f, "split {} {}", Address(one), Address(other)),
             Self::Late { node, interval_ms } => write!(f, "late {node} {interval_ms}"),
-            Self::SlowDisk { node, sync_ms, operation_ms } => write!(f, "slow-disk {node} {sync_ms} {operation_ms}"),
+            Self::SlowDisk {
+                node,
+                sync_ms,
+                operation_ms,
+            } => write!(f, "slow-disk {node} {sync_ms} {operation_ms}"),
             Self::StuckDisk(node) => write!(f, "stuck-disk {node}"),
             Self::StalledDisk(node) => write!(f, "stalled-disk {node}"),
             Self::FullDisk { node, left } => write!(f, "full-disk {node} {left}"),
             Self::Restore(node) => write!(f, "restore {node}"),
-            Self::Move { ref topic, partition, ref replicas } => {
+            Self::Move {
+                ref topic,
+                partition,
+                ref replicas,
+            } => {
                 let replicas: Vec<String> = replicas.iter().map(ToString::to_string).collect();
                 write!(f, "move {topic} {partition} {}", replicas.join(","))
             }
@@ -290,28 +369,50 @@ impl FromStr for Fault {
             word.ok_or(())?.parse().map_err(drop)
         }
         let words: Vec<&str> = text.split_whitespace().collect();
-        let node = |at: usize| if words.get(at) == Some(&"clients") { Ok(CLIENTS) } else { number(words.get(at)) };
+        let node = |at: usize| {
+            if words.get(at) == Some(&"clients") {
+                Ok(CLIENTS)
+            } else {
+                number(words.get(at))
+            }
+        };
         Ok(match words.first().copied().unwrap_or_default() {
             "kill" => Self::Kill(node(1)?),
             "power-cut" => Self::PowerCut(node(1)?),
             "stop" => Self::Stop(node(1)?),
             "restart-all" => Self::RestartAll,
             "pause" => Self::Pause(node(1)?),
-            "starve" => Self::Starve { node: node(1)?, pause_ms: number(words.get(2))? },
+            "starve" => Self::Starve {
+                node: node(1)?,
+                pause_ms: number(words.get(2))?,
+            },
             "cut" => Self::Cut(node(1)?, node(2)?),
             "split" => Self::Split(node(1)?, node(2)?),
-            "late" => Self::Late { node: node(1)?, interval_ms: number(words.get(2))? },
-            "slow-disk" => {
-                Self::SlowDisk { node: node(1)?, sync_ms: number(words.get(2))?, operation_ms: number(words.get(3))? }
-            }
+            "late" => Self::Late {
+                node: node(1)?,
+                interval_ms: number(words.get(2))?,
+            },
+            "slow-disk" => Self::SlowDisk {
+                node: node(1)?,
+                sync_ms: number(words.get(2))?,
+                operation_ms: number(words.get(3))?,
+            },
             "stuck-disk" => Self::StuckDisk(node(1)?),
             "stalled-disk" => Self::StalledDisk(node(1)?),
-            "full-disk" => Self::FullDisk { node: node(1)?, left: number(words.get(2))? },
+            "full-disk" => Self::FullDisk {
+                node: node(1)?,
+                left: number(words.get(2))?,
+            },
             "restore" => Self::Restore(node(1)?),
             "move" => Self::Move {
                 topic: (*words.get(1).ok_or(())?).to_owned(),
                 partition: number(words.get(2))?,
-                replicas: words.get(3).ok_or(())?.split(',').map(|id| number(Some(&id))).collect::<Result<_, _>>()?,
+                replicas: words
+                    .get(3)
+                    .ok_or(())?
+                    .split(',')
+                    .map(|id| number(Some(&id)))
+                    .collect::<Result<_, _>>()?,
             },
             "raise-dohle-version" => Self::RaiseDohleVersion,
             "elect" => Self::Elect,
@@ -337,7 +438,9 @@ pub(crate) async fn carry_out(faults: &[Planned], stage: &Stage<'_>) {
     let interventions = faults.iter().filter_map(|planned| match &planned.fault {
         Fault::Intervention(intervention) => Some(async move {
             sleep_until(start + planned.begins).await;
-            intervention.carry_out(stage, planned.ends - planned.begins).await;
+            intervention
+                .carry_out(stage, planned.ends - planned.begins)
+                .await;
         }),
         _ => None,
     });
@@ -353,11 +456,18 @@ async fn wait_like_an_operator(site: &Site<'_>, node: u8, change: Change) {
 
     site.wait_until_running().await;
     let out_of_sync = async || {
-        let topics = site.ask_any(async |client| client.metadata().await).await?.topics;
+        let topics = site
+            .ask_any(async |client| client.metadata().await)
+            .await?
+            .topics;
         let mut partitions = topics.into_iter().flat_map(|topic| topic.partitions);
-        Answer::Ok(partitions.find(|partition| partition.isr_nodes.len() < partition.replica_nodes.len()))
+        Answer::Ok(
+            partitions.find(|partition| partition.isr_nodes.len() < partition.replica_nodes.len()),
+        )
     };
-    wait_for(out_of_sync, |answer| matches!(answer, Ok(None))).await.unwrap();
+    wait_for(out_of_sync, |answer| matches!(answer, Ok(None)))
+        .await
+        .unwrap();
 }
 
 async fn change_machines(faults: &[Planned], stage: &Stage<'_>) {
@@ -369,14 +479,27 @@ async fn change_machines(faults: &[Planned], stage: &Stage<'_>) {
         faults_are_over: Arc::default(),
         homes: Arc::default(),
     };
-    let mut ongoing: Vec<_> = faults.iter().map(|planned| Ongoing::new(&planned.fault, &operator)).collect();
+    let mut ongoing: Vec<_> = faults
+        .iter()
+        .map(|planned| Ongoing::new(&planned.fault, &operator))
+        .collect();
     let mut changes = Vec::new();
     for (index, planned) in faults.iter().enumerate() {
-        changes.extend([(planned.begins, Change::Begin, index), (planned.ends, Change::End, index)]);
-        if let Fault::Late { interval_ms: interval @ 1.., .. } = planned.fault {
+        changes.extend([
+            (planned.begins, Change::Begin, index),
+            (planned.ends, Change::End, index),
+        ]);
+        if let Fault::Late {
+            interval_ms: interval @ 1..,
+            ..
+        } = planned.fault
+        {
             let mut at = planned.begins + Duration::from_millis(interval);
             while at + GLIMPSE < planned.ends {
-                changes.extend([(at, Change::Open, index), (at + GLIMPSE, Change::Close, index)]);
+                changes.extend([
+                    (at, Change::Open, index),
+                    (at + GLIMPSE, Change::Close, index),
+                ]);
                 at += GLIMPSE + Duration::from_millis(interval);
             }
         }
@@ -401,5 +524,9 @@ async fn change_machines(faults: &[Planned], stage: &Stage<'_>) {
         }
     }
     operator.faults_are_over.store(true, Ordering::Relaxed);
-    wait_for(async || operator.moving.load(Ordering::Relaxed), |moving| *moving == 0).await;
+    wait_for(
+        async || operator.moving.load(Ordering::Relaxed),
+        |moving| *moving == 0,
+    )
+    .await;
 }

@@ -39,20 +39,49 @@ struct Consumer {
 }
 
 impl Consumer {
-    async fn fetch(&mut self, request: FetchRequest, named: &[TopicPartition]) -> io::Result<FetchResponse> {
+    async fn fetch(
+        &mut self,
+        request: FetchRequest,
+        named: &[TopicPartition],
+    ) -> io::Result<FetchResponse> {
         let topic = |key: &TopicPartition| {
             let (partition, fetch_offset) = (key.1, self.offsets[key]);
-            let partitions = vec![FetchPartition { partition, fetch_offset, ..FetchPartition::default() }];
-            FetchTopic { topic: key.0.clone(), partitions, ..FetchTopic::default() }
+            let partitions = vec![FetchPartition {
+                partition,
+                fetch_offset,
+                ..FetchPartition::default()
+            }];
+            FetchTopic {
+                topic: key.0.clone(),
+                partitions,
+                ..FetchTopic::default()
+            }
         };
         let topics = named.iter().map(topic).collect();
-        let request = FetchRequest { min_bytes: 1, isolation_level: self.read_committed.into(), topics, ..request };
-        timeout(REQUEST_TIMEOUT, self.client.call(ApiKey::Fetch, VERSION, &request)).await?
+        let request = FetchRequest {
+            min_bytes: 1,
+            isolation_level: self.read_committed.into(),
+            topics,
+            ..request
+        };
+        timeout(
+            REQUEST_TIMEOUT,
+            self.client.call(ApiKey::Fetch, VERSION, &request),
+        )
+        .await?
     }
 
     async fn visit_all(&mut self) -> io::Result<BTreeMap<TopicPartition, PartitionState>> {
         let all: Vec<_> = self.offsets.keys().cloned().collect();
-        let response = self.fetch(FetchRequest { session_epoch: -1, ..FetchRequest::default() }, &all).await?;
+        let response = self
+            .fetch(
+                FetchRequest {
+                    session_epoch: -1,
+                    ..FetchRequest::default()
+                },
+                &all,
+            )
+            .await?;
         Ok(states(&response).collect())
     }
 
@@ -60,9 +89,18 @@ impl Consumer {
     async fn run(&mut self, finder: &Finder) -> io::Result<()> {
         let (mut session_id, mut known) = (0, BTreeMap::new());
         for session_epoch in 0..REQUESTS_PER_SESSION {
-            let before = if session_epoch % COMPARED_EVERY == 0 { self.visit_all().await? } else { BTreeMap::new() };
+            let before = if session_epoch % COMPARED_EVERY == 0 {
+                self.visit_all().await?
+            } else {
+                BTreeMap::new()
+            };
             let max_wait_ms = i32::try_from(finder.randomness.below(PAUSE_MAX_MS)).unwrap();
-            let request = FetchRequest { session_id, session_epoch, max_wait_ms, ..FetchRequest::default() };
+            let request = FetchRequest {
+                session_id,
+                session_epoch,
+                max_wait_ms,
+                ..FetchRequest::default()
+            };
             let moved = std::mem::take(&mut self.moved);
             let response = self.fetch(request, &moved).await?;
             if response.error_code != ErrorCode::None.code() || response.session_id == 0 {
@@ -89,8 +127,16 @@ impl Consumer {
 
     fn jump_to_ends(&mut self, response: &FetchResponse) {
         for topic in &response.responses {
-            for found in topic.partitions.iter().filter(|found| found.error_code == ErrorCode::None.code()) {
-                let end = if self.read_committed { found.last_stable_offset } else { found.high_watermark };
+            for found in topic
+                .partitions
+                .iter()
+                .filter(|found| found.error_code == ErrorCode::None.code())
+            {
+                let end = if self.read_committed {
+                    found.last_stable_offset
+                } else {
+                    found.high_watermark
+                };
                 let key = (topic.topic.clone(), found.partition_index);
                 if self.offsets.insert(key.clone(), end) != Some(end) {
                     self.moved.push(key);
@@ -104,7 +150,10 @@ fn states(response: &FetchResponse) -> impl Iterator<Item = (TopicPartition, Par
     response.responses.iter().flat_map(|topic| {
         let states = topic.partitions.iter();
         states.map(|it| {
-            ((topic.topic.clone(), it.partition_index), (it.error_code, it.high_watermark, it.log_start_offset))
+            (
+                (topic.topic.clone(), it.partition_index),
+                (it.error_code, it.high_watermark, it.log_start_offset),
+            )
         })
     })
 }
@@ -114,16 +163,44 @@ pub(crate) async fn consume(finder: Finder, is_over: Arc<AtomicBool>) {
     while !is_over.load(Ordering::Relaxed) {
         sleep(Duration::from_millis(PAUSE_MAX_MS)).await;
         let mut offsets = BTreeMap::new();
-        for (topic, partitions) in [(TOPIC, PARTITIONS), (COPIES, PARTITIONS), (LEDGER, ledger::PARTITIONS)] {
+        for (topic, partitions) in [
+            (TOPIC, PARTITIONS),
+            (COPIES, PARTITIONS),
+            (LEDGER, ledger::PARTITIONS),
+        ] {
             for partition in 0..partitions {
-                let latest = async |leader: &mut Client| leader.latest_offset(topic, partition, -1).await;
-                let found = finder.ask(&mut None, Role::Leader(topic, partition), REQUEST_TIMEOUT, latest).await;
-                offsets.extend(found.and_then(Result::ok).map(|offset| ((topic.to_owned(), partition), offset)));
+                let latest =
+                    async |leader: &mut Client| leader.latest_offset(topic, partition, -1).await;
+                let found = finder
+                    .ask(
+                        &mut None,
+                        Role::Leader(topic, partition),
+                        REQUEST_TIMEOUT,
+                        latest,
+                    )
+                    .await;
+                offsets.extend(
+                    found
+                        .and_then(Result::ok)
+                        .map(|offset| ((topic.to_owned(), partition), offset)),
+                );
             }
         }
-        let Ok(Ok(client)) = timeout(REQUEST_TIMEOUT, finder.any()).await else { continue };
-        let (moved, read_committed) = (offsets.keys().cloned().collect(), finder.randomness.below(2) == 0);
+        let Ok(Ok(client)) = timeout(REQUEST_TIMEOUT, finder.any()).await else {
+            continue;
+        };
+        let (moved, read_committed) = (
+            offsets.keys().cloned().collect(),
+            finder.randomness.below(2) == 0,
+        );
         // A connection that breaks only ends the session.
-        let _ = Consumer { client, read_committed, offsets, moved }.run(&finder).await;
+        let _ = Consumer {
+            client,
+            read_committed,
+            offsets,
+            moved,
+        }
+        .run(&finder)
+        .await;
     }
 }

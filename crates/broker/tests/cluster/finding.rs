@@ -50,11 +50,21 @@ pub(crate) struct Finder {
 impl Finder {
     pub(crate) fn new(seed: u64, nodes: u8, network: &Arc<SimulatedNetwork>) -> Self {
         let (epochs, found) = (Mutex::default(), Mutex::default());
-        Self { network: Arc::clone(network), nodes, randomness: SeededRandomness::new(seed), epochs, found }
+        Self {
+            network: Arc::clone(network),
+            nodes,
+            randomness: SeededRandomness::new(seed),
+            epochs,
+            found,
+        }
     }
 
     pub(crate) async fn any(&self) -> io::Result<Client> {
-        connect(&self.network, 1 + u8::try_from(self.randomness.below(self.nodes.into())).unwrap()).await
+        connect(
+            &self.network,
+            1 + u8::try_from(self.randomness.below(self.nodes.into())).unwrap(),
+        )
+        .await
     }
 
     /// The node with a role, as `any` knows it.
@@ -62,20 +72,27 @@ impl Finder {
         let found = match role {
             Role::Leader(topic, partition) => {
                 let metadata = any.metadata().await?;
-                let named = metadata.topics.iter().find(|found| found.name.as_deref() == Some(topic));
+                let named = metadata
+                    .topics
+                    .iter()
+                    .find(|found| found.name.as_deref() == Some(topic));
                 let mut partitions = named.into_iter().flat_map(|topic| &topic.partitions);
                 let found = partitions.find(|found| found.partition_index == partition);
                 let mut epochs = self.epochs.lock();
                 let newest = epochs.entry((topic.to_owned(), partition)).or_default();
-                found.filter(|found| found.leader_epoch >= *newest).map(|found| {
-                    *newest = found.leader_epoch;
-                    found.leader_id
-                })
+                found
+                    .filter(|found| found.leader_epoch >= *newest)
+                    .map(|found| {
+                        *newest = found.leader_epoch;
+                        found.leader_id
+                    })
             }
             Role::GroupCoordinator(group) => any.find_coordinator(group).await?.ok(),
             Role::TransactionCoordinator(id) => any.find_transaction_coordinator(id).await?.ok(),
         };
-        let node = found.and_then(|node| u8::try_from(node).ok()).filter(|node| *node > 0);
+        let node = found
+            .and_then(|node| u8::try_from(node).ok())
+            .filter(|node| *node > 0);
         node.ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 

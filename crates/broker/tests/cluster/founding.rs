@@ -13,11 +13,16 @@ const NODES: &[u8] = &[1, 2, 3];
 fn nothing_is_founded_by(cluster: &mut Cluster, ids: &[u8]) {
     ids.iter().for_each(|id| cluster.begin(*id));
     cluster.run_for(Duration::from_secs(8));
-    assert!(ids.iter().all(|id| cluster.is_alive(*id) && !cluster.is_running(*id)));
+    assert!(
+        ids.iter()
+            .all(|id| cluster.is_alive(*id) && !cluster.is_running(*id))
+    );
 }
 
 fn wait_until_all_run(cluster: &mut Cluster) {
-    cluster.wait_until("all nodes run", |cluster| NODES.iter().all(|id| cluster.is_running(*id)));
+    cluster.wait_until("all nodes run", |cluster| {
+        NODES.iter().all(|id| cluster.is_running(*id))
+    });
 }
 
 #[test]
@@ -33,7 +38,9 @@ fn cluster_is_founded_once_all_founders_have_answered() {
 #[test]
 fn founders_that_share_their_listeners_find_their_hosts_in_the_list() {
     let mut cluster = Cluster::with_empty_founders(4);
-    NODES.iter().for_each(|id| cluster.reconfigure(*id, "listeners=PLAINTEXT://:9092,CONTROLLER://:9093\n"));
+    NODES.iter().for_each(|id| {
+        cluster.reconfigure(*id, "listeners=PLAINTEXT://:9092,CONTROLLER://:9093\n")
+    });
     cluster.start(NODES);
     wait_for_members(&mut cluster, 2, &[(1, 1), (2, 2), (3, 3)], &[]);
 }
@@ -54,7 +61,10 @@ fn first_founder_with_a_new_disk_joins_and_founds_no_second_cluster() {
     wait_until_all_run(&mut cluster);
     wait_for_members(&mut cluster, 2, &[(1, 101), (2, 2), (3, 3)], &[]);
     let network = Arc::clone(&cluster.network);
-    assert_eq!(cluster.run(async move { read_all(&network, NODES, 0).await.len() }), 1);
+    assert_eq!(
+        cluster.run(async move { read_all(&network, NODES, 0).await.len() }),
+        1
+    );
 }
 
 #[test]

@@ -21,7 +21,9 @@ pub(crate) struct History {
 impl History {
     pub(crate) fn add_topic(&self, topic: &'static str, partitions: i32, policy: Policy) {
         let partitions = (0..partitions).map(|index| (topic, index));
-        self.models.lock().extend(partitions.map(|partition| (partition, Model::new(partition, policy))));
+        self.models
+            .lock()
+            .extend(partitions.map(|partition| (partition, Model::new(partition, policy))));
     }
 
     pub(crate) fn partitions(&self) -> Vec<Partition> {
@@ -29,14 +31,21 @@ impl History {
     }
 
     pub(crate) fn model<T>(&self, partition: Partition, act: impl FnOnce(&mut Model) -> T) -> T {
-        act(self.models.lock().get_mut(&partition).unwrap_or_else(|| panic!("{partition:?} has no model")))
+        act(self
+            .models
+            .lock()
+            .get_mut(&partition)
+            .unwrap_or_else(|| panic!("{partition:?} has no model")))
     }
 
     /// The history of a cluster that goes its own way with some of the partitions from now on.
     pub(crate) fn fork(&self, partitions: &[Partition]) -> Arc<Self> {
         let mut models = self.models.lock().clone();
         models.retain(|partition, _| partitions.contains(partition));
-        Arc::new(Self { models: Mutex::new(models), events: Mutex::default() })
+        Arc::new(Self {
+            models: Mutex::new(models),
+            events: Mutex::default(),
+        })
     }
 
     /// Adds a line to the list of events, by which two runs are compared.
@@ -52,6 +61,10 @@ impl History {
 
     /// The number of acknowledged records.
     pub(crate) fn acknowledged_count(&self) -> usize {
-        self.models.lock().values().map(|model| model.acknowledged_offsets().count()).sum()
+        self.models
+            .lock()
+            .values()
+            .map(|model| model.acknowledged_offsets().count())
+            .sum()
     }
 }

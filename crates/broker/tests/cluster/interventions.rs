@@ -28,8 +28,11 @@ pub(crate) enum DiskFate {
 }
 
 impl DiskFate {
-    const ALL: [(Self, &'static str); 3] =
-        [(Self::Intact, "intact"), (Self::PowerLoss, "power-loss"), (Self::Wiped, "wiped")];
+    const ALL: [(Self, &'static str); 3] = [
+        (Self::Intact, "intact"),
+        (Self::PowerLoss, "power-loss"),
+        (Self::Wiped, "wiped"),
+    ];
 
     /// The node must be down.
     pub(crate) fn strike(self, site: &Site<'_>, node: u8) {
@@ -51,7 +54,11 @@ impl FromStr for DiskFate {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        Self::ALL.iter().find(|(_, name)| *name == text).map(|(fate, _)| *fate).ok_or(())
+        Self::ALL
+            .iter()
+            .find(|(_, name)| *name == text)
+            .map(|(fate, _)| *fate)
+            .ok_or(())
     }
 }
 
@@ -94,7 +101,10 @@ impl Intervention {
     ];
 
     pub(crate) fn strikes_bucket(&self) -> bool {
-        matches!(self, Self::BucketOutage | Self::BucketFailures | Self::BucketStalls | Self::LateWrites)
+        matches!(
+            self,
+            Self::BucketOutage | Self::BucketFailures | Self::BucketStalls | Self::LateWrites
+        )
     }
 
     pub(crate) async fn carry_out(&self, stage: &Stage<'_>, duration: Duration) {
@@ -110,16 +120,36 @@ impl Intervention {
         match *self {
             Self::Crash(node, fate) => crash(site, node, fate, duration).await,
             Self::BucketOutage => disturb_bucket(true, Faults::default()).await,
-            Self::BucketFailures => disturb_bucket(false, Faults { stalls: 0, ..Faults::each(8) }).await,
+            Self::BucketFailures => {
+                disturb_bucket(
+                    false,
+                    Faults {
+                        stalls: 0,
+                        ..Faults::each(8)
+                    },
+                )
+                .await
+            }
             Self::BucketStalls => {
                 HAS_STALLS.set(true);
                 disturb_bucket(false, Faults::each(3)).await;
             }
-            Self::LateWrites => disturb_bucket(false, Faults { late_writes: 30, ..Faults::default() }).await,
+            Self::LateWrites => {
+                disturb_bucket(
+                    false,
+                    Faults {
+                        late_writes: 30,
+                        ..Faults::default()
+                    },
+                )
+                .await
+            }
             Self::BeginTiering => stage.begin_tiering().await,
             Self::EndTiering => end_tiering(stage).await,
             Self::PauseMirror => {
-                let Some(mirror) = stage.standby() else { return };
+                let Some(mirror) = stage.standby() else {
+                    return;
+                };
                 wait_for(async || mirror.describe().await, |it| !it.topics.is_empty()).await;
                 mirror.count("pauses of a mirror", 1);
                 mirror.pause_mirror().await;
@@ -127,7 +157,11 @@ impl Intervention {
                 mirror.resume().await;
             }
             Self::Reassign(index) => reassign(stage.site(index)).await,
-            Self::Configure { ref topic, ref name, ref value } => configure(site, topic, name, value).await,
+            Self::Configure {
+                ref topic,
+                ref name,
+                ref value,
+            } => configure(site, topic, name, value).await,
         }
     }
 }
@@ -135,8 +169,15 @@ impl Intervention {
 async fn configure(site: &Site<'_>, topic: &str, name: &str, value: &str) {
     // The change may take effect long before it is confirmed, so the models learn of it first.
     if name == "retention.ms" {
-        for partition in site.history().partitions().into_iter().filter(|partition| partition.0 == topic) {
-            site.model(partition, |model| model.policy = Policy::Ms(value.parse().unwrap()));
+        for partition in site
+            .history()
+            .partitions()
+            .into_iter()
+            .filter(|partition| partition.0 == topic)
+        {
+            site.model(partition, |model| {
+                model.policy = Policy::Ms(value.parse().unwrap())
+            });
         }
     }
 
@@ -149,7 +190,14 @@ async fn crash(site: &Site<'_>, node: u8, fate: DiskFate, duration: Duration) {
     if let Ok(metadata) = site.ask_any(async |client| client.metadata().await).await {
         let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         if partitions.all(|it| it.leader_id > 0 && !it.isr_nodes.contains(&node.into())) {
-            site.count(if fate == DiskFate::Wiped { "wiped disks" } else { "power losses" }, 1);
+            site.count(
+                if fate == DiskFate::Wiped {
+                    "wiped disks"
+                } else {
+                    "power losses"
+                },
+                1,
+            );
             fate.strike(site, node);
         }
     }
@@ -160,14 +208,27 @@ async fn crash(site: &Site<'_>, node: u8, fate: DiskFate, duration: Duration) {
 async fn end_tiering(stage: &Stage<'_>) {
     let site = stage.main();
     let change = async {
-        site.configure(ARCHIVE, &[("remote.log.delete.on.disable", "true"), ("remote.storage.enable", "false")]).await;
+        site.configure(
+            ARCHIVE,
+            &[
+                ("remote.log.delete.on.disable", "true"),
+                ("remote.storage.enable", "false"),
+            ],
+        )
+        .await;
         sleep(SPREADING).await;
     };
     let release = async {
         loop {
             for partition in archive::PARTITIONS {
-                let local_start = site.nodes().map(|node| site.first_segment(node, partition)).max().unwrap();
-                site.model(partition, |model| model.release(Reason::EndOfTiering, local_start));
+                let local_start = site
+                    .nodes()
+                    .map(|node| site.first_segment(node, partition))
+                    .max()
+                    .unwrap();
+                site.model(partition, |model| {
+                    model.release(Reason::EndOfTiering, local_start)
+                });
             }
             sleep(Duration::from_millis(10)).await;
         }
@@ -187,7 +248,10 @@ async fn reassign(site: &Site<'_>) {
     replicas.rotate_left(site.any_node().into());
     replicas.truncate(site.pick(&[2, 3, 3]));
     tracing::info!(site = site.index, ?partition, ?replicas, "moving");
-    site.count("reassignments that stay", site.assign(partition, &replicas).await.is_some());
+    site.count(
+        "reassignments that stay",
+        site.assign(partition, &replicas).await.is_some(),
+    );
     site.elect(PREFERRED).await;
 }
 
@@ -209,10 +273,16 @@ impl FromStr for Intervention {
         match text.split_whitespace().collect::<Vec<_>>()[..] {
             ["crash", node, fate] => Ok(Self::Crash(node.parse().map_err(drop)?, fate.parse()?)),
             ["reassign-in", index] => Ok(Self::Reassign(index.parse().map_err(drop)?)),
-            ["configure", topic, name, value] => {
-                Ok(Self::Configure { topic: topic.to_owned(), name: name.to_owned(), value: value.to_owned() })
-            }
-            _ => Self::PLAIN.into_iter().find(|(_, name)| *name == text).map(|(it, _)| it).ok_or(()),
+            ["configure", topic, name, value] => Ok(Self::Configure {
+                topic: topic.to_owned(),
+                name: name.to_owned(),
+                value: value.to_owned(),
+            }),
+            _ => Self::PLAIN
+                .into_iter()
+                .find(|(_, name)| *name == text)
+                .map(|(it, _)| it)
+                .ok_or(()),
         }
     }
 }

@@ -13,7 +13,13 @@ fn large_decision_reaches_the_other_controllers() {
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let mut client = connect(&network, 1).await.unwrap();
-        client.create_replicated_topic("large", 1000, 1, &[]).await.unwrap();
-        client.create_replicated_topic("next", 1, 1, &[]).await.unwrap();
+        client
+            .create_replicated_topic("large", 1000, 1, &[])
+            .await
+            .unwrap();
+        client
+            .create_replicated_topic("next", 1, 1, &[])
+            .await
+            .unwrap();
     });
 }

@@ -85,7 +85,11 @@ impl Ledger {
         history: &Arc<History>,
         partition: i32,
     ) -> Arc<Self> {
-        let finder = Finder::new(seed ^ (0x1ed9 + u64::from(partition.unsigned_abs())), nodes, network);
+        let finder = Finder::new(
+            seed ^ (0x1ed9 + u64::from(partition.unsigned_abs())),
+            nodes,
+            network,
+        );
         Arc::new(Self {
             partition,
             network: Arc::clone(network),
@@ -108,7 +112,9 @@ impl Ledger {
         let (key, value) = (format!("old-{offset}"), format!("committed old-{offset}"));
         self.latest.lock().insert(key.clone(), value.clone());
         let batch = [Content::Data(key.clone(), Some(value.clone()))];
-        self.history.model((LEDGER, self.partition), |model| model.note_acknowledged(offset, batch, Origin::default()));
+        self.history.model((LEDGER, self.partition), |model| {
+            model.note_acknowledged(offset, batch, Origin::default())
+        });
         (key, value)
     }
 
@@ -152,15 +158,24 @@ impl Ledger {
     }
 
     async fn begin(&self, id: &str) -> Producer {
-        let versions = if self.partition % 2 == 0 { Versions::NEWEST } else { Versions::LIBRDKAFKA };
-        insist!(self, &mut None, Role::TransactionCoordinator(id), async |client: &mut Client| {
-            Producer::begin(client, id, versions).await
-        })
+        let versions = if self.partition % 2 == 0 {
+            Versions::NEWEST
+        } else {
+            Versions::LIBRDKAFKA
+        };
+        insist!(
+            self,
+            &mut None,
+            Role::TransactionCoordinator(id),
+            async |client: &mut Client| { Producer::begin(client, id, versions).await }
+        )
     }
 
     /// Writes transactions until [`Self::end`], with a clock that is `ago_ms` before the present.
     pub(crate) fn produce(self: &Arc<Self>, ago_ms: i64) -> impl Future<Output = ()> + use<> {
-        [&self.has_begun, &self.is_over, &self.has_ended].iter().for_each(|it| it.store(false, Ordering::Relaxed));
+        [&self.has_begun, &self.is_over, &self.has_ended]
+            .iter()
+            .for_each(|it| it.store(false, Ordering::Relaxed));
         Arc::clone(self).write_transactions(ago_ms)
     }
 
@@ -180,7 +195,11 @@ impl Ledger {
     }
 
     async fn write_transactions(self: Arc<Self>, ago_ms: i64) {
-        let id = if ago_ms == 0 { self.id() } else { format!("{}-{ago_ms}", self.id()) };
+        let id = if ago_ms == 0 {
+            self.id()
+        } else {
+            format!("{}-{ago_ms}", self.id())
+        };
         let randomness = &self.finder.randomness;
         let (mut coordinator, mut leader) = (None, None);
         let coordinated = Role::TransactionCoordinator(&id);
@@ -194,29 +213,48 @@ impl Ledger {
             let is_committed = randomness.below(4) > 0;
             let kind = if is_committed { "committed" } else { ABORTED };
             let mut written = BTreeMap::new();
-            insist!(self, &mut coordinator, coordinated, async |client: &mut Client| {
-                producer.add(client, LEDGER, self.partition).await
-            });
+            insist!(
+                self,
+                &mut coordinator,
+                coordinated,
+                async |client: &mut Client| { producer.add(client, LEDGER, self.partition).await }
+            );
             for batch in 0..=randomness.below(BATCHES_MAX) {
                 let records: Vec<_> = (0..=randomness.below(RECORDS_MAX))
-                    .map(|record| self.record(kind, &format!("{}.{number}.{batch}.{record}", producer.id)))
+                    .map(|record| {
+                        self.record(kind, &format!("{}.{number}.{batch}.{record}", producer.id))
+                    })
                     .collect();
                 let role = Role::Leader(LEDGER, self.partition);
                 let first = insist!(self, &mut leader, role, async |client: &mut Client| {
-                    producer.produce_records(client, LEDGER, self.partition, &records).await
+                    producer
+                        .produce_records(client, LEDGER, self.partition, &records)
+                        .await
                 });
                 self.history.model((LEDGER, self.partition), |model| {
-                    let origin = Origin { timestamp: None, transaction: Some((producer.id, producer.epoch)) };
-                    let batch = records.iter().cloned().map(|(key, value)| Content::Data(key, value));
+                    let origin = Origin {
+                        timestamp: None,
+                        transaction: Some((producer.id, producer.epoch)),
+                    };
+                    let batch = records
+                        .iter()
+                        .cloned()
+                        .map(|(key, value)| Content::Data(key, value));
                     model.note_acknowledged(first, batch, origin);
-                    (first..).take(records.len()).for_each(|offset| model.note_outcome(offset, is_committed));
+                    (first..)
+                        .take(records.len())
+                        .for_each(|offset| model.note_outcome(offset, is_committed));
                 });
                 written.extend(records);
             }
-            self.is_about_to_abort.store(!is_committed, Ordering::Relaxed);
-            insist!(self, &mut coordinator, coordinated, async |client: &mut Client| {
-                producer.end(client, is_committed).await
-            });
+            self.is_about_to_abort
+                .store(!is_committed, Ordering::Relaxed);
+            insist!(
+                self,
+                &mut coordinator,
+                coordinated,
+                async |client: &mut Client| { producer.end(client, is_committed).await }
+            );
             self.is_about_to_abort.store(false, Ordering::Relaxed);
             if is_committed {
                 apply(&mut self.latest.lock(), written);
@@ -231,10 +269,20 @@ impl Ledger {
     pub(crate) async fn check(&self) {
         let (partition, role) = (self.partition, Role::Leader(LEDGER, self.partition));
         let metadata = self.finder.any().await.unwrap().metadata().await.unwrap();
-        let topic = metadata.topics.iter().find(|topic| topic.name.as_deref() == Some(LEDGER)).unwrap();
-        let placed = topic.partitions.iter().find(|placed| placed.partition_index == partition).unwrap();
+        let topic = metadata
+            .topics
+            .iter()
+            .find(|topic| topic.name.as_deref() == Some(LEDGER))
+            .unwrap();
+        let placed = topic
+            .partitions
+            .iter()
+            .find(|placed| placed.partition_index == partition)
+            .unwrap();
         for &node in &placed.isr_nodes {
-            let mut replica = connect(&self.network, u8::try_from(node).unwrap()).await.unwrap();
+            let mut replica = connect(&self.network, u8::try_from(node).unwrap())
+                .await
+                .unwrap();
             let mut before = None;
             // The last markers may be on their way, and compaction may overtake a reader. The caller limits the time.
             let values = loop {
@@ -242,17 +290,29 @@ impl Ledger {
                     client.latest_offset(LEDGER, partition, -1).await
                 });
                 let read = replica.read_committed(LEDGER, partition, 0).await.unwrap();
-                let values = read.ok().filter(|read| read.last_stable_offset >= end).map(|read| read.values);
+                let values = read
+                    .ok()
+                    .filter(|read| read.last_stable_offset >= end)
+                    .map(|read| read.values);
                 match values {
                     Some(values) if before.as_ref() == Some(&values) => break values,
                     other => before = other,
                 }
                 sleep(RETRY).await;
             };
-            let aborted: Vec<_> = values.iter().filter(|value| value.starts_with(ABORTED)).collect();
-            assert!(aborted.is_empty(), "{LEDGER}-{partition}: node {node} serves {aborted:?} as committed");
+            let aborted: Vec<_> = values
+                .iter()
+                .filter(|value| value.starts_with(ABORTED))
+                .collect();
+            assert!(
+                aborted.is_empty(),
+                "{LEDGER}-{partition}: node {node} serves {aborted:?} as committed"
+            );
             let record = |value: String| {
-                (value.split(' ').nth(1).unwrap().to_owned(), Some(value).filter(|value| !value.starts_with("deleted")))
+                (
+                    value.split(' ').nth(1).unwrap().to_owned(),
+                    Some(value).filter(|value| !value.starts_with("deleted")),
+                )
             };
             let mut view = BTreeMap::new();
             apply(&mut view, values.into_iter().map(record));
@@ -265,7 +325,10 @@ impl Ledger {
     }
 }
 
-fn apply(view: &mut BTreeMap<String, String>, records: impl IntoIterator<Item = (String, Option<String>)>) {
+fn apply(
+    view: &mut BTreeMap<String, String>,
+    records: impl IntoIterator<Item = (String, Option<String>)>,
+) {
     for (key, value) in records {
         match value {
             Some(value) => view.insert(key, value),

@@ -58,7 +58,10 @@ impl io::Write for Capture {
 pub(crate) fn capture(work: impl FnOnce()) -> String {
     // While there is only one subscriber, a thread without it may disable a message for all threads.
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
-    let subscriber = tracing_subscriber::fmt().with_writer(|| Capture).with_ansi(false).with_timer(SimulatedTime);
+    let subscriber = tracing_subscriber::fmt()
+        .with_writer(|| Capture)
+        .with_ansi(false)
+        .with_timer(SimulatedTime);
     tracing::subscriber::with_default(subscriber.finish(), work);
     String::from_utf8(CAPTURED.take()).unwrap()
 }

@@ -16,7 +16,11 @@ mod changing_acls;
 mod chaos;
 mod claims;
 #[path = "../node/simulation/client.rs"]
-#[allow(dead_code, unreachable_pub, reason = "shared with the tests of a single node, which use other parts of it")]
+#[allow(
+    dead_code,
+    unreachable_pub,
+    reason = "shared with the tests of a single node, which use other parts of it"
+)]
 mod client;
 mod closest_replica;
 mod compacted_backups;
@@ -65,7 +69,11 @@ mod runs;
 mod safe_stops;
 mod scenario;
 #[path = "../node/simulation/share_consumer.rs"]
-#[allow(dead_code, unreachable_pub, reason = "shared with the tests of a single node, which use other parts of it")]
+#[allow(
+    dead_code,
+    unreachable_pub,
+    reason = "shared with the tests of a single node, which use other parts of it"
+)]
 mod share_consumer;
 mod shrinking;
 mod site;
@@ -76,7 +84,11 @@ mod throttling;
 mod tiering;
 mod topics;
 #[path = "../node/simulation/transactions.rs"]
-#[allow(dead_code, unreachable_pub, reason = "shared with the tests of a single node, which use other parts of it")]
+#[allow(
+    dead_code,
+    unreachable_pub,
+    reason = "shared with the tests of a single node, which use other parts of it"
+)]
 mod transactional;
 mod transactions;
 mod unconfirmed_changes;

@@ -16,13 +16,16 @@ use dohle_network::simulated::SimulatedNetwork;
 use dohle_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use dohle_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use dohle_protocol::messages::leave_group_request::MemberIdentity;
-use dohle_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use dohle_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 use dohle_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use dohle_protocol::messages::*;
 use dohle_protocol::records::decode_versioned;
 use dohle_protocol::records::embedded::{
     ConsumerProtocolAssignment as Assignment, ConsumerProtocolSubscription as Subscription,
-    consumer_protocol_assignment::TopicPartition as Assigned, consumer_protocol_subscription::TopicPartition as Owned,
+    consumer_protocol_assignment::TopicPartition as Assigned,
+    consumer_protocol_subscription::TopicPartition as Owned,
 };
 use dohle_protocol::{ApiKey, ErrorCode, Message, Writer};
 use dohle_seams::RandomnessExt;
@@ -62,9 +65,19 @@ pub(crate) struct MixedGroup {
 }
 
 impl MixedGroup {
-    pub(crate) fn new(seed: u64, nodes: u8, network: &Arc<SimulatedNetwork>, may_forget: bool) -> Arc<Self> {
+    pub(crate) fn new(
+        seed: u64,
+        nodes: u8,
+        network: &Arc<SimulatedNetwork>,
+        may_forget: bool,
+    ) -> Arc<Self> {
         let finder = Finder::new(seed ^ 0x848, nodes, network);
-        Arc::new(Self { finder, leases: Mutex::default(), is_calm: AtomicBool::new(false), may_forget })
+        Arc::new(Self {
+            finder,
+            leases: Mutex::default(),
+            is_calm: AtomicBool::new(false),
+            may_forget,
+        })
     }
 
     pub(crate) fn calm_down(&self) {
@@ -74,7 +87,9 @@ impl MixedGroup {
     /// The partitions that no member has confirmed as its own since a time.
     pub(crate) fn unread_since(&self, since: Instant) -> Vec<i32> {
         let leases = self.leases.lock();
-        (0..PARTITIONS).filter(|partition| leases.get(partition).is_none_or(|lease| lease.from < since)).collect()
+        (0..PARTITIONS)
+            .filter(|partition| leases.get(partition).is_none_or(|lease| lease.from < since))
+            .collect()
     }
 
     /// Runs one member after the other.
@@ -86,7 +101,11 @@ impl MixedGroup {
             let mut member = Member {
                 group: &self,
                 coordinator: None,
-                id: if is_modern { random.uuid().to_string() } else { String::new() },
+                id: if is_modern {
+                    random.uuid().to_string()
+                } else {
+                    String::new()
+                },
                 epoch: 0,
                 topic_id: Uuid::ZERO,
                 held: BTreeSet::new(),
@@ -94,19 +113,30 @@ impl MixedGroup {
                 is_settled: false,
             };
             while Instant::now() < until || self.is_calm.load(Ordering::Relaxed) {
-                let step = if is_modern { member.modern_step().await } else { member.classic_step(is_eager).await };
+                let step = if is_modern {
+                    member.modern_step().await
+                } else {
+                    member.classic_step(is_eager).await
+                };
                 let Err(code) = step else { continue };
                 member.is_settled = false;
                 sleep(RETRY).await;
                 match code {
-                    ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch | ErrorCode::GroupIdNotFound => break,
+                    ErrorCode::UnknownMemberId
+                    | ErrorCode::FencedMemberEpoch
+                    | ErrorCode::GroupIdNotFound => break,
                     ErrorCode::IllegalGeneration => member.hold(BTreeSet::new()),
-                    ErrorCode::RebalanceInProgress | ErrorCode::MemberIdRequired | ErrorCode::StaleMemberEpoch => {}
+                    ErrorCode::RebalanceInProgress
+                    | ErrorCode::MemberIdRequired
+                    | ErrorCode::StaleMemberEpoch => {}
                     ErrorCode::NotCoordinator
                     | ErrorCode::CoordinatorNotAvailable
                     | ErrorCode::CoordinatorLoadInProgress
                     | ErrorCode::NetworkException => member.coordinator = None,
-                    fatal => panic!("member {} of the mixed group fails with {fatal:?}", member.id),
+                    fatal => panic!(
+                        "member {} of the mixed group fails with {fatal:?}",
+                        member.id
+                    ),
                 }
             }
             // Some vanish without a word, and keep their leases.
@@ -144,45 +174,99 @@ fn embedded(message: &impl Message) -> Bytes {
 
 /// The leader's part: in turns, but without partitions that other members have to release first.
 fn share_out(joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
-    let owned = |metadata| decode_versioned::<Subscription>(metadata).unwrap().owned_partitions.remove(0).partitions;
-    let owned: Vec<_> = joined.members.iter().map(|member| owned(&member.metadata)).collect();
+    let owned = |metadata| {
+        decode_versioned::<Subscription>(metadata)
+            .unwrap()
+            .owned_partitions
+            .remove(0)
+            .partitions
+    };
+    let owned: Vec<_> = joined
+        .members
+        .iter()
+        .map(|member| owned(&member.metadata))
+        .collect();
     let assignments = joined.members.iter().enumerate().map(|(index, member)| {
-        let is_free =
-            |partition: &i32| (0..owned.len()).all(|other| other == index || !owned[other].contains(partition));
-        let partitions = (0..PARTITIONS).skip(index).step_by(owned.len()).filter(is_free).collect();
-        let assigned_partitions = vec![Assigned { topic: TOPIC.to_owned(), partitions }];
-        let assignment = embedded(&Assignment { assigned_partitions, user_data: None });
-        SyncGroupRequestAssignment { member_id: member.member_id.clone(), assignment }
+        let is_free = |partition: &i32| {
+            (0..owned.len()).all(|other| other == index || !owned[other].contains(partition))
+        };
+        let partitions = (0..PARTITIONS)
+            .skip(index)
+            .step_by(owned.len())
+            .filter(is_free)
+            .collect();
+        let assigned_partitions = vec![Assigned {
+            topic: TOPIC.to_owned(),
+            partitions,
+        }];
+        let assignment = embedded(&Assignment {
+            assigned_partitions,
+            user_data: None,
+        });
+        SyncGroupRequestAssignment {
+            member_id: member.member_id.clone(),
+            assignment,
+        }
     });
     assignments.collect()
 }
 
 impl Member<'_> {
-    async fn call<Q: Message + Sync, R: Message>(&mut self, api: ApiKey, request: &Q) -> Result<R, ErrorCode> {
-        let limit = if api == ApiKey::JoinGroup { TIMEOUT + REQUEST_TIMEOUT } else { REQUEST_TIMEOUT };
+    async fn call<Q: Message + Sync, R: Message>(
+        &mut self,
+        api: ApiKey,
+        request: &Q,
+    ) -> Result<R, ErrorCode> {
+        let limit = if api == ApiKey::JoinGroup {
+            TIMEOUT + REQUEST_TIMEOUT
+        } else {
+            REQUEST_TIMEOUT
+        };
         // Later commits need the id of the topic.
         let version = Q::MAX_VERSION.min(9);
-        let call = async |client: &mut Client| Ok::<_, io::Error>(Ok(client.call(api, version, request).await?));
-        let answer = self.group.finder.ask(&mut self.coordinator, Role::GroupCoordinator(GROUP), limit, call).await;
+        let call = async |client: &mut Client| {
+            Ok::<_, io::Error>(Ok(client.call(api, version, request).await?))
+        };
+        let answer = self
+            .group
+            .finder
+            .ask(
+                &mut self.coordinator,
+                Role::GroupCoordinator(GROUP),
+                limit,
+                call,
+            )
+            .await;
         answer.unwrap_or(Err(ErrorCode::NetworkException))
     }
 
     fn hold(&mut self, partitions: BTreeSet<i32>) {
-        self.group
-            .leases
-            .lock()
-            .retain(|partition, lease| lease.member_id != self.id || partitions.contains(partition));
-        self.lost = self.held.difference(&partitions).next().map(|partition| (*partition, self.epoch)).or(self.lost);
+        self.group.leases.lock().retain(|partition, lease| {
+            lease.member_id != self.id || partitions.contains(partition)
+        });
+        self.lost = self
+            .held
+            .difference(&partitions)
+            .next()
+            .map(|partition| (*partition, self.epoch))
+            .or(self.lost);
         self.held = partitions;
     }
 
     async fn commit(&mut self, partition_index: i32, epoch: i32) -> Result<(), ErrorCode> {
-        let partitions = vec![OffsetCommitRequestPartition { partition_index, ..Default::default() }];
+        let partitions = vec![OffsetCommitRequestPartition {
+            partition_index,
+            ..Default::default()
+        }];
         let request = OffsetCommitRequest {
             group_id: GROUP.to_owned(),
             generation_id_or_member_epoch: epoch,
             member_id: self.id.clone(),
-            topics: vec![OffsetCommitRequestTopic { name: TOPIC.to_owned(), partitions, ..Default::default() }],
+            topics: vec![OffsetCommitRequestTopic {
+                name: TOPIC.to_owned(),
+                partitions,
+                ..Default::default()
+            }],
             ..Default::default()
         };
         let response: OffsetCommitResponse = self.call(ApiKey::OffsetCommit, &request).await?;
@@ -192,10 +276,19 @@ impl Member<'_> {
     /// Checks the member's partitions. A broker that has lost its role may still answer heartbeats, but it cannot
     /// commit.
     async fn confirm(&mut self) -> Result<(), ErrorCode> {
-        let (Some(first), sent) = (self.held.first().copied(), Instant::now()) else { return Ok(()) };
+        let (Some(first), sent) = (self.held.first().copied(), Instant::now()) else {
+            return Ok(());
+        };
         self.commit(first, self.epoch).await?;
-        for (partition, lease) in self.group.leases.lock().iter().filter(|(it, _)| self.held.contains(it)) {
-            let is_of_another = lease.member_id != self.id && lease.from < sent && Instant::now() < lease.until;
+        for (partition, lease) in self
+            .group
+            .leases
+            .lock()
+            .iter()
+            .filter(|(it, _)| self.held.contains(it))
+        {
+            let is_of_another =
+                lease.member_id != self.id && lease.from < sent && Instant::now() < lease.until;
             assert!(
                 !is_of_another || self.group.may_forget,
                 "partition {partition} is in the hands of {} and of {}",
@@ -209,10 +302,19 @@ impl Member<'_> {
     /// After a heartbeat without news, which was sent at `sent`.
     async fn renew(&mut self, sent: Instant) -> Result<(), ErrorCode> {
         self.confirm().await?;
-        let lease = || Lease { member_id: self.id.clone(), from: Instant::now(), until: sent + TIMEOUT };
-        self.group.leases.lock().extend(self.held.iter().map(|partition| (*partition, lease())));
-        if let Some((partition, epoch)) =
-            self.lost.take().filter(|(it, epoch)| *epoch < self.epoch && !self.held.contains(it))
+        let lease = || Lease {
+            member_id: self.id.clone(),
+            from: Instant::now(),
+            until: sent + TIMEOUT,
+        };
+        self.group
+            .leases
+            .lock()
+            .extend(self.held.iter().map(|partition| (*partition, lease())));
+        if let Some((partition, epoch)) = self
+            .lost
+            .take()
+            .filter(|(it, epoch)| *epoch < self.epoch && !self.held.contains(it))
         {
             let answer = self.commit(partition, epoch).await;
             assert!(
@@ -236,26 +338,46 @@ impl Member<'_> {
     async fn modern_step(&mut self) -> Result<(), ErrorCode> {
         let (mut request, sent) = (self.modern_request(self.epoch), Instant::now());
         if !self.is_settled || self.coordinator.is_none() {
-            let held = TopicPartitions { topic_id: self.topic_id, partitions: self.held.iter().copied().collect() };
-            request.topic_partitions = Some(if self.held.is_empty() { Vec::new() } else { vec![held] });
+            let held = TopicPartitions {
+                topic_id: self.topic_id,
+                partitions: self.held.iter().copied().collect(),
+            };
+            request.topic_partitions = Some(if self.held.is_empty() {
+                Vec::new()
+            } else {
+                vec![held]
+            });
         }
         if self.coordinator.is_none() {
             request.rebalance_timeout_ms = TIMEOUT_MS;
             request.subscribed_topic_names = Some(vec![TOPIC.to_owned()]);
         }
-        let response: ConsumerGroupHeartbeatResponse = self.call(ApiKey::ConsumerGroupHeartbeat, &request).await?;
+        let response: ConsumerGroupHeartbeatResponse =
+            self.call(ApiKey::ConsumerGroupHeartbeat, &request).await?;
         checked(response.error_code)?;
         self.is_settled = response.assignment.is_none();
         if let Some(assignment) = response.assignment {
-            self.topic_id = assignment.topic_partitions.first().map_or(self.topic_id, |topic| topic.topic_id);
-            self.hold(assignment.topic_partitions.into_iter().flat_map(|topic| topic.partitions).collect());
+            self.topic_id = assignment
+                .topic_partitions
+                .first()
+                .map_or(self.topic_id, |topic| topic.topic_id);
+            self.hold(
+                assignment
+                    .topic_partitions
+                    .into_iter()
+                    .flat_map(|topic| topic.partitions)
+                    .collect(),
+            );
         }
         self.epoch = response.member_epoch;
         if !self.is_settled {
             return self.confirm().await;
         }
         self.renew(sent).await?;
-        sleep_until(sent + Duration::from_millis(response.heartbeat_interval_ms.try_into().unwrap())).await;
+        sleep_until(
+            sent + Duration::from_millis(response.heartbeat_interval_ms.try_into().unwrap()),
+        )
+        .await;
         Ok(())
     }
 
@@ -267,24 +389,42 @@ impl Member<'_> {
             return self.join().await;
         }
         let (group_id, member_id, sent) = (GROUP.to_owned(), self.id.clone(), Instant::now());
-        let request = HeartbeatRequest { group_id, generation_id: self.epoch, member_id, ..Default::default() };
-        checked(self.call::<_, HeartbeatResponse>(ApiKey::Heartbeat, &request).await?.error_code)?;
+        let request = HeartbeatRequest {
+            group_id,
+            generation_id: self.epoch,
+            member_id,
+            ..Default::default()
+        };
+        checked(
+            self.call::<_, HeartbeatResponse>(ApiKey::Heartbeat, &request)
+                .await?
+                .error_code,
+        )?;
         self.renew(sent).await?;
         sleep(CLASSIC_INTERVAL).await;
         Ok(())
     }
 
     async fn join(&mut self) -> Result<(), ErrorCode> {
-        let owned_partitions = vec![Owned { topic: TOPIC.to_owned(), partitions: self.held.iter().copied().collect() }];
-        let metadata =
-            embedded(&Subscription { topics: vec![TOPIC.to_owned()], owned_partitions, ..Default::default() });
+        let owned_partitions = vec![Owned {
+            topic: TOPIC.to_owned(),
+            partitions: self.held.iter().copied().collect(),
+        }];
+        let metadata = embedded(&Subscription {
+            topics: vec![TOPIC.to_owned()],
+            owned_partitions,
+            ..Default::default()
+        });
         let request = JoinGroupRequest {
             group_id: GROUP.to_owned(),
             session_timeout_ms: TIMEOUT_MS,
             rebalance_timeout_ms: TIMEOUT_MS,
             member_id: self.id.clone(),
             protocol_type: "consumer".to_owned(),
-            protocols: vec![JoinGroupRequestProtocol { name: "turns".to_owned(), metadata }],
+            protocols: vec![JoinGroupRequestProtocol {
+                name: "turns".to_owned(),
+                metadata,
+            }],
             ..Default::default()
         };
         let joined: JoinGroupResponse = self.call(ApiKey::JoinGroup, &request).await?;
@@ -303,8 +443,13 @@ impl Member<'_> {
         };
         let synced: SyncGroupResponse = self.call(ApiKey::SyncGroup, &request).await?;
         checked(synced.error_code)?;
-        let assigned = decode_versioned::<Assignment>(&synced.assignment).unwrap().assigned_partitions;
-        let assigned: BTreeSet<i32> = assigned.into_iter().flat_map(|topic| topic.partitions).collect();
+        let assigned = decode_versioned::<Assignment>(&synced.assignment)
+            .unwrap()
+            .assigned_partitions;
+        let assigned: BTreeSet<i32> = assigned
+            .into_iter()
+            .flat_map(|topic| topic.partitions)
+            .collect();
         // A cooperative member joins again once it has released partitions.
         self.is_settled = self.held.is_subset(&assigned);
         self.hold(assigned);
@@ -317,11 +462,22 @@ impl Member<'_> {
         self.hold(BTreeSet::new());
         if is_modern {
             let request = self.modern_request(-1);
-            let _ = self.call::<_, ConsumerGroupHeartbeatResponse>(ApiKey::ConsumerGroupHeartbeat, &request).await;
+            let _ = self
+                .call::<_, ConsumerGroupHeartbeatResponse>(ApiKey::ConsumerGroupHeartbeat, &request)
+                .await;
         } else {
-            let members = vec![MemberIdentity { member_id: self.id.clone(), ..Default::default() }];
-            let request = LeaveGroupRequest { group_id: GROUP.to_owned(), members, ..Default::default() };
-            let _ = self.call::<_, LeaveGroupResponse>(ApiKey::LeaveGroup, &request).await;
+            let members = vec![MemberIdentity {
+                member_id: self.id.clone(),
+                ..Default::default()
+            }];
+            let request = LeaveGroupRequest {
+                group_id: GROUP.to_owned(),
+                members,
+                ..Default::default()
+            };
+            let _ = self
+                .call::<_, LeaveGroupResponse>(ApiKey::LeaveGroup, &request)
+                .await;
         }
     }
 }

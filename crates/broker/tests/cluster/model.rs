@@ -112,26 +112,43 @@ pub(crate) struct Model {
 
 impl Model {
     pub(crate) fn new(partition: Partition, policy: Policy) -> Self {
-        Self { partition, policy, ..Self::default() }
+        Self {
+            partition,
+            policy,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn known_end(&self) -> i64 {
-        self.committed.last_key_value().map_or(0, |(offset, _)| offset + 1)
+        self.committed
+            .last_key_value()
+            .map_or(0, |(offset, _)| offset + 1)
     }
 
     /// In ascending order.
     pub(crate) fn acknowledged_offsets(&self) -> impl Iterator<Item = i64> {
-        self.committed.iter().filter(|(_, record)| record.is_acknowledged).map(|(offset, _)| *offset)
+        self.committed
+            .iter()
+            .filter(|(_, record)| record.is_acknowledged)
+            .map(|(offset, _)| *offset)
     }
 
     /// The values below an offset, including those that were removed.
     pub(crate) fn values_below(&self, end: i64) -> Vec<String> {
-        self.committed.range(..end).filter_map(|(_, record)| record.content.value()).map(str::to_owned).collect()
+        self.committed
+            .range(..end)
+            .filter_map(|(_, record)| record.content.value())
+            .map(str::to_owned)
+            .collect()
     }
 
     /// The highest leader epoch of any record.
     pub(crate) fn last_epoch(&self) -> i32 {
-        self.written.keys().map(|(_, epoch)| *epoch).max().unwrap_or(-1)
+        self.written
+            .keys()
+            .map(|(_, epoch)| *epoch)
+            .max()
+            .unwrap_or(-1)
     }
 
     pub(crate) fn timestamp_at(&self, offset: i64) -> Option<i64> {
@@ -141,7 +158,10 @@ impl Model {
     /// The first known offset from `start` on whose record is not older than a time.
     pub(crate) fn first_since(&self, start: i64, timestamp: i64) -> Option<i64> {
         let is_young = |record: &Record| record.origin.timestamp.is_some_and(|it| it >= timestamp);
-        self.committed.range(start..).find(|(_, record)| is_young(record)).map(|(offset, _)| *offset)
+        self.committed
+            .range(start..)
+            .find(|(_, record)| is_young(record))
+            .map(|(offset, _)| *offset)
     }
 
     /// Lets the records below an offset go.
@@ -164,7 +184,9 @@ impl Model {
         let expired_end = match self.policy {
             Policy::Unlimited | Policy::Compact { .. } => 0,
             Policy::Bytes(bytes) => end_max - bytes / OFFSET_BYTES,
-            Policy::Ms(ms) => self.first_since(released_end, self.now_ms - ms).unwrap_or(end_max),
+            Policy::Ms(ms) => self
+                .first_since(released_end, self.now_ms - ms)
+                .unwrap_or(end_max),
         };
         let released = self.released.iter().map(|(reason, end)| (*reason, *end));
         released.chain([(Reason::Retention, expired_end)]).collect()
@@ -172,12 +194,18 @@ impl Model {
 
     /// The highest log start offset that is allowed.
     pub(crate) fn start_max(&self) -> i64 {
-        self.limits().into_iter().map(|(_, end)| end).fold(0, i64::max)
+        self.limits()
+            .into_iter()
+            .map(|(_, end)| end)
+            .fold(0, i64::max)
     }
 
     /// A producer begins to send a value. Values are unique, and the partition has no others from now on.
     pub(crate) fn note_sent(&mut self, value: &str) {
-        assert!(self.sent.insert(value.to_owned(), None).is_none(), "{value} was sent before");
+        assert!(
+            self.sent.insert(value.to_owned(), None).is_none(),
+            "{value} was sent before"
+        );
     }
 
     /// Notes what an acknowledgement or a consumer has shown at an offset.
@@ -186,10 +214,15 @@ impl Model {
         let is_new = !self.committed.contains_key(&offset);
         if let Some(value) = content.value().filter(|_| is_new && !self.sent.is_empty()) {
             let sent = self.sent.get_mut(value);
-            let sent = sent.unwrap_or_else(|| panic!("{partition:?} has the foreign or lost {value} at {offset}"));
+            let sent = sent.unwrap_or_else(|| {
+                panic!("{partition:?} has the foreign or lost {value} at {offset}")
+            });
             if let Some(other) = sent.replace(offset) {
                 // A replica that begins at the log start offset does not know the producers before it.
-                assert!(other.min(offset) < self.start_max(), "{partition:?} has {value} at {other} and at {offset}");
+                assert!(
+                    other.min(offset) < self.start_max(),
+                    "{partition:?} has {value} at {other} and at {offset}"
+                );
             }
         }
         let record = self.committed.entry(offset).or_insert_with(|| Record {
@@ -200,12 +233,20 @@ impl Model {
             is_acknowledged: false,
             was_replaced: false,
         });
-        assert_eq!(record.content, *content, "offset {offset} of {partition:?} has changed");
+        assert_eq!(
+            record.content, *content,
+            "offset {offset} of {partition:?} has changed"
+        );
         record
     }
 
     /// A leader has acknowledged a batch.
-    pub(crate) fn note_acknowledged(&mut self, first: i64, batch: impl IntoIterator<Item = Content>, origin: Origin) {
+    pub(crate) fn note_acknowledged(
+        &mut self,
+        first: i64,
+        batch: impl IntoIterator<Item = Content>,
+        origin: Origin,
+    ) {
         for (offset, content) in (first..).zip(batch) {
             let record = self.commit(offset, &content);
             record.is_acknowledged = true;
@@ -225,15 +266,28 @@ impl Model {
 
     /// Checks what a consumer with `read_committed` makes of a record in a transaction.
     pub(crate) fn check_outcome(&self, offset: i64, is_shown: bool) {
-        let is_right = self.committed[&offset].is_committed.is_none_or(|is_committed| is_committed == is_shown);
-        assert!(is_right, "whether offset {offset} of {:?} is committed: {is_shown}", self.partition);
+        let is_right = self.committed[&offset]
+            .is_committed
+            .is_none_or(|is_committed| is_committed == is_shown);
+        assert!(
+            is_right,
+            "whether offset {offset} of {:?} is committed: {is_shown}",
+            self.partition
+        );
     }
 
     /// Notes the records on a disk, which may still be truncated.
     pub(crate) fn note_written(&mut self, log: &Log) {
         for (&offset, entry) in &log.entries {
-            let known = self.written.entry((offset, entry.epoch)).or_insert_with(|| entry.clone());
-            assert_eq!(known, entry, "{:?} has two records with one epoch at {offset}", self.partition);
+            let known = self
+                .written
+                .entry((offset, entry.epoch))
+                .or_insert_with(|| entry.clone());
+            assert_eq!(
+                known, entry,
+                "{:?} has two records with one epoch at {offset}",
+                self.partition
+            );
         }
     }
 
@@ -244,9 +298,17 @@ impl Model {
         for (&offset, entry) in &log.entries {
             let record = self.commit(offset, &entry.content);
             let epoch = *record.epoch.get_or_insert(entry.epoch);
-            assert_eq!(epoch, entry.epoch, "{partition:?} has committed {offset} in two epochs");
-            let transaction = entry.is_transactional.then_some((entry.producer.0, entry.producer.1));
-            record.origin = Origin { timestamp: Some(entry.timestamp), transaction };
+            assert_eq!(
+                epoch, entry.epoch,
+                "{partition:?} has committed {offset} in two epochs"
+            );
+            let transaction = entry
+                .is_transactional
+                .then_some((entry.producer.0, entry.producer.1));
+            record.origin = Origin {
+                timestamp: Some(entry.timestamp),
+                transaction,
+            };
         }
     }
 
@@ -255,7 +317,11 @@ impl Model {
         let start = log.start.max(self.gapless_from);
         let gap = (start..log.end).find(|offset| !log.entries.contains_key(offset));
         let may_have_gaps = matches!(self.policy, Policy::Compact { .. });
-        assert!(gap.is_none() || may_have_gaps, "{:?} {place} has a gap at {gap:?}", self.partition);
+        assert!(
+            gap.is_none() || may_have_gaps,
+            "{:?} {place} has a gap at {gap:?}",
+            self.partition
+        );
     }
 
     /// Checks that each committed record before the end of a whole log is there, or has a reason to be missing. Returns
@@ -265,14 +331,25 @@ impl Model {
         let mut limits = self.limits();
         limits.push((Reason::Upload, uploaded_end));
         let latest = self.latest_offsets();
-        let missing = self.committed.range(..log.end).filter(|(offset, _)| !log.entries.contains_key(offset));
+        let missing = self
+            .committed
+            .range(..log.end)
+            .filter(|(offset, _)| !log.entries.contains_key(offset));
         let mut reasons = Vec::new();
         for (&offset, record) in missing {
-            let released = limits.iter().find(|(_, end)| offset < log.start.min(*end)).map(|(reason, _)| *reason);
-            let compacted = self.is_obsolete(offset, record, &latest).then_some(Reason::Compaction);
+            let released = limits
+                .iter()
+                .find(|(_, end)| offset < log.start.min(*end))
+                .map(|(reason, _)| *reason);
+            let compacted = self
+                .is_obsolete(offset, record, &latest)
+                .then_some(Reason::Compaction);
             reasons.push(released.or(compacted).unwrap_or_else(|| {
                 let Log { start, end, .. } = log;
-                panic!("{:?} {place} has {start}..{end}, and lacks {record:?} at {offset}: {limits:?}", self.partition)
+                panic!(
+                    "{:?} {place} has {start}..{end}, and lacks {record:?} at {offset}: {limits:?}",
+                    self.partition
+                )
             }));
         }
         self.check_gaps(place, log);
@@ -282,7 +359,11 @@ impl Model {
     /// The last offset of each key that is not known to be aborted.
     fn latest_offsets(&self) -> BTreeMap<String, i64> {
         let mut latest = BTreeMap::new();
-        for (offset, record) in self.committed.iter().filter(|(_, record)| record.is_committed != Some(false)) {
+        for (offset, record) in self
+            .committed
+            .iter()
+            .filter(|(_, record)| record.is_committed != Some(false))
+        {
             if let Content::Data(key, _) = &record.content {
                 latest.insert(key.clone(), *offset);
             }
@@ -292,11 +373,15 @@ impl Model {
 
     /// Whether compaction may remove a record.
     fn is_obsolete(&self, offset: i64, record: &Record, latest: &BTreeMap<String, i64>) -> bool {
-        let Policy::Compact { forgets } = self.policy else { return false };
+        let Policy::Compact { forgets } = self.policy else {
+            return false;
+        };
         match &record.content {
             Content::Data(key, value) => {
-                let may_be_aborted = record.origin.transaction.is_some() && record.is_committed != Some(true);
-                let is_replaced = record.was_replaced || latest.get(key).is_some_and(|latest| *latest > offset);
+                let may_be_aborted =
+                    record.origin.transaction.is_some() && record.is_committed != Some(true);
+                let is_replaced =
+                    record.was_replaced || latest.get(key).is_some_and(|latest| *latest > offset);
                 may_be_aborted || is_replaced || (value.is_none() && forgets)
             }
             Content::Abort | Content::Commit => forgets,
@@ -306,11 +391,14 @@ impl Model {
 
     /// Gives up the offsets from `end` on. The caller checks that the loss is one that its operation allows.
     pub(crate) fn cut_off(&mut self, end: i64) -> Loss {
-        self.released = self.limits().into_iter().fold(BTreeMap::new(), |mut released, (reason, limit)| {
-            let known: &mut i64 = released.entry(reason).or_default();
-            *known = limit.min(end).max(*known);
-            released
-        });
+        self.released =
+            self.limits()
+                .into_iter()
+                .fold(BTreeMap::new(), |mut released, (reason, limit)| {
+                    let known: &mut i64 = released.entry(reason).or_default();
+                    *known = limit.min(end).max(*known);
+                    released
+                });
         let latest = self.latest_offsets();
         let lost = self.committed.split_off(&end);
         for value in lost.values().filter_map(|record| record.content.value()) {
@@ -327,9 +415,17 @@ impl Model {
                 (None, _) => {}
             }
         }
-        let transactions = open.values().filter_map(|records| records.last()?.origin.transaction).collect();
-        open.into_values().flatten().for_each(|record| record.is_committed = Some(false));
-        Loss { record_count: lost.len(), transactions }
+        let transactions = open
+            .values()
+            .filter_map(|records| records.last()?.origin.transaction)
+            .collect();
+        open.into_values()
+            .flatten()
+            .for_each(|record| record.is_committed = Some(false));
+        Loss {
+            record_count: lost.len(),
+            transactions,
+        }
     }
 }
 
@@ -349,11 +445,20 @@ mod tests {
             content: Content::Data(key.to_string(), Some("value".to_owned())),
         };
         let entries = (start..).zip(keys.chars()).filter(|(_, key)| *key != '.');
-        Log { start, end: 4, entries: entries.map(|(offset, key)| (offset, entry(key))).collect() }
+        Log {
+            start,
+            end: 4,
+            entries: entries.map(|(offset, key)| (offset, entry(key))).collect(),
+        }
     }
 
     /// The reasons for what a log lacks of `abac`, or `None` if the model objects.
-    fn reasons(policy: Policy, prepare: fn(&mut Model), found: Log, uploaded_end: i64) -> Option<Vec<Reason>> {
+    fn reasons(
+        policy: Policy,
+        prepare: fn(&mut Model),
+        found: Log,
+        uploaded_end: i64,
+    ) -> Option<Vec<Reason>> {
         let mut model = Model::new(("topic", 0), policy);
         model.note(&log(0, "abac"));
         prepare(&mut model);
@@ -365,18 +470,33 @@ mod tests {
         let (unlimited, compact) = (Policy::Unlimited, Policy::Compact { forgets: true });
         assert_eq!(reasons(unlimited, |_| {}, log(0, "abac"), 0), Some(vec![]));
         assert_eq!(reasons(unlimited, |_| {}, log(1, "bac"), 0), None);
-        assert_eq!(reasons(unlimited, |_| {}, log(1, "bac"), 1), Some(vec![Reason::Upload]));
+        assert_eq!(
+            reasons(unlimited, |_| {}, log(1, "bac"), 1),
+            Some(vec![Reason::Upload])
+        );
         assert_eq!(reasons(unlimited, |_| {}, log(0, "a.ac"), 4), None);
         assert_eq!(reasons(unlimited, |_| {}, log(0, "abxc"), 0), None);
 
         let delete_first = |model: &mut Model| model.release(Reason::DeleteRecords, 1);
-        assert_eq!(reasons(unlimited, delete_first, log(1, "bac"), 0), Some(vec![Reason::DeleteRecords]));
+        assert_eq!(
+            reasons(unlimited, delete_first, log(1, "bac"), 0),
+            Some(vec![Reason::DeleteRecords])
+        );
         assert_eq!(reasons(unlimited, delete_first, log(2, "ac"), 0), None);
 
-        assert_eq!(reasons(Policy::Ms(500), |it| it.now_ms = 1500, log(1, "bac"), 0), None);
-        assert_eq!(reasons(Policy::Ms(500), |it| it.now_ms = 1501, log(1, "bac"), 0), Some(vec![Reason::Retention]));
+        assert_eq!(
+            reasons(Policy::Ms(500), |it| it.now_ms = 1500, log(1, "bac"), 0),
+            None
+        );
+        assert_eq!(
+            reasons(Policy::Ms(500), |it| it.now_ms = 1501, log(1, "bac"), 0),
+            Some(vec![Reason::Retention])
+        );
 
-        assert_eq!(reasons(compact, |_| {}, log(0, ".bac"), 0), Some(vec![Reason::Compaction]));
+        assert_eq!(
+            reasons(compact, |_| {}, log(0, ".bac"), 0),
+            Some(vec![Reason::Compaction])
+        );
         assert_eq!(reasons(compact, |_| {}, log(0, "ab.c"), 0), None);
     }
 }

@@ -7,9 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dohle_network::simulated::SimulatedNetwork;
-use dohle_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use dohle_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
 use dohle_protocol::messages::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ElectLeadersRequest, ElectLeadersResponse,
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ElectLeadersRequest,
+    ElectLeadersResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode};
 use parking_lot::Mutex;
@@ -39,11 +42,20 @@ pub(crate) struct Operator {
 /// The replicas that each partition had before its first move. Moves that returned to different ones would never end.
 type Homes = BTreeMap<(String, i32), Vec<i32>>;
 
-async fn replicas(client: &mut Client, topic: &str, partition: i32) -> io::Result<Option<Vec<i32>>> {
+async fn replicas(
+    client: &mut Client,
+    topic: &str,
+    partition: i32,
+) -> io::Result<Option<Vec<i32>>> {
     let metadata = client.metadata().await?;
-    let topic = metadata.topics.into_iter().find(|found| found.name.as_deref() == Some(topic));
+    let topic = metadata
+        .topics
+        .into_iter()
+        .find(|found| found.name.as_deref() == Some(topic));
     let mut partitions = topic.into_iter().flat_map(|topic| topic.partitions);
-    Ok(partitions.find(|found| found.partition_index == partition).map(|found| found.replica_nodes))
+    Ok(partitions
+        .find(|found| found.partition_index == partition)
+        .map(|found| found.replica_nodes))
 }
 
 /// Returns `None` unless the controller has accepted the replicas.
@@ -53,15 +65,27 @@ pub(crate) async fn assign(
     partition: i32,
     replicas: &[i32],
 ) -> io::Result<Option<()>> {
-    let partitions = vec![ReassignablePartition { partition_index: partition, replicas: Some(replicas.to_vec()) }];
+    let partitions = vec![ReassignablePartition {
+        partition_index: partition,
+        replicas: Some(replicas.to_vec()),
+    }];
     let request = AlterPartitionReassignmentsRequest {
-        topics: vec![ReassignableTopic { name: topic.to_owned(), partitions }],
+        topics: vec![ReassignableTopic {
+            name: topic.to_owned(),
+            partitions,
+        }],
         ..AlterPartitionReassignmentsRequest::default()
     };
-    let response: AlterPartitionReassignmentsResponse =
-        client.call(ApiKey::AlterPartitionReassignments, 0, &request).await?;
-    let mut codes = response.responses.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
-    let is_accepted = response.error_code == ErrorCode::None.code() && codes.all(|code| code == ErrorCode::None.code());
+    let response: AlterPartitionReassignmentsResponse = client
+        .call(ApiKey::AlterPartitionReassignments, 0, &request)
+        .await?;
+    let mut codes = response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .map(|it| it.error_code);
+    let is_accepted = response.error_code == ErrorCode::None.code()
+        && codes.all(|code| code == ErrorCode::None.code());
     Ok(is_accepted.then_some(()))
 }
 
@@ -90,7 +114,11 @@ macro_rules! ask {
 }
 
 async fn elect(client: &mut Client) -> io::Result<Option<()>> {
-    let request = ElectLeadersRequest { election_type: PREFERRED, topic_partitions: None, timeout_ms: 1000 };
+    let request = ElectLeadersRequest {
+        election_type: PREFERRED,
+        topic_partitions: None,
+        timeout_ms: 1000,
+    };
     let response: ElectLeadersResponse = client.call(ApiKey::ElectLeaders, 2, &request).await?;
     Ok((response.error_code == ErrorCode::None.code()).then_some(()))
 }
@@ -102,36 +130,53 @@ impl Operator {
     }
 
     /// Moves a partition, and back again once `is_over`.
-    pub(crate) async fn move_away(self, topic: String, partition: i32, to: Vec<i32>, is_over: Arc<AtomicBool>) {
+    pub(crate) async fn move_away(
+        self,
+        topic: String,
+        partition: i32,
+        to: Vec<i32>,
+        is_over: Arc<AtomicBool>,
+    ) {
         let never = AtomicBool::new(false);
-        let former: Option<Vec<i32>> = ask!(self, is_over, client => replicas(client, &topic, partition));
+        let former: Option<Vec<i32>> =
+            ask!(self, is_over, client => replicas(client, &topic, partition));
         // With another number, the partition is still returning from an earlier move.
         if let Some(former) = former.filter(|former| former.len() == REPLICAS) {
-            let former = self.homes.lock().entry((topic.clone(), partition)).or_insert(former).clone();
+            let former = self
+                .homes
+                .lock()
+                .entry((topic.clone(), partition))
+                .or_insert(former)
+                .clone();
             let asked = Instant::now();
-            let _: Option<()> = ask!(self, is_over, client => assign(client, &topic, partition, &to));
+            let _: Option<()> =
+                ask!(self, is_over, client => assign(client, &topic, partition, &to));
             let was_given_up = asked.elapsed() >= REQUEST_TIMEOUT;
             while !is_over.load(Ordering::Relaxed) {
                 sleep(RETRY).await;
             }
             // An earlier request may have waited on its way, and take effect after this one.
             loop {
-                let _: Option<()> = ask!(self, never, client => assign(client, &topic, partition, &former));
+                let _: Option<()> =
+                    ask!(self, never, client => assign(client, &topic, partition, &former));
                 sleep(UNDER_WAY_MAX).await;
-                let now: Option<Vec<i32>> = ask!(self, never, client => replicas(client, &topic, partition));
+                let now: Option<Vec<i32>> =
+                    ask!(self, never, client => replicas(client, &topic, partition));
                 if now.is_some_and(|now| former.iter().all(|replica| now.contains(replica))) {
                     break;
                 }
             }
             // Such a request shows in the metadata only once its move has ended.
-            let _: Option<()> = ask!(self, never, client => assign(client, &topic, partition, &former));
+            let _: Option<()> =
+                ask!(self, never, client => assign(client, &topic, partition, &former));
             // A broker holds a request for as long as it finds no controller.
             if was_given_up {
                 while !self.faults_are_over.load(Ordering::Relaxed) {
                     sleep(RETRY).await;
                 }
                 sleep(UNDER_WAY_MAX).await;
-                let _: Option<()> = ask!(self, never, client => assign(client, &topic, partition, &former));
+                let _: Option<()> =
+                    ask!(self, never, client => assign(client, &topic, partition, &former));
             }
         }
         self.moving.fetch_sub(1, Ordering::Relaxed);

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_network::simulated::SimulatedNetwork;
-use dohle_network::{Connection, ConnectionLimits, ListenerOptions, Outcome, Response, Server, Service};
+use dohle_network::{
+    Connection, ConnectionLimits, ListenerOptions, Outcome, Response, Server, Service,
+};
 use dohle_protocol::header::{RequestHeader, ResponderRole, encode_response_header_of};
 use dohle_protocol::messages::api_versions_response::ApiVersion;
 use dohle_protocol::messages::{ApiVersionsResponse, ConsensusResponse, FetchResponse};
@@ -93,7 +95,12 @@ impl FromStr for NameFault {
 
     fn from_str(text: &str) -> Result<Self, ()> {
         let node = |word: &str| word.parse::<u8>().map_err(drop);
-        let elsewhere = |word: &str| Elsewhere::ALL.into_iter().find(|it| it.name() == word).ok_or(());
+        let elsewhere = |word: &str| {
+            Elsewhere::ALL
+                .into_iter()
+                .find(|it| it.name() == word)
+                .ok_or(())
+        };
         Ok(match text.split_whitespace().collect::<Vec<_>>()[..] {
             ["stale", own, other] => Self::Stale(node(own)?, elsewhere(other)?),
             ["swapped", one, other] => Self::Swapped(node(one)?, node(other)?),
@@ -123,21 +130,39 @@ impl NameServer {
         let (address, node): (fn(u8) -> IpAddr, u8) = match host.split_once('-') {
             Some(("broker", node)) => (address_of, node.parse().unwrap()),
             Some(("controller", node)) => (controller_address, node.parse().unwrap()),
-            _ => return Ok(vec![SocketAddr::new(host.parse().map_err(|_| unknown())?, port)]),
+            _ => {
+                return Ok(vec![SocketAddr::new(
+                    host.parse().map_err(|_| unknown())?,
+                    port,
+                )]);
+            }
         };
-        let fault = self.0.lock().unwrap().iter().copied().rfind(|fault| fault.affects(node));
+        let fault = self
+            .0
+            .lock()
+            .unwrap()
+            .iter()
+            .copied()
+            .rfind(|fault| fault.affects(node));
         let addresses = match fault {
             None => vec![address(node)],
             Some(NameFault::Stale(_, elsewhere)) => vec![elsewhere.address()],
-            Some(NameFault::Swapped(one, other)) => vec![address(if node == one { other } else { one })],
-            Some(NameFault::Several(_, elsewhere)) => vec![elsewhere.address(), address(node % 3 + 1), address(node)],
+            Some(NameFault::Swapped(one, other)) => {
+                vec![address(if node == one { other } else { one })]
+            }
+            Some(NameFault::Several(_, elsewhere)) => {
+                vec![elsewhere.address(), address(node % 3 + 1), address(node)]
+            }
             Some(NameFault::Unknown) => return Err(unknown()),
             Some(NameFault::Unanswered) => {
                 tokio::time::sleep(RESOLVER_TIMEOUT).await;
                 return Err(io::Error::other("Temporary failure in name resolution"));
             }
         };
-        Ok(addresses.into_iter().map(|address| SocketAddr::new(address, port)).collect())
+        Ok(addresses
+            .into_iter()
+            .map(|address| SocketAddr::new(address, port))
+            .collect())
     }
 }
 
@@ -147,11 +172,22 @@ pub(crate) async fn listen_elsewhere(network: Arc<SimulatedNetwork>) {
         [9092, 9093, 9094].map(|port| {
             let address = SocketAddr::new(elsewhere.address(), port);
             let name = address.to_string();
-            ListenerOptions { acceptor: Box::new(network.listen(&name, address).unwrap()), name }
+            ListenerOptions {
+                acceptor: Box::new(network.listen(&name, address).unwrap()),
+                name,
+            }
         })
     };
-    let (_hanging, listeners) = (listen(Elsewhere::Hanging), Vec::from(listen(Elsewhere::Stranger)));
-    let _stranger = Server::start(listeners, Arc::new(Stranger), ConnectionLimits::default(), &Handle::current());
+    let (_hanging, listeners) = (
+        listen(Elsewhere::Hanging),
+        Vec::from(listen(Elsewhere::Stranger)),
+    );
+    let _stranger = Server::start(
+        listeners,
+        Arc::new(Stranger),
+        ConnectionLimits::default(),
+        &Handle::current(),
+    );
     std::future::pending::<()>().await;
 }
 
@@ -164,9 +200,14 @@ impl Service for Stranger {
 
     async fn call(&self, _: &Connection, frame: Bytes, (): &mut ()) -> Outcome {
         let header = RequestHeader::decode(&mut Reader::new(&frame)).unwrap();
-        let (key, version) = (ApiKey::from_code(header.api_key).unwrap(), header.api_version);
+        let (key, version) = (
+            ApiKey::from_code(header.api_key).unwrap(),
+            header.api_version,
+        );
         let role = match key {
-            ApiKey::ApiVersions | ApiKey::Consensus | ApiKey::Fetch => ResponderRole::Active { metadata_offset: None },
+            ApiKey::ApiVersions | ApiKey::Consensus | ApiKey::Fetch => ResponderRole::Active {
+                metadata_offset: None,
+            },
             _ => ResponderRole::Inactive(None),
         };
         let mut writer = Response::writer();
@@ -174,17 +215,34 @@ impl Service for Stranger {
         match key {
             ApiKey::ApiVersions => {
                 let keys = (0..100).filter(|key| *key != ApiKey::FetchSnapshot.code());
-                let api_keys =
-                    keys.map(|api_key| ApiVersion { api_key, min_version: 0, max_version: i16::MAX }).collect();
-                ApiVersionsResponse { api_keys, ..Default::default() }.encode(&mut writer, version);
+                let api_keys = keys
+                    .map(|api_key| ApiVersion {
+                        api_key,
+                        min_version: 0,
+                        max_version: i16::MAX,
+                    })
+                    .collect();
+                ApiVersionsResponse {
+                    api_keys,
+                    ..Default::default()
+                }
+                .encode(&mut writer, version);
             }
             ApiKey::Consensus => {
                 let error_code = ErrorCode::InvalidVoterKey.code();
-                ConsensusResponse { error_code, ..Default::default() }.encode(&mut writer, version);
+                ConsensusResponse {
+                    error_code,
+                    ..Default::default()
+                }
+                .encode(&mut writer, version);
             }
             ApiKey::Fetch => {
                 let error_code = ErrorCode::UnknownTopicId.code();
-                FetchResponse { error_code, ..Default::default() }.encode(&mut writer, version);
+                FetchResponse {
+                    error_code,
+                    ..Default::default()
+                }
+                .encode(&mut writer, version);
             }
             _ => {}
         }

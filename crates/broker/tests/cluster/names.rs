@@ -21,7 +21,14 @@ fn named_cluster(controllers: u8) -> Cluster {
     cluster.use_names();
     cluster.start(&NODES);
     let network = Arc::clone(&cluster.network);
-    cluster.run(async move { connect(&network, 4).await?.create_replicated_topic(TOPIC, 4, 3, &[]).await }).unwrap();
+    cluster
+        .run(async move {
+            connect(&network, 4)
+                .await?
+                .create_replicated_topic(TOPIC, 4, 3, &[])
+                .await
+        })
+        .unwrap();
     cluster.run_for(Duration::from_millis(500));
     cluster
 }
@@ -34,7 +41,13 @@ fn check_heals(cluster: &mut Cluster, fault: NameFault) {
         // That fails while brokers are fenced.
         for attempt in 0.. {
             let topic = format!("at-{}-{attempt}", began.as_millis());
-            if client.try_to_create_topic(&topic, 1, 3, &[]).await.unwrap().0 == 0 {
+            if client
+                .try_to_create_topic(&topic, 1, 3, &[])
+                .await
+                .unwrap()
+                .0
+                == 0
+            {
                 break;
             }
         }
@@ -44,7 +57,10 @@ fn check_heals(cluster: &mut Cluster, fault: NameFault) {
     });
     loop {
         let (reason, time) = (why_not_whole(cluster, 4), cluster.time() - began);
-        assert!(time < HEALING_OF_NAMES_MAX, "{fault}: not whole for {time:?}: {reason:?}");
+        assert!(
+            time < HEALING_OF_NAMES_MAX,
+            "{fault}: not whole for {time:?}: {reason:?}"
+        );
         if reason.is_none() {
             return;
         }
@@ -71,7 +87,11 @@ fn cluster_is_whole_soon_after_swapped_names() {
 fn cluster_is_whole_soon_after_stale_names() {
     for elsewhere in Elsewhere::ALL {
         for time in [SHORT, LONG] {
-            check_heals_after(&mut named_cluster(3), &NODES.map(|node| NameFault::Stale(node, elsewhere)), time);
+            check_heals_after(
+                &mut named_cluster(3),
+                &NODES.map(|node| NameFault::Stale(node, elsewhere)),
+                time,
+            );
         }
     }
 }
@@ -80,7 +100,9 @@ fn cluster_is_whole_soon_after_stale_names() {
 fn cluster_is_whole_while_only_the_last_address_of_each_name_is_right() {
     for elsewhere in Elsewhere::ALL {
         let mut cluster = named_cluster(3);
-        NODES.iter().for_each(|node| NameFault::Several(*node, elsewhere).begin(&cluster));
+        NODES
+            .iter()
+            .for_each(|node| NameFault::Several(*node, elsewhere).begin(&cluster));
         check_heals(&mut cluster, NameFault::Several(1, elsewhere));
     }
 }
@@ -90,9 +112,16 @@ fn outage_of_the_name_server_is_logged_once_and_passes() {
     for fault in [NameFault::Unknown, NameFault::Unanswered] {
         let mut cluster = named_cluster(1);
         let log = logs::capture(|| check_heals_after(&mut cluster, &[fault], LONG));
-        let is_about_lookup =
-            |line: &&str| ["node{id=4}", "look up the name", "controller-1"].iter().all(|it| line.contains(it));
-        let are_warnings: Vec<_> = log.lines().filter(is_about_lookup).map(|line| line.contains("WARN")).collect();
+        let is_about_lookup = |line: &&str| {
+            ["node{id=4}", "look up the name", "controller-1"]
+                .iter()
+                .all(|it| line.contains(it))
+        };
+        let are_warnings: Vec<_> = log
+            .lines()
+            .filter(is_about_lookup)
+            .map(|line| line.contains("WARN"))
+            .collect();
         assert!(are_warnings.starts_with(&[true, false]), "{fault}: {log}");
     }
 }
@@ -103,8 +132,14 @@ fn brokers_without_heartbeats(cluster: &mut Cluster) -> Vec<i32> {
     cluster.reset_connections(|node| node == 1);
     cluster.run_for(Duration::from_secs(1));
     let network = Arc::clone(&cluster.network);
-    let metadata = cluster.run(async move { connect(&network, 1).await?.metadata().await }).unwrap();
-    let mut brokers: Vec<i32> = metadata.brokers.iter().map(|broker| broker.node_id).collect();
+    let metadata = cluster
+        .run(async move { connect(&network, 1).await?.metadata().await })
+        .unwrap();
+    let mut brokers: Vec<i32> = metadata
+        .brokers
+        .iter()
+        .map(|broker| broker.node_id)
+        .collect();
     brokers.sort_unstable();
     brokers
 }
@@ -143,14 +178,29 @@ fn request_never_goes_to_a_controller_of_another_cluster() {
     NameFault::Swapped(1, 5).begin(&cluster);
     let (network, names) = (Arc::clone(&cluster.network), Arc::clone(&cluster.names));
     let topics = cluster.run(async move {
-        let creating = async { connect(&network, 2).await?.create_replicated_topic(TOPIC, 1, 1, &[]).await };
+        let creating = async {
+            connect(&network, 2)
+                .await?
+                .create_replicated_topic(TOPIC, 1, 1, &[])
+                .await
+        };
         let repairing = async {
             tokio::time::sleep(Duration::from_millis(500)).await;
             names.remove(NameFault::Swapped(1, 5));
         };
         tokio::join!(creating, repairing).0.unwrap();
-        let own = connect(&network, 2).await.unwrap().metadata().await.unwrap();
-        let other = connect(&network, 5).await.unwrap().metadata().await.unwrap();
+        let own = connect(&network, 2)
+            .await
+            .unwrap()
+            .metadata()
+            .await
+            .unwrap();
+        let other = connect(&network, 5)
+            .await
+            .unwrap()
+            .metadata()
+            .await
+            .unwrap();
         [own.topics.len(), other.topics.len()]
     });
     assert_eq!(topics, [1, 0]);

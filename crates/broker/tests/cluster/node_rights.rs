@@ -8,10 +8,13 @@ use std::time::Duration;
 use dohle_network::simulated::SimulatedNetwork;
 use dohle_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use dohle_protocol::messages::create_acls_request::AclCreation;
-use dohle_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use dohle_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
 use dohle_protocol::messages::{
-    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ConsensusRequest, ConsensusResponse,
-    CreateAclsRequest, CreateAclsResponse, DeleteRecordsRequest, DeleteRecordsResponse,
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ConsensusRequest,
+    ConsensusResponse, CreateAclsRequest, CreateAclsResponse, DeleteRecordsRequest,
+    DeleteRecordsResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_security::scram::ScramHash;
@@ -19,12 +22,15 @@ use dohle_security::{CLUSTER_NAME, Operation, PatternType, Permission, ResourceT
 use tokio::time::sleep;
 
 use crate::client::Client;
-use crate::replication::{PARTITIONS, TOPIC, ask_for_leaders, cluster_heals, create_topic, produce};
+use crate::replication::{
+    PARTITIONS, TOPIC, ask_for_leaders, cluster_heals, create_topic, produce,
+};
 use crate::transactional::{Producer, Versions};
 use crate::world::{CLIENTS, Cluster, connect};
 
 const NODES: &[u8] = &[1, 2, 3];
-pub(crate) const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
+pub(crate) const AUTHORIZER: &str =
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
 /// Long enough for all running nodes to apply what is committed.
 const SETTLED: Duration = Duration::from_secs(1);
 
@@ -42,7 +48,9 @@ fn scram(password: &str) -> String {
 fn plain(id: u8, controller_host: Option<String>) -> String {
     let account = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"node\" password=\"p\" \
                    user_node=\"p\";";
-    let controller = controller_host.map(|host| format!(",CONTROLLER://{host}:9093")).unwrap_or_default();
+    let controller = controller_host
+        .map(|host| format!(",CONTROLLER://{host}:9093"))
+        .unwrap_or_default();
     format!(
         "\nlisteners=PLAINTEXT://10.0.0.{id}:9092,NODES://10.0.0.{id}:9094{controller}\ninter.broker.listener.name=NODES\n\
          listener.security.protocol.map=PLAINTEXT:PLAINTEXT,NODES:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT\n\
@@ -53,7 +61,13 @@ fn plain(id: u8, controller_host: Option<String>) -> String {
 }
 
 fn set_password(cluster: &mut Cluster, password: &str) {
-    let (hash, salt) = (ScramHash::ALL.into_iter().find(|it| it.mechanism() == "SCRAM-SHA-256").unwrap(), b"salt");
+    let (hash, salt) = (
+        ScramHash::ALL
+            .into_iter()
+            .find(|it| it.mechanism() == "SCRAM-SHA-256")
+            .unwrap(),
+        b"salt",
+    );
     let credential = ScramCredentialUpsertion {
         name: "node".to_owned(),
         mechanism: hash.code(),
@@ -61,10 +75,18 @@ fn set_password(cluster: &mut Cluster, password: &str) {
         salt: salt.to_vec().into(),
         salted_password: hash.salted_password(password, salt, 4096).into(),
     };
-    let request = AlterUserScramCredentialsRequest { upsertions: vec![credential], deletions: Vec::new() };
+    let request = AlterUserScramCredentialsRequest {
+        upsertions: vec![credential],
+        deletions: Vec::new(),
+    };
     let network = Arc::clone(&cluster.network);
     let response: AlterUserScramCredentialsResponse = cluster.run(async move {
-        connect(&network, 1).await.unwrap().call(ApiKey::AlterUserScramCredentials, 0, &request).await.unwrap()
+        connect(&network, 1)
+            .await
+            .unwrap()
+            .call(ApiKey::AlterUserScramCredentials, 0, &request)
+            .await
+            .unwrap()
     });
     assert_eq!(response.results[0].error_code, 0, "{response:?}");
     cluster.run_for(SETTLED);
@@ -81,11 +103,22 @@ pub(crate) fn allow_cluster_action(cluster: &mut Cluster, principal: &str, hosts
         operation: Operation::ClusterAction.code(),
         permission_type: Permission::Allow.code(),
     };
-    let request = CreateAclsRequest { creations: hosts.iter().map(acl).collect() };
+    let request = CreateAclsRequest {
+        creations: hosts.iter().map(acl).collect(),
+    };
     let network = Arc::clone(&cluster.network);
-    let response: CreateAclsResponse = cluster
-        .run(async move { connect(&network, 1).await.unwrap().call(ApiKey::CreateAcls, 3, &request).await.unwrap() });
-    assert!(response.results.iter().all(|result| result.error_code == 0), "{response:?}");
+    let response: CreateAclsResponse = cluster.run(async move {
+        connect(&network, 1)
+            .await
+            .unwrap()
+            .call(ApiKey::CreateAcls, 3, &request)
+            .await
+            .unwrap()
+    });
+    assert!(
+        response.results.iter().all(|result| result.error_code == 0),
+        "{response:?}"
+    );
     cluster.run_for(SETTLED);
 }
 
@@ -141,12 +174,22 @@ fn controller_that_has_missed_an_acl_catches_up_and_keeps_no_broker_out() {
     cluster.start(&[4]);
     cluster.restore(1, 2);
     cluster.restore(1, 3);
-    cluster.wait_until("the controller with the new disk catches up", |cluster| cluster.is_running(1));
+    cluster.wait_until("the controller with the new disk catches up", |cluster| {
+        cluster.is_running(1)
+    });
 }
 
 /// Connects a host that is not a node to the controller at this IP address.
-pub(crate) async fn connect_to_controller(network: &Arc<SimulatedNetwork>, host: [u8; 4]) -> Client {
-    Client::new(network.reach([10, 0, 0, CLIENTS].into(), SocketAddr::from((host, 9093))).await.unwrap())
+pub(crate) async fn connect_to_controller(
+    network: &Arc<SimulatedNetwork>,
+    host: [u8; 4],
+) -> Client {
+    Client::new(
+        network
+            .reach([10, 0, 0, CLIENTS].into(), SocketAddr::from((host, 9093)))
+            .await
+            .unwrap(),
+    )
 }
 
 /// Whether the controller at this IP address denies ClusterAction to a host that is not a node.
@@ -154,14 +197,22 @@ pub(crate) fn refuses_a_stranger(cluster: &mut Cluster, host: [u8; 4]) -> bool {
     let network = Arc::clone(&cluster.network);
     let response: ConsensusResponse = cluster.run(async move {
         let mut client = connect_to_controller(&network, host).await;
-        client.call(ApiKey::Consensus, 0, &ConsensusRequest::default()).await.unwrap()
+        client
+            .call(ApiKey::Consensus, 0, &ConsensusRequest::default())
+            .await
+            .unwrap()
     });
     response.error_code == ErrorCode::ClusterAuthorizationFailed.code()
 }
 
 #[test]
 fn only_a_majority_of_controllers_without_metadata_is_a_new_cluster() {
-    let mut cluster = Cluster::with_controllers(6, 5, 5, &format!("{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"));
+    let mut cluster = Cluster::with_controllers(
+        6,
+        5,
+        5,
+        &format!("{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"),
+    );
     cluster.begin(1);
     cluster.begin(2);
     cluster.run_for(SETTLED);
@@ -171,17 +222,28 @@ fn only_a_majority_of_controllers_without_metadata_is_a_new_cluster() {
 
 #[test]
 fn controller_with_a_new_disk_does_not_take_the_lack_of_acls_for_a_permission() {
-    let mut cluster = Cluster::with_controllers(3, 3, 3, &format!("{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"));
+    let mut cluster = Cluster::with_controllers(
+        3,
+        3,
+        3,
+        &format!("{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"),
+    );
     // A new cluster really has none, and starts without a super user.
     cluster.start(NODES);
-    allow_cluster_action(&mut cluster, "User:ANONYMOUS", &["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
+    allow_cluster_action(
+        &mut cluster,
+        "User:ANONYMOUS",
+        &["10.0.0.1", "10.0.0.2", "10.0.0.3"],
+    );
     NODES.iter().for_each(|id| cluster.kill(*id));
     cluster.replace_disk(3);
     cluster.begin(3);
     cluster.run_for(SETTLED);
     assert!(refuses_a_stranger(&mut cluster, [10, 0, 1, 3]));
     cluster.start(&[1, 2]);
-    cluster.wait_until("the controller with the new disk catches up", |cluster| cluster.is_running(3));
+    cluster.wait_until("the controller with the new disk catches up", |cluster| {
+        cluster.is_running(3)
+    });
 }
 
 /// Repeats a request until it succeeds, as clients do while internal topics are created and loaded.
@@ -211,11 +273,19 @@ fn cluster_action_is_enough_for_all_that_nodes_ask_of_each_other() {
         let mut any = connect(&network, 2).await.unwrap();
         retried!(any.find_coordinator("group"));
         let coordinator = retried!(any.find_transaction_coordinator("id"));
-        let mut coordinator = connect(&network, u8::try_from(coordinator).unwrap()).await.unwrap();
+        let mut coordinator = connect(&network, u8::try_from(coordinator).unwrap())
+            .await
+            .unwrap();
         let mut producer = retried!(Producer::begin(&mut coordinator, "id", Versions::NEWEST));
         for (partition, (leader, _)) in ask_for_leaders(&network, NODES).await {
-            let mut leader = connect(&network, u8::try_from(leader).unwrap()).await.unwrap();
-            producer.produce(&mut leader, TOPIC, partition, &["value".to_owned()]).await.unwrap().unwrap();
+            let mut leader = connect(&network, u8::try_from(leader).unwrap())
+                .await
+                .unwrap();
+            producer
+                .produce(&mut leader, TOPIC, partition, &["value".to_owned()])
+                .await
+                .unwrap()
+                .unwrap();
         }
         retried!(producer.end(&mut coordinator, true));
         // The next producer has to wait for the markers.
@@ -230,12 +300,26 @@ fn cluster_action_is_enough_for_all_that_nodes_ask_of_each_other() {
         for _ in 0..3 {
             offset = produce(&network, &[2, 3], partition_index, "value").await;
         }
-        let partitions = vec![DeleteRecordsPartition { partition_index, offset }];
-        let topics = vec![DeleteRecordsTopic { name: TOPIC.to_owned(), partitions }];
+        let partitions = vec![DeleteRecordsPartition {
+            partition_index,
+            offset,
+        }];
+        let topics = vec![DeleteRecordsTopic {
+            name: TOPIC.to_owned(),
+            partitions,
+        }];
         let leader = ask_for_leaders(&network, &[2, 3]).await[&partition_index].0;
-        let mut leader = connect(&network, u8::try_from(leader).unwrap()).await.unwrap();
-        let request = DeleteRecordsRequest { topics, timeout_ms: 30_000 };
-        let response: DeleteRecordsResponse = leader.call(ApiKey::DeleteRecords, 2, &request).await.unwrap();
+        let mut leader = connect(&network, u8::try_from(leader).unwrap())
+            .await
+            .unwrap();
+        let request = DeleteRecordsRequest {
+            topics,
+            timeout_ms: 30_000,
+        };
+        let response: DeleteRecordsResponse = leader
+            .call(ApiKey::DeleteRecords, 2, &request)
+            .await
+            .unwrap();
         assert_eq!(response.topics[0].partitions[0].low_watermark, offset);
     });
     // The follower has to ask where the log begins.

@@ -14,8 +14,16 @@ const TRANSACTION_STATE: &str = "__transaction_state";
 fn error_code(cluster: &mut Cluster) -> i16 {
     let network = Arc::clone(&cluster.network);
     let response: DescribeOpenTransactionsResponse = cluster.run(async move {
-        let request = DescribeOpenTransactionsRequest { transactional_id: Some("tx".to_owned()), transactions_max: 1 };
-        connect(&network, 1).await.unwrap().call(ApiKey::DescribeOpenTransactions, 0, &request).await.unwrap()
+        let request = DescribeOpenTransactionsRequest {
+            transactional_id: Some("tx".to_owned()),
+            transactions_max: 1,
+        };
+        connect(&network, 1)
+            .await
+            .unwrap()
+            .call(ApiKey::DescribeOpenTransactions, 0, &request)
+            .await
+            .unwrap()
     });
     response.error_code
 }
@@ -28,12 +36,18 @@ fn transaction_without_a_coordinator_is_not_reported_as_ended() {
     let network = Arc::clone(&cluster.network);
     cluster.run(async move {
         let mut client = connect(&network, 1).await.unwrap();
-        client.create_topic(TRANSACTION_STATE, 1, &[]).await.unwrap();
+        client
+            .create_topic(TRANSACTION_STATE, 1, &[])
+            .await
+            .unwrap();
         reassign(&mut client, TRANSACTION_STATE, vec![3]).await;
     });
     cluster.run_for(Duration::from_secs(3));
     assert_eq!(error_code(&mut cluster), 0);
     cluster.stop(3);
     cluster.run_for(Duration::from_secs(15));
-    assert_eq!(error_code(&mut cluster), ErrorCode::CoordinatorNotAvailable.code());
+    assert_eq!(
+        error_code(&mut cluster),
+        ErrorCode::CoordinatorNotAvailable.code()
+    );
 }

@@ -26,9 +26,17 @@ struct Case {
 
 impl Case {
     fn all() -> Vec<Self> {
-        let kinds = [("newest", Versions::NEWEST), ("older", Versions::LIBRDKAFKA)].into_iter();
+        let kinds = [
+            ("newest", Versions::NEWEST),
+            ("older", Versions::LIBRDKAFKA),
+        ]
+        .into_iter();
         let cases = kinds.flat_map(|(kind, versions)| {
-            let case = |partition: Partition| Self { id: format!("{kind} at {partition:?}"), versions, partition };
+            let case = |partition: Partition| Self {
+                id: format!("{kind} at {partition:?}"),
+                versions,
+                partition,
+            };
             [BESIDE_COORDINATOR, ELSEWHERE, OFFSETS].map(case)
         });
         cases.collect()
@@ -42,11 +50,19 @@ impl Case {
     async fn write(&self, site: &Site<'_>, producer: &mut Producer, number: i64) -> Answer<()> {
         until(async || {
             let answer = match self.partition {
-                OFFSETS => site.commit_in_transaction(producer, &self.id, ELSEWHERE, number).await,
-                to => site.send_in_transaction(producer, to, &[&format!("{} {number}", self.id)]).await.map(drop),
+                OFFSETS => {
+                    site.commit_in_transaction(producer, &self.id, ELSEWHERE, number)
+                        .await
+                }
+                to => site
+                    .send_in_transaction(producer, to, &[&format!("{} {number}", self.id)])
+                    .await
+                    .map(drop),
             };
             match answer {
-                Ok(()) | Err(ErrorCode::InvalidProducerEpoch | ErrorCode::ProducerFenced) => Ok(answer),
+                Ok(()) | Err(ErrorCode::InvalidProducerEpoch | ErrorCode::ProducerFenced) => {
+                    Ok(answer)
+                }
                 Err(error) => Err(error),
             }
         })
@@ -56,7 +72,12 @@ impl Case {
     /// Commits a number with a new instance, and returns its producer id.
     async fn commit(&self, site: &Site<'_>, number: i64) -> i64 {
         let mut producer = self.start(site).await;
-        assert_eq!(self.write(site, &mut producer, number).await, Ok(()), "{}", self.id);
+        assert_eq!(
+            self.write(site, &mut producer, number).await,
+            Ok(()),
+            "{}",
+            self.id
+        );
         until(async || site.end_transaction(&mut producer, true).await).await;
         producer.id
     }
@@ -64,10 +85,19 @@ impl Case {
     /// Checks the numbers that consumers get, once no transaction is open in the partition.
     async fn assert_committed(&self, site: &Site<'_>, numbers: &[i64]) {
         if self.partition == OFFSETS {
-            return assert_eq!(Some(&site.offset(&self.id, ELSEWHERE).await), numbers.last(), "{}", self.id);
+            return assert_eq!(
+                Some(&site.offset(&self.id, ELSEWHERE).await),
+                numbers.last(),
+                "{}",
+                self.id
+            );
         }
-        let values = site.read_committed(self.partition, end_of(site, self.partition).await).await;
-        let own = values.iter().filter_map(|value| value.strip_prefix(&self.id)?.trim().parse().ok());
+        let values = site
+            .read_committed(self.partition, end_of(site, self.partition).await)
+            .await;
+        let own = values
+            .iter()
+            .filter_map(|value| value.strip_prefix(&self.id)?.trim().parse().ok());
         assert_eq!(own.collect::<Vec<i64>>(), numbers, "{}", self.id);
     }
 }
@@ -86,7 +116,11 @@ async fn prepare(site: &Site<'_>, cases: &[Case]) -> Vec<i64> {
 async fn lose_from(site: &Site<'_>, partition: Partition, offset: i64) {
     for node in site.nodes() {
         site.kill(node);
-        for _ in site.stored_batches(node, partition).iter().filter(|batch| batch.offsets.start >= offset) {
+        for _ in site
+            .stored_batches(node, partition)
+            .iter()
+            .filter(|batch| batch.offsets.start >= offset)
+        {
             site.lose_last_batch(node, partition);
         }
     }
@@ -112,14 +146,24 @@ fn producer_gets_a_new_id_after_its_coordinator_has_lost_epochs() {
             for number in 2..=4 {
                 case.commit(site, number).await;
             }
-            case.write(site, &mut case.start(site).await, 5).await.unwrap();
+            case.write(site, &mut case.start(site).await, 5)
+                .await
+                .unwrap();
         }
         lose_from(site, STATE, kept_end).await;
         place_leaders(site).await;
         for (case, id) in cases.iter().zip(ids) {
             let mut first = case.start(site).await;
-            assert_eq!(first.id, id, "{}: the coordinator still knows the producer", case.id);
-            assert!(case.write(site, &mut first, 6).await.is_err(), "{}: the partition has a later epoch", case.id);
+            assert_eq!(
+                first.id, id,
+                "{}: the coordinator still knows the producer",
+                case.id
+            );
+            assert!(
+                case.write(site, &mut first, 6).await.is_err(),
+                "{}: the partition has a later epoch",
+                case.id
+            );
             assert_ne!(case.commit(site, 7).await, id, "{}", case.id);
         }
         for case in &cases {
@@ -138,15 +182,30 @@ fn zombie_does_not_cost_its_successor_the_producer_id() {
             let mut zombie = case.start(site).await;
             let mut successor = case.start(site).await;
             case.write(site, &mut successor, 2).await.unwrap();
-            assert!(case.write(site, &mut zombie, 3).await.is_err(), "{}", case.id);
+            assert!(
+                case.write(site, &mut zombie, 3).await.is_err(),
+                "{}",
+                case.id
+            );
             // An older client may have added the partition while it was current, so its batch reaches the leader.
             if let (topic @ "payments", index) = case.partition {
                 let values = [format!("{} 3", case.id)];
-                let sent =
-                    site.ask(Role::Leader(topic, index), async |it| zombie.produce(it, topic, index, &values).await);
-                assert_eq!(sent.await, Err(ErrorCode::InvalidProducerEpoch), "{}", case.id);
+                let sent = site.ask(Role::Leader(topic, index), async |it| {
+                    zombie.produce(it, topic, index, &values).await
+                });
+                assert_eq!(
+                    sent.await,
+                    Err(ErrorCode::InvalidProducerEpoch),
+                    "{}",
+                    case.id
+                );
             }
-            assert_eq!(site.end_transaction(&mut successor, true).await, Ok(()), "{}", case.id);
+            assert_eq!(
+                site.end_transaction(&mut successor, true).await,
+                Ok(()),
+                "{}",
+                case.id
+            );
             assert_eq!(case.commit(site, 4).await, id, "{}", case.id);
             case.assert_committed(site, &[1, 2, 4]).await;
         }
@@ -157,27 +216,49 @@ fn zombie_does_not_cost_its_successor_the_producer_id() {
 #[test]
 fn batch_that_a_killed_broker_has_not_synced_is_on_disk_before_it_is_acknowledged() {
     const PARTITION: Partition = BESIDE_COORDINATOR;
-    simulate_one(3, Layout { properties: "log.flush.interval.messages=1\n", ..ONE }, async |site| {
-        site.create_topic(PARTITION.0, 1, &[]).await;
-        let producer_id = site.producer_id().await;
-        site.write(PARTITION, &["first"]).await;
-        // A power cut leaves unsynced writes intact now and then.
-        for sequence in 0..6 {
-            let value = format!("value-{sequence}");
-            let send = async || site.send(PARTITION, Some((producer_id, sequence)), &[&value]).await;
-            site.world().set_pace(1, Pace { sync: Duration::from_secs(60), ..Pace::default() });
-            assert_eq!(send().await, Err(ErrorCode::RequestTimedOut));
-            site.kill(1);
-            site.world().set_pace(1, Pace::default());
-            assert_eq!(site.stored(1, PARTITION, 0).values().last(), Some(&value.as_str()));
-            site.start(1).await;
-            until(send).await;
-            site.kill(1);
-            site.world().disk(1).power_loss();
-            site.start(1).await;
-            assert_eq!(site.read(PARTITION).await.values().last(), Some(&value.as_str()));
-        }
-    });
+    simulate_one(
+        3,
+        Layout {
+            properties: "log.flush.interval.messages=1\n",
+            ..ONE
+        },
+        async |site| {
+            site.create_topic(PARTITION.0, 1, &[]).await;
+            let producer_id = site.producer_id().await;
+            site.write(PARTITION, &["first"]).await;
+            // A power cut leaves unsynced writes intact now and then.
+            for sequence in 0..6 {
+                let value = format!("value-{sequence}");
+                let send = async || {
+                    site.send(PARTITION, Some((producer_id, sequence)), &[&value])
+                        .await
+                };
+                site.world().set_pace(
+                    1,
+                    Pace {
+                        sync: Duration::from_secs(60),
+                        ..Pace::default()
+                    },
+                );
+                assert_eq!(send().await, Err(ErrorCode::RequestTimedOut));
+                site.kill(1);
+                site.world().set_pace(1, Pace::default());
+                assert_eq!(
+                    site.stored(1, PARTITION, 0).values().last(),
+                    Some(&value.as_str())
+                );
+                site.start(1).await;
+                until(send).await;
+                site.kill(1);
+                site.world().disk(1).power_loss();
+                site.start(1).await;
+                assert_eq!(
+                    site.read(PARTITION).await.values().last(),
+                    Some(&value.as_str())
+                );
+            }
+        },
+    );
 }
 
 #[test]
@@ -205,13 +286,21 @@ fn queue_keeps_its_waiting_jobs_after_the_group_coordinator_has_lost_the_group()
 #[test]
 fn instance_with_the_epoch_of_a_forgotten_one_loses_no_record() {
     simulate_one(6, ONE, async |site| {
-        let case = || Case { id: "billing".to_owned(), versions: Versions::LIBRDKAFKA, partition: ELSEWHERE };
+        let case = || Case {
+            id: "billing".to_owned(),
+            versions: Versions::LIBRDKAFKA,
+            partition: ELSEWHERE,
+        };
         prepare(site, &[case()]).await;
         let kept_end = end_of(site, STATE).await;
         case().commit(site, 2).await;
         lose_from(site, STATE, kept_end).await;
         let mut producer = case().start(site).await;
-        let sent = persist(async || site.send_in_transaction(&mut producer, ELSEWHERE, &["billing 3"]).await).await;
+        let sent = persist(async || {
+            site.send_in_transaction(&mut producer, ELSEWHERE, &["billing 3"])
+                .await
+        })
+        .await;
         assert_eq!(sent, Err(ErrorCode::OutOfOrderSequenceNumber));
         case().commit(site, 4).await;
         case().assert_committed(site, &[1, 2, 4]).await;
@@ -225,20 +314,40 @@ async fn twin_of_open_transaction(site: &Site<'_>, case: &Case, number: i64) -> 
     case.write(site, &mut forgotten, number).await.unwrap();
     lose_from(site, STATE, kept_end).await;
     let twin = case.start(site).await;
-    assert_eq!((twin.id, twin.epoch), (forgotten.id, forgotten.epoch), "{}", case.id);
+    assert_eq!(
+        (twin.id, twin.epoch),
+        (forgotten.id, forgotten.epoch),
+        "{}",
+        case.id
+    );
     twin
 }
 
 #[test]
 fn other_records_do_not_pass_for_those_of_a_forgotten_open_transaction() {
     simulate_one(7, ONE, async |site| {
-        let cases: Vec<_> = Case::all().into_iter().filter(|case| case.partition == ELSEWHERE).collect();
+        let cases: Vec<_> = Case::all()
+            .into_iter()
+            .filter(|case| case.partition == ELSEWHERE)
+            .collect();
         prepare(site, &cases).await;
         for case in &cases {
             case.assert_committed(site, &[1]).await;
-            let (mut twin, value) = (twin_of_open_transaction(site, case, 2).await, format!("{} 3", case.id));
-            let sent = persist(async || site.send_in_transaction(&mut twin, ELSEWHERE, &[&value]).await).await;
-            assert_eq!(sent, Err(ErrorCode::OutOfOrderSequenceNumber), "{}", case.id);
+            let (mut twin, value) = (
+                twin_of_open_transaction(site, case, 2).await,
+                format!("{} 3", case.id),
+            );
+            let sent = persist(async || {
+                site.send_in_transaction(&mut twin, ELSEWHERE, &[&value])
+                    .await
+            })
+            .await;
+            assert_eq!(
+                sent,
+                Err(ErrorCode::OutOfOrderSequenceNumber),
+                "{}",
+                case.id
+            );
             case.commit(site, 4).await;
             case.assert_committed(site, &[1, 4]).await;
         }
@@ -292,7 +401,8 @@ fn queue_that_was_reset_to_the_end_gets_the_jobs_that_replace_lost_ones() {
     simulate_one(10, ONE, async |site| {
         site.create_topic(JOBS, 1, &[]).await;
         site.write((JOBS, 0), &["lost"; 2]).await;
-        let reset = async |client: &mut Client| client.alter_share_offset("printing", JOBS, 2).await;
+        let reset =
+            async |client: &mut Client| client.alter_share_offset("printing", JOBS, 2).await;
         until(async || site.ask(Role::GroupCoordinator("printing"), reset).await).await;
         assert_new_jobs_arrive_after_a_loss(site, "printing").await;
     });
@@ -303,7 +413,9 @@ fn queue_gets_the_jobs_that_replace_lost_ones_after_a_second_change_of_the_leade
     simulate_one(15, ONE, async |site| {
         site.create_topic(JOBS, 1, &[]).await;
         let earliest = [("share.auto.offset.reset", "earliest")];
-        site.ask_any(async |client| client.configure_group("printing", &earliest).await).await.unwrap();
+        site.ask_any(async |client| client.configure_group("printing", &earliest).await)
+            .await
+            .unwrap();
         site.write((JOBS, 0), &["lost"; 2]).await;
         wait_for_job(site, "printing", 0, 1).await;
         assert_new_jobs_arrive_after_a_loss(site, "printing").await;
@@ -315,7 +427,8 @@ fn queue_gets_the_jobs_that_replace_lost_ones_after_the_group_coordinator_has_lo
     simulate_one(17, ONE, async |site| {
         site.create_topic(JOBS, 1, &[]).await;
         site.write((JOBS, 0), &["lost"; 2]).await;
-        let reset = async |client: &mut Client| client.alter_share_offset("printing", JOBS, 2).await;
+        let reset =
+            async |client: &mut Client| client.alter_share_offset("printing", JOBS, 2).await;
         until(async || site.ask(Role::GroupCoordinator("printing"), reset).await).await;
         lose_from(site, OFFSETS, 0).await;
         assert_new_jobs_arrive_after_a_loss(site, "printing").await;
@@ -330,7 +443,8 @@ fn reset_to_the_end_outlasts_changes_of_the_leader() {
             site.stop(1).await;
             site.start(1).await;
             site.write((JOBS, 0), &["skipped"]).await;
-            let reset = async |client: &mut Client| client.alter_share_offset("printing", JOBS, end).await;
+            let reset =
+                async |client: &mut Client| client.alter_share_offset("printing", JOBS, end).await;
             until(async || site.ask(Role::GroupCoordinator("printing"), reset).await).await;
         }
         for _ in 0..2 {
@@ -352,7 +466,9 @@ fn replica_that_catches_up_with_restarted_ones_has_a_reset_on_disk() {
         // A power cut leaves unsynced writes intact now and then.
         for round in 0..12 {
             site.stop(3).await;
-            let reset = async |client: &mut Client| client.alter_share_offset("printing", JOBS, round % 2).await;
+            let reset = async |client: &mut Client| {
+                client.alter_share_offset("printing", JOBS, round % 2).await
+            };
             until(async || site.ask(Role::GroupCoordinator("printing"), reset).await).await;
             let count = site.stored_batches(1, SHARE_STATE).len();
             join!(site.stop(1), site.stop(2));
@@ -360,7 +476,10 @@ fn replica_that_catches_up_with_restarted_ones_has_a_reset_on_disk() {
             site.wait_until_in_sync(SHARE_STATE).await;
             site.kill(3);
             site.world().disk(3).power_loss();
-            assert!(site.stored_batches(3, SHARE_STATE).len() >= count, "round {round}");
+            assert!(
+                site.stored_batches(3, SHARE_STATE).len() >= count,
+                "round {round}"
+            );
             site.start(3).await;
         }
     });
@@ -381,7 +500,11 @@ fn all_replicas_have_the_first_start_offset_of_a_queue_on_disk() {
             // The coordinator's broker is fenced first, and returns last.
             site.kill(3);
             site.world().disk(3).power_loss();
-            wait_for(async || until(async || site.placement(SHARE_STATE).await).await, |it| it.leader_id != 3).await;
+            wait_for(
+                async || until(async || site.placement(SHARE_STATE).await).await,
+                |it| it.leader_id != 3,
+            )
+            .await;
             for node in [1, 2] {
                 site.kill(node);
                 site.world().disk(node).power_loss();
@@ -396,15 +519,28 @@ fn all_replicas_have_the_first_start_offset_of_a_queue_on_disk() {
 #[test]
 fn producer_that_outlives_a_power_cut_commits_in_the_partition_that_its_coordinator_has_lost() {
     simulate_one(11, ONE, async |site| {
-        let case = || Case { id: "billing".to_owned(), versions: Versions::NEWEST, partition: ELSEWHERE };
+        let case = || Case {
+            id: "billing".to_owned(),
+            versions: Versions::NEWEST,
+            partition: ELSEWHERE,
+        };
         prepare(site, &[case()]).await;
         let mut producer = case().start(site).await;
         let kept_end = end_of(site, STATE).await;
         case().write(site, &mut producer, 2).await.unwrap();
         lose_from(site, STATE, kept_end).await;
         case().write(site, &mut producer, 3).await.unwrap();
-        Case { partition: BESIDE_COORDINATOR, ..case() }.write(site, &mut producer, 4).await.unwrap();
-        assert_eq!(persist(async || site.end_transaction(&mut producer, true).await).await, Ok(()));
+        Case {
+            partition: BESIDE_COORDINATOR,
+            ..case()
+        }
+        .write(site, &mut producer, 4)
+        .await
+        .unwrap();
+        assert_eq!(
+            persist(async || site.end_transaction(&mut producer, true).await).await,
+            Ok(())
+        );
         case().assert_committed(site, &[1, 2, 3]).await;
     });
 }
@@ -414,12 +550,24 @@ fn producer_that_outlives_a_power_cut_commits_in_the_partition_that_its_coordina
 fn other_records_with_the_same_sequences_are_refused_within_a_leader_epoch() {
     simulate_one(12, ONE, async |site| {
         site.create_topic(ELSEWHERE.0, 2, &[]).await;
-        let mut producer = site.transactional_producer("billing", Versions::LIBRDKAFKA).await;
+        let mut producer = site
+            .transactional_producer("billing", Versions::LIBRDKAFKA)
+            .await;
         let twin = producer.clone();
-        let first = persist(async || site.send_in_transaction(&mut producer, ELSEWHERE, &["first"]).await).await;
+        let first = persist(async || {
+            site.send_in_transaction(&mut producer, ELSEWHERE, &["first"])
+                .await
+        })
+        .await;
         assert_eq!(first, Ok(0));
-        let send = async |value| site.send_in_transaction(&mut twin.clone(), ELSEWHERE, &[value]).await;
-        assert_eq!(send("other").await, Err(ErrorCode::OutOfOrderSequenceNumber));
+        let send = async |value| {
+            site.send_in_transaction(&mut twin.clone(), ELSEWHERE, &[value])
+                .await
+        };
+        assert_eq!(
+            send("other").await,
+            Err(ErrorCode::OutOfOrderSequenceNumber)
+        );
         assert_eq!(send("first").await, Ok(0), "a retry has a new timestamp");
     });
 }
@@ -431,7 +579,9 @@ fn reset_of_a_queue_outlasts_a_power_cut() {
         site.write((JOBS, 0), &["first", "second"]).await;
         for group in ["printing", "mailing", "shipping", "packing", "sorting"] {
             for offset in [2, 1] {
-                let reset = async |client: &mut Client| client.alter_share_offset(group, JOBS, offset).await;
+                let reset = async |client: &mut Client| {
+                    client.alter_share_offset(group, JOBS, offset).await
+                };
                 until(async || site.ask(Role::GroupCoordinator(group), reset).await).await;
             }
             site.kill(1);

@@ -20,7 +20,9 @@ use crate::client::Client;
 use crate::finding::{FINDING_MAX, Finder, REQUEST_TIMEOUT, RETRY, Role, error};
 use crate::history::History;
 use crate::runs::REPLICAS;
-use crate::share_consumer::{ACCEPT, Delivery, GAP, REJECT, RELEASE, ShareSession, dead_letter_header};
+use crate::share_consumer::{
+    ACCEPT, Delivery, GAP, REJECT, RELEASE, ShareSession, dead_letter_header,
+};
 use crate::site::records::Content;
 use crate::workload::{PARTITIONS, TOPIC};
 use crate::world::connect;
@@ -71,7 +73,12 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    pub(crate) fn new(seed: u64, nodes: u8, network: &Arc<SimulatedNetwork>, history: Arc<History>) -> Arc<Self> {
+    pub(crate) fn new(
+        seed: u64,
+        nodes: u8,
+        network: &Arc<SimulatedNetwork>,
+        history: Arc<History>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             finder: Finder::new(seed ^ 0x932, nodes, network),
             network: Arc::clone(network),
@@ -85,7 +92,10 @@ impl Queue {
     pub(crate) async fn prepare(&self) {
         let mut client = self.finder.any().await.unwrap();
         let enabled = [("errors.deadletterqueue.group.enable", "true")];
-        client.create_replicated_topic(DEAD_LETTERS, 1, REPLICAS as i16, &enabled).await.unwrap();
+        client
+            .create_replicated_topic(DEAD_LETTERS, 1, REPLICAS as i16, &enabled)
+            .await
+            .unwrap();
         let settings = [
             ("share.auto.offset.reset", "earliest"),
             ("errors.deadletterqueue.topic.name", DEAD_LETTERS),
@@ -103,9 +113,13 @@ impl Queue {
         let fates = self.fates.lock();
         let has_advanced = |partition: i32| {
             let newest_first = fates.range((partition, 0)..(partition + 1, 0)).rev();
-            newest_first.filter_map(|(_, fate)| fate.confirmed).any(|(at, _)| at >= since)
+            newest_first
+                .filter_map(|(_, fate)| fate.confirmed)
+                .any(|(at, _)| at >= since)
         };
-        (0..PARTITIONS).filter(|partition| !has_advanced(*partition)).collect()
+        (0..PARTITIONS)
+            .filter(|partition| !has_advanced(*partition))
+            .collect()
     }
 
     /// True once in so many calls, unless the workers are calm.
@@ -116,8 +130,13 @@ impl Queue {
     /// Gives the group other pauses between attempts, or none. That only succeeds once `dohle.version` is raised.
     async fn change_pauses(&self) {
         let first_ms = (self.finder.randomness.below(3) * 10).to_string();
-        let change =
-            async { self.finder.any().await?.set_config(32, GROUP, "share.retry.backoff.ms", &first_ms).await };
+        let change = async {
+            self.finder
+                .any()
+                .await?
+                .set_config(32, GROUP, "share.retry.backoff.ms", &first_ms)
+                .await
+        };
         let _ = timeout(REQUEST_TIMEOUT, change).await;
     }
 
@@ -148,14 +167,32 @@ impl Queue {
     }
 
     /// Notes the records of a fetch that was sent at `sent`.
-    fn delivered(&self, member_id: &str, session: &Session, sent: Instant, deliveries: &[Delivery]) {
-        let Session { partition, leader_epoch, .. } = *session;
+    fn delivered(
+        &self,
+        member_id: &str,
+        session: &Session,
+        sent: Instant,
+        deliveries: &[Delivery],
+    ) {
+        let Session {
+            partition,
+            leader_epoch,
+            ..
+        } = *session;
         let mut fates = self.fates.lock();
-        for Delivery { offset, count, value } in deliveries {
-            self.history.model((TOPIC, partition), |model| model.note_read(*offset, &Content::keyless(value)));
+        for Delivery {
+            offset,
+            count,
+            value,
+        } in deliveries
+        {
+            self.history.model((TOPIC, partition), |model| {
+                model.note_read(*offset, &Content::keyless(value))
+            });
             let fate = fates.entry((partition, *offset)).or_default();
             assert!(
-                fate.confirmed.is_none_or(|(at, epoch)| sent <= at || leader_epoch < epoch),
+                fate.confirmed
+                    .is_none_or(|(at, epoch)| sent <= at || leader_epoch < epoch),
                 "partition {partition}: offset {offset} came again after its acknowledgement was confirmed\n\
                  delivery {count} in epoch {leader_epoch}, {fate:?}"
             );
@@ -164,12 +201,22 @@ impl Queue {
                     lock.rival = Some(member_id.to_owned());
                 }
             }
-            fate.locks.push(Lock { member_id: member_id.to_owned(), leader_epoch, until: sent + LOCK, rival: None });
+            fate.locks.push(Lock {
+                member_id: member_id.to_owned(),
+                leader_epoch,
+                until: sent + LOCK,
+                rival: None,
+            });
         }
     }
 
     /// Forgets the locks of a worker. Returns the offsets that others have received under them, with the others' ids.
-    fn unlock(&self, member_id: &str, partition: i32, deliveries: &[Delivery]) -> Vec<(i64, String)> {
+    fn unlock(
+        &self,
+        member_id: &str,
+        partition: i32,
+        deliveries: &[Delivery],
+    ) -> Vec<(i64, String)> {
         let (mut fates, mut rivals) = (self.fates.lock(), Vec::new());
         for Delivery { offset, .. } in deliveries {
             let locks = &mut fates.entry((partition, *offset)).or_default().locks;
@@ -185,33 +232,63 @@ impl Queue {
         let (mut coordinator, began) = (None, Instant::now());
         loop {
             let lag = async |client: &mut Client| client.share_lag(GROUP, TOPIC, partition).await;
-            let lag = self.finder.ask(&mut coordinator, Role::GroupCoordinator(GROUP), REQUEST_TIMEOUT, lag).await;
+            let lag = self
+                .finder
+                .ask(
+                    &mut coordinator,
+                    Role::GroupCoordinator(GROUP),
+                    REQUEST_TIMEOUT,
+                    lag,
+                )
+                .await;
             if lag == Some(Ok(0)) {
                 break;
             }
-            assert!(began.elapsed() < Duration::from_secs(50), "partition {partition}: the queue's lag stays {lag:?}");
+            assert!(
+                began.elapsed() < Duration::from_secs(50),
+                "partition {partition}: the queue's lag stays {lag:?}"
+            );
             sleep(Duration::from_millis(200)).await;
         }
         let letters = loop {
             let read = async |client: &mut Client| client.records(DEAD_LETTERS, 0).await;
-            if let Some(Ok(letters)) =
-                self.finder.ask(&mut None, Role::Leader(DEAD_LETTERS, 0), REQUEST_TIMEOUT, read).await
+            if let Some(Ok(letters)) = self
+                .finder
+                .ask(
+                    &mut None,
+                    Role::Leader(DEAD_LETTERS, 0),
+                    REQUEST_TIMEOUT,
+                    read,
+                )
+                .await
             {
                 break letters;
             }
         };
         let mut dead = BTreeSet::new();
-        let own = letters.iter().filter(|it| dead_letter_header(it, "group") == GROUP);
-        for letter in own.filter(|it| dead_letter_header(it, "partition") == partition.to_string()) {
+        let own = letters
+            .iter()
+            .filter(|it| dead_letter_header(it, "group") == GROUP);
+        for letter in own.filter(|it| dead_letter_header(it, "partition") == partition.to_string())
+        {
             let offset: i64 = dead_letter_header(letter, "offset").parse().unwrap();
             let Some((offset, value)) = content.iter().find(|(known, _)| *known == offset) else {
                 // An offset that compaction has emptied is acquired like a record, and its deliveries can fail, too.
-                assert!(letter.value.is_none() && offset < content.last().unwrap().0, "{letter:?} has no record");
+                assert!(
+                    letter.value.is_none() && offset < content.last().unwrap().0,
+                    "{letter:?} has no record"
+                );
                 continue;
             };
             // A leader that is replaced while it writes a letter can no longer read the record.
-            let is_copy = letter.value.as_ref().is_none_or(|copy| copy == value.as_bytes());
-            assert!(is_copy, "partition {partition}: {letter:?} is not a copy of {value}");
+            let is_copy = letter
+                .value
+                .as_ref()
+                .is_none_or(|copy| copy == value.as_bytes());
+            assert!(
+                is_copy,
+                "partition {partition}: {letter:?} is not a copy of {value}"
+            );
             dead.insert(*offset);
         }
         let fates = self.fates.lock();
@@ -237,7 +314,9 @@ struct Session {
 impl Session {
     /// Whether the broker still leads the partition in the same epoch.
     async fn has_same_leadership(&mut self) -> bool {
-        let asked = self.leader.latest_offset(TOPIC, self.partition, self.leader_epoch);
+        let asked = self
+            .leader
+            .latest_offset(TOPIC, self.partition, self.leader_epoch);
         matches!(timeout(REQUEST_TIMEOUT, asked).await, Ok(Ok(Ok(_))))
     }
 }
@@ -255,18 +334,39 @@ impl Worker<'_> {
     async fn heartbeat(&mut self) {
         let member = (self.id.as_str(), self.epoch);
         let beat = async |client: &mut Client| client.share_heartbeat(GROUP, member, TOPIC).await;
-        match self.queue.finder.ask(&mut self.coordinator, Role::GroupCoordinator(GROUP), REQUEST_TIMEOUT, beat).await {
+        match self
+            .queue
+            .finder
+            .ask(
+                &mut self.coordinator,
+                Role::GroupCoordinator(GROUP),
+                REQUEST_TIMEOUT,
+                beat,
+            )
+            .await
+        {
             Some(Ok(response)) => {
-                (self.epoch, self.next_heartbeat) = (response.member_epoch, Instant::now() + HEARTBEAT_INTERVAL);
+                (self.epoch, self.next_heartbeat) =
+                    (response.member_epoch, Instant::now() + HEARTBEAT_INTERVAL);
                 if let Some(assignment) = response.assignment {
-                    self.assigned = assignment.topic_partitions.into_iter().flat_map(|it| it.partitions).collect();
+                    self.assigned = assignment
+                        .topic_partitions
+                        .into_iter()
+                        .flat_map(|it| it.partitions)
+                        .collect();
                 }
             }
-            Some(Err(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch | ErrorCode::GroupIdNotFound)) => {
+            Some(Err(
+                ErrorCode::UnknownMemberId
+                | ErrorCode::FencedMemberEpoch
+                | ErrorCode::GroupIdNotFound,
+            )) => {
                 (self.epoch, self.assigned) = (0, Vec::new());
             }
             Some(Err(
-                ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable | ErrorCode::CoordinatorLoadInProgress,
+                ErrorCode::NotCoordinator
+                | ErrorCode::CoordinatorNotAvailable
+                | ErrorCode::CoordinatorLoadInProgress,
             ))
             | None => {}
             Some(Err(fatal)) => panic!("worker {} fails with {fatal:?}", self.id),
@@ -281,26 +381,40 @@ impl Worker<'_> {
 
     async fn open(&self, partition: i32) -> io::Result<Session> {
         let metadata = self.queue.finder.any().await?.metadata().await?;
-        let topic = metadata.topics.iter().find(|topic| topic.name.as_deref() == Some(TOPIC));
+        let topic = metadata
+            .topics
+            .iter()
+            .find(|topic| topic.name.as_deref() == Some(TOPIC));
         let topic = topic.ok_or(io::ErrorKind::NotFound)?;
-        let found = topic.partitions.iter().find(|found| found.partition_index == partition && found.leader_id > 0);
+        let found = topic
+            .partitions
+            .iter()
+            .find(|found| found.partition_index == partition && found.leader_id > 0);
         let found = found.ok_or(io::ErrorKind::NotFound)?;
         let leader = connect(&self.queue.network, u8::try_from(found.leader_id).unwrap()).await?;
         let mut requests = ShareSession::new(GROUP, &self.id, topic.topic_id, partition);
         let random = &self.queue.finder.randomness;
         requests.max_records = 1 + i32::try_from(random.below(30)).unwrap();
         requests.acquire_mode = i8::try_from(random.below(2)).unwrap();
-        Ok(Session { partition, leader_epoch: found.leader_epoch, leader, requests })
+        Ok(Session {
+            partition,
+            leader_epoch: found.leader_epoch,
+            leader,
+            requests,
+        })
     }
 
     /// Works on one of the assigned partitions for a while, or until something fails.
     async fn work_on_a_partition(&mut self) {
         self.heartbeat_if_due().await;
-        let chosen = usize::try_from(self.queue.finder.randomness.below(PARTITIONS as u64)).unwrap();
+        let chosen =
+            usize::try_from(self.queue.finder.randomness.below(PARTITIONS as u64)).unwrap();
         let Some(&partition) = self.assigned.iter().cycle().nth(chosen) else {
             return sleep(HEARTBEAT_INTERVAL / 2).await;
         };
-        let Ok(Ok(mut session)) = timeout(FINDING_MAX, self.open(partition)).await else { return };
+        let Ok(Ok(mut session)) = timeout(FINDING_MAX, self.open(partition)).await else {
+            return;
+        };
         if !session.has_same_leadership().await {
             return;
         }
@@ -319,8 +433,13 @@ impl Worker<'_> {
     /// Fetches records and acknowledges them. Returns `None` if the connection must be closed.
     async fn process_a_fetch(&self, session: &mut Session) -> Option<()> {
         let (queue, partition, sent) = (self.queue, session.partition, Instant::now());
-        let fetched =
-            timeout(REQUEST_TIMEOUT, session.requests.fetch(&mut session.leader, WAIT_MS)).await.ok()?.ok()?;
+        let fetched = timeout(
+            REQUEST_TIMEOUT,
+            session.requests.fetch(&mut session.leader, WAIT_MS),
+        )
+        .await
+        .ok()?
+        .ok()?;
         tracing::debug!(worker = self.id, partition, fetched = ?fetched.as_ref().map(Vec::len), "fetched");
         let deliveries = fetched.map_err(check_fetch_error).ok()?;
         if deliveries.is_empty() && session.requests.gaps.is_empty() {
@@ -334,19 +453,27 @@ impl Worker<'_> {
             return None;
         }
 
-        let choose = || [(5, RELEASE), (30, REJECT)].into_iter().find(|(one_in, _)| queue.happens(*one_in));
-        let mut acknowledgements: Vec<_> =
-            deliveries.iter().map(|delivery| (delivery.offset, choose().map_or(ACCEPT, |(_, kind)| kind))).collect();
+        let choose = || {
+            [(5, RELEASE), (30, REJECT)]
+                .into_iter()
+                .find(|(one_in, _)| queue.happens(*one_in))
+        };
+        let mut acknowledgements: Vec<_> = deliveries
+            .iter()
+            .map(|delivery| (delivery.offset, choose().map_or(ACCEPT, |(_, kind)| kind)))
+            .collect();
         acknowledgements.extend(session.requests.gaps.iter().map(|offset| (*offset, GAP)));
         acknowledgements.sort_unstable();
         let with_fates = |change: &dyn Fn(&mut Fate, i8)| {
             let mut fates = queue.fates.lock();
-            acknowledgements
-                .iter()
-                .for_each(|(offset, kind)| change(fates.entry((partition, *offset)).or_default(), *kind));
+            acknowledgements.iter().for_each(|(offset, kind)| {
+                change(fates.entry((partition, *offset)).or_default(), *kind)
+            });
         };
         with_fates(&|fate, kind| fate.may_be_accepted |= kind == ACCEPT);
-        let acknowledged = session.requests.acknowledge(&mut session.leader, &acknowledgements);
+        let acknowledged = session
+            .requests
+            .acknowledge(&mut session.leader, &acknowledgements);
         let answer = timeout(REQUEST_TIMEOUT, acknowledged).await.ok()?.ok()?;
         tracing::debug!(worker = self.id, partition, ?answer, "acknowledged");
         let confirmed = (Instant::now(), session.leader_epoch);
@@ -355,9 +482,15 @@ impl Worker<'_> {
         }
         // The session and the leadership have lasted until now, so that only time could have ended the locks.
         session.has_same_leadership().await.then_some(())?;
-        assert!(rivals.is_empty(), "partition {partition}: others received records of {}\n{rivals:?}", self.id);
+        assert!(
+            rivals.is_empty(),
+            "partition {partition}: others received records of {}\n{rivals:?}",
+            self.id
+        );
         if answer.is_ok() {
-            with_fates(&|fate, kind| fate.confirmed = fate.confirmed.or((kind != RELEASE).then_some(confirmed)));
+            with_fates(&|fate, kind| {
+                fate.confirmed = fate.confirmed.or((kind != RELEASE).then_some(confirmed))
+            });
         }
         Some(())
     }
@@ -380,5 +513,9 @@ fn check_fetch_error(code: i16) {
             | ShareSessionNotFound
             | InvalidShareSessionEpoch
     );
-    assert!(is_transient, "a worker's fetch fails with {:?}", error(code));
+    assert!(
+        is_transient,
+        "a worker's fetch fails with {:?}",
+        error(code)
+    );
 }

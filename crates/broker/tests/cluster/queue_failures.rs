@@ -8,9 +8,10 @@ use dohle_protocol::messages::delete_share_group_state_request::DeleteStateData;
 use dohle_protocol::messages::initialize_share_group_state_request::{self, InitializeStateData};
 use dohle_protocol::messages::write_share_group_state_request::{self, StateBatch, WriteStateData};
 use dohle_protocol::messages::{
-    DeleteGroupsRequest, DeleteGroupsResponse, DeleteShareGroupStateRequest, DeleteShareGroupStateResponse,
-    DescribeGroupLagRequest, DescribeGroupLagResponse, InitializeShareGroupStateRequest,
-    InitializeShareGroupStateResponse, ShareFetchResponse, WriteShareGroupStateRequest, WriteShareGroupStateResponse,
+    DeleteGroupsRequest, DeleteGroupsResponse, DeleteShareGroupStateRequest,
+    DeleteShareGroupStateResponse, DescribeGroupLagRequest, DescribeGroupLagResponse,
+    InitializeShareGroupStateRequest, InitializeShareGroupStateResponse, ShareFetchResponse,
+    WriteShareGroupStateRequest, WriteShareGroupStateResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode};
 use tokio::time::sleep;
@@ -54,12 +55,30 @@ fn cluster_with(topic_settings: &'static [(&str, &str)]) -> Cluster {
     let network = Arc::clone(&cluster.network);
     with_client(&mut cluster, 1, move |mut client| async move {
         client.create_topic(TOPIC, 1, topic_settings).await.unwrap();
-        client.create_topic(DEAD_LETTERS, 1, &[("errors.deadletterqueue.group.enable", "true")]).await.unwrap();
-        client.configure_group(GROUP, &[("errors.deadletterqueue.topic.name", DEAD_LETTERS)]).await.unwrap();
+        client
+            .create_topic(
+                DEAD_LETTERS,
+                1,
+                &[("errors.deadletterqueue.group.enable", "true")],
+            )
+            .await
+            .unwrap();
+        client
+            .configure_group(
+                GROUP,
+                &[("errors.deadletterqueue.topic.name", DEAD_LETTERS)],
+            )
+            .await
+            .unwrap();
         loop {
             if let Ok(node) = client.find_coordinator(GROUP).await.unwrap() {
                 let mut coordinator = connect(&network, node.try_into().unwrap()).await.unwrap();
-                if coordinator.alter_share_offset(GROUP, TOPIC, 0).await.unwrap().is_ok() {
+                if coordinator
+                    .alter_share_offset(GROUP, TOPIC, 0)
+                    .await
+                    .unwrap()
+                    .is_ok()
+                {
                     break;
                 }
             }
@@ -76,7 +95,12 @@ fn cluster_with(topic_settings: &'static [(&str, &str)]) -> Cluster {
 fn produce(cluster: &mut Cluster, leader: u8, values: &'static [&str]) {
     with_client(cluster, leader, move |mut client| async move {
         for value in values {
-            while client.produce(TOPIC, 0, &[(*value).to_owned()]).await.unwrap().is_err() {
+            while client
+                .produce(TOPIC, 0, &[(*value).to_owned()])
+                .await
+                .unwrap()
+                .is_err()
+            {
                 sleep(RETRY).await;
             }
         }
@@ -84,24 +108,36 @@ fn produce(cluster: &mut Cluster, leader: u8, values: &'static [&str]) {
 }
 
 fn place_state(cluster: &mut Cluster, brokers: &'static [i32]) {
-    with_client(cluster, 1, move |mut client| async move { place(&mut client, STATE, brokers).await });
+    with_client(cluster, 1, move |mut client| async move {
+        place(&mut client, STATE, brokers).await
+    });
 }
 
 /// Makes node 1 the group's coordinator.
 fn place_group(cluster: &mut Cluster) {
-    with_client(cluster, 1, |mut client| async move { place(&mut client, OFFSETS, &[1]).await });
+    with_client(cluster, 1, |mut client| async move {
+        place(&mut client, OFFSETS, &[1]).await
+    });
 }
 
 async fn topic_id(client: &mut Client) -> Uuid {
     let topics = client.metadata().await.unwrap().topics;
-    topics.iter().find(|topic| topic.name.as_deref() == Some(TOPIC)).unwrap().topic_id
+    topics
+        .iter()
+        .find(|topic| topic.name.as_deref() == Some(TOPIC))
+        .unwrap()
+        .topic_id
 }
 
 /// The queue's leader epoch, as soon as `leader` leads it.
 async fn await_leader_epoch(client: &mut Client, leader: i32) -> i32 {
     loop {
         let topics = client.metadata().await.unwrap().topics;
-        let partition = &topics.iter().find(|topic| topic.name.as_deref() == Some(TOPIC)).unwrap().partitions[0];
+        let partition = &topics
+            .iter()
+            .find(|topic| topic.name.as_deref() == Some(TOPIC))
+            .unwrap()
+            .partitions[0];
         if partition.leader_id == leader {
             return partition.leader_epoch;
         }
@@ -117,15 +153,30 @@ struct Worker {
 impl Worker {
     async fn new(mut leader: Client, id: &str) -> Self {
         let topic_id = topic_id(&mut leader).await;
-        Self { leader, session: ShareSession::new(GROUP, id, topic_id, 0) }
+        Self {
+            leader,
+            session: ShareSession::new(GROUP, id, topic_id, 0),
+        }
     }
 
     /// Acknowledges the records of one fetch, and returns their values.
     async fn work(&mut self, kind: i8) -> Vec<String> {
-        let fetched = self.session.fetch(&mut self.leader, 2000).await.unwrap().unwrap();
-        let acknowledgements: Vec<_> = fetched.iter().map(|delivery| (delivery.offset, kind)).collect();
+        let fetched = self
+            .session
+            .fetch(&mut self.leader, 2000)
+            .await
+            .unwrap()
+            .unwrap();
+        let acknowledgements: Vec<_> = fetched
+            .iter()
+            .map(|delivery| (delivery.offset, kind))
+            .collect();
         if !fetched.is_empty() {
-            self.session.acknowledge(&mut self.leader, &acknowledgements).await.unwrap().unwrap();
+            self.session
+                .acknowledge(&mut self.leader, &acknowledgements)
+                .await
+                .unwrap()
+                .unwrap();
         }
         fetched.into_iter().map(|delivery| delivery.value).collect()
     }
@@ -133,7 +184,9 @@ impl Worker {
 
 /// Lets a new worker accept what one fetch brings.
 fn work(cluster: &mut Cluster, leader: u8) -> Vec<String> {
-    with_client(cluster, leader, |client| async { Worker::new(client, "new").await.work(ACCEPT).await })
+    with_client(cluster, leader, |client| async {
+        Worker::new(client, "new").await.work(ACCEPT).await
+    })
 }
 
 #[test]
@@ -150,7 +203,12 @@ fn deposed_leader_delivers_no_jobs_that_its_successor_has_confirmed() {
             if keeps_session {
                 return worker;
             }
-            worker.session.close(&mut worker.leader).await.unwrap().unwrap();
+            worker
+                .session
+                .close(&mut worker.leader)
+                .await
+                .unwrap()
+                .unwrap();
             Worker::new(worker.leader, "later").await
         });
         // It never learns of its successor from the metadata.
@@ -159,7 +217,8 @@ fn deposed_leader_delivers_no_jobs_that_its_successor_has_confirmed() {
         cluster.run_for(Duration::from_secs(5));
         assert_eq!(work(&mut cluster, 3), ["b"]);
         cluster.resume(2);
-        let fetched = cluster.run(async move { late.session.fetch(&mut late.leader, 500).await.unwrap() });
+        let fetched =
+            cluster.run(async move { late.session.fetch(&mut late.leader, 500).await.unwrap() });
         assert_eq!(fetched.unwrap_or_default(), [], "the state is on {state:?}");
     }
 }
@@ -182,8 +241,15 @@ fn group_beyond_the_end_of_a_shortened_log_continues_at_the_first_new_record() {
         lose_two_records(&mut cluster);
         produce(&mut cluster, 3, new);
         let log = capture(|| assert_eq!(work(&mut cluster, 3), new));
-        assert!(log.contains("beyond the end of a log") && log.contains("reached=3 first_new=1"), "{log}");
-        assert_eq!(work(&mut cluster, 3), [""; 0], "the acknowledgements of the new jobs are stored");
+        assert!(
+            log.contains("beyond the end of a log") && log.contains("reached=3 first_new=1"),
+            "{log}"
+        );
+        assert_eq!(
+            work(&mut cluster, 3),
+            [""; 0],
+            "the acknowledgements of the new jobs are stored"
+        );
     }
 }
 
@@ -195,11 +261,20 @@ fn lag_counts_the_jobs_that_replace_lost_ones_before_a_worker_has_fetched() {
     produce(&mut cluster, 3, &["x", "y"]);
     let network = Arc::clone(&cluster.network);
     let (described, measured) = with_client(&mut cluster, 1, |mut client| async move {
-        let request = DescribeGroupLagRequest { group_ids: Some(vec![GROUP.to_owned()]), ..Default::default() };
+        let request = DescribeGroupLagRequest {
+            group_ids: Some(vec![GROUP.to_owned()]),
+            ..Default::default()
+        };
         let node = client.find_coordinator(GROUP).await.unwrap().unwrap();
         let mut coordinator = connect(&network, node.try_into().unwrap()).await.unwrap();
-        let measured: DescribeGroupLagResponse = coordinator.call(ApiKey::DescribeGroupLag, 0, &request).await.unwrap();
-        (coordinator.share_lag(GROUP, TOPIC, 0).await.unwrap(), measured.groups[0].topics[0].lag)
+        let measured: DescribeGroupLagResponse = coordinator
+            .call(ApiKey::DescribeGroupLag, 0, &request)
+            .await
+            .unwrap();
+        (
+            coordinator.share_lag(GROUP, TOPIC, 0).await.unwrap(),
+            measured.groups[0].topics[0].lag,
+        )
     });
     assert_eq!((described, measured), (Ok(2), 2));
 }
@@ -214,7 +289,16 @@ fn late_write_of_a_deposed_leader_hides_no_loss_of_records() {
     produce(&mut cluster, 2, &["held"]);
     let _holder = with_client(&mut cluster, 2, |client| async {
         let mut worker = Worker::new(client, "holder").await;
-        assert_eq!(worker.session.fetch(&mut worker.leader, 2000).await.unwrap().unwrap().len(), 1);
+        assert_eq!(
+            worker
+                .session
+                .fetch(&mut worker.leader, 2000)
+                .await
+                .unwrap()
+                .unwrap()
+                .len(),
+            1
+        );
         worker
     });
     cluster.cut_controllers(2);
@@ -234,7 +318,12 @@ fn late_write_of_a_deposed_leader_hides_no_loss_of_records() {
 
 /// `client` is connected to the group's coordinator.
 async fn reset(mut client: Client, offset: i64) {
-    while client.alter_share_offset(GROUP, TOPIC, offset).await.unwrap().is_err() {
+    while client
+        .alter_share_offset(GROUP, TOPIC, offset)
+        .await
+        .unwrap()
+        .is_err()
+    {
         sleep(RETRY).await;
     }
 }
@@ -272,7 +361,9 @@ fn reset_holds_although_the_share_coordinator_hears_late_of_a_new_leader() {
     place_group(&mut cluster);
     produce(&mut cluster, 2, &["early"]);
     cluster.cut_controllers(4);
-    with_client(&mut cluster, 1, |mut client| async move { place(&mut client, TOPIC, &[3, 2]).await });
+    with_client(&mut cluster, 1, |mut client| async move {
+        place(&mut client, TOPIC, &[3, 2]).await
+    });
     produce(&mut cluster, 3, &["passed", "passed"]);
     let network = Arc::clone(&cluster.network);
     cluster.spawn(async move { reset(connect(&network, 1).await.unwrap(), 3).await });
@@ -291,7 +382,9 @@ fn lag_is_not_described_while_the_high_watermark_of_a_new_leader_is_behind() {
     produce(&mut cluster, 2, &["waiting"]);
     cluster.kill(2);
     cluster.run_for(Duration::from_secs(5));
-    let lag = with_client(&mut cluster, 1, |mut client| async move { client.share_lag(GROUP, TOPIC, 0).await });
+    let lag = with_client(&mut cluster, 1, |mut client| async move {
+        client.share_lag(GROUP, TOPIC, 0).await
+    });
     assert_eq!(lag.unwrap(), Err(ErrorCode::OffsetNotAvailable.code()));
 }
 
@@ -307,7 +400,12 @@ fn shortened_log_is_noticed_although_the_coordinator_fails_during_the_check() {
         let mut early = with_client(&mut cluster, 3, |client| Worker::new(client, "early"));
         let log = capture(|| {
             cluster.spawn(async move {
-                early.session.fetch(&mut early.leader, 2000).await.unwrap().unwrap();
+                early
+                    .session
+                    .fetch(&mut early.leader, 2000)
+                    .await
+                    .unwrap()
+                    .unwrap();
                 // The leader keeps the window for as long as the session lasts.
                 sleep(Duration::from_secs(20)).await;
             });
@@ -316,9 +414,16 @@ fn shortened_log_is_noticed_although_the_coordinator_fails_during_the_check() {
             cluster.run_for(Duration::from_secs(21));
         });
         cluster.start(&[4]);
-        assert_eq!(work(&mut cluster, 3), ["x", "y", "z"], "after {requests} requests:\n{log}");
+        assert_eq!(
+            work(&mut cluster, 3),
+            ["x", "y", "z"],
+            "after {requests} requests:\n{log}"
+        );
         if !log.contains("cannot read the state of a share partition") {
-            assert!(requests > 3, "the check has too few steps to fail in between");
+            assert!(
+                requests > 3,
+                "the check has too few steps to fail in between"
+            );
             break;
         }
     }
@@ -328,31 +433,64 @@ fn shortened_log_is_noticed_although_the_coordinator_fails_during_the_check() {
 /// `last_offset`. With `is_reloaded`, the coordinator also no longer knows the epoch of that leader.
 fn finish_as_with_kafka(cluster: &mut Cluster, last_offset: i64, is_reloaded: bool) {
     with_client(cluster, 4, move |mut coordinator| async move {
-        let (topic_id, group_id, state_epoch) = (topic_id(&mut coordinator).await, GROUP.to_owned(), 1000);
+        let (topic_id, group_id, state_epoch) =
+            (topic_id(&mut coordinator).await, GROUP.to_owned(), 1000);
         if is_reloaded {
-            let topics = vec![DeleteStateData { topic_id, partitions: vec![Default::default()] }];
-            let request = DeleteShareGroupStateRequest { group_id: group_id.clone(), topics };
-            let response: DeleteShareGroupStateResponse =
-                coordinator.call(ApiKey::DeleteShareGroupState, 0, &request).await.unwrap();
+            let topics = vec![DeleteStateData {
+                topic_id,
+                partitions: vec![Default::default()],
+            }];
+            let request = DeleteShareGroupStateRequest {
+                group_id: group_id.clone(),
+                topics,
+            };
+            let response: DeleteShareGroupStateResponse = coordinator
+                .call(ApiKey::DeleteShareGroupState, 0, &request)
+                .await
+                .unwrap();
             assert_eq!(response.results[0].partitions[0].error_code, 0);
         }
-        let partitions =
-            vec![initialize_share_group_state_request::PartitionData { partition: 0, state_epoch, start_offset: 0 }];
-        let topics = vec![InitializeStateData { topic_id, partitions }];
-        let request = InitializeShareGroupStateRequest { group_id: group_id.clone(), topics };
-        let response: InitializeShareGroupStateResponse =
-            coordinator.call(ApiKey::InitializeShareGroupState, 0, &request).await.unwrap();
+        let partitions = vec![initialize_share_group_state_request::PartitionData {
+            partition: 0,
+            state_epoch,
+            start_offset: 0,
+        }];
+        let topics = vec![InitializeStateData {
+            topic_id,
+            partitions,
+        }];
+        let request = InitializeShareGroupStateRequest {
+            group_id: group_id.clone(),
+            topics,
+        };
+        let response: InitializeShareGroupStateResponse = coordinator
+            .call(ApiKey::InitializeShareGroupState, 0, &request)
+            .await
+            .unwrap();
         assert_eq!(response.results[0].partitions[0].error_code, 0);
         let partitions = vec![write_share_group_state_request::PartitionData {
             state_epoch,
             // Kafka stores no epoch of the offsets. That of the present leader tells that leader just as little.
             leader_epoch: await_leader_epoch(&mut coordinator, 3).await,
-            state_batches: vec![StateBatch { first_offset: 0, last_offset, delivery_state: 2, delivery_count: 1 }],
+            state_batches: vec![StateBatch {
+                first_offset: 0,
+                last_offset,
+                delivery_state: 2,
+                delivery_count: 1,
+            }],
             ..Default::default()
         }];
-        let request = WriteShareGroupStateRequest { group_id, topics: vec![WriteStateData { topic_id, partitions }] };
-        let response: WriteShareGroupStateResponse =
-            coordinator.call(ApiKey::WriteShareGroupState, 1, &request).await.unwrap();
+        let request = WriteShareGroupStateRequest {
+            group_id,
+            topics: vec![WriteStateData {
+                topic_id,
+                partitions,
+            }],
+        };
+        let response: WriteShareGroupStateResponse = coordinator
+            .call(ApiKey::WriteShareGroupState, 1, &request)
+            .await
+            .unwrap();
         assert_eq!(response.results[0].partitions[0].error_code, 0);
     });
 }
@@ -397,7 +535,9 @@ fn reset_after_an_interrupted_deletion_takes_effect() {
         let mut successor = connect(&network, 3).await.unwrap();
         assert_eq!(worker.work(ACCEPT).await, ["a"]);
         // The state is gone when the coordinator moves, but the leader's lease has not ended yet.
-        let request = DeleteGroupsRequest { groups_names: vec![GROUP.to_owned()] };
+        let request = DeleteGroupsRequest {
+            groups_names: vec![GROUP.to_owned()],
+        };
         let deleting = coordinator.call(ApiKey::DeleteGroups, 2, &request);
         let moving = async {
             sleep(RETRY).await;
@@ -406,7 +546,12 @@ fn reset_after_an_interrupted_deletion_takes_effect() {
         let (deleted, ()) = tokio::join!(deleting, moving);
         let deleted: DeleteGroupsResponse = deleted.unwrap();
         assert_ne!(deleted.results[0].error_code, 0);
-        while successor.alter_share_offset(GROUP, TOPIC, 0).await.unwrap().is_err() {
+        while successor
+            .alter_share_offset(GROUP, TOPIC, 0)
+            .await
+            .unwrap()
+            .is_err()
+        {
             sleep(RETRY).await;
         }
         assert_eq!(worker.work(ACCEPT).await, ["a"]);
@@ -438,24 +583,46 @@ fn job_becomes_no_dead_letter_because_the_state_cannot_be_written() {
         let mut worker = Worker::new(client, "one").await;
         assert_eq!(worker.work(RELEASE).await.len(), 2);
         (worker.session.max_records, worker.session.acquire_mode) = (1, 1);
-        assert_eq!(worker.session.fetch(&mut worker.leader, 500).await.unwrap().unwrap()[0].count, 2);
+        assert_eq!(
+            worker
+                .session
+                .fetch(&mut worker.leader, 500)
+                .await
+                .unwrap()
+                .unwrap()[0]
+                .count,
+            2
+        );
         worker
     });
     cluster.kill(4);
     let mut worker = cluster.run(async move {
         // This acquires the second job for its last delivery, and then waits for longer than its lock.
         let request = worker.session.fetch_request(500, &[(0, ACCEPT)]);
-        let response: ShareFetchResponse = worker.leader.call(ApiKey::ShareFetch, 2, &request).await.unwrap();
-        assert_ne!(response.responses[0].partitions[0].acknowledge_error_code, 0);
+        let response: ShareFetchResponse = worker
+            .leader
+            .call(ApiKey::ShareFetch, 2, &request)
+            .await
+            .unwrap();
+        assert_ne!(
+            response.responses[0].partitions[0].acknowledge_error_code,
+            0
+        );
         assert_eq!(deliveries(&response), []);
         worker
     });
     cluster.run_for(Duration::from_secs(16));
     cluster.start(&[4]);
     cluster.run_for(Duration::from_secs(6));
-    assert_eq!(cluster.run(async move { worker.work(ACCEPT).await }), ["undelivered"]);
+    assert_eq!(
+        cluster.run(async move { worker.work(ACCEPT).await }),
+        ["undelivered"]
+    );
     with_client(&mut cluster, 1, |mut client| async move {
         assert_eq!(client.share_lag(GROUP, TOPIC, 0).await.unwrap(), Ok(0));
-        assert_eq!(client.records(DEAD_LETTERS, 0).await.unwrap(), Ok(Vec::new()));
+        assert_eq!(
+            client.records(DEAD_LETTERS, 0).await.unwrap(),
+            Ok(Vec::new())
+        );
     });
 }

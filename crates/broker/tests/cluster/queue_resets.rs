@@ -33,7 +33,9 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether a finding names the mistake that this client makes on purpose. It may outlast the faults.
 pub(crate) fn is_provoked(finding: &Finding) -> bool {
-    let Finding::WrongDeadLetterTopic { group, reason } = finding else { return false };
+    let Finding::WrongDeadLetterTopic { group, reason } = finding else {
+        return false;
+    };
     group == GROUP && reason.contains(MISSING_TOPIC)
 }
 
@@ -54,7 +56,10 @@ pub(crate) struct RewoundGroup {
 
 impl RewoundGroup {
     pub(crate) fn new(queue: &Arc<Queue>) -> Arc<Self> {
-        Arc::new(Self { queue: Arc::clone(queue), round: Mutex::default() })
+        Arc::new(Self {
+            queue: Arc::clone(queue),
+            round: Mutex::default(),
+        })
     }
 
     /// Works on partition 0. The next change waits until the last one has had its effect.
@@ -65,7 +70,16 @@ impl RewoundGroup {
                 session = None;
                 // At first, and after a deletion that has arrived late, the group has no state.
                 let lag = async |client: &mut Client| client.share_lag(GROUP, TOPIC, 0).await;
-                if self.queue.finder.ask(&mut None, Role::GroupCoordinator(GROUP), REQUEST_TIMEOUT, lag).await
+                if self
+                    .queue
+                    .finder
+                    .ask(
+                        &mut None,
+                        Role::GroupCoordinator(GROUP),
+                        REQUEST_TIMEOUT,
+                        lag,
+                    )
+                    .await
                     == Some(Ok(-1))
                 {
                     self.reset().await;
@@ -84,43 +98,97 @@ impl RewoundGroup {
         loop {
             sleep(Duration::from_secs(2)).await;
             if self.queue.happens(5) {
-                self.set(TOPIC_RESOURCE, STATE, "max.message.bytes", "1").await;
-                sleep(Duration::from_millis(self.queue.finder.randomness.below(3000))).await;
+                self.set(TOPIC_RESOURCE, STATE, "max.message.bytes", "1")
+                    .await;
+                sleep(Duration::from_millis(
+                    self.queue.finder.randomness.below(3000),
+                ))
+                .await;
                 self.mend_state().await;
             }
         }
     }
 
     async fn mend_state(&self) {
-        while !self.set(TOPIC_RESOURCE, STATE, "max.message.bytes", "1048588").await {
+        while !self
+            .set(TOPIC_RESOURCE, STATE, "max.message.bytes", "1048588")
+            .await
+        {
             sleep(10 * RETRY).await;
         }
     }
 
     /// Tries to change a setting, and returns whether that was confirmed.
     async fn set(&self, resource_type: i8, resource: &str, name: &str, value: &str) -> bool {
-        let change = async { self.queue.finder.any().await?.set_config(resource_type, resource, name, value).await };
+        let change = async {
+            self.queue
+                .finder
+                .any()
+                .await?
+                .set_config(resource_type, resource, name, value)
+                .await
+        };
         matches!(timeout(REQUEST_TIMEOUT, change).await, Ok(Ok(None)))
     }
 
     async fn change(&self) {
         let (finder, random) = (&self.queue.finder, &self.queue.finder.randomness);
-        let topic = if random.below(3) == 0 { MISSING_TOPIC } else { DEAD_LETTERS };
-        self.set(GROUP_RESOURCE, GROUP, "errors.deadletterqueue.topic.name", topic).await;
-        self.set(GROUP_RESOURCE, GROUP, "share.retry.backoff.ms", &(random.below(2) * 300).to_string()).await;
+        let topic = if random.below(3) == 0 {
+            MISSING_TOPIC
+        } else {
+            DEAD_LETTERS
+        };
+        self.set(
+            GROUP_RESOURCE,
+            GROUP,
+            "errors.deadletterqueue.topic.name",
+            topic,
+        )
+        .await;
+        self.set(
+            GROUP_RESOURCE,
+            GROUP,
+            "share.retry.backoff.ms",
+            &(random.below(2) * 300).to_string(),
+        )
+        .await;
         {
-            let (round, back) = (&mut *self.round.lock(), usize::try_from(random.below(30)).unwrap());
-            let start_offset =
-                round.received.iter().nth_back(back).map_or(round.start_offset, |it| round.start_offset.max(*it));
-            *round = Round { start_offset, owed: round.received.split_off(&start_offset), received: BTreeSet::new() };
+            let (round, back) = (
+                &mut *self.round.lock(),
+                usize::try_from(random.below(30)).unwrap(),
+            );
+            let start_offset = round
+                .received
+                .iter()
+                .nth_back(back)
+                .map_or(round.start_offset, |it| round.start_offset.max(*it));
+            *round = Round {
+                start_offset,
+                owed: round.received.split_off(&start_offset),
+                received: BTreeSet::new(),
+            };
         }
         if random.below(2) == 0 {
             let delete = async |client: &mut Client| {
-                let request = DeleteGroupsRequest { groups_names: vec![GROUP.to_owned()] };
-                let response: DeleteGroupsResponse = client.call(ApiKey::DeleteGroups, 2, &request).await?;
-                io::Result::Ok(Some(response.results[0].error_code).filter(|code| *code != 0).map_or(Ok(()), Err))
+                let request = DeleteGroupsRequest {
+                    groups_names: vec![GROUP.to_owned()],
+                };
+                let response: DeleteGroupsResponse =
+                    client.call(ApiKey::DeleteGroups, 2, &request).await?;
+                io::Result::Ok(
+                    Some(response.results[0].error_code)
+                        .filter(|code| *code != 0)
+                        .map_or(Ok(()), Err),
+                )
             };
-            finder.ask(&mut None, Role::GroupCoordinator(GROUP), CHANGE_TIMEOUT, delete).await;
+            finder
+                .ask(
+                    &mut None,
+                    Role::GroupCoordinator(GROUP),
+                    CHANGE_TIMEOUT,
+                    delete,
+                )
+                .await;
         }
         self.reset().await;
     }
@@ -129,8 +197,18 @@ impl RewoundGroup {
     async fn reset(&self) {
         let offset = self.round.lock().start_offset;
         loop {
-            let alter = async |client: &mut Client| client.alter_share_offset(GROUP, TOPIC, offset).await;
-            if self.queue.finder.ask(&mut None, Role::GroupCoordinator(GROUP), CHANGE_TIMEOUT, alter).await
+            let alter =
+                async |client: &mut Client| client.alter_share_offset(GROUP, TOPIC, offset).await;
+            if self
+                .queue
+                .finder
+                .ask(
+                    &mut None,
+                    Role::GroupCoordinator(GROUP),
+                    CHANGE_TIMEOUT,
+                    alter,
+                )
+                .await
                 == Some(Ok(()))
             {
                 return;
@@ -145,20 +223,41 @@ impl RewoundGroup {
         if session.is_none() {
             let mut leader = None;
             let describe = async |client: &mut Client| client.metadata().await.map(Ok);
-            let metadata =
-                queue.finder.ask(&mut leader, Role::Leader(TOPIC, 0), REQUEST_TIMEOUT, describe).await?.ok()?;
-            let topic = metadata.topics.iter().find(|topic| topic.name.as_deref() == Some(TOPIC))?;
+            let metadata = queue
+                .finder
+                .ask(
+                    &mut leader,
+                    Role::Leader(TOPIC, 0),
+                    REQUEST_TIMEOUT,
+                    describe,
+                )
+                .await?
+                .ok()?;
+            let topic = metadata
+                .topics
+                .iter()
+                .find(|topic| topic.name.as_deref() == Some(TOPIC))?;
             let member_id = queue.finder.randomness.uuid().to_string();
-            *session = Some((leader?, ShareSession::new(GROUP, &member_id, topic.topic_id, 0)));
+            *session = Some((
+                leader?,
+                ShareSession::new(GROUP, &member_id, topic.topic_id, 0),
+            ));
         }
         let (leader, requests) = session.as_mut()?;
-        let deliveries = timeout(REQUEST_TIMEOUT, requests.fetch(leader, 300)).await.ok()?.ok()?.ok()?;
-        let mut acknowledgements: Vec<_> = requests.gaps.iter().map(|offset| (*offset, GAP)).collect();
+        let deliveries = timeout(REQUEST_TIMEOUT, requests.fetch(leader, 300))
+            .await
+            .ok()?
+            .ok()?
+            .ok()?;
+        let mut acknowledgements: Vec<_> =
+            requests.gaps.iter().map(|offset| (*offset, GAP)).collect();
         for delivery in &deliveries {
             let round = &mut *self.round.lock();
             round.received.insert(delivery.offset);
             round.owed.remove(&delivery.offset);
-            let failure = [(20, RELEASE), (20, REJECT)].into_iter().find(|(one_in, _)| queue.happens(*one_in));
+            let failure = [(20, RELEASE), (20, REJECT)]
+                .into_iter()
+                .find(|(one_in, _)| queue.happens(*one_in));
             acknowledgements.push((delivery.offset, failure.map_or(ACCEPT, |(_, kind)| kind)));
         }
         if queue.happens(1) {
@@ -166,7 +265,14 @@ impl RewoundGroup {
         }
         if !acknowledgements.is_empty() && !queue.happens(20) {
             acknowledgements.sort_unstable();
-            timeout(REQUEST_TIMEOUT, requests.acknowledge(leader, &acknowledgements)).await.ok()?.ok()?.ok()?;
+            timeout(
+                REQUEST_TIMEOUT,
+                requests.acknowledge(leader, &acknowledgements),
+            )
+            .await
+            .ok()?
+            .ok()?
+            .ok()?;
         }
         Some(())
     }
@@ -179,9 +285,18 @@ impl RewoundGroup {
         let (mut missing_before, mut since) = (usize::MAX, Instant::now());
         loop {
             let (start_offset, missing) = {
-                let Round { start_offset, received, .. } = &*self.round.lock();
+                let Round {
+                    start_offset,
+                    received,
+                    ..
+                } = &*self.round.lock();
                 let offsets = content.iter().map(|(offset, _)| *offset);
-                (*start_offset, offsets.filter(|it| it >= start_offset && !received.contains(it)).collect::<Vec<_>>())
+                (
+                    *start_offset,
+                    offsets
+                        .filter(|it| it >= start_offset && !received.contains(it))
+                        .collect::<Vec<_>>(),
+                )
             };
             let Some(first) = missing.first() else { return };
             if missing.len() != missing_before {

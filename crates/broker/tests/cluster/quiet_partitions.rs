@@ -18,12 +18,23 @@ use crate::transactional::Versions;
 /// A second stands for 15 minutes.
 const PROPERTIES: &str = "remote.log.copy.max.age.ms=1000\n";
 const DAY: Duration = Duration::from_secs(96);
-const QUICK: Layout = Layout { properties: PROPERTIES, ..LAYOUT };
+const QUICK: Layout = Layout {
+    properties: PROPERTIES,
+    ..LAYOUT
+};
 const VALUES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
 async fn create(site: &Site<'_>) {
     site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
-    site.create_topic(ARCHIVE, 1, &[("remote.storage.enable", "true"), ("min.insync.replicas", "1")]).await;
+    site.create_topic(
+        ARCHIVE,
+        1,
+        &[
+            ("remote.storage.enable", "true"),
+            ("min.insync.replicas", "1"),
+        ],
+    )
+    .await;
     site.place(PARTITION, &[2, 3]).await;
 }
 
@@ -35,29 +46,48 @@ async fn trickle(site: &Site<'_>, values: &[&str]) {
 }
 
 fn tail_keys(site: &Site<'_>) -> Vec<String> {
-    site.objects().bucket.keys().into_iter().filter(|key| key.contains("/tails/")).collect()
+    site.objects()
+        .bucket
+        .keys()
+        .into_iter()
+        .filter(|key| key.contains("/tails/"))
+        .collect()
 }
 
 fn tails(site: &Site<'_>) -> Vec<Tail> {
-    let objects = tail_keys(site).into_iter().filter_map(|key| site.objects().bucket.content(&key));
-    objects.flat_map(|object| Tail::decode_all(&object).unwrap()).collect()
+    let objects = tail_keys(site)
+        .into_iter()
+        .filter_map(|key| site.objects().bucket.content(&key));
+    objects
+        .flat_map(|object| Tail::decode_all(&object).unwrap())
+        .collect()
 }
 
 #[test]
 fn age_limit_rolls_no_segment_below_the_level_of_the_guards() {
-    simulate_with_bucket(1, Layout { properties: PROPERTIES, ..ONE }, async |site| {
-        site.create_topic(ARCHIVE, 1, &[("remote.storage.enable", "true")]).await;
-        trickle(site, &VALUES).await;
-        assert_eq!(site.segment_offsets(1, PARTITION), [0]);
-        assert_eq!(site.manifest(PARTITION).await.segments.len(), VALUES.len());
-        assert_eq!(tail_keys(site), [""; 0]);
-    });
+    simulate_with_bucket(
+        1,
+        Layout {
+            properties: PROPERTIES,
+            ..ONE
+        },
+        async |site| {
+            site.create_topic(ARCHIVE, 1, &[("remote.storage.enable", "true")])
+                .await;
+            trickle(site, &VALUES).await;
+            assert_eq!(site.segment_offsets(1, PARTITION), [0]);
+            assert_eq!(site.manifest(PARTITION).await.segments.len(), VALUES.len());
+            assert_eq!(tail_keys(site), [""; 0]);
+        },
+    );
 }
 
 #[test]
 fn empty_leader_gets_the_tails_without_deleted_aborted_or_undecided_records() {
     simulate_with_bucket(1, QUICK, async |site| {
-        let mut producer = site.transactional_producer("writer", Versions::NEWEST).await;
+        let mut producer = site
+            .transactional_producer("writer", Versions::NEWEST)
+            .await;
         site.place(("__transaction_state", 0), &[1]).await;
         create(site).await;
         // These transactions have timestamps from the future, for which local retention takes the time of the file.
@@ -65,8 +95,17 @@ fn empty_leader_gets_the_tails_without_deleted_aborted_or_undecided_records() {
         until(async || site.send(PARTITION, None, &["deleted", "a"]).await).await;
         site.wait_until_uploaded(PARTITION).await;
         site.delete_records(PARTITION, 1).await.unwrap();
-        for (value, outcome) in [("b", Some(true)), ("aborted", Some(false)), ("c", Some(true)), ("open", None)] {
-            until(async || site.send_in_transaction(&mut producer, PARTITION, &[value]).await).await;
+        for (value, outcome) in [
+            ("b", Some(true)),
+            ("aborted", Some(false)),
+            ("c", Some(true)),
+            ("open", None),
+        ] {
+            until(async || {
+                site.send_in_transaction(&mut producer, PARTITION, &[value])
+                    .await
+            })
+            .await;
             if let Some(commits) = outcome {
                 until(async || site.end_transaction(&mut producer, commits).await).await;
             }
@@ -112,21 +151,30 @@ fn tails_permit_no_local_deletion_and_go_once_their_records_are_listed() {
 
 #[test]
 fn partition_that_stands_still_keeps_no_records_of_a_deleted_topic() {
-    simulate_with_bucket(1, Layout { properties: PROPERTIES, ..ONE }, async |site| {
-        site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
-        for topic in [ARCHIVE, "doomed"] {
-            site.create_topic(topic, 1, &[("remote.storage.enable", "true")]).await;
-            site.wait_until_uploaded((topic, 0)).await;
-        }
-        site.write(("doomed", 0), &["secret"]).await;
-        trickle(site, &["a"]).await;
-        site.configure(ARCHIVE, &[("remote.log.copy.disable", "true")]).await;
-        assert_eq!((tail_keys(site).len(), tails(site).len()), (1, 2));
-        site.delete_topic("doomed").await;
-        sleep(DAY).await;
-        let remaining = wait_for(async || tails(site), |tails| tails.len() == 1).await;
-        assert_eq!(remaining[0].partition.0.0, site.topic_id(ARCHIVE).await);
-    });
+    simulate_with_bucket(
+        1,
+        Layout {
+            properties: PROPERTIES,
+            ..ONE
+        },
+        async |site| {
+            site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+            for topic in [ARCHIVE, "doomed"] {
+                site.create_topic(topic, 1, &[("remote.storage.enable", "true")])
+                    .await;
+                site.wait_until_uploaded((topic, 0)).await;
+            }
+            site.write(("doomed", 0), &["secret"]).await;
+            trickle(site, &["a"]).await;
+            site.configure(ARCHIVE, &[("remote.log.copy.disable", "true")])
+                .await;
+            assert_eq!((tail_keys(site).len(), tails(site).len()), (1, 2));
+            site.delete_topic("doomed").await;
+            sleep(DAY).await;
+            let remaining = wait_for(async || tails(site), |tails| tails.len() == 1).await;
+            assert_eq!(remaining[0].partition.0.0, site.topic_id(ARCHIVE).await);
+        },
+    );
 }
 
 #[test]
@@ -135,7 +183,15 @@ fn vanished_tails_are_uploaded_again() {
         create(site).await;
         trickle(site, &VALUES).await;
         site.objects().bucket.remove(&tail_keys(site)[2]);
-        wait_for(async || tails(site), |tails| tails.iter().any(|tail| tail.offsets == (Offset(0)..Offset(6)))).await;
+        wait_for(
+            async || tails(site),
+            |tails| {
+                tails
+                    .iter()
+                    .any(|tail| tail.offsets == (Offset(0)..Offset(6)))
+            },
+        )
+        .await;
         site.replace_disks(PARTITION, &[3, 2]).await;
         assert_eq!(site.read(PARTITION).await.values(), VALUES);
     });
@@ -165,7 +221,11 @@ fn make_up_a_year(site: &Site<'_>, partition_count: i32, topic_id: dohle_model::
         let key = objects.manifest_key(topic_id, index).unwrap();
         let mut manifest = objects.manifest(topic_id, index);
         let segment = |day: i64| RemoteSegment {
-            id: SegmentId { base_offset: Offset(day), leader_epoch: LeaderEpoch(0), attempt: 1 },
+            id: SegmentId {
+                base_offset: Offset(day),
+                leader_epoch: LeaderEpoch(0),
+                attempt: 1,
+            },
             stored_end: Offset(day + 1),
             offsets: Offset(day)..Offset(day + 1),
             newest_ms: site.now_ms() - (364 - day) * day_ms,
@@ -175,9 +235,14 @@ fn make_up_a_year(site: &Site<'_>, partition_count: i32, topic_id: dohle_model::
         manifest.offsets.end = Offset(365);
         manifest.epochs = vec![(LeaderEpoch(0), Offset(0))];
         let snapshot_key = key.replace("manifest", &format!("{}/snapshot", segment(364).id));
-        objects.bucket.insert(&snapshot_key, Bytes::from(no_producers.clone()));
+        objects
+            .bucket
+            .insert(&snapshot_key, Bytes::from(no_producers.clone()));
         objects.bucket.insert(&key, manifest.encode());
-        site.world().disk(1).remove_directory_all(format!("/data/{ARCHIVE}-{index}").as_ref()).unwrap();
+        site.world()
+            .disk(1)
+            .remove_directory_all(format!("/data/{ARCHIVE}-{index}").as_ref())
+            .unwrap();
     }
 }
 
@@ -186,43 +251,82 @@ fn make_up_a_year(site: &Site<'_>, partition_count: i32, topic_id: dohle_model::
 fn quiet_partition_costs_a_few_requests_a_day() {
     const PARTITION_COUNT: i32 = 20;
     const DAY_COUNT: u32 = 3;
-    simulate_with_bucket(1, Layout { properties: PROPERTIES, ..ONE }, async |site| {
-        site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
-        let year_ms = (365 * DAY.as_millis()).to_string();
-        site.create_topic(ARCHIVE, PARTITION_COUNT, &[("remote.storage.enable", "true"), ("retention.ms", &year_ms)])
+    simulate_with_bucket(
+        1,
+        Layout {
+            properties: PROPERTIES,
+            ..ONE
+        },
+        async |site| {
+            site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+            let year_ms = (365 * DAY.as_millis()).to_string();
+            site.create_topic(
+                ARCHIVE,
+                PARTITION_COUNT,
+                &[
+                    ("remote.storage.enable", "true"),
+                    ("retention.ms", &year_ms),
+                ],
+            )
             .await;
-        let partitions = (0..PARTITION_COUNT).map(|index| (ARCHIVE, index));
-        join_all(partitions.clone().map(|partition| site.wait_until_uploaded(partition))).await;
-        let topic_id = site.topic_id(ARCHIVE).await;
-        site.stop(1).await;
-        make_up_a_year(site, PARTITION_COUNT, topic_id);
-        site.start(1).await;
+            let partitions = (0..PARTITION_COUNT).map(|index| (ARCHIVE, index));
+            join_all(
+                partitions
+                    .clone()
+                    .map(|partition| site.wait_until_uploaded(partition)),
+            )
+            .await;
+            let topic_id = site.topic_id(ARCHIVE).await;
+            site.stop(1).await;
+            make_up_a_year(site, PARTITION_COUNT, topic_id);
+            site.start(1).await;
 
-        let write_for = async |time: Duration| {
-            let started = Instant::now();
-            while started.elapsed() < time {
-                join_all(partitions.clone().map(|partition| site.write(partition, &["21.5"]))).await;
-                let entry = site.bucket_status(1, None).await.entries.remove(0);
-                assert!(entry.overdue_partitions == 0 || started.elapsed() < DAY / 4, "{entry:?}");
-                sleep(Duration::from_millis(300)).await;
-            }
-        };
-        // The listings after the election, and the first segments.
-        write_for(DAY * 3 / 2).await;
-        let counts = || ["topics", "tails"].map(|folder| site.objects().bucket.counts_in(folder));
-        let before = counts();
-        write_for(DAY_COUNT * DAY).await;
-        let after = counts();
+            let write_for = async |time: Duration| {
+                let started = Instant::now();
+                while started.elapsed() < time {
+                    join_all(
+                        partitions
+                            .clone()
+                            .map(|partition| site.write(partition, &["21.5"])),
+                    )
+                    .await;
+                    let entry = site.bucket_status(1, None).await.entries.remove(0);
+                    assert!(
+                        entry.overdue_partitions == 0 || started.elapsed() < DAY / 4,
+                        "{entry:?}"
+                    );
+                    sleep(Duration::from_millis(300)).await;
+                }
+            };
+            // The listings after the election, and the first segments.
+            write_for(DAY * 3 / 2).await;
+            let counts =
+                || ["topics", "tails"].map(|folder| site.objects().bucket.counts_in(folder));
+            let before = counts();
+            write_for(DAY_COUNT * DAY).await;
+            let after = counts();
 
-        let paid = |at: usize| (after[at].writes + after[at].lists - before[at].writes - before[at].lists) as f64;
-        let partition_days = f64::from(PARTITION_COUNT) * f64::from(DAY_COUNT);
-        let of_partition = paid(0) / partition_days;
-        let of_broker = paid(1) / f64::from(DAY_COUNT);
-        let downloads = (after[0].reads - before[0].reads) as f64 / partition_days;
-        assert!((4.0..=6.5).contains(&of_partition), "{of_partition} requests a day for each partition");
-        assert!((96.0..=260.0).contains(&of_broker), "{of_broker} requests a day for each broker");
-        assert!(downloads < 0.1, "{downloads} downloads a day for each partition");
-        assert_eq!(site.segment_offsets(1, PARTITION), [365]);
-        assert!((364..=366).contains(&site.manifest(PARTITION).await.segments.len()));
-    });
+            let paid = |at: usize| {
+                (after[at].writes + after[at].lists - before[at].writes - before[at].lists) as f64
+            };
+            let partition_days = f64::from(PARTITION_COUNT) * f64::from(DAY_COUNT);
+            let of_partition = paid(0) / partition_days;
+            let of_broker = paid(1) / f64::from(DAY_COUNT);
+            let downloads = (after[0].reads - before[0].reads) as f64 / partition_days;
+            assert!(
+                (4.0..=6.5).contains(&of_partition),
+                "{of_partition} requests a day for each partition"
+            );
+            assert!(
+                (96.0..=260.0).contains(&of_broker),
+                "{of_broker} requests a day for each broker"
+            );
+            assert!(
+                downloads < 0.1,
+                "{downloads} downloads a day for each partition"
+            );
+            assert_eq!(site.segment_offsets(1, PARTITION), [365]);
+            assert!((364..=366).contains(&site.manifest(PARTITION).await.segments.len()));
+        },
+    );
 }

@@ -12,11 +12,14 @@ use bytes::Bytes;
 use dohle_network::simulated::SimulatedNetwork;
 use dohle_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use dohle_protocol::messages::leave_group_request::MemberIdentity;
-use dohle_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use dohle_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 use dohle_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use dohle_protocol::messages::{
-    HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
-    OffsetCommitRequest, OffsetCommitResponse, SyncGroupRequest, SyncGroupResponse,
+    HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
+    LeaveGroupResponse, OffsetCommitRequest, OffsetCommitResponse, SyncGroupRequest,
+    SyncGroupResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_seams::RandomnessExt;
@@ -37,7 +40,8 @@ const REBALANCE_TIMEOUT_MS: i32 = 3000;
 /// How long a consumer waits for the others to join.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The settings that allow such short sessions.
-pub(crate) const PROPERTIES: &str = "group.min.session.timeout.ms=1000\ngroup.initial.rebalance.delay.ms=100\n";
+pub(crate) const PROPERTIES: &str =
+    "group.min.session.timeout.ms=1000\ngroup.initial.rebalance.delay.ms=100\n";
 /// After this time without faults, somebody must read each partition: the session of a consumer that has vanished ends,
 /// and the others share its partitions.
 pub(crate) const TAKEOVER_MAX: Duration = Duration::from_secs(12);
@@ -96,17 +100,30 @@ struct Member {
 }
 
 fn refused(code: i16) -> Result<(), i16> {
-    if code == ErrorCode::None.code() { Ok(()) } else { Err(code) }
+    if code == ErrorCode::None.code() {
+        Ok(())
+    } else {
+        Err(code)
+    }
 }
 
 impl Readers {
     /// With `is_calm`, no consumer ever leaves.
-    pub(crate) fn new(seed: u64, nodes: u8, network: &Arc<SimulatedNetwork>, is_calm: bool) -> Arc<Self> {
+    pub(crate) fn new(
+        seed: u64,
+        nodes: u8,
+        network: &Arc<SimulatedNetwork>,
+        is_calm: bool,
+    ) -> Arc<Self> {
         Arc::new(Self {
             finder: Finder::new(seed ^ 0x9e0d, nodes, network),
             commits: Mutex::default(),
             reads: Mutex::default(),
-            session_timeout_ms: if is_calm { LONG_SESSION_TIMEOUT_MS } else { SESSION_TIMEOUT_MS },
+            session_timeout_ms: if is_calm {
+                LONG_SESSION_TIMEOUT_MS
+            } else {
+                SESSION_TIMEOUT_MS
+            },
             is_calm: AtomicBool::new(is_calm),
             is_over: AtomicBool::new(false),
         })
@@ -124,7 +141,9 @@ impl Readers {
     /// The partitions that no member has read since a time.
     pub(crate) fn unread_since(&self, since: Instant) -> Vec<i32> {
         let reads = self.reads.lock();
-        (0..PARTITIONS).filter(|partition| reads.get(partition).is_none_or(|at| *at < since)).collect()
+        (0..PARTITIONS)
+            .filter(|partition| reads.get(partition).is_none_or(|at| *at < since))
+            .collect()
     }
 
     async fn ask<T>(
@@ -133,21 +152,33 @@ impl Readers {
         limit: Duration,
         request: impl AsyncFnOnce(&mut Client) -> io::Result<Result<T, i16>>,
     ) -> Option<Result<T, ErrorCode>> {
-        self.finder.ask(coordinator, Role::GroupCoordinator(GROUP), limit, request).await
+        self.finder
+            .ask(coordinator, Role::GroupCoordinator(GROUP), limit, request)
+            .await
     }
 
-    async fn join(&self, coordinator: &mut Option<Client>, member_id: &mut String) -> Option<Member> {
+    async fn join(
+        &self,
+        coordinator: &mut Option<Client>,
+        member_id: &mut String,
+    ) -> Option<Member> {
         let request = JoinGroupRequest {
             group_id: GROUP.to_owned(),
             session_timeout_ms: self.session_timeout_ms,
             rebalance_timeout_ms: REBALANCE_TIMEOUT_MS,
             member_id: member_id.clone(),
             protocol_type: "consumer".to_owned(),
-            protocols: vec![JoinGroupRequestProtocol { name: "range".to_owned(), metadata: Bytes::new() }],
+            protocols: vec![JoinGroupRequestProtocol {
+                name: "range".to_owned(),
+                metadata: Bytes::new(),
+            }],
             ..JoinGroupRequest::default()
         };
         let joined = self.ask(coordinator, JOIN_TIMEOUT, async |client| {
-            client.call::<_, JoinGroupResponse>(ApiKey::JoinGroup, 9, &request).await.map(Ok)
+            client
+                .call::<_, JoinGroupResponse>(ApiKey::JoinGroup, 9, &request)
+                .await
+                .map(Ok)
         });
         let joined = joined.await?.ok()?;
         match error(joined.error_code) {
@@ -167,13 +198,18 @@ impl Readers {
         }
         // The leader shares out the partitions.
         let count = joined.members.len().max(1);
-        let assignments = joined.members.iter().enumerate().map(|(index, member)| SyncGroupRequestAssignment {
-            member_id: member.member_id.clone(),
-            assignment: (0..PARTITIONS)
-                .filter(|partition| usize::try_from(*partition).unwrap() % count == index)
-                .map(|partition| u8::try_from(partition).unwrap())
-                .collect(),
-        });
+        let assignments =
+            joined
+                .members
+                .iter()
+                .enumerate()
+                .map(|(index, member)| SyncGroupRequestAssignment {
+                    member_id: member.member_id.clone(),
+                    assignment: (0..PARTITIONS)
+                        .filter(|partition| usize::try_from(*partition).unwrap() % count == index)
+                        .map(|partition| u8::try_from(partition).unwrap())
+                        .collect(),
+                });
         let request = SyncGroupRequest {
             group_id: GROUP.to_owned(),
             generation_id: joined.generation_id,
@@ -187,11 +223,24 @@ impl Readers {
             let response: SyncGroupResponse = client.call(ApiKey::SyncGroup, 5, &request).await?;
             Ok::<_, io::Error>(refused(response.error_code).map(|()| response.assignment))
         });
-        let partitions = synced.await?.ok()?.iter().map(|partition| i32::from(*partition)).collect();
-        Some(Member { id: member_id.clone(), generation: joined.generation_id, partitions })
+        let partitions = synced
+            .await?
+            .ok()?
+            .iter()
+            .map(|partition| i32::from(*partition))
+            .collect();
+        Some(Member {
+            id: member_id.clone(),
+            generation: joined.generation_id,
+            partitions,
+        })
     }
 
-    async fn heartbeat(&self, coordinator: &mut Option<Client>, member: &Member) -> Option<Result<(), ErrorCode>> {
+    async fn heartbeat(
+        &self,
+        coordinator: &mut Option<Client>,
+        member: &Member,
+    ) -> Option<Result<(), ErrorCode>> {
         let request = HeartbeatRequest {
             group_id: GROUP.to_owned(),
             generation_id: member.generation,
@@ -229,26 +278,46 @@ impl Readers {
             }],
             ..OffsetCommitRequest::default()
         };
-        self.commits.lock().entry(partition).or_default().pending.push((member.generation, offset));
+        self.commits
+            .lock()
+            .entry(partition)
+            .or_default()
+            .pending
+            .push((member.generation, offset));
         let commit = async |client: &mut Client| {
-            let response: OffsetCommitResponse = client.call(ApiKey::OffsetCommit, 9, &request).await?;
+            let response: OffsetCommitResponse =
+                client.call(ApiKey::OffsetCommit, 9, &request).await?;
             Ok::<_, io::Error>(refused(response.topics[0].partitions[0].error_code))
         };
         let answer = self.ask(coordinator, REQUEST_TIMEOUT, commit).await;
         if matches!(answer, Some(Ok(()))) {
-            self.commits.lock().entry(partition).or_default().acknowledged(member.generation, offset);
+            self.commits
+                .lock()
+                .entry(partition)
+                .or_default()
+                .acknowledged(member.generation, offset);
         }
         answer
     }
 
     /// Reads as a member of one generation. Returns the reason for its end, if the coordinator has named one.
-    async fn read(&self, coordinator: &mut Option<Client>, member: &Member, until: Instant) -> Option<ErrorCode> {
+    async fn read(
+        &self,
+        coordinator: &mut Option<Client>,
+        member: &Member,
+        until: Instant,
+    ) -> Option<ErrorCode> {
         let mut positions = BTreeMap::new();
         for partition in &member.partitions {
-            let fetch = async |client: &mut Client| client.stable_offset(GROUP, TOPIC, *partition).await;
+            let fetch =
+                async |client: &mut Client| client.stable_offset(GROUP, TOPIC, *partition).await;
             match self.ask(coordinator, REQUEST_TIMEOUT, fetch).await? {
                 Ok(offset) => {
-                    self.commits.lock().entry(*partition).or_default().found(*partition, member.generation, offset);
+                    self.commits.lock().entry(*partition).or_default().found(
+                        *partition,
+                        member.generation,
+                        offset,
+                    );
                     positions.insert(*partition, offset.max(0));
                 }
                 Err(code) => return Some(code),
@@ -266,7 +335,10 @@ impl Readers {
                     Ok::<_, io::Error>(refused(fetched.error_code).map(|()| fetched.next_offset))
                 };
                 let leader = leaders.entry(*partition).or_default();
-                let Some(Ok(next)) = self.finder.ask(leader, role, REQUEST_TIMEOUT, fetch).await else { continue };
+                let Some(Ok(next)) = self.finder.ask(leader, role, REQUEST_TIMEOUT, fetch).await
+                else {
+                    continue;
+                };
                 self.reads.lock().insert(*partition, Instant::now());
                 if next > *position {
                     *position = next;
@@ -278,17 +350,24 @@ impl Readers {
             if let Err(code) = self.heartbeat(coordinator, member).await? {
                 return Some(code);
             }
-            sleep(Duration::from_millis(self.finder.randomness.below(PAUSE_MAX_MS))).await;
+            sleep(Duration::from_millis(
+                self.finder.randomness.below(PAUSE_MAX_MS),
+            ))
+            .await;
         }
         // Half of the consumers vanish without a word.
         if self.finder.randomness.below(2) == 0 {
             let request = LeaveGroupRequest {
                 group_id: GROUP.to_owned(),
-                members: vec![MemberIdentity { member_id: member.id.clone(), ..MemberIdentity::default() }],
+                members: vec![MemberIdentity {
+                    member_id: member.id.clone(),
+                    ..MemberIdentity::default()
+                }],
                 ..LeaveGroupRequest::default()
             };
             let leave = async |client: &mut Client| {
-                let response: LeaveGroupResponse = client.call(ApiKey::LeaveGroup, 5, &request).await?;
+                let response: LeaveGroupResponse =
+                    client.call(ApiKey::LeaveGroup, 5, &request).await?;
                 Ok::<_, io::Error>(refused(response.error_code))
             };
             self.ask(coordinator, REQUEST_TIMEOUT, leave).await;
@@ -299,7 +378,8 @@ impl Readers {
     /// Runs one consumer after the other.
     pub(crate) async fn run(self: Arc<Self>) {
         while !self.is_over.load(Ordering::Relaxed) {
-            let until = Instant::now() + Duration::from_millis(500 + self.finder.randomness.below(8000));
+            let until =
+                Instant::now() + Duration::from_millis(500 + self.finder.randomness.below(8000));
             let (mut coordinator, mut member_id) = (None, String::new());
             while !self.is_over.load(Ordering::Relaxed) {
                 let Some(member) = self.join(&mut coordinator, &mut member_id).await else {
@@ -307,7 +387,9 @@ impl Readers {
                     continue;
                 };
                 // After any other error, the member joins again.
-                if self.read(&mut coordinator, &member, until).await == Some(ErrorCode::UnknownMemberId) {
+                if self.read(&mut coordinator, &member, until).await
+                    == Some(ErrorCode::UnknownMemberId)
+                {
                     break;
                 }
             }

@@ -11,7 +11,8 @@ const VALUES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
 
 /// Writes records, stops the third node, and writes as many again.
 async fn leave_behind(site: &Site<'_>, retention: (&str, &str)) {
-    site.create_topic(EVENTS.0, 1, &[("internal.segment.bytes", "220"), retention]).await;
+    site.create_topic(EVENTS.0, 1, &[("internal.segment.bytes", "220"), retention])
+        .await;
     site.place(EVENTS, &[2, 3, 1]).await;
     site.write(EVENTS, &VALUES).await;
     site.stop(3).await;
@@ -20,8 +21,14 @@ async fn leave_behind(site: &Site<'_>, retention: (&str, &str)) {
 
 /// The size of the copies that the third node would give up for a move. Only Dohle's own client asks for it.
 async fn disposable_bytes(site: &Site<'_>, wants_room: bool) -> i64 {
-    let request = DescribeLogDirsRequest { topics: None, wants_room };
-    until(async || site.call(3, 4, &request).await).await.results[0].disposable_bytes
+    let request = DescribeLogDirsRequest {
+        topics: None,
+        wants_room,
+    };
+    until(async || site.call(3, 4, &request).await)
+        .await
+        .results[0]
+        .disposable_bytes
 }
 
 #[test]
@@ -45,10 +52,15 @@ fn copy_that_the_size_limit_explains_goes_once_the_follower_has_caught_up() {
         leave_behind(site, SIZE_LIMIT).await;
         wait_for(async || site.first_segment(2, EVENTS), |first| *first > 10).await;
 
-        site.world().reconfigure(3, "log.initial.task.delay.ms=3600000\n");
+        site.world()
+            .reconfigure(3, "log.initial.task.delay.ms=3600000\n");
         site.start(3).await;
         site.wait_until_in_sync(EVENTS).await;
 
-        wait_for(async || disposable_bytes(site, true).await, |bytes| *bytes == 0).await;
+        wait_for(
+            async || disposable_bytes(site, true).await,
+            |bytes| *bytes == 0,
+        )
+        .await;
     });
 }

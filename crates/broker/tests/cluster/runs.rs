@@ -77,8 +77,9 @@ fn described(metadata: &MetadataResponse) -> (Vec<String>, bool) {
         for partition in &topic.partitions {
             let mut in_sync = partition.isr_nodes.clone();
             in_sync.sort_unstable();
-            is_whole &=
-                partition.leader_id > 0 && in_sync.len() == REPLICAS && partition.replica_nodes.len() == REPLICAS;
+            is_whole &= partition.leader_id > 0
+                && in_sync.len() == REPLICAS
+                && partition.replica_nodes.len() == REPLICAS;
             lines.push(format!(
                 "{:?} {:?} partition {}: leader {} in epoch {}, replicas {:?}, in sync {in_sync:?}",
                 topic.name,
@@ -98,7 +99,8 @@ fn described(metadata: &MetadataResponse) -> (Vec<String>, bool) {
 /// returns the reason.
 pub(crate) fn why_not_whole(cluster: &mut Cluster, nodes: u8) -> Option<String> {
     // It is about to be started again, and its broker may still answer.
-    if let Some((node, failure)) = (1..=nodes).find_map(|node| Some((node, cluster.failure(node)?))) {
+    if let Some((node, failure)) = (1..=nodes).find_map(|node| Some((node, cluster.failure(node)?)))
+    {
         return Some(format!("node {node} has failed: {failure}"));
     }
     let network = Arc::clone(&cluster.network);
@@ -111,11 +113,16 @@ pub(crate) fn why_not_whole(cluster: &mut Cluster, nodes: u8) -> Option<String> 
             };
             let (lines, is_whole) = described(&metadata);
             if !is_whole || metadata.brokers.len() != usize::from(nodes) {
-                return Some(format!("node {node} knows {} brokers, and {lines:#?}", metadata.brokers.len()));
+                return Some(format!(
+                    "node {node} knows {} brokers, and {lines:#?}",
+                    metadata.brokers.len()
+                ));
             }
             let first = first.get_or_insert_with(|| lines.clone());
             if *first != lines {
-                return Some(format!("the metadata of node {node} is {lines:#?}, and that of node 1 {first:#?}"));
+                return Some(format!(
+                    "the metadata of node {node} is {lines:#?}, and that of node 1 {first:#?}"
+                ));
             }
         }
         None
@@ -126,23 +133,40 @@ pub(crate) fn why_not_whole(cluster: &mut Cluster, nodes: u8) -> Option<String> 
 fn wait_until_whole(scenario: &Scenario, cluster: &mut Cluster) -> Duration {
     let started = cluster.time();
     while let Some(reason) = why_not_whole(cluster, scenario.nodes) {
-        assert!(cluster.time() - started < healing_max(scenario), "the cluster has not healed: {reason}");
+        assert!(
+            cluster.time() - started < healing_max(scenario),
+            "the cluster has not healed: {reason}"
+        );
         cluster.run_for(Duration::from_millis(100));
     }
     cluster.time() - started
 }
 
 /// Checks that each partition takes records and is read, until `is_over`.
-async fn watch(gap_max: Duration, workload: Arc<Workload>, readers: Option<Arc<Readers>>, is_over: Arc<AtomicBool>) {
+async fn watch(
+    gap_max: Duration,
+    workload: Arc<Workload>,
+    readers: Option<Arc<Readers>>,
+    is_over: Arc<AtomicBool>,
+) {
     let started = Instant::now();
     while !is_over.load(Ordering::Relaxed) {
         sleep(Duration::from_millis(100)).await;
         if started.elapsed() > gap_max {
             let since = Instant::now() - gap_max;
             let silent = workload.silent_since(since);
-            assert!(silent.is_empty(), "partitions {silent:?} have taken no record for {gap_max:?}");
-            let unread = readers.as_ref().map(|readers| readers.unread_since(since)).unwrap_or_default();
-            assert!(unread.is_empty(), "no member of the group has read partitions {unread:?} for {gap_max:?}");
+            assert!(
+                silent.is_empty(),
+                "partitions {silent:?} have taken no record for {gap_max:?}"
+            );
+            let unread = readers
+                .as_ref()
+                .map(|readers| readers.unread_since(since))
+                .unwrap_or_default();
+            assert!(
+                unread.is_empty(),
+                "no member of the group has read partitions {unread:?} for {gap_max:?}"
+            );
         }
     }
 }
@@ -152,7 +176,10 @@ async fn watch_queue(gap_max: Duration, queue: Arc<Queue>, is_over: Arc<AtomicBo
     sleep(gap_max).await;
     while !is_over.load(Ordering::Relaxed) {
         let stalled = queue.stalled_since(Instant::now() - gap_max);
-        assert!(stalled.is_empty(), "the queue has finished no job in partitions {stalled:?} for {gap_max:?}");
+        assert!(
+            stalled.is_empty(),
+            "the queue has finished no job in partitions {stalled:?} for {gap_max:?}"
+        );
         sleep(Duration::from_millis(100)).await;
     }
 }
@@ -173,25 +200,45 @@ struct Crowd {
 
 impl Crowd {
     fn start(scenario: &Scenario, cluster: &mut Cluster, history: &Arc<History>) -> Self {
-        let Scenario { nodes, randomness, .. } = *scenario;
+        let Scenario {
+            nodes, randomness, ..
+        } = *scenario;
         let network = Arc::clone(&cluster.network);
         let (described, observed) = (scenario.clone(), Arc::clone(history));
         let workload = cluster.run(async move {
             let mut client = connect(&network, 2).await.unwrap();
-            for (topic, partitions) in [(TOPIC, PARTITIONS), (COPIES, PARTITIONS), (LEDGER, ledger::PARTITIONS)] {
+            for (topic, partitions) in [
+                (TOPIC, PARTITIONS),
+                (COPIES, PARTITIONS),
+                (LEDGER, ledger::PARTITIONS),
+            ] {
                 let mut settings = described.topic(topic);
                 settings.retain(|setting| !described.tiering_of(topic).contains(setting));
-                client.create_replicated_topic(topic, partitions, REPLICAS as i16, &settings).await.unwrap();
+                client
+                    .create_replicated_topic(topic, partitions, REPLICAS as i16, &settings)
+                    .await
+                    .unwrap();
                 observed.add_topic(topic, partitions, described.policy(topic));
             }
-            Workload::new(randomness, nodes, network, observed, described.aged_without.is_some())
+            Workload::new(
+                randomness,
+                nodes,
+                network,
+                observed,
+                described.aged_without.is_some(),
+            )
         });
         let has = |clients| scenario.clients.contains(&clients);
         let ledgers = (0..ledger::PARTITIONS).filter(|_| has(Clients::Ledger));
-        let ledgers: Vec<_> =
-            ledgers.map(|partition| Ledger::new(randomness, nodes, &cluster.network, history, partition)).collect();
+        let ledgers: Vec<_> = ledgers
+            .map(|partition| Ledger::new(randomness, nodes, &cluster.network, history, partition))
+            .collect();
         if let Some(absent) = scenario.aged_without {
-            for partition in history.partitions().into_iter().filter(|(topic, _)| *topic != COPIES) {
+            for partition in history
+                .partitions()
+                .into_iter()
+                .filter(|(topic, _)| *topic != COPIES)
+            {
                 history.model(partition, |model| model.gapless_from = aging::LOG_END);
             }
             aging::age(cluster, scenario, &ledgers, absent);
@@ -207,7 +254,10 @@ impl Crowd {
                 cluster.spawn(Arc::clone(&workload).consume(partition));
             }
         }
-        let (copiers_done, copiers_may_end) = (Arc::new(AtomicI32::new(0)), Arc::new(AtomicBool::new(false)));
+        let (copiers_done, copiers_may_end) = (
+            Arc::new(AtomicI32::new(0)),
+            Arc::new(AtomicBool::new(false)),
+        );
         let copiers = if has(Clients::Copies) { PARTITIONS } else { 0 };
         for partition in 0..copiers {
             let copier = workload.copier(partition);
@@ -220,18 +270,30 @@ impl Crowd {
         for ledger in &ledgers {
             cluster.spawn(ledger.produce(0));
         }
-        cluster.wait_until("producers have their ids", |_| ledgers.iter().all(|ledger| ledger.has_begun()));
-        let readers = has(Clients::Readers)
-            .then(|| Readers::new(randomness, nodes, &cluster.network, scenario.gap_max.is_some()));
-        for readers in readers.iter().flat_map(|readers| (0..readers::MEMBERS).map(move |_| readers)) {
+        cluster.wait_until("producers have their ids", |_| {
+            ledgers.iter().all(|ledger| ledger.has_begun())
+        });
+        let readers = has(Clients::Readers).then(|| {
+            Readers::new(
+                randomness,
+                nodes,
+                &cluster.network,
+                scenario.gap_max.is_some(),
+            )
+        });
+        for readers in readers
+            .iter()
+            .flat_map(|readers| (0..readers::MEMBERS).map(move |_| readers))
+        {
             cluster.spawn(Arc::clone(readers).run());
         }
-        let mixed =
-            has(Clients::Mixed).then(|| MixedGroup::new(randomness, nodes, &cluster.network, has(Clients::Billing)));
+        let mixed = has(Clients::Mixed)
+            .then(|| MixedGroup::new(randomness, nodes, &cluster.network, has(Clients::Billing)));
         for mixed in mixed.iter().cycle().take(mixed_group::MEMBERS) {
             cluster.spawn(Arc::clone(mixed).run());
         }
-        let queue = has(Clients::Queue).then(|| Queue::new(randomness, nodes, &cluster.network, Arc::clone(history)));
+        let queue = has(Clients::Queue)
+            .then(|| Queue::new(randomness, nodes, &cluster.network, Arc::clone(history)));
         if let Some(queue) = &queue {
             let prepared = Arc::clone(queue);
             cluster.run(async move { prepared.prepare().await });
@@ -248,15 +310,28 @@ impl Crowd {
         let faults_are_over = Arc::new(AtomicBool::new(false));
         if has(Clients::Topics) {
             let network = Arc::clone(&cluster.network);
-            cluster.spawn(topics::come_and_go(randomness, nodes, network, Arc::clone(&faults_are_over)));
+            cluster.spawn(topics::come_and_go(
+                randomness,
+                nodes,
+                network,
+                Arc::clone(&faults_are_over),
+            ));
         }
         if has(Clients::Sessions) {
             let finder = Finder::new(randomness ^ 0x5e55, nodes, &cluster.network);
-            cluster.spawn(fetch_sessions::consume(finder, Arc::clone(&faults_are_over)));
+            cluster.spawn(fetch_sessions::consume(
+                finder,
+                Arc::clone(&faults_are_over),
+            ));
         }
         if let Some(gap_max) = scenario.gap_max.filter(|_| has(Clients::Orders)) {
             let gap_max = gap_max + GAP_ROUND_TRIPS * scenario.round_trip;
-            cluster.spawn(watch(gap_max, Arc::clone(&workload), readers.clone(), Arc::clone(&faults_are_over)));
+            cluster.spawn(watch(
+                gap_max,
+                Arc::clone(&workload),
+                readers.clone(),
+                Arc::clone(&faults_are_over),
+            ));
             if let Some(queue) = queue.clone().filter(|_| scenario.is_routine) {
                 cluster.spawn(watch_queue(gap_max, queue, Arc::clone(&faults_are_over)));
             }
@@ -300,7 +375,9 @@ impl Crowd {
 
     /// Lets all clients finish.
     fn finish(&self, cluster: &mut Cluster, round_trip: Duration) {
-        let Self { workload, ledgers, .. } = self;
+        let Self {
+            workload, ledgers, ..
+        } = self;
         workload.end();
         ledgers.iter().for_each(|ledger| ledger.end());
         self.readers.iter().for_each(|readers| readers.end());
@@ -316,13 +393,17 @@ impl Crowd {
             cluster.run_for(Duration::from_millis(100));
         }
         cluster.wait_until("everything is copied", |_| is_copied());
-        cluster.wait_until("the last transactions end", |_| ledgers.iter().all(|ledger| ledger.has_ended()));
+        cluster.wait_until("the last transactions end", |_| {
+            ledgers.iter().all(|ledger| ledger.has_ended())
+        });
         cluster.run_for(MARKER_ROUND_TRIPS * round_trip);
     }
 
     /// Checks what the clients have made of the records in each partition of [`TOPIC`].
     fn check(&self, cluster: &mut Cluster, contents: Vec<Vec<(i64, String)>>) {
-        let Self { workload, ledgers, .. } = self;
+        let Self {
+            workload, ledgers, ..
+        } = self;
         for (partition, content) in (0..).zip(contents) {
             if let Some(rewound) = self.rewound.clone().filter(|_| partition == 0) {
                 let content = content.clone();
@@ -352,18 +433,44 @@ fn healing_max(scenario: &Scenario) -> Duration {
     let faults = || scenario.faults.iter().map(|planned| &planned.fault);
     // Automatic moves take their own time.
     let is_about_names = faults().any(|fault| matches!(fault, Fault::Names(_)))
-        && faults().all(|fault| matches!(fault, Fault::Names(_) | Fault::Kill(_) | Fault::RaiseDohleVersion))
+        && faults().all(|fault| {
+            matches!(
+                fault,
+                Fault::Names(_) | Fault::Kill(_) | Fault::RaiseDohleVersion
+            )
+        })
         && !scenario.properties.contains_key("auto.balance.enable");
-    let has_stalls = faults().any(|fault| *fault == Fault::Intervention(Intervention::BucketStalls));
-    let stalls = if has_stalls { HEALING_OF_STALLS } else { Duration::ZERO };
-    stalls + HEALING_ROUND_TRIPS * scenario.round_trip + if is_about_names { HEALING_OF_NAMES_MAX } else { HEALING_MAX }
+    let has_stalls =
+        faults().any(|fault| *fault == Fault::Intervention(Intervention::BucketStalls));
+    let stalls = if has_stalls {
+        HEALING_OF_STALLS
+    } else {
+        Duration::ZERO
+    };
+    stalls
+        + HEALING_ROUND_TRIPS * scenario.round_trip
+        + if is_about_names {
+            HEALING_OF_NAMES_MAX
+        } else {
+            HEALING_MAX
+        }
 }
 
 /// Starts the main cluster.
 fn start(scenario: &Scenario, objects: Option<&Objects>) -> Cluster {
-    let Scenario { nodes, randomness, controllers, .. } = *scenario;
-    let mut properties =
-        [progress::PROPERTIES, readers::PROPERTIES, mixed_group::PROPERTIES, queue::PROPERTIES].concat();
+    let Scenario {
+        nodes,
+        randomness,
+        controllers,
+        ..
+    } = *scenario;
+    let mut properties = [
+        progress::PROPERTIES,
+        readers::PROPERTIES,
+        mixed_group::PROPERTIES,
+        queue::PROPERTIES,
+    ]
+    .concat();
     if scenario.clients.contains(&Clients::Archive) {
         properties += archive::PROPERTIES;
     }
@@ -371,7 +478,12 @@ fn start(scenario: &Scenario, objects: Option<&Objects>) -> Cluster {
         properties += BUCKET_PROPERTIES;
     }
     properties += &match scenario.aged_without {
-        Some(_) => [aging::PROPERTIES, &scenario.property_lines(), aging::WITHOUT_SNAPSHOTS].concat(),
+        Some(_) => [
+            aging::PROPERTIES,
+            &scenario.property_lines(),
+            aging::WITHOUT_SNAPSHOTS,
+        ]
+        .concat(),
         None => scenario.property_lines(),
     };
     let mut cluster = Cluster::with_controllers(randomness, nodes, controllers, &properties);
@@ -381,7 +493,11 @@ fn start(scenario: &Scenario, objects: Option<&Objects>) -> Cluster {
     if scenario.is_secured {
         cluster.secure();
     }
-    if scenario.faults.iter().any(|planned| matches!(planned.fault, Fault::Names(_))) {
+    if scenario
+        .faults
+        .iter()
+        .any(|planned| matches!(planned.fault, Fault::Names(_)))
+    {
         cluster.use_names();
     }
     if scenario.aged_without.is_none() {
@@ -395,7 +511,12 @@ fn start(scenario: &Scenario, objects: Option<&Objects>) -> Cluster {
 }
 
 /// Checks that the cluster heals after the first faults, and lets the crowd finish. Returns the time of the healing.
-fn heal(scenario: &Scenario, cluster: &mut Cluster, crowd: &Crowd, observer: Option<Arc<Observer>>) -> Duration {
+fn heal(
+    scenario: &Scenario,
+    cluster: &mut Cluster,
+    crowd: &Crowd,
+    observer: Option<Arc<Observer>>,
+) -> Duration {
     crowd.faults_are_over.store(true, Ordering::Relaxed);
     let healing = wait_until_whole(scenario, cluster);
     // From now on, a node that fails is a violation again.
@@ -415,8 +536,17 @@ fn heal(scenario: &Scenario, cluster: &mut Cluster, crowd: &Crowd, observer: Opt
 async fn read_orders(stage: &Stage<'_>) -> Vec<Vec<(i64, String)>> {
     let mut contents = Vec::new();
     for partition in 0..PARTITIONS {
-        let entries = stage.main().check_log((TOPIC, partition)).await.entries.into_iter();
-        contents.push(entries.filter_map(|(offset, entry)| Some((offset, entry.value()?.to_owned()))).collect());
+        let entries = stage
+            .main()
+            .check_log((TOPIC, partition))
+            .await
+            .entries
+            .into_iter();
+        contents.push(
+            entries
+                .filter_map(|(offset, entry)| Some((offset, entry.value()?.to_owned())))
+                .collect(),
+        );
     }
     contents
 }
@@ -425,12 +555,19 @@ async fn read_orders(stage: &Stage<'_>) -> Vec<Vec<(i64, String)>> {
 pub(crate) fn run(scenario: &Scenario) -> Report {
     HAS_STALLS.set(false);
     let history = Arc::<History>::default();
-    let objects = scenario.has_bucket.then(|| Rc::new(Objects::new(&SimulatedBucket::new(scenario.randomness))));
+    let objects = scenario
+        .has_bucket
+        .then(|| Rc::new(Objects::new(&SimulatedBucket::new(scenario.randomness))));
     let world = RefCell::new(start(scenario, objects.as_deref()));
     let stage = Stage::new(scenario, &world, &history, objects);
     let crowd = Crowd::start(scenario, &mut world.borrow_mut(), &history);
-    let observer = (scenario.clients.contains(&Clients::Observer))
-        .then(|| Observer::start(scenario, &mut world.borrow_mut(), Arc::clone(&crowd.faults_are_over)));
+    let observer = (scenario.clients.contains(&Clients::Observer)).then(|| {
+        Observer::start(
+            scenario,
+            &mut world.borrow_mut(),
+            Arc::clone(&crowd.faults_are_over),
+        )
+    });
     stage.play(stage.prepare());
     stage.play(stage.begin());
     let healing = heal(scenario, &mut world.borrow_mut(), &crowd, observer);
@@ -445,6 +582,13 @@ pub(crate) fn run(scenario: &Scenario) -> Report {
         stage.play(stage.check());
     }
     stage.play(progress::check(&stage));
-    stage.main().count("simulated seconds", world.borrow().time().as_secs());
-    Report { events: history.events(), acknowledged: history.acknowledged_count(), healing, cases: stage.cases() }
+    stage
+        .main()
+        .count("simulated seconds", world.borrow().time().as_secs());
+    Report {
+        events: history.events(),
+        acknowledged: history.acknowledged_count(),
+        healing,
+        cases: stage.cases(),
+    }
 }

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::replication::{PARTITIONS, ask_for_leaders, cluster_heals, create_topic, produce, read_all};
+use crate::replication::{
+    PARTITIONS, ask_for_leaders, cluster_heals, create_topic, produce, read_all,
+};
 use crate::world::Cluster;
 
 const SETTINGS: &str = "safe.shutdown.timeout.ms=50000\nbroker.heartbeat.interval.ms=300\n";
@@ -27,9 +29,17 @@ impl Load {
         let (network, shared) = (Arc::clone(&cluster.network), Arc::clone(&load));
         cluster.spawn(async move {
             for number in (0..).take_while(|_| !shared.is_over.load(Ordering::Relaxed)) {
-                let (partition, value, started) = (number % partitions, format!("value {number}"), Instant::now());
+                let (partition, value, started) = (
+                    number % partitions,
+                    format!("value {number}"),
+                    Instant::now(),
+                );
                 let offset = produce(&network, nodes, partition, &value).await;
-                shared.acknowledged.lock().unwrap().push((partition, offset, value));
+                shared
+                    .acknowledged
+                    .lock()
+                    .unwrap()
+                    .push((partition, offset, value));
                 let waited = started.elapsed().max(*shared.longest_wait.lock().unwrap());
                 *shared.longest_wait.lock().unwrap() = waited;
                 sleep(Duration::from_millis(50)).await;
@@ -42,15 +52,25 @@ impl Load {
     pub(crate) fn finish(self: Arc<Self>, cluster: &mut Cluster, nodes: &'static [u8]) -> Duration {
         self.is_over.store(true, Ordering::Relaxed);
         cluster.wait_until("the producer ends", |_| Arc::strong_count(&self) == 1);
-        let (network, acknowledged) = (Arc::clone(&cluster.network), self.acknowledged.lock().unwrap().clone());
-        assert!(acknowledged.len() > 20, "only {} records were acknowledged", acknowledged.len());
+        let (network, acknowledged) = (
+            Arc::clone(&cluster.network),
+            self.acknowledged.lock().unwrap().clone(),
+        );
+        assert!(
+            acknowledged.len() > 20,
+            "only {} records were acknowledged",
+            acknowledged.len()
+        );
         cluster.run(async move {
             let mut logs = BTreeMap::new();
             for partition in ask_for_leaders(&network, nodes).await.into_keys() {
                 logs.insert(partition, read_all(&network, nodes, partition).await);
             }
             for (partition, offset, value) in acknowledged {
-                assert!(logs[&partition].contains(&(offset, value.clone())), "{value} is lost");
+                assert!(
+                    logs[&partition].contains(&(offset, value.clone())),
+                    "{value} is lost"
+                );
             }
         });
         *self.longest_wait.lock().unwrap()
@@ -70,10 +90,17 @@ fn restart_all(cluster: &mut Cluster, nodes: &[u8], downtime: Duration) -> usize
     let (mut stopping, mut down, mut down_max) = (nodes.to_vec(), BTreeMap::new(), 0);
     let started = cluster.time();
     while !stopping.is_empty() || !nodes.iter().all(|id| cluster.is_running(*id)) {
-        assert!(cluster.time() < started + Duration::from_secs(40), "{stopping:?} are still waiting");
+        assert!(
+            cluster.time() < started + Duration::from_secs(40),
+            "{stopping:?} are still waiting"
+        );
         cluster.run_for(Duration::from_millis(10));
         let now = cluster.time();
-        down.extend(stopping.extract_if(.., |id| !cluster.is_alive(*id)).map(|id| (id, now)));
+        down.extend(
+            stopping
+                .extract_if(.., |id| !cluster.is_alive(*id))
+                .map(|id| (id, now)),
+        );
         down_max = down_max.max(down.len());
         down.retain(|id, since| {
             let is_due = now >= *since + downtime;
@@ -97,7 +124,10 @@ fn safe_stop_of_all_nodes_at_once_is_a_rolling_restart() {
     let downtime = Duration::from_secs(2);
     assert_eq!(restart_all(&mut cluster, NODES, downtime), 1);
     let longest = load.finish(&mut cluster, NODES);
-    assert!(longest < downtime / 2, "a record has waited for {longest:?}");
+    assert!(
+        longest < downtime / 2,
+        "a record has waited for {longest:?}"
+    );
 }
 
 #[test]
@@ -105,7 +135,10 @@ fn safe_stop_keeps_the_majority_of_controllers_without_any_partition() {
     const NODES: &[u8] = &[1, 2, 3];
     let mut cluster = Cluster::with_controllers(2, 3, 3, SETTINGS);
     for id in NODES {
-        cluster.reconfigure(*id, &format!("\nprocess.roles=controller\nlisteners=CONTROLLER://10.0.1.{id}:9093\n"));
+        cluster.reconfigure(
+            *id,
+            &format!("\nprocess.roles=controller\nlisteners=CONTROLLER://10.0.1.{id}:9093\n"),
+        );
     }
     cluster.start(NODES);
     assert_eq!(restart_all(&mut cluster, NODES, Duration::from_secs(1)), 1);
@@ -124,17 +157,26 @@ fn safe_stop_waits_for_a_silent_node_until_its_timeout() {
     cluster.run_for(Duration::from_millis(2900));
     let network = Arc::clone(&cluster.network);
     let leaders = cluster.run(async move { ask_for_leaders(&network, &[2]).await });
-    assert!(leaders.values().any(|(leader, _)| *leader == 2), "it goes on serving: {leaders:?}");
+    assert!(
+        leaders.values().any(|(leader, _)| *leader == 2),
+        "it goes on serving: {leaders:?}"
+    );
     cluster.run_for(Duration::from_millis(300));
     let network = Arc::clone(&cluster.network);
     let leaders = cluster.run(async move { ask_for_leaders(&network, &[1]).await });
-    assert!(leaders.values().all(|(leader, _)| *leader != 2), "it hands over after the timeout: {leaders:?}");
+    assert!(
+        leaders.values().all(|(leader, _)| *leader != 2),
+        "it hands over after the timeout: {leaders:?}"
+    );
 }
 
 #[test]
 fn safe_stop_of_a_controller_does_not_wait_for_a_cluster_that_was_never_founded() {
     let mut cluster = Cluster::with_empty_founders(5);
-    cluster.reconfigure(2, &format!("{SETTINGS}process.roles=controller\nlisteners=CONTROLLER://:9093\n"));
+    cluster.reconfigure(
+        2,
+        &format!("{SETTINGS}process.roles=controller\nlisteners=CONTROLLER://:9093\n"),
+    );
     cluster.start(&[2]);
     cluster.begin_stop(2);
     let waited = cluster.wait_until("the node has stopped", |cluster| !cluster.is_alive(2));

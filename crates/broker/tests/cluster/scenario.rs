@@ -127,7 +127,11 @@ impl Default for Scenario {
             has_bucket: false,
             mirror: None,
             randomness: 0,
-            clients: Clients::ALL.iter().map(|(clients, _)| *clients).filter(|it| *it <= Clients::Topics).collect(),
+            clients: Clients::ALL
+                .iter()
+                .map(|(clients, _)| *clients)
+                .filter(|it| *it <= Clients::Topics)
+                .collect(),
             gap_max: None,
             is_routine: false,
             wrong_clock: None,
@@ -142,13 +146,18 @@ impl Default for Scenario {
 impl Scenario {
     /// The properties as lines of a configuration file.
     pub(crate) fn property_lines(&self) -> String {
-        self.properties.iter().map(|(name, value)| format!("{name}={value}\n")).collect()
+        self.properties
+            .iter()
+            .map(|(name, value)| format!("{name}={value}\n"))
+            .collect()
     }
 
     /// The settings of a topic.
     pub(crate) fn topic(&self, name: &str) -> Vec<(&str, &str)> {
         let settings = self.topics.get(name).into_iter().flatten();
-        settings.map(|(name, value)| (name.as_str(), value.as_str())).collect()
+        settings
+            .map(|(name, value)| (name.as_str(), value.as_str()))
+            .collect()
     }
 
     /// Those of them that concern the bucket.
@@ -160,42 +169,74 @@ impl Scenario {
 
     /// Whether a topic is tiered from the start.
     pub(crate) fn is_tiered(&self, name: &str) -> bool {
-        self.topic(name).contains(&("remote.storage.enable", "true"))
+        self.topic(name)
+            .contains(&("remote.storage.enable", "true"))
     }
 
     /// What the settings of a topic let brokers remove.
     pub(crate) fn policy(&self, name: &str) -> Policy {
         let settings: BTreeMap<_, _> = self.topic(name).into_iter().collect();
-        let number = |name: &str| settings.get(name).map(|value| value.parse::<i64>().unwrap());
+        let number = |name: &str| {
+            settings
+                .get(name)
+                .map(|value| value.parse::<i64>().unwrap())
+        };
         if settings.get("cleanup.policy") == Some(&"compact") {
             let keeps_for_a_day = number("delete.retention.ms") == Some(86_400_000);
-            return Policy::Compact { forgets: !keeps_for_a_day || self.aged_without.is_some() };
+            return Policy::Compact {
+                forgets: !keeps_for_a_day || self.aged_without.is_some(),
+            };
         }
-        number("retention.bytes").map(Policy::Bytes).or(number("retention.ms").map(Policy::Ms)).unwrap_or_default()
+        number("retention.bytes")
+            .map(Policy::Bytes)
+            .or(number("retention.ms").map(Policy::Ms))
+            .unwrap_or_default()
     }
 
     pub(crate) fn has_power_cuts(&self) -> bool {
-        self.faults.iter().any(|planned| matches!(planned.fault, Fault::PowerCut(_)))
+        self.faults
+            .iter()
+            .any(|planned| matches!(planned.fault, Fault::PowerCut(_)))
     }
 
     pub(crate) fn has_crowd(&self) -> bool {
-        self.clients.iter().any(|clients| *clients < Clients::Archive)
+        self.clients
+            .iter()
+            .any(|clients| *clients < Clients::Archive)
     }
 }
 
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "nodes {}\ncontrollers {}\nrandomness {}", self.nodes, self.controllers, self.randomness)?;
-        writeln!(f, "secured {}\nround-trip {}", self.is_secured, self.round_trip.as_millis())?;
-        let clients = Clients::ALL.iter().filter(|(clients, _)| self.clients.contains(clients));
-        writeln!(f, "clients {}", clients.map(|(_, name)| *name).collect::<Vec<_>>().join(" "))?;
+        writeln!(
+            f,
+            "nodes {}\ncontrollers {}\nrandomness {}",
+            self.nodes, self.controllers, self.randomness
+        )?;
+        writeln!(
+            f,
+            "secured {}\nround-trip {}",
+            self.is_secured,
+            self.round_trip.as_millis()
+        )?;
+        let clients = Clients::ALL
+            .iter()
+            .filter(|(clients, _)| self.clients.contains(clients));
+        writeln!(
+            f,
+            "clients {}",
+            clients.map(|(_, name)| *name).collect::<Vec<_>>().join(" ")
+        )?;
         if let Some(node) = self.aged_without {
             writeln!(f, "aged-without {node}")?;
         }
         if self.has_bucket {
             writeln!(f, "bucket true")?;
         }
-        if let Some(Layout { nodes, controllers, .. }) = self.mirror {
+        if let Some(Layout {
+            nodes, controllers, ..
+        }) = self.mirror
+        {
             writeln!(f, "mirror {nodes} {controllers}")?;
         }
         if let Some(gap_max) = self.gap_max {
@@ -225,21 +266,36 @@ impl fmt::Display for Scenario {
 }
 
 fn write_faults(f: &mut fmt::Formatter<'_>, faults: &[Planned]) -> fmt::Result {
-    for Planned { begins, ends, fault } in faults {
-        writeln!(f, "from {} to {} {fault}", begins.as_millis(), ends.as_millis())?;
+    for Planned {
+        begins,
+        ends,
+        fault,
+    } in faults
+    {
+        writeln!(
+            f,
+            "from {} to {} {fault}",
+            begins.as_millis(),
+            ends.as_millis()
+        )?;
     }
     Ok(())
 }
 
 fn setting(text: &str) -> Option<(String, String)> {
-    text.split_once('=').map(|(name, value)| (name.trim().to_owned(), value.trim().to_owned()))
+    text.split_once('=')
+        .map(|(name, value)| (name.trim().to_owned(), value.trim().to_owned()))
 }
 
 fn planned(text: &str) -> Option<Planned> {
     let (begins, rest) = text.split_once(" to ")?;
     let (ends, fault) = rest.split_once(' ')?;
     let time = |text: &str| text.parse().ok().map(Duration::from_millis);
-    let planned = Planned { begins: time(begins)?, ends: time(ends)?, fault: fault.parse().ok()? };
+    let planned = Planned {
+        begins: time(begins)?,
+        ends: time(ends)?,
+        fault: fault.parse().ok()?,
+    };
     (planned.begins < planned.ends).then_some(planned)
 }
 
@@ -254,7 +310,12 @@ impl Scenario {
             "round-trip" => self.round_trip = Duration::from_millis(rest.parse().ok()?),
             "randomness" => self.randomness = rest.parse().ok()?,
             "clients" => {
-                let named = |name: &str| Clients::ALL.iter().find(|(_, known)| *known == name).map(|(it, _)| *it);
+                let named = |name: &str| {
+                    Clients::ALL
+                        .iter()
+                        .find(|(_, known)| *known == name)
+                        .map(|(it, _)| *it)
+                };
                 self.clients = rest.split_whitespace().map(named).collect::<Option<_>>()?;
             }
             "aged-without" => self.aged_without = Some(rest.parse().ok()?),
@@ -262,22 +323,38 @@ impl Scenario {
             "mirror" => {
                 let (nodes, controllers) = rest.split_once(' ')?;
                 let (nodes, controllers) = (nodes.parse().ok()?, controllers.parse().ok()?);
-                self.mirror = Some(Layout { nodes, controllers, properties: "" });
+                self.mirror = Some(Layout {
+                    nodes,
+                    controllers,
+                    properties: "",
+                });
             }
             "serves" => self.gap_max = Some(Duration::from_millis(rest.parse().ok()?)),
             "routine" => self.is_routine = rest.parse().ok()?,
             "wrong-clock" => {
                 let (node, error_ms) = rest.split_once(' ')?;
-                self.wrong_clock = Some(WrongClock { node: node.parse().ok()?, error_ms: error_ms.parse().ok()? });
+                self.wrong_clock = Some(WrongClock {
+                    node: node.parse().ok()?,
+                    error_ms: error_ms.parse().ok()?,
+                });
             }
             "set" => self.properties.extend([setting(rest)?]),
             "topic" => {
                 let (topic, rest) = rest.split_once(' ')?;
-                self.topics.entry(topic.to_owned()).or_default().extend([setting(rest)?]);
+                self.topics
+                    .entry(topic.to_owned())
+                    .or_default()
+                    .extend([setting(rest)?]);
             }
-            "then" => self.acts.push(Act { operation: rest.parse().ok()?, faults: Vec::new() }),
+            "then" => self.acts.push(Act {
+                operation: rest.parse().ok()?,
+                faults: Vec::new(),
+            }),
             "from" => {
-                let faults = self.acts.last_mut().map_or(&mut self.faults, |act| &mut act.faults);
+                let faults = self
+                    .acts
+                    .last_mut()
+                    .map_or(&mut self.faults, |act| &mut act.faults);
                 faults.push(planned(rest)?);
                 faults.sort_by_key(|planned| planned.begins);
             }
@@ -294,8 +371,14 @@ impl FromStr for Scenario {
     /// belongs to the last act before it.
     fn from_str(text: &str) -> Result<Self, String> {
         let mut scenario = Self::default();
-        for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
-            scenario.apply(line).ok_or_else(|| format!("invalid line: {line}"))?;
+        for line in text
+            .lines()
+            .map(str::trim)
+            .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        {
+            scenario
+                .apply(line)
+                .ok_or_else(|| format!("invalid line: {line}"))?;
         }
         Ok(scenario)
     }
@@ -305,7 +388,11 @@ impl FromStr for Scenario {
 fn scenario_is_read_as_it_was_written() {
     for seed in 0..200 {
         let scenario = crate::generator::scenario(seed);
-        assert_eq!(scenario.to_string().parse().as_ref(), Ok(&scenario), "{scenario}");
+        assert_eq!(
+            scenario.to_string().parse().as_ref(),
+            Ok(&scenario),
+            "{scenario}"
+        );
     }
     assert!("from 5 to 3 kill 1".parse::<Scenario>().is_err());
     assert!("surprise 1".parse::<Scenario>().is_err());

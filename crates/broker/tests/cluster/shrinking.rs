@@ -31,7 +31,14 @@ fn smaller(scenario: &Scenario) -> Vec<Scenario> {
     }
     for (topic, settings) in &scenario.topics {
         for name in settings.keys() {
-            add(&|smaller| drop(smaller.topics.get_mut(topic).and_then(|settings| settings.remove(name))));
+            add(&|smaller| {
+                drop(
+                    smaller
+                        .topics
+                        .get_mut(topic)
+                        .and_then(|settings| settings.remove(name)),
+                )
+            });
         }
     }
     add(&|smaller| smaller.mirror = None);
@@ -68,7 +75,9 @@ fn scenario_keeps_only_what_its_failure_needs() {
                 then fail-over\nfrom 1 to 2 kill 11\nfrom 3 to 4 pause 2\nthen reverse\n";
     let fails = |scenario: &Scenario| {
         let text = scenario.to_string();
-        ["mirror 1 1", "then fail-over", "pause 2"].iter().all(|needed| text.contains(needed))
+        ["mirror 1 1", "then fail-over", "pause 2"]
+            .iter()
+            .all(|needed| text.contains(needed))
     };
     let expected = "mirror 1 1\nclients\nthen fail-over\nfrom 3 to 4 pause 2\n";
     assert_eq!(Ok(shrink(&text.parse().unwrap(), fails)), expected.parse());

@@ -13,7 +13,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dohle_seams::simulated::{SeededRandomness, SimulatedDisk};
-use dohle_seams::{DirectoryEntry, Disk, DiskFile, DiskLock, DiskSpace, FileFacts, Offload, OpenMode, Workers};
+use dohle_seams::{
+    DirectoryEntry, Disk, DiskFile, DiskLock, DiskSpace, FileFacts, Offload, OpenMode, Workers,
+};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -92,10 +94,17 @@ impl SharedPace {
     }
 
     fn open_or_change(&self, path: &Path) -> io::Result<()> {
-        let stops_node = self.get().is_stalled && !blocking::can_sleep() && !std::thread::panicking();
+        let stops_node =
+            self.get().is_stalled && !blocking::can_sleep() && !std::thread::panicking();
         // A controller writes its log on the control runtime, and cannot go on without that disk anyway.
-        let is_metadata = || path.components().any(|part| part.as_os_str() == "__cluster_metadata-0");
-        assert!(!stops_node || is_metadata(), "a worker waits for a stalled disk, and the whole node with it");
+        let is_metadata = || {
+            path.components()
+                .any(|part| part.as_os_str() == "__cluster_metadata-0")
+        };
+        assert!(
+            !stops_node || is_metadata(),
+            "a worker waits for a stalled disk, and the whole node with it"
+        );
         self.operate()
     }
 }
@@ -164,7 +173,11 @@ impl DiskFile for PacedFile {
 impl Disk for PacedDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         self.pace.open_or_change(path)?;
-        Ok(Arc::new(PacedFile { file: self.disk.open(path, mode)?, path: path.to_owned(), pace: self.pace.clone() }))
+        Ok(Arc::new(PacedFile {
+            file: self.disk.open(path, mode)?,
+            path: path.to_owned(),
+            pace: self.pace.clone(),
+        }))
     }
 
     fn create_directories(&self, path: &Path) -> io::Result<()> {
@@ -261,7 +274,8 @@ impl Offload for PacedOffload {
                 work();
                 return pool.pauses.store(HAS_PAUSED.get(), Ordering::Relaxed);
             }
-            let mut work = BlockingWork::start(Handle::current(), Arc::clone(&pool.is_killed), work);
+            let mut work =
+                BlockingWork::start(Handle::current(), Arc::clone(&pool.is_killed), work);
             while let Some(time) = work.proceed() {
                 tokio::time::sleep(time).await;
             }
@@ -270,7 +284,11 @@ impl Offload for PacedOffload {
 
     fn pool(&self, _name: &'static str, threads_max: usize) -> Arc<dyn Offload> {
         let threads = Arc::new(Semaphore::new(threads_max.max(1)));
-        Arc::new(Self { threads, pauses: Arc::default(), ..self.clone() })
+        Arc::new(Self {
+            threads,
+            pauses: Arc::default(),
+            ..self.clone()
+        })
     }
 
     fn pause(&self, time: Duration) {
@@ -289,7 +307,11 @@ pub(crate) struct FolderCopy {
 
 impl FolderCopy {
     pub(crate) fn new(disk: &SimulatedDisk, folder: &Path) -> Self {
-        let mut copy = Self { folder: folder.to_owned(), files: Vec::new(), subfolders: Vec::new() };
+        let mut copy = Self {
+            folder: folder.to_owned(),
+            files: Vec::new(),
+            subfolders: Vec::new(),
+        };
         for entry in disk.list(folder).unwrap() {
             let path = folder.join(entry.name);
             if entry.is_directory {
@@ -316,7 +338,9 @@ impl FolderCopy {
             file.write_vectored_at(&[IoSlice::new(content)], 0).unwrap();
             file.sync().unwrap();
         }
-        self.subfolders.iter().for_each(|subfolder| subfolder.write(disk));
+        self.subfolders
+            .iter()
+            .for_each(|subfolder| subfolder.write(disk));
         disk.sync_directory(&self.folder).unwrap();
     }
 }

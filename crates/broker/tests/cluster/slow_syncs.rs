@@ -13,8 +13,10 @@ use crate::slow_disks::Pace;
 const OFFSETS: Partition = ("__consumer_offsets", 0);
 const SHARE_STATE: Partition = ("__share_group_state", 0);
 /// Neither the ISR nor a log directory gives up on a slow disk within a story. The controller has a quick one.
-const PATIENT: Layout =
-    Layout { properties: "replica.lag.time.max.ms=50000\nlog.dir.stall.timeout.ms=600000\n", ..THREE };
+const PATIENT: Layout = Layout {
+    properties: "replica.lag.time.max.ms=50000\nlog.dir.stall.timeout.ms=600000\n",
+    ..THREE
+};
 
 /// Starts the queue `earlier`, and lets the second node coordinate all groups.
 async fn prepare(site: &Site<'_>) {
@@ -36,7 +38,13 @@ async fn reset(site: &Site<'_>, group: &'static str) -> Answer<()> {
 }
 
 fn slow_down(site: &Site<'_>, node: u8, sync: Duration) {
-    site.world().set_pace(node, Pace { sync, ..Pace::default() });
+    site.world().set_pace(
+        node,
+        Pace {
+            sync,
+            ..Pace::default()
+        },
+    );
 }
 
 #[test]
@@ -48,21 +56,33 @@ fn other_groups_go_on_while_a_queue_waits_for_the_sync_of_a_follower_or_of_the_l
             slow_down(site, slow_node, SYNC);
             let began = Instant::now();
 
-            assert!(reset(site, "printing").await.is_err(), "a reset is confirmed only once it is on all disks");
+            assert!(
+                reset(site, "printing").await.is_err(),
+                "a reset is confirmed only once it is on all disks"
+            );
             for offset in 1..5 {
                 assert_eq!(site.commit("billing", (JOBS, 0), offset).await, Ok(()));
             }
             wait_for_new_job(site, "earlier").await;
 
-            assert!(began.elapsed() < SYNC / 2, "the others have waited for the disk of node {slow_node}");
-            assert_eq!(site.placement(SHARE_STATE).await.unwrap().isr_nodes.len(), 3);
+            assert!(
+                began.elapsed() < SYNC / 2,
+                "the others have waited for the disk of node {slow_node}"
+            );
+            assert_eq!(
+                site.placement(SHARE_STATE).await.unwrap().isr_nodes.len(),
+                3
+            );
         });
     }
 }
 
 #[test]
 fn follower_whose_sync_does_not_end_leaves_the_isr_so_that_a_queue_can_start() {
-    let layout = Layout { properties: "log.dir.stall.timeout.ms=600000\n", ..THREE };
+    let layout = Layout {
+        properties: "log.dir.stall.timeout.ms=600000\n",
+        ..THREE
+    };
     simulate_one(22, layout, async |site| {
         prepare(site).await;
         slow_down(site, 3, Duration::from_secs(500));

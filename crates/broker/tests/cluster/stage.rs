@@ -61,14 +61,28 @@ impl<'a> Stage<'a> {
         history: &Arc<History>,
         objects: Option<Rc<Objects>>,
     ) -> Self {
-        let site = |index, layout, objects| Site::new(world, scenario.randomness, index, layout, objects);
-        let main = Layout { nodes: scenario.nodes, controllers: scenario.controllers, properties: "" };
+        let site =
+            |index, layout, objects| Site::new(world, scenario.randomness, index, layout, objects);
+        let main = Layout {
+            nodes: scenario.nodes,
+            controllers: scenario.controllers,
+            properties: "",
+        };
         let sites = [
             site(MAIN, main, objects.clone()),
             site(MIRROR, scenario.mirror.unwrap_or(THREE), None),
-            site(RESTORED, Layout { properties: BUCKET_PROPERTIES, ..THREE }, objects),
+            site(
+                RESTORED,
+                Layout {
+                    properties: BUCKET_PROPERTIES,
+                    ..THREE
+                },
+                objects,
+            ),
         ];
-        sites.iter().for_each(|site| site.set_history(Arc::clone(history)));
+        sites
+            .iter()
+            .for_each(|site| site.set_history(Arc::clone(history)));
         Self {
             scenario,
             sites,
@@ -100,7 +114,11 @@ impl<'a> Stage<'a> {
 
     /// Of the main cluster and its mirror, the one in which the clients do not work.
     pub(crate) fn opposite(&self) -> &Site<'a> {
-        self.site(if self.home.get() == MAIN { MIRROR } else { MAIN })
+        self.site(if self.home.get() == MAIN {
+            MIRROR
+        } else {
+            MAIN
+        })
     }
 
     /// Lets the clients work in a cluster from now on, which `standby` mirrors.
@@ -122,7 +140,9 @@ impl<'a> Stage<'a> {
     }
 
     fn has_archive(&self, site: &Site<'_>) -> bool {
-        site.history().partitions().contains(&archive::PARTITIONS[0])
+        site.history()
+            .partitions()
+            .contains(&archive::PARTITIONS[0])
     }
 
     /// What the clients of all clusters have counted.
@@ -137,7 +157,9 @@ impl<'a> Stage<'a> {
     /// Lets time pass until a story ends, and watches the bucket meanwhile.
     pub(crate) fn play<T>(&self, story: impl Future<Output = T>) -> T {
         let (main, story) = (self.main(), story.boxed_local());
-        let Some(objects) = &main.objects else { return play(main.machinery(), story) };
+        let Some(objects) = &main.objects else {
+            return play(main.machinery(), story);
+        };
         play(main.machinery(), async {
             select! {
                 biased;
@@ -156,14 +178,21 @@ impl<'a> Stage<'a> {
         // Aging replaces the files of this topic, so the bucket must not have seen them.
         main.configure(TOPIC, &scenario.tiering_of(TOPIC)).await;
         if scenario.clients.contains(&Clients::Archive) {
-            main.create_topic(ARCHIVE, 2, &[&archive::SETTINGS[..], &scenario.topic(ARCHIVE)].concat()).await;
-            main.history().add_topic(ARCHIVE, 2, scenario.policy(ARCHIVE));
+            main.create_topic(
+                ARCHIVE,
+                2,
+                &[&archive::SETTINGS[..], &scenario.topic(ARCHIVE)].concat(),
+            )
+            .await;
+            main.history()
+                .add_topic(ARCHIVE, 2, scenario.policy(ARCHIVE));
         }
         if scenario.clients.contains(&Clients::Application) {
             application::create_topics(main).await;
         }
         if scenario.clients.contains(&Clients::Billing) {
-            main.create_topic(PAYMENTS, 2, &scenario.topic(PAYMENTS)).await;
+            main.create_topic(PAYMENTS, 2, &scenario.topic(PAYMENTS))
+                .await;
             main.create_topic(JOBS, 1, &scenario.topic(JOBS)).await;
         }
         if let Some(mirror) = self.standby() {
@@ -180,7 +209,9 @@ impl<'a> Stage<'a> {
     }
 
     pub(crate) async fn begin_tiering(&self) {
-        self.main().configure(ARCHIVE, &[("remote.storage.enable", "true")]).await;
+        self.main()
+            .configure(ARCHIVE, &[("remote.storage.enable", "true")])
+            .await;
         self.is_tiered.set(true);
     }
 
@@ -202,17 +233,23 @@ impl<'a> Stage<'a> {
         if self.scenario.clients.contains(&Clients::Billing) {
             clients.push(billing::work(site, &is_over).boxed_local());
         }
-        join!(event.map(|()| is_over.set(true)).boxed_local(), join_all(clients));
+        join!(
+            event.map(|()| is_over.set(true)).boxed_local(),
+            join_all(clients)
+        );
     }
 
     /// Carries out the faults that stand before the first act, while the operator creates the mirror.
     pub(crate) async fn begin(&self) {
         let faults = self.carry_out_first_faults();
-        let Some(standby) = self.standby() else { return self.work_during(self.main(), faults).await };
+        let Some(standby) = self.standby() else {
+            return self.work_during(self.main(), faults).await;
+        };
         let events = async {
             join!(faults, mirror::create(self, standby));
         };
-        self.work_during(self.main(), mirror::watch_during(self, standby, events)).await;
+        self.work_during(self.main(), mirror::watch_during(self, standby, events))
+            .await;
     }
 
     async fn carry_out_first_faults(&self) {
@@ -227,22 +264,39 @@ impl<'a> Stage<'a> {
     /// Carries out the operation of an act among its faults.
     pub(crate) async fn act(&self, act: &Act) {
         tracing::info!(operation = %act.operation, "act");
-        join!(act.operation.carry_out(self).boxed_local(), carry_out(&act.faults, self).boxed_local());
+        join!(
+            act.operation.carry_out(self).boxed_local(),
+            carry_out(&act.faults, self).boxed_local()
+        );
     }
 
     /// Checks all partitions of the clients' cluster and of its mirror, now that the faults and the clients have ended.
     pub(crate) async fn check(&self) {
         let home = self.home();
         home.wait_until_running().await;
-        join_all(home.history().partitions().into_iter().map(|partition| home.check_replicas(partition))).await;
-        let topics: BTreeSet<_> = home.history().partitions().into_iter().map(|(topic, _)| topic).collect();
+        join_all(
+            home.history()
+                .partitions()
+                .into_iter()
+                .map(|partition| home.check_replicas(partition)),
+        )
+        .await;
+        let topics: BTreeSet<_> = home
+            .history()
+            .partitions()
+            .into_iter()
+            .map(|(topic, _)| topic)
+            .collect();
         for node in home.nodes() {
             for topic in &topics {
                 home.check_now(node, topic).await;
             }
             let report = home.damage_of(node).await;
             let has_right_count = self.has_had_damage.get() || report.repaired_segments == 0;
-            assert!(report.damage.is_empty() && has_right_count, "node {node} reports {report:?}");
+            assert!(
+                report.damage.is_empty() && has_right_count,
+                "node {node} reports {report:?}"
+            );
         }
         if self.has_archive(home) {
             self.check_archive(home).boxed_local().await;
@@ -253,7 +307,9 @@ impl<'a> Stage<'a> {
         if self.scenario.clients.contains(&Clients::Billing) {
             billing::check(home).boxed_local().await;
         } else if self.scenario.has_power_cuts() {
-            billing::wait_until_all_transactions_end(home).boxed_local().await;
+            billing::wait_until_all_transactions_end(home)
+                .boxed_local()
+                .await;
         }
         if let Some(standby) = self.standby() {
             mirror::check(self, standby).boxed_local().await;
@@ -262,8 +318,15 @@ impl<'a> Stage<'a> {
 
     /// Checks that both retentions are applied, and that all replicas serve the other records.
     async fn check_archive(&self, home: &Site<'_>) {
-        let has_local_retention = self.scenario.topic(ARCHIVE).iter().any(|(name, _)| name.starts_with("local."));
-        for partition in archive::PARTITIONS.into_iter().filter(|_| home.index == self.owner.get()) {
+        let has_local_retention = self
+            .scenario
+            .topic(ARCHIVE)
+            .iter()
+            .any(|(name, _)| name.starts_with("local."));
+        for partition in archive::PARTITIONS
+            .into_iter()
+            .filter(|_| home.index == self.owner.get())
+        {
             if self.is_tiered.get() && has_local_retention {
                 archive::wait_for_local_retention(home, partition).await;
             }

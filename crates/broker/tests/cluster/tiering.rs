@@ -19,14 +19,21 @@ const BROKERS: [u8; 3] = [2, 3, 4];
 /// Many rounds of the replicas' tasks.
 pub(crate) const ROUNDS: Duration = Duration::from_secs(10);
 /// Node 1 is the controller and the coordinator, and the only one that keeps its data whatever happens.
-pub(crate) const LAYOUT: Layout = Layout { nodes: 4, controllers: 1, properties: "" };
+pub(crate) const LAYOUT: Layout = Layout {
+    nodes: 4,
+    controllers: 1,
+    properties: "",
+};
 
 /// Creates a partition on nodes 2 and 3, with four offsets in each segment.
 async fn prepare(site: &Site<'_>, local_bytes: &str) {
     Writer::new(site, true).await;
     site.place(("__transaction_state", 0), &[1]).await;
-    let settings =
-        [("remote.storage.enable", "true"), ("internal.segment.bytes", "330"), ("local.retention.bytes", local_bytes)];
+    let settings = [
+        ("remote.storage.enable", "true"),
+        ("internal.segment.bytes", "330"),
+        ("local.retention.bytes", local_bytes),
+    ];
     site.create_topic(ARCHIVE, 1, &settings).await;
     site.place(PARTITION, &[2, 3]).await;
     site.history().add_topic(ARCHIVE, 1, Policy::Unlimited);
@@ -39,11 +46,19 @@ async fn produce(writer: &mut Writer<'_>, count: usize) {
 }
 
 pub(crate) async fn wait_for_local_start(site: &Site<'_>, node: u8, start: i64) {
-    wait_for(async || site.first_segment(node, PARTITION), |first| *first == start).await;
+    wait_for(
+        async || site.first_segment(node, PARTITION),
+        |first| *first == start,
+    )
+    .await;
 }
 
 async fn move_to(site: &Site<'_>, replicas: &[i32]) {
-    wait_for(async || site.assign(PARTITION, replicas).await, Option::is_some).await;
+    wait_for(
+        async || site.assign(PARTITION, replicas).await,
+        Option::is_some,
+    )
+    .await;
     site.make_leader(PARTITION, replicas[0], PREFERRED).await;
 }
 
@@ -52,9 +67,12 @@ async fn lose_all_disks(site: &Site<'_>) {
         site.kill(node);
         site.world().wipe_disk(node);
     }
-    wait_for(async || site.placement(PARTITION).await, |it| it.as_ref().is_ok_and(|it| it.leader_id < 0))
-        .await
-        .unwrap();
+    wait_for(
+        async || site.placement(PARTITION).await,
+        |it| it.as_ref().is_ok_and(|it| it.leader_id < 0),
+    )
+    .await
+    .unwrap();
 }
 
 fn known_end(site: &Site<'_>) -> i64 {
@@ -77,7 +95,11 @@ fn only_remote_reads_fail_during_an_outage_of_the_bucket() {
         move_to(site, &[4, 3]).await;
         produce(&mut writer, 1).await;
         read_on(site, 4, PARTITION, 8).await;
-        assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
+        assert!(
+            started.elapsed() < Duration::from_secs(3),
+            "{:?}",
+            started.elapsed()
+        );
 
         sleep(ROUNDS).await;
         for node in [3, 4] {
@@ -93,25 +115,46 @@ fn only_remote_reads_fail_during_an_outage_of_the_bucket() {
 
 #[test]
 fn new_follower_copies_only_local_records_and_leads_with_the_state_of_all_producers() {
-    for (properties, first_copied) in [("", 12), ("follower.fetch.last.tiered.offset.enable=true\n", 20)] {
-        simulate_with_bucket(1, Layout { properties, ..LAYOUT }, async |site| {
-            prepare(site, "700").await;
-            let (mut idempotent, mut transactional) = (Writer::new(site, false).await, Writer::new(site, true).await);
-            produce(&mut idempotent, 2).await;
-            produce(&mut transactional, 19).await;
-            transactional.end(false).await;
-            wait_for(async || site.manifest(PARTITION).await.offsets.end.0, |end| *end == 20).await;
-            wait_for_local_start(site, 2, 12).await;
-            // The follower keeps whatever it copies.
-            site.configure(ARCHIVE, &[("local.retention.bytes", "-2")]).await;
-            move_to(site, &[4, 2, 3]).await;
-            assert_eq!(site.first_segment(4, PARTITION), first_copied);
+    for (properties, first_copied) in [
+        ("", 12),
+        ("follower.fetch.last.tiered.offset.enable=true\n", 20),
+    ] {
+        simulate_with_bucket(
+            1,
+            Layout {
+                properties,
+                ..LAYOUT
+            },
+            async |site| {
+                prepare(site, "700").await;
+                let (mut idempotent, mut transactional) = (
+                    Writer::new(site, false).await,
+                    Writer::new(site, true).await,
+                );
+                produce(&mut idempotent, 2).await;
+                produce(&mut transactional, 19).await;
+                transactional.end(false).await;
+                wait_for(
+                    async || site.manifest(PARTITION).await.offsets.end.0,
+                    |end| *end == 20,
+                )
+                .await;
+                wait_for_local_start(site, 2, 12).await;
+                // The follower keeps whatever it copies.
+                site.configure(ARCHIVE, &[("local.retention.bytes", "-2")])
+                    .await;
+                move_to(site, &[4, 2, 3]).await;
+                assert_eq!(site.first_segment(4, PARTITION), first_copied);
 
-            idempotent.repeat(PARTITION).await.unwrap();
-            assert_eq!(site.check_log(PARTITION).await.end, 22);
-            read_on(site, 4, PARTITION, 0).await;
-            assert_eq!(site.cases()["aborted remote records hidden"].cast_signed(), first_copied - 2);
-        });
+                idempotent.repeat(PARTITION).await.unwrap();
+                assert_eq!(site.check_log(PARTITION).await.end, 22);
+                read_on(site, 4, PARTITION, 0).await;
+                assert_eq!(
+                    site.cases()["aborted remote records hidden"].cast_signed(),
+                    first_copied - 2
+                );
+            },
+        );
     }
 }
 
@@ -132,7 +175,10 @@ fn partition_that_has_lost_all_disks_continues_from_the_bucket() {
         sleep(ROUNDS).await;
         // The first request goes to the former leader.
         for _ in 0..2 {
-            assert!(site.list_offset(PARTITION, LATEST).await.is_err(), "it does not know where the partition ends");
+            assert!(
+                site.list_offset(PARTITION, LATEST).await.is_err(),
+                "it does not know where the partition ends"
+            );
         }
 
         site.objects().bucket.set_outage(false);
@@ -172,21 +218,30 @@ async fn failover_time(site: &Site<'_>, segment_count: i64) -> Duration {
     // The partition continues after segments that are made up. It needs only the snapshot of the last one.
     let (objects, topic_id) = (site.objects(), site.topic_id(ARCHIVE).await);
     objects.exempt.set(Some(topic_id));
-    let (key, mut manifest) = (objects.manifest_key(topic_id, 0).unwrap(), objects.manifest(topic_id, 0));
+    let (key, mut manifest) = (
+        objects.manifest_key(topic_id, 0).unwrap(),
+        objects.manifest(topic_id, 0),
+    );
     let real = manifest.segments[0].clone();
     manifest.segments.extend((1..segment_count).map(|number| {
         let offsets = Offset(4 * number)..Offset(4 * number + 4);
         RemoteSegment {
-            id: SegmentId { base_offset: offsets.start, ..real.id },
+            id: SegmentId {
+                base_offset: offsets.start,
+                ..real.id
+            },
             stored_end: offsets.end,
             offsets,
             ..real
         }
     }));
     manifest.offsets.end = Offset(4 * segment_count);
-    let snapshot_key = |segment: &RemoteSegment| key.replace("manifest", &format!("{}/snapshot", segment.id));
+    let snapshot_key =
+        |segment: &RemoteSegment| key.replace("manifest", &format!("{}/snapshot", segment.id));
     let snapshot = objects.bucket.content(&snapshot_key(&real)).unwrap();
-    objects.bucket.insert(&snapshot_key(manifest.segments.last().unwrap()), snapshot);
+    objects
+        .bucket
+        .insert(&snapshot_key(manifest.segments.last().unwrap()), snapshot);
     objects.bucket.insert(&key, manifest.encode());
     site.model(PARTITION, |model| model.cut_off(4));
     site.start(2).await;
@@ -202,15 +257,30 @@ async fn failover_time(site: &Site<'_>, segment_count: i64) -> Duration {
     let taken = started.elapsed();
     assert_eq!(known_end(site), 4 * segment_count + 2);
     assert_eq!(site.log_start(PARTITION).await, Ok(0));
-    let epoch = LeaderEpoch(until(async || site.placement(PARTITION).await).await.leader_epoch);
-    wait_for(async || objects.manifest(topic_id, 0).leader_epoch, |claimed| *claimed == epoch).await;
-    assert_eq!(objects.manifest(topic_id, 0).segments.len(), manifest.segments.len());
+    let epoch = LeaderEpoch(
+        until(async || site.placement(PARTITION).await)
+            .await
+            .leader_epoch,
+    );
+    wait_for(
+        async || objects.manifest(topic_id, 0).leader_epoch,
+        |claimed| *claimed == epoch,
+    )
+    .await;
+    assert_eq!(
+        objects.manifest(topic_id, 0).segments.len(),
+        manifest.segments.len()
+    );
     taken
 }
 
 #[test]
 fn leader_changes_as_quickly_with_100_000_remote_segments() {
-    let time = |count| simulate_with_bucket(1, LAYOUT, async |site| failover_time(site, count).await);
+    let time =
+        |count| simulate_with_bucket(1, LAYOUT, async |site| failover_time(site, count).await);
     let (few, many) = (time(2), time(100_000));
-    assert!(many <= few && few < Duration::from_millis(500), "{few:?} and {many:?}");
+    assert!(
+        many <= few && few < Duration::from_millis(500),
+        "{few:?} and {many:?}"
+    );
 }

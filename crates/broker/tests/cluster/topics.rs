@@ -18,7 +18,12 @@ const NAMES: u64 = 3;
 const PAUSE_MAX_MS: u64 = 1500;
 
 /// Creates and deletes topics until `is_over`. Each request may fail.
-pub(crate) async fn come_and_go(seed: u64, nodes: u8, network: Arc<SimulatedNetwork>, is_over: Arc<AtomicBool>) {
+pub(crate) async fn come_and_go(
+    seed: u64,
+    nodes: u8,
+    network: Arc<SimulatedNetwork>,
+    is_over: Arc<AtomicBool>,
+) {
     let finder = Finder::new(seed ^ 0x70b1c, nodes, &network);
     while !is_over.load(Ordering::Relaxed) {
         let name = format!("{PREFIX}{}", finder.randomness.below(NAMES));
@@ -36,7 +41,8 @@ pub(crate) async fn come_and_go(seed: u64, nodes: u8, network: Arc<SimulatedNetw
                     timeout_ms: 1000,
                     ..DeleteTopicsRequest::default()
                 };
-                let _: DeleteTopicsResponse = client.call(ApiKey::DeleteTopics, 5, &request).await?;
+                let _: DeleteTopicsResponse =
+                    client.call(ApiKey::DeleteTopics, 5, &request).await?;
             }
             Ok::<_, std::io::Error>(())
         };

@@ -34,12 +34,23 @@ fn create(cluster: &Cluster, node: u8, topic: String) -> oneshot::Receiver<Optio
 fn change_is_confirmed_although_its_syncs_outlast_the_lease_of_the_controller() {
     for node in [1, 2, 3, BROKER] {
         let mut cluster = started(1);
-        let slow = Pace { sync: Duration::from_secs(1), ..Pace::default() };
-        CONTROLLERS.into_iter().for_each(|id| cluster.set_pace(id, slow));
+        let slow = Pace {
+            sync: Duration::from_secs(1),
+            ..Pace::default()
+        };
+        CONTROLLERS
+            .into_iter()
+            .for_each(|id| cluster.set_pace(id, slow));
         let answered = create(&cluster, node, "new".to_owned());
         cluster.run_for(Duration::from_millis(1200));
-        CONTROLLERS.into_iter().for_each(|id| cluster.set_pace(id, Pace::default()));
-        assert_eq!(cluster.run(answered).unwrap(), Some(ErrorCode::None), "through node {node}");
+        CONTROLLERS
+            .into_iter()
+            .for_each(|id| cluster.set_pace(id, Pace::default()));
+        assert_eq!(
+            cluster.run(answered).unwrap(),
+            Some(ErrorCode::None),
+            "through node {node}"
+        );
     }
 }
 
@@ -57,7 +68,11 @@ fn client_is_not_told_that_its_own_topic_exists_if_the_controller_dies_before_it
             cluster.start(&[victim]);
         }
     }
-    let is_true = |answer: &ErrorCode| matches!(answer, ErrorCode::None | ErrorCode::RequestTimedOut);
+    let is_true =
+        |answer: &ErrorCode| matches!(answer, ErrorCode::None | ErrorCode::RequestTimedOut);
     assert!(answers.iter().all(is_true), "{answers:?}");
-    assert!(answers.contains(&ErrorCode::RequestTimedOut), "no controller has died at the right moment");
+    assert!(
+        answers.contains(&ErrorCode::RequestTimedOut),
+        "no controller has died at the right moment"
+    );
 }

@@ -65,7 +65,11 @@ impl Workload {
             history.model((TOPIC, partition), |model| {
                 for offset in old_offsets() {
                     model.note_sent(&offset.to_string());
-                    model.note_acknowledged(offset, [Content::keyless(&offset.to_string())], Origin::default());
+                    model.note_acknowledged(
+                        offset,
+                        [Content::keyless(&offset.to_string())],
+                        Origin::default(),
+                    );
                 }
             });
         }
@@ -84,7 +88,9 @@ impl Workload {
     /// The offsets at which a partition has values, or will have them.
     fn offsets_from(&self, position: i64) -> impl Iterator<Item = i64> + use<> {
         let old_end = if self.is_aged { LOG_END } else { 0 };
-        old_offsets().filter(move |offset| (position..old_end).contains(offset)).chain(position.max(old_end)..)
+        old_offsets()
+            .filter(move |offset| (position..old_end).contains(offset))
+            .chain(position.max(old_end)..)
     }
 
     /// Copies a partition in transactions.
@@ -107,13 +113,17 @@ impl Workload {
     /// The partitions that have taken no record since a time.
     pub(crate) fn silent_since(&self, since: Instant) -> Vec<i32> {
         let appends = self.appends.lock();
-        (0..PARTITIONS).filter(|partition| appends.get(partition).is_none_or(|at| *at < since)).collect()
+        (0..PARTITIONS)
+            .filter(|partition| appends.get(partition).is_none_or(|at| *at < since))
+            .collect()
     }
 
     fn acknowledged(&self, partition: i32, offset: i64, value: &str) {
         self.appends.lock().insert(partition, Instant::now());
         let batch = [Content::keyless(value)];
-        self.history.model((TOPIC, partition), |model| model.note_acknowledged(offset, batch, Origin::default()));
+        self.history.model((TOPIC, partition), |model| {
+            model.note_acknowledged(offset, batch, Origin::default())
+        });
     }
 
     fn goes_on(&self) -> bool {
@@ -132,12 +142,22 @@ impl Workload {
     async fn find_leader(&self, partition: i32) -> io::Result<Leader> {
         let node = 1 + u8::try_from(self.randomness.below(self.nodes.into())).unwrap();
         let metadata = connect(&self.network, node).await?.metadata().await?;
-        let topic = metadata.topics.iter().find(|topic| topic.name.as_deref() == Some(TOPIC));
+        let topic = metadata
+            .topics
+            .iter()
+            .find(|topic| topic.name.as_deref() == Some(TOPIC));
         let partitions = topic.into_iter().flat_map(|topic| &topic.partitions);
-        let found = partitions.into_iter().find(|found| found.partition_index == partition);
-        let found = found.filter(|found| found.leader_id > 0).ok_or(io::ErrorKind::NotFound)?;
+        let found = partitions
+            .into_iter()
+            .find(|found| found.partition_index == partition);
+        let found = found
+            .filter(|found| found.leader_id > 0)
+            .ok_or(io::ErrorKind::NotFound)?;
         let client = connect(&self.network, u8::try_from(found.leader_id).unwrap()).await?;
-        Ok(Leader { client, leader_epoch: found.leader_epoch })
+        Ok(Leader {
+            client,
+            leader_epoch: found.leader_epoch,
+        })
     }
 
     /// Sends a request to the leader of a partition. Returns `None` if there was no response in time; `leader` is then
@@ -174,15 +194,22 @@ impl Workload {
                 return;
             }
             let value = format!("plain-{partition}-{number}");
-            self.history.model((TOPIC, partition), |model| model.note_sent(&value));
+            self.history
+                .model((TOPIC, partition), |model| model.note_sent(&value));
             let values = [value];
             let answer = self
-                .ask(&mut leader, partition, async |leader| leader.client.produce(TOPIC, partition, &values).await)
+                .ask(&mut leader, partition, async |leader| {
+                    leader.client.produce(TOPIC, partition, &values).await
+                })
                 .await;
             self.note(format_args!("{} {answer:?}", values[0]));
             if let Some(Ok(offset)) = answer {
                 self.acknowledged(partition, offset, &values[0]);
-                assert!(offset > last, "{} is at offset {offset}, but the value before it at {last}", values[0]);
+                assert!(
+                    offset > last,
+                    "{} is at offset {offset}, but the value before it at {last}",
+                    values[0]
+                );
                 last = offset;
             }
             self.pause().await;
@@ -193,10 +220,16 @@ impl Workload {
     pub(crate) async fn produce_idempotently(self: Arc<Self>, partition: i32) {
         let (mut leader, mut last) = (None, -1);
         let producer_id = loop {
-            let asked = self.ask(&mut leader, partition, async |leader| leader.client.init_producer_id().await).await;
+            let asked = self
+                .ask(&mut leader, partition, async |leader| {
+                    leader.client.init_producer_id().await
+                })
+                .await;
             match asked {
                 Some(Ok(producer_id)) => break producer_id,
-                Some(Err(code)) => assert_ne!(code, ErrorCode::InvalidRequest.code(), "the test's mistake"),
+                Some(Err(code)) => {
+                    assert_ne!(code, ErrorCode::InvalidRequest.code(), "the test's mistake")
+                }
                 None => {}
             }
         };
@@ -208,7 +241,8 @@ impl Workload {
                 return;
             }
             let value = format!("idempotent-{partition}-{sequence}");
-            self.history.model((TOPIC, partition), |model| model.note_sent(&value));
+            self.history
+                .model((TOPIC, partition), |model| model.note_sent(&value));
             let mut batch = BatchBuilder::new(Compression::None).producer(producer_id, 0, sequence);
             batch.record(1_767_225_600_000, None, Some(value.as_bytes()), &[]);
             let batch = batch.build();
@@ -237,7 +271,10 @@ impl Workload {
                 }
             };
             self.acknowledged(partition, offset, &value);
-            assert!(offset > last, "{value} is at offset {offset}, but the value before it at {last}");
+            assert!(
+                offset > last,
+                "{value} is at offset {offset}, but the value before it at {last}"
+            );
             last = offset;
             self.pause().await;
         }
@@ -254,9 +291,17 @@ impl Workload {
             }
             let answer = self
                 .ask(&mut leader, partition, async |leader| {
-                    let end = leader.client.latest_offset(TOPIC, partition, leader.leader_epoch).await?;
-                    let Ok(end) = end else { return Ok(end.map(|_| unreachable!())) };
-                    let fetched = leader.client.fetch(TOPIC, partition, position, leader.leader_epoch).await?;
+                    let end = leader
+                        .client
+                        .latest_offset(TOPIC, partition, leader.leader_epoch)
+                        .await?;
+                    let Ok(end) = end else {
+                        return Ok(end.map(|_| unreachable!()));
+                    };
+                    let fetched = leader
+                        .client
+                        .fetch(TOPIC, partition, position, leader.leader_epoch)
+                        .await?;
                     Ok(Ok((leader.leader_epoch, end, fetched)))
                 })
                 .await;
@@ -275,15 +320,23 @@ impl Workload {
                     code != ErrorCode::OffsetOutOfRange.code() || leader_epoch < latest.0,
                     "partition {partition}: the committed offset {position} is out of range in epoch {leader_epoch}"
                 );
-                for (expected, (offset, value)) in self.offsets_from(position).zip(&fetched.values) {
-                    assert_eq!(*offset, expected, "partition {partition}: consumers miss a record");
-                    self.history.model((TOPIC, partition), |model| model.note_read(*offset, &Content::keyless(value)));
+                for (expected, (offset, value)) in self.offsets_from(position).zip(&fetched.values)
+                {
+                    assert_eq!(
+                        *offset, expected,
+                        "partition {partition}: consumers miss a record"
+                    );
+                    self.history.model((TOPIC, partition), |model| {
+                        model.note_read(*offset, &Content::keyless(value))
+                    });
                 }
                 position = fetched.next_offset;
                 if code != ErrorCode::None.code() {
                     leader = None;
                 }
-                self.note(format_args!("consumer {partition}: epoch {leader_epoch} end {end} at {position} {code}"));
+                self.note(format_args!(
+                    "consumer {partition}: epoch {leader_epoch} end {end} at {position} {code}"
+                ));
             }
             self.pause().await;
         }

@@ -62,7 +62,11 @@ struct NodeNetwork {
 }
 
 impl Connect for NodeNetwork {
-    fn resolve<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+    fn resolve<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(self.names.resolve(host, port))
     }
 
@@ -84,18 +88,28 @@ impl Connect for NodeNetwork {
         stream: Box<dyn ByteStream>,
     ) -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
         Box::pin(async move {
-            tokio::time::sleep(2 * self.network.round_trip(stream.local_address().ip(), stream.peer_address().ip()))
-                .await;
+            tokio::time::sleep(
+                2 * self
+                    .network
+                    .round_trip(stream.local_address().ip(), stream.peer_address().ip()),
+            )
+            .await;
             Ok(stream)
         })
     }
 }
 
 impl Listen for NodeNetwork {
-    fn listen<'a>(&'a self, listener: &'a Listener) -> BoxFuture<'a, io::Result<Vec<Box<dyn Acceptor>>>> {
+    fn listen<'a>(
+        &'a self,
+        listener: &'a Listener,
+    ) -> BoxFuture<'a, io::Result<Vec<Box<dyn Acceptor>>>> {
         let name = format!("{}/{}/{}", self.node, self.life, listener.name);
         let address = listener.host.as_deref().and_then(|host| host.parse().ok());
-        let address = SocketAddr::new(address.unwrap_or_else(|| address_of(self.node)), listener.port);
+        let address = SocketAddr::new(
+            address.unwrap_or_else(|| address_of(self.node)),
+            listener.port,
+        );
         let acceptor = self.network.listen(&name, address);
         Box::pin(async move { Ok(vec![Box::new(acceptor?) as Box<dyn Acceptor>]) })
     }
@@ -104,7 +118,9 @@ impl Listen for NodeNetwork {
 /// The addresses between which nothing passes when the link from one node to another is cut.
 fn links(from: u8, to: u8) -> impl Iterator<Item = (IpAddr, IpAddr)> {
     let addresses = |node| [address_of(node), controller_address(node)];
-    addresses(from).into_iter().flat_map(move |from| addresses(to).map(|to| (from, to)))
+    addresses(from)
+        .into_iter()
+        .flat_map(move |from| addresses(to).map(|to| (from, to)))
 }
 
 /// The wall clock of a machine, which may be wrong.
@@ -164,7 +180,12 @@ struct Machine {
 impl Machine {
     /// Formats a disk for a node.
     fn new(seed: u64, id: u8, node_id: u8, cluster_id: &str, controllers: u8, extra: &str) -> Self {
-        Self::of(seed, id, properties(id, node_id, controllers, extra), cluster_id)
+        Self::of(
+            seed,
+            id,
+            properties(id, node_id, controllers, extra),
+            cluster_id,
+        )
     }
 
     fn of(seed: u64, id: u8, properties: String, cluster_id: &str) -> Self {
@@ -172,7 +193,12 @@ impl Machine {
         Self {
             id,
             properties,
-            disk: formatted_disk(seed + (u64::from(id) << 8), &config, cluster_id, DirectoryId(Uuid([id; 16]))),
+            disk: formatted_disk(
+                seed + (u64::from(id) << 8),
+                &config,
+                cluster_id,
+                DirectoryId(Uuid([id; 16])),
+            ),
             pace: SharedPace::default(),
             bucket: None,
             may_change_bucket: true,
@@ -189,13 +215,28 @@ impl Machine {
     }
 }
 
-fn formatted_disk(seed: u64, config: &ServerConfig, cluster_id: &str, directory_id: DirectoryId) -> Arc<SimulatedDisk> {
+fn formatted_disk(
+    seed: u64,
+    config: &ServerConfig,
+    cluster_id: &str,
+    directory_id: DirectoryId,
+) -> Arc<SimulatedDisk> {
     let disk = SimulatedDisk::new(seed);
-    let meta = MetaProperties { cluster_id: cluster_id.to_owned(), node_id: config.node_id.0, directory_id };
+    let meta = MetaProperties {
+        cluster_id: cluster_id.to_owned(),
+        node_id: config.node_id.0,
+        directory_id,
+    };
     let mut new_cluster = NewCluster::default();
     new_cluster.found_with_static_voters(config);
     if config.static_voters.is_empty() {
-        let founder = (ReplicaKey { id: config.node_id.0, directory: directory_id }, Endpoints::default());
+        let founder = (
+            ReplicaKey {
+                id: config.node_id.0,
+                directory: directory_id,
+            },
+            Endpoints::default(),
+        );
         new_cluster.set_founders(if config.node_id.0 == 1 && config.founders().is_empty() {
             vec![founder]
         } else {
@@ -226,7 +267,10 @@ pub(crate) struct Cluster {
 
 fn runtime(seed: u64) -> Runtime {
     let mut builder = Builder::new_current_thread();
-    builder.enable_time().start_paused(true).rng_seed(RngSeed::from_bytes(&seed.to_be_bytes()));
+    builder
+        .enable_time()
+        .start_paused(true)
+        .rng_seed(RngSeed::from_bytes(&seed.to_be_bytes()));
     // A panic is always a bug, even where a node would survive it.
     builder.unhandled_panic(UnhandledPanic::ShutdownRuntime);
     builder.build().unwrap()
@@ -261,11 +305,16 @@ fn config(properties: &str) -> Arc<ServerConfig> {
 
 fn properties(id: u8, node_id: u8, controllers: u8, extra: &str) -> String {
     let address = address_of(id);
-    let voters: Vec<_> = (1..=controllers).map(|id| format!("{id}@{}:9093", controller_address(id))).collect();
+    let voters: Vec<_> = (1..=controllers)
+        .map(|id| format!("{id}@{}:9093", controller_address(id)))
+        .collect();
     let (roles, listeners) = match id {
         _ if id <= controllers => {
             let controller = controller_address(id);
-            ("broker,controller", format!("PLAINTEXT://{address}:9092,CONTROLLER://{controller}:9093"))
+            (
+                "broker,controller",
+                format!("PLAINTEXT://{address}:9092,CONTROLLER://{controller}:9093"),
+            )
         }
         _ => ("broker", format!("PLAINTEXT://{address}:9092")),
     };
@@ -276,7 +325,11 @@ fn properties(id: u8, node_id: u8, controllers: u8, extra: &str) -> String {
          transaction.state.log.num.partitions=3\n{extra}",
         voters.join(",")
     );
-    if std::env::var_os("SECURED").is_some() { secured(properties, &address.to_string()) } else { properties }
+    if std::env::var_os("SECURED").is_some() {
+        secured(properties, &address.to_string())
+    } else {
+        properties
+    }
 }
 
 impl Cluster {
@@ -300,7 +353,9 @@ impl Cluster {
             network: SimulatedNetwork::new(seed),
             names: Arc::default(),
             absences: Absences::default(),
-            machines: (1..=count).map(|id| Machine::new(seed, id, id, CLUSTER_ID, controllers, extra)).collect(),
+            machines: (1..=count)
+                .map(|id| Machine::new(seed, id, id, CLUSTER_ID, controllers, extra))
+                .collect(),
             clients: runtime(seed),
             tasks: Mutex::default(),
         }
@@ -310,7 +365,9 @@ impl Cluster {
     /// without a vote. With `auto_join`, they ask for one themselves.
     pub(crate) fn with_one_founder(seed: u64, auto_join: bool) -> Self {
         let mut cluster = Self::with_controllers(seed, 0, 0, "");
-        let servers: Vec<_> = (1..=3).map(|id| format!("{}:9093", address_of(id))).collect();
+        let servers: Vec<_> = (1..=3)
+            .map(|id| format!("{}:9093", address_of(id)))
+            .collect();
         for id in 1..=3 {
             let address = address_of(id);
             let properties = format!(
@@ -319,7 +376,9 @@ impl Cluster {
                  controller.quorum.auto.join.enable={auto_join}\ndefault.replication.factor=3\nmin.insync.replicas=2\n",
                 servers.join(",")
             );
-            cluster.machines.push(Machine::of(seed, id, properties, CLUSTER_ID));
+            cluster
+                .machines
+                .push(Machine::of(seed, id, properties, CLUSTER_ID));
         }
         cluster
     }
@@ -327,29 +386,52 @@ impl Cluster {
     /// Formats the disks of three nodes without voters, as `controller.quorum.founders` does with empty ones.
     pub(crate) fn with_empty_founders(seed: u64) -> Self {
         let mut cluster = Self::with_one_founder(seed, true);
-        let founders: Vec<_> = (1..=3).map(|id| format!("{id}@{}:9093", address_of(id))).collect();
+        let founders: Vec<_> = (1..=3)
+            .map(|id| format!("{id}@{}:9093", address_of(id)))
+            .collect();
         for id in 1..=3 {
             cluster.reconfigure(
                 id,
-                &format!("cluster.id={CLUSTER_ID}\ncontroller.quorum.founders={}\n", founders.join(",")),
+                &format!(
+                    "cluster.id={CLUSTER_ID}\ncontroller.quorum.founders={}\n",
+                    founders.join(",")
+                ),
             );
             let machine = cluster.machine(id);
-            machine.disk =
-                formatted_disk(seed + u64::from(id), &machine.config, CLUSTER_ID, DirectoryId(Uuid([id; 16])));
+            machine.disk = formatted_disk(
+                seed + u64::from(id),
+                &machine.config,
+                CLUSTER_ID,
+                DirectoryId(Uuid([id; 16])),
+            );
         }
         cluster
     }
 
     /// Adds the machine `id` with a broker that was formatted as `node_id` of a cluster. Its start is expected to fail.
-    pub(crate) fn add_misfit(&mut self, id: u8, node_id: u8, cluster_id: Option<&str>, extra: &str) {
-        let mut machine = Machine::new(self.seed, id, node_id, cluster_id.unwrap_or(CLUSTER_ID), 1, extra);
+    pub(crate) fn add_misfit(
+        &mut self,
+        id: u8,
+        node_id: u8,
+        cluster_id: Option<&str>,
+        extra: &str,
+    ) {
+        let mut machine = Machine::new(
+            self.seed,
+            id,
+            node_id,
+            cluster_id.unwrap_or(CLUSTER_ID),
+            1,
+            extra,
+        );
         machine.may_fail = true;
         self.machines.push(machine);
     }
 
     /// Formats the machine `id` for a node of any cluster, with exactly these properties.
     pub(crate) fn add_machine(&mut self, id: u8, properties: String, cluster_id: &str) {
-        self.machines.push(Machine::of(self.seed, id, properties, cluster_id));
+        self.machines
+            .push(Machine::of(self.seed, id, properties, cluster_id));
     }
 
     /// Adds properties to those of a stopped node. They override earlier ones.
@@ -364,14 +446,21 @@ impl Cluster {
     pub(crate) fn add_log_directory(&mut self, id: u8, path: &str) {
         self.reconfigure(id, &format!("\nlog.dirs=/data,{path}\n"));
         let directory_id = DirectoryId(Uuid([200 + id; 16]));
-        let meta = MetaProperties { cluster_id: CLUSTER_ID.to_owned(), node_id: id.into(), directory_id };
+        let meta = MetaProperties {
+            cluster_id: CLUSTER_ID.to_owned(),
+            node_id: id.into(),
+            directory_id,
+        };
         LogDirectory::format(&**self.disk(id), Path::new(path), &meta).unwrap();
     }
 
     /// Secures the connections between the nodes, before they start. The variable `SECURED` does so for all tests.
     pub(crate) fn secure(&mut self) {
         for machine in &mut self.machines {
-            machine.properties = secured(std::mem::take(&mut machine.properties), &address_of(machine.id).to_string());
+            machine.properties = secured(
+                std::mem::take(&mut machine.properties),
+                &address_of(machine.id).to_string(),
+            );
             machine.config = config(&machine.properties);
         }
     }
@@ -380,12 +469,20 @@ impl Cluster {
     pub(crate) fn use_names(&mut self) {
         for machine in &mut self.machines {
             let (id, old) = (machine.id, &machine.config);
-            let brokers = old.listeners.iter().map(|it| format!("{}://broker-{id}:{}", it.name, it.port));
-            let controllers =
-                old.controller_listeners.iter().map(|it| format!("{}://controller-{id}:{}", it.name, it.port));
+            let brokers = old
+                .listeners
+                .iter()
+                .map(|it| format!("{}://broker-{id}:{}", it.name, it.port));
+            let controllers = old
+                .controller_listeners
+                .iter()
+                .map(|it| format!("{}://controller-{id}:{}", it.name, it.port));
             let listeners: Vec<_> = brokers.chain(controllers).collect();
-            let voters: Vec<_> =
-                old.static_voters.iter().map(|(id, _, port)| format!("{id}@controller-{id}:{port}")).collect();
+            let voters: Vec<_> = old
+                .static_voters
+                .iter()
+                .map(|(id, _, port)| format!("{id}@controller-{id}:{port}"))
+                .collect();
             machine.properties += &format!(
                 "\nadvertised.listeners={}\ncontroller.quorum.voters={}\n",
                 listeners.join(","),
@@ -398,9 +495,16 @@ impl Cluster {
 
     /// Breaks the connections that some nodes have accepted on their listeners for other nodes.
     pub(crate) fn reset_connections(&self, is_affected: impl Fn(u8) -> bool) {
-        for Machine { id, lives, config, .. } in self.machines.iter().filter(|machine| is_affected(machine.id)) {
+        for Machine {
+            id, lives, config, ..
+        } in self
+            .machines
+            .iter()
+            .filter(|machine| is_affected(machine.id))
+        {
             for listener in [config.inter_broker_listener_name.as_str(), "CONTROLLER"] {
-                self.network.reset_connections(&format!("{id}/{lives}/{listener}"));
+                self.network
+                    .reset_connections(&format!("{id}/{lives}/{listener}"));
             }
         }
     }
@@ -408,8 +512,11 @@ impl Cluster {
     /// Sets the time of a round trip between any two nodes. Clients are close to all of them.
     pub(crate) fn set_round_trip(&self, time: Duration) {
         let ids = || self.machines.iter().map(|machine| machine.id);
-        for (from, to) in ids().flat_map(|from| ids().filter(move |to| *to != from).flat_map(move |to| links(from, to)))
-        {
+        for (from, to) in ids().flat_map(|from| {
+            ids()
+                .filter(move |to| *to != from)
+                .flat_map(move |to| links(from, to))
+        }) {
             self.network.set_delay(from, to, time / 2);
         }
     }
@@ -418,7 +525,11 @@ impl Cluster {
     /// ends that.
     pub(crate) fn starve(&mut self, id: u8, pause_max: Option<Duration>) {
         let (randomness, until) = (SeededRandomness::new(self.seed ^ u64::from(id)), self.time);
-        self.machine(id).starvation = pause_max.map(|pause_max| Starvation { pause_max, randomness, until });
+        self.machine(id).starvation = pause_max.map(|pause_max| Starvation {
+            pause_max,
+            randomness,
+            until,
+        });
         if self.is_alive(id) {
             self.resume(id);
         }
@@ -428,7 +539,13 @@ impl Cluster {
     fn schedule(&mut self) {
         let now = self.time;
         for index in 0..self.machines.len() {
-            let Machine { id, starvation: Some(starvation), life: Some(life), .. } = &mut self.machines[index] else {
+            let Machine {
+                id,
+                starvation: Some(starvation),
+                life: Some(life),
+                ..
+            } = &mut self.machines[index]
+            else {
                 continue;
             };
             let id = *id;
@@ -439,8 +556,10 @@ impl Cluster {
                 starvation.until = now + TIME_SLICE;
                 self.resume(id);
             } else {
-                starvation.until =
-                    now + starvation.pause_max * u32::try_from(starvation.randomness.below(101)).unwrap() / 100;
+                starvation.until = now
+                    + starvation.pause_max
+                        * u32::try_from(starvation.randomness.below(101)).unwrap()
+                        / 100;
                 self.pause(id);
             }
         }
@@ -452,14 +571,22 @@ impl Cluster {
         let machine = self.machine(id);
         assert!(machine.life.is_none(), "node {id} is running");
         let directory_id = DirectoryId(Uuid([100 + id; 16]));
-        machine.disk = formatted_disk(seed + (u64::from(id) << 24), &machine.config, CLUSTER_ID, directory_id);
+        machine.disk = formatted_disk(
+            seed + (u64::from(id) << 24),
+            &machine.config,
+            CLUSTER_ID,
+            directory_id,
+        );
     }
 
     /// Same as [`replace_disk`](Self::replace_disk), with another directory id after each life of the node.
     pub(crate) fn wipe_disk(&mut self, id: u8) {
         let seed = self.seed + (u64::from(id) << 24) + (self.machine(id).lives << 32);
         let directory_id = DirectoryId(Uuid((u128::from(seed) << 64).to_be_bytes()));
-        self.swap_disk(id, formatted_disk(seed, &self.config(id), CLUSTER_ID, directory_id));
+        self.swap_disk(
+            id,
+            formatted_disk(seed, &self.config(id), CLUSTER_ID, directory_id),
+        );
     }
 
     /// Gives a node a bucket from its next start on.
@@ -484,12 +611,21 @@ impl Cluster {
     }
 
     pub(crate) fn config(&self, id: u8) -> Arc<ServerConfig> {
-        Arc::clone(&self.machines.iter().find(|machine| machine.id == id).expect("the node exists").config)
+        Arc::clone(
+            &self
+                .machines
+                .iter()
+                .find(|machine| machine.id == id)
+                .expect("the node exists")
+                .config,
+        )
     }
 
     /// Sets by how much the wall clock of a machine is wrong.
     pub(crate) fn set_clock_error(&mut self, id: u8, milliseconds: i64) {
-        self.machine(id).clock_error_ms.store(milliseconds, Ordering::Relaxed);
+        self.machine(id)
+            .clock_error_ms
+            .store(milliseconds, Ordering::Relaxed);
     }
 
     /// By how much the wall clock of a machine is wrong.
@@ -513,11 +649,24 @@ impl Cluster {
     pub(crate) fn failure(&self, id: u8) -> Option<String> {
         let life = self.life(id)?;
         let refusal = life.refusal.lock().unwrap().clone();
-        refusal.or_else(|| Some(life.node.lock().unwrap().as_ref()?.failed().now_or_never()?.to_string()))
+        refusal.or_else(|| {
+            Some(
+                life.node
+                    .lock()
+                    .unwrap()
+                    .as_ref()?
+                    .failed()
+                    .now_or_never()?
+                    .to_string(),
+            )
+        })
     }
 
     fn machine(&mut self, id: u8) -> &mut Machine {
-        self.machines.iter_mut().find(|machine| machine.id == id).unwrap()
+        self.machines
+            .iter_mut()
+            .find(|machine| machine.id == id)
+            .unwrap()
     }
 
     /// Begins to start a node. The startup proceeds as simulated time passes.
@@ -530,10 +679,20 @@ impl Cluster {
         let seed = seed + (u64::from(id) << 8) + (machine.lives << 16);
         let runtime = runtime(seed);
         let node = Arc::<Mutex<Option<Node>>>::default();
-        let (started, config, disk) = (Arc::clone(&node), Arc::clone(&machine.config), Arc::clone(&machine.disk));
-        let (pace, bucket) = (machine.pace.clone(), machine.bucket.clone().map(|bucket| bucket as _));
-        let (life, cluster_id, error_ms) =
-            (machine.lives, machine.cluster_id.clone(), Arc::clone(&machine.clock_error_ms));
+        let (started, config, disk) = (
+            Arc::clone(&node),
+            Arc::clone(&machine.config),
+            Arc::clone(&machine.disk),
+        );
+        let (pace, bucket) = (
+            machine.pace.clone(),
+            machine.bucket.clone().map(|bucket| bucket as _),
+        );
+        let (life, cluster_id, error_ms) = (
+            machine.lives,
+            machine.cluster_id.clone(),
+            Arc::clone(&machine.clock_error_ms),
+        );
         let refusal = Arc::<Mutex<Option<String>>>::default();
         let refused = Arc::clone(&refusal);
         runtime.spawn(async move {
@@ -542,8 +701,14 @@ impl Cluster {
             environment.offload = Arc::new(PacedOffload::new(!seed, pace.clone()));
             environment.workers = pace.workers();
             environment.disk = Arc::new(PacedDisk { disk, pace });
-            environment.clock = Arc::new(MachineClock { right: environment.clock, error_ms });
-            let (disk, offload) = (Arc::clone(&environment.disk), Arc::clone(&environment.offload));
+            environment.clock = Arc::new(MachineClock {
+                right: environment.clock,
+                error_ms,
+            });
+            let (disk, offload) = (
+                Arc::clone(&environment.disk),
+                Arc::clone(&environment.offload),
+            );
             let open_store = move |folder: &Path| {
                 let store = FileStore::open(&*disk, offload, folder)?;
                 Ok(Arc::new(store) as Arc<dyn MetadataLogStore>)
@@ -553,7 +718,12 @@ impl Cluster {
                 environment,
                 config,
                 cluster_id,
-                network: Arc::new(NodeNetwork { network, names, node: id, life }),
+                network: Arc::new(NodeNetwork {
+                    network,
+                    names,
+                    node: id,
+                    life,
+                }),
                 loggers: Arc::new(RememberedLevels::new(LogLevel::Info, &["dohle_broker"])),
                 open_store: Box::new(open_store),
             });
@@ -562,17 +732,28 @@ impl Cluster {
                 Err(error) => *refused.lock().unwrap() = Some(error.to_string()),
             }
         });
-        machine.life = Some(Life { runtime, node, refusal, has_stopped: Arc::default(), paused: None });
+        machine.life = Some(Life {
+            runtime,
+            node,
+            refusal,
+            has_stopped: Arc::default(),
+            paused: None,
+        });
     }
 
     /// Starts nodes and waits until all of them are running.
     pub(crate) fn start(&mut self, ids: &[u8]) {
         ids.iter().for_each(|id| self.begin(*id));
-        self.wait_until("nodes start", |cluster| ids.iter().all(|id| cluster.is_running(*id)));
+        self.wait_until("nodes start", |cluster| {
+            ids.iter().all(|id| cluster.is_running(*id))
+        });
     }
 
     fn life(&self, id: u8) -> Option<&Life> {
-        self.machines.iter().find(|machine| machine.id == id).and_then(|machine| machine.life.as_ref())
+        self.machines
+            .iter()
+            .find(|machine| machine.id == id)
+            .and_then(|machine| machine.life.as_ref())
     }
 
     /// Whether a node has a process, which may still be starting or stopping.
@@ -582,12 +763,15 @@ impl Cluster {
 
     /// Whether a node passes the check of `/health/caught-up`.
     pub(crate) fn has_caught_up(&self, id: u8) -> bool {
-        let monitor = self.life(id).and_then(|life| life.node.lock().unwrap().as_ref().map(Node::monitor));
+        let monitor = self
+            .life(id)
+            .and_then(|life| life.node.lock().unwrap().as_ref().map(Node::monitor));
         monitor.is_some_and(|monitor| monitor.check_caught_up().is_ok())
     }
 
     pub(crate) fn is_running(&self, id: u8) -> bool {
-        self.life(id).is_some_and(|life| life.node.lock().unwrap().is_some())
+        self.life(id)
+            .is_some_and(|life| life.node.lock().unwrap().is_some())
     }
 
     /// Kills a node like `kill -9`: its disk keeps everything that was written.
@@ -605,7 +789,12 @@ impl Cluster {
     /// Begins to stop a running node cleanly.
     pub(crate) fn begin_stop(&mut self, id: u8) {
         let life = self.life(id).expect("the node is alive");
-        let node = life.node.lock().unwrap().take().expect("the node has started");
+        let node = life
+            .node
+            .lock()
+            .unwrap()
+            .take()
+            .expect("the node has started");
         let has_stopped = Arc::clone(&life.has_stopped);
         life.runtime.spawn(async move {
             node.shutdown().await;
@@ -615,7 +804,12 @@ impl Cluster {
 
     /// Tells all running nodes to stop. Each is started again within a second of its end.
     pub(crate) fn begin_restart_of_all(&mut self) {
-        for id in self.machines.iter().map(|machine| machine.id).collect::<Vec<_>>() {
+        for id in self
+            .machines
+            .iter()
+            .map(|machine| machine.id)
+            .collect::<Vec<_>>()
+        {
             if self.is_running(id) {
                 self.begin_stop(id);
                 self.machine(id).is_restarting = true;
@@ -625,7 +819,10 @@ impl Cluster {
 
     /// Starts the restarting nodes that have stopped. With `kills`, those that have not are killed first.
     pub(crate) fn continue_restart_of_all(&mut self, kills: bool) {
-        let due = self.machines.iter().filter(|machine| machine.is_restarting && (kills || machine.life.is_none()));
+        let due = self
+            .machines
+            .iter()
+            .filter(|machine| machine.is_restarting && (kills || machine.life.is_none()));
         for id in due.map(|machine| machine.id).collect::<Vec<_>>() {
             if self.is_alive(id) {
                 self.kill(id);
@@ -644,7 +841,12 @@ impl Cluster {
     /// Pauses a node's process. Its connections stay open.
     pub(crate) fn pause(&mut self, id: u8) {
         let time = self.time;
-        self.machine(id).life.as_mut().expect("the node is alive").paused.get_or_insert(time);
+        self.machine(id)
+            .life
+            .as_mut()
+            .expect("the node is alive")
+            .paused
+            .get_or_insert(time);
     }
 
     /// Resumes a paused node. Everything that it was waiting for has timed out in the meantime.
@@ -669,12 +871,14 @@ impl Cluster {
     /// Cuts the links of a broker to all controllers, so that it learns of no change. Other brokers and clients still
     /// reach it.
     pub(crate) fn cut_controllers(&self, id: u8) {
-        self.links_to_controllers(id).for_each(|(from, to)| self.network.cut(from, to));
+        self.links_to_controllers(id)
+            .for_each(|(from, to)| self.network.cut(from, to));
     }
 
     /// Reverses [`cut_controllers`](Self::cut_controllers).
     pub(crate) fn restore_controllers(&self, id: u8) {
-        self.links_to_controllers(id).for_each(|(from, to)| self.network.restore(from, to));
+        self.links_to_controllers(id)
+            .for_each(|(from, to)| self.network.restore(from, to));
     }
 
     fn links_to_controllers(&self, id: u8) -> impl Iterator<Item = (IpAddr, IpAddr)> {
@@ -685,7 +889,9 @@ impl Cluster {
 
     /// The disks of all nodes.
     pub(crate) fn disks(&self) -> impl Iterator<Item = (u8, &Arc<SimulatedDisk>)> {
-        self.machines.iter().map(|machine| (machine.id, &machine.disk))
+        self.machines
+            .iter()
+            .map(|machine| (machine.id, &machine.disk))
     }
 
     /// Sets how long the disk of a node takes from now on.
@@ -694,7 +900,12 @@ impl Cluster {
     }
 
     pub(crate) fn disk(&self, id: u8) -> &Arc<SimulatedDisk> {
-        &self.machines.iter().find(|machine| machine.id == id).expect("the node exists").disk
+        &self
+            .machines
+            .iter()
+            .find(|machine| machine.id == id)
+            .expect("the node exists")
+            .disk
     }
 
     /// The time since the cluster was created.
@@ -719,14 +930,27 @@ impl Cluster {
             let running = machine.life.as_ref().filter(|life| life.paused.is_none());
             let mut absences = self.absences.lock().unwrap();
             let absence = absences.entry(machine.id).or_default();
-            *absence = if running.is_some() { Duration::ZERO } else { *absence + self.step };
+            *absence = if running.is_some() {
+                Duration::ZERO
+            } else {
+                *absence + self.step
+            };
             if let Some(life) = running {
                 let _span = tracing::error_span!("node", id = machine.id).entered();
-                let foreign_bucket = machine.bucket.as_ref().filter(|_| !machine.may_change_bucket);
+                let foreign_bucket = machine
+                    .bucket
+                    .as_ref()
+                    .filter(|_| !machine.may_change_bucket);
                 let changes = || foreign_bucket.map(|bucket| bucket.counts().changes());
                 let before = changes();
-                life.runtime.block_on(async { tokio::time::sleep(self.step).await });
-                assert_eq!(before, changes(), "node {} changes a bucket that its cluster does not own", machine.id);
+                life.runtime
+                    .block_on(async { tokio::time::sleep(self.step).await });
+                assert_eq!(
+                    before,
+                    changes(),
+                    "node {} changes a bucket that its cluster does not own",
+                    machine.id
+                );
                 if life.has_stopped.load(Ordering::Relaxed) {
                     self.network.close_all(address_of(machine.id));
                     self.network.close_all(controller_address(machine.id));
@@ -734,17 +958,29 @@ impl Cluster {
                 }
             }
         }
-        self.clients.block_on(async { tokio::time::sleep(self.step).await });
+        self.clients
+            .block_on(async { tokio::time::sleep(self.step).await });
         self.time += self.step;
-        if self.time.as_millis().is_multiple_of(CHECK_INTERVAL.as_millis()) {
+        if self
+            .time
+            .as_millis()
+            .is_multiple_of(CHECK_INTERVAL.as_millis())
+        {
             self.check_nodes();
         }
     }
 
     /// Panics if a node has failed that may not, and starts supervised ones again.
     fn check_nodes(&mut self) {
-        let supervised = self.machines.iter().filter(|machine| machine.is_supervised).map(|machine| machine.id);
-        let may_restart = self.time.as_millis().is_multiple_of(RESTART_INTERVAL.as_millis());
+        let supervised = self
+            .machines
+            .iter()
+            .filter(|machine| machine.is_supervised)
+            .map(|machine| machine.id);
+        let may_restart = self
+            .time
+            .as_millis()
+            .is_multiple_of(RESTART_INTERVAL.as_millis());
         for id in supervised.collect::<Vec<_>>() {
             if may_restart && self.failure(id).is_some() {
                 self.kill(id);
@@ -768,10 +1004,18 @@ impl Cluster {
     }
 
     /// Advances time until a condition holds, by at most one simulated minute. Returns the time passed.
-    pub(crate) fn wait_until(&mut self, what: &str, mut holds: impl FnMut(&Self) -> bool) -> Duration {
+    pub(crate) fn wait_until(
+        &mut self,
+        what: &str,
+        mut holds: impl FnMut(&Self) -> bool,
+    ) -> Duration {
         let started = self.time;
         while !holds(self) {
-            assert!(self.time < started + Duration::from_secs(60), "seed {}: timed out before {what}", self.seed);
+            assert!(
+                self.time < started + Duration::from_secs(60),
+                "seed {}: timed out before {what}",
+                self.seed
+            );
             self.step();
         }
         self.time - started
@@ -780,7 +1024,12 @@ impl Cluster {
     /// The network for Dohle's own client.
     pub(crate) fn network_of_clients(&self) -> Arc<dyn Connect> {
         let (network, names) = (Arc::clone(&self.network), Arc::clone(&self.names));
-        Arc::new(NodeNetwork { network, names, node: CLIENTS, life: 0 })
+        Arc::new(NodeNetwork {
+            network,
+            names,
+            node: CLIENTS,
+            life: 0,
+        })
     }
 
     /// The runtime whose timers clients use.
@@ -800,11 +1049,18 @@ impl Cluster {
 
     /// Ends all clients that were started, and closes their connections.
     pub(crate) fn end_clients(&self) {
-        self.tasks.lock().unwrap().drain(..).for_each(|task| task.abort());
+        self.tasks
+            .lock()
+            .unwrap()
+            .drain(..)
+            .for_each(|task| task.abort());
     }
 
     /// Runs a client to completion while the cluster runs.
-    pub(crate) fn run<T: Send + 'static>(&mut self, client: impl Future<Output = T> + Send + 'static) -> T {
+    pub(crate) fn run<T: Send + 'static>(
+        &mut self,
+        client: impl Future<Output = T> + Send + 'static,
+    ) -> T {
         let result = Arc::<Mutex<Option<T>>>::default();
         let done = Arc::clone(&result);
         self.spawn(async move {
@@ -822,6 +1078,14 @@ pub(crate) async fn connect(network: &Arc<SimulatedNetwork>, node: u8) -> io::Re
     connect_to_port(network, node, 9092).await
 }
 
-pub(crate) async fn connect_to_port(network: &Arc<SimulatedNetwork>, node: u8, port: u16) -> io::Result<Client> {
-    Ok(Client::new(network.reach(address_of(CLIENTS), SocketAddr::new(address_of(node), port)).await?))
+pub(crate) async fn connect_to_port(
+    network: &Arc<SimulatedNetwork>,
+    node: u8,
+    port: u16,
+) -> io::Result<Client> {
+    Ok(Client::new(
+        network
+            .reach(address_of(CLIENTS), SocketAddr::new(address_of(node), port))
+            .await?,
+    ))
 }

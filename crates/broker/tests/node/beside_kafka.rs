@@ -2,10 +2,15 @@
 
 use std::time::Duration;
 
-use dohle_protocol::messages::add_partitions_to_txn_request::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction};
-use dohle_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use dohle_protocol::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
+use dohle_protocol::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic,
+};
 use dohle_protocol::messages::{
-    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, WriteTxnMarkersRequest,
+    WriteTxnMarkersResponse,
 };
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::{ApiKey, ErrorCode};
@@ -39,15 +44,36 @@ fn markers_of_one_producer_get_one_result_with_all_partitions() {
         let marker = |(producer_epoch, partition)| WritableTxnMarker {
             producer_id: 7,
             producer_epoch,
-            topics: vec![WritableTxnMarkerTopic { name: TOPIC.to_owned(), partition_indexes: vec![partition] }],
+            topics: vec![WritableTxnMarkerTopic {
+                name: TOPIC.to_owned(),
+                partition_indexes: vec![partition],
+            }],
             ..Default::default()
         };
         // The last one is left from an earlier transaction, and is refused.
-        let request = WriteTxnMarkersRequest { markers: [(5, 0), (5, 2), (5, 1), (4, 0)].map(marker).into() };
-        let response: WriteTxnMarkersResponse = client.call(ApiKey::WriteTxnMarkers, 1, &request).await.unwrap();
-        let [result] = &response.markers[..] else { panic!("{response:?}") };
-        let errors: Vec<_> = result.topics[0].partitions.iter().map(|it| (it.partition_index, it.error_code)).collect();
-        assert_eq!(errors, [(0, 0), (1, 0), (2, ErrorCode::UnknownTopicOrPartition.code())]);
+        let request = WriteTxnMarkersRequest {
+            markers: [(5, 0), (5, 2), (5, 1), (4, 0)].map(marker).into(),
+        };
+        let response: WriteTxnMarkersResponse = client
+            .call(ApiKey::WriteTxnMarkers, 1, &request)
+            .await
+            .unwrap();
+        let [result] = &response.markers[..] else {
+            panic!("{response:?}")
+        };
+        let errors: Vec<_> = result.topics[0]
+            .partitions
+            .iter()
+            .map(|it| (it.partition_index, it.error_code))
+            .collect();
+        assert_eq!(
+            errors,
+            [
+                (0, 0),
+                (1, 0),
+                (2, ErrorCode::UnknownTopicOrPartition.code())
+            ]
+        );
     });
 }
 
@@ -58,7 +84,10 @@ fn transaction_gets_the_partitions_of_every_entry_of_a_topic() {
         let mut client = world.connect();
         client.create_topic(TOPIC, 2, &[]).await.unwrap();
         let mut producer = begin(&mut client, "id", Versions::LIBRDKAFKA).await;
-        let topic = |partition| AddPartitionsToTxnTopic { name: TOPIC.to_owned(), partitions: vec![partition] };
+        let topic = |partition| AddPartitionsToTxnTopic {
+            name: TOPIC.to_owned(),
+            partitions: vec![partition],
+        };
         let transaction = AddPartitionsToTxnTransaction {
             transactional_id: "id".to_owned(),
             producer_id: producer.id,
@@ -66,10 +95,22 @@ fn transaction_gets_the_partitions_of_every_entry_of_a_topic() {
             topics: vec![topic(0), topic(1)],
             ..Default::default()
         };
-        let request = AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() };
-        let _: AddPartitionsToTxnResponse = client.call(ApiKey::AddPartitionsToTxn, 5, &request).await.unwrap();
+        let request = AddPartitionsToTxnRequest {
+            transactions: vec![transaction],
+            ..Default::default()
+        };
+        let _: AddPartitionsToTxnResponse = client
+            .call(ApiKey::AddPartitionsToTxn, 5, &request)
+            .await
+            .unwrap();
         for partition in 0..2 {
-            assert_eq!(producer.produce(&mut client, TOPIC, partition, &["v".to_owned()]).await.unwrap(), Ok(0));
+            assert_eq!(
+                producer
+                    .produce(&mut client, TOPIC, partition, &["v".to_owned()])
+                    .await
+                    .unwrap(),
+                Ok(0)
+            );
         }
     });
 }
@@ -101,11 +142,16 @@ fn offsets_in_transactions_have_the_sequence_0_and_are_never_taken_for_repetitio
                 assert_eq!(stable_offset(&mut groups).await, offsets[1]);
                 node.shutdown().await;
             }
-            let path = world.log_directory().join("__consumer_offsets-0/00000000000000000000.log");
+            let path = world
+                .log_directory()
+                .join("__consumer_offsets-0/00000000000000000000.log");
             let segment = world.disk.read_to_end(&path).unwrap();
             let (mut rest, mut sequences) = (&segment[..], Vec::new());
             while let Some(header) = BatchHeader::decode_complete(rest).unwrap() {
-                sequences.extend((header.is_transactional() && !header.is_control()).then_some(header.base_sequence));
+                sequences.extend(
+                    (header.is_transactional() && !header.is_control())
+                        .then_some(header.base_sequence),
+                );
                 rest = &rest[header.size_bytes()..];
             }
             assert_eq!(sequences, [0; 4]);
@@ -121,10 +167,21 @@ fn offsets_of_an_invalid_producer_are_refused_even_without_verification() {
         let (mut client, mut groups) = (world.connect(), world.connect());
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
         stable_offset(&mut groups).await;
-        let mut producer = begin(&mut client, "id", Versions { add: None, ..Versions::LIBRDKAFKA }).await;
+        let mut producer = begin(
+            &mut client,
+            "id",
+            Versions {
+                add: None,
+                ..Versions::LIBRDKAFKA
+            },
+        )
+        .await;
         for invalid in [(-1, 0), (producer.id, -1)] {
             (producer.id, producer.epoch) = invalid;
-            let committed = producer.commit_offset(&mut client, &mut groups, GROUP, TOPIC, 0, 1).await.unwrap();
+            let committed = producer
+                .commit_offset(&mut client, &mut groups, GROUP, TOPIC, 0, 1)
+                .await
+                .unwrap();
             assert_eq!(committed, Err(ErrorCode::UnknownServerError.code()));
         }
     });

@@ -109,7 +109,9 @@ fn expected_error(api: ApiKey, version: i16) -> ErrorCode {
         ApiKey::DeleteGroups if version > 0 => ErrorCode::GroupIdNotFound,
         ApiKey::OffsetDelete => ErrorCode::GroupIdNotFound,
         ApiKey::Heartbeat | ApiKey::LeaveGroup | ApiKey::SyncGroup => ErrorCode::UnknownMemberId,
-        ApiKey::DescribeAcls | ApiKey::CreateAcls | ApiKey::DeleteAcls => ErrorCode::SecurityDisabled,
+        ApiKey::DescribeAcls | ApiKey::CreateAcls | ApiKey::DeleteAcls => {
+            ErrorCode::SecurityDisabled
+        }
         // No listener uses authentication.
         ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => ErrorCode::IllegalSaslState,
         ApiKey::ElectLeaders => ErrorCode::ElectionNotNeeded,
@@ -117,9 +119,10 @@ fn expected_error(api: ApiKey, version: i16) -> ErrorCode {
         // Kafka needs a plug-in for it.
         ApiKey::StreamsGroupTopologyDescriptionUpdate => ErrorCode::UnsupportedVersion,
         _ if is_for_tokens(api) => ErrorCode::DelegationTokenRequestNotAllowed,
-        ApiKey::AddPartitionsToTxn | ApiKey::AddOffsetsToTxn | ApiKey::EndTxn | ApiKey::TxnOffsetCommit => {
-            ErrorCode::InvalidProducerIdMapping
-        }
+        ApiKey::AddPartitionsToTxn
+        | ApiKey::AddOffsetsToTxn
+        | ApiKey::EndTxn
+        | ApiKey::TxnOffsetCommit => ErrorCode::InvalidProducerIdMapping,
         ApiKey::WriteTxnMarkers => ErrorCode::UnknownTopicOrPartition,
         ApiKey::DescribeTransactions => ErrorCode::TransactionalIdNotFound,
         ApiKey::UnregisterBroker => ErrorCode::BrokerIdNotRegistered,
@@ -134,19 +137,36 @@ fn expected_error(api: ApiKey, version: i16) -> ErrorCode {
 pub(crate) async fn prepare(client: &mut Client) -> Uuid {
     client.create_topic(TOPIC, 1, &[]).await.unwrap();
     for version in 1..=6 {
-        client.create_topic(&format!("deleted-{version}"), 1, &[]).await.unwrap();
+        client
+            .create_topic(&format!("deleted-{version}"), 1, &[])
+            .await
+            .unwrap();
     }
     while client.find_coordinator(GROUP).await.unwrap().is_err() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    while client.find_transaction_coordinator(TRANSACTIONAL_ID).await.unwrap().is_err() {
+    while client
+        .find_transaction_coordinator(TRANSACTIONAL_ID)
+        .await
+        .unwrap()
+        .is_err()
+    {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    while client.alter_share_offset(SHARE_GROUP, TOPIC, 0).await.unwrap().is_err() {
+    while client
+        .alter_share_offset(SHARE_GROUP, TOPIC, 0)
+        .await
+        .unwrap()
+        .is_err()
+    {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let topics = client.metadata().await.unwrap().topics;
-    topics.iter().find(|topic| topic.name.as_deref() == Some(TOPIC)).unwrap().topic_id
+    topics
+        .iter()
+        .find(|topic| topic.name.as_deref() == Some(TOPIC))
+        .unwrap()
+        .topic_id
 }
 
 #[test]
@@ -156,21 +176,38 @@ fn every_advertised_version_is_supported() {
         let mut client = world.connect();
         let topic_id = prepare(&mut client).await;
         let advertised = client.api_versions().await.unwrap().api_keys;
-        let advertised: Vec<_> = advertised.iter().map(|api| (api.api_key, api.min_version, api.max_version)).collect();
-        assert_eq!(advertised, ADVERTISED.map(|(api, min, max)| (api.code(), min, max)));
+        let advertised: Vec<_> = advertised
+            .iter()
+            .map(|api| (api.api_key, api.min_version, api.max_version))
+            .collect();
+        assert_eq!(
+            advertised,
+            ADVERTISED.map(|(api, min, max)| (api.code(), min, max))
+        );
         for (api, min, max) in ADVERTISED {
-            let served_from = if api == ApiKey::Produce { PRODUCE_SERVED_FROM } else { min };
+            let served_from = if api == ApiKey::Produce {
+                PRODUCE_SERVED_FROM
+            } else {
+                min
+            };
             for version in served_from..=max {
-                let body = client.call_raw(api.code(), version, &request(api, version, topic_id)).await.unwrap();
+                let body = client
+                    .call_raw(api.code(), version, &request(api, version, topic_id))
+                    .await
+                    .unwrap();
                 let expected = expected_error(api, version).code();
                 let found = errors(api, version, &body);
                 // The top level often has no error even if there is one below.
-                let is_expected = found.iter().all(|code| *code == 0 || *code == expected) && found.contains(&expected);
+                let is_expected = found.iter().all(|code| *code == 0 || *code == expected)
+                    && found.contains(&expected);
                 assert!(is_expected, "{} version {version}: {found:?}", api.name());
             }
         }
         let batches = i64::from(ADVERTISED[0].2 - PRODUCE_SERVED_FROM + 1);
-        assert_eq!(client.read_all(TOPIC, 0).await.unwrap().len() as i64, batches);
+        assert_eq!(
+            client.read_all(TOPIC, 0).await.unwrap().len() as i64,
+            batches
+        );
         node.shutdown().await;
     });
 }
@@ -179,14 +216,21 @@ fn every_advertised_version_is_supported() {
 fn unadvertised_versions_close_the_connection() {
     simulate(2, |mut world: World| async move {
         let node = world.start().await;
-        let advertised: BTreeMap<i16, (i16, i16)> =
-            ADVERTISED.iter().map(|(api, min, max)| (api.code(), (*min, *max))).collect();
+        let advertised: BTreeMap<i16, (i16, i16)> = ADVERTISED
+            .iter()
+            .map(|(api, min, max)| (api.code(), (*min, *max)))
+            .collect();
         for key in -1..100 {
             let versions = match advertised.get(&key) {
                 Some(_) if key == ApiKey::ApiVersions.code() => continue,
                 Some((min, max)) => vec![min - 1, max + 1],
                 // A client may have learned of telemetry from a broker that has a collector.
-                None if [ApiKey::GetTelemetrySubscriptions.code(), ApiKey::PushTelemetry.code()].contains(&key) => {
+                None if [
+                    ApiKey::GetTelemetrySubscriptions.code(),
+                    ApiKey::PushTelemetry.code(),
+                ]
+                .contains(&key) =>
+                {
                     vec![1]
                 }
                 None => vec![0, 1],
@@ -197,7 +241,13 @@ fn unadvertised_versions_close_the_connection() {
             }
         }
         // Advertised for old clients, but not supported.
-        assert!(world.connect().call_raw(ApiKey::Produce.code(), 2, &[0; 64]).await.is_err());
+        assert!(
+            world
+                .connect()
+                .call_raw(ApiKey::Produce.code(), 2, &[0; 64])
+                .await
+                .is_err()
+        );
         node.shutdown().await;
     });
 }
@@ -208,7 +258,10 @@ fn unknown_version_of_api_versions_gets_a_response_in_version_0() {
         let node = world.start().await;
         for version in [6, 99, i16::MAX] {
             let mut client = world.connect();
-            client.send_bytes(&unknown_api_versions(version)).await.unwrap();
+            client
+                .send_bytes(&unknown_api_versions(version))
+                .await
+                .unwrap();
             let response = client.read_frame().await.unwrap();
             let mut reader = Reader::new(&response);
             assert_eq!(reader.int32().unwrap(), 7);
@@ -216,7 +269,10 @@ fn unknown_version_of_api_versions_gets_a_response_in_version_0() {
             reader.finish().unwrap();
             assert_eq!(answer.error_code, ErrorCode::UnsupportedVersion.code());
             let range = &answer.api_keys[0];
-            assert_eq!((range.api_key, range.min_version, range.max_version), (18, 0, 5));
+            assert_eq!(
+                (range.api_key, range.min_version, range.max_version),
+                (18, 0, 5)
+            );
             // The connection stays open.
             assert!(client.metadata().await.is_ok());
         }
@@ -228,7 +284,13 @@ fn unknown_version_of_api_versions_gets_a_response_in_version_0() {
 fn client_that_expects_another_broker_is_told_to_bootstrap_again() {
     simulate(4, |mut world: World| async move {
         let node = world.start().await;
-        let own = world.connect().metadata().await.unwrap().cluster_id.unwrap();
+        let own = world
+            .connect()
+            .metadata()
+            .await
+            .unwrap()
+            .cluster_id
+            .unwrap();
         for (cluster_id, node_id, expected) in [
             (None, -1, ErrorCode::None),
             (Some(own.as_str()), 1, ErrorCode::None),
@@ -243,9 +305,17 @@ fn client_that_expects_another_broker_is_told_to_bootstrap_again() {
                 cluster_id: cluster_id.map(str::to_owned),
                 node_id,
             };
-            let response: ApiVersionsResponse = world.connect().call(ApiKey::ApiVersions, 5, &request).await.unwrap();
+            let response: ApiVersionsResponse = world
+                .connect()
+                .call(ApiKey::ApiVersions, 5, &request)
+                .await
+                .unwrap();
             let found = (response.error_code, response.api_keys.is_empty());
-            assert_eq!(found, (expected.code(), expected != ErrorCode::None), "{request:?}");
+            assert_eq!(
+                found,
+                (expected.code(), expected != ErrorCode::None),
+                "{request:?}"
+            );
         }
         node.shutdown().await;
     });

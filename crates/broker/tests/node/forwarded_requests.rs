@@ -32,7 +32,10 @@ const FORWARDED: [ApiKey; 17] = [
 
 /// Sends a request in the newest version, as a broker does that has allowed it to `user`. Returns the error codes.
 async fn forward(broker: &mut Client, user: &str, api: ApiKey, topic_id: Uuid) -> Vec<i16> {
-    let (.., version) = ADVERTISED.into_iter().find(|(key, ..)| *key == api).unwrap();
+    let (.., version) = ADVERTISED
+        .into_iter()
+        .find(|(key, ..)| *key == api)
+        .unwrap();
     let client = ForwardedClient {
         principal_kind: "User".to_owned(),
         principal_name: user.to_owned(),
@@ -40,11 +43,23 @@ async fn forward(broker: &mut Client, user: &str, api: ApiKey, topic_id: Uuid) -
         client_id: None,
         knows_quota_errors: true,
     };
-    let header = RequestHeader { api_key: api.code(), api_version: version, correlation_id: 0, client_id: None };
+    let header = RequestHeader {
+        api_key: api.code(),
+        api_version: version,
+        correlation_id: 0,
+        client_id: None,
+    };
     let mut writer = Writer::new();
     header.encode_as_node(Some(&client), &mut writer);
     writer.raw(&request(api, version, topic_id));
-    broker.send_bytes(&i32::try_from(writer.as_slice().len()).unwrap().to_be_bytes()).await.unwrap();
+    broker
+        .send_bytes(
+            &i32::try_from(writer.as_slice().len())
+                .unwrap()
+                .to_be_bytes(),
+        )
+        .await
+        .unwrap();
     broker.send_bytes(writer.as_slice()).await.unwrap();
     let frame: Bytes = broker.read_frame().await.unwrap();
     let mut reader = Reader::new(&frame);
@@ -68,7 +83,8 @@ fn controller_decides_by_the_rights_of_the_client_and_not_by_those_of_its_broker
         let before = world.connect().metadata().await.unwrap().topics;
         for api in FORWARDED {
             let codes = forward(&mut broker, "alice", api, topic_id).await;
-            let is_denied = codes.iter().any(is_denial) && codes.iter().all(|code| *code == 0 || is_denial(code));
+            let is_denied = codes.iter().any(is_denial)
+                && codes.iter().all(|code| *code == 0 || is_denial(code));
             assert!(is_denied, "{}: {codes:?}", api.name());
         }
         assert_eq!(world.connect().metadata().await.unwrap().topics, before);

@@ -83,18 +83,30 @@ async fn start(world: &mut World) -> Node {
 async fn attack(world: &World, api: ApiKey, version: i16, body: &[u8]) {
     let mut client = world.connect();
     let answered = timeout(ANSWER_TIME_MAX, client.call_raw(api.code(), version, body)).await;
-    assert!(answered.is_ok(), "{} version {version} hangs on {body:?}", api.name());
+    assert!(
+        answered.is_ok(),
+        "{} version {version} hangs on {body:?}",
+        api.name()
+    );
 }
 
 async fn assert_alive(world: &World) {
     assert!(!PANICKED.get(), "the broker panicked");
     let mut client = world.connect();
     assert_eq!(client.metadata().await.unwrap().brokers.len(), 1);
-    assert!(client.produce(TOPIC, 0, &["alive".to_owned()]).await.unwrap().is_ok());
+    assert!(
+        client
+            .produce(TOPIC, 0, &["alive".to_owned()])
+            .await
+            .unwrap()
+            .is_ok()
+    );
 }
 
 fn served() -> impl Iterator<Item = (ApiKey, i16)> {
-    SERVED.iter().flat_map(|(api, versions)| versions.iter().map(|version| (*api, *version)))
+    SERVED
+        .iter()
+        .flat_map(|(api, versions)| versions.iter().map(|version| (*api, *version)))
 }
 
 #[test]
@@ -141,7 +153,8 @@ fn random_damage_does_no_harm() {
                 let mut body = good.to_vec();
                 for _ in 0..=world.randomness.below(3) {
                     if !body.is_empty() {
-                        let at = usize::try_from(world.randomness.below(body.len() as u64)).unwrap();
+                        let at =
+                            usize::try_from(world.randomness.below(body.len() as u64)).unwrap();
                         world.randomness.fill(&mut body[at..=at]);
                     }
                 }

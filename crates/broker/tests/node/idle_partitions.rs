@@ -9,7 +9,8 @@ use dohle_protocol::messages::delete_topics_request::DeleteTopicState;
 use dohle_protocol::messages::fetch_request::FetchPartition;
 use dohle_protocol::messages::fetch_response::PartitionData;
 use dohle_protocol::messages::{
-    CreateAclsRequest, CreateAclsResponse, DeleteTopicsRequest, DeleteTopicsResponse, FetchRequest, FetchResponse,
+    CreateAclsRequest, CreateAclsResponse, DeleteTopicsRequest, DeleteTopicsResponse, FetchRequest,
+    FetchResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode};
 use tokio::time::{Instant, sleep};
@@ -36,8 +37,19 @@ struct Session {
 impl Session {
     /// Opens a session at `offset`, and fetches until its partitions are idle.
     async fn idle(world: &World, offset: i64) -> Self {
-        let mut session = Self { client: world.connect(), id: 0, epoch: 0, max_bytes: i32::MAX };
-        session.fetch((0..PARTITIONS).map(|index| position(index, offset)).collect()).await;
+        let mut session = Self {
+            client: world.connect(),
+            id: 0,
+            epoch: 0,
+            max_bytes: i32::MAX,
+        };
+        session
+            .fetch(
+                (0..PARTITIONS)
+                    .map(|index| position(index, offset))
+                    .collect(),
+            )
+            .await;
         assert_eq!(session.fetch(Vec::new()).await, []);
         session
     }
@@ -55,14 +67,21 @@ impl Session {
 
     async fn fetch(&mut self, changed: Vec<FetchPartition>) -> Vec<PartitionData> {
         let request = self.request(changed);
-        let response: FetchResponse = self.client.call(ApiKey::Fetch, VERSION, &request).await.unwrap();
+        let response: FetchResponse = self
+            .client
+            .call(ApiKey::Fetch, VERSION, &request)
+            .await
+            .unwrap();
         assert_eq!(response.error_code, 0);
         self.id = response.session_id;
         partitions(&response).into_iter().cloned().collect()
     }
 
     /// Fetches, and makes a change after a second. Also returns how long the response has taken.
-    async fn fetch_during(&mut self, change: impl Future<Output = ()>) -> (Vec<PartitionData>, Duration) {
+    async fn fetch_during(
+        &mut self,
+        change: impl Future<Output = ()>,
+    ) -> (Vec<PartitionData>, Duration) {
         let started = Instant::now();
         let fetch = async { (self.fetch(Vec::new()).await, started.elapsed()) };
         let later = async {
@@ -74,18 +93,37 @@ impl Session {
 }
 
 async fn produce(client: &mut Client, partition: i32) {
-    client.produce(TOPIC, partition, &["a".to_owned()]).await.unwrap().unwrap();
+    client
+        .produce(TOPIC, partition, &["a".to_owned()])
+        .await
+        .unwrap()
+        .unwrap();
 }
 
 fn with_records(partitions: &[PartitionData]) -> Vec<i32> {
-    partitions.iter().filter(|it| size(it) > 0).map(|it| it.partition_index).collect()
+    partitions
+        .iter()
+        .filter(|it| size(it) > 0)
+        .map(|it| it.partition_index)
+        .collect()
 }
 
 /// How many partitions all fetches have visited.
 async fn visits(node: &Node) -> String {
     let families = node.monitor().scrape().await;
-    let family = families.iter().find(|it| it.definition.name.ends_with("_totalfetchrequests_total")).unwrap();
-    let Value::Number(count) = family.samples.iter().find(|it| *it.labels == [TOPIC]).unwrap().value else { panic!() };
+    let family = families
+        .iter()
+        .find(|it| it.definition.name.ends_with("_totalfetchrequests_total"))
+        .unwrap();
+    let Value::Number(count) = family
+        .samples
+        .iter()
+        .find(|it| *it.labels == [TOPIC])
+        .unwrap()
+        .value
+    else {
+        panic!()
+    };
     count.to_string()
 }
 
@@ -99,7 +137,10 @@ fn fetch_visits_only_partitions_with_news() {
         assert_eq!(visits(&node).await, "40");
 
         let (found, waited) = session.fetch_during(async {}).await;
-        assert!(found.is_empty() && waited >= WAIT, "a fetch of idle partitions waits: {found:?} after {waited:?}");
+        assert!(
+            found.is_empty() && waited >= WAIT,
+            "a fetch of idle partitions waits: {found:?} after {waited:?}"
+        );
         assert_eq!(visits(&node).await, "40");
 
         let (found, waited) = session.fetch_during(produce(&mut admin, 7)).await;
@@ -110,10 +151,17 @@ fn fetch_visits_only_partitions_with_news() {
         // The client has not moved on, so it gets the record again.
         produce(&mut admin, 3).await;
         assert_eq!(with_records(&session.fetch(Vec::new()).await), [3, 7]);
-        assert_eq!(session.fetch(vec![position(3, 1), position(7, 1)]).await, []);
+        assert_eq!(
+            session.fetch(vec![position(3, 1), position(7, 1)]).await,
+            []
+        );
         assert_eq!(visits(&node).await, "45");
 
-        assert_eq!(with_records(&session.fetch(vec![position(3, 0)]).await), [3], "a client may go back");
+        assert_eq!(
+            with_records(&session.fetch(vec![position(3, 0)]).await),
+            [3],
+            "a client may go back"
+        );
         node.shutdown().await;
     });
 }
@@ -130,9 +178,18 @@ fn partitions_that_did_not_fit_into_a_response_come_before_a_busy_one() {
         }
         session.max_bytes = 1;
         assert_eq!(with_records(&session.fetch(Vec::new()).await), [0]);
-        assert_eq!(with_records(&session.fetch(vec![position(0, 1)]).await), [5]);
-        assert_eq!(with_records(&session.fetch(vec![position(5, 1)]).await), [9]);
-        assert_eq!(with_records(&session.fetch(vec![position(9, 1)]).await), [0]);
+        assert_eq!(
+            with_records(&session.fetch(vec![position(0, 1)]).await),
+            [5]
+        );
+        assert_eq!(
+            with_records(&session.fetch(vec![position(5, 1)]).await),
+            [9]
+        );
+        assert_eq!(
+            with_records(&session.fetch(vec![position(9, 1)]).await),
+            [0]
+        );
         node.shutdown().await;
     });
 }
@@ -142,34 +199,63 @@ fn new_log_start_and_deletion_of_idle_partitions_are_reported() {
     simulate(3, |mut world: World| async move {
         let node = world.start().await;
         let mut admin = world.connect();
-        admin.create_topic(TOPIC, PARTITIONS, &[("retention.ms", "-1")]).await.unwrap();
+        admin
+            .create_topic(TOPIC, PARTITIONS, &[("retention.ms", "-1")])
+            .await
+            .unwrap();
         for partition in 0..PARTITIONS {
             produce(&mut admin, partition).await;
         }
         let mut session = Session::idle(&world, 1).await;
         let starts = |found: &[PartitionData]| -> Vec<_> {
-            found.iter().map(|it| (it.partition_index, it.log_start_offset)).collect()
+            found
+                .iter()
+                .map(|it| (it.partition_index, it.log_start_offset))
+                .collect()
         };
         assert_eq!(delete_one(&mut admin, TOPIC, 4, 1).await, (1, 0));
         assert_eq!(starts(&session.fetch(Vec::new()).await), [(4, 1)]);
 
-        assert_eq!(admin.set_config(2, TOPIC, "retention.ms", "1").await.unwrap(), None);
+        assert_eq!(
+            admin
+                .set_config(2, TOPIC, "retention.ms", "1")
+                .await
+                .unwrap(),
+            None
+        );
         let mut expired = Vec::new();
         // Retention is checked every five minutes.
         for _ in 0..7 {
             expired.extend(starts(&session.fetch(Vec::new()).await));
         }
         expired.sort_unstable();
-        assert_eq!(expired, (0..PARTITIONS).filter(|index| *index != 4).map(|index| (index, 1)).collect::<Vec<_>>());
+        assert_eq!(
+            expired,
+            (0..PARTITIONS)
+                .filter(|index| *index != 4)
+                .map(|index| (index, 1))
+                .collect::<Vec<_>>()
+        );
 
         assert_eq!(session.fetch(Vec::new()).await, []);
         let delete = async {
-            let topics = vec![DeleteTopicState { name: Some(TOPIC.to_owned()), topic_id: Uuid::ZERO }];
-            let request = DeleteTopicsRequest { topics, timeout_ms: 10_000, ..DeleteTopicsRequest::default() };
-            let _: DeleteTopicsResponse = admin.call(ApiKey::DeleteTopics, 6, &request).await.unwrap();
+            let topics = vec![DeleteTopicState {
+                name: Some(TOPIC.to_owned()),
+                topic_id: Uuid::ZERO,
+            }];
+            let request = DeleteTopicsRequest {
+                topics,
+                timeout_ms: 10_000,
+                ..DeleteTopicsRequest::default()
+            };
+            let _: DeleteTopicsResponse =
+                admin.call(ApiKey::DeleteTopics, 6, &request).await.unwrap();
         };
         let (found, waited) = session.fetch_during(delete).await;
-        assert_eq!(found[0].error_code, ErrorCode::UnknownTopicOrPartition.code());
+        assert_eq!(
+            found[0].error_code,
+            ErrorCode::UnknownTopicOrPartition.code()
+        );
         assert!(waited < 2 * SECOND, "{waited:?}");
         node.shutdown().await;
     });
@@ -180,18 +266,32 @@ fn idle_partitions_are_denied_once_an_acl_says_so() {
     const READ: i8 = 3;
     const DENY: i8 = 2;
     simulate(4, |mut world: World| async move {
-        world.configure(&format!("{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"));
+        world.configure(&format!(
+            "{AUTHORIZER}allow.everyone.if.no.acl.found=true\n"
+        ));
         let node = world.start().await;
         let mut admin = world.connect();
         admin.create_topic(TOPIC, PARTITIONS, &[]).await.unwrap();
         let mut session = Session::idle(&world, 0).await;
         assert_eq!(session.fetch(Vec::new()).await, []);
-        assert_eq!(visits(&node).await, "40", "an authorizer alone keeps no partition active");
+        assert_eq!(
+            visits(&node).await,
+            "40",
+            "an authorizer alone keeps no partition active"
+        );
 
-        let request = CreateAclsRequest { creations: vec![rule(READ, DENY, TOPIC)] };
-        let created: CreateAclsResponse = admin.call(ApiKey::CreateAcls, 3, &request).await.unwrap();
+        let request = CreateAclsRequest {
+            creations: vec![rule(READ, DENY, TOPIC)],
+        };
+        let created: CreateAclsResponse =
+            admin.call(ApiKey::CreateAcls, 3, &request).await.unwrap();
         assert_eq!(created.results[0].error_code, 0);
-        let errors: Vec<_> = session.fetch(Vec::new()).await.iter().map(|it| it.error_code).collect();
+        let errors: Vec<_> = session
+            .fetch(Vec::new())
+            .await
+            .iter()
+            .map(|it| it.error_code)
+            .collect();
         assert_eq!(errors, [ErrorCode::TopicAuthorizationFailed.code(); 20]);
         node.shutdown().await;
     });
@@ -205,7 +305,10 @@ fn abandoned_request_takes_no_mark_from_its_successor() {
         admin.create_topic(TOPIC, PARTITIONS, &[]).await.unwrap();
         let mut session = Session::idle(&world, 0).await;
         let (mut other, abandoned) = (world.connect(), session.request(Vec::new()));
-        other.send(ApiKey::Fetch, VERSION, &abandoned).await.unwrap();
+        other
+            .send(ApiKey::Fetch, VERSION, &abandoned)
+            .await
+            .unwrap();
         sleep(SECOND).await;
         let (found, waited) = session.fetch_during(produce(&mut admin, 2)).await;
         assert_eq!(with_records(&found), [2]);

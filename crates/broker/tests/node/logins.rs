@@ -27,7 +27,8 @@ const SESSION: Duration = Duration::from_secs(2);
 /// Adds the listener SECURED. Its settings of SCRAM name the account `admin`, and those of PLAIN the users `admin` and
 /// `alice`.
 fn secure(world: &mut World, password_of_admin: &str) {
-    let scram = format!("ScramLoginModule required username=\"admin\" password=\"{password_of_admin}\";");
+    let scram =
+        format!("ScramLoginModule required username=\"admin\" password=\"{password_of_admin}\";");
     world.configure(&format!(
         "listeners=PLAINTEXT://localhost:9092,SECURED://localhost:9094\n\
          listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SECURED:SASL_PLAINTEXT\n\
@@ -46,18 +47,37 @@ fn connect(world: &World) -> Client {
 }
 
 /// Chooses the mechanism.
-async fn begin(client: &mut Client, hash: Option<ScramHash>, user: &str, password: &str) -> Exchange {
-    let account = Account { hash, user: user.to_owned(), password: password.to_owned() };
-    let request = SaslHandshakeRequest { mechanism: account.mechanism().to_owned() };
-    let response: SaslHandshakeResponse = client.call(ApiKey::SaslHandshake, 1, &request).await.unwrap();
+async fn begin(
+    client: &mut Client,
+    hash: Option<ScramHash>,
+    user: &str,
+    password: &str,
+) -> Exchange {
+    let account = Account {
+        hash,
+        user: user.to_owned(),
+        password: password.to_owned(),
+    };
+    let request = SaslHandshakeRequest {
+        mechanism: account.mechanism().to_owned(),
+    };
+    let response: SaslHandshakeResponse = client
+        .call(ApiKey::SaslHandshake, 1, &request)
+        .await
+        .unwrap();
     assert_eq!(response.error_code, 0);
     account.begin("nonce")
 }
 
 /// Sends one token. Returns the rest of the login, if any, or the message of the refusal.
 async fn step(client: &mut Client, exchange: Exchange) -> Result<Option<Exchange>, String> {
-    let request = SaslAuthenticateRequest { auth_bytes: exchange.token().into() };
-    let response: SaslAuthenticateResponse = client.call(ApiKey::SaslAuthenticate, 2, &request).await.unwrap();
+    let request = SaslAuthenticateRequest {
+        auth_bytes: exchange.token().into(),
+    };
+    let response: SaslAuthenticateResponse = client
+        .call(ApiKey::SaslAuthenticate, 2, &request)
+        .await
+        .unwrap();
     match response.error_code {
         0 => Ok(exchange.advance(&response.auth_bytes).unwrap()),
         _ => Err(response.error_message.unwrap()),
@@ -71,7 +91,12 @@ async fn finish(client: &mut Client, mut exchange: Exchange) -> Result<(), Strin
     Ok(())
 }
 
-async fn log_in(world: &World, hash: Option<ScramHash>, user: &str, password: &str) -> Result<Client, String> {
+async fn log_in(
+    world: &World,
+    hash: Option<ScramHash>,
+    user: &str,
+    password: &str,
+) -> Result<Client, String> {
     let mut client = connect(world);
     let exchange = begin(&mut client, hash, user, password).await;
     finish(&mut client, exchange).await.map(|()| client)
@@ -79,10 +104,17 @@ async fn log_in(world: &World, hash: Option<ScramHash>, user: &str, password: &s
 
 /// Sets the password of a user for SCRAM-SHA-512, or removes it.
 async fn set_password(world: &World, user: &str, password: Option<&str>) -> io::Result<()> {
-    let (name, hash, salt) = (user.to_owned(), ScramHash::Sha512, Bytes::from_static(b"salt"));
+    let (name, hash, salt) = (
+        user.to_owned(),
+        ScramHash::Sha512,
+        Bytes::from_static(b"salt"),
+    );
     let mut request = AlterUserScramCredentialsRequest::default();
     match password {
-        None => request.deletions.push(ScramCredentialDeletion { name, mechanism: hash.code() }),
+        None => request.deletions.push(ScramCredentialDeletion {
+            name,
+            mechanism: hash.code(),
+        }),
         Some(password) => request.upsertions.push(ScramCredentialUpsertion {
             name,
             mechanism: hash.code(),
@@ -91,8 +123,10 @@ async fn set_password(world: &World, user: &str, password: Option<&str>) -> io::
             salt,
         }),
     }
-    let response: AlterUserScramCredentialsResponse =
-        world.connect().call(ApiKey::AlterUserScramCredentials, 0, &request).await?;
+    let response: AlterUserScramCredentialsResponse = world
+        .connect()
+        .call(ApiKey::AlterUserScramCredentials, 0, &request)
+        .await?;
     assert_eq!(response.results[0].error_code, 0, "{response:?}");
     Ok(())
 }
@@ -103,11 +137,17 @@ fn password_in_the_metadata_replaces_that_in_the_settings_for_both_mechanisms() 
         secure(&mut world, "first");
         let node = world.start().await;
         for hash in [SHA_256, SHA_512] {
-            assert!(log_in(&world, hash, "admin", "first").await.is_ok(), "{hash:?}");
+            assert!(
+                log_in(&world, hash, "admin", "first").await.is_ok(),
+                "{hash:?}"
+            );
         }
         set_password(&world, "admin", Some("second")).await.unwrap();
         for hash in [SHA_256, SHA_512] {
-            assert!(log_in(&world, hash, "admin", "first").await.is_err(), "{hash:?}");
+            assert!(
+                log_in(&world, hash, "admin", "first").await.is_err(),
+                "{hash:?}"
+            );
         }
         assert!(log_in(&world, SHA_512, "admin", "second").await.is_ok());
         node.shutdown().await;
@@ -137,7 +177,10 @@ fn empty_password_in_the_settings_lets_nobody_in() {
         secure(&mut world, "");
         let node = world.start().await;
         let refusal = log_in(&world, PLAIN, "admin", "").await.err();
-        assert_eq!(refusal.as_deref(), Some("Authentication failed: password not specified"));
+        assert_eq!(
+            refusal.as_deref(),
+            Some("Authentication failed: password not specified")
+        );
         for hash in [SHA_256, SHA_512] {
             assert!(log_in(&world, hash, "admin", "").await.is_err(), "{hash:?}");
         }
@@ -155,7 +198,11 @@ fn empty_password_in_the_metadata_lets_nobody_in() {
             set_password(&world, "bob", Some(password)).await.unwrap();
             for attempt in 1..=2 {
                 let login = log_in(&world, SHA_512, "bob", password).await;
-                assert_eq!(login.is_ok(), is_accepted, "{password:?}, attempt {attempt}");
+                assert_eq!(
+                    login.is_ok(),
+                    is_accepted,
+                    "{password:?}, attempt {attempt}"
+                );
             }
         }
         node.shutdown().await;
@@ -192,12 +239,32 @@ fn clients_are_listed_with_their_principals_and_failed_logins_with_their_reasons
             assert!(log_in(&world, PLAIN, "alice", "wrong").await.is_err());
         }
         assert!(connect(&world).metadata().await.is_err());
-        let described = describe_clients(&mut log_in(&world, PLAIN, "alice", "secret").await.unwrap()).await;
-        assert_eq!(described.clients.iter().map(|client| &client.principal).collect::<Vec<_>>(), ["User:alice"]);
-        let failed: Vec<_> = described.failed_logins.iter().map(|it| (&*it.listener, &*it.reason, it.count)).collect();
+        let described =
+            describe_clients(&mut log_in(&world, PLAIN, "alice", "secret").await.unwrap()).await;
+        assert_eq!(
+            described
+                .clients
+                .iter()
+                .map(|client| &client.principal)
+                .collect::<Vec<_>>(),
+            ["User:alice"]
+        );
+        let failed: Vec<_> = described
+            .failed_logins
+            .iter()
+            .map(|it| (&*it.listener, &*it.reason, it.count))
+            .collect();
         let expected = [
-            ("SECURED", "Authentication failed: Invalid username or password", 2),
-            ("SECURED", "not authenticated: a request before the login is complete", 1),
+            (
+                "SECURED",
+                "Authentication failed: Invalid username or password",
+                2,
+            ),
+            (
+                "SECURED",
+                "not authenticated: a request before the login is complete",
+                1,
+            ),
         ];
         assert_eq!(failed, expected);
     });

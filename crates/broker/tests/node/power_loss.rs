@@ -17,13 +17,21 @@ const LIVES: u64 = 4;
 const LIFE_MAX_MICROS: u64 = 400_000;
 
 /// Produces batches until the connection breaks.
-async fn produce(mut client: Client, name: String, acknowledged: Acknowledged, trace: Trace, started: Instant) {
+async fn produce(
+    mut client: Client,
+    name: String,
+    acknowledged: Acknowledged,
+    trace: Trace,
+    started: Instant,
+) {
     for number in 0.. {
         let partition = number % PARTITIONS;
         let count = 1 + number % 4;
         // Some values are long, so that power losses tear writes in the middle.
         let filler = "x".repeat(usize::try_from(number % 7).unwrap() * 100);
-        let values: Vec<String> = (0..count).map(|at| format!("{name}-{number}-{at}-{filler}")).collect();
+        let values: Vec<String> = (0..count)
+            .map(|at| format!("{name}-{number}-{at}-{filler}"))
+            .collect();
         match client.produce(TOPIC, partition, &values).await {
             Ok(Ok(base_offset)) => {
                 let mut acknowledged = acknowledged.lock().unwrap();
@@ -31,7 +39,10 @@ async fn produce(mut client: Client, name: String, acknowledged: Acknowledged, t
                 for (at, value) in values.into_iter().enumerate() {
                     let offset = base_offset + i64::try_from(at).unwrap();
                     let before = of_partition.insert(offset, value);
-                    assert_eq!(before, None, "offset {offset} of partition {partition} was assigned twice");
+                    assert_eq!(
+                        before, None,
+                        "offset {offset} of partition {partition} was assigned twice"
+                    );
                 }
                 trace.note(started, format_args!("{name} {partition} {base_offset}"));
             }
@@ -49,15 +60,28 @@ async fn check(world: &World, acknowledged: &Acknowledged) -> io::Result<()> {
     let mut client = world.connect();
     for partition in 0..PARTITIONS {
         let found = client.read_all(TOPIC, partition).await?;
-        world.note(format_args!("partition {partition} holds {} records", found.len()));
+        world.note(format_args!(
+            "partition {partition} holds {} records",
+            found.len()
+        ));
         assert!(
-            found.iter().map(|(offset, _)| *offset).eq(0..i64::try_from(found.len()).unwrap()),
+            found
+                .iter()
+                .map(|(offset, _)| *offset)
+                .eq(0..i64::try_from(found.len()).unwrap()),
             "offsets have gaps"
         );
         let acknowledged = acknowledged.lock().unwrap();
         for (offset, value) in acknowledged.get(&partition).into_iter().flatten() {
-            let there = usize::try_from(*offset).ok().and_then(|at| found.get(at)).map(|(_, value)| value);
-            assert_eq!(there, Some(value), "record acknowledged at offset {offset} of partition {partition}");
+            let there = usize::try_from(*offset)
+                .ok()
+                .and_then(|at| found.get(at))
+                .map(|(_, value)| value);
+            assert_eq!(
+                there,
+                Some(value),
+                "record acknowledged at offset {offset} of partition {partition}"
+            );
         }
     }
     Ok(())
@@ -68,17 +92,30 @@ async fn live_and_die(mut world: World) {
     for life in 0..LIVES {
         let node = world.start().await;
         if life == 0 {
-            world.connect().create_topic(TOPIC, PARTITIONS, &[("flush.messages", "1")]).await.unwrap();
+            world
+                .connect()
+                .create_topic(TOPIC, PARTITIONS, &[("flush.messages", "1")])
+                .await
+                .unwrap();
         }
         check(&world, &acknowledged).await.unwrap();
         let producers: Vec<_> = (0..PRODUCERS)
             .map(|producer| {
                 let name = format!("life {life} producer {producer}");
                 let acknowledged = Arc::clone(&acknowledged);
-                tokio::spawn(produce(world.connect(), name, acknowledged, world.trace.clone(), world.started()))
+                tokio::spawn(produce(
+                    world.connect(),
+                    name,
+                    acknowledged,
+                    world.trace.clone(),
+                    world.started(),
+                ))
             })
             .collect();
-        tokio::time::sleep(Duration::from_micros(world.randomness.below(LIFE_MAX_MICROS))).await;
+        tokio::time::sleep(Duration::from_micros(
+            world.randomness.below(LIFE_MAX_MICROS),
+        ))
+        .await;
         world.cut_the_power(node).await;
         for producer in producers {
             producer.await.unwrap();

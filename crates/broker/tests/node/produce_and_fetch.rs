@@ -6,12 +6,15 @@ use bytes::Bytes;
 use dohle_model::Uuid;
 use dohle_protocol::compression::Compression;
 use dohle_protocol::messages::delete_topics_request::DeleteTopicState;
-use dohle_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState};
+use dohle_protocol::messages::fetch_request::{
+    FetchPartition, FetchTopic, ForgottenTopic, ReplicaState,
+};
 use dohle_protocol::messages::fetch_response::PartitionData;
 use dohle_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use dohle_protocol::messages::produce_response::PartitionProduceResponse;
 use dohle_protocol::messages::{
-    DeleteTopicsRequest, DeleteTopicsResponse, FetchRequest, FetchResponse, ProduceRequest, ProduceResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse, FetchRequest, FetchResponse, ProduceRequest,
+    ProduceResponse,
 };
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader};
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader};
@@ -27,14 +30,36 @@ const LEADER: i16 = 1;
 const NO_ACKS: i16 = 0;
 const MAX_BYTES: i32 = 1 << 20;
 
-fn produce_request(topic: &str, topic_id: Uuid, acks: i16, batches: Vec<(i32, Option<Bytes>)>) -> ProduceRequest {
-    let partition_data = batches.into_iter().map(|(index, records)| PartitionProduceData { index, records }).collect();
-    let topic_data = vec![TopicProduceData { name: topic.to_owned(), topic_id, partition_data }];
-    ProduceRequest { acks, timeout_ms: 1000, topic_data, ..ProduceRequest::default() }
+fn produce_request(
+    topic: &str,
+    topic_id: Uuid,
+    acks: i16,
+    batches: Vec<(i32, Option<Bytes>)>,
+) -> ProduceRequest {
+    let partition_data = batches
+        .into_iter()
+        .map(|(index, records)| PartitionProduceData { index, records })
+        .collect();
+    let topic_data = vec![TopicProduceData {
+        name: topic.to_owned(),
+        topic_id,
+        partition_data,
+    }];
+    ProduceRequest {
+        acks,
+        timeout_ms: 1000,
+        topic_data,
+        ..ProduceRequest::default()
+    }
 }
 
 /// Produces one batch and returns its result.
-async fn produce(client: &mut Client, topic: &str, acks: i16, batch: Bytes) -> PartitionProduceResponse {
+async fn produce(
+    client: &mut Client,
+    topic: &str,
+    acks: i16,
+    batch: Bytes,
+) -> PartitionProduceResponse {
     let request = produce_request(topic, Uuid::ZERO, acks, vec![(0, Some(batch))]);
     let response: ProduceResponse = client.call(ApiKey::Produce, NAMES, &request).await.unwrap();
     response.responses[0].partition_responses[0].clone()
@@ -66,12 +91,29 @@ fn with_crc(mut bytes: Vec<u8>) -> Bytes {
 }
 
 pub(crate) fn position(partition: i32, fetch_offset: i64) -> FetchPartition {
-    FetchPartition { partition, fetch_offset, partition_max_bytes: MAX_BYTES, ..FetchPartition::default() }
+    FetchPartition {
+        partition,
+        fetch_offset,
+        partition_max_bytes: MAX_BYTES,
+        ..FetchPartition::default()
+    }
 }
 
-pub(crate) fn fetch_request(topic: &str, topic_id: Uuid, partitions: Vec<FetchPartition>) -> FetchRequest {
-    let topics = vec![FetchTopic { topic: topic.to_owned(), topic_id, partitions }];
-    FetchRequest { min_bytes: 1, topics, ..FetchRequest::default() }
+pub(crate) fn fetch_request(
+    topic: &str,
+    topic_id: Uuid,
+    partitions: Vec<FetchPartition>,
+) -> FetchRequest {
+    let topics = vec![FetchTopic {
+        topic: topic.to_owned(),
+        topic_id,
+        partitions,
+    }];
+    FetchRequest {
+        min_bytes: 1,
+        topics,
+        ..FetchRequest::default()
+    }
 }
 
 async fn fetch(client: &mut Client, version: i16, request: &FetchRequest) -> FetchResponse {
@@ -80,7 +122,11 @@ async fn fetch(client: &mut Client, version: i16, request: &FetchRequest) -> Fet
 
 /// Returns the partitions of all topics in a response.
 pub(crate) fn partitions(response: &FetchResponse) -> Vec<&PartitionData> {
-    response.responses.iter().flat_map(|topic| &topic.partitions).collect()
+    response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .collect()
 }
 
 pub(crate) fn size(partition: &PartitionData) -> usize {
@@ -89,7 +135,11 @@ pub(crate) fn size(partition: &PartitionData) -> usize {
 
 async fn topic_id(client: &mut Client, name: &str) -> Uuid {
     let topics = client.metadata().await.unwrap().topics;
-    topics.iter().find(|topic| topic.name.as_deref() == Some(name)).unwrap().topic_id
+    topics
+        .iter()
+        .find(|topic| topic.name.as_deref() == Some(name))
+        .unwrap()
+        .topic_id
 }
 
 fn code(error: ErrorCode) -> i16 {
@@ -102,15 +152,26 @@ fn every_partition_has_its_own_result() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 3, &[]).await.unwrap();
-        let batches =
-            vec![(0, Some(batch())), (7, Some(batch())), (1, Some(with_attributes(0x20))), (2, Some(batch()))];
+        let batches = vec![
+            (0, Some(batch())),
+            (7, Some(batch())),
+            (1, Some(with_attributes(0x20))),
+            (2, Some(batch())),
+        ];
         let request = produce_request(TOPIC, Uuid::ZERO, ALL, batches);
-        let response: ProduceResponse = client.call(ApiKey::Produce, NAMES, &request).await.unwrap();
-        let results: Vec<_> =
-            response.responses[0].partition_responses.iter().map(|p| (p.index, p.error_code, p.base_offset)).collect();
+        let response: ProduceResponse =
+            client.call(ApiKey::Produce, NAMES, &request).await.unwrap();
+        let results: Vec<_> = response.responses[0]
+            .partition_responses
+            .iter()
+            .map(|p| (p.index, p.error_code, p.base_offset))
+            .collect();
         let unknown = code(ErrorCode::UnknownTopicOrPartition);
         let invalid = code(ErrorCode::InvalidRecord);
-        assert_eq!(results, [(0, 0, 0), (7, unknown, -1), (1, invalid, -1), (2, 0, 0)]);
+        assert_eq!(
+            results,
+            [(0, 0, 0), (7, unknown, -1), (1, invalid, -1), (2, 0, 0)]
+        );
         node.shutdown().await;
     });
 }
@@ -121,8 +182,14 @@ fn invalid_batches_are_rejected_like_in_kafka() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
-        client.create_topic("small", 1, &[("max.message.bytes", "60")]).await.unwrap();
-        client.create_topic("compacted", 1, &[("cleanup.policy", "compact")]).await.unwrap();
+        client
+            .create_topic("small", 1, &[("max.message.bytes", "60")])
+            .await
+            .unwrap();
+        client
+            .create_topic("compacted", 1, &[("cleanup.policy", "compact")])
+            .await
+            .unwrap();
         while client.find_coordinator("g").await.unwrap().is_err() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -132,25 +199,60 @@ fn invalid_batches_are_rejected_like_in_kafka() {
         let mut broken = batch().to_vec();
         *broken.last_mut().unwrap() ^= 1;
         for (topic, acks, batch, expected) in [
-            ("nowhere", LEADER, batch(), ErrorCode::UnknownTopicOrPartition),
+            (
+                "nowhere",
+                LEADER,
+                batch(),
+                ErrorCode::UnknownTopicOrPartition,
+            ),
             (TOPIC, 2, batch(), ErrorCode::InvalidRequiredAcks),
-            ("__consumer_offsets", LEADER, batch(), ErrorCode::InvalidTopicException),
+            (
+                "__consumer_offsets",
+                LEADER,
+                batch(),
+                ErrorCode::InvalidTopicException,
+            ),
             ("small", LEADER, batch(), ErrorCode::MessageTooLarge),
-            ("compacted", LEADER, keyless.build(), ErrorCode::InvalidRecord),
+            (
+                "compacted",
+                LEADER,
+                keyless.build(),
+                ErrorCode::InvalidRecord,
+            ),
             (TOPIC, LEADER, broken.into(), ErrorCode::CorruptMessage),
             (TOPIC, LEADER, Bytes::new(), ErrorCode::InvalidRecord),
             (TOPIC, LEADER, batch().slice(..30), ErrorCode::InvalidRecord),
-            (TOPIC, LEADER, with_attributes(0x10), ErrorCode::InvalidRecord),
-            (TOPIC, LEADER, with_attributes(0x20), ErrorCode::InvalidRecord),
+            (
+                TOPIC,
+                LEADER,
+                with_attributes(0x10),
+                ErrorCode::InvalidRecord,
+            ),
+            (
+                TOPIC,
+                LEADER,
+                with_attributes(0x20),
+                ErrorCode::InvalidRecord,
+            ),
         ] {
             let result = produce(&mut client, topic, acks, batch).await;
-            assert_eq!((result.error_code, result.base_offset), (code(expected), -1), "{topic} {expected}");
-            assert_eq!(result.record_errors.len(), usize::from(topic == "compacted"));
+            assert_eq!(
+                (result.error_code, result.base_offset),
+                (code(expected), -1),
+                "{topic} {expected}"
+            );
+            assert_eq!(
+                result.record_errors.len(),
+                usize::from(topic == "compacted")
+            );
         }
         // With a topic id.
         let request = produce_request("", Uuid([9; 16]), LEADER, vec![(0, Some(batch()))]);
         let response: ProduceResponse = client.call(ApiKey::Produce, IDS, &request).await.unwrap();
-        assert_eq!(response.responses[0].partition_responses[0].error_code, code(ErrorCode::UnknownTopicId));
+        assert_eq!(
+            response.responses[0].partition_responses[0].error_code,
+            code(ErrorCode::UnknownTopicId)
+        );
         assert_eq!(client.read_all(TOPIC, 0).await.unwrap(), []);
         node.shutdown().await;
     });
@@ -176,7 +278,11 @@ fn duplicate_batches_are_stored_once() {
             (0, 6, (fenced, -1)),
         ] {
             let result = produce(&mut client, TOPIC, ALL, idempotent(5, epoch, sequence)).await;
-            assert_eq!((result.error_code, result.base_offset), expected, "epoch {epoch} sequence {sequence}");
+            assert_eq!(
+                (result.error_code, result.base_offset),
+                expected,
+                "epoch {epoch} sequence {sequence}"
+            );
         }
         assert_eq!(client.read_all(TOPIC, 0).await.unwrap().len(), 8);
         node.shutdown().await;
@@ -194,9 +300,18 @@ fn batch_does_not_overtake_one_that_came_before_its_topic() {
         world.connect().create_topic(TOPIC, 1, &[]).await.unwrap();
         let again = code(ErrorCode::NotLeaderOrFollower);
         // Producer 6 has expired, and has nothing to overtake.
-        for (id, sequence, expected) in [(6, 40, (0, 0)), (5, 2, (again, -1)), (5, 0, (0, 2)), (5, 2, (0, 4))] {
+        for (id, sequence, expected) in [
+            (6, 40, (0, 0)),
+            (5, 2, (again, -1)),
+            (5, 0, (0, 2)),
+            (5, 2, (0, 4)),
+        ] {
             let result = produce(&mut client, TOPIC, ALL, idempotent(id, 0, sequence)).await;
-            assert_eq!((result.error_code, result.base_offset), expected, "producer {id} sequence {sequence}");
+            assert_eq!(
+                (result.error_code, result.base_offset),
+                expected,
+                "producer {id} sequence {sequence}"
+            );
         }
         node.shutdown().await;
     });
@@ -212,7 +327,10 @@ fn pipelined_requests_get_responses_in_order() {
         for number in 0..50 {
             // Requests without acks get no response.
             let acks = [ALL, LEADER, NO_ACKS][number % 3];
-            client.send(ApiKey::Produce, NAMES, &request(acks)).await.unwrap();
+            client
+                .send(ApiKey::Produce, NAMES, &request(acks))
+                .await
+                .unwrap();
         }
         for number in (0..50).filter(|number| number % 3 != 2) {
             let frame = client.read_frame().await.unwrap();
@@ -220,7 +338,10 @@ fn pipelined_requests_get_responses_in_order() {
             reader.int32().unwrap();
             reader.skip_tagged_fields().unwrap();
             let response = ProduceResponse::decode(&mut reader, NAMES).unwrap();
-            assert_eq!(response.responses[0].partition_responses[0].base_offset, number);
+            assert_eq!(
+                response.responses[0].partition_responses[0].base_offset,
+                number
+            );
         }
         node.shutdown().await;
     });
@@ -234,7 +355,9 @@ fn pipelined_requests_that_do_not_fit_into_the_memory_together_are_appended_once
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic(TOPIC, 1, &[]).await.unwrap();
-        let batches = (0..5000).map(|index| (index, (index == 0).then(batch))).collect();
+        let batches = (0..5000)
+            .map(|index| (index, (index == 0).then(batch)))
+            .collect();
         let request = produce_request(TOPIC, Uuid::ZERO, ALL, batches);
         for _ in 0..3 {
             client.send(ApiKey::Produce, NAMES, &request).await.unwrap();
@@ -245,7 +368,10 @@ fn pipelined_requests_that_do_not_fit_into_the_memory_together_are_appended_once
             reader.int32().unwrap();
             reader.skip_tagged_fields().unwrap();
             let response = ProduceResponse::decode(&mut reader, NAMES).unwrap();
-            assert_eq!(response.responses[0].partition_responses[0].base_offset, number);
+            assert_eq!(
+                response.responses[0].partition_responses[0].base_offset,
+                number
+            );
         }
         assert_eq!(client.read_all(TOPIC, 0).await.unwrap().len(), 3);
         node.shutdown().await;
@@ -257,7 +383,11 @@ fn failure_without_acks_closes_the_connection() {
     simulate(5, |mut world: World| async move {
         let node = world.start().await;
         world.connect().create_topic(TOPIC, 1, &[]).await.unwrap();
-        for (topic, batch) in [("nowhere", batch()), (TOPIC, with_attributes(0x20)), (TOPIC, idempotent(5, 0, 9))] {
+        for (topic, batch) in [
+            ("nowhere", batch()),
+            (TOPIC, with_attributes(0x20)),
+            (TOPIC, idempotent(5, 0, 9)),
+        ] {
             let mut client = world.connect();
             if topic == TOPIC {
                 produce(&mut client, TOPIC, ALL, idempotent(5, 0, 0)).await;
@@ -275,13 +405,29 @@ fn topic_determines_timestamps_and_compression() {
     simulate(6, |mut world: World| async move {
         let node = world.start().await;
         let mut client = world.connect();
-        client.create_topic("stamped", 1, &[("message.timestamp.type", "LogAppendTime")]).await.unwrap();
-        client.create_topic("packed", 1, &[("compression.type", "zstd")]).await.unwrap();
+        client
+            .create_topic("stamped", 1, &[("message.timestamp.type", "LogAppendTime")])
+            .await
+            .unwrap();
+        client
+            .create_topic("packed", 1, &[("compression.type", "zstd")])
+            .await
+            .unwrap();
         let stamped = produce(&mut client, "stamped", ALL, batch()).await;
         assert!(stamped.log_append_time_ms > 0);
-        assert_eq!(produce(&mut client, "packed", ALL, batch()).await.log_append_time_ms, -1);
+        assert_eq!(
+            produce(&mut client, "packed", ALL, batch())
+                .await
+                .log_append_time_ms,
+            -1
+        );
         for topic in ["stamped", "packed"] {
-            let response = fetch(&mut client, NAMES, &fetch_request(topic, Uuid::ZERO, vec![position(0, 0)])).await;
+            let response = fetch(
+                &mut client,
+                NAMES,
+                &fetch_request(topic, Uuid::ZERO, vec![position(0, 0)]),
+            )
+            .await;
             let records = partitions(&response)[0].records.clone().unwrap();
             let header = BatchHeader::decode(&records).unwrap();
             match topic {
@@ -306,7 +452,11 @@ fn fetch_waits_until_there_are_records() {
         };
         let started = Instant::now();
         let empty = fetch(&mut reader, NAMES, &wait(500, 1)).await;
-        assert!((500..600).contains(&started.elapsed().as_millis()), "{:?}", started.elapsed());
+        assert!(
+            (500..600).contains(&started.elapsed().as_millis()),
+            "{:?}",
+            started.elapsed()
+        );
         assert_eq!(size(partitions(&empty)[0]), 0);
 
         let started = Instant::now();
@@ -315,7 +465,11 @@ fn fetch_waits_until_there_are_records() {
             tokio::time::sleep(Duration::from_secs(2)).await;
             produce(&mut writer, TOPIC, LEADER, batch()).await;
         });
-        assert!((2000..2100).contains(&started.elapsed().as_millis()), "{:?}", started.elapsed());
+        assert!(
+            (2000..2100).contains(&started.elapsed().as_millis()),
+            "{:?}",
+            started.elapsed()
+        );
         let one = size(partitions(&response)[0]);
         assert!(one > 0);
 
@@ -328,7 +482,11 @@ fn fetch_waits_until_there_are_records() {
                 produce(&mut writer, TOPIC, LEADER, batch()).await;
             }
         });
-        assert!((2000..2100).contains(&started.elapsed().as_millis()), "{:?}", started.elapsed());
+        assert!(
+            (2000..2100).contains(&started.elapsed().as_millis()),
+            "{:?}",
+            started.elapsed()
+        );
         assert_eq!(size(partitions(&response)[0]), 3 * one);
         node.shutdown().await;
     });
@@ -344,18 +502,30 @@ fn woken_fetch_without_a_session_has_the_response_of_a_new_one() {
             max_wait_ms: 60_000,
             min_bytes: i32::try_from(2 * batch().len()).unwrap(),
             session_epoch: -1,
-            ..fetch_request(TOPIC, Uuid::ZERO, [2, 3, 0, 1].map(|index| position(index, 0)).into())
+            ..fetch_request(
+                TOPIC,
+                Uuid::ZERO,
+                [2, 3, 0, 1].map(|index| position(index, 0)).into(),
+            )
         };
         let started = Instant::now();
         let (woken, ()) = tokio::join!(fetch(&mut reader, NAMES, &request), async {
             for index in [1, 3] {
                 tokio::time::sleep(Duration::from_secs(1)).await;
-                let request = produce_request(TOPIC, Uuid::ZERO, LEADER, vec![(index, Some(batch()))]);
-                let _: ProduceResponse = writer.call(ApiKey::Produce, NAMES, &request).await.unwrap();
+                let request =
+                    produce_request(TOPIC, Uuid::ZERO, LEADER, vec![(index, Some(batch()))]);
+                let _: ProduceResponse =
+                    writer.call(ApiKey::Produce, NAMES, &request).await.unwrap();
             }
         });
         assert_eq!(started.elapsed().as_secs(), 2);
-        assert_eq!(partitions(&woken).iter().map(|it| it.high_watermark).collect::<Vec<_>>(), [0, 1, 0, 1]);
+        assert_eq!(
+            partitions(&woken)
+                .iter()
+                .map(|it| it.high_watermark)
+                .collect::<Vec<_>>(),
+            [0, 1, 0, 1]
+        );
         assert_eq!(woken, fetch(&mut reader, NAMES, &request).await);
         node.shutdown().await;
     });
@@ -366,25 +536,49 @@ fn deleting_a_topic_ends_fetches_that_wait_for_it() {
     simulate(8, |mut world: World| async move {
         let node = world.start().await;
         let mut admin = world.connect();
-        for (version, expected) in [(NAMES, ErrorCode::UnknownTopicOrPartition), (IDS, ErrorCode::UnknownTopicId)] {
+        for (version, expected) in [
+            (NAMES, ErrorCode::UnknownTopicOrPartition),
+            (IDS, ErrorCode::UnknownTopicId),
+        ] {
             admin.create_topic(TOPIC, 1, &[]).await.unwrap();
             let id = topic_id(&mut admin, TOPIC).await;
             let mut reader = world.connect();
-            let request = FetchRequest { max_wait_ms: 60_000, ..fetch_request(TOPIC, id, vec![position(0, 0)]) };
+            let request = FetchRequest {
+                max_wait_ms: 60_000,
+                ..fetch_request(TOPIC, id, vec![position(0, 0)])
+            };
             let started = Instant::now();
             let (response, ()) = tokio::join!(fetch(&mut reader, version, &request), async {
                 tokio::time::sleep(Duration::from_secs(1)).await;
-                let topics = vec![DeleteTopicState { name: Some(TOPIC.to_owned()), topic_id: Uuid::ZERO }];
-                let request = DeleteTopicsRequest { topics, timeout_ms: 10_000, ..DeleteTopicsRequest::default() };
-                let deleted: DeleteTopicsResponse = admin.call(ApiKey::DeleteTopics, 6, &request).await.unwrap();
+                let topics = vec![DeleteTopicState {
+                    name: Some(TOPIC.to_owned()),
+                    topic_id: Uuid::ZERO,
+                }];
+                let request = DeleteTopicsRequest {
+                    topics,
+                    timeout_ms: 10_000,
+                    ..DeleteTopicsRequest::default()
+                };
+                let deleted: DeleteTopicsResponse =
+                    admin.call(ApiKey::DeleteTopics, 6, &request).await.unwrap();
                 assert_eq!(deleted.responses[0].error_code, 0);
                 // The deletion is immediately visible to the client that requested it.
                 assert!(
-                    admin.metadata().await.unwrap().topics.iter().all(|topic| topic.name.as_deref() != Some(TOPIC))
+                    admin
+                        .metadata()
+                        .await
+                        .unwrap()
+                        .topics
+                        .iter()
+                        .all(|topic| topic.name.as_deref() != Some(TOPIC))
                 );
             });
             assert_eq!(partitions(&response)[0].error_code, code(expected));
-            assert!(started.elapsed() < Duration::from_secs(2), "{:?}", started.elapsed());
+            assert!(
+                started.elapsed() < Duration::from_secs(2),
+                "{:?}",
+                started.elapsed()
+            );
         }
         node.shutdown().await;
     });
@@ -399,22 +593,44 @@ fn only_a_single_batch_may_exceed_the_limits() {
         let values = vec!["x".repeat(1000); 3];
         for partition in 0..3 {
             for value in &values {
-                client.produce(TOPIC, partition, std::slice::from_ref(value)).await.unwrap().unwrap();
+                client
+                    .produce(TOPIC, partition, std::slice::from_ref(value))
+                    .await
+                    .unwrap()
+                    .unwrap();
             }
         }
-        let sizes = |response: &FetchResponse| partitions(response).iter().map(|p| size(p)).collect::<Vec<_>>();
+        let sizes = |response: &FetchResponse| {
+            partitions(response)
+                .iter()
+                .map(|p| size(p))
+                .collect::<Vec<_>>()
+        };
         let all = || vec![position(0, 0), position(1, 0), position(2, 0)];
         let full = fetch(&mut client, NAMES, &fetch_request(TOPIC, Uuid::ZERO, all())).await;
         let batch_size = sizes(&full)[0] / 3;
         assert_eq!(sizes(&full), [3 * batch_size; 3]);
 
-        let tiny = all().into_iter().map(|position| FetchPartition { partition_max_bytes: 10, ..position }).collect();
+        let tiny = all()
+            .into_iter()
+            .map(|position| FetchPartition {
+                partition_max_bytes: 10,
+                ..position
+            })
+            .collect();
         let response = fetch(&mut client, NAMES, &fetch_request(TOPIC, Uuid::ZERO, tiny)).await;
         assert_eq!(sizes(&response), [batch_size, 0, 0]);
 
         let max_bytes = i32::try_from(4 * batch_size).unwrap();
-        let response =
-            fetch(&mut client, NAMES, &FetchRequest { max_bytes, ..fetch_request(TOPIC, Uuid::ZERO, all()) }).await;
+        let response = fetch(
+            &mut client,
+            NAMES,
+            &FetchRequest {
+                max_bytes,
+                ..fetch_request(TOPIC, Uuid::ZERO, all())
+            },
+        )
+        .await;
         assert_eq!(sizes(&response), [3 * batch_size, batch_size, 0]);
         node.shutdown().await;
     });
@@ -440,26 +656,54 @@ fn positions_outside_the_log_are_rejected() {
             (epoch(0, 7, 0), ErrorCode::OffsetOutOfRange),
             (epoch(0, 0, 1), ErrorCode::None),
         ] {
-            let response = fetch(&mut client, NAMES, &fetch_request(TOPIC, Uuid::ZERO, vec![asked.clone()])).await;
+            let response = fetch(
+                &mut client,
+                NAMES,
+                &fetch_request(TOPIC, Uuid::ZERO, vec![asked.clone()]),
+            )
+            .await;
             let partition = partitions(&response)[0];
             assert_eq!(partition.error_code, code(expected), "{asked:?}");
-            assert_eq!(partition.high_watermark, if expected == ErrorCode::None { 1 } else { -1 });
+            assert_eq!(
+                partition.high_watermark,
+                if expected == ErrorCode::None { 1 } else { -1 }
+            );
         }
         // The client's log is longer than this one, so the response contains the point of divergence.
-        let response = fetch(&mut client, NAMES, &fetch_request(TOPIC, Uuid::ZERO, vec![epoch(0, 0, 5)])).await;
+        let response = fetch(
+            &mut client,
+            NAMES,
+            &fetch_request(TOPIC, Uuid::ZERO, vec![epoch(0, 0, 5)]),
+        )
+        .await;
         let partition = partitions(&response)[0];
         assert_eq!(partition.error_code, 0);
-        assert_eq!((partition.diverging_epoch.epoch, partition.diverging_epoch.end_offset), (0, 1));
+        assert_eq!(
+            (
+                partition.diverging_epoch.epoch,
+                partition.diverging_epoch.end_offset
+            ),
+            (0, 1)
+        );
         // A request from a replica that does not exist.
         let asked = FetchRequest {
-            replica_state: ReplicaState { replica_id: 2, replica_epoch: 1 },
+            replica_state: ReplicaState {
+                replica_id: 2,
+                replica_epoch: 1,
+            },
             ..fetch_request("", topic_id(&mut client, TOPIC).await, vec![position(0, 0)])
         };
         let response = fetch(&mut client, 16, &asked).await;
         let partition = partitions(&response)[0];
         assert_eq!(partition.error_code, code(ErrorCode::NotLeaderOrFollower));
         // Replicas already know the endpoints of other brokers.
-        assert_eq!((partition.current_leader.leader_id, response.node_endpoints.len()), (1, 0));
+        assert_eq!(
+            (
+                partition.current_leader.leader_id,
+                response.node_endpoints.len()
+            ),
+            (1, 0)
+        );
         node.shutdown().await;
     });
 }
@@ -478,29 +722,59 @@ fn session_returns_only_changes() {
             ..fetch_request("", id, partitions)
         };
         let indexes = |response: &FetchResponse| -> Vec<i32> {
-            partitions(response).iter().map(|partition| partition.partition_index).collect()
+            partitions(response)
+                .iter()
+                .map(|partition| partition.partition_index)
+                .collect()
         };
         let all = vec![position(0, 0), position(1, 0), position(2, 0)];
         let opened = fetch(&mut client, IDS, &session(0, 0, all)).await;
         assert_ne!(opened.session_id, 0);
         assert_eq!(indexes(&opened), [0, 1, 2]);
         let next = |epoch, changed| session(opened.session_id, epoch, changed);
-        assert_eq!(indexes(&fetch(&mut client, IDS, &next(1, vec![])).await), [] as [i32; 0]);
+        assert_eq!(
+            indexes(&fetch(&mut client, IDS, &next(1, vec![])).await),
+            [] as [i32; 0]
+        );
 
-        client.produce(TOPIC, 0, &["a".to_owned()]).await.unwrap().unwrap();
-        client.produce(TOPIC, 2, &["b".to_owned()]).await.unwrap().unwrap();
+        client
+            .produce(TOPIC, 0, &["a".to_owned()])
+            .await
+            .unwrap()
+            .unwrap();
+        client
+            .produce(TOPIC, 2, &["b".to_owned()])
+            .await
+            .unwrap()
+            .unwrap();
         let response = fetch(&mut client, IDS, &next(2, vec![])).await;
         assert_eq!(indexes(&response), [0, 2]);
         // Both have returned records, so partition 1 is first now.
-        client.produce(TOPIC, 1, &["c".to_owned()]).await.unwrap().unwrap();
-        let response = fetch(&mut client, IDS, &next(3, vec![position(2, 1), position(0, 1)])).await;
+        client
+            .produce(TOPIC, 1, &["c".to_owned()])
+            .await
+            .unwrap()
+            .unwrap();
+        let response = fetch(
+            &mut client,
+            IDS,
+            &next(3, vec![position(2, 1), position(0, 1)]),
+        )
+        .await;
         assert_eq!(indexes(&response), [1]);
 
         let forgetting = FetchRequest {
-            forgotten_topics_data: vec![ForgottenTopic { topic_id: id, partitions: vec![1], ..Default::default() }],
+            forgotten_topics_data: vec![ForgottenTopic {
+                topic_id: id,
+                partitions: vec![1],
+                ..Default::default()
+            }],
             ..next(4, vec![])
         };
-        assert_eq!(indexes(&fetch(&mut client, IDS, &forgetting).await), [] as [i32; 0]);
+        assert_eq!(
+            indexes(&fetch(&mut client, IDS, &forgetting).await),
+            [] as [i32; 0]
+        );
         let error = fetch(&mut client, IDS, &next(4, vec![])).await.error_code;
         assert_eq!(error, code(ErrorCode::InvalidFetchSessionEpoch));
         let error = fetch(&mut client, NAMES, &next(5, vec![])).await.error_code;
@@ -519,9 +793,23 @@ fn fetch_from_an_older_segment_does_not_wait() {
     simulate(12, |mut world: World| async move {
         let node = world.start().await;
         let mut client = world.connect();
-        client.create_topic(TOPIC, 1, &[("segment.bytes", "1048576"), ("max.message.bytes", "1048576")]).await.unwrap();
+        client
+            .create_topic(
+                TOPIC,
+                1,
+                &[
+                    ("segment.bytes", "1048576"),
+                    ("max.message.bytes", "1048576"),
+                ],
+            )
+            .await
+            .unwrap();
         for _ in 0..3 {
-            client.produce(TOPIC, 0, &["x".repeat(700_000)]).await.unwrap().unwrap();
+            client
+                .produce(TOPIC, 0, &["x".repeat(700_000)])
+                .await
+                .unwrap()
+                .unwrap();
         }
         let request = FetchRequest {
             max_wait_ms: 60_000,
@@ -542,15 +830,32 @@ fn fetch_of_records_outside_the_page_cache_waits_for_the_disk() {
     simulate(13, |mut world: World| async move {
         let node = world.start().await;
         let mut client = world.connect();
-        client.create_topic(TOPIC, 1, &[("segment.bytes", "1048576"), ("max.message.bytes", "1048576")]).await.unwrap();
+        client
+            .create_topic(
+                TOPIC,
+                1,
+                &[
+                    ("segment.bytes", "1048576"),
+                    ("max.message.bytes", "1048576"),
+                ],
+            )
+            .await
+            .unwrap();
         for _ in 0..3 {
-            client.produce(TOPIC, 0, &["x".repeat(700_000)]).await.unwrap().unwrap();
+            client
+                .produce(TOPIC, 0, &["x".repeat(700_000)])
+                .await
+                .unwrap()
+                .unwrap();
         }
         for offset in 0..3 {
             world.disk.drop_memory();
             let request = fetch_request(TOPIC, Uuid::ZERO, vec![position(0, offset)]);
             let response = fetch(&mut client, NAMES, &request).await;
-            assert!(size(partitions(&response)[0]) > 700_000, "from offset {offset}");
+            assert!(
+                size(partitions(&response)[0]) > 700_000,
+                "from offset {offset}"
+            );
         }
         node.shutdown().await;
     });
@@ -565,16 +870,35 @@ fn invalid_magic_fails_the_whole_request() {
         client.create_topic(TOPIC, 2, &[]).await.unwrap();
         let mut wrong = batch().to_vec();
         wrong[16] = 3;
-        let request = produce_request(TOPIC, Uuid::ZERO, ALL, vec![(0, Some(batch())), (1, Some(wrong.into()))]);
-        let response: ProduceResponse = client.call(ApiKey::Produce, NAMES, &request).await.unwrap();
+        let request = produce_request(
+            TOPIC,
+            Uuid::ZERO,
+            ALL,
+            vec![(0, Some(batch())), (1, Some(wrong.into()))],
+        );
+        let response: ProduceResponse =
+            client.call(ApiKey::Produce, NAMES, &request).await.unwrap();
         let answers: Vec<_> = response.responses[0]
             .partition_responses
             .iter()
-            .map(|answer| (answer.index, answer.error_code, answer.error_message.as_deref()))
+            .map(|answer| {
+                (
+                    answer.index,
+                    answer.error_code,
+                    answer.error_message.as_deref(),
+                )
+            })
             .collect();
-        let (corrupt, message) = (code(ErrorCode::CorruptMessage), Some("Invalid magic found in record: 3"));
+        let (corrupt, message) = (
+            code(ErrorCode::CorruptMessage),
+            Some("Invalid magic found in record: 3"),
+        );
         assert_eq!(answers, [(0, corrupt, message), (1, corrupt, message)]);
-        assert_eq!(produce(&mut client, TOPIC, ALL, batch()).await.base_offset, 0, "nothing was written");
+        assert_eq!(
+            produce(&mut client, TOPIC, ALL, batch()).await.base_offset,
+            0,
+            "nothing was written"
+        );
         node.shutdown().await;
     });
 }
@@ -588,11 +912,21 @@ fn duplicate_partition_has_one_result() {
         for _ in 0..2 {
             produce(&mut client, TOPIC, ALL, batch()).await;
         }
-        let request = fetch_request(TOPIC, Uuid::ZERO, vec![position(0, 0), position(1, 0), position(0, 1)]);
+        let request = fetch_request(
+            TOPIC,
+            Uuid::ZERO,
+            vec![position(0, 0), position(1, 0), position(0, 1)],
+        );
         let response = fetch(&mut client, NAMES, &request).await;
-        let answers: Vec<_> =
-            partitions(&response).iter().map(|answer| (answer.partition_index, size(answer))).collect();
-        assert_eq!(answers, [(0, batch().len()), (1, 0)], "the last position counts");
+        let answers: Vec<_> = partitions(&response)
+            .iter()
+            .map(|answer| (answer.partition_index, size(answer)))
+            .collect();
+        assert_eq!(
+            answers,
+            [(0, batch().len()), (1, 0)],
+            "the last position counts"
+        );
         node.shutdown().await;
     });
 }
@@ -608,16 +942,27 @@ fn fetch_without_memory_to_wait_in_is_delayed_unless_there_are_records() {
             if is_produced {
                 produce(&mut client, TOPIC, ALL, batch()).await;
             }
-            let positions = (0..partition_count).map(|partition| position(partition, 0)).collect();
-            let request = FetchRequest { max_wait_ms: 10_000, ..fetch_request(TOPIC, Uuid::ZERO, positions) };
+            let positions = (0..partition_count)
+                .map(|partition| position(partition, 0))
+                .collect();
+            let request = FetchRequest {
+                max_wait_ms: 10_000,
+                ..fetch_request(TOPIC, Uuid::ZERO, positions)
+            };
             let began = Instant::now();
             let response = fetch(&mut client, NAMES, &request).await;
-            (began.elapsed().as_millis() / 500, size(partitions(&response)[0]))
+            (
+                began.elapsed().as_millis() / 500,
+                size(partitions(&response)[0]),
+            )
         };
         assert_eq!(timed(6000, false).await, (20, 0));
         // There is room for 16,384 partitions.
         let positions = (0..6000).map(|partition| position(partition, 0)).collect();
-        let request = FetchRequest { max_wait_ms: 10_000, ..fetch_request(TOPIC, Uuid::ZERO, positions) };
+        let request = FetchRequest {
+            max_wait_ms: 10_000,
+            ..fetch_request(TOPIC, Uuid::ZERO, positions)
+        };
         let mut others = [world.connect(), world.connect()];
         for other in &mut others {
             other.send(ApiKey::Fetch, NAMES, &request).await.unwrap();

@@ -11,8 +11,8 @@ use dohle_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use dohle_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use dohle_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use dohle_protocol::messages::{
-    CreatePartitionsRequest, CreatePartitionsResponse, DeleteTopicsRequest, DeleteTopicsResponse, FetchRequest,
-    FetchResponse, ProduceRequest, ProduceResponse,
+    CreatePartitionsRequest, CreatePartitionsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
+    FetchRequest, FetchResponse, ProduceRequest, ProduceResponse,
 };
 use dohle_protocol::record_batch::BatchBuilder;
 use futures_util::future::join_all;
@@ -25,7 +25,12 @@ const LIMIT: f64 = 10_000.0;
 const USER: (&str, Option<&str>) = ("user", Some("ANONYMOUS"));
 const EACH_CLIENT: (&str, Option<&str>) = ("client-id", None);
 
-async fn start(world: &mut World, entity: (&str, Option<&str>), key: &str, limit: f64) -> (Node, Client) {
+async fn start(
+    world: &mut World,
+    entity: (&str, Option<&str>),
+    key: &str,
+    limit: f64,
+) -> (Node, Client) {
     let node = world.start().await;
     let mut client = world.connect();
     client.create_topic(TOPIC, 1, &[]).await.unwrap();
@@ -36,14 +41,29 @@ async fn start(world: &mut World, entity: (&str, Option<&str>), key: &str, limit
 fn produce_request(acks: i16, size_bytes: usize) -> ProduceRequest {
     let mut batch = BatchBuilder::new(Compression::None);
     batch.record(1_767_225_600_000, None, Some(&vec![b'x'; size_bytes]), &[]);
-    let partition_data = vec![PartitionProduceData { index: 0, records: Some(batch.build()) }];
-    let topic_data = vec![TopicProduceData { name: TOPIC.to_owned(), partition_data, ..Default::default() }];
-    ProduceRequest { acks, timeout_ms: 10_000, topic_data, ..Default::default() }
+    let partition_data = vec![PartitionProduceData {
+        index: 0,
+        records: Some(batch.build()),
+    }];
+    let topic_data = vec![TopicProduceData {
+        name: TOPIC.to_owned(),
+        partition_data,
+        ..Default::default()
+    }];
+    ProduceRequest {
+        acks,
+        timeout_ms: 10_000,
+        topic_data,
+        ..Default::default()
+    }
 }
 
 /// Returns the throttle time in whole seconds.
 async fn produce(client: &mut Client, size_bytes: usize) -> i32 {
-    let response: ProduceResponse = client.call(ApiKey::Produce, 9, &produce_request(-1, size_bytes)).await.unwrap();
+    let response: ProduceResponse = client
+        .call(ApiKey::Produce, 9, &produce_request(-1, size_bytes))
+        .await
+        .unwrap();
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     seconds(response.throttle_time_ms)
 }
@@ -62,13 +82,31 @@ async fn fetch_up_to(
     (session_id, session_epoch): (i32, i32),
     max_bytes: i32,
 ) -> (FetchResponse, usize) {
-    let partitions = vec![FetchPartition { partition_max_bytes: max_bytes, ..Default::default() }];
-    let topics = vec![FetchTopic { topic: TOPIC.to_owned(), partitions, ..Default::default() }];
-    let request =
-        FetchRequest { session_id, session_epoch, topics, min_bytes: 1, max_wait_ms: 5000, ..Default::default() };
+    let partitions = vec![FetchPartition {
+        partition_max_bytes: max_bytes,
+        ..Default::default()
+    }];
+    let topics = vec![FetchTopic {
+        topic: TOPIC.to_owned(),
+        partitions,
+        ..Default::default()
+    }];
+    let request = FetchRequest {
+        session_id,
+        session_epoch,
+        topics,
+        min_bytes: 1,
+        max_wait_ms: 5000,
+        ..Default::default()
+    };
     let response: FetchResponse = client.call(ApiKey::Fetch, 12, &request).await.unwrap();
     assert_eq!(response.error_code, 0);
-    let size_bytes = response.responses.iter().flat_map(|it| &it.partitions[0].records).map(|it| it.len()).sum();
+    let size_bytes = response
+        .responses
+        .iter()
+        .flat_map(|it| &it.partitions[0].records)
+        .map(|it| it.len())
+        .sum();
     (response, size_bytes)
 }
 
@@ -82,8 +120,19 @@ async fn muted(client: &mut Client) -> i32 {
 /// The labels and the value of the only sample of a metric.
 async fn metric(node: &Node, definition: &Definition) -> (String, f64) {
     let families = node.monitor().scrape().await;
-    let family = families.iter().find(|family| family.definition.name == definition.name).unwrap();
-    let [metrics::Sample { labels, value: Value::Number(value) }] = &family.samples[..] else { panic!("{family:?}") };
+    let family = families
+        .iter()
+        .find(|family| family.definition.name == definition.name)
+        .unwrap();
+    let [
+        metrics::Sample {
+            labels,
+            value: Value::Number(value),
+        },
+    ] = &family.samples[..]
+    else {
+        panic!("{family:?}")
+    };
     (labels.join("/"), *value)
 }
 
@@ -94,14 +143,25 @@ fn producer_is_answered_at_once_and_then_muted() {
         let (_node, mut client) = start(&mut world, EACH_CLIENT, "producer_byte_rate", LIMIT).await;
         let began = Instant::now();
         assert_eq!(produce(&mut client, 150_000).await, 5);
-        assert_eq!(produce(&mut world.connect().with_id("other"), 90_000).await, 0, "a default is not shared");
+        assert_eq!(
+            produce(&mut world.connect().with_id("other"), 90_000).await,
+            0,
+            "a default is not shared"
+        );
         assert!(began.elapsed() < Duration::from_millis(500));
         assert_eq!(muted(&mut client).await, 5);
 
         assert_eq!(produce(&mut client, 50_000).await, 5);
         sleep(Duration::from_secs(7)).await;
-        assert_eq!(muted(&mut client).await, 0, "a muted connection is not idle");
-        client.set_quota(EACH_CLIENT, "producer_byte_rate", None).await.unwrap();
+        assert_eq!(
+            muted(&mut client).await,
+            0,
+            "a muted connection is not idle"
+        );
+        client
+            .set_quota(EACH_CLIENT, "producer_byte_rate", None)
+            .await
+            .unwrap();
         assert_eq!(produce(&mut client, 150_000).await, 0);
     });
 }
@@ -115,19 +175,28 @@ fn producer_without_acks_is_held_to_its_limit_after_a_restart() {
         let mut client = world.connect();
         for _ in 0..10 {
             // With its headers, a request takes a little more than ten seconds of the quota.
-            client.send(ApiKey::Produce, 9, &produce_request(0, 900)).await.unwrap();
+            client
+                .send(ApiKey::Produce, 9, &produce_request(0, 900))
+                .await
+                .unwrap();
         }
         drop(client);
         for (time, appended) in [(5, 2), (10, 3), (80, 10)] {
             sleep(Duration::from_secs(time)).await;
-            assert_eq!(world.connect().latest_offset(TOPIC, 0, -1).await.unwrap(), Ok(appended));
+            assert_eq!(
+                world.connect().latest_offset(TOPIC, 0, -1).await.unwrap(),
+                Ok(appended)
+            );
         }
     });
 }
 
 #[test]
 fn connections_that_ignore_their_delays_share_the_limit_of_their_user() {
-    for (key, resource) in [("producer_byte_rate", "Produce"), ("consumer_byte_rate", "Fetch")] {
+    for (key, resource) in [
+        ("producer_byte_rate", "Produce"),
+        ("consumer_byte_rate", "Fetch"),
+    ] {
         simulate(3, |mut world| async move {
             let (node, mut client) = start(&mut world, USER, key, LIMIT).await;
             produce(&mut client, 10_000).await;
@@ -141,14 +210,27 @@ fn connections_that_ignore_their_delays_share_the_limit_of_their_user() {
                     } else {
                         produce(&mut client, size_bytes).await;
                     }
-                    in_minute += if (10..70).contains(&began.elapsed().as_secs()) { size_bytes } else { 0 };
+                    in_minute += if (10..70).contains(&began.elapsed().as_secs()) {
+                        size_bytes
+                    } else {
+                        0
+                    };
                 }
                 in_minute
             };
-            let rate = join_all(["a", "b", "c", "d"].map(hurry)).await.iter().sum::<usize>() as f64 / 60.0;
+            let rate = join_all(["a", "b", "c", "d"].map(hurry))
+                .await
+                .iter()
+                .sum::<usize>() as f64
+                / 60.0;
             let (labels, reported) = metric(&node, &metrics::QUOTA_BYTE_RATE).await;
             assert_eq!(labels, format!("{resource}/ANONYMOUS//"));
-            assert!([rate, reported].iter().all(|it| (it / LIMIT - 1.0).abs() < 0.04), "{key}: {rate}, {reported}");
+            assert!(
+                [rate, reported]
+                    .iter()
+                    .all(|it| (it / LIMIT - 1.0).abs() < 0.04),
+                "{key}: {rate}, {reported}"
+            );
         });
     }
 }
@@ -161,15 +243,31 @@ fn throttled_fetch_is_empty_and_keeps_its_session() {
             produce(&mut client, 9_900).await;
         }
         let (first, size_bytes) = fetch(&mut client, (0, 0)).await;
-        assert!((99_000..=100_000).contains(&size_bytes), "ten seconds of the quota, not {size_bytes}");
+        assert!(
+            (99_000..=100_000).contains(&size_bytes),
+            "ten seconds of the quota, not {size_bytes}"
+        );
         assert!(first.session_id != 0 && first.throttle_time_ms == 0);
-        for (client, session) in [(&mut client, (first.session_id, 1)), (&mut world.connect(), (0, 0))] {
+        for (client, session) in [
+            (&mut client, (first.session_id, 1)),
+            (&mut world.connect(), (0, 0)),
+        ] {
             let (empty, _) = fetch(client, session).await;
-            assert_eq!((empty.responses.len(), empty.session_id, seconds(empty.throttle_time_ms)), (0, session.0, 10));
+            assert_eq!(
+                (
+                    empty.responses.len(),
+                    empty.session_id,
+                    seconds(empty.throttle_time_ms)
+                ),
+                (0, session.0, 10)
+            );
         }
         assert_eq!(muted(&mut client).await, 10);
         let (_, size_bytes) = fetch(&mut client, (first.session_id, 2)).await;
-        assert!((49_000..=50_000).contains(&size_bytes), "half is left for the other connection: {size_bytes}");
+        assert!(
+            (49_000..=50_000).contains(&size_bytes),
+            "half is left for the other connection: {size_bytes}"
+        );
     });
 }
 
@@ -211,24 +309,62 @@ fn client_with_a_debt_of_partitions_is_refused_or_muted() {
     simulate(6, |mut world| async move {
         let (node, mut client) = start(&mut world, USER, "controller_mutation_rate", 1.0).await;
         client.create_topic("large", 16, &[]).await.unwrap();
-        assert_eq!(muted(&mut client).await, 0, "the request that makes the debt is free");
-        assert_eq!(world.connect().try_to_create_topic("next", 1, 1, &[]).await.unwrap().0, 89);
+        assert_eq!(
+            muted(&mut client).await,
+            0,
+            "the request that makes the debt is free"
+        );
+        assert_eq!(
+            world
+                .connect()
+                .try_to_create_topic("next", 1, 1, &[])
+                .await
+                .unwrap()
+                .0,
+            89
+        );
 
-        let topics = vec![CreatePartitionsTopic { name: TOPIC.to_owned(), count: 3, assignments: None }];
-        let grow = CreatePartitionsRequest { topics, timeout_ms: 10_000, validate_only: false };
+        let topics = vec![CreatePartitionsTopic {
+            name: TOPIC.to_owned(),
+            count: 3,
+            assignments: None,
+        }];
+        let grow = CreatePartitionsRequest {
+            topics,
+            timeout_ms: 10_000,
+            validate_only: false,
+        };
         for (version, expected) in [(3, (89, 5)), (2, (0, 7))] {
-            let grown: CreatePartitionsResponse =
-                world.connect().call(ApiKey::CreatePartitions, version, &grow).await.unwrap();
-            assert_eq!((grown.results[0].error_code, seconds(grown.throttle_time_ms)), expected);
+            let grown: CreatePartitionsResponse = world
+                .connect()
+                .call(ApiKey::CreatePartitions, version, &grow)
+                .await
+                .unwrap();
+            assert_eq!(
+                (grown.results[0].error_code, seconds(grown.throttle_time_ms)),
+                expected
+            );
         }
-        let delete =
-            DeleteTopicsRequest { topic_names: vec![TOPIC.to_owned()], timeout_ms: 10_000, topics: Vec::new() };
+        let delete = DeleteTopicsRequest {
+            topic_names: vec![TOPIC.to_owned()],
+            timeout_ms: 10_000,
+            topics: Vec::new(),
+        };
         for (version, expected) in [(5, (89, 7)), (4, (0, 3))] {
-            let deleted: DeleteTopicsResponse = client.call(ApiKey::DeleteTopics, version, &delete).await.unwrap();
-            assert_eq!((deleted.responses[0].error_code, muted(&mut client).await), expected);
+            let deleted: DeleteTopicsResponse = client
+                .call(ApiKey::DeleteTopics, version, &delete)
+                .await
+                .unwrap();
+            assert_eq!(
+                (deleted.responses[0].error_code, muted(&mut client).await),
+                expected
+            );
         }
         client.create_topic("next", 1, &[]).await.unwrap();
-        assert_eq!(metric(&node, &metrics::QUOTA_LIMIT).await, ("ControllerMutation/ANONYMOUS//".to_owned(), 1.0));
+        assert_eq!(
+            metric(&node, &metrics::QUOTA_LIMIT).await,
+            ("ControllerMutation/ANONYMOUS//".to_owned(), 1.0)
+        );
     });
 }
 
@@ -236,19 +372,40 @@ fn client_with_a_debt_of_partitions_is_refused_or_muted() {
 fn connection_beyond_the_quota_of_its_address_is_held_and_closed() {
     for host in [None, Some("127.0.0.1"), Some("localhost")] {
         simulate(7, |mut world| async move {
-            let (node, mut client) = start(&mut world, ("ip", host), "connection_creation_rate", 1.0).await;
+            let (node, mut client) =
+                start(&mut world, ("ip", host), "connection_creation_rate", 1.0).await;
             let served = async |address: &str, count: usize| {
-                let connect =
-                    || Client::new(world.network.connect_from(address.parse().unwrap(), "PLAINTEXT").unwrap());
-                join_all((0..count).map(|_| async { connect().api_versions().await })).await.iter().flatten().count()
+                let connect = || {
+                    Client::new(
+                        world
+                            .network
+                            .connect_from(address.parse().unwrap(), "PLAINTEXT")
+                            .unwrap(),
+                    )
+                };
+                join_all((0..count).map(|_| async { connect().api_versions().await }))
+                    .await
+                    .iter()
+                    .flatten()
+                    .count()
             };
             let began = Instant::now();
             assert_eq!(served("127.0.0.1", 15).await, 10);
             assert!((900..1100).contains(&began.elapsed().as_millis()));
-            assert_eq!(metric(&node, &metrics::QUOTA_LIMIT).await, ("Connection///127.0.0.1".to_owned(), 1.0));
-            assert_eq!(served("127.0.0.1", 5).await, 1, "refused connections do not count");
+            assert_eq!(
+                metric(&node, &metrics::QUOTA_LIMIT).await,
+                ("Connection///127.0.0.1".to_owned(), 1.0)
+            );
+            assert_eq!(
+                served("127.0.0.1", 5).await,
+                1,
+                "refused connections do not count"
+            );
             assert_eq!(served("127.0.0.2", 10).await, 10);
-            client.set_quota(("ip", host), "connection_creation_rate", None).await.unwrap();
+            client
+                .set_quota(("ip", host), "connection_creation_rate", None)
+                .await
+                .unwrap();
             assert_eq!(served("127.0.0.1", 15).await, 15);
         });
     }

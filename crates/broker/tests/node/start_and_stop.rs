@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use dohle_protocol::messages::{
-    ApiVersionsRequest, BrokerHeartbeatRequest, BrokerHeartbeatResponse, ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse,
+    ApiVersionsRequest, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_seams::Disk;
@@ -53,7 +53,10 @@ fn groups_are_coordinated_once_their_topic_exists() {
         assert_eq!(find_coordinator(&mut client, "group").await, 1);
         let refused = client.join_group("group", "").await.unwrap();
         assert_eq!(refused.error_code, ErrorCode::MemberIdRequired.code());
-        let joined = client.join_group("group", &refused.member_id).await.unwrap();
+        let joined = client
+            .join_group("group", &refused.member_id)
+            .await
+            .unwrap();
         assert_eq!((joined.error_code, joined.generation_id), (0, 1));
         node.shutdown().await;
     });
@@ -66,10 +69,17 @@ fn clean_shutdown_is_quick_and_leaves_a_marker() {
             let node = world.start().await;
             let mut client = world.connect();
             assert_eq!(find_coordinator(&mut client, "group").await, 1);
-            assert!(!world.was_stopped_in_order(), "the start removes the marker");
+            assert!(
+                !world.was_stopped_in_order(),
+                "the start removes the marker"
+            );
             let before = Instant::now();
             node.shutdown().await;
-            assert!(before.elapsed() < Duration::from_millis(500), "took {:?}", before.elapsed());
+            assert!(
+                before.elapsed() < Duration::from_millis(500),
+                "took {:?}",
+                before.elapsed()
+            );
             assert!(world.was_stopped_in_order());
         }
     });
@@ -81,7 +91,10 @@ fn only_broker_names_itself_while_it_is_fenced() {
     simulate(3, |mut world: World| async move {
         world.configure("listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093");
         let _node = world.start().await;
-        let (mut client, mut broker) = (world.connect(), Client::new(world.network.connect("CONTROLLER").unwrap()));
+        let (mut client, mut broker) = (
+            world.connect(),
+            Client::new(world.network.connect("CONTROLLER").unwrap()),
+        );
         // The controller refuses all epochs but the broker's.
         for broker_epoch in 0..20 {
             let request = BrokerHeartbeatRequest {
@@ -90,7 +103,10 @@ fn only_broker_names_itself_while_it_is_fenced() {
                 want_fence: true,
                 ..BrokerHeartbeatRequest::default()
             };
-            let _: BrokerHeartbeatResponse = broker.call(ApiKey::BrokerHeartbeat, 0, &request).await.unwrap();
+            let _: BrokerHeartbeatResponse = broker
+                .call(ApiKey::BrokerHeartbeat, 0, &request)
+                .await
+                .unwrap();
         }
         let metadata = loop {
             let metadata = client.metadata().await.unwrap();
@@ -99,7 +115,11 @@ fn only_broker_names_itself_while_it_is_fenced() {
             }
             sleep(Duration::from_millis(1)).await;
         };
-        let brokers: Vec<_> = metadata.brokers.iter().map(|it| (it.node_id, it.host.as_str(), it.port)).collect();
+        let brokers: Vec<_> = metadata
+            .brokers
+            .iter()
+            .map(|it| (it.node_id, it.host.as_str(), it.port))
+            .collect();
         assert_eq!(brokers, [(1, "localhost", 9092)]);
     });
 }
@@ -111,19 +131,37 @@ fn almost_full_disk_only_refuses_records() {
         let _node = world.start().await;
         let mut client = world.connect();
         client.create_topic("orders", 1, &[]).await.unwrap();
-        assert_eq!(client.produce("orders", 0, &["a".to_owned()]).await.unwrap(), Ok(0));
+        assert_eq!(
+            client
+                .produce("orders", 0, &["a".to_owned()])
+                .await
+                .unwrap(),
+            Ok(0)
+        );
         let others = vec![0; CAPACITY - world.disk.used_bytes() - CAPACITY / 40];
         world.disk.create_directories(Path::new("/")).unwrap();
-        world.disk.replace_file(Path::new("/others"), &others).unwrap();
+        world
+            .disk
+            .replace_file(Path::new("/others"), &others)
+            .unwrap();
         world.disk.set_capacity_bytes(Some(CAPACITY));
         sleep(Duration::from_secs(2)).await;
-        let refused = client.produce("orders", 0, &["b".to_owned()]).await.unwrap();
+        let refused = client
+            .produce("orders", 0, &["b".to_owned()])
+            .await
+            .unwrap();
         assert_eq!(refused, Err(ErrorCode::NotEnoughReplicas.code()));
         assert_eq!(client.read_all("orders", 0).await.unwrap().len(), 1);
         client.create_topic("more", 1, &[]).await.unwrap();
         world.disk.remove_file(Path::new("/others")).unwrap();
         sleep(Duration::from_secs(2)).await;
-        assert_eq!(client.produce("orders", 0, &["b".to_owned()]).await.unwrap(), Ok(1));
+        assert_eq!(
+            client
+                .produce("orders", 0, &["b".to_owned()])
+                .await
+                .unwrap(),
+            Ok(1)
+        );
     });
 }
 
@@ -133,9 +171,18 @@ fn full_disk_of_the_metadata_ends_the_node() {
         let node = world.start().await;
         let mut client = world.connect();
         client.create_topic("orders", 1, &[]).await.unwrap();
-        assert_eq!(client.produce("orders", 0, &["a".to_owned()]).await.unwrap(), Ok(0));
+        assert_eq!(
+            client
+                .produce("orders", 0, &["a".to_owned()])
+                .await
+                .unwrap(),
+            Ok(0)
+        );
         world.disk.set_capacity_bytes(Some(0));
-        let refused = client.produce("orders", 0, &["b".to_owned()]).await.unwrap();
+        let refused = client
+            .produce("orders", 0, &["b".to_owned()])
+            .await
+            .unwrap();
         assert_eq!(refused, Err(ErrorCode::NotEnoughReplicas.code()));
         // The node could do without a snapshot, but not without this decision.
         let decided = client.try_to_create_topic("next", 1, 1, &[]).await;
@@ -146,7 +193,10 @@ fn full_disk_of_the_metadata_ends_the_node() {
         let _node = world.start().await;
         let mut client = world.connect();
         let kept = client.read_all("orders", 0).await.unwrap();
-        assert!(kept.len() <= 1, "the rejected record must not be in the log: {kept:?}");
+        assert!(
+            kept.len() <= 1,
+            "the rejected record must not be in the log: {kept:?}"
+        );
     });
 }
 
@@ -163,12 +213,20 @@ fn single_group_can_have_its_heartbeats_held() {
 fn hold_heartbeats(of_all_groups: bool) {
     simulate(1, move |mut world: World| async move {
         const API: ApiKey = ApiKey::ConsumerGroupHeartbeat;
-        world.configure(&format!("group.consumer.heartbeat.hold.enable={of_all_groups}"));
+        world.configure(&format!(
+            "group.consumer.heartbeat.hold.enable={of_all_groups}"
+        ));
         let node = world.start().await;
         let mut client = world.connect();
         if !of_all_groups {
             client.raise_dohle_version().await.unwrap().unwrap();
-            assert_eq!(client.set_config(32, "group", "consumer.heartbeat.hold.enable", "true").await.unwrap(), None);
+            assert_eq!(
+                client
+                    .set_config(32, "group", "consumer.heartbeat.hold.enable", "true")
+                    .await
+                    .unwrap(),
+                None
+            );
         }
         find_coordinator(&mut client, "group").await;
         let plain = ConsumerGroupHeartbeatRequest {
@@ -189,11 +247,16 @@ fn hold_heartbeats(of_all_groups: bool) {
         let hold = async |client: &mut Client| {
             sleep(Duration::from_secs(5)).await;
             client.send(API, 1, &plain).await.unwrap();
-            timeout(Duration::from_secs(1), client.read_frame()).await.expect_err("there is no news");
+            timeout(Duration::from_secs(1), client.read_frame())
+                .await
+                .expect_err("there is no news");
             Instant::now()
         };
         let since = hold(&mut client).await;
-        client.send(ApiKey::ApiVersions, 0, &ApiVersionsRequest::default()).await.unwrap();
+        client
+            .send(ApiKey::ApiVersions, 0, &ApiVersionsRequest::default())
+            .await
+            .unwrap();
         for _ in 0..2 {
             client.read_frame().await.unwrap();
         }

@@ -29,7 +29,10 @@ fn word_count(source: &str, replication_factor: i16) -> Topology {
         name: name.to_owned(),
         partitions: 0,
         replication_factor,
-        topic_configs: vec![KeyValue { key: "cleanup.policy".to_owned(), value: policy.to_owned() }],
+        topic_configs: vec![KeyValue {
+            key: "cleanup.policy".to_owned(),
+            value: policy.to_owned(),
+        }],
     };
     let splitting = Subtopology {
         subtopology_id: "0".to_owned(),
@@ -43,7 +46,10 @@ fn word_count(source: &str, replication_factor: i16) -> Topology {
         state_changelog_topics: vec![topic("counts", "compact")],
         ..Default::default()
     };
-    Topology { epoch: 0, subtopologies: vec![splitting, counting] }
+    Topology {
+        epoch: 0,
+        subtopologies: vec![splitting, counting],
+    }
 }
 
 /// A member in a process of its own, which takes on whatever it is given.
@@ -65,15 +71,25 @@ impl Member {
             standby_tasks: Some(Vec::new()),
             warmup_tasks: Some(Vec::new()),
             process_id: Some(id.to_owned()),
-            user_endpoint: Some(Endpoint { host: id.to_owned(), port: 7070 }),
+            user_endpoint: Some(Endpoint {
+                host: id.to_owned(),
+                port: 7070,
+            }),
             ..Default::default()
         };
-        Self { client: world.connect(), next, endpoints: Vec::new() }
+        Self {
+            client: world.connect(),
+            next,
+            endpoints: Vec::new(),
+        }
     }
 
     async fn heartbeat(&mut self) -> StreamsGroupHeartbeatResponse {
-        let response: StreamsGroupHeartbeatResponse =
-            self.client.call(ApiKey::StreamsGroupHeartbeat, 1, &self.next).await.unwrap();
+        let response: StreamsGroupHeartbeatResponse = self
+            .client
+            .call(ApiKey::StreamsGroupHeartbeat, 1, &self.next)
+            .await
+            .unwrap();
         if response.error_code != 0 {
             return response;
         }
@@ -87,11 +103,25 @@ impl Member {
         let next = &mut self.next;
         (next.member_epoch, next.topology) = (response.member_epoch, None);
         next.endpoint_information_epoch = response.endpoint_information_epoch;
-        next.active_tasks = response.active_tasks.as_ref().map(owned).or(next.active_tasks.take());
-        next.standby_tasks = response.standby_tasks.as_ref().map(owned).or(next.standby_tasks.take());
+        next.active_tasks = response
+            .active_tasks
+            .as_ref()
+            .map(owned)
+            .or(next.active_tasks.take());
+        next.standby_tasks = response
+            .standby_tasks
+            .as_ref()
+            .map(owned)
+            .or(next.standby_tasks.take());
         if let Some(endpoints) = &response.partitions_by_user_endpoint {
             let counts = endpoints.iter().map(|it| {
-                (it.user_endpoint.host.clone(), it.active_partitions.iter().map(|topic| topic.partitions.len()).sum())
+                (
+                    it.user_endpoint.host.clone(),
+                    it.active_partitions
+                        .iter()
+                        .map(|topic| topic.partitions.len())
+                        .sum(),
+                )
             });
             self.endpoints = counts.collect();
             self.endpoints.sort();
@@ -103,7 +133,13 @@ impl Member {
     async fn status(&mut self) -> String {
         let response = self.heartbeat().await;
         assert_eq!(response.error_code, 0, "{:?}", response.error_message);
-        response.status.into_iter().flatten().map(|status| status.status_detail).collect::<Vec<_>>().join(" | ")
+        response
+            .status
+            .into_iter()
+            .flatten()
+            .map(|status| status.status_detail)
+            .collect::<Vec<_>>()
+            .join(" | ")
     }
 
     /// The numbers of its active and of its standby tasks.
@@ -115,7 +151,9 @@ impl Member {
 
 /// Starts a node that has the topic `lines`, and no initial delay for streams groups.
 async fn start(world: &mut World, settings: &str) -> (Node, Client) {
-    world.configure(&format!("group.streams.initial.rebalance.delay.ms=0\n{settings}"));
+    world.configure(&format!(
+        "group.streams.initial.rebalance.delay.ms=0\n{settings}"
+    ));
     let (node, mut client) = (world.start().await, world.connect());
     client.create_topic("lines", 4, &[]).await.unwrap();
     while client.find_coordinator(GROUP).await.unwrap().is_err() {
@@ -134,18 +172,31 @@ async fn settle(members: &mut [&mut Member]) {
 }
 
 async fn describe(client: &mut Client) -> DescribedGroup {
-    let request = StreamsGroupDescribeRequest { group_ids: vec![GROUP.to_owned()], ..Default::default() };
-    let mut response: StreamsGroupDescribeResponse =
-        client.call(ApiKey::StreamsGroupDescribe, 1, &request).await.unwrap();
+    let request = StreamsGroupDescribeRequest {
+        group_ids: vec![GROUP.to_owned()],
+        ..Default::default()
+    };
+    let mut response: StreamsGroupDescribeResponse = client
+        .call(ApiKey::StreamsGroupDescribe, 1, &request)
+        .await
+        .unwrap();
     response.groups.remove(0)
 }
 
 async fn partition_count(client: &mut Client, name: &str) -> Option<usize> {
     let topics = client.metadata().await.unwrap().topics;
-    topics.iter().find(|topic| topic.name.as_deref() == Some(name)).map(|topic| topic.partitions.len())
+    topics
+        .iter()
+        .find(|topic| topic.name.as_deref() == Some(name))
+        .map(|topic| topic.partitions.len())
 }
 
-async fn add_acl(client: &mut Client, permission: Permission, operation: Operation, on: (ResourceType, &str)) {
+async fn add_acl(
+    client: &mut Client,
+    permission: Permission,
+    operation: Operation,
+    on: (ResourceType, &str),
+) {
     let creation = AclCreation {
         resource_type: on.0.code(),
         resource_name: on.1.to_owned(),
@@ -155,7 +206,9 @@ async fn add_acl(client: &mut Client, permission: Permission, operation: Operati
         operation: operation.code(),
         permission_type: permission.code(),
     };
-    let request = CreateAclsRequest { creations: vec![creation] };
+    let request = CreateAclsRequest {
+        creations: vec![creation],
+    };
     let created: CreateAclsResponse = client.call(ApiKey::CreateAcls, 3, &request).await.unwrap();
     assert_eq!(created.results[0].error_code, 0);
 }
@@ -170,23 +223,47 @@ fn internal_topics_are_created_with_their_settings_and_again_after_a_deletion() 
         client.create_topic("later", 3, &[]).await.unwrap();
         assert!(member.status().await.contains(MISSING));
         settle(&mut [&mut member]).await;
-        assert_eq!((member.status().await, member.task_counts()), (String::new(), [6, 0]));
+        assert_eq!(
+            (member.status().await, member.task_counts()),
+            (String::new(), [6, 0])
+        );
 
         let resource = DescribeConfigsResource {
             resource_type: 2,
             resource_name: "counts".to_owned(),
             configuration_keys: Some(vec!["cleanup.policy".to_owned()]),
         };
-        let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-        let response: DescribeConfigsResponse = client.call(ApiKey::DescribeConfigs, 4, &request).await.unwrap();
-        assert_eq!(response.results[0].configs[0].value.as_deref(), Some("compact"));
+        let request = DescribeConfigsRequest {
+            resources: vec![resource],
+            ..Default::default()
+        };
+        let response: DescribeConfigsResponse = client
+            .call(ApiKey::DescribeConfigs, 4, &request)
+            .await
+            .unwrap();
+        assert_eq!(
+            response.results[0].configs[0].value.as_deref(),
+            Some("compact")
+        );
 
-        let request =
-            DeleteTopicsRequest { topic_names: vec!["words".to_owned()], timeout_ms: 5000, topics: Vec::new() };
-        let _: DeleteTopicsResponse = client.call(ApiKey::DeleteTopics, 5, &request).await.unwrap();
+        let request = DeleteTopicsRequest {
+            topic_names: vec!["words".to_owned()],
+            timeout_ms: 5000,
+            topics: Vec::new(),
+        };
+        let _: DeleteTopicsResponse = client
+            .call(ApiKey::DeleteTopics, 5, &request)
+            .await
+            .unwrap();
         assert_eq!(partition_count(&mut client, "words").await, None);
         settle(&mut [&mut member]).await;
-        assert_eq!((partition_count(&mut client, "words").await, member.task_counts()), (Some(3), [6, 0]));
+        assert_eq!(
+            (
+                partition_count(&mut client, "words").await,
+                member.task_counts()
+            ),
+            (Some(3), [6, 0])
+        );
     });
 }
 
@@ -199,7 +276,9 @@ fn failed_creation_is_reported_for_two_heartbeat_intervals_and_then_tried_again(
         for _ in 0..5 {
             let status = member.status().await;
             assert!(status.contains(MISSING), "{status}");
-            reports.push(status.contains("; Creation failed: counts (Unable to replicate the partition 3 time(s)"));
+            reports.push(status.contains(
+                "; Creation failed: counts (Unable to replicate the partition 3 time(s)",
+            ));
             sleep(Duration::from_secs(4)).await;
         }
         assert_eq!(reports, [false, true, true, false, true]);
@@ -209,28 +288,74 @@ fn failed_creation_is_reported_for_two_heartbeat_intervals_and_then_tried_again(
 #[test]
 fn member_needs_to_see_all_topics_and_to_be_allowed_to_create_the_internal_ones() {
     simulate(3, |mut world| async move {
-        let (_node, mut client) = start(&mut world, &format!("{AUTHORIZER}allow.everyone.if.no.acl.found=true")).await;
+        let (_node, mut client) = start(
+            &mut world,
+            &format!("{AUTHORIZER}allow.everyone.if.no.acl.found=true"),
+        )
+        .await;
         let cluster = (ResourceType::Cluster, "kafka-cluster");
         add_acl(&mut client, Permission::Allow, Operation::Alter, cluster).await;
-        add_acl(&mut client, Permission::Allow, Operation::Describe, (ResourceType::Topic, "counts")).await;
+        add_acl(
+            &mut client,
+            Permission::Allow,
+            Operation::Describe,
+            (ResourceType::Topic, "counts"),
+        )
+        .await;
         let mut member = Member::new(&world, "one", word_count("lines", 0));
-        assert_eq!(member.status().await, format!("{MISSING}; Unauthorized to CREATE on topics counts."));
+        assert_eq!(
+            member.status().await,
+            format!("{MISSING}; Unauthorized to CREATE on topics counts.")
+        );
         settle(&mut [&mut member]).await;
         assert_eq!(partition_count(&mut client, "words").await, None);
 
-        add_acl(&mut client, Permission::Allow, Operation::Create, (ResourceType::Topic, "counts")).await;
+        add_acl(
+            &mut client,
+            Permission::Allow,
+            Operation::Create,
+            (ResourceType::Topic, "counts"),
+        )
+        .await;
         settle(&mut [&mut member]).await;
-        assert_eq!((member.task_counts(), describe(&mut client).await.members.len()), ([8, 0], 1));
+        assert_eq!(
+            (
+                member.task_counts(),
+                describe(&mut client).await.members.len()
+            ),
+            ([8, 0], 1)
+        );
 
-        add_acl(&mut client, Permission::Deny, Operation::All, (ResourceType::Topic, "counts")).await;
+        add_acl(
+            &mut client,
+            Permission::Deny,
+            Operation::All,
+            (ResourceType::Topic, "counts"),
+        )
+        .await;
         let mut other = Member::new(&world, "two", word_count("lines", 0));
-        assert_eq!(other.heartbeat().await.error_code, ErrorCode::TopicAuthorizationFailed.code());
+        assert_eq!(
+            other.heartbeat().await.error_code,
+            ErrorCode::TopicAuthorizationFailed.code()
+        );
         let hidden = describe(&mut client).await;
-        assert_eq!(hidden.error_code, ErrorCode::TopicAuthorizationFailed.code());
+        assert_eq!(
+            hidden.error_code,
+            ErrorCode::TopicAuthorizationFailed.code()
+        );
         assert!(hidden.topology.is_none() && hidden.members.is_empty());
 
-        add_acl(&mut client, Permission::Deny, Operation::All, (ResourceType::Group, GROUP)).await;
-        let errors = [member.heartbeat().await.error_code, describe(&mut client).await.error_code];
+        add_acl(
+            &mut client,
+            Permission::Deny,
+            Operation::All,
+            (ResourceType::Group, GROUP),
+        )
+        .await;
+        let errors = [
+            member.heartbeat().await.error_code,
+            describe(&mut client).await.error_code,
+        ];
         assert_eq!(errors, [ErrorCode::GroupAuthorizationFailed.code(); 2]);
     });
 }
@@ -246,11 +371,19 @@ fn topology_with_a_coordinators_topic_or_an_invalid_name_creates_no_group() {
             ),
             ("a b", "Topic names a b are not valid topic names."),
         ] {
-            let response = Member::new(&world, "one", word_count(source, 0)).heartbeat().await;
-            assert_eq!(response.error_code, ErrorCode::StreamsInvalidTopology.code());
+            let response = Member::new(&world, "one", word_count(source, 0))
+                .heartbeat()
+                .await;
+            assert_eq!(
+                response.error_code,
+                ErrorCode::StreamsInvalidTopology.code()
+            );
             assert_eq!(response.error_message.as_deref(), Some(message));
         }
-        assert_eq!(describe(&mut client).await.error_code, ErrorCode::GroupIdNotFound.code());
+        assert_eq!(
+            describe(&mut client).await.error_code,
+            ErrorCode::GroupIdNotFound.code()
+        );
     });
 }
 
@@ -258,13 +391,20 @@ fn topology_with_a_coordinators_topic_or_an_invalid_name_creates_no_group() {
 fn members_learn_each_others_partitions_follow_the_groups_settings_and_outlast_a_restart() {
     simulate(5, |mut world| async move {
         let (node, mut client) = start(&mut world, "").await;
-        let [mut one, mut two] = ["one", "two"].map(|id| Member::new(&world, id, word_count("lines", 0)));
+        let [mut one, mut two] =
+            ["one", "two"].map(|id| Member::new(&world, id, word_count("lines", 0)));
         settle(&mut [&mut one, &mut two]).await;
         assert_eq!([one.task_counts(), two.task_counts()], [[4, 0]; 2]);
-        assert_eq!(one.endpoints, [("one".to_owned(), 4), ("two".to_owned(), 4)]);
+        assert_eq!(
+            one.endpoints,
+            [("one".to_owned(), 4), ("two".to_owned(), 4)]
+        );
         assert_eq!(two.endpoints, one.endpoints);
 
-        let settings = [("streams.num.standby.replicas", "1"), ("streams.heartbeat.interval.ms", "7000")];
+        let settings = [
+            ("streams.num.standby.replicas", "1"),
+            ("streams.heartbeat.interval.ms", "7000"),
+        ];
         client.configure_group(GROUP, &settings).await.unwrap();
         settle(&mut [&mut one, &mut two]).await;
         assert_eq!([one.task_counts(), two.task_counts()], [[4, 2]; 2]);
@@ -283,16 +423,31 @@ fn members_learn_each_others_partitions_follow_the_groups_settings_and_outlast_a
 fn requests_are_refused_without_the_feature_or_the_protocol() {
     for is_feature_off in [false, true] {
         simulate(6, |mut world| async move {
-            let settings = if is_feature_off { "" } else { "group.coordinator.rebalance.protocols=classic,consumer" };
+            let settings = if is_feature_off {
+                ""
+            } else {
+                "group.coordinator.rebalance.protocols=classic,consumer"
+            };
             let (_node, mut client) = start(&mut world, settings).await;
             if is_feature_off {
-                let update =
-                    FeatureUpdateKey { feature: "streams.version".into(), upgrade_type: 2, ..Default::default() };
-                let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
-                let response: UpdateFeaturesResponse = client.call(ApiKey::UpdateFeatures, 2, &request).await.unwrap();
+                let update = FeatureUpdateKey {
+                    feature: "streams.version".into(),
+                    upgrade_type: 2,
+                    ..Default::default()
+                };
+                let request = UpdateFeaturesRequest {
+                    feature_updates: vec![update],
+                    ..Default::default()
+                };
+                let response: UpdateFeaturesResponse = client
+                    .call(ApiKey::UpdateFeatures, 2, &request)
+                    .await
+                    .unwrap();
                 assert_eq!(response.error_code, 0, "{:?}", response.error_message);
             }
-            let joined = Member::new(&world, "one", word_count("lines", 0)).heartbeat().await;
+            let joined = Member::new(&world, "one", word_count("lines", 0))
+                .heartbeat()
+                .await;
             let errors = [joined.error_code, describe(&mut client).await.error_code];
             assert_eq!(errors, [ErrorCode::UnsupportedVersion.code(); 2]);
         });

@@ -7,10 +7,13 @@ use dohle_broker::Node;
 use dohle_broker::metrics::{self, Definition, Value};
 use dohle_model::Uuid;
 use dohle_protocol::compression::{Compression, compress};
-use dohle_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use dohle_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use dohle_protocol::messages::{
-    GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse, PushTelemetryRequest, PushTelemetryResponse,
+    GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, PushTelemetryRequest,
+    PushTelemetryResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode};
 use tokio::time::sleep;
@@ -24,23 +27,45 @@ const METRICS: &[u8] = b"\x0a\x09\x12\x07\x12\x05\x0a\x03abc";
 
 /// Subscribes the clients with the id `orders` to some metrics, once a second.
 async fn subscribe(client: &mut Client, metrics: &str) {
-    let configs =
-        [("metrics", metrics), ("interval.ms", "1000"), ("match", "client_id=orders")].map(|(name, value)| {
-            AlterableConfig { name: name.to_owned(), config_operation: 0, value: Some(value.to_owned()) }
-        });
-    let resource = AlterConfigsResource { resource_type: 16, resource_name: "m".to_owned(), configs: configs.into() };
-    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    let response: IncrementalAlterConfigsResponse =
-        client.call(ApiKey::IncrementalAlterConfigs, 1, &request).await.unwrap();
+    let configs = [
+        ("metrics", metrics),
+        ("interval.ms", "1000"),
+        ("match", "client_id=orders"),
+    ]
+    .map(|(name, value)| AlterableConfig {
+        name: name.to_owned(),
+        config_operation: 0,
+        value: Some(value.to_owned()),
+    });
+    let resource = AlterConfigsResource {
+        resource_type: 16,
+        resource_name: "m".to_owned(),
+        configs: configs.into(),
+    };
+    let request = IncrementalAlterConfigsRequest {
+        resources: vec![resource],
+        validate_only: false,
+    };
+    let response: IncrementalAlterConfigsResponse = client
+        .call(ApiKey::IncrementalAlterConfigs, 1, &request)
+        .await
+        .unwrap();
     assert_eq!(response.responses[0].error_code, 0);
 }
 
 async fn get(client: &mut Client, client_instance_id: Uuid) -> GetTelemetrySubscriptionsResponse {
     let request = GetTelemetrySubscriptionsRequest { client_instance_id };
-    client.call(ApiKey::GetTelemetrySubscriptions, 0, &request).await.unwrap()
+    client
+        .call(ApiKey::GetTelemetrySubscriptions, 0, &request)
+        .await
+        .unwrap()
 }
 
-fn push_of(subscription: &GetTelemetrySubscriptionsResponse, codec: Compression, plain: &[u8]) -> PushTelemetryRequest {
+fn push_of(
+    subscription: &GetTelemetrySubscriptionsResponse,
+    codec: Compression,
+    plain: &[u8],
+) -> PushTelemetryRequest {
     PushTelemetryRequest {
         client_instance_id: subscription.client_instance_id,
         subscription_id: subscription.subscription_id,
@@ -53,24 +78,43 @@ fn push_of(subscription: &GetTelemetrySubscriptionsResponse, codec: Compression,
 /// Pushes once the interval has passed, and checks the response.
 async fn expect(client: &mut Client, request: &PushTelemetryRequest, error: ErrorCode) {
     sleep(INTERVAL).await;
-    let response: PushTelemetryResponse = client.call(ApiKey::PushTelemetry, 0, request).await.unwrap();
+    let response: PushTelemetryResponse = client
+        .call(ApiKey::PushTelemetry, 0, request)
+        .await
+        .unwrap();
     assert_eq!(response.error_code, error.code(), "{request:?}");
 }
 
 async fn metric(node: &Node, definition: &Definition) -> Vec<Value> {
-    let families = node.monitor().scrape().await.into_iter().filter(|it| it.definition.name == definition.name);
-    families.flat_map(|family| family.samples).map(|sample| sample.value).collect()
+    let families = node
+        .monitor()
+        .scrape()
+        .await
+        .into_iter()
+        .filter(|it| it.definition.name == definition.name);
+    families
+        .flat_map(|family| family.samples)
+        .map(|sample| sample.value)
+        .collect()
 }
 
 #[test]
 fn apis_are_only_offered_with_a_collector() {
-    for (settings, count, error) in [("", 0, ErrorCode::UnsupportedVersion), (COLLECTOR, 2, ErrorCode::None)] {
+    for (settings, count, error) in [
+        ("", 0, ErrorCode::UnsupportedVersion),
+        (COLLECTOR, 2, ErrorCode::None),
+    ] {
         simulate(1, |mut world| async move {
             world.configure(settings);
             let _node = world.start().await;
             let mut client = world.connect();
             let apis = client.api_versions().await.unwrap().api_keys;
-            assert_eq!(apis.iter().filter(|api| matches!(api.api_key, 71 | 72)).count(), count);
+            assert_eq!(
+                apis.iter()
+                    .filter(|api| matches!(api.api_key, 71 | 72))
+                    .count(),
+                count
+            );
             assert_eq!(get(&mut client, Uuid::ZERO).await.error_code, error.code());
         });
     }
@@ -95,21 +139,40 @@ fn clients_follow_a_changed_subscription_and_keep_it_across_a_restart() {
             ..first.clone()
         };
         assert_eq!((&first, id.is_zero()), (&expected, false));
-        assert_eq!(get(&mut client, id).await.error_code, ErrorCode::ThrottlingQuotaExceeded.code());
+        assert_eq!(
+            get(&mut client, id).await.error_code,
+            ErrorCode::ThrottlingQuotaExceeded.code()
+        );
         let other = get(&mut world.connect(), Uuid::ZERO).await;
-        assert_eq!((other.requested_metrics.len(), other.push_interval_ms), (0, 300_000));
+        assert_eq!(
+            (other.requested_metrics.len(), other.push_interval_ms),
+            (0, 300_000)
+        );
 
         subscribe(&mut client, "*").await;
-        expect(&mut client, &push_of(&first, Compression::None, METRICS), ErrorCode::UnknownSubscriptionId).await;
+        expect(
+            &mut client,
+            &push_of(&first, Compression::None, METRICS),
+            ErrorCode::UnknownSubscriptionId,
+        )
+        .await;
         let second = get(&mut client, id).await;
         assert_eq!(second.requested_metrics, ["*"]);
         // The other client has closed its connection.
-        assert_eq!(metric(&node, &metrics::TELEMETRY_INSTANCES).await, [Value::Number(1.0)]);
+        assert_eq!(
+            metric(&node, &metrics::TELEMETRY_INSTANCES).await,
+            [Value::Number(1.0)]
+        );
 
         world.cut_the_power(node).await;
         let _node = world.start().await;
         let mut client = world.connect().with_id("orders");
-        expect(&mut client, &push_of(&second, Compression::None, METRICS), ErrorCode::None).await;
+        expect(
+            &mut client,
+            &push_of(&second, Compression::None, METRICS),
+            ErrorCode::None,
+        )
+        .await;
     });
 }
 
@@ -123,13 +186,28 @@ fn running_clients_learn_that_sums_are_now_cumulative() {
         let first = get(&mut client, Uuid::ZERO).await;
 
         world.cut_the_power(node).await;
-        world.configure(&format!("{COLLECTOR}\ntelemetry.otlp.temporality=cumulative"));
+        world.configure(&format!(
+            "{COLLECTOR}\ntelemetry.otlp.temporality=cumulative"
+        ));
         let _node = world.start().await;
         let mut client = world.connect().with_id("orders");
-        expect(&mut client, &push_of(&first, Compression::None, METRICS), ErrorCode::UnknownSubscriptionId).await;
+        expect(
+            &mut client,
+            &push_of(&first, Compression::None, METRICS),
+            ErrorCode::UnknownSubscriptionId,
+        )
+        .await;
         let second = get(&mut client, first.client_instance_id).await;
-        assert_eq!((first.delta_temporality, second.delta_temporality), (true, false));
-        expect(&mut client, &push_of(&second, Compression::None, METRICS), ErrorCode::None).await;
+        assert_eq!(
+            (first.delta_temporality, second.delta_temporality),
+            (true, false)
+        );
+        expect(
+            &mut client,
+            &push_of(&second, Compression::None, METRICS),
+            ErrorCode::None,
+        )
+        .await;
     });
 }
 
@@ -145,12 +223,33 @@ fn pushes_are_read_with_every_codec_and_within_the_limit() {
             let push = |plain: &[u8]| push_of(&subscription, codec, plain);
             for (request, error) in [
                 (push(METRICS), ErrorCode::None),
-                (PushTelemetryRequest { metrics: Bytes::new(), ..push(b"") }, ErrorCode::None),
+                (
+                    PushTelemetryRequest {
+                        metrics: Bytes::new(),
+                        ..push(b"")
+                    },
+                    ErrorCode::None,
+                ),
                 (push(&METRICS.repeat(19)), ErrorCode::TelemetryTooLarge),
                 (push(&METRICS[..5]), ErrorCode::InvalidRecord),
-                (push(b"\x0a\x09\x12\x07\x12\x05\x0a\x04abc"), ErrorCode::InvalidRecord),
-                (PushTelemetryRequest { metrics: Bytes::from("damaged"), ..push(b"") }, ErrorCode::InvalidRecord),
-                (PushTelemetryRequest { client_instance_id: Uuid::ZERO, ..push(METRICS) }, ErrorCode::InvalidRequest),
+                (
+                    push(b"\x0a\x09\x12\x07\x12\x05\x0a\x04abc"),
+                    ErrorCode::InvalidRecord,
+                ),
+                (
+                    PushTelemetryRequest {
+                        metrics: Bytes::from("damaged"),
+                        ..push(b"")
+                    },
+                    ErrorCode::InvalidRecord,
+                ),
+                (
+                    PushTelemetryRequest {
+                        client_instance_id: Uuid::ZERO,
+                        ..push(METRICS)
+                    },
+                    ErrorCode::InvalidRequest,
+                ),
             ] {
                 expect(&mut client, &request, error).await;
             }
@@ -165,11 +264,20 @@ fn full_queue_throttles_clients_and_delays_a_shutdown_by_two_seconds_at_most() {
         let node = world.start().await;
         let mut client = world.connect().with_id("orders");
         subscribe(&mut client, "*").await;
-        let push = push_of(&get(&mut client, Uuid::ZERO).await, Compression::Zstd, &METRICS.repeat(50));
+        let push = push_of(
+            &get(&mut client, Uuid::ZERO).await,
+            Compression::Zstd,
+            &METRICS.repeat(50),
+        );
         expect(&mut client, &push, ErrorCode::None).await;
         expect(&mut client, &push, ErrorCode::ThrottlingQuotaExceeded).await;
-        assert_eq!(metric(&node, &metrics::TELEMETRY_PUSHES).await, [0.0, 0.0, 1.0].map(Value::Number));
+        assert_eq!(
+            metric(&node, &metrics::TELEMETRY_PUSHES).await,
+            [0.0, 0.0, 1.0].map(Value::Number)
+        );
         drop(client);
-        tokio::time::timeout(Duration::from_secs(3), node.shutdown()).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(3), node.shutdown())
+            .await
+            .unwrap();
     });
 }

@@ -10,7 +10,8 @@ use dohle_protocol::messages::describe_lag_request::{LagPartition, LagTopic};
 use dohle_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use dohle_protocol::messages::{
-    DescribeLagRequest, DescribeLagResponse, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
+    DescribeLagRequest, DescribeLagResponse, FetchRequest, FetchResponse, ListOffsetsRequest,
+    ListOffsetsResponse,
 };
 use dohle_protocol::record_batch::BatchBuilder;
 use dohle_protocol::{ApiKey, ErrorCode};
@@ -32,8 +33,9 @@ pub(crate) const FORGOTTEN: Duration = Duration::from_secs(30);
 
 /// Starts a node with a topic of two partitions that keeps no segment once it is uploaded.
 pub(crate) async fn start_tiered(world: &mut World, topic: &str, lines: &str) -> (Node, Client) {
-    world
-        .configure(&format!("remote.log.storage.system.enable=true\nremote.log.manager.task.interval.ms=500\n{lines}"));
+    world.configure(&format!(
+        "remote.log.storage.system.enable=true\nremote.log.manager.task.interval.ms=500\n{lines}"
+    ));
     let (node, mut client) = (world.start().await, world.connect());
     let settings = [
         ("remote.storage.enable", "true"),
@@ -46,12 +48,31 @@ pub(crate) async fn start_tiered(world: &mut World, topic: &str, lines: &str) ->
 }
 
 async fn list_offset(client: &mut Client, topic: &str, timestamp: i64) -> Result<i64, ErrorCode> {
-    let partitions = vec![ListOffsetsPartition { partition_index: 0, current_leader_epoch: -1, timestamp }];
-    let topics = vec![ListOffsetsTopic { name: topic.to_owned(), partitions }];
-    let request = ListOffsetsRequest { replica_id: -1, topics, timeout_ms: 3000, ..Default::default() };
-    let response: ListOffsetsResponse = client.call(ApiKey::ListOffsets, 11, &request).await.unwrap();
+    let partitions = vec![ListOffsetsPartition {
+        partition_index: 0,
+        current_leader_epoch: -1,
+        timestamp,
+    }];
+    let topics = vec![ListOffsetsTopic {
+        name: topic.to_owned(),
+        partitions,
+    }];
+    let request = ListOffsetsRequest {
+        replica_id: -1,
+        topics,
+        timeout_ms: 3000,
+        ..Default::default()
+    };
+    let response: ListOffsetsResponse = client
+        .call(ApiKey::ListOffsets, 11, &request)
+        .await
+        .unwrap();
     let answer = &response.topics[0].partitions[0];
-    if answer.error_code == 0 { Ok(answer.offset) } else { Err(ErrorCode::from_code(answer.error_code).unwrap()) }
+    if answer.error_code == 0 {
+        Ok(answer.offset)
+    } else {
+        Err(ErrorCode::from_code(answer.error_code).unwrap())
+    }
 }
 
 async fn await_offset(client: &mut Client, topic: &str, timestamp: i64, expected: i64) {
@@ -71,7 +92,10 @@ async fn produce(client: &mut Client, offsets: Range<i64>, value_bytes: usize) {
     for offset in offsets.clone() {
         batch.record(10 * offset, None, Some(&vec![b'x'; value_bytes]), &[]);
     }
-    assert_eq!(client.produce_batch(TOPIC, 0, batch.build()).await.unwrap(), Ok(offsets.start));
+    assert_eq!(
+        client.produce_batch(TOPIC, 0, batch.build()).await.unwrap(),
+        Ok(offsets.start)
+    );
 }
 
 /// Makes three remote segments of ten records.
@@ -83,7 +107,13 @@ async fn fill(client: &mut Client) {
 }
 
 async fn set(client: &mut Client, name: &str, value: &str) {
-    assert_eq!(client.set_config(TOPIC_RESOURCE, TOPIC, name, value).await.unwrap(), None);
+    assert_eq!(
+        client
+            .set_config(TOPIC_RESOURCE, TOPIC, name, value)
+            .await
+            .unwrap(),
+        None
+    );
 }
 
 /// Fetches until there are records, and returns the offset after them.
@@ -101,7 +131,12 @@ async fn read(client: &mut Client, offset: i64) -> Result<i64, ErrorCode> {
 }
 
 fn keys(world: &World, end: &str) -> Vec<String> {
-    world.bucket.keys().into_iter().filter(|key| key.ends_with(end)).collect()
+    world
+        .bucket
+        .keys()
+        .into_iter()
+        .filter(|key| key.ends_with(end))
+        .collect()
 }
 
 async fn await_chunks(world: &World, count: usize) {
@@ -120,8 +155,19 @@ fn offsets_and_times_are_found_in_the_bucket_also_after_a_power_loss() {
         world.cut_the_power(node).await;
         let (_node, mut client) = (world.start().await, world.connect());
         await_offset(&mut client, TOPIC, LATEST_TIERED, 29).await;
-        for (timestamp, offset) in [(EARLIEST, 0), (PENDING_UPLOAD, 30), (0, 0), (131, 14), (195, 20), (291, -1)] {
-            assert_eq!(list_offset(&mut client, TOPIC, timestamp).await, Ok(offset), "{timestamp}");
+        for (timestamp, offset) in [
+            (EARLIEST, 0),
+            (PENDING_UPLOAD, 30),
+            (0, 0),
+            (131, 14),
+            (195, 20),
+            (291, -1),
+        ] {
+            assert_eq!(
+                list_offset(&mut client, TOPIC, timestamp).await,
+                Ok(offset),
+                "{timestamp}"
+            );
         }
         assert_eq!(client.read_all(TOPIC, 0).await.unwrap().len(), 30);
     });
@@ -130,24 +176,64 @@ fn offsets_and_times_are_found_in_the_bucket_also_after_a_power_loss() {
 #[test]
 fn hanging_bucket_delays_no_local_record_of_the_same_fetch() {
     simulate(1, |mut world| async move {
-        let (_node, mut client) = start_tiered(&mut world, TOPIC, "remote.fetch.max.wait.ms=2000").await;
+        let (_node, mut client) =
+            start_tiered(&mut world, TOPIC, "remote.fetch.max.wait.ms=2000").await;
         fill(&mut client).await;
-        world.bucket.set_faults(Faults { stalls: 100, ..Faults::each(0) });
-        let partitions =
-            [0, 1].map(|partition| FetchPartition { partition, partition_max_bytes: 9999, ..Default::default() });
-        let topics = vec![FetchTopic { topic: TOPIC.to_owned(), partitions: partitions.into(), ..Default::default() }];
-        let (request, began) = (FetchRequest { topics, min_bytes: 1, ..Default::default() }, Instant::now());
+        world.bucket.set_faults(Faults {
+            stalls: 100,
+            ..Faults::each(0)
+        });
+        let partitions = [0, 1].map(|partition| FetchPartition {
+            partition,
+            partition_max_bytes: 9999,
+            ..Default::default()
+        });
+        let topics = vec![FetchTopic {
+            topic: TOPIC.to_owned(),
+            partitions: partitions.into(),
+            ..Default::default()
+        }];
+        let (request, began) = (
+            FetchRequest {
+                topics,
+                min_bytes: 1,
+                ..Default::default()
+            },
+            Instant::now(),
+        );
         let fetch = async |client: &mut Client| {
             let response: FetchResponse = client.call(ApiKey::Fetch, 12, &request).await.unwrap();
             let answers = response.responses[0].partitions.iter();
-            answers.map(|it| (it.error_code, it.records.iter().any(|it| !it.is_empty()))).collect::<Vec<_>>()
+            answers
+                .map(|it| (it.error_code, it.records.iter().any(|it| !it.is_empty())))
+                .collect::<Vec<_>>()
         };
-        assert_eq!((fetch(&mut client).await, began.elapsed().as_secs()), (vec![(0, false), (0, false)], 2));
-        let (found, _) = join(fetch(&mut client), world.connect().produce(TOPIC, 1, &["new".to_owned()])).await;
-        assert_eq!((found, began.elapsed().as_secs()), (vec![(0, false), (0, true)], 2));
-        assert_eq!(list_offset(&mut client, TOPIC, 5).await, Err(ErrorCode::RequestTimedOut));
-        assert_eq!(read(&mut client, 0).await, Err(ErrorCode::ReplicaNotAvailable));
-        assert_eq!(fetch(&mut client).await, [(0, false), (0, true)], "some clients would discard the records");
+        assert_eq!(
+            (fetch(&mut client).await, began.elapsed().as_secs()),
+            (vec![(0, false), (0, false)], 2)
+        );
+        let (found, _) = join(
+            fetch(&mut client),
+            world.connect().produce(TOPIC, 1, &["new".to_owned()]),
+        )
+        .await;
+        assert_eq!(
+            (found, began.elapsed().as_secs()),
+            (vec![(0, false), (0, true)], 2)
+        );
+        assert_eq!(
+            list_offset(&mut client, TOPIC, 5).await,
+            Err(ErrorCode::RequestTimedOut)
+        );
+        assert_eq!(
+            read(&mut client, 0).await,
+            Err(ErrorCode::ReplicaNotAvailable)
+        );
+        assert_eq!(
+            fetch(&mut client).await,
+            [(0, false), (0, true)],
+            "some clients would discard the records"
+        );
     });
 }
 
@@ -160,10 +246,22 @@ fn outage_is_a_transient_error_and_keeps_the_local_records() {
         node.shutdown().await;
         let (_node, mut client) = (world.start().await, world.connect());
         produce(&mut client, 30..40, 100).await;
-        assert_eq!(client.produce(TOPIC, 1, &["first".to_owned()]).await.unwrap(), Ok(0));
+        assert_eq!(
+            client
+                .produce(TOPIC, 1, &["first".to_owned()])
+                .await
+                .unwrap(),
+            Ok(0)
+        );
         sleep(FORGOTTEN).await;
-        assert_eq!(read(&mut client, 5).await, Err(ErrorCode::ReplicaNotAvailable));
-        assert_eq!(list_offset(&mut client, TOPIC, 5).await, Err(ErrorCode::ReplicaNotAvailable));
+        assert_eq!(
+            read(&mut client, 5).await,
+            Err(ErrorCode::ReplicaNotAvailable)
+        );
+        assert_eq!(
+            list_offset(&mut client, TOPIC, 5).await,
+            Err(ErrorCode::ReplicaNotAvailable)
+        );
         assert_eq!(read(&mut client, 30).await, Ok(40));
         world.bucket.set_outage(false);
         await_remote(&mut client, TOPIC, 40).await;
@@ -173,7 +271,10 @@ fn outage_is_a_transient_error_and_keeps_the_local_records() {
 
 #[test]
 fn damaged_or_missing_object_is_an_error_until_it_is_back() {
-    for (end, is_removed) in [".log", "index", "manifest"].into_iter().flat_map(|end| [(end, false), (end, true)]) {
+    for (end, is_removed) in [".log", "index", "manifest"]
+        .into_iter()
+        .flat_map(|end| [(end, false), (end, true)])
+    {
         simulate(1, |mut world| async move {
             let (node, mut client) = start_tiered(&mut world, TOPIC, "").await;
             fill(&mut client).await;
@@ -187,7 +288,11 @@ fn damaged_or_missing_object_is_an_error_until_it_is_back() {
             }
             let (_node, mut client) = (world.start().await, world.connect());
             sleep(Duration::from_secs(3)).await;
-            assert_eq!(read(&mut client, 5).await, Err(ErrorCode::CorruptMessage), "{key}");
+            assert_eq!(
+                read(&mut client, 5).await,
+                Err(ErrorCode::CorruptMessage),
+                "{key}"
+            );
             world.bucket.insert(&key, content);
             sleep(Duration::from_secs(6)).await;
             assert_eq!(client.read_all(TOPIC, 0).await.unwrap().len(), 30, "{key}");
@@ -201,7 +306,11 @@ fn transaction_is_hidden_although_its_marker_is_segments_later() {
         let (_node, mut client) = start_tiered(&mut world, TOPIC, "").await;
         set(&mut client, "internal.segment.bytes", "100").await;
         let mut producer = begin(&mut client, "one", Versions::NEWEST).await;
-        producer.produce(&mut client, TOPIC, 0, &["aborted".to_owned()]).await.unwrap().unwrap();
+        producer
+            .produce(&mut client, TOPIC, 0, &["aborted".to_owned()])
+            .await
+            .unwrap()
+            .unwrap();
         for offset in 1..4 {
             produce(&mut client, offset..offset + 1, 1).await;
         }
@@ -229,9 +338,11 @@ fn retention_and_the_end_of_tiering_delete_objects() {
             (read(&mut client, 9).await, read(&mut client, 10).await),
             (Err(ErrorCode::OffsetOutOfRange), Ok(20))
         );
-        for (name, value) in
-            [("retention.bytes", "-1"), ("local.retention.bytes", "-2"), ("remote.log.copy.disable", "true")]
-        {
+        for (name, value) in [
+            ("retention.bytes", "-1"),
+            ("local.retention.bytes", "-2"),
+            ("remote.log.copy.disable", "true"),
+        ] {
             set(&mut client, name, value).await;
         }
         produce(&mut client, 30..40, 100).await;
@@ -240,9 +351,11 @@ fn retention_and_the_end_of_tiering_delete_objects() {
         set(&mut client, "remote.storage.enable", "false").await;
         await_chunks(&world, 0).await;
         assert_eq!(list_offset(&mut client, TOPIC, EARLIEST).await, Ok(30));
-        for (name, value) in
-            [("remote.log.copy.disable", "false"), ("remote.storage.enable", "true"), ("local.retention.bytes", "0")]
-        {
+        for (name, value) in [
+            ("remote.log.copy.disable", "false"),
+            ("remote.storage.enable", "true"),
+            ("local.retention.bytes", "0"),
+        ] {
             set(&mut client, name, value).await;
         }
         await_remote(&mut client, TOPIC, 40).await;
@@ -253,7 +366,8 @@ fn retention_and_the_end_of_tiering_delete_objects() {
 #[test]
 fn manifest_from_the_return_to_tiering_deletes_nothing_when_it_is_put_back() {
     simulate(1, |mut world| async move {
-        let (node, mut client) = start_tiered(&mut world, TOPIC, "remote.log.copy.max.age.ms=2000").await;
+        let (node, mut client) =
+            start_tiered(&mut world, TOPIC, "remote.log.copy.max.age.ms=2000").await;
         set(&mut client, "local.retention.bytes", "-2").await;
         produce(&mut client, 0..10, 100).await;
         await_offset(&mut client, TOPIC, LATEST_TIERED, 9).await;
@@ -288,14 +402,19 @@ fn manifest_from_the_return_to_tiering_deletes_nothing_when_it_is_put_back() {
 #[test]
 fn quiet_topic_is_uploaded_within_the_age_limit_whatever_its_timestamps() {
     simulate(1, |mut world| async move {
-        let (_node, mut client) = start_tiered(&mut world, TOPIC, "remote.log.copy.max.age.ms=20000").await;
+        let (_node, mut client) =
+            start_tiered(&mut world, TOPIC, "remote.log.copy.max.age.ms=20000").await;
         set(&mut client, "local.retention.bytes", "-1").await;
         for offset in 0..2 {
             sleep(Duration::from_secs(12)).await;
             let began = Instant::now();
             produce(&mut client, offset..offset + 1, 1).await;
             await_offset(&mut client, TOPIC, LATEST_TIERED, offset).await;
-            assert!((9..20).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+            assert!(
+                (9..20).contains(&began.elapsed().as_secs()),
+                "{:?}",
+                began.elapsed()
+            );
         }
     });
 }
@@ -304,7 +423,11 @@ fn quiet_topic_is_uploaded_within_the_age_limit_whatever_its_timestamps() {
 fn quotas_hold_and_a_node_without_memory_or_disk_to_spare_still_reads() {
     simulate(1, |mut world| async move {
         let quota = |kind| format!("remote.log.manager.{kind}.max.bytes.per.second=400000\n");
-        let lines = format!("{}{}memory.limit.bytes=67108864", quota("copy"), quota("fetch"));
+        let lines = format!(
+            "{}{}memory.limit.bytes=67108864",
+            quota("copy"),
+            quota("fetch")
+        );
         let (_node, mut client) = start_tiered(&mut world, TOPIC, &lines).await;
         let began = Instant::now();
         for offset in 0..12 {
@@ -312,14 +435,24 @@ fn quotas_hold_and_a_node_without_memory_or_disk_to_spare_still_reads() {
         }
         await_remote(&mut client, TOPIC, 12).await;
         // The bytes of the first eleven seconds and one chunk pass at once.
-        assert!((14..30).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+        assert!(
+            (14..30).contains(&began.elapsed().as_secs()),
+            "{:?}",
+            began.elapsed()
+        );
         sleep(Duration::from_secs(1)).await;
-        world.disk.set_capacity_bytes(Some(world.disk.used_bytes() + 500_000));
+        world
+            .disk
+            .set_capacity_bytes(Some(world.disk.used_bytes() + 500_000));
         let (began, mut offset) = (Instant::now(), 0);
         while offset < 12 {
             offset = read(&mut client, offset).await.unwrap();
         }
-        assert!((14..30).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+        assert!(
+            (14..30).contains(&began.elapsed().as_secs()),
+            "{:?}",
+            began.elapsed()
+        );
     });
 }
 
@@ -331,7 +464,10 @@ fn tiering_can_be_turned_off_after_the_bucket_is_gone() {
         node.shutdown().await;
         world.configure("");
         let (_node, mut client) = (world.start().await, world.connect());
-        assert_eq!(read(&mut client, 0).await, Err(ErrorCode::NotLeaderOrFollower));
+        assert_eq!(
+            read(&mut client, 0).await,
+            Err(ErrorCode::NotLeaderOrFollower)
+        );
         set(&mut client, "remote.log.delete.on.disable", "true").await;
         set(&mut client, "remote.storage.enable", "false").await;
         await_offset(&mut client, TOPIC, EARLIEST, 30).await;
@@ -344,12 +480,18 @@ fn replica_without_files_waits_for_a_missing_manifest() {
         let (node, mut client) = start_tiered(&mut world, TOPIC, "").await;
         fill(&mut client).await;
         node.shutdown().await;
-        world.disk.remove_directory_all(&world.log_directory().join(format!("{TOPIC}-0"))).unwrap();
+        world
+            .disk
+            .remove_directory_all(&world.log_directory().join(format!("{TOPIC}-0")))
+            .unwrap();
         let key = keys(&world, "manifest").remove(0);
         let manifest = world.bucket.remove(&key).unwrap();
         let (_node, mut client) = (world.start().await, world.connect());
         sleep(Duration::from_secs(5)).await;
-        assert_eq!(read(&mut client, 0).await, Err(ErrorCode::NotLeaderOrFollower));
+        assert_eq!(
+            read(&mut client, 0).await,
+            Err(ErrorCode::NotLeaderOrFollower)
+        );
         world.bucket.insert(&key, manifest);
         await_remote(&mut client, TOPIC, 30).await;
         produce(&mut client, 30..31, 1).await;
@@ -363,16 +505,36 @@ fn lag_in_remote_records_needs_none_of_them_and_leaves_out_an_aborted_end() {
         let (_node, mut client) = start_tiered(&mut world, TOPIC, "").await;
         produce(&mut client, 0..10, 1).await;
         let mut producer = begin(&mut client, "one", Versions::NEWEST).await;
-        producer.produce(&mut client, TOPIC, 0, &["aborted".to_owned()]).await.unwrap().unwrap();
+        producer
+            .produce(&mut client, TOPIC, 0, &["aborted".to_owned()])
+            .await
+            .unwrap()
+            .unwrap();
         producer.end(&mut client, false).await.unwrap().unwrap();
         await_remote(&mut client, TOPIC, 12).await;
-        keys(&world, ".log").iter().for_each(|key| world.bucket.damage(key));
+        keys(&world, ".log")
+            .iter()
+            .for_each(|key| world.bucket.damage(key));
         let topics = client.metadata().await.unwrap().topics;
-        let topic_id = topics.iter().find(|topic| topic.name.as_deref() == Some(TOPIC)).unwrap().topic_id;
-        let partitions = vec![LagPartition { partition_index: 0, offsets: vec![5, 10], epochs: Vec::new() }];
-        let request = DescribeLagRequest { topics: vec![LagTopic { topic_id, partitions }] };
+        let topic_id = topics
+            .iter()
+            .find(|topic| topic.name.as_deref() == Some(TOPIC))
+            .unwrap()
+            .topic_id;
+        let partitions = vec![LagPartition {
+            partition_index: 0,
+            offsets: vec![5, 10],
+            epochs: Vec::new(),
+        }];
+        let request = DescribeLagRequest {
+            topics: vec![LagTopic {
+                topic_id,
+                partitions,
+            }],
+        };
         loop {
-            let response: DescribeLagResponse = client.call(ApiKey::DescribeLag, 0, &request).await.unwrap();
+            let response: DescribeLagResponse =
+                client.call(ApiKey::DescribeLag, 0, &request).await.unwrap();
             let answer = &response.topics[0].partitions[0];
             if answer.next_offsets == [5, 12] && answer.ages_ms[0] >= 0 {
                 break;

@@ -36,9 +36,19 @@ impl CurrentClient {
         disk: Arc<dyn Disk>,
         offload: Arc<dyn Offload>,
     ) -> Result<Self, SettingsError> {
-        let content = plan.file.as_ref().map_or(Ok(None), |file| content(disk.read_to_end(Path::new(file))));
+        let content = plan
+            .file
+            .as_ref()
+            .map_or(Ok(None), |file| content(disk.read_to_end(Path::new(file))));
         let client = Mutex::new(build(&plan, &transport, content.clone())?);
-        Ok(Self { plan, transport, disk, offload, client, last_read: (Instant::now(), content).into() })
+        Ok(Self {
+            plan,
+            transport,
+            disk,
+            offload,
+            client,
+            last_read: (Instant::now(), content).into(),
+        })
     }
 
     pub(super) async fn get(&self) -> Arc<dyn Client> {
@@ -54,8 +64,15 @@ impl CurrentClient {
             return;
         }
         let disk = Arc::clone(&self.disk);
-        let read = timeout(READ_TIME_MAX, self.offload.run(move || disk.read_to_end(Path::new(&file)))).await;
-        let content = content(read.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(dohle_seams::remove_path));
+        let read = timeout(
+            READ_TIME_MAX,
+            self.offload.run(move || disk.read_to_end(Path::new(&file))),
+        )
+        .await;
+        let content = content(
+            read.unwrap_or_else(|elapsed| Err(elapsed.into()))
+                .map_err(dohle_seams::remove_path),
+        );
         if content != *last_content {
             match build(&self.plan, &self.transport, content.clone()) {
                 Ok(client) => *self.client.lock() = client,
@@ -68,14 +85,26 @@ impl CurrentClient {
 
 fn content(read: io::Result<Vec<u8>>) -> Content {
     let bytes = read.map_err(|error| SettingsError(error.to_string()))?;
-    Ok(Some(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned()))
+    Ok(Some(
+        String::from_utf8_lossy(&bytes)
+            .trim_start_matches('\u{feff}')
+            .to_owned(),
+    ))
 }
 
-fn build(plan: &Plan, transport: &Transport, content: Content) -> Result<Arc<dyn Client>, SettingsError> {
-    content.and_then(|text| (plan.build)(transport.clone(), text.as_deref())).map_err(|error| match &plan.file {
-        Some(file) => SettingsError(format!("cannot use the bucket's credentials in {file}: {error}")),
-        None => error,
-    })
+fn build(
+    plan: &Plan,
+    transport: &Transport,
+    content: Content,
+) -> Result<Arc<dyn Client>, SettingsError> {
+    content
+        .and_then(|text| (plan.build)(transport.clone(), text.as_deref()))
+        .map_err(|error| match &plan.file {
+            Some(file) => SettingsError(format!(
+                "cannot use the bucket's credentials in {file}: {error}"
+            )),
+            None => error,
+        })
 }
 
 /// Finds a setting in a properties file, with or without `rsm.config.storage.`. AWS' own files have the same names
@@ -86,9 +115,16 @@ pub(super) fn in_file(text: &str, profile: &str, setting: &str) -> Option<String
         if line.starts_with('[') {
             section = line.trim_matches(['[', ']', ' ']);
         } else if let Some((name, value)) = line.split_once('=') {
-            let name = name.trim_end().trim_start_matches("rsm.config.").trim_start_matches("storage.");
+            let name = name
+                .trim_end()
+                .trim_start_matches("rsm.config.")
+                .trim_start_matches("storage.");
             if section == profile && format!("storage.{}", name.replace('_', ".")) == setting {
-                found = Some(unquoted(value.trim_start()).replace("\\=", "=").replace("\\:", ":"));
+                found = Some(
+                    unquoted(value.trim_start())
+                        .replace("\\=", "=")
+                        .replace("\\:", ":"),
+                );
             }
         }
     }
@@ -97,7 +133,10 @@ pub(super) fn in_file(text: &str, profile: &str, setting: &str) -> Option<String
 
 /// No credential has quotes, but files that were written for a shell do.
 fn unquoted(value: &str) -> &str {
-    ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote)).unwrap_or(value)
+    ['"', '\'']
+        .into_iter()
+        .find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote))
+        .unwrap_or(value)
 }
 
 /// `object_store` panics if a credential does not fit into a header.
@@ -105,7 +144,9 @@ pub(super) fn printable(what: &str, value: &str) -> Result<String, SettingsError
     if value.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Ok(value.to_owned());
     }
-    Err(SettingsError(format!("the {what} of the bucket must be ASCII, without spaces or line breaks")))
+    Err(SettingsError(format!(
+        "the {what} of the bucket must be ASCII, without spaces or line breaks"
+    )))
 }
 
 pub(super) fn missing(choices: &[&str]) -> SettingsError {

@@ -11,14 +11,23 @@ use crate::BucketError;
 
 const TEXT_CHARACTERS_MAX: usize = 400;
 /// The codes with which stores answer a wrong name or region.
-const WRONG_SETTINGS: [&str; 4] =
-    ["NoSuchBucket", "ContainerNotFound", "InvalidBucketName", "AuthorizationHeaderMalformed"];
+const WRONG_SETTINGS: [&str; 4] = [
+    "NoSuchBucket",
+    "ContainerNotFound",
+    "InvalidBucketName",
+    "AuthorizationHeaderMalformed",
+];
 
 /// Why a request has failed. It has neither the URL nor the whole answer, since both may contain tokens.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum Failure {
     #[error("{server} answers {status}{details}")]
-    Refused { server: String, status: StatusCode, code: String, details: String },
+    Refused {
+        server: String,
+        status: StatusCode,
+        code: String,
+        details: String,
+    },
     #[error("{0}")]
     Connection(String),
     #[error("{0}")]
@@ -31,28 +40,58 @@ impl Failure {
         let body = String::from_utf8_lossy(response.body());
         let json: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
         let header = |name| response.headers().get(name)?.to_str().ok();
-        let element = |name| Some(body.split_once(&format!("<{name}>"))?.1.split_once('<')?.0.trim());
-        let code = element("Code").or(header("x-ms-error-code")).or(json["error"].as_str()).unwrap_or_default();
-        let message = element("Details").or(element("Message")).or(json["error_description"].as_str());
+        let element = |name| {
+            Some(
+                body.split_once(&format!("<{name}>"))?
+                    .1
+                    .split_once('<')?
+                    .0
+                    .trim(),
+            )
+        };
+        let code = element("Code")
+            .or(header("x-ms-error-code"))
+            .or(json["error"].as_str())
+            .unwrap_or_default();
+        let message = element("Details")
+            .or(element("Message"))
+            .or(json["error_description"].as_str());
         let status = response.status();
         let remedy = match (status.as_u16(), code, header("x-amz-bucket-region")) {
             (300..=400, _, Some(region)) => &format!("the bucket is in the region {region}"),
-            (_, "NoSuchBucket" | "ContainerNotFound", _) => "create the bucket, or correct its name",
+            (_, "NoSuchBucket" | "ContainerNotFound", _) => {
+                "create the bucket, or correct its name"
+            }
             (_, "RequestTimeTooSkewed", _) => "set the clock of this machine",
             (401 | 403, ..) => "check the credentials and their rights",
             (300..400 | 404, ..) => "check the endpoint and the region",
             _ => "",
         };
         let mut details = String::new();
-        for line in [code, message.unwrap_or_default(), remedy].iter().filter_map(|text| text.lines().next()) {
+        for line in [code, message.unwrap_or_default(), remedy]
+            .iter()
+            .filter_map(|text| text.lines().next())
+        {
             details.push_str(": ");
-            details.extend(line.trim_end_matches('.').chars().filter(|it| !it.is_control()).take(TEXT_CHARACTERS_MAX));
+            details.extend(
+                line.trim_end_matches('.')
+                    .chars()
+                    .filter(|it| !it.is_control())
+                    .take(TEXT_CHARACTERS_MAX),
+            );
         }
-        Self::Refused { server: server.to_owned(), status, code: code.to_owned(), details }
+        Self::Refused {
+            server: server.to_owned(),
+            status,
+            code: code.to_owned(),
+            details,
+        }
     }
 
     fn answer(&self) -> Option<(u16, &str)> {
-        let Self::Refused { status, code, .. } = self else { return None };
+        let Self::Refused { status, code, .. } = self else {
+            return None;
+        };
         Some((status.as_u16(), code))
     }
 
@@ -91,7 +130,9 @@ impl Failure {
         match self.answer() {
             // Google allows one write a second to each object.
             Some((429, _) | (503, "SlowDown" | "ServerBusy")) => Some(Duration::from_secs(1)),
-            Some((408 | 500 | 502..=504, _) | (_, "RequestTimeout" | "ConditionalRequestConflict")) => Some(short),
+            Some(
+                (408 | 500 | 502..=504, _) | (_, "RequestTimeout" | "ConditionalRequestConflict"),
+            ) => Some(short),
             _ => matches!(self, Self::Connection(_)).then_some(short),
         }
     }
@@ -99,10 +140,21 @@ impl Failure {
 
 impl From<object_store::Error> for Failure {
     fn from(error: object_store::Error) -> Self {
-        let mut causes = successors(Some(&error as &(dyn Error + 'static)), |&error| error.source());
-        causes.find_map(|cause| cause.downcast_ref().cloned()).unwrap_or_else(|| {
-            Self::Other(error.to_string().replace(['\r', '\n'], " ").chars().take(TEXT_CHARACTERS_MAX).collect())
-        })
+        let mut causes = successors(Some(&error as &(dyn Error + 'static)), |&error| {
+            error.source()
+        });
+        causes
+            .find_map(|cause| cause.downcast_ref().cloned())
+            .unwrap_or_else(|| {
+                Self::Other(
+                    error
+                        .to_string()
+                        .replace(['\r', '\n'], " ")
+                        .chars()
+                        .take(TEXT_CHARACTERS_MAX)
+                        .collect(),
+                )
+            })
     }
 }
 
@@ -114,12 +166,25 @@ mod tests {
     fn answers_tell_a_denial_and_a_wrong_setting_from_an_outage() {
         let error = |status: u16, code: &str| {
             let body = Bytes::from(format!("<Code>{code}</Code>"));
-            Failure::refused("s", &Response::builder().status(status).body(body).unwrap()).into_error("cannot read")
+            Failure::refused("s", &Response::builder().status(status).body(body).unwrap())
+                .into_error("cannot read")
         };
         assert!(matches!(error(403, "AccessDenied"), BucketError::Denied(_)));
-        assert!(matches!(error(404, "NoSuchBucket"), BucketError::Unsuitable(_)));
-        let outages = [(503, "SlowDown"), (500, ""), (400, "RequestTimeout"), (400, "ExpiredToken")];
-        let mishaps = [(400, "IncompleteBody"), (307, "TemporaryRedirect"), (404, "")];
+        assert!(matches!(
+            error(404, "NoSuchBucket"),
+            BucketError::Unsuitable(_)
+        ));
+        let outages = [
+            (503, "SlowDown"),
+            (500, ""),
+            (400, "RequestTimeout"),
+            (400, "ExpiredToken"),
+        ];
+        let mishaps = [
+            (400, "IncompleteBody"),
+            (307, "TemporaryRedirect"),
+            (404, ""),
+        ];
         for (status, code) in outages.into_iter().chain(mishaps) {
             assert!(error(status, code).is_transient(), "{status} {code}");
         }

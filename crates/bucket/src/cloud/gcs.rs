@@ -18,7 +18,8 @@ use super::transport::{Checksum, Transport};
 use super::{Build, Client, Plan, no_retries};
 use crate::{BucketSettings, SettingsError, names};
 
-const TOKEN_URL: &str = "http://metadata.google.internal/computeMetadata/v1/instance/service-accounts/default/token";
+const TOKEN_URL: &str =
+    "http://metadata.google.internal/computeMetadata/v1/instance/service-accounts/default/token";
 
 impl Client for GoogleCloudStorage {
     fn store(&self) -> &dyn ObjectStore {
@@ -28,12 +29,19 @@ impl Client for GoogleCloudStorage {
     fn checksum(&self, bytes: &[u8]) -> Option<Checksum> {
         let crc = crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, bytes) as u32;
         let value = format!("crc32c={}", BASE64_STANDARD.encode(crc.to_be_bytes()));
-        Some(Checksum { header: "x-goog-hash", value, key: None })
+        Some(Checksum {
+            header: "x-goog-hash",
+            value,
+            key: None,
+        })
     }
 }
 
 pub(crate) fn plan(settings: &BucketSettings) -> Result<Plan, SettingsError> {
-    let endpoint = settings.text(names::GCS_ENDPOINT).unwrap_or("https://storage.googleapis.com").trim_end_matches('/');
+    let endpoint = settings
+        .text(names::GCS_ENDPOINT)
+        .unwrap_or("https://storage.googleapis.com")
+        .trim_end_matches('/');
     let json = settings.text(names::GCS_JSON).map(str::to_owned);
     let mut file = settings.text(names::GCS_FILE);
     if json.is_none() && file.is_none() && !settings.asks_instance() {
@@ -56,16 +64,26 @@ pub(crate) fn plan(settings: &BucketSettings) -> Result<Plan, SettingsError> {
                 None => builder.with_service_account_key(text),
             };
         } else {
-            builder = builder.with_credentials(Arc::new(MachineIdentity { transport, token: Mutex::default() }));
+            builder = builder.with_credentials(Arc::new(MachineIdentity {
+                transport,
+                token: Mutex::default(),
+            }));
         }
         Ok(Arc::new(builder.build().map_err(|_| malformed())?))
     });
-    Ok(Plan { endpoint: endpoint.to_owned(), file: file.map(str::to_owned), build })
+    Ok(Plan {
+        endpoint: endpoint.to_owned(),
+        file: file.map(str::to_owned),
+        build,
+    })
 }
 
 /// The error of a parser could quote the secret.
 fn malformed() -> SettingsError {
-    SettingsError("Google's credentials must be JSON with the key of a service account, or an access_token".to_owned())
+    SettingsError(
+        "Google's credentials must be JSON with the key of a service account, or an access_token"
+            .to_owned(),
+    )
 }
 
 /// The tokens of the instance metadata service. `object_store` would prefer a person's login in the home directory.
@@ -79,14 +97,25 @@ struct MachineIdentity {
 impl MachineIdentity {
     async fn token(&self) -> Result<Arc<GcpCredential>, Box<dyn std::error::Error + Send + Sync>> {
         let mut kept = self.token.lock().await;
-        if let Some((token, _)) = kept.as_ref().filter(|(_, renewal)| Instant::now() < *renewal) {
+        if let Some((token, _)) = kept
+            .as_ref()
+            .filter(|(_, renewal)| Instant::now() < *renewal)
+        {
             return Ok(Arc::clone(token));
         }
-        let request = Request::get(TOKEN_URL).header("metadata-flavor", "Google").body(HttpRequestBody::empty())?;
-        let fields: serde_json::Value = serde_json::from_slice(self.transport.send(request).await?.body())?;
-        let issued = fields["access_token"].as_str().zip(fields["expires_in"].as_u64());
-        let (token, seconds) = issued.ok_or("the instance metadata service answers without a token")?;
-        let token = Arc::new(GcpCredential { bearer: printable("access token", token)? });
+        let request = Request::get(TOKEN_URL)
+            .header("metadata-flavor", "Google")
+            .body(HttpRequestBody::empty())?;
+        let fields: serde_json::Value =
+            serde_json::from_slice(self.transport.send(request).await?.body())?;
+        let issued = fields["access_token"]
+            .as_str()
+            .zip(fields["expires_in"].as_u64());
+        let (token, seconds) =
+            issued.ok_or("the instance metadata service answers without a token")?;
+        let token = Arc::new(GcpCredential {
+            bearer: printable("access token", token)?,
+        });
         let lifetime = Duration::from_secs(seconds).min(Duration::from_hours(1));
         *kept = Some((Arc::clone(&token), Instant::now() + lifetime / 2));
         Ok(token)
@@ -98,6 +127,11 @@ impl CredentialProvider for MachineIdentity {
     type Credential = GcpCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<GcpCredential>> {
-        self.token().await.map_err(|source| object_store::Error::Generic { store: "GCS", source })
+        self.token()
+            .await
+            .map_err(|source| object_store::Error::Generic {
+                store: "GCS",
+                source,
+            })
     }
 }

@@ -17,7 +17,8 @@ use hyper::header::{CONTENT_LENGTH, HeaderValue};
 use hyper::{Response, Uri};
 use object_store::ClientOptions;
 use object_store::client::{
-    self, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
+    self, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
+    HttpService,
 };
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
@@ -65,38 +66,68 @@ impl Transport {
     ) -> Result<Self, SettingsError> {
         let tls_setting = |name: &str| settings.text(&format!("storage.{name}"));
         let client = |url: &Uri, options| {
-            ClientSettings::with_java_options(url, &tls_setting, CONNECT_TIMEOUT, JavaOptions(options))
-                .map(|settings| Arc::new(HttpClient::new(settings, Arc::clone(network), Arc::clone(offload))))
-                .map_err(|error| SettingsError(format!("cannot connect to {settings}: {error}")))
+            ClientSettings::with_java_options(
+                url,
+                &tls_setting,
+                CONNECT_TIMEOUT,
+                JavaOptions(options),
+            )
+            .map(|settings| {
+                Arc::new(HttpClient::new(
+                    settings,
+                    Arc::clone(network),
+                    Arc::clone(offload),
+                ))
+            })
+            .map_err(|error| SettingsError(format!("cannot connect to {settings}: {error}")))
         };
         let proxies = settings.variable("KAFKA_OPTS").unwrap_or_default();
-        let endpoint = endpoint.parse().map_err(|error| SettingsError(format!("{endpoint} is no URL: {error}")))?;
+        let endpoint = endpoint
+            .parse()
+            .map_err(|error| SettingsError(format!("{endpoint} is no URL: {error}")))?;
         // A client serves all hosts of its scheme.
-        let (any_https, any_http) = (Uri::from_static("https://localhost"), Uri::from_static("http://localhost"));
+        let (any_https, any_http) = (
+            Uri::from_static("https://localhost"),
+            Uri::from_static("http://localhost"),
+        );
         Ok(Self {
             store: client(&endpoint, proxies)?,
             issuers: client(&any_https, proxies),
-            instance: settings.asks_instance().then(|| client(&any_http, "")).transpose()?,
+            instance: settings
+                .asks_instance()
+                .then(|| client(&any_http, ""))
+                .transpose()?,
             endpoint,
         })
     }
 
     fn client(&self, url: &Uri) -> Result<&HttpClient, Failure> {
-        let server = |url: &Uri| (url.scheme().cloned(), url.host().map(str::to_lowercase), dohle_http::port(url));
+        let server = |url: &Uri| {
+            (
+                url.scheme().cloned(),
+                url.host().map(str::to_lowercase),
+                dohle_http::port(url),
+            )
+        };
         if server(url) == server(&self.endpoint) {
             Ok(&self.store)
         } else if url.scheme_str() == Some("https") {
-            self.issuers.as_deref().map_err(|error| Failure::Other(error.to_string()))
+            self.issuers
+                .as_deref()
+                .map_err(|error| Failure::Other(error.to_string()))
         } else {
             let host = url.host().unwrap_or_default();
-            self.instance.as_deref().ok_or_else(|| Failure::Other(format!("{host} needs HTTPS to issue credentials")))
+            self.instance
+                .as_deref()
+                .ok_or_else(|| Failure::Other(format!("{host} needs HTTPS to issue credentials")))
         }
     }
 
     /// Returns a whole response whose status is a success.
     pub(super) async fn send(&self, mut request: HttpRequest) -> Result<Response<Bytes>, Failure> {
         if let Some(Checksum { header, value, key }) = request.extensions_mut().remove() {
-            let value = HeaderValue::try_from(value).map_err(|error| Failure::Other(error.to_string()))?;
+            let value =
+                HeaderValue::try_from(value).map_err(|error| Failure::Other(error.to_string()))?;
             request.headers_mut().insert(header, value);
             key.map_or(Ok(()), |key| key.sign(&mut request))?;
         }
@@ -119,7 +150,11 @@ impl Transport {
 
     async fn attempt(&self, request: HttpRequest) -> Result<Response<Bytes>, Failure> {
         let client = self.client(request.uri())?;
-        let server = format!("{}:{}", request.uri().host().unwrap_or_default(), dohle_http::port(request.uri()));
+        let server = format!(
+            "{}:{}",
+            request.uri().host().unwrap_or_default(),
+            dohle_http::port(request.uri())
+        );
         let progress = Arc::new(Notify::new());
         let silence = async { while timeout(SILENCE_MAX, progress.notified()).await.is_ok() {} };
         tokio::select! {
@@ -139,12 +174,21 @@ async fn exchange(
     request: HttpRequest,
     progress: &Arc<Notify>,
 ) -> Result<Response<Bytes>, dohle_http::HttpError> {
-    let request = request.map(|rest| Upload { current: Bytes::new(), rest, progress: Arc::clone(progress) });
+    let request = request.map(|rest| Upload {
+        current: Bytes::new(),
+        rest,
+        progress: Arc::clone(progress),
+    });
     let (mut head, mut body) = client.send(request).await?.into_parts();
     progress.notify_one();
     let mut bytes = Vec::with_capacity(body.size_hint().lower().min(RESERVED_BYTES_MAX) as usize);
     while let Some(frame) = body.frame().await {
-        bytes.extend_from_slice(&frame.map_err(dohle_http::HttpError::Body)?.into_data().unwrap_or_default());
+        bytes.extend_from_slice(
+            &frame
+                .map_err(dohle_http::HttpError::Body)?
+                .into_data()
+                .unwrap_or_default(),
+        );
         if bytes.len() > RESPONSE_BYTES_MAX {
             return Err(dohle_http::HttpError::TooLong(RESPONSE_BYTES_MAX));
         }
@@ -164,7 +208,10 @@ impl HttpConnector for Transport {
 #[async_trait]
 impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let response = self.send(request).await.map_err(|failure| HttpError::new(HttpErrorKind::Unknown, failure))?;
+        let response = self
+            .send(request)
+            .await
+            .map_err(|failure| HttpError::new(HttpErrorKind::Unknown, failure))?;
         Ok(response.map(Into::into))
     }
 }

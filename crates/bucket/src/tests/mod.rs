@@ -30,7 +30,10 @@ fn strings(names: &[&str]) -> Vec<String> {
 #[track_caller]
 fn assert_fails<T: std::fmt::Debug>(result: Result<T, impl std::error::Error>, expected: &str) {
     let error = result.unwrap_err().to_string();
-    assert!(error.contains(expected) && !error.contains("SECRET"), "{error:?} does not fit {expected:?}");
+    assert!(
+        error.contains(expected) && !error.contains("SECRET"),
+        "{error:?} does not fit {expected:?}"
+    );
 }
 
 /// Takes several handles of one empty bucket, and leaves it empty.
@@ -48,29 +51,53 @@ async fn keeps_the_contract(handles: &[Arc<dyn Bucket>]) {
         bucket.put(key, bytes.clone()).await.unwrap();
         assert_eq!(bucket.get(key).await.unwrap().unwrap().bytes, bytes);
     }
-    let listing = |folders, objects| Ok(Listing { folders: strings(folders), objects: strings(objects) });
-    assert_eq!(bucket.list("a").await, listing(&["b", "b-1"], &["x.log", "y"]));
+    let listing = |folders, objects| {
+        Ok(Listing {
+            folders: strings(folders),
+            objects: strings(objects),
+        })
+    };
+    assert_eq!(
+        bucket.list("a").await,
+        listing(&["b", "b-1"], &["x.log", "y"])
+    );
     assert_eq!(bucket.list("").await, listing(&["a", "ab"], &["top"]));
     let mut walked = Vec::new();
-    bucket.walk("a", &mut |name, size_bytes| walked.push(format!("{name} {size_bytes}"))).await.unwrap();
+    bucket
+        .walk("a", &mut |name, size_bytes| {
+            walked.push(format!("{name} {size_bytes}"))
+        })
+        .await
+        .unwrap();
     walked.sort();
-    assert_eq!(walked, ["b-1/x 0", "b/c/x 70000", "x.log 210000", "y 60000"]);
+    assert_eq!(
+        walked,
+        ["b-1/x 0", "b/c/x 70000", "x.log 210000", "y 60000"]
+    );
 
     let mut expected = None;
     for round in 0..10 {
         let content = |writer| Bytes::from(format!("{round} {writer}"));
-        let write =
-            |writer: usize| handles[writer % handles.len()].put_if("c/race", content(writer), expected.as_ref());
+        let write = |writer: usize| {
+            handles[writer % handles.len()].put_if("c/race", content(writer), expected.as_ref())
+        };
         let results = join_all((0..6).map(write)).await;
-        let conflicts = results.iter().filter(|result| matches!(result, Err(BucketError::Conflict(_))));
+        let conflicts = results
+            .iter()
+            .filter(|result| matches!(result, Err(BucketError::Conflict(_))));
         assert_eq!(conflicts.count(), 5, "{results:?}");
         let winner = results.iter().position(Result::is_ok).unwrap();
         let object = bucket.get("c/race").await.unwrap().unwrap();
-        assert_eq!((object.bytes, Ok(&object.version)), (content(winner), results[winner].as_ref()));
+        assert_eq!(
+            (object.bytes, Ok(&object.version)),
+            (content(winner), results[winner].as_ref())
+        );
         expected = Some(object.version);
     }
     check(bucket, "c/race").await.unwrap();
-    let revived = bucket.put_if("c/race", Bytes::new(), expected.as_ref()).await;
+    let revived = bucket
+        .put_if("c/race", Bytes::new(), expected.as_ref())
+        .await;
     assert_eq!(revived, Err(BucketError::Conflict("c/race".to_owned())));
 
     bucket.delete(&[]).await.unwrap();

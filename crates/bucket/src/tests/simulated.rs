@@ -18,18 +18,57 @@ async fn the_simulated_bucket_keeps_the_contract() {
 async fn each_fault_has_its_effect() {
     let none = Faults::default();
     for (faults, error, is_applied) in [
-        (Faults { stalls: 100, ..none }, "does not answer", false),
-        (Faults { failures: 100, ..none }, "an error", false),
-        (Faults { lost_answers: 100, ..none }, "lost", true),
-        (Faults { self_conflicts: 100, ..none }, "another writer", true),
-        (Faults { late_writes: 100, ..none }, "outage", false),
+        (
+            Faults {
+                stalls: 100,
+                ..none
+            },
+            "does not answer",
+            false,
+        ),
+        (
+            Faults {
+                failures: 100,
+                ..none
+            },
+            "an error",
+            false,
+        ),
+        (
+            Faults {
+                lost_answers: 100,
+                ..none
+            },
+            "lost",
+            true,
+        ),
+        (
+            Faults {
+                self_conflicts: 100,
+                ..none
+            },
+            "another writer",
+            true,
+        ),
+        (
+            Faults {
+                late_writes: 100,
+                ..none
+            },
+            "outage",
+            false,
+        ),
     ] {
         let bucket = SimulatedBucket::new(1);
         bucket.set_faults(faults);
         bucket.set_outage(error == "outage");
         assert_fails(bucket.put_if("k", "x".into(), None).await, error);
         advance(LATENESS_MAX).await;
-        assert_eq!((bucket.content("k").is_some(), bucket.counts().writes), (is_applied, 1), "{error}");
+        assert_eq!(
+            (bucket.content("k").is_some(), bucket.counts().writes),
+            (is_applied, 1),
+            "{error}"
+        );
     }
 }
 
@@ -39,7 +78,11 @@ async fn a_seed_repeats_its_run() {
         let (bucket, started, mut trace) = (SimulatedBucket::new(seed), Instant::now(), Vec::new());
         bucket.set_faults(Faults::each(10));
         for key in 0..50 {
-            trace.push((bucket.put(&key.to_string(), "x".into()).await, started.elapsed(), bucket.keys()));
+            trace.push((
+                bucket.put(&key.to_string(), "x".into()).await,
+                started.elapsed(),
+                bucket.keys(),
+            ));
         }
         trace
     };
@@ -49,12 +92,24 @@ async fn a_seed_repeats_its_run() {
 
 #[test]
 fn late_writes_outlive_their_runtime() {
-    let runtime = || Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    let runtime = || {
+        Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .build()
+            .unwrap()
+    };
     let survivor = runtime();
     let bucket = survivor.block_on(async { SimulatedBucket::new(1) });
-    bucket.set_faults(Faults { late_writes: 100, ..Faults::default() });
+    bucket.set_faults(Faults {
+        late_writes: 100,
+        ..Faults::default()
+    });
     for key in 0..20 {
-        assert_fails(runtime().block_on(bucket.put(&key.to_string(), "x".into())), "closed");
+        assert_fails(
+            runtime().block_on(bucket.put(&key.to_string(), "x".into())),
+            "closed",
+        );
     }
     assert!(bucket.keys().len() < 20);
     survivor.block_on(advance(LATENESS_MAX));

@@ -22,23 +22,41 @@ impl ClientService {
     /// because a node can surely reach it.
     pub(crate) fn broker_listener(self, config: &ServerConfig) -> anyhow::Result<&Listener> {
         let property = format!("{}.broker.listener.name", self.0);
-        let mut advertised = config.listeners.iter().filter(|it| it.advertised != AdvertisedAddress::Nowhere);
-        if let Some(name) = config.static_values().get(&property).map(|name| name.trim()).filter(|it| !it.is_empty()) {
+        let mut advertised = config
+            .listeners
+            .iter()
+            .filter(|it| it.advertised != AdvertisedAddress::Nowhere);
+        if let Some(name) = config
+            .static_values()
+            .get(&property)
+            .map(|name| name.trim())
+            .filter(|it| !it.is_empty())
+        {
             let named = advertised.find(|listener| listener.name.eq_ignore_ascii_case(name));
-            return named.with_context(|| format!("{property}: this broker advertises no listener {name}"));
+            return named
+                .with_context(|| format!("{property}: this broker advertises no listener {name}"));
         }
         let rank = |listener: &&Listener| {
-            let (has_sasl, is_for_brokers) =
-                (listener.protocol.has_sasl(), listener.name == config.inter_broker_listener_name);
-            (requires_certificate(config, listener), !has_sasl, has_sasl == is_for_brokers)
+            let (has_sasl, is_for_brokers) = (
+                listener.protocol.has_sasl(),
+                listener.name == config.inter_broker_listener_name,
+            );
+            (
+                requires_certificate(config, listener),
+                !has_sasl,
+                has_sasl == is_for_brokers,
+            )
         };
-        advertised.min_by_key(rank).context("this node is not a broker")
+        advertised
+            .min_by_key(rank)
+            .context("this node is not a broker")
     }
 }
 
 pub(crate) fn requires_certificate(config: &ServerConfig, listener: &Listener) -> bool {
     listener.protocol.has_tls()
-        && crate::tls_settings::client_auth(config, &listener.name) == dohle_tls::ClientAuth::Required
+        && crate::tls_settings::client_auth(config, &listener.name)
+            == dohle_tls::ClientAuth::Required
 }
 
 /// The properties of a client of this listener, without its address and without credentials.
@@ -46,21 +64,33 @@ pub(crate) fn client_of_listener(config: &ServerConfig, listener: &Listener) -> 
     let mut properties = Properties::default();
     properties.set("security.protocol", listener.protocol.name());
     for property in TRUST.into_iter().filter(|_| listener.protocol.has_tls()) {
-        config.text_of_listener(&listener.name, property).iter().for_each(|value| properties.set(property, value));
+        config
+            .text_of_listener(&listener.name, property)
+            .iter()
+            .for_each(|value| properties.set(property, value));
     }
     properties
 }
 
 /// The advertised address, which the node's certificate names and a viewer's commands need. `bound` has the addresses
 /// of the node's listeners by their names.
-pub(crate) fn bootstrap_server(listener: &Listener, bound: &[(String, SocketAddr)]) -> Option<String> {
+pub(crate) fn bootstrap_server(
+    listener: &Listener,
+    bound: &[(String, SocketAddr)],
+) -> Option<String> {
     let (_, bound) = bound.iter().find(|(name, _)| *name == listener.name)?;
     Some(match &listener.advertised {
         AdvertisedAddress::Address { host, port } => {
             let port = if *port == 0 { bound.port() } else { *port };
-            AdvertisedAddress::Address { host: host.clone(), port }.to_string()
+            AdvertisedAddress::Address {
+                host: host.clone(),
+                port,
+            }
+            .to_string()
         }
-        _ if bound.ip().is_unspecified() => SocketAddr::new(Ipv4Addr::LOCALHOST.into(), bound.port()).to_string(),
+        _ if bound.ip().is_unspecified() => {
+            SocketAddr::new(Ipv4Addr::LOCALHOST.into(), bound.port()).to_string()
+        }
         _ => bound.to_string(),
     })
 }

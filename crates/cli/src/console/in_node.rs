@@ -47,7 +47,9 @@ impl PendingConsole {
             }
             return Ok(None);
         }
-        let client = CONSOLE.broker_listener(config).and_then(|listener| Ok((listener, client_of(config, listener)?)));
+        let client = CONSOLE
+            .broker_listener(config)
+            .and_then(|listener| Ok((listener, client_of(config, listener)?)));
         let (listener, (properties, identity)) = match client {
             Ok(client) => client,
             // Nobody has asked for the default console, and brokers and controllers may share their variables.
@@ -57,18 +59,37 @@ impl PendingConsole {
             }
             Err(error) => return Err(error.context("cannot serve the console")),
         };
-        let settings = Settings::read(&|name| values.get(name).cloned(), Arc::new(TcpConnector), environment.clone())?;
+        let settings = Settings::read(
+            &|name| values.get(name).cloned(),
+            Arc::new(TcpConnector),
+            environment.clone(),
+        )?;
         let settings = settings.within(config.memory_budget());
-        Ok(Some(Self { settings, listener: listener.clone(), properties, identity }))
+        Ok(Some(Self {
+            settings,
+            listener: listener.clone(),
+            properties,
+            identity,
+        }))
     }
 
     /// Starts the console, and logs its address. `bound` has the addresses of the node's listeners by their names. A
     /// node also works without a console, so an error such as a busy port is only logged.
-    pub(crate) fn start(self, bound: &[(String, SocketAddr)], registry: Option<&Registry>) -> Option<Console> {
-        let Self { settings, listener, mut properties, identity } = self;
+    pub(crate) fn start(
+        self,
+        bound: &[(String, SocketAddr)],
+        registry: Option<&Registry>,
+    ) -> Option<Console> {
+        let Self {
+            settings,
+            listener,
+            mut properties,
+            identity,
+        } = self;
         let settings = super::with_registry(settings, registry);
         properties.set("bootstrap.servers", &bootstrap_server(&listener, bound)?);
-        let file = (listener.protocol != SecurityProtocol::Plaintext).then(|| CLIENT_FILE.to_owned());
+        let file =
+            (listener.protocol != SecurityProtocol::Plaintext).then(|| CLIENT_FILE.to_owned());
         Console::start(settings, ClusterAccess::new(properties, identity, file))
             .inspect(|console| tracing::info!("the console is at {}", console.url()))
             .inspect_err(|error| tracing::warn!("there is no console: {error}"))
@@ -90,10 +111,16 @@ fn client_of(config: &ServerConfig, listener: &Listener) -> anyhow::Result<(Prop
         return Ok((properties, Identity::Anonymous));
     }
     let enabled = config.list_of_listener(name, "sasl.enabled.mechanisms");
-    let mechanisms = enabled.iter().filter_map(|mechanism| SaslMechanism::from_name(mechanism));
-    let mechanisms: Vec<_> = mechanisms.filter(SaslMechanism::has_text_credentials).collect();
+    let mechanisms = enabled
+        .iter()
+        .filter_map(|mechanism| SaslMechanism::from_name(mechanism));
+    let mechanisms: Vec<_> = mechanisms
+        .filter(SaslMechanism::has_text_credentials)
+        .collect();
     if mechanisms.is_empty() {
-        bail!("the listener {name} has no mechanism with a password or token, which viewers could enter");
+        bail!(
+            "the listener {name} has no mechanism with a password or token, which viewers could enter"
+        );
     }
     Ok((properties, Identity::Viewer(mechanisms)))
 }
@@ -106,12 +133,18 @@ mod tests {
 
     fn config(lines: &str) -> ServerConfig {
         let mut settings = dohle_config::Settings::built_in();
-        lines.lines().for_each(|line| settings.set_override(line).unwrap());
+        lines
+            .lines()
+            .for_each(|line| settings.set_override(line).unwrap());
         ServerConfig::resolve(&settings).unwrap().0
     }
 
     fn pending(lines: &str, has_file: bool) -> anyhow::Result<Option<PendingConsole>> {
-        PendingConsole::new(&config(lines), has_file, &Environment::live(Handle::current(), Handle::current()))
+        PendingConsole::new(
+            &config(lines),
+            has_file,
+            &Environment::live(Handle::current(), Handle::current()),
+        )
     }
 
     #[tokio::test]
@@ -119,7 +152,11 @@ mod tests {
         assert!(pending("", false).unwrap().is_some());
         assert!(pending("console.listener=", false).unwrap().is_none());
         assert!(pending("", true).unwrap().is_none());
-        assert!(pending("console.listener=127.0.0.1:0", true).unwrap().is_some());
+        assert!(
+            pending("console.listener=127.0.0.1:0", true)
+                .unwrap()
+                .is_some()
+        );
         assert!(pending("console.listener=0.0.0.0:0", true).is_err());
     }
 
@@ -138,24 +175,48 @@ mod tests {
     async fn viewers_log_in_and_the_console_gets_no_credentials_of_the_node() {
         let console = pending(SECURED, false).unwrap().unwrap();
         assert_eq!(console.listener.name, "USERS");
-        assert_eq!(console.identity, Identity::Viewer(vec![SaslMechanism::Plain]));
+        assert_eq!(
+            console.identity,
+            Identity::Viewer(vec![SaslMechanism::Plain])
+        );
         let names: Vec<_> = console.properties.iter().map(|(name, _)| name).collect();
-        assert_eq!(names, ["security.protocol", "ssl.endpoint.identification.algorithm", "ssl.truststore.location"]);
+        assert_eq!(
+            names,
+            [
+                "security.protocol",
+                "ssl.endpoint.identification.algorithm",
+                "ssl.truststore.location"
+            ]
+        );
     }
 
     #[tokio::test]
     async fn operator_chooses_the_listener() {
-        let named = |name| pending(&format!("{SECURED}\n{LISTENER}=localhost:0\n{BROKER_LISTENER}={name}"), true);
-        assert_eq!(named("plaintext").unwrap().unwrap().identity, Identity::Anonymous);
+        let named = |name| {
+            pending(
+                &format!("{SECURED}\n{LISTENER}=localhost:0\n{BROKER_LISTENER}={name}"),
+                true,
+            )
+        };
+        assert_eq!(
+            named("plaintext").unwrap().unwrap().identity,
+            Identity::Anonymous
+        );
         assert!(named("CONTROLLER").is_err());
     }
 
     #[tokio::test]
     async fn listener_that_requires_certificates_has_no_console() {
-        let lines = "listeners=SSL://localhost:1\ninter.broker.listener.name=SSL\nssl.client.auth=required
+        let lines =
+            "listeners=SSL://localhost:1\ninter.broker.listener.name=SSL\nssl.client.auth=required
             listener.security.protocol.map=CONTROLLER:PLAINTEXT,SSL:SSL";
         assert!(pending(lines, false).unwrap().is_none());
-        let error = pending(&format!("{lines}\n{LISTENER}=localhost:0"), false).err().unwrap();
-        assert!(format!("{error:#}").contains("never uses that of the node"), "{error:#}");
+        let error = pending(&format!("{lines}\n{LISTENER}=localhost:0"), false)
+            .err()
+            .unwrap();
+        assert!(
+            format!("{error:#}").contains("never uses that of the node"),
+            "{error:#}"
+        );
     }
 }

@@ -20,16 +20,26 @@ impl Addresses<'_> {
     /// The environment variables of the command.
     pub(super) fn variables(&self) -> [(&'static str, String); 4] {
         [
-            ("KAFKA_BOOTSTRAP_SERVERS", self.cluster.layout.bootstrap_servers()),
-            ("SCHEMA_REGISTRY_URL", self.registry.unwrap_or_default().to_owned()),
-            ("DOHLE_DEV_CONSOLE", self.console.unwrap_or_default().to_owned()),
+            (
+                "KAFKA_BOOTSTRAP_SERVERS",
+                self.cluster.layout.bootstrap_servers(),
+            ),
+            (
+                "SCHEMA_REGISTRY_URL",
+                self.registry.unwrap_or_default().to_owned(),
+            ),
+            (
+                "DOHLE_DEV_CONSOLE",
+                self.console.unwrap_or_default().to_owned(),
+            ),
             (CONTROL_VARIABLE, self.control.to_string()),
         ]
     }
 
     pub(super) fn json(&self) -> String {
         let DevCluster { layout, folder, .. } = self.cluster;
-        let node = |id| json!({ "id": id, "address": layout.address(id), "pid": self.cluster.pid(id) });
+        let node =
+            |id| json!({ "id": id, "address": layout.address(id), "pid": self.cluster.pid(id) });
         let all = json!({
             "bootstrap_servers": layout.bootstrap_servers(),
             "schema_registry_url": self.registry,
@@ -44,16 +54,35 @@ impl Addresses<'_> {
 
     /// One line, for the output of a test run.
     pub(super) fn brief(&self) -> String {
-        let console = self.console.map(|url| format!(", console at {url}")).unwrap_or_default();
-        let registry = self.registry.map(|url| format!(", schema registry at {url}")).unwrap_or_default();
-        format!("ready at {}{console}{registry}", self.cluster.layout.bootstrap_servers())
+        let console = self
+            .console
+            .map(|url| format!(", console at {url}"))
+            .unwrap_or_default();
+        let registry = self
+            .registry
+            .map(|url| format!(", schema registry at {url}"))
+            .unwrap_or_default();
+        format!(
+            "ready at {}{console}{registry}",
+            self.cluster.layout.bootstrap_servers()
+        )
     }
 
     pub(super) fn text(&self) -> String {
         let DevCluster { layout, folder, .. } = self.cluster;
-        let fate = if folder.is_temporary() { "deleted at the end" } else { "kept" };
-        let registry = self.registry.map(|url| format!("  schema.registry.url  {url}\n")).unwrap_or_default();
-        let console = self.console.map(|url| format!("  console              {url}\n")).unwrap_or_default();
+        let fate = if folder.is_temporary() {
+            "deleted at the end"
+        } else {
+            "kept"
+        };
+        let registry = self
+            .registry
+            .map(|url| format!("  schema.registry.url  {url}\n"))
+            .unwrap_or_default();
+        let console = self
+            .console
+            .map(|url| format!("  console              {url}\n"))
+            .unwrap_or_default();
         format!(
             "Dohle is ready. Ctrl-C stops it.\n  bootstrap.servers    {}\n{registry}{console}  \
              data                 {} ({fate})\n  to fail a node       dohle dev kill|freeze|start ID --control {}",

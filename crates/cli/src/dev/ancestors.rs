@@ -33,9 +33,18 @@ impl Ancestors {
         let parent = parent_id();
         // In a sandbox, the group may be 0 because its leader is in another namespace, and `getpgrp` of rustix assumes
         // that it never is.
-        let own = if ignores_hangup { None } else { facts_of(std::process::id().cast_signed()) };
-        let further = own.map_or_else(Vec::new, |own| above(parent.cast_signed(), own.group, facts_of));
-        Self { parent: Some(parent).filter(|_| !is_adopted()), further }
+        let own = if ignores_hangup {
+            None
+        } else {
+            facts_of(std::process::id().cast_signed())
+        };
+        let further = own.map_or_else(Vec::new, |own| {
+            above(parent.cast_signed(), own.group, facts_of)
+        });
+        Self {
+            parent: Some(parent).filter(|_| !is_adopted()),
+            further,
+        }
     }
 
     /// How long to wait between calls of [`Self::ended`]. Without `/proc`, a call may start a program.
@@ -51,7 +60,9 @@ impl Ancestors {
             return Some("the process that has started dohle dev".to_owned());
         }
         let id = self.further.iter().find(|id| has_ended(**id))?;
-        Some(format!("process {id}, which has started dohle dev through others,"))
+        Some(format!(
+            "process {id}, which has started dohle dev through others,"
+        ))
     }
 }
 
@@ -59,9 +70,14 @@ impl Ancestors {
 /// An interactive shell or a daemon gives its jobs other groups, so its own end is not noticed beyond a direct child.
 fn above(parent: i32, own_group: i32, facts_of: impl Fn(i32) -> Option<ProcessFacts>) -> Vec<i32> {
     let mut found = Vec::new();
-    let mut current = facts_of(parent).filter(|facts| facts.group == own_group || facts.is_shell_command);
-    while let Some(child) = current.filter(|child| child.parent > 1 && !found.contains(&child.parent)) {
-        let Some(next) = facts_of(child.parent) else { break };
+    let mut current =
+        facts_of(parent).filter(|facts| facts.group == own_group || facts.is_shell_command);
+    while let Some(child) =
+        current.filter(|child| child.parent > 1 && !found.contains(&child.parent))
+    {
+        let Some(next) = facts_of(child.parent) else {
+            break;
+        };
         let is_same_job = next.group == child.group;
         if is_same_job || child.is_shell_command {
             found.push(child.parent);
@@ -72,7 +88,10 @@ fn above(parent: i32, own_group: i32, facts_of: impl Fn(i32) -> Option<ProcessFa
 }
 
 fn is_shell_command<'a>(mut arguments: impl Iterator<Item = &'a str>) -> bool {
-    arguments.next().is_some_and(|program| program.ends_with("sh")) && arguments.next() == Some("-c")
+    arguments
+        .next()
+        .is_some_and(|program| program.ends_with("sh"))
+        && arguments.next() == Some("-c")
 }
 
 fn facts_of(id: i32) -> Option<ProcessFacts> {
@@ -81,18 +100,28 @@ fn facts_of(id: i32) -> Option<ProcessFacts> {
         let process = procfs::process::Process::new(id).ok()?;
         let (stat, arguments) = (process.stat().ok()?, process.cmdline().unwrap_or_default());
         let is_shell_command = is_shell_command(arguments.iter().map(String::as_str));
-        return Some(ProcessFacts { parent: stat.ppid, group: stat.pgrp, is_shell_command });
+        return Some(ProcessFacts {
+            parent: stat.ppid,
+            group: stat.pgrp,
+            is_shell_command,
+        });
     }
     let line = ps(id, &["ppid=", "pgid=", "args="])?;
     let mut words = line.split_whitespace();
     let (parent, group) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
-    Some(ProcessFacts { parent, group, is_shell_command: is_shell_command(words) })
+    Some(ProcessFacts {
+        parent,
+        group,
+        is_shell_command: is_shell_command(words),
+    })
 }
 
 /// The line of `ps` about a process, which is empty if there is none.
 fn ps(id: i32, columns: &[&str]) -> Option<String> {
     let mut ps = Command::new("ps");
-    ps.args(columns.iter().flat_map(|column| ["-o", column])).args(["-p", &id.to_string()]).stdin(Stdio::null());
+    ps.args(columns.iter().flat_map(|column| ["-o", column]))
+        .args(["-p", &id.to_string()])
+        .stdin(Stdio::null());
     Some(String::from_utf8_lossy(&ps.output().ok()?.stdout).into_owned())
 }
 
@@ -113,7 +142,9 @@ fn has_ended(id: i32) -> bool {
 #[cfg(target_os = "linux")]
 fn is_adopted() -> bool {
     use procfs::process::Process;
-    let Ok(own) = Process::myself().and_then(|process| process.stat()) else { return false };
+    let Ok(own) = Process::myself().and_then(|process| process.stat()) else {
+        return false;
+    };
     let parent = Process::new(own.ppid).and_then(|process| process.stat());
     own.session != own.pid && parent.is_ok_and(|parent| parent.session != own.session)
 }
@@ -131,20 +162,43 @@ mod tests {
     fn watched(own_group: i32, chain: &[(i32, &str)]) -> Vec<i32> {
         above(10, own_group, |id| {
             let (group, line) = chain.get(usize::try_from(id - 10).ok()?)?;
-            Some(ProcessFacts { parent: id + 1, group: *group, is_shell_command: is_shell_command(line.split(' ')) })
+            Some(ProcessFacts {
+                parent: id + 1,
+                group: *group,
+                is_shell_command: is_shell_command(line.split(' ')),
+            })
         })
     }
 
     #[test]
     fn job_is_watched_and_the_shell_of_a_terminal_is_not() {
-        assert_eq!(watched(7, &[(7, "sh -c dohle"), (7, "npx"), (7, "pytest"), (3, "bash"), (3, "sshd")]), [11, 12]);
+        assert_eq!(
+            watched(
+                7,
+                &[
+                    (7, "sh -c dohle"),
+                    (7, "npx"),
+                    (7, "pytest"),
+                    (3, "bash"),
+                    (3, "sshd")
+                ]
+            ),
+            [11, 12]
+        );
         assert_eq!(watched(7, &[(3, "bash"), (3, "tmux")]), [0; 0]);
-        assert_eq!(watched(7, &[(5, "pytest"), (5, "make")]), [0; 0], "the fixture has made a new session");
+        assert_eq!(
+            watched(7, &[(5, "pytest"), (5, "make")]),
+            [0; 0],
+            "the fixture has made a new session"
+        );
     }
 
     #[test]
     fn runner_is_watched_if_it_has_given_its_shell_a_new_group() {
-        assert_eq!(watched(7, &[(7, "/bin/sh -c dohle"), (5, "pytest"), (5, "make")]), [11]);
+        assert_eq!(
+            watched(7, &[(7, "/bin/sh -c dohle"), (5, "pytest"), (5, "make")]),
+            [11]
+        );
         assert_eq!(watched(7, &[(7, "python -c pass"), (5, "bash")]), [0; 0]);
     }
 }

@@ -28,7 +28,12 @@ pub(super) struct DevCluster<'a> {
 
 impl<'a> DevCluster<'a> {
     pub(super) fn new(layout: Layout, folder: &'a Folder, is_verbose: bool) -> Self {
-        Self { layout, folder, is_verbose, processes: RefCell::default() }
+        Self {
+            layout,
+            folder,
+            is_verbose,
+            processes: RefCell::default(),
+        }
     }
 
     /// Checks the configuration, formats the log directories that are new, and starts all nodes.
@@ -37,12 +42,21 @@ impl<'a> DevCluster<'a> {
             let log_dir = self.folder.of_node(id);
             let properties = self.layout.properties(id, &log_dir)?;
             // The nodes do not get the properties of the console, so they could not report a misspelt one.
-            let (config, warnings) = layout::resolve(self.layout.overrides.iter().chain(&properties))?;
+            let (config, warnings) =
+                layout::resolve(self.layout.overrides.iter().chain(&properties))?;
             layout::check_access(&config)?;
-            warnings.iter().filter(|_| id == 1).for_each(|warning| say(warning));
+            warnings
+                .iter()
+                .filter(|_| id == 1)
+                .for_each(|warning| say(warning));
             if LiveDisk.facts(&log_dir.join("meta.properties"))?.is_none() {
                 check_room(&log_dir, &config)?;
-                empty_directories::format_as(&config, &self.folder.cluster_id, None, Voters::Static)?;
+                empty_directories::format_as(
+                    &config,
+                    &self.folder.cluster_id,
+                    None,
+                    Voters::Static,
+                )?;
             }
         }
         self.layout.ids().try_for_each(|id| self.start(id))
@@ -58,7 +72,10 @@ impl<'a> DevCluster<'a> {
             return Ok(process.thaw()?);
         }
         let properties = self.layout.properties(id, &self.folder.of_node(id))?;
-        processes.insert(id, NodeProcess::start(id, &properties, self.folder.lease()?, self.is_verbose)?);
+        processes.insert(
+            id,
+            NodeProcess::start(id, &properties, self.folder.lease()?, self.is_verbose)?,
+        );
         Ok(())
     }
 
@@ -72,24 +89,39 @@ impl<'a> DevCluster<'a> {
     pub(super) fn freeze(&self, id: u8) -> anyhow::Result<()> {
         self.check_id(id)?;
         let mut processes = self.processes.borrow_mut();
-        Ok(processes.get_mut(&id).with_context(|| format!("node {id} is down, so it cannot be frozen"))?.freeze()?)
+        Ok(processes
+            .get_mut(&id)
+            .with_context(|| format!("node {id} is down, so it cannot be frozen"))?
+            .freeze()?)
     }
 
     fn check_id(&self, id: u8) -> anyhow::Result<()> {
         let count = self.folder.node_count;
-        ensure!((1..=count).contains(&id), "there is no node {id}: the cluster has --nodes {count}, with ids from 1");
+        ensure!(
+            (1..=count).contains(&id),
+            "there is no node {id}: the cluster has --nodes {count}, with ids from 1"
+        );
         Ok(())
     }
 
     /// The ids of the nodes that are neither down nor frozen.
     pub(super) fn running(&self) -> Vec<u8> {
-        self.processes.borrow().iter().filter(|(_, process)| !process.is_frozen()).map(|(id, _)| *id).collect()
+        self.processes
+            .borrow()
+            .iter()
+            .filter(|(_, process)| !process.is_frozen())
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// Whether the majority of the controllers is running.
     pub(super) fn has_quorum(&self) -> bool {
         let count = self.layout.controller_count();
-        self.running().into_iter().filter(|id| usize::from(*id) <= count).count() > count / 2
+        self.running()
+            .into_iter()
+            .filter(|id| usize::from(*id) <= count)
+            .count()
+            > count / 2
     }
 
     pub(super) fn pid(&self, id: u8) -> Option<u32> {
@@ -99,7 +131,9 @@ impl<'a> DevCluster<'a> {
     /// Removes a node whose process has ended by itself.
     pub(super) fn take_ended(&self) -> Option<(u8, ExitStatus, NodeProcess)> {
         let mut processes = self.processes.borrow_mut();
-        let (id, status) = processes.iter_mut().find_map(|(id, process)| Some((*id, process.exit_status()?)))?;
+        let (id, status) = processes
+            .iter_mut()
+            .find_map(|(id, process)| Some((*id, process.exit_status()?)))?;
         Some((id, status, processes.remove(&id)?))
     }
 
@@ -128,8 +162,9 @@ impl<'a> DevCluster<'a> {
 /// Refuses to make a node that would take no record. Its clients would only time out.
 fn check_room(log_dir: &Path, config: &ServerConfig) -> anyhow::Result<()> {
     let folder = log_dir.parent().unwrap_or(log_dir);
-    let space =
-        LiveDisk.space(folder).with_context(|| format!("cannot read the free space of {}", folder.display()))?;
+    let space = LiveDisk
+        .space(folder)
+        .with_context(|| format!("cannot read the free space of {}", folder.display()))?;
     let reserve = reserve_bytes(space.total_bytes, config.log_dir_reserve_bytes_max());
     ensure!(
         space.usable_bytes >= reserve,

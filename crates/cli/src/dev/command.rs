@@ -21,11 +21,19 @@ pub(super) async fn run(
     variables: impl IntoIterator<Item = (&'static str, String)>,
     requests: &mut StopRequests,
 ) -> anyhow::Result<ExitCode> {
-    let mut child = match Command::new(program).args(arguments).envs(variables).spawn() {
+    let mut child = match Command::new(program)
+        .args(arguments)
+        .envs(variables)
+        .spawn()
+    {
         Ok(child) => child,
         Err(error) => {
             say(&format!("cannot run {}: {error}", program.display()));
-            return Ok(ExitCode::from(if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 }));
+            return Ok(ExitCode::from(if error.kind() == io::ErrorKind::NotFound {
+                127
+            } else {
+                126
+            }));
         }
     };
     let pid = Pid::from_child(&child);
@@ -68,5 +76,6 @@ fn has_terminal() -> bool {
 
 fn exit_code(status: ExitStatus) -> ExitCode {
     let code = status.code().or(status.signal().map(|signal| 128 + signal));
-    code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from)
+    code.and_then(|code| u8::try_from(code).ok())
+        .map_or(ExitCode::FAILURE, ExitCode::from)
 }

@@ -38,7 +38,11 @@ impl Folder {
     pub(super) fn temporary(node_count: u8) -> anyhow::Result<Self> {
         let (leases, lease) = io::pipe()?;
         let mut command = own_process("temporary-folder")?;
-        let mut process = command.stdin(leases).stdout(Stdio::piped()).spawn().context("cannot start a process")?;
+        let mut process = command
+            .stdin(leases)
+            .stdout(Stdio::piped())
+            .spawn()
+            .context("cannot start a process")?;
         let mut path = Vec::new();
         let mut output = io::BufReader::new(process.stdout.take().context("no pipe")?);
         io::BufRead::read_until(&mut output, 0, &mut path)?;
@@ -46,25 +50,39 @@ impl Folder {
             process.wait()?;
             bail!("there is no temporary folder: set TMPDIR, or name a folder with --data");
         }
-        let (path, cluster_id) = (OsString::from_vec(path).into(), LiveRandomness.uuid().to_string());
-        Ok(Self { path, cluster_id, node_count, owner: Owner::Janitor { process, lease } })
+        let (path, cluster_id) = (
+            OsString::from_vec(path).into(),
+            LiveRandomness.uuid().to_string(),
+        );
+        Ok(Self {
+            path,
+            cluster_id,
+            node_count,
+            owner: Owner::Janitor { process, lease },
+        })
     }
 
     /// Opens the cluster in `path`, or starts one there. `node_count` is the one that the user has asked for.
     pub(super) fn kept(path: &Path, node_count: Option<u8>) -> anyhow::Result<Self> {
         let shown = path.display();
-        LiveDisk.create_directories(path).with_context(|| format!("--data: cannot make the folder {shown}"))?;
+        LiveDisk
+            .create_directories(path)
+            .with_context(|| format!("--data: cannot make the folder {shown}"))?;
         ensure!(
             LiveDisk.facts(&path.join("meta.properties"))?.is_none(),
             "--data: {shown} is the log directory of a server: start it with 'dohle server', or name another folder"
         );
         let lock = match LiveDisk.lock(&path.join(LOCK_FILE)) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => bail!("--data: another dohle dev uses {shown}"),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                bail!("--data: another dohle dev uses {shown}")
+            }
             lock => lock.with_context(|| format!("--data: cannot write to {shown}"))?,
         };
         let file = path.join(CLUSTER_FILE);
         let (cluster_id, found_count) = match LiveDisk.facts(&file)? {
-            Some(_) => read_cluster(&file).with_context(|| format!("cannot read {}", file.display()))?,
+            Some(_) => {
+                read_cluster(&file).with_context(|| format!("cannot read {}", file.display()))?
+            }
             None => write_cluster(path, node_count.unwrap_or(1))?,
         };
         ensure!(
@@ -115,12 +133,21 @@ fn node_folder(parent: &Path, id: u8) -> PathBuf {
 fn check_complete(folder: &Path, node_count: u8) -> anyhow::Result<()> {
     let paths: Vec<_> = (1..=node_count).map(|id| node_folder(folder, id)).collect();
     let has_partitions = |path: &PathBuf| {
-        LiveDisk.list(path).is_ok_and(|entries| entries.iter().any(|it| it.name.starts_with("__consumer_offsets-")))
+        LiveDisk.list(path).is_ok_and(|entries| {
+            entries
+                .iter()
+                .any(|it| it.name.starts_with("__consumer_offsets-"))
+        })
     };
-    match paths.iter().find(|path| matches!(LiveDisk.facts(&path.join("meta.properties")), Ok(None))) {
+    match paths
+        .iter()
+        .find(|path| matches!(LiveDisk.facts(&path.join("meta.properties")), Ok(None)))
+    {
         Some(missing) if paths.iter().any(has_partitions) => {
             let missing = missing.display();
-            bail!("--data: {missing} is missing, or has lost its files: put it back, or begin anew with another folder")
+            bail!(
+                "--data: {missing} is missing, or has lost its files: put it back, or begin anew with another folder"
+            )
         }
         _ => Ok(()),
     }
@@ -128,10 +155,17 @@ fn check_complete(folder: &Path, node_count: u8) -> anyhow::Result<()> {
 
 fn read_cluster(file: &Path) -> anyhow::Result<(String, u8)> {
     let properties = Properties::from_file(&LiveDisk.read_to_end(file)?)?;
-    let cluster_id = properties.get("cluster.id").context("it has no cluster.id")?;
-    let count = properties.get("nodes").and_then(|count| count.trim().parse().ok());
+    let cluster_id = properties
+        .get("cluster.id")
+        .context("it has no cluster.id")?;
+    let count = properties
+        .get("nodes")
+        .and_then(|count| count.trim().parse().ok());
     let count = count.filter(|count| (1..=super::options::NODES_MAX).contains(count));
-    Ok((cluster_id.trim().to_owned(), count.context("it has no valid number of nodes")?))
+    Ok((
+        cluster_id.trim().to_owned(),
+        count.context("it has no valid number of nodes")?,
+    ))
 }
 
 fn write_cluster(folder: &Path, node_count: u8) -> anyhow::Result<(String, u8)> {
@@ -154,16 +188,22 @@ pub(super) fn run_janitor() -> anyhow::Result<ExitCode> {
     let parent = std::env::temp_dir();
     let path = std::path::absolute(parent.join(format!("dohle-dev-{}", LiveRandomness.uuid())))?;
     // Whoever ends all processes of a test run must not end this one before its work is done.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_io()
+        .build()?;
     let _ignored = runtime.block_on(async { crate::signals::Signals::listen(&LiveDisk) })?;
     let made = std::fs::DirBuilder::new().mode(0o700).create(&path);
     made.with_context(|| format!("cannot make a folder in {}", parent.display()))?;
     let mut out = io::stdout();
     // If the parent has ended already, so has stdin.
-    let _ = out.write_all(&[path.as_os_str().as_encoded_bytes(), &[0]].concat()).and_then(|()| out.flush());
+    let _ = out
+        .write_all(&[path.as_os_str().as_encoded_bytes(), &[0]].concat())
+        .and_then(|()| out.flush());
     let _ = io::stdin().read_to_end(&mut Vec::new());
     match LiveDisk.remove_directory_all(&path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => bail!("cannot delete {}: {error}", path.display()),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            bail!("cannot delete {}: {error}", path.display())
+        }
         _ => Ok(ExitCode::SUCCESS),
     }
 }

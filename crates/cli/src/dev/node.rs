@@ -35,7 +35,12 @@ pub(super) struct NodeProcess {
 
 impl NodeProcess {
     /// Starts a node. It must be called on the main thread, because the node ends with the thread that has started it.
-    pub(super) fn start(id: u8, properties: &[String], stdout: Stdio, is_verbose: bool) -> anyhow::Result<Self> {
+    pub(super) fn start(
+        id: u8,
+        properties: &[String],
+        stdout: Stdio,
+        is_verbose: bool,
+    ) -> anyhow::Result<Self> {
         let mut command = own_process("node")?;
         for name in std::env::vars_os().map(|(name, _)| name) {
             // These are meant for the application, or for whatever has started `dohle dev`.
@@ -43,13 +48,28 @@ impl NodeProcess {
                 command.env_remove(name);
             }
         }
-        command.args(properties.iter().map(|property| format!("--override={property}")));
-        command.stdin(Stdio::piped()).stdout(stdout).stderr(Stdio::piped());
-        let mut process = command.spawn().with_context(|| format!("cannot start node {id}"))?;
+        command.args(
+            properties
+                .iter()
+                .map(|property| format!("--override={property}")),
+        );
+        command
+            .stdin(Stdio::piped())
+            .stdout(stdout)
+            .stderr(Stdio::piped());
+        let mut process = command
+            .spawn()
+            .with_context(|| format!("cannot start node {id}"))?;
         let log = Receiver::from_owned_fd(process.stderr.take().context("no pipe")?.into())?;
         let last_lines = Arc::default();
         let log_reader = tokio::spawn(read_log(id, log, Arc::clone(&last_lines), is_verbose));
-        Ok(Self { process, is_frozen: false, thawer: None, last_lines, log_reader })
+        Ok(Self {
+            process,
+            is_frozen: false,
+            thawer: None,
+            last_lines,
+            log_reader,
+        })
     }
 
     pub(super) fn pid(&self) -> u32 {
@@ -72,7 +92,9 @@ impl NodeProcess {
         }
         if self.signal(Signal::STOP)? {
             let changes = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-            rustix::io::retry_on_intr(|| waitid(WaitId::Pid(Pid::from_child(&self.process)), changes))?;
+            rustix::io::retry_on_intr(|| {
+                waitid(WaitId::Pid(Pid::from_child(&self.process)), changes)
+            })?;
         }
         self.is_frozen = true;
         Ok(())
@@ -108,7 +130,11 @@ impl NodeProcess {
     pub(super) async fn end(mut self) -> String {
         self.kill();
         let _ = (&mut self.log_reader).await;
-        self.last_lines.lock().iter().map(|line| format!("\n  {line}")).collect()
+        self.last_lines
+            .lock()
+            .iter()
+            .map(|line| format!("\n  {line}"))
+            .collect()
     }
 }
 
@@ -126,8 +152,15 @@ struct Thawer(Child);
 impl Thawer {
     fn start(node: u32) -> io::Result<Self> {
         let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", "read _; kill -CONT \"$0\"", &node.to_string()]).process_group(0);
-        shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(Self)
+        shell
+            .args(["-c", "read _; kill -CONT \"$0\"", &node.to_string()])
+            .process_group(0);
+        shell
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .map(Self)
     }
 }
 
@@ -138,13 +171,20 @@ impl Drop for Thawer {
     }
 }
 
-async fn read_log(id: u8, log: Receiver, last_lines: Arc<Mutex<VecDeque<String>>>, is_verbose: bool) {
+async fn read_log(
+    id: u8,
+    log: Receiver,
+    last_lines: Arc<Mutex<VecDeque<String>>>,
+    is_verbose: bool,
+) {
     let mut lines = BufReader::new(log).split(b'\n');
     while let Ok(Some(line)) = lines.next_segment().await {
         let line = String::from_utf8_lossy(&line).into_owned();
         if is_verbose {
             let _ = writeln!(io::stderr(), "node {id} | {line}");
-        } else if let Some((_, note)) = line.split_once(CAP_NOTE).and_then(|(start, _)| start.rsplit_once("the topic "))
+        } else if let Some((_, note)) = line
+            .split_once(CAP_NOTE)
+            .and_then(|(start, _)| start.rsplit_once("the topic "))
         {
             say(&format!("the topic {note}, one on each node"));
         } else if let Some(start) = line.find(FULL_DISK_WARNING) {
@@ -162,11 +202,16 @@ async fn read_log(id: u8, log: Receiver, last_lines: Arc<Mutex<VecDeque<String>>
 pub(super) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<ExitCode> {
     // This also ends a frozen node. If the parent has ended before this call, so has stdin.
     dohle_seams::os::end_with_parent()?;
-    #[expect(clippy::disallowed_methods, reason = "this is never part of a simulation")]
-    std::thread::Builder::new().name("dohle-parent".to_owned()).spawn(|| {
-        let _ = io::copy(&mut io::stdin(), &mut io::sink());
-        // An ordinary exit would run RocksDB's destructors beside its threads.
-        let _ = kill_process(rustix::process::getpid(), Signal::KILL);
-    })?;
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this is never part of a simulation"
+    )]
+    std::thread::Builder::new()
+        .name("dohle-parent".to_owned())
+        .spawn(|| {
+            let _ = io::copy(&mut io::stdin(), &mut io::sink());
+            // An ordinary exit would run RocksDB's destructors beside its threads.
+            let _ = kill_process(rustix::process::getpid(), Signal::KILL);
+        })?;
     crate::server::run(options, started)
 }

@@ -102,14 +102,22 @@ pub(super) struct ControlOptions {
 /// Reads the value of `--topic`. The controller checks the name and the settings.
 fn topic(text: &str) -> Result<NewTopic, String> {
     let mut parts = text.split(':');
-    let name = parts.next().filter(|name| !name.is_empty()).ok_or("the name of the topic is missing")?;
-    let mut topic = NewTopic { name: name.to_owned(), ..NewTopic::default() };
+    let name = parts
+        .next()
+        .filter(|name| !name.is_empty())
+        .ok_or("the name of the topic is missing")?;
+    let mut topic = NewTopic {
+        name: name.to_owned(),
+        ..NewTopic::default()
+    };
     for part in parts {
         match (part.split_once('='), topic.configs.last_mut()) {
             (Some((name, value)), _) => topic.configs.push((name.to_owned(), value.to_owned())),
             // Some values have colons, such as lists of throttled replicas.
             (None, Some((_, value))) => *value = format!("{value}:{part}"),
-            (None, None) if topic.partitions.is_none() => topic.partitions = Some(count(part, "partitions")?.into()),
+            (None, None) if topic.partitions.is_none() => {
+                topic.partitions = Some(count(part, "partitions")?.into())
+            }
             (None, None) if topic.replication_factor.is_none() => {
                 topic.replication_factor = Some(count(part, "replicas")?);
             }
@@ -121,8 +129,15 @@ fn topic(text: &str) -> Result<NewTopic, String> {
 
 fn count(text: &str, what: &str) -> Result<i16, String> {
     text.parse().ok().filter(|count| *count > 0).ok_or_else(|| {
-        let advice = if text.contains(',') { "; repeat --topic for each topic" } else { "" };
-        format!("'{text}' is not a number of {what} from 1 to {}{advice}", i16::MAX)
+        let advice = if text.contains(',') {
+            "; repeat --topic for each topic"
+        } else {
+            ""
+        };
+        format!(
+            "'{text}' is not a number of {what} from 1 to {}{advice}",
+            i16::MAX
+        )
     })
 }
 
@@ -131,15 +146,26 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<String, String> {
-        topic(text).map(|it| format!("{} {:?} {:?} {:?}", it.name, it.partitions, it.replication_factor, it.configs))
+        topic(text).map(|it| {
+            format!(
+                "{} {:?} {:?} {:?}",
+                it.name, it.partitions, it.replication_factor, it.configs
+            )
+        })
     }
 
     #[test]
     fn topic_has_optional_counts_and_settings() {
         assert_eq!(read("a").unwrap(), "a None None []");
         assert_eq!(read("a:3").unwrap(), "a Some(3) None []");
-        assert_eq!(read("a:3:2:b=c,d").unwrap(), r#"a Some(3) Some(2) [("b", "c,d")]"#);
-        assert_eq!(read("a:b=0:1:c=").unwrap(), r#"a None None [("b", "0:1"), ("c", "")]"#);
+        assert_eq!(
+            read("a:3:2:b=c,d").unwrap(),
+            r#"a Some(3) Some(2) [("b", "c,d")]"#
+        );
+        assert_eq!(
+            read("a:b=0:1:c=").unwrap(),
+            r#"a None None [("b", "0:1"), ("c", "")]"#
+        );
     }
 
     #[test]

@@ -26,17 +26,32 @@ pub(super) struct NodePorts {
 pub(super) fn reserve(first: u16, node_count: u8) -> anyhow::Result<Vec<NodePorts>> {
     let mut brokers = Vec::new();
     for index in 0..u16::from(node_count) {
-        let number = if first == 0 { Some(0) } else { first.checked_add(index) };
-        let number = number.with_context(|| format!("--port {first} leaves no ports for {node_count} nodes"))?;
+        let number = if first == 0 {
+            Some(0)
+        } else {
+            first.checked_add(index)
+        };
+        let number = number
+            .with_context(|| format!("--port {first} leaves no ports for {node_count} nodes"))?;
         match bind(number) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-                bail!("port {number} is in use: choose another one with --port, or free ones with --port 0")
+                bail!(
+                    "port {number} is in use: choose another one with --port, or free ones with --port 0"
+                )
             }
             port => brokers.push(port.with_context(|| format!("cannot use port {number}"))?),
         }
     }
-    let with_controller = |broker| Ok(NodePorts { broker, controller: bind(0).context("there is no free port")? });
-    let mut all = brokers.into_iter().map(with_controller).collect::<anyhow::Result<Vec<_>>>()?;
+    let with_controller = |broker| {
+        Ok(NodePorts {
+            broker,
+            controller: bind(0).context("there is no free port")?,
+        })
+    };
+    let mut all = brokers
+        .into_iter()
+        .map(with_controller)
+        .collect::<anyhow::Result<Vec<_>>>()?;
     if dohle_seams::os::is_portable() {
         for ports in &mut all {
             (ports.broker._reservation, ports.controller._reservation) = (None, None);
@@ -49,5 +64,8 @@ fn bind(number: u16) -> io::Result<Port> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
     socket.bind((Ipv4Addr::LOCALHOST, number).into())?;
-    Ok(Port { number: socket.local_addr()?.port(), _reservation: Some(socket) })
+    Ok(Port {
+        number: socket.local_addr()?.port(),
+        _reservation: Some(socket),
+    })
 }

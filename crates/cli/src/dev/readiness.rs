@@ -21,8 +21,11 @@ const PAUSE: Duration = Duration::from_millis(3);
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// The internal topics, each with its `key_type` in FindCoordinator.
-const INTERNAL_TOPICS: [(&str, i8); 3] =
-    [("__consumer_offsets", 0), ("__transaction_state", 1), ("__share_group_state", 2)];
+const INTERNAL_TOPICS: [(&str, i8); 3] = [
+    ("__consumer_offsets", 0),
+    ("__transaction_state", 1),
+    ("__share_group_state", 2),
+];
 
 /// A client of the cluster.
 pub(super) struct Probe<'a> {
@@ -33,22 +36,32 @@ pub(super) struct Probe<'a> {
 impl<'a> Probe<'a> {
     pub(super) fn new(cluster: &'a DevCluster<'a>) -> anyhow::Result<Self> {
         // Refused connections are expected here.
-        let client =
-            Cluster::new(&cluster.layout.client(), "dohle-dev", |_| {}).map_err(|error| anyhow!(error.message()))?;
+        let client = Cluster::new(&cluster.layout.client(), "dohle-dev", |_| {})
+            .map_err(|error| anyhow!(error.message()))?;
         Ok(Self { cluster, client })
     }
 
     /// Returns once every node knows all brokers, the internal topics and `topics`, and each partition has a leader.
     pub(super) async fn prepare(&self, topics: &[NewTopic]) -> anyhow::Result<()> {
         let node_count = usize::from(self.cluster.folder.node_count);
-        self.wait_until_all_see(|metadata| metadata.brokers.len() == node_count).await;
+        self.wait_until_all_see(|metadata| metadata.brokers.len() == node_count)
+            .await;
         tokio::try_join!(self.create_internal_topics(), self.create(topics))?;
-        let names = INTERNAL_TOPICS.iter().map(|(name, _)| *name).chain(topics.iter().map(|topic| topic.name.as_str()));
+        let names = INTERNAL_TOPICS
+            .iter()
+            .map(|(name, _)| *name)
+            .chain(topics.iter().map(|topic| topic.name.as_str()));
         let is_ready = |metadata: &MetadataResponse| {
-            let exists = |name| metadata.topics.iter().any(|topic| topic.name.as_deref() == Some(name));
+            let exists = |name| {
+                metadata
+                    .topics
+                    .iter()
+                    .any(|topic| topic.name.as_deref() == Some(name))
+            };
             let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
             names.clone().all(exists)
-                && partitions.all(|it| it.leader_id >= 0 && it.isr_nodes.len() == it.replica_nodes.len())
+                && partitions
+                    .all(|it| it.leader_id >= 0 && it.isr_nodes.len() == it.replica_nodes.len())
         };
         self.wait_until_all_see(is_ready).await;
         Ok(())
@@ -65,9 +78,15 @@ impl<'a> Probe<'a> {
             metadata.brokers.iter().any(|broker| broker.node_id == own)
                 && own_partitions.all(|it| {
                     // A partition may have to wait for the replica with the latest records.
-                    let waits_for_another = it.leader_id < 0 && !it.replica_nodes.iter().all(is_running);
-                    let mut running = it.replica_nodes.iter().filter(|replica| is_running(replica));
-                    waits_for_another || (it.leader_id >= 0 && running.all(|replica| it.isr_nodes.contains(replica)))
+                    let waits_for_another =
+                        it.leader_id < 0 && !it.replica_nodes.iter().all(is_running);
+                    let mut running = it
+                        .replica_nodes
+                        .iter()
+                        .filter(|replica| is_running(replica));
+                    waits_for_another
+                        || (it.leader_id >= 0
+                            && running.all(|replica| it.isr_nodes.contains(replica)))
                 })
         };
         while self.cluster.running().contains(&id) {
@@ -87,9 +106,13 @@ impl<'a> Probe<'a> {
 
     async fn all_see(&self, condition: &impl Fn(&MetadataResponse) -> bool) -> bool {
         for id in self.cluster.running() {
-            let Ok(Ok(metadata)) = timeout(ANSWER_MAX, self.metadata_of(id)).await else { return false };
+            let Ok(Ok(metadata)) = timeout(ANSWER_MAX, self.metadata_of(id)).await else {
+                return false;
+            };
             // Another broker may have taken the port. It must not get our topics.
-            if metadata.cluster_id.as_ref() != Some(&self.cluster.folder.cluster_id) || !condition(&metadata) {
+            if metadata.cluster_id.as_ref() != Some(&self.cluster.folder.cluster_id)
+                || !condition(&metadata)
+            {
                 return false;
             }
         }
@@ -97,8 +120,16 @@ impl<'a> Probe<'a> {
     }
 
     async fn metadata_of(&self, id: u8) -> Result<MetadataResponse, ClientError> {
-        let mut connection = self.client.open_address("127.0.0.1", self.cluster.layout.broker_port(id)).await?;
-        connection.call(&MetadataRequest { topics: None, ..Default::default() }).await
+        let mut connection = self
+            .client
+            .open_address("127.0.0.1", self.cluster.layout.broker_port(id))
+            .await?;
+        connection
+            .call(&MetadataRequest {
+                topics: None,
+                ..Default::default()
+            })
+            .await
     }
 
     /// Has a broker create them as it would for the first client, which would have to ask again after a pause.
@@ -106,13 +137,20 @@ impl<'a> Probe<'a> {
         // The key of a share coordinator names a partition. Other coordinators take any key.
         let key = format!("dohle-dev:{}:0", Uuid::ZERO);
         for (name, key_type) in INTERNAL_TOPICS {
-            let request = FindCoordinatorRequest { key: String::new(), key_type, coordinator_keys: vec![key.clone()] };
-            let found = self.client.call(Route::Any, &request).await.and_then(|found| {
-                found
-                    .coordinators
-                    .iter()
-                    .try_for_each(|it| ClientError::check(it.error_code, it.error_message.as_deref()))
-            });
+            let request = FindCoordinatorRequest {
+                key: String::new(),
+                key_type,
+                coordinator_keys: vec![key.clone()],
+            };
+            let found = self
+                .client
+                .call(Route::Any, &request)
+                .await
+                .and_then(|found| {
+                    found.coordinators.iter().try_for_each(|it| {
+                        ClientError::check(it.error_code, it.error_message.as_deref())
+                    })
+                });
             if let Some(error) = found.err().filter(|error| !error.is_transient()) {
                 bail!("cannot create the topic {name}: {}", error.message());
             }
@@ -128,11 +166,13 @@ impl<'a> Probe<'a> {
         for (name, result) in admin.create_topics(topics, Execution::Apply).await {
             match result {
                 Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {
-                    say(&format!("the topic {name} exists, and keeps its partitions and settings"));
+                    say(&format!(
+                        "the topic {name} exists, and keeps its partitions and settings"
+                    ));
                 }
-                result => {
-                    result.map_err(|error| anyhow!(error.message())).with_context(|| format!("--topic {name}"))?
-                }
+                result => result
+                    .map_err(|error| anyhow!(error.message()))
+                    .with_context(|| format!("--topic {name}"))?,
             }
         }
         Ok(())

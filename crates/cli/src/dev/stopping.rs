@@ -28,7 +28,11 @@ pub(super) struct StopRequests {
 impl StopRequests {
     pub(super) fn listen() -> anyhow::Result<Self> {
         let signals = Signals::listen(&LiveDisk)?;
-        Ok(Self { ancestors: Ancestors::find(signals.ignores_hangup()), signals, is_interrupted: false })
+        Ok(Self {
+            ancestors: Ancestors::find(signals.ignores_hangup()),
+            signals,
+            is_interrupted: false,
+        })
     }
 
     pub(super) async fn next(&mut self) -> StopRequest {
@@ -53,7 +57,9 @@ impl StopRequests {
     pub(super) fn end_if_interrupted(&self) {
         if self.is_interrupted {
             // A new program starts without the handler, which the runtime cannot remove.
-            let _ = Command::new("/bin/sh").args(["-c", "kill -INT $$; exit 130"]).exec();
+            let _ = Command::new("/bin/sh")
+                .args(["-c", "kill -INT $$; exit 130"])
+                .exec();
         }
     }
 }

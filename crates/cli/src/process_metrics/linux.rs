@@ -1,8 +1,8 @@
 //! The metrics in `/proc`.
 
 use dohle_broker::metrics::{
-    DISK_READ, DISK_WRITTEN, PROCESS_CPU, PROCESS_MEMORY, PROCESS_OPEN_FILES, PROCESS_OPEN_FILES_MAX, PROCESS_START,
-    PROCESS_VIRTUAL_MEMORY, Values,
+    DISK_READ, DISK_WRITTEN, PROCESS_CPU, PROCESS_MEMORY, PROCESS_OPEN_FILES,
+    PROCESS_OPEN_FILES_MAX, PROCESS_START, PROCESS_VIRTUAL_MEMORY, Values,
 };
 use procfs::process::{LimitValue, Process};
 use procfs::{ProcResult, boot_time_secs, page_size, ticks_per_second};
@@ -14,7 +14,10 @@ pub(super) fn read(values: &mut Values) -> ProcResult<()> {
     values.set(&PROCESS_CPU, seconds(statistics.utime + statistics.stime));
     values.set(&PROCESS_VIRTUAL_MEMORY, statistics.vsize);
     values.set(&PROCESS_MEMORY, statistics.rss * page_size());
-    values.set(&PROCESS_START, boot_time_secs()? + seconds(statistics.starttime).as_secs());
+    values.set(
+        &PROCESS_START,
+        boot_time_secs()? + seconds(statistics.starttime).as_secs(),
+    );
     values.set(&PROCESS_OPEN_FILES, process.fd_count()?);
     if let LimitValue::Value(limit) = process.limits()?.max_open_files.soft_limit {
         values.set(&PROCESS_OPEN_FILES_MAX, limit);

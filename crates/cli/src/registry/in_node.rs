@@ -31,10 +31,17 @@ impl PendingRegistry {
     /// If the operator has asked for a registry that cannot work.
     pub(crate) fn new(config: &ServerConfig) -> anyhow::Result<Option<Self>> {
         let values = config.static_values();
-        let text = |name: &str| values.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());
+        let text = |name: &str| {
+            values
+                .get(name)
+                .map(|value| value.trim())
+                .filter(|value| !value.is_empty())
+        };
         if text(LISTENER).is_none() {
             if !values.contains_key(LISTENER) && values.keys().any(|name| REGISTRY.owns(name)) {
-                tracing::warn!("the schema registry's properties have no effect without {LISTENER}");
+                tracing::warn!(
+                    "the schema registry's properties have no effect without {LISTENER}"
+                );
             }
             return Ok(None);
         }
@@ -43,10 +50,16 @@ impl PendingRegistry {
             tracing::info!("there is no schema registry: this node is not a broker");
             return Ok(None);
         }
-        let listener = REGISTRY.broker_listener(config).context("cannot serve the schema registry")?;
+        let listener = REGISTRY
+            .broker_listener(config)
+            .context("cannot serve the schema registry")?;
         let mut client = client_of_listener(config, listener);
         match text(CLIENT_FILE) {
-            Some(path) => client.extend(REGISTRY.read_client(&LiveDisk, Path::new(path)).context(CLIENT_FILE)?),
+            Some(path) => client.extend(
+                REGISTRY
+                    .read_client(&LiveDisk, Path::new(path))
+                    .context(CLIENT_FILE)?,
+            ),
             None => ensure!(
                 !listener.protocol.has_sasl() && !requires_certificate(config, listener),
                 "the schema registry needs an account of its own for the listener {}: name a file with it in {CLIENT_FILE}",
@@ -55,12 +68,15 @@ impl PendingRegistry {
         }
         let has_login = |it: &Listener| it.protocol.has_sasl() || requires_certificate(config, it);
         ensure!(
-            listener.protocol.has_sasl() || !config.listeners.iter().any(has_login) || text(ANONYMOUS_ACCESS).is_some(),
+            listener.protocol.has_sasl()
+                || !config.listeners.iter().any(has_login)
+                || text(ANONYMOUS_ACCESS).is_some(),
             "this node has logins, but the listener {} has none for the callers of the schema registry: say in \
              {ANONYMOUS_ACCESS} what they may do",
             listener.name
         );
-        let is_unknown = |name: &&String| REGISTRY.owns(name) && properties().find(Scope::Dohle, name).is_none();
+        let is_unknown =
+            |name: &&String| REGISTRY.owns(name) && properties().find(Scope::Dohle, name).is_none();
         if let Some(name) = config.set_values().keys().find(is_unknown) {
             // It may be a misspelled protection.
             bail!("unknown property {name}");
@@ -70,13 +86,20 @@ impl PendingRegistry {
         let mut tried = client.clone();
         tried.set_default("bootstrap.servers", "localhost:9092");
         Registry::check(&settings, &tried).context("cannot serve the schema registry")?;
-        Ok(Some(Self { settings, listener: listener.clone(), properties: client }))
+        Ok(Some(Self {
+            settings,
+            listener: listener.clone(),
+            properties: client,
+        }))
     }
 
     /// Starts the registry, and logs its address. `bound` has the addresses of the node's listeners by their names. The
     /// broker's clients do not depend on it, so an error such as a busy port is only logged.
     pub(crate) fn start(mut self, bound: &[(String, SocketAddr)]) -> Option<Registry> {
-        self.properties.set_default("bootstrap.servers", &bootstrap_server(&self.listener, bound)?);
+        self.properties.set_default(
+            "bootstrap.servers",
+            &bootstrap_server(&self.listener, bound)?,
+        );
         Registry::start(self.settings, self.properties)
             .inspect(|registry| tracing::info!("the schema registry is at {}", registry.url()))
             .inspect_err(|error| tracing::error!("there is no schema registry: {error}"))
@@ -90,7 +113,9 @@ mod tests {
 
     fn pending(lines: &str) -> anyhow::Result<Option<PendingRegistry>> {
         let mut settings = dohle_config::Settings::built_in();
-        lines.lines().for_each(|line| settings.set_override(line).unwrap());
+        lines
+            .lines()
+            .for_each(|line| settings.set_override(line).unwrap());
         PendingRegistry::new(&ServerConfig::resolve(&settings).unwrap().0)
     }
 
@@ -109,7 +134,10 @@ mod tests {
             sasl.enabled.mechanisms=SCRAM-SHA-512
             registry.listener=127.0.0.1:0";
         let error = pending(lines).err().unwrap().to_string();
-        assert!(error.contains("USERS") && error.ends_with(CLIENT_FILE), "{error}");
+        assert!(
+            error.contains("USERS") && error.ends_with(CLIENT_FILE),
+            "{error}"
+        );
     }
 
     #[test]
@@ -118,7 +146,17 @@ mod tests {
             listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL
             ssl.client.auth=required
             registry.listener=127.0.0.1:0";
-        assert!(pending(lines).err().unwrap().to_string().contains(ANONYMOUS_ACCESS));
-        assert!(pending(&format!("{lines}\n{ANONYMOUS_ACCESS}=read")).unwrap().is_some());
+        assert!(
+            pending(lines)
+                .err()
+                .unwrap()
+                .to_string()
+                .contains(ANONYMOUS_ACCESS)
+        );
+        assert!(
+            pending(&format!("{lines}\n{ANONYMOUS_ACCESS}=read"))
+                .unwrap()
+                .is_some()
+        );
     }
 }

@@ -19,22 +19,49 @@ pub(super) struct AbortCommands {
 impl AbortCommands {
     pub(super) fn new(options: &StatusOptions, properties: &Properties) -> Self {
         let servers = properties.get("bootstrap.servers").unwrap_or_default();
-        Self::reaching(servers, options.command_config.as_ref().map(|path| path.to_string_lossy()).as_deref())
+        Self::reaching(
+            servers,
+            options
+                .command_config
+                .as_ref()
+                .map(|path| path.to_string_lossy())
+                .as_deref(),
+        )
     }
 
     fn reaching(servers: &str, file: Option<&str>) -> Self {
-        let file = file.map(|file| format!(" {}", option("command-config", file))).unwrap_or_default();
-        Self { tool: format!("dohle kafka-transactions {}{file}", option("bootstrap-server", servers)) }
+        let file = file
+            .map(|file| format!(" {}", option("command-config", file)))
+            .unwrap_or_default();
+        Self {
+            tool: format!(
+                "dohle kafka-transactions {}{file}",
+                option("bootstrap-server", servers)
+            ),
+        }
     }
 
     /// With the start offset, a command that is run late or twice cannot abort a later transaction of the producer.
     fn command(&self, transaction: &PartitionTransaction) -> String {
-        let PartitionTransaction { partition: (topic, index), start_offset, .. } = transaction;
-        format!("{} abort {} --partition {index} --start-offset {start_offset}", self.tool, option("topic", topic))
+        let PartitionTransaction {
+            partition: (topic, index),
+            start_offset,
+            ..
+        } = transaction;
+        format!(
+            "{} abort {} --partition {index} --start-offset {start_offset}",
+            self.tool,
+            option("topic", topic)
+        )
     }
 
     /// Adds a paragraph with the first `count_max` commands, if any transaction hangs.
-    pub(super) fn write(&self, output: &mut Output, hanging: &[PartitionTransaction], count_max: usize) {
+    pub(super) fn write(
+        &self,
+        output: &mut Output,
+        hanging: &[PartitionTransaction],
+        count_max: usize,
+    ) {
         if hanging.is_empty() {
             return;
         }
@@ -45,13 +72,16 @@ impl AbortCommands {
         }
         if hanging.len() > count_max {
             let more = counted(hanging.len() - count_max, "more command");
-            output.line(format_args!("and {more}, which `dohle status transactions` prints"));
+            output.line(format_args!(
+                "and {more}, which `dohle status transactions` prints"
+            ));
         }
     }
 
     /// All that were found. It is `null` rather than empty if the search was left out or has failed.
     pub(super) fn json(&self, hanging: Option<&HangingTransactions>) -> Value {
-        let Some(hanging) = hanging.filter(|it| it.failure.is_none() || !it.found.is_empty()) else {
+        let Some(hanging) = hanging.filter(|it| it.failure.is_none() || !it.found.is_empty())
+        else {
             return Value::Null;
         };
         let described = hanging.found.iter().map(|it| {
@@ -71,7 +101,10 @@ impl AbortCommands {
 /// An option whose value passes a shell unchanged, and is not taken for another option.
 fn option(name: &str, value: &str) -> String {
     let separator = if value.starts_with('-') { '=' } else { ' ' };
-    match value.chars().all(|character| character.is_ascii_alphanumeric() || "-_.,:/".contains(character)) {
+    match value
+        .chars()
+        .all(|character| character.is_ascii_alphanumeric() || "-_.,:/".contains(character))
+    {
         true => format!("--{name}{separator}{value}"),
         false => format!("--{name}{separator}'{}'", value.replace('\'', r"'\''")),
     }
@@ -85,13 +118,19 @@ mod tests {
 
     fn hanging(topic: &str, index: i32) -> PartitionTransaction {
         let partition = (topic.to_owned(), index);
-        PartitionTransaction { partition, start_offset: 40, producer_id: 7, producer_epoch: 3 }
+        PartitionTransaction {
+            partition,
+            start_offset: 40,
+            producer_id: 7,
+            producer_epoch: 3,
+        }
     }
 
     #[test]
     fn command_can_be_pasted_into_a_shell() {
         assert_eq!(
-            AbortCommands::reaching("[::1]:9092", Some("Ann's client.properties")).command(&hanging("-orders", 2)),
+            AbortCommands::reaching("[::1]:9092", Some("Ann's client.properties"))
+                .command(&hanging("-orders", 2)),
             "dohle kafka-transactions --bootstrap-server '[::1]:9092' --command-config 'Ann'\\''s client.properties' \
              abort --topic=-orders --partition 2 --start-offset 40"
         );
@@ -108,15 +147,28 @@ commands that abort the hanging transactions
 and 2 more commands, which `dohle status transactions` prints
 ";
         assert_eq!(output.into_section(), expected);
-        let json = commands.json(Some(&HangingTransactions { found, failure: None }));
+        let json = commands.json(Some(&HangingTransactions {
+            found,
+            failure: None,
+        }));
         assert_eq!(json[2]["command"], commands.command(&hanging("orders", 2)));
     }
 
     #[test]
     fn json_tells_none_from_unknown() {
         let commands = AbortCommands::reaching("a:9092", None);
-        assert_eq!(commands.json(Some(&HangingTransactions::default())), json!([]));
+        assert_eq!(
+            commands.json(Some(&HangingTransactions::default())),
+            json!([])
+        );
         let failure = Some(ClientError::TimedOut("late".to_owned()));
-        assert!(commands.json(Some(&HangingTransactions { found: Vec::new(), failure })).is_null());
+        assert!(
+            commands
+                .json(Some(&HangingTransactions {
+                    found: Vec::new(),
+                    failure
+                }))
+                .is_null()
+        );
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dohle_client::ClientError;
 use dohle_client::admin::{
-    BrokerCondition, ClusterClients, ClusterHealth, Finding, GroupLags, HeldPartition, HiddenPart, Lag,
-    OpenTransactions, OutOfSyncReplicas, Rebalance, RemoteStorage, Subject, TieredLog,
+    BrokerCondition, ClusterClients, ClusterHealth, Finding, GroupLags, HeldPartition, HiddenPart,
+    Lag, OpenTransactions, OutOfSyncReplicas, Rebalance, RemoteStorage, Subject, TieredLog,
 };
 use serde_json::{Value, json};
 
@@ -23,7 +23,9 @@ pub(super) fn finding(finding: &Finding) -> Value {
         Subject::Cluster => json!({}),
         Subject::Brokers(ids) => json!({ "brokers": ids }),
         Subject::Controller(id) => json!({ "controller": id }),
-        Subject::LogDirectory { broker, path } => json!({ "brokers": [broker], "log_directory": path }),
+        Subject::LogDirectory { broker, path } => {
+            json!({ "brokers": [broker], "log_directory": path })
+        }
         Subject::Topics(topics) => json!({ "topics": topics }),
         Subject::Partitions(partitions) => json!({
             "partition_count": partitions.count,
@@ -38,7 +40,9 @@ pub(super) fn finding(finding: &Finding) -> Value {
                 "end_offset": it.offsets.end,
             })),
         }),
-        Subject::Transactions(open) => json!({ "transactional_ids": list(open, |it| json!(it.id)) }),
+        Subject::Transactions(open) => {
+            json!({ "transactional_ids": list(open, |it| json!(it.id)) })
+        }
         Subject::PartitionTransactions(open) => json!({
             "partitions": list(open, |it| json!({ "topic": it.partition.0, "partition": it.partition.1 })),
         }),
@@ -58,7 +62,11 @@ pub(super) fn unanswered((broker, error): &(i32, ClientError)) -> Value {
     json!({ "broker": broker, "error": error.message() })
 }
 
-pub(super) fn cluster(cluster: &ClusterHealth, builds: &BTreeMap<i32, String>, findings: &[Finding]) -> Value {
+pub(super) fn cluster(
+    cluster: &ClusterHealth,
+    builds: &BTreeMap<i32, String>,
+    findings: &[Finding],
+) -> Value {
     let (counts, liveness) = (cluster.replica_counts(), cluster.liveness());
     let brokers = list(&cluster.brokers, |broker| {
         let (id, own) = (broker.node.id, broker.state.as_ref().ok());
@@ -92,7 +100,11 @@ pub(super) fn cluster(cluster: &ClusterHealth, builds: &BTreeMap<i32, String>, f
             json!({ "id": it.id, "is_active": it.is_active, "is_silent": it.is_silent(), "entries_behind": entries_behind })
         })
     });
-    let groups = cluster.brokers.iter().filter_map(|it| it.state.as_ref().ok()).flat_map(|own| own.groups.values());
+    let groups = cluster
+        .brokers
+        .iter()
+        .filter_map(|it| it.state.as_ref().ok())
+        .flat_map(|own| own.groups.values());
     let share_groups = list(cluster.share_groups.values(), |it| {
         let is_counted = cluster.has_all_deliveries(it);
         let is_measured = it.backlog >= 0 && it.unknown_partition_count == 0;
@@ -106,7 +118,9 @@ pub(super) fn cluster(cluster: &ClusterHealth, builds: &BTreeMap<i32, String>, f
         })
     });
     let mirrors = list(cluster.mirrors.by_name.values(), |it| {
-        let (records, time) = it.current_lag().map_or((None, None), |lag| (lag.records, lag.time));
+        let (records, time) = it
+            .current_lag()
+            .map_or((None, None), |lag| (lag.records, lag.time));
         json!({ "name": it.name, "state": it.state_name(), "lag_records": records, "lag_ms": milliseconds(time) })
     });
     json!({
@@ -158,7 +172,10 @@ pub(super) fn lags(lags: &GroupLags) -> Value {
             let mut object = json!({ "topic": name });
             if !topic.partitions.is_empty() {
                 object["partitions"] = list(&topic.partitions, |(index, it)| {
-                    with_lag(json!({ "partition": index, "offset": it.offset, "end_offset": it.end_offset }), it.lag)
+                    with_lag(
+                        json!({ "partition": index, "offset": it.offset, "end_offset": it.end_offset }),
+                        it.lag,
+                    )
                 });
             }
             with_lag(object, topic.lag)
@@ -176,7 +193,10 @@ pub(super) fn lags(lags: &GroupLags) -> Value {
 }
 
 /// `held` has the partitions of each transaction, if they are known.
-pub(super) fn transactions(open: &OpenTransactions, held: Option<&BTreeMap<String, Vec<HeldPartition>>>) -> Value {
+pub(super) fn transactions(
+    open: &OpenTransactions,
+    held: Option<&BTreeMap<String, Vec<HeldPartition>>>,
+) -> Value {
     let partition = |it: &HeldPartition| {
         json!({
             "topic": it.partition.0,
@@ -230,7 +250,10 @@ pub(super) fn tiering(storage: &RemoteStorage, counts: &BTreeMap<&str, usize>) -
         let backup_age_ms = milliseconds(it.backup_age);
         json!({ "broker": broker, "location": it.location, "problem": it.problem, "backup_age_ms": backup_age_ms })
     });
-    let topics = storage.topics.iter().filter_map(|(name, log)| Some((name, log, *counts.get(name.as_str())?)));
+    let topics = storage
+        .topics
+        .iter()
+        .filter_map(|(name, log)| Some((name, log, *counts.get(name.as_str())?)));
     let partitions = list(&storage.partitions, |(index, log)| {
         let offsets = json!({
             "partition": index,
@@ -279,14 +302,21 @@ pub(super) fn clients(all: &ClusterClients) -> Value {
         object
     };
     let denials = list(&all.denials, |it| {
-        event(json!({ "principal": it.principal }), &it.address, it.count, it.age, it.to_string())
+        event(
+            json!({ "principal": it.principal }),
+            &it.address,
+            it.count,
+            it.age,
+            it.to_string(),
+        )
     });
     let logins = list(&all.failed_logins, |it| {
         let names = json!({ "client_id": it.client_id, "listener": it.listener });
         event(names, &it.address, it.count, it.age, it.reason.clone())
     });
     let refusals = list(&all.refusals, |it| {
-        let names = json!({ "topic": it.topic, "client_id": it.client_id, "principal": it.principal });
+        let names =
+            json!({ "topic": it.topic, "client_id": it.client_id, "principal": it.principal });
         event(names, &it.address, it.count, it.age, it.cause.to_string())
     });
     json!({

@@ -55,8 +55,15 @@ impl Output {
     }
 
     /// Adds a table, unless it has no rows.
-    pub(super) fn table<const N: usize>(&mut self, headings: [&str; N], rows: impl Iterator<Item = [String; N]>) {
-        let rows: Vec<_> = std::iter::once(headings.map(str::to_owned)).chain(rows).map(Vec::from).collect();
+    pub(super) fn table<const N: usize>(
+        &mut self,
+        headings: [&str; N],
+        rows: impl Iterator<Item = [String; N]>,
+    ) {
+        let rows: Vec<_> = std::iter::once(headings.map(str::to_owned))
+            .chain(rows)
+            .map(Vec::from)
+            .collect();
         if rows.len() > 1 {
             self.paragraph();
             self.text.push_str(&table(&rows));
@@ -82,7 +89,11 @@ impl Output {
 
     /// The text as a section of a longer one.
     pub(super) fn into_section(self) -> String {
-        if self.text.is_empty() { self.text } else { format!("\n{}", self.text) }
+        if self.text.is_empty() {
+            self.text
+        } else {
+            format!("\n{}", self.text)
+        }
     }
 
     /// Ends with the brokers whose answers are missing. `json` is an object with the same content as the text.
@@ -107,8 +118,13 @@ impl Output {
         json["findings"] = self.findings.iter().map(json::finding).collect();
         json["unanswered"] = unanswered.iter().map(json::unanswered).collect();
         json["is_complete"] = (!self.is_incomplete).into();
-        let is_success = !self.is_incomplete && !self.findings.iter().any(|it| it.code().fails_status());
-        Report { text: self.text, json, is_success }
+        let is_success =
+            !self.is_incomplete && !self.findings.iter().any(|it| it.code().fails_status());
+        Report {
+            text: self.text,
+            json,
+            is_success,
+        }
     }
 }
 
@@ -124,13 +140,19 @@ mod tests {
         output.without_coordinator("transactions", "__transaction_state", 0);
         output.without_coordinator("groups", "__consumer_offsets", 2);
         let report = output.finish(json!({}), []);
-        assert_eq!(report.text, "some groups are missing: no broker leads 2 partitions of __consumer_offsets\n");
+        assert_eq!(
+            report.text,
+            "some groups are missing: no broker leads 2 partitions of __consumer_offsets\n"
+        );
         assert!(!report.is_success && report.json["is_complete"] == false);
     }
 
     #[test]
     fn earlier_release_is_told_from_a_broker_that_does_not_answer() {
-        let unanswered = [(1, ClientError::Unsupported(String::new())), (2, ClientError::TimedOut("late".to_owned()))];
+        let unanswered = [
+            (1, ClientError::Unsupported(String::new())),
+            (2, ClientError::TimedOut("late".to_owned())),
+        ];
         let expected = "broker 1 cannot explain this: it runs Apache Kafka or an earlier release of Dohle\n\
                         broker 2 has not answered: late\n";
         let report = Output::default().finish(json!({}), unanswered);
@@ -139,9 +161,10 @@ mod tests {
 
     #[test]
     fn finding_that_fails_the_plain_command_fails_a_subcommand_and_a_note_does_not() {
-        for (finding, is_success) in
-            [(Finding::NoActiveController { error: None }, false), (Finding::ShareGroupsUnknown { broker: 1 }, true)]
-        {
+        for (finding, is_success) in [
+            (Finding::NoActiveController { error: None }, false),
+            (Finding::ShareGroupsUnknown { broker: 1 }, true),
+        ] {
             let mut output = Output::default();
             output.findings(vec![finding.clone()]);
             let report = output.finish(json!({}), []);

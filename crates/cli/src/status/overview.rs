@@ -31,7 +31,12 @@ impl Overview {
         let (as_of, health) = (as_of_now(), admin.describe_health().await?);
         let programs = admin.describe_programs(&health).await;
         let migration = migration::observe(&health, &programs);
-        Ok(Self { as_of, health, builds: programs.builds, migration })
+        Ok(Self {
+            as_of,
+            health,
+            builds: programs.builds,
+            migration,
+        })
     }
 
     /// Asks about hanging transactions and the applications, too. They hold up no step, so a wait needs them only at
@@ -44,7 +49,8 @@ impl Overview {
             aborts.write(&mut commands, &hanging.found, OVERVIEW_COMMANDS_MAX);
         }
         report.text.push_str(&commands.into_section());
-        report.json["hanging_transactions"] = aborts.json(self.health.hanging_transactions.as_ref());
+        report.json["hanging_transactions"] =
+            aborts.json(self.health.hanging_transactions.as_ref());
         report
     }
 
@@ -53,26 +59,39 @@ impl Overview {
         let waiting = self.waiting_voters();
         let (text, mut is_success) = report(&self.health, &self.builds, &waiting);
         let mut text = format!("cluster {} {}\n\n{text}", self.health.id, self.as_of);
-        let mut json = json::cluster(&self.health, &self.builds, &findings(&self.health, &waiting));
+        let mut json = json::cluster(
+            &self.health,
+            &self.builds,
+            &findings(&self.health, &waiting),
+        );
         json["migration"] = serde_json::Value::Null;
         if let Some(migration) = &self.migration {
             let (section, may_go_on) = migration::section(migration, &self.health);
             text.push_str(&section);
             is_success &= may_go_on;
-            json["migration"] =
-                serde_json::json!({ "obstacle": migration::obstacle(migration), "text": section.trim() });
+            json["migration"] = serde_json::json!({ "obstacle": migration::obstacle(migration), "text": section.trim() });
         }
-        Report { text, json, is_success }
+        Report {
+            text,
+            json,
+            is_success,
+        }
     }
 
     fn waiting_voters(&self) -> Vec<i32> {
-        self.migration.as_ref().map(migration::waiting).unwrap_or_default()
+        self.migration
+            .as_ref()
+            .map(migration::waiting)
+            .unwrap_or_default()
     }
 
     /// The first reason to wait.
     fn obstacle(&self) -> Option<String> {
         let findings = findings(&self.health, &self.waiting_voters());
-        let finding = findings.iter().find(|it| it.code().is_awaited()).map(ToString::to_string);
+        let finding = findings
+            .iter()
+            .find(|it| it.code().is_awaited())
+            .map(ToString::to_string);
         finding.or_else(|| migration::obstacle(self.migration.as_ref()?))
     }
 }
@@ -92,12 +111,18 @@ pub(super) async fn wait(
             Err(error) => error.message(),
             Ok(overview) if overview.health.hidden.contains(&HiddenPart::Controllers) => {
                 tell("--wait needs the permission Describe on the cluster, to see the controllers");
-                return Ok(Report { is_success: false, ..overview.into_report(admin, aborts).await });
+                return Ok(Report {
+                    is_success: false,
+                    ..overview.into_report(admin, aborts).await
+                });
             }
             Ok(overview) => match overview.obstacle() {
                 Some(reason) if !is_late => reason,
                 obstacle => {
-                    return Ok(Report { is_success: obstacle.is_none(), ..overview.into_report(admin, aborts).await });
+                    return Ok(Report {
+                        is_success: obstacle.is_none(),
+                        ..overview.into_report(admin, aborts).await
+                    });
                 }
             },
         };
@@ -121,43 +146,76 @@ mod tests {
     use crate::status::report::tests::{healthy, two_sites};
 
     fn overview(health: ClusterHealth) -> Overview {
-        Overview { as_of: as_of_now(), health, builds: BTreeMap::new(), migration: None }
+        Overview {
+            as_of: as_of_now(),
+            health,
+            builds: BTreeMap::new(),
+            migration: None,
+        }
     }
 
     #[test]
     fn report_begins_with_its_cluster_and_its_time() {
         let text = overview(healthy()).shown().text;
-        assert!(text.starts_with("cluster c as of 2") && text.contains(" UTC\n\nBROKER"), "{text}");
+        assert!(
+            text.starts_with("cluster c as of 2") && text.contains(" UTC\n\nBROKER"),
+            "{text}"
+        );
     }
 
     #[test]
     fn json_has_null_for_what_is_not_current() {
         let json = overview(healthy()).shown().json;
-        assert!(json["brokers"][0]["leaders"] == 1 && json["findings"][0].is_null(), "{json:#}");
+        assert!(
+            json["brokers"][0]["leaders"] == 1 && json["findings"][0].is_null(),
+            "{json:#}"
+        );
         let quorum = Some(Err(ClientError::TimedOut("late".to_owned())));
-        let json = overview(ClusterHealth { quorum, ..healthy() }).shown().json;
-        assert!(json["brokers"][0]["leaders"].is_null() && json["controllers"].is_null(), "{json:#}");
+        let json = overview(ClusterHealth {
+            quorum,
+            ..healthy()
+        })
+        .shown()
+        .json;
+        assert!(
+            json["brokers"][0]["leaders"].is_null() && json["controllers"].is_null(),
+            "{json:#}"
+        );
         assert_eq!(json["findings"][0]["code"], "no-active-controller");
     }
 
     #[test]
     fn source_of_mirrors_is_not_waited_for() {
-        let overview = overview(mirroring(|mirror, _| mirror.source_problem = Some("refused".to_owned())));
-        assert_eq!((overview.shown().is_success, overview.obstacle()), (false, None));
+        let overview = overview(mirroring(|mirror, _| {
+            mirror.source_problem = Some("refused".to_owned())
+        }));
+        assert_eq!(
+            (overview.shown().is_success, overview.obstacle()),
+            (false, None)
+        );
     }
 
     #[test]
     fn bad_spread_over_racks_is_not_waited_for() {
         let overview = overview(two_sites(&[&[1, 2, 3, 4]]));
-        assert_eq!((overview.shown().is_success, overview.obstacle()), (true, None));
+        assert_eq!(
+            (overview.shown().is_success, overview.obstacle()),
+            (true, None)
+        );
     }
 
     #[test]
     fn coordinator_that_does_not_report_is_waited_for_without_a_migration() {
         let mut overview = overview(healthy());
         assert_eq!(overview.obstacle(), None);
-        overview.health.silent_on_transactions.push((2, ClientError::TimedOut("late".to_owned())));
+        overview
+            .health
+            .silent_on_transactions
+            .push((2, ClientError::TimedOut("late".to_owned())));
         let reason = overview.obstacle().unwrap();
-        assert!(reason.starts_with("broker 2 does not report on transactions"), "{reason}");
+        assert!(
+            reason.starts_with("broker 2 does not report on transactions"),
+            "{reason}"
+        );
     }
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use dohle_client::admin::{
-    BrokerCondition, ClusterHealth, ControllerState, Finding, LogDirDescription, counted, rounded_time,
+    BrokerCondition, ClusterHealth, ControllerState, Finding, LogDirDescription, counted,
+    rounded_time,
 };
 use dohle_model::readable::size;
 use dohle_protocol::messages::describe_share_group_health_response::ShareGroupHealth;
@@ -19,9 +20,14 @@ const NOTES_MAX: usize = 10;
 
 /// Returns the report, and whether all is well. The `waiting` voters are silent as a migration intends.
 /// `builds` has the version and the commit of each broker that has told them.
-pub(super) fn report(cluster: &ClusterHealth, builds: &BTreeMap<i32, String>, waiting: &[i32]) -> (String, bool) {
-    let (findings, others): (Vec<_>, Vec<_>) =
-        findings(cluster, waiting).into_iter().partition(|it| it.code().fails_status());
+pub(super) fn report(
+    cluster: &ClusterHealth,
+    builds: &BTreeMap<i32, String>,
+    waiting: &[i32],
+) -> (String, bool) {
+    let (findings, others): (Vec<_>, Vec<_>) = findings(cluster, waiting)
+        .into_iter()
+        .partition(|it| it.code().fails_status());
     let mut text = table(&brokers(cluster));
     if let Some(Ok(quorum)) = &cluster.quorum {
         text.push('\n');
@@ -32,21 +38,39 @@ pub(super) fn report(cluster: &ClusterHealth, builds: &BTreeMap<i32, String>, wa
     let _ = write!(text, "{}", counted(cluster.partitions.len(), "partition"));
     let _ = writeln!(text, " in {}", counted(cluster.topics, "topic"));
     if let unknown @ 1.. = cluster.unknown_partition_count() {
-        let _ = writeln!(text, "the leaders and the in-sync replicas of {} are unknown", counted(unknown, "partition"));
+        let _ = writeln!(
+            text,
+            "the leaders and the in-sync replicas of {} are unknown",
+            counted(unknown, "partition")
+        );
     }
     if let Some(age) = cluster.damage.last_check_age() {
-        let _ = writeln!(text, "the oldest check of all segments on a broker ended {} ago", rounded_time(age));
+        let _ = writeln!(
+            text,
+            "the oldest check of all segments on a broker ended {} ago",
+            rounded_time(age)
+        );
     }
     if let repaired @ 1.. = cluster.damage.repaired_segments() {
-        let _ = writeln!(text, "the brokers have repaired {} since they started", counted(repaired, "segment"));
+        let _ = writeln!(
+            text,
+            "the brokers have repaired {} since they started",
+            counted(repaired, "segment")
+        );
     }
     let mut groups = BTreeMap::<&str, usize>::new();
-    for (state, number) in
-        cluster.brokers.iter().filter_map(|broker| broker.state.as_ref().ok()).flat_map(|own| &own.groups)
+    for (state, number) in cluster
+        .brokers
+        .iter()
+        .filter_map(|broker| broker.state.as_ref().ok())
+        .flat_map(|own| &own.groups)
     {
         *groups.entry(state).or_default() += number;
     }
-    let by_state: Vec<_> = groups.iter().map(|(state, number)| format!("{number} {state}")).collect();
+    let by_state: Vec<_> = groups
+        .iter()
+        .map(|(state, number)| format!("{number} {state}"))
+        .collect();
     let total = match (cluster.has_all_groups(), groups.values().sum::<usize>()) {
         (true, count) => counted(count, "group"),
         (false, 0) => "the groups are unknown".to_owned(),
@@ -62,13 +86,20 @@ pub(super) fn report(cluster: &ClusterHealth, builds: &BTreeMap<i32, String>, wa
     text.push_str(&super::mirrors::section(&cluster.mirrors));
     text.push_str(&notes(&others));
     if findings.is_empty() {
-        text.push_str(if cluster.hidden.is_empty() { "\nno problems\n" } else { "\nno visible problems\n" });
+        text.push_str(if cluster.hidden.is_empty() {
+            "\nno problems\n"
+        } else {
+            "\nno visible problems\n"
+        });
     } else {
         text.push_str(&problems(cluster, &findings));
     }
     if !cluster.hidden.is_empty() {
         text.push_str("\nnot visible to this user\n");
-        cluster.hidden.iter().for_each(|hidden| text.push_str(&format!("- {hidden}\n")));
+        cluster
+            .hidden
+            .iter()
+            .for_each(|hidden| text.push_str(&format!("- {hidden}\n")));
         text.push_str("- topics and groups, if there are any without the permission Describe\n");
     }
     (text, findings.is_empty())
@@ -84,7 +115,9 @@ pub(super) fn findings(cluster: &ClusterHealth, waiting: &[i32]) -> Vec<Finding>
 /// The findings that do not fail the command, by their code.
 fn notes(findings: &[Finding]) -> String {
     let mut by_code = BTreeMap::<_, Vec<_>>::new();
-    findings.iter().for_each(|finding| by_code.entry(finding.code()).or_default().push(finding));
+    findings
+        .iter()
+        .for_each(|finding| by_code.entry(finding.code()).or_default().push(finding));
     let mut text = String::new();
     for findings in by_code.values() {
         let shown = &findings[..findings.len().min(NOTES_MAX)];
@@ -95,27 +128,53 @@ fn notes(findings: &[Finding]) -> String {
             let _ = writeln!(text, "  {}", same_remedy[0].remedy());
         }
         if findings.len() > NOTES_MAX {
-            let _ = writeln!(text, "and {}", counted(findings.len() - NOTES_MAX, "more such note"));
+            let _ = writeln!(
+                text,
+                "and {}",
+                counted(findings.len() - NOTES_MAX, "more such note")
+            );
         }
     }
-    if text.is_empty() { text } else { format!("\n{text}") }
+    if text.is_empty() {
+        text
+    } else {
+        format!("\n{text}")
+    }
 }
 
 fn brokers(cluster: &ClusterHealth) -> Vec<Vec<String>> {
-    let mut rows = vec![["BROKER", "ADDRESS", "STATE", "LEADS", "REPLICAS", "DATA"].map(str::to_owned).to_vec()];
+    let mut rows = vec![
+        ["BROKER", "ADDRESS", "STATE", "LEADS", "REPLICAS", "DATA"]
+            .map(str::to_owned)
+            .to_vec(),
+    ];
     let (counts, liveness) = (cluster.replica_counts(), cluster.liveness());
     for broker in &cluster.brokers {
         let counts = counts.get(&broker.node.id).copied().unwrap_or_default();
         let (state, data) = match &broker.state {
-            Ok(own) => ("up", own.log_dirs.iter().map(directory).collect::<Vec<_>>().join("; ")),
-            Err(_) if liveness.condition(broker.node.id) == BrokerCondition::Down => ("down", String::new()),
+            Ok(own) => (
+                "up",
+                own.log_dirs
+                    .iter()
+                    .map(directory)
+                    .collect::<Vec<_>>()
+                    .join("; "),
+            ),
+            Err(_) if liveness.condition(broker.node.id) == BrokerCondition::Down => {
+                ("down", String::new())
+            }
             Err(_) => ("unknown", String::new()),
         };
         let row = [
             broker.node.id.to_string(),
             format!("{}:{}", broker.node.host, broker.node.port),
             state.to_owned(),
-            amount(liveness.confirms(&[broker.node.id]).then_some(counts.leaders), false),
+            amount(
+                liveness
+                    .confirms(&[broker.node.id])
+                    .then_some(counts.leaders),
+                false,
+            ),
             counts.replicas.to_string(),
             data,
         ];
@@ -132,14 +191,27 @@ fn brokers_by_build(builds: &BTreeMap<i32, String>) -> String {
     let mut text = String::new();
     for (build, ids) in brokers {
         let noun = if ids.len() == 1 { "broker" } else { "brokers" };
-        let _ = writeln!(text, "Dohle {} on {noun} {}", printable(build), ids.join(", "));
+        let _ = writeln!(
+            text,
+            "Dohle {} on {noun} {}",
+            printable(build),
+            ids.join(", ")
+        );
     }
     text
 }
 
 fn directory(directory: &LogDirDescription) -> String {
-    let (path, used) =
-        (&directory.path, size(directory.replicas.iter().map(|replica| replica.size_bytes).sum::<i64>()));
+    let (path, used) = (
+        &directory.path,
+        size(
+            directory
+                .replicas
+                .iter()
+                .map(|replica| replica.size_bytes)
+                .sum::<i64>(),
+        ),
+    );
     match (&directory.error, directory.usable_bytes) {
         (Some(_), _) => format!("{path} has failed"),
         (None, Some(free_bytes)) => format!("{used} in {path}, {} free", size(free_bytes)),
@@ -148,7 +220,11 @@ fn directory(directory: &LogDirDescription) -> String {
 }
 
 fn controllers_table(controllers: &[ControllerState], waiting: &[i32]) -> Vec<Vec<String>> {
-    let mut rows = vec![["CONTROLLER", "STATE", "BEHIND"].map(str::to_owned).to_vec()];
+    let mut rows = vec![
+        ["CONTROLLER", "STATE", "BEHIND"]
+            .map(str::to_owned)
+            .to_vec(),
+    ];
     for controller in controllers {
         let (state, behind) = match controller.entries_behind {
             _ if controller.is_active => ("active", String::new()),
@@ -167,9 +243,24 @@ fn share_groups(cluster: &ClusterHealth) -> String {
     let mut groups: Vec<_> = cluster.share_groups.values().collect();
     // Without a backlog from any broker, a group either does not exist, or its coordinator has not answered.
     let has_all = cluster.silent_on_share_groups.is_empty() && cluster.has_all_groups();
-    let is_partial = |group: &ShareGroupHealth| group.unknown_partition_count > 0 || (group.backlog < 0 && !has_all);
-    groups.sort_by_key(|group| (group.blocking_records.is_empty(), Reverse(group.backlog.max(0)), !is_partial(group)));
-    let headings = ["SHARE GROUP", "BACKLOG", "OLDEST", "IN FLIGHT", "REDELIVERED", "DEAD LETTERS"];
+    let is_partial = |group: &ShareGroupHealth| {
+        group.unknown_partition_count > 0 || (group.backlog < 0 && !has_all)
+    };
+    groups.sort_by_key(|group| {
+        (
+            group.blocking_records.is_empty(),
+            Reverse(group.backlog.max(0)),
+            !is_partial(group),
+        )
+    });
+    let headings = [
+        "SHARE GROUP",
+        "BACKLOG",
+        "OLDEST",
+        "IN FLIGHT",
+        "REDELIVERED",
+        "DEAD LETTERS",
+    ];
     let (mut rows, mut notes) = (vec![headings.map(str::to_owned).to_vec()], String::new());
     for group in groups.iter().take(SHARE_GROUPS_MAX) {
         let given_up = match group.dead_letters_given_up {
@@ -180,8 +271,12 @@ fn share_groups(cluster: &ClusterHealth) -> String {
             (..0, false) => ("-".to_owned(), "-".to_owned()),
             (0, false) => ("0".to_owned(), "-".to_owned()),
             (backlog, is_partial) => {
-                let oldest = (group.oldest_age_ms > 0).then(|| format!("{} s", group.oldest_age_ms / 1000));
-                (amount((backlog > 0).then_some(backlog), is_partial), amount(oldest, is_partial || group.lacks_an_age))
+                let oldest =
+                    (group.oldest_age_ms > 0).then(|| format!("{} s", group.oldest_age_ms / 1000));
+                (
+                    amount((backlog > 0).then_some(backlog), is_partial),
+                    amount(oldest, is_partial || group.lacks_an_age),
+                )
             }
         };
         let count = |count: i64| amount(Some(count), !cluster.has_all_deliveries(group));
@@ -195,14 +290,29 @@ fn share_groups(cluster: &ClusterHealth) -> String {
         ]);
     }
     if groups.len() > SHARE_GROUPS_MAX {
-        let _ = writeln!(notes, "and {}", counted(groups.len() - SHARE_GROUPS_MAX, "more share group"));
+        let _ = writeln!(
+            notes,
+            "and {}",
+            counted(groups.len() - SHARE_GROUPS_MAX, "more share group")
+        );
     }
     if let partial @ 1.. = groups.iter().filter(|group| is_partial(group)).count() {
         let groups = counted(partial, "share group");
-        let _ = writeln!(notes, "the backlog of {groups} is unknown in some partitions; `dohle status lag` says why");
+        let _ = writeln!(
+            notes,
+            "the backlog of {groups} is unknown in some partitions; `dohle status lag` says why"
+        );
     }
-    let text = if groups.is_empty() { notes } else { table(&rows) + &notes };
-    if text.is_empty() { text } else { format!("\n{text}") }
+    let text = if groups.is_empty() {
+        notes
+    } else {
+        table(&rows) + &notes
+    };
+    if text.is_empty() {
+        text
+    } else {
+        format!("\n{text}")
+    }
 }
 
 /// Lists the causes, each with its remedy and its consequences.
@@ -217,10 +327,12 @@ fn problems(cluster: &ClusterHealth, findings: &[Finding]) -> String {
             let _ = writeln!(text, "  as a result, {}", coded(consequence));
         }
     }
-    if findings
-        .iter()
-        .any(|it| matches!(it, Finding::NoLeader(_) | Finding::UnderMinIsr(_) | Finding::UnderReplicated(_)))
-    {
+    if findings.iter().any(|it| {
+        matches!(
+            it,
+            Finding::NoLeader(_) | Finding::UnderMinIsr(_) | Finding::UnderReplicated(_)
+        )
+    }) {
         text.push_str("\n`dohle status replicas` says why replicas are out of sync\n");
     }
     text
@@ -233,8 +345,8 @@ pub(super) mod tests {
 
     use dohle_client::admin::mirrors::Mirrors;
     use dohle_client::admin::{
-        BrokerDown, BrokerHealth, BrokerRequirement, BrokerState, ClusterDamage, HiddenPart, PartitionHealth,
-        QuorumInfo, RemoteStorage, ReplicaInfo, ReplicaState,
+        BrokerDown, BrokerHealth, BrokerRequirement, BrokerState, ClusterDamage, HiddenPart,
+        PartitionHealth, QuorumInfo, RemoteStorage, ReplicaInfo, ReplicaState,
     };
     use dohle_client::{ClientError, Node};
     use dohle_protocol::ErrorCode;
@@ -247,21 +359,44 @@ pub(super) mod tests {
 
     fn partition(index: i32, leader: Option<i32>, isr: &[i32]) -> PartitionHealth {
         let topic = "orders".to_owned();
-        PartitionHealth { topic, index, leader, replicas: vec![1, 2, 3], isr: isr.to_vec(), min_isr: 2 }
+        PartitionHealth {
+            topic,
+            index,
+            leader,
+            replicas: vec![1, 2, 3],
+            isr: isr.to_vec(),
+            min_isr: 2,
+        }
     }
 
     fn broker(id: i32, state: BrokerState) -> BrokerHealth {
-        let node = Node { id, host: format!("node{id}"), port: 9092, rack: None, is_fenced: false };
-        BrokerHealth { node, state: Ok(state) }
+        let node = Node {
+            id,
+            host: format!("node{id}"),
+            port: 9092,
+            rack: None,
+            is_fenced: false,
+        };
+        BrokerHealth {
+            node,
+            state: Ok(state),
+        }
     }
 
     fn voter(replica_id: i32, last_fetch_timestamp: i64) -> ReplicaState {
-        ReplicaState { replica_id, last_fetch_timestamp, ..Default::default() }
+        ReplicaState {
+            replica_id,
+            last_fetch_timestamp,
+            ..Default::default()
+        }
     }
 
     fn log_dir(path: &str, usable_bytes: u64) -> LogDirDescription {
         let (total_bytes, usable_bytes) = (Some(100_000_000_000), Some(usable_bytes));
-        let replicas = vec![ReplicaInfo { size_bytes: 1_234_567, ..Default::default() }];
+        let replicas = vec![ReplicaInfo {
+            size_bytes: 1_234_567,
+            ..Default::default()
+        }];
         LogDirDescription {
             path: path.to_owned(),
             total_bytes,
@@ -274,13 +409,25 @@ pub(super) mod tests {
 
     pub(in crate::status) fn healthy() -> ClusterHealth {
         let groups = BTreeMap::from([("Stable".to_owned(), 2)]);
-        let state = BrokerState { log_dirs: vec![log_dir("/data", 53_000_000_000)], groups, ..Default::default() };
+        let state = BrokerState {
+            log_dirs: vec![log_dir("/data", 53_000_000_000)],
+            groups,
+            ..Default::default()
+        };
         let property = "transaction.state.log.replication.factor";
         ClusterHealth {
             id: "c".to_owned(),
             examined_at_ms: NOW_MS,
-            brokers: vec![broker(1, state), broker(2, BrokerState::default()), broker(3, BrokerState::default())],
-            quorum: Some(Ok(QuorumInfo { leader_id: 1, voters: vec![voter(1, NOW_MS)], ..Default::default() })),
+            brokers: vec![
+                broker(1, state),
+                broker(2, BrokerState::default()),
+                broker(3, BrokerState::default()),
+            ],
+            quorum: Some(Ok(QuorumInfo {
+                leader_id: 1,
+                voters: vec![voter(1, NOW_MS)],
+                ..Default::default()
+            })),
             topics: 1,
             partitions: vec![partition(0, Some(1), &[1, 2, 3])],
             syncs_each_record: BTreeMap::new(),
@@ -293,7 +440,12 @@ pub(super) mod tests {
             remote_storage: RemoteStorage::default(),
             mirrors: Mirrors::default(),
             damage: ClusterDamage::default(),
-            requirements: [BrokerRequirement { consequence: "transactions cannot begin", property, brokers: 3 }].into(),
+            requirements: [BrokerRequirement {
+                consequence: "transactions cannot begin",
+                property,
+                brokers: 3,
+            }]
+            .into(),
             applications: Vec::new(),
             hidden: BTreeSet::new(),
         }
@@ -317,27 +469,49 @@ Dohle 0.1.0 (commit bbbbbbbb) on broker 2
 
 no problems
 ";
-        let builds =
-            [(1, "a"), (2, "b"), (3, "a")].map(|(id, digit)| (id, format!("0.1.0 (commit {})", digit.repeat(8))));
-        assert_eq!(report(&healthy(), &builds.into(), &[]), (expected.to_owned(), true));
+        let builds = [(1, "a"), (2, "b"), (3, "a")]
+            .map(|(id, digit)| (id, format!("0.1.0 (commit {})", digit.repeat(8))));
+        assert_eq!(
+            report(&healthy(), &builds.into(), &[]),
+            (expected.to_owned(), true)
+        );
     }
 
     #[test]
     fn every_problem_is_named_once() {
         let mut cluster = healthy();
         cluster.brokers[1].state = Err(BrokerDown::Fenced);
-        let error = Some(ClientError::refused(ErrorCode::KafkaStorageError.code(), None));
-        let failed = LogDirDescription { path: "/disk2".to_owned(), error, ..Default::default() };
-        cluster.brokers[2].state =
-            Ok(BrokerState { log_dirs: vec![failed, log_dir("/disk3", 0)], ..Default::default() });
+        let error = Some(ClientError::refused(
+            ErrorCode::KafkaStorageError.code(),
+            None,
+        ));
+        let failed = LogDirDescription {
+            path: "/disk2".to_owned(),
+            error,
+            ..Default::default()
+        };
+        cluster.brokers[2].state = Ok(BrokerState {
+            log_dirs: vec![failed, log_dir("/disk3", 0)],
+            ..Default::default()
+        });
         let quorum = cluster.quorum.as_mut().unwrap().as_mut().unwrap();
-        quorum.voters.extend([voter(3, NOW_MS - 61_000), voter(4, -1)]);
-        cluster.partitions =
-            vec![partition(0, Some(1), &[1]), partition(1, None, &[2]), partition(2, Some(1), &[1, 3])];
+        quorum
+            .voters
+            .extend([voter(3, NOW_MS - 61_000), voter(4, -1)]);
+        cluster.partitions = vec![
+            partition(0, Some(1), &[1]),
+            partition(1, None, &[2]),
+            partition(2, Some(1), &[1, 3]),
+        ];
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
         assert!(!is_healthy);
-        let problems: Vec<_> =
-            text.lines().filter_map(|line| line.strip_prefix("- ").or(line.strip_prefix("  as a result"))).collect();
+        let problems: Vec<_> = text
+            .lines()
+            .filter_map(|line| {
+                line.strip_prefix("- ")
+                    .or(line.strip_prefix("  as a result"))
+            })
+            .collect();
         assert_eq!(
             problems,
             [
@@ -358,7 +532,10 @@ no problems
         let mut cluster = healthy();
         cluster.brokers.pop();
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
-        assert!(!is_healthy && text.contains("is 3, and the cluster has 2 brokers [too-few-brokers]"), "{text}");
+        assert!(
+            !is_healthy && text.contains("is 3, and the cluster has 2 brokers [too-few-brokers]"),
+            "{text}"
+        );
     }
 
     #[test]
@@ -366,7 +543,10 @@ no problems
         let mut cluster = healthy();
         cluster.brokers[0].state.as_mut().unwrap().log_dirs[0].is_cordoned = true;
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
-        assert!(!is_healthy && text.contains("is 3, and a cordon keeps replicas off broker 1 ["), "{text}");
+        assert!(
+            !is_healthy && text.contains("is 3, and a cordon keeps replicas off broker 1 ["),
+            "{text}"
+        );
         assert!(cluster.findings().iter().all(|it| !it.code().is_awaited()));
     }
 
@@ -374,19 +554,34 @@ no problems
     fn controllers_without_a_vote_are_named_if_their_votes_would_protect_the_quorum() {
         let shown = |combined: usize| {
             let mut cluster = healthy();
-            cluster.brokers[..combined].iter_mut().for_each(|it| it.state.as_mut().unwrap().is_combined = true);
+            cluster.brokers[..combined]
+                .iter_mut()
+                .for_each(|it| it.state.as_mut().unwrap().is_combined = true);
             let quorum = cluster.quorum.as_mut().unwrap().as_mut().unwrap();
             quorum.voters[0].replica_directory_id = dohle_model::Uuid([1; 16]);
-            quorum.observers = vec![voter(2, NOW_MS), voter(3, NOW_MS), voter(9, NOW_MS - 60_000)];
+            quorum.observers = vec![
+                voter(2, NOW_MS),
+                voter(3, NOW_MS),
+                voter(9, NOW_MS - 60_000),
+            ];
             report(&cluster, &BTreeMap::new(), &[])
         };
         let (text, is_healthy) = shown(3);
-        assert!(is_healthy && text.contains("it has 1 voter, and lacks the vote of controllers 2, 3 ["), "{text}");
-        assert!([1, 2].into_iter().all(|combined| !shown(combined).0.contains("vote")));
+        assert!(
+            is_healthy && text.contains("it has 1 voter, and lacks the vote of controllers 2, 3 ["),
+            "{text}"
+        );
+        assert!(
+            [1, 2]
+                .into_iter()
+                .all(|combined| !shown(combined).0.contains("vote"))
+        );
     }
 
     fn silence() -> Result<BrokerState, BrokerDown> {
-        Err(BrokerDown::Failed(ClientError::Disconnected("no answer".to_owned())))
+        Err(BrokerDown::Failed(ClientError::Disconnected(
+            "no answer".to_owned(),
+        )))
     }
 
     #[test]
@@ -397,20 +592,40 @@ no problems
         let problems: Vec<_> = text.lines().filter(|line| line.starts_with("- ")).collect();
         assert_eq!(
             problems,
-            ["- the state of brokers 2, 3, which do not answer, is unknown: no answer [broker-unreachable]"]
+            [
+                "- the state of brokers 2, 3, which do not answer, is unknown: no answer [broker-unreachable]"
+            ]
         );
-        assert!(!is_healthy && !text.contains("down") && text.contains("at least 2 groups"), "{text}");
+        assert!(
+            !is_healthy && !text.contains("down") && text.contains("at least 2 groups"),
+            "{text}"
+        );
     }
 
     #[test]
     fn metadata_without_a_controller_is_not_believed() {
-        let mut cluster = ClusterHealth { quorum: Some(Err(ClientError::TimedOut("late".to_owned()))), ..healthy() };
+        let mut cluster = ClusterHealth {
+            quorum: Some(Err(ClientError::TimedOut("late".to_owned()))),
+            ..healthy()
+        };
         cluster.brokers[1].state = silence();
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
-        assert!(!is_healthy && text.contains("in-sync replicas of 1 partition are unknown"), "{text}");
-        assert!(text.contains("\nproblems\n- no active controller"), "{text}");
-        assert!(text.contains("- broker 2 is down: no answer [broker-down]\n  Start a majority"), "{text}");
-        assert!(text.contains("as a result, producers with acks=all wait"), "{text}");
+        assert!(
+            !is_healthy && text.contains("in-sync replicas of 1 partition are unknown"),
+            "{text}"
+        );
+        assert!(
+            text.contains("\nproblems\n- no active controller"),
+            "{text}"
+        );
+        assert!(
+            text.contains("- broker 2 is down: no answer [broker-down]\n  Start a majority"),
+            "{text}"
+        );
+        assert!(
+            text.contains("as a result, producers with acks=all wait"),
+            "{text}"
+        );
         assert_eq!(cluster.problems(cluster.findings()).len(), 1, "{text}");
     }
 
@@ -419,35 +634,68 @@ no problems
         let group = |index: i32| {
             let (backlog, unknown_partition_count) = if index == 30 { (-1, 100) } else { (0, 0) };
             let group_id = format!("g{index}");
-            (group_id.clone(), ShareGroupHealth { group_id, backlog, unknown_partition_count, ..Default::default() })
+            (
+                group_id.clone(),
+                ShareGroupHealth {
+                    group_id,
+                    backlog,
+                    unknown_partition_count,
+                    ..Default::default()
+                },
+            )
         };
-        let cluster = ClusterHealth { share_groups: (10..=30).map(group).collect(), ..healthy() };
+        let cluster = ClusterHealth {
+            share_groups: (10..=30).map(group).collect(),
+            ..healthy()
+        };
         let (text, _) = report(&cluster, &BTreeMap::new(), &[]);
-        assert!(text.contains("DEAD LETTERS\ng30          unknown  unknown"), "{text}");
+        assert!(
+            text.contains("DEAD LETTERS\ng30          unknown  unknown"),
+            "{text}"
+        );
     }
 
     /// Brokers 1 to 3 are in rack a, and 4 to 6 in rack b. `min.insync.replicas` is 2.
     pub(in crate::status) fn two_sites(assignment: &[&[i32]]) -> ClusterHealth {
-        let mut brokers: Vec<_> = (1..=6).map(|id| broker(id, BrokerState::default())).collect();
-        brokers.iter_mut().for_each(|it| it.node.rack = Some(if it.node.id <= 3 { "a" } else { "b" }.to_owned()));
+        let mut brokers: Vec<_> = (1..=6)
+            .map(|id| broker(id, BrokerState::default()))
+            .collect();
+        brokers
+            .iter_mut()
+            .for_each(|it| it.node.rack = Some(if it.node.id <= 3 { "a" } else { "b" }.to_owned()));
         let placed = |(ids, index): (&&[i32], i32)| PartitionHealth {
             replicas: ids.to_vec(),
             ..partition(index, Some(ids[0]), ids)
         };
-        ClusterHealth { brokers, partitions: assignment.iter().zip(0..).map(placed).collect(), ..healthy() }
+        ClusterHealth {
+            brokers,
+            partitions: assignment.iter().zip(0..).map(placed).collect(),
+            ..healthy()
+        }
     }
 
     #[test]
     fn partition_that_needs_one_rack_is_named_with_a_remedy_if_moves_can_help() {
-        let (text, is_healthy) = report(&two_sites(&[&[1, 2, 4, 5], &[1, 2, 3, 4]]), &BTreeMap::new(), &[]);
+        let (text, is_healthy) = report(
+            &two_sites(&[&[1, 2, 4, 5], &[1, 2, 3, 4]]),
+            &BTreeMap::new(),
+            &[],
+        );
         assert!(
             is_healthy
                 && text.contains("one rack would stop 1 partition: orders-1 [racks-badly-used]\n  `dohle rebalance`"),
             "{text}"
         );
-        let (text, is_healthy) = report(&two_sites(&[&[1, 2, 4, 5], &[1, 2, 4]]), &BTreeMap::new(), &[]);
+        let (text, is_healthy) = report(
+            &two_sites(&[&[1, 2, 4, 5], &[1, 2, 4]]),
+            &BTreeMap::new(),
+            &[],
+        );
         assert!(
-            is_healthy && text.contains("survive the loss of one rack in 1 partition: orders-1 [racks-too-few]\n"),
+            is_healthy
+                && text.contains(
+                    "survive the loss of one rack in 1 partition: orders-1 [racks-too-few]\n"
+                ),
             "{text}"
         );
     }
@@ -460,31 +708,65 @@ no problems
             min_isr: 1,
             ..partition(0, Some(1), &[1])
         };
-        let mut cluster = ClusterHealth { partitions: vec![alone("__consumer_offsets"), alone("orders")], ..healthy() };
+        let mut cluster = ClusterHealth {
+            partitions: vec![alone("__consumer_offsets"), alone("orders")],
+            ..healthy()
+        };
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
         assert!(
-            is_healthy && text.contains("internal topics with only one replica: __consumer_offsets [internal"),
+            is_healthy
+                && text.contains(
+                    "internal topics with only one replica: __consumer_offsets [internal"
+                ),
             "{text}"
         );
         cluster.brokers.truncate(1);
-        assert!(!report(&cluster, &BTreeMap::new(), &[]).0.contains("internal topics"));
+        assert!(
+            !report(&cluster, &BTreeMap::new(), &[])
+                .0
+                .contains("internal topics")
+        );
     }
 
     #[test]
     fn synced_topic_is_noted_only_while_the_log_of_a_coordinator_is_not_synced() {
         let shown = |topics: &[(&str, bool)]| {
-            let syncs_each_record = topics.iter().map(|(name, syncs)| ((*name).to_owned(), *syncs)).collect();
-            report(&ClusterHealth { syncs_each_record, ..healthy() }, &BTreeMap::new(), &[])
+            let syncs_each_record = topics
+                .iter()
+                .map(|(name, syncs)| ((*name).to_owned(), *syncs))
+                .collect();
+            report(
+                &ClusterHealth {
+                    syncs_each_record,
+                    ..healthy()
+                },
+                &BTreeMap::new(),
+                &[],
+            )
         };
-        let (text, is_healthy) =
-            shown(&[("orders", true), ("__consumer_offsets", true), ("__transaction_state", false)]);
+        let (text, is_healthy) = shown(&[
+            ("orders", true),
+            ("__consumer_offsets", true),
+            ("__transaction_state", false),
+        ]);
         let note = "note: flush.messages=1 applies to topic orders, but not to __transaction_state [internal-topic-uns";
-        assert!(is_healthy && text.contains(note) && text.contains("log.flush.interval.messages=1"), "{text}");
+        assert!(
+            is_healthy && text.contains(note) && text.contains("log.flush.interval.messages=1"),
+            "{text}"
+        );
         for topics in [
             &[("orders", true), ("logs", false)][..],
             &[("orders", true), ("__share_group_state", true)],
-            &[("orders", false), ("__consumer_offsets", true), ("__transaction_state", false)],
-            &[("dlq.jobs", false), ("dlq.jobs.resent", true), ("__share_group_state", false)],
+            &[
+                ("orders", false),
+                ("__consumer_offsets", true),
+                ("__transaction_state", false),
+            ],
+            &[
+                ("dlq.jobs", false),
+                ("dlq.jobs.resent", true),
+                ("__share_group_state", false),
+            ],
         ] {
             assert!(!shown(topics).0.contains("flush.messages"), "{topics:?}");
         }
@@ -492,7 +774,11 @@ no problems
 
     #[test]
     fn share_groups_with_a_blocking_record_come_first() {
-        let group = |id: &str, backlog| ShareGroupHealth { group_id: id.to_owned(), backlog, ..Default::default() };
+        let group = |id: &str, backlog| ShareGroupHealth {
+            group_id: id.to_owned(),
+            backlog,
+            ..Default::default()
+        };
         let blocked = ShareGroupHealth {
             oldest_age_ms: 61_500,
             in_flight: 1,
@@ -510,7 +796,11 @@ no problems
         let groups = [group("new", -1), group("mail", 900), blocked];
         let share_groups = groups.map(|group| (group.group_id.clone(), group)).into();
         let (text, is_healthy) = report(
-            &ClusterHealth { share_groups, silent_on_share_groups: vec![3], ..healthy() },
+            &ClusterHealth {
+                share_groups,
+                silent_on_share_groups: vec![3],
+                ..healthy()
+            },
             &BTreeMap::new(),
             &[],
         );
@@ -533,11 +823,22 @@ no problems
 
     #[test]
     fn wrong_dead_letter_topic_is_named_and_does_not_fail_the_command() {
-        let (group_id, dead_letter_topic_problem) = ("workers".to_owned(), "the topic dlq.x does not exist".to_owned());
-        let group = ShareGroupHealth { group_id: group_id.clone(), dead_letter_topic_problem, ..Default::default() };
-        let cluster = ClusterHealth { share_groups: [(group_id, group)].into(), ..healthy() };
+        let (group_id, dead_letter_topic_problem) = (
+            "workers".to_owned(),
+            "the topic dlq.x does not exist".to_owned(),
+        );
+        let group = ShareGroupHealth {
+            group_id: group_id.clone(),
+            dead_letter_topic_problem,
+            ..Default::default()
+        };
+        let cluster = ClusterHealth {
+            share_groups: [(group_id, group)].into(),
+            ..healthy()
+        };
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
-        let expected = "is wrong: the topic dlq.x does not exist [dead-letter-topic-wrong]\n  Correct this";
+        let expected =
+            "is wrong: the topic dlq.x does not exist [dead-letter-topic-wrong]\n  Correct this";
         assert!(is_healthy && text.contains(expected), "{text}");
     }
 

@@ -6,7 +6,9 @@ use std::fmt;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::create_acls_request::AclCreation;
 use dohle_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use dohle_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, DescribeClusterRequest};
+use dohle_protocol::messages::{
+    CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, DescribeClusterRequest,
+};
 use dohle_security::{CLUSTER_NAME, Operation, Permission, ResourceType};
 
 use super::{Admin, Results};
@@ -63,7 +65,11 @@ impl ResourcePattern {
     /// The cluster as a resource.
     #[must_use]
     pub fn cluster() -> Self {
-        Self { resource_type: ResourceType::Cluster, name: CLUSTER_NAME.to_owned(), pattern_type: PatternType::Literal }
+        Self {
+            resource_type: ResourceType::Cluster,
+            name: CLUSTER_NAME.to_owned(),
+            pattern_type: PatternType::Literal,
+        }
     }
 
     /// Whether this pattern, used as a filter, selects the pattern of an ACL.
@@ -81,8 +87,15 @@ impl ResourcePattern {
 
 impl fmt::Display for ResourcePattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (resource, pattern) = (resource_type_name(self.resource_type), self.pattern_type.name());
-        write!(f, "ResourcePattern(resourceType={resource}, name={}, patternType={pattern})", self.name)
+        let (resource, pattern) = (
+            resource_type_name(self.resource_type),
+            self.pattern_type.name(),
+        );
+        write!(
+            f,
+            "ResourcePattern(resourceType={resource}, name={}, patternType={pattern})",
+            self.name
+        )
     }
 }
 
@@ -103,7 +116,9 @@ pub fn resource_type_name(resource: ResourceType) -> &'static str {
 #[must_use]
 pub fn operation_name(operation: Operation) -> String {
     let text = operation.to_string();
-    let words = text.split('_').map(|word| word[..1].to_owned() + &word[1..].to_ascii_lowercase());
+    let words = text
+        .split('_')
+        .map(|word| word[..1].to_owned() + &word[1..].to_ascii_lowercase());
     words.collect()
 }
 
@@ -111,15 +126,32 @@ pub fn operation_name(operation: Operation) -> String {
 #[must_use]
 pub fn supported_operations(resource: ResourceType) -> &'static [Operation] {
     use Operation::{
-        All, Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe, DescribeConfigs,
-        DescribeTokens, IdempotentWrite, Read, TwoPhaseCommit, Write,
+        All, Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe,
+        DescribeConfigs, DescribeTokens, IdempotentWrite, Read, TwoPhaseCommit, Write,
     };
     match resource {
-        ResourceType::Topic => &[All, Read, Write, Create, Describe, Delete, Alter, DescribeConfigs, AlterConfigs],
+        ResourceType::Topic => &[
+            All,
+            Read,
+            Write,
+            Create,
+            Describe,
+            Delete,
+            Alter,
+            DescribeConfigs,
+            AlterConfigs,
+        ],
         ResourceType::Group => &[All, Read, Describe, Delete, DescribeConfigs, AlterConfigs],
-        ResourceType::Cluster => {
-            &[All, Create, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite, Alter, Describe]
-        }
+        ResourceType::Cluster => &[
+            All,
+            Create,
+            ClusterAction,
+            DescribeConfigs,
+            AlterConfigs,
+            IdempotentWrite,
+            Alter,
+            Describe,
+        ],
         ResourceType::TransactionalId => &[All, Describe, Write, TwoPhaseCommit],
         ResourceType::DelegationToken => &[All, Describe],
         ResourceType::User => &[All, CreateTokens, DescribeTokens],
@@ -141,16 +173,28 @@ pub struct AccessControlEntry {
 
 impl AccessControlEntry {
     fn codes(&self) -> (i8, i8) {
-        (self.operation.map_or(UNKNOWN, Operation::code), self.permission.map_or(UNKNOWN, Permission::code))
+        (
+            self.operation.map_or(UNKNOWN, Operation::code),
+            self.permission.map_or(UNKNOWN, Permission::code),
+        )
     }
 }
 
 impl fmt::Display for AccessControlEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let operation = self.operation.map_or_else(|| "UNKNOWN".to_owned(), |it| it.to_string());
-        let permission = self.permission.map_or_else(|| "UNKNOWN".to_owned(), |it| it.to_string());
-        let Self { principal, host, .. } = self;
-        write!(f, "(principal={principal}, host={host}, operation={operation}, permissionType={permission})")
+        let operation = self
+            .operation
+            .map_or_else(|| "UNKNOWN".to_owned(), |it| it.to_string());
+        let permission = self
+            .permission
+            .map_or_else(|| "UNKNOWN".to_owned(), |it| it.to_string());
+        let Self {
+            principal, host, ..
+        } = self;
+        write!(
+            f,
+            "(principal={principal}, host={host}, operation={operation}, permissionType={permission})"
+        )
     }
 }
 
@@ -178,21 +222,35 @@ impl Admin {
             operation: ANY,
             permission_type: ANY,
         };
-        let found = self.cluster.operation("describeAcls").call(Route::Any, &request).await?;
+        let found = self
+            .cluster
+            .operation("describeAcls")
+            .call(Route::Any, &request)
+            .await?;
         ClientError::check(found.error_code, found.error_message.as_deref())?;
         let mut acls = Acls::new();
         for resource in found.resources {
-            let Some(resource_type) = ResourceType::from_code(resource.resource_type) else { continue };
-            let known = PatternType::KNOWN.into_iter().find(|known| *known as i8 == resource.pattern_type);
+            let Some(resource_type) = ResourceType::from_code(resource.resource_type) else {
+                continue;
+            };
+            let known = PatternType::KNOWN
+                .into_iter()
+                .find(|known| *known as i8 == resource.pattern_type);
             let pattern_type = known.unwrap_or(PatternType::Unknown);
-            let pattern = ResourcePattern { resource_type, name: resource.resource_name, pattern_type };
+            let pattern = ResourcePattern {
+                resource_type,
+                name: resource.resource_name,
+                pattern_type,
+            };
             if filters.len() <= 1 || filters.iter().any(|filter| filter.selects(&pattern)) {
-                acls.entry(pattern).or_default().extend(resource.acls.into_iter().map(|it| AccessControlEntry {
-                    principal: it.principal,
-                    host: it.host,
-                    operation: Operation::from_code(it.operation),
-                    permission: Permission::from_code(it.permission_type),
-                }));
+                acls.entry(pattern)
+                    .or_default()
+                    .extend(resource.acls.into_iter().map(|it| AccessControlEntry {
+                        principal: it.principal,
+                        host: it.host,
+                        operation: Operation::from_code(it.operation),
+                        permission: Permission::from_code(it.permission_type),
+                    }));
             }
         }
         Ok(acls)
@@ -200,15 +258,25 @@ impl Admin {
 
     /// Whether the cluster has an authorizer, so that lists show only what the client may describe. Causes no denial.
     pub async fn has_authorizer(&self) -> Result<bool, ClientError> {
-        let request =
-            DescribeClusterRequest { include_cluster_authorized_operations: true, ..self.cluster.describe_request() };
-        let described = self.cluster.operation("describeCluster").call(Route::Any, &request).await?;
+        let request = DescribeClusterRequest {
+            include_cluster_authorized_operations: true,
+            ..self.cluster.describe_request()
+        };
+        let described = self
+            .cluster
+            .operation("describeCluster")
+            .call(Route::Any, &request)
+            .await?;
         ClientError::check(described.error_code, described.error_message.as_deref())?;
         if described.cluster_authorized_operations & (1 << Operation::Describe.code()) == 0 {
             return Ok(true);
         }
         let name = "kafka-cluster".to_owned();
-        let filter = ResourcePattern { resource_type: ResourceType::Cluster, name, pattern_type: PatternType::Literal };
+        let filter = ResourcePattern {
+            resource_type: ResourceType::Cluster,
+            name,
+            pattern_type: PatternType::Literal,
+        };
         match self.describe_acls(&[filter]).await {
             Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(false),
             described => described.map(|_| true),
@@ -216,8 +284,13 @@ impl Admin {
     }
 
     /// Creates ACLs. One that exists already is no error.
-    pub async fn create_acls(&self, acls: &Acls) -> Results<(ResourcePattern, AccessControlEntry), ()> {
-        let pairs = acls.iter().flat_map(|(pattern, entries)| entries.iter().map(|it| (pattern.clone(), it.clone())));
+    pub async fn create_acls(
+        &self,
+        acls: &Acls,
+    ) -> Results<(ResourcePattern, AccessControlEntry), ()> {
+        let pairs = acls
+            .iter()
+            .flat_map(|(pattern, entries)| entries.iter().map(|it| (pattern.clone(), it.clone())));
         let pairs: Vec<_> = pairs.collect();
         let creations = pairs.iter().cloned().map(|(pattern, entry)| {
             let (operation, permission_type) = entry.codes();
@@ -231,20 +304,31 @@ impl Admin {
                 permission_type,
             }
         });
-        let request = CreateAclsRequest { creations: creations.collect() };
-        let created = self.cluster.operation("createAcls").call(Route::Any, &request).await.map(|created| {
-            let results =
-                created.results.iter().map(|it| ClientError::check(it.error_code, it.error_message.as_deref()));
-            pairs.iter().cloned().zip(results).collect()
-        });
+        let request = CreateAclsRequest {
+            creations: creations.collect(),
+        };
+        let created = self
+            .cluster
+            .operation("createAcls")
+            .call(Route::Any, &request)
+            .await
+            .map(|created| {
+                let results = created
+                    .results
+                    .iter()
+                    .map(|it| ClientError::check(it.error_code, it.error_message.as_deref()));
+                pairs.iter().cloned().zip(results).collect()
+            });
         results_for(pairs, created)
     }
 
     /// Deletes the ACLs that the filters select. Returns their number for each filter.
     pub async fn delete_acls(&self, filters: &[AclFilter]) -> Results<AclFilter, usize> {
         let sent = filters.iter().cloned().map(|AclFilter { pattern, entry }| {
-            let (operation, permission_type) = entry.as_ref().map_or((ANY, ANY), AccessControlEntry::codes);
-            let (principal_filter, host_filter) = entry.map(|entry| (entry.principal, entry.host)).unzip();
+            let (operation, permission_type) =
+                entry.as_ref().map_or((ANY, ANY), AccessControlEntry::codes);
+            let (principal_filter, host_filter) =
+                entry.map(|entry| (entry.principal, entry.host)).unzip();
             DeleteAclsFilter {
                 resource_type_filter: pattern.resource_type.code(),
                 resource_name_filter: Some(pattern.name),
@@ -255,16 +339,25 @@ impl Admin {
                 permission_type,
             }
         });
-        let request = DeleteAclsRequest { filters: sent.collect() };
-        let deleted = self.cluster.operation("deleteAcls").call(Route::Any, &request).await.map(|deleted| {
-            let results = deleted.filter_results.iter().map(|result| {
-                ClientError::check(result.error_code, result.error_message.as_deref())?;
-                let mut acls = result.matching_acls.iter();
-                acls.try_for_each(|it| ClientError::check(it.error_code, it.error_message.as_deref()))?;
-                Ok(result.matching_acls.len())
+        let request = DeleteAclsRequest {
+            filters: sent.collect(),
+        };
+        let deleted = self
+            .cluster
+            .operation("deleteAcls")
+            .call(Route::Any, &request)
+            .await
+            .map(|deleted| {
+                let results = deleted.filter_results.iter().map(|result| {
+                    ClientError::check(result.error_code, result.error_message.as_deref())?;
+                    let mut acls = result.matching_acls.iter();
+                    acls.try_for_each(|it| {
+                        ClientError::check(it.error_code, it.error_message.as_deref())
+                    })?;
+                    Ok(result.matching_acls.len())
+                });
+                filters.iter().cloned().zip(results).collect()
             });
-            filters.iter().cloned().zip(results).collect()
-        });
         results_for(filters.to_vec(), deleted)
     }
 }
@@ -274,30 +367,58 @@ mod tests {
     use super::*;
 
     fn topic(name: &str, pattern_type: PatternType) -> ResourcePattern {
-        ResourcePattern { resource_type: ResourceType::Topic, name: name.to_owned(), pattern_type }
+        ResourcePattern {
+            resource_type: ResourceType::Topic,
+            name: name.to_owned(),
+            pattern_type,
+        }
     }
 
     #[test]
     fn texts_are_kafkas() {
-        let pattern =
-            ResourcePattern { resource_type: ResourceType::TransactionalId, ..topic("a", PatternType::Prefixed) };
-        assert_eq!(pattern.to_string(), "ResourcePattern(resourceType=TRANSACTIONAL_ID, name=a, patternType=PREFIXED)");
+        let pattern = ResourcePattern {
+            resource_type: ResourceType::TransactionalId,
+            ..topic("a", PatternType::Prefixed)
+        };
+        assert_eq!(
+            pattern.to_string(),
+            "ResourcePattern(resourceType=TRANSACTIONAL_ID, name=a, patternType=PREFIXED)"
+        );
         let entry = AccessControlEntry {
             principal: "User:a".to_owned(),
             host: "*".to_owned(),
             operation: Some(Operation::DescribeConfigs),
             permission: Some(Permission::Allow),
         };
-        assert_eq!(entry.to_string(), "(principal=User:a, host=*, operation=DESCRIBE_CONFIGS, permissionType=ALLOW)");
+        assert_eq!(
+            entry.to_string(),
+            "(principal=User:a, host=*, operation=DESCRIBE_CONFIGS, permissionType=ALLOW)"
+        );
     }
 
     #[test]
     fn filters_select_as_brokers_do() {
         use PatternType::{Any, Literal, Match, Prefixed};
-        let group = ResourcePattern { resource_type: ResourceType::Group, ..topic("ab", Literal) };
-        let stored = [topic("ab", Literal), topic("ab", Prefixed), topic("a", Prefixed), topic("*", Literal), group];
-        for (filter, expected) in [(Literal, &[0][..]), (Prefixed, &[1]), (Any, &[0, 1]), (Match, &[0, 1, 2, 3])] {
-            let selected: Vec<_> = (0..stored.len()).filter(|at| topic("ab", filter).selects(&stored[*at])).collect();
+        let group = ResourcePattern {
+            resource_type: ResourceType::Group,
+            ..topic("ab", Literal)
+        };
+        let stored = [
+            topic("ab", Literal),
+            topic("ab", Prefixed),
+            topic("a", Prefixed),
+            topic("*", Literal),
+            group,
+        ];
+        for (filter, expected) in [
+            (Literal, &[0][..]),
+            (Prefixed, &[1]),
+            (Any, &[0, 1]),
+            (Match, &[0, 1, 2, 3]),
+        ] {
+            let selected: Vec<_> = (0..stored.len())
+                .filter(|at| topic("ab", filter).selects(&stored[*at]))
+                .collect();
             assert_eq!(selected, expected, "{filter:?}");
         }
     }

@@ -8,9 +8,10 @@ use std::time::Duration;
 use futures_util::future::join4;
 
 use super::{
-    Admin, ClusterClients, ClusterHealth, Denial, FailedLogin, Finding, FindingCode, GroupLags, HiddenPart, LagDetail,
-    OpenTransaction, OpenTransactions, Rebalance, RebalanceCause, RebalanceMember, RebalanceReason, RecentRebalances,
-    Refusal, Subject, counted, named, rounded_time,
+    Admin, ClusterClients, ClusterHealth, Denial, FailedLogin, Finding, FindingCode, GroupLags,
+    HiddenPart, LagDetail, OpenTransaction, OpenTransactions, Rebalance, RebalanceCause,
+    RebalanceMember, RebalanceReason, RecentRebalances, Refusal, Subject, counted, named,
+    rounded_time,
 };
 use crate::errors::ClientError;
 
@@ -84,7 +85,9 @@ impl ApplicationFinding {
             Self::Rebalanced { group, .. } | Self::Rejoining { group, .. } => Subject::Group(group),
             Self::TransactionsOpen(transactions) => Subject::Transactions(transactions),
             Self::Refused { latest, .. } => Subject::Topics(std::slice::from_ref(&latest.topic)),
-            Self::Throttled(_) | Self::Denied(_) | Self::LoginsFailed(_) | Self::Unknown { .. } => Subject::Cluster,
+            Self::Throttled(_) | Self::Denied(_) | Self::LoginsFailed(_) | Self::Unknown { .. } => {
+                Subject::Cluster
+            }
         }
     }
 
@@ -98,13 +101,19 @@ impl ApplicationFinding {
             Self::TransactionsOpen(_) => {
                 "Consumers with read_committed wait for them. `dohle status transactions` names their clients."
             }
-            Self::Throttled(_) => "`dohle status clients` names the quotas. Raise them, unless that is intended.",
-            Self::Denied(_) => "`dohle status clients` lists all denials. Add ACLs, unless they are intended.",
+            Self::Throttled(_) => {
+                "`dohle status clients` names the quotas. Raise them, unless that is intended."
+            }
+            Self::Denied(_) => {
+                "`dohle status clients` lists all denials. Add ACLs, unless they are intended."
+            }
             Self::LoginsFailed(_) => {
                 "`dohle status clients` lists them all. Check the security settings of these clients."
             }
             Self::Refused { latest, .. } => latest.cause.remedy(),
-            Self::Unknown { .. } => "The coordinators may be loading. If this lasts, read the logs of the brokers.",
+            Self::Unknown { .. } => {
+                "The coordinators may be loading. If this lasts, read the logs of the brokers."
+            }
         }
     }
 }
@@ -113,41 +122,111 @@ impl fmt::Display for ApplicationFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Rebalanced { group, cause } => {
-                write!(f, "{group} has rebalanced in the last hour: {}", cause.to_string().trim_end_matches('.'))
+                write!(
+                    f,
+                    "{group} has rebalanced in the last hour: {}",
+                    cause.to_string().trim_end_matches('.')
+                )
             }
-            Self::Rejoining { group, member, count } => {
-                write!(f, "{group}: member {member} has left and come back {} in the last hour", counted(count, "time"))
+            Self::Rejoining {
+                group,
+                member,
+                count,
+            } => {
+                write!(
+                    f,
+                    "{group}: member {member} has left and come back {} in the last hour",
+                    counted(count, "time")
+                )
             }
             Self::TransactionsOpen(transactions) => {
                 let ids: Vec<_> = transactions.iter().map(|it| &it.id).collect();
-                let longest = transactions.iter().map(|it| it.open_for).max().unwrap_or_default();
-                write!(f, "open for up to {}: {}", rounded_time(longest), named("transaction", &ids))
+                let longest = transactions
+                    .iter()
+                    .map(|it| it.open_for)
+                    .max()
+                    .unwrap_or_default();
+                write!(
+                    f,
+                    "open for up to {}: {}",
+                    rounded_time(longest),
+                    named("transaction", &ids)
+                )
             }
             Self::Throttled(clients) => {
-                let more = if clients.len() > 1 { ", and others" } else { "" };
-                write!(f, "a quota delays the clients with {}{more}", clients.first().map_or("", String::as_str))
+                let more = if clients.len() > 1 {
+                    ", and others"
+                } else {
+                    ""
+                };
+                write!(
+                    f,
+                    "a quota delays the clients with {}{more}",
+                    clients.first().map_or("", String::as_str)
+                )
             }
             Self::Denied(denials) => {
-                let count = denials.iter().map(|it| it.count).fold(0, u64::saturating_add);
-                write!(f, "the ACLs have recently denied {}", counted(count, "operation"))?;
+                let count = denials
+                    .iter()
+                    .map(|it| it.count)
+                    .fold(0, u64::saturating_add);
+                write!(
+                    f,
+                    "the ACLs have recently denied {}",
+                    counted(count, "operation")
+                )?;
                 denials.first().map_or(Ok(()), |it| {
-                    write!(f, ", last {} to {}, {} ago", it.action(), it.principal, rounded_time(it.age))
+                    write!(
+                        f,
+                        ", last {} to {}, {} ago",
+                        it.action(),
+                        it.principal,
+                        rounded_time(it.age)
+                    )
                 })
             }
             Self::LoginsFailed(logins) => {
-                let count = logins.iter().map(|it| it.count).fold(0, u64::saturating_add);
+                let count = logins
+                    .iter()
+                    .map(|it| it.count)
+                    .fold(0, u64::saturating_add);
                 write!(f, "{} recently", counted(count, "failed login"))?;
                 logins.first().map_or(Ok(()), |it| {
                     let reason = it.reason.trim_end_matches('.');
-                    write!(f, ", last from {}, {} ago: {reason}", it.address, rounded_time(it.age))
+                    write!(
+                        f,
+                        ", last from {}, {} ago: {reason}",
+                        it.address,
+                        rounded_time(it.age)
+                    )
                 })
             }
-            Self::Refused { latest: Refusal { topic, address, client_id, cause, age, .. }, count } => {
-                let client = if client_id.is_empty() { "a client" } else { client_id };
+            Self::Refused {
+                latest:
+                    Refusal {
+                        topic,
+                        address,
+                        client_id,
+                        cause,
+                        age,
+                        ..
+                    },
+                count,
+            } => {
+                let client = if client_id.is_empty() {
+                    "a client"
+                } else {
+                    client_id
+                };
                 let (batches, age) = (counted(count, "batch"), rounded_time(*age));
-                write!(f, "the topic {topic} has refused {batches}, last of {client} on {address}, {age} ago: {cause}")
+                write!(
+                    f,
+                    "the topic {topic} has refused {batches}, last of {client} on {address}, {age} ago: {cause}"
+                )
             }
-            Self::Unknown { subject, reason } => write!(f, "the {subject} are not all known: {reason}"),
+            Self::Unknown { subject, reason } => {
+                write!(f, "the {subject} are not all known: {reason}")
+            }
         }
     }
 }
@@ -156,8 +235,13 @@ impl GroupLags {
     /// What the numbers do not show.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
-        let of_groups = self.groups.iter().map(|(id, group)| (id, group.total().findings()));
-        of_groups.flat_map(|(id, findings)| findings.into_iter().map(|finding| finding.about(id))).collect()
+        let of_groups = self
+            .groups
+            .iter()
+            .map(|(id, group)| (id, group.total().findings()));
+        of_groups
+            .flat_map(|(id, findings)| findings.into_iter().map(|finding| finding.about(id)))
+            .collect()
     }
 }
 
@@ -167,12 +251,21 @@ impl RecentRebalances {
     pub fn findings(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (group, rebalances) in &self.groups {
-            let causes = || rebalances.iter().flat_map(|it| &it.causes).filter(|cause| cause.advice().is_some());
-            for cause in
-                [true, false].into_iter().filter_map(|is_slow| causes().find(|it| it.is_slow_poll() == is_slow))
+            let causes = || {
+                rebalances
+                    .iter()
+                    .flat_map(|it| &it.causes)
+                    .filter(|cause| cause.advice().is_some())
+            };
+            for cause in [true, false]
+                .into_iter()
+                .filter_map(|is_slow| causes().find(|it| it.is_slow_poll() == is_slow))
             {
                 let (group, cause) = (group.clone(), cause.clone());
-                findings.push(Finding::Application(ApplicationFinding::Rebalanced { group, cause }));
+                findings.push(Finding::Application(ApplicationFinding::Rebalanced {
+                    group,
+                    cause,
+                }));
             }
             let has_told = causes().any(RebalanceCause::is_slow_poll);
             if let Some((member, count)) = rejoining_member(rebalances).filter(|_| !has_told) {
@@ -192,32 +285,50 @@ impl RecentRebalances {
 /// With the consumer protocol, a client keeps its member id while it lives, so one return tells. With the classic one,
 /// only its client id and its host stay the same.
 fn rejoining_member(rebalances: &[Rebalance]) -> Option<(RebalanceMember, usize)> {
-    let (mut gone, mut returns) = (BTreeMap::new(), BTreeMap::<_, (&RebalanceMember, usize, bool)>::new());
+    let (mut gone, mut returns) = (
+        BTreeMap::new(),
+        BTreeMap::<_, (&RebalanceMember, usize, bool)>::new(),
+    );
     for cause in rebalances.iter().rev().flat_map(|it| &it.causes) {
-        let Some(member) = &cause.member else { continue };
+        let Some(member) = &cause.member else {
+            continue;
+        };
         let client = (&member.client_id, &member.host);
         if cause.reason == Some(RebalanceReason::Left) && cause.client_reason.is_none() {
             gone.insert(client, &member.id);
         } else if cause.reason == Some(RebalanceReason::Joined)
             && let Some(former_id) = gone.remove(&client)
         {
-            let (_, count, has_kept_id) = returns.get(&client).copied().unwrap_or((member, 0, false));
-            returns.insert(client, (member, count + 1, has_kept_id || *former_id == member.id));
+            let (_, count, has_kept_id) =
+                returns.get(&client).copied().unwrap_or((member, 0, false));
+            returns.insert(
+                client,
+                (member, count + 1, has_kept_id || *former_id == member.id),
+            );
         }
     }
-    let is_classic = |member: &RebalanceMember| member.id.starts_with(&format!("{}-", member.client_id));
-    let suspects =
-        returns.into_values().filter(|(it, count, has_kept_id)| *has_kept_id || (*count > 1 && is_classic(it)));
-    suspects.map(|(member, count, _)| (member.clone(), count)).max_by_key(|(_, count)| *count)
+    let is_classic =
+        |member: &RebalanceMember| member.id.starts_with(&format!("{}-", member.client_id));
+    let suspects = returns
+        .into_values()
+        .filter(|(it, count, has_kept_id)| *has_kept_id || (*count > 1 && is_classic(it)));
+    suspects
+        .map(|(member, count, _)| (member.clone(), count))
+        .max_by_key(|(_, count)| *count)
 }
 
 impl OpenTransactions {
     /// Names those that have been open for long.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
-        let long = self.transactions.iter().filter(|it| it.description.state == "Ongoing" && it.open_for >= OPEN_MAX);
+        let long = self
+            .transactions
+            .iter()
+            .filter(|it| it.description.state == "Ongoing" && it.open_for >= OPEN_MAX);
         let long: Vec<_> = long.cloned().collect();
-        Vec::from_iter((!long.is_empty()).then_some(Finding::Application(ApplicationFinding::TransactionsOpen(long))))
+        Vec::from_iter((!long.is_empty()).then_some(Finding::Application(
+            ApplicationFinding::TransactionsOpen(long),
+        )))
     }
 }
 
@@ -225,21 +336,33 @@ impl ClusterClients {
     /// One finding for each topic and cause of refusals, and one each for all throttles, denials and failed logins.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
-        let mut throttled: Vec<_> = self.throttles.iter().map(super::Throttle::clients).collect();
+        let mut throttled: Vec<_> = self
+            .throttles
+            .iter()
+            .map(super::Throttle::clients)
+            .collect();
         throttled.dedup();
         let summaries = [
             (!throttled.is_empty()).then_some(ApplicationFinding::Throttled(throttled)),
             (!self.denials.is_empty()).then(|| ApplicationFinding::Denied(self.denials.clone())),
-            (!self.failed_logins.is_empty()).then(|| ApplicationFinding::LoginsFailed(self.failed_logins.clone())),
+            (!self.failed_logins.is_empty())
+                .then(|| ApplicationFinding::LoginsFailed(self.failed_logins.clone())),
         ];
         let mut refusals = BTreeMap::new();
         for it in &self.refusals {
             let (_, count) = refusals.entry((&it.topic, it.cause)).or_insert((it, 0_u64));
             *count = count.saturating_add(it.count);
         }
-        let refusals =
-            refusals.into_values().map(|(latest, count)| ApplicationFinding::Refused { latest: latest.clone(), count });
-        refusals.chain(summaries.into_iter().flatten()).map(Finding::Application).collect()
+        let refusals = refusals
+            .into_values()
+            .map(|(latest, count)| ApplicationFinding::Refused {
+                latest: latest.clone(),
+                count,
+            });
+        refusals
+            .chain(summaries.into_iter().flatten())
+            .map(Finding::Application)
+            .collect()
     }
 }
 
@@ -275,23 +398,45 @@ impl Admin {
         )
         .await;
         let answers = [
-            ("lags", lags.map(|it| (it.findings(), Vec::from_iter(it.failures)))),
-            ("rebalances", rebalances.map(|it| (it.findings(), Vec::from_iter(it.failures)))),
-            ("transactions", transactions.map(|it| (it.findings(), it.unanswered))),
-            ("troubles of clients", clients.map(|it| (it.findings(), it.unanswered))),
+            (
+                "lags",
+                lags.map(|it| (it.findings(), Vec::from_iter(it.failures))),
+            ),
+            (
+                "rebalances",
+                rebalances.map(|it| (it.findings(), Vec::from_iter(it.failures))),
+            ),
+            (
+                "transactions",
+                transactions.map(|it| (it.findings(), it.unanswered)),
+            ),
+            (
+                "troubles of clients",
+                clients.map(|it| (it.findings(), it.unanswered)),
+            ),
         ];
         let findings = &mut health.applications;
         for (subject, answer) in answers {
             let (found, errors) = match answer {
-                Ok((found, unanswered)) => (found, unanswered.into_iter().map(|(_, error)| error).collect()),
+                Ok((found, unanswered)) => (
+                    found,
+                    unanswered.into_iter().map(|(_, error)| error).collect(),
+                ),
                 Err(error) => (Vec::new(), vec![error]),
             };
             findings.extend(found);
-            let is_expected =
-                |it: &ClientError| it.is_authorization_failure() || matches!(it, ClientError::Unsupported(_));
+            let is_expected = |it: &ClientError| {
+                it.is_authorization_failure() || matches!(it, ClientError::Unsupported(_))
+            };
             // Other findings name the nodes that are missing.
-            if let Some(error) = errors.iter().find(|error| !is_expected(error) && !liveness.is_in_doubt()) {
-                findings.push(Finding::Application(ApplicationFinding::Unknown { subject, reason: error.message() }));
+            if let Some(error) = errors
+                .iter()
+                .find(|error| !is_expected(error) && !liveness.is_in_doubt())
+            {
+                findings.push(Finding::Application(ApplicationFinding::Unknown {
+                    subject,
+                    reason: error.message(),
+                }));
             }
         }
     }
@@ -304,8 +449,17 @@ mod tests {
     /// The findings of a group whose history has these causes, oldest first, each with a member id.
     fn found(history: &[(RebalanceReason, &str)]) -> Vec<String> {
         let rebalance = |(reason, id): &(RebalanceReason, &str)| {
-            let (id, client_id, host) = ((*id).to_owned(), "billing".to_owned(), "10.0.0.7".to_owned());
-            let member = Some(RebalanceMember { id, instance_id: None, client_id, host });
+            let (id, client_id, host) = (
+                (*id).to_owned(),
+                "billing".to_owned(),
+                "10.0.0.7".to_owned(),
+            );
+            let member = Some(RebalanceMember {
+                id,
+                instance_id: None,
+                client_id,
+                host,
+            });
             let cause = RebalanceCause {
                 reason: Some(*reason),
                 member,
@@ -313,22 +467,50 @@ mod tests {
                 timeout: None,
                 topics: Vec::new(),
             };
-            Rebalance { started_at_ms: 0, duration: None, epoch: 1, causes: vec![cause], omitted_cause_count: 0 }
+            Rebalance {
+                started_at_ms: 0,
+                duration: None,
+                epoch: 1,
+                causes: vec![cause],
+                omitted_cause_count: 0,
+            }
         };
-        let groups = [("g".to_owned(), history.iter().rev().map(rebalance).collect())].into();
-        RecentRebalances { groups, ..RecentRebalances::default() }.findings().iter().map(Finding::to_string).collect()
+        let groups = [(
+            "g".to_owned(),
+            history.iter().rev().map(rebalance).collect(),
+        )]
+        .into();
+        RecentRebalances {
+            groups,
+            ..RecentRebalances::default()
+        }
+        .findings()
+        .iter()
+        .map(Finding::to_string)
+        .collect()
     }
 
     #[test]
     fn member_that_keeps_coming_back_is_named_and_one_restart_is_not() {
         use RebalanceReason::{Joined, Left};
-        assert_eq!(found(&[(Joined, "a"), (Left, "a"), (Joined, "b"), (Left, "b")]), [""; 0]);
         assert_eq!(
-            found(&[(Left, "billing-a"), (Joined, "billing-b"), (Left, "billing-b"), (Joined, "billing-c")]),
+            found(&[(Joined, "a"), (Left, "a"), (Joined, "b"), (Left, "b")]),
+            [""; 0]
+        );
+        assert_eq!(
+            found(&[
+                (Left, "billing-a"),
+                (Joined, "billing-b"),
+                (Left, "billing-b"),
+                (Joined, "billing-c")
+            ]),
             ["g: member billing on 10.0.0.7 has left and come back 2 times in the last hour"]
         );
         assert_eq!(found(&[(Left, "a"), (Joined, "a")]).len(), 1);
         // Only the ids of classic members begin with the client id. These are short-lived workers.
-        assert_eq!(found(&[(Left, "a"), (Joined, "b"), (Left, "b"), (Joined, "c")]), [""; 0]);
+        assert_eq!(
+            found(&[(Left, "a"), (Joined, "b"), (Left, "b"), (Joined, "c")]),
+            [""; 0]
+        );
     }
 }

@@ -154,7 +154,8 @@ pub struct Refusal {
 impl ConnectedClient {
     /// Any client may choose these names, so they decide only the order of a list.
     fn looks_like_a_broker(&self) -> bool {
-        self.client_id.starts_with("broker-") && self.software.split(' ').next() == Some(CLIENT_SOFTWARE_NAME)
+        self.client_id.starts_with("broker-")
+            && self.software.split(' ').next() == Some(CLIENT_SOFTWARE_NAME)
     }
 }
 
@@ -162,11 +163,17 @@ impl Throttle {
     /// The clients that share the quota, such as "user alice, client id billing".
     #[must_use]
     pub fn clients(&self) -> String {
-        let parts = [("user", &self.user), ("client id", &self.client_id), ("address", &self.address)];
-        let parts = parts.into_iter().filter_map(|(kind, name)| match name.as_deref()? {
-            "" => Some(format!("no {kind}")),
-            name => Some(format!("{kind} {name}")),
-        });
+        let parts = [
+            ("user", &self.user),
+            ("client id", &self.client_id),
+            ("address", &self.address),
+        ];
+        let parts = parts
+            .into_iter()
+            .filter_map(|(kind, name)| match name.as_deref()? {
+                "" => Some(format!("no {kind}")),
+                name => Some(format!("{kind} {name}")),
+            });
         parts.collect::<Vec<_>>().join(", ")
     }
 }
@@ -174,8 +181,11 @@ impl Throttle {
 impl fmt::Display for Throttle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let key = &self.key;
-        let delayed =
-            if self.address.is_some() { "new connections are closed after" } else { "requests are delayed by" };
+        let delayed = if self.address.is_some() {
+            "new connections are closed after"
+        } else {
+            "requests are delayed by"
+        };
         match self.limit {
             Some(limit) => write!(f, "the quota {key}={limit} is used up")?,
             None => write!(f, "the quota {key} is used up")?,
@@ -188,7 +198,9 @@ impl Denial {
     /// What was denied, such as "WRITE on Topic orders".
     #[must_use]
     pub fn action(&self) -> String {
-        let operation = self.operation.map_or_else(|| "UNKNOWN".to_owned(), |it| it.to_string());
+        let operation = self
+            .operation
+            .map_or_else(|| "UNKNOWN".to_owned(), |it| it.to_string());
         match self.resource_type {
             Some(ResourceType::Cluster) if self.operation == Some(Operation::IdempotentWrite) => {
                 format!("WRITE on some topic, or {operation} on the cluster")
@@ -211,7 +223,13 @@ impl Denial {
 
 impl fmt::Display for Denial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} needs {}, and {}", self.api, self.action(), self.reason())
+        write!(
+            f,
+            "{} needs {}, and {}",
+            self.api,
+            self.action(),
+            self.reason()
+        )
     }
 }
 
@@ -222,21 +240,35 @@ impl Admin {
     }
 
     /// Each broker names at most `clients_max` connected clients.
-    pub(super) async fn describe_clients_up_to(&self, clients_max: i32) -> Result<ClusterClients, ClientError> {
+    pub(super) async fn describe_clients_up_to(
+        &self,
+        clients_max: i32,
+    ) -> Result<ClusterClients, ClientError> {
         let request = DescribeClientsRequest { clients_max };
-        let (responses, unanswered) = self.ask_all_brokers("describeClients", &request, |it| it.error_code).await?;
-        Ok(ClusterClients { unanswered, ..merge(responses) })
+        let (responses, unanswered) = self
+            .ask_all_brokers("describeClients", &request, |it| it.error_code)
+            .await?;
+        Ok(ClusterClients {
+            unanswered,
+            ..merge(responses)
+        })
     }
 }
 
 /// Adds up what several brokers say about the same client.
 fn merge(responses: Vec<(i32, DescribeClientsResponse)>) -> ClusterClients {
     let mut merged = ClusterClients::default();
-    let (mut clients, mut denials, mut failed_logins) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    let (mut clients, mut denials, mut failed_logins) =
+        (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     let mut refusals = BTreeMap::new();
     for (broker, response) in responses {
         merged.omitted += usize::try_from(response.omitted_clients).unwrap_or(0);
-        merged.throttles.extend(response.throttles.into_iter().map(|entry| throttle(broker, entry)));
+        merged.throttles.extend(
+            response
+                .throttles
+                .into_iter()
+                .map(|entry| throttle(broker, entry)),
+        );
         for entry in response.clients {
             add_client(&mut clients, broker, entry);
         }
@@ -252,9 +284,15 @@ fn merge(responses: Vec<(i32, DescribeClientsResponse)>) -> ClusterClients {
     }
     merged.clients.extend(clients.into_values());
     merged.clients.sort_by_key(|it| {
-        (it.throttled_by.is_empty(), it.looks_like_a_broker(), Reverse(it.received_bytes.saturating_add(it.sent_bytes)))
+        (
+            it.throttled_by.is_empty(),
+            it.looks_like_a_broker(),
+            Reverse(it.received_bytes.saturating_add(it.sent_bytes)),
+        )
     });
-    merged.throttles.sort_by_key(|throttle| Reverse(throttle.delay));
+    merged
+        .throttles
+        .sort_by_key(|throttle| Reverse(throttle.delay));
     merged.denials.extend(denials.into_values());
     merged.denials.sort_by_key(|denial| denial.age);
     merged.failed_logins.extend(failed_logins.into_values());
@@ -264,20 +302,44 @@ fn merge(responses: Vec<(i32, DescribeClientsResponse)>) -> ClusterClients {
     merged
 }
 
-fn add_client(clients: &mut BTreeMap<[String; 5], ConnectedClient>, broker: i32, entry: ClientEntry) {
-    let software = format!("{} {}", entry.software_name, entry.software_version).trim().to_owned();
-    let key = [entry.principal, entry.address, entry.client_id, software, entry.listener];
+fn add_client(
+    clients: &mut BTreeMap<[String; 5], ConnectedClient>,
+    broker: i32,
+    entry: ClientEntry,
+) {
+    let software = format!("{} {}", entry.software_name, entry.software_version)
+        .trim()
+        .to_owned();
+    let key = [
+        entry.principal,
+        entry.address,
+        entry.client_id,
+        software,
+        entry.listener,
+    ];
     let client = clients.entry(key).or_insert_with_key(|key| {
         let [principal, address, client_id, software, listener] = key.clone();
         let idle_for = Duration::MAX;
-        ConnectedClient { principal, address, client_id, software, listener, idle_for, ..Default::default() }
+        ConnectedClient {
+            principal,
+            address,
+            client_id,
+            software,
+            listener,
+            idle_for,
+            ..Default::default()
+        }
     });
     client.brokers.insert(broker);
     add(&mut client.connections, entry.connections.into());
     add(&mut client.received_bytes, entry.received_bytes);
     add(&mut client.sent_bytes, entry.sent_bytes);
-    client.connected_for = client.connected_for.max(time_in(entry.connected_ms).unwrap_or_default());
-    client.idle_for = client.idle_for.min(time_in(entry.idle_ms).unwrap_or_default());
+    client.connected_for = client
+        .connected_for
+        .max(time_in(entry.connected_ms).unwrap_or_default());
+    client.idle_for = client
+        .idle_for
+        .min(time_in(entry.idle_ms).unwrap_or_default());
     client.throttled_by.extend(entry.throttled_by);
 }
 
@@ -285,34 +347,80 @@ fn add_client(clients: &mut BTreeMap<[String; 5], ConnectedClient>, broker: i32,
 type DenialKey = ([String; 4], [i8; 2], Option<String>);
 
 fn add_denial(denials: &mut BTreeMap<DenialKey, Denial>, entry: DenialEntry) {
-    let names = [entry.principal, entry.address, entry.api, entry.resource_name];
-    let denial = denials.entry((names, [entry.operation, entry.resource_type], entry.denying_acl));
+    let names = [
+        entry.principal,
+        entry.address,
+        entry.api,
+        entry.resource_name,
+    ];
+    let denial = denials.entry((
+        names,
+        [entry.operation, entry.resource_type],
+        entry.denying_acl,
+    ));
     let denial = denial.or_insert_with_key(|key| {
-        let ([principal, address, api, resource_name], [operation, resource_type], denying_acl) = key.clone();
-        let (operation, resource_type) = (Operation::from_code(operation), ResourceType::from_code(resource_type));
+        let ([principal, address, api, resource_name], [operation, resource_type], denying_acl) =
+            key.clone();
+        let (operation, resource_type) = (
+            Operation::from_code(operation),
+            ResourceType::from_code(resource_type),
+        );
         let (count, age) = (0, Duration::MAX);
-        Denial { principal, address, api, operation, resource_type, resource_name, denying_acl, count, age }
+        Denial {
+            principal,
+            address,
+            api,
+            operation,
+            resource_type,
+            resource_name,
+            denying_acl,
+            count,
+            age,
+        }
     });
     add(&mut denial.count, entry.count);
     denial.age = denial.age.min(time_in(entry.age_ms).unwrap_or_default());
 }
 
 fn add_failed_login(logins: &mut BTreeMap<[String; 4], FailedLogin>, entry: FailedLoginEntry) {
-    let login =
-        logins.entry([entry.address, entry.listener, entry.client_id, entry.reason]).or_insert_with_key(|key| {
+    let login = logins
+        .entry([entry.address, entry.listener, entry.client_id, entry.reason])
+        .or_insert_with_key(|key| {
             let [address, listener, client_id, reason] = key.clone();
-            FailedLogin { address, listener, client_id, reason, count: 0, age: Duration::MAX }
+            FailedLogin {
+                address,
+                listener,
+                client_id,
+                reason,
+                count: 0,
+                age: Duration::MAX,
+            }
         });
     add(&mut login.count, entry.count);
     login.age = login.age.min(time_in(entry.age_ms).unwrap_or_default());
 }
 
 fn add_refusal(refusals: &mut BTreeMap<([String; 4], RefusalCause), Refusal>, entry: RefusalEntry) {
-    let names = [entry.topic_name, entry.principal, entry.address, entry.client_id];
-    let refusal = refusals.entry((names, RefusalCause::from_code(entry.cause))).or_insert_with_key(|key| {
-        let ([topic, principal, address, client_id], cause) = key.clone();
-        Refusal { topic, principal, address, client_id, cause, count: 0, age: Duration::MAX }
-    });
+    let names = [
+        entry.topic_name,
+        entry.principal,
+        entry.address,
+        entry.client_id,
+    ];
+    let refusal = refusals
+        .entry((names, RefusalCause::from_code(entry.cause)))
+        .or_insert_with_key(|key| {
+            let ([topic, principal, address, client_id], cause) = key.clone();
+            Refusal {
+                topic,
+                principal,
+                address,
+                client_id,
+                cause,
+                count: 0,
+                age: Duration::MAX,
+            }
+        });
     add(&mut refusal.count, entry.count);
     refusal.age = refusal.age.min(time_in(entry.age_ms).unwrap_or_default());
 }
@@ -322,9 +430,29 @@ fn add(sum: &mut u64, amount: i64) {
 }
 
 fn throttle(broker: i32, entry: ThrottleEntry) -> Throttle {
-    let ThrottleEntry { key, user, client_id, address, limit, rate, delay_ms } = entry;
-    let (limit, delay) = (Some(limit).filter(|limit| *limit > 0.0), time_in(delay_ms).unwrap_or_default());
-    Throttle { broker, key, user, client_id, address, limit, rate, delay }
+    let ThrottleEntry {
+        key,
+        user,
+        client_id,
+        address,
+        limit,
+        rate,
+        delay_ms,
+    } = entry;
+    let (limit, delay) = (
+        Some(limit).filter(|limit| *limit > 0.0),
+        time_in(delay_ms).unwrap_or_default(),
+    );
+    Throttle {
+        broker,
+        key,
+        user,
+        client_id,
+        address,
+        limit,
+        rate,
+        delay,
+    }
 }
 
 #[cfg(test)]
@@ -333,10 +461,26 @@ mod tests {
 
     #[test]
     fn denied_idempotent_producer_learns_of_both_permissions() {
-        let (operation, resource_type) = (Operation::IdempotentWrite.code(), ResourceType::Cluster.code());
-        let denials = vec![DenialEntry { operation, resource_type, ..Default::default() }];
-        let merged = merge(vec![(1, DescribeClientsResponse { denials, ..Default::default() })]);
-        assert_eq!(merged.denials[0].action(), "WRITE on some topic, or IDEMPOTENT_WRITE on the cluster");
+        let (operation, resource_type) = (
+            Operation::IdempotentWrite.code(),
+            ResourceType::Cluster.code(),
+        );
+        let denials = vec![DenialEntry {
+            operation,
+            resource_type,
+            ..Default::default()
+        }];
+        let merged = merge(vec![(
+            1,
+            DescribeClientsResponse {
+                denials,
+                ..Default::default()
+            },
+        )]);
+        assert_eq!(
+            merged.denials[0].action(),
+            "WRITE on some topic, or IDEMPOTENT_WRITE on the cluster"
+        );
     }
 
     #[test]
@@ -348,7 +492,10 @@ mod tests {
             idle_ms,
             ..Default::default()
         };
-        let throttled = ClientEntry { throttled_by: vec!["request_percentage".to_owned()], ..client("slowed", 1, 0) };
+        let throttled = ClientEntry {
+            throttled_by: vec!["request_percentage".to_owned()],
+            ..client("slowed", 1, 0)
+        };
         let response = |clients, age_ms| {
             let (operation, resource_type) = (Operation::Write.code(), ResourceType::Topic.code());
             let denial = DenialEntry {
@@ -361,16 +508,43 @@ mod tests {
                 age_ms,
                 ..Default::default()
             };
-            DescribeClientsResponse { clients, denials: vec![denial], ..Default::default() }
+            DescribeClientsResponse {
+                clients,
+                denials: vec![denial],
+                ..Default::default()
+            }
         };
         let merged = merge(vec![
-            (1, response(vec![client("both", 20, 5000), client("one", 30, 0)], 9000)),
+            (
+                1,
+                response(vec![client("both", 20, 5000), client("one", 30, 0)], 9000),
+            ),
             (2, response(vec![client("both", 20, 7000), throttled], 3000)),
         ]);
-        let clients =
-            merged.clients.iter().map(|it| (&*it.client_id, it.connections, it.sent_bytes, it.idle_for.as_secs()));
-        assert_eq!(clients.collect::<Vec<_>>(), [("slowed", 1, 1, 0), ("both", 2, 40, 5), ("one", 1, 30, 0)]);
-        let denials: Vec<_> = merged.denials.iter().map(|it| (it.to_string(), it.count, it.age.as_secs())).collect();
-        assert_eq!(denials, [("Produce needs WRITE on Topic orders, and no ACL allows it".to_owned(), 4, 3)]);
+        let clients = merged.clients.iter().map(|it| {
+            (
+                &*it.client_id,
+                it.connections,
+                it.sent_bytes,
+                it.idle_for.as_secs(),
+            )
+        });
+        assert_eq!(
+            clients.collect::<Vec<_>>(),
+            [("slowed", 1, 1, 0), ("both", 2, 40, 5), ("one", 1, 30, 0)]
+        );
+        let denials: Vec<_> = merged
+            .denials
+            .iter()
+            .map(|it| (it.to_string(), it.count, it.age.as_secs()))
+            .collect();
+        assert_eq!(
+            denials,
+            [(
+                "Produce needs WRITE on Topic orders, and no ACL allows it".to_owned(),
+                4,
+                3
+            )]
+        );
     }
 }

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use dohle_protocol::ApiKey;
 pub use dohle_protocol::messages::api_versions_response::ApiVersion;
-use dohle_protocol::messages::{DescribeClusterRequest, UnregisterBrokerRequest, UnregisterControllerRequest};
+use dohle_protocol::messages::{
+    DescribeClusterRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
+};
 use futures_util::future::join_all;
 
 use super::Admin;
@@ -26,13 +28,18 @@ pub struct ClusterDescription {
 impl Admin {
     /// Describes the cluster with the nodes that are alive.
     pub async fn describe_cluster(&self) -> Result<ClusterDescription, ClientError> {
-        self.describe_cluster_with(self.cluster.describe_request()).await
+        self.describe_cluster_with(self.cluster.describe_request())
+            .await
     }
 
     /// Describes the cluster with all registered brokers. Fails with [`ClientError::TooOld`] before Kafka 4.0.
-    pub async fn describe_cluster_with_fenced_brokers(&self) -> Result<ClusterDescription, ClientError> {
+    pub async fn describe_cluster_with_fenced_brokers(
+        &self,
+    ) -> Result<ClusterDescription, ClientError> {
         let cluster = self.cluster.operation("listNodes");
-        cluster.require::<DescribeClusterRequest>(Route::Any, FENCED_FROM, "fenced brokers").await?;
+        cluster
+            .require::<DescribeClusterRequest>(Route::Any, FENCED_FROM, "fenced brokers")
+            .await?;
         self.describe_cluster_with(DescribeClusterRequest {
             include_fenced_brokers: true,
             ..cluster.describe_request()
@@ -40,9 +47,19 @@ impl Admin {
         .await
     }
 
-    async fn describe_cluster_with(&self, request: DescribeClusterRequest) -> Result<ClusterDescription, ClientError> {
-        let described = self.cluster.operation("listNodes").call(Route::Any, &request).await?;
-        Ok(ClusterDescription { nodes: self.cluster.described_nodes(&described)?, id: described.cluster_id })
+    async fn describe_cluster_with(
+        &self,
+        request: DescribeClusterRequest,
+    ) -> Result<ClusterDescription, ClientError> {
+        let described = self
+            .cluster
+            .operation("listNodes")
+            .call(Route::Any, &request)
+            .await?;
+        Ok(ClusterDescription {
+            nodes: self.cluster.described_nodes(&described)?,
+            id: described.cluster_id,
+        })
     }
 
     /// The nodes that are alive, ordered by id.
@@ -52,7 +69,12 @@ impl Admin {
 
     /// The ids of the nodes that are alive.
     pub async fn list_node_ids(&self) -> Result<BTreeSet<i32>, ClientError> {
-        Ok(self.list_nodes().await?.iter().map(|node| node.id).collect())
+        Ok(self
+            .list_nodes()
+            .await?
+            .iter()
+            .map(|node| node.id)
+            .collect())
     }
 
     /// The APIs of each node that is alive, ordered by key and without those that only Dohle has. Makes one attempt to
@@ -64,7 +86,17 @@ impl Admin {
         let calls = self.list_nodes().await?.into_iter().map(|node| async move {
             let connection = cluster.open(Route::Node(node.id)).await;
             let is_kafkas = |api: &&ApiVersion| api.api_key < ApiKey::FollowMetadata.code();
-            (node, connection.map(|it| it.versions().api_keys.iter().filter(is_kafkas).cloned().collect()))
+            (
+                node,
+                connection.map(|it| {
+                    it.versions()
+                        .api_keys
+                        .iter()
+                        .filter(is_kafkas)
+                        .cloned()
+                        .collect()
+                }),
+            )
         });
         Ok(join_all(calls).await)
     }
@@ -72,7 +104,9 @@ impl Admin {
     /// Removes a broker that has been shut down for good.
     pub async fn unregister_broker(&self, id: i32) -> Result<(), ClientError> {
         let cluster = self.cluster.operation("unregisterBroker");
-        let response = cluster.call(Route::Any, &UnregisterBrokerRequest { broker_id: id }).await?;
+        let response = cluster
+            .call(Route::Any, &UnregisterBrokerRequest { broker_id: id })
+            .await?;
         ClientError::check(response.error_code, response.error_message.as_deref())
     }
 
@@ -80,7 +114,12 @@ impl Admin {
     /// `metadata.version` 33.
     pub async fn unregister_controller(&self, id: i32) -> Result<(), ClientError> {
         let cluster = self.cluster.operation("unregisterController");
-        let response = cluster.call(Route::Any, &UnregisterControllerRequest { controller_id: id }).await?;
+        let response = cluster
+            .call(
+                Route::Any,
+                &UnregisterControllerRequest { controller_id: id },
+            )
+            .await?;
         ClientError::check(response.error_code, response.error_message.as_deref())
     }
 }

@@ -5,9 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use dohle_protocol::Request;
 use dohle_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use dohle_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
-use dohle_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use dohle_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use dohle_protocol::messages::{
-    DescribeConfigsRequest, DescribeConfigsResponse, IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
+    DescribeConfigsRequest, DescribeConfigsResponse, IncrementalAlterConfigsRequest,
+    ListConfigResourcesRequest,
 };
 use futures_util::future::join_all;
 
@@ -45,7 +48,10 @@ impl ConfigResourceType {
     /// The resource of this type with a name.
     #[must_use]
     pub fn named(self, name: impl ToString) -> ConfigResource {
-        ConfigResource { kind: self, name: name.to_string() }
+        ConfigResource {
+            kind: self,
+            name: name.to_string(),
+        }
     }
 }
 
@@ -64,7 +70,9 @@ impl ConfigResource {
     pub fn own_source(&self) -> ConfigSource {
         match self.kind {
             ConfigResourceType::Topic => ConfigSource::DynamicTopic,
-            ConfigResourceType::Broker if self.name.is_empty() => ConfigSource::DynamicDefaultBroker,
+            ConfigResourceType::Broker if self.name.is_empty() => {
+                ConfigSource::DynamicDefaultBroker
+            }
             ConfigResourceType::Broker => ConfigSource::DynamicBroker,
             ConfigResourceType::BrokerLogger => ConfigSource::DynamicBrokerLogger,
             ConfigResourceType::ClientMetrics => ConfigSource::DynamicClientMetrics,
@@ -75,9 +83,11 @@ impl ConfigResource {
     /// Only a broker itself knows its settings, and can check new ones.
     fn route(&self, endpoint: Endpoint) -> Route {
         match (self.kind, self.name.parse(), endpoint) {
-            (ConfigResourceType::Broker | ConfigResourceType::BrokerLogger, Ok(id), Endpoint::Broker) => {
-                Route::Node(id)
-            }
+            (
+                ConfigResourceType::Broker | ConfigResourceType::BrokerLogger,
+                Ok(id),
+                Endpoint::Broker,
+            ) => Route::Node(id),
             _ => Route::Any,
         }
     }
@@ -121,7 +131,10 @@ impl ConfigSource {
     ];
 
     fn from_code(code: i8) -> Self {
-        usize::try_from(code).ok().and_then(|at| Self::ALL.get(at)).map_or(Self::Unknown, |(source, _)| *source)
+        usize::try_from(code)
+            .ok()
+            .and_then(|at| Self::ALL.get(at))
+            .map_or(Self::Unknown, |(source, _)| *source)
     }
 
     /// The name in Kafka, such as `DYNAMIC_TOPIC_CONFIG`.
@@ -185,12 +198,19 @@ impl Admin {
                 configuration_keys: options.names.clone(),
             });
             let include_synonyms = options.include_synonyms;
-            DescribeConfigsRequest { resources: resources.collect(), include_synonyms, include_documentation: false }
+            DescribeConfigsRequest {
+                resources: resources.collect(),
+                include_synonyms,
+                include_documentation: false,
+            }
         };
         let read = |described: DescribeConfigsResponse| {
             let results = described.results.into_iter().map(|it| {
                 let checked = ClientError::check(it.error_code, it.error_message.as_deref());
-                ((it.resource_type, it.resource_name), checked.map(|()| it.configs.into_iter().map(entry).collect()))
+                (
+                    (it.resource_type, it.resource_name),
+                    checked.map(|()| it.configs.into_iter().map(entry).collect()),
+                )
             });
             results.collect()
         };
@@ -211,38 +231,72 @@ impl Admin {
     ) -> Results<ConfigResource, ()> {
         let request = |resources: &[ConfigResource]| {
             let resources = resources.iter().map(|resource| {
-                let configs = changes[resource].iter().cloned().map(|(name, value)| AlterableConfig {
-                    name,
-                    config_operation: if value.is_some() { SET } else { DELETE },
-                    value,
-                });
+                let configs =
+                    changes[resource]
+                        .iter()
+                        .cloned()
+                        .map(|(name, value)| AlterableConfig {
+                            name,
+                            config_operation: if value.is_some() { SET } else { DELETE },
+                            value,
+                        });
                 let (resource_type, resource_name) = (resource.kind as i8, resource.name.clone());
-                AlterConfigsResource { resource_type, resource_name, configs: configs.collect() }
+                AlterConfigsResource {
+                    resource_type,
+                    resource_name,
+                    configs: configs.collect(),
+                }
             });
             let validate_only = execution == Execution::ValidateOnly;
-            IncrementalAlterConfigsRequest { resources: resources.collect(), validate_only }
+            IncrementalAlterConfigsRequest {
+                resources: resources.collect(),
+                validate_only,
+            }
         };
         let cluster = self.cluster.operation("incrementalAlterConfigs");
-        ask_for_resources(&cluster, changes.keys().cloned().collect(), request, |altered| {
-            let results = altered.responses.into_iter().map(|it| {
-                ((it.resource_type, it.resource_name), ClientError::check(it.error_code, it.error_message.as_deref()))
-            });
-            results.collect()
-        })
+        ask_for_resources(
+            &cluster,
+            changes.keys().cloned().collect(),
+            request,
+            |altered| {
+                let results = altered.responses.into_iter().map(|it| {
+                    (
+                        (it.resource_type, it.resource_name),
+                        ClientError::check(it.error_code, it.error_message.as_deref()),
+                    )
+                });
+                results.collect()
+            },
+        )
         .await
     }
 
     /// The names of the resources of a type that have settings, in the broker's order. Before Kafka 4.1, any type but
     /// client metrics fails with [`ClientError::TooOld`].
-    pub async fn list_config_resources(&self, kind: ConfigResourceType) -> Result<Vec<String>, ClientError> {
+    pub async fn list_config_resources(
+        &self,
+        kind: ConfigResourceType,
+    ) -> Result<Vec<String>, ClientError> {
         let cluster = self.cluster.operation("listConfigResources");
         // Version 0 ignores the type, and lists subscriptions to metrics.
         if kind != ConfigResourceType::ClientMetrics {
-            cluster.require::<ListConfigResourcesRequest>(Route::Any, 1, "a list of this type").await?;
+            cluster
+                .require::<ListConfigResourcesRequest>(Route::Any, 1, "a list of this type")
+                .await?;
         }
-        let request = ListConfigResourcesRequest { resource_types: vec![kind as i8] };
-        let listed = cluster.ask(Route::Any, &request, |it| ClientError::check(it.error_code, None)).await?;
-        Ok(listed.config_resources.into_iter().map(|resource| resource.resource_name).collect())
+        let request = ListConfigResourcesRequest {
+            resource_types: vec![kind as i8],
+        };
+        let listed = cluster
+            .ask(Route::Any, &request, |it| {
+                ClientError::check(it.error_code, None)
+            })
+            .await?;
+        Ok(listed
+            .config_resources
+            .into_iter()
+            .map(|resource| resource.resource_name)
+            .collect())
     }
 }
 
@@ -255,14 +309,26 @@ async fn ask_for_resources<Q: Request, T>(
 ) -> Results<ConfigResource, T> {
     let mut by_route: BTreeMap<Route, Vec<ConfigResource>> = BTreeMap::new();
     for resource in BTreeSet::from_iter(resources) {
-        by_route.entry(resource.route(cluster.endpoint())).or_default().push(resource);
+        by_route
+            .entry(resource.route(cluster.endpoint()))
+            .or_default()
+            .push(resource);
     }
     let request = &request;
     let calls = by_route.into_iter().map(|(route, resources)| async move {
-        let answered = cluster.call(route, &request(&resources)).await.map(read).map(|mut results| {
-            let take = |it: &ConfigResource| Some((it.clone(), results.remove(&(it.kind as i8, it.name.clone()))?));
-            map_of(resources.iter().filter_map(take))
-        });
+        let answered = cluster
+            .call(route, &request(&resources))
+            .await
+            .map(read)
+            .map(|mut results| {
+                let take = |it: &ConfigResource| {
+                    Some((
+                        it.clone(),
+                        results.remove(&(it.kind as i8, it.name.clone()))?,
+                    ))
+                };
+                map_of(resources.iter().filter_map(take))
+            });
         results_for(resources, answered)
     });
     map_of(join_all(calls).await.into_iter().flatten())

@@ -103,16 +103,30 @@ impl fmt::Display for DamagedRecords {
         }
         if !self.absent_brokers.is_empty() {
             let ids: Vec<_> = self.absent_brokers.iter().map(i32::to_string).collect();
-            return write!(f, " (no answer from the replica on broker {})", ids.join(", "));
+            return write!(
+                f,
+                " (no answer from the replica on broker {})",
+                ids.join(", ")
+            );
         }
-        self.obstacle.as_ref().map_or(Ok(()), |obstacle| write!(f, " ({obstacle})"))
+        self.obstacle
+            .as_ref()
+            .map_or(Ok(()), |obstacle| write!(f, " ({obstacle})"))
     }
 }
 
 /// Names the first of many.
 pub(super) fn some_of(records: &[DamagedRecords]) -> String {
-    let named: Vec<_> = records.iter().take(NAMED_MAX).map(ToString::to_string).collect();
-    let more = if records.len() > NAMED_MAX { ", ..." } else { "" };
+    let named: Vec<_> = records
+        .iter()
+        .take(NAMED_MAX)
+        .map(ToString::to_string)
+        .collect();
+    let more = if records.len() > NAMED_MAX {
+        ", ..."
+    } else {
+        ""
+    };
     format!("{}{more}", named.join(", "))
 }
 
@@ -127,41 +141,71 @@ impl ClusterDamage {
             clock_lag: time_in(response.clock_lag_ms),
         };
         self.brokers.insert(broker, checks);
-        self.offline
-            .extend(response.offline_replicas.into_iter().map(|it| ((it.topic_name, it.partition_index), broker)));
+        self.offline.extend(
+            response
+                .offline_replicas
+                .into_iter()
+                .map(|it| ((it.topic_name, it.partition_index), broker)),
+        );
         self.stray_topics.extend(response.stray_topic_names);
         self.omitted += usize::try_from(response.omitted_entries).unwrap_or(0);
-        self.records.extend(response.damage.into_iter().map(|entry| DamagedRecords::new(broker, entry)));
-        self.records.sort_by(|a, b| (&a.partition, a.offsets.start).cmp(&(&b.partition, b.offsets.start)));
+        self.records.extend(
+            response
+                .damage
+                .into_iter()
+                .map(|entry| DamagedRecords::new(broker, entry)),
+        );
+        self.records
+            .sort_by(|a, b| (&a.partition, a.offsets.start).cmp(&(&b.partition, b.offsets.start)));
     }
 
     /// The time within which all these brokers have checked all their segments. `None` if one of them never has.
     #[must_use]
     pub fn last_check_age(&self) -> Option<Duration> {
-        let ages: Option<Vec<_>> = self.brokers.values().map(|checks| checks.last_check_age).collect();
+        let ages: Option<Vec<_>> = self
+            .brokers
+            .values()
+            .map(|checks| checks.last_check_age)
+            .collect();
         ages?.into_iter().max()
     }
 
     /// The number of damaged segments that these brokers have replaced since their starts.
     #[must_use]
     pub fn repaired_segments(&self) -> u64 {
-        self.brokers.values().fold(0, |sum, checks| sum.saturating_add(checks.repaired_segments))
+        self.brokers.values().fold(0, |sum, checks| {
+            sum.saturating_add(checks.repaired_segments)
+        })
     }
 
     /// What is wrong: first lost records, then damaged ones, offline replicas, clocks, and what was set aside.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
-        let (lost, damaged): (Vec<_>, Vec<_>) =
-            self.records.iter().cloned().partition(DamagedRecords::is_lost_everywhere);
+        let (lost, damaged): (Vec<_>, Vec<_>) = self
+            .records
+            .iter()
+            .cloned()
+            .partition(DamagedRecords::is_lost_everywhere);
         let mut findings = Vec::new();
         findings.extend((!lost.is_empty()).then_some(Finding::RecordsLost(lost)));
         findings.extend((!damaged.is_empty()).then_some(Finding::ReplicasDamaged(damaged)));
-        findings.extend((!self.offline.is_empty()).then(|| Finding::ReplicasOffline(self.offline.clone())));
+        findings.extend(
+            (!self.offline.is_empty()).then(|| Finding::ReplicasOffline(self.offline.clone())),
+        );
         for (broker, checks) in &self.brokers {
-            findings.extend(checks.clock_lead.map(|lead| Finding::ClockAhead { broker: *broker, lead }));
-            findings.extend(checks.clock_lag.map(|lag| Finding::ClockBehind { broker: *broker, lag }));
+            findings.extend(checks.clock_lead.map(|lead| Finding::ClockAhead {
+                broker: *broker,
+                lead,
+            }));
+            findings.extend(checks.clock_lag.map(|lag| Finding::ClockBehind {
+                broker: *broker,
+                lag,
+            }));
             if let size_bytes @ 1.. = checks.set_aside_bytes {
-                findings.push(Finding::RecordsSetAside { broker: *broker, size_bytes });
+                findings.push(Finding::RecordsSetAside {
+                    broker: *broker,
+                    size_bytes,
+                });
             }
         }
         let strays = Vec::from_iter(self.stray_topics.iter().cloned());
@@ -172,19 +216,36 @@ impl ClusterDamage {
 
 impl Admin {
     /// Asks all brokers about their replicas of a topic. Also returns those that have not answered.
-    pub async fn describe_damage(&self, topic: &str) -> Result<(ClusterDamage, UnansweredBrokers), ClientError> {
-        let request = DescribeDamageRequest { topic_name: Some(topic.to_owned()) };
-        let (responses, unanswered) = self.ask_all_brokers("describeDamage", &request, |it| it.error_code).await?;
+    pub async fn describe_damage(
+        &self,
+        topic: &str,
+    ) -> Result<(ClusterDamage, UnansweredBrokers), ClientError> {
+        let request = DescribeDamageRequest {
+            topic_name: Some(topic.to_owned()),
+        };
+        let (responses, unanswered) = self
+            .ask_all_brokers("describeDamage", &request, |it| it.error_code)
+            .await?;
         let mut damage = ClusterDamage::default();
-        responses.into_iter().for_each(|(broker, response)| damage.add(broker, response));
+        responses
+            .into_iter()
+            .for_each(|(broker, response)| damage.add(broker, response));
         Ok((damage, unanswered))
     }
 
     /// Asks one broker about all its replicas. `None` for Apache Kafka and earlier releases, which notice no damage.
-    pub(super) async fn damage_of(&self, broker: i32) -> Result<Option<DescribeDamageResponse>, ClientError> {
+    pub(super) async fn damage_of(
+        &self,
+        broker: i32,
+    ) -> Result<Option<DescribeDamageResponse>, ClientError> {
         let request = DescribeDamageRequest { topic_name: None };
         let cluster = self.cluster.operation("describeDamage");
-        match cluster.ask(Route::Node(broker), &request, |it| ClientError::check(it.error_code, None)).await {
+        match cluster
+            .ask(Route::Node(broker), &request, |it| {
+                ClientError::check(it.error_code, None)
+            })
+            .await
+        {
             Err(ClientError::Unsupported(_)) => Ok(None),
             answer => answer.map(Some),
         }
@@ -197,14 +258,26 @@ impl Admin {
         topic: &str,
         partition: Option<i32>,
     ) -> Result<BTreeMap<i32, Vec<i32>>, ClientError> {
-        let request = CheckReplicasRequest { topic_name: topic.to_owned(), partition_index: partition.unwrap_or(-1) };
-        let (responses, _) = self.ask_all_brokers("checkReplicas", &request, |it| it.error_code).await?;
-        Ok(responses.into_iter().map(|(broker, response)| (broker, response.partition_indexes)).collect())
+        let request = CheckReplicasRequest {
+            topic_name: topic.to_owned(),
+            partition_index: partition.unwrap_or(-1),
+        };
+        let (responses, _) = self
+            .ask_all_brokers("checkReplicas", &request, |it| it.error_code)
+            .await?;
+        Ok(responses
+            .into_iter()
+            .map(|(broker, response)| (broker, response.partition_indexes))
+            .collect())
     }
 
     /// Has the broker of a replica give up records that it reports as lost. With `ignores_absent`, it does so although
     /// other replicas have not answered.
-    pub async fn accept_loss(&self, records: &DamagedRecords, ignores_absent: bool) -> Result<(), ClientError> {
+    pub async fn accept_loss(
+        &self,
+        records: &DamagedRecords,
+        ignores_absent: bool,
+    ) -> Result<(), ClientError> {
         let request = AcceptLossRequest {
             topic_name: records.partition.0.clone(),
             partition_index: records.partition.1,

@@ -71,10 +71,20 @@ pub struct DeadLetters {
 impl Admin {
     /// The name of a group's dead-letter topic, if it has one.
     pub async fn dead_letter_topic(&self, group: &str) -> Result<Option<String>, ClientError> {
-        let options = DescribeConfigsOptions { names: Some(vec![TOPIC_SETTING.to_owned()]), include_synonyms: false };
-        let entries = only(self.describe_configs(&[ConfigResourceType::Group.named(group)], &options).await)?;
-        let entry = entries.into_iter().find(|entry| entry.name == TOPIC_SETTING);
-        Ok(entry.and_then(|entry| entry.value).filter(|name| !name.is_empty()))
+        let options = DescribeConfigsOptions {
+            names: Some(vec![TOPIC_SETTING.to_owned()]),
+            include_synonyms: false,
+        };
+        let entries = only(
+            self.describe_configs(&[ConfigResourceType::Group.named(group)], &options)
+                .await,
+        )?;
+        let entry = entries
+            .into_iter()
+            .find(|entry| entry.name == TOPIC_SETTING);
+        Ok(entry
+            .and_then(|entry| entry.value)
+            .filter(|name| !name.is_empty()))
     }
 
     /// Reads a whole dead-letter topic for the letters of a group. Each request may take `default.api.timeout.ms`.
@@ -93,14 +103,21 @@ impl Admin {
             admin: self.clone(),
             group: group.to_owned(),
             limits,
-            log: log.ok_or_else(|| ClientError::refused(ErrorCode::UnknownTopicOrPartition.code(), Some(&missing)))?,
+            log: log.ok_or_else(|| {
+                ClientError::refused(ErrorCode::UnknownTopicOrPartition.code(), Some(&missing))
+            })?,
             source: None,
             journal: Journal::default(),
             journal_log: None,
         };
         listed.read_letters().await?;
         letter::remove_duplicates(&mut listed.letters);
-        listed.journal_log = TopicLog::open(&self.cluster, &listed.journal_topic(), limits.unpacked_bytes_max).await?;
+        listed.journal_log = TopicLog::open(
+            &self.cluster,
+            &listed.journal_topic(),
+            limits.unpacked_bytes_max,
+        )
+        .await?;
         listed.read_journal().await?;
         listed.identify_later_letters().await?;
         Ok(listed)
@@ -125,12 +142,21 @@ impl DeadLetters {
     /// # Errors
     /// The first name without a letter.
     pub fn select(&self, names: &[RecordName]) -> Result<Vec<DeadLetter>, RecordName> {
-        let has_letter = |name: &RecordName| self.letters.binary_search_by(|it| it.record.cmp(name)).is_ok();
+        let has_letter = |name: &RecordName| {
+            self.letters
+                .binary_search_by(|it| it.record.cmp(name))
+                .is_ok()
+        };
         if let Some(unknown) = names.iter().find(|name| !has_letter(name)) {
             return Err(unknown.clone());
         }
         let names = std::collections::BTreeSet::from_iter(names);
-        Ok(self.letters.iter().filter(|it| names.is_empty() || names.contains(&it.record)).cloned().collect())
+        Ok(self
+            .letters
+            .iter()
+            .filter(|it| names.is_empty() || names.contains(&it.record))
+            .cloned()
+            .collect())
     }
 
     /// Reads the record of a letter. That is fastest in the order of the letters.
@@ -138,7 +164,9 @@ impl DeadLetters {
     /// # Errors
     /// If a topic that exists cannot be read, so that the record may still be there.
     pub async fn content(&mut self, letter: &DeadLetter) -> Result<LetterContent, ClientError> {
-        let RecordName { partition, offset, .. } = letter.record;
+        let RecordName {
+            partition, offset, ..
+        } = letter.record;
         if let Some(source) = self.source_of(&letter.record).await?
             && let Some(record) = source.record_at(partition, offset).await?
         {
@@ -153,7 +181,12 @@ impl DeadLetters {
         }
         let copy = self.log.record_at(letter.place.0, letter.place.1).await?;
         let copy = copy.filter(|copy| letter::checksum(copy).is_some());
-        Ok(copy.map_or(LetterContent::Gone, |copy| LetterContent::Copy(Record { headers: Vec::new(), ..copy })))
+        Ok(copy.map_or(LetterContent::Gone, |copy| {
+            LetterContent::Copy(Record {
+                headers: Vec::new(),
+                ..copy
+            })
+        }))
     }
 
     /// Takes the checksum from the record if a letter has no copy, and is newer than the sending of its offset. Only
@@ -163,7 +196,8 @@ impl DeadLetters {
         for letter in &mut letters {
             if letter.checksum.is_none()
                 && self.journal.is_announced_before(letter)
-                && let LetterContent::Original(record) | LetterContent::Uncertain(record) = self.content(letter).await?
+                && let LetterContent::Original(record) | LetterContent::Uncertain(record) =
+                    self.content(letter).await?
             {
                 letter.checksum = letter::checksum(&record);
             }
@@ -173,9 +207,21 @@ impl DeadLetters {
     }
 
     /// The log of a record, if its topic and its partition exist.
-    async fn source_of(&mut self, record: &RecordName) -> Result<Option<&mut TopicLog>, ClientError> {
-        if self.source.as_ref().is_none_or(|(topic, _)| *topic != record.topic) {
-            let log = TopicLog::open(&self.admin.cluster, &record.topic, self.limits.unpacked_bytes_max).await?;
+    async fn source_of(
+        &mut self,
+        record: &RecordName,
+    ) -> Result<Option<&mut TopicLog>, ClientError> {
+        if self
+            .source
+            .as_ref()
+            .is_none_or(|(topic, _)| *topic != record.topic)
+        {
+            let log = TopicLog::open(
+                &self.admin.cluster,
+                &record.topic,
+                self.limits.unpacked_bytes_max,
+            )
+            .await?;
             self.source = Some((record.topic.clone(), log));
         }
         let log = self.source.as_mut().and_then(|(_, log)| log.as_mut());
@@ -204,18 +250,31 @@ impl DeadLetters {
 
     /// Applies the entries that were added to the journal since the last call.
     async fn read_journal(&mut self) -> Result<(), ClientError> {
-        let Some(log) = &mut self.journal_log else { return Ok(()) };
+        let Some(log) = &mut self.journal_log else {
+            return Ok(());
+        };
         let mut rest = self.journal.end_offset()..log.offsets(0).await?.end;
         while let Some(records) = log.next_records(0, &mut rest).await? {
-            for Record { offset, timestamp, key, value, .. } in records {
-                let entry = value.and_then(|value| journal::Entry::parse(std::str::from_utf8(&value).ok()?));
+            for Record {
+                offset,
+                timestamp,
+                key,
+                value,
+                ..
+            } in records
+            {
+                let entry = value
+                    .and_then(|value| journal::Entry::parse(std::str::from_utf8(&value).ok()?));
                 let Some(entry) = entry else {
                     let text = format!(
                         "The topic {} is needed to remember which letters were sent again, but has something else at \
                          offset {offset}.",
                         log.topic()
                     );
-                    return Err(ClientError::refused(ErrorCode::InvalidRecord.code(), Some(&text)));
+                    return Err(ClientError::refused(
+                        ErrorCode::InvalidRecord.code(),
+                        Some(&text),
+                    ));
                 };
                 self.journal.reach(offset, Some(timestamp));
                 if key.is_some_and(|key| key == self.group) {

@@ -50,16 +50,24 @@ pub struct DelegationToken {
 /// Leaves out the password.
 impl std::fmt::Debug for DelegationToken {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("DelegationToken").field("id", &self.id).field("owner", &self.owner).finish_non_exhaustive()
+        f.debug_struct("DelegationToken")
+            .field("id", &self.id)
+            .field("owner", &self.owner)
+            .finish_non_exhaustive()
     }
 }
 
 impl Admin {
     /// Creates a token. One for another owner needs the permission `CreateTokens` on that user.
-    pub async fn create_delegation_token(&self, new: NewDelegationToken) -> Result<DelegationToken, ClientError> {
+    pub async fn create_delegation_token(
+        &self,
+        new: NewDelegationToken,
+    ) -> Result<DelegationToken, ClientError> {
         let cluster = self.cluster.operation("createDelegationToken");
         if new.owner.is_some() {
-            cluster.require::<CreateDelegationTokenRequest>(Route::Any, OWNER_VERSION, "another owner").await?;
+            cluster
+                .require::<CreateDelegationTokenRequest>(Route::Any, OWNER_VERSION, "another owner")
+                .await?;
         }
         let renewers = new.renewers.iter().map(|renewer| CreatableRenewers {
             principal_type: renewer.kind().to_owned(),
@@ -92,32 +100,66 @@ impl Admin {
 
     /// Lets a token last for another period, or for the cluster's maximum if that is not positive. Returns its new time
     /// of expiry.
-    pub async fn renew_delegation_token(&self, hmac: &[u8], period_ms: i64) -> Result<i64, ClientError> {
-        let request = RenewDelegationTokenRequest { hmac: hmac.to_vec().into(), renew_period_ms: period_ms };
-        let renewed = self.cluster.operation("renewDelegationToken").call(Route::Any, &request).await?;
+    pub async fn renew_delegation_token(
+        &self,
+        hmac: &[u8],
+        period_ms: i64,
+    ) -> Result<i64, ClientError> {
+        let request = RenewDelegationTokenRequest {
+            hmac: hmac.to_vec().into(),
+            renew_period_ms: period_ms,
+        };
+        let renewed = self
+            .cluster
+            .operation("renewDelegationToken")
+            .call(Route::Any, &request)
+            .await?;
         ClientError::check(renewed.error_code, None).map(|()| renewed.expiry_timestamp_ms)
     }
 
     /// Lets a token expire after a period, or removes it if that is negative. Returns its new time of expiry.
-    pub async fn expire_delegation_token(&self, hmac: &[u8], period_ms: i64) -> Result<i64, ClientError> {
-        let request = ExpireDelegationTokenRequest { hmac: hmac.to_vec().into(), expiry_time_period_ms: period_ms };
-        let expired = self.cluster.operation("expireDelegationToken").call(Route::Any, &request).await?;
+    pub async fn expire_delegation_token(
+        &self,
+        hmac: &[u8],
+        period_ms: i64,
+    ) -> Result<i64, ClientError> {
+        let request = ExpireDelegationTokenRequest {
+            hmac: hmac.to_vec().into(),
+            expiry_time_period_ms: period_ms,
+        };
+        let expired = self
+            .cluster
+            .operation("expireDelegationToken")
+            .call(Route::Any, &request)
+            .await?;
         ClientError::check(expired.error_code, None).map(|()| expired.expiry_timestamp_ms)
     }
 
     /// The tokens that the client may see. Unless `users` is empty, only those that one of them owns, has created or
     /// may renew.
-    pub async fn describe_delegation_tokens(&self, users: &[Principal]) -> Result<Vec<DelegationToken>, ClientError> {
+    pub async fn describe_delegation_tokens(
+        &self,
+        users: &[Principal],
+    ) -> Result<Vec<DelegationToken>, ClientError> {
         let owners = users.iter().map(|user| DescribeDelegationTokenOwner {
             principal_type: user.kind().to_owned(),
             principal_name: user.name().to_owned(),
         });
-        let request = DescribeDelegationTokenRequest { owners: (!users.is_empty()).then(|| owners.collect()) };
-        let described = self.cluster.operation("describeDelegationToken").call(Route::Any, &request).await?;
+        let request = DescribeDelegationTokenRequest {
+            owners: (!users.is_empty()).then(|| owners.collect()),
+        };
+        let described = self
+            .cluster
+            .operation("describeDelegationToken")
+            .call(Route::Any, &request)
+            .await?;
         ClientError::check(described.error_code, None)?;
         let tokens = described.tokens.into_iter().map(|token| {
             let owner = Principal::new(&token.principal_type, &token.principal_name);
-            let renewers = token.renewers.iter().map(|it| Principal::new(&it.principal_type, &it.principal_name));
+            let renewers = token
+                .renewers
+                .iter()
+                .map(|it| Principal::new(&it.principal_type, &it.principal_name));
             DelegationToken {
                 requester: requester(
                     &token.token_requester_principal_type,
@@ -139,5 +181,9 @@ impl Admin {
 
 /// Brokers before Kafka 3.3 name no requester, because only owners could create tokens there.
 fn requester(kind: &str, name: &str, owner: &Principal) -> Principal {
-    if name.is_empty() { owner.clone() } else { Principal::new(kind, name) }
+    if name.is_empty() {
+        owner.clone()
+    } else {
+        Principal::new(kind, name)
+    }
 }

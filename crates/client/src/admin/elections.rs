@@ -33,10 +33,15 @@ impl Admin {
         let topic = |(topic, partitions)| TopicPartitions { topic, partitions };
         let request = ElectLeadersRequest {
             election_type: kind as i8,
-            topic_partitions: partitions.map(|partitions| by_topic(partitions).map(topic).collect()),
+            topic_partitions: partitions
+                .map(|partitions| by_topic(partitions).map(topic).collect()),
             timeout_ms: cluster.remaining_ms(),
         };
-        let elected = cluster.ask(Route::Any, &request, |it| ClientError::check(it.error_code, None)).await?;
+        let elected = cluster
+            .ask(Route::Any, &request, |it| {
+                ClientError::check(it.error_code, None)
+            })
+            .await?;
         let mut results = Results::new();
         for topic in elected.replica_election_results {
             for it in topic.partition_result {

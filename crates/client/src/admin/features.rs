@@ -42,7 +42,10 @@ pub enum UpgradeType {
 
 impl Admin {
     /// The features of a node, or of any node with `None`.
-    pub async fn describe_features(&self, node: Option<i32>) -> Result<FeatureMetadata, ClientError> {
+    pub async fn describe_features(
+        &self,
+        node: Option<i32>,
+    ) -> Result<FeatureMetadata, ClientError> {
         // A node names its levels when a connection opens, so an older connection may know former ones.
         let cluster = self.cluster.operation("describeFeatures");
         let connection = loop {
@@ -53,12 +56,25 @@ impl Admin {
         };
         let known = connection.versions();
         let features = known.supported_features.iter().map(|feature| {
-            let finalized = known.finalized_features.iter().find(|it| it.name == feature.name);
+            let finalized = known
+                .finalized_features
+                .iter()
+                .find(|it| it.name == feature.name);
             let finalized = finalized.map_or(0, |it| it.max_version_level);
-            (feature.name.clone(), FeatureLevels { min: feature.min_version, max: feature.max_version, finalized })
+            (
+                feature.name.clone(),
+                FeatureLevels {
+                    min: feature.min_version,
+                    max: feature.max_version,
+                    finalized,
+                },
+            )
         });
         let epoch = Some(known.finalized_features_epoch).filter(|epoch| *epoch >= 0);
-        Ok(FeatureMetadata { features: features.collect(), epoch })
+        Ok(FeatureMetadata {
+            features: features.collect(),
+            epoch,
+        })
     }
 
     /// Gives features new levels. From Kafka 4.0 on, all fail together, with an error about the first one that cannot
@@ -70,12 +86,15 @@ impl Admin {
         execution: Execution,
     ) -> Results<String, ()> {
         let cluster = self.cluster.operation("updateFeatures");
-        let updates = levels.iter().cloned().map(|(feature, max_version_level)| FeatureUpdateKey {
-            feature,
-            max_version_level,
-            allow_downgrade: kind != UpgradeType::Upgrade,
-            upgrade_type: kind as i8,
-        });
+        let updates = levels
+            .iter()
+            .cloned()
+            .map(|(feature, max_version_level)| FeatureUpdateKey {
+                feature,
+                max_version_level,
+                allow_downgrade: kind != UpgradeType::Upgrade,
+                upgrade_type: kind as i8,
+            });
         let request = UpdateFeaturesRequest {
             timeout_ms: cluster.remaining_ms(),
             feature_updates: updates.collect(),
@@ -83,16 +102,30 @@ impl Admin {
         };
         let updating = async {
             if request.validate_only {
-                cluster.require::<UpdateFeaturesRequest>(Route::Any, 1, "a validation").await?;
+                cluster
+                    .require::<UpdateFeaturesRequest>(Route::Any, 1, "a validation")
+                    .await?;
             }
-            cluster.ask(Route::Any, &request, |it| ClientError::check(it.error_code, it.error_message.as_deref())).await
+            cluster
+                .ask(Route::Any, &request, |it| {
+                    ClientError::check(it.error_code, it.error_message.as_deref())
+                })
+                .await
         };
         let updated = updating.await;
         let result = |name: &String| {
             // Only before version 2 has each feature a result of its own.
-            let mut own = updated.as_ref().map_err(Clone::clone)?.results.iter().filter(|it| it.feature == *name);
+            let mut own = updated
+                .as_ref()
+                .map_err(Clone::clone)?
+                .results
+                .iter()
+                .filter(|it| it.feature == *name);
             own.try_for_each(|it| ClientError::check(it.error_code, it.error_message.as_deref()))
         };
-        levels.iter().map(|(name, _)| (name.clone(), result(name))).collect()
+        levels
+            .iter()
+            .map(|(name, _)| (name.clone(), result(name)))
+            .collect()
     }
 }

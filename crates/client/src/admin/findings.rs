@@ -14,8 +14,9 @@ pub use self::cluster::{ControllerState, ReplicaCounts};
 pub use self::codes::{FindingCode, Severity};
 use super::damage::some_of;
 use super::{
-    ApplicationFinding, BlockingCause, BrokerRequirement, DamagedRecords, LagFinding, MirrorFinding, NotReadyCause,
-    OpenTransaction, PartitionTransaction, TieringFinding, counted, named, rounded_time,
+    ApplicationFinding, BlockingCause, BrokerRequirement, DamagedRecords, LagFinding,
+    MirrorFinding, NotReadyCause, OpenTransaction, PartitionTransaction, TieringFinding, counted,
+    named, rounded_time,
 };
 use crate::fetcher::PartitionName;
 
@@ -300,23 +301,30 @@ impl Finding {
             | Self::ClockBehind { broker, .. }
             | Self::TransactionsUnknown { broker, .. }
             | Self::ShareGroupsUnknown { broker } => Subject::Brokers(std::slice::from_ref(broker)),
-            Self::BrokersUnreachable { brokers, .. } | Self::BrokersCordoned { cordoned: brokers, .. } => {
-                Subject::Brokers(brokers)
-            }
+            Self::BrokersUnreachable { brokers, .. }
+            | Self::BrokersCordoned {
+                cordoned: brokers, ..
+            } => Subject::Brokers(brokers),
             Self::ControllerSilent(voter) => Subject::Controller(voter.id),
             Self::DirectoryFailed { broker, path } | Self::DiskAlmostFull { broker, path } => {
-                Subject::LogDirectory { broker: *broker, path }
+                Subject::LogDirectory {
+                    broker: *broker,
+                    path,
+                }
             }
-            Self::UnreplicatedInternalTopics(topics) | Self::UnsyncedInternalTopics { internal: topics, .. } => {
-                Subject::Topics(topics)
-            }
+            Self::UnreplicatedInternalTopics(topics)
+            | Self::UnsyncedInternalTopics {
+                internal: topics, ..
+            } => Subject::Topics(topics),
             Self::NoLeader(partitions)
             | Self::AcksAllStalled(partitions)
             | Self::UnderMinIsr(partitions)
             | Self::UnderReplicated(partitions)
             | Self::BadlySpread(partitions)
             | Self::DependsOnOneRack(partitions) => Subject::Partitions(partitions),
-            Self::RecordsLost(records) | Self::ReplicasDamaged(records) => Subject::Records(records),
+            Self::RecordsLost(records) | Self::ReplicasDamaged(records) => {
+                Subject::Records(records)
+            }
             Self::TransactionsStuck(transactions) => Subject::Transactions(transactions),
             Self::TransactionsHanging(transactions) => Subject::PartitionTransactions(transactions),
             Self::WrongDeadLetterTopic { group, .. }
@@ -356,8 +364,12 @@ impl Finding {
             Self::ControllersWithoutVote { .. } => {
                 "Run `dohle kafka-metadata-quorum add-controller` with the configuration of each of them."
             }
-            Self::AcksAllStalled(_) => "Start the brokers that are down, or a majority of the controllers.",
-            Self::NoLeader(_) => "Start the brokers that have their replicas. An unclean election may lose records.",
+            Self::AcksAllStalled(_) => {
+                "Start the brokers that are down, or a majority of the controllers."
+            }
+            Self::NoLeader(_) => {
+                "Start the brokers that have their replicas. An unclean election may lose records."
+            }
             Self::UnderMinIsr(_) => {
                 "Bring the other replicas back in sync. Lowering min.insync.replicas risks records."
             }
@@ -376,7 +388,9 @@ impl Finding {
                 "After a crash, an unclean election or a recovery, they may be the last copy. The broker's log names the \
                  folders and the reason. They expire by themselves."
             }
-            Self::StrayTopics(_) => "`dohle recover topics` lists these partitions, and makes topics of them again.",
+            Self::StrayTopics(_) => {
+                "`dohle recover topics` lists these partitions, and makes topics of them again."
+            }
             Self::ClockAhead { .. } | Self::ClockBehind { .. } => {
                 "Correct the clock that is wrong. Until then, records may expire late on this broker."
             }
@@ -388,7 +402,9 @@ impl Finding {
             Self::WrongDeadLetterTopic { .. } => {
                 "Correct this before a record fails, or change the group's errors.deadletterqueue.topic.name."
             }
-            Self::DependsOnOneRack(_) => "Add replicas or racks if these partitions have to survive that.",
+            Self::DependsOnOneRack(_) => {
+                "Add replicas or racks if these partitions have to survive that."
+            }
             Self::UnreplicatedInternalTopics(_) => {
                 "The loss of one broker stops some groups or transactions. Add replicas with `dohle kafka-reassign-partitions`."
             }
@@ -400,7 +416,9 @@ impl Finding {
                 "No coordinator will end them, so consumers with read_committed wait until you abort them. \
                  `dohle status transactions` prints the command for each one."
             }
-            Self::TransactionsUnknown { .. } => "Its coordinators may be loading. If this lasts, read its log.",
+            Self::TransactionsUnknown { .. } => {
+                "Its coordinators may be loading. If this lasts, read its log."
+            }
             Self::ShareGroupBlocked { cause, .. } => cause.remedy(),
             Self::ShareGroupsUnknown { .. } => {
                 "Apache Kafka never does. If it runs Dohle and this lasts, read its log."
@@ -423,61 +441,146 @@ impl fmt::Display for Finding {
         match self {
             Self::BrokerDown { broker, reason } => write!(f, "broker {broker} is down: {reason}"),
             Self::BrokersUnreachable { brokers, reason } => {
-                let (noun, verb) = if brokers.len() == 1 { ("broker", "does") } else { ("brokers", "do") };
+                let (noun, verb) = if brokers.len() == 1 {
+                    ("broker", "does")
+                } else {
+                    ("brokers", "do")
+                };
                 let ids: Vec<_> = brokers.iter().map(i32::to_string).collect();
-                write!(f, "the state of {noun} {}, which {verb} not answer, is unknown: {reason}", ids.join(", "))
+                write!(
+                    f,
+                    "the state of {noun} {}, which {verb} not answer, is unknown: {reason}",
+                    ids.join(", ")
+                )
             }
             Self::ReportMissing { broker, reason } => {
-                write!(f, "broker {broker} is up, but its groups or disks are unknown: {reason}")
+                write!(
+                    f,
+                    "broker {broker} is up, but its groups or disks are unknown: {reason}"
+                )
             }
-            Self::DirectoryFailed { broker, path } => write!(f, "broker {broker}: log directory {path} has failed"),
+            Self::DirectoryFailed { broker, path } => {
+                write!(f, "broker {broker}: log directory {path} has failed")
+            }
             Self::DiskAlmostFull { broker, path } => {
-                write!(f, "broker {broker}: the disk of {path} is almost full; producers are refused")
+                write!(
+                    f,
+                    "broker {broker}: the disk of {path} is almost full; producers are refused"
+                )
             }
             Self::NoActiveController { error: None } => f.write_str("no active controller"),
-            Self::NoActiveController { error: Some(error) } => write!(f, "no active controller: {error}"),
-            Self::ControllerSilent(ControllerState { id, silence: None, .. }) => {
-                write!(f, "controller {id} has been silent since the active controller was elected")
+            Self::NoActiveController { error: Some(error) } => {
+                write!(f, "no active controller: {error}")
             }
-            Self::ControllerSilent(ControllerState { id, silence: Some(time), .. }) => {
-                write!(f, "controller {id} has been silent for {} s", time.as_secs())
+            Self::ControllerSilent(ControllerState {
+                id, silence: None, ..
+            }) => {
+                write!(
+                    f,
+                    "controller {id} has been silent since the active controller was elected"
+                )
             }
-            Self::ControllersWithoutVote { controllers, voters } => {
-                let (voters, others) = (counted(*voters, "voter"), named("controller", controllers));
-                write!(f, "the metadata quorum survives no failure: it has {voters}, and lacks the vote of {others}")
+            Self::ControllerSilent(ControllerState {
+                id,
+                silence: Some(time),
+                ..
+            }) => {
+                write!(
+                    f,
+                    "controller {id} has been silent for {} s",
+                    time.as_secs()
+                )
+            }
+            Self::ControllersWithoutVote {
+                controllers,
+                voters,
+            } => {
+                let (voters, others) =
+                    (counted(*voters, "voter"), named("controller", controllers));
+                write!(
+                    f,
+                    "the metadata quorum survives no failure: it has {voters}, and lacks the vote of {others}"
+                )
             }
             Self::AcksAllStalled(partitions) => {
-                write!(f, "producers with acks=all wait for an in-sync replica that is down in {partitions}")
+                write!(
+                    f,
+                    "producers with acks=all wait for an in-sync replica that is down in {partitions}"
+                )
             }
             Self::NoLeader(partitions) => write!(f, "no leader for {partitions}"),
-            Self::UnderMinIsr(partitions) => write!(f, "too few in-sync replicas for acks=all in {partitions}"),
+            Self::UnderMinIsr(partitions) => {
+                write!(f, "too few in-sync replicas for acks=all in {partitions}")
+            }
             Self::UnderReplicated(partitions) => write!(f, "replicas out of sync in {partitions}"),
             Self::RecordsLost(records) => write!(f, "no replica can provide {}", some_of(records)),
-            Self::ReplicasDamaged(records) => write!(f, "damaged records await their repair: {}", some_of(records)),
+            Self::ReplicasDamaged(records) => write!(
+                f,
+                "damaged records await their repair: {}",
+                some_of(records)
+            ),
             Self::ReplicasOffline(replicas) => {
-                let names =
-                    replicas.iter().map(|((topic, index), broker)| format!("{topic}-{index} on broker {broker}"));
-                write!(f, "offline until a restart: {}", named("replica", &Vec::from_iter(names)))
+                let names = replicas
+                    .iter()
+                    .map(|((topic, index), broker)| format!("{topic}-{index} on broker {broker}"));
+                write!(
+                    f,
+                    "offline until a restart: {}",
+                    named("replica", &Vec::from_iter(names))
+                )
             }
             Self::RecordsSetAside { broker, size_bytes } => {
-                write!(f, "broker {broker} has set aside {} of records", size(*size_bytes))
+                write!(
+                    f,
+                    "broker {broker} has set aside {} of records",
+                    size(*size_bytes)
+                )
             }
             Self::StrayTopics(topics) => {
-                write!(f, "brokers have partitions that the rebuilt metadata lacks, of {}", named("topic", topics))
+                write!(
+                    f,
+                    "brokers have partitions that the rebuilt metadata lacks, of {}",
+                    named("topic", topics)
+                )
             }
             Self::ClockAhead { broker, lead } => {
-                write!(f, "the clock of broker {broker} is {} ahead of most other brokers'", rounded_time(*lead))
+                write!(
+                    f,
+                    "the clock of broker {broker} is {} ahead of most other brokers'",
+                    rounded_time(*lead)
+                )
             }
             Self::ClockBehind { broker, lag } => {
-                write!(f, "the clock of broker {broker} is {} behind most other brokers'", rounded_time(*lag))
+                write!(
+                    f,
+                    "the clock of broker {broker} is {} behind most other brokers'",
+                    rounded_time(*lag)
+                )
             }
-            Self::BadlySpread(partitions) => write!(f, "the loss of one rack would stop {partitions}"),
+            Self::BadlySpread(partitions) => {
+                write!(f, "the loss of one rack would stop {partitions}")
+            }
             Self::TransactionsStuck(transactions) => {
-                let named = transactions.iter().take(NAMED_MAX).map(|OpenTransaction { id, description, .. }| {
-                    let end = if description.state == "PrepareCommit" { "commit" } else { "abort" };
-                    format!("{id} in its {end} at coordinator {}", description.coordinator)
-                });
-                let more = if transactions.len() > NAMED_MAX { ", ..." } else { "" };
+                let named = transactions.iter().take(NAMED_MAX).map(
+                    |OpenTransaction {
+                         id, description, ..
+                     }| {
+                        let end = if description.state == "PrepareCommit" {
+                            "commit"
+                        } else {
+                            "abort"
+                        };
+                        format!(
+                            "{id} in its {end} at coordinator {}",
+                            description.coordinator
+                        )
+                    },
+                );
+                let more = if transactions.len() > NAMED_MAX {
+                    ", ..."
+                } else {
+                    ""
+                };
                 write!(
                     f,
                     "{}: {}{more}",
@@ -489,46 +592,111 @@ impl fmt::Display for Finding {
                 write!(f, "the dead-letter topic of {group} is wrong: {reason}")
             }
             Self::DependsOnOneRack(partitions) => {
-                write!(f, "too few replicas or racks to survive the loss of one rack in {partitions}")
+                write!(
+                    f,
+                    "too few replicas or racks to survive the loss of one rack in {partitions}"
+                )
             }
             Self::UnreplicatedInternalTopics(topics) => {
-                write!(f, "internal topics with only one replica: {}", topics.join(", "))
+                write!(
+                    f,
+                    "internal topics with only one replica: {}",
+                    topics.join(", ")
+                )
             }
             Self::UnsyncedInternalTopics { internal, synced } => {
-                write!(f, "flush.messages=1 applies to {}, but not to {}", named("topic", synced), internal.join(", "))
+                write!(
+                    f,
+                    "flush.messages=1 applies to {}, but not to {}",
+                    named("topic", synced),
+                    internal.join(", ")
+                )
             }
             Self::TransactionsHanging(transactions) => {
-                let named = Vec::from_iter(transactions.iter().take(NAMED_MAX).map(ToString::to_string));
-                let more = if transactions.len() > NAMED_MAX { ", ..." } else { "" };
-                write!(f, "{}: {}{more}", counted(transactions.len(), "hanging transaction"), named.join(", "))
+                let named =
+                    Vec::from_iter(transactions.iter().take(NAMED_MAX).map(ToString::to_string));
+                let more = if transactions.len() > NAMED_MAX {
+                    ", ..."
+                } else {
+                    ""
+                };
+                write!(
+                    f,
+                    "{}: {}{more}",
+                    counted(transactions.len(), "hanging transaction"),
+                    named.join(", ")
+                )
             }
             Self::TransactionsUnknown { broker, reason } => {
-                write!(f, "broker {broker} does not report on transactions: {reason}")
+                write!(
+                    f,
+                    "broker {broker} does not report on transactions: {reason}"
+                )
             }
-            Self::ShareGroupBlocked { group, cause, records } => {
-                let named = records.iter().take(NAMED_MAX).map(|((topic, index), offset)| match cause {
-                    BlockingCause::Record => format!("the record at offset {offset} blocks {topic}-{index}"),
-                    BlockingCause::DeadLetters => {
-                        format!("unwritten dead letters block {topic}-{index} at offset {offset}")
-                    }
-                    BlockingCause::Pauses => {
-                        format!("too many paused records block {topic}-{index} at offset {offset}")
-                    }
-                });
-                let more = if records.len() > NAMED_MAX { ", ..." } else { "" };
+            Self::ShareGroupBlocked {
+                group,
+                cause,
+                records,
+            } => {
+                let named = records
+                    .iter()
+                    .take(NAMED_MAX)
+                    .map(|((topic, index), offset)| match cause {
+                        BlockingCause::Record => {
+                            format!("the record at offset {offset} blocks {topic}-{index}")
+                        }
+                        BlockingCause::DeadLetters => {
+                            format!(
+                                "unwritten dead letters block {topic}-{index} at offset {offset}"
+                            )
+                        }
+                        BlockingCause::Pauses => {
+                            format!(
+                                "too many paused records block {topic}-{index} at offset {offset}"
+                            )
+                        }
+                    });
+                let more = if records.len() > NAMED_MAX {
+                    ", ..."
+                } else {
+                    ""
+                };
                 write!(f, "{group}: {}{more}", Vec::from_iter(named).join(", "))
             }
-            Self::ShareGroupsUnknown { broker } => write!(f, "broker {broker} does not report on share groups"),
-            Self::StreamsGroupNotReady { group, cause } => write!(f, "streams group {group} is not ready: {cause}"),
+            Self::ShareGroupsUnknown { broker } => {
+                write!(f, "broker {broker} does not report on share groups")
+            }
+            Self::StreamsGroupNotReady { group, cause } => {
+                write!(f, "streams group {group} is not ready: {cause}")
+            }
             Self::Lag { group, finding } => write!(f, "{group}: {finding}"),
             Self::Application(finding) => write!(f, "{finding}"),
             Self::Tiering(finding) => write!(f, "{finding}"),
             Self::Mirror(finding) => fmt::Display::fmt(finding, f),
-            Self::BrokersCordoned { requirement: BrokerRequirement { consequence, property, brokers }, cordoned } => {
+            Self::BrokersCordoned {
+                requirement:
+                    BrokerRequirement {
+                        consequence,
+                        property,
+                        brokers,
+                    },
+                cordoned,
+            } => {
                 let cordoned = named("broker", cordoned);
-                write!(f, "{consequence}: {property} is {brokers}, and a cordon keeps replicas off {cordoned}")
+                write!(
+                    f,
+                    "{consequence}: {property} is {brokers}, and a cordon keeps replicas off {cordoned}"
+                )
             }
-            Self::TooFewBrokers { requirement: BrokerRequirement { consequence, property, brokers }, registered } => {
+            Self::TooFewBrokers {
+                requirement:
+                    BrokerRequirement {
+                        consequence,
+                        property,
+                        brokers,
+                    },
+                registered,
+            } => {
                 write!(
                     f,
                     "{consequence}: {property} is {brokers}, and the cluster has {}",
@@ -541,8 +709,21 @@ impl fmt::Display for Finding {
 
 impl fmt::Display for AffectedPartitions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names: Vec<_> = self.first.iter().map(|(topic, index)| format!("{topic}-{index}")).collect();
-        let more = if self.count > names.len() { ", ..." } else { "" };
-        write!(f, "{}: {}{more}", counted(self.count, "partition"), names.join(", "))
+        let names: Vec<_> = self
+            .first
+            .iter()
+            .map(|(topic, index)| format!("{topic}-{index}"))
+            .collect();
+        let more = if self.count > names.len() {
+            ", ..."
+        } else {
+            ""
+        };
+        write!(
+            f,
+            "{}: {}{more}",
+            counted(self.count, "partition"),
+            names.join(", ")
+        )
     }
 }

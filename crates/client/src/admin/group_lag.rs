@@ -63,23 +63,30 @@ impl Lag {
             unknown_partition_count: records.is_none().into(),
             uncommitted_partition_count: (is_named && offset.is_none()).into(),
             beyond_end_partition_count: (is_named && offset.is_some()).into(),
-            deleted_unread: start_offset.zip(offset).map_or(0, |(start, offset)| start.saturating_sub(offset).max(0)),
+            deleted_unread: start_offset
+                .zip(offset)
+                .map_or(0, |(start, offset)| start.saturating_sub(offset).max(0)),
         }
     }
 
     /// The number of partitions for which a leader or a share coordinator has not answered.
     #[must_use]
     pub fn unanswered_partition_count(&self) -> usize {
-        self.unknown_partition_count.saturating_sub(self.uncommitted_partition_count + self.beyond_end_partition_count)
+        self.unknown_partition_count
+            .saturating_sub(self.uncommitted_partition_count + self.beyond_end_partition_count)
     }
 
     /// What the numbers do not show.
     #[must_use]
     pub fn findings(&self) -> Vec<LagFinding> {
-        let (unanswered, uncommitted) = (self.unanswered_partition_count(), self.uncommitted_partition_count);
+        let (unanswered, uncommitted) = (
+            self.unanswered_partition_count(),
+            self.uncommitted_partition_count,
+        );
         let findings = [
             (self.deleted_unread > 0).then_some(LagFinding::DeletedUnread(self.deleted_unread)),
-            (self.beyond_end_partition_count > 0).then_some(LagFinding::BeyondEnd(self.beyond_end_partition_count)),
+            (self.beyond_end_partition_count > 0)
+                .then_some(LagFinding::BeyondEnd(self.beyond_end_partition_count)),
             (uncommitted > 0).then_some(LagFinding::Uncommitted(uncommitted)),
             (unanswered > 0).then_some(LagFinding::Unanswered(unanswered)),
         ];
@@ -90,17 +97,25 @@ impl Lag {
 impl std::iter::Sum for Lag {
     fn sum<I: Iterator<Item = Self>>(lags: I) -> Self {
         let sum = lags.fold(Self::default(), |sum, lag| Self {
-            records: lag.records.map(|records| records.saturating_add(sum.records.unwrap_or(0))).or(sum.records),
+            records: lag
+                .records
+                .map(|records| records.saturating_add(sum.records.unwrap_or(0)))
+                .or(sum.records),
             age: sum.age.max(lag.age),
             lacks_an_age: sum.lacks_an_age || lag.lacks_an_age,
             unknown_partition_count: sum.unknown_partition_count + lag.unknown_partition_count,
-            uncommitted_partition_count: sum.uncommitted_partition_count + lag.uncommitted_partition_count,
-            beyond_end_partition_count: sum.beyond_end_partition_count + lag.beyond_end_partition_count,
+            uncommitted_partition_count: sum.uncommitted_partition_count
+                + lag.uncommitted_partition_count,
+            beyond_end_partition_count: sum.beyond_end_partition_count
+                + lag.beyond_end_partition_count,
             deleted_unread: sum.deleted_unread.saturating_add(lag.deleted_unread),
         });
         // The partitions without lag say nothing about the age in the others.
         let is_current = sum.records == Some(0) && sum.unknown_partition_count == 0;
-        Self { age: sum.age.filter(|age| !age.is_zero() || is_current), ..sum }
+        Self {
+            age: sum.age.filter(|age| !age.is_zero() || is_current),
+            ..sum
+        }
     }
 }
 
@@ -121,7 +136,10 @@ impl LagFinding {
     /// The finding about the group with this id.
     #[must_use]
     pub fn about(self, group: &str) -> Finding {
-        Finding::Lag { group: group.to_owned(), finding: self }
+        Finding::Lag {
+            group: group.to_owned(),
+            finding: self,
+        }
     }
 
     /// The stable name of its kind.
@@ -163,15 +181,29 @@ impl fmt::Display for LagFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::DeletedUnread(count) => {
-                write!(f, "the group has missed up to {}, deleted before it got there", counted(count, "record"))
+                write!(
+                    f,
+                    "the group has missed up to {}, deleted before it got there",
+                    counted(count, "record")
+                )
             }
             Self::BeyondEnd(count) => {
-                write!(f, "the offset is beyond the end of the log in {}", counted(count, "partition"))
+                write!(
+                    f,
+                    "the offset is beyond the end of the log in {}",
+                    counted(count, "partition")
+                )
             }
             Self::Uncommitted(count) => {
-                write!(f, "the group has no offset in {} with records", counted(count, "partition"))
+                write!(
+                    f,
+                    "the group has no offset in {} with records",
+                    counted(count, "partition")
+                )
             }
-            Self::Unanswered(count) => write!(f, "the lag in {} is not known", counted(count, "partition")),
+            Self::Unanswered(count) => {
+                write!(f, "the lag in {} is not known", counted(count, "partition"))
+            }
         }
     }
 }
@@ -245,21 +277,37 @@ pub struct GroupLags {
 
 impl Admin {
     /// The lag of these groups. One that does not exist fails with `GROUP_ID_NOT_FOUND`.
-    pub async fn describe_group_lag(&self, ids: &[String], detail: LagDetail) -> Results<String, GroupLag> {
+    pub async fn describe_group_lag(
+        &self,
+        ids: &[String],
+        detail: LagDetail,
+    ) -> Results<String, GroupLag> {
         let cluster = &self.cluster.operation("describeGroupLag");
-        ask_coordinators(cluster, CoordinatorKind::Group, ids, |node, ids| async move {
-            let request = request(Some(ids), None, detail);
-            match cluster.call_once(Route::Node(node), i16::MAX, &request).await {
-                Err(ClientError::Unsupported(_)) => self.estimate_lag(node, &request).await,
-                response => results(response?),
-            }
-        })
+        ask_coordinators(
+            cluster,
+            CoordinatorKind::Group,
+            ids,
+            |node, ids| async move {
+                let request = request(Some(ids), None, detail);
+                match cluster
+                    .call_once(Route::Node(node), i16::MAX, &request)
+                    .await
+                {
+                    Err(ClientError::Unsupported(_)) => self.estimate_lag(node, &request).await,
+                    response => results(response?),
+                }
+            },
+        )
         .await
     }
 
     /// The lag of all groups, or with `topics`, of those that have offsets in one of these topics or a member that
     /// reads one. The other topics of these groups are then left out.
-    pub async fn list_group_lag(&self, topics: Option<&[String]>, detail: LagDetail) -> Result<GroupLags, ClientError> {
+    pub async fn list_group_lag(
+        &self,
+        topics: Option<&[String]>,
+        detail: LagDetail,
+    ) -> Result<GroupLags, ClientError> {
         let cluster = &self.cluster.operation("listGroupLag");
         let request = &request(None, topics.map(<[String]>::to_vec), detail);
         let answers = cluster.nodes().await?.into_iter().map(|node| async move {
@@ -294,7 +342,11 @@ fn request(
     topic_names: Option<Vec<String>>,
     detail: LagDetail,
 ) -> DescribeGroupLagRequest {
-    DescribeGroupLagRequest { group_ids, topic_names, include_partitions: detail == LagDetail::Partitions }
+    DescribeGroupLagRequest {
+        group_ids,
+        topic_names,
+        include_partitions: detail == LagDetail::Partitions,
+    }
 }
 
 fn check(response: &DescribeGroupLagResponse) -> Result<(), ClientError> {
@@ -314,7 +366,10 @@ fn results(response: DescribeGroupLagResponse) -> Result<Results<String, GroupLa
             is_age_estimated: false,
             is_lag_omitted: it.is_lag_omitted,
         };
-        (it.group_id, ClientError::check(it.error_code, None).map(|()| group))
+        (
+            it.group_id,
+            ClientError::check(it.error_code, None).map(|()| group),
+        )
     };
     Ok(response.groups.into_iter().map(result).collect())
 }
@@ -322,11 +377,20 @@ fn results(response: DescribeGroupLagResponse) -> Result<Results<String, GroupLa
 fn topic_lag(topic: GroupLagTopic) -> (String, TopicLag) {
     let partitions = topic.partitions.into_iter().map(|it| {
         let (offset, end_offset) = (known(it.committed_offset), known(it.end_offset));
-        let lag =
-            Lag::in_partition(offset, (known(it.log_start_offset), end_offset), known(it.lag), time_in(it.age_ms));
+        let lag = Lag::in_partition(
+            offset,
+            (known(it.log_start_offset), end_offset),
+            known(it.lag),
+            time_in(it.age_ms),
+        );
         (
             it.partition_index,
-            PartitionProgress { offset, end_offset, last_stable_offset: known(it.last_stable_offset), lag },
+            PartitionProgress {
+                offset,
+                end_offset,
+                last_stable_offset: known(it.last_stable_offset),
+                lag,
+            },
         )
     });
     let count = |count: i32| usize::try_from(count).unwrap_or(0);
@@ -340,7 +404,13 @@ fn topic_lag(topic: GroupLagTopic) -> (String, TopicLag) {
         deleted_unread: topic.deleted_unread,
     };
     // As in any sum, an age of zero stands only for a group without lag.
-    (topic.topic_name, TopicLag { lag: [sum].into_iter().sum(), partitions: partitions.collect() })
+    (
+        topic.topic_name,
+        TopicLag {
+            lag: [sum].into_iter().sum(),
+            partitions: partitions.collect(),
+        },
+    )
 }
 
 fn known(number: i64) -> Option<i64> {
@@ -352,20 +422,56 @@ mod tests {
     use super::*;
 
     fn lag(records: Option<i64>, age_seconds: Option<u64>) -> Lag {
-        Lag::in_partition(None, (None, None), records, age_seconds.map(Duration::from_secs))
+        Lag::in_partition(
+            None,
+            (None, None),
+            records,
+            age_seconds.map(Duration::from_secs),
+        )
     }
 
     #[test]
     fn a_sum_adds_the_records_and_has_the_greatest_age() {
-        let sum: Lag = [lag(Some(3), Some(9)), lag(None, None), lag(Some(4), Some(2))].into_iter().sum();
-        assert_eq!(sum, Lag { unknown_partition_count: 1, ..lag(Some(7), Some(9)) });
+        let sum: Lag = [
+            lag(Some(3), Some(9)),
+            lag(None, None),
+            lag(Some(4), Some(2)),
+        ]
+        .into_iter()
+        .sum();
+        assert_eq!(
+            sum,
+            Lag {
+                unknown_partition_count: 1,
+                ..lag(Some(7), Some(9))
+            }
+        );
     }
 
     #[test]
     fn a_group_that_is_behind_by_an_unknown_time_is_not_reported_as_current() {
-        assert_eq!([lag(Some(0), Some(0)), lag(Some(4), None)].into_iter().sum::<Lag>(), lag(Some(4), None));
-        assert_eq!([lag(Some(0), Some(0))].into_iter().sum::<Lag>(), lag(Some(0), Some(0)));
-        assert_eq!([lag(Some(0), Some(0)), lag(None, None)].into_iter().sum::<Lag>().age, None);
-        assert!([lag(Some(1), Some(5)), lag(Some(4), None)].into_iter().sum::<Lag>().lacks_an_age);
+        assert_eq!(
+            [lag(Some(0), Some(0)), lag(Some(4), None)]
+                .into_iter()
+                .sum::<Lag>(),
+            lag(Some(4), None)
+        );
+        assert_eq!(
+            [lag(Some(0), Some(0))].into_iter().sum::<Lag>(),
+            lag(Some(0), Some(0))
+        );
+        assert_eq!(
+            [lag(Some(0), Some(0)), lag(None, None)]
+                .into_iter()
+                .sum::<Lag>()
+                .age,
+            None
+        );
+        assert!(
+            [lag(Some(1), Some(5)), lag(Some(4), None)]
+                .into_iter()
+                .sum::<Lag>()
+                .lacks_an_age
+        );
     }
 }

@@ -7,8 +7,8 @@ use dohle_protocol::messages::consumer_group_describe_response::{self, Assignmen
 use dohle_protocol::messages::leave_group_request::MemberIdentity;
 pub use dohle_protocol::messages::list_groups_response::ListedGroup as GroupListing;
 use dohle_protocol::messages::{
-    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, LeaveGroupRequest, LeaveGroupResponse,
-    ListGroupsRequest, describe_groups_response,
+    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, LeaveGroupRequest,
+    LeaveGroupResponse, ListGroupsRequest, describe_groups_response,
 };
 use dohle_protocol::records::embedded::ConsumerProtocolAssignment;
 use dohle_protocol::{ErrorCode, Message, Reader};
@@ -72,11 +72,24 @@ pub struct MemberDescription {
 impl Admin {
     /// The groups in one of these states and of one of these types, ordered by id. An empty list stands for all. Before
     /// Kafka 3.8, types without `Classic` fail with [`ClientError::TooOld`].
-    pub async fn list_groups(&self, states: &[String], types: &[String]) -> Result<Vec<GroupListing>, ClientError> {
+    pub async fn list_groups(
+        &self,
+        states: &[String],
+        types: &[String],
+    ) -> Result<Vec<GroupListing>, ClientError> {
         let nodes = self.cluster.operation("findAllBrokers").nodes().await?;
-        let listed = try_join_all(nodes.into_iter().map(|node| self.list_groups_of(node.id, states, types))).await?;
+        let listed = try_join_all(
+            nodes
+                .into_iter()
+                .map(|node| self.list_groups_of(node.id, states, types)),
+        )
+        .await?;
         // While a group moves to another coordinator, both may list it.
-        let by_id: BTreeMap<_, _> = listed.into_iter().flatten().map(|it| (it.group_id.clone(), it)).collect();
+        let by_id: BTreeMap<_, _> = listed
+            .into_iter()
+            .flatten()
+            .map(|it| (it.group_id.clone(), it))
+            .collect();
         Ok(by_id.into_values().collect())
     }
 
@@ -89,11 +102,25 @@ impl Admin {
     ) -> Result<Vec<GroupListing>, ClientError> {
         let (cluster, route) = (self.cluster.operation("listGroups"), Route::Node(broker));
         // A broker without the filter ignores it, and has classic groups only.
-        if !types.is_empty() && !types.iter().any(|kind| kind.eq_ignore_ascii_case("classic")) {
-            cluster.require::<ListGroupsRequest>(route, TYPES_FROM, "a filter by type").await?;
+        if !types.is_empty()
+            && !types
+                .iter()
+                .any(|kind| kind.eq_ignore_ascii_case("classic"))
+        {
+            cluster
+                .require::<ListGroupsRequest>(route, TYPES_FROM, "a filter by type")
+                .await?;
         }
-        let request = ListGroupsRequest { states_filter: states.to_vec(), types_filter: types.to_vec() };
-        Ok(cluster.ask(route, &request, |it| ClientError::check(it.error_code, None)).await?.groups)
+        let request = ListGroupsRequest {
+            states_filter: states.to_vec(),
+            types_filter: types.to_vec(),
+        };
+        Ok(cluster
+            .ask(route, &request, |it| {
+                ClientError::check(it.error_code, None)
+            })
+            .await?
+            .groups)
     }
 
     /// Like [`list_groups`](Self::list_groups), without share groups, streams groups and those of programs such as
@@ -113,18 +140,39 @@ impl Admin {
 
     /// Describes groups of either protocol, with up to two requests for each broker. A group that does not exist fails
     /// with `GROUP_ID_NOT_FOUND`; before Kafka 4.0, it is `Dead` instead.
-    pub async fn describe_consumer_groups(&self, ids: &[String]) -> Results<String, ConsumerGroupDescription> {
+    pub async fn describe_consumer_groups(
+        &self,
+        ids: &[String],
+    ) -> Results<String, ConsumerGroupDescription> {
         let cluster = &self.cluster.operation("describeConsumerGroups");
-        ask_coordinators(cluster, CoordinatorKind::Group, ids, |node, ids| describe(cluster, node, ids)).await
+        ask_coordinators(cluster, CoordinatorKind::Group, ids, |node, ids| {
+            describe(cluster, node, ids)
+        })
+        .await
     }
 
     /// Deletes groups without members, and their offsets.
     pub async fn delete_consumer_groups(&self, ids: &[String]) -> Results<String, ()> {
         let cluster = &self.cluster.operation("deleteConsumerGroups");
-        ask_coordinators(cluster, CoordinatorKind::Group, ids, |node, groups_names| async move {
-            let deleted = cluster.call_once(Route::Node(node), i16::MAX, &DeleteGroupsRequest { groups_names }).await?;
-            Ok(deleted.results.into_iter().map(|it| (it.group_id, ClientError::check(it.error_code, None))).collect())
-        })
+        ask_coordinators(
+            cluster,
+            CoordinatorKind::Group,
+            ids,
+            |node, groups_names| async move {
+                let deleted = cluster
+                    .call_once(
+                        Route::Node(node),
+                        i16::MAX,
+                        &DeleteGroupsRequest { groups_names },
+                    )
+                    .await?;
+                Ok(deleted
+                    .results
+                    .into_iter()
+                    .map(|it| (it.group_id, ClientError::check(it.error_code, None)))
+                    .collect())
+            },
+        )
         .await
     }
 
@@ -141,16 +189,26 @@ impl Admin {
             group_instance_id: member.instance_id.clone(),
             reason: Some(reason.to_owned()),
         });
-        let request =
-            LeaveGroupRequest { group_id: group.to_owned(), members: members.collect(), ..Default::default() };
+        let request = LeaveGroupRequest {
+            group_id: group.to_owned(),
+            members: members.collect(),
+            ..Default::default()
+        };
         let check = |left: &LeaveGroupResponse| {
-            let codes = left.members.iter().map(|member| member.error_code).chain([left.error_code]);
+            let codes = left
+                .members
+                .iter()
+                .map(|member| member.error_code)
+                .chain([left.error_code]);
             codes
                 .filter(|code| *code != ErrorCode::UnknownMemberId.code())
                 .try_for_each(|code| ClientError::check(code, None))
         };
         let cluster = self.cluster.operation("leaveGroup");
-        cluster.ask_coordinator((CoordinatorKind::Group, group), i16::MAX, &request, check).await.map(drop)
+        cluster
+            .ask_coordinator((CoordinatorKind::Group, group), i16::MAX, &request, check)
+            .await
+            .map(drop)
     }
 }
 
@@ -162,14 +220,21 @@ async fn describe(
 ) -> Result<Results<String, ConsumerGroupDescription>, ClientError> {
     let (route, coordinator) = (Route::Node(node), cluster.node(node).await?);
     let mut results = Results::new();
-    let request = ConsumerGroupDescribeRequest { group_ids: ids, ..Default::default() };
+    let request = ConsumerGroupDescribeRequest {
+        group_ids: ids,
+        ..Default::default()
+    };
     let described = match cluster.call_once(route, i16::MAX, &request).await {
         Err(ClientError::Unsupported(_)) => Vec::new(),
         described => described?.groups,
     };
     // The group has the classic protocol, or the broker knows no other.
-    let signs_of_classic = [ErrorCode::GroupIdNotFound, ErrorCode::UnsupportedVersion].map(ErrorCode::code);
-    for group in described.into_iter().filter(|group| !signs_of_classic.contains(&group.error_code)) {
+    let signs_of_classic =
+        [ErrorCode::GroupIdNotFound, ErrorCode::UnsupportedVersion].map(ErrorCode::code);
+    for group in described
+        .into_iter()
+        .filter(|group| !signs_of_classic.contains(&group.error_code))
+    {
         let checked = ClientError::check(group.error_code, group.error_message.as_deref());
         let description = ConsumerGroupDescription {
             coordinator: coordinator.clone(),
@@ -181,11 +246,18 @@ async fn describe(
         };
         results.insert(group.group_id, checked.map(|()| description));
     }
-    let groups: Vec<String> = request.group_ids.into_iter().filter(|id| !results.contains_key(id)).collect();
+    let groups: Vec<String> = request
+        .group_ids
+        .into_iter()
+        .filter(|id| !results.contains_key(id))
+        .collect();
     if groups.is_empty() {
         return Ok(results);
     }
-    let request = DescribeGroupsRequest { groups, ..Default::default() };
+    let request = DescribeGroupsRequest {
+        groups,
+        ..Default::default()
+    };
     for group in cluster.call_once(route, i16::MAX, &request).await?.groups {
         let checked = ClientError::check(group.error_code, group.error_message.as_deref());
         let description = ConsumerGroupDescription {
@@ -204,7 +276,14 @@ async fn describe(
 fn consumer_member(member: consumer_group_describe_response::Member) -> MemberDescription {
     let partitions = |assignment: Assignment| {
         let topics = assignment.topic_partitions.into_iter();
-        topics.flat_map(|topic| topic.partitions.into_iter().map(move |it| (topic.topic_name.clone(), it))).collect()
+        topics
+            .flat_map(|topic| {
+                topic
+                    .partitions
+                    .into_iter()
+                    .map(move |it| (topic.topic_name.clone(), it))
+            })
+            .collect()
     };
     MemberDescription {
         id: member.member_id,
@@ -233,9 +312,22 @@ fn classic_member(member: describe_groups_response::DescribedGroupMember) -> Mem
 fn classic_assignment(assignment: &Bytes) -> BTreeSet<PartitionName> {
     let mut reader = Reader::new(assignment);
     let decoded = reader.int16().and_then(|version| {
-        let (min, max) = (ConsumerProtocolAssignment::MIN_VERSION, ConsumerProtocolAssignment::MAX_VERSION);
+        let (min, max) = (
+            ConsumerProtocolAssignment::MIN_VERSION,
+            ConsumerProtocolAssignment::MAX_VERSION,
+        );
         ConsumerProtocolAssignment::decode(&mut reader, version.clamp(min, max))
     });
-    let topics = decoded.map(|assignment| assignment.assigned_partitions).unwrap_or_default();
-    topics.into_iter().flat_map(|topic| topic.partitions.into_iter().map(move |it| (topic.topic.clone(), it))).collect()
+    let topics = decoded
+        .map(|assignment| assignment.assigned_partitions)
+        .unwrap_or_default();
+    topics
+        .into_iter()
+        .flat_map(|topic| {
+            topic
+                .partitions
+                .into_iter()
+                .map(move |it| (topic.topic.clone(), it))
+        })
+        .collect()
 }

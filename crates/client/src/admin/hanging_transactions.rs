@@ -11,7 +11,9 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::ListOffsetsRequest;
 
 use super::open_transactions::OPEN_STATES;
-use super::{Admin, ApplicationFinding, ClusterHealth, Finding, HiddenPart, Results, TransactionDescription};
+use super::{
+    Admin, ApplicationFinding, ClusterHealth, Finding, HiddenPart, Results, TransactionDescription,
+};
 use crate::errors::ClientError;
 use crate::fetcher::{IsolationLevel, PartitionName};
 use crate::leaders::ask_leaders;
@@ -32,8 +34,16 @@ pub struct PartitionTransaction {
 
 impl fmt::Display for PartitionTransaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { partition: (topic, index), start_offset, producer_id, .. } = self;
-        write!(f, "producer {producer_id} in {topic}-{index} from offset {start_offset}")
+        let Self {
+            partition: (topic, index),
+            start_offset,
+            producer_id,
+            ..
+        } = self;
+        write!(
+            f,
+            "producer {producer_id} in {topic}-{index} from offset {start_offset}"
+        )
     }
 }
 
@@ -74,7 +84,11 @@ impl Admin {
         if health.liveness().is_in_doubt() {
             return;
         }
-        let led = health.partitions.iter().filter(|it| it.leader.is_some()).map(|it| (it.topic.clone(), it.index));
+        let led = health
+            .partitions
+            .iter()
+            .filter(|it| it.leader.is_some())
+            .map(|it| (it.topic.clone(), it.index));
         let hanging = self.search_hanging_transactions(&led.collect()).await;
         match &hanging.failure {
             None | Some(ClientError::Unsupported(_)) => {}
@@ -82,7 +96,10 @@ impl Admin {
                 health.hidden.insert(HiddenPart::HangingTransactions);
             }
             Some(error) => {
-                let unknown = ApplicationFinding::Unknown { subject: "hanging transactions", reason: error.message() };
+                let unknown = ApplicationFinding::Unknown {
+                    subject: "hanging transactions",
+                    reason: error.message(),
+                };
                 health.applications.push(Finding::Application(unknown));
             }
         }
@@ -91,11 +108,23 @@ impl Admin {
 
     /// The hanging transactions of these partitions, however young. Leaves out mirror topics, whose coordinators are at
     /// the source. Repeats no request, and sends each leader only two if no transaction is open.
-    pub async fn search_hanging_transactions(&self, partitions: &BTreeSet<PartitionName>) -> HangingTransactions {
-        let mut search = Search { admin: Self::new(self.cluster.without_retries()), skipped: None };
+    pub async fn search_hanging_transactions(
+        &self,
+        partitions: &BTreeSet<PartitionName>,
+    ) -> HangingTransactions {
+        let mut search = Search {
+            admin: Self::new(self.cluster.without_retries()),
+            skipped: None,
+        };
         match search.run(partitions).await {
-            Ok(found) => HangingTransactions { found, failure: search.skipped },
-            Err(error) => HangingTransactions { found: Vec::new(), failure: Some(error) },
+            Ok(found) => HangingTransactions {
+                found,
+                failure: search.skipped,
+            },
+            Err(error) => HangingTransactions {
+                found: Vec::new(),
+                failure: Some(error),
+            },
         }
     }
 }
@@ -108,7 +137,10 @@ struct Search {
 }
 
 impl Search {
-    async fn run(&mut self, partitions: &BTreeSet<PartitionName>) -> Result<Vec<PartitionTransaction>, ClientError> {
+    async fn run(
+        &mut self,
+        partitions: &BTreeSet<PartitionName>,
+    ) -> Result<Vec<PartitionTransaction>, ClientError> {
         let mut held = self.held_partitions(partitions).await?;
         if held.is_empty() {
             return Ok(Vec::new());
@@ -120,14 +152,19 @@ impl Search {
             return Ok(Vec::new());
         }
         let coordinators = self.admin.loaded_transaction_coordinators().await?;
-        let latest = self.admin.latest_transactions(open.iter().map(|it| it.producer_id).collect()).await?;
+        let latest = self
+            .admin
+            .latest_transactions(open.iter().map(|it| it.producer_id).collect())
+            .await?;
         let suspects = uncoordinated(open, &latest);
         if suspects.is_empty() {
             return Ok(Vec::new());
         }
         self.admin.check_transaction_lists(&coordinators).await?;
         // In a busy cluster, most suspects have simply ended since the first look.
-        let still_open = self.open_transactions(&suspects.iter().map(|it| it.partition.clone()).collect()).await;
+        let still_open = self
+            .open_transactions(&suspects.iter().map(|it| it.partition.clone()).collect())
+            .await;
         Ok(suspects.intersection(&still_open).cloned().collect())
     }
 
@@ -139,22 +176,34 @@ impl Search {
     ) -> Result<BTreeSet<PartitionName>, ClientError> {
         let cluster = self.admin.cluster.operation("listOffsets");
         let ends = self.answered(offsets::list_offsets(&cluster, partitions, LATEST).await?);
-        let written = ends.iter().filter(|(_, end)| **end > 0).map(|(partition, _)| partition.clone()).collect();
+        let written = ends
+            .iter()
+            .filter(|(_, end)| **end > 0)
+            .map(|(partition, _)| partition.clone())
+            .collect();
         let request = |led: &[PartitionName]| ListOffsetsRequest {
             isolation_level: IsolationLevel::ReadCommitted as i8,
             ..offsets::request(led, LATEST, cluster.remaining_ms())
         };
-        let stable = self.answered(ask_leaders(&cluster, &written, request, offsets::outcomes).await?);
-        let held = stable.into_iter().filter(|(partition, offset)| ends.get(partition).is_some_and(|end| offset < end));
+        let stable =
+            self.answered(ask_leaders(&cluster, &written, request, offsets::outcomes).await?);
+        let held = stable
+            .into_iter()
+            .filter(|(partition, offset)| ends.get(partition).is_some_and(|end| offset < end));
         Ok(held.map(|(partition, _)| partition).collect())
     }
 
     /// A leader does not count a transaction as open once it has its marker, even before that is replicated.
-    async fn open_transactions(&mut self, partitions: &BTreeSet<PartitionName>) -> BTreeSet<PartitionTransaction> {
+    async fn open_transactions(
+        &mut self,
+        partitions: &BTreeSet<PartitionName>,
+    ) -> BTreeSet<PartitionTransaction> {
         let described = self.admin.describe_producers(partitions, None).await;
         let mut open = BTreeSet::new();
         for (partition, producers) in self.answered(described) {
-            let in_transaction = producers.iter().filter(|it| it.current_txn_start_offset >= 0);
+            let in_transaction = producers
+                .iter()
+                .filter(|it| it.current_txn_start_offset >= 0);
             open.extend(in_transaction.map(|it| PartitionTransaction {
                 partition: partition.clone(),
                 start_offset: it.current_txn_start_offset,
@@ -185,7 +234,11 @@ fn uncoordinated(
     latest: &BTreeMap<i64, Vec<Option<TransactionDescription>>>,
 ) -> BTreeSet<PartitionTransaction> {
     open.retain(|it| {
-        !latest.get(&it.producer_id).into_iter().flatten().any(|known| it.may_be_ended_by(known.as_ref()))
+        !latest
+            .get(&it.producer_id)
+            .into_iter()
+            .flatten()
+            .any(|known| it.may_be_ended_by(known.as_ref()))
     });
     open
 }
@@ -196,7 +249,12 @@ mod tests {
 
     fn open() -> PartitionTransaction {
         let partition = ("orders".to_owned(), 0);
-        PartitionTransaction { partition, start_offset: 40, producer_id: 7, producer_epoch: 30 }
+        PartitionTransaction {
+            partition,
+            start_offset: 40,
+            producer_id: 7,
+            producer_epoch: 30,
+        }
     }
 
     fn latest(state: &str, producer_epoch: i16, index: i32) -> TransactionDescription {
@@ -217,33 +275,69 @@ mod tests {
 
     #[test]
     fn transaction_that_its_coordinator_has_open_or_is_ending_does_not_hang() {
-        for (state, epoch) in [("Ongoing", 30), ("PrepareCommit", 30), ("PrepareCommit", 31), ("PrepareAbort", 32767)] {
-            assert!(!is_suspect(&[Some(latest(state, epoch, 0))]), "{state} in epoch {epoch}");
+        for (state, epoch) in [
+            ("Ongoing", 30),
+            ("PrepareCommit", 30),
+            ("PrepareCommit", 31),
+            ("PrepareAbort", 32767),
+        ] {
+            assert!(
+                !is_suspect(&[Some(latest(state, epoch, 0))]),
+                "{state} in epoch {epoch}"
+            );
         }
     }
 
     #[test]
     fn transaction_hangs_if_no_marker_will_end_it() {
-        assert_eq!(uncoordinated([open()].into(), &BTreeMap::new()), [open()].into());
-        assert!(is_suspect(&[Some(latest("Ongoing", 29, 0))]), "the partition refuses an earlier epoch");
-        assert!(is_suspect(&[Some(latest("Ongoing", 30, 1))]), "the marker goes to another partition");
+        assert_eq!(
+            uncoordinated([open()].into(), &BTreeMap::new()),
+            [open()].into()
+        );
+        assert!(
+            is_suspect(&[Some(latest("Ongoing", 29, 0))]),
+            "the partition refuses an earlier epoch"
+        );
+        assert!(
+            is_suspect(&[Some(latest("Ongoing", 30, 1))]),
+            "the marker goes to another partition"
+        );
         assert!(is_suspect(&[Some(latest("CompleteCommit", 30, 0))]));
         assert!(is_suspect(&[Some(latest("Empty", 31, 0))]));
-        assert!(is_suspect(&[Some(TransactionDescription { producer_id: 8, ..latest("Ongoing", 30, 0) })]));
+        assert!(is_suspect(&[Some(TransactionDescription {
+            producer_id: 8,
+            ..latest("Ongoing", 30, 0)
+        })]));
     }
 
     #[test]
     fn coordinators_that_contradict_each_other_cause_no_alarm() {
         assert!(!is_suspect(&[None]));
-        assert!(!is_suspect(&[Some(latest("CompleteCommit", 29, 0)), Some(latest("Ongoing", 30, 0))]));
+        assert!(!is_suspect(&[
+            Some(latest("CompleteCommit", 29, 0)),
+            Some(latest("Ongoing", 30, 0))
+        ]));
     }
 
     #[test]
     fn finding_names_the_first_five_and_fails_the_command_without_a_wait() {
-        let found = (0..6).map(|start_offset| PartitionTransaction { start_offset, ..open() }).collect();
-        let finding = HangingTransactions { found, failure: None }.finding().unwrap();
+        let found = (0..6)
+            .map(|start_offset| PartitionTransaction {
+                start_offset,
+                ..open()
+            })
+            .collect();
+        let finding = HangingTransactions {
+            found,
+            failure: None,
+        }
+        .finding()
+        .unwrap();
         let text = finding.to_string();
-        assert!(text.starts_with("6 hanging transactions: producer 7 in orders-0 from offset 0, "), "{text}");
+        assert!(
+            text.starts_with("6 hanging transactions: producer 7 in orders-0 from offset 0, "),
+            "{text}"
+        );
         assert!(text.ends_with("from offset 4, ..."), "{text}");
         assert!(finding.code().fails_status() && !finding.code().is_awaited());
         assert_eq!(HangingTransactions::default().finding(), None);

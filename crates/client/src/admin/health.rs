@@ -7,16 +7,17 @@ use dohle_balancer::Racks;
 use dohle_model::BrokerId;
 use dohle_protocol::messages::describe_share_group_health_response::ShareGroupHealth;
 use dohle_protocol::messages::{
-    DescribeDamageResponse, DescribeMirrorsResponse, DescribeRemoteStorageResponse, DescribeShareGroupHealthRequest,
+    DescribeDamageResponse, DescribeMirrorsResponse, DescribeRemoteStorageResponse,
+    DescribeShareGroupHealthRequest,
 };
 use futures_util::future::{join, join_all, join3};
 
 use super::findings::racks;
 use super::mirrors::Mirrors;
 use super::{
-    Admin, ClusterDamage, ConfigEntry, ConfigResourceType, DescribeConfigsOptions, Finding, HangingTransactions,
-    Liveness, LogDirDescription, NotReadyCause, OpenTransaction, QuorumInfo, RemoteStorage, TopicDescription,
-    UnansweredBrokers, only,
+    Admin, ClusterDamage, ConfigEntry, ConfigResourceType, DescribeConfigsOptions, Finding,
+    HangingTransactions, Liveness, LogDirDescription, NotReadyCause, OpenTransaction, QuorumInfo,
+    RemoteStorage, TopicDescription, UnansweredBrokers, only,
 };
 use crate::cluster::{Node, Route};
 use crate::errors::ClientError;
@@ -27,10 +28,26 @@ const ROLES: &str = "process.roles";
 /// Properties that ask for a number of brokers, what fails with fewer, and the topic that is then missing. Once it
 /// exists, the property has no effect.
 const REQUIREMENTS: [(&str, &str, Option<&str>); 4] = [
-    ("default.replication.factor", "topics without a replication factor of their own cannot be created", None),
-    ("offsets.topic.replication.factor", "consumer groups cannot start", Some("__consumer_offsets")),
-    ("transaction.state.log.replication.factor", "transactions cannot start", Some("__transaction_state")),
-    ("share.coordinator.state.topic.replication.factor", "share groups cannot start", Some(SHARE_GROUP_STATE)),
+    (
+        "default.replication.factor",
+        "topics without a replication factor of their own cannot be created",
+        None,
+    ),
+    (
+        "offsets.topic.replication.factor",
+        "consumer groups cannot start",
+        Some("__consumer_offsets"),
+    ),
+    (
+        "transaction.state.log.replication.factor",
+        "transactions cannot start",
+        Some("__transaction_state"),
+    ),
+    (
+        "share.coordinator.state.topic.replication.factor",
+        "share groups cannot start",
+        Some(SHARE_GROUP_STATE),
+    ),
 ];
 const SHARE_GROUP_STATE: &str = "__share_group_state";
 /// How many of a share group's blocking records each broker names.
@@ -195,7 +212,8 @@ impl Admin {
     /// Watches the transactions that are ending for up to five seconds.
     /// Reports the brokers that do not answer, and fails only if the first one does not.
     pub async fn describe_health(&self) -> Result<ClusterHealth, ClientError> {
-        self.examine_cluster(Detail::Full, &self.describe_liveness(None).await?).await
+        self.examine_cluster(Detail::Full, &self.describe_liveness(None).await?)
+            .await
     }
 
     /// Like [`describe_health`](Self::describe_health) but much faster in a large cluster. It asks only the nodes that
@@ -203,30 +221,62 @@ impl Admin {
     /// [findings](ClusterHealth::findings) lack only the stuck transactions and the note about `flush.messages`.
     /// The log directories list no replicas, `min_isr` is 1 in topics whose replicas are all in sync and as well
     /// spread over the racks as possible, no streams group is described, and no backlog is measured.
-    pub async fn describe_health_briefly(&self, liveness: &Liveness) -> Result<ClusterHealth, ClientError> {
-        self.in_view_of(liveness).examine_cluster(Detail::Brief, liveness).await
+    pub async fn describe_health_briefly(
+        &self,
+        liveness: &Liveness,
+    ) -> Result<ClusterHealth, ClientError> {
+        self.in_view_of(liveness)
+            .examine_cluster(Detail::Brief, liveness)
+            .await
     }
 
-    async fn examine_cluster(&self, detail: Detail, liveness: &Liveness) -> Result<ClusterHealth, ClientError> {
+    async fn examine_cluster(
+        &self,
+        detail: Detail,
+        liveness: &Liveness,
+    ) -> Result<ClusterHealth, ClientError> {
         let admin = &Self::new(self.cluster.without_retries());
-        let mut hidden = BTreeSet::from_iter(liveness.quorum.is_none().then_some(HiddenPart::Controllers));
+        let mut hidden =
+            BTreeSet::from_iter(liveness.quorum.is_none().then_some(HiddenPart::Controllers));
         let racks = racks(liveness.brokers.iter().map(|(node, _)| node));
-        let examined = liveness.brokers.iter().cloned().map(|(node, down)| async move {
-            if let Some(down) = down {
-                return (node, Err(down));
-            }
-            let mut answers = BrokerAnswers::default();
-            answers.state.failure = admin.examine_broker(node.id, detail, &mut answers).await.err();
-            (node, Ok(answers))
-        });
-        let (examined, topics) = join(join_all(examined), admin.examine_partitions(detail, &racks, &mut hidden)).await;
-        let Topics { count: topics, partitions, syncs_each_record } = topics?;
+        let examined = liveness
+            .brokers
+            .iter()
+            .cloned()
+            .map(|(node, down)| async move {
+                if let Some(down) = down {
+                    return (node, Err(down));
+                }
+                let mut answers = BrokerAnswers::default();
+                answers.state.failure = admin
+                    .examine_broker(node.id, detail, &mut answers)
+                    .await
+                    .err();
+                (node, Ok(answers))
+            });
+        let (examined, topics) = join(
+            join_all(examined),
+            admin.examine_partitions(detail, &racks, &mut hidden),
+        )
+        .await;
+        let Topics {
+            count: topics,
+            partitions,
+            syncs_each_record,
+        } = topics?;
         let exists = |topic: &str| partitions.iter().any(|partition| partition.topic == topic);
-        let has_share_groups = examined.iter().any(|(_, answers)| answers.as_ref().is_ok_and(|it| it.has_share_groups));
+        let has_share_groups = examined
+            .iter()
+            .any(|(_, answers)| answers.as_ref().is_ok_and(|it| it.has_share_groups));
         // Settings of small clusters that predate share groups are no problem until somebody uses one.
-        let is_settled = |topic: &str| exists(topic) || (topic == SHARE_GROUP_STATE && !has_share_groups);
-        let pending: Vec<_> = REQUIREMENTS.into_iter().filter(|(.., topic)| !topic.is_some_and(is_settled)).collect();
-        let (mut brokers, mut requirements, mut waiting) = (Vec::new(), BTreeSet::new(), Vec::new());
+        let is_settled =
+            |topic: &str| exists(topic) || (topic == SHARE_GROUP_STATE && !has_share_groups);
+        let pending: Vec<_> = REQUIREMENTS
+            .into_iter()
+            .filter(|(.., topic)| !topic.is_some_and(is_settled))
+            .collect();
+        let (mut brokers, mut requirements, mut waiting) =
+            (Vec::new(), BTreeSet::new(), Vec::new());
         let (mut remote_storage, mut mirrors) = (RemoteStorage::default(), Vec::new());
         let mut damage = ClusterDamage::default();
         for (node, answers) in examined {
@@ -239,7 +289,11 @@ impl Admin {
                 }
                 waiting.extend(answers.waiting_streams_groups);
                 requirements.extend(pending.iter().filter_map(|(property, consequence, _)| {
-                    Some(BrokerRequirement { consequence, property, brokers: number(&answers.configs, property)? })
+                    Some(BrokerRequirement {
+                        consequence,
+                        property,
+                        brokers: number(&answers.configs, property)?,
+                    })
                 }));
                 answers.state
             });
@@ -266,7 +320,9 @@ impl Admin {
             applications: Vec::new(),
             hidden,
         };
-        admin.examine_share_groups(&mut health, has_share_groups, detail).await;
+        admin
+            .examine_share_groups(&mut health, has_share_groups, detail)
+            .await;
         if detail == Detail::Full && !waiting.is_empty() {
             admin.examine_streams_groups(&waiting, &mut health).await;
         }
@@ -277,7 +333,11 @@ impl Admin {
     }
 
     async fn examine_transactions(&self, health: &mut ClusterHealth) {
-        let up = health.brokers.iter().filter(|broker| broker.state.is_ok()).map(|broker| broker.node.id);
+        let up = health
+            .brokers
+            .iter()
+            .filter(|broker| broker.state.is_ok())
+            .map(|broker| broker.node.id);
         let answers = up.map(|id| async move { (id, self.stuck_transactions_of(id).await) });
         for (id, answer) in join_all(answers).await {
             match answer {
@@ -289,30 +349,63 @@ impl Admin {
 
     /// A group that cannot be described still counts among those of its state.
     async fn examine_streams_groups(&self, ids: &[String], health: &mut ClusterHealth) {
-        let topics: BTreeSet<&str> = health.partitions.iter().map(|partition| partition.topic.as_str()).collect();
+        let topics: BTreeSet<&str> = health
+            .partitions
+            .iter()
+            .map(|partition| partition.topic.as_str())
+            .collect();
         for (id, group) in self.describe_streams_groups(ids).await {
-            let cause = group.ok().and_then(|group| group.not_ready_cause(|topic| topics.contains(topic)));
-            health.waiting_streams_groups.extend(cause.map(|cause| (id, cause)));
+            let cause = group
+                .ok()
+                .and_then(|group| group.not_ready_cause(|topic| topics.contains(topic)));
+            health
+                .waiting_streams_groups
+                .extend(cause.map(|cause| (id, cause)));
         }
     }
 
     /// A dead-letter topic can be wrong before its group exists. A missing answer only matters once one does.
-    async fn examine_share_groups(&self, health: &mut ClusterHealth, has_share_groups: bool, detail: Detail) {
+    async fn examine_share_groups(
+        &self,
+        health: &mut ClusterHealth,
+        has_share_groups: bool,
+        detail: Detail,
+    ) {
         let cluster = &self.cluster.operation("describeShareGroupHealth");
         let request = &DescribeShareGroupHealthRequest {
             blocking_records_max: BLOCKING_RECORDS_MAX,
             omits_backlog: detail == Detail::Brief,
         };
-        let up = health.brokers.iter().filter(|broker| broker.state.is_ok()).map(|broker| broker.node.id);
+        let up = health
+            .brokers
+            .iter()
+            .filter(|broker| broker.state.is_ok())
+            .map(|broker| broker.node.id);
         let answers = up.map(|id| async move {
-            (id, cluster.ask(Route::Node(id), request, |it| ClientError::check(it.error_code, None)).await)
+            (
+                id,
+                cluster
+                    .ask(Route::Node(id), request, |it| {
+                        ClientError::check(it.error_code, None)
+                    })
+                    .await,
+            )
         });
         let answers = join_all(answers).await;
-        for (id, answer) in answers.into_iter().filter(|(_, answer)| has_share_groups || answer.is_ok()) {
+        for (id, answer) in answers
+            .into_iter()
+            .filter(|(_, answer)| has_share_groups || answer.is_ok())
+        {
             match visible(answer, HiddenPart::ShareGroups, &mut health.hidden) {
                 Ok(response) => {
                     for part in response.into_iter().flat_map(|response| response.groups) {
-                        add_part(health.share_groups.entry(part.group_id.clone()).or_default(), part);
+                        add_part(
+                            health
+                                .share_groups
+                                .entry(part.group_id.clone())
+                                .or_default(),
+                            part,
+                        );
                     }
                 }
                 Err(_) => health.silent_on_share_groups.push(id),
@@ -320,14 +413,24 @@ impl Admin {
         }
     }
 
-    async fn examine_broker(&self, id: i32, detail: Detail, answers: &mut BrokerAnswers) -> Result<(), ClientError> {
+    async fn examine_broker(
+        &self,
+        id: i32,
+        detail: Detail,
+        answers: &mut BrokerAnswers,
+    ) -> Result<(), ClientError> {
         let log_dirs = match detail {
             Detail::Full => self.describe_log_dirs_of(id).await,
             Detail::Brief => self.describe_disks_of(id).await,
         };
-        answers.state.log_dirs = visible(log_dirs, HiddenPart::LogDirs, &mut answers.hidden)?.unwrap_or_default();
-        let (remote_storage, mirrors, damage) =
-            join3(self.remote_storage_of(id), self.mirrors_of(id), self.damage_of(id)).await;
+        answers.state.log_dirs =
+            visible(log_dirs, HiddenPart::LogDirs, &mut answers.hidden)?.unwrap_or_default();
+        let (remote_storage, mirrors, damage) = join3(
+            self.remote_storage_of(id),
+            self.mirrors_of(id),
+            self.damage_of(id),
+        )
+        .await;
         answers.damage = visible(damage, HiddenPart::LogDirs, &mut answers.hidden)?.flatten();
         answers.remote_storage = remote_storage?;
         answers.mirrors = visible(mirrors, HiddenPart::Mirrors, &mut answers.hidden)?;
@@ -339,12 +442,23 @@ impl Admin {
             }
             *answers.state.groups.entry(group.group_state).or_default() += 1;
         }
-        let names = REQUIREMENTS.into_iter().map(|(property, ..)| property).chain([ROLES]);
+        let names = REQUIREMENTS
+            .into_iter()
+            .map(|(property, ..)| property)
+            .chain([ROLES]);
         let names = Some(names.map(str::to_owned).collect());
-        let options = DescribeConfigsOptions { names, include_synonyms: false };
-        let configs = only(self.describe_configs(&[ConfigResourceType::Broker.named(id)], &options).await);
-        answers.configs = visible(configs, HiddenPart::BrokerConfigs, &mut answers.hidden)?.unwrap_or_default();
-        answers.state.is_combined = value(&answers.configs, ROLES).is_some_and(|roles| roles.contains("controller"));
+        let options = DescribeConfigsOptions {
+            names,
+            include_synonyms: false,
+        };
+        let configs = only(
+            self.describe_configs(&[ConfigResourceType::Broker.named(id)], &options)
+                .await,
+        );
+        answers.configs =
+            visible(configs, HiddenPart::BrokerConfigs, &mut answers.hidden)?.unwrap_or_default();
+        answers.state.is_combined =
+            value(&answers.configs, ROLES).is_some_and(|roles| roles.contains("controller"));
         Ok(())
     }
 
@@ -360,17 +474,28 @@ impl Admin {
             detail == Detail::Full
                 || partitions.any(|it| {
                     let replicas = it.replicas.iter().copied().map(BrokerId);
-                    it.isr.len() < it.replicas.len() || racks.spread(replicas.clone()) > racks.best_spread(replicas)
+                    it.isr.len() < it.replicas.len()
+                        || racks.spread(replicas.clone()) > racks.best_spread(replicas)
                 })
         };
         let resources = topics.iter().filter(|(_, topic)| needs_min_isr(topic));
-        let resources: Vec<_> = resources.map(|(name, _)| ConfigResourceType::Topic.named(name)).collect();
+        let resources: Vec<_> = resources
+            .map(|(name, _)| ConfigResourceType::Topic.named(name))
+            .collect();
         let names = Some([MIN_ISR, FLUSH_MESSAGES].map(str::to_owned).to_vec());
-        let options = DescribeConfigsOptions { names, include_synonyms: false };
+        let options = DescribeConfigsOptions {
+            names,
+            include_synonyms: false,
+        };
         let mut configs = self.describe_configs(&resources, &options).await;
-        let mut examined = Topics { count: topics.len(), ..Topics::default() };
+        let mut examined = Topics {
+            count: topics.len(),
+            ..Topics::default()
+        };
         for (name, topic) in topics {
-            let configs = configs.remove(&ConfigResourceType::Topic.named(&name)).unwrap_or_else(|| Ok(Vec::new()));
+            let configs = configs
+                .remove(&ConfigResourceType::Topic.named(&name))
+                .unwrap_or_else(|| Ok(Vec::new()));
             let configs = match visible(configs, HiddenPart::TopicConfigs, hidden) {
                 // The topic was just deleted.
                 Err(ClientError::Refused { .. }) => None,
@@ -378,18 +503,28 @@ impl Admin {
             };
             let configs = configs.unwrap_or_default();
             // A brief look has the settings of only some topics, so its note would come and go.
-            if let Some(count) = value(&configs, FLUSH_MESSAGES).filter(|_| detail == Detail::Full) {
-                examined.syncs_each_record.insert(name.clone(), count == "1");
+            if let Some(count) = value(&configs, FLUSH_MESSAGES).filter(|_| detail == Detail::Full)
+            {
+                examined
+                    .syncs_each_record
+                    .insert(name.clone(), count == "1");
             }
             let min_isr = number(&configs, MIN_ISR).unwrap_or(1);
-            examined.partitions.extend(topic.partitions.into_iter().map(|partition| PartitionHealth {
-                topic: name.clone(),
-                index: partition.index,
-                leader: partition.leader,
-                min_isr: min_isr.min(partition.replicas.len()),
-                replicas: partition.replicas,
-                isr: partition.isr,
-            }));
+            examined
+                .partitions
+                .extend(
+                    topic
+                        .partitions
+                        .into_iter()
+                        .map(|partition| PartitionHealth {
+                            topic: name.clone(),
+                            index: partition.index,
+                            leader: partition.leader,
+                            min_isr: min_isr.min(partition.replicas.len()),
+                            replicas: partition.replicas,
+                            isr: partition.isr,
+                        }),
+                );
         }
         Ok(examined)
     }
@@ -432,5 +567,9 @@ fn number(configs: &[ConfigEntry], name: &str) -> Option<usize> {
 }
 
 fn value<'a>(configs: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
-    configs.iter().find(|config| config.name == name)?.value.as_deref()
+    configs
+        .iter()
+        .find(|config| config.name == name)?
+        .value
+        .as_deref()
 }

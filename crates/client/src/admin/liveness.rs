@@ -47,7 +47,11 @@ impl Liveness {
     /// Whether the cluster has no active controller. `false` if the client may not see that.
     #[must_use]
     pub fn lacks_controller(&self) -> bool {
-        self.quorum.as_ref().is_some_and(|quorum| !quorum.as_ref().is_ok_and(|quorum| quorum.leader().is_some()))
+        self.quorum.as_ref().is_some_and(|quorum| {
+            !quorum
+                .as_ref()
+                .is_ok_and(|quorum| quorum.leader().is_some())
+        })
     }
 
     /// The condition of a broker. One that is not registered counts as down.
@@ -55,7 +59,9 @@ impl Liveness {
     pub fn condition(&self, id: i32) -> BrokerCondition {
         match self.brokers.iter().find(|(node, _)| node.id == id) {
             Some((_, None)) => BrokerCondition::Up,
-            Some((_, Some(BrokerDown::Failed(error)))) if !self.lacks_controller() || !error.is_temporary() => {
+            Some((_, Some(BrokerDown::Failed(error))))
+                if !self.lacks_controller() || !error.is_temporary() =>
+            {
                 BrokerCondition::Unknown
             }
             _ => BrokerCondition::Down,
@@ -64,7 +70,10 @@ impl Liveness {
 
     /// The brokers that have not answered, although the metadata counts on them.
     fn silent(&self) -> impl Iterator<Item = i32> {
-        self.brokers.iter().filter(|(_, down)| matches!(down, Some(BrokerDown::Failed(_)))).map(|(node, _)| node.id)
+        self.brokers
+            .iter()
+            .filter(|(_, down)| matches!(down, Some(BrokerDown::Failed(_))))
+            .map(|(node, _)| node.id)
     }
 
     /// Whether the metadata may be out of date for any partition.
@@ -84,23 +93,37 @@ impl Liveness {
     pub fn findings_of_brokers(&self) -> Vec<Finding> {
         let (mut findings, mut unreachable, mut first_reason) = (Vec::new(), Vec::new(), None);
         for (node, down) in &self.brokers {
-            let Some(reason) = down.as_ref().map(ToString::to_string) else { continue };
+            let Some(reason) = down.as_ref().map(ToString::to_string) else {
+                continue;
+            };
             if self.condition(node.id) == BrokerCondition::Down {
-                findings.push(Finding::BrokerDown { broker: node.id, reason });
+                findings.push(Finding::BrokerDown {
+                    broker: node.id,
+                    reason,
+                });
             } else {
                 unreachable.push(node.id);
                 first_reason.get_or_insert(reason);
             }
         }
-        findings.extend(first_reason.map(|reason| Finding::BrokersUnreachable { brokers: unreachable, reason }));
+        findings.extend(first_reason.map(|reason| Finding::BrokersUnreachable {
+            brokers: unreachable,
+            reason,
+        }));
         findings
     }
 
     /// That no controller is active, if none is.
     #[must_use]
     pub fn finding_of_quorum(&self) -> Option<Finding> {
-        let error = self.quorum.as_ref()?.as_ref().err().map(ClientError::message);
-        self.lacks_controller().then_some(Finding::NoActiveController { error })
+        let error = self
+            .quorum
+            .as_ref()?
+            .as_ref()
+            .err()
+            .map(ClientError::message);
+        self.lacks_controller()
+            .then_some(Finding::NoActiveController { error })
     }
 
     /// Why the metadata is [in doubt](Self::is_in_doubt). Empty if it is not.
@@ -120,7 +143,10 @@ impl Admin {
     ///
     /// # Errors
     /// If no broker answers.
-    pub async fn describe_liveness(&self, patience: Option<Duration>) -> Result<Liveness, ClientError> {
+    pub async fn describe_liveness(
+        &self,
+        patience: Option<Duration>,
+    ) -> Result<Liveness, ClientError> {
         self.describe_liveness_reporting(patience, || {}).await
     }
 
@@ -132,10 +158,18 @@ impl Admin {
     ) -> Result<Liveness, ClientError> {
         let cluster = &self.cluster.without_retries();
         let (mut described, time) = match patience {
-            None => (describe(cluster, Route::Any, cluster.api_timeout()).await?.0, cluster.api_timeout()),
+            None => (
+                describe(cluster, Route::Any, cluster.api_timeout())
+                    .await?
+                    .0,
+                cluster.api_timeout(),
+            ),
             Some(patience) => {
                 let (described, taken) = describe_at_any(cluster, patience).await?;
-                (described, (taken * ROUND_TRIPS).clamp(patience, patience * PATIENCE_FACTOR_MAX))
+                (
+                    described,
+                    (taken * ROUND_TRIPS).clamp(patience, patience * PATIENCE_FACTOR_MAX),
+                )
             }
         };
         on_answer();
@@ -145,20 +179,44 @@ impl Admin {
                 return (node, Some(BrokerDown::Fenced));
             }
             let cluster = cluster.operation_within("listNodes", time);
-            let answer = cluster.call(Route::Node(node.id), &cluster.describe_request()).await;
+            let answer = cluster
+                .call(Route::Node(node.id), &cluster.describe_request())
+                .await;
             (node, answer.err().map(BrokerDown::Failed))
         });
         let admin = Self::new(cluster.clone());
         // The broker waits for a controller, and is not to blame if there is none.
-        let (brokers, quorum) = join(join_all(asked), timeout(time, admin.describe_metadata_quorum())).await;
+        let (brokers, quorum) = join(
+            join_all(asked),
+            timeout(time, admin.describe_metadata_quorum()),
+        )
+        .await;
         let quorum = match quorum {
-            Ok(Err(error)) if error.is_authorization_failure() || matches!(error, ClientError::Unsupported(_)) => None,
+            Ok(Err(error))
+                if error.is_authorization_failure()
+                    || matches!(error, ClientError::Unsupported(_)) =>
+            {
+                None
+            }
             Ok(quorum) => Some(quorum),
-            Err(_) => Some(Err(ClientError::TimedOut(format!("none has answered within {}", rounded_time(time))))),
+            Err(_) => Some(Err(ClientError::TimedOut(format!(
+                "none has answered within {}",
+                rounded_time(time)
+            )))),
         };
-        let liveness = Liveness { id: described.id, brokers, quorum };
+        let liveness = Liveness {
+            id: described.id,
+            brokers,
+            quorum,
+        };
         if liveness.is_in_doubt() {
-            cluster.prefer(liveness.brokers.iter().filter(|(_, down)| down.is_none()).map(|(node, _)| node));
+            cluster.prefer(
+                liveness
+                    .brokers
+                    .iter()
+                    .filter(|(_, down)| down.is_none())
+                    .map(|(node, _)| node),
+            );
         }
         Ok(liveness)
     }
@@ -173,12 +231,19 @@ impl Admin {
         // If all seem silent, the client itself has more likely been held up.
         let has_answer = liveness.brokers.iter().any(|(_, down)| down.is_none());
         let skipped: BTreeSet<i32> = liveness.silent().filter(|_| has_answer).collect();
-        Self::new(self.cluster.without_retries().skipping(skipped, CALL_TIME_IN_DOUBT))
+        Self::new(
+            self.cluster
+                .without_retries()
+                .skipping(skipped, CALL_TIME_IN_DOUBT),
+        )
     }
 }
 
 /// Asks the usual broker. If that one is late, all known brokers are asked, too.
-async fn describe_at_any(cluster: &Cluster, patience: Duration) -> Result<(ClusterDescription, Duration), ClientError> {
+async fn describe_at_any(
+    cluster: &Cluster,
+    patience: Duration,
+) -> Result<(ClusterDescription, Duration), ClientError> {
     let known = cluster.known_node_ids();
     if known.len() < 2 {
         return describe_at_bootstrap(cluster, patience).await;
@@ -189,10 +254,18 @@ async fn describe_at_any(cluster: &Cluster, patience: Duration) -> Result<(Clust
             sleep(patience / 4).await;
         }
         let described = describe(cluster, route, patience * PATIENCE_FACTOR_MAX).await?;
-        cluster.prefer(described.0.nodes.iter().filter(|node| route == Route::Node(node.id)));
+        cluster.prefer(
+            described
+                .0
+                .nodes
+                .iter()
+                .filter(|node| route == Route::Node(node.id)),
+        );
         Ok(described)
     });
-    select_ok(attempts.map(Box::pin)).await.map(|(described, _)| described)
+    select_ok(attempts.map(Box::pin))
+        .await
+        .map(|(described, _)| described)
 }
 
 /// Asks the first bootstrap address. If that one is late, the first that accepts a connection is asked, too.
@@ -219,8 +292,20 @@ async fn describe(
     route: Route,
     time: Duration,
 ) -> Result<(ClusterDescription, Duration), ClientError> {
-    let request = DescribeClusterRequest { include_fenced_brokers: true, ..cluster.describe_request() };
+    let request = DescribeClusterRequest {
+        include_fenced_brokers: true,
+        ..cluster.describe_request()
+    };
     let begun = Instant::now();
-    let response = cluster.operation_within("listNodes", time).call(route, &request).await?;
-    Ok((ClusterDescription { nodes: cluster.described_nodes(&response)?, id: response.cluster_id }, begun.elapsed()))
+    let response = cluster
+        .operation_within("listNodes", time)
+        .call(route, &request)
+        .await?;
+    Ok((
+        ClusterDescription {
+            nodes: cluster.described_nodes(&response)?,
+            id: response.cluster_id,
+        },
+        begun.elapsed(),
+    ))
 }

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+use dohle_protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic,
+};
 use dohle_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use dohle_protocol::messages::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest};
 use futures_util::future::join_all;
@@ -85,25 +87,55 @@ impl ReplicaLocations {
     /// The moves that cancel those of these that are running: each leads to the current directory.
     #[must_use]
     pub fn cancellations(&self, moves: &LogDirMoves) -> LogDirMoves {
-        let running = moves.keys().filter(|replica| self.future.contains_key(replica));
-        running.filter_map(|replica| Some((replica.clone(), self.current.get(replica)?.path.clone()))).collect()
+        let running = moves
+            .keys()
+            .filter(|replica| self.future.contains_key(replica));
+        running
+            .filter_map(|replica| Some((replica.clone(), self.current.get(replica)?.path.clone())))
+            .collect()
     }
 }
 
 impl Admin {
     /// The log directories of brokers, in each broker's order.
-    pub async fn describe_log_dirs(&self, brokers: &BTreeSet<i32>) -> Results<i32, Vec<LogDirDescription>> {
-        let calls = brokers.iter().copied().map(|id| async move { (id, self.describe_log_dirs_of(id).await) });
+    pub async fn describe_log_dirs(
+        &self,
+        brokers: &BTreeSet<i32>,
+    ) -> Results<i32, Vec<LogDirDescription>> {
+        let calls = brokers
+            .iter()
+            .copied()
+            .map(|id| async move { (id, self.describe_log_dirs_of(id).await) });
         join_all(calls).await.into_iter().collect()
     }
 
-    pub(super) async fn describe_log_dirs_of(&self, broker: i32) -> Result<Vec<LogDirDescription>, ClientError> {
-        self.ask_for_log_dirs(broker, &DescribeLogDirsRequest { topics: None, wants_room: true }).await
+    pub(super) async fn describe_log_dirs_of(
+        &self,
+        broker: i32,
+    ) -> Result<Vec<LogDirDescription>, ClientError> {
+        self.ask_for_log_dirs(
+            broker,
+            &DescribeLogDirsRequest {
+                topics: None,
+                wants_room: true,
+            },
+        )
+        .await
     }
 
     /// The log directories of a broker without their replicas, of which there may be very many.
-    pub(super) async fn describe_disks_of(&self, broker: i32) -> Result<Vec<LogDirDescription>, ClientError> {
-        self.ask_for_log_dirs(broker, &DescribeLogDirsRequest { topics: Some(Vec::new()), wants_room: true }).await
+    pub(super) async fn describe_disks_of(
+        &self,
+        broker: i32,
+    ) -> Result<Vec<LogDirDescription>, ClientError> {
+        self.ask_for_log_dirs(
+            broker,
+            &DescribeLogDirsRequest {
+                topics: Some(Vec::new()),
+                wants_room: true,
+            },
+        )
+        .await
     }
 
     async fn ask_for_log_dirs(
@@ -111,24 +143,41 @@ impl Admin {
         broker: i32,
         request: &DescribeLogDirsRequest,
     ) -> Result<Vec<LogDirDescription>, ClientError> {
-        let described = self.cluster.operation("describeLogDirs").call(Route::Node(broker), request).await?;
+        let described = self
+            .cluster
+            .operation("describeLogDirs")
+            .call(Route::Node(broker), request)
+            .await?;
         ClientError::check(described.error_code, None)?;
         // Before version 3, a denial has no code.
         if described.results.is_empty() {
-            return Err(ClientError::refused(ErrorCode::ClusterAuthorizationFailed.code(), None));
+            return Err(ClientError::refused(
+                ErrorCode::ClusterAuthorizationFailed.code(),
+                None,
+            ));
         }
         Ok(described.results.into_iter().map(description).collect())
     }
 
     /// Where the replicas of those of these brokers are that are alive.
-    pub async fn describe_replica_log_dirs(&self, brokers: &BTreeSet<i32>) -> Result<ReplicaLocations, ClientError> {
+    pub async fn describe_replica_log_dirs(
+        &self,
+        brokers: &BTreeSet<i32>,
+    ) -> Result<ReplicaLocations, ClientError> {
         let alive = brokers & &self.list_node_ids().await?;
         let mut locations = ReplicaLocations::default();
         for (broker, directories) in all(self.describe_log_dirs(&alive).await)? {
             for directory in directories {
                 for it in directory.replicas {
-                    let kind = if it.is_future { &mut locations.future } else { &mut locations.current };
-                    let location = ReplicaLocation { path: directory.path.clone(), size_bytes: it.size_bytes };
+                    let kind = if it.is_future {
+                        &mut locations.future
+                    } else {
+                        &mut locations.current
+                    };
+                    let location = ReplicaLocation {
+                        path: directory.path.clone(),
+                        size_bytes: it.size_bytes,
+                    };
                     kind.insert((broker, it.partition), location);
                 }
             }
@@ -138,10 +187,17 @@ impl Admin {
 
     /// Starts moves. A reassignment may be about to create a replica, so a broker that lacks one is asked again for up
     /// to `patience`. After that, the replica fails with `REPLICA_NOT_AVAILABLE`.
-    pub async fn alter_replica_log_dirs(&self, moves: &LogDirMoves, patience: Duration) -> Results<Replica, ()> {
+    pub async fn alter_replica_log_dirs(
+        &self,
+        moves: &LogDirMoves,
+        patience: Duration,
+    ) -> Results<Replica, ()> {
         let mut by_broker: BTreeMap<i32, LogDirMoves> = BTreeMap::new();
         for (replica, path) in moves {
-            by_broker.entry(replica.0).or_default().insert(replica.clone(), path.clone());
+            by_broker
+                .entry(replica.0)
+                .or_default()
+                .insert(replica.clone(), path.clone());
         }
         let began = Instant::now();
         let calls = by_broker.into_iter().map(|(broker, mut moves)| async move {
@@ -149,7 +205,8 @@ impl Admin {
             loop {
                 let answered = self.request_moves(broker, &moves).await;
                 results.extend(results_for(moves.keys().cloned(), answered));
-                let is_missing = |error: &ClientError| error.code() == Some(ErrorCode::ReplicaNotAvailable);
+                let is_missing =
+                    |error: &ClientError| error.code() == Some(ErrorCode::ReplicaNotAvailable);
                 moves.retain(|replica, _| results[replica].as_ref().is_err_and(is_missing));
                 if moves.is_empty() || began.elapsed() >= patience {
                     return results;
@@ -160,20 +217,34 @@ impl Admin {
         join_all(calls).await.into_iter().flatten().collect()
     }
 
-    async fn request_moves(&self, broker: i32, moves: &LogDirMoves) -> Result<Results<Replica, ()>, ClientError> {
+    async fn request_moves(
+        &self,
+        broker: i32,
+        moves: &LogDirMoves,
+    ) -> Result<Results<Replica, ()>, ClientError> {
         let mut by_path: BTreeMap<&String, Vec<&PartitionName>> = BTreeMap::new();
         for ((_, partition), path) in moves {
             by_path.entry(path).or_default().push(partition);
         }
-        let dirs = by_path.into_iter().map(|(path, partitions)| AlterReplicaLogDir {
-            path: path.clone(),
-            topics: by_topic(partitions)
-                .map(|(name, partitions)| AlterReplicaLogDirTopic { name, partitions })
-                .collect(),
-        });
-        let request = AlterReplicaLogDirsRequest { dirs: dirs.collect() };
+        let dirs = by_path
+            .into_iter()
+            .map(|(path, partitions)| AlterReplicaLogDir {
+                path: path.clone(),
+                topics: by_topic(partitions)
+                    .map(|(name, partitions)| AlterReplicaLogDirTopic { name, partitions })
+                    .collect(),
+            });
+        let request = AlterReplicaLogDirsRequest {
+            dirs: dirs.collect(),
+        };
         let mut results = Results::new();
-        for topic in self.cluster.operation("alterReplicaLogDirs").call(Route::Node(broker), &request).await?.results {
+        for topic in self
+            .cluster
+            .operation("alterReplicaLogDirs")
+            .call(Route::Node(broker), &request)
+            .await?
+            .results
+        {
             for it in topic.partitions {
                 let replica = (broker, (topic.topic_name.clone(), it.partition_index));
                 results.insert(replica, ClientError::check(it.error_code, None));
@@ -188,7 +259,8 @@ pub(super) fn reserve_bytes_of(described: &DescribeLogDirsResult) -> u64 {
     const FIXED_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
 
     let total_bytes = u64::try_from(described.total_bytes).unwrap_or(0);
-    u64::try_from(described.reserve_bytes).unwrap_or_else(|_| dohle_seams::reserve_bytes(total_bytes, FIXED_BYTES_MAX))
+    u64::try_from(described.reserve_bytes)
+        .unwrap_or_else(|_| dohle_seams::reserve_bytes(total_bytes, FIXED_BYTES_MAX))
 }
 
 fn description(described: DescribeLogDirsResult) -> LogDirDescription {

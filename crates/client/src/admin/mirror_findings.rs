@@ -7,7 +7,8 @@ use std::time::Duration;
 use dohle_protocol::messages::{DescribeMirrorsRequest, DescribeMirrorsResponse};
 
 use super::mirrors::{
-    MirrorDescription, MirrorLag, MirrorSeverity, MirrorState, MirroredPartition, MirroredTopic, Mirrors,
+    MirrorDescription, MirrorLag, MirrorSeverity, MirrorState, MirroredPartition, MirroredTopic,
+    Mirrors,
 };
 use super::phrases::named;
 use super::{Admin, Finding, FindingCode, counted, rounded_time};
@@ -90,18 +91,32 @@ impl MirrorFinding {
     #[must_use]
     pub fn details(&self) -> Vec<String> {
         match &self.trouble {
-            MirrorTrouble::Failed { partitions, cause, .. } => {
-                partitions.iter().map(|(name, reason)| format!("{name} has failed ({cause}). {reason}")).collect()
-            }
+            MirrorTrouble::Failed {
+                partitions, cause, ..
+            } => partitions
+                .iter()
+                .map(|(name, reason)| format!("{name} has failed ({cause}). {reason}"))
+                .collect(),
             MirrorTrouble::Stalled(partitions) => {
                 let mut by_reason = BTreeMap::<_, Vec<_>>::new();
-                partitions.iter().for_each(|(name, reason)| by_reason.entry(reason).or_default().push(name));
-                let lines = by_reason.iter().map(|(reason, names)| format!("{}: {reason}", named("partition", names)));
-                if by_reason.len() > 1 { lines.collect() } else { Vec::new() }
+                partitions
+                    .iter()
+                    .for_each(|(name, reason)| by_reason.entry(reason).or_default().push(name));
+                let lines = by_reason
+                    .iter()
+                    .map(|(reason, names)| format!("{}: {reason}", named("partition", names)));
+                if by_reason.len() > 1 {
+                    lines.collect()
+                } else {
+                    Vec::new()
+                }
             }
             MirrorTrouble::Uncopied(topics) => {
                 let line = |(name, count): &(String, i64)| {
-                    format!("{name} is stopped, and lacks {} of the source.", counted(*count, "record"))
+                    format!(
+                        "{name} is stopped, and lacks {} of the source.",
+                        counted(*count, "record")
+                    )
                 };
                 topics.iter().map(line).collect()
             }
@@ -127,9 +142,9 @@ impl MirrorFinding {
                 "After a failover, groups would repeat their work since then. Offsets wait for the records, and for \
                  transactions that are open at the source."
             }
-            MirrorTrouble::MetadataOld(_) | MirrorTrouble::Incomplete(..) | MirrorTrouble::Warnings(_) => {
-                "`dohle mirror describe` lists all that is left out."
-            }
+            MirrorTrouble::MetadataOld(_)
+            | MirrorTrouble::Incomplete(..)
+            | MirrorTrouble::Warnings(_) => "`dohle mirror describe` lists all that is left out.",
             MirrorTrouble::StopHangs(_) => {
                 "Producers are refused until each partition has a leader and enough in-sync replicas, and all brokers \
                  that are not fenced answer."
@@ -150,8 +165,10 @@ impl MirrorFinding {
         self.mirror == cause.mirror
             && matches!(
                 (&cause.trouble, &self.trouble),
-                (SourceUnusable(_), Stalled(..) | Behind(..) | OffsetsOld(_) | MetadataOld(_) | Incomplete(..))
-                    | (Stalled(..) | Behind(..), OffsetsOld(_))
+                (
+                    SourceUnusable(_),
+                    Stalled(..) | Behind(..) | OffsetsOld(_) | MetadataOld(_) | Incomplete(..)
+                ) | (Stalled(..) | Behind(..), OffsetsOld(_))
             )
     }
 }
@@ -164,30 +181,55 @@ impl fmt::Display for MirrorFinding {
             MirrorTrouble::Failed { partitions, .. } if f.alternate() => {
                 format!("has failed in {}", counted(partitions.len(), "partition"))
             }
-            MirrorTrouble::Failed { partitions, .. } => format!("has failed in {}", with_first_reason(partitions)),
-            MirrorTrouble::Stalled(partitions) => format!("copies nothing in {}", with_first_reason(partitions)),
+            MirrorTrouble::Failed { partitions, .. } => {
+                format!("has failed in {}", with_first_reason(partitions))
+            }
+            MirrorTrouble::Stalled(partitions) => {
+                format!("copies nothing in {}", with_first_reason(partitions))
+            }
             MirrorTrouble::Warnings(count) => format!("has {}", counted(*count, "warning")),
             MirrorTrouble::CoordinatorSilent => {
-                "has a coordinator that has not answered, so its source and its offsets are unknown".to_owned()
+                "has a coordinator that has not answered, so its source and its offsets are unknown"
+                    .to_owned()
             }
             MirrorTrouble::LeadersSilent(names) => {
-                format!("has no leader that answers in {}", named("partition", names))
+                format!(
+                    "has no leader that answers in {}",
+                    named("partition", names)
+                )
             }
             MirrorTrouble::Behind(names, lag) => {
-                format!("is {} behind in {}", rounded_time(*lag), named("topic", names))
+                format!(
+                    "is {} behind in {}",
+                    rounded_time(*lag),
+                    named("topic", names)
+                )
             }
             MirrorTrouble::OffsetsOld(age) => {
-                format!("lacks the groups' offsets of at least the last {}", rounded_time(*age))
+                format!(
+                    "lacks the groups' offsets of at least the last {}",
+                    rounded_time(*age)
+                )
             }
             MirrorTrouble::MetadataOld(age) => {
-                format!("has not copied new topics, settings and ACLs for at least {}", rounded_time(*age))
+                format!(
+                    "has not copied new topics, settings and ACLs for at least {}",
+                    rounded_time(*age)
+                )
             }
             MirrorTrouble::Incomplete(1, error) => format!("has an error: {error}"),
-            MirrorTrouble::Incomplete(count, first) => format!("has {count} errors, such as: {first}"),
-            MirrorTrouble::StopHangs(names) => format!("has not finished the stop of {}", named("topic", names)),
+            MirrorTrouble::Incomplete(count, first) => {
+                format!("has {count} errors, such as: {first}")
+            }
+            MirrorTrouble::StopHangs(names) => {
+                format!("has not finished the stop of {}", named("topic", names))
+            }
             MirrorTrouble::Uncopied(topics) => {
                 let names: Vec<_> = topics.iter().map(|(name, _)| name).collect();
-                let count = topics.iter().map(|(_, count)| *count).fold(0, i64::saturating_add);
+                let count = topics
+                    .iter()
+                    .map(|(_, count)| *count)
+                    .fold(0, i64::saturating_add);
                 format!(
                     "has stopped {}, but the source has up to {}",
                     named("topic", &names),
@@ -201,7 +243,11 @@ impl fmt::Display for MirrorFinding {
 
 fn with_first_reason(partitions: &[(String, String)]) -> String {
     let names: Vec<_> = partitions.iter().map(|(name, _)| name).collect();
-    format!("{}: {}", named("partition", &names), partitions.first().map_or("", |(_, reason)| reason))
+    format!(
+        "{}: {}",
+        named("partition", &names),
+        partitions.first().map_or("", |(_, reason)| reason)
+    )
 }
 
 impl MirrorDescription {
@@ -214,14 +260,18 @@ impl MirrorDescription {
     /// Whether the first copy of a topic is under way.
     #[must_use]
     pub fn is_catching_up(&self) -> bool {
-        self.topics.values().any(|topic| is_mirroring(topic) && !topic.has_caught_up)
+        self.topics
+            .values()
+            .any(|topic| is_mirroring(topic) && !topic.has_caught_up)
     }
 
     /// The lag of its mirrored and paused topics, as in [`MirrorLag::current`]. `None` if it has no such topic.
     #[must_use]
     pub fn current_lag(&self) -> Option<MirrorLag> {
         let topics = || self.topics.values().filter(|topic| topic.follows_source());
-        topics().next().map(|_| MirrorLag::current(topics().flat_map(|topic| topic.partitions.values())))
+        topics()
+            .next()
+            .map(|_| MirrorLag::current(topics().flat_map(|topic| topic.partitions.values())))
     }
 
     /// What is wrong at `now_ms` since 1970, with causes before their consequences. A pause and the first copy are
@@ -230,11 +280,21 @@ impl MirrorDescription {
     pub fn findings(&self, now_ms: i64) -> Vec<Finding> {
         let mut troubles = self.failed();
         if self.is_active() {
-            let source = self.source_problem.clone().map(MirrorTrouble::SourceUnusable);
+            let source = self
+                .source_problem
+                .clone()
+                .map(MirrorTrouble::SourceUnusable);
             troubles.extend(
-                [source, self.stalled(), self.behind(), self.old_offsets(), self.old_metadata(), self.errors()]
-                    .into_iter()
-                    .flatten(),
+                [
+                    source,
+                    self.stalled(),
+                    self.behind(),
+                    self.old_offsets(),
+                    self.old_metadata(),
+                    self.errors(),
+                ]
+                .into_iter()
+                .flatten(),
             );
         }
         let hanging = self.topics_with(|topic| {
@@ -242,10 +302,19 @@ impl MirrorDescription {
             (topic.state == Some(MirrorState::Stopping) && is_late).then_some(())
         });
         troubles.extend((!hanging.0.is_empty()).then_some(MirrorTrouble::StopHangs(hanging.0)));
-        let (names, counts) = self.topics_with(|topic| topic.uncopied_records.filter(|count| *count > 0));
-        troubles.extend((!names.is_empty()).then(|| MirrorTrouble::Uncopied(names.into_iter().zip(counts).collect())));
+        let (names, counts) =
+            self.topics_with(|topic| topic.uncopied_records.filter(|count| *count > 0));
+        troubles.extend(
+            (!names.is_empty())
+                .then(|| MirrorTrouble::Uncopied(names.into_iter().zip(counts).collect())),
+        );
         troubles.extend(self.notes());
-        let finding = |trouble| Finding::Mirror(MirrorFinding { mirror: self.name.clone(), trouble });
+        let finding = |trouble| {
+            Finding::Mirror(MirrorFinding {
+                mirror: self.name.clone(),
+                trouble,
+            })
+        };
         troubles.into_iter().map(finding).collect()
     }
 
@@ -254,13 +323,22 @@ impl MirrorDescription {
         if !self.has_coordinator_answered {
             notes.push(MirrorTrouble::CoordinatorSilent);
         }
-        let following = self.partitions().filter(|(topic, ..)| self.topics[*topic].follows_source());
+        let following = self
+            .partitions()
+            .filter(|(topic, ..)| self.topics[*topic].follows_source());
         let silent = following.filter(|(.., partition)| partition.leader_epoch.is_none());
-        let silent: Vec<_> = silent.map(|(topic, index, _)| format!("{topic}-{index}")).collect();
+        let silent: Vec<_> = silent
+            .map(|(topic, index, _)| format!("{topic}-{index}"))
+            .collect();
         if !silent.is_empty() {
             notes.push(MirrorTrouble::LeadersSilent(silent));
         }
-        if let count @ 1.. = self.remarks.iter().filter(|it| it.severity == MirrorSeverity::Warning).count() {
+        if let count @ 1.. = self
+            .remarks
+            .iter()
+            .filter(|it| it.severity == MirrorSeverity::Warning)
+            .count()
+        {
             notes.push(MirrorTrouble::Warnings(count));
         }
         notes
@@ -269,37 +347,51 @@ impl MirrorDescription {
     fn failed(&self) -> Vec<MirrorTrouble> {
         let mut by_cause = BTreeMap::new();
         for (topic, index, failure) in self.failures() {
-            let (_, partitions) = by_cause.entry(failure.cause).or_insert((failure, Vec::new()));
+            let (_, partitions) = by_cause
+                .entry(failure.cause)
+                .or_insert((failure, Vec::new()));
             partitions.push((format!("{topic}-{index}"), failure.message.clone()));
         }
-        let troubles = by_cause.into_values().map(|(first, partitions)| MirrorTrouble::Failed {
-            partitions,
-            cause: first.cause_name(),
-            remedy: first.remedy(),
-        });
+        let troubles = by_cause
+            .into_values()
+            .map(|(first, partitions)| MirrorTrouble::Failed {
+                partitions,
+                cause: first.cause_name(),
+                remedy: first.remedy(),
+            });
         troubles.collect()
     }
 
     fn stalled(&self) -> Option<MirrorTrouble> {
-        let copied = self.partitions().filter(|(topic, ..)| is_mirroring(&self.topics[*topic]));
-        let stalled = copied.filter_map(|(topic, index, it)| Some((format!("{topic}-{index}"), it.stall()?)));
+        let copied = self
+            .partitions()
+            .filter(|(topic, ..)| is_mirroring(&self.topics[*topic]));
+        let stalled =
+            copied.filter_map(|(topic, index, it)| Some((format!("{topic}-{index}"), it.stall()?)));
         let stalled: Vec<_> = stalled.collect();
         (!stalled.is_empty()).then_some(MirrorTrouble::Stalled(stalled))
     }
 
     fn behind(&self) -> Option<MirrorTrouble> {
         let (names, lags) = self.topics_with(|topic| {
-            let lags = topic.partitions.values().filter(|it| it.failure.is_none()).filter_map(|it| it.lag_time);
-            lags.max().filter(|lag| is_mirroring(topic) && topic.has_caught_up && *lag > LAG_MAX)
+            let lags = topic
+                .partitions
+                .values()
+                .filter(|it| it.failure.is_none())
+                .filter_map(|it| it.lag_time);
+            lags.max()
+                .filter(|lag| is_mirroring(topic) && topic.has_caught_up && *lag > LAG_MAX)
         });
         Some(MirrorTrouble::Behind(names, lags.into_iter().max()?))
     }
 
     fn old_offsets(&self) -> Option<MirrorTrouble> {
         // A new coordinator does not know when its predecessor has copied them.
-        let has_begun = !self.is_catching_up() || self.topics.values().any(|topic| topic.has_caught_up);
+        let has_begun =
+            !self.is_catching_up() || self.topics.values().any(|topic| topic.has_caught_up);
         let age = self.offsets_age.or(self.coordinating_time);
-        age.filter(|age| has_begun && *age > LAG_MAX).map(MirrorTrouble::OffsetsOld)
+        age.filter(|age| has_begun && *age > LAG_MAX)
+            .map(MirrorTrouble::OffsetsOld)
     }
 
     fn old_metadata(&self) -> Option<MirrorTrouble> {
@@ -310,13 +402,23 @@ impl MirrorDescription {
     }
 
     fn errors(&self) -> Option<MirrorTrouble> {
-        let errors = || self.remarks.iter().filter(|it| it.severity == MirrorSeverity::Error);
-        Some(MirrorTrouble::Incomplete(errors().count(), errors().next()?.message.clone()))
+        let errors = || {
+            self.remarks
+                .iter()
+                .filter(|it| it.severity == MirrorSeverity::Error)
+        };
+        Some(MirrorTrouble::Incomplete(
+            errors().count(),
+            errors().next()?.message.clone(),
+        ))
     }
 
     /// The names of the topics that have a value, and these values.
     fn topics_with<T>(&self, value: impl Fn(&MirroredTopic) -> Option<T>) -> (Vec<String>, Vec<T>) {
-        self.topics.iter().filter_map(|(name, topic)| value(topic).map(|it| (name.clone(), it))).unzip()
+        self.topics
+            .iter()
+            .filter_map(|(name, topic)| value(topic).map(|it| (name.clone(), it)))
+            .unzip()
     }
 }
 
@@ -328,19 +430,31 @@ impl MirroredPartition {
     /// Why it copies nothing although it has not failed. This means nothing after a pause or a stop.
     #[must_use]
     pub fn stall(&self) -> Option<String> {
-        let silence = self.contact_age.filter(|age| self.failure.is_none() && *age > CONTACT_AGE_MAX);
-        self.problem
-            .clone()
-            .or_else(|| Some(format!("The last fetch from the source was {} ago.", rounded_time(silence?))))
+        let silence = self
+            .contact_age
+            .filter(|age| self.failure.is_none() && *age > CONTACT_AGE_MAX);
+        self.problem.clone().or_else(|| {
+            Some(format!(
+                "The last fetch from the source was {} ago.",
+                rounded_time(silence?)
+            ))
+        })
     }
 }
 
 impl MirrorLag {
     /// The lag of these partitions together. That in records is unknown if one of them has lost touch with the source.
     #[must_use]
-    pub fn current<'a>(mut partitions: impl Iterator<Item = &'a MirroredPartition> + Clone) -> Self {
+    pub fn current<'a>(
+        mut partitions: impl Iterator<Item = &'a MirroredPartition> + Clone,
+    ) -> Self {
         let lag = Self::of(partitions.clone());
-        Self { records: lag.records.filter(|_| partitions.all(|it| it.stall().is_none())), ..lag }
+        Self {
+            records: lag
+                .records
+                .filter(|_| partitions.all(|it| it.stall().is_none())),
+            ..lag
+        }
     }
 }
 
@@ -348,7 +462,8 @@ impl Mirrors {
     /// Whether a topic takes its records from a source, or has not finished its stop.
     #[must_use]
     pub fn is_copy(&self, topic: &str) -> bool {
-        self.topic(topic).is_some_and(|(_, topic)| topic.state != Some(MirrorState::Stopped))
+        self.topic(topic)
+            .is_some_and(|(_, topic)| topic.state != Some(MirrorState::Stopped))
     }
 
     /// Whether producers cannot write to a topic.
@@ -362,13 +477,24 @@ impl Admin {
     /// The mirrors and the states of their topics without any lag, from one broker. Apache Kafka has none.
     /// Needs Describe on the cluster.
     pub async fn list_mirrors(&self) -> Result<Mirrors, ClientError> {
-        let request = DescribeMirrorsRequest { names: None, include_partitions: false };
-        Ok(Mirrors::merge([self.ask_about_mirrors(Route::Any, &request).await?]))
+        let request = DescribeMirrorsRequest {
+            names: None,
+            include_partitions: false,
+        };
+        Ok(Mirrors::merge([self
+            .ask_about_mirrors(Route::Any, &request)
+            .await?]))
     }
 
     /// What one broker knows, which is nothing if it lacks the API.
-    pub(super) async fn mirrors_of(&self, broker: i32) -> Result<DescribeMirrorsResponse, ClientError> {
-        let request = DescribeMirrorsRequest { names: None, include_partitions: true };
+    pub(super) async fn mirrors_of(
+        &self,
+        broker: i32,
+    ) -> Result<DescribeMirrorsResponse, ClientError> {
+        let request = DescribeMirrorsRequest {
+            names: None,
+            include_partitions: true,
+        };
         self.ask_about_mirrors(Route::Node(broker), &request).await
     }
 
@@ -378,7 +504,10 @@ impl Admin {
         request: &DescribeMirrorsRequest,
     ) -> Result<DescribeMirrorsResponse, ClientError> {
         let cluster = self.cluster.operation("describeMirrors");
-        match cluster.ask(route, request, |it| ClientError::check(it.error_code, None)).await {
+        match cluster
+            .ask(route, request, |it| ClientError::check(it.error_code, None))
+            .await
+        {
             Err(ClientError::Unsupported(_)) => Ok(DescribeMirrorsResponse::default()),
             answer => answer,
         }

@@ -13,15 +13,20 @@ use dohle_protocol::messages::alter_mirror_request::{AlteredConfig, AlteredTopic
 use dohle_protocol::messages::check_mirror_request::CheckedConfig;
 pub use dohle_protocol::messages::check_mirror_response::{ReversiblePartition, ReversibleTopic};
 use dohle_protocol::messages::{
-    AlterMirrorRequest, CheckMirrorRequest, CutOverMirrorRequest, DescribeMirrorsRequest, ListOffsetsRequest,
+    AlterMirrorRequest, CheckMirrorRequest, CutOverMirrorRequest, DescribeMirrorsRequest,
+    ListOffsetsRequest,
 };
-pub use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation, MirrorSeverity, MirrorState};
+pub use dohle_protocol::mirrors::{
+    MirrorFailureCause, MirrorOperation, MirrorSeverity, MirrorState,
+};
 
 pub use self::description::{
-    MirrorDescription, MirrorLag, MirrorRemark, MirroredPartition, MirroredTopic, Mirrors, PartitionFailure,
+    MirrorDescription, MirrorLag, MirrorRemark, MirroredPartition, MirroredTopic, Mirrors,
+    PartitionFailure,
 };
 pub use self::verification::{
-    Observation, ObservationKind, Verification, VerificationProgress, VerificationScope, VerificationStep,
+    Observation, ObservationKind, Verification, VerificationProgress, VerificationScope,
+    VerificationStep,
 };
 use super::offsets::require_all;
 use super::own_apis::time_in;
@@ -116,18 +121,36 @@ impl Admin {
     /// Asks each broker once about the mirror `name`, or about all mirrors. An unknown name is missing in the result.
     /// Needs Describe on the cluster.
     pub async fn describe_mirrors(&self, name: Option<&str>) -> Result<Mirrors, ClientError> {
-        let request = DescribeMirrorsRequest { names: name.map(|it| vec![it.to_owned()]), include_partitions: true };
-        let (responses, unanswered) = self.ask_all_brokers("describeMirrors", &request, |it| it.error_code).await?;
-        Ok(Mirrors { unanswered, ..Mirrors::merge(responses.into_iter().map(|(_, response)| response)) })
+        let request = DescribeMirrorsRequest {
+            names: name.map(|it| vec![it.to_owned()]),
+            include_partitions: true,
+        };
+        let (responses, unanswered) = self
+            .ask_all_brokers("describeMirrors", &request, |it| it.error_code)
+            .await?;
+        Ok(Mirrors {
+            unanswered,
+            ..Mirrors::merge(responses.into_iter().map(|(_, response)| response))
+        })
     }
 
     /// The topics that each broker knows to be read-only. Fails unless all brokers that are alive answer.
-    pub async fn list_read_only_topics(&self) -> Result<BTreeMap<i32, BTreeSet<String>>, ClientError> {
-        let request = DescribeMirrorsRequest { names: None, include_partitions: false };
-        let (responses, mut unanswered) = self.ask_all_brokers("describeMirrors", &request, |it| it.error_code).await?;
+    pub async fn list_read_only_topics(
+        &self,
+    ) -> Result<BTreeMap<i32, BTreeSet<String>>, ClientError> {
+        let request = DescribeMirrorsRequest {
+            names: None,
+            include_partitions: false,
+        };
+        let (responses, mut unanswered) = self
+            .ask_all_brokers("describeMirrors", &request, |it| it.error_code)
+            .await?;
         match unanswered.pop() {
             Some((_, error)) => Err(error),
-            None => Ok(responses.into_iter().map(|(id, it)| (id, it.read_only_topics.into_iter().collect())).collect()),
+            None => Ok(responses
+                .into_iter()
+                .map(|(id, it)| (id, it.read_only_topics.into_iter().collect()))
+                .collect()),
         }
     }
 
@@ -141,7 +164,11 @@ impl Admin {
         let cluster = self.cluster.operation("checkMirror");
         let request = CheckMirrorRequest {
             name: name.to_owned(),
-            configs: settings.clone().into_iter().map(|(name, value)| CheckedConfig { name, value }).collect(),
+            configs: settings
+                .clone()
+                .into_iter()
+                .map(|(name, value)| CheckedConfig { name, value })
+                .collect(),
             is_reversal: purpose == CheckPurpose::Reversal,
             // Less than the client waits, so that the broker can still tell what the source has not answered.
             timeout_ms: cluster.remaining_ms() / 5 * 4,
@@ -156,7 +183,11 @@ impl Admin {
             partition_count: response.partition_count,
             group_count: response.group_count,
             own_grant_count: response.own_grant_count,
-            findings: response.findings.into_iter().map(|it| MirrorRemark::new(it.severity, it.message)).collect(),
+            findings: response
+                .findings
+                .into_iter()
+                .map(|it| MirrorRemark::new(it.severity, it.message))
+                .collect(),
             reversible_topics: response.reversible_topics,
         })
     }
@@ -168,7 +199,14 @@ impl Admin {
         source_cluster_id: &str,
         settings: &MirrorSettings,
     ) -> Result<(), ClientError> {
-        self.alter_mirror(&creation(name, MirrorOperation::Create, source_cluster_id, settings)).await.map(drop)
+        self.alter_mirror(&creation(
+            name,
+            MirrorOperation::Create,
+            source_cluster_id,
+            settings,
+        ))
+        .await
+        .map(drop)
     }
 
     /// Sets the settings with a value, and removes those without one. Without `may_truncate`, the controller refuses a
@@ -179,8 +217,16 @@ impl Admin {
         changes: &BTreeMap<String, Option<String>>,
         may_truncate: bool,
     ) -> Result<(), ClientError> {
-        let configs = changes.clone().into_iter().map(|(name, value)| AlteredConfig { name, value }).collect();
-        let request = AlterMirrorRequest { configs, may_truncate, ..request(name, MirrorOperation::Alter) };
+        let configs = changes
+            .clone()
+            .into_iter()
+            .map(|(name, value)| AlteredConfig { name, value })
+            .collect();
+        let request = AlterMirrorRequest {
+            configs,
+            may_truncate,
+            ..request(name, MirrorOperation::Alter)
+        };
         self.alter_mirror(&request).await.map(drop)
     }
 
@@ -192,32 +238,57 @@ impl Admin {
         operation: MirrorOperation,
         topics: Option<&TopicSelection>,
     ) -> Result<Results<String, ()>, ClientError> {
-        let topic = |(name, partitions)| AlteredTopic { name, partitions, ..AlteredTopic::default() };
+        let topic = |(name, partitions)| AlteredTopic {
+            name,
+            partitions,
+            ..AlteredTopic::default()
+        };
         let topics = topics.map(|topics| topics.clone().into_iter().map(topic).collect());
-        self.alter_mirror(&AlterMirrorRequest { topics, ..request(name, operation) }).await
+        self.alter_mirror(&AlterMirrorRequest {
+            topics,
+            ..request(name, operation)
+        })
+        .await
     }
 
     /// The log end offsets of these partitions, which lie beyond the high watermarks while replicas are missing.
-    pub async fn list_log_ends(&self, partitions: &BTreeSet<PartitionName>) -> Result<Offsets, ClientError> {
+    pub async fn list_log_ends(
+        &self,
+        partitions: &BTreeSet<PartitionName>,
+    ) -> Result<Offsets, ClientError> {
         let cluster = self.cluster.operation("listOffsets");
         let timeout_ms = cluster.remaining_ms();
         let request = |led: &[PartitionName]| ListOffsetsRequest {
             replica_id: DEBUGGING_REPLICA_ID,
             ..offsets::request(led, offsets::LATEST, timeout_ms)
         };
-        require_all(&ask_leaders(&cluster, partitions, request, offsets::outcomes).await?, partitions)
+        require_all(
+            &ask_leaders(&cluster, partitions, request, offsets::outcomes).await?,
+            partitions,
+        )
     }
 
     /// Recovers failed partitions. The controller refuses a topic in which one would continue at another offset.
-    pub async fn recover_mirror(&self, name: &str, offsets: &Offsets) -> Result<Results<String, ()>, ClientError> {
+    pub async fn recover_mirror(
+        &self,
+        name: &str,
+        offsets: &Offsets,
+    ) -> Result<Results<String, ()>, ClientError> {
         let mut topics = BTreeMap::new();
         for ((name, index), offset) in offsets {
-            let topic = topics.entry(name).or_insert_with(|| AlteredTopic { name: name.clone(), ..Default::default() });
+            let topic = topics.entry(name).or_insert_with(|| AlteredTopic {
+                name: name.clone(),
+                ..Default::default()
+            });
             topic.partitions.get_or_insert_default().push(*index);
             topic.recovery_offsets.push(*offset);
         }
         let topics = Some(topics.into_values().collect());
-        self.alter_mirror(&AlterMirrorRequest { topics, ..request(name, MirrorOperation::Recover) }).await
+        self.alter_mirror(&AlterMirrorRequest {
+            topics,
+            ..request(name, MirrorOperation::Recover)
+        })
+        .await
     }
 
     /// Makes topics of this cluster follow the one that has mirrored them, and creates the mirror if it is missing.
@@ -227,7 +298,10 @@ impl Admin {
         source_cluster_id: &str,
         settings: &MirrorSettings,
         topics: &[ReversibleTopic],
-        ReversalOptions { may_truncate, follows_retention }: ReversalOptions,
+        ReversalOptions {
+            may_truncate,
+            follows_retention,
+        }: ReversalOptions,
     ) -> Result<Results<String, ()>, ClientError> {
         let topics = topics.iter().map(|topic| AlteredTopic {
             name: topic.name.clone(),
@@ -241,7 +315,12 @@ impl Admin {
             stopped_at_ms: topic.stopped_at_ms,
         });
         let creation = creation(name, MirrorOperation::Reverse, source_cluster_id, settings);
-        self.alter_mirror(&AlterMirrorRequest { topics: Some(topics.collect()), may_truncate, ..creation }).await
+        self.alter_mirror(&AlterMirrorRequest {
+            topics: Some(topics.collect()),
+            may_truncate,
+            ..creation
+        })
+        .await
     }
 
     /// Asks the coordinator of a mirror for one attempt to stop some topics, or the whole mirror, without loss. After a
@@ -251,10 +330,19 @@ impl Admin {
         mirror: &MirrorDescription,
         options: CutOverOptions<'_>,
     ) -> Result<CutOver, ClientError> {
-        let CutOverOptions { topics, quiet, timeout, kept_groups, copied_groups, is_dry_run } = options;
+        let CutOverOptions {
+            topics,
+            quiet,
+            timeout,
+            kept_groups,
+            copied_groups,
+            is_dry_run,
+        } = options;
         let cluster = self.cluster.without_retries().operation("cutOverMirror");
         let missing = || ClientError::refused(ErrorCode::CoordinatorNotAvailable.code(), None);
-        let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX).max(1);
+        let timeout_ms = i32::try_from(timeout.as_millis())
+            .unwrap_or(i32::MAX)
+            .max(1);
         let request = CutOverMirrorRequest {
             name: mirror.name.clone(),
             topics: topics.map(<[String]>::to_vec),
@@ -263,11 +351,18 @@ impl Admin {
             kept_groups: kept_groups.to_owned(),
             copied_groups: copied_groups.to_owned(),
         };
-        let mut connection = cluster.open(Route::Node(mirror.coordinator.ok_or_else(missing)?)).await?;
-        let response = connection.call_within(timeout + RESPONSE_TIME, &request).await?;
+        let mut connection = cluster
+            .open(Route::Node(mirror.coordinator.ok_or_else(missing)?))
+            .await?;
+        let response = connection
+            .call_within(timeout + RESPONSE_TIME, &request)
+            .await?;
         ClientError::check(response.error_code, response.error_message.as_deref())?;
         if response.obstacles.is_empty() {
-            return Ok(CutOver::Stopping(response.stopping_topics, response.warnings));
+            return Ok(CutOver::Stopping(
+                response.stopping_topics,
+                response.warnings,
+            ));
         }
         Ok(if response.needs_choice {
             CutOver::Undecided(response.obstacles)
@@ -276,20 +371,49 @@ impl Admin {
         })
     }
 
-    async fn alter_mirror(&self, request: &AlterMirrorRequest) -> Result<Results<String, ()>, ClientError> {
-        let response = self.cluster.operation("alterMirror").call(Route::Any, request).await?;
+    async fn alter_mirror(
+        &self,
+        request: &AlterMirrorRequest,
+    ) -> Result<Results<String, ()>, ClientError> {
+        let response = self
+            .cluster
+            .operation("alterMirror")
+            .call(Route::Any, request)
+            .await?;
         ClientError::check(response.error_code, response.error_message.as_deref())?;
         let topics = response.topics.into_iter();
-        Ok(topics.map(|it| (it.name, ClientError::check(it.error_code, it.error_message.as_deref()))).collect())
+        Ok(topics
+            .map(|it| {
+                (
+                    it.name,
+                    ClientError::check(it.error_code, it.error_message.as_deref()),
+                )
+            })
+            .collect())
     }
 }
 
 fn request(name: &str, operation: MirrorOperation) -> AlterMirrorRequest {
-    AlterMirrorRequest { name: name.to_owned(), operation: operation.code(), ..AlterMirrorRequest::default() }
+    AlterMirrorRequest {
+        name: name.to_owned(),
+        operation: operation.code(),
+        ..AlterMirrorRequest::default()
+    }
 }
 
-fn creation(name: &str, operation: MirrorOperation, source_id: &str, settings: &MirrorSettings) -> AlterMirrorRequest {
-    let configs = settings.clone().into_iter().map(|(name, value)| AlteredConfig { name, value: Some(value) });
+fn creation(
+    name: &str,
+    operation: MirrorOperation,
+    source_id: &str,
+    settings: &MirrorSettings,
+) -> AlterMirrorRequest {
+    let configs = settings
+        .clone()
+        .into_iter()
+        .map(|(name, value)| AlteredConfig {
+            name,
+            value: Some(value),
+        });
     AlterMirrorRequest {
         source_cluster_id: source_id.to_owned(),
         configs: configs.collect(),

@@ -62,38 +62,48 @@ mod transactions;
 use std::collections::BTreeMap;
 
 pub use self::acls::{
-    AccessControlEntry, AclFilter, Acls, PatternType, ResourcePattern, operation_name, resource_type_name,
-    supported_operations,
+    AccessControlEntry, AclFilter, Acls, PatternType, ResourcePattern, operation_name,
+    resource_type_name, supported_operations,
 };
 pub use self::applications::{ApplicationFinding, REBALANCES_WITHIN};
 pub use self::clients::{ClusterClients, ConnectedClient, Denial, FailedLogin, Refusal, Throttle};
 pub use self::cluster::{ApiVersion, ClusterDescription};
 pub use self::configs::{
-    ConfigChanges, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, ConfigSynonym, DescribeConfigsOptions,
+    ConfigChanges, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, ConfigSynonym,
+    DescribeConfigsOptions,
 };
 pub use self::damage::{BrokerChecks, ClusterDamage, DamagedRecords};
 pub use self::dead_letters::{
-    DeadLetter, DeadLetterLimits, DeadLetters, InvalidRecordName, LetterContent, LetterState, RecordName, Resent,
-    SkippedLetter,
+    DeadLetter, DeadLetterLimits, DeadLetters, InvalidRecordName, LetterContent, LetterState,
+    RecordName, Resent, SkippedLetter,
 };
 pub use self::delegation_tokens::{DelegationToken, NewDelegationToken};
 pub use self::elections::ElectionType;
 pub use self::features::{FeatureLevels, FeatureMetadata, UpgradeType};
-pub use self::findings::{AffectedPartitions, ControllerState, Finding, FindingCode, ReplicaCounts, Severity, Subject};
-pub use self::group_lag::{GroupLag, GroupLags, Lag, LagDetail, LagFinding, PartitionProgress, TopicLag};
+pub use self::findings::{
+    AffectedPartitions, ControllerState, Finding, FindingCode, ReplicaCounts, Severity, Subject,
+};
+pub use self::group_lag::{
+    GroupLag, GroupLags, Lag, LagDetail, LagFinding, PartitionProgress, TopicLag,
+};
 pub use self::group_offsets::{CommittedOffset, CommittedOffsets, PartitionLag};
 pub use self::groups::{ConsumerGroupDescription, GroupListing, MemberDescription};
 pub use self::hanging_transactions::{HangingTransactions, PartitionTransaction};
 pub use self::health::{
-    BrokerDown, BrokerHealth, BrokerRequirement, BrokerState, ClusterHealth, HiddenPart, PartitionHealth,
+    BrokerDown, BrokerHealth, BrokerRequirement, BrokerState, ClusterHealth, HiddenPart,
+    PartitionHealth,
 };
 pub use self::lag_history::LagHistory;
 pub use self::liveness::{BrokerCondition, Liveness};
-pub use self::log_dirs::{LogDirDescription, LogDirMoves, Replica, ReplicaInfo, ReplicaLocation, ReplicaLocations};
+pub use self::log_dirs::{
+    LogDirDescription, LogDirMoves, Replica, ReplicaInfo, ReplicaLocation, ReplicaLocations,
+};
 pub use self::mirror_findings::{MirrorFinding, MirrorTrouble};
 pub use self::offset_reset::{OffsetReset, OffsetResetPlan, ResetScope, ResetTarget};
 pub use self::offsets::{OffsetSpec, Offsets};
-pub use self::open_transactions::{HeldPartition, OpenTransaction, OpenTransactions, TransactionClient};
+pub use self::open_transactions::{
+    HeldPartition, OpenTransaction, OpenTransactions, TransactionClient,
+};
 pub use self::out_of_sync_replicas::{OutOfSyncCause, OutOfSyncReplica, OutOfSyncReplicas};
 pub use self::own_apis::UnansweredBrokers;
 pub use self::partition_sizes::{PartitionSize, PartitionSizes};
@@ -104,15 +114,19 @@ pub use self::programs::{ClusterPrograms, ControllerProgram, Program};
 pub use self::quorum::{QuorumInfo, RaftVoterEndpoint, ReplicaState};
 pub use self::quotas::{QuotaEntity, QuotaEntityType, QuotaMatch};
 pub use self::reassignments::{PartitionReassignment, Reassignments, ReplicationFactorChange};
-pub use self::rebalances::{Rebalance, RebalanceCause, RebalanceMember, RebalanceReason, RecentRebalances};
+pub use self::rebalances::{
+    Rebalance, RebalanceCause, RebalanceMember, RebalanceReason, RecentRebalances,
+};
 pub use self::recovery::{QuorumOutage, StrayTopic};
-pub use self::remote_storage::{BucketState, RemoteStorage, TieredAmounts, TieredLog, TieringFinding};
+pub use self::remote_storage::{
+    BucketState, RemoteStorage, TieredAmounts, TieredLog, TieringFinding,
+};
 pub use self::scram::{ScramCredentialInfo, ScramCredentialUpsertion};
 pub use self::share_deliveries::{BlockingCause, ShareDeliveries};
 pub use self::share_groups::{ShareGroupDescription, ShareGroupOffsets, SharePartitionOffsetInfo};
 pub use self::streams_groups::{
-    NotReadyCause, StoredTopology, StreamsAssignment, StreamsGroupDescription, StreamsMemberDescription, Subtopology,
-    TaskIds, TopologyDescription, TopologyNode,
+    NotReadyCause, StoredTopology, StreamsAssignment, StreamsGroupDescription,
+    StreamsMemberDescription, Subtopology, TaskIds, TopologyDescription, TopologyNode,
 };
 pub use self::topics::{NewPartitions, NewTopic, PartitionInfo, Replicas, TopicDescription};
 pub use self::traffic::{Rates, TRAFFIC_STEP, TopicRates, TrafficHistory};
@@ -167,5 +181,8 @@ pub fn all<K: Ord, T>(results: Results<K, T>) -> Result<BTreeMap<K, T>, ClientEr
 /// # Errors
 /// That of the item.
 pub fn only<K, T>(results: Results<K, T>) -> Result<T, ClientError> {
-    results.into_values().next().unwrap_or_else(|| Err(crate::leaders::unanswered()))
+    results
+        .into_values()
+        .next()
+        .unwrap_or_else(|| Err(crate::leaders::unanswered()))
 }

@@ -63,7 +63,12 @@ impl Admin {
         scope: &ResetScope,
         target: &ResetTarget,
     ) -> Results<String, OffsetResetPlan> {
-        self.plan_offset_reset_from(self.list_consumer_group_offsets(groups).await, scope, target).await
+        self.plan_offset_reset_from(
+            self.list_consumer_group_offsets(groups).await,
+            scope,
+            target,
+        )
+        .await
     }
 
     /// Like [`plan_offset_reset`](Self::plan_offset_reset), for groups with these offsets.
@@ -73,57 +78,107 @@ impl Admin {
         scope: &ResetScope,
         target: &ResetTarget,
     ) -> Results<String, OffsetResetPlan> {
-        let partitions_of = |group: &str, committed: &CommittedOffsets| -> BTreeSet<PartitionName> {
-            match (target, scope) {
-                (ResetTarget::Listed(all), _) => all.get(group).into_iter().flat_map(Offsets::keys).cloned().collect(),
-                (_, ResetScope::Committed) => committed.keys().cloned().collect(),
-                (_, ResetScope::Partitions(partitions)) => partitions.clone(),
-            }
-        };
-        let known = committed.iter().filter_map(|(group, it)| Some(partitions_of(group, it.as_ref().ok()?)));
+        let partitions_of =
+            |group: &str, committed: &CommittedOffsets| -> BTreeSet<PartitionName> {
+                match (target, scope) {
+                    (ResetTarget::Listed(all), _) => all
+                        .get(group)
+                        .into_iter()
+                        .flat_map(Offsets::keys)
+                        .cloned()
+                        .collect(),
+                    (_, ResetScope::Committed) => committed.keys().cloned().collect(),
+                    (_, ResetScope::Partitions(partitions)) => partitions.clone(),
+                }
+            };
+        let known = committed
+            .iter()
+            .filter_map(|(group, it)| Some(partitions_of(group, it.as_ref().ok()?)));
         let partitions: &BTreeSet<_> = &known.flatten().collect();
-        let list = |spec| async move { results_for(partitions.clone(), self.list_offsets(partitions, spec).await) };
+        let list = |spec| async move {
+            results_for(
+                partitions.clone(),
+                self.list_offsets(partitions, spec).await,
+            )
+        };
         // In this order, a record that is found lies before the end.
         let starts = list(OffsetSpec::Earliest).await;
         let found = match target {
-            ResetTarget::Timestamp(time_ms) => Some(list(OffsetSpec::Timestamp((*time_ms).max(0))).await),
+            ResetTarget::Timestamp(time_ms) => {
+                Some(list(OffsetSpec::Timestamp((*time_ms).max(0))).await)
+            }
             _ => None,
         };
         let ends = list(OffsetSpec::Latest).await;
-        let plan = |group: &str, committed: CommittedOffsets| -> Result<OffsetResetPlan, ClientError> {
-            let partitions = partitions_of(group, &committed);
-            let (starts, ends) = (require_all(&starts, &partitions)?, require_all(&ends, &partitions)?);
-            let found = found.as_ref().map(|found| require_all(found, &partitions)).transpose()?.unwrap_or_default();
-            let resets = partitions.into_iter().map(|partition| {
-                let committed = committed.get(&partition).map(|it| it.offset);
-                let (start, end) = (starts[&partition], ends[&partition]);
-                let wanted = match target {
-                    ResetTarget::Earliest => Some(start),
-                    ResetTarget::Latest => Some(end),
-                    ResetTarget::Current => committed,
-                    ResetTarget::Offset(offset) => Some(*offset),
-                    ResetTarget::ShiftBy(count) => Some(committed.unwrap_or(end).saturating_add(*count)),
-                    ResetTarget::Timestamp(_) => Some(found[&partition]).filter(|offset| *offset >= 0),
-                    ResetTarget::Listed(all) => Some(all[group][&partition]),
-                };
-                let offset = match target {
-                    // As in Kafka, an offset that stays is not corrected.
-                    ResetTarget::Current => wanted.unwrap_or(end),
-                    _ => wanted.unwrap_or(end).clamp(start, end.max(start)),
-                };
-                (partition, OffsetReset { committed, start, end, wanted, offset })
-            });
-            Ok(resets.collect())
-        };
-        committed.into_iter().map(|(group, it)| (group.clone(), it.and_then(|it| plan(&group, it)))).collect()
+        let plan =
+            |group: &str, committed: CommittedOffsets| -> Result<OffsetResetPlan, ClientError> {
+                let partitions = partitions_of(group, &committed);
+                let (starts, ends) = (
+                    require_all(&starts, &partitions)?,
+                    require_all(&ends, &partitions)?,
+                );
+                let found = found
+                    .as_ref()
+                    .map(|found| require_all(found, &partitions))
+                    .transpose()?
+                    .unwrap_or_default();
+                let resets = partitions.into_iter().map(|partition| {
+                    let committed = committed.get(&partition).map(|it| it.offset);
+                    let (start, end) = (starts[&partition], ends[&partition]);
+                    let wanted = match target {
+                        ResetTarget::Earliest => Some(start),
+                        ResetTarget::Latest => Some(end),
+                        ResetTarget::Current => committed,
+                        ResetTarget::Offset(offset) => Some(*offset),
+                        ResetTarget::ShiftBy(count) => {
+                            Some(committed.unwrap_or(end).saturating_add(*count))
+                        }
+                        ResetTarget::Timestamp(_) => {
+                            Some(found[&partition]).filter(|offset| *offset >= 0)
+                        }
+                        ResetTarget::Listed(all) => Some(all[group][&partition]),
+                    };
+                    let offset = match target {
+                        // As in Kafka, an offset that stays is not corrected.
+                        ResetTarget::Current => wanted.unwrap_or(end),
+                        _ => wanted.unwrap_or(end).clamp(start, end.max(start)),
+                    };
+                    (
+                        partition,
+                        OffsetReset {
+                            committed,
+                            start,
+                            end,
+                            wanted,
+                            offset,
+                        },
+                    )
+                });
+                Ok(resets.collect())
+            };
+        committed
+            .into_iter()
+            .map(|(group, it)| (group.clone(), it.and_then(|it| plan(&group, it))))
+            .collect()
     }
 
     /// Commits the offsets of plans, as [`alter_consumer_group_offsets`](Self::alter_consumer_group_offsets) does. A
     /// group that has members fails with `UNKNOWN_MEMBER_ID`.
-    pub async fn apply_offset_reset(&self, plans: &BTreeMap<String, OffsetResetPlan>) -> Results<String, ()> {
-        let offsets = plans.iter().filter(|(_, plan)| !plan.is_empty()).map(|(group, plan)| {
-            (group.clone(), plan.iter().map(|(partition, reset)| (partition.clone(), reset.offset)).collect())
-        });
+    pub async fn apply_offset_reset(
+        &self,
+        plans: &BTreeMap<String, OffsetResetPlan>,
+    ) -> Results<String, ()> {
+        let offsets = plans
+            .iter()
+            .filter(|(_, plan)| !plan.is_empty())
+            .map(|(group, plan)| {
+                (
+                    group.clone(),
+                    plan.iter()
+                        .map(|(partition, reset)| (partition.clone(), reset.offset))
+                        .collect(),
+                )
+            });
         let offsets = offsets.collect();
         let mut results = self.alter_consumer_group_offsets(&offsets).await;
         for group in plans.keys() {

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use dohle_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
 use dohle_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse, ListOffsetsRequest};
 
 use super::{Admin, Results};
@@ -44,13 +46,21 @@ impl OffsetSpec {
         (Self::MaxTimestamp, "max-timestamp", -3, 7),
         (Self::EarliestLocal, "earliest-local", -4, 8),
         (Self::LatestTiered, "latest-tiered", -5, 9),
-        (Self::EarliestPendingUpload, "earliest-pending-upload", -6, 11),
+        (
+            Self::EarliestPendingUpload,
+            "earliest-pending-upload",
+            -6,
+            11,
+        ),
     ];
 
     /// The meaning of a number as ListOffsets defines it: a negative code, or else a timestamp.
     #[must_use]
     pub fn from_code(code: i64) -> Self {
-        Self::NAMED.into_iter().find(|named| named.2 == code).map_or(Self::Timestamp(code), |(spec, ..)| spec)
+        Self::NAMED
+            .into_iter()
+            .find(|named| named.2 == code)
+            .map_or(Self::Timestamp(code), |(spec, ..)| spec)
     }
 }
 
@@ -63,9 +73,14 @@ impl Admin {
         spec: OffsetSpec,
     ) -> Result<Results<PartitionName, i64>, ClientError> {
         let cluster = self.cluster.operation("listOffsets");
-        let timestamp = match (spec, OffsetSpec::NAMED.into_iter().find(|named| named.0 == spec)) {
+        let timestamp = match (
+            spec,
+            OffsetSpec::NAMED.into_iter().find(|named| named.0 == spec),
+        ) {
             (_, Some((_, name, code, version))) => {
-                cluster.require::<ListOffsetsRequest>(Route::Any, version, name).await?;
+                cluster
+                    .require::<ListOffsetsRequest>(Route::Any, version, name)
+                    .await?;
                 code
             }
             (OffsetSpec::Timestamp(timestamp), None) => timestamp,
@@ -85,16 +100,27 @@ impl Admin {
     }
 
     /// Deletes the records before these offsets; -1 stands for the high watermark. Returns the new log start offsets.
-    pub async fn delete_records(&self, offsets: &Offsets) -> Result<Results<PartitionName, i64>, ClientError> {
+    pub async fn delete_records(
+        &self,
+        offsets: &Offsets,
+    ) -> Result<Results<PartitionName, i64>, ClientError> {
         let cluster = self.cluster.operation("deleteRecords");
         let timeout_ms = cluster.remaining_ms();
         let request = |led: &[PartitionName]| {
             let topics = by_topic(led).map(|(name, indexes)| {
-                let partition =
-                    |index| DeleteRecordsPartition { partition_index: index, offset: offsets[&(name.clone(), index)] };
-                DeleteRecordsTopic { partitions: indexes.into_iter().map(partition).collect(), name }
+                let partition = |index| DeleteRecordsPartition {
+                    partition_index: index,
+                    offset: offsets[&(name.clone(), index)],
+                };
+                DeleteRecordsTopic {
+                    partitions: indexes.into_iter().map(partition).collect(),
+                    name,
+                }
             });
-            DeleteRecordsRequest { topics: topics.collect(), timeout_ms }
+            DeleteRecordsRequest {
+                topics: topics.collect(),
+                timeout_ms,
+            }
         };
         let read = |deleted: DeleteRecordsResponse| {
             let mut results = Results::new();
@@ -115,15 +141,25 @@ pub(super) fn require_all(
     listed: &Results<PartitionName, i64>,
     partitions: &BTreeSet<PartitionName>,
 ) -> Result<Offsets, ClientError> {
-    for (code, finding) in
-        [(ErrorCode::UnknownTopicOrPartition, "do not exist"), (ErrorCode::LeaderNotAvailable, "have no leader")]
-    {
-        let failed = partitions.iter().filter(|it| listed[it].as_ref().is_err_and(|error| error.code() == Some(code)));
-        let names: Vec<_> = failed.map(|(topic, index)| format!("{topic}-{index}")).collect();
+    for (code, finding) in [
+        (ErrorCode::UnknownTopicOrPartition, "do not exist"),
+        (ErrorCode::LeaderNotAvailable, "have no leader"),
+    ] {
+        let failed = partitions.iter().filter(|it| {
+            listed[it]
+                .as_ref()
+                .is_err_and(|error| error.code() == Some(code))
+        });
+        let names: Vec<_> = failed
+            .map(|(topic, index)| format!("{topic}-{index}"))
+            .collect();
         if !names.is_empty() {
             let text = format!("The partitions \"{}\" {finding}", names.join(","));
             return Err(ClientError::refused(code.code(), Some(&text)));
         }
     }
-    partitions.iter().map(|partition| Ok((partition.clone(), listed[partition].clone()?))).collect()
+    partitions
+        .iter()
+        .map(|partition| Ok((partition.clone(), listed[partition].clone()?)))
+        .collect()
 }

@@ -16,7 +16,8 @@ use futures_util::future::{join_all, join3};
 
 use super::own_apis::time_in;
 use super::{
-    Admin, GroupLag, GroupLags, LagDetail, OffsetSpec, ProducerState, TransactionDescription, UnansweredBrokers,
+    Admin, GroupLag, GroupLags, LagDetail, OffsetSpec, ProducerState, TransactionDescription,
+    UnansweredBrokers,
 };
 use crate::cluster::Route;
 use crate::errors::ClientError;
@@ -24,7 +25,12 @@ use crate::fetcher::PartitionName;
 use crate::scatter::results_for;
 
 /// The states of a transaction that has begun, and whose markers are not all written.
-pub(super) const OPEN_STATES: [&str; 4] = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
+pub(super) const OPEN_STATES: [&str; 4] = [
+    "Ongoing",
+    "PrepareCommit",
+    "PrepareAbort",
+    "PrepareEpochFence",
+];
 
 /// The open transactions whose ids the client may describe.
 #[derive(Clone, Debug, Default)]
@@ -64,7 +70,11 @@ pub struct TransactionClient {
 
 impl fmt::Display for TransactionClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = if self.client_id.is_empty() { "a client" } else { &self.client_id };
+        let name = if self.client_id.is_empty() {
+            "a client"
+        } else {
+            &self.client_id
+        };
         write!(f, "{name} at {} as {}", self.address, self.principal)
     }
 }
@@ -108,8 +118,9 @@ impl Admin {
             transactions_max: i32::try_from(count_max).unwrap_or(i32::MAX),
         };
         let brokers = self.list_node_ids().await?;
-        let calls =
-            brokers.into_iter().map(|broker| async move { (broker, self.open_transactions_of(broker, request).await) });
+        let calls = brokers.into_iter().map(|broker| async move {
+            (broker, self.open_transactions_of(broker, request).await)
+        });
         let mut open = OpenTransactions::default();
         for (broker, answer) in join_all(calls).await {
             match answer {
@@ -121,7 +132,8 @@ impl Admin {
                 Err(error) => open.unanswered.push((broker, error)),
             }
         }
-        open.transactions.sort_by_key(|transaction| Reverse(transaction.open_for));
+        open.transactions
+            .sort_by_key(|transaction| Reverse(transaction.open_for));
         open.transactions.truncate(count_max);
         Ok(open)
     }
@@ -132,15 +144,36 @@ impl Admin {
         broker: i32,
         request: &DescribeOpenTransactionsRequest,
     ) -> Result<(Vec<OpenTransaction>, usize), ClientError> {
-        let cluster = self.cluster.without_retries().operation("describeOpenTransactions");
-        match cluster.ask(Route::Node(broker), request, |it| ClientError::check(it.error_code, None)).await {
+        let cluster = self
+            .cluster
+            .without_retries()
+            .operation("describeOpenTransactions");
+        match cluster
+            .ask(Route::Node(broker), request, |it| {
+                ClientError::check(it.error_code, None)
+            })
+            .await
+        {
             Ok(response) => {
-                let transactions = response.transactions.into_iter().map(|it| open_transaction(broker, it));
-                Ok((transactions.collect(), usize::try_from(response.open_count).unwrap_or(0)))
+                let transactions = response
+                    .transactions
+                    .into_iter()
+                    .map(|it| open_transaction(broker, it));
+                Ok((
+                    transactions.collect(),
+                    usize::try_from(response.open_count).unwrap_or(0),
+                ))
             }
             Err(ClientError::Unsupported(_)) => {
-                let is_wanted = |id: &str| request.transactional_id.as_ref().is_none_or(|only| only == id);
-                let transactions = self.list_and_describe(broker, &OPEN_STATES, is_wanted).await?;
+                let is_wanted = |id: &str| {
+                    request
+                        .transactional_id
+                        .as_ref()
+                        .is_none_or(|only| only == id)
+                };
+                let transactions = self
+                    .list_and_describe(broker, &OPEN_STATES, is_wanted)
+                    .await?;
                 let count = transactions.len();
                 Ok((transactions, count))
             }
@@ -161,8 +194,15 @@ impl Admin {
             duration_filter: -1,
             ..Default::default()
         };
-        let listed = cluster.ask(Route::Node(broker), &request, |it| ClientError::check(it.error_code, None)).await?;
-        let ids = listed.transaction_states.into_iter().map(|it| it.transactional_id);
+        let listed = cluster
+            .ask(Route::Node(broker), &request, |it| {
+                ClientError::check(it.error_code, None)
+            })
+            .await?;
+        let ids = listed
+            .transaction_states
+            .into_iter()
+            .map(|it| it.transactional_id);
         let ids: Vec<String> = ids.filter(|id| is_wanted(id)).collect();
         let described = self.describe_transactions(&ids).await;
         let now_ms = LiveClock.now_ms();
@@ -170,7 +210,9 @@ impl Admin {
         for (id, description) in described {
             match description {
                 Ok(description) if states.contains(&description.state.as_str()) => {
-                    let open_for = description.start_time_ms.and_then(|start| time_in(now_ms - start));
+                    let open_for = description
+                        .start_time_ms
+                        .and_then(|start| time_in(now_ms - start));
                     open.push(OpenTransaction {
                         id,
                         description,
@@ -193,13 +235,23 @@ impl Admin {
         &self,
         transactions: &[OpenTransaction],
     ) -> Result<BTreeMap<String, Vec<HeldPartition>>, ClientError> {
-        let partitions: BTreeSet<PartitionName> =
-            transactions.iter().flat_map(|it| it.description.partitions.iter().cloned()).collect();
-        let topics = Vec::from_iter(partitions.iter().map(|(topic, _)| topic.clone()).collect::<BTreeSet<_>>());
+        let partitions: BTreeSet<PartitionName> = transactions
+            .iter()
+            .flat_map(|it| it.description.partitions.iter().cloned())
+            .collect();
+        let topics = Vec::from_iter(
+            partitions
+                .iter()
+                .map(|(topic, _)| topic.clone())
+                .collect::<BTreeSet<_>>(),
+        );
         let readers = async {
             match topics.is_empty() {
                 true => Ok(GroupLags::default()),
-                false => self.list_group_lag(Some(&topics), LagDetail::Partitions).await,
+                false => {
+                    self.list_group_lag(Some(&topics), LagDetail::Partitions)
+                        .await
+                }
             }
         };
         let (producers, ends, readers) = join3(
@@ -208,12 +260,20 @@ impl Admin {
             readers,
         )
         .await;
-        let (ends, GroupLags { groups, mut failures }) = (results_for(partitions.clone(), ends), readers?);
+        let (
+            ends,
+            GroupLags {
+                groups,
+                mut failures,
+            },
+        ) = (results_for(partitions.clone(), ends), readers?);
         if let Some((_, error)) = failures.pop_first() {
             return Err(error);
         }
         let held = |producer_id: i64, partition: &PartitionName| {
-            let first_offset = producers[partition].as_ref().map(|known| first_offset(known, producer_id));
+            let first_offset = producers[partition]
+                .as_ref()
+                .map(|known| first_offset(known, producer_id));
             HeldPartition {
                 partition: partition.clone(),
                 end_offset: ends[partition].as_ref().ok().copied(),
@@ -224,15 +284,27 @@ impl Admin {
                 first_offset: first_offset.map_err(ClientError::clone),
             }
         };
-        let of_transaction = |OpenTransaction { id, description, .. }: &OpenTransaction| {
-            (id.clone(), description.partitions.iter().map(|it| held(description.producer_id, it)).collect())
+        let of_transaction = |OpenTransaction {
+                                  id, description, ..
+                              }: &OpenTransaction| {
+            (
+                id.clone(),
+                description
+                    .partitions
+                    .iter()
+                    .map(|it| held(description.producer_id, it))
+                    .collect(),
+            )
         };
         Ok(transactions.iter().map(of_transaction).collect())
     }
 }
 
 fn open_transaction(coordinator: i32, reported: ReportedTransaction) -> OpenTransaction {
-    let partitions = reported.topics.iter().flat_map(|it| it.partitions.iter().map(|index| (it.name.clone(), *index)));
+    let partitions = reported
+        .topics
+        .iter()
+        .flat_map(|it| it.partitions.iter().map(|index| (it.name.clone(), *index)));
     let client_id = reported.client_id.unwrap_or_default();
     let client = reported.principal.zip(reported.client_address);
     OpenTransaction {
@@ -247,7 +319,11 @@ fn open_transaction(coordinator: i32, reported: ReportedTransaction) -> OpenTran
             partitions: partitions.collect(),
         },
         open_for: time_in(reported.open_ms).unwrap_or_default(),
-        client: client.map(|(principal, address)| TransactionClient { principal, address, client_id }),
+        client: client.map(|(principal, address)| TransactionClient {
+            principal,
+            address,
+            client_id,
+        }),
     }
 }
 
@@ -265,11 +341,19 @@ fn waiting_groups(
     first_offset: i64,
 ) -> Vec<String> {
     let waits = |group: &GroupLag| {
-        let offset = group.topics.get(topic).and_then(|it| it.partitions.get(index)).and_then(|it| it.offset);
+        let offset = group
+            .topics
+            .get(topic)
+            .and_then(|it| it.partitions.get(index))
+            .and_then(|it| it.offset);
         group.member_count != Some(0)
             && offset.is_some_and(|offset| (first_offset - 1..=first_offset).contains(&offset))
     };
-    groups.iter().filter(|(_, group)| waits(group)).map(|(id, _)| id.clone()).collect()
+    groups
+        .iter()
+        .filter(|(_, group)| waits(group))
+        .map(|(id, _)| id.clone())
+        .collect()
 }
 
 #[cfg(test)]
@@ -280,10 +364,23 @@ mod tests {
     #[test]
     fn group_waits_if_it_has_members_and_has_stopped_at_the_transaction() {
         let group = |(id, members, index, offset): (&str, usize, i32, i64)| {
-            let progress = PartitionProgress { offset: Some(offset), ..Default::default() };
-            let topic = TopicLag { partitions: [(index, progress)].into(), ..Default::default() };
+            let progress = PartitionProgress {
+                offset: Some(offset),
+                ..Default::default()
+            };
+            let topic = TopicLag {
+                partitions: [(index, progress)].into(),
+                ..Default::default()
+            };
             let topics = [("orders".to_owned(), topic)].into();
-            (id.to_owned(), GroupLag { member_count: Some(members), topics, ..Default::default() })
+            (
+                id.to_owned(),
+                GroupLag {
+                    member_count: Some(members),
+                    topics,
+                    ..Default::default()
+                },
+            )
         };
         let groups = [
             ("at-the-record", 1, 0, 40),

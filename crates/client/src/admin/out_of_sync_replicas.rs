@@ -7,7 +7,9 @@ use std::time::Duration;
 
 pub use dohle_protocol::OutOfSyncCause;
 use dohle_protocol::messages::describe_out_of_sync_replicas_response::ReplicaEntry;
-use dohle_protocol::messages::{DescribeOutOfSyncReplicasRequest, DescribeOutOfSyncReplicasResponse};
+use dohle_protocol::messages::{
+    DescribeOutOfSyncReplicasRequest, DescribeOutOfSyncReplicasResponse,
+};
 
 use super::own_apis::time_in;
 use super::{Admin, UnansweredBrokers, counted, rounded_time};
@@ -57,8 +59,12 @@ impl OutOfSyncReplica {
             OutOfSyncCause::Unknown => "the cause is not known".to_owned(),
             OutOfSyncCause::BrokerDown => format!("broker {broker} is down"),
             OutOfSyncCause::BrokerShuttingDown => format!("broker {broker} is shutting down"),
-            OutOfSyncCause::DirectoryOffline => format!("its log directory on broker {broker} has failed"),
-            OutOfSyncCause::FilesLost => format!("its files on broker {broker} are missing or damaged"),
+            OutOfSyncCause::DirectoryOffline => {
+                format!("its log directory on broker {broker} has failed")
+            }
+            OutOfSyncCause::FilesLost => {
+                format!("its files on broker {broker} are missing or damaged")
+            }
             OutOfSyncCause::DiskFull => format!("the disk of broker {broker} is almost full"),
             OutOfSyncCause::DiskBusy => format!("it waits for the disk of broker {broker}"),
             OutOfSyncCause::NoLeader => "the partition has no leader".to_owned(),
@@ -69,7 +75,9 @@ impl OutOfSyncReplica {
                 Some(time) => format!("it has not fetched for {}", rounded_time(time)),
                 None => "it has not fetched from this leader".to_owned(),
             },
-            OutOfSyncCause::CatchingUp if self.is_being_added => "a reassignment is copying it".to_owned(),
+            OutOfSyncCause::CatchingUp if self.is_being_added => {
+                "a reassignment is copying it".to_owned()
+            }
             OutOfSyncCause::CatchingUp => "it is catching up".to_owned(),
             OutOfSyncCause::Joining => "it has caught up, and waits for the controller".to_owned(),
         };
@@ -86,11 +94,19 @@ impl OutOfSyncReplica {
             OutOfSyncCause::Unknown | OutOfSyncCause::NotFetching | OutOfSyncCause::FetchFails => {
                 "Read the log of the replica's broker."
             }
-            OutOfSyncCause::BrokerDown => "Start the broker, or move its replicas with kafka-reassign-partitions.",
+            OutOfSyncCause::BrokerDown => {
+                "Start the broker, or move its replicas with kafka-reassign-partitions."
+            }
             OutOfSyncCause::BrokerShuttingDown => "Start the broker again once it has stopped.",
-            OutOfSyncCause::DirectoryOffline => "Repair or replace the disk, and restart the broker.",
-            OutOfSyncCause::FilesLost => "Read the log of the replica's broker, which names the file, and restart it.",
-            OutOfSyncCause::DiskFull => "Enlarge the disk, lower the retention of large topics, or move replicas away.",
+            OutOfSyncCause::DirectoryOffline => {
+                "Repair or replace the disk, and restart the broker."
+            }
+            OutOfSyncCause::FilesLost => {
+                "Read the log of the replica's broker, which names the file, and restart it."
+            }
+            OutOfSyncCause::DiskFull => {
+                "Enlarge the disk, lower the retention of large topics, or move replicas away."
+            }
             OutOfSyncCause::DiskBusy => "If this lasts, check the load and the health of the disk.",
             OutOfSyncCause::NoLeader => "Start a broker that was in sync last.",
             OutOfSyncCause::LeaderUnreachable => {
@@ -99,7 +115,9 @@ impl OutOfSyncReplica {
             OutOfSyncCause::Throttled => {
                 "Wait, or raise leader.replication.throttled.rate and follower.replication.throttled.rate."
             }
-            OutOfSyncCause::CatchingUp => "Wait. If the distance does not shrink, raise num.replica.fetchers.",
+            OutOfSyncCause::CatchingUp => {
+                "Wait. If the distance does not shrink, raise num.replica.fetchers."
+            }
             OutOfSyncCause::Joining => "If this lasts, check that a controller is active.",
         }
     }
@@ -122,19 +140,35 @@ impl fmt::Display for OutOfSyncReplica {
 
 impl Admin {
     /// The replicas of a topic that are out of sync, or with `None` those of all topics that the client may describe.
-    pub async fn describe_out_of_sync_replicas(&self, topic: Option<&str>) -> Result<OutOfSyncReplicas, ClientError> {
-        let request = DescribeOutOfSyncReplicasRequest { topic_name: topic.map(str::to_owned) };
-        let (responses, unanswered) =
-            self.ask_all_brokers("describeOutOfSyncReplicas", &request, |it| it.error_code).await?;
-        let omitted = responses.iter().map(|(_, it)| usize::try_from(it.omitted_replicas).unwrap_or(0)).sum();
-        Ok(OutOfSyncReplicas { replicas: merge(responses), omitted, unanswered })
+    pub async fn describe_out_of_sync_replicas(
+        &self,
+        topic: Option<&str>,
+    ) -> Result<OutOfSyncReplicas, ClientError> {
+        let request = DescribeOutOfSyncReplicasRequest {
+            topic_name: topic.map(str::to_owned),
+        };
+        let (responses, unanswered) = self
+            .ask_all_brokers("describeOutOfSyncReplicas", &request, |it| it.error_code)
+            .await?;
+        let omitted = responses
+            .iter()
+            .map(|(_, it)| usize::try_from(it.omitted_replicas).unwrap_or(0))
+            .sum();
+        Ok(OutOfSyncReplicas {
+            replicas: merge(responses),
+            omitted,
+            unanswered,
+        })
     }
 }
 
 /// Joins what leaders say with what the replicas' own brokers say.
 fn merge(responses: Vec<(i32, DescribeOutOfSyncReplicasResponse)>) -> Vec<OutOfSyncReplica> {
-    let entries = responses.into_iter().flat_map(|(id, it)| it.replicas.into_iter().map(move |entry| (id, entry)));
-    let (own, of_leaders): (Vec<_>, Vec<_>) = entries.partition(|(id, entry)| *id == entry.broker_id);
+    let entries = responses
+        .into_iter()
+        .flat_map(|(id, it)| it.replicas.into_iter().map(move |entry| (id, entry)));
+    let (own, of_leaders): (Vec<_>, Vec<_>) =
+        entries.partition(|(id, entry)| *id == entry.broker_id);
     let mut replicas = BTreeMap::new();
     for (_, entry) in of_leaders {
         let replica = replica(entry);
@@ -142,7 +176,9 @@ fn merge(responses: Vec<(i32, DescribeOutOfSyncReplicasResponse)>) -> Vec<OutOfS
     }
     for (_, entry) in own {
         let own = replica(entry);
-        let known = replicas.entry((own.partition.clone(), own.broker)).or_insert_with(|| own.clone());
+        let known = replicas
+            .entry((own.partition.clone(), own.broker))
+            .or_insert_with(|| own.clone());
         let explains_more = match own.cause {
             OutOfSyncCause::Unknown => false,
             // Every replica waits for its disk at times. That is the cause only if the leader misses its fetches.
@@ -183,17 +219,44 @@ mod tests {
                 detail: detail.map(str::to_owned),
                 ..Default::default()
             };
-            let response = |entry| DescribeOutOfSyncReplicasResponse { replicas: vec![entry], ..Default::default() };
-            let of_leader = ReplicaEntry { records_behind: 7, since_caught_up_ms: 45_000, ..entry(of_leader, None) };
-            let merged = merge(vec![(1, response(entry(own, detail))), (2, response(of_leader))]);
-            merged.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+            let response = |entry| DescribeOutOfSyncReplicasResponse {
+                replicas: vec![entry],
+                ..Default::default()
+            };
+            let of_leader = ReplicaEntry {
+                records_behind: 7,
+                since_caught_up_ms: 45_000,
+                ..entry(of_leader, None)
+            };
+            let merged = merge(vec![
+                (1, response(entry(own, detail))),
+                (2, response(of_leader)),
+            ]);
+            merged
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join("\n")
         };
         assert_eq!(
-            explained(OutOfSyncCause::NotFetching, OutOfSyncCause::LeaderUnreachable, Some("refused")),
+            explained(
+                OutOfSyncCause::NotFetching,
+                OutOfSyncCause::LeaderUnreachable,
+                Some("refused")
+            ),
             "broker 1 cannot reach the leader (refused); it is 7 records behind; it was last caught up 45 s ago"
         );
-        assert!(explained(OutOfSyncCause::CatchingUp, OutOfSyncCause::Unknown, None).starts_with("it is catching up;"));
-        assert!(explained(OutOfSyncCause::CatchingUp, OutOfSyncCause::DiskBusy, None).starts_with("it is catching"));
-        assert!(explained(OutOfSyncCause::NotFetching, OutOfSyncCause::DiskBusy, None).starts_with("it waits for"));
+        assert!(
+            explained(OutOfSyncCause::CatchingUp, OutOfSyncCause::Unknown, None)
+                .starts_with("it is catching up;")
+        );
+        assert!(
+            explained(OutOfSyncCause::CatchingUp, OutOfSyncCause::DiskBusy, None)
+                .starts_with("it is catching")
+        );
+        assert!(
+            explained(OutOfSyncCause::NotFetching, OutOfSyncCause::DiskBusy, None)
+                .starts_with("it waits for")
+        );
     }
 }

@@ -26,10 +26,14 @@ impl Admin {
     ) -> Result<(Vec<(i32, Q::Response)>, UnansweredBrokers), ClientError> {
         let brokers = self.list_node_ids().await?;
         let cluster = &self.cluster.without_retries().operation(operation);
-        let calls = brokers.into_iter().map(|id| async move { (id, cluster.call(Route::Node(id), request).await) });
+        let calls = brokers
+            .into_iter()
+            .map(|id| async move { (id, cluster.call(Route::Node(id), request).await) });
         let (mut responses, mut unanswered) = (Vec::new(), Vec::new());
         for (id, response) in join_all(calls).await {
-            match response.and_then(|response| ClientError::check(error_code(&response), None).map(|()| response)) {
+            match response.and_then(|response| {
+                ClientError::check(error_code(&response), None).map(|()| response)
+            }) {
                 Ok(response) => responses.push((id, response)),
                 Err(error) if error.is_authorization_failure() => return Err(error),
                 Err(error) => unanswered.push((id, error)),

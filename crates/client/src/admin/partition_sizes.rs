@@ -34,10 +34,14 @@ impl PartitionSizes {
     /// The sum over the partitions of a topic. `None` if no broker has reported any.
     #[must_use]
     pub fn of_topic(&self, name: &str) -> Option<PartitionSize> {
-        self.topics.get(name)?.values().copied().reduce(|sum, size| PartitionSize {
-            bytes: sum.bytes + size.bytes,
-            replicated_bytes: sum.replicated_bytes + size.replicated_bytes,
-        })
+        self.topics
+            .get(name)?
+            .values()
+            .copied()
+            .reduce(|sum, size| PartitionSize {
+                bytes: sum.bytes + size.bytes,
+                replicated_bytes: sum.replicated_bytes + size.replicated_bytes,
+            })
     }
 }
 
@@ -47,14 +51,25 @@ impl Admin {
         &self,
         partitions: Option<&BTreeSet<PartitionName>>,
     ) -> Result<PartitionSizes, ClientError> {
-        let topics =
-            |partitions| by_topic(partitions).map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions });
-        let request =
-            &DescribeLogDirsRequest { topics: partitions.map(|it| topics(it).collect()), ..Default::default() };
+        let topics = |partitions| {
+            by_topic(partitions)
+                .map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions })
+        };
+        let request = &DescribeLogDirsRequest {
+            topics: partitions.map(|it| topics(it).collect()),
+            ..Default::default()
+        };
         let brokers = self.list_node_ids().await?;
         let cluster = &self.cluster.without_retries().operation("describeLogDirs");
         let calls = brokers.into_iter().map(|id| async move {
-            (id, cluster.ask(Route::Node(id), request, |it| ClientError::check(it.error_code, None)).await)
+            (
+                id,
+                cluster
+                    .ask(Route::Node(id), request, |it| {
+                        ClientError::check(it.error_code, None)
+                    })
+                    .await,
+            )
         });
         let mut sizes = PartitionSizes::default();
         for (broker, response) in join_all(calls).await {
@@ -66,9 +81,16 @@ impl Admin {
                     continue;
                 }
             };
-            for topic in directories.into_iter().flat_map(|directory| directory.topics) {
+            for topic in directories
+                .into_iter()
+                .flat_map(|directory| directory.topics)
+            {
                 let partitions = sizes.topics.entry(topic.name).or_default();
-                for replica in topic.partitions.iter().filter(|replica| !replica.is_future_key) {
+                for replica in topic
+                    .partitions
+                    .iter()
+                    .filter(|replica| !replica.is_future_key)
+                {
                     let size = partitions.entry(replica.partition_index).or_default();
                     size.bytes = size.bytes.max(replica.partition_size);
                     size.replicated_bytes += replica.partition_size.max(0);

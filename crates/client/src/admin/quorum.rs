@@ -37,7 +37,10 @@ impl QuorumInfo {
     #[must_use]
     pub fn leader(&self) -> Option<&ReplicaState> {
         // A leader that is removing itself is an observer already.
-        self.voters.iter().chain(&self.observers).find(|replica| replica.replica_id == self.leader_id)
+        self.voters
+            .iter()
+            .chain(&self.observers)
+            .find(|replica| replica.replica_id == self.leader_id)
     }
 }
 
@@ -45,20 +48,37 @@ impl Admin {
     /// Describes the metadata quorum.
     pub async fn describe_metadata_quorum(&self) -> Result<QuorumInfo, ClientError> {
         let partitions = vec![PartitionData { partition_index: 0 }];
-        let topics = vec![TopicData { topic_name: "__cluster_metadata".to_owned(), partitions }];
+        let topics = vec![TopicData {
+            topic_name: "__cluster_metadata".to_owned(),
+            partitions,
+        }];
         let check = |described: &DescribeQuorumResponse| {
             ClientError::check(described.error_code, described.error_message.as_deref())?;
             let mut partitions = described.topics.iter().flat_map(|topic| &topic.partitions);
-            partitions.try_for_each(|it| ClientError::check(it.error_code, it.error_message.as_deref()))
+            partitions
+                .try_for_each(|it| ClientError::check(it.error_code, it.error_message.as_deref()))
         };
         let cluster = self.cluster.operation("describeMetadataQuorum");
-        let described = cluster.ask(Route::Any, &DescribeQuorumRequest { topics }, check).await?;
-        let state = described.topics.into_iter().flat_map(|topic| topic.partitions).next().unwrap_or_default();
+        let described = cluster
+            .ask(Route::Any, &DescribeQuorumRequest { topics }, check)
+            .await?;
+        let state = described
+            .topics
+            .into_iter()
+            .flat_map(|topic| topic.partitions)
+            .next()
+            .unwrap_or_default();
         let endpoints = described.nodes.into_iter().map(|node| {
             let listeners = node.listeners.into_iter();
             (
                 node.node_id,
-                listeners.map(|it| RaftVoterEndpoint { name: it.name, host: it.host, port: it.port }).collect(),
+                listeners
+                    .map(|it| RaftVoterEndpoint {
+                        name: it.name,
+                        host: it.host,
+                        port: it.port,
+                    })
+                    .collect(),
             )
         });
         Ok(QuorumInfo {
@@ -88,7 +108,9 @@ impl Admin {
             ..Default::default()
         };
         let added = cluster
-            .ask(Route::Any, &request, |it| check_unless_timed_out(it.error_code, it.error_message.as_deref()))
+            .ask(Route::Any, &request, |it| {
+                check_unless_timed_out(it.error_code, it.error_message.as_deref())
+            })
             .await?;
         ClientError::check(added.error_code, added.error_message.as_deref())
     }
@@ -96,9 +118,15 @@ impl Admin {
     /// Takes the vote from a controller.
     pub async fn remove_raft_voter(&self, id: i32, directory_id: Uuid) -> Result<(), ClientError> {
         let cluster = self.cluster.operation("removeRaftVoter");
-        let request = RemoveRaftVoterRequest { cluster_id: None, voter_id: id, voter_directory_id: directory_id };
+        let request = RemoveRaftVoterRequest {
+            cluster_id: None,
+            voter_id: id,
+            voter_directory_id: directory_id,
+        };
         let removed = cluster
-            .ask(Route::Any, &request, |it| check_unless_timed_out(it.error_code, it.error_message.as_deref()))
+            .ask(Route::Any, &request, |it| {
+                check_unless_timed_out(it.error_code, it.error_message.as_deref())
+            })
             .await?;
         ClientError::check(removed.error_code, removed.error_message.as_deref())
     }
@@ -107,5 +135,9 @@ impl Admin {
 /// Keeps a change of the voters from being repeated after a timeout. It may have been made, and the second attempt
 /// would then report that as an error.
 fn check_unless_timed_out(code: i16, message: Option<&str>) -> Result<(), ClientError> {
-    if code == ErrorCode::RequestTimedOut.code() { Ok(()) } else { ClientError::check(code, message) }
+    if code == ErrorCode::RequestTimedOut.code() {
+        Ok(())
+    } else {
+        ClientError::check(code, message)
+    }
 }

@@ -63,14 +63,35 @@ impl Admin {
                 QuotaMatch::Default => (1, None),
                 QuotaMatch::Any => (2, None),
             };
-            ComponentData { entity_type: kind.name().to_owned(), match_type, r#match: name }
+            ComponentData {
+                entity_type: kind.name().to_owned(),
+                match_type,
+                r#match: name,
+            }
         });
-        let request = DescribeClientQuotasRequest { components: components.collect(), strict: !filter.is_empty() };
-        let described = self.cluster.operation("describeClientQuotas").call(Route::Any, &request).await?;
+        let request = DescribeClientQuotasRequest {
+            components: components.collect(),
+            strict: !filter.is_empty(),
+        };
+        let described = self
+            .cluster
+            .operation("describeClientQuotas")
+            .call(Route::Any, &request)
+            .await?;
         ClientError::check(described.error_code, described.error_message.as_deref())?;
         let entries = described.entries.into_iter().flatten().map(|entry| {
-            let parts = entry.entity.into_iter().map(|part| (part.entity_type, part.entity_name));
-            (entity(parts), entry.values.into_iter().map(|it| (it.key, it.value)).collect())
+            let parts = entry
+                .entity
+                .into_iter()
+                .map(|part| (part.entity_type, part.entity_name));
+            (
+                entity(parts),
+                entry
+                    .values
+                    .into_iter()
+                    .map(|it| (it.key, it.value))
+                    .collect(),
+            )
         });
         Ok(entries.collect())
     }
@@ -82,26 +103,54 @@ impl Admin {
         execution: Execution,
     ) -> Results<QuotaEntity, ()> {
         let entries = changes.clone().into_iter().map(|(entity, values)| {
-            let part =
-                |(kind, entity_name): (QuotaEntityType, _)| EntityData { entity_type: kind.name().into(), entity_name };
-            let op =
-                |(key, value): (_, Option<f64>)| OpData { key, value: value.unwrap_or(0.0), remove: value.is_none() };
-            EntryData { entity: entity.into_iter().map(part).collect(), ops: values.into_iter().map(op).collect() }
+            let part = |(kind, entity_name): (QuotaEntityType, _)| EntityData {
+                entity_type: kind.name().into(),
+                entity_name,
+            };
+            let op = |(key, value): (_, Option<f64>)| OpData {
+                key,
+                value: value.unwrap_or(0.0),
+                remove: value.is_none(),
+            };
+            EntryData {
+                entity: entity.into_iter().map(part).collect(),
+                ops: values.into_iter().map(op).collect(),
+            }
         });
         let validate_only = execution == Execution::ValidateOnly;
-        let request = AlterClientQuotasRequest { entries: entries.collect(), validate_only };
-        let altered = self.cluster.operation("alterClientQuotas").call(Route::Any, &request).await.map(|altered| {
-            let results = altered.entries.into_iter().map(|entry| {
-                let parts = entry.entity.into_iter().map(|part| (part.entity_type, part.entity_name));
-                (entity(parts), ClientError::check(entry.error_code, entry.error_message.as_deref()))
+        let request = AlterClientQuotasRequest {
+            entries: entries.collect(),
+            validate_only,
+        };
+        let altered = self
+            .cluster
+            .operation("alterClientQuotas")
+            .call(Route::Any, &request)
+            .await
+            .map(|altered| {
+                let results = altered.entries.into_iter().map(|entry| {
+                    let parts = entry
+                        .entity
+                        .into_iter()
+                        .map(|part| (part.entity_type, part.entity_name));
+                    (
+                        entity(parts),
+                        ClientError::check(entry.error_code, entry.error_message.as_deref()),
+                    )
+                });
+                results.collect()
             });
-            results.collect()
-        });
         results_for(changes.keys().cloned(), altered)
     }
 }
 
 fn entity(parts: impl Iterator<Item = (String, Option<String>)>) -> QuotaEntity {
-    let known = |name: &str| QuotaEntityType::ALL.into_iter().find(|kind| kind.name() == name);
-    parts.filter_map(|(kind, name)| Some((known(&kind)?, name))).collect()
+    let known = |name: &str| {
+        QuotaEntityType::ALL
+            .into_iter()
+            .find(|kind| kind.name() == name)
+    };
+    parts
+        .filter_map(|(kind, name)| Some((known(&kind)?, name)))
+        .collect()
 }

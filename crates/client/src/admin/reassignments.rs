@@ -2,10 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dohle_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use dohle_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
 use dohle_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsTopics;
 pub use dohle_protocol::messages::list_partition_reassignments_response::OngoingPartitionReassignment as PartitionReassignment;
-use dohle_protocol::messages::{AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest};
+use dohle_protocol::messages::{
+    AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest,
+};
 
 use super::{Admin, Replicas, Results};
 use crate::cluster::Route;
@@ -33,15 +37,28 @@ impl Admin {
         partitions: Option<&BTreeSet<PartitionName>>,
     ) -> Result<Reassignments, ClientError> {
         let cluster = self.cluster.operation("listPartitionReassignments");
-        let topic = |(name, partition_indexes)| ListPartitionReassignmentsTopics { name, partition_indexes };
+        let topic = |(name, partition_indexes)| ListPartitionReassignmentsTopics {
+            name,
+            partition_indexes,
+        };
         let topics = partitions.map(|partitions| by_topic(partitions).map(topic).collect());
-        let request = ListPartitionReassignmentsRequest { timeout_ms: cluster.remaining_ms(), topics };
+        let request = ListPartitionReassignmentsRequest {
+            timeout_ms: cluster.remaining_ms(),
+            topics,
+        };
         let listed = cluster
-            .ask(Route::Any, &request, |it| ClientError::check(it.error_code, it.error_message.as_deref()))
+            .ask(Route::Any, &request, |it| {
+                ClientError::check(it.error_code, it.error_message.as_deref())
+            })
             .await?;
         let mut running = Reassignments::new();
         for topic in listed.topics {
-            running.extend(topic.partitions.into_iter().map(|it| ((topic.name.clone(), it.partition_index), it)));
+            running.extend(
+                topic
+                    .partitions
+                    .into_iter()
+                    .map(|it| ((topic.name.clone(), it.partition_index), it)),
+            );
         }
         Ok(running)
     }
@@ -53,7 +70,8 @@ impl Admin {
         targets: &Replicas,
         change: ReplicationFactorChange,
     ) -> Result<Results<PartitionName, ()>, ClientError> {
-        self.reassign(&targets.keys().cloned().collect(), targets, change).await
+        self.reassign(&targets.keys().cloned().collect(), targets, change)
+            .await
     }
 
     /// Returns partitions to the replicas that they had before their running reassignments.
@@ -61,7 +79,12 @@ impl Admin {
         &self,
         partitions: &BTreeSet<PartitionName>,
     ) -> Result<Results<PartitionName, ()>, ClientError> {
-        self.reassign(partitions, &Replicas::new(), ReplicationFactorChange::Allowed).await
+        self.reassign(
+            partitions,
+            &Replicas::new(),
+            ReplicationFactorChange::Allowed,
+        )
+        .await
     }
 
     /// Cancels the reassignments of the partitions that have no target.
@@ -73,14 +96,23 @@ impl Admin {
     ) -> Result<Results<PartitionName, ()>, ClientError> {
         let cluster = self.cluster.operation("alterPartitionReassignments");
         if change == ReplicationFactorChange::Disallowed {
-            cluster.require::<AlterPartitionReassignmentsRequest>(Route::Any, 1, "a fixed replication factor").await?;
+            cluster
+                .require::<AlterPartitionReassignmentsRequest>(
+                    Route::Any,
+                    1,
+                    "a fixed replication factor",
+                )
+                .await?;
         }
         let topics = by_topic(partitions).map(|(name, indexes)| {
             let partition = |index| ReassignablePartition {
                 partition_index: index,
                 replicas: targets.get(&(name.clone(), index)).cloned(),
             };
-            ReassignableTopic { partitions: indexes.into_iter().map(partition).collect(), name }
+            ReassignableTopic {
+                partitions: indexes.into_iter().map(partition).collect(),
+                name,
+            }
         });
         let request = AlterPartitionReassignmentsRequest {
             timeout_ms: cluster.remaining_ms(),
@@ -88,7 +120,9 @@ impl Admin {
             topics: topics.collect(),
         };
         let altered = cluster
-            .ask(Route::Any, &request, |it| ClientError::check(it.error_code, it.error_message.as_deref()))
+            .ask(Route::Any, &request, |it| {
+                ClientError::check(it.error_code, it.error_message.as_deref())
+            })
             .await?;
         let mut results = Results::new();
         for topic in altered.responses {

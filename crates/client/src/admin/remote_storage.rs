@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_remote_storage_response::RemoteEntry;
-use dohle_protocol::messages::{ClaimBucketRequest, DescribeRemoteStorageRequest, DescribeRemoteStorageResponse};
+use dohle_protocol::messages::{
+    ClaimBucketRequest, DescribeRemoteStorageRequest, DescribeRemoteStorageResponse,
+};
 
 use super::own_apis::time_in;
 use super::{Admin, Finding, FindingCode, Subject, UnansweredBrokers, counted, named};
@@ -101,7 +103,9 @@ impl TieredLog {
             remote_bytes: is_known.then_some(self.remote_bytes),
             pending_bytes: is_known.then_some(self.pending_bytes),
             // A leader that must not upload does not date its records.
-            pending_age: self.pending_age.filter(|age| is_known && (self.pending_bytes == 0 || !age.is_zero())),
+            pending_age: self
+                .pending_age
+                .filter(|age| is_known && (self.pending_bytes == 0 || !age.is_zero())),
         }
     }
 
@@ -114,7 +118,9 @@ impl TieredLog {
         self.pending_bytes = self.pending_bytes.saturating_add(entry.pending_bytes);
         self.pending_age = self.pending_age.max(time_in(entry.pending_age_ms));
         if let Some(problem) = &entry.problem {
-            self.problems.entry(broker).or_insert_with(|| problem.clone());
+            self.problems
+                .entry(broker)
+                .or_insert_with(|| problem.clone());
         }
     }
 }
@@ -123,19 +129,26 @@ impl RemoteStorage {
     /// Adds the response of a broker.
     pub fn add(&mut self, broker: i32, mut response: DescribeRemoteStorageResponse) {
         self.is_truncated |= response.omitted_entries > 0;
-        self.without_backup.extend(std::mem::take(&mut response.topics_without_backup));
+        self.without_backup
+            .extend(std::mem::take(&mut response.topics_without_backup));
         for entry in &mut response.entries {
             if !response.has_bucket {
                 entry.problem = Some("the replica is offline, because no bucket is set".to_owned());
             }
-            self.topics.entry(entry.topic_name.clone()).or_default().add(broker, entry);
+            self.topics
+                .entry(entry.topic_name.clone())
+                .or_default()
+                .add(broker, entry);
             if entry.partition_index >= 0 {
                 let log = self.partitions.entry(entry.partition_index).or_default();
                 let known = |offset: i64| (offset >= 0).then_some(offset);
                 log.add(broker, entry);
                 log.start_offset = log.start_offset.max(known(entry.log_start_offset));
-                log.local_start_offset = log.local_start_offset.max(known(entry.local_start_offset));
-                log.uploaded_end_offset = log.uploaded_end_offset.max(known(entry.uploaded_end_offset));
+                log.local_start_offset =
+                    log.local_start_offset.max(known(entry.local_start_offset));
+                log.uploaded_end_offset = log
+                    .uploaded_end_offset
+                    .max(known(entry.uploaded_end_offset));
             }
         }
         if response.has_bucket {
@@ -182,26 +195,66 @@ impl RemoteStorage {
         if !self.unconfigured.is_empty() && !self.buckets.is_empty() {
             findings.push(TieringFinding::BucketPartlySet(self.unconfigured.clone()));
         }
-        let unusable = self.buckets.iter().filter_map(|(id, it)| Some((*id, it.problem.as_ref()?)));
-        findings.extend(together(unusable).map(|(brokers, reason)| TieringFinding::BucketUnusable(brokers, reason)));
-        let working = self.buckets.iter().filter(|(_, bucket)| bucket.problem.is_none());
+        let unusable = self
+            .buckets
+            .iter()
+            .filter_map(|(id, it)| Some((*id, it.problem.as_ref()?)));
+        findings.extend(
+            together(unusable)
+                .map(|(brokers, reason)| TieringFinding::BucketUnusable(brokers, reason)),
+        );
+        let working = self
+            .buckets
+            .iter()
+            .filter(|(_, bucket)| bucket.problem.is_none());
         let working_ids: BTreeSet<i32> = working.clone().map(|(id, _)| *id).collect();
         let failing = self.topics.iter().filter_map(|(name, log)| {
-            Some((name.clone(), log.problems.iter().find(|(id, _)| working_ids.contains(id))?.1))
+            Some((
+                name.clone(),
+                log.problems
+                    .iter()
+                    .find(|(id, _)| working_ids.contains(id))?
+                    .1,
+            ))
         });
-        findings.extend(together(failing).map(|(topics, reason)| TieringFinding::TopicsFailing(topics, reason)));
-        let overdue = self.topics.iter().filter(|(_, log)| log.overdue_partitions > 0);
-        if let count @ 1.. = overdue.clone().map(|(_, log)| log.overdue_partitions).sum::<i64>() {
-            findings.push(TieringFinding::UploadsOverdue(overdue.map(|(name, _)| name.clone()).collect(), count));
+        findings.extend(
+            together(failing).map(|(topics, reason)| TieringFinding::TopicsFailing(topics, reason)),
+        );
+        let overdue = self
+            .topics
+            .iter()
+            .filter(|(_, log)| log.overdue_partitions > 0);
+        if let count @ 1.. = overdue
+            .clone()
+            .map(|(_, log)| log.overdue_partitions)
+            .sum::<i64>()
+        {
+            findings.push(TieringFinding::UploadsOverdue(
+                overdue.map(|(name, _)| name.clone()).collect(),
+                count,
+            ));
         }
         // A broker that cannot use the bucket writes nothing for the others to find.
-        let mismatched = working.clone().filter(|_| working_ids.len() == self.buckets.len());
+        let mismatched = working
+            .clone()
+            .filter(|_| working_ids.len() == self.buckets.len());
         let mismatched = mismatched.filter_map(|(id, it)| Some((*id, it.mismatch.as_ref()?)));
-        findings.extend(together(mismatched).map(|(brokers, reason)| TieringFinding::BucketsDiffer(brokers, reason)));
-        let undeleted = working.clone().filter_map(|(id, it)| Some((*id, it.deletion_problem.as_ref()?)));
-        findings.extend(together(undeleted).map(|(brokers, reason)| TieringFinding::DeletionFails(brokers, reason)));
+        findings.extend(
+            together(mismatched)
+                .map(|(brokers, reason)| TieringFinding::BucketsDiffer(brokers, reason)),
+        );
+        let undeleted = working
+            .clone()
+            .filter_map(|(id, it)| Some((*id, it.deletion_problem.as_ref()?)));
+        findings.extend(
+            together(undeleted)
+                .map(|(brokers, reason)| TieringFinding::DeletionFails(brokers, reason)),
+        );
         let behind = working.filter_map(|(id, it)| Some((*id, it.backup_problem.as_ref()?)));
-        findings.extend(together(behind).map(|(brokers, reason)| TieringFinding::BackupsBehind(brokers, reason)));
+        findings.extend(
+            together(behind)
+                .map(|(brokers, reason)| TieringFinding::BackupsBehind(brokers, reason)),
+        );
         findings.into_iter().map(Finding::Tiering).collect()
     }
 }
@@ -255,7 +308,9 @@ impl TieringFinding {
             | Self::BackupsBehind(ids, _)
             | Self::BucketsDiffer(ids, _)
             | Self::DeletionFails(ids, _) => Subject::Brokers(ids),
-            Self::TopicsFailing(names, _) | Self::UploadsOverdue(names, _) => Subject::Topics(names),
+            Self::TopicsFailing(names, _) | Self::UploadsOverdue(names, _) => {
+                Subject::Topics(names)
+            }
         }
     }
 
@@ -284,7 +339,9 @@ impl TieringFinding {
                 "A partition that moves loses its remote records. Copy the objects into one bucket, and give all brokers \
                  the same rsm.config settings."
             }
-            Self::DeletionFails(..) => "Check the permissions on the bucket, and look for holds, locks and snapshots.",
+            Self::DeletionFails(..) => {
+                "Check the permissions on the bucket, and look for holds, locks and snapshots."
+            }
         }
     }
 }
@@ -293,26 +350,52 @@ impl fmt::Display for TieringFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoBucket(ids) => {
-                write!(f, "no bucket is set on {}, so replicas of tiered topics are offline", named("broker", ids))
+                write!(
+                    f,
+                    "no bucket is set on {}, so replicas of tiered topics are offline",
+                    named("broker", ids)
+                )
             }
             Self::BucketPartlySet(ids) => write!(
                 f,
                 "no bucket is set on {}, so compacted topics and committed offsets are not backed up there",
                 named("broker", ids)
             ),
-            Self::BucketUnusable(ids, reason) => write!(f, "{} cannot use the bucket: {reason}", named("broker", ids)),
+            Self::BucketUnusable(ids, reason) => write!(
+                f,
+                "{} cannot use the bucket: {reason}",
+                named("broker", ids)
+            ),
             Self::TopicsFailing(names, reason) => {
-                write!(f, "tiered storage fails in {}: {reason}", named("topic", names))
+                write!(
+                    f,
+                    "tiered storage fails in {}: {reason}",
+                    named("topic", names)
+                )
             }
             Self::UploadsOverdue(names, count) => {
-                write!(f, "uploads are overdue in {} of {}", counted(*count, "partition"), named("topic", names))
+                write!(
+                    f,
+                    "uploads are overdue in {} of {}",
+                    counted(*count, "partition"),
+                    named("topic", names)
+                )
             }
             Self::BackupsBehind(ids, reason) => {
-                write!(f, "the backups of {} are behind: {reason}", named("broker", ids))
+                write!(
+                    f,
+                    "the backups of {} are behind: {reason}",
+                    named("broker", ids)
+                )
             }
-            Self::BucketsDiffer(_, reason) => write!(f, "the brokers do not see the same bucket: {reason}"),
+            Self::BucketsDiffer(_, reason) => {
+                write!(f, "the brokers do not see the same bucket: {reason}")
+            }
             Self::DeletionFails(_, reason) => {
-                write!(f, "objects that are no longer needed stay in the bucket: {reason}")
+                write!(
+                    f,
+                    "objects that are no longer needed stay in the bucket: {reason}"
+                )
             }
         }
     }
@@ -320,12 +403,23 @@ impl fmt::Display for TieringFinding {
 
 impl Admin {
     /// The buckets, with the partitions of one topic, or with `None` the sums of all topics. Asks each broker once.
-    pub async fn describe_remote_storage(&self, topic: Option<&str>) -> Result<RemoteStorage, ClientError> {
-        let request = DescribeRemoteStorageRequest { topic_name: topic.map(str::to_owned) };
-        let (responses, unanswered) =
-            self.ask_all_brokers("describeRemoteStorage", &request, |it| it.error_code).await?;
-        let mut storage = RemoteStorage { unanswered, ..Default::default() };
-        responses.into_iter().for_each(|(broker, response)| storage.add(broker, response));
+    pub async fn describe_remote_storage(
+        &self,
+        topic: Option<&str>,
+    ) -> Result<RemoteStorage, ClientError> {
+        let request = DescribeRemoteStorageRequest {
+            topic_name: topic.map(str::to_owned),
+        };
+        let (responses, unanswered) = self
+            .ask_all_brokers("describeRemoteStorage", &request, |it| it.error_code)
+            .await?;
+        let mut storage = RemoteStorage {
+            unanswered,
+            ..Default::default()
+        };
+        responses
+            .into_iter()
+            .for_each(|(broker, response)| storage.add(broker, response));
         Ok(storage)
     }
 
@@ -333,28 +427,55 @@ impl Admin {
     /// cluster then replaces that token.
     pub async fn claim_bucket(&self, only_validates: bool) -> Result<Option<String>, ClientError> {
         let cluster = self.cluster.without_retries().operation("claimBucket");
-        let response = cluster.call(Route::Any, &ClaimBucketRequest { validate_only: only_validates }).await?;
+        let response = cluster
+            .call(
+                Route::Any,
+                &ClaimBucketRequest {
+                    validate_only: only_validates,
+                },
+            )
+            .await?;
         ClientError::check(response.error_code, response.error_message.as_deref())?;
         Ok(response.problem)
     }
 
     /// Fails if a claim of the bucket would hide records. Each broker knows that only for the partitions that it leads.
     pub async fn check_bucket_claim(&self) -> Result<(), ClientError> {
-        let request = ClaimBucketRequest { validate_only: true };
+        let request = ClaimBucketRequest {
+            validate_only: true,
+        };
         // `ask_all_brokers` would drop the messages of the errors.
-        let (responses, unanswered) = self.ask_all_brokers("claimBucket", &request, |_| ErrorCode::None.code()).await?;
+        let (responses, unanswered) = self
+            .ask_all_brokers("claimBucket", &request, |_| ErrorCode::None.code())
+            .await?;
         // That is the answer of a broker without a bucket.
-        for (_, response) in responses.iter().filter(|(_, it)| it.error_code != ErrorCode::InvalidRequest.code()) {
+        for (_, response) in responses
+            .iter()
+            .filter(|(_, it)| it.error_code != ErrorCode::InvalidRequest.code())
+        {
             ClientError::check(response.error_code, response.error_message.as_deref())?;
         }
-        unanswered.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
+        unanswered
+            .into_iter()
+            .next()
+            .map_or(Ok(()), |(_, error)| Err(error))
     }
 
     /// The sums of one broker, which are empty if it lacks the API.
-    pub(super) async fn remote_storage_of(&self, broker: i32) -> Result<DescribeRemoteStorageResponse, ClientError> {
-        let (cluster, request) =
-            (self.cluster.operation("describeRemoteStorage"), DescribeRemoteStorageRequest::default());
-        match cluster.ask(Route::Node(broker), &request, |it| ClientError::check(it.error_code, None)).await {
+    pub(super) async fn remote_storage_of(
+        &self,
+        broker: i32,
+    ) -> Result<DescribeRemoteStorageResponse, ClientError> {
+        let (cluster, request) = (
+            self.cluster.operation("describeRemoteStorage"),
+            DescribeRemoteStorageRequest::default(),
+        );
+        match cluster
+            .ask(Route::Node(broker), &request, |it| {
+                ClientError::check(it.error_code, None)
+            })
+            .await
+        {
             Err(ClientError::Unsupported(_)) => Ok(DescribeRemoteStorageResponse::default()),
             answer => answer,
         }

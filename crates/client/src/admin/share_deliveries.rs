@@ -33,13 +33,26 @@ pub struct ShareDeliveries {
 
 impl Admin {
     /// Needs Describe on the cluster. Fails with [`ClientError::Unsupported`] at Apache Kafka.
-    pub async fn describe_share_deliveries(&self, group_id: &str) -> Result<ShareDeliveries, ClientError> {
-        let request =
-            DescribeShareGroupHealthRequest { blocking_records_max: BLOCKING_RECORDS_MAX, omits_backlog: true };
-        let (responses, unanswered) =
-            self.ask_all_brokers("describeShareGroupHealth", &request, |it| it.error_code).await?;
-        let mut sum = ShareDeliveries { unanswered, ..ShareDeliveries::default() };
-        for part in responses.into_iter().flat_map(|(_, it)| it.groups).filter(|it| it.group_id == group_id) {
+    pub async fn describe_share_deliveries(
+        &self,
+        group_id: &str,
+    ) -> Result<ShareDeliveries, ClientError> {
+        let request = DescribeShareGroupHealthRequest {
+            blocking_records_max: BLOCKING_RECORDS_MAX,
+            omits_backlog: true,
+        };
+        let (responses, unanswered) = self
+            .ask_all_brokers("describeShareGroupHealth", &request, |it| it.error_code)
+            .await?;
+        let mut sum = ShareDeliveries {
+            unanswered,
+            ..ShareDeliveries::default()
+        };
+        for part in responses
+            .into_iter()
+            .flat_map(|(_, it)| it.groups)
+            .filter(|it| it.group_id == group_id)
+        {
             sum.in_flight += part.in_flight;
             sum.redeliveries += part.redeliveries;
             sum.dead_letters += part.dead_letters;
@@ -48,9 +61,13 @@ impl Admin {
                 sum.dead_letter_topic_problem = Some(part.dead_letter_topic_problem);
             }
             let blocking = part.blocking_records.into_iter();
-            sum.blocking_records.extend(
-                blocking.map(|it| ((it.topic_name, it.partition_index), it.offset, BlockingCause::from_code(it.cause))),
-            );
+            sum.blocking_records.extend(blocking.map(|it| {
+                (
+                    (it.topic_name, it.partition_index),
+                    it.offset,
+                    BlockingCause::from_code(it.cause),
+                )
+            }));
         }
         Ok(sum)
     }

@@ -16,8 +16,8 @@ use dohle_protocol::messages::{
 };
 
 use super::{
-    Admin, CommittedOffset, GroupListing, MemberDescription, OffsetResetPlan, Offsets, ResetScope, ResetTarget,
-    Results, all, only,
+    Admin, CommittedOffset, GroupListing, MemberDescription, OffsetResetPlan, Offsets, ResetScope,
+    ResetTarget, Results, all, only,
 };
 use crate::cluster::{CoordinatorKind, Node, Route};
 use crate::coordinators::ask_coordinators;
@@ -65,30 +65,48 @@ pub type ShareGroupOffsets = Results<PartitionName, Option<SharePartitionOffsetI
 
 impl Admin {
     /// Like [`list_groups`](Self::list_groups), for share groups.
-    pub async fn list_share_groups(&self, states: &[String]) -> Result<Vec<GroupListing>, ClientError> {
+    pub async fn list_share_groups(
+        &self,
+        states: &[String],
+    ) -> Result<Vec<GroupListing>, ClientError> {
         self.list_groups(states, &["Share".to_owned()]).await
     }
 
     /// Describes share groups. One that does not exist, or is of another type, fails with `GROUP_ID_NOT_FOUND`.
-    pub async fn describe_share_groups(&self, ids: &[String]) -> Results<String, ShareGroupDescription> {
+    pub async fn describe_share_groups(
+        &self,
+        ids: &[String],
+    ) -> Results<String, ShareGroupDescription> {
         let cluster = &self.cluster.operation("describeShareGroups");
-        ask_coordinators(cluster, CoordinatorKind::Group, ids, |node, group_ids| async move {
-            let coordinator = cluster.node(node).await?;
-            let request = ShareGroupDescribeRequest { group_ids, ..Default::default() };
-            let groups = cluster.call_once(Route::Node(node), i16::MAX, &request).await?.groups;
-            let results = groups.into_iter().map(|group| {
-                let checked = ClientError::check(group.error_code, group.error_message.as_deref());
-                let description = ShareGroupDescription {
-                    coordinator: coordinator.clone(),
-                    state: group.group_state,
-                    group_epoch: group.group_epoch,
-                    assignment_epoch: group.assignment_epoch,
-                    members: group.members.into_iter().map(member).collect(),
+        ask_coordinators(
+            cluster,
+            CoordinatorKind::Group,
+            ids,
+            |node, group_ids| async move {
+                let coordinator = cluster.node(node).await?;
+                let request = ShareGroupDescribeRequest {
+                    group_ids,
+                    ..Default::default()
                 };
-                (group.group_id, checked.map(|()| description))
-            });
-            Ok(results.collect())
-        })
+                let groups = cluster
+                    .call_once(Route::Node(node), i16::MAX, &request)
+                    .await?
+                    .groups;
+                let results = groups.into_iter().map(|group| {
+                    let checked =
+                        ClientError::check(group.error_code, group.error_message.as_deref());
+                    let description = ShareGroupDescription {
+                        coordinator: coordinator.clone(),
+                        state: group.group_state,
+                        group_epoch: group.group_epoch,
+                        assignment_epoch: group.assignment_epoch,
+                        members: group.members.into_iter().map(member).collect(),
+                    };
+                    (group.group_id, checked.map(|()| description))
+                });
+                Ok(results.collect())
+            },
+        )
         .await
     }
 
@@ -99,22 +117,44 @@ impl Admin {
     }
 
     /// The start offsets and the lag of groups in all their partitions. A group that does not exist has none.
-    pub async fn list_share_group_offsets(&self, ids: &[String]) -> Results<String, ShareGroupOffsets> {
+    pub async fn list_share_group_offsets(
+        &self,
+        ids: &[String],
+    ) -> Results<String, ShareGroupOffsets> {
         let cluster = &self.cluster.operation("listShareGroupOffsets");
-        ask_coordinators(cluster, CoordinatorKind::Group, ids, |node, ids| async move {
-            let groups =
-                ids.into_iter().map(|group_id| DescribeShareGroupOffsetsRequestGroup { group_id, topics: None });
-            let request = DescribeShareGroupOffsetsRequest { groups: groups.collect() };
-            let groups = cluster.call_once(Route::Node(node), i16::MAX, &request).await?.groups;
-            let results = groups.into_iter().map(|group| {
-                let offsets = match ClientError::check(group.error_code, group.error_message.as_deref()) {
-                    Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) => Err(error),
-                    _ => Ok(offsets(group.topics)),
+        ask_coordinators(
+            cluster,
+            CoordinatorKind::Group,
+            ids,
+            |node, ids| async move {
+                let groups =
+                    ids.into_iter()
+                        .map(|group_id| DescribeShareGroupOffsetsRequestGroup {
+                            group_id,
+                            topics: None,
+                        });
+                let request = DescribeShareGroupOffsetsRequest {
+                    groups: groups.collect(),
                 };
-                (group.group_id, offsets)
-            });
-            Ok(results.collect())
-        })
+                let groups = cluster
+                    .call_once(Route::Node(node), i16::MAX, &request)
+                    .await?
+                    .groups;
+                let results = groups.into_iter().map(|group| {
+                    let offsets = match ClientError::check(
+                        group.error_code,
+                        group.error_message.as_deref(),
+                    ) {
+                        Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) => {
+                            Err(error)
+                        }
+                        _ => Ok(offsets(group.topics)),
+                    };
+                    (group.group_id, offsets)
+                });
+                Ok(results.collect())
+            },
+        )
         .await
     }
 
@@ -126,17 +166,29 @@ impl Admin {
         offsets: &Offsets,
     ) -> Result<Results<PartitionName, ()>, ClientError> {
         let topics = by_topic(offsets.keys()).map(|(topic_name, indexes)| {
-            let partitions = indexes.into_iter().map(|index| AlterShareGroupOffsetsRequestPartition {
-                partition_index: index,
-                start_offset: offsets[&(topic_name.clone(), index)],
-            });
-            AlterShareGroupOffsetsRequestTopic { partitions: partitions.collect(), topic_name }
+            let partitions =
+                indexes
+                    .into_iter()
+                    .map(|index| AlterShareGroupOffsetsRequestPartition {
+                        partition_index: index,
+                        start_offset: offsets[&(topic_name.clone(), index)],
+                    });
+            AlterShareGroupOffsetsRequestTopic {
+                partitions: partitions.collect(),
+                topic_name,
+            }
         });
-        let request = AlterShareGroupOffsetsRequest { group_id: group.to_owned(), topics: topics.collect() };
-        let check =
-            |it: &AlterShareGroupOffsetsResponse| ClientError::check(it.error_code, it.error_message.as_deref());
+        let request = AlterShareGroupOffsetsRequest {
+            group_id: group.to_owned(),
+            topics: topics.collect(),
+        };
+        let check = |it: &AlterShareGroupOffsetsResponse| {
+            ClientError::check(it.error_code, it.error_message.as_deref())
+        };
         let cluster = self.cluster.operation("alterShareGroupOffsets");
-        let (_, altered) = cluster.ask_coordinator((CoordinatorKind::Group, group), i16::MAX, &request, check).await?;
+        let (_, altered) = cluster
+            .ask_coordinator((CoordinatorKind::Group, group), i16::MAX, &request, check)
+            .await?;
         let mut results = Results::new();
         for topic in altered.responses {
             for it in topic.partitions {
@@ -153,16 +205,28 @@ impl Admin {
         group: &str,
         topics: &BTreeSet<String>,
     ) -> Result<Results<String, ()>, ClientError> {
-        let named = topics.iter().map(|name| DeleteShareGroupOffsetsRequestTopic { topic_name: name.clone() });
-        let request = DeleteShareGroupOffsetsRequest { group_id: group.to_owned(), topics: named.collect() };
-        let check =
-            |it: &DeleteShareGroupOffsetsResponse| ClientError::check(it.error_code, it.error_message.as_deref());
+        let named = topics
+            .iter()
+            .map(|name| DeleteShareGroupOffsetsRequestTopic {
+                topic_name: name.clone(),
+            });
+        let request = DeleteShareGroupOffsetsRequest {
+            group_id: group.to_owned(),
+            topics: named.collect(),
+        };
+        let check = |it: &DeleteShareGroupOffsetsResponse| {
+            ClientError::check(it.error_code, it.error_message.as_deref())
+        };
         let cluster = self.cluster.operation("deleteShareGroupOffsets");
-        let (_, deleted) = cluster.ask_coordinator((CoordinatorKind::Group, group), i16::MAX, &request, check).await?;
-        let results = deleted
-            .responses
-            .into_iter()
-            .map(|topic| (topic.topic_name, ClientError::check(topic.error_code, topic.error_message.as_deref())));
+        let (_, deleted) = cluster
+            .ask_coordinator((CoordinatorKind::Group, group), i16::MAX, &request, check)
+            .await?;
+        let results = deleted.responses.into_iter().map(|topic| {
+            (
+                topic.topic_name,
+                ClientError::check(topic.error_code, topic.error_message.as_deref()),
+            )
+        });
         Ok(results_for(topics.iter().cloned(), Ok(results.collect())))
     }
 
@@ -177,7 +241,9 @@ impl Admin {
         let current = match (scope, target) {
             (_, ResetTarget::Listed(_)) => BTreeMap::new(),
             (ResetScope::Committed, _) | (_, ResetTarget::Current | ResetTarget::ShiftBy(_)) => {
-                all(only(self.list_share_group_offsets(&[group.to_owned()]).await)?)?
+                all(only(
+                    self.list_share_group_offsets(&[group.to_owned()]).await,
+                )?)?
             }
             _ => BTreeMap::new(),
         };
@@ -186,7 +252,15 @@ impl Admin {
             ResetScope::Partitions(_) => scope.clone(),
         };
         let committed = current.into_iter().filter_map(|(partition, info)| {
-            info.map(|info| (partition, CommittedOffset { offset: info.start_offset, leader_epoch: info.leader_epoch }))
+            info.map(|info| {
+                (
+                    partition,
+                    CommittedOffset {
+                        offset: info.start_offset,
+                        leader_epoch: info.leader_epoch,
+                    },
+                )
+            })
         });
         let committed = Results::from([(group.to_owned(), Ok(committed.collect()))]);
         only(self.plan_offset_reset_from(committed, &scope, target).await)
@@ -195,8 +269,12 @@ impl Admin {
 
 fn member(member: Member) -> MemberDescription {
     let topics = member.assignment.topic_partitions.into_iter();
-    let partitions =
-        topics.flat_map(|topic| topic.partitions.into_iter().map(move |it| (topic.topic_name.clone(), it)));
+    let partitions = topics.flat_map(|topic| {
+        topic
+            .partitions
+            .into_iter()
+            .map(move |it| (topic.topic_name.clone(), it))
+    });
     MemberDescription {
         id: member.member_id,
         host: member.client_host,
@@ -217,7 +295,10 @@ fn offsets(topics: Vec<DescribeShareGroupOffsetsResponseTopic>) -> ShareGroupOff
                 lag: (it.lag >= 0).then_some(it.lag),
             });
             let checked = ClientError::check(it.error_code, it.error_message.as_deref());
-            offsets.insert((topic.topic_name.clone(), it.partition_index), checked.map(|()| info));
+            offsets.insert(
+                (topic.topic_name.clone(), it.partition_index),
+                checked.map(|()| info),
+            );
         }
     }
     offsets

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::streams_group_describe_response::{self as described, DescribedGroup};
+use dohle_protocol::messages::streams_group_describe_response::{
+    self as described, DescribedGroup,
+};
 pub use dohle_protocol::messages::streams_group_describe_response::{
     TopologyDescription, TopologyDescriptionNode as TopologyNode,
 };
@@ -12,7 +14,9 @@ use dohle_protocol::messages::{
     StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
 };
 
-use super::{Admin, GroupListing, MemberDescription, OffsetResetPlan, ResetScope, ResetTarget, Results};
+use super::{
+    Admin, GroupListing, MemberDescription, OffsetResetPlan, ResetScope, ResetTarget, Results,
+};
 use crate::cluster::{CoordinatorKind, Node, Route};
 use crate::coordinators::ask_coordinators;
 use crate::errors::ClientError;
@@ -124,7 +128,9 @@ pub enum NotReadyCause {
 impl Subtopology {
     /// The source topics, and the repartition topics that it reads.
     pub fn consumed_topics(&self) -> impl Iterator<Item = &String> {
-        self.source_topics.iter().chain(&self.repartition_source_topics)
+        self.source_topics
+            .iter()
+            .chain(&self.repartition_source_topics)
     }
 }
 
@@ -138,15 +144,21 @@ impl StreamsGroupDescription {
     /// The source topics of all subtopologies.
     #[must_use]
     pub fn input_topics(&self) -> BTreeSet<&String> {
-        self.subtopologies.values().flat_map(|it| &it.source_topics).collect()
+        self.subtopologies
+            .values()
+            .flat_map(|it| &it.source_topics)
+            .collect()
     }
 
     /// The repartition and changelog topics, except input topics that serve as changelogs.
     #[must_use]
     pub fn internal_topics(&self) -> BTreeSet<&String> {
         let input = self.input_topics();
-        let all =
-            self.subtopologies.values().flat_map(|it| it.repartition_source_topics.iter().chain(&it.changelog_topics));
+        let all = self.subtopologies.values().flat_map(|it| {
+            it.repartition_source_topics
+                .iter()
+                .chain(&it.changelog_topics)
+        });
         all.filter(|topic| !input.contains(topic)).collect()
     }
 
@@ -155,7 +167,12 @@ impl StreamsGroupDescription {
     pub fn partitions_of(&self, tasks: &TaskIds) -> BTreeSet<PartitionName> {
         let mut partitions = BTreeSet::new();
         for (id, indexes) in tasks {
-            for topic in self.subtopologies.get(id).into_iter().flat_map(Subtopology::consumed_topics) {
+            for topic in self
+                .subtopologies
+                .get(id)
+                .into_iter()
+                .flat_map(Subtopology::consumed_topics)
+            {
                 partitions.extend(indexes.iter().map(|index| (topic.clone(), *index)));
             }
         }
@@ -183,13 +200,19 @@ impl StreamsGroupDescription {
     #[must_use]
     pub fn not_ready_cause(&self, exists: impl Fn(&str) -> bool) -> Option<NotReadyCause> {
         let missing = |topics: BTreeSet<&String>| {
-            let missing: Vec<String> = topics.into_iter().filter(|topic| !exists(topic)).cloned().collect();
+            let missing: Vec<String> = topics
+                .into_iter()
+                .filter(|topic| !exists(topic))
+                .cloned()
+                .collect();
             (!missing.is_empty()).then_some(missing)
         };
         (self.state == "NotReady").then(|| {
             missing(self.input_topics())
                 .map(NotReadyCause::MissingSourceTopics)
-                .or_else(|| missing(self.internal_topics()).map(NotReadyCause::MissingInternalTopics))
+                .or_else(|| {
+                    missing(self.internal_topics()).map(NotReadyCause::MissingInternalTopics)
+                })
                 .unwrap_or(NotReadyCause::IncorrectlyPartitionedTopics)
         })
     }
@@ -232,18 +255,28 @@ impl fmt::Display for NotReadyCause {
 
 impl Admin {
     /// Like [`list_groups`](Self::list_groups), for streams groups.
-    pub async fn list_streams_groups(&self, states: &[String]) -> Result<Vec<GroupListing>, ClientError> {
+    pub async fn list_streams_groups(
+        &self,
+        states: &[String],
+    ) -> Result<Vec<GroupListing>, ClientError> {
         self.list_groups(states, &["Streams".to_owned()]).await
     }
 
     /// Describes streams groups. One that does not exist, or is of another type, fails with `GROUP_ID_NOT_FOUND`.
-    pub async fn describe_streams_groups(&self, ids: &[String]) -> Results<String, StreamsGroupDescription> {
+    pub async fn describe_streams_groups(
+        &self,
+        ids: &[String],
+    ) -> Results<String, StreamsGroupDescription> {
         self.ask_for_streams_groups(ids, false, description).await
     }
 
     /// The stored topology descriptions of streams groups. Before Kafka 4.4, they fail with [`ClientError::TooOld`].
-    pub async fn describe_streams_topologies(&self, ids: &[String]) -> Results<String, StoredTopology> {
-        self.ask_for_streams_groups(ids, true, |group, _| stored_topology(group)).await
+    pub async fn describe_streams_topologies(
+        &self,
+        ids: &[String],
+    ) -> Results<String, StoredTopology> {
+        self.ask_for_streams_groups(ids, true, |group, _| stored_topology(group))
+            .await
     }
 
     async fn ask_for_streams_groups<T>(
@@ -253,23 +286,44 @@ impl Admin {
         read: fn(DescribedGroup, &Node) -> T,
     ) -> Results<String, T> {
         let cluster = &self.cluster.operation("describeStreamsGroups");
-        ask_coordinators(cluster, CoordinatorKind::Group, ids, |node, group_ids| async move {
-            let (route, coordinator) = (Route::Node(node), cluster.node(node).await?);
-            // Unlike `require`, this does not wait for a broker that has died and is no longer the coordinator.
-            if include_topology_description
-                && cluster.version_of::<StreamsGroupDescribeRequest>(route).await? < DESCRIPTIONS_FROM
-            {
-                let (feature, api) = ("topology descriptions".to_owned(), "StreamsGroupDescribe");
-                return Err(ClientError::TooOld { feature, api, version: DESCRIPTIONS_FROM });
-            }
-            let request = StreamsGroupDescribeRequest { group_ids, include_topology_description, ..Default::default() };
-            let groups = cluster.call_once(route, i16::MAX, &request).await?.groups;
-            let results = groups.into_iter().map(|group| {
-                let checked = ClientError::check(group.error_code, group.error_message.as_deref());
-                (group.group_id.clone(), checked.map(|()| read(group, &coordinator)))
-            });
-            Ok(results.collect())
-        })
+        ask_coordinators(
+            cluster,
+            CoordinatorKind::Group,
+            ids,
+            |node, group_ids| async move {
+                let (route, coordinator) = (Route::Node(node), cluster.node(node).await?);
+                // Unlike `require`, this does not wait for a broker that has died and is no longer the coordinator.
+                if include_topology_description
+                    && cluster
+                        .version_of::<StreamsGroupDescribeRequest>(route)
+                        .await?
+                        < DESCRIPTIONS_FROM
+                {
+                    let (feature, api) =
+                        ("topology descriptions".to_owned(), "StreamsGroupDescribe");
+                    return Err(ClientError::TooOld {
+                        feature,
+                        api,
+                        version: DESCRIPTIONS_FROM,
+                    });
+                }
+                let request = StreamsGroupDescribeRequest {
+                    group_ids,
+                    include_topology_description,
+                    ..Default::default()
+                };
+                let groups = cluster.call_once(route, i16::MAX, &request).await?.groups;
+                let results = groups.into_iter().map(|group| {
+                    let checked =
+                        ClientError::check(group.error_code, group.error_message.as_deref());
+                    (
+                        group.group_id.clone(),
+                        checked.map(|()| read(group, &coordinator)),
+                    )
+                });
+                Ok(results.collect())
+            },
+        )
         .await
     }
 
@@ -280,14 +334,17 @@ impl Admin {
         groups: &BTreeMap<String, StreamsGroupDescription>,
         target: &ResetTarget,
     ) -> Results<String, OffsetResetPlan> {
-        let mut committed = self.list_consumer_group_offsets(&Vec::from_iter(groups.keys().cloned())).await;
+        let mut committed = self
+            .list_consumer_group_offsets(&Vec::from_iter(groups.keys().cloned()))
+            .await;
         for (id, offsets) in &mut committed {
             let input = groups[id].input_topics();
             if let Ok(offsets) = offsets {
                 offsets.retain(|(topic, _), _| input.contains(topic));
             }
         }
-        self.plan_offset_reset_from(committed, &ResetScope::Committed, target).await
+        self.plan_offset_reset_from(committed, &ResetScope::Committed, target)
+            .await
     }
 
     /// Removes members without waiting for their sessions to expire, with a request for each. A member that has left
@@ -313,7 +370,9 @@ impl Admin {
                 member_epoch: LEAVE_EPOCH,
                 ..Default::default()
             };
-            cluster.ask_coordinator((CoordinatorKind::Group, group), i16::MAX, &request, check).await?;
+            cluster
+                .ask_coordinator((CoordinatorKind::Group, group), i16::MAX, &request, check)
+                .await?;
         }
         Ok(())
     }
@@ -321,7 +380,10 @@ impl Admin {
 
 fn description(group: DescribedGroup, coordinator: &Node) -> StreamsGroupDescription {
     let topology_epoch = group.topology.as_ref().map(|topology| topology.epoch);
-    let subtopologies = group.topology.and_then(|topology| topology.subtopologies).unwrap_or_default();
+    let subtopologies = group
+        .topology
+        .and_then(|topology| topology.subtopologies)
+        .unwrap_or_default();
     StreamsGroupDescription {
         coordinator: coordinator.clone(),
         state: group.group_state,
@@ -337,9 +399,17 @@ fn description(group: DescribedGroup, coordinator: &Node) -> StreamsGroupDescrip
 fn subtopology(it: described::Subtopology) -> (String, Subtopology) {
     let subtopology = Subtopology {
         source_topics: it.source_topics.into_iter().collect(),
-        repartition_source_topics: it.repartition_source_topics.into_iter().map(|topic| topic.name).collect(),
+        repartition_source_topics: it
+            .repartition_source_topics
+            .into_iter()
+            .map(|topic| topic.name)
+            .collect(),
         repartition_sink_topics: it.repartition_sink_topics.into_iter().collect(),
-        changelog_topics: it.state_changelog_topics.into_iter().map(|topic| topic.name).collect(),
+        changelog_topics: it
+            .state_changelog_topics
+            .into_iter()
+            .map(|topic| topic.name)
+            .collect(),
     };
     (it.subtopology_id, subtopology)
 }
@@ -351,7 +421,9 @@ fn member(member: described::Member) -> StreamsMemberDescription {
         host: member.client_host,
         client_id: member.client_id,
         process_id: member.process_id,
-        endpoint: member.user_endpoint.map(|it| format!("{}:{}", it.host, it.port)),
+        endpoint: member
+            .user_endpoint
+            .map(|it| format!("{}:{}", it.host, it.port)),
         epoch: member.member_epoch,
         is_classic: member.is_classic,
         assignment: assignment(member.assignment),
@@ -361,7 +433,10 @@ fn member(member: described::Member) -> StreamsMemberDescription {
 
 fn assignment(assignment: described::Assignment) -> StreamsAssignment {
     let task_ids = |tasks: Vec<described::TaskIds>| -> TaskIds {
-        tasks.into_iter().map(|it| (it.subtopology_id, it.partitions.into_iter().collect())).collect()
+        tasks
+            .into_iter()
+            .map(|it| (it.subtopology_id, it.partitions.into_iter().collect()))
+            .collect()
     };
     StreamsAssignment {
         active: task_ids(assignment.active_tasks),
@@ -371,7 +446,10 @@ fn assignment(assignment: described::Assignment) -> StreamsAssignment {
 }
 
 fn stored_topology(group: DescribedGroup) -> StoredTopology {
-    match (group.topology_description_status, group.topology_description) {
+    match (
+        group.topology_description_status,
+        group.topology_description,
+    ) {
         (1, _) => StoredTopology::NotStored,
         (2, _) => StoredTopology::Failed,
         (3, Some(description)) => StoredTopology::Available(description),
@@ -400,29 +478,44 @@ mod tests {
             ..Subtopology::default()
         };
         let coordinator = Node::new(1, "host".to_owned(), 9092, None);
-        let described = DescribedGroup { group_state: state.to_owned(), ..DescribedGroup::default() };
+        let described = DescribedGroup {
+            group_state: state.to_owned(),
+            ..DescribedGroup::default()
+        };
         let subtopologies = [("0".to_owned(), reading), ("1".to_owned(), counting)].into();
-        StreamsGroupDescription { subtopologies, ..description(described, &coordinator) }
+        StreamsGroupDescription {
+            subtopologies,
+            ..description(described, &coordinator)
+        }
     }
 
     #[test]
     fn input_topic_that_serves_as_a_changelog_is_not_internal() {
-        assert_eq!(Vec::from_iter(group("Empty").internal_topics()), ["app-changelog", "app-repartition"]);
+        assert_eq!(
+            Vec::from_iter(group("Empty").internal_topics()),
+            ["app-changelog", "app-repartition"]
+        );
     }
 
     #[test]
     fn task_reads_its_partition_of_each_topic_of_its_subtopology() {
         let tasks = [("0".to_owned(), [2].into()), ("1".to_owned(), [0].into())].into();
-        let expected = [("app-repartition", 0), ("clicks", 2), ("users", 2)].map(|(name, at)| (name.to_owned(), at));
+        let expected = [("app-repartition", 0), ("clicks", 2), ("users", 2)]
+            .map(|(name, at)| (name.to_owned(), at));
         assert_eq!(group("Stable").partitions_of(&tasks), expected.into());
     }
 
     #[test]
     fn missing_source_topics_are_named_before_internal_ones() {
         let cause = |state, existing: &[&str]| {
-            group(state).not_ready_cause(|topic| existing.contains(&topic)).map(|cause| cause.to_string())
+            group(state)
+                .not_ready_cause(|topic| existing.contains(&topic))
+                .map(|cause| cause.to_string())
         };
-        assert_eq!(cause("NotReady", &["users"]).unwrap(), "the source topic clicks does not exist");
+        assert_eq!(
+            cause("NotReady", &["users"]).unwrap(),
+            "the source topic clicks does not exist"
+        );
         assert_eq!(
             cause("NotReady", &["users", "clicks"]).unwrap(),
             "the internal topics app-changelog, app-repartition do not exist"

@@ -18,21 +18,36 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Admin {
     /// The stuck transactions of a coordinator. Takes five seconds if it has any, and one request if none is ending.
-    pub(super) async fn stuck_transactions_of(&self, broker: i32) -> Result<Vec<OpenTransaction>, ClientError> {
-        let mut ending = self.list_and_describe(broker, &ENDING_STATES, |_| true).await?;
+    pub(super) async fn stuck_transactions_of(
+        &self,
+        broker: i32,
+    ) -> Result<Vec<OpenTransaction>, ClientError> {
+        let mut ending = self
+            .list_and_describe(broker, &ENDING_STATES, |_| true)
+            .await?;
         let begun = Instant::now();
         while !ending.is_empty() && begun.elapsed() < ENDING_MAX {
             sleep(WATCH_INTERVAL).await;
             let is_watched = |id: &str| ending.iter().any(|it| it.id == id);
-            let mut still = self.list_and_describe(broker, &ENDING_STATES, is_watched).await?;
+            let mut still = self
+                .list_and_describe(broker, &ENDING_STATES, is_watched)
+                .await?;
             // A busy producer may be ending its next transaction.
-            still.retain(|now| ending.iter().any(|before| identity(before) == identity(now)));
+            still.retain(|now| {
+                ending
+                    .iter()
+                    .any(|before| identity(before) == identity(now))
+            });
             ending = still;
         }
         Ok(ending)
     }
 }
 
-fn identity(OpenTransaction { id, description, .. }: &OpenTransaction) -> (&str, i16, Option<i64>) {
+fn identity(
+    OpenTransaction {
+        id, description, ..
+    }: &OpenTransaction,
+) -> (&str, i16, Option<i64>) {
     (id, description.producer_epoch, description.start_time_ms)
 }

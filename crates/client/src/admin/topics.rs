@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 
 use dohle_model::Uuid;
-use dohle_protocol::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
+use dohle_protocol::messages::create_partitions_request::{
+    CreatePartitionsAssignment, CreatePartitionsTopic,
+};
 use dohle_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
 use dohle_protocol::messages::delete_topics_request::DeleteTopicState;
 use dohle_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use dohle_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeTopicPartitionsRequest, MetadataResponse,
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
+    DescribeTopicPartitionsRequest, MetadataResponse,
 };
 use dohle_protocol::{DecodeError, ErrorCode};
 
@@ -83,10 +86,15 @@ impl PartitionInfo {
     pub fn replication_factor(&self, reassignment: Option<&PartitionReassignment>) -> usize {
         // The reassignment may have begun or ended since the partition was described.
         let is_reflected = |it: &&PartitionReassignment| {
-            self.replicas.iter().any(|id| it.adding_replicas.contains(id) || it.removing_replicas.contains(id))
+            self.replicas
+                .iter()
+                .any(|id| it.adding_replicas.contains(id) || it.removing_replicas.contains(id))
         };
-        let before = |it: &PartitionReassignment| it.replicas.len().saturating_sub(it.adding_replicas.len());
-        reassignment.filter(is_reflected).map_or(self.replicas.len(), before)
+        let before =
+            |it: &PartitionReassignment| it.replicas.len().saturating_sub(it.adding_replicas.len());
+        reassignment
+            .filter(is_reflected)
+            .map_or(self.replicas.len(), before)
     }
 }
 
@@ -94,11 +102,16 @@ impl Admin {
     /// All topics that the client may describe.
     pub async fn list_topics(&self) -> Result<BTreeMap<String, TopicDescription>, ClientError> {
         match self.cluster.operation("listTopics").metadata(None).await {
-            Ok(metadata) => Ok(descriptions(metadata).map(|(name, _, topic)| (name, topic)).collect()),
+            Ok(metadata) => Ok(descriptions(metadata)
+                .map(|(name, _, topic)| (name, topic))
+                .collect()),
             // With three replicas, from about 140,000 partitions on.
             Err(ClientError::Malformed(DecodeError::Elements)) => {
                 let topics = self.read_pages(&[], PAGE_SIZE).await?;
-                topics.into_iter().map(|(name, topic)| Ok((name, topic?))).collect()
+                topics
+                    .into_iter()
+                    .map(|(name, topic)| Ok((name, topic?)))
+                    .collect()
             }
             Err(error) => Err(error),
         }
@@ -109,14 +122,26 @@ impl Admin {
     /// cannot be described.
     pub async fn count_leaderless_partitions(&self, topic: &str) -> usize {
         let described = only(self.describe_topics(&[topic.to_owned()]).await);
-        described.map_or(0, |it| it.partitions.iter().filter(|partition| partition.leader.is_none()).count())
+        described.map_or(0, |it| {
+            it.partitions
+                .iter()
+                .filter(|partition| partition.leader.is_none())
+                .count()
+        })
     }
 
     /// Describes topics. It never creates one.
     pub async fn describe_topics(&self, names: &[String]) -> Results<String, TopicDescription> {
-        let described = self.cluster.operation("describeTopics").metadata(Some(names)).await.map(|metadata| {
-            descriptions(metadata).map(|(name, code, it)| (name, ClientError::check(code, None).map(|()| it))).collect()
-        });
+        let described = self
+            .cluster
+            .operation("describeTopics")
+            .metadata(Some(names))
+            .await
+            .map(|metadata| {
+                descriptions(metadata)
+                    .map(|(name, code, it)| (name, ClientError::check(code, None).map(|()| it)))
+                    .collect()
+            });
         results_for(names.to_vec(), described)
     }
 
@@ -147,34 +172,50 @@ impl Admin {
         let cluster = self.cluster.operation("describeTopics");
         let mut topics = Results::new();
         let mut request = DescribeTopicPartitionsRequest {
-            topics: names.iter().map(|name| TopicRequest { name: name.clone() }).collect(),
+            topics: names
+                .iter()
+                .map(|name| TopicRequest { name: name.clone() })
+                .collect(),
             response_partition_limit: page_size,
             cursor: None,
         };
         while names.is_empty() || !request.topics.is_empty() {
             let page = cluster.call(Route::Any, &request).await?;
             for topic in page.topics {
-                let empty = TopicDescription { id: topic.topic_id, is_internal: topic.is_internal, partitions: vec![] };
-                let result = topics.entry(topic.name.unwrap_or_default()).or_insert(Ok(empty));
+                let empty = TopicDescription {
+                    id: topic.topic_id,
+                    is_internal: topic.is_internal,
+                    partitions: vec![],
+                };
+                let result = topics
+                    .entry(topic.name.unwrap_or_default())
+                    .or_insert(Ok(empty));
                 if let Err(error) = ClientError::check(topic.error_code, None) {
                     *result = Err(error);
                 }
                 let Ok(description) = result else { continue };
-                description.partitions.extend(topic.partitions.into_iter().map(|it| PartitionInfo {
-                    index: it.partition_index,
-                    leader: Some(it.leader_id).filter(|id| *id >= 0),
-                    replicas: it.replica_nodes,
-                    isr: it.isr_nodes,
-                    eligible: Some((
-                        it.eligible_leader_replicas.unwrap_or_default(),
-                        it.last_known_elr.unwrap_or_default(),
-                    )),
-                }));
-                description.partitions.sort_by_key(|partition| partition.index);
+                description
+                    .partitions
+                    .extend(topic.partitions.into_iter().map(|it| PartitionInfo {
+                        index: it.partition_index,
+                        leader: Some(it.leader_id).filter(|id| *id >= 0),
+                        replicas: it.replica_nodes,
+                        isr: it.isr_nodes,
+                        eligible: Some((
+                            it.eligible_leader_replicas.unwrap_or_default(),
+                            it.last_known_elr.unwrap_or_default(),
+                        )),
+                    }));
+                description
+                    .partitions
+                    .sort_by_key(|partition| partition.index);
             }
             let Some(next) = page.next_cursor else { break };
             request.topics.retain(|topic| topic.name >= next.topic_name);
-            request.cursor = Some(Cursor { topic_name: next.topic_name, partition_index: next.partition_index });
+            request.cursor = Some(Cursor {
+                topic_name: next.topic_name,
+                partition_index: next.partition_index,
+            });
         }
         Ok(topics)
     }
@@ -185,16 +226,23 @@ impl Admin {
         for (name, described) in self.describe_topics(topics).await {
             match described {
                 Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
-                topic => {
-                    replicas.extend(topic?.partitions.into_iter().map(|it| ((name.clone(), it.index), it.replicas)))
-                }
+                topic => replicas.extend(
+                    topic?
+                        .partitions
+                        .into_iter()
+                        .map(|it| ((name.clone(), it.index), it.replicas)),
+                ),
             }
         }
         Ok(replicas)
     }
 
     /// Creates topics.
-    pub async fn create_topics(&self, topics: &[NewTopic], execution: Execution) -> Results<String, ()> {
+    pub async fn create_topics(
+        &self,
+        topics: &[NewTopic],
+        execution: Execution,
+    ) -> Results<String, ()> {
         let cluster = self.cluster.operation("createTopics");
         let request = CreateTopicsRequest {
             topics: topics.iter().cloned().map(creatable).collect(),
@@ -203,7 +251,14 @@ impl Admin {
         };
         let created = cluster.call(Route::Any, &request).await.map(|created| {
             let results = created.topics.into_iter();
-            results.map(|it| (it.name, ClientError::check(it.error_code, it.error_message.as_deref()))).collect()
+            results
+                .map(|it| {
+                    (
+                        it.name,
+                        ClientError::check(it.error_code, it.error_message.as_deref()),
+                    )
+                })
+                .collect()
         });
         results_for(topics.iter().map(|topic| topic.name.clone()), created)
     }
@@ -216,11 +271,16 @@ impl Admin {
     ) -> Results<String, ()> {
         let cluster = self.cluster.operation("createPartitions");
         let assignment = |broker_ids| CreatePartitionsAssignment { broker_ids };
-        let grown = topics.clone().into_iter().map(|(name, new)| CreatePartitionsTopic {
-            name,
-            count: new.total_count,
-            assignments: new.assignment.map(|partitions| partitions.into_iter().map(assignment).collect()),
-        });
+        let grown = topics
+            .clone()
+            .into_iter()
+            .map(|(name, new)| CreatePartitionsTopic {
+                name,
+                count: new.total_count,
+                assignments: new
+                    .assignment
+                    .map(|partitions| partitions.into_iter().map(assignment).collect()),
+            });
         let request = CreatePartitionsRequest {
             topics: grown.collect(),
             timeout_ms: cluster.remaining_ms(),
@@ -228,7 +288,14 @@ impl Admin {
         };
         let created = cluster.call(Route::Any, &request).await.map(|created| {
             let results = created.results.into_iter();
-            results.map(|it| (it.name, ClientError::check(it.error_code, it.error_message.as_deref()))).collect()
+            results
+                .map(|it| {
+                    (
+                        it.name,
+                        ClientError::check(it.error_code, it.error_message.as_deref()),
+                    )
+                })
+                .collect()
         });
         results_for(topics.keys().cloned(), created)
     }
@@ -237,14 +304,25 @@ impl Admin {
     pub async fn delete_topics(&self, names: &[String]) -> Results<String, ()> {
         let cluster = self.cluster.operation("deleteTopics");
         let request = DeleteTopicsRequest {
-            topics: names.iter().map(|it| DeleteTopicState { name: Some(it.clone()), topic_id: Uuid::ZERO }).collect(),
+            topics: names
+                .iter()
+                .map(|it| DeleteTopicState {
+                    name: Some(it.clone()),
+                    topic_id: Uuid::ZERO,
+                })
+                .collect(),
             topic_names: names.to_vec(),
             timeout_ms: cluster.remaining_ms(),
         };
         let deleted = cluster.call(Route::Any, &request).await.map(|deleted| {
             let results = deleted.responses.into_iter();
             results
-                .map(|it| (it.name.unwrap_or_default(), ClientError::check(it.error_code, it.error_message.as_deref())))
+                .map(|it| {
+                    (
+                        it.name.unwrap_or_default(),
+                        ClientError::check(it.error_code, it.error_message.as_deref()),
+                    )
+                })
                 .collect()
         });
         results_for(names.to_vec(), deleted)
@@ -252,7 +330,9 @@ impl Admin {
 }
 
 /// The name, the error code and the description of each topic.
-fn descriptions(metadata: MetadataResponse) -> impl Iterator<Item = (String, i16, TopicDescription)> {
+fn descriptions(
+    metadata: MetadataResponse,
+) -> impl Iterator<Item = (String, i16, TopicDescription)> {
     metadata.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|it| PartitionInfo {
             index: it.partition_index,
@@ -263,20 +343,37 @@ fn descriptions(metadata: MetadataResponse) -> impl Iterator<Item = (String, i16
         });
         let mut partitions: Vec<_> = partitions.collect();
         partitions.sort_by_key(|partition| partition.index);
-        let description = TopicDescription { id: topic.topic_id, is_internal: topic.is_internal, partitions };
-        (topic.name.unwrap_or_default(), topic.error_code, description)
+        let description = TopicDescription {
+            id: topic.topic_id,
+            is_internal: topic.is_internal,
+            partitions,
+        };
+        (
+            topic.name.unwrap_or_default(),
+            topic.error_code,
+            description,
+        )
     })
 }
 
 fn creatable(topic: NewTopic) -> CreatableTopic {
     let assignments = (0..).zip(topic.assignment);
-    let configs = topic.configs.into_iter().map(|(name, value)| CreatableTopicConfig { name, value: Some(value) });
+    let configs = topic
+        .configs
+        .into_iter()
+        .map(|(name, value)| CreatableTopicConfig {
+            name,
+            value: Some(value),
+        });
     CreatableTopic {
         name: topic.name,
         num_partitions: topic.partitions.unwrap_or(-1),
         replication_factor: topic.replication_factor.unwrap_or(-1),
         assignments: assignments
-            .map(|(partition_index, broker_ids)| CreatableReplicaAssignment { partition_index, broker_ids })
+            .map(|(partition_index, broker_ids)| CreatableReplicaAssignment {
+                partition_index,
+                broker_ids,
+            })
             .collect(),
         configs: configs.collect(),
     }
@@ -286,9 +383,12 @@ fn creatable(topic: NewTopic) -> CreatableTopic {
 mod tests {
     use dohle_protocol::ApiKey;
     use dohle_protocol::messages::describe_topic_partitions_response::{
-        self as page, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
+        self as page, DescribeTopicPartitionsResponsePartition,
+        DescribeTopicPartitionsResponseTopic,
     };
-    use dohle_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
+    use dohle_protocol::messages::metadata_response::{
+        MetadataResponsePartition, MetadataResponseTopic,
+    };
     use dohle_protocol::messages::{DescribeTopicPartitionsResponse, MetadataRequest};
     use dohle_protocol::wire::ARRAY_ELEMENTS_MAX;
 
@@ -303,24 +403,51 @@ mod tests {
         let answering = async {
             let all = loop {
                 match broker.next(ApiKey::Metadata).await {
-                    exchange if exchange.request::<MetadataRequest>().topics.is_none() => break exchange,
+                    exchange if exchange.request::<MetadataRequest>().topics.is_none() => {
+                        break exchange;
+                    }
                     other => broker.answer(other),
                 }
             };
-            let huge = MetadataResponsePartition { replica_nodes: vec![1; ARRAY_ELEMENTS_MAX], ..Default::default() };
-            let topics = vec![MetadataResponseTopic { partitions: vec![huge], ..Default::default() }];
-            all.answer(&MetadataResponse { topics, ..Default::default() });
+            let huge = MetadataResponsePartition {
+                replica_nodes: vec![1; ARRAY_ELEMENTS_MAX],
+                ..Default::default()
+            };
+            let topics = vec![MetadataResponseTopic {
+                partitions: vec![huge],
+                ..Default::default()
+            }];
+            all.answer(&MetadataResponse {
+                topics,
+                ..Default::default()
+            });
             for partition_index in 0..2 {
                 let exchange = broker.next(ApiKey::DescribeTopicPartitions).await;
                 let request: DescribeTopicPartitionsRequest = exchange.request();
-                assert_eq!((request.topics.len(), request.cursor.is_some()), (0, partition_index > 0));
-                let partitions =
-                    vec![DescribeTopicPartitionsResponsePartition { partition_index, ..Default::default() }];
+                assert_eq!(
+                    (request.topics.len(), request.cursor.is_some()),
+                    (0, partition_index > 0)
+                );
+                let partitions = vec![DescribeTopicPartitionsResponsePartition {
+                    partition_index,
+                    ..Default::default()
+                }];
                 let name = Some("orders".to_owned());
-                let topics = vec![DescribeTopicPartitionsResponseTopic { name, partitions, ..Default::default() }];
-                let next = page::Cursor { topic_name: "orders".to_owned(), partition_index: 1 };
+                let topics = vec![DescribeTopicPartitionsResponseTopic {
+                    name,
+                    partitions,
+                    ..Default::default()
+                }];
+                let next = page::Cursor {
+                    topic_name: "orders".to_owned(),
+                    partition_index: 1,
+                };
                 let next_cursor = (partition_index == 0).then_some(next);
-                exchange.answer(&DescribeTopicPartitionsResponse { topics, next_cursor, ..Default::default() });
+                exchange.answer(&DescribeTopicPartitionsResponse {
+                    topics,
+                    next_cursor,
+                    ..Default::default()
+                });
             }
         };
         let (listed, ()) = tokio::join!(admin.list_topics(), answering);

@@ -62,23 +62,53 @@ pub struct TopicRates {
 impl Admin {
     /// The traffic of all brokers in the last hour. Needs Describe on the cluster.
     pub async fn describe_traffic_history(&self) -> Result<TrafficHistory, ClientError> {
-        let request = DescribeTrafficRequest { include_history: true, topic_names: Some(Vec::new()) };
-        let (responses, unanswered) = self.ask_all_brokers("describeTraffic", &request, |it| it.error_code).await?;
-        let by_broker: BTreeMap<_, _> = responses.iter().map(|(id, it)| (*id, rates_by_step(&it.history))).collect();
+        let request = DescribeTrafficRequest {
+            include_history: true,
+            topic_names: Some(Vec::new()),
+        };
+        let (responses, unanswered) = self
+            .ask_all_brokers("describeTraffic", &request, |it| it.error_code)
+            .await?;
+        let by_broker: BTreeMap<_, _> = responses
+            .iter()
+            .map(|(id, it)| (*id, rates_by_step(&it.history)))
+            .collect();
         let mut total = vec![Rates::default(); by_broker.values().map(Vec::len).max().unwrap_or(0)];
         for rates in by_broker.values() {
-            total.iter_mut().zip(rates).for_each(|(sum, rates)| *sum += *rates);
+            total
+                .iter_mut()
+                .zip(rates)
+                .for_each(|(sum, rates)| *sum += *rates);
         }
-        Ok(TrafficHistory { total, by_broker, unanswered })
+        Ok(TrafficHistory {
+            total,
+            by_broker,
+            unanswered,
+        })
     }
 
     /// The rates of these topics, or of all with `None`.
-    pub async fn describe_topic_rates(&self, topics: Option<&[String]>) -> Result<TopicRates, ClientError> {
-        let request = DescribeTrafficRequest { include_history: false, topic_names: topics.map(<[_]>::to_vec) };
-        let (responses, unanswered) = self.ask_all_brokers("describeTraffic", &request, |it| it.error_code).await?;
+    pub async fn describe_topic_rates(
+        &self,
+        topics: Option<&[String]>,
+    ) -> Result<TopicRates, ClientError> {
+        let request = DescribeTrafficRequest {
+            include_history: false,
+            topic_names: topics.map(<[_]>::to_vec),
+        };
+        let (responses, unanswered) = self
+            .ask_all_brokers("describeTraffic", &request, |it| it.error_code)
+            .await?;
         let mut topics = BTreeMap::<String, Rates>::new();
-        for topic in responses.into_iter().flat_map(|(_, response)| response.topics) {
-            let rates = Rates { bytes_in: topic.bytes_in, bytes_out: topic.bytes_out, records_in: topic.records_in };
+        for topic in responses
+            .into_iter()
+            .flat_map(|(_, response)| response.topics)
+        {
+            let rates = Rates {
+                bytes_in: topic.bytes_in,
+                bytes_out: topic.bytes_out,
+                records_in: topic.records_in,
+            };
             *topics.entry(topic.topic_name).or_default() += rates;
         }
         Ok(TopicRates { topics, unanswered })
@@ -90,11 +120,15 @@ impl Admin {
 fn rates_by_step(samples: &[TrafficSample]) -> Vec<Rates> {
     let oldest_ms = samples.last().map_or(0, |sample| sample.age_ms);
     let steps = (0..STEPS_MAX).map(|step| (step * STEP_MS, ((step + 1) * STEP_MS).min(oldest_ms)));
-    let steps = steps.take_while(|(from_ms, to_ms)| to_ms.saturating_sub(*from_ms) >= COVERED_MIN_MS);
+    let steps =
+        steps.take_while(|(from_ms, to_ms)| to_ms.saturating_sub(*from_ms) >= COVERED_MIN_MS);
     let rates = steps.map(|(from_ms, to_ms)| {
         let mut sum = Rates::default();
         for (newer, older) in samples.iter().zip(&samples[1..]) {
-            let overlap_ms = older.age_ms.min(to_ms).saturating_sub(newer.age_ms.max(from_ms));
+            let overlap_ms = older
+                .age_ms
+                .min(to_ms)
+                .saturating_sub(newer.age_ms.max(from_ms));
             if overlap_ms > 0 {
                 let share = overlap_ms as f64 / older.age_ms.saturating_sub(newer.age_ms) as f64;
                 let rate = |newer: i64, older: i64| {
@@ -119,11 +153,25 @@ mod tests {
     #[test]
     fn traffic_between_samples_is_divided_among_the_steps() {
         let bytes_in = |samples: &[(i64, i64)]| -> Vec<f64> {
-            let sample = |&(age_ms, bytes_in): &(i64, i64)| TrafficSample { age_ms, bytes_in, ..Default::default() };
-            rates_by_step(&samples.iter().map(sample).collect::<Vec<_>>()).iter().map(|it| it.bytes_in).collect()
+            let sample = |&(age_ms, bytes_in): &(i64, i64)| TrafficSample {
+                age_ms,
+                bytes_in,
+                ..Default::default()
+            };
+            rates_by_step(&samples.iter().map(sample).collect::<Vec<_>>())
+                .iter()
+                .map(|it| it.bytes_in)
+                .collect()
         };
-        assert_eq!(bytes_in(&[(0, 1500), (5000, 1000), (15_000, 0), (25_000, 0)]), [100.0, 50.0, 0.0]);
-        assert_eq!(bytes_in(&[(0, 400), (0, 400), (4000, 0)]), [100.0], "the broker has just started");
+        assert_eq!(
+            bytes_in(&[(0, 1500), (5000, 1000), (15_000, 0), (25_000, 0)]),
+            [100.0, 50.0, 0.0]
+        );
+        assert_eq!(
+            bytes_in(&[(0, 400), (0, 400), (4000, 0)]),
+            [100.0],
+            "the broker has just started"
+        );
         assert_eq!(bytes_in(&[(0, 400), (10, 0)]), [0.0; 0]);
         assert_eq!(bytes_in(&[]), [0.0; 0]);
         assert_eq!(bytes_in(&[(0, 0), (i64::MAX, 0)]).len(), 360);

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{
-    DescribeTransactionsRequest, InitProducerIdRequest, InitProducerIdResponse, ListTransactionsRequest,
+    DescribeTransactionsRequest, InitProducerIdRequest, InitProducerIdResponse,
+    ListTransactionsRequest,
 };
 use futures_util::future::try_join_all;
 
@@ -59,33 +60,56 @@ pub struct TransactionDescription {
 
 impl Admin {
     /// The transactional ids of all brokers. Fails with [`ClientError::TooOld`] if one of them cannot apply the filter.
-    pub async fn list_transactions(&self, filter: &TransactionFilter) -> Result<Vec<TransactionListing>, ClientError> {
+    pub async fn list_transactions(
+        &self,
+        filter: &TransactionFilter,
+    ) -> Result<Vec<TransactionListing>, ClientError> {
         let cluster = &self.cluster.operation("listTransactions");
-        let calls = cluster.nodes().await?.into_iter().map(|node| list(cluster, node.id, filter));
+        let calls = cluster
+            .nodes()
+            .await?
+            .into_iter()
+            .map(|node| list(cluster, node.id, filter));
         Ok(try_join_all(calls).await?.concat())
     }
 
     /// Describes transactional ids. An unknown one fails with `TRANSACTIONAL_ID_NOT_FOUND`.
-    pub async fn describe_transactions(&self, ids: &[String]) -> Results<String, TransactionDescription> {
+    pub async fn describe_transactions(
+        &self,
+        ids: &[String],
+    ) -> Results<String, TransactionDescription> {
         let cluster = &self.cluster.operation("describeTransactions");
-        ask_coordinators(cluster, CoordinatorKind::Transaction, ids, |coordinator, transactional_ids| async move {
-            let request = DescribeTransactionsRequest { transactional_ids };
-            let described = cluster.call_once(Route::Node(coordinator), i16::MAX, &request).await?;
-            let results = described.transaction_states.into_iter().map(|it| {
-                let partitions = it.topics.iter().flat_map(|it| it.partitions.iter().map(|at| (it.topic.clone(), *at)));
-                let description = TransactionDescription {
-                    coordinator,
-                    producer_id: it.producer_id,
-                    producer_epoch: it.producer_epoch,
-                    partitions: partitions.collect(),
-                    state: it.transaction_state,
-                    timeout_ms: it.transaction_timeout_ms,
-                    start_time_ms: Some(it.transaction_start_time_ms).filter(|time| *time >= 0),
-                };
-                (it.transactional_id, ClientError::check(it.error_code, None).map(|()| description))
-            });
-            Ok(results.collect())
-        })
+        ask_coordinators(
+            cluster,
+            CoordinatorKind::Transaction,
+            ids,
+            |coordinator, transactional_ids| async move {
+                let request = DescribeTransactionsRequest { transactional_ids };
+                let described = cluster
+                    .call_once(Route::Node(coordinator), i16::MAX, &request)
+                    .await?;
+                let results = described.transaction_states.into_iter().map(|it| {
+                    let partitions = it
+                        .topics
+                        .iter()
+                        .flat_map(|it| it.partitions.iter().map(|at| (it.topic.clone(), *at)));
+                    let description = TransactionDescription {
+                        coordinator,
+                        producer_id: it.producer_id,
+                        producer_epoch: it.producer_epoch,
+                        partitions: partitions.collect(),
+                        state: it.transaction_state,
+                        timeout_ms: it.transaction_timeout_ms,
+                        start_time_ms: Some(it.transaction_start_time_ms).filter(|time| *time >= 0),
+                    };
+                    (
+                        it.transactional_id,
+                        ClientError::check(it.error_code, None).map(|()| description),
+                    )
+                });
+                Ok(results.collect())
+            },
+        )
         .await
     }
 
@@ -98,7 +122,15 @@ impl Admin {
             ..Default::default()
         };
         let check = |it: &InitProducerIdResponse| ClientError::check(it.error_code, None);
-        cluster.ask_coordinator((CoordinatorKind::Transaction, id), i16::MAX, &request, check).await.map(drop)
+        cluster
+            .ask_coordinator(
+                (CoordinatorKind::Transaction, id),
+                i16::MAX,
+                &request,
+                check,
+            )
+            .await
+            .map(drop)
     }
 
     /// The latest transactions of those of these producer ids that coordinators list. `None` stands for one that has
@@ -112,15 +144,23 @@ impl Admin {
         if producer_ids.is_empty() {
             return Ok(latest);
         }
-        let filter = TransactionFilter { producer_ids: producer_ids.into_iter().collect(), ..Default::default() };
+        let filter = TransactionFilter {
+            producer_ids: producer_ids.into_iter().collect(),
+            ..Default::default()
+        };
         let listed = self.list_transactions(&filter).await?;
-        let described = self.describe_transactions(&Vec::from_iter(listed.iter().map(|it| it.id.clone()))).await;
+        let described = self
+            .describe_transactions(&Vec::from_iter(listed.iter().map(|it| it.id.clone())))
+            .await;
         for listing in listed {
             let description = match &described[&listing.id] {
                 Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => None,
                 description => Some(description.clone()?),
             };
-            latest.entry(listing.producer_id).or_default().push(description);
+            latest
+                .entry(listing.producer_id)
+                .or_default()
+                .push(description);
         }
         Ok(latest)
     }
@@ -139,16 +179,27 @@ async fn list(
         transactional_id_pattern: filter.id_pattern.clone(),
     };
     if request.transactional_id_pattern.is_some() {
-        cluster.require::<ListTransactionsRequest>(route, 2, "a filter by id").await?;
+        cluster
+            .require::<ListTransactionsRequest>(route, 2, "a filter by id")
+            .await?;
     } else if request.duration_filter >= 0 {
-        cluster.require::<ListTransactionsRequest>(route, 1, "a filter by duration").await?;
+        cluster
+            .require::<ListTransactionsRequest>(route, 1, "a filter by duration")
+            .await?;
     }
-    let listed = cluster.ask(route, &request, |it| ClientError::check(it.error_code, None)).await?;
-    let listings = listed.transaction_states.into_iter().map(|it| TransactionListing {
-        id: it.transactional_id,
-        coordinator,
-        producer_id: it.producer_id,
-        state: it.transaction_state,
-    });
+    let listed = cluster
+        .ask(route, &request, |it| {
+            ClientError::check(it.error_code, None)
+        })
+        .await?;
+    let listings = listed
+        .transaction_states
+        .into_iter()
+        .map(|it| TransactionListing {
+            id: it.transactional_id,
+            coordinator,
+            producer_id: it.producer_id,
+            state: it.transaction_state,
+        });
     Ok(listings.collect())
 }

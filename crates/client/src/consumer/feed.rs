@@ -60,16 +60,33 @@ impl Feed {
     /// All partitions, each with the place after the records that the sink has taken.
     pub(super) fn assignment(&self) -> BTreeMap<PartitionName, Start> {
         let mut starts = self.fetcher.assignment();
-        if let Some(ConsumerRecord { partition, offset, leader_epoch, .. }) = self.fetched.get(self.taken) {
-            starts.insert(partition.clone(), Start::At(Position { offset: *offset, leader_epoch: *leader_epoch }));
+        if let Some(ConsumerRecord {
+            partition,
+            offset,
+            leader_epoch,
+            ..
+        }) = self.fetched.get(self.taken)
+        {
+            starts.insert(
+                partition.clone(),
+                Start::At(Position {
+                    offset: *offset,
+                    leader_epoch: *leader_epoch,
+                }),
+            );
         }
         starts
     }
 
     /// Like [`assignment`](Self::assignment), without the partitions whose offsets are not known yet.
     pub(super) fn positions(&self) -> BTreeMap<PartitionName, Position> {
-        let located =
-            |(partition, start)| if let Start::At(position) = start { Some((partition, position)) } else { None };
+        let located = |(partition, start)| {
+            if let Start::At(position) = start {
+                Some((partition, position))
+            } else {
+                None
+            }
+        };
         self.assignment().into_iter().filter_map(located).collect()
     }
 
@@ -89,7 +106,11 @@ impl Feed {
     ///
     /// # Errors
     /// If reading ends first.
-    pub(super) async fn during<T>(&mut self, sink: &mut impl Sink, work: impl Future<Output = T>) -> Result<T, End> {
+    pub(super) async fn during<T>(
+        &mut self,
+        sink: &mut impl Sink,
+        work: impl Future<Output = T>,
+    ) -> Result<T, End> {
         let mut work = std::pin::pin!(work);
         loop {
             tokio::select! {
@@ -108,7 +129,11 @@ impl Feed {
         }
         if self.busy_since.is_some() {
             self.finish(sink).await;
-            return if sink.is_done() { Err(Ok(ReadOutcome::Done)) } else { Ok(()) };
+            return if sink.is_done() {
+                Err(Ok(ReadOutcome::Done))
+            } else {
+                Ok(())
+            };
         }
         tokio::select! {
             biased;

@@ -37,10 +37,15 @@ pub(super) struct TopicLookup {
 }
 
 impl TopicLookup {
-    pub(super) fn new(subscription: Subscription, properties: &Properties) -> Result<Self, PropertyError> {
+    pub(super) fn new(
+        subscription: Subscription,
+        properties: &Properties,
+    ) -> Result<Self, PropertyError> {
         Ok(Self {
             subscription,
-            interval: properties.milliseconds("metadata.max.age.ms", 300_000)?.clamp(ASK_AGAIN, REFRESH_MAX),
+            interval: properties
+                .milliseconds("metadata.max.age.ms", 300_000)?
+                .clamp(ASK_AGAIN, REFRESH_MAX),
             creates_topics: properties.flag("allow.auto.create.topics", true)?,
             excludes_internal_topics: properties.flag("exclude.internal.topics", true)?,
         })
@@ -60,9 +65,15 @@ impl TopicLookup {
 
     /// The topics to read that brokers name within the time of an operation, and a text about one that is not there
     /// yet.
-    pub(super) async fn topics(&self, operation: Cluster) -> Result<(Topics, Option<String>), ClientError> {
+    pub(super) async fn topics(
+        &self,
+        operation: Cluster,
+    ) -> Result<(Topics, Option<String>), ClientError> {
         let named = match &self.subscription {
-            Subscription::Topic(name) => Some(MetadataRequestTopic { name: Some(name.clone()), ..Default::default() }),
+            Subscription::Topic(name) => Some(MetadataRequestTopic {
+                name: Some(name.clone()),
+                ..Default::default()
+            }),
             Subscription::Matching(_) => None,
         };
         let request = MetadataRequest {
@@ -85,7 +96,9 @@ impl TopicLookup {
             }
             match ClientError::check_topic(topic.error_code, &name) {
                 Ok(()) => drop(topics.insert(name, topic.partitions.len())),
-                Err(error) if error.is_transient() => missing = Some(format!("waiting for topic {name}: {error}")),
+                Err(error) if error.is_transient() => {
+                    missing = Some(format!("waiting for topic {name}: {error}"))
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -94,7 +107,10 @@ impl TopicLookup {
 }
 
 /// Whether one of the topics has another number of partitions by now. One that is missing for a while has not changed.
-pub(super) async fn have_changed(operation: &Cluster, topics: &Topics) -> Result<bool, ClientError> {
+pub(super) async fn have_changed(
+    operation: &Cluster,
+    topics: &Topics,
+) -> Result<bool, ClientError> {
     if topics.is_empty() {
         return Ok(false);
     }
@@ -103,7 +119,14 @@ pub(super) async fn have_changed(operation: &Cluster, topics: &Topics) -> Result
         Err(error) if error.is_temporary() => Vec::new(),
         other => other?.topics,
     };
-    Ok(found.iter().filter(|topic| !topic.partitions.is_empty()).any(|topic| {
-        topic.name.as_ref().and_then(|name| topics.get(name)).is_some_and(|count| *count != topic.partitions.len())
-    }))
+    Ok(found
+        .iter()
+        .filter(|topic| !topic.partitions.is_empty())
+        .any(|topic| {
+            topic
+                .name
+                .as_ref()
+                .and_then(|name| topics.get(name))
+                .is_some_and(|count| *count != topic.partitions.len())
+        }))
 }

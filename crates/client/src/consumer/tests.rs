@@ -2,12 +2,17 @@
 
 use dohle_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use dohle_protocol::messages::join_group_response::JoinGroupResponseMember;
-use dohle_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
-use dohle_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
+use dohle_protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
+use dohle_protocol::messages::offset_commit_response::{
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
 use dohle_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, FetchResponse, HeartbeatResponse, JoinGroupRequest,
-    JoinGroupResponse, ListOffsetsResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchResponse,
-    SyncGroupRequest, SyncGroupResponse,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, FetchResponse,
+    HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, ListOffsetsResponse,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetFetchResponse, SyncGroupRequest,
+    SyncGroupResponse,
 };
 use dohle_protocol::records::embedded::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Request, Writer};
@@ -18,7 +23,10 @@ use crate::scripted_broker::{Exchange, PATIENCE, ScriptedBroker, pass, topic_id}
 const CLASSIC: &str = "heartbeat.interval.ms=10\nsession.timeout.ms=600000";
 const CONSUMER: &str = "group.protocol=consumer";
 /// The properties of each protocol, and its heartbeat.
-const PROTOCOLS: [(&str, ApiKey); 2] = [(CLASSIC, ApiKey::Heartbeat), (CONSUMER, ApiKey::ConsumerGroupHeartbeat)];
+const PROTOCOLS: [(&str, ApiKey); 2] = [
+    (CLASSIC, ApiKey::Heartbeat),
+    (CONSUMER, ApiKey::ConsumerGroupHeartbeat),
+];
 const OWN_ID: &str = "own";
 
 struct Discard;
@@ -49,10 +57,22 @@ struct Coordinator {
 impl Coordinator {
     async fn with_consumer(lines: &str) -> (Self, Consumer) {
         let broker = ScriptedBroker::start().await;
-        let properties = broker.properties(&format!("auto.commit.interval.ms=600000\nretry.backoff.ms=5\n{lines}"));
+        let properties = broker.properties(&format!(
+            "auto.commit.interval.ms=600000\nretry.backoff.ms=5\n{lines}"
+        ));
         let orders = Subscription::Topic("orders".to_owned());
-        let consumer = Consumer::new(&properties, "test", orders, Some("billing"), None, |_| {}).unwrap();
-        (Self { broker, errors: BTreeMap::new(), epoch: 1, target: vec![0], log: Vec::new() }, consumer)
+        let consumer =
+            Consumer::new(&properties, "test", orders, Some("billing"), None, |_| {}).unwrap();
+        (
+            Self {
+                broker,
+                errors: BTreeMap::new(),
+                epoch: 1,
+                target: vec![0],
+                log: Vec::new(),
+            },
+            consumer,
+        )
     }
 
     /// Answers all other requests until one of this API arrives.
@@ -67,7 +87,9 @@ impl Coordinator {
                 self.answer(exchange);
             }
         };
-        timeout(PATIENCE, serving).await.unwrap_or_else(|_| panic!("no {key:?} arrives"))
+        timeout(PATIENCE, serving)
+            .await
+            .unwrap_or_else(|_| panic!("no {key:?} arrives"))
     }
 
     /// Answers requests up to the next one of this type, and returns that.
@@ -95,10 +117,16 @@ impl Coordinator {
     /// The number of partitions that the leader gives to the other member in the next rebalance.
     async fn share_of_other(&mut self) -> usize {
         let assignments = self.serve::<SyncGroupRequest>().await.assignments;
-        let bytes = assignments.into_iter().find(|it| it.member_id != OWN_ID).unwrap().assignment;
+        let bytes = assignments
+            .into_iter()
+            .find(|it| it.member_id != OWN_ID)
+            .unwrap()
+            .assignment;
         let mut reader = Reader::new(&bytes);
         let version = reader.int16().unwrap();
-        let topics = ConsumerProtocolAssignment::decode(&mut reader, version).unwrap().assigned_partitions;
+        let topics = ConsumerProtocolAssignment::decode(&mut reader, version)
+            .unwrap()
+            .assigned_partitions;
         topics.iter().map(|topic| topic.partitions.len()).sum()
     }
 
@@ -107,7 +135,10 @@ impl Coordinator {
     }
 
     fn answer(&self, exchange: Exchange) {
-        let error_code = self.errors.get(&exchange.key).map_or(0, |error| error.code());
+        let error_code = self
+            .errors
+            .get(&exchange.key)
+            .map_or(0, |error| error.code());
         match exchange.key {
             // It waits for records, of which there are none.
             ApiKey::Fetch => {}
@@ -117,32 +148,75 @@ impl Coordinator {
             }
             ApiKey::SyncGroup => {
                 let assignments = exchange.request::<SyncGroupRequest>().assignments;
-                let assignment = assignments.into_iter().find(|it| it.member_id == OWN_ID).unwrap().assignment;
-                exchange.answer(&SyncGroupResponse { assignment, ..Default::default() });
+                let assignment = assignments
+                    .into_iter()
+                    .find(|it| it.member_id == OWN_ID)
+                    .unwrap()
+                    .assignment;
+                exchange.answer(&SyncGroupResponse {
+                    assignment,
+                    ..Default::default()
+                });
             }
-            ApiKey::Heartbeat => exchange.answer(&HeartbeatResponse { error_code, ..Default::default() }),
+            ApiKey::Heartbeat => exchange.answer(&HeartbeatResponse {
+                error_code,
+                ..Default::default()
+            }),
             ApiKey::ConsumerGroupHeartbeat => {
-                let topic = TopicPartitions { topic_id: topic_id("orders"), partitions: self.target.clone() };
+                let topic = TopicPartitions {
+                    topic_id: topic_id("orders"),
+                    partitions: self.target.clone(),
+                };
                 exchange.answer(&ConsumerGroupHeartbeatResponse {
                     error_code,
                     member_epoch: self.epoch,
                     heartbeat_interval_ms: 10,
-                    assignment: Some(Assignment { topic_partitions: vec![topic] }),
+                    assignment: Some(Assignment {
+                        topic_partitions: vec![topic],
+                    }),
                     ..Default::default()
                 });
             }
-            ApiKey::OffsetFetch => exchange.answer(&OffsetFetchResponse { error_code, ..Default::default() }),
+            ApiKey::OffsetFetch => exchange.answer(&OffsetFetchResponse {
+                error_code,
+                ..Default::default()
+            }),
             ApiKey::OffsetCommit => {
-                let is_stale = exchange.request::<OffsetCommitRequest>().generation_id_or_member_epoch != self.epoch;
-                let error_code = if is_stale { ErrorCode::StaleMemberEpoch.code() } else { error_code };
-                let partitions = vec![OffsetCommitResponsePartition { partition_index: 0, error_code }];
-                let topics = vec![OffsetCommitResponseTopic { partitions, ..Default::default() }];
-                exchange.answer(&OffsetCommitResponse { topics, ..Default::default() });
+                let is_stale = exchange
+                    .request::<OffsetCommitRequest>()
+                    .generation_id_or_member_epoch
+                    != self.epoch;
+                let error_code = if is_stale {
+                    ErrorCode::StaleMemberEpoch.code()
+                } else {
+                    error_code
+                };
+                let partitions = vec![OffsetCommitResponsePartition {
+                    partition_index: 0,
+                    error_code,
+                }];
+                let topics = vec![OffsetCommitResponseTopic {
+                    partitions,
+                    ..Default::default()
+                }];
+                exchange.answer(&OffsetCommitResponse {
+                    topics,
+                    ..Default::default()
+                });
             }
             ApiKey::ListOffsets => {
-                let partitions = vec![ListOffsetsPartitionResponse { offset: 7, ..Default::default() }];
-                let topics = vec![ListOffsetsTopicResponse { name: "orders".to_owned(), partitions }];
-                exchange.answer(&ListOffsetsResponse { topics, ..Default::default() });
+                let partitions = vec![ListOffsetsPartitionResponse {
+                    offset: 7,
+                    ..Default::default()
+                }];
+                let topics = vec![ListOffsetsTopicResponse {
+                    name: "orders".to_owned(),
+                    partitions,
+                }];
+                exchange.answer(&ListOffsetsResponse {
+                    topics,
+                    ..Default::default()
+                });
             }
             _ => self.broker.answer(exchange),
         }
@@ -151,11 +225,19 @@ impl Coordinator {
     fn join(&self, mut request: JoinGroupRequest) -> JoinGroupResponse {
         let (protocol, mut other) = (request.protocols.remove(0), Writer::new());
         other.int16(0);
-        ConsumerProtocolSubscription { topics: vec!["payments".to_owned()], ..Default::default() }
-            .encode(&mut other, 0);
-        let members = [(OWN_ID, protocol.metadata), ("other", other.into_bytes())].map(|(id, metadata)| {
-            JoinGroupResponseMember { member_id: id.to_owned(), group_instance_id: None, metadata }
-        });
+        ConsumerProtocolSubscription {
+            topics: vec!["payments".to_owned()],
+            ..Default::default()
+        }
+        .encode(&mut other, 0);
+        let members =
+            [(OWN_ID, protocol.metadata), ("other", other.into_bytes())].map(|(id, metadata)| {
+                JoinGroupResponseMember {
+                    member_id: id.to_owned(),
+                    group_instance_id: None,
+                    metadata,
+                }
+            });
         JoinGroupResponse {
             generation_id: self.epoch,
             protocol_name: Some(protocol.name),
@@ -189,7 +271,9 @@ async fn error_of(mut coordinator: Coordinator, mut consumer: Consumer) -> Strin
 async fn heartbeats_go_on_while_the_committed_offsets_are_unstable() {
     for (lines, heartbeat) in PROTOCOLS {
         let (mut coordinator, mut consumer) = Coordinator::with_consumer(lines).await;
-        coordinator.errors.insert(ApiKey::OffsetFetch, ErrorCode::UnstableOffsetCommit);
+        coordinator
+            .errors
+            .insert(ApiKey::OffsetFetch, ErrorCode::UnstableOffsetCommit);
         while_reading(&mut consumer, async {
             coordinator.serve_times(1, ApiKey::OffsetFetch).await;
             coordinator.serve_times(3, heartbeat).await;
@@ -204,10 +288,14 @@ async fn heartbeats_go_on_while_the_committed_offsets_are_unstable() {
 #[tokio::test]
 async fn member_that_waits_for_its_offsets_takes_part_in_a_rebalance() {
     let (mut coordinator, mut consumer) = Coordinator::with_consumer(CLASSIC).await;
-    coordinator.errors.insert(ApiKey::OffsetFetch, ErrorCode::UnstableOffsetCommit);
+    coordinator
+        .errors
+        .insert(ApiKey::OffsetFetch, ErrorCode::UnstableOffsetCommit);
     while_reading(&mut consumer, async {
         coordinator.serve_times(1, ApiKey::OffsetFetch).await;
-        coordinator.errors.insert(ApiKey::Heartbeat, ErrorCode::RebalanceInProgress);
+        coordinator
+            .errors
+            .insert(ApiKey::Heartbeat, ErrorCode::RebalanceInProgress);
         coordinator.serve_times(1, ApiKey::JoinGroup).await;
         coordinator.errors.clear();
         coordinator.serve_times(1, ApiKey::Fetch).await;
@@ -220,8 +308,12 @@ async fn heartbeats_go_on_while_the_commit_before_a_rebalance_is_retried() {
     let (mut coordinator, mut consumer) = Coordinator::with_consumer(CLASSIC).await;
     while_reading(&mut consumer, async {
         coordinator.serve_until_reading(ApiKey::Heartbeat).await;
-        coordinator.errors.insert(ApiKey::Heartbeat, ErrorCode::RebalanceInProgress);
-        coordinator.errors.insert(ApiKey::OffsetCommit, ErrorCode::CoordinatorNotAvailable);
+        coordinator
+            .errors
+            .insert(ApiKey::Heartbeat, ErrorCode::RebalanceInProgress);
+        coordinator
+            .errors
+            .insert(ApiKey::OffsetCommit, ErrorCode::CoordinatorNotAvailable);
         coordinator.serve_times(1, ApiKey::OffsetCommit).await;
         coordinator.serve_times(3, ApiKey::Heartbeat).await;
         // The commit may take `max.poll.interval.ms`.
@@ -236,7 +328,10 @@ async fn heartbeats_go_on_while_the_commit_before_a_rebalance_is_retried() {
 
 #[tokio::test]
 async fn heartbeats_go_on_while_an_assignment_waits_for_metadata() {
-    for ((lines, heartbeat), join) in PROTOCOLS.into_iter().zip([ApiKey::JoinGroup, ApiKey::ConsumerGroupHeartbeat]) {
+    for ((lines, heartbeat), join) in PROTOCOLS
+        .into_iter()
+        .zip([ApiKey::JoinGroup, ApiKey::ConsumerGroupHeartbeat])
+    {
         let (mut coordinator, mut consumer) = Coordinator::with_consumer(lines).await;
         while_reading(&mut consumer, async {
             coordinator.serve_times(1, join).await;
@@ -272,7 +367,10 @@ async fn leader_assigns_new_topics_and_partitions_that_only_other_members_read()
         for count in [1, 3] {
             coordinator.broker.topics.insert("payments", Ok(count));
             pass(Duration::from_secs(30)).await;
-            assert_eq!(coordinator.share_of_other().await, usize::try_from(count).unwrap());
+            assert_eq!(
+                coordinator.share_of_other().await,
+                usize::try_from(count).unwrap()
+            );
         }
         // A lookup that finds nothing new starts no rebalance.
         coordinator.serve_times(2, ApiKey::Heartbeat).await;
@@ -287,22 +385,37 @@ async fn leader_assigns_new_topics_and_partitions_that_only_other_members_read()
 #[tokio::test]
 async fn leader_that_may_not_see_a_topic_of_its_group_fails() {
     let (mut coordinator, consumer) = Coordinator::with_consumer(CLASSIC).await;
-    coordinator.broker.topics.insert("payments", Err(ErrorCode::TopicAuthorizationFailed));
+    coordinator
+        .broker
+        .topics
+        .insert("payments", Err(ErrorCode::TopicAuthorizationFailed));
     let error = error_of(coordinator, consumer).await;
-    assert!(error.ends_with("Not authorized to access topics: [payments]"), "{error}");
+    assert!(
+        error.ends_with("Not authorized to access topics: [payments]"),
+        "{error}"
+    );
 }
 
 #[tokio::test]
 async fn broker_whose_metadata_lags_costs_a_member_no_partition() {
     let (mut coordinator, mut consumer) = Coordinator::with_consumer(CONSUMER).await;
     while_reading(&mut consumer, async {
-        coordinator.serve_until_reading(ApiKey::ConsumerGroupHeartbeat).await;
+        coordinator
+            .serve_until_reading(ApiKey::ConsumerGroupHeartbeat)
+            .await;
         coordinator.broker.topics.clear();
         coordinator.target = vec![0, 1];
         let mut owned = vec![0];
         while owned == [0] {
-            let topics = coordinator.serve::<ConsumerGroupHeartbeatRequest>().await.topic_partitions.unwrap();
-            owned = topics.into_iter().flat_map(|topic| topic.partitions).collect();
+            let topics = coordinator
+                .serve::<ConsumerGroupHeartbeatRequest>()
+                .await
+                .topic_partitions
+                .unwrap();
+            owned = topics
+                .into_iter()
+                .flat_map(|topic| topic.partitions)
+                .collect();
         }
         assert_eq!(owned, [0, 1]);
     })
@@ -312,13 +425,29 @@ async fn broker_whose_metadata_lags_costs_a_member_no_partition() {
 #[tokio::test]
 async fn last_commit_is_repeated_with_the_current_epoch() {
     let (mut coordinator, mut consumer) = Coordinator::with_consumer(CONSUMER).await;
-    while_reading(&mut consumer, coordinator.serve_until_reading(ApiKey::ConsumerGroupHeartbeat)).await;
+    while_reading(
+        &mut consumer,
+        coordinator.serve_until_reading(ApiKey::ConsumerGroupHeartbeat),
+    )
+    .await;
     coordinator.epoch = 2;
     let script = async {
         for epoch in [1, 2] {
-            assert_eq!(coordinator.serve::<OffsetCommitRequest>().await.generation_id_or_member_epoch, epoch);
+            assert_eq!(
+                coordinator
+                    .serve::<OffsetCommitRequest>()
+                    .await
+                    .generation_id_or_member_epoch,
+                epoch
+            );
         }
-        assert_eq!(coordinator.serve::<ConsumerGroupHeartbeatRequest>().await.member_epoch, -1);
+        assert_eq!(
+            coordinator
+                .serve::<ConsumerGroupHeartbeatRequest>()
+                .await
+                .member_epoch,
+            -1
+        );
     };
     tokio::join!(consumer.close(PATIENCE), script);
 }
@@ -326,9 +455,15 @@ async fn last_commit_is_repeated_with_the_current_epoch() {
 #[tokio::test]
 async fn cluster_without_the_consumer_protocol_is_named_with_the_remedy() {
     let (mut coordinator, consumer) = Coordinator::with_consumer(CONSUMER).await;
-    coordinator.errors.insert(ApiKey::ConsumerGroupHeartbeat, ErrorCode::UnsupportedVersion);
+    coordinator.errors.insert(
+        ApiKey::ConsumerGroupHeartbeat,
+        ErrorCode::UnsupportedVersion,
+    );
     let error = error_of(coordinator, consumer).await;
-    assert!(error.contains("UnsupportedVersionException") && error.contains("group.protocol=classic"), "{error}");
+    assert!(
+        error.contains("UnsupportedVersionException") && error.contains("group.protocol=classic"),
+        "{error}"
+    );
 }
 
 #[tokio::test]
@@ -336,8 +471,14 @@ async fn next_fetch_waits_for_the_throttle_time() {
     let (mut coordinator, mut consumer) = Coordinator::with_consumer(CLASSIC).await;
     while_reading(&mut consumer, async {
         let (fetch, throttled) = (coordinator.next(ApiKey::Fetch).await, Instant::now());
-        fetch.answer(&FetchResponse { throttle_time_ms: 200, ..Default::default() });
-        assert!(coordinator.next(ApiKey::Fetch).await.received >= throttled + Duration::from_millis(200));
+        fetch.answer(&FetchResponse {
+            throttle_time_ms: 200,
+            ..Default::default()
+        });
+        assert!(
+            coordinator.next(ApiKey::Fetch).await.received
+                >= throttled + Duration::from_millis(200)
+        );
     })
     .await;
 }

@@ -70,7 +70,10 @@ pub(super) struct Settings {
 
 impl Settings {
     pub(super) fn of(properties: &Properties) -> Result<Self, PropertyError> {
-        let is_committed_only = match properties.get("isolation.level").unwrap_or("read_uncommitted") {
+        let is_committed_only = match properties
+            .get("isolation.level")
+            .unwrap_or("read_uncommitted")
+        {
             "read_committed" => true,
             "read_uncommitted" => false,
             other => {
@@ -90,7 +93,9 @@ impl Settings {
             backoff_max: properties.milliseconds("retry.backoff.max.ms", 1000)?,
             request_timeout_ms: properties.number("request.timeout.ms", 30_000)?,
             rack: properties.get("client.rack").unwrap_or_default().to_owned(),
-            read_replica_age: properties.milliseconds("metadata.max.age.ms", 300_000)?.max(READ_REPLICA_AGE_MIN),
+            read_replica_age: properties
+                .milliseconds("metadata.max.age.ms", 300_000)?
+                .max(READ_REPLICA_AGE_MIN),
         })
     }
 }
@@ -101,7 +106,10 @@ mod tests {
 
     #[test]
     fn reset_by_duration_takes_a_period_in_the_past() {
-        assert_eq!(Reset::parse("by_duration:PT1H"), Ok(Reset::ByDuration(3_600_000)));
+        assert_eq!(
+            Reset::parse("by_duration:PT1H"),
+            Ok(Reset::ByDuration(3_600_000))
+        );
         for wrong in ["by_duration", "by_duration:1h", "by_duration:PT-1H", "PT1H"] {
             assert!(Reset::parse(wrong).is_err(), "{wrong}");
         }

@@ -78,19 +78,34 @@ impl FetchTask {
         settings: Settings,
         events: mpsc::Sender<(TaskId, Event)>,
     ) -> Self {
-        let partitions = targets.iter().map(|(partition, target)| (partition.clone(), target.topic_id)).collect();
-        let mut state = TaskState { id, targets, settings, events, last_served: None };
+        let partitions = targets
+            .iter()
+            .map(|(partition, target)| (partition.clone(), target.topic_id))
+            .collect();
+        let mut state = TaskState {
+            id,
+            targets,
+            settings,
+            events,
+            last_served: None,
+        };
         let handle = tokio::spawn(async move {
             if let Err(error) = async { state.run(opening.await?).await }.await {
                 state.report(Event::Ended(error)).await;
             }
         });
-        Self { id, partitions, handle }
+        Self {
+            id,
+            partitions,
+            handle,
+        }
     }
 
     /// Whether it reads exactly these partitions.
     pub(super) fn reads(&self, targets: &Targets) -> bool {
-        self.partitions.iter().eq(targets.iter().map(|(partition, target)| (partition, &target.topic_id)))
+        self.partitions.iter().eq(targets
+            .iter()
+            .map(|(partition, target)| (partition, &target.topic_id)))
     }
 }
 
@@ -113,35 +128,59 @@ impl TaskState {
     /// Reads until it has dropped all partitions.
     async fn run(&mut self, mut connection: Connection) -> Result<(), ClientError> {
         self.locate(&mut connection).await?;
-        let names: BTreeMap<Uuid, String> =
-            self.targets.iter().map(|((name, _), target)| (target.topic_id, name.clone())).collect();
+        let names: BTreeMap<Uuid, String> = self
+            .targets
+            .iter()
+            .map(|((name, _), target)| (target.topic_id, name.clone()))
+            .collect();
         let mut empty_responses = 0;
         while !self.targets.is_empty() {
             let request = request(&self.targets, self.last_served.as_ref(), &self.settings);
             let response = connection.call(&request).await?;
             ClientError::check(response.error_code, None)?;
-            let mut answered = response.responses.iter().flat_map(|topic| &topic.partitions);
+            let mut answered = response
+                .responses
+                .iter()
+                .flat_map(|topic| &topic.partitions);
             // A broker withholds records from a client that it throttles.
             let is_empty = response.throttle_time_ms == 0
-                && answered.all(|data| data.records.as_ref().is_none_or(|records| records.is_empty()));
+                && answered.all(|data| {
+                    data.records
+                        .as_ref()
+                        .is_none_or(|records| records.is_empty())
+                });
             let mut lagging = None;
             for topic in response.responses {
                 // A version has either names or ids.
-                let name = names.get(&topic.topic_id).filter(|_| topic.topic.is_empty()).unwrap_or(&topic.topic);
+                let name = names
+                    .get(&topic.topic_id)
+                    .filter(|_| topic.topic.is_empty())
+                    .unwrap_or(&topic.topic);
                 for data in topic.partitions {
                     let partition = (name.clone(), data.partition_index);
-                    let Some(Target { start: Start::At(position), .. }) = self.targets.get(&partition).copied() else {
+                    let Some(Target {
+                        start: Start::At(position),
+                        ..
+                    }) = self.targets.get(&partition).copied()
+                    else {
                         continue;
                     };
-                    let end =
-                        if self.settings.is_committed_only { data.last_stable_offset } else { data.high_watermark };
+                    let end = if self.settings.is_committed_only {
+                        data.last_stable_offset
+                    } else {
+                        data.high_watermark
+                    };
                     if is_empty && end > position.offset {
                         lagging = Some(Event::Stalled(partition.clone(), position.offset));
                     }
                     self.take(partition, position, &data).await;
                 }
             }
-            empty_responses = if lagging.is_some() { empty_responses + 1 } else { 0 };
+            empty_responses = if lagging.is_some() {
+                empty_responses + 1
+            } else {
+                0
+            };
             if let Some(stalled) = lagging.filter(|_| empty_responses == EMPTY_RESPONSES_MAX) {
                 self.report(stalled).await;
             }
@@ -159,19 +198,33 @@ impl TaskState {
                 Start::Since(timestamp_ms) => timestamp_ms.max(0),
                 Start::At(_) => continue,
             };
-            by_timestamp.entry(timestamp).or_default().push(partition.clone());
+            by_timestamp
+                .entry(timestamp)
+                .or_default()
+                .push(partition.clone());
         }
         for (timestamp, partitions) in by_timestamp {
             // A partition without a record that is recent enough is read from its end. That is asked first, so that no
             // record can arrive unseen between the two answers.
-            let mut ends =
-                if timestamp >= 0 { self.list(connection, &partitions, LATEST).await? } else { Outcomes::new() };
+            let mut ends = if timestamp >= 0 {
+                self.list(connection, &partitions, LATEST).await?
+            } else {
+                Outcomes::new()
+            };
             let mut listed = self.list(connection, &partitions, timestamp).await?;
             for partition in partitions {
-                let found = listed.remove(&partition).filter(|offset| !matches!(offset, Ok(..0)));
-                match found.or_else(|| ends.remove(&partition)).unwrap_or_else(|| Err(unanswered())) {
+                let found = listed
+                    .remove(&partition)
+                    .filter(|offset| !matches!(offset, Ok(..0)));
+                match found
+                    .or_else(|| ends.remove(&partition))
+                    .unwrap_or_else(|| Err(unanswered()))
+                {
                     Ok(offset) => self.advance(partition, Vec::new(), offset.into()).await,
-                    Err(error) => self.drop_partition(partition, PartitionEvent::Failed(error)).await,
+                    Err(error) => {
+                        self.drop_partition(partition, PartitionEvent::Failed(error))
+                            .await
+                    }
                 }
             }
         }
@@ -193,23 +246,39 @@ impl TaskState {
     async fn take(&mut self, partition: PartitionName, position: Position, data: &PartitionData) {
         let diverging = &data.diverging_epoch;
         if data.error_code == 0 && diverging.end_offset >= 0 {
-            let end = Position { offset: diverging.end_offset, leader_epoch: known_epoch(diverging.epoch) };
-            return self.drop_partition(partition, PartitionEvent::Diverged(end)).await;
+            let end = Position {
+                offset: diverging.end_offset,
+                leader_epoch: known_epoch(diverging.epoch),
+            };
+            return self
+                .drop_partition(partition, PartitionEvent::Diverged(end))
+                .await;
         }
-        let Unpacked { records, next, error } = Unpacked::of(&partition, data, position, self.settings.checks_crcs);
+        let Unpacked {
+            records,
+            next,
+            error,
+        } = Unpacked::of(&partition, data, position, self.settings.checks_crcs);
         if next != position {
             self.last_served = Some(partition.clone());
             self.advance(partition.clone(), records, next).await;
         }
         let replica = BrokerId(data.preferred_read_replica);
         if let Some(error) = error {
-            self.drop_partition(partition, PartitionEvent::Failed(error)).await;
+            self.drop_partition(partition, PartitionEvent::Failed(error))
+                .await;
         } else if replica.0 >= 0 && replica != self.id.broker {
-            self.drop_partition(partition, PartitionEvent::Redirected(replica)).await;
+            self.drop_partition(partition, PartitionEvent::Redirected(replica))
+                .await;
         }
     }
 
-    async fn advance(&mut self, partition: PartitionName, records: Vec<ConsumerRecord>, next: Position) {
+    async fn advance(
+        &mut self,
+        partition: PartitionName,
+        records: Vec<ConsumerRecord>,
+        next: Position,
+    ) {
         if let Some(target) = self.targets.get_mut(&partition) {
             target.start = Start::At(next);
         }
@@ -228,15 +297,25 @@ impl TaskState {
 }
 
 /// Begins after the partition that was served last, because those at the end get nothing if the response is full.
-fn request(targets: &Targets, last_served: Option<&PartitionName>, settings: &Settings) -> FetchRequest {
-    let (later, earlier): (Vec<_>, Vec<_>) = targets.iter().partition(|(partition, _)| Some(*partition) > last_served);
+fn request(
+    targets: &Targets,
+    last_served: Option<&PartitionName>,
+    settings: &Settings,
+) -> FetchRequest {
+    let (later, earlier): (Vec<_>, Vec<_>) = targets
+        .iter()
+        .partition(|(partition, _)| Some(*partition) > last_served);
     let mut topics: Vec<FetchTopic> = Vec::new();
     for ((name, index), target) in later.into_iter().chain(earlier) {
-        let Start::At(position) = target.start else { continue };
+        let Start::At(position) = target.start else {
+            continue;
+        };
         // The broker compares this epoch with its log, as it does for a follower, and answers with a diverging epoch if
         // it lacks the records. An epoch from the future, such as one that was committed in another cluster,
         // cannot be compared.
-        let last_fetched = position.leader_epoch.filter(|_| position.leader_epoch <= target.leader_epoch);
+        let last_fetched = position
+            .leader_epoch
+            .filter(|_| position.leader_epoch <= target.leader_epoch);
         let partition = FetchPartition {
             partition: *index,
             current_leader_epoch: epoch_field(target.leader_epoch),
@@ -248,9 +327,11 @@ fn request(targets: &Targets, last_served: Option<&PartitionName>, settings: &Se
         };
         match topics.last_mut().filter(|last| last.topic == *name) {
             Some(last) => last.partitions.push(partition),
-            None => {
-                topics.push(FetchTopic { topic: name.clone(), topic_id: target.topic_id, partitions: vec![partition] })
-            }
+            None => topics.push(FetchTopic {
+                topic: name.clone(),
+                topic_id: target.topic_id,
+                partitions: vec![partition],
+            }),
         }
     }
     FetchRequest {
@@ -276,23 +357,42 @@ mod tests {
     /// The partitions of a request for those that were last read in these epochs, while the leader's is 5.
     fn asked(epochs: &[i32], last_served: Option<&PartitionName>) -> Vec<FetchPartition> {
         let target = |epoch: &i32| Target {
-            start: Start::At(Position { offset: 0, leader_epoch: known_epoch(*epoch) }),
+            start: Start::At(Position {
+                offset: 0,
+                leader_epoch: known_epoch(*epoch),
+            }),
             topic_id: Uuid::ZERO,
             leader_epoch: Some(LeaderEpoch(5)),
         };
-        let targets = (0..).map(|index| ("t".to_owned(), index)).zip(epochs.iter().map(target)).collect();
-        request(&targets, last_served, &Settings::of(&Properties::default()).unwrap()).topics.remove(0).partitions
+        let targets = (0..)
+            .map(|index| ("t".to_owned(), index))
+            .zip(epochs.iter().map(target))
+            .collect();
+        request(
+            &targets,
+            last_served,
+            &Settings::of(&Properties::default()).unwrap(),
+        )
+        .topics
+        .remove(0)
+        .partitions
     }
 
     #[test]
     fn partitions_take_turns_at_the_front_of_a_request() {
-        let order: Vec<i32> = asked(&[0; 3], Some(&("t".to_owned(), 0))).iter().map(|it| it.partition).collect();
+        let order: Vec<i32> = asked(&[0; 3], Some(&("t".to_owned(), 0)))
+            .iter()
+            .map(|it| it.partition)
+            .collect();
         assert_eq!(order, [1, 2, 0]);
     }
 
     #[test]
     fn broker_is_asked_to_compare_only_epochs_that_it_can_know() {
-        let epochs: Vec<i32> = asked(&[-1, 4, 5, 6], None).iter().map(|it| it.last_fetched_epoch).collect();
+        let epochs: Vec<i32> = asked(&[-1, 4, 5, 6], None)
+            .iter()
+            .map(|it| it.last_fetched_epoch)
+            .collect();
         assert_eq!(epochs, [-1, 4, 5, -1]);
     }
 }

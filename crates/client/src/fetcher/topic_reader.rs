@@ -104,7 +104,11 @@ impl TopicReader {
     ///
     /// # Errors
     /// If the topic does not exist, the client may not describe it, or no broker answers in time.
-    pub async fn open(cluster: &Cluster, topic: &str, patience: Duration) -> Result<Self, ClientError> {
+    pub async fn open(
+        cluster: &Cluster,
+        topic: &str,
+        patience: Duration,
+    ) -> Result<Self, ClientError> {
         let mut reader = Self {
             cluster: cluster.clone(),
             topic: topic.to_owned(),
@@ -131,7 +135,9 @@ impl TopicReader {
     /// Those of [`open`](Self::open), and `UNKNOWN_TOPIC_ID` if the topic was deleted and created again.
     pub async fn refresh(&mut self) -> Result<(), ClientError> {
         let cluster = self.cluster.operation_within("metadata", self.patience);
-        let metadata = cluster.metadata(Some(std::slice::from_ref(&self.topic))).await?;
+        let metadata = cluster
+            .metadata(Some(std::slice::from_ref(&self.topic)))
+            .await?;
         let topic = metadata.topics.into_iter().next().ok_or_else(unanswered)?;
         if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
             return Err(ClientError::refused(
@@ -142,10 +148,18 @@ impl TopicReader {
         ClientError::check_topic(topic.error_code, &self.topic)?;
         if !self.topic_id.is_zero() && topic.topic_id != self.topic_id {
             let text = format!("The topic {} was deleted and created again.", self.topic);
-            return Err(ClientError::refused(ErrorCode::UnknownTopicId.code(), Some(&text)));
+            return Err(ClientError::refused(
+                ErrorCode::UnknownTopicId.code(),
+                Some(&text),
+            ));
         }
-        self.leaders = topic.partitions.iter().map(|it| (it.partition_index, it.leader_id)).collect();
-        (self.topic_id, self.is_internal, self.is_stale) = (topic.topic_id, topic.is_internal, false);
+        self.leaders = topic
+            .partitions
+            .iter()
+            .map(|it| (it.partition_index, it.leader_id))
+            .collect();
+        (self.topic_id, self.is_internal, self.is_stale) =
+            (topic.topic_id, topic.is_internal, false);
         Ok(())
     }
 
@@ -179,54 +193,93 @@ impl TopicReader {
             Some(_) => Err(no_leader()),
             None => {
                 let text = format!("The topic {} has no partition {partition}.", self.topic);
-                Err(ClientError::refused(ErrorCode::UnknownTopicOrPartition.code(), Some(&text)))
+                Err(ClientError::refused(
+                    ErrorCode::UnknownTopicOrPartition.code(),
+                    Some(&text),
+                ))
             }
         }
     }
 
     /// The log start offset of each partition.
     pub async fn start_offsets(&self, partitions: &[i32]) -> Results<i32, i64> {
-        self.list_offsets(partitions, EARLIEST, IsolationLevel::ReadUncommitted).await
+        self.list_offsets(partitions, EARLIEST, IsolationLevel::ReadUncommitted)
+            .await
     }
 
     /// The partitions for which a fetch has returned nothing because the broker is, or may be, still downloading the
     /// records from tiered storage. A response looks the same if compaction has removed them.
-    pub async fn downloading(&self, positions: &[FetchPosition], fetched: &Results<i32, FetchedPartition>) -> Vec<i32> {
+    pub async fn downloading(
+        &self,
+        positions: &[FetchPosition],
+        fetched: &Results<i32, FetchedPartition>,
+    ) -> Vec<i32> {
         let is_empty = |index| matches!(fetched.get(&index), Some(Ok(it)) if it.batches.is_empty() && !it.is_limited);
-        let empty: Vec<i32> = positions.iter().map(|it| it.partition).filter(|index| is_empty(*index)).collect();
+        let empty: Vec<i32> = positions
+            .iter()
+            .map(|it| it.partition)
+            .filter(|index| is_empty(*index))
+            .collect();
         if empty.is_empty() {
             return empty;
         }
-        let local_starts = self.list_offsets(&empty, EARLIEST_LOCAL, IsolationLevel::ReadUncommitted).await;
-        let remote = positions.iter().filter(|position| match local_starts.get(&position.partition) {
-            Some(Ok(local_start)) => position.offset < *local_start,
-            Some(Err(error)) => error.is_temporary(),
-            None => false,
-        });
+        let local_starts = self
+            .list_offsets(&empty, EARLIEST_LOCAL, IsolationLevel::ReadUncommitted)
+            .await;
+        let remote =
+            positions
+                .iter()
+                .filter(|position| match local_starts.get(&position.partition) {
+                    Some(Ok(local_start)) => position.offset < *local_start,
+                    Some(Err(error)) => error.is_temporary(),
+                    None => false,
+                });
         remote.map(|position| position.partition).collect()
     }
 
     /// The high watermark of each partition, or its last stable offset with [`IsolationLevel::ReadCommitted`].
-    pub async fn end_offsets(&self, partitions: &[i32], isolation_level: IsolationLevel) -> Results<i32, i64> {
+    pub async fn end_offsets(
+        &self,
+        partitions: &[i32],
+        isolation_level: IsolationLevel,
+    ) -> Results<i32, i64> {
         self.list_offsets(partitions, LATEST, isolation_level).await
     }
 
     /// The first offset of each partition from a time on, in milliseconds since 1970. It is -1 if all records are
     /// older.
     pub async fn offsets_since(&self, partitions: &[i32], timestamp_ms: i64) -> Results<i32, i64> {
-        self.list_offsets(partitions, timestamp_ms.max(0), IsolationLevel::ReadUncommitted).await
+        self.list_offsets(
+            partitions,
+            timestamp_ms.max(0),
+            IsolationLevel::ReadUncommitted,
+        )
+        .await
     }
 
-    async fn list_offsets(&self, partitions: &[i32], timestamp: i64, level: IsolationLevel) -> Results<i32, i64> {
+    async fn list_offsets(
+        &self,
+        partitions: &[i32],
+        timestamp: i64,
+        level: IsolationLevel,
+    ) -> Results<i32, i64> {
         let cluster = self.cluster.operation_within("listOffsets", self.patience);
-        let named: BTreeSet<PartitionName> = partitions.iter().map(|index| (self.topic.clone(), *index)).collect();
+        let named: BTreeSet<PartitionName> = partitions
+            .iter()
+            .map(|index| (self.topic.clone(), *index))
+            .collect();
         let timeout_ms = cluster.remaining_ms();
         let request = |led: &[PartitionName]| ListOffsetsRequest {
             isolation_level: level as i8,
             ..offsets::request(led, timestamp, timeout_ms)
         };
         let listed = ask_leaders(&cluster, &named, request, offsets::outcomes).await;
-        let listed = listed.map(|listed| listed.into_iter().map(|((_, index), offset)| (index, offset)).collect());
+        let listed = listed.map(|listed| {
+            listed
+                .into_iter()
+                .map(|((_, index), offset)| (index, offset))
+                .collect()
+        });
         results_for(partitions.iter().copied(), listed)
     }
 
@@ -244,20 +297,27 @@ impl TopicReader {
         if self.is_stale {
             self.refresh().await?;
         }
-        let (mut results, mut requests) = (Results::new(), BTreeMap::<_, Vec<FetchPosition>>::new());
+        let (mut results, mut requests) =
+            (Results::new(), BTreeMap::<_, Vec<FetchPosition>>::new());
         for position in positions {
             match self.leader(position.partition) {
-                Ok(leader) => requests.entry((leader, position.isolation_level)).or_default().push(*position),
+                Ok(leader) => requests
+                    .entry((leader, position.isolation_level))
+                    .or_default()
+                    .push(*position),
                 Err(error) => drop(results.insert(position.partition, Err(error))),
             }
         }
-        let size_bytes_max = (self.fetch_bytes_max / requests.len().max(1)).clamp(1, RESPONSE_BYTES_MAX);
+        let size_bytes_max =
+            (self.fetch_bytes_max / requests.len().max(1)).clamp(1, RESPONSE_BYTES_MAX);
         let mut calls = Vec::new();
         for (&(leader, level), led) in &requests {
             calls.push(self.fetch_from(leader, level, led, size_bytes_max, wait));
         }
         results.extend(join_all(calls).await.into_iter().flatten());
-        self.is_stale = results.values().any(|result| result.as_ref().is_err_and(ClientError::is_transient));
+        self.is_stale = results
+            .values()
+            .any(|result| result.as_ref().is_err_and(ClientError::is_transient));
         Ok(results)
     }
 
@@ -287,30 +347,58 @@ impl TopicReader {
             max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: 1,
             max_bytes: field(
-                positions.iter().map(|position| position.size_bytes_max).sum::<usize>().min(size_bytes_max),
+                positions
+                    .iter()
+                    .map(|position| position.size_bytes_max)
+                    .sum::<usize>()
+                    .min(size_bytes_max),
             ),
             isolation_level: level as i8,
             // No session.
             session_epoch: -1,
-            topics: vec![FetchTopic { topic: self.topic.clone(), topic_id: self.topic_id, partitions }],
+            topics: vec![FetchTopic {
+                topic: self.topic.clone(),
+                topic_id: self.topic_id,
+                partitions,
+            }],
             ..Default::default()
         };
         let cluster = self.cluster.operation_within("fetch", self.patience + wait);
-        let response = cluster.call_once(Route::Node(leader), i16::MAX, &request).await;
+        let response = cluster
+            .call_once(Route::Node(leader), i16::MAX, &request)
+            .await;
         let fetched = response.and_then(|response| {
             ClientError::check(response.error_code, None)?;
-            let answered = || response.responses.iter().flat_map(|topic| &topic.partitions);
-            let has_records = answered().any(|data| data.records.as_ref().is_some_and(|records| !records.is_empty()));
+            let answered = || {
+                response
+                    .responses
+                    .iter()
+                    .flat_map(|topic| &topic.partitions)
+            };
+            let has_records = answered().any(|data| {
+                data.records
+                    .as_ref()
+                    .is_some_and(|records| !records.is_empty())
+            });
             let is_limited = has_records || response.throttle_time_ms > 0;
             // A throttled response has no partitions at all.
-            let held_back = positions.iter().filter(|_| response.throttle_time_ms > 0).map(|position| {
-                (
-                    position.partition,
-                    Ok(FetchedPartition { batches: Vec::new(), end_offset: position.offset, is_limited }),
-                )
-            });
+            let held_back = positions
+                .iter()
+                .filter(|_| response.throttle_time_ms > 0)
+                .map(|position| {
+                    (
+                        position.partition,
+                        Ok(FetchedPartition {
+                            batches: Vec::new(),
+                            end_offset: position.offset,
+                            is_limited,
+                        }),
+                    )
+                });
             let mut results: Results<i32, FetchedPartition> = held_back.collect();
-            results.extend(answered().map(|data| (data.partition_index, self.unpack(data, level, is_limited))));
+            results.extend(
+                answered().map(|data| (data.partition_index, self.unpack(data, level, is_limited))),
+            );
             Ok(results)
         });
         results_for(positions.iter().map(|position| position.partition), fetched)
@@ -330,7 +418,10 @@ impl TopicReader {
                 Ok(Some(header)) => header,
                 Err(error) if batches.is_empty() => {
                     let text = format!("A record batch is invalid: {error}.");
-                    return Err(ClientError::refused(ErrorCode::InvalidRecord.code(), Some(&text)));
+                    return Err(ClientError::refused(
+                        ErrorCode::InvalidRecord.code(),
+                        Some(&text),
+                    ));
                 }
                 // The next response begins with this batch.
                 Ok(None) | Err(_) => break,
@@ -341,13 +432,21 @@ impl TopicReader {
                 (true, _) => Some(TransactionOutcome::Aborted),
                 (false, _) => Some(TransactionOutcome::Committed),
             };
-            batches.push(FetchedBatch { header, bytes: rest.split_to(header.size_bytes()), outcome });
+            batches.push(FetchedBatch {
+                header,
+                bytes: rest.split_to(header.size_bytes()),
+                outcome,
+            });
         }
         let end_offset = match level {
             IsolationLevel::ReadUncommitted => data.high_watermark,
             IsolationLevel::ReadCommitted => data.last_stable_offset,
         };
-        Ok(FetchedPartition { batches, end_offset, is_limited })
+        Ok(FetchedPartition {
+            batches,
+            end_offset,
+            is_limited,
+        })
     }
 }
 
@@ -356,7 +455,9 @@ mod tests {
     use dohle_protocol::ApiKey;
     use dohle_protocol::compression::Compression;
     use dohle_protocol::messages::fetch_response::{AbortedTransaction, FetchableTopicResponse};
-    use dohle_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+    use dohle_protocol::messages::list_offsets_response::{
+        ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+    };
     use dohle_protocol::messages::{FetchResponse, ListOffsetsResponse, MetadataRequest};
     use dohle_protocol::record_batch::BatchBuilder;
     use dohle_protocol::transactions::TransactionMarker;
@@ -372,31 +473,81 @@ mod tests {
     async fn batches_are_returned_with_the_outcomes_of_their_transactions() {
         let mut broker = ScriptedBroker::start().await;
         let cluster = Cluster::new(&broker.properties(""), "test", |_| {}).unwrap();
-        let mut builder = BatchBuilder::new(Compression::None).producer(7, 0, 0).transactional();
+        let mut builder = BatchBuilder::new(Compression::None)
+            .producer(7, 0, 0)
+            .transactional();
         builder.record(0, None, None, &[]);
-        let (batch, marker) =
-            (builder.build(), TransactionMarker { is_commit: false, coordinator_epoch: 0 }.encode(7, 0, 0));
+        let (batch, marker) = (
+            builder.build(),
+            TransactionMarker {
+                is_commit: false,
+                coordinator_epoch: 0,
+            }
+            .encode(7, 0, 0),
+        );
         let data = PartitionData {
-            records: Some([at(0, &batch), at(1, &marker), at(2, &batch), batch[..40].to_vec()].concat().into()),
-            aborted_transactions: Some(vec![AbortedTransaction { producer_id: 7, first_offset: 0 }]),
+            records: Some(
+                [
+                    at(0, &batch),
+                    at(1, &marker),
+                    at(2, &batch),
+                    batch[..40].to_vec(),
+                ]
+                .concat()
+                .into(),
+            ),
+            aborted_transactions: Some(vec![AbortedTransaction {
+                producer_id: 7,
+                first_offset: 0,
+            }]),
             ..Default::default()
         };
         let reading = async {
             let isolation_level = IsolationLevel::ReadCommitted;
-            let position = FetchPosition { partition: 0, offset: 0, size_bytes_max: 1000, isolation_level };
-            let mut reader = TopicReader::open(&cluster, "orders", PATIENCE).await.unwrap();
-            reader.fetch(&[position], Duration::ZERO).await.unwrap().remove(&0).unwrap().unwrap()
+            let position = FetchPosition {
+                partition: 0,
+                offset: 0,
+                size_bytes_max: 1000,
+                isolation_level,
+            };
+            let mut reader = TopicReader::open(&cluster, "orders", PATIENCE)
+                .await
+                .unwrap();
+            reader
+                .fetch(&[position], Duration::ZERO)
+                .await
+                .unwrap()
+                .remove(&0)
+                .unwrap()
+                .unwrap()
         };
         let serving = async {
             let metadata = broker.next(ApiKey::Metadata).await;
-            assert!(!metadata.request::<MetadataRequest>().allow_auto_topic_creation);
+            assert!(
+                !metadata
+                    .request::<MetadataRequest>()
+                    .allow_auto_topic_creation
+            );
             broker.answer(metadata);
-            let responses = vec![FetchableTopicResponse { partitions: vec![data], ..Default::default() }];
-            broker.next(ApiKey::Fetch).await.answer(&FetchResponse { responses, ..Default::default() });
+            let responses = vec![FetchableTopicResponse {
+                partitions: vec![data],
+                ..Default::default()
+            }];
+            broker.next(ApiKey::Fetch).await.answer(&FetchResponse {
+                responses,
+                ..Default::default()
+            });
         };
         let (fetched, ()) = tokio::join!(reading, serving);
         let outcomes: Vec<_> = fetched.batches.iter().map(|batch| batch.outcome).collect();
-        assert_eq!(outcomes, [Some(TransactionOutcome::Aborted), None, Some(TransactionOutcome::Committed)]);
+        assert_eq!(
+            outcomes,
+            [
+                Some(TransactionOutcome::Aborted),
+                None,
+                Some(TransactionOutcome::Committed)
+            ]
+        );
     }
 
     #[tokio::test]
@@ -406,17 +557,42 @@ mod tests {
             let cluster = Cluster::new(&broker.properties(""), "test", |_| {}).unwrap();
             let reading = async {
                 let isolation_level = IsolationLevel::ReadUncommitted;
-                let position = FetchPosition { partition: 0, offset, size_bytes_max: 1000, isolation_level };
-                let nothing = FetchedPartition { batches: Vec::new(), end_offset: 20, is_limited: false };
-                let reader = TopicReader::open(&cluster, "orders", PATIENCE).await.unwrap();
-                reader.downloading(&[position], &[(0, Ok(nothing))].into()).await
+                let position = FetchPosition {
+                    partition: 0,
+                    offset,
+                    size_bytes_max: 1000,
+                    isolation_level,
+                };
+                let nothing = FetchedPartition {
+                    batches: Vec::new(),
+                    end_offset: 20,
+                    is_limited: false,
+                };
+                let reader = TopicReader::open(&cluster, "orders", PATIENCE)
+                    .await
+                    .unwrap();
+                reader
+                    .downloading(&[position], &[(0, Ok(nothing))].into())
+                    .await
             };
             let serving = async {
                 let listing = broker.next(ApiKey::ListOffsets).await;
-                assert_eq!(listing.request::<ListOffsetsRequest>().topics[0].partitions[0].timestamp, EARLIEST_LOCAL);
-                let partitions = vec![ListOffsetsPartitionResponse { offset: 10, ..Default::default() }];
-                let topics = vec![ListOffsetsTopicResponse { name: "orders".to_owned(), partitions }];
-                listing.answer(&ListOffsetsResponse { topics, ..Default::default() });
+                assert_eq!(
+                    listing.request::<ListOffsetsRequest>().topics[0].partitions[0].timestamp,
+                    EARLIEST_LOCAL
+                );
+                let partitions = vec![ListOffsetsPartitionResponse {
+                    offset: 10,
+                    ..Default::default()
+                }];
+                let topics = vec![ListOffsetsTopicResponse {
+                    name: "orders".to_owned(),
+                    partitions,
+                }];
+                listing.answer(&ListOffsetsResponse {
+                    topics,
+                    ..Default::default()
+                });
             };
             assert_eq!(tokio::join!(reading, serving).0, expected);
         }
@@ -428,14 +604,30 @@ mod tests {
         let cluster = Cluster::new(&broker.properties(""), "test", |_| {}).unwrap();
         let reading = async {
             let isolation_level = IsolationLevel::ReadUncommitted;
-            let position = FetchPosition { partition: 0, offset: 0, size_bytes_max: 1000, isolation_level };
-            let mut reader = TopicReader::open(&cluster, "orders", PATIENCE).await.unwrap();
-            reader.fetch(&[position], Duration::ZERO).await.unwrap().remove(&0).unwrap().unwrap()
+            let position = FetchPosition {
+                partition: 0,
+                offset: 0,
+                size_bytes_max: 1000,
+                isolation_level,
+            };
+            let mut reader = TopicReader::open(&cluster, "orders", PATIENCE)
+                .await
+                .unwrap();
+            reader
+                .fetch(&[position], Duration::ZERO)
+                .await
+                .unwrap()
+                .remove(&0)
+                .unwrap()
+                .unwrap()
         };
         let serving = async {
             let metadata = broker.next(ApiKey::Metadata).await;
             broker.answer(metadata);
-            broker.next(ApiKey::Fetch).await.answer(&FetchResponse { throttle_time_ms: 1, ..Default::default() });
+            broker.next(ApiKey::Fetch).await.answer(&FetchResponse {
+                throttle_time_ms: 1,
+                ..Default::default()
+            });
         };
         let (fetched, ()) = tokio::join!(reading, serving);
         assert!(fetched.batches.is_empty() && fetched.is_limited);

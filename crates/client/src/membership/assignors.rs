@@ -29,7 +29,11 @@ type Shares = Vec<BTreeSet<PartitionName>>;
 impl Assignor {
     /// Those in `partition.assignment.strategy`, or Java's default if it names none of Kafka's.
     pub(super) fn list(properties: &Properties, report: impl Fn(&str)) -> Vec<Self> {
-        let classes = properties.get("partition.assignment.strategy").unwrap_or_default().split(',').map(str::trim);
+        let classes = properties
+            .get("partition.assignment.strategy")
+            .unwrap_or_default()
+            .split(',')
+            .map(str::trim);
         let mut assignors = Vec::new();
         for class in classes.filter(|class| !class.is_empty()) {
             match class.strip_prefix("org.apache.kafka.clients.consumer.") {
@@ -42,7 +46,11 @@ impl Assignor {
                 )),
             }
         }
-        if assignors.is_empty() { vec![Self::Range, Self::CooperativeSticky] } else { assignors }
+        if assignors.is_empty() {
+            vec![Self::Range, Self::CooperativeSticky]
+        } else {
+            assignors
+        }
     }
 
     /// Its name in the protocol.
@@ -56,25 +64,35 @@ impl Assignor {
     }
 
     /// Divides topics with these numbers of partitions.
-    pub(super) fn divide(self, subscribers: &[Subscriber], counts: &BTreeMap<String, usize>) -> Shares {
+    pub(super) fn divide(
+        self,
+        subscribers: &[Subscriber],
+        counts: &BTreeMap<String, usize>,
+    ) -> Shares {
         let mut shares = vec![BTreeSet::new(); subscribers.len()];
         let mut partitions = Vec::new();
         let mut turn = 0;
         for (topic, count) in counts {
             let members: Vec<usize> = readers_of(subscribers, topic).collect();
-            let Some(first) = members.first() else { continue };
+            let Some(first) = members.first() else {
+                continue;
+            };
             let mut of_topic = (0..).take(*count).map(|index| (topic.clone(), index));
             match self {
                 // The first members get one more if the partitions do not divide evenly.
                 Self::Range => {
                     for (place, member) in members.iter().enumerate() {
-                        let size = count / members.len() + usize::from(place < count % members.len());
+                        let size =
+                            count / members.len() + usize::from(place < count % members.len());
                         shares[*member].extend(of_topic.by_ref().take(size));
                     }
                 }
                 Self::RoundRobin => {
                     for partition in of_topic {
-                        let member = *members.iter().find(|member| **member >= turn).unwrap_or(first);
+                        let member = *members
+                            .iter()
+                            .find(|member| **member >= turn)
+                            .unwrap_or(first);
                         shares[member].insert(partition);
                         turn = member + 1;
                     }
@@ -108,7 +126,12 @@ fn owners(subscribers: &[Subscriber]) -> BTreeMap<&PartitionName, usize> {
     members.sort_by_key(|member| subscribers[*member].generation);
     let mut owners = BTreeMap::new();
     for member in members {
-        owners.extend(subscribers[member].owned.iter().map(|partition| (partition, member)));
+        owners.extend(
+            subscribers[member]
+                .owned
+                .iter()
+                .map(|partition| (partition, member)),
+        );
     }
     owners
 }
@@ -120,10 +143,16 @@ fn balance(
     partitions: &[PartitionName],
     shares: &mut Shares,
 ) {
-    let emptiest = |shares: &Shares, topic: &str| readers_of(subscribers, topic).min_by_key(|it| shares[*it].len());
+    let emptiest = |shares: &Shares, topic: &str| {
+        readers_of(subscribers, topic).min_by_key(|it| shares[*it].len())
+    };
     let mut free = Vec::new();
     for partition in partitions {
-        match owners.get(partition).copied().filter(|owner| subscribers[*owner].topics.contains(&partition.0)) {
+        match owners
+            .get(partition)
+            .copied()
+            .filter(|owner| subscribers[*owner].topics.contains(&partition.0))
+        {
             Some(owner) => drop(shares[owner].insert(partition.clone())),
             None => free.push(partition),
         }
@@ -139,11 +168,14 @@ fn balance(
         fullest.sort_by_key(|member| std::cmp::Reverse(shares[*member].len()));
         let next = fullest.into_iter().find_map(|from| {
             shares[from].iter().find_map(|partition| {
-                let to = emptiest(shares, &partition.0).filter(|to| shares[*to].len() + 1 < shares[from].len())?;
+                let to = emptiest(shares, &partition.0)
+                    .filter(|to| shares[*to].len() + 1 < shares[from].len())?;
                 Some((from, to, partition.clone()))
             })
         });
-        let Some((from, to, partition)) = next else { return };
+        let Some((from, to, partition)) = next else {
+            return;
+        };
         shares[from].remove(&partition);
         shares[to].insert(partition);
     }
@@ -162,27 +194,59 @@ mod tests {
             owned: owned.iter().map(|index| ("a".to_owned(), *index)).collect(),
         };
         let counts = BTreeMap::from([("a".to_owned(), 4), ("b".to_owned(), 1)]);
-        let shares = assignor.divide(&members.iter().zip(0..).map(subscriber).collect::<Vec<_>>(), &counts);
-        shares.iter().map(|share| share.iter().map(|(topic, index)| format!("{topic}{index}")).collect()).collect()
+        let shares = assignor.divide(
+            &members.iter().zip(0..).map(subscriber).collect::<Vec<_>>(),
+            &counts,
+        );
+        shares
+            .iter()
+            .map(|share| {
+                share
+                    .iter()
+                    .map(|(topic, index)| format!("{topic}{index}"))
+                    .collect()
+            })
+            .collect()
     }
 
     #[test]
     fn partitions_are_divided_into_ranges_or_in_turn() {
         let members: [(&str, &[i32]); 3] = [("ax", &[]), ("ab", &[]), ("ab", &[])];
         assert_eq!(divided(Assignor::Range, &members), ["a0a1", "a2b0", "a3"]);
-        assert_eq!(divided(Assignor::RoundRobin, &members), ["a0a3", "a1b0", "a2"]);
+        assert_eq!(
+            divided(Assignor::RoundRobin, &members),
+            ["a0a3", "a1b0", "a2"]
+        );
     }
 
     #[test]
     fn sticky_partitions_stay_with_their_latest_owners() {
-        assert_eq!(divided(Assignor::Sticky, &[("a", &[1, 3]), ("a", &[0, 2])]), ["a1a3", "a0a2"]);
-        assert_eq!(divided(Assignor::Sticky, &[("a", &[0, 1, 2, 3]), ("a", &[2, 3])]), ["a0a1", "a2a3"]);
-        assert_eq!(divided(Assignor::Sticky, &[("a", &[]), ("a", &[0, 1, 2, 3])]), ["a0a1", "a2a3"]);
+        assert_eq!(
+            divided(Assignor::Sticky, &[("a", &[1, 3]), ("a", &[0, 2])]),
+            ["a1a3", "a0a2"]
+        );
+        assert_eq!(
+            divided(Assignor::Sticky, &[("a", &[0, 1, 2, 3]), ("a", &[2, 3])]),
+            ["a0a1", "a2a3"]
+        );
+        assert_eq!(
+            divided(Assignor::Sticky, &[("a", &[]), ("a", &[0, 1, 2, 3])]),
+            ["a0a1", "a2a3"]
+        );
     }
 
     #[test]
     fn cooperative_member_gets_a_partition_only_after_its_owner_has_given_it_up() {
-        assert_eq!(divided(Assignor::CooperativeSticky, &[("a", &[]), ("a", &[0, 1, 2, 3])]), ["", "a2a3"]);
-        assert_eq!(divided(Assignor::CooperativeSticky, &[("a", &[]), ("a", &[2, 3])]), ["a0a1", "a2a3"]);
+        assert_eq!(
+            divided(
+                Assignor::CooperativeSticky,
+                &[("a", &[]), ("a", &[0, 1, 2, 3])]
+            ),
+            ["", "a2a3"]
+        );
+        assert_eq!(
+            divided(Assignor::CooperativeSticky, &[("a", &[]), ("a", &[2, 3])]),
+            ["a0a1", "a2a3"]
+        );
     }
 }

@@ -39,7 +39,10 @@ pub(super) struct Assignment {
 
 impl Assignment {
     pub(super) fn new(properties: &Properties) -> Self {
-        Self { assignor: properties.text("group.remote.assignor").map(str::to_owned), ..Self::default() }
+        Self {
+            assignor: properties.text("group.remote.assignor").map(str::to_owned),
+            ..Self::default()
+        }
     }
 
     /// Gives up all partitions, because the group has expelled the member.
@@ -51,12 +54,17 @@ impl Assignment {
 
 impl Membership {
     fn assignment(&mut self) -> &mut Assignment {
-        self.assignment.as_mut().expect("the member has the consumer protocol")
+        self.assignment
+            .as_mut()
+            .expect("the member has the consumer protocol")
     }
 
     /// Subscribes, and confirms the partitions that the coordinator assigns. The caller has stopped reading and has
     /// committed.
-    pub(super) async fn take_assignment(&mut self, topics: &[String]) -> Result<BTreeSet<PartitionName>, ClientError> {
+    pub(super) async fn take_assignment(
+        &mut self,
+        topics: &[String],
+    ) -> Result<BTreeSet<PartitionName>, ClientError> {
         if self.member_id.is_empty() {
             (self.member_id, self.generation) = (LiveRandomness.uuid().to_string(), 0);
         }
@@ -69,15 +77,21 @@ impl Membership {
             if self.is_expelled {
                 continue;
             }
-            let Assignment { owned, target, names, .. } = self.assignment();
+            let Assignment {
+                owned,
+                target,
+                names,
+                ..
+            } = self.assignment();
             names.retain(|id, _| target.contains_key(id));
             // A topic that the metadata lacks stays unconfirmed, so the next heartbeat leads here again.
             let mut readable = target.clone();
             readable.retain(|id, _| names.contains_key(id));
             if readable == *owned {
                 let names = &*names;
-                let named =
-                    readable.iter().flat_map(|(id, indexes)| indexes.iter().map(|index| (names[id].clone(), *index)));
+                let named = readable.iter().flat_map(|(id, indexes)| {
+                    indexes.iter().map(|index| (names[id].clone(), *index))
+                });
                 return Ok(named.collect());
             }
             *owned = readable;
@@ -91,22 +105,34 @@ impl Membership {
             return Ok(());
         }
         let operation = self.cluster.clone();
-        let known = self.with_heartbeats(operation.metadata(Some(topics))).await??.topics;
-        self.assignment().names.extend(known.into_iter().filter_map(|topic| Some((topic.topic_id, topic.name?))));
+        let known = self
+            .with_heartbeats(operation.metadata(Some(topics)))
+            .await??
+            .topics;
+        self.assignment().names.extend(
+            known
+                .into_iter()
+                .filter_map(|topic| Some((topic.topic_id, topic.name?))),
+        );
         Ok(())
     }
 
     /// Sends a heartbeat with all fields, so that a lost one needs no special care. Returns whether the partitions must
     /// change.
     pub(super) async fn report_assignment(&mut self) -> Result<bool, ClientError> {
-        let (identity, rebalance_timeout_ms) =
-            (self.bare_heartbeat(self.generation), milliseconds(self.rebalance_timeout));
+        let (identity, rebalance_timeout_ms) = (
+            self.bare_heartbeat(self.generation),
+            milliseconds(self.rebalance_timeout),
+        );
         let rack_id = self.rack.clone();
         let assignment = self.assignment();
         let owned = assignment
             .owned
             .iter()
-            .map(|(id, indexes)| TopicPartitions { topic_id: *id, partitions: indexes.iter().copied().collect() });
+            .map(|(id, indexes)| TopicPartitions {
+                topic_id: *id,
+                partitions: indexes.iter().copied().collect(),
+            });
         let request = ConsumerGroupHeartbeatRequest {
             rack_id,
             rebalance_timeout_ms,
@@ -115,17 +141,19 @@ impl Membership {
             topic_partitions: Some(owned.collect()),
             ..identity
         };
-        let answer = self
-            .call(i16::MAX, &request)
-            .await
-            .and_then(|answer| ClientError::check(answer.error_code, answer.error_message.as_deref()).map(|()| answer));
+        let answer = self.call(i16::MAX, &request).await.and_then(|answer| {
+            ClientError::check(answer.error_code, answer.error_message.as_deref()).map(|()| answer)
+        });
         let answer = answer.map_err(with_remedy)?;
         (self.generation, self.last_heartbeat) = (answer.member_epoch, Instant::now());
-        self.heartbeat_interval = Duration::from_millis(answer.heartbeat_interval_ms.unsigned_abs().into());
+        self.heartbeat_interval =
+            Duration::from_millis(answer.heartbeat_interval_ms.unsigned_abs().into());
         let assignment = self.assignment();
         if let Some(assigned) = answer.assignment {
             let topics = assigned.topic_partitions.into_iter();
-            assignment.target = topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect())).collect();
+            assignment.target = topics
+                .map(|topic| (topic.topic_id, topic.partitions.into_iter().collect()))
+                .collect();
         }
         Ok(assignment.target != assignment.owned)
     }
@@ -134,7 +162,11 @@ impl Membership {
         if self.member_id.is_empty() {
             return Ok(());
         }
-        let request = self.bare_heartbeat(if self.instance.is_some() { LEAVE_FOR_NOW } else { LEAVE });
+        let request = self.bare_heartbeat(if self.instance.is_some() {
+            LEAVE_FOR_NOW
+        } else {
+            LEAVE
+        });
         self.generation = 0;
         self.assignment().lose();
         self.call(i16::MAX, &request).await.map(drop)
@@ -153,8 +185,11 @@ impl Membership {
 
 /// Names the property to change if the cluster lacks the protocol, or has turned it off.
 fn with_remedy(error: ClientError) -> ClientError {
-    if matches!(error, ClientError::Unsupported(_)) || error.code() == Some(ErrorCode::UnsupportedVersion) {
-        let text = "The cluster does not support the CONSUMER group protocol. Set group.protocol=classic.";
+    if matches!(error, ClientError::Unsupported(_))
+        || error.code() == Some(ErrorCode::UnsupportedVersion)
+    {
+        let text =
+            "The cluster does not support the CONSUMER group protocol. Set group.protocol=classic.";
         return ClientError::Unsupported(text.to_owned());
     }
     error

@@ -40,15 +40,21 @@ pub(super) fn subscription(
         for topic in former {
             user_data.string(&topic.topic, false);
             user_data.int32(i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX));
-            topic.partitions.into_iter().for_each(|index| user_data.int32(index));
+            topic
+                .partitions
+                .into_iter()
+                .for_each(|index| user_data.int32(index));
         }
     }
     user_data.int32(last.generation);
-    let claimed = by_topic(last.partitions.iter().filter(|_| last.is_claimed))
-        .map(|(topic, partitions)| consumer_protocol_subscription::TopicPartition { topic, partitions });
+    let claimed =
+        by_topic(last.partitions.iter().filter(|_| last.is_claimed)).map(|(topic, partitions)| {
+            consumer_protocol_subscription::TopicPartition { topic, partitions }
+        });
     encode(&ConsumerProtocolSubscription {
         topics: topics.to_vec(),
-        user_data: matches!(assignor, Assignor::Sticky | Assignor::CooperativeSticky).then(|| user_data.into_bytes()),
+        user_data: matches!(assignor, Assignor::Sticky | Assignor::CooperativeSticky)
+            .then(|| user_data.into_bytes()),
         owned_partitions: claimed.collect(),
         generation_id: last.generation,
         rack_id,
@@ -63,13 +69,22 @@ pub(super) fn subscriber(assignor: Assignor, bytes: &Bytes) -> Result<Subscriber
         // As in Java, user data in another form counts as none.
         Assignor::Sticky => former_assignment(&user_data).unwrap_or((BTreeSet::new(), -1)),
         _ => {
-            let owned = names(subscription.owned_partitions.into_iter().map(|it| (it.topic, it.partitions)));
+            let owned = names(
+                subscription
+                    .owned_partitions
+                    .into_iter()
+                    .map(|it| (it.topic, it.partitions)),
+            );
             // Before version 2, Java has the generation in its user data.
             let written = <[u8; 4]>::try_from(&user_data[..]).map_or(-1, i32::from_be_bytes);
             (owned, subscription.generation_id.max(written))
         }
     };
-    Ok(Subscriber { topics: subscription.topics.into_iter().collect(), owned, generation })
+    Ok(Subscriber {
+        topics: subscription.topics.into_iter().collect(),
+        owned,
+        generation,
+    })
 }
 
 /// Reads the user data of `StickyAssignor`: partitions, and their generation unless the member is old.
@@ -90,9 +105,13 @@ pub(super) fn assignment(partitions: &BTreeSet<PartitionName>) -> Bytes {
 }
 
 fn assignment_of(partitions: &BTreeSet<PartitionName>) -> ConsumerProtocolAssignment {
-    let topics = by_topic(partitions)
-        .map(|(topic, partitions)| consumer_protocol_assignment::TopicPartition { topic, partitions });
-    ConsumerProtocolAssignment { assigned_partitions: topics.collect(), user_data: None }
+    let topics = by_topic(partitions).map(|(topic, partitions)| {
+        consumer_protocol_assignment::TopicPartition { topic, partitions }
+    });
+    ConsumerProtocolAssignment {
+        assigned_partitions: topics.collect(),
+        user_data: None,
+    }
 }
 
 /// Decodes an assignment, which has no bytes if the leader has left the member out.
@@ -101,11 +120,18 @@ pub(super) fn assigned(bytes: &Bytes) -> Result<BTreeSet<PartitionName>, ClientE
         return Ok(BTreeSet::new());
     }
     let assignment: ConsumerProtocolAssignment = decode(bytes)?;
-    Ok(names(assignment.assigned_partitions.into_iter().map(|it| (it.topic, it.partitions))))
+    Ok(names(
+        assignment
+            .assigned_partitions
+            .into_iter()
+            .map(|it| (it.topic, it.partitions)),
+    ))
 }
 
 fn names(topics: impl Iterator<Item = (String, Vec<i32>)>) -> BTreeSet<PartitionName> {
-    topics.flat_map(|(topic, indexes)| indexes.into_iter().map(move |index| (topic.clone(), index))).collect()
+    topics
+        .flat_map(|(topic, indexes)| indexes.into_iter().map(move |index| (topic.clone(), index)))
+        .collect()
 }
 
 fn encode(message: &impl Message) -> Bytes {
@@ -118,7 +144,10 @@ fn encode(message: &impl Message) -> Bytes {
 fn decode<M: Message>(bytes: &Bytes) -> Result<M, ClientError> {
     let mut reader = Reader::new(bytes);
     let version = reader.int16()?;
-    Ok(M::decode(&mut reader, version.clamp(M::MIN_VERSION, M::MAX_VERSION))?)
+    Ok(M::decode(
+        &mut reader,
+        version.clamp(M::MIN_VERSION, M::MAX_VERSION),
+    )?)
 }
 
 #[cfg(test)]
@@ -134,7 +163,11 @@ mod tests {
             assignor,
             &["t".to_owned()],
             None,
-            &Ownership { partitions: &partitions(), generation: 7, is_claimed },
+            &Ownership {
+                partitions: &partitions(),
+                generation: 7,
+                is_claimed,
+            },
         )
     }
 
@@ -142,16 +175,26 @@ mod tests {
     fn sticky_member_names_its_former_partitions_in_its_user_data() {
         let bytes = subscribed(Assignor::Sticky, false);
         let decoded: ConsumerProtocolSubscription = decode(&bytes).unwrap();
-        assert_eq!(decoded.user_data.unwrap(), b"\0\0\0\x01\0\x01t\0\0\0\x02\0\0\0\0\0\0\0\x02\0\0\0\x07"[..]);
+        assert_eq!(
+            decoded.user_data.unwrap(),
+            b"\0\0\0\x01\0\x01t\0\0\0\x02\0\0\0\0\0\0\0\x02\0\0\0\x07"[..]
+        );
         assert!(decoded.owned_partitions.is_empty());
-        let Subscriber { owned, generation, .. } = subscriber(Assignor::Sticky, &bytes).unwrap();
+        let Subscriber {
+            owned, generation, ..
+        } = subscriber(Assignor::Sticky, &bytes).unwrap();
         assert_eq!((owned, generation), (partitions(), 7));
     }
 
     #[test]
     fn cooperative_member_claims_only_partitions_that_it_still_reads() {
         let owned = |is_claimed| {
-            subscriber(Assignor::CooperativeSticky, &subscribed(Assignor::CooperativeSticky, is_claimed)).unwrap().owned
+            subscriber(
+                Assignor::CooperativeSticky,
+                &subscribed(Assignor::CooperativeSticky, is_claimed),
+            )
+            .unwrap()
+            .owned
         };
         assert_eq!((owned(true), owned(false)), (partitions(), BTreeSet::new()));
     }

@@ -61,7 +61,10 @@ impl Partition {
         size_bytes: usize,
         batch_bytes: usize,
     ) -> bool {
-        let open = self.queue.back().filter(|last| !last.was_sent && last.size_bytes < batch_bytes);
+        let open = self
+            .queue
+            .back()
+            .filter(|last| !last.was_sent && last.size_bytes < batch_bytes);
         let overflows = open.is_some_and(|last| last.size_bytes + size_bytes > batch_bytes);
         if overflows || open.is_none() {
             self.batches_created += 1;
@@ -84,7 +87,8 @@ impl Partition {
 
     /// Whether it should get records that may go anywhere: it has a leader, and no batch waits there after an error.
     pub(super) fn is_available(&self) -> bool {
-        self.leader.is_some() && (self.last_error.is_none() || self.queue.is_empty() && self.in_flight.0 == 0)
+        self.leader.is_some()
+            && (self.last_error.is_none() || self.queue.is_empty() && self.in_flight.0 == 0)
     }
 
     /// The size of the next batch, if there is one.
@@ -95,13 +99,23 @@ impl Partition {
     /// The time from which the next batch may leave, and the leader. `None` if there is no batch or no leader, or a
     /// response must arrive first.
     pub(super) fn due(&self, linger: Duration, batch_bytes: usize) -> Option<(Instant, BrokerId)> {
-        let (first, leader, (in_flight, receiver)) = (self.queue.front()?, self.leader?, self.in_flight);
-        let goes_alone = first.was_sent || self.has_gap || self.next_sequence.is_some() && !self.is_known_to_broker;
+        let (first, leader, (in_flight, receiver)) =
+            (self.queue.front()?, self.leader?, self.in_flight);
+        let goes_alone = first.was_sent
+            || self.has_gap
+            || self.next_sequence.is_some() && !self.is_known_to_broker;
         if in_flight > 0 && (goes_alone || receiver != leader) {
             return None;
         }
         let is_closed = first.was_sent || self.queue.len() > 1 || first.size_bytes >= batch_bytes;
-        Some((if is_closed { first.created } else { first.created + linger }, leader))
+        Some((
+            if is_closed {
+                first.created
+            } else {
+                first.created + linger
+            },
+            leader,
+        ))
     }
 
     /// Whether the next batch needs a [new epoch](Self::begin_epoch).
@@ -112,8 +126,11 @@ impl Partition {
     /// Numbers all batches anew from 0. None of them is in the log, because the broker has refused the first one for
     /// its gap.
     pub(super) fn begin_epoch(&mut self, producer: ProducerIdAndEpoch) {
-        (self.next_sequence, self.is_known_to_broker, self.has_gap) = (Some((producer, 0)), false, false);
-        self.queue.iter_mut().for_each(|batch| batch.sequence = None);
+        (self.next_sequence, self.is_known_to_broker, self.has_gap) =
+            (Some((producer, 0)), false, false);
+        self.queue
+            .iter_mut()
+            .for_each(|batch| batch.sequence = None);
     }
 
     /// Takes the batch that is [due](Self::due) for an attempt. `producer` is `None` unless the producer is idempotent.
@@ -138,11 +155,17 @@ impl Partition {
     ) -> Option<(usize, Delivery)> {
         self.in_flight.0 -= 1;
         // A duplicate was written by an earlier attempt.
-        let Some(error) = result.err().filter(|error| error.code() != Some(ErrorCode::DuplicateSequenceNumber)) else {
-            (self.is_known_to_broker, self.last_error, self.last_success) = (true, None, Some(Instant::now()));
+        let Some(error) = result
+            .err()
+            .filter(|error| error.code() != Some(ErrorCode::DuplicateSequenceNumber))
+        else {
+            (self.is_known_to_broker, self.last_error, self.last_success) =
+                (true, None, Some(Instant::now()));
             return Some(batch.end(Ok(())));
         };
-        let place = self.queue.partition_point(|other| other.number < batch.number);
+        let place = self
+            .queue
+            .partition_point(|other| other.number < batch.number);
         match error.code() {
             Some(ErrorCode::MessageTooLarge) if batch.records.len() > 1 => {
                 self.queue.insert(place, batch.split_off_half());
@@ -150,7 +173,8 @@ impl Partition {
                 return None;
             }
             // The gap is an earlier batch, which will be sent again first.
-            Some(ErrorCode::UnknownProducerId | ErrorCode::OutOfOrderSequenceNumber) if place > 0 => {}
+            Some(ErrorCode::UnknownProducerId | ErrorCode::OutOfOrderSequenceNumber)
+                if place > 0 => {}
             // An earlier batch has failed for good, or the broker has forgotten the producer. A new epoch would abort a
             // transaction.
             Some(ErrorCode::UnknownProducerId | ErrorCode::OutOfOrderSequenceNumber)
@@ -179,29 +203,47 @@ impl Partition {
     /// The time from which `delivery.timeout.ms` counts. A batch that only waits behind others that succeed does not
     /// age.
     pub(super) fn ages_since(&self, batch: &Batch) -> Instant {
-        self.last_success.map_or(batch.created, |success| success.max(batch.created))
+        self.last_success
+            .map_or(batch.created, |success| success.max(batch.created))
     }
 
     /// Gives up the next batch, because its time is over.
     pub(super) fn expire(&mut self, topic: &str) -> Option<(usize, Delivery)> {
         let batch = self.queue.pop_front()?;
-        let cause = self.last_error.as_ref().map_or_else(String::new, |error| format!(". {}", error.message()));
-        let (count, index, age) = (batch.records.len(), batch.partition, batch.created.elapsed().as_millis());
-        let text =
-            format!("Expiring {count} record(s) for {topic}-{index}:{age} ms has passed since batch creation{cause}");
+        let cause = self
+            .last_error
+            .as_ref()
+            .map_or_else(String::new, |error| format!(". {}", error.message()));
+        let (count, index, age) = (
+            batch.records.len(),
+            batch.partition,
+            batch.created.elapsed().as_millis(),
+        );
+        let text = format!(
+            "Expiring {count} record(s) for {topic}-{index}:{age} ms has passed since batch creation{cause}"
+        );
         Some(batch.end(Err(ClientError::TimedOut(text))))
     }
 
     /// Gives up all batches that are not in flight.
     pub(super) fn fail(&mut self, error: &ClientError) -> Vec<(usize, Delivery)> {
-        self.queue.drain(..).map(|batch| batch.end(Err(error.clone()))).collect()
+        self.queue
+            .drain(..)
+            .map(|batch| batch.end(Err(error.clone())))
+            .collect()
     }
 }
 
 impl Batch {
     /// The memory that the batch frees, and its outcome.
     fn end(self, outcome: Result<(), ClientError>) -> (usize, Delivery) {
-        (self.size_bytes, Delivery { records: self.records, outcome })
+        (
+            self.size_bytes,
+            Delivery {
+                records: self.records,
+                outcome,
+            },
+        )
     }
 
     /// Moves the second half of the records to a new batch. All keep their sequence numbers.
@@ -209,8 +251,15 @@ impl Batch {
         let records = self.records.split_off(self.records.len() / 2);
         let size_bytes = records.iter().map(ProducerRecord::size_bytes).sum();
         self.size_bytes -= size_bytes;
-        let sequence = self.sequence.map(|(producer, first)| (producer, sequence_after(first, self.records.len())));
-        Self { records, size_bytes, sequence, ..*self }
+        let sequence = self
+            .sequence
+            .map(|(producer, first)| (producer, sequence_after(first, self.records.len())));
+        Self {
+            records,
+            size_bytes,
+            sequence,
+            ..*self
+        }
     }
 }
 
@@ -229,10 +278,18 @@ mod tests {
 
     /// A partition whose broker has accepted sequences 0 and 1, with further batches of two records each.
     fn partition(batches: usize) -> Partition {
-        let mut partition = Partition { leader: LEADER, ..Partition::default() };
+        let mut partition = Partition {
+            leader: LEADER,
+            ..Partition::default()
+        };
         let size_bytes = ProducerRecord::default().size_bytes();
         for _ in 0..2 * (1 + batches) {
-            partition.add(PartitionIndex(0), ProducerRecord::default(), size_bytes, 2 * size_bytes);
+            partition.add(
+                PartitionIndex(0),
+                ProducerRecord::default(),
+                size_bytes,
+                2 * size_bytes,
+            );
         }
         let first = send(&mut partition).unwrap();
         assert!(send(&mut partition).is_none(), "the first batch goes alone");
@@ -247,7 +304,10 @@ mod tests {
 
     /// Returns whether the batch has succeeded, or `None` if it will be sent again. There are two retries.
     fn answer(partition: &mut Partition, batch: Batch, code: ErrorCode) -> Option<bool> {
-        let settings = Settings { retries: 2, ..Settings::of(&Properties::default(), |_| {}).unwrap() };
+        let settings = Settings {
+            retries: 2,
+            ..Settings::of(&Properties::default(), |_| {}).unwrap()
+        };
         let ended = partition.complete(batch, ClientError::check(code.code(), None), &settings);
         partition.leader = LEADER;
         ended.map(|(_, delivery)| delivery.outcome.is_ok())
@@ -268,9 +328,18 @@ mod tests {
     fn failed_batches_are_sent_again_in_order_with_their_sequences() {
         let mut partition = partition(3);
         let (first, second) = (send(&mut partition).unwrap(), send(&mut partition).unwrap());
-        assert_eq!(answer(&mut partition, first, ErrorCode::NotEnoughReplicas), None);
-        assert!(send(&mut partition).is_none(), "the second batch is still in flight");
-        assert_eq!(answer(&mut partition, second, ErrorCode::OutOfOrderSequenceNumber), None);
+        assert_eq!(
+            answer(&mut partition, first, ErrorCode::NotEnoughReplicas),
+            None
+        );
+        assert!(
+            send(&mut partition).is_none(),
+            "the second batch is still in flight"
+        );
+        assert_eq!(
+            answer(&mut partition, second, ErrorCode::OutOfOrderSequenceNumber),
+            None
+        );
         assert!(!partition.has_gap());
         assert_eq!(drain(&mut partition), [(0, 2), (0, 4), (0, 6)]);
     }
@@ -280,7 +349,10 @@ mod tests {
         let mut partition = partition(1);
         for expected in [None, None, Some(false)] {
             let batch = send(&mut partition).unwrap();
-            assert_eq!(answer(&mut partition, batch, ErrorCode::NotEnoughReplicas), expected);
+            assert_eq!(
+                answer(&mut partition, batch, ErrorCode::NotEnoughReplicas),
+                expected
+            );
         }
     }
 
@@ -288,9 +360,18 @@ mod tests {
     fn batches_after_one_that_was_refused_begin_a_new_epoch() {
         let mut partition = partition(3);
         let [first, second, third] = [(); 3].map(|()| send(&mut partition).unwrap());
-        assert_eq!(answer(&mut partition, first, ErrorCode::InvalidRecord), Some(false));
-        assert_eq!(answer(&mut partition, second, ErrorCode::OutOfOrderSequenceNumber), None);
-        assert_eq!(answer(&mut partition, third, ErrorCode::OutOfOrderSequenceNumber), None);
+        assert_eq!(
+            answer(&mut partition, first, ErrorCode::InvalidRecord),
+            Some(false)
+        );
+        assert_eq!(
+            answer(&mut partition, second, ErrorCode::OutOfOrderSequenceNumber),
+            None
+        );
+        assert_eq!(
+            answer(&mut partition, third, ErrorCode::OutOfOrderSequenceNumber),
+            None
+        );
         assert!(partition.has_gap());
         partition.begin_epoch((ProducerId(7), ProducerEpoch(1)));
         assert_eq!(drain(&mut partition), [(1, 0), (1, 2)]);
@@ -300,7 +381,10 @@ mod tests {
     fn batch_that_is_too_large_is_sent_in_halves() {
         let mut partition = partition(2);
         let batch = send(&mut partition).unwrap();
-        assert_eq!(answer(&mut partition, batch, ErrorCode::MessageTooLarge), None);
+        assert_eq!(
+            answer(&mut partition, batch, ErrorCode::MessageTooLarge),
+            None
+        );
         assert_eq!(drain(&mut partition), [(0, 2), (0, 3), (0, 4)]);
     }
 

@@ -42,7 +42,11 @@ impl Producer {
     /// Waits until `until` at most for something to happen. With `None`, batches do not wait for more records. Must
     /// not be cancelled.
     pub async fn advance(&mut self, until: Option<Instant>) -> Vec<Delivery> {
-        let linger = if until.is_some() { self.settings.linger } else { Duration::ZERO };
+        let linger = if until.is_some() {
+            self.settings.linger
+        } else {
+            Duration::ZERO
+        };
         self.expire();
         while self.send_ready(linger).await {}
         self.begin_lookup();
@@ -62,7 +66,10 @@ impl Producer {
 
     async fn wait(&mut self, linger: Duration, until: Option<Instant>) {
         let times = self.partitions.values().flat_map(|partition| {
-            [self.due(partition, linger).map(|(due, _)| due), partition.expiry(self.settings.delivery_timeout)]
+            [
+                self.due(partition, linger).map(|(due, _)| due),
+                partition.expiry(self.settings.delivery_timeout),
+            ]
         });
         match times.chain([until, self.lookup_due()]).flatten().min() {
             // A timer would round up to a millisecond. This lets the runtime look at the sockets.
@@ -76,7 +83,10 @@ impl Producer {
     fn expire(&mut self) {
         let (now, mut expired) = (Instant::now(), Vec::new());
         for partition in self.partitions.values_mut() {
-            while partition.expiry(self.settings.delivery_timeout).is_some_and(|expiry| expiry <= now) {
+            while partition
+                .expiry(self.settings.delivery_timeout)
+                .is_some_and(|expiry| expiry <= now)
+            {
                 expired.extend(partition.expire(&self.topic));
             }
         }
@@ -96,7 +106,8 @@ impl Producer {
     /// leader.
     fn begin_lookup(&mut self) {
         let lacks_leader = |(index, partition): (&PartitionIndex, &Partition)| {
-            partition.leader.is_none() && (index.0 < self.partition_count || partition.next_bytes().is_some())
+            partition.leader.is_none()
+                && (index.0 < self.partition_count || partition.next_bytes().is_some())
         };
         let now = Instant::now();
         if self.retry_due.is_none()
@@ -122,9 +133,16 @@ impl Producer {
     fn due(&self, partition: &Partition, linger: Duration) -> Option<(Instant, BrokerId)> {
         let (due, leader) = partition.due(linger, self.settings.batch_bytes)?;
         match self.channels.get(&leader) {
-            Some(Channel::Open { connection, in_flight, .. }) if in_flight.len() < self.settings.in_flight_max => {
-                Some((connection.throttled_until().map_or(due, |until| until.max(due)), leader))
-            }
+            Some(Channel::Open {
+                connection,
+                in_flight,
+                ..
+            }) if in_flight.len() < self.settings.in_flight_max => Some((
+                connection
+                    .throttled_until()
+                    .map_or(due, |until| until.max(due)),
+                leader,
+            )),
             Some(_) => None,
             None => Some((due, leader)),
         }
@@ -133,10 +151,17 @@ impl Producer {
     /// Sends each leader one request with the batches that are due, oldest first. Returns whether there were any.
     async fn send_ready(&mut self, linger: Duration) -> bool {
         let now = Instant::now();
-        let is_due = |partition: &Partition| self.due(partition, linger).is_some_and(|(due, _)| due <= now);
+        let is_due = |partition: &Partition| {
+            self.due(partition, linger)
+                .is_some_and(|(due, _)| due <= now)
+        };
         // The end of a throttle time is the same for all batches, and would hide their ages.
-        let due = self.partitions.iter().filter(|(_, partition)| is_due(partition));
-        let due = due.filter_map(|(index, it)| Some((it.due(linger, self.settings.batch_bytes)?, *index)));
+        let due = self
+            .partitions
+            .iter()
+            .filter(|(_, partition)| is_due(partition));
+        let due = due
+            .filter_map(|(index, it)| Some((it.due(linger, self.settings.batch_bytes)?, *index)));
         let mut due: Vec<_> = due.collect();
         due.sort_unstable();
         let mut requests: BTreeMap<BrokerId, (usize, Vec<Batch>)> = BTreeMap::new();
@@ -150,8 +175,12 @@ impl Producer {
             let (size_bytes, batches) = requests.entry(leader).or_default();
             let (producer, request_bytes) = (self.producer, self.settings.request_bytes);
             let partition = self.partition(index);
-            if *size_bytes == 0 || *size_bytes + partition.next_bytes().unwrap_or(0) <= request_bytes {
-                let Some(batch) = partition.take(producer) else { continue };
+            if *size_bytes == 0
+                || *size_bytes + partition.next_bytes().unwrap_or(0) <= request_bytes
+            {
+                let Some(batch) = partition.take(producer) else {
+                    continue;
+                };
                 if partition.next_bytes().is_none() {
                     self.pass_on(index);
                 }
@@ -160,7 +189,10 @@ impl Producer {
             }
         }
         let mut has_sent = false;
-        for (leader, (_, batches)) in requests.into_iter().filter(|(_, (_, batches))| !batches.is_empty()) {
+        for (leader, (_, batches)) in requests
+            .into_iter()
+            .filter(|(_, (_, batches))| !batches.is_empty())
+        {
             self.send(leader, batches).await;
             has_sent = true;
         }
@@ -173,32 +205,47 @@ impl Producer {
             Some(Channel::Connecting(_)) => return false,
             // Brokers and load balancers close idle connections. A request on such a one would cost its batches a
             // retry.
-            Some(Channel::Open { connection, in_flight, last_used })
-                if !in_flight.is_empty() || !connection.has_ended() && now - *last_used <= self.settings.idle_max =>
+            Some(Channel::Open {
+                connection,
+                in_flight,
+                last_used,
+            }) if !in_flight.is_empty()
+                || !connection.has_ended() && now - *last_used <= self.settings.idle_max =>
             {
                 return true;
             }
             // Without responses, a broker refuses records by closing the connection. Mostly it is no longer the leader.
-            Some(Channel::Open { connection, last_used, .. }) if self.settings.acks == 0 && connection.has_ended() => {
+            Some(Channel::Open {
+                connection,
+                last_used,
+                ..
+            }) if self.settings.acks == 0 && connection.has_ended() => {
                 let text = format!("{} has closed the connection", connection.address());
                 if now - *last_used <= self.settings.idle_max {
-                    self.cluster.warn_once(format!("{text}. With acks=0, the last records for it may be lost"));
+                    self.cluster.warn_once(format!(
+                        "{text}. With acks=0, the last records for it may be lost"
+                    ));
                 }
                 self.channels.remove(&leader);
-                self.note_failure(&ClientError::Disconnected(text), |partition| partition.leader == Some(leader));
+                self.note_failure(&ClientError::Disconnected(text), |partition| {
+                    partition.leader == Some(leader)
+                });
                 return false;
             }
             _ => {}
         }
         let cluster = self.cluster.single_attempt("produce");
         let opening = async move { cluster.open(Route::Node(leader.0)).await };
-        self.channels.insert(leader, Channel::Connecting(Box::pin(opening)));
+        self.channels
+            .insert(leader, Channel::Connecting(Box::pin(opening)));
         false
     }
 
     /// Gives a partition the next epoch, which an idempotent producer chooses by itself (KIP-360).
     async fn begin_epoch(&mut self, index: PartitionIndex) {
-        let next = self.producer.and_then(|(id, epoch)| Some((id, ProducerEpoch(epoch.0.checked_add(1)?))));
+        let next = self
+            .producer
+            .and_then(|(id, epoch)| Some((id, ProducerEpoch(epoch.0.checked_add(1)?))));
         let next = match next {
             Some(next) => Ok(next),
             None => self.init_producer_id().await,
@@ -221,17 +268,35 @@ impl Producer {
         let request = ProduceRequest {
             transactional_id: self.transactional_id.clone(),
             acks: self.settings.acks,
-            timeout_ms: i32::try_from(self.settings.request_timeout.as_millis()).unwrap_or(i32::MAX),
-            topic_data: vec![TopicProduceData { name: self.topic.clone(), topic_id: self.topic_id, partition_data }],
+            timeout_ms: i32::try_from(self.settings.request_timeout.as_millis())
+                .unwrap_or(i32::MAX),
+            topic_data: vec![TopicProduceData {
+                name: self.topic.clone(),
+                topic_id: self.topic_id,
+                partition_data,
+            }],
         };
-        let version = if self.transactional_id.is_some() { transaction::PRODUCE_VERSION_MAX } else { i16::MAX };
+        let version = if self.transactional_id.is_some() {
+            transaction::PRODUCE_VERSION_MAX
+        } else {
+            i16::MAX
+        };
         let patience = self.patience_for(&batches);
-        let Some(Channel::Open { connection, in_flight, last_used }) = self.channels.get_mut(&leader) else {
+        let Some(Channel::Open {
+            connection,
+            in_flight,
+            last_used,
+        }) = self.channels.get_mut(&leader)
+        else {
             unreachable!("batches are taken only for an open connection")
         };
         *last_used = Instant::now();
         // The success of an earlier request extends the time of these batches, and its timeout ends this request, too.
-        let patience = if in_flight.is_empty() { patience } else { self.settings.request_timeout };
+        let patience = if in_flight.is_empty() {
+            patience
+        } else {
+            self.settings.request_timeout
+        };
         let sent = match self.settings.acks {
             0 => connection.write(version, &request).await.map(|()| None),
             _ => connection.send(version, &request, patience).await.map(Some),
@@ -248,10 +313,16 @@ impl Producer {
 
     /// How long the response to these batches may take: `request.timeout.ms`, unless all of them expire earlier.
     fn patience_for(&self, batches: &[Batch]) -> Duration {
-        let ages = batches.iter().map(|batch| self.partitions[&batch.partition].ages_since(batch));
-        let remaining =
-            self.settings.delivery_timeout.saturating_sub(ages.max().map_or(Duration::ZERO, |it| it.elapsed()));
-        remaining.max(REQUEST_TIME_MIN).min(self.settings.request_timeout)
+        let ages = batches
+            .iter()
+            .map(|batch| self.partitions[&batch.partition].ages_since(batch));
+        let remaining = self
+            .settings
+            .delivery_timeout
+            .saturating_sub(ages.max().map_or(Duration::ZERO, |it| it.elapsed()));
+        remaining
+            .max(REQUEST_TIME_MIN)
+            .min(self.settings.request_timeout)
     }
 
     fn encode(&self, batch: &Batch) -> PartitionProduceData {
@@ -263,26 +334,54 @@ impl Producer {
             builder = builder.transactional();
         }
         for record in &batch.records {
-            let headers: Vec<_> =
-                record.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
-            builder.record(record.timestamp_ms, record.key.as_deref(), record.value.as_deref(), &headers);
+            let headers: Vec<_> = record
+                .headers
+                .iter()
+                .map(|(name, value)| (name.as_str(), value.as_deref()))
+                .collect();
+            builder.record(
+                record.timestamp_ms,
+                record.key.as_deref(),
+                record.value.as_deref(),
+                &headers,
+            );
         }
         let records = builder.build_with_level(self.settings.compression_level);
-        PartitionProduceData { index: batch.partition.0, records: Some(records) }
+        PartitionProduceData {
+            index: batch.partition.0,
+            records: Some(records),
+        }
     }
 
     /// Takes the next response, connection or metadata. May be cancelled, and never ends if nothing is under way.
     async fn receive(&mut self) {
-        let channels = self.channels.iter_mut().filter_map(|(leader, channel)| match channel {
-            Channel::Connecting(opening) => {
-                Some(opening.map(|opened| Event::Connected(*leader, opened.map(Box::new))).boxed())
-            }
-            Channel::Open { connection, in_flight, .. } => {
-                let (pending, _) = in_flight.front_mut()?;
-                Some(connection.receive(pending).map(|response| Event::Response(*leader, response)).boxed())
-            }
-        });
-        let lookup = self.lookup.as_mut().map(|lookup| lookup.map(Event::Metadata).boxed());
+        let channels = self
+            .channels
+            .iter_mut()
+            .filter_map(|(leader, channel)| match channel {
+                Channel::Connecting(opening) => Some(
+                    opening
+                        .map(|opened| Event::Connected(*leader, opened.map(Box::new)))
+                        .boxed(),
+                ),
+                Channel::Open {
+                    connection,
+                    in_flight,
+                    ..
+                } => {
+                    let (pending, _) = in_flight.front_mut()?;
+                    Some(
+                        connection
+                            .receive(pending)
+                            .map(|response| Event::Response(*leader, response))
+                            .boxed(),
+                    )
+                }
+            });
+        let lookup = self
+            .lookup
+            .as_mut()
+            .map(|lookup| lookup.map(Event::Metadata).boxed());
         let events: Vec<BoxFuture<'_, Event>> = channels.chain(lookup).collect();
         if events.is_empty() {
             return std::future::pending().await;
@@ -296,7 +395,11 @@ impl Producer {
                 }
             }
             Event::Connected(leader, Ok(connection)) => {
-                let channel = Channel::Open { connection, in_flight: VecDeque::new(), last_used: Instant::now() };
+                let channel = Channel::Open {
+                    connection,
+                    in_flight: VecDeque::new(),
+                    last_used: Instant::now(),
+                };
                 self.channels.insert(leader, channel);
             }
             Event::Connected(leader, Err(error)) => {
@@ -314,15 +417,32 @@ impl Producer {
     }
 
     fn take_response(&mut self, leader: BrokerId, response: ProduceResponse) {
-        let Some(Channel::Open { in_flight, .. }) = self.channels.get_mut(&leader) else { return };
-        let Some((_, batches)) = in_flight.pop_front() else { return };
+        let Some(Channel::Open { in_flight, .. }) = self.channels.get_mut(&leader) else {
+            return;
+        };
+        let Some((_, batches)) = in_flight.pop_front() else {
+            return;
+        };
         // The leader reads the requests behind this one only after the throttle time.
-        in_flight.iter_mut().for_each(|(pending, _)| pending.extend(throttle_time(response.throttle_time_ms)));
-        let partitions = response.responses.into_iter().flat_map(|topic| topic.partition_responses);
-        let mut results: BTreeMap<_, _> =
-            partitions.map(|it| (it.index, ClientError::check(it.error_code, it.error_message.as_deref()))).collect();
+        in_flight
+            .iter_mut()
+            .for_each(|(pending, _)| pending.extend(throttle_time(response.throttle_time_ms)));
+        let partitions = response
+            .responses
+            .into_iter()
+            .flat_map(|topic| topic.partition_responses);
+        let mut results: BTreeMap<_, _> = partitions
+            .map(|it| {
+                (
+                    it.index,
+                    ClientError::check(it.error_code, it.error_message.as_deref()),
+                )
+            })
+            .collect();
         for batch in batches {
-            let result = results.remove(&batch.partition.0).unwrap_or_else(|| Err(unanswered()));
+            let result = results
+                .remove(&batch.partition.0)
+                .unwrap_or_else(|| Err(unanswered()));
             self.complete([batch], &result);
         }
     }
@@ -332,14 +452,27 @@ impl Producer {
         if !error.is_temporary() {
             return self.fail_partitions(error, |_, partition| is_affected(partition));
         }
-        for partition in self.partitions.values_mut().filter(|partition| is_affected(partition)) {
+        for partition in self
+            .partitions
+            .values_mut()
+            .filter(|partition| is_affected(partition))
+        {
             (partition.leader, partition.last_error) = (None, Some(error.clone()));
         }
     }
 
-    fn fail_partitions(&mut self, error: &ClientError, is_affected: impl Fn(PartitionIndex, &Partition) -> bool) {
-        let affected = self.partitions.iter_mut().filter(|(index, partition)| is_affected(**index, partition));
-        let failed: Vec<_> = affected.flat_map(|(_, partition)| partition.fail(error)).collect();
+    fn fail_partitions(
+        &mut self,
+        error: &ClientError,
+        is_affected: impl Fn(PartitionIndex, &Partition) -> bool,
+    ) {
+        let affected = self
+            .partitions
+            .iter_mut()
+            .filter(|(index, partition)| is_affected(**index, partition));
+        let failed: Vec<_> = affected
+            .flat_map(|(_, partition)| partition.fail(error))
+            .collect();
         self.deliver(failed);
     }
 
@@ -347,19 +480,33 @@ impl Producer {
     fn disconnect(&mut self, leader: BrokerId, error: &ClientError) {
         self.cluster.avoid_node(leader.0);
         if let Some(Channel::Open { in_flight, .. }) = self.channels.remove(&leader) {
-            self.complete(in_flight.into_iter().flat_map(|(_, batches)| batches), &Err(error.clone()));
+            self.complete(
+                in_flight.into_iter().flat_map(|(_, batches)| batches),
+                &Err(error.clone()),
+            );
         }
     }
 
     /// Gives batches the result of their attempt.
-    fn complete(&mut self, batches: impl IntoIterator<Item = Batch>, result: &Result<(), ClientError>) {
+    fn complete(
+        &mut self,
+        batches: impl IntoIterator<Item = Batch>,
+        result: &Result<(), ClientError>,
+    ) {
         for batch in batches {
             let index = batch.partition;
-            let ended = self.partitions.entry(index).or_default().complete(batch, result.clone(), &self.settings);
+            let ended = self.partitions.entry(index).or_default().complete(
+                batch,
+                result.clone(),
+                &self.settings,
+            );
             if let (None, Err(error)) = (&ended, result)
                 && error.is_transient()
             {
-                self.cluster.warn_once(format!("Retrying records for topic {}: {error}", self.topic));
+                self.cluster.warn_once(format!(
+                    "Retrying records for topic {}: {error}",
+                    self.topic
+                ));
             }
             self.deliver(ended);
         }

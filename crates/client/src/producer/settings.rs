@@ -64,7 +64,13 @@ impl Settings {
             "all" | "-1" => -1,
             "0" => 0,
             "1" => 1,
-            other => return Err(invalid("acks", other, "String must be one of: all, -1, 0, 1")),
+            other => {
+                return Err(invalid(
+                    "acks",
+                    other,
+                    "String must be one of: all, -1, 0, 1",
+                ));
+            }
         };
         let compression = match properties.get("compression.type").unwrap_or("none") {
             "none" => Compression::None,
@@ -73,7 +79,11 @@ impl Settings {
             "lz4" => Compression::Lz4,
             "zstd" => Compression::Zstd,
             other => {
-                return Err(invalid("compression.type", other, "String must be one of: none, gzip, snappy, lz4, zstd"));
+                return Err(invalid(
+                    "compression.type",
+                    other,
+                    "String must be one of: none, gzip, snappy, lz4, zstd",
+                ));
             }
         };
         let partitioner = match properties.text("partitioner.class") {
@@ -90,16 +100,22 @@ impl Settings {
         let mut in_flight_max = properties.number_from(IN_FLIGHT, 1, 5)?.unsigned_abs() as usize;
         if is_idempotent && in_flight_max > IDEMPOTENT_IN_FLIGHT_MAX {
             in_flight_max = IDEMPOTENT_IN_FLIGHT_MAX;
-            report(&format!("{IN_FLIGHT} is lowered to {in_flight_max}, because the producer is idempotent"));
+            report(&format!(
+                "{IN_FLIGHT} is lowered to {in_flight_max}, because the producer is idempotent"
+            ));
         }
-        let (linger, request_timeout) =
-            (properties.milliseconds("linger.ms", 5)?, properties.milliseconds("request.timeout.ms", 30_000)?);
+        let (linger, request_timeout) = (
+            properties.milliseconds("linger.ms", 5)?,
+            properties.milliseconds("request.timeout.ms", 30_000)?,
+        );
         let delivery_timeout = match properties.get("delivery.timeout.ms") {
             Some(_) => properties.milliseconds("delivery.timeout.ms", 0)?,
             None => DELIVERY_TIMEOUT.max(linger + request_timeout),
         };
         let request_bytes: usize = properties.number("max.request.size", 1 << 20)?;
-        let batch_bytes_max = request_bytes.saturating_sub(BatchHeader::SIZE_BYTES).clamp(1, BATCH_BYTES_MAX);
+        let batch_bytes_max = request_bytes
+            .saturating_sub(BatchHeader::SIZE_BYTES)
+            .clamp(1, BATCH_BYTES_MAX);
         Ok(Self {
             acks,
             partitioner,
@@ -107,7 +123,9 @@ impl Settings {
             metadata_max_age: properties.milliseconds("metadata.max.age.ms", 300_000)?,
             compression,
             compression_level: compression_level(properties, compression)?,
-            batch_bytes: properties.number("batch.size", 16_384usize)?.clamp(1, batch_bytes_max),
+            batch_bytes: properties
+                .number("batch.size", 16_384usize)?
+                .clamp(1, batch_bytes_max),
             retries,
             backoff: properties.milliseconds("retry.backoff.ms", 100)?,
             backoff_max: properties.milliseconds("retry.backoff.max.ms", 1000)?,
@@ -118,7 +136,11 @@ impl Settings {
             request_timeout,
             is_idempotent,
             // A batch must have time for its attempts.
-            linger: if linger < delivery_timeout { linger } else { delivery_timeout / 2 },
+            linger: if linger < delivery_timeout {
+                linger
+            } else {
+                delivery_timeout / 2
+            },
             request_bytes,
             buffer_bytes: properties.number("buffer.memory", 32 << 20)?,
             in_flight_max,
@@ -129,15 +151,22 @@ impl Settings {
     /// Refuses a record that exceeds `max.request.size` or `buffer.memory`, with the words of the Java producer.
     pub(super) fn check_size(&self, size_bytes: usize) -> Result<(), ClientError> {
         let limit = if size_bytes > self.request_bytes {
-            format!("{}, which is the value of the max.request.size", self.request_bytes)
+            format!(
+                "{}, which is the value of the max.request.size",
+                self.request_bytes
+            )
         } else if size_bytes > self.buffer_bytes {
             "the total memory buffer you have configured with the buffer.memory".to_owned()
         } else {
             return Ok(());
         };
-        let text =
-            format!("The message is {size_bytes} bytes when serialized which is larger than {limit} configuration.");
-        Err(ClientError::refused(ErrorCode::MessageTooLarge.code(), Some(&text)))
+        let text = format!(
+            "The message is {size_bytes} bytes when serialized which is larger than {limit} configuration."
+        );
+        Err(ClientError::refused(
+            ErrorCode::MessageTooLarge.code(),
+            Some(&text),
+        ))
     }
 }
 
@@ -152,27 +181,43 @@ fn is_idempotent(properties: &Properties, acks: i16, retries: u32) -> Result<boo
         ),
         _ => None,
     };
-    if let Some(obstacle) = obstacle.filter(|_| is_wanted && properties.get("enable.idempotence").is_some()) {
+    if let Some(obstacle) =
+        obstacle.filter(|_| is_wanted && properties.get("enable.idempotence").is_some())
+    {
         return Err(PropertyError::Conflict(obstacle));
     }
     let is_idempotent = is_wanted && obstacle.is_none();
     if !is_idempotent && properties.get("transactional.id").is_some() {
-        return Err(PropertyError::Conflict("Cannot set a transactional.id without also enabling idempotence."));
+        return Err(PropertyError::Conflict(
+            "Cannot set a transactional.id without also enabling idempotence.",
+        ));
     }
     Ok(is_idempotent)
 }
 
 /// The level for the codec in use. Those of the others are checked, too.
-fn compression_level(properties: &Properties, compression: Compression) -> Result<Option<i32>, PropertyError> {
+fn compression_level(
+    properties: &Properties,
+    compression: Compression,
+) -> Result<Option<i32>, PropertyError> {
     let mut chosen = None;
     for (codec, name, levels, default) in [
         (Compression::Gzip, "compression.gzip.level", 1..=9, -1),
         (Compression::Lz4, "compression.lz4.level", 1..=17, 9),
-        (Compression::Zstd, "compression.zstd.level", -131_072..=22, 3),
+        (
+            Compression::Zstd,
+            "compression.zstd.level",
+            -131_072..=22,
+            3,
+        ),
     ] {
         let level = properties.number(name, default)?;
         if level != default && !levels.contains(&level) {
-            let reason = format!("Value must be between {} and {}", levels.start(), levels.end());
+            let reason = format!(
+                "Value must be between {} and {}",
+                levels.start(),
+                levels.end()
+            );
             return Err(PropertyError::value(name, &level.to_string(), &reason));
         }
         if codec == compression && level != default {
@@ -196,7 +241,13 @@ mod tests {
         for obstacle in ["acks=1", "retries=0"] {
             assert!(!settings(obstacle).unwrap().is_idempotent);
             for wish in ["enable.idempotence=true", "transactional.id=t"] {
-                assert!(matches!(settings(&format!("{obstacle}\n{wish}")), Err(PropertyError::Conflict(_))), "{wish}");
+                assert!(
+                    matches!(
+                        settings(&format!("{obstacle}\n{wish}")),
+                        Err(PropertyError::Conflict(_))
+                    ),
+                    "{wish}"
+                );
             }
         }
     }
@@ -204,18 +255,40 @@ mod tests {
     #[test]
     fn level_is_that_of_the_codec_in_use() {
         let levels = "compression.gzip.level=1\ncompression.zstd.level=19";
-        let level = |codec: &str| settings(&format!("{levels}\ncompression.type={codec}")).unwrap().compression_level;
-        assert_eq!(["gzip", "zstd", "lz4"].map(level), [Some(1), Some(19), None]);
-        assert!(settings("compression.gzip.level=10").unwrap_err().to_string().ends_with("between 1 and 9"));
+        let level = |codec: &str| {
+            settings(&format!("{levels}\ncompression.type={codec}"))
+                .unwrap()
+                .compression_level
+        };
+        assert_eq!(
+            ["gzip", "zstd", "lz4"].map(level),
+            [Some(1), Some(19), None]
+        );
+        assert!(
+            settings("compression.gzip.level=10")
+                .unwrap_err()
+                .to_string()
+                .ends_with("between 1 and 9")
+        );
     }
 
     #[test]
     fn record_is_measured_as_in_java() {
-        let record = ProducerRecord { value: Some(vec![0; 200].into()), ..Default::default() };
+        let record = ProducerRecord {
+            value: Some(vec![0; 200].into()),
+            ..Default::default()
+        };
         let check = |limit: usize| {
-            settings(&format!("max.request.size={limit}")).unwrap().check_size(record.serialized_bytes())
+            settings(&format!("max.request.size={limit}"))
+                .unwrap()
+                .check_size(record.serialized_bytes())
         };
         assert!(check(286).is_ok());
-        assert!(check(285).unwrap_err().message().starts_with("The message is 286 bytes when serialized"));
+        assert!(
+            check(285)
+                .unwrap_err()
+                .message()
+                .starts_with("The message is 286 bytes when serialized")
+        );
     }
 }

@@ -51,10 +51,21 @@ pub async fn produce_record(
     patience: Duration,
 ) -> Result<RecordMetadata, ProduceError> {
     let described = TopicReader::open(cluster, topic, patience).await?;
-    let index = partition.or_else(|| choose_partition(&described, record.key.as_deref())).ok_or_else(no_leader)?;
-    let headers: Vec<_> = record.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
+    let index = partition
+        .or_else(|| choose_partition(&described, record.key.as_deref()))
+        .ok_or_else(no_leader)?;
+    let headers: Vec<_> = record
+        .headers
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_deref()))
+        .collect();
     let mut builder = BatchBuilder::new(Compression::None);
-    builder.record(record.timestamp_ms, record.key.as_deref(), record.value.as_deref(), &headers);
+    builder.record(
+        record.timestamp_ms,
+        record.key.as_deref(),
+        record.value.as_deref(),
+        &headers,
+    );
     produce_batch(cluster, &described, index, builder.build(), patience).await
 }
 
@@ -71,19 +82,42 @@ pub(crate) async fn produce_batch(
     // This connects, so that a leader that cannot be reached leaves no doubt about the record.
     cluster.version_of::<ProduceRequest>(route).await?;
     let (name, topic_id) = (described.topic().to_owned(), described.topic_id());
-    let partition_data = vec![PartitionProduceData { index, records: Some(batch) }];
+    let partition_data = vec![PartitionProduceData {
+        index,
+        records: Some(batch),
+    }];
     let request = ProduceRequest {
         transactional_id: None,
         acks: -1,
         timeout_ms: cluster.remaining_ms(),
-        topic_data: vec![TopicProduceData { name, topic_id, partition_data }],
+        topic_data: vec![TopicProduceData {
+            name,
+            topic_id,
+            partition_data,
+        }],
     };
-    let response = cluster.call_once(route, i16::MAX, &request).await.map_err(ProduceError::OutcomeUnknown)?;
-    let answer = response.responses.into_iter().flat_map(|topic| topic.partition_responses).next();
+    let response = cluster
+        .call_once(route, i16::MAX, &request)
+        .await
+        .map_err(ProduceError::OutcomeUnknown)?;
+    let answer = response
+        .responses
+        .into_iter()
+        .flat_map(|topic| topic.partition_responses)
+        .next();
     let answer = answer.ok_or_else(|| ProduceError::OutcomeUnknown(unanswered()))?;
-    let of_record = answer.record_errors.iter().find_map(|it| it.batch_index_error_message.as_deref());
-    match ClientError::check(answer.error_code, of_record.or(answer.error_message.as_deref())) {
-        Ok(()) => Ok(RecordMetadata { partition: index, offset: answer.base_offset }),
+    let of_record = answer
+        .record_errors
+        .iter()
+        .find_map(|it| it.batch_index_error_message.as_deref());
+    match ClientError::check(
+        answer.error_code,
+        of_record.or(answer.error_message.as_deref()),
+    ) {
+        Ok(()) => Ok(RecordMetadata {
+            partition: index,
+            offset: answer.base_offset,
+        }),
         Err(error) if may_follow_append(error.code()) => Err(ProduceError::OutcomeUnknown(error)),
         Err(error) => Err(ProduceError::NotWritten(error)),
     }
@@ -92,7 +126,9 @@ pub(crate) async fn produce_batch(
 fn choose_partition(topic: &TopicReader, key: Option<&[u8]>) -> Option<i32> {
     let mut partitions = topic.partitions();
     if let Some(key) = key {
-        let count = i32::try_from(partitions.len()).ok().filter(|count| *count > 0)?;
+        let count = i32::try_from(partitions.len())
+            .ok()
+            .filter(|count| *count > 0)?;
         return Some(partition_of(key, count));
     }
     partitions.retain(|index| topic.leader(*index).is_ok());
@@ -118,7 +154,9 @@ fn may_follow_append(code: Option<ErrorCode>) -> bool {
 mod tests {
     use dohle_protocol::ApiKey;
     use dohle_protocol::messages::ProduceResponse;
-    use dohle_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+    use dohle_protocol::messages::produce_response::{
+        PartitionProduceResponse, TopicProduceResponse,
+    };
 
     use super::*;
     use crate::scripted_broker::{PATIENCE, ScriptedBroker};
@@ -128,19 +166,48 @@ mod tests {
         let mut broker = ScriptedBroker::start().await;
         broker.topics.insert("orders", Ok(10));
         let cluster = Cluster::new(&broker.properties(""), "test", |_| {}).unwrap();
-        let record = ProducerRecord { key: Some("abc".into()), ..Default::default() };
-        let serving = async {
-            let answer = PartitionProduceResponse { error_code: code.code(), base_offset: 41, ..Default::default() };
-            let responses = vec![TopicProduceResponse { partition_responses: vec![answer], ..Default::default() }];
-            broker.next(ApiKey::Produce).await.answer(&ProduceResponse { responses, ..Default::default() });
+        let record = ProducerRecord {
+            key: Some("abc".into()),
+            ..Default::default()
         };
-        tokio::join!(produce_record(&cluster, "orders", None, &record, PATIENCE), serving).0
+        let serving = async {
+            let answer = PartitionProduceResponse {
+                error_code: code.code(),
+                base_offset: 41,
+                ..Default::default()
+            };
+            let responses = vec![TopicProduceResponse {
+                partition_responses: vec![answer],
+                ..Default::default()
+            }];
+            broker.next(ApiKey::Produce).await.answer(&ProduceResponse {
+                responses,
+                ..Default::default()
+            });
+        };
+        tokio::join!(
+            produce_record(&cluster, "orders", None, &record, PATIENCE),
+            serving
+        )
+        .0
     }
 
     #[tokio::test]
     async fn key_chooses_the_partition_and_an_error_says_whether_the_record_may_be_stored() {
-        assert_eq!(produce(ErrorCode::None).await.unwrap(), RecordMetadata { partition: 7, offset: 41 });
-        assert!(matches!(produce(ErrorCode::NotEnoughReplicas).await, Err(ProduceError::NotWritten(_))));
-        assert!(matches!(produce(ErrorCode::RequestTimedOut).await, Err(ProduceError::OutcomeUnknown(_))));
+        assert_eq!(
+            produce(ErrorCode::None).await.unwrap(),
+            RecordMetadata {
+                partition: 7,
+                offset: 41
+            }
+        );
+        assert!(matches!(
+            produce(ErrorCode::NotEnoughReplicas).await,
+            Err(ProduceError::NotWritten(_))
+        ));
+        assert!(matches!(
+            produce(ErrorCode::RequestTimedOut).await,
+            Err(ProduceError::OutcomeUnknown(_))
+        ));
     }
 }

@@ -24,7 +24,11 @@ async fn produce(count: usize, lines: &str, script: impl AsyncFnOnce(ScriptedBro
             producer.add(ProducerRecord::default());
         }
         while !producer.is_idle() {
-            producer.advance(None).await.into_iter().for_each(|delivery| report.send(delivery.outcome).unwrap());
+            producer
+                .advance(None)
+                .await
+                .into_iter()
+                .for_each(|delivery| report.send(delivery.outcome).unwrap());
         }
     };
     tokio::join!(producing, script(broker, outcomes));
@@ -32,19 +36,33 @@ async fn produce(count: usize, lines: &str, script: impl AsyncFnOnce(ScriptedBro
 
 fn accept(exchange: Exchange, throttle_time_ms: i32) {
     let partition_responses = vec![PartitionProduceResponse::default()];
-    let responses = vec![TopicProduceResponse { partition_responses, ..Default::default() }];
-    exchange.answer(&ProduceResponse { responses, throttle_time_ms, ..Default::default() });
+    let responses = vec![TopicProduceResponse {
+        partition_responses,
+        ..Default::default()
+    }];
+    exchange.answer(&ProduceResponse {
+        responses,
+        throttle_time_ms,
+        ..Default::default()
+    });
 }
 
 #[tokio::test]
 async fn request_behind_another_keeps_its_whole_request_timeout() {
-    produce(2, "delivery.timeout.ms=100000\nrequest.timeout.ms=600000", async |mut broker, mut outcomes| {
-        for exchange in [broker.next(ApiKey::Produce).await, broker.next(ApiKey::Produce).await] {
-            pass(Duration::from_secs(60)).await;
-            accept(exchange, 0);
-            outcomes.recv().await.unwrap().unwrap();
-        }
-    })
+    produce(
+        2,
+        "delivery.timeout.ms=100000\nrequest.timeout.ms=600000",
+        async |mut broker, mut outcomes| {
+            for exchange in [
+                broker.next(ApiKey::Produce).await,
+                broker.next(ApiKey::Produce).await,
+            ] {
+                pass(Duration::from_secs(60)).await;
+                accept(exchange, 0);
+                outcomes.recv().await.unwrap().unwrap();
+            }
+        },
+    )
     .await;
 }
 
@@ -52,7 +70,10 @@ async fn request_behind_another_keeps_its_whole_request_timeout() {
 async fn throttle_time_delays_the_next_request_and_ends_none_that_is_under_way() {
     let lines = "request.timeout.ms=30000\nmax.in.flight.requests.per.connection=2";
     produce(3, lines, async |mut broker, mut outcomes| {
-        let (first, second) = (broker.next(ApiKey::Produce).await, broker.next(ApiKey::Produce).await);
+        let (first, second) = (
+            broker.next(ApiKey::Produce).await,
+            broker.next(ApiKey::Produce).await,
+        );
         let throttled = Instant::now();
         accept(first, 60_000);
         outcomes.recv().await.unwrap().unwrap();

@@ -2,7 +2,9 @@
 
 use dohle_model::PartitionIndex;
 use dohle_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use dohle_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse};
+use dohle_protocol::messages::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse,
+};
 
 use super::Producer;
 use super::partition::Batch;
@@ -17,10 +19,17 @@ const ADD_VERSION_MAX: i16 = 3;
 
 impl Producer {
     /// Tells the coordinator of new partitions in the transaction, if the producer has a `transactional.id`.
-    pub(super) async fn add_to_transaction(&mut self, batches: &[Batch]) -> Result<(), ClientError> {
-        let (Some(id), Some((producer_id, epoch))) = (&self.transactional_id, self.producer) else { return Ok(()) };
+    pub(super) async fn add_to_transaction(
+        &mut self,
+        batches: &[Batch],
+    ) -> Result<(), ClientError> {
+        let (Some(id), Some((producer_id, epoch))) = (&self.transactional_id, self.producer) else {
+            return Ok(());
+        };
         let indexes = batches.iter().map(|batch| batch.partition);
-        let new: Vec<PartitionIndex> = indexes.filter(|index| !self.partitions[index].is_in_transaction).collect();
+        let new: Vec<PartitionIndex> = indexes
+            .filter(|index| !self.partitions[index].is_in_transaction)
+            .collect();
         if new.is_empty() {
             return Ok(());
         }
@@ -35,11 +44,22 @@ impl Producer {
             ..Default::default()
         };
         let check = |added: &AddPartitionsToTxnResponse| {
-            let mut results = added.results_by_topic_v3_and_below.iter().flat_map(|topic| &topic.results_by_partition);
+            let mut results = added
+                .results_by_topic_v3_and_below
+                .iter()
+                .flat_map(|topic| &topic.results_by_partition);
             results.try_for_each(|result| ClientError::check(result.partition_error_code, None))
         };
-        self.cluster.begin_within("addPartitionsToTxn", self.settings.delivery_timeout);
-        self.cluster.ask_coordinator((CoordinatorKind::Transaction, id), ADD_VERSION_MAX, &request, check).await?;
+        self.cluster
+            .begin_within("addPartitionsToTxn", self.settings.delivery_timeout);
+        self.cluster
+            .ask_coordinator(
+                (CoordinatorKind::Transaction, id),
+                ADD_VERSION_MAX,
+                &request,
+                check,
+            )
+            .await?;
         for index in new {
             self.partition(index).is_in_transaction = true;
         }
@@ -56,8 +76,12 @@ impl Producer {
     /// If records have no outcome yet: see [`flush`](Self::flush).
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         assert!(self.is_idle(), "the producer was flushed");
-        let is_open = self.partitions.values().any(|partition| partition.is_in_transaction);
-        let (Some(id), Some((producer_id, producer_epoch)), true) = (&self.transactional_id, self.producer, is_open)
+        let is_open = self
+            .partitions
+            .values()
+            .any(|partition| partition.is_in_transaction);
+        let (Some(id), Some((producer_id, producer_epoch)), true) =
+            (&self.transactional_id, self.producer, is_open)
         else {
             return Ok(());
         };
@@ -68,9 +92,19 @@ impl Producer {
             committed: true,
         };
         let check = |ended: &EndTxnResponse| ClientError::check(ended.error_code, None);
-        self.cluster.begin_within("commitTransaction", self.settings.max_block);
-        self.cluster.ask_coordinator((CoordinatorKind::Transaction, id), END_VERSION_MAX, &request, check).await?;
-        self.partitions.values_mut().for_each(|partition| partition.is_in_transaction = false);
+        self.cluster
+            .begin_within("commitTransaction", self.settings.max_block);
+        self.cluster
+            .ask_coordinator(
+                (CoordinatorKind::Transaction, id),
+                END_VERSION_MAX,
+                &request,
+                check,
+            )
+            .await?;
+        self.partitions
+            .values_mut()
+            .for_each(|partition| partition.is_in_transaction = false);
         Ok(())
     }
 }

@@ -27,8 +27,16 @@ pub(super) struct Acknowledgements(BTreeMap<TopicIdPartition, Vec<(OffsetRange, 
 
 impl Acknowledgements {
     /// Adds offsets that have no acknowledgement yet, in any order. Those without a `kind` are a gap.
-    pub(super) fn add(&mut self, partition: TopicIdPartition, offsets: OffsetRange, kind: Option<AcknowledgeType>) {
-        let (ranges, code) = (self.0.entry(partition).or_default(), kind.map_or(GAP, |kind| kind as i8));
+    pub(super) fn add(
+        &mut self,
+        partition: TopicIdPartition,
+        offsets: OffsetRange,
+        kind: Option<AcknowledgeType>,
+    ) {
+        let (ranges, code) = (
+            self.0.entry(partition).or_default(),
+            kind.map_or(GAP, |kind| kind as i8),
+        );
         match ranges.last_mut() {
             Some((last, last_code)) if *last_code == code && last.end() + 1 == *offsets.start() => {
                 *last = *last.start()..=*offsets.end();
@@ -46,9 +54,14 @@ impl Acknowledgements {
     }
 
     /// The first offset, the last offset and the type of each range, in the ascending order that brokers require.
-    pub(super) fn batches(&self, partition: TopicIdPartition) -> impl Iterator<Item = (i64, i64, i8)> + use<> {
+    pub(super) fn batches(
+        &self,
+        partition: TopicIdPartition,
+    ) -> impl Iterator<Item = (i64, i64, i8)> + use<> {
         let ranges = self.0.get(&partition).into_iter().flatten();
-        let mut batches: Vec<_> = ranges.map(|(offsets, code)| (*offsets.start(), *offsets.end(), *code)).collect();
+        let mut batches: Vec<_> = ranges
+            .map(|(offsets, code)| (*offsets.start(), *offsets.end(), *code))
+            .collect();
         batches.sort_unstable();
         batches.into_iter()
     }
@@ -56,8 +69,14 @@ impl Acknowledgements {
     /// The number of records in a partition, and the offsets from the first to the last one. `None` if there are only
     /// gaps.
     pub(super) fn records(&self, partition: TopicIdPartition) -> Option<(u64, OffsetRange)> {
-        let batches: Vec<_> = self.batches(partition).filter(|(.., code)| *code != GAP).collect();
-        let count = batches.iter().map(|(first, last, _)| last.abs_diff(*first) + 1).sum();
+        let batches: Vec<_> = self
+            .batches(partition)
+            .filter(|(.., code)| *code != GAP)
+            .collect();
+        let count = batches
+            .iter()
+            .map(|(first, last, _)| last.abs_diff(*first) + 1)
+            .sum();
         Some((count, batches.first()?.0..=batches.last()?.1))
     }
 }
@@ -77,7 +96,10 @@ mod tests {
             all.add(partition, offset..=offset, Some(AcknowledgeType::Accept));
         }
         all.add(partition, 5..=5, Some(AcknowledgeType::Reject));
-        assert_eq!(Vec::from_iter(all.batches(partition)), [(0, 1, 1), (2, 3, 0), (4, 4, 1), (5, 5, 3)]);
+        assert_eq!(
+            Vec::from_iter(all.batches(partition)),
+            [(0, 1, 1), (2, 3, 0), (4, 4, 1), (5, 5, 3)]
+        );
         assert_eq!(all.records(partition), Some((4, 0..=5)));
     }
 }

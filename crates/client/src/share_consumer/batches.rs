@@ -34,7 +34,11 @@ impl Remaining {
 
     /// Moves the offsets up to and including `last` to `taken`.
     fn take_through(&mut self, last: i64, taken: &mut Vec<OffsetRange>) {
-        while let Some(range) = self.0.front_mut().filter(|range| range.first_offset <= last) {
+        while let Some(range) = self
+            .0
+            .front_mut()
+            .filter(|range| range.first_offset <= last)
+        {
             taken.push(range.first_offset..=range.last_offset.min(last));
             if range.last_offset > last {
                 range.first_offset = last + 1;
@@ -46,7 +50,10 @@ impl Remaining {
 
     /// Removes the first offset if it is this one, and returns its delivery count.
     fn take(&mut self, offset: i64) -> Option<i16> {
-        let range = self.0.front_mut().filter(|range| range.first_offset == offset)?;
+        let range = self
+            .0
+            .front_mut()
+            .filter(|range| range.first_offset == offset)?;
         let delivery_count = range.delivery_count;
         if range.last_offset > offset {
             range.first_offset += 1;
@@ -62,8 +69,17 @@ impl Unpacked {
         let mut acquired = data.acquired_records;
         acquired.sort_by_key(|range| range.first_offset);
         let (mut unpacked, mut remaining) = (Self::default(), Remaining(acquired.into()));
-        if let Err(cause) = unpacked.take(partition, data.records.unwrap_or_default(), &mut remaining, checks_crcs) {
-            let offset = unpacked.damaged.first().map(|offsets| *offsets.start()).or(remaining.first());
+        if let Err(cause) = unpacked.take(
+            partition,
+            data.records.unwrap_or_default(),
+            &mut remaining,
+            checks_crcs,
+        ) {
+            let offset = unpacked
+                .damaged
+                .first()
+                .map(|offsets| *offsets.start())
+                .or(remaining.first());
             let ((topic, index), offset) = (partition, offset.unwrap_or_default());
             let rejected = unpacked.damaged.last().map_or_else(String::new, |last| {
                 format!(". Its records from offset {offset} to {} are rejected, and not delivered again", last.end())
@@ -71,7 +87,10 @@ impl Unpacked {
             let text = format!(
                 "Record batch for partition {topic}-{index} at offset {offset} is invalid, cause: {cause}{rejected}"
             );
-            unpacked.error = Some(ClientError::refused(ErrorCode::CorruptMessage.code(), Some(&text)));
+            unpacked.error = Some(ClientError::refused(
+                ErrorCode::CorruptMessage.code(),
+                Some(&text),
+            ));
         }
         unpacked
     }
@@ -99,7 +118,9 @@ impl Unpacked {
             }
             for record in records(&batch)? {
                 remaining.take_through(record.offset.saturating_sub(1), &mut self.gaps);
-                let Some(delivery_count) = remaining.take(record.offset) else { continue };
+                let Some(delivery_count) = remaining.take(record.offset) else {
+                    continue;
+                };
                 let record = ConsumerRecord {
                     partition: partition.clone(),
                     offset: record.offset,
@@ -134,7 +155,11 @@ mod tests {
     }
 
     /// Returns the offsets and delivery counts of the records, too.
-    fn unpack(batches: &[Vec<u8>], acquired: &[(i64, i64, i16)], checks_crcs: bool) -> (Vec<(i64, i16)>, Unpacked) {
+    fn unpack(
+        batches: &[Vec<u8>],
+        acquired: &[(i64, i64, i16)],
+        checks_crcs: bool,
+    ) -> (Vec<(i64, i16)>, Unpacked) {
         let range = |&(first_offset, last_offset, delivery_count)| AcquiredRecords {
             first_offset,
             last_offset,
@@ -146,12 +171,23 @@ mod tests {
             ..Default::default()
         };
         let unpacked = Unpacked::of(&("t".to_owned(), 0), data, checks_crcs);
-        (unpacked.records.iter().map(|(record, count)| (record.offset, *count)).collect(), unpacked)
+        (
+            unpacked
+                .records
+                .iter()
+                .map(|(record, count)| (record.offset, *count))
+                .collect(),
+            unpacked,
+        )
     }
 
     #[test]
     fn only_acquired_records_are_returned_and_offsets_without_one_are_gaps() {
-        let (records, unpacked) = unpack(&[batch(0, 4), batch(6, 2)], &[(3, 6, 1), (1, 1, 2), (8, 9, 1)], true);
+        let (records, unpacked) = unpack(
+            &[batch(0, 4), batch(6, 2)],
+            &[(3, 6, 1), (1, 1, 2), (8, 9, 1)],
+            true,
+        );
         assert_eq!(records, [(1, 2), (3, 1), (6, 1)]);
         assert_eq!(unpacked.gaps, [4..=5, 8..=9]);
         assert!(unpacked.error.is_none());
@@ -164,8 +200,17 @@ mod tests {
         damaged[digit] = b'9';
         let batches = [batch(0, 1), damaged, batch(4, 1)];
         let (records, unpacked) = unpack(&batches, &[(0, 0, 1), (2, 4, 1)], true);
-        assert_eq!((records, unpacked.gaps, unpacked.damaged), (vec![(0, 1)], vec![], vec![2..=3]));
-        assert!(unpacked.error.unwrap().message().contains("t-0 at offset 2 is invalid, cause: Record is corrupt"));
+        assert_eq!(
+            (records, unpacked.gaps, unpacked.damaged),
+            (vec![(0, 1)], vec![], vec![2..=3])
+        );
+        assert!(
+            unpacked
+                .error
+                .unwrap()
+                .message()
+                .contains("t-0 at offset 2 is invalid, cause: Record is corrupt")
+        );
         assert_eq!(unpack(&batches, &[(0, 4, 1)], false).0.len(), 5);
     }
 
@@ -174,7 +219,16 @@ mod tests {
         let batches = [batch(0, 1), batch(1, 1)[..65].to_vec()];
         assert!(unpack(&batches, &[(0, 0, 1)], true).1.error.is_none());
         let (records, unpacked) = unpack(&batches, &[(0, 1, 1)], true);
-        assert_eq!((records.len(), unpacked.gaps.len(), unpacked.damaged.len()), (1, 0, 0));
-        assert!(unpacked.error.unwrap().message().contains("t-0 at offset 1 is invalid"));
+        assert_eq!(
+            (records.len(), unpacked.gaps.len(), unpacked.damaged.len()),
+            (1, 0, 0)
+        );
+        assert!(
+            unpacked
+                .error
+                .unwrap()
+                .message()
+                .contains("t-0 at offset 1 is invalid")
+        );
     }
 }

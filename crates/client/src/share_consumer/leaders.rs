@@ -32,7 +32,14 @@ pub(super) struct Leaders {
 impl Leaders {
     pub(super) fn new(cluster: Cluster, settings: Arc<Settings>) -> Self {
         let backoff = Backoff::new(settings.backoff, settings.backoff_max);
-        Self { cluster, settings, leaders: BTreeMap::new(), lookup: JoinSet::new(), last_lookup: None, backoff }
+        Self {
+            cluster,
+            settings,
+            leaders: BTreeMap::new(),
+            lookup: JoinSet::new(),
+            last_lookup: None,
+            backoff,
+        }
     }
 
     /// The partitions that each broker leads. Those without a known leader are missing.
@@ -49,7 +56,10 @@ impl Leaders {
     /// Forgets the leader of a partition that has answered with a transient error.
     pub(super) fn forget(&mut self, partition: TopicIdPartition, error: &ClientError) {
         self.leaders.remove(&partition);
-        self.warn_if_lasting(format!("Partition {}-{} cannot be read yet: {error}", self.settings.topic, partition.1));
+        self.warn_if_lasting(format!(
+            "Partition {}-{} cannot be read yet: {error}",
+            self.settings.topic, partition.1
+        ));
     }
 
     pub(super) fn forget_broker(&mut self, broker: BrokerId) {
@@ -62,17 +72,27 @@ impl Leaders {
     /// If the topic cannot be read, and that will not pass.
     pub(super) async fn refresh(&mut self, assignment: &Partitions) -> Result<(), ClientError> {
         if self.lookup.is_empty() {
-            let is_complete = !self.leaders.is_empty() && assignment.iter().all(|it| self.leaders.contains_key(it));
+            let is_complete = !self.leaders.is_empty()
+                && assignment.iter().all(|it| self.leaders.contains_key(it));
             let backoff = self.backoff.current_pause();
-            let pause = if is_complete { self.settings.metadata_max_age.max(backoff) } else { backoff };
+            let pause = if is_complete {
+                self.settings.metadata_max_age.max(backoff)
+            } else {
+                backoff
+            };
             if let Some(last) = self.last_lookup {
                 sleep_until(last + pause).await;
             }
             self.look_up();
         }
-        let Some(metadata) = self.lookup.join_next().await else { return Ok(()) };
+        let Some(metadata) = self.lookup.join_next().await else {
+            return Ok(());
+        };
         let backoff_max = self.settings.backoff_max;
-        let is_repeated = self.last_lookup.replace(Instant::now()).is_some_and(|last| last.elapsed() < backoff_max * 2);
+        let is_repeated = self
+            .last_lookup
+            .replace(Instant::now())
+            .is_some_and(|last| last.elapsed() < backoff_max * 2);
         if !is_repeated {
             self.backoff.reset();
         }
@@ -80,16 +100,28 @@ impl Leaders {
         match joined(metadata).and_then(|metadata| self.update(metadata)) {
             Err(error) if !error.is_temporary() => return Err(error),
             Err(error @ ClientError::Refused { .. }) => {
-                self.warn_if_lasting(format!("waiting for topic {}: {error}", self.settings.topic));
+                self.warn_if_lasting(format!(
+                    "waiting for topic {}: {error}",
+                    self.settings.topic
+                ));
             }
             // The cluster has reported the addresses that do not answer.
             Err(_) => {}
             Ok(()) => {
-                let is_current = |id| self.leaders.keys().next().is_none_or(|(topic_id, _)| topic_id == id);
-                if let Some((_, index)) =
-                    assignment.iter().find(|it| is_current(&it.0) && !self.leaders.contains_key(it))
+                let is_current = |id| {
+                    self.leaders
+                        .keys()
+                        .next()
+                        .is_none_or(|(topic_id, _)| topic_id == id)
+                };
+                if let Some((_, index)) = assignment
+                    .iter()
+                    .find(|it| is_current(&it.0) && !self.leaders.contains_key(it))
                 {
-                    self.warn_if_lasting(format!("Waiting for a leader of partition {}-{index}", self.settings.topic));
+                    self.warn_if_lasting(format!(
+                        "Waiting for a leader of partition {}-{index}",
+                        self.settings.topic
+                    ));
                 }
             }
         }
@@ -97,14 +129,18 @@ impl Leaders {
     }
 
     fn look_up(&mut self) {
-        let topic = MetadataRequestTopic { name: Some(self.settings.topic.clone()), ..Default::default() };
+        let topic = MetadataRequestTopic {
+            name: Some(self.settings.topic.clone()),
+            ..Default::default()
+        };
         let request = MetadataRequest {
             topics: Some(vec![topic]),
             allow_auto_topic_creation: self.settings.creates_topics,
             ..Default::default()
         };
         let cluster = self.cluster.single_attempt("metadata");
-        self.lookup.spawn(async move { cluster.call(Route::Any, &request).await });
+        self.lookup
+            .spawn(async move { cluster.call(Route::Any, &request).await });
     }
 
     fn update(&mut self, metadata: MetadataResponse) -> Result<(), ClientError> {
@@ -113,8 +149,13 @@ impl Leaders {
         self.leaders.clear();
         for topic in metadata.topics {
             ClientError::check_topic(topic.error_code, &self.settings.topic)?;
-            let led = topic.partitions.iter().filter(|partition| partition.leader_id >= 0);
-            self.leaders.extend(led.map(|it| ((topic.topic_id, it.partition_index), BrokerId(it.leader_id))));
+            let led = topic
+                .partitions
+                .iter()
+                .filter(|partition| partition.leader_id >= 0);
+            self.leaders.extend(
+                led.map(|it| ((topic.topic_id, it.partition_index), BrokerId(it.leader_id))),
+            );
         }
         Ok(())
     }

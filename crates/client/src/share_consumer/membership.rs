@@ -54,7 +54,11 @@ impl Membership {
         };
         let mut task = JoinSet::new();
         task.spawn(member.run(activities));
-        Self { activity, assignment, task }
+        Self {
+            activity,
+            assignment,
+            task,
+        }
     }
 
     pub(super) fn set(&self, activity: Activity) {
@@ -68,7 +72,10 @@ impl Membership {
     pub(super) async fn next_assignment(&mut self) -> Result<Partitions, ClientError> {
         let has_ended = self.assignment.changed().await.is_err();
         let assignment = self.assignment.borrow_and_update().clone()?;
-        assert!(!has_ended, "the task of a member ends with an error, or when the consumer closes");
+        assert!(
+            !has_ended,
+            "the task of a member ends with an error, or when the consumer closes"
+        );
         Ok(assignment)
     }
 
@@ -119,7 +126,8 @@ impl Member {
                 match self.heartbeat().await {
                     Ok(pause) => due = Instant::now() + pause,
                     Err(error) => {
-                        self.assignments.send_modify(|assignment| *assignment = Err(error));
+                        self.assignments
+                            .send_modify(|assignment| *assignment = Err(error));
                         break;
                     }
                 }
@@ -146,7 +154,9 @@ impl Member {
             Err(error) => error,
         };
         match (error.code(), &error) {
-            (Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch), _) => self.lose_partitions(),
+            (Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch), _) => {
+                self.lose_partitions()
+            }
             (Some(ErrorCode::UnsupportedVersion), _) | (_, ClientError::Unsupported(_)) => {
                 let text = "The cluster does not support the share group protocol. It needs Kafka 4.1 or later, and the feature \
                             share.version, which kafka-features shows and enables.";
@@ -163,7 +173,11 @@ impl Member {
         self.backoff.reset();
         if let Some(assigned) = response.assignment {
             let topics = assigned.topic_partitions.iter();
-            self.assign(topics.flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index))).collect());
+            self.assign(
+                topics
+                    .flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index)))
+                    .collect(),
+            );
         }
         let interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
         if !self.assignment.is_empty() {
@@ -191,7 +205,11 @@ impl Member {
             let request = self.bare_heartbeat(LEAVE);
             // The first attempt may only show that the coordinator has moved. After the second, the session ends by
             // itself.
-            if self.call(&request).await.is_err_and(|error| error.is_transient()) {
+            if self
+                .call(&request)
+                .await
+                .is_err_and(|error| error.is_transient())
+            {
                 self.coordinator = None;
                 let _ = self.call(&request).await;
             }
@@ -210,17 +228,30 @@ impl Member {
         }
     }
 
-    async fn call(&mut self, request: &ShareGroupHeartbeatRequest) -> Result<ShareGroupHeartbeatResponse, ClientError> {
-        let mut connection = match self.coordinator.take().filter(|connection| !connection.has_ended()) {
+    async fn call(
+        &mut self,
+        request: &ShareGroupHeartbeatRequest,
+    ) -> Result<ShareGroupHeartbeatResponse, ClientError> {
+        let mut connection = match self
+            .coordinator
+            .take()
+            .filter(|connection| !connection.has_ended())
+        {
             Some(connection) => connection,
             None => {
-                let route = self.cluster.coordinator(CoordinatorKind::Group, &self.settings.group).await?;
+                let route = self
+                    .cluster
+                    .coordinator(CoordinatorKind::Group, &self.settings.group)
+                    .await?;
                 self.cluster.open(route).await?
             }
         };
         // The group may admit the member even if its response is lost.
         self.epoch.get_or_insert(JOIN);
-        let response = connection.call(request).await.inspect_err(|_| self.cluster.avoid(connection.address()))?;
+        let response = connection
+            .call(request)
+            .await
+            .inspect_err(|_| self.cluster.avoid(connection.address()))?;
         self.coordinator = Some(connection);
         ClientError::check(response.error_code, response.error_message.as_deref())?;
         Ok(response)

@@ -5,8 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dohle_model::{BrokerId, Uuid};
-use dohle_protocol::messages::share_acknowledge_request::{self, AcknowledgePartition, AcknowledgeTopic};
-use dohle_protocol::messages::share_fetch_request::{self, FetchPartition, FetchTopic, ForgottenTopic};
+use dohle_protocol::messages::share_acknowledge_request::{
+    self, AcknowledgePartition, AcknowledgeTopic,
+};
+use dohle_protocol::messages::share_fetch_request::{
+    self, FetchPartition, FetchTopic, ForgottenTopic,
+};
 use dohle_protocol::messages::share_fetch_response::PartitionData;
 use dohle_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
 
@@ -50,7 +54,13 @@ pub(super) struct ShareSession {
 
 impl ShareSession {
     pub(super) fn new(broker: BrokerId, connection: Connection, settings: Arc<Settings>) -> Self {
-        Self { broker, connection, settings, next_epoch: INITIAL_EPOCH, partitions: Partitions::new() }
+        Self {
+            broker,
+            connection,
+            settings,
+            next_epoch: INITIAL_EPOCH,
+            partitions: Partitions::new(),
+        }
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -70,22 +80,46 @@ impl ShareSession {
         acknowledgements: &Acknowledgements,
         limits: FetchLimits,
     ) -> Request {
-        let named: Partitions =
-            partitions.difference(&self.partitions).copied().chain(acknowledgements.partitions()).collect();
+        let named: Partitions = partitions
+            .difference(&self.partitions)
+            .copied()
+            .chain(acknowledgements.partitions())
+            .collect();
         let partition = |partition: TopicIdPartition| {
-            let batches = acknowledgements.batches(partition).map(|(first_offset, last_offset, code)| {
-                share_fetch_request::AcknowledgementBatch { first_offset, last_offset, acknowledge_types: vec![code] }
-            });
+            let batches =
+                acknowledgements
+                    .batches(partition)
+                    .map(|(first_offset, last_offset, code)| {
+                        share_fetch_request::AcknowledgementBatch {
+                            first_offset,
+                            last_offset,
+                            acknowledge_types: vec![code],
+                        }
+                    });
             FetchPartition {
                 partition_index: partition.1,
                 acknowledgement_batches: batches.collect(),
                 ..Default::default()
             }
         };
-        let topics = by_topic_id(named, partition).map(|(topic_id, partitions)| FetchTopic { topic_id, partitions });
-        let forgotten = by_topic_id(self.partitions.difference(&partitions).copied(), |(_, index)| index);
-        let forgotten = forgotten.map(|(topic_id, partitions)| ForgottenTopic { topic_id, partitions }).collect();
-        let (share_session_epoch, max_records) = (self.take_epoch(), limits.max_records.try_into().unwrap_or(i32::MAX));
+        let topics = by_topic_id(named, partition).map(|(topic_id, partitions)| FetchTopic {
+            topic_id,
+            partitions,
+        });
+        let forgotten = by_topic_id(
+            self.partitions.difference(&partitions).copied(),
+            |(_, index)| index,
+        );
+        let forgotten = forgotten
+            .map(|(topic_id, partitions)| ForgottenTopic {
+                topic_id,
+                partitions,
+            })
+            .collect();
+        let (share_session_epoch, max_records) = (
+            self.take_epoch(),
+            limits.max_records.try_into().unwrap_or(i32::MAX),
+        );
         self.partitions = partitions;
         Request::Fetch(ShareFetchRequest {
             group_id: Some(self.settings.group.clone()),
@@ -134,16 +168,26 @@ impl ShareSession {
         std::mem::replace(&mut self.next_epoch, next)
     }
 
-    fn acknowledge_request(&self, share_session_epoch: i32, acknowledgements: &Acknowledgements) -> Request {
+    fn acknowledge_request(
+        &self,
+        share_session_epoch: i32,
+        acknowledgements: &Acknowledgements,
+    ) -> Request {
         let partition = |partition: TopicIdPartition| {
-            let batches = acknowledgements.batches(partition).map(|(first_offset, last_offset, code)| {
-                share_acknowledge_request::AcknowledgementBatch {
-                    first_offset,
-                    last_offset,
-                    acknowledge_types: vec![code],
-                }
-            });
-            AcknowledgePartition { partition_index: partition.1, acknowledgement_batches: batches.collect() }
+            let batches =
+                acknowledgements
+                    .batches(partition)
+                    .map(|(first_offset, last_offset, code)| {
+                        share_acknowledge_request::AcknowledgementBatch {
+                            first_offset,
+                            last_offset,
+                            acknowledge_types: vec![code],
+                        }
+                    });
+            AcknowledgePartition {
+                partition_index: partition.1,
+                acknowledgement_batches: batches.collect(),
+            }
         };
         let topics = by_topic_id(acknowledgements.partitions(), partition);
         Request::Acknowledge(ShareAcknowledgeRequest {
@@ -151,7 +195,12 @@ impl ShareSession {
             member_id: Some(self.settings.member_id.clone()),
             share_session_epoch,
             is_renew_ack: false,
-            topics: topics.map(|(topic_id, partitions)| AcknowledgeTopic { topic_id, partitions }).collect(),
+            topics: topics
+                .map(|(topic_id, partitions)| AcknowledgeTopic {
+                    topic_id,
+                    partitions,
+                })
+                .collect(),
         })
     }
 
@@ -162,8 +211,10 @@ impl ShareSession {
         for topic in answer.responses {
             for data in topic.partitions {
                 let partition = (topic.topic_id, data.partition_index);
-                let checked =
-                    ClientError::check(data.acknowledge_error_code, data.acknowledge_error_message.as_deref());
+                let checked = ClientError::check(
+                    data.acknowledge_error_code,
+                    data.acknowledge_error_message.as_deref(),
+                );
                 response.acknowledged.insert(partition, checked);
                 response.fetched.push((partition, data));
             }
@@ -171,14 +222,19 @@ impl ShareSession {
         Ok(response)
     }
 
-    async fn call_acknowledge(&mut self, request: &ShareAcknowledgeRequest) -> Result<Response, ClientError> {
+    async fn call_acknowledge(
+        &mut self,
+        request: &ShareAcknowledgeRequest,
+    ) -> Result<Response, ClientError> {
         let answer = self.connection.call(request).await?;
         ClientError::check(answer.error_code, answer.error_message.as_deref())?;
         let mut response = Response::default();
         for topic in answer.responses {
             for data in topic.partitions {
                 let checked = ClientError::check(data.error_code, data.error_message.as_deref());
-                response.acknowledged.insert((topic.topic_id, data.partition_index), checked);
+                response
+                    .acknowledged
+                    .insert((topic.topic_id, data.partition_index), checked);
             }
         }
         Ok(response)
@@ -192,7 +248,10 @@ fn by_topic_id<T>(
 ) -> std::collections::btree_map::IntoIter<Uuid, Vec<T>> {
     let mut topics = BTreeMap::<Uuid, Vec<T>>::new();
     for partition in partitions {
-        topics.entry(partition.0).or_default().push(entry(partition));
+        topics
+            .entry(partition.0)
+            .or_default()
+            .push(entry(partition));
     }
     topics.into_iter()
 }

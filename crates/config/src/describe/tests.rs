@@ -9,7 +9,9 @@ fn server(extra: &str) -> ServerConfig {
          listeners=PLAINTEXT://127.0.0.1:19092,CONTROLLER://127.0.0.1:19192\ncontroller.listener.names=CONTROLLER\n\
          log.dirs=/data\n{extra}"
     );
-    ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap()).unwrap().0
+    ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap())
+        .unwrap()
+        .0
 }
 
 /// Value, source, type and flags, followed by ` source:name=value` for every synonym.
@@ -18,7 +20,14 @@ fn show(described: &[DescribedConfig], name: &str) -> String {
     let layers: String = entry
         .synonyms
         .iter()
-        .map(|layer| format!(" {}:{}={}", layer.source.code(), layer.name, layer.value.as_deref().unwrap_or("null")))
+        .map(|layer| {
+            format!(
+                " {}:{}={}",
+                layer.source.code(),
+                layer.name,
+                layer.value.as_deref().unwrap_or("null")
+            )
+        })
         .collect();
     format!(
         "{} {} {}{}{}{layers}",
@@ -32,11 +41,18 @@ fn show(described: &[DescribedConfig], name: &str) -> String {
 
 #[test]
 fn numbers_and_switches_of_dohle_are_described_and_its_texts_are_hidden() {
-    let settings = "memory.limit.bytes=268435456\nconsole.schema.registry.url=http://name:secret@registry";
+    let settings =
+        "memory.limit.bytes=268435456\nconsole.schema.registry.url=http://name:secret@registry";
     let described = describe_broker(&server(settings), None, true, false);
-    assert_eq!(show(&described, "memory.limit.bytes"), "268435456 4 LONG ro 4:memory.limit.bytes=268435456");
+    assert_eq!(
+        show(&described, "memory.limit.bytes"),
+        "268435456 4 LONG ro 4:memory.limit.bytes=268435456"
+    );
     let url = show(&described, "console.schema.registry.url");
-    assert!(url.contains("sensitive") && !url.contains("secret"), "{url}");
+    assert!(
+        url.contains("sensitive") && !url.contains("secret"),
+        "{url}"
+    );
 }
 
 /// Responses of a Kafka 4.3.1 broker.
@@ -48,14 +64,23 @@ fn topic_descriptions() {
     ]);
     let described = describe_topic(&server(""), &overrides, None, true, false);
     for (name, expected) in [
-        ("cleanup.policy", "compact,delete 1 LIST 1:cleanup.policy=compact,delete 5:log.cleanup.policy=delete"),
+        (
+            "cleanup.policy",
+            "compact,delete 1 LIST 1:cleanup.policy=compact,delete 5:log.cleanup.policy=delete",
+        ),
         ("retention.ms", "86400000 1 LONG 1:retention.ms=86400000"),
         ("segment.ms", "604800000 5 LONG"),
         ("segment.jitter.ms", "0 5 LONG"),
         ("flush.ms", "9223372036854775807 5 LONG"),
         ("leader.replication.throttled.replicas", " 5 LIST"),
-        ("max.message.bytes", "1048588 5 INT 5:message.max.bytes=1048588"),
-        ("min.cleanable.dirty.ratio", "0.5 5 DOUBLE 5:log.cleaner.min.cleanable.ratio=0.5"),
+        (
+            "max.message.bytes",
+            "1048588 5 INT 5:message.max.bytes=1048588",
+        ),
+        (
+            "min.cleanable.dirty.ratio",
+            "0.5 5 DOUBLE 5:log.cleaner.min.cleanable.ratio=0.5",
+        ),
         ("remote.storage.enable", "false 5 BOOLEAN"),
     ] {
         assert_eq!(show(&described, name), expected, "{name}");
@@ -68,8 +93,14 @@ fn topics_inherit_settings_of_the_file() {
     let server = server("log.retention.ms=5\nmessage.max.bytes=2000000\nlog.roll.hours=1\n");
     let described = describe_topic(&server, &BTreeMap::new(), None, true, false);
     for (name, expected) in [
-        ("retention.ms", "5 4 LONG 4:log.retention.ms=5 5:log.retention.hours=168"),
-        ("max.message.bytes", "2000000 4 INT 4:message.max.bytes=2000000 5:message.max.bytes=1048588"),
+        (
+            "retention.ms",
+            "5 4 LONG 4:log.retention.ms=5 5:log.retention.hours=168",
+        ),
+        (
+            "max.message.bytes",
+            "2000000 4 INT 4:message.max.bytes=2000000 5:message.max.bytes=1048588",
+        ),
         ("segment.ms", "3600000 5 LONG"),
     ] {
         assert_eq!(show(&described, name), expected, "{name}");
@@ -89,17 +120,26 @@ fn broker_descriptions() {
         ("broker.id", "1 4 INT ro 4:broker.id=1 5:broker.id=-1"),
         ("log.retention.ms", "null 5 LONG"),
         ("log.retention.minutes", "null 5 INT ro"),
-        ("log.retention.hours", "168 5 INT ro 5:log.retention.hours=168"),
+        (
+            "log.retention.hours",
+            "168 5 INT ro 5:log.retention.hours=168",
+        ),
         ("log.flush.interval.ms", "null 5 LONG"),
         ("ssl.keystore.password", "null 5 PASSWORD sensitive"),
         ("num.io.threads", "8 5 INT 5:num.io.threads=8"),
-        ("process.roles", "broker,controller 4 LIST ro 4:process.roles=broker,controller"),
+        (
+            "process.roles",
+            "broker,controller 4 LIST ro 4:process.roles=broker,controller",
+        ),
         (
             "offsets.topic.replication.factor",
             "1 4 SHORT ro 4:offsets.topic.replication.factor=1 5:offsets.topic.replication.factor=3",
         ),
         ("zzz", "null 4 UNKNOWN ro sensitive 4:zzz=null"),
-        ("log.initial.task.delay.ms", "5 4 LONG ro 4:log.initial.task.delay.ms=5 5:log.initial.task.delay.ms=30000"),
+        (
+            "log.initial.task.delay.ms",
+            "5 4 LONG ro 4:log.initial.task.delay.ms=5 5:log.initial.task.delay.ms=30000",
+        ),
         (
             "listener.name.plaintext.ssl.key.password",
             "null 4 PASSWORD ro sensitive 4:listener.name.plaintext.ssl.key.password=null",
@@ -108,7 +148,9 @@ fn broker_descriptions() {
         assert_eq!(show(&described, name), expected, "{name}");
     }
     assert!(
-        described.iter().all(|entry| entry.name != "unstable.api.versions.enable"),
+        described
+            .iter()
+            .all(|entry| entry.name != "unstable.api.versions.enable"),
         "internal properties are hidden unless set"
     );
     assert!(described.windows(2).all(|pair| pair[0].name < pair[1].name));
@@ -124,7 +166,10 @@ fn only_requested_properties_are_described() {
 }
 
 fn map(entries: &[(&str, &str)]) -> BTreeMap<String, String> {
-    entries.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+    entries
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+        .collect()
 }
 
 fn with_layers(file: &str, default: &[(&str, &str)], broker: &[(&str, &str)]) -> ServerConfig {
@@ -151,7 +196,11 @@ fn dynamic_settings_are_listed_by_precedence() {
         ("listener.name.plaintext.sasl.enabled.mechanisms", "PLAIN"),
         ("sasl.enabled.mechanisms", "PLAIN"),
     ];
-    let server = with_layers("log.retention.hours=24\nmessage.max.bytes=1500000\n", &default, &own);
+    let server = with_layers(
+        "log.retention.hours=24\nmessage.max.bytes=1500000\n",
+        &default,
+        &own,
+    );
     let described = describe_broker(&server, None, true, false);
     for (name, expected) in [
         ("zzz", "null 2 UNKNOWN ro sensitive 2:zzz=null"),
@@ -160,7 +209,10 @@ fn dynamic_settings_are_listed_by_precedence() {
             "2000 2 LONG 2:log.retention.ms=2000 3:log.retention.ms=1000 4:log.retention.hours=24 \
              5:log.retention.hours=168",
         ),
-        ("log.retention.hours", "168 4 INT ro 4:log.retention.hours=24 5:log.retention.hours=168"),
+        (
+            "log.retention.hours",
+            "168 4 INT ro 4:log.retention.hours=24 5:log.retention.hours=168",
+        ),
         ("log.retention.minutes", "null 5 INT ro"),
         (
             "message.max.bytes",
@@ -174,7 +226,10 @@ fn dynamic_settings_are_listed_by_precedence() {
             "log.cleanup.policy",
             "delete,compact 2 LIST 2:log.cleanup.policy=delete , compact 5:log.cleanup.policy=delete",
         ),
-        ("leader.replication.throttled.rate", "5 2 LONG 2:leader.replication.throttled.rate=5"),
+        (
+            "leader.replication.throttled.rate",
+            "5 2 LONG 2:leader.replication.throttled.rate=5",
+        ),
         (
             "listener.name.plaintext.max.connections",
             "50 3 INT ro 3:listener.name.plaintext.max.connections=50 3:max.connections=200 \
@@ -205,7 +260,10 @@ fn dynamic_settings_are_listed_by_precedence() {
     }
     let described = describe_topic(&server, &BTreeMap::new(), None, true, false);
     for (name, expected) in [
-        ("flush.ms", "77 3 LONG 3:log.flush.interval.ms=77 5:log.flush.scheduler.interval.ms=9223372036854775807"),
+        (
+            "flush.ms",
+            "77 3 LONG 3:log.flush.interval.ms=77 5:log.flush.scheduler.interval.ms=9223372036854775807",
+        ),
         (
             "retention.ms",
             "2000 2 LONG 2:log.retention.ms=2000 3:log.retention.ms=1000 4:log.retention.hours=24 \
@@ -219,7 +277,11 @@ fn dynamic_settings_are_listed_by_precedence() {
 
 #[test]
 fn new_topic_descriptions() {
-    let server = with_layers("log.retention.hours=24\nmessage.max.bytes=1500000\n", &[("log.roll.ms", "5000")], &[]);
+    let server = with_layers(
+        "log.retention.hours=24\nmessage.max.bytes=1500000\n",
+        &[("log.roll.ms", "5000")],
+        &[],
+    );
     let described = describe_new_topic(&server, &map(&[("segment.bytes", "3000000")]));
     assert_eq!(described.len(), 37);
     for (name, expected) in [
@@ -235,7 +297,10 @@ fn new_topic_descriptions() {
 
 #[test]
 fn group_and_client_metrics_descriptions() {
-    let overrides = map(&[("consumer.session.timeout.ms", "50000"), ("share.auto.offset.reset", "earliest")]);
+    let overrides = map(&[
+        ("consumer.session.timeout.ms", "50000"),
+        ("share.auto.offset.reset", "earliest"),
+    ]);
     let server = with_layers("", &[("group.share.assignment.interval.ms", "7")], &[]);
     let described = describe_group(&server, &overrides, None, true, false);
     assert_eq!(described.len(), 21, "all except the internal ones");
@@ -248,8 +313,14 @@ fn group_and_client_metrics_descriptions() {
             "share.auto.offset.reset",
             "earliest 8 STRING 8:share.auto.offset.reset=earliest 5:share.auto.offset.reset=latest",
         ),
-        ("streams.assignor.name", "sticky 5 STRING 5:group.streams.assignors=sticky"),
-        ("share.isolation.level", "read_uncommitted 5 STRING 5:share.isolation.level=read_uncommitted"),
+        (
+            "streams.assignor.name",
+            "sticky 5 STRING 5:group.streams.assignors=sticky",
+        ),
+        (
+            "share.isolation.level",
+            "read_uncommitted 5 STRING 5:share.isolation.level=read_uncommitted",
+        ),
         (
             "share.assignment.interval.ms",
             "7 3 INT 3:group.share.assignment.interval.ms=7 5:group.share.assignment.interval.ms=1000",
@@ -258,8 +329,11 @@ fn group_and_client_metrics_descriptions() {
         assert_eq!(show(&described, name), expected, "{name}");
     }
     let described = describe_client_metrics(&map(&[("metrics", "a,a")]), None, true, false);
-    for (name, expected) in [("metrics", "a 7 LIST 7:metrics=a"), ("interval.ms", "300000 5 INT"), ("match", " 5 LIST")]
-    {
+    for (name, expected) in [
+        ("metrics", "a 7 LIST 7:metrics=a"),
+        ("interval.ms", "300000 5 INT"),
+        ("match", " 5 LIST"),
+    ] {
         assert_eq!(show(&described, name), expected, "{name}");
     }
 }

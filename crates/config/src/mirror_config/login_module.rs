@@ -8,7 +8,12 @@ use std::collections::BTreeMap;
 use super::is_made_of;
 use crate::references::Escape;
 
-const KINDS: [&str; 4] = ["PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule", "Krb5LoginModule"];
+const KINDS: [&str; 4] = [
+    "PlainLoginModule",
+    "ScramLoginModule",
+    "OAuthBearerLoginModule",
+    "Krb5LoginModule",
+];
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
 /// A login module. It has no `Debug`, because its options may have been resolved.
@@ -31,9 +36,13 @@ impl ModuleText {
 
     fn read(text: &str) -> Option<Self> {
         let (class, rest) = word(text.trim().strip_suffix(';')?);
-        let kind = KINDS.into_iter().find(|kind| class.rsplit('.').next() == Some(*kind) && is_made_of(class, "."))?;
+        let kind = KINDS
+            .into_iter()
+            .find(|kind| class.rsplit('.').next() == Some(*kind) && is_made_of(class, "."))?;
         let (flag, mut rest) = word(rest);
-        FLAGS.iter().find(|known| flag.eq_ignore_ascii_case(known))?;
+        FLAGS
+            .iter()
+            .find(|known| flag.eq_ignore_ascii_case(known))?;
         let mut options = BTreeMap::new();
         while !rest.is_empty() {
             let (name, after) = rest.split_once('=')?;
@@ -47,15 +56,18 @@ impl ModuleText {
     }
 
     pub(super) fn to_text(&self) -> String {
-        let options =
-            self.options.iter().map(|(name, value)| format!(" {name}=\"{}\"", Escape::Jaas.apply(value.clone())));
+        let options = self
+            .options
+            .iter()
+            .map(|(name, value)| format!(" {name}=\"{}\"", Escape::Jaas.apply(value.clone())));
         format!("{} required{};", self.kind, options.collect::<String>())
     }
 }
 
 /// The first word and the rest.
 fn word(text: &str) -> (&str, &str) {
-    text.split_once(char::is_whitespace).map_or((text, ""), |(word, rest)| (word, rest.trim_start()))
+    text.split_once(char::is_whitespace)
+        .map_or((text, ""), |(word, rest)| (word, rest.trim_start()))
 }
 
 /// The value at the beginning, without its quotes, and the rest.
@@ -63,7 +75,8 @@ fn value(text: &str) -> Option<(String, &str)> {
     let mut letters = text.chars();
     let Some(quote) = letters.next().filter(|first| matches!(first, '"' | '\'')) else {
         let (value, rest) = word(text);
-        return (!value.is_empty() && !value.contains([';', '=', '"', '\''])).then(|| (value.to_owned(), rest));
+        return (!value.is_empty() && !value.contains([';', '=', '"', '\'']))
+            .then(|| (value.to_owned(), rest));
     };
     let mut value = String::new();
     loop {

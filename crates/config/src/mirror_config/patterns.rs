@@ -24,7 +24,12 @@ impl NamePatterns {
     pub fn parse(list: &str) -> Result<Self, String> {
         let written = split(list);
         // Between the anchors, `a)|(b` would pass.
-        compile(written.iter().filter(|pattern| !is_made_of(pattern, "._-")).cloned())?;
+        compile(
+            written
+                .iter()
+                .filter(|pattern| !is_made_of(pattern, "._-"))
+                .cloned(),
+        )?;
         let anchored = compile(written.iter().map(|pattern| format!("^(?:{pattern})$")))?;
         Ok(Self { written, anchored })
     }
@@ -44,19 +49,32 @@ impl NamePatterns {
     /// The patterns that match none of the names.
     pub fn unmatched<'a>(&self, names: impl Iterator<Item = &'a str>) -> Vec<&str> {
         let matched: BTreeSet<usize> = names.flat_map(|name| self.anchored.matches(name)).collect();
-        let unmatched = self.written.iter().enumerate().filter(|(index, _)| !matched.contains(index));
+        let unmatched = self
+            .written
+            .iter()
+            .enumerate()
+            .filter(|(index, _)| !matched.contains(index));
         unmatched.map(|(_, pattern)| pattern.as_str()).collect()
     }
 }
 
 fn compile(patterns: impl Iterator<Item = String>) -> Result<RegexSet, String> {
-    let compiled = RegexSetBuilder::new(patterns).dot_matches_new_line(true).size_limit(COMPILED_BYTES_MAX).build();
+    let compiled = RegexSetBuilder::new(patterns)
+        .dot_matches_new_line(true)
+        .size_limit(COMPILED_BYTES_MAX)
+        .build();
     compiled.map_err(|error| {
         // The library points at the mistake in a line of its own.
         let text = error.to_string();
-        let lines: Vec<_> =
-            text.lines().map(str::trim).filter(|line| !line.trim_matches(['^', ' ']).is_empty()).collect();
-        format!("it takes regular expressions such as orders,logs-.* ({})", lines.join(" "))
+        let lines: Vec<_> = text
+            .lines()
+            .map(str::trim)
+            .filter(|line| !line.trim_matches(['^', ' ']).is_empty())
+            .collect();
+        format!(
+            "it takes regular expressions such as orders,logs-.* ({})",
+            lines.join(" ")
+        )
     })
 }
 
@@ -75,5 +93,9 @@ fn split(list: &str) -> Vec<String> {
         }
         false
     });
-    parts.map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
+    parts
+        .map(str::trim)
+        .filter(|part| !part.is_empty())
+        .map(str::to_owned)
+        .collect()
 }

@@ -38,9 +38,14 @@ enum Allowance {
 impl Allowance {
     fn parse(entry: &str) -> Option<Self> {
         match entry.split_once(':') {
-            Some(("env", name)) if !name.is_empty() && is_made_of(name, "_") => Some(Self::Variable(name.to_owned())),
-            Some(("http" | "https", rest)) if !rest.contains(['@', '?', '*']) => Some(Self::Service(entry.to_owned())),
-            _ => (is_direct(Path::new(entry)) && !entry.contains('*')).then(|| Self::Path(entry.into())),
+            Some(("env", name)) if !name.is_empty() && is_made_of(name, "_") => {
+                Some(Self::Variable(name.to_owned()))
+            }
+            Some(("http" | "https", rest)) if !rest.contains(['@', '?', '*']) => {
+                Some(Self::Service(entry.to_owned()))
+            }
+            _ => (is_direct(Path::new(entry)) && !entry.contains('*'))
+                .then(|| Self::Path(entry.into())),
         }
     }
 }
@@ -68,8 +73,14 @@ impl ServerConfig {
     /// What this node lets mirrors use, according to its static settings.
     #[must_use]
     pub fn mirror_secrets(&self) -> MirrorSecrets {
-        let allowed = self.static_values().get(ALLOWLIST).map(|it| entries(it).filter_map(Allowance::parse).collect());
-        MirrorSecrets { allowed: allowed.unwrap_or_default(), providers: self.providers().clone().with_usual_names() }
+        let allowed = self
+            .static_values()
+            .get(ALLOWLIST)
+            .map(|it| entries(it).filter_map(Allowance::parse).collect());
+        MirrorSecrets {
+            allowed: allowed.unwrap_or_default(),
+            providers: self.providers().clone().with_usual_names(),
+        }
     }
 }
 
@@ -95,7 +106,11 @@ impl ResolvedSecurity {
     #[must_use]
     pub fn redact(&self, message: &str) -> String {
         let hidden = self.hidden.iter().filter(|text| !text.is_empty());
-        hidden.fold(message.to_owned(), |message, text| message.replace(text, "\0")).replace('\0', "[hidden]")
+        hidden
+            .fold(message.to_owned(), |message, text| {
+                message.replace(text, "\0")
+            })
+            .replace('\0', "[hidden]")
     }
 }
 
@@ -110,11 +125,21 @@ impl MirrorSecrets {
         security: &MirrorSecurity,
         source: &dyn SecretSource,
     ) -> Result<ResolvedSecurity, MirrorConfigError> {
-        let mut resolver = Resolver { secrets: self, source, resolved: ResolvedSecurity::default() };
+        let mut resolver = Resolver {
+            secrets: self,
+            source,
+            resolved: ResolvedSecurity::default(),
+        };
         for (name, value) in &security.settings {
-            let value =
-                if name == JAAS { resolver.module(value) } else { resolver.value(Content::of_setting(name), value) };
-            resolver.resolved.hidden.sort_by_key(|text| Reverse(text.len()));
+            let value = if name == JAAS {
+                resolver.module(value)
+            } else {
+                resolver.value(Content::of_setting(name), value)
+            };
+            resolver
+                .resolved
+                .hidden
+                .sort_by_key(|text| Reverse(text.len()));
             let value = value.map_err(|reason| invalid(name, resolver.resolved.redact(&reason)))?;
             resolver.resolved.properties.insert(name.clone(), value);
         }
@@ -166,24 +191,45 @@ impl Resolver<'_> {
         if !is_reference(written) {
             return Ok(written.to_owned());
         }
-        let text = self.secrets.providers.resolve_permitted(written, self.source, |place| match place {
-            Place::File(path) => self.check_path(&path, &path.to_string_lossy()),
-            Place::Variable(name) if self.secrets.allowed.contains(&Allowance::Variable(name.to_owned())) => Ok(()),
-            Place::Variable(name) => Err(forbidden(&format!("env:{name}"))),
-        })?;
+        let text = self
+            .secrets
+            .providers
+            .resolve_permitted(written, self.source, |place| match place {
+                Place::File(path) => self.check_path(&path, &path.to_string_lossy()),
+                Place::Variable(name)
+                    if self
+                        .secrets
+                        .allowed
+                        .contains(&Allowance::Variable(name.to_owned())) =>
+                {
+                    Ok(())
+                }
+                Place::Variable(name) => Err(forbidden(&format!("env:{name}"))),
+            })?;
         self.resolved.hidden.push(text.trim().to_owned());
         Ok(text.trim().to_owned())
     }
 
     /// Links may stay among the allowed paths, as those in a mounted secret of Kubernetes do.
     fn check_path(&self, path: &Path, shown: &str) -> Result<(), String> {
-        let roots =
-            self.secrets.allowed.iter().filter_map(|it| if let Allowance::Path(root) = it { Some(root) } else { None });
+        let roots = self.secrets.allowed.iter().filter_map(|it| {
+            if let Allowance::Path(root) = it {
+                Some(root)
+            } else {
+                None
+            }
+        });
         if !is_direct(path) || !roots.clone().any(|root| path.starts_with(root)) {
             return Err(forbidden(shown));
         }
-        let real = self.source.real_path(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
-        match roots.filter_map(|root| self.source.real_path(root).ok()).any(|root| real.starts_with(root)) {
+        let real = self
+            .source
+            .real_path(path)
+            .map_err(|error| format!("cannot read {shown}: {error}"))?;
+        match roots
+            .filter_map(|root| self.source.real_path(root).ok())
+            .any(|root| real.starts_with(root))
+        {
             true => Ok(()),
             false => Err(forbidden(&format!("the target of the link {shown}"))),
         }

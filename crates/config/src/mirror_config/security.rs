@@ -13,7 +13,13 @@ pub(super) const JAAS: &str = "sasl.jaas.config";
 const PROTOCOL: &str = "security.protocol";
 const MECHANISM: &str = "sasl.mechanism";
 const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
-const MECHANISMS: [&str; 5] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "GSSAPI"];
+const MECHANISMS: [&str; 5] = [
+    "PLAIN",
+    "SCRAM-SHA-256",
+    "SCRAM-SHA-512",
+    "OAUTHBEARER",
+    "GSSAPI",
+];
 
 /// What a setting or an option of a login module contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,8 +95,9 @@ impl Content {
             "password" | "clientSecret" => Self::Secret,
             "keyTab" | "ticketCache" => Self::File,
             "username" | "clientId" => Self::Identity,
-            "tokenauth" | "scope" | "principal" | "serviceName" | "useKeyTab" | "useTicketCache" | "storeKey"
-            | "doNotPrompt" | "renewTGT" | "refreshKrb5Config" | "isInitiator" | "debug" => Self::Plain,
+            "tokenauth" | "scope" | "principal" | "serviceName" | "useKeyTab"
+            | "useTicketCache" | "storeKey" | "doNotPrompt" | "renewTGT" | "refreshKrb5Config"
+            | "isInitiator" | "debug" => Self::Plain,
             _ if name.starts_with("extension_") => Self::Identity,
             _ if name.starts_with("unsecuredLogin") => Self::Plain,
             // These are for the HTTPS of a token service.
@@ -109,14 +116,16 @@ impl Content {
             _ if value.contains("PRIVATE KEY") => Err(SECRET),
             Self::Plain | Self::File if value.contains("${") => Err("it cannot be a reference"),
             _ if value.contains("${") => Err("a reference must be the whole value"),
-            Self::Url if value.contains(['@', '?', '#']) => {
-                Err("a URL cannot have a user, and one with a query must be a reference, because it may have a secret")
-            }
+            Self::Url if value.contains(['@', '?', '#']) => Err(
+                "a URL cannot have a user, and one with a query must be a reference, because it may have a secret",
+            ),
             Self::Url if value.starts_with("https://") || value.starts_with("http://") => Ok(()),
-            Self::Url if self.path_in(value).is_none() => {
-                Err("it must begin with https:// or http://, or be file: and an absolute path without .. and %")
+            Self::Url if self.path_in(value).is_none() => Err(
+                "it must begin with https:// or http://, or be file: and an absolute path without .. and %",
+            ),
+            Self::File if self.path_in(value).is_none() => {
+                Err("it must be an absolute path without ..")
             }
-            Self::File if self.path_in(value).is_none() => Err("it must be an absolute path without .."),
             _ => Ok(()),
         }
     }
@@ -124,9 +133,10 @@ impl Content {
     /// The file that a value names, if every reader takes it for the same one.
     pub(super) fn path_in(self, value: &str) -> Option<&Path> {
         let path = match self {
-            Self::Url => {
-                value.strip_prefix("file://").or(value.strip_prefix("file:")).filter(|it| !it.contains('%'))?
-            }
+            Self::Url => value
+                .strip_prefix("file://")
+                .or(value.strip_prefix("file:"))
+                .filter(|it| !it.contains('%'))?,
             _ => value,
         };
         Some(Path::new(path)).filter(|it| is_direct(it) && path == path.trim())
@@ -151,44 +161,90 @@ pub struct MirrorSecurity {
 impl MirrorSecurity {
     /// Refuses all other settings as unknown.
     pub(super) fn parse(settings: &BTreeMap<&str, &str>) -> Result<Self, MirrorConfigError> {
-        settings.iter().try_for_each(|(name, value)| check_setting(name, value))?;
-        let protocol = settings.get(PROTOCOL).unwrap_or(&"PLAINTEXT").to_ascii_uppercase();
+        settings
+            .iter()
+            .try_for_each(|(name, value)| check_setting(name, value))?;
+        let protocol = settings
+            .get(PROTOCOL)
+            .unwrap_or(&"PLAINTEXT")
+            .to_ascii_uppercase();
         let mechanism = *settings.get(MECHANISM).unwrap_or(&"GSSAPI");
-        for (name, value, known) in [(PROTOCOL, &*protocol, &PROTOCOLS[..]), (MECHANISM, mechanism, &MECHANISMS[..])] {
+        for (name, value, known) in [
+            (PROTOCOL, &*protocol, &PROTOCOLS[..]),
+            (MECHANISM, mechanism, &MECHANISMS[..]),
+        ] {
             if !known.contains(&value) {
-                return Err(invalid(name, format!("it must be one of {}", known.join(", "))));
+                return Err(invalid(
+                    name,
+                    format!("it must be one of {}", known.join(", ")),
+                ));
             }
         }
         let (has_tls, has_login) = (protocol.ends_with("SSL"), protocol.starts_with("SASL"));
-        let is_unused =
-            |name: &str| (name.starts_with("ssl.") && !has_tls) || (name.starts_with("sasl.") && !has_login);
-        if let Some((name, _)) = settings.iter().find(|(name, value)| is_unused(name) && !value.is_empty()) {
-            return Err(invalid(name, format!("it has no effect with {PROTOCOL}={protocol}")));
+        let is_unused = |name: &str| {
+            (name.starts_with("ssl.") && !has_tls) || (name.starts_with("sasl.") && !has_login)
+        };
+        if let Some((name, _)) = settings
+            .iter()
+            .find(|(name, value)| is_unused(name) && !value.is_empty())
+        {
+            return Err(invalid(
+                name,
+                format!("it has no effect with {PROTOCOL}={protocol}"),
+            ));
         }
         if has_login && mechanism != "OAUTHBEARER" && !settings.contains_key(JAAS) {
-            return Err(invalid(JAAS, "it must be set, because a mirror never uses the account of a broker"));
+            return Err(invalid(
+                JAAS,
+                "it must be set, because a mirror never uses the account of a broker",
+            ));
         }
-        let settings = settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        Ok(Self { has_tls, has_login, settings })
+        let settings = settings
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect();
+        Ok(Self {
+            has_tls,
+            has_login,
+            settings,
+        })
     }
 }
 
 fn check_setting(name: &str, value: &str) -> Result<(), MirrorConfigError> {
     if name == JAAS {
-        return if is_reference(value) { Ok(()) } else { check_module(value).map_err(|reason| invalid(name, reason)) };
+        return if is_reference(value) {
+            Ok(())
+        } else {
+            check_module(value).map_err(|reason| invalid(name, reason))
+        };
     }
     if name.starts_with("config.providers") {
-        return Err(invalid("config.providers", "remove it, because a mirror uses the providers of the brokers"));
+        return Err(invalid(
+            "config.providers",
+            "remove it, because a mirror uses the providers of the brokers",
+        ));
     }
     let Some(content) = Content::of_setting(name) else {
         // A line of a key becomes a name if the line before it lacks its backslash.
-        let is_name = name.len() <= 100 && is_made_of(name, "._-") && !value.trim_matches('=').is_empty();
-        let shown = if is_name { name } else { "[hidden], which may be the rest of a secret from the line before" };
+        let is_name =
+            name.len() <= 100 && is_made_of(name, "._-") && !value.trim_matches('=').is_empty();
+        let shown = if is_name {
+            name
+        } else {
+            "[hidden], which may be the rest of a secret from the line before"
+        };
         return Err(MirrorConfigError::Unknown(shown.to_owned()));
     };
-    content.check(value).map_err(|reason| invalid(name, reason))?;
+    content
+        .check(value)
+        .map_err(|reason| invalid(name, reason))?;
     // Brokers have these properties of clients, too, with the same types and bounds.
-    match properties().find(Scope::Broker, name).filter(|_| content == Content::Plain).map(|it| it.parse(value)) {
+    match properties()
+        .find(Scope::Broker, name)
+        .filter(|_| content == Content::Plain)
+        .map(|it| it.parse(value))
+    {
         Some(Err(SettingError::InvalidValue { reason, .. })) => Err(invalid(name, reason)),
         Some(Err(other)) => Err(invalid(name, other)),
         _ => Ok(()),
@@ -202,7 +258,11 @@ fn check_module(text: &str) -> Result<(), String> {
         let checked = Content::of_option(name).map_or(Ok(()), |content| content.check(value));
         checked.map_err(|reason| format!("option {name}: {reason}"))?;
     }
-    match module.options.keys().find(|name| Content::of_option(name).is_none()) {
+    match module
+        .options
+        .keys()
+        .find(|name| Content::of_option(name).is_none())
+    {
         Some(name) => Err(format!("mirrors do not know the option {name}")),
         None => check_kerberos(&module),
     }

@@ -9,8 +9,16 @@ const OAUTH: [&str; 2] = ["security.protocol=SASL_SSL", "sasl.mechanism=OAUTHBEA
 const ALLOWED: &str = "mirror.secrets.allowlist=/mirrors,env:SOURCE,https://login.example/token";
 
 fn parse(lines: &[&str]) -> Result<MirrorConfig, String> {
-    let pairs = ["bootstrap.servers=a:1"].iter().chain(lines).map(|line| line.split_once('=').unwrap());
-    MirrorConfig::parse(&pairs.map(|(name, value)| (name.into(), value.into())).collect()).map_err(|it| it.to_string())
+    let pairs = ["bootstrap.servers=a:1"]
+        .iter()
+        .chain(lines)
+        .map(|line| line.split_once('=').unwrap());
+    MirrorConfig::parse(
+        &pairs
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect(),
+    )
+    .map_err(|it| it.to_string())
 }
 
 /// Has every file and variable. `/mirrors/link` leads out of its folder.
@@ -18,7 +26,10 @@ struct Machine;
 
 impl ReferenceSource for Machine {
     fn file(&self, path: &Path) -> io::Result<Vec<u8>> {
-        assert!(self.real_path(path)?.starts_with("/real/mirrors"), "{path:?} is read");
+        assert!(
+            self.real_path(path)?.starts_with("/real/mirrors"),
+            "{path:?} is read"
+        );
         let modules = format!(
             "plain=PlainLoginModule required username=me password={SECRET};\n\
              keytab=Krb5LoginModule required useKeyTab=true keyTab=\"/broker/keytab\";\n\
@@ -34,38 +45,70 @@ impl ReferenceSource for Machine {
 
 impl SecretSource for Machine {
     fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
-        Ok(if path.ends_with("link") { "/broker/key".into() } else { format!("/real{}", path.display()).into() })
+        Ok(if path.ends_with("link") {
+            "/broker/key".into()
+        } else {
+            format!("/real{}", path.display()).into()
+        })
     }
 }
 
 fn resolve(broker: &[&str], line: &str) -> Result<ResolvedSecurity, String> {
     let mut settings = Settings::built_in();
-    broker.iter().for_each(|text| settings.set_override(text).unwrap());
+    broker
+        .iter()
+        .for_each(|text| settings.set_override(text).unwrap());
     settings.resolve_references(&Machine);
-    let secrets = ServerConfig::resolve(&settings).map_err(|it| it.to_string())?.0.mirror_secrets();
-    secrets.resolve(&parse(&[OAUTH[0], OAUTH[1], line])?.security, &Machine).map_err(|it| it.to_string())
+    let secrets = ServerConfig::resolve(&settings)
+        .map_err(|it| it.to_string())?
+        .0
+        .mirror_secrets();
+    secrets
+        .resolve(&parse(&[OAUTH[0], OAUTH[1], line])?.security, &Machine)
+        .map_err(|it| it.to_string())
 }
 
 #[test]
 fn patterns_match_whole_names_and_never_internal_topics() {
-    let config = parse(&["topics.include=orders, a{1,2},logs-.*,__.*", "topics.exclude=.*-debug"]).unwrap();
+    let config = parse(&[
+        "topics.include=orders, a{1,2},logs-.*,__.*",
+        "topics.exclude=.*-debug",
+    ])
+    .unwrap();
     for name in ["orders", "aa", "logs-web", "__own"] {
         assert!(config.includes_topic(name), "{name}");
     }
-    for name in ["orders2", "aaa", "logs-debug", "logs-/..", "__consumer_offsets", "__remote_log_metadata"] {
+    for name in [
+        "orders2",
+        "aaa",
+        "logs-debug",
+        "logs-/..",
+        "__consumer_offsets",
+        "__remote_log_metadata",
+    ] {
         assert!(!config.includes_topic(name), "{name}");
     }
-    assert_eq!(config.topics_include.unmatched(["a", "__b"].into_iter()), ["orders", "logs-.*"]);
+    assert_eq!(
+        config.topics_include.unmatched(["a", "__b"].into_iter()),
+        ["orders", "logs-.*"]
+    );
     let defaults = parse(&[]).unwrap();
-    assert_eq!(["_schemas", "__own"].map(|name| defaults.includes_topic(name)), [true, false]);
-    assert_eq!(["a\nb", "console-consumer-1"].map(|id| defaults.includes_group(id)), [true, false]);
+    assert_eq!(
+        ["_schemas", "__own"].map(|name| defaults.includes_topic(name)),
+        [true, false]
+    );
+    assert_eq!(
+        ["a\nb", "console-consumer-1"].map(|id| defaults.includes_group(id)),
+        [true, false]
+    );
     assert!(!parse(&["groups.include="]).unwrap().includes_group(""));
 }
 
 #[test]
 fn excluded_topic_settings_add_to_the_local_ones() {
     let config = parse(&["mirror.topic.properties.exclude=retention.*"]).unwrap();
-    let copied = ["retention.ms", "min.insync.replicas", "segment.ms"].map(|name| config.copies_topic_config(name));
+    let copied = ["retention.ms", "min.insync.replicas", "segment.ms"]
+        .map(|name| config.copies_topic_config(name));
     assert_eq!(copied, [false, false, true]);
     assert!(config.has_own_retention() && !parse(&[]).unwrap().has_own_retention());
 }
@@ -88,11 +131,26 @@ fn invalid_settings_are_refused_by_name() {
         "config.providers=file",
     ] {
         let error = parse(&[line]).unwrap_err();
-        assert!(error.contains(line.split_once('=').unwrap().0), "{line}: {error}");
+        assert!(
+            error.contains(line.split_once('=').unwrap().0),
+            "{line}: {error}"
+        );
     }
-    assert!(parse(&[&format!("client.id={}", "a".repeat(40_000))]).unwrap_err().contains("limited"));
-    assert!(parse(&[OAUTH[0]]).unwrap_err().contains("never uses the account of a broker"));
-    assert!(parse(&[OAUTH[0], OAUTH[1], "sasl.login.read.timeout.ms=soon"]).unwrap_err().contains("Not a number"));
+    assert!(
+        parse(&[&format!("client.id={}", "a".repeat(40_000))])
+            .unwrap_err()
+            .contains("limited")
+    );
+    assert!(
+        parse(&[OAUTH[0]])
+            .unwrap_err()
+            .contains("never uses the account of a broker")
+    );
+    assert!(
+        parse(&[OAUTH[0], OAUTH[1], "sasl.login.read.timeout.ms=soon"])
+            .unwrap_err()
+            .contains("Not a number")
+    );
 }
 
 #[test]
@@ -155,23 +213,48 @@ fn only_allowed_places_are_used() {
         let error = resolve(&[ALLOWED], line).expect_err(line);
         assert!(!error.contains(SECRET), "{error}");
     }
-    assert!(resolve(&["mirror.secrets.allowlist=/a,b"], "client.id=a").unwrap_err().contains("entry 2"));
+    assert!(
+        resolve(&["mirror.secrets.allowlist=/a,b"], "client.id=a")
+            .unwrap_err()
+            .contains("entry 2")
+    );
 }
 
 #[test]
 fn limits_of_a_provider_apply_as_well() {
-    let class = "config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider";
-    let broker = [ALLOWED, "config.providers=file", class, "config.providers.file.param.allowed.paths=/broker"];
-    assert!(resolve(&broker, "ssl.key.password=${file:/mirrors/a:password}").unwrap_err().contains("allowed.paths"));
-    assert!(resolve(&broker, "ssl.key.password=${file:/broker/a:password}").unwrap_err().contains(ALLOWLIST));
+    let class =
+        "config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider";
+    let broker = [
+        ALLOWED,
+        "config.providers=file",
+        class,
+        "config.providers.file.param.allowed.paths=/broker",
+    ];
+    assert!(
+        resolve(&broker, "ssl.key.password=${file:/mirrors/a:password}")
+            .unwrap_err()
+            .contains("allowed.paths")
+    );
+    assert!(
+        resolve(&broker, "ssl.key.password=${file:/broker/a:password}")
+            .unwrap_err()
+            .contains(ALLOWLIST)
+    );
 }
 
 #[test]
 fn resolved_values_stay_values_and_are_hidden() {
-    let line = "sasl.jaas.config=a.PlainLoginModule required password=\"${file:/mirrors/a:quoted}\";";
+    let line =
+        "sasl.jaas.config=a.PlainLoginModule required password=\"${file:/mirrors/a:quoted}\";";
     let module = &resolve(&[ALLOWED], line).unwrap().properties["sasl.jaas.config"];
-    assert_eq!(module, r#"PlainLoginModule required password="a\" keyTab=\"/b";"#);
-    for line in ["ssl.key.password=${env:SOURCE}", "sasl.jaas.config=${file:/mirrors/a:plain}"] {
+    assert_eq!(
+        module,
+        r#"PlainLoginModule required password="a\" keyTab=\"/b";"#
+    );
+    for line in [
+        "ssl.key.password=${env:SOURCE}",
+        "sasl.jaas.config=${file:/mirrors/a:plain}",
+    ] {
         let resolved = resolve(&[ALLOWED], line).unwrap();
         assert_eq!(resolved.redact("hunter2 is wrong"), "[hidden] is wrong");
         assert!(!format!("{resolved:?}").contains(SECRET));

@@ -1,20 +1,27 @@
 use std::path::Path;
 
 use super::*;
-use crate::{Layer, ReferenceSource, Settings, describe_broker, describe_topic, validate_dynamic_settings};
+use crate::{
+    Layer, ReferenceSource, Settings, describe_broker, describe_topic, validate_dynamic_settings,
+};
 
 const SYSTEM: &str = "remote.log.storage.system.enable=true";
 const TIERED: &str = "remote.storage.enable=true";
 
 /// From `name=value` pairs with blanks between them.
 fn map(text: &str) -> BTreeMap<String, String> {
-    let pairs = text.split_whitespace().map(|pair| pair.split_once('=').unwrap());
-    pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    let pairs = text
+        .split_whitespace()
+        .map(|pair| pair.split_once('=').unwrap());
+    pairs
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect()
 }
 
 fn settings(text: &str) -> Settings {
     let mut settings = Settings::built_in();
-    text.split_whitespace().for_each(|pair| settings.set_override(pair).unwrap());
+    text.split_whitespace()
+        .for_each(|pair| settings.set_override(pair).unwrap());
     settings
 }
 
@@ -46,22 +53,51 @@ fn broker_settings_have_defaults_and_follow_dynamic_changes() {
         delete_delay: Duration::from_hours(24),
         election_wait: None,
     };
-    let dynamic = map("remote.log.manager.copy.max.bytes.per.second=7 follower.fetch.last.tiered.offset.enable=true");
+    let dynamic = map(
+        "remote.log.manager.copy.max.bytes.per.second=7 follower.fetch.last.tiered.offset.enable=true",
+    );
     let config = validate_dynamic_settings(&server(SYSTEM), Layer::Default, &dynamic).unwrap();
     assert_eq!(config.remote_log(), expected);
     assert!(config.topic_defaults.remote_log_storage_system_enable);
-    assert_eq!(server("remote.log.copy.max.age.ms=-1").remote_log().copy_max_age, None);
+    assert_eq!(
+        server("remote.log.copy.max.age.ms=-1")
+            .remote_log()
+            .copy_max_age,
+        None
+    );
 }
 
 #[test]
 fn broker_settings_are_checked() {
     const CLASS: &str = "remote.log.storage.manager.class.name";
-    let resolve = |text: &str| ServerConfig::resolve(&settings(text)).map(|it| it.1).map_err(|it| it.to_string());
-    for (text, words) in [(&*format!("{CLASS}=a.B"), "Java classes"), ("log.local.retention.ms=-1", "must not be -1")] {
-        assert!(resolve(text).is_ok() && resolve(&format!("{SYSTEM} {text}")).unwrap_err().contains(words), "{text}");
+    let resolve = |text: &str| {
+        ServerConfig::resolve(&settings(text))
+            .map(|it| it.1)
+            .map_err(|it| it.to_string())
+    };
+    for (text, words) in [
+        (&*format!("{CLASS}=a.B"), "Java classes"),
+        ("log.local.retention.ms=-1", "must not be -1"),
+    ] {
+        assert!(
+            resolve(text).is_ok()
+                && resolve(&format!("{SYSTEM} {text}"))
+                    .unwrap_err()
+                    .contains(words),
+            "{text}"
+        );
     }
-    assert_eq!(resolve(&format!("{SYSTEM} {CLASS}=io.aiven.kafka.tieredstorage.RemoteStorageManager")), Ok(vec![]));
-    assert!(resolve("remote.log.copy.max.age.ms=999").unwrap_err().contains("at least 1000"));
+    assert_eq!(
+        resolve(&format!(
+            "{SYSTEM} {CLASS}=io.aiven.kafka.tieredstorage.RemoteStorageManager"
+        )),
+        Ok(vec![])
+    );
+    assert!(
+        resolve("remote.log.copy.max.age.ms=999")
+            .unwrap_err()
+            .contains("at least 1000")
+    );
     assert_eq!(
         resolve("rsm.config.a=1 rlmm.config.b=2").unwrap(),
         [
@@ -70,10 +106,18 @@ fn broker_settings_are_checked() {
         ]
     );
     for (text, words) in [
-        ("rsm.config.a=1", "rsm.config.a cannot be changed while the broker runs"),
-        ("log.retention.ms=5 log.remote.copy.lag.ms=6", "must not exceed log.local.retention.ms (effective value: 5)"),
+        (
+            "rsm.config.a=1",
+            "rsm.config.a cannot be changed while the broker runs",
+        ),
+        (
+            "log.retention.ms=5 log.remote.copy.lag.ms=6",
+            "must not exceed log.local.retention.ms (effective value: 5)",
+        ),
     ] {
-        let refusal = validate_dynamic_settings(&server(SYSTEM), Layer::Broker, &map(text)).unwrap_err().to_string();
+        let refusal = validate_dynamic_settings(&server(SYSTEM), Layer::Broker, &map(text))
+            .unwrap_err()
+            .to_string();
         assert!(refusal.contains(words), "{refusal}");
     }
 }
@@ -90,17 +134,24 @@ fn bucket_settings_come_from_all_sources_and_stay_hidden() {
             None
         }
     }
-    let provider =
-        "config.providers=f config.providers.f.class=org.apache.kafka.common.config.provider.FileConfigProvider";
+    let provider = "config.providers=f config.providers.f.class=org.apache.kafka.common.config.provider.FileConfigProvider";
     for (prefix, variables) in [
         ("rsm.config.", "KAFKA_RSM_CONFIG_S3_B=sesame2"),
-        ("own.", "KAFKA_OWN_S3_B=sesame2 KAFKA_REMOTE_LOG_STORAGE_MANAGER_IMPL_PREFIX=own."),
+        (
+            "own.",
+            "KAFKA_OWN_S3_B=sesame2 KAFKA_REMOTE_LOG_STORAGE_MANAGER_IMPL_PREFIX=own.",
+        ),
     ] {
-        let mut settings = settings(&format!("{SYSTEM} {provider} {prefix}a=${{f:/secrets:key}}"));
+        let mut settings = settings(&format!(
+            "{SYSTEM} {provider} {prefix}a=${{f:/secrets:key}}"
+        ));
         settings.set_environment(map(variables));
         settings.resolve_references(&Secrets);
         let (config, warnings) = ServerConfig::resolve(&settings).unwrap();
-        assert_eq!((config.remote_storage_settings(), warnings), (map("a=sesame1 s3.b=sesame2"), vec![]));
+        assert_eq!(
+            (config.remote_storage_settings(), warnings),
+            (map("a=sesame1 s3.b=sesame2"), vec![])
+        );
         let described = describe_broker(&config, None, true, true);
         assert!(!format!("{settings:?} {config:?} {described:?}").contains("sesame"));
     }
@@ -108,10 +159,17 @@ fn bucket_settings_come_from_all_sources_and_stay_hidden() {
 
 #[test]
 fn local_retention_follows_total_retention() {
-    let limits = |config: TopicConfig| (config.local_retention_ms(), config.local_retention_bytes());
+    let limits =
+        |config: TopicConfig| (config.local_retention_ms(), config.local_retention_bytes());
     assert_eq!(limits(topic("retention.ms=5 retention.bytes=-7")), (5, -1));
     let defaults = server("log.local.retention.ms=3 log.local.retention.bytes=4").topic_defaults;
-    assert_eq!(limits(TopicConfig::resolve(&defaults, &map("retention.bytes=9 local.retention.bytes=-2"))), (3, 9));
+    assert_eq!(
+        limits(TopicConfig::resolve(
+            &defaults,
+            &map("retention.bytes=9 local.retention.bytes=-2")
+        )),
+        (3, 9)
+    );
 }
 
 #[test]
@@ -121,13 +179,24 @@ fn either_copy_lag_makes_a_segment_due() {
         ("remote.copy.lag.bytes=20", [true; 4]),
         ("remote.copy.lag.ms=10 remote.copy.lag.bytes=0", [true; 4]),
         ("remote.copy.lag.ms=10", [false, true, false, true]),
-        ("remote.copy.lag.ms=-1 local.retention.ms=10 retention.bytes=20", [false, true, true, true]),
-        ("remote.copy.lag.ms=-1 retention.ms=-1 remote.copy.lag.bytes=20", [false, false, true, false]),
+        (
+            "remote.copy.lag.ms=-1 local.retention.ms=10 retention.bytes=20",
+            [false, true, true, true],
+        ),
+        (
+            "remote.copy.lag.ms=-1 retention.ms=-1 remote.copy.lag.bytes=20",
+            [false, false, true, false],
+        ),
         ("remote.copy.lag.ms=-1 retention.ms=-1", [false; 4]),
     ] {
         let config = topic(text);
-        let due = [(9, 19), (10, 0), (0, 20), (-1, 0)].map(|(age_ms, bytes)| config.is_remote_copy_due(age_ms, bytes));
-        assert_eq!((due, config.delays_remote_copy()), (expected, !expected[0]), "{text}");
+        let due = [(9, 19), (10, 0), (0, 20), (-1, 0)]
+            .map(|(age_ms, bytes)| config.is_remote_copy_due(age_ms, bytes));
+        assert_eq!(
+            (due, config.delays_remote_copy()),
+            (expected, !expected[0]),
+            "{text}"
+        );
     }
 }
 
@@ -135,10 +204,22 @@ fn either_copy_lag_makes_a_segment_due() {
 fn default_of_the_broker_never_compacts_a_tiered_topic() {
     let (server, tiered) = (server("log.cleanup.policy=compact,delete"), map(TIERED));
     let defaults = &server.topic_defaults;
-    assert_eq!(TopicConfig::resolve(defaults, &tiered).cleanup_policy, TopicConfig::default().cleanup_policy);
-    let described = describe_topic(&server, &tiered, Some(&["cleanup.policy".to_owned()]), false, false);
+    assert_eq!(
+        TopicConfig::resolve(defaults, &tiered).cleanup_policy,
+        TopicConfig::default().cleanup_policy
+    );
+    let described = describe_topic(
+        &server,
+        &tiered,
+        Some(&["cleanup.policy".to_owned()]),
+        false,
+        false,
+    );
     assert_eq!(described[0].value.as_deref(), Some("delete"));
-    assert_eq!(validate_tiering(defaults, &tiered, &map(&format!("{TIERED} retention.ms=5"))), Ok(()));
+    assert_eq!(
+        validate_tiering(defaults, &tiered, &map(&format!("{TIERED} retention.ms=5"))),
+        Ok(())
+    );
     for before in [map(""), map(&format!("{TIERED} cleanup.policy=delete"))] {
         assert!(validate_tiering(defaults, &before, &tiered).is_err());
     }
@@ -147,18 +228,46 @@ fn default_of_the_broker_never_compacts_a_tiered_topic() {
 #[test]
 fn rules_for_tiered_topics_are_kafkas() {
     let check = |before: &str, text: &str| {
-        validate_tiering(&TopicConfig::default(), &map(before), &map(&format!("{before} {text}")))
+        validate_tiering(
+            &TopicConfig::default(),
+            &map(before),
+            &map(&format!("{before} {text}")),
+        )
     };
     for (text, words) in [
-        ("cleanup.policy=delete,compact", "only supports topics with cleanup.policy=delete"),
-        ("retention.ms=5 local.retention.ms=6", "Value must not be more than retention.ms property value: 5"),
-        ("retention.bytes=5 local.retention.bytes=-1", "Value must not be -1 as retention.bytes value is set as 5."),
-        ("retention.ms=5 remote.copy.lag.ms=6", "Value must not exceed local.retention.ms (effective value: 5)"),
-        ("local.retention.bytes=5 remote.copy.lag.bytes=6", "Invalid value 6 for configuration remote.copy.lag.bytes"),
-        ("remote.log.copy.disable=true local.retention.ms=5", "`local.retention.ms` and `retention.ms` must be set"),
-        ("remote.storage.enable=false", "It is invalid to disable remote storage without deleting remote data."),
+        (
+            "cleanup.policy=delete,compact",
+            "only supports topics with cleanup.policy=delete",
+        ),
+        (
+            "retention.ms=5 local.retention.ms=6",
+            "Value must not be more than retention.ms property value: 5",
+        ),
+        (
+            "retention.bytes=5 local.retention.bytes=-1",
+            "Value must not be -1 as retention.bytes value is set as 5.",
+        ),
+        (
+            "retention.ms=5 remote.copy.lag.ms=6",
+            "Value must not exceed local.retention.ms (effective value: 5)",
+        ),
+        (
+            "local.retention.bytes=5 remote.copy.lag.bytes=6",
+            "Invalid value 6 for configuration remote.copy.lag.bytes",
+        ),
+        (
+            "remote.log.copy.disable=true local.retention.ms=5",
+            "`local.retention.ms` and `retention.ms` must be set",
+        ),
+        (
+            "remote.storage.enable=false",
+            "It is invalid to disable remote storage without deleting remote data.",
+        ),
     ] {
-        assert!(check(TIERED, text).unwrap_err().to_string().contains(words), "{text}");
+        assert!(
+            check(TIERED, text).unwrap_err().to_string().contains(words),
+            "{text}"
+        );
         assert_eq!(check("", text), Ok(()), "{text}");
     }
     for text in [

@@ -44,7 +44,13 @@ const GROUP_BATCH_BYTES: i64 = 400;
 
 impl Resolution<'_> {
     pub(super) fn check_internal_topics(&mut self) {
-        for InternalTopic { name, partitions, segment_bytes, setting_count } in INTERNAL_TOPICS {
+        for InternalTopic {
+            name,
+            partitions,
+            segment_bytes,
+            setting_count,
+        } in INTERNAL_TOPICS
+        {
             let count = self.number(partitions);
             let count_max = RECORDS_PER_REQUEST_MAX - 1 - setting_count;
             self.require(partitions, count <= count_max, || {

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::Resolution;
 use crate::listener::{
-    AdvertisedAddress, Endpoint, Listener, ListenerError, SecurityProtocol, parse_endpoints, parse_protocols,
+    AdvertisedAddress, Endpoint, Listener, ListenerError, SecurityProtocol, parse_endpoints,
+    parse_protocols,
 };
 use crate::value::Value;
 
@@ -37,22 +38,39 @@ impl Resolution<'_> {
             Value::List(entries) => match parse_endpoints(entries, &protocols, false) {
                 Ok(advertised) => Some(advertised),
                 Err(error) => {
-                    self.error("advertised.listeners", format!("advertised.listeners: {error}"));
+                    self.error(
+                        "advertised.listeners",
+                        format!("advertised.listeners: {error}"),
+                    );
                     return None;
                 }
             },
             _ => None,
         };
-        let controller_names: Vec<String> =
-            self.values.list("controller.listener.names").iter().map(|name| name.to_ascii_uppercase()).collect();
+        let controller_names: Vec<String> = self
+            .values
+            .list("controller.listener.names")
+            .iter()
+            .map(|name| name.to_ascii_uppercase())
+            .collect();
         self.check_listeners_of_roles(&controller_names, &endpoints);
-        self.check_advertised(advertised.as_deref().unwrap_or(&endpoints), &endpoints, &controller_names);
-        let inter_broker =
-            self.inter_broker(&protocols, advertised.as_deref().unwrap_or(&endpoints), &controller_names);
+        self.check_advertised(
+            advertised.as_deref().unwrap_or(&endpoints),
+            &endpoints,
+            &controller_names,
+        );
+        let inter_broker = self.inter_broker(
+            &protocols,
+            advertised.as_deref().unwrap_or(&endpoints),
+            &controller_names,
+        );
         let (mut brokers, mut controllers) = (Vec::new(), Vec::new());
         for endpoint in endpoints {
             let is_controllers = controller_names.contains(&endpoint.name);
-            let named = advertised.iter().flatten().find(|advertised| advertised.name == endpoint.name);
+            let named = advertised
+                .iter()
+                .flatten()
+                .find(|advertised| advertised.name == endpoint.name);
             let advertised = match named {
                 Some(named) => advertise(named),
                 // Other controllers need the address, even if the property names those for clients only.
@@ -62,21 +80,50 @@ impl Resolution<'_> {
             let protocol = protocols[&endpoint.name];
             let Endpoint { name, host, port } = endpoint;
             let host = host.filter(|host| host != "0.0.0.0");
-            let listener = Listener { name, protocol, host, port, advertised };
-            if is_controllers { controllers.push(listener) } else { brokers.push(listener) }
+            let listener = Listener {
+                name,
+                protocol,
+                host,
+                port,
+                advertised,
+            };
+            if is_controllers {
+                controllers.push(listener)
+            } else {
+                brokers.push(listener)
+            }
         }
-        Some(Listeners { brokers, controllers, inter_broker, protocols })
+        Some(Listeners {
+            brokers,
+            controllers,
+            inter_broker,
+            protocols,
+        })
     }
 
     /// The protocol of each listener name. Controller listeners default to PLAINTEXT if no listener is secured.
     fn protocols(&self) -> Result<BTreeMap<String, SecurityProtocol>, ListenerError> {
-        let map = self.values.string("listener.security.protocol.map").unwrap_or_default();
+        let map = self
+            .values
+            .string("listener.security.protocol.map")
+            .unwrap_or_default();
         let mut protocols = parse_protocols(map)?;
         if !self.is_set("listener.security.protocol.map") {
-            let is_secure = |name: &str| name != "PLAINTEXT" && protocols.contains_key(&name.to_ascii_uppercase());
+            let is_secure = |name: &str| {
+                name != "PLAINTEXT" && protocols.contains_key(&name.to_ascii_uppercase())
+            };
             let names = self.values.list("controller.listener.names");
-            let listeners = self.values.list("listeners").iter().filter_map(|entry| entry.split(':').next());
-            if !names.iter().map(String::as_str).chain(listeners).any(is_secure) {
+            let listeners = self
+                .values
+                .list("listeners")
+                .iter()
+                .filter_map(|entry| entry.split(':').next());
+            if !names
+                .iter()
+                .map(String::as_str)
+                .chain(listeners)
+                .any(is_secure)
+            {
                 for name in names {
                     protocols.insert(name.to_ascii_uppercase(), SecurityProtocol::Plaintext);
                 }
@@ -85,16 +132,28 @@ impl Resolution<'_> {
         Ok(protocols)
     }
 
-    fn check_advertised(&mut self, advertised: &[Endpoint], endpoints: &[Endpoint], controller_names: &[String]) {
+    fn check_advertised(
+        &mut self,
+        advertised: &[Endpoint],
+        endpoints: &[Endpoint],
+        controller_names: &[String],
+    ) {
         let is_broker = |endpoint: &&Endpoint| !controller_names.contains(&endpoint.name);
-        let name = if self.is_set("advertised.listeners") { "advertised.listeners" } else { "listeners" };
+        let name = if self.is_set("advertised.listeners") {
+            "advertised.listeners"
+        } else {
+            "listeners"
+        };
         let has_broker = self.roles().broker;
         self.require(name, !has_broker || advertised.iter().any(|endpoint| is_broker(&endpoint)), || {
             "There must be at least one broker advertised listener. Perhaps all listeners appear in \
              controller.listener.names?"
                 .to_owned()
         });
-        let listener_names: Vec<&str> = endpoints.iter().map(|endpoint| endpoint.name.as_str()).collect();
+        let listener_names: Vec<&str> = endpoints
+            .iter()
+            .map(|endpoint| endpoint.name.as_str())
+            .collect();
         for endpoint in advertised.iter().filter(is_broker) {
             self.requirement(name, listener_names.contains(&endpoint.name.as_str()), || {
                 format!(
@@ -123,7 +182,10 @@ impl Resolution<'_> {
         advertised: &[Endpoint],
         controller_names: &[String],
     ) -> String {
-        let chosen = self.values.string("inter.broker.listener.name").map(str::to_ascii_uppercase);
+        let chosen = self
+            .values
+            .string("inter.broker.listener.name")
+            .map(str::to_ascii_uppercase);
         let options: Vec<&str> = advertised
             .iter()
             .map(|endpoint| endpoint.name.as_str())
@@ -142,8 +204,12 @@ impl Resolution<'_> {
                 return chosen.clone();
             }
         }
-        let name = chosen
-            .unwrap_or_else(|| self.values.string("security.inter.broker.protocol").unwrap_or("PLAINTEXT").to_owned());
+        let name = chosen.unwrap_or_else(|| {
+            self.values
+                .string("security.inter.broker.protocol")
+                .unwrap_or("PLAINTEXT")
+                .to_owned()
+        });
         let has_broker = self.roles().broker;
         self.require("inter.broker.listener.name", !has_broker || options.contains(&name.as_str()), || {
             format!(
@@ -158,7 +224,12 @@ impl Resolution<'_> {
 
 fn advertise(endpoint: &Endpoint) -> AdvertisedAddress {
     match &endpoint.host {
-        Some(host) => AdvertisedAddress::Address { host: host.clone(), port: endpoint.port },
-        None => AdvertisedAddress::LocalAddress { port: endpoint.port },
+        Some(host) => AdvertisedAddress::Address {
+            host: host.clone(),
+            port: endpoint.port,
+        },
+        None => AdvertisedAddress::LocalAddress {
+            port: endpoint.port,
+        },
     }
 }

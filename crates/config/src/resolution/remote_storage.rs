@@ -2,7 +2,9 @@
 
 use super::Resolution;
 use crate::mirror_config::NamePatterns;
-use crate::remote_storage::{BACKUP_TOPICS, BUCKET_PREFIX, COPY_MAX_AGE, METADATA_PREFIX, SYSTEM_ENABLE};
+use crate::remote_storage::{
+    BACKUP_TOPICS, BUCKET_PREFIX, COPY_MAX_AGE, METADATA_PREFIX, SYSTEM_ENABLE,
+};
 use crate::settings::Setting;
 use crate::topic_config::TopicConfig;
 
@@ -16,7 +18,11 @@ const COPY_MAX_AGE_MIN_MS: i64 = 1000;
 
 impl<'a> Resolution<'a> {
     fn has_prefix(&self, name: &str, (property, default): (&str, &str)) -> bool {
-        name.starts_with(self.settings.get(property).map_or(default, |setting| &setting.value))
+        name.starts_with(
+            self.settings
+                .get(property)
+                .map_or(default, |setting| &setting.value),
+        )
     }
 
     /// Whether Kafka would pass a setting to a plug-in for tiered storage.
@@ -29,23 +35,44 @@ impl<'a> Resolution<'a> {
         if !self.warns_of_file {
             return;
         }
-        let is_enabled = self.settings.get(SYSTEM_ENABLE).is_some_and(|it| it.value.eq_ignore_ascii_case("true"));
+        let is_enabled = self
+            .settings
+            .get(SYSTEM_ENABLE)
+            .is_some_and(|it| it.value.eq_ignore_ascii_case("true"));
         if !self.has_prefix(name, BUCKET_PREFIX) {
-            self.not_served.entry("the bucket holds the metadata of remote segments").or_default().push(name);
+            self.not_served
+                .entry("the bucket holds the metadata of remote segments")
+                .or_default()
+                .push(name);
         } else if !is_enabled {
-            self.not_served.entry("remote.log.storage.system.enable is false").or_default().push(name);
+            self.not_served
+                .entry("remote.log.storage.system.enable is false")
+                .or_default()
+                .push(name);
         } else if let Some(slip) = &setting.slip {
-            self.warnings.push(format!("{}: {name}: {slip}", setting.origin));
+            self.warnings
+                .push(format!("{}: {name}: {slip}", setting.origin));
         }
     }
 
     pub(super) fn check_remote_storage(&mut self) {
-        let age_ms = self.settings.get(COPY_MAX_AGE).and_then(|age| age.value.parse::<i64>().ok());
-        self.require(COPY_MAX_AGE, age_ms.is_none_or(|ms| ms == -1 || ms >= COPY_MAX_AGE_MIN_MS), || {
-            format!("{COPY_MAX_AGE} must be at least {COPY_MAX_AGE_MIN_MS}, or -1 for no limit")
-        });
-        if let Some(Err(error)) = self.settings.get(BACKUP_TOPICS).map(|topics| NamePatterns::parse(&topics.value)) {
-            self.require(BACKUP_TOPICS, false, || format!("{BACKUP_TOPICS} is invalid: {error}"));
+        let age_ms = self
+            .settings
+            .get(COPY_MAX_AGE)
+            .and_then(|age| age.value.parse::<i64>().ok());
+        self.require(
+            COPY_MAX_AGE,
+            age_ms.is_none_or(|ms| ms == -1 || ms >= COPY_MAX_AGE_MIN_MS),
+            || format!("{COPY_MAX_AGE} must be at least {COPY_MAX_AGE_MIN_MS}, or -1 for no limit"),
+        );
+        if let Some(Err(error)) = self
+            .settings
+            .get(BACKUP_TOPICS)
+            .map(|topics| NamePatterns::parse(&topics.value))
+        {
+            self.require(BACKUP_TOPICS, false, || {
+                format!("{BACKUP_TOPICS} is invalid: {error}")
+            });
         }
         let defaults = TopicConfig::of_broker(&self.values);
         if !defaults.remote_log_storage_system_enable {
@@ -62,7 +89,11 @@ impl<'a> Resolution<'a> {
         if self.warns_of_file {
             for limits in [defaults.size_limits(), defaults.time_limits()] {
                 if let Err(error) = limits.check_retention("log.") {
-                    self.require(&format!("log.local.retention.{}", limits.unit), false, || error.to_string());
+                    self.require(
+                        &format!("log.local.retention.{}", limits.unit),
+                        false,
+                        || error.to_string(),
+                    );
                 }
             }
         }

@@ -16,37 +16,57 @@ pub struct Roles {
 
 impl Resolution<'_> {
     pub(super) fn roles(&self) -> Roles {
-        let has = |role: &str| self.values.list("process.roles").iter().any(|entry| entry == role);
-        Roles { broker: has("broker"), controller: has("controller") }
+        let has = |role: &str| {
+            self.values
+                .list("process.roles")
+                .iter()
+                .any(|entry| entry == role)
+        };
+        Roles {
+            broker: has("broker"),
+            controller: has("controller"),
+        }
     }
 
     /// Checks `controller.quorum.founders`, and sets the defaults that follow from it.
     pub(super) fn check_founders(&mut self) {
         let settings = self.settings;
-        let text = |name: &str| settings.get(name).map_or("", |setting| setting.value.trim());
+        let text = |name: &str| {
+            settings
+                .get(name)
+                .map_or("", |setting| setting.value.trim())
+        };
         let (mut ids, mut addresses) = (Vec::new(), Vec::new());
         for entry in founders::entries(text(FOUNDERS)) {
             match parse_voter(entry) {
-                Ok((id, ..)) if ids.contains(&id) => self.error(FOUNDERS, format!("{FOUNDERS} lists node {id} twice")),
+                Ok((id, ..)) if ids.contains(&id) => {
+                    self.error(FOUNDERS, format!("{FOUNDERS} lists node {id} twice"))
+                }
                 Ok((id, ..)) if id >= 0 => {
                     ids.push(id);
                     addresses.extend(entry.split_once('@').map(|(_, address)| address.to_owned()));
                 }
-                _ => self.error(FOUNDERS, format!("{FOUNDERS}: '{entry}' does not have the form ID@HOST:PORT")),
+                _ => self.error(
+                    FOUNDERS,
+                    format!("{FOUNDERS}: '{entry}' does not have the form ID@HOST:PORT"),
+                ),
             }
         }
         if ids.is_empty() {
             if self.warns_of_file && !text(CLUSTER_ID).is_empty() {
-                self.warnings.push(format!("{CLUSTER_ID} has no effect without {FOUNDERS}"));
+                self.warnings
+                    .push(format!("{CLUSTER_ID} has no effect without {FOUNDERS}"));
             }
             return;
         }
         self.require(FOUNDERS, !text(CLUSTER_ID).is_empty(), || {
             format!("{FOUNDERS} needs {CLUSTER_ID}: make one with `dohle storage random-uuid`, and set it on all nodes")
         });
-        self.require(FOUNDERS, self.values.list("controller.quorum.voters").is_empty(), || {
-            format!("{FOUNDERS} founds a dynamic quorum: remove controller.quorum.voters")
-        });
+        self.require(
+            FOUNDERS,
+            self.values.list("controller.quorum.voters").is_empty(),
+            || format!("{FOUNDERS} founds a dynamic quorum: remove controller.quorum.voters"),
+        );
         let (node_id, is_controller) = (self.number("node.id"), self.roles().controller);
         self.require(FOUNDERS, is_controller || !ids.contains(&node_id), || {
             format!("{FOUNDERS} lists this node.id ({node_id}), but process.roles lacks the controller role")
@@ -57,12 +77,22 @@ impl Resolution<'_> {
                  their partitions aside. List three"
             ));
         }
-        if self.values.list("controller.quorum.bootstrap.servers").is_empty() {
-            self.values.set("controller.quorum.bootstrap.servers", Value::List(addresses));
+        if self
+            .values
+            .list("controller.quorum.bootstrap.servers")
+            .is_empty()
+        {
+            self.values.set(
+                "controller.quorum.bootstrap.servers",
+                Value::List(addresses),
+            );
         }
         // A controller with a new disk would otherwise never get its vote back.
         if !self.is_set("controller.quorum.auto.join.enable") {
-            self.values.set("controller.quorum.auto.join.enable", Value::Boolean(is_controller));
+            self.values.set(
+                "controller.quorum.auto.join.enable",
+                Value::Boolean(is_controller),
+            );
         }
     }
 
@@ -70,7 +100,10 @@ impl Resolution<'_> {
         let node_id = self.number("node.id");
         let roles = self.roles();
         let voters = self.values.list("controller.quorum.voters").to_vec();
-        let servers = self.values.list("controller.quorum.bootstrap.servers").to_vec();
+        let servers = self
+            .values
+            .list("controller.quorum.bootstrap.servers")
+            .to_vec();
         let mut ids = Vec::new();
         for voter in &voters {
             match parse_voter(voter) {
@@ -78,7 +111,10 @@ impl Resolution<'_> {
                 Err(error) => self.error("controller.quorum.voters", error.to_string()),
             }
         }
-        if ids.len() == voters.len() && !ids.is_empty() && self.are_good(&["node.id", "broker.id", "process.roles"]) {
+        if ids.len() == voters.len()
+            && !ids.is_empty()
+            && self.are_good(&["node.id", "broker.id", "process.roles"])
+        {
             let listed = voters.join(",");
             self.require("controller.quorum.voters", !roles.controller || ids.contains(&node_id), || {
                 format!(
@@ -112,7 +148,10 @@ impl Resolution<'_> {
             return;
         }
         let roles = self.roles();
-        let named = names.iter().filter(|name| endpoints.iter().any(|endpoint| endpoint.name == **name)).count();
+        let named = names
+            .iter()
+            .filter(|name| endpoints.iter().any(|endpoint| endpoint.name == **name))
+            .count();
         if !roles.controller {
             self.requirement("controller.listener.names", !names.is_empty(), || {
                 "controller.listener.names must contain at least one value when running KRaft with just the broker role"
@@ -135,7 +174,9 @@ impl Resolution<'_> {
              KRaft controller role"
                 .to_owned()
         });
-        let only_controllers = endpoints.iter().all(|endpoint| names.contains(&endpoint.name));
+        let only_controllers = endpoints
+            .iter()
+            .all(|endpoint| names.contains(&endpoint.name));
         self.require("listeners", roles.broker || only_controllers, || {
             "The listeners config must only contain KRaft controller listeners from controller.listener.names when \
              process.roles=controller"
@@ -147,14 +188,19 @@ impl Resolution<'_> {
     pub(super) fn static_voters(&self) -> Vec<(i32, String, u16)> {
         let voters = self.values.list("controller.quorum.voters").iter();
         let voters = voters.filter_map(|voter| parse_voter(voter).ok());
-        voters.filter_map(|(id, host, port)| Some((i32::try_from(id).ok()?, host, port))).collect()
+        voters
+            .filter_map(|(id, host, port)| Some((i32::try_from(id).ok()?, host, port)))
+            .collect()
     }
 
     /// Returns the hosts and ports of the static voters or, if none are configured, of the bootstrap servers.
     pub(super) fn controller_addresses(&self) -> Vec<(String, u16)> {
         let voters = self.static_voters();
         if !voters.is_empty() {
-            return voters.into_iter().map(|(_, host, port)| (host, port)).collect();
+            return voters
+                .into_iter()
+                .map(|(_, host, port)| (host, port))
+                .collect();
         }
         self.values
             .list("controller.quorum.bootstrap.servers")

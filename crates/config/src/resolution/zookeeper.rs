@@ -14,10 +14,19 @@ impl Resolution<'_> {
     /// lacks.
     pub(super) fn refuse_zookeeper(&mut self) {
         let lines = self.lines_for_kraft();
-        let is_yaml = !self.settings.iter().any(|(_, setting)| matches!(setting.origin, Origin::Line { .. }));
+        let is_yaml = !self
+            .settings
+            .iter()
+            .any(|(_, setting)| matches!(setting.origin, Origin::Line { .. }));
         let lines: String = lines
             .iter()
-            .map(|(name, value)| if is_yaml { format!("\n  {name}: {value}") } else { format!("\n  {name}={value}") })
+            .map(|(name, value)| {
+                if is_yaml {
+                    format!("\n  {name}: {value}")
+                } else {
+                    format!("\n  {name}={value}")
+                }
+            })
             .collect();
         let (name, remove) = match self.is_set("zookeeper.connect") {
             true => ("zookeeper.connect", "remove zookeeper.connect and "),
@@ -28,7 +37,13 @@ impl Resolution<'_> {
              {remove}set:{lines}"
         );
         self.error(name, message);
-        let needed = ["process.roles", "node.id", "controller.listener.names", "controller.quorum", "listeners"];
+        let needed = [
+            "process.roles",
+            "node.id",
+            "controller.listener.names",
+            "controller.quorum",
+            "listeners",
+        ];
         self.bad.extend(needed.map(str::to_owned));
     }
 
@@ -47,14 +62,22 @@ impl Resolution<'_> {
             Value::List(entries) => entries.join(",").replace("://0.0.0.0:", "://:"),
             _ => String::new(),
         };
-        let port = (9093..).find(|port| !listeners.contains(&format!(":{port}"))).unwrap_or(9093);
+        let port = (9093..)
+            .find(|port| !listeners.contains(&format!(":{port}")))
+            .unwrap_or(9093);
         lines.push(("listeners", format!("{listeners},CONTROLLER://:{port}")));
         lines.push(("controller.listener.names", "CONTROLLER".to_owned()));
-        lines.push(("controller.quorum.bootstrap.servers", format!("localhost:{port}")));
+        lines.push((
+            "controller.quorum.bootstrap.servers",
+            format!("localhost:{port}"),
+        ));
         if let Some(map) = self.values.string("listener.security.protocol.map")
             && self.is_set("listener.security.protocol.map")
         {
-            lines.push(("listener.security.protocol.map", format!("{map},CONTROLLER:PLAINTEXT")));
+            lines.push((
+                "listener.security.protocol.map",
+                format!("{map},CONTROLLER:PLAINTEXT"),
+            ));
         }
         lines
     }

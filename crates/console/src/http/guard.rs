@@ -25,24 +25,38 @@ const PROTECTIONS: [(&str, &str); 6] = [
 ];
 
 /// The headers with which proxies name the browser that they act for.
-const OF_PROXIES: [&str; 4] = ["forwarded", "x-forwarded-for", "x-forwarded-host", "x-real-ip"];
+const OF_PROXIES: [&str; 4] = [
+    "forwarded",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-real-ip",
+];
 
 /// Adds the headers that every response has, unless it has its own value.
 pub(super) fn protect(headers: &mut HeaderMap) {
     for (name, value) in PROTECTIONS {
-        headers.entry(HeaderName::from_static(name)).or_insert(HeaderValue::from_static(value));
+        headers
+            .entry(HeaderName::from_static(name))
+            .or_insert(HeaderValue::from_static(value));
     }
 }
 
 /// The value of a header that occurs exactly once.
 pub(super) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let mut values = headers.get_all(name).iter();
-    values.next().filter(|_| values.next().is_none())?.to_str().ok()
+    values
+        .next()
+        .filter(|_| values.next().is_none())?
+        .to_str()
+        .ok()
 }
 
 /// Whether the browser says that a page of another origin has caused the request.
 pub(super) fn is_from_elsewhere(headers: &HeaderMap) -> bool {
-    matches!(header(headers, "sec-fetch-site"), Some("cross-site" | "same-site"))
+    matches!(
+        header(headers, "sec-fetch-site"),
+        Some("cross-site" | "same-site")
+    )
 }
 
 /// Decides whether a request may be looked at. `local_address` is the one that the browser has connected to.
@@ -55,28 +69,39 @@ pub(super) fn check(
     method: &Method,
     headers: &HeaderMap,
 ) -> Result<(), PageError> {
-    let authority = header(headers, HOST.as_str()).unwrap_or_default().to_ascii_lowercase();
+    let authority = header(headers, HOST.as_str())
+        .unwrap_or_default()
+        .to_ascii_lowercase();
     if !is_known(settings, local_address, &authority) {
         // A foreign name that resolves to this machine would make the console part of the foreign site.
-        let message = "The console does not know this host name. Its operator can add it to console.hosts.";
+        let message =
+            "The console does not know this host name. Its operator can add it to console.hosts.";
         return Err(PageError::new(StatusCode::MISDIRECTED_REQUEST, message));
     }
     let is_own = |origin: &str| {
         origin == format!("{}://{authority}", settings.scheme())
-            || settings.proxy.as_ref().is_some_and(|proxy| origin == proxy.origin)
+            || settings
+                .proxy
+                .as_ref()
+                .is_some_and(|proxy| origin == proxy.origin)
     };
     let has_own_origin = header(headers, ORIGIN.as_str()).is_some_and(is_own);
     let is_allowed = match *method {
         // Other sites may link to a page, but not start a search with an image.
         Method::GET | Method::HEAD => {
             (has_own_origin || !headers.contains_key(ORIGIN))
-                && (!is_from_elsewhere(headers) || header(headers, "sec-fetch-dest") == Some("document"))
+                && (!is_from_elsewhere(headers)
+                    || header(headers, "sec-fetch-dest") == Some("document"))
         }
         _ => has_own_origin,
     };
     let message = "The header Origin does not name this console. Behind a proxy, console.proxy.url must be the address \
                    in the browser.";
-    if is_allowed { Ok(()) } else { Err(PageError::new(StatusCode::FORBIDDEN, message)) }
+    if is_allowed {
+        Ok(())
+    } else {
+        Err(PageError::new(StatusCode::FORBIDDEN, message))
+    }
 }
 
 /// Protects a console without a login, which only this machine may reach, from a proxy that nobody has declared. Such a
@@ -95,17 +120,35 @@ pub(super) fn check_not_forwarded(headers: &HeaderMap) -> Result<(), PageError> 
 
 /// The address from which a proxy has received the request. It appends that to whatever the browser has claimed.
 pub(super) fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
-    let last = headers.get_all("x-forwarded-for").iter().next_back()?.to_str().ok()?.rsplit(',').next()?.trim();
-    last.parse().ok().or_else(|| last.parse().ok().map(|address: SocketAddr| address.ip()))
+    let last = headers
+        .get_all("x-forwarded-for")
+        .iter()
+        .next_back()?
+        .to_str()
+        .ok()?
+        .rsplit(',')
+        .next()?
+        .trim();
+    last.parse()
+        .ok()
+        .or_else(|| last.parse().ok().map(|address: SocketAddr| address.ip()))
 }
 
 /// The port does not matter: a tunnel changes it, and a name server cannot.
 fn is_known(settings: &Settings, local_address: IpAddr, authority: &str) -> bool {
-    let Some(authority) = authority.parse::<Authority>().ok().filter(|_| !authority.contains('@')) else {
+    let Some(authority) = authority
+        .parse::<Authority>()
+        .ok()
+        .filter(|_| !authority.contains('@'))
+    else {
         return false;
     };
     let host = authority.host();
     is_loopback(host)
         || ip_address(host) == Some(local_address)
-        || settings.hosts.iter().chain(settings.proxy.as_ref().map(|proxy| &proxy.host)).any(|known| known == host)
+        || settings
+            .hosts
+            .iter()
+            .chain(settings.proxy.as_ref().map(|proxy| &proxy.host))
+            .any(|known| known == host)
 }

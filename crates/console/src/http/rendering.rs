@@ -5,7 +5,8 @@ use std::sync::Arc;
 use futures_util::future::LocalBoxFuture;
 use hyper::StatusCode;
 use hyper::header::{
-    CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue, IF_NONE_MATCH, LOCATION,
+    CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue,
+    IF_NONE_MATCH, LOCATION,
 };
 use maud::html;
 use ring::digest::{SHA256, digest};
@@ -30,70 +31,119 @@ pub(super) type HttpResponse = hyper::Response<Body>;
 fn response(status: StatusCode, headers: &[(HeaderName, &str)], body: Body) -> HttpResponse {
     let mut response = HttpResponse::new(body);
     *response.status_mut() = status;
-    headers.iter().for_each(|(name, value)| set_header(&mut response, name.clone(), value));
+    headers
+        .iter()
+        .for_each(|(name, value)| set_header(&mut response, name.clone(), value));
     response
 }
 
 /// `value` is ASCII without control characters.
 pub(super) fn set_header(response: &mut HttpResponse, name: HeaderName, value: &str) {
-    response.headers_mut().insert(name, HeaderValue::from_str(value).expect("values are constant or encoded"));
+    response.headers_mut().insert(
+        name,
+        HeaderValue::from_str(value).expect("values are constant or encoded"),
+    );
 }
 
 pub(super) fn render(visit: &Visit, viewer: &Arc<Viewer>, result: Response) -> HttpResponse {
     match result {
         Response::Page(content) => page(visit, StatusCode::OK, &content),
         Response::Rejected(status, content) => page(visit, status, &content),
-        Response::Fragment(markup) if visit.is_fragment() => {
-            response(StatusCode::OK, &[(CONTENT_TYPE, HTML)], body::whole(markup.into_string()))
+        Response::Fragment(markup) if visit.is_fragment() => response(
+            StatusCode::OK,
+            &[(CONTENT_TYPE, HTML)],
+            body::whole(markup.into_string()),
+        ),
+        Response::Fragment(markup) => {
+            page(visit, StatusCode::OK, &Page::new(None, "Details", markup))
         }
-        Response::Fragment(markup) => page(visit, StatusCode::OK, &Page::new(None, "Details", markup)),
         Response::Redirect(url, None) => redirect(&url),
-        Response::Redirect(url, Some(notice)) => redirect(&url.with(NOTICE, viewer.add_notice(notice))),
+        Response::Redirect(url, Some(notice)) => {
+            redirect(&url.with(NOTICE, viewer.add_notice(notice)))
+        }
         Response::Events(events) => {
             let headers = [(CONTENT_TYPE, "text/event-stream"), UNBUFFERED];
-            response(StatusCode::OK, &headers, body::events(events, Arc::clone(viewer)))
+            response(
+                StatusCode::OK,
+                &headers,
+                body::events(events, Arc::clone(viewer)),
+            )
         }
         Response::Download { file_name, content } => {
-            let safe = |it: char| if it.is_ascii_alphanumeric() || "-_.".contains(it) { it } else { '_' };
+            let safe = |it: char| {
+                if it.is_ascii_alphanumeric() || "-_.".contains(it) {
+                    it
+                } else {
+                    '_'
+                }
+            };
             // The end has the extension.
             let excess = file_name.chars().count().saturating_sub(FILE_NAME_MAX);
             let file_name: String = file_name.chars().skip(excess).map(safe).collect();
             let disposition = format!("attachment; filename=\"{file_name}\"");
-            let headers = [(CONTENT_TYPE, "application/octet-stream"), (CONTENT_DISPOSITION, &disposition)];
-            response(StatusCode::OK, &headers, body::download(content, Arc::clone(viewer)))
+            let headers = [
+                (CONTENT_TYPE, "application/octet-stream"),
+                (CONTENT_DISPOSITION, &disposition),
+            ];
+            response(
+                StatusCode::OK,
+                &headers,
+                body::download(content, Arc::clone(viewer)),
+            )
         }
     }
 }
 
 pub(super) fn redirect(url: &Url) -> HttpResponse {
-    response(StatusCode::SEE_OTHER, &[(LOCATION, &url.to_string())], body::whole(""))
+    response(
+        StatusCode::SEE_OTHER,
+        &[(LOCATION, &url.to_string())],
+        body::whole(""),
+    )
 }
 
 pub(super) fn page(visit: &Visit, status: StatusCode, page: &Page) -> HttpResponse {
-    response(status, &[(CONTENT_TYPE, HTML)], body::whole(ui::document(&frame(visit), page).into_string()))
+    response(
+        status,
+        &[(CONTENT_TYPE, HTML)],
+        body::whole(ui::document(&frame(visit), page).into_string()),
+    )
 }
 
 /// The frame of a page at once, and its content when that is `ready`. The status has left by then, so it is 200.
 pub(super) fn late_page(visit: &Visit, ready: LocalBoxFuture<'static, PageResult>) -> HttpResponse {
-    let (visit, beginning) = (visit.clone(), ui::waiting_document(&frame(visit), section(visit)));
+    let (visit, beginning) = (
+        visit.clone(),
+        ui::waiting_document(&frame(visit), section(visit)),
+    );
     let rest = async move {
         let (status, page) = match ready.await {
             Ok(Response::Page(page)) => (StatusCode::OK, page),
             Ok(Response::Rejected(status, page)) => (status, page),
             Ok(Response::Fragment(markup)) => (StatusCode::OK, Page::new(None, "Details", markup)),
             Ok(Response::Redirect(..) | Response::Events(_) | Response::Download { .. }) => {
-                let error = PageError::new(StatusCode::GATEWAY_TIMEOUT, "The request took too long. Send it again.");
+                let error = PageError::new(
+                    StatusCode::GATEWAY_TIMEOUT,
+                    "The request took too long. Send it again.",
+                );
                 (error.status, error_page(&visit, &error))
             }
             Err(error) => (error.status, error_page(&visit, &error)),
         };
         ui::rest_of_document(&frame(&visit), &page, status.as_u16())
     };
-    response(StatusCode::OK, &[(CONTENT_TYPE, HTML), UNBUFFERED], body::in_two_parts(beginning, rest))
+    response(
+        StatusCode::OK,
+        &[(CONTENT_TYPE, HTML), UNBUFFERED],
+        body::in_two_parts(beginning, rest),
+    )
 }
 
 fn section(visit: &Visit) -> Option<Section> {
-    visit.segments.first().and_then(|segment| Section::of_segment(segment))
+    visit
+        .segments
+        .first()
+        .and_then(|segment| Section::of_segment(segment))
 }
 
 fn frame(visit: &Visit) -> Frame<'_> {
@@ -121,7 +171,11 @@ fn frame(visit: &Visit) -> Frame<'_> {
 pub(super) fn error(visit: &Visit, error: &PageError) -> HttpResponse {
     if visit.is_fragment() {
         let notice = ui::notice(Tone::Bad, &error.message, "");
-        return response(error.status, &[(CONTENT_TYPE, HTML)], body::whole(notice.into_string()));
+        return response(
+            error.status,
+            &[(CONTENT_TYPE, HTML)],
+            body::whole(notice.into_string()),
+        );
     }
     page(visit, error.status, &error_page(visit, error))
 }
@@ -148,15 +202,31 @@ fn error_page(visit: &Visit, error: &PageError) -> Page {
 
 /// An error for a request that is not trusted with a page.
 pub(super) fn plain_error(error: &PageError) -> HttpResponse {
-    response(error.status, &[(CONTENT_TYPE, "text/plain; charset=utf-8")], body::whole(format!("{error}\n")))
+    response(
+        error.status,
+        &[(CONTENT_TYPE, "text/plain; charset=utf-8")],
+        body::whole(format!("{error}\n")),
+    )
 }
 
 /// A stylesheet, a script or an image. Browsers keep it, and ask each time whether it has changed.
 pub(super) fn asset(name: &str, headers: &HeaderMap) -> Option<HttpResponse> {
     let asset = ASSETS.iter().find(|asset| asset.name == name)?;
-    let tag = format!("\"{}\"", hex::encode(&digest(&SHA256, asset.text.as_bytes()).as_ref()[..8]));
-    let is_known = header(headers, IF_NONE_MATCH.as_str()).is_some_and(|known| known.contains(&tag));
-    let (status, text) = if is_known { (StatusCode::NOT_MODIFIED, "") } else { (StatusCode::OK, asset.text) };
-    let headers = [(CONTENT_TYPE, asset.content_type), (ETAG, &tag), (CACHE_CONTROL, "no-cache")];
+    let tag = format!(
+        "\"{}\"",
+        hex::encode(&digest(&SHA256, asset.text.as_bytes()).as_ref()[..8])
+    );
+    let is_known =
+        header(headers, IF_NONE_MATCH.as_str()).is_some_and(|known| known.contains(&tag));
+    let (status, text) = if is_known {
+        (StatusCode::NOT_MODIFIED, "")
+    } else {
+        (StatusCode::OK, asset.text)
+    };
+    let headers = [
+        (CONTENT_TYPE, asset.content_type),
+        (ETAG, &tag),
+        (CACHE_CONTROL, "no-cache"),
+    ];
     Some(response(status, &headers, body::whole(text)))
 }

@@ -38,11 +38,19 @@ impl Visit {
     pub(super) fn of(context: &Arc<Context>, target: &str) -> Result<Self, PageError> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let rest = path.strip_prefix(context.settings.path_prefix());
-        let path = rest.filter(|rest| rest.is_empty() || rest.starts_with('/')).unwrap_or(path);
-        let segments: Option<_> = path.split('/').filter(|segment| !segment.is_empty()).map(decode_segment).collect();
+        let path = rest
+            .filter(|rest| rest.is_empty() || rest.starts_with('/'))
+            .unwrap_or(path);
+        let segments: Option<_> = path
+            .split('/')
+            .filter(|segment| !segment.is_empty())
+            .map(decode_segment)
+            .collect();
         Ok(Self {
             context: Arc::clone(context),
-            segments: segments.ok_or_else(|| PageError::invalid("The address contains text that is not UTF-8."))?,
+            segments: segments.ok_or_else(|| {
+                PageError::invalid("The address contains text that is not UTF-8.")
+            })?,
             query: Parameters::parse(query.as_bytes())?,
             is_fragment: false,
             is_get: false,
@@ -53,7 +61,9 @@ impl Visit {
     /// The address of a page, with the path prefix: `url(&["topics", name, "records"])`. `url(&[])` is the overview,
     /// and `url(&["assets", "console.css"])` a file. A segment may be any name.
     pub(crate) fn url(&self, segments: &[&str]) -> Url {
-        segments.iter().fold(Url::root(self.context.settings.path_prefix()), Url::join)
+        segments
+            .iter()
+            .fold(Url::root(self.context.settings.path_prefix()), Url::join)
     }
 
     /// The address of this request, without its query.
@@ -63,7 +73,10 @@ impl Visit {
 
     /// The address of this request with its query, but without the notice. Links that sort or page start from it.
     pub(crate) fn current_url(&self) -> Url {
-        self.query.iter().fold(self.path(), |url, (name, value)| url.adding(name, value)).without(NOTICE)
+        self.query
+            .iter()
+            .fold(self.path(), |url, (name, value)| url.adding(name, value))
+            .without(NOTICE)
     }
 
     /// The fields of the query.
@@ -136,13 +149,18 @@ impl Request {
 
     /// The viewer's client. Its calls give up after some seconds.
     pub(crate) fn admin(&self) -> &Admin {
-        self.liveness.as_ref().map_or(self.viewer.admin(), |(_, admin)| admin)
+        self.liveness
+            .as_ref()
+            .map_or(self.viewer.admin(), |(_, admin)| admin)
     }
 
     /// Lets the calls of this request pass over the nodes that have not answered.
     pub(crate) fn in_view_of(self, liveness: Arc<Liveness>) -> Self {
         let admin = self.viewer.admin().in_view_of(&liveness);
-        Self { liveness: Some((liveness, admin)), ..self }
+        Self {
+            liveness: Some((liveness, admin)),
+            ..self
+        }
     }
 
     /// Which nodes have answered, if that has been found out.
@@ -162,7 +180,8 @@ impl Request {
 
     /// Whether the metadata of a partition with these in-sync replicas can be believed.
     pub(crate) fn confirms(&self, isr: &[i32]) -> bool {
-        self.liveness().is_none_or(|liveness| liveness.confirms(isr))
+        self.liveness()
+            .is_none_or(|liveness| liveness.confirms(isr))
     }
 
     /// Whether the cluster is one of Dohle. Releases from before the console count as Apache Kafka.
@@ -174,8 +193,19 @@ impl Request {
     /// `kafka-topics`, `--bootstrap-server` with the addresses, and `--command-config` with a file if the cluster
     /// needs one. They are not quoted.
     pub(crate) fn command(&self, tool: &str) -> Vec<String> {
-        let mut words = vec!["dohle", tool, "--bootstrap-server", self.bootstrap_servers()];
-        words.extend(self.context.cluster.command_config().into_iter().flat_map(|file| ["--command-config", file]));
+        let mut words = vec![
+            "dohle",
+            tool,
+            "--bootstrap-server",
+            self.bootstrap_servers(),
+        ];
+        words.extend(
+            self.context
+                .cluster
+                .command_config()
+                .into_iter()
+                .flat_map(|file| ["--command-config", file]),
+        );
         words.into_iter().map(str::to_owned).collect()
     }
 
@@ -196,7 +226,10 @@ impl Request {
     /// If the thread cannot be started.
     pub(crate) fn search_runtime(&self) -> Result<Handle, PageError> {
         self.context.search_runtime().map_err(|error| {
-            PageError::new(StatusCode::SERVICE_UNAVAILABLE, format!("The console cannot start a thread: {error}."))
+            PageError::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("The console cannot start a thread: {error}."),
+            )
         })
     }
 }

@@ -81,7 +81,10 @@ pub(crate) struct PageError {
 impl PageError {
     /// An error with any status.
     pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Self { status, message: message.into() }
+        Self {
+            status,
+            message: message.into(),
+        }
     }
 
     /// The viewer's input cannot be used.
@@ -107,7 +110,10 @@ impl PageError {
     /// Names the permission that the viewer lacks, if this is a denial. Brokers do not.
     pub(crate) fn needing(self, permission: &str) -> Self {
         match self.status {
-            StatusCode::FORBIDDEN => Self::new(self.status, format!("{} This needs {permission}.", self.message)),
+            StatusCode::FORBIDDEN => Self::new(
+                self.status,
+                format!("{} This needs {permission}.", self.message),
+            ),
             _ => self,
         }
     }
@@ -129,7 +135,9 @@ impl From<ClientError> for PageError {
             ) => StatusCode::NOT_FOUND,
             _ if error.is_temporary() => StatusCode::SERVICE_UNAVAILABLE,
             (ClientError::Refused { .. }, _) => StatusCode::BAD_REQUEST,
-            (ClientError::Unsupported(_) | ClientError::TooOld { .. }, _) => StatusCode::NOT_IMPLEMENTED,
+            (ClientError::Unsupported(_) | ClientError::TooOld { .. }, _) => {
+                StatusCode::NOT_IMPLEMENTED
+            }
             _ => StatusCode::BAD_GATEWAY,
         };
         Self::new(status, error.message())

@@ -31,7 +31,12 @@ impl Route {
         F: Future<Output = PageResult> + 'static,
     {
         let page: PageFunction = Rc::new(move |request| Box::pin(page(request)));
-        Self { method: Method::GET, pattern, page, is_stream: false }
+        Self {
+            method: Method::GET,
+            pattern,
+            page,
+            is_stream: false,
+        }
     }
 
     /// A route that changes something. A read-only console refuses it before the page function runs.
@@ -39,7 +44,10 @@ impl Route {
     where
         F: Future<Output = PageResult> + 'static,
     {
-        Self { method: Method::POST, ..Self::get(pattern, page) }
+        Self {
+            method: Method::POST,
+            ..Self::get(pattern, page)
+        }
     }
 
     /// Like [`get`](Self::get), for a route that answers with events or a file.
@@ -47,7 +55,10 @@ impl Route {
     where
         F: Future<Output = PageResult> + 'static,
     {
-        Self { is_stream: true, ..Self::get(pattern, page) }
+        Self {
+            is_stream: true,
+            ..Self::get(pattern, page)
+        }
     }
 
     /// Lets `around` call the page function, if the route shows a page or a fragment.
@@ -59,7 +70,10 @@ impl Route {
             return self;
         }
         let inner = self.page;
-        Self { page: Rc::new(move |request| Box::pin(around(request, Rc::clone(&inner)))), ..self }
+        Self {
+            page: Rc::new(move |request| Box::pin(around(request, Rc::clone(&inner)))),
+            ..self
+        }
     }
 
     /// The names in a path, by their placeholders. `None` if the path does not have the pattern.
@@ -68,7 +82,10 @@ impl Route {
         let mut names = Vec::new();
         for part in self.pattern.split('/').filter(|part| !part.is_empty()) {
             let segment = segments.next()?;
-            match part.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')) {
+            match part
+                .strip_prefix('{')
+                .and_then(|rest| rest.strip_suffix('}'))
+            {
                 Some(placeholder) => names.push((placeholder, segment.clone())),
                 None if part == segment => {}
                 None => return None,

@@ -50,9 +50,21 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    pub(crate) fn new(context: Arc<Context>, admission: Admission, port: u16, routes: Vec<Route>) -> Self {
+    pub(crate) fn new(
+        context: Arc<Context>,
+        admission: Admission,
+        port: u16,
+        routes: Vec<Route>,
+    ) -> Self {
         let cookie_name = format!("dohle-console-{port}");
-        Self { context, admission, cookie_name, sessions: Sessions::default(), attempts: RefCell::default(), routes }
+        Self {
+            context,
+            admission,
+            cookie_name,
+            sessions: Sessions::default(),
+            attempts: RefCell::default(),
+            routes,
+        }
     }
 
     /// Ends the streams and tasks of all viewers.
@@ -63,10 +75,17 @@ impl Service {
         }
     }
 
-    pub(crate) async fn respond(&self, addresses: Addresses, request: hyper::Request<Incoming>) -> HttpResponse {
+    pub(crate) async fn respond(
+        &self,
+        addresses: Addresses,
+        request: hyper::Request<Incoming>,
+    ) -> HttpResponse {
         let (head, body) = request.into_parts();
         let mut response = match self.visit(addresses, &head) {
-            Ok(visit) => match self.dispatch(&visit, self.visitor(addresses, &head), &head, body).await {
+            Ok(visit) => match self
+                .dispatch(&visit, self.visitor(addresses, &head), &head, body)
+                .await
+            {
                 Ok(response) => response,
                 Err(error) => rendering::error(&visit, &error),
             },
@@ -77,11 +96,19 @@ impl Service {
     }
 
     fn visit(&self, addresses: Addresses, head: &Parts) -> Result<Visit, PageError> {
-        guard::check(&self.context.settings, addresses.local, &head.method, &head.headers)?;
+        guard::check(
+            &self.context.settings,
+            addresses.local,
+            &head.method,
+            &head.headers,
+        )?;
         if matches!(self.admission, Admission::Open(_)) {
             guard::check_not_forwarded(&head.headers)?;
         }
-        let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
+        let target = head
+            .uri
+            .path_and_query()
+            .map_or("/", |target| target.as_str());
         Ok(Visit {
             is_fragment: head.headers.contains_key("dohle-fragment"),
             is_get: head.method == Method::GET,
@@ -104,12 +131,20 @@ impl Service {
         head: &Parts,
         body: Incoming,
     ) -> Result<HttpResponse, PageError> {
-        let method = if head.method == Method::HEAD { Method::GET } else { head.method.clone() };
+        let method = if head.method == Method::HEAD {
+            Method::GET
+        } else {
+            head.method.clone()
+        };
         let segments: Vec<&str> = visit.segments.iter().map(String::as_str).collect();
         match (&method, &segments[..], &visit.viewer) {
-            (&Method::GET, ["assets", name], _) => rendering::asset(name, &head.headers).ok_or_else(no_such_page),
+            (&Method::GET, ["assets", name], _) => {
+                rendering::asset(name, &head.headers).ok_or_else(no_such_page)
+            }
             (&Method::GET, ["login"], _) => Ok(self.show_login(visit, peer, &head.headers).await),
-            (&Method::POST, ["login"], _) => self.submit_login(visit, peer, &head.headers, body).await,
+            (&Method::POST, ["login"], _) => {
+                self.submit_login(visit, peer, &head.headers, body).await
+            }
             (&Method::POST, ["logout"], _) => Ok(self.log_out(visit)),
             (_, _, None) => login::demand(visit, head),
             (_, _, Some(viewer)) => self.route(visit, viewer, &method, head, body).await,
@@ -127,22 +162,50 @@ impl Service {
         viewer.touch();
         let is_change = method != Method::GET;
         if is_change && self.context.settings.is_read_only {
-            return Err(PageError::new(StatusCode::FORBIDDEN, "This console is read-only. Nothing was changed."));
+            return Err(PageError::new(
+                StatusCode::FORBIDDEN,
+                "This console is read-only. Nothing was changed.",
+            ));
         }
-        let mut found: Vec<_> = self.routes.iter().filter_map(|it| Some((it, it.names_in(&visit.segments)?))).collect();
+        let mut found: Vec<_> = self
+            .routes
+            .iter()
+            .filter_map(|it| Some((it, it.names_in(&visit.segments)?)))
+            .collect();
         let Some(index) = found.iter().position(|(route, _)| route.method == method) else {
-            let allowed: Vec<&str> = found.iter().map(|(route, _)| route.method.as_str()).collect();
-            return if allowed.is_empty() { Err(no_such_page()) } else { Ok(wrong_method(visit, &allowed.join(", "))) };
+            let allowed: Vec<&str> = found
+                .iter()
+                .map(|(route, _)| route.method.as_str())
+                .collect();
+            return if allowed.is_empty() {
+                Err(no_such_page())
+            } else {
+                Ok(wrong_method(visit, &allowed.join(", ")))
+            };
         };
         let (route, names) = found.swap_remove(index);
-        let form =
-            if is_change { body::form(&head.headers, body, FORM_BYTES_MAX).await? } else { Parameters::default() };
-        let request = Request { visit: visit.clone(), viewer: Arc::clone(viewer), names, form, liveness: None };
+        let form = if is_change {
+            body::form(&head.headers, body, FORM_BYTES_MAX).await?
+        } else {
+            Parameters::default()
+        };
+        let request = Request {
+            visit: visit.clone(),
+            viewer: Arc::clone(viewer),
+            names,
+            form,
+            liveness: None,
+        };
         let page = Rc::clone(&route.page);
-        let is_browser = guard::header(&head.headers, ACCEPT.as_str()).is_some_and(|types| types.contains("text/html"));
+        let is_browser = guard::header(&head.headers, ACCEPT.as_str())
+            .is_some_and(|types| types.contains("text/html"));
         let result = if is_change {
             // A change must not stop halfway because the browser has left.
-            spawn_local(forms::apply_once(request, move |request| run(&page, request))).await.map_err(|_| failed())?
+            spawn_local(forms::apply_once(request, move |request| {
+                run(&page, request)
+            }))
+            .await
+            .map_err(|_| failed())?
         } else if is_browser && visit.is_get && !visit.is_fragment() && !route.is_stream {
             let mut running = run(&page, request);
             match timeout(FRAME_TIME_MAX, &mut running).await {
@@ -153,7 +216,9 @@ impl Service {
             run(&page, request).await
         };
         match result {
-            Err(error) if error.status == StatusCode::UNAUTHORIZED => self.credentials_refused(visit, head, error),
+            Err(error) if error.status == StatusCode::UNAUTHORIZED => {
+                self.credentials_refused(visit, head, error)
+            }
             result => Ok(rendering::render(visit, viewer, result?)),
         }
     }
@@ -161,10 +226,17 @@ impl Service {
 
 /// Runs a page function within its time.
 fn run(page: &PageFunction, request: Request) -> LocalBoxFuture<'static, PageResult> {
-    let (viewer, running) = (Arc::clone(request.viewer()), timeout(PAGE_TIME_MAX, page(request)));
+    let (viewer, running) = (
+        Arc::clone(request.viewer()),
+        timeout(PAGE_TIME_MAX, page(request)),
+    );
     let finished = async move {
-        match running.await.map_err(|_| PageError::new(StatusCode::GATEWAY_TIMEOUT, "The request took too long."))? {
-            Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => Err(with_cause(error, &viewer).await),
+        match running.await.map_err(|_| {
+            PageError::new(StatusCode::GATEWAY_TIMEOUT, "The request took too long.")
+        })? {
+            Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => {
+                Err(with_cause(error, &viewer).await)
+            }
             result => result,
         }
     };
@@ -176,12 +248,21 @@ async fn with_cause(error: PageError, viewer: &Viewer) -> PageError {
     if viewer.is_unanswered() {
         return error;
     }
-    match viewer.admin().cluster().operation_within("apiVersions", PROBE_TIME_MAX).open(dohle_client::Route::Any).await
+    match viewer
+        .admin()
+        .cluster()
+        .operation_within("apiVersions", PROBE_TIME_MAX)
+        .open(dohle_client::Route::Any)
+        .await
     {
         Ok(_) => error,
-        Err(cause) => {
-            PageError { message: format!("{error} The console cannot reach a broker: {}.", cause.message()), ..error }
-        }
+        Err(cause) => PageError {
+            message: format!(
+                "{error} The console cannot reach a broker: {}.",
+                cause.message()
+            ),
+            ..error
+        },
     }
 }
 
@@ -190,11 +271,17 @@ fn no_such_page() -> PageError {
 }
 
 fn failed() -> PageError {
-    PageError::new(StatusCode::INTERNAL_SERVER_ERROR, "The console has failed. Check whether the change was made.")
+    PageError::new(
+        StatusCode::INTERNAL_SERVER_ERROR,
+        "The console has failed. Check whether the change was made.",
+    )
 }
 
 fn wrong_method(visit: &Visit, allowed: &str) -> HttpResponse {
-    let error = PageError::new(StatusCode::METHOD_NOT_ALLOWED, format!("This address accepts only {allowed}."));
+    let error = PageError::new(
+        StatusCode::METHOD_NOT_ALLOWED,
+        format!("This address accepts only {allowed}."),
+    );
     let mut response = rendering::error(visit, &error);
     rendering::set_header(&mut response, ALLOW, allowed);
     response

@@ -9,7 +9,11 @@ use std::fmt::{self, Display, Write};
 use maud::Render;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~');
 
 /// An address within the console, with the path prefix of a proxy. Templates can use it as the value of an attribute.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,14 +28,19 @@ pub(crate) struct Url {
 impl Url {
     /// The address of the overview. `prefix` is empty, or an encoded path without a slash at its end.
     pub(crate) fn root(prefix: &str) -> Self {
-        Self { prefix: prefix.to_owned(), path: String::new(), query: Vec::new() }
+        Self {
+            prefix: prefix.to_owned(),
+            path: String::new(),
+            query: Vec::new(),
+        }
     }
 
     /// Appends a segment to the path. It may be any name.
     #[must_use]
     pub(crate) fn join(mut self, segment: impl Display) -> Self {
         self.path.push('/');
-        self.path.extend(utf8_percent_encode(&escape(&segment.to_string()), ESCAPED));
+        self.path
+            .extend(utf8_percent_encode(&escape(&segment.to_string()), ESCAPED));
         self
     }
 
@@ -50,7 +59,10 @@ impl Url {
 
     /// The first value of a field of the query.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        self.query.iter().find(|(field, _)| field == name).map(|(_, value)| value.as_str())
+        self.query
+            .iter()
+            .find(|(field, _)| field == name)
+            .map(|(_, value)| value.as_str())
     }
 
     /// The names and values of the query, not encoded.
@@ -68,10 +80,24 @@ impl Url {
 
 impl Display for Url {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}{}", self.prefix, if self.path.is_empty() { "/" } else { &self.path })?;
+        write!(
+            formatter,
+            "{}{}",
+            self.prefix,
+            if self.path.is_empty() {
+                "/"
+            } else {
+                &self.path
+            }
+        )?;
         for (index, (name, value)) in self.query.iter().enumerate() {
             formatter.write_char(if index == 0 { '?' } else { '&' })?;
-            write!(formatter, "{}={}", utf8_percent_encode(name, ESCAPED), utf8_percent_encode(value, ESCAPED))?;
+            write!(
+                formatter,
+                "{}={}",
+                utf8_percent_encode(name, ESCAPED),
+                utf8_percent_encode(value, ESCAPED)
+            )?;
         }
         Ok(())
     }
@@ -108,7 +134,11 @@ pub(super) fn decode_segment(segment: &str) -> Option<String> {
     let mut parts = text.split('~');
     let mut name = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        match part.get(..2).and_then(|digits| hex::decode(digits).ok()).as_deref() {
+        match part
+            .get(..2)
+            .and_then(|digits| hex::decode(digits).ok())
+            .as_deref()
+        {
             Some(&[byte]) if byte.is_ascii() => {
                 name.push(char::from(byte));
                 name.push_str(&part[2..]);
@@ -126,12 +156,18 @@ mod tests {
 
     #[test]
     fn any_name_is_one_segment_that_browsers_and_proxies_leave_alone() {
-        for name in ["", ".", "..", "...", "~", "~2F", "a/b", "../x", "a\\b", "100%2F", "<b>&\"'", "ä ?#;", "\0\r\n"] {
+        for name in [
+            "", ".", "..", "...", "~", "~2F", "a/b", "../x", "a\\b", "100%2F", "<b>&\"'", "ä ?#;",
+            "\0\r\n",
+        ] {
             let url = Url::root("").join(name).to_string();
             let segment = &url[1..];
             assert_eq!(decode_segment(segment).as_deref(), Some(name));
             let decoded = percent_decode_str(segment).decode_utf8().unwrap();
-            assert!(!matches!(&*decoded, "" | "." | "..") && !decoded.contains(['/', '\\', '%', '\0']), "{url}");
+            assert!(
+                !matches!(&*decoded, "" | "." | "..") && !decoded.contains(['/', '\\', '%', '\0']),
+                "{url}"
+            );
             assert!(!segment.contains(['?', '#', '<', '"', ' ']), "{url}");
         }
         assert_eq!(decode_segment("a%2Fb~c").as_deref(), Some("a/b~c"));
@@ -141,7 +177,11 @@ mod tests {
     fn address_has_the_prefix_and_an_encoded_query() {
         assert_eq!(Url::root("").to_string(), "/");
         assert_eq!(Url::root("/kafka").to_string(), "/kafka/");
-        let url = Url::root("/kafka").join("topics").with("q", "old").with("page", 2).with("q", "a&b c");
+        let url = Url::root("/kafka")
+            .join("topics")
+            .with("q", "old")
+            .with("page", 2)
+            .with("q", "a&b c");
         assert_eq!(url.to_string(), "/kafka/topics?page=2&q=a%26b%20c");
     }
 }

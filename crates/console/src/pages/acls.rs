@@ -5,7 +5,8 @@ use std::net::IpAddr;
 
 use dohle_client::Admin;
 use dohle_client::admin::{
-    AccessControlEntry, AclFilter, PatternType, ResourcePattern, all, only, operation_name, supported_operations,
+    AccessControlEntry, AclFilter, PatternType, ResourcePattern, all, only, operation_name,
+    supported_operations,
 };
 use dohle_protocol::ErrorCode;
 use dohle_security::{CLUSTER_NAME, Operation, Permission, ResourceType, is_network};
@@ -19,17 +20,31 @@ use crate::ui::{self, Column, Emphasis, Field, Listing, Page, Section, Table, To
 const RESOURCE_TYPES: [(ResourceType, &str, &str); 6] = [
     (ResourceType::Topic, "topic", "Topic"),
     (ResourceType::Group, "group", "Group"),
-    (ResourceType::TransactionalId, "transactional-id", "Transactional id"),
+    (
+        ResourceType::TransactionalId,
+        "transactional-id",
+        "Transactional id",
+    ),
     (ResourceType::Cluster, "cluster", "Cluster"),
-    (ResourceType::DelegationToken, "delegation-token", "Delegation token"),
+    (
+        ResourceType::DelegationToken,
+        "delegation-token",
+        "Delegation token",
+    ),
     (ResourceType::User, "user-principal", "User"),
 ];
 const PATTERN_TYPES: [(PatternType, &str, &str); 2] = [
     (PatternType::Literal, "literal", "Exactly this name"),
-    (PatternType::Prefixed, "prefixed", "Names that begin with it"),
+    (
+        PatternType::Prefixed,
+        "prefixed",
+        "Names that begin with it",
+    ),
 ];
-const PERMISSIONS: [(Permission, &str, &str); 2] =
-    [(Permission::Allow, "allow", "Allow"), (Permission::Deny, "deny", "Deny")];
+const PERMISSIONS: [(Permission, &str, &str); 2] = [
+    (Permission::Allow, "allow", "Allow"),
+    (Permission::Deny, "deny", "Deny"),
+];
 
 pub(crate) fn routes() -> Vec<Route> {
     let mut routes = vec![Route::get("/acls", list)];
@@ -42,15 +57,24 @@ async fn list(request: Request) -> PageResult {
     let acls = match request.admin().describe_acls(&[]).await {
         Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => {
             let advice = html! { "Every client may do everything. To use ACLs, set " code { "authorizer.class.name" } " on all nodes." };
-            return Ok(Page::new(Section::Acls, "ACLs", ui::empty("The cluster has no authorizer", advice)).into());
+            return Ok(Page::new(
+                Section::Acls,
+                "ACLs",
+                ui::empty("The cluster has no authorizer", advice),
+            )
+            .into());
         }
         acls => acls.map_err(|error| PageError::from(error).needing("Describe on the cluster"))?,
     };
     let listing = Listing::new(&request.current_url(), "principal");
-    let mut pairs: Vec<_> =
-        acls.iter().flat_map(|(pattern, entries)| entries.iter().map(move |entry| (pattern, entry))).collect();
+    let mut pairs: Vec<_> = acls
+        .iter()
+        .flat_map(|(pattern, entries)| entries.iter().map(move |entry| (pattern, entry)))
+        .collect();
     pairs.retain(|(pattern, entry)| {
-        [&pattern.name, &entry.principal, &entry.host].into_iter().any(|text| listing.matches(text))
+        [&pattern.name, &entry.principal, &entry.host]
+            .into_iter()
+            .any(|text| listing.matches(text))
     });
     listing.sort(&mut pairs, |left, right| match listing.sort_key() {
         "resource" => left.0.cmp(right.0),
@@ -74,15 +98,29 @@ async fn list(request: Request) -> PageResult {
             html! { @if let Some(url) = removal_url(&request, pattern, entry) { (ui::button(Emphasis::Plain, "Remove", url)) } },
         ]
     });
-    let table = Table::new("ACLs", columns).rows(rows).listing(&listing, pairs.len()).searchable();
+    let table = Table::new("ACLs", columns)
+        .rows(rows)
+        .listing(&listing, pairs.len())
+        .searchable();
     let table = table.complete_if(!request.lacks_controller());
     let table = table.empty("No ACLs yet", "Unless allow.everyone.if.no.acl.found is set, only super users may do anything. Add an ACL for each application.");
-    let add = changes::button(&request, Emphasis::Primary, "Add ACLs", &request.url(&["acls", "add"]));
-    Ok(Page::new(Section::Acls, "ACLs", html! { (table) }).action(add).into())
+    let add = changes::button(
+        &request,
+        Emphasis::Primary,
+        "Add ACLs",
+        &request.url(&["acls", "add"]),
+    );
+    Ok(Page::new(Section::Acls, "ACLs", html! { (table) })
+        .action(add)
+        .into())
 }
 
 /// `None` if the ACL has a value that this release does not know.
-fn removal_url(request: &Request, pattern: &ResourcePattern, entry: &AccessControlEntry) -> Option<Url> {
+fn removal_url(
+    request: &Request,
+    pattern: &ResourcePattern,
+    entry: &AccessControlEntry,
+) -> Option<Url> {
     let fields = [
         ("principal", entry.principal.as_str()),
         ("permission", word(&PERMISSIONS, entry.permission?)?),
@@ -92,7 +130,13 @@ fn removal_url(request: &Request, pattern: &ResourcePattern, entry: &AccessContr
         ("pattern", word(&PATTERN_TYPES, pattern.pattern_type)?),
         ("host", &entry.host),
     ];
-    Some(fields.into_iter().fold(request.url(&["acls", "remove"]), |url, (name, value)| url.with(name, value)))
+    Some(
+        fields
+            .into_iter()
+            .fold(request.url(&["acls", "remove"]), |url, (name, value)| {
+                url.with(name, value)
+            }),
+    )
 }
 
 fn permission_badge(permission: Permission) -> Markup {
@@ -103,7 +147,10 @@ fn permission_badge(permission: Permission) -> Markup {
 }
 
 fn resource(pattern: &ResourcePattern) -> Markup {
-    let label = RESOURCE_TYPES.iter().find(|it| it.0 == pattern.resource_type).map_or("", |it| it.2);
+    let label = RESOURCE_TYPES
+        .iter()
+        .find(|it| it.0 == pattern.resource_type)
+        .map_or("", |it| it.2);
     html! {
         (ui::muted(label)) " " (ui::name(&pattern.name))
         @if pattern.pattern_type == PatternType::Prefixed { " " (ui::badge(Tone::Neutral, "Prefix")) }
@@ -112,19 +159,40 @@ fn resource(pattern: &ResourcePattern) -> Markup {
 }
 
 fn host(host: &str) -> Markup {
-    if host == "*" { ui::muted("Anywhere") } else { ui::literal(host) }
+    if host == "*" {
+        ui::muted("Anywhere")
+    } else {
+        ui::literal(host)
+    }
 }
 
 /// The word that stands for a value in forms and commands.
-fn word<T: Copy + PartialEq>(choices: &[(T, &'static str, &str)], value: T) -> Option<&'static str> {
-    choices.iter().find(|choice| choice.0 == value).map(|choice| choice.1)
+fn word<T: Copy + PartialEq>(
+    choices: &[(T, &'static str, &str)],
+    value: T,
+) -> Option<&'static str> {
+    choices
+        .iter()
+        .find(|choice| choice.0 == value)
+        .map(|choice| choice.1)
 }
 
 /// The value whose word is in a field.
-fn chosen<T: Copy>(choices: &[(T, &str, &str)], values: &Parameters, field: &str) -> Result<T, PageError> {
+fn chosen<T: Copy>(
+    choices: &[(T, &str, &str)],
+    values: &Parameters,
+    field: &str,
+) -> Result<T, PageError> {
     let word = values.required(field)?;
-    let choice = choices.iter().find(|choice| choice.1 == word).map(|choice| choice.0);
-    choice.ok_or_else(|| PageError::invalid(format!("The field \"{field}\" cannot have the value \"{word}\".")))
+    let choice = choices
+        .iter()
+        .find(|choice| choice.1 == word)
+        .map(|choice| choice.0);
+    choice.ok_or_else(|| {
+        PageError::invalid(format!(
+            "The field \"{field}\" cannot have the value \"{word}\"."
+        ))
+    })
 }
 
 fn operations() -> impl Iterator<Item = Operation> {
@@ -148,7 +216,10 @@ impl AclGroup {
             let found = operations().find(|operation| operation_name(*operation) == name);
             found.ok_or_else(|| PageError::invalid(format!("There is no operation \"{name}\".")))
         };
-        let operations: BTreeSet<_> = values.all("operation").map(operation).collect::<Result<_, _>>()?;
+        let operations: BTreeSet<_> = values
+            .all("operation")
+            .map(operation)
+            .collect::<Result<_, _>>()?;
         if operations.is_empty() {
             return Err(PageError::invalid("Choose at least one operation."));
         }
@@ -172,8 +243,12 @@ impl AclGroup {
         acls.principal = values.required("principal")?.to_owned();
         acls.host = values.text("host").unwrap_or("*").to_owned();
         let is_cluster = acls.pattern.resource_type == ResourceType::Cluster;
-        acls.pattern.name =
-            if is_cluster { values.text("name").unwrap_or(CLUSTER_NAME) } else { values.required("name")? }.to_owned();
+        acls.pattern.name = if is_cluster {
+            values.text("name").unwrap_or(CLUSTER_NAME)
+        } else {
+            values.required("name")?
+        }
+        .to_owned();
         if acls.host != "*" && acls.host.parse::<IpAddr>().is_err() && !is_network(&acls.host) {
             return Err(PageError::invalid(
                 "The address must be an IP address. Brokers do not resolve the names of hosts in ACLs.",
@@ -187,20 +262,34 @@ impl AclGroup {
                 "Only the exact name * stands for all topics. For a prefix, leave out the asterisk.",
             ));
         }
-        acls.flaw().map_or(Ok(acls), |flaw| Err(PageError::invalid(flaw)))
+        acls.flaw()
+            .map_or(Ok(acls), |flaw| Err(PageError::invalid(flaw)))
     }
 
     /// Why `kafka-acls` would refuse these ACLs, or take them for others. Other clients can create such ACLs all the
     /// same.
     fn flaw(&self) -> Option<String> {
         let supported = supported_operations(self.pattern.resource_type);
-        if !self.principal.split_once(':').is_some_and(|(kind, name)| !kind.is_empty() && !name.is_empty()) {
+        if !self
+            .principal
+            .split_once(':')
+            .is_some_and(|(kind, name)| !kind.is_empty() && !name.is_empty())
+        {
             Some("A principal has a type and a name, such as User:alice.".to_owned())
-        } else if self.pattern.resource_type == ResourceType::Cluster && self.pattern != ResourcePattern::cluster() {
+        } else if self.pattern.resource_type == ResourceType::Cluster
+            && self.pattern != ResourcePattern::cluster()
+        {
             Some("The cluster has neither a name nor a prefix. Leave the name empty, and match it exactly.".to_owned())
-        } else if !self.operations.iter().all(|operation| supported.contains(operation)) {
+        } else if !self
+            .operations
+            .iter()
+            .all(|operation| supported.contains(operation))
+        {
             let names: Vec<_> = supported.iter().copied().map(operation_name).collect();
-            Some(format!("This type of resource has only the operations {}.", names.join(", ")))
+            Some(format!(
+                "This type of resource has only the operations {}.",
+                names.join(", ")
+            ))
         } else if [&self.principal, &self.host, &self.pattern.name]
             .into_iter()
             .any(|text| text.trim() != text || text.contains('\0'))
@@ -229,9 +318,14 @@ impl AclGroup {
             arguments.extend([format!("--{permission}-host"), self.host.clone()]);
         }
         arguments.extend(
-            self.operations.iter().flat_map(|operation| ["--operation".to_owned(), operation_name(*operation)]),
+            self.operations
+                .iter()
+                .flat_map(|operation| ["--operation".to_owned(), operation_name(*operation)]),
         );
-        arguments.push(format!("--{}", word(&RESOURCE_TYPES, self.pattern.resource_type)?));
+        arguments.push(format!(
+            "--{}",
+            word(&RESOURCE_TYPES, self.pattern.resource_type)?
+        ));
         if self.pattern.resource_type != ResourceType::Cluster {
             arguments.push(self.pattern.name.clone());
         }
@@ -242,7 +336,11 @@ impl AclGroup {
     }
 
     fn command(&self, request: &Request, action: &[&str]) -> Option<String> {
-        let arguments = action.iter().copied().map(str::to_owned).chain(self.arguments()?);
+        let arguments = action
+            .iter()
+            .copied()
+            .map(str::to_owned)
+            .chain(self.arguments()?);
         Some(changes::tool_command(request, "kafka-acls", arguments))
     }
 
@@ -258,8 +356,14 @@ impl AclGroup {
 
     /// How many of these ACLs exist.
     async fn existing_count(&self, admin: &Admin) -> Result<usize, PageError> {
-        let mut found = admin.describe_acls(std::slice::from_ref(&self.pattern)).await?;
-        Ok(found.remove(&self.pattern).unwrap_or_default().intersection(&self.entries()).count())
+        let mut found = admin
+            .describe_acls(std::slice::from_ref(&self.pattern))
+            .await?;
+        Ok(found
+            .remove(&self.pattern)
+            .unwrap_or_default()
+            .intersection(&self.entries())
+            .count())
     }
 }
 
@@ -277,9 +381,18 @@ impl Change for Addition {
     }
 
     fn fields(_: &Request, values: &Parameters) -> Option<Markup> {
-        fn select<T>(values: &Parameters, name: &str, label: &str, choices: &[(T, &str, &str)]) -> Field {
-            Field::select(name, label, choices.iter().map(|choice| (choice.1, choice.2)))
-                .value(values.get(name).unwrap_or_default())
+        fn select<T>(
+            values: &Parameters,
+            name: &str,
+            label: &str,
+            choices: &[(T, &str, &str)],
+        ) -> Field {
+            Field::select(
+                name,
+                label,
+                choices.iter().map(|choice| (choice.1, choice.2)),
+            )
+            .value(values.get(name).unwrap_or_default())
         }
         Some(html! {
             (ui::field_row(html! {
@@ -324,11 +437,19 @@ impl Change for Addition {
     }
 
     async fn is_visible(&self, admin: &Admin) -> bool {
-        !self.0.existing_count(admin).await.is_ok_and(|count| count < self.0.operations.len())
+        !self
+            .0
+            .existing_count(admin)
+            .await
+            .is_ok_and(|count| count < self.0.operations.len())
     }
 
     fn outcome(&self) -> String {
-        format!("Added {} for {}.", ui::count(self.0.operations.len(), "ACL"), self.0.principal)
+        format!(
+            "Added {} for {}.",
+            ui::count(self.0.operations.len(), "ACL"),
+            self.0.principal
+        )
     }
 }
 
@@ -362,7 +483,11 @@ impl Change for Removal {
     }
 
     async fn validate(&self, admin: &Admin) -> Result<(), PageError> {
-        if self.0.existing_count(admin).await? == 0 { Err(Self::missing()) } else { Ok(()) }
+        if self.0.existing_count(admin).await? == 0 {
+            Err(Self::missing())
+        } else {
+            Ok(())
+        }
     }
 
     fn consequences(&self) -> Markup {
@@ -374,13 +499,24 @@ impl Change for Removal {
     }
 
     async fn apply(&self, request: &Request) -> Result<(), PageError> {
-        let filter = |entry| AclFilter { pattern: self.0.pattern.clone(), entry: Some(entry) };
+        let filter = |entry| AclFilter {
+            pattern: self.0.pattern.clone(),
+            entry: Some(entry),
+        };
         let filters: Vec<_> = self.0.entries().into_iter().map(filter).collect();
-        if only(request.admin().delete_acls(&filters).await)? == 0 { Err(Self::missing()) } else { Ok(()) }
+        if only(request.admin().delete_acls(&filters).await)? == 0 {
+            Err(Self::missing())
+        } else {
+            Ok(())
+        }
     }
 
     async fn is_visible(&self, admin: &Admin) -> bool {
-        !self.0.existing_count(admin).await.is_ok_and(|count| count > 0)
+        !self
+            .0
+            .existing_count(admin)
+            .await
+            .is_ok_and(|count| count > 0)
     }
 
     fn outcome(&self) -> String {
@@ -395,14 +531,23 @@ mod tests {
     /// The first value of a field counts, so `query` replaces the others.
     fn values(query: &str) -> Parameters {
         Parameters::parse(
-            format!("{query}&principal=User:a&permission=allow&resource=topic&name=t&pattern=literal").as_bytes(),
+            format!(
+                "{query}&principal=User:a&permission=allow&resource=topic&name=t&pattern=literal"
+            )
+            .as_bytes(),
         )
         .unwrap()
     }
 
     #[test]
     fn arguments_name_the_same_acls() {
-        let line = |query| AclGroup::read_new(&values(query)).unwrap().arguments().unwrap().join(" ");
+        let line = |query| {
+            AclGroup::read_new(&values(query))
+                .unwrap()
+                .arguments()
+                .unwrap()
+                .join(" ")
+        };
         assert_eq!(
             line("operation=DescribeConfigs&operation=Read&name=+t+&pattern=prefixed"),
             "--allow-principal User:a --operation Read --operation DescribeConfigs --topic t --resource-pattern-type prefixed"
@@ -415,7 +560,12 @@ mod tests {
 
     #[test]
     fn acl_that_the_tool_would_take_for_another_has_no_command() {
-        assert_eq!(AclGroup::read(&values("operation=Read&host=*&name=t+")).unwrap().arguments(), None);
+        assert_eq!(
+            AclGroup::read(&values("operation=Read&host=*&name=t+"))
+                .unwrap()
+                .arguments(),
+            None
+        );
     }
 
     #[test]
@@ -423,7 +573,10 @@ mod tests {
         for (query, words) in [
             ("", "at least one operation"),
             ("operation=Fly", "no operation"),
-            ("operation=Write&resource=group", "only the operations All, Read"),
+            (
+                "operation=Write&resource=group",
+                "only the operations All, Read",
+            ),
             ("operation=Read&principal=alice", "User:alice"),
             ("operation=Read&host=app.example", "IP address"),
             ("operation=Read&name=orders*", "asterisk"),

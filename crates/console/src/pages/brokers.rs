@@ -5,7 +5,9 @@ mod balance;
 mod broker;
 mod replicas;
 
-use dohle_client::admin::{BrokerCondition, ClusterHealth, HiddenPart, LogDirDescription, QuorumInfo};
+use dohle_client::admin::{
+    BrokerCondition, ClusterHealth, HiddenPart, LogDirDescription, QuorumInfo,
+};
 use dohle_client::{Admin, ClientError};
 use maud::{Markup, html};
 
@@ -13,7 +15,10 @@ use crate::http::{PageError, PageResult, Request, Route};
 use crate::ui::{self, Column, Page, Section, Table, Tone};
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::get("/brokers", list), Route::get("/brokers/{broker}", broker::show)]
+    vec![
+        Route::get("/brokers", list),
+        Route::get("/brokers/{broker}", broker::show),
+    ]
 }
 
 async fn list(request: Request) -> PageResult {
@@ -24,20 +29,43 @@ async fn list(request: Request) -> PageResult {
                 Some(liveness) => liveness,
                 None => &*request.viewer().liveness().await?,
             };
-            nodes(&request, &request.admin().describe_health_briefly(liveness).await?)
+            nodes(
+                &request,
+                &request.admin().describe_health_briefly(liveness).await?,
+            )
         }
         Some("replicas") => replicas::out_of_sync(&request).await?,
         Some("balance") => balance::plan(&request).await?,
         Some("moves") => balance::progress(&request).await?,
-        Some(other) => return Err(PageError::not_found(format!("Brokers have no view called “{other}”."))),
+        Some(other) => {
+            return Err(PageError::not_found(format!(
+                "Brokers have no view called “{other}”."
+            )));
+        }
     };
     // A plan reads the size of every replica, which is too much to repeat unasked.
-    let body = if view == Some("balance") { body } else { ui::refreshing("brokers", body) };
+    let body = if view == Some("balance") {
+        body
+    } else {
+        ui::refreshing("brokers", body)
+    };
     let page = Page::new(Section::Brokers, "Brokers", body)
         .tab("Nodes", request.path(), view.is_none())
-        .tab("Replicas out of sync", request.path().with("view", "replicas"), view == Some("replicas"))
-        .tab("Balance", request.path().with("view", "balance"), view == Some("balance"))
-        .tab("Moves", request.path().with("view", "moves"), view == Some("moves"));
+        .tab(
+            "Replicas out of sync",
+            request.path().with("view", "replicas"),
+            view == Some("replicas"),
+        )
+        .tab(
+            "Balance",
+            request.path().with("view", "balance"),
+            view == Some("balance"),
+        )
+        .tab(
+            "Moves",
+            request.path().with("view", "moves"),
+            view == Some("moves"),
+        );
     Ok(page.into())
 }
 
@@ -59,9 +87,15 @@ const NEEDS_DESCRIBE: &str = "They need the permission Describe on the cluster."
 fn brokers(request: &Request, cluster: &ClusterHealth) -> Markup {
     let (counts, liveness) = (cluster.replica_counts(), cluster.liveness());
     let rows = cluster.brokers.iter().map(|broker| {
-        let (node, counts) = (&broker.node, counts.get(&broker.node.id).copied().unwrap_or_default());
+        let (node, counts) = (
+            &broker.node,
+            counts.get(&broker.node.id).copied().unwrap_or_default(),
+        );
         let is_known = liveness.confirms(&[node.id]);
-        let replicas = request.path().with("view", "replicas").with("broker", node.id);
+        let replicas = request
+            .path()
+            .with("view", "replicas")
+            .with("broker", node.id);
         [
             broker_link(request, node.id),
             ui::literal(format_args!("{}:{}", node.host, node.port)),
@@ -75,17 +109,28 @@ fn brokers(request: &Request, cluster: &ClusterHealth) -> Markup {
             match counts.out_of_sync {
                 _ if !is_known => ui::unknown(),
                 0 => ui::muted("0"),
-                count => html! { a href=(replicas) { (ui::toned(Tone::Warning, ui::number(count))) } },
+                count => {
+                    html! { a href=(replicas) { (ui::toned(Tone::Warning, ui::number(count))) } }
+                }
             },
             ui::or_absent(
-                broker.state.as_ref().ok().map(|it| ui::at_least(it.groups.values().sum(), it.failure.is_none())),
+                broker
+                    .state
+                    .as_ref()
+                    .ok()
+                    .map(|it| ui::at_least(it.groups.values().sum(), it.failure.is_none())),
             ),
         ]
     });
     let columns = [
         Column::short("Broker"),
         Column::short("Address").minor(),
-        Column::short("Rack").shown_if(cluster.brokers.iter().any(|broker| broker.node.rack.is_some())),
+        Column::short("Rack").shown_if(
+            cluster
+                .brokers
+                .iter()
+                .any(|broker| broker.node.rack.is_some()),
+        ),
         Column::text("State"),
         Column::number("Leaders"),
         Column::number("Replicas").minor(),
@@ -96,9 +141,13 @@ fn brokers(request: &Request, cluster: &ClusterHealth) -> Markup {
 }
 
 fn log_directories(request: &Request, cluster: &ClusterHealth) -> Markup {
-    let up = cluster.brokers.iter().filter_map(|broker| Some((broker.node.id, broker.state.as_ref().ok()?)));
-    let rows = up.flat_map(|(id, state)| state.log_dirs.iter().map(move |directory| (id, directory))).map(
-        |(id, directory)| {
+    let up = cluster
+        .brokers
+        .iter()
+        .filter_map(|broker| Some((broker.node.id, broker.state.as_ref().ok()?)));
+    let rows = up
+        .flat_map(|(id, state)| state.log_dirs.iter().map(move |directory| (id, directory)))
+        .map(|(id, directory)| {
             [
                 broker_link(request, id),
                 ui::literal(&directory.path),
@@ -106,8 +155,7 @@ fn log_directories(request: &Request, cluster: &ClusterHealth) -> Markup {
                 ui::or_absent(directory.usable_bytes.map(ui::bytes)),
                 disk_use(directory),
             ]
-        },
-    );
+        });
     let columns = [
         Column::short("Broker"),
         Column::text("Path"),
@@ -115,8 +163,9 @@ fn log_directories(request: &Request, cluster: &ClusterHealth) -> Markup {
         Column::number("Free"),
         Column::number("Used"),
     ];
-    let table =
-        Table::new("Log directories", columns).rows(rows).complete_if(cluster.hidden.contains(&HiddenPart::LogDirs));
+    let table = Table::new("Log directories", columns)
+        .rows(rows)
+        .complete_if(cluster.hidden.contains(&HiddenPart::LogDirs));
     html! { (table.empty("No log directory is visible to you", NEEDS_DESCRIBE)) }
 }
 
@@ -125,10 +174,24 @@ fn disk_use(directory: &LogDirDescription) -> Markup {
     if directory.error.is_some() {
         return ui::badge(Tone::Bad, "Failed");
     }
-    let tone = if directory.is_almost_full() { Tone::Bad } else { Tone::Info };
-    ui::or_absent(directory.usable_bytes.zip(directory.total_bytes).map(|(free, total)| {
-        ui::meter(&format!("Used space of {}", directory.path), total.saturating_sub(free), total, tone)
-    }))
+    let tone = if directory.is_almost_full() {
+        Tone::Bad
+    } else {
+        Tone::Info
+    };
+    ui::or_absent(
+        directory
+            .usable_bytes
+            .zip(directory.total_bytes)
+            .map(|(free, total)| {
+                ui::meter(
+                    &format!("Used space of {}", directory.path),
+                    total.saturating_sub(free),
+                    total,
+                    tone,
+                )
+            }),
+    )
 }
 
 fn controllers(quorum: &QuorumInfo) -> Markup {
@@ -176,8 +239,13 @@ pub(super) fn broker_link(request: &Request, id: i32) -> Markup {
 
 /// Says which brokers have not answered, so that nobody takes a part for the whole.
 pub(super) fn unanswered(brokers: &[(i32, ClientError)]) -> Markup {
-    let untold: Vec<_> = brokers.iter().filter(|(_, error)| !is_told(error)).collect();
-    let Some((first, error)) = untold.first() else { return html! {} };
+    let untold: Vec<_> = brokers
+        .iter()
+        .filter(|(_, error)| !is_told(error))
+        .collect();
+    let Some((first, error)) = untold.first() else {
+        return html! {};
+    };
     let headline = html! {
         @if untold.len() == 1 { "Broker " (first) " has not answered, so its part is missing" }
         @else { "Brokers " (ui::list(untold.iter().map(|(id, _)| id))) " have not answered, so their parts are missing" }
@@ -209,8 +277,12 @@ mod tests {
 
     #[test]
     fn list_says_that_it_lacks_what_has_no_coordinator() {
-        let notice = |count| without_coordinator("groups", "__consumer_offsets", count).into_string();
-        assert!(notice(2).contains("Some groups have no coordinator") && notice(2).contains("2 partitions"));
+        let notice =
+            |count| without_coordinator("groups", "__consumer_offsets", count).into_string();
+        assert!(
+            notice(2).contains("Some groups have no coordinator")
+                && notice(2).contains("2 partitions")
+        );
         assert_eq!(notice(0), "");
     }
 }

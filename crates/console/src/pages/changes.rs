@@ -76,7 +76,10 @@ pub(super) trait Change: Sized + 'static {
 
 /// The routes of a change.
 pub(super) fn routes<C: Change>(pattern: &'static str) -> [Route; 2] {
-    [Route::get(pattern, prepare::<C>), Route::post(pattern, apply::<C>)]
+    [
+        Route::get(pattern, prepare::<C>),
+        Route::post(pattern, apply::<C>),
+    ]
 }
 
 /// A button that leads to a change. A read-only console has none.
@@ -85,8 +88,17 @@ pub(super) fn button(request: &Request, emphasis: Emphasis, label: &str, href: &
 }
 
 /// The command line of a tool for this cluster, quoted for a shell.
-pub(super) fn tool_command(request: &Request, tool: &str, arguments: impl IntoIterator<Item: Into<String>>) -> String {
-    ui::shell_words(request.command(tool).into_iter().chain(arguments.into_iter().map(Into::into)))
+pub(super) fn tool_command(
+    request: &Request,
+    tool: &str,
+    arguments: impl IntoIterator<Item: Into<String>>,
+) -> String {
+    ui::shell_words(
+        request
+            .command(tool)
+            .into_iter()
+            .chain(arguments.into_iter().map(Into::into)),
+    )
 }
 
 /// A text field that shows its value in `values` again.
@@ -116,23 +128,38 @@ async fn prepare<C: Change>(request: Request) -> PageResult {
     };
     let command = match change.command(&request) {
         Some(line) => ui::command_line("The same in a terminal", &line),
-        None => html! { p { (ui::muted("Kafka's tools have no command for exactly this change.")) } },
+        None => {
+            html! { p { (ui::muted("Kafka's tools have no command for exactly this change.")) } }
+        }
     };
     let body = if request.is_read_only() {
         html! { (ui::notice(Tone::Info, "This console is read-only", "It makes no changes.")) (command) }
     } else {
         // The values travel in the address, because a browser would rewrite the line breaks in a hidden field.
-        let action = request.current_url().with(REVIEW, "").without(SUBJECT).to_string();
+        let action = request
+            .current_url()
+            .with(REVIEW, "")
+            .without(SUBJECT)
+            .to_string();
         // The subject has none, and may be too long for an address.
         let body = html! { (change.consequences()) @if let Some(it) = change.subject() { (ui::hidden(SUBJECT, it)) } };
-        let cancel = if has_form { request.current_url().without(REVIEW) } else { C::origin(&request) }.to_string();
+        let cancel = if has_form {
+            request.current_url().without(REVIEW)
+        } else {
+            C::origin(&request)
+        }
+        .to_string();
         html! { (Confirmation { action, body, command, emphasis: C::EMPHASIS, label: C::LABEL, cancel }) }
     };
     Ok(C::page(&request, body).into())
 }
 
 async fn apply<C: Change>(request: Request) -> PageResult {
-    let values = if request.query().has(REVIEW) { request.query() } else { request.form() };
+    let values = if request.query().has(REVIEW) {
+        request.query()
+    } else {
+        request.form()
+    };
     let checked = async {
         let change = C::parse(&request, values).await?;
         check_subject(reviewed_subject(&request), change.subject().as_deref()).map(|()| change)
@@ -144,7 +171,9 @@ async fn apply<C: Change>(request: Request) -> PageResult {
     match change.apply(&request).await {
         Ok(()) => {}
         // The viewer and the log must learn what may have been changed, and a form would invite a second attempt.
-        Err(error) if error.status.is_server_error() || error.status == StatusCode::FAILED_DEPENDENCY => {
+        Err(error)
+            if error.status.is_server_error() || error.status == StatusCode::FAILED_DEPENDENCY =>
+        {
             return Err(PageError {
                 message: format!("{error} The intended result was: {}", change.outcome()),
                 ..error
@@ -162,12 +191,21 @@ async fn apply<C: Change>(request: Request) -> PageResult {
         Ok(()) => change.destination(&request),
         Err(_) => C::origin(&request),
     };
-    Ok(Response::Redirect(next, Some(Notice { text: change.outcome(), command: change.command(&request) })))
+    Ok(Response::Redirect(
+        next,
+        Some(Notice {
+            text: change.outcome(),
+            command: change.command(&request),
+        }),
+    ))
 }
 
 /// The [`Change::subject`] that the review has shown. The pages of earlier releases have it in the address.
 pub(super) fn reviewed_subject(request: &Request) -> Option<&str> {
-    request.form().get(SUBJECT).or_else(|| request.query().get(SUBJECT))
+    request
+        .form()
+        .get(SUBJECT)
+        .or_else(|| request.query().get(SUBJECT))
 }
 
 /// Refuses a change of something other than the review has shown.
@@ -183,13 +221,19 @@ fn check_subject(reviewed: Option<&str>, present: Option<&str>) -> Result<(), Pa
 
 fn form<C: Change>(request: &Request, fields: Markup, error: Option<&str>) -> Page {
     let form = Form::get(request.path(), html! { (fields) (ui::hidden(REVIEW, "")) }).error(error);
-    C::page(request, html! { (form.submit(Emphasis::Primary, "Review").cancel(C::origin(request))) })
+    C::page(
+        request,
+        html! { (form.submit(Emphasis::Primary, "Review").cancel(C::origin(request))) },
+    )
 }
 
 /// Shows the form again with the error, or only the error if there is no form.
 fn reject<C: Change>(request: &Request, values: &Parameters, error: PageError) -> PageResult {
     match C::fields(request, values) {
-        Some(fields) => Ok(Response::Rejected(error.status, form::<C>(request, fields, Some(&error.message)))),
+        Some(fields) => Ok(Response::Rejected(
+            error.status,
+            form::<C>(request, fields, Some(&error.message)),
+        )),
         None => Err(error),
     }
 }
@@ -201,7 +245,10 @@ mod tests {
     #[test]
     fn change_applies_only_to_what_the_review_has_shown() {
         assert!(check_subject(Some("1"), Some("1")).is_ok());
-        assert_eq!(check_subject(Some("1"), Some("2")).unwrap_err().status, StatusCode::CONFLICT);
+        assert_eq!(
+            check_subject(Some("1"), Some("2")).unwrap_err().status,
+            StatusCode::CONFLICT
+        );
         assert!(check_subject(None, Some("2")).is_ok());
     }
 }

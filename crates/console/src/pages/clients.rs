@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use dohle_client::ClientError;
-use dohle_client::admin::{ClusterClients, ConnectedClient, Denial, FailedLogin, Refusal, Throttle};
+use dohle_client::admin::{
+    ClusterClients, ConnectedClient, Denial, FailedLogin, Refusal, Throttle,
+};
 use maud::{Markup, html};
 
 use super::brokers::unanswered;
@@ -35,17 +37,27 @@ const VIEWS: [(View, Option<&str>, &str); 5] = [
 async fn show(request: Request) -> PageResult {
     let chosen = request.query().text("view");
     let Some((view, ..)) = VIEWS.into_iter().find(|(_, value, _)| *value == chosen) else {
-        return Err(PageError::not_found(format!("Clients have no view called “{}”.", chosen.unwrap_or_default())));
+        return Err(PageError::not_found(format!(
+            "Clients have no view called “{}”.",
+            chosen.unwrap_or_default()
+        )));
     };
     let cluster = match request.admin().describe_clients().await {
         Ok(cluster) => cluster,
         Err(ClientError::Unsupported(_)) => {
-            let body = ui::empty("These brokers do not list their clients", "The members of groups show some of them.");
+            let body = ui::empty(
+                "These brokers do not list their clients",
+                "The members of groups show some of them.",
+            );
             return Ok(Page::new(Section::Clients, "Clients", body).into());
         }
         Err(error) if error.is_authorization_failure() => {
-            let message = "The list of clients needs the permission Describe on the cluster.".to_owned();
-            return Err(PageError { message, ..error.into() });
+            let message =
+                "The list of clients needs the permission Describe on the cluster.".to_owned();
+            return Err(PageError {
+                message,
+                ..error.into()
+            });
         }
         Err(error) => return Err(error.into()),
     };
@@ -57,18 +69,37 @@ async fn show(request: Request) -> PageResult {
         View::FailedLogins => failed_logins(&request, &cluster.failed_logins, is_complete),
         View::Refused => refused(&request, &cluster.refusals, is_complete),
     };
-    let body =
-        ui::refreshing("clients", html! { (unanswered(&cluster.unanswered)) (ui::figures(figures(&cluster))) (table) });
-    let page = VIEWS.into_iter().fold(Page::new(Section::Clients, "Clients", body), |page, (own, value, label)| {
-        page.tab(label, value.into_iter().fold(request.path(), |url, value| url.with("view", value)), own == view)
-    });
+    let body = ui::refreshing(
+        "clients",
+        html! { (unanswered(&cluster.unanswered)) (ui::figures(figures(&cluster))) (table) },
+    );
+    let page = VIEWS.into_iter().fold(
+        Page::new(Section::Clients, "Clients", body),
+        |page, (own, value, label)| {
+            page.tab(
+                label,
+                value
+                    .into_iter()
+                    .fold(request.path(), |url, value| url.with("view", value)),
+                own == view,
+            )
+        },
+    );
     Ok(page.into())
 }
 
 fn figures(cluster: &ClusterClients) -> Markup {
     let count = |count: usize| ui::at_least(count, cluster.unanswered.is_empty());
-    let connections: u64 = cluster.clients.iter().map(|client| client.connections).sum();
-    let throttled = cluster.clients.iter().filter(|client| !client.throttled_by.is_empty()).count();
+    let connections: u64 = cluster
+        .clients
+        .iter()
+        .map(|client| client.connections)
+        .sum();
+    let throttled = cluster
+        .clients
+        .iter()
+        .filter(|client| !client.throttled_by.is_empty())
+        .count();
     let denials: u64 = cluster.denials.iter().map(|denial| denial.count).sum();
     let logins: u64 = cluster.failed_logins.iter().map(|login| login.count).sum();
     html! {
@@ -82,7 +113,15 @@ fn figures(cluster: &ClusterClients) -> Markup {
 fn connected(request: &Request, cluster: &ClusterClients) -> Markup {
     let listing = Listing::new(&request.current_url(), "");
     let matches = |it: &&ConnectedClient| {
-        [&it.client_id, &it.principal, &it.address, &it.software, &it.listener].iter().any(|text| listing.matches(text))
+        [
+            &it.client_id,
+            &it.principal,
+            &it.address,
+            &it.software,
+            &it.listener,
+        ]
+        .iter()
+        .any(|text| listing.matches(text))
     };
     let mut clients: Vec<_> = cluster.clients.iter().filter(matches).collect();
     listing.sort(&mut clients, |left, right| match listing.sort_key() {
@@ -133,7 +172,9 @@ fn connected(request: &Request, cluster: &ClusterClients) -> Markup {
 /// Links to the reasons why a client is throttled or denied. Denials are known by principal and address, not by client
 /// id.
 fn marks(request: &Request, client: &ConnectedClient, denials: &[Denial]) -> Markup {
-    let is_denied = denials.iter().any(|it| it.principal == client.principal && it.address == client.address);
+    let is_denied = denials
+        .iter()
+        .any(|it| it.principal == client.principal && it.address == client.address);
     html! {
         @for key in &client.throttled_by {
             " " a href=(request.path().with("view", "throttled").with("q", key)) title=(key) { (ui::badge(Tone::Warning, "Throttled")) }
@@ -146,14 +187,28 @@ fn marks(request: &Request, client: &ConnectedClient, denials: &[Denial]) -> Mar
 
 fn throttled(request: &Request, throttles: &[Throttle], is_complete: bool) -> Markup {
     let listing = Listing::new(&request.current_url(), "");
-    let throttles: Vec<_> =
-        throttles.iter().filter(|it| listing.matches(&it.clients()) || listing.matches(&it.key)).collect();
-    let rows = listing
-        .visible(&throttles)
+    let throttles: Vec<_> = throttles
         .iter()
-        .map(|it| [ui::name(&it.clients()), html! { (it.broker) }, html! { (it.to_string()) }, recent_use(it)]);
-    let columns = [Column::text("Clients"), Column::short("Broker"), Column::text("Why"), Column::number("Recent use")];
-    let table = Table::new("Quotas", columns).rows(rows).listing(&listing, throttles.len()).searchable();
+        .filter(|it| listing.matches(&it.clients()) || listing.matches(&it.key))
+        .collect();
+    let rows = listing.visible(&throttles).iter().map(|it| {
+        [
+            ui::name(&it.clients()),
+            html! { (it.broker) },
+            html! { (it.to_string()) },
+            recent_use(it),
+        ]
+    });
+    let columns = [
+        Column::text("Clients"),
+        Column::short("Broker"),
+        Column::text("Why"),
+        Column::number("Recent use"),
+    ];
+    let table = Table::new("Quotas", columns)
+        .rows(rows)
+        .listing(&listing, throttles.len())
+        .searchable();
     let table = table.tools(ui::link(request.url(&["quotas"]), "Show all quotas"));
     html! { (table.complete_if(is_complete).empty("No client is throttled", "A quota appears here for up to a minute after it has delayed a request.")) }
 }
@@ -168,7 +223,11 @@ fn recent_use(throttle: &Throttle) -> Markup {
 
 fn denied(request: &Request, denials: &[Denial], is_complete: bool) -> Markup {
     let listing = Listing::new(&request.current_url(), "last");
-    let matches = |it: &&Denial| [&it.principal, &it.address, &it.to_string()].iter().any(|text| listing.matches(text));
+    let matches = |it: &&Denial| {
+        [&it.principal, &it.address, &it.to_string()]
+            .iter()
+            .any(|text| listing.matches(text))
+    };
     let mut denials: Vec<_> = denials.iter().filter(matches).collect();
     listing.sort(&mut denials, |left, right| match listing.sort_key() {
         "principal" => left.principal.cmp(&right.principal),
@@ -193,7 +252,10 @@ fn denied(request: &Request, denials: &[Denial], is_complete: bool) -> Markup {
         Column::number("Times").sortable("times"),
         Column::short("Last").sortable("last"),
     ];
-    let table = Table::new("Denials", columns).rows(rows).listing(&listing, denials.len()).searchable();
+    let table = Table::new("Denials", columns)
+        .rows(rows)
+        .listing(&listing, denials.len())
+        .searchable();
     let table = table.tools(ui::link(request.url(&["acls"]), "Show the ACLs"));
     html! { (table.complete_if(is_complete).empty("Nothing was denied in the last hour", "An operation that the ACLs deny appears here with the reason.")) }
 }
@@ -201,7 +263,9 @@ fn denied(request: &Request, denials: &[Denial], is_complete: bool) -> Markup {
 fn failed_logins(request: &Request, logins: &[FailedLogin], is_complete: bool) -> Markup {
     let listing = Listing::new(&request.current_url(), "last");
     let matches = |it: &&FailedLogin| {
-        [&it.client_id, &it.address, &it.listener, &it.reason].iter().any(|text| listing.matches(text))
+        [&it.client_id, &it.address, &it.listener, &it.reason]
+            .iter()
+            .any(|text| listing.matches(text))
     };
     let mut logins: Vec<_> = logins.iter().filter(matches).collect();
     listing.sort(&mut logins, |left, right| match listing.sort_key() {
@@ -224,14 +288,20 @@ fn failed_logins(request: &Request, logins: &[FailedLogin], is_complete: bool) -
         Column::number("Times").sortable("times"),
         Column::short("Last").sortable("last"),
     ];
-    let table = Table::new("Failed logins", columns).rows(rows).listing(&listing, logins.len()).searchable();
+    let table = Table::new("Failed logins", columns)
+        .rows(rows)
+        .listing(&listing, logins.len())
+        .searchable();
     html! { (table.complete_if(is_complete).empty("No login has failed in the last hour", "Failed TLS handshakes and SASL logins appear here with the reason.")) }
 }
 
 fn refused(request: &Request, refusals: &[Refusal], is_complete: bool) -> Markup {
     let listing = Listing::new(&request.current_url(), "");
-    let matches =
-        |it: &&Refusal| [&it.topic, &it.client_id, &it.principal, &it.address].iter().any(|text| listing.matches(text));
+    let matches = |it: &&Refusal| {
+        [&it.topic, &it.client_id, &it.principal, &it.address]
+            .iter()
+            .any(|text| listing.matches(text))
+    };
     let refusals: Vec<_> = refusals.iter().filter(matches).collect();
     let rows = listing.visible(&refusals).iter().map(|it| {
         [
@@ -249,12 +319,19 @@ fn refused(request: &Request, refusals: &[Refusal], is_complete: bool) -> Markup
         Column::number("Batches"),
         Column::short("Last"),
     ];
-    let table = Table::new("Refused records", columns).rows(rows).listing(&listing, refusals.len()).searchable();
+    let table = Table::new("Refused records", columns)
+        .rows(rows)
+        .listing(&listing, refusals.len())
+        .searchable();
     html! { (table.complete_if(is_complete).empty("No record was refused in the last hour", "A batch that is too large or not valid appears here with the reason.")) }
 }
 
 fn client_id(id: &str) -> Markup {
-    if id.is_empty() { ui::muted("none") } else { ui::name(id) }
+    if id.is_empty() {
+        ui::muted("none")
+    } else {
+        ui::name(id)
+    }
 }
 
 /// Milliseconds would only flicker at each refresh.

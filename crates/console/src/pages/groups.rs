@@ -46,7 +46,9 @@ pub(crate) fn routes() -> Vec<Route> {
 pub(crate) fn state_badge(state: &str) -> Markup {
     let tone = match state {
         "Stable" => Tone::Good,
-        "PreparingRebalance" | "CompletingRebalance" | "Assigning" | "Reconciling" | "NotReady" => Tone::Warning,
+        "PreparingRebalance" | "CompletingRebalance" | "Assigning" | "Reconciling" | "NotReady" => {
+            Tone::Warning
+        }
         _ => Tone::Neutral,
     };
     ui::badge(tone, state)
@@ -56,7 +58,10 @@ pub(crate) fn state_badge(state: &str) -> Markup {
 pub(crate) fn total_lag(group: Option<&GroupLag>) -> Lag {
     match group.filter(|group| !group.is_lag_omitted) {
         Some(group) => group.total(),
-        None => Lag { unknown_partition_count: 1, ..Lag::default() },
+        None => Lag {
+            unknown_partition_count: 1,
+            ..Lag::default()
+        },
     }
 }
 
@@ -81,7 +86,11 @@ pub(crate) fn lag_age(lag: Lag, is_estimated: bool) -> Markup {
         Some(age) if age.is_zero() => ui::muted(ui::duration(age)),
         Some(age) => {
             let text = html! { @if lag.unknown_partition_count > 0 || lag.lacks_an_age { "≥ " } @else if is_estimated { "≈ " } (ui::duration(age)) };
-            if age >= NOTABLE_AGE { ui::toned(Tone::Warning, text) } else { text }
+            if age >= NOTABLE_AGE {
+                ui::toned(Tone::Warning, text)
+            } else {
+                text
+            }
         }
     }
 }
@@ -126,11 +135,18 @@ struct Membership {
 impl<'a> Group<'a> {
     async fn load(request: &'a Request, detail: LagDetail) -> Result<Self, PageError> {
         let id = request.name("group");
-        match only(request.admin().describe_group_lag(&[id.to_owned()], detail).await) {
+        match only(
+            request
+                .admin()
+                .describe_group_lag(&[id.to_owned()], detail)
+                .await,
+        ) {
             Ok(lag) => Ok(Self { request, id, lag }),
-            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Err(PageError::not_found(format!(
-                "The group \"{id}\" does not exist. A group appears when a member joins it or commits an offset."
-            ))),
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
+                Err(PageError::not_found(format!(
+                    "The group \"{id}\" does not exist. A group appears when a member joins it or commits an offset."
+                )))
+            }
             Err(error) => Err(error.into()),
         }
     }
@@ -144,12 +160,21 @@ impl<'a> Group<'a> {
             let group = only(admin.describe_share_groups(&ids).await)?;
             let (coordinator_id, epoch) = (group.coordinator.id, Some(group.group_epoch));
             let (assignor, members) = (String::new(), group.members);
-            return Ok(Membership { coordinator_id, assignor, epoch, members, not_ready_cause: None });
+            return Ok(Membership {
+                coordinator_id,
+                assignor,
+                epoch,
+                members,
+                not_ready_cause: None,
+            });
         }
         let mut group = only(admin.describe_consumer_groups(&ids).await)?;
         if !reads_topics(&self.lag.protocol_type) {
             // The assignments of other protocols have another format, and may look like partitions by chance.
-            group.members.iter_mut().for_each(|member| member.assignment.clear());
+            group
+                .members
+                .iter_mut()
+                .for_each(|member| member.assignment.clear());
         }
         let (coordinator_id, epoch) = (group.coordinator.id, group.group_epoch);
         Ok(Membership {
@@ -194,7 +219,11 @@ impl<'a> Group<'a> {
 
     /// The options with which that tool names one topic, and all topics.
     fn topic_options(&self) -> (&'static str, &'static str) {
-        if self.is_streams_group() { ("--input-topic", "--all-input-topics") } else { ("--topic", "--all-topics") }
+        if self.is_streams_group() {
+            ("--input-topic", "--all-input-topics")
+        } else {
+            ("--topic", "--all-topics")
+        }
     }
 
     /// A view of the group. `tab` is the last segment of its address, or empty.
@@ -202,24 +231,51 @@ impl<'a> Group<'a> {
         let mut page = Page::new(Section::Groups, self.id, body)
             .parent("Groups", self.request.url(&["groups"]))
             .badge(state_badge(&self.lag.state))
-            .badge(ui::badge(Tone::Neutral, type_label(&self.lag.group_type, &self.lag.protocol_type)))
-            .tab(if self.lag.is_share_group() { "Backlog" } else { "Lag" }, self.url(), tab.is_empty())
+            .badge(ui::badge(
+                Tone::Neutral,
+                type_label(&self.lag.group_type, &self.lag.protocol_type),
+            ))
+            .tab(
+                if self.lag.is_share_group() {
+                    "Backlog"
+                } else {
+                    "Lag"
+                },
+                self.url(),
+                tab.is_empty(),
+            )
             .tab("Members", self.url().join("members"), tab == "members");
         if self.is_streams_group() {
             page = page.tab("Topology", self.url().join("topology"), tab == "topology");
         }
         if self.lag.is_share_group() {
-            page = page.tab("Dead letters", self.url().join("dead-letters"), tab == "dead-letters");
+            page = page.tab(
+                "Dead letters",
+                self.url().join("dead-letters"),
+                tab == "dead-letters",
+            );
         }
         if self.has_history() {
-            page = page.tab("Rebalances", self.url().join("rebalances"), tab == "rebalances");
+            page = page.tab(
+                "Rebalances",
+                self.url().join("rebalances"),
+                tab == "rebalances",
+            );
         }
         if reads_topics(&self.lag.protocol_type) {
-            let label = if self.request.is_read_only() { "Preview an offset reset" } else { "Reset offsets" };
+            let label = if self.request.is_read_only() {
+                "Preview an offset reset"
+            } else {
+                "Reset offsets"
+            };
             page = page.action(ui::button(Emphasis::Plain, label, self.url().join("reset")));
         }
         if !self.request.is_read_only() {
-            page = page.action(ui::button(Emphasis::Danger, "Delete", self.url().join("delete")));
+            page = page.action(ui::button(
+                Emphasis::Danger,
+                "Delete",
+                self.url().join("delete"),
+            ));
         }
         page
     }
@@ -243,16 +299,22 @@ impl<'a> Group<'a> {
 
 /// An option with its value. A value that begins with a hyphen would be taken for another option if it stood alone.
 fn option(name: &str, value: &str) -> Vec<String> {
-    if value.starts_with('-') { vec![format!("{name}={value}")] } else { vec![name.to_owned(), value.to_owned()] }
+    if value.starts_with('-') {
+        vec![format!("{name}={value}")]
+    } else {
+        vec![name.to_owned(), value.to_owned()]
+    }
 }
 
 /// Explains the errors with which coordinators refuse to change a group that is in use.
 fn change_error(error: ClientError) -> PageError {
     let message = match error.code() {
-        Some(ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId | ErrorCode::RebalanceInProgress) => {
-            "The group has members, so nothing was changed. Stop them, and try again."
+        Some(
+            ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId | ErrorCode::RebalanceInProgress,
+        ) => "The group has members, so nothing was changed. Stop them, and try again.",
+        Some(ErrorCode::GroupSubscribedToTopic) => {
+            "A member of the group reads this topic. Stop it, and try again."
         }
-        Some(ErrorCode::GroupSubscribedToTopic) => "A member of the group reads this topic. Stop it, and try again.",
         _ => return error.into(),
     };
     PageError::new(StatusCode::CONFLICT, message)
@@ -265,5 +327,12 @@ fn host_of(member: &MemberDescription) -> &str {
 
 /// The shortest name that tells an operator which client a member is.
 fn name_of(member: &MemberDescription) -> &str {
-    member.instance_id.as_deref().unwrap_or(if member.client_id.is_empty() { &member.id } else { &member.client_id })
+    member
+        .instance_id
+        .as_deref()
+        .unwrap_or(if member.client_id.is_empty() {
+            &member.id
+        } else {
+            &member.client_id
+        })
 }

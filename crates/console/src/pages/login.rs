@@ -47,9 +47,14 @@ impl LoginPage<'_> {
     }
 
     fn password_form(&self, mechanisms: &[SaslMechanism]) -> Markup {
-        let names: Vec<_> =
-            mechanisms.iter().filter(|it| **it != SaslMechanism::OAuthBearer).map(|it| it.name()).collect();
-        let Some(first) = names.first() else { return html! {} };
+        let names: Vec<_> = mechanisms
+            .iter()
+            .filter(|it| **it != SaslMechanism::OAuthBearer)
+            .map(|it| it.name())
+            .collect();
+        let Some(first) = names.first() else {
+            return html! {};
+        };
         let fields = html! {
             p { "Use your Kafka account. Its ACLs decide what you can see and change." }
             (Field::text(USER, "User").value(self.form.get(USER).unwrap_or_default()).autocomplete("username").required())
@@ -61,16 +66,21 @@ impl LoginPage<'_> {
                     .value(self.form.get(MECHANISM).unwrap_or(first)))
             }
         };
-        Form::post(&self.action, fields).submit(Emphasis::Primary, "Log in").render()
+        Form::post(&self.action, fields)
+            .submit(Emphasis::Primary, "Log in")
+            .render()
     }
 
     fn bearer_form(&self) -> Markup {
-        let hint = "Paste an access token from your identity provider. The console cannot renew it.";
+        let hint =
+            "Paste an access token from your identity provider. The console cannot renew it.";
         let fields = html! {
             (ui::hidden(MECHANISM, SaslMechanism::OAuthBearer.name()))
             (Field::password(BEARER_TOKEN, "OAuth token").hint(hint).required())
         };
-        Form::post(&self.action, fields).submit(Emphasis::Plain, "Log in with the token").render()
+        Form::post(&self.action, fields)
+            .submit(Emphasis::Plain, "Log in with the token")
+            .render()
     }
 
     fn start_token_form(&self) -> Markup {
@@ -78,7 +88,9 @@ impl LoginPage<'_> {
             p { "Open the address that the console printed when it started, or paste the token at its end." }
             (Field::password(START_TOKEN, "Start token").required())
         };
-        Form::post(&self.action, fields).submit(Emphasis::Primary, "Log in").render()
+        Form::post(&self.action, fields)
+            .submit(Emphasis::Primary, "Log in")
+            .render()
     }
 }
 
@@ -86,17 +98,31 @@ impl LoginPage<'_> {
 ///
 /// # Errors
 /// If a field is missing, or the mechanism is none of `mechanisms`.
-pub(crate) fn credentials(form: &Parameters, mechanisms: &[SaslMechanism]) -> Result<Credentials, PageError> {
-    let mechanism = mechanisms.iter().find(|it| form.get(MECHANISM).is_none_or(|name| name == it.name()));
-    let mechanism = *mechanism.ok_or_else(|| PageError::invalid("This console does not offer that mechanism."))?;
+pub(crate) fn credentials(
+    form: &Parameters,
+    mechanisms: &[SaslMechanism],
+) -> Result<Credentials, PageError> {
+    let mechanism = mechanisms
+        .iter()
+        .find(|it| form.get(MECHANISM).is_none_or(|name| name == it.name()));
+    let mechanism = *mechanism
+        .ok_or_else(|| PageError::invalid("This console does not offer that mechanism."))?;
     if mechanism == SaslMechanism::OAuthBearer {
         let token = form.required(BEARER_TOKEN)?;
         // People copy the value of the header as a whole.
-        return Ok(Credentials::Token(token.strip_prefix("Bearer ").unwrap_or(token).to_owned()));
+        return Ok(Credentials::Token(
+            token.strip_prefix("Bearer ").unwrap_or(token).to_owned(),
+        ));
     }
     let user = form.required(USER)?.to_owned();
     // Blanks around a password belong to it.
     let password = form.get(PASSWORD).filter(|password| !password.is_empty());
-    let password = password.ok_or_else(|| PageError::invalid("Enter the password."))?.to_owned();
-    Ok(Credentials::Password(Account { hash: mechanism.scram_hash(), user, password }))
+    let password = password
+        .ok_or_else(|| PageError::invalid("Enter the password."))?
+        .to_owned();
+    Ok(Credentials::Password(Account {
+        hash: mechanism.scram_hash(),
+        user,
+        password,
+    }))
 }

@@ -5,7 +5,9 @@ pub(super) mod topic;
 use std::cmp::Reverse;
 
 use dohle_client::ClientError;
-use dohle_client::admin::mirrors::{MirrorDescription, MirrorLag, MirrorSeverity, MirrorState, Mirrors};
+use dohle_client::admin::mirrors::{
+    MirrorDescription, MirrorLag, MirrorSeverity, MirrorState, Mirrors,
+};
 use maud::{Markup, html};
 
 use super::brokers::{broker_link, unanswered};
@@ -16,7 +18,10 @@ use crate::ui::{self, Column, Listing, Page, Section, Table, Tone};
 const PERMISSION: &str = "Describe on the cluster";
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![Route::get("/mirrors", list), Route::get("/mirrors/{mirror}", show)]
+    vec![
+        Route::get("/mirrors", list),
+        Route::get("/mirrors/{mirror}", show),
+    ]
 }
 
 /// Asks all brokers about all mirrors. One that lacks the API has none.
@@ -31,7 +36,9 @@ pub(super) async fn describe(request: &Request) -> Result<Mirrors, ClientError> 
 }
 
 async fn list(request: Request) -> PageResult {
-    let mirrors = describe(&request).await.map_err(|error| PageError::from(error).needing(PERMISSION))?;
+    let mirrors = describe(&request)
+        .await
+        .map_err(|error| PageError::from(error).needing(PERMISSION))?;
     let body = html! {
         (unanswered(&mirrors.unanswered))
         @for mirror in mirrors.by_name.values() { (notices(mirror.findings(request.now_ms()))) }
@@ -67,17 +74,23 @@ fn table(request: &Request, mirrors: &Mirrors) -> Table<'static, 7> {
             offsets_age(mirror),
         ]
     });
-    let next_step = ui::prose("`dohle mirror create` makes a cluster of Dohle a live copy of another cluster.");
-    Table::new("Mirrors", columns).rows(rows).empty("No mirrors", next_step)
+    let next_step =
+        ui::prose("`dohle mirror create` makes a cluster of Dohle a live copy of another cluster.");
+    Table::new("Mirrors", columns)
+        .rows(rows)
+        .empty("No mirrors", next_step)
 }
 
 async fn show(request: Request) -> PageResult {
     let name = request.name("mirror");
-    let mirrors = describe(&request).await.map_err(|error| PageError::from(error).needing(PERMISSION))?;
+    let mirrors = describe(&request)
+        .await
+        .map_err(|error| PageError::from(error).needing(PERMISSION))?;
     let missing = || PageError::not_found(format!("The mirror \"{name}\" does not exist."));
     let mirror = mirrors.by_name.get(name).ok_or_else(missing)?;
     let [records, time] = lag_cells(mirror.current_lag());
-    let groups = html! { @if let Some(count) = mirror.copied_groups { "of " (ui::count(count, "group")) } };
+    let groups =
+        html! { @if let Some(count) = mirror.copied_groups { "of " (ui::count(count, "group")) } };
     let body = html! {
         (unanswered(&mirrors.unanswered))
         (notices(mirror.findings(request.now_ms())))
@@ -100,19 +113,36 @@ async fn show(request: Request) -> PageResult {
 }
 
 fn failures(request: &Request, mirror: &MirrorDescription) -> Markup {
-    let (listing, failures) =
-        (Listing::prefixed(&request.current_url(), "failed-", ""), Vec::from_iter(mirror.failures()));
-    let rows = listing.visible(&failures).iter().map(|(name, index, failure)| {
-        [ui::link(request.url(&["topics", name]), name), html! { (index) }, topic::failure(failure)]
-    });
-    let columns = [Column::text("Topic"), Column::short("Partition"), Column::text("Cause and remedy")];
-    let table = Table::new("Failed partitions", columns).rows(rows).listing(&listing, failures.len());
+    let (listing, failures) = (
+        Listing::prefixed(&request.current_url(), "failed-", ""),
+        Vec::from_iter(mirror.failures()),
+    );
+    let rows = listing
+        .visible(&failures)
+        .iter()
+        .map(|(name, index, failure)| {
+            [
+                ui::link(request.url(&["topics", name]), name),
+                html! { (index) },
+                topic::failure(failure),
+            ]
+        });
+    let columns = [
+        Column::text("Topic"),
+        Column::short("Partition"),
+        Column::text("Cause and remedy"),
+    ];
+    let table = Table::new("Failed partitions", columns)
+        .rows(rows)
+        .listing(&listing, failures.len());
     html! { @if !failures.is_empty() { (ui::panel("Failed partitions", table)) } }
 }
 
 fn remarks(request: &Request, mirror: &MirrorDescription) -> Markup {
-    let (listing, mut remarks) =
-        (Listing::prefixed(&request.current_url(), "findings-", ""), Vec::from_iter(&mirror.remarks));
+    let (listing, mut remarks) = (
+        Listing::prefixed(&request.current_url(), "findings-", ""),
+        Vec::from_iter(&mirror.remarks),
+    );
     remarks.sort_by_key(|it| Reverse(it.severity));
     let rows = listing.visible(&remarks).iter().map(|it| {
         let tone = match it.severity {
@@ -121,19 +151,35 @@ fn remarks(request: &Request, mirror: &MirrorDescription) -> Markup {
             MirrorSeverity::Error => Tone::Bad,
         };
         let about = ui::list(it.topic.iter().chain(&it.group).map(|name| ui::name(name)));
-        [ui::badge(tone, ui::capitalized(it.severity.name())), about, ui::name(&it.message)]
+        [
+            ui::badge(tone, ui::capitalized(it.severity.name())),
+            about,
+            ui::name(&it.message),
+        ]
     });
-    let columns = [Column::short("Severity"), Column::text("Topic or group").minor(), Column::text("Finding")];
-    let table = Table::new("Findings", columns).rows(rows).listing(&listing, remarks.len());
+    let columns = [
+        Column::short("Severity"),
+        Column::text("Topic or group").minor(),
+        Column::text("Finding"),
+    ];
+    let table = Table::new("Findings", columns)
+        .rows(rows)
+        .listing(&listing, remarks.len());
     html! { @if !remarks.is_empty() { (ui::panel("Findings", table)) } }
 }
 
 fn topics(request: &Request, mirror: &MirrorDescription) -> Markup {
     let listing = Listing::new(&request.current_url(), "name");
-    let found = mirror.topics.iter().filter(|(name, _)| listing.matches(name));
+    let found = mirror
+        .topics
+        .iter()
+        .filter(|(name, _)| listing.matches(name));
     let mut topics: Vec<_> = found.map(|(name, it)| (name, it, topic::lag(it))).collect();
     listing.sort(&mut topics, |left, right| match listing.sort_key() {
-        "lag" => left.2.map(|it| it.records).cmp(&right.2.map(|it| it.records)),
+        "lag" => left
+            .2
+            .map(|it| it.records)
+            .cmp(&right.2.map(|it| it.records)),
         "behind" => left.2.map(|it| it.time).cmp(&right.2.map(|it| it.time)),
         _ => left.0.cmp(right.0),
     });
@@ -143,7 +189,8 @@ fn topics(request: &Request, mirror: &MirrorDescription) -> Markup {
         Column::number("Partitions").minor(),
         Column::number("Lag").sortable("lag"),
         Column::number("Behind").sortable("behind"),
-        Column::number("Only at the source").shown_if(mirror.topics.values().any(|it| !it.follows_source())),
+        Column::number("Only at the source")
+            .shown_if(mirror.topics.values().any(|it| !it.follows_source())),
     ];
     let rows = listing.visible(&topics).iter().map(|(name, it, lag)| {
         let [records, time] = lag_cells(*lag);
@@ -153,11 +200,24 @@ fn topics(request: &Request, mirror: &MirrorDescription) -> Markup {
             ui::number(it.partitions.len()),
             records,
             time,
-            if it.follows_source() { ui::absent() } else { ui::or_unknown(it.uncopied_records.map(ui::number)) },
+            if it.follows_source() {
+                ui::absent()
+            } else {
+                ui::or_unknown(it.uncopied_records.map(ui::number))
+            },
         ]
     });
-    let table = Table::new("Topics", columns).rows(rows).listing(&listing, topics.len()).searchable();
-    ui::panel("Topics", table.empty("No topics", "A topic appears here once it is copied, if you may describe it."))
+    let table = Table::new("Topics", columns)
+        .rows(rows)
+        .listing(&listing, topics.len())
+        .searchable();
+    ui::panel(
+        "Topics",
+        table.empty(
+            "No topics",
+            "A topic appears here once it is copied, if you may describe it.",
+        ),
+    )
 }
 
 fn details(request: &Request, mirror: &MirrorDescription) -> Markup {
@@ -173,7 +233,14 @@ fn details(request: &Request, mirror: &MirrorDescription) -> Markup {
 
 fn state_badge(state: Option<MirrorState>, is_catching_up: bool) -> Markup {
     match state {
-        Some(MirrorState::Mirroring) => ui::badge(Tone::Info, if is_catching_up { "Catching up" } else { "Mirroring" }),
+        Some(MirrorState::Mirroring) => ui::badge(
+            Tone::Info,
+            if is_catching_up {
+                "Catching up"
+            } else {
+                "Mirroring"
+            },
+        ),
         Some(MirrorState::Paused) => ui::badge(Tone::Warning, "Paused"),
         Some(MirrorState::Stopping) => ui::badge(Tone::Warning, "Stopping"),
         Some(MirrorState::Stopped) => ui::badge(Tone::Neutral, "Stopped"),
@@ -184,11 +251,18 @@ fn state_badge(state: Option<MirrorState>, is_catching_up: bool) -> Markup {
 /// The lag in records and in time. What no longer follows a source has none.
 fn lag_cells(lag: Option<MirrorLag>) -> [Markup; 2] {
     match lag {
-        Some(lag) => [ui::or_unknown(lag.records.map(ui::number)), ui::or_unknown(lag.time.map(ui::duration))],
+        Some(lag) => [
+            ui::or_unknown(lag.records.map(ui::number)),
+            ui::or_unknown(lag.time.map(ui::duration)),
+        ],
         None => [ui::absent(), ui::absent()],
     }
 }
 
 fn offsets_age(mirror: &MirrorDescription) -> Markup {
-    if mirror.is_active() { ui::or_unknown(mirror.offsets_age.map(ui::duration)) } else { ui::absent() }
+    if mirror.is_active() {
+        ui::or_unknown(mirror.offsets_age.map(ui::duration))
+    } else {
+        ui::absent()
+    }
 }

@@ -36,7 +36,14 @@ pub(crate) fn routes() -> Vec<Route> {
         clients::routes(),
     ];
     // The overview says more about an outage than the notice on the other pages.
-    let others = sections.into_iter().flatten().map(|route| route.shown_through(outage::around));
+    let others = sections
+        .into_iter()
+        .flatten()
+        .map(|route| route.shown_through(outage::around));
     // A registry may answer while the brokers do not.
-    overview::routes().into_iter().chain(others).chain(schemas::routes()).collect()
+    overview::routes()
+        .into_iter()
+        .chain(others)
+        .chain(schemas::routes())
+        .collect()
 }

@@ -31,17 +31,28 @@ pub(super) async fn around(request: Request, page: PageFunction) -> PageResult {
         .map_err(|error| unreachable(&request, &error))?;
     match shown {
         Ok(Response::Page(page)) => Ok(page.outage(notice(&request, &liveness)).into()),
-        Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE && liveness.is_in_doubt() => Err(PageError {
-            message: format!("{} This page cannot be shown until that ends.", summary(&liveness)),
-            ..error
-        }),
+        Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE && liveness.is_in_doubt() => {
+            Err(PageError {
+                message: format!(
+                    "{} This page cannot be shown until that ends.",
+                    summary(&liveness)
+                ),
+                ..error
+            })
+        }
         other => other,
     }
 }
 
 fn unreachable(request: &Request, error: &ClientError) -> PageError {
-    let (cause, servers) = (ui::capitalized(error.message()), request.bootstrap_servers());
-    let message = format!("{}. Check that a broker runs at {servers}{ADVERTISED}", cause.trim_end_matches('.'));
+    let (cause, servers) = (
+        ui::capitalized(error.message()),
+        request.bootstrap_servers(),
+    );
+    let message = format!(
+        "{}. Check that a broker runs at {servers}{ADVERTISED}",
+        cause.trim_end_matches('.')
+    );
     PageError::new(StatusCode::SERVICE_UNAVAILABLE, message)
 }
 
@@ -53,7 +64,14 @@ pub(super) async fn in_view_of<F: Future>(
     read: impl Fn(Request, Arc<Liveness>) -> F,
 ) -> Result<(F::Output, Arc<Liveness>), ClientError> {
     let read = async |liveness: Arc<Liveness>| {
-        (read(request.clone().in_view_of(Arc::clone(&liveness)), Arc::clone(&liveness)).await, liveness)
+        (
+            read(
+                request.clone().in_view_of(Arc::clone(&liveness)),
+                Arc::clone(&liveness),
+            )
+            .await,
+            liveness,
+        )
     };
     let was_sure = !earlier.is_in_doubt();
     let later = tokio::select! {
@@ -68,7 +86,10 @@ async fn next_doubt(request: &Request) -> Result<Arc<Liveness>, ClientError> {
     loop {
         sleep(RECHECK_INTERVAL).await;
         let liveness = request.viewer().liveness().await;
-        if liveness.as_ref().map_or_else(ClientError::is_temporary, |it| it.is_in_doubt()) {
+        if liveness
+            .as_ref()
+            .map_or_else(ClientError::is_temporary, |it| it.is_in_doubt())
+        {
             return liveness;
         }
     }
@@ -80,7 +101,9 @@ fn summary(liveness: &Liveness) -> String {
     for doubt in liveness.doubts() {
         match doubt {
             Finding::BrokerDown { broker, .. } => down.push(broker.to_string()),
-            Finding::NoActiveController { .. } => sentences.push("There is no active controller.".to_owned()),
+            Finding::NoActiveController { .. } => {
+                sentences.push("There is no active controller.".to_owned())
+            }
             other => sentences.push(format!("{}.", ui::capitalized(other).trim_end_matches('.'))),
         }
     }
@@ -93,7 +116,11 @@ fn summary(liveness: &Liveness) -> String {
 }
 
 fn notice(request: &Request, liveness: &Liveness) -> Markup {
-    let tone = if liveness.lacks_controller() { Tone::Bad } else { Tone::Warning };
+    let tone = if liveness.lacks_controller() {
+        Tone::Bad
+    } else {
+        Tone::Warning
+    };
     let detail = html! { (CONSEQUENCE) " The " (ui::link(request.url(&[]), "overview")) " says what to do." };
     html! { @if liveness.is_in_doubt() { (ui::notice(tone, summary(liveness), detail)) } }
 }

@@ -32,8 +32,16 @@ struct WasSlow(AtomicBool);
 
 async fn page(request: Request) -> PageResult {
     let href = request.url(&["overview"]);
-    let was_slow = request.viewer().state::<WasSlow>().0.load(Ordering::Relaxed);
-    let body = match if was_slow { None } else { timeout(WAIT_MAX, state(&request)).await.ok() } {
+    let was_slow = request
+        .viewer()
+        .state::<WasSlow>()
+        .0
+        .load(Ordering::Relaxed);
+    let body = match if was_slow {
+        None
+    } else {
+        timeout(WAIT_MAX, state(&request)).await.ok()
+    } {
         Some(state) => ui::refreshing_from(href, state),
         None => ui::later_refreshing(href, ui::notice(Tone::Neutral, "Asking the brokers…", "")),
     };
@@ -43,7 +51,11 @@ async fn page(request: Request) -> PageResult {
 async fn fragment(request: Request) -> PageResult {
     let start = Instant::now();
     let state = state(&request).await;
-    request.viewer().state::<WasSlow>().0.store(start.elapsed() > WAIT_MAX, Ordering::Relaxed);
+    request
+        .viewer()
+        .state::<WasSlow>()
+        .0
+        .store(start.elapsed() > WAIT_MAX, Ordering::Relaxed);
     Ok(state.into())
 }
 
@@ -51,13 +63,22 @@ async fn state(request: &Request) -> Markup {
     let examine = |request: Request, liveness: Arc<Liveness>| async move {
         let admin = request.admin();
         // Only the active controller knows the moves, and a finding says if there is none.
-        let moves =
-            OptionFuture::from((!liveness.lacks_controller()).then(|| admin.list_partition_reassignments(None)));
-        let (cluster, moves, activity) =
-            join3(admin.describe_health_briefly(&liveness), moves, Activity::read(&request)).await;
+        let moves = OptionFuture::from(
+            (!liveness.lacks_controller()).then(|| admin.list_partition_reassignments(None)),
+        );
+        let (cluster, moves, activity) = join3(
+            admin.describe_health_briefly(&liveness),
+            moves,
+            Activity::read(&request),
+        )
+        .await;
         Ok::<_, ClientError>((cluster?, moves, activity))
     };
-    let read = async { super::outage::in_view_of(request, request.viewer().liveness().await?, examine).await?.0 };
+    let read = async {
+        super::outage::in_view_of(request, request.viewer().liveness().await?, examine)
+            .await?
+            .0
+    };
     let (cluster, moves, activity) = match read.await {
         Ok(read) => read,
         Err(error) => {

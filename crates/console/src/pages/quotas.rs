@@ -19,11 +19,31 @@ const ENTITY_TYPES: [(QuotaEntityType, &str, &str); 3] = [
 ];
 /// Each quota with its label and its unit. The last one is the only one for addresses.
 const QUOTAS: [(&str, &str, &str); 5] = [
-    ("producer_byte_rate", "Produce", "Bytes per second and broker"),
-    ("consumer_byte_rate", "Consume", "Bytes per second and broker"),
-    ("request_percentage", "Request time", "Percent of one thread"),
-    ("controller_mutation_rate", "Partition changes", "Created or deleted per second"),
-    (CONNECTION_RATE, "Connections", "New ones per second; only for addresses"),
+    (
+        "producer_byte_rate",
+        "Produce",
+        "Bytes per second and broker",
+    ),
+    (
+        "consumer_byte_rate",
+        "Consume",
+        "Bytes per second and broker",
+    ),
+    (
+        "request_percentage",
+        "Request time",
+        "Percent of one thread",
+    ),
+    (
+        "controller_mutation_rate",
+        "Partition changes",
+        "Created or deleted per second",
+    ),
+    (
+        CONNECTION_RATE,
+        "Connections",
+        "New ones per second; only for addresses",
+    ),
 ];
 const CONNECTION_RATE: &str = "connection_creation_rate";
 /// The field which says that the form shows the quotas of an existing entity, so that an empty value removes one.
@@ -41,27 +61,54 @@ pub(crate) fn routes() -> Vec<Route> {
 async fn list(request: Request) -> PageResult {
     let listing = Listing::new(&request.current_url(), "entity");
     let described = request.admin().describe_client_quotas(&[]).await;
-    let described =
-        described.map_err(|error| PageError::from(error).needing("DescribeConfigs on the cluster"))?.into_iter();
-    let mut entities: Vec<_> = described.map(|(entity, quotas)| (entity, Quotas::from_iter(quotas))).collect();
+    let described = described
+        .map_err(|error| PageError::from(error).needing("DescribeConfigs on the cluster"))?
+        .into_iter();
+    let mut entities: Vec<_> = described
+        .map(|(entity, quotas)| (entity, Quotas::from_iter(quotas)))
+        .collect();
     entities.retain(|(entity, _)| listing.matches(&entity_text(entity)));
     let key = listing.sort_key();
     let value = |quotas: &Quotas| quotas.get(key).copied().unwrap_or(0.0);
     listing.sort(&mut entities, |left, right| {
-        value(&left.1).total_cmp(&value(&right.1)).then_with(|| left.0.cmp(&right.0))
+        value(&left.1)
+            .total_cmp(&value(&right.1))
+            .then_with(|| left.0.cmp(&right.0))
     });
     let [produce, consume, requests, mutations, connections] =
         QUOTAS.map(|(name, label, _)| Column::number(label).sortable(name));
     let actions = Column::actions().shown_if(!request.is_read_only());
-    let columns =
-        [Column::text("Applies to").sortable("entity"), produce, consume, requests, mutations, connections, actions];
+    let columns = [
+        Column::text("Applies to").sortable("entity"),
+        produce,
+        consume,
+        requests,
+        mutations,
+        connections,
+        actions,
+    ];
     let rows = listing.visible(&entities).iter().map(|(entity, quotas)| {
-        let [produce, consume, requests, mutations, connections] =
-            QUOTAS.map(|(name, ..)| ui::or_absent(quotas.get(name).map(|value| limit(name, *value))));
-        let edit = ui::button(Emphasis::Plain, "Change", edit_url(&request, entity, quotas));
-        [entity_markup(entity), produce, consume, requests, mutations, connections, edit]
+        let [produce, consume, requests, mutations, connections] = QUOTAS
+            .map(|(name, ..)| ui::or_absent(quotas.get(name).map(|value| limit(name, *value))));
+        let edit = ui::button(
+            Emphasis::Plain,
+            "Change",
+            edit_url(&request, entity, quotas),
+        );
+        [
+            entity_markup(entity),
+            produce,
+            consume,
+            requests,
+            mutations,
+            connections,
+            edit,
+        ]
     });
-    let table = Table::new("Quotas", columns).rows(rows).listing(&listing, entities.len()).searchable();
+    let table = Table::new("Quotas", columns)
+        .rows(rows)
+        .listing(&listing, entities.len())
+        .searchable();
     let table = table.complete_if(!request.lacks_controller()).empty(
         "No quotas",
         "Any client may take a whole broker. A quota for the default user limits each user separately.",
@@ -74,7 +121,14 @@ async fn list(request: Request) -> PageResult {
             request.url(&["clients"]).with("view", "throttled"),
         ));
     }
-    Ok(page.action(changes::button(&request, Emphasis::Primary, "Set quotas", &request.url(&["quotas", "set"]))).into())
+    Ok(page
+        .action(changes::button(
+            &request,
+            Emphasis::Primary,
+            "Set quotas",
+            &request.url(&["quotas", "set"]),
+        ))
+        .into())
 }
 
 fn edit_url(request: &Request, entity: &QuotaEntity, quotas: &Quotas) -> Url {
@@ -83,12 +137,16 @@ fn edit_url(request: &Request, entity: &QuotaEntity, quotas: &Quotas) -> Url {
         Some(name) => url.with(option, name),
         None => url.with(&defaults_option(option), "true"),
     });
-    quotas.iter().fold(url, |url, (name, value)| url.with(name, value))
+    quotas
+        .iter()
+        .fold(url, |url, (name, value)| url.with(name, value))
 }
 
 /// The option, the noun and the name of each part of an entity. A default has no name.
 fn parts(entity: &QuotaEntity) -> impl Iterator<Item = (&'static str, &'static str, Option<&str>)> {
-    ENTITY_TYPES.into_iter().filter_map(|(kind, option, noun)| Some((option, noun, entity.get(&kind)?.as_deref())))
+    ENTITY_TYPES
+        .into_iter()
+        .filter_map(|(kind, option, noun)| Some((option, noun, entity.get(&kind)?.as_deref())))
 }
 
 fn defaults_option(option: &str) -> String {
@@ -98,7 +156,10 @@ fn defaults_option(option: &str) -> String {
 /// An entity within a sentence, such as "the user alice with the default client id".
 fn entity_text(entity: &QuotaEntity) -> String {
     let part = |(_, noun, name): (_, _, Option<&str>)| {
-        name.map_or_else(|| format!("the default {noun}"), |name| format!("the {noun} {name}"))
+        name.map_or_else(
+            || format!("the default {noun}"),
+            |name| format!("the {noun} {name}"),
+        )
     };
     parts(entity).map(part).collect::<Vec<_>>().join(" with ")
 }
@@ -122,22 +183,28 @@ fn limit(name: &str, value: f64) -> Markup {
 fn read_entity(values: &Parameters) -> Result<QuotaEntity, PageError> {
     let mut entity = QuotaEntity::new();
     for (kind, option, noun) in ENTITY_TYPES {
-        let name = if values.has(EDIT) { values.get(option) } else { values.text(option) };
+        let name = if values.has(EDIT) {
+            values.get(option)
+        } else {
+            values.text(option)
+        };
         match (name, values.has(&defaults_option(option))) {
             (Some(_), true) => {
-                return Err(PageError::invalid(format!("Either name the {noun} or choose the default, but not both.")));
+                return Err(PageError::invalid(format!(
+                    "Either name the {noun} or choose the default, but not both."
+                )));
             }
             (None, false) => {}
             (name, _) => drop(entity.insert(kind, name.map(str::to_owned))),
         }
     }
     match entity.get(&QuotaEntityType::Ip) {
-        None if entity.is_empty() => {
-            Err(PageError::invalid("Name a user, a client id or an address, or choose a default."))
-        }
-        Some(_) if entity.len() > 1 => {
-            Err(PageError::invalid("An address cannot be combined with a user or a client id."))
-        }
+        None if entity.is_empty() => Err(PageError::invalid(
+            "Name a user, a client id or an address, or choose a default.",
+        )),
+        Some(_) if entity.len() > 1 => Err(PageError::invalid(
+            "An address cannot be combined with a user or a client id.",
+        )),
         _ => Ok(entity),
     }
 }
@@ -151,7 +218,10 @@ fn read_changes(
     let mut changes = Vec::new();
     for (name, label, _) in QUOTAS {
         let positive = |text: &str| {
-            let value = text.parse::<f64>().ok().filter(|value| value.is_finite() && *value > 0.0);
+            let value = text
+                .parse::<f64>()
+                .ok()
+                .filter(|value| value.is_finite() && *value > 0.0);
             value.ok_or_else(|| {
                 PageError::invalid(format!(
                     "\"{text}\" in the field \"{label}\" is not a positive number without a unit."
@@ -159,7 +229,8 @@ fn read_changes(
             })
         };
         let value = values.text(name).map(positive).transpose()?;
-        if value.is_some() && (name == CONNECTION_RATE) != entity.contains_key(&QuotaEntityType::Ip) {
+        if value.is_some() && (name == CONNECTION_RATE) != entity.contains_key(&QuotaEntityType::Ip)
+        {
             return Err(PageError::invalid(
                 "Connections are limited for addresses, and everything else for users and client ids.",
             ));
@@ -169,7 +240,9 @@ fn read_changes(
         }
     }
     if changes.is_empty() {
-        return Err(PageError::invalid("Enter a quota that differs from the present ones."));
+        return Err(PageError::invalid(
+            "Enter a quota that differs from the present ones.",
+        ));
     }
     Ok(changes)
 }
@@ -177,9 +250,19 @@ fn read_changes(
 async fn quotas_of(admin: &Admin, entity: &QuotaEntity) -> Result<Quotas, PageError> {
     let filter: Vec<_> = entity
         .iter()
-        .map(|(kind, name)| (*kind, name.clone().map_or(QuotaMatch::Default, QuotaMatch::Exact)))
+        .map(|(kind, name)| {
+            (
+                *kind,
+                name.clone().map_or(QuotaMatch::Default, QuotaMatch::Exact),
+            )
+        })
         .collect();
-    Ok(admin.describe_client_quotas(&filter).await?.into_iter().flat_map(|(_, quotas)| quotas).collect())
+    Ok(admin
+        .describe_client_quotas(&filter)
+        .await?
+        .into_iter()
+        .flat_map(|(_, quotas)| quotas)
+        .collect())
 }
 
 /// Sets and removes quotas of one entity.
@@ -191,7 +274,14 @@ struct NewQuotas {
 
 impl NewQuotas {
     async fn execute(&self, admin: &Admin, execution: Execution) -> Result<(), PageError> {
-        Ok(only(admin.alter_client_quotas(&[(self.entity.clone(), self.changes.clone())].into(), execution).await)?)
+        Ok(only(
+            admin
+                .alter_client_quotas(
+                    &[(self.entity.clone(), self.changes.clone())].into(),
+                    execution,
+                )
+                .await,
+        )?)
     }
 
     /// The arguments of `kafka-configs`. `None` for an empty name, which the tool takes for the default.
@@ -204,9 +294,19 @@ impl NewQuotas {
                 None => arguments.push(format!("--{}", defaults_option(option))),
             }
         }
-        let set = self.changes.iter().filter_map(|(name, value)| Some(format!("{name}={}", (*value)?)));
-        let removed = self.changes.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name.clone());
-        for (option, list) in [("--add-config", set.collect::<Vec<_>>()), ("--delete-config", removed.collect())] {
+        let set = self
+            .changes
+            .iter()
+            .filter_map(|(name, value)| Some(format!("{name}={}", (*value)?)));
+        let removed = self
+            .changes
+            .iter()
+            .filter(|(_, value)| value.is_none())
+            .map(|(name, _)| name.clone());
+        for (option, list) in [
+            ("--add-config", set.collect::<Vec<_>>()),
+            ("--delete-config", removed.collect()),
+        ] {
             if !list.is_empty() {
                 arguments.extend([option.to_owned(), list.join(",")]);
             }
@@ -229,7 +329,9 @@ impl Change for NewQuotas {
     fn fields(_: &Request, values: &Parameters) -> Option<Markup> {
         let edited = read_entity(values).ok().filter(|_| values.has(EDIT));
         let applies = |name: &str| {
-            edited.as_ref().is_none_or(|it| (name == CONNECTION_RATE) == it.contains_key(&QuotaEntityType::Ip))
+            edited
+                .as_ref()
+                .is_none_or(|it| (name == CONNECTION_RATE) == it.contains_key(&QuotaEntityType::Ip))
         };
         Some(html! {
             @if let Some(entity) = &edited {
@@ -261,9 +363,15 @@ impl Change for NewQuotas {
         // Brokers would resolve the name of a host, which a browser must not be able to choose.
         let address = entity.get(&QuotaEntityType::Ip).and_then(Option::as_deref);
         if present.is_empty() && address.is_some_and(|address| address.parse::<IpAddr>().is_err()) {
-            return Err(PageError::invalid("The address must be an IP address, such as 192.0.2.1."));
+            return Err(PageError::invalid(
+                "The address must be an IP address, such as 192.0.2.1.",
+            ));
         }
-        Ok(Self { changes: read_changes(values, &entity, &present)?, entity, present })
+        Ok(Self {
+            changes: read_changes(values, &entity, &present)?,
+            entity,
+            present,
+        })
     }
 
     async fn validate(&self, admin: &Admin) -> Result<(), PageError> {
@@ -272,12 +380,19 @@ impl Change for NewQuotas {
 
     /// An empty field would also remove a quota that somebody has set since the review.
     fn subject(&self) -> Option<String> {
-        Some(self.changes.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join("."))
+        Some(
+            self.changes
+                .iter()
+                .map(|(name, _)| name.as_str())
+                .collect::<Vec<_>>()
+                .join("."),
+        )
     }
 
     fn consequences(&self) -> Markup {
-        let shown =
-            |name: &str, value: Option<f64>| value.map_or_else(|| ui::muted("no quota"), |value| limit(name, value));
+        let shown = |name: &str, value: Option<f64>| {
+            value.map_or_else(|| ui::muted("no quota"), |value| limit(name, value))
+        };
         ui::facts(html! {
             (ui::fact("Applies to", entity_markup(&self.entity)))
             @for (name, value) in &self.changes {
@@ -287,7 +402,11 @@ impl Change for NewQuotas {
     }
 
     fn command(&self, request: &Request) -> Option<String> {
-        Some(changes::tool_command(request, "kafka-configs", self.arguments()?))
+        Some(changes::tool_command(
+            request,
+            "kafka-configs",
+            self.arguments()?,
+        ))
     }
 
     async fn apply(&self, request: &Request) -> Result<(), PageError> {
@@ -295,7 +414,9 @@ impl Change for NewQuotas {
     }
 
     async fn is_visible(&self, admin: &Admin) -> bool {
-        !quotas_of(admin, &self.entity).await.is_ok_and(|quotas| quotas == self.present)
+        !quotas_of(admin, &self.entity)
+            .await
+            .is_ok_and(|quotas| quotas == self.present)
     }
 
     fn outcome(&self) -> String {
@@ -310,8 +431,15 @@ mod tests {
     /// The arguments for a form, if the entity may consume 5 bytes per second so far.
     fn arguments(query: &str) -> Result<String, PageError> {
         let values = Parameters::parse(query.as_bytes()).unwrap();
-        let (entity, present) = (read_entity(&values)?, Quotas::from([("consumer_byte_rate".to_owned(), 5.0)]));
-        let quotas = NewQuotas { changes: read_changes(&values, &entity, &present)?, entity, present };
+        let (entity, present) = (
+            read_entity(&values)?,
+            Quotas::from([("consumer_byte_rate".to_owned(), 5.0)]),
+        );
+        let quotas = NewQuotas {
+            changes: read_changes(&values, &entity, &present)?,
+            entity,
+            present,
+        };
         Ok(quotas.arguments().unwrap().join(" "))
     }
 

@@ -20,8 +20,12 @@ pub(super) fn routes() -> Vec<Route> {
         Route::get("/schemas/{subject}/versions/{version}", version::show),
         Route::get("/schemas/{subject}/difference", version::difference),
     ];
-    let pages = pages.into_iter().map(|route| route.shown_through(with_failure));
-    pages.chain([Route::get("/topics/{topic}/subjects", of_topic)]).collect()
+    let pages = pages
+        .into_iter()
+        .map(|route| route.shown_through(with_failure));
+    pages
+        .chain([Route::get("/topics/{topic}/subjects", of_topic)])
+        .collect()
 }
 
 /// Shows a failure under a title of its own, because the ordinary one would blame the cluster.
@@ -37,13 +41,19 @@ async fn with_failure(request: Request, page: PageFunction) -> PageResult {
         StatusCode::NOT_FOUND => "Not found",
         _ => "That did not work",
     };
-    let body = html! { (ui::notice(Tone::Bad, &error.message, "")) @if is_outage { (ui::retrying()) } };
-    Ok(Response::Rejected(error.status, Page::new(Section::Schemas, title, body)))
+    let body =
+        html! { (ui::notice(Tone::Bad, &error.message, "")) @if is_outage { (ui::retrying()) } };
+    Ok(Response::Rejected(
+        error.status,
+        Page::new(Section::Schemas, title, body),
+    ))
 }
 
 /// The viewer's client of the registry, if the console has one.
 pub(super) fn client(request: &Request) -> Option<RegistryClient> {
-    request.registry().map(|registry| registry.client_for(request.viewer()))
+    request
+        .registry()
+        .map(|registry| registry.client_for(request.viewer()))
 }
 
 /// Runs `work` beside the searches, because large schemas and long lists would hold up the pages of other viewers.
@@ -55,17 +65,25 @@ where
     T: Send + 'static,
     F: Future<Output = Result<T, PageError>> + Send + 'static,
 {
-    let missing = "This console has no schema registry. The setting console.schema.registry.url names one.";
+    let missing =
+        "This console has no schema registry. The setting console.schema.registry.url names one.";
     let client = client(request).ok_or_else(|| PageError::not_found(missing))?;
-    Job::admit(request, JobKind::Page).await?.run(|_| work(client)).await
+    Job::admit(request, JobKind::Page)
+        .await?
+        .run(|_| work(client))
+        .await
 }
 
 impl From<LookupError> for PageError {
     fn from(error: LookupError) -> Self {
         let status = match error {
             // The status 401 would end the viewer's session, which the brokers still accept.
-            LookupError::Denied(_) | LookupError::LoginRefused | LookupError::ViewerForbidden => StatusCode::FORBIDDEN,
-            LookupError::Unreachable(_) | LookupError::Status(_) | LookupError::NoSchema => StatusCode::BAD_GATEWAY,
+            LookupError::Denied(_) | LookupError::LoginRefused | LookupError::ViewerForbidden => {
+                StatusCode::FORBIDDEN
+            }
+            LookupError::Unreachable(_) | LookupError::Status(_) | LookupError::NoSchema => {
+                StatusCode::BAD_GATEWAY
+            }
             LookupError::Unknown | LookupError::UnknownReference(_) => StatusCode::NOT_FOUND,
             LookupError::UnsupportedType(_)
             | LookupError::TooLarge
@@ -78,7 +96,11 @@ impl From<LookupError> for PageError {
 
 /// Reads a version that a viewer has named.
 pub(super) fn parse_version(text: &str) -> Result<Version, PageError> {
-    let invalid = || PageError::invalid(format!("The version \"{text}\" is neither a number from 1 nor \"latest\"."));
+    let invalid = || {
+        PageError::invalid(format!(
+            "The version \"{text}\" is neither a number from 1 nor \"latest\"."
+        ))
+    };
     Version::parse(text).ok_or_else(invalid)
 }
 
@@ -106,7 +128,11 @@ fn is_json(schema: &str) -> bool {
 
 /// The text of a schema in lines. A registry keeps JSON in a single one.
 fn formatted(schema: &str) -> String {
-    if is_json(schema) { json::pretty(schema) } else { schema.to_owned() }
+    if is_json(schema) {
+        json::pretty(schema)
+    } else {
+        schema.to_owned()
+    }
 }
 
 /// The formatted text of a schema.
@@ -124,7 +150,10 @@ fn version_url(request: &Request, subject: &str, number: i32) -> Url {
 }
 
 fn difference_url(request: &Request, subject: &str, from: i32, to: i32) -> Url {
-    request.url(&["schemas", subject, "difference"]).with("from", from).with("to", to)
+    request
+        .url(&["schemas", subject, "difference"])
+        .with("from", from)
+        .with("to", to)
 }
 
 /// The panel of the topic in the address. It loads later, so that the page does not wait for the registry.
@@ -138,8 +167,9 @@ async fn of_topic(request: Request) -> PageResult {
     for (label, suffix) in [("Key", "key"), ("Value", "value")] {
         let subject = format!("{}-{suffix}", request.name("topic"));
         let asked = subject.clone();
-        let latest =
-            with_registry(&request, |client| async move { Ok(client.version(&asked, Version::Latest).await?) });
+        let latest = with_registry(&request, |client| async move {
+            Ok(client.version(&asked, Version::Latest).await?)
+        });
         let description = match latest.await {
             Ok(Some(latest)) => html! {
                 (ui::link(request.url(&["schemas", &subject]), &subject)) " "
@@ -147,7 +177,11 @@ async fn of_topic(request: Request) -> PageResult {
             },
             Ok(None) => ui::muted(html! { "There is no subject " (ui::name(&subject)) "." }),
             Err(error) if error.status == StatusCode::FORBIDDEN => ui::muted(error.message),
-            Err(error) => return Ok(ui::notice(Tone::Warning, "The subjects are unknown", error.message).into()),
+            Err(error) => {
+                return Ok(
+                    ui::notice(Tone::Warning, "The subjects are unknown", error.message).into(),
+                );
+            }
         };
         facts.push(ui::fact(label, description));
     }

@@ -9,12 +9,17 @@ use crate::http::Request;
 use crate::ui::{self, Column, Table, Tone};
 
 /// Asks about one topic, or about all. A broker that lacks the API is no fault: what it leads stays unknown.
-pub(super) async fn describe(admin: &Admin, topic: Option<&str>) -> Result<RemoteStorage, ClientError> {
+pub(super) async fn describe(
+    admin: &Admin,
+    topic: Option<&str>,
+) -> Result<RemoteStorage, ClientError> {
     let mut storage = match admin.describe_remote_storage(topic).await {
         Err(ClientError::Unsupported(_)) => RemoteStorage::default(),
         answer => answer?,
     };
-    storage.unanswered.retain(|(_, error)| !storage.topics.is_empty() && !matches!(error, ClientError::Unsupported(_)));
+    storage.unanswered.retain(|(_, error)| {
+        !storage.topics.is_empty() && !matches!(error, ClientError::Unsupported(_))
+    });
     Ok(storage)
 }
 
@@ -82,7 +87,10 @@ pub(super) fn partitions(storage: &RemoteStorage, partitions: &[&PartitionInfo])
         Column::number("Not uploaded").minor(),
         Column::number("Upload lag"),
     ];
-    ui::panel("Tiered storage", Table::new("Tiered partitions", columns).rows(rows))
+    ui::panel(
+        "Tiered storage",
+        Table::new("Tiered partitions", columns).rows(rows),
+    )
 }
 
 /// The panel with the bucket as each broker finds it.
@@ -97,8 +105,12 @@ pub(super) fn buckets(request: &Request, storage: &RemoteStorage) -> Markup {
     });
     let rows = storage.buckets.iter().map(|(id, bucket)| {
         let state = match (&bucket.problem, &bucket.backup_problem) {
-            (Some(problem), _) => html! { (ui::badge(Tone::Bad, "Unusable")) (ui::remark(problem)) },
-            (None, Some(problem)) => html! { (ui::badge(Tone::Warning, "Backups behind")) (ui::remark(problem)) },
+            (Some(problem), _) => {
+                html! { (ui::badge(Tone::Bad, "Unusable")) (ui::remark(problem)) }
+            }
+            (None, Some(problem)) => {
+                html! { (ui::badge(Tone::Warning, "Backups behind")) (ui::remark(problem)) }
+            }
             (None, None) if bucket.is_read_only => ui::badge(Tone::Info, "Read-only rehearsal"),
             (None, None) => ui::badge(Tone::Good, "Works"),
         };
@@ -109,7 +121,14 @@ pub(super) fn buckets(request: &Request, storage: &RemoteStorage) -> Markup {
         };
         [broker_link(request, *id), location, state, backup_age]
     });
-    let columns =
-        [Column::short("Broker"), Column::text("Bucket").minor(), Column::text("State"), Column::number("Backup age")];
-    ui::panel("Tiered storage", Table::new("Buckets", columns).rows(missing.chain(rows)))
+    let columns = [
+        Column::short("Broker"),
+        Column::text("Bucket").minor(),
+        Column::text("State"),
+        Column::number("Backup age"),
+    ];
+    ui::panel(
+        "Tiered storage",
+        Table::new("Buckets", columns).rows(missing.chain(rows)),
+    )
 }

@@ -26,11 +26,21 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/topics/{topic}/settings", settings::show),
     ];
     routes.extend(changes::routes::<creation::TopicCreation>("/create-topic"));
-    routes.extend(changes::routes::<growth::TopicGrowth>("/topics/{topic}/grow"));
-    routes.extend(changes::routes::<deletion::TopicDeletion>("/topics/{topic}/delete"));
-    routes.extend(changes::routes::<record_deletion::RecordDeletion>("/topics/{topic}/delete-records"));
-    routes.extend(changes::routes::<settings::NewValue>("/topics/{topic}/settings/{setting}"));
-    routes.extend(changes::routes::<settings::Reset>("/topics/{topic}/settings/{setting}/reset"));
+    routes.extend(changes::routes::<growth::TopicGrowth>(
+        "/topics/{topic}/grow",
+    ));
+    routes.extend(changes::routes::<deletion::TopicDeletion>(
+        "/topics/{topic}/delete",
+    ));
+    routes.extend(changes::routes::<record_deletion::RecordDeletion>(
+        "/topics/{topic}/delete-records",
+    ));
+    routes.extend(changes::routes::<settings::NewValue>(
+        "/topics/{topic}/settings/{setting}",
+    ));
+    routes.extend(changes::routes::<settings::Reset>(
+        "/topics/{topic}/settings/{setting}/reset",
+    ));
     routes
 }
 
@@ -48,7 +58,11 @@ pub(crate) fn frame(request: &Request, topic: &str, current: Tab, body: Markup) 
     Page::new(Section::Topics, topic, body)
         .parent("Topics", request.url(&["topics"]))
         .tab("Overview", &url, current == Tab::Overview)
-        .tab("Records", url.clone().join("records"), current == Tab::Records)
+        .tab(
+            "Records",
+            url.clone().join("records"),
+            current == Tab::Records,
+        )
         .tab("Settings", url.join("settings"), current == Tab::Settings)
 }
 
@@ -95,10 +109,16 @@ struct Health {
 
 impl Health {
     fn of(partitions: &[PartitionInfo], confirms: impl Fn(&[i32]) -> bool) -> Self {
-        let led = || partitions.iter().filter(|partition| partition.leader.is_some());
+        let led = || {
+            partitions
+                .iter()
+                .filter(|partition| partition.leader.is_some())
+        };
         Self {
             offline: partitions.len() - led().count(),
-            under_replicated: led().filter(|it| confirms(&it.isr) && it.isr.len() < it.replicas.len()).count(),
+            under_replicated: led()
+                .filter(|it| confirms(&it.isr) && it.isr.len() < it.replicas.len())
+                .count(),
             unknown: led().filter(|partition| !confirms(&partition.isr)).count(),
         }
     }
@@ -125,7 +145,12 @@ struct ReplicationFactor(usize, usize);
 
 impl ReplicationFactor {
     fn of(topic: &TopicDescription) -> Self {
-        let counts = || topic.partitions.iter().map(|partition| partition.replicas.len());
+        let counts = || {
+            topic
+                .partitions
+                .iter()
+                .map(|partition| partition.replicas.len())
+        };
         Self(counts().min().unwrap_or(0), counts().max().unwrap_or(0))
     }
 }
@@ -141,7 +166,10 @@ fn gap(subject: &str, result: Result<&UnansweredBrokers, &ClientError>) -> Optio
     match result {
         Ok(unanswered) => {
             let (broker, error) = unanswered.iter().find(|(_, error)| !is_told(error))?;
-            Some(format!("{subject} lack the answer of broker {broker}: {}", error.message()))
+            Some(format!(
+                "{subject} lack the answer of broker {broker}: {}",
+                error.message()
+            ))
         }
         // A missing permission is no fault, and the page has no place for such values.
         Err(error) if is_told(error) || error.is_authorization_failure() => None,
@@ -159,7 +187,10 @@ fn gaps(gaps: impl IntoIterator<Item = Option<String>>) -> Markup {
 
 /// Whether the leaders of all partitions have answered, so that a sum over them is the whole.
 fn is_covered(topic: &TopicDescription, unanswered: &UnansweredBrokers) -> bool {
-    topic.partitions.iter().all(|it| it.leader.is_some_and(|leader| unanswered.iter().all(|(id, _)| *id != leader)))
+    topic.partitions.iter().all(|it| {
+        it.leader
+            .is_some_and(|leader| unanswered.iter().all(|(id, _)| *id != leader))
+    })
 }
 
 #[cfg(test)]
@@ -181,9 +212,27 @@ mod tests {
             isr: isr.to_vec(),
             eligible: None,
         };
-        let partitions = [partition(Some(1), &[1, 2]), partition(Some(1), &[1]), partition(None, &[])];
-        assert_eq!(Health::of(&partitions, |_| true), Health { offline: 1, under_replicated: 1, unknown: 0 });
-        assert_eq!(Health::of(&partitions, |_| false), Health { offline: 1, under_replicated: 0, unknown: 2 });
+        let partitions = [
+            partition(Some(1), &[1, 2]),
+            partition(Some(1), &[1]),
+            partition(None, &[]),
+        ];
+        assert_eq!(
+            Health::of(&partitions, |_| true),
+            Health {
+                offline: 1,
+                under_replicated: 1,
+                unknown: 0
+            }
+        );
+        assert_eq!(
+            Health::of(&partitions, |_| false),
+            Health {
+                offline: 1,
+                under_replicated: 0,
+                unknown: 2
+            }
+        );
         assert!(Health::of(&partitions[..1], |_| true).is_good());
     }
 }

@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dohle_client::admin::{HeldPartition, OpenTransaction, TransactionDescription, TransactionFilter, only};
+use dohle_client::admin::{
+    HeldPartition, OpenTransaction, TransactionDescription, TransactionFilter, only,
+};
 use dohle_client::{Admin, ClientError};
 use dohle_protocol::ErrorCode;
 use maud::{Markup, html};
@@ -23,41 +25,76 @@ const NAMED_MAX: usize = 3;
 type HeldPartitions = Result<BTreeMap<String, Vec<HeldPartition>>, ClientError>;
 
 pub(crate) fn routes() -> Vec<Route> {
-    let mut routes = vec![Route::get("/transactions", list), Route::get("/transactions/{id}", show)];
+    let mut routes = vec![
+        Route::get("/transactions", list),
+        Route::get("/transactions/{id}", show),
+    ];
     routes.extend(changes::routes::<Abort>("/transactions/{id}/abort"));
     routes
 }
 
 async fn list(request: Request) -> PageResult {
-    let leaderless_count = request.admin().count_leaderless_partitions(STATE_TOPIC).await;
+    let leaderless_count = request
+        .admin()
+        .count_leaderless_partitions(STATE_TOPIC)
+        .await;
     let (body, is_open) = match request.query().text("view") {
-        None => (open_transactions(&request, leaderless_count == 0).await?, true),
+        None => (
+            open_transactions(&request, leaderless_count == 0).await?,
+            true,
+        ),
         Some("all") => (transactional_ids(&request).await?, false),
-        Some(_) => return Err(PageError::invalid("The view of the transactions must be \"all\", or be left out.")),
+        Some(_) => {
+            return Err(PageError::invalid(
+                "The view of the transactions must be \"all\", or be left out.",
+            ));
+        }
     };
     let note = super::visibility::note(&request, "transactional ids and topics").await;
     let body = html! { (without_coordinator("transactional ids", STATE_TOPIC, leaderless_count)) (body) (note) };
-    let page = Page::new(Section::Transactions, "Transactions", ui::refreshing("transactions", body))
-        .tab("Open", request.path(), is_open)
-        .tab("All transactional ids", request.path().with("view", "all"), !is_open);
+    let page = Page::new(
+        Section::Transactions,
+        "Transactions",
+        ui::refreshing("transactions", body),
+    )
+    .tab("Open", request.path(), is_open)
+    .tab(
+        "All transactional ids",
+        request.path().with("view", "all"),
+        !is_open,
+    );
     Ok(page.into())
 }
 
 async fn open_transactions(request: &Request, has_coordinators: bool) -> Result<Markup, PageError> {
-    let mut open = request.admin().describe_open_transactions(None, LISTED_MAX).await?;
+    let mut open = request
+        .admin()
+        .describe_open_transactions(None, LISTED_MAX)
+        .await?;
     let listed_count = open.transactions.len();
     let listing = Listing::new(&request.current_url(), "-open");
     open.transactions.retain(|it| {
         listing.matches(&it.id)
-            || it.client.as_ref().is_some_and(|client| listing.matches(&client.to_string()))
-            || it.description.partitions.iter().any(|(topic, _)| listing.matches(topic))
+            || it
+                .client
+                .as_ref()
+                .is_some_and(|client| listing.matches(&client.to_string()))
+            || it
+                .description
+                .partitions
+                .iter()
+                .any(|(topic, _)| listing.matches(topic))
     });
-    listing.sort(&mut open.transactions, |left, right| match listing.sort_key() {
-        "id" => left.id.cmp(&right.id),
-        _ => left.open_for.cmp(&right.open_for),
+    listing.sort(&mut open.transactions, |left, right| {
+        match listing.sort_key() {
+            "id" => left.id.cmp(&right.id),
+            _ => left.open_for.cmp(&right.open_for),
+        }
     });
     let visible = listing.visible(&open.transactions);
-    let held = without_retries(request.admin()).describe_held_partitions(visible).await;
+    let held = without_retries(request.admin())
+        .describe_held_partitions(visible)
+        .await;
     let columns = [
         Column::text("Transactional id").sortable("id"),
         Column::short("State"),
@@ -81,8 +118,10 @@ async fn open_transactions(request: &Request, has_coordinators: bool) -> Result<
             links(request, "groups", partitions.into_iter().flatten().flat_map(|it| &it.waiting_groups), NAMED_MAX),
         ]
     });
-    let table =
-        Table::new("Open transactions", columns).rows(rows).listing(&listing, open.transactions.len()).searchable();
+    let table = Table::new("Open transactions", columns)
+        .rows(rows)
+        .listing(&listing, open.transactions.len())
+        .searchable();
     let table = table.empty(
         "No transaction is open",
         "One appears here from its first record until its producer commits or aborts it.",
@@ -98,7 +137,10 @@ async fn open_transactions(request: &Request, has_coordinators: bool) -> Result<
 }
 
 async fn transactional_ids(request: &Request) -> Result<Markup, PageError> {
-    let mut ids = request.admin().list_transactions(&TransactionFilter::default()).await?;
+    let mut ids = request
+        .admin()
+        .list_transactions(&TransactionFilter::default())
+        .await?;
     let listing = Listing::new(&request.current_url(), "id");
     ids.retain(|it| listing.matches(&it.id));
     listing.sort(&mut ids, |left, right| match listing.sort_key() {
@@ -113,9 +155,17 @@ async fn transactional_ids(request: &Request) -> Result<Markup, PageError> {
     ];
     let rows = listing.visible(&ids).iter().map(|it| {
         let id = ui::link(request.url(&["transactions", &it.id]), &it.id);
-        [id, state_badge(&it.state), ui::literal(it.producer_id), broker_link(request, it.coordinator)]
+        [
+            id,
+            state_badge(&it.state),
+            ui::literal(it.producer_id),
+            broker_link(request, it.coordinator),
+        ]
     });
-    let table = Table::new("Transactional ids", columns).rows(rows).listing(&listing, ids.len()).searchable();
+    let table = Table::new("Transactional ids", columns)
+        .rows(rows)
+        .listing(&listing, ids.len())
+        .searchable();
     Ok(
         html! { (table.empty("No transactional ids", "A producer with the property transactional.id appears here when it starts.")) },
     )
@@ -126,29 +176,50 @@ async fn show(request: Request) -> PageResult {
     let (description, open) = describe(request.admin(), id).await?;
     let body = match &open {
         Some(open) => {
-            let held = without_retries(request.admin()).describe_held_partitions(std::slice::from_ref(open)).await;
+            let held = without_retries(request.admin())
+                .describe_held_partitions(std::slice::from_ref(open))
+                .await;
             html! { (open_figures(open, &held)) (held_gaps(&held)) (producer(&request, &description, Some(open)).await) (partitions(&request, id, &held)) }
         }
         None => producer(&request, &description, None).await,
     };
-    let mut page = Page::new(Section::Transactions, id, ui::refreshing("transaction", body))
-        .parent("Transactions", request.url(&["transactions"]))
-        .badge(state_badge(&description.state));
+    let mut page = Page::new(
+        Section::Transactions,
+        id,
+        ui::refreshing("transaction", body),
+    )
+    .parent("Transactions", request.url(&["transactions"]))
+    .badge(state_badge(&description.state));
     if description.state == "Ongoing" {
-        page = page.action(changes::button(&request, Emphasis::Danger, "Abort", &request.path().join("abort")));
+        page = page.action(changes::button(
+            &request,
+            Emphasis::Danger,
+            "Abort",
+            &request.path().join("abort"),
+        ));
     }
     Ok(page.into())
 }
 
 /// The latest transaction of an id, and its client if it is open.
-async fn describe(admin: &Admin, id: &str) -> Result<(TransactionDescription, Option<OpenTransaction>), PageError> {
+async fn describe(
+    admin: &Admin,
+    id: &str,
+) -> Result<(TransactionDescription, Option<OpenTransaction>), PageError> {
     let missing = || PageError::not_found(format!("The transactional id \"{id}\" does not exist."));
-    if let Some(open) = admin.describe_open_transactions(Some(id), 1).await?.transactions.pop() {
+    if let Some(open) = admin
+        .describe_open_transactions(Some(id), 1)
+        .await?
+        .transactions
+        .pop()
+    {
         return Ok((open.description.clone(), Some(open)));
     }
     // Looking for the coordinator of an id would create the internal topic in a cluster that has never had a
     // transaction.
-    let listed = without_retries(admin).list_transactions(&TransactionFilter::default()).await;
+    let listed = without_retries(admin)
+        .list_transactions(&TransactionFilter::default())
+        .await;
     if listed.is_ok_and(|listed| listed.iter().all(|it| it.id != id))
         && admin.count_leaderless_partitions(STATE_TOPIC).await == 0
     {
@@ -163,7 +234,12 @@ async fn describe(admin: &Admin, id: &str) -> Result<(TransactionDescription, Op
 fn open_figures(open: &OpenTransaction, held: &HeldPartitions) -> Markup {
     let partitions = partitions_of(held, &open.id);
     let waiting = partitions.filter(|all| all.iter().all(|it| it.first_offset.is_ok()));
-    let waiting = waiting.map(|all| all.iter().flat_map(|it| &it.waiting_groups).collect::<BTreeSet<_>>().len());
+    let waiting = waiting.map(|all| {
+        all.iter()
+            .flat_map(|it| &it.waiting_groups)
+            .collect::<BTreeSet<_>>()
+            .len()
+    });
     ui::figures(html! {
         (ui::figure("Open for", ui::duration(open.open_for), html! { "the timeout is " (ui::duration_ms(open.description.timeout_ms.into())) }))
         (ui::figure("Partitions", ui::number(open.description.partitions.len()), ""))
@@ -172,7 +248,11 @@ fn open_figures(open: &OpenTransaction, held: &HeldPartitions) -> Markup {
     })
 }
 
-async fn producer(request: &Request, description: &TransactionDescription, open: Option<&OpenTransaction>) -> Markup {
+async fn producer(
+    request: &Request,
+    description: &TransactionDescription,
+    open: Option<&OpenTransaction>,
+) -> Markup {
     let knows_clients = request.is_dohle().await;
     let facts = html! {
         @if let Some(client) = open.and_then(|open| open.client.as_ref()) {
@@ -192,7 +272,9 @@ async fn producer(request: &Request, description: &TransactionDescription, open:
 }
 
 fn partitions(request: &Request, id: &str, held: &HeldPartitions) -> Markup {
-    let Some(partitions) = partitions_of(held, id) else { return html! {} };
+    let Some(partitions) = partitions_of(held, id) else {
+        return html! {};
+    };
     let listing = Listing::new(&request.current_url(), "");
     let columns = [
         Column::text("Topic"),
@@ -207,14 +289,29 @@ fn partitions(request: &Request, id: &str, held: &HeldPartitions) -> Markup {
         [
             ui::link(request.url(&["topics", topic]), topic),
             html! { (index) },
-            ui::or_absent(it.first_offset.as_ref().ok().copied().flatten().map(ui::literal)),
+            ui::or_absent(
+                it.first_offset
+                    .as_ref()
+                    .ok()
+                    .copied()
+                    .flatten()
+                    .map(ui::literal),
+            ),
             ui::or_absent(it.end_offset.map(ui::literal)),
             ui::or_absent(it.held_count().map(ui::number)),
             links(request, "groups", &it.waiting_groups, ui::PAGE_ROWS),
         ]
     });
-    let table = Table::new("Partitions", columns).rows(rows).listing(&listing, partitions.len());
-    ui::panel("Partitions", table.empty("No partitions", "You see only those of topics that you may describe."))
+    let table = Table::new("Partitions", columns)
+        .rows(rows)
+        .listing(&listing, partitions.len());
+    ui::panel(
+        "Partitions",
+        table.empty(
+            "No partitions",
+            "You see only those of topics that you may describe.",
+        ),
+    )
 }
 
 fn partitions_of<'a>(held: &'a HeldPartitions, id: &str) -> Option<&'a [HeldPartition]> {
@@ -223,13 +320,19 @@ fn partitions_of<'a>(held: &'a HeldPartitions, id: &str) -> Option<&'a [HeldPart
 
 /// The sum over the partitions for which it is known.
 fn held_count(partitions: &[HeldPartition]) -> Option<i64> {
-    partitions.iter().filter_map(HeldPartition::held_count).reduce(i64::saturating_add)
+    partitions
+        .iter()
+        .filter_map(HeldPartition::held_count)
+        .reduce(i64::saturating_add)
 }
 
 /// Says why the records that are held back and the groups that wait are not all known.
 fn held_gaps(held: &HeldPartitions) -> Markup {
     let error = match held {
-        Ok(held) => held.values().flatten().find_map(|it| it.first_offset.as_ref().err()),
+        Ok(held) => held
+            .values()
+            .flatten()
+            .find_map(|it| it.first_offset.as_ref().err()),
         Err(error) => Some(error),
     };
     html! {
@@ -279,8 +382,8 @@ impl Change for Abort {
     const EMPHASIS: Emphasis = Emphasis::Danger;
 
     fn page(request: &Request, body: Markup) -> Page {
-        let page =
-            Page::new(Section::Transactions, Self::LABEL, body).parent("Transactions", request.url(&["transactions"]));
+        let page = Page::new(Section::Transactions, Self::LABEL, body)
+            .parent("Transactions", request.url(&["transactions"]));
         page.parent(request.name("id"), Self::origin(request))
     }
 
@@ -293,14 +396,21 @@ impl Change for Abort {
         let ongoing = open.filter(|open| open.description.state == "Ongoing");
         let state = description.state;
         ongoing.map(Self).ok_or_else(|| {
-            PageError::invalid(format!("No transaction can be aborted: the state of the id is {state}."))
+            PageError::invalid(format!(
+                "No transaction can be aborted: the state of the id is {state}."
+            ))
         })
     }
 
     /// The producer may have ended this transaction and begun another.
     fn subject(&self) -> Option<String> {
         let it = &self.0.description;
-        Some(format!("{}.{}.{}", it.producer_id, it.producer_epoch, it.start_time_ms.unwrap_or(0)))
+        Some(format!(
+            "{}.{}.{}",
+            it.producer_id,
+            it.producer_epoch,
+            it.start_time_ms.unwrap_or(0)
+        ))
     }
 
     fn consequences(&self) -> Markup {
@@ -320,11 +430,18 @@ impl Change for Abort {
     fn command(&self, request: &Request) -> Option<String> {
         // After an equals sign, the id may begin with a hyphen.
         let id = format!("--transactionalId={}", self.0.id);
-        Some(changes::tool_command(request, "kafka-transactions", ["forceTerminateTransaction", &id]))
+        Some(changes::tool_command(
+            request,
+            "kafka-transactions",
+            ["forceTerminateTransaction", &id],
+        ))
     }
 
     async fn apply(&self, request: &Request) -> Result<(), PageError> {
-        Ok(request.admin().force_terminate_transaction(&self.0.id).await?)
+        Ok(request
+            .admin()
+            .force_terminate_transaction(&self.0.id)
+            .await?)
     }
 
     /// The coordinator that has made the change also describes it.
@@ -333,6 +450,9 @@ impl Change for Abort {
     }
 
     fn outcome(&self) -> String {
-        format!("Aborted the transaction of {}, and fenced its producer.", self.0.id)
+        format!(
+            "Aborted the transaction of {}, and fenced its producer.",
+            self.0.id
+        )
     }
 }

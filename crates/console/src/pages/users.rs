@@ -13,7 +13,9 @@ use crate::ui::{self, Column, Emphasis, Field, Listing, Page, Section, Table, To
 pub(crate) fn routes() -> Vec<Route> {
     let mut routes = vec![Route::get("/users", list)];
     routes.extend(changes::routes::<NewPassword>("/set-password"));
-    routes.extend(changes::routes::<CredentialDeletion>("/users/{user}/{mechanism}/delete"));
+    routes.extend(changes::routes::<CredentialDeletion>(
+        "/users/{user}/{mechanism}/delete",
+    ));
     routes
 }
 
@@ -21,7 +23,9 @@ async fn list(request: Request) -> PageResult {
     let listing = Listing::new(&request.current_url(), "name");
     let mut credentials = Vec::new();
     let users = request.admin().describe_user_scram_credentials(&[]).await;
-    for (user, infos) in users.map_err(|error| PageError::from(error).needing("Describe on the cluster"))? {
+    for (user, infos) in
+        users.map_err(|error| PageError::from(error).needing("Describe on the cluster"))?
+    {
         if listing.matches(&user) {
             credentials.extend(infos?.into_iter().map(|info| (user.clone(), info)));
         }
@@ -57,12 +61,20 @@ async fn list(request: Request) -> PageResult {
             actions.unwrap_or_default(),
         ]
     });
-    let table = Table::new("Users", columns).rows(rows).listing(&listing, credentials.len()).searchable();
+    let table = Table::new("Users", columns)
+        .rows(rows)
+        .listing(&listing, credentials.len())
+        .searchable();
     let body = html! {
         (table.complete_if(!request.lacks_controller()).empty("No users with SCRAM credentials", "Add one for each application that logs in with a password."))
         (ui::remark("The cluster does not store users who log in with PLAIN, a certificate or a token, so they are not listed."))
     };
-    let add = changes::button(&request, Emphasis::Primary, "Add user", &request.url(&["set-password"]));
+    let add = changes::button(
+        &request,
+        Emphasis::Primary,
+        "Add user",
+        &request.url(&["set-password"]),
+    );
     Ok(Page::new(Section::Users, "Users", body).action(add).into())
 }
 
@@ -75,19 +87,32 @@ struct Credential {
 impl Credential {
     fn new(user: &str, mechanism: &str) -> Result<Self, PageError> {
         let hash = ScramHash::from_mechanism(mechanism);
-        let hash = hash.ok_or_else(|| PageError::invalid(format!("\"{mechanism}\" is not a mechanism of SCRAM.")))?;
-        Ok(Self { user: user.to_owned(), hash })
+        let hash = hash.ok_or_else(|| {
+            PageError::invalid(format!("\"{mechanism}\" is not a mechanism of SCRAM."))
+        })?;
+        Ok(Self {
+            user: user.to_owned(),
+            hash,
+        })
     }
 
     async fn exists(&self, admin: &Admin) -> Result<bool, PageError> {
-        match only(admin.describe_user_scram_credentials(std::slice::from_ref(&self.user)).await?) {
+        match only(
+            admin
+                .describe_user_scram_credentials(std::slice::from_ref(&self.user))
+                .await?,
+        ) {
             Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => Ok(false),
             infos => Ok(infos?.iter().any(|info| info.mechanism == Some(self.hash))),
         }
     }
 
     fn command(&self, request: &Request, option: &str, value: &str) -> String {
-        changes::tool_command(request, "kafka-configs", ["--alter", "--user", &self.user, option, value])
+        changes::tool_command(
+            request,
+            "kafka-configs",
+            ["--alter", "--user", &self.user, option, value],
+        )
     }
 }
 
@@ -134,11 +159,22 @@ impl Change for NewPassword {
                 "The iterations must be between {ITERATIONS_MIN} and {ITERATIONS_MAX}."
             )));
         }
-        Ok(Self { is_replacement: credential.exists(request.admin()).await?, credential, iterations })
+        Ok(Self {
+            is_replacement: credential.exists(request.admin()).await?,
+            credential,
+            iterations,
+        })
     }
 
     fn subject(&self) -> Option<String> {
-        Some(if self.is_replacement { "existing" } else { "new" }.to_owned())
+        Some(
+            if self.is_replacement {
+                "existing"
+            } else {
+                "new"
+            }
+            .to_owned(),
+        )
     }
 
     fn consequences(&self) -> Markup {
@@ -156,15 +192,34 @@ impl Change for NewPassword {
     }
 
     fn command(&self, request: &Request) -> Option<String> {
-        let tool = self.credential.command(request, "--add-config-file", "/dev/stdin");
-        Some(format!("{} | {tool}", password_prompt(self.credential.hash, self.iterations)))
+        let tool = self
+            .credential
+            .command(request, "--add-config-file", "/dev/stdin");
+        Some(format!(
+            "{} | {tool}",
+            password_prompt(self.credential.hash, self.iterations)
+        ))
     }
 
     async fn apply(&self, request: &Request) -> Result<(), PageError> {
-        let password = request.form().get("password").filter(|password| !password.is_empty());
-        let password = password.ok_or_else(|| PageError::invalid("The password must not be empty."))?;
-        let upsertion = new_credential(&self.credential.user, self.credential.hash, self.iterations, password);
-        Ok(only(request.admin().alter_user_scram_credentials(vec![upsertion], &[]).await)?)
+        let password = request
+            .form()
+            .get("password")
+            .filter(|password| !password.is_empty());
+        let password =
+            password.ok_or_else(|| PageError::invalid("The password must not be empty."))?;
+        let upsertion = new_credential(
+            &self.credential.user,
+            self.credential.hash,
+            self.iterations,
+            password,
+        );
+        Ok(only(
+            request
+                .admin()
+                .alter_user_scram_credentials(vec![upsertion], &[])
+                .await,
+        )?)
     }
 
     async fn is_visible(&self, admin: &Admin) -> bool {
@@ -172,7 +227,11 @@ impl Change for NewPassword {
     }
 
     fn outcome(&self) -> String {
-        format!("Set the password of {} for {}.", self.credential.user, self.credential.hash.mechanism())
+        format!(
+            "Set the password of {} for {}.",
+            self.credential.user,
+            self.credential.hash.mechanism()
+        )
     }
 }
 
@@ -222,11 +281,19 @@ impl Change for CredentialDeletion {
     }
 
     fn command(&self, request: &Request) -> Option<String> {
-        Some(self.0.command(request, "--delete-config", self.0.hash.mechanism()))
+        Some(
+            self.0
+                .command(request, "--delete-config", self.0.hash.mechanism()),
+        )
     }
 
     async fn apply(&self, request: &Request) -> Result<(), PageError> {
-        Ok(only(request.admin().alter_user_scram_credentials(Vec::new(), &[(self.0.user.clone(), self.0.hash)]).await)?)
+        Ok(only(
+            request
+                .admin()
+                .alter_user_scram_credentials(Vec::new(), &[(self.0.user.clone(), self.0.hash)])
+                .await,
+        )?)
     }
 
     async fn is_visible(&self, admin: &Admin) -> bool {
@@ -234,6 +301,10 @@ impl Change for CredentialDeletion {
     }
 
     fn outcome(&self) -> String {
-        format!("Deleted the credential of {} for {}.", self.0.user, self.0.hash.mechanism())
+        format!(
+            "Deleted the credential of {} for {}.",
+            self.0.user,
+            self.0.hash.mechanism()
+        )
     }
 }

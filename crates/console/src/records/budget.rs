@@ -53,7 +53,11 @@ pub(super) struct LimitedReading {
 
 impl Default for ReadingBudget {
     fn default() -> Self {
-        Self { jobs: JOBS_MAX.map(Semaphore::new).map(Arc::new), unpacked_bytes_max: UNPACKED_BYTES_MAX, limited: None }
+        Self {
+            jobs: JOBS_MAX.map(Semaphore::new).map(Arc::new),
+            unpacked_bytes_max: UNPACKED_BYTES_MAX,
+            limited: None,
+        }
     }
 }
 
@@ -73,7 +77,11 @@ impl ReadingBudget {
             large_fetched: Mutex::default(),
             fetching: Semaphore::new(1),
         };
-        Self { jobs: jobs.map(Semaphore::new).map(Arc::new), unpacked_bytes_max, limited: Some(limited) }
+        Self {
+            jobs: jobs.map(Semaphore::new).map(Arc::new),
+            unpacked_bytes_max,
+            limited: Some(limited),
+        }
     }
 
     /// The limits of a job that lists dead letters. One of them takes up to 500 bytes, with its copy in a selection.
@@ -82,21 +90,34 @@ impl ReadingBudget {
             Some(limited) => (limited.record_bytes_max / 500, limited.record_bytes_max),
             None => (100_000, self.unpacked_bytes_max),
         };
-        DeadLetterLimits { letters_max, unpacked_bytes_max }
+        DeadLetterLimits {
+            letters_max,
+            unpacked_bytes_max,
+        }
     }
 
     /// Waits for a permit if a job has recently fetched a large batch. The permit should outlast the batches of the
     /// fetch.
     pub(super) async fn turn_to_fetch(&self) -> Option<SemaphorePermit<'_>> {
         let limited = self.limited.as_ref()?;
-        let is_recent = limited.large_fetched.lock().is_some_and(|at| at.elapsed() < TURNS_TIME);
-        if is_recent { limited.fetching.acquire().await.ok() } else { None }
+        let is_recent = limited
+            .large_fetched
+            .lock()
+            .is_some_and(|at| at.elapsed() < TURNS_TIME);
+        if is_recent {
+            limited.fetching.acquire().await.ok()
+        } else {
+            None
+        }
     }
 
     /// Notes whether a fetch has returned a large batch.
     pub(super) fn note_fetched(&self, fetched: &FetchedPartition) {
         if let Some(limited) = &self.limited
-            && fetched.batches.iter().any(|batch| batch.bytes.len() > limited.record_bytes_max)
+            && fetched
+                .batches
+                .iter()
+                .any(|batch| batch.bytes.len() > limited.record_bytes_max)
         {
             *limited.large_fetched.lock() = Some(Instant::now());
         }
@@ -104,7 +125,9 @@ impl ReadingBudget {
 
     /// See [`LimitedReading::fetch_bytes`]. It is `usize::MAX` if the memory is not limited.
     pub(super) fn fetch_bytes(&self) -> usize {
-        self.limited.as_ref().map_or(usize::MAX, |limited| limited.fetch_bytes)
+        self.limited
+            .as_ref()
+            .map_or(usize::MAX, |limited| limited.fetch_bytes)
     }
 }
 
@@ -114,7 +137,14 @@ mod tests {
 
     #[test]
     fn jobs_follow_the_memory_up_to_the_usual_limits() {
-        let jobs = |bytes| ReadingBudget::of_bytes(bytes, bytes).jobs.map(|permits| permits.available_permits());
-        assert_eq!([8 << 20, 32 << 20, 1 << 30].map(jobs), [[1; 3], [2; 3], JOBS_MAX]);
+        let jobs = |bytes| {
+            ReadingBudget::of_bytes(bytes, bytes)
+                .jobs
+                .map(|permits| permits.available_permits())
+        };
+        assert_eq!(
+            [8 << 20, 32 << 20, 1 << 30].map(jobs),
+            [[1; 3], [2; 3], JOBS_MAX]
+        );
     }
 }

@@ -20,7 +20,9 @@ impl Cursor {
         for _ in 0..take_number(&mut rest)? {
             partition = partition.checked_add(take_number(&mut rest)?)?;
             for _ in 0..take_number(&mut rest)? {
-                bound = bound.checked_add(take_number(&mut rest)?).filter(|bound| *bound >= 0)?;
+                bound = bound
+                    .checked_add(take_number(&mut rest)?)
+                    .filter(|bound| *bound >= 0)?;
                 bounds.insert(i32::try_from(partition).ok()?, bound);
                 partition += 1;
             }
@@ -33,8 +35,14 @@ impl Cursor {
 /// an address. The counts reveal an address that was cut.
 impl Display for Cursor {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bounds: Vec<(i64, i64)> = self.0.iter().map(|(partition, bound)| (i64::from(*partition), *bound)).collect();
-        let runs: Vec<&[(i64, i64)]> = bounds.chunk_by(|first, second| first.0 + 1 == second.0).collect();
+        let bounds: Vec<(i64, i64)> = self
+            .0
+            .iter()
+            .map(|(partition, bound)| (i64::from(*partition), *bound))
+            .collect();
+        let runs: Vec<&[(i64, i64)]> = bounds
+            .chunk_by(|first, second| first.0 + 1 == second.0)
+            .collect();
         let count = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         let (mut bytes, mut next_partition, mut last_bound) = (Vec::new(), 0, 0);
         put_number(&mut bytes, count(runs.len()));
@@ -64,7 +72,9 @@ fn take_number(bytes: &mut &[u8]) -> Option<i64> {
     let length = bytes.iter().take(10).position(|byte| *byte < 0x80)? + 1;
     let (digits, rest) = bytes.split_at(length);
     *bytes = rest;
-    let number = digits.iter().rev().fold(0_u64, |number, digit| (number << 7) | u64::from(digit & 0x7f));
+    let number = digits.iter().rev().fold(0_u64, |number, digit| {
+        (number << 7) | u64::from(digit & 0x7f)
+    });
     Some((number >> 1).cast_signed() ^ -(number & 1).cast_signed())
 }
 
@@ -74,18 +84,32 @@ mod tests {
 
     #[test]
     fn cursor_survives_an_address_unless_that_is_cut() {
-        let cursor = Cursor(BTreeMap::from([(0, 5), (1, i64::MAX), (2, 0), (7, 9_007_199_254_740_993), (i32::MAX, 1)]));
+        let cursor = Cursor(BTreeMap::from([
+            (0, 5),
+            (1, i64::MAX),
+            (2, 0),
+            (7, 9_007_199_254_740_993),
+            (i32::MAX, 1),
+        ]));
         let text = cursor.to_string();
         assert_eq!(Cursor::parse(&text), Some(cursor));
         for length in 0..text.len() {
             assert_eq!(Cursor::parse(&text[..length]), None, "{length}");
         }
-        assert_eq!(Cursor::parse(&Cursor::default().to_string()), Some(Cursor::default()));
+        assert_eq!(
+            Cursor::parse(&Cursor::default().to_string()),
+            Some(Cursor::default())
+        );
     }
 
     #[test]
     fn cursor_of_a_thousand_partitions_passes_a_proxy() {
-        let bounds = (0..1000).map(|partition| (partition, 5_000_000_000 + i64::from(partition % 2) * 100_000_000));
+        let bounds = (0..1000).map(|partition| {
+            (
+                partition,
+                5_000_000_000 + i64::from(partition % 2) * 100_000_000,
+            )
+        });
         assert!(Cursor(bounds.collect()).to_string().len() < 6000);
     }
 }

@@ -14,8 +14,14 @@ pub(crate) enum DraftError {
     #[error("A null {part} has no text. Empty the field, or choose another format.")]
     NullWithText { part: &'static str },
     #[error("The {part} cannot be written as {}: {error}.", format.label())]
-    Encoding { part: &'static str, format: Format, error: FormatError },
-    #[error("The {part} cannot be written with a schema, because the console has no schema registry.")]
+    Encoding {
+        part: &'static str,
+        format: Format,
+        error: FormatError,
+    },
+    #[error(
+        "The {part} cannot be written with a schema, because the console has no schema registry."
+    )]
     NoRegistry { part: &'static str },
     #[error(r#"The headers are not a list like [{{"key":"name","value":"text"}}]: {0}."#)]
     HeadersNotJson(serde_json::Error),
@@ -48,16 +54,23 @@ impl TypedBytes {
     /// Prefers the decoded text, and uses hexadecimal digits if that would not come back from a browser as the same
     /// bytes.
     pub(crate) fn of(bytes: &[u8], decoded: Option<Decoded>) -> Self {
-        let is_faithful =
-            |it: &Decoded| survives_form(&it.text) && it.format.encode(&it.text).is_ok_and(|it| it == bytes);
+        let is_faithful = |it: &Decoded| {
+            survives_form(&it.text) && it.format.encode(&it.text).is_ok_and(|it| it == bytes)
+        };
         match decoded.filter(is_faithful) {
-            Some(decoded) => Self { notation: Notation::Format(decoded.format), text: decoded.text },
+            Some(decoded) => Self {
+                notation: Notation::Format(decoded.format),
+                text: decoded.text,
+            },
             None => Self::hex(bytes),
         }
     }
 
     pub(crate) fn hex(bytes: &[u8]) -> Self {
-        Self { notation: Notation::Format(Format::Hex), text: hex::encode(bytes) }
+        Self {
+            notation: Notation::Format(Format::Hex),
+            text: hex::encode(bytes),
+        }
     }
 
     fn bytes(&self, part: &'static str) -> Result<Option<Bytes>, DraftError> {
@@ -68,7 +81,11 @@ impl TypedBytes {
             Notation::TextOrNull => Ok(Some(self.text.clone().into())),
             Notation::Format(format) => match format.encode(&self.text) {
                 Ok(bytes) => Ok(Some(bytes.into())),
-                Err(error) => Err(DraftError::Encoding { part, format, error }),
+                Err(error) => Err(DraftError::Encoding {
+                    part,
+                    format,
+                    error,
+                }),
             },
         }
     }
@@ -90,8 +107,15 @@ pub(crate) struct Draft {
 
 impl Default for Draft {
     fn default() -> Self {
-        let empty = |notation| TypedBytes { notation, text: String::new() };
-        Self { key: empty(Notation::TextOrNull), value: empty(Notation::Format(Format::Text)), headers: String::new() }
+        let empty = |notation| TypedBytes {
+            notation,
+            text: String::new(),
+        };
+        Self {
+            key: empty(Notation::TextOrNull),
+            value: empty(Notation::Format(Format::Text)),
+            headers: String::new(),
+        }
     }
 }
 
@@ -99,7 +123,10 @@ impl Draft {
     /// Writes headers as lines, unless only JSON can express them.
     pub(crate) fn headers_text(headers: &[(String, Option<Bytes>)]) -> String {
         let lines = headers.iter().map(|(name, value)| {
-            format!("{name}: {}\n", String::from_utf8_lossy(value.as_deref().unwrap_or_default()))
+            format!(
+                "{name}: {}\n",
+                String::from_utf8_lossy(value.as_deref().unwrap_or_default())
+            )
         });
         let lines: String = lines.collect();
         if survives_form(&lines) && parse_headers(&lines).is_ok_and(|parsed| parsed == headers) {
@@ -110,23 +137,36 @@ impl Draft {
 
     pub(crate) fn record(&self, timestamp_ms: i64) -> Result<ProducerRecord, DraftError> {
         let (key, value) = (self.key.bytes("key")?, self.value.bytes("value")?);
-        Ok(ProducerRecord { key, value, headers: parse_headers(&self.headers)?, timestamp_ms })
+        Ok(ProducerRecord {
+            key,
+            value,
+            headers: parse_headers(&self.headers)?,
+            timestamp_ms,
+        })
     }
 }
 
 fn parse_headers(text: &str) -> Result<Headers, DraftError> {
     if text.trim_start().starts_with('[') {
-        let headers: Vec<JsonHeader> = serde_json::from_str(text).map_err(DraftError::HeadersNotJson)?;
-        let headers =
-            headers.into_iter().map(|JsonHeader { key, value }| match value.map(|value| value.into_bytes()) {
+        let headers: Vec<JsonHeader> =
+            serde_json::from_str(text).map_err(DraftError::HeadersNotJson)?;
+        let headers = headers.into_iter().map(|JsonHeader { key, value }| {
+            match value.map(|value| value.into_bytes()) {
                 Some(None) => Err(DraftError::HeaderNotBase64(key)),
                 value => Ok((key, value.flatten())),
-            });
+            }
+        });
         return headers.collect();
     }
-    let lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
+    let lines = text
+        .lines()
+        .enumerate()
+        .filter(|(_, line)| !line.trim().is_empty());
     let headers = lines.map(|(index, line)| match line.split_once(':') {
-        Some((name, value)) => Ok((name.trim().to_owned(), Some(Bytes::from(value.trim().to_owned())))),
+        Some((name, value)) => Ok((
+            name.trim().to_owned(),
+            Some(Bytes::from(value.trim().to_owned())),
+        )),
         None => Err(DraftError::HeaderWithoutColon(index + 1)),
     });
     headers.collect()
@@ -144,12 +184,29 @@ pub(crate) fn console_producer_input(record: &ProducerRecord) -> Option<(String,
             (text != NULL && !text.contains(['\n', '\r', '\0'])).then(|| text.to_owned())
         }
     };
-    let names: Vec<String> = record.headers.iter().map(|it| text_of(Some(it.0.as_bytes()))).collect::<Option<_>>()?;
-    let values: Vec<String> = record.headers.iter().map(|it| text_of(it.1.as_deref())).collect::<Option<_>>()?;
-    let (key, value) = (text_of(record.key.as_deref())?, text_of(record.value.as_deref())?);
+    let names: Vec<String> = record
+        .headers
+        .iter()
+        .map(|it| text_of(Some(it.0.as_bytes())))
+        .collect::<Option<_>>()?;
+    let values: Vec<String> = record
+        .headers
+        .iter()
+        .map(|it| text_of(it.1.as_deref()))
+        .collect::<Option<_>>()?;
+    let (key, value) = (
+        text_of(record.key.as_deref())?,
+        text_of(record.value.as_deref())?,
+    );
     // The tool's default serves unless it occurs in what it has to separate.
     let mut separator = |property: &str, choices: [&'static str; 2], texts: &[&[String]]| {
-        let is_free = |choice: &&str| !texts.iter().copied().flatten().any(|text| text.contains(*choice));
+        let is_free = |choice: &&str| {
+            !texts
+                .iter()
+                .copied()
+                .flatten()
+                .any(|text| text.contains(*choice))
+        };
         let chosen = choices.into_iter().find(is_free)?;
         properties.extend((chosen != choices[0]).then(|| format!("{property}={chosen}")));
         Some(chosen)
@@ -158,12 +215,23 @@ pub(crate) fn console_producer_input(record: &ProducerRecord) -> Option<(String,
     if !names.is_empty() {
         let within = separator("headers.key.separator", [":", "<IS>"], &[&names])?;
         let between = separator("headers.separator", [",", "<AND>"], &[&names, &values])?;
-        let pairs: Vec<String> =
-            names.iter().zip(&values).map(|(name, value)| format!("{name}{within}{value}")).collect();
-        line = pairs.join(between) + separator("headers.delimiter", ["\t", "<END>"], &[&names, &values])?;
+        let pairs: Vec<String> = names
+            .iter()
+            .zip(&values)
+            .map(|(name, value)| format!("{name}{within}{value}"))
+            .collect();
+        line = pairs.join(between)
+            + separator("headers.delimiter", ["\t", "<END>"], &[&names, &values])?;
     }
     if record.key.is_some() {
-        line.extend([key.as_str(), separator("key.separator", ["\t", "<VALUE>"], &[std::slice::from_ref(&key)])?]);
+        line.extend([
+            key.as_str(),
+            separator(
+                "key.separator",
+                ["\t", "<VALUE>"],
+                &[std::slice::from_ref(&key)],
+            )?,
+        ]);
     }
     line.push_str(&value);
     let has_null = value == NULL || values.iter().any(|value| value == NULL);
@@ -198,28 +266,53 @@ mod tests {
             assert!(survives_form(&text));
             assert_eq!(parse_headers(&text).unwrap(), headers);
         }
-        assert!(parse_headers("a: 1\n\nb").unwrap_err().to_string().starts_with("Line 3 "));
+        assert!(
+            parse_headers("a: 1\n\nb")
+                .unwrap_err()
+                .to_string()
+                .starts_with("Line 3 ")
+        );
     }
 
     #[test]
     fn null_and_empty_differ() {
-        let bytes = |notation, text: &str| TypedBytes { notation, text: text.to_owned() }.bytes("value");
+        let bytes = |notation, text: &str| {
+            TypedBytes {
+                notation,
+                text: text.to_owned(),
+            }
+            .bytes("value")
+        };
         assert_eq!(bytes(Notation::TextOrNull, "").unwrap(), None);
         assert_eq!(bytes(Notation::Null, "").unwrap(), None);
-        assert_eq!(bytes(Notation::Format(Format::Text), "").unwrap(), Some(Bytes::new()));
+        assert_eq!(
+            bytes(Notation::Format(Format::Text), "").unwrap(),
+            Some(Bytes::new())
+        );
         assert!(bytes(Notation::Null, "forgotten").is_err());
     }
 
     #[test]
     fn command_uses_separators_that_the_record_lacks() {
         let headers = vec![header("a", Some(b"1,2")), header("a", None)];
-        let record = ProducerRecord { key: Some("k\t1".into()), value: None, headers, timestamp_ms: 0 };
+        let record = ProducerRecord {
+            key: Some("k\t1".into()),
+            value: None,
+            headers,
+            timestamp_ms: 0,
+        };
         let (line, properties) = console_producer_input(&record).unwrap();
         assert_eq!(line, "a:1,2<AND>a:<NULL>\tk\t1<VALUE><NULL>");
         assert_eq!(
             properties.join(" "),
             "headers.separator=<AND> key.separator=<VALUE> null.marker=<NULL> parse.headers=true parse.key=true"
         );
-        assert_eq!(console_producer_input(&ProducerRecord { value: Some("a\nb".into()), ..record }), None);
+        assert_eq!(
+            console_producer_input(&ProducerRecord {
+                value: Some("a\nb".into()),
+                ..record
+            }),
+            None
+        );
     }
 }

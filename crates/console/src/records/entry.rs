@@ -44,20 +44,51 @@ pub(crate) struct StoredRecord {
 
 impl Entry {
     /// Copies a record, so that it does not keep its whole batch in memory.
-    pub(super) fn of(partition: i32, record: Record, batch: BatchHeader, outcome: Option<TransactionOutcome>) -> Self {
+    pub(super) fn of(
+        partition: i32,
+        record: Record,
+        batch: BatchHeader,
+        outcome: Option<TransactionOutcome>,
+    ) -> Self {
         let copy = |bytes: Option<Bytes>| bytes.as_deref().map(Bytes::copy_from_slice);
-        let Record { offset, timestamp, key, value, headers } = record;
-        let headers = headers.into_iter().map(|(name, value)| (name, copy(value))).collect();
-        let record = Record { offset, timestamp, key: copy(key), value: copy(value), headers };
-        let content = Content::Record(Box::new(StoredRecord { record, batch, outcome }));
-        Self { partition, offsets: offset..offset.saturating_add(1), timestamp_ms: timestamp, content }
+        let Record {
+            offset,
+            timestamp,
+            key,
+            value,
+            headers,
+        } = record;
+        let headers = headers
+            .into_iter()
+            .map(|(name, value)| (name, copy(value)))
+            .collect();
+        let record = Record {
+            offset,
+            timestamp,
+            key: copy(key),
+            value: copy(value),
+            headers,
+        };
+        let content = Content::Record(Box::new(StoredRecord {
+            record,
+            batch,
+            outcome,
+        }));
+        Self {
+            partition,
+            offsets: offset..offset.saturating_add(1),
+            timestamp_ms: timestamp,
+            content,
+        }
     }
 
     /// An estimate of its memory.
     pub(super) fn size_bytes(&self) -> usize {
         match &self.content {
             Content::Record(stored) => size_of::<Self>() + memory_of(&stored.record),
-            Content::Marker { .. } | Content::ProducerReset | Content::Unreadable(_) => size_of::<Self>(),
+            Content::Marker { .. } | Content::ProducerReset | Content::Unreadable(_) => {
+                size_of::<Self>()
+            }
         }
     }
 }
@@ -70,12 +101,26 @@ impl StoredRecord {
 }
 
 pub(super) fn payload_of<'a>(record: &'a Record, topic: &'a str, part: Part) -> Payload<'a> {
-    Payload { part, topic, key: record.key.as_ref(), value: record.value.as_ref(), headers: &record.headers }
+    Payload {
+        part,
+        topic,
+        key: record.key.as_ref(),
+        value: record.value.as_ref(),
+        headers: &record.headers,
+    }
 }
 
 /// An estimate of the memory of a record.
 pub(super) fn memory_of(record: &Record) -> usize {
     let of = |bytes: Option<&Bytes>| bytes.map_or(0, Bytes::len);
-    let headers: usize = record.headers.iter().map(|(name, value)| name.len() + of(value.as_ref())).sum();
-    size_of::<Record>() + of(record.key.as_ref()) + of(record.value.as_ref()) + size_of_val(&*record.headers) + headers
+    let headers: usize = record
+        .headers
+        .iter()
+        .map(|(name, value)| name.len() + of(value.as_ref()))
+        .sum();
+    size_of::<Record>()
+        + of(record.key.as_ref())
+        + of(record.value.as_ref())
+        + size_of_val(&*record.headers)
+        + headers
 }

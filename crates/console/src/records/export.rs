@@ -20,8 +20,11 @@ use super::selector::Selector;
 use crate::http::PageError;
 
 /// The limits of one file.
-pub(crate) const EXPORT_LIMITS: Limits =
-    Limits { count: None, size_bytes: 2_000_000_000, time: Duration::from_secs(600) };
+pub(crate) const EXPORT_LIMITS: Limits = Limits {
+    count: None,
+    size_bytes: 2_000_000_000,
+    time: Duration::from_secs(600),
+};
 const CHUNK_BYTES: usize = 64 << 10;
 /// A longer decoded text is left out. The bytes are there in any case.
 const DECODED_BYTES_MAX: usize = 4_000_000;
@@ -38,7 +41,9 @@ impl JsonBytes {
     fn of(bytes: &Bytes) -> Self {
         match std::str::from_utf8(bytes) {
             Ok(text) => Self::Text(text.to_owned()),
-            Err(_) => Self::Binary { base64: STANDARD.encode(bytes) },
+            Err(_) => Self::Binary {
+                base64: STANDARD.encode(bytes),
+            },
         }
     }
 
@@ -62,7 +67,10 @@ pub(super) struct JsonHeader {
 pub(super) fn json_headers(headers: &[(String, Option<Bytes>)]) -> Vec<JsonHeader> {
     headers
         .iter()
-        .map(|(key, value)| JsonHeader { key: key.clone(), value: value.as_ref().map(JsonBytes::of) })
+        .map(|(key, value)| JsonHeader {
+            key: key.clone(),
+            value: value.as_ref().map(JsonBytes::of),
+        })
         .collect()
 }
 
@@ -100,7 +108,11 @@ pub(crate) async fn export(
     }
     let address = (!reasons.is_empty()).then(|| continuation(&scan.cursor()));
     // A throttle alone leaves nothing out.
-    reasons.extend(if address.is_some() { findings.remarks() } else { findings.notes.iter().cloned().collect() });
+    reasons.extend(if address.is_some() {
+        findings.remarks()
+    } else {
+        findings.notes.iter().cloned().collect()
+    });
     if !reasons.is_empty() {
         let mut line = Line::begin(&mut chunk);
         line.field("incomplete", &reasons.join(" "));
@@ -118,23 +130,29 @@ struct Line<'a> {
 
 impl<'a> Line<'a> {
     fn begin(chunk: &'a mut Vec<u8>) -> Self {
-        Self { chunk, separator: '{' }
+        Self {
+            chunk,
+            separator: '{',
+        }
     }
 
     fn name(&mut self, name: &str) {
-        self.chunk.extend(format!("{}\"{name}\":", self.separator).bytes());
+        self.chunk
+            .extend(format!("{}\"{name}\":", self.separator).bytes());
         self.separator = ',';
     }
 
     fn field(&mut self, name: &str, value: &impl Serialize) {
         self.name(name);
-        serde_json::to_writer(&mut *self.chunk, value).expect("strings and numbers can be written to memory");
+        serde_json::to_writer(&mut *self.chunk, value)
+            .expect("strings and numbers can be written to memory");
     }
 
     /// Copies valid JSON, so that its numbers stay as they are. Its line breaks can only be between tokens.
     fn raw_field(&mut self, name: &str, json: &str) {
         self.name(name);
-        self.chunk.extend(json.bytes().filter(|byte| !matches!(byte, b'\n' | b'\r')));
+        self.chunk
+            .extend(json.bytes().filter(|byte| !matches!(byte, b'\n' | b'\r')));
     }
 
     fn end(self) {
@@ -149,7 +167,10 @@ async fn write_entry(chunk: &mut Vec<u8>, entry: &Entry, selector: &mut Selector
     line.field("offset", &entry.offsets.start);
     match &entry.content {
         Content::Record(stored) => write_record(&mut line, stored, selector).await,
-        Content::Marker { is_commit, producer_id } => {
+        Content::Marker {
+            is_commit,
+            producer_id,
+        } => {
             line.field("timestamp", &entry.timestamp_ms);
             line.field("marker", &if *is_commit { "commit" } else { "abort" });
             line.field("producerId", producer_id);
@@ -169,7 +190,14 @@ async fn write_entry(chunk: &mut Vec<u8>, entry: &Entry, selector: &mut Selector
 async fn write_record(line: &mut Line<'_>, stored: &StoredRecord, selector: &mut Selector) {
     let record = &stored.record;
     line.field("timestamp", &record.timestamp);
-    line.field("timestampType", &if stored.batch.is_log_append_time() { "LogAppendTime" } else { "CreateTime" });
+    line.field(
+        "timestampType",
+        &if stored.batch.is_log_append_time() {
+            "LogAppendTime"
+        } else {
+            "CreateTime"
+        },
+    );
     line.field("key", &record.key.as_ref().map(JsonBytes::of));
     line.field("value", &record.value.as_ref().map(JsonBytes::of));
     line.field("headers", &json_headers(&record.headers));
@@ -181,11 +209,17 @@ async fn write_record(line: &mut Line<'_>, stored: &StoredRecord, selector: &mut
         };
         line.field("transaction", &word);
     }
-    for (part, name, error_name) in
-        [(Part::Key, "decodedKey", "keyDecodingError"), (Part::Value, "decodedValue", "valueDecodingError")]
-    {
-        let Some(decoded) = selector.decode(stored, part, DECODED_BYTES_MAX).await else { continue };
-        let is_structured = matches!(decoded.format, Format::Internal | Format::SchemaRegistry | Format::Protobuf);
+    for (part, name, error_name) in [
+        (Part::Key, "decodedKey", "keyDecodingError"),
+        (Part::Value, "decodedValue", "valueDecodingError"),
+    ] {
+        let Some(decoded) = selector.decode(stored, part, DECODED_BYTES_MAX).await else {
+            continue;
+        };
+        let is_structured = matches!(
+            decoded.format,
+            Format::Internal | Format::SchemaRegistry | Format::Protobuf
+        );
         match &decoded.problem {
             Some(problem) => line.field(error_name, problem),
             None if is_structured && decoded.is_json => line.raw_field(name, &decoded.text),
@@ -204,16 +238,35 @@ mod tests {
 
     #[tokio::test]
     async fn line_keeps_every_byte_and_every_digit() {
-        let headers =
-            vec![("h".to_owned(), None), ("h".to_owned(), Some(Bytes::new())), ("h".to_owned(), Some("a\n".into()))];
+        let headers = vec![
+            ("h".to_owned(), None),
+            ("h".to_owned(), Some(Bytes::new())),
+            ("h".to_owned(), Some("a\n".into())),
+        ];
         let value = Some(Bytes::from_static(b"\xff\xff\xff"));
-        let record = Record { offset: 9_007_199_254_740_993, timestamp: 5, key: None, value, headers };
+        let record = Record {
+            offset: 9_007_199_254_740_993,
+            timestamp: 5,
+            key: None,
+            value,
+            headers,
+        };
         let mut builder = BatchBuilder::default();
         builder.record(0, None, None, &[]);
-        let entry =
-            Entry::of(3, record, BatchHeader::decode(&builder.build()).unwrap(), Some(TransactionOutcome::Aborted));
+        let entry = Entry::of(
+            3,
+            record,
+            BatchHeader::decode(&builder.build()).unwrap(),
+            Some(TransactionOutcome::Aborted),
+        );
         let mut chunk = Vec::new();
-        let mut selector = Selector::new(Selection { topic: "t".to_owned(), ..Selection::default() }, None);
+        let mut selector = Selector::new(
+            Selection {
+                topic: "t".to_owned(),
+                ..Selection::default()
+            },
+            None,
+        );
         write_entry(&mut chunk, &entry, &mut selector).await;
         let expected = concat!(
             r#"{"topic":"t","partition":3,"offset":9007199254740993,"timestamp":5,"timestampType":"CreateTime","key":null,"#,
@@ -227,13 +280,32 @@ mod tests {
     #[tokio::test]
     async fn line_says_why_it_lacks_the_decoded_value() {
         let value = Some(Bytes::from_static(b"\0\0\0\0\x07\x54"));
-        let record = Record { offset: 0, timestamp: 5, key: None, value, headers: Vec::new() };
+        let record = Record {
+            offset: 0,
+            timestamp: 5,
+            key: None,
+            value,
+            headers: Vec::new(),
+        };
         let mut builder = BatchBuilder::default();
         builder.record(0, None, None, &[]);
-        let entry = Entry::of(0, record, BatchHeader::decode(&builder.build()).unwrap(), None);
+        let entry = Entry::of(
+            0,
+            record,
+            BatchHeader::decode(&builder.build()).unwrap(),
+            None,
+        );
         let mut chunk = Vec::new();
-        write_entry(&mut chunk, &entry, &mut Selector::new(Selection::default(), None)).await;
+        write_entry(
+            &mut chunk,
+            &entry,
+            &mut Selector::new(Selection::default(), None),
+        )
+        .await;
         let line: serde_json::Value = serde_json::from_slice(&chunk).unwrap();
-        assert_eq!(line["valueDecodingError"], "Cannot be read as Schema 7: no schema registry is configured.");
+        assert_eq!(
+            line["valueDecodingError"],
+            "Cannot be read as Schema 7: no schema registry is configured."
+        );
     }
 }

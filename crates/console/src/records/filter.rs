@@ -74,18 +74,33 @@ pub(crate) enum FilterError {
 /// The last line of the library's message. The lines before it point at the fault.
 fn cause(error: &regex::Error) -> String {
     let text = error.to_string();
-    text.lines().last().unwrap_or_default().trim_start_matches("error: ").trim_end_matches('.').to_owned()
+    text.lines()
+        .last()
+        .unwrap_or_default()
+        .trim_start_matches("error: ")
+        .trim_end_matches('.')
+        .to_owned()
 }
 
 impl Filter {
-    pub(crate) fn parse(kind: FilterKind, scope: FilterScope, text: &str) -> Result<Self, FilterError> {
+    pub(crate) fn parse(
+        kind: FilterKind,
+        scope: FilterScope,
+        text: &str,
+    ) -> Result<Self, FilterError> {
         if text.len() > FILTER_BYTES_MAX {
             return Err(FilterError::TooLong);
         }
         let condition = match kind {
             FilterKind::Contains => Condition::Contains(lower_case(text)),
-            FilterKind::Regex => Condition::Regex(RegexBuilder::new(text).size_limit(REGEX_BYTES_MAX).build()?),
-            FilterKind::Field => Condition::Field(Comparison::parse(text).ok_or(FilterError::Comparison)?),
+            FilterKind::Regex => Condition::Regex(
+                RegexBuilder::new(text)
+                    .size_limit(REGEX_BYTES_MAX)
+                    .build()?,
+            ),
+            FilterKind::Field => {
+                Condition::Field(Comparison::parse(text).ok_or(FilterError::Comparison)?)
+            }
         };
         Ok(Self { scope, condition })
     }
@@ -96,10 +111,14 @@ impl Filter {
             is_match(text) || (is_json && text.contains('\\') && is_match(&without_escapes(text)))
         };
         match &self.condition {
-            Condition::Contains(wanted) => in_any_spelling(&|text| lower_case(text).contains(wanted)),
+            Condition::Contains(wanted) => {
+                in_any_spelling(&|text| lower_case(text).contains(wanted))
+            }
             Condition::Regex(regex) => in_any_spelling(&|text| regex.is_match(text)),
             Condition::Field(comparison) => {
-                is_json && json::select(text, &comparison.path).is_some_and(|field| comparison.holds_for(field))
+                is_json
+                    && json::select(text, &comparison.path)
+                        .is_some_and(|field| comparison.holds_for(field))
             }
         }
     }
@@ -109,7 +128,11 @@ impl Filter {
 /// it.
 fn lower_case(text: &str) -> String {
     let text = text.to_lowercase();
-    if text.contains('ς') { text.replace('ς', "σ") } else { text }
+    if text.contains('ς') {
+        text.replace('ς', "σ")
+    } else {
+        text
+    }
 }
 
 /// JSON whose strings have the characters that their escapes stand for. Many serializers escape all but ASCII.
@@ -137,14 +160,18 @@ struct Comparison {
 impl Comparison {
     fn parse(text: &str) -> Option<Self> {
         let text = text.trim();
-        let mut rest = text.strip_prefix('$').filter(|rest| rest.starts_with(['.', '['])).unwrap_or(text);
+        let mut rest = text
+            .strip_prefix('$')
+            .filter(|rest| rest.starts_with(['.', '[']))
+            .unwrap_or(text);
         let mut path = Vec::new();
         loop {
             rest = rest.trim_start_matches(['.', '[', ']']);
             let (name, after) = if rest.starts_with('"') {
                 take_string(rest)?
             } else {
-                let end = rest.find(|sign: char| sign.is_whitespace() || ".[]=!<>".contains(sign))?;
+                let end =
+                    rest.find(|sign: char| sign.is_whitespace() || ".[]=!<>".contains(sign))?;
                 if end == 0 {
                     break;
                 }
@@ -160,13 +187,20 @@ impl Comparison {
         let is_string = value.starts_with('"');
         let value = if is_string {
             take_string(value).filter(|(_, after)| after.is_empty())?.0
-        } else if value.is_empty() || value.contains(|sign: char| sign.is_whitespace() || "=<>&|'".contains(sign)) {
+        } else if value.is_empty()
+            || value.contains(|sign: char| sign.is_whitespace() || "=<>&|'".contains(sign))
+        {
             // This may be meant as a second condition, and would then silently match nothing.
             return None;
         } else {
             value.to_owned()
         };
-        (!path.is_empty()).then_some(Self { path, accepted, value, is_string })
+        (!path.is_empty()).then_some(Self {
+            path,
+            accepted,
+            value,
+            is_string,
+        })
     }
 
     /// Compares numbers by their exact values, also those in strings, where Protobuf's JSON puts the large ones.
@@ -181,7 +215,9 @@ impl Comparison {
             (false, None) => (text == self.value).then_some(Ordering::Equal),
         };
         // Values of different types are unequal, and neither is the greater one.
-        ordering.map_or(self.accepted == [Ordering::Less, Ordering::Greater], |it| self.accepted.contains(&it))
+        ordering.map_or(self.accepted == [Ordering::Less, Ordering::Greater], |it| {
+            self.accepted.contains(&it)
+        })
     }
 }
 
@@ -202,10 +238,27 @@ mod tests {
 
     #[test]
     fn text_matches_in_either_case_and_an_expression_as_written() {
-        assert!(filter(FilterKind::Contains, "MÜN.").unwrap().matches("from Mün. on", false));
-        assert!(!filter(FilterKind::Contains, "MÜN.").unwrap().matches("München", false));
-        assert!(filter(FilterKind::Regex, r"^\w+@\w+\.org$").unwrap().matches("ada@example.org", false));
-        assert!(filter(FilterKind::Regex, "(a").unwrap_err().to_string().ends_with("cannot be used: unclosed group."));
+        assert!(
+            filter(FilterKind::Contains, "MÜN.")
+                .unwrap()
+                .matches("from Mün. on", false)
+        );
+        assert!(
+            !filter(FilterKind::Contains, "MÜN.")
+                .unwrap()
+                .matches("München", false)
+        );
+        assert!(
+            filter(FilterKind::Regex, r"^\w+@\w+\.org$")
+                .unwrap()
+                .matches("ada@example.org", false)
+        );
+        assert!(
+            filter(FilterKind::Regex, "(a")
+                .unwrap_err()
+                .to_string()
+                .ends_with("cannot be used: unclosed group.")
+        );
         assert!(filter(FilterKind::Regex, "(a{1000}){1000}").is_err());
     }
 
@@ -213,11 +266,28 @@ mod tests {
     fn text_is_found_however_it_is_spelled() {
         let record = r#"{"city":"M\u00fcnchen","url":"a\/b"}"#;
         for text in ["münchen", r#""url":"a/b""#, r"M\u00fc"] {
-            assert!(filter(FilterKind::Contains, text).unwrap().matches(record, true), "{text}");
+            assert!(
+                filter(FilterKind::Contains, text)
+                    .unwrap()
+                    .matches(record, true),
+                "{text}"
+            );
         }
-        assert!(filter(FilterKind::Regex, r"Mü\w+n").unwrap().matches(record, true));
-        assert!(!filter(FilterKind::Contains, "münchen").unwrap().matches(record, false));
-        assert!(filter(FilterKind::Contains, "ΟΔΟΣ").unwrap().matches("ΟΔΟΣΤΡΩΜΑ", false));
+        assert!(
+            filter(FilterKind::Regex, r"Mü\w+n")
+                .unwrap()
+                .matches(record, true)
+        );
+        assert!(
+            !filter(FilterKind::Contains, "münchen")
+                .unwrap()
+                .matches(record, false)
+        );
+        assert!(
+            filter(FilterKind::Contains, "ΟΔΟΣ")
+                .unwrap()
+                .matches("ΟΔΟΣΤΡΩΜΑ", false)
+        );
     }
 
     #[test]
@@ -239,13 +309,29 @@ mod tests {
             ("items[0].ok != true", false),
             ("missing != 1", false),
         ] {
-            assert_eq!(filter(FilterKind::Field, text).unwrap().matches(record, true), expected, "{text}");
+            assert_eq!(
+                filter(FilterKind::Field, text)
+                    .unwrap()
+                    .matches(record, true),
+                expected,
+                "{text}"
+            );
         }
     }
 
     #[test]
     fn comparison_that_is_incomplete_or_has_a_second_condition_is_refused() {
-        for text in ["id", "id =", "= 1", "id 1", "a = 1 and b = 2", "a=1&&b=2", "a = 'x'", r#"a = "x" y"#, "a <> 1"] {
+        for text in [
+            "id",
+            "id =",
+            "= 1",
+            "id 1",
+            "a = 1 and b = 2",
+            "a=1&&b=2",
+            "a = 'x'",
+            r#"a = "x" y"#,
+            "a <> 1",
+        ] {
             assert!(filter(FilterKind::Field, text).is_err(), "{text}");
         }
     }

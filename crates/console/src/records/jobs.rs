@@ -40,7 +40,10 @@ struct ViewerState {
 
 impl Default for ViewerState {
     fn default() -> Self {
-        Self { permits: VIEWER_PERMITS.map(|count| Arc::new(Semaphore::new(count))), cluster: OnceLock::new() }
+        Self {
+            permits: VIEWER_PERMITS.map(|count| Arc::new(Semaphore::new(count))),
+            cluster: OnceLock::new(),
+        }
     }
 }
 
@@ -60,7 +63,10 @@ impl<T> Output<T> {
     /// # Errors
     /// If it no longer reads, so that the task should end.
     pub(crate) async fn send(&self, item: T) -> Result<(), PageError> {
-        self.0.send_timeout(item, SEND_TIME_MAX).await.map_err(|_| interrupted())
+        self.0
+            .send_timeout(item, SEND_TIME_MAX)
+            .await
+            .map_err(|_| interrupted())
     }
 }
 
@@ -82,19 +88,43 @@ impl Job {
         let state = request.viewer().state::<ViewerState>();
         let budget = request.reading_budget();
         let acquiring = async {
-            let own = Arc::clone(&state.permits[kind as usize]).acquire_owned().await.ok()?;
-            Some((own, Arc::clone(&budget.jobs[kind as usize]).acquire_owned().await.ok()?))
+            let own = Arc::clone(&state.permits[kind as usize])
+                .acquire_owned()
+                .await
+                .ok()?;
+            Some((
+                own,
+                Arc::clone(&budget.jobs[kind as usize])
+                    .acquire_owned()
+                    .await
+                    .ok()?,
+            ))
         };
-        let permits = timeout(QUEUE_TIME_MAX, acquiring).await.ok().flatten().ok_or_else(|| {
-            let refusal = match kind {
-                JobKind::Page => "Too many pages of records are being read. Try again in a moment.",
-                JobKind::Search => "Too many searches and exports are running. Cancel one, or try again later.",
-                JobKind::Tail => "Too many live views are open. Close or pause one, and try again.",
-            };
-            let is_for_memory = budget.limited.is_some() && budget.jobs[kind as usize].available_permits() == 0;
-            let reason = if is_for_memory { " The memory of this node is limited (memory.limit.bytes)." } else { "" };
-            PageError::busy(format!("{refusal}{reason}"))
-        })?;
+        let permits = timeout(QUEUE_TIME_MAX, acquiring)
+            .await
+            .ok()
+            .flatten()
+            .ok_or_else(|| {
+                let refusal = match kind {
+                    JobKind::Page => {
+                        "Too many pages of records are being read. Try again in a moment."
+                    }
+                    JobKind::Search => {
+                        "Too many searches and exports are running. Cancel one, or try again later."
+                    }
+                    JobKind::Tail => {
+                        "Too many live views are open. Close or pause one, and try again."
+                    }
+                };
+                let is_for_memory =
+                    budget.limited.is_some() && budget.jobs[kind as usize].available_permits() == 0;
+                let reason = if is_for_memory {
+                    " The memory of this node is limited (memory.limit.bytes)."
+                } else {
+                    ""
+                };
+                PageError::busy(format!("{refusal}{reason}"))
+            })?;
         let cluster = match state.cluster.get() {
             Some(cluster) => cluster.clone(),
             None => {
@@ -102,7 +132,11 @@ impl Job {
                 state.cluster.get_or_init(|| cluster).clone()
             }
         };
-        Ok(Self { cluster, runtime: request.search_runtime()?, permits })
+        Ok(Self {
+            cluster,
+            runtime: request.search_runtime()?,
+            permits,
+        })
     }
 
     fn spawn<T: Send + 'static>(self, work: impl Future<Output = T> + Send + 'static) -> Task<T> {
@@ -118,12 +152,17 @@ impl Job {
     ///
     /// # Errors
     /// Those of the task.
-    pub(crate) async fn run<T: Send + 'static, F>(self, work: impl FnOnce(Cluster) -> F) -> Result<T, PageError>
+    pub(crate) async fn run<T: Send + 'static, F>(
+        self,
+        work: impl FnOnce(Cluster) -> F,
+    ) -> Result<T, PageError>
     where
         F: Future<Output = Result<T, PageError>> + Send + 'static,
     {
         let work = Box::pin(work(self.cluster.clone()));
-        (&mut self.spawn(work).0).await.unwrap_or_else(|_| Err(interrupted()))
+        (&mut self.spawn(work).0)
+            .await
+            .unwrap_or_else(|_| Err(interrupted()))
     }
 
     /// Runs a task until it ends or the stream of its results is dropped. Unless the task returns `Ok`, the stream ends
@@ -141,7 +180,13 @@ impl Job {
             let (mut receiver, mut task) = state?;
             match receiver.recv().await {
                 Some(item) => Some((Ok(item), Some((receiver, task)))),
-                None => Some((Err((&mut task.0).await.unwrap_or_else(|_| Err(interrupted())).err()?), None)),
+                None => Some((
+                    Err((&mut task.0)
+                        .await
+                        .unwrap_or_else(|_| Err(interrupted()))
+                        .err()?),
+                    None,
+                )),
             }
         });
         items.boxed_local()
@@ -149,5 +194,8 @@ impl Job {
 }
 
 fn interrupted() -> PageError {
-    PageError::new(StatusCode::INTERNAL_SERVER_ERROR, "The reading of the records was interrupted.")
+    PageError::new(
+        StatusCode::INTERNAL_SERVER_ERROR,
+        "The reading of the records was interrupted.",
+    )
 }

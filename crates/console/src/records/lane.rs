@@ -107,7 +107,11 @@ impl Lane {
         match self.direction {
             Direction::OldestFirst => start..if start < stable { end.min(stable) } else { end },
             Direction::NewestFirst => {
-                let floor = if end > stable { start.max(stable) } else { start };
+                let floor = if end > stable {
+                    start.max(stable)
+                } else {
+                    start
+                };
                 end.saturating_sub(self.sizes.window).max(floor)..end
             }
         }
@@ -117,16 +121,31 @@ impl Lane {
         let offset = self.asked().start;
         // Only such a response lists the aborted transactions, but it ends at the last stable offset.
         let is_stable = offset < self.last_stable_offset;
-        let isolation_level = if is_stable { IsolationLevel::ReadCommitted } else { IsolationLevel::ReadUncommitted };
-        FetchPosition { partition: self.partition, offset, size_bytes_max: self.sizes.fetch_bytes, isolation_level }
+        let isolation_level = if is_stable {
+            IsolationLevel::ReadCommitted
+        } else {
+            IsolationLevel::ReadUncommitted
+        };
+        FetchPosition {
+            partition: self.partition,
+            offset,
+            size_bytes_max: self.sizes.fetch_bytes,
+            isolation_level,
+        }
     }
 
     /// Takes the response to a fetch from the [`position`](Self::position).
     pub(super) fn accept(&mut self, fetched: FetchedPartition) {
         let asked = self.asked();
         self.is_active = false;
-        let reached = fetched.batches.last().map(|batch| offsets_of(batch).end).filter(|end| *end > asked.start);
-        let Some(reached) = reached else { return self.accept_nothing(asked, fetched.is_limited) };
+        let reached = fetched
+            .batches
+            .last()
+            .map(|batch| offsets_of(batch).end)
+            .filter(|end| *end > asked.start);
+        let Some(reached) = reached else {
+            return self.accept_nothing(asked, fetched.is_limited);
+        };
         self.empty_responses = 0;
         if self.direction == Direction::NewestFirst && reached < asked.end {
             // The response has ended before the batches that are needed first. The window shrinks each time.
@@ -134,17 +153,26 @@ impl Lane {
             return;
         }
         let mut batches = fetched.batches;
-        batches.retain(|batch| offsets_of(batch).start < self.unfetched.end && offsets_of(batch).end > asked.start);
+        batches.retain(|batch| {
+            offsets_of(batch).start < self.unfetched.end && offsets_of(batch).end > asked.start
+        });
         let size_bytes: usize = batches.iter().map(|batch| batch.bytes.len()).sum();
-        let Sizes { fetch_bytes, share_bytes, .. } = self.sizes;
+        let Sizes {
+            fetch_bytes,
+            share_bytes,
+            ..
+        } = self.sizes;
         self.sizes.fetch_bytes = (fetch_bytes * 2).min(share_bytes).max(fetch_bytes);
         let bound = match self.direction {
             Direction::OldestFirst => reached,
             Direction::NewestFirst => {
-                let start = batches.first().map_or(asked.start, |batch| batch.header.base_offset.min(asked.start));
+                let start = batches.first().map_or(asked.start, |batch| {
+                    batch.header.base_offset.min(asked.start)
+                });
                 // The next window should fill three quarters of a response.
                 let sixteenths =
-                    i64::try_from((12 * self.sizes.fetch_bytes / size_bytes.max(1)).min(128)).unwrap_or(16);
+                    i64::try_from((12 * self.sizes.fetch_bytes / size_bytes.max(1)).min(128))
+                        .unwrap_or(16);
                 self.sizes.window = ((asked.end - start).saturating_mul(sixteenths) / 16).max(1);
                 batches.reverse();
                 start
@@ -153,7 +181,10 @@ impl Lane {
         self.direction.advance(&mut self.unfetched, bound);
         self.held_bytes += size_bytes;
         // A slice would keep the whole response in memory.
-        let copy = |batch: FetchedBatch| FetchedBatch { bytes: Bytes::copy_from_slice(&batch.bytes), ..batch };
+        let copy = |batch: FetchedBatch| FetchedBatch {
+            bytes: Bytes::copy_from_slice(&batch.bytes),
+            ..batch
+        };
         self.batches.extend(batches.into_iter().map(copy));
         self.settle();
     }
@@ -167,17 +198,26 @@ impl Lane {
         if self.empty_responses == EMPTY_RESPONSES_MAX {
             self.empty_responses = 0;
             self.sizes.window = self.sizes.window.saturating_mul(8);
-            self.direction.advance(&mut self.unfetched, self.direction.back(&asked));
+            self.direction
+                .advance(&mut self.unfetched, self.direction.back(&asked));
             let reason = "The broker returns no records for these offsets. Compaction may have removed them.";
             let content = Content::Unreadable(reason.to_owned());
-            self.hold(vec![Entry { partition: self.partition, offsets: asked, timestamp_ms: -1, content }]);
+            self.hold(vec![Entry {
+                partition: self.partition,
+                offsets: asked,
+                timestamp_ms: -1,
+                content,
+            }]);
             self.settle();
         }
     }
 
     /// Replaces the [next batch](Self::next_batch) by the entries that were selected from it.
     pub(super) fn unpacked(&mut self, selected: Selected) {
-        self.held_bytes -= self.batches.pop_front().map_or(0, |batch| batch.bytes.len());
+        self.held_bytes -= self
+            .batches
+            .pop_front()
+            .map_or(0, |batch| batch.bytes.len());
         self.is_active = selected.stopped_at.is_none();
         if let Some(bound) = selected.stopped_at {
             self.release();
@@ -218,16 +258,28 @@ impl Lane {
     fn settle(&mut self) {
         let (next, timestamp_ms) = match (self.entries.front(), self.batches.front()) {
             // Offsets without a time keep the place of their predecessor.
-            (Some(entry), _) => (entry.offsets.clone(), Some(entry.timestamp_ms).filter(|time| *time >= 0)),
+            (Some(entry), _) => (
+                entry.offsets.clone(),
+                Some(entry.timestamp_ms).filter(|time| *time >= 0),
+            ),
             (None, Some(batch)) => {
                 let header = &batch.header;
-                let has_first_time = !header.is_log_append_time() && header.delete_horizon_ms().is_none();
+                let has_first_time =
+                    !header.is_log_append_time() && header.delete_horizon_ms().is_none();
                 let is_first = self.direction == Direction::OldestFirst && has_first_time;
-                (offsets_of(batch), Some(if is_first { header.base_timestamp } else { header.max_timestamp }))
+                (
+                    offsets_of(batch),
+                    Some(if is_first {
+                        header.base_timestamp
+                    } else {
+                        header.max_timestamp
+                    }),
+                )
             }
             (None, None) => (self.unfetched.clone(), None),
         };
-        self.direction.advance(&mut self.remaining, self.direction.front(&next));
+        self.direction
+            .advance(&mut self.remaining, self.direction.front(&next));
         self.timestamp_ms = timestamp_ms.or(self.timestamp_ms);
     }
 }

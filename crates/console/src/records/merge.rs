@@ -76,7 +76,11 @@ impl Merge {
         fetch_bytes: usize,
     ) -> Self {
         let round_bytes_max = ROUND_BYTES_MAX.min(fetch_bytes);
-        let count = extents.values().filter(|extent| !extent.offsets.is_empty()).count().max(1);
+        let count = extents
+            .values()
+            .filter(|extent| !extent.offsets.is_empty())
+            .count()
+            .max(1);
         let wanted = page_count.unwrap_or(1000);
         let sizes = Sizes {
             window: i64::try_from((2 * wanted / count).clamp(1, wanted.max(1))).unwrap_or(1),
@@ -94,8 +98,18 @@ impl Merge {
             held_bytes_max: HELD_BYTES_MAX.min(fetch_bytes.saturating_mul(2)),
             round_bytes_max,
         };
-        for (partition, Extent { offsets, last_stable_offset }) in extents {
-            merge.insert(partition, Lane::new(partition, direction, offsets, last_stable_offset, sizes));
+        for (
+            partition,
+            Extent {
+                offsets,
+                last_stable_offset,
+            },
+        ) in extents
+        {
+            merge.insert(
+                partition,
+                Lane::new(partition, direction, offsets, last_stable_offset, sizes),
+            );
         }
         merge
     }
@@ -106,7 +120,10 @@ impl Merge {
         let &(_, partition) = self.order.first()?;
         let lane = &self.lanes[&partition];
         if lane.has_entries() {
-            return self.change(partition, Lane::take_entry).flatten().map(Step::Entry);
+            return self
+                .change(partition, Lane::take_entry)
+                .flatten()
+                .map(Step::Entry);
         }
         Some(match lane.next_batch() {
             Some(batch) => Step::Unpack(partition, batch.clone(), lane.remaining().clone()),
@@ -119,7 +136,11 @@ impl Merge {
     pub(super) fn step_to_unpack(&mut self) -> Option<Step> {
         self.free_memory();
         let lane = &self.lanes[&self.order.first()?.1];
-        if lane.has_entries() || lane.next_batch().is_none() { None } else { self.step() }
+        if lane.has_entries() || lane.next_batch().is_none() {
+            None
+        } else {
+            self.step()
+        }
     }
 
     /// The next partition, and those others that will soon be needed. The first one gets a batch of any size.
@@ -127,7 +148,8 @@ impl Merge {
         let (mut positions, mut round_bytes) = (Vec::new(), 0);
         for (rank, partition) in &self.order {
             let lane = &self.lanes[partition];
-            let has_room = self.held_bytes + round_bytes < self.held_bytes_max - self.round_bytes_max;
+            let has_room =
+                self.held_bytes + round_bytes < self.held_bytes_max - self.round_bytes_max;
             let is_unknown = *rank == Rank::Unknown && !lane.has_entries();
             if positions.is_empty() || is_unknown || (has_room && lane.runs_low()) {
                 let position = lane.position();
@@ -143,9 +165,16 @@ impl Merge {
 
     fn free_memory(&mut self) {
         if self.held_bytes > self.held_bytes_max {
-            let waiting: Vec<i32> = self.order.iter().skip(1).rev().map(|(_, partition)| *partition).collect();
+            let waiting: Vec<i32> = self
+                .order
+                .iter()
+                .skip(1)
+                .rev()
+                .map(|(_, partition)| *partition)
+                .collect();
             for partition in waiting {
-                if self.held_bytes > self.held_bytes_max && self.lanes[&partition].held_bytes() > 0 {
+                if self.held_bytes > self.held_bytes_max && self.lanes[&partition].held_bytes() > 0
+                {
                     self.change(partition, Lane::release);
                 }
             }
@@ -154,12 +183,18 @@ impl Merge {
 
     /// Changes the lane of a partition, and moves it to its new place. Returns `None` if the partition is not being
     /// read.
-    pub(super) fn change<T>(&mut self, partition: i32, change: impl FnOnce(&mut Lane) -> T) -> Option<T> {
+    pub(super) fn change<T>(
+        &mut self,
+        partition: i32,
+        change: impl FnOnce(&mut Lane) -> T,
+    ) -> Option<T> {
         let place = (self.rank(self.lanes.get(&partition)?), partition);
         self.order.take(&place)?;
         let mut lane = self.lanes.remove(&partition)?;
         self.held_bytes -= lane.held_bytes();
-        self.remaining_count = self.remaining_count.saturating_sub(count_of(lane.remaining()));
+        self.remaining_count = self
+            .remaining_count
+            .saturating_sub(count_of(lane.remaining()));
         let result = change(&mut lane);
         self.insert(partition, lane);
         Some(result)
@@ -169,7 +204,9 @@ impl Merge {
         if !lane.remaining().is_empty() {
             self.order.insert((self.rank(&lane), partition));
             self.held_bytes += lane.held_bytes();
-            self.remaining_count = self.remaining_count.saturating_add(count_of(lane.remaining()));
+            self.remaining_count = self
+                .remaining_count
+                .saturating_add(count_of(lane.remaining()));
         }
         self.lanes.insert(partition, lane);
     }
@@ -187,7 +224,8 @@ impl Merge {
     /// Stops reading a partition. The cursor keeps its position, so that the next page tries again.
     pub(super) fn abandon(&mut self, partition: i32) {
         if self.change(partition, Lane::release).is_some() {
-            self.order.remove(&(self.rank(&self.lanes[&partition]), partition));
+            self.order
+                .remove(&(self.rank(&self.lanes[&partition]), partition));
         }
     }
 
@@ -202,13 +240,19 @@ impl Merge {
 
     /// Whether some partitions have yet to be fetched before the first entry can be chosen.
     pub(super) fn is_starting(&self) -> bool {
-        self.order.first().is_some_and(|(rank, _)| *rank == Rank::Unknown)
+        self.order
+            .first()
+            .is_some_and(|(rank, _)| *rank == Rank::Unknown)
     }
 
     /// Reads the partitions whose times are still unknown after all others.
     pub(super) fn postpone_unknown(&mut self) {
         self.postpones = true;
-        self.order = self.order.iter().map(|(_, it)| (self.rank(&self.lanes[it]), *it)).collect();
+        self.order = self
+            .order
+            .iter()
+            .map(|(_, it)| (self.rank(&self.lanes[it]), *it))
+            .collect();
     }
 
     /// The number of offsets that were neither returned nor passed over, including those of abandoned partitions.
@@ -217,7 +261,12 @@ impl Merge {
     }
 
     pub(super) fn cursor(&self) -> Cursor {
-        Cursor(self.lanes.iter().map(|(index, lane)| (*index, self.direction.front(lane.remaining()))).collect())
+        Cursor(
+            self.lanes
+                .iter()
+                .map(|(index, lane)| (*index, self.direction.front(lane.remaining())))
+                .collect(),
+        )
     }
 }
 
@@ -257,10 +306,16 @@ mod tests {
     impl Leader {
         fn append(&mut self, partition: i32, base_offset: i64, times: &[i64], value_bytes: usize) {
             let (mut builder, value) = (BatchBuilder::new(Compression::None), vec![0; value_bytes]);
-            times.iter().for_each(|time| builder.record(*time, None, Some(&value), &[]));
+            times
+                .iter()
+                .for_each(|time| builder.record(*time, None, Some(&value), &[]));
             let bytes = [&base_offset.to_be_bytes(), &builder.build()[8..]].concat();
             let header = BatchHeader::decode(&bytes).unwrap();
-            self.logs.entry(partition).or_default().push(FetchedBatch { header, bytes: bytes.into(), outcome: None });
+            self.logs.entry(partition).or_default().push(FetchedBatch {
+                header,
+                bytes: bytes.into(),
+                outcome: None,
+            });
         }
 
         fn fetch(&mut self, positions: &[FetchPosition]) -> Vec<(i32, FetchedPartition)> {
@@ -269,19 +324,32 @@ mod tests {
             let mut responses = Vec::new();
             for position in positions {
                 let is_committed = position.isolation_level == IsolationLevel::ReadCommitted;
-                let end_offset = self.last_stable_offset.filter(|_| is_committed).unwrap_or(i64::MAX);
+                let end_offset = self
+                    .last_stable_offset
+                    .filter(|_| is_committed)
+                    .unwrap_or(i64::MAX);
                 let (mut batches, mut size_bytes) = (Vec::new(), 0);
-                for batch in
-                    self.logs[&position.partition].iter().filter(|it| it.header.last_offset() >= position.offset)
+                for batch in self.logs[&position.partition]
+                    .iter()
+                    .filter(|it| it.header.last_offset() >= position.offset)
                 {
                     size_bytes += batch.bytes.len();
-                    if batch.header.base_offset >= end_offset || (has_records && size_bytes > position.size_bytes_max) {
+                    if batch.header.base_offset >= end_offset
+                        || (has_records && size_bytes > position.size_bytes_max)
+                    {
                         break;
                     }
                     batches.push(batch.clone());
                     has_records = true;
                 }
-                responses.push((position.partition, FetchedPartition { batches, end_offset, is_limited: has_records }));
+                responses.push((
+                    position.partition,
+                    FetchedPartition {
+                        batches,
+                        end_offset,
+                        is_limited: has_records,
+                    },
+                ));
             }
             responses
         }
@@ -292,13 +360,28 @@ mod tests {
             let mut selector = Selector::new(Selection::default(), None);
             loop {
                 let extents = self.logs.iter().map(|(partition, log)| {
-                    let mut offsets = 0..log.last().unwrap().header.last_offset() + 1 + self.trailing_gap;
+                    let mut offsets =
+                        0..log.last().unwrap().header.last_offset() + 1 + self.trailing_gap;
                     let last_stable_offset = self.last_stable_offset.unwrap_or(offsets.end);
-                    cursor.0.get(partition).into_iter().for_each(|bound| direction.advance(&mut offsets, *bound));
-                    (*partition, Extent { offsets, last_stable_offset })
+                    cursor
+                        .0
+                        .get(partition)
+                        .into_iter()
+                        .for_each(|bound| direction.advance(&mut offsets, *bound));
+                    (
+                        *partition,
+                        Extent {
+                            offsets,
+                            last_stable_offset,
+                        },
+                    )
                 });
-                let mut merge =
-                    Merge::new(direction, extents.collect(), Some(page_count), self.fetch_bytes.unwrap_or(usize::MAX));
+                let mut merge = Merge::new(
+                    direction,
+                    extents.collect(),
+                    Some(page_count),
+                    self.fetch_bytes.unwrap_or(usize::MAX),
+                );
                 let page_end = entries.len() + page_count;
                 while entries.len() < page_end {
                     match merge.step() {
@@ -311,9 +394,17 @@ mod tests {
                             }
                         }
                         Some(Step::Unpack(partition, batch, offsets)) => {
-                            let (count_max, deadline) =
-                                (page_end - entries.len(), Instant::now() + Duration::from_secs(600));
-                            let wanted = Wanted { partition, offsets, direction, count_max, deadline };
+                            let (count_max, deadline) = (
+                                page_end - entries.len(),
+                                Instant::now() + Duration::from_secs(600),
+                            );
+                            let wanted = Wanted {
+                                partition,
+                                offsets,
+                                direction,
+                                count_max,
+                                deadline,
+                            };
                             let selected = selector.select(&batch, wanted).await;
                             merge.change(partition, |lane| lane.unpacked(selected));
                         }
@@ -330,10 +421,19 @@ mod tests {
                 entries.reverse();
             }
             for (partition, log) in &self.logs {
-                let stored: Vec<i64> =
-                    log.iter().flat_map(|it| it.header.base_offset..=it.header.last_offset()).collect();
-                let read = entries.iter().filter(|it| it.partition == *partition).map(|it| it.offsets.start);
-                assert_eq!(read.collect::<Vec<_>>(), stored, "{direction:?}, pages of {page_count}");
+                let stored: Vec<i64> = log
+                    .iter()
+                    .flat_map(|it| it.header.base_offset..=it.header.last_offset())
+                    .collect();
+                let read = entries
+                    .iter()
+                    .filter(|it| it.partition == *partition)
+                    .map(|it| it.offsets.start);
+                assert_eq!(
+                    read.collect::<Vec<_>>(),
+                    stored,
+                    "{direction:?}, pages of {page_count}"
+                );
             }
             entries.iter().map(|entry| entry.timestamp_ms).collect()
         }
@@ -341,7 +441,10 @@ mod tests {
 
     #[tokio::test]
     async fn pages_return_each_record_once_and_in_the_order_of_time() {
-        let mut leader = Leader { last_stable_offset: Some(30), ..Leader::default() };
+        let mut leader = Leader {
+            last_stable_offset: Some(30),
+            ..Leader::default()
+        };
         for (partition, value_bytes) in [(0, 1), (1, 9000), (2, 100_000)] {
             for base in (0..60).step_by(3) {
                 leader.append(
@@ -354,7 +457,10 @@ mod tests {
         }
         for direction in DIRECTIONS {
             for page_count in [2, 7, 500] {
-                assert!(leader.check(direction, page_count).await.is_sorted(), "{direction:?}");
+                assert!(
+                    leader.check(direction, page_count).await.is_sorted(),
+                    "{direction:?}"
+                );
             }
         }
     }
@@ -362,7 +468,9 @@ mod tests {
     #[tokio::test]
     async fn timestamps_in_any_order_lose_no_record() {
         let mut leader = Leader::default();
-        for (partition, base) in (0..3).flat_map(|partition| (0..10).map(move |batch| (partition, batch * 4))) {
+        for (partition, base) in
+            (0..3).flat_map(|partition| (0..10).map(move |batch| (partition, batch * 4)))
+        {
             leader.append(partition, base, &[base * 7919 % 13, -1, 1 << 60, 0], 1);
         }
         for direction in DIRECTIONS {
@@ -382,38 +490,66 @@ mod tests {
     #[tokio::test]
     async fn thousand_partitions_share_their_requests() {
         let mut leader = Leader::default();
-        (0..1000)
-            .for_each(|partition| leader.append(partition, 0, &[partition.into(), 1000 + i64::from(partition)], 1));
+        (0..1000).for_each(|partition| {
+            leader.append(
+                partition,
+                0,
+                &[partition.into(), 1000 + i64::from(partition)],
+                1,
+            )
+        });
         assert!(leader.check(Direction::NewestFirst, 5000).await.is_sorted());
         assert!(leader.fetches <= 3, "{}", leader.fetches);
     }
 
     #[tokio::test]
     async fn small_budget_returns_all_records_in_order() {
-        let mut leader = Leader { fetch_bytes: Some(100_000), ..Leader::default() };
-        (0..16).for_each(|partition| leader.append(partition, 0, &[(partition * 7 % 16).into()], 80_000));
+        let mut leader = Leader {
+            fetch_bytes: Some(100_000),
+            ..Leader::default()
+        };
+        (0..16).for_each(|partition| {
+            leader.append(partition, 0, &[(partition * 7 % 16).into()], 80_000)
+        });
         assert!(leader.check(Direction::NewestFirst, 50).await.is_sorted());
-        assert!(leader.held_bytes_max <= 200_000, "{}", leader.held_bytes_max);
+        assert!(
+            leader.held_bytes_max <= 200_000,
+            "{}",
+            leader.held_bytes_max
+        );
     }
 
     #[tokio::test]
     async fn large_records_are_released_and_fetched_again() {
         let mut leader = Leader::default();
-        (0..16).for_each(|partition| leader.append(partition, 0, &[(partition * 7 % 16).into()], 5 << 20));
+        (0..16).for_each(|partition| {
+            leader.append(partition, 0, &[(partition * 7 % 16).into()], 5 << 20)
+        });
         assert!(leader.check(Direction::NewestFirst, 50).await.is_sorted());
-        assert!(leader.held_bytes_max <= HELD_BYTES_MAX, "{}", leader.held_bytes_max);
+        assert!(
+            leader.held_bytes_max <= HELD_BYTES_MAX,
+            "{}",
+            leader.held_bytes_max
+        );
     }
 
     #[tokio::test]
     async fn offsets_for_which_the_broker_returns_nothing_are_reported() {
-        let mut leader = Leader { trailing_gap: 100, ..Leader::default() };
+        let mut leader = Leader {
+            trailing_gap: 100,
+            ..Leader::default()
+        };
         leader.append(0, 0, &[1, 2], 1);
         for direction in DIRECTIONS {
             let entries = leader.read(direction, 50).await;
-            let (records, missing): (Vec<_>, Vec<_>) =
-                entries.iter().partition(|it| matches!(it.content, Content::Record(_)));
+            let (records, missing): (Vec<_>, Vec<_>) = entries
+                .iter()
+                .partition(|it| matches!(it.content, Content::Record(_)));
             assert_eq!(records.len(), 2);
-            assert!(missing.iter().any(|entry| entry.offsets.end == 102), "{missing:?}");
+            assert!(
+                missing.iter().any(|entry| entry.offsets.end == 102),
+                "{missing:?}"
+            );
         }
     }
 }

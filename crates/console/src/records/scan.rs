@@ -6,7 +6,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_client::{ClientError, Cluster, FetchPosition, FetchedBatch, FetchedPartition, IsolationLevel, TopicReader};
+use dohle_client::{
+    ClientError, Cluster, FetchPosition, FetchedBatch, FetchedPartition, IsolationLevel,
+    TopicReader,
+};
 use dohle_protocol::ErrorCode;
 use tokio::time::{Instant, sleep};
 
@@ -28,7 +31,11 @@ const REGISTRY_TIME_MAX: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// What finding the first entry of all partitions may cost. It does not count against the limits, so that each page
 /// gets further.
-const START_LIMITS: Limits = Limits { count: None, size_bytes: 256_000_000, time: Duration::from_secs(3) };
+const START_LIMITS: Limits = Limits {
+    count: None,
+    size_bytes: 256_000_000,
+    time: Duration::from_secs(3),
+};
 
 pub(super) const UNREADABLE_NOTE: &str =
     "Some offsets are unreadable. Their records are neither shown, searched nor exported.";
@@ -104,15 +111,22 @@ pub(super) fn is_throttled(results: &BTreeMap<i32, Result<FetchedPartition, Clie
 ///
 /// # Errors
 /// If it names one that the topic lacks.
-pub(super) fn partitions_of(reader: &TopicReader, selection: &Selection) -> Result<Vec<i32>, ClientError> {
+pub(super) fn partitions_of(
+    reader: &TopicReader,
+    selection: &Selection,
+) -> Result<Vec<i32>, ClientError> {
     let all = reader.partitions();
     match selection.partition {
         None => Ok(all),
         Some(partition) if all.contains(&partition) => Ok(vec![partition]),
         Some(partition) => {
             let last = all.last().copied().unwrap_or(0);
-            let text = format!("There is no partition {partition}: the last one of this topic is {last}.");
-            Err(ClientError::refused(ErrorCode::UnknownTopicOrPartition.code(), Some(&text)))
+            let text =
+                format!("There is no partition {partition}: the last one of this topic is {last}.");
+            Err(ClientError::refused(
+                ErrorCode::UnknownTopicOrPartition.code(),
+                Some(&text),
+            ))
         }
     }
 }
@@ -132,10 +146,20 @@ impl Scan {
     ) -> Result<Self, ClientError> {
         let reader = TopicReader::open(cluster, &selector.selection.topic, PATIENCE).await?;
         let mut extents = find_extents(&reader, &mut selector).await?;
-        let end_offsets = Cursor(extents.iter().map(|(partition, it)| (*partition, it.offsets.end)).collect());
-        let total_count = extents.values().map(|extent| count_of(&extent.offsets)).fold(0, u64::saturating_add);
+        let end_offsets = Cursor(
+            extents
+                .iter()
+                .map(|(partition, it)| (*partition, it.offsets.end))
+                .collect(),
+        );
+        let total_count = extents
+            .values()
+            .map(|extent| count_of(&extent.offsets))
+            .fold(0, u64::saturating_add);
         for (partition, extent) in &mut extents {
-            let Some(&bound) = cursor.0.get(partition) else { continue };
+            let Some(&bound) = cursor.0.get(partition) else {
+                continue;
+            };
             if direction == Direction::OldestFirst && bound < extent.offsets.start {
                 selector.findings.note(DELETED_NOTE);
             }
@@ -182,10 +206,14 @@ impl Scan {
             Some(Step::Fetch(positions)) => {
                 let budget = Arc::clone(&self.selector.budget);
                 let turn = budget.turn_to_fetch().await;
-                let FetchOutcome { out_of_range, must_wait } = self.fetch(&positions).await?;
+                let FetchOutcome {
+                    out_of_range,
+                    must_wait,
+                } = self.fetch(&positions).await?;
                 // The turn must not last beyond this call, after which the job may wait for its viewer.
                 if turn.is_some()
-                    && let Some(Step::Unpack(partition, batch, offsets)) = self.merge.step_to_unpack()
+                    && let Some(Step::Unpack(partition, batch, offsets)) =
+                        self.merge.step_to_unpack()
                 {
                     self.unpack(partition, &batch, offsets).await;
                 }
@@ -197,15 +225,26 @@ impl Scan {
                     sleep(RETRY_BACKOFF).await;
                 }
             }
-            Some(Step::Unpack(partition, batch, offsets)) => self.unpack(partition, &batch, offsets).await,
+            Some(Step::Unpack(partition, batch, offsets)) => {
+                self.unpack(partition, &batch, offsets).await
+            }
         }
         Ok(Advance::Working)
     }
 
     async fn unpack(&mut self, partition: i32, batch: &FetchedBatch, offsets: Range<i64>) {
-        let count_max = self.limits.count.map_or(usize::MAX, |count| count - self.returned_count);
+        let count_max = self
+            .limits
+            .count
+            .map_or(usize::MAX, |count| count - self.returned_count);
         let deadline = Instant::now() + self.limits.time.saturating_sub(self.elapsed());
-        let wanted = Wanted { partition, offsets, direction: self.direction, count_max, deadline };
+        let wanted = Wanted {
+            partition,
+            offsets,
+            direction: self.direction,
+            count_max,
+            deadline,
+        };
         let selected = self.selector.select(batch, wanted).await;
         self.unpacked_bytes += selected.size_bytes;
         if selected.stopped_at.is_some() && self.selector.budget.limited.is_some() {
@@ -252,13 +291,20 @@ impl Scan {
         }
         // A scan that has passed no offset would stop at the same place again.
         let has_progressed = self.merge.remaining_count() < self.first_remaining_count;
-        self.exceeded(self.limits).filter(|_| has_progressed || self.elapsed() > self.limits.time + PATIENCE)
+        self.exceeded(self.limits)
+            .filter(|_| has_progressed || self.elapsed() > self.limits.time + PATIENCE)
     }
 
     /// The time that counts against the limits.
     fn elapsed(&self) -> Duration {
-        let excused_max = if self.selector.selection.filter.is_none() { REGISTRY_TIME_MAX } else { Duration::ZERO };
-        self.started.elapsed().saturating_sub(self.selector.registry_time().min(excused_max))
+        let excused_max = if self.selector.selection.filter.is_none() {
+            REGISTRY_TIME_MAX
+        } else {
+            Duration::ZERO
+        };
+        self.started
+            .elapsed()
+            .saturating_sub(self.selector.registry_time().min(excused_max))
     }
 
     fn exceeded(&self, limits: Limits) -> Option<Ending> {
@@ -274,13 +320,20 @@ impl Scan {
         let results = match self.reader.fetch(positions, Duration::ZERO).await {
             Ok(results) => results,
             Err(error) => {
-                self.merge.partitions().into_iter().try_for_each(|it| self.abandon(it, &error))?;
+                self.merge
+                    .partitions()
+                    .into_iter()
+                    .try_for_each(|it| self.abandon(it, &error))?;
                 return Ok(FetchOutcome::default());
             }
         };
         let is_throttled = is_throttled(&results);
         self.selector.findings.is_throttled |= is_throttled;
-        let retry_time = if self.selector.findings.is_throttled { THROTTLED_RETRY_TIME } else { RETRY_TIME };
+        let retry_time = if self.selector.findings.is_throttled {
+            THROTTLED_RETRY_TIME
+        } else {
+            RETRY_TIME
+        };
         let (mut out_of_range, mut must_wait) = (Vec::new(), is_throttled);
         let downloading = self.reader.downloading(positions, &results).await;
         for (partition, result) in results {
@@ -298,7 +351,11 @@ impl Scan {
                     self.selector.budget.note_fetched(&fetched);
                     must_wait |= fetched.batches.is_empty() && !fetched.is_limited;
                     self.failing_since.remove(&partition);
-                    self.fetched_bytes += fetched.batches.iter().map(|batch| batch.bytes.len()).sum::<usize>();
+                    self.fetched_bytes += fetched
+                        .batches
+                        .iter()
+                        .map(|batch| batch.bytes.len())
+                        .sum::<usize>();
                     self.merge.change(partition, |lane| lane.accept(fetched));
                 }
                 Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
@@ -314,16 +371,26 @@ impl Scan {
                 }
             }
         }
-        Ok(FetchOutcome { out_of_range, must_wait })
+        Ok(FetchOutcome {
+            out_of_range,
+            must_wait,
+        })
     }
 
     /// Goes on behind the records that retention has deleted meanwhile.
-    async fn skip_deleted(&mut self, out_of_range: Vec<(i32, ClientError)>) -> Result<(), ClientError> {
-        let partitions: Vec<i32> = out_of_range.iter().map(|(partition, _)| *partition).collect();
+    async fn skip_deleted(
+        &mut self,
+        out_of_range: Vec<(i32, ClientError)>,
+    ) -> Result<(), ClientError> {
+        let partitions: Vec<i32> = out_of_range
+            .iter()
+            .map(|(partition, _)| *partition)
+            .collect();
         let starts = self.reader.start_offsets(&partitions).await;
         for (partition, error) in out_of_range {
             let start = starts.get(&partition).and_then(|start| start.as_ref().ok());
-            match start.and_then(|start| self.merge.change(partition, |lane| lane.start_at(*start))) {
+            match start.and_then(|start| self.merge.change(partition, |lane| lane.start_at(*start)))
+            {
                 Some(true) => self.selector.findings.note(DELETED_NOTE),
                 _ => self.abandon(partition, &error)?,
             }
@@ -355,7 +422,11 @@ impl Scan {
     /// The number of offsets that this scan and those before it have passed, and the number of all. Compaction and
     /// markers make both larger than the numbers of records.
     pub(crate) fn progress(&self) -> (u64, u64) {
-        (self.total_count.saturating_sub(self.merge.remaining_count()), self.total_count)
+        (
+            self.total_count
+                .saturating_sub(self.merge.remaining_count()),
+            self.total_count,
+        )
     }
 
     /// Whether the topic belongs to a coordinator.
@@ -365,14 +436,25 @@ impl Scan {
 }
 
 /// Finds the offsets of the selection in each partition that can be read, and reports the others.
-async fn find_extents(reader: &TopicReader, selector: &mut Selector) -> Result<BTreeMap<i32, Extent>, ClientError> {
-    let Selector { selection, findings, .. } = selector;
+async fn find_extents(
+    reader: &TopicReader,
+    selector: &mut Selector,
+) -> Result<BTreeMap<i32, Extent>, ClientError> {
+    let Selector {
+        selection,
+        findings,
+        ..
+    } = selector;
     let partitions = partitions_of(reader, selection)?;
     // Backwards, the first later record bounds the selection. An anchor itself is always included.
     let after = i64::from(selection.direction == Direction::NewestFirst);
     let by_time = async {
         match selection.anchor {
-            Some(Anchor::Time(time)) => reader.offsets_since(&partitions, time.saturating_add(after)).await,
+            Some(Anchor::Time(time)) => {
+                reader
+                    .offsets_since(&partitions, time.saturating_add(after))
+                    .await
+            }
             _ => BTreeMap::new(),
         }
     };
@@ -384,11 +466,17 @@ async fn find_extents(reader: &TopicReader, selector: &mut Selector) -> Result<B
     );
     let mut extents = BTreeMap::new();
     for partition in &partitions {
-        let listed = [&starts, &ends, &stable, &by_time].map(|it| it.get(partition).cloned().unwrap_or(Ok(-1)));
+        let listed = [&starts, &ends, &stable, &by_time]
+            .map(|it| it.get(partition).cloned().unwrap_or(Ok(-1)));
         let (start, high_watermark, last_stable_offset, at_time) = match listed {
-            [Ok(start), Ok(end), Ok(stable), Ok(at_time)] => (start.max(0), end.max(start).max(0), stable, at_time),
+            [Ok(start), Ok(end), Ok(stable), Ok(at_time)] => {
+                (start.max(0), end.max(start).max(0), stable, at_time)
+            }
             failed => {
-                failed.iter().filter_map(|it| it.as_ref().err()).for_each(|error| findings.fail(*partition, error));
+                failed
+                    .iter()
+                    .filter_map(|it| it.as_ref().err())
+                    .for_each(|error| findings.fail(*partition, error));
                 continue;
             }
         };
@@ -401,9 +489,13 @@ async fn find_extents(reader: &TopicReader, selector: &mut Selector) -> Result<B
                          {high_watermark}."
                     ));
                 }
-                selection.direction.advance(&mut offsets, offset.saturating_add(after));
+                selection
+                    .direction
+                    .advance(&mut offsets, offset.saturating_add(after));
             }
-            Some(Anchor::Time(_)) if at_time < 0 => selection.direction.advance(&mut offsets, high_watermark),
+            Some(Anchor::Time(_)) if at_time < 0 => {
+                selection.direction.advance(&mut offsets, high_watermark)
+            }
             Some(Anchor::Time(_)) => selection.direction.advance(&mut offsets, at_time),
             None => {}
         }
@@ -413,7 +505,13 @@ async fn find_extents(reader: &TopicReader, selector: &mut Selector) -> Result<B
                 "A transaction is open. Until it ends, read_committed hides all later records of its partitions.",
             );
         }
-        extents.insert(*partition, Extent { offsets, last_stable_offset });
+        extents.insert(
+            *partition,
+            Extent {
+                offsets,
+                last_stable_offset,
+            },
+        );
     }
     Ok(extents)
 }
@@ -430,10 +528,26 @@ mod tests {
         let mut builder = BatchBuilder::default();
         builder.record(0, None, None, &[]);
         let bytes = builder.build();
-        let batch = FetchedBatch { header: BatchHeader::decode(&bytes).unwrap(), bytes, outcome: None };
-        let fetched = |batches, is_limited| Ok(FetchedPartition { batches, end_offset: 1, is_limited });
+        let batch = FetchedBatch {
+            header: BatchHeader::decode(&bytes).unwrap(),
+            bytes,
+            outcome: None,
+        };
+        let fetched = |batches, is_limited| {
+            Ok(FetchedPartition {
+                batches,
+                end_offset: 1,
+                is_limited,
+            })
+        };
         assert!(is_throttled(&[(0, fetched(Vec::new(), true))].into()));
         assert!(!is_throttled(&[(0, fetched(Vec::new(), false))].into()));
-        assert!(!is_throttled(&[(0, fetched(vec![batch], true)), (1, fetched(Vec::new(), true))].into()));
+        assert!(!is_throttled(
+            &[
+                (0, fetched(vec![batch], true)),
+                (1, fetched(Vec::new(), true))
+            ]
+            .into()
+        ));
     }
 }

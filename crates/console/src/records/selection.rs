@@ -85,12 +85,19 @@ const MILLISECONDS_DIGITS: usize = 13;
 pub(crate) fn parse_time(text: &str) -> Option<i64> {
     if text.bytes().all(|byte| byte.is_ascii_digit()) {
         // Other lengths may as well be seconds, or a date without its hyphens.
-        return text.parse().ok().filter(|_| text.len() == MILLISECONDS_DIGITS);
+        return text
+            .parse()
+            .ok()
+            .filter(|_| text.len() == MILLISECONDS_DIGITS);
     }
     // The order of 01-02-03 differs between countries.
     text.split_once('-').filter(|(year, _)| year.len() == 4)?;
     let says_utc = text.ends_with("UTC");
-    let text = text.trim_end_matches("UTC").trim_end().replace(',', ".").replacen(' ', "T", 1);
+    let text = text
+        .trim_end_matches("UTC")
+        .trim_end()
+        .replace(',', ".")
+        .replacen(' ', "T", 1);
     let zoned = ["%Y-%m-%dT%H:%M:%S%.f%#z", "%Y-%m-%dT%H:%M%#z"]
         .into_iter()
         .find_map(|format| DateTime::parse_from_str(&text, format).ok());
@@ -98,10 +105,16 @@ pub(crate) fn parse_time(text: &str) -> Option<i64> {
         return None;
     }
     let in_utc = || {
-        let completed = ["", ":00", "T00:00:00"].into_iter().map(|rest| format!("{text}{rest}"));
-        completed.filter_map(|text| NaiveDateTime::parse_from_str(&text, "%Y-%m-%dT%H:%M:%S%.f").ok()).next()
+        let completed = ["", ":00", "T00:00:00"]
+            .into_iter()
+            .map(|rest| format!("{text}{rest}"));
+        completed
+            .filter_map(|text| NaiveDateTime::parse_from_str(&text, "%Y-%m-%dT%H:%M:%S%.f").ok())
+            .next()
     };
-    zoned.map(|time| time.timestamp_millis()).or_else(|| in_utc().map(|time| time.and_utc().timestamp_millis()))
+    zoned
+        .map(|time| time.timestamp_millis())
+        .or_else(|| in_utc().map(|time| time.and_utc().timestamp_millis()))
 }
 
 #[cfg(test)]
@@ -128,9 +141,14 @@ mod tests {
 
     #[test]
     fn time_with_several_readings_is_refused() {
-        for text in
-            ["20261230", "202612301200", "20261230120000", "1772323200", "01-02-03", "2026-03-01 01:00+01:00 UTC"]
-        {
+        for text in [
+            "20261230",
+            "202612301200",
+            "20261230120000",
+            "1772323200",
+            "01-02-03",
+            "2026-03-01 01:00+01:00 UTC",
+        ] {
             assert_eq!(parse_time(text), None, "{text}");
         }
     }

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_client::{ClientError, Cluster, FetchPosition, FetchedPartition, IsolationLevel, TopicReader};
+use dohle_client::{
+    ClientError, Cluster, FetchPosition, FetchedPartition, IsolationLevel, TopicReader,
+};
 use dohle_protocol::ErrorCode;
 use tokio::time::{Instant, sleep_until};
 
@@ -60,9 +62,14 @@ impl Tail {
     ) -> Result<Self, ClientError> {
         let mut reader = TopicReader::open(cluster, &selector.selection.topic, PATIENCE).await?;
         reader.limit_fetches(selector.fetch_bytes());
-        let partitions: BTreeSet<i32> = partitions_of(&reader, &selector.selection)?.into_iter().collect();
-        cursor.0.retain(|partition, _| partitions.contains(partition));
-        let first_added = first_added.unwrap_or_else(|| partitions.last().map_or(0, |last| last.saturating_add(1)));
+        let partitions: BTreeSet<i32> = partitions_of(&reader, &selector.selection)?
+            .into_iter()
+            .collect();
+        cursor
+            .0
+            .retain(|partition, _| partitions.contains(partition));
+        let first_added = first_added
+            .unwrap_or_else(|| partitions.last().map_or(0, |last| last.saturating_add(1)));
         let mut tail = Self {
             selector,
             reader,
@@ -80,8 +87,14 @@ impl Tail {
 
     /// The `first_added` of a tail that begins where `scan` has found the ends of the partitions, or has failed to.
     pub(crate) fn first_added_after(scan: &Scan) -> i32 {
-        let partitions = scan.end_offsets().0.keys().chain(scan.selector.findings.failures.keys());
-        partitions.max().map_or(i32::MAX, |last| last.saturating_add(1))
+        let partitions = scan
+            .end_offsets()
+            .0
+            .keys()
+            .chain(scan.selector.findings.failures.keys());
+        partitions
+            .max()
+            .map_or(i32::MAX, |last| last.saturating_add(1))
     }
 
     /// Where another tail goes on after the entries that this one has returned.
@@ -100,13 +113,19 @@ impl Tail {
     async fn locate(&mut self) -> Result<(), ClientError> {
         let mut missing = partitions_of(&self.reader, &self.selector.selection)?;
         missing.retain(|partition| !self.cursor.0.contains_key(partition));
-        let (old, added): (Vec<i32>, Vec<i32>) = missing.into_iter().partition(|it| *it < self.first_added);
+        let (old, added): (Vec<i32>, Vec<i32>) =
+            missing.into_iter().partition(|it| *it < self.first_added);
         let ends = self.reader.end_offsets(&old, self.isolation_level()).await;
-        for (partition, offset) in ends.into_iter().chain(self.reader.start_offsets(&added).await) {
+        for (partition, offset) in ends
+            .into_iter()
+            .chain(self.reader.start_offsets(&added).await)
+        {
             match offset {
                 Ok(offset) => {
                     self.cursor.0.insert(partition, offset.max(0));
-                    if self.selector.findings.failures.remove(&partition).is_some() && old.contains(&partition) {
+                    if self.selector.findings.failures.remove(&partition).is_some()
+                        && old.contains(&partition)
+                    {
                         self.selector
                             .findings
                             .note("A partition is back. Its first records after the outage may be missing here.");
@@ -128,12 +147,18 @@ impl Tail {
         self.next_round = Instant::now() + ROUND_TIME_MIN;
         match self.round().await {
             Err(error)
-                if matches!(error.code(), Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId)) =>
+                if matches!(
+                    error.code(),
+                    Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId)
+                ) =>
             {
                 Err(error)
             }
             Err(error) if error.is_temporary() => {
-                self.cursor.0.keys().for_each(|partition| self.selector.findings.fail(*partition, &error));
+                self.cursor
+                    .0
+                    .keys()
+                    .for_each(|partition| self.selector.findings.fail(*partition, &error));
                 Ok(Vec::new())
             }
             other => other,
@@ -147,7 +172,11 @@ impl Tail {
             self.locate().await?;
         }
         let isolation_level = self.isolation_level();
-        let in_turn = self.cursor.0.range(self.next_partition..).chain(self.cursor.0.range(..self.next_partition));
+        let in_turn = self
+            .cursor
+            .0
+            .range(self.next_partition..)
+            .chain(self.cursor.0.range(..self.next_partition));
         let positions: Vec<FetchPosition> = in_turn
             .map(|(&partition, &offset)| FetchPosition {
                 partition,
@@ -159,10 +188,18 @@ impl Tail {
         let budget = Arc::clone(&self.selector.budget);
         let turn = budget.turn_to_fetch().await;
         // Other jobs must not wait for this one's new records.
-        let wait = if turn.is_some() { Duration::ZERO } else { FETCH_WAIT };
+        let wait = if turn.is_some() {
+            Duration::ZERO
+        } else {
+            FETCH_WAIT
+        };
         let mut results = self.reader.fetch(&positions, wait).await?;
         self.selector.findings.is_throttled |= is_throttled(&results);
-        let mut round = Round { entries: Vec::new(), size_bytes: 0, deadline: Instant::now() + ROUND_TIME_MAX };
+        let mut round = Round {
+            entries: Vec::new(),
+            size_bytes: 0,
+            deadline: Instant::now() + ROUND_TIME_MAX,
+        };
         let (mut fetched_bytes, mut out_of_range) = (0, Vec::new());
         self.lag = 0;
         for FetchPosition { partition, .. } in positions {
@@ -170,11 +207,17 @@ impl Tail {
                 Some(Ok(fetched)) => {
                     self.selector.findings.failures.remove(&partition);
                     budget.note_fetched(&fetched);
-                    fetched_bytes += fetched.batches.iter().map(|batch| batch.bytes.len()).sum::<usize>();
+                    fetched_bytes += fetched
+                        .batches
+                        .iter()
+                        .map(|batch| batch.bytes.len())
+                        .sum::<usize>();
                     self.take(partition, &fetched, &mut round).await;
                 }
                 Some(Err(error)) if error.is_authorization_failure() => return Err(error),
-                Some(Err(error)) if error.code() == Some(ErrorCode::OffsetOutOfRange) => out_of_range.push(partition),
+                Some(Err(error)) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
+                    out_of_range.push(partition)
+                }
                 Some(Err(error)) => self.selector.findings.fail(partition, &error),
                 None => {}
             }
@@ -182,26 +225,47 @@ impl Tail {
         // The batches are gone, so other jobs need not wait for these lookups.
         drop(turn);
         self.reset(&out_of_range).await;
-        let pause = Duration::from_millis(fetched_bytes.max(round.size_bytes) as u64 / BYTES_PER_MILLISECOND_MAX);
+        let pause = Duration::from_millis(
+            fetched_bytes.max(round.size_bytes) as u64 / BYTES_PER_MILLISECOND_MAX,
+        );
         self.next_round = self.next_round.max(Instant::now() + pause);
         round.entries.sort_by_key(|(time, _)| *time);
         self.omitted_count += round.entries.len().saturating_sub(ROUND_ENTRIES_MAX) as u64;
-        Ok(round.entries.into_iter().rev().take(ROUND_ENTRIES_MAX).map(|(_, entry)| entry).collect())
+        Ok(round
+            .entries
+            .into_iter()
+            .rev()
+            .take(ROUND_ENTRIES_MAX)
+            .map(|(_, entry)| entry)
+            .collect())
     }
 
     /// Takes as many batches of a partition as the round has room for.
     async fn take(&mut self, partition: i32, fetched: &FetchedPartition, round: &mut Round) {
-        let Some(mut offset) = self.cursor.0.get(&partition).copied() else { return };
+        let Some(mut offset) = self.cursor.0.get(&partition).copied() else {
+            return;
+        };
         let mut latest_time = i64::MIN;
         for batch in &fetched.batches {
-            if round.size_bytes >= ROUND_BYTES_MAX.min(self.selector.fetch_bytes()) || Instant::now() >= round.deadline
+            if round.size_bytes >= ROUND_BYTES_MAX.min(self.selector.fetch_bytes())
+                || Instant::now() >= round.deadline
             {
                 break;
             }
             let (direction, deadline) = (Direction::OldestFirst, round.deadline);
-            let wanted = Wanted { partition, offsets: offset..i64::MAX, direction, count_max: usize::MAX, deadline };
+            let wanted = Wanted {
+                partition,
+                offsets: offset..i64::MAX,
+                direction,
+                count_max: usize::MAX,
+                deadline,
+            };
             let selected = self.selector.select(batch, wanted).await;
-            offset = offset.max(selected.stopped_at.unwrap_or(batch.header.last_offset() + 1));
+            offset = offset.max(
+                selected
+                    .stopped_at
+                    .unwrap_or(batch.header.last_offset() + 1),
+            );
             round.size_bytes += selected.size_bytes;
             for entry in selected.entries {
                 if matches!(entry.content, Content::Unreadable(_)) {
@@ -216,21 +280,32 @@ impl Tail {
             }
         }
         self.cursor.0.insert(partition, offset);
-        self.lag = self.lag.saturating_add(u64::try_from(fetched.end_offset - offset).unwrap_or(0));
+        self.lag = self
+            .lag
+            .saturating_add(u64::try_from(fetched.end_offset - offset).unwrap_or(0));
     }
 
     /// Moves positions that retention or a truncation has left outside their logs to the nearest end.
     async fn reset(&mut self, partitions: &[i32]) {
         let starts = self.reader.start_offsets(partitions).await;
-        let ends = self.reader.end_offsets(partitions, self.isolation_level()).await;
+        let ends = self
+            .reader
+            .end_offsets(partitions, self.isolation_level())
+            .await;
         for ((partition, start), (_, end)) in starts.into_iter().zip(ends) {
             match (start, end, self.cursor.0.get_mut(&partition)) {
                 (Ok(start), Ok(end), Some(offset)) => {
-                    let note = if *offset < start { DELETED_NOTE } else { "A partition was truncated." };
+                    let note = if *offset < start {
+                        DELETED_NOTE
+                    } else {
+                        "A partition was truncated."
+                    };
                     self.selector.findings.note(note);
                     *offset = (*offset).min(end).max(start);
                 }
-                (Err(error), ..) | (_, Err(error), _) => self.selector.findings.fail(partition, &error),
+                (Err(error), ..) | (_, Err(error), _) => {
+                    self.selector.findings.fail(partition, &error)
+                }
                 (_, _, None) => {}
             }
         }

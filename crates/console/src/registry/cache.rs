@@ -45,7 +45,12 @@ impl Cache {
     }
 
     /// `response_bytes` is the size of the body that the schema was read from.
-    pub(super) fn insert(&mut self, key: Key, schema: Arc<RegisteredSchema>, response_bytes: usize) {
+    pub(super) fn insert(
+        &mut self,
+        key: Key,
+        schema: Arc<RegisteredSchema>,
+        response_bytes: usize,
+    ) {
         let size_bytes = response_bytes + key.1.len() + size_of::<RegisteredSchema>();
         self.by_key.insert(key.clone(), schema);
         self.arrivals.push_back((Instant::now(), key, size_bytes));

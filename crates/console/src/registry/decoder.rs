@@ -44,12 +44,21 @@ struct Period {
 
 impl Period {
     fn begin() -> Self {
-        Self { start: Instant::now(), lookup_count: 0, failures: HashMap::new(), key_failure_count: 0, outage: None }
+        Self {
+            start: Instant::now(),
+            lookup_count: 0,
+            failures: HashMap::new(),
+            key_failure_count: 0,
+            outage: None,
+        }
     }
 
     fn allows_lookup(&self, id: SchemaKey, part: Part) -> bool {
-        let failure_count =
-            if part == Part::Key { self.key_failure_count } else { self.failures.len() - self.key_failure_count };
+        let failure_count = if part == Part::Key {
+            self.key_failure_count
+        } else {
+            self.failures.len() - self.key_failure_count
+        };
         self.outage.is_none()
             && !self.failures.contains_key(&id)
             && failure_count < FAILURES_MAX
@@ -60,7 +69,10 @@ impl Period {
         if error.is_outage() {
             self.outage = Some(error.to_string());
         }
-        self.failures.insert(id, (!matches!(error, LookupError::Unknown)).then(|| error.to_string()));
+        self.failures.insert(
+            id,
+            (!matches!(error, LookupError::Unknown)).then(|| error.to_string()),
+        );
         self.key_failure_count += usize::from(part == Part::Key);
     }
 }
@@ -89,42 +101,67 @@ impl Decoder {
         format: Option<Format>,
         text_bytes_max: usize,
     ) -> Option<Decoded> {
-        let Some(id) = payload.schema_id(format).filter(|_| self.registry.is_some()) else {
+        let Some(id) = payload
+            .schema_id(format)
+            .filter(|_| self.registry.is_some())
+        else {
             return decode(payload, format, SchemaLookup::NoRegistry, text_bytes_max);
         };
         let id = (id, payload.part == Part::Key);
         if !self.schemas.contains_key(&id) {
             self.look_up(id, payload.topic, payload.part).await;
         }
-        let lookup = match (self.schemas.get(&id), self.period.failures.get(&id), &self.period.outage) {
+        let lookup = match (
+            self.schemas.get(&id),
+            self.period.failures.get(&id),
+            &self.period.outage,
+        ) {
             (Some(fetched), ..) => SchemaLookup::Found(&fetched.schema),
             (None, Some(None), _) => SchemaLookup::Unknown,
-            (None, Some(Some(reason)), _) | (None, None, Some(reason)) => SchemaLookup::Failed(reason),
+            (None, Some(Some(reason)), _) | (None, None, Some(reason)) => {
+                SchemaLookup::Failed(reason)
+            }
             (None, None, None) => SchemaLookup::Skipped,
         };
         decode(payload, format, lookup, text_bytes_max)
     }
 
     /// The schema with which [`decode`](Self::decode) has just read a payload.
-    pub(crate) fn schema_of(&self, payload: Payload<'_>, format: Option<Format>) -> Option<&Fetched> {
-        self.schemas.get(&(payload.schema_id(format)?, payload.part == Part::Key))
+    pub(crate) fn schema_of(
+        &self,
+        payload: Payload<'_>,
+        format: Option<Format>,
+    ) -> Option<&Fetched> {
+        self.schemas
+            .get(&(payload.schema_id(format)?, payload.part == Part::Key))
     }
 
     async fn look_up(&mut self, id: SchemaKey, topic: &str, part: Part) {
         if self.period.start.elapsed() >= PERIOD {
             self.period = Period::begin();
         }
-        let Some(registry) = self.registry.as_ref().filter(|_| self.period.allows_lookup(id, part)) else { return };
+        let Some(registry) = self
+            .registry
+            .as_ref()
+            .filter(|_| self.period.allows_lookup(id, part))
+        else {
+            return;
+        };
         self.period.lookup_count += 1;
         let asked = Instant::now();
-        let subject = format!("{topic}-{}", if part == Part::Key { "key" } else { "value" });
+        let subject = format!(
+            "{topic}-{}",
+            if part == Part::Key { "key" } else { "value" }
+        );
         // The future of a request is large, and rarely needed.
         let fetched = Box::pin(registry.fetch(id.0, &subject)).await;
         self.waiting_time += asked.elapsed();
         match fetched {
             Ok(fetched) => {
                 let size_bytes = fetched.size_bytes;
-                if self.schemas.len() == LOOKUPS_MAX || self.schema_bytes + size_bytes > CACHE_BYTES_MAX {
+                if self.schemas.len() == LOOKUPS_MAX
+                    || self.schema_bytes + size_bytes > CACHE_BYTES_MAX
+                {
                     self.schemas.clear();
                     self.schema_bytes = 0;
                 }

@@ -13,7 +13,8 @@ use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 
 use super::{
-    ESCAPED, LIMITS, LookupError, REFERENCES_MAX, RegistryClient, SCHEMA_BYTES_MAX, SubjectVersion, from_json, segment,
+    ESCAPED, LIMITS, LookupError, REFERENCES_MAX, RegistryClient, SCHEMA_BYTES_MAX, SubjectVersion,
+    from_json, segment,
 };
 
 /// For a schema with all its references.
@@ -61,9 +62,15 @@ impl RegisteredSchema {
             return Err(LookupError::TooLarge);
         }
         let subject = self.subject.as_deref().unwrap_or(asked);
-        let context = subject.strip_prefix(":.").and_then(|rest| rest.split_once(':')).map_or("", |(name, _)| name);
+        let context = subject
+            .strip_prefix(":.")
+            .and_then(|rest| rest.split_once(':'))
+            .map_or("", |(name, _)| name);
         let mut references = written.to_vec();
-        for reference in references.iter_mut().filter(|it| !context.is_empty() && !it.subject.starts_with(":.")) {
+        for reference in references
+            .iter_mut()
+            .filter(|it| !context.is_empty() && !it.subject.starts_with(":."))
+        {
             reference.subject = format!(":.{context}:{}", reference.subject);
         }
         Ok(references)
@@ -83,11 +90,20 @@ pub(crate) struct Fetched {
 
 impl Fetched {
     fn new(root: Arc<RegisteredSchema>, references: Referenced) -> Result<Self, LookupError> {
-        let named = references.iter().map(|(it, registered)| (it.name.as_str(), registered.schema.as_str()));
-        let texts: Vec<_> = named.map(|(name, text)| dohle_record_formats::Reference { name, text }).collect();
+        let named = references
+            .iter()
+            .map(|(it, registered)| (it.name.as_str(), registered.schema.as_str()));
+        let texts: Vec<_> = named
+            .map(|(name, text)| dohle_record_formats::Reference { name, text })
+            .collect();
         let size_bytes = root.schema.len() + texts.iter().map(|it| it.text.len()).sum::<usize>();
         let schema = Schema::parse(root.schema_type()?, &root.schema, &texts)?;
-        Ok(Self { schema, root, references, size_bytes })
+        Ok(Self {
+            schema,
+            root,
+            references,
+            size_bytes,
+        })
     }
 
     /// The text of the schema as the registry has it.
@@ -97,7 +113,9 @@ impl Fetched {
 
     /// The subject, the version and the text of each direct or indirect reference.
     pub(crate) fn references(&self) -> impl Iterator<Item = (&str, i32, &str)> {
-        self.references.iter().map(|(it, registered)| (it.subject.as_str(), it.version, registered.schema.as_str()))
+        self.references
+            .iter()
+            .map(|(it, registered)| (it.subject.as_str(), it.version, registered.schema.as_str()))
     }
 }
 
@@ -105,12 +123,23 @@ impl RegistryClient {
     /// Where the deserializers of a topic's `subject` find the schema with an id.
     fn path_of(&self, id: SchemaId, subject: &str) -> String {
         // In the context of a URL, an id is not found under another subject, and its own may be named after a record.
-        let has_context = self.registry.servers.iter().all(|server| server.url.path().contains("/contexts/"));
-        let route = if matches!(id, SchemaId::Guid(_)) { "guids" } else { "ids" };
+        let has_context = self
+            .registry
+            .servers
+            .iter()
+            .all(|server| server.url.path().contains("/contexts/"));
+        let route = if matches!(id, SchemaId::Guid(_)) {
+            "guids"
+        } else {
+            "ids"
+        };
         if has_context {
             format!("schemas/{route}/{id}")
         } else {
-            format!("schemas/{route}/{id}?subject={}", utf8_percent_encode(subject, ESCAPED))
+            format!(
+                "schemas/{route}/{id}?subject={}",
+                utf8_percent_encode(subject, ESCAPED)
+            )
         }
     }
 
@@ -118,9 +147,15 @@ impl RegistryClient {
     ///
     /// # Errors
     /// If the registry does not answer, or refuses.
-    pub(crate) async fn is_found_by_id(&self, subject: &str, version: &SubjectVersion) -> Result<bool, LookupError> {
+    pub(crate) async fn is_found_by_id(
+        &self,
+        subject: &str,
+        version: &SubjectVersion,
+    ) -> Result<bool, LookupError> {
         let path = self.path_of(SchemaId::Id(version.id), subject);
-        let Some(found) = self.current::<RegisteredSchema>(&path).await? else { return Ok(false) };
+        let Some(found) = self.current::<RegisteredSchema>(&path).await? else {
+            return Ok(false);
+        };
         Ok(found.type_name() == version.registered.type_name()
             && found.schema == version.text()
             && found.references(subject)? == version.references)
@@ -144,8 +179,17 @@ impl RegistryClient {
     ///
     /// # Errors
     /// If a reference is not available, or the schema cannot be used.
-    pub(crate) async fn fetch_version(&self, subject: &str, version: &SubjectVersion) -> Result<Fetched, LookupError> {
-        in_time(self.with_references(SchemaId::Id(version.id), Arc::clone(&version.registered), subject)).await
+    pub(crate) async fn fetch_version(
+        &self,
+        subject: &str,
+        version: &SubjectVersion,
+    ) -> Result<Fetched, LookupError> {
+        in_time(self.with_references(
+            SchemaId::Id(version.id),
+            Arc::clone(&version.registered),
+            subject,
+        ))
+        .await
     }
 
     async fn with_references(
@@ -178,18 +222,32 @@ impl RegistryClient {
         Fetched::new(root, complete)
     }
 
-    async fn referenced(&self, reference: &Reference, root: SchemaId) -> Result<Arc<RegisteredSchema>, LookupError> {
+    async fn referenced(
+        &self,
+        reference: &Reference,
+        root: SchemaId,
+    ) -> Result<Arc<RegisteredSchema>, LookupError> {
         let unknown = || LookupError::UnknownReference(reference.clone());
         let subject = segment(&reference.subject).ok_or_else(unknown)?;
         // Old records may need a version that has been deleted since.
-        let path = format!("subjects/{subject}/versions/{}?deleted=true", reference.version);
+        let path = format!(
+            "subjects/{subject}/versions/{}?deleted=true",
+            reference.version
+        );
         self.cached(&path, root).await?.ok_or_else(unknown)
     }
 
     /// `None` if the registry has nothing at the path. Schemas do not share their references, because the numbers of a
     /// subject's versions begin anew after a permanent deletion. `root` is the schema that needs the response.
-    async fn cached(&self, path: &str, root: SchemaId) -> Result<Option<Arc<RegisteredSchema>>, LookupError> {
-        let key = (self.login.as_ref().map(|login| login.owner), Arc::from(format!("{root} {path}")));
+    async fn cached(
+        &self,
+        path: &str,
+        root: SchemaId,
+    ) -> Result<Option<Arc<RegisteredSchema>>, LookupError> {
+        let key = (
+            self.login.as_ref().map(|login| login.owner),
+            Arc::from(format!("{root} {path}")),
+        );
         let cached = || self.registry.cache.lock().get(&key);
         if let Some(schema) = cached() {
             return Ok(Some(schema));
@@ -198,13 +256,22 @@ impl RegistryClient {
         if let Some(schema) = cached() {
             return Ok(Some(schema));
         }
-        let Some(body) = self.body(path, LIMITS).await? else { return Ok(None) };
+        let Some(body) = self.body(path, LIMITS).await? else {
+            return Ok(None);
+        };
         let schema = Arc::new(from_json(&body)?);
-        self.registry.cache.lock().insert(key, Arc::clone(&schema), body.len());
+        self.registry
+            .cache
+            .lock()
+            .insert(key, Arc::clone(&schema), body.len());
         Ok(Some(schema))
     }
 }
 
-async fn in_time(lookup: impl Future<Output = Result<Fetched, LookupError>>) -> Result<Fetched, LookupError> {
-    tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.map_err(|_| LookupError::Unreachable(HttpError::TimedOut))?
+async fn in_time(
+    lookup: impl Future<Output = Result<Fetched, LookupError>>,
+) -> Result<Fetched, LookupError> {
+    tokio::time::timeout(LOOKUP_TIMEOUT, lookup)
+        .await
+        .map_err(|_| LookupError::Unreachable(HttpError::TimedOut))?
 }

@@ -37,7 +37,9 @@ const TLS_SETTINGS: [&str; 11] = [
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
     /// A URL is malformed.
-    #[error("the URL of the schema registry must look like http://host:8081 or https://host/path, without a query")]
+    #[error(
+        "the URL of the schema registry must look like http://host:8081 or https://host/path, without a query"
+    )]
     InvalidUrl,
     /// The credentials for basic authentication have no colon.
     #[error("{PREFIX}basic.auth.user.info must be USER:PASSWORD")]
@@ -59,24 +61,54 @@ pub(super) fn servers(
     network: &Arc<dyn Connect>,
     offload: &Arc<dyn Offload>,
 ) -> Result<Vec<Server>, SettingsError> {
-    let prefixed = |name: &str| property(&format!("{PREFIX}{name}")).map(|text| text.trim().to_owned());
-    let credential = |name: &str| prefixed(name).or_else(|| property(name)).filter(|text| !text.trim().is_empty());
-    let authorization = match (credential("basic.auth.user.info"), credential("bearer.auth.token")) {
+    let prefixed =
+        |name: &str| property(&format!("{PREFIX}{name}")).map(|text| text.trim().to_owned());
+    let credential = |name: &str| {
+        prefixed(name)
+            .or_else(|| property(name))
+            .filter(|text| !text.trim().is_empty())
+    };
+    let authorization = match (
+        credential("basic.auth.user.info"),
+        credential("bearer.auth.token"),
+    ) {
         (Some(_), Some(_)) => return Err(SettingsError::ConflictingCredentials),
-        (Some(user_info), None) if !user_info.contains(':') => return Err(SettingsError::InvalidUserInfo),
+        (Some(user_info), None) if !user_info.contains(':') => {
+            return Err(SettingsError::InvalidUserInfo);
+        }
         (Some(user_info), None) => Some(basic(user_info.trim().as_bytes())),
-        (None, Some(token)) if HeaderValue::from_str(token.trim()).is_err() => return Err(SettingsError::InvalidToken),
+        (None, Some(token)) if HeaderValue::from_str(token.trim()).is_err() => {
+            return Err(SettingsError::InvalidToken);
+        }
         (None, token) => token.map(|token| format!("Bearer {}", token.trim())),
     };
-    let tls: HashMap<&str, String> =
-        TLS_SETTINGS.into_iter().filter_map(|name| Some((name, prefixed(name)?))).collect();
+    let tls: HashMap<&str, String> = TLS_SETTINGS
+        .into_iter()
+        .filter_map(|name| Some((name, prefixed(name)?)))
+        .collect();
     let server = |text: &str| {
         let (url, user_info) = split_url(text).ok_or(SettingsError::InvalidUrl)?;
-        let settings = ClientSettings::new(&url, &|name| tls.get(name).map(String::as_str), CONNECT_TIMEOUT)?;
+        let settings = ClientSettings::new(
+            &url,
+            &|name| tls.get(name).map(String::as_str),
+            CONNECT_TIMEOUT,
+        )?;
         let client = HttpClient::new(settings, Arc::clone(network), Arc::clone(offload));
-        Ok(Server { url, client, authorization: authorization.clone().or_else(|| user_info.as_deref().map(basic)) })
+        Ok(Server {
+            url,
+            client,
+            authorization: authorization
+                .clone()
+                .or_else(|| user_info.as_deref().map(basic)),
+        })
     };
-    prefixed("url").unwrap_or_default().split(',').map(str::trim).filter(|text| !text.is_empty()).map(server).collect()
+    prefixed("url")
+        .unwrap_or_default()
+        .split(',')
+        .map(str::trim)
+        .filter(|text| !text.is_empty())
+        .map(server)
+        .collect()
 }
 
 /// The server of the same process.
@@ -88,7 +120,11 @@ pub(super) fn own_server(
 ) -> Result<Server, SettingsError> {
     let settings = ClientSettings::of_own_server(tls, CONNECT_TIMEOUT);
     let client = HttpClient::new(settings, Arc::clone(network), Arc::clone(offload));
-    Ok(Server { url: url.parse().map_err(|_| SettingsError::InvalidUrl)?, client, authorization: None })
+    Ok(Server {
+        url: url.parse().map_err(|_| SettingsError::InvalidUrl)?,
+        client,
+        authorization: None,
+    })
 }
 
 fn basic(user_info: &[u8]) -> String {
@@ -98,12 +134,23 @@ fn basic(user_info: &[u8]) -> String {
 /// A URL without its user and password, and these.
 fn split_url(text: &str) -> Option<(Uri, Option<Vec<u8>>)> {
     let url: Uri = text.parse().ok()?;
-    let scheme = url.scheme_str().filter(|scheme| matches!(*scheme, "http" | "https") && url.query().is_none())?;
+    let scheme = url
+        .scheme_str()
+        .filter(|scheme| matches!(*scheme, "http" | "https") && url.query().is_none())?;
     let authority = url.authority()?.as_str();
-    let (user_info, address) = authority.rsplit_once('@').map_or((None, authority), |(user, rest)| (Some(user), rest));
+    let (user_info, address) = authority
+        .rsplit_once('@')
+        .map_or((None, authority), |(user, rest)| (Some(user), rest));
     // The parser takes a URL with an invalid port for one without a port.
-    let has_valid_address =
-        url.host().is_some_and(|host| !host.is_empty() && (host == address || url.port().is_some()));
-    let url = format!("{scheme}://{address}{}", url.path()).parse().ok().filter(|_| has_valid_address)?;
-    Some((url, user_info.map(|text| percent_decode_str(text).collect())))
+    let has_valid_address = url
+        .host()
+        .is_some_and(|host| !host.is_empty() && (host == address || url.port().is_some()));
+    let url = format!("{scheme}://{address}{}", url.path())
+        .parse()
+        .ok()
+        .filter(|_| has_valid_address)?;
+    Some((
+        url,
+        user_info.map(|text| percent_decode_str(text).collect()),
+    ))
 }

@@ -25,7 +25,11 @@ pub(crate) enum Version {
 impl Version {
     /// Reads `latest`, or a number from 1.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        if text == "latest" { Some(Self::Latest) } else { text.parse().ok().filter(|it| *it > 0).map(Self::Number) }
+        if text == "latest" {
+            Some(Self::Latest)
+        } else {
+            text.parse().ok().filter(|it| *it > 0).map(Self::Number)
+        }
     }
 }
 
@@ -85,7 +89,10 @@ impl RegistryClient {
     /// If the registry does not answer, refuses, or has too many.
     pub(crate) async fn subjects(&self) -> Result<Vec<String>, LookupError> {
         let mut subjects: Vec<String> = Vec::new();
-        let mut limits = Limits { size_bytes: SUBJECTS_BYTES_MAX, ..LIMITS };
+        let mut limits = Limits {
+            size_bytes: SUBJECTS_BYTES_MAX,
+            ..LIMITS
+        };
         let mut path = "subjects".to_owned();
         loop {
             let body = match self.body(&path, limits).await {
@@ -119,9 +126,15 @@ impl RegistryClient {
     /// # Errors
     /// If the registry does not answer, or refuses.
     pub(crate) async fn versions(&self, subject: &str) -> Result<Option<Vec<i32>>, LookupError> {
-        let Some(subject) = segment(subject) else { return Ok(None) };
-        let mut numbers: Option<Vec<i32>> = self.current(&format!("subjects/{subject}/versions")).await?;
-        numbers.iter_mut().for_each(|numbers| numbers.sort_unstable());
+        let Some(subject) = segment(subject) else {
+            return Ok(None);
+        };
+        let mut numbers: Option<Vec<i32>> = self
+            .current(&format!("subjects/{subject}/versions"))
+            .await?;
+        numbers
+            .iter_mut()
+            .for_each(|numbers| numbers.sort_unstable());
         Ok(numbers)
     }
 
@@ -129,13 +142,31 @@ impl RegistryClient {
     ///
     /// # Errors
     /// If the registry does not answer, or refuses.
-    pub(crate) async fn version(&self, subject: &str, version: Version) -> Result<Option<SubjectVersion>, LookupError> {
-        let Some(segment) = segment(subject) else { return Ok(None) };
+    pub(crate) async fn version(
+        &self,
+        subject: &str,
+        version: Version,
+    ) -> Result<Option<SubjectVersion>, LookupError> {
+        let Some(segment) = segment(subject) else {
+            return Ok(None);
+        };
         let path = format!("subjects/{segment}/versions/{version}");
-        let Some(body) = self.body(&path, LIMITS).await? else { return Ok(None) };
-        let Numbers { version: number, id, guid } = from_json(&body)?;
+        let Some(body) = self.body(&path, LIMITS).await? else {
+            return Ok(None);
+        };
+        let Numbers {
+            version: number,
+            id,
+            guid,
+        } = from_json(&body)?;
         let registered: Arc<RegisteredSchema> = Arc::new(from_json(&body)?);
-        Ok(Some(SubjectVersion { number, id, guid, references: registered.references(subject)?, registered }))
+        Ok(Some(SubjectVersion {
+            number,
+            id,
+            guid,
+            references: registered.references(subject)?,
+            registered,
+        }))
     }
 
     /// The compatibility level that applies to a subject. `None` if the registry names none.
@@ -152,7 +183,9 @@ impl RegistryClient {
     }
 
     async fn setting(&self, route: &str, subject: &str) -> Result<Option<String>, LookupError> {
-        let Some(subject) = segment(subject) else { return Ok(None) };
+        let Some(subject) = segment(subject) else {
+            return Ok(None);
+        };
         // Some registries do not know the parameter.
         for path in [&format!("{route}/{subject}?defaultToGlobal=true"), route] {
             if let Some(Setting { value: Some(value) }) = self.current(path).await? {
@@ -162,7 +195,13 @@ impl RegistryClient {
         Ok(None)
     }
 
-    pub(super) async fn current<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, LookupError> {
-        self.body(path, LIMITS).await?.map(|body| from_json(&body)).transpose()
+    pub(super) async fn current<T: DeserializeOwned>(
+        &self,
+        path: &str,
+    ) -> Result<Option<T>, LookupError> {
+        self.body(path, LIMITS)
+            .await?
+            .map(|body| from_json(&body))
+            .transpose()
     }
 }

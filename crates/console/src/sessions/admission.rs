@@ -43,9 +43,19 @@ impl ClusterAccess {
     /// `properties` are those of a client, with their references resolved. `command_config` is the file that the
     /// commands on the pages name, if the cluster needs one.
     #[must_use]
-    pub fn new(mut properties: Properties, identity: Identity, command_config: Option<String>) -> Self {
-        TIMEOUTS.iter().for_each(|(name, value)| properties.set_default(name, value));
-        Self { properties, identity, command_config }
+    pub fn new(
+        mut properties: Properties,
+        identity: Identity,
+        command_config: Option<String>,
+    ) -> Self {
+        TIMEOUTS
+            .iter()
+            .for_each(|(name, value)| properties.set_default(name, value));
+        Self {
+            properties,
+            identity,
+            command_config,
+        }
     }
 
     pub(crate) fn bootstrap_servers(&self) -> &str {
@@ -68,7 +78,12 @@ impl ClusterAccess {
     pub(crate) async fn log_in(&self, credentials: Credentials) -> Result<Viewer, PageError> {
         let authorization = credentials.authorization();
         let viewer = Viewer::new(Some(credentials.user()), self.properties_with(credentials)?)?;
-        viewer.admin().cluster().operation("authenticate").open(Route::Any).await?;
+        viewer
+            .admin()
+            .cluster()
+            .operation("authenticate")
+            .open(Route::Any)
+            .await?;
         Ok(viewer.with_authorization(authorization))
     }
 
@@ -77,12 +92,18 @@ impl ClusterAccess {
         let mut properties = self.properties.clone();
         match credentials {
             // PLAIN separates its fields with this character.
-            Credentials::Password(account) if account.user.contains('\0') || account.password.contains('\0') => {
-                return Err(PageError::invalid("A user name or a password cannot contain the character NUL."));
+            Credentials::Password(account)
+                if account.user.contains('\0') || account.password.contains('\0') =>
+            {
+                return Err(PageError::invalid(
+                    "A user name or a password cannot contain the character NUL.",
+                ));
             }
             Credentials::Password(account) => properties.set_account(account),
             Credentials::Token(token) => {
-                properties.set_bearer_token(&token).map_err(|_| PageError::invalid("This is not a bearer token."))?;
+                properties
+                    .set_bearer_token(&token)
+                    .map_err(|_| PageError::invalid("This is not a bearer token."))?;
             }
         }
         Ok(properties)
@@ -92,7 +113,11 @@ impl ClusterAccess {
     fn check(&self) -> Result<(), PropertyError> {
         let mut properties = self.properties.clone();
         if matches!(self.identity, Identity::Viewer(_)) {
-            properties.set_account(Account { hash: None, user: String::new(), password: String::new() });
+            properties.set_account(Account {
+                hash: None,
+                user: String::new(),
+                password: String::new(),
+            });
         }
         Cluster::new(&properties, CLIENT_ID, |text| tracing::warn!("{text}")).map(drop)
     }
@@ -101,7 +126,10 @@ impl ClusterAccess {
 /// Leaves out the properties, which may contain passwords.
 impl std::fmt::Debug for ClusterAccess {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("ClusterAccess").field("identity", &self.identity).finish_non_exhaustive()
+        formatter
+            .debug_struct("ClusterAccess")
+            .field("identity", &self.identity)
+            .finish_non_exhaustive()
     }
 }
 
@@ -116,7 +144,10 @@ impl Credentials {
     /// As the value of the header `Authorization`.
     fn authorization(&self) -> String {
         match self {
-            Self::Password(it) => format!("Basic {}", STANDARD.encode(format!("{}:{}", it.user, it.password))),
+            Self::Password(it) => format!(
+                "Basic {}",
+                STANDARD.encode(format!("{}:{}", it.user, it.password))
+            ),
             Self::Token(token) => format!("Bearer {token}"),
         }
     }
@@ -124,8 +155,16 @@ impl Credentials {
     /// The name to show. That in a token is its claim `sub`, which only the broker verifies.
     pub(crate) fn user(&self) -> String {
         let subject = |token: &str| {
-            let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?.trim_end_matches('=')).ok()?;
-            Some(serde_json::from_slice::<serde_json::Value>(&claims).ok()?.get("sub")?.as_str()?.to_owned())
+            let claims = URL_SAFE_NO_PAD
+                .decode(token.split('.').nth(1)?.trim_end_matches('='))
+                .ok()?;
+            Some(
+                serde_json::from_slice::<serde_json::Value>(&claims)
+                    .ok()?
+                    .get("sub")?
+                    .as_str()?
+                    .to_owned(),
+            )
         };
         match self {
             Self::Password(account) => account.user.clone(),
@@ -167,19 +206,28 @@ mod tests {
     fn access() -> ClusterAccess {
         let lines = "bootstrap.servers=broker.invalid:1\nsecurity.protocol=SASL_PLAINTEXT\nconfig.providers=file";
         let properties = Properties::from_file(lines.as_bytes()).unwrap();
-        ClusterAccess::new(properties, Identity::Viewer(vec![SaslMechanism::Plain]), None)
+        ClusterAccess::new(
+            properties,
+            Identity::Viewer(vec![SaslMechanism::Plain]),
+            None,
+        )
     }
 
     fn password(user: &str, password: &str) -> Credentials {
-        Credentials::Password(Account { hash: None, user: user.to_owned(), password: password.to_owned() })
+        Credentials::Password(Account {
+            hash: None,
+            user: user.to_owned(),
+            password: password.to_owned(),
+        })
     }
 
     #[test]
     fn credentials_never_become_properties() {
         let access = access();
-        for credentials in
-            [password("a\" password=\"b", "${file:/nonexistent:key}"), Credentials::Token("a.b.c".into())]
-        {
+        for credentials in [
+            password("a\" password=\"b", "${file:/nonexistent:key}"),
+            Credentials::Token("a.b.c".into()),
+        ] {
             let properties = access.properties_with(credentials).unwrap();
             assert!(properties.iter().eq(access.properties.iter()));
         }
@@ -188,7 +236,11 @@ mod tests {
     #[test]
     fn credentials_cannot_add_fields_to_the_login() {
         assert!(access().properties_with(password("a\0b", "c")).is_err());
-        assert!(access().properties_with(Credentials::Token("a.b.c\u{1}user=admin".into())).is_err());
+        assert!(
+            access()
+                .properties_with(Credentials::Token("a.b.c\u{1}user=admin".into()))
+                .is_err()
+        );
     }
 
     #[test]

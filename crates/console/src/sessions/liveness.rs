@@ -36,7 +36,9 @@ impl LivenessCache {
         let asked = Instant::now();
         let mut latest = self.latest.lock().await;
         match &*latest {
-            Some((at, result)) if *at > asked || (result.is_ok() && at.elapsed() < AGE_MAX) => result.clone(),
+            Some((at, result)) if *at > asked || (result.is_ok() && at.elapsed() < AGE_MAX) => {
+                result.clone()
+            }
             _ => {
                 let result = self.ask(admin).await;
                 *latest = Some((Instant::now(), result.clone()));
@@ -59,7 +61,9 @@ impl LivenessCache {
                 is_slow.store(begun.elapsed() > PATIENCE, Ordering::Relaxed);
                 drop(answered);
             };
-            let liveness = client.describe_liveness_reporting(Some(PATIENCE), on_answer).await;
+            let liveness = client
+                .describe_liveness_reporting(Some(PATIENCE), on_answer)
+                .await;
             liveness.inspect_err(|_| is_slow.store(false, Ordering::Relaxed))
         });
         let is_unanswered = tokio::select! {
@@ -70,9 +74,14 @@ impl LivenessCache {
         self.is_unanswered.store(is_unanswered, Ordering::Relaxed);
         if is_unanswered {
             let time = SILENT_STEP * SILENT_STEPS;
-            return Err(ClientError::TimedOut(format!("no broker has answered within {time:?}")));
+            return Err(ClientError::TimedOut(format!(
+                "no broker has answered within {time:?}"
+            )));
         }
-        round.await.map_err(|error| ClientError::Disconnected(error.to_string()))?.map(Arc::new)
+        round
+            .await
+            .map_err(|error| ClientError::Disconnected(error.to_string()))?
+            .map(Arc::new)
     }
 }
 

@@ -32,15 +32,27 @@ impl Sessions {
     /// # Errors
     /// If there are too many.
     pub(crate) fn begin(&self, viewer: Viewer) -> Result<Secret, PageError> {
-        let of_user: Vec<_> = self.viewers().into_iter().filter(|other| other.user() == viewer.user()).collect();
+        let of_user: Vec<_> = self
+            .viewers()
+            .into_iter()
+            .filter(|other| other.user() == viewer.user())
+            .collect();
         if of_user.len() >= OF_USER_MAX {
-            of_user.iter().max_by_key(|other| other.idle_time()).into_iter().for_each(|other| self.end(other));
+            of_user
+                .iter()
+                .max_by_key(|other| other.idle_time())
+                .into_iter()
+                .for_each(|other| self.end(other));
         }
         if self.0.borrow().len() >= SESSIONS_MAX {
-            return Err(PageError::busy("Too many viewers are logged in. Try again later."));
+            return Err(PageError::busy(
+                "Too many viewers are logged in. Try again later.",
+            ));
         }
         let (cookie, viewer) = (Secret::random(), Arc::new(viewer));
-        self.0.borrow_mut().push((cookie.clone(), Arc::clone(&viewer)));
+        self.0
+            .borrow_mut()
+            .push((cookie.clone(), Arc::clone(&viewer)));
         viewer.spawn(self.clone().expire(Arc::clone(&viewer)));
         Ok(cookie)
     }
@@ -60,12 +72,18 @@ impl Sessions {
 
     /// The viewer whose cookie has this value.
     pub(crate) fn find(&self, cookie: &str) -> Option<Arc<Viewer>> {
-        self.0.borrow().iter().find(|(own, _)| own.matches(cookie)).map(|(_, viewer)| Arc::clone(viewer))
+        self.0
+            .borrow()
+            .iter()
+            .find(|(own, _)| own.matches(cookie))
+            .map(|(_, viewer)| Arc::clone(viewer))
     }
 
     /// Ends a session. The password and the connections go with the last request that is under way.
     pub(crate) fn end(&self, viewer: &Arc<Viewer>) {
-        self.0.borrow_mut().retain(|(_, other)| !Arc::ptr_eq(other, viewer));
+        self.0
+            .borrow_mut()
+            .retain(|(_, other)| !Arc::ptr_eq(other, viewer));
         viewer.end();
     }
 
@@ -75,7 +93,11 @@ impl Sessions {
     }
 
     fn viewers(&self) -> Vec<Arc<Viewer>> {
-        self.0.borrow().iter().map(|(_, viewer)| Arc::clone(viewer)).collect()
+        self.0
+            .borrow()
+            .iter()
+            .map(|(_, viewer)| Arc::clone(viewer))
+            .collect()
     }
 }
 
@@ -105,15 +127,25 @@ mod tests {
         }
         assert!(sessions.find(cookie.text()).is_none());
         tokio::task::yield_now().await;
-        assert_eq!(Arc::strong_count(&viewer), 1, "nothing else keeps the password");
+        assert_eq!(
+            Arc::strong_count(&viewer),
+            1,
+            "nothing else keeps the password"
+        );
         began.elapsed()
     }
 
     #[tokio::test(start_paused = true)]
     async fn session_expires_when_it_is_idle_or_old() {
         let test = async {
-            assert_eq!(duration_with_requests_every(2 * IDLE_TIME_MAX).await, IDLE_TIME_MAX);
-            assert_eq!(duration_with_requests_every(Duration::from_secs(7 * 60)).await, SESSION_LIFETIME);
+            assert_eq!(
+                duration_with_requests_every(2 * IDLE_TIME_MAX).await,
+                IDLE_TIME_MAX
+            );
+            assert_eq!(
+                duration_with_requests_every(Duration::from_secs(7 * 60)).await,
+                SESSION_LIFETIME
+            );
         };
         LocalSet::new().run_until(test).await;
     }
@@ -126,7 +158,8 @@ mod tests {
             advance(Duration::from_secs(1)).await;
             (0..SESSIONS_MAX).for_each(|_| drop(sessions.begin(viewer("alice")).unwrap()));
             assert!(sessions.find(oldest.text()).is_none());
-            let others = (0..SESSIONS_MAX).filter(|user| sessions.begin(viewer(&user.to_string())).is_ok());
+            let others =
+                (0..SESSIONS_MAX).filter(|user| sessions.begin(viewer(&user.to_string())).is_ok());
             assert_eq!(others.count(), SESSIONS_MAX - OF_USER_MAX);
         };
         LocalSet::new().run_until(test).await;

@@ -64,7 +64,10 @@ impl Viewer {
 
     /// The same viewer, who has logged in with the credentials in this value of the header `Authorization`.
     pub(super) fn with_authorization(self, authorization: String) -> Self {
-        Self { authorization: Some(authorization), ..self }
+        Self {
+            authorization: Some(authorization),
+            ..self
+        }
     }
 
     /// The viewer's credentials as the value of the header `Authorization`. Only the registry of the same node may get
@@ -104,8 +107,18 @@ impl Viewer {
         if let Some(known) = self.is_dohle.get() {
             return *known;
         }
-        let Ok(connection) = self.admin.cluster().operation("apiVersions").open(Route::Any).await else { return false };
-        *self.is_dohle.get_or_init(|| connection.version_of::<DescribeClientsRequest>().is_ok())
+        let Ok(connection) = self
+            .admin
+            .cluster()
+            .operation("apiVersions")
+            .open(Route::Any)
+            .await
+        else {
+            return false;
+        };
+        *self
+            .is_dohle
+            .get_or_init(|| connection.version_of::<DescribeClientsRequest>().is_ok())
     }
 
     /// Whether the last page that has asked for mirrors has found any. The navigation costs no request this way.
@@ -115,17 +128,21 @@ impl Viewer {
 
     /// Notes what a page has learnt about all mirrors.
     pub(crate) fn note_mirrors(&self, mirrors: &Mirrors) {
-        self.has_mirrors.store(!mirrors.by_name.is_empty(), Ordering::Relaxed);
+        self.has_mirrors
+            .store(!mirrors.by_name.is_empty(), Ordering::Relaxed);
     }
 
     /// The viewer's one value of a type, which the first call creates. It is dropped when the session ends.
     pub(crate) fn state<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
         let mut states = self.states.lock();
-        states.iter().find_map(|state| Arc::clone(state).downcast().ok()).unwrap_or_else(|| {
-            let state = Arc::<T>::default();
-            states.push(state.clone());
-            state
-        })
+        states
+            .iter()
+            .find_map(|state| Arc::clone(state).downcast().ok())
+            .unwrap_or_else(|| {
+                let state = Arc::<T>::default();
+                states.push(state.clone());
+                state
+            })
     }
 
     /// Runs a task on the thread of the pages until it ends, or the viewer's session does. Only page functions may call
@@ -161,7 +178,11 @@ impl Viewer {
 
     /// The notice with this id.
     pub(crate) fn notice(&self, id: &str) -> Option<Notice> {
-        self.notices.lock().iter().find(|(known, _)| known == id).map(|(_, notice)| notice.clone())
+        self.notices
+            .lock()
+            .iter()
+            .find(|(known, _)| known == id)
+            .map(|(_, notice)| notice.clone())
     }
 
     /// Completes when the session has ended.
@@ -180,7 +201,10 @@ impl Viewer {
 /// Leaves out the properties, which contain the password.
 impl fmt::Debug for Viewer {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Viewer").field("user", &self.user).finish_non_exhaustive()
+        formatter
+            .debug_struct("Viewer")
+            .field("user", &self.user)
+            .finish_non_exhaustive()
     }
 }
 

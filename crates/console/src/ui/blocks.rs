@@ -132,7 +132,10 @@ pub(crate) fn button(emphasis: Emphasis, label: &str, href: impl Display) -> Mar
 
 /// A row of links of which one is current, such as a filter. Each choice is a label, an `href` and whether it is
 /// current.
-pub(crate) fn choices<L: Render, H: Display>(label: &str, choices: impl IntoIterator<Item = (L, H, bool)>) -> Markup {
+pub(crate) fn choices<L: Render, H: Display>(
+    label: &str,
+    choices: impl IntoIterator<Item = (L, H, bool)>,
+) -> Markup {
     html! {
         div.choices role="group" aria-label=(label) {
             @for (text, href, is_current) in choices {
@@ -171,16 +174,30 @@ pub(crate) fn json(text: &str) -> Markup {
 
 /// Splits any text, also JSON that was cut short, into tokens with their classes.
 fn json_tokens(mut text: &str) -> impl Iterator<Item = (Option<&'static str>, &str)> {
-    let is_literal = |character: char| character.is_ascii_alphanumeric() || "+-.".contains(character);
+    let is_literal =
+        |character: char| character.is_ascii_alphanumeric() || "+-.".contains(character);
     std::iter::from_fn(move || {
         let first = text.chars().next()?;
         let (class, end) = if first == '"' {
             let end = string_end(text);
-            (Some(if text[end..].starts_with(':') { "key" } else { "string" }), Some(end))
+            (
+                Some(if text[end..].starts_with(':') {
+                    "key"
+                } else {
+                    "string"
+                }),
+                Some(end),
+            )
         } else if is_literal(first) {
-            (Some("literal"), text.find(|character| !is_literal(character)))
+            (
+                Some("literal"),
+                text.find(|character| !is_literal(character)),
+            )
         } else {
-            (None, text.find(|character| character == '"' || is_literal(character)))
+            (
+                None,
+                text.find(|character| character == '"' || is_literal(character)),
+            )
         };
         let (token, rest) = text.split_at(end.unwrap_or(text.len()));
         text = rest;
@@ -202,7 +219,10 @@ fn string_end(text: &str) -> usize {
 
 /// A bar that shows which share of `total` is `used`, with the percentage. `label` is for screen readers.
 pub(crate) fn meter(label: &str, used: u64, total: u64, tone: Tone) -> Markup {
-    let percent = (u128::from(used) * 100).checked_div(u128::from(total)).unwrap_or(0).min(100);
+    let percent = (u128::from(used) * 100)
+        .checked_div(u128::from(total))
+        .unwrap_or(0)
+        .min(100);
     html! {
         span class={ "meter " (tone.class()) } {
             progress aria-label=(label) max="100" value=(percent) {}

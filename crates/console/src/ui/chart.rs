@@ -40,12 +40,17 @@ impl Unit {
 
     /// Returns a round value, at least `highest`, whose half is round, too.
     fn axis_top(self, highest: f64) -> f64 {
-        let of_clock =
-            [20.0, 40.0, 60.0, 120.0, 240.0, 600.0, 1200.0, 2400.0, 3600.0, 7200.0, 14_400.0, 43_200.0, 86_400.0];
+        let of_clock = [
+            20.0, 40.0, 60.0, 120.0, 240.0, 600.0, 1200.0, 2400.0, 3600.0, 7200.0, 14_400.0,
+            43_200.0, 86_400.0,
+        ];
         let decimal = |least: f64| {
             let power = 10_f64.powf(least.max(2.0).log10().floor());
             let steps = [2.0, 4.0, 6.0, 8.0].map(|step| step * power);
-            steps.into_iter().find(|top| *top >= least).unwrap_or(10.0 * power)
+            steps
+                .into_iter()
+                .find(|top| *top >= least)
+                .unwrap_or(10.0 * power)
         };
         if self == Self::Seconds && highest > 10.0 {
             return of_clock
@@ -113,18 +118,34 @@ impl Axes {
 impl Chart<'_> {
     fn axes(&self) -> Axes {
         let points = || self.series.iter().flat_map(|series| &series.points);
-        let oldest_ms = points().map(|(time_ms, _)| *time_ms).min().unwrap_or(self.now_ms);
-        let span_ms = ((self.now_ms - oldest_ms) / (4 * MINUTE_MS) + 1).clamp(1, QUARTER_MINUTES_MAX) * 4 * MINUTE_MS;
+        let oldest_ms = points()
+            .map(|(time_ms, _)| *time_ms)
+            .min()
+            .unwrap_or(self.now_ms);
+        let span_ms = ((self.now_ms - oldest_ms) / (4 * MINUTE_MS) + 1)
+            .clamp(1, QUARTER_MINUTES_MAX)
+            * 4
+            * MINUTE_MS;
         let start_ms = self.now_ms - span_ms;
-        let highest = points().filter(|(time_ms, _)| *time_ms >= start_ms).map(|(_, value)| *value).fold(0.0, f64::max);
-        Axes { start_ms, span_ms, top: self.unit.axis_top(highest) }
+        let highest = points()
+            .filter(|(time_ms, _)| *time_ms >= start_ms)
+            .map(|(_, value)| *value)
+            .fold(0.0, f64::max);
+        Axes {
+            start_ms,
+            span_ms,
+            top: self.unit.axis_top(highest),
+        }
     }
 
     /// Describes the highest point of each series within a time, or returns `None` if there is no point.
     fn tooltip(&self, from_ms: i64, until_ms: i64) -> Option<String> {
         let mut text = String::new();
         for series in &self.series {
-            let within = series.points.iter().filter(|(time_ms, _)| (from_ms + 1..=until_ms).contains(time_ms));
+            let within = series
+                .points
+                .iter()
+                .filter(|(time_ms, _)| (from_ms + 1..=until_ms).contains(time_ms));
             if let Some(highest) = within.map(|(_, value)| *value).reduce(f64::max) {
                 let _ = write!(text, "\n{}: {}", series.label, self.unit.text(highest));
             }
@@ -135,7 +156,11 @@ impl Chart<'_> {
     fn plot(&self) -> Markup {
         let axes = self.axes();
         let (minutes, strip_ms) = (axes.span_ms / MINUTE_MS, axes.span_ms / STRIPS);
-        let description = format!("{} in the last {minutes} minutes, up to {}", self.title, self.unit.text(axes.top));
+        let description = format!(
+            "{} in the last {minutes} minutes, up to {}",
+            self.title,
+            self.unit.text(axes.top)
+        );
         html! {
             div.plot {
                 div.values aria-hidden="true" { @for share in [1.0, 0.5, 0.0] { span { (self.unit.text(axes.top * share)) } } }

@@ -22,14 +22,18 @@ pub(crate) fn command_line(caption: &str, line: &str) -> Markup {
 
 /// Joins words so that a shell passes each on unchanged.
 pub(crate) fn shell_words(words: impl IntoIterator<Item: AsRef<str>>) -> String {
-    let quoted: Vec<_> = words.into_iter().map(|word| quoted(word.as_ref()).into_owned()).collect();
+    let quoted: Vec<_> = words
+        .into_iter()
+        .map(|word| quoted(word.as_ref()).into_owned())
+        .collect();
     quoted.join(" ")
 }
 
 /// Control characters are written as escapes: a terminal into which they are pasted would act on them even within
 /// quotes.
 fn quoted(word: &str) -> Cow<'_, str> {
-    let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_.,:/=@+".contains(character);
+    let is_plain =
+        |character: char| character.is_ascii_alphanumeric() || "-_.,:/=@+".contains(character);
     // zsh replaces a word that starts with "=" by the path of a program.
     if !word.is_empty() && !word.starts_with('=') && word.chars().all(is_plain) {
         return word.into();
@@ -40,7 +44,11 @@ fn quoted(word: &str) -> Cow<'_, str> {
     let escaped = word.chars().map(|character| match character {
         '\'' | '\\' => format!("\\{character}"),
         '\n' => r"\n".to_owned(),
-        _ if is_invisible(character) => character.to_string().bytes().map(|byte| format!("\\{byte:03o}")).collect(),
+        _ if is_invisible(character) => character
+            .to_string()
+            .bytes()
+            .map(|byte| format!("\\{byte:03o}"))
+            .collect(),
         _ => character.to_string(),
     });
     format!("$'{}'", escaped.collect::<String>()).into()

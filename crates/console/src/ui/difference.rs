@@ -30,15 +30,23 @@ struct Alignment<'a> {
 /// Shows the lines that were removed from `old` and added in `new`, with a few around them. The time is linear in the
 /// size of the texts, apart from a bounded search.
 pub(crate) fn difference(old: &str, new: &str) -> Markup {
-    let Alignment { lines, is_coarse } = align(&Vec::from_iter(old.lines()), &Vec::from_iter(new.lines()));
+    let Alignment { lines, is_coarse } =
+        align(&Vec::from_iter(old.lines()), &Vec::from_iter(new.lines()));
     let is_shown = |index: &usize| {
         let near = index.saturating_sub(CONTEXT_LINES)..lines.len().min(index + CONTEXT_LINES + 1);
-        lines[near].iter().any(|(change, _)| *change != Change::Kept)
+        lines[near]
+            .iter()
+            .any(|(change, _)| *change != Change::Kept)
     };
-    let mut shown: Vec<usize> = (0..lines.len()).filter(is_shown).take(SHOWN_LINES_MAX + 1).collect();
+    let mut shown: Vec<usize> = (0..lines.len())
+        .filter(is_shown)
+        .take(SHOWN_LINES_MAX + 1)
+        .collect();
     let is_cut = shown.len() > SHOWN_LINES_MAX;
     shown.truncate(SHOWN_LINES_MAX);
-    let Some(last) = shown.last() else { return html! { p { "There is no difference." } } };
+    let Some(last) = shown.last() else {
+        return html! { p { "There is no difference." } };
+    };
     let gap = |length: usize| html! { @if length > 0 { span.muted { "⋯ " (count(length, "unchanged line")) } } };
     html! {
         @if is_coarse {
@@ -60,13 +68,24 @@ pub(crate) fn difference(old: &str, new: &str) -> Markup {
 }
 
 fn align<'a>(old: &[&'a str], new: &[&'a str]) -> Alignment<'a> {
-    let mut alignment = Alignment { lines: Vec::new(), is_coarse: false };
+    let mut alignment = Alignment {
+        lines: Vec::new(),
+        is_coarse: false,
+    };
     // Long texts are cut at the lines that occur once in each, such as the names of fields.
-    let anchors = if old.len().saturating_mul(new.len()) > CELLS_MAX { anchors(old, new) } else { Vec::new() };
+    let anchors = if old.len().saturating_mul(new.len()) > CELLS_MAX {
+        anchors(old, new)
+    } else {
+        Vec::new()
+    };
     let mut cells_left = CELLS_MAX;
     let (mut old_start, mut new_start) = (0, 0);
     for (old_index, new_index) in anchors {
-        alignment.add_part(&old[old_start..old_index], &new[new_start..new_index], &mut cells_left);
+        alignment.add_part(
+            &old[old_start..old_index],
+            &new[new_start..new_index],
+            &mut cells_left,
+        );
         alignment.add(Change::Kept, &old[old_index..=old_index]);
         (old_start, new_start) = (old_index + 1, new_index + 1);
     }
@@ -77,7 +96,10 @@ fn align<'a>(old: &[&'a str], new: &[&'a str]) -> Alignment<'a> {
 /// The positions of the most lines that occur once in each text, and in the same order in both.
 fn anchors(old: &[&str], new: &[&str]) -> Vec<(usize, usize)> {
     let (in_old, in_new) = (unique_positions(old), unique_positions(new));
-    let pairs: Vec<(usize, usize)> = old.iter().filter_map(|line| in_old[line].zip(*in_new.get(line)?)).collect();
+    let pairs: Vec<(usize, usize)> = old
+        .iter()
+        .filter_map(|line| in_old[line].zip(*in_new.get(line)?))
+        .collect();
     // For each length, the pair that ends an ascending chain of that length earliest.
     let mut ends: Vec<usize> = Vec::new();
     let mut predecessors = Vec::new();
@@ -99,7 +121,10 @@ fn anchors(old: &[&str], new: &[&str]) -> Vec<(usize, usize)> {
 fn unique_positions<'a>(lines: &[&'a str]) -> HashMap<&'a str, Option<usize>> {
     let mut positions = HashMap::new();
     for (index, line) in lines.iter().enumerate() {
-        positions.entry(*line).and_modify(|position| *position = None).or_insert(Some(index));
+        positions
+            .entry(*line)
+            .and_modify(|position| *position = None)
+            .or_insert(Some(index));
     }
     positions
 }
@@ -110,10 +135,19 @@ impl<'a> Alignment<'a> {
     }
 
     fn add_part(&mut self, old: &[&'a str], new: &[&'a str], cells_left: &mut usize) {
-        let head_count = old.iter().zip(new).take_while(|(old, new)| old == new).count();
+        let head_count = old
+            .iter()
+            .zip(new)
+            .take_while(|(old, new)| old == new)
+            .count();
         let (head, old) = old.split_at(head_count);
         let new = &new[head_count..];
-        let tail_count = old.iter().rev().zip(new.iter().rev()).take_while(|(old, new)| old == new).count();
+        let tail_count = old
+            .iter()
+            .rev()
+            .zip(new.iter().rev())
+            .take_while(|(old, new)| old == new)
+            .count();
         let (old, tail) = old.split_at(old.len() - tail_count);
         let new = &new[..new.len() - tail_count];
         self.add(Change::Kept, head);
@@ -171,14 +205,20 @@ mod tests {
     /// Checks that both texts can be read from their alignment, and returns the number of changed lines.
     fn changes(old: &[&str], new: &[&str]) -> usize {
         let lines = align(old, new).lines;
-        let without = |left_out| Vec::from_iter(lines.iter().filter(|it| it.0 != left_out).map(|it| it.1));
+        let without =
+            |left_out| Vec::from_iter(lines.iter().filter(|it| it.0 != left_out).map(|it| it.1));
         assert!(without(Change::Added) == old && without(Change::Removed) == new);
         lines.iter().filter(|it| it.0 != Change::Kept).count()
     }
 
     #[test]
     fn short_texts_get_the_fewest_changes() {
-        for (old, new, count) in [("", "", 0), ("", "a b", 2), ("a b c", "b c a", 2), ("a b a b", "b x b a", 4)] {
+        for (old, new, count) in [
+            ("", "", 0),
+            ("", "a b", 2),
+            ("a b c", "b c a", 2),
+            ("a b a b", "b x b a", 4),
+        ] {
             let words = |text: &'static str| Vec::from_iter(text.split_whitespace());
             assert_eq!(changes(&words(old), &words(new)), count, "{old} and {new}");
         }
@@ -196,13 +236,18 @@ mod tests {
     #[test]
     fn long_texts_without_a_distinct_line_are_compared_coarsely_and_cut() {
         let shown = difference(&"a\nb\n".repeat(50_000), &"b\nb\nc\n".repeat(50_000)).into_string();
-        assert!(shown.contains("differ widely") && shown.contains("too long") && shown.len() < 200_000);
+        assert!(
+            shown.contains("differ widely") && shown.contains("too long") && shown.len() < 200_000
+        );
     }
 
     #[test]
     fn lines_stay_text_and_distant_ones_are_left_out() {
         let shown = difference(&"same\n".repeat(10), &("same\n".repeat(10) + "<b>")).into_string();
-        assert!(shown.contains("7 unchanged lines") && shown.contains("+ &lt;b&gt;</ins>"), "{shown}");
+        assert!(
+            shown.contains("7 unchanged lines") && shown.contains("+ &lt;b&gt;</ins>"),
+            "{shown}"
+        );
         assert!(difference("a", "a").into_string().contains("no difference"));
     }
 }

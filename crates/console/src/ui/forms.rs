@@ -76,7 +76,9 @@ impl Field {
         label: &str,
         options: impl IntoIterator<Item = (impl Display, impl Display)>,
     ) -> Self {
-        let options = options.into_iter().map(|(value, label)| (value.to_string(), label.to_string()));
+        let options = options
+            .into_iter()
+            .map(|(value, label)| (value.to_string(), label.to_string()));
         Self::new(Control::Select(options.collect()), name, label)
     }
 
@@ -183,12 +185,22 @@ pub(crate) struct Form {
 impl Form {
     /// A form that makes a change. `fields` holds [`Field`]s, [`hidden`] values and any other markup.
     pub(crate) fn post(action: impl Display, fields: Markup) -> Self {
-        Self { method: "post", action: action.to_string(), class: "form", error: None, fields, buttons: Vec::new() }
+        Self {
+            method: "post",
+            action: action.to_string(),
+            class: "form",
+            error: None,
+            fields,
+            buttons: Vec::new(),
+        }
     }
 
     /// A form that leads to a view, such as a preview. Browsers drop the query of `action`.
     pub(crate) fn get(action: impl Display, fields: Markup) -> Self {
-        Self { method: "get", ..Self::post(action, fields) }
+        Self {
+            method: "get",
+            ..Self::post(action, fields)
+        }
     }
 
     /// Puts fields and buttons into one line that wraps, as for filters.
@@ -205,7 +217,8 @@ impl Form {
 
     /// Adds a button that submits. The Enter key presses the first one.
     pub(crate) fn submit(mut self, emphasis: Emphasis, label: &str) -> Self {
-        self.buttons.push(html! { button class=(emphasis.class()) { (label) } });
+        self.buttons
+            .push(html! { button class=(emphasis.class()) { (label) } });
         self
     }
 
@@ -248,6 +261,8 @@ pub(crate) struct Confirmation<'a> {
 impl Render for Confirmation<'_> {
     fn render(&self) -> Markup {
         let form = Form::post(&self.action, html! { (self.body) (self.command) });
-        form.submit(self.emphasis, self.label).cancel(&self.cancel).render()
+        form.submit(self.emphasis, self.label)
+            .cancel(&self.cancel)
+            .render()
     }
 }

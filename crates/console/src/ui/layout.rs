@@ -24,9 +24,21 @@ pub(crate) const ASSETS: [Asset; 4] = [
         content_type: "text/css; charset=utf-8",
         text: include_str!("../../assets/console.css"),
     },
-    Asset { name: "console.js", content_type: SCRIPT, text: include_str!("../../assets/console.js") },
-    Asset { name: "records.js", content_type: SCRIPT, text: include_str!("../../assets/records.js") },
-    Asset { name: "icon.svg", content_type: "image/svg+xml", text: include_str!("../../assets/icon.svg") },
+    Asset {
+        name: "console.js",
+        content_type: SCRIPT,
+        text: include_str!("../../assets/console.js"),
+    },
+    Asset {
+        name: "records.js",
+        content_type: SCRIPT,
+        text: include_str!("../../assets/records.js"),
+    },
+    Asset {
+        name: "icon.svg",
+        content_type: "image/svg+xml",
+        text: include_str!("../../assets/icon.svg"),
+    },
 ];
 
 /// An entry of the navigation.
@@ -62,7 +74,9 @@ impl Section {
 
     /// The section whose addresses start with this segment.
     pub(crate) fn of_segment(segment: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|section| section.label_and_path().1[1..] == *segment)
+        Self::ALL
+            .into_iter()
+            .find(|section| section.label_and_path().1[1..] == *segment)
     }
 
     fn label_and_path(self) -> (&'static str, &'static str) {
@@ -100,7 +114,11 @@ pub(crate) struct Page {
 impl Page {
     /// `title` is the main heading, and may be any name. Login and error pages have no `section`.
     /// The top-level elements of `body` are stacked with space between them.
-    pub(crate) fn new(section: impl Into<Option<Section>>, title: impl Into<String>, body: Markup) -> Self {
+    pub(crate) fn new(
+        section: impl Into<Option<Section>>,
+        title: impl Into<String>,
+        body: Markup,
+    ) -> Self {
         Self {
             section: section.into(),
             title: title.into(),
@@ -147,7 +165,12 @@ impl Page {
     /// The title with its trail, for the browser's tab.
     fn full_title(&self) -> String {
         let parents = self.parents.iter().rev().map(|(label, _)| label.as_str());
-        Vec::from_iter(std::iter::once(self.title.as_str()).chain(parents).chain(["Dohle"])).join(" · ")
+        Vec::from_iter(
+            std::iter::once(self.title.as_str())
+                .chain(parents)
+                .chain(["Dohle"]),
+        )
+        .join(" · ")
     }
 
     /// Loads one of the [`ASSETS`] as a module.
@@ -212,7 +235,10 @@ pub(crate) fn waiting_document(frame: &Frame<'_>, section: Option<Section>) -> S
             }
         }
     };
-    whole.into_string().trim_end_matches(DOCUMENT_END).to_owned()
+    whole
+        .into_string()
+        .trim_end_matches(DOCUMENT_END)
+        .to_owned()
 }
 
 /// What follows a [`waiting_document`]. `status` is the one that the response would have had.

@@ -30,7 +30,12 @@ impl Listing {
 
     /// For a second list on a page. With the prefix `members-`, its parameters are `members-q` and so on.
     pub(crate) fn prefixed(url: &Url, prefix: &'static str, default_sort: &'static str) -> Self {
-        let mut listing = Self { url: url.clone(), prefix, default_sort, lowercase_search: String::new() };
+        let mut listing = Self {
+            url: url.clone(),
+            prefix,
+            default_sort,
+            lowercase_search: String::new(),
+        };
         listing.lowercase_search = listing.search().to_lowercase();
         listing
     }
@@ -56,7 +61,9 @@ impl Listing {
 
     /// Sorts in the chosen direction, given the ascending comparison. Equal items keep their order.
     pub(crate) fn sort<T>(&self, items: &mut [T], ascending: impl Fn(&T, &T) -> Ordering) {
-        let mut places = self.places(items.len(), &|left, right| ascending(&items[left], &items[right]));
+        let mut places = self.places(items.len(), &|left, right| {
+            ascending(&items[left], &items[right])
+        });
         for index in 0..items.len() {
             while places[index] != index {
                 let place = places[index];
@@ -70,7 +77,13 @@ impl Listing {
     /// for each page.
     fn places(&self, count: usize, ascending: &dyn Fn(usize, usize) -> Ordering) -> Vec<usize> {
         let (mut order, is_descending) = (Vec::from_iter(0..count), self.is_descending());
-        order.sort_by(|&left, &right| if is_descending { ascending(right, left) } else { ascending(left, right) });
+        order.sort_by(|&left, &right| {
+            if is_descending {
+                ascending(right, left)
+            } else {
+                ascending(left, right)
+            }
+        });
         let mut places = vec![0; count];
         for (place, index) in order.into_iter().enumerate() {
             places[index] = place;
@@ -86,7 +99,10 @@ impl Listing {
 
     /// The number of the page that is shown, from 1.
     pub(super) fn page(&self, total: usize) -> usize {
-        self.value("page").and_then(|page| page.parse().ok()).unwrap_or(1).clamp(1, total.div_ceil(PAGE_ROWS).max(1))
+        self.value("page")
+            .and_then(|page| page.parse().ok())
+            .unwrap_or(1)
+            .clamp(1, total.div_ceil(PAGE_ROWS).max(1))
     }
 
     fn order(&self) -> &str {
@@ -94,7 +110,10 @@ impl Listing {
     }
 
     pub(super) fn value(&self, name: &str) -> Option<&str> {
-        self.url.get(&self.parameter(name)).map(str::trim).filter(|value| !value.is_empty())
+        self.url
+            .get(&self.parameter(name))
+            .map(str::trim)
+            .filter(|value| !value.is_empty())
     }
 
     pub(super) fn parameter(&self, name: &str) -> String {

@@ -17,7 +17,13 @@ pub(crate) struct Column {
 
 impl Column {
     const fn new(label: &'static str, class: &'static str) -> Self {
-        Self { label, class, sort_key: None, is_shown: true, is_minor: false }
+        Self {
+            label,
+            class,
+            sort_key: None,
+            is_shown: true,
+            is_minor: false,
+        }
     }
 
     /// Names and sentences, which may wrap.
@@ -58,7 +64,11 @@ impl Column {
     }
 
     fn classes(&self) -> String {
-        if self.is_minor { format!("{} minor", self.class) } else { self.class.to_owned() }
+        if self.is_minor {
+            format!("{} minor", self.class)
+        } else {
+            self.class.to_owned()
+        }
     }
 
     /// Leaves the column and its cells out unless `is_shown`.
@@ -109,7 +119,10 @@ impl<'a, const N: usize> Table<'a, N> {
 
     /// Adds rows, each with a cell for every column.
     pub(crate) fn rows(mut self, rows: impl IntoIterator<Item = [Markup; N]>) -> Self {
-        self.rows.extend(rows.into_iter().map(|cells| table_row(&self.columns, &cells)));
+        self.rows.extend(
+            rows.into_iter()
+                .map(|cells| table_row(&self.columns, &cells)),
+        );
         self
     }
 
@@ -155,10 +168,20 @@ impl<'a, const N: usize> Table<'a, N> {
             return html! { th class=(column.classes()) scope="col" { span { (column.label) } } };
         };
         let is_current = listing.sort_key() == key;
-        let descends_next = if is_current { !listing.is_descending() } else { column.class == "number" };
-        let next =
-            listing.start().with(&listing.parameter("sort"), format!("{}{key}", if descends_next { "-" } else { "" }));
-        let order = is_current.then_some(if listing.is_descending() { "descending" } else { "ascending" });
+        let descends_next = if is_current {
+            !listing.is_descending()
+        } else {
+            column.class == "number"
+        };
+        let next = listing.start().with(
+            &listing.parameter("sort"),
+            format!("{}{key}", if descends_next { "-" } else { "" }),
+        );
+        let order = is_current.then_some(if listing.is_descending() {
+            "descending"
+        } else {
+            "ascending"
+        });
         html! { th class=(column.classes()) scope="col" aria-sort=[order] { a href=(next.to_string()) { (column.label) } } }
     }
 
@@ -185,7 +208,10 @@ impl<'a, const N: usize> Table<'a, N> {
     }
 
     fn invalid_parameters(&self, listing: &Listing) -> Markup {
-        let is_known = self.columns.iter().any(|column| column.sort_key == Some(listing.sort_key()));
+        let is_known = self
+            .columns
+            .iter()
+            .any(|column| column.sort_key == Some(listing.sort_key()));
         html! {
             @if let Some(order) = listing.value("sort").filter(|_| !is_known) {
                 (notice(Tone::Warning, html! { "This table cannot be sorted by “" (order) "”" }, "Choose a column's heading."))
@@ -198,12 +224,18 @@ impl<'a, const N: usize> Table<'a, N> {
 
     fn empty_state(&self) -> Markup {
         match self.listing {
-            _ if !self.is_complete => empty("Unknown", "The answers that have arrived have no entry for this list."),
+            _ if !self.is_complete => empty(
+                "Unknown",
+                "The answers that have arrived have no entry for this list.",
+            ),
             Some((listing, _)) if !listing.search().is_empty() => empty(
                 html! { "No " (self.noun()) " match “" (listing.search()) "”" },
                 html! { a href=(listing.start().without(&listing.parameter("q")).to_string()) { "Show all" } },
             ),
-            _ => self.empty.clone().unwrap_or_else(|| empty(html! { "No " (self.noun()) }, "")),
+            _ => self
+                .empty
+                .clone()
+                .unwrap_or_else(|| empty(html! { "No " (self.noun()) }, "")),
         }
     }
 }

@@ -114,7 +114,11 @@ pub(super) fn compact_text(mut value: f64) -> String {
     if value > 0.0 && value < 0.05 {
         return format!("<0.1{}", units[unit]);
     }
-    let digits = if value < 9.95 { format!("{value:.1}") } else { format!("{value:.0}") };
+    let digits = if value < 9.95 {
+        format!("{value:.1}")
+    } else {
+        format!("{value:.0}")
+    };
     format!("{}{}", digits.trim_end_matches(".0"), units[unit])
 }
 
@@ -125,7 +129,12 @@ pub(crate) fn duration(length: Duration) -> Markup {
 
 /// A [`duration`] in milliseconds. A negative one is [`absent`].
 pub(crate) fn duration_ms(milliseconds: i64) -> Markup {
-    or_absent(u64::try_from(milliseconds).ok().map(Duration::from_millis).map(duration))
+    or_absent(
+        u64::try_from(milliseconds)
+            .ok()
+            .map(Duration::from_millis)
+            .map(duration),
+    )
 }
 
 /// Milliseconds since 1970 as `2026-03-01 12:00:05 UTC`. A negative time is [`absent`].
@@ -147,8 +156,10 @@ fn formatted_time(timestamp_ms: i64, format: &str) -> Markup {
 
 /// A time that no calendar reaches, which a producer may well set, is shown as its number.
 pub(super) fn time_text(timestamp_ms: i64, format: &str) -> String {
-    DateTime::from_timestamp_millis(timestamp_ms)
-        .map_or_else(|| timestamp_ms.to_string(), |time| time.format(format).to_string())
+    DateTime::from_timestamp_millis(timestamp_ms).map_or_else(
+        || timestamp_ms.to_string(),
+        |time| time.format(format).to_string(),
+    )
 }
 
 /// A past time as `3 min ago`, with the [`time`] as a tooltip. A negative time is [`absent`].
@@ -157,7 +168,10 @@ pub(crate) fn ago(timestamp_ms: i64, now_ms: i64) -> Markup {
         return absent();
     }
     let seconds = u64::try_from(now_ms.saturating_sub(timestamp_ms) / 1000).unwrap_or(0);
-    let unit = [86_400, 3600, 60].into_iter().find(|unit| seconds >= *unit).unwrap_or(1);
+    let unit = [86_400, 3600, 60]
+        .into_iter()
+        .find(|unit| seconds >= *unit)
+        .unwrap_or(1);
     html! {
         span.time title=(time_text(timestamp_ms, "%Y-%m-%d %H:%M:%S UTC")) {
             @if seconds == 0 { "just now" } @else { (duration(Duration::from_secs(seconds - seconds % unit))) " ago" }
@@ -168,7 +182,11 @@ pub(crate) fn ago(timestamp_ms: i64, now_ms: i64) -> Markup {
 /// Values with commas between them, or [`absent`] if there are none.
 pub(crate) fn list(values: impl IntoIterator<Item: Render>) -> Markup {
     let mut values = values.into_iter();
-    or_absent(values.next().map(|first| html! { (first) @for value in values { ", " (value) } }))
+    or_absent(
+        values
+            .next()
+            .map(|first| html! { (first) @for value in values { ", " (value) } }),
+    )
 }
 
 /// Milliseconds since 1970 as `12:05 UTC`.

@@ -76,7 +76,12 @@ impl Balancer {
     /// Starts without any history.
     #[must_use]
     pub fn new(settings: BalanceSettings) -> Self {
-        Self { settings, history: History::default(), has_unfilled_broker: false, active: None }
+        Self {
+            settings,
+            history: History::default(),
+            has_unfilled_broker: false,
+            active: None,
+        }
     }
 
     /// Uses other settings from the next check on. A plan in progress goes on with them, unless balancing is turned
@@ -94,11 +99,20 @@ impl Balancer {
         let run = image.balance_run();
         let has_run = self.history.had_run || run.is_under_way();
         let mover = |key: PartitionKey, partition: &PartitionImage| {
-            let is_own = run.moves.get(&key).is_some_and(|own| heads_for(partition, &own.to));
-            if is_own || (has_run && !is_in_progress(partition)) { Mover::Balancer } else { Mover::User }
+            let is_own = run
+                .moves
+                .get(&key)
+                .is_some_and(|own| heads_for(partition, &own.to));
+            if is_own || (has_run && !is_in_progress(partition)) {
+                Mover::Balancer
+            } else {
+                Mover::User
+            }
         };
         self.history.observe(image, &run, &mover, now);
-        self.history.moved.retain(|_, (_, at)| now < *at + self.settings.cooldown);
+        self.history
+            .moved
+            .retain(|_, (_, at)| now < *at + self.settings.cooldown);
         // The active controller takes care of them. If it does not finish, the run is in the metadata.
         if run.trigger == Some(Trigger::NewBroker) {
             self.history.forget_new_brokers();
@@ -107,17 +121,32 @@ impl Balancer {
 
     /// Returns what the active controller should do now, if anything. The image must include the previous step. A check
     /// that plans can take seconds.
-    pub fn check(&mut self, image: &Arc<Image>, reports: &LoadReports, now: Duration) -> Option<BalanceStep> {
+    pub fn check(
+        &mut self,
+        image: &Arc<Image>,
+        reports: &LoadReports,
+        now: Duration,
+    ) -> Option<BalanceStep> {
         let run = image.balance_run();
         let mut state = self.follow(image, &run, now);
-        state.arrivals.extend(run.moves.iter().flat_map(|(key, own)| own.added().map(move |id| ((*key, id), now))));
-        state.arrivals.retain(|(_, id), copied_at| reports.predates(*id, *copied_at));
+        state.arrivals.extend(
+            run.moves
+                .iter()
+                .flat_map(|(key, own)| own.added().map(move |id| ((*key, id), now))),
+        );
+        state
+            .arrivals
+            .retain(|(_, id), copied_at| reports.predates(*id, *copied_at));
         // Turning balancing off ends a run. One for a new broker goes on when it is turned on again.
-        self.has_unfilled_broker |= !self.settings.is_enabled && run.trigger == Some(Trigger::NewBroker);
-        let is_over = |key: &PartitionKey| find(image, *key).is_none_or(|(_, partition)| !is_in_progress(partition));
+        self.has_unfilled_broker |=
+            !self.settings.is_enabled && run.trigger == Some(Trigger::NewBroker);
+        let is_over = |key: &PartitionKey| {
+            find(image, *key).is_none_or(|(_, partition)| !is_in_progress(partition))
+        };
         let remaining = run.moves.keys().filter(|key| !is_over(key)).count();
         let in_progress = copying(image, &run).count();
-        let hopeless = copying(image, &run).filter(|(key, own)| self.is_hopeless(image, reports, **key, own, now));
+        let hopeless = copying(image, &run)
+            .filter(|(key, own)| self.is_hopeless(image, reports, **key, own, now));
         let mut step = BalanceStep {
             trigger: run.trigger.filter(|_| self.settings.is_enabled),
             cancelled: hopeless.map(|(key, _)| *key).collect(),
@@ -125,7 +154,9 @@ impl Balancer {
             throttled_rate: self.settings.throttled_rate,
             ..BalanceStep::default()
         };
-        state.deadlines.enforce(&mut step, image, &run, &self.history, &self.settings, now);
+        state
+            .deadlines
+            .enforce(&mut step, image, &run, &self.history, &self.settings, now);
         if self.settings.is_enabled {
             self.start_moves(&mut state, &mut step, image, reports, &run, now);
         }
@@ -137,13 +168,22 @@ impl Balancer {
             tracing::info!(reason, "automatic balancing has finished");
         }
         if let Some(queue) = &state.queue {
-            let numbered = queue.iter().take(SHOWN_MAX).zip(state.total - queue.len()..);
-            let next = numbered.map(|((key, planned), position)| (*key, (position, planned.clone()))).collect();
-            step.preview = PlanPreview { total: state.total, next };
+            let numbered = queue
+                .iter()
+                .take(SHOWN_MAX)
+                .zip(state.total - queue.len()..);
+            let next = numbered
+                .map(|((key, planned), position)| (*key, (position, planned.clone())))
+                .collect();
+            step.preview = PlanPreview {
+                total: state.total,
+                next,
+            };
         }
         // A user's reassignment may rely on the same rates, and a command that was killed restores them when it is
         // resumed. `dohle rebalance` also restores them after its last move.
-        let is_used = !self.history.foreign_moves.is_empty() || !image.client_metrics(JOURNAL_SUBSCRIPTION).is_empty();
+        let is_used = !self.history.foreign_moves.is_empty()
+            || !image.client_metrics(JOURNAL_SUBSCRIPTION).is_empty();
         let are_rates_free = remaining == 0 && !is_used && !state.pauses.expects_user(now);
         step.removes_rates = is_idle && are_rates_free && !run.rates.is_empty();
         if in_progress > 0 && now >= state.next_progress {
@@ -156,18 +196,33 @@ impl Balancer {
                 "automatic balancing is copying partitions"
             );
         }
-        state.cancelled = step.cancelled.iter().map(|key| (*key, run.moves[key].clone())).collect();
-        state.requested = step.started.iter().map(|(key, own)| (*key, own.to.clone())).collect();
-        state.moving = run.moves.keys().chain(step.started.iter().map(|(key, _)| key)).copied().collect();
+        state.cancelled = step
+            .cancelled
+            .iter()
+            .map(|key| (*key, run.moves[key].clone()))
+            .collect();
+        state.requested = step
+            .started
+            .iter()
+            .map(|(key, own)| (*key, own.to.clone()))
+            .collect();
+        state.moving = run
+            .moves
+            .keys()
+            .chain(step.started.iter().map(|(key, _)| key))
+            .copied()
+            .collect();
         if !step.cancelled.is_empty() {
             (state.queue, state.next_repair) = (None, now);
             state.pauses.note_change(&self.settings, now);
         }
         self.active = Some(state);
         let has_other_rate = own_rates(image, &run).any(|(_, rate)| *rate != step.throttled_rate);
-        let has_moves = !step.started.is_empty() || !step.cancelled.is_empty() || !step.unthrottled.is_empty();
+        let has_moves =
+            !step.started.is_empty() || !step.cancelled.is_empty() || !step.unthrottled.is_empty();
         let has_work = has_moves || step.removes_rates || has_other_rate;
-        let has_changed = remaining < run.moves.len() || (step.trigger, step.planned) != (run.trigger, run.planned);
+        let has_changed = remaining < run.moves.len()
+            || (step.trigger, step.planned) != (run.trigger, run.planned);
         (has_work || has_changed || step.preview != run.preview).then_some(step)
     }
 
@@ -175,7 +230,10 @@ impl Balancer {
     fn follow(&mut self, image: &Arc<Image>, run: &BalanceRun, now: Duration) -> ActiveState {
         let mut state = self.active.take().unwrap_or_else(|| {
             self.stand_by(image, now);
-            let mut state = ActiveState { began: now, ..ActiveState::default() };
+            let mut state = ActiveState {
+                began: now,
+                ..ActiveState::default()
+            };
             state.pauses.note_change(&self.settings, now);
             state
         });
@@ -185,23 +243,38 @@ impl Balancer {
                 let is_known = |id| own.from.contains(id) || own.to.contains(id);
                 !is_in_progress(partition) && partition.replicas.iter().all(is_known)
             };
-            let is_own = state.requested.get(&key).is_some_and(|to| heads_for(partition, to))
+            let is_own = state
+                .requested
+                .get(&key)
+                .is_some_and(|to| heads_for(partition, to))
                 || state.cancelled.get(&key).is_some_and(is_end_of);
             if is_own { Mover::Balancer } else { Mover::User }
         };
         let changes = self.history.observe(image, run, &mover, now);
         let settings = &self.settings;
-        self.history.moved.retain(|_, (_, at)| now < *at + settings.cooldown);
-        if state.pauses.note_users(image, &self.history, &changes, settings, now) {
+        self.history
+            .moved
+            .retain(|_, (_, at)| now < *at + settings.cooldown);
+        if state
+            .pauses
+            .note_users(image, &self.history, &changes, settings, now)
+        {
             state.imbalanced_since.clear();
         }
-        if changes.reassigned.iter().any(|key| state.moving.contains(key)) {
+        if changes
+            .reassigned
+            .iter()
+            .any(|key| state.moving.contains(key))
+        {
             state.pauses.note_overruling(settings, now);
         }
         if changes.of_brokers {
             state.pauses.note_change(settings, now);
         }
-        let lost = settings.absence_max.map(|limit| self.history.away_for(limit, now)).unwrap_or_default();
+        let lost = settings
+            .absence_max
+            .map(|limit| self.history.away_for(limit, now))
+            .unwrap_or_default();
         let has_new_loss = !lost.is_subset(&state.lost);
         state.lost = lost;
         if has_new_loss && self.absent_brokers(&state, image).is_empty() {
@@ -217,18 +290,30 @@ impl Balancer {
     }
 
     /// Whether a move waits for a broker that will not take the replica, or should not.
-    fn is_hopeless(&self, image: &Image, reports: &LoadReports, key: PartitionKey, own: &Move, now: Duration) -> bool {
+    fn is_hopeless(
+        &self,
+        image: &Image,
+        reports: &LoadReports,
+        key: PartitionKey,
+        own: &Move,
+        now: Duration,
+    ) -> bool {
         let has_lost_disk = |id: BrokerId| {
             let directory = find(image, key).and_then(|(_, partition)| partition.directory_of(id));
             match directory {
                 None | Some(DirectoryId::UNASSIGNED | DirectoryId::MIGRATING) => false,
-                Some(directory) => image.broker(id).is_some_and(|broker| !broker.log_directories.contains(&directory)),
+                Some(directory) => image
+                    .broker(id)
+                    .is_some_and(|broker| !broker.log_directories.contains(&directory)),
             }
         };
-        own.added().any(|id| match self.history.away_since.get(&id) {
-            Some(since) => now >= *since + self.settings.delay,
-            None => !is_open(image, id) || reports.room_bytes(id) == Some(0) || has_lost_disk(id),
-        })
+        own.added()
+            .any(|id| match self.history.away_since.get(&id) {
+                Some(since) => now >= *since + self.settings.delay,
+                None => {
+                    !is_open(image, id) || reports.room_bytes(id) == Some(0) || has_lost_disk(id)
+                }
+            })
     }
 
     /// Adds the moves to a step that may start now, and plans if there are none. The log names an obstacle if there is
@@ -243,7 +328,9 @@ impl Balancer {
         now: Duration,
     ) {
         let obstacle = state.pauses.obstacle(&self.history, &self.settings, now);
-        let has_work = run.trigger.is_some() || self.history.has_new_broker() || !self.history.away_since.is_empty();
+        let has_work = run.trigger.is_some()
+            || self.history.has_new_broker()
+            || !self.history.away_since.is_empty();
         let named = obstacle.filter(|_| has_work);
         if let Some(named) = named.filter(|_| named != state.obstacle) {
             let reassigned = names(image, &self.history.foreign_moves);
@@ -254,21 +341,38 @@ impl Balancer {
             return;
         }
         // A new controller lacks reports at first, without which a repair could fill a disk.
-        let awaits_reports = now < state.began + self.settings.delay && !reports.missing(image).is_empty();
-        let is_repair_due =
-            now >= state.next_repair && !awaits_reports && !self.absent_brokers(state, image).is_empty();
+        let awaits_reports =
+            now < state.began + self.settings.delay && !reports.missing(image).is_empty();
+        let is_repair_due = now >= state.next_repair
+            && !awaits_reports
+            && !self.absent_brokers(state, image).is_empty();
         // A repair that was impossible at first does not wait for the end of a plan that has begun since.
         let is_repairing = state.queue.is_some() && run.trigger == Some(Trigger::AbsentBroker);
         if (is_repair_due && !is_repairing) || (state.queue.is_none() && obstacle.is_none()) {
             step.trigger = self.plan(state, image, reports, run, is_repair_due, now);
         }
         let is_repair = step.trigger == Some(Trigger::AbsentBroker);
-        let Some(queue) = state.queue.as_mut().filter(|_| is_repair || obstacle.is_none()) else { return };
-        step.started = next_moves(queue, self.settings.moves_max.saturating_sub(copying(image, run).count()));
+        let Some(queue) = state
+            .queue
+            .as_mut()
+            .filter(|_| is_repair || obstacle.is_none())
+        else {
+            return;
+        };
+        step.started = next_moves(
+            queue,
+            self.settings
+                .moves_max
+                .saturating_sub(copying(image, run).count()),
+        );
         if is_repair && step.started.is_empty() && !queue.is_empty() {
             // Moves that only even out the cluster may take hours, and make way.
-            let optional = copying(image, run).filter(|(_, own)| !own.from.iter().any(|id| state.lost.contains(id)));
-            step.cancelled = optional.map(|(key, _)| *key).chain(step.cancelled.iter().copied()).collect();
+            let optional = copying(image, run)
+                .filter(|(_, own)| !own.from.iter().any(|id| state.lost.contains(id)));
+            step.cancelled = optional
+                .map(|(key, _)| *key)
+                .chain(step.cancelled.iter().copied())
+                .collect();
             step.cancelled.sort_unstable();
             step.cancelled.dedup();
         }
@@ -288,7 +392,8 @@ impl Balancer {
         // A plan cannot account for a partition that is between two assignments, or for room that is not yet reported.
         // Only lost replicas are too urgent to wait for that.
         let is_copying = copying(image, run).next().is_some();
-        let is_moving = |key| find(image, key).is_some_and(|(_, partition)| is_in_progress(partition));
+        let is_moving =
+            |key| find(image, key).is_some_and(|(_, partition)| is_in_progress(partition));
         let absent = self.absent_brokers(state, image);
         self.has_unfilled_broker |= run.trigger == Some(Trigger::NewBroker);
         let trigger = if is_repair_due {
@@ -299,7 +404,9 @@ impl Balancer {
         } else if self.has_unfilled_broker || self.history.has_new_broker() {
             self.history.forget_new_brokers();
             Trigger::NewBroker
-        } else if run.trigger == Some(Trigger::Imbalance) || self.has_lasting_imbalance(state, image, reports, now) {
+        } else if run.trigger == Some(Trigger::Imbalance)
+            || self.has_lasting_imbalance(state, image, reports, now)
+        {
             Trigger::Imbalance
         } else {
             return None;
@@ -310,7 +417,12 @@ impl Balancer {
             Some((Mover::Balancer, _)) => trigger == Trigger::Imbalance && !is_badly_spread,
             None => false,
         };
-        let cooling = self.history.moved.keys().filter(|key| cools_down(**key, false)).count();
+        let cooling = self
+            .history
+            .moved
+            .keys()
+            .filter(|key| cools_down(**key, false))
+            .count();
         if cooling > 0 {
             tracing::info!(
                 partitions = cooling,
@@ -324,11 +436,16 @@ impl Balancer {
         let goal = match trigger {
             Trigger::AbsentBroker => Goal::Drain,
             Trigger::NewBroker | Trigger::Imbalance => Goal::Balance {
-                tolerance_percent: u32::try_from(self.settings.imbalance_percentage / 2).unwrap_or(u32::MAX),
+                tolerance_percent: u32::try_from(self.settings.imbalance_percentage / 2)
+                    .unwrap_or(u32::MAX),
             },
         };
-        let Planned { mut moves, stuck, full, worse_spread } =
-            Survey::new(image, reports, &state.arrivals, &absent, &stays).plan(goal);
+        let Planned {
+            mut moves,
+            stuck,
+            full,
+            worse_spread,
+        } = Survey::new(image, reports, &state.arrivals, &absent, &stays).plan(goal);
         moves.sort_by_key(|(key, _)| state.deadlines.is_too_slow(*key));
         if !worse_spread.is_empty() {
             tracing::warn!(
@@ -376,7 +493,11 @@ impl Balancer {
     /// network, and the others could hardly take their replicas.
     fn absent_brokers(&self, state: &ActiveState, image: &Image) -> BTreeSet<BrokerId> {
         let active = image.brokers().filter(|broker| broker.is_active()).count();
-        if self.history.away_since.len() < active { state.lost.clone() } else { BTreeSet::new() }
+        if self.history.away_since.len() < active {
+            state.lost.clone()
+        } else {
+            BTreeSet::new()
+        }
     }
 
     fn has_lasting_imbalance(
@@ -392,14 +513,18 @@ impl Balancer {
         state.next_measurement = now + self.settings.report_interval();
         let stays = |key, _| {
             matches!(self.history.moved.get(&key), Some((Mover::User, _)))
-                || find(image, key).is_some_and(|(topic, _)| is_exempt(image, topic, Some(Trigger::Imbalance)))
+                || find(image, key)
+                    .is_some_and(|(topic, _)| is_exempt(image, topic, Some(Trigger::Imbalance)))
         };
         let survey = Survey::new(image, reports, &state.arrivals, &BTreeSet::new(), &stays);
         let imbalances = survey.imbalances(self.settings.imbalance_percentage);
         let since = |it: &Imbalance| (*it, state.imbalanced_since.get(it).copied().unwrap_or(now));
         state.imbalanced_since = imbalances.keys().map(since).collect();
-        let has_lasted = |it: &Imbalance| now >= state.imbalanced_since[it] + self.settings.imbalance_duration;
-        let Some((_, imbalance)) = imbalances.iter().find(|(it, _)| has_lasted(it)) else { return false };
+        let has_lasted =
+            |it: &Imbalance| now >= state.imbalanced_since[it] + self.settings.imbalance_duration;
+        let Some((_, imbalance)) = imbalances.iter().find(|(it, _)| has_lasted(it)) else {
+            return false;
+        };
         tracing::info!(
             imbalance,
             "an imbalance has lasted; planning with the partitions that have not been moved lately"
@@ -415,10 +540,15 @@ fn ids(brokers: &BTreeSet<BrokerId>) -> Vec<i32> {
 }
 
 /// Takes moves from the queue, of which at most `copies_max` copy a partition.
-fn next_moves(queue: &mut VecDeque<(PartitionKey, Move)>, mut copies_max: usize) -> Vec<(PartitionKey, Move)> {
+fn next_moves(
+    queue: &mut VecDeque<(PartitionKey, Move)>,
+    mut copies_max: usize,
+) -> Vec<(PartitionKey, Move)> {
     let mut moves = Vec::new();
     while let Some((_, next)) = queue.front().filter(|_| moves.len() < STEP_MAX) {
-        let Some(left) = copies_max.checked_sub(usize::from(next.copies())) else { break };
+        let Some(left) = copies_max.checked_sub(usize::from(next.copies())) else {
+            break;
+        };
         copies_max = left;
         moves.extend(queue.pop_front());
     }

@@ -40,11 +40,17 @@ impl Deadlines {
         now: Duration,
     ) {
         let timeout = settings.move_timeout;
-        let lost = settings.absence_max.map(|limit| history.away_for(limit, now)).unwrap_or_default();
-        self.cancelled.retain(|_, at| run.trigger.is_some() || now < *at + settings.cooldown);
+        let lost = settings
+            .absence_max
+            .map(|limit| history.away_for(limit, now))
+            .unwrap_or_default();
+        self.cancelled
+            .retain(|_, at| run.trigger.is_some() || now < *at + settings.cooldown);
         self.unthrottled.retain(|key| run.moves.contains_key(key));
         let mut cancelled = Vec::new();
-        for (key, own) in copying(image, run).filter(|(key, _)| history.has_moved_for(**key, timeout, now)) {
+        for (key, own) in
+            copying(image, run).filter(|(key, _)| history.has_moved_for(**key, timeout, now))
+        {
             let is_repair = own.from.iter().any(|id| lost.contains(id));
             if !is_repair || history.has_moved_for(*key, 2 * timeout, now) {
                 cancelled.push(*key);
@@ -64,10 +70,15 @@ impl Deadlines {
                 "these moves have outlasted auto.balance.move.timeout.ms: raise it, or the throttled rates"
             );
         }
-        self.cancelled.extend(cancelled.iter().map(|key| (*key, now)));
+        self.cancelled
+            .extend(cancelled.iter().map(|key| (*key, now)));
         step.cancelled.extend(cancelled);
 
-        let of_users = history.foreign_moves.iter().copied().filter(|key| history.has_moved_for(*key, timeout, now));
+        let of_users = history
+            .foreign_moves
+            .iter()
+            .copied()
+            .filter(|key| history.has_moved_for(*key, timeout, now));
         let former = std::mem::replace(&mut self.of_users, of_users.collect());
         if settings.is_enabled && !self.of_users.is_subset(&former) {
             tracing::warn!(

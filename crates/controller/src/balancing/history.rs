@@ -59,17 +59,25 @@ pub(super) struct History {
 impl History {
     /// Whether a new broker waits for its plan.
     pub(super) fn has_new_broker(&self) -> bool {
-        self.new_brokers.iter().any(|id| self.active.contains_key(id))
+        self.new_brokers
+            .iter()
+            .any(|id| self.active.contains_key(id))
     }
 
     /// The brokers with replicas that have been away for at least `limit`.
     pub(super) fn away_for(&self, limit: Duration, now: Duration) -> BTreeSet<BrokerId> {
-        self.away_since.iter().filter(|(_, since)| now >= **since + limit).map(|(id, _)| *id).collect()
+        self.away_since
+            .iter()
+            .filter(|(_, since)| now >= **since + limit)
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// Whether the move of a partition has been in progress for at least `limit`.
     pub(super) fn has_moved_for(&self, key: PartitionKey, limit: Duration, now: Duration) -> bool {
-        self.moving_since.get(&key).is_some_and(|since| now >= *since + limit)
+        self.moving_since
+            .get(&key)
+            .is_some_and(|since| now >= *since + limit)
     }
 
     /// Notes that a plan has included all brokers that are active.
@@ -86,7 +94,10 @@ impl History {
         now: Duration,
     ) -> ClusterChanges {
         let before = self.image.replace(Arc::clone(image));
-        if before.as_ref().is_some_and(|before| before.metadata_offset() == image.metadata_offset()) {
+        if before
+            .as_ref()
+            .is_some_and(|before| before.metadata_offset() == image.metadata_offset())
+        {
             return ClusterChanges::default();
         }
         let mut changes = ClusterChanges::default();
@@ -95,30 +106,48 @@ impl History {
         let mut moving_since = std::mem::take(&mut self.moving_since);
         for topic in image.topics() {
             // By name, because the next topic is then close in memory.
-            let earlier = before.as_ref().and_then(|before| before.topic(&topic.name)).filter(|it| it.id == topic.id);
+            let earlier = before
+                .as_ref()
+                .and_then(|before| before.topic(&topic.name))
+                .filter(|it| it.id == topic.id);
             let keys = (topic.id, PartitionIndex(0))..=(topic.id, PartitionIndex(i32::MAX));
-            if earlier.is_some_and(|earlier| Arc::ptr_eq(earlier, topic)) && moving_since.range(keys).next().is_none() {
+            if earlier.is_some_and(|earlier| Arc::ptr_eq(earlier, topic))
+                && moving_since.range(keys).next().is_none()
+            {
                 continue;
             }
             let earlier = earlier.filter(|earlier| !Arc::ptr_eq(earlier, topic));
             for (index, partition) in topic.partitions() {
                 let key = (topic.id, index);
-                if is_in_progress(partition) && !run.moves.get(&key).is_some_and(|own| heads_for(partition, &own.to)) {
+                if is_in_progress(partition)
+                    && !run
+                        .moves
+                        .get(&key)
+                        .is_some_and(|own| heads_for(partition, &own.to))
+                {
                     self.foreign_moves.push(key);
                 }
                 let earlier = earlier.and_then(|earlier| earlier.partition(index));
-                if let Some(earlier) = earlier.filter(|earlier| !target_of(earlier).eq(target_of(partition))) {
+                if let Some(earlier) =
+                    earlier.filter(|earlier| !target_of(earlier).eq(target_of(partition)))
+                {
                     let mover = mover(key, partition);
-                    let is_cordoned = |id: BrokerId| image.broker(id).is_some_and(|broker| broker.is_cordoned());
-                    let is_drained =
-                        target_of(earlier).any(|id| is_cordoned(id) && target_of(partition).all(|it| it != id));
-                    let is_planned = is_drained || self.journal.explains(topic, index, partition, now);
-                    self.moved.insert(key, (if is_planned { Mover::Balancer } else { mover }, now));
-                    changes.reassigned.extend((mover == Mover::User).then_some(key));
+                    let is_cordoned =
+                        |id: BrokerId| image.broker(id).is_some_and(|broker| broker.is_cordoned());
+                    let is_drained = target_of(earlier)
+                        .any(|id| is_cordoned(id) && target_of(partition).all(|it| it != id));
+                    let is_planned =
+                        is_drained || self.journal.explains(topic, index, partition, now);
+                    self.moved
+                        .insert(key, (if is_planned { Mover::Balancer } else { mover }, now));
+                    changes
+                        .reassigned
+                        .extend((mover == Mover::User).then_some(key));
                     moving_since.remove(&key);
                 }
                 if is_in_progress(partition) {
-                    self.moving_since.insert(key, moving_since.get(&key).copied().unwrap_or(now));
+                    self.moving_since
+                        .insert(key, moving_since.get(&key).copied().unwrap_or(now));
                 }
             }
         }
@@ -126,7 +155,8 @@ impl History {
         // A topic may be created on a new broker before it has been seen empty.
         if let Some(before) = before.filter(|_| !self.hosts.is_empty()) {
             let ids = image.brokers().map(|broker| broker.id);
-            self.new_brokers.extend(ids.filter(|id| before.broker(*id).is_none() && !self.hosts.contains(id)));
+            self.new_brokers
+                .extend(ids.filter(|id| before.broker(*id).is_none() && !self.hosts.contains(id)));
         }
         let hosts = image.partition_counts().replicas.keys().copied().collect();
         changes.of_brokers = self.observe_brokers(image, hosts, now);
@@ -135,12 +165,22 @@ impl History {
 
     fn observe_brokers(&mut self, image: &Image, hosts: BTreeSet<BrokerId>, now: Duration) -> bool {
         let away = hosts.iter().filter(|id| !image.is_active(**id));
-        self.away_since = away.map(|id| (*id, self.away_since.get(id).copied().unwrap_or(now))).collect();
+        self.away_since = away
+            .map(|id| (*id, self.away_since.get(id).copied().unwrap_or(now)))
+            .collect();
         // A broker that loses its last replica while it could take more is meant to be empty.
         self.known_empty.extend(self.hosts.difference(&hosts));
-        self.known_empty.retain(|id| is_open(image, *id) && !hosts.contains(id));
-        self.new_brokers.retain(|id| image.broker(*id).is_some_and(|broker| !broker.is_cordoned()));
-        for broker in image.brokers().filter(|broker| is_open(image, broker.id) && !hosts.contains(&broker.id)) {
+        self.known_empty
+            .retain(|id| is_open(image, *id) && !hosts.contains(id));
+        self.new_brokers.retain(|id| {
+            image
+                .broker(*id)
+                .is_some_and(|broker| !broker.is_cordoned())
+        });
+        for broker in image
+            .brokers()
+            .filter(|broker| is_open(image, broker.id) && !hosts.contains(&broker.id))
+        {
             // The first brokers of a cluster get their replicas as topics are created.
             if self.known_empty.insert(broker.id) && !hosts.is_empty() {
                 self.new_brokers.insert(broker.id);
@@ -148,7 +188,9 @@ impl History {
         }
         self.hosts = hosts;
         let active = image.brokers().filter(|broker| broker.is_active());
-        let active = active.map(|broker| (broker.id, (broker.epoch, !broker.is_cordoned()))).collect();
+        let active = active
+            .map(|broker| (broker.id, (broker.epoch, !broker.is_cordoned())))
+            .collect();
         std::mem::replace(&mut self.active, active) != self.active
     }
 }
@@ -172,10 +214,23 @@ mod tests {
             adding_replicas: vec![2],
             ..Default::default()
         };
-        let records = [TopicRecord { name: "t".to_owned(), topic_id }.into(), moving.into()];
-        let (image, mut history) = (Image::from_records(0, &records).unwrap(), History::default());
+        let records = [
+            TopicRecord {
+                name: "t".to_owned(),
+                topic_id,
+            }
+            .into(),
+            moving.into(),
+        ];
+        let (image, mut history) = (
+            Image::from_records(0, &records).unwrap(),
+            History::default(),
+        );
         for second in 0..3_u8 {
-            let (image, now) = (Arc::new(image.at(second.into())), Duration::from_secs(second.into()));
+            let (image, now) = (
+                Arc::new(image.at(second.into())),
+                Duration::from_secs(second.into()),
+            );
             history.observe(&image, &BalanceRun::default(), &|_, _| Mover::User, now);
             let key = (TopicId(topic_id), PartitionIndex(0));
             assert_eq!(history.foreign_moves, [key]);

@@ -26,7 +26,10 @@ pub(super) struct Journal {
 
 impl Journal {
     pub(super) fn observe(&mut self, image: &Image, now: Duration) {
-        let text = image.client_metrics(JOURNAL_SUBSCRIPTION).remove("metrics").unwrap_or_default();
+        let text = image
+            .client_metrics(JOURNAL_SUBSCRIPTION)
+            .remove("metrics")
+            .unwrap_or_default();
         let of_move = |entry: &str| match entry.trim().split('/').collect::<Vec<_>>()[..] {
             ["move", topic, index, _, _, to, ..] => Some([topic, index, to].map(str::to_owned)),
             _ => None,
@@ -47,8 +50,12 @@ impl Journal {
         partition: &PartitionImage,
         now: Duration,
     ) -> bool {
-        let to = target_of(partition).map(|id| id.to_string()).collect::<Vec<_>>().join("+");
-        self.moves.contains(&[topic.name.to_string(), index.to_string(), to])
+        let to = target_of(partition)
+            .map(|id| id.to_string())
+            .collect::<Vec<_>>()
+            .join("+");
+        self.moves
+            .contains(&[topic.name.to_string(), index.to_string(), to])
             || (!is_in_progress(partition) && self.changed_at.is_some_and(|at| now < at + STEP_MAX))
     }
 }

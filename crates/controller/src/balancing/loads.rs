@@ -31,24 +31,42 @@ struct Report {
 }
 
 impl LoadReports {
-    pub(crate) fn add(&mut self, image: &Image, request: &ReportLoadRequest, now: Duration) -> ReportLoadResponse {
+    pub(crate) fn add(
+        &mut self,
+        image: &Image,
+        request: &ReportLoadRequest,
+        now: Duration,
+    ) -> ReportLoadResponse {
         match check_epoch(image, BrokerId(request.broker_id), request.broker_epoch) {
             Ok(broker) => {
                 let room_bytes = u64::try_from(request.room_bytes).ok();
                 self.0.insert(
                     broker.id,
-                    Report { at: now, partitions: request.partitions.as_slice().into(), room_bytes },
+                    Report {
+                        at: now,
+                        partitions: request.partitions.as_slice().into(),
+                        room_bytes,
+                    },
                 );
                 ReportLoadResponse::default()
             }
-            Err(error) => ReportLoadResponse { error_code: error.code() },
+            Err(error) => ReportLoadResponse {
+                error_code: error.code(),
+            },
         }
     }
 
     /// Those that are recent.
     pub(crate) fn recent(&self, now: Duration) -> Self {
-        let recent = self.0.iter().filter(|(_, report)| now < report.at + AGE_MAX);
-        Self(recent.map(|(broker, report)| (*broker, report.clone())).collect())
+        let recent = self
+            .0
+            .iter()
+            .filter(|(_, report)| now < report.at + AGE_MAX);
+        Self(
+            recent
+                .map(|(broker, report)| (*broker, report.clone()))
+                .collect(),
+        )
     }
 
     /// How many bytes of further replicas a broker may take, if it has told.
@@ -58,12 +76,16 @@ impl LoadReports {
 
     /// Whether the room that a broker has reported may predate a time.
     pub(super) fn predates(&self, broker: BrokerId, time: Duration) -> bool {
-        self.0.get(&broker).is_some_and(|report| report.at < time + MEASURING_MAX)
+        self.0
+            .get(&broker)
+            .is_some_and(|report| report.at < time + MEASURING_MAX)
     }
 
     /// The active brokers without a report.
     pub(super) fn missing(&self, image: &Image) -> Vec<i32> {
-        let silent = image.brokers().filter(|broker| broker.is_active() && !self.0.contains_key(&broker.id));
+        let silent = image
+            .brokers()
+            .filter(|broker| broker.is_active() && !self.0.contains_key(&broker.id));
         silent.map(|broker| broker.id.0).collect()
     }
 
@@ -71,7 +93,16 @@ impl LoadReports {
     pub(super) fn by_partition(&self) -> BTreeMap<PartitionKey, &PartitionLoad> {
         let mut reports: Vec<_> = self.0.values().collect();
         reports.sort_by_key(|report| report.at);
-        let loads = reports.into_iter().flat_map(|report| report.partitions.iter());
-        loads.map(|load| ((TopicId(load.topic_id), PartitionIndex(load.partition_index)), load)).collect()
+        let loads = reports
+            .into_iter()
+            .flat_map(|report| report.partitions.iter());
+        loads
+            .map(|load| {
+                (
+                    (TopicId(load.topic_id), PartitionIndex(load.partition_index)),
+                    load,
+                )
+            })
+            .collect()
     }
 }

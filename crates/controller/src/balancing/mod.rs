@@ -39,19 +39,29 @@ fn names<'a>(image: &Image, keys: impl IntoIterator<Item = &'a PartitionKey>) ->
 }
 
 /// The moves of a run that are being copied.
-fn copying<'a>(image: &'a Image, run: &'a BalanceRun) -> impl Iterator<Item = (&'a PartitionKey, &'a Move)> {
-    run.moves.iter().filter(|(key, _)| is_being_copied(image, **key))
+fn copying<'a>(
+    image: &'a Image,
+    run: &'a BalanceRun,
+) -> impl Iterator<Item = (&'a PartitionKey, &'a Move)> {
+    run.moves
+        .iter()
+        .filter(|(key, _)| is_being_copied(image, **key))
 }
 
 /// Whether a partition is being moved, and has a leader to copy from. A move without one may wait for ever, and holds
 /// up no other.
 fn is_being_copied(image: &Image, key: PartitionKey) -> bool {
-    find(image, key).is_some_and(|(_, partition)| is_in_progress(partition) && partition.leader.is_some())
+    find(image, key)
+        .is_some_and(|(_, partition)| is_in_progress(partition) && partition.leader.is_some())
 }
 
 /// The replicas of a partition once its reassignment, if it has one, is complete.
 fn target_of(partition: &PartitionImage) -> impl Iterator<Item = BrokerId> {
-    partition.replicas.iter().copied().filter(|id| !partition.removing_replicas.contains(id))
+    partition
+        .replicas
+        .iter()
+        .copied()
+        .filter(|id| !partition.removing_replicas.contains(id))
 }
 
 fn heads_for(partition: &PartitionImage, replicas: &[BrokerId]) -> bool {
@@ -62,10 +72,13 @@ fn heads_for(partition: &PartitionImage, replicas: &[BrokerId]) -> bool {
 /// broker.
 fn is_exempt(image: &Image, topic: &TopicImage, trigger: Option<Trigger>) -> bool {
     let own = image.topic_override(&topic.name, "auto.balance.enable");
-    trigger != Some(Trigger::AbsentBroker) && own.is_some_and(|value| value.trim().eq_ignore_ascii_case("false"))
+    trigger != Some(Trigger::AbsentBroker)
+        && own.is_some_and(|value| value.trim().eq_ignore_ascii_case("false"))
 }
 
 /// Whether a broker may get replicas.
 fn is_open(image: &Image, id: BrokerId) -> bool {
-    image.broker(id).is_some_and(|broker| broker.is_active() && !broker.is_cordoned())
+    image
+        .broker(id)
+        .is_some_and(|broker| broker.is_active() && !broker.is_cordoned())
 }

@@ -79,13 +79,22 @@ impl Pauses {
         settings: &BalanceSettings,
         now: Duration,
     ) -> bool {
-        let lost = history.away_for(settings.absence_max.unwrap_or(settings.imbalance_duration), now);
-        let recent =
-            history.foreign_moves.iter().filter(|key| !history.has_moved_for(**key, settings.move_timeout, now));
+        let lost = history.away_for(
+            settings.absence_max.unwrap_or(settings.imbalance_duration),
+            now,
+        );
+        let recent = history
+            .foreign_moves
+            .iter()
+            .filter(|key| !history.has_moved_for(**key, settings.move_timeout, now));
         let mut moving = recent.filter_map(|key| find(image, *key));
         let has_user = !changes.reassigned.is_empty()
             || moving.any(|(_, partition)| {
-                let awaited = if partition.leader.is_some() { &partition.adding_replicas } else { &partition.replicas };
+                let awaited = if partition.leader.is_some() {
+                    &partition.adding_replicas
+                } else {
+                    &partition.replicas
+                };
                 !awaited.iter().any(|id| lost.contains(id))
             });
         if has_user {
@@ -115,10 +124,14 @@ impl Pauses {
             return Some(Obstacle::Reassignment);
         }
         let absence_max = settings.absence_max.unwrap_or_default();
-        let expected = history.away_since.iter().find(|(_, since)| now < **since + absence_max);
+        let expected = history
+            .away_since
+            .iter()
+            .find(|(_, since)| now < **since + absence_max);
         let expected = expected.map(|(id, _)| Obstacle::Absence(*id));
         let own = expected.or((now < self.after_change).then_some(Obstacle::RecentChange))?;
         self.own_since = Some(own_since);
-        (now < own_since + settings.delay + absence_max + settings.imbalance_duration).then_some(own)
+        (now < own_since + settings.delay + absence_max + settings.imbalance_duration)
+            .then_some(own)
     }
 }

@@ -23,11 +23,36 @@ struct Measure {
 
 /// The first two are counts, which need no reports.
 const MEASURES: [Measure; 5] = [
-    Measure { name: "replicas", of: |load| load.replicas as u64, negligible: 1, follows_replicas: true },
-    Measure { name: "leaders", of: |load| load.leaders as u64, negligible: 1, follows_replicas: false },
-    Measure { name: "bytes", of: |load| load.size_bytes, negligible: 16 << 20, follows_replicas: true },
-    Measure { name: "bytes in per second", of: |load| load.bytes_in, negligible: 256 << 10, follows_replicas: true },
-    Measure { name: "bytes out per second", of: |load| load.bytes_out, negligible: 256 << 10, follows_replicas: false },
+    Measure {
+        name: "replicas",
+        of: |load| load.replicas as u64,
+        negligible: 1,
+        follows_replicas: true,
+    },
+    Measure {
+        name: "leaders",
+        of: |load| load.leaders as u64,
+        negligible: 1,
+        follows_replicas: false,
+    },
+    Measure {
+        name: "bytes",
+        of: |load| load.size_bytes,
+        negligible: 16 << 20,
+        follows_replicas: true,
+    },
+    Measure {
+        name: "bytes in per second",
+        of: |load| load.bytes_in,
+        negligible: 256 << 10,
+        follows_replicas: true,
+    },
+    Measure {
+        name: "bytes out per second",
+        of: |load| load.bytes_out,
+        negligible: 256 << 10,
+        follows_replicas: false,
+    },
 ];
 
 /// No two brokers can differ by more than this in bytes or traffic.
@@ -70,7 +95,9 @@ impl Survey {
     ) -> Self {
         let (loads, is_complete) = (reports.by_partition(), reports.missing(image).is_empty());
         // The partitions of a silent leader are not empty.
-        let known_bytes = loads.values().fold(0_i64, |sum, it| sum.saturating_add(it.size_bytes));
+        let known_bytes = loads
+            .values()
+            .fold(0_i64, |sum, it| sum.saturating_add(it.size_bytes));
         let mean_bytes = known_bytes / i64::try_from(loads.len().max(1)).unwrap_or(i64::MAX);
         let unreported = [if is_complete { 0 } else { mean_bytes }, 0, 0];
         let mut ids: BTreeSet<BrokerId> = image.brokers().map(|broker| broker.id).collect();
@@ -79,25 +106,39 @@ impl Survey {
         for (number, topic) in (0..).zip(image.topics()) {
             for (index, partition) in topic.partitions() {
                 let key = (topic.id, index);
-                let values = loads.get(&key).map_or(unreported, |it| [it.size_bytes, it.bytes_in, it.bytes_out]);
-                let [size_bytes, bytes_in, bytes_out] = values.map(|value| u64::try_from(value).unwrap_or(0));
+                let values = loads
+                    .get(&key)
+                    .map_or(unreported, |it| [it.size_bytes, it.bytes_in, it.bytes_out]);
+                let [size_bytes, bytes_in, bytes_out] =
+                    values.map(|value| u64::try_from(value).unwrap_or(0));
                 ids.extend(&partition.replicas);
                 keys.push(key);
-                let is_new =
-                    |id: &&BrokerId| partition.adding_replicas.contains(id) || arrivals.contains_key(&(key, **id));
+                let is_new = |id: &&BrokerId| {
+                    partition.adding_replicas.contains(id) || arrivals.contains_key(&(key, **id))
+                };
                 for id in partition.replicas.iter().filter(is_new) {
                     *arriving.entry(*id).or_default() += size_bytes;
                 }
                 // A replica that is lost is replaced even while another one is down.
                 let has_lost_replica = partition.replicas.iter().any(|id| absent.contains(id));
-                let waits_for_replica = !has_lost_replica && partition.replicas.iter().any(|id| !image.is_active(*id));
+                let waits_for_replica =
+                    !has_lost_replica && partition.replicas.iter().any(|id| !image.is_active(*id));
                 partitions.push(Partition {
                     topic: number,
-                    replicas: partition.replicas.iter().map(|id| Replica { broker: *id, disk: None }).collect(),
+                    replicas: partition
+                        .replicas
+                        .iter()
+                        .map(|id| Replica {
+                            broker: *id,
+                            disk: None,
+                        })
+                        .collect(),
                     size_bytes,
                     bytes_in,
                     bytes_out,
-                    is_pinned: partition.leader.is_none() || is_in_progress(partition) || waits_for_replica,
+                    is_pinned: partition.leader.is_none()
+                        || is_in_progress(partition)
+                        || waits_for_replica,
                 });
             }
         }
@@ -109,48 +150,105 @@ impl Survey {
                 None => BrokerState::Down,
             };
             // The broker chooses the disks itself, and reports the room on its fullest one.
-            let room_bytes = reports.room_bytes(id).map(|room| room.saturating_sub(*arriving.get(&id).unwrap_or(&0)));
-            let disks = vec![Disk { is_cordoned: false, room_bytes }];
-            Broker { id, rack: image.broker(id).and_then(|broker| broker.rack.clone()), state, disks }
+            let room_bytes = reports
+                .room_bytes(id)
+                .map(|room| room.saturating_sub(*arriving.get(&id).unwrap_or(&0)));
+            let disks = vec![Disk {
+                is_cordoned: false,
+                room_bytes,
+            }];
+            Broker {
+                id,
+                rack: image.broker(id).and_then(|broker| broker.rack.clone()),
+                state,
+                disks,
+            }
         };
-        let mut cluster = Cluster { brokers: ids.into_iter().map(broker).collect(), partitions };
+        let mut cluster = Cluster {
+            brokers: ids.into_iter().map(broker).collect(),
+            partitions,
+        };
         let badly_spread = cluster.badly_spread();
         for (index, partition) in cluster.partitions.iter_mut().enumerate() {
             partition.is_pinned |= stays(keys[index], badly_spread.contains(&index));
         }
-        Self { cluster, keys, is_complete }
+        Self {
+            cluster,
+            keys,
+            is_complete,
+        }
     }
 
     /// Describes the loads that differ from the average of the brokers that take replicas by more than `percentage`,
     /// and the movable partitions that have more replicas in one rack than necessary.
     pub(super) fn imbalances(&self, percentage: u64) -> BTreeMap<Imbalance, String> {
         let loads = self.cluster.loads();
-        let open = self.cluster.brokers.iter().filter(|broker| broker.state == BrokerState::Open);
-        let open: Vec<(&Broker, &Load)> = open.filter_map(|it| Some((it, loads.get(&it.id)?))).collect();
+        let open = self
+            .cluster
+            .brokers
+            .iter()
+            .filter(|broker| broker.state == BrokerState::Open);
+        let open: Vec<(&Broker, &Load)> = open
+            .filter_map(|it| Some((it, loads.get(&it.id)?)))
+            .collect();
         let racks: BTreeSet<_> = open.iter().map(|(broker, _)| &broker.rack).collect();
         // Such partitions have exactly one replica in each rack, so no plan could bring the brokers of a small rack
         // down to the others.
-        let in_all_racks = self.cluster.partitions.iter().filter(|it| it.replicas.len() == racks.len()).count();
-        let are_racks_fixed = !racks.contains(&None) && in_all_racks * 2 > self.cluster.partitions.len();
+        let in_all_racks = self
+            .cluster
+            .partitions
+            .iter()
+            .filter(|it| it.replicas.len() == racks.len())
+            .count();
+        let are_racks_fixed =
+            !racks.contains(&None) && in_all_racks * 2 > self.cluster.partitions.len();
         let mut found = BTreeMap::new();
-        let badly_spread =
-            self.cluster.badly_spread().iter().filter(|it| !self.cluster.partitions[**it].is_pinned).count();
+        let badly_spread = self
+            .cluster
+            .badly_spread()
+            .iter()
+            .filter(|it| !self.cluster.partitions[**it].is_pinned)
+            .count();
         if badly_spread > 0 {
-            found.insert(("racks", None), format!("partitions with too many replicas in one rack: {badly_spread}"));
+            found.insert(
+                ("racks", None),
+                format!("partitions with too many replicas in one rack: {badly_spread}"),
+            );
         }
-        let measures = if self.is_complete { &MEASURES[..] } else { &MEASURES[..2] };
-        for Measure { name, of, negligible, follows_replicas } in measures {
+        let measures = if self.is_complete {
+            &MEASURES[..]
+        } else {
+            &MEASURES[..2]
+        };
+        for Measure {
+            name,
+            of,
+            negligible,
+            follows_replicas,
+        } in measures
+        {
             let mut peers = BTreeMap::<_, Vec<(BrokerId, u64)>>::new();
             for (broker, load) in &open {
-                let rack = broker.rack.as_ref().filter(|_| are_racks_fixed && *follows_replicas);
+                let rack = broker
+                    .rack
+                    .as_ref()
+                    .filter(|_| are_racks_fixed && *follows_replicas);
                 peers.entry(rack).or_default().push((broker.id, of(load)));
             }
             for values in peers.into_values() {
-                let average =
-                    values.iter().fold(0_u64, |sum, (_, value)| sum.saturating_add(*value)) / values.len() as u64;
+                let average = values
+                    .iter()
+                    .fold(0_u64, |sum, (_, value)| sum.saturating_add(*value))
+                    / values.len() as u64;
                 let allowed = (average.saturating_mul(percentage) / 100).max(*negligible);
-                for (id, value) in values.into_iter().filter(|(_, value)| value.abs_diff(average) > allowed) {
-                    found.insert((*name, Some(id)), format!("{name} of broker {id}: {value}, on average {average}"));
+                for (id, value) in values
+                    .into_iter()
+                    .filter(|(_, value)| value.abs_diff(average) > allowed)
+                {
+                    found.insert(
+                        (*name, Some(id)),
+                        format!("{name} of broker {id}: {value}, on average {average}"),
+                    );
                 }
             }
         }
@@ -159,20 +257,35 @@ impl Survey {
 
     pub(super) fn plan(&self, goal: Goal) -> Planned {
         let goal = match goal {
-            Goal::Balance { .. } if !self.is_complete => {
-                Goal::Balance { tolerance_percent: UNLIMITED_TOLERANCE_PERCENT }
-            }
+            Goal::Balance { .. } if !self.is_complete => Goal::Balance {
+                tolerance_percent: UNLIMITED_TOLERANCE_PERCENT,
+            },
             goal => goal,
         };
         let plan = dohle_balancer::plan(&self.cluster, goal);
         let moves = plan.moves.iter().map(|it| {
             let from = self.cluster.partitions[it.partition].brokers().collect();
-            (self.keys[it.partition], Move { from, to: it.replicas.iter().map(|replica| replica.broker).collect() })
+            (
+                self.keys[it.partition],
+                Move {
+                    from,
+                    to: it.replicas.iter().map(|replica| replica.broker).collect(),
+                },
+            )
         });
-        let (moves, racks): (Vec<(PartitionKey, Move)>, _) = (moves.collect(), self.cluster.racks());
-        let is_worse = |it: &Move| racks.spread(it.to.iter().copied()) > racks.spread(it.from.iter().copied());
-        let worse = moves.iter().filter(|(_, planned)| racks.count() > 1 && is_worse(planned));
+        let (moves, racks): (Vec<(PartitionKey, Move)>, _) =
+            (moves.collect(), self.cluster.racks());
+        let is_worse =
+            |it: &Move| racks.spread(it.to.iter().copied()) > racks.spread(it.from.iter().copied());
+        let worse = moves
+            .iter()
+            .filter(|(_, planned)| racks.count() > 1 && is_worse(planned));
         let worse_spread = worse.map(|(key, _)| *key).collect();
-        Planned { moves, stuck: plan.stuck.len(), full: plan.full, worse_spread }
+        Planned {
+            moves,
+            stuck: plan.stuck.len(),
+            full: plan.full,
+            worse_spread,
+        }
     }
 }

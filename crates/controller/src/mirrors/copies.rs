@@ -12,7 +12,9 @@ use dohle_protocol::messages::alter_client_quotas_request::OpData;
 use dohle_protocol::messages::create_acls_request::AclCreation;
 use dohle_protocol::mirrors::MirrorState;
 use dohle_protocol::records::metadata::mirror_record::CopyEntry;
-use dohle_protocol::records::metadata::{MetadataRecord, MirrorRecord, RemoveAccessControlEntryRecord};
+use dohle_protocol::records::metadata::{
+    MetadataRecord, MirrorRecord, RemoveAccessControlEntryRecord,
+};
 use dohle_security::{Acl, PatternType, Permission, ResourceType};
 
 use super::grants::{foreign_topic, is_part_for_foreign_topic};
@@ -37,7 +39,10 @@ pub(super) fn change(
 ) -> Change {
     let (image, name, key) = (context.image, &mirror.stored.name, copy.key());
     if mirror.stored.state != MirrorState::Mirroring {
-        return Err(invalid(format!("The mirror is {}.", mirror.stored.state.name())));
+        return Err(invalid(format!(
+            "The mirror is {}.",
+            mirror.stored.state.name()
+        )));
     }
     let (is_copied, present) = (image.mirrors().has_copied(name, &key), copy.value_in(image));
     if !is_copied && present.as_deref() == value {
@@ -53,18 +58,42 @@ pub(super) fn change(
             return add_acl(context, acl);
         }
         MirrorCopy::Acl(acl) if value.is_some() => match foreign_topic(image, name, acl) {
-            Some(topic) => return Err(invalid(format!("It covers the topic {}, which is new here.", topic.name))),
+            Some(topic) => {
+                return Err(invalid(format!(
+                    "It covers the topic {}, which is new here.",
+                    topic.name
+                )));
+            }
             None => add_acl(context, acl)?,
         },
         MirrorCopy::Acl(acl) => {
-            let ids = acl_ids.get_or_init(|| image.acls().iter().map(|(id, acl)| (acl.clone(), id)).collect());
-            tracing::info!(mirror = name, acl = copy.to_string(), "removing a copied ACL");
-            Vec::from_iter(ids.get(acl).map(|id| RemoveAccessControlEntryRecord { id: *id }.into()))
+            let ids = acl_ids.get_or_init(|| {
+                image
+                    .acls()
+                    .iter()
+                    .map(|(id, acl)| (acl.clone(), id))
+                    .collect()
+            });
+            tracing::info!(
+                mirror = name,
+                acl = copy.to_string(),
+                "removing a copied ACL"
+            );
+            Vec::from_iter(
+                ids.get(acl)
+                    .map(|id| RemoveAccessControlEntryRecord { id: *id }.into()),
+            )
         }
         MirrorCopy::Quota(entity, limit) => {
             quota_changes::check_entity(entity, &Requester::Node)?;
-            let number = value.and_then(|value| value.parse().ok()).unwrap_or(f64::NAN);
-            let operation = OpData { key: limit.clone(), value: number, remove: value.is_none() };
+            let number = value
+                .and_then(|value| value.parse().ok())
+                .unwrap_or(f64::NAN);
+            let operation = OpData {
+                key: limit.clone(),
+                value: number,
+                remove: value.is_none(),
+            };
             quota_changes::changes(context, entity, &[operation])?
         }
         MirrorCopy::GroupConfig(group, setting) => {
@@ -76,36 +105,67 @@ pub(super) fn change(
         records.push(copy_record(image, name, &key, is_copied));
     }
     if !is_copied && headroom.check(&records).is_err() {
-        return Err(invalid("The memory.limit.bytes of a node leaves no room for more metadata."));
+        return Err(invalid(
+            "The memory.limit.bytes of a node leaves no room for more metadata.",
+        ));
     }
     Ok(records)
 }
 
 /// Notes that a mirror has added a copy, or has removed it. A mirror that has had it before must not remove it later.
-pub(super) fn copy_record(image: &Image, mirror: &str, key: &str, is_removed: bool) -> MetadataRecord {
-    let entry = |name: &str, is_removed| CopyEntry { mirror_name: name.to_owned(), key: key.to_owned(), is_removed };
-    let former = image.mirrors().all().filter(|it| it.name != mirror && image.mirrors().has_copied(&it.name, key));
-    let copies = former.map(|it| entry(&it.name, true)).chain([entry(mirror, is_removed)]).collect();
-    MirrorRecord { copies, ..Default::default() }.into()
+pub(super) fn copy_record(
+    image: &Image,
+    mirror: &str,
+    key: &str,
+    is_removed: bool,
+) -> MetadataRecord {
+    let entry = |name: &str, is_removed| CopyEntry {
+        mirror_name: name.to_owned(),
+        key: key.to_owned(),
+        is_removed,
+    };
+    let former = image
+        .mirrors()
+        .all()
+        .filter(|it| it.name != mirror && image.mirrors().has_copied(&it.name, key));
+    let copies = former
+        .map(|it| entry(&it.name, true))
+        .chain([entry(mirror, is_removed)])
+        .collect();
+    MirrorRecord {
+        copies,
+        ..Default::default()
+    }
+    .into()
 }
 
 /// Tells another mirror of the same source what a mirror has added that is about to be deleted. Otherwise the other one
 /// would add again what an operator removes.
 pub(super) fn hand_over(image: &Image, mirror: &MirrorImage) -> Change {
     let (mirrors, name) = (image.mirrors(), &mirror.name);
-    let heir = mirrors.all().find(|it| it.name != *name && it.source_cluster_id == mirror.source_cluster_id);
-    let Some(heir) = heir else { return Ok(Vec::new()) };
+    let heir = mirrors
+        .all()
+        .find(|it| it.name != *name && it.source_cluster_id == mirror.source_cluster_id);
+    let Some(heir) = heir else {
+        return Ok(Vec::new());
+    };
     // Each mirror adds the denials that it needs, and a grant for one topic concerns only the mirror of that topic.
     let is_shared = |key: &&str| match MirrorCopy::from_key(key) {
         Some(MirrorCopy::Acl(acl)) => {
-            let is_for_one_topic =
-                (acl.resource, acl.pattern) == (ResourceType::Topic, PatternType::Literal) && acl.name != "*";
+            let is_for_one_topic = (acl.resource, acl.pattern)
+                == (ResourceType::Topic, PatternType::Literal)
+                && acl.name != "*";
             acl.permission == Permission::Allow && !is_for_one_topic
         }
         other => other.is_some(),
     };
-    let keys = mirrors.copies(name).filter(is_shared).chain(mirrors.inherited_copies(name));
-    let keys: BTreeSet<&str> = keys.filter(|key| !mirrors.has_inherited(&heir.name, key)).collect();
+    let keys = mirrors
+        .copies(name)
+        .filter(is_shared)
+        .chain(mirrors.inherited_copies(name));
+    let keys: BTreeSet<&str> = keys
+        .filter(|key| !mirrors.has_inherited(&heir.name, key))
+        .collect();
     if keys.len() >= RECORDS_MAX {
         return Err(invalid(format!(
             "The mirror {name} has copied too many ACLs and quotas to leave them to the mirror {}, which could add \
@@ -113,18 +173,24 @@ pub(super) fn hand_over(image: &Image, mirror: &MirrorImage) -> Change {
             heir.name
         )));
     }
-    Ok(keys.into_iter().map(|key| inherited_record(&heir.name, key).into()).collect())
+    Ok(keys
+        .into_iter()
+        .map(|key| inherited_record(&heir.name, key).into())
+        .collect())
 }
 
 /// Adds to the decision for a client that the quotas and the settings of groups which it changes are no longer copies.
 /// One that it removes stays noted, so that the mirror does not add it again.
 pub(crate) fn release_copies<R>(image: &Image, mut decision: Decision<R>) -> Decision<R> {
     let changed = decision.records.iter().filter_map(|record| match record {
-        MetadataRecord::Config(it) if it.resource_type == GROUP && it.value.is_some() => {
-            Some(MirrorCopy::GroupConfig(it.resource_name.clone(), it.name.clone()))
-        }
+        MetadataRecord::Config(it) if it.resource_type == GROUP && it.value.is_some() => Some(
+            MirrorCopy::GroupConfig(it.resource_name.clone(), it.name.clone()),
+        ),
         MetadataRecord::ClientQuota(it) if !it.remove => {
-            let entity = it.entity.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone()));
+            let entity = it
+                .entity
+                .iter()
+                .map(|part| (part.entity_type.clone(), part.entity_name.clone()));
             Some(MirrorCopy::Quota(entity.collect(), it.key.clone()))
         }
         _ => None,
@@ -132,7 +198,10 @@ pub(crate) fn release_copies<R>(image: &Image, mut decision: Decision<R>) -> Dec
     let releases: Vec<_> = changed
         .filter_map(|copy| {
             let key = copy.key();
-            let mirror = image.mirrors().all().find(|mirror| image.mirrors().has_copied(&mirror.name, &key))?;
+            let mirror = image
+                .mirrors()
+                .all()
+                .find(|mirror| image.mirrors().has_copied(&mirror.name, &key))?;
             Some(copy_record(image, &mirror.name, &key, true))
         })
         .collect();
@@ -150,8 +219,17 @@ pub(super) fn add_acl(context: &Context<'_>, acl: &Acl) -> Change {
         operation: acl.operation.code(),
         permission_type: acl.permission.code(),
     };
-    let Decision { records, response } = create_acls(context, &CreateAclsRequest { creations: vec![creation] });
-    match response.results.into_iter().find(|result| result.error_code != 0) {
+    let Decision { records, response } = create_acls(
+        context,
+        &CreateAclsRequest {
+            creations: vec![creation],
+        },
+    );
+    match response
+        .results
+        .into_iter()
+        .find(|result| result.error_code != 0)
+    {
         Some(refused) => Err(invalid(refused.error_message.unwrap_or_default())),
         None => Ok(records),
     }

@@ -20,27 +20,52 @@ use crate::decision::ApiError;
 const MESSAGE_BYTES_MAX: usize = 512;
 
 fn failure_record(entry: FailureEntry) -> MetadataRecord {
-    MirrorRecord { failures: vec![entry], ..Default::default() }.into()
+    MirrorRecord {
+        failures: vec![entry],
+        ..Default::default()
+    }
+    .into()
 }
 
 /// The failed partitions of a topic.
-pub(super) fn failed(image: &Image, id: TopicId) -> impl Iterator<Item = (PartitionIndex, &MirrorFailure)> {
-    image.mirrors().last_failures(id).filter(|(_, failure)| failure.recovery_epoch.is_none())
+pub(super) fn failed(
+    image: &Image,
+    id: TopicId,
+) -> impl Iterator<Item = (PartitionIndex, &MirrorFailure)> {
+    image
+        .mirrors()
+        .last_failures(id)
+        .filter(|(_, failure)| failure.recovery_epoch.is_none())
 }
 
 /// Stores the report of a leader, together with the recovery if that is permitted in advance.
-pub(super) fn store(image: &Image, mirror: &Mirror, sender: BrokerId, report: &FailedPartition, now_ms: i64) -> Change {
-    let (id, index) = (TopicId(report.topic_id), PartitionIndex(report.partition_index));
+pub(super) fn store(
+    image: &Image,
+    mirror: &Mirror,
+    sender: BrokerId,
+    report: &FailedPartition,
+    now_ms: i64,
+) -> Change {
+    let (id, index) = (
+        TopicId(report.topic_id),
+        PartitionIndex(report.partition_index),
+    );
     let mirrored = image.mirrors().topic(id);
-    let mirrored = mirrored.filter(|it| it.mirror_name == mirror.stored.name && it.state.follows_source());
+    let mirrored =
+        mirrored.filter(|it| it.mirror_name == mirror.stored.name && it.state.follows_source());
     let led = image.topic_by_id(id).filter(|topic| {
-        topic.partition(index).is_some_and(|it| it.leader == Some(sender) && it.leader_epoch.0 == report.leader_epoch)
+        topic
+            .partition(index)
+            .is_some_and(|it| it.leader == Some(sender) && it.leader_epoch.0 == report.leader_epoch)
     });
     let (Some(mirrored), Some(topic)) = (mirrored, led) else {
-        return Err(invalid(format!("Broker {sender} does not copy partition {index} in this leader epoch.")));
+        return Err(invalid(format!(
+            "Broker {sender} does not copy partition {index} in this leader epoch."
+        )));
     };
     let cause = MirrorFailureCause::from_stored(report.cause, report.is_damaged);
-    let cause = cause.ok_or_else(|| invalid(format!("The cause {} cannot be stored.", report.cause)))?;
+    let cause =
+        cause.ok_or_else(|| invalid(format!("The cause {} cannot be stored.", report.cause)))?;
     let failure = MirrorFailure {
         cause,
         recovery_offset: Offset(report.recovery_offset),
@@ -54,9 +79,12 @@ pub(super) fn store(image: &Image, mirror: &Mirror, sender: BrokerId, report: &F
         mirror = mirror.stored.name, topic = %topic.name, partition = index.0, cause = cause.name(),
         reason = failure.message, "a mirror partition has failed"
     );
-    let may_truncate =
-        mirror.config.unclean_leader_election_enable || (mirrored.may_truncate && !mirrored.has_caught_up);
-    if cause == MirrorFailureCause::Diverged && mirrored.state == MirrorState::Mirroring && may_truncate {
+    let may_truncate = mirror.config.unclean_leader_election_enable
+        || (mirrored.may_truncate && !mirrored.has_caught_up);
+    if cause == MirrorFailureCause::Diverged
+        && mirrored.state == MirrorState::Mirroring
+        && may_truncate
+    {
         tracing::warn!(topic = %topic.name, partition = index.0, offset = report.recovery_offset, "truncating as permitted");
         return recover_partition(topic, index, &failure, now_ms);
     }
@@ -64,18 +92,40 @@ pub(super) fn store(image: &Image, mirror: &Mirror, sender: BrokerId, report: &F
 }
 
 /// Lets the failed partitions with certain causes compare their logs with the source's again.
-pub(super) fn retry(image: &Image, id: TopicId, is_meant: impl Fn(MirrorFailureCause) -> bool) -> Vec<MetadataRecord> {
-    let removal =
-        |index: PartitionIndex| FailureEntry { topic_id: id.0, partition_index: index.0, ..Default::default() };
-    failed(image, id).filter(|(_, it)| is_meant(it.cause)).map(|(index, _)| failure_record(removal(index))).collect()
+pub(super) fn retry(
+    image: &Image,
+    id: TopicId,
+    is_meant: impl Fn(MirrorFailureCause) -> bool,
+) -> Vec<MetadataRecord> {
+    let removal = |index: PartitionIndex| FailureEntry {
+        topic_id: id.0,
+        partition_index: index.0,
+        ..Default::default()
+    };
+    failed(image, id)
+        .filter(|(_, it)| is_meant(it.cause))
+        .map(|(index, _)| failure_record(removal(index)))
+        .collect()
 }
 
 /// Recovers the named partitions, or else all failed ones of the topic. It recovers none if one of them cannot.
-pub(super) fn recover(image: &Image, topic: &TopicImage, asked: &AlteredTopic, now_ms: i64) -> Change {
+pub(super) fn recover(
+    image: &Image,
+    topic: &TopicImage,
+    asked: &AlteredTopic,
+    now_ms: i64,
+) -> Change {
     let named = asked.partitions.as_deref();
-    for (index, planned) in named.unwrap_or_default().iter().zip(&asked.recovery_offsets) {
+    for (index, planned) in named
+        .unwrap_or_default()
+        .iter()
+        .zip(&asked.recovery_offsets)
+    {
         let failure = image.mirrors().failure(topic.id, PartitionIndex(*index));
-        if let Some(MirrorFailure { recovery_offset, .. }) = failure.filter(|it| it.recovery_offset.0 != *planned) {
+        if let Some(MirrorFailure {
+            recovery_offset, ..
+        }) = failure.filter(|it| it.recovery_offset.0 != *planned)
+        {
             let name = &topic.name;
             return Err(invalid(format!(
                 "{name}-{index} would continue at {recovery_offset}, and the plan has {planned}."
@@ -84,22 +134,41 @@ pub(super) fn recover(image: &Image, topic: &TopicImage, asked: &AlteredTopic, n
     }
     let indexes: BTreeSet<PartitionIndex> = match named {
         Some(named) => named.iter().copied().map(PartitionIndex).collect(),
-        None => image.mirrors().last_failures(topic.id).map(|(index, _)| index).collect(),
+        None => image
+            .mirrors()
+            .last_failures(topic.id)
+            .map(|(index, _)| index)
+            .collect(),
     };
     if indexes.is_empty() {
-        return Err(invalid(format!("The topic {} has no failed partition.", topic.name)));
+        return Err(invalid(format!(
+            "The topic {} has no failed partition.",
+            topic.name
+        )));
     }
     let mut records = Vec::new();
     // A replica that returns during the new copy keeps its old records until it meets a gap. So a later leader must
     // accept none before the topic has caught up again, even if `delete.retention.ms` has been raised.
-    if failed(image, topic.id).any(|(index, it)| it.cause == MirrorFailureCause::Compacted && indexes.contains(&index))
+    if failed(image, topic.id)
+        .any(|(index, it)| it.cause == MirrorFailureCause::Compacted && indexes.contains(&index))
         && let Some(mirrored) = image.mirrors().topic(topic.id)
     {
-        records.push(topic_record(topic.id, &MirrorTopic { complete_at_ms: 0, ..mirrored.clone() }));
+        records.push(topic_record(
+            topic.id,
+            &MirrorTopic {
+                complete_at_ms: 0,
+                ..mirrored.clone()
+            },
+        ));
     }
     for index in indexes {
         match image.mirrors().last_failure(topic.id, index) {
-            None => return Err(invalid(format!("{}-{index} is not a failed partition.", topic.name))),
+            None => {
+                return Err(invalid(format!(
+                    "{}-{index} is not a failed partition.",
+                    topic.name
+                )));
+            }
             Some(failure) if failure.recovery_epoch.is_some() => {}
             Some(failure) => records.extend(recover_partition(topic, index, failure, now_ms)?),
         }
@@ -108,13 +177,25 @@ pub(super) fn recover(image: &Image, topic: &TopicImage, asked: &AlteredTopic, n
 }
 
 /// The high watermark may go back, so no other replica counts as complete until it has followed the new epoch.
-fn recover_partition(topic: &TopicImage, index: PartitionIndex, failure: &MirrorFailure, now_ms: i64) -> Change {
+fn recover_partition(
+    topic: &TopicImage,
+    index: PartitionIndex,
+    failure: &MirrorFailure,
+    now_ms: i64,
+) -> Change {
     let (name, cause) = (&topic.name, failure.cause);
     if !cause.is_recoverable() {
-        return Err(invalid(format!("{name}-{index} cannot recover. {}", cause.remedy())));
+        return Err(invalid(format!(
+            "{name}-{index} cannot recover. {}",
+            cause.remedy()
+        )));
     }
-    let Some((partition, leader)) = topic.partition(index).and_then(|it| Some((it, it.leader?))) else {
-        return Err(ApiError::new(ErrorCode::LeaderNotAvailable, format!("{name}-{index} needs a leader to recover.")));
+    let Some((partition, leader)) = topic.partition(index).and_then(|it| Some((it, it.leader?)))
+    else {
+        return Err(ApiError::new(
+            ErrorCode::LeaderNotAvailable,
+            format!("{name}-{index} needs a leader to recover."),
+        ));
     };
     let cleared = |brokers: &[BrokerId]| (!brokers.is_empty()).then(Vec::new);
     let change = PartitionChangeRecord {
@@ -127,10 +208,22 @@ fn recover_partition(topic: &TopicImage, index: PartitionIndex, failure: &Mirror
         ..Default::default()
     };
     let recovery_epoch = Some(LeaderEpoch(partition.leader_epoch.0.wrapping_add(1)));
-    let recovery = MirrorFailure { recovery_epoch, ..failure.clone() };
-    let mut records = vec![change.into(), failure_record(recovery.to_entry(topic.id, index))];
-    if matches!(cause, MirrorFailureCause::Diverged | MirrorFailureCause::Compacted) {
-        let truncation = Truncation { end: failure.recovery_offset, at_ms: now_ms };
+    let recovery = MirrorFailure {
+        recovery_epoch,
+        ..failure.clone()
+    };
+    let mut records = vec![
+        change.into(),
+        failure_record(recovery.to_entry(topic.id, index)),
+    ];
+    if matches!(
+        cause,
+        MirrorFailureCause::Diverged | MirrorFailureCause::Compacted
+    ) {
+        let truncation = Truncation {
+            end: failure.recovery_offset,
+            at_ms: now_ms,
+        };
         records.push(truncation_record(topic.id, index, truncation).into());
     }
     Ok(records)

@@ -24,38 +24,71 @@ fn granted_topics<'a>(image: &'a Image, acl: &'a Acl) -> impl Iterator<Item = &'
         .topics_with_prefix(if is_any { "" } else { &acl.name })
         .map(|topic| &**topic)
         .take_while(move |topic| {
-            is_grant && (is_any || acl.pattern == PatternType::Prefixed || topic.name.as_str() == acl.name)
+            is_grant
+                && (is_any
+                    || acl.pattern == PatternType::Prefixed
+                    || topic.name.as_str() == acl.name)
         })
         .filter(|topic| !topic.name.is_internal())
 }
 
 fn belongs_to(image: &Image, topic: &TopicImage, mirror: &str) -> bool {
-    image.mirrors().topic(topic.id).is_some_and(|mirrored| mirrored.mirror_name == mirror)
+    image
+        .mirrors()
+        .topic(topic.id)
+        .is_some_and(|mirrored| mirrored.mirror_name == mirror)
         || image.mirrors().has_moved(mirror, &topic.name)
 }
 
 /// A topic outside of a mirror on which an ACL grants something.
-pub(super) fn foreign_topic<'a>(image: &'a Image, mirror: &str, acl: &'a Acl) -> Option<&'a TopicImage> {
+pub(super) fn foreign_topic<'a>(
+    image: &'a Image,
+    mirror: &str,
+    acl: &'a Acl,
+) -> Option<&'a TopicImage> {
     granted_topics(image, acl).find(|topic| !belongs_to(image, topic, mirror))
 }
 
 /// Whether `acl` is for one topic outside of a mirror, for which a wider ACL that the mirror has copied says the same.
 pub(super) fn is_part_for_foreign_topic(image: &Image, mirror: &str, acl: &Acl) -> bool {
-    let is_foreign = image.topic(&acl.name).is_some_and(|topic| !belongs_to(image, topic, mirror));
+    let is_foreign = image
+        .topic(&acl.name)
+        .is_some_and(|topic| !belongs_to(image, topic, mirror));
     let is_wider_copy = |other: &Acl| {
-        let narrowed = Acl { pattern: PatternType::Literal, name: acl.name.clone(), ..other.clone() };
-        other != acl && narrowed == *acl && image.mirrors().has_copied(mirror, &MirrorCopy::Acl(other.clone()).key())
+        let narrowed = Acl {
+            pattern: PatternType::Literal,
+            name: acl.name.clone(),
+            ..other.clone()
+        };
+        other != acl
+            && narrowed == *acl
+            && image
+                .mirrors()
+                .has_copied(mirror, &MirrorCopy::Acl(other.clone()).key())
     };
-    is_foreign && image.acls().for_resource(ResourceType::Topic, &acl.name).any(is_wider_copy)
+    is_foreign
+        && image
+            .acls()
+            .for_resource(ResourceType::Topic, &acl.name)
+            .any(is_wider_copy)
 }
 
 /// Whether a grant is for a prefix of which a topic was cut over. Its users create their further topics here.
 fn has_moved(image: &Image, mirror: &str, grant: &Acl) -> bool {
     let is_stopped = |topic: &TopicImage| {
-        image.mirrors().topic(topic.id).is_some_and(|it| it.mirror_name == mirror && !it.state.follows_source())
+        image
+            .mirrors()
+            .topic(topic.id)
+            .is_some_and(|it| it.mirror_name == mirror && !it.state.follows_source())
     };
-    let has_deleted_topic = || image.mirrors().moved_topics(mirror).any(|name| name.starts_with(&grant.name));
-    grant.pattern == PatternType::Prefixed && (granted_topics(image, grant).any(is_stopped) || has_deleted_topic())
+    let has_deleted_topic = || {
+        image
+            .mirrors()
+            .moved_topics(mirror)
+            .any(|name| name.starts_with(&grant.name))
+    };
+    grant.pattern == PatternType::Prefixed
+        && (granted_topics(image, grant).any(is_stopped) || has_deleted_topic())
 }
 
 /// Replaces each copied grant that would cover a new topic by one for each topic of its mirror. `creator` is the mirror
@@ -63,27 +96,51 @@ fn has_moved(image: &Image, mirror: &str, grant: &Acl) -> bool {
 ///
 /// # Errors
 /// POLICY_VIOLATION, with the remedy, if that takes too many records.
-pub(crate) fn narrow_grants(context: &Context<'_>, new_topics: &[&str], creator: Option<&str>) -> Change {
+pub(crate) fn narrow_grants(
+    context: &Context<'_>,
+    new_topics: &[&str],
+    creator: Option<&str>,
+) -> Change {
     // A controller without an authorizer does not know the setting of the brokers.
     if !context.config.denies_without_acls() {
         return Ok(Vec::new());
     }
     let image = context.image;
-    let mut mirrors =
-        image.mirrors().all().filter(|it| it.state.follows_source() && Some(&*it.name) != creator).peekable();
+    let mut mirrors = image
+        .mirrors()
+        .all()
+        .filter(|it| it.state.follows_source() && Some(&*it.name) != creator)
+        .peekable();
     if mirrors.peek().is_none() {
         return Ok(Vec::new());
     }
-    let has_moved_here = |name: &str| image.mirrors().all().any(|it| image.mirrors().has_moved(&it.name, name));
-    let ordinary = new_topics.iter().filter(|name| !TopicName::from(**name).is_internal() && !has_moved_here(name));
+    let has_moved_here = |name: &str| {
+        image
+            .mirrors()
+            .all()
+            .any(|it| image.mirrors().has_moved(&it.name, name))
+    };
+    let ordinary = new_topics
+        .iter()
+        .filter(|name| !TopicName::from(**name).is_internal() && !has_moved_here(name));
     let covering = ordinary.flat_map(|name| image.acls().for_resource(ResourceType::Topic, name));
-    let mut grants: BTreeSet<&Acl> = covering.filter(|acl| acl.permission == Permission::Allow).collect();
+    let mut grants: BTreeSet<&Acl> = covering
+        .filter(|acl| acl.permission == Permission::Allow)
+        .collect();
     let mut records = Vec::new();
     for mirror in mirrors {
-        let is_copied = |acl: &&Acl| image.mirrors().has_copied(&mirror.name, &MirrorCopy::Acl((*acl).clone()).key());
+        let is_copied = |acl: &&Acl| {
+            image
+                .mirrors()
+                .has_copied(&mirror.name, &MirrorCopy::Acl((*acl).clone()).key())
+        };
         let copied = grants.extract_if(.., is_copied);
-        let copied: BTreeSet<&Acl> = copied.filter(|grant| !has_moved(image, &mirror.name, grant)).collect();
-        if !copied.is_empty() && Mirror::parse(mirror.clone()).is_ok_and(|mirror| mirror.config.acls_enable) {
+        let copied: BTreeSet<&Acl> = copied
+            .filter(|grant| !has_moved(image, &mirror.name, grant))
+            .collect();
+        if !copied.is_empty()
+            && Mirror::parse(mirror.clone()).is_ok_and(|mirror| mirror.config.acls_enable)
+        {
             records.extend(narrow(context, mirror, &copied)?);
         }
     }
@@ -95,8 +152,11 @@ fn narrow(context: &Context<'_>, mirror: &MirrorImage, grants: &BTreeSet<&Acl>) 
     let mut narrowed = BTreeSet::new();
     for grant in grants {
         let topics = granted_topics(image, grant).filter(|topic| belongs_to(image, topic, name));
-        let acls =
-            topics.map(|it| Acl { pattern: PatternType::Literal, name: it.name.to_string(), ..(*grant).clone() });
+        let acls = topics.map(|it| Acl {
+            pattern: PatternType::Literal,
+            name: it.name.to_string(),
+            ..(*grant).clone()
+        });
         narrowed.extend(acls.filter(|acl| !image.acls().contains(acl)));
         if 2 * (narrowed.len() + grants.len()) > RECORDS_MAX {
             let message = format!(
@@ -113,8 +173,15 @@ fn narrow(context: &Context<'_>, mirror: &MirrorImage, grants: &BTreeSet<&Acl>) 
     }
     for (id, acl) in image.acls().iter().filter(|(_, acl)| grants.contains(acl)) {
         let copy = MirrorCopy::Acl(acl.clone());
-        tracing::warn!(mirror = name, acl = copy.to_string(), "limiting a copied ACL to the mirror's topics");
-        records.extend([RemoveAccessControlEntryRecord { id }.into(), copy_record(image, name, &copy.key(), true)]);
+        tracing::warn!(
+            mirror = name,
+            acl = copy.to_string(),
+            "limiting a copied ACL to the mirror's topics"
+        );
+        records.extend([
+            RemoveAccessControlEntryRecord { id }.into(),
+            copy_record(image, name, &copy.key(), true),
+        ]);
     }
     Ok(records)
 }

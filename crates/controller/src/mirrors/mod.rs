@@ -50,6 +50,9 @@ impl Mirror {
 
 fn find<'a>(image: &'a Image, name: &str) -> Result<&'a MirrorImage, ApiError> {
     image.mirrors().get(name).ok_or_else(|| {
-        ApiError::new(ErrorCode::ResourceNotFound, format!("The mirror {} does not exist.", quoted_topic(name)))
+        ApiError::new(
+            ErrorCode::ResourceNotFound,
+            format!("The mirror {} does not exist.", quoted_topic(name)),
+        )
     })
 }

@@ -16,7 +16,9 @@ use crate::decision::{ApiError, Context};
 /// # Errors
 /// POLICY_VIOLATION, with the remedy.
 pub(crate) fn check_new_partitions(image: &Image, name: &str) -> Result<(), ApiError> {
-    let Some(topic) = image.topic(name) else { return Ok(()) };
+    let Some(topic) = image.topic(name) else {
+        return Ok(());
+    };
     let message = match image.mirrors().topic(topic.id) {
         Some(mirrored) if mirrored.state != MirrorState::Stopped => {
             format!(
@@ -42,7 +44,10 @@ impl MirrorConfigs {
         let configs = &image.mirrors().get(name)?.configs;
         if self.0.get(name).is_none_or(|(known, _)| known != configs) {
             self.0.retain(|name, _| image.mirrors().get(name).is_some());
-            self.0.insert(name.to_owned(), (configs.clone(), MirrorConfig::parse(configs).ok()));
+            self.0.insert(
+                name.to_owned(),
+                (configs.clone(), MirrorConfig::parse(configs).ok()),
+            );
         }
         self.0.get(name)?.1.as_ref()
     }
@@ -57,19 +62,36 @@ impl MirrorConfigs {
         resource: &ConfigResource,
         changed: &[NewValue],
     ) -> Result<(), ApiError> {
-        let (image, ConfigResource::Topic(topic)) = (context.image, resource) else { return Ok(()) };
-        let mirrored = image.topic(topic).and_then(|topic| image.mirrors().topic(topic.id));
-        let Some(mirrored) = mirrored.filter(|it| it.state.follows_source()) else { return Ok(()) };
-        let Some(config) = self.get(image, &mirrored.mirror_name) else { return Ok(()) };
-        let present = TopicConfig::resolve(&context.config.topic_defaults, &image.topic_overrides(topic));
+        let (image, ConfigResource::Topic(topic)) = (context.image, resource) else {
+            return Ok(());
+        };
+        let mirrored = image
+            .topic(topic)
+            .and_then(|topic| image.mirrors().topic(topic.id));
+        let Some(mirrored) = mirrored.filter(|it| it.state.follows_source()) else {
+            return Ok(());
+        };
+        let Some(config) = self.get(image, &mirrored.mirror_name) else {
+            return Ok(());
+        };
+        let present = TopicConfig::resolve(
+            &context.config.topic_defaults,
+            &image.topic_overrides(topic),
+        );
         // The mirror of a reversed topic leaves a higher limit alone. Only it knows how low the source's is.
         let stays = |(name, value): &NewValue| {
-            let is_raised = value.as_ref().is_some_and(|value| present.compare_retention(name, value).is_ge());
+            let is_raised = value
+                .as_ref()
+                .is_some_and(|value| present.compare_retention(name, value).is_ge());
             // The mirror leaves it to the operator to give such a topic a policy that removes its older records.
             let is_own_policy = name == CLEANUP_POLICY && mirrored.has_own_retention;
-            !config.copies_topic_config(name) || (mirrored.keeps_setting(name) && is_raised) || is_own_policy
+            !config.copies_topic_config(name)
+                || (mirrored.keeps_setting(name) && is_raised)
+                || is_own_policy
         };
-        let Some((name, _)) = changed.iter().find(|change| !stays(change)) else { return Ok(()) };
+        let Some((name, _)) = changed.iter().find(|change| !stays(change)) else {
+            return Ok(());
+        };
         let mirror = &mirrored.mirror_name;
         let message = if mirrored.keeps_setting(name) {
             format!(

@@ -25,21 +25,42 @@ use crate::replica_placement::candidates;
 const BASE_EPOCH_MAX: i32 = i32::MAX - 10_000_000;
 
 /// The settings that decide which records a topic keeps.
-pub const RETENTION_SETTINGS: [&str; 4] = ["cleanup.policy", "delete.retention.ms", "retention.bytes", "retention.ms"];
+pub const RETENTION_SETTINGS: [&str; 4] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "retention.bytes",
+    "retention.ms",
+];
 
 /// How much it matters that a setting of a topic does not follow the source. An error prevents a planned cut-over.
 #[must_use]
 pub fn severity_of_uncopied(setting: &str) -> MirrorSeverity {
-    if RETENTION_SETTINGS.contains(&setting) { MirrorSeverity::Error } else { MirrorSeverity::Warning }
+    if RETENTION_SETTINGS.contains(&setting) {
+        MirrorSeverity::Error
+    } else {
+        MirrorSeverity::Warning
+    }
 }
 
 fn base_epoch_above(source_epoch: i32) -> Result<LeaderEpoch, ApiError> {
-    let base = source_epoch.max(0).checked_add(EPOCH_DISTANCE).filter(|base| *base <= BASE_EPOCH_MAX);
-    base.map(LeaderEpoch).ok_or_else(|| invalid(format!("The source's leader epoch {source_epoch} is too high.")))
+    let base = source_epoch
+        .max(0)
+        .checked_add(EPOCH_DISTANCE)
+        .filter(|base| *base <= BASE_EPOCH_MAX);
+    base.map(LeaderEpoch).ok_or_else(|| {
+        invalid(format!(
+            "The source's leader epoch {source_epoch} is too high."
+        ))
+    })
 }
 
 /// The entry of a topic that begins to follow the source now.
-fn new_entry(mirror: &Mirror, name: &str, source: (Uuid, i32), now_ms: i64) -> Result<MirrorTopic, ApiError> {
+fn new_entry(
+    mirror: &Mirror,
+    name: &str,
+    source: (Uuid, i32),
+    now_ms: i64,
+) -> Result<MirrorTopic, ApiError> {
     if !mirror.config.includes_topic(name) {
         return Err(invalid("The mirror does not include this topic."));
     }
@@ -76,7 +97,8 @@ pub(super) fn follow(
             && mirrored.source_topic_id.0 == copied.source_topic_id
             && (copied.topic_id.is_zero() || copied.topic_id == topic.id.0)
     });
-    let mirrored = mirrored.ok_or_else(|| invalid("This cluster has another topic of that name."))?;
+    let mirrored =
+        mirrored.ok_or_else(|| invalid("This cluster has another topic of that name."))?;
     if mirrored.state != MirrorState::Mirroring {
         return Err(invalid(format!("The topic is {}.", mirrored.state.name())));
     }
@@ -85,13 +107,24 @@ pub(super) fn follow(
     }
     check_elected(context.image, topic)?;
     let base_epoch = base_epoch_above(copied.source_leader_epoch)?;
-    Ok(vec![raising_record(topic.id, &MirrorTopic { base_epoch, ..mirrored.clone() })])
+    Ok(vec![raising_record(
+        topic.id,
+        &MirrorTopic {
+            base_epoch,
+            ..mirrored.clone()
+        },
+    )])
 }
 
 /// A partition is known by its epoch to await the first election after a rebuild.
 fn check_elected(image: &Image, topic: &TopicImage) -> Result<(), ApiError> {
-    match topic.partitions().find(|(_, partition)| image.awaits_first_election(partition)) {
-        Some((index, _)) => Err(invalid(format!("Partition {index} has had no leader since the quorum was rebuilt."))),
+    match topic
+        .partitions()
+        .find(|(_, partition)| image.awaits_first_election(partition))
+    {
+        Some((index, _)) => Err(invalid(format!(
+            "Partition {index} has had no leader since the quorum was rebuilt."
+        ))),
         None => Ok(()),
     }
 }
@@ -107,24 +140,43 @@ fn create(
         return Err(invalid("The topic has just been deleted here."));
     }
     if mirror.stored.state != MirrorState::Mirroring {
-        return Err(invalid(format!("The mirror is {}.", mirror.stored.state.name())));
+        return Err(invalid(format!(
+            "The mirror is {}.",
+            mirror.stored.state.name()
+        )));
     }
-    if context.image.mirrors().has_moved(&mirror.stored.name, &copied.name) {
+    if context
+        .image
+        .mirrors()
+        .has_moved(&mirror.stored.name, &copied.name)
+    {
         return Err(invalid("The topic was stopped, and has been deleted here."));
     }
     if !usize::try_from(copied.partition_count).is_ok_and(|count| count <= RECORDS_MAX) {
-        return Err(invalid(format!("A new topic can have up to {RECORDS_MAX} partitions.")));
+        return Err(invalid(format!(
+            "A new topic can have up to {RECORDS_MAX} partitions."
+        )));
     }
-    let entry = new_entry(mirror, &copied.name, (copied.source_topic_id, copied.source_leader_epoch), now_ms)?;
+    let entry = new_entry(
+        mirror,
+        &copied.name,
+        (copied.source_topic_id, copied.source_leader_epoch),
+        now_ms,
+    )?;
     // Brokers that are down count, too.
     let brokers = i16::try_from(candidates(context.image).len()).unwrap_or(i16::MAX);
     let creatable = CreatableTopic {
         name: copied.name.clone(),
         num_partitions: copied.partition_count,
-        replication_factor: mirror.config.replication_factor.unwrap_or(copied.replication_factor.min(brokers).max(1)),
+        replication_factor: mirror
+            .config
+            .replication_factor
+            .unwrap_or(copied.replication_factor.min(brokers).max(1)),
         ..Default::default()
     };
-    let NewTopic { id, mut records, .. } = NewTopic::decide(context, &creatable)?;
+    let NewTopic {
+        id, mut records, ..
+    } = NewTopic::decide(context, &creatable)?;
     for record in &mut records {
         if let MetadataRecord::Partition(partition) = record {
             partition.leader_epoch = entry.base_epoch.0;
@@ -132,38 +184,70 @@ fn create(
     }
     records.push(topic_record(TopicId(id), &entry));
     headroom.check(&records)?;
-    records.extend(narrow_grants(context, &[&copied.name], Some(&mirror.stored.name))?);
+    records.extend(narrow_grants(
+        context,
+        &[&copied.name],
+        Some(&mirror.stored.name),
+    )?);
     tracing::info!(mirror = mirror.stored.name, topic = copied.name, topic_id = %id, "creating a mirror topic");
     Ok(records)
 }
 
 /// Adds the partitions that a topic lacks, once [`follow`] has accepted it.
-pub(super) fn grow(context: &Context<'_>, headroom: &mut Headroom<'_>, copied: &CopiedTopic) -> Change {
+pub(super) fn grow(
+    context: &Context<'_>,
+    headroom: &mut Headroom<'_>,
+    copied: &CopiedTopic,
+) -> Change {
     let count = usize::try_from(copied.partition_count).unwrap_or(0);
-    if context.image.topic(&copied.name).is_some_and(|topic| topic.partition_count() >= count) {
+    if context
+        .image
+        .topic(&copied.name)
+        .is_some_and(|topic| topic.partition_count() >= count)
+    {
         return Ok(Vec::new());
     }
-    let asked = CreatePartitionsTopic { name: copied.name.clone(), count: copied.partition_count, assignments: None };
+    let asked = CreatePartitionsTopic {
+        name: copied.name.clone(),
+        count: copied.partition_count,
+        assignments: None,
+    };
     let records = new_partitions(context, &asked, RECORDS_MAX)?;
     headroom.check(&records)?;
     Ok(records)
 }
 
 /// Changes all of these settings or none, once [`follow`] has accepted the topic.
-pub(super) fn configure(context: &Context<'_>, mirror: &Mirror, topic: &str, configs: &[CopiedConfig]) -> Change {
-    if !configs.iter().all(|config| mirror.config.copies_topic_config(&config.name)) {
+pub(super) fn configure(
+    context: &Context<'_>,
+    mirror: &Mirror,
+    topic: &str,
+    configs: &[CopiedConfig],
+) -> Change {
+    if !configs
+        .iter()
+        .all(|config| mirror.config.copies_topic_config(&config.name))
+    {
         return Err(invalid("The mirror excludes this setting."));
     }
     // A coordinator of release 0.2.0 would shorten the retention of a reversed topic.
-    let entry = context.image.topic(topic).and_then(|topic| context.image.mirrors().topic(topic.id));
+    let entry = context
+        .image
+        .topic(topic)
+        .and_then(|topic| context.image.mirrors().topic(topic.id));
     let stored = context.image.topic_overrides(&topic.into());
     let own = TopicConfig::resolve(&context.config.topic_defaults, &stored);
     let configs = configs.iter().filter(|CopiedConfig { name, value }| {
         // Only the brokers know their defaults.
-        let may_raise = |value: &String| !stored.contains_key(name) || own.compare_retention(name, value).is_gt();
-        !entry.is_some_and(|entry| entry.keeps_setting(name)) || value.as_ref().is_some_and(may_raise)
+        let may_raise = |value: &String| {
+            !stored.contains_key(name) || own.compare_retention(name, value).is_gt()
+        };
+        !entry.is_some_and(|entry| entry.keeps_setting(name))
+            || value.as_ref().is_some_and(may_raise)
     });
-    let values = configs.map(|config| (config.name.clone(), config.value.clone())).collect();
+    let values = configs
+        .map(|config| (config.name.clone(), config.value.clone()))
+        .collect();
     checked_records(context, &ConfigResource::Topic(topic.into()), values)
 }
 
@@ -178,7 +262,8 @@ pub(super) fn reverse(
 ) -> Change {
     const REMEDY: &str = "Delete the topic here to copy it anew.";
     if asked.topic_id != topic.id.0 {
-        let message = format!("The other cluster has mirrored another topic of this name. {REMEDY}");
+        let message =
+            format!("The other cluster has mirrored another topic of this name. {REMEDY}");
         return Err(ApiError::new(ErrorCode::InconsistentTopicId, message));
     }
     let is_done = |it: &MirrorTopic| {
@@ -190,19 +275,31 @@ pub(super) fn reverse(
         return Ok(Vec::new());
     }
     let mut records = set_read_only(image, topic, false)?;
-    if let Some((index, _)) = topic.partitions().find(|(_, it)| it.leader_epoch.0 >= asked.source_base_epoch) {
+    if let Some((index, _)) = topic
+        .partitions()
+        .find(|(_, it)| it.leader_epoch.0 >= asked.source_base_epoch)
+    {
         return Err(invalid(format!(
             "Partition {index} has reached the leader epochs of the other cluster, so their records cannot be told \
              apart. {REMEDY}"
         )));
     }
     check_elected(image, topic)?;
-    let source = (asked.source_topic_id, asked.source_leader_epoch.max(asked.source_base_epoch));
+    let source = (
+        asked.source_topic_id,
+        asked.source_leader_epoch.max(asked.source_base_epoch),
+    );
     let entry = new_entry(mirror, &topic.name, source, now_ms)?;
     let complete_at_ms = asked.stopped_at_ms.min(now_ms);
     // This cluster may have a longer history than the other one.
     let has_own_retention = entry.has_own_retention || !asked.follows_retention;
-    let entry = MirrorTopic { complete_at_ms, may_truncate, is_reversed: true, has_own_retention, ..entry };
+    let entry = MirrorTopic {
+        complete_at_ms,
+        may_truncate,
+        is_reversed: true,
+        has_own_retention,
+        ..entry
+    };
     records.push(raising_record(topic.id, &entry));
     if image.mirrors().has_moved(&mirror.stored.name, &topic.name) {
         records.push(moved_record(&mirror.stored.name, &topic.name, false).into());
@@ -212,7 +309,10 @@ pub(super) fn reverse(
 
 /// Notes that a topic which is being deleted must not be copied anew, if it was stopped.
 pub(crate) fn deletion_record(image: &Image, id: TopicId) -> Option<MetadataRecord> {
-    let stopped = image.mirrors().topic(id).filter(|topic| !topic.state.follows_source())?;
+    let stopped = image
+        .mirrors()
+        .topic(id)
+        .filter(|topic| !topic.state.follows_source())?;
     let mirror = image.mirrors().get(&stopped.mirror_name)?;
     Some(moved_record(&mirror.name, &image.topic_by_id(id)?.name, true).into())
 }

@@ -30,23 +30,52 @@ pub(crate) fn update_mirror(
     now_ms: i64,
 ) -> UpdateMirrorResponse {
     let refusals = admit(controller.image(), request).and_then(|mirror| {
-        controller.try_change(now, |context, _| change_states(context.image, &mirror.stored, request, now_ms))?;
-        let mirror = Mirror { stored: find(controller.image(), &request.name)?.clone(), ..mirror };
-        Ok(Update { controller, mirror, now, now_ms, refusals: Vec::new() }.apply(request))
+        controller.try_change(now, |context, _| {
+            change_states(context.image, &mirror.stored, request, now_ms)
+        })?;
+        let mirror = Mirror {
+            stored: find(controller.image(), &request.name)?.clone(),
+            ..mirror
+        };
+        Ok(Update {
+            controller,
+            mirror,
+            now,
+            now_ms,
+            refusals: Vec::new(),
+        }
+        .apply(request))
     });
     match refusals {
-        Ok(refusals) => UpdateMirrorResponse { refusals, ..Default::default() },
-        Err(ApiError { code, message }) => {
-            UpdateMirrorResponse { error_code: code.code(), error_message: message, ..Default::default() }
-        }
+        Ok(refusals) => UpdateMirrorResponse {
+            refusals,
+            ..Default::default()
+        },
+        Err(ApiError { code, message }) => UpdateMirrorResponse {
+            error_code: code.code(),
+            error_message: message,
+            ..Default::default()
+        },
     }
 }
 
 fn admit(image: &Image, request: &UpdateMirrorRequest) -> Result<Mirror, ApiError> {
     let sender = BrokerId(request.broker_id);
-    check_epoch(image, sender, request.broker_epoch)
-        .map_err(|code| ApiError::new(code, format!("Broker {sender} is not registered with this epoch.")))?;
-    let UpdateMirrorRequest { caught_up, stopping, stops_mirror, stopped, topics, copies, .. } = request;
+    check_epoch(image, sender, request.broker_epoch).map_err(|code| {
+        ApiError::new(
+            code,
+            format!("Broker {sender} is not registered with this epoch."),
+        )
+    })?;
+    let UpdateMirrorRequest {
+        caught_up,
+        stopping,
+        stops_mirror,
+        stopped,
+        topics,
+        copies,
+        ..
+    } = request;
     let item_count = caught_up.len() + stopping.len() + stopped.len() + topics.len() + copies.len();
     if (item_count > 0 || *stops_mirror) && image.mirror_coordinator() != Some(sender) {
         return Err(ApiError::new(
@@ -61,18 +90,37 @@ fn admit(image: &Image, request: &UpdateMirrorRequest) -> Result<Mirror, ApiErro
 }
 
 /// A cut-over stops all of its topics or none. Reports about topics that have moved on meanwhile have no effect.
-fn change_states(image: &Image, mirror: &MirrorImage, request: &UpdateMirrorRequest, now_ms: i64) -> Change {
-    let own = |id: TopicId| image.mirrors().topic(id).filter(|topic| topic.mirror_name == mirror.name);
+fn change_states(
+    image: &Image,
+    mirror: &MirrorImage,
+    request: &UpdateMirrorRequest,
+    now_ms: i64,
+) -> Change {
+    let own = |id: TopicId| {
+        image
+            .mirrors()
+            .topic(id)
+            .filter(|topic| topic.mirror_name == mirror.name)
+    };
     let refuse = |id: TopicId, reason: &str| {
-        let name = image.topic_by_id(id).map_or_else(|| id.to_string(), |topic| topic.name.to_string());
+        let name = image
+            .topic_by_id(id)
+            .map_or_else(|| id.to_string(), |topic| topic.name.to_string());
         Err(invalid(format!("The topic {name} {reason}.")))
     };
     let mut records = Vec::new();
     for report in &request.caught_up {
         let id = TopicId(report.topic_id);
-        let Some(topic) = own(id).filter(|topic| topic.state.follows_source()) else { continue };
+        let Some(topic) = own(id).filter(|topic| topic.state.follows_source()) else {
+            continue;
+        };
         let complete_at_ms = report.complete_at_ms.min(now_ms).max(topic.complete_at_ms);
-        let changed = MirrorTopic { complete_at_ms, has_caught_up: true, may_truncate: false, ..topic.clone() };
+        let changed = MirrorTopic {
+            complete_at_ms,
+            has_caught_up: true,
+            may_truncate: false,
+            ..topic.clone()
+        };
         records.extend((changed != *topic).then(|| topic_record(id, &changed)));
     }
     let stopping: BTreeSet<TopicId> = request.stopping.iter().copied().map(TopicId).collect();
@@ -80,22 +128,36 @@ fn change_states(image: &Image, mirror: &MirrorImage, request: &UpdateMirrorRequ
         match own(id) {
             None => return refuse(id, "does not belong to the mirror"),
             Some(topic) if topic.state == MirrorState::Paused => return refuse(id, "is paused"),
-            Some(_) if failures::failed(image, id).next().is_some() => return refuse(id, "has a failed partition"),
-            Some(topic) => records.extend(topic_state_record(id, topic, MirrorState::Stopping, now_ms)),
+            Some(_) if failures::failed(image, id).next().is_some() => {
+                return refuse(id, "has a failed partition");
+            }
+            Some(topic) => {
+                records.extend(topic_state_record(id, topic, MirrorState::Stopping, now_ms))
+            }
         }
     }
     if request.stops_mirror {
         let mut topics = image.mirrors().topics_of(&mirror.name);
-        if let Some((id, _)) = topics.find(|(id, topic)| topic.state.follows_source() && !stopping.contains(id)) {
+        if let Some((id, _)) =
+            topics.find(|(id, topic)| topic.state.follows_source() && !stopping.contains(id))
+        {
             return refuse(id, "has joined the mirror meanwhile");
         }
         records.extend(mirror_state_record(mirror, MirrorState::Stopped));
     }
     for report in &request.stopped {
         let (id, mirrored_end_sum) = (TopicId(report.topic_id), report.mirrored_end_sum);
-        let Some(topic) = own(id).filter(|topic| topic.state == MirrorState::Stopping) else { continue };
-        records
-            .push(raising_record(id, &MirrorTopic { state: MirrorState::Stopped, mirrored_end_sum, ..topic.clone() }));
+        let Some(topic) = own(id).filter(|topic| topic.state == MirrorState::Stopping) else {
+            continue;
+        };
+        records.push(raising_record(
+            id,
+            &MirrorTopic {
+                state: MirrorState::Stopped,
+                mirrored_end_sum,
+                ..topic.clone()
+            },
+        ));
     }
     Ok(records)
 }
@@ -113,42 +175,77 @@ impl Update<'_> {
     fn apply(mut self, request: &UpdateMirrorRequest) -> Vec<Refusal> {
         for report in &request.failures {
             let sender = BrokerId(request.broker_id);
-            let change = failures::store(self.controller.image(), &self.mirror, sender, report, self.now_ms);
+            let change = failures::store(
+                self.controller.image(),
+                &self.mirror,
+                sender,
+                report,
+                self.now_ms,
+            );
             if let Err(error) = self.controller.try_change(self.now, |_, _| change) {
-                self.refusals.push(refusal(MirrorSeverity::Note, "A failure is not stored", error));
+                self.refusals.push(refusal(
+                    MirrorSeverity::Note,
+                    "A failure is not stored",
+                    error,
+                ));
             }
         }
         self.change_copies(&request.copies);
         let batch_size_max = self.controller.batch_size() + RECORDS_MAX;
         for topic in &request.topics {
             let has_room = self.controller.batch_size() < batch_size_max;
-            let outcome = if has_room { self.change_topic(topic) } else { Err(invalid(TOO_MANY_RECORDS)) };
+            let outcome = if has_room {
+                self.change_topic(topic)
+            } else {
+                Err(invalid(TOO_MANY_RECORDS))
+            };
             if let Err(error) = outcome {
                 let name = quoted_topic(&topic.name);
-                let refusal =
-                    refusal(MirrorSeverity::Error, &format!("The topic {name} cannot follow the source"), error);
-                self.refusals.push(Refusal { topic: Some(name.to_owned()), ..refusal });
+                let refusal = refusal(
+                    MirrorSeverity::Error,
+                    &format!("The topic {name} cannot follow the source"),
+                    error,
+                );
+                self.refusals.push(Refusal {
+                    topic: Some(name.to_owned()),
+                    ..refusal
+                });
             }
         }
         self.refusals
     }
 
     fn change_copies(&mut self, changes: &[ChangedCopy]) {
-        let values: BTreeMap<&str, Option<&str>> = changes.iter().map(|it| (&*it.key, it.value.as_deref())).collect();
+        let values: BTreeMap<&str, Option<&str>> = changes
+            .iter()
+            .map(|it| (&*it.key, it.value.as_deref()))
+            .collect();
         let acl_ids = AclIds::new();
         for (key, value) in values {
-            let Some(copy) = MirrorCopy::from_key(key).filter(|_| key.len() <= MirrorCopy::KEY_LENGTH_MAX) else {
+            let Some(copy) =
+                MirrorCopy::from_key(key).filter(|_| key.len() <= MirrorCopy::KEY_LENGTH_MAX)
+            else {
                 let error = invalid("Its names are too long or invalid.");
-                self.refusals.push(refusal(MirrorSeverity::Warning, "An ACL, quota or setting is not copied", error));
+                self.refusals.push(refusal(
+                    MirrorSeverity::Warning,
+                    "An ACL, quota or setting is not copied",
+                    error,
+                ));
                 continue;
             };
             let outcome = self.controller.try_change(self.now, |context, headroom| {
                 copies::change(context, headroom, &self.mirror, &copy, value, &acl_ids)
             });
             if let Err(error) = outcome {
-                let refusal =
-                    refusal(MirrorSeverity::Warning, &format!("The {copy} does not follow the source"), error);
-                self.refusals.push(Refusal { group: copy.group().map(str::to_owned), ..refusal });
+                let refusal = refusal(
+                    MirrorSeverity::Warning,
+                    &format!("The {copy} does not follow the source"),
+                    error,
+                );
+                self.refusals.push(Refusal {
+                    group: copy.group().map(str::to_owned),
+                    ..refusal
+                });
             }
         }
     }
@@ -161,21 +258,39 @@ impl Update<'_> {
         if self.configure(&topic.name, &topic.configs).is_err() {
             for config in &topic.configs {
                 if let Err(error) = self.configure(&topic.name, slice::from_ref(config)) {
-                    let subject = format!("The setting {} of the topic {} is not copied", config.name, topic.name);
+                    let subject = format!(
+                        "The setting {} of the topic {} is not copied",
+                        config.name, topic.name
+                    );
                     let refusal = refusal(severity_of_uncopied(&config.name), &subject, error);
-                    self.refusals.push(Refusal { topic: Some(topic.name.clone()), ..refusal });
+                    self.refusals.push(Refusal {
+                        topic: Some(topic.name.clone()),
+                        ..refusal
+                    });
                 }
             }
         }
-        self.controller.try_change(self.now, |context, headroom| topics::grow(context, headroom, topic))
+        self.controller.try_change(self.now, |context, headroom| {
+            topics::grow(context, headroom, topic)
+        })
     }
 
     fn configure(&mut self, topic: &str, configs: &[CopiedConfig]) -> Result<(), ApiError> {
-        self.controller.try_change(self.now, |context, _| topics::configure(context, &self.mirror, topic, configs))
+        self.controller.try_change(self.now, |context, _| {
+            topics::configure(context, &self.mirror, topic, configs)
+        })
     }
 }
 
 fn refusal(severity: MirrorSeverity, subject: &str, error: ApiError) -> Refusal {
-    let message = format!("{subject}: {}", error.message.as_deref().unwrap_or(error.code.name()));
-    Refusal { severity: severity.code(), topic: None, group: None, message }
+    let message = format!(
+        "{subject}: {}",
+        error.message.as_deref().unwrap_or(error.code.name())
+    );
+    Refusal {
+        severity: severity.code(),
+        topic: None,
+        group: None,
+        message,
+    }
 }

@@ -8,11 +8,17 @@ use dohle_metadata::PartitionImage;
 use dohle_metadata::config_resource_type::CLIENT_METRICS;
 use dohle_metadata::dohle_state::{BALANCE_RUN_BROKER_ID, BalanceRun, Trigger};
 use dohle_model::BrokerId;
-use dohle_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use dohle_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
 use dohle_protocol::messages::create_topics_request::CreatableReplicaAssignment;
 use dohle_protocol::messages::report_load_request::PartitionLoad;
-use dohle_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerRegistrationRequest, ReportLoadRequest};
-use dohle_protocol::records::metadata::{BrokerRegistrationChangeRecord, ConfigRecord, MetadataRecord};
+use dohle_protocol::messages::{
+    AlterPartitionReassignmentsRequest, BrokerRegistrationRequest, ReportLoadRequest,
+};
+use dohle_protocol::records::metadata::{
+    BrokerRegistrationChangeRecord, ConfigRecord, MetadataRecord,
+};
 use proptest::prelude::*;
 
 use super::cluster::{Cluster, directory, new_topic, registration, with_configs};
@@ -70,7 +76,13 @@ impl Balanced {
 
     /// Lets time pass, without any progress of the followers.
     fn check(&mut self) {
-        let Self { cluster, balancer, traffic, capacities, silent } = self;
+        let Self {
+            cluster,
+            balancer,
+            traffic,
+            capacities,
+            silent,
+        } = self;
         cluster.now += TICK;
         let topic_id = cluster.committed.topic("t").unwrap().id.0;
         let load = |(partition_index, bytes_in): (i32, &i64)| PartitionLoad {
@@ -80,37 +92,69 @@ impl Balanced {
             bytes_in: *bytes_in,
             ..Default::default()
         };
-        for broker in cluster.committed.brokers().filter(|broker| !silent.contains(&broker.id.0)) {
+        for broker in cluster
+            .committed
+            .brokers()
+            .filter(|broker| !silent.contains(&broker.id.0))
+        {
             let partitions = (0..).zip(&*traffic).map(load).collect();
-            let held = cluster.committed.partitions().filter(|(.., it)| it.isr.contains(&broker.id)).count();
-            let room_bytes = capacities.get(&broker.id.0).map_or(-1, |capacity| match capacity.checked_sub(held) {
-                Some(free) => i64::try_from(free).unwrap() * PARTITION_BYTES + 1,
-                None => 0,
+            let held = cluster
+                .committed
+                .partitions()
+                .filter(|(.., it)| it.isr.contains(&broker.id))
+                .count();
+            let room_bytes = capacities.get(&broker.id.0).map_or(-1, |capacity| {
+                match capacity.checked_sub(held) {
+                    Some(free) => i64::try_from(free).unwrap() * PARTITION_BYTES + 1,
+                    None => 0,
+                }
             });
-            let report =
-                ReportLoadRequest { broker_id: broker.id.0, broker_epoch: broker.epoch.0, partitions, room_bytes };
-            assert_eq!(cluster.controller.report_load(&report, cluster.now).error_code, 0);
+            let report = ReportLoadRequest {
+                broker_id: broker.id.0,
+                broker_epoch: broker.epoch.0,
+                partitions,
+                room_bytes,
+            };
+            assert_eq!(
+                cluster
+                    .controller
+                    .report_load(&report, cluster.now)
+                    .error_code,
+                0
+            );
         }
         let reports = cluster.controller.load_reports(cluster.now);
         if let Some(step) = balancer.check(&cluster.committed, &reports, cluster.now) {
             cluster.controller.balance(&step);
             cluster.commit();
         }
-        let copying = cluster.committed.partitions().filter(|(.., it)| it.leader.is_some() && is_in_progress(it));
+        let copying = cluster
+            .committed
+            .partitions()
+            .filter(|(.., it)| it.leader.is_some() && is_in_progress(it));
         assert!(copying.count() <= 2);
     }
 
     /// Lets all replicas on active brokers catch up.
     fn copy(&mut self) {
         self.cluster.controller.change(|context| {
-            let changes = context.image.partitions().filter_map(|(topic, index, partition)| {
-                let isr = partition.replicas.iter().copied().filter(|id| context.image.is_active(*id)).collect();
-                let is_moving = !partition.adding_replicas.is_empty() && partition.leader.is_some();
-                PartitionChange::new(context, topic, partition)
-                    .in_sync(isr)
-                    .record(topic.id, index)
-                    .filter(|_| is_moving)
-            });
+            let changes = context
+                .image
+                .partitions()
+                .filter_map(|(topic, index, partition)| {
+                    let isr = partition
+                        .replicas
+                        .iter()
+                        .copied()
+                        .filter(|id| context.image.is_active(*id))
+                        .collect();
+                    let is_moving =
+                        !partition.adding_replicas.is_empty() && partition.leader.is_some();
+                    PartitionChange::new(context, topic, partition)
+                        .in_sync(isr)
+                        .record(topic.id, index)
+                        .filter(|_| is_moving)
+                });
             changes.map(MetadataRecord::from).collect()
         });
         self.cluster.commit();
@@ -129,7 +173,10 @@ impl Balanced {
         for _ in 0..10 {
             self.check();
         }
-        assert_eq!((self.stored().trigger, self.stored().moves.len()), (Some(Trigger::NewBroker), 2));
+        assert_eq!(
+            (self.stored().trigger, self.stored().moves.len()),
+            (Some(Trigger::NewBroker), 2)
+        );
     }
 
     fn lose(&mut self, id: i32) {
@@ -147,7 +194,11 @@ impl Balanced {
     }
 
     fn held_by(&self, id: i32) -> usize {
-        self.assignment().into_iter().flatten().filter(|it| it.0 == id).count()
+        self.assignment()
+            .into_iter()
+            .flatten()
+            .filter(|it| it.0 == id)
+            .count()
     }
 
     fn stored(&self) -> BalanceRun {
@@ -155,26 +206,49 @@ impl Balanced {
     }
 
     fn assignment(&self) -> Vec<Vec<BrokerId>> {
-        self.cluster.committed.partitions().map(|(.., partition)| partition.replicas.clone()).collect()
+        self.cluster
+            .committed
+            .partitions()
+            .map(|(.., partition)| partition.replicas.clone())
+            .collect()
     }
 
     fn replica_counts(&self) -> Vec<(i32, usize)> {
         let mut counts = BTreeMap::new();
-        self.assignment().into_iter().flatten().for_each(|id| *counts.entry(id.0).or_default() += 1);
+        self.assignment()
+            .into_iter()
+            .flatten()
+            .for_each(|id| *counts.entry(id.0).or_default() += 1);
         counts.into_iter().collect()
     }
 
     fn reassign(&mut self, partition_index: i32, replicas: Option<Vec<i32>>) {
-        let partitions = vec![ReassignablePartition { partition_index, replicas }];
-        let topics = vec![ReassignableTopic { name: "t".to_owned(), partitions }];
-        let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
-        let response = self.cluster.controller.alter_partition_reassignments(&request);
+        let partitions = vec![ReassignablePartition {
+            partition_index,
+            replicas,
+        }];
+        let topics = vec![ReassignableTopic {
+            name: "t".to_owned(),
+            partitions,
+        }];
+        let request = AlterPartitionReassignmentsRequest {
+            topics,
+            ..Default::default()
+        };
+        let response = self
+            .cluster
+            .controller
+            .alter_partition_reassignments(&request);
         assert_eq!(response.responses[0].partitions[0].error_message, None);
         self.cluster.commit();
     }
 
     fn moving(&self) -> Vec<i32> {
-        let moving = self.cluster.committed.partitions().filter(|(.., it)| !it.adding_replicas.is_empty());
+        let moving = self
+            .cluster
+            .committed
+            .partitions()
+            .filter(|(.., it)| !it.adding_replicas.is_empty());
         moving.map(|(_, index, _)| index.0).collect()
     }
 
@@ -184,7 +258,12 @@ impl Balanced {
 
     fn write_journal(&mut self, text: &str) {
         let (resource_name, name) = (JOURNAL_SUBSCRIPTION.to_owned(), "metrics".to_owned());
-        let journal = ConfigRecord { resource_type: CLIENT_METRICS, resource_name, name, value: Some(text.to_owned()) };
+        let journal = ConfigRecord {
+            resource_type: CLIENT_METRICS,
+            resource_name,
+            name,
+            value: Some(text.to_owned()),
+        };
         self.cluster.controller.change(|_| vec![journal.into()]);
         self.cluster.commit();
     }
@@ -192,12 +271,19 @@ impl Balanced {
     /// The replicas of a partition of `t` after its last one has moved to the first broker that lacks it.
     fn with_other_follower(&self, index: i32) -> Vec<i32> {
         let replicas = &self.cluster.partition("t", index).replicas;
-        vec![replicas[0].0, (1..).find(|id| !replicas.contains(&BrokerId(*id))).unwrap()]
+        vec![
+            replicas[0].0,
+            (1..).find(|id| !replicas.contains(&BrokerId(*id))).unwrap(),
+        ]
     }
 
     fn throttled(&self) -> [Option<&str>; 2] {
         let list = |side| self.cluster.committed.topic_override(&"t".into(), side);
-        ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"].map(list)
+        [
+            "leader.replication.throttled.replicas",
+            "follower.replication.throttled.replicas",
+        ]
+        .map(list)
     }
 
     fn assert_nothing_is_left(&self) {
@@ -216,12 +302,28 @@ const EVEN: [(i32, usize); 4] = [(1, 6), (2, 6), (3, 6), (4, 6)];
 fn new_broker_is_filled_with_throttles_that_are_removed_afterwards() {
     let mut it = Balanced::new();
     it.begin_to_fill();
-    assert_eq!(it.cluster.committed.broker_overrides(Some(BrokerId(4)))[RATE], "1000");
-    let listed = it.cluster.committed.topic_override(&"t".into(), "follower.replication.throttled.replicas").unwrap();
-    assert!(it.moving().iter().all(|index| listed.split(',').any(|entry| entry == format!("{index}:4"))), "{listed}");
+    assert_eq!(
+        it.cluster.committed.broker_overrides(Some(BrokerId(4)))[RATE],
+        "1000"
+    );
+    let listed = it
+        .cluster
+        .committed
+        .topic_override(&"t".into(), "follower.replication.throttled.replicas")
+        .unwrap();
+    assert!(
+        it.moving()
+            .iter()
+            .all(|index| listed.split(',').any(|entry| entry == format!("{index}:4"))),
+        "{listed}"
+    );
     it.run(10);
     assert_eq!(it.replica_counts(), EVEN);
-    let led = it.cluster.committed.partitions().filter(|(.., partition)| partition.leader == Some(BrokerId(4)));
+    let led = it
+        .cluster
+        .committed
+        .partitions()
+        .filter(|(.., partition)| partition.leader == Some(BrokerId(4)));
     assert_eq!(led.count(), 3);
     it.assert_nothing_is_left();
     let before = it.assignment();
@@ -233,11 +335,19 @@ fn new_broker_is_filled_with_throttles_that_are_removed_afterwards() {
 fn rate_of_a_user_is_neither_replaced_nor_removed() {
     let mut it = Balanced::new();
     let value = Some("7".to_owned());
-    let own = ConfigRecord { resource_type: 4, resource_name: "4".to_owned(), name: RATE.to_owned(), value };
+    let own = ConfigRecord {
+        resource_type: 4,
+        resource_name: "4".to_owned(),
+        name: RATE.to_owned(),
+        value,
+    };
     it.cluster.controller.change(|_| vec![own.into()]);
     it.begin_to_fill();
     it.run(10);
-    assert_eq!(it.cluster.committed.broker_overrides(Some(BrokerId(4)))[RATE], "7");
+    assert_eq!(
+        it.cluster.committed.broker_overrides(Some(BrokerId(4)))[RATE],
+        "7"
+    );
 }
 
 #[test]
@@ -258,7 +368,12 @@ fn run_goes_on_in_its_own_record_once_dohle_version_is_raised() {
     let before = it.stored();
     assert!(!before.rates.is_empty() && !before.preview.next.is_empty());
     assert_eq!(it.cluster.raise_dohle_version(), None);
-    assert_eq!(it.cluster.committed.broker_overrides(Some(BALANCE_RUN_BROKER_ID)), BTreeMap::new());
+    assert_eq!(
+        it.cluster
+            .committed
+            .broker_overrides(Some(BALANCE_RUN_BROKER_ID)),
+        BTreeMap::new()
+    );
     assert_eq!(it.stored(), before);
     it.cluster.restart();
     assert_eq!(it.stored(), before);
@@ -272,9 +387,15 @@ fn run_goes_on_in_its_own_record_once_dohle_version_is_raised() {
 fn another_throttle_applies_to_moves_in_progress() {
     let mut it = Balanced::new();
     it.begin_to_fill();
-    it.balancer.follow_settings(BalanceSettings { throttled_rate: 5, ..settings() });
+    it.balancer.follow_settings(BalanceSettings {
+        throttled_rate: 5,
+        ..settings()
+    });
     it.check();
-    assert_eq!(it.cluster.committed.broker_overrides(Some(BrokerId(4)))[RATE], "5");
+    assert_eq!(
+        it.cluster.committed.broker_overrides(Some(BrokerId(4)))[RATE],
+        "5"
+    );
     it.run(10);
     it.assert_nothing_is_left();
 }
@@ -284,21 +405,33 @@ fn exempt_topic_leaves_only_an_absent_broker() {
     let mut it = Balanced::new();
     it.begin_to_fill();
     let (name, value) = ("auto.balance.enable".to_owned(), Some("false".to_owned()));
-    let exempt = ConfigRecord { resource_type: 2, resource_name: "t".to_owned(), name, value };
+    let exempt = ConfigRecord {
+        resource_type: 2,
+        resource_name: "t".to_owned(),
+        name,
+        value,
+    };
     it.cluster.controller.change(|_| vec![exempt.into()]);
     it.cluster.commit();
     it.run(50);
     assert_eq!(it.replica_counts()[3], (4, 2));
     it.lose(2);
     it.run(30);
-    assert!(it.replica_counts().iter().all(|(id, _)| *id != 2), "{:?}", it.replica_counts());
+    assert!(
+        it.replica_counts().iter().all(|(id, _)| *id != 2),
+        "{:?}",
+        it.replica_counts()
+    );
 }
 
 #[test]
 fn successor_without_the_setting_only_cleans_up() {
     let mut it = Balanced::new();
     it.begin_to_fill();
-    it.balancer = Balancer::new(BalanceSettings { is_enabled: false, ..settings() });
+    it.balancer = Balancer::new(BalanceSettings {
+        is_enabled: false,
+        ..settings()
+    });
     it.run(30);
     assert_eq!(it.replica_counts()[3], (4, 2));
     it.assert_nothing_is_left();
@@ -329,7 +462,11 @@ fn move_to_a_broker_that_has_gone_is_cancelled() {
 #[test]
 fn nothing_starts_during_the_reassignment_of_a_user_and_it_is_not_undone() {
     let mut it = Balanced::new();
-    let chosen = it.assignment().iter().position(|replicas| !replicas.contains(&BrokerId(1))).unwrap();
+    let chosen = it
+        .assignment()
+        .iter()
+        .position(|replicas| !replicas.contains(&BrokerId(1)))
+        .unwrap();
     let index = i32::try_from(chosen).unwrap();
     it.reassign(index, Some(vec![1, 2]));
     it.cluster.join(4);
@@ -350,7 +487,12 @@ fn move_that_a_user_cancels_is_not_started_again() {
     assert_eq!(it.replica_counts().len(), 3, "everything pauses");
     it.run(30);
     assert_eq!(it.replica_counts().len(), 4);
-    assert!(cancelled.iter().all(|index| !it.cluster.partition("t", *index).replicas.contains(&BrokerId(4))));
+    assert!(cancelled.iter().all(|index| {
+        !it.cluster
+            .partition("t", *index)
+            .replicas
+            .contains(&BrokerId(4))
+    }));
 }
 
 #[test]
@@ -360,9 +502,18 @@ fn replicas_of_an_absent_broker_move_although_their_partners_are_cordoned() {
     it.run(15);
     let broker_epoch = it.cluster.committed.broker(BrokerId(1)).unwrap().epoch.0;
     let cordoned_log_dirs = Some(vec![directory(1, 0)]);
-    let cordon = BrokerRegistrationChangeRecord { broker_id: 1, broker_epoch, cordoned_log_dirs, ..Default::default() };
+    let cordon = BrokerRegistrationChangeRecord {
+        broker_id: 1,
+        broker_epoch,
+        cordoned_log_dirs,
+        ..Default::default()
+    };
     it.cluster.controller.change(|_| vec![cordon.into()]);
-    assert!(it.assignment().iter().any(|ids| ids.contains(&BrokerId(1)) && ids.contains(&BrokerId(3))));
+    assert!(
+        it.assignment()
+            .iter()
+            .any(|ids| ids.contains(&BrokerId(1)) && ids.contains(&BrokerId(3)))
+    );
     it.lose(3);
     it.run(20);
     assert_eq!(it.replica_counts(), [(1, 6), (2, 9), (4, 9)]);
@@ -375,7 +526,12 @@ fn moves_that_have_lost_their_only_source_hold_up_no_others() {
     it.begin_to_fill();
     let is_stranded = |it: &PartitionImage| is_in_progress(it) && it.isr == [BrokerId(3)];
     for _ in 0..20 {
-        if !it.cluster.committed.partitions().any(|(.., partition)| is_stranded(partition)) {
+        if !it
+            .cluster
+            .committed
+            .partitions()
+            .any(|(.., partition)| is_stranded(partition))
+        {
             it.copy();
             it.check();
         }
@@ -383,7 +539,12 @@ fn moves_that_have_lost_their_only_source_hold_up_no_others() {
     it.lose(3);
     it.run(30);
     assert!(!it.stored().moves.is_empty(), "no move is stranded");
-    assert!((0..12).all(|index| !it.cluster.partition("t", index).replicas.contains(&BrokerId(3))));
+    assert!((0..12).all(|index| {
+        !it.cluster
+            .partition("t", index)
+            .replicas
+            .contains(&BrokerId(3))
+    }));
 }
 
 #[test]
@@ -438,7 +599,12 @@ fn move_to_a_disk_that_fails_is_cancelled() {
     it.begin_to_fill();
     let broker_epoch = it.cluster.committed.broker(BrokerId(4)).unwrap().epoch.0;
     let log_dirs = vec![directory(4, 1)];
-    let failure = BrokerRegistrationChangeRecord { broker_id: 4, broker_epoch, log_dirs, ..Default::default() };
+    let failure = BrokerRegistrationChangeRecord {
+        broker_id: 4,
+        broker_epoch,
+        log_dirs,
+        ..Default::default()
+    };
     it.cluster.controller.change(|_| vec![failure.into()]);
     it.cluster.commit();
     it.check();
@@ -460,7 +626,14 @@ fn broker_is_new_although_it_gets_a_new_topic_at_once() {
 fn successor_does_not_undo_what_a_user_has_reassigned_before() {
     let mut it = Balanced::new();
     for index in 0..12 {
-        let reversed = it.cluster.partition("t", index).replicas.iter().rev().map(|id| id.0).collect();
+        let reversed = it
+            .cluster
+            .partition("t", index)
+            .replicas
+            .iter()
+            .rev()
+            .map(|id| id.0)
+            .collect();
         it.reassign(index, Some(reversed));
     }
     let chosen = it.assignment();
@@ -474,11 +647,21 @@ fn successor_does_not_undo_what_a_user_has_reassigned_before() {
 fn rates_stay_between_the_reassignments_of_a_user() {
     let mut it = Balanced::new();
     it.begin_to_fill();
-    it.moving().into_iter().for_each(|index| it.reassign(index, None));
+    it.moving()
+        .into_iter()
+        .for_each(|index| it.reassign(index, None));
     it.run(2);
-    assert_eq!(it.cluster.committed.broker_overrides(Some(BrokerId(4)))[RATE], "1000");
+    assert_eq!(
+        it.cluster.committed.broker_overrides(Some(BrokerId(4)))[RATE],
+        "1000"
+    );
     it.run(1);
-    assert!(it.cluster.committed.broker_overrides(Some(BrokerId(4))).is_empty());
+    assert!(
+        it.cluster
+            .committed
+            .broker_overrides(Some(BrokerId(4)))
+            .is_empty()
+    );
 }
 
 #[test]
@@ -487,10 +670,21 @@ fn rates_stay_for_as_long_as_a_command_may_restore_them() {
     it.begin_to_fill();
     for (value, has_rate) in [(Some("run".to_owned()), true), (None, false)] {
         let (resource_name, name) = (JOURNAL_SUBSCRIPTION.to_owned(), "metrics".to_owned());
-        let journal = ConfigRecord { resource_type: CLIENT_METRICS, resource_name, name, value };
+        let journal = ConfigRecord {
+            resource_type: CLIENT_METRICS,
+            resource_name,
+            name,
+            value,
+        };
         it.cluster.controller.change(|_| vec![journal.into()]);
         it.run(10);
-        assert_eq!(it.cluster.committed.broker_overrides(Some(BrokerId(4))).contains_key(RATE), has_rate);
+        assert_eq!(
+            it.cluster
+                .committed
+                .broker_overrides(Some(BrokerId(4)))
+                .contains_key(RATE),
+            has_rate
+        );
     }
 }
 
@@ -498,15 +692,26 @@ fn rates_stay_for_as_long_as_a_command_may_restore_them() {
 fn racks_of_different_sizes_do_not_make_a_short_imbalance_count() {
     let mut cluster = Cluster::of(&[]);
     for (id, rack) in [(1, "a"), (2, "a"), (3, "b")] {
-        let request = BrokerRegistrationRequest { rack: Some(rack.to_owned()), ..registration(id, 1) };
+        let request = BrokerRegistrationRequest {
+            rack: Some(rack.to_owned()),
+            ..registration(id, 1)
+        };
         let epoch = cluster.register(&request).unwrap();
         cluster.heartbeat(id, epoch, |_| {});
     }
     let mut it = Balanced::of(cluster);
     it.run(60);
     let before = it.assignment();
-    let hot: Vec<i64> =
-        before.iter().map(|replicas| if replicas.contains(&BrokerId(1)) { 1 << 20 } else { 0 }).collect();
+    let hot: Vec<i64> = before
+        .iter()
+        .map(|replicas| {
+            if replicas.contains(&BrokerId(1)) {
+                1 << 20
+            } else {
+                0
+            }
+        })
+        .collect();
     for _ in 0..5 {
         it.traffic.clone_from(&hot);
         it.run(15);
@@ -523,7 +728,16 @@ fn racks_of_different_sizes_do_not_make_a_short_imbalance_count() {
 fn imbalance_of_traffic_counts_only_if_it_lasts() {
     let mut it = Balanced::new();
     let before = it.assignment();
-    let hot: Vec<i64> = before.iter().map(|replicas| if replicas[0] == BrokerId(1) { 1 << 20 } else { 0 }).collect();
+    let hot: Vec<i64> = before
+        .iter()
+        .map(|replicas| {
+            if replicas[0] == BrokerId(1) {
+                1 << 20
+            } else {
+                0
+            }
+        })
+        .collect();
     for _ in 0..3 {
         it.traffic.clone_from(&hot);
         it.run(15);
@@ -560,7 +774,9 @@ fn broker_that_keeps_crashing_delays_a_new_one_only_for_a_time() {
 fn repair_waits_for_the_pause_of_a_user() {
     let mut it = Balanced::new();
     it.begin_to_fill();
-    it.moving().into_iter().for_each(|index| it.reassign(index, None));
+    it.moving()
+        .into_iter()
+        .for_each(|index| it.reassign(index, None));
     it.lose(3);
     it.run(19);
     assert_eq!(it.held_by(3), 8);
@@ -571,8 +787,15 @@ fn repair_waits_for_the_pause_of_a_user() {
 #[test]
 fn reassignment_of_a_user_to_a_dead_broker_stays_and_stops_no_repair() {
     let mut it = Balanced::of(Cluster::of(&[1, 2, 3, 4]));
-    it.balancer.follow_settings(BalanceSettings { moves_max: 1, ..settings() });
-    let chosen = it.assignment().iter().position(|replicas| !replicas.contains(&BrokerId(4))).unwrap();
+    it.balancer.follow_settings(BalanceSettings {
+        moves_max: 1,
+        ..settings()
+    });
+    let chosen = it
+        .assignment()
+        .iter()
+        .position(|replicas| !replicas.contains(&BrokerId(4)))
+        .unwrap();
     let index = i32::try_from(chosen).unwrap();
     it.reassign(index, Some(vec![it.assignment()[chosen][0].0, 4]));
     it.lose(4);
@@ -594,16 +817,28 @@ fn moves_that_do_not_end_make_way_for_a_repair() {
 #[test]
 fn moves_that_do_not_end_are_cancelled_and_not_planned_again() {
     let mut it = Balanced::new();
-    it.balancer.follow_settings(BalanceSettings { cooldown: Duration::ZERO, ..settings() });
+    it.balancer.follow_settings(BalanceSettings {
+        cooldown: Duration::ZERO,
+        ..settings()
+    });
     it.begin_to_fill();
     let slow = it.moving();
     it.wait(40);
     assert_eq!(it.moving(), slow);
     it.wait(10);
-    assert!(it.moving().len() == 2 && it.moving().iter().all(|index| !slow.contains(index)), "{:?}", it.moving());
+    assert!(
+        it.moving().len() == 2 && it.moving().iter().all(|index| !slow.contains(index)),
+        "{:?}",
+        it.moving()
+    );
     it.run(10);
     assert_eq!(it.replica_counts(), EVEN);
-    assert!(slow.iter().all(|index| !it.cluster.partition("t", *index).replicas.contains(&BrokerId(4))));
+    assert!(slow.iter().all(|index| {
+        !it.cluster
+            .partition("t", *index)
+            .replicas
+            .contains(&BrokerId(4))
+    }));
     it.assert_nothing_is_left();
 }
 
@@ -617,7 +852,11 @@ fn repairs_that_do_not_end_lose_their_throttle_and_then_go_last() {
     it.wait(5);
     assert_eq!((it.moving(), it.throttled()), (slow.clone(), [None, None]));
     it.wait(50);
-    assert!(it.moving().len() == 2 && it.moving().iter().all(|index| !slow.contains(index)), "{:?}", it.moving());
+    assert!(
+        it.moving().len() == 2 && it.moving().iter().all(|index| !slow.contains(index)),
+        "{:?}",
+        it.moving()
+    );
     it.run(10);
     assert_eq!(it.held_by(3), 0);
     it.assert_nothing_is_left();
@@ -629,8 +868,14 @@ fn half_repaired() -> Balanced {
     let mut it = Balanced::new();
     it.cluster.join(4);
     it.cluster.join(5);
-    let mut topic = with_configs(new_topic("v", -1, -1), &[("unclean.leader.election.enable", Some("true"))]);
-    topic.assignments = vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1, 4, 5] }];
+    let mut topic = with_configs(
+        new_topic("v", -1, -1),
+        &[("unclean.leader.election.enable", Some("true"))],
+    );
+    topic.assignments = vec![CreatableReplicaAssignment {
+        partition_index: 0,
+        broker_ids: vec![1, 4, 5],
+    }];
     it.cluster.create(vec![topic]);
     it.lose(4);
     it.lose(5);
@@ -642,9 +887,19 @@ fn half_repaired() -> Balanced {
 
 fn set_in_sync(it: &mut Balanced, isr: &[i32]) {
     it.cluster.controller.change(|context| {
-        let (topic, index, partition) = context.image.partitions().find(|(it, ..)| it.name.as_str() == "v").unwrap();
+        let (topic, index, partition) = context
+            .image
+            .partitions()
+            .find(|(it, ..)| it.name.as_str() == "v")
+            .unwrap();
         let isr = isr.iter().copied().map(BrokerId).collect();
-        vec![PartitionChange::new(context, topic, partition).in_sync(isr).record(topic.id, index).unwrap().into()]
+        vec![
+            PartitionChange::new(context, topic, partition)
+                .in_sync(isr)
+                .record(topic.id, index)
+                .unwrap()
+                .into(),
+        ]
     });
     it.cluster.commit();
 }
@@ -670,7 +925,10 @@ fn repair_whose_other_broker_fills_up_keeps_its_new_replica_that_is_in_sync() {
         it.wait(2);
         let partition = it.cluster.partition("v", 0);
         assert_eq!(partition.replicas, [1, 2, 5].map(BrokerId));
-        assert!(partition.isr.iter().map(|id| &id.0).eq(isr), "{partition:?}");
+        assert!(
+            partition.isr.iter().map(|id| &id.0).eq(isr),
+            "{partition:?}"
+        );
         assert_eq!(partition.leader, Some(BrokerId(isr[0])));
     }
 }
@@ -688,7 +946,10 @@ fn cancelled_moves_restore_the_preferred_leaders() {
 #[test]
 fn reassignment_of_a_user_that_does_not_end_stays_and_holds_up_others_only_for_a_time() {
     let mut it = Balanced::new();
-    it.balancer.follow_settings(BalanceSettings { moves_max: 1, ..settings() });
+    it.balancer.follow_settings(BalanceSettings {
+        moves_max: 1,
+        ..settings()
+    });
     let chosen = it.with_other_follower(0);
     it.reassign(0, Some(chosen));
     it.cluster.join(4);
@@ -704,11 +965,30 @@ fn reassignments_that_follow_each_other_hold_up_a_repair_until_the_last_has_ende
     it.cluster.create_assigned("u", &[&[1, 2]]);
     it.lose(3);
     for _ in 0..70 {
-        let replicas = Some(it.cluster.partition("u", 0).replicas.iter().rev().map(|id| id.0).collect());
-        let partitions = vec![ReassignablePartition { partition_index: 0, replicas }];
-        let topics = vec![ReassignableTopic { name: "u".to_owned(), partitions }];
-        let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
-        it.cluster.controller.alter_partition_reassignments(&request);
+        let replicas = Some(
+            it.cluster
+                .partition("u", 0)
+                .replicas
+                .iter()
+                .rev()
+                .map(|id| id.0)
+                .collect(),
+        );
+        let partitions = vec![ReassignablePartition {
+            partition_index: 0,
+            replicas,
+        }];
+        let topics = vec![ReassignableTopic {
+            name: "u".to_owned(),
+            partitions,
+        }];
+        let request = AlterPartitionReassignmentsRequest {
+            topics,
+            ..Default::default()
+        };
+        it.cluster
+            .controller
+            .alter_partition_reassignments(&request);
         it.cluster.commit();
         it.run(1);
     }
@@ -727,7 +1007,10 @@ fn repair_that_becomes_possible_does_not_wait_for_another_plan() {
     it.lose(6);
     it.wait(15);
     assert!(it.stored().trigger == Some(Trigger::NewBroker) && it.stored().planned > 0);
-    assert!(!is_in_progress(it.cluster.partition("v", 0)), "nobody has room");
+    assert!(
+        !is_in_progress(it.cluster.partition("v", 0)),
+        "nobody has room"
+    );
     it.capacities.clear();
     it.wait(8);
     assert!(is_in_progress(it.cluster.partition("v", 0)));
@@ -739,8 +1022,15 @@ fn journal_explains_only_its_own_moves() {
         let mut it = Balanced::new();
         for index in 0..12 {
             let to = it.with_other_follower(index);
-            let listed = if is_listed { [to[0], to[1]] } else { [to[0], 9] };
-            it.write_journal(&format!("run/5/6//10,move/t/{index}/7/1+3/{}+{}/1+3//", listed[0], listed[1]));
+            let listed = if is_listed {
+                [to[0], to[1]]
+            } else {
+                [to[0], 9]
+            };
+            it.write_journal(&format!(
+                "run/5/6//10,move/t/{index}/7/1+3/{}+{}/1+3//",
+                listed[0], listed[1]
+            ));
             it.reassign(index, Some(to));
             it.run(1);
         }
@@ -756,7 +1046,14 @@ fn leaders_that_a_user_chooses_stay_although_a_command_has_left_its_journal() {
     it.write_journal("run/5/6//10,rates/9///");
     it.run(4);
     for index in 0..12 {
-        let reversed = it.cluster.partition("t", index).replicas.iter().rev().map(|id| id.0).collect();
+        let reversed = it
+            .cluster
+            .partition("t", index)
+            .replicas
+            .iter()
+            .rev()
+            .map(|id| id.0)
+            .collect();
         it.reassign(index, Some(reversed));
     }
     let chosen = it.assignment();
@@ -774,9 +1071,18 @@ fn new_broker_gets_its_share_of_what_a_command_has_moved() {
         name: "metrics".to_owned(),
         value,
     };
-    it.cluster.controller.change(|_| vec![journal(Some("run".to_owned())).into()]);
+    it.cluster
+        .controller
+        .change(|_| vec![journal(Some("run".to_owned())).into()]);
     for index in 0..12 {
-        let reversed = it.cluster.partition("t", index).replicas.iter().rev().map(|id| id.0).collect();
+        let reversed = it
+            .cluster
+            .partition("t", index)
+            .replicas
+            .iter()
+            .rev()
+            .map(|id| id.0)
+            .collect();
         it.reassign(index, Some(reversed));
     }
     it.run(1);
@@ -790,14 +1096,23 @@ fn new_broker_gets_its_share_of_what_a_command_has_moved() {
 fn partitions_in_one_rack_are_an_imbalance() {
     let mut cluster = Cluster::of(&[]);
     for (id, rack) in [(1, "a"), (2, "a"), (3, "b"), (4, "b")] {
-        let request = BrokerRegistrationRequest { rack: Some(rack.to_owned()), ..registration(id, 1) };
+        let request = BrokerRegistrationRequest {
+            rack: Some(rack.to_owned()),
+            ..registration(id, 1)
+        };
         let epoch = cluster.register(&request).unwrap();
         cluster.heartbeat(id, epoch, |_| {});
     }
     cluster.create_assigned("u", &[&[1, 2], &[2, 1], &[3, 4], &[4, 3]]);
     let mut it = Balanced::of(cluster);
     it.run(40);
-    assert!(it.assignment().iter().all(|ids| ids.iter().filter(|id| id.0 <= 2).count() == 1), "{:?}", it.assignment());
+    assert!(
+        it.assignment()
+            .iter()
+            .all(|ids| ids.iter().filter(|id| id.0 <= 2).count() == 1),
+        "{:?}",
+        it.assignment()
+    );
 }
 
 proptest! {

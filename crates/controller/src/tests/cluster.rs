@@ -14,8 +14,8 @@ use dohle_protocol::messages::create_topics_request::{
 use dohle_protocol::messages::create_topics_response::CreatableTopicResult;
 use dohle_protocol::messages::update_features_request::FeatureUpdateKey;
 use dohle_protocol::messages::{
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, CreateTopicsRequest,
-    UpdateFeaturesRequest,
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
+    CreateTopicsRequest, UpdateFeaturesRequest,
 };
 use dohle_protocol::records::metadata::{MetadataRecord, PartitionChangeRecord};
 use dohle_seams::simulated::SeededRandomness;
@@ -38,23 +38,39 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Creates a cluster with only the required features.
     pub(super) fn new(seed: u64, set: impl FnOnce(&mut ServerConfig)) -> Self {
-        Self::with_features(&[(features::METADATA_VERSION, features::METADATA_VERSION_LEVEL)], seed, set)
+        Self::with_features(
+            &[(features::METADATA_VERSION, features::METADATA_VERSION_LEVEL)],
+            seed,
+            set,
+        )
     }
 
-    pub(super) fn with_features(levels: &[(&str, i16)], seed: u64, set: impl FnOnce(&mut ServerConfig)) -> Self {
+    pub(super) fn with_features(
+        levels: &[(&str, i16)],
+        seed: u64,
+        set: impl FnOnce(&mut ServerConfig),
+    ) -> Self {
         let mut config = ServerConfig::zero_config(None).unwrap();
         set(&mut config);
         let settings = ControllerSettings {
             config: Arc::new(config),
             cluster_id: CLUSTER_ID.to_owned(),
-            new_cluster_features: levels.iter().map(|(name, level)| ((*name).to_owned(), *level)).collect(),
+            new_cluster_features: levels
+                .iter()
+                .map(|(name, level)| ((*name).to_owned(), *level))
+                .collect(),
             new_cluster_accounts: Vec::new(),
             randomness: Arc::new(SeededRandomness::new(seed)),
             clock: Arc::new(super::delegation_tokens::ManualClock::default()),
         };
         let now = Duration::from_secs(100);
         let controller = Controller::new(settings.clone(), Arc::default(), now);
-        let mut cluster = Self { controller, committed: Arc::default(), now, settings };
+        let mut cluster = Self {
+            controller,
+            committed: Arc::default(),
+            now,
+            settings,
+        };
         cluster.controller.activate();
         cluster.commit();
         cluster
@@ -73,7 +89,10 @@ impl Cluster {
     pub(super) fn commit(&mut self) -> Vec<MetadataRecord> {
         let decided = self.controller.image().clone();
         let records = self.controller.take_records();
-        let mut replay = Replay::new(Arc::clone(&self.committed), self.committed.metadata_offset() + 1);
+        let mut replay = Replay::new(
+            Arc::clone(&self.committed),
+            self.committed.metadata_offset() + 1,
+        );
         for record in &records {
             replay.apply(record).unwrap();
         }
@@ -82,7 +101,11 @@ impl Cluster {
             decided.at(replay.image().metadata_offset()),
             "the records reproduce the decided image"
         );
-        assert_eq!(*self.controller.footprint(), Footprint::of(&decided), "the footprint follows the records");
+        assert_eq!(
+            *self.controller.footprint(),
+            Footprint::of(&decided),
+            "the footprint follows the records"
+        );
         self.committed = replay.finish().to;
         self.controller.begin_batch(Arc::clone(&self.committed));
         records
@@ -91,23 +114,33 @@ impl Cluster {
     /// Raises `dohle.version`, and returns the message of an error.
     pub(super) fn raise_dohle_version(&mut self) -> Option<String> {
         let feature = features::DOHLE_VERSION.to_owned();
-        let feature_updates = vec![FeatureUpdateKey { feature, max_version_level: 1, ..Default::default() }];
-        let response =
-            self.controller.update_features(&UpdateFeaturesRequest { feature_updates, ..Default::default() });
+        let feature_updates = vec![FeatureUpdateKey {
+            feature,
+            max_version_level: 1,
+            ..Default::default()
+        }];
+        let response = self.controller.update_features(&UpdateFeaturesRequest {
+            feature_updates,
+            ..Default::default()
+        });
         self.commit();
         response.error_message
     }
 
     /// Continues with a snapshot of the committed metadata.
     pub(super) fn restart(&mut self) {
-        let (offset, records) = (self.committed.metadata_offset(), self.committed.to_records());
+        let (offset, records) = (
+            self.committed.metadata_offset(),
+            self.committed.to_records(),
+        );
         self.committed = Arc::new(Image::from_records(offset, &records).unwrap());
         self.fail_over();
     }
 
     /// Replaces the controller by that of another leader.
     pub(super) fn fail_over(&mut self) {
-        self.controller = Controller::new(self.settings.clone(), Arc::clone(&self.committed), self.now);
+        self.controller =
+            Controller::new(self.settings.clone(), Arc::clone(&self.committed), self.now);
     }
 
     /// Registers a new incarnation of a broker and unfences it.
@@ -118,7 +151,10 @@ impl Cluster {
         epoch
     }
 
-    pub(super) fn register(&mut self, request: &BrokerRegistrationRequest) -> Result<i64, ErrorCode> {
+    pub(super) fn register(
+        &mut self,
+        request: &BrokerRegistrationRequest,
+    ) -> Result<i64, ErrorCode> {
         self.register_as(request, Requester::Node)
     }
 
@@ -127,7 +163,9 @@ impl Cluster {
         request: &BrokerRegistrationRequest,
         requester: Requester,
     ) -> Result<i64, ErrorCode> {
-        let response = self.controller.register_broker(request, &requester, self.now);
+        let response = self
+            .controller
+            .register_broker(request, &requester, self.now);
         self.commit();
         match ErrorCode::from_code(response.error_code).unwrap() {
             ErrorCode::None => Ok(response.broker_epoch),
@@ -158,8 +196,13 @@ impl Cluster {
     }
 
     pub(super) fn create(&mut self, topics: Vec<CreatableTopic>) -> Vec<CreatableTopicResult> {
-        let request = CreateTopicsRequest { topics, ..Default::default() };
-        let response = self.controller.create_topics(&request, &Requester::Node, self.now);
+        let request = CreateTopicsRequest {
+            topics,
+            ..Default::default()
+        };
+        let response = self
+            .controller
+            .create_topics(&request, &Requester::Node, self.now);
         self.commit();
         response.topics
     }
@@ -169,19 +212,28 @@ impl Cluster {
         let mut topic = new_topic(name, -1, -1);
         topic.assignments = (0..)
             .zip(assignments)
-            .map(|(index, ids)| CreatableReplicaAssignment { partition_index: index, broker_ids: ids.to_vec() })
+            .map(|(index, ids)| CreatableReplicaAssignment {
+                partition_index: index,
+                broker_ids: ids.to_vec(),
+            })
             .collect();
         assert_eq!(self.create(vec![topic])[0].error_message, None);
     }
 
     pub(super) fn partition(&self, topic: &str, index: i32) -> &PartitionImage {
-        self.committed.topic(topic).unwrap().partition(PartitionIndex(index)).unwrap()
+        self.committed
+            .topic(topic)
+            .unwrap()
+            .partition(PartitionIndex(index))
+            .unwrap()
     }
 
     /// Shows a partition as `leader (leader epoch) [ISR]`.
     pub(super) fn leadership(&self, topic: &str, index: i32) -> String {
         let partition = self.partition(topic, index);
-        let leader = partition.leader.map_or("none".to_owned(), |leader| leader.to_string());
+        let leader = partition
+            .leader
+            .map_or("none".to_owned(), |leader| leader.to_string());
         let isr: Vec<i32> = partition.isr.iter().map(|id| id.0).collect();
         format!("{leader} ({}) {isr:?}", partition.leader_epoch)
     }
@@ -195,11 +247,24 @@ impl Cluster {
             topic_id: self.committed.topic(topic).unwrap().id.0,
             isr: ids(&state.isr),
             adding_replicas: ids(&state.adding_replicas),
-            leader: if state.leader == before.leader { -2 } else { state.leader.map_or(-1, |leader| leader.0) },
-            directories: Some(state.directories.iter().map(|directory| directory.0).collect()),
+            leader: if state.leader == before.leader {
+                -2
+            } else {
+                state.leader.map_or(-1, |leader| leader.0)
+            },
+            directories: Some(
+                state
+                    .directories
+                    .iter()
+                    .map(|directory| directory.0)
+                    .collect(),
+            ),
             ..Default::default()
         };
-        let mut replay = Replay::new(Arc::clone(&self.committed), self.committed.metadata_offset() + 1);
+        let mut replay = Replay::new(
+            Arc::clone(&self.committed),
+            self.committed.metadata_offset() + 1,
+        );
         replay.apply(&record.into()).unwrap();
         self.committed = replay.finish().to;
         self.controller.begin_batch(Arc::clone(&self.committed));
@@ -242,26 +307,56 @@ pub(super) fn registration(id: i32, number: u8) -> BrokerRegistrationRequest {
 
 /// The request of a broker from before share groups and the features of Kafka 4.4.
 pub(super) fn registration_of_earlier_release(id: i32) -> BrokerRegistrationRequest {
-    let features = vec![feature(features::METADATA_VERSION, 7, 30), feature(features::READABLE_RECORDS.0, 0, 1)];
-    BrokerRegistrationRequest { features, ..registration(id, 1) }
+    let features = vec![
+        feature(features::METADATA_VERSION, 7, 30),
+        feature(features::READABLE_RECORDS.0, 0, 1),
+    ];
+    BrokerRegistrationRequest {
+        features,
+        ..registration(id, 1)
+    }
 }
 
 pub(super) fn listener(name: &str, port: u16) -> Listener {
-    Listener { name: name.to_owned(), host: "host".to_owned(), port, security_protocol: 0 }
+    Listener {
+        name: name.to_owned(),
+        host: "host".to_owned(),
+        port,
+        security_protocol: 0,
+    }
 }
 
 pub(super) fn feature(name: &str, min: i16, max: i16) -> Feature {
-    Feature { name: name.to_owned(), min_supported_version: min, max_supported_version: max }
+    Feature {
+        name: name.to_owned(),
+        min_supported_version: min,
+        max_supported_version: max,
+    }
 }
 
-pub(super) fn new_topic(name: &str, num_partitions: i32, replication_factor: i16) -> CreatableTopic {
-    CreatableTopic { name: name.to_owned(), num_partitions, replication_factor, ..Default::default() }
+pub(super) fn new_topic(
+    name: &str,
+    num_partitions: i32,
+    replication_factor: i16,
+) -> CreatableTopic {
+    CreatableTopic {
+        name: name.to_owned(),
+        num_partitions,
+        replication_factor,
+        ..Default::default()
+    }
 }
 
-pub(super) fn with_configs(mut topic: CreatableTopic, configs: &[(&str, Option<&str>)]) -> CreatableTopic {
+pub(super) fn with_configs(
+    mut topic: CreatableTopic,
+    configs: &[(&str, Option<&str>)],
+) -> CreatableTopic {
     topic.configs = configs
         .iter()
-        .map(|(name, value)| CreatableTopicConfig { name: (*name).to_owned(), value: value.map(str::to_owned) })
+        .map(|(name, value)| CreatableTopicConfig {
+            name: (*name).to_owned(),
+            value: value.map(str::to_owned),
+        })
         .collect();
     topic
 }

@@ -28,8 +28,7 @@ impl WallClock for ManualClock {
     }
 }
 
-const SETTINGS: &str =
-    "delegation.token.secret.key=s\ndelegation.token.expiry.time.ms=100\ndelegation.token.max.lifetime.ms=250";
+const SETTINGS: &str = "delegation.token.secret.key=s\ndelegation.token.expiry.time.ms=100\ndelegation.token.max.lifetime.ms=250";
 
 struct Fixture {
     cluster: Cluster,
@@ -37,13 +36,28 @@ struct Fixture {
 }
 
 fn user(name: &str) -> Requester {
-    let (principal, address) = (Principal::new(Principal::USER, name), Ipv4Addr::LOCALHOST.into());
-    let client = ClientIdentity { principal, address, client_id: None, knows_quota_errors: true };
-    Requester::Client { client, is_forwarded: true }
+    let (principal, address) = (
+        Principal::new(Principal::USER, name),
+        Ipv4Addr::LOCALHOST.into(),
+    );
+    let client = ClientIdentity {
+        principal,
+        address,
+        client_id: None,
+        knows_quota_errors: true,
+    };
+    Requester::Client {
+        client,
+        is_forwarded: true,
+    }
 }
 
 fn checked<T>(error_code: i16, value: T) -> Result<T, ErrorCode> {
-    if error_code == 0 { Ok(value) } else { Err(ErrorCode::from_code(error_code).unwrap()) }
+    if error_code == 0 {
+        Ok(value)
+    } else {
+        Err(ErrorCode::from_code(error_code).unwrap())
+    }
 }
 
 /// A request of a token for alice, which bob may renew.
@@ -51,7 +65,10 @@ fn request(max_lifetime_ms: i64) -> CreateDelegationTokenRequest {
     CreateDelegationTokenRequest {
         owner_principal_type: Some("User".to_owned()),
         owner_principal_name: Some("alice".to_owned()),
-        renewers: vec![CreatableRenewers { principal_type: "User".to_owned(), principal_name: "bob".to_owned() }],
+        renewers: vec![CreatableRenewers {
+            principal_type: "User".to_owned(),
+            principal_name: "bob".to_owned(),
+        }],
         max_lifetime_ms,
     }
 }
@@ -59,9 +76,13 @@ fn request(max_lifetime_ms: i64) -> CreateDelegationTokenRequest {
 impl Fixture {
     fn new(lines: &str, metadata_version: i16) -> Self {
         let mut settings = Settings::built_in();
-        lines.lines().for_each(|line| settings.set_override(line).unwrap());
-        let configure = |config: &mut ServerConfig| *config = ServerConfig::resolve(&settings).unwrap().0;
-        let mut cluster = Cluster::with_features(&[(METADATA_VERSION, metadata_version)], 1, configure);
+        lines
+            .lines()
+            .for_each(|line| settings.set_override(line).unwrap());
+        let configure =
+            |config: &mut ServerConfig| *config = ServerConfig::resolve(&settings).unwrap().0;
+        let mut cluster =
+            Cluster::with_features(&[(METADATA_VERSION, metadata_version)], 1, configure);
         let clock = Arc::new(ManualClock::default());
         cluster.settings.clock = Arc::clone(&clock) as Arc<dyn WallClock>;
         cluster.fail_over();
@@ -73,21 +94,46 @@ impl Fixture {
         self
     }
 
-    fn create(&mut self, request: &CreateDelegationTokenRequest) -> Result<CreateDelegationTokenResponse, ErrorCode> {
-        let response = self.cluster.controller.create_token(request, &user("scheduler"));
-        assert_eq!(self.cluster.commit().len(), usize::from(response.error_code == 0));
+    fn create(
+        &mut self,
+        request: &CreateDelegationTokenRequest,
+    ) -> Result<CreateDelegationTokenResponse, ErrorCode> {
+        let response = self
+            .cluster
+            .controller
+            .create_token(request, &user("scheduler"));
+        assert_eq!(
+            self.cluster.commit().len(),
+            usize::from(response.error_code == 0)
+        );
         checked(response.error_code, response)
     }
 
-    fn renew(&mut self, name: &str, token: &CreateDelegationTokenResponse, period: i64) -> Result<i64, ErrorCode> {
-        let request = RenewDelegationTokenRequest { hmac: token.hmac.clone(), renew_period_ms: period };
+    fn renew(
+        &mut self,
+        name: &str,
+        token: &CreateDelegationTokenResponse,
+        period: i64,
+    ) -> Result<i64, ErrorCode> {
+        let request = RenewDelegationTokenRequest {
+            hmac: token.hmac.clone(),
+            renew_period_ms: period,
+        };
         let response = self.cluster.controller.renew_token(&request, &user(name));
         self.cluster.commit();
         checked(response.error_code, response.expiry_timestamp_ms)
     }
 
-    fn expire(&mut self, name: &str, token: &CreateDelegationTokenResponse, period: i64) -> Result<i64, ErrorCode> {
-        let request = ExpireDelegationTokenRequest { hmac: token.hmac.clone(), expiry_time_period_ms: period };
+    fn expire(
+        &mut self,
+        name: &str,
+        token: &CreateDelegationTokenResponse,
+        period: i64,
+    ) -> Result<i64, ErrorCode> {
+        let request = ExpireDelegationTokenRequest {
+            hmac: token.hmac.clone(),
+            expiry_time_period_ms: period,
+        };
         let response = self.cluster.controller.expire_token(&request, &user(name));
         self.cluster.commit();
         checked(response.error_code, response.expiry_timestamp_ms)
@@ -96,39 +142,74 @@ impl Fixture {
     fn remaining_after_removal(&mut self) -> Vec<String> {
         self.cluster.controller.remove_expired_tokens();
         self.cluster.commit();
-        self.cluster.committed.accounts().tokens().map(|token| token.token_id.clone()).collect()
+        self.cluster
+            .committed
+            .accounts()
+            .tokens()
+            .map(|token| token.token_id.clone())
+            .collect()
     }
 }
 
 #[test]
 fn renewals_end_at_the_maximum_lifetime() {
     let mut fixture = Fixture::new(SETTINGS, METADATA_VERSION_LEVEL);
-    for (asked, expected) in [(40, (40, 40)), (200, (100, 200)), (i64::MAX, (100, 250)), (0, (100, 250))] {
+    for (asked, expected) in [
+        (40, (40, 40)),
+        (200, (100, 200)),
+        (i64::MAX, (100, 250)),
+        (0, (100, 250)),
+    ] {
         let token = fixture.create(&request(asked)).unwrap();
-        assert_eq!((token.expiry_timestamp_ms, token.max_timestamp_ms), expected, "{asked}");
+        assert_eq!(
+            (token.expiry_timestamp_ms, token.max_timestamp_ms),
+            expected,
+            "{asked}"
+        );
     }
     let token = fixture.create(&request(-1)).unwrap();
     assert_eq!(fixture.at(50).renew("alice", &token, 30), Ok(80));
     assert_eq!(fixture.at(80).renew("alice", &token, i64::MAX), Ok(180));
     assert_eq!(fixture.at(170).renew("alice", &token, -1), Ok(250));
     assert_eq!(fixture.expire("alice", &token, i64::MAX), Ok(250));
-    assert_eq!(fixture.at(251).renew("alice", &token, -1), Err(ErrorCode::DelegationTokenExpired));
-    assert_eq!(fixture.expire("alice", &token, 10), Err(ErrorCode::DelegationTokenExpired));
+    assert_eq!(
+        fixture.at(251).renew("alice", &token, -1),
+        Err(ErrorCode::DelegationTokenExpired)
+    );
+    assert_eq!(
+        fixture.expire("alice", &token, 10),
+        Err(ErrorCode::DelegationTokenExpired)
+    );
 }
 
 #[test]
 fn only_the_owner_and_the_renewers_change_a_token_also_under_another_leader() {
     let mut fixture = Fixture::new(SETTINGS, METADATA_VERSION_LEVEL);
     let token = fixture.create(&request(-1)).unwrap();
-    assert_eq!((&*token.principal_name, &*token.token_requester_principal_name), ("alice", "scheduler"));
+    assert_eq!(
+        (
+            &*token.principal_name,
+            &*token.token_requester_principal_name
+        ),
+        ("alice", "scheduler")
+    );
     fixture.cluster.fail_over();
     for stranger in ["scheduler", "carol"] {
-        assert_eq!(fixture.renew(stranger, &token, -1), Err(ErrorCode::DelegationTokenOwnerMismatch));
-        assert_eq!(fixture.expire(stranger, &token, -1), Err(ErrorCode::DelegationTokenOwnerMismatch));
+        assert_eq!(
+            fixture.renew(stranger, &token, -1),
+            Err(ErrorCode::DelegationTokenOwnerMismatch)
+        );
+        assert_eq!(
+            fixture.expire(stranger, &token, -1),
+            Err(ErrorCode::DelegationTokenOwnerMismatch)
+        );
     }
     assert_eq!(fixture.at(10).renew("bob", &token, -1), Ok(110));
     assert_eq!(fixture.expire("bob", &token, -1), Ok(10));
-    assert_eq!(fixture.renew("alice", &token, -1), Err(ErrorCode::DelegationTokenNotFound));
+    assert_eq!(
+        fixture.renew("alice", &token, -1),
+        Err(ErrorCode::DelegationTokenNotFound)
+    );
 }
 
 #[test]
@@ -139,14 +220,27 @@ fn only_expired_tokens_are_removed() {
     assert!(fixture.at(41).cluster.controller.has_expired_tokens());
     assert_eq!(fixture.remaining_after_removal(), [long.token_id]);
     assert!(!fixture.cluster.controller.has_expired_tokens());
-    assert_eq!(fixture.renew("alice", &short, -1), Err(ErrorCode::DelegationTokenNotFound));
+    assert_eq!(
+        fixture.renew("alice", &short, -1),
+        Err(ErrorCode::DelegationTokenNotFound)
+    );
 }
 
 #[test]
 fn no_token_is_created_that_a_node_could_not_use() {
-    let refusal = |settings, level| Fixture::new(settings, level).create(&request(-1)).unwrap_err();
-    assert_eq!(refusal("", METADATA_VERSION_LEVEL), ErrorCode::DelegationTokenAuthDisabled);
-    assert_eq!(refusal("delegation.token.secret.key=", METADATA_VERSION_LEVEL), ErrorCode::DelegationTokenAuthDisabled);
+    let refusal = |settings, level| {
+        Fixture::new(settings, level)
+            .create(&request(-1))
+            .unwrap_err()
+    };
+    assert_eq!(
+        refusal("", METADATA_VERSION_LEVEL),
+        ErrorCode::DelegationTokenAuthDisabled
+    );
+    assert_eq!(
+        refusal("delegation.token.secret.key=", METADATA_VERSION_LEVEL),
+        ErrorCode::DelegationTokenAuthDisabled
+    );
     assert_eq!(refusal(SETTINGS, 13), ErrorCode::UnsupportedVersion);
 
     let mut fixture = Fixture::new(SETTINGS, METADATA_VERSION_LEVEL);
@@ -154,12 +248,23 @@ fn no_token_is_created_that_a_node_could_not_use() {
     of_group.owner_principal_type = Some("Group".to_owned());
     for_group.renewers[0].principal_type = "Group".to_owned();
     for request in [of_group, for_group] {
-        assert_eq!(fixture.create(&request), Err(ErrorCode::InvalidPrincipalType));
+        assert_eq!(
+            fixture.create(&request),
+            Err(ErrorCode::InvalidPrincipalType)
+        );
     }
-    let crowded = CreateDelegationTokenRequest { renewers: vec![request(-1).renewers.remove(0); 4000], ..request(-1) };
+    let crowded = CreateDelegationTokenRequest {
+        renewers: vec![request(-1).renewers.remove(0); 4000],
+        ..request(-1)
+    };
     assert_eq!(fixture.create(&crowded), Err(ErrorCode::InvalidRequest));
     let mut earlier_release = registration(1, 1);
-    earlier_release.features.retain(|feature| feature.name != READABLE_RECORDS.0);
+    earlier_release
+        .features
+        .retain(|feature| feature.name != READABLE_RECORDS.0);
     fixture.cluster.register(&earlier_release).unwrap();
-    assert_eq!(fixture.create(&request(-1)), Err(ErrorCode::UnsupportedVersion));
+    assert_eq!(
+        fixture.create(&request(-1)),
+        Err(ErrorCode::UnsupportedVersion)
+    );
 }

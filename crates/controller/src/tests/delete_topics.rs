@@ -13,23 +13,43 @@ const UNKNOWN: Uuid = Uuid([9; 16]);
 fn cluster(deletion: bool) -> Cluster {
     let mut cluster = Cluster::new(1, |config| config.delete_topic_enable = deletion);
     cluster.join(1);
-    cluster.create(["a", "b", "c", "d"].map(|name| new_topic(name, 1, 1)).to_vec());
+    cluster.create(
+        ["a", "b", "c", "d"]
+            .map(|name| new_topic(name, 1, 1))
+            .to_vec(),
+    );
     cluster
 }
 
 type Answer = (Option<String>, Uuid, i16, Option<String>);
 
 fn delete(cluster: &mut Cluster, topics: &[(Option<&str>, Uuid)]) -> Vec<Answer> {
-    let topics =
-        topics.iter().map(|(name, topic_id)| DeleteTopicState { name: name.map(str::to_owned), topic_id: *topic_id });
-    let request = DeleteTopicsRequest { topics: topics.collect(), ..Default::default() };
-    let response = cluster.controller.delete_topics(&request, &Requester::Node, cluster.now);
+    let topics = topics.iter().map(|(name, topic_id)| DeleteTopicState {
+        name: name.map(str::to_owned),
+        topic_id: *topic_id,
+    });
+    let request = DeleteTopicsRequest {
+        topics: topics.collect(),
+        ..Default::default()
+    };
+    let response = cluster
+        .controller
+        .delete_topics(&request, &Requester::Node, cluster.now);
     cluster.commit();
-    response.responses.into_iter().map(|it| (it.name, it.topic_id, it.error_code, it.error_message)).collect()
+    response
+        .responses
+        .into_iter()
+        .map(|it| (it.name, it.topic_id, it.error_code, it.error_message))
+        .collect()
 }
 
 fn answer(name: Option<&str>, id: Uuid, code: i16, message: Option<&str>) -> Answer {
-    (name.map(str::to_owned), id, code, message.map(str::to_owned))
+    (
+        name.map(str::to_owned),
+        id,
+        code,
+        message.map(str::to_owned),
+    )
 }
 
 fn id(cluster: &Cluster, name: &str) -> Uuid {
@@ -44,10 +64,29 @@ fn topics_are_deleted_by_name_and_by_id() {
         delete(&mut cluster, &[(Some("a"), Uuid::ZERO), (None, b)]),
         [answer(Some("a"), a, 0, None), answer(Some("b"), b, 0, None)]
     );
-    assert_eq!(cluster.committed.topics().map(|topic| topic.name.as_str()).collect::<Vec<_>>(), ["c", "d"]);
-    let request = DeleteTopicsRequest { topic_names: vec!["c".to_owned(), "x".to_owned()], ..Default::default() };
-    let response = cluster.controller.delete_topics(&request, &Requester::Node, cluster.now);
-    assert_eq!(response.responses.iter().map(|it| it.error_code).collect::<Vec<_>>(), [0, 3]);
+    assert_eq!(
+        cluster
+            .committed
+            .topics()
+            .map(|topic| topic.name.as_str())
+            .collect::<Vec<_>>(),
+        ["c", "d"]
+    );
+    let request = DeleteTopicsRequest {
+        topic_names: vec!["c".to_owned(), "x".to_owned()],
+        ..Default::default()
+    };
+    let response = cluster
+        .controller
+        .delete_topics(&request, &Requester::Node, cluster.now);
+    assert_eq!(
+        response
+            .responses
+            .iter()
+            .map(|it| it.error_code)
+            .collect::<Vec<_>>(),
+        [0, 3]
+    );
     cluster.commit();
     assert_eq!(cluster.committed.topic_count(), 1);
 }
@@ -63,9 +102,16 @@ fn invalid_deletions_are_rejected() {
     let zero = Uuid::ZERO;
     for (topics, answers) in [
         (vec![(Some("a"), a)], vec![answer(Some("a"), a, 42, both)]),
-        (vec![(None, zero), (None, zero)], vec![answer(None, zero, 42, neither); 2]),
         (
-            vec![(Some("x"), zero), (Some(""), zero), (Some("__cluster_metadata"), zero)],
+            vec![(None, zero), (None, zero)],
+            vec![answer(None, zero, 42, neither); 2],
+        ),
+        (
+            vec![
+                (Some("x"), zero),
+                (Some(""), zero),
+                (Some("__cluster_metadata"), zero),
+            ],
             vec![
                 answer(Some("x"), zero, 3, no_name),
                 answer(Some(""), zero, 3, no_name),
@@ -74,7 +120,10 @@ fn invalid_deletions_are_rejected() {
         ),
         (
             vec![(None, UNKNOWN), (None, Uuid::ONE)],
-            vec![answer(None, UNKNOWN, 100, no_id), answer(None, Uuid::ONE, 100, no_id)],
+            vec![
+                answer(None, UNKNOWN, 100, no_id),
+                answer(None, Uuid::ONE, 100, no_id),
+            ],
         ),
         (
             vec![(Some("a"), zero), (Some("a"), zero), (None, b), (None, b)],
@@ -84,7 +133,12 @@ fn invalid_deletions_are_rejected() {
             ],
         ),
         (
-            vec![(Some("x"), zero), (Some("x"), zero), (None, UNKNOWN), (None, UNKNOWN)],
+            vec![
+                (Some("x"), zero),
+                (Some("x"), zero),
+                (None, UNKNOWN),
+                (None, UNKNOWN),
+            ],
             vec![
                 answer(Some("x"), zero, 42, Some("Duplicate topic name.")),
                 answer(None, UNKNOWN, 42, Some("Duplicate topic id.")),
@@ -92,7 +146,12 @@ fn invalid_deletions_are_rejected() {
         ),
         (
             vec![(Some("a"), zero), (None, a)],
-            vec![answer(Some("a"), a, 42, Some("The provided topic name maps to an ID that was already supplied."))],
+            vec![answer(
+                Some("a"),
+                a,
+                42,
+                Some("The provided topic name maps to an ID that was already supplied."),
+            )],
         ),
     ] {
         assert_eq!(delete(&mut cluster, &topics), answers, "{topics:?}");
@@ -104,9 +163,15 @@ fn invalid_deletions_are_rejected() {
 fn rejected_topic_does_not_affect_the_others() {
     let mut cluster = cluster(true);
     let (a, d) = (id(&cluster, "a"), id(&cluster, "d"));
-    let answers = delete(&mut cluster, &[(Some("a"), Uuid::ZERO), (None, a), (Some("d"), Uuid::ZERO)]);
+    let answers = delete(
+        &mut cluster,
+        &[(Some("a"), Uuid::ZERO), (None, a), (Some("d"), Uuid::ZERO)],
+    );
     assert_eq!(
-        answers.iter().map(|(name, id, code, _)| (name.as_deref().unwrap(), *id, *code)).collect::<Vec<_>>(),
+        answers
+            .iter()
+            .map(|(name, id, code, _)| (name.as_deref().unwrap(), *id, *code))
+            .collect::<Vec<_>>(),
         [("a", a, 42), ("d", d, 0)]
     );
     assert_eq!(cluster.committed.topic_count(), 3);
@@ -116,8 +181,16 @@ fn rejected_topic_does_not_affect_the_others() {
 fn topic_deletion_can_be_disabled() {
     let mut cluster = cluster(false);
     let a = id(&cluster, "a");
-    let topics = [(Some("a"), Uuid::ZERO), (None, a), (Some("x"), Uuid::ZERO), (None, Uuid::ZERO)];
-    let answers: Vec<Answer> = topics.iter().map(|(name, id)| answer(*name, *id, 73, None)).collect();
+    let topics = [
+        (Some("a"), Uuid::ZERO),
+        (None, a),
+        (Some("x"), Uuid::ZERO),
+        (None, Uuid::ZERO),
+    ];
+    let answers: Vec<Answer> = topics
+        .iter()
+        .map(|(name, id)| answer(*name, *id, 73, None))
+        .collect();
     assert_eq!(delete(&mut cluster, &topics), answers);
     assert_eq!(cluster.committed.topic_count(), 4);
 }

@@ -3,8 +3,12 @@
 use dohle_model::BrokerId;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::elect_leaders_request::TopicPartitions;
-use dohle_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use dohle_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, IncrementalAlterConfigsRequest};
+use dohle_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use dohle_protocol::messages::{
+    ElectLeadersRequest, ElectLeadersResponse, IncrementalAlterConfigsRequest,
+};
 
 use super::cluster::Cluster;
 use crate::Requester;
@@ -12,14 +16,25 @@ use crate::Requester;
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
-fn elect(cluster: &mut Cluster, election_type: i8, asked: Option<&[(&str, &[i32])]>) -> ElectLeadersResponse {
+fn elect(
+    cluster: &mut Cluster,
+    election_type: i8,
+    asked: Option<&[(&str, &[i32])]>,
+) -> ElectLeadersResponse {
     let topics = |asked: &[(&str, &[i32])]| {
         let asked = asked.iter();
         asked
-            .map(|(topic, partitions)| TopicPartitions { topic: (*topic).to_owned(), partitions: partitions.to_vec() })
+            .map(|(topic, partitions)| TopicPartitions {
+                topic: (*topic).to_owned(),
+                partitions: partitions.to_vec(),
+            })
             .collect()
     };
-    let request = ElectLeadersRequest { election_type, topic_partitions: asked.map(topics), ..Default::default() };
+    let request = ElectLeadersRequest {
+        election_type,
+        topic_partitions: asked.map(topics),
+        ..Default::default()
+    };
     let response = cluster.controller.elect_leaders(&request, cluster.now);
     cluster.commit();
     response
@@ -32,7 +47,12 @@ fn results(response: &ElectLeadersResponse) -> Vec<(&str, i32, i16, &str)> {
         .flat_map(|topic| {
             topic.partition_result.iter().map(|result| {
                 let message = result.error_message.as_deref().unwrap_or("");
-                (topic.topic.as_str(), result.partition_id, result.error_code, message)
+                (
+                    topic.topic.as_str(),
+                    result.partition_id,
+                    result.error_code,
+                    message,
+                )
             })
         })
         .collect()
@@ -54,7 +74,11 @@ fn current_leaders_need_no_election() {
     let not_needed = ErrorCode::ElectionNotNeeded.code();
     let unknown = ErrorCode::UnknownTopicOrPartition.code();
     for kind in [PREFERRED, UNCLEAN] {
-        let response = elect(&mut cluster, kind, Some(&[("t", &[0, 7, 0]), ("nowhere", &[0])]));
+        let response = elect(
+            &mut cluster,
+            kind,
+            Some(&[("t", &[0, 7, 0]), ("nowhere", &[0])]),
+        );
         assert_eq!(response.error_code, 0);
         assert_eq!(
             results(&response),
@@ -67,7 +91,10 @@ fn current_leaders_need_no_election() {
         );
         // A request for all partitions omits them, but not their topics.
         let response = elect(&mut cluster, kind, None);
-        assert_eq!((response.replica_election_results.len(), results(&response)), (2, vec![]));
+        assert_eq!(
+            (response.replica_election_results.len(), results(&response)),
+            (2, vec![])
+        );
     }
 }
 
@@ -82,7 +109,10 @@ fn unknown_election_type_is_rejected() {
         assert_eq!(results(&response), [("t", 0, invalid, message.as_str())]);
         let response = elect(&mut cluster, kind, None);
         assert_eq!((response.error_code, results(&response)), (invalid, vec![]));
-        assert_eq!(elect(&mut cluster, kind, Some(&[])), ElectLeadersResponse::default());
+        assert_eq!(
+            elect(&mut cluster, kind, Some(&[])),
+            ElectLeadersResponse::default()
+        );
     }
 }
 
@@ -94,14 +124,23 @@ fn preferred_leader_is_restored() {
     assert_eq!(cluster.leadership("t", 0), "2 (1) [2]");
     let unavailable = ErrorCode::PreferredLeaderNotAvailable.code();
     let message = "The preferred leader was not available.";
-    assert_eq!(results(&elect(&mut cluster, PREFERRED, None)), [("t", 0, unavailable, message)]);
+    assert_eq!(
+        results(&elect(&mut cluster, PREFERRED, None)),
+        [("t", 0, unavailable, message)]
+    );
     // Broker 1 is back and in sync again.
     cluster.join(1);
     let mut partition = cluster.partition("t", 0).clone();
     partition.isr = vec![BrokerId(2), BrokerId(1)];
     cluster.replace_partition("t", 0, &partition);
-    assert_eq!(results(&elect(&mut cluster, UNCLEAN, Some(&[("t", &[0])])))[0].2, ErrorCode::ElectionNotNeeded.code());
-    assert_eq!(results(&elect(&mut cluster, PREFERRED, None)), [("t", 0, 0, "")]);
+    assert_eq!(
+        results(&elect(&mut cluster, UNCLEAN, Some(&[("t", &[0])])))[0].2,
+        ErrorCode::ElectionNotNeeded.code()
+    );
+    assert_eq!(
+        results(&elect(&mut cluster, PREFERRED, None)),
+        [("t", 0, 0, "")]
+    );
     assert_eq!(cluster.leadership("t", 0), "1 (2) [2, 1]");
 }
 
@@ -114,15 +153,28 @@ fn unclean_election_selects_any_live_replica() {
     }
     let unavailable = ErrorCode::EligibleLeadersNotAvailable.code();
     let message = "Eligible topic partition leaders are not available.";
-    let both = [("s", 0, unavailable, message), ("t", 0, unavailable, message)];
+    let both = [
+        ("s", 0, unavailable, message),
+        ("t", 0, unavailable, message),
+    ];
     assert_eq!(results(&elect(&mut cluster, UNCLEAN, None)), both);
     assert_eq!(cluster.leadership("t", 0), "none (2) [2]");
     cluster.join(1);
-    assert_eq!(cluster.leadership("t", 0), "none (2) [2]", "only broker 2 has all records");
+    assert_eq!(
+        cluster.leadership("t", 0),
+        "none (2) [2]",
+        "only broker 2 has all records"
+    );
     let preferred = elect(&mut cluster, PREFERRED, Some(&[("t", &[0])]));
-    assert_eq!(results(&preferred)[0].2, ErrorCode::PreferredLeaderNotAvailable.code());
+    assert_eq!(
+        results(&preferred)[0].2,
+        ErrorCode::PreferredLeaderNotAvailable.code()
+    );
     let elected = elect(&mut cluster, UNCLEAN, Some(&[("t", &[0]), ("s", &[0])]));
-    assert_eq!(results(&elected), [("t", 0, 0, ""), ("s", 0, unavailable, message)]);
+    assert_eq!(
+        results(&elected),
+        [("t", 0, 0, ""), ("s", 0, unavailable, message)]
+    );
     assert_eq!(cluster.leadership("t", 0), "1 (3) [1]");
 }
 
@@ -147,17 +199,33 @@ fn partition_without_a_leader_gets_any_once_that_is_allowed() {
                 config_operation: 0,
                 value: Some("true".to_owned()),
             };
-            let resource =
-                AlterConfigsResource { resource_type: 2, resource_name: "t".to_owned(), configs: vec![config] };
-            let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-            let response = cluster.controller.incremental_alter_configs(&request, &Requester::ThisProcess);
+            let resource = AlterConfigsResource {
+                resource_type: 2,
+                resource_name: "t".to_owned(),
+                configs: vec![config],
+            };
+            let request = IncrementalAlterConfigsRequest {
+                resources: vec![resource],
+                validate_only: false,
+            };
+            let response = cluster
+                .controller
+                .incremental_alter_configs(&request, &Requester::ThisProcess);
             assert_eq!(response.responses[0].error_code, 0);
             cluster.commit();
         }
         cluster.controller.elect_unclean_leaders();
-        (cluster.commit().len(), cluster.partition("t", 0).leader, cluster.partition("t", 0).isr.clone())
+        (
+            cluster.commit().len(),
+            cluster.partition("t", 0).leader,
+            cluster.partition("t", 0).isr.clone(),
+        )
     };
     assert_eq!(elect(false), (0, None, vec![BrokerId(1)]));
     assert_eq!(elect(true), (1, Some(BrokerId(2)), vec![BrokerId(2)]));
-    assert_eq!(elect(true), (0, Some(BrokerId(2)), vec![BrokerId(2)]), "there is nothing left to do");
+    assert_eq!(
+        elect(true),
+        (0, Some(BrokerId(2)), vec![BrokerId(2)]),
+        "there is nothing left to do"
+    );
 }

@@ -3,16 +3,23 @@
 use dohle_metadata::features;
 use dohle_model::{BrokerId, DirectoryId};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use dohle_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
 use dohle_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use dohle_protocol::messages::elect_leaders_request::TopicPartitions;
-use dohle_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use dohle_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use dohle_protocol::messages::update_features_request::FeatureUpdateKey;
 use dohle_protocol::messages::{
-    AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterPartitionRequest, BrokerRegistrationRequest,
-    ElectLeadersRequest, IncrementalAlterConfigsRequest, UpdateFeaturesRequest, alter_configs_request,
+    AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterPartitionRequest,
+    BrokerRegistrationRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest,
+    UpdateFeaturesRequest, alter_configs_request,
 };
-use dohle_protocol::records::metadata::{ClearElrRecord, ConfigRecord, FeatureLevelRecord, MetadataRecord};
+use dohle_protocol::records::metadata::{
+    ClearElrRecord, ConfigRecord, FeatureLevelRecord, MetadataRecord,
+};
 
 use super::assign_replicas::{assign, lose_log};
 use super::cluster::{Cluster, directory, registration};
@@ -39,8 +46,13 @@ fn cluster() -> Cluster {
 fn state(cluster: &Cluster) -> String {
     let partition = cluster.partition("t", 0);
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect::<Vec<_>>();
-    let (eligible, last) = (ids(&partition.eligible_leader_replicas), ids(&partition.last_known_elr));
-    let leader = partition.leader.map_or("none".to_owned(), |leader| leader.to_string());
+    let (eligible, last) = (
+        ids(&partition.eligible_leader_replicas),
+        ids(&partition.last_known_elr),
+    );
+    let leader = partition
+        .leader
+        .map_or("none".to_owned(), |leader| leader.to_string());
     format!("{leader} {:?} {eligible:?} {last:?}", ids(&partition.isr))
 }
 
@@ -72,9 +84,20 @@ fn set_min_isr(
         config_operation: i8::from(value.is_none()),
         value: value.map(str::to_owned),
     };
-    let resource = AlterConfigsResource { resource_type, resource_name: name.to_owned(), configs: vec![config] };
-    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    let response = cluster.controller.incremental_alter_configs(&request, &Requester::ThisProcess).responses.remove(0);
+    let resource = AlterConfigsResource {
+        resource_type,
+        resource_name: name.to_owned(),
+        configs: vec![config],
+    };
+    let request = IncrementalAlterConfigsRequest {
+        resources: vec![resource],
+        validate_only: false,
+    };
+    let response = cluster
+        .controller
+        .incremental_alter_configs(&request, &Requester::ThisProcess)
+        .responses
+        .remove(0);
     assert!([0, ErrorCode::InvalidConfig.code()].contains(&response.error_code));
     (response.error_message, cluster.commit())
 }
@@ -87,31 +110,55 @@ fn set_level(cluster: &mut Cluster, level: i16) -> Vec<MetadataRecord> {
         upgrade_type: if level < current { 2 } else { 1 },
         ..Default::default()
     };
-    let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
-    assert_eq!(cluster.controller.update_features(&request).error_message, None);
+    let request = UpdateFeaturesRequest {
+        feature_updates: vec![update],
+        ..Default::default()
+    };
+    assert_eq!(
+        cluster.controller.update_features(&request).error_message,
+        None
+    );
     cluster.commit()
 }
 
 fn config(name: &str, value: Option<&str>) -> MetadataRecord {
     let (name, value) = (name.to_owned(), value.map(str::to_owned));
-    ConfigRecord { resource_type: BROKER, resource_name: name, name: MIN_ISR.to_owned(), value }.into()
+    ConfigRecord {
+        resource_type: BROKER,
+        resource_name: name,
+        name: MIN_ISR.to_owned(),
+        value,
+    }
+    .into()
 }
 
 fn level(feature_level: i16) -> MetadataRecord {
-    FeatureLevelRecord { name: FEATURE.to_owned(), feature_level }.into()
+    FeatureLevelRecord {
+        name: FEATURE.to_owned(),
+        feature_level,
+    }
+    .into()
 }
 
 #[test]
 fn replicas_stay_eligible_if_they_leave_an_isr_below_the_minimum() {
     let mut cluster = cluster();
     lose(&mut cluster, &[3]);
-    assert_eq!(state(&cluster), "1 [1, 2] [] []", "two in-sync replicas commit records that broker 3 does not get");
+    assert_eq!(
+        state(&cluster),
+        "1 [1, 2] [] []",
+        "two in-sync replicas commit records that broker 3 does not get"
+    );
     lose(&mut cluster, &[1]);
     assert_eq!(state(&cluster), "2 [2] [1] []");
     lose(&mut cluster, &[2]);
     assert_eq!(state(&cluster), "none [] [1, 2] [2]");
     come_back(&mut cluster, 3, true);
-    assert_eq!(state(&cluster), "none [] [1, 2] [2]", "broker 3 may lack records");
+    assert_eq!(
+        state(&cluster),
+        "none [] [1, 2] [2]",
+        "broker 3 may lack records"
+    );
     come_back(&mut cluster, 1, true);
     assert_eq!(state(&cluster), "1 [1] [2] []");
 }
@@ -123,7 +170,10 @@ fn replicas_are_no_longer_eligible_once_the_isr_reaches_the_minimum() {
     assert_eq!(state(&cluster), "1 [1] [2] []");
     come_back(&mut cluster, 3, true);
     let partition = cluster.partition("t", 0).clone();
-    let member = |broker_id| BrokerState { broker_id, broker_epoch: -1 };
+    let member = |broker_id| BrokerState {
+        broker_id,
+        broker_epoch: -1,
+    };
     let proposed = PartitionData {
         leader_epoch: partition.leader_epoch.0,
         partition_epoch: partition.partition_epoch.0,
@@ -134,9 +184,15 @@ fn replicas_are_no_longer_eligible_once_the_isr_reaches_the_minimum() {
     let request = AlterPartitionRequest {
         broker_id: 1,
         broker_epoch: cluster.committed.broker(BrokerId(1)).unwrap().epoch.0,
-        topics: vec![TopicData { topic_id, partitions: vec![proposed] }],
+        topics: vec![TopicData {
+            topic_id,
+            partitions: vec![proposed],
+        }],
     };
-    assert_eq!(cluster.controller.alter_partition(&request).topics[0].partitions[0].error_code, 0);
+    assert_eq!(
+        cluster.controller.alter_partition(&request).topics[0].partitions[0].error_code,
+        0
+    );
     cluster.commit();
     assert_eq!(state(&cluster), "1 [1, 3] [] []");
 }
@@ -147,7 +203,11 @@ fn broker_without_a_clean_shutdown_is_not_eligible() {
     lose(&mut cluster, &[3, 2, 1]);
     assert_eq!(state(&cluster), "none [] [1, 2] [1]");
     come_back(&mut cluster, 1, false);
-    assert_eq!(state(&cluster), "none [] [2] [1]", "broker 2 still has all records");
+    assert_eq!(
+        state(&cluster),
+        "none [] [2] [1]",
+        "broker 2 still has all records"
+    );
     come_back(&mut cluster, 2, true);
     assert_eq!(state(&cluster), "2 [2] [] []");
 }
@@ -168,10 +228,19 @@ fn last_leader_leads_again_if_no_replica_is_eligible() {
 fn removed_replicas_are_not_eligible() {
     let mut cluster = cluster();
     lose(&mut cluster, &[3, 2]);
-    let partitions = vec![ReassignablePartition { partition_index: 0, replicas: Some(vec![1]) }];
-    let topics = vec![ReassignableTopic { name: "t".to_owned(), partitions }];
-    let request =
-        AlterPartitionReassignmentsRequest { allow_replication_factor_change: true, topics, ..Default::default() };
+    let partitions = vec![ReassignablePartition {
+        partition_index: 0,
+        replicas: Some(vec![1]),
+    }];
+    let topics = vec![ReassignableTopic {
+        name: "t".to_owned(),
+        partitions,
+    }];
+    let request = AlterPartitionReassignmentsRequest {
+        allow_replication_factor_change: true,
+        topics,
+        ..Default::default()
+    };
     cluster.controller.alter_partition_reassignments(&request);
     cluster.commit();
     assert_eq!(state(&cluster), "1 [1] [] []");
@@ -179,7 +248,11 @@ fn removed_replicas_are_not_eligible() {
 
 #[test]
 fn changes_of_the_minimum_clear_the_eligible_replicas() {
-    let clear = |name: &str| MetadataRecord::from(ClearElrRecord { topic_name: name.to_owned() });
+    let clear = |name: &str| {
+        MetadataRecord::from(ClearElrRecord {
+            topic_name: name.to_owned(),
+        })
+    };
     for (resource_type, name) in [(TOPIC, "t"), (BROKER, "")] {
         let mut cluster = cluster();
         lose(&mut cluster, &[3, 2]);
@@ -193,24 +266,52 @@ fn changes_of_the_minimum_clear_the_eligible_replicas() {
 #[test]
 fn minimum_has_one_default_for_all_brokers() {
     let mut cluster = cluster();
-    assert_eq!(cluster.committed.broker_overrides(None)[MIN_ISR], "2", "the value in the controller's file");
+    assert_eq!(
+        cluster.committed.broker_overrides(None)[MIN_ISR],
+        "2",
+        "the value in the controller's file"
+    );
     let own = "Broker-level min.insync.replicas cannot be altered while ELR is enabled.".to_owned();
     for value in [Some("1"), None] {
-        assert_eq!(set_min_isr(&mut cluster, BROKER, "1", value), (Some(own.clone()), Vec::new()));
+        assert_eq!(
+            set_min_isr(&mut cluster, BROKER, "1", value),
+            (Some(own.clone()), Vec::new())
+        );
     }
-    let removed = "Cluster-level min.insync.replicas cannot be removed while ELR is enabled.".to_owned();
-    assert_eq!(set_min_isr(&mut cluster, BROKER, "", None), (Some(removed.clone()), Vec::new()));
-    let resource = alter_configs_request::AlterConfigsResource { resource_type: BROKER, ..Default::default() };
-    let request = AlterConfigsRequest { resources: vec![resource], validate_only: false };
-    let response = cluster.controller.alter_configs(&request, &Requester::ThisProcess).responses.remove(0);
-    assert_eq!(response.error_message, Some(removed), "a replacement of all values removes it, too");
+    let removed =
+        "Cluster-level min.insync.replicas cannot be removed while ELR is enabled.".to_owned();
+    assert_eq!(
+        set_min_isr(&mut cluster, BROKER, "", None),
+        (Some(removed.clone()), Vec::new())
+    );
+    let resource = alter_configs_request::AlterConfigsResource {
+        resource_type: BROKER,
+        ..Default::default()
+    };
+    let request = AlterConfigsRequest {
+        resources: vec![resource],
+        validate_only: false,
+    };
+    let response = cluster
+        .controller
+        .alter_configs(&request, &Requester::ThisProcess)
+        .responses
+        .remove(0);
+    assert_eq!(
+        response.error_message,
+        Some(removed),
+        "a replacement of all values removes it, too"
+    );
 }
 
 #[test]
 fn upgrade_replaces_the_values_of_individual_brokers() {
     let mut cluster = Cluster::of(&[1, 2]);
     assert_eq!(set_min_isr(&mut cluster, BROKER, "2", Some("2")).0, None);
-    assert_eq!(set_level(&mut cluster, 1), [config("", Some("1")), config("2", None), level(1)]);
+    assert_eq!(
+        set_level(&mut cluster, 1),
+        [config("", Some("1")), config("2", None), level(1)]
+    );
     assert_eq!(set_level(&mut cluster, 1), [level(1)]);
     assert_eq!(set_level(&mut cluster, 0), [level(0)]);
     assert_eq!(set_min_isr(&mut cluster, BROKER, "", None).0, None);
@@ -226,7 +327,11 @@ fn eligible_replicas_of_an_empty_isr_outlast_a_downgrade() {
     come_back(&mut cluster, 1, true);
     assert_eq!(state(&cluster), "1 [1] [] []");
     lose(&mut cluster, &[1]);
-    assert_eq!(state(&cluster), "none [1] [] []", "the last in-sync replica stays in the ISR");
+    assert_eq!(
+        state(&cluster),
+        "none [1] [] []",
+        "the last in-sync replica stays in the ISR"
+    );
 }
 
 #[test]
@@ -247,35 +352,65 @@ fn replica_that_has_lost_its_disk_does_not_lead() {
     cluster.create_assigned("t", &[&[1]]);
     let new = directory(1, 9);
     lose(&mut cluster, &[1]);
-    let epoch = cluster.register(&BrokerRegistrationRequest { log_dirs: vec![new], ..registration(1, 2) }).unwrap();
+    let epoch = cluster
+        .register(&BrokerRegistrationRequest {
+            log_dirs: vec![new],
+            ..registration(1, 2)
+        })
+        .unwrap();
     cluster.heartbeat(1, epoch, |_| {});
-    assert_eq!(state(&cluster), "none [] [] [1]", "nobody knows yet whether the directory only has a new id");
-    for (directory, expected) in [(DirectoryId::LOST.0, "none [] [] []"), (new, "none [] [] []")] {
-        assert_eq!(assign(&mut cluster, epoch, directory, None, 0), (0, Some(0)));
+    assert_eq!(
+        state(&cluster),
+        "none [] [] [1]",
+        "nobody knows yet whether the directory only has a new id"
+    );
+    for (directory, expected) in [
+        (DirectoryId::LOST.0, "none [] [] []"),
+        (new, "none [] [] []"),
+    ] {
+        assert_eq!(
+            assign(&mut cluster, epoch, directory, None, 0),
+            (0, Some(0))
+        );
         assert_eq!(state(&cluster), expected);
     }
 }
 
 #[test]
 fn unclean_election_prefers_replicas_that_have_kept_their_disks() {
-    for (emptied, offline, elected) in
-        [(&[1][..], "none [] [] [2, 3, 1]", "2 [2] [] []"), (&[1, 2], "none [] [] [3, 1, 2]", "3 [3] [] []")]
-    {
+    for (emptied, offline, elected) in [
+        (&[1][..], "none [] [] [2, 3, 1]", "2 [2] [] []"),
+        (&[1, 2], "none [] [] [3, 1, 2]", "3 [3] [] []"),
+    ] {
         let mut cluster = cluster();
         lose(&mut cluster, &[3, 2, 1]);
         for id in [3, 2] {
             come_back(&mut cluster, id, false);
         }
-        let epoch =
-            cluster.register(&BrokerRegistrationRequest { previous_broker_epoch: -1, ..registration(1, 2) }).unwrap();
+        let epoch = cluster
+            .register(&BrokerRegistrationRequest {
+                previous_broker_epoch: -1,
+                ..registration(1, 2)
+            })
+            .unwrap();
         for id in emptied {
             lose_log(&mut cluster, *id);
         }
         cluster.heartbeat(1, epoch, |_| {});
-        assert_eq!(assign(&mut cluster, epoch, directory(1, 0), None, 0), (0, Some(0)));
+        assert_eq!(
+            assign(&mut cluster, epoch, directory(1, 0), None, 0),
+            (0, Some(0))
+        );
         assert_eq!(state(&cluster), offline);
-        let topic_partitions = Some(vec![TopicPartitions { topic: "t".to_owned(), partitions: vec![0] }]);
-        let request = ElectLeadersRequest { election_type: 1, topic_partitions, ..Default::default() };
+        let topic_partitions = Some(vec![TopicPartitions {
+            topic: "t".to_owned(),
+            partitions: vec![0],
+        }]);
+        let request = ElectLeadersRequest {
+            election_type: 1,
+            topic_partitions,
+            ..Default::default()
+        };
         cluster.controller.elect_leaders(&request, cluster.now);
         cluster.commit();
         assert_eq!(state(&cluster), elected);

@@ -2,8 +2,12 @@
 
 use dohle_model::BrokerId;
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
-use dohle_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
+use dohle_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use dohle_protocol::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+};
 
 use super::cluster::{Cluster, directory, registration, with_configs};
 
@@ -19,8 +23,18 @@ fn cluster() -> Cluster {
 fn reassign(cluster: &mut Cluster, partition: i32, replicas: Option<&[i32]>) -> (i16, String) {
     let response = ask(cluster, "t", partition, replicas, true);
     let result = &response.responses[0].partitions[0];
-    assert_eq!((response.error_code, response.error_message.as_deref(), result.partition_index), (0, None, partition));
-    (result.error_code, result.error_message.clone().unwrap_or_default())
+    assert_eq!(
+        (
+            response.error_code,
+            response.error_message.as_deref(),
+            result.partition_index
+        ),
+        (0, None, partition)
+    );
+    (
+        result.error_code,
+        result.error_message.clone().unwrap_or_default(),
+    )
 }
 
 fn ask(
@@ -30,9 +44,19 @@ fn ask(
     replicas: Option<&[i32]>,
     allow_replication_factor_change: bool,
 ) -> AlterPartitionReassignmentsResponse {
-    let partitions = vec![ReassignablePartition { partition_index, replicas: replicas.map(<[i32]>::to_vec) }];
-    let topics = vec![ReassignableTopic { name: topic.to_owned(), partitions }];
-    let request = AlterPartitionReassignmentsRequest { allow_replication_factor_change, topics, ..Default::default() };
+    let partitions = vec![ReassignablePartition {
+        partition_index,
+        replicas: replicas.map(<[i32]>::to_vec),
+    }];
+    let topics = vec![ReassignableTopic {
+        name: topic.to_owned(),
+        partitions,
+    }];
+    let request = AlterPartitionReassignmentsRequest {
+        allow_replication_factor_change,
+        topics,
+        ..Default::default()
+    };
     let response = cluster.controller.alter_partition_reassignments(&request);
     cluster.commit();
     response
@@ -43,7 +67,10 @@ fn assignment(cluster: &Cluster) -> String {
     let partition = cluster.partition("t", 0);
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect::<Vec<_>>();
     let (replicas, adding) = (ids(&partition.replicas), ids(&partition.adding_replicas));
-    format!("{replicas:?} +{adding:?} -{:?}", ids(&partition.removing_replicas))
+    format!(
+        "{replicas:?} +{adding:?} -{:?}",
+        ids(&partition.removing_replicas)
+    )
 }
 
 fn done() -> (i16, String) {
@@ -65,25 +92,44 @@ fn invalid_reassignments_are_rejected() {
     for (partition, replicas, code, message) in [
         (9, Some(&[1][..]), unknown, "Unable to find partition t:9."),
         (0, None, ErrorCode::NoReassignmentInProgress.code(), ""),
-        (0, Some(&[]), invalid, "The manual partition assignment includes an empty replica list."),
+        (
+            0,
+            Some(&[]),
+            invalid,
+            "The manual partition assignment includes an empty replica list.",
+        ),
         (
             0,
             Some(&[1, -1]),
             invalid,
             "The manual partition assignment includes broker -1, but no such broker is registered.",
         ),
-        (0, Some(&[1, 1]), invalid, "The manual partition assignment includes the broker 1 more than once."),
+        (
+            0,
+            Some(&[1, 1]),
+            invalid,
+            "The manual partition assignment includes the broker 1 more than once.",
+        ),
     ] {
-        assert_eq!(reassign(&mut cluster, partition, replicas), (code, message.to_owned()));
+        assert_eq!(
+            reassign(&mut cluster, partition, replicas),
+            (code, message.to_owned())
+        );
     }
     let response = ask(&mut cluster, "t", 0, Some(&[1, 2, 3]), false);
     let result = &response.responses[0].partitions[0];
     assert!(!response.allow_replication_factor_change);
     assert_eq!(
         (result.error_code, result.error_message.as_deref()),
-        (ErrorCode::InvalidReplicationFactor.code(), Some("The replication factor is changed from 2 to 3"))
+        (
+            ErrorCode::InvalidReplicationFactor.code(),
+            Some("The replication factor is changed from 2 to 3")
+        )
     );
-    let nothing = AlterPartitionReassignmentsRequest { allow_replication_factor_change: false, ..Default::default() };
+    let nothing = AlterPartitionReassignmentsRequest {
+        allow_replication_factor_change: false,
+        ..Default::default()
+    };
     let response = cluster.controller.alter_partition_reassignments(&nothing);
     assert_eq!(response, AlterPartitionReassignmentsResponse::default());
     assert_eq!(cluster.committed.at(0), before);
@@ -103,7 +149,12 @@ fn reordering_replicas_completes_immediately_without_an_election() {
     assert_eq!(reassign(&mut cluster, 0, Some(&[2, 1])), done());
     assert_eq!(assignment(&cluster), "[2, 1] +[] -[]");
     assert_eq!(cluster.leadership("t", 0), "1 (0) [1, 2]");
-    let directories: Vec<_> = cluster.partition("t", 0).directories.iter().map(|directory| directory.0).collect();
+    let directories: Vec<_> = cluster
+        .partition("t", 0)
+        .directories
+        .iter()
+        .map(|directory| directory.0)
+        .collect();
     assert_eq!(directories, [directory(2, 0), directory(1, 0)]);
 }
 
@@ -111,14 +162,20 @@ fn reordering_replicas_completes_immediately_without_an_election() {
 fn removing_a_replica_completes_immediately_with_a_new_leader_epoch() {
     let mut cluster = cluster();
     assert_eq!(reassign(&mut cluster, 0, Some(&[1])), done());
-    assert_eq!((assignment(&cluster), cluster.leadership("t", 0)), ("[1] +[] -[]".to_owned(), "1 (1) [1]".to_owned()));
+    assert_eq!(
+        (assignment(&cluster), cluster.leadership("t", 0)),
+        ("[1] +[] -[]".to_owned(), "1 (1) [1]".to_owned())
+    );
 }
 
 #[test]
 fn removed_leader_is_replaced() {
     let mut cluster = cluster();
     assert_eq!(reassign(&mut cluster, 0, Some(&[2])), done());
-    assert_eq!((assignment(&cluster), cluster.leadership("t", 0)), ("[2] +[] -[]".to_owned(), "2 (1) [2]".to_owned()));
+    assert_eq!(
+        (assignment(&cluster), cluster.leadership("t", 0)),
+        ("[2] +[] -[]".to_owned(), "2 (1) [2]".to_owned())
+    );
 }
 
 #[test]
@@ -145,7 +202,10 @@ fn old_replica_is_removed_only_once_the_new_one_is_in_sync() {
 fn replication_factor_is_that_after_the_reassignment_in_progress() {
     let mut cluster = cluster();
     assert_eq!(reassign(&mut cluster, 0, Some(&[2, 3])), done());
-    for (replicas, code) in [(&[1, 2, 3][..], ErrorCode::InvalidReplicationFactor), (&[3, 2], ErrorCode::None)] {
+    for (replicas, code) in [
+        (&[1, 2, 3][..], ErrorCode::InvalidReplicationFactor),
+        (&[3, 2], ErrorCode::None),
+    ] {
         let response = ask(&mut cluster, "t", 0, Some(replicas), false);
         assert_eq!(response.responses[0].partitions[0].error_code, code.code());
     }
@@ -198,17 +258,28 @@ fn replica_in_a_failed_directory_is_not_elected() {
     two_directories.log_dirs = vec![directory(2, 0), directory(2, 1)];
     let epoch = cluster.register(&two_directories).unwrap();
     cluster.heartbeat(2, epoch, |_| {});
-    let topic =
-        with_configs(super::cluster::new_topic("t", -1, -1), &[("unclean.leader.election.enable", Some("true"))]);
-    let assignments = vec![dohle_protocol::messages::create_topics_request::CreatableReplicaAssignment {
-        partition_index: 0,
-        broker_ids: vec![1, 2],
-    }];
-    cluster.create(vec![dohle_protocol::messages::create_topics_request::CreatableTopic { assignments, ..topic }]);
+    let topic = with_configs(
+        super::cluster::new_topic("t", -1, -1),
+        &[("unclean.leader.election.enable", Some("true"))],
+    );
+    let assignments = vec![
+        dohle_protocol::messages::create_topics_request::CreatableReplicaAssignment {
+            partition_index: 0,
+            broker_ids: vec![1, 2],
+        },
+    ];
+    cluster.create(vec![
+        dohle_protocol::messages::create_topics_request::CreatableTopic {
+            assignments,
+            ..topic
+        },
+    ]);
     let mut partition = cluster.partition("t", 0).clone();
     partition.directories[1] = dohle_model::DirectoryId(directory(2, 1));
     cluster.replace_partition("t", 0, &partition);
-    cluster.heartbeat(2, epoch, |request| request.offline_log_dirs = vec![directory(2, 1)]);
+    cluster.heartbeat(2, epoch, |request| {
+        request.offline_log_dirs = vec![directory(2, 1)]
+    });
     cluster.controller.fence_lost_broker(BrokerId(1));
     cluster.commit();
     assert_eq!(cluster.leadership("t", 0), "none (1) [1]");

@@ -11,7 +11,11 @@ use super::cluster::{Cluster, directory, new_topic};
 use crate::replica_placement::{Candidate, place};
 
 fn candidate(id: i32, rack: Option<&str>, fenced: bool) -> Candidate {
-    Candidate { id: BrokerId(id), rack: rack.map(str::to_owned), fenced }
+    Candidate {
+        id: BrokerId(id),
+        rack: rack.map(str::to_owned),
+        fenced,
+    }
 }
 
 fn count<K: Ord>(keys: impl Iterator<Item = K>) -> BTreeMap<K, usize> {
@@ -22,30 +26,53 @@ fn count<K: Ord>(keys: impl Iterator<Item = K>) -> BTreeMap<K, usize> {
 
 #[test]
 fn leaders_and_followers_are_spread_evenly() {
-    let candidates: Vec<Candidate> =
-        (0..6).map(|id| candidate(id, Some(["a", "b", "c"][id as usize % 3]), false)).collect();
+    let candidates: Vec<Candidate> = (0..6)
+        .map(|id| candidate(id, Some(["a", "b", "c"][id as usize % 3]), false))
+        .collect();
     for seed in 0..20 {
         let placed = place(&candidates, 60, 3, &SeededRandomness::new(seed)).unwrap();
-        assert!(count(placed.iter().map(|replicas| replicas[0])).values().all(|leads| *leads == 10), "{placed:?}");
-        assert!(count(placed.iter().flatten()).values().all(|replicas| *replicas == 30), "{placed:?}");
+        assert!(
+            count(placed.iter().map(|replicas| replicas[0]))
+                .values()
+                .all(|leads| *leads == 10),
+            "{placed:?}"
+        );
+        assert!(
+            count(placed.iter().flatten())
+                .values()
+                .all(|replicas| *replicas == 30),
+            "{placed:?}"
+        );
         for replicas in &placed {
             let racks: BTreeSet<i32> = replicas.iter().map(|id| id.0 % 3).collect();
             assert_eq!(racks.len(), 3, "one replica in each rack");
         }
         let first_turn: BTreeSet<_> = placed[..6].iter().collect();
-        assert_eq!(first_turn.len(), 6, "no set of replicas repeats before all brokers have led");
+        assert_eq!(
+            first_turn.len(),
+            6,
+            "no set of replicas repeats before all brokers have led"
+        );
     }
 }
 
 #[test]
 fn fenced_brokers_are_used_only_if_no_live_one_is_left() {
-    let candidates = [candidate(1, None, false), candidate(7, None, true), candidate(8, None, true)];
+    let candidates = [
+        candidate(1, None, false),
+        candidate(7, None, true),
+        candidate(8, None, true),
+    ];
     for seed in 0..20 {
         for replicas in place(&candidates, 6, 2, &SeededRandomness::new(seed)).unwrap() {
             assert_eq!(replicas[0], BrokerId(1));
         }
     }
-    let racks = [candidate(1, Some("a"), false), candidate(2, Some("b"), true), candidate(3, Some("b"), false)];
+    let racks = [
+        candidate(1, Some("a"), false),
+        candidate(2, Some("b"), true),
+        candidate(3, Some("b"), false),
+    ];
     let placed = place(&racks, 4, 2, &SeededRandomness::new(1)).unwrap();
     assert!(placed.iter().flatten().all(|id| id.0 != 2), "{placed:?}");
 }
@@ -54,11 +81,15 @@ fn fenced_brokers_are_used_only_if_no_live_one_is_left() {
 fn impossible_placements_are_rejected() {
     let randomness = SeededRandomness::new(1);
     assert_eq!(
-        place(&[candidate(1, None, true)], 1, 1, &randomness).unwrap_err().to_string(),
+        place(&[candidate(1, None, true)], 1, 1, &randomness)
+            .unwrap_err()
+            .to_string(),
         "All brokers are currently fenced."
     );
     assert_eq!(
-        place(&[candidate(1, None, false)], 1, 2, &randomness).unwrap_err().to_string(),
+        place(&[candidate(1, None, false)], 1, 2, &randomness)
+            .unwrap_err()
+            .to_string(),
         "The target replication factor of 2 cannot be reached because only 1 broker(s) are registered or some brokers \
          have all their log directories cordoned."
     );
@@ -68,14 +99,35 @@ fn impossible_placements_are_rejected() {
 fn broker_with_all_directories_cordoned_gets_no_replicas() {
     let mut cluster = Cluster::of(&[1]);
     let epoch = cluster.join(7);
-    cluster.heartbeat(7, epoch, |request| request.cordoned_log_dirs = Some(vec![directory(7, 0)]));
+    cluster.heartbeat(7, epoch, |request| {
+        request.cordoned_log_dirs = Some(vec![directory(7, 0)])
+    });
     let refused = cluster.create(vec![new_topic("x", 4, 2)]);
-    assert!(refused[0].error_message.as_deref().unwrap().contains("only 1 broker(s) are registered"));
-    let assignments = vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1, 7] }];
-    let refused = cluster.create(vec![CreatableTopic { assignments, ..new_topic("x", -1, -1) }]).remove(0);
+    assert!(
+        refused[0]
+            .error_message
+            .as_deref()
+            .unwrap()
+            .contains("only 1 broker(s) are registered")
+    );
+    let assignments = vec![CreatableReplicaAssignment {
+        partition_index: 0,
+        broker_ids: vec![1, 7],
+    }];
+    let refused = cluster
+        .create(vec![CreatableTopic {
+            assignments,
+            ..new_topic("x", -1, -1)
+        }])
+        .remove(0);
     let message = "The manual partition assignment includes broker 7, but all its log directories are cordoned.";
-    assert_eq!((refused.error_code, refused.error_message.as_deref()), (39, Some(message)));
-    cluster.heartbeat(7, epoch, |request| request.cordoned_log_dirs = Some(Vec::new()));
+    assert_eq!(
+        (refused.error_code, refused.error_message.as_deref()),
+        (39, Some(message))
+    );
+    cluster.heartbeat(7, epoch, |request| {
+        request.cordoned_log_dirs = Some(Vec::new())
+    });
     assert_eq!(cluster.create(vec![new_topic("x", 4, 2)])[0].error_code, 0);
 }
 

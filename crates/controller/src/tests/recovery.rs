@@ -17,7 +17,13 @@ const NOW_MS: i64 = 1_800_000_000_000;
 
 /// Rebuilds metadata that has last changed at [`NOW_MS`].
 fn rebuild(stale: &Image, node_id: i32, now_ms: i64) -> Image {
-    let options = RebuildOptions { id: Uuid([5; 16]), node_id, quorum_epoch: 7, changed_at_ms: NOW_MS, now_ms };
+    let options = RebuildOptions {
+        id: Uuid([5; 16]),
+        node_id,
+        quorum_epoch: 7,
+        changed_at_ms: NOW_MS,
+        now_ms,
+    };
     rebuilt_image(stale, options).unwrap()
 }
 
@@ -51,14 +57,28 @@ fn report(cluster: &mut Cluster, id: i32, (last_record_epoch, log_end_offset): (
         last_record_epoch,
         log_end_offset,
     };
-    let request = ReportLogsRequest { broker_id: id, broker_epoch, partitions: vec![log] };
-    assert_eq!(cluster.controller.report_logs(&request, cluster.now).error_code, 0);
+    let request = ReportLogsRequest {
+        broker_id: id,
+        broker_epoch,
+        partitions: vec![log],
+    };
+    assert_eq!(
+        cluster
+            .controller
+            .report_logs(&request, cluster.now)
+            .error_code,
+        0
+    );
     cluster.commit();
 }
 
 /// Asks for an unclean election, and returns whether it waits.
 fn waits(cluster: &mut Cluster) -> bool {
-    let request = ElectLeadersRequest { election_type: 1, topic_partitions: None, ..Default::default() };
+    let request = ElectLeadersRequest {
+        election_type: 1,
+        topic_partitions: None,
+        ..Default::default()
+    };
     let response = cluster.controller.elect_leaders(&request, cluster.now);
     cluster.commit();
     awaits_logs(&response)
@@ -70,17 +90,33 @@ fn rebuilds_from_one_copy_reuse_no_numbers() {
     let numbers = |image: &Image| {
         let (.., partition) = image.partitions().next().unwrap();
         let epochs = [partition.leader_epoch.0, partition.partition_epoch.0].map(i64::from);
-        [epochs[0], epochs[1], image.metadata_offset(), image.next_broker_epoch(), image.next_producer_id()]
+        [
+            epochs[0],
+            epochs[1],
+            image.metadata_offset(),
+            image.next_broker_epoch(),
+            image.next_producer_id(),
+        ]
     };
     let is_above = |later: &Image, earlier: &Image, margin: i64| {
-        numbers(later).into_iter().zip(numbers(earlier)).all(|(later, earlier)| later >= earlier + margin)
+        numbers(later)
+            .into_iter()
+            .zip(numbers(earlier))
+            .all(|(later, earlier)| later >= earlier + margin)
     };
     assert!(is_above(&cluster.committed, &stale, 1_000_000));
     // The numbers of the second copy are ahead of the time.
     for copy in [&stale, &cluster.committed] {
-        assert!(is_above(&rebuild(copy, 2, NOW_MS + 3_600_000), &rebuild(copy, 1, NOW_MS), 3500));
+        assert!(is_above(
+            &rebuild(copy, 2, NOW_MS + 3_600_000),
+            &rebuild(copy, 1, NOW_MS),
+            3500
+        ));
     }
-    assert!(is_above(&rebuild(&stale, 1, 0), &stale, 1_000_000), "a wrong clock");
+    assert!(
+        is_above(&rebuild(&stale, 1, 0), &stale, 1_000_000),
+        "a wrong clock"
+    );
     assert!(register(&mut cluster, 1) > stale.next_broker_epoch() + 1_000_000);
 }
 
@@ -95,7 +131,10 @@ fn rebuilds_on_two_nodes_leave_room_between_their_epochs() {
         for (one, other) in [(0, 1), (1, 2), (1, 5), (100, 300), (3000, 3002)] {
             for second in 0..100 {
                 let distance = epoch(one, 0).abs_diff(epoch(other, second));
-                assert!(distance >= 10, "nodes {one} and {other}, {second} s apart: {distance}");
+                assert!(
+                    distance >= 10,
+                    "nodes {one} and {other}, {second} s apart: {distance}"
+                );
             }
         }
     }
@@ -110,7 +149,10 @@ fn first_election_waits_for_all_replicas_and_prefers_the_epoch_to_the_length() {
         report(&mut cluster, id, log);
     }
     let partition = cluster.partition("t", 0);
-    assert_eq!((partition.leader, &partition.isr[..]), (Some(BrokerId(2)), &[BrokerId(2)][..]));
+    assert_eq!(
+        (partition.leader, &partition.isr[..]),
+        (Some(BrokerId(2)), &[BrokerId(2)][..])
+    );
 }
 
 #[test]
@@ -124,13 +166,18 @@ fn unclean_election_waits_for_a_starting_replica_but_not_for_ever() {
         cluster.heartbeat(2, starting, |request| request.want_fence = true);
         report(&mut cluster, 1, (0, 5));
     }
-    assert_eq!((cluster.now - since, cluster.partition("t", 0).leader), (Duration::from_secs(20), Some(BrokerId(1))));
+    assert_eq!(
+        (cluster.now - since, cluster.partition("t", 0).leader),
+        (Duration::from_secs(20), Some(BrokerId(1)))
+    );
 }
 
 #[test]
 fn first_election_waits_although_unclean_elections_are_enabled() {
     let (mut cluster, _) = rebuilt();
-    Arc::make_mut(&mut cluster.settings.config).topic_defaults.unclean_leader_election_enable = true;
+    Arc::make_mut(&mut cluster.settings.config)
+        .topic_defaults
+        .unclean_leader_election_enable = true;
     cluster.fail_over();
     cluster.now += Duration::from_secs(60);
     register(&mut cluster, 1);
@@ -152,9 +199,12 @@ fn first_election_does_not_guess_the_log_of_an_earlier_release() {
 
 #[test]
 fn last_leader_gives_way_only_to_a_log_that_is_known_to_be_better() {
-    for (own_report, leader) in
-        [(None, Some(1)), (Some((-1, -1)), None), (Some((0, 4)), Some(2)), (Some((0, 6)), Some(1))]
-    {
+    for (own_report, leader) in [
+        (None, Some(1)),
+        (Some((-1, -1)), None),
+        (Some((0, 4)), Some(2)),
+        (Some((0, 6)), Some(1)),
+    ] {
         let mut cluster = Cluster::with_features(&NEW_CLUSTER, 1, |_| {});
         cluster.join(1);
         cluster.join(2);
@@ -168,8 +218,10 @@ fn last_leader_gives_way_only_to_a_log_that_is_known_to_be_better() {
         report(&mut cluster, 2, (0, 5));
         match own_report {
             None => {
-                let of_earlier_release =
-                    BrokerRegistrationRequest { log_dirs: registration(1, 1).log_dirs, ..registration(1, 2) };
+                let of_earlier_release = BrokerRegistrationRequest {
+                    log_dirs: registration(1, 1).log_dirs,
+                    ..registration(1, 2)
+                };
                 let epoch = cluster.register(&of_earlier_release).unwrap();
                 cluster.heartbeat(1, epoch, |_| {});
             }
@@ -179,6 +231,10 @@ fn last_leader_gives_way_only_to_a_log_that_is_known_to_be_better() {
             }
         }
         report(&mut cluster, 2, (0, 5));
-        assert_eq!(cluster.partition("t", 0).leader, leader.map(BrokerId), "{own_report:?}");
+        assert_eq!(
+            cluster.partition("t", 0).leader,
+            leader.map(BrokerId),
+            "{own_report:?}"
+        );
     }
 }

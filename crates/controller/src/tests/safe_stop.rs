@@ -18,8 +18,14 @@ const NOTHING: [&str; 0] = [];
 fn ask(cluster: &mut Cluster, node_id: i32) -> Vec<String> {
     let request = AdmitStopRequest {
         node_id,
-        broker_epoch: cluster.committed.broker(BrokerId(node_id)).map_or(-1, |broker| broker.epoch.0),
-        controller_incarnation_id: cluster.committed.controller(node_id).map_or(Uuid::ZERO, |it| it.incarnation_id),
+        broker_epoch: cluster
+            .committed
+            .broker(BrokerId(node_id))
+            .map_or(-1, |broker| broker.epoch.0),
+        controller_incarnation_id: cluster
+            .committed
+            .controller(node_id)
+            .map_or(Uuid::ZERO, |it| it.incarnation_id),
         min_insync_replicas: 2,
     };
     let response = cluster.controller.admit_stop(&request, cluster.now);
@@ -29,8 +35,14 @@ fn ask(cluster: &mut Cluster, node_id: i32) -> Vec<String> {
 }
 
 fn heartbeats(cluster: &mut Cluster) {
-    let active = cluster.committed.brokers().filter(|broker| broker.is_active());
-    for (id, epoch) in active.map(|broker| (broker.id.0, broker.epoch.0)).collect::<Vec<_>>() {
+    let active = cluster
+        .committed
+        .brokers()
+        .filter(|broker| broker.is_active());
+    for (id, epoch) in active
+        .map(|broker| (broker.id.0, broker.epoch.0))
+        .collect::<Vec<_>>()
+    {
         cluster.heartbeat(id, epoch, |_| {});
     }
 }
@@ -42,7 +54,11 @@ fn set_isr(cluster: &mut Cluster, index: i32, isr: &[i32]) {
 }
 
 fn register_controller(cluster: &mut Cluster, controller_id: i32, number: u8) {
-    let features = vec![Feature { name: DOHLE_VERSION.to_owned(), min_supported_version: 0, max_supported_version: 1 }];
+    let features = vec![Feature {
+        name: DOHLE_VERSION.to_owned(),
+        min_supported_version: 0,
+        max_supported_version: 1,
+    }];
     let request = ControllerRegistrationRequest {
         controller_id,
         incarnation_id: incarnation(number),
@@ -54,14 +70,22 @@ fn register_controller(cluster: &mut Cluster, controller_id: i32, number: u8) {
 }
 
 fn follow_voters(cluster: &mut Cluster, voters: &[i32], answering: &[i32]) {
-    let contact = |id: &i32| VoterContact { id: *id, silence: Duration::ZERO, offset: i64::MAX };
+    let contact = |id: &i32| VoterContact {
+        id: *id,
+        silence: Duration::ZERO,
+        offset: i64::MAX,
+    };
     cluster.controller.follow_voters(voters.to_vec());
-    cluster.controller.follow_voter_contacts(answering.iter().map(contact).collect());
+    cluster
+        .controller
+        .follow_voter_contacts(answering.iter().map(contact).collect());
 }
 
 fn controllers(voters: &[i32]) -> Cluster {
     let mut cluster = Cluster::of(&[]);
-    voters.iter().for_each(|id| register_controller(&mut cluster, *id, 1));
+    voters
+        .iter()
+        .for_each(|id| register_controller(&mut cluster, *id, 1));
     follow_voters(&mut cluster, voters, voters);
     cluster
 }
@@ -77,8 +101,16 @@ fn second_broker_waits_until_the_first_is_in_sync_again() {
 
     cluster.fail_over();
     heartbeats(&mut cluster);
-    assert_eq!(ask(&mut cluster, 2), obstacle, "the admission binds the next controller");
-    assert_eq!(ask(&mut cluster, 1), NOTHING, "the first answer may have been lost");
+    assert_eq!(
+        ask(&mut cluster, 2),
+        obstacle,
+        "the admission binds the next controller"
+    );
+    assert_eq!(
+        ask(&mut cluster, 1),
+        NOTHING,
+        "the first answer may have been lost"
+    );
     assert_eq!(cluster.controller.waiting_stops(cluster.now), 1);
 
     let epoch = cluster.register(&registration(1, 2)).unwrap();
@@ -99,7 +131,8 @@ fn broker_that_may_have_just_died_stands_in_for_nobody() {
     cluster.controller.extend_sessions(Duration::from_secs(2));
     let epoch = cluster.committed.broker(BrokerId(2)).unwrap().epoch.0;
     cluster.heartbeat(2, epoch, |_| {});
-    let obstacle = "partition t-0 has min.insync.replicas=2, and broker 3 has yet to send a heartbeat";
+    let obstacle =
+        "partition t-0 has min.insync.replicas=2, and broker 3 has yet to send a heartbeat";
     assert_eq!(ask(&mut cluster, 1), [obstacle]);
     heartbeats(&mut cluster);
     assert_eq!(ask(&mut cluster, 1), NOTHING);
@@ -111,7 +144,10 @@ fn partitions_that_could_never_keep_their_minimum_lose_one_replica_at_a_time() {
     cluster.create_assigned("single", &[&[1]]);
     cluster.create_assigned("pair", &[&[1, 2]]);
     assert_eq!(ask(&mut cluster, 1), NOTHING);
-    assert_eq!(ask(&mut cluster, 2), ["partition pair-0 has min.insync.replicas=2, and broker 1 is out of sync"]);
+    assert_eq!(
+        ask(&mut cluster, 2),
+        ["partition pair-0 has min.insync.replicas=2, and broker 1 is out of sync"]
+    );
 }
 
 #[test]
@@ -120,9 +156,15 @@ fn broker_that_is_out_of_sync_may_stop_and_many_obstacles_are_cut_short() {
     cluster.create_assigned("t", &[&[1, 2, 3][..]; 20]);
     (0..20).for_each(|index| set_isr(&mut cluster, index, &[1, 2]));
     let obstacles = ask(&mut cluster, 1);
-    assert_eq!((obstacles.len(), obstacles[10].as_str()), (11, "further partitions"));
+    assert_eq!(
+        (obstacles.len(), obstacles[10].as_str()),
+        (11, "further partitions")
+    );
     (0..19).for_each(|index| set_isr(&mut cluster, index, &[1, 2, 3]));
-    assert!(ask(&mut cluster, 1)[0].contains("t-19"), "partitions that were not named count, too");
+    assert!(
+        ask(&mut cluster, 1)[0].contains("t-19"),
+        "partitions that were not named count, too"
+    );
     (0..19).for_each(|index| set_isr(&mut cluster, index, &[1, 2]));
     assert_eq!(ask(&mut cluster, 3), NOTHING);
 }
@@ -135,7 +177,8 @@ fn admitted_voter_counts_as_gone_until_its_next_process_registers() {
     // It still answers, because it is slow to stop.
     follow_voters(&mut cluster, &[1, 2, 3], &[1, 2, 3]);
     register_controller(&mut cluster, 1, 1);
-    let obstacle = "the quorum needs 2 of its 3 voters, and controller 1 is stopping or has not returned";
+    let obstacle =
+        "the quorum needs 2 of its 3 voters, and controller 1 is stopping or has not returned";
     assert_eq!(ask(&mut cluster, 2), [obstacle]);
     assert_eq!(ask(&mut cluster, 1), NOTHING);
     register_controller(&mut cluster, 1, 2);
@@ -151,9 +194,9 @@ fn admission_outlasts_the_raise_of_dohle_version_and_a_snapshot() {
         assert_eq!(cluster.raise_dohle_version(), None);
         cluster.restart();
         follow_voters(&mut cluster, &[1, 2, 3], &[1, 2, 3]);
-        assert!(
-            ask(&mut cluster, other)[0].ends_with(&format!("controller {stopping} is stopping or has not returned"))
-        );
+        assert!(ask(&mut cluster, other)[0].ends_with(&format!(
+            "controller {stopping} is stopping or has not returned"
+        )));
         register_controller(&mut cluster, stopping, 2);
     }
     assert_eq!(ask(&mut cluster, 3), NOTHING);
@@ -182,7 +225,12 @@ fn active_broker_of_a_split_node_does_not_stand_in_for_its_controller() {
         controller_incarnation_id: incarnation(1),
         min_insync_replicas: 2,
     };
-    assert!(cluster.controller.admit_stop(&request, cluster.now).is_admitted);
+    assert!(
+        cluster
+            .controller
+            .admit_stop(&request, cluster.now)
+            .is_admitted
+    );
     cluster.commit();
     assert!(ask(&mut cluster, 2)[0].ends_with("controller 1 is stopping or has not returned"));
 }
@@ -192,13 +240,25 @@ fn voters_count_only_if_they_answer_and_have_the_log() {
     let mut cluster = controllers(&[1, 2, 3]);
     follow_voters(&mut cluster, &[1, 2, 3], &[1, 2]);
     assert!(ask(&mut cluster, 1)[0].ends_with("controller 3 does not answer"));
-    let contact = |id, offset| VoterContact { id, silence: Duration::ZERO, offset };
-    cluster.controller.follow_voter_contacts(vec![contact(1, i64::MAX), contact(2, i64::MAX), contact(3, 0)]);
+    let contact = |id, offset| VoterContact {
+        id,
+        silence: Duration::ZERO,
+        offset,
+    };
+    cluster.controller.follow_voter_contacts(vec![
+        contact(1, i64::MAX),
+        contact(2, i64::MAX),
+        contact(3, 0),
+    ]);
     assert!(ask(&mut cluster, 1)[0].ends_with("controller 3 is catching up"));
     assert_eq!(ask(&mut cluster, 3), NOTHING);
 
     let mut pair = controllers(&[1, 2]);
-    assert_eq!(ask(&mut pair, 1), NOTHING, "two voters could never keep their majority");
+    assert_eq!(
+        ask(&mut pair, 1),
+        NOTHING,
+        "two voters could never keep their majority"
+    );
 }
 
 #[test]
@@ -208,7 +268,10 @@ fn two_voters_wait_for_a_third_that_is_about_to_join() {
         register_controller(&mut cluster, id, 1);
     }
     follow_voters(&mut cluster, &[1, 2], &[1, 2, 3]);
-    assert_eq!(ask(&mut cluster, 1), ["controller 3 has yet to join the voters"]);
+    assert_eq!(
+        ask(&mut cluster, 1),
+        ["controller 3 has yet to join the voters"]
+    );
     follow_voters(&mut cluster, &[1, 2, 3], &[1, 2, 3]);
     assert_eq!(ask(&mut cluster, 1), NOTHING);
 }

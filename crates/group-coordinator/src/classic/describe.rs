@@ -9,7 +9,11 @@ use crate::group::{Group, not_found_message};
 use crate::groups::Groups;
 
 /// Describes a classic group. Any other is `Dead`, and since version 6 also `GROUP_ID_NOT_FOUND`.
-pub(crate) fn describe(groups: &Groups, group_id: String, reports_missing_group: bool) -> DescribedGroup {
+pub(crate) fn describe(
+    groups: &Groups,
+    group_id: String,
+    reports_missing_group: bool,
+) -> DescribedGroup {
     match groups.get(&group_id) {
         Some(Group::Classic(group)) => group.describe(),
         found if reports_missing_group => DescribedGroup {
@@ -19,7 +23,11 @@ pub(crate) fn describe(groups: &Groups, group_id: String, reports_missing_group:
             group_id,
             ..DescribedGroup::default()
         },
-        _ => DescribedGroup { group_state: DEAD.to_owned(), group_id, ..DescribedGroup::default() },
+        _ => DescribedGroup {
+            group_state: DEAD.to_owned(),
+            group_id,
+            ..DescribedGroup::default()
+        },
     }
 }
 
@@ -27,7 +35,10 @@ impl ClassicGroup {
     fn describe(&self) -> DescribedGroup {
         // Until every member can have its assignment, the members' metadata may not belong together, so it is withheld.
         // The last assignments are still reported, as in Kafka.
-        let protocol = self.protocol_name.as_deref().filter(|_| self.state == GroupState::Stable);
+        let protocol = self
+            .protocol_name
+            .as_deref()
+            .filter(|_| self.state == GroupState::Stable);
         DescribedGroup {
             group_id: self.id.as_ref().to_owned(),
             group_state: self.state.to_string(),
@@ -41,7 +52,8 @@ impl ClassicGroup {
                     group_instance_id: member.instance_id.clone(),
                     client_id: member.client_id.clone(),
                     client_host: member.client_host.clone(),
-                    member_metadata: protocol.map_or_else(Bytes::new, |protocol| member.metadata(protocol)),
+                    member_metadata: protocol
+                        .map_or_else(Bytes::new, |protocol| member.metadata(protocol)),
                     member_assignment: member.assignment.clone(),
                 })
                 .collect(),

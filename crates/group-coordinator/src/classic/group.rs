@@ -119,16 +119,24 @@ impl ClassicGroup {
 
     /// Creates the group that a log record describes.
     pub(crate) fn from_value(id: Arc<str>, value: GroupMetadataValue) -> Self {
-        let timestamp = (value.current_state_timestamp >= 0).then_some(value.current_state_timestamp);
+        let timestamp =
+            (value.current_state_timestamp >= 0).then_some(value.current_state_timestamp);
         let mut group = Self::new(id, timestamp);
-        group.state = if value.members.is_empty() { GroupState::Empty } else { GroupState::Stable };
+        group.state = if value.members.is_empty() {
+            GroupState::Empty
+        } else {
+            GroupState::Stable
+        };
         group.protocol_type = (!value.protocol_type.is_empty()).then_some(value.protocol_type);
         group.protocol_name = value.protocol;
         group.generation_id = value.generation;
         group.leader = value.leader.map(Arc::from);
         for member in value.members {
-            let rebalance_timeout_ms =
-                if member.rebalance_timeout == -1 { member.session_timeout } else { member.rebalance_timeout };
+            let rebalance_timeout_ms = if member.rebalance_timeout == -1 {
+                member.session_timeout
+            } else {
+                member.rebalance_timeout
+            };
             group.add(Member {
                 id: member.member_id.into(),
                 instance_id: member.group_instance_id,
@@ -158,7 +166,10 @@ impl ClassicGroup {
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             generation: self.generation_id,
             protocol: self.protocol_name.clone(),
-            leader: self.leader.as_ref().map(|leader| leader.as_ref().to_owned()),
+            leader: self
+                .leader
+                .as_ref()
+                .map(|leader| leader.as_ref().to_owned()),
             current_state_timestamp: self.state_timestamp_ms.unwrap_or(-1),
             members: self
                 .members
@@ -170,7 +181,8 @@ impl ClassicGroup {
                     client_host: member.client_host.clone(),
                     rebalance_timeout: member.rebalance_timeout_ms,
                     session_timeout: member.session_timeout_ms,
-                    subscription: protocol.map_or_else(Bytes::new, |protocol| member.metadata(protocol)),
+                    subscription: protocol
+                        .map_or_else(Bytes::new, |protocol| member.metadata(protocol)),
                     assignment: assignment(member),
                 })
                 .collect(),
@@ -210,7 +222,13 @@ impl ClassicGroup {
 
     /// How long members may take to rejoin: the longest rebalance timeout among them.
     pub(crate) fn rebalance_timeout(&self) -> Duration {
-        milliseconds(self.members.values().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0))
+        milliseconds(
+            self.members
+                .values()
+                .map(|member| member.rebalance_timeout_ms)
+                .max()
+                .unwrap_or(0),
+        )
     }
 
     pub(crate) fn awaiting_join_count(&self) -> usize {
@@ -227,7 +245,9 @@ impl ClassicGroup {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
         self.protocol_type.as_deref() == Some(protocol_type)
-            && protocols.iter().any(|protocol| self.support_count(&protocol.name) == self.members.len())
+            && protocols
+                .iter()
+                .any(|protocol| self.support_count(&protocol.name) == self.members.len())
     }
 
     fn support_count(&self, protocol: &str) -> usize {
@@ -238,19 +258,24 @@ impl ClassicGroup {
     pub(crate) fn select_protocol(&self) -> Option<String> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
-            let common = |protocol: &&Protocol| self.support_count(&protocol.name) == self.members.len();
+            let common =
+                |protocol: &&Protocol| self.support_count(&protocol.name) == self.members.len();
             if let Some(preferred) = member.protocols.iter().find(common) {
                 *votes.entry(&preferred.name).or_default() += 1;
             }
         }
         let most = votes.values().copied().max()?;
-        votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| name.to_owned())
+        votes
+            .into_iter()
+            .find(|(_, count)| *count == most)
+            .map(|(name, _)| name.to_owned())
     }
 
     /// Adds a new member.
     pub(crate) fn add(&mut self, member: Member) {
         if let Some(instance_id) = &member.instance_id {
-            self.static_members.insert(instance_id.clone(), Arc::clone(&member.id));
+            self.static_members
+                .insert(instance_id.clone(), Arc::clone(&member.id));
         }
         if self.leader.is_none() {
             self.leader = Some(Arc::clone(&member.id));
@@ -293,7 +318,10 @@ impl ClassicGroup {
 
     fn count_in(&mut self, member: &Member) {
         for protocol in &member.protocols {
-            *self.protocol_counts.entry(protocol.name.clone()).or_default() += 1;
+            *self
+                .protocol_counts
+                .entry(protocol.name.clone())
+                .or_default() += 1;
         }
         self.awaiting_join_count += usize::from(member.awaiting_join.is_some());
     }
@@ -318,7 +346,11 @@ impl ClassicGroup {
     }
 
     /// Replaces the id of a static member. Returns the member as it was before.
-    pub(crate) fn replace_static_member(&mut self, old_id: &str, new_id: &Arc<str>) -> Option<Member> {
+    pub(crate) fn replace_static_member(
+        &mut self,
+        old_id: &str,
+        new_id: &Arc<str>,
+    ) -> Option<Member> {
         let old = self.members.remove(old_id)?;
         self.count_out(&old);
         let new = Member {
@@ -339,7 +371,8 @@ impl ClassicGroup {
         }
         self.count_in(&new);
         if let Some(instance_id) = &new.instance_id {
-            self.static_members.insert(instance_id.clone(), Arc::clone(new_id));
+            self.static_members
+                .insert(instance_id.clone(), Arc::clone(new_id));
         }
         if self.is_leader(old_id) {
             self.leader = Some(Arc::clone(new_id));
@@ -349,25 +382,42 @@ impl ClassicGroup {
     }
 
     /// Checks that a member may make requests. A static member must be the current holder of its instance id.
-    pub(crate) fn validate_member(&self, member_id: &str, instance_id: Option<&str>) -> Result<(), ErrorCode> {
+    pub(crate) fn validate_member(
+        &self,
+        member_id: &str,
+        instance_id: Option<&str>,
+    ) -> Result<(), ErrorCode> {
         if let Some(instance_id) = instance_id {
             match self.static_members.get(instance_id) {
                 None => return Err(ErrorCode::UnknownMemberId),
-                Some(current) if current.as_ref() != member_id => return Err(ErrorCode::FencedInstanceId),
+                Some(current) if current.as_ref() != member_id => {
+                    return Err(ErrorCode::FencedInstanceId);
+                }
                 Some(_) => {}
             }
         }
-        if self.members.contains_key(member_id) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
+        if self.members.contains_key(member_id) {
+            Ok(())
+        } else {
+            Err(ErrorCode::UnknownMemberId)
+        }
     }
 
     /// Ensures that the leader is a member that has rejoined, keeping the current one if possible. Returns `false` if
     /// no member has rejoined.
     pub(crate) fn elect_joined_leader(&mut self) -> bool {
-        let joined = |id: &Arc<str>| self.members.get(id).is_some_and(|member| member.awaiting_join.is_some());
+        let joined = |id: &Arc<str>| {
+            self.members
+                .get(id)
+                .is_some_and(|member| member.awaiting_join.is_some())
+        };
         if self.leader.as_ref().is_some_and(joined) {
             return true;
         }
-        let elected = self.members.values().find(|member| member.awaiting_join.is_some());
+        let elected = self
+            .members
+            .values()
+            .find(|member| member.awaiting_join.is_some());
         match elected.map(|member| Arc::clone(&member.id)) {
             Some(id) => {
                 self.leader = Some(id);
@@ -388,7 +438,11 @@ impl ClassicGroup {
         self.pending_syncs.clear();
         self.protocol_name = self.select_protocol();
         self.subscribed_topics = self.compute_subscribed_topics();
-        let next = if self.members.is_empty() { GroupState::Empty } else { GroupState::CompletingRebalance };
+        let next = if self.members.is_empty() {
+            GroupState::Empty
+        } else {
+            GroupState::CompletingRebalance
+        };
         self.transition_to(next, now_ms);
     }
 
@@ -412,7 +466,9 @@ impl ClassicGroup {
             let metadata = member.metadata(protocol);
             let mut reader = Reader::new(&metadata);
             // All versions start with the fields of version 0.
-            let subscription = reader.int16().and_then(|_version| ConsumerProtocolSubscription::decode(&mut reader, 0));
+            let subscription = reader
+                .int16()
+                .and_then(|_version| ConsumerProtocolSubscription::decode(&mut reader, 0));
             match subscription {
                 Ok(subscription) => topics.extend(subscription.topics),
                 Err(error) => {
@@ -441,12 +497,23 @@ impl ClassicGroup {
     pub(crate) fn memory_bytes(&self) -> usize {
         let topics = self.subscribed_topics.iter().flatten();
         // The set keeps a node once it has had an entry.
-        let pending_count = self.pending_joins.len().max(usize::from(self.protocol_type.is_some()));
+        let pending_count = self
+            .pending_joins
+            .len()
+            .max(usize::from(self.protocol_type.is_some()));
         tree_bytes::<Arc<str>, Member>(self.members.len())
-            + self.members.values().map(Member::memory_bytes).sum::<usize>()
+            + self
+                .members
+                .values()
+                .map(Member::memory_bytes)
+                .sum::<usize>()
             + tree_bytes::<String, Arc<str>>(self.static_members.len())
             + tree_bytes::<Arc<str>, ()>(pending_count)
-            + self.pending_joins.iter().map(|id| text_bytes(id)).sum::<usize>()
+            + self
+                .pending_joins
+                .iter()
+                .map(|id| text_bytes(id))
+                .sum::<usize>()
             + tree_bytes::<Arc<str>, ()>(self.members.len())
             + tree_bytes::<String, usize>(self.protocol_counts.len())
             + tree_bytes::<String, i32>(self.subscribed_topics.as_ref().map_or(0, BTreeSet::len))

@@ -8,11 +8,17 @@ use crate::context::Context;
 use crate::groups::Groups;
 
 /// Handles a Heartbeat.
-pub(crate) fn heartbeat(groups: &mut Groups, context: &mut Context<'_>, heartbeat: &HeartbeatRequest) -> ErrorCode {
+pub(crate) fn heartbeat(
+    groups: &mut Groups,
+    context: &mut Context<'_>,
+    heartbeat: &HeartbeatRequest,
+) -> ErrorCode {
     let Some(group) = groups.classic_mut(&heartbeat.group_id) else {
         return ErrorCode::UnknownMemberId;
     };
-    if let Err(code) = group.validate_member(&heartbeat.member_id, heartbeat.group_instance_id.as_deref()) {
+    if let Err(code) =
+        group.validate_member(&heartbeat.member_id, heartbeat.group_instance_id.as_deref())
+    {
         return code;
     }
     if heartbeat.generation_id != group.generation_id {

@@ -49,7 +49,12 @@ pub(crate) struct Join {
 
 impl Join {
     pub(crate) fn new_member_id(&self) -> Arc<str> {
-        format!("{}-{}", self.instance_id.as_ref().unwrap_or(&self.client_id), self.unique_suffix).into()
+        format!(
+            "{}-{}",
+            self.instance_id.as_ref().unwrap_or(&self.client_id),
+            self.unique_suffix
+        )
+        .into()
     }
 }
 
@@ -69,35 +74,66 @@ fn answer_join(context: &mut Context<'_>, responder: JoinResponder, response: Jo
     context.reply_to_member(responder, response.error_code, response);
 }
 
-pub(super) fn refuse_join(context: &mut Context<'_>, responder: JoinResponder, member_id: &str, code: ErrorCode) {
+pub(super) fn refuse_join(
+    context: &mut Context<'_>,
+    responder: JoinResponder,
+    member_id: &str,
+    code: ErrorCode,
+) {
     answer_join(context, responder, join_error(member_id, code));
 }
 
 /// Handles a JoinGroup. The reply is immediate only if there is no join phase to wait for.
-pub(crate) fn join(groups: &mut Groups, context: &mut Context<'_>, join: &Join, responder: JoinResponder) {
+pub(crate) fn join(
+    groups: &mut Groups,
+    context: &mut Context<'_>,
+    join: &Join,
+    responder: JoinResponder,
+) {
     if let Some(group) = groups.classic_mut(&join.group_id) {
         return group.join(context, responder, join);
     }
-    if groups.get(&join.group_id).is_some_and(|group| matches!(group, Group::Share(_)) || !group.is_empty()) {
+    if groups
+        .get(&join.group_id)
+        .is_some_and(|group| matches!(group, Group::Share(_)) || !group.is_empty())
+    {
         return refuse_join(context, responder, "", ErrorCode::InconsistentGroupProtocol);
     }
     if !join.member_id.is_empty() {
-        return refuse_join(context, responder, &join.member_id, ErrorCode::UnknownMemberId);
+        return refuse_join(
+            context,
+            responder,
+            &join.member_id,
+            ErrorCode::UnknownMemberId,
+        );
     }
     let group_id: Arc<str> = join.group_id.as_str().into();
     let mut group = ClassicGroup::new(Arc::clone(&group_id), Some(context.now.wall_ms));
-    group.rebalances = groups.get(&group_id).map(|former| former.rebalances().clone()).unwrap_or_default();
+    group.rebalances = groups
+        .get(&group_id)
+        .map(|former| former.rebalances().clone())
+        .unwrap_or_default();
     group.join(context, responder, join);
     if group.is_unused() {
         return;
     }
     // The new group replaces an empty consumer group or streams group.
-    context.effects.records.extend(groups.get(&group_id).into_iter().flat_map(Group::tombstones));
+    context.effects.records.extend(
+        groups
+            .get(&group_id)
+            .into_iter()
+            .flat_map(Group::tombstones),
+    );
     groups.insert(Group::Classic(group));
     // The log records a group from the start, so that the next coordinator lists it as well.
     let value = Some(ClassicGroup::created_value(context.now.wall_ms));
-    context.effects.append(GroupRecord::Group { group_id: Arc::clone(&group_id), value });
-    context.effects.when_committed(GroupCompletion::Created { group_id });
+    context.effects.append(GroupRecord::Group {
+        group_id: Arc::clone(&group_id),
+        value,
+    });
+    context
+        .effects
+        .when_committed(GroupCompletion::Created { group_id });
 }
 
 impl ClassicGroup {
@@ -106,7 +142,12 @@ impl ClassicGroup {
             self.remove_member(context, &join.member_id);
             refuse_join(context, responder, "", ErrorCode::GroupMaxSizeReached);
         } else if !self.supports_protocols(&join.protocol_type, &join.protocols) {
-            refuse_join(context, responder, &join.member_id, ErrorCode::InconsistentGroupProtocol);
+            refuse_join(
+                context,
+                responder,
+                &join.member_id,
+                ErrorCode::InconsistentGroupProtocol,
+            );
         } else if join.member_id.is_empty() {
             self.join_new(context, responder, join);
         } else {
@@ -126,7 +167,9 @@ impl ClassicGroup {
             GroupState::Empty => true,
             // If the limit was lowered below the group's size, the first members to rejoin stay.
             GroupState::PreparingRebalance => {
-                self.members.get(member_id).is_some_and(|member| member.awaiting_join.is_some())
+                self.members
+                    .get(member_id)
+                    .is_some_and(|member| member.awaiting_join.is_some())
                     || self.awaiting_join_count() < size_max
             }
             GroupState::CompletingRebalance | GroupState::Stable => {
@@ -147,7 +190,11 @@ impl ClassicGroup {
                 None => self.join_as(context, responder, join, new_id),
             },
             None if join.requires_known_member_id => {
-                self.await_pending_member(context, Arc::clone(&new_id), milliseconds(join.session_timeout_ms));
+                self.await_pending_member(
+                    context,
+                    Arc::clone(&new_id),
+                    milliseconds(join.session_timeout_ms),
+                );
                 refuse_join(context, responder, &new_id, ErrorCode::MemberIdRequired);
             }
             None => self.join_as(context, responder, join, new_id),
@@ -168,21 +215,36 @@ impl ClassicGroup {
             refuse_join(context, responder, member_id, code);
             return;
         }
-        let unchanged = self.members.get(member_id).is_some_and(|member| member.protocols == join.protocols);
+        let unchanged = self
+            .members
+            .get(member_id)
+            .is_some_and(|member| member.protocols == join.protocols);
         match self.state {
             GroupState::PreparingRebalance => self.rejoin(context, responder, join),
             // The member may have missed the response.
-            GroupState::CompletingRebalance if unchanged => self.reply_generation(context, responder, member_id),
+            GroupState::CompletingRebalance if unchanged => {
+                self.reply_generation(context, responder, member_id)
+            }
             GroupState::CompletingRebalance => self.rejoin(context, responder, join),
             // A leader rejoins when it notices a change, for instance in the subscribed topics.
-            GroupState::Stable if self.is_leader(member_id) || !unchanged => self.rejoin(context, responder, join),
+            GroupState::Stable if self.is_leader(member_id) || !unchanged => {
+                self.rejoin(context, responder, join)
+            }
             GroupState::Stable => self.reply_generation(context, responder, member_id),
-            GroupState::Empty => refuse_join(context, responder, member_id, ErrorCode::UnknownMemberId),
+            GroupState::Empty => {
+                refuse_join(context, responder, member_id, ErrorCode::UnknownMemberId)
+            }
         }
     }
 
     /// Adds a member that waits for the join phase to end.
-    fn join_as(&mut self, context: &mut Context<'_>, responder: JoinResponder, join: &Join, member_id: Arc<str>) {
+    fn join_as(
+        &mut self,
+        context: &mut Context<'_>,
+        responder: JoinResponder,
+        join: &Join,
+        member_id: Arc<str>,
+    ) {
         if let Some(delay) = &mut self.initial_delay {
             delay.new_member_added = true;
         }
@@ -212,7 +274,10 @@ impl ClassicGroup {
         // The member cannot send heartbeats while its join waits, and nothing watches its connection. This timeout
         // removes it if the client is gone.
         self.restart_session_with(context, &member_id, context.config.new_member_join_timeout);
-        self.rebalance_or_complete_join(context, vec![join.cause(RebalanceReason::Joined, &member_id)]);
+        self.rebalance_or_complete_join(
+            context,
+            vec![join.cause(RebalanceReason::Joined, &member_id)],
+        );
     }
 
     fn rejoin(&mut self, context: &mut Context<'_>, responder: JoinResponder, join: &Join) {
@@ -222,7 +287,13 @@ impl ClassicGroup {
     }
 
     /// Updates a rejoining member from its request, and keeps the request waiting.
-    fn update_from(&mut self, context: &mut Context<'_>, member_id: &str, responder: JoinResponder, join: &Join) {
+    fn update_from(
+        &mut self,
+        context: &mut Context<'_>,
+        member_id: &str,
+        responder: JoinResponder,
+        join: &Join,
+    ) {
         let mut superseded = None;
         self.update(member_id, |member| {
             member.protocols.clone_from(&join.protocols);
@@ -246,7 +317,9 @@ impl ClassicGroup {
         new_id: &Arc<str>,
     ) {
         let leader_before = self.leader.clone();
-        let Some(mut former) = self.replace_static_member(former_id, new_id) else { return };
+        let Some(mut former) = self.replace_static_member(former_id, new_id) else {
+            return;
+        };
         self.fence(context, &mut former);
         self.restart_session(context, new_id);
         match self.state {
@@ -259,16 +332,24 @@ impl ClassicGroup {
                 self.update(new_id, offered);
                 if self.select_protocol() != self.protocol_name {
                     self.update_from(context, new_id, responder, join);
-                    self.prepare_rebalance(context, vec![join.cause(RebalanceReason::StaticProtocolsChanged, new_id)]);
+                    self.prepare_rebalance(
+                        context,
+                        vec![join.cause(RebalanceReason::StaticProtocolsChanged, new_id)],
+                    );
                     return;
                 }
                 let value = Some(self.to_value(|member| member.assignment.clone()));
-                context.effects.append(GroupRecord::Group { group_id: Arc::clone(&self.id), value });
-                context.effects.when_committed(GroupCompletion::StaticMemberReplaced {
+                context.effects.append(GroupRecord::Group {
                     group_id: Arc::clone(&self.id),
-                    former: Box::new(former),
-                    new_id: Arc::clone(new_id),
+                    value,
                 });
+                context
+                    .effects
+                    .when_committed(GroupCompletion::StaticMemberReplaced {
+                        group_id: Arc::clone(&self.id),
+                        former: Box::new(former),
+                        new_id: Arc::clone(new_id),
+                    });
                 let is_leader = self.is_leader(new_id);
                 let mut response = self.generation_response(new_id);
                 if join.supports_skipping_assignment {
@@ -285,10 +366,14 @@ impl ClassicGroup {
             GroupState::CompletingRebalance => {
                 // The leader may already be computing an assignment for the former id.
                 self.update_from(context, new_id, responder, join);
-                self.prepare_rebalance(context, vec![join.cause(RebalanceReason::StaticMemberReplaced, new_id)]);
+                self.prepare_rebalance(
+                    context,
+                    vec![join.cause(RebalanceReason::StaticMemberReplaced, new_id)],
+                );
             }
             GroupState::PreparingRebalance | GroupState::Empty => {
-                self.rebalances.add(join.cause(RebalanceReason::StaticMemberReplaced, new_id));
+                self.rebalances
+                    .add(join.cause(RebalanceReason::StaticMemberReplaced, new_id));
                 self.update_from(context, new_id, responder, join);
                 self.maybe_complete_join(context);
             }
@@ -303,18 +388,30 @@ impl ClassicGroup {
         if let Some(responder) = former.awaiting_sync.take() {
             answer_sync(context, responder, sync_error(ErrorCode::FencedInstanceId));
         }
-        context
-            .effects
-            .cancel_timer(GroupTimer::Session { group_id: Arc::clone(&self.id), member_id: Arc::clone(&former.id) });
+        context.effects.cancel_timer(GroupTimer::Session {
+            group_id: Arc::clone(&self.id),
+            member_id: Arc::clone(&former.id),
+        });
     }
 
     /// Restores the former static member after the record of its replacement could not be committed.
-    pub(crate) fn undo_static_replacement(&mut self, context: &mut Context<'_>, former: Member, new_id: &Arc<str>) {
+    pub(crate) fn undo_static_replacement(
+        &mut self,
+        context: &mut Context<'_>,
+        former: Member,
+        new_id: &Arc<str>,
+    ) {
         let former_id = Arc::clone(&former.id);
-        let Some(mut replaced) = self.replace_static_member(new_id, &former_id) else { return };
+        let Some(mut replaced) = self.replace_static_member(new_id, &former_id) else {
+            return;
+        };
         self.fence(context, &mut replaced);
         self.update(&former_id, |member| {
-            *member = Member { assignment: member.assignment.clone(), session: None, ..former };
+            *member = Member {
+                assignment: member.assignment.clone(),
+                session: None,
+                ..former
+            };
         });
         self.restart_session(context, &former_id);
     }
@@ -328,12 +425,21 @@ impl ClassicGroup {
             leader: self.leader.as_deref().unwrap_or_default().to_owned(),
             skip_assignment: false,
             member_id: member_id.to_owned(),
-            members: if self.is_leader(member_id) { self.join_response_members() } else { Vec::new() },
+            members: if self.is_leader(member_id) {
+                self.join_response_members()
+            } else {
+                Vec::new()
+            },
             ..JoinGroupResponse::default()
         }
     }
 
-    fn reply_generation(&self, context: &mut Context<'_>, responder: JoinResponder, member_id: &str) {
+    fn reply_generation(
+        &self,
+        context: &mut Context<'_>,
+        responder: JoinResponder,
+        member_id: &str,
+    ) {
         let mut response = self.generation_response(member_id);
         if self.state == GroupState::Stable {
             response.members = Vec::new();
@@ -341,9 +447,15 @@ impl ClassicGroup {
         answer_join(context, responder, response);
     }
 
-    pub(super) fn rebalance_or_complete_join(&mut self, context: &mut Context<'_>, causes: Vec<Cause>) {
+    pub(super) fn rebalance_or_complete_join(
+        &mut self,
+        context: &mut Context<'_>,
+        causes: Vec<Cause>,
+    ) {
         if self.state == GroupState::PreparingRebalance {
-            causes.into_iter().for_each(|cause| self.rebalances.add(cause));
+            causes
+                .into_iter()
+                .for_each(|cause| self.rebalances.add(cause));
             self.maybe_complete_join(context);
         } else {
             self.prepare_rebalance(context, causes);
@@ -351,11 +463,15 @@ impl ClassicGroup {
     }
 
     fn join_timer(&self) -> GroupTimer {
-        GroupTimer::JoinPhase { group_id: Arc::clone(&self.id) }
+        GroupTimer::JoinPhase {
+            group_id: Arc::clone(&self.id),
+        }
     }
 
     fn sync_timer(&self) -> GroupTimer {
-        GroupTimer::SyncPhase { group_id: Arc::clone(&self.id) }
+        GroupTimer::SyncPhase {
+            group_id: Arc::clone(&self.id),
+        }
     }
 
     /// Starts a join phase. The group must not already be in one.
@@ -370,25 +486,38 @@ impl ClassicGroup {
         if context.effects.memory.is_scarce() {
             self.rebalances.clear();
         }
-        self.rebalances.start(self.next_generation_id(), context.now.wall_ms, causes);
+        self.rebalances
+            .start(self.next_generation_id(), context.now.wall_ms, causes);
         let was_empty = self.state == GroupState::Empty;
         self.transition_to(GroupState::PreparingRebalance, context.now.wall_ms);
         if was_empty {
             let delay = context.config.initial_rebalance_delay;
             let remaining = self.rebalance_timeout().saturating_sub(delay);
-            self.initial_delay = Some(InitialDelay { delay, remaining, new_member_added: false });
-            context.effects.set_timer(self.join_timer(), context.now.instant + delay);
+            self.initial_delay = Some(InitialDelay {
+                delay,
+                remaining,
+                new_member_added: false,
+            });
+            context
+                .effects
+                .set_timer(self.join_timer(), context.now.instant + delay);
         } else if self.all_members_joined() {
             self.complete_join(context);
         } else {
-            context.effects.set_timer(self.join_timer(), context.now.instant + self.rebalance_timeout());
+            context.effects.set_timer(
+                self.join_timer(),
+                context.now.instant + self.rebalance_timeout(),
+            );
         }
     }
 
     /// Ends the join phase if no more members are expected. The first join phase of a group always lasts for its
     /// initial delay.
     pub(crate) fn maybe_complete_join(&mut self, context: &mut Context<'_>) {
-        if self.state == GroupState::PreparingRebalance && self.initial_delay.is_none() && self.all_members_joined() {
+        if self.state == GroupState::PreparingRebalance
+            && self.initial_delay.is_none()
+            && self.all_members_joined()
+        {
             self.complete_join(context);
         }
     }
@@ -408,7 +537,9 @@ impl ClassicGroup {
                 remaining: delay.remaining.saturating_sub(delay.delay),
                 new_member_added: false,
             };
-            context.effects.set_timer(self.join_timer(), context.now.instant + next);
+            context
+                .effects
+                .set_timer(self.join_timer(), context.now.instant + next);
             return;
         }
         self.complete_join(context);
@@ -417,12 +548,17 @@ impl ClassicGroup {
     /// Ends the join phase with the members that have joined. Static members stay in the group even if they have not.
     pub(crate) fn complete_join(&mut self, context: &mut Context<'_>) {
         context.effects.cancel_timer(self.join_timer());
-        let late: Vec<Cause> = (self.members.values().filter(|member| member.awaiting_join.is_none()))
-            .map(|member| self.cause_of(RebalanceReason::MissedJoin, &member.id))
-            .collect();
+        let late: Vec<Cause> = (self
+            .members
+            .values()
+            .filter(|member| member.awaiting_join.is_none()))
+        .map(|member| self.cause_of(RebalanceReason::MissedJoin, &member.id))
+        .collect();
         let timeout = self.rebalance_timeout();
-        late.iter().for_each(|cause| cause.warn_of_slow_poll(&self.id));
-        late.into_iter().for_each(|cause| self.rebalances.add(cause.with_timeout(timeout)));
+        late.iter()
+            .for_each(|cause| cause.warn_of_slow_poll(&self.id));
+        late.into_iter()
+            .for_each(|cause| self.rebalances.add(cause.with_timeout(timeout)));
         let gone: Vec<Arc<str>> = self
             .members
             .values()
@@ -437,7 +573,9 @@ impl ClassicGroup {
             // All remaining members are static and absent: either their sessions expire or one of them comes back.
             tracing::warn!(group_id = %self.id, "no member rejoined the group");
             let pause = self.rebalance_timeout().max(REJOIN_PAUSE_MIN);
-            context.effects.set_timer(self.join_timer(), context.now.instant + pause);
+            context
+                .effects
+                .set_timer(self.join_timer(), context.now.instant + pause);
             return;
         }
         self.initial_delay = None;
@@ -447,7 +585,10 @@ impl ClassicGroup {
             self.rebalances.end(context.now.wall_ms);
             tracing::info!(group_id = %self.id, generation_id = self.generation_id, "group is now empty");
             let value = Some(self.to_value(|_| Bytes::new()));
-            context.effects.append(GroupRecord::Group { group_id: Arc::clone(&self.id), value });
+            context.effects.append(GroupRecord::Group {
+                group_id: Arc::clone(&self.id),
+                value,
+            });
             return;
         }
         tracing::info!(group_id = %self.id, generation_id = self.generation_id, members = self.members.len(), "join phase completed");
@@ -462,18 +603,27 @@ impl ClassicGroup {
             self.restart_session(context, &id);
             self.pending_syncs.insert(id);
         }
-        context.effects.set_timer(self.sync_timer(), context.now.instant + self.rebalance_timeout());
+        context.effects.set_timer(
+            self.sync_timer(),
+            context.now.instant + self.rebalance_timeout(),
+        );
     }
 
     /// Handles the deadline by which members had to request their assignments: as long as a join phase may last.
     pub(crate) fn sync_phase_expired(&mut self, context: &mut Context<'_>) {
-        let in_phase = matches!(self.state, GroupState::CompletingRebalance | GroupState::Stable);
+        let in_phase = matches!(
+            self.state,
+            GroupState::CompletingRebalance | GroupState::Stable
+        );
         if !in_phase || self.pending_syncs.is_empty() {
             return;
         }
         let (timeout, mut causes) = (self.rebalance_timeout(), Vec::new());
         for member_id in std::mem::take(&mut self.pending_syncs) {
-            causes.push(self.cause_of(RebalanceReason::MissedSync, &member_id).with_timeout(timeout));
+            causes.push(
+                self.cause_of(RebalanceReason::MissedSync, &member_id)
+                    .with_timeout(timeout),
+            );
             tracing::info!(group_id = %self.id, %member_id, "removing a member that did not request its assignment");
             self.remove_member(context, &member_id);
         }

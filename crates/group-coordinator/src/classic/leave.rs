@@ -21,15 +21,18 @@ pub(crate) fn leave(
     group_id: &str,
     members: Vec<MemberIdentity>,
 ) -> Result<Vec<MemberResponse>, ErrorCode> {
-    let group = groups.classic_mut(group_id).ok_or(ErrorCode::UnknownMemberId)?;
+    let group = groups
+        .classic_mut(group_id)
+        .ok_or(ErrorCode::UnknownMemberId)?;
     let mut responses = Vec::with_capacity(members.len());
     let mut causes = Vec::new();
     for identity in members {
         let code = match group.leaving_member(&identity) {
             Ok(member_id) => {
                 tracing::info!(group_id, %member_id, reason = identity.reason.as_deref().unwrap_or(""), "member left the group");
-                let cause =
-                    group.cause_of(RebalanceReason::Left, &member_id).with_client_reason(identity.reason.as_deref());
+                let cause = group
+                    .cause_of(RebalanceReason::Left, &member_id)
+                    .with_client_reason(identity.reason.as_deref());
                 cause.warn_of_slow_poll(group_id);
                 causes.push(cause);
                 group.remove_member(context, &member_id);

@@ -60,7 +60,10 @@ impl Member {
 
     /// The member's metadata for a protocol; empty if the member does not support it.
     pub(crate) fn metadata(&self, protocol: &str) -> Bytes {
-        let found = self.protocols.iter().find(|candidate| candidate.name == protocol);
+        let found = self
+            .protocols
+            .iter()
+            .find(|candidate| candidate.name == protocol);
         found.map_or_else(Bytes::new, |protocol| protocol.metadata.clone())
     }
 
@@ -71,12 +74,16 @@ impl Member {
 
     /// An estimate of the memory of its protocols, in bytes.
     fn protocols_bytes(&self) -> usize {
-        self.protocols.iter().map(|protocol| protocol_bytes(&protocol.name, &protocol.metadata)).sum()
+        self.protocols
+            .iter()
+            .map(|protocol| protocol_bytes(&protocol.name, &protocol.metadata))
+            .sum()
     }
 
     /// An estimate of the memory that it points to, in bytes. The group has a copy of the instance id.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let names_bytes = text_bytes(&self.id) + text_bytes(&self.client_id) + text_bytes(&self.client_host);
+        let names_bytes =
+            text_bytes(&self.id) + text_bytes(&self.client_id) + text_bytes(&self.client_host);
         let instance_bytes = 2 * optional_texts_bytes([&self.instance_id]);
         names_bytes + instance_bytes + self.protocols_bytes() + block_bytes(self.assignment.len())
     }

@@ -13,11 +13,17 @@ impl ClassicGroup {
         if commit.generation_id < 0 && self.state == GroupState::Empty {
             return Ok(());
         }
-        let names_member = commit.generation_id >= 0 || !commit.member_id.is_empty() || commit.instance_id.is_some();
+        let names_member = commit.generation_id >= 0
+            || !commit.member_id.is_empty()
+            || commit.instance_id.is_some();
         if !names_member {
             // A non-member must not move the offsets of active members. The producer of a transaction may be an old
             // one, which does not know the member.
-            return if commit.transaction.is_some() { Ok(()) } else { Err(ErrorCode::UnknownMemberId) };
+            return if commit.transaction.is_some() {
+                Ok(())
+            } else {
+                Err(ErrorCode::UnknownMemberId)
+            };
         }
         self.validate_member(&commit.member_id, commit.instance_id.as_deref())?;
         if commit.generation_id != self.generation_id {
@@ -32,7 +38,10 @@ impl ClassicGroup {
 
     /// A commit extends the member's session like a heartbeat.
     pub(crate) fn on_commit(&mut self, context: &mut Context<'_>, member_id: &str) {
-        if matches!(self.state, GroupState::Stable | GroupState::PreparingRebalance) {
+        if matches!(
+            self.state,
+            GroupState::Stable | GroupState::PreparingRebalance
+        ) {
             self.restart_session(context, member_id);
         }
     }
@@ -46,7 +55,11 @@ impl ClassicGroup {
         match self.state {
             // Records older than version 2 do not say when the group became empty.
             GroupState::Empty => self.state_timestamp_ms.or(committed_at),
-            GroupState::Stable if self.uses_consumer_protocol() && !self.is_subscribed_to(topic) => committed_at,
+            GroupState::Stable
+                if self.uses_consumer_protocol() && !self.is_subscribed_to(topic) =>
+            {
+                committed_at
+            }
             _ => None,
         }
     }

@@ -16,7 +16,10 @@ use crate::rebalances::Cause;
 
 impl ClassicGroup {
     fn session_timer(&self, member_id: &Arc<str>) -> GroupTimer {
-        GroupTimer::Session { group_id: Arc::clone(&self.id), member_id: Arc::clone(member_id) }
+        GroupTimer::Session {
+            group_id: Arc::clone(&self.id),
+            member_id: Arc::clone(member_id),
+        }
     }
 
     /// Restarts a member's session timeout.
@@ -27,20 +30,41 @@ impl ClassicGroup {
     }
 
     /// Like [`Self::restart_session`], but with a different timeout this one time.
-    pub(crate) fn restart_session_with(&mut self, context: &mut Context<'_>, member_id: &str, timeout: Duration) {
-        let Some(member) = self.members.get_mut(member_id) else { return };
+    pub(crate) fn restart_session_with(
+        &mut self,
+        context: &mut Context<'_>,
+        member_id: &str,
+        timeout: Duration,
+    ) {
+        let Some(member) = self.members.get_mut(member_id) else {
+            return;
+        };
         let at = context.now.instant + timeout;
-        let armed = member.session.and_then(|session| session.timer_at).filter(|timer_at| *timer_at <= at);
+        let armed = member
+            .session
+            .and_then(|session| session.timer_at)
+            .filter(|timer_at| *timer_at <= at);
         let id = Arc::clone(&member.id);
-        member.session = Some(SessionDeadline { at, timer_at: Some(armed.unwrap_or(at)) });
+        member.session = Some(SessionDeadline {
+            at,
+            timer_at: Some(armed.unwrap_or(at)),
+        });
         if armed.is_none() {
             context.effects.set_timer(self.session_timer(&id), at);
         }
     }
 
     /// Reserves a member id that was handed out, for the duration of a session.
-    pub(crate) fn await_pending_member(&mut self, context: &mut Context<'_>, member_id: Arc<str>, timeout: Duration) {
-        context.effects.set_timer(self.session_timer(&member_id), context.now.instant + timeout);
+    pub(crate) fn await_pending_member(
+        &mut self,
+        context: &mut Context<'_>,
+        member_id: Arc<str>,
+        timeout: Duration,
+    ) {
+        context.effects.set_timer(
+            self.session_timer(&member_id),
+            context.now.instant + timeout,
+        );
         self.pending_joins.insert(member_id);
     }
 
@@ -57,7 +81,11 @@ impl ClassicGroup {
     }
 
     /// Handles the expiry of a session timer.
-    pub(crate) fn session_timer_expired(&mut self, context: &mut Context<'_>, member_id: &Arc<str>) {
+    pub(crate) fn session_timer_expired(
+        &mut self,
+        context: &mut Context<'_>,
+        member_id: &Arc<str>,
+    ) {
         if self.pending_joins.contains(member_id) {
             tracing::info!(group_id = %self.id, %member_id, "removing a pending member that never joined");
             let cause = self.cause_of(RebalanceReason::SessionExpired, member_id);
@@ -66,7 +94,9 @@ impl ClassicGroup {
             return;
         }
         let timer = self.session_timer(member_id);
-        let Some(member) = self.members.get_mut(member_id) else { return };
+        let Some(member) = self.members.get_mut(member_id) else {
+            return;
+        };
         if let Some(session) = &mut member.session {
             session.timer_at = None;
             if session.at > context.now.instant {
@@ -78,12 +108,20 @@ impl ClassicGroup {
         if member.is_waiting() {
             return;
         }
-        let timeout = if member.is_new { context.config.new_member_join_timeout } else { member.session_timeout() };
-        let cause = self.cause_of(RebalanceReason::SessionExpired, member_id).with_timeout(timeout);
+        let timeout = if member.is_new {
+            context.config.new_member_join_timeout
+        } else {
+            member.session_timeout()
+        };
+        let cause = self
+            .cause_of(RebalanceReason::SessionExpired, member_id)
+            .with_timeout(timeout);
         tracing::info!(group_id = %self.id, %member_id, "removing a member whose session expired");
         self.remove_member(context, member_id);
         match self.state {
-            GroupState::Stable | GroupState::CompletingRebalance => self.prepare_rebalance(context, vec![cause]),
+            GroupState::Stable | GroupState::CompletingRebalance => {
+                self.prepare_rebalance(context, vec![cause])
+            }
             GroupState::PreparingRebalance => self.after_expiry_in_join_phase(context, cause),
             GroupState::Empty => {}
         }

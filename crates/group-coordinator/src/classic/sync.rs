@@ -32,17 +32,31 @@ pub(crate) struct Sync {
 
 /// A response that refuses a sync.
 pub(crate) fn sync_error(code: ErrorCode) -> SyncGroupResponse {
-    SyncGroupResponse { error_code: code.code(), ..SyncGroupResponse::default() }
+    SyncGroupResponse {
+        error_code: code.code(),
+        ..SyncGroupResponse::default()
+    }
 }
 
 /// Answers a SyncGroup.
-pub(super) fn answer_sync(context: &mut Context<'_>, responder: SyncResponder, response: SyncGroupResponse) {
+pub(super) fn answer_sync(
+    context: &mut Context<'_>,
+    responder: SyncResponder,
+    response: SyncGroupResponse,
+) {
     context.reply_to_member(responder, response.error_code, response);
 }
 
 /// Handles a SyncGroup. Followers wait for the leader, and the leader waits for the log.
-pub(crate) fn sync(groups: &mut Groups, context: &mut Context<'_>, sync: Sync, responder: SyncResponder) {
-    let group = groups.classic_mut(&sync.group_id).ok_or(ErrorCode::UnknownMemberId);
+pub(crate) fn sync(
+    groups: &mut Groups,
+    context: &mut Context<'_>,
+    sync: Sync,
+    responder: SyncResponder,
+) {
+    let group = groups
+        .classic_mut(&sync.group_id)
+        .ok_or(ErrorCode::UnknownMemberId);
     match group.and_then(|group| group.validate_sync(&sync).map(|()| group)) {
         Ok(group) => group.sync(context, responder, sync),
         Err(code) => answer_sync(context, responder, sync_error(code)),
@@ -55,8 +69,11 @@ impl ClassicGroup {
         if sync.generation_id != self.generation_id {
             return Err(ErrorCode::IllegalGeneration);
         }
-        let differs = |asked: &Option<String>, ours: &Option<String>| asked.is_some() && asked != ours;
-        if differs(&sync.protocol_type, &self.protocol_type) || differs(&sync.protocol_name, &self.protocol_name) {
+        let differs =
+            |asked: &Option<String>, ours: &Option<String>| asked.is_some() && asked != ours;
+        if differs(&sync.protocol_type, &self.protocol_type)
+            || differs(&sync.protocol_name, &self.protocol_name)
+        {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
         match self.state {
@@ -73,7 +90,9 @@ impl ClassicGroup {
             answer_sync(context, responder, response);
             return;
         }
-        let Some(member) = self.members.get_mut(sync.member_id.as_str()) else { return };
+        let Some(member) = self.members.get_mut(sync.member_id.as_str()) else {
+            return;
+        };
         // The client must have given up on the earlier request, since it sent another one (KAFKA-20938).
         if let Some(superseded) = member.awaiting_sync.replace(responder) {
             answer_sync(context, superseded, sync_error(ErrorCode::NotCoordinator));
@@ -90,8 +109,12 @@ impl ClassicGroup {
         if assignments.len() < self.members.len() {
             tracing::warn!(group_id = %self.id, generation_id = self.generation_id, "the leader assigned nothing to some members");
         }
-        let value = Some(self.to_value(|member| assignments.get(&member.id).cloned().unwrap_or_default()));
-        context.effects.append(GroupRecord::Group { group_id: Arc::clone(&self.id), value });
+        let value =
+            Some(self.to_value(|member| assignments.get(&member.id).cloned().unwrap_or_default()));
+        context.effects.append(GroupRecord::Group {
+            group_id: Arc::clone(&self.id),
+            value,
+        });
         context.effects.when_committed(GroupCompletion::Assigned {
             group_id: Arc::clone(&self.id),
             generation_id: self.generation_id,
@@ -122,7 +145,10 @@ impl ClassicGroup {
             }
             Err(error) => {
                 self.drop_assignments(context, error.error_code());
-                self.prepare_rebalance(context, vec![Cause::new(RebalanceReason::AssignmentNotStored)]);
+                self.prepare_rebalance(
+                    context,
+                    vec![Cause::new(RebalanceReason::AssignmentNotStored)],
+                );
             }
         }
     }
@@ -143,7 +169,11 @@ impl ClassicGroup {
             .map(|member| Arc::clone(&member.id))
             .collect();
         for id in waiting {
-            let Some(responder) = self.members.get_mut(&id).and_then(|member| member.awaiting_sync.take()) else {
+            let Some(responder) = self
+                .members
+                .get_mut(&id)
+                .and_then(|member| member.awaiting_sync.take())
+            else {
                 continue;
             };
             let response = match code {
@@ -160,7 +190,11 @@ impl ClassicGroup {
         SyncGroupResponse {
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol_name.clone(),
-            assignment: self.members.get(member_id).map(|member| member.assignment.clone()).unwrap_or_default(),
+            assignment: self
+                .members
+                .get(member_id)
+                .map(|member| member.assignment.clone())
+                .unwrap_or_default(),
             ..SyncGroupResponse::default()
         }
     }

@@ -29,23 +29,35 @@ pub(crate) fn join(
     draft.visible = join.visible.clone();
     let protocol = draft.check_join(join)?;
     let is_new = join.member_id.is_empty();
-    let id = if is_new { join.new_member_id() } else { join.member_id.as_str().into() };
+    let id = if is_new {
+        join.new_member_id()
+    } else {
+        join.member_id.as_str().into()
+    };
     let mut replaced_modern = None;
     match &join.instance_id {
-        None if is_new && join.requires_known_member_id => return Ok(join_error(&id, ErrorCode::MemberIdRequired)),
+        None if is_new && join.requires_known_member_id => {
+            return Ok(join_error(&id, ErrorCode::MemberIdRequired));
+        }
         None => {}
         Some(instance_id) if !is_new => drop(draft.group.find_member(&id, Some(instance_id))?),
         Some(instance_id) => {
             if let Some(holder) = draft.group.static_member(instance_id).cloned() {
-                replaced_modern = Some(Arc::clone(&holder)).filter(|holder| !draft.group.is_classic(holder));
+                replaced_modern =
+                    Some(Arc::clone(&holder)).filter(|holder| !draft.group.is_classic(holder));
                 draft.replace_member(&holder, &id);
             }
         }
     }
-    let subscription = consumer_protocol::decode(&protocol.metadata).ok_or(ErrorCode::InconsistentGroupProtocol)?;
+    let subscription = consumer_protocol::decode(&protocol.metadata)
+        .ok_or(ErrorCode::InconsistentGroupProtocol)?;
     let reported = consumer_protocol::owned(&subscription, draft.cluster);
-    let member =
-        consumer_protocol::classic_member(draft.member(&id), subscription, &join.protocols, join.session_timeout_ms);
+    let member = consumer_protocol::classic_member(
+        draft.member(&id),
+        subscription,
+        &join.protocols,
+        join.session_timeout_ms,
+    );
     let member = Member {
         instance_id: join.instance_id.clone().or(member.instance_id),
         client_id: join.client_id.clone(),
@@ -85,22 +97,53 @@ pub(crate) fn sync(
     sync: Sync,
     effects: &mut GroupEffects,
 ) -> Result<SyncGroupResponse, ErrorCode> {
-    let (id, protocol) = draft.classic_sender(&sync.member_id, sync.instance_id.as_deref(), sync.generation_id)?;
-    if sync.protocol_type.as_ref().is_some_and(|asked| asked != CONSUMER_PROTOCOL_TYPE)
-        || sync.protocol_name.as_ref().is_some_and(|asked| *asked != protocol.name)
+    let (id, protocol) = draft.classic_sender(
+        &sync.member_id,
+        sync.instance_id.as_deref(),
+        sync.generation_id,
+    )?;
+    if sync
+        .protocol_type
+        .as_ref()
+        .is_some_and(|asked| asked != CONSUMER_PROTOCOL_TYPE)
+        || sync
+            .protocol_name
+            .as_ref()
+            .is_some_and(|asked| *asked != protocol.name)
     {
         return Err(ErrorCode::InconsistentGroupProtocol);
     }
     let current = draft.group.current_assignment(&id);
     // A member that has to revoke partitions learns which from this response.
-    if current.epoch < draft.group.assignment_epoch() && current.state != MemberState::UnrevokedPartitions {
+    if current.epoch < draft.group.assignment_epoch()
+        && current.state != MemberState::UnrevokedPartitions
+    {
         draft.restart_session(&id, Some(RebalanceStep::Join), effects);
         return Err(ErrorCode::RebalanceInProgress);
     }
-    let assignment = consumer_protocol::encode_assignment(current.assigned.keys(), &protocol.metadata, draft.cluster);
-    draft.restart_session(&id, draft.pending_step(&id).filter(|step| *step != RebalanceStep::Sync), effects);
-    let Sync { protocol_type, protocol_name, .. } = sync;
-    Ok(SyncGroupResponse { protocol_type, protocol_name, assignment, ..SyncGroupResponse::default() })
+    let assignment = consumer_protocol::encode_assignment(
+        current.assigned.keys(),
+        &protocol.metadata,
+        draft.cluster,
+    );
+    draft.restart_session(
+        &id,
+        draft
+            .pending_step(&id)
+            .filter(|step| *step != RebalanceStep::Sync),
+        effects,
+    );
+    let Sync {
+        protocol_type,
+        protocol_name,
+        ..
+    } = sync;
+    Ok(SyncGroupResponse {
+        protocol_type,
+        protocol_name,
+        assignment,
+        ..SyncGroupResponse::default()
+    })
 }
 
 /// Handles a Heartbeat for a consumer group.
@@ -109,8 +152,11 @@ pub(crate) fn heartbeat(
     request: &HeartbeatRequest,
     effects: &mut GroupEffects,
 ) -> Result<(), ErrorCode> {
-    let (id, _) =
-        draft.classic_sender(&request.member_id, request.group_instance_id.as_deref(), request.generation_id)?;
+    let (id, _) = draft.classic_sender(
+        &request.member_id,
+        request.group_instance_id.as_deref(),
+        request.generation_id,
+    )?;
     // No other request would advance a group that the migration policy keeps from becoming a classic one.
     if !draft.group.has_modern_members() {
         draft.refresh_metadata();
@@ -122,11 +168,23 @@ pub(crate) fn heartbeat(
         || match current.state {
             MemberState::Stable => false,
             MemberState::UnrevokedPartitions => true,
-            MemberState::UnreleasedPartitions => group.missing(&id).all(|partition| group.owner(partition).is_none()),
+            MemberState::UnreleasedPartitions => group
+                .missing(&id)
+                .all(|partition| group.owner(partition).is_none()),
         };
-    draft.restart_session(&id, draft.pending_step(&id).or(can_move.then_some(RebalanceStep::Join)), effects);
+    draft.restart_session(
+        &id,
+        draft
+            .pending_step(&id)
+            .or(can_move.then_some(RebalanceStep::Join)),
+        effects,
+    );
     draft.submit(effects);
-    if can_move { Err(ErrorCode::RebalanceInProgress) } else { Ok(()) }
+    if can_move {
+        Err(ErrorCode::RebalanceInProgress)
+    } else {
+        Ok(())
+    }
 }
 
 impl ConsumerDraft<'_> {
@@ -137,9 +195,15 @@ impl ConsumerDraft<'_> {
         }
         self.check_group_size(&join.member_id, join.instance_id.as_deref())?;
         // The members need a common protocol once the group is a classic one again.
-        let is_common = |it: &Protocol| self.group.classic_protocols.of(&it.name) == self.group.classic_member_count;
-        let fits = join.protocol_type == CONSUMER_PROTOCOL_TYPE && join.protocols.iter().any(is_common);
-        join.protocols.first().filter(|_| fits).ok_or(ErrorCode::InconsistentGroupProtocol)
+        let is_common = |it: &Protocol| {
+            self.group.classic_protocols.of(&it.name) == self.group.classic_member_count
+        };
+        let fits =
+            join.protocol_type == CONSUMER_PROTOCOL_TYPE && join.protocols.iter().any(is_common);
+        join.protocols
+            .first()
+            .filter(|_| fits)
+            .ok_or(ErrorCode::InconsistentGroupProtocol)
     }
 
     /// Finds a classic member, and the protocol that it prefers.
@@ -151,7 +215,9 @@ impl ConsumerDraft<'_> {
     ) -> Result<(Arc<str>, &ClassicProtocol), ErrorCode> {
         let id = self.group.find_member(member_id, instance_id)?;
         let classic = self.group.members[id].classic_member_metadata.as_ref();
-        let protocol = classic.and_then(|it| it.supported_protocols.first()).ok_or(ErrorCode::UnknownMemberId)?;
+        let protocol = classic
+            .and_then(|it| it.supported_protocols.first())
+            .ok_or(ErrorCode::UnknownMemberId)?;
         if self.group.current_assignment(id).epoch != generation_id {
             return Err(ErrorCode::IllegalGeneration);
         }

@@ -1,7 +1,9 @@
 //! ConsumerGroupDescribe.
 
 use dohle_model::TopicId;
-use dohle_protocol::messages::consumer_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions};
+use dohle_protocol::messages::consumer_group_describe_response::{
+    Assignment, DescribedGroup, Member, TopicPartitions,
+};
 
 use super::assignors::Assignor;
 use super::group::ConsumerGroup;
@@ -16,7 +18,11 @@ use crate::modern::partitions::{Partitions, by_topic};
 ///
 /// # Errors
 /// `GROUP_ID_NOT_FOUND`, also for a group of another kind.
-pub(crate) fn describe(groups: &Groups, context: &Context<'_>, group_id: String) -> Result<DescribedGroup, GroupError> {
+pub(crate) fn describe(
+    groups: &Groups,
+    context: &Context<'_>,
+    group_id: String,
+) -> Result<DescribedGroup, GroupError> {
     let group = ConsumerGroup::require(&group_id, groups.get(&group_id))?;
     let members = group.members.iter().map(|(id, member)| Member {
         member_id: id.as_ref().to_owned(),
@@ -27,7 +33,10 @@ pub(crate) fn describe(groups: &Groups, context: &Context<'_>, group_id: String)
         client_host: member.client_host.clone(),
         subscribed_topic_names: member.subscribed_topic_names.clone(),
         subscribed_topic_regex: member.subscribed_topic_regex.clone(),
-        assignment: with_names(context.cluster, &group.current_assignment(id).partitions().copied().collect()),
+        assignment: with_names(
+            context.cluster,
+            &group.current_assignment(id).partitions().copied().collect(),
+        ),
         target_assignment: with_names(context.cluster, group.target(id)),
         member_type: i8::from(member.classic_member_metadata.is_none()),
     });
@@ -36,7 +45,9 @@ pub(crate) fn describe(groups: &Groups, context: &Context<'_>, group_id: String)
         group_state: group.state().to_owned(),
         group_epoch: group.epoch.number,
         assignment_epoch: group.assignment_epoch(),
-        assignor_name: Assignor::elected(&context.config.assignors, group).name().to_owned(),
+        assignor_name: Assignor::elected(&context.config.assignors, group)
+            .name()
+            .to_owned(),
         members: members.collect(),
         ..DescribedGroup::default()
     })
@@ -45,7 +56,13 @@ pub(crate) fn describe(groups: &Groups, context: &Context<'_>, group_id: String)
 fn with_names(cluster: &dyn ClusterView, partitions: &Partitions) -> Assignment {
     let topics = by_topic(partitions).filter_map(|(topic_id, partitions)| {
         let topic_name = cluster.topic_by_id(TopicId(topic_id))?.name.to_string();
-        Some(TopicPartitions { topic_id, topic_name, partitions })
+        Some(TopicPartitions {
+            topic_id,
+            topic_name,
+            partitions,
+        })
     });
-    Assignment { topic_partitions: topics.collect() }
+    Assignment {
+        topic_partitions: topics.collect(),
+    }
 }

@@ -30,7 +30,10 @@ pub(crate) type ConsumerDraft<'a> = Draft<'a, ConsumerGroup>;
 impl ConsumerDraft<'_> {
     /// A copy of a member, or a blank one.
     pub(super) fn member(&self, id: &str) -> Member {
-        self.group.members.get(id).map_or_else(blank_member, |member| Member::clone(member))
+        self.group
+            .members
+            .get(id)
+            .map_or_else(blank_member, |member| Member::clone(member))
     }
 
     /// Adds or changes a member.
@@ -43,15 +46,24 @@ impl ConsumerDraft<'_> {
             return Ok(());
         }
         let is_new = former.is_none();
-        let (former, member) = (former.unwrap_or_else(|| Arc::new(blank_member())), Arc::new(member));
-        self.write(ConsumerRecord::Member(Arc::clone(id), Some(Arc::clone(&member))));
+        let (former, member) = (
+            former.unwrap_or_else(|| Arc::new(blank_member())),
+            Arc::new(member),
+        );
+        self.write(ConsumerRecord::Member(
+            Arc::clone(id),
+            Some(Arc::clone(&member)),
+        ));
         let mut is_other = member.subscribed_topic_names != former.subscribed_topic_names;
         if regex_of(&member) != regex_of(&former) {
-            match regex_of(&member).filter(|pattern| !self.group.resolved_regexes.contains_key(*pattern)) {
+            match regex_of(&member)
+                .filter(|pattern| !self.group.resolved_regexes.contains_key(*pattern))
+            {
                 // As in Kafka, a new expression without matches starts no epoch.
                 Some(new) => {
                     is_other |= self.resolve_regex(new, &regular_expressions::compile(new)?, None);
-                    is_other |= self.group.subscription(&former) != self.group.subscription(&member);
+                    is_other |=
+                        self.group.subscription(&former) != self.group.subscription(&member);
                 }
                 None => is_other = true,
             }
@@ -61,8 +73,10 @@ impl ConsumerDraft<'_> {
             self.has_other_subscription = true;
             let cause = match is_new {
                 true => self.group.cause_of(RebalanceReason::Joined, id),
-                false => (self.group.cause_of(RebalanceReason::SubscriptionChanged, id))
-                    .with_topics(self.group.subscription(&member).into_iter().flatten()),
+                false => (self
+                    .group
+                    .cause_of(RebalanceReason::SubscriptionChanged, id))
+                .with_topics(self.group.subscription(&member).into_iter().flatten()),
             };
             self.causes.push(cause);
         }
@@ -81,7 +95,9 @@ impl ConsumerDraft<'_> {
     /// Passes the place of a static member, with its partitions, on to its successor.
     pub(super) fn replace_member(&mut self, former: &Arc<str>, successor: &Arc<str>) {
         if successor != former {
-            let cause = self.group.cause_of(RebalanceReason::StaticMemberReplaced, successor);
+            let cause = self
+                .group
+                .cause_of(RebalanceReason::StaticMemberReplaced, successor);
             self.remove_member(successor, cause);
         }
         let (member, target) = (self.member(former), self.group.target(former).clone());
@@ -102,17 +118,27 @@ impl ConsumerDraft<'_> {
         target: Partitions,
         current: CurrentAssignment,
     ) {
-        self.write(ConsumerRecord::Member(Arc::clone(id), Some(Arc::new(member))));
-        self.write(ConsumerRecord::TargetAssignment(Arc::clone(id), Some(Arc::new(target))));
+        self.write(ConsumerRecord::Member(
+            Arc::clone(id),
+            Some(Arc::new(member)),
+        ));
+        self.write(ConsumerRecord::TargetAssignment(
+            Arc::clone(id),
+            Some(Arc::new(target)),
+        ));
         self.write_current_assignment(id, current);
     }
 
     pub(super) fn write_current_assignment(&mut self, id: &Arc<str>, current: CurrentAssignment) {
-        self.write(ConsumerRecord::CurrentAssignment(Arc::clone(id), Some(Arc::new(current))));
+        self.write(ConsumerRecord::CurrentAssignment(
+            Arc::clone(id),
+            Some(Arc::new(current)),
+        ));
     }
 
     fn remove_unused_regex(&mut self, former: &Member) {
-        if let Some(unused) = regex_of(former).filter(|pattern| self.group.regexes.of(pattern) == 0) {
+        if let Some(unused) = regex_of(former).filter(|pattern| self.group.regexes.of(pattern) == 0)
+        {
             self.write(ConsumerRecord::RegularExpression(unused.into(), None));
         }
     }
@@ -120,13 +146,19 @@ impl ConsumerDraft<'_> {
     /// Computes a new target if one is due, and if there is memory for it.
     pub(super) fn update_target(&mut self, memory: &mut Allowance) {
         let cluster = self.cluster;
-        let size = |group: &ConsumerGroup| partition_count(cluster, group.subscribed_topics().names());
+        let size =
+            |group: &ConsumerGroup| partition_count(cluster, group.subscribed_topics().names());
         if !self.is_target_due() || !self.admit_target(memory, size) {
             return;
         }
         let group = ConsumerGroup::clone(&self.group);
         let assignor = Assignor::elected(&self.config.assignors, &group);
-        self.write_target(group.members.keys().zip(assignor.assign(&group, self.cluster)));
+        self.write_target(
+            group
+                .members
+                .keys()
+                .zip(assignor.assign(&group, self.cluster)),
+        );
         tracing::info!(
             group_id = %group.id,
             group_epoch = group.epoch.number,
@@ -145,10 +177,18 @@ impl ConsumerDraft<'_> {
             return false;
         }
         let subscription = group.subscription(&group.members[id]);
-        let is_named =
-            |name: &str| subscription.iter().any(|it| it.binary_search_by(|it| it.as_str().cmp(name)).is_ok());
-        let is_subscribed = |topic: TopicId| self.cluster.topic_by_id(topic).is_some_and(|it| is_named(&it.name));
-        let is_free = |partition: &Partition| group.owner(partition).is_none_or(|owner| owner == id);
+        let is_named = |name: &str| {
+            subscription
+                .iter()
+                .any(|it| it.binary_search_by(|it| it.as_str().cmp(name)).is_ok())
+        };
+        let is_subscribed = |topic: TopicId| {
+            self.cluster
+                .topic_by_id(topic)
+                .is_some_and(|it| is_named(&it.name))
+        };
+        let is_free =
+            |partition: &Partition| group.owner(partition).is_none_or(|owner| owner == id);
         let input = ReconciliationInput {
             target_epoch: group.assignment_epoch(),
             target: group.target(id),
@@ -156,8 +196,14 @@ impl ConsumerDraft<'_> {
             is_subscribed: &is_subscribed,
             is_free: &is_free,
         };
-        let Some(next) = current.reconcile(&input) else { return false };
-        assert!(next.partitions().all(|it| current.since(it).is_some() || is_free(it)), "a partition has one owner");
+        let Some(next) = current.reconcile(&input) else {
+            return false;
+        };
+        assert!(
+            next.partitions()
+                .all(|it| current.since(it).is_some() || is_free(it)),
+            "a partition has one owner"
+        );
         let has_changed = !next.assigned.keys().eq(current.assigned.keys());
         self.write_current_assignment(id, next);
         has_changed
@@ -176,13 +222,16 @@ impl ConsumerDraft<'_> {
     /// Classic members choose their own session timeout.
     pub(super) fn session_timeout(&self, id: &str) -> Duration {
         let classic = self.group.members[id].classic_member_metadata.as_ref();
-        classic.map_or(self.settings.session_timeout, |it| milliseconds(it.session_timeout_ms))
+        classic.map_or(self.settings.session_timeout, |it| {
+            milliseconds(it.session_timeout_ms)
+        })
     }
 
     /// Starts the sessions of all members of a group that was loaded or converted.
     pub(crate) fn restart_all_sessions(&mut self, effects: &mut GroupEffects) {
         for id in self.group.members.clone().keys() {
-            let is_revoking = self.group.current_assignment(id).state == MemberState::UnrevokedPartitions;
+            let is_revoking =
+                self.group.current_assignment(id).state == MemberState::UnrevokedPartitions;
             self.restart_session(id, is_revoking.then_some(RebalanceStep::Revoke), effects);
         }
     }

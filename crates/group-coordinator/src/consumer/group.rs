@@ -14,7 +14,8 @@ use crate::classic::member::milliseconds;
 use crate::cluster_view::{ClusterView, KnownTopic};
 use crate::config::{GroupCoordinatorConfig, GroupSettings};
 use crate::footprint::{
-    PARTITION_BYTES, SHARED_ENTRY_BYTES, member_entry_bytes, optional_texts_bytes, partitions_bytes, protocol_bytes,
+    PARTITION_BYTES, SHARED_ENTRY_BYTES, member_entry_bytes, optional_texts_bytes,
+    partitions_bytes, protocol_bytes,
 };
 use crate::group::Group;
 use crate::modern::epochs::{AssignmentEpoch, GroupEpoch};
@@ -54,12 +55,18 @@ pub(crate) struct ConsumerGroup {
 
 /// The regular expression that a member subscribes to.
 pub(crate) fn regex_of(member: &Member) -> Option<&str> {
-    member.subscribed_topic_regex.as_deref().filter(|pattern| !pattern.is_empty())
+    member
+        .subscribed_topic_regex
+        .as_deref()
+        .filter(|pattern| !pattern.is_empty())
 }
 
 /// An estimate of the memory of what a member has told about itself, in bytes.
 pub(crate) fn details_bytes(member: &Member) -> usize {
-    let protocols = member.classic_member_metadata.iter().flat_map(|classic| &classic.supported_protocols);
+    let protocols = member
+        .classic_member_metadata
+        .iter()
+        .flat_map(|classic| &classic.supported_protocols);
     text_bytes(&member.client_id)
         + text_bytes(&member.client_host)
         + optional_texts_bytes([
@@ -69,7 +76,9 @@ pub(crate) fn details_bytes(member: &Member) -> usize {
             &member.server_assignor,
         ])
         + texts_bytes(&member.subscribed_topic_names)
-        + protocols.map(|protocol| protocol_bytes(&protocol.name, &protocol.metadata)).sum::<usize>()
+        + protocols
+            .map(|protocol| protocol_bytes(&protocol.name, &protocol.metadata))
+            .sum::<usize>()
 }
 
 impl ModernGroup for ConsumerGroup {
@@ -143,7 +152,10 @@ impl ModernGroup for ConsumerGroup {
     }
 
     fn has_pending_revocation(&self, member_id: &str) -> bool {
-        !self.current_assignment(member_id).pending_revocation.is_empty()
+        !self
+            .current_assignment(member_id)
+            .pending_revocation
+            .is_empty()
     }
 
     fn assigned_partition_count(&self, topic: &KnownTopic) -> i32 {
@@ -151,8 +163,15 @@ impl ModernGroup for ConsumerGroup {
     }
 
     fn cause_of(&self, reason: RebalanceReason, member_id: &str) -> Cause {
-        let Some(member) = self.members.get(member_id) else { return Cause::new(reason) };
-        Cause::new(reason).by_member(member_id, member.instance_id.as_deref(), &member.client_id, &member.client_host)
+        let Some(member) = self.members.get(member_id) else {
+            return Cause::new(reason);
+        };
+        Cause::new(reason).by_member(
+            member_id,
+            member.instance_id.as_deref(),
+            &member.client_id,
+            &member.client_host,
+        )
     }
 
     fn epoch_record(&self, epoch: GroupEpoch) -> ConsumerRecord {
@@ -176,7 +195,10 @@ impl ModernGroup for ConsumerGroup {
     }
 
     fn log_record(&self, record: ConsumerRecord) -> GroupRecord {
-        GroupRecord::Consumer { group_id: Arc::clone(&self.id), record }
+        GroupRecord::Consumer {
+            group_id: Arc::clone(&self.id),
+            record,
+        }
     }
 
     fn apply(&mut self, record: &ConsumerRecord) {
@@ -189,27 +211,47 @@ impl ModernGroup for ConsumerGroup {
             | ConsumerRecord::PartitionMetadata => {}
             ConsumerRecord::Member(id, member) => self.set_member(id, member.as_ref()),
             ConsumerRecord::TargetAssignment(id, target) => self.targets.set(id, target.as_ref()),
-            ConsumerRecord::CurrentAssignment(id, current) => self.set_current_assignment(id, current.as_ref()),
+            ConsumerRecord::CurrentAssignment(id, current) => {
+                self.set_current_assignment(id, current.as_ref())
+            }
             ConsumerRecord::RegularExpression(pattern, matches) => {
                 let former = replace(&mut self.resolved_regexes, pattern, matches.as_ref());
-                self.topics.add(former.iter().flat_map(|former| &former.topics), -1);
-                self.topics.add(matches.iter().flat_map(|matches| &matches.topics), 1);
+                self.topics
+                    .add(former.iter().flat_map(|former| &former.topics), -1);
+                self.topics
+                    .add(matches.iter().flat_map(|matches| &matches.topics), 1);
             }
         }
     }
 
     fn rebalance_timeout(&self, member_id: &str) -> Duration {
-        milliseconds(self.members.get(member_id).map_or(0, |member| member.rebalance_timeout_ms))
+        milliseconds(
+            self.members
+                .get(member_id)
+                .map_or(0, |member| member.rebalance_timeout_ms),
+        )
     }
 
-    fn wake_affected_members(&self, former: &Self, records: &[GroupRecord], sessions: &mut GroupSessions) {
+    fn wake_affected_members(
+        &self,
+        former: &Self,
+        records: &[GroupRecord],
+        sessions: &mut GroupSessions,
+    ) {
         for record in records {
-            let GroupRecord::Consumer { record, .. } = record else { continue };
+            let GroupRecord::Consumer { record, .. } = record else {
+                continue;
+            };
             match record {
-                ConsumerRecord::TargetAssignmentMetadata(Some(_)) => self.wake_for_new_target(sessions),
+                ConsumerRecord::TargetAssignmentMetadata(Some(_)) => {
+                    self.wake_for_new_target(sessions)
+                }
                 ConsumerRecord::Member(id, None) => sessions.wake(id),
                 ConsumerRecord::CurrentAssignment(id, _) => {
-                    let released = former.current_assignment(id).partitions().filter(|it| self.owner(it).is_none());
+                    let released = former
+                        .current_assignment(id)
+                        .partitions()
+                        .filter(|it| self.owner(it).is_none());
                     released.for_each(|partition| sessions.released(partition));
                 }
                 _ => {}
@@ -225,11 +267,15 @@ impl CommittingGroup for ConsumerGroup {
 
     fn is_classic(&self, member_id: &str) -> bool {
         self.classic_member_count > 0
-            && self.members.get(member_id).is_some_and(|member| member.classic_member_metadata.is_some())
+            && self
+                .members
+                .get(member_id)
+                .is_some_and(|member| member.classic_member_metadata.is_some())
     }
 
     fn assigned_since(&self, member_id: &str, topic: &CommitTopic, partition: i32) -> Option<i32> {
-        self.current_assignment(member_id).since(&(TopicId(topic.topic_id), PartitionIndex(partition)))
+        self.current_assignment(member_id)
+            .since(&(TopicId(topic.topic_id), PartitionIndex(partition)))
     }
 }
 
@@ -238,8 +284,16 @@ impl ConsumerGroup {
     fn wake_for_new_target(&self, sessions: &mut GroupSessions) {
         for id in sessions.reset_waiting() {
             let target = self.target(&id);
-            let loses = self.current_assignment(&id).assigned.keys().any(|partition| !target.contains(partition));
-            if loses || self.missing(&id).any(|partition| self.owner(partition).is_none()) {
+            let loses = self
+                .current_assignment(&id)
+                .assigned
+                .keys()
+                .any(|partition| !target.contains(partition));
+            if loses
+                || self
+                    .missing(&id)
+                    .any(|partition| self.owner(partition).is_none())
+            {
                 sessions.wake(&id);
             } else {
                 sessions.await_partitions(&id, self.missing(&id));
@@ -255,7 +309,8 @@ impl ConsumerGroup {
         if let Some(member) = member {
             self.count(member, 1);
         }
-        let [former, current] = [former.as_ref(), member].map(|member| member?.instance_id.as_deref());
+        let [former, current] =
+            [former.as_ref(), member].map(|member| member?.instance_id.as_deref());
         self.static_members.update(id, former, current);
     }
 
@@ -263,7 +318,13 @@ impl ConsumerGroup {
         self.topics.add(&member.subscribed_topic_names, change);
         self.regexes.add(regex_of(member), change);
         if let Some(classic) = &member.classic_member_metadata {
-            self.classic_protocols.add(classic.supported_protocols.iter().map(|protocol| &protocol.name), change);
+            self.classic_protocols.add(
+                classic
+                    .supported_protocols
+                    .iter()
+                    .map(|protocol| &protocol.name),
+                change,
+            );
             self.classic_member_count = self.classic_member_count.saturating_add_signed(change);
         }
     }
@@ -273,7 +334,9 @@ impl ConsumerGroup {
     fn set_current_assignment(&mut self, id: &Arc<str>, current: Option<&Arc<CurrentAssignment>>) {
         let former = replace(&mut self.current_assignments, id, current);
         for partition in former.iter().flat_map(|former| former.partitions()) {
-            if current.is_none_or(|current| current.since(partition).is_none()) && self.owner(partition) == Some(id) {
+            if current.is_none_or(|current| current.since(partition).is_none())
+                && self.owner(partition) == Some(id)
+            {
                 self.owners.remove_mut(partition);
             }
         }
@@ -288,16 +351,33 @@ impl ConsumerGroup {
     pub(crate) fn tombstones(&self) -> Vec<ConsumerRecord> {
         let mut records = Vec::new();
         // Kafka expects the tombstone of a current assignment even for a member that never had one.
-        let unassigned = self.members.keys().filter(|id| !self.current_assignments.contains_key(*id));
+        let unassigned = self
+            .members
+            .keys()
+            .filter(|id| !self.current_assignments.contains_key(*id));
         let member_ids = self.current_assignments.keys().chain(unassigned);
-        records.extend(member_ids.map(|id| ConsumerRecord::CurrentAssignment(Arc::clone(id), None)));
-        records.extend(self.targets.member_ids().map(|id| ConsumerRecord::TargetAssignment(Arc::clone(id), None)));
-        records.push(ConsumerRecord::TargetAssignmentMetadata(None));
-        records.extend(self.members.keys().map(|id| ConsumerRecord::Member(Arc::clone(id), None)));
+        records
+            .extend(member_ids.map(|id| ConsumerRecord::CurrentAssignment(Arc::clone(id), None)));
         records.extend(
-            self.resolved_regexes.keys().map(|pattern| ConsumerRecord::RegularExpression(Arc::clone(pattern), None)),
+            self.targets
+                .member_ids()
+                .map(|id| ConsumerRecord::TargetAssignment(Arc::clone(id), None)),
         );
-        records.extend([ConsumerRecord::PartitionMetadata, ConsumerRecord::Epoch(None)]);
+        records.push(ConsumerRecord::TargetAssignmentMetadata(None));
+        records.extend(
+            self.members
+                .keys()
+                .map(|id| ConsumerRecord::Member(Arc::clone(id), None)),
+        );
+        records.extend(
+            self.resolved_regexes
+                .keys()
+                .map(|pattern| ConsumerRecord::RegularExpression(Arc::clone(pattern), None)),
+        );
+        records.extend([
+            ConsumerRecord::PartitionMetadata,
+            ConsumerRecord::Epoch(None),
+        ]);
         records
     }
 
@@ -310,13 +390,17 @@ impl ConsumerGroup {
     }
 
     pub(crate) fn current_assignment(&self, member_id: &str) -> &CurrentAssignment {
-        self.current_assignments.get(member_id).map_or(&INITIAL_ASSIGNMENT, |current| current)
+        self.current_assignments
+            .get(member_id)
+            .map_or(&INITIAL_ASSIGNMENT, |current| current)
     }
 
     /// The partitions of a member's target that are not assigned to it yet.
     pub(crate) fn missing(&self, member_id: &str) -> impl Iterator<Item = &Partition> {
         let assigned = &self.current_assignment(member_id).assigned;
-        self.target(member_id).iter().filter(|partition| !assigned.contains_key(partition))
+        self.target(member_id)
+            .iter()
+            .filter(|partition| !assigned.contains_key(partition))
     }
 
     /// The member that may be reading a partition.
@@ -327,7 +411,10 @@ impl ConsumerGroup {
     /// The sorted lists of the topics that a member names, and of those that its regular expression matches.
     pub(crate) fn subscription<'a>(&'a self, member: &'a Member) -> [&'a [String]; 2] {
         let matches = regex_of(member).and_then(|pattern| self.resolved_regexes.get(pattern));
-        [&member.subscribed_topic_names, matches.map_or(&[], |matches| &matches.topics)]
+        [
+            &member.subscribed_topic_names,
+            matches.map_or(&[], |matches| &matches.topics),
+        ]
     }
 
     /// Kafka's name of the group's state.
@@ -336,7 +423,10 @@ impl ConsumerGroup {
             "Empty"
         } else if self.needs_target() {
             "Assigning"
-        } else if self.members.keys().all(|id| self.current_assignment(id).has_reached(self.assignment_epoch())) {
+        } else if self.members.keys().all(|id| {
+            self.current_assignment(id)
+                .has_reached(self.assignment_epoch())
+        }) {
             "Stable"
         } else {
             "Reconciling"
@@ -345,17 +435,28 @@ impl ConsumerGroup {
 
     /// An estimate of the memory that it points to, in bytes, without its id and its history.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let members = self.members.iter().map(|(id, member)| member_entry_bytes::<Member>(id) + details_bytes(member));
+        let members = self
+            .members
+            .iter()
+            .map(|(id, member)| member_entry_bytes::<Member>(id) + details_bytes(member));
         let assignments = self.current_assignments.iter().map(|(id, current)| {
             member_entry_bytes::<CurrentAssignment>(id)
                 + partitions_bytes::<i32>(current.assigned.len())
                 + partitions_bytes::<i32>(current.pending_revocation.len())
         });
-        let regexes = (self.resolved_regexes.iter())
-            .map(|(pattern, matches)| member_entry_bytes::<ResolvedRegex>(pattern) + texts_bytes(&matches.topics));
-        let names = [&self.topics, &self.regexes, &self.classic_protocols].map(NameCounts::memory_bytes);
-        members.chain(assignments).chain(regexes).chain(names).sum::<usize>()
-            + self.targets.memory_bytes(|target| partitions_bytes::<()>(target.len()))
+        let regexes = (self.resolved_regexes.iter()).map(|(pattern, matches)| {
+            member_entry_bytes::<ResolvedRegex>(pattern) + texts_bytes(&matches.topics)
+        });
+        let names =
+            [&self.topics, &self.regexes, &self.classic_protocols].map(NameCounts::memory_bytes);
+        members
+            .chain(assignments)
+            .chain(regexes)
+            .chain(names)
+            .sum::<usize>()
+            + self
+                .targets
+                .memory_bytes(|target| partitions_bytes::<()>(target.len()))
             + self.owners.size() * SHARED_ENTRY_BYTES
             + self.static_members.memory_bytes()
     }

@@ -22,7 +22,9 @@ use crate::group::Group;
 use crate::groups::Groups;
 use crate::modern::epochs::{JOIN_EPOCH, STATIC_LEAVE_EPOCH, validate_member_epoch};
 use crate::modern::group::ModernGroup as _;
-use crate::modern::heartbeat_timing::{HeartbeatKind, HeartbeatTiming, UNCHANGED_TIMEOUT, interval_ms};
+use crate::modern::heartbeat_timing::{
+    HeartbeatKind, HeartbeatTiming, UNCHANGED_TIMEOUT, interval_ms,
+};
 use crate::modern::manager::ModernGroupManager;
 use crate::modern::offsets::CommittingGroup as _;
 use crate::modern::partitions::{Partitions, by_topic, of_topic};
@@ -76,15 +78,25 @@ pub(crate) fn heartbeat(
     responder: Responder<Result<HeartbeatReply, GroupError>>,
 ) {
     let epoch = heartbeat.request.member_epoch;
-    let decided = if let Some(response) = extend_session(manager, &mut heartbeat.request, context.now.instant) {
-        Ok(HeartbeatReply { response, hold: None })
+    let decided = if let Some(response) =
+        extend_session(manager, &mut heartbeat.request, context.now.instant)
+    {
+        Ok(HeartbeatReply {
+            response,
+            hold: None,
+        })
     } else if epoch < JOIN_EPOCH {
         let draft = manager.draft(groups, context, &heartbeat.request.group_id);
-        leave(draft, heartbeat.request, context.effects).map(|response| HeartbeatReply { response, hold: None })
+        leave(draft, heartbeat.request, context.effects).map(|response| HeartbeatReply {
+            response,
+            hold: None,
+        })
     } else {
         join_or_reconcile(manager, groups, context, heartbeat)
     };
-    let repeats = |reply: &HeartbeatReply| reply.response.member_epoch == epoch && reply.response.assignment.is_none();
+    let repeats = |reply: &HeartbeatReply| {
+        reply.response.member_epoch == epoch && reply.response.assignment.is_none()
+    };
     context.reply_to_heartbeat(responder, decided, repeats);
 }
 
@@ -97,7 +109,12 @@ fn extend_session(
     if has_details(request) || request.topic_partitions.is_some() || request.instance_id.is_some() {
         return None;
     }
-    let interval = manager.extend_settled_session(&request.group_id, &request.member_id, request.member_epoch, now)?;
+    let interval = manager.extend_settled_session(
+        &request.group_id,
+        &request.member_id,
+        request.member_epoch,
+        now,
+    )?;
     Some(ConsumerGroupHeartbeatResponse {
         member_id: Some(std::mem::take(&mut request.member_id)),
         member_epoch: request.member_epoch,
@@ -114,13 +131,22 @@ fn leave(
     let group = ConsumerGroup::require(&request.group_id, draft.former)?;
     let id = group.find_member(&request.member_id, request.instance_id.as_deref())?;
     if request.member_epoch == STATIC_LEAVE_EPOCH {
-        let mut current = CurrentAssignment { epoch: STATIC_LEAVE_EPOCH, ..group.current_assignment(id).clone() };
+        let mut current = CurrentAssignment {
+            epoch: STATIC_LEAVE_EPOCH,
+            ..group.current_assignment(id).clone()
+        };
         current.pending_revocation.clear();
-        current.assigned.values_mut().for_each(|since| *since = JOIN_EPOCH);
+        current
+            .assigned
+            .values_mut()
+            .for_each(|since| *since = JOIN_EPOCH);
         draft.write_current_assignment(id, current);
         draft.submit(effects);
     } else {
-        draft.remove_members(vec![(Arc::clone(id), group.cause_of(RebalanceReason::Left, id))], effects);
+        draft.remove_members(
+            vec![(Arc::clone(id), group.cause_of(RebalanceReason::Left, id))],
+            effects,
+        );
     }
     Ok(ConsumerGroupHeartbeatResponse {
         member_id: Some(request.member_id),
@@ -135,11 +161,15 @@ fn join_or_reconcile(
     context: &mut Context<'_>,
     mut heartbeat: Box<Heartbeat>,
 ) -> Result<HeartbeatReply, GroupError> {
-    let arrival = heartbeat.resumes.map_or_else(|| manager.next_arrival(context.now.instant), |(arrival, _)| arrival);
+    let arrival = heartbeat.resumes.map_or_else(
+        || manager.next_arrival(context.now.instant),
+        |(arrival, _)| arrival,
+    );
     let mut draft = manager.draft(groups, context, &heartbeat.request.group_id);
     draft.visible = heartbeat.visible.clone();
     let outcome = draft.decide(&mut heartbeat, &mut context.effects.memory)?;
-    let converted = matches!(draft.former, Some(Group::Classic(_))).then(|| Arc::clone(&draft.group.id));
+    let converted =
+        matches!(draft.former, Some(Group::Classic(_))).then(|| Arc::clone(&draft.group.id));
     if converted.is_some() {
         draft.restart_all_sessions(context.effects);
     }
@@ -153,12 +183,21 @@ fn join_or_reconcile(
 
 impl ConsumerDraft<'_> {
     /// Takes the optional fields out of the request.
-    fn decide(&mut self, heartbeat: &mut Heartbeat, memory: &mut Allowance) -> Result<HeartbeatOutcome, GroupError> {
+    fn decide(
+        &mut self,
+        heartbeat: &mut Heartbeat,
+        memory: &mut Allowance,
+    ) -> Result<HeartbeatOutcome, GroupError> {
         let request = &mut heartbeat.request;
-        let reported: Option<Partitions> = (request.topic_partitions.take())
-            .map(|topics| topics.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions)).collect());
+        let reported: Option<Partitions> = (request.topic_partitions.take()).map(|topics| {
+            topics
+                .iter()
+                .flat_map(|topic| of_topic(topic.topic_id, &topic.partitions))
+                .collect()
+        });
         let has_timeout = request.rebalance_timeout_ms != UNCHANGED_TIMEOUT;
-        let has_subscription = request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
+        let has_subscription =
+            request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
         let has_details = has_details(request);
         let id = match request.member_epoch {
             JOIN_EPOCH => self.admit_member(request)?,
@@ -180,7 +219,10 @@ impl ConsumerDraft<'_> {
         })
     }
 
-    fn admit_member(&mut self, request: &ConsumerGroupHeartbeatRequest) -> Result<Arc<str>, GroupError> {
+    fn admit_member(
+        &mut self,
+        request: &ConsumerGroupHeartbeatRequest,
+    ) -> Result<Arc<str>, GroupError> {
         match self.former {
             Some(Group::Classic(classic)) => self.upgrade(classic)?,
             Some(Group::Share(_) | Group::Streams(_)) => {
@@ -194,7 +236,9 @@ impl ConsumerDraft<'_> {
             && let Some(holder) = self.group.static_member(instance_id).cloned()
         {
             // Unlike Kafka, this lets the holder itself join again: the response to its join may have been lost.
-            if self.group.current_assignment(&holder).epoch == STATIC_LEAVE_EPOCH || self.group.is_classic(&holder) {
+            if self.group.current_assignment(&holder).epoch == STATIC_LEAVE_EPOCH
+                || self.group.is_classic(&holder)
+            {
                 self.replace_member(&holder, &id);
             } else if holder != id {
                 return Err(unreleased_instance_id(&id, instance_id, &holder));
@@ -203,7 +247,11 @@ impl ConsumerDraft<'_> {
         Ok(id)
     }
 
-    fn validate_member(&self, heartbeat: &Heartbeat, reported: Option<&Partitions>) -> Result<Arc<str>, GroupError> {
+    fn validate_member(
+        &self,
+        heartbeat: &Heartbeat,
+        reported: Option<&Partitions>,
+    ) -> Result<Arc<str>, GroupError> {
         let request = &heartbeat.request;
         if self.former.is_none() {
             let message = format!("Consumer group {} not found.", request.group_id);
@@ -222,27 +270,43 @@ impl ConsumerDraft<'_> {
         }
         let (current, sent) = (group.current_assignment(id), request.member_epoch);
         let has_missed_response = || {
-            let is_assigned = |reported: &Partitions| reported.iter().all(|it| current.assigned.contains_key(it));
+            let is_assigned =
+                |reported: &Partitions| reported.iter().all(|it| current.assigned.contains_key(it));
             sent == current.previous_epoch && reported.is_some_and(is_assigned)
         };
-        validate_member_epoch(ConsumerGroup::TYPE, sent, current.epoch, has_missed_response)?;
+        validate_member_epoch(
+            ConsumerGroup::TYPE,
+            sent,
+            current.epoch,
+            has_missed_response,
+        )?;
         Ok(Arc::clone(id))
     }
 
-    fn update_member(&mut self, id: &Arc<str>, heartbeat: &mut Heartbeat) -> Result<(), GroupError> {
+    fn update_member(
+        &mut self,
+        id: &Arc<str>,
+        heartbeat: &mut Heartbeat,
+    ) -> Result<(), GroupError> {
         let (request, mut member) = (&mut heartbeat.request, self.member(id));
         member.instance_id = request.instance_id.clone().or(member.instance_id);
         member.rack_id = request.rack_id.take().or(member.rack_id);
         // An election looks at all members, so only a changed vote starts one.
-        let has_other_vote = request.server_assignor.is_some() && request.server_assignor != member.server_assignor;
-        let elected = has_other_vote.then(|| Assignor::elected(&self.config.assignors, &self.group));
+        let has_other_vote =
+            request.server_assignor.is_some() && request.server_assignor != member.server_assignor;
+        let elected =
+            has_other_vote.then(|| Assignor::elected(&self.config.assignors, &self.group));
         member.server_assignor = request.server_assignor.take().or(member.server_assignor);
-        member.subscribed_topic_regex = request.subscribed_topic_regex.take().or(member.subscribed_topic_regex);
+        member.subscribed_topic_regex = request
+            .subscribed_topic_regex
+            .take()
+            .or(member.subscribed_topic_regex);
         if let Some(names) = request.subscribed_topic_names.take() {
             member.subscribed_topic_names = sorted(names);
         }
         if request.rebalance_timeout_ms != UNCHANGED_TIMEOUT {
-            member.rebalance_timeout_ms = std::mem::replace(&mut request.rebalance_timeout_ms, UNCHANGED_TIMEOUT);
+            member.rebalance_timeout_ms =
+                std::mem::replace(&mut request.rebalance_timeout_ms, UNCHANGED_TIMEOUT);
         }
         member.client_id.clone_from(&heartbeat.client_id);
         member.client_host = format!("/{}", heartbeat.client_address);
@@ -250,7 +314,8 @@ impl ConsumerDraft<'_> {
         self.put_member(id, member)?;
         let is_replaced = |former| former != Assignor::elected(&self.config.assignors, &self.group);
         if self.causes.is_empty() && elected.is_some_and(is_replaced) {
-            self.causes.push(self.group.cause_of(RebalanceReason::AssignorChanged, id));
+            self.causes
+                .push(self.group.cause_of(RebalanceReason::AssignorChanged, id));
         }
         Ok(())
     }
@@ -264,7 +329,9 @@ impl ConsumerDraft<'_> {
     ) -> HeartbeatReply {
         let (id, now, next_target) = (&outcome.id, self.now.instant, self.next_target());
         let settings = self.settings;
-        let holds_heartbeats = settings.holds_heartbeats.unwrap_or(self.config.holds_heartbeats);
+        let holds_heartbeats = settings
+            .holds_heartbeats
+            .unwrap_or(self.config.holds_heartbeats);
         let sent_epoch = heartbeat.request.member_epoch;
         let (group, sessions) = self.group_and_sessions();
         let current = group.current_assignment(id);
@@ -279,17 +346,25 @@ impl ConsumerDraft<'_> {
         }
         session.schedule_timer(&group.id, id, effects);
         let is_assignment = |reported: &Partitions| reported.iter().eq(current.assigned.keys());
-        session.has_acknowledged =
-            !outcome.has_other_assignment && outcome.reported.as_ref().map_or(session.has_acknowledged, is_assignment);
+        session.has_acknowledged = !outcome.has_other_assignment
+            && outcome
+                .reported
+                .as_ref()
+                .map_or(session.has_acknowledged, is_assignment);
 
         let timing = HeartbeatTiming {
             settings,
             holds_heartbeats,
             kind: match (heartbeat.resumes, session.latest) {
-                (Some((_, until)), _) => HeartbeatKind::Resumed { remaining: until - now },
+                (Some((_, until)), _) => HeartbeatKind::Resumed {
+                    remaining: until - now,
+                },
                 _ if sent_epoch == JOIN_EPOCH => HeartbeatKind::Join,
                 (_, Some((previous, announced))) if !outcome.is_complete => {
-                    HeartbeatKind::Regular { elapsed: now - previous.at, announced }
+                    HeartbeatKind::Regular {
+                        elapsed: now - previous.at,
+                        announced,
+                    }
                 }
                 _ => HeartbeatKind::Recovery,
             },
@@ -299,9 +374,11 @@ impl ConsumerDraft<'_> {
         };
         session.latest = Some((arrival, timing.interval()));
         session.hold = None;
-        let is_settled =
-            session.has_acknowledged && next_target.is_none() && current.has_reached(group.assignment_epoch());
-        session.settled = (is_settled && !timing.holds_heartbeats).then_some((current.epoch, revision));
+        let is_settled = session.has_acknowledged
+            && next_target.is_none()
+            && current.has_reached(group.assignment_epoch());
+        session.settled =
+            (is_settled && !timing.holds_heartbeats).then_some((current.epoch, revision));
         let needs_assignment = outcome.is_complete || outcome.has_other_assignment;
         let sends_assignment = session.sends_assignment(needs_assignment, timing.interval(), now);
         let response = ConsumerGroupHeartbeatResponse {
@@ -312,10 +389,14 @@ impl ConsumerDraft<'_> {
             ..Default::default()
         };
         // A member needs its epoch to fetch offsets, unless it has no partitions yet.
-        let needs_epoch = current.epoch != sent_epoch && !(timing.is_waiting() && current.assigned.is_empty());
+        let needs_epoch =
+            current.epoch != sent_epoch && !(timing.is_waiting() && current.assigned.is_empty());
         let may_wait = session.has_acknowledged && !needs_epoch;
         let Some(until) = timing.hold().filter(|_| may_wait).map(|hold| now + hold) else {
-            return HeartbeatReply { response, hold: None };
+            return HeartbeatReply {
+                response,
+                hold: None,
+            };
         };
         let (signal, wakeup) = oneshot::channel();
         session.hold = Some((until, signal));
@@ -324,7 +405,14 @@ impl ConsumerDraft<'_> {
         }
         heartbeat.request.member_epoch = current.epoch;
         heartbeat.resumes = Some((arrival, until));
-        HeartbeatReply { response, hold: Some(Hold { until, wakeup, resumption: heartbeat }) }
+        HeartbeatReply {
+            response,
+            hold: Some(Hold {
+                until,
+                wakeup,
+                resumption: heartbeat,
+            }),
+        }
     }
 }
 
@@ -338,7 +426,11 @@ pub(crate) fn has_details(request: &ConsumerGroupHeartbeatRequest) -> bool {
 }
 
 fn assignment_of(current: &CurrentAssignment) -> Assignment {
-    let topics =
-        by_topic(current.assigned.keys()).map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions });
-    Assignment { topic_partitions: topics.collect() }
+    let topics = by_topic(current.assigned.keys()).map(|(topic_id, partitions)| TopicPartitions {
+        topic_id,
+        partitions,
+    });
+    Assignment {
+        topic_partitions: topics.collect(),
+    }
 }

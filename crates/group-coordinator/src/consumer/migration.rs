@@ -57,7 +57,10 @@ impl ConsumerDraft<'_> {
     /// # Errors
     /// `GROUP_ID_NOT_FOUND`, with the obstacle.
     pub(super) fn upgrade(&mut self, classic: &ClassicGroup) -> Result<(), GroupError> {
-        self.records.push(GroupRecord::Group { group_id: Arc::clone(&classic.id), value: None });
+        self.records.push(GroupRecord::Group {
+            group_id: Arc::clone(&classic.id),
+            value: None,
+        });
         self.may_be_split = classic.members.is_empty();
         let converted = if classic.state == GroupState::Empty {
             return Ok(());
@@ -71,13 +74,25 @@ impl ConsumerDraft<'_> {
             self.take_over_members(classic)
         };
         converted.map_err(|obstacle| {
-            let message = format!("Cannot upgrade classic group {} to consumer group because {obstacle}.", classic.id);
+            let message = format!(
+                "Cannot upgrade classic group {} to consumer group because {obstacle}.",
+                classic.id
+            );
             GroupError::new(ErrorCode::GroupIdNotFound, message)
         })?;
         let (number, metadata_hash) = (classic.generation_id, self.metadata_hash());
         let rebalances = classic.rebalances.clone();
-        self.write(ConsumerRecord::Epoch(Some(GroupEpoch { number, metadata_hash, rebalances })));
-        self.write(ConsumerRecord::TargetAssignmentMetadata(Some(AssignmentEpoch { number, timestamp_ms: 0 })));
+        self.write(ConsumerRecord::Epoch(Some(GroupEpoch {
+            number,
+            metadata_hash,
+            rebalances,
+        })));
+        self.write(ConsumerRecord::TargetAssignmentMetadata(Some(
+            AssignmentEpoch {
+                number,
+                timestamp_ms: 0,
+            },
+        )));
         // The assignments of an unfinished rebalance need not cover all partitions.
         if classic.state != GroupState::Stable {
             self.causes = vec![Cause::new(RebalanceReason::ProtocolChanged)];
@@ -95,12 +110,22 @@ impl ConsumerDraft<'_> {
             } else {
                 consumer_protocol::decode(&old.assignment).ok_or(UpgradeError::MalformedProtocol)?
             };
-            if assignment.user_data.as_ref().is_some_and(|data| !data.is_empty()) {
+            if assignment
+                .user_data
+                .as_ref()
+                .is_some_and(|data| !data.is_empty())
+            {
                 return Err(UpgradeError::CustomAssignor);
             }
-            let chosen = old.protocols.iter().find(|protocol| Some(&protocol.name) == classic.protocol_name.as_ref());
-            let protocol = chosen.or(old.protocols.first()).ok_or(UpgradeError::MalformedProtocol)?;
-            let subscription = consumer_protocol::decode(&protocol.metadata).ok_or(UpgradeError::MalformedProtocol)?;
+            let chosen = old
+                .protocols
+                .iter()
+                .find(|protocol| Some(&protocol.name) == classic.protocol_name.as_ref());
+            let protocol = chosen
+                .or(old.protocols.first())
+                .ok_or(UpgradeError::MalformedProtocol)?;
+            let subscription = consumer_protocol::decode(&protocol.metadata)
+                .ok_or(UpgradeError::MalformedProtocol)?;
             claims.push((id, consumer_protocol::owned(&subscription, self.cluster)));
             let member = Member {
                 instance_id: old.instance_id.clone(),
@@ -120,7 +145,12 @@ impl ConsumerDraft<'_> {
                 id,
                 member,
                 target,
-                CurrentAssignment { epoch, previous_epoch: epoch, assigned, ..INITIAL_ASSIGNMENT.clone() },
+                CurrentAssignment {
+                    epoch,
+                    previous_epoch: epoch,
+                    assigned,
+                    ..INITIAL_ASSIGNMENT.clone()
+                },
             );
         }
         // During a rebalance, a cooperative consumer may still read partitions that are in no assignment.
@@ -128,7 +158,9 @@ impl ConsumerDraft<'_> {
             let claimed = self.unowned(claimed);
             if !claimed.is_empty() {
                 let mut current = self.group.current_assignment(id).clone();
-                current.assigned.extend(claimed.into_iter().map(|partition| (partition, epoch)));
+                current
+                    .assigned
+                    .extend(claimed.into_iter().map(|partition| (partition, epoch)));
                 self.write_current_assignment(id, current);
                 self.causes = vec![Cause::new(RebalanceReason::ProtocolChanged)];
             }
@@ -159,13 +191,19 @@ impl ConsumerDraft<'_> {
         }
         classic.start_stable(group.epoch.number);
         let mut value = classic.to_value(|member| member.assignment.clone());
-        let mut context = Context { config: self.config, cluster: self.cluster, now: self.now, effects };
+        let mut context = Context {
+            config: self.config,
+            cluster: self.cluster,
+            now: self.now,
+            effects,
+        };
         classic.resume(&mut context);
         let has_target = |id: &Arc<str>| {
             let current = group.current_assignment(id);
             current.pending_revocation.is_empty() && current.assigned.keys().eq(group.target(id))
         };
-        if !self.causes.is_empty() || group.needs_target() || !group.members.keys().all(has_target) {
+        if !self.causes.is_empty() || group.needs_target() || !group.members.keys().all(has_target)
+        {
             let mut causes = self.causes.clone();
             causes.push(Cause::new(RebalanceReason::ProtocolChanged));
             classic.prepare_rebalance(&mut context, causes);
@@ -182,14 +220,27 @@ impl ConsumerDraft<'_> {
         tracing::info!(group_id = %group.id, "converting a consumer group to a classic group");
         self.may_be_split = false;
         self.records.extend(GroupRecord::tombstones_of(group));
-        self.records.push(GroupRecord::Downgrade(Box::new((classic, value))));
+        self.records
+            .push(GroupRecord::Downgrade(Box::new((classic, value))));
     }
 
     fn as_classic(&self, id: &Arc<str>, member: &Member) -> ClassicMember {
-        let classic = member.classic_member_metadata.clone().expect("only classic members are left");
-        let subscription = classic.supported_protocols.first().map(|first| first.metadata.clone()).unwrap_or_default();
+        let classic = member
+            .classic_member_metadata
+            .clone()
+            .expect("only classic members are left");
+        let subscription = classic
+            .supported_protocols
+            .first()
+            .map(|first| first.metadata.clone())
+            .unwrap_or_default();
         let protocols = classic.supported_protocols.into_iter();
-        let held: Partitions = self.group.current_assignment(id).partitions().copied().collect();
+        let held: Partitions = self
+            .group
+            .current_assignment(id)
+            .partitions()
+            .copied()
+            .collect();
         ClassicMember {
             id: Arc::clone(id),
             instance_id: member.instance_id.clone(),
@@ -198,7 +249,10 @@ impl ConsumerDraft<'_> {
             rebalance_timeout_ms: member.rebalance_timeout_ms,
             session_timeout_ms: classic.session_timeout_ms,
             protocols: protocols
-                .map(|protocol| Protocol { name: protocol.name, metadata: protocol.metadata })
+                .map(|protocol| Protocol {
+                    name: protocol.name,
+                    metadata: protocol.metadata,
+                })
                 .collect(),
             assignment: consumer_protocol::encode_assignment(&held, &subscription, self.cluster),
             awaiting_join: None,

@@ -53,7 +53,10 @@ pub(crate) struct ReconciliationInput<'a> {
 
 impl ReconciliationInput<'_> {
     fn may_still_read(&self, revoked: &BTreeMap<Partition, i32>) -> bool {
-        revoked.keys().any(|partition| self.reported.is_none_or(|reported| reported.contains(partition)))
+        revoked.keys().any(|partition| {
+            self.reported
+                .is_none_or(|reported| reported.contains(partition))
+        })
     }
 }
 
@@ -65,7 +68,10 @@ impl CurrentAssignment {
 
     /// The epoch since which the member has a partition, or `None` if it does not have it.
     pub(crate) fn since(&self, partition: &Partition) -> Option<i32> {
-        self.assigned.get(partition).or_else(|| self.pending_revocation.get(partition)).copied()
+        self.assigned
+            .get(partition)
+            .or_else(|| self.pending_revocation.get(partition))
+            .copied()
     }
 
     pub(crate) fn has_reached(&self, target_epoch: i32) -> bool {
@@ -77,17 +83,27 @@ impl CurrentAssignment {
         let is_wanted = |partition: &Partition| (input.is_subscribed)(partition.0);
         let mut next = self.clone();
         if input.may_still_read(&self.pending_revocation) {
-            next.pending_revocation.extend(next.assigned.extract_if(.., |partition, _| !is_wanted(partition)));
+            next.pending_revocation.extend(
+                next.assigned
+                    .extract_if(.., |partition, _| !is_wanted(partition)),
+            );
         } else {
-            let stays = |partition: &Partition| input.target.contains(partition) && is_wanted(partition);
-            next.pending_revocation = next.assigned.extract_if(.., |partition, _| !stays(partition)).collect();
+            let stays =
+                |partition: &Partition| input.target.contains(partition) && is_wanted(partition);
+            next.pending_revocation = next
+                .assigned
+                .extract_if(.., |partition, _| !stays(partition))
+                .collect();
         }
         if input.may_still_read(&next.pending_revocation) {
             next.state = MemberState::UnrevokedPartitions;
         } else {
             next.pending_revocation.clear();
             (next.epoch, next.state) = (input.target_epoch, MemberState::Stable);
-            let missing = input.target.iter().filter(|partition| !self.assigned.contains_key(partition));
+            let missing = input
+                .target
+                .iter()
+                .filter(|partition| !self.assigned.contains_key(partition));
             for partition in missing.filter(|partition| is_wanted(partition)) {
                 if (input.is_free)(partition) {
                     next.assigned.insert(*partition, input.target_epoch);
@@ -96,6 +112,9 @@ impl CurrentAssignment {
                 }
             }
         }
-        (next != *self).then_some(Self { previous_epoch: self.epoch, ..next })
+        (next != *self).then_some(Self {
+            previous_epoch: self.epoch,
+            ..next
+        })
     }
 }

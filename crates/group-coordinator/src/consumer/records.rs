@@ -9,11 +9,13 @@ use dohle_protocol::records::group::consumer_group_current_member_assignment_val
 use dohle_protocol::records::group::consumer_group_target_assignment_member_value::TopicPartition;
 use dohle_protocol::records::group::{
     ConsumerGroupCurrentMemberAssignmentKey as CurrentAssignmentKey,
-    ConsumerGroupCurrentMemberAssignmentValue as CurrentAssignmentValue, ConsumerGroupMemberMetadataKey as MemberKey,
-    ConsumerGroupMemberMetadataValue, ConsumerGroupMetadataKey as EpochKey, ConsumerGroupMetadataValue as EpochValue,
+    ConsumerGroupCurrentMemberAssignmentValue as CurrentAssignmentValue,
+    ConsumerGroupMemberMetadataKey as MemberKey, ConsumerGroupMemberMetadataValue,
+    ConsumerGroupMetadataKey as EpochKey, ConsumerGroupMetadataValue as EpochValue,
     ConsumerGroupPartitionMetadataKey as PartitionMetadataKey,
     ConsumerGroupRegularExpressionKey as RegularExpressionKey, ConsumerGroupRegularExpressionValue,
-    ConsumerGroupTargetAssignmentMemberKey as TargetKey, ConsumerGroupTargetAssignmentMemberValue as TargetValue,
+    ConsumerGroupTargetAssignmentMemberKey as TargetKey,
+    ConsumerGroupTargetAssignmentMemberValue as TargetValue,
     ConsumerGroupTargetAssignmentMetadataKey as TargetMetadataKey,
     ConsumerGroupTargetAssignmentMetadataValue as TargetMetadataValue,
 };
@@ -63,12 +65,16 @@ impl ConsumerRecord {
     pub(crate) fn encode(&self, group_id: &str, key: &mut Writer, value: &mut Writer) -> bool {
         let (kind, name, has_value) = match self {
             Self::Epoch(epoch) => {
-                let stored =
-                    epoch.as_ref().map(|epoch| EpochValue { epoch: epoch.number, metadata_hash: epoch.metadata_hash });
+                let stored = epoch.as_ref().map(|epoch| EpochValue {
+                    epoch: epoch.number,
+                    metadata_hash: epoch.metadata_hash,
+                });
                 (EpochKey::TYPE, None, write(stored.as_ref(), value))
             }
             Self::PartitionMetadata => (PartitionMetadataKey::TYPE, None, false),
-            Self::Member(id, member) => (MemberKey::TYPE, Some(id), write(member.as_deref(), value)),
+            Self::Member(id, member) => {
+                (MemberKey::TYPE, Some(id), write(member.as_deref(), value))
+            }
             Self::TargetAssignmentMetadata(epoch) => {
                 let stored = epoch.map(|epoch| TargetMetadataValue {
                     assignment_epoch: epoch.number,
@@ -76,17 +82,24 @@ impl ConsumerRecord {
                 });
                 (TargetMetadataKey::TYPE, None, write(stored.as_ref(), value))
             }
-            Self::TargetAssignment(id, target) => {
-                (TargetKey::TYPE, Some(id), write(target.as_deref().map(target_value).as_ref(), value))
-            }
+            Self::TargetAssignment(id, target) => (
+                TargetKey::TYPE,
+                Some(id),
+                write(target.as_deref().map(target_value).as_ref(), value),
+            ),
             Self::CurrentAssignment(id, current) => (
                 CurrentAssignmentKey::TYPE,
                 Some(id),
-                write(current.as_deref().map(current_assignment_value).as_ref(), value),
+                write(
+                    current.as_deref().map(current_assignment_value).as_ref(),
+                    value,
+                ),
             ),
-            Self::RegularExpression(pattern, matches) => {
-                (RegularExpressionKey::TYPE, Some(pattern), write(matches.as_deref(), value))
-            }
+            Self::RegularExpression(pattern, matches) => (
+                RegularExpressionKey::TYPE,
+                Some(pattern),
+                write(matches.as_deref(), value),
+            ),
         };
         key.int16(kind);
         key.string(group_id, false);
@@ -109,32 +122,64 @@ impl ConsumerRecord {
                     metadata_hash: value.metadata_hash,
                     ..GroupEpoch::INITIAL
                 };
-                (EpochKey::decode(key, 0)?.group_id, Self::Epoch(read(value)?.map(epoch)))
+                (
+                    EpochKey::decode(key, 0)?.group_id,
+                    Self::Epoch(read(value)?.map(epoch)),
+                )
             }
-            PartitionMetadataKey::TYPE => (PartitionMetadataKey::decode(key, 0)?.group_id, Self::PartitionMetadata),
+            PartitionMetadataKey::TYPE => (
+                PartitionMetadataKey::decode(key, 0)?.group_id,
+                Self::PartitionMetadata,
+            ),
             MemberKey::TYPE => {
                 let key = MemberKey::decode(key, 0)?;
-                (key.group_id, Self::Member(key.member_id.into(), read(value)?.map(member_of)))
+                (
+                    key.group_id,
+                    Self::Member(key.member_id.into(), read(value)?.map(member_of)),
+                )
             }
             TargetMetadataKey::TYPE => {
                 let epoch = |value: TargetMetadataValue| AssignmentEpoch {
                     number: value.assignment_epoch,
                     timestamp_ms: value.assignment_timestamp,
                 };
-                (TargetMetadataKey::decode(key, 0)?.group_id, Self::TargetAssignmentMetadata(read(value)?.map(epoch)))
+                (
+                    TargetMetadataKey::decode(key, 0)?.group_id,
+                    Self::TargetAssignmentMetadata(read(value)?.map(epoch)),
+                )
             }
             TargetKey::TYPE => {
                 let key = TargetKey::decode(key, 0)?;
-                (key.group_id, Self::TargetAssignment(key.member_id.into(), read(value)?.map(target_of)))
+                (
+                    key.group_id,
+                    Self::TargetAssignment(key.member_id.into(), read(value)?.map(target_of)),
+                )
             }
             CurrentAssignmentKey::TYPE => {
                 let key = CurrentAssignmentKey::decode(key, 0)?;
-                (key.group_id, Self::CurrentAssignment(key.member_id.into(), read(value)?.map(current_assignment_of)))
+                (
+                    key.group_id,
+                    Self::CurrentAssignment(
+                        key.member_id.into(),
+                        read(value)?.map(current_assignment_of),
+                    ),
+                )
             }
             RegularExpressionKey::TYPE => {
                 let key = RegularExpressionKey::decode(key, 0)?;
-                let matches = |value: ResolvedRegex| Arc::new(ResolvedRegex { topics: sorted(value.topics), ..value });
-                (key.group_id, Self::RegularExpression(key.regular_expression.into(), read(value)?.map(matches)))
+                let matches = |value: ResolvedRegex| {
+                    Arc::new(ResolvedRegex {
+                        topics: sorted(value.topics),
+                        ..value
+                    })
+                };
+                (
+                    key.group_id,
+                    Self::RegularExpression(
+                        key.regular_expression.into(),
+                        read(value)?.map(matches),
+                    ),
+                )
             }
             kind => return Err(ReplayError::UnknownType(kind)),
         })
@@ -144,19 +189,34 @@ impl ConsumerRecord {
 fn member_of(mut member: Member) -> Arc<Member> {
     member.subscribed_topic_names = sorted(member.subscribed_topic_names);
     // A member must not keep the whole buffer of the load alive.
-    for protocol in member.classic_member_metadata.iter_mut().flat_map(|classic| &mut classic.supported_protocols) {
+    for protocol in member
+        .classic_member_metadata
+        .iter_mut()
+        .flat_map(|classic| &mut classic.supported_protocols)
+    {
         protocol.metadata = Bytes::copy_from_slice(&protocol.metadata);
     }
     Arc::new(member)
 }
 
 fn target_value(target: &Partitions) -> TargetValue {
-    let topics = by_topic(target).map(|(topic_id, partitions)| TopicPartition { topic_id, partitions });
-    TargetValue { topic_partitions: topics.collect() }
+    let topics = by_topic(target).map(|(topic_id, partitions)| TopicPartition {
+        topic_id,
+        partitions,
+    });
+    TargetValue {
+        topic_partitions: topics.collect(),
+    }
 }
 
 fn target_of(value: TargetValue) -> Arc<Partitions> {
-    Arc::new(value.topic_partitions.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions)).collect())
+    Arc::new(
+        value
+            .topic_partitions
+            .iter()
+            .flat_map(|topic| of_topic(topic.topic_id, &topic.partitions))
+            .collect(),
+    )
 }
 
 fn current_assignment_value(current: &CurrentAssignment) -> CurrentAssignmentValue {

@@ -12,8 +12,8 @@ use crate::error::GroupError;
 /// RE2's limit for the count of a repetition.
 const COUNT_MAX: u32 = 1000;
 const POSIX_CLASSES: [&str; 14] = [
-    "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space", "upper", "word",
-    "xdigit",
+    "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct",
+    "space", "upper", "word", "xdigit",
 ];
 
 /// The limit for a compiled expression. It bounds the time for which one client can occupy the coordinator.
@@ -26,10 +26,14 @@ const COMPILED_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub(crate) fn compile(pattern: &str) -> Result<Regex, GroupError> {
     let compiled = translate(pattern).and_then(|translated| {
         let whole = format!(r"\A(?:{translated})\z");
-        RegexBuilder::new(&whole).size_limit(COMPILED_BYTES_MAX).build().map_err(PatternError::from)
+        RegexBuilder::new(&whole)
+            .size_limit(COMPILED_BYTES_MAX)
+            .build()
+            .map_err(PatternError::from)
     });
     compiled.map_err(|cause| {
-        let message = format!("SubscribedTopicRegex `{pattern}` is not a valid regular expression: {cause}.");
+        let message =
+            format!("SubscribedTopicRegex `{pattern}` is not a valid regular expression: {cause}.");
         GroupError::new(ErrorCode::InvalidRegularExpression, message)
     })
 }
@@ -78,7 +82,9 @@ impl fmt::Display for PatternError {
 
 impl From<regex::Error> for PatternError {
     fn from(error: regex::Error) -> Self {
-        let regex::Error::Syntax(report) = error else { return Self::TooLarge };
+        let regex::Error::Syntax(report) = error else {
+            return Self::TooLarge;
+        };
         match report.rsplit("error: ").next().unwrap_or(&report) {
             "Unicode property value not found" => Self::InvalidRange,
             "repetition operator missing expression" => Self::MissingRepeatArgument,
@@ -93,7 +99,11 @@ fn translate(pattern: &str) -> Result<String, PatternError> {
     loop {
         out.push_str(repetition(&mut rest)?);
         let Some(next) = take(&mut rest) else {
-            return if depth == 0 { Ok(out) } else { Err(PatternError::MissingParenthesis) };
+            return if depth == 0 {
+                Ok(out)
+            } else {
+                Err(PatternError::MissingParenthesis)
+            };
         };
         match next {
             '\\' if skip(&mut rest, "Q") => {
@@ -101,7 +111,9 @@ fn translate(pattern: &str) -> Result<String, PatternError> {
                 out.push_str(&regex::escape(quoted));
                 rest = after;
             }
-            '\\' if rest.starts_with(['A', 'z', 'b', 'B']) => out.extend(['\\'].into_iter().chain(take(&mut rest))),
+            '\\' if rest.starts_with(['A', 'z', 'b', 'B']) => {
+                out.extend(['\\'].into_iter().chain(take(&mut rest)))
+            }
             '\\' => match escaped_class(&mut rest)? {
                 Some(class) => out.push_str(&format!("[{class}&&[:ascii:]]")),
                 None => out.push_str(&literal(escaped_character(&mut rest)?)),
@@ -119,7 +131,9 @@ fn translate(pattern: &str) -> Result<String, PatternError> {
                 out.push_str(opening);
             }
             ')' => {
-                depth = depth.checked_sub(1).ok_or(PatternError::UnexpectedParenthesis)?;
+                depth = depth
+                    .checked_sub(1)
+                    .ok_or(PatternError::UnexpectedParenthesis)?;
                 out.push(next);
             }
             '{' => out.push_str(r"\{"),
@@ -135,7 +149,9 @@ fn take(rest: &mut &str) -> Option<char> {
 }
 
 fn skip(rest: &mut &str, prefix: &str) -> bool {
-    rest.strip_prefix(prefix).map(|after| *rest = after).is_some()
+    rest.strip_prefix(prefix)
+        .map(|after| *rest = after)
+        .is_some()
 }
 
 /// Takes the text up to `end`, and that, too.
@@ -155,20 +171,30 @@ fn repetition<'a>(rest: &mut &'a str) -> Result<&'a str, PatternError> {
     *rest = after;
     skip(rest, "?");
     // Java's possessive operators, such as `*+`, would mean something else here.
-    if operator_length(rest)? == 0 { Ok(operator) } else { Err(PatternError::NestedRepetition) }
+    if operator_length(rest)? == 0 {
+        Ok(operator)
+    } else {
+        Err(PatternError::NestedRepetition)
+    }
 }
 
 /// The length of the repetition operator at the start of a text, or 0. A brace without a count is a literal.
 fn operator_length(text: &str) -> Result<usize, PatternError> {
-    let Some(inner) = text.strip_prefix('{') else { return Ok(usize::from(text.starts_with(['*', '+', '?']))) };
+    let Some(inner) = text.strip_prefix('{') else {
+        return Ok(usize::from(text.starts_with(['*', '+', '?'])));
+    };
     let after = inner.trim_start_matches(|next: char| next.is_ascii_digit() || next == ',');
     let counts = &inner[..inner.len() - after.len()];
     let count = |digits: &str| {
-        let is_number = digits == "0" || !(digits.is_empty() || digits.starts_with('0') || digits.contains(','));
+        let is_number = digits == "0"
+            || !(digits.is_empty() || digits.starts_with('0') || digits.contains(','));
         is_number.then(|| digits.parse().unwrap_or(u32::MAX))
     };
     let (least, most) = counts.split_once(',').unwrap_or((counts, ""));
-    match count(least).zip(count(if most.is_empty() { least } else { most })).filter(|_| after.starts_with('}')) {
+    match count(least)
+        .zip(count(if most.is_empty() { least } else { most }))
+        .filter(|_| after.starts_with('}'))
+    {
         Some((least, most)) if least <= most && most <= COUNT_MAX => Ok(counts.len() + "{}".len()),
         Some(_) => Err(PatternError::InvalidRepeatCount),
         None => Ok(0),
@@ -179,8 +205,15 @@ fn operator_length(text: &str) -> Result<usize, PatternError> {
 /// only `i` matters to the name of a topic.
 fn group<'a>(rest: &mut &'a str, names: &mut Vec<&'a str>) -> Result<&'static str, PatternError> {
     if skip(rest, "?P<") || skip(rest, "?<") {
-        let is_valid = |name: &&str| !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_');
-        let name = take_until(rest, ">").filter(is_valid).ok_or(PatternError::InvalidCaptureName)?;
+        let is_valid = |name: &&str| {
+            !name.is_empty()
+                && name
+                    .chars()
+                    .all(|it| it.is_ascii_alphanumeric() || it == '_')
+        };
+        let name = take_until(rest, ">")
+            .filter(is_valid)
+            .ok_or(PatternError::InvalidCaptureName)?;
         if names.contains(&name) {
             return Err(PatternError::DuplicateCaptureName);
         }
@@ -190,13 +223,22 @@ fn group<'a>(rest: &mut &'a str, names: &mut Vec<&'a str>) -> Result<&'static st
     if !skip(rest, "?") {
         return Ok("(?:");
     }
-    let (flags, after) = rest.split_at(rest.find(|next| !"imsU-".contains(next)).unwrap_or(rest.len()));
+    let (flags, after) = rest.split_at(
+        rest.find(|next| !"imsU-".contains(next))
+            .unwrap_or(rest.len()),
+    );
     *rest = after;
-    let (set, cleared) = flags.split_once('-').map_or((flags, None), |(set, cleared)| (set, Some(cleared)));
+    let (set, cleared) = flags
+        .split_once('-')
+        .map_or((flags, None), |(set, cleared)| (set, Some(cleared)));
     if cleared.is_some_and(|cleared| cleared.is_empty() || cleared.contains('-')) {
         return Err(PatternError::UnsupportedSyntax);
     }
-    match (take(rest), set.contains('i'), cleared.is_some_and(|cleared| cleared.contains('i'))) {
+    match (
+        take(rest),
+        set.contains('i'),
+        cleared.is_some_and(|cleared| cleared.contains('i')),
+    ) {
         (Some(':'), _, true) => Ok("(?-i:"),
         (Some(':'), true, _) => Ok("(?i:"),
         (Some(':'), ..) => Ok("(?:"),
@@ -209,7 +251,13 @@ fn group<'a>(rest: &mut &'a str, names: &mut Vec<&'a str>) -> Result<&'static st
 
 /// Translates the text after a backslash if it names a class. The result is valid within brackets.
 fn escaped_class(rest: &mut &str) -> Result<Option<String>, PatternError> {
-    let Some(letter) = rest.chars().next().filter(|letter| "dDsSwWpP".contains(*letter)) else { return Ok(None) };
+    let Some(letter) = rest
+        .chars()
+        .next()
+        .filter(|letter| "dDsSwWpP".contains(*letter))
+    else {
+        return Ok(None);
+    };
     take(rest);
     let mut is_negated = letter.is_ascii_uppercase();
     let class = match letter.to_ascii_lowercase() {
@@ -218,12 +266,17 @@ fn escaped_class(rest: &mut &str) -> Result<Option<String>, PatternError> {
         'w' => "[:word:]".to_owned(),
         _ => {
             let braced = skip(rest, "{").then(|| take_until(rest, "}").map(str::to_owned));
-            let name = braced.unwrap_or_else(|| take(rest).map(String::from)).ok_or(PatternError::InvalidRange)?;
+            let name = braced
+                .unwrap_or_else(|| take(rest).map(String::from))
+                .ok_or(PatternError::InvalidRange)?;
             is_negated ^= name.starts_with('^');
             unicode_class(name.strip_prefix('^').unwrap_or(&name))?
         }
     };
-    Ok(Some(format!("[{}{class}]", if is_negated { "^" } else { "" })))
+    Ok(Some(format!(
+        "[{}{class}]",
+        if is_negated { "^" } else { "" }
+    )))
 }
 
 /// RE2 knows general categories by their short names, and scripts. `regex` would also take other properties, in any
@@ -233,9 +286,14 @@ fn unicode_class(name: &str) -> Result<String, PatternError> {
         b"Any" => Ok(r"\p{Any}".to_owned()),
         // `regex` has no surrogates.
         b"Cs" => Ok(r"\P{Any}".to_owned()),
-        [kind] | [kind, b'a'..=b'z'] if b"CLMNPSZ".contains(kind) => Ok(format!(r"\p{{gc={name}}}")),
+        [kind] | [kind, b'a'..=b'z'] if b"CLMNPSZ".contains(kind) => {
+            Ok(format!(r"\p{{gc={name}}}"))
+        }
         [b'A'..=b'Z', rest @ ..]
-            if !name.starts_with("Is") && rest.iter().all(|it| it.is_ascii_alphabetic() || *it == b'_') =>
+            if !name.starts_with("Is")
+                && rest
+                    .iter()
+                    .all(|it| it.is_ascii_alphabetic() || *it == b'_') =>
         {
             Ok(format!(r"\p{{sc={name}}}"))
         }
@@ -249,13 +307,23 @@ fn escaped_character(rest: &mut &str) -> Result<char, PatternError> {
     let (digits, radix) = match take(rest).ok_or(PatternError::TrailingBackslash)? {
         // A back reference must not pass for an octal number.
         first @ '0'..='7' if first == '0' || is_octal(rest) => {
-            let further = std::iter::from_fn(|| is_octal(rest).then(|| take(rest)).flatten()).take(2);
+            let further =
+                std::iter::from_fn(|| is_octal(rest).then(|| take(rest)).flatten()).take(2);
             (std::iter::once(first).chain(further).collect(), 8)
         }
-        'x' if skip(rest, "{") => (take_until(rest, "}").ok_or(PatternError::InvalidEscape)?.to_owned(), 16),
-        'x' => {
-            ([take(rest), take(rest)].into_iter().collect::<Option<String>>().ok_or(PatternError::InvalidEscape)?, 16)
-        }
+        'x' if skip(rest, "{") => (
+            take_until(rest, "}")
+                .ok_or(PatternError::InvalidEscape)?
+                .to_owned(),
+            16,
+        ),
+        'x' => (
+            [take(rest), take(rest)]
+                .into_iter()
+                .collect::<Option<String>>()
+                .ok_or(PatternError::InvalidEscape)?,
+            16,
+        ),
         'a' => return Ok('\x07'),
         'f' => return Ok('\x0c'),
         'n' => return Ok('\n'),
@@ -265,17 +333,22 @@ fn escaped_character(rest: &mut &str) -> Result<char, PatternError> {
         other if other.is_ascii_alphanumeric() => return Err(PatternError::InvalidEscape),
         other => return Ok(other),
     };
-    let code =
-        u32::from_str_radix(&digits, radix).ok().filter(|code| !digits.starts_with('+') && *code <= char::MAX.into());
+    let code = u32::from_str_radix(&digits, radix)
+        .ok()
+        .filter(|code| !digits.starts_with('+') && *code <= char::MAX.into());
     // The first character after the surrogates stands in for them.
-    code.map(|code| char::from_u32(code).unwrap_or('\u{e000}')).ok_or(PatternError::InvalidEscape)
+    code.map(|code| char::from_u32(code).unwrap_or('\u{e000}'))
+        .ok_or(PatternError::InvalidEscape)
 }
 
 /// Translates the text after an opening bracket. RE2 has neither nested classes nor operations on sets.
 fn class(rest: &mut &str) -> Result<String, PatternError> {
     let mut out = String::from(if skip(rest, "^") { "[^" } else { "[" });
     loop {
-        if let Some(name) = rest.strip_prefix("[:").and_then(|mut after| take_until(&mut after, ":]")) {
+        if let Some(name) = rest
+            .strip_prefix("[:")
+            .and_then(|mut after| take_until(&mut after, ":]"))
+        {
             if !POSIX_CLASSES.contains(&name.strip_prefix('^').unwrap_or(name)) {
                 return Err(PatternError::InvalidRange);
             }
@@ -289,7 +362,11 @@ fn class(rest: &mut &str) -> Result<String, PatternError> {
             *rest = after;
         } else {
             let first = class_character(rest)?;
-            let last = if !rest.starts_with("-]") && skip(rest, "-") { class_character(rest)? } else { first };
+            let last = if !rest.starts_with("-]") && skip(rest, "-") {
+                class_character(rest)?
+            } else {
+                first
+            };
             if last < first {
                 return Err(PatternError::InvalidRange);
             }
@@ -340,7 +417,10 @@ mod tests {
             (r"\141\x62\x{63}\_\-", "abc_-", "abc"),
         ] {
             let compiled = compile(pattern).unwrap();
-            assert!(compiled.is_match(matching) && !compiled.is_match(other), "{pattern}");
+            assert!(
+                compiled.is_match(matching) && !compiled.is_match(other),
+                "{pattern}"
+            );
         }
     }
 
@@ -354,16 +434,34 @@ mod tests {
             ("invalid nested repetition operator", &[".*+", "a{2}{3}"]),
             ("invalid repeat count", &["a{1001}", "a{2,1}"]),
             ("trailing backslash at end of expression", &[r"a\"]),
-            ("invalid escape sequence", &[r"(a)\1", r"\u0041", r"a\Z", r"[\b]", r"[a-\d]"]),
-            ("invalid character class range", &["[z-a]", "[[:letter:]]", r"\p{Alpha}", r"\p{lu}", r"\p{IsLatin}"]),
-            ("invalid or unsupported Perl syntax", &["(?=a)", "(?x)a", "(?-u)a", "(?i-)a"]),
+            (
+                "invalid escape sequence",
+                &[r"(a)\1", r"\u0041", r"a\Z", r"[\b]", r"[a-\d]"],
+            ),
+            (
+                "invalid character class range",
+                &[
+                    "[z-a]",
+                    "[[:letter:]]",
+                    r"\p{Alpha}",
+                    r"\p{lu}",
+                    r"\p{IsLatin}",
+                ],
+            ),
+            (
+                "invalid or unsupported Perl syntax",
+                &["(?=a)", "(?x)a", "(?-u)a", "(?i-)a"],
+            ),
             ("expression too large", &["((a{999}){999}){999}"]),
         ];
         for (cause, patterns) in causes {
             for pattern in patterns {
                 let GroupError { code, message } = compile(pattern).unwrap_err();
                 assert_eq!(code, ErrorCode::InvalidRegularExpression);
-                assert!(message.as_ref().unwrap().ends_with(&format!(": {cause}.")), "{message:?}");
+                assert!(
+                    message.as_ref().unwrap().ends_with(&format!(": {cause}.")),
+                    "{message:?}"
+                );
             }
         }
     }

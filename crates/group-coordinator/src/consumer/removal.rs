@@ -22,19 +22,36 @@ pub(crate) fn leave(
     effects: &mut GroupEffects,
 ) -> Vec<MemberResponse> {
     let mut leaving = Vec::new();
-    let responses = members.into_iter().map(|MemberIdentity { member_id, group_instance_id, reason }| {
-        let found = match group_instance_id.as_deref() {
-            Some(instance_id) if member_id.is_empty() => {
-                draft.group.static_member(instance_id).ok_or(ErrorCode::UnknownMemberId)
+    let responses = members.into_iter().map(
+        |MemberIdentity {
+             member_id,
+             group_instance_id,
+             reason,
+         }| {
+            let found = match group_instance_id.as_deref() {
+                Some(instance_id) if member_id.is_empty() => draft
+                    .group
+                    .static_member(instance_id)
+                    .ok_or(ErrorCode::UnknownMemberId),
+                instance_id => draft
+                    .group
+                    .find_member(&member_id, instance_id)
+                    .map_err(ErrorCode::from),
+            };
+            if let Ok(id) = found {
+                let cause = draft
+                    .group
+                    .cause_of(RebalanceReason::Left, id)
+                    .with_client_reason(reason.as_deref());
+                leaving.push((Arc::clone(id), cause));
             }
-            instance_id => draft.group.find_member(&member_id, instance_id).map_err(ErrorCode::from),
-        };
-        if let Ok(id) = found {
-            let cause = draft.group.cause_of(RebalanceReason::Left, id).with_client_reason(reason.as_deref());
-            leaving.push((Arc::clone(id), cause));
-        }
-        MemberResponse { member_id, group_instance_id, error_code: found.err().unwrap_or(ErrorCode::None).code() }
-    });
+            MemberResponse {
+                member_id,
+                group_instance_id,
+                error_code: found.err().unwrap_or(ErrorCode::None).code(),
+            }
+        },
+    );
     let responses = responses.collect();
     draft.remove_members(leaving, effects);
     responses
@@ -48,20 +65,34 @@ pub(crate) fn check_deadlines(
     group_id: &Arc<str>,
     member_id: &Arc<str>,
 ) {
-    let Some(missed) = manager.missed_deadline(groups, context, group_id, member_id) else { return };
+    let Some(missed) = manager.missed_deadline(groups, context, group_id, member_id) else {
+        return;
+    };
     let draft = manager.draft(groups, context, group_id);
     let (reason, timeout) = match missed {
-        MissedDeadline::Session => (RebalanceReason::SessionExpired, draft.session_timeout(member_id)),
+        MissedDeadline::Session => (
+            RebalanceReason::SessionExpired,
+            draft.session_timeout(member_id),
+        ),
         MissedDeadline::Step(reason) => (reason, draft.group.rebalance_timeout(member_id)),
     };
-    let cause = draft.group.cause_of(reason, member_id).with_timeout(timeout);
+    let cause = draft
+        .group
+        .cause_of(reason, member_id)
+        .with_timeout(timeout);
     draft.remove_members(vec![(Arc::clone(member_id), cause)], context.effects);
 }
 
 impl ConsumerDraft<'_> {
     /// Removes members and completes the decision.
-    pub(super) fn remove_members(mut self, members: Vec<(Arc<str>, Cause)>, effects: &mut GroupEffects) {
-        let Some(first) = members.first().map(|(id, _)| Arc::clone(id)) else { return };
+    pub(super) fn remove_members(
+        mut self,
+        members: Vec<(Arc<str>, Cause)>,
+        effects: &mut GroupEffects,
+    ) {
+        let Some(first) = members.first().map(|(id, _)| Arc::clone(id)) else {
+            return;
+        };
         for (member_id, cause) in members {
             let reason = cause.reason.summary();
             tracing::info!(group_id = %self.group.id, %member_id, reason, "removing a member");

@@ -58,13 +58,25 @@ impl<G: ModernGroup> Draft<'_, G> {
     }
 
     /// Checks that the group has room for a member. The successor of a static member takes its place.
-    pub(crate) fn check_group_size(&self, member_id: &str, instance_id: Option<&str>) -> Result<(), GroupError> {
+    pub(crate) fn check_group_size(
+        &self,
+        member_id: &str,
+        instance_id: Option<&str>,
+    ) -> Result<(), GroupError> {
         let size_max = G::size_max(self.config);
-        let is_successor = || instance_id.is_some_and(|instance_id| self.group.static_member(instance_id).is_some());
-        if self.group.member_count() < size_max || self.group.has_member(member_id) || is_successor() {
+        let is_successor = || {
+            instance_id.is_some_and(|instance_id| self.group.static_member(instance_id).is_some())
+        };
+        if self.group.member_count() < size_max
+            || self.group.has_member(member_id)
+            || is_successor()
+        {
             return Ok(());
         }
-        let message = format!("The {} group has reached its maximum capacity of {size_max} members.", G::TYPE);
+        let message = format!(
+            "The {} group has reached its maximum capacity of {size_max} members.",
+            G::TYPE
+        );
         Err(GroupError::new(ErrorCode::GroupMaxSizeReached, message))
     }
 
@@ -73,7 +85,9 @@ impl<G: ModernGroup> Draft<'_, G> {
         if self.memory.is_limited()
             && let Some(sessions) = self.sessions.get_mut(self.group.id())
         {
-            sessions.admitted_target_size.get_or_insert_with(|| self.group.target_size());
+            sessions
+                .admitted_target_size
+                .get_or_insert_with(|| self.group.target_size());
         }
         for record in G::member_tombstones(id) {
             self.write(record);
@@ -90,15 +104,29 @@ impl<G: ModernGroup> Draft<'_, G> {
         if self.causes.is_empty() {
             return;
         }
-        let (number, metadata_hash) = (self.group.epoch().number.saturating_add(1), self.metadata_hash());
+        let (number, metadata_hash) = (
+            self.group.epoch().number.saturating_add(1),
+            self.metadata_hash(),
+        );
         let own = &self.group.epoch().rebalances;
         // A new group continues the history of the one that it replaces.
-        let mut rebalances = self.former.filter(|_| own.is_empty()).map_or(own, Group::rebalances).clone();
+        let mut rebalances = self
+            .former
+            .filter(|_| own.is_empty())
+            .map_or(own, Group::rebalances)
+            .clone();
         if self.memory.is_scarce() {
             rebalances.clear();
         }
         rebalances.start(number, self.now.wall_ms, std::mem::take(&mut self.causes));
-        let record = record(&self.group, GroupEpoch { number, metadata_hash, rebalances });
+        let record = record(
+            &self.group,
+            GroupEpoch {
+                number,
+                metadata_hash,
+                rebalances,
+            },
+        );
         self.write(record);
     }
 
@@ -107,15 +135,21 @@ impl<G: ModernGroup> Draft<'_, G> {
         self.update_epoch();
         if self.group.member_count() == 0 {
             // No heartbeat will compute the empty target. Without a timestamp, it does not delay the next member's.
-            let epoch = AssignmentEpoch { number: self.group.epoch().number, timestamp_ms: 0 };
+            let epoch = AssignmentEpoch {
+                number: self.group.epoch().number,
+                timestamp_ms: 0,
+            };
             self.write(G::assignment_epoch_record(epoch));
         }
     }
 
     /// The time until the next target may be computed, or `None` if the group needs none.
     pub(crate) fn next_target(&self) -> Option<Duration> {
-        let remaining =
-            || self.group.target_assignment().remaining(self.settings.assignment_interval, self.now.wall_ms);
+        let remaining = || {
+            self.group
+                .target_assignment()
+                .remaining(self.settings.assignment_interval, self.now.wall_ms)
+        };
         self.group.needs_target().then(remaining)
     }
 
@@ -126,15 +160,27 @@ impl<G: ModernGroup> Draft<'_, G> {
     /// Takes the memory for a target with `size` partitions or tasks. Returns `false` if there is not enough: the
     /// members then keep their targets, and the next heartbeat tries again. What former members have left behind
     /// needs no memory.
-    pub(crate) fn admit_target(&mut self, memory: &mut Allowance, size: impl FnOnce(&G) -> usize) -> bool {
+    pub(crate) fn admit_target(
+        &mut self,
+        memory: &mut Allowance,
+        size: impl FnOnce(&G) -> usize,
+    ) -> bool {
         if !memory.is_limited() {
             return true;
         }
         let (size, present) = (size(&self.group), self.group.target_size());
         let sessions = self.sessions.get_mut(self.group.id());
-        let admitted = sessions.as_ref().and_then(|it| it.admitted_target_size).unwrap_or(0).max(present);
+        let admitted = sessions
+            .as_ref()
+            .and_then(|it| it.admitted_target_size)
+            .unwrap_or(0)
+            .max(present);
         // New topics must not use up the last reserve, unless partitions that were being read wait for the same target.
-        let growth = if admitted > present { Growth::Running } else { Growth::Joining };
+        let growth = if admitted > present {
+            Growth::Running
+        } else {
+            Growth::Joining
+        };
         let fits = memory.try_take(growth, size.saturating_sub(admitted) * G::ASSIGNED_BYTES);
         if fits && let Some(sessions) = sessions {
             sessions.admitted_target_size = Some(size);
@@ -143,14 +189,20 @@ impl<G: ModernGroup> Draft<'_, G> {
     }
 
     /// Writes the target assignment for the current group epoch. Members whose target stays the same get no record.
-    pub(crate) fn write_target<'m>(&mut self, targets: impl Iterator<Item = (&'m Arc<str>, G::Assignment)>) {
+    pub(crate) fn write_target<'m>(
+        &mut self,
+        targets: impl Iterator<Item = (&'m Arc<str>, G::Assignment)>,
+    ) {
         for (id, target) in targets {
             if self.group.target_assignment().of(id) != Some(&target) {
                 self.write(G::target_record(Arc::clone(id), target));
             }
         }
         // The epoch comes last: a target that is only written in part is computed again.
-        let epoch = AssignmentEpoch { number: self.group.epoch().number, timestamp_ms: self.now.wall_ms };
+        let epoch = AssignmentEpoch {
+            number: self.group.epoch().number,
+            timestamp_ms: self.now.wall_ms,
+        };
         self.write(G::assignment_epoch_record(epoch));
     }
 
@@ -161,7 +213,12 @@ impl<G: ModernGroup> Draft<'_, G> {
 
     /// The group, and its sessions for a change.
     pub(crate) fn group_and_sessions(&mut self) -> (&G, &mut GroupSessions) {
-        (&self.group, self.sessions.entry(Arc::clone(self.group.id())).or_default())
+        (
+            &self.group,
+            self.sessions
+                .entry(Arc::clone(self.group.id()))
+                .or_default(),
+        )
     }
 
     /// Starts a member's session again, and its rebalance timeout if it has a new step to take.
@@ -193,14 +250,20 @@ impl<G: ModernGroup> Draft<'_, G> {
         if let Some(sessions) = self.sessions.get_mut(&group_id) {
             sessions.revision += 1;
             if let Some(former) = self.former.and_then(G::of) {
-                self.group.wake_affected_members(former, &self.records, sessions);
+                self.group
+                    .wake_affected_members(former, &self.records, sessions);
                 if let Some(wait) = next_target {
                     // The wall clock counts whole milliseconds.
                     let due = self.now.instant + wait + Duration::from_millis(1);
                     if !former.needs_target() {
                         sessions.wake_ending_before(due + TARGET_DELAY_MAX);
                     }
-                    effects.set_timer(GroupTimer::AssignmentInterval { group_id: Arc::clone(&group_id) }, due);
+                    effects.set_timer(
+                        GroupTimer::AssignmentInterval {
+                            group_id: Arc::clone(&group_id),
+                        },
+                        due,
+                    );
                 }
             }
         }

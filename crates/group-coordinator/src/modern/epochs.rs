@@ -27,8 +27,11 @@ pub(crate) struct GroupEpoch {
 
 impl GroupEpoch {
     /// The epoch of a group without records.
-    pub(crate) const INITIAL: Self =
-        Self { number: INITIAL_EPOCH, metadata_hash: 0, rebalances: RebalanceHistory::EMPTY };
+    pub(crate) const INITIAL: Self = Self {
+        number: INITIAL_EPOCH,
+        metadata_hash: 0,
+        rebalances: RebalanceHistory::EMPTY,
+    };
 }
 
 /// The group epoch for which the target assignment was computed.
@@ -41,7 +44,10 @@ pub(crate) struct AssignmentEpoch {
 
 impl AssignmentEpoch {
     /// The assignment epoch of a group without records.
-    pub(crate) const INITIAL: Self = Self { number: INITIAL_EPOCH, timestamp_ms: 0 };
+    pub(crate) const INITIAL: Self = Self {
+        number: INITIAL_EPOCH,
+        timestamp_ms: 0,
+    };
 }
 
 /// Checks the epoch that a member has `sent` against the `known` one. A smaller one passes if the member

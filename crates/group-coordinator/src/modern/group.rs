@@ -70,19 +70,29 @@ pub(crate) trait ModernGroup: Clone + 'static {
     /// The time within which a member has to take a step of a rebalance.
     fn rebalance_timeout(&self, member_id: &str) -> Duration;
     /// Wakes the held heartbeats of the members that `records` concern, which have turned `former` into this group.
-    fn wake_affected_members(&self, former: &Self, records: &[GroupRecord], sessions: &mut GroupSessions);
+    fn wake_affected_members(
+        &self,
+        former: &Self,
+        records: &[GroupRecord],
+        sessions: &mut GroupSessions,
+    );
 
     /// Checks that the group which was `found` under an id is of this type.
     ///
     /// # Errors
     /// `GROUP_ID_NOT_FOUND`.
     fn require<'a>(id: &str, found: Option<&'a Group>) -> Result<&'a Self, GroupError> {
-        found.and_then(Self::of).ok_or_else(|| Self::not_found(id, found))
+        found
+            .and_then(Self::of)
+            .ok_or_else(|| Self::not_found(id, found))
     }
 
     /// The error for an id under which no group, or one of another type, was `found`.
     fn not_found(id: &str, found: Option<&Group>) -> GroupError {
-        GroupError::new(ErrorCode::GroupIdNotFound, not_found_message(id, Self::TYPE, found))
+        GroupError::new(
+            ErrorCode::GroupIdNotFound,
+            not_found_message(id, Self::TYPE, found),
+        )
     }
 
     fn has_member(&self, member_id: &str) -> bool {
@@ -90,17 +100,28 @@ pub(crate) trait ModernGroup: Clone + 'static {
     }
 
     /// Finds the sender of a request. A static member must be the current holder of its instance id.
-    fn find_member(&self, member_id: &str, instance_id: Option<&str>) -> Result<&Arc<str>, GroupError> {
+    fn find_member(
+        &self,
+        member_id: &str,
+        instance_id: Option<&str>,
+    ) -> Result<&Arc<str>, GroupError> {
         let unknown = |message: String| GroupError::new(ErrorCode::UnknownMemberId, message);
         let Some(instance_id) = instance_id else {
             let found = self.member_id(member_id);
-            return found.ok_or_else(|| unknown(format!("Member {member_id} is not a member of group {}.", self.id())));
+            return found.ok_or_else(|| {
+                unknown(format!(
+                    "Member {member_id} is not a member of group {}.",
+                    self.id()
+                ))
+            });
         };
         match self.static_member(instance_id) {
             Some(id) if **id == *member_id => Ok(id),
             Some(id) => Err(GroupError::new(
                 ErrorCode::FencedInstanceId,
-                format!("Static member {member_id} with instance id {instance_id} was fenced by member {id}."),
+                format!(
+                    "Static member {member_id} with instance id {instance_id} was fenced by member {id}."
+                ),
             )),
             None => Err(unknown(format!("Instance id {instance_id} is unknown."))),
         }
@@ -112,7 +133,10 @@ pub(crate) trait ModernGroup: Clone + 'static {
 
     /// The number of partitions or tasks in the targets of all members.
     fn target_size(&self) -> usize {
-        self.target_assignment().targets().map(Self::assigned_count).sum()
+        self.target_assignment()
+            .targets()
+            .map(Self::assigned_count)
+            .sum()
     }
 
     /// Whether members or topics have changed since the target was computed.

@@ -74,7 +74,9 @@ impl HeartbeatTiming {
             return configured;
         }
         configured.min(match self.next_target {
-            Some(wait) if self.kind != HeartbeatKind::Recovery && !self.awaits_partitions => wait.max(MARGIN_MIN),
+            Some(wait) if self.kind != HeartbeatKind::Recovery && !self.awaits_partitions => {
+                wait.max(MARGIN_MIN)
+            }
             _ => WAITING_INTERVAL,
         })
     }
@@ -87,13 +89,22 @@ impl HeartbeatTiming {
             HeartbeatKind::Join | HeartbeatKind::Recovery => return None,
             HeartbeatKind::Resumed { remaining } => remaining,
             // A client that asks early wants an answer.
-            HeartbeatKind::Regular { elapsed, announced } if !self.is_waiting() && elapsed < announced / 2 => {
+            HeartbeatKind::Regular { elapsed, announced }
+                if !self.is_waiting() && elapsed < announced / 2 =>
+            {
                 return None;
             }
-            HeartbeatKind::Regular { announced, .. } => announced.saturating_sub(MARGIN_MIN.max(announced / 10)),
+            HeartbeatKind::Regular { announced, .. } => {
+                announced.saturating_sub(MARGIN_MIN.max(announced / 10))
+            }
         };
         // Some clients count the interval from the response, and the session must outlast both.
-        let mut hold = limit.min(self.settings.session_timeout.saturating_sub(self.settings.heartbeat_interval) / 2);
+        let mut hold = limit.min(
+            self.settings
+                .session_timeout
+                .saturating_sub(self.settings.heartbeat_interval)
+                / 2,
+        );
         let until_change = self.next_target.filter(|_| !self.awaits_partitions);
         if self.is_waiting() {
             hold = hold.min(until_change.unwrap_or_default() + WAITING_INTERVAL - MARGIN_MIN);

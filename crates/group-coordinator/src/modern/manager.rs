@@ -63,9 +63,14 @@ impl<G: ModernGroup> ModernGroupManager<G> {
         group_id: &str,
     ) -> Draft<'a, G> {
         let former = groups.get(group_id);
-        let known = self.sessions.get(group_id).and_then(|it| it.metadata.as_ref()?.current_settings());
+        let known = self
+            .sessions
+            .get(group_id)
+            .and_then(|it| it.metadata.as_ref()?.current_settings());
         Draft {
-            group: former.and_then(G::of).map_or_else(|| Cow::Owned(G::new(group_id.into())), Cow::Borrowed),
+            group: former
+                .and_then(G::of)
+                .map_or_else(|| Cow::Owned(G::new(group_id.into())), Cow::Borrowed),
             former,
             records: Vec::new(),
             may_be_split: true,
@@ -77,7 +82,11 @@ impl<G: ModernGroup> ModernGroupManager<G> {
             visible: TopicFilter::default(),
             sessions: &mut self.sessions,
             hashes: &mut self.topic_hashes,
-            metadata: if known.is_some() { MetadataRefresh::NotNeeded } else { MetadataRefresh::Due },
+            metadata: if known.is_some() {
+                MetadataRefresh::NotNeeded
+            } else {
+                MetadataRefresh::Due
+            },
             has_hidden_matches: false,
             has_other_subscription: false,
             memory: context.effects.memory,
@@ -87,7 +96,10 @@ impl<G: ModernGroup> ModernGroupManager<G> {
     /// Identifies a heartbeat that arrives at `now`.
     pub(crate) fn next_arrival(&mut self, now: Instant) -> HeartbeatArrival {
         self.heartbeat_count += 1;
-        HeartbeatArrival { number: self.heartbeat_count, at: now }
+        HeartbeatArrival {
+            number: self.heartbeat_count,
+            at: now,
+        }
     }
 
     /// Extends the session of a member that had nothing to do at its previous heartbeat, if nothing has changed since.
@@ -129,11 +141,13 @@ impl<G: ModernGroup> ModernGroupManager<G> {
         };
         let session = sessions.of(member_id, now);
         session.timer_at = None;
-        session
-            .pending_step
-            .take_if(|(step, _)| *step == RebalanceStep::Revoke && !group.has_pending_revocation(member_id));
+        session.pending_step.take_if(|(step, _)| {
+            *step == RebalanceStep::Revoke && !group.has_pending_revocation(member_id)
+        });
         let missed = match session.pending_step.filter(|(_, at)| *at <= now) {
-            Some((RebalanceStep::Revoke, _)) => MissedDeadline::Step(RebalanceReason::MissedRevocation),
+            Some((RebalanceStep::Revoke, _)) => {
+                MissedDeadline::Step(RebalanceReason::MissedRevocation)
+            }
             Some((RebalanceStep::Join, _)) => MissedDeadline::Step(RebalanceReason::MissedJoin),
             Some((RebalanceStep::Sync, _)) => MissedDeadline::Step(RebalanceReason::MissedSync),
             None if session.expires_at <= now => MissedDeadline::Session,
@@ -142,14 +156,22 @@ impl<G: ModernGroup> ModernGroupManager<G> {
                 return None;
             }
         };
-        let timer = GroupTimer::MemberDeadline { group_id: Arc::clone(group_id), member_id: Arc::clone(member_id) };
-        context.effects.set_timer(timer, *session.timer_at.insert(now + REMOVAL_RETRY_AFTER));
+        let timer = GroupTimer::MemberDeadline {
+            group_id: Arc::clone(group_id),
+            member_id: Arc::clone(member_id),
+        };
+        context
+            .effects
+            .set_timer(timer, *session.timer_at.insert(now + REMOVAL_RETRY_AFTER));
         Some(missed)
     }
 
     /// Wakes a held heartbeat to compute the target assignment that a group has been waiting for.
     pub(crate) fn assignment_interval_ended(&mut self, groups: &Groups, group_id: &str) {
-        if groups.get(group_id).and_then(G::of).is_some_and(G::needs_target)
+        if groups
+            .get(group_id)
+            .and_then(G::of)
+            .is_some_and(G::needs_target)
             && let Some(sessions) = self.sessions.get_mut(group_id)
         {
             sessions.wake_any();
@@ -176,7 +198,10 @@ impl<G: ModernGroup> ModernGroupManager<G> {
 
     /// An estimate of the memory of the sessions, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.sessions.values().map(|sessions| entry_bytes::<Arc<str>, GroupSessions>() + sessions.memory_bytes()).sum()
+        self.sessions
+            .values()
+            .map(|sessions| entry_bytes::<Arc<str>, GroupSessions>() + sessions.memory_bytes())
+            .sum()
     }
 
     /// Whether a group has members, or has had one within the last session timeout.

@@ -14,9 +14,20 @@ pub(crate) struct TopicHashes(BTreeMap<TopicName, u64>);
 
 impl TopicHashes {
     /// The hash of those of the sorted `names` that exist, or 0 if none does.
-    pub(crate) fn of_all<'a>(&mut self, names: impl Iterator<Item = &'a str>, cluster: &dyn ClusterView) -> i64 {
-        let hashes: Vec<u8> = names.filter_map(|name| self.of(name, cluster)).flat_map(u64::to_le_bytes).collect();
-        if hashes.is_empty() { 0 } else { XxHash3_64::oneshot(&hashes).cast_signed() }
+    pub(crate) fn of_all<'a>(
+        &mut self,
+        names: impl Iterator<Item = &'a str>,
+        cluster: &dyn ClusterView,
+    ) -> i64 {
+        let hashes: Vec<u8> = names
+            .filter_map(|name| self.of(name, cluster))
+            .flat_map(u64::to_le_bytes)
+            .collect();
+        if hashes.is_empty() {
+            0
+        } else {
+            XxHash3_64::oneshot(&hashes).cast_signed()
+        }
     }
 
     pub(crate) fn forget(&mut self, change: &MetadataChange) {
@@ -57,9 +68,13 @@ fn hash_of(topic: &KnownTopic, cluster: &dyn ClusterView) -> u64 {
 
 /// A string as Kafka hashes it: UTF-16, followed by the length.
 fn text(text: &str) -> impl Iterator<Item = u8> {
-    text.encode_utf16().flat_map(u16::to_le_bytes).chain(length(text))
+    text.encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .chain(length(text))
 }
 
 fn length(text: &str) -> [u8; 4] {
-    u32::try_from(text.encode_utf16().count()).unwrap_or(u32::MAX).to_le_bytes()
+    u32::try_from(text.encode_utf16().count())
+        .unwrap_or(u32::MAX)
+        .to_le_bytes()
 }

@@ -19,24 +19,34 @@ pub(crate) trait CommittingGroup: ModernGroup {
     fn validate_commit(&self, commit: &Commit) -> Result<(), ErrorCode> {
         let (epoch, is_transactional) = (commit.generation_id, commit.transaction.is_some());
         // The producer of a transaction may be an old one, which does not know the member.
-        let is_anonymous = epoch == -1 && commit.member_id.is_empty() && commit.instance_id.is_none();
+        let is_anonymous =
+            epoch == -1 && commit.member_id.is_empty() && commit.instance_id.is_none();
         if (epoch < 0 && self.member_count() == 0) || (is_transactional && is_anonymous) {
             return Ok(());
         }
-        let id = self.member_id(&commit.member_id).ok_or(ErrorCode::UnknownMemberId)?;
+        let id = self
+            .member_id(&commit.member_id)
+            .ok_or(ErrorCode::UnknownMemberId)?;
         if !commit.knows_member_epochs && !is_transactional && !self.is_classic(id) {
             return Err(ErrorCode::UnsupportedVersion);
         }
         let has_kept = |topic: &CommitTopic| {
             let mut partitions = topic.partitions.iter();
-            partitions.all(|it| self.assigned_since(id, topic, it.partition).is_some_and(|since| since <= epoch))
+            partitions.all(|it| {
+                self.assigned_since(id, topic, it.partition)
+                    .is_some_and(|since| since <= epoch)
+            })
         };
         let known = self.member_epoch(id);
         if epoch == known || (epoch < known && commit.topics.iter().all(has_kept)) {
             return Ok(());
         }
         let expects_generations = !commit.knows_member_epochs || self.is_classic(id);
-        Err(if expects_generations { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch })
+        Err(if expects_generations {
+            ErrorCode::IllegalGeneration
+        } else {
+            ErrorCode::StaleMemberEpoch
+        })
     }
 
     /// A fetch that names a member needs its exact epoch.
@@ -49,6 +59,10 @@ pub(crate) trait CommittingGroup: ModernGroup {
         if self.member_epoch(id) == fetch.member_epoch {
             return Ok(());
         }
-        Err(if self.is_classic(id) { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch })
+        Err(if self.is_classic(id) {
+            ErrorCode::IllegalGeneration
+        } else {
+            ErrorCode::StaleMemberEpoch
+        })
     }
 }

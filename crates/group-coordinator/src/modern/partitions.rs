@@ -23,5 +23,7 @@ pub(crate) fn by_topic<'a>(
 
 /// The partitions of one topic in a message or record.
 pub(crate) fn of_topic(topic: Uuid, numbers: &[i32]) -> impl Iterator<Item = Partition> {
-    numbers.iter().map(move |number| (TopicId(topic), PartitionIndex(*number)))
+    numbers
+        .iter()
+        .map(move |number| (TopicId(topic), PartitionIndex(*number)))
 }

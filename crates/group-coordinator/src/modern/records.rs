@@ -21,7 +21,11 @@ pub(crate) fn read<M: Message>(value: Option<&Bytes>) -> Result<Option<M>, Decod
 }
 
 /// Sets or removes an entry, and returns the former value.
-pub(crate) fn replace<V>(map: &mut Map<Arc<str>, Arc<V>>, key: &Arc<str>, value: Option<&Arc<V>>) -> Option<Arc<V>> {
+pub(crate) fn replace<V>(
+    map: &mut Map<Arc<str>, Arc<V>>,
+    key: &Arc<str>,
+    value: Option<&Arc<V>>,
+) -> Option<Arc<V>> {
     let former = map.get(key).cloned();
     match value {
         Some(value) => map.insert_mut(Arc::clone(key), Arc::clone(value)),

@@ -56,11 +56,21 @@ pub(crate) struct Session {
 
 impl Session {
     /// Makes sure that the member's timer fires no later than its next deadline.
-    pub(crate) fn schedule_timer(&mut self, group_id: &Arc<str>, member_id: &Arc<str>, effects: &mut GroupEffects) {
-        let due = self.pending_step.map_or(self.expires_at, |(_, at)| at.min(self.expires_at));
+    pub(crate) fn schedule_timer(
+        &mut self,
+        group_id: &Arc<str>,
+        member_id: &Arc<str>,
+        effects: &mut GroupEffects,
+    ) {
+        let due = self
+            .pending_step
+            .map_or(self.expires_at, |(_, at)| at.min(self.expires_at));
         if self.timer_at.is_none_or(|at| at > due) {
             self.timer_at = Some(due);
-            let timer = GroupTimer::MemberDeadline { group_id: Arc::clone(group_id), member_id: Arc::clone(member_id) };
+            let timer = GroupTimer::MemberDeadline {
+                group_id: Arc::clone(group_id),
+                member_id: Arc::clone(member_id),
+            };
             effects.set_timer(timer, due);
         }
     }
@@ -69,8 +79,16 @@ impl Session {
     /// librdkafka goes on with plain heartbeats after one has timed out, so only an acknowledgement shows that a
     /// response has arrived. A heartbeat that follows that response within half of the `interval` is no sign of a
     /// loss.
-    pub(crate) fn sends_assignment(&mut self, needs: bool, interval: Duration, now: Instant) -> bool {
-        let is_missed = !self.has_acknowledged && self.assignment_sent_at.is_none_or(|at| now - at >= interval / 2);
+    pub(crate) fn sends_assignment(
+        &mut self,
+        needs: bool,
+        interval: Duration,
+        now: Instant,
+    ) -> bool {
+        let is_missed = !self.has_acknowledged
+            && self
+                .assignment_sent_at
+                .is_none_or(|at| now - at >= interval / 2);
         if needs || is_missed {
             self.assignment_sent_at = Some(now);
         }
@@ -79,7 +97,9 @@ impl Session {
 
     /// Wakes the held heartbeat, which is then decided again. Returns whether one was still waiting.
     pub(crate) fn wake(&mut self) -> bool {
-        self.hold.take().is_some_and(|(_, wakeup)| wakeup.send(()).is_ok())
+        self.hold
+            .take()
+            .is_some_and(|(_, wakeup)| wakeup.send(()).is_ok())
     }
 }
 
@@ -100,17 +120,19 @@ pub(crate) struct GroupSessions {
 impl GroupSessions {
     /// The session of a member. A new one ends at `now`, until the caller extends it.
     pub(crate) fn of(&mut self, member_id: &Arc<str>, now: Instant) -> &mut Session {
-        self.members.entry(Arc::clone(member_id)).or_insert_with(|| Session {
-            expires_at: now,
-            pending_step: None,
-            timer_at: None,
-            latest: None,
-            has_heard_from_member: false,
-            has_acknowledged: false,
-            assignment_sent_at: None,
-            settled: None,
-            hold: None,
-        })
+        self.members
+            .entry(Arc::clone(member_id))
+            .or_insert_with(|| Session {
+                expires_at: now,
+                pending_step: None,
+                timer_at: None,
+                latest: None,
+                has_heard_from_member: false,
+                has_acknowledged: false,
+                assignment_sent_at: None,
+                settled: None,
+                hold: None,
+            })
     }
 
     pub(crate) fn wake(&mut self, member_id: &str) {
@@ -138,7 +160,8 @@ impl GroupSessions {
         member_id: &Arc<str>,
         partitions: impl Iterator<Item = &'a Partition>,
     ) {
-        self.awaited.extend(partitions.map(|partition| (*partition, Arc::clone(member_id))));
+        self.awaited
+            .extend(partitions.map(|partition| (*partition, Arc::clone(member_id))));
     }
 
     pub(crate) fn released(&mut self, partition: &Partition) {
@@ -150,7 +173,11 @@ impl GroupSessions {
     /// Forgets which partitions members wait for, after a new target. Returns the members whose heartbeats are held.
     pub(crate) fn reset_waiting(&mut self) -> Vec<Arc<str>> {
         self.awaited.clear();
-        self.members.iter().filter(|(_, session)| session.hold.is_some()).map(|(id, _)| Arc::clone(id)).collect()
+        self.members
+            .iter()
+            .filter(|(_, session)| session.hold.is_some())
+            .map(|(id, _)| Arc::clone(id))
+            .collect()
     }
 
     /// An estimate of their memory in bytes. The id of a member that has left is only here.

@@ -20,23 +20,38 @@ impl StaticMembers {
 
     /// Notes a change of a member's instance id. In a compacted log, a successor may have taken the `former` one
     /// already.
-    pub(crate) fn update(&mut self, member_id: &Arc<str>, former: Option<&str>, current: Option<&str>) {
-        if let Some(instance_id) = former.filter(|instance_id| self.get(instance_id) == Some(member_id)) {
+    pub(crate) fn update(
+        &mut self,
+        member_id: &Arc<str>,
+        former: Option<&str>,
+        current: Option<&str>,
+    ) {
+        if let Some(instance_id) =
+            former.filter(|instance_id| self.get(instance_id) == Some(member_id))
+        {
             self.0.remove_mut(instance_id);
         }
         if let Some(instance_id) = current {
-            self.0.insert_mut(instance_id.to_owned(), Arc::clone(member_id));
+            self.0
+                .insert_mut(instance_id.to_owned(), Arc::clone(member_id));
         }
     }
 
     /// An estimate of their memory in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.0.keys().map(|instance_id| SHARED_ENTRY_BYTES + text_bytes(instance_id)).sum()
+        self.0
+            .keys()
+            .map(|instance_id| SHARED_ENTRY_BYTES + text_bytes(instance_id))
+            .sum()
     }
 }
 
 /// The error for a member that joins with the instance id of a `holder` that has not left.
-pub(crate) fn unreleased_instance_id(member_id: &str, instance_id: &str, holder: &str) -> GroupError {
+pub(crate) fn unreleased_instance_id(
+    member_id: &str,
+    instance_id: &str,
+    holder: &str,
+) -> GroupError {
     let message = format!(
         "Static member {member_id} with instance id {instance_id} cannot join the group because the instance id is \
          owned by {holder} member."

@@ -23,7 +23,11 @@ impl NameCounts {
     pub(crate) fn add(&mut self, names: impl IntoIterator<Item = impl AsRef<str>>, change: isize) {
         for name in names {
             let name = name.as_ref();
-            match self.of(name).checked_add_signed(change).expect("only counted names are taken out") {
+            match self
+                .of(name)
+                .checked_add_signed(change)
+                .expect("only counted names are taken out")
+            {
                 0 => drop(self.0.remove_mut(name)),
                 count => self.0.insert_mut(name.to_owned(), count),
             }
@@ -32,7 +36,9 @@ impl NameCounts {
 
     /// An estimate of their memory in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.names().map(|name| SHARED_ENTRY_BYTES + text_bytes(name)).sum()
+        self.names()
+            .map(|name| SHARED_ENTRY_BYTES + text_bytes(name))
+            .sum()
     }
 }
 

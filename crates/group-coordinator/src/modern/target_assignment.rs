@@ -20,7 +20,10 @@ pub(crate) struct TargetAssignment<A> {
 impl<A> TargetAssignment<A> {
     /// The target of a group without records.
     pub(crate) fn new() -> Self {
-        Self { epoch: AssignmentEpoch::INITIAL, members: Map::default() }
+        Self {
+            epoch: AssignmentEpoch::INITIAL,
+            members: Map::default(),
+        }
     }
 
     /// `None` for a member that has joined since the target was computed.
@@ -39,7 +42,9 @@ impl<A> TargetAssignment<A> {
     /// Sets or removes the target of a member.
     pub(crate) fn set(&mut self, member_id: &Arc<str>, target: Option<&Arc<A>>) {
         match target {
-            Some(target) => self.members.insert_mut(Arc::clone(member_id), Arc::clone(target)),
+            Some(target) => self
+                .members
+                .insert_mut(Arc::clone(member_id), Arc::clone(target)),
             None => drop(self.members.remove_mut(member_id)),
         }
     }
@@ -53,7 +58,10 @@ impl<A> TargetAssignment<A> {
 
     /// An estimate of its memory in bytes. `target_bytes` tells what the target of one member points to.
     pub(crate) fn memory_bytes(&self, target_bytes: impl Fn(&A) -> usize) -> usize {
-        self.members.iter().map(|(id, target)| member_entry_bytes::<A>(id) + target_bytes(target)).sum()
+        self.members
+            .iter()
+            .map(|(id, target)| member_entry_bytes::<A>(id) + target_bytes(target))
+            .sum()
     }
 }
 
@@ -61,7 +69,13 @@ impl TargetAssignment<Partitions> {
     /// One more than the highest index of a topic's partitions that a member has, or 0 if none has any.
     pub(crate) fn partition_count(&self, topic: TopicId) -> i32 {
         let all = (topic, PartitionIndex(0))..=(topic, PartitionIndex(i32::MAX));
-        let highest = self.members.values().filter_map(|target| target.range(all.clone()).next_back());
-        highest.map(|(_, index)| index.0.saturating_add(1)).max().unwrap_or(0)
+        let highest = self
+            .members
+            .values()
+            .filter_map(|target| target.range(all.clone()).next_back());
+        highest
+            .map(|(_, index)| index.0.saturating_add(1))
+            .max()
+            .unwrap_or(0)
     }
 }

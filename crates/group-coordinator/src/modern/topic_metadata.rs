@@ -47,7 +47,8 @@ pub(super) enum MetadataRefresh {
 
 impl<G: ModernGroup> Draft<'_, G> {
     pub(crate) fn metadata_hash(&mut self) -> i64 {
-        self.hashes.of_all(self.group.subscribed_topics().names(), self.cluster)
+        self.hashes
+            .of_all(self.group.subscribed_topics().names(), self.cluster)
     }
 
     /// Applies the changes of the metadata since the last call for this group. If its topics have changed, it needs a
@@ -63,12 +64,17 @@ impl<G: ModernGroup> Draft<'_, G> {
             return;
         }
         self.metadata = MetadataRefresh::Done;
-        let known = self.sessions.get(self.group.id()).and_then(|sessions| sessions.metadata.as_ref());
-        let known = known.filter(|known| !(known.has_hidden_matches && known.changes.iter().any(|change| change.acls)));
+        let known = self
+            .sessions
+            .get(self.group.id())
+            .and_then(|sessions| sessions.metadata.as_ref());
+        let known = known.filter(|known| {
+            !(known.has_hidden_matches && known.changes.iter().any(|change| change.acls))
+        });
         self.has_hidden_matches |= known.is_some_and(|known| known.has_hidden_matches);
         let changes = known.map(|known| known.changes.clone());
-        let has_other_topics =
-            update_subscriptions(self, changes.as_deref()) || self.has_other_hash(changes.as_deref());
+        let has_other_topics = update_subscriptions(self, changes.as_deref())
+            || self.has_other_hash(changes.as_deref());
         // Another subscription changes the hash, too.
         if has_other_topics && self.causes.is_empty() {
             self.causes = self.describe_changes(changes.as_deref().unwrap_or_default());
@@ -79,8 +85,16 @@ impl<G: ModernGroup> Draft<'_, G> {
     fn describe_changes(&self, changes: &[Arc<MetadataChange>]) -> Vec<Cause> {
         // A topic that an expression has matched is no longer subscribed once it is deleted.
         let groups = [Some(&*self.group), self.former.and_then(G::of)];
-        let is_subscribed = |name: &&str| groups.iter().flatten().any(|group| group.subscribed_topics().of(name) > 0);
-        let names = changes.iter().flat_map(|change| &change.topics).map(|name| name.as_str());
+        let is_subscribed = |name: &&str| {
+            groups
+                .iter()
+                .flatten()
+                .any(|group| group.subscribed_topics().of(name) > 0)
+        };
+        let names = changes
+            .iter()
+            .flat_map(|change| &change.topics)
+            .map(|name| name.as_str());
         let names: BTreeSet<&str> = names.filter(is_subscribed).collect();
         let reason = |name: &str| match self.cluster.topic(name) {
             None => RebalanceReason::TopicsDeleted,
@@ -92,24 +106,39 @@ impl<G: ModernGroup> Draft<'_, G> {
                 _ => RebalanceReason::TopicsChanged,
             },
         };
-        let changes: Vec<_> = names.into_iter().take(EXAMINED_TOPICS_MAX).map(|name| (reason(name), name)).collect();
-        if changes.is_empty() { vec![Cause::new(RebalanceReason::TopicsChanged)] } else { Cause::of_topics(&changes) }
+        let changes: Vec<_> = names
+            .into_iter()
+            .take(EXAMINED_TOPICS_MAX)
+            .map(|name| (reason(name), name))
+            .collect();
+        if changes.is_empty() {
+            vec![Cause::new(RebalanceReason::TopicsChanged)]
+        } else {
+            Cause::of_topics(&changes)
+        }
     }
 
     fn has_other_hash(&mut self, changes: Option<&[Arc<MetadataChange>]>) -> bool {
         let subscribed = self.group.subscribed_topics();
-        let matters =
-            |change: &Arc<MetadataChange>| change.racks || change.topics.iter().any(|name| subscribed.of(name) > 0);
+        let matters = |change: &Arc<MetadataChange>| {
+            change.racks || change.topics.iter().any(|name| subscribed.of(name) > 0)
+        };
         changes.is_none_or(|changes| changes.iter().any(matters))
             && self.metadata_hash() != self.group.epoch().metadata_hash
     }
 
     /// Remembers what the decision has learned of the metadata.
     pub(super) fn remember_metadata(&mut self) {
-        let Some(sessions) = self.sessions.get_mut(self.group.id()) else { return };
+        let Some(sessions) = self.sessions.get_mut(self.group.id()) else {
+            return;
+        };
         let (settings, has_hidden_matches) = (self.settings, self.has_hidden_matches);
         if self.metadata == MetadataRefresh::Done {
-            sessions.metadata = Some(KnownMetadata { settings, changes: Vec::new(), has_hidden_matches });
+            sessions.metadata = Some(KnownMetadata {
+                settings,
+                changes: Vec::new(),
+                has_hidden_matches,
+            });
         } else if let Some(known) = &mut sessions.metadata {
             known.has_hidden_matches |= has_hidden_matches;
         }

@@ -34,7 +34,9 @@ pub(super) struct OffsetAdmission<'a> {
 impl<'a> OffsetAdmission<'a> {
     /// `offsets` are those that the group has.
     pub(super) fn new(commit: &'a Commit, offsets: Option<&'a Offsets>, topic: &str) -> Self {
-        let stored = offsets.and_then(|offsets| offsets.topic(topic)).map(|(_, partitions)| partitions);
+        let stored = offsets
+            .and_then(|offsets| offsets.topic(topic))
+            .map(|(_, partitions)| partitions);
         let mut first_bytes = 0;
         if stored.is_none() {
             first_bytes += first_of_topic_bytes(topic);
@@ -42,21 +44,44 @@ impl<'a> OffsetAdmission<'a> {
         if offsets.is_none() {
             first_bytes += first_of_group_bytes(&commit.group_id);
         }
-        Self { commit, stored, first_bytes }
+        Self {
+            commit,
+            stored,
+            first_bytes,
+        }
     }
 
     /// Takes the memory for an offset. Returns `false` if there is not enough.
     pub(super) fn admit(&mut self, partition: &CommitPartition, memory: &mut Allowance) -> bool {
         let is_member = self.commit.generation_id >= 0;
         let metadata_bytes = block_bytes(partition.metadata.len());
-        let (growth, mut bytes) = match self.stored.and_then(|stored| stored.get(&partition.partition)) {
+        let (growth, mut bytes) = match self
+            .stored
+            .and_then(|stored| stored.get(&partition.partition))
+        {
             Some(known) => {
-                let further_bytes = metadata_bytes.saturating_sub(block_bytes(known.metadata.len()));
-                (if is_member || further_bytes == 0 { Growth::Running } else { Growth::New }, further_bytes)
+                let further_bytes =
+                    metadata_bytes.saturating_sub(block_bytes(known.metadata.len()));
+                (
+                    if is_member || further_bytes == 0 {
+                        Growth::Running
+                    } else {
+                        Growth::New
+                    },
+                    further_bytes,
+                )
             }
             None => {
-                let bytes = self.first_bytes + entry_bytes::<i32, CommittedOffset>() + metadata_bytes;
-                (if is_member { Growth::Joining } else { Growth::New }, bytes)
+                let bytes =
+                    self.first_bytes + entry_bytes::<i32, CommittedOffset>() + metadata_bytes;
+                (
+                    if is_member {
+                        Growth::Joining
+                    } else {
+                        Growth::New
+                    },
+                    bytes,
+                )
             }
         };
         if self.commit.transaction.is_some() {

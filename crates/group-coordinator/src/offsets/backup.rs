@@ -56,26 +56,55 @@ impl SavedOffsets {
     pub fn decode_all(backup: &Bytes) -> Result<Vec<Self>, DecodeError> {
         let (mut reader, mut all) = (Reader::new(backup), Vec::new());
         while reader.remaining() > 0 {
-            let (group_id, topic, mut partitions) = (reader.string(true)?, reader.string(true)?, Vec::new());
+            let (group_id, topic, mut partitions) =
+                (reader.string(true)?, reader.string(true)?, Vec::new());
             for _ in 0..reader.int32()? {
-                let (topic_id, partition, offset) = (reader.uuid()?, reader.int32()?, reader.int64()?);
-                partitions.push(SavedOffset { topic_id, partition, offset, metadata: reader.string(true)? });
+                let (topic_id, partition, offset) =
+                    (reader.uuid()?, reader.int32()?, reader.int64()?);
+                partitions.push(SavedOffset {
+                    topic_id,
+                    partition,
+                    offset,
+                    metadata: reader.string(true)?,
+                });
             }
-            all.push(Self { group_id, topic, partitions });
+            all.push(Self {
+                group_id,
+                topic,
+                partitions,
+            });
         }
         Ok(all)
     }
 
     /// The keys and values for `__consumer_offsets` that commit them at `now_ms`, from which their retention counts.
     pub fn to_records(&self, now_ms: i64) -> impl Iterator<Item = (Bytes, Bytes)> {
-        self.partitions.iter().cloned().map(move |SavedOffset { topic_id, partition, offset, metadata }| {
-            let committed =
-                Some(CommittedOffset { offset, metadata, commit_timestamp_ms: now_ms, topic_id, ..Default::default() });
-            let (group_id, topic) = (self.group_id.as_str().into(), self.topic.as_str().into());
-            let (mut key, mut value) = (Writer::new(), Writer::new());
-            GroupRecord::Offset(OffsetRecord { group_id, topic, partition, committed }).encode(&mut key, &mut value);
-            (key.into_bytes(), value.into_bytes())
-        })
+        self.partitions.iter().cloned().map(
+            move |SavedOffset {
+                      topic_id,
+                      partition,
+                      offset,
+                      metadata,
+                  }| {
+                let committed = Some(CommittedOffset {
+                    offset,
+                    metadata,
+                    commit_timestamp_ms: now_ms,
+                    topic_id,
+                    ..Default::default()
+                });
+                let (group_id, topic) = (self.group_id.as_str().into(), self.topic.as_str().into());
+                let (mut key, mut value) = (Writer::new(), Writer::new());
+                GroupRecord::Offset(OffsetRecord {
+                    group_id,
+                    topic,
+                    partition,
+                    committed,
+                })
+                .encode(&mut key, &mut value);
+                (key.into_bytes(), value.into_bytes())
+            },
+        )
     }
 }
 

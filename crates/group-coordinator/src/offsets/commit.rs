@@ -60,7 +60,12 @@ impl OffsetManager {
     ///
     /// # Errors
     /// If the caller may not commit for the group.
-    pub(crate) fn commit(&self, groups: &mut Groups, context: &mut Context<'_>, commit: &Commit) -> CommitResult {
+    pub(crate) fn commit(
+        &self,
+        groups: &mut Groups,
+        context: &mut Context<'_>,
+        commit: &Commit,
+    ) -> CommitResult {
         self.commit_as(groups, context, commit, false)
     }
 
@@ -79,7 +84,12 @@ impl OffsetManager {
             None if commit.knows_member_epochs => return Err(ErrorCode::GroupIdNotFound),
             None => return Err(ErrorCode::IllegalGeneration),
         };
-        let Context { config, now, effects, .. } = context;
+        let Context {
+            config,
+            now,
+            effects,
+            ..
+        } = context;
         if let Some(producer) = commit.transaction {
             effects.write_in_transaction(producer);
         }
@@ -89,15 +99,28 @@ impl OffsetManager {
         for topic in &commit.topics {
             let stored = offsets.and_then(|offsets| offsets.stored_name(&topic.name));
             let name = stored.unwrap_or(&topic.name);
-            let mut admission =
-                effects.memory.is_limited().then(|| OffsetAdmission::new(commit, offsets, name.as_str()));
+            let mut admission = effects
+                .memory
+                .is_limited()
+                .then(|| OffsetAdmission::new(commit, offsets, name.as_str()));
             for partition in &topic.partitions {
                 if is_longer_than(&partition.metadata, metadata_length_max) {
-                    refused.push((topic.index, partition.index, ErrorCode::OffsetMetadataTooLarge));
+                    refused.push((
+                        topic.index,
+                        partition.index,
+                        ErrorCode::OffsetMetadataTooLarge,
+                    ));
                     continue;
                 }
-                if admission.as_mut().is_some_and(|admission| !admission.admit(partition, &mut effects.memory)) {
-                    refused.push((topic.index, partition.index, ErrorCode::CoordinatorLoadInProgress));
+                if admission
+                    .as_mut()
+                    .is_some_and(|admission| !admission.admit(partition, &mut effects.memory))
+                {
+                    refused.push((
+                        topic.index,
+                        partition.index,
+                        ErrorCode::CoordinatorLoadInProgress,
+                    ));
                     continue;
                 }
                 effects.append(GroupRecord::Offset(OffsetRecord {
@@ -109,7 +132,9 @@ impl OffsetManager {
                         leader_epoch: partition.leader_epoch,
                         metadata: partition.metadata.clone(),
                         commit_timestamp_ms: now.wall_ms,
-                        expire_timestamp_ms: commit.retention_ms.map(|retention| now.wall_ms.saturating_add(retention)),
+                        expire_timestamp_ms: commit
+                            .retention_ms
+                            .map(|retention| now.wall_ms.saturating_add(retention)),
                         topic_id: topic.topic_id,
                         is_copied,
                         record_offset: -1,

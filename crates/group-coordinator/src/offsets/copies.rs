@@ -31,7 +31,9 @@ impl OffsetManager {
     pub(crate) fn own(&self, groups: &Groups, topics: &BTreeMap<TopicId, i64>) -> Vec<OwnOffset> {
         let is_own = |it: &CommittedOffset| {
             !it.is_copied
-                && topics.get(&TopicId(it.topic_id)).is_some_and(|since_ms| it.commit_timestamp_ms >= *since_ms)
+                && topics
+                    .get(&TopicId(it.topic_id))
+                    .is_some_and(|since_ms| it.commit_timestamp_ms >= *since_ms)
         };
         let mut found = Vec::new();
         for (group_id, offsets) in self.committed.groups() {
@@ -46,7 +48,9 @@ impl OffsetManager {
             }
         }
         for group in groups.iter() {
-            let partitions = initialized_partitions(Some(group)).into_iter().filter(|(id, _)| topics.contains_key(id));
+            let partitions = initialized_partitions(Some(group))
+                .into_iter()
+                .filter(|(id, _)| topics.contains_key(id));
             found.extend(partitions.map(|(topic_id, index)| OwnOffset {
                 group_id: group.id().to_string(),
                 is_share_group: true,
@@ -62,29 +66,56 @@ impl OffsetManager {
         &self,
         groups: &mut Groups,
         context: &mut Context<'_>,
-        CopiedCommit { mut commit, overrides_before_ms }: CopiedCommit,
+        CopiedCommit {
+            mut commit,
+            overrides_before_ms,
+        }: CopiedCommit,
         mirrored: &TopicFilter,
     ) -> ErrorCode {
-        if !commit.topics.iter().all(|topic| mirrored.includes(&topic.name)) {
+        if !commit
+            .topics
+            .iter()
+            .all(|topic| mirrored.includes(&topic.name))
+        {
             return ErrorCode::OperationNotAttempted;
         }
         // A copy would be the later record, and so void the offsets of an open transaction.
-        if groups.get(&commit.group_id).is_some_and(|it| !it.is_empty()) || self.has_pending_offsets(&commit.group_id) {
+        if groups
+            .get(&commit.group_id)
+            .is_some_and(|it| !it.is_empty())
+            || self.has_pending_offsets(&commit.group_id)
+        {
             return ErrorCode::NonEmptyGroup;
         }
-        let age_max_ms = i64::try_from(context.config.offsets_retention.as_millis() / 2).unwrap_or(i64::MAX);
+        let age_max_ms =
+            i64::try_from(context.config.offsets_retention.as_millis() / 2).unwrap_or(i64::MAX);
         let mut outcome = ErrorCode::None;
         for (topic, before_ms) in commit.topics.iter_mut().zip(overrides_before_ms) {
             topic.partitions.retain(|copied| {
-                let stored = self.committed.get(&commit.group_id, &topic.name, copied.partition);
-                let is_own = |it: &&CommittedOffset| !it.is_copied && it.commit_timestamp_ms >= before_ms;
-                let own = stored.filter(is_own).filter(|own| own.is_of_topic(topic.topic_id));
+                let stored = self
+                    .committed
+                    .get(&commit.group_id, &topic.name, copied.partition);
+                let is_own =
+                    |it: &&CommittedOffset| !it.is_copied && it.commit_timestamp_ms >= before_ms;
+                let own = stored
+                    .filter(is_own)
+                    .filter(|own| own.is_of_topic(topic.topic_id));
                 if own.is_some_and(|own| own.offset > copied.offset) {
-                    outcome = if copied.offset < 0 { outcome } else { AHEAD_OF_SOURCE };
+                    outcome = if copied.offset < 0 {
+                        outcome
+                    } else {
+                        AHEAD_OF_SOURCE
+                    };
                     return false;
                 }
                 if copied.offset < 0 {
-                    let deletion = |_| tombstone(&commit.group_id.as_str().into(), &topic.name, copied.partition);
+                    let deletion = |_| {
+                        tombstone(
+                            &commit.group_id.as_str().into(),
+                            &topic.name,
+                            copied.partition,
+                        )
+                    };
                     context.effects.records.extend(stored.map(deletion));
                     return false;
                 }
@@ -96,7 +127,11 @@ impl OffsetManager {
                     stored.offset == copied.offset
                         && (is_same_copy || own.is_some())
                         && stored.expire_timestamp_ms.is_none()
-                        && context.now.wall_ms.saturating_sub(stored.commit_timestamp_ms) < age_max_ms
+                        && context
+                            .now
+                            .wall_ms
+                            .saturating_sub(stored.commit_timestamp_ms)
+                            < age_max_ms
                 })
             });
         }

@@ -2,7 +2,9 @@
 
 use dohle_model::{TopicName, Uuid};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
+use dohle_protocol::messages::offset_delete_response::{
+    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
+};
 use dohle_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
 use super::{OffsetManager, tombstone};
@@ -12,11 +14,17 @@ use crate::groups::Groups;
 
 impl OffsetManager {
     /// Removes the offsets of deleted topics.
-    pub(crate) fn delete_offsets_of_topics(&self, deleted: &[(TopicName, Uuid)], effects: &mut GroupEffects) {
+    pub(crate) fn delete_offsets_of_topics(
+        &self,
+        deleted: &[(TopicName, Uuid)],
+        effects: &mut GroupEffects,
+    ) {
         effects.allow_split();
         for (name, id) in deleted {
             for (group_id, offsets) in self.committed.groups() {
-                let Some((topic, partitions)) = offsets.topic(name) else { continue };
+                let Some((topic, partitions)) = offsets.topic(name) else {
+                    continue;
+                };
                 for (partition, committed) in partitions {
                     if committed.is_of_topic(*id) {
                         effects.append(tombstone(group_id, topic, *partition));
@@ -25,15 +33,26 @@ impl OffsetManager {
             }
             for pending in self.pending.iter() {
                 if pending.topic == *name && pending.committed.is_of_topic(*id) {
-                    effects.append(tombstone(&pending.group_id, &pending.topic, pending.partition));
+                    effects.append(tombstone(
+                        &pending.group_id,
+                        &pending.topic,
+                        pending.partition,
+                    ));
                 }
             }
         }
     }
 
     /// Deletes an empty group and its offsets (DeleteGroups).
-    pub(crate) fn delete_group(&self, groups: &Groups, group_id: &str, effects: &mut GroupEffects) -> ErrorCode {
-        let Some(group) = groups.get(group_id) else { return ErrorCode::GroupIdNotFound };
+    pub(crate) fn delete_group(
+        &self,
+        groups: &Groups,
+        group_id: &str,
+        effects: &mut GroupEffects,
+    ) -> ErrorCode {
+        let Some(group) = groups.get(group_id) else {
+            return ErrorCode::GroupIdNotFound;
+        };
         // The state of a share group is deleted first. If it has some now, the group has been used since.
         if !group.is_empty() || group.has_share_state() {
             return ErrorCode::NonEmptyGroup;
@@ -45,7 +64,11 @@ impl OffsetManager {
             }
         }
         for pending in self.pending.of_group(group_id) {
-            if self.committed.get(group_id, &pending.topic, pending.partition).is_none() {
+            if self
+                .committed
+                .get(group_id, &pending.topic, pending.partition)
+                .is_none()
+            {
                 effects.append(tombstone(group.id(), &pending.topic, pending.partition));
             }
         }
@@ -60,9 +83,14 @@ impl OffsetManager {
         request: OffsetDeleteRequest,
         effects: &mut GroupEffects,
     ) -> OffsetDeleteResponse {
-        let refuse =
-            |code: ErrorCode| OffsetDeleteResponse { error_code: code.code(), ..OffsetDeleteResponse::default() };
-        let Some(group) = groups.get(&request.group_id).filter(|group| !matches!(group, Group::Share(_))) else {
+        let refuse = |code: ErrorCode| OffsetDeleteResponse {
+            error_code: code.code(),
+            ..OffsetDeleteResponse::default()
+        };
+        let Some(group) = groups
+            .get(&request.group_id)
+            .filter(|group| !matches!(group, Group::Share(_)))
+        else {
             return refuse(ErrorCode::GroupIdNotFound);
         };
         if !group.is_empty() && !group.has_known_subscriptions() {
@@ -73,18 +101,33 @@ impl OffsetManager {
         let mut response = OffsetDeleteResponse::default();
         for topic in request.topics {
             let name = TopicName::from(topic.name.as_str());
-            let code = if group.is_reading(&topic.name) { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
+            let code = if group.is_reading(&topic.name) {
+                ErrorCode::GroupSubscribedToTopic
+            } else {
+                ErrorCode::None
+            };
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in topic.partitions {
                 let partition_index = partition.partition_index;
-                let exists = self.committed.get(group_id, &topic.name, partition_index).is_some()
-                    || self.pending.contains(group_id, &topic.name, partition_index);
+                let exists = self
+                    .committed
+                    .get(group_id, &topic.name, partition_index)
+                    .is_some()
+                    || self
+                        .pending
+                        .contains(group_id, &topic.name, partition_index);
                 if code == ErrorCode::None && exists {
                     effects.append(tombstone(group_id, &name, partition_index));
                 }
-                partitions.push(OffsetDeleteResponsePartition { partition_index, error_code: code.code() });
+                partitions.push(OffsetDeleteResponsePartition {
+                    partition_index,
+                    error_code: code.code(),
+                });
             }
-            response.topics.push(OffsetDeleteResponseTopic { name: topic.name, partitions });
+            response.topics.push(OffsetDeleteResponseTopic {
+                name: topic.name,
+                partitions,
+            });
         }
         response
     }

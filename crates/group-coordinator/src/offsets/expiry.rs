@@ -13,9 +13,10 @@ use crate::inputs::GroupTimer;
 
 /// Schedules the next check for expired offsets.
 pub(crate) fn schedule_expiry(context: &mut Context<'_>) {
-    context
-        .effects
-        .set_timer(GroupTimer::Expiry, context.now.instant + context.config.offsets_retention_check_interval);
+    context.effects.set_timer(
+        GroupTimer::Expiry,
+        context.now.instant + context.config.offsets_retention_check_interval,
+    );
 }
 
 impl OffsetManager {
@@ -30,7 +31,12 @@ impl OffsetManager {
         just_copied: &BTreeSet<TopicId>,
         now_ms: i64,
     ) {
-        let Context { config, cluster, effects, .. } = context;
+        let Context {
+            config,
+            cluster,
+            effects,
+            ..
+        } = context;
         effects.allow_split();
         let retention_ms = i64::try_from(config.offsets_retention.as_millis()).unwrap_or(i64::MAX);
         for group in groups.iter() {
@@ -45,20 +51,25 @@ impl OffsetManager {
                     // return with a backup of the metadata.
                     let is_current = id.is_some_and(|id| committed.is_of_topic(id));
                     let unused_since = if is_current {
-                        group.unused_since_ms(topic, committed).and_then(|since| match mirroring {
-                            None => Some(since),
-                            Some(Mirroring::Following) => {
-                                is_just_copied.then(|| since.max(committed.commit_timestamp_ms))
-                            }
-                            Some(Mirroring::StoppedAt(stopped_at)) => Some(since.max(stopped_at)),
-                        })
+                        group
+                            .unused_since_ms(topic, committed)
+                            .and_then(|since| match mirroring {
+                                None => Some(since),
+                                Some(Mirroring::Following) => {
+                                    is_just_copied.then(|| since.max(committed.commit_timestamp_ms))
+                                }
+                                Some(Mirroring::StoppedAt(stopped_at)) => {
+                                    Some(since.max(stopped_at))
+                                }
+                            })
                     } else {
                         Some(committed.commit_timestamp_ms)
                     };
-                    let expired = unused_since.is_some_and(|since| match committed.expire_timestamp_ms {
-                        Some(expires_at) => now_ms >= expires_at,
-                        None => now_ms.saturating_sub(since) >= retention_ms,
-                    });
+                    let expired =
+                        unused_since.is_some_and(|since| match committed.expire_timestamp_ms {
+                            Some(expires_at) => now_ms >= expires_at,
+                            None => now_ms.saturating_sub(since) >= retention_ms,
+                        });
                     if expired && !self.pending.contains(group_id, topic, *partition) {
                         effects.append(tombstone(group_id, topic, *partition));
                     } else {

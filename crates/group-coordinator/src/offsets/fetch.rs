@@ -37,11 +37,20 @@ pub(crate) struct FetchTopic {
 
 impl OffsetManager {
     /// Returns the requested offsets. A group, topic or partition without offsets yields -1 and no error.
-    pub(crate) fn fetch(&self, groups: &Groups, cluster: &dyn ClusterView, fetch: Fetch) -> OffsetFetchResponseGroup {
+    pub(crate) fn fetch(
+        &self,
+        groups: &Groups,
+        cluster: &dyn ClusterView,
+        fetch: Fetch,
+    ) -> OffsetFetchResponseGroup {
         if let Some(group) = groups.get(&fetch.group_id)
             && let Err(code) = group.validate_fetch(&fetch)
         {
-            return OffsetFetchResponseGroup { group_id: fetch.group_id, topics: Vec::new(), error_code: code.code() };
+            return OffsetFetchResponseGroup {
+                group_id: fetch.group_id,
+                topics: Vec::new(),
+                error_code: code.code(),
+            };
         }
         let offsets = self.committed.of_group(&fetch.group_id);
         let offset_of = |topic: &str, partition: i32, committed: Option<&CommittedOffset>| {
@@ -58,19 +67,31 @@ impl OffsetManager {
             Some(topics) => refused_last(topics)
                 .map(|topic| {
                     let stored = offsets.and_then(|offsets| offsets.topic(&topic.name));
-                    let id =
-                        if topic.topic_id.is_zero() { current_id(cluster, &topic.name) } else { Some(topic.topic_id) };
-                    let partitions = topic.partitions.iter().map(|partition| match topic.refused {
-                        Some(code) => partition_without_offset(*partition, code),
-                        None => {
-                            let committed = stored
-                                .and_then(|(_, partitions)| partitions.get(partition))
-                                .filter(|committed| id.is_some_and(|id| committed.is_of_topic(id)));
-                            offset_of(&topic.name, *partition, committed)
-                        }
-                    });
+                    let id = if topic.topic_id.is_zero() {
+                        current_id(cluster, &topic.name)
+                    } else {
+                        Some(topic.topic_id)
+                    };
+                    let partitions = topic
+                        .partitions
+                        .iter()
+                        .map(|partition| match topic.refused {
+                            Some(code) => partition_without_offset(*partition, code),
+                            None => {
+                                let committed = stored
+                                    .and_then(|(_, partitions)| partitions.get(partition))
+                                    .filter(|committed| {
+                                        id.is_some_and(|id| committed.is_of_topic(id))
+                                    });
+                                offset_of(&topic.name, *partition, committed)
+                            }
+                        });
                     let partitions = partitions.collect();
-                    OffsetFetchResponseTopics { name: topic.name, topic_id: topic.topic_id, partitions }
+                    OffsetFetchResponseTopics {
+                        name: topic.name,
+                        topic_id: topic.topic_id,
+                        partitions,
+                    }
                 })
                 .collect(),
             None => self
@@ -85,7 +106,11 @@ impl OffsetManager {
                 })
                 .collect(),
         };
-        OffsetFetchResponseGroup { group_id: fetch.group_id, topics, error_code: ErrorCode::None.code() }
+        OffsetFetchResponseGroup {
+            group_id: fetch.group_id,
+            topics,
+            error_code: ErrorCode::None.code(),
+        }
     }
 
     /// The offsets of a group without those of deleted topics, which may still be in the log if no coordinator was
@@ -95,12 +120,18 @@ impl OffsetManager {
         group_id: &str,
         cluster: &dyn ClusterView,
     ) -> impl Iterator<Item = (&TopicName, Vec<(i32, &CommittedOffset)>)> {
-        self.committed.topics_of(group_id).filter_map(|(name, partitions)| {
-            let id = current_id(cluster, name)?;
-            let current = partitions.iter().filter(|(_, committed)| committed.is_of_topic(id));
-            let current: Vec<_> = current.map(|(partition, committed)| (*partition, committed)).collect();
-            (!current.is_empty()).then_some((name, current))
-        })
+        self.committed
+            .topics_of(group_id)
+            .filter_map(|(name, partitions)| {
+                let id = current_id(cluster, name)?;
+                let current = partitions
+                    .iter()
+                    .filter(|(_, committed)| committed.is_of_topic(id));
+                let current: Vec<_> = current
+                    .map(|(partition, committed)| (*partition, committed))
+                    .collect();
+                (!current.is_empty()).then_some((name, current))
+            })
     }
 }
 
@@ -115,7 +146,10 @@ fn refused_last(mut topics: Vec<FetchTopic>) -> impl Iterator<Item = FetchTopic>
     topics.into_iter()
 }
 
-fn partition_with_offset(partition: i32, committed: &CommittedOffset) -> OffsetFetchResponsePartitions {
+fn partition_with_offset(
+    partition: i32,
+    committed: &CommittedOffset,
+) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions {
         partition_index: partition,
         committed_offset: committed.offset,
@@ -126,7 +160,10 @@ fn partition_with_offset(partition: i32, committed: &CommittedOffset) -> OffsetF
 }
 
 /// A partition that has no offset or an error.
-pub(crate) fn partition_without_offset(partition: i32, code: ErrorCode) -> OffsetFetchResponsePartitions {
+pub(crate) fn partition_without_offset(
+    partition: i32,
+    code: ErrorCode,
+) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions {
         partition_index: partition,
         committed_offset: -1,

@@ -78,7 +78,9 @@ impl OffsetManager {
             if offsets.is_none() && groups.insert(group_id) {
                 bytes += first_of_group_bytes(group_id);
             }
-            if offsets.is_none_or(|offsets| offsets.topic(topic).is_none()) && topics.insert((group_id, topic)) {
+            if offsets.is_none_or(|offsets| offsets.topic(topic).is_none())
+                && topics.insert((group_id, topic))
+            {
                 bytes += first_of_topic_bytes(topic);
             }
         }
@@ -86,8 +88,18 @@ impl OffsetManager {
     }
 
     /// Applies a record that is in the log. The first offset of a missing group creates a simple group.
-    pub(crate) fn apply(&mut self, groups: &mut Groups, record: OffsetRecord, position: RecordPosition) {
-        let OffsetRecord { group_id, topic, partition, committed } = record;
+    pub(crate) fn apply(
+        &mut self,
+        groups: &mut Groups,
+        record: OffsetRecord,
+        position: RecordPosition,
+    ) {
+        let OffsetRecord {
+            group_id,
+            topic,
+            partition,
+            committed,
+        } = record;
         let Some(mut committed) = committed else {
             self.committed.remove(&group_id, &topic, partition);
             self.pending.remove(&group_id, &topic, partition);
@@ -96,19 +108,37 @@ impl OffsetManager {
         committed.record_offset = position.offset;
         groups.ensure_exists(&group_id);
         match position.transactional_producer_id {
-            Some(producer_id) => self.pending.add(producer_id, group_id, topic, partition, committed),
+            Some(producer_id) => {
+                self.pending
+                    .add(producer_id, group_id, topic, partition, committed)
+            }
             None => self.committed.put(&group_id, topic, partition, committed),
         }
     }
 
     /// Commits or discards the offsets of a producer's transaction.
-    pub(crate) fn end_transaction(&mut self, groups: &mut Groups, producer_id: i64, is_commit: bool) {
+    pub(crate) fn end_transaction(
+        &mut self,
+        groups: &mut Groups,
+        producer_id: i64,
+        is_commit: bool,
+    ) {
         for pending in self.pending.end(producer_id) {
             groups.ensure_exists(&pending.group_id);
             // A regular commit may have overtaken the transaction; the later record wins.
-            let current = self.committed.get(&pending.group_id, &pending.topic, pending.partition);
-            if is_commit && current.is_none_or(|current| current.record_offset < pending.committed.record_offset) {
-                self.committed.put(&pending.group_id, pending.topic, pending.partition, pending.committed);
+            let current = self
+                .committed
+                .get(&pending.group_id, &pending.topic, pending.partition);
+            if is_commit
+                && current
+                    .is_none_or(|current| current.record_offset < pending.committed.record_offset)
+            {
+                self.committed.put(
+                    &pending.group_id,
+                    pending.topic,
+                    pending.partition,
+                    pending.committed,
+                );
             }
         }
     }

@@ -87,7 +87,8 @@ impl Offsets {
                 partitions.insert(partition, committed);
             }
             None => {
-                self.0.insert(topic, BTreeMap::from([(partition, committed)]));
+                self.0
+                    .insert(topic, BTreeMap::from([(partition, committed)]));
             }
         }
     }
@@ -106,11 +107,16 @@ impl Offsets {
         self.0.get_key_value(topic).map(|(name, _)| name)
     }
 
-    pub(crate) fn topic(&self, topic: &str) -> Option<(&TopicName, &BTreeMap<i32, CommittedOffset>)> {
+    pub(crate) fn topic(
+        &self,
+        topic: &str,
+    ) -> Option<(&TopicName, &BTreeMap<i32, CommittedOffset>)> {
         self.0.get_key_value(topic)
     }
 
-    pub(crate) fn topics(&self) -> impl Iterator<Item = (&TopicName, &BTreeMap<i32, CommittedOffset>)> {
+    pub(crate) fn topics(
+        &self,
+    ) -> impl Iterator<Item = (&TopicName, &BTreeMap<i32, CommittedOffset>)> {
         self.0.iter()
     }
 }
@@ -130,21 +136,38 @@ impl GroupOffsets {
         &self,
         group_id: &str,
     ) -> impl Iterator<Item = (&TopicName, &BTreeMap<i32, CommittedOffset>)> {
-        self.of_group(group_id).into_iter().flat_map(Offsets::topics)
+        self.of_group(group_id)
+            .into_iter()
+            .flat_map(Offsets::topics)
     }
 
     pub(crate) fn groups(&self) -> impl Iterator<Item = (&Arc<str>, &Offsets)> {
         self.0.iter()
     }
 
-    pub(crate) fn get(&self, group_id: &str, topic: &str, partition: i32) -> Option<&CommittedOffset> {
+    pub(crate) fn get(
+        &self,
+        group_id: &str,
+        topic: &str,
+        partition: i32,
+    ) -> Option<&CommittedOffset> {
         self.of_group(group_id)?.get(topic, partition)
     }
 
-    pub(crate) fn put(&mut self, group_id: &Arc<str>, topic: TopicName, partition: i32, committed: CommittedOffset) {
+    pub(crate) fn put(
+        &mut self,
+        group_id: &Arc<str>,
+        topic: TopicName,
+        partition: i32,
+        committed: CommittedOffset,
+    ) {
         match self.0.get_mut(group_id) {
             Some(offsets) => offsets.put(topic, partition, committed),
-            None => self.0.entry(Arc::clone(group_id)).or_default().put(topic, partition, committed),
+            None => self
+                .0
+                .entry(Arc::clone(group_id))
+                .or_default()
+                .put(topic, partition, committed),
         }
     }
 
@@ -160,8 +183,12 @@ impl GroupOffsets {
     /// An estimate of their memory in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let topic_bytes = |(name, partitions): (&TopicName, &BTreeMap<i32, CommittedOffset>)| {
-            let metadata = partitions.values().map(|committed| block_bytes(committed.metadata.len()));
-            text_bytes(name.as_str()) + tree_bytes::<i32, CommittedOffset>(partitions.len()) + metadata.sum::<usize>()
+            let metadata = partitions
+                .values()
+                .map(|committed| block_bytes(committed.metadata.len()));
+            text_bytes(name.as_str())
+                + tree_bytes::<i32, CommittedOffset>(partitions.len())
+                + metadata.sum::<usize>()
         };
         let group_bytes = |(id, offsets): (&Arc<str>, &Offsets)| {
             entry_bytes::<Arc<str>, Offsets>()

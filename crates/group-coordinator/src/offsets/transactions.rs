@@ -30,7 +30,12 @@ impl PendingTransactions {
         partition: i32,
         committed: CommittedOffset,
     ) {
-        self.0.entry(producer_id).or_default().push(PendingOffset { group_id, topic, partition, committed });
+        self.0.entry(producer_id).or_default().push(PendingOffset {
+            group_id,
+            topic,
+            partition,
+            committed,
+        });
     }
 
     /// Removes and returns the pending offsets of the producer's transaction.
@@ -48,12 +53,21 @@ impl PendingTransactions {
 
     /// Whether an open transaction may still change the partition's offset.
     pub(crate) fn contains(&self, group_id: &str, topic: &str, partition: i32) -> bool {
-        self.0.values().flatten().any(|offset| offset.is_for(group_id, topic, partition))
+        self.0
+            .values()
+            .flatten()
+            .any(|offset| offset.is_for(group_id, topic, partition))
     }
 
     /// The pending offsets of a group.
-    pub(crate) fn of_group<'a>(&'a self, group_id: &'a str) -> impl Iterator<Item = &'a PendingOffset> {
-        self.0.values().flatten().filter(move |offset| offset.group_id.as_ref() == group_id)
+    pub(crate) fn of_group<'a>(
+        &'a self,
+        group_id: &'a str,
+    ) -> impl Iterator<Item = &'a PendingOffset> {
+        self.0
+            .values()
+            .flatten()
+            .filter(move |offset| offset.group_id.as_ref() == group_id)
     }
 
     /// All pending offsets.
@@ -64,14 +78,22 @@ impl PendingTransactions {
     /// An estimate of their memory in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let lists = self.0.values().map(|pending| {
-            entry_bytes::<i64, Vec<PendingOffset>>() + block_bytes(pending.capacity() * size_of::<PendingOffset>())
+            entry_bytes::<i64, Vec<PendingOffset>>()
+                + block_bytes(pending.capacity() * size_of::<PendingOffset>())
         });
-        lists.chain(self.iter().map(|offset| block_bytes(offset.committed.metadata.len()))).sum()
+        lists
+            .chain(
+                self.iter()
+                    .map(|offset| block_bytes(offset.committed.metadata.len())),
+            )
+            .sum()
     }
 }
 
 impl PendingOffset {
     fn is_for(&self, group_id: &str, topic: &str, partition: i32) -> bool {
-        self.partition == partition && self.topic.as_str() == topic && self.group_id.as_ref() == group_id
+        self.partition == partition
+            && self.topic.as_str() == topic
+            && self.group_id.as_ref() == group_id
     }
 }

@@ -24,22 +24,41 @@ impl OffsetManager {
         let mut records = Vec::new();
         for (group_id, offsets) in self.committed.groups() {
             for (topic, partitions) in offsets.topics() {
-                let Some(id) = current_id(context.cluster, topic) else { continue };
+                let Some(id) = current_id(context.cluster, topic) else {
+                    continue;
+                };
                 records.extend(partitions.iter().filter_map(|(&partition, stored)| {
                     let truncations = truncations.get(&(TopicId(id), PartitionIndex(partition)))?;
                     let end = Truncation::end_since(truncations, stored.commit_timestamp_ms)?.0;
                     (stored.offset > end).then(|| {
-                        let committed = Some(CommittedOffset { offset: end, leader_epoch: None, ..stored.clone() });
-                        OffsetRecord { group_id: Arc::clone(group_id), topic: topic.clone(), partition, committed }
+                        let committed = Some(CommittedOffset {
+                            offset: end,
+                            leader_epoch: None,
+                            ..stored.clone()
+                        });
+                        OffsetRecord {
+                            group_id: Arc::clone(group_id),
+                            topic: topic.clone(),
+                            partition,
+                            committed,
+                        }
                     })
                 }));
             }
         }
         if !records.is_empty() {
-            tracing::info!(offsets = records.len(), "moving offsets back to where a mirror has truncated");
-            context.effects.records.extend(records.into_iter().map(GroupRecord::Offset));
+            tracing::info!(
+                offsets = records.len(),
+                "moving offsets back to where a mirror has truncated"
+            );
+            context
+                .effects
+                .records
+                .extend(records.into_iter().map(GroupRecord::Offset));
             context.effects.allow_split();
-            context.effects.set_timer(GroupTimer::Truncations, context.now.instant + RECHECK_DELAY);
+            context
+                .effects
+                .set_timer(GroupTimer::Truncations, context.now.instant + RECHECK_DELAY);
         }
     }
 }

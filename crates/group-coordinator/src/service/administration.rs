@@ -8,8 +8,8 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::delete_groups_response::DeletableGroupResult;
 use dohle_protocol::messages::describe_groups_response::DescribedGroup;
 use dohle_protocol::messages::{
-    DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, ListGroupsRequest,
-    ListGroupsResponse,
+    DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse,
+    ListGroupsRequest, ListGroupsResponse,
 };
 use futures_util::future::join_all;
 
@@ -22,33 +22,55 @@ use crate::summary::GroupSummary;
 
 impl GroupCoordinator {
     /// DescribeGroups, versions 0 to 6. The caller adds the authorized operations.
-    pub async fn describe_groups(&self, info: &RequestInfo, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+    pub async fn describe_groups(
+        &self,
+        info: &RequestInfo,
+        request: DescribeGroupsRequest,
+    ) -> DescribeGroupsResponse {
         let reports_missing_group = info.api_version >= 6;
         let described = request.groups.into_iter().map(|group_id| async move {
-            let describe =
-                |responder| GroupRequest::Describe { group_id: group_id.clone(), reports_missing_group, responder };
+            let describe = |responder| GroupRequest::Describe {
+                group_id: group_id.clone(),
+                reports_missing_group,
+                responder,
+            };
             match self.request(&group_id, describe).await {
                 Ok(group) => group,
-                Err(error) => {
-                    DescribedGroup { group_id, error_code: error.error_code().code(), ..DescribedGroup::default() }
-                }
+                Err(error) => DescribedGroup {
+                    group_id,
+                    error_code: error.error_code().code(),
+                    ..DescribedGroup::default()
+                },
             }
         });
         let groups = join_all(described).await;
-        DescribeGroupsResponse { groups, ..DescribeGroupsResponse::default() }
+        DescribeGroupsResponse {
+            groups,
+            ..DescribeGroupsResponse::default()
+        }
     }
 
     /// ListGroups, versions 0 to 5: the groups that this broker coordinates. Fails while any of its partitions is still
     /// loading.
-    pub async fn list_groups(&self, _info: &RequestInfo, request: ListGroupsRequest) -> ListGroupsResponse {
+    pub async fn list_groups(
+        &self,
+        _info: &RequestInfo,
+        request: ListGroupsRequest,
+    ) -> ListGroupsResponse {
         let list = |responder| GroupRequest::List {
             states: request.states_filter.clone(),
             types: request.types_filter.clone(),
             responder,
         };
         match self.list_all(list).await {
-            Ok(groups) => ListGroupsResponse { groups, ..ListGroupsResponse::default() },
-            Err(code) => ListGroupsResponse { error_code: code.code(), ..ListGroupsResponse::default() },
+            Ok(groups) => ListGroupsResponse {
+                groups,
+                ..ListGroupsResponse::default()
+            },
+            Err(code) => ListGroupsResponse {
+                error_code: code.code(),
+                ..ListGroupsResponse::default()
+            },
         }
     }
 
@@ -74,10 +96,16 @@ impl GroupCoordinator {
     ///
     /// # Errors
     /// `COORDINATOR_LOAD_IN_PROGRESS` while any partition is still loading.
-    pub async fn list_summaries(&self, topics: Option<BTreeSet<String>>) -> Result<Vec<GroupSummary>, ErrorCode> {
+    pub async fn list_summaries(
+        &self,
+        topics: Option<BTreeSet<String>>,
+    ) -> Result<Vec<GroupSummary>, ErrorCode> {
         match topics.map(Arc::new) {
             Some(topics) => {
-                self.list_all(|responder| GroupRequest::SummarizeReaders(Arc::clone(&topics), responder)).await
+                self.list_all(|responder| {
+                    GroupRequest::SummarizeReaders(Arc::clone(&topics), responder)
+                })
+                .await
             }
             None => self.list_all(GroupRequest::Summarize).await,
         }
@@ -88,8 +116,13 @@ impl GroupCoordinator {
     /// # Errors
     /// `GROUP_ID_NOT_FOUND`, or the error of a broker that does not serve the group.
     pub async fn summary(&self, group_id: &str) -> Result<GroupSummary, ErrorCode> {
-        let reply = self.request(group_id, |responder| GroupRequest::SummarizeGroup(group_id.to_owned(), responder));
-        reply.await.map_err(CoordinatorError::error_code)?.ok_or(ErrorCode::GroupIdNotFound)
+        let reply = self.request(group_id, |responder| {
+            GroupRequest::SummarizeGroup(group_id.to_owned(), responder)
+        });
+        reply
+            .await
+            .map_err(CoordinatorError::error_code)?
+            .ok_or(ErrorCode::GroupIdNotFound)
     }
 
     /// The latest rebalances of a group, since this broker has loaded it.
@@ -97,22 +130,35 @@ impl GroupCoordinator {
     /// # Errors
     /// `GROUP_ID_NOT_FOUND`, or the error of a broker that does not serve the group.
     pub async fn rebalances(&self, group_id: &str) -> Result<RebalanceHistory, ErrorCode> {
-        let reply = self.request(group_id, |responder| GroupRequest::Rebalances(group_id.to_owned(), responder));
-        reply.await.map_err(CoordinatorError::error_code)?.ok_or(ErrorCode::GroupIdNotFound)
+        let reply = self.request(group_id, |responder| {
+            GroupRequest::Rebalances(group_id.to_owned(), responder)
+        });
+        reply
+            .await
+            .map_err(CoordinatorError::error_code)?
+            .ok_or(ErrorCode::GroupIdNotFound)
     }
 
     /// The groups whose latest rebalance began at this time or later, in milliseconds since 1970.
     ///
     /// # Errors
     /// `COORDINATOR_LOAD_IN_PROGRESS` while any partition is still loading.
-    pub async fn rebalanced_since(&self, time_ms: i64) -> Result<Vec<(Arc<str>, RebalanceHistory)>, ErrorCode> {
-        self.list_all(|responder| GroupRequest::RebalancedSince(time_ms, responder)).await
+    pub async fn rebalanced_since(
+        &self,
+        time_ms: i64,
+    ) -> Result<Vec<(Arc<str>, RebalanceHistory)>, ErrorCode> {
+        self.list_all(|responder| GroupRequest::RebalancedSince(time_ms, responder))
+            .await
     }
 
     /// The groups that this broker coordinates, without those whose partitions are being loaded.
     pub async fn summaries(&self) -> Vec<GroupSummary> {
         let replies = self.0.runtime.request_all(GroupRequest::Summarize).await;
-        replies.into_iter().filter_map(Result::ok).flatten().collect()
+        replies
+            .into_iter()
+            .filter_map(Result::ok)
+            .flatten()
+            .collect()
     }
 
     /// DeleteGroups, versions 0 to 3: removes empty groups with their offsets, or with their state in the `persister`.
@@ -124,16 +170,34 @@ impl GroupCoordinator {
     ) -> DeleteGroupsResponse {
         let group_ids: BTreeSet<String> = request.groups_names.into_iter().collect();
         let deletions = group_ids.into_iter().map(|group_id| async move {
-            let code = self.delete_group(&group_id, persister).await.unwrap_or_else(ErrorCode::from);
-            DeletableGroupResult { group_id, error_code: code.code(), error_message: None }
+            let code = self
+                .delete_group(&group_id, persister)
+                .await
+                .unwrap_or_else(ErrorCode::from);
+            DeletableGroupResult {
+                group_id,
+                error_code: code.code(),
+                error_message: None,
+            }
         });
-        DeleteGroupsResponse { results: join_all(deletions).await, ..DeleteGroupsResponse::default() }
+        DeleteGroupsResponse {
+            results: join_all(deletions).await,
+            ..DeleteGroupsResponse::default()
+        }
     }
 
-    async fn delete_group(&self, group_id: &str, persister: &impl SharePersister) -> Result<ErrorCode, GroupError> {
+    async fn delete_group(
+        &self,
+        group_id: &str,
+        persister: &impl SharePersister,
+    ) -> Result<ErrorCode, GroupError> {
         // The lock keeps a joining member from creating new state before the group is gone.
         let _lock = self.delete_share_group_state(group_id, persister).await?;
-        let reply = self.request(group_id, |responder| GroupRequest::DeleteGroup(group_id.to_owned(), responder)).await;
+        let reply = self
+            .request(group_id, |responder| {
+                GroupRequest::DeleteGroup(group_id.to_owned(), responder)
+            })
+            .await;
         Ok(reply.unwrap_or_else(CoordinatorError::error_code))
     }
 }

@@ -6,8 +6,8 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::leave_group_request::MemberIdentity;
 use dohle_protocol::messages::leave_group_response::MemberResponse;
 use dohle_protocol::messages::{
-    HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
-    SyncGroupRequest, SyncGroupResponse,
+    HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
+    LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse,
 };
 
 use super::{GroupCoordinator, RequestInfo};
@@ -23,7 +23,11 @@ const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
 impl GroupCoordinator {
     /// JoinGroup, versions 0 to 9. Resolves when the join phase ends, or immediately if there is none to wait for.
-    pub async fn join_group(&self, info: &RequestInfo, request: JoinGroupRequest) -> JoinGroupResponse {
+    pub async fn join_group(
+        &self,
+        info: &RequestInfo,
+        request: JoinGroupRequest,
+    ) -> JoinGroupResponse {
         let version = info.api_version;
         let config = &self.0.config;
         let mut response = if request.group_id.is_empty() {
@@ -39,7 +43,12 @@ impl GroupCoordinator {
         } else {
             let group_id = request.group_id.clone();
             let join = self.join_of(info, request);
-            match self.request(&group_id, |responder| GroupRequest::Join(Box::new(join), responder)).await {
+            match self
+                .request(&group_id, |responder| {
+                    GroupRequest::Join(Box::new(join), responder)
+                })
+                .await
+            {
                 Ok(response) => response,
                 Err(error) => join_error("", error.error_code()),
             }
@@ -55,13 +64,17 @@ impl GroupCoordinator {
 
     fn join_of(&self, info: &RequestInfo, request: JoinGroupRequest) -> Join {
         // Copies the metadata: a group must not keep a whole frame alive for a few bytes.
-        let protocols = request
-            .protocols
-            .into_iter()
-            .map(|protocol| Protocol { name: protocol.name, metadata: Bytes::copy_from_slice(&protocol.metadata) });
+        let protocols = request.protocols.into_iter().map(|protocol| Protocol {
+            name: protocol.name,
+            metadata: Bytes::copy_from_slice(&protocol.metadata),
+        });
         Join {
             protocols: protocols.collect(),
-            unique_suffix: if request.member_id.is_empty() { self.unique_suffix() } else { String::new() },
+            unique_suffix: if request.member_id.is_empty() {
+                self.unique_suffix()
+            } else {
+                String::new()
+            },
             group_id: request.group_id,
             member_id: request.member_id,
             instance_id: request.group_instance_id,
@@ -86,12 +99,20 @@ impl GroupCoordinator {
     fn unique_suffix(&self) -> String {
         let mut bytes = [0_u8; 16];
         self.0.randomness.fill(&mut bytes);
-        uuid::Builder::from_random_bytes(bytes).into_uuid().to_string()
+        uuid::Builder::from_random_bytes(bytes)
+            .into_uuid()
+            .to_string()
     }
 
     /// SyncGroup, versions 0 to 5. Resolves when the leader's assignment is stored.
-    pub async fn sync_group(&self, info: &RequestInfo, request: SyncGroupRequest) -> SyncGroupResponse {
-        if info.api_version >= 5 && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
+    pub async fn sync_group(
+        &self,
+        info: &RequestInfo,
+        request: SyncGroupRequest,
+    ) -> SyncGroupResponse {
+        if info.api_version >= 5
+            && (request.protocol_type.is_none() || request.protocol_name.is_none())
+        {
             return sync_error(ErrorCode::InconsistentGroupProtocol);
         }
         if request.group_id.is_empty() {
@@ -100,7 +121,12 @@ impl GroupCoordinator {
         let assignments = request
             .assignments
             .into_iter()
-            .map(|assignment| (assignment.member_id, Bytes::copy_from_slice(&assignment.assignment)))
+            .map(|assignment| {
+                (
+                    assignment.member_id,
+                    Bytes::copy_from_slice(&assignment.assignment),
+                )
+            })
             .collect();
         let group_id = request.group_id.clone();
         let sync = Sync {
@@ -112,7 +138,12 @@ impl GroupCoordinator {
             protocol_name: request.protocol_name,
             assignments,
         };
-        match self.request(&group_id, |responder| GroupRequest::Sync(Box::new(sync), responder)).await {
+        match self
+            .request(&group_id, |responder| {
+                GroupRequest::Sync(Box::new(sync), responder)
+            })
+            .await
+        {
             Ok(response) => response,
             Err(error) => sync_error(error.error_code()),
         }
@@ -120,10 +151,16 @@ impl GroupCoordinator {
 
     /// Heartbeat, versions 0 to 4. While the group's partition is loading, every heartbeat succeeds, so that members
     /// survive a change of coordinator.
-    pub fn heartbeat(&self, request: HeartbeatRequest) -> impl Future<Output = HeartbeatResponse> + Send + use<> {
-        let partition = (!request.group_id.is_empty()).then(|| self.partition_for(&request.group_id));
+    pub fn heartbeat(
+        &self,
+        request: HeartbeatRequest,
+    ) -> impl Future<Output = HeartbeatResponse> + Send + use<> {
+        let partition =
+            (!request.group_id.is_empty()).then(|| self.partition_for(&request.group_id));
         let reply = partition.map(|partition| {
-            self.0.runtime.request(partition, |responder| GroupRequest::Heartbeat(request, responder))
+            self.0.runtime.request(partition, |responder| {
+                GroupRequest::Heartbeat(request, responder)
+            })
         });
         async move {
             let code = match reply {
@@ -134,24 +171,40 @@ impl GroupCoordinator {
                     Err(error) => error.error_code(),
                 },
             };
-            HeartbeatResponse { error_code: code.code(), ..HeartbeatResponse::default() }
+            HeartbeatResponse {
+                error_code: code.code(),
+                ..HeartbeatResponse::default()
+            }
         }
     }
 
     /// LeaveGroup, versions 0 to 5. Before version 3 there is only one member, whose error is returned at the top
     /// level.
-    pub async fn leave_group(&self, info: &RequestInfo, request: LeaveGroupRequest) -> LeaveGroupResponse {
-        let refuse = |code: ErrorCode| LeaveGroupResponse { error_code: code.code(), ..LeaveGroupResponse::default() };
+    pub async fn leave_group(
+        &self,
+        info: &RequestInfo,
+        request: LeaveGroupRequest,
+    ) -> LeaveGroupResponse {
+        let refuse = |code: ErrorCode| LeaveGroupResponse {
+            error_code: code.code(),
+            ..LeaveGroupResponse::default()
+        };
         if request.group_id.is_empty() {
             return refuse(ErrorCode::InvalidGroupId);
         }
         let members = if info.api_version >= 3 {
             request.members
         } else {
-            vec![MemberIdentity { member_id: request.member_id, ..MemberIdentity::default() }]
+            vec![MemberIdentity {
+                member_id: request.member_id,
+                ..MemberIdentity::default()
+            }]
         };
-        let leave =
-            |responder| GroupRequest::Leave { group_id: request.group_id.clone(), members: members.clone(), responder };
+        let leave = |responder| GroupRequest::Leave {
+            group_id: request.group_id.clone(),
+            members: members.clone(),
+            responder,
+        };
         let members = match self.request(&request.group_id, leave).await {
             Ok(Ok(members)) => members,
             // The group does not exist, so none of the members is in it.
@@ -166,16 +219,27 @@ impl GroupCoordinator {
             Err(error) => return refuse(error.error_code()),
         };
         if info.api_version >= 3 {
-            LeaveGroupResponse { members, ..LeaveGroupResponse::default() }
+            LeaveGroupResponse {
+                members,
+                ..LeaveGroupResponse::default()
+            }
         } else {
-            let error_code = members.first().map_or(ErrorCode::None.code(), |member| member.error_code);
-            LeaveGroupResponse { error_code, ..LeaveGroupResponse::default() }
+            let error_code = members
+                .first()
+                .map_or(ErrorCode::None.code(), |member| member.error_code);
+            LeaveGroupResponse {
+                error_code,
+                ..LeaveGroupResponse::default()
+            }
         }
     }
 }
 
 /// Whether a member id derived from the client's name still fits into a response.
 fn fits_member_id(info: &RequestInfo, request: &JoinGroupRequest) -> bool {
-    let prefix = request.group_instance_id.as_ref().unwrap_or(&info.client_id);
+    let prefix = request
+        .group_instance_id
+        .as_ref()
+        .unwrap_or(&info.client_id);
     prefix.len() + MEMBER_ID_SUFFIX_BYTES <= STRING_BYTES_MAX
 }

@@ -35,22 +35,42 @@ impl GroupCoordinator {
             request.member_id = self.0.randomness.uuid().to_string();
         }
         let partition = self.partition_for(&request.group_id);
-        let RequestInfo { client_id, client_address, visible_topics: visible, .. } = info;
-        let mut heartbeat = Box::new(Heartbeat { request, client_id, client_address, visible, resumes: None });
+        let RequestInfo {
+            client_id,
+            client_address,
+            visible_topics: visible,
+            ..
+        } = info;
+        let mut heartbeat = Box::new(Heartbeat {
+            request,
+            client_id,
+            client_address,
+            visible,
+            resumes: None,
+        });
         let mut interruption = pin!(interruption);
         let mut unsent_assignment = None;
         loop {
             let reply = self
                 .0
                 .runtime
-                .request(partition, |responder| GroupRequest::ConsumerHeartbeat(heartbeat, responder))
+                .request(partition, |responder| {
+                    GroupRequest::ConsumerHeartbeat(heartbeat, responder)
+                })
                 .await;
             let HeartbeatReply { mut response, hold } = match flatten(reply) {
                 Ok(reply) => reply,
                 Err(error) => return error.into_response(),
             };
             response.assignment = response.assignment.or(unsent_assignment);
-            let Some(Hold { until, wakeup, resumption }) = hold else { return response };
+            let Some(Hold {
+                until,
+                wakeup,
+                resumption,
+            }) = hold
+            else {
+                return response;
+            };
             tokio::select! {
                 biased;
                 // The end of the shard wakes the heartbeat as well.
@@ -70,7 +90,9 @@ impl GroupCoordinator {
                 Err(ErrorCode::InvalidGroupId.into())
             } else {
                 let reply = self
-                    .request(&group_id, |responder| GroupRequest::DescribeConsumerGroup(group_id.clone(), responder))
+                    .request(&group_id, |responder| {
+                        GroupRequest::DescribeConsumerGroup(group_id.clone(), responder)
+                    })
                     .await;
                 flatten(reply)
             };
@@ -86,10 +108,15 @@ impl GroupCoordinator {
 
     /// Reports that topics, racks, ACLs or the settings of groups have changed. The future only has to be polled for
     /// shards whose mailboxes are full; all others have the report when this returns.
-    pub fn on_metadata_changed(&self, change: MetadataChange) -> impl Future<Output = ()> + Send + use<> {
+    pub fn on_metadata_changed(
+        &self,
+        change: MetadataChange,
+    ) -> impl Future<Output = ()> + Send + use<> {
         let (runtime, change) = (&self.0.runtime, Arc::new(change));
         let report = |partition| {
-            runtime.request(partition, |responder| GroupRequest::MetadataChanged(Arc::clone(&change), responder))
+            runtime.request(partition, |responder| {
+                GroupRequest::MetadataChanged(Arc::clone(&change), responder)
+            })
         };
         let reports: Vec<_> = runtime.partitions().into_iter().map(report).collect();
         // A shard that is loading or gone has nothing that could be outdated.
@@ -98,16 +125,30 @@ impl GroupCoordinator {
 }
 
 /// The checks that do not depend on the group, in Kafka's order and with its messages.
-fn validate(request: &ConsumerGroupHeartbeatRequest, version: i16, assignors: &[Assignor]) -> Result<(), GroupError> {
+fn validate(
+    request: &ConsumerGroupHeartbeatRequest,
+    version: i16,
+    assignors: &[Assignor],
+) -> Result<(), GroupError> {
     let epoch = request.member_epoch;
     let joins = epoch == JOIN_EPOCH;
     let needs_member_id = version >= 1 || (epoch > STATIC_LEAVE_EPOCH && !joins);
-    let lacks_subscription = request.subscribed_topic_names.is_none() && request.subscribed_topic_regex.is_none();
+    let lacks_subscription =
+        request.subscribed_topic_names.is_none() && request.subscribed_topic_regex.is_none();
     let checks = [
-        (needs_member_id && is_blank(&request.member_id), "MemberId can't be empty."),
+        (
+            needs_member_id && is_blank(&request.member_id),
+            "MemberId can't be empty.",
+        ),
         (is_blank(&request.group_id), "GroupId can't be empty."),
-        (request.instance_id.as_deref().is_some_and(is_blank), "InstanceId can't be empty."),
-        (request.rack_id.as_deref().is_some_and(is_blank), "RackId can't be empty."),
+        (
+            request.instance_id.as_deref().is_some_and(is_blank),
+            "InstanceId can't be empty.",
+        ),
+        (
+            request.rack_id.as_deref().is_some_and(is_blank),
+            "RackId can't be empty.",
+        ),
         (
             joins && request.rebalance_timeout_ms == UNCHANGED_TIMEOUT,
             "RebalanceTimeoutMs must be provided in first request.",
@@ -120,18 +161,27 @@ fn validate(request: &ConsumerGroupHeartbeatRequest, version: i16, assignors: &[
             joins && lacks_subscription,
             "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.",
         ),
-        (epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_none(), "InstanceId can't be null."),
+        (
+            epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_none(),
+            "InstanceId can't be null.",
+        ),
         (epoch < STATIC_LEAVE_EPOCH, "MemberEpoch is invalid."),
     ];
     if let Some((_, message)) = checks.into_iter().find(|(applies, _)| *applies) {
         return Err(GroupError::new(ErrorCode::InvalidRequest, message));
     }
     let names = || assignors.iter().map(|assignor| assignor.name());
-    match request.server_assignor.as_ref().filter(|asked| !names().any(|name| name == *asked)) {
+    match request
+        .server_assignor
+        .as_ref()
+        .filter(|asked| !names().any(|name| name == *asked))
+    {
         None => Ok(()),
         Some(asked) => {
             let supported = names().collect::<Vec<_>>().join(", ");
-            let message = format!("ServerAssignor {asked} is not supported. Supported assignors: {supported}.");
+            let message = format!(
+                "ServerAssignor {asked} is not supported. Supported assignors: {supported}."
+            );
             Err(GroupError::new(ErrorCode::UnsupportedAssignor, message))
         }
     }

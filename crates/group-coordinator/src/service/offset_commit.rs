@@ -3,8 +3,12 @@
 use dohle_coordinator_runtime::{CoordinatorError, EndedTransaction, TransactionalProducer};
 use dohle_model::TopicId;
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use dohle_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
+use dohle_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use dohle_protocol::messages::offset_commit_response::{
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
 use dohle_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestPartition;
 use dohle_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
@@ -43,17 +47,21 @@ impl GroupCoordinator {
         request: TxnOffsetCommitRequest,
         check: TransactionCheck,
     ) -> impl Future<Output = TxnOffsetCommitResponse> + Send + use<> {
-        let partition_of = |partition: TxnOffsetCommitRequestPartition| OffsetCommitRequestPartition {
-            partition_index: partition.partition_index,
-            committed_offset: partition.committed_offset,
-            committed_leader_epoch: partition.committed_leader_epoch,
-            committed_metadata: partition.committed_metadata,
-        };
-        let topics = request.topics.into_iter().map(|topic| OffsetCommitRequestTopic {
-            name: topic.name,
-            topic_id: topic.topic_id,
-            partitions: topic.partitions.into_iter().map(partition_of).collect(),
-        });
+        let partition_of =
+            |partition: TxnOffsetCommitRequestPartition| OffsetCommitRequestPartition {
+                partition_index: partition.partition_index,
+                committed_offset: partition.committed_offset,
+                committed_leader_epoch: partition.committed_leader_epoch,
+                committed_metadata: partition.committed_metadata,
+            };
+        let topics = request
+            .topics
+            .into_iter()
+            .map(|topic| OffsetCommitRequestTopic {
+                name: topic.name,
+                topic_id: topic.topic_id,
+                partitions: topic.partitions.into_iter().map(partition_of).collect(),
+            });
         let commit = OffsetCommitRequest {
             group_id: request.group_id,
             generation_id_or_member_epoch: request.generation_id_or_member_epoch,
@@ -62,27 +70,43 @@ impl GroupCoordinator {
             topics: topics.collect(),
             ..OffsetCommitRequest::default()
         };
-        let equivalent_version = if api_version >= 6 { OFFSET_COMMIT_BY_ID } else { OFFSET_COMMIT_BY_NAME };
+        let equivalent_version = if api_version >= 6 {
+            OFFSET_COMMIT_BY_ID
+        } else {
+            OFFSET_COMMIT_BY_NAME
+        };
         let (response, mut commit) = self.commit_of(equivalent_version, commit);
         if let Some(commit) = &mut commit {
             let (producer_id, producer_epoch) = (request.producer_id, request.producer_epoch);
-            commit.transaction = Some(TransactionalProducer { producer_id, producer_epoch, check });
+            commit.transaction = Some(TransactionalProducer {
+                producer_id,
+                producer_epoch,
+                check,
+            });
         }
         let committing = self.commit(response, commit);
         async move {
-            let topics = committing.await.topics.into_iter().map(|topic| TxnOffsetCommitResponseTopic {
-                name: topic.name,
-                topic_id: topic.topic_id,
-                partitions: topic
-                    .partitions
+            let topics =
+                committing
+                    .await
+                    .topics
                     .into_iter()
-                    .map(|partition| TxnOffsetCommitResponsePartition {
-                        partition_index: partition.partition_index,
-                        error_code: partition.error_code,
-                    })
-                    .collect(),
-            });
-            TxnOffsetCommitResponse { topics: topics.collect(), ..TxnOffsetCommitResponse::default() }
+                    .map(|topic| TxnOffsetCommitResponseTopic {
+                        name: topic.name,
+                        topic_id: topic.topic_id,
+                        partitions: topic
+                            .partitions
+                            .into_iter()
+                            .map(|partition| TxnOffsetCommitResponsePartition {
+                                partition_index: partition.partition_index,
+                                error_code: partition.error_code,
+                            })
+                            .collect(),
+                    });
+            TxnOffsetCommitResponse {
+                topics: topics.collect(),
+                ..TxnOffsetCommitResponse::default()
+            }
         }
     }
 
@@ -91,15 +115,23 @@ impl GroupCoordinator {
     /// # Errors
     /// The log's refusal of a fenced producer or coordinator, or else `NOT_LEADER_OR_FOLLOWER`, after which the marker
     /// is sent again. Kafka's transaction coordinator gives up for good at the errors that a group's clients get.
-    pub async fn end_transaction(&self, partition: i32, ended: EndedTransaction) -> Result<(), ErrorCode> {
-        self.0.runtime.end_transaction(partition, ended).await.map_err(|error| match error {
-            CoordinatorError::Refused(code) => code,
-            CoordinatorError::NotCoordinator
-            | CoordinatorError::LoadInProgress
-            | CoordinatorError::NotAvailable
-            | CoordinatorError::RecordsTooLarge
-            | CoordinatorError::ShuttingDown => ErrorCode::NotLeaderOrFollower,
-        })
+    pub async fn end_transaction(
+        &self,
+        partition: i32,
+        ended: EndedTransaction,
+    ) -> Result<(), ErrorCode> {
+        self.0
+            .runtime
+            .end_transaction(partition, ended)
+            .await
+            .map_err(|error| match error {
+                CoordinatorError::Refused(code) => code,
+                CoordinatorError::NotCoordinator
+                | CoordinatorError::LoadInProgress
+                | CoordinatorError::NotAvailable
+                | CoordinatorError::RecordsTooLarge
+                | CoordinatorError::ShuttingDown => ErrorCode::NotLeaderOrFollower,
+            })
     }
 
     /// Commits what is left to commit, and completes the response.
@@ -110,7 +142,9 @@ impl GroupCoordinator {
     ) -> impl Future<Output = OffsetCommitResponse> + Send + use<> {
         let reply = commit.map(|commit| {
             let partition = self.partition_for(&commit.group_id);
-            self.0.runtime.request(partition, |responder| GroupRequest::Commit(commit, responder))
+            self.0.runtime.request(partition, |responder| {
+                GroupRequest::Commit(commit, responder)
+            })
         });
         async move {
             let Some(reply) = reply else { return response };
@@ -124,7 +158,11 @@ impl GroupCoordinator {
                 Ok(Err(code)) => code,
                 Err(error) => error.error_code(),
             };
-            for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            for partition in response
+                .topics
+                .iter_mut()
+                .flat_map(|topic| &mut topic.partitions)
+            {
                 if partition.error_code == ErrorCode::None.code() {
                     partition.error_code = failed.code();
                 }
@@ -135,16 +173,28 @@ impl GroupCoordinator {
 
     /// Returns the response as far as it is known, and the request for the group's shard if there is anything left to
     /// commit.
-    fn commit_of(&self, api_version: i16, request: OffsetCommitRequest) -> (OffsetCommitResponse, Option<Commit>) {
+    fn commit_of(
+        &self,
+        api_version: i16,
+        request: OffsetCommitRequest,
+    ) -> (OffsetCommitResponse, Option<Commit>) {
         let uses_topic_ids = api_version >= OFFSET_COMMIT_BY_ID;
-        let mut response =
-            OffsetCommitResponse { topics: Vec::with_capacity(request.topics.len()), ..Default::default() };
+        let mut response = OffsetCommitResponse {
+            topics: Vec::with_capacity(request.topics.len()),
+            ..Default::default()
+        };
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
             let resolved = if uses_topic_ids {
-                self.0.cluster.topic_by_id(TopicId(topic.topic_id)).ok_or(ErrorCode::UnknownTopicId)
+                self.0
+                    .cluster
+                    .topic_by_id(TopicId(topic.topic_id))
+                    .ok_or(ErrorCode::UnknownTopicId)
             } else {
-                self.0.cluster.topic(&topic.name).ok_or(ErrorCode::UnknownTopicOrPartition)
+                self.0
+                    .cluster
+                    .topic(&topic.name)
+                    .ok_or(ErrorCode::UnknownTopicOrPartition)
             };
             // Kafka omits existing topics for which the request has no partitions.
             if resolved.is_ok() && topic.partitions.is_empty() {
@@ -155,7 +205,9 @@ impl GroupCoordinator {
             for (partition_index, partition) in topic.partitions.into_iter().enumerate() {
                 let code = match &resolved {
                     Err(code) => *code,
-                    Ok(known) if !(0..known.partition_count).contains(&partition.partition_index) => {
+                    Ok(known)
+                        if !(0..known.partition_count).contains(&partition.partition_index) =>
+                    {
                         ErrorCode::UnknownTopicOrPartition
                     }
                     Ok(_) => ErrorCode::None,
@@ -183,7 +235,12 @@ impl GroupCoordinator {
             if let Ok(known) = resolved
                 && !partitions.is_empty()
             {
-                topics.push(CommitTopic { index, name: known.name, topic_id: known.id.0, partitions });
+                topics.push(CommitTopic {
+                    index,
+                    name: known.name,
+                    topic_id: known.id.0,
+                    partitions,
+                });
             }
         }
         let commit = (!topics.is_empty()).then(|| Commit {

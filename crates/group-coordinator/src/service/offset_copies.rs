@@ -34,22 +34,38 @@ impl GroupCoordinator {
         mirrored: &TopicFilter,
         persister: &impl SharePersister,
     ) -> Vec<RefusedGroup> {
-        let (mut codes, mut shares, mut by_shard) = (Vec::new(), Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        let (mut codes, mut shares, mut by_shard) =
+            (Vec::new(), Vec::new(), BTreeMap::<_, Vec<_>>::new());
         for group in groups {
             match self.commit_of_copy(&group) {
                 None => codes.push((group.group_id, ErrorCode::UnknownTopicOrPartition)),
                 Some(commit) if group.is_share_group => shares.push(async move {
                     let copied = self.copy_start_offsets(commit, mirrored, persister).await;
-                    (group.group_id, copied.map_or_else(|error| error.code, |()| ErrorCode::None))
+                    (
+                        group.group_id,
+                        copied.map_or_else(|error| error.code, |()| ErrorCode::None),
+                    )
                 }),
-                Some(commit) => by_shard.entry(self.partition_for(&group.group_id)).or_default().push(commit),
+                Some(commit) => by_shard
+                    .entry(self.partition_for(&group.group_id))
+                    .or_default()
+                    .push(commit),
             }
         }
-        let shards = by_shard.into_iter().map(|(partition, commits)| self.copy_to_shard(partition, commits, mirrored));
+        let shards = by_shard
+            .into_iter()
+            .map(|(partition, commits)| self.copy_to_shard(partition, commits, mirrored));
         let (shards, shares) = join(join_all(shards), join_all(shares)).await;
         codes.extend(shards.into_iter().flatten().chain(shares));
-        let refused = codes.into_iter().filter(|(_, code)| *code != ErrorCode::None);
-        refused.map(|(group_id, code)| RefusedGroup { group_id, reason: code.code() }).collect()
+        let refused = codes
+            .into_iter()
+            .filter(|(_, code)| *code != ErrorCode::None);
+        refused
+            .map(|(group_id, code)| RefusedGroup {
+                group_id,
+                reason: code.code(),
+            })
+            .collect()
     }
 
     /// The offsets that clients have committed in these topics, since a time in milliseconds since 1970 for each.
@@ -63,16 +79,32 @@ impl GroupCoordinator {
         persister: &impl SharePersister,
     ) -> Result<Vec<OwnOffset>, ErrorCode> {
         let topics = Arc::new(topics);
-        let shards =
-            self.0.runtime.request_all(|responder| GroupRequest::OwnOffsets(Arc::clone(&topics), responder)).await;
-        let listed = shards.into_iter().collect::<Result<Vec<_>, _>>().map_err(|error| error.error_code())?.concat();
-        let (shares, mut found): (Vec<_>, Vec<_>) = listed.into_iter().partition(|own| own.is_share_group);
+        let shards = self
+            .0
+            .runtime
+            .request_all(|responder| GroupRequest::OwnOffsets(Arc::clone(&topics), responder))
+            .await;
+        let listed = shards
+            .into_iter()
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|error| error.error_code())?
+            .concat();
+        let (shares, mut found): (Vec<_>, Vec<_>) =
+            listed.into_iter().partition(|own| own.is_share_group);
         let reads = shares.into_iter().map(|own| async move {
             let partition = (TopicId(own.topic_id), PartitionIndex(own.partition_index));
-            let (start_offset, _) = persister.progress(&own.group_id.as_str().into(), partition).await?;
+            let (start_offset, _) = persister
+                .progress(&own.group_id.as_str().into(), partition)
+                .await?;
             Ok::<_, GroupError>((start_offset >= 0).then_some(own))
         });
-        found.extend(try_join_all(reads).await.map_err(|error| error.code)?.into_iter().flatten());
+        found.extend(
+            try_join_all(reads)
+                .await
+                .map_err(|error| error.code)?
+                .into_iter()
+                .flatten(),
+        );
         Ok(found)
     }
 
@@ -83,33 +115,51 @@ impl GroupCoordinator {
         // A shard that fails keeps its offsets until the next time.
         self.0
             .runtime
-            .request_all(|responder| GroupRequest::ExpireCopies(Arc::clone(&topics), now_ms, responder))
+            .request_all(|responder| {
+                GroupRequest::ExpireCopies(Arc::clone(&topics), now_ms, responder)
+            })
             .await;
     }
 
     /// Moves back the offsets beyond new truncations. A shard that is loaded later finds them in the
     /// [`ClusterView`](crate::ClusterView).
     pub async fn on_truncated(&self, truncations: &Arc<Truncations>) {
-        self.0.runtime.request_all(|responder| GroupRequest::Truncated(Arc::clone(truncations), responder)).await;
+        self.0
+            .runtime
+            .request_all(|responder| GroupRequest::Truncated(Arc::clone(truncations), responder))
+            .await;
     }
 
     /// `None` if a partition does not exist.
     fn commit_of_copy(&self, group: &CopiedGroup) -> Option<CopiedCommit> {
         let (mut topics, mut overrides_before_ms) = (Vec::new(), Vec::new());
-        for offsets in group.offsets.chunk_by(|left, right| left.topic_id == right.topic_id) {
-            let known = self.0.cluster.topic_by_id(TopicId(offsets.first()?.topic_id))?;
+        for offsets in group
+            .offsets
+            .chunk_by(|left, right| left.topic_id == right.topic_id)
+        {
+            let known = self
+                .0
+                .cluster
+                .topic_by_id(TopicId(offsets.first()?.topic_id))?;
             let partitions = offsets.iter().enumerate().map(|(index, copied)| {
-                (0..known.partition_count).contains(&copied.partition_index).then(|| CommitPartition {
-                    index,
-                    partition: copied.partition_index,
-                    offset: copied.offset,
-                    leader_epoch: leader_epoch(copied.leader_epoch),
-                    metadata: copied.metadata.clone(),
-                })
+                (0..known.partition_count)
+                    .contains(&copied.partition_index)
+                    .then(|| CommitPartition {
+                        index,
+                        partition: copied.partition_index,
+                        offset: copied.offset,
+                        leader_epoch: leader_epoch(copied.leader_epoch),
+                        metadata: copied.metadata.clone(),
+                    })
             });
             let partitions = partitions.collect::<Option<_>>()?;
             overrides_before_ms.push(offsets[0].overrides_before_ms);
-            topics.push(CommitTopic { index: topics.len(), name: known.name, topic_id: known.id.0, partitions });
+            topics.push(CommitTopic {
+                index: topics.len(),
+                name: known.name,
+                topic_id: known.id.0,
+                partitions,
+            });
         }
         let commit = Commit {
             group_id: group.group_id.clone(),
@@ -121,7 +171,10 @@ impl GroupCoordinator {
             knows_member_epochs: true,
             transaction: None,
         };
-        Some(CopiedCommit { commit, overrides_before_ms })
+        Some(CopiedCommit {
+            commit,
+            overrides_before_ms,
+        })
     }
 
     async fn copy_to_shard(
@@ -130,7 +183,10 @@ impl GroupCoordinator {
         commits: Vec<CopiedCommit>,
         mirrored: &TopicFilter,
     ) -> Vec<(String, ErrorCode)> {
-        let ids: Vec<_> = commits.iter().map(|copied| copied.commit.group_id.clone()).collect();
+        let ids: Vec<_> = commits
+            .iter()
+            .map(|copied| copied.commit.group_id.clone())
+            .collect();
         let request = |responder| GroupRequest::CopyOffsets(commits, mirrored.clone(), responder);
         let reply = self.0.runtime.request(partition, request).await;
         let codes = reply.unwrap_or_else(|error| vec![error.error_code(); ids.len()]);
@@ -141,7 +197,10 @@ impl GroupCoordinator {
     /// moves it back.
     async fn copy_start_offsets(
         &self,
-        CopiedCommit { commit, overrides_before_ms }: CopiedCommit,
+        CopiedCommit {
+            commit,
+            overrides_before_ms,
+        }: CopiedCommit,
         mirrored: &TopicFilter,
         persister: &impl SharePersister,
     ) -> Result<(), GroupError> {
@@ -156,7 +215,10 @@ impl GroupCoordinator {
                 offset: copied.offset,
             }));
         }
-        let reads: Vec<_> = starts.iter().map(|start| persister.progress(&group_id, start.partition)).collect();
+        let reads: Vec<_> = starts
+            .iter()
+            .map(|start| persister.progress(&group_id, start.partition))
+            .collect();
         let (stored, mut changed) = (join_all(reads).await, Vec::new());
         let mut outcome = Ok(());
         for (start, stored) in starts.into_iter().zip(stored) {
@@ -173,8 +235,19 @@ impl GroupCoordinator {
         if changed.is_empty() {
             return outcome;
         }
-        let start = |reply| ShareRequest::AlterOffsets(group_id.to_string(), changed.clone(), mirrored.clone(), reply);
+        let start = |reply| {
+            ShareRequest::AlterOffsets(
+                group_id.to_string(),
+                changed.clone(),
+                mirrored.clone(),
+                reply,
+            )
+        };
         let initialization = self.start_change(&group_id, start).await?;
-        self.set_start_offsets(initialization, persister).await?.into_values().chain([outcome]).collect()
+        self.set_start_offsets(initialization, persister)
+            .await?
+            .into_values()
+            .chain([outcome])
+            .collect()
     }
 }

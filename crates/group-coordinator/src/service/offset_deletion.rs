@@ -23,9 +23,18 @@ impl GroupCoordinator {
         if topics.is_empty() {
             return;
         }
-        let topics: Arc<[(TopicName, Uuid)]> = topics.iter().map(|(name, id)| (name.clone(), id.0)).collect();
-        join_all(self.0.runtime.partitions().into_iter().map(|partition| self.delete_offsets_of(partition, &topics)))
-            .await;
+        let topics: Arc<[(TopicName, Uuid)]> = topics
+            .iter()
+            .map(|(name, id)| (name.clone(), id.0))
+            .collect();
+        join_all(
+            self.0
+                .runtime
+                .partitions()
+                .into_iter()
+                .map(|partition| self.delete_offsets_of(partition, &topics)),
+        )
+        .await;
     }
 
     async fn delete_offsets_of(&self, partition: i32, topics: &Arc<[(TopicName, Uuid)]>) {
@@ -45,14 +54,24 @@ impl GroupCoordinator {
     }
 
     /// OffsetDelete, version 0: removes offsets of topics that no member is subscribed to.
-    pub async fn offset_delete(&self, _info: &RequestInfo, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
-        let refuse =
-            |code: ErrorCode| OffsetDeleteResponse { error_code: code.code(), ..OffsetDeleteResponse::default() };
+    pub async fn offset_delete(
+        &self,
+        _info: &RequestInfo,
+        request: OffsetDeleteRequest,
+    ) -> OffsetDeleteResponse {
+        let refuse = |code: ErrorCode| OffsetDeleteResponse {
+            error_code: code.code(),
+            ..OffsetDeleteResponse::default()
+        };
         if request.group_id.is_empty() {
             return refuse(ErrorCode::InvalidGroupId);
         }
         let partition = self.partition_for(&request.group_id);
-        let reply = self.0.runtime.request(partition, |responder| GroupRequest::DeleteOffsets(request, responder));
-        reply.await.unwrap_or_else(|error| refuse(error.error_code()))
+        let reply = self.0.runtime.request(partition, |responder| {
+            GroupRequest::DeleteOffsets(request, responder)
+        });
+        reply
+            .await
+            .unwrap_or_else(|error| refuse(error.error_code()))
     }
 }

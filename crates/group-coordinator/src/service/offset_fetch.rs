@@ -3,9 +3,12 @@
 use dohle_coordinator_runtime::CoordinatorError;
 use dohle_model::{TopicId, Uuid};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use dohle_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
 use dohle_protocol::messages::offset_fetch_response::{
-    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponseTopic,
+    OffsetFetchResponseTopics,
 };
 use dohle_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use futures_util::future::join_all;
@@ -17,12 +20,21 @@ use crate::offsets::fetch::{Fetch, FetchTopic, partition_without_offset};
 impl GroupCoordinator {
     /// OffsetFetch, versions 1 to 10. Before version 8 there is one group at the top level; later versions have
     /// several.
-    pub async fn offset_fetch(&self, info: &RequestInfo, request: OffsetFetchRequest) -> OffsetFetchResponse {
+    pub async fn offset_fetch(
+        &self,
+        info: &RequestInfo,
+        request: OffsetFetchRequest,
+    ) -> OffsetFetchResponse {
         let version = info.api_version;
         if version >= 8 {
-            let fetches =
-                request.groups.into_iter().map(|group| self.fetch_group(version, group, request.require_stable));
-            return OffsetFetchResponse { groups: join_all(fetches).await, ..OffsetFetchResponse::default() };
+            let fetches = request
+                .groups
+                .into_iter()
+                .map(|group| self.fetch_group(version, group, request.require_stable));
+            return OffsetFetchResponse {
+                groups: join_all(fetches).await,
+                ..OffsetFetchResponse::default()
+            };
         }
         let topics = request.topics.map(|topics| {
             let topics = topics.into_iter().map(|topic| OffsetFetchRequestTopics {
@@ -32,24 +44,36 @@ impl GroupCoordinator {
             });
             topics.collect()
         });
-        let group =
-            OffsetFetchRequestGroup { group_id: request.group_id, topics, ..OffsetFetchRequestGroup::default() };
-        let group = self.fetch_group(version, group, request.require_stable).await;
-        let topics = group.topics.into_iter().map(|topic| OffsetFetchResponseTopic {
-            name: topic.name,
-            partitions: topic
-                .partitions
-                .into_iter()
-                .map(|partition| OffsetFetchResponsePartition {
-                    partition_index: partition.partition_index,
-                    committed_offset: partition.committed_offset,
-                    committed_leader_epoch: partition.committed_leader_epoch,
-                    metadata: partition.metadata,
-                    error_code: partition.error_code,
-                })
-                .collect(),
-        });
-        OffsetFetchResponse { topics: topics.collect(), error_code: group.error_code, ..OffsetFetchResponse::default() }
+        let group = OffsetFetchRequestGroup {
+            group_id: request.group_id,
+            topics,
+            ..OffsetFetchRequestGroup::default()
+        };
+        let group = self
+            .fetch_group(version, group, request.require_stable)
+            .await;
+        let topics = group
+            .topics
+            .into_iter()
+            .map(|topic| OffsetFetchResponseTopic {
+                name: topic.name,
+                partitions: topic
+                    .partitions
+                    .into_iter()
+                    .map(|partition| OffsetFetchResponsePartition {
+                        partition_index: partition.partition_index,
+                        committed_offset: partition.committed_offset,
+                        committed_leader_epoch: partition.committed_leader_epoch,
+                        metadata: partition.metadata,
+                        error_code: partition.error_code,
+                    })
+                    .collect(),
+            });
+        OffsetFetchResponse {
+            topics: topics.collect(),
+            error_code: group.error_code,
+            ..OffsetFetchResponse::default()
+        }
     }
 
     async fn fetch_group(
@@ -59,9 +83,12 @@ impl GroupCoordinator {
         require_stable: bool,
     ) -> OffsetFetchResponseGroup {
         let uses_topic_ids = version >= 10;
-        let topics = request
-            .topics
-            .map(|topics| topics.into_iter().map(|topic| self.fetch_topic(uses_topic_ids, topic)).collect::<Vec<_>>());
+        let topics = request.topics.map(|topics| {
+            topics
+                .into_iter()
+                .map(|topic| self.fetch_topic(uses_topic_ids, topic))
+                .collect::<Vec<_>>()
+        });
         // Before version 2, only partitions have an error code.
         let error_topics = if version < 2 { topics.clone() } else { None };
         let group_id = request.group_id.clone();
@@ -72,7 +99,10 @@ impl GroupCoordinator {
             topics,
             require_stable,
         };
-        match self.request(&group_id, |responder| GroupRequest::Fetch(fetch, responder)).await {
+        match self
+            .request(&group_id, |responder| GroupRequest::Fetch(fetch, responder))
+            .await
+        {
             Ok(mut group) => {
                 if uses_topic_ids {
                     self.add_topic_ids(&mut group.topics);
@@ -100,7 +130,12 @@ impl GroupCoordinator {
                 None => refused = Some(ErrorCode::UnknownTopicId),
             }
         }
-        FetchTopic { name, topic_id: topic.topic_id, partitions: topic.partition_indexes, refused }
+        FetchTopic {
+            name,
+            topic_id: topic.topic_id,
+            partitions: topic.partition_indexes,
+            refused,
+        }
     }
 
     /// Adds ids to topics that a fetch of all offsets returned by name. Topics that no longer exist have no id and are
@@ -118,14 +153,30 @@ impl GroupCoordinator {
 }
 
 /// An error that concerns a whole group. It is reported per partition if `topics` is given.
-fn group_error(group_id: String, code: ErrorCode, topics: Option<Vec<FetchTopic>>) -> OffsetFetchResponseGroup {
+fn group_error(
+    group_id: String,
+    code: ErrorCode,
+    topics: Option<Vec<FetchTopic>>,
+) -> OffsetFetchResponseGroup {
     let Some(topics) = topics else {
-        return OffsetFetchResponseGroup { group_id, error_code: code.code(), ..OffsetFetchResponseGroup::default() };
+        return OffsetFetchResponseGroup {
+            group_id,
+            error_code: code.code(),
+            ..OffsetFetchResponseGroup::default()
+        };
     };
     let topics = topics.into_iter().map(|topic| OffsetFetchResponseTopics {
         name: topic.name,
         topic_id: topic.topic_id,
-        partitions: topic.partitions.into_iter().map(|partition| partition_without_offset(partition, code)).collect(),
+        partitions: topic
+            .partitions
+            .into_iter()
+            .map(|partition| partition_without_offset(partition, code))
+            .collect(),
     });
-    OffsetFetchResponseGroup { group_id, topics: topics.collect(), ..OffsetFetchResponseGroup::default() }
+    OffsetFetchResponseGroup {
+        group_id,
+        topics: topics.collect(),
+        ..OffsetFetchResponseGroup::default()
+    }
 }

@@ -28,9 +28,13 @@ impl GroupCoordinator {
         request: ShareGroupHeartbeatRequest,
         persister: &impl SharePersister,
     ) -> ShareGroupHeartbeatResponse {
-        self.decide_share_heartbeat(info, request, persister).await.unwrap_or_else(|GroupError { code, message }| {
-            ShareGroupHeartbeatResponse { error_code: code.code(), error_message: message, ..Default::default() }
-        })
+        self.decide_share_heartbeat(info, request, persister)
+            .await
+            .unwrap_or_else(|GroupError { code, message }| ShareGroupHeartbeatResponse {
+                error_code: code.code(),
+                error_message: message,
+                ..Default::default()
+            })
     }
 
     /// ShareGroupDescribe, version 1. The caller adds the authorized operations.
@@ -58,7 +62,11 @@ impl GroupCoordinator {
 
     async fn decide_share_heartbeat(
         &self,
-        RequestInfo { client_id, client_address, .. }: RequestInfo,
+        RequestInfo {
+            client_id,
+            client_address,
+            ..
+        }: RequestInfo,
         mut request: ShareGroupHeartbeatRequest,
         persister: &impl SharePersister,
     ) -> Result<ShareGroupHeartbeatResponse, GroupError> {
@@ -69,9 +77,20 @@ impl GroupCoordinator {
             // Boxed, so that the futures of all other heartbeats stay small.
             Box::pin(self.prepare_join(partition, &request, persister)).await?;
         }
-        let heartbeat = Box::new(Heartbeat { request, client_id, client_address });
-        let HeartbeatReply { response, initialization, check } =
-            self.share_request(partition, |responder| ShareRequest::Heartbeat(heartbeat, responder)).await?;
+        let heartbeat = Box::new(Heartbeat {
+            request,
+            client_id,
+            client_address,
+        });
+        let HeartbeatReply {
+            response,
+            initialization,
+            check,
+        } = self
+            .share_request(partition, |responder| {
+                ShareRequest::Heartbeat(heartbeat, responder)
+            })
+            .await?;
         if let Some(initialization) = initialization {
             // The task goes on by itself.
             drop(self.initialize_subscribed_topics(initialization, persister));
@@ -97,7 +116,9 @@ impl GroupCoordinator {
             topics: request.subscribed_topic_names.clone().unwrap_or_default(),
             responder,
         };
-        while let Some(JoinPreparation { attempt, wait_max }) = self.share_request(partition, prepare).await? {
+        while let Some(JoinPreparation { attempt, wait_max }) =
+            self.share_request(partition, prepare).await?
+        {
             match attempt {
                 Attempt::Started(initialization) => {
                     let task = self.initialize_subscribed_topics(initialization, persister);
@@ -121,13 +142,25 @@ fn validate(request: &ShareGroupHeartbeatRequest) -> Result<(), GroupError> {
     if !(1..=MEMBER_ID_LENGTH_MAX).contains(&request.member_id.encode_utf16().count()) {
         return Err(ErrorCode::InvalidRequest.into());
     }
-    let lacks_topics = request.subscribed_topic_names.as_ref().is_none_or(Vec::is_empty);
+    let lacks_topics = request
+        .subscribed_topic_names
+        .as_ref()
+        .is_none_or(Vec::is_empty);
     let checks = [
         (is_blank(&request.member_id), "MemberId can't be empty."),
         (is_blank(&request.group_id), "GroupId can't be empty."),
-        (request.rack_id.as_deref().is_some_and(is_blank), "RackId can't be empty."),
-        (request.member_epoch == JOIN_EPOCH && lacks_topics, "SubscribedTopicNames must be set in first request."),
-        (request.member_epoch < LEAVE_EPOCH, "MemberEpoch is invalid."),
+        (
+            request.rack_id.as_deref().is_some_and(is_blank),
+            "RackId can't be empty.",
+        ),
+        (
+            request.member_epoch == JOIN_EPOCH && lacks_topics,
+            "SubscribedTopicNames must be set in first request.",
+        ),
+        (
+            request.member_epoch < LEAVE_EPOCH,
+            "MemberEpoch is invalid.",
+        ),
     ];
     match checks.into_iter().find(|(applies, _)| *applies) {
         Some((_, message)) => Err(GroupError::new(ErrorCode::InvalidRequest, message)),

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use dohle_model::{PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_share_group_offsets_response::{
-    AlterShareGroupOffsetsResponsePartition as AlteredPartition, AlterShareGroupOffsetsResponseTopic as AlteredTopic,
+    AlterShareGroupOffsetsResponsePartition as AlteredPartition,
+    AlterShareGroupOffsetsResponseTopic as AlteredTopic,
 };
 use dohle_protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as DeletedTopic;
 use dohle_protocol::messages::{
@@ -30,8 +31,10 @@ impl GroupCoordinator {
         &self,
         group_id: &str,
     ) -> Result<Vec<(TopicId, PartitionIndex)>, GroupError> {
-        let request = |responder| ShareRequest::InitializedPartitions(group_id.to_owned(), responder);
-        self.share_request(self.partition_for(group_id), request).await
+        let request =
+            |responder| ShareRequest::InitializedPartitions(group_id.to_owned(), responder);
+        self.share_request(self.partition_for(group_id), request)
+            .await
     }
 
     /// AlterShareGroupOffsets, version 0: sets start offsets of an empty group, which is created if necessary. The
@@ -45,7 +48,12 @@ impl GroupCoordinator {
         let altered = self.alter_offsets(request, persister).await;
         let (error_code, error_message) = error_fields(altered.as_ref().err());
         let responses = altered.unwrap_or_default();
-        AlterShareGroupOffsetsResponse { error_code, error_message, responses, ..Default::default() }
+        AlterShareGroupOffsetsResponse {
+            error_code,
+            error_message,
+            responses,
+            ..Default::default()
+        }
     }
 
     /// DeleteShareGroupOffsets, version 0: deletes the state of an empty group in topics. A topic that is named more
@@ -58,7 +66,12 @@ impl GroupCoordinator {
         let deleted = self.delete_share_offsets(request, persister).await;
         let (error_code, error_message) = error_fields(deleted.as_ref().err());
         let responses = deleted.unwrap_or_default();
-        DeleteShareGroupOffsetsResponse { error_code, error_message, responses, ..Default::default() }
+        DeleteShareGroupOffsetsResponse {
+            error_code,
+            error_message,
+            responses,
+            ..Default::default()
+        }
     }
 
     async fn alter_offsets(
@@ -71,20 +84,42 @@ impl GroupCoordinator {
         }
         let mut requested = BTreeMap::<_, Vec<_>>::new();
         for topic in topics {
-            requested.entry(topic.topic_name).or_default().extend(topic.partitions);
+            requested
+                .entry(topic.topic_name)
+                .or_default()
+                .extend(topic.partitions);
         }
         let (mut responses, mut offsets) = (Vec::new(), BTreeMap::new());
         for (topic_name, partitions) in requested {
             let topic = self.0.cluster.topic(&topic_name);
-            let mut response = AlteredTopic { topic_name, ..Default::default() };
+            let mut response = AlteredTopic {
+                topic_name,
+                ..Default::default()
+            };
             response.topic_id = topic.as_ref().map(|topic| topic.id.0).unwrap_or_default();
             for asked in partitions {
                 let partition_index = asked.partition_index;
-                if let Some(topic) = topic.as_ref().filter(|it| (0..it.partition_count).contains(&partition_index)) {
-                    let (partition, offset) = ((topic.id, PartitionIndex(partition_index)), asked.start_offset);
-                    offsets.insert(partition, StartOffset { topic: topic.name.clone(), partition, offset });
+                if let Some(topic) = topic
+                    .as_ref()
+                    .filter(|it| (0..it.partition_count).contains(&partition_index))
+                {
+                    let (partition, offset) = (
+                        (topic.id, PartitionIndex(partition_index)),
+                        asked.start_offset,
+                    );
+                    offsets.insert(
+                        partition,
+                        StartOffset {
+                            topic: topic.name.clone(),
+                            partition,
+                            offset,
+                        },
+                    );
                 }
-                response.partitions.push(AlteredPartition { partition_index, ..Default::default() });
+                response.partitions.push(AlteredPartition {
+                    partition_index,
+                    ..Default::default()
+                });
             }
             responses.push(response);
         }
@@ -102,7 +137,10 @@ impl GroupCoordinator {
         let unknown = Err(GroupError::from(ErrorCode::UnknownTopicOrPartition));
         for topic in &mut responses {
             for partition in &mut topic.partitions {
-                let outcome = outcomes.get(&(TopicId(topic.topic_id), PartitionIndex(partition.partition_index)));
+                let outcome = outcomes.get(&(
+                    TopicId(topic.topic_id),
+                    PartitionIndex(partition.partition_index),
+                ));
                 (partition.error_code, partition.error_message) =
                     error_fields(outcome.unwrap_or(&unknown).as_ref().err());
             }
@@ -122,17 +160,26 @@ impl GroupCoordinator {
         }
         let mut requested = BTreeMap::new();
         for topic in topics {
-            requested.entry(topic.topic_name).or_insert_with_key(|name| self.0.cluster.topic(name));
+            requested
+                .entry(topic.topic_name)
+                .or_insert_with_key(|name| self.0.cluster.topic(name));
         }
         let start = |responder| {
-            ShareRequest::DeleteOffsets(group_id.clone(), requested.values().flatten().cloned().collect(), responder)
+            ShareRequest::DeleteOffsets(
+                group_id.clone(),
+                requested.values().flatten().cloned().collect(),
+                responder,
+            )
         };
         let deletion = self.start_change(&group_id, start).await?;
         let mut outcomes = self.delete_topic_state(deletion, persister).await?;
 
         let mut responses = Vec::new();
         for (topic_name, topic) in requested {
-            let mut response = DeletedTopic { topic_name, ..Default::default() };
+            let mut response = DeletedTopic {
+                topic_name,
+                ..Default::default()
+            };
             let outcome = match topic.map(|topic| outcomes.remove_entry(&topic.id)) {
                 Some(Some((topic_id, outcome))) => {
                     response.topic_id = topic_id.0;
@@ -155,7 +202,8 @@ impl GroupCoordinator {
 
 /// The error code and the message of a response.
 fn error_fields(error: Option<&GroupError>) -> (i16, Option<String>) {
-    let GroupError { code, message } =
-        error.map_or(ErrorCode::None.into(), |error| error.clone().with_default_message());
+    let GroupError { code, message } = error.map_or(ErrorCode::None.into(), |error| {
+        error.clone().with_default_message()
+    });
     (code.code(), message)
 }

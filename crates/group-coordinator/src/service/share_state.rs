@@ -17,7 +17,9 @@ use crate::error::GroupError;
 use crate::inputs::GroupRequest;
 use crate::modern::partitions::Partition;
 use crate::share::deletion::Deletion;
-use crate::share::initialization::{Initialization, InitializationOutcome, StartOffset, UNINITIALIZED_START_OFFSET};
+use crate::share::initialization::{
+    Initialization, InitializationOutcome, StartOffset, UNINITIALIZED_START_OFFSET,
+};
 use crate::share::lost_state::StateCheck;
 use crate::share::manager::{ShareRequest, ShareResponder};
 use crate::share::persister::SharePersister;
@@ -40,7 +42,14 @@ impl GroupCoordinator {
         partition: i32,
         request: impl FnOnce(ShareResponder<T>) -> ShareRequest,
     ) -> Result<T, GroupError> {
-        flatten(self.0.runtime.request(partition, |responder| GroupRequest::Share(request(responder))).await)
+        flatten(
+            self.0
+                .runtime
+                .request(partition, |responder| {
+                    GroupRequest::Share(request(responder))
+                })
+                .await,
+        )
     }
 
     /// Starts a change, after those of the same group that are under way.
@@ -50,7 +59,10 @@ impl GroupCoordinator {
         request: impl Fn(ShareResponder<Attempt<T>>) -> ShareRequest,
     ) -> Result<T, GroupError> {
         loop {
-            match self.share_request(self.partition_for(group_id), &request).await? {
+            match self
+                .share_request(self.partition_for(group_id), &request)
+                .await?
+            {
                 Attempt::Started(change) => return Ok(change),
                 Attempt::Blocked(lock) => lock.wait().await,
             }
@@ -118,8 +130,17 @@ impl GroupCoordinator {
     ) -> Result<Outcomes<Partition>, GroupError> {
         let (coordinator, persister) = (self.clone(), persister.clone());
         self.run_to_end(async move {
-            let outcomes = coordinator.initialize_partitions(&initialization, Progress::Replaced, &persister).await;
-            coordinator.record_initialized(initialization.lock, succeeded(&outcomes), &outcomes, &persister).await?;
+            let outcomes = coordinator
+                .initialize_partitions(&initialization, Progress::Replaced, &persister)
+                .await;
+            coordinator
+                .record_initialized(
+                    initialization.lock,
+                    succeeded(&outcomes),
+                    &outcomes,
+                    &persister,
+                )
+                .await?;
             Ok(outcomes)
         })
         .await
@@ -137,8 +158,15 @@ impl GroupCoordinator {
         let (coordinator, persister) = (self.clone(), persister.clone());
         self.run_to_end(async move {
             let outcomes = coordinator.delete_partitions(&deletion, &persister).await;
-            let (partition, deleted) = (coordinator.partition_for(&deletion.lock.group_id), succeeded(&outcomes));
-            coordinator.share_request(partition, |reply| ShareRequest::Deleted(deletion.lock, deleted, reply)).await?;
+            let (partition, deleted) = (
+                coordinator.partition_for(&deletion.lock.group_id),
+                succeeded(&outcomes),
+            );
+            coordinator
+                .share_request(partition, |reply| {
+                    ShareRequest::Deleted(deletion.lock, deleted, reply)
+                })
+                .await?;
             Ok(outcomes)
         })
         .await
@@ -154,10 +182,16 @@ impl GroupCoordinator {
         persister: &impl SharePersister,
     ) -> Result<Option<StateLock>, GroupError> {
         let start = |responder| ShareRequest::DeleteState(group_id.to_owned(), responder);
-        let Some(deletion) = self.start_change(group_id, start).await? else { return Ok(None) };
+        let Some(deletion) = self.start_change(group_id, start).await? else {
+            return Ok(None);
+        };
         let (coordinator, persister) = (self.clone(), persister.clone());
         self.run_to_end(async move {
-            coordinator.delete_partitions(&deletion, &persister).await.into_values().collect::<Result<(), _>>()?;
+            coordinator
+                .delete_partitions(&deletion, &persister)
+                .await
+                .into_values()
+                .collect::<Result<(), _>>()?;
             Ok(Some(deletion.lock))
         })
         .await
@@ -167,12 +201,21 @@ impl GroupCoordinator {
         &self,
         change: impl Future<Output = Result<T, GroupError>> + Send + 'static,
     ) -> Result<T, GroupError> {
-        self.0.tasks.spawn(change).await.unwrap_or_else(|_| Err(CoordinatorError::ShuttingDown.error_code().into()))
+        self.0
+            .tasks
+            .spawn(change)
+            .await
+            .unwrap_or_else(|_| Err(CoordinatorError::ShuttingDown.error_code().into()))
     }
 
     async fn initialize_partitions(
         &self,
-        Initialization { lock, state_epoch, offsets, follows_interruption }: &Initialization,
+        Initialization {
+            lock,
+            state_epoch,
+            offsets,
+            follows_interruption,
+        }: &Initialization,
         progress: Progress,
         persister: &impl SharePersister,
     ) -> Outcomes<Partition> {
@@ -181,18 +224,35 @@ impl GroupCoordinator {
         }
         let time_max = self.0.config.share_initialize_retry_interval;
         let calls: Vec<_> = (offsets.iter())
-            .map(|&StartOffset { partition, offset, .. }| async move {
-                let call = async {
-                    let stored = match progress {
-                        Progress::Kept => persister.corrected_start_offset(&lock.group_id, partition).await?,
-                        Progress::Replaced => UNINITIALIZED_START_OFFSET,
+            .map(
+                |&StartOffset {
+                     partition, offset, ..
+                 }| async move {
+                    let call = async {
+                        let stored = match progress {
+                            Progress::Kept => {
+                                persister
+                                    .corrected_start_offset(&lock.group_id, partition)
+                                    .await?
+                            }
+                            Progress::Replaced => UNINITIALIZED_START_OFFSET,
+                        };
+                        let offset = if stored == UNINITIALIZED_START_OFFSET {
+                            offset
+                        } else {
+                            stored
+                        };
+                        persister
+                            .initialize_state(&lock.group_id, partition, *state_epoch, offset)
+                            .await
                     };
-                    let offset = if stored == UNINITIALIZED_START_OFFSET { offset } else { stored };
-                    persister.initialize_state(&lock.group_id, partition, *state_epoch, offset).await
-                };
-                let outcome = timeout(time_max, while_locked(lock, call)).await;
-                (partition, outcome.unwrap_or_else(|_| Err(ErrorCode::CoordinatorNotAvailable.into())))
-            })
+                    let outcome = timeout(time_max, while_locked(lock, call)).await;
+                    (
+                        partition,
+                        outcome.unwrap_or_else(|_| Err(ErrorCode::CoordinatorNotAvailable.into())),
+                    )
+                },
+            )
             .collect();
         join_all(calls).await.into_iter().collect()
     }
@@ -205,21 +265,41 @@ impl GroupCoordinator {
         persister: &impl SharePersister,
     ) -> Result<(), GroupError> {
         let reads: Vec<_> = (outcomes.iter())
-            .filter(|(_, outcome)| outcome.as_ref().is_err_and(|error| error.code == ErrorCode::FencedStateEpoch))
-            .map(|(partition, _)| while_locked(&lock, persister.state_epoch(&lock.group_id, *partition)))
+            .filter(|(_, outcome)| {
+                outcome
+                    .as_ref()
+                    .is_err_and(|error| error.code == ErrorCode::FencedStateEpoch)
+            })
+            .map(|(partition, _)| {
+                while_locked(&lock, persister.state_epoch(&lock.group_id, *partition))
+            })
             .collect();
         // An epoch that cannot be read fences the next attempt again.
         let fencing_epoch = join_all(reads).await.into_iter().flatten().max();
         let partition = self.partition_for(&lock.group_id);
-        let outcome = Box::new(InitializationOutcome { lock, partitions, fencing_epoch });
-        self.share_request(partition, |responder| ShareRequest::Initialized(outcome, responder)).await
+        let outcome = Box::new(InitializationOutcome {
+            lock,
+            partitions,
+            fencing_epoch,
+        });
+        self.share_request(partition, |responder| {
+            ShareRequest::Initialized(outcome, responder)
+        })
+        .await
     }
 
-    async fn delete_partitions(&self, deletion: &Deletion, persister: &impl SharePersister) -> Outcomes<TopicId> {
+    async fn delete_partitions(
+        &self,
+        deletion: &Deletion,
+        persister: &impl SharePersister,
+    ) -> Outcomes<TopicId> {
         let lock = &deletion.lock;
         let calls: Vec<_> = (deletion.topics.iter().flat_map(KnownTopic::partitions))
             .map(|partition| async move {
-                (partition.0, while_locked(lock, persister.delete_state(&lock.group_id, partition)).await)
+                (
+                    partition.0,
+                    while_locked(lock, persister.delete_state(&lock.group_id, partition)).await,
+                )
             })
             .collect();
         let mut outcomes = Outcomes::new();
@@ -235,7 +315,10 @@ impl GroupCoordinator {
 }
 
 /// Gives up a call of the persister when the shard that has asked for it ends.
-async fn while_locked<T>(lock: &StateLock, call: impl Future<Output = Result<T, GroupError>>) -> Result<T, GroupError> {
+async fn while_locked<T>(
+    lock: &StateLock,
+    call: impl Future<Output = Result<T, GroupError>>,
+) -> Result<T, GroupError> {
     tokio::select! {
         biased;
         () = lock.lost() => Err(ErrorCode::NotCoordinator.into()),
@@ -244,5 +327,9 @@ async fn while_locked<T>(lock: &StateLock, call: impl Future<Output = Result<T, 
 }
 
 fn succeeded<K: Copy>(outcomes: &Outcomes<K>) -> Vec<K> {
-    outcomes.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(key, _)| *key).collect()
+    outcomes
+        .iter()
+        .filter(|(_, outcome)| outcome.is_ok())
+        .map(|(key, _)| *key)
+        .collect()
 }

@@ -25,7 +25,10 @@ pub(crate) fn assign(group: &ShareGroup, cluster: &dyn ClusterView) -> Vec<Parti
     }
     let mut pools = Pools::new();
     for (name, subscribers) in subscribers {
-        pools.entry(subscribers).or_default().extend(group.assignable_partitions(name, cluster));
+        pools
+            .entry(subscribers)
+            .or_default()
+            .extend(group.assignable_partitions(name, cluster));
     }
     let previous: Vec<_> = group.members.keys().map(|id| group.target(id)).collect();
     assign_pools(&pools, &previous)
@@ -34,11 +37,20 @@ pub(crate) fn assign(group: &ShareGroup, cluster: &dyn ClusterView) -> Vec<Parti
 /// The new target of each member, given its `previous` one.
 pub(crate) fn assign_pools(pools: &Pools, previous: &[&Partitions]) -> Vec<Partitions> {
     let mut targets = vec![Partitions::new(); previous.len()];
-    for (subscribers, partitions) in pools.iter().filter(|(_, partitions)| !partitions.is_empty()) {
+    for (subscribers, partitions) in pools
+        .iter()
+        .filter(|(_, partitions)| !partitions.is_empty())
+    {
         // Those who have least from other pools are first to get an additional partition.
         let mut subscribers = subscribers.clone();
         subscribers.sort_by_key(|index| targets[*index].len());
-        let shares = assign_pool(partitions, &subscribers.iter().map(|index| previous[*index]).collect::<Vec<_>>());
+        let shares = assign_pool(
+            partitions,
+            &subscribers
+                .iter()
+                .map(|index| previous[*index])
+                .collect::<Vec<_>>(),
+        );
         for (index, share) in subscribers.into_iter().zip(shares) {
             targets[index].extend(share);
         }
@@ -51,7 +63,10 @@ fn assign_pool(partitions: &Partitions, previous: &[&Partitions]) -> Vec<Partiti
     let sharing = previous.len().div_ceil(partitions.len());
     let places = sharing * partitions.len();
     let (quota, mut extras) = (places / previous.len(), places % previous.len());
-    let mut vacancies: BTreeMap<Partition, usize> = partitions.iter().map(|partition| (*partition, sharing)).collect();
+    let mut vacancies: BTreeMap<Partition, usize> = partitions
+        .iter()
+        .map(|partition| (*partition, sharing))
+        .collect();
     let mut shares = vec![Partitions::new(); previous.len()];
 
     for (share, previous) in shares.iter_mut().zip(previous) {
@@ -66,21 +81,32 @@ fn assign_pool(partitions: &Partitions, previous: &[&Partitions]) -> Vec<Partiti
 
     // The rounds spread each topic over the members. Partitions are only shared if the quota is 1, so a member below it
     // has none that it could get twice.
-    let mut vacant = vacancies.into_iter().flat_map(|(partition, count)| std::iter::repeat_n(partition, count));
+    let mut vacant = vacancies
+        .into_iter()
+        .flat_map(|(partition, count)| std::iter::repeat_n(partition, count));
     for size in 0..quota {
         for share in shares.iter_mut().filter(|share| share.len() == size) {
             share.extend(vacant.next());
         }
     }
     for partition in vacant {
-        let share = shares.iter_mut().find(|share| share.len() == quota && !share.contains(&partition));
-        share.expect("more members are at their quota than share one partition").insert(partition);
+        let share = shares
+            .iter_mut()
+            .find(|share| share.len() == quota && !share.contains(&partition));
+        share
+            .expect("more members are at their quota than share one partition")
+            .insert(partition);
     }
     shares
 }
 
 /// Fills a member's share up to `size` with those of its previous partitions that have a vacancy.
-fn keep(share: &mut Partitions, previous: &Partitions, size: usize, vacancies: &mut BTreeMap<Partition, usize>) {
+fn keep(
+    share: &mut Partitions,
+    previous: &Partitions,
+    size: usize,
+    vacancies: &mut BTreeMap<Partition, usize>,
+) {
     for partition in previous {
         if share.len() == size {
             return;

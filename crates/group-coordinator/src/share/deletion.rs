@@ -42,7 +42,9 @@ impl ShareGroupManager {
         Ok(self.locks.attempt(Arc::clone(&group.id), |lock| {
             topics.retain(|topic| group.state_partitions.has_topic(topic.id));
             let mut draft = self.sessions.draft(groups, context, group_id);
-            draft.update_state_partitions(|state| topics.iter().for_each(|topic| state.start_deleting(topic)));
+            draft.update_state_partitions(|state| {
+                topics.iter().for_each(|topic| state.start_deleting(topic))
+            });
             draft.submit(context.effects);
             Deletion { lock, topics }
         }))
@@ -56,12 +58,19 @@ impl ShareGroupManager {
         context: &mut Context<'_>,
         group_id: &str,
     ) -> Attempt<Option<Deletion>> {
-        let Some(group) = groups.get(group_id).and_then(ShareGroup::of).filter(|group| group.members.is_empty()) else {
+        let Some(group) = groups
+            .get(group_id)
+            .and_then(ShareGroup::of)
+            .filter(|group| group.members.is_empty())
+        else {
             return Attempt::Started(None);
         };
         self.locks.attempt(Arc::clone(&group.id), |lock| {
             let ids = group.state_partitions.topic_ids();
-            let topics: Vec<_> = ids.into_iter().filter_map(|id| context.cluster.topic_by_id(id)).collect();
+            let topics: Vec<_> = ids
+                .into_iter()
+                .filter_map(|id| context.cluster.topic_by_id(id))
+                .collect();
             let mut draft = self.sessions.draft(groups, context, group_id);
             draft.update_state_partitions(|state| {
                 *state = StatePartitions::default();
@@ -91,7 +100,12 @@ impl ShareGroupManager {
     }
 
     /// Removes deleted topics from all share groups.
-    pub(crate) fn forget_topics(&mut self, groups: &Groups, context: &mut Context<'_>, deleted: &[(TopicName, Uuid)]) {
+    pub(crate) fn forget_topics(
+        &mut self,
+        groups: &Groups,
+        context: &mut Context<'_>,
+        deleted: &[(TopicName, Uuid)],
+    ) {
         let ids = || deleted.iter().map(|(_, id)| TopicId(*id));
         for group in groups.iter().filter_map(ShareGroup::of) {
             if ids().any(|id| group.state_partitions.has_topic(id)) {

@@ -1,7 +1,9 @@
 //! ShareGroupDescribe, and the partitions whose offsets can be described.
 
 use dohle_model::{PartitionIndex, TopicId};
-use dohle_protocol::messages::share_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions};
+use dohle_protocol::messages::share_group_describe_response::{
+    Assignment, DescribedGroup, Member, TopicPartitions,
+};
 
 use super::assignor;
 use super::group::ShareGroup;
@@ -44,14 +46,30 @@ pub(crate) fn describe(
 
 /// The initialized partitions of a share group, sorted. A missing group, or one of another kind, has none.
 pub(crate) fn initialized_partitions(group: Option<&Group>) -> Vec<Partition> {
-    let topics = group.and_then(ShareGroup::of).into_iter().flat_map(|group| &group.state_partitions.initialized);
-    topics.flat_map(|(id, topic)| topic.partitions.iter().map(|index| (*id, PartitionIndex(*index)))).collect()
+    let topics = group
+        .and_then(ShareGroup::of)
+        .into_iter()
+        .flat_map(|group| &group.state_partitions.initialized);
+    topics
+        .flat_map(|(id, topic)| {
+            topic
+                .partitions
+                .iter()
+                .map(|index| (*id, PartitionIndex(*index)))
+        })
+        .collect()
 }
 
 fn with_names(cluster: &dyn ClusterView, partitions: &Partitions) -> Assignment {
     let topics = by_topic(partitions).filter_map(|(topic_id, partitions)| {
         let topic_name = cluster.topic_by_id(TopicId(topic_id))?.name.to_string();
-        Some(TopicPartitions { topic_id, topic_name, partitions })
+        Some(TopicPartitions {
+            topic_id,
+            topic_name,
+            partitions,
+        })
     });
-    Assignment { topic_partitions: topics.collect() }
+    Assignment {
+        topic_partitions: topics.collect(),
+    }
 }

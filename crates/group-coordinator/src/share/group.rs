@@ -14,7 +14,9 @@ use super::state_partitions::StatePartitions;
 use crate::cluster_view::{ClusterView, KnownTopic};
 use crate::config::{GroupCoordinatorConfig, GroupSettings};
 use crate::error::GroupError;
-use crate::footprint::{PARTITION_BYTES, member_entry_bytes, optional_texts_bytes, partitions_bytes};
+use crate::footprint::{
+    PARTITION_BYTES, member_entry_bytes, optional_texts_bytes, partitions_bytes,
+};
 use crate::group::Group;
 use crate::modern::draft::Draft;
 use crate::modern::epochs::{AssignmentEpoch, GroupEpoch, JOIN_EPOCH};
@@ -28,8 +30,11 @@ use crate::rebalances::Cause;
 use crate::records::GroupRecord;
 
 static NO_PARTITIONS: Partitions = Partitions::new();
-static INITIAL_ASSIGNMENT: CurrentAssignment =
-    CurrentAssignment { epoch: JOIN_EPOCH, previous_epoch: -1, assigned: Partitions::new() };
+static INITIAL_ASSIGNMENT: CurrentAssignment = CurrentAssignment {
+    epoch: JOIN_EPOCH,
+    previous_epoch: -1,
+    assigned: Partitions::new(),
+};
 
 /// A share group. Clones share their memory. Records may arrive in any order, and with gaps that compaction has left.
 #[derive(Clone, Debug, PartialEq)]
@@ -50,7 +55,9 @@ pub(crate) type ShareDraft<'a> = Draft<'a, ShareGroup>;
 /// An estimate of the memory of what a member has told about itself, in bytes.
 pub(crate) fn details_bytes(member: &Member) -> usize {
     let names_bytes = text_bytes(&member.client_id) + text_bytes(&member.client_host);
-    names_bytes + optional_texts_bytes([&member.rack_id]) + texts_bytes(&member.subscribed_topic_names)
+    names_bytes
+        + optional_texts_bytes([&member.rack_id])
+        + texts_bytes(&member.subscribed_topic_names)
 }
 
 impl ModernGroup for ShareGroup {
@@ -128,7 +135,9 @@ impl ModernGroup for ShareGroup {
     }
 
     fn cause_of(&self, reason: RebalanceReason, member_id: &str) -> Cause {
-        let Some(member) = self.members.get(member_id) else { return Cause::new(reason) };
+        let Some(member) = self.members.get(member_id) else {
+            return Cause::new(reason);
+        };
         Cause::new(reason).by_member(member_id, None, &member.client_id, &member.client_host)
     }
 
@@ -153,7 +162,10 @@ impl ModernGroup for ShareGroup {
     }
 
     fn log_record(&self, record: ShareRecord) -> GroupRecord {
-        GroupRecord::Share { group_id: Arc::clone(&self.id), record }
+        GroupRecord::Share {
+            group_id: Arc::clone(&self.id),
+            record,
+        }
     }
 
     fn apply(&mut self, record: &ShareRecord) {
@@ -164,14 +176,26 @@ impl ModernGroup for ShareGroup {
             }
             ShareRecord::Member(id, member) => {
                 let former = replace(&mut self.members, id, member.as_ref());
-                self.topics.add(former.iter().flat_map(|former| &former.subscribed_topic_names), -1);
-                self.topics.add(member.iter().flat_map(|member| &member.subscribed_topic_names), 1);
+                self.topics.add(
+                    former
+                        .iter()
+                        .flat_map(|former| &former.subscribed_topic_names),
+                    -1,
+                );
+                self.topics.add(
+                    member
+                        .iter()
+                        .flat_map(|member| &member.subscribed_topic_names),
+                    1,
+                );
             }
             ShareRecord::TargetAssignment(id, target) => self.targets.set(id, target.as_ref()),
             ShareRecord::CurrentAssignment(id, current) => {
                 replace(&mut self.current_assignments, id, current.as_ref());
             }
-            ShareRecord::StatePartitions(partitions) => self.state_partitions = partitions.clone().unwrap_or_default(),
+            ShareRecord::StatePartitions(partitions) => {
+                self.state_partitions = partitions.clone().unwrap_or_default()
+            }
         }
     }
 
@@ -200,15 +224,25 @@ impl ShareGroup {
     /// # Errors
     /// `NON_EMPTY_GROUP` if the group has members.
     pub(crate) fn check_empty(&self) -> Result<(), GroupError> {
-        if self.members.is_empty() { Ok(()) } else { Err(ErrorCode::NonEmptyGroup.into()) }
+        if self.members.is_empty() {
+            Ok(())
+        } else {
+            Err(ErrorCode::NonEmptyGroup.into())
+        }
     }
 
     /// The tombstones of all records, in an order that Kafka's loader accepts.
     pub(crate) fn tombstones(&self) -> Vec<ShareRecord> {
-        let ids: BTreeSet<_> =
-            self.members.keys().chain(self.current_assignments.keys()).chain(self.targets.member_ids()).collect();
+        let ids: BTreeSet<_> = self
+            .members
+            .keys()
+            .chain(self.current_assignments.keys())
+            .chain(self.targets.member_ids())
+            .collect();
         let ids = || ids.iter().map(|id| Arc::clone(id));
-        let mut records: Vec<_> = ids().map(|id| ShareRecord::CurrentAssignment(id, None)).collect();
+        let mut records: Vec<_> = ids()
+            .map(|id| ShareRecord::CurrentAssignment(id, None))
+            .collect();
         records.extend(ids().map(|id| ShareRecord::TargetAssignment(id, None)));
         records.push(ShareRecord::TargetAssignmentMetadata(None));
         records.extend(ids().map(|id| ShareRecord::Member(id, None)));
@@ -221,28 +255,49 @@ impl ShareGroup {
     }
 
     pub(crate) fn current_assignment(&self, member_id: &str) -> &CurrentAssignment {
-        self.current_assignments.get(member_id).map_or(&INITIAL_ASSIGNMENT, |current| current)
+        self.current_assignments
+            .get(member_id)
+            .map_or(&INITIAL_ASSIGNMENT, |current| current)
     }
 
     /// The initialized partitions of the topic that has this name now.
-    pub(crate) fn assignable_partitions(&self, name: &str, cluster: &dyn ClusterView) -> Vec<Partition> {
-        let Some(topic) = cluster.topic(name) else { return Vec::new() };
-        topic.partitions().filter(|partition| self.state_partitions.is_initialized(*partition)).collect()
+    pub(crate) fn assignable_partitions(
+        &self,
+        name: &str,
+        cluster: &dyn ClusterView,
+    ) -> Vec<Partition> {
+        let Some(topic) = cluster.topic(name) else {
+            return Vec::new();
+        };
+        topic
+            .partitions()
+            .filter(|partition| self.state_partitions.is_initialized(*partition))
+            .collect()
     }
 
     /// Kafka's name of the group's state.
     pub(crate) fn state(&self) -> &'static str {
-        if self.members.is_empty() { "Empty" } else { "Stable" }
+        if self.members.is_empty() {
+            "Empty"
+        } else {
+            "Stable"
+        }
     }
 
     /// An estimate of the memory that it points to, in bytes, without its id and its history.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let members = self.members.iter().map(|(id, member)| member_entry_bytes::<Member>(id) + details_bytes(member));
+        let members = self
+            .members
+            .iter()
+            .map(|(id, member)| member_entry_bytes::<Member>(id) + details_bytes(member));
         let assignments = self.current_assignments.iter().map(|(id, current)| {
-            member_entry_bytes::<CurrentAssignment>(id) + partitions_bytes::<()>(current.assigned.len())
+            member_entry_bytes::<CurrentAssignment>(id)
+                + partitions_bytes::<()>(current.assigned.len())
         });
         members.chain(assignments).sum::<usize>()
-            + self.targets.memory_bytes(|target| partitions_bytes::<()>(target.len()))
+            + self
+                .targets
+                .memory_bytes(|target| partitions_bytes::<()>(target.len()))
             + self.state_partitions.memory_bytes()
             + self.topics.memory_bytes()
     }

@@ -54,7 +54,11 @@ impl HeartbeatReply {
             heartbeat_interval_ms: interval_ms(interval),
             ..Default::default()
         };
-        Self { response, initialization: None, check: None }
+        Self {
+            response,
+            initialization: None,
+            check: None,
+        }
     }
 }
 
@@ -69,14 +73,19 @@ impl ShareGroupManager {
     ) {
         let epoch = heartbeat.request.member_epoch;
         let decided = if let Some(interval) = self.extend_session(context, &heartbeat.request) {
-            Ok(HeartbeatReply::new(heartbeat.request.member_id, epoch, interval))
+            Ok(HeartbeatReply::new(
+                heartbeat.request.member_id,
+                epoch,
+                interval,
+            ))
         } else if epoch == LEAVE_EPOCH {
             self.leave(groups, context, heartbeat.request)
         } else {
             self.join_or_reconcile(groups, context, heartbeat)
         };
-        let repeats =
-            |reply: &HeartbeatReply| reply.response.member_epoch == epoch && reply.response.assignment.is_none();
+        let repeats = |reply: &HeartbeatReply| {
+            reply.response.member_epoch == epoch && reply.response.assignment.is_none()
+        };
         context.reply_to_heartbeat(responder, decided, repeats);
     }
 
@@ -89,16 +98,27 @@ impl ShareGroupManager {
         member_id: &Arc<str>,
     ) {
         // The end of the session is the only deadline of a member.
-        if self.sessions.missed_deadline(groups, context, group_id, member_id).is_some() {
+        if self
+            .sessions
+            .missed_deadline(groups, context, group_id, member_id)
+            .is_some()
+        {
             let draft = self.sessions.draft(groups, context, group_id);
-            let cause = draft.group.cause_of(RebalanceReason::SessionExpired, member_id);
+            let cause = draft
+                .group
+                .cause_of(RebalanceReason::SessionExpired, member_id);
             let cause = cause.with_timeout(draft.settings.session_timeout);
             draft.remove_member(member_id, cause, context.effects);
         }
     }
 
     /// Starts the sessions of all members of a group that was loaded, and notes that its state must be checked.
-    pub(crate) fn restart_all_sessions(&mut self, groups: &Groups, context: &mut Context<'_>, group_id: &str) {
+    pub(crate) fn restart_all_sessions(
+        &mut self,
+        groups: &Groups,
+        context: &mut Context<'_>,
+        group_id: &str,
+    ) {
         let mut draft = self.sessions.draft(groups, context, group_id);
         self.unchecked.insert(Arc::clone(&draft.group.id));
         for id in draft.group.members.clone().keys() {
@@ -108,12 +128,21 @@ impl ShareGroupManager {
 
     /// Decides the most frequent heartbeat without a draft: a plain one of a member that has nothing to do. Returns the
     /// interval.
-    fn extend_session(&mut self, context: &Context<'_>, request: &ShareGroupHeartbeatRequest) -> Option<Duration> {
+    fn extend_session(
+        &mut self,
+        context: &Context<'_>,
+        request: &ShareGroupHeartbeatRequest,
+    ) -> Option<Duration> {
         if request.rack_id.is_some() || request.subscribed_topic_names.is_some() {
             return None;
         }
         let now = context.now.instant;
-        self.sessions.extend_settled_session(&request.group_id, &request.member_id, request.member_epoch, now)
+        self.sessions.extend_settled_session(
+            &request.group_id,
+            &request.member_id,
+            request.member_epoch,
+            now,
+        )
     }
 
     fn leave(
@@ -125,8 +154,14 @@ impl ShareGroupManager {
         let group = ShareGroup::require(&request.group_id, groups.get(&request.group_id))?;
         let id = group.find_member(&request.member_id, None)?;
         let cause = group.cause_of(RebalanceReason::Left, id);
-        self.sessions.draft(groups, context, &group.id).remove_member(id, cause, context.effects);
-        Ok(HeartbeatReply::new(request.member_id, LEAVE_EPOCH, Duration::ZERO))
+        self.sessions
+            .draft(groups, context, &group.id)
+            .remove_member(id, cause, context.effects);
+        Ok(HeartbeatReply::new(
+            request.member_id,
+            LEAVE_EPOCH,
+            Duration::ZERO,
+        ))
     }
 
     fn join_or_reconcile(
@@ -136,7 +171,10 @@ impl ShareGroupManager {
         heartbeat: Heartbeat,
     ) -> Result<HeartbeatReply, GroupError> {
         let request = &heartbeat.request;
-        let (sent_epoch, is_complete) = (request.member_epoch, request.subscribed_topic_names.is_some());
+        let (sent_epoch, is_complete) = (
+            request.member_epoch,
+            request.subscribed_topic_names.is_some(),
+        );
         let awaits_retry = self.awaits_retry(context, &request.group_id);
         let mut draft = self.sessions.draft(groups, context, &request.group_id);
         let id = draft.admit_member(request)?;
@@ -144,8 +182,13 @@ impl ShareGroupManager {
 
         draft.update_member(&id, heartbeat);
         draft.refresh_metadata_with(|_, _| false);
-        if !draft.group.needs_target() && draft.causes.is_empty() && draft.has_unassigned_partitions() {
-            draft.causes.push(Cause::new(RebalanceReason::PartitionsInitialized));
+        if !draft.group.needs_target()
+            && draft.causes.is_empty()
+            && draft.has_unassigned_partitions()
+        {
+            draft
+                .causes
+                .push(Cause::new(RebalanceReason::PartitionsInitialized));
         }
         let has_new_epoch = !draft.causes.is_empty();
         draft.update_epoch();
@@ -154,21 +197,32 @@ impl ShareGroupManager {
         draft.restart_session(&id, context.effects);
 
         let current = draft.group.current_assignment(&id);
-        let mut reply = HeartbeatReply::new(id.as_ref().to_owned(), current.epoch, draft.settings.heartbeat_interval);
+        let mut reply = HeartbeatReply::new(
+            id.as_ref().to_owned(),
+            current.epoch,
+            draft.settings.heartbeat_interval,
+        );
         // librdkafka goes on with plain heartbeats after one has timed out, and would never learn of the assignment
         // that it missed.
         if is_complete || has_other_assignment || has_missed_response {
             reply.response.assignment = Some(assignment_of(&current.assigned));
         }
 
-        let offsets = draft.group.uninitialized_partitions(draft.group.subscribed_topics().names(), context.cluster);
-        let is_settled = offsets.is_empty() && !draft.group.needs_target() && !self.unchecked.contains(&draft.group.id);
+        let offsets = draft
+            .group
+            .uninitialized_partitions(draft.group.subscribed_topics().names(), context.cluster);
+        let is_settled = offsets.is_empty()
+            && !draft.group.needs_target()
+            && !self.unchecked.contains(&draft.group.id);
         if !offsets.is_empty()
             && !awaits_retry
-            && draft.group.admit_initialization(&offsets, &mut context.effects.memory)
+            && draft
+                .group
+                .admit_initialization(&offsets, &mut context.effects.memory)
         {
-            let attempt =
-                self.locks.attempt(Arc::clone(&draft.group.id), |lock| draft.start_initialization(lock, offsets));
+            let attempt = self.locks.attempt(Arc::clone(&draft.group.id), |lock| {
+                draft.start_initialization(lock, offsets)
+            });
             if let Attempt::Started(initialization) = attempt {
                 reply.initialization = Some(initialization);
             }
@@ -197,7 +251,11 @@ impl ShareDraft<'_> {
             return Ok(request.member_id.as_str().into());
         }
         let id = self.group.find_member(&request.member_id, None)?;
-        let CurrentAssignment { epoch, previous_epoch, .. } = *self.group.current_assignment(id);
+        let CurrentAssignment {
+            epoch,
+            previous_epoch,
+            ..
+        } = *self.group.current_assignment(id);
         if sent < epoch && sent != previous_epoch {
             let message = format!(
                 "The share group member has a smaller member epoch ({sent}) than the one known by the group coordinator ({epoch}), \
@@ -211,21 +269,35 @@ impl ShareDraft<'_> {
     }
 
     /// Adds or changes a member. Only other topics need a new epoch.
-    fn update_member(&mut self, id: &Arc<str>, Heartbeat { request, client_id, client_address }: Heartbeat) {
+    fn update_member(
+        &mut self,
+        id: &Arc<str>,
+        Heartbeat {
+            request,
+            client_id,
+            client_address,
+        }: Heartbeat,
+    ) {
         let former = self.group.members.get(id).cloned();
-        let former_topics = former.as_ref().map_or(&[][..], |former| &former.subscribed_topic_names);
+        let former_topics = former
+            .as_ref()
+            .map_or(&[][..], |former| &former.subscribed_topic_names);
         let member = Member {
             rack_id: request.rack_id.or_else(|| former.as_ref()?.rack_id.clone()),
             client_id,
             client_host: format!("/{client_address}"),
-            subscribed_topic_names: request.subscribed_topic_names.unwrap_or_else(|| former_topics.to_vec()),
+            subscribed_topic_names: request
+                .subscribed_topic_names
+                .unwrap_or_else(|| former_topics.to_vec()),
         };
         if member.subscribed_topic_names != former_topics {
             let cause = match former {
-                Some(_) => Cause::new(RebalanceReason::SubscriptionChanged).with_topics(&member.subscribed_topic_names),
+                Some(_) => Cause::new(RebalanceReason::SubscriptionChanged)
+                    .with_topics(&member.subscribed_topic_names),
                 None => Cause::new(RebalanceReason::Joined),
             };
-            self.causes.push(cause.by_member(id, None, &member.client_id, &member.client_host));
+            self.causes
+                .push(cause.by_member(id, None, &member.client_id, &member.client_host));
         }
         if former.as_deref() != Some(&member) {
             self.write(ShareRecord::Member(Arc::clone(id), Some(Arc::new(member))));
@@ -245,9 +317,15 @@ impl ShareDraft<'_> {
     /// Whether partitions of the subscribed topics have been initialized since the target was computed.
     fn has_unassigned_partitions(&self) -> bool {
         let group = &*self.group;
-        let assigned: BTreeSet<_> = group.members.keys().flat_map(|id| group.target(id)).collect();
-        let mut assignable =
-            group.subscribed_topics().names().flat_map(|name| group.assignable_partitions(name, self.cluster));
+        let assigned: BTreeSet<_> = group
+            .members
+            .keys()
+            .flat_map(|id| group.target(id))
+            .collect();
+        let mut assignable = group
+            .subscribed_topics()
+            .names()
+            .flat_map(|name| group.assignable_partitions(name, self.cluster));
         assignable.any(|partition| !assigned.contains(&partition))
     }
 
@@ -255,13 +333,22 @@ impl ShareDraft<'_> {
     fn update_target(&mut self, memory: &mut Allowance) {
         let cluster = self.cluster;
         let size = |group: &ShareGroup| {
-            group.subscribed_topics().names().map(|name| group.assignable_partitions(name, cluster).len()).sum()
+            group
+                .subscribed_topics()
+                .names()
+                .map(|name| group.assignable_partitions(name, cluster).len())
+                .sum()
         };
         if !self.is_target_due() || !self.admit_target(memory, size) {
             return;
         }
         let group = ShareGroup::clone(&self.group);
-        self.write_target(group.members.keys().zip(assignor::assign(&group, self.cluster)));
+        self.write_target(
+            group
+                .members
+                .keys()
+                .zip(assignor::assign(&group, self.cluster)),
+        );
         tracing::info!(
             group_id = %group.id,
             group_epoch = group.epoch.number,
@@ -281,16 +368,30 @@ impl ShareDraft<'_> {
             return false;
         }
         let names = &group.members[id].subscribed_topic_names;
-        let subscribed: BTreeSet<TopicId> =
-            names.iter().filter_map(|name| Some(self.cluster.topic(name)?.id)).collect();
+        let subscribed: BTreeSet<TopicId> = names
+            .iter()
+            .filter_map(|name| Some(self.cluster.topic(name)?.id))
+            .collect();
         let next = CurrentAssignment {
             epoch,
-            previous_epoch: if current.epoch == epoch { current.previous_epoch } else { current.epoch },
-            assigned: group.target(id).iter().filter(|(topic, _)| subscribed.contains(topic)).copied().collect(),
+            previous_epoch: if current.epoch == epoch {
+                current.previous_epoch
+            } else {
+                current.epoch
+            },
+            assigned: group
+                .target(id)
+                .iter()
+                .filter(|(topic, _)| subscribed.contains(topic))
+                .copied()
+                .collect(),
         };
         let has_changed = next.assigned != current.assigned;
         if next != *current {
-            self.write(ShareRecord::CurrentAssignment(Arc::clone(id), Some(Arc::new(next))));
+            self.write(ShareRecord::CurrentAssignment(
+                Arc::clone(id),
+                Some(Arc::new(next)),
+            ));
         }
         has_changed
     }
@@ -301,6 +402,11 @@ impl ShareDraft<'_> {
 }
 
 fn assignment_of(assigned: &Partitions) -> Assignment {
-    let topics = by_topic(assigned).map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions });
-    Assignment { topic_partitions: topics.collect() }
+    let topics = by_topic(assigned).map(|(topic_id, partitions)| TopicPartitions {
+        topic_id,
+        partitions,
+    });
+    Assignment {
+        topic_partitions: topics.collect(),
+    }
 }

@@ -75,14 +75,24 @@ impl ShareGroupManager {
             return None;
         }
         let mut draft = self.sessions.draft(groups, context, group_id);
-        ShareGroup::check_id(group_id, draft.former).and_then(|()| draft.check_group_size(member_id, None)).ok()?;
-        let offsets = draft.group.uninitialized_partitions(topics.iter().map(String::as_str), context.cluster);
-        if offsets.is_empty() || !draft.group.admit_initialization(&offsets, &mut context.effects.memory) {
+        ShareGroup::check_id(group_id, draft.former)
+            .and_then(|()| draft.check_group_size(member_id, None))
+            .ok()?;
+        let offsets = draft
+            .group
+            .uninitialized_partitions(topics.iter().map(String::as_str), context.cluster);
+        if offsets.is_empty()
+            || !draft
+                .group
+                .admit_initialization(&offsets, &mut context.effects.memory)
+        {
             return None;
         }
         // librdkafka gives up on a heartbeat after one interval.
         let wait_max = draft.settings.heartbeat_interval / 2;
-        let attempt = self.locks.attempt(Arc::clone(&draft.group.id), |lock| draft.start_initialization(lock, offsets));
+        let attempt = self.locks.attempt(Arc::clone(&draft.group.id), |lock| {
+            draft.start_initialization(lock, offsets)
+        });
         draft.submit(context.effects);
         Some(JoinPreparation { attempt, wait_max })
     }
@@ -101,7 +111,9 @@ impl ShareGroupManager {
         let mut draft = self.sessions.draft(groups, context, group_id);
         ShareGroup::check_id(group_id, draft.former)?;
         draft.group.check_empty()?;
-        let attempt = self.locks.attempt(Arc::clone(&draft.group.id), |lock| draft.start_initialization(lock, offsets));
+        let attempt = self.locks.attempt(Arc::clone(&draft.group.id), |lock| {
+            draft.start_initialization(lock, offsets)
+        });
         draft.submit(context.effects);
         Ok(attempt)
     }
@@ -115,18 +127,31 @@ impl ShareGroupManager {
         &mut self,
         groups: &Groups,
         context: &mut Context<'_>,
-        InitializationOutcome { lock, partitions, fencing_epoch }: InitializationOutcome,
+        InitializationOutcome {
+            lock,
+            partitions,
+            fencing_epoch,
+        }: InitializationOutcome,
     ) -> Result<(), GroupError> {
         let (group_id, now) = (self.locks.release(lock)?, context.now.instant);
         let mut draft = self.sessions.draft(groups, context, &group_id);
-        draft.update_state_partitions(|state| partitions.iter().for_each(|it| state.finish_initializing(*it)));
+        draft.update_state_partitions(|state| {
+            partitions
+                .iter()
+                .for_each(|it| state.finish_initializing(*it))
+        });
         // Deleting that state instead would let a deposed coordinator destroy the progress under its successor.
         if let Some(number) = fencing_epoch.filter(|number| *number > draft.group.epoch.number) {
-            draft.write(ShareRecord::Epoch(Some(GroupEpoch { number, ..draft.group.epoch.clone() })));
+            draft.write(ShareRecord::Epoch(Some(GroupEpoch {
+                number,
+                ..draft.group.epoch.clone()
+            })));
         }
-        self.retry_times.retain(|id, at| *at > now && *id != group_id);
+        self.retry_times
+            .retain(|id, at| *at > now && *id != group_id);
         if partitions.is_empty() && !draft.group.state_partitions.initializing.is_empty() {
-            self.retry_times.insert(group_id, now + draft.settings.heartbeat_interval);
+            self.retry_times
+                .insert(group_id, now + draft.settings.heartbeat_interval);
         }
         draft.submit(context.effects);
         // If a power cut took this record, a partition that is added to the topic would pass for one of a new
@@ -140,7 +165,9 @@ impl ShareGroupManager {
     /// Whether an initialization has just failed completely. Without a pause, every heartbeat of every member would
     /// repeat it.
     pub(super) fn awaits_retry(&self, context: &Context<'_>, group_id: &str) -> bool {
-        self.retry_times.get(group_id).is_some_and(|at| *at > context.now.instant)
+        self.retry_times
+            .get(group_id)
+            .is_some_and(|at| *at > context.now.instant)
     }
 }
 
@@ -155,41 +182,79 @@ impl ShareGroup {
         let mut offsets = Vec::new();
         for topic in names.filter_map(|name| cluster.topic(name)) {
             let is_known = self.state_partitions.initialized.contains_key(&topic.id);
-            let offset = if is_known { 0 } else { UNINITIALIZED_START_OFFSET };
-            let missing = topic.partitions().filter(|partition| !self.state_partitions.is_initialized(*partition));
-            offsets.extend(missing.map(|partition| StartOffset { topic: topic.name.clone(), partition, offset }));
+            let offset = if is_known {
+                0
+            } else {
+                UNINITIALIZED_START_OFFSET
+            };
+            let missing = topic
+                .partitions()
+                .filter(|partition| !self.state_partitions.is_initialized(*partition));
+            offsets.extend(missing.map(|partition| StartOffset {
+                topic: topic.name.clone(),
+                partition,
+                offset,
+            }));
         }
         offsets
     }
 
     /// Takes the memory for partitions that are to get their state. Returns `false` if there is not enough. A
     /// repetition needs none.
-    pub(super) fn admit_initialization(&self, offsets: &[StartOffset], memory: &mut Allowance) -> bool {
-        let further = offsets.iter().filter(|start| !self.state_partitions.is_initializing(start.partition));
+    pub(super) fn admit_initialization(
+        &self,
+        offsets: &[StartOffset],
+        memory: &mut Allowance,
+    ) -> bool {
+        let further = offsets
+            .iter()
+            .filter(|start| !self.state_partitions.is_initializing(start.partition));
         memory.try_take(Growth::Joining, further.count() * PARTITION_BYTES)
     }
 }
 
 impl ShareDraft<'_> {
     /// Records that partitions are initializing.
-    pub(super) fn start_initialization(&mut self, lock: StateLock, offsets: Vec<StartOffset>) -> Initialization {
+    pub(super) fn start_initialization(
+        &mut self,
+        lock: StateLock,
+        offsets: Vec<StartOffset>,
+    ) -> Initialization {
         // An earlier attempt may still reach the share coordinator, and would discard the progress since this one. A
         // greater state epoch fences it.
         let state = &self.group.state_partitions;
-        let is_repeated = offsets.iter().any(|start| state.is_initializing(start.partition));
-        let follows_interruption =
-            is_repeated || offsets.iter().any(|start| state.deleting.contains_key(&start.partition.0));
+        let is_repeated = offsets
+            .iter()
+            .any(|start| state.is_initializing(start.partition));
+        let follows_interruption = is_repeated
+            || offsets
+                .iter()
+                .any(|start| state.deleting.contains_key(&start.partition.0));
         if is_repeated {
-            self.causes.push(Cause::new(RebalanceReason::InitializationRepeated));
+            self.causes
+                .push(Cause::new(RebalanceReason::InitializationRepeated));
             self.update_epoch();
-        } else if offsets.iter().any(|start| state.is_initialized(start.partition)) {
+        } else if offsets
+            .iter()
+            .any(|start| state.is_initialized(start.partition))
+        {
             // The present state may have the group's epoch, and a leader may still write it for a former member.
             let epoch = self.group.epoch.clone();
-            self.write(ShareRecord::Epoch(Some(GroupEpoch { number: epoch.number.saturating_add(1), ..epoch })));
+            self.write(ShareRecord::Epoch(Some(GroupEpoch {
+                number: epoch.number.saturating_add(1),
+                ..epoch
+            })));
         }
         self.update_state_partitions(|state| {
-            offsets.iter().for_each(|start| state.start_initializing(start.partition, &start.topic));
+            offsets
+                .iter()
+                .for_each(|start| state.start_initializing(start.partition, &start.topic));
         });
-        Initialization { lock, state_epoch: self.group.epoch().number, offsets, follows_interruption }
+        Initialization {
+            lock,
+            state_epoch: self.group.epoch().number,
+            offsets,
+            follows_interruption,
+        }
     }
 }

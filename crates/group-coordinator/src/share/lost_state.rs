@@ -41,21 +41,37 @@ impl StateCheck {
             %group_id, topic_id = %partition.0, partition = %partition.1,
             "a share partition has lost its state; it starts again by share.auto.offset.reset"
         );
-        persister.initialize_state(group_id, partition, self.state_epoch, UNINITIALIZED_START_OFFSET).await
+        persister
+            .initialize_state(
+                group_id,
+                partition,
+                self.state_epoch,
+                UNINITIALIZED_START_OFFSET,
+            )
+            .await
     }
 }
 
 impl ShareGroupManager {
     /// Starts the check of a group, unless it has passed, or the group's state is being changed.
-    pub(super) fn start_check(&mut self, group: &ShareGroup, cluster: &dyn ClusterView) -> Option<StateCheck> {
+    pub(super) fn start_check(
+        &mut self,
+        group: &ShareGroup,
+        cluster: &dyn ClusterView,
+    ) -> Option<StateCheck> {
         let group_id = self.unchecked.get(&group.id)?;
         let state = &group.state_partitions;
-        let topics = state.initialized.keys().filter_map(|id| cluster.topic_by_id(*id));
+        let topics = state
+            .initialized
+            .keys()
+            .filter_map(|id| cluster.topic_by_id(*id));
         let partitions = topics.flat_map(|topic| topic.partitions().collect::<Vec<_>>());
         let start = |lock| StateCheck {
             lock,
             state_epoch: group.epoch.number,
-            partitions: partitions.filter(|partition| state.is_initialized(*partition)).collect(),
+            partitions: partitions
+                .filter(|partition| state.is_initialized(*partition))
+                .collect(),
         };
         match self.locks.attempt(Arc::clone(group_id), start) {
             Attempt::Started(check) => Some(check),

@@ -40,7 +40,12 @@ pub(crate) enum ShareRequest {
     Describe(String, ShareResponder<DescribedGroup>),
     InitializedPartitions(String, ShareResponder<Vec<Partition>>),
     /// Refused unless the filter has all topics at the time of the decision.
-    AlterOffsets(String, Vec<StartOffset>, TopicFilter, ShareResponder<Attempt<Initialization>>),
+    AlterOffsets(
+        String,
+        Vec<StartOffset>,
+        TopicFilter,
+        ShareResponder<Attempt<Initialization>>,
+    ),
     Initialized(Box<InitializationOutcome>, ShareResponder<()>),
     /// Ends a check for lost state that has succeeded.
     Checked(StateLock, ShareResponder<()>),
@@ -72,11 +77,24 @@ pub(crate) struct ShareGroupManager {
 }
 
 impl ShareGroupManager {
-    pub(crate) fn request(&mut self, groups: &Groups, context: &mut Context<'_>, request: ShareRequest) {
+    pub(crate) fn request(
+        &mut self,
+        groups: &Groups,
+        context: &mut Context<'_>,
+        request: ShareRequest,
+    ) {
         match request {
-            ShareRequest::Heartbeat(heartbeat, responder) => self.heartbeat(groups, context, *heartbeat, responder),
-            ShareRequest::PrepareJoin { group_id, member_id, topics, responder } => {
-                let preparation = self.prepare_join(groups, context, &group_id, &member_id, &topics);
+            ShareRequest::Heartbeat(heartbeat, responder) => {
+                self.heartbeat(groups, context, *heartbeat, responder)
+            }
+            ShareRequest::PrepareJoin {
+                group_id,
+                member_id,
+                topics,
+                responder,
+            } => {
+                let preparation =
+                    self.prepare_join(groups, context, &group_id, &member_id, &topics);
                 // Without a record, the reply promises nothing: the heartbeat that follows waits for the log.
                 if context.effects.records.is_empty() {
                     context.effects.reply_at_once(responder, Ok(preparation));
@@ -85,10 +103,14 @@ impl ShareGroupManager {
                 }
             }
             ShareRequest::Describe(group_id, responder) => {
-                context.effects.reply_at_once(responder, describe(groups, context.cluster, group_id));
+                context
+                    .effects
+                    .reply_at_once(responder, describe(groups, context.cluster, group_id));
             }
             ShareRequest::InitializedPartitions(group_id, responder) => {
-                context.effects.reply_at_once(responder, Ok(initialized_partitions(groups.get(&group_id))));
+                context
+                    .effects
+                    .reply_at_once(responder, Ok(initialized_partitions(groups.get(&group_id))));
             }
             ShareRequest::AlterOffsets(group_id, offsets, permitted, responder) => {
                 let attempt = if offsets.iter().all(|start| permitted.includes(&start.topic)) {
@@ -102,7 +124,9 @@ impl ShareGroupManager {
                 let result = self.finish_initialization(groups, context, *outcome);
                 context.effects.reply(responder, result);
             }
-            ShareRequest::Checked(lock, responder) => context.effects.reply_at_once(responder, self.finish_check(lock)),
+            ShareRequest::Checked(lock, responder) => context
+                .effects
+                .reply_at_once(responder, self.finish_check(lock)),
             ShareRequest::DeleteOffsets(group_id, topics, responder) => {
                 let attempt = self.delete_offsets(groups, context, &group_id, topics);
                 context.effects.reply(responder, attempt);

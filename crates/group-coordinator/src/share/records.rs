@@ -7,15 +7,20 @@ use bytes::Bytes;
 use dohle_coordinator_runtime::ReplayError;
 use dohle_model::TopicId;
 use dohle_protocol::records::group::share_group_current_member_assignment_value::TopicPartitions as AssignedTopic;
-use dohle_protocol::records::group::share_group_state_partition_metadata_value::{TopicInfo, TopicPartitionsInfo};
+use dohle_protocol::records::group::share_group_state_partition_metadata_value::{
+    TopicInfo, TopicPartitionsInfo,
+};
 use dohle_protocol::records::group::share_group_target_assignment_member_value::TopicPartition as TargetTopic;
 use dohle_protocol::records::group::{
     ShareGroupCurrentMemberAssignmentKey as CurrentAssignmentKey,
-    ShareGroupCurrentMemberAssignmentValue as CurrentAssignmentValue, ShareGroupMemberMetadataKey as MemberKey,
-    ShareGroupMemberMetadataValue, ShareGroupMetadataKey as EpochKey, ShareGroupMetadataValue as EpochValue,
+    ShareGroupCurrentMemberAssignmentValue as CurrentAssignmentValue,
+    ShareGroupMemberMetadataKey as MemberKey, ShareGroupMemberMetadataValue,
+    ShareGroupMetadataKey as EpochKey, ShareGroupMetadataValue as EpochValue,
     ShareGroupStatePartitionMetadataKey as StatePartitionsKey,
-    ShareGroupStatePartitionMetadataValue as StatePartitionsValue, ShareGroupTargetAssignmentMemberKey as TargetKey,
-    ShareGroupTargetAssignmentMemberValue as TargetValue, ShareGroupTargetAssignmentMetadataKey as TargetMetadataKey,
+    ShareGroupStatePartitionMetadataValue as StatePartitionsValue,
+    ShareGroupTargetAssignmentMemberKey as TargetKey,
+    ShareGroupTargetAssignmentMemberValue as TargetValue,
+    ShareGroupTargetAssignmentMetadataKey as TargetMetadataKey,
     ShareGroupTargetAssignmentMetadataValue as TargetMetadataValue,
 };
 use dohle_protocol::{Message as _, Reader, Writer};
@@ -73,11 +78,15 @@ impl ShareRecord {
     pub(crate) fn encode(&self, group_id: &str, key: &mut Writer, value: &mut Writer) -> bool {
         let (kind, member_id, has_value) = match self {
             Self::Epoch(epoch) => {
-                let stored =
-                    epoch.as_ref().map(|epoch| EpochValue { epoch: epoch.number, metadata_hash: epoch.metadata_hash });
+                let stored = epoch.as_ref().map(|epoch| EpochValue {
+                    epoch: epoch.number,
+                    metadata_hash: epoch.metadata_hash,
+                });
                 (EpochKey::TYPE, None, write(stored.as_ref(), value))
             }
-            Self::Member(id, member) => (MemberKey::TYPE, Some(id), write(member.as_deref(), value)),
+            Self::Member(id, member) => {
+                (MemberKey::TYPE, Some(id), write(member.as_deref(), value))
+            }
             Self::TargetAssignmentMetadata(epoch) => {
                 let stored = epoch.map(|epoch| TargetMetadataValue {
                     assignment_epoch: epoch.number,
@@ -85,16 +94,26 @@ impl ShareRecord {
                 });
                 (TargetMetadataKey::TYPE, None, write(stored.as_ref(), value))
             }
-            Self::TargetAssignment(id, target) => {
-                (TargetKey::TYPE, Some(id), write(target.as_deref().map(target_value).as_ref(), value))
-            }
+            Self::TargetAssignment(id, target) => (
+                TargetKey::TYPE,
+                Some(id),
+                write(target.as_deref().map(target_value).as_ref(), value),
+            ),
             Self::CurrentAssignment(id, current) => {
                 let stored = current.as_deref().map(current_assignment_value);
-                (CurrentAssignmentKey::TYPE, Some(id), write(stored.as_ref(), value))
+                (
+                    CurrentAssignmentKey::TYPE,
+                    Some(id),
+                    write(stored.as_ref(), value),
+                )
             }
             Self::StatePartitions(partitions) => {
                 let stored = partitions.as_deref().map(state_partitions_value);
-                (StatePartitionsKey::TYPE, None, write(stored.as_ref(), value))
+                (
+                    StatePartitionsKey::TYPE,
+                    None,
+                    write(stored.as_ref(), value),
+                )
             }
         };
         key.int16(kind);
@@ -118,30 +137,51 @@ impl ShareRecord {
                     metadata_hash: value.metadata_hash,
                     ..GroupEpoch::INITIAL
                 };
-                (EpochKey::decode(key, 0)?.group_id, Self::Epoch(read(value)?.map(epoch)))
+                (
+                    EpochKey::decode(key, 0)?.group_id,
+                    Self::Epoch(read(value)?.map(epoch)),
+                )
             }
             MemberKey::TYPE => {
                 let key = MemberKey::decode(key, 0)?;
-                (key.group_id, Self::Member(key.member_id.into(), read(value)?.map(member_of)))
+                (
+                    key.group_id,
+                    Self::Member(key.member_id.into(), read(value)?.map(member_of)),
+                )
             }
             TargetMetadataKey::TYPE => {
                 let epoch = |value: TargetMetadataValue| AssignmentEpoch {
                     number: value.assignment_epoch,
                     timestamp_ms: value.assignment_timestamp,
                 };
-                (TargetMetadataKey::decode(key, 0)?.group_id, Self::TargetAssignmentMetadata(read(value)?.map(epoch)))
+                (
+                    TargetMetadataKey::decode(key, 0)?.group_id,
+                    Self::TargetAssignmentMetadata(read(value)?.map(epoch)),
+                )
             }
             TargetKey::TYPE => {
                 let key = TargetKey::decode(key, 0)?;
-                (key.group_id, Self::TargetAssignment(key.member_id.into(), read(value)?.map(target_of)))
+                (
+                    key.group_id,
+                    Self::TargetAssignment(key.member_id.into(), read(value)?.map(target_of)),
+                )
             }
             CurrentAssignmentKey::TYPE => {
                 let key = CurrentAssignmentKey::decode(key, 0)?;
-                (key.group_id, Self::CurrentAssignment(key.member_id.into(), read(value)?.map(current_assignment_of)))
+                (
+                    key.group_id,
+                    Self::CurrentAssignment(
+                        key.member_id.into(),
+                        read(value)?.map(current_assignment_of),
+                    ),
+                )
             }
             StatePartitionsKey::TYPE => {
                 let key = StatePartitionsKey::decode(key, 0)?;
-                (key.group_id, Self::StatePartitions(read(value)?.map(state_partitions_of)))
+                (
+                    key.group_id,
+                    Self::StatePartitions(read(value)?.map(state_partitions_of)),
+                )
             }
             kind => return Err(ReplayError::UnknownType(kind)),
         })
@@ -149,20 +189,37 @@ impl ShareRecord {
 }
 
 fn member_of(member: Member) -> Arc<Member> {
-    Arc::new(Member { subscribed_topic_names: sorted(member.subscribed_topic_names), ..member })
+    Arc::new(Member {
+        subscribed_topic_names: sorted(member.subscribed_topic_names),
+        ..member
+    })
 }
 
 fn target_value(target: &Partitions) -> TargetValue {
-    let topics = by_topic(target).map(|(topic_id, partitions)| TargetTopic { topic_id, partitions });
-    TargetValue { topic_partitions: topics.collect() }
+    let topics = by_topic(target).map(|(topic_id, partitions)| TargetTopic {
+        topic_id,
+        partitions,
+    });
+    TargetValue {
+        topic_partitions: topics.collect(),
+    }
 }
 
 fn target_of(value: TargetValue) -> Arc<Partitions> {
-    Arc::new(value.topic_partitions.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions)).collect())
+    Arc::new(
+        value
+            .topic_partitions
+            .iter()
+            .flat_map(|topic| of_topic(topic.topic_id, &topic.partitions))
+            .collect(),
+    )
 }
 
 fn current_assignment_value(current: &CurrentAssignment) -> CurrentAssignmentValue {
-    let topics = by_topic(&current.assigned).map(|(topic_id, partitions)| AssignedTopic { topic_id, partitions });
+    let topics = by_topic(&current.assigned).map(|(topic_id, partitions)| AssignedTopic {
+        topic_id,
+        partitions,
+    });
     CurrentAssignmentValue {
         member_epoch: current.epoch,
         previous_member_epoch: current.previous_epoch,
@@ -172,7 +229,10 @@ fn current_assignment_value(current: &CurrentAssignment) -> CurrentAssignmentVal
 }
 
 fn current_assignment_of(value: CurrentAssignmentValue) -> Arc<CurrentAssignment> {
-    let assigned = value.assigned_partitions.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions));
+    let assigned = value
+        .assigned_partitions
+        .iter()
+        .flat_map(|topic| of_topic(topic.topic_id, &topic.partitions));
     Arc::new(CurrentAssignment {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
@@ -189,7 +249,10 @@ fn state_partitions_value(state: &StatePartitions) -> StatePartitionsValue {
         });
         topics.collect()
     };
-    let deleting = state.deleting.iter().map(|(id, name)| TopicInfo { topic_id: id.0, topic_name: name.clone() });
+    let deleting = state.deleting.iter().map(|(id, name)| TopicInfo {
+        topic_id: id.0,
+        topic_name: name.clone(),
+    });
     StatePartitionsValue {
         initializing_topics: stored(&state.initializing),
         initialized_topics: stored(&state.initialized),
@@ -199,14 +262,30 @@ fn state_partitions_value(state: &StatePartitions) -> StatePartitionsValue {
 
 fn state_partitions_of(value: StatePartitionsValue) -> Arc<StatePartitions> {
     let topics = |stored: Vec<TopicPartitionsInfo>| {
-        let topics = stored.into_iter().map(|TopicPartitionsInfo { topic_id, topic_name, partitions }| {
-            (TopicId(topic_id), TopicPartitions { name: topic_name, partitions: partitions.into_iter().collect() })
-        });
+        let topics = stored.into_iter().map(
+            |TopicPartitionsInfo {
+                 topic_id,
+                 topic_name,
+                 partitions,
+             }| {
+                (
+                    TopicId(topic_id),
+                    TopicPartitions {
+                        name: topic_name,
+                        partitions: partitions.into_iter().collect(),
+                    },
+                )
+            },
+        );
         topics.collect()
     };
     Arc::new(StatePartitions {
         initializing: topics(value.initializing_topics),
         initialized: topics(value.initialized_topics),
-        deleting: value.deleting_topics.into_iter().map(|topic| (TopicId(topic.topic_id), topic.topic_name)).collect(),
+        deleting: value
+            .deleting_topics
+            .into_iter()
+            .map(|topic| (TopicId(topic.topic_id), topic.topic_name))
+            .collect(),
     })
 }

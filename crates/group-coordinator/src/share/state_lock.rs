@@ -52,7 +52,11 @@ pub(crate) struct StateLocks(BTreeMap<Arc<str>, watch::Receiver<()>>);
 
 impl StateLocks {
     /// Locks a group, and starts a change with the lock.
-    pub(crate) fn attempt<T>(&mut self, group_id: Arc<str>, start: impl FnOnce(StateLock) -> T) -> Attempt<T> {
+    pub(crate) fn attempt<T>(
+        &mut self,
+        group_id: Arc<str>,
+        start: impl FnOnce(StateLock) -> T,
+    ) -> Attempt<T> {
         self.0.retain(|_, held| held.has_changed().is_ok());
         if let Some(held) = self.0.get(&group_id) {
             return Attempt::Blocked(LockWaiter(held.clone()));
@@ -67,7 +71,11 @@ impl StateLocks {
     /// # Errors
     /// `NOT_COORDINATOR` if an earlier shard has granted the lock: other changes may have run since.
     pub(crate) fn release(&mut self, lock: StateLock) -> Result<Arc<str>, GroupError> {
-        if !self.0.get(&lock.group_id).is_some_and(|held| held.same_channel(&lock.held.subscribe())) {
+        if !self
+            .0
+            .get(&lock.group_id)
+            .is_some_and(|held| held.same_channel(&lock.held.subscribe()))
+        {
             return Err(ErrorCode::NotCoordinator.into());
         }
         self.0.remove(&lock.group_id);

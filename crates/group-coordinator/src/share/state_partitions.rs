@@ -30,12 +30,21 @@ pub(crate) struct StatePartitions {
 }
 
 fn contains(topics: &Topics, (topic, index): Partition) -> bool {
-    topics.get(&topic).is_some_and(|topic| topic.partitions.contains(&index.0))
+    topics
+        .get(&topic)
+        .is_some_and(|topic| topic.partitions.contains(&index.0))
 }
 
 fn insert(topics: &mut Topics, (topic, index): Partition, name: &str) {
-    let new = || TopicPartitions { name: name.to_owned(), partitions: BTreeSet::new() };
-    topics.entry(topic).or_insert_with(new).partitions.insert(index.0);
+    let new = || TopicPartitions {
+        name: name.to_owned(),
+        partitions: BTreeSet::new(),
+    };
+    topics
+        .entry(topic)
+        .or_insert_with(new)
+        .partitions
+        .insert(index.0);
 }
 
 impl StatePartitions {
@@ -61,7 +70,12 @@ impl StatePartitions {
 
     /// The topics that may have state.
     pub(crate) fn topic_ids(&self) -> BTreeSet<TopicId> {
-        self.initializing.keys().chain(self.initialized.keys()).chain(self.deleting.keys()).copied().collect()
+        self.initializing
+            .keys()
+            .chain(self.initialized.keys())
+            .chain(self.deleting.keys())
+            .copied()
+            .collect()
     }
 
     pub(crate) fn start_initializing(&mut self, partition: Partition, topic_name: &str) {
@@ -71,7 +85,9 @@ impl StatePartitions {
 
     /// Does nothing if the topic was deleted in the meantime.
     pub(crate) fn finish_initializing(&mut self, partition: Partition) {
-        let Some(topic) = self.initializing.get_mut(&partition.0) else { return };
+        let Some(topic) = self.initializing.get_mut(&partition.0) else {
+            return;
+        };
         if topic.partitions.remove(&partition.1.0) {
             insert(&mut self.initialized, partition, &topic.name);
         }
@@ -95,8 +111,8 @@ impl StatePartitions {
     /// An estimate of their memory in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         // The map of initializing topics keeps a node when they are done.
-        let maps =
-            [&self.initializing, &self.initialized].map(|it| tree_bytes::<TopicId, TopicPartitions>(it.len().max(1)));
+        let maps = [&self.initializing, &self.initialized]
+            .map(|it| tree_bytes::<TopicId, TopicPartitions>(it.len().max(1)));
         let topics = (self.initializing.values().chain(self.initialized.values()))
             .map(|topic| text_bytes(&topic.name) + tree_bytes::<i32, ()>(topic.partitions.len()));
         let deleting = self.deleting.values().map(|name| text_bytes(name));

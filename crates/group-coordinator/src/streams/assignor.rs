@@ -62,9 +62,15 @@ pub(crate) fn task_count<'a>(
     if !topology.is_ready() {
         return 0;
     }
-    let standbys = standby_replicas.min(process_ids.collect::<BTreeSet<_>>().len().saturating_sub(1));
-    let stateful = topology.subtopologies().values().filter(|it| it.is_stateful());
-    let stateful_count: usize = stateful.map(|it| usize::try_from(it.task_count).unwrap_or(0)).sum();
+    let standbys =
+        standby_replicas.min(process_ids.collect::<BTreeSet<_>>().len().saturating_sub(1));
+    let stateful = topology
+        .subtopologies()
+        .values()
+        .filter(|it| it.is_stateful());
+    let stateful_count: usize = stateful
+        .map(|it| usize::try_from(it.task_count).unwrap_or(0))
+        .sum();
     topology.total_task_count() + stateful_count * standbys
 }
 
@@ -74,8 +80,18 @@ pub(crate) fn missing_standbys(
     topology: &ConfiguredTopology,
     standby_replicas: usize,
 ) -> usize {
-    let is_stateful = |id: &&TaskId| topology.subtopologies().get(&id.subtopology).is_some_and(|it| it.is_stateful());
-    let needed = targets.iter().flat_map(|target| &target.active).filter(is_stateful).count() * standby_replicas;
+    let is_stateful = |id: &&TaskId| {
+        topology
+            .subtopologies()
+            .get(&id.subtopology)
+            .is_some_and(|it| it.is_stateful())
+    };
+    let needed = targets
+        .iter()
+        .flat_map(|target| &target.active)
+        .filter(is_stateful)
+        .count()
+        * standby_replicas;
     needed.saturating_sub(targets.iter().map(|target| target.standby.len()).sum())
 }
 
@@ -97,7 +113,10 @@ fn tasks_with_history(members: &[AssignorMember<'_>], topology: &ConfiguredTopol
     for (id, subtopology) in topology.subtopologies() {
         let start = tasks.len();
         tasks.extend((0..subtopology.task_count).map(|partition| Task {
-            id: TaskId { subtopology: Arc::clone(id), partition },
+            id: TaskId {
+                subtopology: Arc::clone(id),
+                partition,
+            },
             is_stateful: subtopology.is_stateful(),
             previous_owner: None,
             previous_standbys: Vec::new(),
@@ -105,16 +124,33 @@ fn tasks_with_history(members: &[AssignorMember<'_>], topology: &ConfiguredTopol
         }));
         ranges.insert(&**id, start..tasks.len());
     }
-    let position = |id: &TaskId| ranges.get(&*id.subtopology)?.clone().nth(usize::try_from(id.partition).ok()?);
+    let position = |id: &TaskId| {
+        ranges
+            .get(&*id.subtopology)?
+            .clone()
+            .nth(usize::try_from(id.partition).ok()?)
+    };
     // A running standby task comes before state that was left on a disk. Among equals, the most advanced copy comes
     // first.
     let mut copies = Vec::new();
-    for (index, AssignorMember { current, offsets, .. }) in members.iter().enumerate() {
+    for (
+        index,
+        AssignorMember {
+            current, offsets, ..
+        },
+    ) in members.iter().enumerate()
+    {
         for at in current.active.iter().filter_map(position) {
             tasks[at].previous_owner = Some(index);
         }
-        let running = current.standby.iter().map(|id| (id, true, offsets.get(id).copied().unwrap_or(0)));
-        let left = offsets.iter().filter(|(id, _)| !current.standby.contains(*id)).map(|(id, sum)| (id, false, *sum));
+        let running = current
+            .standby
+            .iter()
+            .map(|id| (id, true, offsets.get(id).copied().unwrap_or(0)));
+        let left = offsets
+            .iter()
+            .filter(|(id, _)| !current.standby.contains(*id))
+            .map(|(id, sum)| (id, false, *sum));
         for (id, is_running, offset) in running.chain(left) {
             copies.extend(position(id).map(|at| (at, Reverse((is_running, offset)), index)));
         }
@@ -146,12 +182,17 @@ impl Assignment {
     fn assign_active(&mut self, tasks: &mut [Task]) {
         let mut ordered = by_partition(tasks);
         for task in &mut ordered {
-            if let Some(member) = task.previous_owner.filter(|member| self.has_room(*member, self.active_quota)) {
+            if let Some(member) = task
+                .previous_owner
+                .filter(|member| self.has_room(*member, self.active_quota))
+            {
                 self.add_active(task, member);
             }
         }
         for task in ordered.into_iter().filter(|task| task.processes.is_empty()) {
-            if let Some(member) = self.previous_standby(task).filter(|member| self.has_room(*member, self.active_quota))
+            if let Some(member) = self
+                .previous_standby(task)
+                .filter(|member| self.has_room(*member, self.active_quota))
             {
                 self.add_active(task, member);
             }
@@ -167,19 +208,26 @@ impl Assignment {
     /// Goes through the tasks backwards. The last active tasks are the first to move, and so they are the first to get
     /// a standby task where their state is.
     fn assign_standbys(&mut self, tasks: &mut [Task], standby_replicas: usize) {
-        let needs_standby = |task: &Task| task.is_stateful && task.processes.len() <= standby_replicas;
+        let needs_standby =
+            |task: &Task| task.is_stateful && task.processes.len() <= standby_replicas;
         for task in by_partition(tasks).into_iter().rev() {
             while needs_standby(task) {
-                let owner = task.previous_owner.filter(|member| self.may_take(task, *member));
+                let owner = task
+                    .previous_owner
+                    .filter(|member| self.may_take(task, *member));
                 let has_room = |member: &usize| self.has_room(*member, self.total_quota);
-                let member = owner.filter(has_room).or_else(|| self.previous_standby(task).filter(has_room));
+                let member = owner
+                    .filter(has_room)
+                    .or_else(|| self.previous_standby(task).filter(has_room));
                 let Some(member) = member else { break };
                 self.add_standby(task, member);
             }
         }
         for task in tasks.iter_mut().rev() {
             while needs_standby(task) {
-                let Some(member) = self.loads.least_loaded_member(&task.processes) else { break };
+                let Some(member) = self.loads.least_loaded_member(&task.processes) else {
+                    break;
+                };
                 self.add_standby(task, member);
             }
         }
@@ -188,8 +236,18 @@ impl Assignment {
     /// The member with the best copy of a task's state. A worse copy wins if both its member and its process have less
     /// load.
     fn previous_standby(&self, task: &Task) -> Option<usize> {
-        let members = task.previous_standbys.iter().copied().filter(|member| self.may_take(task, *member));
-        members.reduce(|best, other| if self.loads.is_lighter(other, best) { other } else { best })
+        let members = task
+            .previous_standbys
+            .iter()
+            .copied()
+            .filter(|member| self.may_take(task, *member));
+        members.reduce(|best, other| {
+            if self.loads.is_lighter(other, best) {
+                other
+            } else {
+                best
+            }
+        })
     }
 
     fn may_take(&self, task: &Task, member: usize) -> bool {

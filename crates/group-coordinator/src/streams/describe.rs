@@ -36,11 +36,17 @@ pub(super) fn describe(
         client_host: member.client_host.clone(),
         topology_epoch: member.topology_epoch,
         process_id: member.process_id.clone(),
-        user_endpoint: member.user_endpoint.clone().map(|it| Endpoint { host: it.host, port: it.port }),
+        user_endpoint: member.user_endpoint.clone().map(|it| Endpoint {
+            host: it.host,
+            port: it.port,
+        }),
         client_tags: member
             .client_tags
             .iter()
-            .map(|it| KeyValue { key: it.key.clone(), value: it.value.clone() })
+            .map(|it| KeyValue {
+                key: it.key.clone(),
+                value: it.value.clone(),
+            })
             .collect(),
         task_offsets: offsets_of(&state.offsets_of(id).offsets),
         task_end_offsets: offsets_of(&state.offsets_of(id).end_offsets),
@@ -49,7 +55,10 @@ pub(super) fn describe(
         is_classic: false,
     });
     let describe_topology = |topology: &Topology| {
-        let configured = topology.configure(cluster).ok().filter(ConfiguredTopology::is_ready);
+        let configured = topology
+            .configure(cluster)
+            .ok()
+            .filter(ConfiguredTopology::is_ready);
         configured.map_or_else(|| topology.describe(), |configured| configured.describe())
     };
     Ok(DescribedGroup {
@@ -66,9 +75,18 @@ pub(super) fn describe(
 
 fn assignment_of(tasks: &TasksTuple) -> Assignment {
     let [active_tasks, standby_tasks, warmup_tasks] = tasks.roles().map(|tasks| {
-        by_subtopology(tasks).map(|(subtopology_id, partitions)| TaskIds { subtopology_id, partitions }).collect()
+        by_subtopology(tasks)
+            .map(|(subtopology_id, partitions)| TaskIds {
+                subtopology_id,
+                partitions,
+            })
+            .collect()
     });
-    Assignment { active_tasks, standby_tasks, warmup_tasks }
+    Assignment {
+        active_tasks,
+        standby_tasks,
+        warmup_tasks,
+    }
 }
 
 fn offsets_of(offsets: &TaskOffsets) -> Vec<TaskOffset> {

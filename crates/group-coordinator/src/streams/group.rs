@@ -54,8 +54,15 @@ pub(crate) fn details_bytes(member: &Member) -> usize {
         + text_bytes(&member.client_host)
         + text_bytes(&member.process_id)
         + optional_texts_bytes([&member.instance_id, &member.rack_id])
-        + member.user_endpoint.as_ref().map_or(0, |endpoint| text_bytes(&endpoint.host))
-        + member.client_tags.iter().map(|tag| tag_bytes(&tag.key, &tag.value)).sum::<usize>()
+        + member
+            .user_endpoint
+            .as_ref()
+            .map_or(0, |endpoint| text_bytes(&endpoint.host))
+        + member
+            .client_tags
+            .iter()
+            .map(|tag| tag_bytes(&tag.key, &tag.value))
+            .sum::<usize>()
 }
 
 /// An estimate of the memory of a client tag or a topic's setting, in bytes.
@@ -131,13 +138,20 @@ impl ModernGroup for StreamsGroup {
     }
 
     fn has_pending_revocation(&self, member_id: &str) -> bool {
-        !self.current_assignment(member_id).pending_revocation.is_empty()
+        !self
+            .current_assignment(member_id)
+            .pending_revocation
+            .is_empty()
     }
 
     fn assigned_partition_count(&self, topic: &KnownTopic) -> i32 {
         let Some(reader) = self.reader_of(topic.name.as_str()) else {
             // No task stands for a changelog, but a ready group had all of them.
-            return if self.is_ready() { topic.partition_count } else { 0 };
+            return if self.is_ready() {
+                topic.partition_count
+            } else {
+                0
+            };
         };
         let active = self.members.keys().flat_map(|id| &self.target(id).active);
         active
@@ -148,14 +162,27 @@ impl ModernGroup for StreamsGroup {
     }
 
     fn cause_of(&self, reason: RebalanceReason, member_id: &str) -> Cause {
-        let Some(member) = self.members.get(member_id) else { return Cause::new(reason) };
-        Cause::new(reason).by_member(member_id, member.instance_id.as_deref(), &member.client_id, &member.client_host)
+        let Some(member) = self.members.get(member_id) else {
+            return Cause::new(reason);
+        };
+        Cause::new(reason).by_member(
+            member_id,
+            member.instance_id.as_deref(),
+            &member.client_id,
+            &member.client_host,
+        )
     }
 
     /// The hash belongs to the last validation of the topology, which only a heartbeat repeats. So it stays as it is.
     fn epoch_record(&self, epoch: GroupEpoch) -> StreamsRecord {
-        let epoch = GroupEpoch { metadata_hash: self.metadata.epoch.metadata_hash, ..epoch };
-        StreamsRecord::Metadata(Some(Arc::new(GroupMetadata { epoch, ..GroupMetadata::clone(&self.metadata) })))
+        let epoch = GroupEpoch {
+            metadata_hash: self.metadata.epoch.metadata_hash,
+            ..epoch
+        };
+        StreamsRecord::Metadata(Some(Arc::new(GroupMetadata {
+            epoch,
+            ..GroupMetadata::clone(&self.metadata)
+        })))
     }
 
     fn assignment_epoch_record(epoch: AssignmentEpoch) -> StreamsRecord {
@@ -175,7 +202,10 @@ impl ModernGroup for StreamsGroup {
     }
 
     fn log_record(&self, record: StreamsRecord) -> GroupRecord {
-        GroupRecord::Streams { group_id: Arc::clone(&self.id), record }
+        GroupRecord::Streams {
+            group_id: Arc::clone(&self.id),
+            record,
+        }
     }
 
     fn apply(&mut self, record: &StreamsRecord) {
@@ -187,20 +217,32 @@ impl ModernGroup for StreamsGroup {
             StreamsRecord::Topology(topology) => {
                 self.topology.clone_from(topology);
                 self.topics = NameCounts::default();
-                self.topics.add(topology.iter().flat_map(|topology| topology.required_topics()), 1);
+                self.topics.add(
+                    topology
+                        .iter()
+                        .flat_map(|topology| topology.required_topics()),
+                    1,
+                );
             }
             StreamsRecord::Member(id, member) => {
                 let former = replace(&mut self.members, id, member.as_ref());
-                let [former, current] = [former.as_ref(), member.as_ref()].map(|it| it?.instance_id.as_deref());
+                let [former, current] =
+                    [former.as_ref(), member.as_ref()].map(|it| it?.instance_id.as_deref());
                 self.static_members.update(id, former, current);
             }
             StreamsRecord::TargetAssignment(id, target) => self.targets.set(id, target.as_ref()),
-            StreamsRecord::CurrentAssignment(id, current) => self.set_current_assignment(id, current.as_ref()),
+            StreamsRecord::CurrentAssignment(id, current) => {
+                self.set_current_assignment(id, current.as_ref())
+            }
         }
     }
 
     fn rebalance_timeout(&self, member_id: &str) -> Duration {
-        milliseconds(self.members.get(member_id).map_or(0, |member| member.rebalance_timeout_ms))
+        milliseconds(
+            self.members
+                .get(member_id)
+                .map_or(0, |member| member.rebalance_timeout_ms),
+        )
     }
 
     /// Heartbeats of streams groups are not held.
@@ -217,8 +259,14 @@ impl CommittingGroup for StreamsGroup {
     }
 
     fn assigned_since(&self, member_id: &str, topic: &CommitTopic, partition: i32) -> Option<i32> {
-        let task = TaskId { subtopology: Arc::clone(self.reader_of(topic.name.as_str())?), partition };
-        self.current_assignment(member_id).active_since.get(&task).copied()
+        let task = TaskId {
+            subtopology: Arc::clone(self.reader_of(topic.name.as_str())?),
+            partition,
+        };
+        self.current_assignment(member_id)
+            .active_since
+            .get(&task)
+            .copied()
     }
 }
 
@@ -244,8 +292,12 @@ impl StreamsGroup {
 
     /// The tombstones of all records, in an order that Kafka's loader accepts.
     pub(crate) fn tombstones(&self) -> Vec<StreamsRecord> {
-        let ids: BTreeSet<_> =
-            self.members.keys().chain(self.current_assignments.keys()).chain(self.targets.member_ids()).collect();
+        let ids: BTreeSet<_> = self
+            .members
+            .keys()
+            .chain(self.current_assignments.keys())
+            .chain(self.targets.member_ids())
+            .collect();
         let mut records: Vec<_> = ids.into_iter().flat_map(Self::member_tombstones).collect();
         records.push(StreamsRecord::TargetAssignmentMetadata(None));
         records.extend([StreamsRecord::Metadata(None), StreamsRecord::Topology(None)]);
@@ -257,21 +309,30 @@ impl StreamsGroup {
     }
 
     pub(crate) fn current_assignment(&self, member_id: &str) -> &CurrentAssignment {
-        self.current_assignments.get(member_id).map_or(&INITIAL_ASSIGNMENT, |current| current)
+        self.current_assignments
+            .get(member_id)
+            .map_or(&INITIAL_ASSIGNMENT, |current| current)
     }
 
     /// The members that may have a task, in any role.
-    pub(crate) fn holders<'a>(&'a self, task: &TaskId) -> impl Iterator<Item = &'a Arc<str>> + use<'a> {
+    pub(crate) fn holders<'a>(
+        &'a self,
+        task: &TaskId,
+    ) -> impl Iterator<Item = &'a Arc<str>> + use<'a> {
         self.holders.get(task).into_iter().flatten()
     }
 
     pub(crate) fn has_endpoints(&self) -> bool {
-        self.members.values().any(|member| member.user_endpoint.is_some())
+        self.members
+            .values()
+            .any(|member| member.user_endpoint.is_some())
     }
 
     /// The topology, as long as members run it.
     pub(crate) fn topology_in_use(&self) -> Option<&Topology> {
-        self.topology.as_deref().filter(|_| !self.members.is_empty())
+        self.topology
+            .as_deref()
+            .filter(|_| !self.members.is_empty())
     }
 
     /// The id of the subtopology that reads a topic.
@@ -281,7 +342,9 @@ impl StreamsGroup {
 
     /// Whether the topology had all its topics at the last heartbeat.
     fn is_ready(&self) -> bool {
-        self.topology.as_ref().is_some_and(|topology| self.metadata.validated_topology_epoch == Some(topology.epoch()))
+        self.topology.as_ref().is_some_and(|topology| {
+            self.metadata.validated_topology_epoch == Some(topology.epoch())
+        })
     }
 
     /// Kafka's name of the group's state.
@@ -292,7 +355,10 @@ impl StreamsGroup {
             "NotReady"
         } else if self.needs_target() {
             "Assigning"
-        } else if self.members.keys().all(|id| self.current_assignment(id).has_reached(self.assignment_epoch())) {
+        } else if self.members.keys().all(|id| {
+            self.current_assignment(id)
+                .has_reached(self.assignment_epoch())
+        }) {
             "Stable"
         } else {
             "Reconciling"
@@ -301,7 +367,10 @@ impl StreamsGroup {
 
     /// An estimate of the memory that it points to, in bytes, without its id and its history.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let members = self.members.iter().map(|(id, member)| member_entry_bytes::<Member>(id) + details_bytes(member));
+        let members = self
+            .members
+            .iter()
+            .map(|(id, member)| member_entry_bytes::<Member>(id) + details_bytes(member));
         let assignments = self.current_assignments.iter().map(|(id, current)| {
             member_entry_bytes::<CurrentAssignment>(id)
                 + current.assigned.memory_bytes()

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use dohle_coordinator_runtime::Responder;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::create_topics_request::CreatableTopic;
-use dohle_protocol::messages::streams_group_heartbeat_response::{EndpointToPartitions, Status, TaskIds};
+use dohle_protocol::messages::streams_group_heartbeat_response::{
+    EndpointToPartitions, Status, TaskIds,
+};
 use dohle_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use dohle_protocol::rebalances::RebalanceReason;
 use dohle_protocol::records::group::streams_group_member_metadata_value as stored;
@@ -83,11 +85,15 @@ impl StreamsGroupManager {
         } else {
             self.join_or_reconcile(groups, context, heartbeat)
         };
-        context.reply_to_heartbeat(responder, decided, |StreamsHeartbeatReply { response, .. }| {
-            response.member_epoch == epoch
-                && response.active_tasks.is_none()
-                && response.partitions_by_user_endpoint.is_none()
-        });
+        context.reply_to_heartbeat(
+            responder,
+            decided,
+            |StreamsHeartbeatReply { response, .. }| {
+                response.member_epoch == epoch
+                    && response.active_tasks.is_none()
+                    && response.partitions_by_user_endpoint.is_none()
+            },
+        );
     }
 
     fn leave(
@@ -99,7 +105,10 @@ impl StreamsGroupManager {
         let group = StreamsGroup::require(&request.group_id, groups.get(&request.group_id))?;
         // A member that has failed may have been removed already. Its request stops the others all the same.
         if request.shutdown_application && !group.members.is_empty() {
-            self.states.entry(Arc::clone(&group.id)).or_default().request_shutdown(&group.id, &request.member_id);
+            self.states
+                .entry(Arc::clone(&group.id))
+                .or_default()
+                .request_shutdown(&group.id, &request.member_id);
         }
         let id = group.find_member(&request.member_id, request.instance_id.as_deref())?;
         if request.member_epoch == STATIC_LEAVE_EPOCH {
@@ -107,7 +116,13 @@ impl StreamsGroupManager {
             draft.write_current_assignment(id, group.current_assignment(id).after_static_leave());
             draft.submit(context.effects);
         } else {
-            self.remove_member(groups, context, group, id, group.cause_of(RebalanceReason::Left, id));
+            self.remove_member(
+                groups,
+                context,
+                group,
+                id,
+                group.cause_of(RebalanceReason::Left, id),
+            );
         }
         let response = StreamsGroupHeartbeatResponse {
             member_id: request.member_id,
@@ -115,7 +130,10 @@ impl StreamsGroupManager {
             status: Some(Vec::new()),
             ..Default::default()
         };
-        Ok(StreamsHeartbeatReply { response, missing_topics: Vec::new() })
+        Ok(StreamsHeartbeatReply {
+            response,
+            missing_topics: Vec::new(),
+        })
     }
 
     fn join_or_reconcile(
@@ -124,8 +142,12 @@ impl StreamsGroupManager {
         context: &mut Context<'_>,
         mut heartbeat: Heartbeat,
     ) -> Result<StreamsHeartbeatReply, GroupError> {
-        let settings = context.cluster.streams_group_settings(&heartbeat.request.group_id);
-        let mut draft = self.sessions.draft(groups, context, &heartbeat.request.group_id);
+        let settings = context
+            .cluster
+            .streams_group_settings(&heartbeat.request.group_id);
+        let mut draft = self
+            .sessions
+            .draft(groups, context, &heartbeat.request.group_id);
         let group_id = Arc::clone(&draft.group.id);
         let id = match heartbeat.request.member_epoch {
             JOIN_EPOCH => draft.admit_member(&heartbeat.request)?,
@@ -133,28 +155,48 @@ impl StreamsGroupManager {
         };
         let topology = draft.accept_topology(heartbeat.topology.clone())?;
         let has_other_endpoint = draft.update_member(&id, &mut heartbeat);
-        let known = self.states.get(&group_id).and_then(|state| state.configuration.as_ref());
+        let known = self
+            .states
+            .get(&group_id)
+            .and_then(|state| state.configuration.as_ref());
         let configuration = draft.configure(topology, known)?;
-        validate_tasks(heartbeat.reported.as_ref(), draft.group.current_assignment(&id), &configuration.configured)?;
+        validate_tasks(
+            heartbeat.reported.as_ref(),
+            draft.group.current_assignment(&id),
+            &configuration.configured,
+        )?;
 
         // Nothing fails from here on, so the state outside the log may change.
         let state = self.states.entry(group_id).or_default();
         draft.prepare_for_first_member(state, &settings, context.effects);
         state.set_configuration(configuration.clone(), &draft.group);
-        state.report_offsets(&id, heartbeat.task_offsets.take(), heartbeat.task_end_offsets.take());
+        state.report_offsets(
+            &id,
+            heartbeat.task_offsets.take(),
+            heartbeat.task_end_offsets.take(),
+        );
         if heartbeat.request.shutdown_application {
             state.request_shutdown(&draft.group.id, &id);
         }
         draft.update_metadata(&configuration, &settings);
         if state.initial_delay_end.is_none() {
-            draft.update_target(&configuration.configured, state, &mut context.effects.memory);
+            draft.update_target(
+                &configuration.configured,
+                state,
+                &mut context.effects.memory,
+            );
         }
         let has_other_tasks = draft.reconcile(&id, heartbeat.reported.as_ref());
 
-        let outcome = HeartbeatOutcome { id, has_other_tasks, has_other_endpoint };
+        let outcome = HeartbeatOutcome {
+            id,
+            has_other_tasks,
+            has_other_endpoint,
+        };
         let endpoints = draft.endpoints(&heartbeat, &outcome, &configuration.configured, state);
         let tasks = draft.continue_session(&heartbeat, &outcome, context.effects);
-        let [active_tasks, standby_tasks, warmup_tasks] = tasks.map_or([None, None, None], |tasks| tasks.map(Some));
+        let [active_tasks, standby_tasks, warmup_tasks] =
+            tasks.map_or([None, None, None], |tasks| tasks.map(Some));
         let response = StreamsGroupHeartbeatResponse {
             member_epoch: draft.group.current_assignment(&outcome.id).epoch,
             heartbeat_interval_ms: interval_ms(draft.settings.heartbeat_interval),
@@ -170,18 +212,27 @@ impl StreamsGroupManager {
             ..Default::default()
         };
         draft.submit(context.effects);
-        Ok(StreamsHeartbeatReply { response, missing_topics: configuration.configured.missing_topics().to_vec() })
+        Ok(StreamsHeartbeatReply {
+            response,
+            missing_topics: configuration.configured.missing_topics().to_vec(),
+        })
     }
 }
 
 impl StreamsDraft<'_> {
     /// Checks that the sender may join, and gives it the place of its predecessor if it is a static member. Returns its
     /// id.
-    fn admit_member(&mut self, request: &StreamsGroupHeartbeatRequest) -> Result<Arc<str>, GroupError> {
+    fn admit_member(
+        &mut self,
+        request: &StreamsGroupHeartbeatRequest,
+    ) -> Result<Arc<str>, GroupError> {
         match self.former {
             Some(Group::Streams(_)) | None => {}
             Some(classic @ Group::Classic(_)) if classic.is_empty() => {
-                self.records.push(GroupRecord::Group { group_id: Arc::clone(classic.id()), value: None });
+                self.records.push(GroupRecord::Group {
+                    group_id: Arc::clone(classic.id()),
+                    value: None,
+                });
             }
             Some(_) => return Err(StreamsGroup::not_found(&request.group_id, self.former)),
         }
@@ -201,7 +252,12 @@ impl StreamsDraft<'_> {
     }
 
     /// Checks that the sender is a member with a valid epoch. Returns its id.
-    fn validate_member(&self, Heartbeat { request, reported, .. }: &Heartbeat) -> Result<Arc<str>, GroupError> {
+    fn validate_member(
+        &self,
+        Heartbeat {
+            request, reported, ..
+        }: &Heartbeat,
+    ) -> Result<Arc<str>, GroupError> {
         if self.former.is_none() {
             let message = format!("Streams group {} not found.", request.group_id);
             return Err(GroupError::new(ErrorCode::GroupIdNotFound, message));
@@ -224,19 +280,40 @@ impl StreamsDraft<'_> {
     /// Takes the details of the member out of the request. Returns whether its endpoint has changed.
     fn update_member(&mut self, id: &Arc<str>, heartbeat: &mut Heartbeat) -> bool {
         let request = &mut heartbeat.request;
-        let blank = || Member { instance_id: None, rack_id: None, user_endpoint: None, ..Member::default() };
-        let mut member = self.group.members.get(id).map_or_else(blank, |member| Member::clone(member));
+        let blank = || Member {
+            instance_id: None,
+            rack_id: None,
+            user_endpoint: None,
+            ..Member::default()
+        };
+        let mut member = self
+            .group
+            .members
+            .get(id)
+            .map_or_else(blank, |member| Member::clone(member));
         member.instance_id = request.instance_id.take().or(member.instance_id);
         member.rack_id = request.rack_id.take().or(member.rack_id);
         member.process_id = request.process_id.take().unwrap_or(member.process_id);
-        member.topology_epoch = heartbeat.topology.as_ref().map_or(member.topology_epoch, |it| it.epoch());
+        member.topology_epoch = heartbeat
+            .topology
+            .as_ref()
+            .map_or(member.topology_epoch, |it| it.epoch());
         if request.rebalance_timeout_ms != UNCHANGED_TIMEOUT {
             member.rebalance_timeout_ms = request.rebalance_timeout_ms;
         }
         if let Some(tags) = request.client_tags.take() {
-            member.client_tags = tags.into_iter().map(|it| stored::KeyValue { key: it.key, value: it.value }).collect();
+            member.client_tags = tags
+                .into_iter()
+                .map(|it| stored::KeyValue {
+                    key: it.key,
+                    value: it.value,
+                })
+                .collect();
         }
-        let mut endpoint = request.user_endpoint.take().map(|it| stored::Endpoint { host: it.host, port: it.port });
+        let mut endpoint = request.user_endpoint.take().map(|it| stored::Endpoint {
+            host: it.host,
+            port: it.port,
+        });
         // A join without an endpoint removes that of a predecessor.
         if endpoint.is_none() && request.member_epoch != JOIN_EPOCH {
             endpoint.clone_from(&member.user_endpoint);
@@ -247,8 +324,12 @@ impl StreamsDraft<'_> {
         member.client_host = std::mem::take(&mut heartbeat.client_host);
         self.put_member(id, member);
         // The records of a join may have been written only in part.
-        if self.causes.is_empty() && !self.group.needs_target() && self.group.target_assignment().of(id).is_none() {
-            self.causes.push(self.group.cause_of(RebalanceReason::Joined, id));
+        if self.causes.is_empty()
+            && !self.group.needs_target()
+            && self.group.target_assignment().of(id).is_none()
+        {
+            self.causes
+                .push(self.group.cause_of(RebalanceReason::Joined, id));
         }
         has_other_endpoint
     }
@@ -268,15 +349,28 @@ impl StreamsDraft<'_> {
         // Unlike Kafka, this does not wait until the sessions of static members that have left expire. Their successors
         // would have to stop as well, and each attempt would renew the session.
         let have_all_left = |group: &StreamsGroup| {
-            group.members.keys().all(|id| group.current_assignment(id).epoch == STATIC_LEAVE_EPOCH)
+            group
+                .members
+                .keys()
+                .all(|id| group.current_assignment(id).epoch == STATIC_LEAVE_EPOCH)
         };
         if state.shutdown_requester.is_some() && former.is_none_or(have_all_left) {
             state.shutdown_requester = None;
         }
         let was_empty = former.is_none_or(|former| former.members.is_empty());
-        if was_empty && state.initial_delay_end.is_none() && !settings.initial_rebalance_delay.is_zero() {
-            let end = *state.initial_delay_end.insert(self.now.instant + settings.initial_rebalance_delay);
-            effects.set_timer(GroupTimer::InitialRebalanceDelay { group_id: Arc::clone(&self.group.id) }, end);
+        if was_empty
+            && state.initial_delay_end.is_none()
+            && !settings.initial_rebalance_delay.is_zero()
+        {
+            let end = *state
+                .initial_delay_end
+                .insert(self.now.instant + settings.initial_rebalance_delay);
+            effects.set_timer(
+                GroupTimer::InitialRebalanceDelay {
+                    group_id: Arc::clone(&self.group.id),
+                },
+                end,
+            );
         }
     }
 
@@ -284,27 +378,42 @@ impl StreamsDraft<'_> {
     fn endpoints(
         &self,
         Heartbeat { request, .. }: &Heartbeat,
-        HeartbeatOutcome { id, has_other_tasks, has_other_endpoint }: &HeartbeatOutcome,
+        HeartbeatOutcome {
+            id,
+            has_other_tasks,
+            has_other_endpoint,
+        }: &HeartbeatOutcome,
         topology: &ConfiguredTopology,
         state: &mut TransientState,
     ) -> Option<Vec<EndpointToPartitions>> {
         let group = &*self.group;
-        let has_changed = *has_other_endpoint || (*has_other_tasks && group.members[id].user_endpoint.is_some());
+        let has_changed =
+            *has_other_endpoint || (*has_other_tasks && group.members[id].user_endpoint.is_some());
         // A group begins with epoch 0, whatever its first member brings.
         if has_changed && self.former.and_then(StreamsGroup::of).is_some() {
             state.endpoints_changed();
         }
         // Each coordinator counts from 0, so the epoch of its predecessor may be equal by chance.
         let is_from_predecessor = request.member_epoch != JOIN_EPOCH
-            && self.session(id).is_none_or(|session| !session.has_heard_from_member)
+            && self
+                .session(id)
+                .is_none_or(|session| !session.has_heard_from_member)
             && group.has_endpoints();
-        if request.endpoint_information_epoch == state.endpoint_epoch && !has_changed && !is_from_predecessor {
+        if request.endpoint_information_epoch == state.endpoint_epoch
+            && !has_changed
+            && !is_from_predecessor
+        {
             return None;
         }
-        let members = group.members.keys().filter(|other| *other != id).chain([id]).filter_map(|id| {
-            let endpoint = group.members[id].user_endpoint.as_ref()?;
-            Some((endpoint, &group.current_assignment(id).assigned))
-        });
+        let members = group
+            .members
+            .keys()
+            .filter(|other| *other != id)
+            .chain([id])
+            .filter_map(|id| {
+                let endpoint = group.members[id].user_endpoint.as_ref()?;
+                Some((endpoint, &group.current_assignment(id).assigned))
+            });
         Some(partitions_by_endpoint(members, topology))
     }
 
@@ -312,8 +421,14 @@ impl StreamsDraft<'_> {
     /// them.
     fn continue_session(
         &mut self,
-        Heartbeat { request, reported, .. }: &Heartbeat,
-        HeartbeatOutcome { id, has_other_tasks, .. }: &HeartbeatOutcome,
+        Heartbeat {
+            request, reported, ..
+        }: &Heartbeat,
+        HeartbeatOutcome {
+            id,
+            has_other_tasks,
+            ..
+        }: &HeartbeatOutcome,
         effects: &mut GroupEffects,
     ) -> Option<[Vec<TaskIds>; 3]> {
         let (now, interval) = (self.now.instant, self.settings.heartbeat_interval);
@@ -327,10 +442,17 @@ impl StreamsDraft<'_> {
         // Each revocation has the whole rebalance timeout.
         session.pending_step = session.pending_step.filter(|_| !has_other_tasks);
         let needs_tasks = *has_other_tasks || request.member_epoch == JOIN_EPOCH;
-        let tasks = session.sends_assignment(needs_tasks, interval, now).then(|| {
-            let task_ids = |(subtopology_id, partitions)| TaskIds { subtopology_id, partitions };
-            assigned.roles().map(|tasks| by_subtopology(tasks).map(task_ids).collect())
-        });
+        let tasks = session
+            .sends_assignment(needs_tasks, interval, now)
+            .then(|| {
+                let task_ids = |(subtopology_id, partitions)| TaskIds {
+                    subtopology_id,
+                    partitions,
+                };
+                assigned
+                    .roles()
+                    .map(|tasks| by_subtopology(tasks).map(task_ids).collect())
+            });
         self.restart_session(id, effects);
         tasks
     }
@@ -343,12 +465,17 @@ impl StreamsDraft<'_> {
         state: &TransientState,
         settings: &StreamsSettings,
     ) -> Vec<Status> {
-        let status = |status_code, status_detail| Status { status_code, status_detail };
+        let status = |status_code, status_detail| Status {
+            status_code,
+            status_detail,
+        };
         let member = &self.group.members[heartbeat.request.member_id.as_str()];
         let mut statuses = Vec::new();
         let (own, known) = (member.topology_epoch, configuration.topology.epoch());
         if own < known {
-            let detail = format!("The member's topology epoch {own} is behind the group's topology epoch {known}.");
+            let detail = format!(
+                "The member's topology epoch {own} is behind the group's topology epoch {known}."
+            );
             statuses.push(status(STALE_TOPOLOGY, detail));
         }
         if self.group.needs_target() {
@@ -357,7 +484,10 @@ impl StreamsDraft<'_> {
                 None if self.is_target_due() => "memory.limit.bytes of the coordinator",
                 None => "assignment interval",
             };
-            statuses.push(status(ASSIGNMENT_DELAYED, format!("Assignment delayed due to the configured {delay}.")));
+            statuses.push(status(
+                ASSIGNMENT_DELAYED,
+                format!("Assignment delayed due to the configured {delay}."),
+            ));
         }
         statuses.extend(configuration.configured.status());
         if let Some(requester) = &state.shutdown_requester {
@@ -368,7 +498,12 @@ impl StreamsDraft<'_> {
             statuses.push(status(SHUTDOWN_APPLICATION, detail));
         }
         let is_missing = |key: &&str| !member.client_tags.iter().any(|tag| tag.key == *key);
-        let missing: Vec<&str> = settings.rack_aware_tags.iter().map(String::as_str).filter(is_missing).collect();
+        let missing: Vec<&str> = settings
+            .rack_aware_tags
+            .iter()
+            .map(String::as_str)
+            .filter(is_missing)
+            .collect();
         if heartbeat.knows_missing_client_tags && !missing.is_empty() {
             let detail = format!(
                 "Missing required client tags for rack-aware standby assignment: [{}]. Configure them via \
@@ -390,8 +525,15 @@ fn validate_tasks(
     current: &CurrentAssignment,
     topology: &ConfiguredTopology,
 ) -> Result<(), GroupError> {
-    let reported = reported.filter(|_| topology.is_ready()).into_iter().flat_map(TasksTuple::all);
-    for TaskId { subtopology, partition } in reported.filter(|task| !current.holds(task)) {
+    let reported = reported
+        .filter(|_| topology.is_ready())
+        .into_iter()
+        .flat_map(TasksTuple::all);
+    for TaskId {
+        subtopology,
+        partition,
+    } in reported.filter(|task| !current.holds(task))
+    {
         let message = match topology.task_count(subtopology) {
             Some(count) if (0..count).contains(partition) => continue,
             Some(count) => format!(

@@ -56,7 +56,8 @@ pub(crate) struct ReconciliationInput<'a> {
 
 impl ReconciliationInput<'_> {
     fn has_released(&self, tasks: &TasksTuple) -> bool {
-        self.reported.is_some_and(|reported| reported.is_disjoint(tasks))
+        self.reported
+            .is_some_and(|reported| reported.is_disjoint(tasks))
     }
 }
 
@@ -80,7 +81,12 @@ impl CurrentAssignment {
         Self {
             epoch: STATIC_LEAVE_EPOCH,
             pending_revocation: TasksTuple::EMPTY,
-            active_since: self.assigned.active.iter().map(|task| (task.clone(), JOIN_EPOCH)).collect(),
+            active_since: self
+                .assigned
+                .active
+                .iter()
+                .map(|task| (task.clone(), JOIN_EPOCH))
+                .collect(),
             ..self.clone()
         }
     }
@@ -91,12 +97,15 @@ impl CurrentAssignment {
             _ if self.has_reached(input.target_epoch) => return None,
             MemberState::Stable | MemberState::UnreleasedTasks => self.epoch,
             // Unlike a consumer, a member that has to revoke tasks again moves on by one epoch.
-            MemberState::UnrevokedTasks if input.has_released(&self.pending_revocation) => self.epoch.saturating_add(1),
+            MemberState::UnrevokedTasks if input.has_released(&self.pending_revocation) => {
+                self.epoch.saturating_add(1)
+            }
             MemberState::UnrevokedTasks => return None,
         };
         let next = self.next(input, revocation_epoch);
         let is_same = (next.epoch, next.state) == (self.epoch, self.state)
-            && (&next.assigned, &next.pending_revocation) == (&self.assigned, &self.pending_revocation);
+            && (&next.assigned, &next.pending_revocation)
+                == (&self.assigned, &self.pending_revocation);
         (!is_same).then_some(next)
     }
 
@@ -111,34 +120,68 @@ impl CurrentAssignment {
         };
         let must_revoke = !revoked.is_empty() && !input.has_released(&revoked);
 
-        let is_granted = |task: &TaskId| (held.contains(task) || !must_revoke) && !(input.is_held_in_process)(task);
+        let is_granted = |task: &TaskId| {
+            (held.contains(task) || !must_revoke) && !(input.is_held_in_process)(task)
+        };
         let active = selected(&target.active, |task| {
-            held.active.contains(task) || (!must_revoke && is_granted(task) && !(input.is_active_elsewhere)(task))
+            held.active.contains(task)
+                || (!must_revoke && is_granted(task) && !(input.is_active_elsewhere)(task))
         });
         // A task that is to become active goes on following its changelog until then.
         let replicas = |held: &Tasks, wanted: &Tasks| {
             let mut tasks = selected(wanted, |task| held.contains(task) || is_granted(task));
-            tasks.extend(held.intersection(&target.active).filter(|task| !active.contains(*task)).cloned());
+            tasks.extend(
+                held.intersection(&target.active)
+                    .filter(|task| !active.contains(*task))
+                    .cloned(),
+            );
             tasks
         };
-        let (standby, warmup) = (replicas(&held.standby, &target.standby), replicas(&held.warmup, &target.warmup));
-        let assigned = TasksTuple { active, standby, warmup };
+        let (standby, warmup) = (
+            replicas(&held.standby, &target.standby),
+            replicas(&held.warmup, &target.warmup),
+        );
+        let assigned = TasksTuple {
+            active,
+            standby,
+            warmup,
+        };
 
         let (epoch, state, pending_revocation) = if must_revoke {
             (revocation_epoch, MemberState::UnrevokedTasks, revoked)
         } else if target.is_subset(&assigned) {
             (input.target_epoch, MemberState::Stable, TasksTuple::EMPTY)
         } else {
-            (input.target_epoch, MemberState::UnreleasedTasks, TasksTuple::EMPTY)
+            (
+                input.target_epoch,
+                MemberState::UnreleasedTasks,
+                TasksTuple::EMPTY,
+            )
         };
-        let since = |task: &TaskId| self.active_since.get(task).filter(|_| held.active.contains(task)).copied();
+        let since = |task: &TaskId| {
+            self.active_since
+                .get(task)
+                .filter(|_| held.active.contains(task))
+                .copied()
+        };
         let active_since = (assigned.active.iter().chain(&pending_revocation.active))
             .map(|task| (task.clone(), since(task).unwrap_or(input.target_epoch)))
             .collect();
-        Self { epoch, previous_epoch: self.epoch, state, assigned, pending_revocation, active_since }
+        Self {
+            epoch,
+            previous_epoch: self.epoch,
+            state,
+            assigned,
+            pending_revocation,
+            active_since,
+        }
     }
 }
 
 fn selected(tasks: &Tasks, is_selected: impl Fn(&TaskId) -> bool) -> Tasks {
-    tasks.iter().filter(|task| is_selected(task)).cloned().collect()
+    tasks
+        .iter()
+        .filter(|task| is_selected(task))
+        .cloned()
+        .collect()
 }

@@ -11,12 +11,14 @@ use dohle_protocol::records::group::streams_group_metadata_value::LastAssignment
 use dohle_protocol::records::group::streams_group_target_assignment_member_value::TaskIds as TargetTasks;
 use dohle_protocol::records::group::{
     StreamsGroupCurrentMemberAssignmentKey as CurrentAssignmentKey,
-    StreamsGroupCurrentMemberAssignmentValue as CurrentAssignmentValue, StreamsGroupMemberMetadataKey as MemberKey,
-    StreamsGroupMemberMetadataValue, StreamsGroupMetadataKey as MetadataKey,
-    StreamsGroupMetadataValue as MetadataValue, StreamsGroupTargetAssignmentMemberKey as TargetKey,
+    StreamsGroupCurrentMemberAssignmentValue as CurrentAssignmentValue,
+    StreamsGroupMemberMetadataKey as MemberKey, StreamsGroupMemberMetadataValue,
+    StreamsGroupMetadataKey as MetadataKey, StreamsGroupMetadataValue as MetadataValue,
+    StreamsGroupTargetAssignmentMemberKey as TargetKey,
     StreamsGroupTargetAssignmentMemberValue as TargetValue,
     StreamsGroupTargetAssignmentMetadataKey as TargetMetadataKey,
-    StreamsGroupTargetAssignmentMetadataValue as TargetMetadataValue, StreamsGroupTopologyKey as TopologyKey,
+    StreamsGroupTargetAssignmentMetadataValue as TargetMetadataValue,
+    StreamsGroupTopologyKey as TopologyKey,
 };
 use dohle_protocol::{Message as _, Reader, Writer};
 
@@ -86,13 +88,19 @@ impl StreamsRecord {
     /// Writes the key and the value. Returns `false` for a tombstone.
     pub(crate) fn encode(&self, group_id: &str, key: &mut Writer, value: &mut Writer) -> bool {
         let (kind, member_id, has_value) = match self {
-            Self::Metadata(metadata) => {
-                (MetadataKey::TYPE, None, write(metadata.as_deref().map(metadata_value).as_ref(), value))
+            Self::Metadata(metadata) => (
+                MetadataKey::TYPE,
+                None,
+                write(metadata.as_deref().map(metadata_value).as_ref(), value),
+            ),
+            Self::Topology(topology) => (
+                TopologyKey::TYPE,
+                None,
+                write(topology.as_deref().map(Topology::to_record).as_ref(), value),
+            ),
+            Self::Member(id, member) => {
+                (MemberKey::TYPE, Some(id), write(member.as_deref(), value))
             }
-            Self::Topology(topology) => {
-                (TopologyKey::TYPE, None, write(topology.as_deref().map(Topology::to_record).as_ref(), value))
-            }
-            Self::Member(id, member) => (MemberKey::TYPE, Some(id), write(member.as_deref(), value)),
             Self::TargetAssignmentMetadata(epoch) => {
                 let stored = epoch.map(|epoch| TargetMetadataValue {
                     assignment_epoch: epoch.number,
@@ -100,12 +108,18 @@ impl StreamsRecord {
                 });
                 (TargetMetadataKey::TYPE, None, write(stored.as_ref(), value))
             }
-            Self::TargetAssignment(id, target) => {
-                (TargetKey::TYPE, Some(id), write(target.as_deref().map(target_value).as_ref(), value))
-            }
+            Self::TargetAssignment(id, target) => (
+                TargetKey::TYPE,
+                Some(id),
+                write(target.as_deref().map(target_value).as_ref(), value),
+            ),
             Self::CurrentAssignment(id, current) => {
                 let stored = current.as_deref().map(current_assignment_value);
-                (CurrentAssignmentKey::TYPE, Some(id), write(stored.as_ref(), value))
+                (
+                    CurrentAssignmentKey::TYPE,
+                    Some(id),
+                    write(stored.as_ref(), value),
+                )
             }
         };
         key.int16(kind);
@@ -123,29 +137,50 @@ impl StreamsRecord {
         value: Option<&Bytes>,
     ) -> Result<(String, Self), ReplayError> {
         Ok(match kind {
-            MetadataKey::TYPE => (MetadataKey::decode(key, 0)?.group_id, Self::Metadata(read(value)?.map(metadata_of))),
+            MetadataKey::TYPE => (
+                MetadataKey::decode(key, 0)?.group_id,
+                Self::Metadata(read(value)?.map(metadata_of)),
+            ),
             TopologyKey::TYPE => {
                 let topology = read(value)?.map(Topology::from_record).map(Arc::new);
-                (TopologyKey::decode(key, 0)?.group_id, Self::Topology(topology))
+                (
+                    TopologyKey::decode(key, 0)?.group_id,
+                    Self::Topology(topology),
+                )
             }
             MemberKey::TYPE => {
                 let key = MemberKey::decode(key, 0)?;
-                (key.group_id, Self::Member(key.member_id.into(), read(value)?.map(member_of)))
+                (
+                    key.group_id,
+                    Self::Member(key.member_id.into(), read(value)?.map(member_of)),
+                )
             }
             TargetMetadataKey::TYPE => {
                 let epoch = |value: TargetMetadataValue| AssignmentEpoch {
                     number: value.assignment_epoch,
                     timestamp_ms: value.assignment_timestamp,
                 };
-                (TargetMetadataKey::decode(key, 0)?.group_id, Self::TargetAssignmentMetadata(read(value)?.map(epoch)))
+                (
+                    TargetMetadataKey::decode(key, 0)?.group_id,
+                    Self::TargetAssignmentMetadata(read(value)?.map(epoch)),
+                )
             }
             TargetKey::TYPE => {
                 let key = TargetKey::decode(key, 0)?;
-                (key.group_id, Self::TargetAssignment(key.member_id.into(), read(value)?.map(target_of)))
+                (
+                    key.group_id,
+                    Self::TargetAssignment(key.member_id.into(), read(value)?.map(target_of)),
+                )
             }
             CurrentAssignmentKey::TYPE => {
                 let key = CurrentAssignmentKey::decode(key, 0)?;
-                (key.group_id, Self::CurrentAssignment(key.member_id.into(), read(value)?.map(current_assignment_of)))
+                (
+                    key.group_id,
+                    Self::CurrentAssignment(
+                        key.member_id.into(),
+                        read(value)?.map(current_assignment_of),
+                    ),
+                )
             }
             kind => return Err(ReplayError::UnknownType(kind)),
         })
@@ -153,12 +188,17 @@ impl StreamsRecord {
 }
 
 fn metadata_value(metadata: &GroupMetadata) -> MetadataValue {
-    let configs =
-        metadata.assignment_configs.clone().into_iter().map(|(key, value)| LastAssignmentConfig { key, value });
+    let configs = metadata
+        .assignment_configs
+        .clone()
+        .into_iter()
+        .map(|(key, value)| LastAssignmentConfig { key, value });
     MetadataValue {
         epoch: metadata.epoch.number,
         metadata_hash: metadata.epoch.metadata_hash,
-        validated_topology_epoch: metadata.validated_topology_epoch.unwrap_or(NO_TOPOLOGY_EPOCH),
+        validated_topology_epoch: metadata
+            .validated_topology_epoch
+            .unwrap_or(NO_TOPOLOGY_EPOCH),
         last_assignment_configs: Some(configs.collect()),
         stored_description_topology_epoch: metadata.description_epochs.0,
         failed_description_topology_epoch: metadata.description_epochs.1,
@@ -167,48 +207,86 @@ fn metadata_value(metadata: &GroupMetadata) -> MetadataValue {
 
 fn metadata_of(value: MetadataValue) -> Arc<GroupMetadata> {
     Arc::new(GroupMetadata {
-        epoch: GroupEpoch { number: value.epoch, metadata_hash: value.metadata_hash, ..GroupEpoch::INITIAL },
-        validated_topology_epoch: Some(value.validated_topology_epoch).filter(|epoch| *epoch != NO_TOPOLOGY_EPOCH),
-        assignment_configs: value.last_assignment_configs.into_iter().flatten().map(|it| (it.key, it.value)).collect(),
-        description_epochs: (value.stored_description_topology_epoch, value.failed_description_topology_epoch),
+        epoch: GroupEpoch {
+            number: value.epoch,
+            metadata_hash: value.metadata_hash,
+            ..GroupEpoch::INITIAL
+        },
+        validated_topology_epoch: Some(value.validated_topology_epoch)
+            .filter(|epoch| *epoch != NO_TOPOLOGY_EPOCH),
+        assignment_configs: value
+            .last_assignment_configs
+            .into_iter()
+            .flatten()
+            .map(|it| (it.key, it.value))
+            .collect(),
+        description_epochs: (
+            value.stored_description_topology_epoch,
+            value.failed_description_topology_epoch,
+        ),
     })
 }
 
 fn member_of(mut member: Member) -> Arc<Member> {
-    member.client_tags.sort_by(|one, other| one.key.cmp(&other.key));
+    member
+        .client_tags
+        .sort_by(|one, other| one.key.cmp(&other.key));
     Arc::new(member)
 }
 
 fn target_value(target: &TasksTuple) -> TargetValue {
     let [active_tasks, standby_tasks, warmup_tasks] = target.roles().map(|tasks| {
-        by_subtopology(tasks).map(|(subtopology_id, partitions)| TargetTasks { subtopology_id, partitions }).collect()
+        by_subtopology(tasks)
+            .map(|(subtopology_id, partitions)| TargetTasks {
+                subtopology_id,
+                partitions,
+            })
+            .collect()
     });
-    TargetValue { active_tasks, standby_tasks, warmup_tasks }
+    TargetValue {
+        active_tasks,
+        standby_tasks,
+        warmup_tasks,
+    }
 }
 
 fn target_of(value: TargetValue) -> Arc<TasksTuple> {
     let tasks = |stored: Vec<TargetTasks>| -> Tasks {
-        stored.iter().flat_map(|it| of_subtopology(&it.subtopology_id, &it.partitions)).collect()
+        stored
+            .iter()
+            .flat_map(|it| of_subtopology(&it.subtopology_id, &it.partitions))
+            .collect()
     };
-    Arc::new([value.active_tasks, value.standby_tasks, value.warmup_tasks].map(tasks).into())
+    Arc::new(
+        [value.active_tasks, value.standby_tasks, value.warmup_tasks]
+            .map(tasks)
+            .into(),
+    )
 }
 
 fn current_assignment_value(current: &CurrentAssignment) -> CurrentAssignmentValue {
     let stored = |tuple: &TasksTuple| {
         let mut roles = tuple.roles().map(|tasks| {
-            let stored =
-                |(subtopology_id, partitions)| AssignedTasks { subtopology_id, partitions, assignment_epochs: None };
+            let stored = |(subtopology_id, partitions)| AssignedTasks {
+                subtopology_id,
+                partitions,
+                assignment_epochs: None,
+            };
             by_subtopology(tasks).map(stored).collect::<Vec<_>>()
         });
         let mut epochs = tuple.active.iter().map(|task| current.active_since[task]);
         for active in &mut roles[0] {
-            active.assignment_epochs = Some(epochs.by_ref().take(active.partitions.len()).collect());
+            active.assignment_epochs =
+                Some(epochs.by_ref().take(active.partitions.len()).collect());
         }
         roles
     };
     let [active_tasks, standby_tasks, warmup_tasks] = stored(&current.assigned);
-    let [active_tasks_pending_revocation, standby_tasks_pending_revocation, warmup_tasks_pending_revocation] =
-        stored(&current.pending_revocation);
+    let [
+        active_tasks_pending_revocation,
+        standby_tasks_pending_revocation,
+        warmup_tasks_pending_revocation,
+    ] = stored(&current.pending_revocation);
     CurrentAssignmentValue {
         member_epoch: current.epoch,
         previous_member_epoch: current.previous_epoch,
@@ -224,14 +302,25 @@ fn current_assignment_value(current: &CurrentAssignment) -> CurrentAssignmentVal
 
 fn current_assignment_of(value: CurrentAssignmentValue) -> Arc<CurrentAssignment> {
     let mut active_since = BTreeMap::<TaskId, i32>::new();
-    for stored in value.active_tasks.iter().chain(&value.active_tasks_pending_revocation) {
+    for stored in value
+        .active_tasks
+        .iter()
+        .chain(&value.active_tasks_pending_revocation)
+    {
         // Kafka 4.1 stores no such epochs.
-        let epochs = stored.assignment_epochs.iter().filter(|epochs| epochs.len() == stored.partitions.len()).flatten();
+        let epochs = stored
+            .assignment_epochs
+            .iter()
+            .filter(|epochs| epochs.len() == stored.partitions.len())
+            .flatten();
         let epochs = epochs.copied().chain(std::iter::repeat(value.member_epoch));
         active_since.extend(of_subtopology(&stored.subtopology_id, &stored.partitions).zip(epochs));
     }
     let tasks = |stored: Vec<AssignedTasks>| -> Tasks {
-        stored.iter().flat_map(|it| of_subtopology(&it.subtopology_id, &it.partitions)).collect()
+        stored
+            .iter()
+            .flat_map(|it| of_subtopology(&it.subtopology_id, &it.partitions))
+            .collect()
     };
     let pending = [
         value.active_tasks_pending_revocation,
@@ -248,7 +337,9 @@ fn current_assignment_of(value: CurrentAssignmentValue) -> Arc<CurrentAssignment
             // on.
             _ => MemberState::UnrevokedTasks,
         },
-        assigned: [value.active_tasks, value.standby_tasks, value.warmup_tasks].map(tasks).into(),
+        assigned: [value.active_tasks, value.standby_tasks, value.warmup_tasks]
+            .map(tasks)
+            .into(),
         pending_revocation: pending.map(tasks).into(),
         active_since,
     })

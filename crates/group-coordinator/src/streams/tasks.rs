@@ -19,7 +19,11 @@ pub(crate) type TaskOffsets = BTreeMap<TaskId, i64>;
 
 /// An estimate of the memory of reported offsets, in bytes. They may name any subtopology.
 pub(crate) fn offsets_bytes(offsets: &TaskOffsets) -> usize {
-    tree_bytes::<TaskId, i64>(offsets.len()) + offsets.keys().map(|task| text_bytes(&task.subtopology)).sum::<usize>()
+    tree_bytes::<TaskId, i64>(offsets.len())
+        + offsets
+            .keys()
+            .map(|task| text_bytes(&task.subtopology))
+            .sum::<usize>()
 }
 
 /// The tasks of a member in each role.
@@ -31,7 +35,11 @@ pub(crate) struct TasksTuple {
 }
 
 impl TasksTuple {
-    pub(crate) const EMPTY: Self = Self { active: Tasks::new(), standby: Tasks::new(), warmup: Tasks::new() };
+    pub(crate) const EMPTY: Self = Self {
+        active: Tasks::new(),
+        standby: Tasks::new(),
+        warmup: Tasks::new(),
+    };
 
     /// The active, the standby and the warm-up tasks.
     pub(crate) fn roles(&self) -> [&Tasks; 3] {
@@ -54,23 +62,36 @@ impl TasksTuple {
 
     /// Whether `other` has each of these tasks in the same role.
     pub(crate) fn is_subset(&self, other: &Self) -> bool {
-        self.roles().into_iter().zip(other.roles()).all(|(own, other)| own.is_subset(other))
+        self.roles()
+            .into_iter()
+            .zip(other.roles())
+            .all(|(own, other)| own.is_subset(other))
     }
 
     /// Whether `other` has none of these tasks in the same role.
     pub(crate) fn is_disjoint(&self, other: &Self) -> bool {
-        self.roles().into_iter().zip(other.roles()).all(|(own, other)| own.is_disjoint(other))
+        self.roles()
+            .into_iter()
+            .zip(other.roles())
+            .all(|(own, other)| own.is_disjoint(other))
     }
 
     /// An estimate of the memory that they point to, in bytes. The ids of subtopologies are shared.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.roles().into_iter().map(|tasks| tree_bytes::<TaskId, ()>(tasks.len())).sum()
+        self.roles()
+            .into_iter()
+            .map(|tasks| tree_bytes::<TaskId, ()>(tasks.len()))
+            .sum()
     }
 }
 
 impl From<[Tasks; 3]> for TasksTuple {
     fn from([active, standby, warmup]: [Tasks; 3]) -> Self {
-        Self { active, standby, warmup }
+        Self {
+            active,
+            standby,
+            warmup,
+        }
     }
 }
 
@@ -81,13 +102,23 @@ pub(crate) fn by_subtopology<'a>(
     let mut tasks = tasks.into_iter().peekable();
     std::iter::from_fn(move || {
         let first: &TaskId = tasks.peek().copied()?;
-        let same = std::iter::from_fn(|| tasks.next_if(|task| task.subtopology == first.subtopology));
-        Some((first.subtopology.as_ref().to_owned(), same.map(|task| task.partition).collect()))
+        let same =
+            std::iter::from_fn(|| tasks.next_if(|task| task.subtopology == first.subtopology));
+        Some((
+            first.subtopology.as_ref().to_owned(),
+            same.map(|task| task.partition).collect(),
+        ))
     })
 }
 
 /// The tasks of one subtopology in a message or record.
-pub(crate) fn of_subtopology<'a>(subtopology: &str, partitions: &'a [i32]) -> impl Iterator<Item = TaskId> + use<'a> {
+pub(crate) fn of_subtopology<'a>(
+    subtopology: &str,
+    partitions: &'a [i32],
+) -> impl Iterator<Item = TaskId> + use<'a> {
     let subtopology: Arc<str> = subtopology.into();
-    partitions.iter().map(move |partition| TaskId { subtopology: Arc::clone(&subtopology), partition: *partition })
+    partitions.iter().map(move |partition| TaskId {
+        subtopology: Arc::clone(&subtopology),
+        partition: *partition,
+    })
 }

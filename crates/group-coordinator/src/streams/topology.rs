@@ -12,9 +12,13 @@ mod validation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use dohle_coordinator_runtime::footprint::{block_bytes, shared_bytes, text_bytes, texts_bytes, tree_bytes};
+use dohle_coordinator_runtime::footprint::{
+    block_bytes, shared_bytes, text_bytes, texts_bytes, tree_bytes,
+};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::{streams_group_describe_response as described, streams_group_heartbeat_request as sent};
+use dohle_protocol::messages::{
+    streams_group_describe_response as described, streams_group_heartbeat_request as sent,
+};
 use dohle_protocol::records::group::StreamsGroupTopologyValue;
 use dohle_protocol::records::group::streams_group_topology_value::{
     CopartitionGroup, Subtopology, TopicConfig, TopicInfo,
@@ -40,19 +44,35 @@ pub(crate) struct Topology {
 impl Topology {
     /// Converts a topology that has passed [`validate`].
     pub(crate) fn from_request(topology: &sent::Topology) -> Self {
-        let subtopologies = topology.subtopologies.iter().map(stored_subtopology).collect();
-        Self::from_record(StreamsGroupTopologyValue { epoch: topology.epoch, subtopologies })
+        let subtopologies = topology
+            .subtopologies
+            .iter()
+            .map(stored_subtopology)
+            .collect();
+        Self::from_record(StreamsGroupTopologyValue {
+            epoch: topology.epoch,
+            subtopologies,
+        })
     }
 
     pub(crate) fn from_record(record: StreamsGroupTopologyValue) -> Self {
         let (mut readers, mut required_topics) = (BTreeMap::new(), BTreeSet::new());
         for subtopology in &record.subtopologies {
             let id: Arc<str> = subtopology.subtopology_id.as_str().into();
-            readers.extend(input_topics(subtopology).map(|name| (name.to_owned(), Arc::clone(&id))));
+            readers
+                .extend(input_topics(subtopology).map(|name| (name.to_owned(), Arc::clone(&id))));
             let changelogs = names(&subtopology.state_changelog_topics);
-            required_topics.extend(input_topics(subtopology).chain(changelogs).map(str::to_owned));
+            required_topics.extend(
+                input_topics(subtopology)
+                    .chain(changelogs)
+                    .map(str::to_owned),
+            );
         }
-        Self { record, readers, required_topics }
+        Self {
+            record,
+            readers,
+            required_topics,
+        }
     }
 
     pub(crate) fn to_record(&self) -> StreamsGroupTopologyValue {
@@ -83,7 +103,12 @@ impl Topology {
     pub(crate) fn memory_bytes(&self) -> usize {
         let names = self.source_topics().chain(self.required_topics());
         shared_bytes::<Self>()
-            + self.record.subtopologies.iter().map(subtopology_bytes).sum::<usize>()
+            + self
+                .record
+                .subtopologies
+                .iter()
+                .map(subtopology_bytes)
+                .sum::<usize>()
             + tree_bytes::<String, Arc<str>>(self.readers.len())
             + tree_bytes::<String, ()>(self.required_topics.len())
             + names.map(text_bytes).sum::<usize>()
@@ -93,15 +118,23 @@ impl Topology {
     /// missing topic.
     pub(crate) fn configured_bytes(&self) -> usize {
         let subtopologies = &self.record.subtopologies;
-        let copies = subtopologies.iter().map(|it| 2 * subtopology_bytes(it) + tree_bytes::<String, i32>(1));
+        let copies = subtopologies
+            .iter()
+            .map(|it| 2 * subtopology_bytes(it) + tree_bytes::<String, i32>(1));
         tree_bytes::<Arc<str>, ConfiguredSubtopology>(subtopologies.len()) + copies.sum::<usize>()
     }
 
     /// Describes the topology as it was sent. An internal topic has 0 partitions unless the application has set the
     /// number.
     pub(crate) fn describe(&self) -> described::Topology {
-        let subtopologies = self.by_id().into_values().map(|it| describe_subtopology(it, |topic| topic.partitions));
-        described::Topology { epoch: self.epoch(), subtopologies: Some(subtopologies.collect()) }
+        let subtopologies = self
+            .by_id()
+            .into_values()
+            .map(|it| describe_subtopology(it, |topic| topic.partitions));
+        described::Topology {
+            epoch: self.epoch(),
+            subtopologies: Some(subtopologies.collect()),
+        }
     }
 
     /// Derives the numbers of partitions and tasks from the cluster's topics. Missing or wrongly partitioned topics are
@@ -109,12 +142,19 @@ impl Topology {
     ///
     /// # Errors
     /// `STREAMS_INVALID_TOPOLOGY` if the numbers cannot be derived, or if there would be more than a million tasks.
-    pub(crate) fn configure(&self, cluster: &dyn ClusterView) -> Result<ConfiguredTopology, GroupError> {
+    pub(crate) fn configure(
+        &self,
+        cluster: &dyn ClusterView,
+    ) -> Result<ConfiguredTopology, GroupError> {
         ConfiguredTopology::new(self, cluster)
     }
 
     fn by_id(&self) -> BTreeMap<&str, &Subtopology> {
-        self.record.subtopologies.iter().map(|it| (it.subtopology_id.as_str(), it)).collect()
+        self.record
+            .subtopologies
+            .iter()
+            .map(|it| (it.subtopology_id.as_str(), it))
+            .collect()
     }
 }
 
@@ -135,22 +175,48 @@ fn names(topics: &[TopicInfo]) -> impl Iterator<Item = &str> {
 
 /// The topics that a subtopology reads.
 fn input_topics(subtopology: &Subtopology) -> impl Iterator<Item = &str> {
-    subtopology.source_topics.iter().map(String::as_str).chain(names(&subtopology.repartition_source_topics))
+    subtopology
+        .source_topics
+        .iter()
+        .map(String::as_str)
+        .chain(names(&subtopology.repartition_source_topics))
 }
 
 fn subtopology_bytes(subtopology: &Subtopology) -> usize {
-    let names = [&subtopology.source_topics, &subtopology.source_topic_regex, &subtopology.repartition_sink_topics];
-    let topics = subtopology.state_changelog_topics.iter().chain(&subtopology.repartition_source_topics).map(|topic| {
-        let settings = topic.topic_configs.iter().map(|setting| tag_bytes(&setting.key, &setting.value));
-        size_of::<TopicInfo>() + text_bytes(&topic.name) + settings.sum::<usize>()
-    });
+    let names = [
+        &subtopology.source_topics,
+        &subtopology.source_topic_regex,
+        &subtopology.repartition_sink_topics,
+    ];
+    let topics = subtopology
+        .state_changelog_topics
+        .iter()
+        .chain(&subtopology.repartition_source_topics)
+        .map(|topic| {
+            let settings = topic
+                .topic_configs
+                .iter()
+                .map(|setting| tag_bytes(&setting.key, &setting.value));
+            size_of::<TopicInfo>() + text_bytes(&topic.name) + settings.sum::<usize>()
+        });
     let copartitions = subtopology.copartition_groups.iter().map(|group| {
-        let indexes = [&group.source_topics, &group.source_topic_regex, &group.repartition_source_topics];
-        size_of::<CopartitionGroup>() + indexes.iter().map(|it| block_bytes(size_of_val(it.as_slice()))).sum::<usize>()
+        let indexes = [
+            &group.source_topics,
+            &group.source_topic_regex,
+            &group.repartition_source_topics,
+        ];
+        size_of::<CopartitionGroup>()
+            + indexes
+                .iter()
+                .map(|it| block_bytes(size_of_val(it.as_slice())))
+                .sum::<usize>()
     });
     size_of::<Subtopology>()
         + text_bytes(&subtopology.subtopology_id)
-        + topics.chain(copartitions).chain(names.map(|names| texts_bytes(names))).sum::<usize>()
+        + topics
+            .chain(copartitions)
+            .chain(names.map(|names| texts_bytes(names)))
+            .sum::<usize>()
 }
 
 fn stored_subtopology(subtopology: &sent::Subtopology) -> Subtopology {
@@ -163,15 +229,26 @@ fn stored_subtopology(subtopology: &sent::Subtopology) -> Subtopology {
         subtopology_id: subtopology.subtopology_id.clone(),
         source_topics: subtopology.source_topics.clone(),
         source_topic_regex: subtopology.source_topic_regex.clone(),
-        state_changelog_topics: subtopology.state_changelog_topics.iter().map(stored_topic).collect(),
+        state_changelog_topics: subtopology
+            .state_changelog_topics
+            .iter()
+            .map(stored_topic)
+            .collect(),
         repartition_sink_topics: subtopology.repartition_sink_topics.clone(),
-        repartition_source_topics: subtopology.repartition_source_topics.iter().map(stored_topic).collect(),
+        repartition_source_topics: subtopology
+            .repartition_source_topics
+            .iter()
+            .map(stored_topic)
+            .collect(),
         copartition_groups: subtopology.copartition_groups.iter().map(group).collect(),
     }
 }
 
 fn stored_topic(topic: &sent::TopicInfo) -> TopicInfo {
-    let config = |config: &sent::KeyValue| TopicConfig { key: config.key.clone(), value: config.value.clone() };
+    let config = |config: &sent::KeyValue| TopicConfig {
+        key: config.key.clone(),
+        value: config.value.clone(),
+    };
     TopicInfo {
         name: topic.name.clone(),
         partitions: topic.partitions,
@@ -182,9 +259,17 @@ fn stored_topic(topic: &sent::TopicInfo) -> TopicInfo {
 
 /// Describes a subtopology with its topics in the order of their names. `partitions` gives the size of an internal
 /// topic.
-fn describe_subtopology(subtopology: &Subtopology, partitions: impl Fn(&TopicInfo) -> i32) -> described::Subtopology {
-    let sorted = |names: &[String]| -> Vec<String> { BTreeSet::from_iter(names).into_iter().cloned().collect() };
-    let config = |config: &TopicConfig| described::KeyValue { key: config.key.clone(), value: config.value.clone() };
+fn describe_subtopology(
+    subtopology: &Subtopology,
+    partitions: impl Fn(&TopicInfo) -> i32,
+) -> described::Subtopology {
+    let sorted = |names: &[String]| -> Vec<String> {
+        BTreeSet::from_iter(names).into_iter().cloned().collect()
+    };
+    let config = |config: &TopicConfig| described::KeyValue {
+        key: config.key.clone(),
+        value: config.value.clone(),
+    };
     let topic = |topic: &TopicInfo| described::TopicInfo {
         name: topic.name.clone(),
         partitions: partitions(topic),

@@ -11,7 +11,10 @@ use super::tasks::{TaskOffsets, offsets_bytes};
 use super::topology::{ConfiguredTopology, Topology};
 use crate::footprint::{TASK_BYTES, optional_texts_bytes};
 
-static NO_OFFSETS: ReportedOffsets = ReportedOffsets { offsets: TaskOffsets::new(), end_offsets: TaskOffsets::new() };
+static NO_OFFSETS: ReportedOffsets = ReportedOffsets {
+    offsets: TaskOffsets::new(),
+    end_offsets: TaskOffsets::new(),
+};
 
 /// A configured topology, and what it was derived from.
 #[derive(Clone, Debug)]
@@ -48,8 +51,12 @@ impl TransientState {
     /// Stores the configuration of the latest heartbeat.
     pub(super) fn set_configuration(&mut self, configuration: Configuration, group: &StreamsGroup) {
         // If a topic grows that is not the largest input of its subtopology, the same tasks stand for more partitions.
-        let is_replaced = |Configuration { configured: former, .. }: &Configuration| {
-            !Arc::ptr_eq(former, &configuration.configured) && former.is_ready() && configuration.configured.is_ready()
+        let is_replaced = |Configuration {
+                               configured: former, ..
+                           }: &Configuration| {
+            !Arc::ptr_eq(former, &configuration.configured)
+                && former.is_ready()
+                && configuration.configured.is_ready()
         };
         if self.configuration.as_ref().is_some_and(is_replaced) && group.has_endpoints() {
             self.endpoints_changed();
@@ -69,16 +76,26 @@ impl TransientState {
         end_offsets: Option<TaskOffsets>,
     ) {
         if let Some(offsets) = offsets {
-            self.reported_offsets.entry(Arc::clone(member_id)).or_default().offsets = offsets;
+            self.reported_offsets
+                .entry(Arc::clone(member_id))
+                .or_default()
+                .offsets = offsets;
         }
         if let Some(end_offsets) = end_offsets {
-            self.reported_offsets.entry(Arc::clone(member_id)).or_default().end_offsets = end_offsets;
+            self.reported_offsets
+                .entry(Arc::clone(member_id))
+                .or_default()
+                .end_offsets = end_offsets;
         }
     }
 
     pub(super) fn request_shutdown(&mut self, group_id: &str, member_id: &str) {
         if self.shutdown_requester.is_none() {
-            tracing::info!(group_id, member_id, "a member has requested the shutdown of its application");
+            tracing::info!(
+                group_id,
+                member_id,
+                "a member has requested the shutdown of its application"
+            );
             self.shutdown_requester = Some(member_id.to_owned());
         }
     }
@@ -93,11 +110,17 @@ impl TransientState {
         let configuration_bytes = self.configuration.as_ref().map_or(0, |it| {
             // The memory that the first member has taken for the tasks stays reserved until the delay ends.
             let awaits_tasks = self.initial_delay_end.is_some() && it.configured.is_ready();
-            let awaited_tasks = if awaits_tasks { it.configured.total_task_count() } else { 0 };
+            let awaited_tasks = if awaits_tasks {
+                it.configured.total_task_count()
+            } else {
+                0
+            };
             it.topology.configured_bytes() + awaited_tasks * TASK_BYTES
         });
-        let offsets =
-            self.reported_offsets.values().map(|it| offsets_bytes(&it.offsets) + offsets_bytes(&it.end_offsets));
+        let offsets = self
+            .reported_offsets
+            .values()
+            .map(|it| offsets_bytes(&it.offsets) + offsets_bytes(&it.end_offsets));
         configuration_bytes
             + optional_texts_bytes([&self.shutdown_requester])
             + tree_bytes::<Arc<str>, ReportedOffsets>(self.reported_offsets.len())

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use dohle_protocol::records::group::{ConsumerGroupMemberMetadataKey, GroupMetadataKey, GroupMetadataValue};
+use dohle_protocol::records::group::{
+    ConsumerGroupMemberMetadataKey, GroupMetadataKey, GroupMetadataValue,
+};
 use dohle_protocol::{Message as _, Reader};
 
 use crate::consumer::records::ConsumerRecord;
@@ -46,13 +48,19 @@ fn require(condition: bool, violation: &'static str) -> Verdict {
 impl KafkaLoader {
     /// Loads the next record, or says why Kafka would fail at it.
     pub(super) fn replay(&mut self, key: &Bytes, value: Option<&Bytes>) -> Verdict {
-        let Ok(record) = GroupRecord::decode(key, value) else { return Ok(()) };
-        let group_id = GroupMetadataKey::decode(&mut Reader::new(&key.slice(2..)), 0).unwrap().group;
+        let Ok(record) = GroupRecord::decode(key, value) else {
+            return Ok(());
+        };
+        let group_id = GroupMetadataKey::decode(&mut Reader::new(&key.slice(2..)), 0)
+            .unwrap()
+            .group;
         let group_type = match &record {
             GroupRecord::Consumer { .. } => GroupType::Consumer,
             GroupRecord::Share { .. } => GroupType::Share,
             GroupRecord::Streams { .. } => GroupType::Streams,
-            GroupRecord::Group { value, .. } => return self.replay_classic(group_id, value.as_ref()),
+            GroupRecord::Group { value, .. } => {
+                return self.replay_classic(group_id, value.as_ref());
+            }
             _ => {
                 if value.is_some() {
                     self.0.entry(group_id).or_default();
@@ -63,18 +71,33 @@ impl KafkaLoader {
         if value.is_none() && !self.0.contains_key(&group_id) {
             return Ok(());
         }
-        let group = self.0.entry(group_id.clone()).or_insert_with(|| LoadedGroup { group_type, ..Default::default() });
+        let group = self
+            .0
+            .entry(group_id.clone())
+            .or_insert_with(|| LoadedGroup {
+                group_type,
+                ..Default::default()
+            });
         if group.group_type == GroupType::Simple && group_type != GroupType::Share {
             group.group_type = group_type;
         }
         require(group.group_type == group_type, "the group has another type")?;
-        let member_id =
-            || ConsumerGroupMemberMetadataKey::decode(&mut Reader::new(&key.slice(2..)), 0).unwrap().member_id;
+        let member_id = || {
+            ConsumerGroupMemberMetadataKey::decode(&mut Reader::new(&key.slice(2..)), 0)
+                .unwrap()
+                .member_id
+        };
         // The types of the records of consumer, share and streams groups, in this order.
         match (Reader::new(key).int16().unwrap(), value) {
             (3 | 11 | 17, None) => {
-                require(group.members.is_empty() && group.targets.is_empty(), "the group ends before its members")?;
-                require(group.has_target_tombstone, "the group ends before its target assignment")?;
+                require(
+                    group.members.is_empty() && group.targets.is_empty(),
+                    "the group ends before its members",
+                )?;
+                require(
+                    group.has_target_tombstone,
+                    "the group ends before its target assignment",
+                )?;
                 self.0.remove(&group_id);
             }
             (5 | 10 | 19, Some(_)) => {
@@ -82,12 +105,18 @@ impl KafkaLoader {
             }
             (5 | 10 | 19, None) => {
                 if let Some(has_left) = group.members.remove(&member_id()) {
-                    require(has_left && !group.targets.contains(&member_id()), "a member ends before its assignments")?;
+                    require(
+                        has_left && !group.targets.contains(&member_id()),
+                        "a member ends before its assignments",
+                    )?;
                 }
             }
             (6 | 12 | 20, _) => {
                 group.has_target_tombstone = value.is_none();
-                require(value.is_some() || group.targets.is_empty(), "the target assignment ends before its parts")?;
+                require(
+                    value.is_some() || group.targets.is_empty(),
+                    "the target assignment ends before its parts",
+                )?;
             }
             (7 | 13 | 21, Some(_)) => {
                 group.targets.insert(member_id());
@@ -106,23 +135,58 @@ impl KafkaLoader {
 
     fn replay_classic(&mut self, group_id: String, value: Option<&GroupMetadataValue>) -> Verdict {
         self.0.remove(&group_id);
-        let Some(GroupMetadataValue { protocol_type, protocol, members, .. }) = value else { return Ok(()) };
-        let group_type = if protocol_type.is_empty() { GroupType::Simple } else { GroupType::Classic };
-        self.0.insert(group_id, LoadedGroup { group_type, ..Default::default() });
-        require(members.is_empty() || (protocol.is_some() && !protocol_type.is_empty()), "members have no protocol")?;
+        let Some(GroupMetadataValue {
+            protocol_type,
+            protocol,
+            members,
+            ..
+        }) = value
+        else {
+            return Ok(());
+        };
+        let group_type = if protocol_type.is_empty() {
+            GroupType::Simple
+        } else {
+            GroupType::Classic
+        };
+        self.0.insert(
+            group_id,
+            LoadedGroup {
+                group_type,
+                ..Default::default()
+            },
+        );
+        require(
+            members.is_empty() || (protocol.is_some() && !protocol_type.is_empty()),
+            "members have no protocol",
+        )?;
         let mut seen = BTreeSet::new();
-        let mut instance_ids = members.iter().filter_map(|member| member.group_instance_id.as_ref());
-        require(instance_ids.all(|id| seen.insert(id)), "two members have the same instance id")
+        let mut instance_ids = members
+            .iter()
+            .filter_map(|member| member.group_instance_id.as_ref());
+        require(
+            instance_ids.all(|id| seen.insert(id)),
+            "two members have the same instance id",
+        )
     }
 }
 
 impl LoadedGroup {
     fn replay_owners(&mut self, member_id: &str, record: &GroupRecord) -> Verdict {
         self.owners.retain(|_, (owner, _)| owner != member_id);
-        if let GroupRecord::Consumer { record: ConsumerRecord::CurrentAssignment(_, Some(current)), .. } = record {
+        if let GroupRecord::Consumer {
+            record: ConsumerRecord::CurrentAssignment(_, Some(current)),
+            ..
+        } = record
+        {
             for partition in current.partitions() {
-                let former = self.owners.insert(*partition, (member_id.to_owned(), current.epoch));
-                require(former.is_none_or(|(_, epoch)| epoch < current.epoch), "a partition has two owners")?;
+                let former = self
+                    .owners
+                    .insert(*partition, (member_id.to_owned(), current.epoch));
+                require(
+                    former.is_none_or(|(_, epoch)| epoch < current.epoch),
+                    "a partition has two owners",
+                )?;
             }
         }
         Ok(())

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_coordinator_runtime::{
-    Allowance, Coordinator as _, CoordinatorError, Effects, Input, Now, RecordPosition, ReplayError, ReplyFuture,
-    Responder, TimerChange,
+    Allowance, Coordinator as _, CoordinatorError, Effects, Input, Now, RecordPosition,
+    ReplayError, ReplyFuture, Responder, TimerChange,
 };
 use dohle_model::{TopicId, Uuid};
 use dohle_protocol::messages::leave_group_request::MemberIdentity;
@@ -49,8 +49,18 @@ pub(crate) struct Topics(
 
 impl ClusterView for Topics {
     fn topic(&self, name: &str) -> Option<KnownTopic> {
-        let id = self.0.lock().unwrap().get(name).copied().unwrap_or(Some(TOPIC_ID));
-        id.map(|id| KnownTopic { name: name.into(), id: TopicId(id), partition_count: 1 })
+        let id = self
+            .0
+            .lock()
+            .unwrap()
+            .get(name)
+            .copied()
+            .unwrap_or(Some(TOPIC_ID));
+        id.map(|id| KnownTopic {
+            name: name.into(),
+            id: TopicId(id),
+            partition_count: 1,
+        })
     }
 
     fn topic_by_id(&self, _id: TopicId) -> Option<KnownTopic> {
@@ -117,7 +127,10 @@ impl Machine {
         let mut machine = Self {
             shard: GroupShard::new(Arc::new(config), Arc::clone(&topics) as _),
             topics,
-            now: Now { instant: Instant::now(), wall_ms: 1_000_000 },
+            now: Now {
+                instant: Instant::now(),
+                wall_ms: 1_000_000,
+            },
             timers: BTreeMap::new(),
             joins: BTreeMap::new(),
             syncs: BTreeMap::new(),
@@ -144,10 +157,20 @@ impl Machine {
         let mut shard = self.shard.successor();
         let mut kafka = KafkaLoader::default();
         for (offset, (key, value)) in (0..).zip(&self.log) {
-            let position = RecordPosition { offset, transactional_producer_id: None };
+            let position = RecordPosition {
+                offset,
+                transactional_producer_id: None,
+            };
             let replayed = shard.replay(position, key, value.as_ref());
-            assert!(!matches!(replayed, Err(ReplayError::Malformed(_))), "{replayed:?}");
-            assert_eq!(kafka.replay(key, value.as_ref()), Ok(()), "Kafka cannot load record {offset}");
+            assert!(
+                !matches!(replayed, Err(ReplayError::Malformed(_))),
+                "{replayed:?}"
+            );
+            assert_eq!(
+                kafka.replay(key, value.as_ref()),
+                Ok(()),
+                "Kafka cannot load record {offset}"
+            );
         }
         let mut machine = Self {
             shard,
@@ -178,7 +201,10 @@ impl Machine {
 
     /// Makes a decision, and carries out those of its effects that do not wait for the log.
     pub(crate) fn decide(&mut self, input: Input<GroupShard>) -> GroupEffects {
-        let mut effects = Effects { memory: self.memory, ..Effects::default() };
+        let mut effects = Effects {
+            memory: self.memory,
+            ..Effects::default()
+        };
         self.shard.decide(input, self.now, &mut effects);
         for change in effects.timers.drain(..) {
             match change {
@@ -191,18 +217,36 @@ impl Machine {
     }
 
     fn append(&mut self, effects: GroupEffects) {
-        let outcome = if effects.records.is_empty() { Ok(()) } else { self.append_result };
-        effects.replies.into_iter().for_each(|reply| reply.send(outcome));
+        let outcome = if effects.records.is_empty() {
+            Ok(())
+        } else {
+            self.append_result
+        };
+        effects
+            .replies
+            .into_iter()
+            .for_each(|reply| reply.send(outcome));
         if self.append_result.is_ok() {
             for record in effects.records {
                 let (mut key, mut value) = (Writer::new(), Writer::new());
                 let has_value = GroupRecord::encode(&record, &mut key, &mut value);
                 let offset = i64::try_from(self.log.len()).unwrap();
                 let (key, value) = (key.into_bytes(), has_value.then(|| value.into_bytes()));
-                assert_eq!(self.kafka.replay(&key, value.as_ref()), Ok(()), "Kafka cannot load {record:?}");
+                assert_eq!(
+                    self.kafka.replay(&key, value.as_ref()),
+                    Ok(()),
+                    "Kafka cannot load {record:?}"
+                );
                 self.log.push((key, value));
-                let transactional_producer_id = effects.transaction.map(|producer| producer.producer_id);
-                self.shard.apply(record, RecordPosition { offset, transactional_producer_id });
+                let transactional_producer_id =
+                    effects.transaction.map(|producer| producer.producer_id);
+                self.shard.apply(
+                    record,
+                    RecordPosition {
+                        offset,
+                        transactional_producer_id,
+                    },
+                );
             }
         }
         for completion in effects.completions {
@@ -218,8 +262,14 @@ impl Machine {
         let end = self.now.instant + time;
         let wall_ms = self.now.wall_ms + i64::try_from(time.as_millis()).unwrap();
         loop {
-            let next = self.timers.iter().min_by_key(|(timer, at)| (**at, (*timer).clone()));
-            let Some((timer, at)) = next.map(|(timer, at)| (timer.clone(), *at)).filter(|(_, at)| *at <= end) else {
+            let next = self
+                .timers
+                .iter()
+                .min_by_key(|(timer, at)| (**at, (*timer).clone()));
+            let Some((timer, at)) = next
+                .map(|(timer, at)| (timer.clone(), *at))
+                .filter(|(_, at)| *at <= end)
+            else {
                 break;
             };
             self.timers.remove(&timer);
@@ -228,26 +278,41 @@ impl Machine {
             self.now.wall_ms += i64::try_from(passed.as_millis()).unwrap();
             self.input(Input::Timer(timer));
         }
-        self.now = Now { instant: end, wall_ms };
+        self.now = Now {
+            instant: end,
+            wall_ms,
+        };
     }
 
-    pub(crate) fn request<T>(&mut self, request: impl FnOnce(Responder<T>) -> GroupRequest) -> ReplyFuture<T> {
+    pub(crate) fn request<T>(
+        &mut self,
+        request: impl FnOnce(Responder<T>) -> GroupRequest,
+    ) -> ReplyFuture<T> {
         let (responder, reply) = Responder::channel();
         self.input(Input::Request(request(responder)));
         reply
     }
 
     pub(crate) fn reply_now<T>(&mut self, request: impl FnOnce(Responder<T>) -> GroupRequest) -> T {
-        self.request(request).now_or_never().expect("the request is answered immediately").unwrap()
+        self.request(request)
+            .now_or_never()
+            .expect("the request is answered immediately")
+            .unwrap()
     }
 
     /// Whether a request is answered only once the log is committed.
-    pub(crate) fn waits_for_log<T>(&mut self, request: impl FnOnce(Responder<T>) -> GroupRequest) -> bool {
+    pub(crate) fn waits_for_log<T>(
+        &mut self,
+        request: impl FnOnce(Responder<T>) -> GroupRequest,
+    ) -> bool {
         let (responder, mut reply) = Responder::channel();
         let effects = self.decide(Input::Request(request(responder)));
         let waits = (&mut reply).now_or_never().is_none();
         self.append(effects);
-        assert!(!waits || reply.now_or_never().is_some(), "the request is answered");
+        assert!(
+            !waits || reply.now_or_never().is_some(),
+            "the request is answered"
+        );
         waits
     }
 
@@ -265,7 +330,10 @@ impl Machine {
     }
 
     pub(crate) fn join(&mut self, join: Join) -> Ticket {
-        let (ticket, reply) = (self.ticket(), self.request(|responder| GroupRequest::Join(Box::new(join), responder)));
+        let (ticket, reply) = (
+            self.ticket(),
+            self.request(|responder| GroupRequest::Join(Box::new(join), responder)),
+        );
         self.joins.insert(ticket, reply);
         ticket
     }
@@ -273,7 +341,9 @@ impl Machine {
     /// Joins in the two steps of KIP-394. Returns the new member's id and its waiting request.
     pub(crate) fn join_dynamic(&mut self, suffix: &str) -> (String, Ticket) {
         let ticket = self.join(join_of("", suffix));
-        let refused = self.join_reply(ticket).expect("an id is assigned immediately");
+        let refused = self
+            .join_reply(ticket)
+            .expect("an id is assigned immediately");
         assert_eq!(refused.error_code, ErrorCode::MemberIdRequired.code());
         let ticket = self.join(join_of(&refused.member_id, ""));
         (refused.member_id, ticket)
@@ -282,7 +352,10 @@ impl Machine {
     /// Forms a stable group of dynamic members and returns their ids in the order of `suffixes`. Each member's
     /// assignment is its own id.
     pub(crate) fn stable_group(&mut self, suffixes: &[&str]) -> Vec<String> {
-        let joins: Vec<(String, Ticket)> = suffixes.iter().map(|suffix| self.join_dynamic(suffix)).collect();
+        let joins: Vec<(String, Ticket)> = suffixes
+            .iter()
+            .map(|suffix| self.join_dynamic(suffix))
+            .collect();
         let ids: Vec<String> = joins.iter().map(|(id, _)| id.clone()).collect();
         for (id, ticket) in &joins {
             let response = loop {
@@ -310,12 +383,25 @@ impl Machine {
                 (id.clone(), self.sync(id, generation_id, assignments))
             })
             .collect();
-        ids.iter().map(|id| self.sync_reply(tickets[id]).expect("the assignment is available")).collect()
+        ids.iter()
+            .map(|id| {
+                self.sync_reply(tickets[id])
+                    .expect("the assignment is available")
+            })
+            .collect()
     }
 
-    pub(crate) fn sync(&mut self, member_id: &str, generation_id: i32, assigned: &[String]) -> Ticket {
+    pub(crate) fn sync(
+        &mut self,
+        member_id: &str,
+        generation_id: i32,
+        assigned: &[String],
+    ) -> Ticket {
         let sync = sync_of(member_id, generation_id, assigned);
-        let (ticket, reply) = (self.ticket(), self.request(|responder| GroupRequest::Sync(Box::new(sync), responder)));
+        let (ticket, reply) = (
+            self.ticket(),
+            self.request(|responder| GroupRequest::Sync(Box::new(sync), responder)),
+        );
         self.syncs.insert(ticket, reply);
         ticket
     }
@@ -330,13 +416,21 @@ impl Machine {
         self.reply_now(|responder| GroupRequest::Heartbeat(request, responder))
     }
 
-    pub(crate) fn leave(&mut self, member_id: &str, instance_id: Option<&str>) -> Result<i16, ErrorCode> {
+    pub(crate) fn leave(
+        &mut self,
+        member_id: &str,
+        instance_id: Option<&str>,
+    ) -> Result<i16, ErrorCode> {
         let members = vec![MemberIdentity {
             member_id: member_id.to_owned(),
             group_instance_id: instance_id.map(str::to_owned),
             reason: None,
         }];
-        let result = self.reply_now(|responder| GroupRequest::Leave { group_id: GROUP.to_owned(), members, responder });
+        let result = self.reply_now(|responder| GroupRequest::Leave {
+            group_id: GROUP.to_owned(),
+            members,
+            responder,
+        });
         result.map(|members| members[0].error_code)
     }
 
@@ -346,8 +440,12 @@ impl Machine {
 
     /// The committed offset of partition 0 of a topic, or -1 if there is none.
     pub(crate) fn fetch(&mut self, topic: &str) -> i64 {
-        let topics =
-            vec![FetchTopic { name: topic.to_owned(), topic_id: Uuid::ZERO, partitions: vec![0], refused: None }];
+        let topics = vec![FetchTopic {
+            name: topic.to_owned(),
+            topic_id: Uuid::ZERO,
+            partitions: vec![0],
+            refused: None,
+        }];
         let fetch = Fetch {
             group_id: GROUP.to_owned(),
             member_id: None,
@@ -355,11 +453,16 @@ impl Machine {
             topics: Some(topics),
             require_stable: false,
         };
-        self.reply_now(|responder| GroupRequest::Fetch(fetch, responder)).topics[0].partitions[0].committed_offset
+        self.reply_now(|responder| GroupRequest::Fetch(fetch, responder))
+            .topics[0]
+            .partitions[0]
+            .committed_offset
     }
 
     pub(crate) fn group(&self) -> &ClassicGroup {
-        let Some(Group::Classic(group)) = self.shard.groups().get(GROUP) else { panic!("not a classic group") };
+        let Some(Group::Classic(group)) = self.shard.groups().get(GROUP) else {
+            panic!("not a classic group")
+        };
         group
     }
 
@@ -380,7 +483,10 @@ pub(crate) fn compact(machine: &mut Machine, cleaned: usize, known: usize) {
 
 /// The types of the records from an index on, with a minus for tombstones.
 pub(crate) fn types(machine: &Machine, from: usize) -> Vec<i16> {
-    machine.log[from..].iter().map(|(key, value)| i16::from(key[1]) * if value.is_some() { 1 } else { -1 }).collect()
+    machine.log[from..]
+        .iter()
+        .map(|(key, value)| i16::from(key[1]) * if value.is_some() { 1 } else { -1 })
+        .collect()
 }
 
 /// Takes a reply, unless its request still waits or has failed.
@@ -413,7 +519,10 @@ pub(crate) fn join_of(member_id: &str, suffix: &str) -> Join {
         session_timeout_ms: 10_000,
         rebalance_timeout_ms: 60_000,
         protocol_type: "consumer".to_owned(),
-        protocols: vec![Protocol { name: "range".to_owned(), metadata: subscription(&["topic"]) }],
+        protocols: vec![Protocol {
+            name: "range".to_owned(),
+            metadata: subscription(&["topic"]),
+        }],
         reason: None,
         requires_known_member_id: true,
         supports_skipping_assignment: true,
@@ -424,7 +533,10 @@ pub(crate) fn join_of(member_id: &str, suffix: &str) -> Join {
 
 /// The join of a static member that has no member id.
 pub(crate) fn static_join(instance_id: &str, suffix: &str) -> Join {
-    Join { instance_id: Some(instance_id.to_owned()), ..join_of("", suffix) }
+    Join {
+        instance_id: Some(instance_id.to_owned()),
+        ..join_of("", suffix)
+    }
 }
 
 /// A SyncGroup that assigns each of the members `assigned` its own id.
@@ -436,7 +548,10 @@ pub(crate) fn sync_of(member_id: &str, generation_id: i32, assigned: &[String]) 
         instance_id: None,
         protocol_type: None,
         protocol_name: None,
-        assignments: assigned.iter().map(|id| (id.clone(), Bytes::from(id.clone()))).collect(),
+        assignments: assigned
+            .iter()
+            .map(|id| (id.clone(), Bytes::from(id.clone())))
+            .collect(),
     }
 }
 

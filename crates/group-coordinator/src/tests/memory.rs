@@ -16,7 +16,9 @@ const REFUSED: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
 
 fn error_of_join(machine: &mut Machine, join: Join) -> Option<i16> {
     let ticket = machine.join(join);
-    machine.join_reply(ticket).map(|response| response.error_code)
+    machine
+        .join_reply(ticket)
+        .map(|response| response.error_code)
 }
 
 fn with_metadata(mut commit: Commit, length: usize) -> Commit {
@@ -28,9 +30,22 @@ fn with_metadata(mut commit: Commit, length: usize) -> Commit {
 fn new_group_waits_for_memory() {
     let mut machine = Machine::prompt();
     machine.use_memory(100);
-    assert_eq!(error_of_join(&mut machine, join_of("", "a")), Some(REFUSED.code()));
-    assert_eq!(machine.commit(commit_of("", -1, "topic", 1)), Ok(vec![(0, 0, REFUSED)]));
-    assert_eq!((machine.has_group(), machine.log.len(), machine.shard.memory_bytes()), (false, 0, 0));
+    assert_eq!(
+        error_of_join(&mut machine, join_of("", "a")),
+        Some(REFUSED.code())
+    );
+    assert_eq!(
+        machine.commit(commit_of("", -1, "topic", 1)),
+        Ok(vec![(0, 0, REFUSED)])
+    );
+    assert_eq!(
+        (
+            machine.has_group(),
+            machine.log.len(),
+            machine.shard.memory_bytes()
+        ),
+        (false, 0, 0)
+    );
     machine.use_memory(99);
     machine.stable_group(&["a"]);
 }
@@ -40,7 +55,10 @@ fn existing_group_takes_members_within_its_reserve() {
     let mut machine = Machine::prompt();
     let ids = machine.stable_group(&["a"]);
     machine.use_memory(125);
-    assert_eq!(error_of_join(&mut machine, join_of("", "b")), Some(REFUSED.code()));
+    assert_eq!(
+        error_of_join(&mut machine, join_of("", "b")),
+        Some(REFUSED.code())
+    );
     assert!(machine.group().pending_joins.is_empty());
     machine.use_memory(124);
     assert_eq!(machine.leave(&ids[0], None), Ok(0));
@@ -51,11 +69,17 @@ fn existing_group_takes_members_within_its_reserve() {
 fn members_go_on_without_any_memory_unless_they_grow() {
     let mut machine = Machine::prompt();
     let ids = machine.stable_group(&["a"]);
-    assert_eq!(machine.commit(commit_of(&ids[0], 1, "topic", 1)), Ok(vec![]));
+    assert_eq!(
+        machine.commit(commit_of(&ids[0], 1, "topic", 1)),
+        Ok(vec![])
+    );
     let bytes = machine.shard.memory_bytes();
     machine.use_memory(200);
     assert_eq!(machine.heartbeat(&ids[0], 1), ErrorCode::None);
-    assert_eq!(machine.commit(commit_of(&ids[0], 1, "topic", 2)), Ok(vec![]));
+    assert_eq!(
+        machine.commit(commit_of(&ids[0], 1, "topic", 2)),
+        Ok(vec![])
+    );
     assert_eq!(error_of_join(&mut machine, join_of(&ids[0], "")), Some(0));
     assert_eq!(machine.sync_all(&ids)[0].error_code, 0);
     // The history has not become longer either.
@@ -64,7 +88,10 @@ fn members_go_on_without_any_memory_unless_they_grow() {
     let mut larger = join_of(&ids[0], "");
     larger.protocols[0].metadata = Bytes::from(vec![0; 1000]);
     assert_eq!(error_of_join(&mut machine, larger), Some(REFUSED.code()));
-    assert_eq!(error_of_join(&mut machine, join_of("unknown", "")), Some(ErrorCode::UnknownMemberId.code()));
+    assert_eq!(
+        error_of_join(&mut machine, join_of("unknown", "")),
+        Some(ErrorCode::UnknownMemberId.code())
+    );
 }
 
 #[test]
@@ -72,7 +99,10 @@ fn larger_assignment_waits_for_memory() {
     let mut machine = Machine::prompt();
     let (id, _) = machine.join_dynamic("a");
     machine.advance(Duration::from_secs(1));
-    for (percent, code) in [(150, ErrorCode::CoordinatorNotAvailable), (149, ErrorCode::None)] {
+    for (percent, code) in [
+        (150, ErrorCode::CoordinatorNotAvailable),
+        (149, ErrorCode::None),
+    ] {
         machine.use_memory(percent);
         let ticket = machine.sync(&id, 1, std::slice::from_ref(&id));
         assert_eq!(machine.sync_reply(ticket).unwrap().error_code, code.code());
@@ -86,19 +116,32 @@ fn static_member_is_replaced_without_any_memory() {
     machine.advance(Duration::from_secs(1));
     machine.sync_all(&["instance-a".to_owned()]);
     machine.use_memory(200);
-    assert_eq!(error_of_join(&mut machine, static_join("instance", "b")), Some(0));
+    assert_eq!(
+        error_of_join(&mut machine, static_join("instance", "b")),
+        Some(0)
+    );
 }
 
 #[test]
 fn only_the_offsets_that_need_memory_are_refused() {
     let mut machine = Machine::prompt();
-    assert_eq!(machine.commit(with_metadata(commit_of("", -1, "topic", 1), 100)), Ok(vec![]));
+    assert_eq!(
+        machine.commit(with_metadata(commit_of("", -1, "topic", 1), 100)),
+        Ok(vec![])
+    );
     machine.use_memory(100);
     let mut commit = with_metadata(commit_of("", -1, "topic", 2), 100);
-    let further = CommitPartition { index: 1, partition: 1, ..commit.topics[0].partitions[0].clone() };
+    let further = CommitPartition {
+        index: 1,
+        partition: 1,
+        ..commit.topics[0].partitions[0].clone()
+    };
     commit.topics[0].partitions.push(further);
     assert_eq!(machine.commit(commit), Ok(vec![(0, 1, REFUSED)]));
-    assert_eq!(machine.commit(with_metadata(commit_of("", -1, "topic", 3), 200)), Ok(vec![(0, 0, REFUSED)]));
+    assert_eq!(
+        machine.commit(with_metadata(commit_of("", -1, "topic", 3), 200)),
+        Ok(vec![(0, 0, REFUSED)])
+    );
     assert_eq!(machine.fetch("topic"), 2);
 }
 
@@ -107,9 +150,20 @@ fn offsets_of_members_and_transactions_use_the_reserves() {
     let mut machine = Machine::prompt();
     let ids = machine.stable_group(&["a"]);
     let commit = commit_of(&ids[0], 1, "topic", 1);
-    let producer = TransactionalProducer { producer_id: 1, producer_epoch: 0, check: TransactionCheck::Nothing };
-    let pending = Commit { transaction: Some(producer), ..commit.clone() };
-    for (commit, ceiling) in [(commit.clone(), 125), (with_metadata(commit, 100), 150), (pending, 150)] {
+    let producer = TransactionalProducer {
+        producer_id: 1,
+        producer_epoch: 0,
+        check: TransactionCheck::Nothing,
+    };
+    let pending = Commit {
+        transaction: Some(producer),
+        ..commit.clone()
+    };
+    for (commit, ceiling) in [
+        (commit.clone(), 125),
+        (with_metadata(commit, 100), 150),
+        (pending, 150),
+    ] {
         let bytes = machine.shard.memory_bytes();
         machine.use_memory(ceiling);
         assert_eq!(machine.commit(commit.clone()), Ok(vec![(0, 0, REFUSED)]));
@@ -122,19 +176,32 @@ fn offsets_of_members_and_transactions_use_the_reserves() {
 #[test]
 fn deletion_frees_all_memory_of_a_group() {
     let mut machine = Machine::prompt();
-    assert_eq!(machine.commit(with_metadata(commit_of("", -1, "topic", 1), 4000)), Ok(vec![]));
+    assert_eq!(
+        machine.commit(with_metadata(commit_of("", -1, "topic", 1), 4000)),
+        Ok(vec![])
+    );
     assert!((4000..8000).contains(&machine.shard.memory_bytes()));
     machine.use_memory(200);
-    assert_eq!(machine.reply_now(|responder| GroupRequest::DeleteGroup(GROUP.to_owned(), responder)), ErrorCode::None);
+    assert_eq!(
+        machine.reply_now(|responder| GroupRequest::DeleteGroup(GROUP.to_owned(), responder)),
+        ErrorCode::None
+    );
     assert_eq!(machine.shard.memory_bytes(), 0);
 }
 
 #[test]
 fn pending_offsets_count_what_their_commit_adds() {
     let mut machine = Machine::prompt();
-    let producer = TransactionalProducer { producer_id: 1, producer_epoch: 0, check: TransactionCheck::Nothing };
+    let producer = TransactionalProducer {
+        producer_id: 1,
+        producer_epoch: 0,
+        check: TransactionCheck::Nothing,
+    };
     for index in 0..50 {
-        let commit = Commit { transaction: Some(producer), ..commit_of("", -1, &format!("topic-{index}"), 1) };
+        let commit = Commit {
+            transaction: Some(producer),
+            ..commit_of("", -1, &format!("topic-{index}"), 1)
+        };
         assert_eq!(machine.commit(commit), Ok(vec![]));
     }
     let pending_bytes = machine.shard.memory_bytes();

@@ -33,13 +33,18 @@ fn copy(machine: &mut Machine, commit: Commit) -> ErrorCode {
 
 fn copy_changed_after(machine: &mut Machine, commit: Commit, time_ms: i64) -> ErrorCode {
     let mirrored = TopicFilter::new(|name| name == "topic");
-    let copied = CopiedCommit { commit, overrides_before_ms: vec![time_ms] };
+    let copied = CopiedCommit {
+        commit,
+        overrides_before_ms: vec![time_ms],
+    };
     machine.reply_now(|responder| GroupRequest::CopyOffsets(vec![copied], mirrored, responder))[0]
 }
 
 fn expire(machine: &mut Machine) {
     let now_ms = machine.now.wall_ms;
-    machine.reply_now(|responder| GroupRequest::ExpireCopies(Arc::new([TopicId(TOPIC_ID)].into()), now_ms, responder));
+    machine.reply_now(|responder| {
+        GroupRequest::ExpireCopies(Arc::new([TopicId(TOPIC_ID)].into()), now_ms, responder)
+    });
 }
 
 #[test]
@@ -49,8 +54,17 @@ fn only_changes_are_written_and_rewinds_follow() {
     with_epoch.topics[0].partitions[0].leader_epoch = Some(LeaderEpoch(2));
     let mut with_metadata = with_epoch.clone();
     with_metadata.topics[0].partitions[0].metadata = "note".to_owned();
-    for (commit, records) in [(at(7), 1), (at(7), 1), (at(3), 2), (with_epoch, 3), (with_metadata, 4)] {
-        assert_eq!((copy(&mut machine, commit), machine.log.len()), (ErrorCode::None, records));
+    for (commit, records) in [
+        (at(7), 1),
+        (at(7), 1),
+        (at(3), 2),
+        (with_epoch, 3),
+        (with_metadata, 4),
+    ] {
+        assert_eq!(
+            (copy(&mut machine, commit), machine.log.len()),
+            (ErrorCode::None, records)
+        );
     }
     assert_eq!(machine.replayed().fetch("topic"), 3);
 }
@@ -61,11 +75,26 @@ fn later_offset_of_a_client_stays_until_the_source_changes() {
     copy(&mut machine, at(3));
     machine.commit(at(9)).unwrap();
     let mut machine = machine.replayed();
-    assert_eq!((copy(&mut machine, at(3)), machine.fetch("topic")), (AHEAD_OF_SOURCE, 9));
-    assert_eq!((copy(&mut machine, at(-1)), machine.fetch("topic")), (ErrorCode::None, 9));
-    assert_eq!((copy_changed_after(&mut machine, at(4), i64::MAX), machine.fetch("topic")), (ErrorCode::None, 4));
+    assert_eq!(
+        (copy(&mut machine, at(3)), machine.fetch("topic")),
+        (AHEAD_OF_SOURCE, 9)
+    );
+    assert_eq!(
+        (copy(&mut machine, at(-1)), machine.fetch("topic")),
+        (ErrorCode::None, 9)
+    );
+    assert_eq!(
+        (
+            copy_changed_after(&mut machine, at(4), i64::MAX),
+            machine.fetch("topic")
+        ),
+        (ErrorCode::None, 4)
+    );
     let mut machine = machine.replayed();
-    assert_eq!((copy(&mut machine, at(2)), machine.fetch("topic")), (ErrorCode::None, 2));
+    assert_eq!(
+        (copy(&mut machine, at(2)), machine.fetch("topic")),
+        (ErrorCode::None, 2)
+    );
 }
 
 #[test]
@@ -74,14 +103,23 @@ fn equal_offset_of_a_client_outlasts_its_deletion_at_the_source() {
     copy(&mut machine, at(3));
     machine.commit(at(3)).unwrap();
     assert_eq!(copy(&mut machine, at(3)), ErrorCode::None);
-    assert_eq!((copy(&mut machine, at(-1)), machine.fetch("topic")), (ErrorCode::None, 3));
-    assert_eq!((copy(&mut machine, at(4)), machine.fetch("topic")), (ErrorCode::None, 4));
+    assert_eq!(
+        (copy(&mut machine, at(-1)), machine.fetch("topic")),
+        (ErrorCode::None, 3)
+    );
+    assert_eq!(
+        (copy(&mut machine, at(4)), machine.fetch("topic")),
+        (ErrorCode::None, 4)
+    );
 }
 
 #[test]
 fn stopped_topics_and_groups_with_members_take_no_copies() {
     let mut machine = mirror();
-    assert_eq!(copy(&mut machine, commit_of("", -1, "stopped", 7)), ErrorCode::OperationNotAttempted);
+    assert_eq!(
+        copy(&mut machine, commit_of("", -1, "stopped", 7)),
+        ErrorCode::OperationNotAttempted
+    );
     machine.stable_group(&["a"]);
     assert_eq!(copy(&mut machine, at(7)), ErrorCode::NonEmptyGroup);
     assert_eq!((machine.fetch("stopped"), machine.fetch("topic")), (-1, -1));
@@ -93,9 +131,18 @@ fn copy_does_not_void_the_offset_of_an_open_transaction() {
     machine.commit(at(9)).unwrap();
     let (key, value) = machine.log.pop().unwrap();
     machine.commit(at(3)).unwrap();
-    let position = RecordPosition { offset: 100, transactional_producer_id: Some(3) };
-    machine.shard.replay(position, &key, value.as_ref()).unwrap();
-    assert_eq!((copy(&mut machine, at(3)), machine.log.len()), (ErrorCode::NonEmptyGroup, 1));
+    let position = RecordPosition {
+        offset: 100,
+        transactional_producer_id: Some(3),
+    };
+    machine
+        .shard
+        .replay(position, &key, value.as_ref())
+        .unwrap();
+    assert_eq!(
+        (copy(&mut machine, at(3)), machine.log.len()),
+        (ErrorCode::NonEmptyGroup, 1)
+    );
     machine.shard.end_transaction(3, true);
     assert_eq!(machine.fetch("topic"), 9);
 }
@@ -131,16 +178,31 @@ fn the_retention_begins_anew_at_the_stop() {
 #[test]
 fn a_negative_offset_deletes_the_copy() {
     let mut machine = mirror();
-    assert_eq!([7, -1, -1].map(|offset| copy(&mut machine, at(offset))), [ErrorCode::None; 3]);
-    assert!(matches!(machine.log[..], [_, (_, None)]), "{:?}", machine.log);
+    assert_eq!(
+        [7, -1, -1].map(|offset| copy(&mut machine, at(offset))),
+        [ErrorCode::None; 3]
+    );
+    assert!(
+        matches!(machine.log[..], [_, (_, None)]),
+        "{:?}",
+        machine.log
+    );
 }
 
 #[test]
 fn offsets_from_before_a_truncation_move_back_despite_a_failed_append_or_another_coordinator() {
     let mut machine = mirror();
     copy(&mut machine, at(100));
-    let cut = Truncation { end: Offset(80), at_ms: machine.now.wall_ms };
-    machine.topics.2.lock().unwrap().insert((TopicId(TOPIC_ID), PartitionIndex(0)), vec![cut]);
+    let cut = Truncation {
+        end: Offset(80),
+        at_ms: machine.now.wall_ms,
+    };
+    machine
+        .topics
+        .2
+        .lock()
+        .unwrap()
+        .insert((TopicId(TOPIC_ID), PartitionIndex(0)), vec![cut]);
     assert_eq!(machine.replayed().fetch("topic"), 80);
 
     machine.append_result = Err(CoordinatorError::NotAvailable);

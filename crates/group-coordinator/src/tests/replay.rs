@@ -29,7 +29,9 @@ fn stored_state(group: &ClassicGroup) -> StoredState {
     let protocol = group.protocol_name.clone().unwrap_or_default();
     StoredState {
         state: group.state,
-        empty_since: group.state_timestamp_ms.filter(|_| group.state == GroupState::Empty && group.generation_id > 0),
+        empty_since: group
+            .state_timestamp_ms
+            .filter(|_| group.state == GroupState::Empty && group.generation_id > 0),
         protocol_type: group.protocol_type.clone(),
         protocol_name: group.protocol_name.clone(),
         generation_id: group.generation_id,
@@ -39,7 +41,12 @@ fn stored_state(group: &ClassicGroup) -> StoredState {
             .values()
             .map(|member| {
                 let id = member.id.as_ref().to_owned();
-                (id, member.instance_id.clone(), member.metadata(&protocol), member.assignment.clone())
+                (
+                    id,
+                    member.instance_id.clone(),
+                    member.metadata(&protocol),
+                    member.assignment.clone(),
+                )
             })
             .collect(),
     }
@@ -47,11 +54,31 @@ fn stored_state(group: &ClassicGroup) -> StoredState {
 
 fn check(machine: &Machine, seed: u64) {
     let loaded = machine.replayed();
-    let ids = |machine: &Machine| machine.shard.groups().iter().map(|group| group.id().clone()).collect::<Vec<_>>();
-    assert_eq!((ids(machine), machine.shard.offsets()), (ids(&loaded), loaded.shard.offsets()), "seed {seed}");
+    let ids = |machine: &Machine| {
+        machine
+            .shard
+            .groups()
+            .iter()
+            .map(|group| group.id().clone())
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(
+        (ids(machine), machine.shard.offsets()),
+        (ids(&loaded), loaded.shard.offsets()),
+        "seed {seed}"
+    );
     // An ongoing rebalance is not in the log.
-    if machine.has_group() && matches!(machine.group().state, GroupState::Stable | GroupState::Empty) {
-        assert_eq!(stored_state(machine.group()), stored_state(loaded.group()), "seed {seed}");
+    if machine.has_group()
+        && matches!(
+            machine.group().state,
+            GroupState::Stable | GroupState::Empty
+        )
+    {
+        assert_eq!(
+            stored_state(machine.group()),
+            stored_state(loaded.group()),
+            "seed {seed}"
+        );
     }
 }
 
@@ -80,20 +107,40 @@ fn run(seed: u64) -> usize {
         let client = &mut clients[pick(4)];
         match pick(12) {
             0..=2 => {
-                let topics: &[&str] = if pick(4) == 0 { &["topic", "other"] } else { &["topic"] };
+                let topics: &[&str] = if pick(4) == 0 {
+                    &["topic", "other"]
+                } else {
+                    &["topic"]
+                };
                 let restarts = pick(6) == 0;
-                let id = if restarts { String::new() } else { client.id.clone() };
+                let id = if restarts {
+                    String::new()
+                } else {
+                    client.id.clone()
+                };
                 let base = match &client.instance {
                     Some(instance) => static_join(instance, &step.to_string()),
                     None => join_of("", &step.to_string()),
                 };
-                let protocols = vec![Protocol { name: "range".to_owned(), metadata: subscription(topics) }];
-                let ticket = machine.join(Join { member_id: id, protocols, ..base });
+                let protocols = vec![Protocol {
+                    name: "range".to_owned(),
+                    metadata: subscription(topics),
+                }];
+                let ticket = machine.join(Join {
+                    member_id: id,
+                    protocols,
+                    ..base
+                });
                 client.waiting = Some(ticket);
             }
             3..=5 => {
                 let all: Vec<String> = if machine.has_group() {
-                    machine.group().members.keys().map(|id| id.as_ref().to_owned()).collect()
+                    machine
+                        .group()
+                        .members
+                        .keys()
+                        .map(|id| id.as_ref().to_owned())
+                        .collect()
                 } else {
                     Vec::new()
                 };
@@ -117,7 +164,9 @@ fn run(seed: u64) -> usize {
             _ => match pick(20) {
                 0 => machine.advance(Duration::from_secs(8 * 24 * 60 * 60)),
                 1 => {
-                    machine.request(|responder| GroupRequest::DeleteGroup(GROUP.to_owned(), responder));
+                    machine.request(|responder| {
+                        GroupRequest::DeleteGroup(GROUP.to_owned(), responder)
+                    });
                 }
                 2 => {
                     let _ = machine.commit(commit_of("", -1, "topic", step));
@@ -135,7 +184,8 @@ fn run(seed: u64) -> usize {
             }
         }
         check(&machine, seed);
-        stable_steps += usize::from(machine.has_group() && machine.group().state == GroupState::Stable);
+        stable_steps +=
+            usize::from(machine.has_group() && machine.group().state == GroupState::Stable);
     }
     stable_steps
 }
@@ -143,5 +193,8 @@ fn run(seed: u64) -> usize {
 #[test]
 fn replaying_the_log_reproduces_live_state() {
     let stable_steps: usize = (0..60).map(run).sum();
-    assert!(stable_steps > 1000, "too few steps with a stable group: {stable_steps}");
+    assert!(
+        stable_steps > 1000,
+        "too few steps with a stable group: {stable_steps}"
+    );
 }

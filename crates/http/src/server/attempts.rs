@@ -22,7 +22,8 @@ impl LoginAttempts {
     /// Counts an attempt before it is made, so that simultaneous ones cannot pass the limit. Returns whether it may be
     /// made.
     pub fn admit(&mut self, now: Instant, address: IpAddr, user: &str) -> bool {
-        self.0.retain(|(time, ..)| now.duration_since(*time) < WINDOW);
+        self.0
+            .retain(|(time, ..)| now.duration_since(*time) < WINDOW);
         let of_address = || self.0.iter().filter(|(_, other, _)| *other == address);
         let is_admitted = self.0.len() < TOTAL_MAX
             && of_address().count() < OF_ADDRESS_MAX
@@ -35,7 +36,11 @@ impl LoginAttempts {
 
     /// Stops counting an attempt that has succeeded. Earlier failures still count.
     pub fn succeeded(&mut self, address: IpAddr, user: &str) {
-        if let Some(index) = self.0.iter().rposition(|(_, from, name)| *from == address && name == user) {
+        if let Some(index) = self
+            .0
+            .iter()
+            .rposition(|(_, from, name)| *from == address && name == user)
+        {
             self.0.remove(index);
         }
     }
@@ -52,7 +57,12 @@ mod tests {
     #[test]
     fn failures_of_a_user_are_limited_for_a_minute() {
         let (mut attempts, now) = (LoginAttempts::default(), Instant::now());
-        assert_eq!((0..10).filter(|_| attempts.admit(now, address(1), "alice")).count(), OF_USER_MAX);
+        assert_eq!(
+            (0..10)
+                .filter(|_| attempts.admit(now, address(1), "alice"))
+                .count(),
+            OF_USER_MAX
+        );
         assert!(attempts.admit(now, address(1), "bob") && attempts.admit(now, address(2), "alice"));
         assert!(attempts.admit(now + WINDOW, address(1), "alice"));
     }
@@ -60,9 +70,16 @@ mod tests {
     #[test]
     fn changing_the_name_or_the_address_meets_other_limits() {
         let (mut attempts, now) = (LoginAttempts::default(), Instant::now());
-        let mut admitted = |from| (0..100).filter(|user| attempts.admit(now, address(from), &user.to_string())).count();
+        let mut admitted = |from| {
+            (0..100)
+                .filter(|user| attempts.admit(now, address(from), &user.to_string()))
+                .count()
+        };
         assert_eq!(admitted(0), OF_ADDRESS_MAX);
-        assert_eq!((1..20).map(admitted).sum::<usize>(), TOTAL_MAX - OF_ADDRESS_MAX);
+        assert_eq!(
+            (1..20).map(admitted).sum::<usize>(),
+            TOTAL_MAX - OF_ADDRESS_MAX
+        );
     }
 
     #[test]

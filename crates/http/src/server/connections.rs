@@ -112,14 +112,24 @@ where
     B: Body<Error: Into<Box<dyn Error + Send + Sync>>> + 'static,
 {
     let mut stream: Box<dyn ByteStream> = Box::new(TcpByteStream::new(stream, peer)?);
-    let addresses = Addresses { local: stream.local_address().ip(), peer: stream.peer_address().ip() };
+    let addresses = Addresses {
+        local: stream.local_address().ip(),
+        peer: stream.peer_address().ip(),
+    };
     if let Some(tls) = &options.tls {
         stream = tls.accept(stream);
-        timeout(options.head_time_max, poll_fn(|context| stream.poll_established(context))).await??;
+        timeout(
+            options.head_time_max,
+            poll_fn(|context| stream.poll_established(context)),
+        )
+        .await??;
     }
     let service = service_fn(|request| respond(addresses, request).map(Ok::<_, Infallible>));
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(options.head_time_max).max_buf_size(HEAD_BYTES_MAX);
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(options.head_time_max)
+        .max_buf_size(HEAD_BYTES_MAX);
     builder.keep_alive(options.single_request_time_max.is_none());
     let mut connection = pin!(builder.serve_connection(HttpStream::new(stream), service));
     tokio::select! {

@@ -25,12 +25,19 @@ impl ListenerAddress {
     /// A message for the operator, which may show `example`.
     pub fn parse(value: &str, example: SocketAddr) -> Result<Self, String> {
         let parts = value.rsplit_once(':');
-        let parts = parts.and_then(|(host, port)| Some((host.to_ascii_lowercase(), port.parse().ok()?)));
-        let is_host = |host: &str| !host.contains('/') && (!host.contains(':') || host.starts_with('['));
+        let parts =
+            parts.and_then(|(host, port)| Some((host.to_ascii_lowercase(), port.parse().ok()?)));
+        let is_host =
+            |host: &str| !host.contains('/') && (!host.contains(':') || host.starts_with('['));
         let Some((host, port)) = parts.filter(|(host, _)| is_host(host)) else {
             return Err(format!("'{value}' is not HOST:PORT, such as {example}"));
         };
-        let unnamed = |ip| Ok(Self { name: None, address: SocketAddr::new(ip, port) });
+        let unnamed = |ip| {
+            Ok(Self {
+                name: None,
+                address: SocketAddr::new(ip, port),
+            })
+        };
         let address = match (host.as_str(), ip_address(&host)) {
             (_, Some(ip)) => return unnamed(ip),
             ("", _) => return unnamed(Ipv4Addr::UNSPECIFIED.into()),
@@ -41,14 +48,20 @@ impl ListenerAddress {
                 .next()
                 .ok_or_else(|| format!("{name} has no address"))?,
         };
-        Ok(Self { name: Some(host), address })
+        Ok(Self {
+            name: Some(host),
+            address,
+        })
     }
 }
 
 /// The IP address that the host of a URL consists of. One of IPv6 is in brackets.
 #[must_use]
 pub fn ip_address(host: &str) -> Option<IpAddr> {
-    host.trim_start_matches('[').trim_end_matches(']').parse().ok()
+    host.trim_start_matches('[')
+        .trim_end_matches(']')
+        .parse()
+        .ok()
 }
 
 /// Listens on `address`. With `is_default`, nobody has asked for its port, so a free one replaces it if it is busy.
@@ -74,11 +87,22 @@ pub fn server_tls(text: &dyn Fn(&str) -> Option<String>) -> Result<Option<Server
     let key_password = text("ssl.key.password");
     match text(KEY_STORE) {
         Some(path) => {
-            let keys = Some(Store::File { path: path.into(), password });
-            let options = TlsOptions { keys, key_password, ..TlsOptions::default() };
-            ServerTls::new(&options).map(Some).map_err(|error| error.to_string())
+            let keys = Some(Store::File {
+                path: path.into(),
+                password,
+            });
+            let options = TlsOptions {
+                keys,
+                key_password,
+                ..TlsOptions::default()
+            };
+            ServerTls::new(&options)
+                .map(Some)
+                .map_err(|error| error.to_string())
         }
-        None if password.or(key_password).is_some() => Err("it is missing, but a password is set".to_owned()),
+        None if password.or(key_password).is_some() => {
+            Err("it is missing, but a password is set".to_owned())
+        }
         None => Ok(None),
     }
 }
@@ -89,12 +113,23 @@ pub fn server_tls(text: &dyn Fn(&str) -> Option<String>) -> Result<Option<Server
 /// # Errors
 /// As for [`server_tls`].
 pub fn own_client_tls(text: &dyn Fn(&str) -> Option<String>) -> Result<Option<ClientTls>, String> {
-    let Some(mut path) = text(KEY_STORE).map(PathBuf::from) else { return Ok(None) };
+    let Some(mut path) = text(KEY_STORE).map(PathBuf::from) else {
+        return Ok(None);
+    };
     if path.is_dir() {
         let [_, certificates] = Store::FILES_IN_FOLDER;
         path.push(certificates);
     }
-    let trust = Some(Store::File { path, password: text("ssl.keystore.password") });
-    let options = TlsOptions { trust, checks_host_name: false, ..TlsOptions::default() };
-    ClientTls::new(&options).map(Some).map_err(|error| error.to_string())
+    let trust = Some(Store::File {
+        path,
+        password: text("ssl.keystore.password"),
+    });
+    let options = TlsOptions {
+        trust,
+        checks_host_name: false,
+        ..TlsOptions::default()
+    };
+    ClientTls::new(&options)
+        .map(Some)
+        .map_err(|error| error.to_string())
 }

@@ -34,23 +34,36 @@ impl ServerThread {
         let (stop, stop_requested) = oneshot::channel();
         let (report_stop, stopped) = oneshot::channel();
         let (report_start, started) = std::sync::mpsc::channel();
-        #[expect(clippy::disallowed_methods, reason = "these servers are never part of a simulation")]
-        std::thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES).spawn(move || {
-            // The runtime is made here because the caller may be within another one, where it could not be dropped.
-            let prepared = Builder::new_current_thread().enable_all().build().and_then(|runtime| {
-                let listener = runtime.block_on(async { TcpListener::from_std(listener) })?;
-                Ok((runtime, listener))
-            });
-            let (runtime, listener) = match prepared {
-                Ok(prepared) => prepared,
-                Err(error) => return drop(report_start.send(error)),
-            };
-            drop(report_start);
-            LocalSet::new().block_on(&runtime, async { run(listener, stop_requested.map(drop).boxed_local()).await });
-            // A name server that does not answer must not delay the end.
-            runtime.shutdown_background();
-            let _ = report_stop.send(());
-        })?;
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "these servers are never part of a simulation"
+        )]
+        std::thread::Builder::new()
+            .name(name.to_owned())
+            .stack_size(STACK_BYTES)
+            .spawn(move || {
+                // The runtime is made here because the caller may be within another one, where it could not be dropped.
+                let prepared =
+                    Builder::new_current_thread()
+                        .enable_all()
+                        .build()
+                        .and_then(|runtime| {
+                            let listener =
+                                runtime.block_on(async { TcpListener::from_std(listener) })?;
+                            Ok((runtime, listener))
+                        });
+                let (runtime, listener) = match prepared {
+                    Ok(prepared) => prepared,
+                    Err(error) => return drop(report_start.send(error)),
+                };
+                drop(report_start);
+                LocalSet::new().block_on(&runtime, async {
+                    run(listener, stop_requested.map(drop).boxed_local()).await
+                });
+                // A name server that does not answer must not delay the end.
+                runtime.shutdown_background();
+                let _ = report_stop.send(());
+            })?;
         match started.recv() {
             Ok(error) => Err(error),
             Err(_) => Ok(Self { stop, stopped }),

@@ -50,7 +50,11 @@ impl ScanFindings {
 }
 
 /// Logs corrupt bytes.
-pub(crate) fn report_corrupt(topic_partition: &TopicPartition, segment: &Segment, place: &CorruptRange) {
+pub(crate) fn report_corrupt(
+    topic_partition: &TopicPartition,
+    segment: &Segment,
+    place: &CorruptRange,
+) {
     tracing::error!(
         %topic_partition,
         path = %segment.path("log").display(),
@@ -76,7 +80,11 @@ pub struct SegmentCheck {
 }
 
 impl SegmentCheck {
-    pub(crate) fn new(segment: &Arc<Segment>, epochs: ExpectedEpochs, known: KnownDamage) -> io::Result<Self> {
+    pub(crate) fn new(
+        segment: &Arc<Segment>,
+        epochs: ExpectedEpochs,
+        known: KnownDamage,
+    ) -> io::Result<Self> {
         Ok(Self {
             segment: Arc::clone(segment),
             end_offset: segment.next_offset(),
@@ -125,7 +133,12 @@ impl SegmentCheck {
     /// Makes the readers of the segment avoid its corrupt bytes, and logs new ones.
     pub(crate) fn finish(self, topic_partition: &TopicPartition) -> ScanFindings {
         let former = self.segment.corrupt_ranges();
-        for place in self.findings.corrupt.iter().filter(|place| !former.contains(place)) {
+        for place in self
+            .findings
+            .corrupt
+            .iter()
+            .filter(|place| !former.contains(place))
+        {
             report_corrupt(topic_partition, &self.segment, place);
         }
         self.segment.set_corrupt_ranges(&self.findings.corrupt);
@@ -141,11 +154,20 @@ impl PartitionLog {
     pub fn begin_check(&self, offset: Offset) -> io::Result<Option<SegmentCheck>> {
         let from = offset.max(self.reader.log_start_offset());
         let segments = self.reader.segments.load();
-        let Some(at) = segments.iter().position(|segment| segment.next_offset() > from) else { return Ok(None) };
+        let Some(at) = segments
+            .iter()
+            .position(|segment| segment.next_offset() > from)
+        else {
+            return Ok(None);
+        };
         let segment = &segments[at];
         let epochs = ExpectedEpochs::around(&segments, at, self.reader.leader_epochs());
         let check = SegmentCheck::new(segment, epochs, self.reader.known_damage())?;
-        Ok(Some(SegmentCheck { truncations: self.truncations, derived: Some(DerivedFiles::of(segment)?), ..check }))
+        Ok(Some(SegmentCheck {
+            truncations: self.truncations,
+            derived: Some(DerivedFiles::of(segment)?),
+            ..check
+        }))
     }
 
     /// Records the result of a check that has reached its end, unless the segment has changed meanwhile, and rebuilds
@@ -155,14 +177,20 @@ impl PartitionLog {
     /// Returns the disk's error.
     pub fn on_checked(&mut self, mut check: SegmentCheck) -> io::Result<RebuiltFiles> {
         let segments = self.reader.segments.load_full();
-        let at = segments.iter().position(|segment| Arc::ptr_eq(segment, &check.segment));
-        let Some(at) = at.filter(|_| check.truncations == self.truncations && check.scan.is_at_end()) else {
+        let at = segments
+            .iter()
+            .position(|segment| Arc::ptr_eq(segment, &check.segment));
+        let Some(at) =
+            at.filter(|_| check.truncations == self.truncations && check.scan.is_at_end())
+        else {
             return Ok(RebuiltFiles::default());
         };
         let derived = check.derived.take();
         let findings = check.finish(&self.topic_partition);
         self.change_damage(|damage| findings.apply_to(damage))?;
-        derived.map_or(Ok(RebuiltFiles::default()), |derived| self.mend_derived_files(&segments[..=at], &derived))
+        derived.map_or(Ok(RebuiltFiles::default()), |derived| {
+            self.mend_derived_files(&segments[..=at], &derived)
+        })
     }
 }
 
@@ -195,7 +223,11 @@ impl LogReader {
     ///
     /// # Errors
     /// Returns the disk's error.
-    pub fn read_intact(&self, offsets: &Range<Offset>, bytes_max: usize) -> Result<IntactRecords, ReadError> {
+    pub fn read_intact(
+        &self,
+        offsets: &Range<Offset>,
+        bytes_max: usize,
+    ) -> Result<IntactRecords, ReadError> {
         let offset = offsets.start;
         let local_start = self.local_log_start_offset();
         if offset < local_start {
@@ -204,11 +236,19 @@ impl LogReader {
         let known = self.known_damage();
         if let Some(hole) = known.holes().find(|hole| hole.offsets.contains(&offset)) {
             let is_accepted = hole.kind == super::DamageKind::Accepted;
-            return Ok(IntactRecords::Damaged { end: hole.offsets.end, is_accepted });
+            return Ok(IntactRecords::Damaged {
+                end: hole.offsets.end,
+                is_accepted,
+            });
         }
         let segments = self.segments.load_full();
-        let Some(at) = segments.iter().position(|segment| segment.next_offset() > offset) else {
-            return Ok(IntactRecords::Absent { end: Offset(i64::MAX) });
+        let Some(at) = segments
+            .iter()
+            .position(|segment| segment.next_offset() > offset)
+        else {
+            return Ok(IntactRecords::Absent {
+                end: Offset(i64::MAX),
+            });
         };
         let epochs = ExpectedEpochs::around(&segments, at, self.leader_epochs());
         read_intact(&segments[at], epochs, offsets, bytes_max).map_err(ReadError::of(&segments[at]))
@@ -225,18 +265,25 @@ fn read_intact(
     let mut scan = scan_from(segment, segment.position_before(offsets.start)?)?.with_epochs(epochs);
     let mut records = Vec::new();
     let mut wanted = offsets.start;
-    let mut lacking = IntactRecords::Gap { end: segment.next_offset() };
+    let mut lacking = IntactRecords::Gap {
+        end: segment.next_offset(),
+    };
     while !scan.is_at_end() && wanted < offsets.end && records.len() < bytes_max {
         let Some(header) = scan.intact_batch()? else {
             let place = scan.skip_damage()?;
             if overlap(&place.offsets, &(wanted..wanted.plus(1))).is_some() {
-                lacking = IntactRecords::Damaged { end: place.offsets.end, is_accepted: false };
+                lacking = IntactRecords::Damaged {
+                    end: place.offsets.end,
+                    is_accepted: false,
+                };
                 break;
             }
             continue;
         };
         if header.base_offset > wanted.0 {
-            lacking = IntactRecords::Gap { end: Offset(header.base_offset) };
+            lacking = IntactRecords::Gap {
+                end: Offset(header.base_offset),
+            };
             break;
         }
         if header.last_offset() >= wanted.0 {
@@ -245,7 +292,11 @@ fn read_intact(
         }
         scan.advance(&header);
     }
-    Ok(if records.is_empty() { lacking } else { IntactRecords::Found(records.into()) })
+    Ok(if records.is_empty() {
+        lacking
+    } else {
+        IntactRecords::Found(records.into())
+    })
 }
 
 /// Begins to read a segment from the disk. A file that is missing counts as corrupt.
@@ -258,7 +309,11 @@ pub(crate) fn scan_from(segment: &Segment, position: u64) -> io::Result<SegmentS
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(error),
     };
-    Ok(SegmentScan::new(Arc::new(CheckedFile(file)), position..size_bytes, offsets))
+    Ok(SegmentScan::new(
+        Arc::new(CheckedFile(file)),
+        position..size_bytes,
+        offsets,
+    ))
 }
 
 /// A file that is read past the page cache. Pages that the disk cannot read appear as zeros, and so count as damage:
@@ -273,7 +328,10 @@ impl DiskFile for CheckedFile {
             Err(error) if Fault::of(&error) == Fault::Disk => {}
             read => return read,
         }
-        for (page, at) in buffer.chunks_mut(PAGE_BYTES).zip((position..).step_by(PAGE_BYTES)) {
+        for (page, at) in buffer
+            .chunks_mut(PAGE_BYTES)
+            .zip((position..).step_by(PAGE_BYTES))
+        {
             let count = file.read_past_cache(page, at).unwrap_or(0);
             page[count..].fill(0);
         }

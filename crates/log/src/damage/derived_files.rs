@@ -43,14 +43,21 @@ pub(super) struct DerivedFiles {
 
 impl DerivedFiles {
     pub(super) fn of(segment: &Segment) -> io::Result<Self> {
-        Ok(Self { indexes: segment.open_indexes()?, ..Self::default() })
+        Ok(Self {
+            indexes: segment.open_indexes()?,
+            ..Self::default()
+        })
     }
 
     /// Notes the intact batch at which `scan` is.
     pub(super) fn note(&mut self, scan: &SegmentScan, header: &BatchHeader) {
         let position = scan.position();
         self.contradicting_count += usize::from(scan.differs_in_epoch(header));
-        if self.indexes.as_mut().is_some_and(|indexes| indexes.note(position, header).is_err()) {
+        if self
+            .indexes
+            .as_mut()
+            .is_some_and(|indexes| indexes.note(position, header).is_err())
+        {
             self.indexes = None;
             self.has_unreadable_index = true;
         }
@@ -65,8 +72,14 @@ impl DerivedFiles {
 
     /// Rebuilds the offset and time index if they differ from the batches, all of which were intact. Blocks.
     pub(super) fn mend_indexes(&mut self, segment: &Segment) -> io::Result<()> {
-        let differs = |indexes: Indexes| !indexes.finish(true).is_ok_and(|findings| findings.is_empty());
-        if self.indexes.take().is_some_and(differs) || std::mem::take(&mut self.has_unreadable_index) {
+        let differs = |indexes: Indexes| {
+            !indexes
+                .finish(true)
+                .is_ok_and(|findings| findings.is_empty())
+        };
+        if self.indexes.take().is_some_and(differs)
+            || std::mem::take(&mut self.has_unreadable_index)
+        {
             segment.rebuild_index(Waiting::ForDisk)?;
             self.has_rebuilt_index = true;
         }
@@ -76,21 +89,39 @@ impl DerivedFiles {
 
 /// Returns the `listed` epochs as the batches of one segment correct them, or `None` if both agree. Batches before the
 /// first entry do not count, because the list is trimmed to the log start offset.
-fn corrected_epochs(listed: &[EpochEntry], found: &[(EpochEntry, Offset)]) -> Option<Vec<EpochEntry>> {
+fn corrected_epochs(
+    listed: &[EpochEntry],
+    found: &[(EpochEntry, Offset)],
+) -> Option<Vec<EpochEntry>> {
     let (_, list_start) = *listed.first()?;
-    let clip = |&((epoch, start), end): &(EpochEntry, Offset)| ((epoch, start.max(list_start)), end);
-    let found: Vec<_> = found.iter().filter(|(_, end)| *end > list_start).map(clip).collect();
-    let listed_at = |offset: Offset| listed[listed.partition_point(|(_, start)| *start <= offset) - 1].0;
-    let agrees =
-        |&((epoch, start), end): &(EpochEntry, Offset)| listed_at(start) == epoch && listed_at(end.plus(-1)) == epoch;
+    let clip =
+        |&((epoch, start), end): &(EpochEntry, Offset)| ((epoch, start.max(list_start)), end);
+    let found: Vec<_> = found
+        .iter()
+        .filter(|(_, end)| *end > list_start)
+        .map(clip)
+        .collect();
+    let listed_at =
+        |offset: Offset| listed[listed.partition_point(|(_, start)| *start <= offset) - 1].0;
+    let agrees = |&((epoch, start), end): &(EpochEntry, Offset)| {
+        listed_at(start) == epoch && listed_at(end.plus(-1)) == epoch
+    };
     if found.iter().all(agrees) || !found.iter().is_sorted_by(|a, b| a.0.0 < b.0.0) {
         return None;
     }
     let ((first_epoch, first_start), _) = found[0];
     let ((last_epoch, _), end) = found[found.len() - 1];
-    let before = listed.iter().filter(|(epoch, start)| *epoch <= first_epoch && *start < first_start);
-    let behind = listed.iter().filter(|(epoch, start)| *epoch > last_epoch && *start >= end);
-    let mut corrected: Vec<_> = before.chain(found.iter().map(|(entry, _)| entry)).chain(behind).copied().collect();
+    let before = listed
+        .iter()
+        .filter(|(epoch, start)| *epoch <= first_epoch && *start < first_start);
+    let behind = listed
+        .iter()
+        .filter(|(epoch, start)| *epoch > last_epoch && *start >= end);
+    let mut corrected: Vec<_> = before
+        .chain(found.iter().map(|(entry, _)| entry))
+        .chain(behind)
+        .copied()
+        .collect();
     corrected.dedup_by_key(|(epoch, _)| *epoch);
     Some(corrected)
 }
@@ -104,23 +135,43 @@ impl LogReader {
     /// Returns the disk's error.
     pub fn unlisted_last_epoch(&self) -> io::Result<Option<LeaderEpoch>> {
         let segments = self.segments.load();
-        let Some(segment) = segments.iter().rfind(|segment| segment.size_bytes() > 0) else { return Ok(None) };
+        let Some(segment) = segments.iter().rfind(|segment| segment.size_bytes() > 0) else {
+            return Ok(None);
+        };
         let last_offset = segment.next_offset().plus(-1);
-        let Some((own, base_offset)) = epoch_of_batch(segment, last_offset)? else { return Ok(None) };
-        if self.leader_epoch_at(last_offset).is_none_or(|listed| listed == own) {
+        let Some((own, base_offset)) = epoch_of_batch(segment, last_offset)? else {
+            return Ok(None);
+        };
+        if self
+            .leader_epoch_at(last_offset)
+            .is_none_or(|listed| listed == own)
+        {
             return Ok(None);
         }
-        let earlier = segments.iter().rfind(|segment| segment.base_offset() < base_offset);
-        let before = earlier.and_then(|segment| epoch_of_batch(segment, base_offset.plus(-1)).ok().flatten());
+        let earlier = segments
+            .iter()
+            .rfind(|segment| segment.base_offset() < base_offset);
+        let before = earlier
+            .and_then(|segment| epoch_of_batch(segment, base_offset.plus(-1)).ok().flatten());
         Ok(Some(before.map_or(own, |(epoch, _)| epoch.max(own))))
     }
 }
 
 /// The leader epoch and the base offset of the batch at `offset`, if it has an epoch. Blocks.
 fn epoch_of_batch(segment: &Segment, offset: Offset) -> io::Result<Option<EpochEntry>> {
-    let Some(batch) = segment.find(offset, Waiting::ForDisk)? else { return Ok(None) };
-    let header = BatchWalk::new(segment.file()?, batch.position, segment.size_bytes(), LOOKUP_BYTES).header()?;
-    let epoch = header.map(|header| header.partition_leader_epoch).filter(|epoch| *epoch >= 0);
+    let Some(batch) = segment.find(offset, Waiting::ForDisk)? else {
+        return Ok(None);
+    };
+    let header = BatchWalk::new(
+        segment.file()?,
+        batch.position,
+        segment.size_bytes(),
+        LOOKUP_BYTES,
+    )
+    .header()?;
+    let epoch = header
+        .map(|header| header.partition_leader_epoch)
+        .filter(|epoch| *epoch >= 0);
     Ok(epoch.map(|epoch| (LeaderEpoch(epoch), batch.base_offset)))
 }
 
@@ -132,7 +183,10 @@ impl PartitionLog {
         segments: &[Arc<Segment>],
         derived: &DerivedFiles,
     ) -> io::Result<RebuiltFiles> {
-        let mut rebuilt = RebuiltFiles { has_index: derived.has_rebuilt_index, has_leader_epochs: false };
+        let mut rebuilt = RebuiltFiles {
+            has_index: derived.has_rebuilt_index,
+            has_leader_epochs: false,
+        };
         let mended = self.mend_aborted(segments).and_then(|has_mended| {
             rebuilt.has_index |= has_mended;
             rebuilt.has_leader_epochs = self.mend_epochs(derived)?;
@@ -148,7 +202,9 @@ impl PartitionLog {
     fn mend_aborted(&mut self, segments: &[Arc<Segment>]) -> io::Result<bool> {
         let segment = &segments[segments.len() - 1];
         // A repair writes the index anew, with the markers that are missing now.
-        if self.reader.has_unreadable_in(&(segment.base_offset()..segment.next_offset()))
+        if self
+            .reader
+            .has_unreadable_in(&(segment.base_offset()..segment.next_offset()))
             || segment.has_intact_aborted()?
         {
             return Ok(false);
@@ -157,7 +213,13 @@ impl PartitionLog {
         self.look_for_first_snapshot();
         let mut producers = match producer_recovery::before_last(segments) {
             // The check after the repair of the earlier segment tries again.
-            Err(_) if self.reader.has_unreadable_in(&(Offset(0)..segment.base_offset())) => return Ok(false),
+            Err(_)
+                if self
+                    .reader
+                    .has_unreadable_in(&(Offset(0)..segment.base_offset())) =>
+            {
+                return Ok(false);
+            }
             producers => producers?,
         };
         tracing::warn!(path = %path.display(), "an index of aborted transactions is damaged; rebuilding it");
@@ -175,12 +237,16 @@ impl PartitionLog {
         if derived.contradicting_count < 2 {
             return Ok(false);
         }
-        let Some(corrected) = corrected_epochs(&self.reader.leader_epochs(), &derived.epochs) else { return Ok(false) };
+        let Some(corrected) = corrected_epochs(&self.reader.leader_epochs(), &derived.epochs)
+        else {
+            return Ok(false);
+        };
         tracing::warn!(
             topic_partition = %self.topic_partition,
             "leader-epoch-checkpoint does not match the batches; taking the leader epochs from them"
         );
-        self.reader.change_epochs(|epochs| epochs.replace(corrected.into_iter()))?;
+        self.reader
+            .change_epochs(|epochs| epochs.replace(corrected.into_iter()))?;
         Ok(true)
     }
 }
@@ -194,17 +260,33 @@ mod tests {
         let entry = |&(epoch, start): &(i32, i64)| (LeaderEpoch(epoch), Offset(start));
         let found = [(entry(&(2, 20)), Offset(30)), (entry(&(5, 30)), Offset(40))];
         let corrected = corrected_epochs(&listed.iter().map(entry).collect::<Vec<_>>(), &found)?;
-        Some(corrected.into_iter().map(|(epoch, start)| (epoch.0, start.0)).collect())
+        Some(
+            corrected
+                .into_iter()
+                .map(|(epoch, start)| (epoch.0, start.0))
+                .collect(),
+        )
     }
 
     #[test]
     fn batches_correct_only_the_entries_that_they_contradict() {
         let right = [(1, 0), (2, 10), (5, 30), (8, 40)];
         assert_eq!(corrected(&right), None);
-        assert_eq!(corrected(&[(5, 35), (8, 40)]), None, "trimmed to the log start offset");
+        assert_eq!(
+            corrected(&[(5, 35), (8, 40)]),
+            None,
+            "trimmed to the log start offset"
+        );
         for wrong in [(5, 31), (5, 22), (4, 30), (7, 30)] {
-            assert_eq!(corrected(&[(1, 0), (2, 10), wrong, (8, 40)]).unwrap(), right, "{wrong:?}");
+            assert_eq!(
+                corrected(&[(1, 0), (2, 10), wrong, (8, 40)]).unwrap(),
+                right,
+                "{wrong:?}"
+            );
         }
-        assert_eq!(corrected(&[(1, 0), (3, 10), (5, 30)]).unwrap(), [(1, 0), (2, 20), (5, 30)]);
+        assert_eq!(
+            corrected(&[(1, 0), (3, 10), (5, 30)]).unwrap(),
+            [(1, 0), (2, 20), (5, 30)]
+        );
     }
 }

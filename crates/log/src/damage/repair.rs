@@ -95,10 +95,17 @@ impl LogReader {
     /// Returns the segments that a repair would change, in ascending order.
     #[must_use]
     pub fn damaged_segments(&self) -> Vec<DamagedSegment> {
-        let Some(known) = self.damage.load_full() else { return Vec::new() };
+        let Some(known) = self.damage.load_full() else {
+            return Vec::new();
+        };
         let start = self.log_start_offset();
         let mut found = Vec::new();
-        for segment in self.segments.load().iter().filter(|segment| segment.next_offset() > start) {
+        for segment in self
+            .segments
+            .load()
+            .iter()
+            .filter(|segment| segment.next_offset() > start)
+        {
             let offsets = segment.base_offset()..segment.next_offset();
             let mut unreadable = Vec::new();
             let mut rest = offsets.start.max(start)..offsets.end;
@@ -107,7 +114,11 @@ impl LogReader {
                 unreadable.push(hole);
             }
             if !unreadable.is_empty() || !segment.corrupt_ranges().is_empty() {
-                found.push(DamagedSegment { offsets, size_bytes: segment.size_bytes(), unreadable });
+                found.push(DamagedSegment {
+                    offsets,
+                    size_bytes: segment.size_bytes(),
+                    unreadable,
+                });
             }
         }
         found
@@ -118,7 +129,9 @@ impl LogReader {
     #[must_use]
     pub fn fitting_end(&self, records: &[u8], offsets: &Range<Offset>) -> Offset {
         let last = self.fitting_batches(records, offsets).last();
-        last.map_or(offsets.start, |(header, _)| Offset(header.last_offset() + 1))
+        last.map_or(offsets.start, |(header, _)| {
+            Offset(header.last_offset() + 1)
+        })
     }
 
     fn fitting_batches<'a>(
@@ -133,11 +146,20 @@ impl LogReader {
             records = rest;
             // The log start offset may be within a batch.
             let may_begin_earlier = wanted == self.log_start_offset();
-            let begins_right = header.base_offset == wanted.0 || (may_begin_earlier && header.base_offset < wanted.0);
-            let last_offset = Offset(header.base_offset.saturating_add(header.last_offset_delta.into()));
+            let begins_right = header.base_offset == wanted.0
+                || (may_begin_earlier && header.base_offset < wanted.0);
+            let last_offset = Offset(
+                header
+                    .base_offset
+                    .saturating_add(header.last_offset_delta.into()),
+            );
             // Only one leader writes in an epoch, so an offset and an epoch identify a batch.
-            let has_same_epoch = self.leader_epoch_at(wanted) == Some(LeaderEpoch(header.partition_leader_epoch));
-            let fits = begins_right && (wanted..end).contains(&last_offset) && has_same_epoch && crc_is_right(batch);
+            let has_same_epoch =
+                self.leader_epoch_at(wanted) == Some(LeaderEpoch(header.partition_leader_epoch));
+            let fits = begins_right
+                && (wanted..end).contains(&last_offset)
+                && has_same_epoch
+                && crc_is_right(batch);
             wanted = Offset(last_offset.0.saturating_add(1));
             fits.then_some((header, batch))
         })
@@ -146,7 +168,9 @@ impl LogReader {
 
 impl RepairPlan {
     fn old(&self) -> &Arc<Segment> {
-        self.segments.last().expect("the damaged segment is the last one")
+        self.segments
+            .last()
+            .expect("the damaged segment is the last one")
     }
 
     /// Creates the files of the new segment. Blocks.
@@ -189,13 +213,21 @@ impl SegmentRepair {
                 self.findings.corrupt.push(place);
                 continue;
             }
-            let own_offset = header.map_or(self.plan.old().next_offset(), |header| Offset(header.base_offset));
+            let own_offset = header.map_or(self.plan.old().next_offset(), |header| {
+                Offset(header.base_offset)
+            });
             let lacking = self.next_offset.max(self.plan.reader.log_start_offset())..own_offset;
             if let Some(hole) = self.damage.first_unreadable_in(&lacking) {
                 let copied_bytes = self.scan.position() - start;
-                return Ok(if copied_bytes > 0 { RepairStep::Copied(copied_bytes) } else { RepairStep::Lacks(hole) });
+                return Ok(if copied_bytes > 0 {
+                    RepairStep::Copied(copied_bytes)
+                } else {
+                    RepairStep::Lacks(hole)
+                });
             }
-            let Some(header) = header else { return Ok(RepairStep::Complete) };
+            let Some(header) = header else {
+                return Ok(RepairStep::Complete);
+            };
             let batch = self.scan.bytes(&header)?.to_vec();
             self.write(&header, &batch)?;
             self.scan.advance(&header);
@@ -228,12 +260,21 @@ impl SegmentRepair {
     }
 
     fn write(&mut self, header: &BatchHeader, batch: &[u8]) -> io::Result<()> {
-        self.writer.push(header, batch).map_err(|error| match error {
-            CompactionError::Storage(error) => error,
-            other => io::Error::new(io::ErrorKind::InvalidData, other),
-        })?;
-        let marker = header.is_control().then(|| TransactionMarker::decode(batch)).flatten();
-        self.aborted.extend(producer_recovery::apply(&mut self.producers, header, marker));
+        self.writer
+            .push(header, batch)
+            .map_err(|error| match error {
+                CompactionError::Storage(error) => error,
+                other => io::Error::new(io::ErrorKind::InvalidData, other),
+            })?;
+        let marker = header
+            .is_control()
+            .then(|| TransactionMarker::decode(batch))
+            .flatten();
+        self.aborted.extend(producer_recovery::apply(
+            &mut self.producers,
+            header,
+            marker,
+        ));
         self.findings.note_intact(header, &self.damage);
         self.written_end = Offset(header.last_offset() + 1);
         self.next_offset = self.written_end;
@@ -252,7 +293,9 @@ impl SegmentRepair {
         }
         let segment = self.writer.finish()?;
         segment.set_next_offset(old.next_offset());
-        let knows_start = old.base_offset() == Offset(0) || self.plan.segments.len() > 1 || old.read_snapshot().is_ok();
+        let knows_start = old.base_offset() == Offset(0)
+            || self.plan.segments.len() > 1
+            || old.read_snapshot().is_ok();
         let is_whole = !self.damage.has_hole_in(&(Offset(0)..old.next_offset()));
         Ok(RepairedSegment {
             plan: self.plan,
@@ -284,14 +327,22 @@ fn with_lost_markers(
     damage: &KnownDamage,
 ) -> io::Result<Vec<AbortedTransaction>> {
     let mut former = Vec::new();
-    match old.find_aborted(&(Offset(0)..Offset(i64::MAX)), Waiting::ForDisk, &mut former) {
+    match old.find_aborted(
+        &(Offset(0)..Offset(i64::MAX)),
+        Waiting::ForDisk,
+        &mut former,
+    ) {
         Err(error) if Fault::of(&error) != Fault::File => return Err(error),
         _ => {}
     }
     if !damage.has_hole_in(&(Offset(0)..old.next_offset())) || former.is_empty() {
         return Ok(aborted);
     }
-    let is_known = |it: &AbortedTransaction| former.binary_search_by_key(&it.last_offset, |it| it.last_offset).is_ok();
+    let is_known = |it: &AbortedTransaction| {
+        former
+            .binary_search_by_key(&it.last_offset, |it| it.last_offset)
+            .is_ok()
+    };
     aborted.retain(|transaction| !is_known(transaction));
     aborted.extend(former);
     aborted.sort_by_key(|transaction| transaction.last_offset);
@@ -311,7 +362,9 @@ impl PartitionLog {
     #[must_use]
     pub fn plan_repair(&self, base_offset: Offset, now_ms: i64) -> Option<RepairPlan> {
         let segments = self.reader.segments.load();
-        let at = segments[..segments.len() - 1].iter().position(|segment| segment.base_offset() == base_offset)?;
+        let at = segments[..segments.len() - 1]
+            .iter()
+            .position(|segment| segment.base_offset() == base_offset)?;
         self.look_for_first_snapshot();
         (segments[at].next_offset() <= self.recovery_point()).then(|| RepairPlan {
             folder: Arc::clone(&self.folder),
@@ -335,18 +388,36 @@ impl PartitionLog {
         repaired: RepairedSegment,
         keeper: &mut TruncationKeeper,
     ) -> io::Result<Option<RemovedFiles>> {
-        let RepairedSegment { plan, segment: new, findings, producers } = repaired;
+        let RepairedSegment {
+            plan,
+            segment: new,
+            findings,
+            producers,
+        } = repaired;
         let old = plan.old();
         let mut segments = Vec::clone(&self.reader.segments.load());
-        let at = segments.iter().position(|segment| Arc::ptr_eq(segment, old));
+        let at = segments
+            .iter()
+            .position(|segment| Arc::ptr_eq(segment, old));
         let has_same_start = self.reader.lacks_first_snapshot() == plan.lacks_first_snapshot;
-        let Some(at) = at.filter(|_| self.truncations == plan.truncations && has_same_start) else { return Ok(None) };
+        let Some(at) = at.filter(|_| self.truncations == plan.truncations && has_same_start) else {
+            return Ok(None);
+        };
         let former = old.corrupt_ranges();
-        for place in findings.corrupt.iter().filter(|place| !former.contains(place)) {
+        for place in findings
+            .corrupt
+            .iter()
+            .filter(|place| !former.contains(place))
+        {
             report_corrupt(&self.topic_partition, old, place);
         }
         // The new segment has no trace of these.
-        self.change_damage(|damage| findings.corrupt.iter().for_each(|it| damage.add_unreadable(it.offsets.clone())))?;
+        self.change_damage(|damage| {
+            findings
+                .corrupt
+                .iter()
+                .for_each(|it| damage.add_unreadable(it.offsets.clone()))
+        })?;
         self.save_damage()?;
         self.forget_synced_segments()?;
         if let Some(producers) = producers {
@@ -373,14 +444,23 @@ impl PartitionLog {
         later: &[Arc<Segment>],
         mut producers: ProducerStates,
     ) -> io::Result<()> {
-        let stored = later[0].read_snapshot().ok().and_then(|bytes| producer_snapshot::decode(&bytes));
+        let stored = later[0]
+            .read_snapshot()
+            .ok()
+            .and_then(|bytes| producer_snapshot::decode(&bytes));
         if stored.is_some_and(|stored| agree(&stored, &producers)) {
             return Ok(());
         }
         let Folder { disk, .. } = &*self.folder;
         let first_snapshot = producer_snapshot::encode(&producers);
-        for offset in self.folder.offsets_of("snapshot")?.into_iter().filter(|it| *it > later[0].base_offset()) {
-            self.folder.remove_if_there(&self.folder.file(offset, "snapshot"))?;
+        for offset in self
+            .folder
+            .offsets_of("snapshot")?
+            .into_iter()
+            .filter(|it| *it > later[0].base_offset())
+        {
+            self.folder
+                .remove_if_there(&self.folder.file(offset, "snapshot"))?;
         }
         let mut damage = self.reader.known_damage();
         damage.remove_holes(&(Offset(0)..later[0].base_offset()));
@@ -392,7 +472,10 @@ impl PartitionLog {
             derive_aborted(segment, &mut producers, &damage)?;
         }
         // Last, so that the next repair begins again after a crash.
-        disk.replace_file(&self.folder.file(later[0].base_offset(), "snapshot"), &first_snapshot)?;
+        disk.replace_file(
+            &self.folder.file(later[0].base_offset(), "snapshot"),
+            &first_snapshot,
+        )?;
         self.snapshot_offset = NO_SNAPSHOT;
         *self.producers = producers;
         self.count_producers();
@@ -405,9 +488,11 @@ impl PartitionLog {
 /// that have expired.
 fn agree(stored: &ProducerStates, right: &ProducerStates) -> bool {
     let right_batches = right.last_batches();
-    let is_outdated = |(producer, batch): (&_, &LastBatch)| match (batch, right_batches.get(producer)) {
-        (LastBatch::Data(stored), Some(LastBatch::Data(right))) => stored < right,
-        _ => false,
-    };
-    stored.open_transactions().eq(right.open_transactions()) && !stored.last_batches().iter().any(is_outdated)
+    let is_outdated =
+        |(producer, batch): (&_, &LastBatch)| match (batch, right_batches.get(producer)) {
+            (LastBatch::Data(stored), Some(LastBatch::Data(right))) => stored < right,
+            _ => false,
+        };
+    stored.open_transactions().eq(right.open_transactions())
+        && !stored.last_batches().iter().any(is_outdated)
 }

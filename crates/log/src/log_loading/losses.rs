@@ -20,7 +20,10 @@ use crate::waiting::Waiting;
 impl LogLoader<'_> {
     /// What the segment at `base` had when it was last synced.
     pub(super) fn synced(&self, base: Offset) -> Option<SyncedSegment> {
-        let at = self.synced.binary_search_by_key(&base, |synced| synced.base_offset).ok()?;
+        let at = self
+            .synced
+            .binary_search_by_key(&base, |synced| synced.base_offset)
+            .ok()?;
         Some(self.synced[at])
     }
 
@@ -37,13 +40,17 @@ impl LogLoader<'_> {
     }
 
     fn listed_end(&self) -> Offset {
-        self.synced.last().map_or(Offset(0), |last| last.next_offset)
+        self.synced
+            .last()
+            .map_or(Offset(0), |last| last.next_offset)
     }
 
     /// Whether an opened segment has less than when it was synced, more bytes for the same records, or the same bytes
     /// with another end or with other aborted transactions.
     pub(super) fn contradicts_checkpoint(&self, segment: &Segment, is_last: bool) -> bool {
-        let Some(synced) = self.synced(segment.base_offset()) else { return false };
+        let Some(synced) = self.synced(segment.base_offset()) else {
+            return false;
+        };
         let has_other_end = is_last && segment.next_offset() > synced.next_offset;
         let differs = has_other_end || segment.aborted_checksum() != synced.aborted_checksum;
         match segment.size_bytes().cmp(&synced.size_bytes) {
@@ -60,11 +67,20 @@ impl LogLoader<'_> {
         entries: &[DirectoryEntry],
         present: &mut Vec<Offset>,
     ) -> io::Result<()> {
-        let (Some(&first), Some(&last)) = (present.first(), present.last()) else { return Ok(()) };
+        let (Some(&first), Some(&last)) = (present.first(), present.last()) else {
+            return Ok(());
+        };
         let is_missing = |base: &Offset| *base < last && present.binary_search(base).is_err();
-        let mut missing: Vec<_> = self.synced.iter().map(|synced| synced.base_offset).filter(is_missing).collect();
+        let mut missing: Vec<_> = self
+            .synced
+            .iter()
+            .map(|synced| synced.base_offset)
+            .filter(is_missing)
+            .collect();
         // The indexes of a segment are evidence, too, unless a removal or a compaction may have left them behind.
-        let with_index = entries.iter().filter_map(|entry| base_offset_of(&entry.name, "index"));
+        let with_index = entries
+            .iter()
+            .filter_map(|entry| base_offset_of(&entry.name, "index"));
         for base in with_index.filter(|base| *base > first && is_missing(base)) {
             let previous = present[present.partition_point(|it| *it < base) - 1];
             if !missing.contains(&base)
@@ -80,7 +96,9 @@ impl LogLoader<'_> {
             missing.drain(..oldest_count);
         }
         for base in &missing {
-            self.folder.disk.open(&self.folder.file(*base, "log"), OpenMode::CreateNew)?;
+            self.folder
+                .disk
+                .open(&self.folder.file(*base, "log"), OpenMode::CreateNew)?;
             self.removed = true;
         }
         present.extend(&missing);
@@ -91,7 +109,13 @@ impl LogLoader<'_> {
 
     /// Whether the segment at `base` has no record from `end` on.
     fn ends_at(&self, base: Offset, end: Offset) -> io::Result<bool> {
-        let opened = Segment::open_sealed(self.folder, base, Some(end.plus(1)), false, self.options.now_ms)?;
+        let opened = Segment::open_sealed(
+            self.folder,
+            base,
+            Some(end.plus(1)),
+            false,
+            self.options.now_ms,
+        )?;
         Ok(opened.is_some_and(|segment| matches!(segment.find(end, Waiting::ForDisk), Ok(None))))
     }
 
@@ -102,7 +126,10 @@ impl LogLoader<'_> {
         }
         // A backup may have these keys, and would follow the start of its log.
         let (config, topic) = (&self.options.config, &self.options.topic_partition.topic);
-        if config.remote_log_storage_system_enable && config.cleanup_policy.compact && !topic.is_internal() {
+        if config.remote_log_storage_system_enable
+            && config.cleanup_policy.compact
+            && !topic.is_internal()
+        {
             return true;
         }
         // Readers of a tiered log find them in the bucket.
@@ -135,7 +162,11 @@ impl LogLoader<'_> {
     /// Notes a log that ends before records which were durable. The checkpoint of the recovery points is exact only
     /// after a clean shutdown: a truncation may have followed it.
     pub(super) fn note_lost_end(&mut self, end: Offset) {
-        let recovery_point = if self.options.clean_shutdown { self.options.recovery_point } else { Offset(0) };
+        let recovery_point = if self.options.clean_shutdown {
+            self.options.recovery_point
+        } else {
+            Offset(0)
+        };
         let synced_end = recovery_point.max(self.listed_end());
         if end < synced_end {
             tracing::error!(
@@ -160,17 +191,25 @@ impl LogLoader<'_> {
         self.damage.forget_before(offsets.start);
         self.damage.remove_holes(&(offsets.end..Offset(i64::MAX)));
         for (at, segment) in segments.iter().enumerate() {
-            if self.damage.has_hole_in(&(segment.base_offset()..segment.next_offset())) {
+            if self
+                .damage
+                .has_hole_in(&(segment.base_offset()..segment.next_offset()))
+            {
                 let expected = ExpectedEpochs::around(segments, at, epochs.entries().to_vec());
                 let mut check = SegmentCheck::new(segment, expected, self.damage.clone())?;
                 check.advance(u64::MAX)?;
-                check.finish(&self.options.topic_partition).apply_to(&mut self.damage);
+                check
+                    .finish(&self.options.topic_partition)
+                    .apply_to(&mut self.damage);
             }
         }
         // An index of aborted transactions may lack those whose markers are in a hole.
         for hole in self.damage.holes_mut() {
-            let count = segments.partition_point(|segment| segment.base_offset() <= hole.offsets.start).max(1);
-            let open = producer_recovery::at(&segments[..count], hole.offsets.start)?.first_open_transaction();
+            let count = segments
+                .partition_point(|segment| segment.base_offset() <= hole.offsets.start)
+                .max(1);
+            let open = producer_recovery::at(&segments[..count], hole.offsets.start)?
+                .first_open_transaction();
             hole.undecided_from = open.unwrap_or(hole.offsets.start);
         }
         Ok(())

@@ -36,7 +36,8 @@ pub struct BatchQuery {
 impl BatchQuery {
     /// How many offsets are missing after `listed`, which is not empty.
     fn missing_after(&self, listed: &[ListedBatch]) -> i64 {
-        let covered = listed[listed.len() - 1].last_offset.0 + 1 - listed[0].base_offset.max(self.offset).0;
+        let covered =
+            listed[listed.len() - 1].last_offset.0 + 1 - listed[0].base_offset.max(self.offset).0;
         self.count.saturating_sub(covered)
     }
 }
@@ -60,8 +61,21 @@ pub struct ListedBatch {
 
 impl From<&BatchPosition> for ListedBatch {
     fn from(batch: &BatchPosition) -> Self {
-        let BatchPosition { base_offset, last_offset, position, has_data, .. } = *batch;
-        Self { base_offset, last_offset, position, size_bytes: batch.size_bytes(), is_aborted: false, has_data }
+        let BatchPosition {
+            base_offset,
+            last_offset,
+            position,
+            has_data,
+            ..
+        } = *batch;
+        Self {
+            base_offset,
+            last_offset,
+            position,
+            size_bytes: batch.size_bytes(),
+            is_aborted: false,
+            has_data,
+        }
     }
 }
 
@@ -76,23 +90,46 @@ impl LogReader {
         query: &BatchQuery,
         waiting: Waiting,
     ) -> Result<(LogSlice, Vec<ListedBatch>), ReadError> {
-        let BatchQuery { offset, upper_bound, max_bytes, at_least_one_batch, marks_aborted: skips_aborted, .. } =
-            *query;
-        let wanted = ReadOptions { offset, max_bytes, upper_bound, at_least_one_batch, skips_aborted, waiting };
+        let BatchQuery {
+            offset,
+            upper_bound,
+            max_bytes,
+            at_least_one_batch,
+            marks_aborted: skips_aborted,
+            ..
+        } = *query;
+        let wanted = ReadOptions {
+            offset,
+            max_bytes,
+            upper_bound,
+            at_least_one_batch,
+            skips_aborted,
+            waiting,
+        };
         Self::unless_deleted(|| {
-            let LocatedRange { slice, segments, place, .. } = self.try_read(wanted)?;
+            let LocatedRange {
+                slice,
+                segments,
+                place,
+                ..
+            } = self.try_read(wanted)?;
             if slice.size_bytes == 0 {
                 return Ok((slice, Vec::new()));
             }
             let batches = match place {
-                Place::Segment(at) => {
-                    list(&segments[at..], &slice, query, waiting).map_err(ReadError::of(&segments[at]))?
-                }
+                Place::Segment(at) => list(&segments[at..], &slice, query, waiting)
+                    .map_err(ReadError::of(&segments[at]))?,
                 Place::Remote { .. } => walk(&slice, query, query.marks_aborted, waiting)
                     .map_err(ReadError::of_chunk)?
                     .marked(|range| self.remote_aborted(&segments, range, waiting))?,
             };
-            Ok((LogSlice { size_bytes: batches.iter().map(|batch| batch.size_bytes).sum(), ..slice }, batches))
+            Ok((
+                LogSlice {
+                    size_bytes: batches.iter().map(|batch| batch.size_bytes).sum(),
+                    ..slice
+                },
+                batches,
+            ))
         })
     }
 }
@@ -109,7 +146,10 @@ fn list(
     {
         active.check_unlocked(waiting)?;
     }
-    let has_aborted = query.marks_aborted && segments.iter().any(|segment| segment.has_aborted_since(query.offset));
+    let has_aborted = query.marks_aborted
+        && segments
+            .iter()
+            .any(|segment| segment.has_aborted_since(query.offset));
     let end = slice.position + slice.size_bytes as u64;
     let mut listed = Vec::new();
     let mut add = |batch: &BatchPosition| {
@@ -132,23 +172,42 @@ struct Walked {
 }
 
 /// Lists the batches of `slice` by reading their headers.
-fn walk(slice: &LogSlice, query: &BatchQuery, has_aborted: bool, waiting: Waiting) -> io::Result<Walked> {
+fn walk(
+    slice: &LogSlice,
+    query: &BatchQuery,
+    has_aborted: bool,
+    waiting: Waiting,
+) -> io::Result<Walked> {
     let (mut listed, mut transactional) = (Vec::new(), Vec::new());
     let end = slice.position + slice.size_bytes as u64;
-    let mut walk = BatchWalk::new(Arc::clone(&slice.file), slice.position, end, LOOKUP_BYTES).waiting(waiting);
+    let mut walk =
+        BatchWalk::new(Arc::clone(&slice.file), slice.position, end, LOOKUP_BYTES).waiting(waiting);
     while let Some(header) = walk.header()? {
         if has_aborted && header.is_transactional() && !header.is_control() {
             transactional.push((listed.len(), ProducerId(header.producer_id)));
         }
-        listed.push(ListedBatch::from(&BatchPosition::new(&header, walk.position())));
-        let Ok(missing @ 1..) = usize::try_from(query.missing_after(&listed)) else { break };
+        listed.push(ListedBatch::from(&BatchPosition::new(
+            &header,
+            walk.position(),
+        )));
+        let Ok(missing @ 1..) = usize::try_from(query.missing_after(&listed)) else {
+            break;
+        };
         walk.advance(&header);
         // The following batches are probably like this one.
-        let batches_missing = missing.div_ceil(header.last_offset_delta.unsigned_abs() as usize + 1);
+        let batches_missing =
+            missing.div_ceil(header.last_offset_delta.unsigned_abs() as usize + 1);
         let is_large = header.size_bytes() >= LARGE_BATCH_BYTES;
-        walk.read_next(if is_large { LOOKUP_BYTES } else { batches_missing.saturating_mul(header.size_bytes()) });
+        walk.read_next(if is_large {
+            LOOKUP_BYTES
+        } else {
+            batches_missing.saturating_mul(header.size_bytes())
+        });
     }
-    Ok(Walked { listed, transactional })
+    Ok(Walked {
+        listed,
+        transactional,
+    })
 }
 
 impl Walked {
@@ -157,18 +216,26 @@ impl Walked {
         self,
         aborted_in: impl FnOnce(&Range<Offset>) -> Result<Vec<AbortedTransaction>, E>,
     ) -> Result<Vec<ListedBatch>, E> {
-        let Self { mut listed, transactional } = self;
-        let (Some((first, _)), Some((last, _))) = (transactional.first(), transactional.last()) else {
+        let Self {
+            mut listed,
+            transactional,
+        } = self;
+        let (Some((first, _)), Some((last, _))) = (transactional.first(), transactional.last())
+        else {
             return Ok(listed);
         };
         let range = listed[*first].base_offset..listed[*last].last_offset.plus(1);
         let mut aborted = aborted_in(&range)?;
-        aborted.sort_unstable_by_key(|transaction| (transaction.producer_id, transaction.last_offset));
+        aborted
+            .sort_unstable_by_key(|transaction| (transaction.producer_id, transaction.last_offset));
         for (at, producer) in transactional {
             let batch = &mut listed[at];
-            let next = aborted.partition_point(|it| (it.producer_id, it.last_offset) < (producer, batch.base_offset));
-            batch.is_aborted =
-                aborted.get(next).is_some_and(|it| it.producer_id == producer && it.first_offset <= batch.last_offset);
+            let next = aborted.partition_point(|it| {
+                (it.producer_id, it.last_offset) < (producer, batch.base_offset)
+            });
+            batch.is_aborted = aborted.get(next).is_some_and(|it| {
+                it.producer_id == producer && it.first_offset <= batch.last_offset
+            });
         }
         Ok(listed)
     }

@@ -32,7 +32,10 @@ impl LogState {
             let (batch, rest) = batches.split_at(header.size_bytes());
             batches = rest;
             if (self.offset.0..end.0).contains(&header.last_offset()) {
-                let marker = header.is_control().then(|| TransactionMarker::decode(batch)).flatten();
+                let marker = header
+                    .is_control()
+                    .then(|| TransactionMarker::decode(batch))
+                    .flatten();
                 producer_recovery::apply(&mut producers, &header, marker);
             }
         }
@@ -50,7 +53,10 @@ impl PartitionLog {
             Err(error) => error.kind() == io::ErrorKind::NotFound,
         };
         if self.reader.has_remote_records() && is_lost(first.read_snapshot()) {
-            self.reader.remote.lacks_first_snapshot.store(true, Ordering::Release);
+            self.reader
+                .remote
+                .lacks_first_snapshot
+                .store(true, Ordering::Release);
         }
     }
 
@@ -77,10 +83,15 @@ impl PartitionLog {
                 self.correct_producers(&segments[1..], producers)?;
             }
             // Last, so that the next start notices the loss again after a crash.
-            self.folder.disk.replace_file(&self.folder.file(state.offset, "snapshot"), &snapshot)?;
+            self.folder
+                .disk
+                .replace_file(&self.folder.file(state.offset, "snapshot"), &snapshot)?;
         }
         self.note_synced_segments();
-        self.reader.remote.lacks_first_snapshot.store(false, Ordering::Release);
+        self.reader
+            .remote
+            .lacks_first_snapshot
+            .store(false, Ordering::Release);
         tracing::info!(
             topic_partition = %self.topic_partition,
             offset = state.offset.0,

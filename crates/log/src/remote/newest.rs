@@ -26,10 +26,14 @@ pub(crate) struct NewestRemote {
 impl NewestRemote {
     /// `None` if the file is missing or damaged.
     pub(crate) fn read(folder: &Folder) -> io::Result<Option<Self>> {
-        let lines = checkpoint::read_checked(&*folder.disk, &folder.path.join(NEWEST_FILE))?.unwrap_or_default();
+        let lines = checkpoint::read_checked(&*folder.disk, &folder.path.join(NEWEST_FILE))?
+            .unwrap_or_default();
         let parse = |line: &String| {
             let (end, timestamp) = line.split_once(' ')?;
-            Some(Self { end: Offset(end.parse().ok()?), timestamp: timestamp.parse().ok()? })
+            Some(Self {
+                end: Offset(end.parse().ok()?),
+                timestamp: timestamp.parse().ok()?,
+            })
         };
         Ok(lines.first().and_then(parse))
     }
@@ -41,13 +45,19 @@ impl LogReader {
         if !self.was_tiered() || self.log_start_offset() >= local_base {
             return Some(-1);
         }
-        self.remote.newest.lock().as_ref().filter(|newest| newest.end == local_base).map(|newest| newest.timestamp)
+        self.remote
+            .newest
+            .lock()
+            .as_ref()
+            .filter(|newest| newest.end == local_base)
+            .map(|newest| newest.timestamp)
     }
 
     /// Whether every search by time needs the bucket until [`PartitionLog::note_newest_remote`].
     #[must_use]
     pub fn lacks_newest_remote(&self) -> bool {
-        self.remote_timestamp_max(self.first_base_offset()).is_none()
+        self.remote_timestamp_max(self.first_base_offset())
+            .is_none()
     }
 }
 
@@ -59,7 +69,11 @@ impl PartitionLog {
     pub fn note_newest_remote(&mut self, end: Offset, timestamp: i64) -> io::Result<()> {
         *self.reader.remote.newest.lock() = Some(Box::new(NewestRemote { end, timestamp }));
         let bytes = checkpoint::encode_checked(vec![format!("{end} {timestamp}")]);
-        match self.folder.disk.replace_file(&self.folder.path.join(NEWEST_FILE), &bytes) {
+        match self
+            .folder
+            .disk
+            .replace_file(&self.folder.path.join(NEWEST_FILE), &bytes)
+        {
             Err(error) if Fault::of(&error) == Fault::Shortage => Ok(()),
             written => written,
         }
@@ -67,13 +81,25 @@ impl PartitionLog {
 
     /// Notes that the oldest segments are about to be left to the bucket. Blocks.
     pub(crate) fn note_leaving(&mut self, leaving: &[Arc<Segment>]) -> io::Result<()> {
-        let Some((first, last)) = leaving.first().zip(leaving.last()) else { return Ok(()) };
-        // The timestamps in a hole are unknown.
-        let has_hole = self.reader.known_damage().has_hole_in(&(first.base_offset()..last.next_offset()));
-        let Some(before) = self.reader.remote_timestamp_max(first.base_offset()).filter(|_| !has_hole) else {
+        let Some((first, last)) = leaving.first().zip(leaving.last()) else {
             return Ok(());
         };
-        let timestamp = leaving.iter().map(|segment| segment.max_timestamp().0).fold(before, i64::max);
+        // The timestamps in a hole are unknown.
+        let has_hole = self
+            .reader
+            .known_damage()
+            .has_hole_in(&(first.base_offset()..last.next_offset()));
+        let Some(before) = self
+            .reader
+            .remote_timestamp_max(first.base_offset())
+            .filter(|_| !has_hole)
+        else {
+            return Ok(());
+        };
+        let timestamp = leaving
+            .iter()
+            .map(|segment| segment.max_timestamp().0)
+            .fold(before, i64::max);
         self.note_newest_remote(last.next_offset(), timestamp)
     }
 }

@@ -16,7 +16,10 @@ use crate::waiting::Waiting;
 
 impl LogReader {
     pub(crate) fn remote_log(&self) -> Result<&Arc<dyn RemoteLog>, RemoteError> {
-        self.remote.log.get().ok_or_else(|| RemoteError::Unavailable("remote storage is not ready".into()))
+        self.remote
+            .log
+            .get()
+            .ok_or_else(|| RemoteError::Unavailable("remote storage is not ready".into()))
     }
 
     /// The error of reading a chunk's file. The bucket has the original, so it says nothing about the log.
@@ -40,7 +43,11 @@ impl LogReader {
         while offset < local_base.min(wanted.upper_bound) {
             let (chunk, end) = self.remote_log()?.chunk(offset, local_base)?;
             let end = end.min(wanted.upper_bound);
-            let find = |at| chunk.find(at, i64::MIN, wanted.waiting).map_err(|error| self.chunk_error(&chunk, error));
+            let find = |at| {
+                chunk
+                    .find(at, i64::MIN, wanted.waiting)
+                    .map_err(|error| self.chunk_error(&chunk, error))
+            };
             if let Some(batch) = find(offset)?.filter(|batch| batch.base_offset < end) {
                 let limit = find(end)?.map_or(chunk.size_bytes, |bound| bound.position);
                 let slice = LogSlice {
@@ -64,16 +71,27 @@ impl LogReader {
     /// While the records are being downloaded, or the bucket fails.
     pub fn read_uploaded(&self, offset: Offset, max_bytes: usize) -> Result<Bytes, ReadError> {
         let remote = self.remote.log.get().filter(|_| self.was_tiered());
-        let Some(chunk) = remote.map(|remote| remote.uploaded_chunk(offset)).transpose()?.flatten() else {
+        let Some(chunk) = remote
+            .map(|remote| remote.uploaded_chunk(offset))
+            .transpose()?
+            .flatten()
+        else {
             return Ok(Bytes::new());
         };
         let failed = |error| self.chunk_error(&chunk, error);
-        let Some(batch) = chunk.find(offset, i64::MIN, Waiting::ForDisk).map_err(failed)? else {
+        let Some(batch) = chunk
+            .find(offset, i64::MIN, Waiting::ForDisk)
+            .map_err(failed)?
+        else {
             return Ok(Bytes::new());
         };
         let left = usize::try_from(chunk.size_bytes - batch.position).unwrap_or(usize::MAX);
         let size_bytes = max_bytes.max(batch.size_bytes()).min(left);
-        Ok(chunk.file.read_region(batch.position, size_bytes).map_err(failed)?.into())
+        Ok(chunk
+            .file
+            .read_region(batch.position, size_bytes)
+            .map_err(failed)?
+            .into())
     }
 
     /// The aborted transactions with records in `range`, which lies before `segments`, the whole local log.
@@ -84,12 +102,20 @@ impl LogReader {
         waiting: Waiting,
     ) -> Result<Vec<AbortedTransaction>, ReadError> {
         let mut found = Vec::new();
-        if !self.remote_log()?.find_aborted(range, segments[0].base_offset(), &mut found)? {
+        if !self
+            .remote_log()?
+            .find_aborted(range, segments[0].base_offset(), &mut found)?
+        {
             if self.lacks_first_snapshot() {
-                return Err(RemoteError::Unavailable("a lost producer snapshot is being restored".into()).into());
+                return Err(RemoteError::Unavailable(
+                    "a lost producer snapshot is being restored".into(),
+                )
+                .into());
             }
             let active = &segments[segments.len() - 1];
-            active.check_unlocked(waiting).map_err(ReadError::of(active))?;
+            active
+                .check_unlocked(waiting)
+                .map_err(ReadError::of(active))?;
             found.extend(read_aborted(segments, range, waiting)?);
         }
         Ok(found)
@@ -106,10 +132,16 @@ impl LogReader {
             let (chunk, end) = remote.chunk(offset, offsets.end)?;
             let failed = |error| self.chunk_error(&chunk, error);
             from = end;
-            let batch = chunk.find(offset, timestamp, Waiting::ForDisk).map_err(failed)?;
+            let batch = chunk
+                .find(offset, timestamp, Waiting::ForDisk)
+                .map_err(failed)?;
             if let Some(batch) = batch.filter(|batch| batch.base_offset < end) {
-                let bytes = chunk.file.read_region(batch.position, batch.size_bytes()).map_err(failed)?;
-                let found = record_from_timestamp(&bytes, offsets.start, timestamp).map_err(failed)?;
+                let bytes = chunk
+                    .file
+                    .read_region(batch.position, batch.size_bytes())
+                    .map_err(failed)?;
+                let found =
+                    record_from_timestamp(&bytes, offsets.start, timestamp).map_err(failed)?;
                 if found.is_some() {
                     return Ok(found);
                 }
@@ -124,7 +156,10 @@ impl LogReader {
     ///
     /// # Errors
     /// While the indexes are not at hand.
-    pub fn next_remote_record(&self, offset: Offset) -> Result<ControlFlow<(Offset, i64), Offset>, RemoteError> {
+    pub fn next_remote_record(
+        &self,
+        offset: Offset,
+    ) -> Result<ControlFlow<(Offset, i64), Offset>, RemoteError> {
         let local_base = self.first_base_offset();
         Ok(self
             .remote_log()?

@@ -39,7 +39,11 @@ pub struct LogState {
 impl LogState {
     pub(super) fn producers(&self) -> Option<ProducerStates> {
         let bytes = &self.producer_snapshot;
-        if bytes.is_empty() { Some(ProducerStates::default()) } else { producer_snapshot::decode(bytes) }
+        if bytes.is_empty() {
+            Some(ProducerStates::default())
+        } else {
+            producer_snapshot::decode(bytes)
+        }
     }
 
     /// Whether a log can continue with it.
@@ -57,22 +61,33 @@ pub(crate) fn read_start(folder: &Folder) -> io::Result<Offset> {
             tracing::warn!(%error, consequence, "a file is damaged");
             Ok(Offset(0))
         }
-        lines => Ok(Offset(lines?.iter().map(|line| line.parse().unwrap_or(0)).min().unwrap_or(0).max(0))),
+        lines => Ok(Offset(
+            lines?
+                .iter()
+                .map(|line| line.parse().unwrap_or(0))
+                .min()
+                .unwrap_or(0)
+                .max(0),
+        )),
     }
 }
 
 /// Writes a lost [`START_FILE`] again if the leader epochs begin before the first segment. Returns whether they do.
 pub(crate) fn rebuild_start(folder: &Folder, local_base: Offset) -> io::Result<bool> {
     let epochs = LeaderEpochs::open(Arc::clone(&folder.disk), &folder.path);
-    let start = epochs.ok().and_then(|epochs| Some(epochs.entries().first()?.1)).filter(|start| *start < local_base);
+    let start = epochs
+        .ok()
+        .and_then(|epochs| Some(epochs.entries().first()?.1))
+        .filter(|start| *start < local_base);
     start.map_or(Ok(false), |start| write_start(folder, start).map(|()| true))
 }
 
 /// Replaces the [`START_FILE`] durably. It has the offset twice, so that a damaged digit cannot raise it.
 pub(crate) fn write_start(folder: &Folder, start: Offset) -> io::Result<()> {
-    folder
-        .disk
-        .replace_file(&folder.path.join(START_FILE), &checkpoint::encode(&[start.to_string(), start.to_string()]))
+    folder.disk.replace_file(
+        &folder.path.join(START_FILE),
+        &checkpoint::encode(&[start.to_string(), start.to_string()]),
+    )
 }
 
 impl PartitionLog {
@@ -83,7 +98,10 @@ impl PartitionLog {
     pub fn begin_tiering(&mut self) -> io::Result<()> {
         if !self.reader.was_tiered() && !self.reader.is_unconfirmed() {
             write_start(&self.folder, self.reader.log_start_offset())?;
-            self.reader.remote.has_start_file.store(true, Ordering::Release);
+            self.reader
+                .remote
+                .has_start_file
+                .store(true, Ordering::Release);
         }
         Ok(())
     }
@@ -94,13 +112,17 @@ impl PartitionLog {
     /// The disk's error.
     pub fn state_before(&self, offset: Offset) -> io::Result<LogState> {
         let segments = self.reader.segments.load();
-        let segments = &segments[..segments.partition_point(|segment| segment.base_offset() <= offset).max(1)];
+        let segments = &segments[..segments
+            .partition_point(|segment| segment.base_offset() <= offset)
+            .max(1)];
         let offset = segments[segments.len() - 1].base_offset();
         Ok(LogState {
             log_start_offset: self.reader.log_start_offset().min(offset),
             offset,
             epochs: self.reader.leader_epochs(),
-            producer_snapshot: producer_snapshot::encode(&producer_recovery::before_last(segments)?),
+            producer_snapshot: producer_snapshot::encode(&producer_recovery::before_last(
+                segments,
+            )?),
         })
     }
 
@@ -109,8 +131,13 @@ impl PartitionLog {
     /// # Errors
     /// The disk's error.
     pub fn begin_restoring(&mut self) -> io::Result<()> {
-        self.folder.disk.replace_file(&self.folder.path.join(RESTORING_FILE), b"")?;
-        self.reader.remote.is_half_restored.store(true, Ordering::Release);
+        self.folder
+            .disk
+            .replace_file(&self.folder.path.join(RESTORING_FILE), b"")?;
+        self.reader
+            .remote
+            .is_half_restored
+            .store(true, Ordering::Release);
         Ok(())
     }
 
@@ -120,9 +147,13 @@ impl PartitionLog {
     /// The disk's error.
     pub fn end_restoring(&mut self) -> io::Result<()> {
         if self.reader.is_half_restored() {
-            self.folder.remove_if_there(&self.folder.path.join(RESTORING_FILE))?;
+            self.folder
+                .remove_if_there(&self.folder.path.join(RESTORING_FILE))?;
             self.folder.sync()?;
-            self.reader.remote.is_half_restored.store(false, Ordering::Release);
+            self.reader
+                .remote
+                .is_half_restored
+                .store(false, Ordering::Release);
         }
         Ok(())
     }
@@ -132,7 +163,11 @@ impl PartitionLog {
     /// # Errors
     /// The disk's error, after which the log must be reopened, or that `state` is not valid.
     pub fn restart_after(&mut self, state: &LogState, now_ms: i64) -> io::Result<()> {
-        self.restart_with(state, Some(&state.producers().ok_or(io::ErrorKind::InvalidData)?), now_ms)
+        self.restart_with(
+            state,
+            Some(&state.producers().ok_or(io::ErrorKind::InvalidData)?),
+            now_ms,
+        )
     }
 
     /// Deletes all local records, and continues at `offset`, where a remote batch begins. The producers there follow
@@ -141,39 +176,88 @@ impl PartitionLog {
     /// # Errors
     /// The disk's error, after which the log must be reopened.
     pub fn restart_among_remote(&mut self, offset: Offset, now_ms: i64) -> io::Result<()> {
-        let (log_start_offset, epochs) = (self.reader.log_start_offset(), self.reader.leader_epochs());
-        self.restart_with(&LogState { log_start_offset, offset, epochs, producer_snapshot: Bytes::new() }, None, now_ms)
+        let (log_start_offset, epochs) =
+            (self.reader.log_start_offset(), self.reader.leader_epochs());
+        self.restart_with(
+            &LogState {
+                log_start_offset,
+                offset,
+                epochs,
+                producer_snapshot: Bytes::new(),
+            },
+            None,
+            now_ms,
+        )
     }
 
-    fn restart_with(&mut self, state: &LogState, producers: Option<&ProducerStates>, now_ms: i64) -> io::Result<()> {
+    fn restart_with(
+        &mut self,
+        state: &LogState,
+        producers: Option<&ProducerStates>,
+        now_ms: i64,
+    ) -> io::Result<()> {
         let offset = state.offset;
         self.remove_content()?;
         // An old segment must not reappear beside the new epochs.
         self.folder.sync()?;
-        let earlier = state.epochs.iter().copied().filter(|(_, start)| *start < offset);
+        let earlier = state
+            .epochs
+            .iter()
+            .copied()
+            .filter(|(_, start)| *start < offset);
         let epochs = self.reader.change_epochs(|epochs| {
             epochs.replace(earlier)?;
             epochs.file_to_sync()
         })?;
-        let epochs = epochs.map(|path| self.folder.disk.open(&path, OpenMode::Read)).transpose()?;
-        let snapshot = producers.map(|it| producer_snapshot::write(&self.folder, offset, it)).transpose()?.flatten();
-        epochs.iter().chain(&snapshot).try_for_each(|file| file.sync())?;
+        let epochs = epochs
+            .map(|path| self.folder.disk.open(&path, OpenMode::Read))
+            .transpose()?;
+        let snapshot = producers
+            .map(|it| producer_snapshot::write(&self.folder, offset, it))
+            .transpose()?
+            .flatten();
+        epochs
+            .iter()
+            .chain(&snapshot)
+            .try_for_each(|file| file.sync())?;
         write_start(&self.folder, state.log_start_offset)?;
         // This decides: a start that finds no segment discards the other files.
-        self.folder.disk.replace_file(&self.folder.file(offset, "log"), &[])?;
+        self.folder
+            .disk
+            .replace_file(&self.folder.file(offset, "log"), &[])?;
         let offsets = offset..Offset(i64::MAX);
-        let (segment, _) =
-            Segment::recover(&self.folder, offsets, offset, self.index_bytes(), self.index_interval_bytes(), now_ms)?;
+        let (segment, _) = Segment::recover(
+            &self.folder,
+            offsets,
+            offset,
+            self.index_bytes(),
+            self.index_interval_bytes(),
+            now_ms,
+        )?;
         self.forget_content(offset);
         self.names_changed = true;
         self.reader.cleaned_end.store(0, Ordering::Release);
-        self.reader.first_open_transaction.store(0, Ordering::Release);
-        self.reader.remote.has_start_file.store(true, Ordering::Release);
-        self.reader.remote.lacks_first_snapshot.store(producers.is_none(), Ordering::Release);
+        self.reader
+            .first_open_transaction
+            .store(0, Ordering::Release);
+        self.reader
+            .remote
+            .has_start_file
+            .store(true, Ordering::Release);
+        self.reader
+            .remote
+            .lacks_first_snapshot
+            .store(producers.is_none(), Ordering::Release);
         self.reader.confirm();
-        self.reader.segments.store(Arc::new(vec![Arc::new(segment)]));
-        self.reader.log_start_offset.store(state.log_start_offset.0, Ordering::Release);
-        self.reader.log_end_offset.store(offset.0, Ordering::Release);
+        self.reader
+            .segments
+            .store(Arc::new(vec![Arc::new(segment)]));
+        self.reader
+            .log_start_offset
+            .store(state.log_start_offset.0, Ordering::Release);
+        self.reader
+            .log_end_offset
+            .store(offset.0, Ordering::Release);
         self.rebuild_producers(offset)
     }
 }

@@ -102,17 +102,37 @@ impl PartitionLog {
     #[must_use]
     pub fn snapshot(&self) -> LogSnapshot {
         let segments = self.reader.segments.load_full();
-        LogSnapshot { segments, start: self.reader.local_log_start_offset(), cut: self.cut() }
+        LogSnapshot {
+            segments,
+            start: self.reader.local_log_start_offset(),
+            cut: self.cut(),
+        }
     }
 }
 
 impl LogReader {
     /// The rest of the segment that covers `offset`, up to `end` at most. `None` if that is empty or not local.
-    fn part_of(&self, segments: Arc<Vec<Arc<Segment>>>, offset: Offset, end: Offset) -> Option<SegmentPart> {
-        let at = segments.partition_point(|segment| segment.base_offset() <= offset).checked_sub(1)?;
-        let offsets = offset..segments.get(at + 1).map_or(end, |next| next.base_offset().min(end));
+    fn part_of(
+        &self,
+        segments: Arc<Vec<Arc<Segment>>>,
+        offset: Offset,
+        end: Offset,
+    ) -> Option<SegmentPart> {
+        let at = segments
+            .partition_point(|segment| segment.base_offset() <= offset)
+            .checked_sub(1)?;
+        let offsets = offset
+            ..segments
+                .get(at + 1)
+                .map_or(end, |next| next.base_offset().min(end));
         let is_damaged = self.has_unreadable_in(&offsets);
-        (!offsets.is_empty()).then_some(SegmentPart { segments, at, offsets, is_damaged, cut: None })
+        (!offsets.is_empty()).then_some(SegmentPart {
+            segments,
+            at,
+            offsets,
+            is_damaged,
+            cut: None,
+        })
     }
 
     /// The first segment's share of `offsets`, which end at a batch. `None` if that is empty or not local.
@@ -124,7 +144,8 @@ impl LogReader {
     /// Like [`Self::segment_part`], from `offset` up to a cut.
     #[must_use]
     pub fn part_before(&self, offset: Offset, cut: &LogCut) -> Option<SegmentPart> {
-        self.segment_part(offset..cut.offset).map(|part| part.ending_at(cut))
+        self.segment_part(offset..cut.offset)
+            .map(|part| part.ending_at(cut))
     }
 
     /// Like [`Self::part_before`], among the segments of a snapshot.
@@ -137,7 +158,10 @@ impl LogReader {
     /// Whether the log still has the segment of a part. Otherwise, its files may be gone.
     #[must_use]
     pub fn has_segment_of(&self, part: &SegmentPart) -> bool {
-        self.segments.load().iter().any(|segment| Arc::ptr_eq(segment, &part.segments[part.at]))
+        self.segments
+            .load()
+            .iter()
+            .any(|segment| Arc::ptr_eq(segment, &part.segments[part.at]))
     }
 
     /// The segment that covers `offset`, from there on. `None` unless it is local and sealed.
@@ -158,7 +182,8 @@ impl LogReader {
                 break;
             }
             let count_from = |first: Offset| u128::from(end.0.abs_diff(first.0));
-            let part = u128::from(segment.size_bytes()) * count_from(offset.max(base)) / count_from(base).max(1);
+            let part = u128::from(segment.size_bytes()) * count_from(offset.max(base))
+                / count_from(base).max(1);
             let size_bytes = u64::try_from(part).unwrap_or(0);
             tail.size_bytes += size_bytes;
             tail.sealed_segments = newer_count;
@@ -171,8 +196,11 @@ impl LogReader {
     #[must_use]
     pub fn timestamp_at(&self, offset: Offset) -> Option<i64> {
         let segments = self.segments.load();
-        let segment = segments.iter().find(|segment| segment.next_offset() > offset)?;
-        Some(segment.find(offset, Waiting::ForDisk).ok()??.max_timestamp).filter(|timestamp| *timestamp >= 0)
+        let segment = segments
+            .iter()
+            .find(|segment| segment.next_offset() > offset)?;
+        Some(segment.find(offset, Waiting::ForDisk).ok()??.max_timestamp)
+            .filter(|timestamp| *timestamp >= 0)
     }
 }
 
@@ -182,7 +210,10 @@ impl SegmentPart {
     }
 
     fn ending_at(self, cut: &LogCut) -> Self {
-        Self { cut: (self.offsets.end == cut.offset).then(|| cut.clone()), ..self }
+        Self {
+            cut: (self.offsets.end == cut.offset).then(|| cut.clone()),
+            ..self
+        }
     }
 
     /// Whether its segment is sealed, and has been synced.
@@ -196,7 +227,9 @@ impl SegmentPart {
     /// # Errors
     /// The disk's error.
     pub fn newest_ms(&self) -> Result<i64, ReadError> {
-        self.segment().newest_ms().map_err(ReadError::of(self.segment()))
+        self.segment()
+            .newest_ms()
+            .map_err(ReadError::of(self.segment()))
     }
 
     /// Reads the batches from `offset` on that fit into `max_bytes`, and at least one if there is any. Blocks.
@@ -204,22 +237,32 @@ impl SegmentPart {
     /// # Errors
     /// The disk's error, or that a batch is damaged.
     pub fn chunk(&self, offset: Offset, max_bytes: usize) -> Result<ChunkContent, ReadError> {
-        self.read_chunk(offset, max_bytes).map_err(ReadError::of(self.segment()))
+        self.read_chunk(offset, max_bytes)
+            .map_err(ReadError::of(self.segment()))
     }
 
     fn read_chunk(&self, offset: Offset, max_bytes: usize) -> io::Result<ChunkContent> {
         let segment = self.segment();
         if self.is_damaged {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the segment is damaged, and awaits its repair"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the segment is damaged, and awaits its repair",
+            ));
         }
         // In this order, because the segment may grow.
         let size_bytes = segment.size_bytes();
         let behind = segment.find(self.offsets.end, Waiting::ForDisk)?;
         if behind.is_some_and(|batch| batch.base_offset < self.offsets.end) {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "a batch reaches beyond the end of the upload"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "a batch reaches beyond the end of the upload",
+            ));
         }
         let end_position = behind.map_or(size_bytes, |batch| batch.position);
-        let Some(first) = segment.find(offset, Waiting::ForDisk)?.filter(|first| first.position < end_position) else {
+        let Some(first) = segment
+            .find(offset, Waiting::ForDisk)?
+            .filter(|first| first.position < end_position)
+        else {
             return Ok(ChunkContent {
                 bytes: Bytes::new(),
                 end_offset: self.offsets.end,
@@ -229,35 +272,55 @@ impl SegmentPart {
             });
         };
         let left = usize::try_from(end_position - first.position).unwrap_or(usize::MAX);
-        let bytes = segment.file()?.read_region(first.position, max_bytes.max(first.size_bytes()).min(left))?;
+        let bytes = segment
+            .file()?
+            .read_region(first.position, max_bytes.max(first.size_bytes()).min(left))?;
         let (mut size, mut end, mut max_timestamp) = (0, segment.base_offset(), -1);
         let damaged = |size: usize| {
             let position = first.position + size as u64;
-            io::Error::new(io::ErrorKind::InvalidData, format!("the batch at byte {position} is damaged"))
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("the batch at byte {position} is damaged"),
+            )
         };
         // The checksum does not cover the base offset.
         let continues = |header: &BatchHeader, end: Offset| {
-            (end.0..self.offsets.end.0).contains(&header.base_offset) && header.last_offset() < self.offsets.end.0
+            (end.0..self.offsets.end.0).contains(&header.base_offset)
+                && header.last_offset() < self.offsets.end.0
         };
         for header in batch_headers(&bytes) {
             if !continues(&header, end) || !crc_is_right(&bytes[size..size + header.size_bytes()]) {
                 return Err(damaged(size));
             }
             size += header.size_bytes();
-            (end, max_timestamp) = (Offset(header.last_offset() + 1), max_timestamp.max(header.max_timestamp));
+            (end, max_timestamp) = (
+                Offset(header.last_offset() + 1),
+                max_timestamp.max(header.max_timestamp),
+            );
         }
         let has_gap = has_gap(&bytes[..size], offset) || (size == left && end < self.offsets.end);
         if size == left {
             end = self.offsets.end;
         } else {
             // The next chunk is found by its offset, and that search passes over damaged batches.
-            let (next, position) = (segment.find(end, Waiting::ForDisk)?, first.position + size as u64);
-            if end <= offset || next.is_none_or(|next| next.position != position || next.base_offset < end) {
+            let (next, position) = (
+                segment.find(end, Waiting::ForDisk)?,
+                first.position + size as u64,
+            );
+            if end <= offset
+                || next.is_none_or(|next| next.position != position || next.base_offset < end)
+            {
                 return Err(damaged(size));
             }
         }
         let data_end = self.data_end(&bytes[..size], offset..end)?;
-        Ok(ChunkContent { bytes: Bytes::from(bytes).slice(..size), end_offset: end, data_end, max_timestamp, has_gap })
+        Ok(ChunkContent {
+            bytes: Bytes::from(bytes).slice(..size),
+            end_offset: end,
+            data_end,
+            max_timestamp,
+            has_gap,
+        })
     }
 
     fn data_end(&self, batches: &[u8], offsets: Range<Offset>) -> io::Result<Offset> {
@@ -267,14 +330,18 @@ impl SegmentPart {
             aborted.sort_unstable_by_key(|it| (it.producer_id, it.last_offset));
         }
         let is_aborted = |header: &BatchHeader| {
-            let next = aborted
-                .partition_point(|it| (it.producer_id.0, it.last_offset.0) < (header.producer_id, header.base_offset));
-            aborted
-                .get(next)
-                .is_some_and(|it| it.producer_id.0 == header.producer_id && it.first_offset.0 <= header.base_offset)
+            let next = aborted.partition_point(|it| {
+                (it.producer_id.0, it.last_offset.0) < (header.producer_id, header.base_offset)
+            });
+            aborted.get(next).is_some_and(|it| {
+                it.producer_id.0 == header.producer_id && it.first_offset.0 <= header.base_offset
+            })
         };
-        let data = batch_headers(batches).filter(|it| !it.is_control() && it.record_count > 0 && !is_aborted(it));
-        Ok(data.last().map_or(offsets.start, |header| Offset(header.last_offset() + 1)))
+        let data = batch_headers(batches)
+            .filter(|it| !it.is_control() && it.record_count > 0 && !is_aborted(it));
+        Ok(data
+            .last()
+            .map_or(offsets.start, |header| Offset(header.last_offset() + 1)))
     }
 
     /// Reads what follows from its batches. Blocks.
@@ -284,19 +351,36 @@ impl SegmentPart {
     pub fn end(&self) -> Result<SegmentEnd, ReadError> {
         let (failed, mut aborted) = (ReadError::of(self.segment()), Vec::new());
         let markers = self.offsets.start..Offset(i64::MAX);
-        self.segment().find_aborted(&markers, Waiting::ForDisk, &mut aborted).map_err(&failed)?;
+        self.segment()
+            .find_aborted(&markers, Waiting::ForDisk, &mut aborted)
+            .map_err(&failed)?;
         aborted.retain(|transaction| transaction.last_offset < self.offsets.end);
-        if let Some(LogCut { last_stable_offset, producer_snapshot, .. }) = self.cut.clone() {
-            return Ok(SegmentEnd { aborted, last_stable_offset, producer_snapshot });
+        if let Some(LogCut {
+            last_stable_offset,
+            producer_snapshot,
+            ..
+        }) = self.cut.clone()
+        {
+            return Ok(SegmentEnd {
+                aborted,
+                last_stable_offset,
+                producer_snapshot,
+            });
         }
-        let producers = match self.segments.get(self.at + 1).filter(|next| next.base_offset() == self.offsets.end) {
+        let producers = match self
+            .segments
+            .get(self.at + 1)
+            .filter(|next| next.base_offset() == self.offsets.end)
+        {
             Some(_) => producer_recovery::before_last(&self.segments[..=self.at + 1]),
             None => producer_recovery::at(&self.segments[..=self.at], self.offsets.end),
         };
         let producers = producers.map_err(&failed)?;
         Ok(SegmentEnd {
             aborted,
-            last_stable_offset: producers.first_open_transaction().unwrap_or(self.offsets.end),
+            last_stable_offset: producers
+                .first_open_transaction()
+                .unwrap_or(self.offsets.end),
             producer_snapshot: producer_snapshot::encode(&producers),
         })
     }

@@ -46,7 +46,12 @@ impl From<ScanError> for io::Error {
 impl Segment {
     /// Starts reading the batches in order.
     pub(crate) fn walk(&self) -> io::Result<BatchWalk> {
-        Ok(BatchWalk::new(self.file()?, 0, self.size_bytes(), SWEEP_BYTES))
+        Ok(BatchWalk::new(
+            self.file()?,
+            0,
+            self.size_bytes(),
+            SWEEP_BYTES,
+        ))
     }
 
     /// Returns the largest timestamp of the first batch, or -1 if there is none.
@@ -59,24 +64,39 @@ impl Segment {
     }
 
     /// Returns the first batch whose last offset is at least `offset`.
-    pub(crate) fn find(&self, offset: Offset, waiting: Waiting) -> io::Result<Option<BatchPosition>> {
+    pub(crate) fn find(
+        &self,
+        offset: Offset,
+        waiting: Waiting,
+    ) -> io::Result<Option<BatchPosition>> {
         if offset >= self.next_offset() {
             return Ok(None);
         }
         let (before, behind, is_intact) = {
             let inner = self.inner.read();
-            if inner.tail.front().is_some_and(|first| first.base_offset <= offset) {
-                let at = inner.tail.partition_point(|batch| batch.last_offset < offset);
+            if inner
+                .tail
+                .front()
+                .is_some_and(|first| first.base_offset <= offset)
+            {
+                let at = inner
+                    .tail
+                    .partition_point(|batch| batch.last_offset < offset);
                 return Ok(inner.tail.get(at).copied());
             }
-            let relative = offset.0.saturating_sub(self.base_offset.0).clamp(0, RELATIVE_MAX);
-            let (before, behind) =
-                inner.index.positions_around(u32::try_from(relative).expect("31 bits fit"), waiting)?;
+            let relative = offset
+                .0
+                .saturating_sub(self.base_offset.0)
+                .clamp(0, RELATIVE_MAX);
+            let (before, behind) = inner
+                .index
+                .positions_around(u32::try_from(relative).expect("31 bits fit"), waiting)?;
             (before, behind, inner.corrupt.is_none())
         };
         // Large batches are all indexed, so `offset` is often in the batch of the next index entry. For a reader that
         // continues where it stopped, a single read is enough.
-        if let Some(behind) = behind.filter(|behind| behind.saturating_sub(before) >= LARGE_GAP_BYTES)
+        if let Some(behind) =
+            behind.filter(|behind| behind.saturating_sub(before) >= LARGE_GAP_BYTES)
             && let Some(batch) = self.batch_at(u64::from(behind), waiting)?
             && (batch.base_offset..=batch.last_offset).contains(&offset)
         {
@@ -88,16 +108,28 @@ impl Segment {
                 last_passed = Some(*batch);
             }
             // An entry points to the batch with its offset, unless that has been skipped.
-            if std::mem::take(&mut is_first) && before > 0 && is_intact && batch.base_offset > offset {
+            if std::mem::take(&mut is_first)
+                && before > 0
+                && is_intact
+                && batch.base_offset > offset
+            {
                 return Err(IndexDamage);
             }
             Ok(batch.last_offset >= offset)
         };
         let mut found = self.scan(u64::from(before), offset, waiting, wanted);
-        let is_gap = found.as_ref().is_ok_and(|found| found.is_none_or(|batch| batch.base_offset > offset));
-        let scan_from = |position| self.scan(position, offset, waiting, |batch| Ok(batch.last_offset >= offset));
+        let is_gap = found
+            .as_ref()
+            .is_ok_and(|found| found.is_none_or(|batch| batch.base_offset > offset));
+        let scan_from = |position| {
+            self.scan(position, offset, waiting, |batch| {
+                Ok(batch.last_offset >= offset)
+            })
+        };
         // Whether the batch before a gap has a lowered offset shows only beside its own predecessor.
-        if let Some(first) = last_passed.filter(|batch| is_gap && before > 0 && batch.position == u64::from(before)) {
+        if let Some(first) =
+            last_passed.filter(|batch| is_gap && before > 0 && batch.position == u64::from(before))
+        {
             found = scan_from(self.indexed_before(first.base_offset, waiting)?);
         }
         match found {
@@ -115,7 +147,11 @@ impl Segment {
     }
 
     fn indexed_before(&self, offset: Offset, waiting: Waiting) -> io::Result<u64> {
-        let last = offset.0.saturating_sub(self.base_offset.0).saturating_sub(1).clamp(0, RELATIVE_MAX);
+        let last = offset
+            .0
+            .saturating_sub(self.base_offset.0)
+            .saturating_sub(1)
+            .clamp(0, RELATIVE_MAX);
         let last = u32::try_from(last).expect("31 bits fit");
         let (position, _) = self.inner.read().index.positions_around(last, waiting)?;
         Ok(position.into())
@@ -124,22 +160,41 @@ impl Segment {
     /// Returns the position at which the first corrupt bytes after `position` begin, or else the largest one.
     pub(crate) fn intact_end(&self, position: u64) -> u64 {
         let inner = self.inner.read();
-        let mut starts = inner.corrupt.as_deref().unwrap_or_default().iter().map(|place| place.bytes.start);
+        let mut starts = inner
+            .corrupt
+            .as_deref()
+            .unwrap_or_default()
+            .iter()
+            .map(|place| place.bytes.start);
         starts.find(|start| *start >= position).unwrap_or(u64::MAX)
     }
 
     /// Calls `visit` with the batches from `position` on, until it returns false. Returns false without a call if their
     /// positions are not in memory.
-    pub(crate) fn visit_recent_batches(&self, position: u64, visit: impl FnMut(&BatchPosition) -> bool) -> bool {
+    pub(crate) fn visit_recent_batches(
+        &self,
+        position: u64,
+        visit: impl FnMut(&BatchPosition) -> bool,
+    ) -> bool {
         let inner = self.inner.read();
-        let Ok(first) = inner.tail.binary_search_by_key(&position, |batch| batch.position) else { return false };
+        let Ok(first) = inner
+            .tail
+            .binary_search_by_key(&position, |batch| batch.position)
+        else {
+            return false;
+        };
         inner.tail.range(first..).all(visit);
         true
     }
 
     /// Returns the first batch with a timestamp of at least `timestamp` whose last offset is at least `offset`. Blocks.
-    pub(crate) fn find_timestamp(&self, timestamp: i64, offset: Offset) -> io::Result<Option<BatchPosition>> {
-        let matches = |batch: &BatchPosition| batch.max_timestamp >= timestamp && batch.last_offset >= offset;
+    pub(crate) fn find_timestamp(
+        &self,
+        timestamp: i64,
+        offset: Offset,
+    ) -> io::Result<Option<BatchPosition>> {
+        let matches =
+            |batch: &BatchPosition| batch.max_timestamp >= timestamp && batch.last_offset >= offset;
         let (start, mut entry) = self.inner.read().index.before_time(timestamp)?;
         let wanted = |batch: &BatchPosition| {
             if let Some((latest, relative)) = entry
@@ -168,7 +223,9 @@ impl Segment {
         let corrupt = self.inner.read().corrupt.clone();
         let walk = BatchWalk::new(self.file()?, position, self.size_bytes(), LOOKUP_BYTES);
         let mut walk = walk.waiting(waiting).skipping(corrupt);
-        Ok(walk.header()?.map(|header| BatchPosition::new(&header, walk.position())))
+        Ok(walk
+            .header()?
+            .map(|header| BatchPosition::new(&header, walk.position())))
     }
 
     /// Returns the first batch from `position` on for which `wanted` is true. `position` comes from the index, or is 0.
@@ -183,8 +240,9 @@ impl Segment {
         let end = self.size_bytes();
         let file = self.file()?;
         let corrupt = self.inner.read().corrupt.clone();
-        let mut walk =
-            BatchWalk::new(Arc::clone(&file), position, end, LOOKUP_BYTES).waiting(waiting).skipping(corrupt);
+        let mut walk = BatchWalk::new(Arc::clone(&file), position, end, LOOKUP_BYTES)
+            .waiting(waiting)
+            .skipping(corrupt);
         let mut previous = (position, self.base_offset);
         // No checksum covers the offset of a batch. One that has become lower would pass for a gap of compaction.
         let mut next_offset = self.base_offset;
@@ -196,7 +254,11 @@ impl Segment {
                     return Err(ScanError::Index);
                 }
                 if walk.position() >= end {
-                    return if has_passed_overlap && offset < self.next_offset() { Err(overlap()) } else { Ok(None) };
+                    return if has_passed_overlap && offset < self.next_offset() {
+                        Err(overlap())
+                    } else {
+                        Ok(None)
+                    };
                 }
                 if waiting == Waiting::Never {
                     return Err(io::Error::from(io::ErrorKind::WouldBlock).into());
@@ -210,7 +272,11 @@ impl Segment {
             };
             let batch = BatchPosition::new(&header, walk.position());
             if wanted(&batch).map_err(|IndexDamage| ScanError::Index)? {
-                return if has_passed_overlap && batch.base_offset > offset { Err(overlap()) } else { Ok(Some(batch)) };
+                return if has_passed_overlap && batch.base_offset > offset {
+                    Err(overlap())
+                } else {
+                    Ok(Some(batch))
+                };
             }
             has_passed_overlap |= batch.base_offset < next_offset;
             next_offset = batch.last_offset.plus(1);
@@ -221,7 +287,9 @@ impl Segment {
 
     /// Reads the bytes of a batch.
     pub(crate) fn read_batch(&self, batch: &BatchPosition) -> io::Result<Bytes> {
-        self.file()?.read_region(batch.position, batch.size_bytes()).map(Bytes::from)
+        self.file()?
+            .read_region(batch.position, batch.size_bytes())
+            .map(Bytes::from)
     }
 
     /// Calls `see` with the header of every batch and its transaction marker, if it has one, starting with the batch
@@ -242,8 +310,11 @@ impl Segment {
             if header.last_offset() < offset.0 {
                 return Ok(());
             }
-            let marker =
-                if header.is_control() { walk.batch(header)?.and_then(TransactionMarker::decode) } else { None };
+            let marker = if header.is_control() {
+                walk.batch(header)?.and_then(TransactionMarker::decode)
+            } else {
+                None
+            };
             see(header, marker);
             Ok(())
         })
@@ -251,11 +322,19 @@ impl Segment {
 
     /// Calls `see` with the header of every batch that ends within `offsets`, and returns the size of these batches in
     /// bytes. It finds none if the batch at either bound is damaged.
-    pub(crate) fn for_each_header(&self, offsets: Range<Offset>, mut see: impl FnMut(&BatchHeader)) -> io::Result<u64> {
+    pub(crate) fn for_each_header(
+        &self,
+        offsets: Range<Offset>,
+        mut see: impl FnMut(&BatchHeader),
+    ) -> io::Result<u64> {
         let position = |offset| -> io::Result<u64> {
-            Ok(self.find(offset, Waiting::ForDisk)?.map_or(self.size_bytes(), |batch| batch.position))
+            Ok(self
+                .find(offset, Waiting::ForDisk)?
+                .map_or(self.size_bytes(), |batch| batch.position))
         };
-        let bytes = match position(offsets.start).and_then(|start| Ok(start..position(offsets.end)?.max(start))) {
+        let bytes = match position(offsets.start)
+            .and_then(|start| Ok(start..position(offsets.end)?.max(start)))
+        {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(0),
             bytes => bytes?,
         };
@@ -268,12 +347,20 @@ impl Segment {
 
     /// Whether an aborted transaction ends in this segment, at or after `offset`.
     pub(crate) fn has_aborted_since(&self, offset: Offset) -> bool {
-        self.inner.read().transactions.as_ref().is_some_and(|transactions| transactions.reaches(offset))
+        self.inner
+            .read()
+            .transactions
+            .as_ref()
+            .is_some_and(|transactions| transactions.reaches(offset))
     }
 
     /// Returns the offset of the last marker in the index of aborted transactions.
     pub(crate) fn last_aborted(&self) -> Option<Offset> {
-        self.inner.read().transactions.as_ref().and_then(TransactionIndex::last_offset)
+        self.inner
+            .read()
+            .transactions
+            .as_ref()
+            .and_then(TransactionIndex::last_offset)
     }
 
     /// Adds the aborted transactions with records in `range` whose markers are in this segment to `found`. Returns true
@@ -286,17 +373,33 @@ impl Segment {
     ) -> io::Result<bool> {
         // Read under the lock, because compaction may rename the file.
         let inner = self.inner.read();
-        let Some(transactions) = &inner.transactions else { return Ok(false) };
-        transactions.find(&*self.folder.disk, &self.path("txnindex"), range, waiting, found)
+        let Some(transactions) = &inner.transactions else {
+            return Ok(false);
+        };
+        transactions.find(
+            &*self.folder.disk,
+            &self.path("txnindex"),
+            range,
+            waiting,
+            found,
+        )
     }
 
     /// Returns an offset that is above those of all records before `position` in the file. It may be slightly too high.
     pub(crate) fn offset_behind(&self, position: u64, waiting: Waiting) -> io::Result<Offset> {
         let entry = self.inner.read().index.entry_behind(position, waiting)?;
-        let Some((relative, behind)) = entry else { return Ok(self.next_offset()) };
+        let Some((relative, behind)) = entry else {
+            return Ok(self.next_offset());
+        };
         // The index has no checksum, and an offset that is too low would reveal aborted records.
         let offset = self.base_offset.plus(i64::from(relative));
-        let is_confirmed = self.batch_at(behind.into(), waiting)?.is_some_and(|batch| batch.last_offset <= offset);
-        Ok(if is_confirmed { offset } else { self.next_offset() })
+        let is_confirmed = self
+            .batch_at(behind.into(), waiting)?
+            .is_some_and(|batch| batch.last_offset <= offset);
+        Ok(if is_confirmed {
+            offset
+        } else {
+            self.next_offset()
+        })
     }
 }

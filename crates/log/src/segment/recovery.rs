@@ -64,12 +64,19 @@ impl Segment {
         has_aborted: bool,
         now_ms: i64,
     ) -> io::Result<Option<Self>> {
-        let size = folder.disk.facts(&folder.file(base_offset, "log"))?.map_or(0, |facts| facts.size_bytes);
-        let Some(index) = SegmentIndex::open_sealed(folder, base_offset, size)? else { return Ok(None) };
+        let size = folder
+            .disk
+            .facts(&folder.file(base_offset, "log"))?
+            .map_or(0, |facts| facts.size_bytes);
+        let Some(index) = SegmentIndex::open_sealed(folder, base_offset, size)? else {
+            return Ok(None);
+        };
         let last_time = index.last_time();
         // A power loss can leave an empty file, or one with zeros. Searches by time would skip the segment.
         if size > 0 && last_time.is_none_or(|(timestamp, _)| timestamp == 0) {
-            let file = folder.disk.open(&folder.file(base_offset, "log"), OpenMode::Read)?;
+            let file = folder
+                .disk
+                .open(&folder.file(base_offset, "log"), OpenMode::Read)?;
             let first = BatchWalk::new(file, 0, size, LOOKUP_BYTES).header()?;
             if first.is_none_or(|header| header.max_timestamp > 0) {
                 return Ok(None);
@@ -87,7 +94,9 @@ impl Segment {
             }
             segment.inner.write().transactions = opened;
         }
-        segment.next_offset.store(next_base.unwrap_or(base_offset).0, Ordering::Release);
+        segment
+            .next_offset
+            .store(next_base.unwrap_or(base_offset).0, Ordering::Release);
         segment.publish(size);
         Ok(Some(segment))
     }
@@ -101,19 +110,24 @@ impl Segment {
         if inner.index.unseal(index_size_bytes)?.is_none() {
             return Ok(None);
         }
-        inner.first_timestamp =
-            BatchWalk::new(Arc::clone(&file), 0, size, LOOKUP_BYTES).header()?.map(|header| header.max_timestamp);
+        inner.first_timestamp = BatchWalk::new(Arc::clone(&file), 0, size, LOOKUP_BYTES)
+            .header()?
+            .map(|header| header.max_timestamp);
         inner.tail.clear();
         inner.bytes_since_index_entry = 0;
         let indexed = inner.index.last_offset();
         let position = indexed.map_or(0, |(_, position)| position.into());
-        let mut walk = BatchWalk::new(file, position, size, SWEEP_BYTES).skipping(inner.corrupt.clone());
+        let mut walk =
+            BatchWalk::new(file, position, size, SWEEP_BYTES).skipping(inner.corrupt.clone());
         let mut next_offset = self.base_offset.0;
         while let Some(header) = walk.header()? {
             let batch = BatchPosition::new(&header, walk.position());
             // The last batch determines the end of the log.
             let is_right = walk.batch(&header)?.is_some_and(crc_is_right);
-            if !is_right || self.relative(batch.last_offset).is_none() || batch.base_offset.0 < next_offset {
+            if !is_right
+                || self.relative(batch.last_offset).is_none()
+                || batch.base_offset.0 < next_offset
+            {
                 return Ok(None);
             }
             next_offset = batch.last_offset.0 + 1;
@@ -123,8 +137,13 @@ impl Segment {
         if walk.position() < size {
             return Ok(None);
         }
-        let corrupt_end = inner.corrupt.as_deref().and_then(<[_]>::last).map_or(0, |place| place.offsets.end.0);
-        self.next_offset.store(next_offset.max(corrupt_end), Ordering::Release);
+        let corrupt_end = inner
+            .corrupt
+            .as_deref()
+            .and_then(<[_]>::last)
+            .map_or(0, |place| place.offsets.end.0);
+        self.next_offset
+            .store(next_offset.max(corrupt_end), Ordering::Release);
         self.durable.store(false, Ordering::Release);
         Ok(Some(()))
     }
@@ -142,7 +161,9 @@ impl Segment {
         now_ms: i64,
     ) -> io::Result<(Self, RecoveryResult)> {
         let base_offset = offsets.start;
-        let file = folder.disk.open(&folder.file(base_offset, "log"), OpenMode::ReadWrite)?;
+        let file = folder
+            .disk
+            .open(&folder.file(base_offset, "log"), OpenMode::ReadWrite)?;
         let size = file.size_bytes()?;
         let index = SegmentIndex::create(folder, base_offset, index_size_bytes, FileRole::Current)?;
         folder.remove_if_there(&folder.file(base_offset, "txnindex"))?;
@@ -154,18 +175,28 @@ impl Segment {
                 if scan.next_offset() >= trusted_below {
                     break;
                 }
-                let Some(place) = scan.skip_to_next_batch()? else { break };
+                let Some(place) = scan.skip_to_next_batch()? else {
+                    break;
+                };
                 recovered.damaged.push(place);
                 continue;
             };
-            segment.append(&[BatchPosition::new(&header, scan.position())], index_interval_bytes);
+            segment.append(
+                &[BatchPosition::new(&header, scan.position())],
+                index_interval_bytes,
+            );
             recovered.has_gaps |= follows_gap(&header, scan.next_offset());
             if header.is_control() && header.has_producer_id() {
                 // Which transaction the marker ends depends on the batches before this segment.
                 segment.inner.write().transactions = None;
             }
             let epoch = header.partition_leader_epoch;
-            if epoch >= 0 && recovered.epochs.last().is_none_or(|(last, _)| *last != epoch) {
+            if epoch >= 0
+                && recovered
+                    .epochs
+                    .last()
+                    .is_none_or(|(last, _)| *last != epoch)
+            {
                 recovered.epochs.push((epoch, header.base_offset));
             }
             scan.advance(&header);
@@ -173,7 +204,8 @@ impl Segment {
         let end = scan.position();
         if end < size {
             recovered.cut_bytes = size - end;
-            recovered.kept = kept_aside::copy_end(folder, &file, end, base_offset, scan.next_offset())?;
+            recovered.kept =
+                kept_aside::copy_end(folder, &file, end, base_offset, scan.next_offset())?;
             file.set_size(end)?;
             // Otherwise the truncated data might reappear after later writes.
             file.sync()?;
@@ -212,7 +244,9 @@ impl Segment {
         let (mut offsets, mut times) = (Vec::new(), Vec::new());
         let (mut max_timestamp, mut bytes_since_entry) = ((-1, 0), 0);
         self.for_each_position(|batch| {
-            let Some(relative) = self.relative(batch.last_offset) else { return };
+            let Some(relative) = self.relative(batch.last_offset) else {
+                return;
+            };
             if batch.max_timestamp > max_timestamp.0 {
                 max_timestamp = (batch.max_timestamp, relative);
             }
@@ -240,7 +274,10 @@ impl Segment {
             tracing::warn!(path = %self.path("index").display(), %error, "cannot write an index");
         }
         self.durable.store(false, Ordering::Release);
-        inner.max_timestamp = (max_timestamp.0, self.base_offset.plus(i64::from(max_timestamp.1)));
+        inner.max_timestamp = (
+            max_timestamp.0,
+            self.base_offset.plus(i64::from(max_timestamp.1)),
+        );
         Ok(())
     }
 
@@ -248,7 +285,14 @@ impl Segment {
     /// segment, whose indexes are in memory.
     pub(crate) fn open_indexes(&self) -> io::Result<Option<Indexes>> {
         let inner = self.inner.read();
-        let open = || Indexes::open(&*self.folder.disk, &self.path("log"), self.base_offset, false);
+        let open = || {
+            Indexes::open(
+                &*self.folder.disk,
+                &self.path("log"),
+                self.base_offset,
+                false,
+            )
+        };
         inner.index.is_sealed().then(open).transpose()
     }
 
@@ -296,8 +340,14 @@ impl Segment {
     /// Returns the end of the last batch that lies wholly before `offset`, or the base offset if there is none. Blocks.
     pub(crate) fn end_before(&self, offset: Offset) -> io::Result<Offset> {
         // The indexed batch may be corrupt.
-        let from = if self.corrupt_ranges().is_empty() { self.position_before(offset)? } else { 0 };
-        let to = self.find(offset, Waiting::ForDisk)?.map_or(self.size_bytes(), |batch| batch.position);
+        let from = if self.corrupt_ranges().is_empty() {
+            self.position_before(offset)?
+        } else {
+            0
+        };
+        let to = self
+            .find(offset, Waiting::ForDisk)?
+            .map_or(self.size_bytes(), |batch| batch.position);
         let mut end = self.base_offset;
         self.sweep(from..to, |header, _| {
             end = Offset(header.last_offset() + 1);
@@ -308,13 +358,24 @@ impl Segment {
 
     /// Removes everything from `offset` on, which is a result of [`Self::end_before`]. The segment must be unsealed.
     pub(crate) fn truncate_to(&self, offset: Offset) -> io::Result<()> {
-        let first_batch = self.find(offset, Waiting::ForDisk)?.map(|batch| (batch.position, batch.base_offset));
-        let (kept, removed): (Vec<_>, Vec<_>) =
-            self.corrupt_ranges().into_iter().partition(|place| place.offsets.start < offset);
-        let first_corrupt = removed.first().map(|place| (place.bytes.start, place.offsets.start));
-        let Some((end, first_offset)) = first_batch.into_iter().chain(first_corrupt).min() else { return Ok(()) };
-        let (Some(relative), Ok(position)) = (self.relative(first_offset), u32::try_from(end)) else {
-            return Err(invalid_batch("an offset or position exceeds the limits of the segment"));
+        let first_batch = self
+            .find(offset, Waiting::ForDisk)?
+            .map(|batch| (batch.position, batch.base_offset));
+        let (kept, removed): (Vec<_>, Vec<_>) = self
+            .corrupt_ranges()
+            .into_iter()
+            .partition(|place| place.offsets.start < offset);
+        let first_corrupt = removed
+            .first()
+            .map(|place| (place.bytes.start, place.offsets.start));
+        let Some((end, first_offset)) = first_batch.into_iter().chain(first_corrupt).min() else {
+            return Ok(());
+        };
+        let (Some(relative), Ok(position)) = (self.relative(first_offset), u32::try_from(end))
+        else {
+            return Err(invalid_batch(
+                "an offset or position exceeds the limits of the segment",
+            ));
         };
         let file = self.open_for_writing()?;
         // First hide the data from readers.
@@ -327,11 +388,17 @@ impl Segment {
         inner.index.truncate(relative, position);
         inner.index.write(true)?;
         inner.bytes_since_index_entry = 0;
-        inner.max_timestamp = inner.index.last_time().map_or((-1, self.base_offset), |(timestamp, offset)| {
-            (timestamp, self.base_offset.plus(i64::from(offset)))
-        });
+        inner.max_timestamp = inner
+            .index
+            .last_time()
+            .map_or((-1, self.base_offset), |(timestamp, offset)| {
+                (timestamp, self.base_offset.plus(i64::from(offset)))
+            });
         // After the last index entry, read the batches.
-        let from = inner.index.last_offset().map_or(0, |(_, position)| u64::from(position));
+        let from = inner
+            .index
+            .last_offset()
+            .map_or(0, |(_, position)| u64::from(position));
         let mut walk = BatchWalk::new(file, from, end, SWEEP_BYTES).skipping(inner.corrupt.clone());
         while let Some(header) = walk.header()? {
             let kept = BatchPosition::new(&header, walk.position());

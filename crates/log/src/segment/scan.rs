@@ -36,16 +36,34 @@ pub(crate) struct ExpectedEpochs {
 
 impl ExpectedEpochs {
     /// For the segment at the position `at` of a log that lists these epochs. Blocks.
-    pub(crate) fn around(segments: &[Arc<Segment>], at: usize, listed: Vec<(LeaderEpoch, Offset)>) -> Self {
-        let mut epochs = Self { listed, before: None, behind: None };
+    pub(crate) fn around(
+        segments: &[Arc<Segment>],
+        at: usize,
+        listed: Vec<(LeaderEpoch, Offset)>,
+    ) -> Self {
+        let mut epochs = Self {
+            listed,
+            before: None,
+            behind: None,
+        };
         let agreed_epoch = |segment: &Segment, offset: Offset| {
             let position = segment.find(offset, Waiting::ForDisk).ok()??.position;
-            let mut walk = BatchWalk::new(segment.file().ok()?, position, segment.size_bytes(), LOOKUP_BYTES);
+            let mut walk = BatchWalk::new(
+                segment.file().ok()?,
+                position,
+                segment.size_bytes(),
+                LOOKUP_BYTES,
+            );
             let header = walk.header().ok()??;
-            Some(header.partition_leader_epoch).filter(|epoch| Some(*epoch) == epochs.at(header.base_offset))
+            Some(header.partition_leader_epoch)
+                .filter(|epoch| Some(*epoch) == epochs.at(header.base_offset))
         };
-        let before = segments[..at].last().and_then(|previous| agreed_epoch(previous, previous.next_offset().plus(-1)));
-        let behind = segments.get(at + 1).and_then(|next| agreed_epoch(next, next.base_offset()));
+        let before = segments[..at]
+            .last()
+            .and_then(|previous| agreed_epoch(previous, previous.next_offset().plus(-1)));
+        let behind = segments
+            .get(at + 1)
+            .and_then(|next| agreed_epoch(next, next.base_offset()));
         epochs.before = before;
         epochs.behind = behind;
         epochs
@@ -57,7 +75,9 @@ impl ExpectedEpochs {
     }
 
     fn at(&self, offset: i64) -> Option<i32> {
-        self.listed[..self.begun_count(offset)].last().map(|(epoch, _)| epoch.0)
+        self.listed[..self.begun_count(offset)]
+            .last()
+            .map(|(epoch, _)| epoch.0)
     }
 }
 
@@ -99,7 +119,11 @@ impl SegmentScan {
     /// Also compares the leader epochs of the batches with these.
     pub(crate) fn with_epochs(self, epochs: ExpectedEpochs) -> Self {
         let last_epoch = epochs.before.filter(|_| self.position() == 0);
-        Self { epochs, last_epoch, ..self }
+        Self {
+            epochs,
+            last_epoch,
+            ..self
+        }
     }
 
     pub(crate) fn position(&self) -> u64 {
@@ -116,11 +140,13 @@ impl SegmentScan {
 
     /// Returns the header of the current batch if that is intact. `None` at the end, and at damage.
     pub(crate) fn intact_batch(&mut self) -> io::Result<Option<BatchHeader>> {
-        let Some(header) = self.walk.header()? else { return Ok(None) };
+        let Some(header) = self.walk.header()? else {
+            return Ok(None);
+        };
         let position = self.walk.position();
         let is_in_order = header.base_offset >= self.next_offset.0;
-        let fits_index =
-            header.last_offset() - self.base_offset.0 <= RELATIVE_MAX && position <= RELATIVE_MAX.unsigned_abs();
+        let fits_index = header.last_offset() - self.base_offset.0 <= RELATIVE_MAX
+            && position <= RELATIVE_MAX.unsigned_abs();
         if !is_in_order || !fits_index {
             return Ok(None);
         }
@@ -130,13 +156,17 @@ impl SegmentScan {
             // A damaged length must not decide how much memory is taken.
             has_right_crc(&*self.file, position, &header)?
         };
-        let is_intact = has_right_crc && !self.has_raised_offset(&header)? && !self.has_damaged_epoch(&header)?;
+        let is_intact = has_right_crc
+            && !self.has_raised_offset(&header)?
+            && !self.has_damaged_epoch(&header)?;
         Ok(is_intact.then_some(header))
     }
 
     /// Returns the bytes of the current batch, which is intact.
     pub(crate) fn bytes(&mut self, header: &BatchHeader) -> io::Result<&[u8]> {
-        self.walk.batch(header)?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+        self.walk
+            .batch(header)?
+            .ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 
     /// Moves past an intact batch.
@@ -150,18 +180,29 @@ impl SegmentScan {
     /// Moves past the damage at the current position, if an intact batch follows it.
     pub(crate) fn skip_to_next_batch(&mut self) -> io::Result<Option<CorruptRange>> {
         let start = self.walk.position();
-        let end_offset = self.end_offset.min(Offset(self.base_offset.0.saturating_add(RELATIVE_MAX + 1)));
-        let found = find_valid_batch(&self.file, start + 1..self.size_bytes, &(self.next_offset..end_offset))?;
+        let end_offset = self
+            .end_offset
+            .min(Offset(self.base_offset.0.saturating_add(RELATIVE_MAX + 1)));
+        let found = find_valid_batch(
+            &self.file,
+            start + 1..self.size_bytes,
+            &(self.next_offset..end_offset),
+        )?;
         Ok(found.map(|found| self.skip_to(found.position, Offset(found.header.base_offset))))
     }
 
     /// Moves past the damage at the current position, which may reach to the end of the segment.
     pub(crate) fn skip_damage(&mut self) -> io::Result<CorruptRange> {
-        Ok(self.skip_to_next_batch()?.unwrap_or_else(|| self.skip_to(self.size_bytes, self.end_offset)))
+        Ok(self
+            .skip_to_next_batch()?
+            .unwrap_or_else(|| self.skip_to(self.size_bytes, self.end_offset)))
     }
 
     fn skip_to(&mut self, position: u64, offset: Offset) -> CorruptRange {
-        let skipped = CorruptRange { bytes: self.walk.position()..position, offsets: self.next_offset..offset };
+        let skipped = CorruptRange {
+            bytes: self.walk.position()..position,
+            offsets: self.next_offset..offset,
+        };
         self.walk.seek(position);
         self.next_offset = offset;
         skipped
@@ -172,7 +213,9 @@ impl SegmentScan {
         if header.base_offset == self.next_offset.0 {
             return Ok(false);
         }
-        let following = self.header_after(header)?.map_or(self.end_offset.0, |next| next.base_offset);
+        let following = self
+            .header_after(header)?
+            .map_or(self.end_offset.0, |next| next.base_offset);
         let earliest_last_offset = self.next_offset.0 + i64::from(header.last_offset_delta);
         Ok(earliest_last_offset < following && following <= header.last_offset())
     }
@@ -191,8 +234,12 @@ impl SegmentScan {
         let begun = self.epochs.begun_count(header.base_offset);
         let listed = |at: usize| self.epochs.listed[at.min(self.epochs.listed.len() - 1)].0.0;
         let is_last = self.position() + header.size_bytes() as u64 >= self.size_bytes;
-        let next_epoch = next.map(|next| next.partition_leader_epoch).or(self.epochs.behind.filter(|_| is_last));
-        let lowest = self.last_epoch.unwrap_or_else(|| listed(begun.saturating_sub(2)));
+        let next_epoch = next
+            .map(|next| next.partition_leader_epoch)
+            .or(self.epochs.behind.filter(|_| is_last));
+        let lowest = self
+            .last_epoch
+            .unwrap_or_else(|| listed(begun.saturating_sub(2)));
         let highest = next_epoch.unwrap_or_else(|| listed(begun));
         Ok(!(lowest..=highest).contains(&header.partition_leader_epoch))
     }
@@ -200,7 +247,9 @@ impl SegmentScan {
     /// Whether the log lists another leader epoch at the offset of a batch.
     pub(crate) fn differs_in_epoch(&self, header: &BatchHeader) -> bool {
         const UNKNOWN_EPOCH: i32 = -1;
-        let Some(expected) = self.epochs.at(header.base_offset) else { return false };
+        let Some(expected) = self.epochs.at(header.base_offset) else {
+            return false;
+        };
         header.partition_leader_epoch != UNKNOWN_EPOCH && header.partition_leader_epoch != expected
     }
 

@@ -10,8 +10,9 @@ use dohle_seams::Disk;
 use super::{CheckContext, Finding, StoredLog, StoredLogs};
 use crate::folder::base_offset_of;
 use crate::log_directory::{
-    CLEAN_SHUTDOWN, CLEANED_ENDS, CleanShutdown, HIGH_WATERMARKS, LOG_START_OFFSETS, LogDirectory, LogDirectoryError,
-    META_PROPERTIES, Offsets, RECOVERY_POINTS, is_partition_folder, lock, parse_partition, read_offsets,
+    CLEAN_SHUTDOWN, CLEANED_ENDS, CleanShutdown, HIGH_WATERMARKS, LOG_START_OFFSETS, LogDirectory,
+    LogDirectoryError, META_PROPERTIES, Offsets, RECOVERY_POINTS, is_partition_folder, lock,
+    parse_partition, read_offsets,
 };
 
 /// What the checkpoints of a log directory say, and whether it is in use.
@@ -27,11 +28,19 @@ struct Directory {
 }
 
 pub(super) fn find(disk: &Arc<dyn Disk>, folder: &Path) -> Result<StoredLogs, LogDirectoryError> {
-    let storage = |source| LogDirectoryError::Storage { path: folder.to_owned(), source };
+    let storage = |source| LogDirectoryError::Storage {
+        path: folder.to_owned(),
+        source,
+    };
     // So that the parent of a relative path is known.
     let folder = disk.absolute(folder).map_err(storage)?;
     let folder = folder.as_path();
-    let has_meta = |path: &Path| Ok(disk.facts(&path.join(META_PROPERTIES)).map_err(storage)?.is_some());
+    let has_meta = |path: &Path| {
+        Ok(disk
+            .facts(&path.join(META_PROPERTIES))
+            .map_err(storage)?
+            .is_some())
+    };
     let names: Vec<String> = disk
         .list(folder)
         .map_err(storage)?
@@ -46,7 +55,11 @@ pub(super) fn find(disk: &Arc<dyn Disk>, folder: &Path) -> Result<StoredLogs, Lo
         };
         let log = directory.log(disk, folder)?;
         // Damage of the log directory is not that of this partition.
-        return Ok(StoredLogs { logs: vec![log], is_running: directory.is_running, findings: Vec::new() });
+        return Ok(StoredLogs {
+            logs: vec![log],
+            is_running: directory.is_running,
+            findings: Vec::new(),
+        });
     }
     if names.is_empty() && !has_meta(folder)? {
         return Err(LogDirectoryError::Malformed {
@@ -66,40 +79,65 @@ pub(super) fn find(disk: &Arc<dyn Disk>, folder: &Path) -> Result<StoredLogs, Lo
             Err(error) => directory.findings.push(unreadable(&path, &error)),
         }
     }
-    Ok(StoredLogs { logs, is_running: directory.is_running, findings: directory.findings })
+    Ok(StoredLogs {
+        logs,
+        is_running: directory.is_running,
+        findings: directory.findings,
+    })
 }
 
 /// Whether a folder's name is that of a partition, or of one that is being moved here. Folders that only wait for their
 /// deletion do not count.
 fn is_of_partition(name: &str) -> bool {
-    let name = name.strip_suffix("-future").and_then(|name| name.rsplit_once('.')).map_or(name, |(name, _)| name);
+    let name = name
+        .strip_suffix("-future")
+        .and_then(|name| name.rsplit_once('.'))
+        .map_or(name, |(name, _)| name);
     parse_partition(name).is_some() || name == "__cluster_metadata-0"
 }
 
 pub(super) fn unreadable(path: &Path, error: &io::Error) -> Finding {
-    Finding::new(path, format!("cannot be read ({error})"), "its content was not checked")
+    Finding::new(
+        path,
+        format!("cannot be read ({error})"),
+        "its content was not checked",
+    )
 }
 
 impl Directory {
     fn read(disk: &dyn Disk, path: &Path) -> Result<Self, LogDirectoryError> {
-        let mut directory = Self { is_running: is_in_use(disk, path), ..Self::default() };
+        let mut directory = Self {
+            is_running: is_in_use(disk, path),
+            ..Self::default()
+        };
         match LogDirectory::read_meta(disk, path) {
             Ok(_) => {}
-            Err(error @ (LogDirectoryError::NotFormatted(_) | LogDirectoryError::Malformed { .. })) => {
+            Err(
+                error @ (LogDirectoryError::NotFormatted(_) | LogDirectoryError::Malformed { .. }),
+            ) => {
                 let reason = match error {
                     LogDirectoryError::Malformed { reason, .. } => reason,
                     _ => "the file is missing".to_owned(),
                 };
                 let consequence = "a node does not start with this log directory";
-                directory.findings.push(Finding::new(path.join(META_PROPERTIES), reason, consequence));
+                directory.findings.push(Finding::new(
+                    path.join(META_PROPERTIES),
+                    reason,
+                    consequence,
+                ));
             }
             Err(error) => return Err(error),
         }
         directory.read_clean_shutdown(disk, path);
-        directory.recovery_points =
-            directory.read_checkpoint(disk, path, RECOVERY_POINTS, "after a crash, all batches are verified");
+        directory.recovery_points = directory.read_checkpoint(
+            disk,
+            path,
+            RECOVERY_POINTS,
+            "after a crash, all batches are verified",
+        );
         let restored = "records that were deleted with DeleteRecords may be readable again after the next start";
-        directory.log_start_offsets = directory.read_checkpoint(disk, path, LOG_START_OFFSETS, restored);
+        directory.log_start_offsets =
+            directory.read_checkpoint(disk, path, LOG_START_OFFSETS, restored);
         let refused = "a node does not start with this log directory. Restore the file, or delete it: high watermarks are then \
                        determined again";
         directory.high_watermarks = directory.read_checkpoint(disk, path, HIGH_WATERMARKS, refused);
@@ -111,29 +149,49 @@ impl Directory {
     fn read_clean_shutdown(&mut self, disk: &dyn Disk, path: &Path) {
         let mark = path.join(CLEAN_SHUTDOWN);
         match disk.read_to_end(&mark) {
-            Ok(bytes) if serde_json::from_slice::<CleanShutdown>(&bytes).is_ok() => self.is_clean = true,
+            Ok(bytes) if serde_json::from_slice::<CleanShutdown>(&bytes).is_ok() => {
+                self.is_clean = true
+            }
             Ok(_) => {
                 let consequence = "the next start verifies all batches after the recovery points";
-                self.findings.push(Finding::new(mark, "the mark of the clean shutdown is damaged", consequence));
+                self.findings.push(Finding::new(
+                    mark,
+                    "the mark of the clean shutdown is damaged",
+                    consequence,
+                ));
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => self.findings.push(unreadable(&mark, &error)),
         }
     }
 
-    fn read_checkpoint(&mut self, disk: &dyn Disk, path: &Path, name: &str, consequence: &str) -> Offsets {
+    fn read_checkpoint(
+        &mut self,
+        disk: &dyn Disk,
+        path: &Path,
+        name: &str,
+        consequence: &str,
+    ) -> Offsets {
         let file = path.join(name);
         // Kafka creates empty files, and writes these two at each clean shutdown.
         let is_written = self.is_clean && [RECOVERY_POINTS, HIGH_WATERMARKS].contains(&name);
-        let is_empty =
-            is_written && disk.facts(&file).is_ok_and(|facts| facts.is_some_and(|facts| facts.size_bytes == 0));
+        let is_empty = is_written
+            && disk
+                .facts(&file)
+                .is_ok_and(|facts| facts.is_some_and(|facts| facts.size_bytes == 0));
         match read_offsets(disk, &file, consequence) {
-            Ok(_) if is_empty => self.findings.push(Finding::new(file, "the file is empty", consequence)),
+            Ok(_) if is_empty => {
+                self.findings
+                    .push(Finding::new(file, "the file is empty", consequence))
+            }
             Ok(offsets) => return offsets,
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 // The error names the file as well.
                 let text = error.to_string();
-                let reason = text.strip_prefix(&format!("{}: ", file.display())).unwrap_or(&text).to_owned();
+                let reason = text
+                    .strip_prefix(&format!("{}: ", file.display()))
+                    .unwrap_or(&text)
+                    .to_owned();
                 self.findings.push(Finding::new(file, reason, consequence));
             }
             Err(error) => self.findings.push(unreadable(&file, &error)),
@@ -142,7 +200,10 @@ impl Directory {
     }
 
     fn log(&self, disk: &Arc<dyn Disk>, folder: &Path) -> Result<StoredLog, LogDirectoryError> {
-        let storage = |source| LogDirectoryError::Storage { path: folder.to_owned(), source };
+        let storage = |source| LogDirectoryError::Storage {
+            path: folder.to_owned(),
+            source,
+        };
         let mut size_bytes = 0;
         for entry in disk.list(folder).map_err(storage)? {
             if base_offset_of(&entry.name, "log").is_some() {
@@ -150,7 +211,9 @@ impl Directory {
                 size_bytes += facts.map_or(0, |facts| facts.size_bytes);
             }
         }
-        let partition = folder.file_name().and_then(|name| parse_partition(name.to_str()?));
+        let partition = folder
+            .file_name()
+            .and_then(|name| parse_partition(name.to_str()?));
         let offset = |offsets: &Offsets| -> Offset {
             partition
                 .as_ref()
@@ -166,7 +229,12 @@ impl Directory {
             log_start_offset: offset(&self.log_start_offsets),
             cleaned_end: offset(&self.cleaned_ends),
         };
-        Ok(StoredLog { disk: Arc::clone(disk), folder: folder.to_owned(), size_bytes, circumstances })
+        Ok(StoredLog {
+            disk: Arc::clone(disk),
+            folder: folder.to_owned(),
+            size_bytes,
+            circumstances,
+        })
     }
 }
 
@@ -178,7 +246,9 @@ fn is_in_use(disk: &dyn Disk, path: &Path) -> bool {
     match lock(disk, path) {
         // Released at once, so that a node can start meanwhile.
         Ok(_lock) => false,
-        Err(LogDirectoryError::NoLock { source, .. }) => source.kind() != io::ErrorKind::ReadOnlyFilesystem,
+        Err(LogDirectoryError::NoLock { source, .. }) => {
+            source.kind() != io::ErrorKind::ReadOnlyFilesystem
+        }
         Err(_) => true,
     }
 }

@@ -42,7 +42,16 @@ impl<const N: usize> Entries<N> {
         };
         let left = file.as_ref().map_or(Ok(0), |file| file.size_bytes())?;
         let (position, buffer, at) = (0, Vec::new(), 0);
-        let mut entries = Self { path, file, left, position, buffer, at, may_have_space, problem };
+        let mut entries = Self {
+            path,
+            file,
+            left,
+            position,
+            buffer,
+            at,
+            may_have_space,
+            problem,
+        };
         if !left.is_multiple_of(N as u64) {
             entries.fail(left - left % N as u64, "the last entry is incomplete");
         }
@@ -51,7 +60,8 @@ impl<const N: usize> Entries<N> {
 
     /// Notes the first problem. The others usually follow from it.
     fn fail(&mut self, position: u64, problem: impl Into<String>) {
-        self.problem.get_or_insert_with(|| (Some(position), problem.into()));
+        self.problem
+            .get_or_insert_with(|| (Some(position), problem.into()));
         self.stop();
     }
 
@@ -70,16 +80,27 @@ impl<const N: usize> Entries<N> {
     /// Returns the current entry, or `None` after the last one.
     fn current(&mut self) -> io::Result<Option<[u8; N]>> {
         if self.at == self.buffer.len() {
-            let Some(file) = self.file.as_ref().filter(|_| self.left >= N as u64) else { return Ok(None) };
+            let Some(file) = self.file.as_ref().filter(|_| self.left >= N as u64) else {
+                return Ok(None);
+            };
             let wanted = CHUNK_BYTES.min(usize::try_from(self.left).unwrap_or(CHUNK_BYTES) / N * N);
             self.buffer = file.read_region(self.position, wanted)?;
             self.buffer.truncate(self.buffer.len() / N * N);
             self.at = 0;
             self.position += self.buffer.len() as u64;
-            self.left = if self.buffer.is_empty() { 0 } else { self.left - self.buffer.len() as u64 };
+            self.left = if self.buffer.is_empty() {
+                0
+            } else {
+                self.left - self.buffer.len() as u64
+            };
         }
-        let Some(entry) = self.buffer[self.at..].first_chunk::<N>().copied() else { return Ok(None) };
-        if entry == [0; N] && self.may_have_space && self.buffer[self.at..].iter().all(|byte| *byte == 0) {
+        let Some(entry) = self.buffer[self.at..].first_chunk::<N>().copied() else {
+            return Ok(None);
+        };
+        if entry == [0; N]
+            && self.may_have_space
+            && self.buffer[self.at..].iter().all(|byte| *byte == 0)
+        {
             self.stop();
             return Ok(None);
         }
@@ -113,7 +134,12 @@ pub(crate) struct Indexes {
 
 impl Indexes {
     /// Opens the indexes of the segment whose `.log` file is at `path`.
-    pub(crate) fn open(disk: &dyn Disk, path: &Path, base: Offset, may_have_space: bool) -> io::Result<Self> {
+    pub(crate) fn open(
+        disk: &dyn Disk,
+        path: &Path,
+        base: Offset,
+        may_have_space: bool,
+    ) -> io::Result<Self> {
         Ok(Self {
             base,
             offsets: Entries::open(disk, path.with_extension("index"), may_have_space)?,
@@ -146,22 +172,36 @@ impl Indexes {
             *is_found |= *offset == relative;
             if !*is_found && *offset < relative {
                 let at = self.offsets.entry_position();
-                self.offsets
-                    .fail(at.saturating_sub(OFFSET_ENTRY_BYTES as u64), "no batch ends at the offset of the entry");
+                self.offsets.fail(
+                    at.saturating_sub(OFFSET_ENTRY_BYTES as u64),
+                    "no batch ends at the offset of the entry",
+                );
             }
         }
-        let Some(entry) = self.offsets.current()? else { return Ok(()) };
+        let Some(entry) = self.offsets.current()? else {
+            return Ok(());
+        };
         let (offset, indexed) = offset_entry(&entry);
         if u64::from(indexed) > position {
             return Ok(());
         }
         let at = self.offsets.entry_position();
         if u64::from(indexed) < position {
-            self.offsets.fail(at, format!("no batch begins at byte {indexed}, as the entry says"));
-        } else if i64::from(offset) < relative || self.last_offset.is_some_and(|(last, _)| i64::from(offset) <= last) {
             self.offsets.fail(
                 at,
-                format!("the entry has offset {}, but its batch ends at {batch_end}", self.base.0 + i64::from(offset)),
+                format!("no batch begins at byte {indexed}, as the entry says"),
+            );
+        } else if i64::from(offset) < relative
+            || self
+                .last_offset
+                .is_some_and(|(last, _)| i64::from(offset) <= last)
+        {
+            self.offsets.fail(
+                at,
+                format!(
+                    "the entry has offset {}, but its batch ends at {batch_end}",
+                    self.base.0 + i64::from(offset)
+                ),
             );
         } else {
             self.last_offset = Some((i64::from(offset), i64::from(offset) == relative));
@@ -177,11 +217,16 @@ impl Indexes {
                 break;
             }
             let at = self.times.entry_position();
-            if self.last_time.is_some_and(|last| timestamp <= last.0 || offset < last.1) {
+            if self
+                .last_time
+                .is_some_and(|last| timestamp <= last.0 || offset < last.1)
+            {
                 self.times.fail(at, "the entries are not in order");
             } else if timestamp != self.max_timestamp {
-                let problem =
-                    format!("the entry has timestamp {timestamp}, but the latest one so far is {}", self.max_timestamp);
+                let problem = format!(
+                    "the entry has timestamp {timestamp}, but the latest one so far is {}",
+                    self.max_timestamp
+                );
                 self.times.fail(at, problem);
             } else {
                 self.last_time = Some((timestamp, offset));
@@ -195,21 +240,33 @@ impl Indexes {
     pub(crate) fn finish(mut self, is_sealed: bool) -> io::Result<Vec<Finding>> {
         if self.offsets.current()?.is_some() {
             let at = self.offsets.entry_position();
-            self.offsets.fail(at, "the entry points beyond the last batch");
+            self.offsets
+                .fail(at, "the entry points beyond the last batch");
         } else if let Some((_, false)) = self.last_offset {
-            let at = self.offsets.entry_position().saturating_sub(OFFSET_ENTRY_BYTES as u64);
-            self.offsets.fail(at, "no batch ends at the offset of the entry");
+            let at = self
+                .offsets
+                .entry_position()
+                .saturating_sub(OFFSET_ENTRY_BYTES as u64);
+            self.offsets
+                .fail(at, "no batch ends at the offset of the entry");
         }
         if self.times.current()?.is_some() {
             let at = self.times.entry_position();
-            self.times.fail(at, "the entry belongs to a record after the last one");
+            self.times
+                .fail(at, "the entry belongs to a record after the last one");
         } else if is_sealed
             && self.times.file.is_some()
             && self.last_time.map_or(-1, |last| last.0) != self.max_timestamp
         {
             let at = self.times.entry_position();
-            self.times.fail(at, format!("the latest timestamp, {}, has no entry", self.max_timestamp));
+            self.times.fail(
+                at,
+                format!("the latest timestamp, {}, has no entry", self.max_timestamp),
+            );
         }
-        Ok([self.offsets.finding(), self.times.finding()].into_iter().flatten().collect())
+        Ok([self.offsets.finding(), self.times.finding()]
+            .into_iter()
+            .flatten()
+            .collect())
     }
 }

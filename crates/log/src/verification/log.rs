@@ -32,8 +32,16 @@ const ATTEMPTS_MAX: usize = 3;
 const PROGRESS_BYTES: u64 = 1024 * 1024;
 
 /// Checks the log, and calls `progress` with the number of bytes read since the last call.
-pub(super) fn verify(log: &StoredLog, report: &mut dyn FnMut(Finding), progress: &mut dyn FnMut(u64)) -> CheckedAmount {
-    let check = LogCheck { disk: &log.disk, folder: &log.folder, circumstances: log.circumstances };
+pub(super) fn verify(
+    log: &StoredLog,
+    report: &mut dyn FnMut(Finding),
+    progress: &mut dyn FnMut(u64),
+) -> CheckedAmount {
+    let check = LogCheck {
+        disk: &log.disk,
+        folder: &log.folder,
+        circumstances: log.circumstances,
+    };
     match check.run(report, progress) {
         Ok(verified) => verified,
         // Deleted meanwhile.
@@ -80,19 +88,31 @@ struct SegmentScan<'a> {
 }
 
 impl LogCheck<'_> {
-    fn run(&self, report: &mut dyn FnMut(Finding), progress: &mut dyn FnMut(u64)) -> io::Result<CheckedAmount> {
+    fn run(
+        &self,
+        report: &mut dyn FnMut(Finding),
+        progress: &mut dyn FnMut(u64),
+    ) -> io::Result<CheckedAmount> {
         let entries = self.disk.list(self.folder)?;
         let offsets_of = |suffix: &str| -> Vec<Offset> {
-            entries.iter().filter_map(|entry| base_offset_of(&entry.name, suffix)).collect()
+            entries
+                .iter()
+                .filter_map(|entry| base_offset_of(&entry.name, suffix))
+                .collect()
         };
         self.check_metadata(report);
         let epochs = self.epochs(report)?;
         let bases = offsets_of("log");
-        for base in
-            offsets_of("index").into_iter().filter(|base| !bases.contains(base) && !self.circumstances.is_running)
+        for base in offsets_of("index")
+            .into_iter()
+            .filter(|base| !bases.contains(base) && !self.circumstances.is_running)
         {
             let path = self.folder.join(format!("{:020}.log", base.0));
-            report(Finding::new(path, "the file is missing, but its index is there", "its records cannot be read"));
+            report(Finding::new(
+                path,
+                "the file is missing, but its index is there",
+                "its records cannot be read",
+            ));
         }
         for snapshot in offsets_of("snapshot") {
             self.check_snapshot(snapshot, report);
@@ -101,7 +121,10 @@ impl LogCheck<'_> {
         let mut sofar = ScanState {
             verified: CheckedAmount {
                 partitions: 1,
-                kept_files: entries.iter().filter(|entry| is_kept_aside(&entry.name)).count() as u64,
+                kept_files: entries
+                    .iter()
+                    .filter(|entry| is_kept_aside(&entry.name))
+                    .count() as u64,
                 ..CheckedAmount::default()
             },
             next_offset: start,
@@ -119,7 +142,10 @@ impl LogCheck<'_> {
             && let Some((path, missing)) = &sofar.gap_between
             && missing.start >= self.circumstances.cleaned_end
         {
-            let problem = format!("the segment ends before the next one begins at offset {}", missing.end);
+            let problem = format!(
+                "the segment ends before the next one begins at offset {}",
+                missing.end
+            );
             report(Finding::new(path, problem, cannot_be_read(missing)).starting_at(missing.start));
         }
         if !self.circumstances.is_running && !bases.is_empty() {
@@ -132,7 +158,11 @@ impl LogCheck<'_> {
         let path = self.folder.join(partition_metadata::FILE_NAME);
         match partition_metadata::read(&**self.disk, self.folder) {
             Ok(Some(_)) => {}
-            Ok(None) => report(Finding::new(path, "the file is missing", "the next start writes it again")),
+            Ok(None) => report(Finding::new(
+                path,
+                "the file is missing",
+                "the next start writes it again",
+            )),
             Err(_) => {
                 let consequence = "the partition cannot be opened. Restore the file, or delete it if the folder belongs to the \
                                    current topic with this name";
@@ -147,8 +177,14 @@ impl LogCheck<'_> {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 let path = self.folder.join("leader-epoch-checkpoint");
                 let text = error.to_string();
-                let problem = text.strip_prefix(&format!("{}: ", path.display())).unwrap_or(&text);
-                report(Finding::new(&path, problem, "the next start takes the leader epochs from the batches"));
+                let problem = text
+                    .strip_prefix(&format!("{}: ", path.display()))
+                    .unwrap_or(&text);
+                report(Finding::new(
+                    &path,
+                    problem,
+                    "the next start takes the leader epochs from the batches",
+                ));
                 Ok(Vec::new())
             }
             Err(error) => Err(error),
@@ -162,8 +198,13 @@ impl LogCheck<'_> {
             // A running node writes snapshots in place, and deletes them.
             _ if self.circumstances.is_running => {}
             Ok(_) => {
-                let consequence = "the next start rebuilds the state of the producers from the batches";
-                report(Finding::new(path, "the producer snapshot is damaged", consequence));
+                let consequence =
+                    "the next start rebuilds the state of the producers from the batches";
+                report(Finding::new(
+                    path,
+                    "the producer snapshot is damaged",
+                    consequence,
+                ));
             }
             Err(error) => report(unreadable(&path, &error)),
         }
@@ -171,16 +212,28 @@ impl LogCheck<'_> {
 
     /// Compares the end of the log with the checkpoints of the log directory.
     fn check_end(&self, end: Offset, report: &mut dyn FnMut(Finding)) {
-        let CheckContext { recovery_point, high_watermark, log_start_offset, .. } = self.circumstances;
+        let CheckContext {
+            recovery_point,
+            high_watermark,
+            log_start_offset,
+            ..
+        } = self.circumstances;
         let durable = recovery_point.max(high_watermark);
         if log_start_offset > end {
-            let problem = format!("the log ends at offset {end}, but its first readable offset is {log_start_offset}");
+            let problem = format!(
+                "the log ends at offset {end}, but its first readable offset is {log_start_offset}"
+            );
             let consequence = "the next start removes its records. Remove the partition from log-start-offset-checkpoint if they are \
                                still needed";
             report(Finding::new(self.folder, problem, consequence));
         } else if durable > end {
-            let what = if recovery_point > end { "synced to the disk" } else { "committed" };
-            let problem = format!("the log ends at offset {end}, but records up to {durable} were {what}");
+            let what = if recovery_point > end {
+                "synced to the disk"
+            } else {
+                "committed"
+            };
+            let problem =
+                format!("the log ends at offset {end}, but records up to {durable} were {what}");
             let consequence = "they are missing. A follower copies them from its leader";
             report(Finding::new(self.folder, problem, consequence));
         }
@@ -199,8 +252,10 @@ impl LogCheck<'_> {
         let path = self.folder.join(format!("{:020}.log", base.0));
         let before = self.circumstances.is_running.then(|| sofar.clone());
         for attempt in 1..=ATTEMPTS_MAX {
-            let facts =
-                || ["log", "index", "timeindex"].map(|suffix| self.disk.facts(&path.with_extension(suffix)).ok());
+            let facts = || {
+                ["log", "index", "timeindex"]
+                    .map(|suffix| self.disk.facts(&path.with_extension(suffix)).ok())
+            };
             let facts_before = before.is_some().then(facts);
             let checked = self.read_segment(&path, base, next_base, epochs, sofar, progress);
             let Some(before) = &before else {
@@ -215,7 +270,11 @@ impl LogCheck<'_> {
                 Ok(findings) if findings.is_empty() => return,
                 // Deleted meanwhile.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    *sofar = ScanState { next_offset: next_base.unwrap_or(base), has_gaps: true, ..before.clone() };
+                    *sofar = ScanState {
+                        next_offset: next_base.unwrap_or(base),
+                        has_gaps: true,
+                        ..before.clone()
+                    };
                     return;
                 }
                 Ok(findings) if is_unchanged => {
@@ -228,7 +287,10 @@ impl LogCheck<'_> {
                 }
                 // The active segment changes all the time. Its batches do not.
                 Ok(findings) if attempt == ATTEMPTS_MAX => {
-                    findings.into_iter().filter(|finding| finding.path == path).for_each(&mut *report);
+                    findings
+                        .into_iter()
+                        .filter(|finding| finding.path == path)
+                        .for_each(&mut *report);
                     return;
                 }
                 _ => *sofar = before.clone(),
@@ -250,7 +312,8 @@ impl LogCheck<'_> {
         let mut indexes = Indexes::open(&**self.disk, path, base, may_have_space)?;
         let file = self.disk.open(path, OpenMode::Read)?;
         let size = file.size_bytes()?;
-        let end = Offset(base.0.saturating_add(RELATIVE_MAX + 1)).min(next_base.unwrap_or(Offset(i64::MAX)));
+        let end = Offset(base.0.saturating_add(RELATIVE_MAX + 1))
+            .min(next_base.unwrap_or(Offset(i64::MAX)));
         let mut reading = SegmentScan {
             path: path.to_owned(),
             file: Arc::clone(&file),
@@ -262,9 +325,13 @@ impl LogCheck<'_> {
         };
         if base < reading.sofar.next_offset {
             let previous = reading.sofar.next_offset;
-            let problem =
-                format!("the segment begins before the end of the previous one, which is at offset {previous}");
-            reading.report(Finding::new(path, problem, "it may be removed at the next start").starting_at(base));
+            let problem = format!(
+                "the segment begins before the end of the previous one, which is at offset {previous}"
+            );
+            reading.report(
+                Finding::new(path, problem, "it may be removed at the next start")
+                    .starting_at(base),
+            );
         }
         reading.sofar.next_offset = base;
         reading.sofar.verified.segments += 1;
@@ -291,7 +358,9 @@ impl LogCheck<'_> {
             };
             let is_right = match &header {
                 None => false,
-                Some(header) if header.size_bytes() <= SMALL_BYTES => walk.batch(header)?.is_some_and(crc_is_right),
+                Some(header) if header.size_bytes() <= SMALL_BYTES => {
+                    walk.batch(header)?.is_some_and(crc_is_right)
+                }
                 Some(header) => has_right_crc(&*reading.file, walk.position(), header)?,
             };
             let Some(header) = header.filter(|_| is_right) else {
@@ -305,7 +374,11 @@ impl LogCheck<'_> {
             let position = walk.position();
             let batch = walk.batch(&header)?.unwrap_or_default();
             reading.check_batch(position, &header, batch);
-            let marker = if header.is_control() { TransactionMarker::decode(batch) } else { None };
+            let marker = if header.is_control() {
+                TransactionMarker::decode(batch)
+            } else {
+                None
+            };
             reading.sofar.transactions.note(&header, marker);
             indexes.note(position, &header)?;
             if !reading.sofar.has_wrong_epoch
@@ -322,16 +395,26 @@ impl LogCheck<'_> {
         reading.note_end(next_base);
         let findings = reading.findings;
         let mut findings = limited(findings, path);
-        sofar.transactions.leave_segment(&**self.disk, path, &mut |finding| findings.push(finding))?;
+        sofar
+            .transactions
+            .leave_segment(&**self.disk, path, &mut |finding| findings.push(finding))?;
         Ok(findings)
     }
 }
 
 /// Shortens a long list of findings.
 fn limited(mut findings: Vec<Finding>, path: &Path) -> Vec<Finding> {
-    if let Some(more) = findings.len().checked_sub(FINDINGS_MAX).filter(|more| *more > 0) {
+    if let Some(more) = findings
+        .len()
+        .checked_sub(FINDINGS_MAX)
+        .filter(|more| *more > 0)
+    {
         findings.truncate(FINDINGS_MAX);
-        findings.push(Finding::new(path, format!("there are {more} more problems"), "they are not listed"));
+        findings.push(Finding::new(
+            path,
+            format!("there are {more} more problems"),
+            "they are not listed",
+        ));
     }
     findings
 }
@@ -341,7 +424,10 @@ fn cannot_be_read(offsets: &Range<Offset>) -> String {
     if last <= offsets.start.0 {
         format!("the record at offset {} cannot be read", offsets.start)
     } else {
-        format!("the records from offset {} to {last} cannot be read", offsets.start)
+        format!(
+            "the records from offset {} to {last} cannot be read",
+            offsets.start
+        )
     }
 }
 
@@ -355,11 +441,19 @@ impl SegmentScan<'_> {
         let (first, last) = (Offset(header.base_offset), Offset(header.last_offset()));
         let expected = self.sofar.next_offset;
         let found = |problem: String, consequence: String| {
-            Finding::new(&self.path, problem, consequence).at(position).starting_at(first)
+            Finding::new(&self.path, problem, consequence)
+                .at(position)
+                .starting_at(first)
         };
         if first < expected || last >= self.offsets.end {
-            let problem = format!("the batch does not fit between offset {expected} and {}", self.offsets.end);
-            let finding = found(problem, "it may be returned under a wrong offset, or not at all".to_owned());
+            let problem = format!(
+                "the batch does not fit between offset {expected} and {}",
+                self.offsets.end
+            );
+            let finding = found(
+                problem,
+                "it may be returned under a wrong offset, or not at all".to_owned(),
+            );
             self.report(finding);
         } else if let Err(error) = check_records(batch) {
             let finding = found(error.to_string(), cannot_be_read(&(first..last.plus(1))));
@@ -380,25 +474,34 @@ impl SegmentScan<'_> {
         circumstances: &CheckContext,
     ) -> io::Result<Option<u64>> {
         let expected = self.sofar.next_offset;
-        let next = find_valid_batch(&self.file, position + 1..self.size, &(expected..self.offsets.end))?;
+        let next = find_valid_batch(
+            &self.file,
+            position + 1..self.size,
+            &(expected..self.offsets.end),
+        )?;
         if next.is_none() && self.is_last && circumstances.is_running {
             // The node is writing here.
             return Ok(None);
         }
         self.sofar.transactions.forget();
         let end = next.map_or(self.size, |next| next.position);
-        let is_one_batch = header.is_some_and(|header| position + header.size_bytes() as u64 == end);
+        let is_one_batch =
+            header.is_some_and(|header| position + header.size_bytes() as u64 == end);
         let problem = if is_one_batch {
             "the CRC of the batch is wrong".to_owned()
         } else if next.is_none() && is_zero(&*self.file, position..end)? {
             format!("the last {} bytes are zeros", end - position)
-        } else if next.is_none() && header.is_none() && end - position < BatchHeader::SIZE_BYTES as u64 {
+        } else if next.is_none()
+            && header.is_none()
+            && end - position < BatchHeader::SIZE_BYTES as u64
+        {
             "the last batch is incomplete".to_owned()
         } else {
             format!("{} bytes contain no valid batch", end - position)
         };
-        let will_be_cut =
-            !circumstances.is_clean && !circumstances.is_running && expected >= circumstances.recovery_point;
+        let will_be_cut = !circumstances.is_clean
+            && !circumstances.is_running
+            && expected >= circumstances.recovery_point;
         let consequence = match next {
             None if self.is_last => "the next start removes them from the log".to_owned(),
             Some(_) if will_be_cut => {
@@ -409,7 +512,11 @@ impl SegmentScan<'_> {
                 if lost.is_empty() { "no record is affected".to_owned() } else { cannot_be_read(&lost) }
             }
         };
-        self.report(Finding::new(&self.path, problem, consequence).at(position).starting_at(expected));
+        self.report(
+            Finding::new(&self.path, problem, consequence)
+                .at(position)
+                .starting_at(expected),
+        );
         if let Some(FoundBatch { header, .. }) = next {
             // This gap is not one of compaction.
             self.sofar.next_offset = Offset(header.base_offset);
@@ -423,19 +530,27 @@ impl SegmentScan<'_> {
     fn skip_old_messages(&mut self, position: u64) -> io::Result<u64> {
         let first = self.sofar.next_offset;
         let (mut at, mut count) = (position, 0_u64);
-        while let Some(size) = old_message_size(&self.file.read_region(at, BatchHeader::SIZE_BYTES)?) {
+        while let Some(size) =
+            old_message_size(&self.file.read_region(at, BatchHeader::SIZE_BYTES)?)
+        {
             let message = self.file.read_region(at, size)?;
             if !is_old_message(&message) {
                 break;
             }
             let offset = i64::from_be_bytes(*message.first_chunk().expect("checked"));
-            self.sofar.next_offset = Offset(offset).max(self.offsets.start).min(self.offsets.end.plus(-1)).plus(1);
+            self.sofar.next_offset = Offset(offset)
+                .max(self.offsets.start)
+                .min(self.offsets.end.plus(-1))
+                .plus(1);
             (at, count) = (at + size as u64, count + 1);
         }
         let problem = format!("{count} messages have format 0 or 1, which is not supported");
-        let consequence =
-            "the partition cannot be read. Copy the topic with an Apache Kafka that still knows the format";
-        self.report(Finding::new(&self.path, problem, consequence).at(position).starting_at(first));
+        let consequence = "the partition cannot be read. Copy the topic with an Apache Kafka that still knows the format";
+        self.report(
+            Finding::new(&self.path, problem, consequence)
+                .at(position)
+                .starting_at(first),
+        );
         self.sofar.transactions.forget();
         Ok(at)
     }
@@ -445,7 +560,9 @@ impl SegmentScan<'_> {
         let end = self.sofar.next_offset;
         if let Some(next_base) = next_base.filter(|next| *next > end) {
             self.sofar.has_gaps |= is_beyond_index(self.offsets.start, next_base);
-            self.sofar.gap_between.get_or_insert_with(|| (self.path.clone(), end..next_base));
+            self.sofar
+                .gap_between
+                .get_or_insert_with(|| (self.path.clone(), end..next_base));
             self.sofar.transactions.forget();
         }
     }
@@ -476,26 +593,46 @@ struct EpochCheck<'a> {
 
 impl<'a> EpochCheck<'a> {
     fn new(entries: &'a [(LeaderEpoch, Offset)], circumstances: CheckContext) -> Self {
-        Self { entries, circumstances }
+        Self {
+            entries,
+            circumstances,
+        }
     }
 
     fn check(&mut self, header: &BatchHeader, folder: &Path) -> Option<Finding> {
-        let (epoch, offset) = (LeaderEpoch(header.partition_leader_epoch), Offset(header.base_offset));
-        while self.entries.get(1).is_some_and(|(_, start)| *start <= offset) {
+        let (epoch, offset) = (
+            LeaderEpoch(header.partition_leader_epoch),
+            Offset(header.base_offset),
+        );
+        while self
+            .entries
+            .get(1)
+            .is_some_and(|(_, start)| *start <= offset)
+        {
             self.entries = &self.entries[1..];
         }
-        let expected = self.entries.first().filter(|(_, start)| *start <= offset).map(|(epoch, _)| *epoch);
+        let expected = self
+            .entries
+            .first()
+            .filter(|(_, start)| *start <= offset)
+            .map(|(epoch, _)| *epoch);
         if epoch.0 < 0 || expected == Some(epoch) {
             return None;
         }
-        let CheckContext { is_running, is_clean, recovery_point, log_start_offset, .. } = self.circumstances;
+        let CheckContext {
+            is_running,
+            is_clean,
+            recovery_point,
+            log_start_offset,
+            ..
+        } = self.circumstances;
         let latest = self.entries.last().map(|(epoch, _)| *epoch);
         // The checkpoint may lack the epochs of the newest batches. The next start adds them.
-        let is_new =
-            latest.is_none_or(|latest| latest < epoch) && (is_running || (!is_clean && offset >= recovery_point));
+        let is_new = latest.is_none_or(|latest| latest < epoch)
+            && (is_running || (!is_clean && offset >= recovery_point));
         // Epochs begin at the first readable offset, which may be in the middle of a batch.
-        let is_deleted =
-            expected.is_none() && (offset < log_start_offset || latest.is_some_and(|latest| latest >= epoch));
+        let is_deleted = expected.is_none()
+            && (offset < log_start_offset || latest.is_some_and(|latest| latest >= epoch));
         if is_new || is_deleted {
             return None;
         }

@@ -44,9 +44,18 @@ impl Transactions {
     /// Begins with the transactions that are open at the start of the log, if a snapshot tells.
     pub(super) fn new(disk: &dyn Disk, folder: &Path, start: Offset) -> Self {
         let snapshot = disk.read_to_end(&folder.join(format!("{:020}.snapshot", start.0)));
-        let states = snapshot.ok().and_then(|bytes| producer_snapshot::decode(&bytes)).unwrap_or_default();
-        let open = states.open_transactions().map(|(offset, producer)| (producer, offset)).collect();
-        Self { open, ..Self::default() }
+        let states = snapshot
+            .ok()
+            .and_then(|bytes| producer_snapshot::decode(&bytes))
+            .unwrap_or_default();
+        let open = states
+            .open_transactions()
+            .map(|(offset, producer)| (producer, offset))
+            .collect();
+        Self {
+            open,
+            ..Self::default()
+        }
     }
 
     /// Notes a damaged place.
@@ -71,7 +80,8 @@ impl Transactions {
                 self.without_records.insert((producer_id, offset), ());
             }
             Some(first_offset) => {
-                let last_stable_offset = self.open.values().min().copied().unwrap_or(offset.plus(1));
+                let last_stable_offset =
+                    self.open.values().min().copied().unwrap_or(offset.plus(1));
                 self.aborted.push(AbortedTransaction {
                     producer_id,
                     first_offset,
@@ -94,8 +104,11 @@ impl Transactions {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             other => other?,
         };
-        let mut expected: MarkerKey<AbortedTransaction> =
-            self.aborted.drain(..).map(|entry| ((entry.producer_id, entry.last_offset), entry)).collect();
+        let mut expected: MarkerKey<AbortedTransaction> = self
+            .aborted
+            .drain(..)
+            .map(|entry| ((entry.producer_id, entry.last_offset), entry))
+            .collect();
         let mut last = None;
         for (at, entry) in bytes.chunks(ENTRY_BYTES).enumerate() {
             let position = (at * ENTRY_BYTES) as u64;
@@ -108,7 +121,9 @@ impl Transactions {
                 report(damaged("the entry has an unknown version"));
                 break;
             };
-            if entry.first_offset > entry.last_offset || last.is_some_and(|last| last >= entry.last_offset) {
+            if entry.first_offset > entry.last_offset
+                || last.is_some_and(|last| last >= entry.last_offset)
+            {
                 report(damaged("the entries are not in order"));
                 break;
             }
@@ -116,7 +131,10 @@ impl Transactions {
             let key = (entry.producer_id, entry.last_offset);
             match expected.remove(&key) {
                 Some(own) if !is_covered(&own, &entry) && !self.is_uncertain => {
-                    report(damaged("the entry does not match its transaction").starting_at(own.first_offset));
+                    report(
+                        damaged("the entry does not match its transaction")
+                            .starting_at(own.first_offset),
+                    );
                 }
                 Some(_) => {}
                 None => {
@@ -125,7 +143,11 @@ impl Transactions {
             }
         }
         if !self.is_uncertain {
-            self.missing.extend(expected.into_iter().map(|(key, entry)| (key, (entry, path.clone()))));
+            self.missing.extend(
+                expected
+                    .into_iter()
+                    .map(|(key, entry)| (key, (entry, path.clone()))),
+            );
         }
         Ok(())
     }
@@ -136,7 +158,8 @@ impl Transactions {
             match self.surplus.remove(&key) {
                 Some((entry, ..)) if is_covered(&own, &entry) => {}
                 _ => report(
-                    Finding::new(path, "an aborted transaction has no entry", REBUILT).starting_at(own.first_offset),
+                    Finding::new(path, "an aborted transaction has no entry", REBUILT)
+                        .starting_at(own.first_offset),
                 ),
             }
         }
@@ -145,7 +168,8 @@ impl Transactions {
         }
         for (key, (entry, path, position)) in self.surplus {
             if !self.without_records.contains_key(&key) {
-                let finding = Finding::new(path, "the entry belongs to no aborted transaction", REBUILT);
+                let finding =
+                    Finding::new(path, "the entry belongs to no aborted transaction", REBUILT);
                 report(finding.at(position).starting_at(entry.first_offset));
             }
         }

@@ -58,13 +58,22 @@ fn epochs_are_truncated_with_the_log() {
     let mut log = open(&disk);
     for epoch in 0..5 {
         let batch = Sent::plain(10, 20).batch(0);
-        log.append_as_leader(&[&batch], LeaderEpoch(epoch), NOW).remove(0).unwrap();
+        log.append_as_leader(&[&batch], LeaderEpoch(epoch), NOW)
+            .remove(0)
+            .unwrap();
     }
     let end = |log: &PartitionLog, epoch| log.reader().end_offset_for_epoch(LeaderEpoch(epoch));
     assert_eq!(end(&log, 2), Some((LeaderEpoch(2), Offset(30))));
-    assert_eq!(log.reader().leader_epoch_at(Offset(25)), Some(LeaderEpoch(2)));
+    assert_eq!(
+        log.reader().leader_epoch_at(Offset(25)),
+        Some(LeaderEpoch(2))
+    );
     log.truncate_to(Offset(25)).unwrap();
-    assert_eq!(end(&log, 2), None, "the only batch of the epoch was removed");
+    assert_eq!(
+        end(&log, 2),
+        None,
+        "the only batch of the epoch was removed"
+    );
     assert_eq!(end(&log, 1), Some((LeaderEpoch(1), Offset(20))));
     drop(log);
     let log = open(&disk);
@@ -79,7 +88,10 @@ fn truncation_to_the_end_removes_an_epoch_without_records() {
     let (before, end) = (log.reader().latest_epoch(), log.reader().log_end_offset());
     log.assign_leader_epoch(LeaderEpoch(9), end);
     log.truncate_to(end).unwrap();
-    assert_eq!((log.reader().latest_epoch(), log.reader().log_end_offset()), (before, end));
+    assert_eq!(
+        (log.reader().latest_epoch(), log.reader().log_end_offset()),
+        (before, end)
+    );
 }
 
 #[test]
@@ -96,29 +108,55 @@ fn log_may_start_within_a_batch() {
         Err(ReadError::OutOfRange { .. })
     ));
     assert_eq!(all_records(&log)[0].0, 40);
-    assert_eq!(reader.offset_for_timestamp(0, Offset(120)).unwrap(), Some((Offset(40), NOW, LeaderEpoch(3))));
+    assert_eq!(
+        reader.offset_for_timestamp(0, Offset(120)).unwrap(),
+        Some((Offset(40), NOW, LeaderEpoch(3)))
+    );
     let removed = log.delete_old_segments(Offset(120), NOW).unwrap();
     assert!(!removed.0.is_empty());
     let log_start_offset = Offset(40);
     drop(log);
-    let log = PartitionLog::open(OpenOptions { log_start_offset, ..options(&disk, config()) }).unwrap();
-    assert_eq!((log.reader().log_start_offset(), log.reader().log_end_offset()), (Offset(40), Offset(120)));
-    assert_eq!(log.reader().leader_epoch_at(Offset(40)), Some(LeaderEpoch(3)));
+    let log = PartitionLog::open(OpenOptions {
+        log_start_offset,
+        ..options(&disk, config())
+    })
+    .unwrap();
+    assert_eq!(
+        (
+            log.reader().log_start_offset(),
+            log.reader().log_end_offset()
+        ),
+        (Offset(40), Offset(120))
+    );
+    assert_eq!(
+        log.reader().leader_epoch_at(Offset(40)),
+        Some(LeaderEpoch(3))
+    );
     assert_eq!(log.reader().leader_epoch_at(Offset(39)), None);
 }
 
 #[test]
 fn start_beyond_the_end_empties_a_log_only_if_it_may_have_lost_records() {
-    for (clean_shutdown, recovery_point, expected) in [(true, 30, 0..30), (true, 80, 75..75), (false, 30, 75..75)] {
+    for (clean_shutdown, recovery_point, expected) in
+        [(true, 30, 0..30), (true, 80, 75..75), (false, 30, 75..75)]
+    {
         let disk = disk(1);
         let mut log = open(&disk);
         fill(&mut log, 10);
         log.close().unwrap();
         drop(log);
         let (recovery_point, log_start_offset) = (Offset(recovery_point), Offset(75));
-        let options = OpenOptions { clean_shutdown, recovery_point, log_start_offset, ..options(&disk, config()) };
+        let options = OpenOptions {
+            clean_shutdown,
+            recovery_point,
+            log_start_offset,
+            ..options(&disk, config())
+        };
         let log = PartitionLog::open(options).unwrap();
-        assert_eq!(log.reader().log_start_offset().0..log.reader().log_end_offset().0, expected);
+        assert_eq!(
+            log.reader().log_start_offset().0..log.reader().log_end_offset().0,
+            expected
+        );
     }
 }
 

@@ -21,16 +21,30 @@ fn batch_at(offset: i64) -> Bytes {
 }
 
 fn reopen(disk: &Arc<SimulatedDisk>, clean_shutdown: bool) -> PartitionLog {
-    let config = TopicConfig { segment_bytes: 600, segment_ms: i64::MAX, ..compacted() };
-    PartitionLog::open(OpenOptions { clean_shutdown, ..options(disk, config) }).unwrap()
+    let config = TopicConfig {
+        segment_bytes: 600,
+        segment_ms: i64::MAX,
+        ..compacted()
+    };
+    PartitionLog::open(OpenOptions {
+        clean_shutdown,
+        ..options(disk, config)
+    })
+    .unwrap()
 }
 
 fn offsets(log: &PartitionLog) -> Vec<i64> {
-    all_records(log).into_iter().map(|(offset, ..)| offset).collect()
+    all_records(log)
+        .into_iter()
+        .map(|(offset, ..)| offset)
+        .collect()
 }
 
 fn follow(log: &mut PartitionLog, offsets: &[i64]) {
-    offsets.iter().for_each(|offset| log.append_as_follower(&batch_at(*offset), LeaderEpoch(0), NOW).unwrap());
+    offsets.iter().for_each(|offset| {
+        log.append_as_follower(&batch_at(*offset), LeaderEpoch(0), NOW)
+            .unwrap()
+    });
 }
 
 /// A disk with segments, given by their base offsets and the offsets of their batches.
@@ -39,21 +53,27 @@ fn stored(segments: &[(i64, &[i64])]) -> Arc<SimulatedDisk> {
     disk.create_directories(FOLDER.as_ref()).unwrap();
     for (base, offsets) in segments {
         let batches: Vec<Bytes> = offsets.iter().map(|offset| batch_at(*offset)).collect();
-        disk.replace_file(&path(&format!("{base:020}.log")), &batches.concat()).unwrap();
+        disk.replace_file(&path(&format!("{base:020}.log")), &batches.concat())
+            .unwrap();
     }
     disk
 }
 
 /// Writes the indexes that the first segment got when it was sealed with a last batch at `last_offset`.
 fn seal_first_segment(disk: &SimulatedDisk, last_offset: u32) {
-    let entry = [&(i64::from(last_offset) + 1).to_be_bytes()[..], &last_offset.to_be_bytes()].concat();
-    disk.replace_file(&path(&format!("{:020}.timeindex", 0)), &entry).unwrap();
-    disk.replace_file(&path(&format!("{:020}.index", 0)), &[]).unwrap();
+    let entry = [
+        &(i64::from(last_offset) + 1).to_be_bytes()[..],
+        &last_offset.to_be_bytes(),
+    ]
+    .concat();
+    disk.replace_file(&path(&format!("{:020}.timeindex", 0)), &entry)
+        .unwrap();
+    disk.replace_file(&path(&format!("{:020}.index", 0)), &[])
+        .unwrap();
 }
 
 fn sparse_offsets() -> impl Strategy<Value = Vec<i64>> {
-    let step =
-        prop_oneof![4 => 1_i64..3, 2 => 1_i64..1 << 31, 1 => (1_i64 << 31) - 3..(1 << 31) + 3, 1 => 1_i64..1 << 34];
+    let step = prop_oneof![4 => 1_i64..3, 2 => 1_i64..1 << 31, 1 => (1_i64 << 31) - 3..(1 << 31) + 3, 1 => 1_i64..1 << 34];
     prop::collection::vec(step, 1..30).prop_map(|mut offsets| {
         (1..offsets.len()).for_each(|at| offsets[at] += offsets[at - 1]);
         offsets
@@ -107,11 +127,21 @@ fn gaps_that_earlier_releases_have_left_cost_no_record() {
         &[(0, &[0, 1]), (2, &[FAR]), (FAR + 5, &[FAR + 5])],
         &[(0, &[0, 1]), (2, &[FAR])],
     ];
-    for (layout, is_clean) in layouts.into_iter().flat_map(|layout| [(layout, false), (layout, true)]) {
-        let expected: Vec<i64> = layout.iter().flat_map(|(_, offsets)| offsets.iter().copied()).collect();
+    for (layout, is_clean) in layouts
+        .into_iter()
+        .flat_map(|layout| [(layout, false), (layout, true)])
+    {
+        let expected: Vec<i64> = layout
+            .iter()
+            .flat_map(|(_, offsets)| offsets.iter().copied())
+            .collect();
         let disk = stored(layout);
         assert_eq!(offsets(&reopen(&disk, is_clean)), expected, "{layout:?}");
-        assert_eq!(offsets(&reopen(&disk, false)), expected, "{layout:?}, after another kill");
+        assert_eq!(
+            offsets(&reopen(&disk, false)),
+            expected,
+            "{layout:?}, after another kill"
+        );
     }
 }
 
@@ -121,9 +151,16 @@ fn time_index_tells_the_gap_of_a_kafka_follower_from_lost_batches() {
         for (sealed_after, is_whole) in [(7, true), (9, false)] {
             let disk = stored(&[(0, &[0, 7]), (next, &[next])]);
             seal_first_segment(&disk, sealed_after);
-            let expected = if is_whole { vec![0, 7, next] } else { vec![0, 7] };
+            let expected = if is_whole {
+                vec![0, 7, next]
+            } else {
+                vec![0, 7]
+            };
             assert_eq!(offsets(&reopen(&disk, false)), expected);
-            assert_eq!(names(&disk).contains(&format!("{next:020}.log.damaged")), !is_whole);
+            assert_eq!(
+                names(&disk).contains(&format!("{next:020}.log.damaged")),
+                !is_whole
+            );
         }
     }
 }
@@ -134,10 +171,16 @@ fn damaged_last_batch_is_set_aside_unless_the_disk_is_full() {
     for is_full in [false, true] {
         let disk = disk(1);
         follow(&mut reopen(&disk, false), &[0]);
-        disk.replace_file(&path(&format!("{:020}.log", 0)), &[batch_at(0), damaged.clone()].concat()).unwrap();
+        disk.replace_file(
+            &path(&format!("{:020}.log", 0)),
+            &[batch_at(0), damaged.clone()].concat(),
+        )
+        .unwrap();
         disk.set_capacity_bytes(is_full.then(|| disk.used_bytes()));
         assert_eq!(offsets(&reopen(&disk, false)), [0]);
-        let kept = disk.read_to_end(&path(&format!("{:020}.log.damaged", 1))).ok();
+        let kept = disk
+            .read_to_end(&path(&format!("{:020}.log.damaged", 1)))
+            .ok();
         assert_eq!(kept, (!is_full).then(|| damaged.to_vec()));
     }
 }

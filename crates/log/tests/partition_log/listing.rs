@@ -27,17 +27,56 @@ fn listing_ends_with_the_first_of_its_limits() {
             (all, 4),
             (BatchQuery { count: 8, ..all }, 3),
             (BatchQuery { count: 1, ..all }, 1),
-            (BatchQuery { upper_bound: Offset(first + 6), ..all }, 2),
-            (BatchQuery { max_bytes: 3 * batch_bytes - 1, ..all }, 2),
-            (BatchQuery { max_bytes: 1, ..all }, 1),
-            (BatchQuery { max_bytes: 1, at_least_one_batch: false, ..all }, 0),
+            (
+                BatchQuery {
+                    upper_bound: Offset(first + 6),
+                    ..all
+                },
+                2,
+            ),
+            (
+                BatchQuery {
+                    max_bytes: 3 * batch_bytes - 1,
+                    ..all
+                },
+                2,
+            ),
+            (
+                BatchQuery {
+                    max_bytes: 1,
+                    ..all
+                },
+                1,
+            ),
+            (
+                BatchQuery {
+                    max_bytes: 1,
+                    at_least_one_batch: false,
+                    ..all
+                },
+                0,
+            ),
         ] {
             let (slice, listed) = reader.list_batches(&query, Waiting::ForDisk).unwrap();
             let expected: Vec<_> = (0..count).map(|number| first + 3 * number).collect();
-            assert_eq!(listed.iter().map(|batch| batch.base_offset.0).collect::<Vec<_>>(), expected, "{query:?}");
+            assert_eq!(
+                listed
+                    .iter()
+                    .map(|batch| batch.base_offset.0)
+                    .collect::<Vec<_>>(),
+                expected,
+                "{query:?}"
+            );
             let stored = batches_of(bytes_of(&slice));
-            let stored: Vec<_> = stored.iter().map(|batch| BatchHeader::decode(batch).unwrap().base_offset).collect();
-            assert_eq!((stored, slice.size_bytes), (expected, listed.len() * batch_bytes), "{query:?}");
+            let stored: Vec<_> = stored
+                .iter()
+                .map(|batch| BatchHeader::decode(batch).unwrap().base_offset)
+                .collect();
+            assert_eq!(
+                (stored, slice.size_bytes),
+                (expected, listed.len() * batch_bytes),
+                "{query:?}"
+            );
         }
     }
 }

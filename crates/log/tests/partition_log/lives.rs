@@ -9,7 +9,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use dohle_config::TopicConfig;
-use dohle_log::{AppendError, CompactionError, CopyError, LogCopy, OpenOptions, PartitionLog, ProducerState, Waiting};
+use dohle_log::{
+    AppendError, CompactionError, CopyError, LogCopy, OpenOptions, PartitionLog, ProducerState,
+    Waiting,
+};
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::compression::Compression;
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader, records};
@@ -49,9 +52,17 @@ fn settings() -> impl Strategy<Value = Settings> {
         prop::sample::select(vec![0, 1, 200, 4096]),
         prop::sample::select(vec![60, 200, 100_000]),
     );
-    let times = (prop::sample::select(vec![1, 20, i64::MAX]), prop::sample::select(vec![0, 100]));
+    let times = (
+        prop::sample::select(vec![1, 20, i64::MAX]),
+        prop::sample::select(vec![0, 100]),
+    );
     (any::<bool>(), any::<bool>(), sizes, times).prop_map(
-        |(compacts, preallocate, (segment_bytes, index_bytes, index_interval_bytes, key_buffer_bytes), times)| {
+        |(
+            compacts,
+            preallocate,
+            (segment_bytes, index_bytes, index_interval_bytes, key_buffer_bytes),
+            times,
+        )| {
             Settings {
                 compacts,
                 segment_bytes,
@@ -177,7 +188,11 @@ impl Life {
                     outcomes.insert(*producer, *is_commit);
                 }
                 Entry::Record(producer, keyed) => {
-                    let outcome = if *producer < FIRST_TRANSACTIONAL { Some(&true) } else { outcomes.get(producer) };
+                    let outcome = if *producer < FIRST_TRANSACTIONAL {
+                        Some(&true)
+                    } else {
+                        outcomes.get(producer)
+                    };
                     match outcome {
                         Some(true) => visible.push((offset as i64, *keyed)),
                         Some(false) => {}
@@ -187,13 +202,18 @@ impl Life {
             }
         }
         visible.reverse();
-        visible.retain(|(offset, _)| (self.start..stable.max(self.start)).contains(&(*offset as usize)));
+        visible.retain(|(offset, _)| {
+            (self.start..stable.max(self.start)).contains(&(*offset as usize))
+        });
         (visible, stable.max(self.start))
     }
 
     fn append(&mut self, batches: &[ValidatedBatch]) -> Result<(), Failed> {
         let batches: Vec<_> = batches.iter().collect();
-        for result in self.log.append_as_leader(&batches, LeaderEpoch(3), self.now) {
+        for result in self
+            .log
+            .append_as_leader(&batches, LeaderEpoch(3), self.now)
+        {
             match result {
                 Ok(appended) => assert!(!appended.duplicate),
                 Err(AppendError::Storage(_)) => return Err(Failed),
@@ -217,7 +237,12 @@ impl Life {
             }
             for key in keys {
                 let tag = u32::try_from(self.history.len()).unwrap();
-                builder.record(self.now + i64::from(*key), Some(&[*key]), Some(&tag.to_be_bytes().repeat(6)), &[]);
+                builder.record(
+                    self.now + i64::from(*key),
+                    Some(&[*key]),
+                    Some(&tag.to_be_bytes().repeat(6)),
+                    &[],
+                );
                 self.history.push(Entry::Record(*producer, (*key, tag)));
             }
             batches.push(ValidatedBatch::own(builder.build(), TransactionCheck::Nothing).unwrap());
@@ -228,8 +253,16 @@ impl Life {
     fn end_transaction(&mut self, producer: i64, is_commit: bool) -> Result<(), Failed> {
         self.history.push(Entry::Marker(producer, is_commit));
         let (epoch, _) = standing(&self.history, producer);
-        let check = if epoch > 0 { TransactionCheck::HasNewEpoch } else { TransactionCheck::Nothing };
-        let marker = TransactionMarker { is_commit, coordinator_epoch: 2 }.encode(producer, epoch, self.now);
+        let check = if epoch > 0 {
+            TransactionCheck::HasNewEpoch
+        } else {
+            TransactionCheck::Nothing
+        };
+        let marker = TransactionMarker {
+            is_commit,
+            coordinator_epoch: 2,
+        }
+        .encode(producer, epoch, self.now);
         self.append(&[ValidatedBatch::own(marker, check).unwrap()])
     }
 
@@ -243,7 +276,12 @@ impl Life {
     fn compact(&mut self) -> Result<(), Failed> {
         self.flush()?;
         self.committed = self.end();
-        match compact(&mut self.log, &self.disk, self.settings.key_buffer_bytes, self.now) {
+        match compact(
+            &mut self.log,
+            &self.disk,
+            self.settings.key_buffer_bytes,
+            self.now,
+        ) {
             Err(CompactionError::Storage(_)) => Err(Failed),
             Ok(()) | Err(CompactionError::TooManyKeys(_)) => Ok(()),
             Err(other) => panic!("{other}"),
@@ -255,8 +293,14 @@ impl Life {
         self.committed = self.end();
         self.start = (self.start + count).min(self.end());
         self.log.raise_log_start_offset(Offset(self.start as i64))?;
-        let removed = self.log.delete_old_segments(Offset(self.end() as i64), self.now)?;
-        removed.0.iter().skip(count % 3).try_for_each(|path| self.disk.remove_file(path))
+        let removed = self
+            .log
+            .delete_old_segments(Offset(self.end() as i64), self.now)?;
+        removed
+            .0
+            .iter()
+            .skip(count % 3)
+            .try_for_each(|path| self.disk.remove_file(path))
     }
 
     fn copy(&mut self, bytes: usize, is_prepared: bool) -> Result<(), CopyError> {
@@ -267,7 +311,11 @@ impl Life {
             LogCopy::new(&source, COPY.into())
         });
         copy.advance(&source, bytes)?;
-        if is_prepared { copy.prepare(&source) } else { Ok(()) }
+        if is_prepared {
+            copy.prepare(&source)
+        } else {
+            Ok(())
+        }
     }
 
     /// Lets the log continue in its copy, whatever is missing there. Between attempts, it goes on.
@@ -276,21 +324,32 @@ impl Life {
             self.disk.fail_after(Some(*fails_after));
             let copied = self.copy(usize::MAX, true);
             if copied.is_ok() {
-                let completed = self.log.complete_copy(self.copy.as_mut().unwrap(), u64::MAX, self.now);
-                assert!(!matches!(completed, Err(CopyError::Source(_))), "only changes fail");
+                let completed =
+                    self.log
+                        .complete_copy(self.copy.as_mut().unwrap(), u64::MAX, self.now);
+                assert!(
+                    !matches!(completed, Err(CopyError::Source(_))),
+                    "only changes fail"
+                );
             }
             self.disk.fail_after(None);
             for producer in FIRST_TRANSACTIONAL..6 {
                 self.end_transaction(producer, false)?;
             }
         }
-        while self.copy.is_none() || !self.log.complete_copy(self.copy.as_mut().unwrap(), 500, self.now).unwrap() {
+        while self.copy.is_none()
+            || !self
+                .log
+                .complete_copy(self.copy.as_mut().unwrap(), 500, self.now)
+                .unwrap()
+        {
             self.copy(1000, true).unwrap();
         }
         let old = Path::new("/logs/old");
         self.disk.rename(Path::new(FOLDER), old)?;
         self.disk.rename(Path::new(COPY), Path::new(FOLDER))?;
-        self.log.continue_in(&mut self.copy.take().unwrap(), FOLDER.into());
+        self.log
+            .continue_in(&mut self.copy.take().unwrap(), FOLDER.into());
         self.disk.remove_directory_all(old)?;
         self.flush()?;
         Ok(())
@@ -330,11 +389,21 @@ impl Life {
     /// Removes a file of an index, or damages that of aborted transactions: there may be none, so its loss does not
     /// show.
     fn lose_index(&self, lost: &prop::sample::Index) {
-        let indexes: Vec<_> = names(&self.disk).into_iter().filter(|name| name.ends_with("index")).collect();
+        let indexes: Vec<_> = names(&self.disk)
+            .into_iter()
+            .filter(|name| name.ends_with("index"))
+            .collect();
         let name = path(&indexes[lost.index(indexes.len())]);
-        if name.extension().is_some_and(|extension| extension == "txnindex") {
+        if name
+            .extension()
+            .is_some_and(|extension| extension == "txnindex")
+        {
             let size = self.disk.facts(&name).unwrap().unwrap().size_bytes;
-            self.disk.open(&name, OpenMode::ReadWrite).unwrap().set_size(size.saturating_sub(1)).unwrap();
+            self.disk
+                .open(&name, OpenMode::ReadWrite)
+                .unwrap()
+                .set_size(size.saturating_sub(1))
+                .unwrap();
         } else {
             self.disk.remove_file(&name).unwrap();
         }
@@ -355,7 +424,12 @@ impl Life {
             ..options(&self.disk, self.settings.config())
         })
         .unwrap();
-        assert!(self.end() >= self.flushed, "{} is before {}, which was flushed", self.end(), self.flushed);
+        assert!(
+            self.end() >= self.flushed,
+            "{} is before {}, which was flushed",
+            self.end(),
+            self.flushed
+        );
         self.forget_from(self.end());
     }
 
@@ -373,19 +447,37 @@ impl Life {
         assert_eq!(reader.log_start_offset(), Offset(self.start as i64));
         assert_eq!(reader.local_log_start_offset(), reader.log_start_offset());
         let producers = self.log.producers();
-        let known = self.producers.entry(end).or_insert_with(|| producers.clone());
-        assert_eq!(producers, *known, "the state of the producers at {end} has changed");
+        let known = self
+            .producers
+            .entry(end)
+            .or_insert_with(|| producers.clone());
+        assert_eq!(
+            producers, *known,
+            "the state of the producers at {end} has changed"
+        );
         let (visible, stable) = self.expected();
-        assert_eq!(reader.last_stable_offset(reader.log_end_offset()), Offset(stable as i64));
+        assert_eq!(
+            reader.last_stable_offset(reader.log_end_offset()),
+            Offset(stable as i64)
+        );
         for start in (self.start..stable).step_by(5) {
             let found = committed(&self.log, start as i64, read_bytes);
-            let expected = &visible[visible.partition_point(|(offset, _)| *offset < start as i64)..];
+            let expected =
+                &visible[visible.partition_point(|(offset, _)| *offset < start as i64)..];
             if !self.settings.compacts {
                 assert_eq!(found, expected, "from {start}");
                 continue;
             }
-            assert!(found.iter().all(|record| expected.contains(record)), "aborted records from {start}: {found:?}");
-            let view = |records: &[(i64, Keyed)]| records.iter().map(|(_, keyed)| *keyed).collect::<BTreeMap<_, _>>();
+            assert!(
+                found.iter().all(|record| expected.contains(record)),
+                "aborted records from {start}: {found:?}"
+            );
+            let view = |records: &[(i64, Keyed)]| {
+                records
+                    .iter()
+                    .map(|(_, keyed)| *keyed)
+                    .collect::<BTreeMap<_, _>>()
+            };
             assert_eq!(view(&found), view(expected), "from {start}");
         }
         self.check_times(read_bytes);
@@ -398,13 +490,24 @@ impl Life {
         let end = reader.log_end_offset();
         let (mut offset, mut times) = (reader.log_start_offset(), Vec::new());
         while offset < end {
-            let slice = reader.read(offset, read_bytes, end, true, Waiting::ForDisk).unwrap();
+            let slice = reader
+                .read(offset, read_bytes, end, true, Waiting::ForDisk)
+                .unwrap();
             let mut bytes = crate::support::bytes_of(&slice);
             let before = offset;
             while let Some(header) = BatchHeader::decode_complete(&bytes).unwrap() {
-                assert!(header.last_offset() >= offset.0, "{offset} is behind the batch at {}", header.base_offset);
+                assert!(
+                    header.last_offset() >= offset.0,
+                    "{offset} is behind the batch at {}",
+                    header.base_offset
+                );
                 let found = records(&bytes.split_to(header.size_bytes())).unwrap();
-                times.extend(found.iter().filter(|it| it.offset >= offset.0).map(|it| (it.offset, it.timestamp)));
+                times.extend(
+                    found
+                        .iter()
+                        .filter(|it| it.offset >= offset.0)
+                        .map(|it| (it.offset, it.timestamp)),
+                );
                 offset = Offset(header.last_offset() + 1);
             }
             if slice.size_bytes == 0 {
@@ -416,7 +519,11 @@ impl Life {
             let expected = times.iter().find(|(_, timestamp)| *timestamp >= wanted);
             let found = reader.offset_for_timestamp(wanted, end).unwrap();
             let found = found.map(|(offset, timestamp, _)| (offset.0, timestamp));
-            assert_eq!(found.as_ref(), expected, "the first record from {wanted} on");
+            assert_eq!(
+                found.as_ref(),
+                expected,
+                "the first record from {wanted} on"
+            );
         }
     }
 
@@ -430,10 +537,18 @@ impl Life {
         follower.restart_at(start, self.now).unwrap();
         while follower.reader().log_end_offset() < end {
             let from = follower.reader().log_end_offset();
-            let fetched =
-                crate::support::bytes_of(&reader.read(from, read_bytes, end, true, Waiting::ForDisk).unwrap());
-            follower.append_as_follower(&fetched, LeaderEpoch(3), self.now).unwrap();
-            assert!(follower.reader().log_end_offset() > from, "no batch at {from}");
+            let fetched = crate::support::bytes_of(
+                &reader
+                    .read(from, read_bytes, end, true, Waiting::ForDisk)
+                    .unwrap(),
+            );
+            follower
+                .append_as_follower(&fetched, LeaderEpoch(3), self.now)
+                .unwrap();
+            assert!(
+                follower.reader().log_end_offset() > from,
+                "no batch at {from}"
+            );
             if from.0 % 3 == 0 {
                 follower.roll(self.now).unwrap();
             }
@@ -441,18 +556,31 @@ impl Life {
         // It does not know of open transactions whose records were all deleted, and shows more then.
         let found = committed(&follower, start.0, read_bytes);
         let expected = committed(&self.log, start.0, read_bytes);
-        assert!(found.starts_with(&expected), "{found:?} instead of {expected:?}");
+        assert!(
+            found.starts_with(&expected),
+            "{found:?} instead of {expected:?}"
+        );
     }
 
     /// Checks that each producer snapshot begins a segment, except for that of the last clean shutdown.
     fn check_snapshots(&self) {
         let names = names(&self.disk);
         let with = |suffix: &str| -> Vec<String> {
-            names.iter().filter_map(|name| name.strip_suffix(suffix)).map(str::to_owned).collect()
+            names
+                .iter()
+                .filter_map(|name| name.strip_suffix(suffix))
+                .map(str::to_owned)
+                .collect()
         };
         let segments = with(".log");
-        let strays: Vec<_> = with(".snapshot").into_iter().filter(|snapshot| !segments.contains(snapshot)).collect();
-        assert!(strays.len() <= 1, "{strays:?} belong to none of the segments {segments:?}");
+        let strays: Vec<_> = with(".snapshot")
+            .into_iter()
+            .filter(|snapshot| !segments.contains(snapshot))
+            .collect();
+        assert!(
+            strays.len() <= 1,
+            "{strays:?} belong to none of the segments {segments:?}"
+        );
     }
 }
 

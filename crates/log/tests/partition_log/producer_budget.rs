@@ -29,8 +29,15 @@ struct Node {
 }
 
 fn open(disk: &Arc<SimulatedDisk>, producer_budget: Option<Arc<ProducerBudget>>) -> PartitionLog {
-    let config = TopicConfig { segment_bytes: 1 << 20, ..config() };
-    PartitionLog::open(OpenOptions { producer_budget, ..options(disk, config) }).unwrap()
+    let config = TopicConfig {
+        segment_bytes: 1 << 20,
+        ..config()
+    };
+    PartitionLog::open(OpenOptions {
+        producer_budget,
+        ..options(disk, config)
+    })
+    .unwrap()
 }
 
 fn build(mut builder: BatchBuilder, timestamp: i64) -> ValidatedBatch {
@@ -39,27 +46,51 @@ fn build(mut builder: BatchBuilder, timestamp: i64) -> ValidatedBatch {
 }
 
 fn batch(producer_id: i64, sequence: i32, timestamp: i64) -> ValidatedBatch {
-    build(BatchBuilder::default().producer(producer_id, 0, sequence), timestamp)
+    build(
+        BatchBuilder::default().producer(producer_id, 0, sequence),
+        timestamp,
+    )
 }
 
 fn transactional(producer_id: i64, sequence: i32) -> ValidatedBatch {
-    build(BatchBuilder::default().producer(producer_id, 0, sequence).transactional(), HOUR_AGO)
+    build(
+        BatchBuilder::default()
+            .producer(producer_id, 0, sequence)
+            .transactional(),
+        HOUR_AGO,
+    )
 }
 
 fn marker(producer_id: i64) -> ValidatedBatch {
-    let marker = TransactionMarker { is_commit: false, coordinator_epoch: 0 };
-    ValidatedBatch::own(marker.encode(producer_id, 0, NOW), TransactionCheck::Nothing).unwrap()
+    let marker = TransactionMarker {
+        is_commit: false,
+        coordinator_epoch: 0,
+    };
+    ValidatedBatch::own(
+        marker.encode(producer_id, 0, NOW),
+        TransactionCheck::Nothing,
+    )
+    .unwrap()
 }
 
 impl Node {
     fn on(disk: &Arc<SimulatedDisk>) -> Self {
         let budget = ProducerBudget::new(BUDGET_BYTES);
-        Self { log: open(disk, Some(Arc::clone(&budget))), budget, now_ms: NOW }
+        Self {
+            log: open(disk, Some(Arc::clone(&budget))),
+            budget,
+            now_ms: NOW,
+        }
     }
 
     fn append(&mut self, batch: &ValidatedBatch) -> Result<bool, ErrorCode> {
-        let result = self.log.append_as_leader(&[batch], LeaderEpoch(0), self.now_ms).remove(0);
-        result.map(|appended| appended.duplicate).map_err(|error| error.error_code())
+        let result = self
+            .log
+            .append_as_leader(&[batch], LeaderEpoch(0), self.now_ms)
+            .remove(0);
+        result
+            .map(|appended| appended.duplicate)
+            .map_err(|error| error.error_code())
     }
 
     fn send(&mut self, producer_id: i64, sequence: i32) -> Result<bool, ErrorCode> {
@@ -76,8 +107,14 @@ impl Node {
             let mut bytes = batch(producer_id, 0, timestamp).bytes.to_vec();
             let start = self.log.reader().log_end_offset();
             bytes[..8].copy_from_slice(&start.0.to_be_bytes());
-            self.log.append_as_follower(&Bytes::from(bytes), LeaderEpoch(0), self.now_ms).unwrap();
-            self.log.limit_followed_producers(start, Offset(start.0 + i64::from(is_catching_up)), self.now_ms);
+            self.log
+                .append_as_follower(&Bytes::from(bytes), LeaderEpoch(0), self.now_ms)
+                .unwrap();
+            self.log.limit_followed_producers(
+                start,
+                Offset(start.0 + i64::from(is_catching_up)),
+                self.now_ms,
+            );
         }
     }
 
@@ -93,7 +130,11 @@ impl Node {
     }
 
     fn ids(&self) -> Vec<i64> {
-        self.log.producers().iter().map(|state| state.producer_id.0).collect()
+        self.log
+            .producers()
+            .iter()
+            .map(|state| state.producer_id.0)
+            .collect()
     }
 }
 
@@ -102,9 +143,20 @@ fn only_new_producers_are_refused() {
     let mut node = Node::on(&disk(1));
     assert_eq!(node.flood(0..1000), 57);
     assert_eq!(node.budget.used_bytes(), BUDGET_BYTES + 64);
-    assert_eq!((node.send(1000, 0), node.send(0, 0), node.send(0, 1)), (REFUSED, DUPLICATE, WRITTEN));
-    assert_eq!(node.append(&build(BatchBuilder::default(), NOW)), WRITTEN, "without a producer");
-    assert_eq!(node.append(&transactional(2000, -1)), WRITTEN, "of a coordinator");
+    assert_eq!(
+        (node.send(1000, 0), node.send(0, 0), node.send(0, 1)),
+        (REFUSED, DUPLICATE, WRITTEN)
+    );
+    assert_eq!(
+        node.append(&build(BatchBuilder::default(), NOW)),
+        WRITTEN,
+        "without a producer"
+    );
+    assert_eq!(
+        node.append(&transactional(2000, -1)),
+        WRITTEN,
+        "of a coordinator"
+    );
     for producer_id in 2000..3000 {
         assert_eq!(node.append(&marker(producer_id)), WRITTEN);
     }
@@ -125,7 +177,10 @@ fn longest_idle_producers_expire_once_they_no_longer_retry() {
     node.rounds(29);
     assert_eq!(node.ids().len(), 50, "whatever their timestamps say");
     node.rounds(100);
-    assert_eq!(node.ids(), [0, 2].into_iter().chain(30..50).collect::<Vec<_>>());
+    assert_eq!(
+        node.ids(),
+        [0, 2].into_iter().chain(30..50).collect::<Vec<_>>()
+    );
     assert_eq!(node.send(3, 1), WRITTEN, "an expired producer continues");
 }
 
@@ -142,10 +197,17 @@ fn batch_does_not_overtake_a_refused_one() {
         node.rounds(1);
         assert_eq!(node.send(98, 0), WRITTEN, "there is room again");
         assert_eq!(node.send(99, second), REFUSED);
-        assert_eq!((node.send(99, first), node.send(99, second)), (WRITTEN, WRITTEN));
+        assert_eq!(
+            (node.send(99, first), node.send(99, second)),
+            (WRITTEN, WRITTEN)
+        );
         assert_eq!(node.send(0, 1), if others == 0 { WRITTEN } else { REFUSED });
         node.rounds(6);
-        assert_eq!(node.send(1, 1), WRITTEN, "nothing that was sent before is in flight any more");
+        assert_eq!(
+            node.send(1, 1),
+            WRITTEN,
+            "nothing that was sent before is in flight any more"
+        );
     }
 }
 
@@ -154,7 +216,10 @@ fn verifications_count_and_their_refusal_can_be_retried() {
     let mut node = Node::on(&disk(1));
     let verify = |node: &mut Node, producer_id| {
         let mut batch = transactional(producer_id, 0);
-        batch.transaction = node.log.begin_verification(&batch.header, true, node.now_ms).unwrap();
+        batch.transaction = node
+            .log
+            .begin_verification(&batch.header, true, node.now_ms)
+            .unwrap();
         batch
     };
     for producer_id in 0..1000 {
@@ -164,7 +229,11 @@ fn verifications_count_and_their_refusal_can_be_retried() {
     let refused = verify(&mut node, 1000);
     node.rounds(30);
     assert_eq!(node.budget.used_bytes(), 0);
-    assert_eq!(node.append(&refused), REFUSED, "there is room, but no verification");
+    assert_eq!(
+        node.append(&refused),
+        REFUSED,
+        "there is room, but no verification"
+    );
     let again = verify(&mut node, 1000);
     assert_eq!(node.append(&again), WRITTEN);
 }
@@ -175,10 +244,21 @@ fn start_keeps_all_producers_that_fit() {
     Node::on(&disk).follow(0..57, NOW, false);
     let mut node = Node::on(&disk);
     node.rounds(30);
-    assert_eq!((node.ids().len(), node.send(0, 0), node.send(99, 0)), (57, DUPLICATE, REFUSED));
+    assert_eq!(
+        (node.ids().len(), node.send(0, 0), node.send(99, 0)),
+        (57, DUPLICATE, REFUSED)
+    );
     node.rounds(1);
-    assert_eq!(node.send(99, 0), WRITTEN, "the others have had five minutes");
-    assert_eq!(node.send(0, 0), DUPLICATE, "a producer that retries is not idle");
+    assert_eq!(
+        node.send(99, 0),
+        WRITTEN,
+        "the others have had five minutes"
+    );
+    assert_eq!(
+        node.send(0, 0),
+        DUPLICATE,
+        "a producer that retries is not idle"
+    );
 }
 
 #[test]
@@ -193,24 +273,43 @@ fn past_producers_with_old_timestamps_make_room_unless_they_retry_in_time() {
     for mut node in [restarted(), caught_up] {
         assert_eq!(node.send(1, 1), WRITTEN);
         node.rounds(7);
-        assert_eq!((node.ids().len(), node.send(0, 0), node.send(99, 0)), (57, DUPLICATE, REFUSED));
+        assert_eq!(
+            (node.ids().len(), node.send(0, 0), node.send(99, 0)),
+            (57, DUPLICATE, REFUSED)
+        );
         node.rounds(1);
         assert_eq!(node.send(99, 0), WRITTEN);
-        assert_eq!((node.send(0, 0), node.send(1, 1), node.send(56, 0)), (DUPLICATE, DUPLICATE, DUPLICATE));
+        assert_eq!(
+            (node.send(0, 0), node.send(1, 1), node.send(56, 0)),
+            (DUPLICATE, DUPLICATE, DUPLICATE)
+        );
     }
 }
 
 #[test]
 fn expired_producer_continues_after_a_transaction_that_wrote_nothing_here() {
     let mut node = Node::on(&disk(1));
-    assert_eq!((node.append(&transactional(0, 0)), node.append(&marker(0))), (WRITTEN, WRITTEN));
+    assert_eq!(
+        (node.append(&transactional(0, 0)), node.append(&marker(0))),
+        (WRITTEN, WRITTEN)
+    );
     node.append(&marker(1)).unwrap();
-    assert_eq!(node.append(&transactional(1, 1)), Err(ErrorCode::OutOfOrderSequenceNumber), "nothing has expired");
+    assert_eq!(
+        node.append(&transactional(1, 1)),
+        Err(ErrorCode::OutOfOrderSequenceNumber),
+        "nothing has expired"
+    );
     node.flood(2..50);
     node.rounds(31);
     assert_eq!(node.ids(), [0; 0]);
-    assert_eq!((node.append(&marker(0)), node.append(&transactional(0, 1))), (WRITTEN, WRITTEN));
-    assert_eq!(node.append(&transactional(0, 3)), Err(ErrorCode::OutOfOrderSequenceNumber));
+    assert_eq!(
+        (node.append(&marker(0)), node.append(&transactional(0, 1))),
+        (WRITTEN, WRITTEN)
+    );
+    assert_eq!(
+        node.append(&transactional(0, 3)),
+        Err(ErrorCode::OutOfOrderSequenceNumber)
+    );
 }
 
 #[test]
@@ -224,7 +323,10 @@ fn replay_keeps_recent_producers_and_open_transactions() {
     for end in [1040, 1030] {
         node.log.truncate_to(Offset(end)).unwrap();
         let ids = node.ids();
-        assert!(ids.len() <= 80 && ids[0] == 0 && ids.ends_with(&(1000..end).collect::<Vec<_>>()), "{ids:?}");
+        assert!(
+            ids.len() <= 80 && ids[0] == 0 && ids.ends_with(&(1000..end).collect::<Vec<_>>()),
+            "{ids:?}"
+        );
         assert_eq!(node.budget.used_bytes(), ids.len() * 256 + 64);
     }
 }
@@ -236,10 +338,16 @@ fn followers_take_everything_and_forget_only_far_beyond_the_budget() {
     assert_eq!(node.ids().len(), 160);
     node.follow(160..1000, NOW, false);
     let ids = node.ids();
-    assert!(ids.len() <= 208 && ids.ends_with(&(840..1000).collect::<Vec<_>>()), "{ids:?}");
+    assert!(
+        ids.len() <= 208 && ids.ends_with(&(840..1000).collect::<Vec<_>>()),
+        "{ids:?}"
+    );
 
     let mut node = Node::on(&disk(2));
     node.follow(0..1000, HOUR_AGO, true);
-    assert!(node.ids().len() <= 108, "a follower that catches up goes by the timestamps");
+    assert!(
+        node.ids().len() <= 108,
+        "a follower that catches up goes by the timestamps"
+    );
     assert_eq!(node.send(999, 0), DUPLICATE);
 }

@@ -14,12 +14,17 @@ use proptest::prelude::*;
 use crate::support::*;
 
 fn sent() -> impl Strategy<Value = Sent> {
-    (prop::collection::vec(0_i64..50, 1..6), 0_usize..400, 0_i16..5).prop_map(|(deltas, value_bytes, codec)| Sent {
-        timestamps: deltas.into_iter().map(|delta| NOW + delta).collect(),
-        value_bytes,
-        producer: None,
-        codec: Compression::from_code(codec).unwrap(),
-    })
+    (
+        prop::collection::vec(0_i64..50, 1..6),
+        0_usize..400,
+        0_i16..5,
+    )
+        .prop_map(|(deltas, value_bytes, codec)| Sent {
+            timestamps: deltas.into_iter().map(|delta| NOW + delta).collect(),
+            value_bytes,
+            producer: None,
+            codec: Compression::from_code(codec).unwrap(),
+        })
 }
 
 /// The expected content of a log.
@@ -31,22 +36,45 @@ struct Model {
 }
 
 fn build(log: &mut PartitionLog, all: &[Sent]) -> Model {
-    let mut model = Model { batches: Vec::new(), records: Vec::new() };
+    let mut model = Model {
+        batches: Vec::new(),
+        records: Vec::new(),
+    };
     for (tag, sent) in (0..).zip(all) {
         let batch = sent.batch(tag);
         let base = model.records.len() as i64;
         model.batches.push((base, batch.bytes.len()));
-        model.records.extend((base..).zip(sent.timestamps.iter().copied()));
+        model
+            .records
+            .extend((base..).zip(sent.timestamps.iter().copied()));
         append_all(log, &[batch]).remove(0).unwrap();
     }
     model
 }
 
-fn check(log: &PartitionLog, model: &Model, start: i64, bound: usize, max_bytes: usize) -> Result<(), TestCaseError> {
+fn check(
+    log: &PartitionLog,
+    model: &Model,
+    start: i64,
+    bound: usize,
+    max_bytes: usize,
+) -> Result<(), TestCaseError> {
     let reader = log.reader();
-    let (bound, _) = model.batches.get(bound).copied().unwrap_or((model.records.len() as i64, 0));
+    let (bound, _) = model
+        .batches
+        .get(bound)
+        .copied()
+        .unwrap_or((model.records.len() as i64, 0));
     let whole: usize = {
-        let slice = reader.read(Offset(start), max_bytes, Offset(bound), true, Waiting::ForDisk).unwrap();
+        let slice = reader
+            .read(
+                Offset(start),
+                max_bytes,
+                Offset(bound),
+                true,
+                Waiting::ForDisk,
+            )
+            .unwrap();
         let first = model.batches.partition_point(|(base, _)| *base <= start) - 1;
         let bytes = bytes_of(&slice);
         if start >= bound {
@@ -69,8 +97,19 @@ fn check(log: &PartitionLog, model: &Model, start: i64, bound: usize, max_bytes:
             batches.len()
         }
     };
-    let without = reader.read(Offset(start), max_bytes, Offset(bound), false, Waiting::ForDisk).unwrap();
-    prop_assert_eq!(batches_of(bytes_of(&without)).len() == whole, whole != 1 || without.size_bytes > 0);
+    let without = reader
+        .read(
+            Offset(start),
+            max_bytes,
+            Offset(bound),
+            false,
+            Waiting::ForDisk,
+        )
+        .unwrap();
+    prop_assert_eq!(
+        batches_of(bytes_of(&without)).len() == whole,
+        whole != 1 || without.size_bytes > 0
+    );
     Ok(())
 }
 
@@ -117,13 +156,24 @@ fn offsets_outside_the_log_are_rejected() {
     fill(&mut log, 2);
     let reader = log.reader();
     assert_eq!(
-        reader.read(Offset(6), 100, Offset(6), true, Waiting::ForDisk).unwrap().size_bytes,
+        reader
+            .read(Offset(6), 100, Offset(6), true, Waiting::ForDisk)
+            .unwrap()
+            .size_bytes,
         0,
         "reading at the end is valid"
     );
     for offset in [-1, 7] {
-        let error = reader.read(Offset(offset), 100, Offset(6), true, Waiting::ForDisk).unwrap_err();
-        assert!(matches!(error, ReadError::OutOfRange { log_end_offset: Offset(6), .. }));
+        let error = reader
+            .read(Offset(offset), 100, Offset(6), true, Waiting::ForDisk)
+            .unwrap_err();
+        assert!(matches!(
+            error,
+            ReadError::OutOfRange {
+                log_end_offset: Offset(6),
+                ..
+            }
+        ));
     }
 }
 
@@ -143,7 +193,9 @@ fn concurrent_readers_see_consistent_data() {
                             std::thread::yield_now();
                             continue;
                         }
-                        let slice = reader.read(Offset(next), 2000, end, true, Waiting::ForDisk).unwrap();
+                        let slice = reader
+                            .read(Offset(next), 2000, end, true, Waiting::ForDisk)
+                            .unwrap();
                         for batch in batches_of(bytes_of(&slice)) {
                             for record in records(&batch).unwrap() {
                                 assert_eq!(record.offset, next);
@@ -156,7 +208,9 @@ fn concurrent_readers_see_consistent_data() {
             })
             .collect();
         fill(&mut log, 1000);
-        readers.into_iter().for_each(|reader| reader.join().unwrap());
+        readers
+            .into_iter()
+            .for_each(|reader| reader.join().unwrap());
     });
 }
 
@@ -165,16 +219,30 @@ fn max_timestamp_may_be_before_the_log_start() {
     let disk = disk(1);
     let mut log = open(&disk);
     for (tag, timestamp) in [9, 5, 7].into_iter().enumerate() {
-        let sent = Sent { timestamps: vec![NOW + timestamp], ..Sent::plain(1, 10) };
+        let sent = Sent {
+            timestamps: vec![NOW + timestamp],
+            ..Sent::plain(1, 10)
+        };
         append(&mut log, &sent, u8::try_from(tag).unwrap().into()).unwrap();
     }
     log.raise_log_start_offset(Offset(1)).unwrap();
-    let found =
-        |largest: Option<(Offset, i64, LeaderEpoch)>| largest.map(|(offset, timestamp, _)| (offset.0, timestamp - NOW));
+    let found = |largest: Option<(Offset, i64, LeaderEpoch)>| {
+        largest.map(|(offset, timestamp, _)| (offset.0, timestamp - NOW))
+    };
     let reader = log.reader();
-    assert_eq!(found(reader.max_timestamp(Offset(3)).unwrap()), Some((0, 9)), "as in Kafka");
-    assert_eq!(found(reader.offset_for_timestamp(NOW + 6, Offset(3)).unwrap()), Some((2, 7)));
-    assert_eq!(found(reader.offset_for_timestamp(NOW + 8, Offset(3)).unwrap()), None);
+    assert_eq!(
+        found(reader.max_timestamp(Offset(3)).unwrap()),
+        Some((0, 9)),
+        "as in Kafka"
+    );
+    assert_eq!(
+        found(reader.offset_for_timestamp(NOW + 6, Offset(3)).unwrap()),
+        Some((2, 7))
+    );
+    assert_eq!(
+        found(reader.offset_for_timestamp(NOW + 8, Offset(3)).unwrap()),
+        None
+    );
 }
 
 #[test]
@@ -182,8 +250,15 @@ fn unreadable_segment_is_named_and_the_others_stay_readable() {
     type Damage<'a> = &'a dyn Fn(&SimulatedDisk, &Path);
     let damages: [(Fault, Damage<'_>); 4] = [
         (Fault::File, &|disk, path| disk.remove_file(path).unwrap()),
-        (Fault::File, &|disk, path| disk.open(path, OpenMode::ReadWrite).unwrap().set_size(100).unwrap()),
-        (Fault::File, &|disk, path| disk.replace_file(path, &[0; 4000]).unwrap()),
+        (Fault::File, &|disk, path| {
+            disk.open(path, OpenMode::ReadWrite)
+                .unwrap()
+                .set_size(100)
+                .unwrap()
+        }),
+        (Fault::File, &|disk, path| {
+            disk.replace_file(path, &[0; 4000]).unwrap()
+        }),
         (Fault::Disk, &|disk, path| disk.break_file(path)),
     ];
     for (number, (fault, damage)) in damages.into_iter().enumerate() {
@@ -195,14 +270,27 @@ fn unreadable_segment_is_named_and_the_others_stay_readable() {
         let end = reader.log_end_offset();
         let read = |offset| reader.read(Offset(offset), 1000, end, true, Waiting::ForDisk);
         let check = |error: ReadError| {
-            let ReadError::Storage { path, source } = &error else { panic!("damage {number}: {error}") };
-            assert_eq!((path, Fault::of(source)), (&file, fault), "damage {number}: {error}");
-            let code = if fault == Fault::File { ErrorCode::CorruptMessage } else { ErrorCode::KafkaStorageError };
+            let ReadError::Storage { path, source } = &error else {
+                panic!("damage {number}: {error}")
+            };
+            assert_eq!(
+                (path, Fault::of(source)),
+                (&file, fault),
+                "damage {number}: {error}"
+            );
+            let code = if fault == Fault::File {
+                ErrorCode::CorruptMessage
+            } else {
+                ErrorCode::KafkaStorageError
+            };
             assert_eq!(error.error_code(), code);
         };
         check(read(40).unwrap_err());
         for offset in [0, 35, 72, 119] {
-            assert!(read(offset).unwrap().size_bytes > 0, "damage {number}: offset {offset}");
+            assert!(
+                read(offset).unwrap().size_bytes > 0,
+                "damage {number}: offset {offset}"
+            );
         }
         log.raise_log_start_offset(Offset(36)).unwrap();
         check(reader.offset_for_timestamp(NOW, end).unwrap_err());

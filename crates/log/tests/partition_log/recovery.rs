@@ -46,11 +46,22 @@ struct Life {
 
 impl Life {
     fn new(seed: u64) -> Self {
-        let config = TopicConfig { retention_bytes: 9000, ..config() };
+        let config = TopicConfig {
+            retention_bytes: 9000,
+            ..config()
+        };
         let disk = disk(seed);
         // Opening the log makes its folder durable.
         let log = PartitionLog::open(options(&disk, config.clone())).unwrap();
-        Self { disk, log, config, written: Vec::new(), flushed: 0, epoch: 0, tag: 0 }
+        Self {
+            disk,
+            log,
+            config,
+            written: Vec::new(),
+            flushed: 0,
+            epoch: 0,
+            tag: 0,
+        }
     }
 
     fn end(&self) -> i64 {
@@ -65,13 +76,20 @@ impl Life {
                 for (count, value_bytes) in sizes {
                     self.tag += 1;
                     // The producer's sequences equal the offsets, so its state must always match the log.
-                    let sent = Sent { value_bytes: *value_bytes, ..Sent::by(4, sequence, *count) };
+                    let sent = Sent {
+                        value_bytes: *value_bytes,
+                        ..Sent::by(4, sequence, *count)
+                    };
                     batches.push(sent.batch(self.tag));
-                    self.written.extend((0..*count as i64).map(|n| (i64::from(sequence) + n, self.tag)));
+                    self.written
+                        .extend((0..*count as i64).map(|n| (i64::from(sequence) + n, self.tag)));
                     sequence += *count as i32;
                 }
-                let results =
-                    self.log.append_as_leader(&batches.iter().collect::<Vec<_>>(), LeaderEpoch(self.epoch), NOW);
+                let results = self.log.append_as_leader(
+                    &batches.iter().collect::<Vec<_>>(),
+                    LeaderEpoch(self.epoch),
+                    NOW,
+                );
                 assert!(results.into_iter().all(|result| !result.unwrap().duplicate));
             }
             Step::Flush => {
@@ -82,14 +100,21 @@ impl Life {
             Step::Roll => self.log.roll(NOW).unwrap(),
             Step::NewEpoch => {
                 self.epoch += 1;
-                self.log.assign_leader_epoch(LeaderEpoch(self.epoch), Offset(self.end()));
+                self.log
+                    .assign_leader_epoch(LeaderEpoch(self.epoch), Offset(self.end()));
             }
             Step::Retain => {
-                let removed = self.log.delete_old_segments(Offset(self.end()), NOW).unwrap();
+                let removed = self
+                    .log
+                    .delete_old_segments(Offset(self.end()), NOW)
+                    .unwrap();
                 let start = self.log.reader().log_start_offset().0;
                 self.written.retain(|(offset, _)| *offset >= start);
                 if removed.0.len().is_multiple_of(2) {
-                    removed.0.iter().for_each(|path| self.disk.remove_file(path).unwrap());
+                    removed
+                        .0
+                        .iter()
+                        .for_each(|path| self.disk.remove_file(path).unwrap());
                 }
             }
             Step::Truncate(back) => {
@@ -106,21 +131,43 @@ impl Life {
 
     fn lose_power(&mut self) {
         self.disk.power_loss();
-        let options =
-            OpenOptions { recovery_point: self.log.recovery_point(), ..options(&self.disk, self.config.clone()) };
+        let options = OpenOptions {
+            recovery_point: self.log.recovery_point(),
+            ..options(&self.disk, self.config.clone())
+        };
         self.log = PartitionLog::open(options).unwrap();
         let (start, end) = (self.log.reader().log_start_offset().0, self.end());
-        assert!(end >= self.flushed, "{end} is before {}, which was flushed", self.flushed);
+        assert!(
+            end >= self.flushed,
+            "{end} is before {}, which was flushed",
+            self.flushed
+        );
         // Unsynced deletions by retention may be reverted.
-        let found: Vec<_> = all_records(&self.log).into_iter().map(|(offset, tag, _)| (offset, tag)).collect();
+        let found: Vec<_> = all_records(&self.log)
+            .into_iter()
+            .map(|(offset, tag, _)| (offset, tag))
+            .collect();
         let first = self.written.first().map_or(end, |(offset, _)| *offset);
-        assert!(start <= first || self.written.is_empty(), "{start} is after {first}");
-        let kept: Vec<_> = found.into_iter().filter(|(offset, _)| *offset >= first).collect();
+        assert!(
+            start <= first || self.written.is_empty(),
+            "{start} is after {first}"
+        );
+        let kept: Vec<_> = found
+            .into_iter()
+            .filter(|(offset, _)| *offset >= first)
+            .collect();
         assert_eq!(kept[..], self.written[..kept.len()], "a prefix, in order");
         self.written.truncate(kept.len());
         // Producers whose records were all deleted by retention may be unknown.
-        let remembered = self.log.producers().first().map(|producer| i64::from(producer.last_sequence));
-        assert!(remembered == Some(end - 1) || (remembered.is_none() && start == end), "{remembered:?} at {end}");
+        let remembered = self
+            .log
+            .producers()
+            .first()
+            .map(|producer| i64::from(producer.last_sequence));
+        assert!(
+            remembered == Some(end - 1) || (remembered.is_none() && start == end),
+            "{remembered:?} at {end}"
+        );
         self.check_epochs();
         self.epoch += 1;
     }
@@ -130,8 +177,11 @@ impl Life {
         let reader = self.log.reader();
         let mut offset = reader.log_start_offset();
         while offset < reader.log_end_offset() {
-            let slice = reader.read(offset, 1, reader.log_end_offset(), true, Waiting::ForDisk).unwrap();
-            let header = dohle_protocol::record_batch::BatchHeader::decode(&bytes_of(&slice)).unwrap();
+            let slice = reader
+                .read(offset, 1, reader.log_end_offset(), true, Waiting::ForDisk)
+                .unwrap();
+            let header =
+                dohle_protocol::record_batch::BatchHeader::decode(&bytes_of(&slice)).unwrap();
             let epoch = LeaderEpoch(header.partition_leader_epoch);
             assert_eq!(reader.leader_epoch_at(offset), Some(epoch), "at {offset}");
             let (found, end) = reader.end_offset_for_epoch(epoch).unwrap();
@@ -170,10 +220,20 @@ fn log_torn_at_any_byte_is_truncated() {
     let batch = size / 3;
     for kept in 0..=size {
         let disk = build();
-        disk.open(&name, dohle_seams::OpenMode::ReadWrite).unwrap().set_size(kept).unwrap();
+        disk.open(&name, dohle_seams::OpenMode::ReadWrite)
+            .unwrap()
+            .set_size(kept)
+            .unwrap();
         let mut log = open(&disk);
-        assert_eq!(log.reader().log_end_offset(), Offset(i64::try_from(kept / batch * 3).unwrap()), "{kept} bytes");
-        assert_eq!(disk.facts(&name).unwrap().unwrap().size_bytes, kept / batch * batch);
+        assert_eq!(
+            log.reader().log_end_offset(),
+            Offset(i64::try_from(kept / batch * 3).unwrap()),
+            "{kept} bytes"
+        );
+        assert_eq!(
+            disk.facts(&name).unwrap().unwrap().size_bytes,
+            kept / batch * batch
+        );
         append(&mut log, &Sent::plain(1, 1), 99).unwrap();
         assert_eq!(all_records(&log).last().unwrap().1, 99);
     }
@@ -202,7 +262,11 @@ fn log_is_truncated_at_any_flipped_bit_after_the_recovery_point() {
             continue;
         };
         let good = position / (size / 3);
-        assert_eq!(log.reader().log_end_offset(), Offset(3 * good as i64), "byte {position}");
+        assert_eq!(
+            log.reader().log_end_offset(),
+            Offset(3 * good as i64),
+            "byte {position}"
+        );
         assert_eq!(all_records(&log).len(), 3 * good);
     }
 }
@@ -228,14 +292,27 @@ fn segments_after_a_truncated_one_are_removed() {
 fn log_ends_at_a_missing_segment_after_the_recovery_point_unless_compacted() {
     for compact in [false, true] {
         let disk = disk(1);
-        let config = TopicConfig { cleanup_policy: CleanupPolicy { delete: !compact, compact }, ..config() };
+        let config = TopicConfig {
+            cleanup_policy: CleanupPolicy {
+                delete: !compact,
+                compact,
+            },
+            ..config()
+        };
         let mut log = PartitionLog::open(options(&disk, config.clone())).unwrap();
         fill(&mut log, 60);
         drop(log);
         disk.remove_file(&path("00000000000000000036.log")).unwrap();
         let cleaned_end = Offset(if compact { 72 } else { 0 });
-        let log = PartitionLog::open(OpenOptions { cleaned_end, ..options(&disk, config) }).unwrap();
-        assert_eq!(log.reader().log_end_offset(), Offset(if compact { 180 } else { 36 }));
+        let log = PartitionLog::open(OpenOptions {
+            cleaned_end,
+            ..options(&disk, config)
+        })
+        .unwrap();
+        assert_eq!(
+            log.reader().log_end_offset(),
+            Offset(if compact { 180 } else { 36 })
+        );
         assert_eq!(all_records(&log).len(), if compact { 144 } else { 36 });
     }
 }
@@ -254,8 +331,18 @@ fn recovery_reads_only_what_was_written_since_the_recovery_point() {
     for base in (0..720 - 36).step_by(36) {
         disk.flip_bit(&path(&format!("{base:020}.log")), 100);
     }
-    let log = PartitionLog::open(OpenOptions { recovery_point, ..options(&disk, config()) }).unwrap();
-    assert_eq!((log.reader().log_start_offset(), log.reader().log_end_offset()), (Offset(0), Offset(756)));
+    let log = PartitionLog::open(OpenOptions {
+        recovery_point,
+        ..options(&disk, config())
+    })
+    .unwrap();
+    assert_eq!(
+        (
+            log.reader().log_start_offset(),
+            log.reader().log_end_offset()
+        ),
+        (Offset(0), Offset(756))
+    );
 }
 
 #[test]
@@ -270,8 +357,18 @@ fn recovery_skips_the_segments_that_were_synced_since_the_last_checkpoint() {
     for base in (0..720 - 36).step_by(36) {
         disk.flip_bit(&path(&format!("{base:020}.log")), 100);
     }
-    let log = PartitionLog::open(OpenOptions { has_current_segments: true, ..options(&disk, config()) }).unwrap();
-    assert_eq!((log.reader().log_start_offset(), log.reader().log_end_offset()), (Offset(0), Offset(756)));
+    let log = PartitionLog::open(OpenOptions {
+        has_current_segments: true,
+        ..options(&disk, config())
+    })
+    .unwrap();
+    assert_eq!(
+        (
+            log.reader().log_start_offset(),
+            log.reader().log_end_offset()
+        ),
+        (Offset(0), Offset(756))
+    );
     assert!(log.reader().damage().is_empty());
 }
 
@@ -292,11 +389,21 @@ fn index_of_a_segment_sealed_after_the_last_flush_is_not_trusted() {
         let recovery_point = log.recovery_point();
         assert_eq!(recovery_point, log.reader().log_end_offset());
         disk.power_loss();
-        let log = PartitionLog::open(OpenOptions { recovery_point, ..options(&disk, config()) }).unwrap();
+        let log = PartitionLog::open(OpenOptions {
+            recovery_point,
+            ..options(&disk, config())
+        })
+        .unwrap();
         let reader = log.reader();
         for offset in 0..30 {
-            let slice = reader.read(Offset(offset), 1, Offset(30), true, Waiting::ForDisk).unwrap();
-            assert_eq!(batches_of(bytes_of(&slice)).len(), 1, "seed {seed}, offset {offset}");
+            let slice = reader
+                .read(Offset(offset), 1, Offset(30), true, Waiting::ForDisk)
+                .unwrap();
+            assert_eq!(
+                batches_of(bytes_of(&slice)).len(),
+                1,
+                "seed {seed}, offset {offset}"
+            );
         }
     }
 }
@@ -307,10 +414,23 @@ fn log_that_ends_before_its_start_offset_is_emptied() {
     let mut log = open(&disk);
     fill(&mut log, 5);
     drop(log);
-    let beyond = OpenOptions { log_start_offset: Offset(100), recovery_point: Offset(100), ..options(&disk, config()) };
+    let beyond = OpenOptions {
+        log_start_offset: Offset(100),
+        recovery_point: Offset(100),
+        ..options(&disk, config())
+    };
     let mut log = PartitionLog::open(beyond).unwrap();
-    assert_eq!((log.reader().log_start_offset(), log.reader().log_end_offset()), (Offset(100), Offset(100)));
-    assert_eq!((log.recovery_point(), log.reader().latest_epoch()), (Offset(100), None));
+    assert_eq!(
+        (
+            log.reader().log_start_offset(),
+            log.reader().log_end_offset()
+        ),
+        (Offset(100), Offset(100))
+    );
+    assert_eq!(
+        (log.recovery_point(), log.reader().latest_epoch()),
+        (Offset(100), None)
+    );
     append(&mut log, &Sent::plain(2, 5), 8).unwrap();
     assert_eq!(all_records(&log), [(100, 8, NOW), (101, 8, NOW)]);
 }
@@ -327,11 +447,17 @@ fn producer_state_survives_a_crash_and_a_clean_shutdown() {
             if clean {
                 log.close().unwrap();
             }
-            let newest = names(&disk).into_iter().rfind(|name| name.ends_with(".snapshot")).unwrap();
+            let newest = names(&disk)
+                .into_iter()
+                .rfind(|name| name.ends_with(".snapshot"))
+                .unwrap();
             if damaged {
                 disk.flip_bit(&path(&newest), 20);
             }
-            let log = PartitionLog::open(OpenOptions { clean_shutdown: clean, ..options(&disk, config()) });
+            let log = PartitionLog::open(OpenOptions {
+                clean_shutdown: clean,
+                ..options(&disk, config())
+            });
             let mut log = log.unwrap();
             // A damaged one is removed, and written anew if a segment begins there.
             assert_eq!(names(&disk).contains(&newest), !(damaged && clean));
@@ -348,7 +474,9 @@ fn epochs_are_taken_from_the_batches_if_their_file_is_lost() {
         let mut log = open(&disk);
         for epoch in 0..40 {
             let batch = Sent::plain(3, 70).batch(0);
-            log.append_as_leader(&[&batch], LeaderEpoch(epoch), NOW).remove(0).unwrap();
+            log.append_as_leader(&[&batch], LeaderEpoch(epoch), NOW)
+                .remove(0)
+                .unwrap();
         }
         log.close().unwrap();
         let file = path("leader-epoch-checkpoint");
@@ -359,6 +487,9 @@ fn epochs_are_taken_from_the_batches_if_their_file_is_lost() {
         }
         let log = reopen_cleanly(&disk, Offset(120));
         assert_eq!(disk.read_to_end(&file).unwrap(), good);
-        assert_eq!(log.reader().leader_epoch_at(Offset(61)), Some(LeaderEpoch(20)));
+        assert_eq!(
+            log.reader().leader_epoch_at(Offset(61)),
+            Some(LeaderEpoch(20))
+        );
     }
 }

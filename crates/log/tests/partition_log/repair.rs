@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use dohle_config::TopicConfig;
 use dohle_log::{
-    DamageKind, IntactRecords, LogDirectory, MetaProperties, OpenOptions, PartitionLog, ReadError, RebuiltFiles,
-    RepairStep, TruncationCause, Waiting,
+    DamageKind, IntactRecords, LogDirectory, MetaProperties, OpenOptions, PartitionLog, ReadError,
+    RebuiltFiles, RepairStep, TruncationCause, Waiting,
 };
 use dohle_model::{DirectoryId, LeaderEpoch, Offset, Uuid};
 use dohle_protocol::compression::Compression;
@@ -24,7 +24,11 @@ const END: Offset = Offset(180);
 
 fn filled() -> (Arc<SimulatedDisk>, PartitionLog) {
     let disk = disk(1);
-    let meta = MetaProperties { cluster_id: "c".to_owned(), node_id: 1, directory_id: DirectoryId(Uuid([1; 16])) };
+    let meta = MetaProperties {
+        cluster_id: "c".to_owned(),
+        node_id: 1,
+        directory_id: DirectoryId(Uuid([1; 16])),
+    };
     LogDirectory::format(&*disk, "/logs".as_ref(), &meta).unwrap();
     let mut log = open(&disk);
     fill(&mut log, BATCHES);
@@ -39,14 +43,26 @@ fn closed() -> Arc<SimulatedDisk> {
 }
 
 fn reopen(disk: &Arc<SimulatedDisk>, clean_shutdown: bool) -> PartitionLog {
-    let options = OpenOptions { has_current_segments: true, has_other_replicas: true, ..options(disk, config()) };
+    let options = OpenOptions {
+        has_current_segments: true,
+        has_other_replicas: true,
+        ..options(disk, config())
+    };
     // After a crash, the checkpoint may be older than all records.
     let recovery_point = if clean_shutdown { END } else { Offset(0) };
-    PartitionLog::open(OpenOptions { clean_shutdown, recovery_point, ..options }).unwrap()
+    PartitionLog::open(OpenOptions {
+        clean_shutdown,
+        recovery_point,
+        ..options
+    })
+    .unwrap()
 }
 
 fn segment_names(disk: &SimulatedDisk) -> Vec<String> {
-    names(disk).into_iter().filter(|name| name.ends_with(".log")).collect()
+    names(disk)
+        .into_iter()
+        .filter(|name| name.ends_with(".log"))
+        .collect()
 }
 
 fn base_of(name: &str) -> i64 {
@@ -54,11 +70,18 @@ fn base_of(name: &str) -> i64 {
 }
 
 fn remove_segment(disk: &SimulatedDisk, name: &str) {
-    names(disk).iter().filter(|it| it.starts_with(&name[..20])).for_each(|it| disk.remove_file(&path(it)).unwrap());
+    names(disk)
+        .iter()
+        .filter(|it| it.starts_with(&name[..20]))
+        .for_each(|it| disk.remove_file(&path(it)).unwrap());
 }
 
 fn damage(log: &PartitionLog) -> Vec<(DamageKind, Range<i64>)> {
-    log.reader().damage().into_iter().map(|it| (it.kind, it.offsets.start.0..it.offsets.end.0)).collect()
+    log.reader()
+        .damage()
+        .into_iter()
+        .map(|it| (it.kind, it.offsets.start.0..it.offsets.end.0))
+        .collect()
 }
 
 /// Returns whether it has rebuilt a derived file.
@@ -77,13 +100,28 @@ fn check(log: &mut PartitionLog) -> bool {
 fn assert_only_holes_fail(log: &PartitionLog) {
     let reader = log.reader();
     for offset in (0..reader.log_end_offset().0).map(Offset) {
-        let is_hole =
-            reader.damage().iter().any(|it| it.kind == DamageKind::Unreadable && it.offsets.contains(&offset));
-        match reader.read(offset, 100_000, reader.log_end_offset(), true, Waiting::ForDisk) {
+        let is_hole = reader
+            .damage()
+            .iter()
+            .any(|it| it.kind == DamageKind::Unreadable && it.offsets.contains(&offset));
+        match reader.read(
+            offset,
+            100_000,
+            reader.log_end_offset(),
+            true,
+            Waiting::ForDisk,
+        ) {
             Ok(slice) if !is_hole => {
                 let batches = batches_of(bytes_of(&slice));
-                assert_eq!(batches.iter().map(|batch| batch.len()).sum::<usize>(), slice.size_bytes);
-                assert_eq!(batches[0][..8], (offset.0 / 3 * 3).to_be_bytes(), "at {offset}");
+                assert_eq!(
+                    batches.iter().map(|batch| batch.len()).sum::<usize>(),
+                    slice.size_bytes
+                );
+                assert_eq!(
+                    batches[0][..8],
+                    (offset.0 / 3 * 3).to_be_bytes(),
+                    "at {offset}"
+                );
             }
             Err(ReadError::Damaged(_)) if is_hole => {}
             other => panic!("{other:?} at {offset}"),
@@ -91,23 +129,32 @@ fn assert_only_holes_fail(log: &PartitionLog) {
     }
 }
 
-fn repair(disk: &Arc<SimulatedDisk>, log: &mut PartitionLog, source: &PartitionLog) -> std::io::Result<()> {
-    let directory =
-        LogDirectory::open(Arc::clone(disk) as Arc<dyn Disk>, "/logs".as_ref()).map_err(std::io::Error::other)?;
+fn repair(
+    disk: &Arc<SimulatedDisk>,
+    log: &mut PartitionLog,
+    source: &PartitionLog,
+) -> std::io::Result<()> {
+    let directory = LogDirectory::open(Arc::clone(disk) as Arc<dyn Disk>, "/logs".as_ref())
+        .map_err(std::io::Error::other)?;
     for segment in log.reader().damaged_segments() {
         log.roll(NOW)?;
         let flushed = log.flush_work().run()?;
         log.on_flushed(flushed);
-        let mut repair = log.plan_repair(segment.offsets.start, NOW).unwrap().begin()?;
+        let mut repair = log
+            .plan_repair(segment.offsets.start, NOW)
+            .unwrap()
+            .begin()?;
         loop {
             match repair.advance(1000)? {
                 RepairStep::Copied(_) => {}
                 RepairStep::Complete => break,
-                RepairStep::Lacks(hole) => match source.reader().read_intact(&hole, 1000).unwrap() {
-                    IntactRecords::Found(records) => repair.add(&records, &hole)?,
-                    IntactRecords::Damaged { end, .. } => repair.leave_out(end),
-                    other => panic!("{other:?}"),
-                },
+                RepairStep::Lacks(hole) => {
+                    match source.reader().read_intact(&hole, 1000).unwrap() {
+                        IntactRecords::Found(records) => repair.add(&records, &hole)?,
+                        IntactRecords::Damaged { end, .. } => repair.leave_out(end),
+                        other => panic!("{other:?}"),
+                    }
+                }
             }
         }
         let name = &options(disk, config()).topic_partition;
@@ -128,10 +175,17 @@ fn flipped_bit_in_any_field_costs_only_its_batch_and_is_repaired() {
     for batch in [0, 1, per_segment - 1, per_segment, last - 1, last] {
         for at in (0..62).chain([batch_bytes - 1]) {
             let (disk, mut log) = filled();
-            disk.flip_bit(&path(&segments[batch / per_segment]), batch % per_segment * batch_bytes + at);
+            disk.flip_bit(
+                &path(&segments[batch / per_segment]),
+                batch % per_segment * batch_bytes + at,
+            );
             check(&mut log);
             let first = i64::try_from(batch).unwrap() * 3;
-            assert_eq!(damage(&log), [(DamageKind::Unreadable, first..first + 3)], "byte {at} of batch {batch}");
+            assert_eq!(
+                damage(&log),
+                [(DamageKind::Unreadable, first..first + 3)],
+                "byte {at} of batch {batch}"
+            );
             assert_only_holes_fail(&log);
             repair(&disk, &mut log, &healthy).unwrap();
             assert_eq!(
@@ -146,11 +200,16 @@ fn flipped_bit_in_any_field_costs_only_its_batch_and_is_repaired() {
 #[test]
 fn lowered_offset_is_not_taken_for_a_gap_before_any_check() {
     let disk = closed();
-    let batch_bytes = usize::try_from(reopen(&disk, true).reader().size_bytes()).unwrap() / BATCHES as usize;
+    let batch_bytes =
+        usize::try_from(reopen(&disk, true).reader().size_bytes()).unwrap() / BATCHES as usize;
     // The batch with the offsets 3 to 5 now claims 2 to 4.
     disk.flip_bit(&path(&segment_names(&disk)[0]), batch_bytes + 7);
     let log = reopen(&disk, true);
-    let is_read = |offset| log.reader().read(Offset(offset), 1 << 20, END, true, Waiting::ForDisk).is_ok();
+    let is_read = |offset| {
+        log.reader()
+            .read(Offset(offset), 1 << 20, END, true, Waiting::ForDisk)
+            .is_ok()
+    };
     assert_eq!([0, 5, 6].map(is_read), [true, false, true]);
 }
 
@@ -161,19 +220,33 @@ fn damaged_leader_epochs_condemn_no_batch_and_are_corrected() {
         let mut log = open(&disk);
         for batch in 0..20 {
             let epoch = LeaderEpoch(if batch < 10 { 1 } else { 2 });
-            log.append_as_leader(&[&Sent::plain(3, 70).batch(batch)], epoch, NOW).remove(0).unwrap();
+            log.append_as_leader(&[&Sent::plain(3, 70).batch(batch)], epoch, NOW)
+                .remove(0)
+                .unwrap();
         }
         log.close().unwrap();
         let file = path("leader-epoch-checkpoint");
         let intact = disk.read_to_end(&file).unwrap();
-        disk.replace_file(&file, format!("0\n2\n1 0\n{entry}\n").as_bytes()).unwrap();
-        let options = OpenOptions { clean_shutdown: true, recovery_point: Offset(60), ..options(&disk, config()) };
+        disk.replace_file(&file, format!("0\n2\n1 0\n{entry}\n").as_bytes())
+            .unwrap();
+        let options = OpenOptions {
+            clean_shutdown: true,
+            recovery_point: Offset(60),
+            ..options(&disk, config())
+        };
         let mut log = PartitionLog::open(options).unwrap();
-        assert_eq!(log.reader().unlisted_last_epoch().unwrap().is_some(), entry == "6 30");
+        assert_eq!(
+            log.reader().unlisted_last_epoch().unwrap().is_some(),
+            entry == "6 30"
+        );
         check(&mut log);
         assert_eq!(damage(&log), [], "{entry}");
         let is_ambiguous = ["2 27", "2 33"].contains(&entry);
-        assert_eq!(disk.read_to_end(&file).unwrap() == intact, !is_ambiguous, "{entry}");
+        assert_eq!(
+            disk.read_to_end(&file).unwrap() == intact,
+            !is_ambiguous,
+            "{entry}"
+        );
     }
 }
 
@@ -184,33 +257,60 @@ fn recovery_lists_no_epoch_that_is_above_the_next_one_or_the_partitions() {
         let disk = disk(1);
         let mut log = open(&disk);
         for batch in 0..6 {
-            log.append_as_leader(&[&Sent::plain(3, 10).batch(batch)], LeaderEpoch(2), NOW).remove(0).unwrap();
+            log.append_as_leader(&[&Sent::plain(3, 10).batch(batch)], LeaderEpoch(2), NOW)
+                .remove(0)
+                .unwrap();
         }
         drop(log);
         let file = path(&segment_names(&disk)[0]);
-        disk.flip_bit(&file, disk.read_to_end(&file).unwrap().len() / 6 * damaged + byte);
-        let log = PartitionLog::open(OpenOptions { leader_epoch: Some(LeaderEpoch(7)), ..options(&disk, config()) });
+        disk.flip_bit(
+            &file,
+            disk.read_to_end(&file).unwrap().len() / 6 * damaged + byte,
+        );
+        let log = PartitionLog::open(OpenOptions {
+            leader_epoch: Some(LeaderEpoch(7)),
+            ..options(&disk, config())
+        });
         let log = log.unwrap();
-        assert_eq!(log.reader().log_end_offset(), Offset(18), "no batch is removed");
-        assert_eq!(log.reader().latest_epoch(), Some(LeaderEpoch(2)), "batch {damaged}");
+        assert_eq!(
+            log.reader().log_end_offset(),
+            Offset(18),
+            "no batch is removed"
+        );
+        assert_eq!(
+            log.reader().latest_epoch(),
+            Some(LeaderEpoch(2)),
+            "batch {damaged}"
+        );
     }
 }
 
 /// Has three aborted transactions in its sealed segment, and one in the active one.
 fn with_aborted_transactions(disk: &Arc<SimulatedDisk>) -> PartitionLog {
-    let config = TopicConfig { index_interval_bytes: 1, ..config() };
+    let config = TopicConfig {
+        index_interval_bytes: 1,
+        ..config()
+    };
     let mut log = PartitionLog::open(options(disk, config)).unwrap();
     for sequence in 0..4 {
         if sequence == 3 {
             log.roll(NOW).unwrap();
         }
         let timestamp = NOW + i64::from(sequence);
-        let mut batch = BatchBuilder::new(Compression::None).producer(7, 0, sequence).transactional();
+        let mut batch = BatchBuilder::new(Compression::None)
+            .producer(7, 0, sequence)
+            .transactional();
         batch.record(timestamp, None, Some(b"value"), &[]);
-        let marker = TransactionMarker { is_commit: false, coordinator_epoch: 1 }.encode(7, 0, timestamp);
+        let marker = TransactionMarker {
+            is_commit: false,
+            coordinator_epoch: 1,
+        }
+        .encode(7, 0, timestamp);
         for bytes in [batch.build(), marker] {
             let batch = ValidatedBatch::own(bytes, TransactionCheck::Nothing).unwrap();
-            log.append_as_leader(&[&batch], LeaderEpoch(3), NOW).remove(0).unwrap();
+            log.append_as_leader(&[&batch], LeaderEpoch(3), NOW)
+                .remove(0)
+                .unwrap();
         }
     }
     log
@@ -218,11 +318,19 @@ fn with_aborted_transactions(disk: &Arc<SimulatedDisk>) -> PartitionLog {
 
 #[test]
 fn check_rebuilds_each_index_that_is_missing_or_has_a_flipped_bit() {
-    let names = [(0, "index"), (0, "timeindex"), (0, "txnindex"), (6, "txnindex")];
+    let names = [
+        (0, "index"),
+        (0, "timeindex"),
+        (0, "txnindex"),
+        (6, "txnindex"),
+    ];
     for name in names.map(|(base, suffix)| format!("{base:020}.{suffix}")) {
         let file = path(&name);
         let healthy = disk(1);
-        assert!(!check(&mut with_aborted_transactions(&healthy)), "nothing is damaged");
+        assert!(
+            !check(&mut with_aborted_transactions(&healthy)),
+            "nothing is damaged"
+        );
         let intact = healthy.read_to_end(&file).unwrap();
         for byte in (0..intact.len()).map(Some).chain([None]) {
             let disk = disk(1);
@@ -232,10 +340,14 @@ fn check_rebuilds_each_index_that_is_missing_or_has_a_flipped_bit() {
                 None => disk.remove_file(&file).unwrap(),
             }
             // A timestamp is also right for the marker that follows its record.
-            let is_harmless = name.ends_with("timeindex") && byte.is_some_and(|byte| byte % 12 == 11);
+            let is_harmless =
+                name.ends_with("timeindex") && byte.is_some_and(|byte| byte % 12 == 11);
             assert!(check(&mut log) || is_harmless, "{name} {byte:?}");
             assert!(!check(&mut log), "{name} {byte:?}");
-            assert!(!name.ends_with("txnindex") || disk.read_to_end(&file).unwrap() == intact, "{name} {byte:?}");
+            assert!(
+                !name.ends_with("txnindex") || disk.read_to_end(&file).unwrap() == intact,
+                "{name} {byte:?}"
+            );
         }
     }
 }
@@ -248,9 +360,17 @@ fn start_rebuilds_an_index_of_aborted_transactions_with_a_flipped_bit() {
             with_aborted_transactions(&disk).close().unwrap();
             let intact = disk.read_to_end(&file).unwrap();
             disk.flip_bit(&file, byte);
-            let options = OpenOptions { clean_shutdown: true, has_current_segments: true, ..options(&disk, config()) };
+            let options = OpenOptions {
+                clean_shutdown: true,
+                has_current_segments: true,
+                ..options(&disk, config())
+            };
             let log = PartitionLog::open(options).unwrap();
-            assert_eq!((damage(&log), disk.read_to_end(&file).unwrap()), (vec![], intact), "byte {byte}");
+            assert_eq!(
+                (damage(&log), disk.read_to_end(&file).unwrap()),
+                (vec![], intact),
+                "byte {byte}"
+            );
         }
     }
 }
@@ -261,23 +381,41 @@ fn start_notices_each_missing_or_shortened_segment_and_remembers_it() {
     let segments = segment_names(&disk);
     for (at, name) in segments.iter().enumerate() {
         let end = segments.get(at + 1).map_or(END.0, |next| base_of(next));
-        let kind = if end == END.0 { DamageKind::LostEnd } else { DamageKind::Unreadable };
+        let kind = if end == END.0 {
+            DamageKind::LostEnd
+        } else {
+            DamageKind::Unreadable
+        };
         for (is_clean, is_removed) in [(true, true), (true, false), (false, true), (false, false)] {
             let disk = closed();
             if is_removed {
                 remove_segment(&disk, name);
             } else {
-                disk.open(&path(name), OpenMode::ReadWrite).unwrap().set_size(400).unwrap();
+                disk.open(&path(name), OpenMode::ReadWrite)
+                    .unwrap()
+                    .set_size(400)
+                    .unwrap();
             }
             let expected = [(kind, base_of(name) + if is_removed { 0 } else { 3 }..end)];
-            assert_eq!(damage(&reopen(&disk, is_clean)), expected, "{name} {is_clean} {is_removed}");
+            assert_eq!(
+                damage(&reopen(&disk, is_clean)),
+                expected,
+                "{name} {is_clean} {is_removed}"
+            );
             disk.power_loss();
             let mut log = reopen(&disk, false);
-            assert_eq!(damage(&log), expected, "{name} {is_clean} {is_removed}, after another crash");
+            assert_eq!(
+                damage(&log),
+                expected,
+                "{name} {is_clean} {is_removed}, after another crash"
+            );
             assert_only_holes_fail(&log);
             if kind == DamageKind::Unreadable {
                 repair(&disk, &mut log, &healthy).unwrap();
-                assert_eq!((damage(&log), all_records(&log)), (vec![], all_records(&healthy)));
+                assert_eq!(
+                    (damage(&log), all_records(&log)),
+                    (vec![], all_records(&healthy))
+                );
             }
         }
     }
@@ -293,19 +431,35 @@ fn gap_of_unknown_history_is_no_damage_but_an_orphaned_index_is_evidence() {
     // Another program has used the files, so the list of segments does not count.
     let mut log = reopen_cleanly(&disk, END);
     check(&mut log);
-    assert_eq!(damage(&log), [(DamageKind::Unreadable, base_of(&segments[3])..base_of(&segments[4]))]);
+    assert_eq!(
+        damage(&log),
+        [(
+            DamageKind::Unreadable,
+            base_of(&segments[3])..base_of(&segments[4])
+        )]
+    );
     let gap = Offset(base_of(&segments[2]));
     let found = log.reader().read_intact(&(gap..END), 1000).unwrap();
-    assert_eq!(found, IntactRecords::Gap { end: Offset(base_of(&segments[3])) });
+    assert_eq!(
+        found,
+        IntactRecords::Gap {
+            end: Offset(base_of(&segments[3]))
+        }
+    );
 }
 
 #[test]
 fn removals_and_power_cuts_raise_no_false_alarm() {
     for changes in 0..80 {
         let (disk, mut log) = filled();
-        log.update_config(Arc::new(TopicConfig { retention_bytes: 9000, ..config() }));
+        log.update_config(Arc::new(TopicConfig {
+            retention_bytes: 9000,
+            ..config()
+        }));
         disk.fail_after(Some(changes));
-        let _ = log.delete_old_segments(END, NOW).and_then(|_| log.truncate_to(Offset(130)));
+        let _ = log
+            .delete_old_segments(END, NOW)
+            .and_then(|_| log.truncate_to(Offset(130)));
         disk.fail_after(None);
         if changes % 2 == 0 {
             disk.power_loss();
@@ -325,11 +479,19 @@ fn repair_survives_a_power_cut_at_any_point() {
         let is_done = repair(&disk, &mut log, &healthy).is_ok();
         disk.fail_after(None);
         disk.power_loss();
-        let options = OpenOptions { recovery_point: END, has_current_segments: true, ..options(&disk, config()) };
+        let options = OpenOptions {
+            recovery_point: END,
+            has_current_segments: true,
+            ..options(&disk, config())
+        };
         let mut log = PartitionLog::open(options).unwrap();
         assert_only_holes_fail(&log);
         repair(&disk, &mut log, &healthy).unwrap();
-        assert_eq!((damage(&log), all_records(&log)), (vec![], all_records(&healthy)), "after {changes} changes");
+        assert_eq!(
+            (damage(&log), all_records(&log)),
+            (vec![], all_records(&healthy)),
+            "after {changes} changes"
+        );
         if is_done {
             break;
         }
@@ -343,10 +505,15 @@ fn unreadable_sectors_and_truncations_leave_the_log_usable() {
     disk.break_file(&path(&segments[1]));
     disk.flip_bit(&path(&segments[3]), 1000);
     check(&mut log);
-    let [(_, broken), (_, flipped)] = &damage(&log)[..] else { panic!("{:?}", damage(&log)) };
+    let [(_, broken), (_, flipped)] = &damage(&log)[..] else {
+        panic!("{:?}", damage(&log))
+    };
     assert_eq!(*broken, base_of(&segments[1])..base_of(&segments[2]));
     log.truncate_to(Offset(flipped.end)).unwrap();
-    assert_eq!((log.reader().log_end_offset().0, damage(&log).len()), (flipped.start, 1));
+    assert_eq!(
+        (log.reader().log_end_offset().0, damage(&log).len()),
+        (flipped.start, 1)
+    );
     fill(&mut log, 3);
     assert_only_holes_fail(&log);
 }
@@ -356,12 +523,20 @@ fn aborted_records_stay_hidden_if_their_index_or_their_marker_is_lost() {
     let write = |disk: &Arc<SimulatedDisk>| {
         let mut log = open(disk);
         for (sequence, is_commit) in [(0, false), (1, true)] {
-            let mut batch = BatchBuilder::new(Compression::None).producer(7, 0, sequence).transactional();
+            let mut batch = BatchBuilder::new(Compression::None)
+                .producer(7, 0, sequence)
+                .transactional();
             batch.record(NOW, None, Some(b"value"), &[]);
-            let marker = TransactionMarker { is_commit, coordinator_epoch: 1 }.encode(7, 0, NOW);
+            let marker = TransactionMarker {
+                is_commit,
+                coordinator_epoch: 1,
+            }
+            .encode(7, 0, NOW);
             for bytes in [batch.build(), marker] {
                 let batch = ValidatedBatch::own(bytes, TransactionCheck::Nothing).unwrap();
-                log.append_as_leader(&[&batch], LeaderEpoch(3), NOW).remove(0).unwrap();
+                log.append_as_leader(&[&batch], LeaderEpoch(3), NOW)
+                    .remove(0)
+                    .unwrap();
                 log.roll(NOW).unwrap();
             }
         }
@@ -369,27 +544,46 @@ fn aborted_records_stay_hidden_if_their_index_or_their_marker_is_lost() {
         log
     };
     let aborted = |log: &PartitionLog| {
-        let read = log.reader().read_committed(Offset(0), 1000, Offset(4), true, Waiting::ForDisk);
-        read.map(|(_, aborted)| aborted.iter().map(|it| it.first_offset.0).collect::<Vec<_>>()).ok()
+        let read = log
+            .reader()
+            .read_committed(Offset(0), 1000, Offset(4), true, Waiting::ForDisk);
+        read.map(|(_, aborted)| {
+            aborted
+                .iter()
+                .map(|it| it.first_offset.0)
+                .collect::<Vec<_>>()
+        })
+        .ok()
     };
     let healthy = write(&disk(1));
     let (disk, _) = filled();
     disk.remove_directory_all(FOLDER.as_ref()).unwrap();
     write(&disk);
     let reopen = |clean_shutdown| {
-        let options = OpenOptions { clean_shutdown, has_current_segments: true, ..options(&disk, config()) };
+        let options = OpenOptions {
+            clean_shutdown,
+            has_current_segments: true,
+            ..options(&disk, config())
+        };
         PartitionLog::open(options).unwrap()
     };
-    disk.remove_file(&path("00000000000000000001.txnindex")).unwrap();
+    disk.remove_file(&path("00000000000000000001.txnindex"))
+        .unwrap();
     assert_eq!(aborted(&reopen(true)), Some(vec![0]));
 
     // Without the later snapshots, the start takes the commit for the end of both transactions.
     remove_segment(&disk, "00000000000000000001.log");
-    names(&disk).iter().filter(|it| it.ends_with(".snapshot")).for_each(|it| disk.remove_file(&path(it)).unwrap());
+    names(&disk)
+        .iter()
+        .filter(|it| it.ends_with(".snapshot"))
+        .for_each(|it| disk.remove_file(&path(it)).unwrap());
     let mut log = reopen(false);
     assert_eq!(aborted(&log), None);
     repair(&disk, &mut log, &healthy).unwrap();
-    assert_eq!((aborted(&log), log.producers()), (Some(vec![0]), healthy.producers()));
+    assert_eq!(
+        (aborted(&log), log.producers()),
+        (Some(vec![0]), healthy.producers())
+    );
 }
 
 #[test]
@@ -403,7 +597,10 @@ fn flipped_bit_in_the_offset_index_reveals_no_aborted_record() {
         let mut bytes = intact.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
         disk.replace_file(&index, &bytes).unwrap();
-        let (slice, aborted) = log.reader().read_committed(Offset(0), 400, Offset(8), true, Waiting::ForDisk).unwrap();
+        let (slice, aborted) = log
+            .reader()
+            .read_committed(Offset(0), 400, Offset(8), true, Waiting::ForDisk)
+            .unwrap();
         let transaction_count = batches_of(bytes_of(&slice)).len().div_ceil(2);
         assert!(aborted.len() >= transaction_count, "bit {bit}");
     }

@@ -14,7 +14,10 @@ use crate::support::*;
 use crate::verification::verify;
 
 fn open_offsets(disk: &Arc<SimulatedDisk>, clean_shutdown: bool) -> Result<PartitionLog, LogError> {
-    let mut options = OpenOptions { clean_shutdown, ..options(disk, config()) };
+    let mut options = OpenOptions {
+        clean_shutdown,
+        ..options(disk, config())
+    };
     options.topic_partition.topic = "__consumer_offsets".into();
     PartitionLog::open(options)
 }
@@ -22,13 +25,23 @@ fn open_offsets(disk: &Arc<SimulatedDisk>, clean_shutdown: bool) -> Result<Parti
 /// Appends several segments of transactions with this sequence, and closes the log.
 fn write_transactions(mut log: PartitionLog, sequence: i32) {
     for number in 0..25 {
-        let mut builder = BatchBuilder::default().producer(7, 0, sequence).transactional();
+        let mut builder = BatchBuilder::default()
+            .producer(7, 0, sequence)
+            .transactional();
         builder.record(NOW, Some(b"key"), Some(&[number; 100]), &[]);
         let mut batch = ValidatedBatch::own(builder.build(), TransactionCheck::Nothing).unwrap();
         batch.header.base_sequence = -1;
-        let marker = TransactionMarker { is_commit: number % 2 == 0, coordinator_epoch: 0 }.encode(7, 0, NOW);
+        let marker = TransactionMarker {
+            is_commit: number % 2 == 0,
+            coordinator_epoch: 0,
+        }
+        .encode(7, 0, NOW);
         let marker = ValidatedBatch::own(marker, TransactionCheck::Nothing).unwrap();
-        assert!(append_all(&mut log, &[batch, Sent::plain(1, 70).batch(0), marker]).iter().all(Result::is_ok));
+        assert!(
+            append_all(&mut log, &[batch, Sent::plain(1, 70).batch(0), marker])
+                .iter()
+                .all(Result::is_ok)
+        );
     }
     log.close().unwrap();
 }
@@ -40,8 +53,12 @@ fn written_with(sequence: i32, seed: u64) -> Arc<SimulatedDisk> {
 }
 
 fn content(disk: &SimulatedDisk) -> Vec<u8> {
-    let segments = names(disk).into_iter().filter(|name| name.ends_with(".log"));
-    segments.flat_map(|name| disk.read_to_end(&path(&name)).unwrap()).collect()
+    let segments = names(disk)
+        .into_iter()
+        .filter(|name| name.ends_with(".log"));
+    segments
+        .flat_map(|name| disk.read_to_end(&path(&name)).unwrap())
+        .collect()
 }
 
 #[test]
@@ -70,7 +87,10 @@ fn log_is_read_again_only_after_another_program_has_opened_it() {
     open_offsets(&disk, true).unwrap().close().unwrap();
     assert!(content(&disk) == content(&written_with(-1, 1)));
     // Kafka and earlier releases do this when they open a log.
-    for name in names(&disk).iter().filter(|name| name.ends_with(".deleted")) {
+    for name in names(&disk)
+        .iter()
+        .filter(|name| name.ends_with(".deleted"))
+    {
         disk.remove_file(&path(name)).unwrap();
     }
     open_offsets(&disk, true).unwrap().close().unwrap();
@@ -98,7 +118,11 @@ fn damage_is_neither_hidden_nor_cut_off() {
     disk.replace_file(&segment, &bytes).unwrap();
     open_offsets(&disk, true).unwrap().close().unwrap();
     let repaired = disk.read_to_end(&segment).unwrap();
-    assert!(repaired != bytes && repaired.starts_with(&bytes[..150]) && repaired.ends_with(b"not a batch"));
+    assert!(
+        repaired != bytes
+            && repaired.starts_with(&bytes[..150])
+            && repaired.ends_with(b"not a batch")
+    );
 }
 
 #[test]
@@ -107,9 +131,13 @@ fn follower_repairs_what_it_copies() {
     let mut log = open_offsets(&disk, true).unwrap();
     let mut damaged = fetched.clone();
     damaged[100] ^= 1;
-    assert!(matches!(log.append_as_follower(&damaged.into(), LeaderEpoch(3), NOW), Err(FollowError::Corrupt(_))));
+    assert!(matches!(
+        log.append_as_follower(&damaged.into(), LeaderEpoch(3), NOW),
+        Err(FollowError::Corrupt(_))
+    ));
     let with_partial_batch = [&fetched, &fetched[..100]].concat();
-    log.append_as_follower(&with_partial_batch.into(), LeaderEpoch(3), NOW).unwrap();
+    log.append_as_follower(&with_partial_batch.into(), LeaderEpoch(3), NOW)
+        .unwrap();
     log.close().unwrap();
     assert!(content(&disk) == content(&written_with(0, 1)));
 }

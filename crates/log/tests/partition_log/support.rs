@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dohle_config::TopicConfig;
-use dohle_log::{AppendError, LogAppendInfo, LogSlice, OpenFiles, OpenOptions, PartitionLog, Waiting};
+use dohle_log::{
+    AppendError, LogAppendInfo, LogSlice, OpenFiles, OpenOptions, PartitionLog, Waiting,
+};
 use dohle_model::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicName, TopicPartition, Uuid};
 use dohle_protocol::compression::Compression;
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader, crc_is_right, records};
@@ -33,7 +35,11 @@ pub(crate) fn path(name: &str) -> PathBuf {
 }
 
 pub(crate) fn names(disk: &SimulatedDisk) -> Vec<String> {
-    disk.list(Path::new(FOLDER)).unwrap().into_iter().map(|entry| entry.name).collect()
+    disk.list(Path::new(FOLDER))
+        .unwrap()
+        .into_iter()
+        .map(|entry| entry.name)
+        .collect()
 }
 
 pub(crate) fn disk(seed: u64) -> Arc<SimulatedDisk> {
@@ -47,7 +53,10 @@ pub(crate) fn options(disk: &Arc<SimulatedDisk>, config: TopicConfig) -> OpenOpt
         disk: Arc::clone(disk) as Arc<dyn Disk>,
         open_files: OpenFiles::of(&**disk),
         directory: FOLDER.into(),
-        topic_partition: TopicPartition { topic: TopicName::from("orders"), partition: PartitionIndex(0) },
+        topic_partition: TopicPartition {
+            topic: TopicName::from("orders"),
+            partition: PartitionIndex(0),
+        },
         topic_id: TopicId(Uuid([7; 16])),
         config: Arc::new(config),
         recovery_point: Offset(0),
@@ -68,7 +77,12 @@ pub(crate) fn open(disk: &Arc<SimulatedDisk>) -> PartitionLog {
 }
 
 pub(crate) fn reopen_cleanly(disk: &Arc<SimulatedDisk>, recovery_point: Offset) -> PartitionLog {
-    PartitionLog::open(OpenOptions { clean_shutdown: true, recovery_point, ..options(disk, config()) }).unwrap()
+    PartitionLog::open(OpenOptions {
+        clean_shutdown: true,
+        recovery_point,
+        ..options(disk, config())
+    })
+    .unwrap()
 }
 
 /// A batch sent by a producer.
@@ -83,15 +97,26 @@ pub(crate) struct Sent {
 
 impl Sent {
     pub(crate) fn plain(count: usize, value_bytes: usize) -> Self {
-        Self { timestamps: vec![NOW; count], value_bytes, producer: None, codec: Compression::None }
+        Self {
+            timestamps: vec![NOW; count],
+            value_bytes,
+            producer: None,
+            codec: Compression::None,
+        }
     }
 
     pub(crate) fn at(timestamps: &[i64]) -> Self {
-        Self { timestamps: timestamps.to_vec(), ..Self::plain(0, 100) }
+        Self {
+            timestamps: timestamps.to_vec(),
+            ..Self::plain(0, 100)
+        }
     }
 
     pub(crate) fn by(producer_id: i64, sequence: i32, count: usize) -> Self {
-        Self { producer: Some((producer_id, sequence)), ..Self::plain(count, 50) }
+        Self {
+            producer: Some((producer_id, sequence)),
+            ..Self::plain(count, 50)
+        }
     }
 
     /// Builds the batch. Record values start with `tag`, which makes every batch unique.
@@ -112,7 +137,10 @@ impl Sent {
 /// Builds a batch as the leader accepts it.
 pub(crate) fn validated(batch: BatchBuilder) -> ValidatedBatch {
     let rules = ValidationRules {
-        topic_partition: TopicPartition { topic: TopicName::from("t"), partition: PartitionIndex(0) },
+        topic_partition: TopicPartition {
+            topic: TopicName::from("t"),
+            partition: PartitionIndex(0),
+        },
         max_message_bytes: 1 << 20,
         max_decompressed_message_bytes: usize::MAX,
         segment_bytes: 1 << 20,
@@ -133,7 +161,11 @@ pub(crate) fn append_all(
     log.append_as_leader(&batches.iter().collect::<Vec<_>>(), LeaderEpoch(3), NOW)
 }
 
-pub(crate) fn append(log: &mut PartitionLog, sent: &Sent, tag: u32) -> Result<LogAppendInfo, AppendError> {
+pub(crate) fn append(
+    log: &mut PartitionLog,
+    sent: &Sent,
+    tag: u32,
+) -> Result<LogAppendInfo, AppendError> {
     append_all(log, &[sent.batch(tag)]).remove(0)
 }
 
@@ -151,7 +183,10 @@ pub(crate) fn flush(log: &mut PartitionLog) {
 
 pub(crate) fn bytes_of(slice: &LogSlice) -> Bytes {
     let mut bytes = vec![0; slice.size_bytes];
-    assert_eq!(slice.file.read_at(&mut bytes, slice.position).unwrap(), slice.size_bytes);
+    assert_eq!(
+        slice.file.read_at(&mut bytes, slice.position).unwrap(),
+        slice.size_bytes
+    );
     bytes.into()
 }
 
@@ -163,7 +198,11 @@ pub(crate) fn batches_of(mut bytes: Bytes) -> Vec<Bytes> {
             break;
         }
         let batch = bytes.split_to(header.size_bytes());
-        assert!(crc_is_right(&batch), "a batch at {} is damaged", header.base_offset);
+        assert!(
+            crc_is_right(&batch),
+            "a batch at {} is damaged",
+            header.base_offset
+        );
         batches.push(batch);
     }
     batches
@@ -175,14 +214,26 @@ pub(crate) fn all_records(log: &PartitionLog) -> Vec<(i64, u32, i64)> {
     let mut offset = reader.log_start_offset();
     let mut found = Vec::new();
     while offset < reader.log_end_offset() {
-        let slice = reader.read(offset, 1500, reader.log_end_offset(), true, Waiting::ForDisk).unwrap();
+        let slice = reader
+            .read(
+                offset,
+                1500,
+                reader.log_end_offset(),
+                true,
+                Waiting::ForDisk,
+            )
+            .unwrap();
         let batches = batches_of(bytes_of(&slice));
         assert!(!batches.is_empty(), "no records at {offset}");
         for batch in batches {
             for record in records(&batch).unwrap() {
                 if record.offset >= offset.0 {
                     let value = record.value.unwrap();
-                    found.push((record.offset, u32::from_be_bytes(value[..4].try_into().unwrap()), record.timestamp));
+                    found.push((
+                        record.offset,
+                        u32::from_be_bytes(value[..4].try_into().unwrap()),
+                        record.timestamp,
+                    ));
                 }
             }
             offset = Offset(BatchHeader::decode(&batch).unwrap().last_offset() + 1);

@@ -17,7 +17,8 @@ use proptest::prelude::*;
 
 use crate::compaction::{BUFFER_BYTES, compact, compacted};
 use crate::support::{
-    FOLDER, NOW, append_all, batches_of, bytes_of, config, disk, flush, names, options, path, validated,
+    FOLDER, NOW, append_all, batches_of, bytes_of, config, disk, flush, names, options, path,
+    validated,
 };
 
 /// Key and value of a record.
@@ -34,7 +35,9 @@ pub(crate) fn committed(log: &PartitionLog, start: i64, read_bytes: usize) -> Ve
     let mut offset = Offset(start);
     let mut found = Vec::new();
     while offset < bound {
-        let (slice, mut aborted) = reader.read_committed(offset, read_bytes, bound, true, Waiting::ForDisk).unwrap();
+        let (slice, mut aborted) = reader
+            .read_committed(offset, read_bytes, bound, true, Waiting::ForDisk)
+            .unwrap();
         aborted.sort_by_key(|transaction| transaction.first_offset);
         let mut aborted = aborted.into_iter().peekable();
         let mut aborted_producers = BTreeSet::new();
@@ -52,20 +55,29 @@ pub(crate) fn committed(log: &PartitionLog, start: i64, read_bytes: usize) -> Ve
         assert_eq!(listed.len(), batches.len());
         for (batch, listed) in batches.into_iter().zip(listed) {
             let header = BatchHeader::decode(&batch).unwrap();
-            while let Some(begun) = aborted.next_if(|it| it.first_offset.0 <= header.last_offset()) {
+            while let Some(begun) = aborted.next_if(|it| it.first_offset.0 <= header.last_offset())
+            {
                 aborted_producers.insert(begun.producer_id);
             }
             offset = Offset(header.last_offset() + 1);
             let producer_id = ProducerId(header.producer_id);
-            let is_aborted =
-                header.is_transactional() && !header.is_control() && aborted_producers.contains(&producer_id);
-            assert_eq!((listed.base_offset.0, listed.is_aborted), (header.base_offset, is_aborted));
+            let is_aborted = header.is_transactional()
+                && !header.is_control()
+                && aborted_producers.contains(&producer_id);
+            assert_eq!(
+                (listed.base_offset.0, listed.is_aborted),
+                (header.base_offset, is_aborted)
+            );
             if header.is_control() {
                 if TransactionMarker::decode(&batch).is_some_and(|marker| !marker.is_commit) {
                     aborted_producers.remove(&producer_id);
                 }
             } else if !is_aborted {
-                for record in records(&batch).unwrap().into_iter().filter(|record| record.offset >= start) {
+                for record in records(&batch)
+                    .unwrap()
+                    .into_iter()
+                    .filter(|record| record.offset >= start)
+                {
                     let value = u32::from_be_bytes(record.value.unwrap()[..4].try_into().unwrap());
                     found.push((record.offset, (record.key.unwrap()[0], value)));
                 }
@@ -120,7 +132,9 @@ pub(crate) fn standing(history: &[Entry], producer: i64) -> (i16, i32) {
     for entry in history {
         match entry {
             Entry::Record(by, _) if *by == producer => sequence += 1,
-            Entry::Marker(by, _) if *by == producer && producer % 2 == 1 => (epoch, sequence) = (epoch + 1, 0),
+            Entry::Marker(by, _) if *by == producer && producer % 2 == 1 => {
+                (epoch, sequence) = (epoch + 1, 0)
+            }
             _ => {}
         }
     }
@@ -160,10 +174,15 @@ impl Life {
 
     /// The records that consumers with `read_committed` may see, and the offset at which they must stop.
     fn expected(&self) -> (Vec<(i64, Keyed)>, i64) {
-        let stable = (1..5).filter_map(|producer| self.open_since(producer)).min().unwrap_or(self.history.len());
+        let stable = (1..5)
+            .filter_map(|producer| self.open_since(producer))
+            .min()
+            .unwrap_or(self.history.len());
         let mut visible = Vec::new();
         for (offset, entry) in self.history[..stable].iter().enumerate() {
-            let Entry::Record(producer, keyed) = entry else { continue };
+            let Entry::Record(producer, keyed) = entry else {
+                continue;
+            };
             let end = self.history[offset..].iter().find_map(|later| match later {
                 Entry::Marker(by, is_commit) if by == producer => Some(*is_commit),
                 _ => None,
@@ -201,13 +220,20 @@ impl Life {
     /// Lets the log continue in its copy, whatever is missing there.
     fn move_log(&mut self) {
         self.copy(1, false);
-        while !self.log.complete_copy(self.copy.as_mut().unwrap(), 500, NOW).unwrap() {
+        while !self
+            .log
+            .complete_copy(self.copy.as_mut().unwrap(), 500, NOW)
+            .unwrap()
+        {
             self.copy(1000, true);
         }
         let old = Path::new("/logs/old");
         self.disk.rename(Path::new(FOLDER), old).unwrap();
-        self.disk.rename(Path::new(COPY), Path::new(FOLDER)).unwrap();
-        self.log.continue_in(&mut self.copy.take().unwrap(), FOLDER.into());
+        self.disk
+            .rename(Path::new(COPY), Path::new(FOLDER))
+            .unwrap();
+        self.log
+            .continue_in(&mut self.copy.take().unwrap(), FOLDER.into());
         self.disk.remove_directory_all(old).unwrap();
     }
 
@@ -236,14 +262,25 @@ impl Life {
                     builder.record(NOW, Some(&[*key]), Some(&tag.to_be_bytes().repeat(6)), &[]);
                     self.history.push(Entry::Record(*producer, (*key, tag)));
                 }
-                self.append(ValidatedBatch::own(builder.build(), TransactionCheck::Nothing).unwrap());
+                self.append(
+                    ValidatedBatch::own(builder.build(), TransactionCheck::Nothing).unwrap(),
+                );
             }
             Step::End(producer, is_commit) => {
-                let marker = TransactionMarker { is_commit: *is_commit, coordinator_epoch: 2 };
+                let marker = TransactionMarker {
+                    is_commit: *is_commit,
+                    coordinator_epoch: 2,
+                };
                 self.history.push(Entry::Marker(*producer, *is_commit));
                 let (epoch, _) = standing(&self.history, *producer);
-                let check = if epoch > 0 { TransactionCheck::HasNewEpoch } else { TransactionCheck::Nothing };
-                self.append(ValidatedBatch::own(marker.encode(*producer, epoch, NOW), check).unwrap());
+                let check = if epoch > 0 {
+                    TransactionCheck::HasNewEpoch
+                } else {
+                    TransactionCheck::Nothing
+                };
+                self.append(
+                    ValidatedBatch::own(marker.encode(*producer, epoch, NOW), check).unwrap(),
+                );
             }
             Step::Roll => self.log.roll(NOW).unwrap(),
             Step::Flush => {
@@ -280,7 +317,10 @@ impl Life {
         let reader = self.log.reader();
         let (visible, stable) = self.expected();
         assert_eq!(self.history.len(), self.end());
-        assert_eq!(reader.last_stable_offset(reader.log_end_offset()), Offset(stable));
+        assert_eq!(
+            reader.last_stable_offset(reader.log_end_offset()),
+            Offset(stable)
+        );
         for start in (0..stable).step_by(3) {
             let found = committed(&self.log, start, 600);
             let expected = &visible[visible.partition_point(|(offset, _)| *offset < start)..];
@@ -288,13 +328,26 @@ impl Life {
                 assert_eq!(found, expected, "from {start}");
                 continue;
             }
-            assert!(found.iter().all(|record| expected.contains(record)), "aborted records from {start}: {found:?}");
-            let view = |records: &[(i64, Keyed)]| records.iter().map(|(_, keyed)| *keyed).collect::<BTreeMap<_, _>>();
+            assert!(
+                found.iter().all(|record| expected.contains(record)),
+                "aborted records from {start}: {found:?}"
+            );
+            let view = |records: &[(i64, Keyed)]| {
+                records
+                    .iter()
+                    .map(|(_, keyed)| *keyed)
+                    .collect::<BTreeMap<_, _>>()
+            };
             assert_eq!(view(&found), view(expected), "from {start}");
         }
         for producer in self.log.producers() {
-            let start = self.open_since(producer.producer_id.0).filter(|_| producer.producer_id.0 > 0);
-            assert_eq!(producer.transaction_start, start.map(|start| Offset(start as i64)));
+            let start = self
+                .open_since(producer.producer_id.0)
+                .filter(|_| producer.producer_id.0 > 0);
+            assert_eq!(
+                producer.transaction_start,
+                start.map(|start| Offset(start as i64))
+            );
         }
     }
 
@@ -306,7 +359,9 @@ impl Life {
         while follower.reader().log_end_offset() < reader.log_end_offset() {
             let (from, end) = (follower.reader().log_end_offset(), reader.log_end_offset());
             let fetched = bytes_of(&reader.read(from, 900, end, true, Waiting::ForDisk).unwrap());
-            follower.append_as_follower(&fetched, LeaderEpoch(3), NOW).unwrap();
+            follower
+                .append_as_follower(&fetched, LeaderEpoch(3), NOW)
+                .unwrap();
         }
         assert_eq!(committed(&follower, 0, 600), committed(&self.log, 0, 600));
     }
@@ -334,14 +389,30 @@ proptest! {
 }
 
 fn send(log: &mut PartitionLog, producer: i64, offset: i64) {
-    let mut builder = BatchBuilder::default().producer(producer, 0, -1).transactional();
+    let mut builder = BatchBuilder::default()
+        .producer(producer, 0, -1)
+        .transactional();
     builder.record(NOW, Some(b"k"), Some(&offset.to_be_bytes()), &[]);
-    append_all(log, &[ValidatedBatch::own(builder.build(), TransactionCheck::Nothing).unwrap()]).remove(0).unwrap();
+    append_all(
+        log,
+        &[ValidatedBatch::own(builder.build(), TransactionCheck::Nothing).unwrap()],
+    )
+    .remove(0)
+    .unwrap();
 }
 
 fn end(log: &mut PartitionLog, producer: i64, is_commit: bool) {
-    let marker = TransactionMarker { is_commit, coordinator_epoch: 0 }.encode(producer, 0, NOW);
-    append_all(log, &[ValidatedBatch::own(marker, TransactionCheck::Nothing).unwrap()]).remove(0).unwrap();
+    let marker = TransactionMarker {
+        is_commit,
+        coordinator_epoch: 0,
+    }
+    .encode(producer, 0, NOW);
+    append_all(
+        log,
+        &[ValidatedBatch::own(marker, TransactionCheck::Nothing).unwrap()],
+    )
+    .remove(0)
+    .unwrap();
 }
 
 /// Otherwise, a batch that is late could open a transaction that has ended at another leader, and stay open for ever.
@@ -355,9 +426,13 @@ fn confirmation_of_a_transaction_ends_with_the_leadership() {
     late.transaction = log.begin_verification(&late.header, true, NOW).unwrap();
     let mut other = BatchBuilder::default();
     other.record(NOW, Some(b"k"), Some(b"of another leader"), &[]);
-    log.append_as_follower(&other.build(), LeaderEpoch(4), NOW).unwrap();
+    log.append_as_follower(&other.build(), LeaderEpoch(4), NOW)
+        .unwrap();
     let refused = append_all(&mut log, std::slice::from_ref(&late)).remove(0);
-    assert!(matches!(refused, Err(AppendError::Producer(_))), "{refused:?}");
+    assert!(
+        matches!(refused, Err(AppendError::Producer(_))),
+        "{refused:?}"
+    );
     late.transaction = log.begin_verification(&late.header, true, NOW).unwrap();
     append_all(&mut log, &[late]).remove(0).unwrap();
 }
@@ -376,8 +451,13 @@ fn markers_stay_until_compaction_has_removed_their_records_and_their_retention_h
         log.roll(NOW).unwrap();
         flush(log);
         compact(log, &disk, BUFFER_BYTES, now).unwrap();
-        let slice = log.reader().read(Offset(0), 1 << 20, Offset(1000), true, Waiting::ForDisk).unwrap();
-        let aborts = batches_of(bytes_of(&slice)).into_iter().filter_map(|batch| TransactionMarker::decode(&batch));
+        let slice = log
+            .reader()
+            .read(Offset(0), 1 << 20, Offset(1000), true, Waiting::ForDisk)
+            .unwrap();
+        let aborts = batches_of(bytes_of(&slice))
+            .into_iter()
+            .filter_map(|batch| TransactionMarker::decode(&batch));
         aborts.filter(|marker| !marker.is_commit).count()
     };
     assert_eq!(markers(&mut log, NOW), 1, "it has just lost its records");
@@ -401,13 +481,27 @@ fn damaged_transaction_index_is_rebuilt() {
     let before = committed(&log, 0, 600);
     assert_eq!(before.len(), 2);
     log.close().unwrap();
-    assert_eq!(names(&disk).iter().filter(|name| name.ends_with(".txnindex")).count(), 1);
+    assert_eq!(
+        names(&disk)
+            .iter()
+            .filter(|name| name.ends_with(".txnindex"))
+            .count(),
+        1
+    );
     let index = path("00000000000000000003.txnindex");
-    disk.open(&index, dohle_seams::OpenMode::ReadWrite).unwrap().set_size(40).unwrap();
+    disk.open(&index, dohle_seams::OpenMode::ReadWrite)
+        .unwrap()
+        .set_size(40)
+        .unwrap();
     let reopened = crate::support::reopen_cleanly(&disk, Offset(8));
     assert_eq!(committed(&reopened, 0, 600), before);
     assert_eq!(disk.facts(&index).unwrap().unwrap().size_bytes, 68);
-    assert!(disk.list(FOLDER.as_ref()).unwrap().iter().all(|entry| !entry.name.ends_with(".deleted")));
+    assert!(
+        disk.list(FOLDER.as_ref())
+            .unwrap()
+            .iter()
+            .all(|entry| !entry.name.ends_with(".deleted"))
+    );
 }
 
 #[test]
@@ -420,8 +514,17 @@ fn transaction_stays_ended_if_an_index_is_lost_after_compaction_has_removed_its_
     other.record(NOW, Some(b"other"), Some(b"v"), &[]);
     append_all(&mut log, &[validated(other)]).remove(0).unwrap();
     log.roll(NOW).unwrap();
-    let marker = TransactionMarker { is_commit: true, coordinator_epoch: 0 }.encode(1, 1, NOW);
-    append_all(&mut log, &[ValidatedBatch::own(marker, TransactionCheck::HasNewEpoch).unwrap()]).remove(0).unwrap();
+    let marker = TransactionMarker {
+        is_commit: true,
+        coordinator_epoch: 0,
+    }
+    .encode(1, 1, NOW);
+    append_all(
+        &mut log,
+        &[ValidatedBatch::own(marker, TransactionCheck::HasNewEpoch).unwrap()],
+    )
+    .remove(0)
+    .unwrap();
     // Replaces the record of the first one.
     send(&mut log, 2, 3);
     end(&mut log, 2, true);
@@ -432,18 +535,32 @@ fn transaction_stays_ended_if_an_index_is_lost_after_compaction_has_removed_its_
         log.roll(NOW).unwrap();
         flush(&mut log);
         // With these limits, no segments are merged.
-        let narrow = TopicConfig { segment_bytes: 1, ..compacted() };
+        let narrow = TopicConfig {
+            segment_bytes: 1,
+            ..compacted()
+        };
         log.update_config(Arc::new(narrow));
         compact(&mut log, &disk, BUFFER_BYTES, now).unwrap();
         log.update_config(Arc::new(compacted()));
     }
-    let slice = log.reader().read(Offset(2), 1, Offset(11), true, Waiting::ForDisk).unwrap();
+    let slice = log
+        .reader()
+        .read(Offset(2), 1, Offset(11), true, Waiting::ForDisk)
+        .unwrap();
     let marker = BatchHeader::decode(&bytes_of(&slice)).unwrap();
-    assert!(marker.is_control() && marker.record_count == 0, "the marker has lost its record");
+    assert!(
+        marker.is_control() && marker.record_count == 0,
+        "the marker has lost its record"
+    );
     let before = log.producers();
-    assert!(before.iter().all(|producer| producer.transaction_start.is_none()));
+    assert!(
+        before
+            .iter()
+            .all(|producer| producer.transaction_start.is_none())
+    );
     log.close().unwrap();
-    disk.remove_file(&path("00000000000000000002.index")).unwrap();
+    disk.remove_file(&path("00000000000000000002.index"))
+        .unwrap();
     let reopened = PartitionLog::open(OpenOptions {
         clean_shutdown: true,
         recovery_point: log.recovery_point(),
@@ -483,7 +600,8 @@ fn copy_knows_the_transactions_that_were_aborted_after_a_failed_attempt_to_compl
     let before = committed(&log, 0, 600);
     assert!(before.is_empty());
     assert!(log.complete_copy(&mut copy, 100_000, NOW).unwrap());
-    disk.rename(Path::new(FOLDER), Path::new("/logs/old")).unwrap();
+    disk.rename(Path::new(FOLDER), Path::new("/logs/old"))
+        .unwrap();
     disk.rename(Path::new(COPY), Path::new(FOLDER)).unwrap();
     log.continue_in(&mut copy, FOLDER.into());
     assert_eq!(committed(&log, 0, 600), before);

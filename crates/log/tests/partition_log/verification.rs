@@ -14,28 +14,44 @@ use crate::support::*;
 /// Checks the logs in a folder.
 pub(crate) fn verify(disk: &Arc<SimulatedDisk>, folder: &str) -> (CheckedAmount, Vec<Finding>) {
     let disk = Arc::clone(disk) as Arc<dyn Disk>;
-    let StoredLogs { logs, mut findings, .. } = StoredLogs::find(&disk, Path::new(folder)).unwrap();
+    let StoredLogs {
+        logs, mut findings, ..
+    } = StoredLogs::find(&disk, Path::new(folder)).unwrap();
     let (mut verified, progress) = (CheckedAmount::default(), AtomicU64::new(0));
     for log in &logs {
         verified.add(&log.verify(&progress, &mut |finding| findings.push(finding)));
     }
-    assert_eq!(progress.into_inner(), logs.iter().map(dohle_log::StoredLog::size_bytes).sum::<u64>());
+    assert_eq!(
+        progress.into_inner(),
+        logs.iter()
+            .map(dohle_log::StoredLog::size_bytes)
+            .sum::<u64>()
+    );
     (verified, findings)
 }
 
 /// A log directory with a closed log of 40 batches in three segments.
 fn closed_log(with_mark: bool) -> Arc<SimulatedDisk> {
     let disk = disk(1);
-    let meta = MetaProperties { cluster_id: "c".to_owned(), node_id: 1, directory_id: DirectoryId(Uuid([1; 16])) };
+    let meta = MetaProperties {
+        cluster_id: "c".to_owned(),
+        node_id: 1,
+        directory_id: DirectoryId(Uuid([1; 16])),
+    };
     LogDirectory::format(&*disk, Path::new("/logs"), &meta).unwrap();
     let mut log = open(&disk);
     fill(&mut log, 40);
     log.close().unwrap();
     if with_mark {
-        let directory = LogDirectory::open(Arc::clone(&disk) as Arc<dyn Disk>, Path::new("/logs")).unwrap();
+        let directory =
+            LogDirectory::open(Arc::clone(&disk) as Arc<dyn Disk>, Path::new("/logs")).unwrap();
         let partition = options(&disk, config()).topic_partition;
-        directory.write_recovery_points(&[(partition.clone(), log.recovery_point())]).unwrap();
-        directory.write_high_watermarks(&[(partition, log.recovery_point())]).unwrap();
+        directory
+            .write_recovery_points(&[(partition.clone(), log.recovery_point())])
+            .unwrap();
+        directory
+            .write_high_watermarks(&[(partition, log.recovery_point())])
+            .unwrap();
         directory.mark_clean_shutdown(1).unwrap();
     }
     disk
@@ -59,24 +75,39 @@ fn node_that_is_running_may_be_writing() {
     let disk = closed_log(true);
     // Locking creates the file on a real disk.
     disk.replace_file(Path::new("/logs/.lock"), b"").unwrap();
-    let directory = LogDirectory::open(Arc::clone(&disk) as Arc<dyn Disk>, Path::new("/logs")).unwrap();
+    let directory =
+        LogDirectory::open(Arc::clone(&disk) as Arc<dyn Disk>, Path::new("/logs")).unwrap();
     directory.forget_clean_shutdown().unwrap();
     let mut log = open(&disk);
     fill(&mut log, 5);
-    let last = names(&disk).into_iter().rfind(|name| name.ends_with(".log")).unwrap();
+    let last = names(&disk)
+        .into_iter()
+        .rfind(|name| name.ends_with(".log"))
+        .unwrap();
     let size = disk.facts(&path(&last)).unwrap().unwrap().size_bytes;
-    disk.open(&path(&last), OpenMode::ReadWrite).unwrap().set_size(size - 10).unwrap();
-    assert_eq!(verify(&disk, "/logs").1, [], "the last batch is not complete yet");
+    disk.open(&path(&last), OpenMode::ReadWrite)
+        .unwrap()
+        .set_size(size - 10)
+        .unwrap();
+    assert_eq!(
+        verify(&disk, "/logs").1,
+        [],
+        "the last batch is not complete yet"
+    );
     drop(directory);
     let findings = verify(&disk, "/logs").1;
-    assert!(findings.iter().any(|finding| finding.path == path(&last)), "{findings:?}");
+    assert!(
+        findings.iter().any(|finding| finding.path == path(&last)),
+        "{findings:?}"
+    );
 }
 
 #[test]
 fn damage_is_reported_with_its_place_and_consequence() {
     let disk = closed_log(true);
     let first = path("00000000000000000000.log");
-    let batch_bytes = usize::try_from(disk.facts(&first).unwrap().unwrap().size_bytes).unwrap() / 12;
+    let batch_bytes =
+        usize::try_from(disk.facts(&first).unwrap().unwrap().size_bytes).unwrap() / 12;
     disk.flip_bit(&first, batch_bytes * 5 + 100);
     disk.flip_bit(&path("00000000000000000036.index"), 12);
     let (verified, findings) = verify(&disk, "/logs");
@@ -91,6 +122,14 @@ fn damage_is_reported_with_its_place_and_consequence() {
             batch_bytes * 5
         )
     );
-    assert!(lines[1].starts_with("/logs/orders-0/00000000000000000036.index: byte 8: "), "{}", lines[1]);
-    assert!(findings.iter().all(|finding| finding.offset.is_none_or(|offset| offset == Offset(15))));
+    assert!(
+        lines[1].starts_with("/logs/orders-0/00000000000000000036.index: byte 8: "),
+        "{}",
+        lines[1]
+    );
+    assert!(
+        findings
+            .iter()
+            .all(|finding| finding.offset.is_none_or(|offset| offset == Offset(15)))
+    );
 }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use dohle_model::{BrokerId, PartitionIndex, TopicId};
 use dohle_protocol::records::metadata::DohleStateRecord;
-use dohle_protocol::records::metadata::dohle_state_record::{BalancePlan, NextMove, RunningMove, ThrottledRate};
+use dohle_protocol::records::metadata::dohle_state_record::{
+    BalancePlan, NextMove, RunningMove, ThrottledRate,
+};
 
 use super::impossible;
 use crate::ReplayError;
@@ -67,12 +69,16 @@ impl Move {
     /// The fields `From` and `To` of a record. Empty ones remove a move.
     fn fields(this: Option<&Self>) -> (Vec<i32>, Vec<i32>) {
         let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect();
-        this.map(|it| (ids(&it.from), ids(&it.to))).unwrap_or_default()
+        this.map(|it| (ids(&it.from), ids(&it.to)))
+            .unwrap_or_default()
     }
 
     fn of_fields(from: &[i32], to: &[i32]) -> Option<Self> {
         let brokers = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect();
-        (!to.is_empty()).then(|| Self { from: brokers(from), to: brokers(to) })
+        (!to.is_empty()).then(|| Self {
+            from: brokers(from),
+            to: brokers(to),
+        })
     }
 }
 
@@ -124,18 +130,31 @@ impl BalanceRun {
         };
         let running_moves = changes(&before.moves, &self.moves).map(|((topic, index), running)| {
             let (from, to) = Move::fields(running);
-            RunningMove { topic_id: topic.0, partition_index: index.0, from, to }
+            RunningMove {
+                topic_id: topic.0,
+                partition_index: index.0,
+                from,
+                to,
+            }
         });
-        let next_moves = changes(&before.preview.next, &self.preview.next).map(|((topic, index), next)| {
-            let (from, to) = Move::fields(next.map(|(_, planned)| planned));
-            let position = next.map_or(0, |(position, _)| number(*position));
-            NextMove { topic_id: topic.0, partition_index: index.0, position, from, to }
-        });
-        let throttled_rates = changes(&before.rates, &self.rates).map(|((broker, property), rate)| ThrottledRate {
-            broker_id: broker.0,
-            property: property.clone(),
-            bytes_per_second: rate.map_or(NO_RATE, |rate| rate.cast_signed()),
-        });
+        let next_moves =
+            changes(&before.preview.next, &self.preview.next).map(|((topic, index), next)| {
+                let (from, to) = Move::fields(next.map(|(_, planned)| planned));
+                let position = next.map_or(0, |(position, _)| number(*position));
+                NextMove {
+                    topic_id: topic.0,
+                    partition_index: index.0,
+                    position,
+                    from,
+                    to,
+                }
+            });
+        let throttled_rates =
+            changes(&before.rates, &self.rates).map(|((broker, property), rate)| ThrottledRate {
+                broker_id: broker.0,
+                property: property.clone(),
+                bytes_per_second: rate.map_or(NO_RATE, |rate| rate.cast_signed()),
+            });
         DohleStateRecord {
             balance_plan: Some(plan(self)).filter(|new| *new != plan(before)),
             running_moves: running_moves.collect(),
@@ -148,7 +167,9 @@ impl BalanceRun {
     pub(super) fn apply(&mut self, record: &DohleStateRecord) -> Result<(), ReplayError> {
         let count = |number: i64, field| usize::try_from(number).map_err(|_| impossible(field));
         if let Some(plan) = &record.balance_plan {
-            self.trigger = Trigger::ALL.into_iter().find(|trigger| *trigger as i8 == plan.trigger);
+            self.trigger = Trigger::ALL
+                .into_iter()
+                .find(|trigger| *trigger as i8 == plan.trigger);
             if self.trigger.is_none() && plan.trigger != NO_TRIGGER {
                 return Err(impossible("BalancePlan.Trigger"));
             }
@@ -162,7 +183,11 @@ impl BalanceRun {
         for it in &record.next_moves {
             let key = (TopicId(it.topic_id), PartitionIndex(it.partition_index));
             let position = count(it.position, "NextMoves.Position")?;
-            set(&mut self.preview.next, key, Move::of_fields(&it.from, &it.to).map(|planned| (position, planned)));
+            set(
+                &mut self.preview.next,
+                key,
+                Move::of_fields(&it.from, &it.to).map(|planned| (position, planned)),
+            );
         }
         for it in &record.throttled_rates {
             set(
@@ -180,8 +205,13 @@ pub(super) fn changes<'a, K: Ord, V: PartialEq>(
     before: &'a BTreeMap<K, V>,
     after: &'a BTreeMap<K, V>,
 ) -> impl Iterator<Item = (&'a K, Option<&'a V>)> {
-    let gone = before.keys().filter(|key| !after.contains_key(key)).map(|key| (key, None));
-    let changed = after.iter().filter(|(key, value)| before.get(key) != Some(value));
+    let gone = before
+        .keys()
+        .filter(|key| !after.contains_key(key))
+        .map(|key| (key, None));
+    let changed = after
+        .iter()
+        .filter(|(key, value)| before.get(key) != Some(value));
     gone.chain(changed.map(|(key, value)| (key, Some(value))))
 }
 

@@ -45,16 +45,27 @@ pub(super) fn partition_budget_mib(broker: &BrokerImage) -> Option<u32> {
 
 pub(super) fn admitted_stop(controller: &ControllerImage) -> Option<StoppingProcess> {
     let is_combined = controller.features.get(STOPPING)?.max == WITH_BROKER;
-    Some(if is_combined { StoppingProcess::Combined } else { StoppingProcess::Controller })
+    Some(if is_combined {
+        StoppingProcess::Combined
+    } else {
+        StoppingProcess::Controller
+    })
 }
 
 /// Repeats the registration of a controller, with [`STOPPING`].
-pub(super) fn admitted_stop_record(controller: &ControllerImage, process: StoppingProcess) -> MetadataRecord {
+pub(super) fn admitted_stop_record(
+    controller: &ControllerImage,
+    process: StoppingProcess,
+) -> MetadataRecord {
     let mut record = controller_record(controller);
     record.features.push(ControllerFeature {
         name: STOPPING.to_owned(),
         min_supported_version: 0,
-        max_supported_version: if process == StoppingProcess::Combined { WITH_BROKER } else { ALONE },
+        max_supported_version: if process == StoppingProcess::Combined {
+            WITH_BROKER
+        } else {
+            ALONE
+        },
     });
     record.into()
 }
@@ -64,14 +75,20 @@ pub(super) fn balance_run(image: &Image) -> BalanceRun {
 }
 
 pub(super) fn balance_run_records(image: &Image, run: &BalanceRun) -> Vec<MetadataRecord> {
-    let (stored, wanted) = (image.broker_overrides(Some(BALANCE_RUN_BROKER_ID)), run.to_settings());
+    let (stored, wanted) = (
+        image.broker_overrides(Some(BALANCE_RUN_BROKER_ID)),
+        run.to_settings(),
+    );
     let record = |(name, value): (&String, Option<&String>)| ConfigRecord {
         resource_type: BROKER,
         resource_name: BALANCE_RUN_BROKER_ID.to_string(),
         name: name.clone(),
         value: value.cloned(),
     };
-    changes(&stored, &wanted).map(record).map(MetadataRecord::from).collect()
+    changes(&stored, &wanted)
+        .map(record)
+        .map(MetadataRecord::from)
+        .collect()
 }
 
 impl BalanceRun {
@@ -81,19 +98,29 @@ impl BalanceRun {
         let mut run = Self::default();
         for (name, value) in settings {
             if name == TRIGGER {
-                run.trigger = Trigger::ALL.into_iter().find(|trigger| trigger.name() == value);
+                run.trigger = Trigger::ALL
+                    .into_iter()
+                    .find(|trigger| trigger.name() == value);
             } else if name == PLANNED {
                 run.planned = value.parse().unwrap_or(0);
             } else if name == TOTAL {
                 run.preview.total = value.parse().unwrap_or(0);
-            } else if let Some((partition, (position, value))) = name.strip_prefix(NEXT).zip(value.split_once(':')) {
+            } else if let Some((partition, (position, value))) =
+                name.strip_prefix(NEXT).zip(value.split_once(':'))
+            {
                 let parsed = parse_move(partition, value).zip(position.parse().ok());
-                run.preview.next.extend(parsed.map(|((key, planned), position)| (key, (position, planned))));
+                run.preview
+                    .next
+                    .extend(parsed.map(|((key, planned), position)| (key, (position, planned))));
             } else if let Some(partition) = name.strip_prefix(MOVE) {
                 run.moves.extend(parse_move(partition, value));
-            } else if let Some((broker, property)) = name.strip_prefix(RATE).and_then(|rest| rest.split_once('.')) {
+            } else if let Some((broker, property)) = name
+                .strip_prefix(RATE)
+                .and_then(|rest| rest.split_once('.'))
+            {
                 let parsed = broker.parse().ok().zip(value.parse().ok());
-                run.rates.extend(parsed.map(|(id, rate)| ((BrokerId(id), property.to_owned()), rate)));
+                run.rates
+                    .extend(parsed.map(|(id, rate)| ((BrokerId(id), property.to_owned()), rate)));
             }
         }
         run
@@ -102,17 +129,36 @@ impl BalanceRun {
     /// The settings of [`BALANCE_RUN_BROKER_ID`]. An empty run has none.
     #[must_use]
     pub fn to_settings(&self) -> BTreeMap<String, String> {
-        let list = |brokers: &[BrokerId]| brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-        let partition = |(topic, index): &PartitionKey| format!("{:032x}.{index}", u128::from_be_bytes(topic.0.0));
+        let list = |brokers: &[BrokerId]| {
+            brokers
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join(",")
+        };
+        let partition = |(topic, index): &PartitionKey| {
+            format!("{:032x}.{index}", u128::from_be_bytes(topic.0.0))
+        };
         let mut settings = BTreeMap::new();
-        settings.extend(self.trigger.map(|trigger| (TRIGGER.to_owned(), trigger.name().to_owned())));
+        settings.extend(
+            self.trigger
+                .map(|trigger| (TRIGGER.to_owned(), trigger.name().to_owned())),
+        );
         settings.extend((self.planned > 0).then(|| (PLANNED.to_owned(), self.planned.to_string())));
-        settings.extend((self.preview.total > 0).then(|| (TOTAL.to_owned(), self.preview.total.to_string())));
+        settings.extend(
+            (self.preview.total > 0).then(|| (TOTAL.to_owned(), self.preview.total.to_string())),
+        );
         for (key, Move { from, to }) in &self.moves {
-            settings.insert(format!("{MOVE}{}", partition(key)), format!("{}>{}", list(from), list(to)));
+            settings.insert(
+                format!("{MOVE}{}", partition(key)),
+                format!("{}>{}", list(from), list(to)),
+            );
         }
         for (key, (position, Move { from, to })) in &self.preview.next {
-            settings.insert(format!("{NEXT}{}", partition(key)), format!("{position}:{}>{}", list(from), list(to)));
+            settings.insert(
+                format!("{NEXT}{}", partition(key)),
+                format!("{position}:{}>{}", list(from), list(to)),
+            );
         }
         for ((broker, property), rate) in &self.rates {
             settings.insert(format!("{RATE}{broker}.{property}"), rate.to_string());
@@ -122,8 +168,18 @@ impl BalanceRun {
 }
 
 fn parse_move(partition: &str, value: &str) -> Option<(PartitionKey, Move)> {
-    let list = |text: &str| text.split(',').map(|id| id.parse().ok().map(BrokerId)).collect::<Option<Vec<_>>>();
+    let list = |text: &str| {
+        text.split(',')
+            .map(|id| id.parse().ok().map(BrokerId))
+            .collect::<Option<Vec<_>>>()
+    };
     let ((topic, index), (from, to)) = (partition.split_once('.')?, value.split_once('>')?);
     let topic = TopicId(Uuid(u128::from_str_radix(topic, 16).ok()?.to_be_bytes()));
-    Some(((topic, PartitionIndex(index.parse().ok()?)), Move { from: list(from)?, to: list(to)? }))
+    Some((
+        (topic, PartitionIndex(index.parse().ok()?)),
+        Move {
+            from: list(from)?,
+            to: list(to)?,
+        },
+    ))
 }

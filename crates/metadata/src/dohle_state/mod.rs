@@ -42,8 +42,16 @@ impl DohleState {
     /// The record that creates this state from an empty one. `None` if it is empty.
     pub(crate) fn to_record(&self) -> Option<MetadataRecord> {
         let record = DohleStateRecord {
-            admitted_stops: self.admitted_stops.iter().map(|(id, process)| admitted_stop(*id, *process)).collect(),
-            partition_budgets: self.partition_budgets_mib.iter().map(|(id, mib)| partition_budget(*id, *mib)).collect(),
+            admitted_stops: self
+                .admitted_stops
+                .iter()
+                .map(|(id, process)| admitted_stop(*id, *process))
+                .collect(),
+            partition_budgets: self
+                .partition_budgets_mib
+                .iter()
+                .map(|(id, mib)| partition_budget(*id, *mib))
+                .collect(),
             ..self.balance_run.changes_since(&BalanceRun::default())
         };
         unless_empty(record)
@@ -51,11 +59,17 @@ impl DohleState {
 }
 
 fn admitted_stop(controller_id: i32, process: StoppingProcess) -> AdmittedStop {
-    AdmittedStop { controller_id, with_broker: process == StoppingProcess::Combined }
+    AdmittedStop {
+        controller_id,
+        with_broker: process == StoppingProcess::Combined,
+    }
 }
 
 fn partition_budget(broker: BrokerId, mib: u32) -> PartitionBudget {
-    PartitionBudget { broker_id: broker.0, mebibytes: mib.cast_signed() }
+    PartitionBudget {
+        broker_id: broker.0,
+        mebibytes: mib.cast_signed(),
+    }
 }
 
 fn unless_empty(record: DohleStateRecord) -> Option<MetadataRecord> {
@@ -66,7 +80,11 @@ impl Image {
     /// What automatic balancing is doing.
     #[must_use]
     pub fn balance_run(&self) -> BalanceRun {
-        if has_dohle_state(self) { self.dohle_state.balance_run.clone() } else { level_0::balance_run(self) }
+        if has_dohle_state(self) {
+            self.dohle_state.balance_run.clone()
+        } else {
+            level_0::balance_run(self)
+        }
     }
 
     /// The process of a controller whose stop has been admitted, until its next process registers.
@@ -94,7 +112,9 @@ impl Image {
 #[must_use]
 pub fn balance_run_records(image: &Image, run: &BalanceRun) -> Vec<MetadataRecord> {
     if has_dohle_state(image) {
-        Vec::from_iter(unless_empty(run.changes_since(&image.dohle_state.balance_run)))
+        Vec::from_iter(unless_empty(
+            run.changes_since(&image.dohle_state.balance_run),
+        ))
     } else {
         level_0::balance_run_records(image, run)
     }
@@ -102,9 +122,17 @@ pub fn balance_run_records(image: &Image, run: &BalanceRun) -> Vec<MetadataRecor
 
 /// The record that admits the stop of a registered controller.
 #[must_use]
-pub fn admitted_stop_record(image: &Image, controller: &ControllerImage, process: StoppingProcess) -> MetadataRecord {
+pub fn admitted_stop_record(
+    image: &Image,
+    controller: &ControllerImage,
+    process: StoppingProcess,
+) -> MetadataRecord {
     if has_dohle_state(image) {
-        DohleStateRecord { admitted_stops: vec![admitted_stop(controller.id, process)], ..Default::default() }.into()
+        DohleStateRecord {
+            admitted_stops: vec![admitted_stop(controller.id, process)],
+            ..Default::default()
+        }
+        .into()
     } else {
         level_0::admitted_stop_record(controller, process)
     }
@@ -112,15 +140,25 @@ pub fn admitted_stop_record(image: &Image, controller: &ControllerImage, process
 
 /// The records that register a broker. At every level, its request names its budget as [`PARTITION_BUDGET_FEATURE`].
 #[must_use]
-pub fn broker_registration_records(image: &Image, mut registration: RegisterBrokerRecord) -> Vec<MetadataRecord> {
+pub fn broker_registration_records(
+    image: &Image,
+    mut registration: RegisterBrokerRecord,
+) -> Vec<MetadataRecord> {
     if !has_dohle_state(image) {
         return vec![registration.into()];
     }
     let broker = BrokerId(registration.broker_id);
-    let named = registration.features.extract_if(.., |feature| feature.name == PARTITION_BUDGET_FEATURE);
-    let mib = named.last().and_then(|feature| u32::try_from(feature.max_supported_version).ok());
+    let named = registration
+        .features
+        .extract_if(.., |feature| feature.name == PARTITION_BUDGET_FEATURE);
+    let mib = named
+        .last()
+        .and_then(|feature| u32::try_from(feature.max_supported_version).ok());
     let partition_budgets = Vec::from_iter(mib.map(|mib| partition_budget(broker, mib)));
-    let budget = unless_empty(DohleStateRecord { partition_budgets, ..Default::default() });
+    let budget = unless_empty(DohleStateRecord {
+        partition_budgets,
+        ..Default::default()
+    });
     std::iter::once(registration.into()).chain(budget).collect()
 }
 
@@ -128,29 +166,53 @@ pub fn broker_registration_records(image: &Image, mut registration: RegisterBrok
 /// without effect until each node registers again.
 #[must_use]
 pub fn migration_records(image: &Image) -> Vec<MetadataRecord> {
-    let stops = image.controllers().filter_map(|it| Some((it.id, level_0::admitted_stop(it)?)));
-    let budgets = image.brokers().filter_map(|it| Some((it.id, level_0::partition_budget_mib(it)?)));
+    let stops = image
+        .controllers()
+        .filter_map(|it| Some((it.id, level_0::admitted_stop(it)?)));
+    let budgets = image
+        .brokers()
+        .filter_map(|it| Some((it.id, level_0::partition_budget_mib(it)?)));
     let state = DohleState {
         balance_run: level_0::balance_run(image),
         admitted_stops: stops.collect(),
         partition_budgets_mib: budgets.collect(),
     };
-    state.to_record().into_iter().chain(level_0::balance_run_records(image, &BalanceRun::default())).collect()
+    state
+        .to_record()
+        .into_iter()
+        .chain(level_0::balance_run_records(image, &BalanceRun::default()))
+        .collect()
 }
 
 impl Replay {
-    pub(crate) fn change_dohle_state(&mut self, record: &DohleStateRecord) -> Result<(), ReplayError> {
+    pub(crate) fn change_dohle_state(
+        &mut self,
+        record: &DohleStateRecord,
+    ) -> Result<(), ReplayError> {
         if !has_dohle_state(&self.to) {
             return Err(ReplayError::DohleVersion);
         }
         for stop in &record.admitted_stops {
-            self.to.controller(stop.controller_id).ok_or(impossible("AdmittedStops.ControllerId"))?;
-            let process = if stop.with_broker { StoppingProcess::Combined } else { StoppingProcess::Controller };
-            self.dohle_state().admitted_stops.insert(stop.controller_id, process);
+            self.to
+                .controller(stop.controller_id)
+                .ok_or(impossible("AdmittedStops.ControllerId"))?;
+            let process = if stop.with_broker {
+                StoppingProcess::Combined
+            } else {
+                StoppingProcess::Controller
+            };
+            self.dohle_state()
+                .admitted_stops
+                .insert(stop.controller_id, process);
         }
         for budget in &record.partition_budgets {
-            let broker = self.to.broker(BrokerId(budget.broker_id)).ok_or(impossible("PartitionBudgets.BrokerId"))?.id;
-            let mib = u32::try_from(budget.mebibytes).map_err(|_| impossible("PartitionBudgets.Mebibytes"))?;
+            let broker = self
+                .to
+                .broker(BrokerId(budget.broker_id))
+                .ok_or(impossible("PartitionBudgets.BrokerId"))?
+                .id;
+            let mib = u32::try_from(budget.mebibytes)
+                .map_err(|_| impossible("PartitionBudgets.Mebibytes"))?;
             self.dohle_state().partition_budgets_mib.insert(broker, mib);
         }
         self.dohle_state().balance_run.apply(record)
@@ -158,14 +220,24 @@ impl Replay {
 
     /// To be called when the registration of a broker is replaced or removed.
     pub(crate) fn end_partition_budget(&mut self, broker: BrokerId) {
-        if self.to.dohle_state.partition_budgets_mib.contains_key(&broker) {
+        if self
+            .to
+            .dohle_state
+            .partition_budgets_mib
+            .contains_key(&broker)
+        {
             self.dohle_state().partition_budgets_mib.remove(&broker);
         }
     }
 
     /// To be called when the registration of a controller is replaced or removed.
     pub(crate) fn end_admitted_stop(&mut self, controller_id: i32) {
-        if self.to.dohle_state.admitted_stops.contains_key(&controller_id) {
+        if self
+            .to
+            .dohle_state
+            .admitted_stops
+            .contains_key(&controller_id)
+        {
             self.dohle_state().admitted_stops.remove(&controller_id);
         }
     }
@@ -177,5 +249,8 @@ impl Replay {
 }
 
 fn impossible(field: &'static str) -> ReplayError {
-    ReplayError::ImpossibleField { record: "DohleStateRecord", field }
+    ReplayError::ImpossibleField {
+        record: "DohleStateRecord",
+        field,
+    }
 }

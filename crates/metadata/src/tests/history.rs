@@ -5,12 +5,15 @@ use std::sync::Arc;
 use dohle_model::{BrokerId, PartitionIndex, TopicId, Uuid};
 use dohle_protocol::records::metadata::client_quota_record::EntityData;
 use dohle_protocol::records::metadata::register_broker_record::{BrokerEndpoint, BrokerFeature};
-use dohle_protocol::records::metadata::register_controller_record::{ControllerEndpoint, ControllerFeature};
+use dohle_protocol::records::metadata::register_controller_record::{
+    ControllerEndpoint, ControllerFeature,
+};
 use dohle_protocol::records::metadata::{
-    AccessControlEntryRecord, BrokerRegistrationChangeRecord, ClearElrRecord, ClientQuotaRecord, ConfigRecord,
-    DelegationTokenRecord, FeatureLevelRecord, FenceBrokerRecord, MetadataRecord, NoOpRecord, PartitionChangeRecord,
-    PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord, RegisterControllerRecord, RemoveAccessControlEntryRecord,
-    RemoveDelegationTokenRecord, RemoveTopicRecord, RemoveUserScramCredentialRecord, TopicRecord, UnfenceBrokerRecord,
+    AccessControlEntryRecord, BrokerRegistrationChangeRecord, ClearElrRecord, ClientQuotaRecord,
+    ConfigRecord, DelegationTokenRecord, FeatureLevelRecord, FenceBrokerRecord, MetadataRecord,
+    NoOpRecord, PartitionChangeRecord, PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord,
+    RegisterControllerRecord, RemoveAccessControlEntryRecord, RemoveDelegationTokenRecord,
+    RemoveTopicRecord, RemoveUserScramCredentialRecord, TopicRecord, UnfenceBrokerRecord,
     UnregisterBrokerRecord, UnregisterControllerRecord, UserScramCredentialRecord,
 };
 use proptest::prelude::*;
@@ -20,25 +23,76 @@ use crate::{Delta, Image, Replay};
 /// One event. Its numbers select among the existing items.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
-    Register { broker: i32, incarnation: u8, epochs_skipped: i64, fenced: bool, rack: Option<u8>, cordoned: bool },
-    ChangeRegistration { broker: i32, fenced: i8, shutdown: bool, directory: Option<u8>, cordoned: Option<u8> },
+    Register {
+        broker: i32,
+        incarnation: u8,
+        epochs_skipped: i64,
+        fenced: bool,
+        rack: Option<u8>,
+        cordoned: bool,
+    },
+    ChangeRegistration {
+        broker: i32,
+        fenced: i8,
+        shutdown: bool,
+        directory: Option<u8>,
+        cordoned: Option<u8>,
+    },
     Fence(i32),
     Unfence(i32),
     Unregister(i32),
     RegisterController(i32, u8),
     UnregisterController(i32),
     CreateTopic(u8),
-    CreatePartition { topic: u8, partition: i32, replicas: Vec<i32>, eligible: bool },
-    ChangePartition { topic: u8, partition: i32, isr: Option<usize>, leader: Option<usize>, recovering: Option<bool> },
-    MovePartition { topic: u8, partition: i32, replicas: Vec<i32> },
+    CreatePartition {
+        topic: u8,
+        partition: i32,
+        replicas: Vec<i32>,
+        eligible: bool,
+    },
+    ChangePartition {
+        topic: u8,
+        partition: i32,
+        isr: Option<usize>,
+        leader: Option<usize>,
+        recovering: Option<bool>,
+    },
+    MovePartition {
+        topic: u8,
+        partition: i32,
+        replicas: Vec<i32>,
+    },
     ClearEligible(Option<u8>),
     RemoveTopic(u8),
-    SetTopicConfig { topic: u8, name: u8, value: Option<u8> },
-    SetBrokerConfig { broker: Option<i32>, name: u8, value: Option<u8> },
-    SetOtherConfig { group: bool, resource: u8, name: u8, value: Option<u8> },
-    ChangeAcl { id: u8, pattern: i8, name: u8 },
-    ChangeCredential { user: u8, mechanism: i8 },
-    SetQuota { entity: Option<u8>, value: Option<u8> },
+    SetTopicConfig {
+        topic: u8,
+        name: u8,
+        value: Option<u8>,
+    },
+    SetBrokerConfig {
+        broker: Option<i32>,
+        name: u8,
+        value: Option<u8>,
+    },
+    SetOtherConfig {
+        group: bool,
+        resource: u8,
+        name: u8,
+        value: Option<u8>,
+    },
+    ChangeAcl {
+        id: u8,
+        pattern: i8,
+        name: u8,
+    },
+    ChangeCredential {
+        user: u8,
+        mechanism: i8,
+    },
+    SetQuota {
+        entity: Option<u8>,
+        value: Option<u8>,
+    },
     ChangeToken(u8),
     GiveProducerIds(i64),
     SetMetadataVersion(i16),
@@ -49,7 +103,9 @@ pub(super) enum Step {
 const NAMES: [&str; 6] = ["a.b", "a_b", "a.b.c", "plain", "a_b.c", "_"];
 
 fn uuid(kind: u8, number: u8) -> Uuid {
-    Uuid([kind, number, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16])
+    Uuid([
+        kind, number, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16,
+    ])
 }
 
 pub(super) fn topic_id(number: u8) -> Uuid {
@@ -124,17 +180,28 @@ pub(super) fn steps() -> impl Strategy<Value = Vec<Step>> {
 /// The record for a step, or `None` if the step does not fit the image.
 pub(super) fn record(image: &Image, step: &Step) -> Option<MetadataRecord> {
     let epoch = |id: &i32| image.broker(BrokerId(*id)).map(|broker| broker.epoch.0);
-    let config = |resource_type, resource_name: String, name: &u8, value: &Option<u8>| ConfigRecord {
-        resource_type,
-        resource_name,
-        name: format!("name{name}"),
-        value: value.map(|value| value.to_string()),
-    };
+    let config =
+        |resource_type, resource_name: String, name: &u8, value: &Option<u8>| ConfigRecord {
+            resource_type,
+            resource_name,
+            name: format!("name{name}"),
+            value: value.map(|value| value.to_string()),
+        };
     let partition = |topic: &u8, index: &i32| {
-        image.topic_by_id(TopicId(topic_id(*topic)))?.partition(PartitionIndex(*index)).cloned()
+        image
+            .topic_by_id(TopicId(topic_id(*topic)))?
+            .partition(PartitionIndex(*index))
+            .cloned()
     };
     Some(match step {
-        Step::Register { broker, incarnation, epochs_skipped, fenced, rack, cordoned } => {
+        Step::Register {
+            broker,
+            incarnation,
+            epochs_skipped,
+            fenced,
+            rack,
+            cordoned,
+        } => {
             let incarnation_id = uuid(2, *incarnation);
             let existing = image.broker(BrokerId(*broker));
             let amended = existing.filter(|existing| existing.incarnation_id == incarnation_id);
@@ -163,18 +230,39 @@ pub(super) fn record(image: &Image, step: &Step) -> Option<MetadataRecord> {
             }
             .into()
         }
-        Step::ChangeRegistration { broker, fenced, shutdown, directory, cordoned } => BrokerRegistrationChangeRecord {
+        Step::ChangeRegistration {
+            broker,
+            fenced,
+            shutdown,
+            directory,
+            cordoned,
+        } => BrokerRegistrationChangeRecord {
             broker_id: *broker,
             broker_epoch: epoch(broker)?,
             fenced: *fenced,
             in_controlled_shutdown: i8::from(*shutdown),
-            log_dirs: directory.map(|number| uuid(3, number)).into_iter().collect(),
+            log_dirs: directory
+                .map(|number| uuid(3, number))
+                .into_iter()
+                .collect(),
             cordoned_log_dirs: cordoned.map(|number| vec![uuid(3, number)]),
         }
         .into(),
-        Step::Fence(id) => FenceBrokerRecord { id: *id, epoch: epoch(id)? }.into(),
-        Step::Unfence(id) => UnfenceBrokerRecord { id: *id, epoch: epoch(id)? }.into(),
-        Step::Unregister(id) => UnregisterBrokerRecord { broker_id: *id, broker_epoch: epoch(id)? }.into(),
+        Step::Fence(id) => FenceBrokerRecord {
+            id: *id,
+            epoch: epoch(id)?,
+        }
+        .into(),
+        Step::Unfence(id) => UnfenceBrokerRecord {
+            id: *id,
+            epoch: epoch(id)?,
+        }
+        .into(),
+        Step::Unregister(id) => UnregisterBrokerRecord {
+            broker_id: *id,
+            broker_epoch: epoch(id)?,
+        }
+        .into(),
         Step::RegisterController(id, incarnation) => RegisterControllerRecord {
             controller_id: *id,
             incarnation_id: uuid(4, *incarnation),
@@ -192,17 +280,27 @@ pub(super) fn record(image: &Image, step: &Step) -> Option<MetadataRecord> {
             }],
         }
         .into(),
-        Step::UnregisterController(id) => {
-            UnregisterControllerRecord { controller_id: image.controller(*id)?.id }.into()
+        Step::UnregisterController(id) => UnregisterControllerRecord {
+            controller_id: image.controller(*id)?.id,
         }
+        .into(),
         Step::CreateTopic(number) => {
             let name = NAMES[usize::from(*number)];
             if image.topic(name).is_some() {
                 return None;
             }
-            TopicRecord { name: name.to_owned(), topic_id: topic_id(*number) }.into()
+            TopicRecord {
+                name: name.to_owned(),
+                topic_id: topic_id(*number),
+            }
+            .into()
         }
-        Step::CreatePartition { topic, partition: index, replicas, eligible } => {
+        Step::CreatePartition {
+            topic,
+            partition: index,
+            replicas,
+            eligible,
+        } => {
             image.topic_by_id(TopicId(topic_id(*topic)))?;
             if partition(topic, index).is_some() {
                 return None;
@@ -224,7 +322,13 @@ pub(super) fn record(image: &Image, step: &Step) -> Option<MetadataRecord> {
             }
             .into()
         }
-        Step::ChangePartition { topic, partition: index, isr, leader, recovering } => {
+        Step::ChangePartition {
+            topic,
+            partition: index,
+            isr,
+            leader,
+            recovering,
+        } => {
             let replicas = partition(topic, index)?.replicas;
             PartitionChangeRecord {
                 partition_id: *index,
@@ -236,7 +340,11 @@ pub(super) fn record(image: &Image, step: &Step) -> Option<MetadataRecord> {
             }
             .into()
         }
-        Step::MovePartition { topic, partition: index, replicas } => {
+        Step::MovePartition {
+            topic,
+            partition: index,
+            replicas,
+        } => {
             partition(topic, index)?;
             PartitionChangeRecord {
                 partition_id: *index,
@@ -253,25 +361,58 @@ pub(super) fn record(image: &Image, step: &Step) -> Option<MetadataRecord> {
             .into()
         }
         Step::ClearEligible(topic) => {
-            let name = |number: u8| Some(image.topic_by_id(TopicId(topic_id(number)))?.name.as_str().to_owned());
-            ClearElrRecord { topic_name: topic.map_or(Some(String::new()), name)? }.into()
+            let name = |number: u8| {
+                Some(
+                    image
+                        .topic_by_id(TopicId(topic_id(number)))?
+                        .name
+                        .as_str()
+                        .to_owned(),
+                )
+            };
+            ClearElrRecord {
+                topic_name: topic.map_or(Some(String::new()), name)?,
+            }
+            .into()
         }
         Step::RemoveTopic(number) => {
             image.topic_by_id(TopicId(topic_id(*number)))?;
-            RemoveTopicRecord { topic_id: topic_id(*number) }.into()
+            RemoveTopicRecord {
+                topic_id: topic_id(*number),
+            }
+            .into()
         }
         Step::SetTopicConfig { topic, name, value } => {
             let topic = image.topic_by_id(TopicId(topic_id(*topic)))?;
             config(2, topic.name.as_str().to_owned(), name, value).into()
         }
-        Step::SetBrokerConfig { broker, name, value } => {
-            config(4, broker.map(|id| id.to_string()).unwrap_or_default(), name, value).into()
-        }
-        Step::SetOtherConfig { group, resource, name, value } => {
-            config(if *group { 32 } else { 16 }, format!("resource{resource}"), name, value).into()
-        }
+        Step::SetBrokerConfig {
+            broker,
+            name,
+            value,
+        } => config(
+            4,
+            broker.map(|id| id.to_string()).unwrap_or_default(),
+            name,
+            value,
+        )
+        .into(),
+        Step::SetOtherConfig {
+            group,
+            resource,
+            name,
+            value,
+        } => config(
+            if *group { 32 } else { 16 },
+            format!("resource{resource}"),
+            name,
+            value,
+        )
+        .into(),
         // What exists is removed.
-        Step::ChangeAcl { id, .. } if image.acls().iter().any(|(known, _)| known == uuid(5, *id)) => {
+        Step::ChangeAcl { id, .. }
+            if image.acls().iter().any(|(known, _)| known == uuid(5, *id)) =>
+        {
             RemoveAccessControlEntryRecord { id: uuid(5, *id) }.into()
         }
         Step::ChangeAcl { id, pattern, name } => AccessControlEntryRecord {
@@ -288,11 +429,21 @@ pub(super) fn record(image: &Image, step: &Step) -> Option<MetadataRecord> {
         Step::ChangeCredential { user, mechanism } => {
             let name = format!("user{user}");
             if image.accounts().credential(&name, *mechanism).is_some() {
-                RemoveUserScramCredentialRecord { name, mechanism: *mechanism }.into()
+                RemoveUserScramCredentialRecord {
+                    name,
+                    mechanism: *mechanism,
+                }
+                .into()
             } else {
                 let salt = vec![*user].into();
-                UserScramCredentialRecord { name, mechanism: *mechanism, salt, iterations: 4096, ..Default::default() }
-                    .into()
+                UserScramCredentialRecord {
+                    name,
+                    mechanism: *mechanism,
+                    salt,
+                    iterations: 4096,
+                    ..Default::default()
+                }
+                .into()
             }
         }
         Step::SetQuota { entity, value } => {
@@ -310,25 +461,42 @@ pub(super) fn record(image: &Image, step: &Step) -> Option<MetadataRecord> {
         }
         Step::ChangeToken(number) => {
             let token_id = format!("token{number}");
-            if image.accounts().tokens().any(|token| token.token_id == token_id) {
+            if image
+                .accounts()
+                .tokens()
+                .any(|token| token.token_id == token_id)
+            {
                 RemoveDelegationTokenRecord { token_id }.into()
             } else {
-                DelegationTokenRecord { token_id, owner: "User:alice".to_owned(), ..Default::default() }.into()
+                DelegationTokenRecord {
+                    token_id,
+                    owner: "User:alice".to_owned(),
+                    ..Default::default()
+                }
+                .into()
             }
         }
-        Step::GiveProducerIds(count) => {
-            ProducerIdsRecord { broker_id: 1, broker_epoch: 1, next_producer_id: image.next_producer_id() + count }
-                .into()
+        Step::GiveProducerIds(count) => ProducerIdsRecord {
+            broker_id: 1,
+            broker_epoch: 1,
+            next_producer_id: image.next_producer_id() + count,
         }
-        Step::SetMetadataVersion(level) => {
-            FeatureLevelRecord { name: "metadata.version".to_owned(), feature_level: *level }.into()
+        .into(),
+        Step::SetMetadataVersion(level) => FeatureLevelRecord {
+            name: "metadata.version".to_owned(),
+            feature_level: *level,
         }
+        .into(),
         Step::NoOp => NoOpRecord {}.into(),
     })
 }
 
 /// Replays the steps as one entry. Every generated record must be accepted.
-pub(super) fn replay(from: Arc<Image>, offset: i64, steps: &[Step]) -> (Delta, Vec<MetadataRecord>) {
+pub(super) fn replay(
+    from: Arc<Image>,
+    offset: i64,
+    steps: &[Step],
+) -> (Delta, Vec<MetadataRecord>) {
     let mut replay = Replay::new(from, offset);
     let mut records = Vec::new();
     for step in steps {

@@ -19,19 +19,29 @@ fn through_bytes(record: &MetadataRecord) -> MetadataRecord {
 }
 
 /// The topic ids, topics with configuration, and brokers that differ between two images.
-fn differences(from: &Image, to: &Image) -> (BTreeSet<TopicId>, BTreeSet<TopicName>, BTreeSet<BrokerId>) {
+fn differences(
+    from: &Image,
+    to: &Image,
+) -> (BTreeSet<TopicId>, BTreeSet<TopicName>, BTreeSet<BrokerId>) {
     let images = [from, to];
     let topics = images.iter().flat_map(|image| image.topics());
     let brokers = images.iter().flat_map(|image| image.brokers());
     let topics: Vec<_> = topics.map(|topic| (topic.id, topic.name.clone())).collect();
     (
-        topics.iter().map(|(id, _)| *id).filter(|id| from.topic_by_id(*id) != to.topic_by_id(*id)).collect(),
+        topics
+            .iter()
+            .map(|(id, _)| *id)
+            .filter(|id| from.topic_by_id(*id) != to.topic_by_id(*id))
+            .collect(),
         topics
             .iter()
             .map(|(_, name)| name.clone())
             .filter(|name| from.topic_overrides(name) != to.topic_overrides(name))
             .collect(),
-        brokers.map(|broker| broker.id).filter(|id| from.broker(*id) != to.broker(*id)).collect(),
+        brokers
+            .map(|broker| broker.id)
+            .filter(|id| from.broker(*id) != to.broker(*id))
+            .collect(),
     )
 }
 
@@ -39,30 +49,54 @@ fn check_touched(delta: &Delta) {
     let (topics, topic_configs, brokers) = differences(&delta.from, &delta.to);
     assert!(topics.is_subset(&delta.touched.topics().collect()));
     for topic in delta.to.topics() {
-        let touched: BTreeSet<_> = delta.touched.partitions_of(topic).map(|(index, _)| index).collect();
+        let touched: BTreeSet<_> = delta
+            .touched
+            .partitions_of(topic)
+            .map(|(index, _)| index)
+            .collect();
         let before = |index| delta.from.topic_by_id(topic.id)?.partition(index);
         assert!(
-            topic.partitions().all(|(index, partition)| touched.contains(&index) || before(index) == Some(partition))
+            topic
+                .partitions()
+                .all(|(index, partition)| touched.contains(&index)
+                    || before(index) == Some(partition))
         );
     }
     assert!(topic_configs.is_subset(&delta.touched.topic_configs().collect()));
     assert!(brokers.is_subset(&delta.touched.brokers().collect()));
     let broker_configs = |image: &Image| -> Vec<_> {
-        (-1..4).map(|id| image.broker_overrides((id >= 0).then_some(BrokerId(id)))).collect()
+        (-1..4)
+            .map(|id| image.broker_overrides((id >= 0).then_some(BrokerId(id))))
+            .collect()
     };
-    assert!(broker_configs(&delta.from) == broker_configs(&delta.to) || delta.touched.broker_configs().count() > 0);
+    assert!(
+        broker_configs(&delta.from) == broker_configs(&delta.to)
+            || delta.touched.broker_configs().count() > 0
+    );
     for name in ["resource0", "resource1"] {
         let (before, after) = (&delta.from, &delta.to);
         let metrics = before.client_metrics(name) != after.client_metrics(name);
-        assert!(!metrics || delta.touched.client_metrics().any(|touched| touched == name));
+        assert!(
+            !metrics
+                || delta
+                    .touched
+                    .client_metrics()
+                    .any(|touched| touched == name)
+        );
         let groups = before.group_overrides(name) != after.group_overrides(name);
         assert!(!groups || delta.touched.group_configs().any(|touched| touched == name));
     }
-    assert!(delta.from.next_producer_id() == delta.to.next_producer_id() || delta.touched.producer_ids());
+    assert!(
+        delta.from.next_producer_id() == delta.to.next_producer_id()
+            || delta.touched.producer_ids()
+    );
     assert!(delta.from.acls() == delta.to.acls() || delta.touched.acls());
     assert!(delta.from.accounts() == delta.to.accounts() || delta.touched.accounts());
     assert!(delta.from.features().eq(delta.to.features()) || delta.touched.features().count() > 0);
-    assert!(delta.from.controllers().eq(delta.to.controllers()) || delta.touched.controllers().count() > 0);
+    assert!(
+        delta.from.controllers().eq(delta.to.controllers())
+            || delta.touched.controllers().count() > 0
+    );
 }
 
 proptest! {

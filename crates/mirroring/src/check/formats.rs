@@ -47,42 +47,82 @@ pub(super) struct Tally {
 
 impl Tally {
     /// Returns the partitions whose first batch did not fit into the response.
-    pub(super) fn count<'a>(&mut self, mut asked: Vec<LogStart<'a>>, response: &FetchResponse) -> Vec<LogStart<'a>> {
+    pub(super) fn count<'a>(
+        &mut self,
+        mut asked: Vec<LogStart<'a>>,
+        response: &FetchResponse,
+    ) -> Vec<LogStart<'a>> {
         asked.retain(|start| {
-            let mut of_topic =
-                response.responses.iter().filter(|it| it.topic == start.topic).flat_map(|it| &it.partitions);
-            let Some(found) = of_topic.find(|it| it.partition_index == start.index && it.error_code == 0) else {
+            let mut of_topic = response
+                .responses
+                .iter()
+                .filter(|it| it.topic == start.topic)
+                .flat_map(|it| &it.partitions);
+            let Some(found) =
+                of_topic.find(|it| it.partition_index == start.index && it.error_code == 0)
+            else {
                 return response.throttle_time_ms > 0;
             };
             let records = found.records.as_deref().unwrap_or_default();
             let is_seen = !records.is_empty() || found.high_watermark <= start.offset;
             self.read_bytes += records.len();
             self.seen += usize::from(is_seen);
-            self.old.extend(old_message_size(records).map(|_| format!("{}-{}", start.topic, start.index)));
+            self.old.extend(
+                old_message_size(records).map(|_| format!("{}-{}", start.topic, start.index)),
+            );
             !is_seen
         });
         asked
     }
 }
 
-pub(super) async fn check(source: &SourceCluster, topics: &Selection<'_>, report: &Report) -> Result<(), StepError> {
+pub(super) async fn check(
+    source: &SourceCluster,
+    topics: &Selection<'_>,
+    report: &Report,
+) -> Result<(), StepError> {
     let (mut leaders, mut count) = (BTreeMap::<i32, LedPartitions<'_>>::new(), 0);
     for (name, topic) in topics {
         count += topic.partitions.len();
-        for partition in topic.partitions.iter().filter(|partition| partition.leader_id >= 0) {
-            leaders.entry(partition.leader_id).or_default().entry(name).or_default().push(partition.partition_index);
+        for partition in topic
+            .partitions
+            .iter()
+            .filter(|partition| partition.leader_id >= 0)
+        {
+            leaders
+                .entry(partition.leader_id)
+                .or_default()
+                .entry(name)
+                .or_default()
+                .push(partition.partition_index);
         }
     }
     let tally = Mutex::default();
-    let reads: Vec<_> = leaders.iter().map(|(leader, led)| read(source, BrokerId(*leader), led, &tally)).collect();
-    let reading = stream::iter(reads).buffer_unordered(BROKERS_AT_ONCE).collect::<Vec<_>>().boxed();
-    let outcomes = timeout(TIME_MAX.min(report.time_left() / 2), reading).await.unwrap_or_default();
+    let reads: Vec<_> = leaders
+        .iter()
+        .map(|(leader, led)| read(source, BrokerId(*leader), led, &tally))
+        .collect();
+    let reading = stream::iter(reads)
+        .buffer_unordered(BROKERS_AT_ONCE)
+        .collect::<Vec<_>>()
+        .boxed();
+    let outcomes = timeout(TIME_MAX.min(report.time_left() / 2), reading)
+        .await
+        .unwrap_or_default();
     let Tally { seen, mut old, .. } = tally.into_inner();
     old.sort();
     let remedy = "They will fail until `dohle mirror recover` continues behind these messages, which are not copied.";
-    report.add_list(Warning, "These partitions begin with messages in the old format 0 or 1", &old, remedy);
+    report.add_list(
+        Warning,
+        "These partitions begin with messages in the old format 0 or 1",
+        &old,
+        remedy,
+    );
     if seen < count {
-        report.add(Note, format!("Only {seen} of {count} partitions could be searched for old message formats."));
+        report.add(
+            Note,
+            format!("Only {seen} of {count} partitions could be searched for old message formats."),
+        );
     }
     Ok(outcomes.into_iter().collect::<Result<(), SourceError>>()?)
 }
@@ -96,9 +136,16 @@ async fn read(
     let connection = source.connect(leader).await?;
     let mut waiting = VecDeque::from(log_starts(&connection, led).await?);
     while !waiting.is_empty() && tally.lock().read_bytes < READ_BYTES_MAX {
-        let asked: Vec<_> = waiting.drain(..waiting.len().min(PARTITIONS_PER_FETCH)).collect();
-        let request = FetchRequest { topics: asked.iter().map(fetch_topic).collect(), ..Default::default() };
-        let response = connection.request_at_most(FETCH_VERSION_MAX, &request).await?;
+        let asked: Vec<_> = waiting
+            .drain(..waiting.len().min(PARTITIONS_PER_FETCH))
+            .collect();
+        let request = FetchRequest {
+            topics: asked.iter().map(fetch_topic).collect(),
+            ..Default::default()
+        };
+        let response = connection
+            .request_at_most(FETCH_VERSION_MAX, &request)
+            .await?;
         let unseen = tally.lock().count(asked, &response);
         if unseen.len() < request.topics.len() || response.throttle_time_ms > 0 {
             waiting.extend(unseen);
@@ -114,14 +161,21 @@ pub(super) fn fetch_topic(start: &LogStart<'_>) -> FetchTopic {
         partition_max_bytes: PARTITION_BYTES,
         ..Default::default()
     };
-    FetchTopic { topic: start.topic.to_owned(), partitions: vec![partition], ..Default::default() }
+    FetchTopic {
+        topic: start.topic.to_owned(),
+        partitions: vec![partition],
+        ..Default::default()
+    }
 }
 
 pub(super) async fn log_starts<'a>(
     connection: &SourceConnection,
     led: &LedPartitions<'a>,
 ) -> Result<Vec<LogStart<'a>>, SourceError> {
-    let mut request = ListOffsetsRequest { replica_id: -1, ..Default::default() };
+    let mut request = ListOffsetsRequest {
+        replica_id: -1,
+        ..Default::default()
+    };
     for (name, indexes) in led {
         let earliest = |partition_index| ListOffsetsPartition {
             partition_index,
@@ -135,9 +189,18 @@ pub(super) async fn log_starts<'a>(
     }
     let mut starts = Vec::new();
     for listed in connection.request(&request).await?.topics {
-        let Some((&topic, _)) = led.get_key_value(listed.name.as_str()) else { continue };
-        let found = listed.partitions.iter().filter(|partition| partition.error_code == 0);
-        starts.extend(found.map(|it| LogStart { index: it.partition_index, topic, offset: it.offset }));
+        let Some((&topic, _)) = led.get_key_value(listed.name.as_str()) else {
+            continue;
+        };
+        let found = listed
+            .partitions
+            .iter()
+            .filter(|partition| partition.error_code == 0);
+        starts.extend(found.map(|it| LogStart {
+            index: it.partition_index,
+            topic,
+            offset: it.offset,
+        }));
     }
     starts.sort_unstable();
     Ok(starts)

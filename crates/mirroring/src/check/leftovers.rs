@@ -13,25 +13,66 @@ const REGULAR: &str = "They are regular expressions for whole names, such as 'pr
 const CONSOLE_GROUPS: &str = "console-consumer-";
 
 pub(super) fn check_topics(check: &Check, metadata: &MetadataResponse, topics: &Selection<'_>) {
-    let Check { here, source, report, .. } = check;
-    let names = || metadata.topics.iter().filter(|topic| !topic.is_internal).filter_map(|topic| topic.name.as_deref());
+    let Check {
+        here,
+        source,
+        report,
+        ..
+    } = check;
+    let names = || {
+        metadata
+            .topics
+            .iter()
+            .filter(|topic| !topic.is_internal)
+            .filter_map(|topic| topic.name.as_deref())
+    };
     let unmatched = source.config().unmatched_topic_exceptions(names());
-    report.add_list(Warning, "These patterns of topics.exclude match no topic", &unmatched, REGULAR);
+    report.add_list(
+        Warning,
+        "These patterns of topics.exclude match no topic",
+        &unmatched,
+        REGULAR,
+    );
     let mut skipped: Vec<_> = names().filter(|name| !topics.contains_key(name)).collect();
     skipped.sort_unstable();
-    report.add_list(Note, "These topics stay behind", &skipped, "topics.include or topics.exclude leaves them out.");
+    report.add_list(
+        Note,
+        "These topics stay behind",
+        &skipped,
+        "topics.include or topics.exclude leaves them out.",
+    );
 
     let brokers = here.image.brokers().count();
     let replica_count = |name: &str| match here.image.topic(name) {
-        Some(topic) => topic.partitions().map(|(_, partition)| partition.replicas.len()).min(),
-        None => source.config().replication_factor.map(|factor| usize::from(factor.unsigned_abs())).or_else(|| {
-            let counts = topics[name].partitions.iter().map(|partition| partition.replica_nodes.len());
-            counts.min().map(|count| count.min(brokers))
-        }),
+        Some(topic) => topic
+            .partitions()
+            .map(|(_, partition)| partition.replicas.len())
+            .min(),
+        None => source
+            .config()
+            .replication_factor
+            .map(|factor| usize::from(factor.unsigned_abs()))
+            .or_else(|| {
+                let counts = topics[name]
+                    .partitions
+                    .iter()
+                    .map(|partition| partition.replica_nodes.len());
+                counts.min().map(|count| count.min(brokers))
+            }),
     };
-    let usual = here.config.value("default.replication.factor").to_string().parse().unwrap_or(1);
-    let weak: Vec<_> = topics.keys().filter(|name| replica_count(name).is_some_and(|count| count < usual)).collect();
-    let subject = format!("These topics have fewer replicas here than default.replication.factor, which is {usual}");
+    let usual = here
+        .config
+        .value("default.replication.factor")
+        .to_string()
+        .parse()
+        .unwrap_or(1);
+    let weak: Vec<_> = topics
+        .keys()
+        .filter(|name| replica_count(name).is_some_and(|count| count < usual))
+        .collect();
+    let subject = format!(
+        "These topics have fewer replicas here than default.replication.factor, which is {usual}"
+    );
     report.add_list(
         Warning,
         &subject,
@@ -48,20 +89,39 @@ pub(super) async fn check_groups(
 ) -> Result<(), StepError> {
     let (mut all, mut readers) = (Vec::new(), Vec::new());
     for broker in source.brokers() {
-        let mut listed = source.ask(Some(broker), &ListGroupsRequest::default()).await?;
+        let mut listed = source
+            .ask(Some(broker), &ListGroupsRequest::default())
+            .await?;
         require_success(listed.error_code)?;
         all.extend(listed.groups.iter().map(|group| group.group_id.clone()));
-        listed
-            .groups
-            .retain(|it| !source.config().includes_group(&it.group_id) && !it.group_id.starts_with(CONSOLE_GROUPS));
+        listed.groups.retain(|it| {
+            !source.config().includes_group(&it.group_id)
+                && !it.group_id.starts_with(CONSOLE_GROUPS)
+        });
         for (id, read) in topics_of_groups(source, broker, listed.groups).await? {
-            readers.extend(read.iter().any(|name| topics.contains_key(name.as_str())).then_some(id));
+            readers.extend(
+                read.iter()
+                    .any(|name| topics.contains_key(name.as_str()))
+                    .then_some(id),
+            );
         }
     }
     readers.sort_unstable();
     let remedy = "groups.include or groups.exclude leaves them out, so they get no offsets here.";
-    report.add_list(Warning, "These groups read selected topics, and stay behind", &readers, remedy);
-    let unmatched = source.config().unmatched_group_exceptions(all.iter().map(String::as_str));
-    report.add_list(Warning, "These patterns of groups.exclude match no group", &unmatched, REGULAR);
+    report.add_list(
+        Warning,
+        "These groups read selected topics, and stay behind",
+        &readers,
+        remedy,
+    );
+    let unmatched = source
+        .config()
+        .unmatched_group_exceptions(all.iter().map(String::as_str));
+    report.add_list(
+        Warning,
+        "These patterns of groups.exclude match no group",
+        &unmatched,
+        REGULAR,
+    );
     Ok(())
 }

@@ -16,17 +16,42 @@ use crate::source::SourceError;
 
 /// `principals` are those to which copied ACLs would grant something.
 pub(super) async fn check(check: &Check, principals: BTreeSet<String>) -> Result<(), StepError> {
-    let Check { here, source, report, .. } = check;
-    let scram = source.ask(None, &DescribeUserScramCredentialsRequest { users: None }).await;
-    let mut users: BTreeSet<&str> = principals.iter().filter_map(|principal| principal.strip_prefix("User:")).collect();
-    users.extend(scram.iter().flat_map(|response| &response.results).map(|result| result.user.as_str()));
+    let Check {
+        here,
+        source,
+        report,
+        ..
+    } = check;
+    let scram = source
+        .ask(None, &DescribeUserScramCredentialsRequest { users: None })
+        .await;
+    let mut users: BTreeSet<&str> = principals
+        .iter()
+        .filter_map(|principal| principal.strip_prefix("User:"))
+        .collect();
+    users.extend(
+        scram
+            .iter()
+            .flat_map(|response| &response.results)
+            .map(|result| result.user.as_str()),
+    );
     let logins = Logins::of(&here.config, &here.image);
-    let missing: Vec<_> = users.into_iter().filter(|user| *user != "*" && !logins.users.contains(*user)).collect();
+    let missing: Vec<_> = users
+        .into_iter()
+        .filter(|user| *user != "*" && !logins.users.contains(*user))
+        .collect();
     let remedy = match logins.has_external_users {
-        true => "Create them before their clients move, unless they use certificates, OAuth or Kerberos.",
+        true => {
+            "Create them before their clients move, unless they use certificates, OAuth or Kerberos."
+        }
         false => "Create them before their clients move, because passwords cannot be copied.",
     };
-    report.add_list(Warning, "These users of the source have no login here", &missing, remedy);
+    report.add_list(
+        Warning,
+        "These users of the source have no login here",
+        &missing,
+        remedy,
+    );
     let need = match scram {
         Err(SourceError::Unsupported(_)) => "Kafka 2.7",
         Ok(it) if it.error_code == ErrorCode::ClusterAuthorizationFailed.code() => {
@@ -34,7 +59,12 @@ pub(super) async fn check(check: &Check, principals: BTreeSet<String>) -> Result
         }
         other => return require_success(other?.error_code),
     };
-    report.add(Note, format!("The SCRAM users of the source are not checked, because listing them needs {need}."));
+    report.add(
+        Note,
+        format!(
+            "The SCRAM users of the source are not checked, because listing them needs {need}."
+        ),
+    );
     Ok(())
 }
 
@@ -58,13 +88,23 @@ impl Logins {
             for mechanism in config.list_of_listener(&listener.name, "sasl.enabled.mechanisms") {
                 match SaslMechanism::from_name(&mechanism) {
                     Some(SaslMechanism::Plain) => {
-                        let module =
-                            config.jaas_of_listener(&listener.name, &mechanism).and_then(|it| parse_module(it).ok());
+                        let module = config
+                            .jaas_of_listener(&listener.name, &mechanism)
+                            .and_then(|it| parse_module(it).ok());
                         let options = module.iter().flat_map(|module| module.options.keys());
-                        logins.users.extend(options.filter_map(|name| name.strip_prefix("user_")).map(str::to_owned));
+                        logins.users.extend(
+                            options
+                                .filter_map(|name| name.strip_prefix("user_"))
+                                .map(str::to_owned),
+                        );
                     }
                     Some(other) if other.scram_hash().is_some() => {
-                        logins.users.extend(image.accounts().credentials().map(|(user, ..)| user.to_owned()));
+                        logins.users.extend(
+                            image
+                                .accounts()
+                                .credentials()
+                                .map(|(user, ..)| user.to_owned()),
+                        );
                     }
                     _ => logins.has_external_users = true,
                 }

@@ -30,7 +30,10 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn new(timeout: Duration) -> Self {
-        Self { deadline: Instant::now() + timeout, findings: Mutex::default() }
+        Self {
+            deadline: Instant::now() + timeout,
+            findings: Mutex::default(),
+        }
     }
 
     pub(super) fn time_left(&self) -> Duration {
@@ -38,16 +41,35 @@ impl Report {
     }
 
     pub(super) fn add(&self, severity: MirrorSeverity, message: impl AsRef<str>) {
-        self.findings.lock().insert((Reverse(severity), message.as_ref().replace(char::is_control, " ")));
+        self.findings.lock().insert((
+            Reverse(severity),
+            message.as_ref().replace(char::is_control, " "),
+        ));
     }
 
     /// Adds one finding about all of the names, if there are any.
-    pub(super) fn add_list(&self, severity: MirrorSeverity, subject: &str, names: &[impl AsRef<str>], remedy: &str) {
-        let shown: Vec<_> = names.iter().take(NAMES_MAX).map(|name| shortened(name.as_ref())).collect();
-        let more =
-            if names.len() > NAMES_MAX { format!(" and {} more", names.len() - NAMES_MAX) } else { String::new() };
+    pub(super) fn add_list(
+        &self,
+        severity: MirrorSeverity,
+        subject: &str,
+        names: &[impl AsRef<str>],
+        remedy: &str,
+    ) {
+        let shown: Vec<_> = names
+            .iter()
+            .take(NAMES_MAX)
+            .map(|name| shortened(name.as_ref()))
+            .collect();
+        let more = if names.len() > NAMES_MAX {
+            format!(" and {} more", names.len() - NAMES_MAX)
+        } else {
+            String::new()
+        };
         if !names.is_empty() {
-            self.add(severity, format!("{subject}: {}{more}. {remedy}", shown.join(", ")));
+            self.add(
+                severity,
+                format!("{subject}: {}{more}. {remedy}", shown.join(", ")),
+            );
         }
     }
 
@@ -61,16 +83,26 @@ impl Report {
         let reason = match timeout_at(self.deadline, step).await {
             Ok(Ok(outcome)) => return Some(outcome),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => "the source has not answered within request.timeout.ms of the tool".to_owned(),
+            Err(_) => {
+                "the source has not answered within request.timeout.ms of the tool".to_owned()
+            }
         };
-        self.add(severity, format!("Cannot {what}: {}.", reason.trim_end_matches('.')));
+        self.add(
+            severity,
+            format!("Cannot {what}: {}.", reason.trim_end_matches('.')),
+        );
         None
     }
 
     /// The worst come first.
     pub(super) fn into_findings(self) -> Vec<CheckFinding> {
         let all = self.findings.into_inner().into_iter();
-        let mut findings: Vec<_> = all.map(|(it, message)| CheckFinding { severity: it.0.code(), message }).collect();
+        let mut findings: Vec<_> = all
+            .map(|(it, message)| CheckFinding {
+                severity: it.0.code(),
+                message,
+            })
+            .collect();
         let omitted = findings.len().saturating_sub(FINDINGS_MAX);
         if omitted > 1 {
             findings.truncate(FINDINGS_MAX + 1);

@@ -11,12 +11,16 @@ pub(super) use dohle_protocol::messages::check_mirror_response::ReversibleTopic;
 use dohle_protocol::messages::describe_mirrors_response::DescribedTopic;
 use dohle_protocol::messages::fetch_response::PartitionData;
 use dohle_protocol::messages::metadata_response::MetadataResponseTopic;
-use dohle_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use dohle_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
 use dohle_protocol::messages::{FetchRequest, FetchResponse, OffsetForLeaderEpochRequest};
 use dohle_protocol::mirrors::MirrorSeverity::Warning;
 use dohle_protocol::mirrors::{MirrorState, UNKNOWN_OFFSET, is_repartition_topic};
 
-use super::formats::{FETCH_VERSION_MAX, LedPartitions, LogStart, PARTITIONS_PER_FETCH, fetch_topic, log_starts};
+use super::formats::{
+    FETCH_VERSION_MAX, LedPartitions, LogStart, PARTITIONS_PER_FETCH, fetch_topic, log_starts,
+};
 use super::report::{StepError, require_success};
 use super::settings::{TOPIC_RESOURCE, request, value};
 use super::{Check, NAMES_PER_REQUEST, Selection};
@@ -35,12 +39,30 @@ pub(super) fn judge<'a>(
     copies: &'a [DescribedTopic],
     topics: &Selection<'_>,
 ) -> BTreeMap<&'a str, Verdict> {
-    let judged = copies.iter().filter(|copy| copy.source_cluster_id == here.cluster_id).filter_map(|copy| {
-        let (own, there) = (here.image.topic(&copy.name)?, topics.get(copy.name.as_str())?);
-        let follows = here.image.mirrors().topic(own.id).is_some_and(|topic| topic.state.follows_source());
-        let epochs: Vec<_> = own.partitions().map(|(_, partition)| partition.leader_epoch.0).collect();
-        (!follows).then(|| (copy.name.as_str(), judge_topic(own.id, &epochs, copy, there)))
-    });
+    let judged = copies
+        .iter()
+        .filter(|copy| copy.source_cluster_id == here.cluster_id)
+        .filter_map(|copy| {
+            let (own, there) = (
+                here.image.topic(&copy.name)?,
+                topics.get(copy.name.as_str())?,
+            );
+            let follows = here
+                .image
+                .mirrors()
+                .topic(own.id)
+                .is_some_and(|topic| topic.state.follows_source());
+            let epochs: Vec<_> = own
+                .partitions()
+                .map(|(_, partition)| partition.leader_epoch.0)
+                .collect();
+            (!follows).then(|| {
+                (
+                    copy.name.as_str(),
+                    judge_topic(own.id, &epochs, copy, there),
+                )
+            })
+        });
     judged.collect()
 }
 
@@ -55,10 +77,14 @@ pub(super) fn judge_topic(
         return Err("The other cluster still mirrors it. Stop it there, or leave it out.");
     }
     if copy.source_topic_id != id.0 || copy.topic_id != there.topic_id {
-        return Err("The other cluster has mirrored another topic of this name. Delete it here to copy it anew.");
+        return Err(
+            "The other cluster has mirrored another topic of this name. Delete it here to copy it anew.",
+        );
     }
     if leader_epochs.iter().any(|epoch| *epoch >= copy.base_epoch) {
-        return Err("It has reached the leader epochs of the other cluster. Delete it here to copy it anew.");
+        return Err(
+            "It has reached the leader epochs of the other cluster. Delete it here to copy it anew.",
+        );
     }
     if leader_epochs.len() > there.partitions.len() {
         return Err("It has more partitions here than in the other cluster. Add them there.");
@@ -67,7 +93,11 @@ pub(super) fn judge_topic(
         name: copy.name.clone(),
         topic_id: id.0,
         source_topic_id: copy.topic_id,
-        source_leader_epoch: there.partitions.iter().map(|it| it.leader_epoch).fold(copy.base_epoch, i32::max),
+        source_leader_epoch: there
+            .partitions
+            .iter()
+            .map(|it| it.leader_epoch)
+            .fold(copy.base_epoch, i32::max),
         source_base_epoch: copy.base_epoch,
         stopped_at_ms: copy.changed_at_ms,
         mirrored_end_sum: copy.mirrored_end_sum,
@@ -84,13 +114,22 @@ pub(super) async fn describe_partitions(
     let mut leaders = BTreeMap::<i32, LedPartitions<'_>>::new();
     let mut base_epochs = BTreeMap::new();
     for topic in reversible.iter() {
-        let Some((name, there)) = topics.get_key_value(topic.name.as_str()) else { continue };
+        let Some((name, there)) = topics.get_key_value(topic.name.as_str()) else {
+            continue;
+        };
         base_epochs.insert(*name, topic.source_base_epoch);
         for partition in &there.partitions {
             if partition.leader_id < 0 {
-                return Err(format!("{name}-{} has no leader there", partition.partition_index).into());
+                return Err(
+                    format!("{name}-{} has no leader there", partition.partition_index).into(),
+                );
             }
-            leaders.entry(partition.leader_id).or_default().entry(name).or_default().push(partition.partition_index);
+            leaders
+                .entry(partition.leader_id)
+                .or_default()
+                .entry(name)
+                .or_default()
+                .push(partition.partition_index);
         }
     }
     let mut found = BTreeMap::<&str, Vec<_>>::new();
@@ -107,14 +146,19 @@ pub(super) async fn describe_partitions(
                 topics: ends.iter().map(fetch_topic).collect(),
                 ..Default::default()
             };
-            let fetched = connection.request_at_most(FETCH_VERSION_MAX, &request).await?;
+            let fetched = connection
+                .request_at_most(FETCH_VERSION_MAX, &request)
+                .await?;
             for (start, end) in starts.iter().zip(&ends) {
-                found.entry(start.topic).or_default().push(ReversiblePartition {
-                    partition_index: start.index,
-                    log_start_offset: start.offset,
-                    mirrored_end: end.offset,
-                    aborted_from: aborted_from(end, &fetched),
-                });
+                found
+                    .entry(start.topic)
+                    .or_default()
+                    .push(ReversiblePartition {
+                        partition_index: start.index,
+                        log_start_offset: start.offset,
+                        mirrored_end: end.offset,
+                        aborted_from: aborted_from(end, &fetched),
+                    });
             }
         }
     }
@@ -134,47 +178,95 @@ async fn mirrored_ends<'a>(
     let mut asked = BTreeMap::<&str, Vec<_>>::new();
     for LogStart { topic, index, .. } in partitions {
         let (partition, leader_epoch) = (*index, base_epochs[topic] - 1);
-        asked.entry(topic).or_default().push(OffsetForLeaderPartition {
-            partition,
-            current_leader_epoch: -1,
-            leader_epoch,
-        });
+        asked
+            .entry(topic)
+            .or_default()
+            .push(OffsetForLeaderPartition {
+                partition,
+                current_leader_epoch: -1,
+                leader_epoch,
+            });
     }
-    let topics =
-        asked.into_iter().map(|(topic, partitions)| OffsetForLeaderTopic { topic: topic.to_owned(), partitions });
-    let response =
-        connection.request(&OffsetForLeaderEpochRequest { replica_id: -1, topics: topics.collect() }).await?;
+    let topics = asked
+        .into_iter()
+        .map(|(topic, partitions)| OffsetForLeaderTopic {
+            topic: topic.to_owned(),
+            partitions,
+        });
+    let response = connection
+        .request(&OffsetForLeaderEpochRequest {
+            replica_id: -1,
+            topics: topics.collect(),
+        })
+        .await?;
     let end_of = |start: &LogStart<'a>| {
-        let mut of_topic = response.topics.iter().filter(|it| it.topic == start.topic).flat_map(|it| &it.partitions);
-        let found = of_topic.find(|it| it.partition == start.index).ok_or("the response lacks a partition")?;
+        let mut of_topic = response
+            .topics
+            .iter()
+            .filter(|it| it.topic == start.topic)
+            .flat_map(|it| &it.partitions);
+        let found = of_topic
+            .find(|it| it.partition == start.index)
+            .ok_or("the response lacks a partition")?;
         require_success(found.error_code)?;
-        Ok(LogStart { offset: found.end_offset.max(start.offset), ..*start })
+        Ok(LogStart {
+            offset: found.end_offset.max(start.offset),
+            ..*start
+        })
     };
     partitions.iter().map(end_of).collect()
 }
 
 /// The start of the oldest transaction before `end` that the markers from there on abort, or -1 if there is none.
 fn aborted_from(end: &LogStart<'_>, fetched: &FetchResponse) -> i64 {
-    let mut of_topic = fetched.responses.iter().filter(|it| it.topic == end.topic).flat_map(|it| &it.partitions);
+    let mut of_topic = fetched
+        .responses
+        .iter()
+        .filter(|it| it.topic == end.topic)
+        .flat_map(|it| &it.partitions);
     let found = of_topic.find(|it| it.partition_index == end.index && it.error_code == 0);
-    let has_read =
-        |it: &&PartitionData| it.high_watermark <= end.offset || it.records.as_ref().is_some_and(|it| !it.is_empty());
-    let Some(found) = found.filter(has_read) else { return UNKNOWN_OFFSET };
-    let starts = found.aborted_transactions.iter().flatten().map(|aborted| aborted.first_offset);
-    starts.filter(|start| *start < end.offset).min().unwrap_or(-1)
+    let has_read = |it: &&PartitionData| {
+        it.high_watermark <= end.offset || it.records.as_ref().is_some_and(|it| !it.is_empty())
+    };
+    let Some(found) = found.filter(has_read) else {
+        return UNKNOWN_OFFSET;
+    };
+    let starts = found
+        .aborted_transactions
+        .iter()
+        .flatten()
+        .map(|aborted| aborted.first_offset);
+    starts
+        .filter(|start| *start < end.offset)
+        .min()
+        .unwrap_or(-1)
 }
 
 /// A reversed topic keeps the higher limits of retention, and takes no `cleanup.policy` that removes more.
-pub(super) async fn compare_retention(check: &Check, reversible: &mut [ReversibleTopic]) -> Result<(), StepError> {
-    let Check { here, source, report, .. } = check;
+pub(super) async fn compare_retention(
+    check: &Check,
+    reversible: &mut [ReversibleTopic],
+) -> Result<(), StepError> {
+    let Check {
+        here,
+        source,
+        report,
+        ..
+    } = check;
     let (mut differing, mut longer) = (Vec::new(), Vec::new());
     for topics in reversible.chunks_mut(NAMES_PER_REQUEST) {
         let names: Vec<_> = topics.iter().map(|topic| topic.name.as_str()).collect();
-        let asked = request(TOPIC_RESOURCE, &names, &[&[CLEANUP_POLICY][..], &RETENTION_LIMITS].concat());
+        let asked = request(
+            TOPIC_RESOURCE,
+            &names,
+            &[&[CLEANUP_POLICY][..], &RETENTION_LIMITS].concat(),
+        );
         let described = source.ask(None, &asked).await?.results;
         for topic in topics {
-            let there =
-                described.iter().find(|it| it.resource_name == topic.name).ok_or("the response lacks a topic")?;
+            let there = described
+                .iter()
+                .find(|it| it.resource_name == topic.name)
+                .ok_or("the response lacks a topic")?;
             require_success(there.error_code)?;
             let own = TopicConfig::resolve(
                 &here.config.topic_defaults,
@@ -186,20 +278,37 @@ pub(super) async fn compare_retention(check: &Check, reversible: &mut [Reversibl
             }
             topic.is_compacted = own.cleanup_policy.compact;
             topic.is_repartition_topic = is_repartition_topic(&topic.name, own.segment_bytes);
-            let is_lower = |name| value(there, name).is_some_and(|there| own.compare_retention(name, there).is_lt());
+            let is_lower = |name| {
+                value(there, name).is_some_and(|there| own.compare_retention(name, there).is_lt())
+            };
             if RETENTION_LIMITS.into_iter().any(is_lower) && !topic.is_repartition_topic {
                 differing.push(topic.name.clone());
             }
-            let is_longer = |name| value(there, name).is_some_and(|there| keeps_more(name, there, &own));
-            if RETENTION_LIMITS.into_iter().chain([CLEANUP_POLICY]).any(is_longer) {
+            let is_longer =
+                |name| value(there, name).is_some_and(|there| keeps_more(name, there, &own));
+            if RETENTION_LIMITS
+                .into_iter()
+                .chain([CLEANUP_POLICY])
+                .any(is_longer)
+            {
                 longer.push(topic.name.clone());
             }
         }
     }
     let remedy = "They keep the limits that they have here, unless you add --follow-retention.";
-    report.add_list(Warning, "These topics have a shorter retention in the other cluster", &differing, remedy);
+    report.add_list(
+        Warning,
+        "These topics have a shorter retention in the other cluster",
+        &differing,
+        remedy,
+    );
     let remedy = "What they have already removed here is not fetched again. If you need it, save the records that only \
                   this cluster has, and delete the topic here. The mirror then copies it anew.";
-    report.add_list(Warning, "These topics keep more records in the other cluster", &longer, remedy);
+    report.add_list(
+        Warning,
+        "These topics keep more records in the other cluster",
+        &longer,
+        remedy,
+    );
     Ok(())
 }

@@ -36,7 +36,9 @@ impl SourceChanges {
         for (id, group) in &mut read.groups {
             let readings = self.0.entry(id.clone()).or_default();
             if group.problem.is_none() {
-                readings.retain(|name, _| group.offsets.contains_key(name) || group.pending_topics.contains(name));
+                readings.retain(|name, _| {
+                    group.offsets.contains_key(name) || group.pending_topics.contains(name)
+                });
             }
             for (name, offsets) in &group.offsets {
                 let reading = Reading::after(readings.remove(name), offsets, read_at_ms);
@@ -44,8 +46,12 @@ impl SourceChanges {
                     true if reading.is_rewound => i64::MAX,
                     _ => reading.changed_after_ms,
                 };
-                group.overrides_before_ms.insert(name.clone(), overrides_before_ms);
-                group.copied_at_ms.insert(name.clone(), reading.copied_at_ms);
+                group
+                    .overrides_before_ms
+                    .insert(name.clone(), overrides_before_ms);
+                group
+                    .copied_at_ms
+                    .insert(name.clone(), reading.copied_at_ms);
                 readings.insert(name.clone(), reading);
             }
         }
@@ -54,7 +60,10 @@ impl SourceChanges {
     /// `has_taken_copy` takes a group and a topic.
     pub(super) fn on_copied(&mut self, has_taken_copy: impl Fn(&str, &TopicName) -> bool) {
         for (id, readings) in &mut self.0 {
-            for (_, reading) in readings.iter_mut().filter(|(name, _)| has_taken_copy(id, name)) {
+            for (_, reading) in readings
+                .iter_mut()
+                .filter(|(name, _)| has_taken_copy(id, name))
+            {
                 (reading.is_rewound, reading.copied_at_ms) = (false, reading.read_at_ms);
             }
         }
@@ -65,12 +74,30 @@ impl Reading {
     fn after(earlier: Option<Self>, offsets: &[SourceOffset], read_at_ms: i64) -> Self {
         let offsets: BTreeMap<_, _> = offsets.iter().map(|it| (it.partition, it.offset)).collect();
         let Some(earlier) = earlier else {
-            return Self { offsets, read_at_ms, changed_after_ms: 0, is_rewound: false, copied_at_ms: 0 };
+            return Self {
+                offsets,
+                read_at_ms,
+                changed_after_ms: 0,
+                is_rewound: false,
+                copied_at_ms: 0,
+            };
         };
-        let mut pairs = offsets.iter().filter_map(|(partition, now)| Some((earlier.offsets.get(partition)?, now)));
+        let mut pairs = offsets
+            .iter()
+            .filter_map(|(partition, now)| Some((earlier.offsets.get(partition)?, now)));
         let has_changed = pairs.clone().any(|(before, now)| before != now);
-        let changed_after_ms = if has_changed { earlier.read_at_ms } else { earlier.changed_after_ms };
+        let changed_after_ms = if has_changed {
+            earlier.read_at_ms
+        } else {
+            earlier.changed_after_ms
+        };
         let is_rewound = earlier.is_rewound || pairs.any(|(before, now)| now < before);
-        Self { offsets, read_at_ms, changed_after_ms, is_rewound, copied_at_ms: earlier.copied_at_ms }
+        Self {
+            offsets,
+            read_at_ms,
+            changed_after_ms,
+            is_rewound,
+            copied_at_ms: earlier.copied_at_ms,
+        }
     }
 }

@@ -7,7 +7,9 @@ use dohle_config::NamePatterns;
 use dohle_model::TopicId;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_mirrors_response::DescribedFinding;
-use dohle_protocol::messages::{CutOverMirrorRequest, CutOverMirrorResponse, MetadataRequest, UpdateMirrorRequest};
+use dohle_protocol::messages::{
+    CutOverMirrorRequest, CutOverMirrorResponse, MetadataRequest, UpdateMirrorRequest,
+};
 use dohle_protocol::mirrors::{AHEAD_OF_SOURCE, MirrorSeverity, MirrorState};
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -38,7 +40,9 @@ struct Obstacles(Vec<String>);
 
 impl From<SourceError> for Obstacles {
     fn from(error: SourceError) -> Self {
-        Self(vec![format!("The source cannot be asked ({error}). If it is lost, fail over with --force.")])
+        Self(vec![format!(
+            "The source cannot be asked ({error}). If it is lost, fail over with --force."
+        )])
     }
 }
 
@@ -52,11 +56,19 @@ impl From<SyncError> for Obstacles {
 }
 
 fn require_none(obstacles: Vec<String>) -> Result<(), Obstacles> {
-    if obstacles.is_empty() { Ok(()) } else { Err(Obstacles(obstacles)) }
+    if obstacles.is_empty() {
+        Ok(())
+    } else {
+        Err(Obstacles(obstacles))
+    }
 }
 
 pub(crate) fn refusal(code: ErrorCode, message: String) -> CutOverMirrorResponse {
-    CutOverMirrorResponse { error_code: code.code(), error_message: Some(message), ..Default::default() }
+    CutOverMirrorResponse {
+        error_code: code.code(),
+        error_message: Some(message),
+        ..Default::default()
+    }
 }
 
 impl Coordinator {
@@ -66,20 +78,35 @@ impl Coordinator {
         called_off: impl Future<Output = ()>,
     ) -> CutOverMirrorResponse {
         // A negated timeout asks for a dry run. Release 0.2.0 refuses that, whereas it would ignore a field, and stop.
-        let (is_dry_run, timeout) =
-            (request.timeout_ms < 0, Duration::from_millis(request.timeout_ms.unsigned_abs().into()));
+        let (is_dry_run, timeout) = (
+            request.timeout_ms < 0,
+            Duration::from_millis(request.timeout_ms.unsigned_abs().into()),
+        );
         let Ok(quiet_time) = u64::try_from(request.quiet_ms).map(Duration::from_millis) else {
-            return refusal(ErrorCode::InvalidRequest, "The quiet time must not be negative.".to_owned());
+            return refusal(
+                ErrorCode::InvalidRequest,
+                "The quiet time must not be negative.".to_owned(),
+            );
         };
         if request.topics.as_ref().is_some_and(Vec::is_empty) {
-            return refusal(ErrorCode::InvalidRequest, "The list of topics is empty.".to_owned());
+            return refusal(
+                ErrorCode::InvalidRequest,
+                "The list of topics is empty.".to_owned(),
+            );
         }
         let [Ok(kept_groups), Ok(copied_groups)] =
             [&request.kept_groups, &request.copied_groups].map(|it| NamePatterns::parse(it))
         else {
-            return refusal(ErrorCode::InvalidRequest, "A pattern for groups is invalid.".to_owned());
+            return refusal(
+                ErrorCode::InvalidRequest,
+                "A pattern for groups is invalid.".to_owned(),
+            );
         };
-        let (deadline, image, mirror) = (Instant::now() + timeout, self.local.broker.image.load_full(), &*request.name);
+        let (deadline, image, mirror) = (
+            Instant::now() + timeout,
+            self.local.broker.image.load_full(),
+            &*request.name,
+        );
         let names = request.topics.clone().unwrap_or_else(|| {
             image
                 .mirrors()
@@ -87,15 +114,30 @@ impl Coordinator {
                 .filter_map(|(id, _)| Some(image.topic_by_id(id)?.name.to_string()))
                 .collect()
         });
-        let mut selection = Selection { mirror, is_whole_mirror: request.topics.is_none(), topics: BTreeMap::new() };
+        let mut selection = Selection {
+            mirror,
+            is_whole_mirror: request.topics.is_none(),
+            topics: BTreeMap::new(),
+        };
         for name in &names {
             let Some((topic, mirrored)) = find_topic(&image, mirror, name) else {
-                return refusal(ErrorCode::UnknownTopicOrPartition, format!("The mirror has no topic {name:.255}."));
+                return refusal(
+                    ErrorCode::UnknownTopicOrPartition,
+                    format!("The mirror has no topic {name:.255}."),
+                );
             };
-            selection.topics.extend(mirrored.state.follows_source().then(|| (topic.name.clone(), topic.id)));
+            selection.topics.extend(
+                mirrored
+                    .state
+                    .follows_source()
+                    .then(|| (topic.name.clone(), topic.id)),
+            );
         }
         let stopping_topics = selection.topics.keys().map(ToString::to_string).collect();
-        let success = CutOverMirrorResponse { stopping_topics, ..Default::default() };
+        let success = CutOverMirrorResponse {
+            stopping_topics,
+            ..Default::default()
+        };
         let (definition, stops_mirror) = (image.mirrors().get(mirror), selection.is_whole_mirror);
         if selection.topics.is_empty()
             && (!stops_mirror || definition.is_some_and(|it| it.state == MirrorState::Stopped))
@@ -132,20 +174,43 @@ impl Coordinator {
             obstacles.push(format!("There are {omitted} further obstacles."));
         }
         if !obstacles.is_empty() {
-            return CutOverMirrorResponse { obstacles, needs_choice: attempt.needs_choice, ..Default::default() };
+            return CutOverMirrorResponse {
+                obstacles,
+                needs_choice: attempt.needs_choice,
+                ..Default::default()
+            };
         }
         if is_dry_run {
-            return CutOverMirrorResponse { warnings: attempt.warnings, ..success };
+            return CutOverMirrorResponse {
+                warnings: attempt.warnings,
+                ..success
+            };
         }
         let stopping = selection.topics.values().map(|id| id.0).collect();
-        let update = UpdateMirrorRequest { name: mirror.to_owned(), stopping, stops_mirror, ..Default::default() };
-        let reason = match timeout_at(deadline, self.local.broker.destination.update(update)).await {
-            Ok(Ok(_)) => return CutOverMirrorResponse { warnings: attempt.warnings, ..success },
+        let update = UpdateMirrorRequest {
+            name: mirror.to_owned(),
+            stopping,
+            stops_mirror,
+            ..Default::default()
+        };
+        let reason = match timeout_at(deadline, self.local.broker.destination.update(update)).await
+        {
+            Ok(Ok(_)) => {
+                return CutOverMirrorResponse {
+                    warnings: attempt.warnings,
+                    ..success
+                };
+            }
             Ok(Err(DestinationError::Refused { message, .. })) => {
                 let obstacles = vec![format!("The controller has refused the stop ({message}).")];
-                return CutOverMirrorResponse { obstacles, ..Default::default() };
+                return CutOverMirrorResponse {
+                    obstacles,
+                    ..Default::default()
+                };
             }
-            Ok(Err(error @ (DestinationError::Unconfirmed(_) | DestinationError::Fenced))) => error.to_string(),
+            Ok(Err(error @ (DestinationError::Unconfirmed(_) | DestinationError::Fenced))) => {
+                error.to_string()
+            }
             Err(_) => "the time was over".to_owned(),
         };
         refusal(
@@ -183,38 +248,67 @@ impl Attempt<'_> {
         self.copy_metadata().await?;
         let groups = self.copy_offsets(groups).await?;
 
-        self.delays = vec!["The time was over before the source had been quiet for long enough.".to_owned()];
+        self.delays =
+            vec!["The time was over before the source had been quiet for long enough.".to_owned()];
         sleep_until(quiet_since + quiet_time).await;
         self.delays.clear();
         let later = coordinator.read_groups(true).await?;
-        require_none([selection.obstacles_in_groups(&later), selection.moved_offsets(&groups, &later)].concat())?;
+        require_none(
+            [
+                selection.obstacles_in_groups(&later),
+                selection.moved_offsets(&groups, &later),
+            ]
+            .concat(),
+        )?;
         let readers = self.readers_of_stopped_topics(&later).await?;
-        self.warnings.extend(readers.into_iter().chain(selection.unfinished_share_groups(&later)));
+        self.warnings.extend(
+            readers
+                .into_iter()
+                .chain(selection.unfinished_share_groups(&later)),
+        );
         self.warnings.truncate(OBSTACLES_MAX);
         self.check_leaders(&ends).await?;
         require_none(selection.moved_ends(&ends, &coordinator.read_ends(EndKind::LogEnd).await?))?;
         require_none(self.obstacles_in_records(&ends).await)?;
-        if self.is_dry_run { Ok(()) } else { self.finish_offsets(later, &finished).await }
+        if self.is_dry_run {
+            Ok(())
+        } else {
+            self.finish_offsets(later, &finished).await
+        }
     }
 
     /// A broker that is cut off from its controller still answers as the leader, while its successor takes records.
     async fn check_leaders(&self, ends: &SourceEnds) -> Result<(), Obstacles> {
         let source = &self.coordinator.source;
-        let request = &MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
-        let check = |broker| async move {
-            require_none(self.selection.outdated_ends(ends, &source.ask(Some(broker), request).await?))
+        let request = &MetadataRequest {
+            topics: None,
+            allow_auto_topic_creation: false,
+            ..Default::default()
         };
-        try_join_all(source.brokers().into_iter().map(check)).await.map(drop)
+        let check = |broker| async move {
+            require_none(
+                self.selection
+                    .outdated_ends(ends, &source.ask(Some(broker), request).await?),
+            )
+        };
+        try_join_all(source.brokers().into_iter().map(check))
+            .await
+            .map(drop)
     }
 
     async fn obstacles_in_records(&self, ends: &SourceEnds) -> Vec<String> {
         let local = &self.coordinator.local;
-        let progress = Progress::read(local, local.broker.image.load_full(), &self.selection.ids()).await;
+        let progress =
+            Progress::read(local, local.broker.image.load_full(), &self.selection.ids()).await;
         self.selection.obstacles_in_records(ends, &progress)
     }
 
     /// Names the obstacles in groups and records together, so that the operator can remove them together.
-    async fn await_records(&mut self, groups: &SourceGroups, ends: &SourceEnds) -> Result<(), Obstacles> {
+    async fn await_records(
+        &mut self,
+        groups: &SourceGroups,
+        ends: &SourceEnds,
+    ) -> Result<(), Obstacles> {
         let (started_at, in_groups) = (Instant::now(), self.selection.obstacles_in_groups(groups));
         loop {
             sleep(POLL_INTERVAL).await;
@@ -223,7 +317,9 @@ impl Attempt<'_> {
             if in_records.is_empty() {
                 return require_none(in_groups);
             }
-            let moved = self.selection.moved_ends(ends, &self.coordinator.read_ends(EndKind::LogEnd).await?);
+            let moved = self
+                .selection
+                .moved_ends(ends, &self.coordinator.read_ends(EndKind::LogEnd).await?);
             if !moved.is_empty() {
                 return Err(Obstacles([moved, in_groups].concat()));
             }
@@ -234,24 +330,48 @@ impl Attempt<'_> {
     }
 
     async fn copy_metadata(&self) -> Result<(), Obstacles> {
-        let Selection { topics, is_whole_mirror, .. } = self.selection;
+        let Selection {
+            topics,
+            is_whole_mirror,
+            ..
+        } = self.selection;
         let is_obstacle = |finding: &DescribedFinding| {
             finding.severity == MirrorSeverity::Error.code()
-                && (*is_whole_mirror || finding.topic.as_deref().is_none_or(|name| topics.contains_key(name)))
+                && (*is_whole_mirror
+                    || finding
+                        .topic
+                        .as_deref()
+                        .is_none_or(|name| topics.contains_key(name)))
         };
         let findings = self.coordinator.copy_metadata_once().await?;
-        require_none(findings.into_iter().filter(is_obstacle).map(|finding| finding.message).collect())
+        require_none(
+            findings
+                .into_iter()
+                .filter(is_obstacle)
+                .map(|finding| finding.message)
+                .collect(),
+        )
     }
 
     /// Copies the offsets, except where a group has read further here. Each such group needs a choice.
     async fn copy_offsets(&mut self, groups: SourceGroups) -> Result<SourceGroups, Obstacles> {
-        if let Some(id) = groups.groups.keys().find(|id| self.copied_groups.matches(id) && self.kept_groups.matches(id))
+        if let Some(id) = groups
+            .groups
+            .keys()
+            .find(|id| self.copied_groups.matches(id) && self.kept_groups.matches(id))
         {
             self.needs_choice = true;
-            return Err(Obstacles(vec![group_warning(id, "matches both --keep-offsets and --copy-offsets").message]));
+            return Err(Obstacles(vec![
+                group_warning(id, "matches both --keep-offsets and --copy-offsets").message,
+            ]));
         }
         let (groups, mut refused) = self.commit_offsets(groups).await?;
-        for id in self.offsets_only_here(&groups).await?.into_keys().filter(|id| groups.groups.contains_key(id)) {
+        for id in self
+            .offsets_only_here(&groups)
+            .await?
+            .into_keys()
+            .filter(|id| groups.groups.contains_key(id))
+        {
             refused.entry(id).or_insert(AHEAD_OF_SOURCE);
         }
         self.require_settled(refused).map(|()| groups)
@@ -259,32 +379,54 @@ impl Attempt<'_> {
 
     /// Moves drained share groups to the ends that they have `finished`, and gives the groups of `--copy-offsets`
     /// exactly the offsets of the source. That comes last, because no later copy would undo it.
-    async fn finish_offsets(&mut self, mut groups: SourceGroups, finished: &SourceEnds) -> Result<(), Obstacles> {
-        if !self.selection.finish_share_groups(&mut groups, finished) && self.copied_groups.is_empty() {
+    async fn finish_offsets(
+        &mut self,
+        mut groups: SourceGroups,
+        finished: &SourceEnds,
+    ) -> Result<(), Obstacles> {
+        if !self.selection.finish_share_groups(&mut groups, finished)
+            && self.copied_groups.is_empty()
+        {
             return Ok(());
         }
-        for (_, group) in groups.groups.iter_mut().filter(|(id, _)| self.copied_groups.matches(id)) {
+        for (_, group) in groups
+            .groups
+            .iter_mut()
+            .filter(|(id, _)| self.copied_groups.matches(id))
+        {
             let times = group.overrides_before_ms.iter_mut();
-            times.filter(|(name, _)| self.selection.topics.contains_key(*name)).for_each(|(_, it)| *it = i64::MAX);
+            times
+                .filter(|(name, _)| self.selection.topics.contains_key(*name))
+                .for_each(|(_, it)| *it = i64::MAX);
         }
         let (groups, mut refused) = self.commit_offsets(groups).await?;
         let mut own = self.offsets_only_here(&groups).await?;
         own.retain(|id, _| self.copied_groups.matches(id));
         let unknown = own.extract_if(.., |id, _| !groups.groups.contains_key(id));
         let predicate = "matches --copy-offsets, but has no offsets at the source. It keeps those that it has here";
-        self.warnings.extend(unknown.map(|(id, _)| group_warning(&id, predicate).message));
+        self.warnings
+            .extend(unknown.map(|(id, _)| group_warning(&id, predicate).message));
         self.warnings.truncate(OBSTACLES_MAX);
-        let deletions =
-            own.into_iter().map(|(id, own)| deletion(id, own.is_share_group, &own.partitions, i64::MAX)).collect();
+        let deletions = own
+            .into_iter()
+            .map(|(id, own)| deletion(id, own.is_share_group, &own.partitions, i64::MAX))
+            .collect();
         let _history = self.coordinator.history.lock().await;
         let metadata_offset = self.coordinator.local.broker.image.load().metadata_offset();
-        refused.extend(self.coordinator.send_offsets(deletions, metadata_offset).await);
+        refused.extend(
+            self.coordinator
+                .send_offsets(deletions, metadata_offset)
+                .await,
+        );
         self.require_settled(refused)
     }
 
     /// No group reads the selected topics, but one that reads others may write to them, and move with them. That is not
     /// known, so offsets that are held back are no obstacle.
-    async fn commit_other_offsets(&mut self, groups: SourceGroups) -> Result<SourceGroups, Obstacles> {
+    async fn commit_other_offsets(
+        &mut self,
+        groups: SourceGroups,
+    ) -> Result<SourceGroups, Obstacles> {
         let coordinator = self.coordinator;
         if self.selection.is_whole_mirror || groups.groups.is_empty() {
             return Ok(groups);
@@ -292,7 +434,9 @@ impl Attempt<'_> {
         let (mut snapshot, mut reason) = (coordinator.snapshot_of(groups).await?, String::new());
         let reached = coordinator.until_reached(&mut snapshot, |finding| reason = finding.message);
         if let Ok(Some(copy)) = timeout(OTHER_OFFSETS_PATIENCE, reached).await {
-            coordinator.commit(&mut *coordinator.history.lock().await, &snapshot, copy).await;
+            coordinator
+                .commit(&mut *coordinator.history.lock().await, &snapshot, copy)
+                .await;
         } else {
             let warning = format!(
                 "The offsets in the other topics are not up to date. Start an application that reads one of them only \
@@ -303,31 +447,55 @@ impl Attempt<'_> {
         Ok(snapshot.groups)
     }
 
-    fn require_settled(&mut self, mut refused: BTreeMap<String, ErrorCode>) -> Result<(), Obstacles> {
+    fn require_settled(
+        &mut self,
+        mut refused: BTreeMap<String, ErrorCode>,
+    ) -> Result<(), Obstacles> {
         refused.retain(|id, code| {
             let is_kept = is_at_work_here(*code) && self.kept_groups.matches(id);
             !(is_kept || (*code == AHEAD_OF_SOURCE && self.copied_groups.matches(id)))
         });
         self.needs_choice = refused.values().any(|code| *code == AHEAD_OF_SOURCE);
-        require_none(refused.iter().map(|(id, code)| explain(id, *code).message).collect())
+        require_none(
+            refused
+                .iter()
+                .map(|(id, code)| explain(id, *code).message)
+                .collect(),
+        )
     }
 
     /// Warns of the moving groups that also read a stopped topic, and have not done so here. The source may have
     /// mirrored it back for them, but their offsets in it no longer follow.
-    async fn readers_of_stopped_topics(&self, read: &SourceGroups) -> Result<Vec<String>, Obstacles> {
+    async fn readers_of_stopped_topics(
+        &self,
+        read: &SourceGroups,
+    ) -> Result<Vec<String>, Obstacles> {
         let image = self.coordinator.local.broker.image.load_full();
-        let stopped: BTreeSet<_> = image.mirrors().stopped_topics_of_source(self.selection.mirror).collect();
+        let stopped: BTreeSet<_> = image
+            .mirrors()
+            .stopped_topics_of_source(self.selection.mirror)
+            .collect();
         let mut readers = Vec::new();
-        for (id, group) in read.groups.iter().filter(|(_, group)| self.selection.is_used_by(group)) {
+        for (id, group) in read
+            .groups
+            .iter()
+            .filter(|(_, group)| self.selection.is_used_by(group))
+        {
             let topics = group.offsets.keys().filter_map(|name| image.topic(name));
-            readers.extend(topics.filter(|topic| stopped.contains(&topic.id)).map(|topic| (id, topic)));
+            readers.extend(
+                topics
+                    .filter(|topic| stopped.contains(&topic.id))
+                    .map(|topic| (id, topic)),
+            );
         }
         if readers.is_empty() {
             return Ok(Vec::new());
         }
         let own = self.own_offsets(&Vec::from_iter(stopped)).await?;
         readers.retain(|(id, topic)| {
-            own.get(*id).is_none_or(|own| own.is_share_group || own.partitions.iter().all(|it| it.0 != topic.id.0))
+            own.get(*id).is_none_or(|own| {
+                own.is_share_group || own.partitions.iter().all(|it| it.0 != topic.id.0)
+            })
         });
         let warnings = readers.into_iter().map(|(id, topic)| {
             let predicate = format!(
@@ -342,15 +510,26 @@ impl Attempt<'_> {
 
     async fn own_offsets(&self, topics: &[TopicId]) -> Result<OwnOffsets, Obstacles> {
         let own = self.coordinator.own_offsets(topics).await;
-        own.map_err(|error| Obstacles(vec![format!("A broker does not tell its offsets ({error}).")]))
+        own.map_err(|error| {
+            Obstacles(vec![format!(
+                "A broker does not tell its offsets ({error})."
+            )])
+        })
     }
 
     /// The selected partitions in which groups have committed here, and have no offset at the source.
     async fn offsets_only_here(&self, read: &SourceGroups) -> Result<OwnOffsets, Obstacles> {
         let mut own = self.own_offsets(&self.selection.ids()).await?;
         own.retain(|id, OwnPartitions { partitions, .. }| {
-            for (name, offsets) in read.groups.get(id).into_iter().flat_map(|group| &group.offsets) {
-                let Some(topic) = self.selection.topics.get(name) else { continue };
+            for (name, offsets) in read
+                .groups
+                .get(id)
+                .into_iter()
+                .flat_map(|group| &group.offsets)
+            {
+                let Some(topic) = self.selection.topics.get(name) else {
+                    continue;
+                };
                 for offset in offsets {
                     partitions.remove(&(topic.0, offset.partition));
                 }
@@ -368,18 +547,41 @@ impl Attempt<'_> {
     ) -> Result<(SourceGroups, BTreeMap<String, ErrorCode>), Obstacles> {
         let (coordinator, selection) = (self.coordinator, self.selection);
         let ids = BTreeSet::from_iter(selection.ids());
-        let has_copies = coordinator.history.lock().await.copied.topics().any(|id| ids.contains(&id));
-        if !has_copies && !groups.groups.values().any(|group| selection.is_used_by(group)) {
+        let has_copies = coordinator
+            .history
+            .lock()
+            .await
+            .copied
+            .topics()
+            .any(|id| ids.contains(&id));
+        if !has_copies
+            && !groups
+                .groups
+                .values()
+                .any(|group| selection.is_used_by(group))
+        {
             return Ok((self.commit_other_offsets(groups).await?, BTreeMap::new()));
         }
         let mut snapshot = coordinator.snapshot_of(groups).await?;
-        let copy = coordinator.until_reached(&mut snapshot, |finding| self.delays = vec![finding.message]).await;
+        let copy = coordinator
+            .until_reached(&mut snapshot, |finding| self.delays = vec![finding.message])
+            .await;
         let Some(copy) = copy.filter(|copy| ids.is_subset(&copy.whole_topics)) else {
-            return Err(Obstacles(vec!["A topic has changed while the offsets were being copied.".to_owned()]));
+            return Err(Obstacles(vec![
+                "A topic has changed while the offsets were being copied.".to_owned(),
+            ]));
         };
         self.delays = vec!["The time was over before the offsets were committed here.".to_owned()];
-        let mut refused = coordinator.commit(&mut *coordinator.history.lock().await, &snapshot, copy).await;
-        refused.retain(|id, _| snapshot.groups.groups.get(id).is_none_or(|group| selection.is_used_by(group)));
+        let mut refused = coordinator
+            .commit(&mut *coordinator.history.lock().await, &snapshot, copy)
+            .await;
+        refused.retain(|id, _| {
+            snapshot
+                .groups
+                .groups
+                .get(id)
+                .is_none_or(|group| selection.is_used_by(group))
+        });
         Ok((snapshot.groups, refused))
     }
 }

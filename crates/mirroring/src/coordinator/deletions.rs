@@ -21,14 +21,20 @@ pub(super) fn deletion(
     partitions: &BTreeSet<(Uuid, i32)>,
     overrides_before_ms: i64,
 ) -> CopiedGroup {
-    let offsets = partitions.iter().map(|&(topic_id, partition_index)| CopiedOffset {
-        topic_id,
-        partition_index,
-        offset: NO_OFFSET,
-        overrides_before_ms,
-        ..Default::default()
-    });
-    CopiedGroup { group_id, is_share_group, offsets: offsets.collect() }
+    let offsets = partitions
+        .iter()
+        .map(|&(topic_id, partition_index)| CopiedOffset {
+            topic_id,
+            partition_index,
+            offset: NO_OFFSET,
+            overrides_before_ms,
+            ..Default::default()
+        });
+    CopiedGroup {
+        group_id,
+        is_share_group,
+        offsets: offsets.collect(),
+    }
 }
 
 /// The partitions with copied offsets, by the id of the group and whether it is a share group.
@@ -50,14 +56,22 @@ impl CopiedPartitions {
         let mut deleted = self.0.clone();
         for group in &copy.groups {
             let key = (group.group_id.clone(), group.is_share_group);
-            let present: BTreeSet<_> = group.offsets.iter().map(|it| (it.topic_id, it.partition_index)).collect();
-            deleted.entry(key.clone()).or_default().retain(|partition| !present.contains(partition));
+            let present: BTreeSet<_> = group
+                .offsets
+                .iter()
+                .map(|it| (it.topic_id, it.partition_index))
+                .collect();
+            deleted
+                .entry(key.clone())
+                .or_default()
+                .retain(|partition| !present.contains(partition));
             self.0.entry(key).or_default().extend(present);
         }
         deleted.retain(|(group_id, is_share_group), partitions| {
             partitions.retain(|(id, _)| copy.whole_topics.contains(&TopicId(*id)));
             if !partitions.is_empty() {
-                copy.groups.push(deletion(group_id.clone(), *is_share_group, partitions, 0));
+                copy.groups
+                    .push(deletion(group_id.clone(), *is_share_group, partitions, 0));
             }
             !partitions.is_empty()
         });
@@ -77,7 +91,9 @@ impl CopiedPartitions {
                     ),
                     _,
                 ) => partitions.clear(),
-                (None, Some(deleted)) => partitions.retain(|partition| !deleted.contains(partition)),
+                (None, Some(deleted)) => {
+                    partitions.retain(|partition| !deleted.contains(partition))
+                }
                 _ => {}
             }
             !partitions.is_empty()

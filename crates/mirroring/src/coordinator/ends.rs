@@ -7,7 +7,9 @@ use dohle_metadata::Image;
 use dohle_metadata::mirrors::MirrorTopic;
 use dohle_model::{BrokerId, PartitionIndex, TopicId, TopicName};
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use dohle_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use dohle_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
 use dohle_protocol::messages::{ListOffsetsRequest, MetadataResponse, OffsetForLeaderEpochRequest};
 use dohle_protocol::mirrors::MirrorState;
 use futures_util::future::join_all;
@@ -61,14 +63,17 @@ pub(super) struct TopicEnds {
 }
 
 impl TopicEnds {
-    pub(super) fn partitions(&self) -> impl Iterator<Item = (PartitionIndex, &Result<End, UnknownEnd>)> {
+    pub(super) fn partitions(
+        &self,
+    ) -> impl Iterator<Item = (PartitionIndex, &Result<End, UnknownEnd>)> {
         (0..).map(PartitionIndex).zip(&self.ends)
     }
 
     /// Fills in the unknown ends. The others stay, or a mirror that always lags a little would never reach them.
     /// Returns `false` if the source has lost records, so that they may never be reached.
     pub(super) fn refresh(&mut self, newer: &Self) -> bool {
-        let mut is_valid = !are_different(self.source_id, newer.source_id) && self.ends.len() <= newer.ends.len();
+        let mut is_valid =
+            !are_different(self.source_id, newer.source_id) && self.ends.len() <= newer.ends.len();
         for (end, newer) in self.ends.iter_mut().zip(&newer.ends) {
             match (&*end, newer) {
                 (Ok(end), Ok(newer)) => is_valid &= end.offset <= newer.offset,
@@ -104,23 +109,45 @@ pub(super) struct SourceEnds {
 
 impl SourceEnds {
     /// Fails only if no broker of the source tells its metadata.
-    pub(super) async fn read(local: &LocalMirror, source: &SourceCluster, kind: EndKind) -> Result<Self, SourceError> {
-        let mut read = Self::new(local.broker.image.load_full(), local.broker.environment.clock.now_ms());
+    pub(super) async fn read(
+        local: &LocalMirror,
+        source: &SourceCluster,
+        kind: EndKind,
+    ) -> Result<Self, SourceError> {
+        let mut read = Self::new(
+            local.broker.image.load_full(),
+            local.broker.environment.clock.now_ms(),
+        );
         let metadata = source.metadata(None).await?;
-        let leaders = read.list(&local.name, metadata, |name| source.config().includes_topic(name));
-        let calls: Vec<_> = leaders.iter().map(|(leader, led)| ask_leader(source, *leader, led, kind)).collect();
+        let leaders = read.list(&local.name, metadata, |name| {
+            source.config().includes_topic(name)
+        });
+        let calls: Vec<_> = leaders
+            .iter()
+            .map(|(leader, led)| ask_leader(source, *leader, led, kind))
+            .collect();
         let answers = join_all(calls).await;
         let read_at = Instant::now();
         for (led, answer) in leaders.values().zip(answers) {
             for (name, partitions) in led {
                 for &(index, leader_epoch) in partitions {
-                    let end = match answer.as_ref().map(|ends| ends.get(name.as_str())?.get(&index)) {
-                        Ok(Some(&(0, offset @ 0..))) => Ok(End { offset, leader_epoch, read_at }),
+                    let end = match answer
+                        .as_ref()
+                        .map(|ends| ends.get(name.as_str())?.get(&index))
+                    {
+                        Ok(Some(&(0, offset @ 0..))) => Ok(End {
+                            offset,
+                            leader_epoch,
+                            read_at,
+                        }),
                         Ok(Some(&(0, _)) | None) => Err(UnknownEnd::Unnamed),
                         Ok(Some(&(code, _))) => Err(SourceError::Refused(code).into()),
                         Err(error) => Err(error.clone().into()),
                     };
-                    let place = read.topics.get_mut(name).and_then(|it| it.ends.get_mut(usize::try_from(index).ok()?));
+                    let place = read
+                        .topics
+                        .get_mut(name)
+                        .and_then(|it| it.ends.get_mut(usize::try_from(index).ok()?));
                     if let Some(place) = place {
                         *place = end;
                     }
@@ -131,7 +158,13 @@ impl SourceEnds {
     }
 
     pub(super) fn new(image: Arc<Image>, started_at_ms: i64) -> Self {
-        Self { image, started_at: Instant::now(), started_at_ms, topics: BTreeMap::new(), late_topics: Vec::new() }
+        Self {
+            image,
+            started_at: Instant::now(),
+            started_at_ms,
+            topics: BTreeMap::new(),
+            late_topics: Vec::new(),
+        }
     }
 
     /// Enters the topics with unknown ends, and returns whom to ask for these.
@@ -142,32 +175,59 @@ impl SourceEnds {
         is_included: impl Fn(&str) -> bool,
     ) -> BTreeMap<BrokerId, LedPartitions> {
         let (image, mut leaders) = (&self.image, BTreeMap::<_, LedPartitions>::new());
-        let unpaused = image.mirrors().topics_of(mirror).filter(|(_, topic)| topic.state != MirrorState::Paused);
+        let unpaused = image
+            .mirrors()
+            .topics_of(mirror)
+            .filter(|(_, topic)| topic.state != MirrorState::Paused);
         for topic in unpaused.filter_map(|(id, _)| image.topic_by_id(id)) {
             let ends = vec![Err(UnknownEnd::Unlisted); topic.partition_count()];
-            self.topics.insert(topic.name.clone(), TopicEnds { source_id: TopicId::default(), ends });
+            self.topics.insert(
+                topic.name.clone(),
+                TopicEnds {
+                    source_id: TopicId::default(),
+                    ends,
+                },
+            );
         }
         let state = image.mirrors().get(mirror).map(|mirror| mirror.state);
         for topic in metadata.topics {
             let name = TopicName::from(topic.name.unwrap_or_default());
-            let is_awaited = !topic.is_internal && is_included(&name) && !image.mirrors().has_moved(mirror, &name);
+            let is_awaited = !topic.is_internal
+                && is_included(&name)
+                && !image.mirrors().has_moved(mirror, &name);
             let is_missing = image.topic(&name).is_none() && is_awaited;
-            let is_wanted = self.topics.contains_key(&name) || (is_missing && state == Some(MirrorState::Mirroring));
+            let is_wanted = self.topics.contains_key(&name)
+                || (is_missing && state == Some(MirrorState::Mirroring));
             if !is_wanted {
-                self.late_topics.extend((is_missing && state == Some(MirrorState::Stopped)).then_some(name));
+                self.late_topics
+                    .extend((is_missing && state == Some(MirrorState::Stopped)).then_some(name));
                 continue;
             }
             let source_id = TopicId(topic.topic_id);
-            let listed = self.topics.entry(name.clone()).or_insert(TopicEnds { source_id, ends: Vec::new() });
+            let listed = self.topics.entry(name.clone()).or_insert(TopicEnds {
+                source_id,
+                ends: Vec::new(),
+            });
             listed.source_id = source_id;
-            if find_topic(image, mirror, &name).is_some_and(|(_, mirrored)| listed.replaces(mirrored)) {
+            if find_topic(image, mirror, &name)
+                .is_some_and(|(_, mirrored)| listed.replaces(mirrored))
+            {
                 continue;
             }
             let count = topic.partitions.len();
-            listed.ends.splice(..count.min(listed.ends.len()), vec![Err(UnknownEnd::Leaderless); count]);
-            for partition in topic.partitions.iter().filter(|partition| partition.leader_id >= 0) {
+            listed.ends.splice(
+                ..count.min(listed.ends.len()),
+                vec![Err(UnknownEnd::Leaderless); count],
+            );
+            for partition in topic
+                .partitions
+                .iter()
+                .filter(|partition| partition.leader_id >= 0)
+            {
                 let led = leaders.entry(BrokerId(partition.leader_id)).or_default();
-                led.entry(name.clone()).or_default().push((partition.partition_index, partition.leader_epoch));
+                led.entry(name.clone())
+                    .or_default()
+                    .push((partition.partition_index, partition.leader_epoch));
             }
         }
         leaders
@@ -175,13 +235,25 @@ impl SourceEnds {
 
     /// The topics that had fewer partitions here, with their number at the source.
     pub(super) fn incomplete_topics(&self) -> BTreeSet<(&TopicName, usize)> {
-        let counts = self.topics.iter().map(|(name, topic)| (name, topic.ends.len()));
-        counts.filter(|(name, count)| self.image.topic(name).is_none_or(|it| it.partition_count() < *count)).collect()
+        let counts = self
+            .topics
+            .iter()
+            .map(|(name, topic)| (name, topic.ends.len()));
+        counts
+            .filter(|(name, count)| {
+                self.image
+                    .topic(name)
+                    .is_none_or(|it| it.partition_count() < *count)
+            })
+            .collect()
     }
 
     /// The ends of a topic, if it had this state before they were read.
     pub(super) fn of(&self, id: TopicId, state: MirrorState) -> Option<&TopicEnds> {
-        self.image.mirrors().topic(id).filter(|topic| topic.state == state)?;
+        self.image
+            .mirrors()
+            .topic(id)
+            .filter(|topic| topic.state == state)?;
         self.topics.get(&self.image.topic_by_id(id)?.name)
     }
 }
@@ -196,30 +268,58 @@ async fn ask_leader(
     let mut ends = BTreeMap::new();
     match kind {
         EndKind::HighWatermark => {
-            let mut request = ListOffsetsRequest { replica_id: CONSUMER_REPLICA_ID, ..Default::default() };
+            let mut request = ListOffsetsRequest {
+                replica_id: CONSUMER_REPLICA_ID,
+                ..Default::default()
+            };
             for (name, partitions) in led {
-                let partitions = partitions.iter().map(|&(partition_index, current_leader_epoch)| {
-                    ListOffsetsPartition { partition_index, current_leader_epoch, timestamp: LATEST_TIMESTAMP }
+                let partitions =
+                    partitions
+                        .iter()
+                        .map(
+                            |&(partition_index, current_leader_epoch)| ListOffsetsPartition {
+                                partition_index,
+                                current_leader_epoch,
+                                timestamp: LATEST_TIMESTAMP,
+                            },
+                        );
+                request.topics.push(ListOffsetsTopic {
+                    name: name.to_string(),
+                    partitions: partitions.collect(),
                 });
-                request.topics.push(ListOffsetsTopic { name: name.to_string(), partitions: partitions.collect() });
             }
             for topic in source.ask(Some(leader), &request).await?.topics {
-                let partitions = topic.partitions.iter().map(|it| (it.partition_index, (it.error_code, it.offset)));
+                let partitions = topic
+                    .partitions
+                    .iter()
+                    .map(|it| (it.partition_index, (it.error_code, it.offset)));
                 ends.insert(topic.name, partitions.collect());
             }
         }
         EndKind::LogEnd => {
-            let mut request = OffsetForLeaderEpochRequest { replica_id: CONSUMER_REPLICA_ID, topics: Vec::new() };
+            let mut request = OffsetForLeaderEpochRequest {
+                replica_id: CONSUMER_REPLICA_ID,
+                topics: Vec::new(),
+            };
             for (name, partitions) in led {
-                let partitions = partitions.iter().map(|&(partition, leader_epoch)| OffsetForLeaderPartition {
-                    partition,
-                    current_leader_epoch: leader_epoch,
-                    leader_epoch,
+                let partitions =
+                    partitions
+                        .iter()
+                        .map(|&(partition, leader_epoch)| OffsetForLeaderPartition {
+                            partition,
+                            current_leader_epoch: leader_epoch,
+                            leader_epoch,
+                        });
+                request.topics.push(OffsetForLeaderTopic {
+                    topic: name.to_string(),
+                    partitions: partitions.collect(),
                 });
-                request.topics.push(OffsetForLeaderTopic { topic: name.to_string(), partitions: partitions.collect() });
             }
             for topic in source.ask(Some(leader), &request).await?.topics {
-                let partitions = topic.partitions.iter().map(|it| (it.partition, (it.error_code, it.end_offset)));
+                let partitions = topic
+                    .partitions
+                    .iter()
+                    .map(|it| (it.partition, (it.error_code, it.end_offset)));
                 ends.insert(topic.topic, partitions.collect());
             }
         }

@@ -10,8 +10,8 @@ use dohle_protocol::messages::describe_share_group_offsets_request::DescribeShar
 use dohle_protocol::messages::list_groups_response::ListedGroup;
 use dohle_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use dohle_protocol::messages::{
-    DescribeGroupsRequest, DescribeShareGroupOffsetsRequest, FindCoordinatorRequest, ListGroupsRequest,
-    OffsetFetchRequest,
+    DescribeGroupsRequest, DescribeShareGroupOffsetsRequest, FindCoordinatorRequest,
+    ListGroupsRequest, OffsetFetchRequest,
 };
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -64,7 +64,9 @@ impl SourceGroup {
         for (code, offset) in partitions {
             match SourceError::check(code) {
                 Ok(()) => offsets.extend((offset.offset >= 0).then_some(offset)),
-                Err(_) if code == ErrorCode::UnstableOffsetCommit.code() => self.pending_topics.push(topic.clone()),
+                Err(_) if code == ErrorCode::UnstableOffsetCommit.code() => {
+                    self.pending_topics.push(topic.clone())
+                }
                 Err(problem) => self.problem = Some(problem),
             }
         }
@@ -92,15 +94,27 @@ impl SourceGroups {
     /// Says what could not be read.
     pub(super) fn problems(&self) -> Vec<DescribedFinding> {
         let unread = self.groups.iter().filter_map(|(id, group)| {
-            Some(group_warning(id, &format!("cannot be read at the source ({})", group.problem.as_ref()?)))
+            Some(group_warning(
+                id,
+                &format!("cannot be read at the source ({})", group.problem.as_ref()?),
+            ))
         });
-        self.gaps.iter().cloned().map(warning).chain(unread).collect()
+        self.gaps
+            .iter()
+            .cloned()
+            .map(warning)
+            .chain(unread)
+            .collect()
     }
 
     /// A group that moves may be listed by two brokers, of which one refuses to tell its offsets.
     fn add(&mut self, groups: Vec<(String, SourceGroup)>) {
         for (id, group) in groups {
-            if self.groups.get(&id).is_none_or(|other| other.problem.is_some()) {
+            if self
+                .groups
+                .get(&id)
+                .is_none_or(|other| other.problem.is_some())
+            {
                 self.groups.insert(id, group);
             }
         }
@@ -114,13 +128,31 @@ pub(crate) async fn topics_of_groups(
     listed: Vec<ListedGroup>,
 ) -> Result<Vec<(String, Vec<TopicName>)>, SourceError> {
     let mut groups: Vec<_> = listed.into_iter().map(unread).collect();
-    GroupReader { source, is_for_cut_over: false }.complete(broker, &mut groups).await?;
-    Ok(groups.into_iter().map(|(id, group)| (id, group.offsets.into_keys().collect())).collect())
+    GroupReader {
+        source,
+        is_for_cut_over: false,
+    }
+    .complete(broker, &mut groups)
+    .await?;
+    Ok(groups
+        .into_iter()
+        .map(|(id, group)| (id, group.offsets.into_keys().collect()))
+        .collect())
 }
 
 fn unread(group: ListedGroup) -> (String, SourceGroup) {
-    let (is_share_group, is_empty) = (group.group_type.eq_ignore_ascii_case("share"), is_empty(&group.group_state));
-    (group.group_id, SourceGroup { is_share_group, is_empty, ..Default::default() })
+    let (is_share_group, is_empty) = (
+        group.group_type.eq_ignore_ascii_case("share"),
+        is_empty(&group.group_state),
+    );
+    (
+        group.group_id,
+        SourceGroup {
+            is_share_group,
+            is_empty,
+            ..Default::default()
+        },
+    )
 }
 
 #[derive(Clone, Copy)]
@@ -133,52 +165,105 @@ pub(super) struct GroupReader<'a> {
 impl GroupReader<'_> {
     /// Fails only if no broker of the source tells its metadata.
     pub(super) async fn read(self, mut known: KnownGroups) -> Result<SourceGroups, SourceError> {
-        let mut read = SourceGroups { started_at: Instant::now(), groups: BTreeMap::new(), gaps: Vec::new() };
-        let metadata = self.source.metadata(Some(&["__consumer_offsets".into()])).await?;
-        if metadata.topics.iter().flat_map(|topic| &topic.partitions).any(|partition| partition.leader_id < 0) {
-            read.gaps.push("A partition of __consumer_offsets has no leader at the source.".to_owned());
+        let mut read = SourceGroups {
+            started_at: Instant::now(),
+            groups: BTreeMap::new(),
+            gaps: Vec::new(),
+        };
+        let metadata = self
+            .source
+            .metadata(Some(&["__consumer_offsets".into()]))
+            .await?;
+        if metadata
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .any(|partition| partition.leader_id < 0)
+        {
+            read.gaps
+                .push("A partition of __consumer_offsets has no leader at the source.".to_owned());
         }
         let brokers = self.source.brokers();
-        let calls: Vec<_> = brokers.iter().map(|broker| self.read_listed(*broker)).collect();
+        let calls: Vec<_> = brokers
+            .iter()
+            .map(|broker| self.read_listed(*broker))
+            .collect();
         for (broker, groups) in brokers.iter().zip(join_all(calls).await) {
             match groups {
                 Ok(groups) => read.add(groups),
-                Err(reason) => {
-                    read.gaps.push(format!("Broker {broker} of the source does not tell its groups ({reason})."))
-                }
+                Err(reason) => read.gaps.push(format!(
+                    "Broker {broker} of the source does not tell its groups ({reason})."
+                )),
             }
         }
         // No broker lists a group that is between two coordinators, and the login may not see `__consumer_offsets`.
         known.retain(|id, _| {
-            read.gaps.is_empty() && !read.groups.contains_key(id) && self.source.config().includes_group(id)
+            read.gaps.is_empty()
+                && !read.groups.contains_key(id)
+                && self.source.config().includes_group(id)
         });
-        let calls: Vec<_> = known.into_iter().map(|(id, is_share)| self.read_unlisted(id, is_share)).collect();
-        match stream::iter(calls).buffered(REQUESTS_IN_FLIGHT_MAX).try_collect().await {
+        let calls: Vec<_> = known
+            .into_iter()
+            .map(|(id, is_share)| self.read_unlisted(id, is_share))
+            .collect();
+        match stream::iter(calls)
+            .buffered(REQUESTS_IN_FLIGHT_MAX)
+            .try_collect()
+            .await
+        {
             Ok(groups) => read.add(groups),
-            Err(error) => read.gaps.push(format!("The source does not tell whether groups are deleted ({error}).")),
+            Err(error) => read.gaps.push(format!(
+                "The source does not tell whether groups are deleted ({error})."
+            )),
         }
-        read.groups.retain(|_, it| !it.offsets.is_empty() || !it.pending_topics.is_empty() || it.problem.is_some());
+        read.groups.retain(|_, it| {
+            !it.offsets.is_empty() || !it.pending_topics.is_empty() || it.problem.is_some()
+        });
         Ok(read)
     }
 
-    async fn read_listed(self, broker: BrokerId) -> Result<Vec<(String, SourceGroup)>, SourceError> {
-        let listed = self.source.ask(Some(broker), &ListGroupsRequest::default()).await?;
+    async fn read_listed(
+        self,
+        broker: BrokerId,
+    ) -> Result<Vec<(String, SourceGroup)>, SourceError> {
+        let listed = self
+            .source
+            .ask(Some(broker), &ListGroupsRequest::default())
+            .await?;
         SourceError::check(listed.error_code)?;
-        let included = listed.groups.into_iter().filter(|group| self.source.config().includes_group(&group.group_id));
+        let included = listed
+            .groups
+            .into_iter()
+            .filter(|group| self.source.config().includes_group(&group.group_id));
         let mut groups: Vec<_> = included.map(unread).collect();
         self.complete(broker, &mut groups).await?;
         Ok(groups)
     }
 
-    async fn read_unlisted(self, id: String, is_share_group: bool) -> Result<(String, SourceGroup), SourceError> {
-        let request = FindCoordinatorRequest { key: id.clone(), ..Default::default() };
-        let found = self.source.ask_at_most(None, SINGLE_KEY_UNTIL, &request).await?;
+    async fn read_unlisted(
+        self,
+        id: String,
+        is_share_group: bool,
+    ) -> Result<(String, SourceGroup), SourceError> {
+        let request = FindCoordinatorRequest {
+            key: id.clone(),
+            ..Default::default()
+        };
+        let found = self
+            .source
+            .ask_at_most(None, SINGLE_KEY_UNTIL, &request)
+            .await?;
         let mut entry = (
             id,
-            SourceGroup { is_share_group, problem: SourceError::check(found.error_code).err(), ..Default::default() },
+            SourceGroup {
+                is_share_group,
+                problem: SourceError::check(found.error_code).err(),
+                ..Default::default()
+            },
         );
         if entry.1.problem.is_none() {
-            self.complete(BrokerId(found.node_id), std::slice::from_mut(&mut entry)).await?;
+            self.complete(BrokerId(found.node_id), std::slice::from_mut(&mut entry))
+                .await?;
             // DescribeGroups calls all groups dead that are not classic ones.
             entry.1.is_empty = None;
         }
@@ -186,14 +271,32 @@ impl GroupReader<'_> {
     }
 
     /// Adds the offsets to groups of one coordinator.
-    async fn complete(self, broker: BrokerId, groups: &mut [(String, SourceGroup)]) -> Result<(), SourceError> {
-        let version = self.source.version_of::<OffsetFetchRequest>(Some(broker)).await?.min(TOPIC_NAMES_UNTIL);
-        let size = if version >= SEVERAL_GROUPS_FROM { GROUPS_PER_REQUEST_MAX } else { 1 };
+    async fn complete(
+        self,
+        broker: BrokerId,
+        groups: &mut [(String, SourceGroup)],
+    ) -> Result<(), SourceError> {
+        let version = self
+            .source
+            .version_of::<OffsetFetchRequest>(Some(broker))
+            .await?
+            .min(TOPIC_NAMES_UNTIL);
+        let size = if version >= SEVERAL_GROUPS_FROM {
+            GROUPS_PER_REQUEST_MAX
+        } else {
+            1
+        };
         groups.sort_by_key(|(_, group)| group.is_share_group);
-        let batches =
-            groups.chunk_by_mut(|a, b| a.1.is_share_group == b.1.is_share_group).flat_map(|it| it.chunks_mut(size));
-        let calls: Vec<_> = batches.map(|batch| Box::pin(self.complete_batch(broker, version, batch))).collect();
-        stream::iter(calls).buffered(REQUESTS_IN_FLIGHT_MAX).try_collect().await
+        let batches = groups
+            .chunk_by_mut(|a, b| a.1.is_share_group == b.1.is_share_group)
+            .flat_map(|it| it.chunks_mut(size));
+        let calls: Vec<_> = batches
+            .map(|batch| Box::pin(self.complete_batch(broker, version, batch)))
+            .collect();
+        stream::iter(calls)
+            .buffered(REQUESTS_IN_FLIGHT_MAX)
+            .try_collect()
+            .await
     }
 
     async fn complete_batch(
@@ -206,9 +309,21 @@ impl GroupReader<'_> {
         let mut states = BTreeMap::new();
         // ListGroups has no states before Kafka 2.6.
         if self.is_for_cut_over && batch.iter().any(|(_, group)| group.is_empty.is_none()) {
-            let request = DescribeGroupsRequest { groups: ids.clone(), ..Default::default() };
-            let described = self.source.ask(Some(broker), &request).await?.groups.into_iter();
-            states.extend(described.filter(|it| it.error_code == 0).map(|it| (it.group_id, it.group_state)));
+            let request = DescribeGroupsRequest {
+                groups: ids.clone(),
+                ..Default::default()
+            };
+            let described = self
+                .source
+                .ask(Some(broker), &request)
+                .await?
+                .groups
+                .into_iter();
+            states.extend(
+                described
+                    .filter(|it| it.error_code == 0)
+                    .map(|it| (it.group_id, it.group_state)),
+            );
         }
         let mut fetched = if batch.iter().any(|(_, group)| group.is_share_group) {
             self.fetch_start_offsets(broker, ids).await?
@@ -242,8 +357,18 @@ impl GroupReader<'_> {
                 for topic in $response.topics {
                     let partitions = topic.partitions.into_iter().map(|it| {
                         let (partition, offset) = (it.partition_index, it.committed_offset);
-                        let (leader_epoch, metadata) = (it.committed_leader_epoch, it.metadata.unwrap_or_default());
-                        (it.error_code, SourceOffset { partition, offset, leader_epoch, metadata, is_drained: false })
+                        let (leader_epoch, metadata) =
+                            (it.committed_leader_epoch, it.metadata.unwrap_or_default());
+                        (
+                            it.error_code,
+                            SourceOffset {
+                                partition,
+                                offset,
+                                leader_epoch,
+                                metadata,
+                                is_drained: false,
+                            },
+                        )
                     });
                     group.add(topic.name, partitions);
                 }
@@ -251,16 +376,33 @@ impl GroupReader<'_> {
             }};
         }
         let require_stable = self.is_for_cut_over && version >= STABLE_OFFSETS_FROM;
-        let mut request = OffsetFetchRequest { require_stable, ..Default::default() };
+        let mut request = OffsetFetchRequest {
+            require_stable,
+            ..Default::default()
+        };
         if version < SEVERAL_GROUPS_FROM {
             (request.group_id, request.topics) = (ids.pop().unwrap_or_default(), None);
-            let response = self.source.ask_at_most(Some(broker), version, &request).await?;
+            let response = self
+                .source
+                .ask_at_most(Some(broker), version, &request)
+                .await?;
             return Ok([(request.group_id, group_of!(response))].into());
         }
-        let all_of = |group_id| OffsetFetchRequestGroup { group_id, topics: None, ..Default::default() };
+        let all_of = |group_id| OffsetFetchRequestGroup {
+            group_id,
+            topics: None,
+            ..Default::default()
+        };
         request.groups = ids.into_iter().map(all_of).collect();
-        let response = self.source.ask_at_most(Some(broker), version, &request).await?;
-        Ok(response.groups.into_iter().map(|group| (group.group_id, group_of!(group))).collect())
+        let response = self
+            .source
+            .ask_at_most(Some(broker), version, &request)
+            .await?;
+        Ok(response
+            .groups
+            .into_iter()
+            .map(|group| (group.group_id, group_of!(group)))
+            .collect())
     }
 
     async fn fetch_start_offsets(
@@ -268,24 +410,41 @@ impl GroupReader<'_> {
         broker: BrokerId,
         ids: Vec<String>,
     ) -> Result<BTreeMap<String, SourceGroup>, SourceError> {
-        let all_of = |group_id| DescribeShareGroupOffsetsRequestGroup { group_id, topics: None };
-        let request = DescribeShareGroupOffsetsRequest { groups: ids.iter().cloned().map(all_of).collect() };
+        let all_of = |group_id| DescribeShareGroupOffsetsRequestGroup {
+            group_id,
+            topics: None,
+        };
+        let request = DescribeShareGroupOffsetsRequest {
+            groups: ids.iter().cloned().map(all_of).collect(),
+        };
         let response = match self.source.ask(Some(broker), &request).await {
             // The share groups of Kafka 4.0.
             Err(SourceError::Unsupported(_)) => {
-                return Ok(ids.into_iter().map(|id| (id, answered(ErrorCode::UnsupportedVersion.code()))).collect());
+                return Ok(ids
+                    .into_iter()
+                    .map(|id| (id, answered(ErrorCode::UnsupportedVersion.code())))
+                    .collect());
             }
             response => response?,
         };
         let mut groups = BTreeMap::new();
         for described in response.groups {
-            let group = groups.entry(described.group_id).or_insert(answered(described.error_code));
+            let group = groups
+                .entry(described.group_id)
+                .or_insert(answered(described.error_code));
             for topic in described.topics {
                 let partitions = topic.partitions.iter().map(|it| {
-                    let (partition, offset, is_drained) = (it.partition_index, it.start_offset, it.lag == 0);
+                    let (partition, offset, is_drained) =
+                        (it.partition_index, it.start_offset, it.lag == 0);
                     (
                         it.error_code,
-                        SourceOffset { partition, offset, leader_epoch: -1, is_drained, ..Default::default() },
+                        SourceOffset {
+                            partition,
+                            offset,
+                            leader_epoch: -1,
+                            is_drained,
+                            ..Default::default()
+                        },
                     )
                 });
                 group.add(topic.topic_name, partitions);
@@ -298,11 +457,17 @@ impl GroupReader<'_> {
 /// A group without offsets. One that was deleted meanwhile is no problem.
 fn answered(code: i16) -> SourceGroup {
     SourceGroup {
-        problem: SourceError::check(code).err().filter(|_| code != ErrorCode::GroupIdNotFound.code()),
+        problem: SourceError::check(code)
+            .err()
+            .filter(|_| code != ErrorCode::GroupIdNotFound.code()),
         ..Default::default()
     }
 }
 
 fn is_empty(state: &str) -> Option<bool> {
-    (!state.is_empty()).then(|| ["Empty", "Dead"].iter().any(|name| name.eq_ignore_ascii_case(state)))
+    (!state.is_empty()).then(|| {
+        ["Empty", "Dead"]
+            .iter()
+            .any(|name| name.eq_ignore_ascii_case(state))
+    })
 }

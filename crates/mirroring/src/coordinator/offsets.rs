@@ -45,9 +45,18 @@ impl Coordinator {
     pub(super) async fn copy_offsets(&self) {
         loop {
             self.until_copying().await;
-            let (started_at, interval) = (Instant::now(), self.source.config().offsets_sync_interval);
+            let (started_at, interval) =
+                (Instant::now(), self.source.config().offsets_sync_interval);
             let is_complete = self.copy_snapshot().await.is_some();
-            sleep_until(started_at + if is_complete { interval } else { interval.min(RETRY_INTERVAL) }).await;
+            sleep_until(
+                started_at
+                    + if is_complete {
+                        interval
+                    } else {
+                        interval.min(RETRY_INTERVAL)
+                    },
+            )
+            .await;
         }
     }
 
@@ -63,11 +72,17 @@ impl Coordinator {
         let waiting_since = Instant::now();
         let on_wait = |finding| {
             if waiting_since.elapsed() >= USUAL_WAIT {
-                self.local.status.lock().report(Activity::AwaitingRecords, vec![finding]);
+                self.local
+                    .status
+                    .lock()
+                    .report(Activity::AwaitingRecords, vec![finding]);
             }
         };
         let copy = self.until_reached(&mut snapshot, on_wait).await;
-        self.local.status.lock().report(Activity::AwaitingRecords, Vec::new());
+        self.local
+            .status
+            .lock()
+            .report(Activity::AwaitingRecords, Vec::new());
         let (mut history, read_at) = (self.history.lock().await, Some(snapshot.groups.started_at));
         // A cut-over may have committed newer offsets.
         if history.read_at < read_at {
@@ -78,7 +93,11 @@ impl Coordinator {
 
     pub(super) async fn snapshot_of(&self, groups: SourceGroups) -> Result<Snapshot, SourceError> {
         let follows_copies = self.history.lock().await.copied.topics().next().is_some();
-        Ok(Snapshot { groups, ends: self.read_ends(EndKind::HighWatermark).await?, follows_copies })
+        Ok(Snapshot {
+            groups,
+            ends: self.read_ends(EndKind::HighWatermark).await?,
+            follows_copies,
+        })
     }
 
     /// Waits until the mirror has the records of a snapshot. Returns `None` if the source has lost some of them, or if
@@ -90,12 +109,19 @@ impl Coordinator {
     ) -> Option<OffsetCopy> {
         loop {
             let image = self.local.broker.image.load_full();
-            let newer = self.newest_ends.load_full().filter(|ends| ends.started_at > snapshot.ends.started_at);
-            if !self.local.is_copying(&image) || newer.is_some_and(|ends| !snapshot.refresh(&ends)) {
+            let newer = self
+                .newest_ends
+                .load_full()
+                .filter(|ends| ends.started_at > snapshot.ends.started_at);
+            if !self.local.is_copying(&image) || newer.is_some_and(|ends| !snapshot.refresh(&ends))
+            {
                 return None;
             }
             let topics = self.local.topics(&image, MirrorState::Mirroring);
-            match snapshot.decide(&self.local.name, &Progress::read(&self.local, image, &topics).await) {
+            match snapshot.decide(
+                &self.local.name,
+                &Progress::read(&self.local, image, &topics).await,
+            ) {
                 Ok(copy) => return Some(copy),
                 Err(finding) => on_wait(finding),
             }
@@ -113,23 +139,50 @@ impl Coordinator {
         let (read_at, count) = (snapshot.groups.started_at, copy.groups.len());
         history.read_at = history.read_at.max(Some(read_at));
         let unread = snapshot.groups.problems();
-        let has_all = unread.is_empty() && snapshot.groups.groups.values().all(|group| group.pending_topics.is_empty());
-        history.copied.retain_groups(|id| self.source.config().includes_group(id));
-        let may_delete = has_all && !self.local.broker.image.load().mirrors().may_have_moved_groups(&self.local.name);
-        let deleted = if may_delete { history.copied.add_deletions(&mut copy) } else { CopiedPartitions::default() };
+        let has_all = unread.is_empty()
+            && snapshot
+                .groups
+                .groups
+                .values()
+                .all(|group| group.pending_topics.is_empty());
+        history
+            .copied
+            .retain_groups(|id| self.source.config().includes_group(id));
+        let may_delete = has_all
+            && !self
+                .local
+                .broker
+                .image
+                .load()
+                .mirrors()
+                .may_have_moved_groups(&self.local.name);
+        let deleted = if may_delete {
+            history.copied.add_deletions(&mut copy)
+        } else {
+            CopiedPartitions::default()
+        };
         let deletions = copy.groups.split_off(count);
         let mut refused = self.send_offsets(deletions, copy.metadata_offset).await;
         refused.extend(self.send_offsets(copy.groups, copy.metadata_offset).await);
         history.copied.settle(&deleted, &refused);
         let image = self.local.broker.image.load_full();
         self.changes.lock().on_copied(|id, name| {
-            !refused.contains_key(id) && image.topic(name).is_some_and(|topic| copy.whole_topics.contains(&topic.id))
+            !refused.contains_key(id)
+                && image
+                    .topic(name)
+                    .is_some_and(|topic| copy.whole_topics.contains(&topic.id))
         });
         let is_complete = has_all && refused.values().all(|code| is_at_work_here(*code));
-        let findings = refused.iter().map(|(id, code)| explain(id, *code)).collect();
+        let findings = refused
+            .iter()
+            .map(|(id, code)| explain(id, *code))
+            .collect();
         {
             let mut status = self.local.status.lock();
-            status.report(Activity::CopyingOffsets, [unread, copy.left_out, findings].concat());
+            status.report(
+                Activity::CopyingOffsets,
+                [unread, copy.left_out, findings].concat(),
+            );
             status.copied_groups = count.saturating_sub(refused.len());
             status.offsets_read_at = is_complete.then_some(read_at).or(status.offsets_read_at);
         }
@@ -141,7 +194,12 @@ impl Coordinator {
             }
             let brokers = unfenced_brokers(&self.local.broker.image.load());
             // A broker that misses this keeps its records and offsets until the next time.
-            join_all(brokers.into_iter().map(|broker| self.announce(broker, read_at, expiring.clone()))).await;
+            join_all(
+                brokers
+                    .into_iter()
+                    .map(|broker| self.announce(broker, read_at, expiring.clone())),
+            )
+            .await;
         }
         refused
     }
@@ -154,9 +212,15 @@ impl Coordinator {
         read_at: Instant,
         expiring_topics: Vec<Uuid>,
     ) -> Result<(), DestinationError> {
-        let uptime_ms = ask(&self.local, broker, SyncMirrorRequest::default()).await?.uptime_ms;
+        let uptime_ms = ask(&self.local, broker, SyncMirrorRequest::default())
+            .await?
+            .uptime_ms;
         let copied_at_uptime_ms = uptime_ms.saturating_sub(age_ms(Some(read_at)));
-        let request = SyncMirrorRequest { copied_at_uptime_ms, expiring_topics, ..Default::default() };
+        let request = SyncMirrorRequest {
+            copied_at_uptime_ms,
+            expiring_topics,
+            ..Default::default()
+        };
         ask(&self.local, broker, request).await.map(drop)
     }
 
@@ -167,23 +231,42 @@ impl Coordinator {
         metadata_offset: i64,
     ) -> BTreeMap<String, ErrorCode> {
         let copy_number = self.local.broker.copy_count.fetch_add(1, Ordering::Relaxed);
-        let header = SyncMirrorRequest { metadata_offset, copy_number, ..Default::default() };
+        let header = SyncMirrorRequest {
+            metadata_offset,
+            copy_number,
+            ..Default::default()
+        };
         let (started_at, mut refused) = (Instant::now(), BTreeMap::new());
         loop {
             let mut by_coordinator = BTreeMap::<_, Vec<_>>::new();
             for group in &groups {
                 refused.insert(group.group_id.clone(), ErrorCode::CoordinatorNotAvailable);
-                if let Some(coordinator) = self.local.broker.destination.group_coordinator(&group.group_id) {
+                if let Some(coordinator) = self
+                    .local
+                    .broker
+                    .destination
+                    .group_coordinator(&group.group_id)
+                {
                     by_coordinator.entry(coordinator).or_default().push(group);
                 }
             }
-            let calls: Vec<_> = by_coordinator.iter().map(|(id, groups)| self.send_to(*id, &header, groups)).collect();
+            let calls: Vec<_> = by_coordinator
+                .iter()
+                .map(|(id, groups)| self.send_to(*id, &header, groups))
+                .collect();
             let answers = join_all(calls).await;
             refused.extend(answers.into_iter().flatten());
             refused.retain(|_, code| *code != ErrorCode::None);
-            let transient =
-                [ErrorCode::CoordinatorNotAvailable, ErrorCode::CoordinatorLoadInProgress, ErrorCode::NotCoordinator];
-            groups.retain(|group| refused.get(&group.group_id).is_some_and(|code| transient.contains(code)));
+            let transient = [
+                ErrorCode::CoordinatorNotAvailable,
+                ErrorCode::CoordinatorLoadInProgress,
+                ErrorCode::NotCoordinator,
+            ];
+            groups.retain(|group| {
+                refused
+                    .get(&group.group_id)
+                    .is_some_and(|code| transient.contains(code))
+            });
             if groups.is_empty() || started_at.elapsed() >= COORDINATOR_PATIENCE {
                 return refused;
             }
@@ -203,9 +286,18 @@ impl Coordinator {
             let batch;
             (batch, groups) = groups.split_at(batch_length(groups));
             let groups = batch.iter().copied().cloned().collect();
-            let request = SyncMirrorRequest { groups, ..header.clone() };
-            let Ok(response) = ask(&self.local, broker, request).await else { break };
-            codes.extend(batch.iter().map(|group| (group.group_id.clone(), ErrorCode::None)));
+            let request = SyncMirrorRequest {
+                groups,
+                ..header.clone()
+            };
+            let Ok(response) = ask(&self.local, broker, request).await else {
+                break;
+            };
+            codes.extend(
+                batch
+                    .iter()
+                    .map(|group| (group.group_id.clone(), ErrorCode::None)),
+            );
             for group in response.refused_groups {
                 codes.insert(
                     group.group_id,
@@ -222,7 +314,12 @@ fn batch_length(groups: &[&CopiedGroup]) -> usize {
     let (mut offsets, mut bytes) = (0, 0);
     let last = groups.iter().position(|group| {
         offsets += group.offsets.len();
-        bytes += group.group_id.len() + group.offsets.iter().map(|offset| offset.metadata.len()).sum::<usize>();
+        bytes += group.group_id.len()
+            + group
+                .offsets
+                .iter()
+                .map(|offset| offset.metadata.len())
+                .sum::<usize>();
         offsets >= OFFSETS_PER_REQUEST || bytes >= TEXT_BYTES_PER_REQUEST
     });
     last.map_or(groups.len(), |last| last + 1)
@@ -240,13 +337,26 @@ pub(super) fn explain(group_id: &str, code: ErrorCode) -> DescribedFinding {
              trial, cut over with --copy-offsets, or reset its offsets after a failover"
         }
         ErrorCode::NonEmptyGroup => "it has members in this cluster, or an open transaction",
-        ErrorCode::GroupIdNotFound => "a group of another type has its id here. Delete that, or set groups.exclude",
-        ErrorCode::UnsupportedVersion => "this cluster stores no share groups. Enable them, or set groups.exclude",
-        ErrorCode::OffsetMetadataTooLarge => "their metadata exceeds offset.metadata.max.bytes of this cluster",
+        ErrorCode::GroupIdNotFound => {
+            "a group of another type has its id here. Delete that, or set groups.exclude"
+        }
+        ErrorCode::UnsupportedVersion => {
+            "this cluster stores no share groups. Enable them, or set groups.exclude"
+        }
+        ErrorCode::OffsetMetadataTooLarge => {
+            "their metadata exceeds offset.metadata.max.bytes of this cluster"
+        }
         ErrorCode::CoordinatorLoadInProgress => "its coordinator here is loading, or lacks memory",
-        ErrorCode::CoordinatorNotAvailable | ErrorCode::NotCoordinator => "its coordinator here is not available",
-        ErrorCode::OperationNotAttempted | ErrorCode::UnknownTopicOrPartition => "the mirror has just changed",
+        ErrorCode::CoordinatorNotAvailable | ErrorCode::NotCoordinator => {
+            "its coordinator here is not available"
+        }
+        ErrorCode::OperationNotAttempted | ErrorCode::UnknownTopicOrPartition => {
+            "the mirror has just changed"
+        }
         _ => &format!("its coordinator here answers with {code}"),
     };
-    group_warning(group_id, &format!("does not get the offsets of the source, because {reason}"))
+    group_warning(
+        group_id,
+        &format!("does not get the offsets of the source, because {reason}"),
+    )
 }

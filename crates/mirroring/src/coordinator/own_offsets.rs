@@ -26,13 +26,26 @@ pub(super) type OwnOffsets = BTreeMap<String, OwnPartitions>;
 
 impl Coordinator {
     /// Where the included groups have committed in these topics.
-    pub(super) async fn own_offsets(&self, topics: &[TopicId]) -> Result<OwnOffsets, DestinationError> {
-        let request =
-            SyncMirrorRequest { own_offsets_topics: topics.iter().map(|id| id.0).collect(), ..Default::default() };
+    pub(super) async fn own_offsets(
+        &self,
+        topics: &[TopicId],
+    ) -> Result<OwnOffsets, DestinationError> {
+        let request = SyncMirrorRequest {
+            own_offsets_topics: topics.iter().map(|id| id.0).collect(),
+            ..Default::default()
+        };
         let brokers = unfenced_brokers(&self.local.broker.image.load());
-        let responses = try_join_all(brokers.into_iter().map(|id| ask(&self.local, id, request.clone()))).await?;
+        let responses = try_join_all(
+            brokers
+                .into_iter()
+                .map(|id| ask(&self.local, id, request.clone())),
+        )
+        .await?;
         let mut found = OwnOffsets::new();
-        for own in responses.into_iter().flat_map(|response| response.own_offsets) {
+        for own in responses
+            .into_iter()
+            .flat_map(|response| response.own_offsets)
+        {
             let group = found.entry(own.group_id).or_default();
             group.is_share_group = own.is_share_group;
             group.partitions.insert((own.topic_id, own.partition_index));
@@ -43,12 +56,21 @@ impl Coordinator {
 
     /// A coordinator that has never reached its source must still name these groups at a failover.
     pub(super) async fn report_own_offsets(&self) {
-        let topics = self.local.topics(&self.local.broker.image.load(), MirrorState::Mirroring);
-        let Ok(found) = self.own_offsets(&topics).await else { return };
+        let topics = self
+            .local
+            .topics(&self.local.broker.image.load(), MirrorState::Mirroring);
+        let Ok(found) = self.own_offsets(&topics).await else {
+            return;
+        };
         let predicate = "has committed offsets in this cluster, and keeps them. If that was a trial with the id of a group \
                          at the source, reset them after a failover";
         let committed = found.iter().filter(|(_, own)| !own.is_share_group);
-        let findings = committed.map(|(id, _)| group_warning(id, predicate)).collect();
-        self.local.status.lock().report(Activity::CopyingOffsets, findings);
+        let findings = committed
+            .map(|(id, _)| group_warning(id, predicate))
+            .collect();
+        self.local
+            .status
+            .lock()
+            .report(Activity::CopyingOffsets, findings);
     }
 }

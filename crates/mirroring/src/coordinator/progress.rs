@@ -53,19 +53,34 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(super) async fn read(local: &Arc<LocalMirror>, image: Arc<Image>, topics: &[TopicId]) -> Self {
+    pub(super) async fn read(
+        local: &Arc<LocalMirror>,
+        image: Arc<Image>,
+        topics: &[TopicId],
+    ) -> Self {
         let (asked_at, brokers) = (Instant::now(), unfenced_brokers(&image));
         let request = SyncMirrorRequest {
             metadata_offset: image.metadata_offset(),
             topics: topics.iter().map(|id| id.0).collect(),
             ..Default::default()
         };
-        let calls: Vec<_> = brokers.iter().map(|broker| ask(local, *broker, request.clone())).collect();
+        let calls: Vec<_> = brokers
+            .iter()
+            .map(|broker| ask(local, *broker, request.clone()))
+            .collect();
         let responses = join_all(calls).await;
-        let mut progress = Self { image, asked_at, partitions: BTreeMap::new(), silent: Vec::new() };
+        let mut progress = Self {
+            image,
+            asked_at,
+            partitions: BTreeMap::new(),
+            silent: Vec::new(),
+        };
         for (broker, response) in brokers.into_iter().zip(responses) {
             match response {
-                Ok(response) => response.partitions.into_iter().for_each(|reported| progress.add(reported)),
+                Ok(response) => response
+                    .partitions
+                    .into_iter()
+                    .for_each(|reported| progress.add(reported)),
                 Err(reason) => progress.silent.push((broker, reason)),
             }
         }
@@ -73,8 +88,14 @@ impl Progress {
     }
 
     pub(super) fn add(&mut self, reported: PartitionProgress) {
-        let (topic, index) = (TopicId(reported.topic_id), PartitionIndex(reported.partition_index));
-        let partition = self.image.topic_by_id(topic).and_then(|topic| topic.partition(index));
+        let (topic, index) = (
+            TopicId(reported.topic_id),
+            PartitionIndex(reported.partition_index),
+        );
+        let partition = self
+            .image
+            .topic_by_id(topic)
+            .and_then(|topic| topic.partition(index));
         if partition.is_some_and(|partition| partition.leader_epoch.0 == reported.leader_epoch) {
             self.partitions.insert((topic, index), reported);
         }
@@ -86,7 +107,10 @@ impl Progress {
         key: PartitionKey,
         end: &Result<End, UnknownEnd>,
     ) -> Result<(&PartitionProgress, i64), Shortfall> {
-        self.image.topic_by_id(key.0).and_then(|topic| topic.partition(key.1)).ok_or(Shortfall::Missing)?;
+        self.image
+            .topic_by_id(key.0)
+            .and_then(|topic| topic.partition(key.1))
+            .ok_or(Shortfall::Missing)?;
         if self.image.mirrors().failure(key.0, key.1).is_some() {
             return Err(Shortfall::Failed);
         }
@@ -99,7 +123,8 @@ impl Progress {
             return Err(Shortfall::Elsewhere(reported.mirrored_end, end.offset));
         }
         // Otherwise its records may be some that the source has lost and replaced.
-        let confirmed_age = u64::try_from(reported.confirmed_age_ms).map_or(Duration::MAX, Duration::from_millis);
+        let confirmed_age =
+            u64::try_from(reported.confirmed_age_ms).map_or(Duration::MAX, Duration::from_millis);
         if confirmed_age >= self.asked_at.saturating_duration_since(end.read_at) {
             return Err(Shortfall::Unconfirmed);
         }
@@ -108,7 +133,11 @@ impl Progress {
 }
 
 pub(super) fn unfenced_brokers(image: &Image) -> Vec<BrokerId> {
-    image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).collect()
+    image
+        .brokers()
+        .filter(|broker| !broker.fenced)
+        .map(|broker| broker.id)
+        .collect()
 }
 
 /// Sends a request to a broker, which may be this one. It answers once it has the metadata that the request names.

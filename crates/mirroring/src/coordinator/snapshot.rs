@@ -36,26 +36,51 @@ pub(super) struct OffsetCopy {
 impl Snapshot {
     /// Takes note of ends that were read later. Returns `false` if the snapshot has to be given up.
     pub(super) fn refresh(&mut self, newer: &SourceEnds) -> bool {
-        self.ends.topics.retain(|name, _| newer.topics.contains_key(name));
-        self.ends.topics.iter_mut().all(|(name, ends)| newer.topics.get(name).is_some_and(|it| ends.refresh(it)))
+        self.ends
+            .topics
+            .retain(|name, _| newer.topics.contains_key(name));
+        self.ends
+            .topics
+            .iter_mut()
+            .all(|(name, ends)| newer.topics.get(name).is_some_and(|it| ends.refresh(it)))
     }
 
     /// Returns what to commit, or the first partition that has to be waited for.
-    pub(super) fn decide(&self, mirror: &str, progress: &Progress) -> Result<OffsetCopy, DescribedFinding> {
-        let (image, mut copy, mut reached) = (&progress.image, OffsetCopy::default(), BTreeMap::new());
+    pub(super) fn decide(
+        &self,
+        mirror: &str,
+        progress: &Progress,
+    ) -> Result<OffsetCopy, DescribedFinding> {
+        let (image, mut copy, mut reached) =
+            (&progress.image, OffsetCopy::default(), BTreeMap::new());
         copy.metadata_offset = image.metadata_offset();
-        let mut topics_with_offsets = self.groups.groups.values().flat_map(|group| group.offsets.keys());
-        if !self.follows_copies && !topics_with_offsets.any(|name| self.ends.topics.contains_key(name)) {
+        let mut topics_with_offsets = self
+            .groups
+            .groups
+            .values()
+            .flat_map(|group| group.offsets.keys());
+        if !self.follows_copies
+            && !topics_with_offsets.any(|name| self.ends.topics.contains_key(name))
+        {
             let ids = image.mirrors().topics_of(mirror).map(|(id, _)| id);
             let is_listed = |id: &TopicId| {
-                self.ends.of(*id, MirrorState::Mirroring).is_some_and(|topic| topic.ends.iter().all(Result::is_ok))
+                self.ends
+                    .of(*id, MirrorState::Mirroring)
+                    .is_some_and(|topic| topic.ends.iter().all(Result::is_ok))
             };
-            return Ok(OffsetCopy { whole_topics: ids.filter(is_listed).collect(), ..copy });
+            return Ok(OffsetCopy {
+                whole_topics: ids.filter(is_listed).collect(),
+                ..copy
+            });
         }
         for (name, ends) in &self.ends.topics {
             let id = match find_topic(image, mirror, name) {
                 Some((topic, mirrored)) if mirrored.state == MirrorState::Mirroring => {
-                    let is_replaced = self.ends.image.topic(name).is_some_and(|earlier| earlier.id != topic.id);
+                    let is_replaced = self
+                        .ends
+                        .image
+                        .topic(name)
+                        .is_some_and(|earlier| earlier.id != topic.id);
                     if is_replaced || ends.replaces(mirrored) {
                         copy.leave_out(name, "it was deleted and created again");
                         continue;
@@ -67,17 +92,20 @@ impl Snapshot {
             };
             let mut first_left_out = None;
             for (index, end) in ends.partitions() {
-                let stable_end = progress.reaches((id, index), end).and_then(|(reported, end)| {
-                    if reported.stable_end < end {
-                        Err(Shortfall::OpenTransaction(reported.stable_end))
-                    } else {
-                        Ok(end)
-                    }
-                });
+                let stable_end = progress
+                    .reaches((id, index), end)
+                    .and_then(|(reported, end)| {
+                        if reported.stable_end < end {
+                            Err(Shortfall::OpenTransaction(reported.stable_end))
+                        } else {
+                            Ok(end)
+                        }
+                    });
                 match stable_end {
                     Ok(end) => reached.extend([((name, index.0), (id, end))]),
                     Err(cause @ (Shortfall::Failed | Shortfall::Deleted)) => {
-                        first_left_out.get_or_insert_with(|| format!("its partition {index} {cause}"));
+                        first_left_out
+                            .get_or_insert_with(|| format!("its partition {index} {cause}"));
                     }
                     Err(cause) => {
                         return Err(topic_warning(
@@ -92,13 +120,19 @@ impl Snapshot {
                 None => copy.whole_topics.extend([id]),
             }
         }
-        let paused = image.mirrors().topics_of(mirror).filter(|(_, topic)| topic.state == MirrorState::Paused);
+        let paused = image
+            .mirrors()
+            .topics_of(mirror)
+            .filter(|(_, topic)| topic.state == MirrorState::Paused);
         paused
             .filter_map(|(id, _)| image.topic_by_id(id))
             .for_each(|topic| copy.leave_out(&topic.name, "it is paused"));
 
         for (group_id, group) in &self.groups.groups {
-            let all = group.offsets.iter().flat_map(|(name, offsets)| offsets.iter().map(move |offset| (name, offset)));
+            let all = group
+                .offsets
+                .iter()
+                .flat_map(|(name, offsets)| offsets.iter().map(move |offset| (name, offset)));
             let offsets = all.filter_map(|(name, source)| {
                 let &(id, end) = reached.get(&(name, source.partition))?;
                 // What a former source has committed before its reversal has not moved here.
@@ -106,7 +140,9 @@ impl Snapshot {
                 let changed_after_ms = group.overrides_before_ms.get(name).copied().unwrap_or(0);
                 let copied_at_ms = group.copied_at_ms.get(name).copied().unwrap_or(0);
                 let overrides_before_ms = match reversal {
-                    Some(topic) if group.is_share_group && copied_at_ms <= topic.changed_at_ms => i64::MAX,
+                    Some(topic) if group.is_share_group && copied_at_ms <= topic.changed_at_ms => {
+                        i64::MAX
+                    }
                     Some(topic) => changed_after_ms.max(topic.changed_at_ms),
                     None => changed_after_ms,
                 };
@@ -135,7 +171,9 @@ impl Snapshot {
 
 impl OffsetCopy {
     fn leave_out(&mut self, topic: &str, reason: &str) {
-        let message = format!("Offsets in {topic} are left out, and the others do not wait for it, because {reason}.");
+        let message = format!(
+            "Offsets in {topic} are left out, and the others do not wait for it, because {reason}."
+        );
         self.left_out.push(topic_warning(topic, message));
     }
 }

@@ -52,7 +52,10 @@ impl Status {
         findings.sort_by_key(|finding| -finding.severity);
         if findings.len() > FINDINGS_MAX {
             let omitted = findings.split_off(FINDINGS_MAX).len();
-            findings.push(finding(MirrorSeverity::Note, format!("Further findings are not shown: {omitted}.")));
+            findings.push(finding(
+                MirrorSeverity::Note,
+                format!("Further findings are not shown: {omitted}."),
+            ));
         }
         self.findings.insert(activity, findings);
     }
@@ -65,16 +68,23 @@ impl Status {
         mirror.metadata_age_ms = age_ms(self.metadata_read_at);
         mirror.copied_groups = i32::try_from(self.copied_groups).unwrap_or(i32::MAX);
         mirror.source_problem = self.source_problem.clone().filter(|_| is_copying);
-        let current = self
-            .findings
-            .iter()
-            .filter(|(activity, _)| is_copying || matches!(activity, Activity::Stopping | Activity::WatchingAfterStop));
-        mirror.findings = current.flat_map(|(_, findings)| findings).cloned().collect();
+        let current = self.findings.iter().filter(|(activity, _)| {
+            is_copying || matches!(activity, Activity::Stopping | Activity::WatchingAfterStop)
+        });
+        mirror.findings = current
+            .flat_map(|(_, findings)| findings)
+            .cloned()
+            .collect();
     }
 }
 
 pub(super) fn finding(severity: MirrorSeverity, message: String) -> DescribedFinding {
-    DescribedFinding { severity: severity.code(), topic: None, group: None, message }
+    DescribedFinding {
+        severity: severity.code(),
+        topic: None,
+        group: None,
+        message,
+    }
 }
 
 pub(super) fn warning(message: String) -> DescribedFinding {
@@ -83,11 +93,17 @@ pub(super) fn warning(message: String) -> DescribedFinding {
 
 /// Only those who may describe the topic see it.
 pub(super) fn topic_warning(topic: &str, message: String) -> DescribedFinding {
-    DescribedFinding { topic: Some(topic.to_owned()), ..warning(message) }
+    DescribedFinding {
+        topic: Some(topic.to_owned()),
+        ..warning(message)
+    }
 }
 
 /// A sentence that begins with the group. Only those who may describe that see it.
 pub(super) fn group_warning(id: &str, predicate: &str) -> DescribedFinding {
     let shown: String = id.escape_debug().take(255).collect();
-    DescribedFinding { group: Some(id.to_owned()), ..warning(format!("The group {shown} {predicate}.")) }
+    DescribedFinding {
+        group: Some(id.to_owned()),
+        ..warning(format!("The group {shown} {predicate}."))
+    }
 }

@@ -26,16 +26,26 @@ pub(crate) async fn complete(local: Arc<LocalMirror>) {
         let topics = local.topics(&image, MirrorState::Stopping);
         if topics.is_empty() {
             local.status.lock().report(Activity::Stopping, Vec::new());
-            local.broker.image_with(|image| !local.topics(image, MirrorState::Stopping).is_empty()).await;
+            local
+                .broker
+                .image_with(|image| !local.topics(image, MirrorState::Stopping).is_empty())
+                .await;
             backoff.reset();
             continue;
         }
-        let (mut stopped, mut findings) = decide(&Progress::read(&local, image, &topics).await, &topics);
+        let (mut stopped, mut findings) =
+            decide(&Progress::read(&local, image, &topics).await, &topics);
         stopped.truncate(TOPICS_PER_UPDATE_MAX);
         if !stopped.is_empty() {
-            let request = UpdateMirrorRequest { name: local.name.clone(), stopped, ..Default::default() };
+            let request = UpdateMirrorRequest {
+                name: local.name.clone(),
+                stopped,
+                ..Default::default()
+            };
             if let Err(reason) = local.broker.destination.update(request).await {
-                findings.push(warning(format!("The stop waits for the controller ({reason}).")));
+                findings.push(warning(format!(
+                    "The stop waits for the controller ({reason})."
+                )));
             }
         }
         local.status.lock().report(Activity::Stopping, findings);
@@ -44,22 +54,42 @@ pub(crate) async fn complete(local: Arc<LocalMirror>) {
 }
 
 /// The topics whose stop is complete, and what the others wait for.
-pub(super) fn decide(progress: &Progress, topics: &[TopicId]) -> (Vec<StoppedTopic>, Vec<DescribedFinding>) {
+pub(super) fn decide(
+    progress: &Progress,
+    topics: &[TopicId],
+) -> (Vec<StoppedTopic>, Vec<DescribedFinding>) {
     let (mut stopped, mut findings) = (Vec::new(), Vec::new());
     // Such a broker might still commit a copied offset.
     for (broker, reason) in &progress.silent {
-        findings.push(warning(format!("The stop waits until broker {broker} answers or is fenced ({reason}).")));
+        findings.push(warning(format!(
+            "The stop waits until broker {broker} answers or is fenced ({reason})."
+        )));
     }
-    for topic in topics.iter().filter_map(|id| progress.image.topic_by_id(*id)) {
-        let sum =
-            topic.partitions().try_fold(0_i64, |sum, (index, _)| match progress.partitions.get(&(topic.id, index)) {
-                Some(reported) if reported.is_reset_committed => Ok(sum.saturating_add(reported.mirrored_end)),
-                Some(_) => Err(format!("The stop waits until enough replicas of {}-{index} are in sync.", topic.name)),
-                None => Err(format!("The stop waits for a leader of {}-{index}.", topic.name)),
-            });
+    for topic in topics
+        .iter()
+        .filter_map(|id| progress.image.topic_by_id(*id))
+    {
+        let sum = topic.partitions().try_fold(0_i64, |sum, (index, _)| {
+            match progress.partitions.get(&(topic.id, index)) {
+                Some(reported) if reported.is_reset_committed => {
+                    Ok(sum.saturating_add(reported.mirrored_end))
+                }
+                Some(_) => Err(format!(
+                    "The stop waits until enough replicas of {}-{index} are in sync.",
+                    topic.name
+                )),
+                None => Err(format!(
+                    "The stop waits for a leader of {}-{index}.",
+                    topic.name
+                )),
+            }
+        });
         match sum {
             Ok(_) if !progress.silent.is_empty() => {}
-            Ok(mirrored_end_sum) => stopped.push(StoppedTopic { topic_id: topic.id.0, mirrored_end_sum }),
+            Ok(mirrored_end_sum) => stopped.push(StoppedTopic {
+                topic_id: topic.id.0,
+                mirrored_end_sum,
+            }),
             Err(message) => findings.push(topic_warning(&topic.name, message)),
         }
     }

@@ -48,7 +48,10 @@ impl SourceLeaders {
         partition: &Partition,
     ) -> Result<(BrokerId, LeaderEpoch, TopicId), Option<Problem>> {
         let name = partition.topic_partition().topic.as_str();
-        let topic = self.topics.get(name).ok_or_else(|| self.error.clone().map(Problem::Transient))?;
+        let topic = self
+            .topics
+            .get(name)
+            .ok_or_else(|| self.error.clone().map(Problem::Transient))?;
         let (id, expected) = (topic.topic_id, mirrored.source_topic_id.0);
         let is_another = id != expected && !id.is_zero() && !expected.is_zero();
         if is_another || topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
@@ -57,11 +60,19 @@ impl SourceLeaders {
         if topic.error_code != ErrorCode::None.code() {
             return Err(Some(Problem::answered(topic.error_code)));
         }
-        let at = topic.partitions.binary_search_by_key(&partition.index().0, |it| it.partition_index);
+        let at = topic
+            .partitions
+            .binary_search_by_key(&partition.index().0, |it| it.partition_index);
         match at.map(|at| &topic.partitions[at]) {
-            Ok(it) if it.leader_id >= 0 => Ok((BrokerId(it.leader_id), LeaderEpoch(it.leader_epoch), TopicId(id))),
+            Ok(it) if it.leader_id >= 0 => Ok((
+                BrokerId(it.leader_id),
+                LeaderEpoch(it.leader_epoch),
+                TopicId(id),
+            )),
             Err(_) if id.is_zero() => Err(Some(Problem::TopicDeleted)),
-            _ => Err(Some(Problem::Transient("The partition has no leader at the source.".to_owned()))),
+            _ => Err(Some(Problem::Transient(
+                "The partition has no leader at the source.".to_owned(),
+            ))),
         }
     }
 }
@@ -78,7 +89,10 @@ struct Lanes {
 pub(super) async fn run(shared: Arc<Shared>) {
     let leaders = Mutex::default();
     let assigning = async {
-        let mut lanes = Lanes { source: shared.source.load_full(), running: BTreeMap::new() };
+        let mut lanes = Lanes {
+            source: shared.source.load_full(),
+            running: BTreeMap::new(),
+        };
         loop {
             lanes.assign(&shared, &leaders.lock());
             sleep(ASSIGNING_PAUSE).await;
@@ -91,7 +105,10 @@ pub(super) async fn run(shared: Arc<Shared>) {
 async fn follow_leaders(shared: &Shared, leaders: &Mutex<SourceLeaders>) {
     let mut backoff = LEADERS_BACKOFF;
     loop {
-        let (idle_since, interval) = (Instant::now(), shared.source.load().config().metadata_refresh_interval);
+        let (idle_since, interval) = (
+            Instant::now(),
+            shared.source.load().config().metadata_refresh_interval,
+        );
         // Also without an error, because a leader that is cut off from its cluster does not know of its successor.
         let _ = timeout(interval, shared.needs_leaders.notified()).await;
         if idle_since.elapsed() > backoff.current_pause() {
@@ -99,20 +116,35 @@ async fn follow_leaders(shared: &Shared, leaders: &Mutex<SourceLeaders>) {
         }
         let names: BTreeSet<_> = {
             let (image, led) = (shared.image.load(), shared.led.lock());
-            let copied = led.iter().filter(|(key, _)| copied_topic(&image, **key).is_some());
-            copied.map(|(_, led)| led.partition.topic_partition().topic.clone()).collect()
+            let copied = led
+                .iter()
+                .filter(|(key, _)| copied_topic(&image, **key).is_some());
+            copied
+                .map(|(_, led)| led.partition.topic_partition().topic.clone())
+                .collect()
         };
         if names.is_empty() {
             continue;
         }
         let asked_at = Some(Instant::now());
-        match shared.source.load_full().metadata(Some(&Vec::from_iter(names))).await {
+        match shared
+            .source
+            .load_full()
+            .metadata(Some(&Vec::from_iter(names)))
+            .await
+        {
             Ok(response) => {
                 let topics = response.topics.into_iter().filter_map(|mut topic| {
-                    topic.partitions.sort_by_key(|partition| partition.partition_index);
+                    topic
+                        .partitions
+                        .sort_by_key(|partition| partition.partition_index);
                     Some((topic.name.take()?, topic))
                 });
-                *leaders.lock() = SourceLeaders { topics: topics.collect(), asked_at, error: None };
+                *leaders.lock() = SourceLeaders {
+                    topics: topics.collect(),
+                    asked_at,
+                    error: None,
+                };
             }
             Err(error) => leaders.lock().error = Some(error.to_string()),
         }
@@ -124,22 +156,41 @@ async fn follow_leaders(shared: &Shared, leaders: &Mutex<SourceLeaders>) {
 /// The topic of a partition, unless that is paused, stopped or failed.
 pub(super) fn copied_topic(image: &Image, (id, index): PartitionKey) -> Option<&MirrorTopic> {
     let mirrors = image.mirrors();
-    mirrors.topic(id).filter(|topic| topic.state == MirrorState::Mirroring && mirrors.failure(id, index).is_none())
+    mirrors.topic(id).filter(|topic| {
+        topic.state == MirrorState::Mirroring && mirrors.failure(id, index).is_none()
+    })
 }
 
 /// The partitions of the mirror that this broker leads. Those in the same epoch as before keep their progress.
 fn led_partitions(shared: &Shared, image: &Image) -> BTreeMap<PartitionKey, Arc<LedPartition>> {
     let (before, mut led) = (shared.led.lock().clone(), BTreeMap::new());
-    for topic in image.mirrors().topics_of(&shared.name).filter_map(|(id, _)| shared.replicas.topic_by_id(id)) {
+    for topic in image
+        .mirrors()
+        .topics_of(&shared.name)
+        .filter_map(|(id, _)| shared.replicas.topic_by_id(id))
+    {
         for partition in topic.partitions() {
-            let Some(leader_epoch) = partition.restoring_epoch().or_else(|| partition.leader_epoch()) else { continue };
-            let known = before.get(&partition.key()).filter(|known| Arc::ptr_eq(&known.partition, partition));
+            let Some(leader_epoch) = partition
+                .restoring_epoch()
+                .or_else(|| partition.leader_epoch())
+            else {
+                continue;
+            };
+            let known = before
+                .get(&partition.key())
+                .filter(|known| Arc::ptr_eq(&known.partition, partition));
             // After the stop, the last known lag tells what may be missing.
-            let is_stopped = image.mirrors().topic(topic.id).is_some_and(|it| !it.state.follows_source());
-            let entry =
-                known.filter(|known| is_stopped || known.leader_epoch == leader_epoch).cloned().unwrap_or_else(|| {
-                    let progress =
-                        Mutex::new(Progress::after(known.and_then(|known| known.progress.lock().source_end())));
+            let is_stopped = image
+                .mirrors()
+                .topic(topic.id)
+                .is_some_and(|it| !it.state.follows_source());
+            let entry = known
+                .filter(|known| is_stopped || known.leader_epoch == leader_epoch)
+                .cloned()
+                .unwrap_or_else(|| {
+                    let progress = Mutex::new(Progress::after(
+                        known.and_then(|known| known.progress.lock().source_end()),
+                    ));
                     Arc::new(LedPartition {
                         partition: Arc::clone(partition),
                         leader_epoch,
@@ -157,7 +208,10 @@ impl Lanes {
     fn assign(&mut self, shared: &Arc<Shared>, leaders: &SourceLeaders) {
         let (image, source) = (shared.image.load_full(), shared.source.load_full());
         if !Arc::ptr_eq(&source, &self.source) {
-            *self = Self { source, running: BTreeMap::new() };
+            *self = Self {
+                source,
+                running: BTreeMap::new(),
+            };
         }
         shared.rate.set(self.source.config().throttled_rate);
         let all_led = led_partitions(shared, &image);
@@ -170,29 +224,47 @@ impl Lanes {
             match leaders.find(mirrored, &led.partition) {
                 Ok((leader, source_epoch, source_topic_id)) => {
                     let spread = usize::from(id.0.0[0]) + index.0.unsigned_abs() as usize;
-                    let lane =
-                        (leader, led.partition.directory().id(), spread % self.source.config().num_replica_fetchers);
-                    wanted
-                        .entry(lane)
-                        .or_default()
-                        .insert(*key, Route { led: Arc::clone(led), source_epoch, source_topic_id });
+                    let lane = (
+                        leader,
+                        led.partition.directory().id(),
+                        spread % self.source.config().num_replica_fetchers,
+                    );
+                    wanted.entry(lane).or_default().insert(
+                        *key,
+                        Route {
+                            led: Arc::clone(led),
+                            source_epoch,
+                            source_topic_id,
+                        },
+                    );
                 }
                 Err(problem) => {
                     // Older metadata says nothing about a new partition.
                     let is_current = leaders.asked_at >= Some(led.since);
-                    led.progress.lock().problem =
-                        if is_current { problem } else { leaders.error.clone().map(Problem::Transient) };
+                    led.progress.lock().problem = if is_current {
+                        problem
+                    } else {
+                        leaders.error.clone().map(Problem::Transient)
+                    };
                     shared.needs_leaders.notify_one();
                 }
             }
         }
         *shared.led.lock() = all_led;
-        shared.lane_count.store(wanted.len().max(1), Ordering::Relaxed);
+        shared
+            .lane_count
+            .store(wanted.len().max(1), Ordering::Relaxed);
         self.running.retain(|key, _| wanted.contains_key(key));
         for (key @ (leader, ..), assignment) in wanted {
             let (sender, _) = self.running.entry(key).or_insert_with(|| {
-                let ((sender, receiver), mut task) = (watch::channel(Assignment::new()), JoinSet::new());
-                let lane = Lane::new(Arc::clone(shared), Arc::clone(&self.source), leader, receiver);
+                let ((sender, receiver), mut task) =
+                    (watch::channel(Assignment::new()), JoinSet::new());
+                let lane = Lane::new(
+                    Arc::clone(shared),
+                    Arc::clone(&self.source),
+                    leader,
+                    receiver,
+                );
                 task.spawn_on(rescuable(lane.run()), &shared.environment.data_runtime);
                 (sender, task)
             });

@@ -31,12 +31,23 @@ impl Failure {
             "The source no longer has the same records before offset {end}, and uses their leader epoch again. It may \
              have come back from a backup, or created the topic anew."
         );
-        Self { cause: MirrorFailureCause::Replaced, recovery_offset: end, message }
+        Self {
+            cause: MirrorFailureCause::Replaced,
+            recovery_offset: end,
+            message,
+        }
     }
 
     pub(super) fn overtaken(end: Offset, start: Offset) -> Self {
-        let message = format!("The source has deleted the offsets {end} to {} before they were copied.", start.0 - 1);
-        Self { cause: MirrorFailureCause::Overtaken, recovery_offset: start, message }
+        let message = format!(
+            "The source has deleted the offsets {end} to {} before they were copied.",
+            start.0 - 1
+        );
+        Self {
+            cause: MirrorFailureCause::Overtaken,
+            recovery_offset: start,
+            message,
+        }
     }
 
     pub(super) fn compacted(end: Offset) -> Self {
@@ -44,7 +55,11 @@ impl Failure {
             "The source has compacted records after offset {end} while the mirror was behind for longer than \
              delete.retention.ms. Tombstones or transaction markers may be missing."
         );
-        Self { cause: MirrorFailureCause::Compacted, recovery_offset: Offset(0), message }
+        Self {
+            cause: MirrorFailureCause::Compacted,
+            recovery_offset: Offset(0),
+            message,
+        }
     }
 
     /// `bytes` begin with the damaged batch. Its header is only a hint, so the next one counts first.
@@ -53,25 +68,44 @@ impl Failure {
         if header.is_some_and(|header| header.is_control()) {
             return Self::unreadable(end, "has a damaged transaction marker");
         }
-        let next = header.and_then(|header| BatchHeader::decode(bytes.get(header.size_bytes()..)?).ok());
-        let next = next.map(|next| Offset(next.base_offset)).filter(|next| *next > end && *next <= source_end);
+        let next =
+            header.and_then(|header| BatchHeader::decode(bytes.get(header.size_bytes()..)?).ok());
+        let next = next
+            .map(|next| Offset(next.base_offset))
+            .filter(|next| *next > end && *next <= source_end);
         // Either count may be the damage, so the higher one applies only once the source returns the batch again.
-        let count = header.map_or(1, |header| match i64::from(header.last_offset_delta.max(0)) + 1 {
-            _ if header.base_offset == end.0 && has_only_wrong_delta(&header, bytes) => header.record_count.into(),
-            span if (0..end.0).contains(&header.base_offset) => header.base_offset + span - end.0,
-            span => span.min(header.record_count.into()),
+        let count = header.map_or(1, |header| {
+            match i64::from(header.last_offset_delta.max(0)) + 1 {
+                _ if header.base_offset == end.0 && has_only_wrong_delta(&header, bytes) => {
+                    header.record_count.into()
+                }
+                span if (0..end.0).contains(&header.base_offset) => {
+                    header.base_offset + span - end.0
+                }
+                span => span.min(header.record_count.into()),
+            }
         });
         let count = count.max(1);
         let recovery_offset = next.unwrap_or(end.plus(count).min(source_end.max(end.plus(1))));
-        let message = format!("The source has a damaged batch at the offsets {end} to {}.", recovery_offset.0 - 1);
-        Self { cause: MirrorFailureCause::Damaged, recovery_offset, message }
+        let message = format!(
+            "The source has a damaged batch at the offsets {end} to {}.",
+            recovery_offset.0 - 1
+        );
+        Self {
+            cause: MirrorFailureCause::Damaged,
+            recovery_offset,
+            message,
+        }
     }
 
     /// The source continues at `next`, and nothing shows that compaction has removed the offsets before it.
     pub(super) fn gap(end: Offset, next: Offset, has_open_transaction: bool) -> Self {
         // The gap may have had the marker that aborts it.
         let (recovery_offset, consequence) = if has_open_transaction {
-            (end, " A recovery cannot skip them, because a transaction is open there.")
+            (
+                end,
+                " A recovery cannot skip them, because a transaction is open there.",
+            )
         } else {
             (next, "")
         };
@@ -81,13 +115,22 @@ impl Failure {
              the mirror has caught up, and resume it.",
             next.0 - 1
         );
-        Self { cause: MirrorFailureCause::Damaged, recovery_offset, message }
+        Self {
+            cause: MirrorFailureCause::Damaged,
+            recovery_offset,
+            message,
+        }
     }
 
     /// A failure that no recovery can pass, because it is unknown what it would skip.
     pub(super) fn unreadable(end: Offset, predicate: &str) -> Self {
-        let message = format!("The source {predicate} at offset {end}, which a recovery cannot skip.");
-        Self { cause: MirrorFailureCause::Damaged, recovery_offset: end, message }
+        let message =
+            format!("The source {predicate} at offset {end}, which a recovery cannot skip.");
+        Self {
+            cause: MirrorFailureCause::Damaged,
+            recovery_offset: end,
+            message,
+        }
     }
 
     /// Each open transaction needs an offset of the gap for the marker that aborts it.
@@ -96,24 +139,36 @@ impl Failure {
             "The gap at offset {end} has too few offsets to abort the open transactions. Once the source has deleted \
              more records, resume the mirror, and recover again."
         );
-        Self { cause: MirrorFailureCause::Damaged, recovery_offset: end, message }
+        Self {
+            cause: MirrorFailureCause::Damaged,
+            recovery_offset: end,
+            message,
+        }
     }
 
     pub(super) fn old_format(end: Offset, behind: Offset) -> Self {
-        let message =
-            format!("The source has messages in format 0 or 1 from offset {end} on, which Dohle cannot store.");
-        Self { cause: MirrorFailureCause::OldFormat, recovery_offset: behind, message }
+        let message = format!(
+            "The source has messages in format 0 or 1 from offset {end} on, which Dohle cannot store."
+        );
+        Self {
+            cause: MirrorFailureCause::OldFormat,
+            recovery_offset: behind,
+            message,
+        }
     }
 }
 
 /// Whether the checksum of the batch with which `bytes` begin is right once it has one offset for each record.
 fn has_only_wrong_delta(header: &BatchHeader, bytes: &[u8]) -> bool {
     let delta = header.record_count.saturating_sub(1);
-    bytes.get(..header.size_bytes()).filter(|_| delta != header.last_offset_delta).is_some_and(|batch| {
-        let mut batch = batch.to_vec();
-        batch[LAST_OFFSET_DELTA_AT..][..4].copy_from_slice(&delta.to_be_bytes());
-        crc_is_right(&batch)
-    })
+    bytes
+        .get(..header.size_bytes())
+        .filter(|_| delta != header.last_offset_delta)
+        .is_some_and(|batch| {
+            let mut batch = batch.to_vec();
+            batch[LAST_OFFSET_DELTA_AT..][..4].copy_from_slice(&delta.to_be_bytes());
+            crc_is_right(&batch)
+        })
 }
 
 /// The end of a mirror's log.
@@ -144,27 +199,41 @@ pub(super) fn compare_epochs(
     source: SourceLog,
     own_end_of: impl FnOnce(LeaderEpoch) -> Option<Offset>,
 ) -> Result<(), Failure> {
-    let shared = source.epoch_end.map_or(own.offset, |(epoch, end)| own_end_of(epoch).map_or(end, |own| own.min(end)));
+    let shared = source.epoch_end.map_or(own.offset, |(epoch, end)| {
+        own_end_of(epoch).map_or(end, |own| own.min(end))
+    });
     let has_lost = shared < own.offset;
-    if own.epoch > Some(source.leader_epoch) || (has_lost && own.epoch == Some(source.leader_epoch)) {
+    if own.epoch > Some(source.leader_epoch) || (has_lost && own.epoch == Some(source.leader_epoch))
+    {
         return Err(Failure::replaced(own.offset));
     }
     if !has_lost {
         return Ok(());
     }
     // The source forgets epochs with their records, so the logs may also differ before its start.
-    let (cause, recovery_offset, consequence) = if shared > source.start && shared >= own.truncation_limit {
+    let (cause, recovery_offset, consequence) = if shared > source.start
+        && shared >= own.truncation_limit
+    {
         (MirrorFailureCause::Diverged, shared, "")
     } else if own.own_start.is_some_and(|start| start < source.start) {
-        let why =
-            " They cannot be truncated alone, and a new copy would lack the records that only this cluster keeps.";
+        let why = " They cannot be truncated alone, and a new copy would lack the records that only this cluster keeps.";
         (MirrorFailureCause::Replaced, own.offset, why)
     } else {
-        (MirrorFailureCause::Diverged, Offset(0), " A recovery has to copy the whole partition anew.")
+        (
+            MirrorFailureCause::Diverged,
+            Offset(0),
+            " A recovery has to copy the whole partition anew.",
+        )
     };
     let last = own.offset.0 - 1;
-    let message = format!("The source does not have the records at the offsets {shared} to {last}.{consequence}");
-    Err(Failure { cause, recovery_offset, message })
+    let message = format!(
+        "The source does not have the records at the offsets {shared} to {last}.{consequence}"
+    );
+    Err(Failure {
+        cause,
+        recovery_offset,
+        message,
+    })
 }
 
 /// Whether the batch that the source returns for the last offset of `own` is that batch, or is what compaction on
@@ -174,10 +243,19 @@ pub(super) fn is_same_batch(own: &BatchHeader, fetched: &BatchHeader, is_compact
         return is_compacted;
     }
     let origin = |it: &BatchHeader| {
-        (it.base_offset, it.last_offset_delta, it.partition_leader_epoch, it.producer_id, it.base_sequence)
+        (
+            it.base_offset,
+            it.last_offset_delta,
+            it.partition_leader_epoch,
+            it.producer_id,
+            it.base_sequence,
+        )
     };
-    let is_rewritten = |it: &BatchHeader| it.record_count <= it.last_offset_delta || it.delete_horizon_ms().is_some();
-    origin(own) == origin(fetched) && (own.crc == fetched.crc || is_rewritten(own) || is_rewritten(fetched))
+    let is_rewritten = |it: &BatchHeader| {
+        it.record_count <= it.last_offset_delta || it.delete_horizon_ms().is_some()
+    };
+    origin(own) == origin(fetched)
+        && (own.crc == fetched.crc || is_rewritten(own) || is_rewritten(fetched))
 }
 
 /// Whether `records` begin with a whole batch whose checksum is wrong.
@@ -211,7 +289,8 @@ pub fn inspect_batches(
             Ok(Some(header)) => header,
             Ok(None) => break None,
             Err(BatchError::Magic(0 | 1)) => {
-                let behind = old_messages_end(&records[size_bytes..]).filter(|behind| *behind > end);
+                let behind =
+                    old_messages_end(&records[size_bytes..]).filter(|behind| *behind > end);
                 break Some(behind.map_or(BatchObstacle::Malformed, BatchObstacle::OldFormat));
             }
             Err(_) => break Some(BatchObstacle::Malformed),
@@ -224,7 +303,8 @@ pub fn inspect_batches(
         // No checksum covers the offset, and one that is too high would make the log skip all records up to it.
         let is_misplaced = || {
             let next = BatchHeader::decode(&records[size_bytes + header.size_bytes()..]);
-            header.base_offset >= source_end.0 || next.is_ok_and(|next| next.base_offset <= header.last_offset())
+            header.base_offset >= source_end.0
+                || next.is_ok_and(|next| next.base_offset <= header.last_offset())
         };
         if !is_possible || (header.base_offset > end.0 && is_misplaced()) {
             break Some(BatchObstacle::Malformed);
@@ -233,7 +313,8 @@ pub fn inspect_batches(
             break Some(BatchObstacle::LateEpoch);
         }
         // Each new epoch and each distant offset costs a file, so one append takes only a few of them.
-        let (offset, epoch) = *first.get_or_insert((header.last_offset(), header.partition_leader_epoch));
+        let (offset, epoch) =
+            *first.get_or_insert((header.last_offset(), header.partition_leader_epoch));
         if header.last_offset() - offset > i64::from(i32::MAX)
             || header.partition_leader_epoch.abs_diff(epoch) > EPOCHS_AT_ONCE
         {
@@ -247,7 +328,11 @@ pub fn inspect_batches(
 
 /// The last batch among the first `size_bytes` of `records`, with its position, if it leaves a gap and no header
 /// follows it. Nothing then shows whether its offset is right. The log ends at `end`.
-pub(super) fn doubtful_batch(records: &[u8], size_bytes: usize, mut end: Offset) -> Option<(usize, BatchHeader)> {
+pub(super) fn doubtful_batch(
+    records: &[u8],
+    size_bytes: usize,
+    mut end: Offset,
+) -> Option<(usize, BatchHeader)> {
     let mut last = None;
     for header in batch_headers(&records[..size_bytes]) {
         last = (header.base_offset > end.0).then_some(header);
@@ -260,7 +345,8 @@ pub(super) fn doubtful_batch(records: &[u8], size_bytes: usize, mut end: Offset)
 /// The offsets that `batches` leave out, if they follow a log that ends at `end`.
 pub(super) fn gaps(batches: &[u8], mut end: Offset) -> impl Iterator<Item = Range<Offset>> {
     batch_headers(batches).filter_map(move |header| {
-        let gap = std::mem::replace(&mut end, Offset(header.last_offset() + 1))..Offset(header.base_offset);
+        let gap = std::mem::replace(&mut end, Offset(header.last_offset() + 1))
+            ..Offset(header.base_offset);
         (!gap.is_empty()).then_some(gap)
     })
 }
@@ -290,5 +376,6 @@ fn old_messages_end(mut bytes: &[u8]) -> Option<Offset> {
         last = bytes.first_chunk().copied().map(i64::from_be_bytes);
         bytes = bytes.get(size_bytes..).unwrap_or_default();
     }
-    last.filter(|last| *last < OFFSET_MAX).map(|last| Offset(last + 1))
+    last.filter(|last| *last < OFFSET_MAX)
+        .map(|last| Offset(last + 1))
 }

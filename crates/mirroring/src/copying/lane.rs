@@ -60,7 +60,8 @@ pub(super) struct Route {
 impl PartialEq for Route {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.led, &other.led)
-            && (self.source_epoch, self.source_topic_id) == (other.source_epoch, other.source_topic_id)
+            && (self.source_epoch, self.source_topic_id)
+                == (other.source_epoch, other.source_topic_id)
     }
 }
 
@@ -166,8 +167,14 @@ impl Lane {
     pub(super) async fn run(mut self) {
         let mut errors = 0;
         loop {
-            let Err(error) = self.copy().await else { return };
-            errors = if std::mem::take(&mut self.fetches) > 1 { 0 } else { errors + 1 };
+            let Err(error) = self.copy().await else {
+                return;
+            };
+            errors = if std::mem::take(&mut self.fetches) > 1 {
+                0
+            } else {
+                errors + 1
+            };
             // A single error is usual when a broker restarts.
             if errors == 2 {
                 tracing::warn!(mirror = self.shared.name, broker = %self.leader, %error, "cannot fetch from the source; retrying");
@@ -190,7 +197,8 @@ impl Lane {
     /// Sets a problem of all partitions.
     fn report(&self, problem: &str) {
         for partition in self.partitions.values() {
-            partition.route.led.progress.lock().problem = Some(Problem::Transient(problem.to_owned()));
+            partition.route.led.progress.lock().problem =
+                Some(Problem::Transient(problem.to_owned()));
         }
     }
 
@@ -202,15 +210,25 @@ impl Lane {
                 self.follow_assignment();
             }
             let now = Instant::now();
-            let due: Vec<_> = self.waiting.extract_if(.., |_, at| *at <= now).map(|(key, _)| key).collect();
-            let (held, unchecked): (Vec<_>, Vec<_>) =
-                due.into_iter().partition(|key| self.partitions[key].cursor.is_some());
-            held.into_iter().for_each(|key| self.settle(key, Ok(()), now));
+            let due: Vec<_> = self
+                .waiting
+                .extract_if(.., |_, at| *at <= now)
+                .map(|(key, _)| key)
+                .collect();
+            let (held, unchecked): (Vec<_>, Vec<_>) = due
+                .into_iter()
+                .partition(|key| self.partitions[key].cursor.is_some());
+            held.into_iter()
+                .for_each(|key| self.settle(key, Ok(()), now));
             if !unchecked.is_empty() {
                 self.compare(&connection, &unchecked).await?;
                 self.probe(&unchecked).await?;
             }
-            let next = self.waiting.values().copied().fold(Instant::now() + WAIT_MAX, Instant::min);
+            let next = self
+                .waiting
+                .values()
+                .copied()
+                .fold(Instant::now() + WAIT_MAX, Instant::min);
             if !self.session.is_empty() {
                 self.fetch(&connection, next).await?;
             } else if timeout_at(next, self.assignment.changed()).await.is_ok() {
@@ -222,7 +240,9 @@ impl Lane {
 
     fn follow_assignment(&mut self) {
         let assignment = self.assignment.borrow_and_update().clone();
-        for (key, _) in self.partitions.extract_if(.., |key, partition| assignment.get(key) != Some(&partition.route)) {
+        for (key, _) in self.partitions.extract_if(.., |key, partition| {
+            assignment.get(key) != Some(&partition.route)
+        }) {
             self.waiting.remove(&key);
             self.session.set_position(key, None);
         }
@@ -230,12 +250,15 @@ impl Lane {
         self.session.reset();
         (self.by_name, self.by_source_id) = Default::default();
         for (key, route) in assignment {
-            self.by_name.insert(route.led.partition.topic_partition().topic.clone(), key.0);
+            self.by_name
+                .insert(route.led.partition.topic_partition().topic.clone(), key.0);
             self.by_source_id.insert(route.source_topic_id, key.0);
             self.partitions.entry(key).or_insert_with(|| {
                 self.waiting.insert(key, Instant::now());
-                let (source_epoch, fetch_size) =
-                    (route.source_epoch, FetchSize::new(self.source.config().fetch_max_bytes));
+                let (source_epoch, fetch_size) = (
+                    route.source_epoch,
+                    FetchSize::new(self.source.config().fetch_max_bytes),
+                );
                 LanePartition {
                     source_epoch,
                     route,
@@ -251,12 +274,17 @@ impl Lane {
 
     /// Decides after a step of a partition whether it is in the next fetch. Those with the same `now` retry together.
     fn settle(&mut self, key: PartitionKey, step: Result<(), CopyError>, now: Instant) {
-        let Some(partition) = self.partitions.get_mut(&key) else { return };
-        let offset = step.and_then(|()| partition.fetch_offset()).unwrap_or_else(|error| {
-            self.waiting.insert(key, now + BACKOFF.pause_after(partition.errors));
-            partition.on_error(&self.shared, error);
-            None
-        });
+        let Some(partition) = self.partitions.get_mut(&key) else {
+            return;
+        };
+        let offset = step
+            .and_then(|()| partition.fetch_offset())
+            .unwrap_or_else(|error| {
+                self.waiting
+                    .insert(key, now + BACKOFF.pause_after(partition.errors));
+                partition.on_error(&self.shared, error);
+                None
+            });
         if offset.is_none() {
             self.waiting.entry(key).or_insert(now + HOLD_INTERVAL);
         }
@@ -266,14 +294,27 @@ impl Lane {
             (None, Some(_)) if self.has_departures => self.session.reset(),
             _ => {}
         }
-        self.session
-            .set_position(key, offset.map(|offset| (partition.source_epoch, offset, partition.fetch_size.bytes())));
+        self.session.set_position(
+            key,
+            offset.map(|offset| (partition.source_epoch, offset, partition.fetch_size.bytes())),
+        );
     }
 
     /// The name and the source's id of the topic with this id here.
     fn at_source(&self, id: Uuid) -> (String, Uuid) {
-        let first = self.partitions.range((TopicId(id), PartitionIndex(0))..).next().map(|(_, first)| &first.route);
-        first.map(|it| (it.led.partition.topic_partition().topic.to_string(), it.source_topic_id.0)).unwrap_or_default()
+        let first = self
+            .partitions
+            .range((TopicId(id), PartitionIndex(0))..)
+            .next()
+            .map(|(_, first)| &first.route);
+        first
+            .map(|it| {
+                (
+                    it.led.partition.topic_partition().topic.to_string(),
+                    it.source_topic_id.0,
+                )
+            })
+            .unwrap_or_default()
     }
 
     fn has_topic_ids(&self) -> bool {
@@ -281,26 +322,34 @@ impl Lane {
     }
 
     fn fetch_version_max(&self) -> i16 {
-        if self.has_topic_ids() { i16::MAX } else { FETCH_BY_NAME_MAX }
+        if self.has_topic_ids() {
+            i16::MAX
+        } else {
+            FETCH_BY_NAME_MAX
+        }
     }
 
     fn fetch_request(&mut self, until: Instant) -> FetchRequest {
         let (config, shared) = (self.source.config(), &self.shared);
-        let lanes = shared.lane_count.load(Ordering::Relaxed) * shared.image.load().mirrors().all().count().max(1);
+        let lanes = shared.lane_count.load(Ordering::Relaxed)
+            * shared.image.load().mirrors().all().count().max(1);
         let rate = usize::try_from(config.throttled_rate).unwrap_or(usize::MAX);
         let share_bytes = shared.fetches_bytes.unwrap_or(FETCHES_BYTES).min(rate) / lanes;
         let mut request = FetchRequest {
             max_wait_ms: i32::try_from((until - Instant::now()).as_millis()).unwrap_or(0),
             min_bytes: 1,
-            max_bytes: i32::try_from(share_bytes.max(1)).unwrap_or(i32::MAX).min(config.fetch_max_bytes),
+            max_bytes: i32::try_from(share_bytes.max(1))
+                .unwrap_or(i32::MAX)
+                .min(config.fetch_max_bytes),
             ..FetchRequest::default()
         };
-        self.session.fill(&mut request, |(epoch, offset, size_bytes)| FetchPartition {
-            current_leader_epoch: epoch.0,
-            fetch_offset: offset.0,
-            partition_max_bytes: size_bytes,
-            ..FetchPartition::default()
-        });
+        self.session
+            .fill(&mut request, |(epoch, offset, size_bytes)| FetchPartition {
+                current_leader_epoch: epoch.0,
+                fetch_offset: offset.0,
+                partition_max_bytes: size_bytes,
+                ..FetchPartition::default()
+            });
         // A source that has no room for a session would always fill its response with the same partitions.
         let topics = request.topics.len().max(1);
         request.topics.rotate_left(self.fetches % topics);
@@ -316,38 +365,55 @@ impl Lane {
     }
 
     /// Fetches once. The source may hold the request `until` then.
-    async fn fetch(&mut self, connection: &SourceConnection, until: Instant) -> Result<(), SourceError> {
+    async fn fetch(
+        &mut self,
+        connection: &SourceConnection,
+        until: Instant,
+    ) -> Result<(), SourceError> {
         if let Some(at) = self.shared.rate.blocked_until() {
             sleep_until(at).await;
         }
         let has_ids = self.has_topic_ids();
         let (request, sent_at) = (self.fetch_request(until), Instant::now());
-        let response = connection.request_at_most(self.fetch_version_max(), &request).await?;
+        let response = connection
+            .request_at_most(self.fetch_version_max(), &request)
+            .await?;
         (self.fetches, self.has_departures) = (self.fetches + 1, false);
         // Otherwise, a partition that the response leaves out has not changed.
-        let is_refused =
-            !self.session.on_response(&response) || (response.throttle_time_ms > 0 && response.responses.is_empty());
+        let is_refused = !self.session.on_response(&response)
+            || (response.throttle_time_ms > 0 && response.responses.is_empty());
         let (now, mut size_bytes, mut has_moved) = (Instant::now(), 0, false);
         for topic in response.responses {
-            let id = self
-                .by_name
-                .get(topic.topic.as_str())
-                .or_else(|| self.by_source_id.get(&TopicId(topic.topic_id)).filter(|_| has_ids));
+            let id = self.by_name.get(topic.topic.as_str()).or_else(|| {
+                self.by_source_id
+                    .get(&TopicId(topic.topic_id))
+                    .filter(|_| has_ids)
+            });
             let Some(&id) = id else { continue };
             for answer in topic.partitions {
                 size_bytes += answer.records.as_ref().map_or(0, |records| records.len());
                 let key = (id, PartitionIndex(answer.partition_index));
-                if let Some((before, partition)) = self.session.position(key).zip(self.partitions.get_mut(&key)) {
+                if let Some((before, partition)) = self
+                    .session
+                    .position(key)
+                    .zip(self.partitions.get_mut(&key))
+                {
                     let step = partition.take(&self.shared, answer, sent_at).await;
                     self.settle(key, step, now);
-                    has_moved |= self.session.position(key).is_some_and(|after| after.1 > before.1);
+                    has_moved |= self
+                        .session
+                        .position(key)
+                        .is_some_and(|after| after.1 > before.1);
                 }
             }
         }
         self.shared.rate.record(size_bytes);
         if !is_refused && now - self.swept_at >= SWEEP_INTERVAL {
             self.swept_at = now;
-            self.sweep(sent_at, size_bytes < request.max_bytes.unsigned_abs() as usize / 2);
+            self.sweep(
+                sent_at,
+                size_bytes < request.max_bytes.unsigned_abs() as usize / 2,
+            );
         }
         if response.throttle_time_ms > 0 && now - self.swept_at >= THROTTLED_MAX {
             self.report("The source throttles the mirror. Raise consumer_byte_rate for its user or client id.");
@@ -362,12 +428,27 @@ impl Lane {
     fn sweep(&mut self, sent_at: Instant, had_room: bool) {
         for (key, partition) in &mut self.partitions {
             partition.confirm(sent_at);
-            let Some(Cursor { end, source_offsets: Some(source), .. }) = &partition.cursor else { continue };
+            let Some(Cursor {
+                end,
+                source_offsets: Some(source),
+                ..
+            }) = &partition.cursor
+            else {
+                continue;
+            };
             partition.route.led.follow_start(&self.shared, source.start);
-            let before = std::mem::replace(&mut partition.behind_at, (*end < source.end).then_some(*end));
-            if let Some((epoch, offset, _)) = self.session.position(*key).filter(|_| had_room && before == Some(*end)) {
+            let before = std::mem::replace(
+                &mut partition.behind_at,
+                (*end < source.end).then_some(*end),
+            );
+            if let Some((epoch, offset, _)) = self
+                .session
+                .position(*key)
+                .filter(|_| had_room && before == Some(*end))
+            {
                 partition.fetch_size.on_starved(Instant::now());
-                self.session.set_position(*key, Some((epoch, offset, partition.fetch_size.bytes())));
+                self.session
+                    .set_position(*key, Some((epoch, offset, partition.fetch_size.bytes())));
             }
         }
     }
@@ -375,9 +456,18 @@ impl Lane {
 
 impl LanePartition {
     fn on_error(&mut self, shared: &Shared, mut error: CopyError) {
-        let Route { led, source_epoch, source_topic_id } = &self.route;
-        let is_corrupt = matches!(error, CopyError::Refused(code) if code == ErrorCode::CorruptMessage.code());
-        if let Some(cursor) = self.cursor.as_ref().filter(|_| is_corrupt && self.errors >= CORRUPT_ATTEMPTS) {
+        let Route {
+            led,
+            source_epoch,
+            source_topic_id,
+        } = &self.route;
+        let is_corrupt =
+            matches!(error, CopyError::Refused(code) if code == ErrorCode::CorruptMessage.code());
+        if let Some(cursor) = self
+            .cursor
+            .as_ref()
+            .filter(|_| is_corrupt && self.errors >= CORRUPT_ATTEMPTS)
+        {
             error = CopyError::Failed(Failure::unreadable(cursor.end, "cannot read its records"));
         }
         (self.cursor, self.errors) = (None, self.errors.saturating_add(1));
@@ -385,12 +475,21 @@ impl LanePartition {
         let problem = match error {
             CopyError::Refused(code) => {
                 // The metadata of Kafka 2.3 has an earlier epoch for as long as a partition is moved (KAFKA-9212).
-                let is_behind = code == ErrorCode::FencedLeaderEpoch.code() && source_topic_id.0.is_zero();
-                self.source_epoch.0 = if is_behind { self.source_epoch.0.saturating_add(1) } else { source_epoch.0 };
+                let is_behind =
+                    code == ErrorCode::FencedLeaderEpoch.code() && source_topic_id.0.is_zero();
+                self.source_epoch.0 = if is_behind {
+                    self.source_epoch.0.saturating_add(1)
+                } else {
+                    source_epoch.0
+                };
                 Problem::answered(code)
             }
             CopyError::Transient(text) => Problem::Transient(text),
-            CopyError::Failed(Failure { cause, recovery_offset, message }) => {
+            CopyError::Failed(Failure {
+                cause,
+                recovery_offset,
+                message,
+            }) => {
                 let (cause, is_damaged) = cause.to_stored();
                 let failed = FailedPartition {
                     topic_id: led.partition.topic_id().0,

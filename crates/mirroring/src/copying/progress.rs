@@ -70,7 +70,10 @@ pub(super) struct Progress {
 impl Progress {
     /// A new epoch may begin with another log, so it inherits only the source's end.
     pub(super) fn after(source_end: Option<Offset>) -> Self {
-        Self { source_end, ..Self::default() }
+        Self {
+            source_end,
+            ..Self::default()
+        }
     }
 
     pub(super) fn source_end(&self) -> Option<Offset> {
@@ -88,7 +91,8 @@ impl Progress {
 
     /// Notes that the log ends at `end` after a fetch that was sent at `sent_at`.
     pub(super) fn confirm(&mut self, end: Offset, source_end: Offset, sent_at: Instant) {
-        (self.source_end, self.confirmed_at, self.problem) = (Some(source_end), Some(sent_at), None);
+        (self.source_end, self.confirmed_at, self.problem) =
+            (Some(source_end), Some(sent_at), None);
         if end >= source_end {
             (self.complete_at, self.target) = (Some(sent_at), None);
             return;
@@ -115,18 +119,31 @@ impl Progress {
     ) -> Option<Offset> {
         let (pending, since) = *self.pending_start.get_or_insert((start, now));
         let is_due = offsets_read_at > Some(since) || now - since >= START_DELAY_MAX;
-        self.pending_start.take_if(|_| is_due).map(|_| pending.min(start))
+        self.pending_start
+            .take_if(|_| is_due)
+            .map(|_| pending.min(start))
     }
 
     pub(super) fn status(&self, end: Offset, now: Instant) -> PartitionStatus {
-        let age = self.complete_at.or(self.target.map(|(_, at)| at)).map(|at| now - at);
+        let age = self
+            .complete_at
+            .or(self.target.map(|(_, at)| at))
+            .map(|at| now - at);
         PartitionStatus {
             source_end: self.source_end,
-            lag: age.map(|age| if Some(end) >= self.source_end && age < SILENCE_MAX { Duration::ZERO } else { age }),
+            lag: age.map(|age| {
+                if Some(end) >= self.source_end && age < SILENCE_MAX {
+                    Duration::ZERO
+                } else {
+                    age
+                }
+            }),
             confirmed_at: self.confirmed_at,
             problem: self.problem.clone().map(|problem| match problem {
                 Problem::Transient(text) => text,
-                Problem::TopicDeleted => "The source has deleted this topic, or created it anew.".to_owned(),
+                Problem::TopicDeleted => {
+                    "The source has deleted this topic, or created it anew.".to_owned()
+                }
             }),
             is_topic_deleted: self.problem == Some(Problem::TopicDeleted),
         }
@@ -144,12 +161,25 @@ mod tests {
         let (mut progress, start) = (Progress::default(), Instant::now());
         assert_eq!(progress.status(Offset(0), start).lag, None);
         progress.confirm(Offset(0), Offset(0), start);
-        assert_eq!(progress.status(Offset(0), start + SECOND).lag, Some(Duration::ZERO));
-        assert_eq!(progress.status(Offset(0), start + 9 * SECOND).lag, Some(9 * SECOND));
+        assert_eq!(
+            progress.status(Offset(0), start + SECOND).lag,
+            Some(Duration::ZERO)
+        );
+        assert_eq!(
+            progress.status(Offset(0), start + 9 * SECOND).lag,
+            Some(9 * SECOND)
+        );
         for second in 1..=100_u32 {
-            progress.confirm(Offset(second.into()), Offset(i64::from(second) + 5), start + second * SECOND);
+            progress.confirm(
+                Offset(second.into()),
+                Offset(i64::from(second) + 5),
+                start + second * SECOND,
+            );
         }
-        let lag = progress.status(Offset(100), start + 100 * SECOND).lag.unwrap();
+        let lag = progress
+            .status(Offset(100), start + 100 * SECOND)
+            .lag
+            .unwrap();
         assert!((5 * SECOND..=10 * SECOND).contains(&lag), "{lag:?}");
     }
 
@@ -160,6 +190,9 @@ mod tests {
         let (read_at, now) = (Some(now + SECOND), now + 2 * SECOND);
         assert_eq!(progress.due_start(Offset(9), read_at, now), Some(Offset(5)));
         assert_eq!(progress.due_start(Offset(9), read_at, now), None);
-        assert_eq!(progress.due_start(Offset(9), read_at, now + START_DELAY_MAX), Some(Offset(9)));
+        assert_eq!(
+            progress.due_start(Offset(9), read_at, now + START_DELAY_MAX),
+            Some(Offset(9))
+        );
     }
 }

@@ -43,14 +43,27 @@ impl MirrorManager {
                 is_coordinator: !mirror.tasks.is_empty(),
                 settings_problem: mirror.source.as_ref().err().map(ToString::to_string),
             });
-            response.mirrors.push(describe_mirror(image, definition, view.as_ref()));
+            response
+                .mirrors
+                .push(describe_mirror(image, definition, view.as_ref()));
             views.extend(view.map(|view| (&definition.name, view)));
         }
-        for (id, mirrored) in mirrors.topics().filter(|(_, topic)| is_wanted(&topic.mirror_name)) {
-            let (Some(topic), view) = (image.topic_by_id(id), views.get(&mirrored.mirror_name)) else { continue };
-            let counting = view.filter(|view| view.is_coordinator && mirrored.state == MirrorState::Stopped);
-            let uncopied = counting.and_then(|view| view.local.status.lock().uncopied_records.get(&id).copied());
-            let indexes = topic.partitions().map(|(index, _)| index).take_while(|_| include_partitions);
+        for (id, mirrored) in mirrors
+            .topics()
+            .filter(|(_, topic)| is_wanted(&topic.mirror_name))
+        {
+            let (Some(topic), view) = (image.topic_by_id(id), views.get(&mirrored.mirror_name))
+            else {
+                continue;
+            };
+            let counting =
+                view.filter(|view| view.is_coordinator && mirrored.state == MirrorState::Stopped);
+            let uncopied = counting
+                .and_then(|view| view.local.status.lock().uncopied_records.get(&id).copied());
+            let indexes = topic
+                .partitions()
+                .map(|(index, _)| index)
+                .take_while(|_| include_partitions);
             response.topics.push(DescribedTopic {
                 name: topic.name.to_string(),
                 topic_id: id.0,
@@ -65,10 +78,14 @@ impl MirrorManager {
                 partition_count: i32::try_from(topic.partition_count()).unwrap_or(i32::MAX),
                 mirrored_end_sum: mirrored.mirrored_end_sum,
                 uncopied_records: uncopied.unwrap_or(-1),
-                partitions: indexes.filter_map(|index| self.describe_partition(image, topic, index, view)).collect(),
+                partitions: indexes
+                    .filter_map(|index| self.describe_partition(image, topic, index, view))
+                    .collect(),
             });
         }
-        let read_only = mirrors.read_only_topics().filter_map(|id| image.topic_by_id(id));
+        let read_only = mirrors
+            .read_only_topics()
+            .filter_map(|id| image.topic_by_id(id));
         response.read_only_topics = read_only.map(|topic| topic.name.to_string()).collect();
         response
     }
@@ -80,14 +97,20 @@ impl MirrorManager {
         index: PartitionIndex,
         view: Option<&MirrorView>,
     ) -> Option<DescribedPartition> {
-        let mut described = DescribedPartition { partition_index: index.0, ..Default::default() };
+        let mut described = DescribedPartition {
+            partition_index: index.0,
+            ..Default::default()
+        };
         if let Some(progress) = self.broker.progress((topic.id, index)) {
             described.leader_epoch = progress.leader_epoch.0;
             described.mirrored_end = progress.mirrored_end.0;
             described.open_transactions = progress.has_open_transaction.into();
-            described.aborted_transactions = i32::try_from(progress.aborted_transactions).unwrap_or(i32::MAX);
+            described.aborted_transactions =
+                i32::try_from(progress.aborted_transactions).unwrap_or(i32::MAX);
             described.problem = view.and_then(|view| view.settings_problem.clone());
-            if let Some(status) = view.and_then(|view| view.local.partition_status((topic.id, index))) {
+            if let Some(status) =
+                view.and_then(|view| view.local.partition_status((topic.id, index)))
+            {
                 described.source_end = status.source_end.map_or(-1, |end| end.0);
                 described.lag_ms = status.lag.map_or(-1, milliseconds);
                 described.contact_age_ms = age_ms(status.confirmed_at);
@@ -104,28 +127,54 @@ impl MirrorManager {
             described.failure_cause = failure.cause.code();
             described.recovery_offset = failure.recovery_offset.0;
             described.problem = Some(failure.message.clone());
-            let config =
-                TopicConfig::resolve(&self.broker.effective.load().topic_defaults, &image.topic_overrides(&topic.name));
+            let config = TopicConfig::resolve(
+                &self.broker.effective.load().topic_defaults,
+                &image.topic_overrides(&topic.name),
+            );
             let has_own_retention = image.mirrors().topic(topic.id)?.has_own_retention;
-            described.keeps_records = failure.cause.keeps_records(has_own_retention, config.cleanup_policy.compact);
+            described.keeps_records = failure
+                .cause
+                .keeps_records(has_own_retention, config.cleanup_policy.compact);
         }
         (described.leader_epoch >= 0 || described.failure_cause != 0).then_some(described)
     }
 }
 
-fn describe_mirror(image: &Image, definition: &MirrorImage, view: Option<&MirrorView>) -> DescribedMirror {
-    let MirrorImage { name, state, source_cluster_id, configs } = definition.clone();
+fn describe_mirror(
+    image: &Image,
+    definition: &MirrorImage,
+    view: Option<&MirrorView>,
+) -> DescribedMirror {
+    let MirrorImage {
+        name,
+        state,
+        source_cluster_id,
+        configs,
+    } = definition.clone();
     let mut described = DescribedMirror {
-        moved_topics: image.mirrors().moved_topics(&name).map(str::to_owned).collect(),
+        moved_topics: image
+            .mirrors()
+            .moved_topics(&name)
+            .map(str::to_owned)
+            .collect(),
         name,
         state: state.code(),
         source_cluster_id,
         coordinator_id: image.mirror_coordinator().map_or(-1, |id| id.0),
-        configs: configs.into_iter().map(|(name, value)| DescribedConfig { name, value: Some(value) }).collect(),
+        configs: configs
+            .into_iter()
+            .map(|(name, value)| DescribedConfig {
+                name,
+                value: Some(value),
+            })
+            .collect(),
         ..Default::default()
     };
     if let Some(view) = view.filter(|view| view.is_coordinator) {
-        view.local.status.lock().describe(&mut described, view.local.is_copying(image));
+        view.local
+            .status
+            .lock()
+            .describe(&mut described, view.local.is_copying(image));
         described.source_problem = view.settings_problem.clone().or(described.source_problem);
     }
     described

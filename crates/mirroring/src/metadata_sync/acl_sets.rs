@@ -22,20 +22,35 @@ pub(super) struct Names<'a> {
 
 impl<'a> Names<'a> {
     pub(super) fn one(name: &'a str) -> Self {
-        Self { start: name, is_prefix: false }
+        Self {
+            start: name,
+            is_prefix: false,
+        }
     }
 
     pub(super) fn of(acl: &'a Acl) -> Self {
         match acl.pattern {
-            PatternType::Literal if acl.name == ANY => Self { start: "", is_prefix: true },
-            pattern => Self { start: &acl.name, is_prefix: pattern == PatternType::Prefixed },
+            PatternType::Literal if acl.name == ANY => Self {
+                start: "",
+                is_prefix: true,
+            },
+            pattern => Self {
+                start: &acl.name,
+                is_prefix: pattern == PatternType::Prefixed,
+            },
         }
     }
 
     /// The members of a set that lie within these names.
     pub(super) fn select(self, set: &BTreeSet<Self>) -> impl Iterator<Item = Self> {
         let from_here = set.range(Self::one(self.start)..).copied();
-        from_here.take_while(move |it| if self.is_prefix { it.start.starts_with(self.start) } else { *it == self })
+        from_here.take_while(move |it| {
+            if self.is_prefix {
+                it.start.starts_with(self.start)
+            } else {
+                *it == self
+            }
+        })
     }
 
     pub(super) fn includes_any(self, set: &BTreeSet<Self>) -> bool {
@@ -44,13 +59,26 @@ impl<'a> Names<'a> {
 
     pub(super) fn has_prefix_in(self, set: &BTreeSet<Self>) -> bool {
         let mut prefixes = (0..=self.start.len()).filter_map(|end| self.start.get(..end));
-        prefixes.any(|start| set.contains(&Self { start, is_prefix: true }))
+        prefixes.any(|start| {
+            set.contains(&Self {
+                start,
+                is_prefix: true,
+            })
+        })
     }
 
     /// An ACL like the given one, for these names only. They are not all names.
     pub(super) fn narrow(self, acl: &Acl) -> Acl {
-        let pattern = if self.is_prefix { PatternType::Prefixed } else { PatternType::Literal };
-        Acl { pattern, name: self.start.to_owned(), ..acl.clone() }
+        let pattern = if self.is_prefix {
+            PatternType::Prefixed
+        } else {
+            PatternType::Literal
+        };
+        Acl {
+            pattern,
+            name: self.start.to_owned(),
+            ..acl.clone()
+        }
     }
 }
 
@@ -64,13 +92,18 @@ pub(super) struct Volume {
 impl Volume {
     pub(super) fn with(self, acl: &Acl) -> Self {
         let text_bytes = self.text_bytes + acl.name.len() + acl.principal.len() + acl.host.len();
-        Self { count: self.count + 1, text_bytes }
+        Self {
+            count: self.count + 1,
+            text_bytes,
+        }
     }
 
     /// Checks it against a multiple of what a mirror may copy.
     pub(super) fn check(self, factor: usize) -> Result<(), SyncError> {
         if self.count > factor * COPIES_MAX || self.text_bytes > factor * TEXT_BYTES_MAX {
-            return Err(SyncError::TooManyAcls { text_bytes_max: TEXT_BYTES_MAX });
+            return Err(SyncError::TooManyAcls {
+                text_bytes_max: TEXT_BYTES_MAX,
+            });
         }
         Ok(())
     }
@@ -92,7 +125,14 @@ impl<'a> WantedAcls<'a> {
     pub(super) fn new(copied: &'a BTreeSet<Acl>) -> Self {
         let stored = copied.iter().fold(Volume::default(), Volume::with);
         let (acls, adopted, omitted, offered) = Default::default();
-        Self { acls, adopted, omitted, copied, stored, offered }
+        Self {
+            acls,
+            adopted,
+            omitted,
+            copied,
+            stored,
+            offered,
+        }
     }
 
     pub(super) fn insert(&mut self, acl: Acl) -> Result<(), SyncError> {
@@ -100,8 +140,17 @@ impl<'a> WantedAcls<'a> {
         self.offered.check(EFFORT_FACTOR)?;
         if !self.copied.contains(&acl) && !self.acls.contains(&acl) {
             // Grants must not take the room of denials.
-            let (stored, factor) = (self.stored.with(&acl), if acl.permission == Permission::Deny { 2 } else { 1 });
-            if stored.check(factor).is_err() || MirrorCopy::Acl(acl.clone()).key().len() > MirrorCopy::KEY_LENGTH_MAX {
+            let (stored, factor) = (
+                self.stored.with(&acl),
+                if acl.permission == Permission::Deny {
+                    2
+                } else {
+                    1
+                },
+            );
+            if stored.check(factor).is_err()
+                || MirrorCopy::Acl(acl.clone()).key().len() > MirrorCopy::KEY_LENGTH_MAX
+            {
                 self.omitted.insert(acl.permission);
                 return Ok(());
             }

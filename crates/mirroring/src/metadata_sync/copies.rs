@@ -17,12 +17,16 @@ pub(super) const MUTUAL: &str = "the source mirrors this cluster, too. Set it in
 pub(super) const REMOVED: &str = "it has been removed here";
 
 impl Round<'_> {
-    pub(super) fn quota_changes(&mut self, described: Result<Vec<EntryData>, SyncError>) -> Vec<ChangedCopy> {
+    pub(super) fn quota_changes(
+        &mut self,
+        described: Result<Vec<EntryData>, SyncError>,
+    ) -> Vec<ChangedCopy> {
         let mut wanted = match described.and_then(quota_values) {
             Ok(wanted) => wanted,
             Err(reason) => {
-                let message =
-                    format!("Quotas are not copied: {reason}. To do without, set mirror.quotas.enable=false.");
+                let message = format!(
+                    "Quotas are not copied: {reason}. To do without, set mirror.quotas.enable=false."
+                );
                 self.findings.add(Warning, message);
                 return Vec::new();
             }
@@ -41,13 +45,20 @@ impl Round<'_> {
             !is_held_back
         });
         let is_quota = |copy: &MirrorCopy| matches!(copy, MirrorCopy::Quota(..));
-        let kept = self.copies_of_moved_clients(|copy| is_quota(copy) && !wanted.contains_key(copy));
+        let kept =
+            self.copies_of_moved_clients(|copy| is_quota(copy) && !wanted.contains_key(copy));
         self.differences(wanted, |copy| is_quota(copy) && !kept.contains(copy))
     }
 
-    pub(super) fn group_config_changes(&mut self, described: Result<GroupConfigs, SyncError>) -> Vec<ChangedCopy> {
+    pub(super) fn group_config_changes(
+        &mut self,
+        described: Result<GroupConfigs, SyncError>,
+    ) -> Vec<ChangedCopy> {
         let described = described.unwrap_or_else(|reason| {
-            self.findings.add(Warning, format!("The settings of groups cannot be read: {reason}."));
+            self.findings.add(
+                Warning,
+                format!("The settings of groups cannot be read: {reason}."),
+            );
             GroupConfigs::new()
         });
         let (mut wanted, mut known) = (BTreeMap::new(), BTreeSet::new());
@@ -55,32 +66,53 @@ impl Round<'_> {
             match configs {
                 Ok(configs) => {
                     wanted.extend(
-                        configs.into_iter().map(|(name, it)| (MirrorCopy::GroupConfig(group.clone(), name), it)),
+                        configs
+                            .into_iter()
+                            .map(|(name, it)| (MirrorCopy::GroupConfig(group.clone(), name), it)),
                     );
                     known.insert(group);
                 }
                 Err(reason) => {
-                    let message = format!("The settings of the group {group} cannot be read: {reason}.");
-                    self.findings.insert(Finding { severity: Warning, topic: None, group: Some(group), message });
+                    let message =
+                        format!("The settings of the group {group} cannot be read: {reason}.");
+                    self.findings.insert(Finding {
+                        severity: Warning,
+                        topic: None,
+                        group: Some(group),
+                        message,
+                    });
                 }
             }
         }
         let was_read = |copy: &MirrorCopy| copy.group().is_some_and(|group| known.contains(group));
-        let kept = self.copies_of_moved_clients(|copy| was_read(copy) && !wanted.contains_key(copy));
+        let kept =
+            self.copies_of_moved_clients(|copy| was_read(copy) && !wanted.contains_key(copy));
         self.differences(wanted, |copy| was_read(copy) && !kept.contains(copy))
     }
 
     /// The copies that stay although they are gone at the source. Once a topic has stopped, any client may have moved
     /// here, and needs its quotas and the settings of its group when the source is tidied up.
-    fn copies_of_moved_clients(&mut self, is_gone: impl Fn(&MirrorCopy) -> bool) -> BTreeSet<MirrorCopy> {
+    fn copies_of_moved_clients(
+        &mut self,
+        is_gone: impl Fn(&MirrorCopy) -> bool,
+    ) -> BTreeSet<MirrorCopy> {
         let (image, name) = (self.target.image, self.target.name);
         let has_stopped = image.mirrors().may_have_moved_groups(name);
-        let kept: BTreeSet<_> =
-            self.copies().filter(|copy| has_stopped && is_gone(copy) && copy.value_in(image).is_some()).collect();
+        let kept: BTreeSet<_> = self
+            .copies()
+            .filter(|copy| has_stopped && is_gone(copy) && copy.value_in(image).is_some())
+            .collect();
         for copy in &kept {
-            let message = format!("The {copy} stays until you remove it here, because its clients may have moved.");
+            let message = format!(
+                "The {copy} stays until you remove it here, because its clients may have moved."
+            );
             let group = copy.group().map(str::to_owned);
-            self.findings.insert(Finding { severity: Warning, topic: None, group, message });
+            self.findings.insert(Finding {
+                severity: Warning,
+                topic: None,
+                group,
+                message,
+            });
         }
         kept
     }
@@ -91,21 +123,33 @@ impl Round<'_> {
         wanted: BTreeMap<MirrorCopy, String>,
         was_read: impl Fn(&MirrorCopy) -> bool,
     ) -> Vec<ChangedCopy> {
-        let gone = self.copies().filter(|copy| was_read(copy) && !wanted.contains_key(copy));
-        let mut changes: Vec<_> = gone.map(|copy| ChangedCopy { key: copy.key(), value: None }).collect();
+        let gone = self
+            .copies()
+            .filter(|copy| was_read(copy) && !wanted.contains_key(copy));
+        let mut changes: Vec<_> = gone
+            .map(|copy| ChangedCopy {
+                key: copy.key(),
+                value: None,
+            })
+            .collect();
         let image = self.target.image;
         for (copy, value) in wanted {
             let (key, present) = (copy.key(), copy.value_in(image));
             let is_copied = image.mirrors().has_copied(self.target.name, &key);
             match present {
                 Some(present) if present == value => {}
-                Some(_) if !is_copied => self.report_left_out(&copy, "it has been set to another value here"),
+                Some(_) if !is_copied => {
+                    self.report_left_out(&copy, "it has been set to another value here")
+                }
                 None if self.was_copied(&copy) => self.report_left_out(&copy, REMOVED),
                 _ if self.is_mutual && !is_copied => self.report_left_out(&copy, MUTUAL),
                 _ if key.len() > MirrorCopy::KEY_LENGTH_MAX || value.len() > VALUE_BYTES_MAX => {
                     self.report_left_out(&copy, "it is too long");
                 }
-                _ => changes.push(ChangedCopy { key, value: Some(value) }),
+                _ => changes.push(ChangedCopy {
+                    key,
+                    value: Some(value),
+                }),
             }
         }
         changes
@@ -129,14 +173,24 @@ fn quota_values(entries: Vec<EntryData>) -> Result<BTreeMap<MirrorCopy, String>,
     const LIMITS_MAX: usize = 16;
     let mut values = BTreeMap::new();
     for entry in entries {
-        if entry.entity.len() > PARTS_MAX || entry.values.len() > LIMITS_MAX || values.len() > COPIES_MAX {
+        if entry.entity.len() > PARTS_MAX
+            || entry.values.len() > LIMITS_MAX
+            || values.len() > COPIES_MAX
+        {
             return Err(SyncError::TooManyQuotas);
         }
-        let mut entity: QuotaEntity = entry.entity.into_iter().map(|it| (it.entity_type, it.entity_name)).collect();
+        let mut entity: QuotaEntity = entry
+            .entity
+            .into_iter()
+            .map(|it| (it.entity_type, it.entity_name))
+            .collect();
         entity.sort_unstable();
-        values.extend(
-            entry.values.into_iter().map(|it| (MirrorCopy::Quota(entity.clone(), it.key), it.value.to_string())),
-        );
+        values.extend(entry.values.into_iter().map(|it| {
+            (
+                MirrorCopy::Quota(entity.clone(), it.key),
+                it.value.to_string(),
+            )
+        }));
     }
     Ok(values)
 }

@@ -14,7 +14,10 @@ pub(crate) enum SyncError {
     #[error(transparent)]
     Destination(#[from] DestinationError),
     #[error("the mirror's user lacks {operation} on the {resource} at the source")]
-    Denied { operation: &'static str, resource: &'static str },
+    Denied {
+        operation: &'static str,
+        resource: &'static str,
+    },
     #[error("the source leaves them out")]
     Omitted,
     #[error("the source lists none")]
@@ -42,7 +45,10 @@ impl SyncError {
             Some(ErrorCode::GroupAuthorizationFailed) => "group",
             _ => return Ok(SourceError::check(code)?),
         };
-        Err(Self::Denied { operation, resource })
+        Err(Self::Denied {
+            operation,
+            resource,
+        })
     }
 
     /// The sentence for a whole round that has failed.
@@ -54,7 +60,9 @@ impl SyncError {
 /// Why a topic cannot follow the source.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum TopicObstacle {
-    #[error("this cluster has another topic of that name. Delete that, or add the name to topics.exclude")]
+    #[error(
+        "this cluster has another topic of that name. Delete that, or add the name to topics.exclude"
+    )]
     NameTaken,
     #[error("it belongs to the mirror {0} here. Add it to topics.exclude")]
     OtherMirror(String),

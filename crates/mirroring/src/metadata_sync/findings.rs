@@ -28,26 +28,52 @@ pub(super) struct Findings {
 
 impl Findings {
     pub(super) fn add(&mut self, severity: MirrorSeverity, message: impl Into<String>) {
-        self.insert(Finding { severity, topic: None, group: None, message: message.into() });
+        self.insert(Finding {
+            severity,
+            topic: None,
+            group: None,
+            message: message.into(),
+        });
     }
 
     pub(super) fn add_for_topic(&mut self, severity: MirrorSeverity, topic: &str, message: String) {
-        self.insert(Finding { severity, topic: Some(topic.to_owned()), group: None, message });
+        self.insert(Finding {
+            severity,
+            topic: Some(topic.to_owned()),
+            group: None,
+            message,
+        });
     }
 
     pub(super) fn insert(&mut self, finding: Finding) {
         // Messages quote the source.
         let characters = finding.message.chars().take(MESSAGE_CHARACTERS_MAX);
-        let message = characters.map(|it| if it.is_control() { ' ' } else { it }).collect();
-        self.kept.insert((Reverse(finding.severity), Finding { message, ..finding }));
+        let message = characters
+            .map(|it| if it.is_control() { ' ' } else { it })
+            .collect();
+        self.kept
+            .insert((Reverse(finding.severity), Finding { message, ..finding }));
         if self.kept.len() > FINDINGS_MAX {
-            self.worst_omitted = self.worst_omitted.max(self.kept.pop_last().map(|(_, omitted)| omitted.severity));
+            self.worst_omitted = self
+                .worst_omitted
+                .max(self.kept.pop_last().map(|(_, omitted)| omitted.severity));
         }
     }
 
     pub(super) fn into_vec(self) -> Vec<Finding> {
-        let message = format!("Only the first {FINDINGS_MAX} findings about topics, settings and ACLs are listed.");
-        let rest = self.worst_omitted.map(|severity| Finding { severity, topic: None, group: None, message });
-        self.kept.into_iter().map(|(_, finding)| finding).chain(rest).collect()
+        let message = format!(
+            "Only the first {FINDINGS_MAX} findings about topics, settings and ACLs are listed."
+        );
+        let rest = self.worst_omitted.map(|severity| Finding {
+            severity,
+            topic: None,
+            group: None,
+            message,
+        });
+        self.kept
+            .into_iter()
+            .map(|(_, finding)| finding)
+            .chain(rest)
+            .collect()
     }
 }

@@ -8,10 +8,13 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_acls_response::DescribeAclsResource;
 use dohle_protocol::messages::describe_client_quotas_response::EntryData;
 use dohle_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use dohle_protocol::messages::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
+use dohle_protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult,
+};
 use dohle_protocol::messages::{
-    ConsumerGroupDescribeRequest, DescribeAclsRequest, DescribeClientQuotasRequest, DescribeConfigsRequest,
-    DescribeMirrorsRequest, DescribeMirrorsResponse, ListConfigResourcesRequest, ListGroupsRequest,
+    ConsumerGroupDescribeRequest, DescribeAclsRequest, DescribeClientQuotasRequest,
+    DescribeConfigsRequest, DescribeMirrorsRequest, DescribeMirrorsResponse,
+    ListConfigResourcesRequest, ListGroupsRequest,
 };
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
@@ -54,23 +57,47 @@ pub(super) fn topic_configs(source: &SourceCluster, names: Vec<String>) -> Confi
 }
 
 fn configs(source: &SourceCluster, resource_type: i8, names: Vec<String>) -> ConfigAnswers<'_> {
-    let resource =
-        move |resource_name| DescribeConfigsResource { resource_type, resource_name, configuration_keys: None };
-    let answers = stream::iter(names).map(resource).chunks(RESOURCES_PER_REQUEST).map(move |resources| async move {
-        let answer = source.ask(None, &DescribeConfigsRequest { resources, ..Default::default() }).await;
-        answer.map(|response| response.results).map_err(SyncError::from)
-    });
+    let resource = move |resource_name| DescribeConfigsResource {
+        resource_type,
+        resource_name,
+        configuration_keys: None,
+    };
+    let answers = stream::iter(names)
+        .map(resource)
+        .chunks(RESOURCES_PER_REQUEST)
+        .map(move |resources| async move {
+            let answer = source
+                .ask(
+                    None,
+                    &DescribeConfigsRequest {
+                        resources,
+                        ..Default::default()
+                    },
+                )
+                .await;
+            answer
+                .map(|response| response.results)
+                .map_err(SyncError::from)
+        });
     answers.buffered(REQUESTS_IN_FLIGHT).boxed()
 }
 
 /// The effective settings of a resource.
-pub(super) fn described(result: DescribeConfigsResult) -> Result<Vec<DescribeConfigsResourceResult>, SyncError> {
+pub(super) fn described(
+    result: DescribeConfigsResult,
+) -> Result<Vec<DescribeConfigsResourceResult>, SyncError> {
     SyncError::check(result.error_code, "DescribeConfigs")?;
-    if result.configs.is_empty() { Err(SyncError::NoSettings) } else { Ok(result.configs) }
+    if result.configs.is_empty() {
+        Err(SyncError::NoSettings)
+    } else {
+        Ok(result.configs)
+    }
 }
 
 /// `None` if the source has no authorizer.
-pub(super) async fn acls(source: &SourceCluster) -> Result<Option<Vec<DescribeAclsResource>>, SyncError> {
+pub(super) async fn acls(
+    source: &SourceCluster,
+) -> Result<Option<Vec<DescribeAclsResource>>, SyncError> {
     let request = DescribeAclsRequest {
         resource_type_filter: ANY,
         resource_name_filter: None,
@@ -88,7 +115,11 @@ pub(super) async fn acls(source: &SourceCluster) -> Result<Option<Vec<DescribeAc
 }
 
 pub(super) async fn quotas(source: &SourceCluster) -> Result<Vec<EntryData>, SyncError> {
-    let answer = if_supported(source.ask(None, &DescribeClientQuotasRequest::default()).await);
+    let answer = if_supported(
+        source
+            .ask(None, &DescribeClientQuotasRequest::default())
+            .await,
+    );
     let response = answer?.ok_or(SyncError::QuotasUnsupported)?;
     SyncError::check(response.error_code, "DescribeConfigs")?;
     Ok(response.entries.unwrap_or_default())
@@ -100,7 +131,11 @@ pub(super) async fn group_configs(
     mut groups: BTreeSet<String>,
 ) -> Result<GroupConfigs, SyncError> {
     // Settings of groups came with Kafka 4.0, and so did this version.
-    let version = if_supported(source.version_of::<ConsumerGroupDescribeRequest>(None).await);
+    let version = if_supported(
+        source
+            .version_of::<ConsumerGroupDescribeRequest>(None)
+            .await,
+    );
     if version? < Some(1) {
         return Ok(GroupConfigs::new());
     }
@@ -113,39 +148,68 @@ pub(super) async fn group_configs(
     let mut answers = configs(source, GROUP, groups.iter().cloned().collect());
     while let Some(results) = answers.next().await {
         for result in results? {
-            let Some(group) = groups.take(&result.resource_name) else { continue };
+            let Some(group) = groups.take(&result.resource_name) else {
+                continue;
+            };
             let own = described(result).map(|configs| -> Vec<(String, String)> {
-                let own = configs.into_iter().filter(|it| it.config_source == ConfigSource::Group.code());
+                let own = configs
+                    .into_iter()
+                    .filter(|it| it.config_source == ConfigSource::Group.code());
                 own.filter_map(|it| Some((it.name, it.value?))).collect()
             });
-            size_bytes +=
-                own.iter().flatten().map(|(name, value)| group.len() + name.len() + value.len()).sum::<usize>();
+            size_bytes += own
+                .iter()
+                .flatten()
+                .map(|(name, value)| group.len() + name.len() + value.len())
+                .sum::<usize>();
             found.insert(group, own);
         }
         if size_bytes > GROUP_CONFIGS_BYTES_MAX {
-            return Err(SyncError::SettingsTooLarge { bytes_max: GROUP_CONFIGS_BYTES_MAX });
+            return Err(SyncError::SettingsTooLarge {
+                bytes_max: GROUP_CONFIGS_BYTES_MAX,
+            });
         }
     }
-    found.extend(groups.into_iter().map(|group| (group, Err(SyncError::Omitted))));
+    found.extend(
+        groups
+            .into_iter()
+            .map(|group| (group, Err(SyncError::Omitted))),
+    );
     Ok(found)
 }
 
 /// The groups with settings. Before Kafka 4.1, or without the right to list them, those to which settings can apply.
 async fn configured_groups(source: &SourceCluster) -> Result<Vec<String>, SyncError> {
-    if source.version_of::<ListConfigResourcesRequest>(None).await.is_ok_and(|version| version >= 1) {
-        let request = ListConfigResourcesRequest { resource_types: vec![GROUP] };
+    if source
+        .version_of::<ListConfigResourcesRequest>(None)
+        .await
+        .is_ok_and(|version| version >= 1)
+    {
+        let request = ListConfigResourcesRequest {
+            resource_types: vec![GROUP],
+        };
         let response = source.ask(None, &request).await?;
         if response.error_code == ErrorCode::None.code() {
-            return Ok(response.config_resources.into_iter().map(|it| it.resource_name).collect());
+            return Ok(response
+                .config_resources
+                .into_iter()
+                .map(|it| it.resource_name)
+                .collect());
         }
     }
-    let lists = stream::iter(source.brokers())
-        .map(move |broker| async move { source.ask(Some(broker), &ListGroupsRequest::default()).await });
+    let lists = stream::iter(source.brokers()).map(move |broker| async move {
+        source
+            .ask(Some(broker), &ListGroupsRequest::default())
+            .await
+    });
     let (mut lists, mut groups) = (lists.buffered(REQUESTS_IN_FLIGHT).boxed(), Vec::new());
     while let Some(list) = lists.next().await {
         let list = list?;
         SyncError::check(list.error_code, "Describe")?;
-        let modern = list.groups.into_iter().filter(|group| !group.group_type.eq_ignore_ascii_case("classic"));
+        let modern = list
+            .groups
+            .into_iter()
+            .filter(|group| !group.group_type.eq_ignore_ascii_case("classic"));
         groups.extend(modern.map(|group| group.group_id));
         if groups.len() > COPIES_MAX {
             return Err(SyncError::TooManyGroups);

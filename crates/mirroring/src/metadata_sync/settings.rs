@@ -16,7 +16,10 @@ use super::Round;
 const COMPACTION_LAG: &str = "min.compaction.lag.ms";
 /// Kafka 3.6 has split this setting into the next two, and 4.0 has removed it.
 const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
-const TIMESTAMP_LIMITS: [&str; 2] = ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
+const TIMESTAMP_LIMITS: [&str; 2] = [
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+];
 /// Stands for no limit where a time is added to the setting.
 const CENTURY_MS: &str = "3155760000000";
 /// The copied settings are numbers and a few words.
@@ -31,20 +34,40 @@ impl Round<'_> {
     ) -> Vec<CopiedConfig> {
         let stored = self.target.image.topic_overrides(&topic.into());
         let image = self.target.image;
-        let entry = image.topic(topic).and_then(|topic| image.mirrors().topic(topic.id));
+        let entry = image
+            .topic(topic)
+            .and_then(|topic| image.mirrors().topic(topic.id));
         let mut described = with_current_names(configs);
-        described.iter_mut().for_each(|(name, (value, _))| translate(name, value));
+        described
+            .iter_mut()
+            .for_each(|(name, (value, _))| translate(name, value));
         // A source that hides its retention must not bring this cluster's default into force.
-        let is_gone = |name: &&String| !described.contains_key(*name) && !RETENTION_SETTINGS.contains(&name.as_str());
-        let gone = stored.keys().filter(is_gone).filter(|name| self.config.copies_topic_config(name));
-        let mut changes: Vec<_> = gone.map(|name| CopiedConfig { name: name.clone(), value: None }).collect();
-        for name in RETENTION_SETTINGS.iter().filter(|name| !described.contains_key(**name)) {
-            self.findings.add(Warning, format!("The source does not tell {name} of some topics, so it is not copied."));
+        let is_gone = |name: &&String| {
+            !described.contains_key(*name) && !RETENTION_SETTINGS.contains(&name.as_str())
+        };
+        let gone = stored
+            .keys()
+            .filter(is_gone)
+            .filter(|name| self.config.copies_topic_config(name));
+        let mut changes: Vec<_> = gone
+            .map(|name| CopiedConfig {
+                name: name.clone(),
+                value: None,
+            })
+            .collect();
+        for name in RETENTION_SETTINGS
+            .iter()
+            .filter(|name| !described.contains_key(**name))
+        {
+            self.findings.add(
+                Warning,
+                format!("The source does not tell {name} of some topics, so it is not copied."),
+            );
         }
         let own = TopicConfig::resolve(&self.target.config.topic_defaults, &stored);
         for (name, (value, origin)) in described {
-            let is_excluded_limit =
-                RETENTION_LIMITS.contains(&name.as_str()) && !self.config.copies_topic_config(&name);
+            let is_excluded_limit = RETENTION_LIMITS.contains(&name.as_str())
+                && !self.config.copies_topic_config(&name);
             if is_excluded_limit && own.compare_retention(&name, &value).is_gt() {
                 let message = format!(
                     "The topic {topic} has a lower {name} here than the source's {value}, so it removes records that the \
@@ -64,9 +87,13 @@ impl Round<'_> {
                 self.findings.add_for_topic(Error, topic, message);
                 // Its present policy would remove records that the source keeps. Only an archive has chosen its limits.
                 let stops_compacting = own.cleanup_policy.compact && !value.contains("compact");
-                let stops_deleting = own.cleanup_policy.delete && !value.contains("delete") && entry.is_reversed;
+                let stops_deleting =
+                    own.cleanup_policy.delete && !value.contains("delete") && entry.is_reversed;
                 if stops_compacting || stops_deleting {
-                    changes.push(CopiedConfig { name, value: Some(String::new()) });
+                    changes.push(CopiedConfig {
+                        name,
+                        value: Some(String::new()),
+                    });
                 }
                 continue;
             }
@@ -76,8 +103,9 @@ impl Round<'_> {
             if entry.is_some_and(|it| it.keeps_setting(&name)) {
                 let order = own.compare_retention(&name, &value);
                 if order.is_lt() {
-                    let message =
-                        format!("The reversed topic {topic} keeps its {name}, because the source has a lower one.");
+                    let message = format!(
+                        "The reversed topic {topic} keeps its {name}, because the source has a lower one."
+                    );
                     self.findings.add_for_topic(Note, topic, message);
                 }
                 if order.is_le() {
@@ -98,21 +126,32 @@ impl Round<'_> {
 
     fn differs_from_default(&self, name: &str, value: &str) -> bool {
         let defaults = &self.target.config.topic_defaults;
-        TopicConfig::resolve(defaults, &BTreeMap::from([(name.to_owned(), value.to_owned())])) != *defaults
+        TopicConfig::resolve(
+            defaults,
+            &BTreeMap::from([(name.to_owned(), value.to_owned())]),
+        ) != *defaults
     }
 
     /// Reports a setting that is not copied, unless nobody has set it at the source.
     fn is_copied(&mut self, topic: &str, name: &str, value: &str, origin: i8) -> bool {
         let is_set = origin != ConfigSource::Default.code();
         if !self.config.copies_topic_config(name) {
-            if origin == ConfigSource::Topic.code() || (is_set && self.differs_from_default(name, value)) {
-                self.findings.add(Note, format!("The source sets {name} for topics, which the mirror does not copy."));
+            if origin == ConfigSource::Topic.code()
+                || (is_set && self.differs_from_default(name, value))
+            {
+                self.findings.add(
+                    Note,
+                    format!("The source sets {name} for topics, which the mirror does not copy."),
+                );
             }
             return false;
         }
         if properties().find(Scope::Topic, name).is_none() {
             if is_set {
-                self.findings.add(Warning, format!("The source sets {name} for topics, which is unknown here."));
+                self.findings.add(
+                    Warning,
+                    format!("The source sets {name} for topics, which is unknown here."),
+                );
             }
             return false;
         }
@@ -122,7 +161,8 @@ impl Round<'_> {
             Ok(()) => return true,
         };
         let message = format!("The setting {name} of the topic {topic} is not copied: {reason}");
-        self.findings.add_for_topic(severity_of_uncopied(name), topic, message);
+        self.findings
+            .add_for_topic(severity_of_uncopied(name), topic, message);
         false
     }
 }
@@ -155,12 +195,19 @@ fn translate(name: &str, value: &mut String) {
 }
 
 /// The values with the codes of their origins.
-fn with_current_names(configs: Vec<DescribeConfigsResourceResult>) -> BTreeMap<String, (String, i8)> {
-    let mut values: BTreeMap<_, _> =
-        configs.into_iter().filter_map(|it| Some((it.name, (it.value?, it.config_source)))).collect();
+fn with_current_names(
+    configs: Vec<DescribeConfigsResourceResult>,
+) -> BTreeMap<String, (String, i8)> {
+    let mut values: BTreeMap<_, _> = configs
+        .into_iter()
+        .filter_map(|it| Some((it.name, (it.value?, it.config_source))))
+        .collect();
     if let Some(difference) = values.remove(TIMESTAMP_DIFFERENCE) {
         for name in TIMESTAMP_LIMITS {
-            if values.get(name).is_none_or(|(value, _)| value.parse() == Ok(i64::MAX)) {
+            if values
+                .get(name)
+                .is_none_or(|(value, _)| value.parse() == Ok(i64::MAX))
+            {
                 values.insert(name.to_owned(), difference.clone());
             }
         }

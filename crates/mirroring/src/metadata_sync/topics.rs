@@ -30,27 +30,61 @@ pub(super) fn may_be_same(id: Uuid, other: Uuid) -> bool {
 
 impl Round<'_> {
     /// The topics that the source copies from this cluster. Also notes whether it has a mirror of this cluster.
-    pub(super) fn returning_topics(&mut self, described: Option<DescribeMirrorsResponse>) -> BTreeSet<String> {
+    pub(super) fn returning_topics(
+        &mut self,
+        described: Option<DescribeMirrorsResponse>,
+    ) -> BTreeSet<String> {
         let described = described.unwrap_or_default();
         if let Err(reason) = SyncError::check(described.error_code, "Describe") {
-            self.findings.add(Note, format!("It is unknown whether the source mirrors this cluster: {reason}."));
+            self.findings.add(
+                Note,
+                format!("It is unknown whether the source mirrors this cluster: {reason}."),
+            );
         }
         let cluster_id = self.target.cluster_id;
-        let returns = |source: &str, state: i8| source == cluster_id && state != MirrorState::Stopped.code();
-        self.is_mutual = described.mirrors.iter().any(|it| returns(&it.source_cluster_id, it.state));
-        described.topics.into_iter().filter(|it| returns(&it.source_cluster_id, it.state)).map(|it| it.name).collect()
+        let returns =
+            |source: &str, state: i8| source == cluster_id && state != MirrorState::Stopped.code();
+        self.is_mutual = described
+            .mirrors
+            .iter()
+            .any(|it| returns(&it.source_cluster_id, it.state));
+        described
+            .topics
+            .into_iter()
+            .filter(|it| returns(&it.source_cluster_id, it.state))
+            .map(|it| it.name)
+            .collect()
     }
 
-    pub(super) fn select_topics(&mut self, metadata: &MetadataResponse, returning: &BTreeSet<String>) -> Selection {
+    pub(super) fn select_topics(
+        &mut self,
+        metadata: &MetadataResponse,
+        returning: &BTreeSet<String>,
+    ) -> Selection {
         let mut selection = Selection::default();
         for topic in metadata.topics.iter().filter(|topic| !topic.is_internal) {
-            let Some(name) = topic.name.as_ref().filter(|name| self.config.includes_topic(name)) else { continue };
-            if self.target.image.mirrors().has_moved(self.target.name, name) {
-                let message =
-                    format!("The topic {name} is not copied anew, because it was stopped before its deletion here.");
+            let Some(name) = topic
+                .name
+                .as_ref()
+                .filter(|name| self.config.includes_topic(name))
+            else {
+                continue;
+            };
+            if self
+                .target
+                .image
+                .mirrors()
+                .has_moved(self.target.name, name)
+            {
+                let message = format!(
+                    "The topic {name} is not copied anew, because it was stopped before its deletion here."
+                );
                 self.findings.add_for_topic(Note, name, message);
             } else if returning.contains(name) {
-                self.findings.add(Note, "Topics that the source mirrors from this cluster are left out.");
+                self.findings.add(
+                    Note,
+                    "Topics that the source mirrors from this cluster are left out.",
+                );
             } else if let Err(reason) = self.select_topic(name, topic, &mut selection) {
                 self.findings.add_for_topic(
                     Error,
@@ -75,7 +109,9 @@ impl Round<'_> {
             Some(local) => {
                 let entry = image.mirrors().topic(local.id);
                 // The topics of deleted mirrors have an empty name for theirs.
-                let entry = entry.filter(|it| !it.mirror_name.is_empty()).ok_or(TopicObstacle::NameTaken)?;
+                let entry = entry
+                    .filter(|it| !it.mirror_name.is_empty())
+                    .ok_or(TopicObstacle::NameTaken)?;
                 if entry.mirror_name != self.target.name {
                     return Err(TopicObstacle::OtherMirror(entry.mirror_name.clone()));
                 }
@@ -100,12 +136,19 @@ impl Round<'_> {
             return Err(TopicObstacle::FewerPartitions(partitions.len()));
         }
         // A reassignment adds replicas for a while.
-        let replicas = partitions.iter().map(|it| it.replica_nodes.len()).filter(|count| *count > 0).min();
+        let replicas = partitions
+            .iter()
+            .map(|it| it.replica_nodes.len())
+            .filter(|count| *count > 0)
+            .min();
         let copied = CopiedTopic {
             name: name.to_owned(),
             topic_id,
             source_topic_id,
-            source_leader_epoch: partitions.iter().map(|it| it.leader_epoch).fold(0, i32::max),
+            source_leader_epoch: partitions
+                .iter()
+                .map(|it| it.leader_epoch)
+                .fold(0, i32::max),
             partition_count: i32::try_from(partitions.len()).unwrap_or(i32::MAX),
             replication_factor: i16::try_from(replicas.unwrap_or(1)).unwrap_or(i16::MAX),
             configs: Vec::new(),
@@ -125,7 +168,9 @@ impl Round<'_> {
             Ok(configs) => topic.configs = self.setting_changes(name, configs),
             // With this cluster's defaults, compaction or retention could remove records that the source keeps.
             Err(reason) if image.topic(name).is_none() => {
-                let message = format!("The topic {name} is not created before its settings can be read: {reason}.");
+                let message = format!(
+                    "The topic {name} is not created before its settings can be read: {reason}."
+                );
                 self.findings.add_for_topic(Error, name, message);
                 return None;
             }
@@ -134,9 +179,13 @@ impl Round<'_> {
                 self.findings.add_for_topic(Error, name, message);
             }
         }
-        let Some(local) = image.topic(name) else { return Some(topic) };
-        let is_close = topic.source_leader_epoch >= image.mirrors().topic(local.id)?.base_epoch.0 - EPOCH_DISTANCE / 2;
-        (is_close || partition_count(&topic) > local.partition_count() || !topic.configs.is_empty()).then_some(topic)
+        let Some(local) = image.topic(name) else {
+            return Some(topic);
+        };
+        let is_close = topic.source_leader_epoch
+            >= image.mirrors().topic(local.id)?.base_epoch.0 - EPOCH_DISTANCE / 2;
+        (is_close || partition_count(&topic) > local.partition_count() || !topic.configs.is_empty())
+            .then_some(topic)
     }
 }
 

@@ -50,8 +50,15 @@ pub struct SourceConnection {
 
 impl SourceConnection {
     pub(super) fn new(client: Client, options: ConnectionOptions) -> Self {
-        let pace = Pace { throttled_until: Instant::now(), quiet: None };
-        Self { client, options: Arc::new(options), pace: Arc::new(Mutex::new(pace)) }
+        let pace = Pace {
+            throttled_until: Instant::now(),
+            quiet: None,
+        };
+        Self {
+            client,
+            options: Arc::new(options),
+            pace: Arc::new(Mutex::new(pace)),
+        }
     }
 
     pub(super) fn address(&self) -> &str {
@@ -69,7 +76,9 @@ impl SourceConnection {
     /// # Errors
     /// [`SourceError::Unsupported`] if there is none.
     pub fn version_of<Q: Request>(&self) -> Result<i16, SourceError> {
-        self.client.version_of::<Q>().map_err(|error| self.error(&error))
+        self.client
+            .version_of::<Q>()
+            .map_err(|error| self.error(&error))
     }
 
     /// Whether the connection is closed or has fallen silent.
@@ -90,14 +99,29 @@ impl SourceConnection {
     ///
     /// # Errors
     /// See [`Self::request`].
-    pub async fn request_at_most<Q: Request>(&self, version: i16, request: &Q) -> Result<Q::Response, SourceError> {
+    pub async fn request_at_most<Q: Request>(
+        &self,
+        version: i16,
+        request: &Q,
+    ) -> Result<Q::Response, SourceError> {
         let own = VersionRange::new(Q::MIN_VERSION, version.min(Q::MAX_VERSION));
-        let version = self.client.common_version(Q::KEY, own).map_err(|error| self.error(&error))?;
-        let body = self.call(Call::new(request, version)).await.map_err(|error| self.error(&error))?;
+        let version = self
+            .client
+            .common_version(Q::KEY, own)
+            .map_err(|error| self.error(&error))?;
+        let body = self
+            .call(Call::new(request, version))
+            .await
+            .map_err(|error| self.error(&error))?;
         let mut reader = Reader::new(&body).with_elements_max(self.options.elements_max);
-        let mut response = Q::Response::decode(&mut reader, version).map_err(|error| self.error(&error.into()))?;
-        if let Some(Ok(time_ms @ 1..)) = response.throttle_time_ms_mut().map(|time_ms| u64::try_from(*time_ms)) {
-            self.pace.lock().throttled_until = Instant::now() + Duration::from_millis(time_ms).min(THROTTLE_MAX);
+        let mut response =
+            Q::Response::decode(&mut reader, version).map_err(|error| self.error(&error.into()))?;
+        if let Some(Ok(time_ms @ 1..)) = response
+            .throttle_time_ms_mut()
+            .map(|time_ms| u64::try_from(*time_ms))
+        {
+            self.pace.lock().throttled_until =
+                Instant::now() + Duration::from_millis(time_ms).min(THROTTLE_MAX);
         }
         Ok(response)
     }
@@ -127,9 +151,13 @@ impl SourceConnection {
 
     /// A broker does not read from a connection while it throttles it.
     fn is_silent(&self) -> bool {
-        let Pace { throttled_until, quiet } = *self.pace.lock();
+        let Pace {
+            throttled_until,
+            quiet,
+        } = *self.pace.lock();
         quiet.is_some_and(|(bytes, since)| {
-            bytes == self.client.received_bytes() && since.max(throttled_until).elapsed() >= self.options.silence_max
+            bytes == self.client.received_bytes()
+                && since.max(throttled_until).elapsed() >= self.options.silence_max
         })
     }
 

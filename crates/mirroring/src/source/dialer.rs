@@ -7,7 +7,8 @@ use std::time::Duration;
 use dohle_config::MirrorConfig;
 use dohle_model::BrokerId;
 use dohle_network::{
-    ByteStream, CallError, Client, ClientOptions, ConnectError, Connector, Credentials, ExpectedNode, ResponseLimits,
+    ByteStream, CallError, Client, ClientOptions, ConnectError, Connector, Credentials,
+    ExpectedNode, ResponseLimits,
 };
 use dohle_protocol::messages::{MetadataRequest, MetadataResponse};
 use tokio::sync::Mutex;
@@ -48,12 +49,19 @@ pub(super) struct Dialer {
 
 impl Dialer {
     pub(super) fn new(options: SourceOptions) -> Self {
-        let each_bytes = usize::try_from(options.config.fetch_max_bytes).unwrap_or(0) + EXCESS_BYTES_MAX;
-        let total_bytes = options.memory_budget.map_or(usize::MAX, |budget| budget.mirror_responses_bytes);
+        let each_bytes =
+            usize::try_from(options.config.fetch_max_bytes).unwrap_or(0) + EXCESS_BYTES_MAX;
+        let total_bytes = options
+            .memory_budget
+            .map_or(usize::MAX, |budget| budget.mirror_responses_bytes);
         Self {
             connector: Connector::new(Arc::clone(&options.network)),
             limits: ResponseLimits::new(each_bytes, total_bytes),
-            cluster_id: options.cluster_id.clone().map(OnceLock::from).unwrap_or_default(),
+            cluster_id: options
+                .cluster_id
+                .clone()
+                .map(OnceLock::from)
+                .unwrap_or_default(),
             identity: Mutex::default(),
             options,
         }
@@ -70,29 +78,58 @@ impl Dialer {
         broker: Option<BrokerId>,
     ) -> Result<SourceConnection, SourceError> {
         let (patience, address) = (self.config().request_timeout, &address);
-        let stalled = |_| SourceError::Settings("the secrets of the mirror could not be read in time".to_owned());
-        let identity = &timeout(patience, self.identity()).await.map_err(stalled)??;
-        let failure = |error: CallError| SourceError::of_call(&error, &shown(address), &*identity.protection);
-        identity.gate.check().map_err(|error| failure(error.into()))?;
+        let stalled = |_| {
+            SourceError::Settings("the secrets of the mirror could not be read in time".to_owned())
+        };
+        let identity = &timeout(patience, self.identity())
+            .await
+            .map_err(stalled)??;
+        let failure =
+            |error: CallError| SourceError::of_call(&error, &shown(address), &*identity.protection);
+        identity
+            .gate
+            .check()
+            .map_err(|error| failure(error.into()))?;
         let handshakes = |stream| async move {
             let deadline = Instant::now() + patience;
-            let opened = timeout_at(deadline, self.shake_hands(stream, address, broker, identity, deadline)).await;
+            let opened = timeout_at(
+                deadline,
+                self.shake_hands(stream, address, broker, identity, deadline),
+            )
+            .await;
             opened.unwrap_or_else(|_| Err(failure(CallError::TimedOut)))
         };
         let deadline = Instant::now() + patience.min(CONNECT_TIME_MAX);
-        self.connector.connect((&address.0, address.1), deadline, handshakes).await.map_err(|error| match error {
-            ConnectError::Handshake(error) => error,
-            error => SourceError::Unreachable(format!("cannot connect to {}: {error}", shown(address))),
-        })
+        self.connector
+            .connect((&address.0, address.1), deadline, handshakes)
+            .await
+            .map_err(|error| match error {
+                ConnectError::Handshake(error) => error,
+                error => SourceError::Unreachable(format!(
+                    "cannot connect to {}: {error}",
+                    shown(address)
+                )),
+            })
     }
 
     async fn identity(&self) -> Result<Identity, SourceError> {
         let mut last = self.identity.lock().await;
-        let former = last.as_ref().map(|identity| Arc::clone(&identity.protection));
-        let loaded = self.options.security.load(&self.config().security, former).await;
+        let former = last
+            .as_ref()
+            .map(|identity| Arc::clone(&identity.protection));
+        let loaded = self
+            .options
+            .security
+            .load(&self.config().security, former)
+            .await;
         let protection = loaded.map_err(|reason| SourceError::Settings(single_line(&reason)))?;
         last.take_if(|identity| !Arc::ptr_eq(&identity.protection, &protection));
-        Ok(last.get_or_insert_with(|| Identity { protection, gate: Arc::default() }).clone())
+        Ok(last
+            .get_or_insert_with(|| Identity {
+                protection,
+                gate: Arc::default(),
+            })
+            .clone())
     }
 
     async fn shake_hands(
@@ -103,26 +140,45 @@ impl Dialer {
         identity: &Identity,
         deadline: Instant,
     ) -> Result<SourceConnection, SourceError> {
-        let SourceOptions { name, config, environment, memory_budget, .. } = &self.options;
+        let SourceOptions {
+            name,
+            config,
+            environment,
+            memory_budget,
+            ..
+        } = &self.options;
         let Identity { protection, gate } = identity.clone();
         let stream = protection.encrypt((&address.0, address.1), stream).await;
-        let stream = stream.map_err(|reason| SourceError::Unreachable(single_line(&protection.redact(&reason))))?;
-        let login = protection.credentials(&address.0).map(|account| Arc::new(GatedLogin::new(account, gate)));
+        let stream = stream
+            .map_err(|reason| SourceError::Unreachable(single_line(&protection.redact(&reason))))?;
+        let login = protection
+            .credentials(&address.0)
+            .map(|account| Arc::new(GatedLogin::new(account, gate)));
         let expected = broker.zip(self.cluster_id.get().cloned());
         let options = ClientOptions {
-            client_id: config.client_id.clone().unwrap_or_else(|| format!("dohle-mirror-{name}")),
+            client_id: config
+                .client_id
+                .clone()
+                .unwrap_or_else(|| format!("dohle-mirror-{name}")),
             is_node: false,
             credentials: login.clone().map(|login| login as Arc<dyn Credentials>),
-            expected_node: expected.map(|(broker, cluster_id)| ExpectedNode { cluster_id, node_id: broker.0 }),
+            expected_node: expected.map(|(broker, cluster_id)| ExpectedNode {
+                cluster_id,
+                node_id: broker.0,
+            }),
         };
         let limits = Some(self.limits.clone());
-        let client = Client::open_with_limits(stream, options, limits, &environment.data_runtime, deadline).await;
+        let client =
+            Client::open_with_limits(stream, options, limits, &environment.data_runtime, deadline)
+                .await;
         if let Some(login) = login {
             login.finish(client.as_ref().err());
         }
         let address = shown(address);
-        let client = client.map_err(|error| with_advice(SourceError::of_call(&error, &address, &*protection)))?;
-        let elements_max = memory_budget.map_or(usize::MAX, |budget| budget.mirror_response_elements);
+        let client = client
+            .map_err(|error| with_advice(SourceError::of_call(&error, &address, &*protection)))?;
+        let elements_max =
+            memory_budget.map_or(usize::MAX, |budget| budget.mirror_response_elements);
         let options = ConnectionOptions {
             address: address.clone(),
             protection,
@@ -130,14 +186,25 @@ impl Dialer {
             elements_max,
         };
         let connection = SourceConnection::new(client, options);
-        self.check_cluster(&connection, address).await.map_err(with_advice)?;
+        self.check_cluster(&connection, address)
+            .await
+            .map_err(with_advice)?;
         Ok(connection)
     }
 
-    async fn check_cluster(&self, connection: &SourceConnection, address: String) -> Result<(), SourceError> {
-        if !connection.version_of::<MetadataRequest>().is_ok_and(|version| version >= METADATA_VERSION_MIN) {
+    async fn check_cluster(
+        &self,
+        connection: &SourceConnection,
+        address: String,
+    ) -> Result<(), SourceError> {
+        if !connection
+            .version_of::<MetadataRequest>()
+            .is_ok_and(|version| version >= METADATA_VERSION_MIN)
+        {
             // Callers take `Unsupported` to mean that the source lacks their API, and go on without it.
-            return Err(SourceError::Malformed(format!("{address} is not a broker of Kafka 2.3 or later")));
+            return Err(SourceError::Malformed(format!(
+                "{address} is not a broker of Kafka 2.3 or later"
+            )));
         }
         let metadata = connection.request(&metadata_request(Some(&[]))).await?;
         self.check_metadata(&metadata, &address).map(drop)
@@ -150,13 +217,17 @@ impl Dialer {
         address: &str,
     ) -> Result<BTreeMap<BrokerId, Address>, SourceError> {
         let Some(found) = metadata.cluster_id.clone().filter(|id| is_word(id)) else {
-            return Err(SourceError::Malformed(format!("{address} has no valid cluster id")));
+            return Err(SourceError::Malformed(format!(
+                "{address} has no valid cluster id"
+            )));
         };
         match self.cluster_id.get_or_init(|| found.clone()) {
             expected if *expected == found => broker_addresses(metadata),
-            expected => {
-                Err(SourceError::OtherCluster { address: address.to_owned(), found, expected: expected.clone() })
-            }
+            expected => Err(SourceError::OtherCluster {
+                address: address.to_owned(),
+                found,
+                expected: expected.clone(),
+            }),
         }
     }
 }
@@ -165,12 +236,18 @@ impl Dialer {
 fn with_advice(error: SourceError) -> SourceError {
     match error {
         SourceError::Unreachable(reason) | SourceError::Unsupported(reason) => {
-            SourceError::Unreachable(format!("{reason}; if this lasts, check security.protocol and the ssl settings"))
+            SourceError::Unreachable(format!(
+                "{reason}; if this lasts, check security.protocol and the ssl settings"
+            ))
         }
         other => other,
     }
 }
 
 pub(super) fn shown((host, port): &Address) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    }
 }

@@ -38,7 +38,9 @@ pub enum SourceError {
     #[error("broker {0} of the source is not available")]
     UnknownBroker(BrokerId),
     /// The address leads to another cluster than the source.
-    #[error("{address} belongs to the cluster {found}, but the source has the cluster id {expected}")]
+    #[error(
+        "{address} belongs to the cluster {found}, but the source has the cluster id {expected}"
+    )]
     OtherCluster {
         /// The host and port.
         address: String,
@@ -50,20 +52,31 @@ pub enum SourceError {
 }
 
 fn error_name(code: i16) -> String {
-    ErrorCode::from_code(code).map_or_else(|| format!("with the error {code}"), |error| error.name().to_owned())
+    ErrorCode::from_code(code).map_or_else(
+        || format!("with the error {code}"),
+        |error| error.name().to_owned(),
+    )
 }
 
 impl SourceError {
     /// Checks the error code of a response.
     pub(crate) fn check(code: i16) -> Result<(), Self> {
-        if code == ErrorCode::None.code() { Ok(()) } else { Err(Self::Refused(code)) }
+        if code == ErrorCode::None.code() {
+            Ok(())
+        } else {
+            Err(Self::Refused(code))
+        }
     }
 
     pub(super) fn of_call(error: &CallError, address: &str, protection: &dyn Protection) -> Self {
         let reason = single_line(&protection.redact(&error.to_string()));
         match error {
-            CallError::Login(LoginError::Handshake { code, .. }) if *code == ErrorCode::IllegalSaslState.code() => {
-                Self::Login(format!("{address} expects no SASL: set security.protocol to PLAINTEXT or SSL"))
+            CallError::Login(LoginError::Handshake { code, .. })
+                if *code == ErrorCode::IllegalSaslState.code() =>
+            {
+                Self::Login(format!(
+                    "{address} expects no SASL: set security.protocol to PLAINTEXT or SSL"
+                ))
             }
             CallError::Login(_) => Self::Login(format!("cannot log in at {address}: {reason}")),
             CallError::Unsupported(_) => Self::Unsupported(format!("{address}: {reason}")),
@@ -81,5 +94,8 @@ impl SourceError {
 
 /// The beginning of a text, in one line.
 pub(super) fn single_line(text: &str) -> String {
-    text.chars().take(REASON_CHARACTERS_MAX).map(|it| if it.is_control() { ' ' } else { it }).collect()
+    text.chars()
+        .take(REASON_CHARACTERS_MAX)
+        .map(|it| if it.is_control() { ' ' } else { it })
+        .collect()
 }

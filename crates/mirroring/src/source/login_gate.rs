@@ -42,12 +42,14 @@ impl LoginGate {
     /// Fails during a pause.
     pub(super) fn check(&self) -> Result<(), LoginError> {
         match &*self.verdict.lock() {
-            Verdict::Refused { at, backoff, reason } if at.elapsed() < backoff.current_pause() => {
-                Err(LoginError::Unavailable(format!(
-                    "{reason} (logins pause for {} s, or until the secrets change)",
-                    backoff.current_pause().as_secs()
-                )))
-            }
+            Verdict::Refused {
+                at,
+                backoff,
+                reason,
+            } if at.elapsed() < backoff.current_pause() => Err(LoginError::Unavailable(format!(
+                "{reason} (logins pause for {} s, or until the secrets change)",
+                backoff.current_pause().as_secs()
+            ))),
             _ => Ok(()),
         }
     }
@@ -67,7 +69,11 @@ impl LoginGate {
         if !is_pausing {
             backoff.next_pause();
         }
-        *verdict = Verdict::Refused { at: Instant::now(), backoff, reason };
+        *verdict = Verdict::Refused {
+            at: Instant::now(),
+            backoff,
+            reason,
+        };
     }
 }
 
@@ -84,14 +90,21 @@ pub(super) struct GatedLogin {
 
 impl GatedLogin {
     pub(super) fn new(account: Arc<dyn Credentials>, gate: Arc<LoginGate>) -> Self {
-        Self { account, gate, turn: Mutex::default(), is_finished: false.into() }
+        Self {
+            account,
+            gate,
+            turn: Mutex::default(),
+            is_finished: false.into(),
+        }
     }
 
     /// Reports how the first login has ended, and lets the next one go ahead.
     pub(super) fn finish(&self, failure: Option<&CallError>) {
         match failure {
             None => *self.gate.verdict.lock() = Verdict::Accepted(Instant::now()),
-            Some(CallError::Login(error @ (LoginError::Refused { .. } | LoginError::Failed(_)))) => {
+            Some(CallError::Login(
+                error @ (LoginError::Refused { .. } | LoginError::Failed(_)),
+            )) => {
                 self.gate.on_refusal(error.to_string());
             }
             Some(_) => {}
@@ -118,7 +131,8 @@ impl Credentials for GatedLogin {
     }
 
     fn on_refusal(&self) {
-        self.gate.on_refusal("the source has refused the account".to_owned());
+        self.gate
+            .on_refusal("the source has refused the account".to_owned());
         self.account.on_refusal();
     }
 }

@@ -10,7 +10,9 @@ use dohle_network::{Acceptor, ByteStream, Credentials, LoginError, WriteHint};
 use dohle_protocol::header::{RequestHeader, encode_response_header};
 use dohle_protocol::messages::api_versions_response::ApiVersion;
 use dohle_protocol::messages::metadata_response::MetadataResponseBroker;
-use dohle_protocol::messages::{ApiVersionsResponse, SaslAuthenticateResponse, SaslHandshakeResponse};
+use dohle_protocol::messages::{
+    ApiVersionsResponse, SaslAuthenticateResponse, SaslHandshakeResponse,
+};
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
 use dohle_seams::simulated::{SimulatedDisk, world};
 use dohle_security::login::{Account, Exchange};
@@ -38,21 +40,40 @@ struct Script {
 impl Script {
     fn answer(&mut self, request: &bytes::Bytes) -> (Vec<u8>, Duration) {
         let header = RequestHeader::decode(&mut Reader::new(request)).unwrap();
-        let (key, version, mut writer) =
-            (ApiKey::from_code(header.api_key).unwrap(), header.api_version, Writer::new());
+        let (key, version, mut writer) = (
+            ApiKey::from_code(header.api_key).unwrap(),
+            header.api_version,
+            Writer::new(),
+        );
         encode_response_header(&mut writer, key, version, header.correlation_id);
         match key {
             ApiKey::ApiVersions => {
-                let api_keys = vec![ApiVersion { api_key: ApiKey::Metadata.code(), min_version: 0, max_version: 8 }];
-                ApiVersionsResponse { api_keys, ..Default::default() }.encode(&mut writer, version);
+                let api_keys = vec![ApiVersion {
+                    api_key: ApiKey::Metadata.code(),
+                    min_version: 0,
+                    max_version: 8,
+                }];
+                ApiVersionsResponse {
+                    api_keys,
+                    ..Default::default()
+                }
+                .encode(&mut writer, version);
             }
             ApiKey::SaslHandshake => SaslHandshakeResponse::default().encode(&mut writer, version),
             ApiKey::SaslAuthenticate => {
                 self.logins += 1;
                 let sent = String::from_utf8_lossy(request).into_owned();
-                let error_code = if sent.contains("right") { 0 } else { ErrorCode::SaslAuthenticationFailed.code() };
-                SaslAuthenticateResponse { error_code, error_message: Some(sent), ..Default::default() }
-                    .encode(&mut writer, version);
+                let error_code = if sent.contains("right") {
+                    0
+                } else {
+                    ErrorCode::SaslAuthenticationFailed.code()
+                };
+                SaslAuthenticateResponse {
+                    error_code,
+                    error_message: Some(sent),
+                    ..Default::default()
+                }
+                .encode(&mut writer, version);
             }
             _ => self.metadata.encode(&mut writer, version),
         }
@@ -69,17 +90,30 @@ impl Broker {
     async fn serve(self, mut stream: Box<dyn ByteStream>) -> Option<()> {
         let mut buffer = BytesMut::new();
         loop {
-            while buffer.first_chunk().is_none_or(|size| buffer.len() < 4 + u32::from_be_bytes(*size) as usize) {
+            while buffer
+                .first_chunk()
+                .is_none_or(|size| buffer.len() < 4 + u32::from_be_bytes(*size) as usize)
+            {
                 buffer.reserve(1024);
-                poll_fn(|context| stream.poll_read(context, &mut buffer, 1024)).await.ok().filter(|it| *it > 0)?;
+                poll_fn(|context| stream.poll_read(context, &mut buffer, 1024))
+                    .await
+                    .ok()
+                    .filter(|it| *it > 0)?;
             }
             let size = buffer.get_u32() as usize;
             let (frame, pause) = self.0.lock().answer(&buffer.split_to(size).freeze());
             let mut rest = &frame[..];
             while !rest.is_empty() {
                 sleep(pause).await;
-                let part = [io::IoSlice::new(if pause.is_zero() { rest } else { &rest[..1] })];
-                rest = &rest[poll_fn(|context| stream.poll_write(context, &part, WriteHint::Flush)).await.ok()?..];
+                let part = [io::IoSlice::new(if pause.is_zero() {
+                    rest
+                } else {
+                    &rest[..1]
+                })];
+                rest =
+                    &rest[poll_fn(|context| stream.poll_write(context, &part, WriteHint::Flush))
+                        .await
+                        .ok()?..];
             }
         }
     }
@@ -93,8 +127,14 @@ impl Connect for Broker {
         self.0.lock().connections += 1;
         Box::pin(async move {
             let network = SimulatedNetwork::new(1);
-            let (mut acceptor, stream) = (network.listen("source", address)?, network.connect("source")?);
-            tokio::spawn(self.clone().serve(poll_fn(|context| acceptor.poll_accept(context)).await?));
+            let (mut acceptor, stream) = (
+                network.listen("source", address)?,
+                network.connect("source")?,
+            );
+            tokio::spawn(
+                self.clone()
+                    .serve(poll_fn(|context| acceptor.poll_accept(context)).await?),
+            );
             Ok(Box::new(stream) as Box<dyn ByteStream>)
         })
     }
@@ -106,7 +146,9 @@ impl SourceSecurity for Broker {
         settings: &'a MirrorSecurity,
         former: Option<Arc<dyn Protection>>,
     ) -> BoxFuture<'a, Result<Arc<dyn Protection>, String>> {
-        let Some(password) = self.0.lock().password.clone() else { return Plaintext.load(settings, former) };
+        let Some(password) = self.0.lock().password.clone() else {
+            return Plaintext.load(settings, former);
+        };
         Box::pin(async move { Ok(password as Arc<dyn Protection>) })
     }
 }
@@ -130,28 +172,61 @@ impl Credentials for Password {
     }
 
     fn begin(&self) -> BoxFuture<'_, Result<Exchange, LoginError>> {
-        Box::pin(async { Ok(Account { hash: None, user: "me".into(), password: self.0.into() }.begin("")) })
+        Box::pin(async {
+            Ok(Account {
+                hash: None,
+                user: "me".into(),
+                password: self.0.into(),
+            }
+            .begin(""))
+        })
     }
 }
 
 /// The bootstrap servers have the ports 1 and 2, and the broker has the second.
 async fn start() -> (Arc<Mutex<Script>>, SourceCluster) {
-    let brokers = vec![MetadataResponseBroker { node_id: 1, host: "127.0.0.1".into(), port: 2, rack: None }];
-    let metadata = MetadataResponse { brokers, cluster_id: Some("source".into()), ..Default::default() };
-    let broker = Broker(Arc::new(Mutex::new(Script { port: 2, metadata, ..Default::default() })));
+    let brokers = vec![MetadataResponseBroker {
+        node_id: 1,
+        host: "127.0.0.1".into(),
+        port: 2,
+        rack: None,
+    }];
+    let metadata = MetadataResponse {
+        brokers,
+        cluster_id: Some("source".into()),
+        ..Default::default()
+    };
+    let broker = Broker(Arc::new(Mutex::new(Script {
+        port: 2,
+        metadata,
+        ..Default::default()
+    })));
     let mut settings = Settings::built_in();
     settings.set_memory_limit(64 << 20);
-    let budget = ServerConfig::resolve(&settings).unwrap().0.memory_budget().unwrap();
+    let budget = ServerConfig::resolve(&settings)
+        .unwrap()
+        .0
+        .memory_budget()
+        .unwrap();
     let source = SourceCluster::new(SourceOptions {
         name: "old".into(),
-        config: MirrorConfig::parse(&[("bootstrap.servers".into(), "127.0.0.1:1,127.0.0.1:2".into())].into()).unwrap(),
+        config: MirrorConfig::parse(
+            &[("bootstrap.servers".into(), "127.0.0.1:1,127.0.0.1:2".into())].into(),
+        )
+        .unwrap(),
         cluster_id: None,
         network: Arc::new(broker.clone()),
         security: Arc::new(broker.clone()),
         environment: world(1, SimulatedDisk::new(1)),
-        memory_budget: Some(MemoryBudget { mirror_response_elements: 1500, ..budget }),
+        memory_budget: Some(MemoryBudget {
+            mirror_response_elements: 1500,
+            ..budget
+        }),
     });
-    timeout(3 * SECOND, source.metadata(None)).await.unwrap().unwrap();
+    timeout(3 * SECOND, source.metadata(None))
+        .await
+        .unwrap()
+        .unwrap();
     (broker.0, source)
 }
 
@@ -172,13 +247,28 @@ async fn source_is_found_again_although_callers_give_up_early() {
 #[tokio::test(start_paused = true)]
 async fn slow_response_outlasts_the_request_timeout_and_silence_does_not() {
     let (script, source) = start().await;
-    let (connection, request) = (source.connect(BROKER).await.unwrap(), metadata_request(None));
+    let (connection, request) = (
+        source.connect(BROKER).await.unwrap(),
+        metadata_request(None),
+    );
     script.lock().pause = 20 * SECOND;
-    assert!(join_all([(); 2].map(|()| connection.request(&request))).await.iter().all(Result::is_ok));
+    assert!(
+        join_all([(); 2].map(|()| connection.request(&request)))
+            .await
+            .iter()
+            .all(Result::is_ok)
+    );
     advance(100 * SECOND).await;
     assert!(!connection.has_ended());
     script.lock().pause = 40 * SECOND;
-    assert!(connection.request(&request).await.unwrap_err().to_string().contains("no response in time"));
+    assert!(
+        connection
+            .request(&request)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("no response in time")
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -197,7 +287,10 @@ async fn throttle_times_are_obeyed_up_to_a_minute() {
 async fn each_connection_shows_the_cluster_id() {
     let (script, source) = start().await;
     script.lock().metadata.cluster_id = Some("other".into());
-    assert!(matches!(source.connect(BROKER).await, Err(SourceError::OtherCluster { .. })));
+    assert!(matches!(
+        source.connect(BROKER).await,
+        Err(SourceError::OtherCluster { .. })
+    ));
     source.metadata(None).await.unwrap_err();
 }
 
@@ -208,11 +301,31 @@ async fn excessive_responses_are_refused() {
         change(&mut script.lock());
         source.metadata(None).await.unwrap_err().to_string()
     };
-    assert!(refusal(|it| it.announced_bytes = Some(1 << 30)).await.contains("exceeds the limit"));
-    assert!(refusal(|it| it.announced_bytes = Some(17 << 20)).await.contains("limit of 16777216"));
-    assert!(refusal(|it| it.metadata.brokers.resize_with(1001, Default::default)).await.contains("1001 brokers"));
-    assert!(refusal(|it| it.metadata.brokers.resize_with(1501, Default::default)).await.contains("elements"));
-    assert!(refusal(|it| it.metadata.brokers[0].host.push('\n')).await.contains("no valid address"));
+    assert!(
+        refusal(|it| it.announced_bytes = Some(1 << 30))
+            .await
+            .contains("exceeds the limit")
+    );
+    assert!(
+        refusal(|it| it.announced_bytes = Some(17 << 20))
+            .await
+            .contains("limit of 16777216")
+    );
+    assert!(
+        refusal(|it| it.metadata.brokers.resize_with(1001, Default::default))
+            .await
+            .contains("1001 brokers")
+    );
+    assert!(
+        refusal(|it| it.metadata.brokers.resize_with(1501, Default::default))
+            .await
+            .contains("elements")
+    );
+    assert!(
+        refusal(|it| it.metadata.brokers[0].host.push('\n'))
+            .await
+            .contains("no valid address")
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -222,12 +335,22 @@ async fn wrong_password_is_tried_ever_more_rarely_and_a_new_one_at_once() {
     for _ in 0..60 {
         for outcome in join_all([BROKER; 5].map(|id| source.connect(id))).await {
             let message = outcome.unwrap_err().to_string();
-            assert!(message.contains("[hidden]") && !message.contains("wrong") && !message.contains('\0'), "{message}");
+            assert!(
+                message.contains("[hidden]")
+                    && !message.contains("wrong")
+                    && !message.contains('\0'),
+                "{message}"
+            );
         }
         advance(SECOND).await;
     }
     // After 0, 5, 15 and 35 seconds.
     assert_eq!(script.lock().logins, 4);
     script.lock().password = Some(Arc::new(Password("right")));
-    assert!(join_all([BROKER; 5].map(|id| source.connect(id))).await.iter().all(Result::is_ok));
+    assert!(
+        join_all([BROKER; 5].map(|id| source.connect(id)))
+            .await
+            .iter()
+            .all(Result::is_ok)
+    );
 }

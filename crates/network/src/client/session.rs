@@ -94,9 +94,16 @@ impl Session {
         runtime: &Handle,
         deadline: Instant,
     ) -> Result<Option<Arc<Self>>, CallError> {
-        let Some(times) = log_in(client, &*credentials, deadline).await? else { return Ok(None) };
+        let Some(times) = log_in(client, &*credentials, deadline).await? else {
+            return Ok(None);
+        };
         let times = parking_lot::Mutex::new(Ok(Some(times)));
-        Ok(Some(Arc::new(Self { credentials, runtime: runtime.clone(), times, turn: Arc::default() })))
+        Ok(Some(Arc::new(Self {
+            credentials,
+            runtime: runtime.clone(),
+            times,
+            turn: Arc::default(),
+        })))
     }
 
     pub(super) fn has_failed(&self) -> bool {
@@ -104,7 +111,11 @@ impl Session {
     }
 
     fn has_passed(&self, time: fn(SessionTimes) -> Instant) -> Result<bool, CallError> {
-        Ok(self.times.lock().clone()?.is_some_and(|times| Instant::now() >= time(times)))
+        Ok(self
+            .times
+            .lock()
+            .clone()?
+            .is_some_and(|times| Instant::now() >= time(times)))
     }
 
     /// Waits until a request may be sent. No re-authentication begins while the caller holds the result.
@@ -125,16 +136,28 @@ impl Session {
         }
         let mut turn = Arc::clone(&self.turn).lock_owned().await;
         if self.has_passed(|times| times.renewal)? {
-            turn =
-                self.renew(client, turn).await.map_err(|error| CallError::Closed(Arc::new(io::Error::other(error))))?;
+            turn = self
+                .renew(client, turn)
+                .await
+                .map_err(|error| CallError::Closed(Arc::new(io::Error::other(error))))?;
             self.times.lock().clone()?;
         }
         Ok(Some(turn))
     }
 
     /// Re-authenticates in a task of its own, because a caller that gives up must not leave the exchange half done.
-    fn renew(self: &Arc<Self>, client: &Client, turn: OwnedMutexGuard<()>) -> oneshot::Receiver<OwnedMutexGuard<()>> {
-        let (session, client) = (Arc::clone(self), Client { session: None, ..client.clone() });
+    fn renew(
+        self: &Arc<Self>,
+        client: &Client,
+        turn: OwnedMutexGuard<()>,
+    ) -> oneshot::Receiver<OwnedMutexGuard<()>> {
+        let (session, client) = (
+            Arc::clone(self),
+            Client {
+                session: None,
+                ..client.clone()
+            },
+        );
         let (done, renewed) = oneshot::channel();
         // Boxed, because the login sends requests, which this function serves.
         let renewing: BoxFuture<'static, _> = Box::pin(async move {
@@ -158,18 +181,40 @@ async fn log_in(
 ) -> Result<Option<SessionTimes>, CallError> {
     let mechanism = credentials.mechanism();
     let mut exchange = credentials.begin().await?;
-    let chosen = client.request(&SaslHandshakeRequest { mechanism: mechanism.to_owned() }, deadline).await?;
+    let chosen = client
+        .request(
+            &SaslHandshakeRequest {
+                mechanism: mechanism.to_owned(),
+            },
+            deadline,
+        )
+        .await?;
     if chosen.error_code != ErrorCode::None.code() {
-        return Err(LoginError::Handshake { code: chosen.error_code, mechanism, enabled: chosen.mechanisms }.into());
+        return Err(LoginError::Handshake {
+            code: chosen.error_code,
+            mechanism,
+            enabled: chosen.mechanisms,
+        }
+        .into());
     }
     loop {
         // The peer counts the session from a moment after this one.
         let sent = Instant::now();
-        let response =
-            client.request(&SaslAuthenticateRequest { auth_bytes: exchange.token().into() }, deadline).await?;
+        let response = client
+            .request(
+                &SaslAuthenticateRequest {
+                    auth_bytes: exchange.token().into(),
+                },
+                deadline,
+            )
+            .await?;
         if response.error_code != ErrorCode::None.code() {
             credentials.on_refusal();
-            return Err(LoginError::Refused { code: response.error_code, message: response.error_message }.into());
+            return Err(LoginError::Refused {
+                code: response.error_code,
+                message: response.error_message,
+            }
+            .into());
         }
         let next = exchange.advance(&response.auth_bytes);
         match next.map_err(|error| LoginError::Failed(format!("Authentication failed: {error}")))? {
@@ -177,7 +222,10 @@ async fn log_in(
             None => {
                 let times = |lifetime: Duration| {
                     let after = |part| sent.checked_add(lifetime.mul_f64(part));
-                    Some(SessionTimes { renewal: after(RENEWED_AFTER)?, end: after(ENDED_AFTER)? })
+                    Some(SessionTimes {
+                        renewal: after(RENEWED_AFTER)?,
+                        end: after(ENDED_AFTER)?,
+                    })
                 };
                 return Ok(session_lifetime(response.session_lifetime_ms).and_then(times));
             }

@@ -83,7 +83,13 @@ impl Queue {
     }
 
     pub(super) async fn ended(&self) -> Arc<io::Error> {
-        let reason = self.ended.clone().wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+        let reason = self
+            .ended
+            .clone()
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|reason| reason.clone());
         reason.unwrap_or_else(|| Arc::new(io::Error::other("the runtime has stopped")))
     }
 
@@ -119,7 +125,11 @@ pub(super) fn spawn(
         reservation: None,
     };
     runtime.spawn(rescuable(exchange.run(end)));
-    Queue { requests, ended, received_bytes }
+    Queue {
+        requests,
+        ended,
+        received_bytes,
+    }
 }
 
 /// The connection's task.
@@ -172,7 +182,9 @@ impl ClientTask {
                     Poll::Pending => return Poll::Pending,
                 }
             }
-            let moved = self.send(context).and_then(|sent| Ok(self.receive(context)? || sent));
+            let moved = self
+                .send(context)
+                .and_then(|sent| Ok(self.receive(context)? || sent));
             match moved {
                 Ok(moved) if moved || taken => {}
                 Ok(_) => return Poll::Pending,
@@ -194,7 +206,18 @@ impl ClientTask {
     }
 
     fn encode(&mut self, request: QueuedRequest) {
-        let QueuedRequest { call: Call { api_key, version, body, client, expects_response }, is_node, reply } = request;
+        let QueuedRequest {
+            call:
+                Call {
+                    api_key,
+                    version,
+                    body,
+                    client,
+                    expects_response,
+                },
+            is_node,
+            reply,
+        } = request;
         // The caller has stopped waiting.
         if reply.is_closed() {
             return;
@@ -203,30 +226,50 @@ impl ClientTask {
         self.next_correlation_id = correlation_id.wrapping_add(1) & i32::MAX;
         let mut writer = Writer::new();
         let client_id = Some(self.client_id.clone());
-        let header = RequestHeader { api_key: api_key.code(), api_version: version, correlation_id, client_id };
+        let header = RequestHeader {
+            api_key: api_key.code(),
+            api_version: version,
+            correlation_id,
+            client_id,
+        };
         match is_node {
             true => header.encode_as_node(client.as_ref(), &mut writer),
             false => header.encode(&mut writer),
         }
         let header = writer.into_bytes();
         let Ok(size) = i32::try_from(header.len() + body.len()) else {
-            drop(reply.send(Err(CallError::Unsupported("The request is too large for a frame".to_owned()))));
+            drop(reply.send(Err(CallError::Unsupported(
+                "The request is too large for a frame".to_owned(),
+            ))));
             return;
         };
         self.unsent.extend_from_slice(&size.to_be_bytes());
         self.unsent.extend_from_slice(&header);
         self.unsent.extend_from_slice(&body);
         if expects_response {
-            self.unanswered.push_back(InFlightRequest { correlation_id, api_key, version, reply });
+            self.unanswered.push_back(InFlightRequest {
+                correlation_id,
+                api_key,
+                version,
+                reply,
+            });
         } else {
-            self.unwritten.push_back(UnsentRequest { end: self.sent_bytes + self.unsent.len(), version, reply });
+            self.unwritten.push_back(UnsentRequest {
+                end: self.sent_bytes + self.unsent.len(),
+                version,
+                reply,
+            });
         }
     }
 
     fn send(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
         let mut sent = false;
         while !self.unsent.is_empty() {
-            let count = match self.stream.poll_write(context, &[IoSlice::new(&self.unsent)], WriteHint::Flush) {
+            let count = match self.stream.poll_write(
+                context,
+                &[IoSlice::new(&self.unsent)],
+                WriteHint::Flush,
+            ) {
                 Poll::Ready(count) => count?,
                 Poll::Pending => break,
             };
@@ -235,7 +278,11 @@ impl ClientTask {
             while let Some(UnsentRequest { version, reply, .. }) =
                 self.unwritten.pop_front_if(|it| it.end <= self.sent_bytes)
             {
-                drop(reply.send(Ok(ClientResponse { body: Bytes::new(), version, metadata_offset: None })));
+                drop(reply.send(Ok(ClientResponse {
+                    body: Bytes::new(),
+                    version,
+                    metadata_offset: None,
+                })));
             }
             sent = true;
         }
@@ -251,7 +298,12 @@ impl ClientTask {
             let limit = self.missing_bytes();
             self.incoming.reserve(limit);
             match self.stream.poll_read(context, &mut self.incoming, limit) {
-                Poll::Ready(Ok(0)) => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed by the peer")),
+                Poll::Ready(Ok(0)) => {
+                    return Err(io::Error::new(
+                        io::ErrorKind::UnexpectedEof,
+                        "closed by the peer",
+                    ));
+                }
                 Poll::Ready(Ok(count)) => {
                     self.received_bytes.fetch_add(count, Ordering::Relaxed);
                     received = true;
@@ -264,9 +316,14 @@ impl ClientTask {
 
     /// The size of the frame at the front of the buffer, once its length prefix has arrived.
     fn frame_bytes(&self) -> io::Result<Option<usize>> {
-        let Some(prefix) = self.incoming.first_chunk() else { return Ok(None) };
+        let Some(prefix) = self.incoming.first_chunk() else {
+            return Ok(None);
+        };
         if !self.has_received && prefix.starts_with(&TLS_ALERT) {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the peer speaks TLS"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the peer speaks TLS",
+            ));
         }
         match usize::try_from(i32::from_be_bytes(*prefix)) {
             Ok(size) if self.has_received || size <= FIRST_RESPONSE_BYTES_MAX => Ok(Some(size)),
@@ -283,23 +340,35 @@ impl ClientTask {
 
     /// Checks the size of the frame at the front of the buffer against the limits.
     fn admit(&mut self, size: usize) -> io::Result<()> {
-        let Some(limits) = self.limits.as_ref().filter(|_| self.reservation.is_none()) else { return Ok(()) };
+        let Some(limits) = self.limits.as_ref().filter(|_| self.reservation.is_none()) else {
+            return Ok(());
+        };
         let max = match self.unanswered.front().map(|request| request.api_key) {
-            None | Some(ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) => HANDSHAKE_BYTES_MAX,
+            None | Some(ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) => {
+                HANDSHAKE_BYTES_MAX
+            }
             Some(_) => limits.each_bytes,
         };
-        let refusal = |kind, reason: &str| io::Error::new(kind, format!("a response of {size} bytes exceeds {reason}"));
+        let refusal = |kind, reason: &str| {
+            io::Error::new(kind, format!("a response of {size} bytes exceeds {reason}"))
+        };
         let permits = u32::try_from(size).ok().filter(|_| size <= max);
-        let permits = permits.ok_or_else(|| refusal(io::ErrorKind::FileTooLarge, &format!("the limit of {max}")))?;
+        let permits = permits
+            .ok_or_else(|| refusal(io::ErrorKind::FileTooLarge, &format!("the limit of {max}")))?;
         let reservation = Arc::clone(&limits.arriving).try_acquire_many_owned(permits);
-        self.reservation = Some(
-            reservation.map_err(|_| refusal(io::ErrorKind::OutOfMemory, "the memory that is left for this peer"))?,
-        );
+        self.reservation = Some(reservation.map_err(|_| {
+            refusal(
+                io::ErrorKind::OutOfMemory,
+                "the memory that is left for this peer",
+            )
+        })?);
         Ok(())
     }
 
     fn next_frame(&mut self) -> io::Result<Option<Bytes>> {
-        let Some(size) = self.frame_bytes()? else { return Ok(None) };
+        let Some(size) = self.frame_bytes()? else {
+            return Ok(None);
+        };
         self.admit(size)?;
         if self.incoming.len() < size + 4 {
             return Ok(None);
@@ -316,17 +385,28 @@ impl ClientTask {
         let correlation_id = reader.int32().map_err(|error| invalid(error.to_string()))?;
         // Responses arrive in the order of their requests, so this one belongs to the oldest.
         let Some(unanswered) = self.unanswered.pop_front() else {
-            return Err(invalid(format!("received response {correlation_id} without a request")));
+            return Err(invalid(format!(
+                "received response {correlation_id} without a request"
+            )));
         };
-        let InFlightRequest { correlation_id: expected, api_key, version, reply } = unanswered;
+        let InFlightRequest {
+            correlation_id: expected,
+            api_key,
+            version,
+            reply,
+        } = unanswered;
         if correlation_id != expected {
-            return Err(invalid(format!("received response {correlation_id}, expected {expected}")));
+            return Err(invalid(format!(
+                "received response {correlation_id}, expected {expected}"
+            )));
         }
         let mut read = || match decode_responder(&mut reader, api_key, version)? {
             ResponderRole::Inactive(active) => Err(CallError::Redirected(active)),
-            ResponderRole::Active { metadata_offset } => {
-                Ok(ClientResponse { body: frame.slice(reader.position()..), version, metadata_offset })
-            }
+            ResponderRole::Active { metadata_offset } => Ok(ClientResponse {
+                body: frame.slice(reader.position()..),
+                version,
+                metadata_offset,
+            }),
         };
         drop(reply.send(read()));
         Ok(())

@@ -28,11 +28,17 @@ impl ExpectedNode {
 
     pub(super) fn describe_mismatch(&self) -> String {
         match self {
-            Self { cluster_id, node_id: Self::ANY_CONTROLLER } => format!(
+            Self {
+                cluster_id,
+                node_id: Self::ANY_CONTROLLER,
+            } => format!(
                 "the address leads to no controller of cluster {cluster_id}; either it is wrong, or this node's log directories \
                  were formatted for another cluster"
             ),
-            Self { cluster_id, node_id } => format!(
+            Self {
+                cluster_id,
+                node_id,
+            } => format!(
                 "the address leads to another node than node {node_id} of cluster {cluster_id}; check the lookup of its name, and \
                  advertised.listeners"
             ),
@@ -42,8 +48,17 @@ impl ExpectedNode {
 
 /// Whether a broker is certain to have checked the [`ExpectedNode`], as those of Dohle are.
 pub(super) fn checks_expected_broker(peer: &ApiVersionsResponse) -> bool {
-    let is_dohle = peer.api_keys.iter().any(|api| ApiKey::from_code(api.api_key).is_some_and(|key| key.is_own()));
-    is_dohle && highest_common(peer, ApiKey::ApiVersions, VersionRange::new(EXPECTED_NODE_FROM, i16::MAX)).is_ok()
+    let is_dohle = peer
+        .api_keys
+        .iter()
+        .any(|api| ApiKey::from_code(api.api_key).is_some_and(|key| key.is_own()));
+    is_dohle
+        && highest_common(
+            peer,
+            ApiKey::ApiVersions,
+            VersionRange::new(EXPECTED_NODE_FROM, i16::MAX),
+        )
+        .is_ok()
 }
 
 /// Asks the peer for its versions, and returns them ordered by key.
@@ -67,44 +82,76 @@ pub(super) async fn negotiate(
             versions.api_keys.sort_by_key(|api| api.api_key);
             return Ok(versions);
         }
-        if let Some(expected) = expected.as_ref().filter(|_| code == ErrorCode::RebootstrapRequired.code()) {
+        if let Some(expected) = expected
+            .as_ref()
+            .filter(|_| code == ErrorCode::RebootstrapRequired.code())
+        {
             return Err(CallError::Misrouted(expected.clone()));
         }
         // A peer that does not know the version answers in version 0, with the versions of this API.
         let older = match code == ErrorCode::UnsupportedVersion.code() {
             true => ApiVersionsResponse::decode(&mut Reader::new(&answer.body), 0)?.api_keys,
-            false => return Err(CallError::Unsupported(format!("The node refuses ApiVersions with error {code}"))),
+            false => {
+                return Err(CallError::Unsupported(format!(
+                    "The node refuses ApiVersions with error {code}"
+                )));
+            }
         };
-        match older.iter().find(|api| api.api_key == ApiKey::ApiVersions.code()).map_or(0, |api| api.max_version) {
+        match older
+            .iter()
+            .find(|api| api.api_key == ApiKey::ApiVersions.code())
+            .map_or(0, |api| api.max_version)
+        {
             next if (0..version).contains(&next) => version = next,
-            _ => return Err(CallError::Unsupported("The node answers no ApiVersions request".to_owned())),
+            _ => {
+                return Err(CallError::Unsupported(
+                    "The node answers no ApiVersions request".to_owned(),
+                ));
+            }
         }
     }
 }
 
 /// Only Kafka's controllers hand out snapshots of the metadata in this way.
 pub(super) fn is_kafkas_controller(peer: &ApiVersionsResponse) -> bool {
-    peer.api_keys.binary_search_by_key(&ApiKey::FetchSnapshot.code(), |api| api.api_key).is_ok()
+    peer.api_keys
+        .binary_search_by_key(&ApiKey::FetchSnapshot.code(), |api| api.api_key)
+        .is_ok()
 }
 
 /// The highest of the `own` versions of an API that the `peer` supports.
-pub(super) fn highest_common(peer: &ApiVersionsResponse, api_key: ApiKey, own: VersionRange) -> Result<i16, CallError> {
+pub(super) fn highest_common(
+    peer: &ApiVersionsResponse,
+    api_key: ApiKey,
+    own: VersionRange,
+) -> Result<i16, CallError> {
     let name = api_key.name();
-    let Ok(index) = peer.api_keys.binary_search_by_key(&api_key.code(), |api| api.api_key) else {
+    let Ok(index) = peer
+        .api_keys
+        .binary_search_by_key(&api_key.code(), |api| api.api_key)
+    else {
         return match api_key {
             // Controllers and earlier releases serve these APIs of Dohle without advertising them. They grow by tagged
             // fields.
-            ApiKey::FollowMetadata | ApiKey::Consensus | ApiKey::DescribeLag | ApiKey::FetchLogState
+            ApiKey::FollowMetadata
+            | ApiKey::Consensus
+            | ApiKey::DescribeLag
+            | ApiKey::FetchLogState
                 if !is_kafkas_controller(peer) =>
             {
                 Ok(own.max)
             }
             // The controllers of earlier releases serve these without advertising them.
             ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => Ok(own.max),
-            _ => Err(CallError::Unsupported(format!("The node does not support {name}"))),
+            _ => Err(CallError::Unsupported(format!(
+                "The node does not support {name}"
+            ))),
         };
     };
-    let (min, max) = (peer.api_keys[index].min_version, peer.api_keys[index].max_version);
+    let (min, max) = (
+        peer.api_keys[index].min_version,
+        peer.api_keys[index].max_version,
+    );
     let version = max.min(own.max);
     if version < min || version < own.min {
         return Err(CallError::Unsupported(format!(
@@ -123,10 +170,18 @@ mod tests {
 
     #[test]
     fn highest_version_that_both_support_is_chosen() {
-        let api_keys = vec![ApiVersion { api_key: ApiKey::Fetch.code(), min_version: 4, max_version: 16 }];
-        let peer = ApiVersionsResponse { api_keys, ..Default::default() };
-        let common =
-            |key, min, max| highest_common(&peer, key, VersionRange::new(min, max)).map_err(|it| it.to_string());
+        let api_keys = vec![ApiVersion {
+            api_key: ApiKey::Fetch.code(),
+            min_version: 4,
+            max_version: 16,
+        }];
+        let peer = ApiVersionsResponse {
+            api_keys,
+            ..Default::default()
+        };
+        let common = |key, min, max| {
+            highest_common(&peer, key, VersionRange::new(min, max)).map_err(|it| it.to_string())
+        };
         assert_eq!(common(ApiKey::Fetch, 4, 18), Ok(16));
         assert_eq!(common(ApiKey::Fetch, 0, 12), Ok(12));
         assert_eq!(
@@ -134,13 +189,26 @@ mod tests {
             "The node supports Fetch versions 4 to 16, this client 17 to 18"
         );
         assert!(common(ApiKey::Fetch, 0, 3).is_err());
-        assert_eq!(common(ApiKey::Produce, 3, 13).unwrap_err(), "The node does not support Produce");
+        assert_eq!(
+            common(ApiKey::Produce, 3, 13).unwrap_err(),
+            "The node does not support Produce"
+        );
     }
 
     #[test]
     fn own_apis_of_nodes_are_not_sent_to_a_controller_of_kafka() {
-        let api_keys = vec![ApiVersion { api_key: ApiKey::FetchSnapshot.code(), min_version: 0, max_version: 1 }];
-        let (kafka, dohle) = (ApiVersionsResponse { api_keys, ..Default::default() }, ApiVersionsResponse::default());
+        let api_keys = vec![ApiVersion {
+            api_key: ApiKey::FetchSnapshot.code(),
+            min_version: 0,
+            max_version: 1,
+        }];
+        let (kafka, dohle) = (
+            ApiVersionsResponse {
+                api_keys,
+                ..Default::default()
+            },
+            ApiVersionsResponse::default(),
+        );
         for key in [ApiKey::FollowMetadata, ApiKey::Consensus] {
             let is_sent = |peer| highest_common(peer, key, VersionRange::new(0, 0)).is_ok();
             assert!(is_sent(&dohle) && !is_sent(&kafka), "{key:?}");
@@ -152,7 +220,11 @@ mod tests {
     fn own_apis_of_tools_are_not_sent_to_a_broker_that_does_not_list_them() {
         let own = (ApiKey::DescribeShareGroupHealth.code()..i16::MAX).map_while(ApiKey::from_code);
         for key in own.filter(|key| *key != ApiKey::FetchLogState) {
-            let version = highest_common(&ApiVersionsResponse::default(), key, VersionRange::new(0, 0));
+            let version = highest_common(
+                &ApiVersionsResponse::default(),
+                key,
+                VersionRange::new(0, 0),
+            );
             assert!(matches!(version, Err(CallError::Unsupported(_))), "{key:?}");
         }
     }

@@ -57,7 +57,9 @@ impl Clock {
     /// Sets the network's time for the calling runtime.
     pub(super) fn set(&self, time: Duration) {
         let mut state = self.0.lock();
-        let Ok(handle) = Handle::try_current() else { return };
+        let Ok(handle) = Handle::try_current() else {
+            return;
+        };
         state.runtimes.retain(|(id, _, _)| *id != handle.id());
         state.runtimes.push((handle.id(), Instant::now(), time));
         state.latest = state.latest.max(time);

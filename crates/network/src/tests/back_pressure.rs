@@ -13,7 +13,9 @@ use crate::ConnectionLimits;
 async fn requests_of_a_peer_that_does_not_read_are_not_started() {
     let simulation = Simulation::start(1);
     let mut client = simulation.network.connect(CLIENTS).unwrap();
-    let requests: Vec<_> = (100..400).flat_map(|number| request(SINGLE, &format!("big {number} 100000"))).collect();
+    let requests: Vec<_> = (100..400)
+        .flat_map(|number| request(SINGLE, &format!("big {number} 100000")))
+        .collect();
     client.write_all(&requests).await.unwrap();
     tokio::time::sleep(Duration::from_secs(10)).await;
     // Only the responses in transit, and those of one turn.
@@ -29,7 +31,9 @@ async fn requests_of_a_peer_that_does_not_read_are_not_started() {
 async fn number_of_pending_requests_is_limited() {
     let simulation = Simulation::start(2);
     let mut client = simulation.network.connect(CLIENTS).unwrap();
-    let requests: Vec<_> = (0..600).flat_map(|number| request(GATHERED, &format!("later {number}"))).collect();
+    let requests: Vec<_> = (0..600)
+        .flat_map(|number| request(GATHERED, &format!("later {number}")))
+        .collect();
     client.write_all(&requests).await.unwrap();
     settle().await;
     assert_eq!(simulation.service.count("start"), 512);
@@ -47,7 +51,10 @@ async fn size_of_pending_requests_is_limited() {
     let writer = tokio::spawn(async move {
         for number in 0..20 {
             let padding = "x".repeat(1024 * 1024);
-            writes.write_all(&request(GATHERED, &format!("later {number} {padding}"))).await.unwrap();
+            writes
+                .write_all(&request(GATHERED, &format!("later {number} {padding}")))
+                .await
+                .unwrap();
         }
     });
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -63,7 +70,10 @@ async fn size_of_pending_requests_is_limited() {
 
 #[tokio::test(start_paused = true)]
 async fn memory_for_requests_is_reserved_before_they_are_read() {
-    let limits = ConnectionLimits { queued_request_bytes_max: Some(100_000), ..ConnectionLimits::default() };
+    let limits = ConnectionLimits {
+        queued_request_bytes_max: Some(100_000),
+        ..ConnectionLimits::default()
+    };
     let simulation = Simulation::with_limits(4, limits);
     let mut first = simulation.network.connect(CLIENTS).unwrap();
     let mut second = simulation.network.connect(CLIENTS).unwrap();
@@ -72,7 +82,10 @@ async fn memory_for_requests_is_reserved_before_they_are_read() {
     settle().await;
     second.write_all(&request(SINGLE, "now b")).await.unwrap();
     let unanswered = timeout(Duration::from_secs(60), text(&mut second)).await;
-    assert!(unanswered.is_err(), "the first connection has reserved the whole budget");
+    assert!(
+        unanswered.is_err(),
+        "the first connection has reserved the whole budget"
+    );
     first.write_all(&large[150_000..]).await.unwrap();
     assert_eq!(text(&mut first).await.unwrap(), "a");
     assert_eq!(text(&mut second).await.unwrap(), "b");
@@ -80,14 +93,21 @@ async fn memory_for_requests_is_reserved_before_they_are_read() {
 
 #[tokio::test(start_paused = true)]
 async fn closing_a_connection_releases_its_reservation() {
-    let limits = ConnectionLimits { queued_request_bytes_max: Some(100_000), ..ConnectionLimits::default() };
+    let limits = ConnectionLimits {
+        queued_request_bytes_max: Some(100_000),
+        ..ConnectionLimits::default()
+    };
     let simulation = Simulation::with_limits(5, limits);
     let mut first = simulation.network.connect(CLIENTS).unwrap();
     let mut second = simulation.network.connect(CLIENTS).unwrap();
     first.write_all(&200_000_i32.to_be_bytes()).await.unwrap();
     settle().await;
     second.write_all(&request(SINGLE, "now b")).await.unwrap();
-    assert!(timeout(Duration::from_secs(60), text(&mut second)).await.is_err());
+    assert!(
+        timeout(Duration::from_secs(60), text(&mut second))
+            .await
+            .is_err()
+    );
     drop(first);
     assert_eq!(text(&mut second).await.unwrap(), "b");
 }
@@ -115,9 +135,24 @@ fn large(name: &str) -> Vec<u8> {
 async fn request_gets_the_memory_of_an_earlier_one_of_its_connection() {
     let simulation = with_limited_memory(6, 150_000);
     let mut client = simulation.network.connect(CLIENTS).unwrap();
-    client.write_all(&[request(GATHERED, "exclusive a"), request(GATHERED, "exclusive b")].concat()).await.unwrap();
+    client
+        .write_all(
+            &[
+                request(GATHERED, "exclusive a"),
+                request(GATHERED, "exclusive b"),
+            ]
+            .concat(),
+        )
+        .await
+        .unwrap();
     for name in ["a", "b"] {
-        assert_eq!(timeout(Duration::from_secs(3), text(&mut client)).await.unwrap().unwrap(), name);
+        assert_eq!(
+            timeout(Duration::from_secs(3), text(&mut client))
+                .await
+                .unwrap()
+                .unwrap(),
+            name
+        );
     }
 }
 
@@ -125,12 +160,24 @@ async fn request_gets_the_memory_of_an_earlier_one_of_its_connection() {
 async fn requests_of_a_peer_that_does_not_read_give_their_memory_back() {
     let simulation = with_limited_memory(6, 4_000_000);
     let [mut deaf, mut other] = [(); 2].map(|()| simulation.network.connect(CLIENTS).unwrap());
-    let requests = ["later first", "big a 500000", "exclusive b"].map(|text| request(GATHERED, text));
+    let requests =
+        ["later first", "big a 500000", "exclusive b"].map(|text| request(GATHERED, text));
     deaf.write_all(&requests.concat()).await.unwrap();
-    timeout(Duration::from_secs(3), simulation.service.saw("start b")).await.unwrap();
+    timeout(Duration::from_secs(3), simulation.service.saw("start b"))
+        .await
+        .unwrap();
     simulation.service.release("first");
-    other.write_all(&request(GATHERED, "exclusive c")).await.unwrap();
-    assert_eq!(timeout(Duration::from_secs(3), text(&mut other)).await.unwrap().unwrap(), "c");
+    other
+        .write_all(&request(GATHERED, "exclusive c"))
+        .await
+        .unwrap();
+    assert_eq!(
+        timeout(Duration::from_secs(3), text(&mut other))
+            .await
+            .unwrap()
+            .unwrap(),
+        "c"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -140,16 +187,35 @@ async fn peers_that_close_while_a_request_waits_give_their_memory_back() {
         let mut closed = Vec::new();
         for number in 0..10 {
             let mut client = simulation.network.connect(CLIENTS).unwrap();
-            client.write_all(&request(SINGLE, &format!("later {number}"))).await.unwrap();
+            client
+                .write_all(&request(SINGLE, &format!("later {number}")))
+                .await
+                .unwrap();
             settle().await;
-            client.write_all(&large("cut")[..unfinished_bytes]).await.unwrap();
+            client
+                .write_all(&large("cut")[..unfinished_bytes])
+                .await
+                .unwrap();
             client.shutdown().await.unwrap();
             settle().await;
             closed.push(client);
         }
         let mut producer = simulation.network.connect(CLIENTS).unwrap();
-        let served = async { producer.write_all(&large("b")).await.map(|()| text(&mut producer)).unwrap().await };
-        assert_eq!(timeout(Duration::from_secs(3), served).await.unwrap().unwrap(), "b");
+        let served = async {
+            producer
+                .write_all(&large("b"))
+                .await
+                .map(|()| text(&mut producer))
+                .unwrap()
+                .await
+        };
+        assert_eq!(
+            timeout(Duration::from_secs(3), served)
+                .await
+                .unwrap()
+                .unwrap(),
+            "b"
+        );
         assert_eq!(simulation.server.counters().connections, 11);
     }
 }
@@ -161,8 +227,21 @@ async fn producer_that_pauses_gives_way_and_stays_connected() {
     paused.write_all(&large("a")[..50_000]).await.unwrap();
     settle().await;
     for _ in 0..20 {
-        let served = async { producer.write_all(&large("b")).await.map(|()| text(&mut producer)).unwrap().await };
-        assert_eq!(timeout(Duration::from_secs(3), served).await.unwrap().unwrap(), "b");
+        let served = async {
+            producer
+                .write_all(&large("b"))
+                .await
+                .map(|()| text(&mut producer))
+                .unwrap()
+                .await
+        };
+        assert_eq!(
+            timeout(Duration::from_secs(3), served)
+                .await
+                .unwrap()
+                .unwrap(),
+            "b"
+        );
         tokio::time::sleep(Duration::from_secs(5)).await;
     }
     paused.write_all(&large("a")[50_000..]).await.unwrap();
@@ -188,33 +267,74 @@ async fn producers_on_slow_links_are_all_served() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn producer_that_cannot_give_way_delays_only_producers_and_is_disconnected_after_30_seconds() {
+async fn producer_that_cannot_give_way_delays_only_producers_and_is_disconnected_after_30_seconds()
+{
     let simulation = with_limited_memory(6, 100_000);
-    let [mut stalled, mut producer, mut other] = [(); 3].map(|()| simulation.network.connect(CLIENTS).unwrap());
+    let [mut stalled, mut producer, mut other] =
+        [(); 3].map(|()| simulation.network.connect(CLIENTS).unwrap());
     stalled.write_all(&large("a")[..150_000]).await.unwrap();
     tokio::time::sleep(Duration::from_secs(60)).await;
-    assert_eq!(simulation.server.counters().connections, 3, "nobody waits for its memory");
+    assert_eq!(
+        simulation.server.counters().connections,
+        3,
+        "nobody waits for its memory"
+    );
     let waiting = tokio::spawn(async move {
         producer.write_all(&large("c")).await.unwrap();
         text(&mut producer).await
     });
     for padding in [0, 20_000] {
-        other.write_all(&request(SINGLE, &format!("now b {}", "x".repeat(padding)))).await.unwrap();
-        assert_eq!(timeout(Duration::from_secs(1), text(&mut other)).await.unwrap().unwrap(), "b");
+        other
+            .write_all(&request(SINGLE, &format!("now b {}", "x".repeat(padding))))
+            .await
+            .unwrap();
+        assert_eq!(
+            timeout(Duration::from_secs(1), text(&mut other))
+                .await
+                .unwrap()
+                .unwrap(),
+            "b"
+        );
     }
     tokio::time::sleep(Duration::from_secs(28)).await;
     assert_eq!(simulation.server.counters().connections, 3);
-    assert_eq!(timeout(Duration::from_secs(5), waiting).await.unwrap().unwrap().unwrap(), "c");
+    assert_eq!(
+        timeout(Duration::from_secs(5), waiting)
+            .await
+            .unwrap()
+            .unwrap()
+            .unwrap(),
+        "c"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn throttled_producer_does_not_delay_others() {
     let simulation = with_limited_memory(6, 60_000);
-    let [mut throttled, mut producer] = [(); 2].map(|()| simulation.network.connect(CLIENTS).unwrap());
-    throttled.write_all(&[request(GATHERED, "throttle a 20000"), request(GATHERED, "now b")].concat()).await.unwrap();
+    let [mut throttled, mut producer] =
+        [(); 2].map(|()| simulation.network.connect(CLIENTS).unwrap());
+    throttled
+        .write_all(
+            &[
+                request(GATHERED, "throttle a 20000"),
+                request(GATHERED, "now b"),
+            ]
+            .concat(),
+        )
+        .await
+        .unwrap();
     assert_eq!(text(&mut throttled).await.unwrap(), "a");
-    producer.write_all(&request(GATHERED, "now c")).await.unwrap();
-    assert_eq!(timeout(Duration::from_secs(1), text(&mut producer)).await.unwrap().unwrap(), "c");
+    producer
+        .write_all(&request(GATHERED, "now c"))
+        .await
+        .unwrap();
+    assert_eq!(
+        timeout(Duration::from_secs(1), text(&mut producer))
+            .await
+            .unwrap()
+            .unwrap(),
+        "c"
+    );
     assert_eq!(text(&mut throttled).await.unwrap(), "b");
 }
 
@@ -223,7 +343,10 @@ async fn pending_requests_beyond_the_budget_leave_each_producer_one() {
     let simulation = with_limited_memory(6, 100_000);
     let [mut first, mut second] = [(); 2].map(|()| simulation.network.connect(CLIENTS).unwrap());
     for number in 0..40 {
-        first.write_all(&request(GATHERED, &format!("later {number}"))).await.unwrap();
+        first
+            .write_all(&request(GATHERED, &format!("later {number}")))
+            .await
+            .unwrap();
         settle().await;
     }
     assert_eq!(simulation.service.count("start"), 26);
@@ -247,7 +370,14 @@ async fn responses_behind_a_pending_request_count_towards_its_budget() {
     assert_eq!(simulation.service.count("start"), 2);
     simulation.service.release("a");
     for size_bytes in [1, 50_000, 50_000] {
-        assert_eq!(timeout(Duration::from_secs(3), text(&mut client)).await.unwrap().unwrap().len(), size_bytes);
+        assert_eq!(
+            timeout(Duration::from_secs(3), text(&mut client))
+                .await
+                .unwrap()
+                .unwrap()
+                .len(),
+            size_bytes
+        );
     }
 }
 
@@ -257,7 +387,10 @@ async fn requests_with_large_responses_wait_for_unread_ones_if_memory_is_limited
     let simulation = with_limited_memory(6, 1_000_000);
     let mut clients = [(); 6].map(|()| simulation.network.connect(CLIENTS).unwrap());
     for client in &mut clients {
-        client.write_all(&request(METADATA, "big a 1500000")).await.unwrap();
+        client
+            .write_all(&request(METADATA, "big a 1500000"))
+            .await
+            .unwrap();
         settle().await;
     }
     tokio::time::sleep(Duration::from_secs(5)).await;
@@ -278,7 +411,10 @@ async fn any_large_request_waits_while_unread_responses_far_exceed_a_limited_mem
     let (mut clients, name) = (Vec::new(), "a".repeat(20_000));
     let mut started_with = async |key, name: &str| {
         let mut client = simulation.network.connect(CLIENTS).unwrap();
-        client.write_all(&request(key, &format!("big {name} 1900000"))).await.unwrap();
+        client
+            .write_all(&request(key, &format!("big {name} 1900000")))
+            .await
+            .unwrap();
         clients.push(client);
         settle().await;
         simulation.service.count("start")
@@ -286,37 +422,74 @@ async fn any_large_request_waits_while_unread_responses_far_exceed_a_limited_mem
     for expected in [1, 2, 3, 3] {
         assert_eq!(started_with(PRODUCE, &name).await, expected);
     }
-    assert_eq!((started_with(PRODUCE, "small").await, started_with(FETCH, &name).await), (4, 5));
+    assert_eq!(
+        (
+            started_with(PRODUCE, "small").await,
+            started_with(FETCH, &name).await
+        ),
+        (4, 5)
+    );
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(simulation.service.count("start"), 6, "the connections that did not read have ended");
+    assert_eq!(
+        simulation.service.count("start"),
+        6,
+        "the connections that did not read have ended"
+    );
 }
 
 /// A peer may take its time reading its responses, until the responses of all peers exceed the memory limit.
 #[tokio::test(start_paused = true)]
 async fn peers_that_do_not_read_cannot_exhaust_memory() {
-    let limits = ConnectionLimits { unsent_response_bytes_max: 10_000_000, ..ConnectionLimits::default() };
+    let limits = ConnectionLimits {
+        unsent_response_bytes_max: 10_000_000,
+        ..ConnectionLimits::default()
+    };
     let simulation = Simulation::with_limits(7, limits);
     let ask = async |name: &str| {
         let mut client = simulation.network.connect(CLIENTS).unwrap();
-        client.write_all(&request(SINGLE, &format!("big {name} 7000000"))).await.unwrap();
+        client
+            .write_all(&request(SINGLE, &format!("big {name} 7000000")))
+            .await
+            .unwrap();
         client
     };
     let mut clients = vec![ask("a").await];
     tokio::time::sleep(Duration::from_secs(100)).await;
-    assert_eq!(simulation.server.counters().connections, 1, "there is enough memory");
+    assert_eq!(
+        simulation.server.counters().connections,
+        1,
+        "there is enough memory"
+    );
     clients.push(ask("b").await);
     let mut reading = simulation.network.connect(CLIENTS).unwrap();
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert!(simulation.server.counters().connections >= 2, "the second peer may still start to read");
+    assert!(
+        simulation.server.counters().connections >= 2,
+        "the second peer may still start to read"
+    );
     tokio::time::sleep(Duration::from_secs(20)).await;
-    assert_eq!(simulation.server.counters().connections, 2, "closing one connection is enough");
+    assert_eq!(
+        simulation.server.counters().connections,
+        2,
+        "closing one connection is enough"
+    );
     for name in ["c", "d", "e"] {
         clients.push(ask(name).await);
     }
     tokio::time::sleep(Duration::from_secs(3)).await;
-    assert!(simulation.server.counters().connections <= 4, "far above the limit: closed immediately");
-    reading.write_all(&request(SINGLE, "big f 7000000")).await.unwrap();
-    assert_eq!(text(&mut reading).await.unwrap().len(), 7_000_000, "a peer that reads is served");
+    assert!(
+        simulation.server.counters().connections <= 4,
+        "far above the limit: closed immediately"
+    );
+    reading
+        .write_all(&request(SINGLE, "big f 7000000"))
+        .await
+        .unwrap();
+    assert_eq!(
+        text(&mut reading).await.unwrap().len(),
+        7_000_000,
+        "a peer that reads is served"
+    );
     drop(clients);
 }
 
@@ -324,7 +497,10 @@ async fn peers_that_do_not_read_cannot_exhaust_memory() {
 /// exceed the memory limit.
 #[tokio::test(start_paused = true)]
 async fn peers_that_send_slowly_cannot_exhaust_memory() {
-    let limits = ConnectionLimits { unfinished_request_bytes_max: 1_000_000, ..ConnectionLimits::default() };
+    let limits = ConnectionLimits {
+        unfinished_request_bytes_max: 1_000_000,
+        ..ConnectionLimits::default()
+    };
     let simulation = Simulation::with_limits(8, limits);
     let begin = async || {
         let mut client = simulation.network.connect(CLIENTS).unwrap();
@@ -338,7 +514,11 @@ async fn peers_that_send_slowly_cannot_exhaust_memory() {
     assert_eq!(connections(), 1, "there is enough memory");
     clients.push(begin().await);
     tokio::time::sleep(Duration::from_secs(3)).await;
-    assert_eq!(connections(), 1, "the peer that has been slow the longest is closed first");
+    assert_eq!(
+        connections(),
+        1,
+        "the peer that has been slow the longest is closed first"
+    );
     clients.push(begin().await);
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(connections(), 2, "both have only just started");
@@ -358,9 +538,16 @@ async fn peers_that_send_slowly_cannot_exhaust_memory() {
         clients.push(begin().await);
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert!(connections() <= 6, "far above the limit: closed immediately");
+    assert!(
+        connections() <= 6,
+        "far above the limit: closed immediately"
+    );
     tokio::time::sleep(Duration::from_secs(20)).await;
-    assert_eq!(connections(), 2, "one of them, and the one that kept sending");
+    assert_eq!(
+        connections(),
+        2,
+        "one of them, and the one that kept sending"
+    );
     drop(clients);
 }
 

@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use super::{CLIENTS, address};
 use crate::simulated::SimulatedNetwork;
 use crate::{
-    Acceptor, ByteStream, CallError, Client, Connection, ConnectionLimits, ListenerOptions, Outcome, Response, Server,
-    Service,
+    Acceptor, ByteStream, CallError, Client, Connection, ConnectionLimits, ListenerOptions,
+    Outcome, Response, Server, Service,
 };
 
 /// Echoes each body. The body `never` gets no response, and `close` ends the connection.
@@ -31,7 +31,11 @@ impl Service for Echo {
         let body = frame.slice(reader.position()..);
         match &body[..] {
             b"never" => return Outcome::Later(Box::pin(std::future::pending())),
-            b"close" => return Outcome::Close { reason: crate::CloseReason::UnansweredFailure },
+            b"close" => {
+                return Outcome::Close {
+                    reason: crate::CloseReason::UnansweredFailure,
+                };
+            }
             _ => {}
         }
         let mut writer = Response::writer();
@@ -51,14 +55,38 @@ impl Service for Echo {
 fn start(seed: u64) -> (Server, Client) {
     let network = SimulatedNetwork::new(seed);
     let acceptor = Box::new(network.listen(CLIENTS, address(9092)).unwrap());
-    let listeners = vec![ListenerOptions { name: CLIENTS.to_owned(), acceptor }];
-    let server = Server::start(listeners, std::sync::Arc::new(Echo), ConnectionLimits::default(), &Handle::current());
-    let client = Client::new(Box::new(network.connect(CLIENTS).unwrap()), "node 2", &Handle::current());
+    let listeners = vec![ListenerOptions {
+        name: CLIENTS.to_owned(),
+        acceptor,
+    }];
+    let server = Server::start(
+        listeners,
+        std::sync::Arc::new(Echo),
+        ConnectionLimits::default(),
+        &Handle::current(),
+    );
+    let client = Client::new(
+        Box::new(network.connect(CLIENTS).unwrap()),
+        "node 2",
+        &Handle::current(),
+    );
     (server, client)
 }
 
-async fn call(client: &Client, version: i16, body: &'static [u8], within: Duration) -> Result<Bytes, CallError> {
-    client.call_raw(ApiKey::Heartbeat, version, Bytes::from_static(body), Instant::now() + within).await
+async fn call(
+    client: &Client,
+    version: i16,
+    body: &'static [u8],
+    within: Duration,
+) -> Result<Bytes, CallError> {
+    client
+        .call_raw(
+            ApiKey::Heartbeat,
+            version,
+            Bytes::from_static(body),
+            Instant::now() + within,
+        )
+        .await
 }
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -88,7 +116,10 @@ async fn call_fails_at_its_deadline() {
 #[tokio::test(start_paused = true)]
 async fn end_of_the_connection_fails_all_calls() {
     let (_server, client) = start(2);
-    let calls = tokio::join!(call(&client, 0, b"close", SECOND), call(&client, 0, b"behind", SECOND));
+    let calls = tokio::join!(
+        call(&client, 0, b"close", SECOND),
+        call(&client, 0, b"behind", SECOND)
+    );
     for result in [calls.0, calls.1, call(&client, 0, b"later", SECOND).await] {
         let error = result.unwrap_err();
         assert!(matches!(error, CallError::Closed(_)), "{error}");
@@ -115,10 +146,17 @@ async fn give_up(body: &'static [u8]) {
     drop(client);
     super::settle().await;
     network.restore(here, there);
-    let mut peer = poll_fn(|context| acceptor.poll_accept(context)).await.unwrap();
+    let mut peer = poll_fn(|context| acceptor.poll_accept(context))
+        .await
+        .unwrap();
     let mut received = BytesMut::with_capacity(100);
-    let error = poll_fn(|context| peer.poll_read(context, &mut received, 100)).await.unwrap_err();
-    assert_eq!((error.kind(), received.len()), (ErrorKind::ConnectionReset, 0));
+    let error = poll_fn(|context| peer.poll_read(context, &mut received, 100))
+        .await
+        .unwrap_err();
+    assert_eq!(
+        (error.kind(), received.len()),
+        (ErrorKind::ConnectionReset, 0)
+    );
 }
 
 #[tokio::test(start_paused = true)]

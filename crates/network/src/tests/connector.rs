@@ -48,8 +48,14 @@ impl Connect for Network {
 
 /// The error, which is empty after a success, and the milliseconds that have passed.
 async fn connect(answers: &[&[u8]]) -> (String, u128) {
-    let answers: Vec<_> = answers.iter().map(|answer| answer.iter().copied().map(address).collect()).collect();
-    let (connector, began) = (Connector::new(Arc::new(Network(Mutex::new(answers.into_iter())))), Instant::now());
+    let answers: Vec<_> = answers
+        .iter()
+        .map(|answer| answer.iter().copied().map(address).collect())
+        .collect();
+    let (connector, began) = (
+        Connector::new(Arc::new(Network(Mutex::new(answers.into_iter())))),
+        Instant::now(),
+    );
     let handshakes = |stream: Box<dyn ByteStream>| async move {
         match stream.peer_address() {
             peer if peer == address(HANGING) => std::future::pending().await,
@@ -57,28 +63,56 @@ async fn connect(answers: &[&[u8]]) -> (String, u128) {
             _ => Err("another node"),
         }
     };
-    let outcome = connector.connect(("name", 9092), began + Duration::from_secs(10), handshakes).await;
-    (outcome.err().map(|error| error.to_string()).unwrap_or_default(), began.elapsed().as_millis())
+    let outcome = connector
+        .connect(("name", 9092), began + Duration::from_secs(10), handshakes)
+        .await;
+    (
+        outcome
+            .err()
+            .map(|error| error.to_string())
+            .unwrap_or_default(),
+        began.elapsed().as_millis(),
+    )
 }
 
 #[tokio::test(start_paused = true)]
 async fn no_address_keeps_the_next_one_waiting_for_long() {
     for (first, time_ms) in [(CLOSED, 0), (WRONG, 0), (SILENT, 250), (HANGING, 1000)] {
-        assert_eq!(connect(&[&[first, RIGHT]]).await, (String::new(), time_ms), "{first}");
+        assert_eq!(
+            connect(&[&[first, RIGHT]]).await,
+            (String::new(), time_ms),
+            "{first}"
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn name_is_looked_up_again_while_its_address_does_not_answer() {
     for stale in [SILENT, HANGING] {
-        assert_eq!(connect(&[&[stale], &[], &[RIGHT]]).await, (String::new(), 2000), "{stale}");
+        assert_eq!(
+            connect(&[&[stale], &[], &[RIGHT]]).await,
+            (String::new(), 2000),
+            "{stale}"
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn error_is_that_of_the_attempt_which_came_furthest() {
-    assert_eq!(connect(&[&[WRONG, CLOSED]]).await, ("another node".to_owned(), 0));
-    assert_eq!(connect(&[&[CLOSED, SILENT]]).await, ("connection refused".to_owned(), 10_000));
-    assert_eq!(connect(&[&[SILENT]]).await, ("timed out".to_owned(), 10_000));
-    assert_eq!(connect(&[]).await.0, "the lookup of its name has failed: no name server has answered in time");
+    assert_eq!(
+        connect(&[&[WRONG, CLOSED]]).await,
+        ("another node".to_owned(), 0)
+    );
+    assert_eq!(
+        connect(&[&[CLOSED, SILENT]]).await,
+        ("connection refused".to_owned(), 10_000)
+    );
+    assert_eq!(
+        connect(&[&[SILENT]]).await,
+        ("timed out".to_owned(), 10_000)
+    );
+    assert_eq!(
+        connect(&[]).await.0,
+        "the lookup of its name has failed: no name server has answered in time"
+    );
 }

@@ -35,7 +35,12 @@ impl ByteStream for ScriptedStream {
         Poll::Ready(Ok(()))
     }
 
-    fn poll_read(&mut self, context: &mut Context<'_>, buffer: &mut BytesMut, limit: usize) -> Poll<io::Result<usize>> {
+    fn poll_read(
+        &mut self,
+        context: &mut Context<'_>,
+        buffer: &mut BytesMut,
+        limit: usize,
+    ) -> Poll<io::Result<usize>> {
         assert!(limit > 0 && buffer.capacity() - buffer.len() >= limit);
         if self.poll_readable(context).is_pending() {
             return Poll::Pending;
@@ -53,7 +58,12 @@ impl ByteStream for ScriptedStream {
         Poll::Pending
     }
 
-    fn poll_write(&mut self, _: &mut Context<'_>, _: &[IoSlice<'_>], _: WriteHint) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        &mut self,
+        _: &mut Context<'_>,
+        _: &[IoSlice<'_>],
+        _: WriteHint,
+    ) -> Poll<io::Result<usize>> {
         unreachable!("nothing is sent in these tests")
     }
 }
@@ -131,20 +141,33 @@ fn waiting_connection_owns_no_buffer() {
     let mut context = Context::from_waker(Waker::noop());
     let mut buffer = FrameBuffer::new(1, FRAME_MAX_BYTES, None);
     let bytes = b"\0\0\0\x01x\0\0\0\x01".iter().copied().collect();
-    let mut stream = ScriptedStream { bytes, pieces: [0, 5, 0, 0, 4, 0].into() };
+    let mut stream = ScriptedStream {
+        bytes,
+        pieces: [0, 5, 0, 0, 4, 0].into(),
+    };
     assert!(buffer.poll_fill(&mut stream, &mut context).is_pending());
     assert!(!buffer.owns_buffer(), "nothing has arrived yet");
-    assert!(matches!(buffer.poll_fill(&mut stream, &mut context), Poll::Ready(Ok(5))));
+    assert!(matches!(
+        buffer.poll_fill(&mut stream, &mut context),
+        Poll::Ready(Ok(5))
+    ));
     let head = buffer.head().unwrap().unwrap();
     drop(buffer.take(head));
     buffer.release_unused();
     assert!(buffer.poll_fill(&mut stream, &mut context).is_pending());
     assert!(!buffer.owns_buffer(), "everything received has been taken");
     assert!(buffer.poll_fill(&mut stream, &mut context).is_pending());
-    assert!(matches!(buffer.poll_fill(&mut stream, &mut context), Poll::Ready(Ok(4))));
+    assert!(matches!(
+        buffer.poll_fill(&mut stream, &mut context),
+        Poll::Ready(Ok(4))
+    ));
     assert!(buffer.poll_fill(&mut stream, &mut context).is_pending());
     assert!(buffer.owns_buffer(), "a partial frame is kept");
-    assert!(buffer.capacity_bytes() <= 1024, "{} bytes", buffer.capacity_bytes());
+    assert!(
+        buffer.capacity_bytes() <= 1024,
+        "{} bytes",
+        buffer.capacity_bytes()
+    );
 }
 
 #[test]
@@ -153,10 +176,17 @@ fn frame_received_with_pauses_is_complete() {
     let mut buffer = FrameBuffer::new(1, FRAME_MAX_BYTES, None);
     let frame: Vec<u8> = (0..100_u8).collect();
     for _ in 0..3 {
-        let bytes = 100_i32.to_be_bytes().into_iter().chain(frame.iter().copied()).collect();
+        let bytes = 100_i32
+            .to_be_bytes()
+            .into_iter()
+            .chain(frame.iter().copied())
+            .collect();
         // With a pause after every few bytes.
         let pieces = [2, 0, 2, 0, 1, 0, 50, 0, 49, 0];
-        let mut stream = ScriptedStream { bytes, pieces: pieces.into() };
+        let mut stream = ScriptedStream {
+            bytes,
+            pieces: pieces.into(),
+        };
         for _ in 0..pieces.len() {
             let _ = buffer.poll_fill(&mut stream, &mut context);
         }
@@ -171,8 +201,19 @@ fn frame_received_with_pauses_is_complete() {
 fn size_prefix_alone_costs_little_memory() {
     let mut context = Context::from_waker(Waker::noop());
     let mut buffer = FrameBuffer::new(1, 100_000_000, None);
-    let bytes = 100_000_000_i32.to_be_bytes().into_iter().chain([7; 60]).collect();
-    let mut stream = ScriptedStream { bytes, pieces: [4, 60, 0].into() };
+    let bytes = 100_000_000_i32
+        .to_be_bytes()
+        .into_iter()
+        .chain([7; 60])
+        .collect();
+    let mut stream = ScriptedStream {
+        bytes,
+        pieces: [4, 60, 0].into(),
+    };
     while buffer.poll_fill(&mut stream, &mut context).is_ready() {}
-    assert!(buffer.capacity_bytes() <= 2 * 1024 * 1024, "{}", buffer.capacity_bytes());
+    assert!(
+        buffer.capacity_bytes() <= 2 * 1024 * 1024,
+        "{}",
+        buffer.capacity_bytes()
+    );
 }

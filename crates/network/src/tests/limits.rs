@@ -16,10 +16,16 @@ use crate::{ConnectionLimits, ListenerLimits, ListenerOptions, Server};
 #[tokio::test(start_paused = true)]
 async fn invalid_frame_size_closes_the_connection() {
     for size in [-1, i32::MIN, 101, i32::MAX] {
-        let limits = ConnectionLimits { request_size_max_bytes: 100, ..ConnectionLimits::default() };
+        let limits = ConnectionLimits {
+            request_size_max_bytes: 100,
+            ..ConnectionLimits::default()
+        };
         let simulation = Simulation::with_limits(1, limits);
         let mut client = simulation.network.connect(CLIENTS).unwrap();
-        client.write_all(&request(GATHERED, "later a")).await.unwrap();
+        client
+            .write_all(&request(GATHERED, "later a"))
+            .await
+            .unwrap();
         client.write_all(&size.to_be_bytes()).await.unwrap();
         simulation.service.saw("start a").await;
         settle().await;
@@ -40,7 +46,10 @@ async fn empty_frame_is_passed_to_the_service() {
 
 #[tokio::test(start_paused = true)]
 async fn frame_of_the_maximum_size_is_served() {
-    let limits = ConnectionLimits { request_size_max_bytes: 3_000_000, ..ConnectionLimits::default() };
+    let limits = ConnectionLimits {
+        request_size_max_bytes: 3_000_000,
+        ..ConnectionLimits::default()
+    };
     let simulation = Simulation::with_limits(3, limits);
     let mut client = simulation.network.connect(CLIENTS).unwrap();
     let bytes = request(SINGLE, &format!("now {}", "x".repeat(3_000_000 - 6)));
@@ -50,7 +59,10 @@ async fn frame_of_the_maximum_size_is_served() {
 
 #[tokio::test(start_paused = true)]
 async fn idle_connection_is_closed() {
-    let limits = ConnectionLimits { idle_max: Some(Duration::from_secs(600)), ..ConnectionLimits::default() };
+    let limits = ConnectionLimits {
+        idle_max: Some(Duration::from_secs(600)),
+        ..ConnectionLimits::default()
+    };
     let simulation = Simulation::with_limits(4, limits);
     let mut client = simulation.network.connect(CLIENTS).unwrap();
     let start = Instant::now();
@@ -59,7 +71,10 @@ async fn idle_connection_is_closed() {
     assert_eq!(text(&mut client).await.unwrap(), "a");
     assert_eq!(text(&mut client).await, None);
     let elapsed = start.elapsed();
-    assert!(elapsed >= Duration::from_secs(1100) && elapsed < Duration::from_secs(1101), "{elapsed:?}");
+    assert!(
+        elapsed >= Duration::from_secs(1100) && elapsed < Duration::from_secs(1101),
+        "{elapsed:?}"
+    );
     assert_eq!(simulation.server.counters().expired, 1);
 }
 
@@ -73,7 +88,10 @@ async fn connection_awaiting_a_response_is_not_idle() {
     assert_eq!(text(&mut client).await.unwrap(), "a");
     let answered = Instant::now();
     assert_eq!(text(&mut client).await, None);
-    assert!(answered.elapsed() > Duration::from_secs(599), "idle time starts with the response");
+    assert!(
+        answered.elapsed() > Duration::from_secs(599),
+        "idle time starts with the response"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -93,7 +111,10 @@ async fn connection_that_its_peer_has_closed_is_idle_while_a_request_waits() {
 async fn connection_whose_peer_does_not_read_is_idle() {
     let simulation = Simulation::start(6);
     let mut client = simulation.network.connect(CLIENTS).unwrap();
-    client.write_all(&request(SINGLE, "big a 2000000")).await.unwrap();
+    client
+        .write_all(&request(SINGLE, "big a 2000000"))
+        .await
+        .unwrap();
     tokio::time::sleep(Duration::from_secs(599)).await;
     assert_eq!(simulation.server.counters().connections, 1);
     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -103,20 +124,46 @@ async fn connection_whose_peer_does_not_read_is_idle() {
 
 #[tokio::test(start_paused = true)]
 async fn connections_above_the_limit_wait_until_another_closes() {
-    let limits = ConnectionLimits { connections_max: 2, ..ConnectionLimits::default() };
+    let limits = ConnectionLimits {
+        connections_max: 2,
+        ..ConnectionLimits::default()
+    };
     let simulation = Simulation::with_limits(7, limits.clone());
-    let mut clients: Vec<_> = (0..4).map(|_| simulation.network.connect(CLIENTS).unwrap()).collect();
+    let mut clients: Vec<_> = (0..4)
+        .map(|_| simulation.network.connect(CLIENTS).unwrap())
+        .collect();
     for client in &mut clients {
         client.write_all(&request(SINGLE, "now a")).await.unwrap();
     }
     settle().await;
-    assert_eq!((simulation.service.count("start"), simulation.server.counters().connections), (2, 2));
+    assert_eq!(
+        (
+            simulation.service.count("start"),
+            simulation.server.counters().connections
+        ),
+        (2, 2)
+    );
     drop(clients.remove(0));
     settle().await;
-    assert_eq!((simulation.service.count("start"), simulation.server.counters().connections), (3, 2));
-    simulation.server.live_limits().set(ConnectionLimits { connections_max: 3, ..limits });
+    assert_eq!(
+        (
+            simulation.service.count("start"),
+            simulation.server.counters().connections
+        ),
+        (3, 2)
+    );
+    simulation.server.live_limits().set(ConnectionLimits {
+        connections_max: 3,
+        ..limits
+    });
     settle().await;
-    assert_eq!((simulation.service.count("start"), simulation.server.counters().connections), (4, 3));
+    assert_eq!(
+        (
+            simulation.service.count("start"),
+            simulation.server.counters().connections
+        ),
+        (4, 3)
+    );
     for client in &mut clients {
         assert_eq!(text(client).await.unwrap(), "a");
     }
@@ -133,7 +180,11 @@ async fn connections_of_an_address_above_its_limit_are_closed() {
     let simulation = Simulation::with_limits(8, limits);
     let mut open = 0;
     let mut clients = Vec::new();
-    for ip in [IpAddr::from([192, 168, 0, 1]), IpAddr::from([192, 168, 0, 2]), special] {
+    for ip in [
+        IpAddr::from([192, 168, 0, 1]),
+        IpAddr::from([192, 168, 0, 2]),
+        special,
+    ] {
         for _ in 0..3 {
             let mut client = simulation.network.connect_from(ip, CLIENTS).unwrap();
             // A rejected connection may close while this is being sent.
@@ -147,9 +198,16 @@ async fn connections_of_an_address_above_its_limit_are_closed() {
     assert_eq!(simulation.server.counters().refused, 5);
     clients.clear();
     settle().await;
-    let mut client = simulation.network.connect_from(IpAddr::from([192, 168, 0, 1]), CLIENTS).unwrap();
+    let mut client = simulation
+        .network
+        .connect_from(IpAddr::from([192, 168, 0, 1]), CLIENTS)
+        .unwrap();
     client.write_all(&request(SINGLE, "now a")).await.unwrap();
-    assert_eq!(text(&mut client).await.unwrap(), "a", "closed connections no longer count");
+    assert_eq!(
+        text(&mut client).await.unwrap(),
+        "a",
+        "closed connections no longer count"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -157,13 +215,27 @@ async fn listener_can_have_its_own_connection_limit() {
     let listeners = [(CLIENTS, Some(1)), ("OTHERS", None)];
     let simulation = Simulation::with_listeners(9, ConnectionLimits::default(), &listeners);
     let connect = |listener| simulation.network.connect(listener).unwrap();
-    let clients = [connect(CLIENTS), connect(CLIENTS), connect("OTHERS"), connect("OTHERS")];
+    let clients = [
+        connect(CLIENTS),
+        connect(CLIENTS),
+        connect("OTHERS"),
+        connect("OTHERS"),
+    ];
     settle().await;
-    assert_eq!(simulation.server.connection_counts(), [(CLIENTS, 1), ("OTHERS", 2)]);
+    assert_eq!(
+        simulation.server.connection_counts(),
+        [(CLIENTS, 1), ("OTHERS", 2)]
+    );
     // Waiting connections are accepted when the limit is lifted.
-    simulation.server.live_limits().set(ConnectionLimits::default());
+    simulation
+        .server
+        .live_limits()
+        .set(ConnectionLimits::default());
     settle().await;
-    assert_eq!(simulation.server.connection_counts(), [(CLIENTS, 2), ("OTHERS", 2)]);
+    assert_eq!(
+        simulation.server.connection_counts(),
+        [(CLIENTS, 2), ("OTHERS", 2)]
+    );
     drop(clients);
 }
 
@@ -200,23 +272,38 @@ async fn listener_can_have_its_own_connection_rate() {
     };
     let listeners = vec![listener(CLIENTS, 9092), listener("OTHERS", 9093)];
     let service = Arc::new(Served::default());
-    let own = ListenerLimits { connection_creation_rate_max: Some(5), ..ListenerLimits::default() };
-    let limits =
-        ConnectionLimits { listeners: BTreeMap::from([(CLIENTS.to_owned(), own)]), ..ConnectionLimits::default() };
+    let own = ListenerLimits {
+        connection_creation_rate_max: Some(5),
+        ..ListenerLimits::default()
+    };
+    let limits = ConnectionLimits {
+        listeners: BTreeMap::from([(CLIENTS.to_owned(), own)]),
+        ..ConnectionLimits::default()
+    };
     let server = Server::start(listeners, service, limits, &Handle::current());
-    let clients: Vec<_> = (0..100).map(|number| network.connect([CLIENTS, "OTHERS"][number % 2]).unwrap()).collect();
+    let clients: Vec<_> = (0..100)
+        .map(|number| network.connect([CLIENTS, "OTHERS"][number % 2]).unwrap())
+        .collect();
     tokio::time::sleep(Duration::from_millis(1900)).await;
     let counts = server.connection_counts();
-    assert!((10..20).contains(&counts[0].1) && counts[1] == ("OTHERS", 50), "{counts:?}");
+    assert!(
+        (10..20).contains(&counts[0].1) && counts[1] == ("OTHERS", 50),
+        "{counts:?}"
+    );
     drop(clients);
 }
 
 #[tokio::test(start_paused = true)]
 async fn connection_creation_rate_is_limited() {
-    let limits = ConnectionLimits { connection_creation_rate_max: Some(10), ..ConnectionLimits::default() };
+    let limits = ConnectionLimits {
+        connection_creation_rate_max: Some(10),
+        ..ConnectionLimits::default()
+    };
     let simulation = Simulation::with_limits(11, limits);
     let start = Instant::now();
-    let mut clients: Vec<_> = (0..31).map(|_| simulation.network.connect(CLIENTS).unwrap()).collect();
+    let mut clients: Vec<_> = (0..31)
+        .map(|_| simulation.network.connect(CLIENTS).unwrap())
+        .collect();
     for client in &mut clients {
         client.write_all(&request(SINGLE, "now a")).await.unwrap();
     }
@@ -224,5 +311,8 @@ async fn connection_creation_rate_is_limited() {
         assert_eq!(text(client).await.unwrap(), "a");
     }
     let elapsed = start.elapsed();
-    assert!(elapsed >= Duration::from_secs(2) && elapsed < Duration::from_millis(3010), "{elapsed:?}");
+    assert!(
+        elapsed >= Duration::from_secs(2) && elapsed < Duration::from_millis(3010),
+        "{elapsed:?}"
+    );
 }

@@ -28,8 +28,8 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::simulated::SimulatedNetwork;
 use crate::{
-    CloseReason, Connection, ConnectionLimits, ListenerLimits, ListenerOptions, Outcome, Response, ResponseBuilder,
-    Server, Service,
+    CloseReason, Connection, ConnectionLimits, ListenerLimits, ListenerOptions, Outcome, Response,
+    ResponseBuilder, Server, Service,
 };
 
 /// An API whose requests may overlap.
@@ -82,12 +82,17 @@ impl TestService {
     }
 
     fn count(&self, first_word: &str) -> usize {
-        self.log.lock().iter().filter(|event| event.split(' ').next() == Some(first_word)).count()
+        self.log
+            .lock()
+            .iter()
+            .filter(|event| event.split(' ').next() == Some(first_word))
+            .count()
     }
 
     /// Waits until an event has been logged.
     async fn saw(&self, event: &str) {
-        self.wait_until(|log| log.iter().any(|seen| seen == event)).await;
+        self.wait_until(|log| log.iter().any(|seen| seen == event))
+            .await;
     }
 
     async fn wait_until(&self, condition: impl Fn(&[String]) -> bool) {
@@ -103,7 +108,11 @@ impl TestService {
 
     /// Lets a pending request complete.
     fn release(&self, name: &str) {
-        let gate = self.gates.lock().remove(name).expect("the request is pending");
+        let gate = self
+            .gates
+            .lock()
+            .remove(name)
+            .expect("the request is pending");
         // A request that was dropped is not answered.
         let _ = gate.send(());
     }
@@ -111,7 +120,11 @@ impl TestService {
     fn wait(self: &Arc<Self>, name: &str) -> impl Future<Output = Response> + Send + 'static {
         let (sender, receiver) = oneshot::channel();
         self.gates.lock().insert(name.to_owned(), sender);
-        let mut waiting = Waiting { service: Arc::clone(self), name: name.to_owned(), answered: false };
+        let mut waiting = Waiting {
+            service: Arc::clone(self),
+            name: name.to_owned(),
+            answered: false,
+        };
         async move {
             receiver.await.expect("gates are opened, not dropped");
             waiting.answered = true;
@@ -130,7 +143,9 @@ impl Service for Served {
     async fn call(&self, connection: &Connection, frame: Bytes, turn: &mut Self::Turn) -> Outcome {
         let Some(text) = frame.get(2..) else {
             self.0.note(format!("malformed {}", frame.len()));
-            return Outcome::Close { reason: CloseReason::Malformed("too short".to_owned()) };
+            return Outcome::Close {
+                reason: CloseReason::Malformed("too short".to_owned()),
+            };
         };
         let words: Vec<_> = std::str::from_utf8(text).unwrap().split(' ').collect();
         let name = words[1];
@@ -157,7 +172,9 @@ impl Service for Served {
                 }))
             }
             "none" => Outcome::NoResponse,
-            "close" => Outcome::Close { reason: CloseReason::UnsupportedVersion(name.to_owned()) },
+            "close" => Outcome::Close {
+                reason: CloseReason::UnsupportedVersion(name.to_owned()),
+            },
             "last" => Outcome::Now(reply(name).with_failed_login("refused".to_owned())),
             "fail" => {
                 let waiting = self.0.wait(name);
@@ -166,19 +183,25 @@ impl Service for Served {
                     Response::close(CloseReason::UnansweredFailure)
                 }))
             }
-            "throttle" => Outcome::Now(reply(name).with_throttle(Duration::from_millis(number(words[2])))),
+            "throttle" => {
+                Outcome::Now(reply(name).with_throttle(Duration::from_millis(number(words[2]))))
+            }
             "yield" => {
                 tokio::task::yield_now().await;
                 Outcome::Now(reply(name))
             }
-            "big" => Outcome::Now(reply(&name.repeat(usize::try_from(number(words[2])).unwrap() / name.len()))),
+            "big" => Outcome::Now(reply(
+                &name.repeat(usize::try_from(number(words[2])).unwrap() / name.len()),
+            )),
             "regions" => {
                 let mut builder = ResponseBuilder::new();
                 for part in self.0.parts.lock().clone() {
                     match part {
                         TestPart::Written(bytes) => builder.writer().raw(&bytes),
                         TestPart::Shared(bytes) => builder.bytes(bytes),
-                        TestPart::Region(file, position, size_bytes) => builder.region(file, position, size_bytes),
+                        TestPart::Region(file, position, size_bytes) => {
+                            builder.region(file, position, size_bytes)
+                        }
                     }
                 }
                 Outcome::Now(builder.finish())
@@ -204,7 +227,10 @@ fn reply(text: &str) -> Response {
 
 /// A request in wire format.
 fn request(api_key: i16, text: &str) -> Vec<u8> {
-    let mut bytes = i32::try_from(text.len() + 2).unwrap().to_be_bytes().to_vec();
+    let mut bytes = i32::try_from(text.len() + 2)
+        .unwrap()
+        .to_be_bytes()
+        .to_vec();
     bytes.extend_from_slice(&api_key.to_be_bytes());
     bytes.extend_from_slice(text.as_bytes());
     bytes
@@ -224,7 +250,9 @@ async fn response(stream: &mut (impl AsyncRead + Unpin)) -> Option<Vec<u8>> {
 }
 
 async fn text(stream: &mut (impl AsyncRead + Unpin)) -> Option<String> {
-    response(stream).await.map(|bytes| String::from_utf8(bytes).unwrap())
+    response(stream)
+        .await
+        .map(|bytes| String::from_utf8(bytes).unwrap())
 }
 
 /// A server on a simulated network, with the listener `CLIENTS`.
@@ -249,9 +277,19 @@ impl Simulation {
         Self::with_listeners(seed, limits, &[(CLIENTS, None)])
     }
 
-    fn with_listeners(seed: u64, mut limits: ConnectionLimits, listeners: &[(&str, Option<usize>)]) -> Self {
-        let of_listener = |max: &Option<usize>| ListenerLimits { connections_max: *max, ..ListenerLimits::default() };
-        limits.listeners = listeners.iter().map(|(name, max)| ((*name).to_owned(), of_listener(max))).collect();
+    fn with_listeners(
+        seed: u64,
+        mut limits: ConnectionLimits,
+        listeners: &[(&str, Option<usize>)],
+    ) -> Self {
+        let of_listener = |max: &Option<usize>| ListenerLimits {
+            connections_max: *max,
+            ..ListenerLimits::default()
+        };
+        limits.listeners = listeners
+            .iter()
+            .map(|(name, max)| ((*name).to_owned(), of_listener(max)))
+            .collect();
         let network = SimulatedNetwork::new(seed);
         let listeners = listeners
             .iter()
@@ -262,8 +300,17 @@ impl Simulation {
             })
             .collect();
         let service = Served::default();
-        let server = Server::start(listeners, Arc::new(service.clone()), limits, &Handle::current());
-        Self { network, service: service.0, server }
+        let server = Server::start(
+            listeners,
+            Arc::new(service.clone()),
+            limits,
+            &Handle::current(),
+        );
+        Self {
+            network,
+            service: service.0,
+            server,
+        }
     }
 }
 

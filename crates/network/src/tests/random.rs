@@ -33,10 +33,18 @@ fn check(seed: u64, plan: &[Planned], log: &[String]) {
                 next += 1;
                 let Planned { api_key, kind } = plan[number];
                 if api_key == SINGLE {
-                    assert!(waiting.is_empty(), "seed {seed}: {number} overlaps {waiting:?}");
-                    assert!(gathered.is_empty(), "seed {seed}: {number} starts before {gathered:?} are finished");
+                    assert!(
+                        waiting.is_empty(),
+                        "seed {seed}: {number} overlaps {waiting:?}"
+                    );
+                    assert!(
+                        gathered.is_empty(),
+                        "seed {seed}: {number} starts before {gathered:?} are finished"
+                    );
                 } else {
-                    let barrier = waiting.iter().find(|waiting: &&usize| plan[**waiting].api_key == SINGLE);
+                    let barrier = waiting
+                        .iter()
+                        .find(|waiting: &&usize| plan[**waiting].api_key == SINGLE);
                     assert_eq!(barrier, None, "seed {seed}: {number} overlaps");
                     gathered.insert(number);
                 }
@@ -70,14 +78,20 @@ async fn run(seed: u64) {
     let sending = async {
         for (number, planned) in plan.iter().enumerate() {
             let request_text = format!("{} {number} {}", planned.kind, 1000 + pick(200_000));
-            writes.write_all(&request(planned.api_key, &request_text)).await.unwrap();
+            writes
+                .write_all(&request(planned.api_key, &request_text))
+                .await
+                .unwrap();
             if pick(8) == 0 {
                 sleep(Duration::from_micros(pick(3000))).await;
             }
         }
     };
     let releasing = async {
-        let mut left = plan.iter().filter(|planned| planned.kind == "later").count();
+        let mut left = plan
+            .iter()
+            .filter(|planned| planned.kind == "later")
+            .count();
         while left > 0 {
             sleep(Duration::from_micros(pick(2000))).await;
             let names: Vec<String> = simulation.service.gates.lock().keys().cloned().collect();
@@ -90,13 +104,20 @@ async fn run(seed: u64) {
         }
     };
     let reading = async {
-        for (number, planned) in plan.iter().enumerate().filter(|(_, planned)| planned.kind != "none") {
+        for (number, planned) in plan
+            .iter()
+            .enumerate()
+            .filter(|(_, planned)| planned.kind != "none")
+        {
             if pick(10) == 0 {
                 sleep(Duration::from_millis(pick(20))).await;
             }
             let answer = text(&mut reads).await.unwrap();
             let name = number.to_string();
-            assert!(answer.starts_with(&name), "seed {seed}: got {answer:.20} instead of {name}");
+            assert!(
+                answer.starts_with(&name),
+                "seed {seed}: got {answer:.20} instead of {name}"
+            );
             if planned.kind != "big" {
                 assert_eq!(answer, name, "seed {seed}");
             }

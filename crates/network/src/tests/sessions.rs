@@ -8,7 +8,8 @@ use bytes::Bytes;
 use dohle_protocol::header::{RequestHeader, encode_response_header};
 use dohle_protocol::messages::api_versions_response::ApiVersion;
 use dohle_protocol::messages::{
-    ApiVersionsResponse, HeartbeatRequest, HeartbeatResponse, SaslAuthenticateResponse, SaslHandshakeResponse,
+    ApiVersionsResponse, HeartbeatRequest, HeartbeatResponse, SaslAuthenticateResponse,
+    SaslHandshakeResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader};
 use dohle_security::login::{Account, Exchange};
@@ -20,8 +21,8 @@ use tokio::time::{Instant, sleep};
 use super::{CLIENTS, address};
 use crate::simulated::SimulatedNetwork;
 use crate::{
-    CallError, Client, ClientOptions, CloseReason, Connection, ConnectionLimits, Credentials, ListenerOptions,
-    LoginError, Outcome, Response, Server, Service,
+    CallError, Client, ClientOptions, CloseReason, Connection, ConnectionLimits, Credentials,
+    ListenerOptions, LoginError, Outcome, Response, Server, Service,
 };
 
 const SESSION: Duration = Duration::from_secs(1);
@@ -45,35 +46,71 @@ impl Service for Strict {
 
     async fn call(&self, _: &Connection, frame: Bytes, (): &mut ()) -> Outcome {
         let header = RequestHeader::decode(&mut Reader::new(&frame)).unwrap();
-        let (key, version) = (ApiKey::from_code(header.api_key).unwrap(), header.api_version);
-        assert!(version <= VERSION || key == ApiKey::ApiVersions, "{key:?} in version {version}");
+        let (key, version) = (
+            ApiKey::from_code(header.api_key).unwrap(),
+            header.api_version,
+        );
+        assert!(
+            version <= VERSION || key == ApiKey::ApiVersions,
+            "{key:?} in version {version}"
+        );
         let (mut state, mut writer) = (self.0.lock(), Response::writer());
         encode_response_header(&mut writer, key, version, header.correlation_id);
         match key {
             ApiKey::ApiVersions => {
-                let api = |key: ApiKey| ApiVersion { api_key: key.code(), min_version: 0, max_version: VERSION };
-                let api_keys =
-                    [key, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate, ApiKey::Heartbeat].map(api).into();
-                let (error, version) =
-                    if version > VERSION { (ErrorCode::UnsupportedVersion, 0) } else { (ErrorCode::None, version) };
-                ApiVersionsResponse { error_code: error.code(), api_keys, ..Default::default() }
-                    .encode(&mut writer, version);
+                let api = |key: ApiKey| ApiVersion {
+                    api_key: key.code(),
+                    min_version: 0,
+                    max_version: VERSION,
+                };
+                let api_keys = [
+                    key,
+                    ApiKey::SaslHandshake,
+                    ApiKey::SaslAuthenticate,
+                    ApiKey::Heartbeat,
+                ]
+                .map(api)
+                .into();
+                let (error, version) = if version > VERSION {
+                    (ErrorCode::UnsupportedVersion, 0)
+                } else {
+                    (ErrorCode::None, version)
+                };
+                ApiVersionsResponse {
+                    error_code: error.code(),
+                    api_keys,
+                    ..Default::default()
+                }
+                .encode(&mut writer, version);
             }
             ApiKey::SaslHandshake => {
                 state.session_end = None;
                 SaslHandshakeResponse::default().encode(&mut writer, version);
             }
             ApiKey::SaslAuthenticate => {
-                (state.session_end, state.logins) = (Some(Instant::now() + SESSION), state.logins + 1);
-                let error = if state.is_user_removed { ErrorCode::SaslAuthenticationFailed } else { ErrorCode::None };
+                (state.session_end, state.logins) =
+                    (Some(Instant::now() + SESSION), state.logins + 1);
+                let error = if state.is_user_removed {
+                    ErrorCode::SaslAuthenticationFailed
+                } else {
+                    ErrorCode::None
+                };
                 let session_lifetime_ms = SESSION.as_millis().try_into().unwrap();
-                SaslAuthenticateResponse { error_code: error.code(), session_lifetime_ms, ..Default::default() }
-                    .encode(&mut writer, version);
+                SaslAuthenticateResponse {
+                    error_code: error.code(),
+                    session_lifetime_ms,
+                    ..Default::default()
+                }
+                .encode(&mut writer, version);
             }
             _ if state.session_end.is_some_and(|end| Instant::now() < end) => {
                 HeartbeatResponse::default().encode(&mut writer, version);
             }
-            _ => return Outcome::Close { reason: CloseReason::UnansweredFailure },
+            _ => {
+                return Outcome::Close {
+                    reason: CloseReason::UnansweredFailure,
+                };
+            }
         }
         Outcome::Now(Response::from_writer(writer))
     }
@@ -95,7 +132,12 @@ impl Credentials for Alice {
 
     fn begin(&self) -> BoxFuture<'_, Result<Exchange, LoginError>> {
         Box::pin(async {
-            Ok(Account { hash: None, user: "alice".to_owned(), password: "pencil".to_owned() }.begin(""))
+            Ok(Account {
+                hash: None,
+                user: "alice".to_owned(),
+                password: "pencil".to_owned(),
+            }
+            .begin(""))
         })
     }
 }
@@ -103,8 +145,16 @@ impl Credentials for Alice {
 async fn start() -> (Server, Arc<Strict>, Client) {
     let (network, service) = (SimulatedNetwork::new(1), Arc::<Strict>::default());
     let acceptor = Box::new(network.listen(CLIENTS, address(9092)).unwrap());
-    let listeners = vec![ListenerOptions { name: CLIENTS.to_owned(), acceptor }];
-    let server = Server::start(listeners, Arc::clone(&service), ConnectionLimits::default(), &Handle::current());
+    let listeners = vec![ListenerOptions {
+        name: CLIENTS.to_owned(),
+        acceptor,
+    }];
+    let server = Server::start(
+        listeners,
+        Arc::clone(&service),
+        ConnectionLimits::default(),
+        &Handle::current(),
+    );
     let stream: Box<dyn crate::ByteStream> = Box::new(network.connect(CLIENTS).unwrap());
     let (here, there) = (stream.local_address().ip(), stream.peer_address().ip());
     network.set_delay(here, there, ONE_WAY);
@@ -115,12 +165,21 @@ async fn start() -> (Server, Arc<Strict>, Client) {
         credentials: Some(Arc::new(Alice)),
         expected_node: None,
     };
-    let client = Client::open(stream, options, &Handle::current(), Instant::now() + SESSION).await.unwrap();
+    let client = Client::open(
+        stream,
+        options,
+        &Handle::current(),
+        Instant::now() + SESSION,
+    )
+    .await
+    .unwrap();
     (server, service, client)
 }
 
 async fn ask(client: &Client, within: Duration) -> Result<HeartbeatResponse, CallError> {
-    client.request(&HeartbeatRequest::default(), Instant::now() + within).await
+    client
+        .request(&HeartbeatRequest::default(), Instant::now() + within)
+        .await
 }
 
 #[tokio::test(start_paused = true)]
@@ -142,7 +201,10 @@ async fn no_request_interrupts_a_reauthentication() {
 async fn reauthentication_outlasts_the_request_that_began_it() {
     let (_server, service, client) = start().await;
     sleep(3 * SESSION).await;
-    assert!(matches!(ask(&client, ONE_WAY).await, Err(CallError::TimedOut)));
+    assert!(matches!(
+        ask(&client, ONE_WAY).await,
+        Err(CallError::TimedOut)
+    ));
     ask(&client, SESSION).await.unwrap();
     assert_eq!(service.0.lock().logins, 2);
 }
@@ -153,6 +215,9 @@ async fn refused_reauthentication_ends_the_connection() {
     service.0.lock().is_user_removed = true;
     sleep(SESSION).await;
     let error = ask(&client, SESSION).await.unwrap_err();
-    assert!(matches!(error, CallError::Login(LoginError::Refused { .. })), "{error}");
+    assert!(
+        matches!(error, CallError::Login(LoginError::Refused { .. })),
+        "{error}"
+    );
     assert!(client.has_ended());
 }

@@ -12,14 +12,20 @@ async fn started_requests_are_answered_before_shutdown() {
     let simulation = Simulation::start(1);
     let mut idle = simulation.network.connect(CLIENTS).unwrap();
     let mut waiting = simulation.network.connect(CLIENTS).unwrap();
-    waiting.write_all(&request(SINGLE, "later a")).await.unwrap();
+    waiting
+        .write_all(&request(SINGLE, "later a"))
+        .await
+        .unwrap();
     waiting.write_all(&request(SINGLE, "now b")).await.unwrap();
     simulation.service.saw("start a").await;
     settle().await;
 
     let shutdown = tokio::spawn(simulation.server.shutdown(Duration::from_secs(10)));
     assert_eq!(text(&mut idle).await, None);
-    assert!(simulation.network.connect(CLIENTS).is_err(), "the listener is closed");
+    assert!(
+        simulation.network.connect(CLIENTS).is_err(),
+        "the listener is closed"
+    );
     assert!(!shutdown.is_finished());
     simulation.service.release("a");
     assert_eq!(text(&mut waiting).await.unwrap(), "a");
@@ -33,13 +39,21 @@ async fn requests_that_exceed_the_grace_period_are_aborted() {
     let simulation = Simulation::start(2);
     let mut waiting = simulation.network.connect(CLIENTS).unwrap();
     let mut not_reading = simulation.network.connect(CLIENTS).unwrap();
-    waiting.write_all(&request(SINGLE, "later a")).await.unwrap();
-    not_reading.write_all(&request(SINGLE, "big b 2000000")).await.unwrap();
+    waiting
+        .write_all(&request(SINGLE, "later a"))
+        .await
+        .unwrap();
+    not_reading
+        .write_all(&request(SINGLE, "big b 2000000"))
+        .await
+        .unwrap();
     simulation.service.saw("start a").await;
     simulation.service.saw("start b").await;
     let start = Instant::now();
     simulation.server.shutdown(Duration::from_secs(10)).await;
-    assert!(start.elapsed() >= Duration::from_secs(10) && start.elapsed() < Duration::from_secs(11));
+    assert!(
+        start.elapsed() >= Duration::from_secs(10) && start.elapsed() < Duration::from_secs(11)
+    );
     simulation.service.saw("drop a").await;
     assert_eq!(text(&mut waiting).await, None);
 }
@@ -57,7 +71,11 @@ async fn busy_client_does_not_delay_shutdown() {
     tokio::time::sleep(Duration::from_millis(2)).await;
     let start = Instant::now();
     simulation.server.shutdown(Duration::from_secs(60)).await;
-    assert!(start.elapsed() < Duration::from_secs(1), "{:?}", start.elapsed());
+    assert!(
+        start.elapsed() < Duration::from_secs(1),
+        "{:?}",
+        start.elapsed()
+    );
     reader.await.unwrap();
     writer.abort();
 }

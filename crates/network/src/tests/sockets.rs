@@ -27,14 +27,27 @@ impl Live {
 
     fn with_limits(options: &TcpOptions, limits: ConnectionLimits) -> Self {
         let acceptor = TcpAcceptor::bind("127.0.0.1:0".parse().unwrap(), options).unwrap();
-        let listener = ListenerOptions { name: "LIVE".to_owned(), acceptor: Box::new(acceptor) };
+        let listener = ListenerOptions {
+            name: "LIVE".to_owned(),
+            acceptor: Box::new(acceptor),
+        };
         let service = Served::default();
-        let server = Server::start(vec![listener], Arc::new(service.clone()), limits, &Handle::current());
-        Self { server, service: service.0 }
+        let server = Server::start(
+            vec![listener],
+            Arc::new(service.clone()),
+            limits,
+            &Handle::current(),
+        );
+        Self {
+            server,
+            service: service.0,
+        }
     }
 
     async fn connect(&self) -> TcpStream {
-        let stream = TcpStream::connect(self.server.listeners()[0].1).await.unwrap();
+        let stream = TcpStream::connect(self.server.listeners()[0].1)
+            .await
+            .unwrap();
         stream.set_nodelay(true).unwrap();
         stream
     }
@@ -97,9 +110,14 @@ async fn invalid_frame_size_closes_the_connection() {
 
 /// A file on the live disk whose bytes depend on their positions.
 fn file(directory: &tempfile::TempDir, size: usize) -> (Arc<dyn DiskFile>, Vec<u8>) {
-    let bytes: Vec<u8> = (0..size).map(|at| u8::try_from((at / 7 + at % 253) % 256).unwrap()).collect();
-    let file = LiveDisk.open(&directory.path().join("records"), OpenMode::CreateNew).unwrap();
-    file.write_vectored_at(&[std::io::IoSlice::new(&bytes)], 0).unwrap();
+    let bytes: Vec<u8> = (0..size)
+        .map(|at| u8::try_from((at / 7 + at % 253) % 256).unwrap())
+        .collect();
+    let file = LiveDisk
+        .open(&directory.path().join("records"), OpenMode::CreateNew)
+        .unwrap();
+    file.write_vectored_at(&[std::io::IoSlice::new(&bytes)], 0)
+        .unwrap();
     (file, bytes)
 }
 
@@ -107,7 +125,14 @@ fn file(directory: &tempfile::TempDir, size: usize) -> (Arc<dyn DiskFile>, Vec<u
 fn mixed_parts(file: &Arc<dyn DiskFile>, bytes: &[u8]) -> (Vec<TestPart>, Vec<u8>) {
     let mut parts = Vec::new();
     let mut whole = Vec::new();
-    let regions = [(0, 10), (3, 20_000), (100_000, 16 * 1024), (5, 3_500_000), (77, 16 * 1024 - 1), (4_000_000, 1)];
+    let regions = [
+        (0, 10),
+        (3, 20_000),
+        (100_000, 16 * 1024),
+        (5, 3_500_000),
+        (77, 16 * 1024 - 1),
+        (4_000_000, 1),
+    ];
     for (number, (position, size)) in regions.into_iter().enumerate() {
         if number != 2 {
             let head = format!("head {number}").into_bytes();
@@ -132,11 +157,17 @@ async fn file_regions_arrive_unchanged() {
     let (parts, whole) = mixed_parts(&file, &bytes);
     // A small send buffer splits every send.
     for send_buffer_bytes in [None, Some(100_000)] {
-        let live = Live::start(&TcpOptions { send_buffer_bytes, ..TcpOptions::default() });
+        let live = Live::start(&TcpOptions {
+            send_buffer_bytes,
+            ..TcpOptions::default()
+        });
         *live.service.parts.lock() = parts.clone();
         let mut client = live.connect().await;
         for _ in 0..3 {
-            client.write_all(&request(SINGLE, "regions r")).await.unwrap();
+            client
+                .write_all(&request(SINGLE, "regions r"))
+                .await
+                .unwrap();
         }
         for _ in 0..3 {
             assert!(response(&mut client).await.unwrap() == whole);
@@ -152,7 +183,10 @@ async fn regions_are_read_for_streams_that_cannot_send_from_files() {
     let simulation = super::Simulation::start(1);
     *simulation.service.parts.lock() = parts;
     let mut client = simulation.network.connect(super::CLIENTS).unwrap();
-    client.write_all(&request(SINGLE, "regions r")).await.unwrap();
+    client
+        .write_all(&request(SINGLE, "regions r"))
+        .await
+        .unwrap();
     assert!(response(&mut client).await.unwrap() == whole);
 }
 
@@ -163,11 +197,16 @@ async fn deleted_file_is_still_sent() {
     let live = Live::start(&TcpOptions::default());
     *live.service.parts.lock() = vec![TestPart::Region(file, 0, 3_000_000)];
     let mut client = live.connect().await;
-    client.write_all(&request(SINGLE, "regions r")).await.unwrap();
+    client
+        .write_all(&request(SINGLE, "regions r"))
+        .await
+        .unwrap();
     let mut start = [0; 4];
     client.read_exact(&mut start).await.unwrap();
     live.service.parts.lock().clear();
-    LiveDisk.remove_file(&directory.path().join("records")).unwrap();
+    LiveDisk
+        .remove_file(&directory.path().join("records"))
+        .unwrap();
     let mut rest = vec![0; 3_000_000];
     client.read_exact(&mut rest).await.unwrap();
     assert!(rest == bytes);
@@ -181,28 +220,51 @@ async fn truncated_file_closes_the_connection() {
     for position in [50_000, 99_000] {
         *live.service.parts.lock() = vec![TestPart::Region(Arc::clone(&file), position, 100_000)];
         let mut client = live.connect().await;
-        client.write_all(&request(SINGLE, "regions r")).await.unwrap();
+        client
+            .write_all(&request(SINGLE, "regions r"))
+            .await
+            .unwrap();
         let mut received = Vec::new();
         client.read_to_end(&mut received).await.unwrap();
         let position = usize::try_from(position).unwrap();
-        assert!(received[4..] == bytes[position..], "only bytes from the file are sent");
+        assert!(
+            received[4..] == bytes[position..],
+            "only bytes from the file are sent"
+        );
     }
 }
 
 #[tokio::test]
 async fn requests_stop_when_the_peer_stops_reading() {
-    let live = Live::start(&TcpOptions { send_buffer_bytes: Some(50_000), ..TcpOptions::default() });
+    let live = Live::start(&TcpOptions {
+        send_buffer_bytes: Some(50_000),
+        ..TcpOptions::default()
+    });
     let mut client = live.connect().await;
-    let requests: Vec<_> = (100..300).flat_map(|number| request(SINGLE, &format!("big {number} 100000"))).collect();
+    let requests: Vec<_> = (100..300)
+        .flat_map(|number| request(SINGLE, &format!("big {number} 100000")))
+        .collect();
     client.write_all(&requests).await.unwrap();
     live.service.saw("start 100").await;
     // Meanwhile another connection is served. By then the first one has filled its buffers.
     let mut other = live.connect().await;
-    other.write_all(&request(SINGLE, "now other")).await.unwrap();
+    other
+        .write_all(&request(SINGLE, "now other"))
+        .await
+        .unwrap();
     assert_eq!(text(&mut other).await.unwrap(), "other");
-    assert!(live.service.count("start") < 150, "{}", live.service.count("start"));
+    assert!(
+        live.service.count("start") < 150,
+        "{}",
+        live.service.count("start")
+    );
     for number in 100..300 {
-        assert!(text(&mut client).await.unwrap().starts_with(&number.to_string()));
+        assert!(
+            text(&mut client)
+                .await
+                .unwrap()
+                .starts_with(&number.to_string())
+        );
     }
 }
 
@@ -211,9 +273,15 @@ async fn half_closed_connection_gets_all_responses() {
     let live = Live::start(&TcpOptions::default());
     for (name, behind) in [("a", false), ("b", true)] {
         let mut client = live.connect().await;
-        client.write_all(&request(SINGLE, &format!("later {name}"))).await.unwrap();
+        client
+            .write_all(&request(SINGLE, &format!("later {name}")))
+            .await
+            .unwrap();
         if behind {
-            client.write_all(&request(SINGLE, "now last")).await.unwrap();
+            client
+                .write_all(&request(SINGLE, "now last"))
+                .await
+                .unwrap();
         }
         client.shutdown().await.unwrap();
         live.service.saw(&format!("start {name}")).await;
@@ -222,7 +290,11 @@ async fn half_closed_connection_gets_all_responses() {
         if behind {
             assert_eq!(text(&mut client).await.as_deref(), Some("last"));
         }
-        assert_eq!(text(&mut client).await, None, "the broker closes the connection, too");
+        assert_eq!(
+            text(&mut client).await,
+            None,
+            "the broker closes the connection, too"
+        );
     }
 }
 
@@ -231,16 +303,24 @@ async fn broken_connection_is_detected_while_nothing_is_read() {
     let live = Live::start(&TcpOptions::default());
     for (name, behind) in [("a", false), ("b", true)] {
         let mut client = live.connect().await;
-        client.write_all(&request(SINGLE, &format!("later {name}"))).await.unwrap();
+        client
+            .write_all(&request(SINGLE, &format!("later {name}")))
+            .await
+            .unwrap();
         if behind {
-            client.write_all(&request(SINGLE, "now never")).await.unwrap();
+            client
+                .write_all(&request(SINGLE, "now never"))
+                .await
+                .unwrap();
         }
         live.service.saw(&format!("start {name}")).await;
         // The system resets the connection instead of closing it.
         client.set_zero_linger().unwrap();
         drop(client);
         let dropped = format!("drop {name}");
-        timeout(Duration::from_secs(20), live.service.saw(&dropped)).await.unwrap();
+        timeout(Duration::from_secs(20), live.service.saw(&dropped))
+            .await
+            .unwrap();
     }
     assert!(!live.service.log().contains(&"start never".to_owned()));
 }
@@ -250,8 +330,14 @@ async fn connection_continues_after_a_pending_request_with_others_behind_it() {
     let live = Live::start(&TcpOptions::default());
     let mut client = live.connect().await;
     for round in 0..50 {
-        client.write_all(&request(SINGLE, &format!("later {round}.a"))).await.unwrap();
-        client.write_all(&request(SINGLE, &format!("now {round}.b"))).await.unwrap();
+        client
+            .write_all(&request(SINGLE, &format!("later {round}.a")))
+            .await
+            .unwrap();
+        client
+            .write_all(&request(SINGLE, &format!("now {round}.b")))
+            .await
+            .unwrap();
         live.service.saw(&format!("start {round}.a")).await;
         live.service.release(&format!("{round}.a"));
         assert_eq!(text(&mut client).await.unwrap(), format!("{round}.a"));
@@ -282,7 +368,10 @@ async fn received_and_sent_bytes_are_counted() {
     client.write_all(&sent).await.unwrap();
     assert_eq!(text(&mut client).await.unwrap(), "abc");
     let counters = live.server.counters();
-    assert_eq!((counters.received_bytes, counters.sent_bytes), (sent.len() as u64, 7));
+    assert_eq!(
+        (counters.received_bytes, counters.sent_bytes),
+        (sent.len() as u64, 7)
+    );
     live.server.shutdown(Duration::from_secs(10)).await;
     assert_eq!(text(&mut client).await, None);
 }
@@ -299,8 +388,14 @@ async fn many_connections_at_once() {
         clients.push(tokio::spawn(async move {
             let mut client = live.connect().await;
             for turn in 0..30 {
-                client.write_all(&request(SINGLE, "regions r")).await.unwrap();
-                client.write_all(&request(GATHERED, &format!("now {number}.{turn}"))).await.unwrap();
+                client
+                    .write_all(&request(SINGLE, "regions r"))
+                    .await
+                    .unwrap();
+                client
+                    .write_all(&request(GATHERED, &format!("now {number}.{turn}")))
+                    .await
+                    .unwrap();
                 assert!(response(&mut client).await.unwrap() == bytes);
                 assert_eq!(text(&mut client).await.unwrap(), format!("{number}.{turn}"));
             }

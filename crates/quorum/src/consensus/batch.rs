@@ -18,7 +18,12 @@ pub(crate) struct Batch {
 
 impl fmt::Display for Batch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} records decided in term {}", self.records.len(), self.decided_in)
+        write!(
+            f,
+            "{} records decided in term {}",
+            self.records.len(),
+            self.decided_in
+        )
     }
 }
 

@@ -34,11 +34,18 @@ pub(crate) fn decode<T>(
     read: impl FnOnce(&mut Reader<'_>) -> Result<T, DecodeError>,
 ) -> io::Result<T> {
     let mut reader = Reader::new(bytes);
-    let value = version(&mut reader).and_then(|()| read(&mut reader)).and_then(|value| {
-        reader.finish()?;
-        Ok(value)
-    });
-    value.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, format!("{what} is damaged: {error}")))
+    let value = version(&mut reader)
+        .and_then(|()| read(&mut reader))
+        .and_then(|value| {
+            reader.finish()?;
+            Ok(value)
+        });
+    value.map_err(|error| {
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("{what} is damaged: {error}"),
+        )
+    })
 }
 
 fn version(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
@@ -69,7 +76,10 @@ pub(crate) fn write_log_id(writer: &mut Writer, log_id: &LogId) {
 }
 
 pub(crate) fn read_log_id(reader: &mut Reader<'_>) -> Result<LogId, DecodeError> {
-    Ok(log_id(unsigned(reader.int64()?)?, unsigned(reader.int64()?)?))
+    Ok(log_id(
+        unsigned(reader.int64()?)?,
+        unsigned(reader.int64()?)?,
+    ))
 }
 
 pub(crate) fn write_replica(writer: &mut Writer, replica: &ReplicaKey) {
@@ -78,7 +88,10 @@ pub(crate) fn write_replica(writer: &mut Writer, replica: &ReplicaKey) {
 }
 
 pub(crate) fn read_replica(reader: &mut Reader<'_>) -> Result<ReplicaKey, DecodeError> {
-    Ok(ReplicaKey { id: reader.int32()?, directory: DirectoryId(reader.uuid()?) })
+    Ok(ReplicaKey {
+        id: reader.int32()?,
+        directory: DirectoryId(reader.uuid()?),
+    })
 }
 
 pub(crate) fn encode_log_id(log_id: &LogId) -> Bytes {
@@ -98,7 +111,11 @@ pub(crate) fn write_vote(writer: &mut Writer, vote: &Vote) {
 pub(crate) fn read_vote(reader: &mut Reader<'_>) -> Result<Vote, DecodeError> {
     let term = unsigned(reader.int64()?)?;
     let voted_for = read_replica(reader)?;
-    Ok(if reader.bool()? { Vote::new_committed(term, voted_for) } else { Vote::new(term, voted_for) })
+    Ok(if reader.bool()? {
+        Vote::new_committed(term, voted_for)
+    } else {
+        Vote::new(term, voted_for)
+    })
 }
 
 pub(crate) fn encode_vote(vote: &Vote) -> Bytes {
@@ -138,7 +155,11 @@ pub(crate) fn decode_entry(bytes: &Bytes) -> io::Result<Entry> {
             RECORDS => Payload::Normal(read_batch(reader)?),
             MEMBERSHIP => Payload::Membership(read_membership(reader, |_| false)?),
             MEMBERSHIP_WITH_DIRECTORIES => Payload::Membership(read_membership(reader, |_| true)?),
-            _ => return Err(DecodeError::Malformed("a metadata log entry has an unknown kind")),
+            _ => {
+                return Err(DecodeError::Malformed(
+                    "a metadata log entry has an unknown kind",
+                ));
+            }
         };
         Ok(Entry { log_id, payload })
     })
@@ -154,7 +175,10 @@ pub(crate) fn decode_entry_log_id(bytes: &Bytes) -> io::Result<LogId> {
     let mut reader = Reader::new(bytes);
     let log_id = version(&mut reader).and_then(|()| read_log_id(&mut reader));
     log_id.map_err(|error| {
-        io::Error::new(io::ErrorKind::InvalidData, format!("an entry of the metadata log is damaged: {error}"))
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("an entry of the metadata log is damaged: {error}"),
+        )
     })
 }
 
@@ -179,7 +203,11 @@ fn read_batch(reader: &mut Reader<'_>) -> Result<Batch, DecodeError> {
     let decided_at_ms = reader.int64()?;
     let records = reader.array(true, read_record)?;
     let records = records.ok_or(DecodeError::Null("records"))?;
-    Ok(Batch { decided_in, decided_at_ms, records })
+    Ok(Batch {
+        decided_in,
+        decided_at_ms,
+        records,
+    })
 }
 
 /// Encodes records for a broker that follows the metadata. Their number is not written, and so has no limit.
@@ -194,7 +222,10 @@ pub(crate) fn decode_records(bytes: &Bytes) -> io::Result<Vec<MetadataRecord>> {
 }
 
 /// Like [`decode_records`], for more records than should be in memory at a time.
-pub(crate) fn visit_records(bytes: &Bytes, mut visit: impl FnMut(MetadataRecord)) -> io::Result<()> {
+pub(crate) fn visit_records(
+    bytes: &Bytes,
+    mut visit: impl FnMut(MetadataRecord),
+) -> io::Result<()> {
     decode(bytes, "metadata from the controller", |reader| {
         while reader.remaining() > 0 {
             visit(read_record(reader)?);
@@ -244,7 +275,11 @@ pub(crate) fn write_endpoints(writer: &mut Writer, Endpoints(endpoints): &Endpoi
 
 pub(crate) fn read_endpoints(reader: &mut Reader<'_>) -> Result<Endpoints, DecodeError> {
     let endpoints = reader.array(true, |reader| {
-        Ok(Endpoint { listener: reader.string(true)?, host: reader.string(true)?, port: reader.uint16()? })
+        Ok(Endpoint {
+            listener: reader.string(true)?,
+            host: reader.string(true)?,
+            port: reader.uint16()?,
+        })
     })?;
     Ok(Endpoints(endpoints.ok_or(DecodeError::Null("endpoints"))?))
 }
@@ -255,7 +290,9 @@ fn read_membership(
     has_directories: fn(&Reader<'_>) -> bool,
 ) -> Result<Membership, DecodeError> {
     let configs = reader.array(true, |reader| {
-        let config = reader.array(true, read_replica)?.ok_or(DecodeError::Null("voters"))?;
+        let config = reader
+            .array(true, read_replica)?
+            .ok_or(DecodeError::Null("voters"))?;
         Ok(BTreeSet::from_iter(config))
     })?;
     let nodes = reader.array(true, |reader| {
@@ -263,13 +300,19 @@ fn read_membership(
         Ok((replica, Member::from(read_endpoints(reader)?)))
     })?;
     let configs = configs.ok_or(DecodeError::Null("configurations"))?;
-    let mut nodes: BTreeMap<_, _> = nodes.ok_or(DecodeError::Null("replicas"))?.into_iter().collect();
+    let mut nodes: BTreeMap<_, _> = nodes
+        .ok_or(DecodeError::Null("replicas"))?
+        .into_iter()
+        .collect();
     if has_directories(reader) {
         for member in nodes.values_mut() {
-            member.directory = Some(reader.uuid()?).filter(|id| !id.is_zero()).map(DirectoryId);
+            member.directory = Some(reader.uuid()?)
+                .filter(|id| !id.is_zero())
+                .map(DirectoryId);
         }
     }
-    Membership::new(configs, nodes).map_err(|_| DecodeError::Malformed("a membership contradicts itself"))
+    Membership::new(configs, nodes)
+        .map_err(|_| DecodeError::Malformed("a membership contradicts itself"))
 }
 
 /// Encodes a membership together with the position of its entry.
@@ -285,7 +328,11 @@ pub(crate) fn encode_stored_membership(stored: &StoredMembership) -> Bytes {
 
 pub(crate) fn decode_stored_membership(bytes: &Bytes) -> io::Result<StoredMembership> {
     decode(bytes, "the membership in a snapshot", |reader| {
-        let log_id = if reader.bool()? { Some(read_log_id(reader)?) } else { None };
+        let log_id = if reader.bool()? {
+            Some(read_log_id(reader)?)
+        } else {
+            None
+        };
         let membership = read_membership(reader, |rest| rest.remaining() > 0)?;
         // An empty membership is valid: before the first entry there are no voters.
         Ok(StoredMembership::new(log_id, membership))

@@ -73,16 +73,28 @@ fn decide(answers: &[(i32, Answer)]) -> Step {
         match answer {
             Answer::Metadata | Answer::Member => return Step::Join,
             _ if *id == ANY_NODE => {}
-            Answer::Empty(directory) => voters.push(ReplicaKey { id: *id, directory: *directory }),
+            Answer::Empty(directory) => voters.push(ReplicaKey {
+                id: *id,
+                directory: *directory,
+            }),
             Answer::Unknown(reason) => missing.push(format!("node {id}: {reason}")),
         }
     }
-    if missing.is_empty() { Step::Found(voters) } else { Step::Wait(missing) }
+    if missing.is_empty() {
+        Step::Found(voters)
+    } else {
+        Step::Wait(missing)
+    }
 }
 
 /// The body of a question. Founders with different lists could found two clusters.
 fn founder_ids(config: &ServerConfig) -> String {
-    config.founders().iter().map(|(id, ..)| id.to_string()).collect::<Vec<_>>().join(",")
+    config
+        .founders()
+        .iter()
+        .map(|(id, ..)| id.to_string())
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 impl ReplicaService {
@@ -101,15 +113,26 @@ impl ReplicaService {
             "it has just started".to_owned()
         } else {
             let directory_id = self.changes.own_directory.0;
-            return ConsensusResponse { directory_id, body: Bytes::from_static(EMPTY), ..ConsensusResponse::default() };
+            return ConsensusResponse {
+                directory_id,
+                body: Bytes::from_static(EMPTY),
+                ..ConsensusResponse::default()
+            };
         };
         let error_code = ErrorCode::InvalidRequest.code();
-        ConsensusResponse { error_code, error_message: Some(reason), ..ConsensusResponse::default() }
+        ConsensusResponse {
+            error_code,
+            error_message: Some(reason),
+            ..ConsensusResponse::default()
+        }
     }
 
     /// A vote alone does not count: its candidate may have lost its disk before it sent an entry.
     async fn has_empty_log(&self) -> bool {
-        self.raft.with_raft_state(|state| state.log_ids.last().is_none()).await.unwrap_or(false)
+        self.raft
+            .with_raft_state(|state| state.log_ids.last().is_none())
+            .await
+            .unwrap_or(false)
     }
 
     /// Founds the quorum if this controller is the first founder and all founders are empty. Returns once that is done,
@@ -117,7 +140,9 @@ impl ReplicaService {
     pub(crate) async fn found_quorum(self, link: Arc<dyn ReplicaLink>) {
         let (config, link, foundings) = (&*self.config, &*link, &self.changes.metrics.foundings);
         let founders = config.founders();
-        let Some((first, ..)) = founders.first() else { return };
+        let Some((first, ..)) = founders.first() else {
+            return;
+        };
         if !self.has_empty_log().await {
             return;
         }
@@ -131,26 +156,49 @@ impl ReplicaService {
             );
             return;
         }
-        let endpoint =
-            |host: &String, port: u16| Endpoint { listener: self.changes.listener.clone(), host: host.clone(), port };
-        let founders: BTreeMap<i32, Endpoint> =
-            founders.iter().map(|(id, host, port)| (*id, endpoint(host, *port))).collect();
-        let servers = config.controller_addresses.iter().map(|(host, port)| (ANY_NODE, endpoint(host, *port)));
-        let servers = servers.filter(|(_, server)| founders.values().all(|founder| founder != server));
-        let others: Vec<_> = founders.clone().into_iter().skip(1).chain(servers).collect();
+        let endpoint = |host: &String, port: u16| Endpoint {
+            listener: self.changes.listener.clone(),
+            host: host.clone(),
+            port,
+        };
+        let founders: BTreeMap<i32, Endpoint> = founders
+            .iter()
+            .map(|(id, host, port)| (*id, endpoint(host, *port)))
+            .collect();
+        let servers = config
+            .controller_addresses
+            .iter()
+            .map(|(host, port)| (ANY_NODE, endpoint(host, *port)));
+        let servers =
+            servers.filter(|(_, server)| founders.values().all(|founder| founder != server));
+        let others: Vec<_> = founders
+            .clone()
+            .into_iter()
+            .skip(1)
+            .chain(servers)
+            .collect();
         let mut reported = None::<Instant>;
         if !others.is_empty() {
             sleep_until(self.started + UNTIL_EMPTY).await;
         }
         while self.has_empty_log().await {
-            let asking = others.iter().map(async |(id, at)| (*id, self.ask(link, *id, at.clone(), ANSWER_MAX).await));
+            let asking = others
+                .iter()
+                .map(async |(id, at)| (*id, self.ask(link, *id, at.clone(), ANSWER_MAX).await));
             let mut answers = join_all(asking).await;
-            let own =
-                if foundings.knows_cluster() { Answer::Member } else { Answer::Empty(self.changes.own_directory) };
+            let own = if foundings.knows_cluster() {
+                Answer::Member
+            } else {
+                Answer::Empty(self.changes.own_directory)
+            };
             answers.push((self.own_key.id, own));
             match decide(&answers) {
                 Step::Found(voters) => return self.initialize(&voters, &founders).await,
-                Step::Join => return tracing::info!("this controller is empty, but its cluster exists: it joins"),
+                Step::Join => {
+                    return tracing::info!(
+                        "this controller is empty, but its cluster exists: it joins"
+                    );
+                }
                 Step::Wait(missing) if reported.is_none_or(|at| at.elapsed() >= REPORT_AGAIN) => {
                     let missing = missing.join("; ");
                     tracing::info!(
@@ -167,17 +215,42 @@ impl ReplicaService {
 
     /// Asks the other `voters` and the controllers of the configuration once whether they have metadata, and returns
     /// whether one of them has.
-    pub(crate) async fn finds_cluster(&self, link: &dyn ReplicaLink, voters: &BTreeMap<ReplicaKey, Member>) -> bool {
+    pub(crate) async fn finds_cluster(
+        &self,
+        link: &dyn ReplicaLink,
+        voters: &BTreeMap<ReplicaKey, Member>,
+    ) -> bool {
         let listener = &self.changes.listener;
         let configured = self.config.controller_addresses.iter().cloned();
-        let own = voters.get(&self.own_key).into_iter().map(|own| &own.endpoints).chain([&self.changes.own_endpoints]);
-        let own: Vec<_> = own.flat_map(|own| &own.0).map(|it| (it.host.clone(), it.port)).collect();
-        let listed = voters.values().flat_map(|it| &it.endpoints.0).map(|it| (it.host.clone(), it.port));
+        let own = voters
+            .get(&self.own_key)
+            .into_iter()
+            .map(|own| &own.endpoints)
+            .chain([&self.changes.own_endpoints]);
+        let own: Vec<_> = own
+            .flat_map(|own| &own.0)
+            .map(|it| (it.host.clone(), it.port))
+            .collect();
+        let listed = voters
+            .values()
+            .flat_map(|it| &it.endpoints.0)
+            .map(|it| (it.host.clone(), it.port));
         let addresses: BTreeSet<_> = configured.chain(listed).collect();
         // The only address is that of this node, under whatever name.
-        let others = addresses.iter().filter(|address| addresses.len() > 1 && !own.contains(address));
+        let others = addresses
+            .iter()
+            .filter(|address| addresses.len() > 1 && !own.contains(address));
         let asking = others.cloned().map(|(host, port)| {
-            self.ask(link, ANY_NODE, Endpoint { listener: listener.clone(), host, port }, FIRST_ANSWER_MAX)
+            self.ask(
+                link,
+                ANY_NODE,
+                Endpoint {
+                    listener: listener.clone(),
+                    host,
+                    port,
+                },
+                FIRST_ANSWER_MAX,
+            )
         });
         let mut answers: FuturesUnordered<_> = asking.collect();
         while let Some(answer) = answers.next().await {
@@ -188,7 +261,13 @@ impl ReplicaService {
         false
     }
 
-    async fn ask(&self, link: &dyn ReplicaLink, id: i32, at: Endpoint, answer_max: Duration) -> Answer {
+    async fn ask(
+        &self,
+        link: &dyn ReplicaLink,
+        id: i32,
+        at: Endpoint,
+        answer_max: Duration,
+    ) -> Answer {
         let question = ConsensusRequest {
             cluster_id: self.cluster_id.to_string(),
             sender_id: self.own_key.id,
@@ -198,33 +277,52 @@ impl ReplicaService {
             body: founder_ids(&self.config).into(),
             ..ConsensusRequest::default()
         };
-        let response = match link.exchange(at, Lane::Snapshots, question, Instant::now() + answer_max).await {
+        let response = match link
+            .exchange(at, Lane::Snapshots, question, Instant::now() + answer_max)
+            .await
+        {
             Ok(response) => response,
             Err(error) => return Answer::Unknown(error.to_string()),
         };
         let founding = response.founding.as_deref();
         // This replica is empty, so no founding conflicts with its own.
-        let _ = self.changes.metrics.foundings.check(self.own_key.id, id, founding);
+        let _ = self
+            .changes
+            .metrics
+            .foundings
+            .check(self.own_key.id, id, founding);
         match response.error_code {
             _ if FoundingState::from_field(founding).has_metadata() => Answer::Metadata,
             0 if response.body == EMPTY => Answer::Empty(DirectoryId(response.directory_id)),
             // An earlier release takes the question for a message to another replica.
             code if code == 0 || code == ErrorCode::InvalidVoterKey.code() => Answer::Member,
-            code if code == ErrorCode::ClusterAuthorizationFailed.code() => {
-                Answer::Unknown("it refuses this node, whose principal must be in super.users".to_owned())
-            }
-            code => Answer::Unknown(response.error_message.unwrap_or_else(|| format!("error {code}"))),
+            code if code == ErrorCode::ClusterAuthorizationFailed.code() => Answer::Unknown(
+                "it refuses this node, whose principal must be in super.users".to_owned(),
+            ),
+            code => Answer::Unknown(
+                response
+                    .error_message
+                    .unwrap_or_else(|| format!("error {code}")),
+            ),
         }
     }
 
     async fn initialize(&self, voters: &[ReplicaKey], endpoints: &BTreeMap<i32, Endpoint>) {
-        let member = |key: &ReplicaKey| (*key, Member::from(Endpoints(vec![endpoints[&key.id].clone()])));
+        let member = |key: &ReplicaKey| {
+            (
+                *key,
+                Member::from(Endpoints(vec![endpoints[&key.id].clone()])),
+            )
+        };
         let members: BTreeMap<_, _> = voters.iter().map(member).collect();
         self.raft.runtime_config().tick(members.len() > 1);
         let seed = self.environment.randomness.below(u64::MAX);
         match SeededRuntime::scope(seed, self.raft.initialize(members)).await {
             Ok(()) => {
-                tracing::info!(voters = voters.len(), "founded the metadata quorum, because all founders are empty")
+                tracing::info!(
+                    voters = voters.len(),
+                    "founded the metadata quorum, because all founders are empty"
+                )
             }
             Err(error) => tracing::error!(%error, "cannot found the metadata quorum"),
         }
@@ -240,14 +338,29 @@ mod tests {
     #[test]
     fn quorum_is_founded_only_if_all_founders_are_empty_and_nobody_knows_one() {
         let directory = DirectoryId(Uuid::ONE);
-        let (empty, silent) = (Answer::Empty(directory), Answer::Unknown("no answer".to_owned()));
+        let (empty, silent) = (
+            Answer::Empty(directory),
+            Answer::Unknown("no answer".to_owned()),
+        );
         let step = |founder: &Answer, server: &Answer| {
-            decide(&[(0, empty.clone()), (1, founder.clone()), (ANY_NODE, server.clone())])
+            decide(&[
+                (0, empty.clone()),
+                (1, founder.clone()),
+                (ANY_NODE, server.clone()),
+            ])
         };
-        let voters = || Step::Found(vec![ReplicaKey { id: 0, directory }, ReplicaKey { id: 1, directory }]);
+        let voters = || {
+            Step::Found(vec![
+                ReplicaKey { id: 0, directory },
+                ReplicaKey { id: 1, directory },
+            ])
+        };
         assert_eq!(step(&empty, &empty), voters());
         assert_eq!(step(&empty, &silent), voters());
-        assert_eq!(step(&silent, &empty), Step::Wait(vec!["node 1: no answer".to_owned()]));
+        assert_eq!(
+            step(&silent, &empty),
+            Step::Wait(vec!["node 1: no answer".to_owned()])
+        );
         assert_eq!(step(&Answer::Member, &silent), Step::Join);
         assert_eq!(step(&empty, &Answer::Member), Step::Join);
         assert_eq!(step(&silent, &Answer::Member), Step::Join);

@@ -39,28 +39,39 @@ impl HistoryCheck {
         request: &AppendEntriesRequest<Types>,
         previous_decided_at_ms: i64,
     ) -> io::Result<()> {
-        let previous = request.prev_log_id.map(|previous| point(previous, previous_decided_at_ms));
-        let points: Vec<_> = previous.into_iter().chain(request.entries.iter().map(point_after)).collect();
+        let previous = request
+            .prev_log_id
+            .map(|previous| point(previous, previous_decided_at_ms));
+        let points: Vec<_> = previous
+            .into_iter()
+            .chain(request.entries.iter().map(point_after))
+            .collect();
         self.check(&request.vote, &points).await
     }
 
     /// Like [`check_entries`](Self::check_entries), for a snapshot whose last entry is `end`.
     pub(crate) async fn check_snapshot(&self, leader: &Vote, end: Option<LogId>) -> io::Result<()> {
-        self.check(leader, end.map(|end| point(end, UNKNOWN_TIME)).as_slice()).await
+        self.check(leader, end.map(|end| point(end, UNKNOWN_TIME)).as_slice())
+            .await
     }
 
     async fn check(&self, leader: &Vote, points: &[MetadataProvenance]) -> io::Result<()> {
         if let Some(contradiction) = self.publications.first_contradiction(points) {
             // A deposed leader may well have other entries, and the library refuses them. The term is read after the
             // history, so that it is at least that of the leader who has committed it.
-            let own_term = self.raft.with_raft_state(|state| state.vote_ref().leader_id.term).await;
+            let own_term = self
+                .raft
+                .with_raft_state(|state| state.vote_ref().leader_id.term)
+                .await;
             if leader.leader_id.term >= own_term.map_err(io::Error::other)? {
                 self.stop(leader, contradiction);
             }
         }
         // The next message of the same leader need not show the difference.
         if self.failure.borrow().is_some() {
-            return Err(io::Error::other("this controller is stopping, and its log says why"));
+            return Err(io::Error::other(
+                "this controller is stopping, and its log says why",
+            ));
         }
         Ok(())
     }
@@ -84,20 +95,28 @@ impl HistoryCheck {
 /// tells two histories apart whose leaders have had the same term.
 pub(crate) fn decided_at_ms(publications: &Publications, last: LogId) -> i64 {
     let wanted = point(last, UNKNOWN_TIME);
-    let applied = publications.point_at(wanted.offset).filter(|applied| applied.epoch == wanted.epoch);
+    let applied = publications
+        .point_at(wanted.offset)
+        .filter(|applied| applied.epoch == wanted.epoch);
     applied.map_or(UNKNOWN_TIME, |applied| applied.decided_at_ms)
 }
 
 fn point(last: LogId, decided_at_ms: i64) -> MetadataProvenance {
     let offset = i64::try_from(last.index).unwrap_or(i64::MAX);
     let epoch = i64::try_from(last.leader_id.term).unwrap_or(i64::MAX);
-    MetadataProvenance { offset, epoch, decided_at_ms }
+    MetadataProvenance {
+        offset,
+        epoch,
+        decided_at_ms,
+    }
 }
 
 fn point_after(entry: &Entry) -> MetadataProvenance {
     let decided_at_ms = match &entry.payload {
         // A batch of another term is ignored when it is applied.
-        Payload::Normal(batch) if batch.decided_in == entry.log_id.leader_id.term => batch.decided_at_ms,
+        Payload::Normal(batch) if batch.decided_in == entry.log_id.leader_id.term => {
+            batch.decided_at_ms
+        }
         Payload::Normal(_) | Payload::Blank | Payload::Membership(_) => UNKNOWN_TIME,
     };
     point(entry.log_id, decided_at_ms)

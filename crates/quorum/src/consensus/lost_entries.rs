@@ -30,10 +30,20 @@ pub(crate) struct LostEntries {
 
 impl LostEntries {
     /// Reads the file in `folder`. Blocks.
-    pub(crate) fn open(disk: Arc<dyn Disk>, offload: Arc<dyn Offload>, folder: &Path) -> io::Result<Self> {
+    pub(crate) fn open(
+        disk: Arc<dyn Disk>,
+        offload: Arc<dyn Offload>,
+        folder: &Path,
+    ) -> io::Result<Self> {
         let path = folder.join(FILE);
         let end = synced_end::read(&*disk, &path)?;
-        Ok(Self { disk, offload, path, end: Mutex::new(end), written: tokio::sync::Mutex::new(end) })
+        Ok(Self {
+            disk,
+            offload,
+            path,
+            end: Mutex::new(end),
+            written: tokio::sync::Mutex::new(end),
+        })
     }
 
     /// The last lost entry, or `None` if there is none.
@@ -55,7 +65,9 @@ impl LostEntries {
         // At once, because a vote may be asked for while the file is written.
         *self.end.lock() = Some(end);
         let (disk, path) = (Arc::clone(&self.disk), self.path.clone());
-        self.offload.run(move || disk.replace_file(&path, synced_end::encode(Some(end)).as_bytes())).await?;
+        self.offload
+            .run(move || disk.replace_file(&path, synced_end::encode(Some(end)).as_bytes()))
+            .await?;
         *written = Some(end);
         Ok(true)
     }
@@ -64,7 +76,8 @@ impl LostEntries {
     pub(crate) fn lose_at_start(&mut self, end: Option<Position>) -> io::Result<()> {
         let written = self.written.get_mut();
         if *written < end {
-            self.disk.replace_file(&self.path, synced_end::encode(end).as_bytes())?;
+            self.disk
+                .replace_file(&self.path, synced_end::encode(end).as_bytes())?;
             *written = end;
             *self.end.get_mut() = end;
         }

@@ -11,8 +11,8 @@ use dohle_controller::QuorumKind;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::update_raft_voter_request::{KRaftVersionFeature, Listener};
 use dohle_protocol::messages::{
-    AddRaftVoterRequest, ConsensusRequest, ConsensusResponse, RemoveRaftVoterRequest, UpdateRaftVoterRequest,
-    UpdateRaftVoterResponse,
+    AddRaftVoterRequest, ConsensusRequest, ConsensusResponse, RemoveRaftVoterRequest,
+    UpdateRaftVoterRequest, UpdateRaftVoterResponse,
 };
 use dohle_seams::{Environment, OffloadExt};
 use openraft::ChangeMembers;
@@ -67,7 +67,11 @@ pub(crate) async fn forget_moves(metrics: Metrics, environment: Environment, fol
     }
     metrics.moved_voters.clear();
     let disk = environment.disk;
-    match environment.offload.run(move || disk.remove_file(&folder.join(moved_voters::FILE))).await {
+    match environment
+        .offload
+        .run(move || disk.remove_file(&folder.join(moved_voters::FILE)))
+        .await
+    {
         Ok(()) => tracing::info!("the metadata log has the new addresses of all voters"),
         Err(error) => {
             tracing::warn!(%error, file = moved_voters::FILE, "cannot delete a file that is no longer needed")
@@ -88,7 +92,8 @@ impl Membership {
     /// Runs until the task is aborted.
     pub(crate) async fn run(self) {
         let own = self.changes.own_key;
-        let (mut ticks, mut observers_since, mut observes_since) = (None, BTreeMap::new(), None::<Instant>);
+        let (mut ticks, mut observers_since, mut observes_since) =
+            (None, BTreeMap::new(), None::<Instant>);
         let mut known_voters = Vec::new();
         let mut changes = self.changes.raft.server_metrics();
         loop {
@@ -96,7 +101,11 @@ impl Membership {
             if voters != known_voters {
                 let others = voters.iter().filter(|(id, _)| *id != own.id);
                 let addresses = others.filter_map(|(_, Endpoints(endpoints))| endpoints.first());
-                self.link.set_voters(addresses.map(|endpoint| (endpoint.host.clone(), endpoint.port)).collect());
+                self.link.set_voters(
+                    addresses
+                        .map(|endpoint| (endpoint.host.clone(), endpoint.port))
+                        .collect(),
+                );
                 known_voters = voters;
             }
             let members = self.metrics.member_count();
@@ -118,7 +127,10 @@ impl Membership {
                     if observes_since.is_none_or(|since| since.elapsed() > OBSERVE_AGAIN) {
                         observes_since = self.observe().await.then(Instant::now);
                     }
-                    if members > 0 && !self.metrics.is_held_back() && self.config.controller_quorum_auto_join_enable {
+                    if members > 0
+                        && !self.metrics.is_held_back()
+                        && self.config.controller_quorum_auto_join_enable
+                    {
                         self.join().await;
                     }
                 }
@@ -141,10 +153,16 @@ impl Membership {
         for observer in observers {
             observers_since.entry(observer).or_insert_with(Instant::now);
         }
-        let Ok(_turn) = self.changes.one_at_a_time.try_lock() else { return };
+        let Ok(_turn) = self.changes.one_at_a_time.try_lock() else {
+            return;
+        };
         // A removed leader resigns (KIP-853). The library would let it lead on, because it remains a member as an
         // observer.
-        if let Some(successor) = self.metrics.successor().filter(|_| self.metrics.has_lost_vote()) {
+        if let Some(successor) = self
+            .metrics
+            .successor()
+            .filter(|_| self.metrics.has_lost_vote())
+        {
             tracing::info!(to = %successor, "handing over the active controller, because this one is no longer a voter");
             // This fails only if the replica has stopped.
             let _ = self.changes.raft.trigger().transfer_leader(successor).await;
@@ -154,14 +172,22 @@ impl Membership {
         let change = if let Some(voters) = self.metrics.unfinished_voters() {
             ChangeMembers::ReplaceAllVoters(voters)
         } else if let Some(voter) = self.metrics.returned_voter() {
-            tracing::info!(voter = voter.id, "adding a voter to the rebuilt metadata quorum");
+            tracing::info!(
+                voter = voter.id,
+                "adding a voter to the rebuilt metadata quorum"
+            );
             ChangeMembers::AddVoterIds(BTreeSet::from([voter]))
         } else {
-            let gone = self.metrics.gone_observers(observers_since, SILENCE_MAX, &self.replaced.lock());
+            let gone =
+                self.metrics
+                    .gone_observers(observers_since, SILENCE_MAX, &self.replaced.lock());
             if gone.is_empty() {
                 return;
             }
-            tracing::info!(observers = gone.len(), "removing controllers without a vote that no longer answer");
+            tracing::info!(
+                observers = gone.len(),
+                "removing controllers without a vote that no longer answer"
+            );
             ChangeMembers::RemoveNodes(gone)
         };
         if let Err(failure) = self.changes.change(change, deadline).await {
@@ -184,8 +210,14 @@ impl Membership {
         };
         let deadline = Instant::now() + REQUEST_MAX;
         match send(&*self.link, &request, deadline).await {
-            Ok(ConsensusResponse { error_message: Some(reason), .. }) => {
-                tracing::warn!(reason, "the active controller does not accept this one as an observer");
+            Ok(ConsensusResponse {
+                error_message: Some(reason),
+                ..
+            }) => {
+                tracing::warn!(
+                    reason,
+                    "the active controller does not accept this one as an observer"
+                );
                 sleep(REQUEST_MAX).await;
                 false
             }
@@ -200,9 +232,17 @@ impl Membership {
     async fn join(&self) {
         let own = self.changes.own_key;
         let cluster_id = Some(self.changes.cluster_id.to_string());
-        let replaced = self.changes.voters().into_iter().find(|voter| voter.id == own.id);
+        let replaced = self
+            .changes
+            .voters()
+            .into_iter()
+            .find(|voter| voter.id == own.id);
         let error_code = if let Some(old) = replaced {
-            let request = RemoveRaftVoterRequest { cluster_id, voter_id: old.id, voter_directory_id: old.directory.0 };
+            let request = RemoveRaftVoterRequest {
+                cluster_id,
+                voter_id: old.id,
+                voter_directory_id: old.directory.0,
+            };
             self.ask(request).await.map(|response| response.error_code)
         } else {
             // The active controller knows the addresses of its observers.
@@ -224,8 +264,10 @@ impl Membership {
     /// The addresses of this voter, if they differ from those by which the others reach it.
     fn new_endpoints(&self) -> Option<Endpoints> {
         let own_key = self.changes.own_key;
-        let (Endpoints(recorded), Endpoints(used)) =
-            (self.metrics.recorded_endpoints_of(own_key), self.metrics.endpoints_of(own_key));
+        let (Endpoints(recorded), Endpoints(used)) = (
+            self.metrics.recorded_endpoints_of(own_key),
+            self.metrics.endpoints_of(own_key),
+        );
         let is_static = self.metrics.quorum_kind() != QuorumKind::Dynamic;
         if is_static || recorded.is_empty() || !self.metrics.voter_keys().contains(&own_key) {
             return None;
@@ -233,24 +275,36 @@ impl Membership {
         let mut own = self.changes.own_endpoints.0.clone();
         // A node that does not know its own name was recorded with the host from which it called.
         for endpoint in own.iter_mut().filter(|endpoint| endpoint.host.is_empty()) {
-            let known = used.iter().find(|it| it.listener == endpoint.listener).or(used.first())?;
+            let known = used
+                .iter()
+                .find(|it| it.listener == endpoint.listener)
+                .or(used.first())?;
             endpoint.host.clone_from(&known.host);
         }
-        let is_recorded = own.len() == recorded.len() && own.iter().all(|endpoint| recorded.contains(endpoint));
+        let is_recorded =
+            own.len() == recorded.len() && own.iter().all(|endpoint| recorded.contains(endpoint));
         (!is_recorded && !own.is_empty()).then_some(Endpoints(own))
     }
 
     /// Reports new addresses of this voter to the active controller, which cannot reach it until then.
     async fn report(&self, Endpoints(endpoints): Endpoints) {
-        let listeners =
-            endpoints.into_iter().map(|Endpoint { listener: name, host, port }| Listener { name, host, port });
+        let listeners = endpoints.into_iter().map(
+            |Endpoint {
+                 listener: name,
+                 host,
+                 port,
+             }| Listener { name, host, port },
+        );
         let mut request = UpdateRaftVoterRequest {
             cluster_id: Some(self.changes.cluster_id.to_string()),
             current_leader_epoch: self.metrics.leader().1,
             voter_id: self.changes.own_key.id,
             voter_directory_id: self.changes.own_directory.0,
             listeners: listeners.collect(),
-            k_raft_version_feature: KRaftVersionFeature { min_supported_version: 0, max_supported_version: 1 },
+            k_raft_version_feature: KRaftVersionFeature {
+                min_supported_version: 0,
+                max_supported_version: 1,
+            },
         };
         let mut answer = self.send_report(&request).await;
         // There may have been elections that this replica has not heard of.
@@ -261,12 +315,18 @@ impl Membership {
             answer = self.send_report(&request).await;
         }
         if !matches!(&answer, Ok(response) if response.error_code == ErrorCode::None.code()) {
-            tracing::debug!(?answer, "cannot report the new addresses of this controller yet");
+            tracing::debug!(
+                ?answer,
+                "cannot report the new addresses of this controller yet"
+            );
             sleep(JOIN_AGAIN).await;
         }
     }
 
-    async fn send_report(&self, request: &UpdateRaftVoterRequest) -> Result<UpdateRaftVoterResponse, QuorumError> {
+    async fn send_report(
+        &self,
+        request: &UpdateRaftVoterRequest,
+    ) -> Result<UpdateRaftVoterResponse, QuorumError> {
         if self.metrics.leads() {
             return Ok(self.changes.respond(request).await);
         }

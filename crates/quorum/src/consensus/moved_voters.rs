@@ -30,21 +30,38 @@ impl MovedVoters {
             other => other?,
         };
         let parse = |line: &str| {
-            let [id, old_host, old_port, host, port] = line.split(' ').collect::<Vec<_>>()[..] else { return None };
+            let [id, old_host, old_port, host, port] = line.split(' ').collect::<Vec<_>>()[..]
+            else {
+                return None;
+            };
             Some((
                 id.parse().ok()?,
-                ((old_host.to_owned(), old_port.parse().ok()?), (host.to_owned(), port.parse().ok()?)),
+                (
+                    (old_host.to_owned(), old_port.parse().ok()?),
+                    (host.to_owned(), port.parse().ok()?),
+                ),
             ))
         };
         let moves: Option<_> = String::from_utf8_lossy(&bytes).lines().map(parse).collect();
         let reason = format!("{FILE} is damaged: run `dohle recover addresses` again");
-        Ok(Self(Mutex::new(moves.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, reason))?)))
+        Ok(Self(Mutex::new(moves.ok_or_else(|| {
+            io::Error::new(io::ErrorKind::InvalidData, reason)
+        })?)))
     }
 
     /// Blocks.
-    pub(crate) fn write(disk: &dyn Disk, folder: &Path, moves: &[(i32, Address, Address)]) -> io::Result<()> {
-        let line = |(id, old, new): &(i32, Address, Address)| format!("{id} {} {} {} {}\n", old.0, old.1, new.0, new.1);
-        disk.replace_file(&folder.join(FILE), moves.iter().map(line).collect::<String>().as_bytes())
+    pub(crate) fn write(
+        disk: &dyn Disk,
+        folder: &Path,
+        moves: &[(i32, Address, Address)],
+    ) -> io::Result<()> {
+        let line = |(id, old, new): &(i32, Address, Address)| {
+            format!("{id} {} {} {} {}\n", old.0, old.1, new.0, new.1)
+        };
+        disk.replace_file(
+            &folder.join(FILE),
+            moves.iter().map(line).collect::<String>().as_bytes(),
+        )
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -54,7 +71,11 @@ impl MovedVoters {
     /// The endpoints of the voter `id`, for which the log has `recorded`.
     pub(crate) fn apply(&self, id: i32, mut recorded: Endpoints) -> Endpoints {
         if let Some((old, new)) = self.0.lock().get(&id) {
-            for endpoint in recorded.0.iter_mut().filter(|it| (&it.host, it.port) == (&old.0, old.1)) {
+            for endpoint in recorded
+                .0
+                .iter_mut()
+                .filter(|it| (&it.host, it.port) == (&old.0, old.1))
+            {
                 (endpoint.host, endpoint.port) = new.clone();
             }
         }

@@ -17,8 +17,8 @@ use futures_util::future::BoxFuture;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
@@ -75,7 +75,11 @@ pub trait ReplicaLink: Send + Sync + Debug {
 
     /// Returns the highest level that another controller supports of each feature, by name. `None` if it does not
     /// answer in time.
-    fn supported_features(&self, of: Endpoint, deadline: Instant) -> BoxFuture<'_, Option<BTreeMap<String, i16>>>;
+    fn supported_features(
+        &self,
+        of: Endpoint,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Option<BTreeMap<String, i16>>>;
 
     /// Sends a Fetch to a voter that runs Apache Kafka. `None` if it runs this broker, or does not answer in time.
     fn fetch_from_kafka(
@@ -100,17 +104,33 @@ impl ReplicaLink for StandaloneLink {
         _: ConsensusRequest,
         _: Instant,
     ) -> BoxFuture<'_, Result<ConsensusResponse, QuorumError>> {
-        Box::pin(async { Err(QuorumError::Unreachable("there are no other replicas".to_owned())) })
+        Box::pin(async {
+            Err(QuorumError::Unreachable(
+                "there are no other replicas".to_owned(),
+            ))
+        })
     }
 
-    fn supported_features(&self, _: Endpoint, _: Instant) -> BoxFuture<'_, Option<BTreeMap<String, i16>>> {
+    fn supported_features(
+        &self,
+        _: Endpoint,
+        _: Instant,
+    ) -> BoxFuture<'_, Option<BTreeMap<String, i16>>> {
         Box::pin(async { None })
     }
 }
 
 impl ControllerLink for StandaloneLink {
-    fn send(&self, _: ControllerCall, _: Instant) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>> {
-        Box::pin(async { Err(QuorumError::Unreachable("there is no other controller".to_owned())) })
+    fn send(
+        &self,
+        _: ControllerCall,
+        _: Instant,
+    ) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>> {
+        Box::pin(async {
+            Err(QuorumError::Unreachable(
+                "there is no other controller".to_owned(),
+            ))
+        })
     }
 }
 
@@ -161,27 +181,46 @@ impl RaftNetworkFactory<Types> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, key: ReplicaKey, node: &Member) -> Peer {
-        Peer { peers: self.clone(), key, recorded: node.clone(), lane: Lane::Entries }
+        Peer {
+            peers: self.clone(),
+            key,
+            recorded: node.clone(),
+            lane: Lane::Entries,
+        }
     }
 
     async fn new_heartbeat_client(&mut self, key: ReplicaKey, node: &Member) -> Peer {
-        Peer { lane: Lane::Heartbeats, ..self.new_client(key, node).await }
+        Peer {
+            lane: Lane::Heartbeats,
+            ..self.new_client(key, node).await
+        }
     }
 }
 
 impl Peer {
     /// The library keeps a client when the address of its replica changes.
     fn endpoint(&self) -> Option<Endpoint> {
-        let current = self.peers.members.get().map(|members| members.endpoints_of(self.key));
-        let Endpoints(endpoints) =
-            current.filter(|it| !it.0.is_empty()).unwrap_or_else(|| self.recorded.endpoints.clone());
+        let current = self
+            .peers
+            .members
+            .get()
+            .map(|members| members.endpoints_of(self.key));
+        let Endpoints(endpoints) = current
+            .filter(|it| !it.0.is_empty())
+            .unwrap_or_else(|| self.recorded.endpoints.clone());
         endpoints.into_iter().next()
     }
 
     /// The directory id that the replica must have although its key has none. Zero if any will do.
     fn expected_directory(&self) -> Uuid {
-        let current = self.peers.members.get().and_then(|members| members.recorded_directory(self.key));
-        current.or(self.recorded.directory).map_or(Uuid::ZERO, |directory| directory.0)
+        let current = self
+            .peers
+            .members
+            .get()
+            .and_then(|members| members.recorded_directory(self.key));
+        current
+            .or(self.recorded.directory)
+            .map_or(Uuid::ZERO, |directory| directory.0)
     }
 
     fn unreachable(&self, reason: impl std::fmt::Display) -> Unreachable<Types> {
@@ -200,7 +239,9 @@ impl Peer {
         stands()?;
         let body = peer_codec::encode_vote_request(request);
         let decode = peer_codec::decode_vote_response;
-        let response = self.exchange(Lane::Votes, kind, body, self.peers.answer_max, decode).await?;
+        let response = self
+            .exchange(Lane::Votes, kind, body, self.peers.answer_max, decode)
+            .await?;
         // Another voter may have told of the cluster in the meantime.
         stands()?;
         Ok(response)
@@ -213,7 +254,9 @@ impl Peer {
             Some(reason) if silent.insert(self.key) => {
                 tracing::warn!(replica = %self.key, reason, "another controller does not answer");
             }
-            None if silent.remove(&self.key) => tracing::info!(replica = %self.key, "another controller answers again"),
+            None if silent.remove(&self.key) => {
+                tracing::info!(replica = %self.key, "another controller answers again")
+            }
             _ => {}
         }
     }
@@ -221,7 +264,9 @@ impl Peer {
     /// Records that the replica has the log up to `end`.
     async fn on_confirmed(&self, leader: Vote, end: LogId) {
         let mut confirmed = self.peers.confirmed.lock().await;
-        let known = confirmed.get(&self.key).filter(|(vote, known)| *vote == leader && *known >= end);
+        let known = confirmed
+            .get(&self.key)
+            .filter(|(vote, known)| *vote == leader && *known >= end);
         if known.is_none() {
             confirmed.insert(self.key, (leader, end));
         }
@@ -232,11 +277,15 @@ impl Peer {
     async fn on_conflict(&self, leader: Vote, position: LogId) -> Result<(), Unreachable<Types>> {
         // The lock is held until the library knows, because the other lanes find out, too.
         let mut confirmed = self.peers.confirmed.lock().await;
-        let lost = confirmed.get(&self.key).filter(|(vote, end)| *vote == leader && *end >= position);
+        let lost = confirmed
+            .get(&self.key)
+            .filter(|(vote, end)| *vote == leader && *end >= position);
         let Some((_, end)) = lost else { return Ok(()) };
         let (noted, is_noted) = oneshot::channel();
         if self.peers.reverted.send((self.key, noted)).await.is_err() || is_noted.await.is_err() {
-            return Err(self.unreachable("it has lost entries, and this replica does not lead any more"));
+            return Err(
+                self.unreachable("it has lost entries, and this replica does not lead any more")
+            );
         }
         tracing::warn!(
             replica = %self.key,
@@ -251,7 +300,10 @@ impl Peer {
     /// What the replica has confirmed to this leader.
     async fn confirmed_end(&self, leader: &Vote) -> Option<LogId> {
         let confirmed = self.peers.confirmed.lock().await;
-        confirmed.get(&self.key).filter(|(vote, _)| vote == leader).map(|(_, end)| *end)
+        confirmed
+            .get(&self.key)
+            .filter(|(vote, _)| vote == leader)
+            .map(|(_, end)| *end)
     }
 
     async fn exchange<T>(
@@ -262,7 +314,8 @@ impl Peer {
         answer_max: Duration,
         decode: impl FnOnce(&Bytes) -> io::Result<T>,
     ) -> Result<T, RPCError<Types>> {
-        self.send(lane, kind, Expectation::default(), body, answer_max, decode).await
+        self.send(lane, kind, Expectation::default(), body, answer_max, decode)
+            .await
     }
 
     /// Sends a message, which tells the replica what it is expected to have.
@@ -270,7 +323,10 @@ impl Peer {
         &self,
         lane: Lane,
         kind: Kind,
-        Expectation { confirmed, previous }: Expectation,
+        Expectation {
+            confirmed,
+            previous,
+        }: Expectation,
         body: Bytes,
         answer_max: Duration,
         decode: impl FnOnce(&Bytes) -> io::Result<T>,
@@ -278,8 +334,16 @@ impl Peer {
         let Some(endpoint) = self.endpoint() else {
             return Err(self.unreachable("its address is not known").into());
         };
-        let Peers { link, cluster_id, own_key, members, .. } = &self.peers;
-        let Some(members) = members.get() else { return Err(self.unreachable("this replica is starting").into()) };
+        let Peers {
+            link,
+            cluster_id,
+            own_key,
+            members,
+            ..
+        } = &self.peers;
+        let Some(members) = members.get() else {
+            return Err(self.unreachable("this replica is starting").into());
+        };
         let message = ConsensusRequest {
             cluster_id: cluster_id.to_string(),
             sender_id: own_key.id,
@@ -291,18 +355,23 @@ impl Peer {
             confirmed_term: number(confirmed.map(|end| end.leader_id.term)),
             confirmed_index: number(confirmed.map(|end| end.index)),
             founding: members.foundings.field(),
-            previous_decided_at_ms: previous.map_or(UNKNOWN_TIME, |previous| members.decided_at_ms(previous)),
+            previous_decided_at_ms: previous
+                .map_or(UNKNOWN_TIME, |previous| members.decided_at_ms(previous)),
             body,
         };
         let transfer_max = Duration::from_secs((message.body.len() / BYTES_PER_SECOND_MIN) as u64);
         let sent = Instant::now();
-        let response = link.exchange(endpoint, lane, message, sent + answer_max + transfer_max).await;
+        let response = link
+            .exchange(endpoint, lane, message, sent + answer_max + transfer_max)
+            .await;
         // The first answer after an outage has waited for the end of the outage.
         if response.is_ok()
             && matches!(lane, Lane::Heartbeats | Lane::Votes)
             && !self.peers.silent.lock().contains(&self.key)
         {
-            self.peers.timeouts.on_round_trip(sent.elapsed(), Instant::now());
+            self.peers
+                .timeouts
+                .on_round_trip(sent.elapsed(), Instant::now());
         }
         let is_replaced = matches!(&response, Ok(response) if response.error_code == ErrorCode::InvalidVoterKey.code());
         if is_replaced && self.peers.replaced.lock().insert(self.key) {
@@ -331,7 +400,10 @@ impl Peer {
 /// response must not count towards a majority that would let a deposed one go on with stale metadata.
 fn has_lost_log(response: &ConsensusResponse) -> bool {
     FoundingState::from_field(response.founding.as_deref()) == FoundingState::Empty
-        && matches!(peer_codec::decode_append_response(&response.body), Ok(AppendEntriesResponse::Conflict))
+        && matches!(
+            peer_codec::decode_append_response(&response.body),
+            Ok(AppendEntriesResponse::Conflict)
+        )
 }
 
 impl RaftNetworkV2<Types> for Peer {
@@ -343,15 +415,37 @@ impl RaftNetworkV2<Types> for Peer {
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let (leader, before) = (request.vote, request.prev_log_id);
-        if self.lane == Lane::Heartbeats && self.peers.members.get().is_some_and(|it| !it.may_send_heartbeat(leader)) {
-            return Err(self.unreachable("no heartbeat is sent, because no majority answers").into());
+        if self.lane == Lane::Heartbeats
+            && self
+                .peers
+                .members
+                .get()
+                .is_some_and(|it| !it.may_send_heartbeat(leader))
+        {
+            return Err(self
+                .unreachable("no heartbeat is sent, because no majority answers")
+                .into());
         }
         let body = peer_codec::encode_append(&request);
-        let expected = Expectation { confirmed: self.confirmed_end(&leader).await, previous: before };
+        let expected = Expectation {
+            confirmed: self.confirmed_end(&leader).await,
+            previous: before,
+        };
         let decode = peer_codec::decode_append_response;
-        let response = self.send(self.lane, Kind::Append, expected, body, self.peers.answer_max, decode).await?;
+        let response = self
+            .send(
+                self.lane,
+                Kind::Append,
+                expected,
+                body,
+                self.peers.answer_max,
+                decode,
+            )
+            .await?;
         let end = match &response {
-            AppendEntriesResponse::Success => request.entries.last().map(|entry| entry.log_id).or(before),
+            AppendEntriesResponse::Success => {
+                request.entries.last().map(|entry| entry.log_id).or(before)
+            }
             AppendEntriesResponse::PartialSuccess(end) => *end,
             AppendEntriesResponse::Conflict => {
                 if let Some(before) = before {
@@ -384,11 +478,16 @@ impl RaftNetworkV2<Types> for Peer {
         let timeouts = &self.peers.timeouts;
         let interruptions = timeouts.interruptions();
         if !timeouts.is_leader_missing(Instant::now()) {
-            return Err(self.unreachable("not asked, because the leader may only be late").into());
+            return Err(self
+                .unreachable("not asked, because the leader may only be late")
+                .into());
         }
         let response = self.ask_for_vote(Kind::PreVote, &request).await?;
         let is_current = timeouts.interruptions() == interruptions;
-        Ok(VoteResponse { vote_granted: response.vote_granted && is_current, ..response })
+        Ok(VoteResponse {
+            vote_granted: response.vote_granted && is_current,
+            ..response
+        })
     }
 
     async fn transfer_leader(
@@ -397,8 +496,14 @@ impl RaftNetworkV2<Types> for Peer {
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let body = peer_codec::encode_transfer(&request);
-        self.exchange(Lane::Votes, Kind::Transfer, body, self.peers.answer_max, peer_codec::decode_transfer_response)
-            .await
+        self.exchange(
+            Lane::Votes,
+            Kind::Transfer,
+            body,
+            self.peers.answer_max,
+            peer_codec::decode_transfer_response,
+        )
+        .await
     }
 
     /// Reads the file first, because a newer snapshot replaces it.
@@ -412,11 +517,22 @@ impl RaftNetworkV2<Types> for Peer {
         if !self.peers.snapshots.verify().await {
             // The library takes the current snapshot anew for each attempt.
             sleep(SEND_SNAPSHOT_AGAIN).await;
-            return Err(self.unreachable("the snapshot for it is damaged, and is being replaced").into());
+            return Err(self
+                .unreachable("the snapshot for it is damaged, and is being replaced")
+                .into());
         }
-        let Snapshot { meta, snapshot: SnapshotFile { disk, path } } = snapshot;
-        let read = self.peers.offload.run(move || disk.read_to_end(&path)).await;
-        let file = Bytes::from(read.map_err(|error| self.unreachable(format!("cannot read the snapshot: {error}")))?);
+        let Snapshot {
+            meta,
+            snapshot: SnapshotFile { disk, path },
+        } = snapshot;
+        let read = self
+            .peers
+            .offload
+            .run(move || disk.read_to_end(&path))
+            .await;
+        let file = Bytes::from(
+            read.map_err(|error| self.unreachable(format!("cannot read the snapshot: {error}")))?,
+        );
         tracing::info!(replica = %self.key, size_bytes = file.len(), "sending a snapshot of the metadata");
         let size_bytes = file.len();
         let sending = async {
@@ -426,13 +542,26 @@ impl RaftNetworkV2<Types> for Peer {
                 offset += part.len();
                 let is_last = offset == file.len();
                 let position = (offset - part.len()) as u64;
-                let body =
-                    peer_codec::encode_snapshot(&SnapshotPart { vote, meta: meta.clone(), position, part, is_last });
+                let body = peer_codec::encode_snapshot(&SnapshotPart {
+                    vote,
+                    meta: meta.clone(),
+                    position,
+                    part,
+                    is_last,
+                });
                 let decode = peer_codec::decode_snapshot_response;
                 // After the last part, the receiver reads the whole snapshot.
-                let reading_max = if is_last { size_bytes / BYTES_PER_SECOND_MIN } else { 0 };
-                let answer_max = SNAPSHOT_PATIENCE * self.peers.answer_max + Duration::from_secs(reading_max as u64);
-                let answer = match self.exchange(Lane::Snapshots, Kind::Snapshot, body, answer_max, decode).await {
+                let reading_max = if is_last {
+                    size_bytes / BYTES_PER_SECOND_MIN
+                } else {
+                    0
+                };
+                let answer_max = SNAPSHOT_PATIENCE * self.peers.answer_max
+                    + Duration::from_secs(reading_max as u64);
+                let answer = match self
+                    .exchange(Lane::Snapshots, Kind::Snapshot, body, answer_max, decode)
+                    .await
+                {
                     Ok(answer) => answer,
                     Err(error) => {
                         // The other replica's disk may be full. The library would send everything again at once.
@@ -456,5 +585,7 @@ impl RaftNetworkV2<Types> for Peer {
 }
 
 fn number(value: Option<u64>) -> i64 {
-    value.and_then(|value| i64::try_from(value).ok()).unwrap_or(-1)
+    value
+        .and_then(|value| i64::try_from(value).ok())
+        .unwrap_or(-1)
 }

@@ -10,7 +10,9 @@ use std::sync::Arc;
 use dohle_config::ServerConfig;
 use dohle_metadata::{features, metadata_versions};
 use dohle_model::DirectoryId;
-use dohle_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord};
+use dohle_protocol::records::metadata::{
+    FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord,
+};
 use dohle_seams::Disk;
 
 use crate::consensus::replica::{Endpoints, ReplicaKey, StaticVoters};
@@ -40,8 +42,13 @@ impl Default for NewCluster {
 impl NewCluster {
     /// The levels for a supported level of `metadata.version`.
     fn at(metadata_version: i16) -> Self {
-        let levels = features::new_cluster(metadata_version).map(|(name, level)| (name.to_owned(), level));
-        Self { levels: levels.to_vec(), founders: None, accounts: Vec::new() }
+        let levels =
+            features::new_cluster(metadata_version).map(|(name, level)| (name.to_owned(), level));
+        Self {
+            levels: levels.to_vec(),
+            founders: None,
+            accounts: Vec::new(),
+        }
     }
 
     /// The levels of a new cluster with this level of `metadata.version`. `None` if it is not supported.
@@ -63,7 +70,10 @@ impl NewCluster {
     }
 
     fn metadata_version(&self) -> i16 {
-        let level = self.levels.iter().find(|(name, _)| name == features::METADATA_VERSION);
+        let level = self
+            .levels
+            .iter()
+            .find(|(name, _)| name == features::METADATA_VERSION);
         level.map_or(features::METADATA_VERSION_LEVEL, |(_, level)| *level)
     }
 
@@ -72,7 +82,9 @@ impl NewCluster {
     /// # Errors
     /// If a level needs a higher `metadata.version`.
     pub fn check(&self) -> Result<(), features::DependencyError> {
-        let check = |(name, level): &(String, i16)| features::check_dependency(name, *level, self.metadata_version());
+        let check = |(name, level): &(String, i16)| {
+            features::check_dependency(name, *level, self.metadata_version())
+        };
         self.levels.iter().try_for_each(check)
     }
 
@@ -105,7 +117,13 @@ impl NewCluster {
             return;
         }
         let founder = |(id, endpoints): (i32, &Endpoints)| {
-            (ReplicaKey { id, directory: DirectoryId::UNASSIGNED }, endpoints.clone())
+            (
+                ReplicaKey {
+                    id,
+                    directory: DirectoryId::UNASSIGNED,
+                },
+                endpoints.clone(),
+            )
         };
         self.set_founders(StaticVoters::new(config).iter().map(founder).collect());
     }
@@ -126,7 +144,9 @@ impl NewCluster {
     /// # Errors
     /// The disk's error.
     pub fn is_founded_alone(disk: &Arc<dyn Disk>, metadata_directory: &Path) -> io::Result<bool> {
-        Ok(Self::read(disk, metadata_directory)?.founders().is_none_or(|founders| founders.len() == 1))
+        Ok(Self::read(disk, metadata_directory)?
+            .founders()
+            .is_none_or(|founders| founders.len() == 1))
     }
 
     /// Writes the contents to a metadata log directory, which may be new. Blocks.
@@ -150,10 +170,18 @@ impl NewCluster {
         disk.create_directories(metadata_directory)?;
         let enabled = self.levels.iter().filter(|(_, level)| *level > 0);
         let records = enabled.map(|(name, feature_level)| {
-            MetadataRecord::from(FeatureLevelRecord { name: name.clone(), feature_level: *feature_level })
+            MetadataRecord::from(FeatureLevelRecord {
+                name: name.clone(),
+                feature_level: *feature_level,
+            })
         });
         let records = records.chain(self.accounts.iter().cloned().map(MetadataRecord::from));
-        snapshot::write_bootstrap(disk, &metadata_directory.join(name), records, self.founders())?;
+        snapshot::write_bootstrap(
+            disk,
+            &metadata_directory.join(name),
+            records,
+            self.founders(),
+        )?;
         let folder = metadata_directory.join(METADATA_FOLDER);
         if disk.facts(&folder.join(INITIAL_SNAPSHOT))?.is_some() {
             disk.remove_file(&folder.join(INITIAL_SNAPSHOT))?;
@@ -170,14 +198,23 @@ impl NewCluster {
         metadata_directory: &Path,
         config: &ServerConfig,
     ) -> io::Result<()> {
-        let path = metadata_directory.join(METADATA_FOLDER).join(INITIAL_SNAPSHOT);
+        let path = metadata_directory
+            .join(METADATA_FOLDER)
+            .join(INITIAL_SNAPSHOT);
         if disk.facts(&path)?.is_none() {
             return Ok(());
         }
-        let (records, founders) = SnapshotFile { disk: Arc::clone(disk), path }.read_bootstrap()?;
+        let (records, founders) = SnapshotFile {
+            disk: Arc::clone(disk),
+            path,
+        }
+        .read_bootstrap()?;
         // Before 4.4, the snapshot has nothing but the voters.
-        let mut cluster =
-            if records.is_empty() { Self::read(disk, metadata_directory)? } else { Self::of_records(records) };
+        let mut cluster = if records.is_empty() {
+            Self::read(disk, metadata_directory)?
+        } else {
+            Self::of_records(records)
+        };
         match founders {
             Some(founders) => cluster.set_founders(founders),
             // The node was formatted with --no-initial-controllers.
@@ -200,8 +237,15 @@ impl NewCluster {
     pub(crate) fn read(disk: &Arc<dyn Disk>, metadata_directory: &Path) -> io::Result<Self> {
         for path in [FILE, BROKER_FILE].map(|name| metadata_directory.join(name)) {
             if disk.facts(&path)?.is_some() {
-                let (records, founders) = SnapshotFile { disk: Arc::clone(disk), path }.read_bootstrap()?;
-                return Ok(Self { founders, ..Self::of_records(records) });
+                let (records, founders) = SnapshotFile {
+                    disk: Arc::clone(disk),
+                    path,
+                }
+                .read_bootstrap()?;
+                return Ok(Self {
+                    founders,
+                    ..Self::of_records(records)
+                });
             }
         }
         Ok(Self::default())
@@ -211,11 +255,16 @@ impl NewCluster {
     fn of_records(records: Vec<MetadataRecord>) -> Self {
         // Features at level 0 have no record.
         let mut cluster = Self::default();
-        cluster.levels.retain(|(name, _)| name == features::METADATA_VERSION);
+        cluster
+            .levels
+            .retain(|(name, _)| name == features::METADATA_VERSION);
         for record in records {
             if let MetadataRecord::UserScramCredential(account) = record {
                 cluster.add_account(account);
-            } else if let MetadataRecord::FeatureLevel(FeatureLevelRecord { name, feature_level }) = record
+            } else if let MetadataRecord::FeatureLevel(FeatureLevelRecord {
+                name,
+                feature_level,
+            }) = record
                 && name != features::KRAFT_VERSION
                 && !cluster.set_level(&name, feature_level)
             {
@@ -236,9 +285,17 @@ impl NewCluster {
 
 /// Lowers `levels` to the highest ones that another voter supports. A feature that it does not list is turned off,
 /// except for `metadata.version`, which every release has.
-pub(crate) fn lower_to_supported(levels: &mut [(String, i16)], voter: i32, supported: &BTreeMap<String, i16>) {
+pub(crate) fn lower_to_supported(
+    levels: &mut [(String, i16)],
+    voter: i32,
+    supported: &BTreeMap<String, i16>,
+) {
     for (feature, level) in levels {
-        let unlisted = if feature == features::METADATA_VERSION { features::KAFKA_4_3_LEVEL } else { 0 };
+        let unlisted = if feature == features::METADATA_VERSION {
+            features::KAFKA_4_3_LEVEL
+        } else {
+            0
+        };
         let highest = supported.get(feature).copied().unwrap_or(unlisted);
         if *level > highest {
             tracing::warn!(
@@ -263,9 +320,16 @@ mod tests {
     fn share_version_follows_the_release() {
         let level = |release| {
             let levels = NewCluster::of_release(release).unwrap().into_levels();
-            levels.into_iter().find(|(name, _)| name == features::SHARE_VERSION).unwrap().1
+            levels
+                .into_iter()
+                .find(|(name, _)| name == features::SHARE_VERSION)
+                .unwrap()
+                .1
         };
-        assert_eq!(["4.1", "4.2-IV0", "4.3", "4.4-IV0"].map(level), [0, 1, 1, 2]);
+        assert_eq!(
+            ["4.1", "4.2-IV0", "4.3", "4.4-IV0"].map(level),
+            [0, 1, 1, 2]
+        );
     }
 
     #[test]
@@ -286,20 +350,53 @@ mod tests {
         let mut cluster = NewCluster::default();
         cluster.write(&*disk, folder).unwrap();
         assert_eq!(levels(), new);
-        assert!(!cluster.set_level("eligible.leader.replicas.version", 2) && !cluster.set_level("share.version", 3));
-        assert!(cluster.set_level("eligible.leader.replicas.version", 0) && cluster.set_level("share.version", 0));
+        assert!(
+            !cluster.set_level("eligible.leader.replicas.version", 2)
+                && !cluster.set_level("share.version", 3)
+        );
+        assert!(
+            cluster.set_level("eligible.leader.replicas.version", 0)
+                && cluster.set_level("share.version", 0)
+        );
         cluster.write(&*disk, folder).unwrap();
-        assert_eq!(levels(), [new[0].clone(), new[2].clone(), new[4].clone(), new[5].clone()]);
-        let endpoint = Endpoint { listener: "CONTROLLER".to_owned(), host: "controller-2".to_owned(), port: 9093 };
-        let founders =
-            vec![(ReplicaKey::from(1), Endpoints::default()), (ReplicaKey::from(2), Endpoints(vec![endpoint]))];
+        assert_eq!(
+            levels(),
+            [
+                new[0].clone(),
+                new[2].clone(),
+                new[4].clone(),
+                new[5].clone()
+            ]
+        );
+        let endpoint = Endpoint {
+            listener: "CONTROLLER".to_owned(),
+            host: "controller-2".to_owned(),
+            port: 9093,
+        };
+        let founders = vec![
+            (ReplicaKey::from(1), Endpoints::default()),
+            (ReplicaKey::from(2), Endpoints(vec![endpoint])),
+        ];
         cluster.set_founders(founders);
-        let account = UserScramCredentialRecord { name: "alice".to_owned(), mechanism: 1, ..Default::default() };
+        let account = UserScramCredentialRecord {
+            name: "alice".to_owned(),
+            mechanism: 1,
+            ..Default::default()
+        };
         cluster.add_account(account.clone());
         cluster.write(&*disk, folder).unwrap();
-        assert_eq!(NewCluster::read(&disk, folder).unwrap().accounts(), [account]);
-        assert_eq!(NewCluster::read(&disk, folder).unwrap().founders(), cluster.founders());
+        assert_eq!(
+            NewCluster::read(&disk, folder).unwrap().accounts(),
+            [account]
+        );
+        assert_eq!(
+            NewCluster::read(&disk, folder).unwrap().founders(),
+            cluster.founders()
+        );
         disk.replace_file(&folder.join(FILE), b"x").unwrap();
-        assert_eq!(NewCluster::read(&disk, folder).unwrap_err().kind(), io::ErrorKind::InvalidData);
+        assert_eq!(
+            NewCluster::read(&disk, folder).unwrap_err().kind(),
+            io::ErrorKind::InvalidData
+        );
     }
 }

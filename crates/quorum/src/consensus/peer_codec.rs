@@ -6,13 +6,14 @@ use bytes::Bytes;
 use dohle_protocol::{DecodeError, Reader, Writer};
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use crate::consensus::codec::{
-    decode, decode_entry, decode_stored_membership, encode, encode_entry, encode_stored_membership, read_endpoints,
-    read_log_id, read_replica, read_vote, write_endpoints, write_log_id, write_replica, write_vote,
+    decode, decode_entry, decode_stored_membership, encode, encode_entry, encode_stored_membership,
+    read_endpoints, read_log_id, read_replica, read_vote, write_endpoints, write_log_id,
+    write_replica, write_vote,
 };
 use crate::consensus::replica::Endpoints;
 use crate::consensus::types::{LogId, SnapshotMeta, Types, Vote};
@@ -30,7 +31,14 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    const ALL: [Self; 6] = [Self::Append, Self::Vote, Self::PreVote, Self::Transfer, Self::Snapshot, Self::Observe];
+    const ALL: [Self; 6] = [
+        Self::Append,
+        Self::Vote,
+        Self::PreVote,
+        Self::Transfer,
+        Self::Snapshot,
+        Self::Observe,
+    ];
 
     pub(crate) fn code(self) -> i8 {
         self as i8
@@ -61,7 +69,11 @@ fn write_option(writer: &mut Writer, log_id: Option<&LogId>) {
 }
 
 fn read_option(reader: &mut Reader<'_>) -> Result<Option<LogId>, DecodeError> {
-    if reader.bool()? { read_log_id(reader).map(Some) } else { Ok(None) }
+    if reader.bool()? {
+        read_log_id(reader).map(Some)
+    } else {
+        Ok(None)
+    }
 }
 
 fn malformed(error: io::Error) -> DecodeError {
@@ -85,9 +97,16 @@ pub(crate) fn decode_append(bytes: &Bytes) -> io::Result<AppendEntriesRequest<Ty
     decode(bytes, "a message with entries", |reader| {
         let vote = read_vote(reader)?;
         let (prev_log_id, leader_commit) = (read_option(reader)?, read_option(reader)?);
-        let entries = reader.array(true, |reader| decode_entry(&reader.bytes(true)?).map_err(malformed))?;
+        let entries = reader.array(true, |reader| {
+            decode_entry(&reader.bytes(true)?).map_err(malformed)
+        })?;
         let entries = entries.ok_or(DecodeError::Null("entries"))?;
-        Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
+        Ok(AppendEntriesRequest {
+            vote,
+            prev_log_id,
+            entries,
+            leader_commit,
+        })
     })
 }
 
@@ -112,12 +131,14 @@ pub(crate) fn encode_append_response(response: &AppendEntriesResponse<Types>) ->
 }
 
 pub(crate) fn decode_append_response(bytes: &Bytes) -> io::Result<AppendEntriesResponse<Types>> {
-    decode(bytes, "the response to entries", |reader| match reader.int8()? {
-        SUCCESS => Ok(AppendEntriesResponse::Success),
-        PARTIAL_SUCCESS => Ok(AppendEntriesResponse::PartialSuccess(read_option(reader)?)),
-        CONFLICT => Ok(AppendEntriesResponse::Conflict),
-        HIGHER_VOTE => Ok(AppendEntriesResponse::HigherVote(read_vote(reader)?)),
-        _ => Err(DecodeError::Malformed("unknown result")),
+    decode(bytes, "the response to entries", |reader| {
+        match reader.int8()? {
+            SUCCESS => Ok(AppendEntriesResponse::Success),
+            PARTIAL_SUCCESS => Ok(AppendEntriesResponse::PartialSuccess(read_option(reader)?)),
+            CONFLICT => Ok(AppendEntriesResponse::Conflict),
+            HIGHER_VOTE => Ok(AppendEntriesResponse::HigherVote(read_vote(reader)?)),
+            _ => Err(DecodeError::Malformed("unknown result")),
+        }
     })
 }
 
@@ -162,7 +183,11 @@ pub(crate) fn encode_transfer(request: &TransferLeaderRequest<Types>) -> Bytes {
 
 pub(crate) fn decode_transfer(bytes: &Bytes) -> io::Result<TransferLeaderRequest<Types>> {
     decode(bytes, "a handover of leadership", |reader| {
-        Ok(TransferLeaderRequest::new(read_vote(reader)?, read_replica(reader)?, read_option(reader)?))
+        Ok(TransferLeaderRequest::new(
+            read_vote(reader)?,
+            read_replica(reader)?,
+            read_option(reader)?,
+        ))
     })
 }
 
@@ -187,18 +212,22 @@ pub(crate) fn encode_transfer_response(response: &TransferLeaderResponse<Types>)
 }
 
 pub(crate) fn decode_transfer_response(bytes: &Bytes) -> io::Result<TransferLeaderResponse<Types>> {
-    decode(bytes, "the response to a handover of leadership", |reader| match reader.int8()? {
-        ACCEPTED => Ok(Ok(())),
-        VOTE_CHANGED => {
-            let (expected, actual) = (read_vote(reader)?, read_vote(reader)?);
-            Ok(Err(TransferLeaderError::VoteChanged { expected, actual }))
-        }
-        LOG_NOT_FLUSHED => {
-            let (expected, actual) = (read_option(reader)?, read_option(reader)?);
-            Ok(Err(TransferLeaderError::LogNotFlushed { expected, actual }))
-        }
-        _ => Err(DecodeError::Malformed("unknown result")),
-    })
+    decode(
+        bytes,
+        "the response to a handover of leadership",
+        |reader| match reader.int8()? {
+            ACCEPTED => Ok(Ok(())),
+            VOTE_CHANGED => {
+                let (expected, actual) = (read_vote(reader)?, read_vote(reader)?);
+                Ok(Err(TransferLeaderError::VoteChanged { expected, actual }))
+            }
+            LOG_NOT_FLUSHED => {
+                let (expected, actual) = (read_option(reader)?, read_option(reader)?);
+                Ok(Err(TransferLeaderError::LogNotFlushed { expected, actual }))
+            }
+            _ => Err(DecodeError::Malformed("unknown result")),
+        },
+    )
 }
 
 pub(crate) fn encode_snapshot(part: &SnapshotPart) -> Bytes {
@@ -221,7 +250,16 @@ pub(crate) fn decode_snapshot(bytes: &Bytes) -> io::Result<SnapshotPart> {
         let position = u64::try_from(position).map_err(|_| DecodeError::Length(position))?;
         let is_last = reader.bool()?;
         let part = reader.bytes(true)?;
-        Ok(SnapshotPart { vote, meta: SnapshotMeta { last_log_id, last_membership }, position, part, is_last })
+        Ok(SnapshotPart {
+            vote,
+            meta: SnapshotMeta {
+                last_log_id,
+                last_membership,
+            },
+            position,
+            part,
+            is_last,
+        })
     })
 }
 
@@ -253,41 +291,90 @@ mod tests {
 
     #[test]
     fn messages_are_read_again() {
-        let (vote, last) = (Vote::new_committed(3, ReplicaKey::from(2)), Some(log_id(2, 7)));
-        let entry = Entry { log_id: log_id(3, 8), payload: Payload::Blank };
-        let request = AppendEntriesRequest { vote, prev_log_id: last, entries: vec![entry], leader_commit: None };
+        let (vote, last) = (
+            Vote::new_committed(3, ReplicaKey::from(2)),
+            Some(log_id(2, 7)),
+        );
+        let entry = Entry {
+            log_id: log_id(3, 8),
+            payload: Payload::Blank,
+        };
+        let request = AppendEntriesRequest {
+            vote,
+            prev_log_id: last,
+            entries: vec![entry],
+            leader_commit: None,
+        };
         let decoded = decode_append(&encode_append(&request)).unwrap();
-        assert_eq!((decoded.vote, decoded.prev_log_id, decoded.entries), (vote, last, request.entries));
+        assert_eq!(
+            (decoded.vote, decoded.prev_log_id, decoded.entries),
+            (vote, last, request.entries)
+        );
         for response in [
             AppendEntriesResponse::Success,
             AppendEntriesResponse::PartialSuccess(last),
             AppendEntriesResponse::Conflict,
             AppendEntriesResponse::HigherVote(vote),
         ] {
-            assert_eq!(decode_append_response(&encode_append_response(&response)).unwrap(), response);
+            assert_eq!(
+                decode_append_response(&encode_append_response(&response)).unwrap(),
+                response
+            );
         }
-        let request = VoteRequest { leadership_transfer: true, ..VoteRequest::new(vote, last) };
-        assert_eq!(decode_vote_request(&encode_vote_request(&request)).unwrap(), request);
+        let request = VoteRequest {
+            leadership_transfer: true,
+            ..VoteRequest::new(vote, last)
+        };
+        assert_eq!(
+            decode_vote_request(&encode_vote_request(&request)).unwrap(),
+            request
+        );
         let response = VoteResponse::new(vote, None, true);
-        assert_eq!(decode_vote_response(&encode_vote_response(&response)).unwrap(), response);
+        assert_eq!(
+            decode_vote_response(&encode_vote_response(&response)).unwrap(),
+            response
+        );
         let request = TransferLeaderRequest::new(vote, ReplicaKey::from(1), last);
-        assert_eq!(decode_transfer(&encode_transfer(&request)).unwrap(), request);
+        assert_eq!(
+            decode_transfer(&encode_transfer(&request)).unwrap(),
+            request
+        );
         for response in [
             Ok(()),
-            Err(TransferLeaderError::VoteChanged { expected: vote, actual: vote }),
-            Err(TransferLeaderError::LogNotFlushed { expected: last, actual: None }),
+            Err(TransferLeaderError::VoteChanged {
+                expected: vote,
+                actual: vote,
+            }),
+            Err(TransferLeaderError::LogNotFlushed {
+                expected: last,
+                actual: None,
+            }),
         ] {
-            assert_eq!(decode_transfer_response(&encode_transfer_response(&response)).unwrap(), response);
+            assert_eq!(
+                decode_transfer_response(&encode_transfer_response(&response)).unwrap(),
+                response
+            );
         }
         let voter = ReplicaKey::from(1);
-        let membership =
-            Membership::new(vec![BTreeSet::from([voter])], BTreeMap::from([(voter, Endpoints::default().into())]));
+        let membership = Membership::new(
+            vec![BTreeSet::from([voter])],
+            BTreeMap::from([(voter, Endpoints::default().into())]),
+        );
         let meta = SnapshotMeta {
             last_log_id: last,
             last_membership: StoredMembership::new(Some(log_id(1, 0)), membership.unwrap()),
         };
-        let part = SnapshotPart { vote, meta, position: 5, part: Bytes::from_static(b"abc"), is_last: true };
+        let part = SnapshotPart {
+            vote,
+            meta,
+            position: 5,
+            part: Bytes::from_static(b"abc"),
+            is_last: true,
+        };
         assert_eq!(decode_snapshot(&encode_snapshot(&part)).unwrap(), part);
-        assert_eq!(decode_snapshot_response(&encode_snapshot_response(&vote)).unwrap(), vote);
+        assert_eq!(
+            decode_snapshot_response(&encode_snapshot_response(&vote)).unwrap(),
+            vote
+        );
     }
 }

@@ -11,7 +11,8 @@ use dohle_metadata::founding::FoundingState;
 use crate::following::subscription::Publications;
 
 /// Why a replica without a log neither votes nor stands for election.
-pub(crate) const HELD_BACK: &str = "it has lost its metadata, and has no vote until it has copied it from a leader";
+pub(crate) const HELD_BACK: &str =
+    "it has lost its metadata, and has no vote until it has copied it from a leader";
 
 /// What a replica knows of the foundings of its cluster.
 #[derive(Debug)]
@@ -22,7 +23,10 @@ pub(crate) struct PeerFoundings {
 
 impl PeerFoundings {
     pub(crate) fn new(publications: Arc<Publications>, knows_cluster: bool) -> Self {
-        Self { publications, knows_cluster: knows_cluster.into() }
+        Self {
+            publications,
+            knows_cluster: knows_cluster.into(),
+        }
     }
 
     /// The field `Founding` of this replica's messages.
@@ -45,8 +49,12 @@ impl PeerFoundings {
     /// # Errors
     /// The reason why the two must exchange nothing.
     pub(crate) fn check(&self, own_id: i32, peer: i32, field: Option<&str>) -> Result<(), String> {
-        let (own, other) = (self.publications.founding(), FoundingState::from_field(field));
-        self.knows_cluster.fetch_or(other.has_metadata(), Ordering::Relaxed);
+        let (own, other) = (
+            self.publications.founding(),
+            FoundingState::from_field(field),
+        );
+        self.knows_cluster
+            .fetch_or(other.has_metadata(), Ordering::Relaxed);
         if own.conflicts_with(other) {
             return Err(format!(
                 "controller {own_id} has {own}, and controller {peer} has {other}, so they exchange no metadata: see \

@@ -98,52 +98,86 @@ impl Metrics {
         if was_founded_dynamic || self.is_upgraded(membership) {
             return QuorumKind::Dynamic;
         }
-        let unidentified =
-            membership.voter_ids().map(|voter| self.identify_in(membership, voter)).find(is_unidentified);
-        QuorumKind::Static { unidentified_voter: unidentified.map(|voter| voter.id) }
+        let unidentified = membership
+            .voter_ids()
+            .map(|voter| self.identify_in(membership, voter))
+            .find(is_unidentified);
+        QuorumKind::Static {
+            unidentified_voter: unidentified.map(|voter| voter.id),
+        }
     }
 
     /// Whether the quorum was static, and has become dynamic. The image lags behind the membership after a start, and
     /// the membership no longer tells once all former voters are gone.
     fn is_upgraded(&self, membership: &Membership) -> bool {
-        has_recorded_directories(membership) || features::has_upgraded_quorum(&self.publications.image())
+        has_recorded_directories(membership)
+            || features::has_upgraded_quorum(&self.publications.image())
     }
 
     /// The key of a member as Kafka's requests have it: with its directory id, if that is known.
     pub(crate) fn identify(&self, replica: ReplicaKey) -> ReplicaKey {
-        self.identify_in(self.latest.borrow_watched().membership_config.membership(), replica)
+        self.identify_in(
+            self.latest.borrow_watched().membership_config.membership(),
+            replica,
+        )
     }
 
     fn identify_in(&self, membership: &Membership, replica: ReplicaKey) -> ReplicaKey {
-        let recorded = membership.get_node(&replica).map_or(replica, |member| member.identify(replica));
+        let recorded = membership
+            .get_node(&replica)
+            .map_or(replica, |member| member.identify(replica));
         if recorded.directory != DirectoryId::UNASSIGNED {
             return recorded;
         }
-        self.told_directories.lock().get(&replica.id).map_or(replica, |told| ReplicaKey { directory: *told, ..replica })
+        self.told_directories
+            .lock()
+            .get(&replica.id)
+            .map_or(replica, |told| ReplicaKey {
+                directory: *told,
+                ..replica
+            })
     }
 
     /// The key under which the membership has, or would have, the replica that a request names.
     pub(crate) fn member_key(&self, named: ReplicaKey) -> ReplicaKey {
-        let former_static = ReplicaKey { directory: DirectoryId::UNASSIGNED, ..named };
-        if self.is_member(former_static) && self.identify(former_static) == named { former_static } else { named }
+        let former_static = ReplicaKey {
+            directory: DirectoryId::UNASSIGNED,
+            ..named
+        };
+        if self.is_member(former_static) && self.identify(former_static) == named {
+            former_static
+        } else {
+            named
+        }
     }
 
     /// The directory id that the log records for a former static voter.
     pub(crate) fn recorded_directory(&self, replica: ReplicaKey) -> Option<DirectoryId> {
-        self.latest.borrow_watched().membership_config.membership().get_node(&replica)?.directory
+        self.latest
+            .borrow_watched()
+            .membership_config
+            .membership()
+            .get_node(&replica)?
+            .directory
     }
 
     /// What the log has to record of a member, so that neither `controller.quorum.voters` nor its answers are needed to
     /// know it.
     pub(crate) fn complete_member(&self, replica: ReplicaKey) -> Member {
-        Member { endpoints: self.endpoints_of(replica), directory: Some(self.identify(replica).directory) }
+        Member {
+            endpoints: self.endpoints_of(replica),
+            directory: Some(self.identify(replica).directory),
+        }
     }
 
     /// The current leader's `node.id` and the epoch in which it leads, -1 for an unknown leader.
     pub(crate) fn leader(&self) -> (i32, i32) {
         let metrics = self.latest.borrow_watched();
         let leader = metrics.current_leader.map_or(-1, |leader| leader.id);
-        (leader, i32::try_from(metrics.current_term).unwrap_or(i32::MAX))
+        (
+            leader,
+            i32::try_from(metrics.current_term).unwrap_or(i32::MAX),
+        )
     }
 
     /// Whether this replica leads, and has heard from a majority recently.
@@ -164,13 +198,22 @@ impl Metrics {
 
     /// Whether this replica, which leads with `vote`, sends heartbeats now.
     pub(crate) fn may_send_heartbeat(&self, vote: Vote) -> bool {
-        let acked = self.latest.borrow_watched().last_quorum_acked.map(|acked| *acked);
-        self.is_alone() || self.timeouts.may_send_heartbeat((vote, acked), Instant::now())
+        let acked = self
+            .latest
+            .borrow_watched()
+            .last_quorum_acked
+            .map(|acked| *acked);
+        self.is_alone()
+            || self
+                .timeouts
+                .may_send_heartbeat((vote, acked), Instant::now())
     }
 
     fn is_within_lease(&self, metrics: &RaftMetrics<Types>) -> bool {
         metrics.membership_config.membership().voter_ids().count() < 2
-            || metrics.last_quorum_acked.is_some_and(|acked| acked.elapsed() < self.timeouts.lease(Instant::now()))
+            || metrics
+                .last_quorum_acked
+                .is_some_and(|acked| acked.elapsed() < self.timeouts.lease(Instant::now()))
     }
 
     /// Waits until every entry of the log is applied.
@@ -201,17 +244,31 @@ impl Metrics {
     pub(crate) fn voter_endpoints(&self) -> Vec<(i32, Endpoints)> {
         let metrics = self.latest.borrow_watched();
         let membership = metrics.membership_config.membership();
-        membership.voter_ids().map(|voter| (voter.id, self.endpoints_in(membership, voter))).collect()
+        membership
+            .voter_ids()
+            .map(|voter| (voter.id, self.endpoints_in(membership, voter)))
+            .collect()
     }
 
     /// The voters.
     pub(crate) fn voter_keys(&self) -> Vec<ReplicaKey> {
-        self.latest.borrow_watched().membership_config.membership().voter_ids().collect()
+        self.latest
+            .borrow_watched()
+            .membership_config
+            .membership()
+            .voter_ids()
+            .collect()
     }
 
     /// The ids of the voters.
     pub(crate) fn voter_ids(&self) -> Vec<i32> {
-        self.latest.borrow_watched().membership_config.membership().voter_ids().map(|voter| voter.id).collect()
+        self.latest
+            .borrow_watched()
+            .membership_config
+            .membership()
+            .voter_ids()
+            .map(|voter| voter.id)
+            .collect()
     }
 
     /// The voters that have answered this leader within its lease, the leader itself, and such observers whose node has
@@ -221,26 +278,54 @@ impl Metrics {
         let metrics = self.latest.borrow_watched();
         let contact = |voter: ReplicaKey| {
             if voter == metrics.id {
-                return Some(VoterContact { id: voter.id, silence: Duration::ZERO, offset: i64::MAX });
+                return Some(VoterContact {
+                    id: voter.id,
+                    silence: Duration::ZERO,
+                    offset: i64::MAX,
+                });
             }
             let silence = (*metrics.heartbeat.as_ref()?.get(&voter)?)?.elapsed();
-            let matched = metrics.replication.as_ref()?.get(&voter)?.map(|matched| matched.index);
+            let matched = metrics
+                .replication
+                .as_ref()?
+                .get(&voter)?
+                .map(|matched| matched.index);
             let offset = matched.map_or(-1, |index| i64::try_from(index).unwrap_or(i64::MAX));
-            (silence < lease).then_some(VoterContact { id: voter.id, silence, offset })
+            (silence < lease).then_some(VoterContact {
+                id: voter.id,
+                silence,
+                offset,
+            })
         };
         let membership = metrics.membership_config.membership();
-        let observers = membership.learner_ids().filter(|it| membership.voter_ids().all(|voter| voter.id != it.id));
-        membership.voter_ids().chain(observers).filter_map(contact).collect()
+        let observers = membership
+            .learner_ids()
+            .filter(|it| membership.voter_ids().all(|voter| voter.id != it.id));
+        membership
+            .voter_ids()
+            .chain(observers)
+            .filter_map(contact)
+            .collect()
     }
 
     /// The number of members, with and without a vote.
     pub(crate) fn member_count(&self) -> usize {
-        self.latest.borrow_watched().membership_config.membership().nodes().count()
+        self.latest
+            .borrow_watched()
+            .membership_config
+            .membership()
+            .nodes()
+            .count()
     }
 
     /// Whether the log is sent to a replica.
     pub(crate) fn is_member(&self, replica: ReplicaKey) -> bool {
-        self.latest.borrow_watched().membership_config.membership().get_node(&replica).is_some()
+        self.latest
+            .borrow_watched()
+            .membership_config
+            .membership()
+            .get_node(&replica)
+            .is_some()
     }
 
     /// The voters that a change aims at which has not been completed.
@@ -254,12 +339,22 @@ impl Metrics {
     pub(crate) fn has_lost_vote(&self) -> bool {
         let metrics = self.latest.borrow_watched();
         let is_committed = metrics.membership_config == metrics.committed_membership_config;
-        is_committed && metrics.membership_config.membership().voter_ids().all(|voter| voter != metrics.id)
+        is_committed
+            && metrics
+                .membership_config
+                .membership()
+                .voter_ids()
+                .all(|voter| voter != metrics.id)
     }
 
     /// The members without a vote.
     pub(crate) fn observer_keys(&self) -> BTreeSet<ReplicaKey> {
-        self.latest.borrow_watched().membership_config.membership().learner_ids().collect()
+        self.latest
+            .borrow_watched()
+            .membership_config
+            .membership()
+            .learner_ids()
+            .collect()
     }
 
     /// The members without a vote that have not answered this leader for `silence`, or that are `replaced`: their node
@@ -274,9 +369,17 @@ impl Metrics {
         let metrics = self.latest.borrow_watched();
         let membership = metrics.membership_config.membership();
         let is_gone = |observer: &ReplicaKey| {
-            let heartbeat = metrics.heartbeat.as_ref().and_then(|heartbeats| *heartbeats.get(observer)?);
-            let known_for = || known_since.get(observer).map_or(Duration::ZERO, Instant::elapsed);
-            heartbeat.map_or_else(known_for, |at| at.elapsed()) > silence || replaced.contains(observer)
+            let heartbeat = metrics
+                .heartbeat
+                .as_ref()
+                .and_then(|heartbeats| *heartbeats.get(observer)?);
+            let known_for = || {
+                known_since
+                    .get(observer)
+                    .map_or(Duration::ZERO, Instant::elapsed)
+            };
+            heartbeat.map_or_else(known_for, |at| at.elapsed()) > silence
+                || replaced.contains(observer)
         };
         membership.learner_ids().filter(is_gone).collect()
     }
@@ -289,24 +392,35 @@ impl Metrics {
     /// The index up to which another replica has the log, as far as this leader knows.
     pub(crate) fn progress_of(&self, replica: ReplicaKey) -> Option<u64> {
         let metrics = self.latest.borrow_watched();
-        metrics.replication.as_ref()?.get(&replica)?.map(|matched| matched.index)
+        metrics
+            .replication
+            .as_ref()?
+            .get(&replica)?
+            .map(|matched| matched.index)
     }
 
     /// The endpoints of a replica. Empty if none is known.
     pub(crate) fn endpoints_of(&self, replica: ReplicaKey) -> Endpoints {
-        self.endpoints_in(self.latest.borrow_watched().membership_config.membership(), replica)
+        self.endpoints_in(
+            self.latest.borrow_watched().membership_config.membership(),
+            replica,
+        )
     }
 
     /// The endpoints of a replica without the changes of `dohle recover addresses`.
     pub(crate) fn recorded_endpoints_of(&self, replica: ReplicaKey) -> Endpoints {
-        self.recorded_endpoints_in(self.latest.borrow_watched().membership_config.membership(), replica)
+        self.recorded_endpoints_in(
+            self.latest.borrow_watched().membership_config.membership(),
+            replica,
+        )
     }
 
     /// Whether the committed members have all addresses that `dohle recover addresses` has given.
     pub(crate) fn has_recorded_moves(&self) -> bool {
         let metrics = self.latest.borrow_watched();
         let members = metrics.committed_membership_config.membership();
-        let is_recorded = |voter| self.endpoints_in(members, voter) == self.recorded_endpoints_in(members, voter);
+        let is_recorded =
+            |voter| self.endpoints_in(members, voter) == self.recorded_endpoints_in(members, voter);
         metrics.current_leader.is_some()
             && metrics.membership_config == metrics.committed_membership_config
             && members.voter_ids().all(is_recorded)
@@ -316,7 +430,8 @@ impl Metrics {
     /// quorum that was rebuilt. Such a quorum begins with one voter.
     pub(crate) fn returned_voter(&self) -> Option<ReplicaKey> {
         let is_listed = |key: &ReplicaKey| {
-            key.directory == DirectoryId::UNASSIGNED && self.static_voters.iter().any(|(id, _)| id == key.id)
+            key.directory == DirectoryId::UNASSIGNED
+                && self.static_voters.iter().any(|(id, _)| id == key.id)
         };
         let mut returned = self.observer_keys().into_iter().filter(is_listed);
         let returned = returned.find(|key| self.progress_of(*key) >= self.last_index())?;
@@ -325,15 +440,23 @@ impl Metrics {
 
     /// Whether `dohle recover` has founded the quorum.
     pub(crate) fn is_rebuilt(&self) -> bool {
-        self.publications.image().founding().is_some_and(|founding| founding.rebuild().is_some())
+        self.publications
+            .image()
+            .founding()
+            .is_some_and(|founding| founding.rebuild().is_some())
     }
 
     fn endpoints_in(&self, membership: &Membership, replica: ReplicaKey) -> Endpoints {
-        self.moved_voters.apply(replica.id, self.recorded_endpoints_in(membership, replica))
+        self.moved_voters
+            .apply(replica.id, self.recorded_endpoints_in(membership, replica))
     }
 
     fn recorded_endpoints_in(&self, membership: &Membership, replica: ReplicaKey) -> Endpoints {
-        self.static_voters.endpoints_of(replica, membership.get_node(&replica), self.is_upgraded(membership))
+        self.static_voters.endpoints_of(
+            replica,
+            membership.get_node(&replica),
+            self.is_upgraded(membership),
+        )
     }
 
     /// The host and port of the leader, if it is another replica.
@@ -342,7 +465,12 @@ impl Metrics {
             let metrics = self.latest.borrow_watched();
             (metrics.current_leader?, metrics.id)
         };
-        let endpoint = self.endpoints_of(leader).0.into_iter().next().filter(|_| leader != own)?;
+        let endpoint = self
+            .endpoints_of(leader)
+            .0
+            .into_iter()
+            .next()
+            .filter(|_| leader != own)?;
         Some((endpoint.host, endpoint.port))
     }
 
@@ -350,14 +478,27 @@ impl Metrics {
     pub(crate) fn has_live_leader(&self) -> bool {
         // A former leader whose disk is stalled hears its successor, but cannot take note of it.
         let was_elected = is_leader(&self.latest.borrow_watched());
-        if was_elected { self.leads() } else { self.timeouts.follows_leader(Instant::now()) }
+        if was_elected {
+            self.leads()
+        } else {
+            self.timeouts.follows_leader(Instant::now())
+        }
     }
 
     /// The host and port of the leader, if this replica is the leader or in contact with it.
     pub(crate) fn live_leader(&self) -> Option<(String, u16)> {
         let is_live = self.has_live_leader();
-        let leader = self.latest.borrow_watched().current_leader.filter(|_| is_live)?;
-        let endpoint = self.endpoints_of(leader).0.into_iter().next().filter(|endpoint| !endpoint.host.is_empty())?;
+        let leader = self
+            .latest
+            .borrow_watched()
+            .current_leader
+            .filter(|_| is_live)?;
+        let endpoint = self
+            .endpoints_of(leader)
+            .0
+            .into_iter()
+            .next()
+            .filter(|endpoint| !endpoint.host.is_empty())?;
         Some((endpoint.host, endpoint.port))
     }
 
@@ -368,23 +509,38 @@ impl Metrics {
         let applied = metrics.last_applied.map(|applied| applied.index);
         is_live
             && metrics.current_leader.is_some()
-            && metrics.cluster_committed.is_some_and(|committed| applied >= Some(committed.index))
+            && metrics
+                .cluster_committed
+                .is_some_and(|committed| applied >= Some(committed.index))
     }
 
     pub(crate) fn status(&self) -> ReplicaStatus {
         let (leader_id, epoch) = self.leader();
         let metrics = self.latest.borrow_watched();
-        let is_voter = metrics.membership_config.membership().voter_ids().any(|voter| voter == metrics.id);
+        let is_voter = metrics
+            .membership_config
+            .membership()
+            .voter_ids()
+            .any(|voter| voter == metrics.id);
         let state = match leader_id {
             _ if is_leader(&metrics) => "leader",
             _ if !is_voter => "observer",
             0.. => "follower",
             _ => "candidate",
         };
-        let log_end_offset = metrics.last_log_index.map_or(0, |index| i64::try_from(index).unwrap_or(i64::MAX - 1) + 1);
+        let log_end_offset = metrics
+            .last_log_index
+            .map_or(0, |index| i64::try_from(index).unwrap_or(i64::MAX - 1) + 1);
         let vote = metrics.vote.leader_id;
         let voted_for = if vote.term > 0 { vote.voted_for.id } else { -1 };
-        ReplicaStatus { state, leader_id, epoch, voted_for, log_end_offset, decisions: self.decisions.load() }
+        ReplicaStatus {
+            state,
+            leader_id,
+            epoch,
+            voted_for,
+            log_end_offset,
+            decisions: self.decisions.load(),
+        }
     }
 
     /// The voter that is best prepared to lead next. `None` if this replica does not lead, or no other can.
@@ -392,17 +548,32 @@ impl Metrics {
         let metrics = self.latest.borrow_watched();
         let may_choose = is_leader(&metrics) && self.is_within_lease(&metrics);
         let replication = metrics.replication.as_ref().filter(|_| may_choose)?;
-        let voters = metrics.membership_config.membership().voter_ids().filter(|voter| *voter != metrics.id);
+        let voters = metrics
+            .membership_config
+            .membership()
+            .voter_ids()
+            .filter(|voter| *voter != metrics.id);
         // In a quiet quorum, a voter that has stopped or returned to Apache Kafka has the whole log, too.
-        let last_answer =
-            |voter: &ReplicaKey| metrics.heartbeat.as_ref().and_then(|it| Some(**it.get(voter)?.as_ref()?));
-        voters.max_by_key(|voter| (replication.get(voter).copied().flatten(), last_answer(voter)))
+        let last_answer = |voter: &ReplicaKey| {
+            metrics
+                .heartbeat
+                .as_ref()
+                .and_then(|it| Some(**it.get(voter)?.as_ref()?))
+        };
+        voters.max_by_key(|voter| {
+            (
+                replication.get(voter).copied().flatten(),
+                last_answer(voter),
+            )
+        })
     }
 }
 
 impl fmt::Debug for Metrics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Metrics").field(&*self.latest.borrow_watched()).finish()
+        f.debug_tuple("Metrics")
+            .field(&*self.latest.borrow_watched())
+            .finish()
     }
 }
 
@@ -464,13 +635,21 @@ impl QuorumState {
     /// Reads the state, which is at least as recent as `image`.
     pub(crate) fn read(source: &Metrics, image: &Image) -> Result<Self, QuorumError> {
         if !source.leads() {
-            return Err(QuorumError::NotController { leader: Some(source.leader().0).filter(|leader| *leader >= 0) });
+            return Err(QuorumError::NotController {
+                leader: Some(source.leader().0).filter(|leader| *leader >= 0),
+            });
         }
         let metrics = source.latest.borrow_watched();
         let membership = metrics.membership_config.membership();
-        let end =
-            |index: Option<u64>| index.map_or(0, |index| i64::try_from(index).map_or(i64::MAX, |index| index + 1));
-        let committed = metrics.local_committed.as_ref().map(|committed| committed.index);
+        let end = |index: Option<u64>| {
+            index.map_or(0, |index| {
+                i64::try_from(index).map_or(i64::MAX, |index| index + 1)
+            })
+        };
+        let committed = metrics
+            .local_committed
+            .as_ref()
+            .map(|committed| committed.index);
         // The library updates its metrics slightly after applying an entry.
         let high_watermark = end(committed).max(image.metadata_offset() + 1);
         let own_end = end(metrics.last_log_index).max(high_watermark);
@@ -478,7 +657,8 @@ impl QuorumState {
             let followers = metrics.replication.as_ref();
             let matched = followers.and_then(|followers| followers.get(&replica)?.as_ref());
             let followers_heartbeats = metrics.heartbeat.as_ref().filter(|_| replica != metrics.id);
-            let fetched = followers_heartbeats.and_then(|acked| Some((*acked.get(&replica)?)?.elapsed()));
+            let fetched =
+                followers_heartbeats.and_then(|acked| Some((*acked.get(&replica)?)?.elapsed()));
             let is_caught_up = matched.is_some_and(|matched| end(Some(matched.index)) >= own_end);
             ReplicaState {
                 replica: source.identify_in(membership, replica),
@@ -488,7 +668,10 @@ impl QuorumState {
                     Some(matched) => Some(end(Some(matched.index))),
                     None => None,
                 },
-                progress: Progress { since_fetch: fetched, since_caught_up: fetched.filter(|_| is_caught_up) },
+                progress: Progress {
+                    since_fetch: fetched,
+                    since_caught_up: fetched.filter(|_| is_caught_up),
+                },
             }
         };
         let mut voters: Vec<ReplicaState> = membership.voter_ids().map(state_of).collect();

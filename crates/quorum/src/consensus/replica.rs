@@ -27,7 +27,10 @@ impl fmt::Display for ReplicaKey {
 /// For tests of stores, which identify replicas by a number only.
 impl From<u64> for ReplicaKey {
     fn from(id: u64) -> Self {
-        Self { id: i32::try_from(id).unwrap_or(i32::MAX), directory: DirectoryId::UNASSIGNED }
+        Self {
+            id: i32::try_from(id).unwrap_or(i32::MAX),
+            directory: DirectoryId::UNASSIGNED,
+        }
     }
 }
 
@@ -58,14 +61,20 @@ pub(crate) struct Member {
 
 impl From<Endpoints> for Member {
     fn from(endpoints: Endpoints) -> Self {
-        Self { endpoints, directory: None }
+        Self {
+            endpoints,
+            directory: None,
+        }
     }
 }
 
 impl Member {
     /// The key of this member as Kafka's requests and files have it.
     pub(crate) fn identify(&self, key: ReplicaKey) -> ReplicaKey {
-        ReplicaKey { directory: self.directory.unwrap_or(key.directory), ..key }
+        ReplicaKey {
+            directory: self.directory.unwrap_or(key.directory),
+            ..key
+        }
     }
 }
 
@@ -80,11 +89,25 @@ pub(crate) struct StaticVoters {
 
 impl StaticVoters {
     pub(crate) fn new(config: &ServerConfig) -> Self {
-        let listener = config.controller_listener_names.first().cloned().unwrap_or_default();
+        let listener = config
+            .controller_listener_names
+            .first()
+            .cloned()
+            .unwrap_or_default();
         let voter = |(id, host, port): &(i32, String, u16)| {
-            (*id, Endpoints(vec![Endpoint { listener: listener.clone(), host: host.clone(), port: *port }]))
+            (
+                *id,
+                Endpoints(vec![Endpoint {
+                    listener: listener.clone(),
+                    host: host.clone(),
+                    port: *port,
+                }]),
+            )
         };
-        Self { voters: Arc::new(config.static_voters.iter().map(voter).collect()), listener: listener.into() }
+        Self {
+            voters: Arc::new(config.static_voters.iter().map(voter).collect()),
+            listener: listener.into(),
+        }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (i32, &Endpoints)> {
@@ -98,10 +121,20 @@ impl StaticVoters {
     /// The endpoints of a replica for which the quorum has recorded `recorded`, which prevail if the quorum has become
     /// dynamic. This node connects to the first one. Others may use another one while the controllers change their
     /// listener.
-    pub(crate) fn endpoints_of(&self, replica: ReplicaKey, recorded: Option<&Member>, is_upgraded: bool) -> Endpoints {
+    pub(crate) fn endpoints_of(
+        &self,
+        replica: ReplicaKey,
+        recorded: Option<&Member>,
+        is_upgraded: bool,
+    ) -> Endpoints {
         let listed = self.voters.get(&replica.id).filter(|_| !is_upgraded);
-        let mut endpoints = listed.or(recorded.map(|member| &member.endpoints)).cloned().unwrap_or_default();
-        endpoints.0.sort_by_key(|endpoint| !endpoint.listener.eq_ignore_ascii_case(&self.listener));
+        let mut endpoints = listed
+            .or(recorded.map(|member| &member.endpoints))
+            .cloned()
+            .unwrap_or_default();
+        endpoints
+            .0
+            .sort_by_key(|endpoint| !endpoint.listener.eq_ignore_ascii_case(&self.listener));
         endpoints
     }
 }

@@ -67,7 +67,9 @@ pub(crate) struct DurableEnd {
 
 impl DurableEnd {
     pub(crate) fn get(&self) -> Option<Position> {
-        self.log.get().max(self.snapshots.end().as_ref().map(position))
+        self.log
+            .get()
+            .max(self.snapshots.end().as_ref().map(position))
     }
 }
 
@@ -100,7 +102,15 @@ impl ReplicaService {
             QUESTION => self.answer_founder(&message).await,
             _ => self.answer_replica(message, peer).await,
         };
-        ConsensusResponse { founding: self.changes.metrics.foundings.field().filter(|_| is_own_cluster), ..response }
+        ConsensusResponse {
+            founding: self
+                .changes
+                .metrics
+                .foundings
+                .field()
+                .filter(|_| is_own_cluster),
+            ..response
+        }
     }
 
     async fn answer_replica(&self, message: ConsensusRequest, peer: IpAddr) -> ConsensusResponse {
@@ -110,20 +120,34 @@ impl ReplicaService {
             ..ConsensusResponse::default()
         };
         if message.cluster_id != *self.cluster_id {
-            let reason = format!("this controller belongs to cluster {}, not {}", self.cluster_id, message.cluster_id);
+            let reason = format!(
+                "this controller belongs to cluster {}, not {}",
+                self.cluster_id, message.cluster_id
+            );
             return refuse(ErrorCode::InconsistentClusterId, reason);
         }
         let metrics = &self.changes.metrics;
-        if let Err(reason) = metrics.foundings.check(self.own_key.id, message.sender_id, message.founding.as_deref()) {
+        if let Err(reason) = metrics.foundings.check(
+            self.own_key.id,
+            message.sender_id,
+            message.founding.as_deref(),
+        ) {
             return refuse(ErrorCode::InconsistentClusterId, reason);
         }
         if message.kind == Kind::Observe.code() {
-            let key = ReplicaKey { id: message.sender_id, directory: DirectoryId(message.sender_directory_id) };
+            let key = ReplicaKey {
+                id: message.sender_id,
+                directory: DirectoryId(message.sender_directory_id),
+            };
             let mut endpoints = match peer_codec::decode_endpoints(&message.body) {
                 Ok(endpoints) => endpoints,
                 Err(error) => return refuse(ErrorCode::InvalidRequest, error.to_string()),
             };
-            for endpoint in endpoints.0.iter_mut().filter(|endpoint| endpoint.host.is_empty()) {
+            for endpoint in endpoints
+                .0
+                .iter_mut()
+                .filter(|endpoint| endpoint.host.is_empty())
+            {
                 endpoint.host = peer.to_string();
             }
             return match self.changes.observe(key, endpoints).await {
@@ -131,7 +155,10 @@ impl ReplicaService {
                 Err(error) => refuse(error.error_code(), error.to_string()),
             };
         }
-        let receiver = ReplicaKey { id: message.receiver_id, directory: DirectoryId(message.receiver_directory_id) };
+        let receiver = ReplicaKey {
+            id: message.receiver_id,
+            directory: DirectoryId(message.receiver_directory_id),
+        };
         if receiver != self.own_key {
             let reason = format!("this is replica {}, not {receiver}", self.own_key);
             return refuse(ErrorCode::InvalidVoterKey, reason);
@@ -143,50 +170,74 @@ impl ReplicaService {
                  a new disk must be formatted with --no-initial-controllers"
             );
             if !self.has_named_wrong_directory.swap(true, Ordering::Relaxed) {
-                tracing::error!(reason, "this controller cannot take part in the metadata quorum");
+                tracing::error!(
+                    reason,
+                    "this controller cannot take part in the metadata quorum"
+                );
             }
             return refuse(ErrorCode::InvalidVoterKey, reason);
         }
         let Some(kind) = Kind::from_code(message.kind) else {
-            return refuse(ErrorCode::InvalidRequest, format!("unknown kind of message {}", message.kind));
+            return refuse(
+                ErrorCode::InvalidRequest,
+                format!("unknown kind of message {}", message.kind),
+            );
         };
         // The library draws random election timeouts when it handles a message.
         let seed = self.environment.randomness.below(u64::MAX);
         match SeededRuntime::scope(seed, self.handle(kind, &message)).await {
-            Ok(body) => ConsensusResponse { directory_id: directory.0, body, ..ConsensusResponse::default() },
+            Ok(body) => ConsensusResponse {
+                directory_id: directory.0,
+                body,
+                ..ConsensusResponse::default()
+            },
             Err(error) => refuse(ErrorCode::UnknownServerError, error.to_string()),
         }
     }
 
     async fn handle(&self, kind: Kind, message: &ConsensusRequest) -> io::Result<Bytes> {
-        let (confirmed, body, is_untold) = (confirmed_end(message), &message.body, message.founding.is_none());
+        let (confirmed, body, is_untold) = (
+            confirmed_end(message),
+            &message.body,
+            message.founding.is_none(),
+        );
         let (raft, timeouts) = (&self.raft, &self.changes.metrics.timeouts);
         let held = match &self.way_back {
             Some(way_back) => Some(way_back.accepted_entries().await),
             None => None,
         };
         let accepted = held.as_deref().copied().unwrap_or(AcceptedEntries::All);
-        if accepted == AcceptedEntries::None || accepted == AcceptedEntries::NeededForCommit && kind == Kind::Transfer {
+        if accepted == AcceptedEntries::None
+            || accepted == AcceptedEntries::NeededForCommit && kind == Kind::Transfer
+        {
             return Err(failed(&STOPPING));
         }
         match kind {
             Kind::Append => {
                 let mut request = peer_codec::decode_append(body)?;
-                self.history.check_entries(&request, message.previous_decided_at_ms).await?;
+                self.history
+                    .check_entries(&request, message.previous_decided_at_ms)
+                    .await?;
                 if accepted == AcceptedEntries::NeededForCommit
                     && !request.entries.is_empty()
                     && self.ends_in_term_of(&request.vote).await?
                 {
                     // The rest of the message tells how far the log is committed.
                     request.entries.clear();
-                    raft.append_entries(request).await.map_err(|error| failed(&error))?;
+                    raft.append_entries(request)
+                        .await
+                        .map_err(|error| failed(&error))?;
                     return Err(failed(&STOPPING));
                 }
                 let mut append = timeouts.on_append(request.vote, Instant::now());
                 if let Some(confirmed) = confirmed {
-                    self.compare_with_confirmed(&request.vote, confirmed).await?;
+                    self.compare_with_confirmed(&request.vote, confirmed)
+                        .await?;
                 }
-                let response = raft.append_entries(request).await.map_err(|error| failed(&error))?;
+                let response = raft
+                    .append_entries(request)
+                    .await
+                    .map_err(|error| failed(&error))?;
                 append.is_outdated = matches!(response, AppendEntriesResponse::HigherVote(_));
                 self.regain_entries().await?;
                 Ok(peer_codec::encode_append_response(&response))
@@ -194,7 +245,10 @@ impl ReplicaService {
             Kind::Vote | Kind::PreVote => {
                 let request = peer_codec::decode_vote_request(body)?;
                 let metrics = &self.changes.metrics;
-                if request.last_log_id.is_some_and(|last| last.index > 0) && is_untold && self.way_back.is_none() {
+                if request.last_log_id.is_some_and(|last| last.index > 0)
+                    && is_untold
+                    && self.way_back.is_none()
+                {
                     metrics.foundings.on_entries();
                 }
                 if metrics.is_held_back() {
@@ -202,7 +256,10 @@ impl ReplicaService {
                 }
                 let lost = self.lost_entries.end();
                 let response = if lost.is_some() && request.last_log_id < lost {
-                    let vote = raft.with_raft_state(|state| *state.vote_ref()).await.map_err(|error| failed(&error))?;
+                    let vote = raft
+                        .with_raft_state(|state| *state.vote_ref())
+                        .await
+                        .map_err(|error| failed(&error))?;
                     VoteResponse::new(vote, lost, false)
                 } else if kind == Kind::Vote {
                     let response = raft.vote(request).await.map_err(|error| failed(&error))?;
@@ -216,16 +273,23 @@ impl ReplicaService {
                 Ok(peer_codec::encode_vote_response(&response))
             }
             Kind::Transfer => {
-                let response = raft.handle_transfer_leader(peer_codec::decode_transfer(body)?).await;
-                Ok(peer_codec::encode_transfer_response(&response.map_err(|error| failed(&error))?))
+                let response = raft
+                    .handle_transfer_leader(peer_codec::decode_transfer(body)?)
+                    .await;
+                Ok(peer_codec::encode_transfer_response(
+                    &response.map_err(|error| failed(&error))?,
+                ))
             }
             Kind::Observe => Err(io::Error::other("only the active controller sends its log")),
             Kind::Snapshot => {
                 // The task goes on if the sender gives up, who may begin again while the library still reads the file.
                 let (service, part) = (self.clone(), peer_codec::decode_snapshot(body)?);
-                self.history.check_snapshot(&part.vote, part.meta.last_log_id).await?;
+                self.history
+                    .check_snapshot(&part.vote, part.meta.last_log_id)
+                    .await?;
                 let seed = self.environment.randomness.below(u64::MAX);
-                let receiving = SeededRuntime::scope(seed, async move { service.receive(part).await });
+                let receiving =
+                    SeededRuntime::scope(seed, async move { service.receive(part).await });
                 let vote = tokio::spawn(receiving).await.map_err(io::Error::other)??;
                 Ok(peer_codec::encode_snapshot_response(&vote))
             }
@@ -235,15 +299,25 @@ impl ReplicaService {
     /// Whether the leader with this vote can commit the whole log of this replica. It counts only entries of its own
     /// term.
     async fn ends_in_term_of(&self, leader: &Vote) -> io::Result<bool> {
-        let last = self.raft.with_raft_state(|state| state.log_ids.last().map(position)).await;
-        Ok(last.map_err(|error| failed(&error))?.is_some_and(|(term, _)| term == leader.leader_id.term))
+        let last = self
+            .raft
+            .with_raft_state(|state| state.log_ids.last().map(position))
+            .await;
+        Ok(last
+            .map_err(|error| failed(&error))?
+            .is_some_and(|(term, _)| term == leader.leader_id.term))
     }
 
     /// Answers a pre-vote as the library does, but refuses it while the leader may only be late.
     async fn pre_vote(&self, request: VoteRequest<Types>) -> io::Result<VoteResponse<Types>> {
         let (metrics, candidate) = (&self.changes.metrics, request.vote.leader_id.voted_for);
-        let mut response = self.raft.pre_vote(request).await.map_err(|error| failed(&error))?;
-        response.vote_granted &= !metrics.leads() && metrics.timeouts.is_leader_missing(Instant::now());
+        let mut response = self
+            .raft
+            .pre_vote(request)
+            .await
+            .map_err(|error| failed(&error))?;
+        response.vote_granted &=
+            !metrics.leads() && metrics.timeouts.is_leader_missing(Instant::now());
         if response.vote_granted && candidate < self.own_key {
             metrics.timeouts.yield_to_candidate();
         }
@@ -257,7 +331,9 @@ impl ReplicaService {
         }
         // After a truncation, that may be too low. And a leader that has been replaced no longer knows what this
         // replica has.
-        let state = self.raft.with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().map(position)));
+        let state = self
+            .raft
+            .with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().map(position)));
         let (vote, end) = state.await.map_err(|error| failed(&error))?;
         if *leader < vote || end >= Some(confirmed) {
             return Ok(());
@@ -288,19 +364,34 @@ impl ReplicaService {
 
     /// Writes a part of a snapshot, and installs the snapshot after the last one.
     async fn receive(&self, part: SnapshotPart) -> io::Result<Vote> {
-        let SnapshotPart { vote, meta, position, part, is_last } = part;
+        let SnapshotPart {
+            vote,
+            meta,
+            position,
+            part,
+            is_last,
+        } = part;
         let mut received = self.received.lock().await;
         if position == 0 {
             *received = PartialSnapshot::default();
         }
         if position != received.size_bytes {
-            let reason =
-                format!("the part at byte {position} of a snapshot does not follow byte {}", received.size_bytes);
+            let reason = format!(
+                "the part at byte {position} of a snapshot does not follow byte {}",
+                received.size_bytes
+            );
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
         let (disk, folder) = (Arc::clone(&self.environment.disk), self.folder.clone());
-        let snapshot = SnapshotFile { disk: Arc::clone(&disk), path: received_path(&folder) };
-        let (path, room, size) = (snapshot.path.clone(), received.room.take(), part.len() as u64);
+        let snapshot = SnapshotFile {
+            disk: Arc::clone(&disk),
+            path: received_path(&folder),
+        };
+        let (path, room, size) = (
+            snapshot.path.clone(),
+            received.room.take(),
+            part.len() as u64,
+        );
         let write = move || {
             let written = write_part(&disk, &folder, &path, room, position, &part, is_last);
             if written.is_err() {
@@ -310,7 +401,12 @@ impl ReplicaService {
             written
         };
         match self.environment.offload.run(write).await {
-            Ok(room) => *received = PartialSnapshot { size_bytes: position + size, room: Some(room) },
+            Ok(room) => {
+                *received = PartialSnapshot {
+                    size_bytes: position + size,
+                    room: Some(room),
+                }
+            }
             Err(error) => {
                 *received = PartialSnapshot::default();
                 let error = blame_sender(error, &vote, meta.last_log_id.as_ref());
@@ -322,12 +418,20 @@ impl ReplicaService {
             return Ok(vote);
         }
         let path = snapshot.path.clone();
-        let installed = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await;
+        let installed = self
+            .raft
+            .install_full_snapshot(vote, Snapshot { meta, snapshot })
+            .await;
         *received = PartialSnapshot::default();
         let disk = Arc::clone(&self.environment.disk);
         // The file is still there if the replica did not need it any more.
-        self.environment.offload.run(move || remove_if_exists(&*disk, &path)).await?;
-        installed.map(|response| response.vote).map_err(|error| failed(&error))
+        self.environment
+            .offload
+            .run(move || remove_if_exists(&*disk, &path))
+            .await?;
+        installed
+            .map(|response| response.vote)
+            .map_err(|error| failed(&error))
     }
 }
 
@@ -337,7 +441,10 @@ fn failed(error: &dyn std::fmt::Display) -> io::Error {
 
 /// What the receiver has confirmed to the leader that sends a message, as far as it says.
 fn confirmed_end(message: &ConsensusRequest) -> Option<Position> {
-    Some((u64::try_from(message.confirmed_term).ok()?, u64::try_from(message.confirmed_index).ok()?))
+    Some((
+        u64::try_from(message.confirmed_term).ok()?,
+        u64::try_from(message.confirmed_index).ok()?,
+    ))
 }
 
 /// Writes a part of a received snapshot, and verifies the file after the last one. Blocks.
@@ -358,7 +465,11 @@ fn write_part(
     if is_last {
         file.sync()?;
         // The library would end the replica if it could not be installed.
-        SnapshotFile { disk: Arc::clone(disk), path: path.to_owned() }.check()?;
+        SnapshotFile {
+            disk: Arc::clone(disk),
+            path: path.to_owned(),
+        }
+        .check()?;
     }
     Ok(room)
 }
@@ -369,7 +480,10 @@ fn blame_sender(error: io::Error, sender: &Vote, last: Option<&LogId>) -> io::Er
         return error;
     }
     let name = snapshot::file_name(last);
-    let reason = format!("the file {name} of controller {} has arrived damaged", sender.leader_id.voted_for.id);
+    let reason = format!(
+        "the file {name} of controller {} has arrived damaged",
+        sender.leader_id.voted_for.id
+    );
     io::Error::new(error.kind(), reason)
 }
 

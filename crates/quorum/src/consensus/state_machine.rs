@@ -57,7 +57,14 @@ impl StateMachine {
             membership: StoredMembership::default(),
             last_decided_at_ms: 0,
         };
-        Ok(Self { publications, last_applied: None, contents, snapshots, replays, unsnapshotted_bytes })
+        Ok(Self {
+            publications,
+            last_applied: None,
+            contents,
+            snapshots,
+            replays,
+            unsnapshotted_bytes,
+        })
     }
 
     /// The snapshots of this replica.
@@ -68,11 +75,17 @@ impl StateMachine {
     async fn apply_payload(&mut self, log_id: LogId, payload: Payload) -> io::Result<ApplyResult> {
         let is_long = matches!(&payload, Payload::Normal(batch) if batch.records.len() >= MANY);
         let mut contents = self.contents.clone();
-        let replay = move || contents.apply(log_id, payload).map(|result| (contents, result));
-        let (contents, (applied, delta, records)) = offload_if(is_long, &*self.replays, replay).await?;
+        let replay = move || {
+            contents
+                .apply(log_id, payload)
+                .map(|result| (contents, result))
+        };
+        let (contents, (applied, delta, records)) =
+            offload_if(is_long, &*self.replays, replay).await?;
         self.contents = contents;
         self.last_applied = Some(log_id);
-        self.publications.publish(delta, self.contents.point(&log_id), Some(records));
+        self.publications
+            .publish(delta, self.contents.point(&log_id), Some(records));
         Ok(applied)
     }
 }
@@ -81,7 +94,11 @@ impl SnapshotContents {
     /// The point in the history after the last applied entry.
     fn point(&self, last: &LogId) -> MetadataProvenance {
         let epoch = i64::try_from(last.leader_id.term).unwrap_or(i64::MAX);
-        MetadataProvenance { offset: self.image.metadata_offset(), epoch, decided_at_ms: self.last_decided_at_ms }
+        MetadataProvenance {
+            offset: self.image.metadata_offset(),
+            epoch,
+            decided_at_ms: self.last_decided_at_ms,
+        }
     }
 
     /// Applies an entry. Returns what happened to it, the change, and the replayed records.
@@ -97,20 +114,33 @@ impl SnapshotContents {
             Payload::Blank => ApplyResult::Replayed,
             Payload::Membership(membership) => {
                 // One entry makes the quorum dynamic and raises the level, by which brokers learn of that.
-                if has_recorded_directories(&membership) && !features::has_upgraded_quorum(&self.image) {
-                    let record =
-                        FeatureLevelRecord { name: features::KRAFT_VERSION.to_owned(), feature_level: 1 }.into();
+                if has_recorded_directories(&membership)
+                    && !features::has_upgraded_quorum(&self.image)
+                {
+                    let record = FeatureLevelRecord {
+                        name: features::KRAFT_VERSION.to_owned(),
+                        feature_level: 1,
+                    }
+                    .into();
                     replay.apply(&record).map_err(io::Error::other)?;
                     replayed.push(record);
                 }
                 self.membership = StoredMembership::new(Some(log_id), membership);
                 ApplyResult::Replayed
             }
-            Payload::Normal(batch) if batch.decided_in != log_id.leader_id.term => ApplyResult::Ignored,
-            Payload::Normal(Batch { decided_at_ms, records, .. }) => {
+            Payload::Normal(batch) if batch.decided_in != log_id.leader_id.term => {
+                ApplyResult::Ignored
+            }
+            Payload::Normal(Batch {
+                decided_at_ms,
+                records,
+                ..
+            }) => {
                 for record in &records {
                     replay.apply(record).map_err(|error| {
-                        let reason = format!("entry {index} of the metadata log cannot be replayed: {error}");
+                        let reason = format!(
+                            "entry {index} of the metadata log cannot be replayed: {error}"
+                        );
                         io::Error::new(io::ErrorKind::InvalidData, reason)
                     })?;
                 }
@@ -140,7 +170,8 @@ impl RaftStateMachine<Types> for StateMachine {
         while let Some((entry, responder)) = entries.try_next().await? {
             let size_bytes = codec::entry_size_bytes(&entry) as u64;
             let applied = self.apply_payload(entry.log_id, entry.payload).await?;
-            self.unsnapshotted_bytes.send_modify(|bytes| *bytes += size_bytes);
+            self.unsnapshotted_bytes
+                .send_modify(|bytes| *bytes += size_bytes);
             if let Some(responder) = responder {
                 responder.send(applied);
             }
@@ -157,19 +188,32 @@ impl RaftStateMachine<Types> for StateMachine {
         }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> Result<(), io::Error> {
-        let last = meta.last_log_id.ok_or_else(|| io::Error::other("the snapshot is empty"))?;
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: SnapshotFile,
+    ) -> Result<(), io::Error> {
+        let last = meta
+            .last_log_id
+            .ok_or_else(|| io::Error::other("the snapshot is empty"))?;
         let contents = self.snapshots.install(meta.clone(), snapshot).await?;
-        let delta = Delta::to_snapshot(Arc::clone(&self.contents.image), Arc::clone(&contents.image));
+        let delta = Delta::to_snapshot(
+            Arc::clone(&self.contents.image),
+            Arc::clone(&contents.image),
+        );
         self.contents = contents;
         self.last_applied = Some(last);
         self.unsnapshotted_bytes.send_replace(0);
-        self.publications.publish(delta, self.contents.point(&last), None);
+        self.publications
+            .publish(delta, self.contents.point(&last), None);
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        Ok(self.snapshots.current().map(|(meta, snapshot)| Snapshot { meta, snapshot }))
+        Ok(self
+            .snapshots
+            .current()
+            .map(|(meta, snapshot)| Snapshot { meta, snapshot }))
     }
 }
 
@@ -188,17 +232,29 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
     /// empty result that stands for none.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let last_membership = self.contents.membership.clone();
-        let meta = SnapshotMeta { last_log_id: self.last_applied, last_membership };
-        match self.snapshots.write(meta.clone(), self.contents.clone()).await {
+        let meta = SnapshotMeta {
+            last_log_id: self.last_applied,
+            last_membership,
+        };
+        match self
+            .snapshots
+            .write(meta.clone(), self.contents.clone())
+            .await
+        {
             Ok(Some(snapshot)) => {
                 tracing::info!(path = %snapshot.path.display(), "wrote a snapshot of the metadata");
                 return Ok(Snapshot { meta, snapshot });
             }
-            Ok(None) => tracing::info!("a newer snapshot of the metadata has arrived while one was written"),
+            Ok(None) => {
+                tracing::info!("a newer snapshot of the metadata has arrived while one was written")
+            }
             Err(error) => {
                 tracing::error!(%error, "cannot write a snapshot of the metadata; its log stays whole until the next attempt");
             }
         }
-        Ok(Snapshot { meta: SnapshotMeta::default(), snapshot: self.snapshots.no_file() })
+        Ok(Snapshot {
+            meta: SnapshotMeta::default(),
+            snapshot: self.snapshots.no_file(),
+        })
     }
 }

@@ -44,12 +44,19 @@ pub(crate) type Confirmation = (Vote, Option<InstantOf<Types>>);
 
 impl State {
     fn peak(&self, now: Instant) -> Duration {
-        let recent = self.peaks.iter().filter(|(since, _)| now < *since + 2 * PERIOD);
+        let recent = self
+            .peaks
+            .iter()
+            .filter(|(since, _)| now < *since + 2 * PERIOD);
         recent.map(|(_, peak)| *peak).max().unwrap_or_default()
     }
 
     fn note_delay(&mut self, delay: Duration, now: Instant) {
-        match self.peaks.front_mut().filter(|(since, _)| now < *since + PERIOD) {
+        match self
+            .peaks
+            .front_mut()
+            .filter(|(since, _)| now < *since + PERIOD)
+        {
             Some((_, peak)) => *peak = delay.max(*peak),
             None => self.peaks.push_front((now, delay)),
         }
@@ -68,14 +75,20 @@ pub(crate) struct Timeouts {
 
 impl Timeouts {
     pub(crate) fn new(config: &ServerConfig) -> Self {
-        Self::with_max(Duration::from_millis(u64::try_from(config.controller_quorum_fetch_timeout_ms).unwrap_or(0)))
+        Self::with_max(Duration::from_millis(
+            u64::try_from(config.controller_quorum_fetch_timeout_ms).unwrap_or(0),
+        ))
     }
 
     /// With Kafka's default of 2 s, heartbeats are 50 ms apart, and a follower on a local network takes over after 450
     /// to 600 ms.
     fn with_max(max: Duration) -> Self {
         let heartbeat_interval = (max / 40).max(Duration::from_millis(10));
-        Self { heartbeat_interval, max, state: Mutex::default() }
+        Self {
+            heartbeat_interval,
+            max,
+            state: Mutex::default(),
+        }
     }
 
     /// The library's range for the time between two attempts to be elected. A follower first waits for the larger one,
@@ -86,7 +99,9 @@ impl Timeouts {
 
     /// How long a leader may act without hearing from a majority. Afterwards another one may have been elected.
     pub(crate) fn lease(&self, now: Instant) -> Duration {
-        (LEASE_FACTOR * self.state.lock().peak(now)).min(self.max).max(2 * self.election_range().1)
+        (LEASE_FACTOR * self.state.lock().peak(now))
+            .min(self.max)
+            .max(2 * self.election_range().1)
     }
 
     /// Whether a leader sends heartbeats. One that no majority answers would keep those that do answer from electing
@@ -94,7 +109,10 @@ impl Timeouts {
     pub(crate) fn may_send_heartbeat(&self, latest: Confirmation, now: Instant) -> bool {
         let (lease, silence) = (self.lease(now), self.max + 4 * self.election_range().1);
         let mut state = self.state.lock();
-        let since = state.confirmation.filter(|(known, _)| *known == latest).map_or(now, |(_, since)| since);
+        let since = state
+            .confirmation
+            .filter(|(known, _)| *known == latest)
+            .map_or(now, |(_, since)| since);
         state.confirmation = Some((latest, since));
         (now - since).as_nanos() % (lease + silence).as_nanos() < lease.as_nanos()
     }
@@ -102,14 +120,23 @@ impl Timeouts {
     /// Whether no leader or candidate has been in contact for so long that an election is due.
     pub(crate) fn is_leader_missing(&self, now: Instant) -> bool {
         let state = self.state.lock();
-        let timeout = (ELECTION_FACTOR * state.peak(now)).min(self.max).max(self.election_range().0);
-        state.unanswered == 0 && state.last_contact.is_none_or(|contact| now >= contact + timeout)
+        let timeout = (ELECTION_FACTOR * state.peak(now))
+            .min(self.max)
+            .max(self.election_range().0);
+        state.unanswered == 0
+            && state
+                .last_contact
+                .is_none_or(|contact| now >= contact + timeout)
     }
 
     /// Whether a leader is in contact, and this replica keeps up with it. One whose disk is stalled would not learn of
     /// a successor.
     pub(crate) fn follows_leader(&self, now: Instant) -> bool {
-        let has_answered = self.state.lock().last_contact.is_some_and(|contact| now < contact + self.max);
+        let has_answered = self
+            .state
+            .lock()
+            .last_contact
+            .is_some_and(|contact| now < contact + self.max);
         has_answered && !self.is_leader_missing(now)
     }
 
@@ -142,13 +169,21 @@ impl Timeouts {
     /// Records the arrival of a heartbeat or of entries. The leader counts as present until the result is dropped.
     pub(crate) fn on_append(&self, leader: Vote, now: Instant) -> PendingAppend<'_> {
         let mut state = self.state.lock();
-        let last = state.leaders.iter().find(|(known, _)| *known == leader).map(|(_, at)| now - *at);
+        let last = state
+            .leaders
+            .iter()
+            .find(|(known, _)| *known == leader)
+            .map(|(_, at)| now - *at);
         let is_delay = |gap: &Duration| (2 * self.heartbeat_interval..self.max).contains(gap);
         if let Some(gap) = last.filter(|gap| state.unanswered == 0 && is_delay(gap)) {
             state.note_delay(gap, now);
         }
         state.unanswered += 1;
-        PendingAppend { timeouts: self, leader, is_outdated: false }
+        PendingAppend {
+            timeouts: self,
+            leader,
+            is_outdated: false,
+        }
     }
 }
 
@@ -185,7 +220,13 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     fn leader(term: u64) -> Vote {
-        Vote::new_committed(term, ReplicaKey { id: 1, directory: DirectoryId::UNASSIGNED })
+        Vote::new_committed(
+            term,
+            ReplicaKey {
+                id: 1,
+                directory: DirectoryId::UNASSIGNED,
+            },
+        )
     }
 
     /// A follower that has received two heartbeats, `gap` apart.
@@ -199,13 +240,19 @@ mod tests {
 
     /// For how many milliseconds from now the leader counts as present.
     fn waits_for(timeouts: &Timeouts) -> u32 {
-        (0..10_000).find(|time| timeouts.is_leader_missing(Instant::now() + *time * MS)).unwrap()
+        (0..10_000)
+            .find(|time| timeouts.is_leader_missing(Instant::now() + *time * MS))
+            .unwrap()
     }
 
     #[tokio::test(start_paused = true)]
     async fn timeout_follows_delays_but_not_outages() {
         for (gap, timeout) in [(60, 150), (300, 900), (1500, 2000), (5000, 150)] {
-            assert_eq!(waits_for(&follower(gap * MS).await), timeout, "after a gap of {gap} ms");
+            assert_eq!(
+                waits_for(&follower(gap * MS).await),
+                timeout,
+                "after a gap of {gap} ms"
+            );
         }
     }
 
@@ -215,7 +262,10 @@ mod tests {
         assert_eq!(timeouts.lease(Instant::now()), 1600 * MS);
         advance(2 * PERIOD).await;
         drop(timeouts.on_append(leader(1), Instant::now()));
-        assert_eq!((waits_for(&timeouts), timeouts.lease(Instant::now())), (150, 600 * MS));
+        assert_eq!(
+            (waits_for(&timeouts), timeouts.lease(Instant::now())),
+            (150, 600 * MS)
+        );
     }
 
     #[tokio::test(start_paused = true)]

@@ -25,13 +25,15 @@ openraft::declare_raft_types!(
 
 /// A running replica.
 pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
-pub(crate) type CommittedLeaderId = <LeaderId<u64, ReplicaKey> as openraft::vote::RaftLeaderId>::Committed;
+pub(crate) type CommittedLeaderId =
+    <LeaderId<u64, ReplicaKey> as openraft::vote::RaftLeaderId>::Committed;
 pub(crate) type LogId = openraft::LogId<CommittedLeaderId>;
 pub(crate) type Vote = openraft::Vote<LeaderId<u64, ReplicaKey>>;
 pub(crate) type Payload = openraft::EntryPayload<Batch, ReplicaKey, Member>;
 pub(crate) type Entry = openraft::Entry<CommittedLeaderId, Payload>;
 pub(crate) type Membership = openraft::Membership<ReplicaKey, Member>;
-pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, ReplicaKey, Member>;
+pub(crate) type StoredMembership =
+    openraft::StoredMembership<CommittedLeaderId, ReplicaKey, Member>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, ReplicaKey, Member>;
 pub(crate) type Snapshot =
     openraft::Snapshot<CommittedLeaderId, ReplicaKey, Member, crate::store::snapshot::SnapshotFile>;
@@ -42,5 +44,7 @@ pub(crate) fn log_id(term: u64, index: u64) -> LogId {
 
 /// Whether a membership has the directory ids with which a static quorum becomes dynamic.
 pub(crate) fn has_recorded_directories(membership: &Membership) -> bool {
-    membership.nodes().any(|(_, member)| member.directory.is_some())
+    membership
+        .nodes()
+        .any(|(_, member)| member.directory.is_some())
 }

@@ -69,7 +69,9 @@ pub enum VoterChangeError {
     #[error("{0}")]
     NotCommitted(String),
     /// The leadership has ended with the change in the log. Another leader may complete it.
-    #[error("the leader has changed before the change of the voters was confirmed, which may still take effect")]
+    #[error(
+        "the leader has changed before the change of the voters was confirmed, which may still take effect"
+    )]
     Unconfirmed,
     /// The time is up. The change may still happen.
     #[error("the change of the voters did not complete in time")]
@@ -89,7 +91,9 @@ impl VoterChangeError {
             Self::StaticQuorum { .. } => ErrorCode::UnsupportedVersion,
             Self::DuplicateVoter { .. } => ErrorCode::DuplicateVoter,
             Self::NotRemovable { .. } | Self::UnknownVoter { .. } => ErrorCode::VoterNotFound,
-            Self::OtherLeaderEpoch { requested, current } if requested < current => ErrorCode::FencedLeaderEpoch,
+            Self::OtherLeaderEpoch { requested, current } if requested < current => {
+                ErrorCode::FencedLeaderEpoch
+            }
             Self::OtherLeaderEpoch { .. } => ErrorCode::UnknownLeaderEpoch,
             Self::NotCommitted(_) => ErrorCode::NotLeaderOrFollower,
             Self::Unconfirmed | Self::TimedOut => ErrorCode::RequestTimedOut,
@@ -99,5 +103,12 @@ impl VoterChangeError {
 
 /// The voters in brackets, separated by commas.
 pub(super) fn list(voters: &[ReplicaKey]) -> String {
-    format!("[{}]", voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
+    format!(
+        "[{}]",
+        voters
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join(", ")
+    )
 }

@@ -8,8 +8,8 @@ use dohle_controller::QuorumKind;
 use dohle_model::{DirectoryId, Uuid};
 use dohle_protocol::messages::update_raft_voter_response::CurrentLeader;
 use dohle_protocol::messages::{
-    AddRaftVoterRequest, AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse, UpdateRaftVoterRequest,
-    UpdateRaftVoterResponse,
+    AddRaftVoterRequest, AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
+    UpdateRaftVoterRequest, UpdateRaftVoterResponse,
 };
 use dohle_protocol::{ErrorCode, Request};
 use dohle_seams::{Randomness, RandomnessExt};
@@ -43,7 +43,10 @@ pub trait VoterRequest: Request {
     fn name_leader(_response: &mut Self::Response, _leader: (i32, i32)) {}
 
     /// Makes the change.
-    fn carry_out<'a>(&'a self, changes: &'a VoterChanges) -> BoxFuture<'a, Result<(), VoterChangeError>>;
+    fn carry_out<'a>(
+        &'a self,
+        changes: &'a VoterChanges,
+    ) -> BoxFuture<'a, Result<(), VoterChangeError>>;
 }
 
 impl VoterRequest for AddRaftVoterRequest {
@@ -52,10 +55,17 @@ impl VoterRequest for AddRaftVoterRequest {
     }
 
     fn response(error_code: i16, error_message: Option<String>) -> Self::Response {
-        AddRaftVoterResponse { error_code, error_message, ..Default::default() }
+        AddRaftVoterResponse {
+            error_code,
+            error_message,
+            ..Default::default()
+        }
     }
 
-    fn carry_out<'a>(&'a self, changes: &'a VoterChanges) -> BoxFuture<'a, Result<(), VoterChangeError>> {
+    fn carry_out<'a>(
+        &'a self,
+        changes: &'a VoterChanges,
+    ) -> BoxFuture<'a, Result<(), VoterChangeError>> {
         Box::pin(changes.add(self))
     }
 }
@@ -66,10 +76,17 @@ impl VoterRequest for RemoveRaftVoterRequest {
     }
 
     fn response(error_code: i16, error_message: Option<String>) -> Self::Response {
-        RemoveRaftVoterResponse { error_code, error_message, ..Default::default() }
+        RemoveRaftVoterResponse {
+            error_code,
+            error_message,
+            ..Default::default()
+        }
     }
 
-    fn carry_out<'a>(&'a self, changes: &'a VoterChanges) -> BoxFuture<'a, Result<(), VoterChangeError>> {
+    fn carry_out<'a>(
+        &'a self,
+        changes: &'a VoterChanges,
+    ) -> BoxFuture<'a, Result<(), VoterChangeError>> {
         Box::pin(changes.remove(self))
     }
 }
@@ -84,14 +101,24 @@ impl VoterRequest for UpdateRaftVoterRequest {
         if let Some(reason) = error_message {
             tracing::info!(reason, "refused to change the addresses of a voter");
         }
-        UpdateRaftVoterResponse { error_code, ..Default::default() }
+        UpdateRaftVoterResponse {
+            error_code,
+            ..Default::default()
+        }
     }
 
     fn name_leader(response: &mut Self::Response, (leader_id, leader_epoch): (i32, i32)) {
-        response.current_leader = CurrentLeader { leader_id, leader_epoch, ..CurrentLeader::default() };
+        response.current_leader = CurrentLeader {
+            leader_id,
+            leader_epoch,
+            ..CurrentLeader::default()
+        };
     }
 
-    fn carry_out<'a>(&'a self, changes: &'a VoterChanges) -> BoxFuture<'a, Result<(), VoterChangeError>> {
+    fn carry_out<'a>(
+        &'a self,
+        changes: &'a VoterChanges,
+    ) -> BoxFuture<'a, Result<(), VoterChangeError>> {
         Box::pin(changes.update(self))
     }
 }
@@ -127,7 +154,10 @@ impl VoterChanges {
     /// Adds a voter once it has copied the log.
     async fn add(&self, request: &AddRaftVoterRequest) -> Result<(), VoterChangeError> {
         self.check_cluster(request.cluster_id.as_deref())?;
-        let named = ReplicaKey { id: request.voter_id, directory: DirectoryId(request.voter_directory_id) };
+        let named = ReplicaKey {
+            id: request.voter_id,
+            directory: DirectoryId(request.voter_directory_id),
+        };
         if !names_replica(named) {
             return Err(VoterChangeError::InvalidVoterToAdd);
         }
@@ -147,17 +177,28 @@ impl VoterChanges {
         self.check_reconfigurable("adding")?;
         let voters = self.voters();
         if voters.iter().any(|voter| voter.id == key.id) {
-            return Err(VoterChangeError::DuplicateVoter { voter: named, voters });
+            return Err(VoterChangeError::DuplicateVoter {
+                voter: named,
+                voters,
+            });
         }
         self.record_own_address(deadline).await?;
         // An observer has reported its addresses already.
         if let Some(endpoints) = endpoints.filter(|_| !is_observer) {
-            self.change(ChangeMembers::AddNodes(BTreeMap::from([(key, endpoints.into())])), deadline).await?;
+            self.change(
+                ChangeMembers::AddNodes(BTreeMap::from([(key, endpoints.into())])),
+                deadline,
+            )
+            .await?;
         }
         // A former static voter loses its directory id if it is dropped as an observer.
         if key != named && self.metrics.recorded_directory(key).is_none() {
             let member = self.metrics.complete_member(key);
-            self.change(ChangeMembers::SetNodes(BTreeMap::from([(key, member)])), deadline).await?;
+            self.change(
+                ChangeMembers::SetNodes(BTreeMap::from([(key, member)])),
+                deadline,
+            )
+            .await?;
         }
         let end = self.metrics.last_index();
         while self.metrics.progress_of(key) < end {
@@ -166,7 +207,8 @@ impl VoterChanges {
             }
             sleep(PROGRESS_CHECK).await;
         }
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([key])), deadline).await?;
+        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([key])), deadline)
+            .await?;
         tracing::info!(voter = %named, "added a voter to the metadata quorum");
         Ok(())
     }
@@ -174,7 +216,10 @@ impl VoterChanges {
     /// Removes a voter. It continues as an observer if it runs.
     async fn remove(&self, request: &RemoveRaftVoterRequest) -> Result<(), VoterChangeError> {
         self.check_cluster(request.cluster_id.as_deref())?;
-        let key = ReplicaKey { id: request.voter_id, directory: DirectoryId(request.voter_directory_id) };
+        let key = ReplicaKey {
+            id: request.voter_id,
+            directory: DirectoryId(request.voter_directory_id),
+        };
         if !names_replica(key) {
             return Err(VoterChangeError::InvalidVoterToRemove);
         }
@@ -185,7 +230,11 @@ impl VoterChanges {
         if !voters.contains(&key) || voters.len() == 1 {
             return Err(VoterChangeError::NotRemovable { voter: key, voters });
         }
-        self.change(ChangeMembers::RemoveVoters(BTreeSet::from([self.metrics.member_key(key)])), deadline).await?;
+        self.change(
+            ChangeMembers::RemoveVoters(BTreeSet::from([self.metrics.member_key(key)])),
+            deadline,
+        )
+        .await?;
         tracing::info!(voter = %key, "removed a voter from the metadata quorum");
         Ok(())
     }
@@ -195,9 +244,15 @@ impl VoterChanges {
         self.check_cluster(request.cluster_id.as_deref())?;
         let epoch = self.metrics.leader().1;
         if request.current_leader_epoch != epoch {
-            return Err(VoterChangeError::OtherLeaderEpoch { requested: request.current_leader_epoch, current: epoch });
+            return Err(VoterChangeError::OtherLeaderEpoch {
+                requested: request.current_leader_epoch,
+                current: epoch,
+            });
         }
-        let key = ReplicaKey { id: request.voter_id, directory: DirectoryId(request.voter_directory_id) };
+        let key = ReplicaKey {
+            id: request.voter_id,
+            directory: DirectoryId(request.voter_directory_id),
+        };
         let endpoints = request.listeners.iter().map(|listener| Endpoint {
             listener: listener.name.clone(),
             host: listener.host.clone(),
@@ -214,7 +269,8 @@ impl VoterChanges {
             return Err(VoterChangeError::UnknownVoter { voter: key, voters });
         }
         // A message for another replica is refused there, so that even a wrong address cannot create a second quorum.
-        self.set_endpoints(self.metrics.member_key(key), endpoints, deadline).await?;
+        self.set_endpoints(self.metrics.member_key(key), endpoints, deadline)
+            .await?;
         tracing::info!(voter = %key, "changed the addresses of a voter of the metadata quorum");
         Ok(())
     }
@@ -224,8 +280,13 @@ impl VoterChanges {
     pub(crate) async fn make_dynamic(&self) -> Result<(), VoterChangeError> {
         let deadline = Instant::now() + CHANGE_MAX;
         let _turn = self.take_turn(deadline).await?;
-        let members = self.metrics.voter_keys().into_iter().map(|voter| (voter, self.metrics.complete_member(voter)));
-        self.change(ChangeMembers::SetNodes(members.collect()), deadline).await?;
+        let members = self
+            .metrics
+            .voter_keys()
+            .into_iter()
+            .map(|voter| (voter, self.metrics.complete_member(voter)));
+        self.change(ChangeMembers::SetNodes(members.collect()), deadline)
+            .await?;
         tracing::info!(
             voters = list(&self.voters()),
             "the metadata quorum is dynamic now: replace controller.quorum.voters by controller.quorum.bootstrap.servers on all nodes"
@@ -235,12 +296,18 @@ impl VoterChanges {
 
     /// The voters as requests name them.
     pub(crate) fn voters(&self) -> Vec<ReplicaKey> {
-        self.metrics.voter_keys().into_iter().map(|voter| self.metrics.identify(voter)).collect()
+        self.metrics
+            .voter_keys()
+            .into_iter()
+            .map(|voter| self.metrics.identify(voter))
+            .collect()
     }
 
     /// Waits until no other change runs. None begins until the guard is dropped.
     async fn take_turn(&self, deadline: Instant) -> Result<MutexGuard<'_, ()>, VoterChangeError> {
-        timeout_at(deadline, self.one_at_a_time.lock()).await.map_err(|_| VoterChangeError::TimedOut)
+        timeout_at(deadline, self.one_at_a_time.lock())
+            .await
+            .map_err(|_| VoterChangeError::TimedOut)
     }
 
     async fn set_endpoints(
@@ -249,21 +316,32 @@ impl VoterChanges {
         endpoints: Endpoints,
         deadline: Instant,
     ) -> Result<(), VoterChangeError> {
-        let member = Member { endpoints, directory: self.metrics.recorded_directory(key) };
-        self.change(ChangeMembers::SetNodes(BTreeMap::from([(key, member)])), deadline).await
+        let member = Member {
+            endpoints,
+            directory: self.metrics.recorded_directory(key),
+        };
+        self.change(
+            ChangeMembers::SetNodes(BTreeMap::from([(key, member)])),
+            deadline,
+        )
+        .await
     }
 
     /// Moves the listener that the other replicas use to the front. Returns `None` if it is missing.
     fn sorted(&self, mut endpoints: Vec<Endpoint>) -> Option<Endpoints> {
         endpoints.sort_by_key(|endpoint| endpoint.listener != self.listener);
-        endpoints.first().is_some_and(|first| first.listener == self.listener).then_some(Endpoints(endpoints))
+        endpoints
+            .first()
+            .is_some_and(|first| first.listener == self.listener)
+            .then_some(Endpoints(endpoints))
     }
 
     fn check_cluster(&self, cluster_id: Option<&str>) -> Result<(), VoterChangeError> {
         match cluster_id {
-            Some(other) if *other != *self.cluster_id => {
-                Err(VoterChangeError::OtherCluster { requested: other.to_owned(), own: self.cluster_id.to_string() })
-            }
+            Some(other) if *other != *self.cluster_id => Err(VoterChangeError::OtherCluster {
+                requested: other.to_owned(),
+                own: self.cluster_id.to_string(),
+            }),
             _ => Ok(()),
         }
     }
@@ -276,14 +354,22 @@ impl VoterChanges {
     }
 
     /// Lets a controller copy the log without a vote.
-    pub(crate) async fn observe(&self, key: ReplicaKey, endpoints: Endpoints) -> Result<(), VoterChangeError> {
+    pub(crate) async fn observe(
+        &self,
+        key: ReplicaKey,
+        endpoints: Endpoints,
+    ) -> Result<(), VoterChangeError> {
         let deadline = Instant::now() + CHANGE_MAX;
         let _turn = self.take_turn(deadline).await?;
         if self.metrics.is_member(key) {
             return Ok(());
         }
         self.record_own_address(deadline).await?;
-        self.change(ChangeMembers::AddNodes(BTreeMap::from([(key, endpoints.into())])), deadline).await
+        self.change(
+            ChangeMembers::AddNodes(BTreeMap::from([(key, endpoints.into())])),
+            deadline,
+        )
+        .await
     }
 
     /// Adds the address of this replica to a quorum that was founded without any, so that the others reach it.
@@ -291,7 +377,8 @@ impl VoterChanges {
         if !self.metrics.endpoints_of(self.own_key).0.is_empty() {
             return Ok(());
         }
-        self.set_endpoints(self.own_key, self.own_endpoints.clone(), deadline).await
+        self.set_endpoints(self.own_key, self.own_endpoints.clone(), deadline)
+            .await
     }
 
     /// Commits a change of the members. Removed voters remain as observers.
@@ -301,33 +388,56 @@ impl VoterChanges {
         deadline: Instant,
     ) -> Result<(), VoterChangeError> {
         let changed = async {
-            let Err(error) = self.propose(change.clone()).await else { return Ok(()) };
+            let Err(error) = self.propose(change.clone()).await else {
+                return Ok(());
+            };
             // With the first of two steps, new voters count. A leader that has not heard enough from them yet is
             // refused the second step for a moment.
-            while let Some(voters) = self.metrics.unfinished_voters().filter(|voters| is_aimed_at(&change, voters)) {
+            while let Some(voters) = self
+                .metrics
+                .unfinished_voters()
+                .filter(|voters| is_aimed_at(&change, voters))
+            {
                 if self.metrics.other_leader().is_some() {
                     return Err(VoterChangeError::Unconfirmed);
                 }
-                if self.propose(ChangeMembers::ReplaceAllVoters(voters)).await.is_ok() {
+                if self
+                    .propose(ChangeMembers::ReplaceAllVoters(voters))
+                    .await
+                    .is_ok()
+                {
                     return Ok(());
                 }
                 sleep(COMPLETE_AGAIN).await;
             }
             Err(error)
         };
-        timeout_at(deadline, changed).await.unwrap_or(Err(VoterChangeError::TimedOut))
+        timeout_at(deadline, changed)
+            .await
+            .unwrap_or(Err(VoterChangeError::TimedOut))
     }
 
-    async fn propose(&self, change: ChangeMembers<ReplicaKey, Member>) -> Result<(), VoterChangeError> {
+    async fn propose(
+        &self,
+        change: ChangeMembers<ReplicaKey, Member>,
+    ) -> Result<(), VoterChangeError> {
         loop {
             let seed = self.randomness.below(u64::MAX);
-            let changing = SeededRuntime::scope(seed, self.raft.change_membership(change.clone(), true));
-            let Err(error) = changing.await else { return Ok(()) };
-            if matches!(error, RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) {
+            let changing =
+                SeededRuntime::scope(seed, self.raft.change_membership(change.clone(), true));
+            let Err(error) = changing.await else {
+                return Ok(());
+            };
+            if matches!(
+                error,
+                RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))
+            ) {
                 return Err(VoterChangeError::Unconfirmed);
             }
             // The library's own lease is fixed, and at a distance it expires between two heartbeats.
-            let is_late = error.forward_to_leader().is_some_and(|it| it.reason == ForwardReason::LeaseExpired);
+            let is_late = error
+                .forward_to_leader()
+                .is_some_and(|it| it.reason == ForwardReason::LeaseExpired);
             if !is_late || !self.metrics.leads() {
                 return Err(VoterChangeError::NotCommitted(error.to_string()));
             }

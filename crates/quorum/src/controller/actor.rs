@@ -112,7 +112,9 @@ impl ControllerActor {
 
     fn not_controller(&self) -> OperationError {
         let metrics = self.server_metrics.borrow_watched();
-        OperationError::NotController { leader: metrics.current_leader.map(|leader| leader.id) }
+        OperationError::NotController {
+            leader: metrics.current_leader.map(|leader| leader.id),
+        }
     }
 
     async fn refuse_all(&mut self) {
@@ -125,11 +127,23 @@ impl ControllerActor {
     /// at a level that it does not know. One that does not answer is taken to run this release: a cluster must be
     /// able to start without it.
     async fn agree_on_initial_levels(&mut self) {
-        let (own_id, deadline) = (self.settings.config.node_id.0, Instant::now() + FEATURES_WAIT_MAX);
-        let others = self.metrics.voter_endpoints().into_iter().filter(|(id, _)| *id != own_id);
+        let (own_id, deadline) = (
+            self.settings.config.node_id.0,
+            Instant::now() + FEATURES_WAIT_MAX,
+        );
+        let others = self
+            .metrics
+            .voter_endpoints()
+            .into_iter()
+            .filter(|(id, _)| *id != own_id);
         let replicas = &self.replicas;
         let answers = others.map(|(id, endpoints)| async move {
-            Some((id, replicas.supported_features(endpoints.0.into_iter().next()?, deadline).await?))
+            Some((
+                id,
+                replicas
+                    .supported_features(endpoints.0.into_iter().next()?, deadline)
+                    .await?,
+            ))
         });
         for (voter, supported) in join_all(answers).await.into_iter().flatten() {
             lower_to_supported(&mut self.settings.new_cluster_features, voter, &supported);
@@ -141,7 +155,10 @@ impl ControllerActor {
         // Afterwards everything committed earlier is applied, including this leader's own first entry, and no entry
         // that it does not know can be committed any more.
         let confirmed = async {
-            self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.ok()?;
+            self.raft
+                .ensure_linearizable(ReadPolicy::ReadIndex)
+                .await
+                .ok()?;
             // After a time without a majority, an entry that was given up may still be committed.
             self.metrics.everything_applied().await;
             Some(())
@@ -155,10 +172,19 @@ impl ControllerActor {
             tracing::error!(term, "the leader epoch exceeds the range of Kafka's epochs");
             return self.refuse_all().await;
         }
-        if self.publications.image().feature_level(METADATA_VERSION).is_none() {
+        if self
+            .publications
+            .image()
+            .feature_level(METADATA_VERSION)
+            .is_none()
+        {
             self.agree_on_initial_levels().await;
         }
-        let (settings, image, now) = (self.settings.clone(), self.publications.image(), self.epoch.elapsed());
+        let (settings, image, now) = (
+            self.settings.clone(),
+            self.publications.image(),
+            self.epoch.elapsed(),
+        );
         let mut controller = offload_if(is_large(&image), &*self.decisions, move || {
             let mut controller = Controller::new(settings, image, now);
             controller.activate();
@@ -181,7 +207,11 @@ impl ControllerActor {
     }
 
     /// Waits for something to decide, and completes it. Returns `None` once leadership is lost.
-    async fn lead_one_batch(&mut self, mut controller: Controller, term: u64) -> Option<Controller> {
+    async fn lead_one_batch(
+        &mut self,
+        mut controller: Controller,
+        term: u64,
+    ) -> Option<Controller> {
         let first = match self.next_event(&mut controller, term).await {
             Event::Operation(operation) => Some(operation),
             Event::SessionsDue => None,
@@ -195,11 +225,12 @@ impl ControllerActor {
         // The mailbox goes along, because each decision determines whether another operation fits.
         let mut mailbox = std::mem::replace(&mut self.mailbox, mpsc::channel(1).1);
         let answers;
-        (controller, self.mailbox, answers) = offload_if(is_large(controller.image()), &*self.decisions, move || {
-            let answers = decide_batch(&mut controller, first, &mut mailbox, now);
-            (controller, mailbox, answers)
-        })
-        .await;
+        (controller, self.mailbox, answers) =
+            offload_if(is_large(controller.image()), &*self.decisions, move || {
+                let answers = decide_batch(&mut controller, first, &mut mailbox, now);
+                (controller, mailbox, answers)
+            })
+            .await;
         let committed = self.carry_out(term, controller.take_records()).await;
         for answer in answers {
             answer(committed.clone());
@@ -239,13 +270,21 @@ impl ControllerActor {
 
     /// Commits the records of a batch. The one that raises `kraft.version` becomes a change of the members, from which
     /// every replica derives it again.
-    async fn carry_out(&mut self, term: u64, mut records: Vec<MetadataRecord>) -> Result<(), OperationError> {
+    async fn carry_out(
+        &mut self,
+        term: u64,
+        mut records: Vec<MetadataRecord>,
+    ) -> Result<(), OperationError> {
         let count = records.len();
         records.retain(|record| !matches!(record, MetadataRecord::FeatureLevel(level) if level.name == KRAFT_VERSION));
         if records.len() < count {
             self.make_quorum_dynamic(term).await?;
         }
-        if records.is_empty() { Ok(()) } else { self.commit(term, records).await }
+        if records.is_empty() {
+            Ok(())
+        } else {
+            self.commit(term, records).await
+        }
     }
 
     async fn make_quorum_dynamic(&mut self, term: u64) -> Result<(), OperationError> {
@@ -266,19 +305,36 @@ impl ControllerActor {
     }
 
     /// Commits and applies records, provided that this replica has led without interruption.
-    async fn commit(&mut self, term: u64, records: Vec<MetadataRecord>) -> Result<(), OperationError> {
+    async fn commit(
+        &mut self,
+        term: u64,
+        records: Vec<MetadataRecord>,
+    ) -> Result<(), OperationError> {
         let (before, proposed) = (self.publications.image(), Instant::now());
-        let batch = Batch { decided_in: term, decided_at_ms: self.settings.clock.now_ms(), records };
+        let batch = Batch {
+            decided_in: term,
+            decided_at_ms: self.settings.clock.now_ms(),
+            records,
+        };
         loop {
             let (responder, completed) = ProgressResponder::complete_only();
-            let written = self.raft.write(batch.clone()).responder(responder).with_leader(term).await;
+            let written = self
+                .raft
+                .write(batch.clone())
+                .responder(responder)
+                .with_leader(term)
+                .await;
             if written.is_err() {
                 return Err(OperationError::Stopped);
             }
             let outcome = async move {
                 match completed.await {
-                    Ok(Ok(response)) if response.data == ApplyResult::Replayed => EntryOutcome::Committed,
-                    Ok(Err(ClientWriteError::LogEntryDiscarded(_))) | Err(_) => EntryOutcome::Unknown,
+                    Ok(Ok(response)) if response.data == ApplyResult::Replayed => {
+                        EntryOutcome::Committed
+                    }
+                    Ok(Err(ClientWriteError::LogEntryDiscarded(_))) | Err(_) => {
+                        EntryOutcome::Unknown
+                    }
                     Ok(_) => EntryOutcome::Rejected,
                 }
             };
@@ -301,7 +357,9 @@ impl ControllerActor {
             };
             match outcome {
                 EntryOutcome::Committed => {
-                    self.metrics.decisions.committed(&before, &batch.records, proposed.elapsed());
+                    self.metrics
+                        .decisions
+                        .committed(&before, &batch.records, proposed.elapsed());
                     return Ok(());
                 }
                 // The quorum has not confirmed yet that this replica still leads.
@@ -320,22 +378,31 @@ fn decide_batch(
     mailbox: &mut mpsc::Receiver<Operation>,
     now: Duration,
 ) -> Vec<ResponseCallback> {
-    let mut answers: Vec<ResponseCallback> =
-        first.map(|operation| operation.decide(controller, now)).into_iter().collect();
+    let mut answers: Vec<ResponseCallback> = first
+        .map(|operation| operation.decide(controller, now))
+        .into_iter()
+        .collect();
     let mut drained = false;
     // A broker epoch must not exceed the index of its entry: Apache Kafka, to which a voter may return, takes them
     // from offsets.
     let has_room = |controller: &Controller| {
         let image = controller.image();
-        controller.batch_size() < BATCH_RECORDS_MAX && image.next_broker_epoch() <= image.metadata_offset()
+        controller.batch_size() < BATCH_RECORDS_MAX
+            && image.next_broker_epoch() <= image.metadata_offset()
     };
-    while !drained && (has_room(controller) || controller.batch_size() == 0) && answers.len() < BATCH_RECORDS_MAX {
+    while !drained
+        && (has_room(controller) || controller.batch_size() == 0)
+        && answers.len() < BATCH_RECORDS_MAX
+    {
         match mailbox.try_recv() {
             Ok(operation) => answers.push(operation.decide(controller, now)),
             Err(_) => drained = true,
         }
     }
     // Only when no heartbeats are waiting: a broker that has just sent one must not be fenced.
-    while drained && controller.batch_size() < BATCH_RECORDS_MAX && controller.fence_expired_broker(now) {}
+    while drained
+        && controller.batch_size() < BATCH_RECORDS_MAX
+        && controller.fence_expired_broker(now)
+    {}
     answers
 }

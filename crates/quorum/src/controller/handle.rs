@@ -11,7 +11,9 @@ use dohle_metadata::founding::FoundingState;
 use dohle_metadata::{Image, features};
 use dohle_model::{BrokerEpoch, BrokerId, ProducerId};
 use dohle_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
-use dohle_protocol::messages::{AllocateProducerIdsRequest, DescribeQuorumRequest, DescribeQuorumResponse};
+use dohle_protocol::messages::{
+    AllocateProducerIdsRequest, DescribeQuorumRequest, DescribeQuorumResponse,
+};
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Request, VersionRange, Writer};
 use dohle_security::ClientIdentity;
 use futures_util::future::BoxFuture;
@@ -49,7 +51,12 @@ const KAFKA_ELECTION_PAUSE: Duration = Duration::from_millis(50);
 #[must_use]
 pub fn describe_quorum_request() -> DescribeQuorumRequest {
     let partitions = vec![PartitionData { partition_index: 0 }];
-    DescribeQuorumRequest { topics: vec![TopicData { topic_name: CLUSTER_METADATA.to_owned(), partitions }] }
+    DescribeQuorumRequest {
+        topics: vec![TopicData {
+            topic_name: CLUSTER_METADATA.to_owned(),
+            partitions,
+        }],
+    }
 }
 
 /// Writes a request in a version.
@@ -72,10 +79,18 @@ impl ControllerCall {
     #[must_use]
     pub fn new<Q: Request>(request: Q, client: Option<ClientIdentity>) -> Self {
         // An older version could drop a part of what the client has asked for. Only flexible headers can name a node.
-        let min =
-            if client.is_some() { Q::MAX_VERSION } else { Q::KEY.flexible_from().unwrap_or(0).max(Q::MIN_VERSION) };
+        let min = if client.is_some() {
+            Q::MAX_VERSION
+        } else {
+            Q::KEY.flexible_from().unwrap_or(0).max(Q::MIN_VERSION)
+        };
         let encode = Arc::new(move |writer: &mut Writer, version| request.encode(writer, version));
-        Self { api_key: Q::KEY, versions: VersionRange::new(min, Q::MAX_VERSION), client, encode }
+        Self {
+            api_key: Q::KEY,
+            versions: VersionRange::new(min, Q::MAX_VERSION),
+            client,
+            encode,
+        }
     }
 
     /// The request without its header, in one of its versions.
@@ -89,7 +104,9 @@ impl ControllerCall {
 
 impl Debug for ControllerCall {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ControllerCall").field("api_key", &self.api_key).finish_non_exhaustive()
+        f.debug_struct("ControllerCall")
+            .field("api_key", &self.api_key)
+            .finish_non_exhaustive()
     }
 }
 
@@ -148,15 +165,27 @@ pub trait ControllerLink: Send + Sync + Debug {
     /// # Errors
     /// After [`QuorumError::TimedOut`], [`QuorumError::OutcomeUnknown`] and [`QuorumError::Unreachable`], the request
     /// may have been carried out.
-    fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>>;
+    fn send(
+        &self,
+        call: ControllerCall,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>>;
 
     /// Like [`send`](Self::send), but returns the first response of a controller of Apache Kafka as it is. The caller
     /// then reports what it says with [`on_kafka_response`](Self::on_kafka_response).
     ///
     /// # Errors
     /// See [`send`](Self::send).
-    fn send_either(&self, call: EitherCall, deadline: Instant) -> BoxFuture<'_, Result<EitherResponse, QuorumError>> {
-        Box::pin(async move { self.send(call.dohle, deadline).await.map(EitherResponse::Dohle) })
+    fn send_either(
+        &self,
+        call: EitherCall,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<EitherResponse, QuorumError>> {
+        Box::pin(async move {
+            self.send(call.dohle, deadline)
+                .await
+                .map(EitherResponse::Dohle)
+        })
     }
 
     /// Reports where Apache Kafka's leader is, according to the controller at `asked`. `leader` is `asked` if that one
@@ -201,7 +230,9 @@ pub(crate) async fn send<Q: Request>(
     request: &Q,
     deadline: Instant,
 ) -> Result<Q::Response, QuorumError> {
-    send_for(None, link, request, deadline).await.map(|decided| decided.response)
+    send_for(None, link, request, deadline)
+        .await
+        .map(|decided| decided.response)
 }
 
 /// Like [`send`], but on behalf of a client, if there is one.
@@ -213,8 +244,15 @@ async fn send_for<Q: Request>(
 ) -> Result<CommittedResponse<Q::Response>, QuorumError> {
     let call = ControllerCall::new(request.clone(), client);
     let is_for_client = call.client.is_some();
-    let ControllerResponse { body, version, metadata_offset, is_repeated } = link.send(call, deadline).await?;
-    let malformed = |error| QuorumError::Unreachable(format!("malformed response from the controller: {error}"));
+    let ControllerResponse {
+        body,
+        version,
+        metadata_offset,
+        is_repeated,
+    } = link.send(call, deadline).await?;
+    let malformed = |error| {
+        QuorumError::Unreachable(format!("malformed response from the controller: {error}"))
+    };
     let response = Q::Response::decode(&mut Reader::new(&body), version).map_err(malformed)?;
     if is_repeated && is_for_client {
         // An error such as TOPIC_ALREADY_EXISTS may only show that the first attempt has succeeded.
@@ -224,16 +262,28 @@ async fn send_for<Q: Request>(
             return Err(QuorumError::OutcomeUnknown);
         }
     }
-    Ok(CommittedResponse { response, metadata_offset })
+    Ok(CommittedResponse {
+        response,
+        metadata_offset,
+    })
 }
 
 /// The offset of the last committed entry, according to a response to DescribeQuorum.
 fn last_committed(response: &ControllerResponse) -> Result<i64, QuorumError> {
-    let response = DescribeQuorumResponse::decode(&mut Reader::new(&response.body), response.version)
-        .map_err(|error| QuorumError::Unreachable(format!("malformed response from the controller: {error}")))?;
-    let partition = response.topics.first().and_then(|topic| topic.partitions.first());
+    let response =
+        DescribeQuorumResponse::decode(&mut Reader::new(&response.body), response.version)
+            .map_err(|error| {
+                QuorumError::Unreachable(format!("malformed response from the controller: {error}"))
+            })?;
+    let partition = response
+        .topics
+        .first()
+        .and_then(|topic| topic.partitions.first());
     let partition = partition.filter(|partition| partition.error_code == ErrorCode::None.code());
-    Ok(partition.ok_or(QuorumError::NotController { leader: None })?.high_watermark - 1)
+    Ok(partition
+        .ok_or(QuorumError::NotController { leader: None })?
+        .high_watermark
+        - 1)
 }
 
 /// Where the controller is.
@@ -285,7 +335,12 @@ impl ControllerHandle {
     ) -> Self {
         let metrics = changes.metrics.clone();
         Self::new(
-            ControllerLocation::Local { mailbox, metrics, changes: Arc::new(changes), link },
+            ControllerLocation::Local {
+                mailbox,
+                metrics,
+                changes: Arc::new(changes),
+                link,
+            },
             publications,
             config,
         )
@@ -298,10 +353,18 @@ impl ControllerHandle {
         last_followed: Arc<Mutex<Option<Instant>>>,
         config: &ServerConfig,
     ) -> Self {
-        Self { kafka: Some(kafka), last_followed, ..Self::new(ControllerLocation::Remote(link), publications, config) }
+        Self {
+            kafka: Some(kafka),
+            last_followed,
+            ..Self::new(ControllerLocation::Remote(link), publications, config)
+        }
     }
 
-    fn new(location: ControllerLocation, publications: Arc<Publications>, config: &ServerConfig) -> Self {
+    fn new(
+        location: ControllerLocation,
+        publications: Arc<Publications>,
+        config: &ServerConfig,
+    ) -> Self {
         Self {
             location,
             publications,
@@ -340,13 +403,21 @@ impl ControllerHandle {
     /// Whether this node is the active controller, or gets its metadata from it.
     #[must_use]
     pub fn has_controller(&self) -> bool {
-        self.has_live_leader() || self.last_followed.lock().is_some_and(|at| at.elapsed() < SILENCE_MAX)
+        self.has_live_leader()
+            || self
+                .last_followed
+                .lock()
+                .is_some_and(|at| at.elapsed() < SILENCE_MAX)
     }
 
     /// The kind of the controllers whose metadata this process has followed last. Dohle's until one has answered.
     #[must_use]
     pub fn kind(&self) -> ControllerKind {
-        if self.kafka_quorum().is_some() { ControllerKind::Kafka } else { ControllerKind::Dohle }
+        if self.kafka_quorum().is_some() {
+            ControllerKind::Kafka
+        } else {
+            ControllerKind::Dohle
+        }
     }
 
     /// Apache Kafka's quorum, if this broker follows one.
@@ -360,10 +431,15 @@ impl ControllerHandle {
     /// become so.
     #[must_use]
     pub fn remote_kraft_version(&self) -> Option<i16> {
-        let ControllerLocation::Remote(link) = &self.location else { return None };
+        let ControllerLocation::Remote(link) = &self.location else {
+            return None;
+        };
         match self.kafka_quorum() {
             Some(quorum) => Some(quorum.kraft_version),
-            None => self.image().feature_level(features::KRAFT_VERSION).or_else(|| link.kraft_version()),
+            None => self
+                .image()
+                .feature_level(features::KRAFT_VERSION)
+                .or_else(|| link.kraft_version()),
         }
     }
 
@@ -374,7 +450,9 @@ impl ControllerHandle {
     /// in time, [`QuorumError::Unreachable`] if the controller's process cannot be reached, and
     /// [`QuorumError::Stopped`] once the quorum has stopped.
     pub async fn ask<Q: ControllerRequest>(&self, request: Q) -> Result<Q::Response, QuorumError> {
-        self.ask_active(request, Requester::ThisProcess, Q::decide).await.map(|decided| decided.response)
+        self.ask_active(request, Requester::ThisProcess, Q::decide)
+            .await
+            .map(|decided| decided.response)
     }
 
     /// Forwards the request of a client of this broker, which has checked it, to the controller. `decide` is used only
@@ -388,7 +466,15 @@ impl ControllerHandle {
         client: ClientIdentity,
         decide: impl Decide<Q>,
     ) -> Result<CommittedResponse<Q::Response>, QuorumError> {
-        self.ask_active(request, Requester::Client { client, is_forwarded: true }, decide).await
+        self.ask_active(
+            request,
+            Requester::Client {
+                client,
+                is_forwarded: true,
+            },
+            decide,
+        )
+        .await
     }
 
     /// Has this process decide a request that was sent to its controller, which may be another node's or a client's.
@@ -415,7 +501,9 @@ impl ControllerHandle {
     ) -> Result<Q::Response, QuorumError> {
         let deadline = Instant::now() + self.time_for(&request);
         match &self.location {
-            ControllerLocation::Local { mailbox, .. } => submit(mailbox, request, requester, decide, deadline).await,
+            ControllerLocation::Local { mailbox, .. } => {
+                submit(mailbox, request, requester, decide, deadline).await
+            }
             ControllerLocation::Remote(_) => Err(QuorumError::NotController { leader: None }),
         }
     }
@@ -438,7 +526,14 @@ impl ControllerHandle {
                     return send_for(client, &**link, &request, deadline).await;
                 }
                 (ControllerLocation::Local { mailbox, .. }, None) => {
-                    submit(mailbox, request.clone(), requester.clone(), decide.clone(), deadline).await
+                    submit(
+                        mailbox,
+                        request.clone(),
+                        requester.clone(),
+                        decide.clone(),
+                        deadline,
+                    )
+                    .await
                 }
             };
             // This replica has just been elected or replaced. Another process would look for the active controller,
@@ -447,7 +542,10 @@ impl ControllerHandle {
             if !is_changing || Instant::now() + ELECTION_PAUSE >= deadline {
                 // Changes are applied to the image before they are answered.
                 let metadata_offset = Some(self.image().metadata_offset());
-                return answer.map(|response| CommittedResponse { response, metadata_offset });
+                return answer.map(|response| CommittedResponse {
+                    response,
+                    metadata_offset,
+                });
             }
             sleep(ELECTION_PAUSE).await;
         }
@@ -466,13 +564,28 @@ impl ControllerHandle {
     ///
     /// # Errors
     /// See [`ask`](Self::ask); [`QuorumError::Refused`] if the broker is not registered.
-    pub async fn allocate_producer_ids(&self, broker: BrokerId) -> Result<(ProducerId, i32), QuorumError> {
+    pub async fn allocate_producer_ids(
+        &self,
+        broker: BrokerId,
+    ) -> Result<(ProducerId, i32), QuorumError> {
         let registered = self.image().broker(broker).map(|broker| broker.epoch);
-        let broker_epoch = registered.ok_or(QuorumError::Refused(ErrorCode::BrokerIdNotRegistered))?.0;
-        let response = self.ask(AllocateProducerIdsRequest { broker_id: broker.0, broker_epoch }).await?;
+        let broker_epoch = registered
+            .ok_or(QuorumError::Refused(ErrorCode::BrokerIdNotRegistered))?
+            .0;
+        let response = self
+            .ask(AllocateProducerIdsRequest {
+                broker_id: broker.0,
+                broker_epoch,
+            })
+            .await?;
         match ErrorCode::from_code(response.error_code) {
-            Some(ErrorCode::None) => Ok((ProducerId(response.producer_id_start), response.producer_id_len)),
-            error => Err(QuorumError::Refused(error.unwrap_or(ErrorCode::UnknownServerError))),
+            Some(ErrorCode::None) => Ok((
+                ProducerId(response.producer_id_start),
+                response.producer_id_len,
+            )),
+            error => Err(QuorumError::Refused(
+                error.unwrap_or(ErrorCode::UnknownServerError),
+            )),
         }
     }
 
@@ -482,27 +595,39 @@ impl ControllerHandle {
     /// See [`ControllerLink::send`], if the controller is in another process.
     pub async fn committed_offset(&self) -> Result<i64, QuorumError> {
         // Changes are applied to the image before they are answered.
-        let Some(link) = self.link() else { return Ok(self.image().metadata_offset()) };
+        let Some(link) = self.link() else {
+            return Ok(self.image().metadata_offset());
+        };
         let deadline = Instant::now() + self.request_timeout;
         let question = ControllerCall::new(describe_quorum_request(), None);
-        let Some(kafka) = &self.kafka else { return last_committed(&link.send(question, deadline).await?) };
+        let Some(kafka) = &self.kafka else {
+            return last_committed(&link.send(question, deadline).await?);
+        };
         let mut turn = 0;
         loop {
             // Kafka's leader may have answered a change before the follower has noticed that it leads. Unlike
             // DescribeQuorum, a Fetch needs no right that a broker may lack.
             let (_, point) = self.image_with_point();
             let own_epoch = i32::try_from(point.epoch.max(0)).unwrap_or(0);
-            let leader_epoch = self.kafka_quorum().map_or(own_epoch, |quorum| quorum.leader_epoch);
+            let leader_epoch = self
+                .kafka_quorum()
+                .map_or(own_epoch, |quorum| quorum.leader_epoch);
             // For an offset within its log, the leader would send all records from there, once more for each waiting
             // client.
-            let past_the_end = Position { offset: i64::MAX, epoch: leader_epoch };
+            let past_the_end = Position {
+                offset: i64::MAX,
+                epoch: leader_epoch,
+            };
             let probe = messages::probe(&kafka.cluster_id, leader_epoch, past_the_end);
-            let call = EitherCall { dohle: question.clone(), kafka: probe, turn };
+            let call = EitherCall {
+                dohle: question.clone(),
+                kafka: probe,
+                turn,
+            };
             let reply = match link.send_either(call, deadline).await? {
                 EitherResponse::Dohle(response) => return last_committed(&response),
-                EitherResponse::Kafka { response, .. } => {
-                    Reply::of_fetch(&response).map_err(|error| QuorumError::Unreachable(error.to_string()))?
-                }
+                EitherResponse::Kafka { response, .. } => Reply::of_fetch(&response)
+                    .map_err(|error| QuorumError::Unreachable(error.to_string()))?,
             };
             if reply.error == ErrorCode::None && reply.high_watermark > 0 {
                 return Ok(reply.high_watermark - 1);
@@ -555,7 +680,13 @@ impl ControllerHandle {
     pub async fn elect_unclean_leaders(&self) {
         if let ControllerLocation::Local { mailbox, .. } = &self.location {
             // Sending fails only if the controller has stopped.
-            drop(mailbox.send(Operation::unanswered(|controller, _| controller.elect_unclean_leaders())).await);
+            drop(
+                mailbox
+                    .send(Operation::unanswered(|controller, _| {
+                        controller.elect_unclean_leaders()
+                    }))
+                    .await,
+            );
         }
     }
 
@@ -563,17 +694,30 @@ impl ControllerHandle {
     pub async fn remove_expired_tokens(&self) {
         if let ControllerLocation::Local { mailbox, .. } = &self.location {
             // Sending fails only if the controller has stopped.
-            drop(mailbox.send(Operation::unanswered(|controller, _| controller.remove_expired_tokens())).await);
+            drop(
+                mailbox
+                    .send(Operation::unanswered(|controller, _| {
+                        controller.remove_expired_tokens()
+                    }))
+                    .await,
+            );
         }
     }
 
     /// Reads state of the controller that is not in the metadata, with the controller's time. Waits behind earlier
     /// requests. `None` if this node is not the active controller.
-    pub async fn inspect<T: Send + 'static>(&self, read: fn(&Controller, Duration) -> T) -> Option<T> {
-        let ControllerLocation::Local { mailbox, .. } = &self.location else { return None };
+    pub async fn inspect<T: Send + 'static>(
+        &self,
+        read: fn(&Controller, Duration) -> T,
+    ) -> Option<T> {
+        let ControllerLocation::Local { mailbox, .. } = &self.location else {
+            return None;
+        };
         let (reply, answer) = oneshot::channel();
         mailbox
-            .send(Operation::unanswered(move |controller, now| drop(reply.send(read(controller, now)))))
+            .send(Operation::unanswered(move |controller, now| {
+                drop(reply.send(read(controller, now)))
+            }))
             .await
             .ok()?;
         answer.await.ok()
@@ -582,9 +726,15 @@ impl ControllerHandle {
     /// Lets the controller make a decision of its own, and waits until that is committed. Returns false if this node is
     /// not the active controller, or has ceased to be: the decision may have been committed nevertheless.
     pub async fn act(&self, decide: impl FnOnce(&mut Controller) + Send + 'static) -> bool {
-        let ControllerLocation::Local { mailbox, .. } = &self.location else { return false };
+        let ControllerLocation::Local { mailbox, .. } = &self.location else {
+            return false;
+        };
         let (reply, committed) = oneshot::channel();
-        mailbox.send(Operation::confirmed(decide, reply)).await.is_ok() && committed.await.is_ok()
+        mailbox
+            .send(Operation::confirmed(decide, reply))
+            .await
+            .is_ok()
+            && committed.await.is_ok()
     }
 
     /// Adds or removes a voter of the quorum, for a client or for the node itself.
@@ -643,7 +793,9 @@ impl ControllerHandle {
     #[must_use]
     pub fn active_controller(&self) -> Option<i32> {
         match &self.location {
-            ControllerLocation::Local { metrics, .. } => Some(metrics.leader().0).filter(|leader| *leader >= 0),
+            ControllerLocation::Local { metrics, .. } => {
+                Some(metrics.leader().0).filter(|leader| *leader >= 0)
+            }
             ControllerLocation::Remote(_) => None,
         }
     }
@@ -717,19 +869,34 @@ async fn submit<Q: ControllerRequest>(
     let asked = async {
         loop {
             let (reply, answer) = oneshot::channel();
-            let operation = Operation::new(request.clone(), requester.clone(), decide.clone(), deadline, reply);
-            mailbox.send(operation).await.map_err(|_| QuorumError::Stopped)?;
+            let operation = Operation::new(
+                request.clone(),
+                requester.clone(),
+                decide.clone(),
+                deadline,
+                reply,
+            );
+            mailbox
+                .send(operation)
+                .await
+                .map_err(|_| QuorumError::Stopped)?;
             let response = match answer.await {
                 Ok(OperationReply::Final(answer)) => answer?,
                 // A client that is told NOT_CONTROLLER asks again, and its change would be made twice.
-                Ok(OperationReply::Unconfirmed(response, entry)) if is_for_client => match entry.await {
-                    EntryOutcome::Committed => response,
-                    EntryOutcome::Rejected => return Err(QuorumError::NotController { leader: None }),
-                    EntryOutcome::Unknown => return Err(QuorumError::OutcomeUnknown),
-                },
+                Ok(OperationReply::Unconfirmed(response, entry)) if is_for_client => {
+                    match entry.await {
+                        EntryOutcome::Committed => response,
+                        EntryOutcome::Rejected => {
+                            return Err(QuorumError::NotController { leader: None });
+                        }
+                        EntryOutcome::Unknown => return Err(QuorumError::OutcomeUnknown),
+                    }
+                }
                 Err(_) if is_for_client => return Err(QuorumError::OutcomeUnknown),
                 // The requests of nodes can be repeated, and must find the next controller quickly.
-                Ok(OperationReply::Unconfirmed(..)) => return Err(QuorumError::NotController { leader: None }),
+                Ok(OperationReply::Unconfirmed(..)) => {
+                    return Err(QuorumError::NotController { leader: None });
+                }
                 Err(_) => return Err(QuorumError::Stopped),
             };
             // The response says what the request has waited for, which a timeout would not.
@@ -739,5 +906,7 @@ async fn submit<Q: ControllerRequest>(
             sleep(POSTPONED_PAUSE).await;
         }
     };
-    timeout_at(deadline, asked).await.map_err(|_| QuorumError::TimedOut)?
+    timeout_at(deadline, asked)
+        .await
+        .map_err(|_| QuorumError::TimedOut)?
 }

@@ -9,13 +9,15 @@ use std::time::Duration;
 use dohle_controller::{Controller, Requester, awaits_logs};
 use dohle_protocol::Request;
 use dohle_protocol::messages::{
-    AdmitStopRequest, AllocateProducerIdsRequest, AlterClientQuotasRequest, AlterConfigsRequest, AlterMirrorRequest,
-    AlterPartitionReassignmentsRequest, AlterPartitionRequest, AlterUserScramCredentialsRequest,
-    AssignReplicasToDirsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest, ControllerRegistrationRequest,
-    CreateAclsRequest, CreateDelegationTokenRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest,
-    DeleteTopicsRequest, ElectLeadersRequest, ExpireDelegationTokenRequest, IncrementalAlterConfigsRequest,
-    RenewBucketTokenRequest, RenewDelegationTokenRequest, ReportLoadRequest, ReportLogsRequest, RestoreTopicRequest,
-    UnregisterBrokerRequest, UnregisterControllerRequest, UpdateFeaturesRequest, UpdateMirrorRequest,
+    AdmitStopRequest, AllocateProducerIdsRequest, AlterClientQuotasRequest, AlterConfigsRequest,
+    AlterMirrorRequest, AlterPartitionReassignmentsRequest, AlterPartitionRequest,
+    AlterUserScramCredentialsRequest, AssignReplicasToDirsRequest, BrokerHeartbeatRequest,
+    BrokerRegistrationRequest, ControllerRegistrationRequest, CreateAclsRequest,
+    CreateDelegationTokenRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest,
+    DeleteTopicsRequest, ElectLeadersRequest, ExpireDelegationTokenRequest,
+    IncrementalAlterConfigsRequest, RenewBucketTokenRequest, RenewDelegationTokenRequest,
+    ReportLoadRequest, ReportLogsRequest, RestoreTopicRequest, UnregisterBrokerRequest,
+    UnregisterControllerRequest, UpdateFeaturesRequest, UpdateMirrorRequest,
 };
 use futures_util::future::{BoxFuture, Shared};
 use tokio::sync::oneshot;
@@ -52,7 +54,12 @@ pub trait ControllerRequest: Request {
     }
 
     /// Handles the request as part of the controller's batch. `now` is a monotonic time.
-    fn decide(&self, controller: &mut Controller, requester: &Requester, now: Duration) -> Self::Response;
+    fn decide(
+        &self,
+        controller: &mut Controller,
+        requester: &Requester,
+        now: Duration,
+    ) -> Self::Response;
 }
 
 /// The function with which the controller's task handles a request: [`ControllerRequest::decide`], or one that calls it
@@ -63,7 +70,11 @@ pub trait Decide<Q: ControllerRequest>:
 }
 
 impl<Q: ControllerRequest, F> Decide<Q> for F where
-    F: FnOnce(&Q, &mut Controller, &Requester, Duration) -> Q::Response + Clone + Send + Sync + 'static
+    F: FnOnce(&Q, &mut Controller, &Requester, Duration) -> Q::Response
+        + Clone
+        + Send
+        + Sync
+        + 'static
 {
 }
 
@@ -149,7 +160,12 @@ impl ControllerRequest for BrokerRegistrationRequest {
         ResponseTimeout::Heartbeat
     }
 
-    fn decide(&self, controller: &mut Controller, requester: &Requester, now: Duration) -> Self::Response {
+    fn decide(
+        &self,
+        controller: &mut Controller,
+        requester: &Requester,
+        now: Duration,
+    ) -> Self::Response {
         controller.register_broker(self, requester, now)
     }
 }
@@ -215,7 +231,12 @@ impl ControllerRequest for RenewBucketTokenRequest {
 }
 
 impl ControllerRequest for RestoreTopicRequest {
-    fn decide(&self, controller: &mut Controller, requester: &Requester, now: Duration) -> Self::Response {
+    fn decide(
+        &self,
+        controller: &mut Controller,
+        requester: &Requester,
+        now: Duration,
+    ) -> Self::Response {
         controller.restore_topic(self, requester, now)
     }
 }
@@ -281,16 +302,27 @@ impl Operation {
         deadline: Instant,
         reply: oneshot::Sender<Reply<Q::Response>>,
     ) -> Self {
-        Self(Box::new(RequestOperation { request, requester, decide, deadline, reply }))
+        Self(Box::new(RequestOperation {
+            request,
+            requester,
+            decide,
+            deadline,
+            reply,
+        }))
     }
 
     /// An operation without a response.
-    pub(crate) fn unanswered(decide: impl FnOnce(&mut Controller, Duration) + Send + 'static) -> Self {
+    pub(crate) fn unanswered(
+        decide: impl FnOnce(&mut Controller, Duration) + Send + 'static,
+    ) -> Self {
         Self(Box::new(InternalOperation(decide)))
     }
 
     /// An operation whose only response is that it has been committed. Otherwise `reply` is dropped.
-    pub(crate) fn confirmed(decide: impl FnOnce(&mut Controller) + Send + 'static, reply: oneshot::Sender<()>) -> Self {
+    pub(crate) fn confirmed(
+        decide: impl FnOnce(&mut Controller) + Send + 'static,
+        reply: oneshot::Sender<()>,
+    ) -> Self {
         Self(Box::new(ConfirmedOperation { decide, reply }))
     }
 
@@ -321,7 +353,13 @@ struct RequestOperation<Q: ControllerRequest, D> {
 // Responses are dropped if the caller has stopped waiting.
 impl<Q: ControllerRequest, D: Decide<Q>> PendingOperation for RequestOperation<Q, D> {
     fn decide(self: Box<Self>, controller: &mut Controller, now: Duration) -> ResponseCallback {
-        let Self { request, requester, decide, deadline, reply } = *self;
+        let Self {
+            request,
+            requester,
+            decide,
+            deadline,
+            reply,
+        } = *self;
         if !Q::IS_DECIDED_LATE && deadline <= Instant::now() {
             return Box::new(move |_| drop(reply.send(Reply::Final(Err(QuorumError::TimedOut)))));
         }

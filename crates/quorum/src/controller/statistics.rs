@@ -33,9 +33,14 @@ impl DecisionCounts {
     /// Counts an entry with these records, which were decided on `before`.
     pub(crate) fn committed(&self, before: &Image, records: &[MetadataRecord], took: Duration) {
         self.commits.fetch_add(1, Ordering::Relaxed);
-        self.commit_us.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.commit_us.fetch_add(
+            u64::try_from(took.as_micros()).unwrap_or(u64::MAX),
+            Ordering::Relaxed,
+        );
         for record in records {
-            let MetadataRecord::PartitionChange(change) = record else { continue };
+            let MetadataRecord::PartitionChange(change) = record else {
+                continue;
+            };
             if change.leader < 0 {
                 continue;
             }
@@ -44,9 +49,12 @@ impl DecisionCounts {
                 continue;
             }
             let topic = before.topic_by_id(TopicId(change.topic_id));
-            let partition = topic.and_then(|topic| topic.partition(PartitionIndex(change.partition_id)));
+            let partition =
+                topic.and_then(|topic| topic.partition(PartitionIndex(change.partition_id)));
             let leader = BrokerId(change.leader);
-            if partition.is_some_and(|it| !it.isr.contains(&leader) && it.eligible_leader_replicas.contains(&leader)) {
+            if partition.is_some_and(|it| {
+                !it.isr.contains(&leader) && it.eligible_leader_replicas.contains(&leader)
+            }) {
                 self.elections_of_eligible.fetch_add(1, Ordering::Relaxed);
             }
         }
@@ -76,7 +84,11 @@ mod tests {
         let topic = TopicId(dohle_model::Uuid([1; 16]));
         let mut replay = Replay::new(Arc::default(), 1);
         let created: [MetadataRecord; 2] = [
-            TopicRecord { name: "t".to_owned(), topic_id: topic.0 }.into(),
+            TopicRecord {
+                name: "t".to_owned(),
+                topic_id: topic.0,
+            }
+            .into(),
             PartitionRecord {
                 topic_id: topic.0,
                 partition_id: 0,
@@ -105,7 +117,12 @@ mod tests {
         };
         let counts = DecisionCounts::default();
         let unclean = LeaderRecoveryState::Recovering.code();
-        let records = [change(1, -1), change(2, -1), change(3, unclean), change(-2, -1)];
+        let records = [
+            change(1, -1),
+            change(2, -1),
+            change(3, unclean),
+            change(-2, -1),
+        ];
         counts.committed(replay.image(), &records, Duration::from_millis(3));
         let expected = DecisionStatistics {
             commits: 1,

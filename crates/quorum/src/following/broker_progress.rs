@@ -34,22 +34,47 @@ impl BrokerProgress {
         let mut observers = self.0.lock();
         observers.retain(|_, observer| now - observer.fetched < SILENCE_MAX);
         let before = observers.get(&node).and_then(|observer| observer.caught_up);
-        let caught_up = if end >= committed_end { Some(now) } else { before };
-        observers.insert(node, Observer { end, fetched: now, caught_up });
+        let caught_up = if end >= committed_end {
+            Some(now)
+        } else {
+            before
+        };
+        observers.insert(
+            node,
+            Observer {
+                end,
+                fetched: now,
+                caught_up,
+            },
+        );
     }
 
     /// The observers that are registered as brokers. A node that has become a controller since its last request is a
     /// member of `quorum`, which describes it already.
     pub(crate) fn describe(&self, image: &Image, quorum: &QuorumState) -> Vec<ReplicaState> {
-        let is_member = |node: i32| quorum.voters.iter().chain(&quorum.observers).any(|it| it.replica.id == node);
+        let is_member = |node: i32| {
+            quorum
+                .voters
+                .iter()
+                .chain(&quorum.observers)
+                .any(|it| it.replica.id == node)
+        };
         let mut observers = self.0.lock();
-        observers.retain(|node, observer| observer.fetched.elapsed() < SILENCE_MAX && !is_member(*node));
+        observers
+            .retain(|node, observer| observer.fetched.elapsed() < SILENCE_MAX && !is_member(*node));
         let describe = |(node, observer): (&i32, &Observer)| {
             let broker = image.broker(BrokerId(*node))?;
             // The first log directory also holds the metadata, unless the broker is configured otherwise.
-            let directory = broker.log_directories.first().copied().unwrap_or(DirectoryId::UNASSIGNED);
+            let directory = broker
+                .log_directories
+                .first()
+                .copied()
+                .unwrap_or(DirectoryId::UNASSIGNED);
             Some(ReplicaState {
-                replica: ReplicaKey { id: *node, directory },
+                replica: ReplicaKey {
+                    id: *node,
+                    directory,
+                },
                 endpoints: Endpoints::default(),
                 log_end_offset: Some(observer.end),
                 progress: Progress {

@@ -60,9 +60,21 @@ impl MetadataFeed {
         raft: Raft,
     ) -> Self {
         publications.keep_recent_entries();
-        let (offload, randomness) = (Arc::clone(&environment.offload), Arc::clone(&environment.randomness));
+        let (offload, randomness) = (
+            Arc::clone(&environment.offload),
+            Arc::clone(&environment.randomness),
+        );
         let (cluster_id, shared) = (cluster_id.into(), Arc::default());
-        Self { publications, metrics, active_in, cluster_id, offload, randomness, raft, shared }
+        Self {
+            publications,
+            metrics,
+            active_in,
+            cluster_id,
+            offload,
+            randomness,
+            raft,
+            shared,
+        }
     }
 
     /// Returns all committed entries after the request's offset, or a snapshot if some of them are no longer kept. If
@@ -70,7 +82,10 @@ impl MetadataFeed {
     /// what this replica has at once, whether that is much or little.
     pub async fn follow(&self, request: FollowMetadataRequest) -> FollowMetadataResponse {
         if request.cluster_id != *self.cluster_id {
-            let message = format!("this controller belongs to cluster {}, not {}", self.cluster_id, request.cluster_id);
+            let message = format!(
+                "this controller belongs to cluster {}, not {}",
+                self.cluster_id, request.cluster_id
+            );
             return FollowMetadataResponse {
                 error_code: ErrorCode::InconsistentClusterId.code(),
                 error_message: Some(message),
@@ -86,7 +101,10 @@ impl MetadataFeed {
             return self.for_controller(known).await;
         }
         if let Some(message) = self.other_history(known).await {
-            tracing::error!(broker = request.broker_id, "a broker does not get metadata: {message}");
+            tracing::error!(
+                broker = request.broker_id,
+                "a broker does not get metadata: {message}"
+            );
             return FollowMetadataResponse {
                 error_code: METADATA_LOST.code(),
                 error_message: Some(message),
@@ -98,7 +116,11 @@ impl MetadataFeed {
             return self.response(end, None, Vec::new());
         }
         let committed_end = self.publications.image().metadata_offset() + 1;
-        self.publications.observers.on_request(request.broker_id, request.offset + 1, committed_end);
+        self.publications.observers.on_request(
+            request.broker_id,
+            request.offset + 1,
+            committed_end,
+        );
         let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
         let mut committed = self.publications.committed_offset();
         let mut active_in = self.active_in.clone();
@@ -112,20 +134,30 @@ impl MetadataFeed {
         if self.publications.lacks(known) {
             let (controller_id, controller_epoch) = self.metrics.leader();
             // Perhaps another controller is the active one. What this one has does not follow what the broker has.
-            return FollowMetadataResponse { controller_id, controller_epoch, ..Default::default() };
+            return FollowMetadataResponse {
+                controller_id,
+                controller_epoch,
+                ..Default::default()
+            };
         }
         self.after(request.offset).await
     }
 
     /// The reason why a broker cannot continue from its metadata, if there is one.
     async fn other_history(&self, known: MetadataProvenance) -> Option<String> {
-        let rebuild = self.publications.image().founding().and_then(Founding::rebuild);
+        let rebuild = self
+            .publications
+            .image()
+            .founding()
+            .and_then(Founding::rebuild);
         if rebuild.is_some_and(|rebuild| (0..rebuild.offset).contains(&known.offset)) {
             return Some(
                 "the metadata quorum was rebuilt, and this broker has the metadata of the former one".to_owned(),
             );
         }
-        let lacks = self.publications.lacks(known) && self.is_up_to_date().await && self.publications.lacks(known);
+        let lacks = self.publications.lacks(known)
+            && self.is_up_to_date().await
+            && self.publications.lacks(known);
         lacks.then(|| {
             format!(
                 "the controller lacks metadata that this broker has, up to offset {}: it was probably restored from an older \
@@ -146,7 +178,11 @@ impl MetadataFeed {
             "the two controllers have different metadata at offset {}: one of them was probably restored from a backup",
             known.offset
         );
-        FollowMetadataResponse { error_code: METADATA_LOST.code(), error_message: Some(message), ..Default::default() }
+        FollowMetadataResponse {
+            error_code: METADATA_LOST.code(),
+            error_message: Some(message),
+            ..Default::default()
+        }
     }
 
     /// The response with everything that this replica has applied after `offset`.
@@ -161,7 +197,8 @@ impl MetadataFeed {
         // Brokers that start together share one snapshot, and get the entries that have followed it.
         let mut shared = self.shared.lock().await;
         if let Some(snapshot) = &*shared
-            && let (end, MissingMetadata::Entries(entries)) = self.publications.behind(snapshot.offset)
+            && let (end, MissingMetadata::Entries(entries)) =
+                self.publications.behind(snapshot.offset)
         {
             return self.response(end, Some(snapshot.clone()), entries);
         }
@@ -170,14 +207,23 @@ impl MetadataFeed {
         let (shared, offset) = (Arc::clone(&self.shared), snapshot.offset);
         tokio::spawn(async move {
             sleep(SHARED_MAX).await;
-            shared.lock().await.take_if(|snapshot| snapshot.offset == offset);
+            shared
+                .lock()
+                .await
+                .take_if(|snapshot| snapshot.offset == offset);
         });
         self.response(end, Some(snapshot), Vec::new())
     }
 
     async fn encode(&self, image: Arc<Image>) -> EncodedSnapshot {
         let offset = image.metadata_offset();
-        EncodedSnapshot { offset, records: self.offload.run(move || codec::encode_records(image.records())).await }
+        EncodedSnapshot {
+            offset,
+            records: self
+                .offload
+                .run(move || codec::encode_records(image.records()))
+                .await,
+        }
     }
 
     fn response(
@@ -206,7 +252,8 @@ impl MetadataFeed {
     /// show that an entry does not exist: an election may be under way, or this replica may just have been elected.
     async fn is_up_to_date(&self) -> bool {
         let seed = self.randomness.below(u64::MAX);
-        let confirmed = SeededRuntime::scope(seed, self.raft.ensure_linearizable(ReadPolicy::ReadIndex));
+        let confirmed =
+            SeededRuntime::scope(seed, self.raft.ensure_linearizable(ReadPolicy::ReadIndex));
         matches!(timeout(CONFIRMATION_MAX, confirmed).await, Ok(Ok(_)))
     }
 }

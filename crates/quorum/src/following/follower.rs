@@ -18,12 +18,14 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::consensus::codec;
 use crate::controller::handle::{
-    ControllerCall, ControllerHandle, ControllerKind, ControllerLink, ControllerResponse, EitherCall, EitherResponse,
-    KafkaSide,
+    ControllerCall, ControllerHandle, ControllerKind, ControllerLink, ControllerResponse,
+    EitherCall, EitherResponse, KafkaSide,
 };
 use crate::error::{QuorumFailure, failure};
 use crate::following::error::{FollowError, ResponseReplayError, StartDelay};
-use crate::following::subscription::{DeltaSubscription, MetadataProvenance, OwnFounding, Publications};
+use crate::following::subscription::{
+    DeltaSubscription, MetadataProvenance, OwnFounding, Publications,
+};
 use crate::kraft::observer::messages::Address;
 use crate::kraft::observer::{KafkaObserver, KafkaQuorumView, Observation};
 use crate::long_work::{MANY_BYTES, offload_if};
@@ -87,14 +89,24 @@ impl MetadataFollower {
         let publications = Arc::new(Publications::default());
         let (failed, failure) = watch::channel(None);
         let (kafka_quorum, quorum) = watch::channel(None);
-        let start_max = Duration::from_millis(config.initial_broker_registration_timeout_ms.unsigned_abs().into());
+        let start_max = Duration::from_millis(
+            config
+                .initial_broker_registration_timeout_ms
+                .unsigned_abs()
+                .into(),
+        );
         let files = BrokerFiles {
             disk: Arc::clone(&environment.disk),
             directory: config.metadata_log_dir.clone(),
             cluster_id: cluster_id.to_owned(),
         };
         let copy_work = environment.offload.pool("metadata-copy", 1);
-        let copying = keep_copy(files.clone(), Arc::clone(&copy_work), Arc::clone(&publications), quorum.clone());
+        let copying = keep_copy(
+            files.clone(),
+            Arc::clone(&copy_work),
+            Arc::clone(&publications),
+            quorum.clone(),
+        );
         let last_followed = Arc::default();
         link.set_founding(OwnFounding(Arc::clone(&publications)));
         let following = FollowerTask {
@@ -107,7 +119,11 @@ impl MetadataFollower {
             cluster_id: cluster_id.to_owned(),
             broker_id: config.node_id.0,
             publications: Arc::clone(&publications),
-            listener: config.controller_listener_names.first().cloned().unwrap_or_default(),
+            listener: config
+                .controller_listener_names
+                .first()
+                .cloned()
+                .unwrap_or_default(),
             observer: KafkaObserver::new(cluster_id, publications.image(), -1),
             kafka_quorum,
             followed: None,
@@ -125,9 +141,23 @@ impl MetadataFollower {
             tracing::error!(%error, "can no longer follow the metadata");
             failed.send_replace(Some(QuorumFailure(error.to_string())));
         });
-        let kafka = KafkaSide { cluster_id: cluster_id.into(), quorum };
-        let controller = ControllerHandle::remote(link, Arc::clone(&publications), kafka, last_followed, config);
-        Self { publications, controller, failure, task }
+        let kafka = KafkaSide {
+            cluster_id: cluster_id.into(),
+            quorum,
+        };
+        let controller = ControllerHandle::remote(
+            link,
+            Arc::clone(&publications),
+            kafka,
+            last_followed,
+            config,
+        );
+        Self {
+            publications,
+            controller,
+            failure,
+            task,
+        }
     }
 
     /// A handle to the controller.
@@ -170,7 +200,10 @@ async fn keep_copy(
             tracing::warn!(%error, "cannot store a copy of the metadata, which only `dohle recover` would need");
         }
         has_failed = written.is_err();
-        sleep(Duration::from_secs(written.unwrap_or(0) / COPY_BYTES_PER_SECOND)).await;
+        sleep(Duration::from_secs(
+            written.unwrap_or(0) / COPY_BYTES_PER_SECOND,
+        ))
+        .await;
     }
 }
 
@@ -212,18 +245,36 @@ impl FollowerTask {
     /// of the metadata keeps it from starting again until an operator has decided which history counts.
     async fn run(mut self) -> FollowError {
         let files = self.files.clone();
-        match self.environment.offload.run(move || files.read_founding()).await {
+        match self
+            .environment
+            .offload
+            .run(move || files.read_founding())
+            .await
+        {
             Ok(None) => {}
-            Ok(Some(former)) => self.stored_founding = Some(*self.publications.former_founding.get_or_init(|| former)),
+            Ok(Some(former)) => {
+                self.stored_founding =
+                    Some(*self.publications.former_founding.get_or_init(|| former))
+            }
             Err(error) => return FollowError::FormerFounding(error),
         }
         loop {
             let (_, end) = self.publications.image_with_point();
             let dohle = self.question(end, i32::try_from(WAIT_MAX.as_millis()).unwrap_or(i32::MAX));
-            let call = EitherCall { dohle, kafka: self.observer.question(), turn: self.failures };
-            let outcome = match self.link.send_either(call, Instant::now() + WAIT_MAX + ANSWER_MAX).await {
+            let call = EitherCall {
+                dohle,
+                kafka: self.observer.question(),
+                turn: self.failures,
+            };
+            let outcome = match self
+                .link
+                .send_either(call, Instant::now() + WAIT_MAX + ANSWER_MAX)
+                .await
+            {
                 Ok(EitherResponse::Dohle(response)) => self.on_dohles_response(&response).await,
-                Ok(EitherResponse::Kafka { address, response }) => self.on_kafkas_response(&address, &response),
+                Ok(EitherResponse::Kafka { address, response }) => {
+                    self.on_kafkas_response(&address, &response)
+                }
                 Err(error) => Ok(Outcome::NoController(error.to_string())),
             };
             let mut delay = RETRY;
@@ -246,7 +297,9 @@ impl FollowerTask {
                     self.failures += 1;
                     continue;
                 }
-                Ok(Outcome::Redirected) => self.report_absence("Apache Kafka's controllers have no leader"),
+                Ok(Outcome::Redirected) => {
+                    self.report_absence("Apache Kafka's controllers have no leader")
+                }
                 Ok(Outcome::NoController(error)) => self.report_absence(&error),
                 Ok(Outcome::Refused(error)) => {
                     if self.is_unreported(&error) {
@@ -259,7 +312,12 @@ impl FollowerTask {
             let now = Instant::now();
             let next = now + delay + jitter(RETRY_JITTER, &*self.environment.randomness);
             // A start that fails should end with the controller's reason.
-            sleep_until(if now < self.start_deadline { next.min(self.start_deadline) } else { next }).await;
+            sleep_until(if now < self.start_deadline {
+                next.min(self.start_deadline)
+            } else {
+                next
+            })
+            .await;
         }
     }
 
@@ -295,8 +353,10 @@ impl FollowerTask {
 
     /// Whether `failure` is still to be logged.
     fn is_unreported(&mut self, failure: &str) -> bool {
-        let is_unreported = self.reported.len() < REPORTS_MAX && !self.reported.iter().any(|it| it == failure);
-        self.reported.extend(is_unreported.then(|| failure.to_owned()));
+        let is_unreported =
+            self.reported.len() < REPORTS_MAX && !self.reported.iter().any(|it| it == failure);
+        self.reported
+            .extend(is_unreported.then(|| failure.to_owned()));
         is_unreported
     }
 
@@ -329,7 +389,12 @@ impl FollowerTask {
     /// some metadata. Returns `false` if the controller has not told.
     async fn compare_copy(&self) -> Result<bool, FollowError> {
         let files = self.files.clone();
-        let end = match self.environment.offload.run(move || files.read_copy_end()).await {
+        let end = match self
+            .environment
+            .offload
+            .run(move || files.read_copy_end())
+            .await
+        {
             Ok(Some(end)) => end,
             Ok(None) => return Ok(true),
             Err(error) => {
@@ -337,13 +402,25 @@ impl FollowerTask {
                 return Ok(true);
             }
         };
-        let response = self.link.send(self.question(end, ONLY_COMPARE), Instant::now() + ANSWER_MAX).await;
-        let Ok(response) = response else { return Ok(false) };
-        let Ok(answer) = FollowMetadataResponse::decode(&mut Reader::new(&response.body), response.version) else {
+        let response = self
+            .link
+            .send(
+                self.question(end, ONLY_COMPARE),
+                Instant::now() + ANSWER_MAX,
+            )
+            .await;
+        let Ok(response) = response else {
+            return Ok(false);
+        };
+        let Ok(answer) =
+            FollowMetadataResponse::decode(&mut Reader::new(&response.body), response.version)
+        else {
             return Ok(false);
         };
         match ErrorCode::from_code(answer.error_code) {
-            Some(METADATA_LOST) => Err(FollowError::CopyIsAhead(answer.error_message.unwrap_or_default())),
+            Some(METADATA_LOST) => Err(FollowError::CopyIsAhead(
+                answer.error_message.unwrap_or_default(),
+            )),
             // A controller that cannot be sure of being up to date names no offset.
             Some(ErrorCode::None) => Ok(answer.committed_offset >= end.offset),
             _ => Ok(false),
@@ -354,15 +431,29 @@ impl FollowerTask {
     async fn write_last_copy(&self) {
         let (image, point) = self.publications.image_with_point();
         let files = self.files.clone();
-        if let Err(error) = self.copy_work.run(move || files.write_copy(&image, point)).await {
+        if let Err(error) = self
+            .copy_work
+            .run(move || files.write_copy(&image, point))
+            .await
+        {
             tracing::warn!(%error, "cannot store a copy of the metadata that the controller lacks");
         }
     }
 
-    async fn on_dohles_response(&mut self, response: &ControllerResponse) -> Result<Outcome, FollowError> {
-        let answer = match FollowMetadataResponse::decode(&mut Reader::new(&response.body), response.version) {
+    async fn on_dohles_response(
+        &mut self,
+        response: &ControllerResponse,
+    ) -> Result<Outcome, FollowError> {
+        let answer = match FollowMetadataResponse::decode(
+            &mut Reader::new(&response.body),
+            response.version,
+        ) {
             Ok(answer) => answer,
-            Err(error) => return Ok(Outcome::Refused(format!("malformed response from the controller: {error}"))),
+            Err(error) => {
+                return Ok(Outcome::Refused(format!(
+                    "malformed response from the controller: {error}"
+                )));
+            }
         };
         let reason = answer.error_message.as_deref().unwrap_or_default();
         match ErrorCode::from_code(answer.error_code) {
@@ -385,8 +476,15 @@ impl FollowerTask {
         let before = self.publications.image();
         // The lost voters may return, and not even a power failure may let this broker obey them again. The history
         // of a rebuilt quorum begins with a snapshot.
-        let size_bytes = answer.snapshot.iter().chain(answer.entries.iter().map(|it| &it.records)).map(|it| it.len());
-        let (is_long, offload) = (size_bytes.sum::<usize>() >= MANY_BYTES, Arc::clone(&self.environment.offload));
+        let size_bytes = answer
+            .snapshot
+            .iter()
+            .chain(answer.entries.iter().map(|it| &it.records))
+            .map(|it| it.len());
+        let (is_long, offload) = (
+            size_bytes.sum::<usize>() >= MANY_BYTES,
+            Arc::clone(&self.environment.offload),
+        );
         if is_long {
             // The time of the replay is no silence of the controller.
             *self.last_followed.lock() = Some(Instant::now() + ANSWER_MAX);
@@ -394,7 +492,10 @@ impl FollowerTask {
         let (image, entry_epoch) = (Arc::clone(&before), answer.entry_epoch);
         let replay = move || replay_snapshot(image, &answer).map(|snapshot| (snapshot, answer));
         let (snapshot, answer) = offload_if(is_long, &*offload, replay).await?;
-        if let Some(rebuilt) = snapshot.as_ref().and_then(|it| it.to.founding()).filter(|it| it.rebuild().is_some())
+        if let Some(rebuilt) = snapshot
+            .as_ref()
+            .and_then(|it| it.to.founding())
+            .filter(|it| it.rebuild().is_some())
             && let Err(error) = self.store_founding(Some(rebuilt)).await
         {
             return Ok(Outcome::Refused(format!(
@@ -402,9 +503,12 @@ impl FollowerTask {
             )));
         }
         // Only now, because joining a rebuilt quorum has set the copy of the former one aside.
-        let is_first_metadata = !self.has_metadata() && (snapshot.is_some() || !answer.entries.is_empty());
+        let is_first_metadata =
+            !self.has_metadata() && (snapshot.is_some() || !answer.entries.is_empty());
         if is_first_metadata && !self.compare_copy().await? {
-            return Ok(Outcome::NoController("it has not confirmed the metadata in this broker's copy".to_owned()));
+            return Ok(Outcome::NoController(
+                "it has not confirmed the metadata in this broker's copy".to_owned(),
+            ));
         }
         self.kafka_quorum.send_replace(None);
         let (image, publications) = (Arc::clone(&before), Arc::clone(&self.publications));
@@ -417,7 +521,15 @@ impl FollowerTask {
                 } else {
                     (-1, -1)
                 };
-                publications.publish(delta, MetadataProvenance { offset, epoch, decided_at_ms }, None);
+                publications.publish(
+                    delta,
+                    MetadataProvenance {
+                        offset,
+                        epoch,
+                        decided_at_ms,
+                    },
+                    None,
+                );
             })
         };
         let after = offload_if(is_long, &*offload, replay).await?;
@@ -427,7 +539,11 @@ impl FollowerTask {
         Ok(Outcome::Followed(ControllerKind::Dohle))
     }
 
-    fn on_kafkas_response(&mut self, address: &Address, response: &ControllerResponse) -> Result<Outcome, FollowError> {
+    fn on_kafkas_response(
+        &mut self,
+        address: &Address,
+        response: &ControllerResponse,
+    ) -> Result<Outcome, FollowError> {
         let asked_epoch = self.observer.view().leader_epoch;
         let observation = self.observer.on_response(response)?;
         // The broker no longer waits, and must not register with Kafka before it has judged the metadata.
@@ -451,7 +567,8 @@ impl FollowerTask {
             }
             Observation::Redirected { leader } => {
                 // A leader that has resigned goes on naming itself until the next epoch.
-                let has_resigned = leader.as_ref() == Some(address) && self.observer.view().leader_epoch == asked_epoch;
+                let has_resigned = leader.as_ref() == Some(address)
+                    && self.observer.view().leader_epoch == asked_epoch;
                 (leader.filter(|_| !has_resigned), Outcome::Redirected)
             }
             Observation::Outdated => {
@@ -466,7 +583,10 @@ impl FollowerTask {
 
     fn on_outdated_leader(&mut self) -> Result<(), FollowError> {
         let now = Instant::now();
-        let since = self.outdated.filter(|(_, seen)| now - *seen < OUTDATED_MAX / 2).map_or(now, |(since, _)| since);
+        let since = self
+            .outdated
+            .filter(|(_, seen)| now - *seen < OUTDATED_MAX / 2)
+            .map_or(now, |(since, _)| since);
         self.outdated = Some((since, now));
         if now - since < OUTDATED_MAX {
             return Ok(());
@@ -497,12 +617,22 @@ pub fn replay_response(
     answer: &FollowMetadataResponse,
     changed: impl FnMut(Delta),
 ) -> Result<Arc<Image>, ResponseReplayError> {
-    replay_entries(Arc::clone(&image), replay_snapshot(image, answer)?, answer, changed)
+    replay_entries(
+        Arc::clone(&image),
+        replay_snapshot(image, answer)?,
+        answer,
+        changed,
+    )
 }
 
 /// The change that the snapshot in a response makes, if there is one.
-fn replay_snapshot(image: Arc<Image>, answer: &FollowMetadataResponse) -> Result<Option<Delta>, ResponseReplayError> {
-    let Some(snapshot) = &answer.snapshot else { return Ok(None) };
+fn replay_snapshot(
+    image: Arc<Image>,
+    answer: &FollowMetadataResponse,
+) -> Result<Option<Delta>, ResponseReplayError> {
+    let Some(snapshot) = &answer.snapshot else {
+        return Ok(None);
+    };
     let offset = answer.snapshot_offset;
     let (mut replay, mut replayed) = (Replay::new(Arc::default(), offset), Ok(()));
     codec::visit_records(snapshot, |record| {
@@ -528,7 +658,12 @@ fn replay_entries(
         let records = codec::decode_records(&entry.records)?;
         let mut replay = Replay::new(image, entry.offset);
         for record in &records {
-            replay.apply(record).map_err(|error| ResponseReplayError::Entry { offset: entry.offset, error })?;
+            replay
+                .apply(record)
+                .map_err(|error| ResponseReplayError::Entry {
+                    offset: entry.offset,
+                    error,
+                })?;
         }
         let delta = replay.finish();
         image = Arc::clone(&delta.to);

@@ -59,7 +59,10 @@ impl RecentEntries {
     /// The failure of a broker changes all of its partitions in one entry, and must not make every other broker fetch
     /// a snapshot. So more is kept in a larger cluster, and an entry of any size stays until enough has followed it.
     fn push(&mut self, image: &Image, records: &[MetadataRecord]) {
-        let entry = MetadataEntry { offset: image.metadata_offset(), records: codec::encode_records(records) };
+        let entry = MetadataEntry {
+            offset: image.metadata_offset(),
+            records: codec::encode_records(records),
+        };
         self.entries.push_back((entry, records.len()));
         self.record_count += records.len();
         let enough = RECENT_MAX.max(image.partition_counts().all / 2);
@@ -74,9 +77,18 @@ impl RecentEntries {
     /// The entries after `offset`, unless some of them are no longer kept.
     fn after(&self, offset: i64) -> Option<Vec<MetadataEntry>> {
         // Offsets have no gaps, so the first kept entry shows whether all missing ones are kept.
-        self.entries.front().filter(|(first, _)| first.offset <= offset + 1)?;
-        let known = self.entries.partition_point(|(entry, _)| entry.offset <= offset);
-        Some(self.entries.range(known..).map(|(entry, _)| entry.clone()).collect())
+        self.entries
+            .front()
+            .filter(|(first, _)| first.offset <= offset + 1)?;
+        let known = self
+            .entries
+            .partition_point(|(entry, _)| entry.offset <= offset);
+        Some(
+            self.entries
+                .range(known..)
+                .map(|(entry, _)| entry.clone())
+                .collect(),
+        )
     }
 }
 
@@ -97,7 +109,12 @@ impl History {
 
     /// Adds the change to `image`, with the records of its entry. `None` stands for a change of several entries that
     /// are not known.
-    fn push(&mut self, image: &Image, end: MetadataProvenance, records: Option<Vec<MetadataRecord>>) {
+    fn push(
+        &mut self,
+        image: &Image,
+        end: MetadataProvenance,
+        records: Option<Vec<MetadataRecord>>,
+    ) {
         if records.is_none() {
             self.points.clear();
         }
@@ -127,7 +144,10 @@ impl History {
             return other.epoch < self.end().epoch;
         }
         let Some(own) = self.point_at(other.offset) else {
-            return self.points.front().is_some_and(|first| other.epoch > first.epoch);
+            return self
+                .points
+                .front()
+                .is_some_and(|first| other.epoch > first.epoch);
         };
         // A broker that comes from Apache Kafka's controllers knows only the epoch, and so does a voter that was
         // adopted from them.
@@ -178,7 +198,12 @@ impl Default for Publications {
             image,
             slots: Mutex::default(),
             history: Mutex::new(History {
-                points: [MetadataProvenance { offset, epoch: -1, decided_at_ms: 0 }].into(),
+                points: [MetadataProvenance {
+                    offset,
+                    epoch: -1,
+                    decided_at_ms: 0,
+                }]
+                .into(),
                 recent: None,
             }),
             committed_offset,
@@ -194,7 +219,10 @@ impl Publications {
     }
 
     pub(crate) fn founding(&self) -> FoundingState {
-        match (self.image.load().founding_state(), self.former_founding.get()) {
+        match (
+            self.image.load().founding_state(),
+            self.former_founding.get(),
+        ) {
             (FoundingState::Empty, Some(former)) => FoundingState::Named(*former),
             (state, _) => state,
         }
@@ -223,9 +251,15 @@ impl Publications {
     }
 
     /// The first of `points` that is known to belong to another history than this one.
-    pub(crate) fn first_contradiction(&self, points: &[MetadataProvenance]) -> Option<MetadataProvenance> {
+    pub(crate) fn first_contradiction(
+        &self,
+        points: &[MetadataProvenance],
+    ) -> Option<MetadataProvenance> {
         let history = self.history.lock();
-        points.iter().copied().find(|point| history.contradicts(*point))
+        points
+            .iter()
+            .copied()
+            .find(|point| history.contradicts(*point))
     }
 
     /// The point after the entry at `offset`. `None` if that is not applied, or no longer kept.
@@ -240,18 +274,37 @@ impl Publications {
         if offset >= end.offset {
             return (end, MissingMetadata::Entries(Vec::new()));
         }
-        let entries = history.recent.as_ref().and_then(|recent| recent.after(offset));
-        (end, entries.map_or_else(|| MissingMetadata::Snapshot(self.image()), MissingMetadata::Entries))
+        let entries = history
+            .recent
+            .as_ref()
+            .and_then(|recent| recent.after(offset));
+        (
+            end,
+            entries.map_or_else(
+                || MissingMetadata::Snapshot(self.image()),
+                MissingMetadata::Entries,
+            ),
+        )
     }
 
     /// Publishes the next change, which must start at the current image, and ends at `end`. `records` are the records
     /// of the entry that causes it, or `None` if the change is not a single entry.
-    pub(crate) fn publish(&self, delta: Delta, end: MetadataProvenance, records: Option<Vec<MetadataRecord>>) {
+    pub(crate) fn publish(
+        &self,
+        delta: Delta,
+        end: MetadataProvenance,
+        records: Option<Vec<MetadataRecord>>,
+    ) {
         self.publish_image(delta, end, records);
         self.committed_offset.send_replace(end.offset);
     }
 
-    fn publish_image(&self, delta: Delta, end: MetadataProvenance, records: Option<Vec<MetadataRecord>>) {
+    fn publish_image(
+        &self,
+        delta: Delta,
+        end: MetadataProvenance,
+        records: Option<Vec<MetadataRecord>>,
+    ) {
         // Under the locks, so that a subscriber gets exactly the changes that follow its initial image, and a follower
         // never misses an entry.
         let mut slots = self.slots.lock();
@@ -259,7 +312,9 @@ impl Publications {
         history.push(&delta.to, end, records);
         self.image.store(Arc::clone(&delta.to));
         slots.retain(|slot| {
-            let Some(slot) = slot.upgrade() else { return false };
+            let Some(slot) = slot.upgrade() else {
+                return false;
+            };
             let mut pending = slot.pending.lock();
             pending.delta = Some(match pending.delta.take() {
                 Some(earlier) => earlier.then(delta.clone()),
@@ -274,12 +329,20 @@ impl Publications {
         let mut slots = self.slots.lock();
         let slot = Arc::new(Slot::default());
         slots.push(Arc::downgrade(&slot));
-        DeltaSubscription { image: self.image(), slot }
+        DeltaSubscription {
+            image: self.image(),
+            slot,
+        }
     }
 
     /// Ends all subscriptions. Subscribers still receive the changes that they have not taken yet.
     pub(crate) fn end(&self) {
-        for slot in self.slots.lock().drain(..).filter_map(|slot| slot.upgrade()) {
+        for slot in self
+            .slots
+            .lock()
+            .drain(..)
+            .filter_map(|slot| slot.upgrade())
+        {
             slot.pending.lock().ended = true;
             slot.ready.notify_one();
         }

@@ -43,7 +43,10 @@ pub struct KafkaQuorumView {
 
 /// What one response means.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "there is one for each response, and it is not stored")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "there is one for each response, and it is not stored"
+)]
 pub enum Observation {
     /// The leader has answered. There is a change if that has brought the observer up to the high watermark.
     Followed(Option<(Delta, MetadataProvenance)>),
@@ -112,8 +115,10 @@ impl KafkaObserver {
     /// snapshot on, because `image` may end within one of Kafka's batches or transactions.
     #[must_use]
     pub fn new(cluster_id: &str, image: Arc<Image>, epoch: i64) -> Self {
-        let own =
-            Position { offset: image.metadata_offset() + 1, epoch: i32::try_from(epoch.max(0)).unwrap_or(i32::MAX) };
+        let own = Position {
+            offset: image.metadata_offset() + 1,
+            epoch: i32::try_from(epoch.max(0)).unwrap_or(i32::MAX),
+        };
         Self {
             cluster_id: cluster_id.to_owned(),
             published: image,
@@ -139,8 +144,18 @@ impl KafkaObserver {
         if let Some(own) = self.unconfirmed {
             return messages::probe(&self.cluster_id, self.leader_epoch, own);
         }
-        let wait_ms = if self.held.is_empty() || self.does_commit_end_wait { WAIT_MS } else { WAIT_FOR_COMMIT_MS };
-        messages::fetch(&self.cluster_id, self.leader_epoch, self.fetched(), self.high_watermark, wait_ms)
+        let wait_ms = if self.held.is_empty() || self.does_commit_end_wait {
+            WAIT_MS
+        } else {
+            WAIT_FOR_COMMIT_MS
+        };
+        messages::fetch(
+            &self.cluster_id,
+            self.leader_epoch,
+            self.fetched(),
+            self.high_watermark,
+            wait_ms,
+        )
     }
 
     /// Takes the response to the last [`question`](Self::question).
@@ -148,16 +163,24 @@ impl KafkaObserver {
     /// # Errors
     /// The reason why the broker must stop: this release cannot serve the metadata, or the quorum lacks some that the
     /// broker has.
-    pub fn on_response(&mut self, response: &ControllerResponse) -> Result<Observation, ObserverError> {
-        let reply =
-            if self.download.is_some() { Reply::of_fetch_snapshot(response) } else { Reply::of_fetch(response) };
+    pub fn on_response(
+        &mut self,
+        response: &ControllerResponse,
+    ) -> Result<Observation, ObserverError> {
+        let reply = if self.download.is_some() {
+            Reply::of_fetch_snapshot(response)
+        } else {
+            Reply::of_fetch(response)
+        };
         let reply = match reply {
             Ok(reply) => reply,
             Err(error) => return Ok(Observation::Failed(error)),
         };
         match reply.error {
             ErrorCode::None => self.leader_id = reply.leader_id,
-            ErrorCode::FencedLeaderEpoch | ErrorCode::UnknownLeaderEpoch | ErrorCode::NotLeaderOrFollower => {
+            ErrorCode::FencedLeaderEpoch
+            | ErrorCode::UnknownLeaderEpoch
+            | ErrorCode::NotLeaderOrFollower => {
                 return Ok(self.on_other_leader(reply));
             }
             // The leader is shutting down.
@@ -167,12 +190,22 @@ impl KafkaObserver {
                 self.download = None;
                 return Ok(Observation::Followed(None));
             }
-            error => return Ok(Observation::Failed(messages::refusal(error, &self.cluster_id))),
+            error => {
+                return Ok(Observation::Failed(messages::refusal(
+                    error,
+                    &self.cluster_id,
+                )));
+            }
         }
         match reply.contents {
             Contents::Diverging => self.on_divergence()?,
             Contents::Snapshot(id) => self.on_snapshot(id)?,
-            Contents::Piece { id, size_bytes, position, bytes } => {
+            Contents::Piece {
+                id,
+                size_bytes,
+                position,
+                bytes,
+            } => {
                 return self.on_piece(id, size_bytes, position, &bytes);
             }
             Contents::Batches(_) if self.unconfirmed.is_some() => self.unconfirmed = None,
@@ -192,28 +225,50 @@ impl KafkaObserver {
     #[must_use]
     pub fn view(&self) -> KafkaQuorumView {
         let kraft_version = self.translator.quorum().kraft_version;
-        KafkaQuorumView { leader_id: self.leader_id, leader_epoch: self.leader_epoch, kraft_version }
+        KafkaQuorumView {
+            leader_id: self.leader_id,
+            leader_epoch: self.leader_epoch,
+            kraft_version,
+        }
     }
 
     /// The hosts and ports of the voters on `listener`. Empty in a static quorum.
     pub(crate) fn voters(&self, listener: &str) -> Vec<Address> {
-        let voters = self.translator.quorum().voters.iter().flat_map(|record| &record.voters);
-        let endpoints = voters.flat_map(|voter| &voter.endpoints).filter(|it| it.name.eq_ignore_ascii_case(listener));
-        endpoints.map(|endpoint| (endpoint.host.clone(), endpoint.port)).collect()
+        let voters = self
+            .translator
+            .quorum()
+            .voters
+            .iter()
+            .flat_map(|record| &record.voters);
+        let endpoints = voters
+            .flat_map(|voter| &voter.endpoints)
+            .filter(|it| it.name.eq_ignore_ascii_case(listener));
+        endpoints
+            .map(|endpoint| (endpoint.host.clone(), endpoint.port))
+            .collect()
     }
 
     /// The end of what is known to be committed.
     fn committed(&self) -> Position {
-        self.unconfirmed.unwrap_or(Position { offset: self.translator.end_offset(), epoch: self.translator.epoch() })
+        self.unconfirmed.unwrap_or(Position {
+            offset: self.translator.end_offset(),
+            epoch: self.translator.epoch(),
+        })
     }
 
     fn fetched(&self) -> Position {
-        self.held.back().map_or_else(|| self.committed(), |batch| batch.end)
+        self.held
+            .back()
+            .map_or_else(|| self.committed(), |batch| batch.end)
     }
 
     fn on_other_leader(&mut self, reply: Reply) -> Observation {
         if reply.leader_epoch < self.epoch_min {
-            return if reply.leader_id < 0 { Observation::Redirected { leader: None } } else { Observation::Outdated };
+            return if reply.leader_id < 0 {
+                Observation::Redirected { leader: None }
+            } else {
+                Observation::Outdated
+            };
         }
         if reply.leader_epoch != self.leader_epoch {
             (self.leader_epoch, self.high_watermark) = (reply.leader_epoch, -1);
@@ -221,7 +276,9 @@ impl KafkaObserver {
             self.held.clear();
             self.download = None;
         }
-        Observation::Redirected { leader: reply.leader }
+        Observation::Redirected {
+            leader: reply.leader,
+        }
     }
 
     fn on_divergence(&mut self) -> Result<(), ObserverError> {
@@ -239,13 +296,19 @@ impl KafkaObserver {
         }
         self.unconfirmed = None;
         self.held.clear();
-        self.download = Some(Download { id, bytes: BytesMut::new() });
+        self.download = Some(Download {
+            id,
+            bytes: BytesMut::new(),
+        });
         Ok(())
     }
 
     fn lost(&self) -> ObserverError {
         let Position { offset, epoch } = self.committed();
-        ObserverError::MetadataLost { offset: offset - 1, epoch }
+        ObserverError::MetadataLost {
+            offset: offset - 1,
+            epoch,
+        }
     }
 
     fn on_piece(
@@ -255,9 +318,13 @@ impl KafkaObserver {
         position: i64,
         piece: &[u8],
     ) -> Result<Observation, ObserverError> {
-        let is_next = |download: &Download| download.id == id && usize::try_from(position) == Ok(download.bytes.len());
+        let is_next = |download: &Download| {
+            download.id == id && usize::try_from(position) == Ok(download.bytes.len())
+        };
         let download = self.download.take().filter(is_next);
-        let Some(mut download) = download.filter(|_| !piece.is_empty() && size_bytes <= SNAPSHOT_BYTES_MAX) else {
+        let Some(mut download) =
+            download.filter(|_| !piece.is_empty() && size_bytes <= SNAPSHOT_BYTES_MAX)
+        else {
             return Ok(Observation::Failed(KafkaResponseError::WrongSnapshotPart));
         };
         download.bytes.extend_from_slice(piece);
@@ -267,10 +334,19 @@ impl KafkaObserver {
         }
         let batches: Vec<Bytes> = match whole_batches(download.bytes.freeze()) {
             Ok(batches) => batches.into_iter().map(|(_, bytes)| bytes).collect(),
-            Err(error) => return Ok(Observation::Failed(KafkaResponseError::DamagedSnapshot(Box::new(error)))),
+            Err(error) => {
+                return Ok(Observation::Failed(KafkaResponseError::DamagedSnapshot(
+                    Box::new(error),
+                )));
+            }
         };
-        self.translator = Translator::from_checkpoint(id.offset, id.epoch, &batches)
-            .map_err(|error| ObserverError::UnreadableSnapshot { offset: id.offset, error })?;
+        self.translator =
+            Translator::from_checkpoint(id.offset, id.epoch, &batches).map_err(|error| {
+                ObserverError::UnreadableSnapshot {
+                    offset: id.offset,
+                    error,
+                }
+            })?;
         (self.unpublished, self.epoch_min) = (Unpublished::Everything, self.leader_epoch);
         Ok(Observation::Followed(None))
     }
@@ -278,23 +354,43 @@ impl KafkaObserver {
     fn hold(&mut self, bytes: Bytes) -> Result<(), KafkaResponseError> {
         for (header, bytes) in whole_batches(bytes)? {
             let (fetched, epoch) = (self.fetched(), header.partition_leader_epoch);
-            let continues =
-                header.base_offset <= fetched.offset && (fetched.epoch..=self.leader_epoch).contains(&epoch);
-            let Some(last) = last_offset(&header).filter(|last| continues && *last >= fetched.offset) else {
-                return Err(KafkaResponseError::NotContiguous { offset: fetched.offset });
+            let continues = header.base_offset <= fetched.offset
+                && (fetched.epoch..=self.leader_epoch).contains(&epoch);
+            let Some(last) =
+                last_offset(&header).filter(|last| continues && *last >= fetched.offset)
+            else {
+                return Err(KafkaResponseError::NotContiguous {
+                    offset: fetched.offset,
+                });
             };
-            self.held.push_back(HeldBatch { end: Position { offset: last + 1, epoch }, bytes });
+            self.held.push_back(HeldBatch {
+                end: Position {
+                    offset: last + 1,
+                    epoch,
+                },
+                bytes,
+            });
         }
         Ok(())
     }
 
     fn commit(&mut self, high_watermark: i64) -> Result<(), ObserverError> {
         self.high_watermark = self.high_watermark.max(high_watermark);
-        let committed = self.held.iter().take_while(|batch| batch.end.offset <= self.high_watermark).count();
+        let committed = self
+            .held
+            .iter()
+            .take_while(|batch| batch.end.offset <= self.high_watermark)
+            .count();
         for batch in self.held.drain(..committed) {
-            let translated = self.translator.translate(&batch.bytes).map_err(ObserverError::UnreadableBatch)?;
-            let change = translated.expect("a held batch ends after the one before it").change;
-            self.unpublished = match std::mem::replace(&mut self.unpublished, Unpublished::Nothing) {
+            let translated = self
+                .translator
+                .translate(&batch.bytes)
+                .map_err(ObserverError::UnreadableBatch)?;
+            let change = translated
+                .expect("a held batch ends after the one before it")
+                .change;
+            self.unpublished = match std::mem::replace(&mut self.unpublished, Unpublished::Nothing)
+            {
                 Unpublished::Nothing => Unpublished::Change(change),
                 Unpublished::Change(earlier) => Unpublished::Change(earlier.then(change)),
                 Unpublished::Everything => Unpublished::Everything,
@@ -314,18 +410,33 @@ impl KafkaObserver {
             return Ok(None);
         }
         if let Some((feature, level)) = self.translator.lowered().first_key_value() {
-            return Err(ObserverError::UnsupportedLevel { feature: feature.clone(), level: *level });
+            return Err(ObserverError::UnsupportedLevel {
+                feature: feature.clone(),
+                level: *level,
+            });
         }
         let change = match std::mem::replace(&mut self.unpublished, Unpublished::Nothing) {
             Unpublished::Nothing => return Ok(None),
             Unpublished::Change(change) => change,
-            Unpublished::Everything => Delta::to_snapshot(Arc::clone(&self.published), Arc::clone(image)),
+            Unpublished::Everything => {
+                Delta::to_snapshot(Arc::clone(&self.published), Arc::clone(image))
+            }
         };
-        assert!(Arc::ptr_eq(&change.from, &self.published), "a change starts at the broker's metadata");
+        assert!(
+            Arc::ptr_eq(&change.from, &self.published),
+            "a change starts at the broker's metadata"
+        );
         self.published = Arc::clone(&change.to);
         // Converted voters may give the entry another time than Kafka's.
         let (offset, epoch) = (image.metadata_offset(), self.translator.epoch().into());
-        Ok(Some((change, MetadataProvenance { offset, epoch, decided_at_ms: -1 })))
+        Ok(Some((
+            change,
+            MetadataProvenance {
+                offset,
+                epoch,
+                decided_at_ms: -1,
+            },
+        )))
     }
 }
 
@@ -333,10 +444,14 @@ impl KafkaObserver {
 /// out.
 fn whole_batches(mut bytes: Bytes) -> Result<Vec<(BatchHeader, Bytes)>, KafkaResponseError> {
     let mut batches = Vec::new();
-    while let Some(header) = BatchHeader::decode_complete(&bytes).map_err(KafkaResponseError::InvalidBatch)? {
+    while let Some(header) =
+        BatchHeader::decode_complete(&bytes).map_err(KafkaResponseError::InvalidBatch)?
+    {
         let batch = bytes.split_to(header.size_bytes());
         if !record_batch::crc_is_right(&batch) {
-            return Err(KafkaResponseError::WrongChecksum { base_offset: header.base_offset });
+            return Err(KafkaResponseError::WrongChecksum {
+                base_offset: header.base_offset,
+            });
         }
         batches.push((header, batch));
     }

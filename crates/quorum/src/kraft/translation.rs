@@ -14,7 +14,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dohle_metadata::{Delta, Image, Replay, ReplayError};
 use dohle_protocol::record_batch::{self, BatchHeader, Record};
-use dohle_protocol::records::control::{KRaftVersionRecord, SnapshotFooterRecord, SnapshotHeaderRecord, VotersRecord};
+use dohle_protocol::records::control::{
+    KRaftVersionRecord, SnapshotFooterRecord, SnapshotHeaderRecord, VotersRecord,
+};
 use dohle_protocol::records::metadata::MetadataRecord;
 use dohle_protocol::{DecodeError, Message, Reader};
 
@@ -31,7 +33,9 @@ pub enum TranslationError {
     #[error("{0}")]
     Damaged(String),
     /// A later release of Kafka has written the record.
-    #[error("the record at offset {offset} has type {kind} and version {version}, which this release does not know")]
+    #[error(
+        "the record at offset {offset} has type {kind} and version {version}, which this release does not know"
+    )]
     UnknownRecord {
         /// The record's offset.
         offset: i64,
@@ -100,17 +104,25 @@ impl Translator {
     ///
     /// # Errors
     /// If the checkpoint is incomplete or damaged, or has a record that cannot be replayed.
-    pub fn from_checkpoint(end_offset: i64, epoch: i32, batches: &[Bytes]) -> Result<Self, TranslationError> {
+    pub fn from_checkpoint(
+        end_offset: i64,
+        epoch: i32,
+        batches: &[Bytes],
+    ) -> Result<Self, TranslationError> {
         if end_offset < 0 || epoch < 0 {
             return Err(damaged("its offset or its epoch is negative"));
         }
-        let mut translator = Self { epoch, ..Self::default() };
+        let mut translator = Self {
+            epoch,
+            ..Self::default()
+        };
         let mut records = Vec::new();
         let mut is_complete = false;
         for batch in batches {
             let is_control = BatchHeader::decode(batch).map_err(damaged)?.is_control();
             for record in records_of(batch)? {
-                is_complete = is_control && translator.read_control(&record)? == Some(SnapshotFooterRecord::TYPE);
+                is_complete = is_control
+                    && translator.read_control(&record)? == Some(SnapshotFooterRecord::TYPE);
                 // The records of the initial checkpoint are only what the first leader has to write to the log.
                 if !is_control && end_offset > 0 {
                     records.push((record.offset, decode(&record)?));
@@ -137,9 +149,13 @@ impl Translator {
     ///
     /// # Errors
     /// If offsets before the batch are missing, if it is damaged, or if it has a record that cannot be replayed.
-    pub fn translate(&mut self, batch: &Bytes) -> Result<Option<TranslatedBatch>, TranslationError> {
+    pub fn translate(
+        &mut self,
+        batch: &Bytes,
+    ) -> Result<Option<TranslatedBatch>, TranslationError> {
         let header = BatchHeader::decode(batch).map_err(damaged)?;
-        let last_offset = last_offset(&header).ok_or_else(|| damaged("a batch has impossible offsets"))?;
+        let last_offset =
+            last_offset(&header).ok_or_else(|| damaged("a batch has impossible offsets"))?;
         let base_offset = self.end_offset();
         if last_offset < base_offset {
             return Ok(None);
@@ -151,7 +167,10 @@ impl Translator {
             )));
         }
         let (mut records, mut voters) = (Vec::new(), None);
-        for record in records_of(batch)?.iter().filter(|record| record.offset >= base_offset) {
+        for record in records_of(batch)?
+            .iter()
+            .filter(|record| record.offset >= base_offset)
+        {
             if !header.is_control() {
                 records.push((record.offset, decode(record)?));
             } else if self.read_control(record)? == Some(VotersRecord::TYPE) {
@@ -162,7 +181,15 @@ impl Translator {
         self.epoch = self.epoch.max(header.partition_leader_epoch);
         self.last_written_at_ms = self.last_written_at_ms.max(header.max_timestamp);
         let (epoch, timestamp_ms) = (self.epoch, header.max_timestamp);
-        Ok(Some(TranslatedBatch { base_offset, last_offset, epoch, timestamp_ms, records, voters, change }))
+        Ok(Some(TranslatedBatch {
+            base_offset,
+            last_offset,
+            epoch,
+            timestamp_ms,
+            records,
+            voters,
+            change,
+        }))
     }
 
     /// The metadata, without the open transaction. Its offset is the last one that was translated.
@@ -220,16 +247,24 @@ impl Translator {
         last_offset: i64,
         records: Vec<(i64, MetadataRecord)>,
     ) -> Result<(Delta, Vec<MetadataRecord>), TranslationError> {
-        let mut translation = Translation::new(Replay::new(Arc::clone(&self.image), last_offset), &mut self.remainder);
-        let mut apply =
-            |(offset, record)| translation.apply(record).map_err(|source| TranslationError::Record { offset, source });
+        let mut translation = Translation::new(
+            Replay::new(Arc::clone(&self.image), last_offset),
+            &mut self.remainder,
+        );
+        let mut apply = |(offset, record)| {
+            translation
+                .apply(record)
+                .map_err(|source| TranslationError::Record { offset, source })
+        };
         for (offset, record) in records {
             match (record, self.transaction.take()) {
                 (MetadataRecord::BeginTransaction(_), None) => self.transaction = Some(Vec::new()),
                 (MetadataRecord::BeginTransaction(_), Some(_)) => {
                     return Err(damaged("a metadata transaction begins within another"));
                 }
-                (MetadataRecord::EndTransaction(_), Some(held)) => held.into_iter().try_for_each(&mut apply)?,
+                (MetadataRecord::EndTransaction(_), Some(held)) => {
+                    held.into_iter().try_for_each(&mut apply)?
+                }
                 (MetadataRecord::AbortTransaction(_), Some(_)) => {}
                 (MetadataRecord::EndTransaction(_) | MetadataRecord::AbortTransaction(_), None) => {
                     return Err(damaged("a metadata transaction ends that has not begun"));
@@ -248,7 +283,9 @@ impl Translator {
 
     /// Returns the type of the control record.
     fn read_control(&mut self, record: &Record) -> Result<Option<i16>, TranslationError> {
-        let Some((kind, value)) = parse_control_record(record) else { return Ok(None) };
+        let Some((kind, value)) = parse_control_record(record) else {
+            return Ok(None);
+        };
         let reader = &mut Reader::new(value);
         match kind {
             SnapshotHeaderRecord::TYPE => {
@@ -256,9 +293,13 @@ impl Translator {
                 self.last_written_at_ms = header.last_contained_log_timestamp;
             }
             KRaftVersionRecord::TYPE => {
-                self.quorum.kraft_version = KRaftVersionRecord::decode(reader, 0).map_err(damaged)?.k_raft_version;
+                self.quorum.kraft_version = KRaftVersionRecord::decode(reader, 0)
+                    .map_err(damaged)?
+                    .k_raft_version;
             }
-            VotersRecord::TYPE => self.quorum.voters = Some(VotersRecord::decode(reader, 0).map_err(damaged)?),
+            VotersRecord::TYPE => {
+                self.quorum.voters = Some(VotersRecord::decode(reader, 0).map_err(damaged)?)
+            }
             // The epochs of the batches reflect the changes of the leader.
             _ => {}
         }
@@ -268,7 +309,9 @@ impl Translator {
 
 /// The last offset of a batch, unless no log can have its offsets.
 pub(crate) fn last_offset(header: &BatchHeader) -> Option<i64> {
-    let last = header.base_offset.checked_add(header.last_offset_delta.into())?;
+    let last = header
+        .base_offset
+        .checked_add(header.last_offset_delta.into())?;
     (0 <= header.base_offset && header.base_offset <= last && last < i64::MAX).then_some(last)
 }
 
@@ -279,11 +322,14 @@ fn records_of(batch: &Bytes) -> Result<Vec<Record>, TranslationError> {
 fn decode(record: &Record) -> Result<MetadataRecord, TranslationError> {
     let value = record.value.clone().unwrap_or_default();
     let mut reader = Reader::new(&value);
-    let decoded = MetadataRecord::decode_frame(&mut reader).and_then(|record| reader.finish().map(|()| record));
+    let decoded = MetadataRecord::decode_frame(&mut reader)
+        .and_then(|record| reader.finish().map(|()| record));
     decoded.map_err(|error| match error {
-        DecodeError::UnknownRecord { kind, version } => {
-            TranslationError::UnknownRecord { offset: record.offset, kind, version }
-        }
+        DecodeError::UnknownRecord { kind, version } => TranslationError::UnknownRecord {
+            offset: record.offset,
+            kind,
+            version,
+        },
         other => damaged(other),
     })
 }

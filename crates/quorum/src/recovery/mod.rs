@@ -23,7 +23,9 @@ pub enum RecoveryError {
     #[error(transparent)]
     Rebuild(#[from] RebuildError),
     /// The folder has no metadata log with voters.
-    #[error("{0} has no metadata log, so it knows no addresses: set controller.quorum.bootstrap.servers instead")]
+    #[error(
+        "{0} has no metadata log, so it knows no addresses: set controller.quorum.bootstrap.servers instead"
+    )]
     NoLog(PathBuf),
     /// The addresses of a static quorum are in the configuration.
     #[error("the quorum is static: change controller.quorum.voters on all nodes instead")]

@@ -25,8 +25,8 @@ use crate::consensus::replica::{Member, ReplicaKey};
 use crate::consensus::types::{LogId, Membership, StoredMembership, Vote, log_id};
 use crate::error::QuorumError;
 use crate::store::folder::{
-    BEFORE_RECOVERY, JOIN, KAFKAS_VOTE, OWNED, REBUILD, STORE_FOLDER, has_metadata_log, last_recovery, list,
-    remove_folder,
+    BEFORE_RECOVERY, JOIN, KAFKAS_VOTE, OWNED, REBUILD, STORE_FOLDER, has_metadata_log,
+    last_recovery, list, remove_folder,
 };
 use crate::store::log_store::position;
 use crate::store::own_log::Opener;
@@ -74,7 +74,10 @@ impl Recovery {
         match has_metadata_log(&*node.disk, &node.directory) {
             Ok(_) | Err(QuorumError::StoreMissing { .. }) => Ok(None),
             Err(QuorumError::RecoveryInterrupted { command, .. }) if command == own => {
-                Ok(Some(Self { node: node.clone(), work: Work::Complete(command) }))
+                Ok(Some(Self {
+                    node: node.clone(),
+                    work: Work::Complete(command),
+                }))
             }
             Err(error) => Err(error.into()),
         }
@@ -112,16 +115,44 @@ impl Recovery {
         image: Image,
         now_ms: i64,
     ) -> Self {
-        let epoch = image.founding().and_then(|it| it.rebuild()).map_or(0, |rebuild| rebuild.leader_epoch.0);
-        let last = log_id(epoch.unsigned_abs().into(), image.metadata_offset().unsigned_abs());
+        let epoch = image
+            .founding()
+            .and_then(|it| it.rebuild())
+            .map_or(0, |rebuild| rebuild.leader_epoch.0);
+        let last = log_id(
+            epoch.unsigned_abs().into(),
+            image.metadata_offset().unsigned_abs(),
+        );
         let is_static = config.static_voters.len() > 1 && !features::has_upgraded_quorum(&image);
-        let voter =
-            ReplicaKey { id: config.node_id.0, directory: if is_static { DirectoryId::UNASSIGNED } else { directory } };
-        let members = Membership::new(vec![BTreeSet::from([voter])], BTreeMap::from([(voter, Member::default())]));
-        let membership = StoredMembership::new(Some(last), members.expect("the only voter is a member"));
-        let contents = SnapshotContents { image: Arc::new(image), membership, last_decided_at_ms: now_ms };
+        let voter = ReplicaKey {
+            id: config.node_id.0,
+            directory: if is_static {
+                DirectoryId::UNASSIGNED
+            } else {
+                directory
+            },
+        };
+        let members = Membership::new(
+            vec![BTreeSet::from([voter])],
+            BTreeMap::from([(voter, Member::default())]),
+        );
+        let membership =
+            StoredMembership::new(Some(last), members.expect("the only voter is a member"));
+        let contents = SnapshotContents {
+            image: Arc::new(image),
+            membership,
+            last_decided_at_ms: now_ms,
+        };
         let bootstrap = bootstrap(node, config, is_static);
-        Self { node: node.clone(), work: Work::Rebuild { bootstrap, voter, last, contents } }
+        Self {
+            node: node.clone(),
+            work: Work::Rebuild {
+                bootstrap,
+                voter,
+                last,
+                contents,
+            },
+        }
     }
 
     /// Plans to set the metadata of a node aside, so that it takes that of whichever quorum it finds, and founds none.
@@ -130,10 +161,18 @@ impl Recovery {
     /// See [`interrupted_rebuild`](Self::interrupted_rebuild).
     pub fn join(node: &StoppedNode, config: &ServerConfig) -> Result<Self, RecoveryError> {
         if !config.roles.controller {
-            return Ok(Self { node: node.clone(), work: Work::JoinAsBroker });
+            return Ok(Self {
+                node: node.clone(),
+                work: Work::JoinAsBroker,
+            });
         }
-        let work = || Work::Join { bootstrap: bootstrap(node, config, config.static_voters.len() > 1) };
-        Ok(Self::interrupted(node, JOIN)?.unwrap_or_else(|| Self { node: node.clone(), work: work() }))
+        let work = || Work::Join {
+            bootstrap: bootstrap(node, config, config.static_voters.len() > 1),
+        };
+        Ok(Self::interrupted(node, JOIN)?.unwrap_or_else(|| Self {
+            node: node.clone(),
+            work: work(),
+        }))
     }
 
     /// Whether only the last steps of an earlier run are left.
@@ -150,10 +189,19 @@ impl Recovery {
         let (node, folder) = (&self.node, self.node.folder());
         let done = match &self.work {
             Work::Complete(command) => self.complete(command),
-            Work::Rebuild { bootstrap, voter, last, contents } => self
-                .replace(REBUILD, bootstrap, &|new| write_log(&node.disk, new, (*voter, last, contents), open_store)),
+            Work::Rebuild {
+                bootstrap,
+                voter,
+                last,
+                contents,
+            } => self.replace(REBUILD, bootstrap, &|new| {
+                write_log(&node.disk, new, (*voter, last, contents), open_store)
+            }),
             Work::Join { bootstrap } => self.replace(JOIN, bootstrap, &|_| Ok(())),
-            Work::JoinAsBroker => node.broker_files().set_aside().map(|()| node.directory.clone()),
+            Work::JoinAsBroker => node
+                .broker_files()
+                .set_aside()
+                .map(|()| node.directory.clone()),
         };
         done.map_err(RecoveryError::storage(folder))
     }
@@ -182,12 +230,14 @@ impl Recovery {
 
     /// The last two steps. Every part of them may have happened already.
     fn complete(&self, command: &str) -> io::Result<PathBuf> {
-        let (disk, directory, folder) = (&*self.node.disk, &self.node.directory, self.node.folder());
+        let (disk, directory, folder) =
+            (&*self.node.disk, &self.node.directory, self.node.folder());
         let work = folder.join(command);
         let (old, new, ready) = (work.join(OLD), work.join(NEW), work.join(READY));
         if disk.facts(&new)?.is_some() {
             let former = list(disk, &folder)?.into_iter().map(|entry| entry.name);
-            for name in former.filter(|name| name != command && !name.starts_with(BEFORE_RECOVERY)) {
+            for name in former.filter(|name| name != command && !name.starts_with(BEFORE_RECOVERY))
+            {
                 move_entry(disk, &folder.join(&name), &old.join(&name))?;
             }
             move_entry(disk, &new, &ready)?;
@@ -196,7 +246,11 @@ impl Recovery {
             move_entry(disk, &ready.join(&entry.name), &folder.join(&entry.name))?;
         }
         if disk.facts(&work.join(new_cluster::FILE))?.is_some() {
-            move_entry(disk, &work.join(new_cluster::FILE), &directory.join(new_cluster::FILE))?;
+            move_entry(
+                disk,
+                &work.join(new_cluster::FILE),
+                &directory.join(new_cluster::FILE),
+            )?;
         }
         self.node.broker_files().set_aside()?;
         let kept = |number: u32| folder.join(format!("{BEFORE_RECOVERY}{number}"));
@@ -229,13 +283,25 @@ fn write_log(
     open_store: Opener<'_>,
 ) -> io::Result<()> {
     snapshot::write(disk, folder, Some(last), contents)?;
-    disk.replace_file(&folder.join(synced_end::FILE), synced_end::encode(Some(position(last))).as_bytes())?;
+    disk.replace_file(
+        &folder.join(synced_end::FILE),
+        synced_end::encode(Some(position(last))).as_bytes(),
+    )?;
     disk.replace_file(&folder.join(KAFKAS_VOTE), OWNED)?;
     let store_folder = folder.join(STORE_FOLDER);
     disk.create_directories(&store_folder)?;
     let vote = codec::encode_vote(&Vote::new(last.leader_id.term, voter));
-    let values = vec![(StoredValue::Vote, vote), (StoredValue::Purged, codec::encode_log_id(last))];
-    write_store(&*open_store(&store_folder)?, Change { values, ..Change::default() })?;
+    let values = vec![
+        (StoredValue::Vote, vote),
+        (StoredValue::Purged, codec::encode_log_id(last)),
+    ];
+    write_store(
+        &*open_store(&store_folder)?,
+        Change {
+            values,
+            ..Change::default()
+        },
+    )?;
     disk.sync_directory(&store_folder)
 }
 
@@ -248,5 +314,8 @@ fn move_entry(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
         disk.replace_file(to, &disk.read_to_end(from)?)?;
         disk.remove_file(from)?;
     }
-    [to, from].into_iter().filter_map(Path::parent).try_for_each(|parent| disk.sync_directory(parent))
+    [to, from]
+        .into_iter()
+        .filter_map(Path::parent)
+        .try_for_each(|parent| disk.sync_directory(parent))
 }

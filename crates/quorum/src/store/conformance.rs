@@ -33,10 +33,19 @@ impl<G: Send + Sync + 'static> StoreBuilder<Types, LogStore, StateMachine, G> fo
             let synced_end = SyncedEnd::open(Arc::clone(&disk), Arc::clone(&offload), &folder)?;
             let log = LogStore::new(store, Arc::new(synced_end), Arc::clone(&offload));
             let publications = Arc::new(Publications::default());
-            let machine = StateMachine::open(disk, offload, folder, true, publications, watch::channel(0).0)?;
+            let machine = StateMachine::open(
+                disk,
+                offload,
+                folder,
+                true,
+                publications,
+                watch::channel(0).0,
+            )?;
             Ok((guard, log, machine))
         })();
-        built.map_err(|error: io::Error| StorageError::from_io_error(ErrorSubject::Store, ErrorVerb::Read, error))
+        built.map_err(|error: io::Error| {
+            StorageError::from_io_error(ErrorSubject::Store, ErrorVerb::Read, error)
+        })
     }
 }
 
@@ -48,6 +57,9 @@ impl<G: Send + Sync + 'static> StoreBuilder<Types, LogStore, StateMachine, G> fo
 pub async fn check<G: Send + Sync + 'static>(
     make: impl Fn() -> io::Result<(G, Arc<dyn MetadataLogStore>)> + Send + Sync + 'static,
 ) {
-    let suite = Suite::<Types, LogStore, StateMachine, Builder<G>, G>::test_all(Builder(Box::new(make)));
-    SeededRuntime::scope(0, suite).await.expect("the store passes the suite");
+    let suite =
+        Suite::<Types, LogStore, StateMachine, Builder<G>, G>::test_all(Builder(Box::new(make)));
+    SeededRuntime::scope(0, suite)
+        .await
+        .expect("the store passes the suite");
 }

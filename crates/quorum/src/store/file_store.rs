@@ -73,8 +73,16 @@ impl Contents {
     fn as_change(&self) -> Change {
         Change {
             removed: None,
-            appended: self.entries.iter().map(|(index, entry)| (*index, entry.clone())).collect(),
-            values: self.values.iter().map(|(value, bytes)| (*value, bytes.clone())).collect(),
+            appended: self
+                .entries
+                .iter()
+                .map(|(index, entry)| (*index, entry.clone()))
+                .collect(),
+            values: self
+                .values
+                .iter()
+                .map(|(value, bytes)| (*value, bytes.clone()))
+                .collect(),
         }
     }
 }
@@ -109,8 +117,18 @@ impl FileStore {
                 size_bytes = compacted.len() as u64;
             }
         }
-        let state = State { file, size_bytes, contents, waiting: VecDeque::new(), syncing: false, failed: None };
-        Ok(Self(Arc::new(Shared { offload, state: Mutex::new(state) })))
+        let state = State {
+            file,
+            size_bytes,
+            contents,
+            waiting: VecDeque::new(),
+            syncing: false,
+            failed: None,
+        };
+        Ok(Self(Arc::new(Shared {
+            offload,
+            state: Mutex::new(state),
+        })))
     }
 }
 
@@ -119,11 +137,22 @@ fn replay(file: &Bytes) -> io::Result<(Contents, u64)> {
     let mut contents = Contents::default();
     let mut position = 0;
     while let Some(header) = file.get(position..position + FRAME_HEADER_BYTES) {
-        let word = |at: usize| u32::from_be_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]]);
+        let word = |at: usize| {
+            u32::from_be_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]])
+        };
         let start = position + FRAME_HEADER_BYTES;
-        let Some(end) = start.checked_add(word(0) as usize).filter(|end| *end <= file.len()) else { break };
+        let Some(end) = start
+            .checked_add(word(0) as usize)
+            .filter(|end| *end <= file.len())
+        else {
+            break;
+        };
         let body = file.slice(start..end);
-        let change = if crc32c::crc32c(&body) == word(4) { decode_change(&body).ok() } else { None };
+        let change = if crc32c::crc32c(&body) == word(4) {
+            decode_change(&body).ok()
+        } else {
+            None
+        };
         let Some(change) = change else {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
@@ -167,15 +196,28 @@ fn write_index(writer: &mut Writer, index: u64) {
 fn decode_change(body: &Bytes) -> Result<Change, DecodeError> {
     let mut reader = Reader::new(body);
     let index = |reader: &mut Reader<'_>| reader.int64().map(i64::cast_unsigned);
-    let removed = if reader.bool()? { Some(index(&mut reader)?..index(&mut reader)?) } else { None };
+    let removed = if reader.bool()? {
+        Some(index(&mut reader)?..index(&mut reader)?)
+    } else {
+        None
+    };
     let appended = reader.array(true, |reader| Ok((index(reader)?, reader.bytes(true)?)))?;
     let values = reader.array(true, |reader| {
         let name = reader.string(true)?;
-        let value = StoredValue::ALL.into_iter().find(|value| value.name() == name);
-        Ok((value.ok_or(DecodeError::Malformed("a stored value has an unknown name"))?, reader.bytes(true)?))
+        let value = StoredValue::ALL
+            .into_iter()
+            .find(|value| value.name() == name);
+        Ok((
+            value.ok_or(DecodeError::Malformed("a stored value has an unknown name"))?,
+            reader.bytes(true)?,
+        ))
     })?;
     reader.finish()?;
-    Ok(Change { removed, appended: appended.unwrap_or_default(), values: values.unwrap_or_default() })
+    Ok(Change {
+        removed,
+        appended: appended.unwrap_or_default(),
+        values: values.unwrap_or_default(),
+    })
 }
 
 impl State {
@@ -234,7 +276,12 @@ impl MetadataLogStore for FileStore {
         if indexes.start >= indexes.end {
             return Ok(entries);
         }
-        for entry in state.contents.entries.range(indexes).map(|(_, entry)| entry) {
+        for entry in state
+            .contents
+            .entries
+            .range(indexes)
+            .map(|(_, entry)| entry)
+        {
             size_bytes = size_bytes.saturating_add(entry.len());
             if size_bytes > size_bytes_max && !entries.is_empty() {
                 break;
@@ -245,7 +292,15 @@ impl MetadataLogStore for FileStore {
     }
 
     fn last_entry(&self) -> io::Result<Option<Bytes>> {
-        Ok(self.0.state.lock().contents.entries.values().next_back().cloned())
+        Ok(self
+            .0
+            .state
+            .lock()
+            .contents
+            .entries
+            .values()
+            .next_back()
+            .cloned())
     }
 
     fn value(&self, value: StoredValue) -> io::Result<Option<Bytes>> {
@@ -256,7 +311,9 @@ impl MetadataLogStore for FileStore {
         let frame = frame(&change);
         let mut state = self.0.state.lock();
         state.check()?;
-        let written = state.file.write_vectored_at(&[io::IoSlice::new(&frame)], state.size_bytes);
+        let written = state
+            .file
+            .write_vectored_at(&[io::IoSlice::new(&frame)], state.size_bytes);
         state.remember(written)?;
         state.size_bytes += frame.len() as u64;
         state.contents.apply(change);

@@ -34,7 +34,8 @@ pub(crate) const BEFORE_RECOVERY: &str = "before-recovery-";
 /// Replaces Apache Kafka's vote while the folder belongs to this broker. An Apache Kafka reads its vote before it
 /// changes anything, and reports this text. Without it, it would continue from the last snapshot, and delete newer
 /// topics.
-pub(crate) const OWNED: &[u8] = b"\"These log directories belong to Dohle. To use them with Apache Kafka again, run: \
+pub(crate) const OWNED: &[u8] =
+    b"\"These log directories belong to Dohle. To use them with Apache Kafka again, run: \
       dohle storage release --config FILE\"\n";
 /// All versions of that text start with this.
 const OWNED_PREFIX: &[u8] = b"\"These log directories belong to Dohle";
@@ -59,32 +60,56 @@ pub(crate) enum Owner {
 /// Finds out to whom the metadata folder of a log directory belongs. Changes nothing. Blocks.
 pub(crate) fn owner(disk: &dyn Disk, metadata_directory: &Path) -> Result<Owner, QuorumError> {
     let folder = metadata_directory.join(METADATA_FOLDER);
-    let has_files = |path: &Path| list(disk, path).map(|files| !files.is_empty()).map_err(QuorumError::storage(path));
+    let has_files = |path: &Path| {
+        list(disk, path)
+            .map(|files| !files.is_empty())
+            .map_err(QuorumError::storage(path))
+    };
     let files = list(disk, &folder).map_err(QuorumError::storage(&folder))?;
-    if let Some(command) = [REBUILD, JOIN].into_iter().find(|name| files.iter().any(|file| file.name == *name)) {
-        return Err(QuorumError::RecoveryInterrupted { path: folder, command });
+    if let Some(command) = [REBUILD, JOIN]
+        .into_iter()
+        .find(|name| files.iter().any(|file| file.name == *name))
+    {
+        return Err(QuorumError::RecoveryInterrupted {
+            path: folder,
+            command,
+        });
     }
     if has_files(&folder.join(STORE_FOLDER))? {
         return Ok(Owner::Dohle);
     }
     let vote = folder.join(KAFKAS_VOTE);
     if files.iter().any(|file| file.name == KAFKAS_VOTE)
-        && disk.read_to_end(&vote).map_err(QuorumError::storage(&vote))?.starts_with(OWNED_PREFIX)
+        && disk
+            .read_to_end(&vote)
+            .map_err(QuorumError::storage(&vote))?
+            .starts_with(OWNED_PREFIX)
     {
         // Whichever is under way has the store.
         let has_store = |name: &str| has_files(&folder.join(name).join(STORE_FOLDER));
-        return Ok(match (has_store(RELEASE_FOLDER)?, has_store(ADOPTION_FOLDER)?) {
-            (true, _) => Owner::Releasing,
-            (false, true) => Owner::Adopting,
-            (false, false) => Owner::StoreMissing,
-        });
+        return Ok(
+            match (has_store(RELEASE_FOLDER)?, has_store(ADOPTION_FOLDER)?) {
+                (true, _) => Owner::Releasing,
+                (false, true) => Owner::Adopting,
+                (false, false) => Owner::StoreMissing,
+            },
+        );
     }
     // Segments also tell where `quorum-state` was lost.
-    if files.iter().any(|file| file.name == KAFKAS_VOTE || file.name.ends_with(".log")) {
+    if files
+        .iter()
+        .any(|file| file.name == KAFKAS_VOTE || file.name.ends_with(".log"))
+    {
         return Ok(Owner::Kafka);
     }
-    let is_trace = |name: &str| name == synced_end::FILE || name.ends_with(".checkpoint") && name != INITIAL_SNAPSHOT;
-    Ok(if files.iter().any(|file| is_trace(&file.name)) { Owner::StoreMissing } else { Owner::Nobody })
+    let is_trace = |name: &str| {
+        name == synced_end::FILE || name.ends_with(".checkpoint") && name != INITIAL_SNAPSHOT
+    };
+    Ok(if files.iter().any(|file| is_trace(&file.name)) {
+        Owner::StoreMissing
+    } else {
+        Owner::Nobody
+    })
 }
 
 /// Returns whether a log directory holds a metadata log of this broker. Changes nothing. Blocks.
@@ -98,9 +123,17 @@ pub fn has_metadata_log(disk: &dyn Disk, metadata_directory: &Path) -> Result<bo
         Owner::Nobody => Ok(false),
         Owner::Dohle => Ok(true),
         Owner::Kafka => Err(QuorumError::KafkasLog { path: folder }),
-        Owner::Adopting => Err(QuorumError::Interrupted { path: folder, command: "adopt" }),
-        Owner::Releasing => Err(QuorumError::Interrupted { path: folder, command: "release" }),
-        Owner::StoreMissing => Err(QuorumError::StoreMissing { path: folder.join(STORE_FOLDER) }),
+        Owner::Adopting => Err(QuorumError::Interrupted {
+            path: folder,
+            command: "adopt",
+        }),
+        Owner::Releasing => Err(QuorumError::Interrupted {
+            path: folder,
+            command: "release",
+        }),
+        Owner::StoreMissing => Err(QuorumError::StoreMissing {
+            path: folder.join(STORE_FOLDER),
+        }),
     }
 }
 
@@ -111,7 +144,11 @@ pub fn has_metadata_log(disk: &dyn Disk, metadata_directory: &Path) -> Result<bo
 /// The disk's error.
 pub fn lock_kafka_out(disk: &dyn Disk, metadata_directory: &Path) -> io::Result<()> {
     let vote = metadata_directory.join(METADATA_FOLDER).join(KAFKAS_VOTE);
-    if disk.facts(&vote)?.is_none() { disk.replace_file(&vote, OWNED) } else { Ok(()) }
+    if disk.facts(&vote)?.is_none() {
+        disk.replace_file(&vote, OWNED)
+    } else {
+        Ok(())
+    }
 }
 
 /// The entries of a folder; none where there is no folder.
@@ -124,12 +161,20 @@ pub(crate) fn list(disk: &dyn Disk, folder: &Path) -> io::Result<Vec<DirectoryEn
 
 /// Removes a folder if it exists. It may be back after a power failure.
 pub(crate) fn remove_folder(disk: &dyn Disk, path: &Path) -> io::Result<()> {
-    if disk.facts(path)?.is_some() { disk.remove_directory_all(path) } else { Ok(()) }
+    if disk.facts(path)?.is_some() {
+        disk.remove_directory_all(path)
+    } else {
+        Ok(())
+    }
 }
 
 /// The highest number of the entries in a folder that `dohle recover` has kept. 0 if there are none.
 pub(crate) fn last_recovery(disk: &dyn Disk, folder: &Path) -> io::Result<u32> {
-    Ok(list(disk, folder)?.iter().filter_map(|entry| recovery_number(&entry.name)).max().unwrap_or(0))
+    Ok(list(disk, folder)?
+        .iter()
+        .filter_map(|entry| recovery_number(&entry.name))
+        .max()
+        .unwrap_or(0))
 }
 
 /// The number in the name of a file or a folder that `dohle recover` has kept. `None` for any other name.
@@ -158,11 +203,26 @@ mod tests {
         let segment = "00000000000000000000.log";
         assert!(!found(&[]).unwrap() && !found(&[INITIAL_SNAPSHOT]).unwrap());
         assert!(found(&["quorum/CURRENT"]).unwrap());
-        assert!(matches!(found(&["quorum-state", segment]), Err(QuorumError::KafkasLog { .. })));
-        assert!(matches!(found(&[segment]), Err(QuorumError::KafkasLog { .. })));
-        assert!(found(&["quorum/CURRENT", "quorum-state"]).unwrap(), "an earlier release has taken the folder over");
-        for trace in ["log-end-checkpoint", "00000000000000000007-0000000001.checkpoint"] {
-            assert!(matches!(found(&[trace]), Err(QuorumError::StoreMissing { .. })), "{trace}");
+        assert!(matches!(
+            found(&["quorum-state", segment]),
+            Err(QuorumError::KafkasLog { .. })
+        ));
+        assert!(matches!(
+            found(&[segment]),
+            Err(QuorumError::KafkasLog { .. })
+        ));
+        assert!(
+            found(&["quorum/CURRENT", "quorum-state"]).unwrap(),
+            "an earlier release has taken the folder over"
+        );
+        for trace in [
+            "log-end-checkpoint",
+            "00000000000000000007-0000000001.checkpoint",
+        ] {
+            assert!(
+                matches!(found(&[trace]), Err(QuorumError::StoreMissing { .. })),
+                "{trace}"
+            );
         }
     }
 }

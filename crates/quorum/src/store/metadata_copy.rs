@@ -33,20 +33,36 @@ pub(crate) struct BrokerFiles {
 impl BrokerFiles {
     pub(crate) fn read_founding(&self) -> io::Result<Option<Founding>> {
         let path = self.directory.join(FOUNDING_FILE);
-        let Some(bytes) = self.read(&path)? else { return Ok(None) };
+        let Some(bytes) = self.read(&path)? else {
+            return Ok(None);
+        };
         let text = String::from_utf8_lossy(&bytes);
-        match text.split_once('\n').and_then(|(cluster_id, rest)| Some((cluster_id, Founding::parse(rest)?))) {
-            Some((cluster_id, founding)) => Ok((cluster_id.trim() == self.cluster_id).then_some(founding)),
-            None => Err(damaged(&path, "run `dohle recover join` to let this broker follow any quorum of its cluster")),
+        match text
+            .split_once('\n')
+            .and_then(|(cluster_id, rest)| Some((cluster_id, Founding::parse(rest)?)))
+        {
+            Some((cluster_id, founding)) => {
+                Ok((cluster_id.trim() == self.cluster_id).then_some(founding))
+            }
+            None => Err(damaged(
+                &path,
+                "run `dohle recover join` to let this broker follow any quorum of its cluster",
+            )),
         }
     }
 
     pub(crate) fn write_founding(&self, founding: Option<Founding>) -> io::Result<()> {
         let path = self.directory.join(FOUNDING_FILE);
         let written = match founding {
-            Some(founding) => self.disk.replace_file(&path, format!("{}\n{founding}\n", self.cluster_id).as_bytes()),
+            Some(founding) => self.disk.replace_file(
+                &path,
+                format!("{}\n{founding}\n", self.cluster_id).as_bytes(),
+            ),
             None if self.disk.facts(&path)?.is_none() => Ok(()),
-            None => self.disk.remove_file(&path).and_then(|()| self.disk.sync_directory(&self.directory)),
+            None => self
+                .disk
+                .remove_file(&path)
+                .and_then(|()| self.disk.sync_directory(&self.directory)),
         };
         written.map_err(|error| named(&path, &error))
     }
@@ -56,8 +72,13 @@ impl BrokerFiles {
     }
 
     /// Like [`read_copy`](Self::read_copy), for one that may have been set aside.
-    pub(crate) fn read_copy_at(&self, path: &Path) -> io::Result<Option<(Image, MetadataProvenance)>> {
-        let Some((point, records)) = self.read_verified(path)? else { return Ok(None) };
+    pub(crate) fn read_copy_at(
+        &self,
+        path: &Path,
+    ) -> io::Result<Option<(Image, MetadataProvenance)>> {
+        let Some((point, records)) = self.read_verified(path)? else {
+            return Ok(None);
+        };
         let image = Image::from_records(point.offset, &codec::decode_records(&records)?);
         let image = image.map_err(|error| damaged(path, &error.to_string()))?;
         Ok(Some((image, point)))
@@ -65,19 +86,29 @@ impl BrokerFiles {
 
     /// The point in the history at which the copy ends.
     pub(crate) fn read_copy_end(&self) -> io::Result<Option<MetadataProvenance>> {
-        Ok(self.read_verified(&self.directory.join(COPY_FILE))?.map(|(point, _)| point))
+        Ok(self
+            .read_verified(&self.directory.join(COPY_FILE))?
+            .map(|(point, _)| point))
     }
 
     /// The end of a copy, and its encoded records.
     fn read_verified(&self, path: &Path) -> io::Result<Option<(MetadataProvenance, Bytes)>> {
-        let Some(bytes) = self.read(path)?.map(Bytes::from) else { return Ok(None) };
-        if bytes.split_first_chunk().is_none_or(|(crc, rest)| u32::from_be_bytes(*crc) != crc32c::crc32c(rest)) {
+        let Some(bytes) = self.read(path)?.map(Bytes::from) else {
+            return Ok(None);
+        };
+        if bytes
+            .split_first_chunk()
+            .is_none_or(|(crc, rest)| u32::from_be_bytes(*crc) != crc32c::crc32c(rest))
+        {
             return Err(damaged(path, "its checksum is wrong"));
         }
         let (cluster_id, point, records) = codec::decode(&bytes.slice(4..), COPY_FILE, |reader| {
             let cluster_id = reader.bytes(true)?;
-            let point =
-                MetadataProvenance { offset: reader.int64()?, epoch: reader.int64()?, decided_at_ms: reader.int64()? };
+            let point = MetadataProvenance {
+                offset: reader.int64()?,
+                epoch: reader.int64()?,
+                decided_at_ms: reader.int64()?,
+            };
             Ok((cluster_id, point, reader.bytes(true)?))
         })?;
         Ok((cluster_id == self.cluster_id).then_some((point, records)))
@@ -88,12 +119,17 @@ impl BrokerFiles {
         let path = self.directory.join(COPY_FILE);
         let body = codec::encode(|writer| {
             writer.bytes(self.cluster_id.as_bytes(), true);
-            [point.offset, point.epoch, point.decided_at_ms].into_iter().for_each(|number| writer.int64(number));
+            [point.offset, point.epoch, point.decided_at_ms]
+                .into_iter()
+                .for_each(|number| writer.int64(number));
             writer.bytes(&codec::encode_records(image.records()), true);
         });
         let bytes = [&crc32c::crc32c(&body).to_be_bytes(), &body[..]].concat();
-        let has_room = SnapshotSpace::of(&self.disk, &self.directory).and_then(|room| room.check(bytes.len()));
-        has_room.and_then(|()| self.disk.replace_file(&path, &bytes)).map_err(|error| named(&path, &error))?;
+        let has_room =
+            SnapshotSpace::of(&self.disk, &self.directory).and_then(|room| room.check(bytes.len()));
+        has_room
+            .and_then(|()| self.disk.replace_file(&path, &bytes))
+            .map_err(|error| named(&path, &error))?;
         Ok(bytes.len() as u64)
     }
 
@@ -108,7 +144,12 @@ impl BrokerFiles {
         let copy = self.directory.join(COPY_FILE);
         if self.disk.facts(&copy)?.is_some() {
             let number = last_recovery(&*self.disk, &self.directory)? + 1;
-            self.disk.rename(&copy, &self.directory.join(format!("{COPY_FILE}.{BEFORE_RECOVERY}{number}")))?;
+            self.disk.rename(
+                &copy,
+                &self
+                    .directory
+                    .join(format!("{COPY_FILE}.{BEFORE_RECOVERY}{number}")),
+            )?;
             self.disk.sync_directory(&self.directory)?;
         }
         Ok(())
@@ -127,5 +168,8 @@ fn named(path: &Path, error: &io::Error) -> io::Error {
 }
 
 fn damaged(path: &Path, reason: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("{} is damaged: {reason}", path.display()))
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("{} is damaged: {reason}", path.display()),
+    )
 }

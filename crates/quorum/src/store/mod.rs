@@ -103,7 +103,8 @@ pub trait MetadataLogStore: Send + Sync + Debug + 'static {
 }
 
 /// Opens the store in a folder, which must exist. Blocks.
-pub type OpenStore = Box<dyn FnOnce(&std::path::Path) -> io::Result<Arc<dyn MetadataLogStore>> + Send>;
+pub type OpenStore =
+    Box<dyn FnOnce(&std::path::Path) -> io::Result<Arc<dyn MetadataLogStore>> + Send>;
 
 /// Writes the first change of a new store durably, and closes the store. Blocks.
 pub(crate) fn write_store(store: &dyn MetadataLogStore, change: Change) -> io::Result<()> {
@@ -112,5 +113,9 @@ pub(crate) fn write_store(store: &dyn MetadataLogStore, change: Change) -> io::R
     // Closing the store calls back at the latest.
     store.sync(Box::new(move |result| drop(sender.send(result))));
     store.close();
-    written.and(durable.recv().unwrap_or_else(|_| Err(io::Error::other("the store was closed too early"))))
+    written.and(
+        durable
+            .recv()
+            .unwrap_or_else(|_| Err(io::Error::other("the store was closed too early"))),
+    )
 }

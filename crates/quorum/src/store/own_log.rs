@@ -40,8 +40,14 @@ pub(crate) struct OwnLog {
 
 impl OwnLog {
     /// Opens the store as a start does, but changes no metadata. Blocks.
-    pub(crate) fn read(disk: &Arc<dyn Disk>, folder: &Path, open_store: Opener<'_>) -> Result<Self, QuorumError> {
-        let missing = || QuorumError::storage(folder)(io::Error::new(io::ErrorKind::InvalidData, END_MISSING));
+    pub(crate) fn read(
+        disk: &Arc<dyn Disk>,
+        folder: &Path,
+        open_store: Opener<'_>,
+    ) -> Result<Self, QuorumError> {
+        let missing = || {
+            QuorumError::storage(folder)(io::Error::new(io::ErrorKind::InvalidData, END_MISSING))
+        };
         Self::read_if_any(disk, folder, open_store)?.ok_or_else(missing)
     }
 
@@ -58,17 +64,38 @@ impl OwnLog {
         read.map_err(QuorumError::storage(folder))
     }
 
-    fn replay(disk: &Arc<dyn Disk>, folder: &Path, store: &dyn MetadataLogStore) -> io::Result<Option<Self>> {
-        let position = |value| store.value(value)?.map(|bytes| codec::decode_log_id(&bytes)).transpose();
-        let (purged, committed_end) = (position(StoredValue::Purged)?, position(StoredValue::Committed)?);
-        let mut contents =
-            SnapshotContents { image: Arc::default(), membership: StoredMembership::default(), last_decided_at_ms: 0 };
+    fn replay(
+        disk: &Arc<dyn Disk>,
+        folder: &Path,
+        store: &dyn MetadataLogStore,
+    ) -> io::Result<Option<Self>> {
+        let position = |value| {
+            store
+                .value(value)?
+                .map(|bytes| codec::decode_log_id(&bytes))
+                .transpose()
+        };
+        let (purged, committed_end) = (
+            position(StoredValue::Purged)?,
+            position(StoredValue::Committed)?,
+        );
+        let mut contents = SnapshotContents {
+            image: Arc::default(),
+            membership: StoredMembership::default(),
+            last_decided_at_ms: 0,
+        };
         let (mut last, mut committed) = (None, None);
         if let Some((meta, snapshot)) = snapshot::newest(disk, folder, purged.is_some())?
             && let Some(end) = meta.last_log_id
         {
             contents = snapshot.read(&end)?;
-            (last, committed) = (Some(end), Some(Prefix { last: end, contents: contents.clone() }));
+            (last, committed) = (
+                Some(end),
+                Some(Prefix {
+                    last: end,
+                    contents: contents.clone(),
+                }),
+            );
         }
         let damaged = |reason: &str| io::Error::new(io::ErrorKind::InvalidData, reason.to_owned());
         'reading: loop {
@@ -89,7 +116,10 @@ impl OwnLog {
                 contents.apply(entry.log_id, entry.payload)?;
                 last = Some(entry.log_id);
                 if last == committed_end {
-                    committed = Some(Prefix { last: entry.log_id, contents: contents.clone() });
+                    committed = Some(Prefix {
+                        last: entry.log_id,
+                        contents: contents.clone(),
+                    });
                 }
             }
         }
@@ -98,8 +128,17 @@ impl OwnLog {
         }
         let last = last.filter(|last| purged.is_none_or(|purged| purged.index <= last.index));
         let last = last.ok_or_else(|| damaged(END_MISSING))?;
-        let vote = store.value(StoredValue::Vote)?.map(|bytes| codec::decode_vote(&bytes)).transpose()?;
-        let term = vote.map_or(0, |vote| vote.leader_id.term).max(last.leader_id.term);
-        Ok(Some(Self { end: Prefix { last, contents }, committed, term }))
+        let vote = store
+            .value(StoredValue::Vote)?
+            .map(|bytes| codec::decode_vote(&bytes))
+            .transpose()?;
+        let term = vote
+            .map_or(0, |vote| vote.leader_id.term)
+            .max(last.leader_id.term);
+        Ok(Some(Self {
+            end: Prefix { last, contents },
+            committed,
+            term,
+        }))
     }
 }

@@ -13,7 +13,9 @@ use dohle_metadata::{Image, Replay};
 use dohle_model::DirectoryId;
 use dohle_protocol::record_batch::{self, BatchBuilder, BatchHeader};
 use dohle_protocol::records::control::voters_record::{Endpoint, KRaftVersionFeature, Voter};
-use dohle_protocol::records::control::{KRaftVersionRecord, SnapshotFooterRecord, SnapshotHeaderRecord, VotersRecord};
+use dohle_protocol::records::control::{
+    KRaftVersionRecord, SnapshotFooterRecord, SnapshotHeaderRecord, VotersRecord,
+};
 use dohle_protocol::records::metadata::MetadataRecord;
 use dohle_protocol::{Message, Reader, Writer};
 use dohle_seams::{Disk, DiskFile, OpenMode};
@@ -88,12 +90,25 @@ pub(crate) fn newest(
     folder: &Path,
     is_needed: bool,
 ) -> io::Result<Option<(SnapshotMeta, SnapshotFile)>> {
-    let names: Vec<String> = disk.list(folder)?.into_iter().map(|entry| entry.name).collect();
+    let names: Vec<String> = disk
+        .list(folder)?
+        .into_iter()
+        .map(|entry| entry.name)
+        .collect();
     let newest = names.iter().filter_map(|name| parse_file_name(name)).max();
     let found = newest.map(|last| {
-        let file = SnapshotFile { disk: Arc::clone(disk), path: folder.join(file_name(Some(&last))) };
+        let file = SnapshotFile {
+            disk: Arc::clone(disk),
+            path: folder.join(file_name(Some(&last))),
+        };
         let last_membership = file.check()?;
-        io::Result::Ok((SnapshotMeta { last_log_id: Some(last), last_membership }, file))
+        io::Result::Ok((
+            SnapshotMeta {
+                last_log_id: Some(last),
+                last_membership,
+            },
+            file,
+        ))
     });
     let found = match found.transpose() {
         Err(error) if error.kind() == io::ErrorKind::InvalidData && !is_needed => {
@@ -102,7 +117,10 @@ pub(crate) fn newest(
         }
         other => other?,
     };
-    for name in names.iter().filter(|name| parse_file_name(name).is_some_and(|last| Some(last) != newest)) {
+    for name in names
+        .iter()
+        .filter(|name| parse_file_name(name).is_some_and(|last| Some(last) != newest))
+    {
         disk.remove_file(&folder.join(name))?;
     }
     delete_unfinished(&**disk, folder)?;
@@ -119,7 +137,10 @@ pub(crate) struct PreparedSnapshot {
 impl PreparedSnapshot {
     /// Takes a complete and durable file in the same folder for the snapshot that ends with `last`.
     pub(crate) fn received(file: &SnapshotFile, folder: &Path, last: &LogId) -> Self {
-        Self { unfinished: file.path.clone(), path: folder.join(file_name(Some(last))) }
+        Self {
+            unfinished: file.path.clone(),
+            path: folder.join(file_name(Some(last))),
+        }
     }
 
     /// Gives the snapshot its name, which is atomic with respect to crashes, and deletes older ones. Blocks.
@@ -127,7 +148,10 @@ impl PreparedSnapshot {
         disk.rename(&self.unfinished, &self.path)?;
         disk.sync_directory(folder)?;
         delete_older(&**disk, folder, &self.path)?;
-        Ok(SnapshotFile { disk: Arc::clone(disk), path: self.path })
+        Ok(SnapshotFile {
+            disk: Arc::clone(disk),
+            path: self.path,
+        })
     }
 
     /// Deletes a snapshot that is not needed any more. Blocks.
@@ -147,7 +171,13 @@ pub(crate) fn prepare(
     let epoch = last.map_or(0, |last| last.leader_id.term);
     let room = SnapshotSpace::of(disk, folder)?;
     let unfinished = write_unfinished(&**disk, &path, |file| {
-        let mut writer = SnapshotWriter { file, position: 0, next_offset: 0, epoch, room: Some(room) };
+        let mut writer = SnapshotWriter {
+            file,
+            position: 0,
+            next_offset: 0,
+            epoch,
+            room: Some(room),
+        };
         writer.write(contents)
     })?;
     Ok(PreparedSnapshot { unfinished, path })
@@ -172,13 +202,30 @@ pub(crate) fn write_bootstrap(
     founders: Option<&[(ReplicaKey, Endpoints)]>,
 ) -> io::Result<()> {
     write_file(disk, path, |file| {
-        let mut writer = SnapshotWriter { file, position: 0, next_offset: 0, epoch: 0, room: None };
+        let mut writer = SnapshotWriter {
+            file,
+            position: 0,
+            next_offset: 0,
+            epoch: 0,
+            room: None,
+        };
         let mut header = BatchBuilder::default().control();
-        let value = encode(&SnapshotHeaderRecord { version: 0, last_contained_log_timestamp: 0 });
+        let value = encode(&SnapshotHeaderRecord {
+            version: 0,
+            last_contained_log_timestamp: 0,
+        });
         control_record(&mut header, 0, SnapshotHeaderRecord::TYPE, &value);
         if let Some(founders) = founders {
-            let voters = founders.iter().map(|(key, endpoints)| voter(key, endpoints)).collect();
-            control_record(&mut header, 0, VotersRecord::TYPE, &encode(&VotersRecord { version: 0, voters }));
+            let voters = founders
+                .iter()
+                .map(|(key, endpoints)| voter(key, endpoints))
+                .collect();
+            control_record(
+                &mut header,
+                0,
+                VotersRecord::TYPE,
+                &encode(&VotersRecord { version: 0, voters }),
+            );
         }
         writer.batch(header)?;
         writer.records(0, records)?;
@@ -197,16 +244,43 @@ pub(crate) fn write_for_kafka(
     records: &[Bytes],
 ) -> io::Result<()> {
     write_file(disk, &folder.join(file_name(Some(last))), |file| {
-        let mut writer = SnapshotWriter { file, position: 0, next_offset: 0, epoch: last.leader_id.term, room: None };
+        let mut writer = SnapshotWriter {
+            file,
+            position: 0,
+            next_offset: 0,
+            epoch: last.leader_id.term,
+            room: None,
+        };
         let mut header = BatchBuilder::default().control();
-        let value = encode(&SnapshotHeaderRecord { version: 0, last_contained_log_timestamp: last_decided_at_ms });
-        control_record(&mut header, last_decided_at_ms, SnapshotHeaderRecord::TYPE, &value);
+        let value = encode(&SnapshotHeaderRecord {
+            version: 0,
+            last_contained_log_timestamp: last_decided_at_ms,
+        });
+        control_record(
+            &mut header,
+            last_decided_at_ms,
+            SnapshotHeaderRecord::TYPE,
+            &value,
+        );
         if quorum.kraft_version > 0 {
-            let version = KRaftVersionRecord { version: 0, k_raft_version: quorum.kraft_version };
-            control_record(&mut header, last_decided_at_ms, KRaftVersionRecord::TYPE, &encode(&version));
+            let version = KRaftVersionRecord {
+                version: 0,
+                k_raft_version: quorum.kraft_version,
+            };
+            control_record(
+                &mut header,
+                last_decided_at_ms,
+                KRaftVersionRecord::TYPE,
+                &encode(&version),
+            );
         }
         if let Some(voters) = &quorum.voters {
-            control_record(&mut header, last_decided_at_ms, VotersRecord::TYPE, &encode(voters));
+            control_record(
+                &mut header,
+                last_decided_at_ms,
+                VotersRecord::TYPE,
+                &encode(voters),
+            );
         }
         writer.batch(header)?;
         writer.frames(last_decided_at_ms, records.iter().cloned())?;
@@ -214,10 +288,15 @@ pub(crate) fn write_for_kafka(
     })
 }
 
-fn write_file(disk: &dyn Disk, path: &Path, write: impl FnOnce(&dyn DiskFile) -> io::Result<()>) -> io::Result<()> {
+fn write_file(
+    disk: &dyn Disk,
+    path: &Path,
+    write: impl FnOnce(&dyn DiskFile) -> io::Result<()>,
+) -> io::Result<()> {
     let unfinished = write_unfinished(disk, path, write)?;
     disk.rename(&unfinished, path)?;
-    path.parent().map_or(Ok(()), |folder| disk.sync_directory(folder))
+    path.parent()
+        .map_or(Ok(()), |folder| disk.sync_directory(folder))
 }
 
 /// Writes and syncs a file under a temporary name, which it returns. After an error, nothing is left of the file: it
@@ -231,7 +310,10 @@ fn write_unfinished(
     unfinished.push(UNFINISHED);
     let unfinished = PathBuf::from(unfinished);
     let file = disk.open(&unfinished, OpenMode::CreateOrOpen)?;
-    let written = file.set_size(0).and_then(|()| write(&*file)).and_then(|()| file.sync());
+    let written = file
+        .set_size(0)
+        .and_then(|()| write(&*file))
+        .and_then(|()| file.sync());
     drop(file);
     if let Err(error) = written {
         // A start deletes what cannot be deleted now.
@@ -243,7 +325,10 @@ fn write_unfinished(
 
 /// Deletes the snapshots that the one at `path` replaces, once it is durable.
 fn delete_older(disk: &dyn Disk, folder: &Path, path: &Path) -> io::Result<()> {
-    let newest = path.file_name().and_then(|name| name.to_str()).and_then(parse_file_name);
+    let newest = path
+        .file_name()
+        .and_then(|name| name.to_str())
+        .and_then(parse_file_name);
     for entry in disk.list(folder)? {
         if parse_file_name(&entry.name).is_some_and(|last| Some(last) < newest) {
             disk.remove_file(&folder.join(&entry.name))?;
@@ -256,7 +341,10 @@ fn delete_older(disk: &dyn Disk, folder: &Path, path: &Path) -> io::Result<()> {
 /// that the log needs. Blocks.
 pub(crate) fn delete_unfinished(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
     for entry in disk.list(folder)? {
-        let is_written = entry.name.strip_suffix(UNFINISHED).is_some_and(|name| parse_position(name).is_some());
+        let is_written = entry
+            .name
+            .strip_suffix(UNFINISHED)
+            .is_some_and(|name| parse_position(name).is_some());
         if is_written || entry.name == RECEIVED {
             disk.remove_file(&folder.join(&entry.name))?;
         }
@@ -277,16 +365,38 @@ impl SnapshotWriter<'_> {
     fn write(&mut self, contents: &SnapshotContents) -> io::Result<()> {
         let timestamp = contents.last_decided_at_ms;
         let mut header = BatchBuilder::default().control();
-        control_record(&mut header, timestamp, SnapshotHeaderRecord::TYPE, &encode_header(contents));
-        let version = KRaftVersionRecord { version: 0, k_raft_version: KRAFT_VERSION };
-        control_record(&mut header, timestamp, KRaftVersionRecord::TYPE, &encode(&version));
-        control_record(&mut header, timestamp, VotersRecord::TYPE, &encode(&voters(&contents.membership)));
+        control_record(
+            &mut header,
+            timestamp,
+            SnapshotHeaderRecord::TYPE,
+            &encode_header(contents),
+        );
+        let version = KRaftVersionRecord {
+            version: 0,
+            k_raft_version: KRAFT_VERSION,
+        };
+        control_record(
+            &mut header,
+            timestamp,
+            KRaftVersionRecord::TYPE,
+            &encode(&version),
+        );
+        control_record(
+            &mut header,
+            timestamp,
+            VotersRecord::TYPE,
+            &encode(&voters(&contents.membership)),
+        );
         self.batch(header)?;
         self.records(timestamp, contents.image.records())?;
         self.footer(timestamp)
     }
 
-    fn records(&mut self, timestamp: i64, records: impl Iterator<Item = MetadataRecord>) -> io::Result<()> {
+    fn records(
+        &mut self,
+        timestamp: i64,
+        records: impl Iterator<Item = MetadataRecord>,
+    ) -> io::Result<()> {
         let frame = |record: MetadataRecord| {
             let mut frame = Writer::new();
             record.encode_frame(&mut frame);
@@ -329,7 +439,10 @@ impl SnapshotWriter<'_> {
         let header = BatchHeader::decode(&batch).map_err(io::Error::other)?;
         let epoch = i32::try_from(self.epoch).map_err(io::Error::other)?;
         let prefix = header.patched_prefix(self.next_offset, epoch);
-        let parts = [IoSlice::new(&prefix), IoSlice::new(&batch[BatchHeader::PREFIX_BYTES..])];
+        let parts = [
+            IoSlice::new(&prefix),
+            IoSlice::new(&batch[BatchHeader::PREFIX_BYTES..]),
+        ];
         self.file.write_vectored_at(&parts, self.position)?;
         self.position += batch.len() as u64;
         self.next_offset += i64::from(count);
@@ -352,13 +465,18 @@ fn encode(message: &impl Message) -> Bytes {
 
 /// The header record, with one more tagged field than in Kafka's schema.
 fn encode_header(contents: &SnapshotContents) -> Bytes {
-    let header = SnapshotHeaderRecord { version: 0, last_contained_log_timestamp: contents.last_decided_at_ms };
+    let header = SnapshotHeaderRecord {
+        version: 0,
+        last_contained_log_timestamp: contents.last_decided_at_ms,
+    };
     let known = encode(&header);
     let mut writer = Writer::new();
     // Everything except the number of tagged fields, which is 0.
     writer.raw(&known[..known.len() - 1]);
     writer.unsigned_varint(1);
-    writer.tagged_field(MEMBERSHIP_TAG, |field| field.raw(&codec::encode_stored_membership(&contents.membership)));
+    writer.tagged_field(MEMBERSHIP_TAG, |field| {
+        field.raw(&codec::encode_stored_membership(&contents.membership))
+    });
     writer.into_bytes()
 }
 
@@ -368,7 +486,10 @@ fn voters(membership: &StoredMembership) -> VotersRecord {
         let member = membership.get_node(&key).unwrap_or(&unknown);
         voter(&member.identify(key), &member.endpoints)
     };
-    VotersRecord { version: 0, voters: membership.voter_ids().map(voter).collect() }
+    VotersRecord {
+        version: 0,
+        voters: membership.voter_ids().map(voter).collect(),
+    }
 }
 
 pub(crate) fn voter(key: &ReplicaKey, Endpoints(endpoints): &Endpoints) -> Voter {
@@ -381,17 +502,26 @@ pub(crate) fn voter(key: &ReplicaKey, Endpoints(endpoints): &Endpoints) -> Voter
         voter_id: key.id,
         voter_directory_id: key.directory.0,
         endpoints: endpoints.collect(),
-        k_raft_version_feature: KRaftVersionFeature { min_supported_version: 0, max_supported_version: KRAFT_VERSION },
+        k_raft_version_feature: KRaftVersionFeature {
+            min_supported_version: 0,
+            max_supported_version: KRAFT_VERSION,
+        },
     }
 }
 
 pub(crate) fn founder(voter: Voter) -> (ReplicaKey, Endpoints) {
-    let endpoints = voter.endpoints.into_iter().map(|endpoint| replica::Endpoint {
-        listener: endpoint.name,
-        host: endpoint.host,
-        port: endpoint.port,
-    });
-    let key = ReplicaKey { id: voter.voter_id, directory: DirectoryId(voter.voter_directory_id) };
+    let endpoints = voter
+        .endpoints
+        .into_iter()
+        .map(|endpoint| replica::Endpoint {
+            listener: endpoint.name,
+            host: endpoint.host,
+            port: endpoint.port,
+        });
+    let key = ReplicaKey {
+        id: voter.voter_id,
+        directory: DirectoryId(voter.voter_directory_id),
+    };
     (key, Endpoints(endpoints.collect()))
 }
 
@@ -412,23 +542,35 @@ impl SnapshotFile {
         let mut replay = Replay::new(Arc::default(), offset);
         while let Some((header, batch)) = batches.next()? {
             if header.is_control() {
-                let records = record_batch::records(&batch).map_err(|error| self.damaged(&error))?;
-                let kind = records.first().and_then(parse_control_record).map(|(kind, _)| kind);
+                let records =
+                    record_batch::records(&batch).map_err(|error| self.damaged(&error))?;
+                let kind = records
+                    .first()
+                    .and_then(parse_control_record)
+                    .map(|(kind, _)| kind);
                 return if kind == Some(SnapshotFooterRecord::TYPE) && batches.next()?.is_none() {
-                    Ok(SnapshotContents { image: replay.finish().to, membership, last_decided_at_ms })
+                    Ok(SnapshotContents {
+                        image: replay.finish().to,
+                        membership,
+                        last_decided_at_ms,
+                    })
                 } else {
                     Err(self.damaged(&"unexpected control record"))
                 };
             }
             for record in self.metadata_records(&batch)? {
-                replay.apply(&record).map_err(|error| self.damaged(&error))?;
+                replay
+                    .apply(&record)
+                    .map_err(|error| self.damaged(&error))?;
             }
         }
         Err(self.damaged(&"it has no footer"))
     }
 
     /// Reads the records and the founding voters written by [`write_bootstrap`]. Blocks.
-    pub(crate) fn read_bootstrap(&self) -> io::Result<(Vec<MetadataRecord>, Option<InitialVoters>)> {
+    pub(crate) fn read_bootstrap(
+        &self,
+    ) -> io::Result<(Vec<MetadataRecord>, Option<InitialVoters>)> {
         let mut batches = self.batches()?;
         let (mut records, mut founders) = (Vec::new(), None);
         while let Some((header, batch)) = batches.next()? {
@@ -438,8 +580,8 @@ impl SnapshotFile {
             }
             for record in record_batch::records(&batch).map_err(|error| self.damaged(&error))? {
                 if let Some((VotersRecord::TYPE, value)) = parse_control_record(&record) {
-                    let record =
-                        VotersRecord::decode(&mut Reader::new(value), 0).map_err(|error| self.damaged(&error))?;
+                    let record = VotersRecord::decode(&mut Reader::new(value), 0)
+                        .map_err(|error| self.damaged(&error))?;
                     founders = Some(record.voters.into_iter().map(founder).collect());
                 }
             }
@@ -469,7 +611,11 @@ impl SnapshotFile {
         while let Some((header, _)) = batches.next()? {
             ends_with_footer = header.is_control();
         }
-        if ends_with_footer { Ok(membership) } else { Err(self.damaged(&"it has no footer")) }
+        if ends_with_footer {
+            Ok(membership)
+        } else {
+            Err(self.damaged(&"it has no footer"))
+        }
     }
 
     /// Gives the file a name under which no newer snapshot deletes it, if it still exists. Blocks.
@@ -483,37 +629,54 @@ impl SnapshotFile {
     }
 
     fn read_header(&self, batches: &mut Batches<'_>) -> io::Result<(i64, StoredMembership)> {
-        let Some((_, batch)) = batches.next()? else { return Err(self.damaged(&"it is empty")) };
+        let Some((_, batch)) = batches.next()? else {
+            return Err(self.damaged(&"it is empty"));
+        };
         let records = record_batch::records(&batch).map_err(|error| self.damaged(&error))?;
         let header = records.first().and_then(parse_control_record);
-        let Some((_, value)) = header.filter(|(kind, _)| *kind == SnapshotHeaderRecord::TYPE) else {
+        let Some((_, value)) = header.filter(|(kind, _)| *kind == SnapshotHeaderRecord::TYPE)
+        else {
             return Err(self.damaged(&"it has no header"));
         };
         let mut reader = Reader::new(value);
         let mut membership = None;
-        let timestamp = reader.int16().and_then(|_version| reader.int64()).and_then(|timestamp| {
-            reader.tagged_fields(|tag, field| {
-                if tag == MEMBERSHIP_TAG {
-                    membership = Some(field.take_bytes(field.remaining())?);
-                }
-                Ok(tag == MEMBERSHIP_TAG)
-            })?;
-            Ok(timestamp)
-        });
+        let timestamp = reader
+            .int16()
+            .and_then(|_version| reader.int64())
+            .and_then(|timestamp| {
+                reader.tagged_fields(|tag, field| {
+                    if tag == MEMBERSHIP_TAG {
+                        membership = Some(field.take_bytes(field.remaining())?);
+                    }
+                    Ok(tag == MEMBERSHIP_TAG)
+                })?;
+                Ok(timestamp)
+            });
         let timestamp = timestamp.map_err(|error| self.damaged(&error))?;
         let membership = membership.ok_or_else(|| self.damaged(&"the voters are missing"))?;
-        Ok((timestamp, codec::decode_stored_membership(&membership).map_err(|error| self.damaged(&error))?))
+        Ok((
+            timestamp,
+            codec::decode_stored_membership(&membership).map_err(|error| self.damaged(&error))?,
+        ))
     }
 
     /// Reads the file batch by batch. Segments of Apache Kafka's metadata log have the same format.
     pub(crate) fn batches(&self) -> io::Result<Batches<'_>> {
         let file = self.disk.open(&self.path, OpenMode::Read)?;
         let size_bytes = file.size_bytes()?;
-        Ok(Batches { snapshot: self, file, position: 0, size_bytes })
+        Ok(Batches {
+            snapshot: self,
+            file,
+            position: 0,
+            size_bytes,
+        })
     }
 
     fn damaged(&self, reason: &dyn std::fmt::Display) -> io::Error {
-        io::Error::new(io::ErrorKind::InvalidData, format!("{} is damaged: {reason}", self.path.display()))
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("{} is damaged: {reason}", self.path.display()),
+        )
     }
 }
 
@@ -532,7 +695,8 @@ impl Batches<'_> {
         }
         let mut front = [0; BatchHeader::SIZE_BYTES];
         let read = self.file.read_at(&mut front, self.position)?;
-        let header = BatchHeader::decode(&front[..read]).map_err(|error| self.snapshot.damaged(&error))?;
+        let header =
+            BatchHeader::decode(&front[..read]).map_err(|error| self.snapshot.damaged(&error))?;
         let size = header.size_bytes();
         if size > BATCH_BYTES_MAX || size as u64 > self.size_bytes - self.position {
             return Err(self.snapshot.damaged(&"a batch is truncated"));
@@ -540,7 +704,10 @@ impl Batches<'_> {
         let mut batch = vec![0; size];
         let read = self.file.read_at(&mut batch, self.position)?;
         if read < size || !record_batch::crc_is_right(&batch) {
-            return Err(self.snapshot.damaged(&format!("wrong checksum of the batch at byte {}", self.position)));
+            return Err(self.snapshot.damaged(&format!(
+                "wrong checksum of the batch at byte {}",
+                self.position
+            )));
         }
         self.position += size as u64;
         Ok(Some((header, batch.into())))

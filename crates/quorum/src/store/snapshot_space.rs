@@ -22,7 +22,11 @@ impl SnapshotSpace {
     /// Looks at the disk that holds `folder`. A small rest is shared equally. Blocks.
     pub(crate) fn of(disk: &Arc<dyn Disk>, folder: &Path) -> io::Result<Self> {
         let kept_bytes = KEPT_BYTES_MAX.min(disk.space(folder)?.usable_bytes / 2);
-        Ok(Self { disk: Arc::clone(disk), folder: folder.to_owned(), kept_bytes })
+        Ok(Self {
+            disk: Arc::clone(disk),
+            folder: folder.to_owned(),
+            kept_bytes,
+        })
     }
 
     /// Checks that there is room for `size_bytes` more. Blocks.
@@ -34,7 +38,8 @@ impl SnapshotSpace {
         if usable_bytes.saturating_sub(size_bytes as u64) >= self.kept_bytes {
             return Ok(());
         }
-        let reason = format!("the disk has {usable_bytes} bytes left, which the metadata log may need");
+        let reason =
+            format!("the disk has {usable_bytes} bytes left, which the metadata log may need");
         Err(io::Error::new(io::ErrorKind::StorageFull, reason))
     }
 }

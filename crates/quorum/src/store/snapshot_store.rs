@@ -37,7 +37,14 @@ impl SnapshotStore {
         is_needed: bool,
     ) -> io::Result<Self> {
         let current = Arc::new(Mutex::new(snapshot::newest(&disk, &folder, is_needed)?));
-        Ok(Self { disk, offload, folder, current, replacing: Arc::default(), is_damaged: watch::Sender::new(false) })
+        Ok(Self {
+            disk,
+            offload,
+            folder,
+            current,
+            replacing: Arc::default(),
+            is_damaged: watch::Sender::new(false),
+        })
     }
 
     /// The current snapshot.
@@ -47,7 +54,10 @@ impl SnapshotStore {
 
     /// The last entry in the current snapshot.
     pub(crate) fn end(&self) -> Option<LogId> {
-        self.current.lock().as_ref().and_then(|(meta, _)| meta.last_log_id)
+        self.current
+            .lock()
+            .as_ref()
+            .and_then(|(meta, _)| meta.last_log_id)
     }
 
     /// Reads the current snapshot, and returns whether it is intact, or there is none. The next one replaces a damaged
@@ -60,8 +70,12 @@ impl SnapshotStore {
             if *store.is_damaged.borrow() {
                 return false;
             }
-            let Some((_, file)) = store.current() else { return true };
-            let Err(error) = file.check() else { return true };
+            let Some((_, file)) = store.current() else {
+                return true;
+            };
+            let Err(error) = file.check() else {
+                return true;
+            };
             tracing::warn!(
                 path = %file.path.display(),
                 %error,
@@ -80,7 +94,10 @@ impl SnapshotStore {
 
     /// Stands for a snapshot that was not written.
     pub(crate) fn no_file(&self) -> SnapshotFile {
-        SnapshotFile { disk: Arc::clone(&self.disk), path: PathBuf::new() }
+        SnapshotFile {
+            disk: Arc::clone(&self.disk),
+            path: PathBuf::new(),
+        }
     }
 
     /// Writes a snapshot. Returns `None` if a newer one has arrived meanwhile, which stays.
@@ -94,7 +111,12 @@ impl SnapshotStore {
     ) -> io::Result<Option<SnapshotFile>> {
         let store = self.clone();
         let work = move || {
-            let prepared = snapshot::prepare(&store.disk, &store.folder, meta.last_log_id.as_ref(), &contents)?;
+            let prepared = snapshot::prepare(
+                &store.disk,
+                &store.folder,
+                meta.last_log_id.as_ref(),
+                &contents,
+            )?;
             store.replace(meta, prepared)
         };
         self.offload.run(work).await
@@ -104,13 +126,21 @@ impl SnapshotStore {
     ///
     /// # Errors
     /// The disk's error, or `InvalidData`. The current snapshot is unchanged then.
-    pub(crate) async fn install(&self, meta: SnapshotMeta, received: SnapshotFile) -> io::Result<SnapshotContents> {
-        let last = meta.last_log_id.ok_or_else(|| io::Error::other("the snapshot is empty"))?;
+    pub(crate) async fn install(
+        &self,
+        meta: SnapshotMeta,
+        received: SnapshotFile,
+    ) -> io::Result<SnapshotContents> {
+        let last = meta
+            .last_log_id
+            .ok_or_else(|| io::Error::other("the snapshot is empty"))?;
         let store = self.clone();
         let work = move || {
             // The snapshot is read first: a damaged snapshot must not replace the current one.
             let contents = received.read(&last)?;
-            let is_current = store.current().is_some_and(|(_, file)| file.path == received.path);
+            let is_current = store
+                .current()
+                .is_some_and(|(_, file)| file.path == received.path);
             if !is_current {
                 let prepared = if received.path == received_path(&store.folder) {
                     PreparedSnapshot::received(&received, &store.folder, &last)
@@ -125,7 +155,11 @@ impl SnapshotStore {
     }
 
     /// Blocks.
-    fn replace(&self, meta: SnapshotMeta, prepared: PreparedSnapshot) -> io::Result<Option<SnapshotFile>> {
+    fn replace(
+        &self,
+        meta: SnapshotMeta,
+        prepared: PreparedSnapshot,
+    ) -> io::Result<Option<SnapshotFile>> {
         let _replacing = self.replacing.lock();
         if let Some((current, file)) = self.current() {
             let is_damaged = *self.is_damaged.borrow();

@@ -20,9 +20,12 @@ const REPAIR_AGAIN: Duration = Duration::from_secs(60);
 
 /// Triggers snapshots until the task is aborted. `bytes` counts the bytes applied since the last snapshot was started.
 pub(crate) async fn run(raft: Raft, config: Arc<ServerConfig>, mut bytes: watch::Receiver<u64>) {
-    let bytes_max = u64::try_from(config.metadata_log_max_record_bytes_between_snapshots).unwrap_or(u64::MAX);
+    let bytes_max =
+        u64::try_from(config.metadata_log_max_record_bytes_between_snapshots).unwrap_or(u64::MAX);
     // 0 means never.
-    let interval = u64::try_from(config.metadata_log_max_snapshot_interval_ms).ok().filter(|interval| *interval > 0);
+    let interval = u64::try_from(config.metadata_log_max_snapshot_interval_ms)
+        .ok()
+        .filter(|interval| *interval > 0);
     let far_off = Duration::from_secs(60 * 60 * 24 * 365);
     let interval = interval.map_or(far_off, Duration::from_millis);
     loop {
@@ -33,7 +36,9 @@ pub(crate) async fn run(raft: Raft, config: Arc<ServerConfig>, mut bytes: watch:
         let deadline = Instant::now() + interval;
         // The counter drops to 0 when a snapshot from another replica is installed.
         let reached = bytes.wait_for(|bytes| *bytes == 0 || *bytes >= bytes_max);
-        let reached = timeout_at(deadline, reached).await.map(|reached| reached.map(|bytes| *bytes));
+        let reached = timeout_at(deadline, reached)
+            .await
+            .map(|reached| reached.map(|bytes| *bytes));
         match reached {
             Ok(Ok(0)) => continue,
             Ok(Err(_)) => return,
@@ -52,7 +57,11 @@ pub(crate) async fn repair(raft: Raft, snapshots: SnapshotStore) {
     let mut is_damaged = snapshots.is_damaged();
     loop {
         // Either way, the verification tells what to do.
-        let _ = timeout(VERIFICATION_INTERVAL, is_damaged.wait_for(|is_damaged| *is_damaged)).await;
+        let _ = timeout(
+            VERIFICATION_INTERVAL,
+            is_damaged.wait_for(|is_damaged| *is_damaged),
+        )
+        .await;
         while !snapshots.verify().await {
             if raft.trigger().snapshot().await.is_err() {
                 return;

@@ -24,10 +24,15 @@ pub(crate) async fn watch(
     let interval = limit / CHECKS;
     loop {
         sleep(interval).await;
-        let mut kinds = operations.iter().map(|(name, progress)| (name, progress.intervals_without_progress()));
+        let mut kinds = operations
+            .iter()
+            .map(|(name, progress)| (name, progress.intervals_without_progress()));
         if let Some((name, checks)) = kinds.find(|(_, checks)| *checks >= CHECKS.into()) {
             let waited = interval.as_secs_f64() * checks as f64;
-            let reason = format!("{}: no {name} has finished for {waited} s", folder.display());
+            let reason = format!(
+                "{}: no {name} has finished for {waited} s",
+                folder.display()
+            );
             failure.send_replace(Some(QuorumFailure(reason)));
             return;
         }

@@ -42,7 +42,11 @@ struct CurrentEnd {
 
 impl SyncedEnd {
     /// Reads the file in `folder`. Blocks.
-    pub(crate) fn open(disk: Arc<dyn Disk>, offload: Arc<dyn Offload>, folder: &Path) -> io::Result<Self> {
+    pub(crate) fn open(
+        disk: Arc<dyn Disk>,
+        offload: Arc<dyn Offload>,
+        folder: &Path,
+    ) -> io::Result<Self> {
         let path = folder.join(FILE);
         let end = read(&*disk, &path)?;
         Ok(Self {
@@ -82,12 +86,17 @@ impl SyncedEnd {
             now.generation += 1;
             now.end = now.end.min(end);
         }
-        if *written > end { self.write(&mut written, end).await } else { Ok(()) }
+        if *written > end {
+            self.write(&mut written, end).await
+        } else {
+            Ok(())
+        }
     }
 
     /// Lets the log end at `end`, before the replica starts. Blocks.
     pub(crate) fn reset_at_start(&self, end: Position) -> io::Result<()> {
-        self.disk.replace_file(&self.path, encode(Some(end)).as_bytes())?;
+        self.disk
+            .replace_file(&self.path, encode(Some(end)).as_bytes())?;
         self.now.lock().end = Some(end);
         // No other task has the record yet, so the lock is free.
         *self.written.try_lock().map_err(io::Error::other)? = Some(end);
@@ -109,19 +118,27 @@ impl SyncedEnd {
     pub(crate) async fn store(&self) -> io::Result<()> {
         let mut written = self.written.lock().await;
         let end = self.get();
-        if *written == end { Ok(()) } else { self.write(&mut written, end).await }
+        if *written == end {
+            Ok(())
+        } else {
+            self.write(&mut written, end).await
+        }
     }
 
     async fn write(&self, written: &mut Option<Position>, end: Option<Position>) -> io::Result<()> {
         let (disk, path) = (Arc::clone(&self.disk), self.path.clone());
-        self.offload.run(move || disk.replace_file(&path, encode(end).as_bytes())).await?;
+        self.offload
+            .run(move || disk.replace_file(&path, encode(end).as_bytes()))
+            .await?;
         *written = end;
         Ok(())
     }
 }
 
 pub(crate) fn encode(end: Option<Position>) -> String {
-    end.map_or("0\n0\n".to_owned(), |(term, index)| format!("0\n1\n{term} {index}\n"))
+    end.map_or("0\n0\n".to_owned(), |(term, index)| {
+        format!("0\n1\n{term} {index}\n")
+    })
 }
 
 pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Position>> {
@@ -138,7 +155,10 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Position>>
     }
     let malformed = || {
         let reason = "does not contain a log position. Delete it only if the metadata log is known to be complete";
-        io::Error::new(io::ErrorKind::InvalidData, format!("{} {reason}", path.display()))
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("{} {reason}", path.display()),
+        )
     };
     let text = String::from_utf8(bytes).map_err(|_| malformed())?;
     match text.lines().collect::<Vec<_>>()[..] {

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use dohle_model::{DirectoryId, Uuid};
 use dohle_protocol::records::metadata::{
-    ConfigRecord, MetadataRecord, NoOpRecord, PartitionChangeRecord, PartitionRecord, ProducerIdsRecord, TopicRecord,
+    ConfigRecord, MetadataRecord, NoOpRecord, PartitionChangeRecord, PartitionRecord,
+    ProducerIdsRecord, TopicRecord,
 };
 use proptest::prelude::*;
 
@@ -16,49 +17,90 @@ use crate::consensus::replica::{Endpoint, Endpoints, Member, ReplicaKey};
 use crate::consensus::types::{Entry, LogId, Membership, Payload, StoredMembership, Vote, log_id};
 
 fn positions() -> impl Strategy<Value = LogId> {
-    (0..=i64::MAX.cast_unsigned(), 0..=i64::MAX.cast_unsigned()).prop_map(|(term, index)| log_id(term, index))
+    (0..=i64::MAX.cast_unsigned(), 0..=i64::MAX.cast_unsigned())
+        .prop_map(|(term, index)| log_id(term, index))
 }
 
 fn replicas() -> impl Strategy<Value = ReplicaKey> {
-    (any::<i32>(), any::<[u8; 16]>())
-        .prop_map(|(id, directory)| ReplicaKey { id, directory: DirectoryId(Uuid(directory)) })
+    (any::<i32>(), any::<[u8; 16]>()).prop_map(|(id, directory)| ReplicaKey {
+        id,
+        directory: DirectoryId(Uuid(directory)),
+    })
 }
 
 fn memberships() -> impl Strategy<Value = Membership> {
-    let endpoint = ("[A-Z]{1,10}", "[a-z.]{0,20}", any::<u16>()).prop_map(|(listener, host, port)| Endpoint {
-        listener,
-        host,
-        port,
-    });
-    let directory = proptest::option::weighted(0.2, (1..=u8::MAX).prop_map(|byte| DirectoryId(Uuid([byte; 16]))));
-    let member = (proptest::collection::vec(endpoint, 0..3).prop_map(Endpoints), directory)
-        .prop_map(|(endpoints, directory)| Member { endpoints, directory });
-    let nodes = proptest::collection::btree_map(replicas(), member, 1..6);
-    (nodes, proptest::collection::vec(any::<u8>(), 1..3)).prop_map(|(nodes, picks): (BTreeMap<_, _>, Vec<u8>)| {
-        let configs = picks.iter().map(|pick| {
-            let first = usize::from(*pick) % nodes.len();
-            nodes.keys().skip(first).copied().collect::<BTreeSet<_>>()
+    let endpoint =
+        ("[A-Z]{1,10}", "[a-z.]{0,20}", any::<u16>()).prop_map(|(listener, host, port)| Endpoint {
+            listener,
+            host,
+            port,
         });
-        Membership::new(configs.collect(), nodes.clone()).unwrap()
-    })
+    let directory = proptest::option::weighted(
+        0.2,
+        (1..=u8::MAX).prop_map(|byte| DirectoryId(Uuid([byte; 16]))),
+    );
+    let member = (
+        proptest::collection::vec(endpoint, 0..3).prop_map(Endpoints),
+        directory,
+    )
+        .prop_map(|(endpoints, directory)| Member {
+            endpoints,
+            directory,
+        });
+    let nodes = proptest::collection::btree_map(replicas(), member, 1..6);
+    (nodes, proptest::collection::vec(any::<u8>(), 1..3)).prop_map(
+        |(nodes, picks): (BTreeMap<_, _>, Vec<u8>)| {
+            let configs = picks.iter().map(|pick| {
+                let first = usize::from(*pick) % nodes.len();
+                nodes.keys().skip(first).copied().collect::<BTreeSet<_>>()
+            });
+            Membership::new(configs.collect(), nodes.clone()).unwrap()
+        },
+    )
 }
 
 fn records() -> impl Strategy<Value = MetadataRecord> {
     let ids = || proptest::collection::vec(any::<i32>(), 0..4);
     prop_oneof![
         Just(MetadataRecord::from(NoOpRecord {})),
-        (".{0,30}", any::<[u8; 16]>()).prop_map(|(name, id)| TopicRecord { name, topic_id: Uuid(id) }.into()),
+        (".{0,30}", any::<[u8; 16]>()).prop_map(|(name, id)| TopicRecord {
+            name,
+            topic_id: Uuid(id)
+        }
+        .into()),
         (any::<i32>(), ids(), ids()).prop_map(|(partition_id, replicas, isr)| {
             let directories = replicas.iter().map(|_| Uuid([1; 16])).collect();
-            PartitionRecord { partition_id, replicas, isr, directories, ..Default::default() }.into()
+            PartitionRecord {
+                partition_id,
+                replicas,
+                isr,
+                directories,
+                ..Default::default()
+            }
+            .into()
         }),
         (any::<i32>(), proptest::option::of(ids())).prop_map(|(partition_id, isr)| {
-            PartitionChangeRecord { partition_id, isr, ..Default::default() }.into()
+            PartitionChangeRecord {
+                partition_id,
+                isr,
+                ..Default::default()
+            }
+            .into()
         }),
         (".{0,9}", proptest::option::of(".{0,9}")).prop_map(|(name, value)| {
-            ConfigRecord { resource_type: 2, resource_name: "t".to_owned(), name, value }.into()
+            ConfigRecord {
+                resource_type: 2,
+                resource_name: "t".to_owned(),
+                name,
+                value,
+            }
+            .into()
         }),
-        any::<i64>().prop_map(|next_producer_id| ProducerIdsRecord { next_producer_id, ..Default::default() }.into()),
+        any::<i64>().prop_map(|next_producer_id| ProducerIdsRecord {
+            next_producer_id,
+            ..Default::default()
+        }
+        .into()),
     ]
 }
 
@@ -66,9 +108,18 @@ fn payloads() -> impl Strategy<Value = Payload> {
     prop_oneof![
         Just(Payload::Blank),
         memberships().prop_map(Payload::Membership),
-        (0..1000_u64, any::<i64>(), proptest::collection::vec(records(), 0..20)).prop_map(
-            |(decided_in, decided_at_ms, records)| Payload::Normal(Batch { decided_in, decided_at_ms, records })
-        ),
+        (
+            0..1000_u64,
+            any::<i64>(),
+            proptest::collection::vec(records(), 0..20)
+        )
+            .prop_map(
+                |(decided_in, decided_at_ms, records)| Payload::Normal(Batch {
+                    decided_in,
+                    decided_at_ms,
+                    records
+                })
+            ),
     ]
 }
 
@@ -115,5 +166,8 @@ proptest! {
 #[test]
 fn empty_membership_survives_a_round_trip() {
     let nobody = StoredMembership::default();
-    assert_eq!(codec::decode_stored_membership(&codec::encode_stored_membership(&nobody)).unwrap(), nobody);
+    assert_eq!(
+        codec::decode_stored_membership(&codec::encode_stored_membership(&nobody)).unwrap(),
+        nobody
+    );
 }

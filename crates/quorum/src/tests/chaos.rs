@@ -20,9 +20,12 @@ use dohle_controller::Requester;
 use dohle_metadata::{ConfigResource, Image};
 use dohle_model::{BrokerId, DirectoryId, Uuid};
 use dohle_protocol::messages::add_raft_voter_request::Listener;
-use dohle_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use dohle_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use dohle_protocol::messages::{
-    AddRaftVoterRequest, BrokerRegistrationRequest, IncrementalAlterConfigsRequest, RemoveRaftVoterRequest,
+    AddRaftVoterRequest, BrokerRegistrationRequest, IncrementalAlterConfigsRequest,
+    RemoveRaftVoterRequest,
 };
 use dohle_seams::simulated::{SeededRandomness, SimulatedDisk};
 use futures_util::FutureExt;
@@ -33,7 +36,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::wire::{Line, Wire};
 use super::{CLUSTER_ID, Machine, contents, copy_of, registration, simulate};
-use crate::{ControllerHandle, Endpoint, Endpoints, MetadataFollower, NewCluster, Quorum, ReplicaKey};
+use crate::{
+    ControllerHandle, Endpoint, Endpoints, MetadataFollower, NewCluster, Quorum, ReplicaKey,
+};
 
 const NODES: [u16; 5] = [1, 2, 3, 4, 5];
 const FOUNDERS: [u16; 3] = [1, 2, 3];
@@ -81,7 +86,10 @@ struct Observed {
 impl Observed {
     fn on_leader(&mut self, term: u64, node: u16) {
         let leader = *self.leaders.entry(term).or_insert(node);
-        assert!(leader == node || self.is_void, "two leaders in term {term}: {leader} and {node}");
+        assert!(
+            leader == node || self.is_void,
+            "two leaders in term {term}: {leader} and {node}"
+        );
     }
 
     fn on_image(&mut self, image: &Arc<Image>, node: u16) {
@@ -89,8 +97,14 @@ impl Observed {
             return;
         }
         let offset = image.metadata_offset();
-        let known = self.images.entry(offset).or_insert_with(|| Arc::clone(image));
-        assert!(**known == **image, "node {node} has applied something else at offset {offset}");
+        let known = self
+            .images
+            .entry(offset)
+            .or_insert_with(|| Arc::clone(image));
+        assert!(
+            **known == **image,
+            "node {node} has applied something else at offset {offset}"
+        );
     }
 }
 
@@ -99,7 +113,10 @@ fn directory(node: u16) -> DirectoryId {
 }
 
 pub(super) fn founder(node: u16) -> ReplicaKey {
-    ReplicaKey { id: i32::from(node), directory: directory(node) }
+    ReplicaKey {
+        id: i32::from(node),
+        directory: directory(node),
+    }
 }
 
 pub(super) fn machine(seed: u64, node: u16, wire: &Arc<Wire>) -> Machine {
@@ -107,7 +124,9 @@ pub(super) fn machine(seed: u64, node: u16, wire: &Arc<Wire>) -> Machine {
         "node.id={node}\nprocess.roles=controller\nlisteners=CONTROLLER://h:{node}\n\
          controller.listener.names=CONTROLLER\ncontroller.quorum.bootstrap.servers=h:1,h:2,h:3,h:4,h:5\nlog.dirs=/data\n"
     );
-    let config = ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap()).unwrap().0;
+    let config = ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap())
+        .unwrap()
+        .0;
     let machine = Machine {
         config,
         directory: directory(node),
@@ -120,11 +139,17 @@ pub(super) fn machine(seed: u64, node: u16, wire: &Arc<Wire>) -> Machine {
 
 /// Writes what a log directory contains before the first start.
 fn format(machine: &Machine) {
-    let endpoint = |node: u16| Endpoint { listener: "CONTROLLER".to_owned(), host: "h".to_owned(), port: node };
+    let endpoint = |node: u16| Endpoint {
+        listener: "CONTROLLER".to_owned(),
+        host: "h".to_owned(),
+        port: node,
+    };
     let founder = |node: u16| (founder(node), Endpoints(vec![endpoint(node)]));
     let mut new_cluster = NewCluster::default();
     new_cluster.set_founders(FOUNDERS.map(founder).into());
-    new_cluster.write(&*machine.disk, Path::new("/data")).unwrap();
+    new_cluster
+        .write(&*machine.disk, Path::new("/data"))
+        .unwrap();
 }
 
 /// A running replica, and the task that checks what it applies.
@@ -154,12 +179,18 @@ impl World {
     }
 
     fn key(&self, node: u16) -> ReplicaKey {
-        ReplicaKey { id: i32::from(node), directory: self.machines[&node].directory }
+        ReplicaKey {
+            id: i32::from(node),
+            directory: self.machines[&node].directory,
+        }
     }
 
     /// The voters whose disks are gone.
     fn lost_voters(&self, voters: &[ReplicaKey]) -> usize {
-        voters.iter().filter(|voter| !NODES.iter().any(|node| self.key(*node) == **voter)).count()
+        voters
+            .iter()
+            .filter(|voter| !NODES.iter().any(|node| self.key(*node) == **voter))
+            .count()
     }
 
     fn log(&self, event: &str) {
@@ -172,10 +203,16 @@ impl World {
         self.wire.connect(node, quorum.service());
         self.wire.feed_brokers(node, quorum.feed());
         let observed = Arc::clone(&self.observed);
-        observed.lock().controllers.insert(node, quorum.controller());
+        observed
+            .lock()
+            .controllers
+            .insert(node, quorum.controller());
         observed.lock().full.remove(&node);
         let (mut deltas, mut active) = (quorum.subscribe(), quorum.active_in());
-        let (failed, disk_hangs) = (quorum.failed(), Arc::clone(&self.machines[&node].disk_hangs));
+        let (failed, disk_hangs) = (
+            quorum.failed(),
+            Arc::clone(&self.machines[&node].disk_hangs),
+        );
         let watching = tokio::spawn(async move {
             tokio::pin!(failed);
             loop {
@@ -201,10 +238,14 @@ impl World {
 
     /// Ends a replica like `kill -9`, or a power loss.
     async fn crash(&mut self, node: u16, loses_power: bool) {
-        let Some(Life { quorum, watching }) = self.lives.remove(&node) else { return };
+        let Some(Life { quorum, watching }) = self.lives.remove(&node) else {
+            return;
+        };
         self.wire.disconnect(node);
         self.observed.lock().controllers.remove(&node);
-        self.machines[&node].is_alive.store(false, Ordering::Relaxed);
+        self.machines[&node]
+            .is_alive
+            .store(false, Ordering::Relaxed);
         drop(quorum);
         sleep(ENDING).await;
         check_watcher(watching).await;
@@ -217,11 +258,16 @@ impl World {
 
     async fn stop(&mut self, node: u16) {
         // The process would end once its disk has hung for long enough, or has ended already.
-        let has_failed = self.lives.get(&node).is_some_and(|life| life.quorum.failed().now_or_never().is_some());
+        let has_failed = self
+            .lives
+            .get(&node)
+            .is_some_and(|life| life.quorum.failed().now_or_never().is_some());
         if self.machines[&node].disk_hangs.load(Ordering::Relaxed) || has_failed {
             return self.crash(node, false).await;
         }
-        let Some(Life { quorum, watching }) = self.lives.remove(&node) else { return };
+        let Some(Life { quorum, watching }) = self.lives.remove(&node) else {
+            return;
+        };
         quorum.hand_over().await;
         self.wire.disconnect(node);
         self.observed.lock().controllers.remove(&node);
@@ -235,20 +281,34 @@ impl World {
             while self.leader().is_none() {
                 sleep(Duration::from_millis(10)).await;
             }
-            let request = BrokerRegistrationRequest { broker_id: CHANGED_BROKER, ..registration(1) };
-            self.leader().unwrap().controller().ask_here(request, Requester::Node).await.unwrap();
+            let request = BrokerRegistrationRequest {
+                broker_id: CHANGED_BROKER,
+                ..registration(1)
+            };
+            self.leader()
+                .unwrap()
+                .controller()
+                .ask_here(request, Requester::Node)
+                .await
+                .unwrap();
         };
-        timeout(HEALING_MAX, registered).await.expect("the founders elect a leader");
+        timeout(HEALING_MAX, registered)
+            .await
+            .expect("the founders elect a leader");
     }
 
     /// The replica that is in charge, if any replica is sure to be.
     fn leader(&self) -> Option<&Quorum> {
         let quorums = self.lives.values().map(|life| &life.quorum);
-        quorums.into_iter().find(|quorum| quorum.active_in().borrow().is_some())
+        quorums
+            .into_iter()
+            .find(|quorum| quorum.active_in().borrow().is_some())
     }
 
     async fn change_voters(&self, node: u16) {
-        let Some(changes) = self.leader().map(|quorum| quorum.service().changes) else { return };
+        let Some(changes) = self.leader().map(|quorum| quorum.service().changes) else {
+            return;
+        };
         let voters = changes.metrics.voter_keys();
         let (voter_id, voter_directory_id) = (i32::from(node), self.key(node).directory.0);
         let is_voter = voters.contains(&self.key(node));
@@ -257,10 +317,20 @@ impl World {
             return;
         }
         let error = if is_voter {
-            let request = RemoveRaftVoterRequest { cluster_id: None, voter_id, voter_directory_id };
-            timeout(Duration::from_secs(2), changes.respond(&request)).await.map(|response| response.error_code)
+            let request = RemoveRaftVoterRequest {
+                cluster_id: None,
+                voter_id,
+                voter_directory_id,
+            };
+            timeout(Duration::from_secs(2), changes.respond(&request))
+                .await
+                .map(|response| response.error_code)
         } else {
-            let listener = Listener { name: "CONTROLLER".to_owned(), host: "h".to_owned(), port: node };
+            let listener = Listener {
+                name: "CONTROLLER".to_owned(),
+                host: "h".to_owned(),
+                port: node,
+            };
             let listeners = vec![listener];
             let request = AddRaftVoterRequest {
                 cluster_id: None,
@@ -270,16 +340,24 @@ impl World {
                 listeners,
                 ..Default::default()
             };
-            timeout(Duration::from_secs(2), changes.respond(&request)).await.map(|response| response.error_code)
+            timeout(Duration::from_secs(2), changes.respond(&request))
+                .await
+                .map(|response| response.error_code)
         };
-        self.log(&format!("{} voter {node}: {error:?}", if is_voter { "removed" } else { "added" }));
+        self.log(&format!(
+            "{} voter {node}: {error:?}",
+            if is_voter { "removed" } else { "added" }
+        ));
     }
 
     async fn fault(&mut self) {
         let node = self.any_node();
         match self.below(16) {
             kind @ 0..=2 => {
-                self.log(&format!("crash of {node}{}", if kind > 0 { " with a power loss" } else { "" }));
+                self.log(&format!(
+                    "crash of {node}{}",
+                    if kind > 0 { " with a power loss" } else { "" }
+                ));
                 self.crash(node, kind > 0).await;
             }
             3 => {
@@ -306,11 +384,16 @@ impl World {
             }
             7 if self.lives.contains_key(&node) => {
                 self.log(&format!("disk of {node} hangs"));
-                self.machines[&node].disk_hangs.store(true, Ordering::Relaxed);
+                self.machines[&node]
+                    .disk_hangs
+                    .store(true, Ordering::Relaxed);
             }
             10..=11 => {
                 self.log(&format!("backup of {node}"));
-                self.copies.insert(node, copy_of(&self.machines[&node].disk, self.randomness.next()));
+                self.copies.insert(
+                    node,
+                    copy_of(&self.machines[&node].disk, self.randomness.next()),
+                );
             }
             12..=13 => self.restore(node).await,
             14 if self.lives.contains_key(&node) => {
@@ -328,7 +411,10 @@ impl World {
     /// The leader, if it knows everything that `node` has confirmed to anyone.
     fn leader_that_knows(&self, node: u16) -> Option<(u16, &Quorum)> {
         let quorum = &self.lives.get(&node)?.quorum;
-        let (leader, life) = self.lives.iter().find(|(_, life)| life.quorum.active_in().borrow().is_some())?;
+        let (leader, life) = self
+            .lives
+            .iter()
+            .find(|(_, life)| life.quorum.active_in().borrow().is_some())?;
         let reaches = |from, to| !self.wire.is_cut(from, to);
         let is_sound = |node: &u16| !self.machines[node].disk_hangs.load(Ordering::Relaxed);
         let (vote, last) = {
@@ -339,23 +425,36 @@ impl World {
         let leads = &life.quorum;
         let knows = leads.raft.metrics().borrow_watched().vote == vote
             && leads.service().changes.metrics.progress_of(self.key(node)) == last;
-        let is_near = reaches(node, *leader) && reaches(*leader, node) && is_sound(&node) && is_sound(leader);
+        let is_near =
+            reaches(node, *leader) && reaches(*leader, node) && is_sound(&node) && is_sound(leader);
         (*leader != node && knows && is_near).then_some((*leader, leads))
     }
 
     /// Replaces the disk of a node by an older copy. Only a leader knows the entries that it has forgotten.
     async fn restore(&mut self, node: u16) {
-        let Some((leader, _)) = self.leader_that_knows(node) else { return };
-        let Some(copy) = self.copies.remove(&node) else { return };
-        let end = self.lives[&node].quorum.service().changes.metrics.last_index();
-        self.log(&format!("{node} restored from a backup, while {leader} leads"));
+        let Some((leader, _)) = self.leader_that_knows(node) else {
+            return;
+        };
+        let Some(copy) = self.copies.remove(&node) else {
+            return;
+        };
+        let end = self.lives[&node]
+            .quorum
+            .service()
+            .changes
+            .metrics
+            .last_index();
+        self.log(&format!(
+            "{node} restored from a backup, while {leader} leads"
+        ));
         self.crash(node, false).await;
         sleep(DELIVERY_MAX).await;
         self.machines.get_mut(&node).unwrap().disk = copy;
         self.start(node).await;
         let service = self.lives[&node].quorum.service();
         let heard = async {
-            while service.lost_entries.end().is_none() && service.changes.metrics.last_index() < end {
+            while service.lost_entries.end().is_none() && service.changes.metrics.last_index() < end
+            {
                 sleep(Duration::from_millis(5)).await;
             }
         };
@@ -367,13 +466,18 @@ impl World {
 
     /// Gives a node a new disk, if the others have everything, and are a majority without it.
     async fn renew(&mut self, node: u16) {
-        let Some((leader, quorum)) = self.leader_that_knows(node) else { return };
+        let Some((leader, quorum)) = self.leader_that_knows(node) else {
+            return;
+        };
         let metrics = quorum.service().changes.metrics;
         let (voters, end) = (metrics.voter_keys(), metrics.last_index());
         let leads = self.key(leader);
         let others = voters.iter().filter(|voter| **voter != self.key(node));
-        let have_everything = others.filter(|voter| **voter == leads || metrics.progress_of(**voter) == end).count();
-        if !self.machines[&node].joins || have_everything < 2 || have_everything + 1 < voters.len() {
+        let have_everything = others
+            .filter(|voter| **voter == leads || metrics.progress_of(**voter) == end)
+            .count();
+        if !self.machines[&node].joins || have_everything < 2 || have_everything + 1 < voters.len()
+        {
             return;
         }
         self.log(&format!("{node} gets a new disk"));
@@ -381,7 +485,12 @@ impl World {
         let new = self.randomness.next();
         let machine = self.machines.get_mut(&node).unwrap();
         machine.disk = SimulatedDisk::new(new);
-        machine.directory = DirectoryId(Uuid([new.to_le_bytes(), new.to_be_bytes()].concat().try_into().unwrap()));
+        machine.directory = DirectoryId(Uuid(
+            [new.to_le_bytes(), new.to_be_bytes()]
+                .concat()
+                .try_into()
+                .unwrap(),
+        ));
         format(machine);
         self.copies.remove(&node);
     }
@@ -395,13 +504,19 @@ impl World {
                 }
             }
             // A disk that has hung does not finish what was lost meanwhile: the replica has to begin again.
-            if self.machines[&node].disk_hangs.load(Ordering::Relaxed) && (all || self.below(2) == 0) {
+            if self.machines[&node].disk_hangs.load(Ordering::Relaxed)
+                && (all || self.below(2) == 0)
+            {
                 self.crash(node, false).await;
             }
             // A node whose disk was full ends, or goes on.
             if all || self.below(2) == 0 {
                 self.machines[&node].disk.set_capacity_bytes(None);
-                if self.lives.get(&node).is_some_and(|life| life.quorum.failed().now_or_never().is_some()) {
+                if self
+                    .lives
+                    .get(&node)
+                    .is_some_and(|life| life.quorum.failed().now_or_never().is_some())
+                {
                     self.crash(node, false).await;
                 }
             }
@@ -422,14 +537,25 @@ impl World {
                     let raft_metrics = leader.raft.metrics();
                     let members: BTreeSet<ReplicaKey> = {
                         let metrics = raft_metrics.borrow_watched();
-                        metrics.membership_config.membership().nodes().map(|(key, _)| *key).collect()
+                        metrics
+                            .membership_config
+                            .membership()
+                            .nodes()
+                            .map(|(key, _)| *key)
+                            .collect()
                     };
                     let is_equal = |node: &u16| {
-                        let offset = self.lives[node].quorum.controller().image().metadata_offset();
+                        let offset = self.lives[node]
+                            .quorum
+                            .controller()
+                            .image()
+                            .metadata_offset();
                         !members.contains(&self.key(*node)) || offset == end
                     };
                     let voters = leader.service().changes.metrics.voter_keys();
-                    let has_joined = |node: &u16| !self.machines[node].joins || voters.contains(&self.key(*node));
+                    let has_joined = |node: &u16| {
+                        !self.machines[node].joins || voters.contains(&self.key(*node))
+                    };
                     if NODES.iter().all(|node| is_equal(node) && has_joined(node)) {
                         return leader.controller().image();
                     }
@@ -437,14 +563,20 @@ impl World {
                 sleep(Duration::from_millis(10)).await;
             }
         };
-        let joining_max = if self.machines[&1].joins { 2 * HEALING_MAX } else { Duration::ZERO };
+        let joining_max = if self.machines[&1].joins {
+            2 * HEALING_MAX
+        } else {
+            Duration::ZERO
+        };
         let healed = timeout(HEALING_MAX + joining_max, is_equal).await;
         if healed.is_err() {
             for (node, life) in &self.lives {
                 let service = life.quorum.service();
                 let (status, lost) = (service.changes.metrics.status(), service.lost_entries.end());
                 let voters = service.changes.metrics.voter_keys();
-                self.log(&format!("{node}: {status:?}, lost up to {lost:?}, voters {voters:?}"));
+                self.log(&format!(
+                    "{node}: {status:?}, lost up to {lost:?}, voters {voters:?}"
+                ));
             }
         }
         healed.expect("the quorum heals")
@@ -472,19 +604,40 @@ async fn change_settings(client: u64, seed: u64, observed: Arc<Mutex<Observed>>)
                 return;
             }
             let count = observed.controllers.len().max(1) as u64;
-            observed.controllers.values().nth(usize::try_from(randomness.next() % count).unwrap()).cloned()
+            observed
+                .controllers
+                .values()
+                .nth(usize::try_from(randomness.next() % count).unwrap())
+                .cloned()
         };
-        let Some(controller) = controller else { continue };
+        let Some(controller) = controller else {
+            continue;
+        };
         let name = format!("setting-{client}-{number}");
-        let size = if randomness.next().is_multiple_of(20) { 5000 } else { 1 };
-        let config = AlterableConfig { name: name.clone(), config_operation: 0, value: Some("1".repeat(size)) };
+        let size = if randomness.next().is_multiple_of(20) {
+            5000
+        } else {
+            1
+        };
+        let config = AlterableConfig {
+            name: name.clone(),
+            config_operation: 0,
+            value: Some("1".repeat(size)),
+        };
         let resource = AlterConfigsResource {
             resource_type: BROKER,
             resource_name: CHANGED_BROKER.to_string(),
             configs: vec![config],
         };
-        let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-        let answer = timeout(Duration::from_secs(5), controller.ask_here(request, Requester::Node)).await;
+        let request = IncrementalAlterConfigsRequest {
+            resources: vec![resource],
+            validate_only: false,
+        };
+        let answer = timeout(
+            Duration::from_secs(5),
+            controller.ask_here(request, Requester::Node),
+        )
+        .await;
         if let Ok(Ok(response)) = answer {
             assert_eq!(response.responses[0].error_code, 0, "{response:?}");
             observed.lock().acknowledged.insert(name);
@@ -495,9 +648,17 @@ async fn change_settings(client: u64, seed: u64, observed: Arc<Mutex<Observed>>)
 /// A broker that follows the metadata, and the task that checks it.
 fn broker(seed: u64, number: u16, world: &World) -> (MetadataFollower, JoinHandle<()>) {
     let machine = machine(seed, number, &world.wire);
-    let link = Arc::new(Line { from: number, wire: Arc::clone(&world.wire) });
-    let follower = MetadataFollower::start(link, &machine.environment(), &machine.config, CLUSTER_ID);
-    let (mut deltas, failed, observed) = (follower.subscribe(), follower.failed(), Arc::clone(&world.observed));
+    let link = Arc::new(Line {
+        from: number,
+        wire: Arc::clone(&world.wire),
+    });
+    let follower =
+        MetadataFollower::start(link, &machine.environment(), &machine.config, CLUSTER_ID);
+    let (mut deltas, failed, observed) = (
+        follower.subscribe(),
+        follower.failed(),
+        Arc::clone(&world.observed),
+    );
     let watching = tokio::spawn(async move {
         tokio::pin!(failed);
         loop {
@@ -522,9 +683,13 @@ fn vary(machines: &mut BTreeMap<u16, Machine>, randomness: &SeededRandomness, wi
     let snapshot_bytes = [20_000_000, 2000, 10_000][usize::try_from(below(3)).unwrap()];
     let work_max = Duration::from_millis([0, 20, 500][usize::try_from(below(3)).unwrap()]);
     let joins = below(3) == 0;
-    wire.delay_snapshots(Duration::from_millis([0, 0, 300, 1000][usize::try_from(below(4)).unwrap()]));
+    wire.delay_snapshots(Duration::from_millis(
+        [0, 0, 300, 1000][usize::try_from(below(4)).unwrap()],
+    ));
     for machine in machines.values_mut() {
-        machine.config.metadata_log_max_record_bytes_between_snapshots = snapshot_bytes;
+        machine
+            .config
+            .metadata_log_max_record_bytes_between_snapshots = snapshot_bytes;
         machine.config.controller_quorum_auto_join_enable = joins;
         machine.work_max = work_max;
         machine.joins = joins;
@@ -535,7 +700,10 @@ fn vary(machines: &mut BTreeMap<u16, Machine>, randomness: &SeededRandomness, wi
 async fn run(seed: u64, observed: Arc<Mutex<Observed>>) -> usize {
     let wire = Arc::<Wire>::default();
     let randomness = SeededRandomness::new(seed);
-    wire.delay(randomness.next(), Duration::from_millis([1, 5, 30][usize::try_from(seed % 3).unwrap()]));
+    wire.delay(
+        randomness.next(),
+        Duration::from_millis([1, 5, 30][usize::try_from(seed % 3).unwrap()]),
+    );
     let mut machines = NODES.map(|node| (node, machine(seed, node, &wire))).into();
     vary(&mut machines, &randomness, &wire);
     let mut world = World {
@@ -553,7 +721,13 @@ async fn run(seed: u64, observed: Arc<Mutex<Observed>>) -> usize {
     world.register().await;
     let brokers = BROKERS.map(|number| broker(seed, number, &world));
     let clients: Vec<_> = (0..CLIENTS)
-        .map(|client| tokio::spawn(change_settings(client, world.randomness.next(), Arc::clone(&observed))))
+        .map(|client| {
+            tokio::spawn(change_settings(
+                client,
+                world.randomness.next(),
+                Arc::clone(&observed),
+            ))
+        })
         .collect();
     for _ in 0..FAULTS {
         sleep(Duration::from_millis(world.below(PAUSE_MAX))).await;
@@ -579,10 +753,13 @@ async fn run(seed: u64, observed: Arc<Mutex<Observed>>) -> usize {
                 sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(HEALING_MAX, has_everything).await.expect("the brokers have all metadata");
+        timeout(HEALING_MAX, has_everything)
+            .await
+            .expect("the brokers have all metadata");
         check_watcher(watching).await;
     }
-    let settings = contents(&image).overrides(&ConfigResource::Broker(Some(BrokerId(CHANGED_BROKER))));
+    let settings =
+        contents(&image).overrides(&ConfigResource::Broker(Some(BrokerId(CHANGED_BROKER))));
     for node in NODES {
         world.stop(node).await;
     }
@@ -591,7 +768,11 @@ async fn run(seed: u64, observed: Arc<Mutex<Observed>>) -> usize {
         world.stop(node).await;
     }
     let observed = observed.lock();
-    let lost: Vec<_> = observed.acknowledged.iter().filter(|name| !settings.contains_key(*name)).collect();
+    let lost: Vec<_> = observed
+        .acknowledged
+        .iter()
+        .filter(|name| !settings.contains_key(*name))
+        .collect();
     assert!(lost.is_empty(), "acknowledged, but lost: {lost:?}");
     observed.acknowledged.len()
 }
@@ -602,7 +783,11 @@ fn run_all(seeds: impl IntoIterator<Item = u64>, shows_events: bool) -> u64 {
     let mut void_count = 0;
     for seed in seeds {
         let observed = Arc::<Mutex<Observed>>::default();
-        let run = async { timeout(SEED_MAX, run(seed, Arc::clone(&observed))).await.expect("the run ends") };
+        let run = async {
+            timeout(SEED_MAX, run(seed, Arc::clone(&observed)))
+                .await
+                .expect("the run ends")
+        };
         let acknowledged = catch_unwind(AssertUnwindSafe(|| simulate(seed, run)));
         let observed = observed.lock();
         void_count += u64::from(observed.is_void);
@@ -610,7 +795,10 @@ fn run_all(seeds: impl IntoIterator<Item = u64>, shows_events: bool) -> u64 {
             println!("{}", observed.events);
         }
         match acknowledged {
-            Ok(count) => println!("seed {seed}: {count} changes acknowledged, {} terms", observed.leaders.len()),
+            Ok(count) => println!(
+                "seed {seed}: {count} changes acknowledged, {} terms",
+                observed.leaders.len()
+            ),
             Err(_) => {
                 println!("seed {seed} FAILED. To replay it: make simulate-quorum SEED={seed}");
                 failed.push(seed);
@@ -628,7 +816,10 @@ fn run_all(seeds: impl IntoIterator<Item = u64>, shows_events: bool) -> u64 {
 #[test]
 fn quorum_survives_random_faults() {
     let void_count = run_all(0..QUICK_SEEDS, false);
-    assert!(void_count <= QUICK_SEEDS / 5, "{void_count} of {QUICK_SEEDS} seeds say nothing");
+    assert!(
+        void_count <= QUICK_SEEDS / 5,
+        "{void_count} of {QUICK_SEEDS} seeds say nothing"
+    );
 }
 
 /// Runs the seeds in the variables `SEED`, or `SEEDS` from `FROM` on, and the first tenth of them with conversions from
@@ -636,7 +827,12 @@ fn quorum_survives_random_faults() {
 #[test]
 #[ignore = "run it with `make simulate-quorum`"]
 fn simulate_quorum() {
-    let number = |name| std::env::var(name).ok().filter(|value| !value.is_empty()).map(|value| value.parse().unwrap());
+    let number = |name| {
+        std::env::var(name)
+            .ok()
+            .filter(|value| !value.is_empty())
+            .map(|value| value.parse().unwrap())
+    };
     let seeds = match (number("SEED"), number("FROM").unwrap_or(0)) {
         (Some(seed), _) => seed..seed + 1,
         (None, from) => from..from + number("SEEDS").unwrap_or(1000),

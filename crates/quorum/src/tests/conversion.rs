@@ -16,7 +16,9 @@ use dohle_controller::Requester;
 use dohle_metadata::{ConfigResource, Image};
 use dohle_model::BrokerId;
 use dohle_protocol::messages::IncrementalAlterConfigsRequest;
-use dohle_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use dohle_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use dohle_seams::Disk;
 use dohle_seams::simulated::{SeededRandomness, SimulatedDisk};
 use parking_lot::Mutex;
@@ -53,28 +55,43 @@ struct History {
 
 impl History {
     fn on_leader(&mut self, epoch: u64, leader: (u16, bool)) {
-        assert_eq!(*self.leaders.entry(epoch).or_insert(leader), leader, "epoch {epoch} has two leaders");
+        assert_eq!(
+            *self.leaders.entry(epoch).or_insert(leader),
+            leader,
+            "epoch {epoch} has two leaders"
+        );
     }
 
     /// Committed metadata contains all that was committed at lower offsets, whoever has committed it.
     fn on_committed(&mut self, image: &Image) {
         let (offset, names) = (image.metadata_offset(), settings(image));
         if let Some((earlier, known)) = self.committed.range(..=offset).next_back() {
-            assert!(known.is_subset(&names), "offset {offset} lacks settings of offset {earlier}");
+            assert!(
+                known.is_subset(&names),
+                "offset {offset} lacks settings of offset {earlier}"
+            );
         }
         if let Some((later, known)) = self.committed.range(offset..).next() {
-            assert!(names.is_subset(known), "offset {later} lacks settings of offset {offset}");
+            assert!(
+                names.is_subset(known),
+                "offset {later} lacks settings of offset {offset}"
+            );
         }
         self.committed.insert(offset, names);
     }
 
     fn end(&self) -> i64 {
-        self.committed.last_key_value().map_or(-1, |(offset, _)| *offset)
+        self.committed
+            .last_key_value()
+            .map_or(-1, |(offset, _)| *offset)
     }
 }
 
 fn settings(image: &Image) -> BTreeSet<String> {
-    image.overrides(&ConfigResource::Broker(Some(BrokerId(CHANGED_BROKER)))).into_keys().collect()
+    image
+        .overrides(&ConfigResource::Broker(Some(BrokerId(CHANGED_BROKER))))
+        .into_keys()
+        .collect()
 }
 
 /// Voters, each of which runs the model of KRaft, this broker, or nothing.
@@ -93,27 +110,62 @@ impl Cluster {
     /// All voters run Apache Kafka.
     fn new(seed: u64, size: u16, is_dynamic: bool, history: Arc<Mutex<History>>) -> Self {
         let wire = Arc::<Wire>::default();
-        let addresses =
-            (1..=size).map(|node| if is_dynamic { format!("h:{node}") } else { format!("{node}@h:{node}") });
+        let addresses = (1..=size).map(|node| {
+            if is_dynamic {
+                format!("h:{node}")
+            } else {
+                format!("{node}@h:{node}")
+            }
+        });
         let addresses = addresses.collect::<Vec<_>>().join(",");
-        let property = if is_dynamic { "bootstrap.servers" } else { "voters" };
+        let property = if is_dynamic {
+            "bootstrap.servers"
+        } else {
+            "voters"
+        };
         let machine = |node: u16| {
             let text = format!(
                 "node.id={node}\nprocess.roles=controller\nlisteners=CONTROLLER://h:{node}\n\
                  controller.listener.names=CONTROLLER\ncontroller.quorum.{property}={addresses}\nlog.dirs=/data\n"
             );
-            let config = ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap()).unwrap().0;
+            let config =
+                ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap())
+                    .unwrap()
+                    .0;
             let (directory, wire) = (founder(node).directory, Arc::clone(&wire));
-            (node, Machine { config, directory, wire, joins: true, ..Machine::new((seed << 8) + u64::from(node)) })
+            (
+                node,
+                Machine {
+                    config,
+                    directory,
+                    wire,
+                    joins: true,
+                    ..Machine::new((seed << 8) + u64::from(node))
+                },
+            )
         };
         let machines = (1..=size).map(machine).collect();
         let kraft = Kraft::found(size, is_dynamic, Arc::clone(&wire), Arc::clone(&history));
         let (randomness, started) = (SeededRandomness::new(seed), Instant::now());
-        Self { randomness, started, wire, machines, kraft, dohle: BTreeMap::new(), history, changes: 0 }
+        Self {
+            randomness,
+            started,
+            wire,
+            machines,
+            kraft,
+            dohle: BTreeMap::new(),
+            history,
+            changes: 0,
+        }
     }
 
     fn log(&self, event: &str) {
-        writeln!(self.history.lock().events, "{:>6} ms: {event}", self.started.elapsed().as_millis()).unwrap();
+        writeln!(
+            self.history.lock().events,
+            "{:>6} ms: {event}",
+            self.started.elapsed().as_millis()
+        )
+        .unwrap();
     }
 
     fn disk(&self, node: u16) -> Arc<SimulatedDisk> {
@@ -140,7 +192,8 @@ impl Cluster {
         let quorum = self.machines.get_mut(&node).unwrap().start().await;
         self.wire.connect(node, quorum.service());
         self.wire.feed_brokers(node, quorum.feed());
-        let (mut deltas, mut active, failed) = (quorum.subscribe(), quorum.active_in(), quorum.failed());
+        let (mut deltas, mut active, failed) =
+            (quorum.subscribe(), quorum.active_in(), quorum.failed());
         let history = Arc::clone(&self.history);
         history.lock().on_committed(&deltas.image());
         let watching = tokio::spawn(async move {
@@ -164,7 +217,9 @@ impl Cluster {
     /// Like SIGTERM.
     async fn stop(&mut self, node: u16) {
         self.kraft.stop(node, &self.disk(node));
-        let Some((quorum, watching)) = self.dohle.remove(&node) else { return };
+        let Some((quorum, watching)) = self.dohle.remove(&node) else {
+            return;
+        };
         quorum.hand_over().await;
         self.wire.disconnect(node);
         quorum.shutdown().await;
@@ -174,7 +229,9 @@ impl Cluster {
     /// Like a power failure. The model of KRaft loses nothing by it.
     async fn crash(&mut self, node: u16) {
         self.kraft.stop(node, &self.disk(node));
-        let Some((quorum, watching)) = self.dohle.remove(&node) else { return };
+        let Some((quorum, watching)) = self.dohle.remove(&node) else {
+            return;
+        };
         self.wire.disconnect(node);
         drop(quorum);
         sleep(STEP).await;
@@ -184,29 +241,51 @@ impl Cluster {
 
     fn adopt(&self, node: u16) -> Result<(), String> {
         let (disk, config) = (self.disk(node), &self.machines[&node].config);
-        let adoption =
-            Adoption::plan_voter(&(self.disk(node) as Arc<dyn Disk>), Path::new("/data"), founder(node), config);
-        adoption.and_then(|adoption| adoption.carry_out(&open_store(&disk))).map_err(|error| error.to_string())
+        let adoption = Adoption::plan_voter(
+            &(self.disk(node) as Arc<dyn Disk>),
+            Path::new("/data"),
+            founder(node),
+            config,
+        );
+        adoption
+            .and_then(|adoption| adoption.carry_out(&open_store(&disk)))
+            .map_err(|error| error.to_string())
     }
 
     /// Returns what Apache Kafka has got, unless only the last steps were left.
     fn release(&self, node: u16) -> Result<Option<ReleasedLog>, String> {
-        let (disk, config) = (self.disk(node) as Arc<dyn Disk>, &self.machines[&node].config);
-        let release = Release::plan_voter(&disk, Path::new("/data"), config, &open_store(&self.disk(node)));
-        let released = release.and_then(|release| release.carry_out().map(|()| release.found().map(|found| found.log)));
+        let (disk, config) = (
+            self.disk(node) as Arc<dyn Disk>,
+            &self.machines[&node].config,
+        );
+        let release = Release::plan_voter(
+            &disk,
+            Path::new("/data"),
+            config,
+            &open_store(&self.disk(node)),
+        );
+        let released = release.and_then(|release| {
+            release
+                .carry_out()
+                .map(|()| release.found().map(|found| found.log))
+        });
         released.map_err(|error| error.to_string())
     }
 
     fn finalize(&self, node: u16) -> Result<(), String> {
         let disk = self.disk(node) as Arc<dyn Disk>;
-        let finalization = Finalization::plan(&disk, Path::new("/data"), &open_store(&self.disk(node)));
-        finalization.and_then(|finalization| finalization.carry_out()).map_err(|error| error.to_string())
+        let finalization =
+            Finalization::plan(&disk, Path::new("/data"), &open_store(&self.disk(node)));
+        finalization
+            .and_then(|finalization| finalization.carry_out())
+            .map_err(|error| error.to_string())
     }
 
     /// What `dohle storage merge` checks.
     fn may_merge(&self, node: u16) -> Result<(), String> {
         let disk = self.disk(node) as Arc<dyn Disk>;
-        let checked = Adoption::check_taken_over(&disk, Path::new("/data"), &open_store(&self.disk(node)));
+        let checked =
+            Adoption::check_taken_over(&disk, Path::new("/data"), &open_store(&self.disk(node)));
         checked.map_err(|error| error.to_string())
     }
 
@@ -227,17 +306,30 @@ impl Cluster {
         self.changes += 1;
         let name = format!("setting-{}", self.changes);
         self.kraft.change(&name, self.randomness.next());
-        for (quorum, _) in self.dohle.values().filter(|(quorum, _)| quorum.active_in().borrow().is_some()) {
-            let configs =
-                vec![AlterableConfig { name: name.clone(), config_operation: 0, value: Some("1".to_owned()) }];
-            let resource =
-                AlterConfigsResource { resource_type: BROKER, resource_name: CHANGED_BROKER.to_string(), configs };
-            let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+        for (quorum, _) in self
+            .dohle
+            .values()
+            .filter(|(quorum, _)| quorum.active_in().borrow().is_some())
+        {
+            let configs = vec![AlterableConfig {
+                name: name.clone(),
+                config_operation: 0,
+                value: Some("1".to_owned()),
+            }];
+            let resource = AlterConfigsResource {
+                resource_type: BROKER,
+                resource_name: CHANGED_BROKER.to_string(),
+                configs,
+            };
+            let request = IncrementalAlterConfigsRequest {
+                resources: vec![resource],
+                validate_only: false,
+            };
             let controller = quorum.controller();
             // What becomes of it shows in the history.
-            tokio::spawn(
-                async move { drop(timeout(PROGRESS_MAX, controller.ask_here(request, Requester::Node)).await) },
-            );
+            tokio::spawn(async move {
+                drop(timeout(PROGRESS_MAX, controller.ask_here(request, Requester::Node)).await)
+            });
         }
     }
 
@@ -256,7 +348,9 @@ impl Cluster {
             self.pass(6).await;
             let history = self.history.lock();
             let last = history.committed.last_key_value().map(|(_, names)| names);
-            if last.is_some_and(|names| (first..=self.changes).any(|it| names.contains(&format!("setting-{it}")))) {
+            if last.is_some_and(|names| {
+                (first..=self.changes).any(|it| names.contains(&format!("setting-{it}")))
+            }) {
                 break;
             }
             assert!(Instant::now() < deadline, "neither side commits");
@@ -275,5 +369,9 @@ fn files(disk: &SimulatedDisk, folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
             BTreeMap::from([(path.clone(), disk.read_to_end(&path).unwrap())])
         }
     };
-    disk.list(folder).unwrap().into_iter().flat_map(contents).collect()
+    disk.list(folder)
+        .unwrap()
+        .into_iter()
+        .flat_map(contents)
+        .collect()
 }

@@ -25,7 +25,11 @@ fn batch_decided_in_another_term_is_ignored() {
     simulate(1, async {
         let quorum = Machine::new(1).start().await;
         let before = quorum.controller().image();
-        let batch = Batch { decided_in: 7, decided_at_ms: 0, records: vec![EndTransactionRecord::default().into()] };
+        let batch = Batch {
+            decided_in: 7,
+            decided_at_ms: 0,
+            records: vec![EndTransactionRecord::default().into()],
+        };
         assert_eq!(propose(&quorum, batch).await, Some(ApplyResult::Ignored));
         let after = quorum.controller().image();
         assert_eq!(*after, before.at(before.metadata_offset() + 1));
@@ -39,12 +43,22 @@ fn record_that_cannot_be_replayed_stops_the_replica_for_good() {
         let quorum = machine.start().await;
         let term = quorum.raft.metrics().borrow_watched().current_term;
         let records = vec![NoOpRecord {}.into(), EndTransactionRecord::default().into()];
-        let batch = Batch { decided_in: term, decided_at_ms: 0, records };
+        let batch = Batch {
+            decided_in: term,
+            decided_at_ms: 0,
+            records,
+        };
         assert_eq!(propose(&quorum, batch).await, None);
         let reason = quorum.failed().await.to_string();
         assert!(reason.contains("EndTransactionRecord"), "{reason}");
         let asked = create_topic(&quorum.controller(), "t").await;
-        assert!(matches!(asked, Err(QuorumError::Stopped | QuorumError::NotController { .. })), "{asked:?}");
+        assert!(
+            matches!(
+                asked,
+                Err(QuorumError::Stopped | QuorumError::NotController { .. })
+            ),
+            "{asked:?}"
+        );
         quorum.shutdown().await;
         // The entry is committed, so every restart meets it again.
         let error = machine.try_start().await.unwrap_err().to_string();
@@ -60,8 +74,16 @@ fn failed_disk_stops_the_replica() {
         join(&quorum.controller(), 1).await;
         machine.disk.set_capacity_bytes(Some(0));
         let asked = create_topic(&quorum.controller(), "t").await;
-        assert!(matches!(asked, Err(QuorumError::Stopped | QuorumError::NotController { .. })), "{asked:?}");
-        timeout(Duration::from_secs(1), quorum.failed()).await.unwrap();
+        assert!(
+            matches!(
+                asked,
+                Err(QuorumError::Stopped | QuorumError::NotController { .. })
+            ),
+            "{asked:?}"
+        );
+        timeout(Duration::from_secs(1), quorum.failed())
+            .await
+            .unwrap();
     });
 }
 
@@ -113,8 +135,14 @@ fn durable_end_of_the_log_is_recorded_within_seconds() {
         let quorum = machine.start().await;
         join(&quorum.controller(), 1).await;
         sleep(Duration::from_secs(2)).await;
-        let noted = machine.disk.read_to_end(&Machine::folder().join("log-end-checkpoint")).unwrap();
-        let expected = format!("0\n1\n1 {}\n", quorum.controller().image().metadata_offset());
+        let noted = machine
+            .disk
+            .read_to_end(&Machine::folder().join("log-end-checkpoint"))
+            .unwrap();
+        let expected = format!(
+            "0\n1\n1 {}\n",
+            quorum.controller().image().metadata_offset()
+        );
         assert_eq!(String::from_utf8(noted).unwrap(), expected);
         machine.disk.power_loss();
         drop(quorum);
@@ -128,12 +156,25 @@ fn an_empty_note_says_nothing_and_a_log_without_its_store_is_refused() {
     simulate(8, async {
         let mut machine = Machine::new(8);
         machine.start().await.shutdown().await;
-        machine.disk.replace_file(&Machine::folder().join("log-end-checkpoint"), b"").unwrap();
+        machine
+            .disk
+            .replace_file(&Machine::folder().join("log-end-checkpoint"), b"")
+            .unwrap();
         machine.start().await.shutdown().await;
-        machine.disk.remove_directory_all(&Machine::folder().join("quorum")).unwrap();
+        machine
+            .disk
+            .remove_directory_all(&Machine::folder().join("quorum"))
+            .unwrap();
         let error = machine.try_start().await.unwrap_err();
         assert!(matches!(error, QuorumError::StoreMissing { .. }), "{error}");
-        assert_eq!(machine.disk.facts(&Machine::folder().join("quorum")).unwrap(), None, "nothing was made");
+        assert_eq!(
+            machine
+                .disk
+                .facts(&Machine::folder().join("quorum"))
+                .unwrap(),
+            None,
+            "nothing was made"
+        );
     });
 }
 
@@ -143,7 +184,10 @@ fn malformed_log_end_checkpoint_is_rejected() {
         let mut machine = Machine::new(7);
         machine.start().await.shutdown().await;
         let path = Machine::folder().join("log-end-checkpoint");
-        machine.disk.replace_file(Path::new(&path), b"0\n1\n1 ").unwrap();
+        machine
+            .disk
+            .replace_file(Path::new(&path), b"0\n1\n1 ")
+            .unwrap();
         let error = machine.try_start().await.unwrap_err();
         assert!(matches!(error, QuorumError::Damaged { .. }), "{error}");
     });

@@ -22,8 +22,8 @@ use super::wire::encode;
 use super::{CLUSTER_ID, Machine, copy_of, create_topic, join, simulate};
 use crate::store::metadata_copy::BrokerFiles;
 use crate::{
-    ControllerCall, ControllerHandle, ControllerLink, ControllerResponse, MetadataFeed, MetadataFollower, QuorumError,
-    StoppedNode,
+    ControllerCall, ControllerHandle, ControllerLink, ControllerResponse, MetadataFeed,
+    MetadataFollower, QuorumError, StoppedNode,
 };
 
 /// A link without a network. It can be cut.
@@ -37,9 +37,15 @@ struct Link {
 }
 
 impl ControllerLink for Link {
-    fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>> {
+    fn send(
+        &self,
+        call: ControllerCall,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>> {
         let (version, body) = (call.versions.max, call.body(call.versions.max));
-        let ControllerCall { api_key, client, .. } = call;
+        let ControllerCall {
+            api_key, client, ..
+        } = call;
         Box::pin(async move {
             if *self.is_cut.lock() {
                 return Err(QuorumError::Unreachable("cut".to_owned()));
@@ -55,19 +61,41 @@ impl ControllerLink for Link {
                     ApiKey::CreateTopics => {
                         *self.last_client.lock() = client;
                         let request = CreateTopicsRequest::decode(&mut reader, version).unwrap();
-                        Ok(encode(&controller.ask_here(request, Requester::Node).await?, version))
+                        Ok(encode(
+                            &controller.ask_here(request, Requester::Node).await?,
+                            version,
+                        ))
                     }
                     ApiKey::DescribeQuorum => {
                         let high_watermark = controller.quorum_state()?.high_watermark;
-                        let partitions = vec![PartitionData { high_watermark, ..Default::default() }];
-                        let topics = vec![TopicData { partitions, ..Default::default() }];
-                        Ok(encode(&DescribeQuorumResponse { topics, ..Default::default() }, version))
+                        let partitions = vec![PartitionData {
+                            high_watermark,
+                            ..Default::default()
+                        }];
+                        let topics = vec![TopicData {
+                            partitions,
+                            ..Default::default()
+                        }];
+                        Ok(encode(
+                            &DescribeQuorumResponse {
+                                topics,
+                                ..Default::default()
+                            },
+                            version,
+                        ))
                     }
                     other => panic!("{other:?}"),
                 }
             };
-            let body = timeout_at(deadline, answer).await.map_err(|_| QuorumError::TimedOut)??;
-            Ok(ControllerResponse { body, version, metadata_offset: None, is_repeated: false })
+            let body = timeout_at(deadline, answer)
+                .await
+                .map_err(|_| QuorumError::TimedOut)??;
+            Ok(ControllerResponse {
+                body,
+                version,
+                metadata_offset: None,
+                is_repeated: false,
+            })
         })
     }
 }
@@ -87,17 +115,29 @@ impl Cluster {
             is_cut: Mutex::new(false),
             last_client: Mutex::default(),
         };
-        Self { machine, quorum, link: Arc::new(link) }
+        Self {
+            machine,
+            quorum,
+            link: Arc::new(link),
+        }
     }
 
     fn follower(&self, cluster_id: &str) -> MetadataFollower {
         let link = Arc::clone(&self.link) as Arc<dyn ControllerLink>;
-        MetadataFollower::start(link, &self.machine.environment(), &self.machine.config, cluster_id)
+        MetadataFollower::start(
+            link,
+            &self.machine.environment(),
+            &self.machine.config,
+            cluster_id,
+        )
     }
 
     /// Starts a broker that keeps its copy of the metadata on the disk of `machine`.
     fn broker(&self, machine: &Machine) -> MetadataFollower {
-        machine.disk.create_directories(&machine.config.metadata_log_dir).unwrap();
+        machine
+            .disk
+            .create_directories(&machine.config.metadata_log_dir)
+            .unwrap();
         let link = Arc::clone(&self.link) as Arc<dyn ControllerLink>;
         MetadataFollower::start(link, &machine.environment(), &machine.config, CLUSTER_ID)
     }
@@ -108,7 +148,9 @@ impl Cluster {
         self.machine.disk = disk;
         let restored = self.machine.start().await;
         *self.link.end.lock() = (restored.feed(), restored.controller());
-        std::mem::replace(&mut self.quorum, restored).shutdown().await;
+        std::mem::replace(&mut self.quorum, restored)
+            .shutdown()
+            .await;
     }
 
     /// Waits until a follower has caught up with the quorum, and checks that their metadata is equal.
@@ -120,7 +162,9 @@ impl Cluster {
                 subscription.next().await.unwrap();
             }
         };
-        timeout(Duration::from_secs(5), caught_up).await.expect("the follower catches up");
+        timeout(Duration::from_secs(5), caught_up)
+            .await
+            .expect("the follower catches up");
         assert_eq!(subscription.image(), expected);
     }
 }
@@ -155,19 +199,38 @@ fn large_entry_is_kept_until_half_as_many_records_as_partitions_have_followed() 
         let (controller, feed) = (cluster.quorum.controller(), cluster.quorum.feed());
         join(&controller, 1).await;
         let offset = controller.image().metadata_offset();
-        let request = FollowMetadataRequest { cluster_id: CLUSTER_ID.to_owned(), offset, ..Default::default() };
+        let request = FollowMetadataRequest {
+            cluster_id: CLUSTER_ID.to_owned(),
+            offset,
+            ..Default::default()
+        };
         let create = async |name: &str, num_partitions| {
-            let topic =
-                CreatableTopic { name: name.to_owned(), num_partitions, replication_factor: 1, ..Default::default() };
-            let topics = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-            assert_eq!(controller.ask(topics).await.unwrap().topics[0].error_code, 0);
+            let topic = CreatableTopic {
+                name: name.to_owned(),
+                num_partitions,
+                replication_factor: 1,
+                ..Default::default()
+            };
+            let topics = CreateTopicsRequest {
+                topics: vec![topic],
+                timeout_ms: 30_000,
+                ..Default::default()
+            };
+            assert_eq!(
+                controller.ask(topics).await.unwrap().topics[0].error_code,
+                0
+            );
             feed.follow(request.clone()).await
         };
         let first = create("a", 400).await;
         assert_eq!((first.entries.len(), first.snapshot), (1, None));
         let second = create("b", 300).await;
         assert_eq!((second.entries.len(), second.snapshot), (2, None));
-        assert_eq!(first.entries[0].records.as_ptr(), second.entries[0].records.as_ptr(), "it is encoded once");
+        assert_eq!(
+            first.entries[0].records.as_ptr(),
+            second.entries[0].records.as_ptr(),
+            "it is encoded once"
+        );
         assert!(create("c", 200).await.snapshot.is_some());
     });
 }
@@ -176,23 +239,38 @@ fn large_entry_is_kept_until_half_as_many_records_as_partitions_have_followed() 
 fn brokers_that_start_together_share_a_snapshot_and_get_the_later_entries() {
     simulate(12, async {
         let cluster = Cluster::start(12).await;
-        let (controller, feed) = (cluster.quorum.controller(), cluster.link.end.lock().0.clone());
+        let (controller, feed) = (
+            cluster.quorum.controller(),
+            cluster.link.end.lock().0.clone(),
+        );
         join(&controller, 1).await;
         for n in 0..60 {
             create_topic(&controller, &format!("t{n}")).await.unwrap();
         }
-        let request = FollowMetadataRequest { cluster_id: CLUSTER_ID.to_owned(), offset: -1, ..Default::default() };
-        let (first, second) = tokio::join!(feed.follow(request.clone()), feed.follow(request.clone()));
+        let request = FollowMetadataRequest {
+            cluster_id: CLUSTER_ID.to_owned(),
+            offset: -1,
+            ..Default::default()
+        };
+        let (first, second) =
+            tokio::join!(feed.follow(request.clone()), feed.follow(request.clone()));
         create_topic(&controller, "later").await.unwrap();
         let third = feed.follow(request.clone()).await;
-        let address = |response: &FollowMetadataResponse| response.snapshot.as_ref().unwrap().as_ptr();
+        let address =
+            |response: &FollowMetadataResponse| response.snapshot.as_ref().unwrap().as_ptr();
         assert_eq!([address(&second), address(&third)], [address(&first); 2]);
-        assert_eq!((third.entries.len(), third.committed_offset), (1, controller.image().metadata_offset()));
+        assert_eq!(
+            (third.entries.len(), third.committed_offset),
+            (1, controller.image().metadata_offset())
+        );
         cluster.caught_up(&cluster.follower(CLUSTER_ID)).await;
 
         sleep(Duration::from_secs(31)).await;
         let fourth = feed.follow(request).await;
-        assert!(address(&fourth) != address(&first) && fourth.entries.is_empty(), "the first one is still kept");
+        assert!(
+            address(&fourth) != address(&first) && fourth.entries.is_empty(),
+            "the first one is still kept"
+        );
     });
 }
 
@@ -224,7 +302,15 @@ fn committed_offset_covers_changes_made_through_a_link() {
         let controller = follower.controller();
         create_topic(&controller, "orders").await.unwrap();
         let committed = controller.committed_offset().await.unwrap();
-        assert!(committed >= cluster.quorum.controller().image().topic("orders").map_or(i64::MAX, |_| 0));
+        assert!(
+            committed
+                >= cluster
+                    .quorum
+                    .controller()
+                    .image()
+                    .topic("orders")
+                    .map_or(i64::MAX, |_| 0)
+        );
         cluster.caught_up(&follower).await;
         assert!(controller.image().metadata_offset() >= committed);
         assert!(controller.image().topic("orders").is_some());
@@ -244,8 +330,18 @@ fn only_forwarded_requests_name_a_client() {
             address: Ipv4Addr::LOCALHOST.into(),
             client_id: Some("console".to_owned()),
         };
-        let request = CreateTopicsRequest { timeout_ms: 1000, ..CreateTopicsRequest::default() };
-        controller.forward(request.clone(), alice.clone(), crate::ControllerRequest::decide).await.unwrap();
+        let request = CreateTopicsRequest {
+            timeout_ms: 1000,
+            ..CreateTopicsRequest::default()
+        };
+        controller
+            .forward(
+                request.clone(),
+                alice.clone(),
+                crate::ControllerRequest::decide,
+            )
+            .await
+            .unwrap();
         assert_eq!(*cluster.link.last_client.lock(), Some(alice));
         controller.ask(request).await.unwrap();
         assert_eq!(*cluster.link.last_client.lock(), None);
@@ -276,7 +372,9 @@ fn follower_stops_if_the_controller_has_lost_metadata_that_it_has() {
             let mut cluster = Cluster::start(seed).await;
             join(&cluster.quorum.controller(), 1).await;
             for number in 0..below(3) {
-                create_topic(&cluster.quorum.controller(), &format!("kept-{number}")).await.unwrap();
+                create_topic(&cluster.quorum.controller(), &format!("kept-{number}"))
+                    .await
+                    .unwrap();
             }
             let broker = Machine::new(seed);
             let follower = cluster.broker(&broker);
@@ -284,28 +382,44 @@ fn follower_stops_if_the_controller_has_lost_metadata_that_it_has() {
             let copy = copy_of(&cluster.machine.disk, seed);
             let lost = below(4);
             for number in 0..lost {
-                create_topic(&cluster.quorum.controller(), &format!("lost-{number}")).await.unwrap();
+                create_topic(&cluster.quorum.controller(), &format!("lost-{number}"))
+                    .await
+                    .unwrap();
             }
             cluster.caught_up(&follower).await;
             cluster.restore(copy).await;
             for number in 0..below(50) {
-                create_topic(&cluster.quorum.controller(), &format!("new-{number}")).await.unwrap();
+                create_topic(&cluster.quorum.controller(), &format!("new-{number}"))
+                    .await
+                    .unwrap();
             }
             *cluster.link.is_cut.lock() = false;
             let failure = timeout(Duration::from_secs(2), follower.failed()).await;
             assert_eq!(failure.is_ok(), lost > 0, "seed {seed}: {failure:?}");
             match failure {
-                Ok(failure) => assert!(failure.to_string().contains("restored from an older backup"), "{failure}"),
+                Ok(failure) => assert!(
+                    failure
+                        .to_string()
+                        .contains("restored from an older backup"),
+                    "{failure}"
+                ),
                 Err(_) => cluster.caught_up(&follower).await,
             }
             drop(follower);
             let restarted = cluster.broker(&broker);
             let failure = timeout(Duration::from_secs(2), restarted.failed()).await;
-            assert_eq!(failure.is_ok(), lost > 0, "seed {seed}, after a restart: {failure:?}");
+            assert_eq!(
+                failure.is_ok(),
+                lost > 0,
+                "seed {seed}, after a restart: {failure:?}"
+            );
             u32::from(lost > 0)
         });
     }
-    assert!((10..60).contains(&stopped), "{stopped} of 60 runs lost metadata");
+    assert!(
+        (10..60).contains(&stopped),
+        "{stopped} of 60 runs lost metadata"
+    );
 }
 
 /// More than a broker takes to write its copy of the metadata.
@@ -313,7 +427,11 @@ const UNTIL_COPIED: Duration = Duration::from_secs(3);
 
 fn files_of(broker: &Machine) -> BrokerFiles {
     let directory = broker.config.metadata_log_dir.clone();
-    BrokerFiles { disk: Arc::clone(&broker.disk) as _, directory, cluster_id: CLUSTER_ID.to_owned() }
+    BrokerFiles {
+        disk: Arc::clone(&broker.disk) as _,
+        directory,
+        cluster_id: CLUSTER_ID.to_owned(),
+    }
 }
 
 /// A controller that was restored while its broker was stopped, and that broker. Only the broker knows the topic
@@ -322,7 +440,9 @@ async fn restored_behind_its_broker(seed: u64) -> (Cluster, Machine) {
     let mut cluster = Cluster::start(seed).await;
     join(&cluster.quorum.controller(), 1).await;
     let backup = copy_of(&cluster.machine.disk, seed);
-    create_topic(&cluster.quorum.controller(), "lost").await.unwrap();
+    create_topic(&cluster.quorum.controller(), "lost")
+        .await
+        .unwrap();
     let broker = Machine::new(seed);
     let follower = cluster.broker(&broker);
     sleep(UNTIL_COPIED).await;
@@ -338,22 +458,48 @@ fn broker_whose_copy_is_ahead_of_the_controller_does_not_start_until_it_joins() 
         simulate(1, async {
             let (cluster, broker) = restored_behind_its_broker(1).await;
             for number in 0..new_topics {
-                create_topic(&cluster.quorum.controller(), &format!("new-{number}")).await.unwrap();
+                create_topic(&cluster.quorum.controller(), &format!("new-{number}"))
+                    .await
+                    .unwrap();
             }
             let refused = cluster.broker(&broker);
-            let failure = timeout(UNTIL_COPIED, refused.failed()).await.unwrap().to_string();
-            assert!(failure.contains("dohle recover rebuild") && failure.contains("dohle recover join"), "{failure}");
+            let failure = timeout(UNTIL_COPIED, refused.failed())
+                .await
+                .unwrap()
+                .to_string();
+            assert!(
+                failure.contains("dohle recover rebuild") && failure.contains("dohle recover join"),
+                "{failure}"
+            );
             assert!(refused.controller().image().is_empty());
             sleep(UNTIL_COPIED).await;
             let (copy, _) = files_of(&broker).read_copy().unwrap().unwrap();
             assert!(copy.topic("lost").is_some());
 
             files_of(&broker).set_aside().unwrap();
-            let BrokerFiles { disk, directory, cluster_id } = files_of(&broker);
-            let stopped = StoppedNode { disk, directory, cluster_id };
+            let BrokerFiles {
+                disk,
+                directory,
+                cluster_id,
+            } = files_of(&broker);
+            let stopped = StoppedNode {
+                disk,
+                directory,
+                cluster_id,
+            };
             let kept = &stopped.set_aside_paths().unwrap()[0];
-            assert_eq!(StoppedNode::directory_of_set_aside(kept), Some(&*stopped.directory));
-            assert_eq!(*stopped.set_aside_metadata(kept, &broker.opener()).unwrap().unwrap().image, copy);
+            assert_eq!(
+                StoppedNode::directory_of_set_aside(kept),
+                Some(&*stopped.directory)
+            );
+            assert_eq!(
+                *stopped
+                    .set_aside_metadata(kept, &broker.opener())
+                    .unwrap()
+                    .unwrap()
+                    .image,
+                copy
+            );
             cluster.caught_up(&cluster.broker(&broker)).await;
         });
     }
@@ -384,10 +530,14 @@ fn broker_whose_copy_is_old_or_damaged_starts() {
             sleep(UNTIL_COPIED).await;
             drop(follower);
             for number in 0..60 {
-                create_topic(&cluster.quorum.controller(), &format!("t{round}-{number}")).await.unwrap();
+                create_topic(&cluster.quorum.controller(), &format!("t{round}-{number}"))
+                    .await
+                    .unwrap();
             }
             if round == 1 {
-                broker.disk.flip_bit(&broker.config.metadata_log_dir.join("metadata-copy"), 40);
+                broker
+                    .disk
+                    .flip_bit(&broker.config.metadata_log_dir.join("metadata-copy"), 40);
             }
         }
     });

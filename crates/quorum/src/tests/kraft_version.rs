@@ -9,17 +9,23 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::controller_registration_request::Feature;
 use dohle_protocol::messages::update_features_request::FeatureUpdateKey;
 use dohle_protocol::messages::{
-    AddRaftVoterRequest, ControllerRegistrationRequest, RemoveRaftVoterRequest, UpdateFeaturesRequest,
+    AddRaftVoterRequest, ControllerRegistrationRequest, RemoveRaftVoterRequest,
+    UpdateFeaturesRequest,
 };
 use dohle_seams::simulated::SimulatedDisk;
 use tokio::time::{sleep, timeout};
 
-use super::voters::{create, found, leader, machines, start, start_all, stop, wait_for_equal_images};
+use super::voters::{
+    create, found, leader, machines, start, start_all, stop, wait_for_equal_images,
+};
 use super::{Machine, create_topic, join, simulate};
 use crate::{NewCluster, Quorum, ReplicaKey};
 
 fn key(machine: &Machine) -> ReplicaKey {
-    ReplicaKey { id: machine.config.node_id.0, directory: machine.directory }
+    ReplicaKey {
+        id: machine.config.node_id.0,
+        directory: machine.directory,
+    }
 }
 
 async fn active(quorums: &[Option<Quorum>]) -> &Quorum {
@@ -28,10 +34,17 @@ async fn active(quorums: &[Option<Quorum>]) -> &Quorum {
 
 /// Registers all three controllers, and asks for level 1. Returns the reason for a refusal.
 async fn upgrade(quorum: &Quorum) -> Option<String> {
-    let feature = Feature { name: KRAFT_VERSION.to_owned(), min_supported_version: 0, max_supported_version: 1 };
+    let feature = Feature {
+        name: KRAFT_VERSION.to_owned(),
+        min_supported_version: 0,
+        max_supported_version: 1,
+    };
     for controller_id in 1..=3 {
-        let request =
-            ControllerRegistrationRequest { controller_id, features: vec![feature.clone()], ..Default::default() };
+        let request = ControllerRegistrationRequest {
+            controller_id,
+            features: vec![feature.clone()],
+            ..Default::default()
+        };
         quorum.controller().ask(request).await.unwrap();
     }
     let update = FeatureUpdateKey {
@@ -40,8 +53,16 @@ async fn upgrade(quorum: &Quorum) -> Option<String> {
         upgrade_type: 1,
         ..Default::default()
     };
-    let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
-    quorum.controller().ask(request).await.unwrap().error_message
+    let request = UpdateFeaturesRequest {
+        feature_updates: vec![update],
+        ..Default::default()
+    };
+    quorum
+        .controller()
+        .ask(request)
+        .await
+        .unwrap()
+        .error_message
 }
 
 /// Three static voters with a broker, after the upgrade.
@@ -54,31 +75,58 @@ async fn upgraded(seed: u64) -> (Vec<Machine>, Vec<Option<Quorum>>) {
     let first = active(&quorums).await;
     join(&first.controller(), 1).await;
     wait_for_equal_images(&quorums).await;
-    assert_eq!(remove(first, key(&machines[0])).await, ErrorCode::UnsupportedVersion.code());
-    assert!(voters(first).iter().all(|voter| voter.directory.0.is_zero()));
+    assert_eq!(
+        remove(first, key(&machines[0])).await,
+        ErrorCode::UnsupportedVersion.code()
+    );
+    assert!(
+        voters(first)
+            .iter()
+            .all(|voter| voter.directory.0.is_zero())
+    );
     assert_eq!(upgrade(first).await, None);
     (machines, quorums)
 }
 
 fn voters(quorum: &Quorum) -> Vec<ReplicaKey> {
-    quorum.controller().quorum_state().unwrap().voters.iter().map(|voter| voter.replica).collect()
+    quorum
+        .controller()
+        .quorum_state()
+        .unwrap()
+        .voters
+        .iter()
+        .map(|voter| voter.replica)
+        .collect()
 }
 
 async fn remove(quorum: &Quorum, voter: ReplicaKey) -> i16 {
-    let request =
-        RemoveRaftVoterRequest { cluster_id: None, voter_id: voter.id, voter_directory_id: voter.directory.0 };
+    let request = RemoveRaftVoterRequest {
+        cluster_id: None,
+        voter_id: voter.id,
+        voter_directory_id: voter.directory.0,
+    };
     quorum.service().changes.respond(&request).await.error_code
 }
 
 /// Waits until a replica is an observer, and makes it a voter.
 async fn add(quorum: &Quorum, voter: ReplicaKey) {
-    let is_observer = || quorum.controller().quorum_state().unwrap().observers.iter().any(|it| it.replica == voter);
+    let is_observer = || {
+        quorum
+            .controller()
+            .quorum_state()
+            .unwrap()
+            .observers
+            .iter()
+            .any(|it| it.replica == voter)
+    };
     let observes = async {
         while !is_observer() {
             sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(Duration::from_secs(30), observes).await.expect("it becomes an observer");
+    timeout(Duration::from_secs(30), observes)
+        .await
+        .expect("it becomes an observer");
     let (voter_id, voter_directory_id) = (voter.id, voter.directory.0);
     let request = AddRaftVoterRequest {
         cluster_id: None,
@@ -97,7 +145,14 @@ fn former_static_voters_keep_their_directory_ids_through_snapshots_and_restarts_
         simulate(seed, async {
             let (mut machines, quorums) = upgraded(seed).await;
             wait_for_equal_images(&quorums).await;
-            quorums[0].as_ref().unwrap().raft.trigger().snapshot().await.unwrap();
+            quorums[0]
+                .as_ref()
+                .unwrap()
+                .raft
+                .trigger()
+                .snapshot()
+                .await
+                .unwrap();
             create(Some(active(&quorums).await), "before").await;
             for (machine, quorum) in machines.iter_mut().zip(quorums.into_iter().flatten()) {
                 stop(machine, quorum);
@@ -109,7 +164,10 @@ fn former_static_voters_keep_their_directory_ids_through_snapshots_and_restarts_
             let (leads, other) = (active(&quorums).await, key(&machines[(position + 1) % 3]));
             let all: Vec<ReplicaKey> = machines.iter().map(key).collect();
             assert_eq!(voters(leads), all, "seed {seed}");
-            let wrong = ReplicaKey { directory: DirectoryId(Uuid([99; 16])), ..other };
+            let wrong = ReplicaKey {
+                directory: DirectoryId(Uuid([99; 16])),
+                ..other
+            };
             assert_eq!(remove(leads, wrong).await, ErrorCode::VoterNotFound.code());
             assert_eq!(remove(leads, other).await, 0);
             create(Some(leads), "two-voters").await;
@@ -117,7 +175,12 @@ fn former_static_voters_keep_their_directory_ids_through_snapshots_and_restarts_
             add(leads, other).await;
             wait_for_equal_images(&quorums).await;
             assert_eq!(voters(leads), all, "seed {seed}");
-            assert!(quorums.iter().flatten().all(|quorum| features::has_upgraded_quorum(&quorum.controller().image())));
+            assert!(
+                quorums
+                    .iter()
+                    .flatten()
+                    .all(|quorum| features::has_upgraded_quorum(&quorum.controller().image()))
+            );
         });
     }
 }
@@ -127,18 +190,33 @@ fn former_static_voter_that_was_dropped_as_an_observer_can_return() {
     simulate(4, async {
         let (mut machines, mut quorums) = upgraded(4).await;
         let away = (leader(&quorums).await + 1) % 3;
-        assert_eq!(remove(active(&quorums).await, key(&machines[away])).await, 0);
+        assert_eq!(
+            remove(active(&quorums).await, key(&machines[away])).await,
+            0
+        );
         wait_for_equal_images(&quorums).await;
         stop(&machines[away], quorums[away].take().unwrap());
         let changes = active(&quorums).await.service().changes;
         let dropped = openraft::ChangeMembers::RemoveNodes(changes.metrics.observer_keys());
-        changes.change(dropped, tokio::time::Instant::now() + Duration::from_secs(5)).await.unwrap();
+        changes
+            .change(
+                dropped,
+                tokio::time::Instant::now() + Duration::from_secs(5),
+            )
+            .await
+            .unwrap();
 
         quorums[away] = Some(start(&mut machines[away]).await);
         add(active(&quorums).await, key(&machines[away])).await;
         wait_for_equal_images(&quorums).await;
-        let former_static = ReplicaKey { directory: DirectoryId::UNASSIGNED, ..key(&machines[away]) };
-        assert_eq!(changes.metrics.recorded_directory(former_static), Some(machines[away].directory));
+        let former_static = ReplicaKey {
+            directory: DirectoryId::UNASSIGNED,
+            ..key(&machines[away])
+        };
+        assert_eq!(
+            changes.metrics.recorded_directory(former_static),
+            Some(machines[away].directory)
+        );
     });
 }
 
@@ -156,14 +234,21 @@ fn former_static_voter_with_a_new_disk_has_no_vote_until_it_is_added() {
         machines[replaced].disk = SimulatedDisk::new(99);
         found(&machines[replaced]);
         let impostor = start(&mut machines[replaced]).await;
-        create_topic(&quorums[leads].as_ref().unwrap().controller(), "no-majority").await.unwrap_err();
+        create_topic(
+            &quorums[leads].as_ref().unwrap().controller(),
+            "no-majority",
+        )
+        .await
+        .unwrap_err();
         assert!(impostor.controller().image().is_empty());
         stop(&machines[replaced], impostor);
 
         machines[replaced].disk = SimulatedDisk::new(100);
         let mut joining = NewCluster::default();
         joining.set_founders(Vec::new());
-        joining.write(&*machines[replaced].disk, Path::new("/data")).unwrap();
+        joining
+            .write(&*machines[replaced].disk, Path::new("/data"))
+            .unwrap();
         for position in [replaced, third] {
             quorums[position] = Some(start(&mut machines[position]).await);
         }
@@ -183,7 +268,10 @@ fn quorum_stays_static_while_a_voter_has_never_answered() {
         let quorums = start_all(&mut machines[..2]).await;
         let leads = active(&quorums).await;
         let refusal = upgrade(leads).await.unwrap();
-        assert!(refusal.contains("voter 3 has not told its directory id"), "{refusal}");
+        assert!(
+            refusal.contains("voter 3 has not told its directory id"),
+            "{refusal}"
+        );
         assert!(!features::has_upgraded_quorum(&leads.controller().image()));
     });
 }

@@ -23,9 +23,15 @@ fn decision_that_takes_longer_than_the_lease_is_committed_without_an_election() 
         for name in ["a", "b", "c", "d"] {
             create(Some(active), name).await;
         }
-        assert!(began.elapsed() < DECISION_TIME, "a small cluster decides at once");
+        assert!(
+            began.elapsed() < DECISION_TIME,
+            "a small cluster decides at once"
+        );
         create(Some(active), "large").await;
-        assert!(began.elapsed() >= DECISION_TIME, "the decision was made on the control runtime");
+        assert!(
+            began.elapsed() >= DECISION_TIME,
+            "the decision was made on the control runtime"
+        );
         assert_eq!(*active.active_in().borrow(), term);
         wait_for_equal_images(&quorums).await;
     });

@@ -34,7 +34,9 @@ use dohle_model::{BrokerId, DirectoryId, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::broker_registration_request::Feature;
 use dohle_protocol::messages::create_topics_request::CreatableTopic;
-use dohle_protocol::messages::{BrokerHeartbeatRequest, BrokerRegistrationRequest, CreateTopicsRequest};
+use dohle_protocol::messages::{
+    BrokerHeartbeatRequest, BrokerRegistrationRequest, CreateTopicsRequest,
+};
 use dohle_seams::simulated::{SimulatedDisk, world_at};
 use dohle_seams::{Disk, Environment, Offload, Randomness, RandomnessExt};
 use tokio::runtime::{Builder, RngSeed};
@@ -42,8 +44,9 @@ use tokio::time::{Instant, sleep};
 
 use self::wire::{Line, Wire};
 use crate::{
-    Change, ControllerHandle, ControllerLink, Endpoint, Endpoints, FileStore, MetadataLogStore, Quorum, QuorumError,
-    QuorumOptions, Recovery, StandaloneLink, StoppedNode, StoredValue, SyncCallback,
+    Change, ControllerHandle, ControllerLink, Endpoint, Endpoints, FileStore, MetadataLogStore,
+    Quorum, QuorumError, QuorumOptions, Recovery, StandaloneLink, StoppedNode, StoredValue,
+    SyncCallback,
 };
 
 const CLUSTER_ID: &str = "simulated-cluster-0001";
@@ -52,7 +55,10 @@ const DIRECTORY: DirectoryId = DirectoryId(Uuid([7; 16]));
 /// Runs a test under a seed, with a paused clock.
 fn simulate<T>(seed: u64, test: impl Future<Output = T>) -> T {
     let mut builder = Builder::new_current_thread();
-    builder.enable_time().start_paused(true).rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()));
+    builder
+        .enable_time()
+        .start_paused(true)
+        .rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()));
     builder.build().unwrap().block_on(test)
 }
 
@@ -92,7 +98,10 @@ struct Slow {
 impl Offload for Slow {
     fn spawn(&self, work: Box<dyn FnOnce() + Send>) {
         let time = self.min
-            + Duration::from_micros(self.randomness.below(u64::try_from(self.max.as_micros()).unwrap().max(1)));
+            + Duration::from_micros(
+                self.randomness
+                    .below(u64::try_from(self.max.as_micros()).unwrap().max(1)),
+            );
         let (inner, is_alive) = (Arc::clone(&self.inner), Arc::clone(&self.is_alive));
         tokio::spawn(async move {
             sleep(time).await;
@@ -108,9 +117,24 @@ impl Offload for Slow {
     fn pool(&self, name: &'static str, threads_max: usize) -> Arc<dyn Offload> {
         let (randomness, is_alive) = (Arc::clone(&self.randomness), Arc::clone(&self.is_alive));
         // Only a sync of the store waits for the disk.
-        let max = if name == crate::quorum::STORE_POOL { self.max / 100 } else { self.max };
-        let min = if name == crate::quorum::DECISIONS_POOL { self.decision_time } else { Duration::ZERO };
-        Arc::new(Self { inner: self.inner.pool(name, threads_max), randomness, min, max, is_alive, ..*self })
+        let max = if name == crate::quorum::STORE_POOL {
+            self.max / 100
+        } else {
+            self.max
+        };
+        let min = if name == crate::quorum::DECISIONS_POOL {
+            self.decision_time
+        } else {
+            Duration::ZERO
+        };
+        Arc::new(Self {
+            inner: self.inner.pool(name, threads_max),
+            randomness,
+            min,
+            max,
+            is_alive,
+            ..*self
+        })
     }
 
     fn pause(&self, time: Duration) {
@@ -127,7 +151,8 @@ fn copy_of(disk: &SimulatedDisk, seed: u64) -> Arc<SimulatedDisk> {
             if entry.is_directory {
                 copy(from, to, &path);
             } else {
-                to.replace_file(&path, &from.read_to_end(&path).unwrap()).unwrap();
+                to.replace_file(&path, &from.read_to_end(&path).unwrap())
+                    .unwrap();
             }
         }
     }
@@ -158,7 +183,11 @@ impl MetadataLogStore for Hangable {
     }
 
     fn sync(&self, when_durable: SyncCallback) {
-        if self.1.load(Ordering::Relaxed) { std::mem::forget(when_durable) } else { self.0.sync(when_durable) }
+        if self.1.load(Ordering::Relaxed) {
+            std::mem::forget(when_durable)
+        } else {
+            self.0.sync(when_durable)
+        }
     }
 
     fn close(&self) {
@@ -193,31 +222,56 @@ impl Machine {
     /// Where the others reach it.
     fn endpoints(&self) -> Endpoints {
         let port = u16::try_from(self.config.node_id.0).unwrap();
-        Endpoints(vec![Endpoint { listener: "CONTROLLER".to_owned(), host: "h".to_owned(), port }])
+        Endpoints(vec![Endpoint {
+            listener: "CONTROLLER".to_owned(),
+            host: "h".to_owned(),
+            port,
+        }])
     }
 
     fn environment(&self) -> Environment {
-        world_at(self.born.elapsed(), self.seed + (self.lives << 32), Arc::clone(&self.disk))
+        world_at(
+            self.born.elapsed(),
+            self.seed + (self.lives << 32),
+            Arc::clone(&self.disk),
+        )
     }
 
     async fn try_start(&mut self) -> Result<Quorum, QuorumError> {
         self.lives += 1;
         let mut environment = self.environment();
-        let (disk, offload) = (Arc::clone(&environment.disk), Arc::clone(&environment.offload));
+        let (disk, offload) = (
+            Arc::clone(&environment.disk),
+            Arc::clone(&environment.offload),
+        );
         if !self.work_max.is_zero() {
             let (inner, randomness) = (Arc::clone(&offload), Arc::clone(&environment.randomness));
             self.is_alive = Arc::new(AtomicBool::new(true));
             let is_alive = Arc::clone(&self.is_alive);
             let (min, max, decision_time) = (Duration::ZERO, self.work_max, self.decision_time);
-            environment.offload = Arc::new(Slow { inner, randomness, min, max, decision_time, is_alive });
+            environment.offload = Arc::new(Slow {
+                inner,
+                randomness,
+                min,
+                max,
+                decision_time,
+                is_alive,
+            });
         }
         let disk_hangs = Arc::clone(&self.disk_hangs);
         let open_store = move |folder: &Path| {
             let store = FileStore::open(&*disk, offload, folder)?;
             Ok(Arc::new(Hangable(store, disk_hangs)) as Arc<dyn MetadataLogStore>)
         };
-        let line = || Line { from: u16::try_from(self.config.node_id.0).unwrap(), wire: Arc::clone(&self.wire) };
-        let controllers: Arc<dyn ControllerLink> = if self.joins { Arc::new(line()) } else { Arc::new(StandaloneLink) };
+        let line = || Line {
+            from: u16::try_from(self.config.node_id.0).unwrap(),
+            wire: Arc::clone(&self.wire),
+        };
+        let controllers: Arc<dyn ControllerLink> = if self.joins {
+            Arc::new(line())
+        } else {
+            Arc::new(StandaloneLink)
+        };
         Quorum::start(QuorumOptions {
             environment,
             config: Arc::new(self.config.clone()),
@@ -228,7 +282,11 @@ impl Machine {
             open_store: Box::new(open_store),
             replicas: Arc::new(line()),
             controllers,
-            own_endpoints: if self.joins { self.endpoints() } else { Endpoints::default() },
+            own_endpoints: if self.joins {
+                self.endpoints()
+            } else {
+                Endpoints::default()
+            },
         })
         .await
     }
@@ -238,7 +296,11 @@ impl Machine {
     }
 
     fn stopped(&self) -> StoppedNode {
-        StoppedNode { disk: Arc::clone(&self.disk) as _, directory: "/data".into(), cluster_id: CLUSTER_ID.to_owned() }
+        StoppedNode {
+            disk: Arc::clone(&self.disk) as _,
+            directory: "/data".into(),
+            cluster_id: CLUSTER_ID.to_owned(),
+        }
     }
 
     /// Opens stores as the commands for stopped nodes do.
@@ -252,13 +314,21 @@ impl Machine {
         let node = self.stopped();
         let stale = node.metadata(&self.opener()).unwrap().unwrap();
         let target = (&node, &self.config, self.directory);
-        let recovery = Recovery::rebuild(target, &stale, environment.randomness.uuid(), environment.clock.now_ms());
+        let recovery = Recovery::rebuild(
+            target,
+            &stale,
+            environment.randomness.uuid(),
+            environment.clock.now_ms(),
+        );
         recovery.unwrap().carry_out(&self.opener()).unwrap();
     }
 
     /// Does what `dohle recover join` does.
     fn set_metadata_aside(&self) {
-        Recovery::join(&self.stopped(), &self.config).unwrap().carry_out(&self.opener()).unwrap();
+        Recovery::join(&self.stopped(), &self.config)
+            .unwrap()
+            .carry_out(&self.opener())
+            .unwrap();
     }
 }
 
@@ -292,13 +362,24 @@ async fn join(controller: &ControllerHandle, incarnation: u8) {
     };
     let response = controller.ask(heartbeat).await.unwrap();
     assert_eq!((response.error_code, response.is_fenced), (0, false));
-    assert!(controller.image().is_active(BrokerId(1)), "the answer is sent once the change is applied");
+    assert!(
+        controller.image().is_active(BrokerId(1)),
+        "the answer is sent once the change is applied"
+    );
 }
 
 async fn create_topic(controller: &ControllerHandle, name: &str) -> Result<ErrorCode, QuorumError> {
-    let topic =
-        CreatableTopic { name: name.to_owned(), num_partitions: 3, replication_factor: 1, ..Default::default() };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
+    let topic = CreatableTopic {
+        name: name.to_owned(),
+        num_partitions: 3,
+        replication_factor: 1,
+        ..Default::default()
+    };
+    let request = CreateTopicsRequest {
+        topics: vec![topic],
+        timeout_ms: 30_000,
+        ..Default::default()
+    };
     let response = controller.ask(request).await?;
     Ok(ErrorCode::from_code(response.topics[0].error_code).unwrap())
 }

@@ -8,11 +8,12 @@ use dohle_metadata::{Image, features};
 use dohle_model::Uuid;
 use dohle_protocol::messages::follow_metadata_response::MetadataEntry;
 use dohle_protocol::messages::{
-    FetchRequest, FetchResponse, FetchSnapshotRequest, FollowMetadataRequest, FollowMetadataResponse,
+    FetchRequest, FetchResponse, FetchSnapshotRequest, FollowMetadataRequest,
+    FollowMetadataResponse,
 };
 use dohle_protocol::records::metadata::{
-    AbortTransactionRecord, BeginTransactionRecord, EndTransactionRecord, FeatureLevelRecord, MetadataRecord,
-    NoOpRecord, TopicRecord,
+    AbortTransactionRecord, BeginTransactionRecord, EndTransactionRecord, FeatureLevelRecord,
+    MetadataRecord, NoOpRecord, TopicRecord,
 };
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader};
 use dohle_seams::RandomnessExt;
@@ -26,8 +27,8 @@ use super::wire::encode;
 use super::{CLUSTER_ID, Machine, simulate};
 use crate::consensus::codec;
 use crate::{
-    ControllerCall, ControllerKind, ControllerLink, ControllerResponse, EitherCall, EitherResponse, MetadataFollower,
-    QuorumError,
+    ControllerCall, ControllerKind, ControllerLink, ControllerResponse, EitherCall, EitherResponse,
+    MetadataFollower, QuorumError,
 };
 
 const VOTERS: u16 = 3;
@@ -41,15 +42,26 @@ struct Meaning {
 }
 
 fn topic(number: u64) -> MetadataRecord {
-    TopicRecord { name: number.to_string(), topic_id: Uuid((u128::from(number) + 2).to_be_bytes()) }.into()
+    TopicRecord {
+        name: number.to_string(),
+        topic_id: Uuid((u128::from(number) + 2).to_be_bytes()),
+    }
+    .into()
 }
 
 fn level(name: &str, feature_level: i16) -> MetadataRecord {
-    FeatureLevelRecord { name: name.to_owned(), feature_level }.into()
+    FeatureLevelRecord {
+        name: name.to_owned(),
+        feature_level,
+    }
+    .into()
 }
 
 fn topics_of(image: &Image) -> BTreeSet<u64> {
-    image.topics().map(|topic| topic.name.as_str().parse().unwrap()).collect()
+    image
+        .topics()
+        .map(|topic| topic.name.as_str().parse().unwrap())
+        .collect()
 }
 
 #[derive(Clone, Debug)]
@@ -101,8 +113,15 @@ impl Controllers {
     fn create_topic(&mut self) {
         let mut meaning = self.meaning();
         self.next_topic += 1;
-        meaning.transaction.as_mut().unwrap_or(&mut meaning.topics).insert(self.next_topic);
-        self.append(&[NoOpRecord::default().into(), topic(self.next_topic)], meaning);
+        meaning
+            .transaction
+            .as_mut()
+            .unwrap_or(&mut meaning.topics)
+            .insert(self.next_topic);
+        self.append(
+            &[NoOpRecord::default().into(), topic(self.next_topic)],
+            meaning,
+        );
     }
 
     fn begin_or_end_transaction(&mut self) {
@@ -132,8 +151,15 @@ impl Controllers {
     }
 
     fn committed_records(&self) -> Vec<MetadataRecord> {
-        let topics = self.meanings[&self.log.committed].topics.iter().copied().map(topic);
-        [level(features::METADATA_VERSION, 21)].into_iter().chain(topics).collect()
+        let topics = self.meanings[&self.log.committed]
+            .topics
+            .iter()
+            .copied()
+            .map(topic);
+        [level(features::METADATA_VERSION, 21)]
+            .into_iter()
+            .chain(topics)
+            .collect()
     }
 
     fn take_snapshot(&mut self) {
@@ -145,7 +171,11 @@ impl Controllers {
     fn change_over(&mut self) {
         self.elect(self.log.id, self.log.end_offset());
         self.commit_all();
-        self.kind = if self.kind == ControllerKind::Kafka { ControllerKind::Dohle } else { ControllerKind::Kafka };
+        self.kind = if self.kind == ControllerKind::Kafka {
+            ControllerKind::Dohle
+        } else {
+            ControllerKind::Kafka
+        };
         if self.kind == ControllerKind::Kafka {
             self.take_snapshot();
             self.elect(self.log.id, self.log.end_offset());
@@ -153,7 +183,11 @@ impl Controllers {
     }
 
     fn step(&mut self, random: &SeededRandomness) {
-        let ends: Vec<i64> = self.meanings.range(self.log.committed..).map(|(end, _)| *end).collect();
+        let ends: Vec<i64> = self
+            .meanings
+            .range(self.log.committed..)
+            .map(|(end, _)| *end)
+            .collect();
         let some_end = ends[usize::try_from(random.below(ends.len() as u64)).unwrap()];
         match random.below(24) {
             0..=7 => self.create_topic(),
@@ -161,7 +195,8 @@ impl Controllers {
             11..=15 if some_end > self.log.epoch_start => self.log.committed = some_end,
             16 | 17 => {
                 let id = i32::try_from(random.below(VOTERS.into())).unwrap();
-                self.deposed = (id != self.log.id && random.below(2) == 0).then(|| self.log.clone());
+                self.deposed =
+                    (id != self.log.id && random.below(2) == 0).then(|| self.log.clone());
                 self.elect(id, some_end);
             }
             18 | 19 => self.take_snapshot(),
@@ -174,13 +209,35 @@ impl Controllers {
 
     /// The response of converted voters, whose entries have the offsets of Kafka's batches.
     fn follow(&self, request: &FollowMetadataRequest) -> FollowMetadataResponse {
-        let epoch_at = |end| self.log.batches.iter().find(|it| it.end_offset == end).map_or(-1, |it| it.epoch.into());
-        assert_eq!(request.entry_epoch, epoch_at(request.offset + 1), "the broker names the epoch of its last entry");
-        let missing: Vec<_> = self.meanings.range(request.offset + 1..=self.log.committed).collect();
+        let epoch_at = |end| {
+            self.log
+                .batches
+                .iter()
+                .find(|it| it.end_offset == end)
+                .map_or(-1, |it| it.epoch.into())
+        };
+        assert_eq!(
+            request.entry_epoch,
+            epoch_at(request.offset + 1),
+            "the broker names the epoch of its last entry"
+        );
+        let missing: Vec<_> = self
+            .meanings
+            .range(request.offset + 1..=self.log.committed)
+            .collect();
         let entries = missing.windows(2).map(|pair| {
-            let mut records: Vec<_> = pair[1].1.topics.difference(&pair[0].1.topics).copied().map(topic).collect();
+            let mut records: Vec<_> = pair[1]
+                .1
+                .topics
+                .difference(&pair[0].1.topics)
+                .copied()
+                .map(topic)
+                .collect();
             records.push(level(features::METADATA_VERSION, 21));
-            MetadataEntry { offset: pair[1].0 - 1, records: codec::encode_records(&records) }
+            MetadataEntry {
+                offset: pair[1].0 - 1,
+                records: codec::encode_records(&records),
+            }
         });
         FollowMetadataResponse {
             entries: entries.collect(),
@@ -215,26 +272,59 @@ impl Link {
 
     fn follower(self: &Arc<Self>) -> MetadataFollower {
         let machine = Machine::new(0);
-        MetadataFollower::start(Arc::clone(self) as _, &machine.environment(), &machine.config, CLUSTER_ID)
+        MetadataFollower::start(
+            Arc::clone(self) as _,
+            &machine.environment(),
+            &machine.config,
+            CLUSTER_ID,
+        )
     }
 
     fn answer(&self, call: &EitherCall) -> EitherResponse {
         let mut controllers = self.controllers.lock();
-        let voter = self.active.lock().unwrap_or(u16::try_from(call.turn % usize::from(VOTERS)).unwrap());
+        let voter = self
+            .active
+            .lock()
+            .unwrap_or(u16::try_from(call.turn % usize::from(VOTERS)).unwrap());
         if let Some(denials) = &mut controllers.denials {
             *denials += 1;
-            let (error_code, version) = (ErrorCode::ClusterAuthorizationFailed.code(), self.fetch_version);
-            let body = encode(&FetchResponse { error_code, ..Default::default() }, version);
-            let response = ControllerResponse { body, version, metadata_offset: None, is_repeated: false };
-            return EitherResponse::Kafka { address: (String::new(), FIRST_PORT + voter), response };
+            let (error_code, version) = (
+                ErrorCode::ClusterAuthorizationFailed.code(),
+                self.fetch_version,
+            );
+            let body = encode(
+                &FetchResponse {
+                    error_code,
+                    ..Default::default()
+                },
+                version,
+            );
+            let response = ControllerResponse {
+                body,
+                version,
+                metadata_offset: None,
+                is_repeated: false,
+            };
+            return EitherResponse::Kafka {
+                address: (String::new(), FIRST_PORT + voter),
+                response,
+            };
         }
-        let deposed = controllers.deposed.as_ref().filter(|deposed| deposed.id == i32::from(voter));
+        let deposed = controllers
+            .deposed
+            .as_ref()
+            .filter(|deposed| deposed.id == i32::from(voter));
         let mut log = deposed.unwrap_or(&controllers.log).clone();
-        if let Some(epoch) = controllers.inflated_epoch.filter(|_| voter == 2 && controllers.log.id != 2) {
+        if let Some(epoch) = controllers
+            .inflated_epoch
+            .filter(|_| voter == 2 && controllers.log.id != 2)
+        {
             (log.id, log.epoch) = (-1, epoch);
         } else if deposed.is_none() && controllers.kind == ControllerKind::Dohle {
             let version = call.dohle.versions.max;
-            let request = FollowMetadataRequest::decode(&mut Reader::new(&call.dohle.body(version)), version).unwrap();
+            let request =
+                FollowMetadataRequest::decode(&mut Reader::new(&call.dohle.body(version)), version)
+                    .unwrap();
             let body = encode(&controllers.follow(&request), version);
             return EitherResponse::Dohle(ControllerResponse {
                 body,
@@ -243,28 +333,53 @@ impl Link {
                 is_repeated: false,
             });
         }
-        let answers_as = if controllers.has_resigned { -1 } else { voter.into() };
+        let answers_as = if controllers.has_resigned {
+            -1
+        } else {
+            voter.into()
+        };
         let size_bytes = 40 + usize::try_from(self.random.below(600)).unwrap();
-        let version = if call.kafka.api_key == ApiKey::Fetch { self.fetch_version } else { 1 };
+        let version = if call.kafka.api_key == ApiKey::Fetch {
+            self.fetch_version
+        } else {
+            1
+        };
         let request = call.kafka.body(version);
         let reader = &mut Reader::new(&request);
         let body = match call.kafka.api_key {
-            ApiKey::Fetch => {
-                encode(&log.fetch(answers_as, &FetchRequest::decode(reader, version).unwrap(), size_bytes), version)
-            }
+            ApiKey::Fetch => encode(
+                &log.fetch(
+                    answers_as,
+                    &FetchRequest::decode(reader, version).unwrap(),
+                    size_bytes,
+                ),
+                version,
+            ),
             ApiKey::FetchSnapshot => {
                 let request = FetchSnapshotRequest::decode(reader, version).unwrap();
-                encode(&log.fetch_snapshot(answers_as, &request, size_bytes), version)
+                encode(
+                    &log.fetch_snapshot(answers_as, &request, size_bytes),
+                    version,
+                )
             }
             other => panic!("{other:?} was meant for Kafka"),
         };
-        let response = ControllerResponse { body, version, metadata_offset: None, is_repeated: false };
-        EitherResponse::Kafka { address: (String::new(), FIRST_PORT + voter), response }
+        let response = ControllerResponse {
+            body,
+            version,
+            metadata_offset: None,
+            is_repeated: false,
+        };
+        EitherResponse::Kafka {
+            address: (String::new(), FIRST_PORT + voter),
+            response,
+        }
     }
 
     /// Waits until the follower has all that is committed.
     async fn caught_up(&self, follower: &MetadataFollower) {
-        let (mut subscription, committed) = (follower.subscribe(), self.controllers.lock().log.committed);
+        let (mut subscription, committed) =
+            (follower.subscribe(), self.controllers.lock().log.committed);
         let caught_up = async {
             while subscription.image().metadata_offset() + 1 < committed {
                 subscription.next().await.unwrap();
@@ -278,21 +393,35 @@ impl Link {
 }
 
 impl ControllerLink for Link {
-    fn send(&self, call: ControllerCall, _: Instant) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>> {
+    fn send(
+        &self,
+        call: ControllerCall,
+        _: Instant,
+    ) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>> {
         panic!("{call:?} may reach either kind of controller")
     }
 
-    fn send_either(&self, call: EitherCall, _: Instant) -> BoxFuture<'_, Result<EitherResponse, QuorumError>> {
+    fn send_either(
+        &self,
+        call: EitherCall,
+        _: Instant,
+    ) -> BoxFuture<'_, Result<EitherResponse, QuorumError>> {
         Box::pin(async move {
             let answer = self.answer(&call);
             sleep(Duration::from_millis(1 + self.random.below(30))).await;
-            let is_lost = self.random.below(30) == 0 && call.dohle.api_key == ApiKey::FollowMetadata;
-            if is_lost { Err(QuorumError::TimedOut) } else { Ok(answer) }
+            let is_lost =
+                self.random.below(30) == 0 && call.dohle.api_key == ApiKey::FollowMetadata;
+            if is_lost {
+                Err(QuorumError::TimedOut)
+            } else {
+                Ok(answer)
+            }
         })
     }
 
     fn on_kafka_response(&self, asked: &(String, u16), leader: Option<(String, u16)>) {
-        *self.confirmations.lock() += usize::from(leader.as_ref().is_some_and(|leader| leader.1 == asked.1));
+        *self.confirmations.lock() +=
+            usize::from(leader.as_ref().is_some_and(|leader| leader.1 == asked.1));
         *self.active.lock() = leader.map(|(_, port)| port - FIRST_PORT);
     }
 }
@@ -304,12 +433,25 @@ async fn follow_through_faults(seed: u64) {
     let checks = async {
         while let Some(delta) = subscription.next().await {
             let (controllers, end) = (link.controllers.lock(), delta.to.metadata_offset() + 1);
-            assert!(end <= controllers.log.committed, "seed {seed}: offset {end} is not committed");
-            assert!(delta.from.metadata_offset() < delta.to.metadata_offset(), "seed {seed}");
-            assert_eq!(topics_of(&delta.to), controllers.meanings[&end].topics, "seed {seed}, offset {end}");
+            assert!(
+                end <= controllers.log.committed,
+                "seed {seed}: offset {end} is not committed"
+            );
+            assert!(
+                delta.from.metadata_offset() < delta.to.metadata_offset(),
+                "seed {seed}"
+            );
+            assert_eq!(
+                topics_of(&delta.to),
+                controllers.meanings[&end].topics,
+                "seed {seed}, offset {end}"
+            );
             let touched: BTreeSet<_> = delta.touched.topics().collect();
             let is_told = |id| touched.contains(&id) || delta.from.topic_by_id(id).is_some();
-            assert!(delta.to.topics().all(|topic| is_told(topic.id)), "seed {seed}: a new topic is not in the change");
+            assert!(
+                delta.to.topics().all(|topic| is_told(topic.id)),
+                "seed {seed}: a new topic is not in the change"
+            );
         }
     };
     let faults = async {
@@ -344,7 +486,11 @@ fn broker_sees_only_committed_metadata_through_elections_snapshots_and_change_ov
 #[test]
 fn broker_stops_if_kafka_lacks_what_it_has() {
     // A backup with as many elections since as make its epoch lower than, equal to and higher than the broker's.
-    for (elections, words) in [(0, "an earlier epoch"), (1, "lack metadata"), (2, "lack metadata")] {
+    for (elections, words) in [
+        (0, "an earlier epoch"),
+        (1, "lack metadata"),
+        (2, "lack metadata"),
+    ] {
         simulate(0, async {
             let link = Link::new(0);
             let mut backup = link.controllers.lock().clone();
@@ -359,8 +505,14 @@ fn broker_stops_if_kafka_lacks_what_it_has() {
             }
             backup.commit_all();
             *link.controllers.lock() = backup;
-            let failure = timeout(Duration::from_secs(100), follower.failed()).await.unwrap().to_string();
-            assert!(failure.contains(words) && failure.contains("Start this broker again"), "{failure}");
+            let failure = timeout(Duration::from_secs(100), follower.failed())
+                .await
+                .unwrap()
+                .to_string();
+            assert!(
+                failure.contains(words) && failure.contains("Start this broker again"),
+                "{failure}"
+            );
             assert_eq!(follower.controller().image(), before);
         });
     }
@@ -379,8 +531,14 @@ fn only_the_current_feature_levels_can_stop_a_broker() {
         let follower = link.follower();
         link.caught_up(&follower).await;
         set(2);
-        let failure = timeout(Duration::from_secs(10), follower.failed()).await.unwrap().to_string();
-        assert!(failure.contains("future.version=2, which this release does not support"), "{failure}");
+        let failure = timeout(Duration::from_secs(10), follower.failed())
+            .await
+            .unwrap()
+            .to_string();
+        assert!(
+            failure.contains("future.version=2, which this release does not support"),
+            "{failure}"
+        );
     });
 }
 
@@ -423,7 +581,10 @@ fn start_of_a_denied_broker_ends_with_the_remedy() {
         let link = Link::new(0);
         link.controllers.lock().denials = Some(0);
         let follower = link.follower();
-        let failure = timeout(Duration::from_secs(61), follower.failed()).await.unwrap().to_string();
+        let failure = timeout(Duration::from_secs(61), follower.failed())
+            .await
+            .unwrap()
+            .to_string();
         assert!(failure.contains("--operation ClusterAction"), "{failure}");
     });
 }

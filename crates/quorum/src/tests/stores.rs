@@ -22,7 +22,10 @@ fn open(disk: &Arc<SimulatedDisk>) -> std::io::Result<FileStore> {
 }
 
 fn append(index: u64) -> Change {
-    Change { appended: vec![(index, Bytes::from(format!("entry {index}")))], ..Change::default() }
+    Change {
+        appended: vec![(index, Bytes::from(format!("entry {index}")))],
+        ..Change::default()
+    }
 }
 
 async fn sync(store: &FileStore) -> std::io::Result<()> {
@@ -33,7 +36,15 @@ async fn sync(store: &FileStore) -> std::io::Result<()> {
 
 #[test]
 fn store_passes_the_conformance_tests() {
-    simulate(1, conformance::check(|| Ok(((), Arc::new(open(&SimulatedDisk::new(1))?) as Arc<dyn MetadataLogStore>))));
+    simulate(
+        1,
+        conformance::check(|| {
+            Ok((
+                (),
+                Arc::new(open(&SimulatedDisk::new(1))?) as Arc<dyn MetadataLogStore>,
+            ))
+        }),
+    );
 }
 
 #[test]
@@ -53,10 +64,17 @@ fn durable_entries_survive_power_loss_and_the_log_has_no_gaps() {
                 }
             }
             disk.power_loss();
-            assert!(store.write(append(next)).is_err(), "files opened before the power loss no longer work");
+            assert!(
+                store.write(append(next)).is_err(),
+                "files opened before the power loss no longer work"
+            );
             let store = open(&disk).unwrap();
             let entries = store.entries(0..u64::MAX, usize::MAX).unwrap();
-            assert!(entries.len() as u64 >= durable, "seed {seed}: {} of {durable}", entries.len());
+            assert!(
+                entries.len() as u64 >= durable,
+                "seed {seed}: {} of {durable}",
+                entries.len()
+            );
             for (index, entry) in entries.iter().enumerate() {
                 assert_eq!(entry, &format!("entry {index}"), "seed {seed}");
             }
@@ -73,16 +91,38 @@ fn ranges_are_removed_from_both_ends() {
             store.write(append(index)).unwrap();
         }
         let values = vec![(StoredValue::Purged, Bytes::from("3"))];
-        store.write(Change { removed: Some(0..4), values, ..Change::default() }).unwrap();
-        store.write(Change { removed: Some(8..u64::MAX), ..append(8) }).unwrap();
+        store
+            .write(Change {
+                removed: Some(0..4),
+                values,
+                ..Change::default()
+            })
+            .unwrap();
+        store
+            .write(Change {
+                removed: Some(8..u64::MAX),
+                ..append(8)
+            })
+            .unwrap();
         store.close();
         assert!(store.write(append(9)).is_err());
         assert!(sync(&store).await.is_err());
         let store = open(&disk).unwrap();
-        assert_eq!(store.entries(0..u64::MAX, usize::MAX).unwrap().len(), 5, "4 to 8");
+        assert_eq!(
+            store.entries(0..u64::MAX, usize::MAX).unwrap().len(),
+            5,
+            "4 to 8"
+        );
         assert_eq!(store.last_entry().unwrap().unwrap(), "entry 8");
-        assert_eq!(store.entries(5..7, usize::MAX).unwrap(), ["entry 5", "entry 6"]);
-        assert_eq!(store.entries(5..9, 1).unwrap().len(), 1, "at least one entry is returned");
+        assert_eq!(
+            store.entries(5..7, usize::MAX).unwrap(),
+            ["entry 5", "entry 6"]
+        );
+        assert_eq!(
+            store.entries(5..9, 1).unwrap().len(),
+            1,
+            "at least one entry is returned"
+        );
         assert_eq!(store.value(StoredValue::Purged).unwrap().unwrap(), "3");
         assert_eq!(store.value(StoredValue::Vote).unwrap(), None);
     });
@@ -102,9 +142,16 @@ fn torn_tail_is_cut_off_and_earlier_damage_is_rejected() {
         let size = file.size_bytes().unwrap();
         file.set_size(size - 3).unwrap();
         let store = open(&disk).unwrap();
-        assert_eq!(store.last_entry().unwrap().unwrap(), "entry 8", "the last entry was torn");
+        assert_eq!(
+            store.last_entry().unwrap().unwrap(),
+            "entry 8",
+            "the last entry was torn"
+        );
         store.close();
         disk.flip_bit(&path, 60);
-        assert_eq!(open(&disk).unwrap_err().kind(), std::io::ErrorKind::InvalidData);
+        assert_eq!(
+            open(&disk).unwrap_err().kind(),
+            std::io::ErrorKind::InvalidData
+        );
     });
 }

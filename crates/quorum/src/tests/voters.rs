@@ -30,9 +30,17 @@ pub(super) fn machines(seed: u64) -> Vec<Machine> {
             "node.id={id}\nprocess.roles=controller\nlisteners=CONTROLLER://h:{id}\ncontroller.listener.names=CONTROLLER\n\
              controller.quorum.voters=1@h:1,2@h:2,3@h:3\nlog.dirs=/data\n"
         );
-        let config = ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap()).unwrap().0;
+        let config =
+            ServerConfig::resolve(&Settings::from_properties("s", text.as_bytes()).unwrap())
+                .unwrap()
+                .0;
         let directory = DirectoryId(Uuid([u8::try_from(id).unwrap(); 16]));
-        let machine = Machine { config, directory, wire: Arc::clone(&wire), ..Machine::new(seed + u64::from(id)) };
+        let machine = Machine {
+            config,
+            directory,
+            wire: Arc::clone(&wire),
+            ..Machine::new(seed + u64::from(id))
+        };
         found(&machine);
         machine
     };
@@ -42,7 +50,9 @@ pub(super) fn machines(seed: u64) -> Vec<Machine> {
 pub(super) fn found(machine: &Machine) {
     let mut new_cluster = NewCluster::default();
     new_cluster.found_with_static_voters(&machine.config);
-    new_cluster.write(&*machine.disk, Path::new("/data")).unwrap();
+    new_cluster
+        .write(&*machine.disk, Path::new("/data"))
+        .unwrap();
 }
 
 pub(super) async fn start(machine: &mut Machine) -> Quorum {
@@ -61,7 +71,9 @@ pub(super) async fn start_all(machines: &mut [Machine]) -> Vec<Option<Quorum>> {
 }
 
 pub(super) fn stop(machine: &Machine, quorum: Quorum) {
-    machine.wire.disconnect(u16::try_from(machine.config.node_id.0).unwrap());
+    machine
+        .wire
+        .disconnect(u16::try_from(machine.config.node_id.0).unwrap());
     drop(quorum);
 }
 
@@ -69,28 +81,55 @@ pub(super) fn stop(machine: &Machine, quorum: Quorum) {
 pub(super) async fn leader(quorums: &[Option<Quorum>]) -> usize {
     let started = Instant::now();
     loop {
-        let is_active = |quorum: &Option<Quorum>| quorum.as_ref().is_some_and(|it| it.active_in().borrow().is_some());
+        let is_active = |quorum: &Option<Quorum>| {
+            quorum
+                .as_ref()
+                .is_some_and(|it| it.active_in().borrow().is_some())
+        };
         if let Some(leader) = quorums.iter().position(is_active) {
             return leader;
         }
-        assert!(started.elapsed() < Duration::from_secs(5), "no replica leads");
+        assert!(
+            started.elapsed() < Duration::from_secs(5),
+            "no replica leads"
+        );
         sleep(Duration::from_millis(1)).await;
     }
 }
 
 pub(super) async fn create(quorum: Option<&Quorum>, name: &str) {
-    assert_eq!(create_topic(&quorum.unwrap().controller(), name).await.unwrap(), ErrorCode::None);
+    assert_eq!(
+        create_topic(&quorum.unwrap().controller(), name)
+            .await
+            .unwrap(),
+        ErrorCode::None
+    );
 }
 
 pub(super) async fn wait_for_equal_images(quorums: &[Option<Quorum>]) {
-    let images = || quorums.iter().flatten().map(|quorum| quorum.controller().image()).collect::<Vec<_>>();
+    let images = || {
+        quorums
+            .iter()
+            .flatten()
+            .map(|quorum| quorum.controller().image())
+            .collect::<Vec<_>>()
+    };
     let is_equal = async {
-        while images().windows(2).any(|pair| pair[0].metadata_offset() != pair[1].metadata_offset()) {
+        while images()
+            .windows(2)
+            .any(|pair| pair[0].metadata_offset() != pair[1].metadata_offset())
+        {
             sleep(Duration::from_millis(1)).await;
         }
     };
-    timeout(Duration::from_secs(5), is_equal).await.expect("all replicas catch up");
-    assert!(images().windows(2).all(|pair| contents(&pair[0]) == contents(&pair[1])));
+    timeout(Duration::from_secs(5), is_equal)
+        .await
+        .expect("all replicas catch up");
+    assert!(
+        images()
+            .windows(2)
+            .all(|pair| contents(&pair[0]) == contents(&pair[1]))
+    );
 }
 
 #[test]
@@ -119,7 +158,10 @@ fn another_voter_takes_over_and_the_old_leader_catches_up_with_a_snapshot() {
                 quorum.raft.trigger().snapshot().await.unwrap();
                 let mut metrics = quorum.raft.metrics();
                 while metrics.borrow_watched().purged.is_none() {
-                    timeout(Duration::from_secs(5), metrics.changed()).await.expect("the log is purged").unwrap();
+                    timeout(Duration::from_secs(5), metrics.changed())
+                        .await
+                        .expect("the log is purged")
+                        .unwrap();
                 }
             }
             create(quorums[second].as_ref(), "last").await;
@@ -143,12 +185,29 @@ fn hanging_disk_of_the_leader_delays_no_decision_and_ends_the_replica() {
             machines[first].disk_hangs.store(true, Ordering::Relaxed);
             let hung = Instant::now();
             let active = leader(&quorums).await;
-            timeout(Duration::from_millis(800), create(quorums[active].as_ref(), "after"))
-                .await
-                .expect("decided in time");
-            let failure = timeout(Duration::from_secs(20), quorums[first].as_ref().unwrap().failed()).await.unwrap();
-            assert!(hung.elapsed() > Duration::from_secs(9), "after {:?}", hung.elapsed());
-            assert!(failure.to_string().contains("no write has finished for 9 s"), "{failure}");
+            timeout(
+                Duration::from_millis(800),
+                create(quorums[active].as_ref(), "after"),
+            )
+            .await
+            .expect("decided in time");
+            let failure = timeout(
+                Duration::from_secs(20),
+                quorums[first].as_ref().unwrap().failed(),
+            )
+            .await
+            .unwrap();
+            assert!(
+                hung.elapsed() > Duration::from_secs(9),
+                "after {:?}",
+                hung.elapsed()
+            );
+            assert!(
+                failure
+                    .to_string()
+                    .contains("no write has finished for 9 s"),
+                "{failure}"
+            );
         });
     }
 }
@@ -166,7 +225,11 @@ fn planned_stop_hands_over_at_once() {
         let stopped = quorums[first].take().unwrap();
         let second = leader(&quorums).await;
         create(quorums[second].as_ref(), "after").await;
-        assert!(began.elapsed() < Duration::from_millis(100), "took {:?}", began.elapsed());
+        assert!(
+            began.elapsed() < Duration::from_millis(100),
+            "took {:?}",
+            began.elapsed()
+        );
         stopped.shutdown().await;
     });
 }
@@ -182,12 +245,27 @@ fn leader_that_loses_its_vote_hands_over_and_follows_as_an_observer() {
             let mut active = leader(&quorums).await;
             join(&quorums[active].as_ref().unwrap().controller(), 1).await;
             for topic in ["two-voters", "one-voter"] {
-                let (removed, key) = (quorums[active].as_ref().unwrap(), chaos::founder(VOTERS[active]));
-                let request =
-                    RemoveRaftVoterRequest { cluster_id: None, voter_id: key.id, voter_directory_id: key.directory.0 };
-                assert_eq!(removed.service().changes.respond(&request).await.error_code, 0, "seed {seed}");
+                let (removed, key) = (
+                    quorums[active].as_ref().unwrap(),
+                    chaos::founder(VOTERS[active]),
+                );
+                let request = RemoveRaftVoterRequest {
+                    cluster_id: None,
+                    voter_id: key.id,
+                    voter_directory_id: key.directory.0,
+                };
+                assert_eq!(
+                    removed.service().changes.respond(&request).await.error_code,
+                    0,
+                    "seed {seed}"
+                );
                 let mut active_in = removed.active_in();
-                let resigned = timeout(Duration::from_millis(300), active_in.wait_for(Option::is_none)).await.is_ok();
+                let resigned = timeout(
+                    Duration::from_millis(300),
+                    active_in.wait_for(Option::is_none),
+                )
+                .await
+                .is_ok();
                 assert!(resigned, "seed {seed}: the removed voter still leads");
 
                 active = leader(&quorums).await;
@@ -212,8 +290,18 @@ fn minority_decides_nothing_and_says_so() {
         let controller = quorums[left].as_ref().unwrap().controller();
         let began = Instant::now();
         let refused = create_topic(&controller, "alone").await;
-        assert!(matches!(refused, Err(QuorumError::NotController { .. } | QuorumError::Unreachable(_))), "{refused:?}");
-        assert!(began.elapsed() < Duration::from_secs(1), "answered after {:?}", began.elapsed());
+        assert!(
+            matches!(
+                refused,
+                Err(QuorumError::NotController { .. } | QuorumError::Unreachable(_))
+            ),
+            "{refused:?}"
+        );
+        assert!(
+            began.elapsed() < Duration::from_secs(1),
+            "answered after {:?}",
+            began.elapsed()
+        );
         assert!(controller.quorum_state().is_err());
 
         let other = (left + 1) % 3;
@@ -252,10 +340,16 @@ fn second_voter_is_added_over_a_slow_network() {
         simulate(seed, async {
             let wire = Arc::<Wire>::default();
             let mut machines = [1, 2].map(|node| chaos::machine(seed, node, &wire));
-            let endpoint = Endpoint { listener: "CONTROLLER".to_owned(), host: "h".to_owned(), port: 1 };
+            let endpoint = Endpoint {
+                listener: "CONTROLLER".to_owned(),
+                host: "h".to_owned(),
+                port: 1,
+            };
             let mut alone = NewCluster::default();
             alone.set_founders(vec![(chaos::founder(1), Endpoints(vec![endpoint]))]);
-            machines.iter().for_each(|machine| alone.write(&*machine.disk, Path::new("/data")).unwrap());
+            machines
+                .iter()
+                .for_each(|machine| alone.write(&*machine.disk, Path::new("/data")).unwrap());
             let first = start(&mut machines[0]).await;
             let _second = start(&mut machines[1]).await;
             wire.delay(seed, Duration::from_millis(200));
@@ -265,12 +359,20 @@ fn second_voter_is_added_over_a_slow_network() {
                 timeout_ms: 60_000,
                 voter_id: second.id,
                 voter_directory_id: second.directory.0,
-                listeners: vec![Listener { name: "CONTROLLER".to_owned(), host: "h".to_owned(), port: 2 }],
+                listeners: vec![Listener {
+                    name: "CONTROLLER".to_owned(),
+                    host: "h".to_owned(),
+                    port: 2,
+                }],
                 ..Default::default()
             };
             let changes = first.service().changes;
             let response = changes.respond(&request).await;
-            assert_eq!((response.error_code, response.error_message), (0, None), "seed {seed}");
+            assert_eq!(
+                (response.error_code, response.error_message),
+                (0, None),
+                "seed {seed}"
+            );
             assert_eq!(changes.metrics.unfinished_voters(), None, "seed {seed}");
         });
     }
@@ -279,14 +381,23 @@ fn second_voter_is_added_over_a_slow_network() {
 #[test]
 fn new_cluster_starts_at_the_levels_that_all_running_voters_support() {
     let (newest, lowered) = ([Some(33), Some(2), Some(1)], [Some(30), None, None]);
-    for (earlier, running, expected) in [(vec![], 3, newest), (vec![], 2, newest), (vec![2, 3], 3, lowered)] {
+    for (earlier, running, expected) in [
+        (vec![], 3, newest),
+        (vec![], 2, newest),
+        (vec![2, 3], 3, lowered),
+    ] {
         simulate(7, async {
             let mut machines = machines(7);
             // With two earlier voters, every possible leader meets one.
             machines[0].wire.earlier.lock().extend(&earlier);
             let quorums = start_all(&mut machines[..running]).await;
-            let image = quorums[leader(&quorums).await].as_ref().unwrap().controller().image();
-            let levels = ["metadata.version", "share.version", "streams.version"].map(|name| image.feature_level(name));
+            let image = quorums[leader(&quorums).await]
+                .as_ref()
+                .unwrap()
+                .controller()
+                .image();
+            let levels = ["metadata.version", "share.version", "streams.version"]
+                .map(|name| image.feature_level(name));
             assert_eq!(levels, expected, "{earlier:?} of {running}");
             assert_eq!(image.feature_level("group.version"), Some(1));
         });

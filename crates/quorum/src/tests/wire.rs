@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_metadata::features::{METADATA_VERSION, SHARE_VERSION, STREAMS_VERSION, SUPPORTED};
-use dohle_protocol::messages::fetch_response::{FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData};
+use dohle_protocol::messages::fetch_response::{
+    FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
+};
 use dohle_protocol::messages::{
-    AddRaftVoterRequest, ConsensusRequest, ConsensusResponse, FetchRequest, FetchResponse, RemoveRaftVoterRequest,
-    UpdateRaftVoterRequest,
+    AddRaftVoterRequest, ConsensusRequest, ConsensusResponse, FetchRequest, FetchResponse,
+    RemoveRaftVoterRequest, UpdateRaftVoterRequest,
 };
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
 use dohle_seams::simulated::SeededRandomness;
@@ -20,8 +22,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::consensus::voter_changes::VoterRequest;
 use crate::{
-    ControllerCall, ControllerLink, ControllerResponse, Endpoint, Lane, MetadataFeed, QuorumError, ReplicaLink,
-    ReplicaService,
+    ControllerCall, ControllerLink, ControllerResponse, Endpoint, Lane, MetadataFeed, QuorumError,
+    ReplicaLink, ReplicaService,
 };
 
 /// The network. Without [`delays`](Self::delay), messages arrive at once.
@@ -71,8 +73,12 @@ impl Wire {
     /// The replica that takes itself for the leader. There may be two for a moment, of which any can be found.
     fn active(&self) -> Option<(u16, ReplicaService)> {
         let services = self.services.lock();
-        let mut active = services.iter().filter(|(_, service)| service.changes.metrics.leads());
-        active.next().map(|(port, service)| (*port, service.clone()))
+        let mut active = services
+            .iter()
+            .filter(|(_, service)| service.changes.metrics.leads());
+        active
+            .next()
+            .map(|(port, service)| (*port, service.clone()))
     }
 
     /// Loses all messages in this direction until [`mend`](Self::mend).
@@ -130,21 +136,40 @@ impl ReplicaLink for Line {
             }
             self.wire.pass(self.from, to.port, deadline).await;
             let service = self.wire.services.lock().get(&to.port).cloned();
-            let service = service.ok_or_else(|| QuorumError::Unreachable("no such replica".to_owned()))?;
+            let service =
+                service.ok_or_else(|| QuorumError::Unreachable("no such replica".to_owned()))?;
             let response = service.answer(message, Ipv4Addr::LOCALHOST.into()).await;
             self.wire.pass(to.port, self.from, deadline).await;
             Ok(response)
         };
-        Box::pin(async move { timeout_at(deadline, exchange).await.map_err(|_| QuorumError::TimedOut)? })
+        Box::pin(async move {
+            timeout_at(deadline, exchange)
+                .await
+                .map_err(|_| QuorumError::TimedOut)?
+        })
     }
 
-    fn supported_features(&self, of: Endpoint, _: Instant) -> BoxFuture<'_, Option<BTreeMap<String, i16>>> {
-        let answers = self.wire.services.lock().contains_key(&of.port) && !self.wire.is_cut(self.from, of.port);
+    fn supported_features(
+        &self,
+        of: Endpoint,
+        _: Instant,
+    ) -> BoxFuture<'_, Option<BTreeMap<String, i16>>> {
+        let answers = self.wire.services.lock().contains_key(&of.port)
+            && !self.wire.is_cut(self.from, of.port);
         let is_earlier = self.wire.earlier.lock().contains(&of.port);
-        let known =
-            SUPPORTED.into_iter().filter(|(name, _)| !is_earlier || ![SHARE_VERSION, STREAMS_VERSION].contains(name));
-        let highest = |name: &str, max: i16| if is_earlier && name == METADATA_VERSION { 30 } else { max };
-        let levels = known.map(|(name, range)| (name.to_owned(), highest(name, range.max))).collect();
+        let known = SUPPORTED
+            .into_iter()
+            .filter(|(name, _)| !is_earlier || ![SHARE_VERSION, STREAMS_VERSION].contains(name));
+        let highest = |name: &str, max: i16| {
+            if is_earlier && name == METADATA_VERSION {
+                30
+            } else {
+                max
+            }
+        };
+        let levels = known
+            .map(|(name, range)| (name.to_owned(), highest(name, range.max)))
+            .collect();
         Box::pin(std::future::ready(answers.then_some(levels)))
     }
 
@@ -159,30 +184,66 @@ impl ReplicaLink for Line {
             (-1, -1),
             "Apache Kafka would count it as a vote"
         );
-        let leader =
-            self.wire.kafka_leaders.lock().get(&of.port).copied().filter(|_| !self.wire.is_cut(self.from, of.port));
-        let response = leader.map(|KafkaLeader { id, epoch, high_watermark }| {
-            let is_served = id == of.port && request.topics[0].partitions[0].current_leader_epoch == epoch;
-            let partition = PartitionData {
-                error_code: if is_served { ErrorCode::None } else { ErrorCode::FencedLeaderEpoch }.code(),
-                high_watermark: if is_served { high_watermark } else { -1 },
-                current_leader: LeaderIdAndEpoch { leader_id: id.into(), leader_epoch: epoch },
-                ..Default::default()
-            };
-            FetchResponse {
-                responses: vec![FetchableTopicResponse { partitions: vec![partition], ..Default::default() }],
-                node_endpoints: vec![NodeEndpoint { node_id: id.into(), host: of.host, port: id.into(), rack: None }],
-                ..Default::default()
-            }
-        });
+        let leader = self
+            .wire
+            .kafka_leaders
+            .lock()
+            .get(&of.port)
+            .copied()
+            .filter(|_| !self.wire.is_cut(self.from, of.port));
+        let response = leader.map(
+            |KafkaLeader {
+                 id,
+                 epoch,
+                 high_watermark,
+             }| {
+                let is_served =
+                    id == of.port && request.topics[0].partitions[0].current_leader_epoch == epoch;
+                let partition = PartitionData {
+                    error_code: if is_served {
+                        ErrorCode::None
+                    } else {
+                        ErrorCode::FencedLeaderEpoch
+                    }
+                    .code(),
+                    high_watermark: if is_served { high_watermark } else { -1 },
+                    current_leader: LeaderIdAndEpoch {
+                        leader_id: id.into(),
+                        leader_epoch: epoch,
+                    },
+                    ..Default::default()
+                };
+                FetchResponse {
+                    responses: vec![FetchableTopicResponse {
+                        partitions: vec![partition],
+                        ..Default::default()
+                    }],
+                    node_endpoints: vec![NodeEndpoint {
+                        node_id: id.into(),
+                        host: of.host,
+                        port: id.into(),
+                        rack: None,
+                    }],
+                    ..Default::default()
+                }
+            },
+        );
         Box::pin(std::future::ready(response))
     }
 }
 
 /// Finds the active controller, and answers requests while the members change or the metadata is followed.
 impl ControllerLink for Line {
-    fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>> {
-        let (api_key, version, body) = (call.api_key, call.versions.max, call.body(call.versions.max));
+    fn send(
+        &self,
+        call: ControllerCall,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>> {
+        let (api_key, version, body) = (
+            call.api_key,
+            call.versions.max,
+            call.body(call.versions.max),
+        );
         let sent = async move {
             let nobody = || QuorumError::Unreachable("no controller is active".to_owned());
             let (port, service) = self.wire.active().ok_or_else(nobody)?;
@@ -190,27 +251,66 @@ impl ControllerLink for Line {
             let mut reader = Reader::new(&body);
             let answer = match api_key {
                 ApiKey::FollowMetadata => {
-                    let feed = self.wire.feeds.lock().get(&port).cloned().ok_or_else(nobody)?;
-                    encode(&feed.follow(Message::decode(&mut reader, version).unwrap()).await, version)
+                    let feed = self
+                        .wire
+                        .feeds
+                        .lock()
+                        .get(&port)
+                        .cloned()
+                        .ok_or_else(nobody)?;
+                    encode(
+                        &feed
+                            .follow(Message::decode(&mut reader, version).unwrap())
+                            .await,
+                        version,
+                    )
                 }
                 ApiKey::Consensus => {
                     let request = Message::decode(&mut reader, version).unwrap();
-                    encode(&service.answer(request, Ipv4Addr::LOCALHOST.into()).await, version)
+                    encode(
+                        &service.answer(request, Ipv4Addr::LOCALHOST.into()).await,
+                        version,
+                    )
                 }
-                ApiKey::AddRaftVoter => change::<AddRaftVoterRequest>(&service, &mut reader, version).await,
-                ApiKey::RemoveRaftVoter => change::<RemoveRaftVoterRequest>(&service, &mut reader, version).await,
-                ApiKey::UpdateRaftVoter => change::<UpdateRaftVoterRequest>(&service, &mut reader, version).await,
+                ApiKey::AddRaftVoter => {
+                    change::<AddRaftVoterRequest>(&service, &mut reader, version).await
+                }
+                ApiKey::RemoveRaftVoter => {
+                    change::<RemoveRaftVoterRequest>(&service, &mut reader, version).await
+                }
+                ApiKey::UpdateRaftVoter => {
+                    change::<UpdateRaftVoterRequest>(&service, &mut reader, version).await
+                }
                 other => panic!("{other:?}"),
             };
             self.wire.pass(port, self.from, deadline).await;
-            Ok(ControllerResponse { body: answer, version, metadata_offset: None, is_repeated: false })
+            Ok(ControllerResponse {
+                body: answer,
+                version,
+                metadata_offset: None,
+                is_repeated: false,
+            })
         };
-        Box::pin(async move { timeout_at(deadline, sent).await.map_err(|_| QuorumError::TimedOut)? })
+        Box::pin(async move {
+            timeout_at(deadline, sent)
+                .await
+                .map_err(|_| QuorumError::TimedOut)?
+        })
     }
 }
 
-async fn change<Q: VoterRequest>(service: &ReplicaService, reader: &mut Reader<'_>, version: i16) -> Bytes {
-    encode(&service.changes.respond(&Q::decode(reader, version).unwrap()).await, version)
+async fn change<Q: VoterRequest>(
+    service: &ReplicaService,
+    reader: &mut Reader<'_>,
+    version: i16,
+) -> Bytes {
+    encode(
+        &service
+            .changes
+            .respond(&Q::decode(reader, version).unwrap())
+            .await,
+        version,
+    )
 }
 
 pub(super) fn encode<R: Message>(response: &R, version: i16) -> Bytes {

@@ -28,18 +28,31 @@ pub(super) enum Presentation {
 
 impl Schema {
     pub(crate) fn new(model: avro::Schema) -> Self {
-        let presentations = model.declarations().iter().map(|it| presentation(&model, it)).collect();
-        Self { model, presentations }
+        let presentations = model
+            .declarations()
+            .iter()
+            .map(|it| presentation(&model, it))
+            .collect();
+        Self {
+            model,
+            presentations,
+        }
     }
 
     /// The kind and the presentation of the definition that an index stands for.
     pub(super) fn get(&self, index: usize) -> (&Type, Presentation) {
-        (&self.model.definition(index).kind, self.presentations[self.model.resolve(index)])
+        (
+            &self.model.definition(index).kind,
+            self.presentations[self.model.resolve(index)],
+        )
     }
 
     /// For a schema of mere bytes, the registry's serializers leave out the length.
     pub(super) fn is_mere_bytes(&self) -> bool {
-        matches!(self.get(self.model.root()), (Type::Bytes, Presentation::Plain))
+        matches!(
+            self.get(self.model.root()),
+            (Type::Bytes, Presentation::Plain)
+        )
     }
 
     pub(super) fn is_null(&self, index: usize) -> bool {
@@ -59,7 +72,9 @@ fn presentation(model: &avro::Schema, declaration: &Declaration) -> Presentation
         }
         (Type::Bytes | Type::Fixed(_), Some("uuid")) => Some(Presentation::Uuid),
         (Type::Union(branches), _) => {
-            let others = branches.iter().filter(|it| !matches!(model.definition(**it).kind, Type::Null));
+            let others = branches
+                .iter()
+                .filter(|it| !matches!(model.definition(**it).kind, Type::Null));
             (others.count() > 1).then_some(Presentation::NamedBranch)
         }
         _ => None,

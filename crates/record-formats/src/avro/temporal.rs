@@ -38,15 +38,28 @@ impl Temporal {
     pub(super) fn text(self, value: i64) -> Option<String> {
         let time = |per_second: i64| {
             let nanoseconds = value.rem_euclid(per_second) * (NANOSECONDS_PER_SECOND / per_second);
-            Some(DateTime::from_timestamp(value.div_euclid(per_second), nanoseconds.try_into().ok()?)?.naive_utc())
+            Some(
+                DateTime::from_timestamp(
+                    value.div_euclid(per_second),
+                    nanoseconds.try_into().ok()?,
+                )?
+                .naive_utc(),
+            )
         };
         Some(match self {
-            Self::Date => DateTime::from_timestamp(value.checked_mul(SECONDS_PER_DAY)?, 0)?.date_naive().to_string(),
-            Self::Time(per_second) => {
-                time(per_second).filter(|_| (0..SECONDS_PER_DAY * per_second).contains(&value))?.time().to_string()
+            Self::Date => DateTime::from_timestamp(value.checked_mul(SECONDS_PER_DAY)?, 0)?
+                .date_naive()
+                .to_string(),
+            Self::Time(per_second) => time(per_second)
+                .filter(|_| (0..SECONDS_PER_DAY * per_second).contains(&value))?
+                .time()
+                .to_string(),
+            Self::Timestamp(per_second) => {
+                time(per_second).map(|it| format!("{}T{}Z", it.date(), it.time()))?
             }
-            Self::Timestamp(per_second) => time(per_second).map(|it| format!("{}T{}Z", it.date(), it.time()))?,
-            Self::LocalTimestamp(per_second) => time(per_second).map(|it| format!("{}T{}", it.date(), it.time()))?,
+            Self::LocalTimestamp(per_second) => {
+                time(per_second).map(|it| format!("{}T{}", it.date(), it.time()))?
+            }
         })
     }
 
@@ -57,7 +70,12 @@ impl Temporal {
                 let midnight = text.parse::<NaiveDate>().ok()?.and_time(NaiveTime::MIN);
                 Some(midnight.and_utc().timestamp() / SECONDS_PER_DAY)
             }
-            Self::Time(per_second) => units(DateTime::UNIX_EPOCH.date_naive().and_time(text.parse().ok()?), per_second),
+            Self::Time(per_second) => units(
+                DateTime::UNIX_EPOCH
+                    .date_naive()
+                    .and_time(text.parse().ok()?),
+                per_second,
+            ),
             Self::Timestamp(per_second) => {
                 // RFC 3339 lacks the years with a sign, which the decoder may write.
                 let time = match text.strip_suffix('Z') {
@@ -78,7 +96,10 @@ impl Temporal {
             Self::Timestamp(per_second) => ("2026-01-31T09:30:00Z", per_second),
             Self::LocalTimestamp(per_second) => ("2026-01-31T09:30:00", per_second),
         };
-        format!("a time such as \"{example}\", with at most {} decimal places", per_second.ilog10())
+        format!(
+            "a time such as \"{example}\", with at most {} decimal places",
+            per_second.ilog10()
+        )
     }
 }
 

@@ -12,14 +12,18 @@ fn quoted(text: &str) -> String {
 }
 
 fn schema(text: &str) -> Schema {
-    match dohle_schemas::Schema::parse(SchemaType::Avro, &quoted(text), &[], Strictness::Stored).unwrap() {
+    match dohle_schemas::Schema::parse(SchemaType::Avro, &quoted(text), &[], Strictness::Stored)
+        .unwrap()
+    {
         dohle_schemas::Schema::Avro(model) => Schema::new(model),
         other => panic!("{other:?}"),
     }
 }
 
 fn record(fields: &str) -> Schema {
-    schema(&format!("{{'type':'record','name':'R','fields':[{fields}]}}"))
+    schema(&format!(
+        "{{'type':'record','name':'R','fields':[{fields}]}}"
+    ))
 }
 
 fn encoded(schema: &Schema, text: &str) -> Result<Vec<u8>, String> {
@@ -36,19 +40,43 @@ fn decoded(schema: &Schema, bytes: &[u8]) -> String {
 fn what_is_shown_can_be_sent_again() {
     let cases: [(&str, &[&str]); 9] = [
         ("'bytes'", &["''", "'/wA='"]),
-        ("'float'", &["0.1", "-0.0", "3.4028235E38", "'NaN'", "'-Infinity'"]),
-        ("['null',{'type':'map','values':'int'}]", &["null", "{}", "{'map':1,'a':-2147483648}"]),
-        ("['int',{'type':'enum','name':'n.E','symbols':['A','B']},'null']", &["null", "{'int':1}", "{'n.E':'B'}"]),
-        ("{'type':'array','items':['bytes','boolean']}", &["[]", "[{'bytes':'AA=='},{'boolean':true}]"]),
-        ("{'type':'fixed','name':'F','size':16,'logicalType':'uuid'}", &["'f81d4fae-7dec-41d0-a765-00a0c91e6bf6'"]),
+        (
+            "'float'",
+            &["0.1", "-0.0", "3.4028235E38", "'NaN'", "'-Infinity'"],
+        ),
+        (
+            "['null',{'type':'map','values':'int'}]",
+            &["null", "{}", "{'map':1,'a':-2147483648}"],
+        ),
+        (
+            "['int',{'type':'enum','name':'n.E','symbols':['A','B']},'null']",
+            &["null", "{'int':1}", "{'n.E':'B'}"],
+        ),
+        (
+            "{'type':'array','items':['bytes','boolean']}",
+            &["[]", "[{'bytes':'AA=='},{'boolean':true}]"],
+        ),
+        (
+            "{'type':'fixed','name':'F','size':16,'logicalType':'uuid'}",
+            &["'f81d4fae-7dec-41d0-a765-00a0c91e6bf6'"],
+        ),
         ("{'type':'bytes','logicalType':'uuid'}", &["'AA=='"]),
-        ("{'type':'fixed','name':'F','size':3,'logicalType':'decimal','scale':2}", &["0.00", "-0.01", "83886.07"]),
-        ("{'type':'bytes','logicalType':'decimal','scale':-3}", &["7E3", "-128E3"]),
+        (
+            "{'type':'fixed','name':'F','size':3,'logicalType':'decimal','scale':2}",
+            &["0.00", "-0.01", "83886.07"],
+        ),
+        (
+            "{'type':'bytes','logicalType':'decimal','scale':-3}",
+            &["7E3", "-128E3"],
+        ),
     ];
     for (text, values) in cases {
         let schema = schema(text);
         for value in values {
-            assert_eq!(decoded(&schema, &encoded(&schema, value).unwrap()), quoted(value));
+            assert_eq!(
+                decoded(&schema, &encoded(&schema, value).unwrap()),
+                quoted(value)
+            );
         }
     }
 }
@@ -62,15 +90,28 @@ fn integers() -> impl Iterator<Item = i64> {
 #[test]
 fn any_date_or_time_keeps_its_bytes() {
     let plain = schema("'long'");
-    for name in ["date", "time-micros", "timestamp-millis", "timestamp-nanos", "local-timestamp-micros"] {
+    for name in [
+        "date",
+        "time-micros",
+        "timestamp-millis",
+        "timestamp-nanos",
+        "local-timestamp-micros",
+    ] {
         let schema = schema(&format!("{{'type':'long','logicalType':'{name}'}}"));
         for value in integers() {
             let bytes = encoded(&plain, &value.to_string()).unwrap();
-            assert_eq!(encoded(&schema, &decoded(&schema, &bytes)), Ok(bytes), "{name} {value}");
+            assert_eq!(
+                encoded(&schema, &decoded(&schema, &bytes)),
+                Ok(bytes),
+                "{name} {value}"
+            );
         }
     }
     let timestamp = schema("{'type':'long','logicalType':'timestamp-millis'}");
-    assert_eq!(encoded(&timestamp, "'1970-01-01T01:00:00.001+01:00'"), Ok(vec![2]));
+    assert_eq!(
+        encoded(&timestamp, "'1970-01-01T01:00:00.001+01:00'"),
+        Ok(vec![2])
+    );
 }
 
 #[test]
@@ -79,7 +120,10 @@ fn any_decimal_keeps_its_bytes() {
     for bytes in integers().map(i64::to_be_bytes) {
         assert_eq!(encoded(&schema, &decoded(&schema, &bytes)).unwrap(), bytes);
     }
-    assert_eq!(encoded(&schema, "1.500000e-2").unwrap(), 150_i64.to_be_bytes());
+    assert_eq!(
+        encoded(&schema, "1.500000e-2").unwrap(),
+        150_i64.to_be_bytes()
+    );
 }
 
 #[test]
@@ -92,8 +136,12 @@ fn defaults_are_filled_in() {
             {'name':'f','type':{'type':'enum','name':'E','symbols':['A','B']},'default':'B'},
             {'name':'g','type':{'type':'map','values':'double'}}]}}}",
     );
-    let expected = "{'a':'/w==','b':{'string':'x'},'c':'1970-01-02','d':'NaN','e':[{'f':'B','g':{'k':2.0}}]}";
-    assert_eq!(decoded(&schema, &encoded(&schema, "{}").unwrap()), quoted(expected));
+    let expected =
+        "{'a':'/w==','b':{'string':'x'},'c':'1970-01-02','d':'NaN','e':[{'f':'B','g':{'k':2.0}}]}";
+    assert_eq!(
+        decoded(&schema, &encoded(&schema, "{}").unwrap()),
+        quoted(expected)
+    );
 }
 
 #[test]
@@ -108,16 +156,34 @@ fn an_error_names_the_field() {
     );
     let cases = [
         ("[]", "expected an object"),
-        ("{'n':1,'all':[{'n':1},{}]}", "all[1].n: the field is missing, and has no valid default"),
+        (
+            "{'n':1,'all':[{'n':1},{}]}",
+            "all[1].n: the field is missing, and has no valid default",
+        ),
         ("{'n':1,'m':1}", "m: the schema has no such field"),
-        ("{'n':2147483648}", "n: expected an integer from -2147483648 to 2147483647"),
-        ("{'n':1,'u':1}", "u: expected an object with one member, which is named after one of the union's branches"),
+        (
+            "{'n':2147483648}",
+            "n: expected an integer from -2147483648 to 2147483647",
+        ),
+        (
+            "{'n':1,'u':1}",
+            "u: expected an object with one member, which is named after one of the union's branches",
+        ),
         ("{'n':1,'u':{'string':1}}", "u.string: expected a string"),
         ("{'n':1,'e':'C'}", "e: expected one of the symbols A, B"),
         ("{'n':1,'f':''}", "f: expected 1 bytes, not 0"),
-        ("{'n':1,'d':0.25}", "d: expected a number with at most 1 decimal places"),
-        ("{'n':1,'d':1e999999999999}", "d: expected a number with at most 3 digits"),
-        ("{'n':1,'t':'09:30:00.0001'}", "t: expected a time such as \"09:30:00\", with at most 3 decimal places"),
+        (
+            "{'n':1,'d':0.25}",
+            "d: expected a number with at most 1 decimal places",
+        ),
+        (
+            "{'n':1,'d':1e999999999999}",
+            "d: expected a number with at most 3 digits",
+        ),
+        (
+            "{'n':1,'t':'09:30:00.0001'}",
+            "t: expected a time such as \"09:30:00\", with at most 3 decimal places",
+        ),
     ];
     for (value, problem) in cases {
         let error = encoded(&schema, value).unwrap_err();
@@ -127,7 +193,10 @@ fn an_error_names_the_field() {
 
 #[test]
 fn defaults_within_defaults_cannot_become_endless_bytes() {
-    let innermost = format!("{{'name':'a','type':'string','default':'{}'}}", "x".repeat(10_000));
+    let innermost = format!(
+        "{{'name':'a','type':'string','default':'{}'}}",
+        "x".repeat(10_000)
+    );
     let doubled = |inner: String, level| {
         format!(
             "{{'name':'a','default':{{}},'type':{{'type':'record','name':'R{level}','fields':[{inner}]}}}},
@@ -135,5 +204,9 @@ fn defaults_within_defaults_cannot_become_endless_bytes() {
         )
     };
     let schema = record(&(0..50).fold(innermost, doubled));
-    assert!(encoded(&schema, "{}").unwrap_err().ends_with("the value is too large"));
+    assert!(
+        encoded(&schema, "{}")
+            .unwrap_err()
+            .ends_with("the value is too large")
+    );
 }

@@ -10,12 +10,20 @@ use crate::varint;
 
 /// Writes the one value that the bytes hold.
 pub(crate) fn write(schema: &Schema, bytes: &[u8], output: &mut Output) -> Written {
-    let mut reader = Reader { schema, input: bytes, output };
+    let mut reader = Reader {
+        schema,
+        input: bytes,
+        output,
+    };
     if schema.is_mere_bytes() {
         return reader.output.base64(bytes);
     }
     reader.value(schema.model.root(), 0)?;
-    if reader.input.is_empty() { Ok(()) } else { Err(FormatError::TrailingBytes(reader.input.len())) }
+    if reader.input.is_empty() {
+        Ok(())
+    } else {
+        Err(FormatError::TrailingBytes(reader.input.len()))
+    }
 }
 
 struct Reader<'a> {
@@ -36,20 +44,32 @@ impl<'a> Reader<'a> {
             },
             Type::Int | Type::Long => {
                 let value = varint::signed(&mut self.input)?;
-                let text =
-                    if let Presentation::Temporal(temporal) = presentation { temporal.text(value) } else { None };
+                let text = if let Presentation::Temporal(temporal) = presentation {
+                    temporal.text(value)
+                } else {
+                    None
+                };
                 match text {
                     Some(text) => self.output.string(&text),
                     None => self.output.literal(value),
                 }
             }
-            Type::Float => self.output.float(f32::from_le_bytes(varint::fixed(&mut self.input)?)),
-            Type::Double => self.output.double(f64::from_le_bytes(varint::fixed(&mut self.input)?)),
+            Type::Float => self
+                .output
+                .float(f32::from_le_bytes(varint::fixed(&mut self.input)?)),
+            Type::Double => self
+                .output
+                .double(f64::from_le_bytes(varint::fixed(&mut self.input)?)),
             Type::String => self.string().and_then(|text| self.output.string(text)),
-            Type::Bytes => self.bytes().and_then(|bytes| self.binary(bytes, presentation)),
-            Type::Fixed(size) => varint::take(&mut self.input, *size).and_then(|it| self.binary(it, presentation)),
+            Type::Bytes => self
+                .bytes()
+                .and_then(|bytes| self.binary(bytes, presentation)),
+            Type::Fixed(size) => {
+                varint::take(&mut self.input, *size).and_then(|it| self.binary(it, presentation))
+            }
             Type::Enum(symbols) => {
-                let symbol = self.choice(&symbols.symbols, "an enum has no symbol with this index")?;
+                let symbol =
+                    self.choice(&symbols.symbols, "an enum has no symbol with this index")?;
                 self.output.string(symbol)
             }
             Type::Array(items) => self.blocks(["[", "]"], |reader| {
@@ -62,12 +82,16 @@ impl<'a> Reader<'a> {
             }),
             Type::Record(record) => {
                 self.output.push("{")?;
-                record.fields.iter().try_for_each(|field| self.member(&field.name, field.type_index, depth))?;
+                record
+                    .fields
+                    .iter()
+                    .try_for_each(|field| self.member(&field.name, field.type_index, depth))?;
                 self.output.push("}")
             }
             Type::Union(branches) => {
                 let branch = *self.choice(branches, "a union has no branch with this index")?;
-                let needs_name = matches!(presentation, Presentation::NamedBranch) && !schema.is_null(branch);
+                let needs_name =
+                    matches!(presentation, Presentation::NamedBranch) && !schema.is_null(branch);
                 if !needs_name {
                     return self.value(branch, depth);
                 }
@@ -90,12 +114,19 @@ impl<'a> Reader<'a> {
     }
 
     fn string(&mut self) -> Result<&'a str, FormatError> {
-        str::from_utf8(self.bytes()?).map_err(|_| FormatError::Malformed("a string is not valid UTF-8"))
+        str::from_utf8(self.bytes()?)
+            .map_err(|_| FormatError::Malformed("a string is not valid UTF-8"))
     }
 
-    fn choice<'b, T>(&mut self, choices: &'b [T], missing: &'static str) -> Result<&'b T, FormatError> {
+    fn choice<'b, T>(
+        &mut self,
+        choices: &'b [T],
+        missing: &'static str,
+    ) -> Result<&'b T, FormatError> {
         let index = usize::try_from(varint::signed(&mut self.input)?).ok();
-        index.and_then(|index| choices.get(index)).ok_or(FormatError::Malformed(missing))
+        index
+            .and_then(|index| choices.get(index))
+            .ok_or(FormatError::Malformed(missing))
     }
 
     fn binary(&mut self, bytes: &[u8], presentation: Presentation) -> Written {
@@ -107,7 +138,11 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the items of an array or a map.
-    fn blocks(&mut self, [open, close]: [&str; 2], mut item: impl FnMut(&mut Self) -> Written) -> Written {
+    fn blocks(
+        &mut self,
+        [open, close]: [&str; 2],
+        mut item: impl FnMut(&mut Self) -> Written,
+    ) -> Written {
         self.output.push(open)?;
         loop {
             let count = varint::signed(&mut self.input)?;

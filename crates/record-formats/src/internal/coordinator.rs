@@ -67,7 +67,11 @@ impl RecordType {
     ///
     /// # Errors
     /// If the value is malformed, or its version is unknown.
-    pub fn value_json(self, value: &Bytes, embedded: Embedded) -> Result<(i16, String), DecodeError> {
+    pub fn value_json(
+        self,
+        value: &Bytes,
+        embedded: Embedded,
+    ) -> Result<(i16, String), DecodeError> {
         let mut value = Reader::new(value);
         let version = value.int16()?;
         Ok((version, self.value.json(&mut value, version, embedded)?))
@@ -79,22 +83,36 @@ impl RecordType {
 pub(crate) fn json(payload: &Payload<'_>) -> Result<String, FormatError> {
     match CoordinatorLog::of_topic(payload.topic) {
         Some(log) => json_in(log, payload),
-        None => (CoordinatorLog::ALL.into_iter().find_map(|log| json_in(log, payload).ok()))
-            .ok_or(FormatError::Malformed("no coordinator writes such a record")),
+        None => (CoordinatorLog::ALL
+            .into_iter()
+            .find_map(|log| json_in(log, payload).ok()))
+        .ok_or(FormatError::Malformed(
+            "no coordinator writes such a record",
+        )),
     }
 }
 
 fn json_in(log: CoordinatorLog, payload: &Payload<'_>) -> Result<String, FormatError> {
-    let mut key = Reader::new(payload.key.ok_or(FormatError::Malformed("the record has no key"))?);
+    let mut key = Reader::new(
+        payload
+            .key
+            .ok_or(FormatError::Malformed("the record has no key"))?,
+    );
     let unknown = FormatError::Malformed("this release does not know the type of the record");
     let record_type = log.record_type(key.int16()?).ok_or(unknown)?;
     let key_json = record_type.key_json(&mut key)?;
     match (payload.part, payload.value) {
         _ if key.remaining() > 0 => Err(FormatError::TrailingBytes(key.remaining())),
-        (Part::Key, _) => Ok(format!(r#"{{"type":"{}","data":{key_json}}}"#, record_type.key.name())),
+        (Part::Key, _) => Ok(format!(
+            r#"{{"type":"{}","data":{key_json}}}"#,
+            record_type.key.name()
+        )),
         (Part::Value, Some(value)) => {
             let (version, data) = record_type.value_json(value, Embedded::Json)?;
-            Ok(format!(r#"{{"type":"{}","version":{version},"data":{data}}}"#, record_type.value.name()))
+            Ok(format!(
+                r#"{{"type":"{}","version":{version},"data":{data}}}"#,
+                record_type.value.name()
+            ))
         }
         _ => Err(FormatError::Malformed("coordinators write no headers")),
     }

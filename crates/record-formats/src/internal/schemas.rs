@@ -57,16 +57,40 @@ fn schemas(table: &'static str) -> Vec<RecordSchema> {
     let mut schemas: Vec<RecordSchema> = Vec::new();
     for row in table.lines().skip(1) {
         let cells: Vec<&str> = row.split('\t').collect();
-        let [log, id, name, versions, flexible, path, kind, field_versions, nullable, tag, _] = cells[..] else {
+        let [
+            log,
+            id,
+            name,
+            versions,
+            flexible,
+            path,
+            kind,
+            field_versions,
+            nullable,
+            tag,
+            _,
+        ] = cells[..]
+        else {
             continue;
         };
         if schemas.last().is_none_or(|last| last.name != name) {
-            let (kind, versions, flexible_from) = (id.parse().ok(), range(versions), flexible.parse().ok());
-            schemas.push(RecordSchema { log, kind, name, versions, flexible_from, fields: Vec::new() });
+            let (kind, versions, flexible_from) =
+                (id.parse().ok(), range(versions), flexible.parse().ok());
+            schemas.push(RecordSchema {
+                log,
+                kind,
+                name,
+                versions,
+                flexible_from,
+                fields: Vec::new(),
+            });
         }
         let mut fields = &mut schemas.last_mut().expect("there is one now").fields;
         for _ in path.matches('.') {
-            fields = &mut fields.last_mut().expect("a struct precedes its fields").fields;
+            fields = &mut fields
+                .last_mut()
+                .expect("a struct precedes its fields")
+                .fields;
         }
         let (initial, rest) = path.rsplit('.').next().unwrap_or(path).split_at(1);
         // A record without fields has one row without a type.
@@ -92,7 +116,9 @@ impl RecordSchema {
     /// The type with a number in a log of the table, such as `metadata` or `control`.
     #[must_use]
     pub fn find(log: &str, kind: i64) -> Option<&'static Self> {
-        SCHEMAS.iter().find(|schema| schema.kind == Some(kind) && schema.log == log)
+        SCHEMAS
+            .iter()
+            .find(|schema| schema.kind == Some(kind) && schema.log == log)
     }
 
     /// Kafka's name of the type.
@@ -105,12 +131,25 @@ impl RecordSchema {
     ///
     /// # Errors
     /// If the record is malformed, or its version is unknown.
-    pub fn json(&self, reader: &mut Reader<'_>, version: i16, embedded: Embedded) -> Result<String, DecodeError> {
+    pub fn json(
+        &self,
+        reader: &mut Reader<'_>,
+        version: i16,
+        embedded: Embedded,
+    ) -> Result<String, DecodeError> {
         if !self.versions.contains(&version) {
-            return Err(DecodeError::Malformed("this release does not know the version of the record"));
+            return Err(DecodeError::Malformed(
+                "this release does not know the version of the record",
+            ));
         }
         let is_flexible = self.flexible_from.is_some_and(|first| version >= first);
-        Translation { version, is_flexible, embedded, has_consumers: false }.object(&self.fields, reader)
+        Translation {
+            version,
+            is_flexible,
+            embedded,
+            has_consumers: false,
+        }
+        .object(&self.fields, reader)
     }
 }
 
@@ -124,30 +163,46 @@ struct Translation {
 
 impl Translation {
     fn object(&mut self, fields: &[Field], reader: &mut Reader<'_>) -> Result<String, DecodeError> {
-        let mut members: Vec<_> =
-            fields.iter().filter(|it| it.versions.contains(&self.version)).map(|it| (it, None)).collect();
+        let mut members: Vec<_> = fields
+            .iter()
+            .filter(|it| it.versions.contains(&self.version))
+            .map(|it| (it, None))
+            .collect();
         for (field, value) in members.iter_mut().filter(|(field, _)| field.tag.is_none()) {
             *value = Some(self.value(field, field.kind, reader)?);
         }
         if self.is_flexible {
             reader.tagged_fields(|tag, reader| {
-                let Some((field, value)) = members.iter_mut().find(|(field, _)| field.tag == Some(tag)) else {
+                let Some((field, value)) =
+                    members.iter_mut().find(|(field, _)| field.tag == Some(tag))
+                else {
                     return Ok(false);
                 };
                 *value = Some(self.value(field, field.kind, reader)?);
                 Ok(true)
             })?;
         }
-        let members = members.into_iter().filter_map(|(field, value)| Some(format!("\"{}\":{}", field.name, value?)));
+        let members = members
+            .into_iter()
+            .filter_map(|(field, value)| Some(format!("\"{}\":{}", field.name, value?)));
         Ok(format!("{{{}}}", members.collect::<Vec<_>>().join(",")))
     }
 
     /// `kind` is the type of the field, or of its elements.
-    fn value(&mut self, field: &Field, kind: &str, reader: &mut Reader<'_>) -> Result<String, DecodeError> {
+    fn value(
+        &mut self,
+        field: &Field,
+        kind: &str,
+        reader: &mut Reader<'_>,
+    ) -> Result<String, DecodeError> {
         let null = || "null".to_owned();
         if let Some(element) = kind.strip_prefix("[]") {
-            let Some(count) = reader.array_length(self.is_flexible)? else { return Ok(null()) };
-            let elements: Result<Vec<_>, _> = (0..count).map(|_| self.value(field, element, reader)).collect();
+            let Some(count) = reader.array_length(self.is_flexible)? else {
+                return Ok(null());
+            };
+            let elements: Result<Vec<_>, _> = (0..count)
+                .map(|_| self.value(field, element, reader))
+                .collect();
             return Ok(format!("[{}]", elements?.join(",")));
         }
         Ok(match kind {
@@ -161,14 +216,22 @@ impl Translation {
             "uuid" => format!("\"{}\"", reader.uuid()?),
             "string" => {
                 let text = reader.nullable_string(self.is_flexible)?;
-                self.has_consumers |= field.name == "protocolType" && text.as_deref() == Some("consumer");
+                self.has_consumers |=
+                    field.name == "protocolType" && text.as_deref() == Some("consumer");
                 serde_json::Value::from(text).to_string()
             }
-            "bytes" => reader.nullable_bytes(self.is_flexible)?.map_or_else(null, |bytes| {
-                self.embedded(field, &bytes).unwrap_or_else(|| format!("\"{}\"", STANDARD.encode(bytes)))
-            }),
+            "bytes" => reader
+                .nullable_bytes(self.is_flexible)?
+                .map_or_else(null, |bytes| {
+                    self.embedded(field, &bytes)
+                        .unwrap_or_else(|| format!("\"{}\"", STANDARD.encode(bytes)))
+                }),
             _ => {
-                let presence = if field.tag.is_some() { Reader::tagged_presence } else { Reader::presence };
+                let presence = if field.tag.is_some() {
+                    Reader::tagged_presence
+                } else {
+                    Reader::presence
+                };
                 if field.is_nullable && kind == field.kind && !presence(reader)? {
                     null()
                 } else {
@@ -187,7 +250,11 @@ impl Translation {
         };
         let mut reader = Reader::new(bytes);
         let version = reader.int16().ok()?;
-        SCHEMAS.iter().find(|schema| schema.name == name)?.json(&mut reader, version, Embedded::Json).ok()
+        SCHEMAS
+            .iter()
+            .find(|schema| schema.name == name)?
+            .json(&mut reader, version, Embedded::Json)
+            .ok()
     }
 }
 
@@ -197,11 +264,19 @@ mod tests {
 
     #[test]
     fn every_type_in_the_table_is_a_known_one_or_a_struct() {
-        let known = ["bool", "int8", "int16", "uint16", "int32", "int64", "float64", "uuid", "string", "bytes"];
+        let known = [
+            "bool", "int8", "int16", "uint16", "int32", "int64", "float64", "uuid", "string",
+            "bytes",
+        ];
         let mut fields: Vec<&Field> = SCHEMAS.iter().flat_map(|schema| &schema.fields).collect();
         assert!(!fields.is_empty());
         while let Some(field) = fields.pop() {
-            assert_eq!(known.contains(&field.kind.trim_start_matches("[]")), field.fields.is_empty(), "{}", field.name);
+            assert_eq!(
+                known.contains(&field.kind.trim_start_matches("[]")),
+                field.fields.is_empty(),
+                "{}",
+                field.name
+            );
             fields.extend(&field.fields);
         }
     }

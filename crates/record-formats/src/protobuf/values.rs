@@ -11,17 +11,31 @@ use crate::error::FormatError;
 use crate::output::{DEPTH_MAX, Output, Written, deeper};
 use crate::varint;
 
-const WRONG_TYPE: FormatError = FormatError::Malformed("a field does not have the type that the schema gives it");
+const WRONG_TYPE: FormatError =
+    FormatError::Malformed("a field does not have the type that the schema gives it");
 /// A trial shows whether bytes are a message of a type, as far as its text has this length.
 const TRIAL_BYTES_MAX: usize = 64 * 1024;
 
 /// Writes a message whose type is at a path of message indexes in the schema. If the path may mean several types, it
 /// takes the first one that the bytes fit.
-pub(crate) fn write(schema: &Schema, indexes: &[usize], bytes: &[u8], output: &mut Output) -> Written {
+pub(crate) fn write(
+    schema: &Schema,
+    indexes: &[usize],
+    bytes: &[u8],
+    output: &mut Output,
+) -> Written {
     let message = match schema.messages_at(indexes)[..] {
-        [] => return Err(FormatError::Malformed("the schema has no message with this index")),
+        [] => {
+            return Err(FormatError::Malformed(
+                "the schema has no message with this index",
+            ));
+        }
         [only] => only,
-        ref all @ [first, ..] => all.iter().copied().find(|message| fits(schema, message, bytes)).unwrap_or(first),
+        ref all @ [first, ..] => all
+            .iter()
+            .copied()
+            .find(|message| fits(schema, message, bytes))
+            .unwrap_or(first),
     };
     write_as(schema, message, bytes, output)
 }
@@ -30,19 +44,30 @@ pub(crate) fn write(schema: &Schema, indexes: &[usize], bytes: &[u8], output: &m
 fn fits(schema: &Schema, message: &Message, bytes: &[u8]) -> bool {
     let is_known = |(number, _): &Entry<'_>| message.field(*number).is_some();
     let trial = || write_as(schema, message, bytes, &mut Output::new(TRIAL_BYTES_MAX));
-    entries(bytes).is_ok_and(|all| all.iter().all(is_known)) && matches!(trial(), Ok(()) | Err(FormatError::TooLong))
+    entries(bytes).is_ok_and(|all| all.iter().all(is_known))
+        && matches!(trial(), Ok(()) | Err(FormatError::TooLong))
 }
 
 fn write_as(schema: &Schema, message: &Message, bytes: &[u8], output: &mut Output) -> Written {
     let mut field_count = FieldCount::default();
     let entries = wire::entries(bytes, &mut field_count)?;
-    Writer { schema, output, field_count }.message(message, entries, 0)
+    Writer {
+        schema,
+        output,
+        field_count,
+    }
+    .message(message, entries, 0)
 }
 
 pub(crate) fn write_without_schema(bytes: &[u8], output: &mut Output) -> Written {
     let mut field_count = FieldCount::default();
     let entries = wire::entries(bytes, &mut field_count)?;
-    Writer { schema: &Schema::default(), output, field_count }.object(None, entries, 0)
+    Writer {
+        schema: &Schema::default(),
+        output,
+        field_count,
+    }
+    .object(None, entries, 0)
 }
 
 struct Writer<'a> {
@@ -57,7 +82,11 @@ impl Writer<'_> {
         match Shape::of(message) {
             Shape::Any => {
                 if let (Some(Value::Bytes(url)), value) = (last(&entries, 1), last(&entries, 2)) {
-                    return self.any(&String::from_utf8_lossy(url), value.unwrap_or(Value::Bytes(&[])), depth);
+                    return self.any(
+                        &String::from_utf8_lossy(url),
+                        value.unwrap_or(Value::Bytes(&[])),
+                        depth,
+                    );
                 }
                 if entries.is_empty() {
                     return self.output.push("{}");
@@ -78,9 +107,15 @@ impl Writer<'_> {
                 }
             }
             Shape::Timestamp => {
-                let nanoseconds = u32::try_from(integer(&entries, 2)).ok().filter(|it| *it < 1_000_000_000);
-                if let Some(time) = nanoseconds.and_then(|it| DateTime::from_timestamp(integer(&entries, 1), it)) {
-                    return self.output.string(&time.to_rfc3339_opts(SecondsFormat::AutoSi, true));
+                let nanoseconds = u32::try_from(integer(&entries, 2))
+                    .ok()
+                    .filter(|it| *it < 1_000_000_000);
+                if let Some(time) =
+                    nanoseconds.and_then(|it| DateTime::from_timestamp(integer(&entries, 1), it))
+                {
+                    return self
+                        .output
+                        .string(&time.to_rfc3339_opts(SecondsFormat::AutoSi, true));
                 }
             }
             Shape::Decimal => {
@@ -89,8 +124,13 @@ impl Writer<'_> {
                 }
             }
             Shape::Wrapper(empty) => {
-                let Some((number, _)) = entries.first() else { return self.output.push(empty) };
-                if let Some(field) = message.field(*number).filter(|_| entries.iter().all(|it| it.0 == *number)) {
+                let Some((number, _)) = entries.first() else {
+                    return self.output.push(empty);
+                };
+                if let Some(field) = message
+                    .field(*number)
+                    .filter(|_| entries.iter().all(|it| it.0 == *number))
+                {
                     return self.field(field, &entries, depth);
                 }
             }
@@ -122,15 +162,28 @@ impl Writer<'_> {
         self.output.push("}")
     }
 
-    fn object(&mut self, message: Option<&Message>, entries: Vec<Entry<'_>>, depth: usize) -> Written {
+    fn object(
+        &mut self,
+        message: Option<&Message>,
+        entries: Vec<Entry<'_>>,
+        depth: usize,
+    ) -> Written {
         self.output.push("{")?;
         self.members(message, entries, depth)?;
         self.output.push("}")
     }
 
-    fn members(&mut self, message: Option<&Message>, mut entries: Vec<Entry<'_>>, depth: usize) -> Written {
+    fn members(
+        &mut self,
+        message: Option<&Message>,
+        mut entries: Vec<Entry<'_>>,
+        depth: usize,
+    ) -> Written {
         entries.sort_by_key(|(number, _)| *number);
-        let mut defaults = message.into_iter().flat_map(Message::fields_without_presence).peekable();
+        let mut defaults = message
+            .into_iter()
+            .flat_map(Message::fields_without_presence)
+            .peekable();
         for values in entries.chunk_by(|left, right| left.0 == right.0) {
             let number = values[0].0;
             while let Some(field) = defaults.next_if(|field| field.number <= number) {
@@ -183,7 +236,10 @@ impl Writer<'_> {
         self.output.push("[")?;
         for (_, value) in values {
             match (*value, kind.zero()) {
-                (Value::Bytes(mut packed), like @ (Value::Varint(_) | Value::Fixed32(_) | Value::Fixed64(_))) => {
+                (
+                    Value::Bytes(mut packed),
+                    like @ (Value::Varint(_) | Value::Fixed32(_) | Value::Fixed64(_)),
+                ) => {
                     while !packed.is_empty() {
                         let element = wire::packed_element(like, &mut packed)?;
                         self.output.separator()?;
@@ -200,11 +256,24 @@ impl Writer<'_> {
     }
 
     fn map(&mut self, entry: &Message, values: &[Entry<'_>], depth: usize) -> Written {
-        let [key_type, value_type] = [1, 2].map(|number| entry.field(number).map_or(Type::Unknown, |it| it.kind));
+        let [key_type, value_type] =
+            [1, 2].map(|number| entry.field(number).map_or(Type::Unknown, |it| it.kind));
         let quote = match key_type {
-            Type::String | Type::Int64 | Type::Uint64 | Type::Sint64 | Type::Fixed64 | Type::Sfixed64 => "",
-            Type::Double | Type::Float | Type::Bytes | Type::Enum(_) | Type::Message(_) | Type::Unknown => {
-                return Err(FormatError::Malformed("the keys of a map have an invalid type"));
+            Type::String
+            | Type::Int64
+            | Type::Uint64
+            | Type::Sint64
+            | Type::Fixed64
+            | Type::Sfixed64 => "",
+            Type::Double
+            | Type::Float
+            | Type::Bytes
+            | Type::Enum(_)
+            | Type::Message(_)
+            | Type::Unknown => {
+                return Err(FormatError::Malformed(
+                    "the keys of a map have an invalid type",
+                ));
             }
             _ => "\"",
         };
@@ -216,7 +285,11 @@ impl Writer<'_> {
             self.value(key_type, last(&pair, 1).unwrap_or(key_type.zero()), depth)?;
             self.output.push(quote)?;
             self.output.push(":")?;
-            self.value(value_type, last(&pair, 2).unwrap_or(value_type.zero()), depth)?;
+            self.value(
+                value_type,
+                last(&pair, 2).unwrap_or(value_type.zero()),
+                depth,
+            )?;
         }
         self.output.push("}")
     }
@@ -228,24 +301,36 @@ impl Writer<'_> {
             (Type::Float, Value::Fixed32(bytes)) => output.float(f32::from_le_bytes(bytes)),
             (Type::Int32, Value::Varint(number)) => output.literal(number as i32),
             (Type::Uint32, Value::Varint(number)) => output.literal(number as u32),
-            (Type::Sint32, Value::Varint(number)) => output.literal(varint::from_zigzag((number as u32).into())),
+            (Type::Sint32, Value::Varint(number)) => {
+                output.literal(varint::from_zigzag((number as u32).into()))
+            }
             (Type::Fixed32, Value::Fixed32(bytes)) => output.literal(u32::from_le_bytes(bytes)),
             (Type::Sfixed32, Value::Fixed32(bytes)) => output.literal(i32::from_le_bytes(bytes)),
             // Many readers of JSON would round these.
-            (Type::Int64, Value::Varint(number)) => output.string(&number.cast_signed().to_string()),
+            (Type::Int64, Value::Varint(number)) => {
+                output.string(&number.cast_signed().to_string())
+            }
             (Type::Uint64, Value::Varint(number)) => output.string(&number.to_string()),
-            (Type::Sint64, Value::Varint(number)) => output.string(&varint::from_zigzag(number).to_string()),
-            (Type::Fixed64, Value::Fixed64(bytes)) => output.string(&u64::from_le_bytes(bytes).to_string()),
-            (Type::Sfixed64, Value::Fixed64(bytes)) => output.string(&i64::from_le_bytes(bytes).to_string()),
+            (Type::Sint64, Value::Varint(number)) => {
+                output.string(&varint::from_zigzag(number).to_string())
+            }
+            (Type::Fixed64, Value::Fixed64(bytes)) => {
+                output.string(&u64::from_le_bytes(bytes).to_string())
+            }
+            (Type::Sfixed64, Value::Fixed64(bytes)) => {
+                output.string(&i64::from_le_bytes(bytes).to_string())
+            }
             (Type::Bool, Value::Varint(number)) => output.literal(number != 0),
             (_, Value::Varint(_)) if is_null(schema, kind) => output.push("null"),
             // Only proto3 demands UTF-8.
             (Type::String, Value::Bytes(bytes)) => output.string(&String::from_utf8_lossy(bytes)),
             (Type::Bytes, Value::Bytes(bytes)) => output.base64(bytes),
-            (Type::Enum(index), Value::Varint(number)) => match schema.enumeration(index).name_of(number as i32) {
-                Some(name) => output.string(name),
-                None => output.literal(number as i32),
-            },
+            (Type::Enum(index), Value::Varint(number)) => {
+                match schema.enumeration(index).name_of(number as i32) {
+                    Some(name) => output.string(name),
+                    None => output.literal(number as i32),
+                }
+            }
             (Type::Message(index), _) => {
                 let entries = self.nested_entries(value)?;
                 self.message(schema.message(index), entries, depth)
@@ -259,13 +344,21 @@ impl Writer<'_> {
     fn unknown(&mut self, value: Value<'_>, depth: usize) -> Written {
         let bytes = match value {
             Value::Varint(number) => return self.output.literal(number.cast_signed()),
-            Value::Fixed32(_) => return self.readings([("fixed32", Type::Fixed32), ("float", Type::Float)], value),
-            Value::Fixed64(_) => return self.readings([("fixed64", Type::Fixed64), ("double", Type::Double)], value),
+            Value::Fixed32(_) => {
+                return self.readings([("fixed32", Type::Fixed32), ("float", Type::Float)], value);
+            }
+            Value::Fixed64(_) => {
+                return self.readings(
+                    [("fixed64", Type::Fixed64), ("double", Type::Double)],
+                    value,
+                );
+            }
             Value::Bytes(bytes) | Value::Group(bytes) => bytes,
         };
         let text = str::from_utf8(bytes).ok();
         let is_message = matches!(value, Value::Group(_))
-            || (text.is_none_or(|text| text.contains(char::is_control)) && is_likely_message(bytes));
+            || (text.is_none_or(|text| text.contains(char::is_control))
+                && is_likely_message(bytes));
         match text {
             _ if is_message && depth < DEPTH_MAX => {
                 let entries = self.nested_entries(value)?;
@@ -288,7 +381,9 @@ impl Writer<'_> {
 
     fn nested_entries<'b>(&mut self, value: Value<'b>) -> Result<Vec<Entry<'b>>, FormatError> {
         match value {
-            Value::Bytes(bytes) | Value::Group(bytes) => Ok(wire::entries(bytes, &mut self.field_count)?),
+            Value::Bytes(bytes) | Value::Group(bytes) => {
+                Ok(wire::entries(bytes, &mut self.field_count)?)
+            }
             _ => Err(WRONG_TYPE),
         }
     }
@@ -299,16 +394,31 @@ fn duration_text(seconds: i64, nanoseconds: i64) -> Option<String> {
     if nanoseconds.unsigned_abs() >= 1_000_000_000 || seconds.signum() * nanoseconds.signum() < 0 {
         return None;
     }
-    let sign = if seconds < 0 || nanoseconds < 0 { "-" } else { "" };
+    let sign = if seconds < 0 || nanoseconds < 0 {
+        "-"
+    } else {
+        ""
+    };
     let places = format!("{:09}", nanoseconds.unsigned_abs());
     let places = places.trim_end_matches("000");
-    Some(format!("{sign}{}{}{places}s", seconds.unsigned_abs(), if places.is_empty() { "" } else { "." }))
+    Some(format!(
+        "{sign}{}{}{places}s",
+        seconds.unsigned_abs(),
+        if places.is_empty() { "" } else { "." }
+    ))
 }
 
 fn last<'a>(entries: &[Entry<'a>], number: u64) -> Option<Value<'a>> {
-    entries.iter().rfind(|entry| entry.0 == number).map(|(_, value)| *value)
+    entries
+        .iter()
+        .rfind(|entry| entry.0 == number)
+        .map(|(_, value)| *value)
 }
 
 fn integer(entries: &[Entry<'_>], number: u64) -> i64 {
-    if let Some(Value::Varint(value)) = last(entries, number) { value.cast_signed() } else { 0 }
+    if let Some(Value::Varint(value)) = last(entries, number) {
+        value.cast_signed()
+    } else {
+        0
+    }
 }

@@ -9,7 +9,11 @@ const DECIMAL_DIGITS_MAX: usize = 300;
 
 /// A number may be written as a string.
 pub(super) fn number_text(json: &Json) -> Option<&str> {
-    if let Json::Number(text) | Json::String(text) = json { Some(text) } else { None }
+    if let Json::Number(text) | Json::String(text) = json {
+        Some(text)
+    } else {
+        None
+    }
 }
 
 fn is_digits(text: &str) -> bool {
@@ -37,7 +41,10 @@ pub(super) fn duration(json: &Json) -> Option<Vec<u8>> {
     }
     let nanoseconds: i64 = format!("{places:0<9}").parse().ok()?;
     let sign = if text.starts_with('-') { -1 } else { 1 };
-    Some(seconds_and_nanoseconds(seconds.parse().ok()?, sign * nanoseconds))
+    Some(seconds_and_nanoseconds(
+        seconds.parse().ok()?,
+        sign * nanoseconds,
+    ))
 }
 
 pub(super) fn timestamp(json: &Json) -> Option<Vec<u8>> {
@@ -70,9 +77,15 @@ pub(super) fn decimal(json: &Json) -> Option<Vec<u8>> {
     if !(1..=DECIMAL_DIGITS_MAX).contains(&digits.len()) || !is_digits(&digits) {
         return None;
     }
-    let scale = i32::try_from(places.len()).ok()?.checked_sub(exponent.parse().ok()?)?;
+    let scale = i32::try_from(places.len())
+        .ok()?
+        .checked_sub(exponent.parse().ok()?)?;
     let mut bytes = Vec::new();
-    wire::put(&mut bytes, 1, Value::Bytes(&twos_complement(&digits, mantissa.starts_with('-'))));
+    wire::put(
+        &mut bytes,
+        1,
+        Value::Bytes(&twos_complement(&digits, mantissa.starts_with('-'))),
+    );
     put_unless_zero(&mut bytes, 3, scale.into());
     Some(bytes)
 }

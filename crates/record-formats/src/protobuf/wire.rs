@@ -28,7 +28,10 @@ pub fn entries(input: &[u8]) -> Result<Vec<Entry<'_>>, FormatError> {
 
 /// Whether the bytes look like the work of a serializer: it writes fields in ascending order, and hardly ever groups.
 pub(crate) fn is_likely_message(bytes: &[u8]) -> bool {
-    let is_likely =
-        |(number, value): &Entry<'_>| *number <= LIKELY_FIELD_NUMBER_MAX && !matches!(value, Value::Group(_));
-    entries(bytes).is_ok_and(|all| !all.is_empty() && all.iter().all(is_likely) && all.is_sorted_by_key(|it| it.0))
+    let is_likely = |(number, value): &Entry<'_>| {
+        *number <= LIKELY_FIELD_NUMBER_MAX && !matches!(value, Value::Group(_))
+    };
+    entries(bytes).is_ok_and(|all| {
+        !all.is_empty() && all.iter().all(is_likely) && all.is_sorted_by_key(|it| it.0)
+    })
 }

@@ -19,7 +19,9 @@ impl ReplicaManager {
     ) {
         let due = match checkpoint {
             Checkpoint::HighWatermarks => directory.take_high_watermarks_moved(),
-            Checkpoint::RecoveryPoints | Checkpoint::LogStartOffsets | Checkpoint::CleanedEnds => true,
+            Checkpoint::RecoveryPoints | Checkpoint::LogStartOffsets | Checkpoint::CleanedEnds => {
+                true
+            }
         };
         if due && directory.failure().is_none() {
             let (manager, at) = (Arc::clone(self), Arc::clone(directory));
@@ -40,14 +42,22 @@ impl ReplicaManager {
     }
 
     /// Writes one checkpoint file of one directory. Blocks.
-    pub(crate) fn write_checkpoint(&self, directory: &Arc<HostedDirectory>, checkpoint: Checkpoint) -> io::Result<()> {
+    pub(crate) fn write_checkpoint(
+        &self,
+        directory: &Arc<HostedDirectory>,
+        checkpoint: Checkpoint,
+    ) -> io::Result<()> {
         directory.write_checkpoint(checkpoint, || self.offsets_in(directory, checkpoint))
     }
 
     /// Lets the next start rely on the lists of synced segments, which all logs have brought up to date when they were
     /// opened.
     pub(crate) fn vouch_for_segments(&self) {
-        for directory in self.directories().iter().filter(|it| !it.log_directory().has_current_segments()) {
+        for directory in self
+            .directories()
+            .iter()
+            .filter(|it| !it.log_directory().has_current_segments())
+        {
             directory.log_directory().vouch_for_segments();
             directory.high_watermark_moved();
         }
@@ -82,10 +92,16 @@ impl ReplicaManager {
             return false;
         }
         let now: BTreeMap<_, _> = self.offsets_in(directory, checkpoint).into_iter().collect();
-        found.iter().any(|(partition, offset)| now.get(partition).is_none_or(|now| now < offset))
+        found
+            .iter()
+            .any(|(partition, offset)| now.get(partition).is_none_or(|now| now < offset))
     }
 
-    fn offsets_in(&self, directory: &Arc<HostedDirectory>, checkpoint: Checkpoint) -> CheckpointOffsets {
+    fn offsets_in(
+        &self,
+        directory: &Arc<HostedDirectory>,
+        checkpoint: Checkpoint,
+    ) -> CheckpointOffsets {
         let offset = |partition: &Partition| match checkpoint {
             Checkpoint::RecoveryPoints => Some(partition.recovery_point()),
             // A log without an entry starts at its first segment.
@@ -94,16 +110,23 @@ impl ReplicaManager {
                 Some(start).filter(|start| *start != partition.reader().first_base_offset())
             }
             Checkpoint::HighWatermarks => Some(partition.high_watermark()),
-            Checkpoint::CleanedEnds => Some(partition.reader().cleaned_end()).filter(|end| end.0 > 0),
+            Checkpoint::CleanedEnds => {
+                Some(partition.reader().cleaned_end()).filter(|end| end.0 > 0)
+            }
         };
         // A replica that is about to arrive is listed before it counts: a crash may follow. Determined first, so that a
         // replica that arrives meanwhile is not missed.
         // Kafka's cleaner stops at a partition that two directories list, and a missing entry only repeats a
         // compaction.
-        let arriving =
-            if checkpoint == Checkpoint::CleanedEnds { Vec::new() } else { self.moves().arriving_in(directory) };
+        let arriving = if checkpoint == Checkpoint::CleanedEnds {
+            Vec::new()
+        } else {
+            self.moves().arriving_in(directory)
+        };
         let hosted = self.partitions_in(directory);
-        let entry = |partition: &Arc<Partition>| Some((partition.topic_partition().clone(), offset(partition)?));
+        let entry = |partition: &Arc<Partition>| {
+            Some((partition.topic_partition().clone(), offset(partition)?))
+        };
         if arriving.is_empty() {
             return hosted.iter().filter_map(entry).collect();
         }
@@ -132,8 +155,13 @@ impl ReplicaManager {
     }
 
     async fn close_directories(self: &Arc<Self>, broker_epoch: i64) {
-        if tokio::time::timeout(self.stall_max(), self.moves().stop()).await.is_err() {
-            tracing::warn!("a replica on its way to another log directory waits for a disk; shutting down anyway");
+        if tokio::time::timeout(self.stall_max(), self.moves().stop())
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                "a replica on its way to another log directory waits for a disk; shutting down anyway"
+            );
         }
         let closing: Vec<_> = self
             .directories()
@@ -146,14 +174,26 @@ impl ReplicaManager {
         futures_util::future::join_all(closing).await;
     }
 
-    async fn close_directory(self: &Arc<Self>, directory: &Arc<HostedDirectory>, broker_epoch: i64) {
+    async fn close_directory(
+        self: &Arc<Self>,
+        directory: &Arc<HostedDirectory>,
+        broker_epoch: i64,
+    ) {
         let partitions = self.partitions_in(directory);
-        let share = partitions.len().div_ceil(self.recovery_threads_per_directory()).max(1);
+        let share = partitions
+            .len()
+            .div_ceil(self.recovery_threads_per_directory())
+            .max(1);
         let jobs: Vec<_> = partitions
             .chunks(share)
             .map(|chunk| {
                 let (count, chunk) = (chunk.len(), chunk.to_vec());
-                let close = move || chunk.iter().filter(|partition| close_or_tell(partition).is_err()).count();
+                let close = move || {
+                    chunk
+                        .iter()
+                        .filter(|partition| close_or_tell(partition).is_err())
+                        .count()
+                };
                 async move { self.work_in(directory, close).await.unwrap_or(count) }
             })
             .collect();

@@ -17,7 +17,10 @@ pub(crate) struct ChosenDirectory {
 
 impl ChosenDirectory {
     pub(crate) fn new(all: &Directories, directory: &Arc<HostedDirectory>) -> Self {
-        Self { all: Arc::clone(all), at: position_of(all, directory) }
+        Self {
+            all: Arc::clone(all),
+            at: position_of(all, directory),
+        }
     }
 }
 
@@ -27,7 +30,8 @@ impl ChosenDirectory {
 /// If it does not belong to this broker.
 pub(crate) fn position_of(all: &Directories, directory: &Arc<HostedDirectory>) -> u16 {
     let at = all.iter().position(|known| Arc::ptr_eq(known, directory));
-    at.and_then(|at| u16::try_from(at).ok()).expect("one of the broker's log directories")
+    at.and_then(|at| u16::try_from(at).ok())
+        .expect("one of the broker's log directories")
 }
 
 /// Returns the directory that contains `path`, if it is another one than `current`.
@@ -39,12 +43,16 @@ pub(crate) fn other_with<'a>(
     if path.starts_with(current.path()) {
         return None;
     }
-    all.iter().find(|directory| path.starts_with(directory.path()))
+    all.iter()
+        .find(|directory| path.starts_with(directory.path()))
 }
 
 #[cfg(test)]
 impl From<Arc<HostedDirectory>> for ChosenDirectory {
     fn from(only: Arc<HostedDirectory>) -> Self {
-        Self { all: Arc::new(vec![only]), at: 0 }
+        Self {
+            all: Arc::new(vec![only]),
+            at: 0,
+        }
     }
 }

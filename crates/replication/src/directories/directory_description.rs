@@ -90,31 +90,54 @@ pub struct ReplicaDescription {
 impl ReplicaManager {
     /// Describes every log directory, in configuration order. One whose disk does not answer counts as offline.
     pub async fn describe_directories(self: &Arc<Self>) -> Vec<DirectoryDescription> {
-        let contents = self.ask_directories(Some(ANSWER_MAX), Self::content_of).await;
+        let contents = self
+            .ask_directories(Some(ANSWER_MAX), Self::content_of)
+            .await;
         let mut described: Vec<_> = self
             .directories()
             .iter()
             .map(|directory| {
-                let answer = contents.iter().find(|(asked, _)| Arc::ptr_eq(asked, directory));
+                let answer = contents
+                    .iter()
+                    .find(|(asked, _)| Arc::ptr_eq(asked, directory));
                 let content = match (directory.failure(), answer) {
                     (Some(reason), _) => Err(DescribeDirectoryError::Offline(Arc::clone(reason))),
                     (None, Some((_, Some(content)))) => content.clone(),
                     (None, _) => Err(DescribeDirectoryError::NoAnswer),
                 };
                 let path = self.absolute(directory.path());
-                DirectoryDescription { path, is_cordoned: self.is_cordoned(directory), content }
+                DirectoryDescription {
+                    path,
+                    is_cordoned: self.is_cordoned(directory),
+                    content,
+                }
             })
             .collect();
         // Inserted in ascending order of position, so that each ends up in its configured place.
-        for UnopenedDirectory { position, path, reason } in self.unopened_directories() {
-            let (path, content) = (self.absolute(path), Err(DescribeDirectoryError::Offline(Arc::clone(reason))));
-            let offline = DirectoryDescription { path, is_cordoned: false, content };
+        for UnopenedDirectory {
+            position,
+            path,
+            reason,
+        } in self.unopened_directories()
+        {
+            let (path, content) = (
+                self.absolute(path),
+                Err(DescribeDirectoryError::Offline(Arc::clone(reason))),
+            );
+            let offline = DirectoryDescription {
+                path,
+                is_cordoned: false,
+                content,
+            };
             described.insert((*position).min(described.len()), offline);
         }
         described
     }
 
-    fn content_of(&self, directory: &Arc<HostedDirectory>) -> Result<DirectoryContent, DescribeDirectoryError> {
+    fn content_of(
+        &self,
+        directory: &Arc<HostedDirectory>,
+    ) -> Result<DirectoryContent, DescribeDirectoryError> {
         let space = directory.read_space(&*self.environment().disk);
         // A failure to read the free space does not take the directory offline: the next write will show whether the
         // disk works.
@@ -122,7 +145,11 @@ impl ReplicaManager {
         if let Some(reason) = directory.failure() {
             return Err(DescribeDirectoryError::Offline(Arc::clone(reason)));
         }
-        let mut replicas: Vec<_> = self.partitions_in(directory).iter().map(|it| describe_replica(it)).collect();
+        let mut replicas: Vec<_> = self
+            .partitions_in(directory)
+            .iter()
+            .map(|it| describe_replica(it))
+            .collect();
         let future = self.moves().describe_future(directory);
         if !future.is_empty() {
             replicas.extend(future);
@@ -137,7 +164,10 @@ impl ReplicaManager {
 
     /// Makes a path absolute.
     fn absolute(&self, path: &Path) -> PathBuf {
-        self.environment().disk.absolute(path).unwrap_or_else(|_| path.to_owned())
+        self.environment()
+            .disk
+            .absolute(path)
+            .unwrap_or_else(|_| path.to_owned())
     }
 
     /// Finds the log directory at `path`, which must be spelled as in its description.
@@ -146,10 +176,18 @@ impl ReplicaManager {
     /// See [`DirectoryError`].
     pub fn directory_at(&self, path: &str) -> Result<&Arc<HostedDirectory>, DirectoryError> {
         let is_it = |known: &Path| self.absolute(known).to_str() == Some(path);
-        match self.directories().iter().find(|directory| is_it(directory.path())) {
+        match self
+            .directories()
+            .iter()
+            .find(|directory| is_it(directory.path()))
+        {
             Some(directory) if directory.failure().is_some() => Err(DirectoryError::Offline),
             Some(directory) => Ok(directory),
-            None if self.unopened_directories().iter().any(|unopened| is_it(&unopened.path)) => {
+            None if self
+                .unopened_directories()
+                .iter()
+                .any(|unopened| is_it(&unopened.path)) =>
+            {
                 Err(DirectoryError::Offline)
             }
             None => Err(DirectoryError::Unknown),

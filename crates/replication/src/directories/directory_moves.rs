@@ -155,8 +155,10 @@ impl Move {
     }
 
     fn note(&self, progress: &CopyProgress) {
-        self.copied_bytes.store(progress.size_bytes, Ordering::Relaxed);
-        self.copied_end.store(progress.end_offset.0, Ordering::Relaxed);
+        self.copied_bytes
+            .store(progress.size_bytes, Ordering::Relaxed);
+        self.copied_end
+            .store(progress.end_offset.0, Ordering::Relaxed);
     }
 }
 
@@ -222,18 +224,27 @@ impl DirectoryMoves {
 
     fn to(&self, directory: &Arc<HostedDirectory>) -> Vec<Arc<Move>> {
         let running = self.running.lock();
-        running.values().filter(|it| Arc::ptr_eq(&it.target, directory) && !it.is_over()).cloned().collect()
+        running
+            .values()
+            .filter(|it| Arc::ptr_eq(&it.target, directory) && !it.is_over())
+            .cloned()
+            .collect()
     }
 
     /// The replicas that may move to a directory at any moment.
     pub(crate) fn arriving_in(&self, directory: &Arc<HostedDirectory>) -> Vec<Arc<Partition>> {
         let moves = self.to(directory);
-        let arriving = moves.iter().filter(|it| it.is_arriving.load(Ordering::Relaxed));
+        let arriving = moves
+            .iter()
+            .filter(|it| it.is_arriving.load(Ordering::Relaxed));
         arriving.map(|it| Arc::clone(&it.partition)).collect()
     }
 
     /// Describes the copies that grow in a directory.
-    pub(crate) fn describe_future(&self, directory: &Arc<HostedDirectory>) -> Vec<ReplicaDescription> {
+    pub(crate) fn describe_future(
+        &self,
+        directory: &Arc<HostedDirectory>,
+    ) -> Vec<ReplicaDescription> {
         let describe = |it: &Arc<Move>| ReplicaDescription {
             topic_partition: it.partition.topic_partition().clone(),
             size_bytes: it.copied_bytes.load(Ordering::Relaxed),
@@ -258,14 +269,22 @@ impl DirectoryMoves {
 impl ReplicaManager {
     /// Creates the replica in `directory` when it is placed on this broker.
     pub fn prefer_directory(&self, topic_partition: TopicPartition, directory: &HostedDirectory) {
-        self.moves().preferred.lock().insert(topic_partition, directory.id());
+        self.moves()
+            .preferred
+            .lock()
+            .insert(topic_partition, directory.id());
     }
 
     /// Moves replicas to other log directories, in the background. A replica that is on its way to a third directory
     /// changes its target, and one that is in the right directory already stays there.
-    pub async fn move_replicas(self: &Arc<Self>, moves: Vec<(Arc<Partition>, Arc<HostedDirectory>)>) {
+    pub async fn move_replicas(
+        self: &Arc<Self>,
+        moves: Vec<(Arc<Partition>, Arc<HostedDirectory>)>,
+    ) {
         for moves in moves.chunks(REPLICAS_AT_ONCE) {
-            moves.iter().for_each(|(partition, target)| self.move_replica(partition, target));
+            moves
+                .iter()
+                .for_each(|(partition, target)| self.move_replica(partition, target));
             tokio::task::yield_now().await;
         }
     }
@@ -328,15 +347,30 @@ impl ReplicaManager {
     /// The controller may not know yet.
     #[must_use]
     pub fn moved_offline(&self) -> Vec<(TopicId, PartitionIndex, DirectoryId)> {
-        self.moves().offline.lock().iter().map(|((topic, index), directory)| (*topic, *index, *directory)).collect()
+        self.moves()
+            .offline
+            .lock()
+            .iter()
+            .map(|((topic, index), directory)| (*topic, *index, *directory))
+            .collect()
     }
 
     /// Takes one step of a move. Blocks.
-    fn advance_move(&self, it: &Move, copy: &mut Option<LogCopy>, attempts: &mut u32) -> Result<NextStep, MoveError> {
+    fn advance_move(
+        &self,
+        it: &Move,
+        copy: &mut Option<LogCopy>,
+        attempts: &mut u32,
+    ) -> Result<NextStep, MoveError> {
         let now_ms = self.environment().clock.now_ms();
-        let source = it.partition.with_open_log(|log| log.copy_source(now_ms)).ok_or(MoveError::Stopped)?;
+        let source = it
+            .partition
+            .with_open_log(|log| log.copy_source(now_ms))
+            .ok_or(MoveError::Stopped)?;
         if let Some(reason) = it.target.failure() {
-            return Err(MoveError::Target(io::Error::other(Arc::clone(reason).to_string())));
+            return Err(MoveError::Target(io::Error::other(
+                Arc::clone(reason).to_string(),
+            )));
         }
         if it.is_over() {
             return Err(MoveError::Stopped);
@@ -350,12 +384,17 @@ impl ReplicaManager {
         }
         let step = self.try_to_advance(it, copy, &source, attempts);
         match step {
-            Err(MoveError::Source(error) | MoveError::Target(error)) if Fault::of(&error) == Fault::Shortage => {
+            Err(MoveError::Source(error) | MoveError::Target(error))
+                if Fault::of(&error) == Fault::Shortage =>
+            {
                 Ok(NextStep::Wait)
             }
             // The segment was replaced or truncated meanwhile.
             Err(MoveError::Source(_))
-                if it.partition.with_open_log(|log| log.has_changed_since(&source)) != Some(false) =>
+                if it
+                    .partition
+                    .with_open_log(|log| log.has_changed_since(&source))
+                    != Some(false) =>
             {
                 Ok(NextStep::Continue { copied_bytes: 0 })
             }
@@ -372,36 +411,58 @@ impl ReplicaManager {
     ) -> Result<NextStep, MoveError> {
         let copy = match copy {
             Some(copy) => copy,
-            None => copy.insert(LogCopy::new(source, self.make_future_folder(it).map_err(MoveError::Target)?)),
+            None => copy.insert(LogCopy::new(
+                source,
+                self.make_future_folder(it).map_err(MoveError::Target)?,
+            )),
         };
         // At most what the limit permits in a second, so that the rate is even.
-        let limit = self.moves().limit.get().and_then(|limit| usize::try_from(limit).ok());
+        let limit = self
+            .moves()
+            .limit
+            .get()
+            .and_then(|limit| usize::try_from(limit).ok());
         let step_bytes = limit.map_or(STEP_BYTES, |limit| limit.clamp(1, STEP_BYTES));
         let operation = it.target.operation();
         let progress = copy.advance(source, step_bytes)?;
         drop(operation);
         it.note(&progress);
-        if progress.missing_bytes == 0 || (progress.missing_bytes <= LOCKED_BYTES_MAX && *attempts > 0) {
+        if progress.missing_bytes == 0
+            || (progress.missing_bytes <= LOCKED_BYTES_MAX && *attempts > 0)
+        {
             *attempts += 1;
             if let Switch::Done = self.try_to_switch(it, copy, source, *attempts > PATIENCE)? {
                 return Ok(NextStep::Done);
             }
         }
-        Ok(NextStep::Continue { copied_bytes: progress.copied_bytes })
+        Ok(NextStep::Continue {
+            copied_bytes: progress.copied_bytes,
+        })
     }
 
     fn record_of(&self, it: &Move) -> MoveRecord {
         let source = it.partition.directory().id();
-        MoveRecord { topic_id: it.partition.topic_id(), source, target: it.target.id() }
+        MoveRecord {
+            topic_id: it.partition.topic_id(),
+            source,
+            target: it.target.id(),
+        }
     }
 
     fn make_future_folder(&self, it: &Move) -> io::Result<PathBuf> {
         let topic_partition = it.partition.topic_partition();
-        let metadata = it.partition.directory().log_directory().partition_metadata(topic_partition);
+        let metadata = it
+            .partition
+            .directory()
+            .log_directory()
+            .partition_metadata(topic_partition);
         let metadata = metadata
             .ok()
             .flatten()
-            .unwrap_or(dohle_log::PartitionMetadata { topic_id: it.partition.topic_id(), placed_by: None });
+            .unwrap_or(dohle_log::PartitionMetadata {
+                topic_id: it.partition.topic_id(),
+                placed_by: None,
+            });
         let target = it.target.log_directory();
         target.make_future_folder(topic_partition, &it.unique, &metadata, &self.record_of(it))
     }
@@ -415,31 +476,42 @@ impl ReplicaManager {
         is_in_haste: bool,
     ) -> Result<Switch, MoveError> {
         let disk = &*self.environment().disk;
-        let Move { partition, target, .. } = it;
+        let Move {
+            partition, target, ..
+        } = it;
         copy.prepare(source)?;
         let from = Arc::clone(partition.directory());
-        let old_folder = from.log_directory().partition_path(partition.topic_partition());
+        let old_folder = from
+            .log_directory()
+            .partition_path(partition.topic_partition());
         let record = self.record_of(it);
         if MoveRecord::read(disk, &old_folder).map_err(MoveError::Source)? != Some(record) {
             record.write(disk, &old_folder).map_err(MoveError::Source)?;
         }
         it.is_arriving.store(true, Ordering::Relaxed);
         for checkpoint in Checkpoint::ALL {
-            self.write_checkpoint(target, checkpoint).map_err(MoveError::Target)?;
+            self.write_checkpoint(target, checkpoint)
+                .map_err(MoveError::Target)?;
         }
         // Held until the new names are durable.
         let flushing = partition.flushing.lock();
         // If the target hangs now, the partition does, too, until the target counts as failed.
         let operation = target.operation();
-        let Some((old_folder, pause)) = self.switch(it, copy, is_in_haste)? else { return Ok(Switch::TooMuchMissing) };
+        let Some((old_folder, pause)) = self.switch(it, copy, is_in_haste)? else {
+            return Ok(Switch::TooMuchMissing);
+        };
         for directory in [&from, target] {
             if let Err(error) = directory.log_directory().sync_names() {
                 directory.fail(&error);
             }
         }
         if from.failure().is_none()
-            && let Err(error) =
-                MoveRecord::remove(disk, &target.log_directory().partition_path(partition.topic_partition()))
+            && let Err(error) = MoveRecord::remove(
+                disk,
+                &target
+                    .log_directory()
+                    .partition_path(partition.topic_partition()),
+            )
         {
             tracing::debug!(%error, "cannot remove the record of a move; it does no harm");
         }
@@ -454,7 +526,10 @@ impl ReplicaManager {
         if target.failure().is_none() {
             let _ = self.write_checkpoint(target, Checkpoint::CleanedEnds);
         }
-        let delay_ms = partition.config().file_delete_delay_ms.max(OLD_FOLDER_KEPT_MS);
+        let delay_ms = partition
+            .config()
+            .file_delete_delay_ms
+            .max(OLD_FOLDER_KEPT_MS);
         self.delete_folders_later(&from, vec![old_folder], delay_ms);
         tracing::info!(
             topic_partition = %partition.topic_partition(),
@@ -475,10 +550,17 @@ impl ReplicaManager {
         copy: &mut LogCopy,
         is_in_haste: bool,
     ) -> Result<Option<(RemovedFolder, Duration)>, MoveError> {
-        let Move { partition, target, .. } = it;
+        let Move {
+            partition, target, ..
+        } = it;
         let now_ms = self.environment().clock.now_ms();
-        let source = partition.with_open_log(|log| log.copy_source(now_ms)).ok_or(MoveError::Stopped)?;
-        it.note(&copy.advance(&source, usize::try_from(LOCKED_BYTES_MAX_IN_HASTE).expect("it fits"))?);
+        let source = partition
+            .with_open_log(|log| log.copy_source(now_ms))
+            .ok_or(MoveError::Stopped)?;
+        it.note(&copy.advance(
+            &source,
+            usize::try_from(LOCKED_BYTES_MAX_IN_HASTE).expect("it fits"),
+        )?);
         let mut log = partition.lock_log();
         let locked = Instant::now();
         if partition.is_closed() {
@@ -486,7 +568,10 @@ impl ReplicaManager {
         }
         if is_in_haste {
             let source = log.copy_source(now_ms);
-            copy.advance(&source, usize::try_from(LOCKED_BYTES_MAX_IN_HASTE).expect("it fits"))?;
+            copy.advance(
+                &source,
+                usize::try_from(LOCKED_BYTES_MAX_IN_HASTE).expect("it fits"),
+            )?;
             copy.prepare(&source)?;
         }
         if !log.complete_copy(copy, LOCKED_BYTES_MAX, now_ms)? {
@@ -497,9 +582,13 @@ impl ReplicaManager {
             if *phase != Phase::Copying {
                 return Err(MoveError::Stopped);
             }
-            *phase = Phase::Switching { is_cancelled: false };
+            *phase = Phase::Switching {
+                is_cancelled: false,
+            };
         }
-        let (aside, folder) = self.rename_folders(it, copy).inspect_err(|_| it.end_switch(false))?;
+        let (aside, folder) = self
+            .rename_folders(it, copy)
+            .inspect_err(|_| it.end_switch(false))?;
         log.continue_in(copy, folder);
         partition.set_directory(target);
         // Only now, so that at any time one of the two directories has the partition in its checkpoints.
@@ -512,7 +601,10 @@ impl ReplicaManager {
         let moves = self.moves();
         {
             let mut running = moves.running.lock();
-            if running.get(&it.key()).is_some_and(|listed| Arc::ptr_eq(listed, it)) {
+            if running
+                .get(&it.key())
+                .is_some_and(|listed| Arc::ptr_eq(listed, it))
+            {
                 running.remove(&it.key());
             }
         }
@@ -525,10 +617,17 @@ impl ReplicaManager {
             self.write_all_checkpoints(&it.target);
         }
         let topic_partition = it.partition.topic_partition();
-        let (from, to) = (it.partition.directory().path().display(), it.target.path().display());
+        let (from, to) = (
+            it.partition.directory().path().display(),
+            it.target.path().display(),
+        );
         match &error {
-            MoveError::Stopped => tracing::info!(%topic_partition, %to, "stopped the move of a replica"),
-            _ => tracing::error!(%topic_partition, %from, %to, %error, "cannot move a replica; it stays where it is"),
+            MoveError::Stopped => {
+                tracing::info!(%topic_partition, %to, "stopped the move of a replica")
+            }
+            _ => {
+                tracing::error!(%topic_partition, %from, %to, %error, "cannot move a replica; it stays where it is")
+            }
         }
         match &error {
             MoveError::Source(error) if Fault::of(error) == Fault::Disk => it.partition.fail(error),
@@ -544,22 +643,38 @@ impl ReplicaManager {
         }
         // The next start completes a move whose copy is the only log.
         let is_only_log = matches!(error, MoveError::Stranded(_));
-        if it.target.failure().is_some() || moves.is_stopped.load(Ordering::Relaxed) || is_only_log {
+        if it.target.failure().is_some() || moves.is_stopped.load(Ordering::Relaxed) || is_only_log
+        {
             return;
         }
-        match self.remove_folder(&it.target, topic_partition, FolderRemoval::AbandonedMove { unique: &it.unique }) {
+        match self.remove_folder(
+            &it.target,
+            topic_partition,
+            FolderRemoval::AbandonedMove { unique: &it.unique },
+        ) {
             Ok(folder) => self.delete_folders_later(&it.target, vec![folder], 0),
             Err(FolderError::Storage(error)) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => tracing::warn!(%topic_partition, %to, %error, "cannot remove the copy of a replica yet"),
+            Err(error) => {
+                tracing::warn!(%topic_partition, %to, %error, "cannot remove the copy of a replica yet")
+            }
         }
     }
 
     /// Gives the copy the partition's name, and sets the old folder aside. Returns the old folder and the new one.
-    fn rename_folders(&self, it: &Move, copy: &LogCopy) -> Result<(RemovedFolder, PathBuf), MoveError> {
-        let Move { partition, target, .. } = it;
+    fn rename_folders(
+        &self,
+        it: &Move,
+        copy: &LogCopy,
+    ) -> Result<(RemovedFolder, PathBuf), MoveError> {
+        let Move {
+            partition, target, ..
+        } = it;
         let source = partition.directory();
         let topic_partition = partition.topic_partition();
-        let removal = FolderRemoval::FinishedMove { successor: copy.path(), unique: Some(&it.unique) };
+        let removal = FolderRemoval::FinishedMove {
+            successor: copy.path(),
+            unique: Some(&it.unique),
+        };
         let old_folder = match self.remove_folder(source, topic_partition, removal) {
             Ok(folder) => folder,
             Err(FolderError::Storage(error)) => return Err(MoveError::Source(error)),
@@ -591,10 +706,16 @@ impl ReplicaManager {
         for (source, target) in [(a, b), (b, a)] {
             let folder = target.log_directory().partition_path(topic_partition);
             let record = MoveRecord::read(&*self.environment().disk, &folder)?;
-            if record.is_some_and(|record| (record.source, record.target) == (source.id(), target.id())) {
-                let reach = |directory: &HostedDirectory| directory.log_directory().reach(topic_partition);
-                let (replaced, kept) =
-                    if reach(source)? > reach(target)? { (target, source) } else { (source, target) };
+            if record
+                .is_some_and(|record| (record.source, record.target) == (source.id(), target.id()))
+            {
+                let reach =
+                    |directory: &HostedDirectory| directory.log_directory().reach(topic_partition);
+                let (replaced, kept) = if reach(source)? > reach(target)? {
+                    (target, source)
+                } else {
+                    (source, target)
+                };
                 return Ok(Some(ReplacedFolder {
                     directory: Arc::clone(replaced),
                     topic_partition: topic_partition.clone(),
@@ -617,22 +738,38 @@ impl ReplicaManager {
     ) -> Result<Vec<(TopicPartition, Arc<HostedDirectory>)>, StartError> {
         let (manager, image) = (Arc::clone(self), Arc::clone(image));
         let finish = move || {
-            for ReplacedFolder { directory, topic_partition, successor } in &replaced {
-                let removal = FolderRemoval::FinishedMove { successor, unique: None };
+            for ReplacedFolder {
+                directory,
+                topic_partition,
+                successor,
+            } in &replaced
+            {
+                let removal = FolderRemoval::FinishedMove {
+                    successor,
+                    unique: None,
+                };
                 let removed = manager.remove_folder(directory, topic_partition, removal);
                 removed.map_err(|error| manager.storage(directory, error.into()))?;
             }
             let mut interrupted = Vec::new();
             for directory in manager.directories() {
                 let storage = |error| manager.storage(directory, error);
-                let folders = directory.log_directory().folders_with_suffix("future").map_err(storage)?;
+                let folders = directory
+                    .log_directory()
+                    .folders_with_suffix("future")
+                    .map_err(storage)?;
                 for folder in &folders {
                     let topic_partition = &folder.partition;
                     if manager.is_only_log(folder, &image).map_err(storage)? {
                         tracing::info!(%topic_partition, path = %directory.path().display(), "completing a move");
-                        directory.log_directory().adopt(&folder.path, topic_partition).map_err(storage)?;
+                        directory
+                            .log_directory()
+                            .adopt(&folder.path, topic_partition)
+                            .map_err(storage)?;
                     } else {
-                        let removal = FolderRemoval::AbandonedMove { unique: &folder.unique };
+                        let removal = FolderRemoval::AbandonedMove {
+                            unique: &folder.unique,
+                        };
                         let removed = manager.remove_folder(directory, topic_partition, removal);
                         removed.map_err(|error| storage(error.into()))?;
                         interrupted.push((topic_partition.clone(), Arc::clone(directory)));
@@ -651,8 +788,12 @@ impl ReplicaManager {
     /// aside.
     fn is_only_log(&self, folder: &SuffixedFolder, image: &Image) -> io::Result<bool> {
         let topic_partition = &folder.partition;
-        let Some(record) = MoveRecord::read(&*self.environment().disk, &folder.path)? else { return Ok(false) };
-        let partition = image.topic_by_id(record.topic_id).filter(|topic| topic.name == topic_partition.topic);
+        let Some(record) = MoveRecord::read(&*self.environment().disk, &folder.path)? else {
+            return Ok(false);
+        };
+        let partition = image
+            .topic_by_id(record.topic_id)
+            .filter(|topic| topic.name == topic_partition.topic);
         let partition = partition.and_then(|topic| topic.partition(topic_partition.partition));
         if partition.is_none_or(|partition| !partition.replicas.contains(&self.node_id())) {
             return Ok(false);
@@ -664,23 +805,33 @@ impl ReplicaManager {
                 return Ok(false);
             }
             let aside = log_directory.folders_with_suffix("delete")?;
-            is_set_aside |= aside.iter().any(|it| it.partition == *topic_partition && it.unique == folder.unique);
+            is_set_aside |= aside
+                .iter()
+                .any(|it| it.partition == *topic_partition && it.unique == folder.unique);
         }
         Ok(is_set_aside)
     }
 
     /// Begins moves anew that were interrupted by the end of the process.
-    pub(crate) fn repeat_moves(self: &Arc<Self>, interrupted: Vec<(TopicPartition, Arc<HostedDirectory>)>) {
+    pub(crate) fn repeat_moves(
+        self: &Arc<Self>,
+        interrupted: Vec<(TopicPartition, Arc<HostedDirectory>)>,
+    ) {
         for (topic_partition, target) in interrupted {
             let topic = self.topic(topic_partition.topic.as_str());
-            if let Some(partition) = topic.as_ref().and_then(|topic| topic.partition(topic_partition.partition)) {
+            if let Some(partition) = topic
+                .as_ref()
+                .and_then(|topic| topic.partition(topic_partition.partition))
+            {
                 self.move_replica(partition, &target);
             }
         }
     }
 
     fn is_online(&self, id: DirectoryId) -> bool {
-        self.directories().iter().any(|directory| directory.id() == id && directory.failure().is_none())
+        self.directories()
+            .iter()
+            .any(|directory| directory.id() == id && directory.failure().is_none())
     }
 
     /// Whether a folder belonged to a replica that has moved to a directory that is offline now.
@@ -696,13 +847,21 @@ impl ReplicaManager {
         topic_id: TopicId,
         topic_partition: &TopicPartition,
     ) -> bool {
-        let Ok(folders) = directory.log_directory().folders_with_suffix("delete") else { return false };
-        for folder in folders.iter().filter(|folder| folder.partition == *topic_partition) {
+        let Ok(folders) = directory.log_directory().folders_with_suffix("delete") else {
+            return false;
+        };
+        for folder in folders
+            .iter()
+            .filter(|folder| folder.partition == *topic_partition)
+        {
             if let Ok(Some(record)) = MoveRecord::read(&*self.environment().disk, &folder.path)
                 && record.topic_id == topic_id
                 && !self.is_online(record.target)
             {
-                self.moves().offline.lock().insert((topic_id, topic_partition.partition), record.target);
+                self.moves()
+                    .offline
+                    .lock()
+                    .insert((topic_id, topic_partition.partition), record.target);
                 return true;
             }
         }
@@ -727,7 +886,9 @@ async fn run(manager: Weak<ReplicaManager>, slots: Arc<Semaphore>, it: Arc<Move>
     };
     let (mut copy, mut attempts) = (None, 0);
     let ended = loop {
-        let Some(manager) = manager.upgrade() else { return };
+        let Some(manager) = manager.upgrade() else {
+            return;
+        };
         if it.is_over() {
             break Err(MoveError::Stopped);
         }

@@ -127,7 +127,9 @@ impl DirectoryPools {
         patience: Duration,
         question: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        self.questions.ask(&*self.reads, patience, || 0, question).await
+        self.questions
+            .ask(&*self.reads, patience, || 0, question)
+            .await
     }
 }
 
@@ -156,9 +158,10 @@ impl HostedDirectory {
             Fetcher::Follower => (&pools.reads, &pools.follower_reads),
         };
         match patience {
-            Some(patience) => {
-                self.unless_failed(questions.ask(&**pool, patience, || self.finished_reads(), read)).await.flatten()
-            }
+            Some(patience) => self
+                .unless_failed(questions.ask(&**pool, patience, || self.finished_reads(), read))
+                .await
+                .flatten(),
             None => self.unless_failed(pool.run(read)).await,
         }
     }
@@ -171,7 +174,9 @@ impl ReplicaManager {
         directory: &HostedDirectory,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        directory.unless_failed(directory.pools().upkeep.run(work)).await
+        directory
+            .unless_failed(directory.pools().upkeep.run(work))
+            .await
     }
 
     /// Asks all log directories that are online the same question, at the same time. Returns the answers in the order
@@ -181,9 +186,13 @@ impl ReplicaManager {
         patience: Option<Duration>,
         question: impl Fn(&Self, &Arc<HostedDirectory>) -> T + Clone + Send + 'static,
     ) -> Vec<(Arc<HostedDirectory>, Option<T>)> {
-        let online = self.directories().iter().filter(|directory| directory.failure().is_none());
+        let online = self
+            .directories()
+            .iter()
+            .filter(|directory| directory.failure().is_none());
         let asked = online.map(|directory| {
-            let (manager, at, question) = (Arc::clone(self), Arc::clone(directory), question.clone());
+            let (manager, at, question) =
+                (Arc::clone(self), Arc::clone(directory), question.clone());
             let question = move || question(&manager, &at);
             async move {
                 let answer = match patience {
@@ -212,26 +221,37 @@ pub async fn run_by_directory<A: Send + 'static, T: Send + 'static>(
     let mut done: Vec<Option<T>> = Vec::with_capacity(items.len());
     let mut groups: Vec<(Arc<HostedDirectory>, NumberedItems<A>)> = Vec::new();
     for (number, item) in items.into_iter().enumerate() {
-        let Some(directory) = partition_of(&item).map(|partition| Arc::clone(partition.directory())) else {
+        let Some(directory) =
+            partition_of(&item).map(|partition| Arc::clone(partition.directory()))
+        else {
             done.push(Some(work(item)));
             continue;
         };
         done.push(None);
-        match groups.iter_mut().find(|(known, _)| Arc::ptr_eq(known, &directory)) {
+        match groups
+            .iter_mut()
+            .find(|(known, _)| Arc::ptr_eq(known, &directory))
+        {
             Some((_, items)) => items.push((number, item)),
             None => groups.push((directory, vec![(number, item)])),
         }
     }
     let running = groups.into_iter().map(|(directory, items)| {
         let (pool, work) = (Arc::clone(pool_of(directory.pools())), work.clone());
-        let work_on_all =
-            move || -> Vec<(usize, T)> { items.into_iter().map(|(number, item)| (number, work(item))).collect() };
+        let work_on_all = move || -> Vec<(usize, T)> {
+            items
+                .into_iter()
+                .map(|(number, item)| (number, work(item)))
+                .collect()
+        };
         async move { pool.run(work_on_all).await }
     });
     for (number, result) in join_all(running).await.into_iter().flatten() {
         done[number] = Some(result);
     }
-    done.into_iter().map(|result| result.expect("every item was worked on")).collect()
+    done.into_iter()
+        .map(|result| result.expect("every item was worked on"))
+        .collect()
 }
 
 /// Does the same as [`run_by_directory`] for the partitions of several topics.
@@ -247,6 +267,11 @@ pub async fn run_for_topics<N, A: Send + 'static, T: Send + 'static>(
         names.push((name, partitions.len()));
         items.extend(partitions);
     }
-    let mut results = run_by_directory(items, partition_of, pool_of, work).await.into_iter();
-    names.into_iter().map(|(name, count)| (name, results.by_ref().take(count).collect())).collect()
+    let mut results = run_by_directory(items, partition_of, pool_of, work)
+        .await
+        .into_iter();
+    names
+        .into_iter()
+        .map(|(name, count)| (name, results.by_ref().take(count).collect()))
+        .collect()
 }

@@ -51,19 +51,27 @@ impl DirectorySpace {
     }
 
     fn of_disk(self) -> DiskSpace {
-        DiskSpace { total_bytes: self.total_bytes, usable_bytes: self.usable_bytes }
+        DiskSpace {
+            total_bytes: self.total_bytes,
+            usable_bytes: self.usable_bytes,
+        }
     }
 }
 
 /// Whether the disk has too little space for records of producers, given whether it had before.
 fn is_short(space: DirectorySpace, was_short: bool) -> bool {
-    let needed = if was_short { space.resume_bytes() } else { space.reserve_bytes };
+    let needed = if was_short {
+        space.resume_bytes()
+    } else {
+        space.reserve_bytes
+    };
     space.usable_bytes < needed
 }
 
 /// Whether even the reserve is used up, given whether it was before. The spare space may just have been released.
 fn is_used_up(space: DirectorySpace, was_used_up: bool) -> bool {
-    spare_space::is_needed(space.of_disk()) || (was_used_up && space.usable_bytes < space.reserve_bytes / 2)
+    spare_space::is_needed(space.of_disk())
+        || (was_used_up && space.usable_bytes < space.reserve_bytes / 2)
 }
 
 /// When to read the free space again: before the fastest producer could use up the reserve.
@@ -72,7 +80,8 @@ fn next_sample(space: DirectorySpace, is_short: bool) -> Duration {
         return SAMPLE_INTERVAL_MAX;
     }
     let left = space.usable_bytes.saturating_sub(space.reserve_bytes);
-    Duration::from_millis(left / WRITTEN_BYTES_PER_MS_MAX).clamp(SAMPLE_INTERVAL_MIN, SAMPLE_INTERVAL_MAX)
+    Duration::from_millis(left / WRITTEN_BYTES_PER_MS_MAX)
+        .clamp(SAMPLE_INTERVAL_MIN, SAMPLE_INTERVAL_MAX)
 }
 
 /// The reserve of the disk that holds a log directory.
@@ -89,11 +98,24 @@ pub(crate) struct DiskReserve {
 
 impl DiskReserve {
     pub(crate) fn new(bytes_max: u64) -> Self {
-        Self { bytes_max, ..Self::default() }
+        Self {
+            bytes_max,
+            ..Self::default()
+        }
     }
 
-    fn applied_to(&self, DiskSpace { total_bytes, usable_bytes }: DiskSpace) -> DirectorySpace {
-        DirectorySpace { total_bytes, usable_bytes, reserve_bytes: reserve_bytes(total_bytes, self.bytes_max) }
+    fn applied_to(
+        &self,
+        DiskSpace {
+            total_bytes,
+            usable_bytes,
+        }: DiskSpace,
+    ) -> DirectorySpace {
+        DirectorySpace {
+            total_bytes,
+            usable_bytes,
+            reserve_bytes: reserve_bytes(total_bytes, self.bytes_max),
+        }
     }
 
     /// Whether records of producers are refused. Read for every append.
@@ -117,7 +139,8 @@ impl DiskReserve {
     /// Returns whether replicas have lost or gained room.
     fn set(&self, space: DirectorySpace, is_short: bool) -> bool {
         self.total_bytes.store(space.total_bytes, Ordering::Relaxed);
-        self.usable_bytes.store(space.usable_bytes, Ordering::Relaxed);
+        self.usable_bytes
+            .store(space.usable_bytes, Ordering::Relaxed);
         let is_used_up = is_used_up(space, self.is_used_up.load(Ordering::Relaxed));
         let was_used_up = self.is_used_up.swap(is_used_up, Ordering::Relaxed);
         self.is_short.swap(is_short, Ordering::Relaxed) != is_short || was_used_up != is_used_up
@@ -151,14 +174,19 @@ impl HostedDirectory {
         let path = self.path().display();
         let free = size(space.usable_bytes);
         let needed = size(space.resume_bytes());
-        let message =
-            format!("the disk of {path} is almost full: {free} free, {needed} needed to accept records again");
+        let message = format!(
+            "the disk of {path} is almost full: {free} free, {needed} needed to accept records again"
+        );
         ProduceError::NoSpace(message.into())
     }
 
     /// Applies a look at the disk's free space. Returns when to look again. `prepare` runs before producers may
     /// continue; they wait for another look if it returns false. Blocks as long as `prepare` does.
-    pub(crate) fn on_space(&self, space: DirectorySpace, prepare: impl FnOnce() -> bool) -> Duration {
+    pub(crate) fn on_space(
+        &self,
+        space: DirectorySpace,
+        prepare: impl FnOnce() -> bool,
+    ) -> Duration {
         let was_short = self.is_almost_full();
         let is_short = is_short(space, was_short) || (was_short && !prepare());
         if self.reserve().set(space, is_short) {
@@ -197,7 +225,8 @@ impl Partition {
     /// Why records of producers are refused, if they are. Those of internal topics are accepted as long as there is any
     /// room.
     pub(crate) fn refusal_for_space(&self) -> Option<ProduceError> {
-        let is_refused = self.directory().is_almost_full() && !self.topic_partition().topic.is_internal();
+        let is_refused =
+            self.directory().is_almost_full() && !self.topic_partition().topic.is_internal();
         is_refused.then(|| self.directory().refusal())
     }
 }
@@ -220,14 +249,18 @@ pub(crate) async fn watch(manager: Weak<ReplicaManager>, position: usize) {
 
             let disk = &*manager.environment().disk;
             // If this fails, the next write shows whether the disk works.
-            let Ok(mut space) = directory.read_space(disk) else { return SAMPLE_INTERVAL_MAX };
+            let Ok(mut space) = directory.read_space(disk) else {
+                return SAMPLE_INTERVAL_MAX;
+            };
             if counts_truncated || directory.has_truncated_in_the_way(space) {
                 directory.delete_truncated_for_room(manager.environment(), space);
                 space = directory.read_space(disk).unwrap_or(space);
             }
             let pause = directory.on_space(space, || {
                 // Entries of partitions that were deleted meanwhile must not apply to new ones of the same name.
-                Checkpoint::ALL.into_iter().all(|checkpoint| manager.write_checkpoint(&directory, checkpoint).is_ok())
+                Checkpoint::ALL
+                    .into_iter()
+                    .all(|checkpoint| manager.write_checkpoint(&directory, checkpoint).is_ok())
             });
             if spare_space::is_needed(space.of_disk()) {
                 spare_space::release_if_needed(disk, directory.path());
@@ -249,12 +282,21 @@ mod tests {
     const GIB: u64 = 1024 * 1024 * 1024;
 
     fn space(total_bytes: u64, usable_bytes: u64) -> DirectorySpace {
-        DiskReserve::new(2 * GIB).applied_to(DiskSpace { total_bytes, usable_bytes })
+        DiskReserve::new(2 * GIB).applied_to(DiskSpace {
+            total_bytes,
+            usable_bytes,
+        })
     }
 
     #[test]
     fn reserve_is_five_percent_and_at_most_its_limit() {
-        let cases = [(0, 0), (20_000, 1000), (20 * GIB, GIB), (40 * GIB, 2 * GIB), (8000 * GIB, 2 * GIB)];
+        let cases = [
+            (0, 0),
+            (20_000, 1000),
+            (20 * GIB, GIB),
+            (40 * GIB, 2 * GIB),
+            (8000 * GIB, 2 * GIB),
+        ];
         for (total, reserve) in cases {
             assert_eq!(space(total, 0).reserve_bytes, reserve, "of {total}");
         }
@@ -269,8 +311,16 @@ mod tests {
             was_short = is_short(space(100 * GIB, gib * GIB), was_short);
             was_short
         });
-        assert_eq!(short, [false, false, false, true, true, true, true, false, false, true, false]);
-        assert!(!is_short(space(0, 0), false), "some file systems do not know their size");
+        assert_eq!(
+            short,
+            [
+                false, false, false, true, true, true, true, false, false, true, false
+            ]
+        );
+        assert!(
+            !is_short(space(0, 0), false),
+            "some file systems do not know their size"
+        );
     }
 
     #[test]
@@ -280,7 +330,10 @@ mod tests {
             was_used_up = is_used_up(space(100 * GIB, mib * 1024 * 1024), was_used_up);
             was_used_up
         });
-        assert_eq!(used_up, [false, false, false, true, true, true, false, false]);
+        assert_eq!(
+            used_up,
+            [false, false, false, true, true, true, false, false]
+        );
         assert!(!is_used_up(space(0, 0), false));
     }
 

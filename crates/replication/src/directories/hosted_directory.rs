@@ -39,8 +39,12 @@ pub(crate) enum Checkpoint {
 }
 
 impl Checkpoint {
-    pub(crate) const ALL: [Self; 4] =
-        [Self::RecoveryPoints, Self::LogStartOffsets, Self::HighWatermarks, Self::CleanedEnds];
+    pub(crate) const ALL: [Self; 4] = [
+        Self::RecoveryPoints,
+        Self::LogStartOffsets,
+        Self::HighWatermarks,
+        Self::CleanedEnds,
+    ];
 }
 
 /// The offsets of one checkpoint file, ordered by partition.
@@ -68,7 +72,10 @@ impl WrittenCheckpoints {
 
 /// Whether the disk is full, or the node has used up its quota.
 pub(crate) fn is_no_space(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
 }
 
 /// One log directory that holds partitions. It goes offline when the disk fails, and stays offline: its content can no
@@ -134,7 +141,11 @@ impl HostedDirectory {
     /// Keeps other threads from creating a folder whose name differs only in case. On a disk that ignores case, two
     /// logs would otherwise share it. Partitions with different indexes rarely wait for each other.
     pub(crate) fn lock_folder_name(&self, of: &TopicPartition) -> MutexGuard<'_, ()> {
-        let name: usize = of.topic.bytes().map(|byte| usize::from(byte.to_ascii_lowercase())).sum();
+        let name: usize = of
+            .topic
+            .bytes()
+            .map(|byte| usize::from(byte.to_ascii_lowercase()))
+            .sum();
         let index = usize::try_from(of.partition.0).unwrap_or(0);
         self.folder_names[(name + index) % self.folder_names.len()].lock()
     }
@@ -191,7 +202,11 @@ impl HostedDirectory {
             self.report_shortage(error);
             return;
         }
-        if self.failure.set(with_path(self.path(), error).into()).is_ok() {
+        if self
+            .failure
+            .set(with_path(self.path(), error).into())
+            .is_ok()
+        {
             tracing::error!(
                 directory = %self.log_directory.path().display(),
                 %error,
@@ -230,7 +245,10 @@ impl HostedDirectory {
             if intervals == 0 || self.failure().is_some() {
                 continue;
             }
-            let reason = format!("no {kind} has finished for {} s", interval.as_secs_f64() * intervals as f64);
+            let reason = format!(
+                "no {kind} has finished for {} s",
+                interval.as_secs_f64() * intervals as f64
+            );
             if intervals >= limit {
                 self.fail(&io::Error::new(io::ErrorKind::TimedOut, reason));
             } else if intervals == 1 {
@@ -276,7 +294,10 @@ impl HostedDirectory {
         if !self.unreadable.lock().insert(file.to_owned()) {
             return;
         }
-        if let Some(base_offset) = file.file_stem().and_then(|name| name.to_str()?.parse().ok()) {
+        if let Some(base_offset) = file
+            .file_stem()
+            .and_then(|name| name.to_str()?.parse().ok())
+        {
             partition.suspect_damage(Offset(base_offset));
         }
         let topic_partition = partition.topic_partition();
@@ -324,7 +345,13 @@ impl HostedDirectory {
     /// Removes a partition from the checkpoint of compaction, because its log is going to be replaced. Blocks.
     pub(crate) fn forget_cleaned_end(&self, topic_partition: &TopicPartition) -> io::Result<()> {
         self.change_checkpoint(Checkpoint::CleanedEnds, |last| {
-            let found = || self.log_directory.found_cleaned_ends().clone().into_iter().collect();
+            let found = || {
+                self.log_directory
+                    .found_cleaned_ends()
+                    .clone()
+                    .into_iter()
+                    .collect()
+            };
             let mut offsets = last.cloned().unwrap_or_else(found);
             offsets.retain(|(partition, _)| partition != topic_partition);
             offsets
@@ -333,17 +360,35 @@ impl HostedDirectory {
 
     /// Lowers the entry of a partition whose log has gone back, if it is higher than `offset`. After a crash, it would
     /// otherwise apply to the new records at those offsets. No log may be locked. Blocks.
-    pub(crate) fn lower_checkpoint(&self, checkpoint: Checkpoint, partition: &TopicPartition, offset: Offset) {
+    pub(crate) fn lower_checkpoint(
+        &self,
+        checkpoint: Checkpoint,
+        partition: &TopicPartition,
+        offset: Offset,
+    ) {
         let mut written = self.written.lock();
         let last = written.of(checkpoint);
-        let found = || self.found(checkpoint).iter().map(|(name, offset)| (name.clone(), *offset)).collect();
+        let found = || {
+            self.found(checkpoint)
+                .iter()
+                .map(|(name, offset)| (name.clone(), *offset))
+                .collect()
+        };
         let is_higher = match last {
-            Some(last) => last.iter().any(|(name, stored)| name == partition && *stored > offset),
-            None => self.found(checkpoint).get(partition).is_some_and(|stored| *stored > offset),
+            Some(last) => last
+                .iter()
+                .any(|(name, stored)| name == partition && *stored > offset),
+            None => self
+                .found(checkpoint)
+                .get(partition)
+                .is_some_and(|stored| *stored > offset),
         };
         if is_higher {
             let mut offsets: CheckpointOffsets = last.clone().unwrap_or_else(found);
-            offsets.iter_mut().filter(|(name, _)| name == partition).for_each(|(_, stored)| *stored = offset);
+            offsets
+                .iter_mut()
+                .filter(|(name, _)| name == partition)
+                .for_each(|(_, stored)| *stored = offset);
             // Already reported: the directory is offline or full, and takes no records.
             let _ = self.store_checkpoint(checkpoint, last, offsets);
         }

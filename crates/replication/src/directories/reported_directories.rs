@@ -40,8 +40,13 @@ fn compares_logs(cluster: &Image) -> bool {
 impl Partition {
     /// Whether this replica cannot take part in commits.
     fn must_leave_isr(&self, image: &PartitionImage) -> bool {
-        let is_copied_anew = self.reader().has_unreadable_records() && self.is_resyncing() && self.can_leave_isr(image);
-        self.has_lost_files() || self.waits_for_space() || self.lacks_remote_storage() || is_copied_anew
+        let is_copied_anew = self.reader().has_unreadable_records()
+            && self.is_resyncing()
+            && self.can_leave_isr(image);
+        self.has_lost_files()
+            || self.waits_for_space()
+            || self.lacks_remote_storage()
+            || is_copied_anew
     }
 
     /// Whether this replica is damaged, has led, and leaves that to another one.
@@ -50,7 +55,9 @@ impl Partition {
         let has_led = image.leader == Some(local) || image.directory_of(local) == Some(withdrawn);
         // The other one may have yielded as well since it was asked.
         let may_lead = |id: &BrokerId| match (image.directory_of(*id), cluster.broker(*id)) {
-            (Some(directory), Some(broker)) => directory.is_reserved() || broker.log_directories.contains(&directory),
+            (Some(directory), Some(broker)) => {
+                directory.is_reserved() || broker.log_directories.contains(&directory)
+            }
             (None, broker) => broker.is_some(),
             (Some(_), None) => false,
         };
@@ -63,28 +70,45 @@ impl Partition {
         let log_directory = self.directory().log_directory();
         let name = self.topic_partition();
         // A power cut takes records below the high watermark, too. That must not need an operator.
-        let had_committed = || compares_logs(cluster) && log_directory.high_watermark(name) > Offset(0);
+        let had_committed =
+            || compares_logs(cluster) && log_directory.high_watermark(name) > Offset(0);
         let had_records = || log_directory.recovery_point(name) > Offset(0) || had_committed();
         self.has_lost_end() || (self.reader().log_end_offset() == Offset(0) && had_records())
     }
 
     /// Whether this replica would be elected as the last leader, while another one may have what it has lost.
-    fn awaits_other_replicas(&self, local: BrokerId, image: &PartitionImage, cluster: &Image) -> bool {
-        let mut others = image.replicas.iter().filter(|id| **id != local && cluster.broker(**id).is_some());
+    fn awaits_other_replicas(
+        &self,
+        local: BrokerId,
+        image: &PartitionImage,
+        cluster: &Image,
+    ) -> bool {
+        let mut others = image
+            .replicas
+            .iter()
+            .filter(|id| **id != local && cluster.broker(**id).is_some());
         if image.leader.is_some() || self.config().unclean_leader_election_enable {
             false
         } else if image.isr == [local] {
             // Without eligible leader replicas, only an unclean election compares the logs.
-            others.next().is_some() && (self.has_lost_end() || self.reader().log_end_offset() == Offset(0))
+            others.next().is_some()
+                && (self.has_lost_end() || self.reader().log_end_offset() == Offset(0))
         } else {
             // An eligible replica that is down may yet turn out to have lost its end, too.
             let is_awaited = |id: &BrokerId| !compares_logs(cluster) || !cluster.is_active(*id);
-            image.last_known_elr == [local] && others.any(is_awaited) && self.may_have_lost_end(cluster)
+            image.last_known_elr == [local]
+                && others.any(is_awaited)
+                && self.may_have_lost_end(cluster)
         }
     }
 
     /// The directory to report for this replica of the broker `local`.
-    fn reported_directory(&self, local: BrokerId, image: &PartitionImage, cluster: &Image) -> DirectoryId {
+    fn reported_directory(
+        &self,
+        local: BrokerId,
+        image: &PartitionImage,
+        cluster: &Image,
+    ) -> DirectoryId {
         let directory = self.directory().id();
         if !image.isr.iter().any(|id| *id != local) {
             return directory;
@@ -109,35 +133,61 @@ impl ReplicaManager {
 
     /// The topics with partitions on this broker.
     pub fn hosted_topics(&self) -> impl Iterator<Item = TopicId> {
-        self.partitions().into_iter().map(|partition| partition.topic_id())
+        self.partitions()
+            .into_iter()
+            .map(|partition| partition.topic_id())
     }
 
     /// The replicas of `topics` for which the metadata does not have the right directory, with that directory.
     #[must_use]
-    pub fn misplaced(&self, topics: &BTreeSet<TopicId>, image: &Image) -> Vec<(DirectoryId, TopicId, PartitionIndex)> {
+    pub fn misplaced(
+        &self,
+        topics: &BTreeSet<TopicId>,
+        image: &Image,
+    ) -> Vec<(DirectoryId, TopicId, PartitionIndex)> {
         let mut found = Vec::new();
         for id in topics {
-            let (Some(topic), Some(hosted)) = (image.topic_by_id(*id), self.topic_by_id(*id)) else { continue };
+            let (Some(topic), Some(hosted)) = (image.topic_by_id(*id), self.topic_by_id(*id))
+            else {
+                continue;
+            };
             for partition in hosted.partitions() {
-                let Some(placed) = topic.partition(partition.index()) else { continue };
-                let Some(recorded) = placed.directory_of(self.node_id()) else { continue };
-                if recorded == DirectoryId::LOST && partition.awaits_other_replicas(self.node_id(), placed, image) {
+                let Some(placed) = topic.partition(partition.index()) else {
+                    continue;
+                };
+                let Some(recorded) = placed.directory_of(self.node_id()) else {
+                    continue;
+                };
+                if recorded == DirectoryId::LOST
+                    && partition.awaits_other_replicas(self.node_id(), placed, image)
+                {
                     continue;
                 }
                 let directory = partition.reported_directory(self.node_id(), placed, image);
                 // A leader may have added it again just before it learned of the report.
                 let is_withdrawn = directory != partition.directory().id();
-                let must_leave =
-                    is_withdrawn && placed.isr.contains(&self.node_id()) && partition.must_leave_isr(placed);
+                let must_leave = is_withdrawn
+                    && placed.isr.contains(&self.node_id())
+                    && partition.must_leave_isr(placed);
                 if recorded != directory || must_leave {
                     let has_lost_records = self.has_lost_records(partition, recorded);
-                    found.push((if has_lost_records { DirectoryId::LOST } else { directory }, *id, partition.index()));
+                    found.push((
+                        if has_lost_records {
+                            DirectoryId::LOST
+                        } else {
+                            directory
+                        },
+                        *id,
+                        partition.index(),
+                    ));
                 }
             }
         }
         // Without this, the controller would take such a replica for one in a directory that is online.
         for (id, index, directory) in self.moved_offline() {
-            let partition = image.topic_by_id(id).and_then(|topic| topic.partition(index));
+            let partition = image
+                .topic_by_id(id)
+                .and_then(|topic| topic.partition(index));
             let recorded = partition.and_then(|partition| partition.directory_of(self.node_id()));
             if topics.contains(&id) && recorded.is_some_and(|recorded| recorded != directory) {
                 found.push((directory, id, index));
@@ -152,20 +202,36 @@ impl ReplicaManager {
     pub fn shortened_replicas(&self, image: &Image) -> Vec<(TopicId, PartitionIndex)> {
         let own = self.node_id();
         let may_be_elected = |(topic, index): &(TopicId, PartitionIndex)| {
-            image.topic_by_id(*topic).and_then(|topic| topic.partition(*index)).is_some_and(|placed| {
-                let candidates = [&placed.isr, &placed.eligible_leader_replicas, &placed.last_known_elr];
-                let is_candidate = candidates.iter().any(|brokers| brokers.contains(&own));
-                is_candidate && placed.replicas.len() > 1
-            })
+            image
+                .topic_by_id(*topic)
+                .and_then(|topic| topic.partition(*index))
+                .is_some_and(|placed| {
+                    let candidates = [
+                        &placed.isr,
+                        &placed.eligible_leader_replicas,
+                        &placed.last_known_elr,
+                    ];
+                    let is_candidate = candidates.iter().any(|brokers| brokers.contains(&own));
+                    is_candidate && placed.replicas.len() > 1
+                })
         };
-        let shortened = self.partitions().into_iter().filter(|partition| partition.may_have_lost_end(image));
-        shortened.map(|partition| partition.key()).filter(may_be_elected).collect()
+        let shortened = self
+            .partitions()
+            .into_iter()
+            .filter(|partition| partition.may_have_lost_end(image));
+        shortened
+            .map(|partition| partition.key())
+            .filter(may_be_elected)
+            .collect()
     }
 
     /// Whether the log was in a directory that this broker no longer has, and its records are gone. The controller must
     /// know before it elects this replica. If the directory only has a new id, the log is not empty.
     fn has_lost_records(&self, partition: &Partition, recorded: DirectoryId) -> bool {
-        let is_known = self.directories().iter().any(|it| recorded == it.id() || recorded == without_room(it.id()));
+        let is_known = self
+            .directories()
+            .iter()
+            .any(|it| recorded == it.id() || recorded == without_room(it.id()));
         !recorded.is_reserved() && !is_known && partition.reader().log_end_offset() == Offset(0)
     }
 }

@@ -48,7 +48,9 @@ pub fn release_if_needed(disk: &dyn Disk, directory: &Path) {
         ),
         // Used up before.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => tracing::warn!(directory = %directory.display(), %error, "cannot release spare space"),
+        Err(error) => {
+            tracing::warn!(directory = %directory.display(), %error, "cannot release spare space")
+        }
     }
 }
 
@@ -64,14 +66,17 @@ mod tests {
         let (directory, file) = (Path::new("/data"), Path::new("/data/.spare-space"));
         disk.create_directories(directory).unwrap();
         disk.set_capacity_bytes(Some(100_000));
-        disk.replace_file(Path::new("/data/others"), &[0; 90_000]).unwrap();
+        disk.replace_file(Path::new("/data/others"), &[0; 90_000])
+            .unwrap();
         for _ in 0..2 {
             set_aside(&*disk, directory, disk.space(directory).unwrap()).unwrap();
             release_if_needed(&*disk, directory);
             assert!(disk.facts(file).unwrap().is_some(), "10 % are free");
         }
-        disk.replace_file(Path::new("/data/others"), &[0; 9_000]).unwrap();
-        disk.replace_file(Path::new("/data/more"), &[0; 90_000]).unwrap();
+        disk.replace_file(Path::new("/data/others"), &[0; 9_000])
+            .unwrap();
+        disk.replace_file(Path::new("/data/more"), &[0; 90_000])
+            .unwrap();
         release_if_needed(&*disk, directory);
         assert_eq!(disk.facts(file).unwrap(), None, "1 % is free");
         release_if_needed(&*disk, directory);

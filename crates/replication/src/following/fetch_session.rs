@@ -26,7 +26,12 @@ pub struct FetchSession<P> {
 
 impl<P> Default for FetchSession<P> {
     fn default() -> Self {
-        Self { id: 0, epoch: 0, positions: BTreeMap::new(), changed: BTreeSet::new() }
+        Self {
+            id: 0,
+            epoch: 0,
+            positions: BTreeMap::new(),
+            changed: BTreeSet::new(),
+        }
     }
 }
 
@@ -65,8 +70,15 @@ impl<P: Copy + PartialEq> FetchSession<P> {
                 forget(request, topic, index);
                 continue;
             };
-            let partition = FetchPartition { partition: index.0, ..describe(*position) };
-            match request.topics.last_mut().filter(|last| last.topic_id == topic.0) {
+            let partition = FetchPartition {
+                partition: index.0,
+                ..describe(*position)
+            };
+            match request
+                .topics
+                .last_mut()
+                .filter(|last| last.topic_id == topic.0)
+            {
                 Some(last) => last.partitions.push(partition),
                 None => request.topics.push(FetchTopic {
                     topic_id: topic.0,
@@ -103,7 +115,11 @@ impl<P: Copy + PartialEq> FetchSession<P> {
 }
 
 fn forget(request: &mut FetchRequest, topic: TopicId, index: PartitionIndex) {
-    match request.forgotten_topics_data.last_mut().filter(|last| last.topic_id == topic.0) {
+    match request
+        .forgotten_topics_data
+        .last_mut()
+        .filter(|last| last.topic_id == topic.0)
+    {
         Some(last) => last.partitions.push(index.0),
         None => request.forgotten_topics_data.push(ForgottenTopic {
             topic_id: topic.0,
@@ -120,34 +136,71 @@ mod tests {
     use super::*;
 
     fn wanted(partitions: &[(i32, i64)]) -> BTreeMap<PartitionKey, i64> {
-        partitions.iter().map(|(index, at)| ((TopicId(Uuid([1; 16])), PartitionIndex(*index)), *at)).collect()
+        partitions
+            .iter()
+            .map(|(index, at)| ((TopicId(Uuid([1; 16])), PartitionIndex(*index)), *at))
+            .collect()
     }
 
     /// The next request's session epoch, partitions, and forgotten partitions.
-    fn request(session: &mut FetchSession<i64>, partitions: &[(i32, i64)]) -> (i32, Vec<i32>, Vec<i32>) {
+    fn request(
+        session: &mut FetchSession<i64>,
+        partitions: &[(i32, i64)],
+    ) -> (i32, Vec<i32>, Vec<i32>) {
         let mut request = FetchRequest::default();
         let wanted = wanted(partitions);
-        for key in session.positions.keys().chain(wanted.keys()).copied().collect::<Vec<_>>() {
+        for key in session
+            .positions
+            .keys()
+            .chain(wanted.keys())
+            .copied()
+            .collect::<Vec<_>>()
+        {
             session.set_position(key, wanted.get(&key).copied());
         }
-        session.fill(&mut request, |fetch_offset| FetchPartition { fetch_offset, ..FetchPartition::default() });
-        let named = request.topics.iter().flat_map(|topic| &topic.partitions).map(|asked| asked.partition).collect();
-        let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| topic.partitions.clone()).collect();
+        session.fill(&mut request, |fetch_offset| FetchPartition {
+            fetch_offset,
+            ..FetchPartition::default()
+        });
+        let named = request
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .map(|asked| asked.partition)
+            .collect();
+        let forgotten = request
+            .forgotten_topics_data
+            .iter()
+            .flat_map(|topic| topic.partitions.clone())
+            .collect();
         (request.session_epoch, named, forgotten)
     }
 
     fn answer(session: &mut FetchSession<i64>, session_id: i32, error: ErrorCode) -> bool {
-        session.on_response(&FetchResponse { session_id, error_code: error.code(), ..FetchResponse::default() })
+        session.on_response(&FetchResponse {
+            session_id,
+            error_code: error.code(),
+            ..FetchResponse::default()
+        })
     }
 
     #[test]
     fn requests_within_a_session_contain_only_changes() {
         let mut session = FetchSession::default();
-        assert_eq!(request(&mut session, &[(0, 5), (1, 5)]), (0, vec![0, 1], vec![]));
+        assert_eq!(
+            request(&mut session, &[(0, 5), (1, 5)]),
+            (0, vec![0, 1], vec![])
+        );
         assert!(answer(&mut session, 7, ErrorCode::None));
-        assert_eq!(request(&mut session, &[(0, 5), (1, 6), (2, 0)]), (1, vec![1, 2], vec![]));
+        assert_eq!(
+            request(&mut session, &[(0, 5), (1, 6), (2, 0)]),
+            (1, vec![1, 2], vec![])
+        );
         assert!(answer(&mut session, 7, ErrorCode::None));
-        assert_eq!(request(&mut session, &[(1, 6), (2, 0)]), (2, vec![], vec![0]));
+        assert_eq!(
+            request(&mut session, &[(1, 6), (2, 0)]),
+            (2, vec![], vec![0])
+        );
     }
 
     #[test]

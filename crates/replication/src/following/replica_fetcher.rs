@@ -19,7 +19,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_log::{batch_headers, find_doubtful_batch};
-use dohle_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicName, TopicPartition};
+use dohle_model::{
+    BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicName, TopicPartition,
+};
 use dohle_protocol::messages::fetch_request::{FetchPartition, ReplicaState};
 use dohle_protocol::messages::fetch_response::PartitionData;
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -151,7 +153,9 @@ struct Lanes {
 
 impl fmt::Debug for ReplicaFetchers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReplicaFetchers").field("settings", &self.settings).finish_non_exhaustive()
+        f.debug_struct("ReplicaFetchers")
+            .field("settings", &self.settings)
+            .finish_non_exhaustive()
     }
 }
 
@@ -166,12 +170,25 @@ impl ReplicaFetchers {
     ) -> Self {
         let lanes_per_leader = AtomicUsize::new(settings.lanes);
         let (lanes, skips_uploaded) = Default::default();
-        Self { node_id, broker_epoch, settings, lanes_per_leader, skips_uploaded, environment, peers, throttle, lanes }
+        Self {
+            node_id,
+            broker_epoch,
+            settings,
+            lanes_per_leader,
+            skips_uploaded,
+            environment,
+            peers,
+            throttle,
+            lanes,
+        }
     }
 
     fn lane_of(&self, (topic, index): PartitionKey) -> usize {
-        let topic = topic.0.0.iter().fold(0_usize, |hash, byte| hash.wrapping_mul(31).wrapping_add((*byte).into()));
-        topic.wrapping_add(usize::try_from(index.0).unwrap_or(0)) % self.lanes_per_leader.load(Ordering::Relaxed).max(1)
+        let topic = topic.0.0.iter().fold(0_usize, |hash, byte| {
+            hash.wrapping_mul(31).wrapping_add((*byte).into())
+        });
+        topic.wrapping_add(usize::try_from(index.0).unwrap_or(0))
+            % self.lanes_per_leader.load(Ordering::Relaxed).max(1)
     }
 
     /// Starts to replicate a partition from `leader`, and stops replicating it from any other broker. `None` only stops
@@ -196,7 +213,15 @@ impl ReplicaFetchers {
             }
         };
         let partition = Arc::clone(partition);
-        lane.set(key, Some(FollowedPartition { partition, retry_at: None, is_urgent: true, failure: None }));
+        lane.set(
+            key,
+            Some(FollowedPartition {
+                partition,
+                retry_at: None,
+                is_urgent: true,
+                failure: None,
+            }),
+        );
     }
 
     fn start_task(&self, lanes: &mut Lanes, (leader, number): (BrokerId, usize), lane: &Arc<Lane>) {
@@ -220,7 +245,9 @@ impl ReplicaFetchers {
             flush_began: Instant::now(),
             starts_followed: None,
         };
-        lanes.tasks.spawn_on(rescuable(copying.run()), &self.environment.data_runtime);
+        lanes
+            .tasks
+            .spawn_on(rescuable(copying.run()), &self.environment.data_runtime);
     }
 
     /// Gives a new task to each lane that is in the middle of an append, because a worker is blocked and may be that
@@ -244,16 +271,31 @@ impl ReplicaFetchers {
         for ((leader, _), lane) in &self.lanes.lock().by_leader {
             let partitions = std::mem::take(&mut *lane.partitions.lock());
             lane.reassigned.lock().extend(partitions.keys());
-            moving.extend(partitions.into_values().map(|copied| (copied.partition, *leader)));
+            moving.extend(
+                partitions
+                    .into_values()
+                    .map(|copied| (copied.partition, *leader)),
+            );
             lane.changed.notify_one();
         }
-        moving.iter().for_each(|(partition, leader)| self.assign(partition, Some(*leader)));
+        moving
+            .iter()
+            .for_each(|(partition, leader)| self.assign(partition, Some(*leader)));
     }
 
     /// Why a partition cannot be fetched from `leader`, with the error. `None` if its last fetch has succeeded.
-    pub(crate) fn failure(&self, partition: &Partition, leader: BrokerId) -> Option<(OutOfSyncCause, String)> {
+    pub(crate) fn failure(
+        &self,
+        partition: &Partition,
+        leader: BrokerId,
+    ) -> Option<(OutOfSyncCause, String)> {
         let key = partition.key();
-        let lane = Arc::clone(self.lanes.lock().by_leader.get(&(leader, self.lane_of(key)))?);
+        let lane = Arc::clone(
+            self.lanes
+                .lock()
+                .by_leader
+                .get(&(leader, self.lane_of(key)))?,
+        );
         if let Some(error) = lane.failure.lock().clone() {
             return Some((OutOfSyncCause::LeaderUnreachable, error));
         }
@@ -296,7 +338,10 @@ impl AwaitedFlush {
             return None;
         }
         partition.watch(waiter);
-        let awaited = Self { partition: Arc::clone(partition), waiter: Arc::clone(waiter) };
+        let awaited = Self {
+            partition: Arc::clone(partition),
+            waiter: Arc::clone(waiter),
+        };
         // A flush that has ended in the meantime wakes nobody.
         awaits_disk(partition).then_some(awaited)
     }
@@ -348,8 +393,11 @@ impl FetcherTask {
             for (partition, next) in ended {
                 self.schedule(partition.key(), &partition, next);
             }
-            let obstacles =
-                Obstacles { throttle: &self.throttle, backoff: self.settings.backoff, flushed: &self.flushed };
+            let obstacles = Obstacles {
+                throttle: &self.throttle,
+                backoff: self.settings.backoff,
+                flushed: &self.flushed,
+            };
             let due = self.planner.plan(&self.lane, &obstacles);
             if !due.without_room.is_empty() {
                 self.follow_starts(&due.without_room).await;
@@ -409,29 +457,35 @@ impl FetcherTask {
         }
 
         let wait = self.flush_began.elapsed() / WAIT_DURING_FLUSH_DIVISOR;
-        wait.clamp(WAIT_DURING_FLUSH_MIN, WAIT_DURING_FLUSH_MAX).min(self.settings.wait_max)
+        wait.clamp(WAIT_DURING_FLUSH_MIN, WAIT_DURING_FLUSH_MAX)
+            .min(self.settings.wait_max)
     }
 
     async fn fetch(&mut self, due: &FetchPlan) -> Result<(), PeerError> {
         let settings = self.settings;
         let wait_max = self.wait_max(due);
         let mut request = FetchRequest {
-            replica_state: ReplicaState { replica_id: self.node_id.0, replica_epoch: self.broker_epoch.0 },
+            replica_state: ReplicaState {
+                replica_id: self.node_id.0,
+                replica_epoch: self.broker_epoch.0,
+            },
             max_wait_ms: i32::try_from(wait_max.as_millis()).unwrap_or(i32::MAX),
             min_bytes: settings.min_bytes,
             max_bytes: settings.response_max_bytes,
             ..FetchRequest::default()
         };
-        self.planner.session.fill(&mut request, |position| FetchPartition {
-            current_leader_epoch: position.leader_epoch.0,
-            fetch_offset: position.offset.0,
-            last_fetched_epoch: position.last_fetched_epoch.map_or(-1, |epoch| epoch.0),
-            log_start_offset: position.log_start_offset.0,
-            partition_max_bytes: settings.partition_max_bytes,
-            high_watermark: position.high_watermark.0,
-            unflushed_offset: position.unflushed_offset.map_or(-1, |offset| offset.0),
-            ..FetchPartition::default()
-        });
+        self.planner
+            .session
+            .fill(&mut request, |position| FetchPartition {
+                current_leader_epoch: position.leader_epoch.0,
+                fetch_offset: position.offset.0,
+                last_fetched_epoch: position.last_fetched_epoch.map_or(-1, |epoch| epoch.0),
+                log_start_offset: position.log_start_offset.0,
+                partition_max_bytes: settings.partition_max_bytes,
+                high_watermark: position.high_watermark.0,
+                unflushed_offset: position.unflushed_offset.map_or(-1, |offset| offset.0),
+                ..FetchPartition::default()
+            });
         let sent_at = Instant::now();
         let deadline = sent_at + settings.wait_max + settings.request_timeout;
         let response = tokio::select! {
@@ -451,11 +505,15 @@ impl FetcherTask {
         let mut flushes = Vec::new();
         for topic in response.responses {
             for answer in topic.partitions {
-                let key = (TopicId(topic.topic_id), PartitionIndex(answer.partition_index));
+                let key = (
+                    TopicId(topic.topic_id),
+                    PartitionIndex(answer.partition_index),
+                );
                 // A leader may still return a partition that this request removed from the session.
                 if let Some((partition, position)) = &self.planner.fetched(key) {
                     if self.throttle.is_limited() && self.throttle.covers(partition) {
-                        self.throttle.record(answer.records.as_ref().map_or(0, Bytes::len));
+                        self.throttle
+                            .record(answer.records.as_ref().map_or(0, Bytes::len));
                     }
                     let next = self.take(partition, position, sent_at, &answer).await;
                     self.schedule(key, partition, next);
@@ -485,26 +543,44 @@ impl FetcherTask {
     /// Adopts the starts of the leader's logs for partitions that have no room for records. Otherwise, deleting records
     /// would not make room here.
     async fn follow_starts(&mut self, partitions: &[Arc<Partition>]) {
-        if self.starts_followed.is_some_and(|at| at.elapsed() < STARTS_INTERVAL) {
+        if self
+            .starts_followed
+            .is_some_and(|at| at.elapsed() < STARTS_INTERVAL)
+        {
             return;
         }
         self.starts_followed = Some(Instant::now());
-        let partitions = partitions.iter().filter(|partition| !partition.awaits_log_change());
-        let following = partitions.filter_map(|partition| Some((partition, partition.follower_position()?)));
+        let partitions = partitions
+            .iter()
+            .filter(|partition| !partition.awaits_log_change());
+        let following =
+            partitions.filter_map(|partition| Some((partition, partition.follower_position()?)));
         let following: Vec<_> = following.collect();
-        let asked = following.iter().map(|(partition, position)| (&***partition, position.leader_epoch));
+        let asked = following
+            .iter()
+            .map(|(partition, position)| (&***partition, position.leader_epoch));
         // Without an answer, the next attempt follows later.
-        let Ok(answers) = self.ask_for_offsets(asked, EARLIEST).await else { return };
+        let Ok(answers) = self.ask_for_offsets(asked, EARLIEST).await else {
+            return;
+        };
         for (partition, position) in following {
-            let start = answers.get(partition.topic_partition()).and_then(|answer| answer.as_ref().ok()).copied();
-            let Some(start) = start.filter(|start| *start > position.log_start_offset) else { continue };
+            let start = answers
+                .get(partition.topic_partition())
+                .and_then(|answer| answer.as_ref().ok())
+                .copied();
+            let Some(start) = start.filter(|start| *start > position.log_start_offset) else {
+                continue;
+            };
             let epoch = position.leader_epoch;
             let adopt = move |partition: &Partition| {
                 if start > partition.reader().log_end_offset() {
                     return partition.restart_as_follower(epoch, start);
                 }
                 // Only committed records are deleted.
-                let bounds = LeaderBounds { high_watermark: start, log_start_offset: start };
+                let bounds = LeaderBounds {
+                    high_watermark: start,
+                    log_start_offset: start,
+                };
                 let (offset, sent_at, records) = (position.offset, Instant::now(), Bytes::new());
                 partition.append_or_adopt_start(&FetchedRecords {
                     leader_epoch: epoch,
@@ -535,7 +611,8 @@ impl FetcherTask {
             }
             NextStep::Later(reason) => {
                 let failures = self.failures.entry(key).or_default();
-                let backoff = Backoff::new(FIRST_BACKOFF, self.settings.backoff).pause_after(*failures);
+                let backoff =
+                    Backoff::new(FIRST_BACKOFF, self.settings.backoff).pause_after(*failures);
                 *failures += 1;
                 let topic_partition = partition.topic_partition();
                 tracing::debug!(%topic_partition, reason, ?backoff, "fetching again later");
@@ -549,7 +626,10 @@ impl FetcherTask {
                 self.failures.remove(&key);
                 let mut partitions = self.lane.partitions.lock();
                 // A change that has hung with its disk may end when the partition has a successor.
-                if partitions.get(&key).is_some_and(|copied| std::ptr::eq(&*copied.partition, partition)) {
+                if partitions
+                    .get(&key)
+                    .is_some_and(|copied| std::ptr::eq(&*copied.partition, partition))
+                {
                     partitions.remove(&key);
                 }
             }
@@ -560,12 +640,24 @@ impl FetcherTask {
 
     /// Has the leader verify the batch with this offset. It then checks that segment, and repairs it.
     fn have_leader_verify(&self, partition: &Partition, offset: Offset) {
-        let Some(partition) = partition.this.upgrade() else { return };
+        let Some(partition) = partition.this.upgrade() else {
+            return;
+        };
         let peers = Arc::clone(&self.peers);
         let leader = self.leader;
-        partition.environment.control_runtime.clone().spawn(async move {
-            sources::ask(&*peers, leader, &partition, offset..Offset(offset.0.saturating_add(1))).await;
-        });
+        partition
+            .environment
+            .control_runtime
+            .clone()
+            .spawn(async move {
+                sources::ask(
+                    &*peers,
+                    leader,
+                    &partition,
+                    offset..Offset(offset.0.saturating_add(1)),
+                )
+                .await;
+            });
     }
 
     /// Applies the leader's response for one partition.
@@ -585,11 +677,15 @@ impl FetcherTask {
             Some(ErrorCode::None) if answer.diverging_epoch.epoch >= 0 => {
                 let end = Offset(answer.diverging_epoch.end_offset);
                 if end < Offset(0) {
-                    return NextStep::Later(format!("the leader names a divergence at the offset {end}"));
+                    return NextStep::Later(format!(
+                        "the leader names a divergence at the offset {end}"
+                    ));
                 }
                 let diverging = (LeaderEpoch(answer.diverging_epoch.epoch), end);
                 let start = bounds.log_start_offset;
-                let truncate = move |partition: &Partition| partition.truncate_to_leader(epoch, diverging, start);
+                let truncate = move |partition: &Partition| {
+                    partition.truncate_to_leader(epoch, diverging, start)
+                };
                 self.change_in(&*partition.directory().pools().upkeep, partition, truncate)
             }
             // A leader that is deleting records may read the two at different moments, so the next answer may do.
@@ -603,16 +699,26 @@ impl FetcherTask {
                     Err(next) => return next,
                 };
                 if answer.flush_offset > 0 {
-                    partition.reader().require_flush_below(Offset(answer.flush_offset));
+                    partition
+                        .reader()
+                        .require_flush_below(Offset(answer.flush_offset));
                 }
-                let fetched = FetchedRecords { leader_epoch: epoch, offset: position.offset, sent_at, records, bounds };
+                let fetched = FetchedRecords {
+                    leader_epoch: epoch,
+                    offset: position.offset,
+                    sent_at,
+                    records,
+                    bounds,
+                };
                 match position.destination {
                     Destination::Resync => {
-                        let store = move |partition: &Partition| partition.continue_resync(&fetched);
+                        let store =
+                            move |partition: &Partition| partition.continue_resync(&fetched);
                         self.change_in(&*partition.directory().pools().flushes, partition, store)
                     }
                     Destination::Comparison => {
-                        let compare = move |partition: &Partition| partition.compare_last_batch(&fetched);
+                        let compare =
+                            move |partition: &Partition| partition.compare_last_batch(&fetched);
                         self.change_in(&*partition.directory().pools().appends, partition, compare)
                     }
                     Destination::Log | Destination::NoRoom => self.append(partition, fetched),
@@ -622,12 +728,14 @@ impl FetcherTask {
                 partition.cancel_resync(epoch);
                 NextStep::Fetch
             }
-            Some(ErrorCode::OffsetOutOfRange) => {
-                self.find_range(partition, position).await.unwrap_or_else(|error| NextStep::Later(error.0))
-            }
-            Some(ErrorCode::OffsetMovedToTieredStorage) => {
-                self.skip_remote_records(partition, epoch).await.unwrap_or_else(|error| NextStep::Later(error.0))
-            }
+            Some(ErrorCode::OffsetOutOfRange) => self
+                .find_range(partition, position)
+                .await
+                .unwrap_or_else(|error| NextStep::Later(error.0)),
+            Some(ErrorCode::OffsetMovedToTieredStorage) => self
+                .skip_remote_records(partition, epoch)
+                .await
+                .unwrap_or_else(|error| NextStep::Later(error.0)),
             error => NextStep::Later(format!(
                 "the leader answers {}",
                 error.map_or("with an unknown error", ErrorCode::name)
@@ -649,30 +757,49 @@ impl FetcherTask {
     ) -> Result<Bytes, NextStep> {
         let records = answer.records.clone().unwrap_or_default();
         // The log takes the batches before one of a later epoch, while a resync takes a response as a whole.
-        let checked = if position.destination == Destination::Resync { usize::MAX } else { 1 };
+        let checked = if position.destination == Destination::Resync {
+            usize::MAX
+        } else {
+            1
+        };
         let mut headers = batch_headers(&records).take(checked);
-        if let Some(header) = headers.find(|header| header.partition_leader_epoch > position.leader_epoch.0) {
+        if let Some(header) =
+            headers.find(|header| header.partition_leader_epoch > position.leader_epoch.0)
+        {
             let (offset, epoch) = (header.base_offset, header.partition_leader_epoch);
-            let reason =
-                format!("the leader's batch at offset {offset} has the unknown or damaged leader epoch {epoch}");
+            let reason = format!(
+                "the leader's batch at offset {offset} has the unknown or damaged leader epoch {epoch}"
+            );
             return Err(self.report_damage(partition, Offset(offset), &reason));
         }
         drop(headers);
         // A leader that looks for an offset passes over its batch if damage has lowered the offset in its header.
-        let begins_behind_gap = batch_headers(&records).next().is_some_and(|it| it.base_offset > position.offset.0);
-        if begins_behind_gap && !partition.is_compacted() && self.is_damaged_at_leader(partition, position.offset).await
+        let begins_behind_gap = batch_headers(&records)
+            .next()
+            .is_some_and(|it| it.base_offset > position.offset.0);
+        if begins_behind_gap
+            && !partition.is_compacted()
+            && self.is_damaged_at_leader(partition, position.offset).await
         {
-            let reason = format!("the leader's batch at offset {} is damaged", position.offset);
+            let reason = format!(
+                "the leader's batch at offset {} is damaged",
+                position.offset
+            );
             return Err(self.report_damage(partition, position.offset, &reason));
         }
-        let Some(doubtful) = find_doubtful_batch(&records, position.offset) else { return Ok(records) };
+        let Some(doubtful) = find_doubtful_batch(&records, position.offset) else {
+            return Ok(records);
+        };
         let is_plausible = if doubtful.is_contradicted {
             false
         } else if partition.is_compacted() && doubtful.last_offset < Offset(answer.high_watermark) {
             true
         } else if doubtful.last_offset < Offset(answer.high_watermark) {
             // Only the leader sees the next batch, which may contradict this one. It has verified a first one above.
-            doubtful.position == 0 || !self.is_damaged_at_leader(partition, doubtful.expected_offset).await
+            doubtful.position == 0
+                || !self
+                    .is_damaged_at_leader(partition, doubtful.expected_offset)
+                    .await
         } else {
             // Uncommitted records may follow a gap in a mirror, or while the high watermark is that of an old
             // checkpoint. Boxed, so that the task of a lane does not permanently reserve memory for this.
@@ -686,21 +813,29 @@ impl FetcherTask {
             return Ok(records.slice(..doubtful.position));
         }
         let (expected, last) = (doubtful.expected_offset, doubtful.last_offset);
-        let reason =
-            format!("the leader's batch at offset {expected} has a damaged offset, and claims to end at {last}");
+        let reason = format!(
+            "the leader's batch at offset {expected} has a damaged offset, and claims to end at {last}"
+        );
         Err(self.report_damage(partition, expected, &reason))
     }
 
     /// Has the leader verify the batch with an offset. One that cannot tell counts as intact.
     async fn is_damaged_at_leader(&self, partition: &Partition, offset: Offset) -> bool {
-        let verified = Box::pin(sources::ask(&*self.peers, self.leader, partition, offset..offset.plus(1))).await;
+        let verified = Box::pin(sources::ask(
+            &*self.peers,
+            self.leader,
+            partition,
+            offset..offset.plus(1),
+        ))
+        .await;
         verified.is_some_and(|answer| answer.is_unreadable)
     }
 
     /// Logs once that a partition cannot get past a batch, and returns the error with its remedy.
     fn report_damage(&self, partition: &Partition, offset: Offset, reason: &str) -> NextStep {
-        let error =
-            format!("{reason}. Unless the leader repairs it, elect another leader, and copy this one's replica anew");
+        let error = format!(
+            "{reason}. Unless the leader repairs it, elect another leader, and copy this one's replica anew"
+        );
         if self.failures.get(&partition.key()) == Some(&FAILURES_UNTIL_REPORT) {
             let (topic_partition, leader) = (partition.topic_partition(), self.leader);
             tracing::error!(%topic_partition, %leader, error, "cannot replicate a partition from its leader");
@@ -710,15 +845,24 @@ impl FetcherTask {
 
     /// Handles a fetch offset that is outside the leader's log. Looks up the leader's range, then truncates or restarts
     /// this log.
-    async fn find_range(&self, partition: &Arc<Partition>, position: &FollowerPosition) -> Result<NextStep, PeerError> {
+    async fn find_range(
+        &self,
+        partition: &Arc<Partition>,
+        position: &FollowerPosition,
+    ) -> Result<NextStep, PeerError> {
         let (epoch, fetch_offset) = (position.leader_epoch, position.offset);
         let leader_end = self.ask_for_offset(partition, epoch, LATEST).await?;
         let own_end = partition.reader().log_end_offset();
-        let leader_start =
-            if leader_end < own_end { None } else { Some(self.ask_for_offset(partition, epoch, EARLIEST).await?) };
+        let leader_start = if leader_end < own_end {
+            None
+        } else {
+            Some(self.ask_for_offset(partition, epoch, EARLIEST).await?)
+        };
         let mend = move |partition: &Partition| match leader_start {
             None => partition.truncate_as_follower(epoch, || leader_end),
-            Some(start) if start > fetch_offset && start >= own_end => partition.restart_as_follower(epoch, start),
+            Some(start) if start > fetch_offset && start >= own_end => {
+                partition.restart_as_follower(epoch, start)
+            }
             // The leader's log has changed in the meantime. Fetching again is enough.
             Some(_) => Ok(()),
         };
@@ -731,10 +875,14 @@ impl FetcherTask {
         epoch: LeaderEpoch,
         timestamp: i64,
     ) -> Result<Offset, PeerError> {
-        let mut answers = self.ask_for_offsets(std::iter::once((partition, epoch)), timestamp).await?;
+        let mut answers = self
+            .ask_for_offsets(std::iter::once((partition, epoch)), timestamp)
+            .await?;
         match answers.remove(partition.topic_partition()) {
             Some(Ok(offset)) => Ok(offset),
-            other => Err(PeerError(format!("the leader did not return the requested offset: {other:?}"))),
+            other => Err(PeerError(format!(
+                "the leader did not return the requested offset: {other:?}"
+            ))),
         }
     }
 
@@ -747,19 +895,32 @@ impl FetcherTask {
         let mut topics: BTreeMap<&TopicName, Vec<ListOffsetsPartition>> = BTreeMap::new();
         for (partition, epoch) in partitions {
             let (partition_index, current_leader_epoch) = (partition.index().0, epoch.0);
-            topics.entry(&partition.topic_partition().topic).or_default().push(ListOffsetsPartition {
-                partition_index,
-                current_leader_epoch,
-                timestamp,
-            });
+            topics
+                .entry(&partition.topic_partition().topic)
+                .or_default()
+                .push(ListOffsetsPartition {
+                    partition_index,
+                    current_leader_epoch,
+                    timestamp,
+                });
         }
         let topics = topics
             .into_iter()
-            .map(|(name, partitions)| ListOffsetsTopic { name: name.as_str().to_owned(), partitions })
+            .map(|(name, partitions)| ListOffsetsTopic {
+                name: name.as_str().to_owned(),
+                partitions,
+            })
             .collect();
-        let request = ListOffsetsRequest { replica_id: self.node_id.0, topics, ..ListOffsetsRequest::default() };
+        let request = ListOffsetsRequest {
+            replica_id: self.node_id.0,
+            topics,
+            ..ListOffsetsRequest::default()
+        };
         let deadline = Instant::now() + self.settings.request_timeout;
-        let response = self.peers.list_offsets(self.leader, self.number, request, deadline).await?;
+        let response = self
+            .peers
+            .list_offsets(self.leader, self.number, request, deadline)
+            .await?;
         let mut answers = BTreeMap::new();
         for topic in response.topics {
             let name = TopicName::from(topic.name.as_str());
@@ -768,8 +929,18 @@ impl FetcherTask {
                 let error = ErrorCode::from_code(answer.error_code);
                 // Without a match, the offset is -1. A follower that truncated to it would give up its whole log.
                 let is_found = error == Some(ErrorCode::None) && answer.offset >= 0;
-                let offset = if is_found { Ok(Offset(answer.offset)) } else { Err(error) };
-                answers.insert(TopicPartition { topic: name.clone(), partition }, offset);
+                let offset = if is_found {
+                    Ok(Offset(answer.offset))
+                } else {
+                    Err(error)
+                };
+                answers.insert(
+                    TopicPartition {
+                        topic: name.clone(),
+                        partition,
+                    },
+                    offset,
+                );
             }
         }
         Ok(answers)

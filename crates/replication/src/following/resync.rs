@@ -53,7 +53,9 @@ impl Resync {
     /// What the follower reports instead of the position of its old log, with so many free bytes on its disk.
     pub(crate) fn position(&self, old: FollowerPosition, usable_bytes: u64) -> FollowerPosition {
         let state = self.state.lock();
-        let lacks_room = |(needed, since): (u64, Instant)| usable_bytes < needed && since.elapsed() < ROOM_WAIT_MAX;
+        let lacks_room = |(needed, since): (u64, Instant)| {
+            usable_bytes < needed && since.elapsed() < ROOM_WAIT_MAX
+        };
         FollowerPosition {
             offset: state.progress.fetch_offset(),
             // DeleteRecords waits for all live replicas.
@@ -73,25 +75,44 @@ impl Resync {
 impl Partition {
     /// Whether this follower is copying the partition anew.
     pub(crate) fn is_resyncing(&self) -> bool {
-        self.role.read().follower().is_some_and(|follower| follower.resync.is_some())
+        self.role
+            .read()
+            .follower()
+            .is_some_and(|follower| follower.resync.is_some())
     }
 
     /// Makes this follower copy its leader's log anew, at least the given `offsets`.
-    pub(crate) fn begin_resync(&self, log: &mut PartitionLog, offsets: Range<Offset>, reason: &str) {
-        let (topic_partition, log_end_offset) = (self.topic_partition(), self.reader().log_end_offset().0);
+    pub(crate) fn begin_resync(
+        &self,
+        log: &mut PartitionLog,
+        offsets: Range<Offset>,
+        reason: &str,
+    ) {
+        let (topic_partition, log_end_offset) =
+            (self.topic_partition(), self.reader().log_end_offset().0);
         tracing::info!(%topic_partition, log_end_offset, reason, "copying a partition anew from its leader");
         log.forget_compaction();
         if let Role::Follower(follower) = &mut *self.role.write() {
             let progress = ResyncProgress::new(offsets.start);
-            let state = Mutex::new(ResyncState { progress, leader_start: offsets.start, awaited_room: None });
-            follower.resync = Some(Arc::new(Resync { end_min: offsets.end, state, copy: Mutex::default() }));
+            let state = Mutex::new(ResyncState {
+                progress,
+                leader_start: offsets.start,
+                awaited_room: None,
+            });
+            follower.resync = Some(Arc::new(Resync {
+                end_min: offsets.end,
+                state,
+                copy: Mutex::default(),
+            }));
         }
     }
 
     /// Gives up the resync of a leader epoch, if there is one. The follower goes on from the end of its old log.
     pub(crate) fn cancel_resync(&self, leader_epoch: LeaderEpoch) {
         let cancelled = match &mut *self.role.write() {
-            Role::Follower(follower) if follower.followed.leader_epoch == leader_epoch => follower.resync.take(),
+            Role::Follower(follower) if follower.followed.leader_epoch == leader_epoch => {
+                follower.resync.take()
+            }
             _ => None,
         };
         if let Some(cancelled) = cancelled {
@@ -101,7 +122,9 @@ impl Partition {
 
     /// Removes the files of a resync that has been given up.
     pub(crate) fn remove_copy_in_background(&self, resync: Arc<Resync>) {
-        let Some(this) = self.this.upgrade().filter(|this| !this.is_closed()) else { return };
+        let Some(this) = self.this.upgrade().filter(|this| !this.is_closed()) else {
+            return;
+        };
         self.directory().pools().deletions.spawn(Box::new(move || {
             let _flushing = this.flushing.lock();
             // A later resync uses the same folder, and clears it itself.
@@ -124,22 +147,41 @@ impl Partition {
             self.follow_start(log, fetched.bounds.log_start_offset)?;
             Ok(log.replacement_folder(self.topic_id(), now_ms))
         })?;
-        let current = self.role.read().follower().and_then(|it| Some((it.followed, it.resync.clone()?)));
+        let current = self
+            .role
+            .read()
+            .follower()
+            .and_then(|it| Some((it.followed, it.resync.clone()?)));
         let (followed, resync) = current.ok_or(FollowingError::Overtaken)?;
         let mut progress = resync.state.lock().progress;
         let has_later_epoch = followed.leader_epoch > fetched.leader_epoch
-            || batch_headers(&fetched.records).any(|header| header.partition_leader_epoch > fetched.leader_epoch.0);
+            || batch_headers(&fetched.records)
+                .any(|header| header.partition_leader_epoch > fetched.leader_epoch.0);
         if has_later_epoch || progress.fetch_offset() != fetched.offset {
             return Err(FollowingError::Overtaken);
         }
         self.count_resync(fetched.records.len());
         let (mut copy, leader_start) = (resync.copy.lock(), fetched.bounds.log_start_offset);
         let stored = self.store_in_copy(&mut copy, &folder, fetched, progress.is_copying());
-        let required_end = fetched.bounds.high_watermark.max(self.reader().log_end_offset()).max(resync.end_min);
-        let outcome = stored.map(|()| progress.advance(&fetched.records, self.round(followed, fetched), required_end));
+        let required_end = fetched
+            .bounds
+            .high_watermark
+            .max(self.reader().log_end_offset())
+            .max(resync.end_min);
+        let outcome = stored.map(|()| {
+            progress.advance(
+                &fetched.records,
+                self.round(followed, fetched),
+                required_end,
+            )
+        });
         let result = match outcome {
             Ok(Outcome::Incomplete) => {
-                *resync.state.lock() = ResyncState { progress, leader_start, awaited_room: None };
+                *resync.state.lock() = ResyncState {
+                    progress,
+                    leader_start,
+                    awaited_room: None,
+                };
                 return Ok(());
             }
             Ok(Outcome::Complete) => {
@@ -158,10 +200,16 @@ impl Partition {
         };
         // Unless the copy has replaced the log, the next fetch begins another one.
         let awaited_room = match result {
-            Err(FollowingError::NoRoomForResync { needed_bytes }) => Some((needed_bytes, Instant::now())),
+            Err(FollowingError::NoRoomForResync { needed_bytes }) => {
+                Some((needed_bytes, Instant::now()))
+            }
             _ => None,
         };
-        *resync.state.lock() = ResyncState { progress: progress.restart_at(leader_start), leader_start, awaited_room };
+        *resync.state.lock() = ResyncState {
+            progress: progress.restart_at(leader_start),
+            leader_start,
+            awaited_room,
+        };
         *copy = None;
         let result = result.and(folder.remove().map_err(FollowingError::from));
         if let Err(FollowingError::Append(FollowError::Storage(error))) = &result {
@@ -178,12 +226,15 @@ impl Partition {
         fetched: &FetchedRecords,
         are_new: bool,
     ) -> Result<(), FollowingError> {
-        let copied_bytes = copy.as_ref().map_or(0, |(_, copy)| copy.reader().size_bytes());
+        let copied_bytes = copy
+            .as_ref()
+            .map_or(0, |(_, copy)| copy.reader().size_bytes());
         self.check_room_for_copy(copied_bytes, fetched.records.len() as u64)?;
         let (known, copy) = match copy {
             Some(copy) => copy,
             none => {
-                self.directory().forget_cleaned_end(self.topic_partition())?;
+                self.directory()
+                    .forget_cleaned_end(self.topic_partition())?;
                 none.insert((folder.clone(), folder.create(fetched.offset)?))
             }
         };
@@ -209,15 +260,19 @@ impl Partition {
         let missing_bytes = required_bytes.saturating_sub(space.usable_bytes);
         if missing_bytes > 0 && self.directory().truncated_bytes() > 0 {
             // Otherwise the log that the last resync has set aside could keep this replica out of sync for days.
-            self.directory().delete_replaced(&self.environment, missing_bytes);
+            self.directory()
+                .delete_replaced(&self.environment, missing_bytes);
             space = self.directory().read_space(&*self.environment.disk)?;
         }
         if space.usable_bytes >= required_bytes {
             return Ok(());
         }
         // The next attempt must get clearly further.
-        let error = FollowingError::NoRoomForResync { needed_bytes: required_bytes + copied_bytes + copied_bytes / 4 };
-        let (topic_partition, directory) = (self.topic_partition(), self.directory().path().display());
+        let error = FollowingError::NoRoomForResync {
+            needed_bytes: required_bytes + copied_bytes + copied_bytes / 4,
+        };
+        let (topic_partition, directory) =
+            (self.topic_partition(), self.directory().path().display());
         tracing::warn!(%topic_partition, %directory, %error, "a replica stays out of sync until its disk has room");
         Err(error)
     }

@@ -27,7 +27,9 @@ impl HostedTopic {
     /// The partition with this index, if it is hosted here.
     #[must_use]
     pub fn partition(&self, index: PartitionIndex) -> Option<&Arc<Partition>> {
-        self.partitions.get(usize::try_from(index.0).ok()?)?.as_ref()
+        self.partitions
+            .get(usize::try_from(index.0).ok()?)?
+            .as_ref()
     }
 
     /// The partitions hosted here, ordered by index.
@@ -59,7 +61,8 @@ impl HostedTopics {
 
     /// Finds a partition by the name of its topic.
     pub(crate) fn partition(&self, topic_partition: &TopicPartition) -> Option<&Arc<Partition>> {
-        self.by_name(topic_partition.topic.as_str())?.partition(topic_partition.partition)
+        self.by_name(topic_partition.topic.as_str())?
+            .partition(topic_partition.partition)
     }
 
     /// Returns a copy in which `change` was applied to the slots of these partitions.
@@ -70,20 +73,32 @@ impl HostedTopics {
     ) -> Self {
         let mut by_topic: BTreeMap<TopicId, Vec<Arc<Partition>>> = BTreeMap::new();
         for partition in partitions {
-            by_topic.entry(partition.topic_id()).or_default().push(partition);
+            by_topic
+                .entry(partition.topic_id())
+                .or_default()
+                .push(partition);
         }
         let mut changed = self.clone();
         for (id, partitions) in by_topic {
             let name = partitions[0].topic_partition().topic.clone();
-            let mut slots = changed.by_id.get(&id).map(|topic| topic.partitions.clone()).unwrap_or_default();
+            let mut slots = changed
+                .by_id
+                .get(&id)
+                .map(|topic| topic.partitions.clone())
+                .unwrap_or_default();
             for partition in partitions {
-                let slot = usize::try_from(partition.index().0).expect("partition indexes are not negative");
+                let slot = usize::try_from(partition.index().0)
+                    .expect("partition indexes are not negative");
                 if slots.len() <= slot {
                     slots.resize(slot + 1, None);
                 }
                 change(&mut slots[slot], partition);
             }
-            changed.put(HostedTopic { id, name, partitions: slots });
+            changed.put(HostedTopic {
+                id,
+                name,
+                partitions: slots,
+            });
         }
         changed
     }
@@ -92,7 +107,11 @@ impl HostedTopics {
     fn put(&mut self, topic: HostedTopic) {
         if topic.partitions().next().is_none() {
             self.by_id.remove(&topic.id);
-            if self.by_name.get(&topic.name).is_some_and(|named| named.id == topic.id) {
+            if self
+                .by_name
+                .get(&topic.name)
+                .is_some_and(|named| named.id == topic.id)
+            {
                 self.by_name.remove(&topic.name);
             }
             return;

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::TopicConfig;
-use dohle_log::{LogError, OpenOptions, PartitionLog, PartitionMetadata, PartitionOrigin, is_partition_folder};
+use dohle_log::{
+    LogError, OpenOptions, PartitionLog, PartitionMetadata, PartitionOrigin, is_partition_folder,
+};
 use dohle_metadata::founding::Founding;
 use dohle_metadata::{Image, PartitionImage, TopicImage};
 use dohle_model::{DirectoryId, Offset, TopicId, TopicName, TopicPartition};
@@ -52,7 +54,9 @@ impl Placement {
 
     /// The partition's metadata.
     pub(crate) fn image(&self) -> &PartitionImage {
-        self.topic.partition(self.topic_partition.partition).expect("the topic has the partition")
+        self.topic
+            .partition(self.topic_partition.partition)
+            .expect("the topic has the partition")
     }
 }
 
@@ -87,7 +91,11 @@ const NAMED_MAX: usize = 10;
 
 impl ReplicaManager {
     /// Opens the logs of partitions in a directory, and returns them in the order of `placements`. Blocks.
-    pub(crate) fn open_logs(&self, directory: &Arc<HostedDirectory>, placements: Vec<Placement>) -> Vec<OpenResult> {
+    pub(crate) fn open_logs(
+        &self,
+        directory: &Arc<HostedDirectory>,
+        placements: Vec<Placement>,
+    ) -> Vec<OpenResult> {
         let mut missing = Vec::new();
         let found = self.find_or_make_folders(directory, &placements);
         let open_one = |(placement, found): (Placement, io::Result<Folder>)| {
@@ -100,7 +108,9 @@ impl ReplicaManager {
                     // The partition may no longer belong here when there is room again.
                     if opened.is_err() && folder == Folder::Made && directory.failure().is_none() {
                         let _operation = directory.operation();
-                        directory.log_directory().unmake_partition_folder(&placement.topic_partition);
+                        directory
+                            .log_directory()
+                            .unmake_partition_folder(&placement.topic_partition);
                     }
                     opened
                 }
@@ -135,47 +145,86 @@ impl ReplicaManager {
         placements: Vec<Placement>,
         patience: Option<Duration>,
     ) -> Vec<DirectoryChoice> {
-        let online: Vec<_> = self.directories().iter().filter(|directory| directory.failure().is_none()).collect();
-        let some_offline = online.len() < self.directories().len() || !self.unopened_directories().is_empty();
+        let online: Vec<_> = self
+            .directories()
+            .iter()
+            .filter(|directory| directory.failure().is_none())
+            .collect();
+        let some_offline =
+            online.len() < self.directories().len() || !self.unopened_directories().is_empty();
         if let [only] = online[..]
             && !some_offline
         {
-            return placements.into_iter().map(|placement| (placement, Ok(Arc::clone(only)))).collect();
+            return placements
+                .into_iter()
+                .map(|placement| (placement, Ok(Arc::clone(only))))
+                .collect();
         }
         let placements = Arc::new(placements);
         let asked = Arc::clone(&placements);
         let found = self.ask_directories(patience, move |_, directory| {
             let has_log = |placement: &Placement| {
-                directory.log_directory().has_partition(&placement.topic_partition).unwrap_or_else(|error| {
-                    directory.fail(&error);
-                    false
-                })
+                directory
+                    .log_directory()
+                    .has_partition(&placement.topic_partition)
+                    .unwrap_or_else(|error| {
+                        directory.fail(&error);
+                        false
+                    })
             };
             asked.iter().map(has_log).collect::<Vec<_>>()
         });
         let found = found.await;
-        let is_found = |number: usize| found.iter().any(|(_, logs)| logs.as_ref().is_some_and(|logs| logs[number]));
-        let is_missing = |(number, placement): &(usize, &Placement)| !placement.is_new && !is_found(*number);
-        let missing: Vec<_> = placements.iter().enumerate().filter(is_missing).map(|(number, _)| number).collect();
+        let is_found = |number: usize| {
+            found
+                .iter()
+                .any(|(_, logs)| logs.as_ref().is_some_and(|logs| logs[number]))
+        };
+        let is_missing =
+            |(number, placement): &(usize, &Placement)| !placement.is_new && !is_found(*number);
+        let missing: Vec<_> = placements
+            .iter()
+            .enumerate()
+            .filter(is_missing)
+            .map(|(number, _)| number)
+            .collect();
         let mut elsewhere = BTreeSet::new();
         if some_offline && !missing.is_empty() {
             let (asked, missing) = (Arc::clone(&placements), Arc::new(missing));
             let moved = self.ask_directories(patience, move |manager, directory| {
                 let has_moved = |number: &usize| {
                     let placement = &asked[*number];
-                    manager.has_moved_offline(directory, placement.topic.id, &placement.topic_partition)
+                    manager.has_moved_offline(
+                        directory,
+                        placement.topic.id,
+                        &placement.topic_partition,
+                    )
                 };
-                missing.iter().copied().filter(has_moved).collect::<Vec<_>>()
+                missing
+                    .iter()
+                    .copied()
+                    .filter(has_moved)
+                    .collect::<Vec<_>>()
             });
-            elsewhere.extend(moved.await.into_iter().filter_map(|(_, moved)| moved).flatten());
+            elsewhere.extend(
+                moved
+                    .await
+                    .into_iter()
+                    .filter_map(|(_, moved)| moved)
+                    .flatten(),
+            );
         }
         let mut counts: BTreeMap<DirectoryId, usize> = BTreeMap::new();
         for partition in self.partitions() {
             *counts.entry(partition.directory().id()).or_default() += 1;
         }
-        let is_silent = found.iter().any(|(directory, logs)| logs.is_none() && directory.failure().is_none());
+        let is_silent = found
+            .iter()
+            .any(|(directory, logs)| logs.is_none() && directory.failure().is_none());
         let mut choose = |number: usize, placement: &Placement| {
-            let with_log = found.iter().find(|(_, logs)| logs.as_ref().is_some_and(|logs| logs[number]));
+            let with_log = found
+                .iter()
+                .find(|(_, logs)| logs.as_ref().is_some_and(|logs| logs[number]));
             if let Some((directory, _)) = with_log {
                 *counts.entry(directory.id()).or_default() += 1;
                 return Some(Arc::clone(directory));
@@ -184,7 +233,12 @@ impl ReplicaManager {
             if elsewhere.contains(&number) || (is_silent && !placement.is_new) {
                 return None;
             }
-            let answering = || found.iter().filter(|(_, logs)| logs.is_some()).map(|(directory, _)| directory);
+            let answering = || {
+                found
+                    .iter()
+                    .filter(|(_, logs)| logs.is_some())
+                    .map(|(directory, _)| directory)
+            };
             let assigned = placement.image().directory_of(self.node_id());
             let is_elsewhere = some_offline
                 && assigned.is_some_and(|id| {
@@ -198,7 +252,11 @@ impl ReplicaManager {
                 .or_else(|| {
                     // If every directory is cordoned, the controller does not know yet; host the partition anyway.
                     let emptiest = answering().min_by_key(|it| {
-                        (self.is_cordoned(it), it.is_almost_full(), counts.get(&it.id()).copied().unwrap_or(0))
+                        (
+                            self.is_cordoned(it),
+                            it.is_almost_full(),
+                            counts.get(&it.id()).copied().unwrap_or(0),
+                        )
                     });
                     // As in Kafka: a missing log may be in the offline directory. Creating an
                     // empty one here would hide it.
@@ -210,10 +268,18 @@ impl ReplicaManager {
         let mut choose_or_fail = |(number, placement): (usize, &Placement)| {
             choose(number, placement).ok_or_else(|| {
                 let partition = placement.topic_partition.clone();
-                if is_silent { StartError::Unanswered(partition) } else { StartError::NoDirectory(partition) }
+                if is_silent {
+                    StartError::Unanswered(partition)
+                } else {
+                    StartError::NoDirectory(partition)
+                }
             })
         };
-        let directories: Vec<_> = placements.iter().enumerate().map(&mut choose_or_fail).collect();
+        let directories: Vec<_> = placements
+            .iter()
+            .enumerate()
+            .map(&mut choose_or_fail)
+            .collect();
         let placements = Arc::try_unwrap(placements).unwrap_or_else(|shared| shared.to_vec());
         placements.into_iter().zip(directories).collect()
     }
@@ -232,16 +298,21 @@ impl ReplicaManager {
             if log_directory.has_partition(&placement.topic_partition)? {
                 return Ok(Folder::Found);
             }
-            let metadata = signed_metadata(directory, placement.topic.id, placement.metadata_offset);
+            let metadata =
+                signed_metadata(directory, placement.topic.id, placement.metadata_offset);
             log_directory.make_partition_folder(&placement.topic_partition, &metadata)?;
             Ok(Folder::Made)
         };
         let mut folders: Vec<io::Result<Folder>> = placements.iter().map(find_or_make).collect();
-        if folders.iter().any(|folder| matches!(folder, Ok(Folder::Made)))
+        if folders
+            .iter()
+            .any(|folder| matches!(folder, Ok(Folder::Made)))
             && let Err(error) = log_directory.sync_names()
         {
             for folder in &mut folders {
-                let copy = without_path(&error).raw_os_error().map(io::Error::from_raw_os_error);
+                let copy = without_path(&error)
+                    .raw_os_error()
+                    .map(io::Error::from_raw_os_error);
                 *folder = Err(copy.unwrap_or_else(|| error.kind().into()));
             }
         }
@@ -255,7 +326,12 @@ impl ReplicaManager {
         directory: &Arc<HostedDirectory>,
         folder: Folder,
     ) -> Result<Arc<Partition>, StartError> {
-        let Placement { topic_partition, topic, config, .. } = placement;
+        let Placement {
+            topic_partition,
+            topic,
+            config,
+            ..
+        } = placement;
         let topic_id = topic.id;
         let log_directory = directory.log_directory();
         let environment = self.environment();
@@ -263,7 +339,9 @@ impl ReplicaManager {
         let existing = folder == Folder::Found && !placement.is_new;
         let is_restored = placement.awaited_founding.is_some();
         // The checkpoints then tell which records are missing.
-        let has_lost_folder = folder == Folder::Made && !placement.is_new && !self.hosting().had_stray(topic_partition);
+        let has_lost_folder = folder == Folder::Made
+            && !placement.is_new
+            && !self.hosting().had_stray(topic_partition);
         let open = |existing: bool| {
             // Checkpoints describe the existing log, not a new one created under the same name.
             let known = |offset: Offset| if existing { offset } else { Offset(0) };
@@ -275,13 +353,18 @@ impl ReplicaManager {
                 topic_partition: topic_partition.clone(),
                 topic_id,
                 config: Arc::clone(config),
-                recovery_point: if has_lost_folder { recovery_point } else { known(recovery_point) },
+                recovery_point: if has_lost_folder {
+                    recovery_point
+                } else {
+                    known(recovery_point)
+                },
                 log_start_offset: known(log_directory.log_start_offset(topic_partition)),
                 cleaned_end: known(log_directory.cleaned_end(topic_partition)),
                 // A log that is restored has not taken part in the last shutdown.
                 clean_shutdown: log_directory.was_cleanly_shut_down() && !is_restored,
                 // A restored stray folder belongs to a new partition, but brings its own list.
-                has_current_segments: (existing || is_restored) && log_directory.has_current_segments(),
+                has_current_segments: (existing || is_restored)
+                    && log_directory.has_current_segments(),
                 has_other_replicas: placement.image().replicas.len() > 1,
                 leader_epoch: Some(placement.image().leader_epoch),
                 producer_id_expiration_ms: self.producer_id_expiration_ms(),
@@ -289,7 +372,11 @@ impl ReplicaManager {
                 now_ms: environment.clock.now_ms(),
             })
         };
-        let mut known_high_watermark = if existing { log_directory.high_watermark(topic_partition) } else { Offset(0) };
+        let mut known_high_watermark = if existing {
+            log_directory.high_watermark(topic_partition)
+        } else {
+            Offset(0)
+        };
         let is_of_deleted_topic = || {
             let metadata = log_directory.partition_metadata(topic_partition);
             matches!(metadata, Ok(Some(metadata)) if was_placed_by(directory, &metadata, placement.metadata_offset))
@@ -312,14 +399,19 @@ impl ReplicaManager {
             if let LogError::Storage { source, .. } = &source {
                 directory.fail(source);
             }
-            StartError::Log { topic_partition: topic_partition.clone(), source }
+            StartError::Log {
+                topic_partition: topic_partition.clone(),
+                source,
+            }
         })?;
         if topic_partition.topic.is_internal() {
             // The log does not tell which records its coordinator wanted on all disks, and a follower may lack them.
-            log.reader().require_flush_below(log.reader().log_end_offset());
+            log.reader()
+                .require_flush_below(log.reader().log_end_offset());
         }
         let has_unsynced_segments = log.has_unsynced_segments();
-        let lacks_flush = (log.may_need_flushes() && log.recovery_point() < log.reader().log_end_offset())
+        let lacks_flush = (log.may_need_flushes()
+            && log.recovery_point() < log.reader().log_end_offset())
             || log.reader().unflushed_offset().is_some();
         let partition = Partition::new(
             topic_partition.clone(),
@@ -352,8 +444,13 @@ impl ReplicaManager {
         found: TopicId,
     ) -> Result<(), StartError> {
         if let Some(owner) = self.name_of_existing_topic(found) {
-            let (topic_partition, directory) = (topic_partition.clone(), directory.path().to_owned());
-            return Err(StartError::FolderTaken { topic_partition, directory, owner });
+            let (topic_partition, directory) =
+                (topic_partition.clone(), directory.path().to_owned());
+            return Err(StartError::FolderTaken {
+                topic_partition,
+                directory,
+                owner,
+            });
         }
         if self.has_leaving_twin(topic_partition) {
             return Err(StartError::FolderInUse(topic_partition.clone()));
@@ -363,7 +460,10 @@ impl ReplicaManager {
 
     pub(crate) fn storage(&self, directory: &HostedDirectory, source: io::Error) -> StartError {
         directory.fail(&source);
-        StartError::Directory { path: directory.log_directory().path().to_owned(), source }
+        StartError::Directory {
+            path: directory.log_directory().path().to_owned(),
+            source,
+        }
     }
 
     /// Compares the partitions' folders with `image`. Changes nothing: a start that is refused leaves them as they
@@ -372,9 +472,15 @@ impl ReplicaManager {
     /// # Errors
     /// [`StartError::Unexplained`] for folders that the image neither places here nor is known to have dropped,
     /// [`StartError::Duplicate`], or the disk's error.
-    pub(crate) async fn explain_folders(self: &Arc<Self>, image: &Arc<Image>) -> Result<FoundFolders, StartError> {
+    pub(crate) async fn explain_folders(
+        self: &Arc<Self>,
+        image: &Arc<Image>,
+    ) -> Result<FoundFolders, StartError> {
         let (manager, image) = (Arc::clone(self), Arc::clone(image));
-        self.environment().offload.run(move || manager.explain_folders_now(&image)).await
+        self.environment()
+            .offload
+            .run(move || manager.explain_folders_now(&image))
+            .await
     }
 
     fn explain_folders_now(&self, image: &Image) -> Result<FoundFolders, StartError> {
@@ -385,20 +491,34 @@ impl ReplicaManager {
             let log_directory = directory.log_directory();
             let mut unexplained = Vec::new();
             for topic_partition in log_directory.partitions().map_err(storage)? {
-                let metadata = log_directory.partition_metadata(&topic_partition).map_err(|source| {
-                    if let LogError::Storage { source, .. } = &source {
-                        directory.fail(source);
-                    }
-                    StartError::Log { topic_partition: topic_partition.clone(), source }
-                })?;
+                let metadata =
+                    log_directory
+                        .partition_metadata(&topic_partition)
+                        .map_err(|source| {
+                            if let LogError::Storage { source, .. } = &source {
+                                directory.fail(source);
+                            }
+                            StartError::Log {
+                                topic_partition: topic_partition.clone(),
+                                source,
+                            }
+                        })?;
                 let topic = image.topic(&topic_partition.topic).filter(|topic| {
                     let partition = topic.partition(topic_partition.partition);
-                    let is_same = metadata.as_ref().is_none_or(|metadata| metadata.belongs_to(topic.id));
-                    is_same && partition.is_some_and(|partition| partition.replicas.contains(&self.node_id()))
+                    let is_same = metadata
+                        .as_ref()
+                        .is_none_or(|metadata| metadata.belongs_to(topic.id));
+                    is_same
+                        && partition
+                            .is_some_and(|partition| partition.replicas.contains(&self.node_id()))
                 });
                 if let Some(topic) = topic {
                     if metadata.is_none_or(|metadata| metadata.placed_by.is_none()) {
-                        found.unsigned.push((Arc::clone(directory), topic_partition.clone(), topic.id));
+                        found.unsigned.push((
+                            Arc::clone(directory),
+                            topic_partition.clone(),
+                            topic.id,
+                        ));
                     }
                     if let Some(other) = placed.insert(topic_partition.clone(), directory) {
                         let replaced = self.replaced_by_move(&topic_partition, [other, directory]);
@@ -407,38 +527,50 @@ impl ReplicaManager {
                             continue;
                         }
                         let directories = [other.path().to_owned(), directory.path().to_owned()];
-                        return Err(StartError::Duplicate { topic_partition, directories });
+                        return Err(StartError::Duplicate {
+                            topic_partition,
+                            directories,
+                        });
                     }
                     continue;
                 }
                 let is_explained = match &metadata {
                     Some(metadata)
-                        if let Some(owner) = self.placed_under_other_name(image, &topic_partition, metadata) =>
+                        if let Some(owner) =
+                            self.placed_under_other_name(image, &topic_partition, metadata) =>
                     {
                         let has_own_folder = self.has_folder_of(&owner, metadata.topic_id);
                         // A disk that ignores case may list a name in another case than it was created with.
-                        if has_own_folder && owner.topic.eq_ignore_ascii_case(&topic_partition.topic) {
+                        if has_own_folder
+                            && owner.topic.eq_ignore_ascii_case(&topic_partition.topic)
+                        {
                             continue;
                         }
                         // Otherwise this is no copy, but the only log of that partition.
                         has_own_folder
                     }
                     Some(metadata) => {
-                        let moved_away = image.topic_by_id(metadata.topic_id).is_some_and(|topic| {
-                            topic.name == topic_partition.topic && topic.partition(topic_partition.partition).is_some()
-                        });
+                        let moved_away =
+                            image.topic_by_id(metadata.topic_id).is_some_and(|topic| {
+                                topic.name == topic_partition.topic
+                                    && topic.partition(topic_partition.partition).is_some()
+                            });
                         moved_away || was_placed_by(directory, metadata, image.metadata_offset())
                     }
                     None => {
                         let folder = log_directory.partition_path(&topic_partition);
-                        if !is_partition_folder(&*self.environment().disk, &folder).map_err(storage)? {
+                        if !is_partition_folder(&*self.environment().disk, &folder)
+                            .map_err(storage)?
+                        {
                             continue;
                         }
                         false
                     }
                 };
                 if is_explained {
-                    if knows_all_topics(image) && metadata.is_some_and(|it| image.topic_by_id(it.topic_id).is_none()) {
+                    if knows_all_topics(image)
+                        && metadata.is_some_and(|it| image.topic_by_id(it.topic_id).is_none())
+                    {
                         found.deleted_topics.insert(topic_partition.topic.clone());
                     }
                     found.strays.push((Arc::clone(directory), topic_partition));
@@ -448,7 +580,10 @@ impl ReplicaManager {
             }
             if !unexplained.is_empty() {
                 let directory = directory.path().to_owned();
-                return Err(StartError::Unexplained { directory, partitions: name_some(&unexplained) });
+                return Err(StartError::Unexplained {
+                    directory,
+                    partitions: name_some(&unexplained),
+                });
             }
         }
         Ok(found)
@@ -461,15 +596,25 @@ impl ReplicaManager {
         folder: &TopicPartition,
         metadata: &PartitionMetadata,
     ) -> Option<TopicPartition> {
-        let topic = image.topic_by_id(metadata.topic_id).filter(|topic| topic.name != folder.topic)?;
-        let is_placed = topic.partition(folder.partition)?.replicas.contains(&self.node_id());
-        is_placed.then(|| TopicPartition { topic: topic.name.clone(), partition: folder.partition })
+        let topic = image
+            .topic_by_id(metadata.topic_id)
+            .filter(|topic| topic.name != folder.topic)?;
+        let is_placed = topic
+            .partition(folder.partition)?
+            .replicas
+            .contains(&self.node_id());
+        is_placed.then(|| TopicPartition {
+            topic: topic.name.clone(),
+            partition: folder.partition,
+        })
     }
 
     /// Whether the name of a partition leads to a folder with this topic id. Blocks.
     fn has_folder_of(&self, topic_partition: &TopicPartition, topic_id: TopicId) -> bool {
         self.directories().iter().any(|directory| {
-            let metadata = directory.log_directory().partition_metadata(topic_partition);
+            let metadata = directory
+                .log_directory()
+                .partition_metadata(topic_partition);
             matches!(metadata, Ok(Some(metadata)) if metadata.topic_id == topic_id)
         })
     }
@@ -486,7 +631,10 @@ impl ReplicaManager {
         let manager = Arc::clone(self);
         let job = move || {
             for (directory, topic_partition) in &strays {
-                match manager.remove_folder(directory, topic_partition, FolderRemoval::Stray).map_err(io::Error::from) {
+                match manager
+                    .remove_folder(directory, topic_partition, FolderRemoval::Stray)
+                    .map_err(io::Error::from)
+                {
                     Ok(_) => {}
                     // A full disk may have no room for the longer name. The folder does no harm: it names its topic.
                     Err(error) if Fault::of(&error) == Fault::Shortage => {}
@@ -495,10 +643,17 @@ impl ReplicaManager {
             }
             for directory in manager.directories() {
                 let log_directory = directory.log_directory();
-                log_directory.sync_names().map_err(|error| manager.storage(directory, error))?;
-                log_directory.forget_outdated_stray_segments().map_err(|error| manager.storage(directory, error))?;
+                log_directory
+                    .sync_names()
+                    .map_err(|error| manager.storage(directory, error))?;
+                log_directory
+                    .forget_outdated_stray_segments()
+                    .map_err(|error| manager.storage(directory, error))?;
                 if !log_directory.was_cleanly_shut_down()
-                    && !log_directory.partitions().map_err(|error| manager.storage(directory, error))?.is_empty()
+                    && !log_directory
+                        .partitions()
+                        .map_err(|error| manager.storage(directory, error))?
+                        .is_empty()
                 {
                     let path = log_directory.path().display();
                     tracing::info!(directory = %path, "recovering a log directory that was not shut down cleanly");
@@ -516,7 +671,9 @@ impl ReplicaManager {
         metadata_offset: i64,
     ) {
         for directory in self.directories() {
-            let is_here = |(at, ..): &(Arc<HostedDirectory>, TopicPartition, TopicId)| Arc::ptr_eq(at, directory);
+            let is_here = |(at, ..): &(Arc<HostedDirectory>, TopicPartition, TopicId)| {
+                Arc::ptr_eq(at, directory)
+            };
             let unsigned: Vec<_> = unsigned.iter().filter(|it| is_here(it)).cloned().collect();
             if unsigned.is_empty() {
                 continue;
@@ -543,12 +700,22 @@ pub(crate) fn signed_metadata(
     metadata_offset: i64,
 ) -> PartitionMetadata {
     let cluster_id = directory.log_directory().meta().cluster_id.clone();
-    PartitionMetadata { topic_id, placed_by: Some(PartitionOrigin { cluster_id, metadata_offset }) }
+    PartitionMetadata {
+        topic_id,
+        placed_by: Some(PartitionOrigin {
+            cluster_id,
+            metadata_offset,
+        }),
+    }
 }
 
 /// Whether this cluster's metadata, known up to `metadata_offset`, has placed a partition here. Where it no longer
 /// does, the partition was deleted.
-fn was_placed_by(directory: &HostedDirectory, metadata: &PartitionMetadata, metadata_offset: i64) -> bool {
+fn was_placed_by(
+    directory: &HostedDirectory,
+    metadata: &PartitionMetadata,
+    metadata_offset: i64,
+) -> bool {
     metadata.placed_by.as_ref().is_some_and(|placed_by| {
         placed_by.cluster_id == directory.log_directory().meta().cluster_id
             && placed_by.metadata_offset <= metadata_offset
@@ -557,7 +724,11 @@ fn was_placed_by(directory: &HostedDirectory, metadata: &PartitionMetadata, meta
 
 /// The names of partitions, for a message: the first of many.
 fn name_some(partitions: &[TopicPartition]) -> String {
-    let mut names: Vec<String> = partitions.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+    let mut names: Vec<String> = partitions
+        .iter()
+        .take(NAMED_MAX)
+        .map(ToString::to_string)
+        .collect();
     if partitions.len() > NAMED_MAX {
         names.push("...".to_owned());
     }

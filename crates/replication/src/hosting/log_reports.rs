@@ -17,12 +17,17 @@ impl ReplicaManager {
     /// Where the logs of the partitions of `topics` end that have no leader in `image`. A replica that is still being
     /// opened, or has yet to give up its role, is `None`.
     #[must_use]
-    pub fn leaderless_logs(&self, topics: &BTreeSet<TopicId>, image: &Image) -> Vec<(TopicId, Option<ReplicaLog>)> {
+    pub fn leaderless_logs(
+        &self,
+        topics: &BTreeSet<TopicId>,
+        image: &Image,
+    ) -> Vec<(TopicId, Option<ReplicaLog>)> {
         let mut logs = Vec::new();
         for topic in topics.iter().filter_map(|id| image.topic_by_id(*id)) {
             let hosted = self.topic_by_id(topic.id);
-            let leaderless =
-                topic.partitions().filter(|(_, it)| it.leader.is_none() && it.replicas.contains(&self.node_id()));
+            let leaderless = topic
+                .partitions()
+                .filter(|(_, it)| it.leader.is_none() && it.replicas.contains(&self.node_id()));
             for (index, partition) in leaderless {
                 let end = match hosted.as_ref().and_then(|hosted| hosted.partition(index)) {
                     Some(replica) => replica.final_log_end(),
@@ -49,6 +54,7 @@ impl Partition {
             return Some(OFFLINE);
         }
         let (epoch, end) = self.certain_end();
-        matches!(*self.role.read(), Role::Idle).then_some((epoch.map_or(-1, |epoch| epoch.0), end.0))
+        matches!(*self.role.read(), Role::Idle)
+            .then_some((epoch.map_or(-1, |epoch| epoch.0), end.0))
     }
 }

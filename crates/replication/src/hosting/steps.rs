@@ -50,11 +50,19 @@ impl ReplicaManager {
         partitions: Vec<(Arc<Partition>, Placement)>,
     ) {
         let (manager, following) = (Arc::clone(&self), partitions.clone());
-        let follow = move || following.iter().for_each(|(partition, placement)| manager.follow(partition, placement));
+        let follow = move || {
+            following
+                .iter()
+                .for_each(|(partition, placement)| manager.follow(partition, placement))
+        };
         // In a directory that has failed, partitions are closed.
-        let _ = directory.unless_failed(directory.pools().roles.run(follow)).await;
-        let reached = |(_, placement): (_, Placement)| (placement.topic_partition.clone(), Some(placement));
-        self.advance(partitions.into_iter().map(reached).collect()).await;
+        let _ = directory
+            .unless_failed(directory.pools().roles.run(follow))
+            .await;
+        let reached =
+            |(_, placement): (_, Placement)| (placement.topic_partition.clone(), Some(placement));
+        self.advance(partitions.into_iter().map(reached).collect())
+            .await;
     }
 
     /// Applies the metadata to a hosted partition. Blocks.
@@ -78,9 +86,15 @@ impl ReplicaManager {
         match image.leader.filter(|_| !is_withdrawn) {
             Some(leader) if leader != self.node_id() => {
                 let retains_deletes = placement.leader_retains_deletes;
-                let (leader_epoch, was_in_sync) = (image.leader_epoch, image.isr.contains(&self.node_id()));
+                let (leader_epoch, was_in_sync) =
+                    (image.leader_epoch, image.isr.contains(&self.node_id()));
                 let hands_over = self.hands_over(partition, image);
-                partition.follow(FollowedLeader { leader, leader_epoch, retains_deletes, was_in_sync });
+                partition.follow(FollowedLeader {
+                    leader,
+                    leader_epoch,
+                    retains_deletes,
+                    was_in_sync,
+                });
                 if hands_over {
                     partition.note_hand_over();
                 }
@@ -100,7 +114,11 @@ impl ReplicaManager {
                 (state.source, state.mirror) = (placement.source, placement.mirror.clone());
                 state.may_be_behind = partition.may_be_behind(image, placement.has_elr);
                 partition.become_leader(state);
-                if placement.mirror.as_ref().is_some_and(|mirror| mirror.recovery.is_some()) {
+                if placement
+                    .mirror
+                    .as_ref()
+                    .is_some_and(|mirror| mirror.recovery.is_some())
+                {
                     // The entries of the former log must not vouch for the records that are copied next.
                     self.write_all_checkpoints(partition.directory());
                 }
@@ -114,24 +132,39 @@ impl ReplicaManager {
 
     /// Whether this broker is shutting down, and `image` passes its leadership straight to an in-sync follower.
     fn hands_over(&self, partition: &Partition, image: &PartitionImage) -> bool {
-        let is_next_epoch = partition.leader_epoch().is_some_and(|epoch| epoch.0 == image.leader_epoch.0 - 1);
+        let is_next_epoch = partition
+            .leader_epoch()
+            .is_some_and(|epoch| epoch.0 == image.leader_epoch.0 - 1);
         is_next_epoch
-            && image.leader.is_some_and(|leader| partition.has_in_sync(leader))
-            && self.newest_image().broker(self.node_id()).is_some_and(|own| own.in_controlled_shutdown)
+            && image
+                .leader
+                .is_some_and(|leader| partition.has_in_sync(leader))
+            && self
+                .newest_image()
+                .broker(self.node_id())
+                .is_some_and(|own| own.in_controlled_shutdown)
     }
 
     /// Applies a change that leaves the leader and its epoch as they are. It needs neither the disk nor the log, and a
     /// follower keeps its fetch in flight. Returns false for any other change.
     pub(super) fn follow_at_once(&self, partition: &Partition, image: &PartitionImage) -> bool {
-        partition.is_sole_replica.store(image.replicas.len() == 1, Ordering::Relaxed);
+        partition
+            .is_sole_replica
+            .store(image.replicas.len() == 1, Ordering::Relaxed);
         // Without a leader, no replica misses a record.
         if image.leader.is_some() {
-            self.log_ends().set_in_sync(partition, image.isr.contains(&self.node_id()));
+            self.log_ends()
+                .set_in_sync(partition, image.isr.contains(&self.node_id()));
         }
         match image.leader.filter(|_| !partition.lacks_remote_storage()) {
             Some(leader) if leader != self.node_id() => {
-                let followed = partition.role.read().follower().map(|follower| follower.followed);
-                followed.is_some_and(|it| (it.leader, it.leader_epoch) == (leader, image.leader_epoch))
+                let followed = partition
+                    .role
+                    .read()
+                    .follower()
+                    .map(|follower| follower.followed);
+                followed
+                    .is_some_and(|it| (it.leader, it.leader_epoch) == (leader, image.leader_epoch))
             }
             Some(_) if partition.leader_epoch() == Some(image.leader_epoch) => {
                 partition.update_replicas(image.partition_epoch, &image.replicas, &image.isr);
@@ -152,10 +185,20 @@ impl ReplicaManager {
     }
 
     /// Sets the files of closed partitions aside, to be deleted after `file.delete.delay.ms`.
-    async fn set_partitions_aside(self: Arc<Self>, directory: Arc<HostedDirectory>, gone: Vec<Arc<Partition>>) {
-        let reached = gone.iter().map(|partition| (partition.topic_partition().clone(), None)).collect();
+    async fn set_partitions_aside(
+        self: Arc<Self>,
+        directory: Arc<HostedDirectory>,
+        gone: Vec<Arc<Partition>>,
+    ) {
+        let reached = gone
+            .iter()
+            .map(|partition| (partition.topic_partition().clone(), None))
+            .collect();
         let (manager, at) = (Arc::clone(&self), Arc::clone(&directory));
-        if let Some(set_aside) = self.work_in(&directory, move || manager.set_files_aside(at, &gone)).await {
+        if let Some(set_aside) = self
+            .work_in(&directory, move || manager.set_files_aside(at, &gone))
+            .await
+        {
             for (delay_ms, folders) in set_aside {
                 self.delete_folders_later(&directory, folders, delay_ms);
             }
@@ -188,12 +231,18 @@ impl ReplicaManager {
                 None => FolderRemoval::DeletedTopic(topic_id),
             };
             match self.remove_folder(directory, partition.topic_partition(), removal) {
-                Ok(folder) => set_aside.entry(partition.config().file_delete_delay_ms).or_default().push(folder),
+                Ok(folder) => set_aside
+                    .entry(partition.config().file_delete_delay_ms)
+                    .or_default()
+                    .push(folder),
                 Err(FolderError::Storage(error)) => directory.fail(&error),
                 Err(FolderError::OtherTopic(_) | FolderError::NoSuccessor(_)) => {}
             }
         }
-        for directory in changed.iter().filter(|directory| directory.failure().is_none()) {
+        for directory in changed
+            .iter()
+            .filter(|directory| directory.failure().is_none())
+        {
             let operation = directory.operation();
             let synced = directory.log_directory().sync_names();
             drop(operation);
@@ -208,7 +257,11 @@ impl ReplicaManager {
 
     async fn open_all(self: Arc<Self>, placements: Vec<Placement>) {
         let is_starting = self.hosting().state.lock().phase == Phase::Starting;
-        let lanes = if is_starting { self.recovery_threads_per_directory() } else { CREATION_LANES };
+        let lanes = if is_starting {
+            self.recovery_threads_per_directory()
+        } else {
+            CREATION_LANES
+        };
         let patience = (!is_starting).then_some(ANSWER_MAX);
         self.restore_strays(&placements).await;
         let mut by_directory: BTreeMap<u16, Vec<Placement>> = BTreeMap::new();
@@ -225,7 +278,10 @@ impl ReplicaManager {
         for (at, placements) in by_directory {
             let share = placements.len().div_ceil(lanes.max(1));
             for chunk in placements.chunks(share) {
-                let open = Arc::clone(&self).open_in(Arc::clone(&self.directories()[usize::from(at)]), chunk.to_vec());
+                let open = Arc::clone(&self).open_in(
+                    Arc::clone(&self.directories()[usize::from(at)]),
+                    chunk.to_vec(),
+                );
                 self.environment().control_runtime.spawn(open);
             }
         }
@@ -233,9 +289,16 @@ impl ReplicaManager {
     }
 
     async fn open_in(self: Arc<Self>, directory: Arc<HostedDirectory>, placements: Vec<Placement>) {
-        let (manager, at, opening) = (Arc::clone(&self), Arc::clone(&directory), placements.clone());
-        let opened = self.work_in(&directory, move || manager.open_logs(&at, opening)).await;
-        let opened = opened.unwrap_or_else(|| placements.into_iter().map(without_directory).collect());
+        let (manager, at, opening) = (
+            Arc::clone(&self),
+            Arc::clone(&directory),
+            placements.clone(),
+        );
+        let opened = self
+            .work_in(&directory, move || manager.open_logs(&at, opening))
+            .await;
+        let opened =
+            opened.unwrap_or_else(|| placements.into_iter().map(without_directory).collect());
         self.on_opened(opened).await;
     }
 
@@ -246,16 +309,26 @@ impl ReplicaManager {
         let mut pause = SHORTAGE_PAUSE;
         {
             let mut state = self.hosting().state.lock();
-            let State { newest, changing, unopened, phase, failures, .. } = &mut *state;
+            let State {
+                newest,
+                changing,
+                unopened,
+                phase,
+                failures,
+                ..
+            } = &mut *state;
             let mut added = Vec::new();
             for (placement, partition) in opened {
                 let topic_partition = placement.topic_partition.clone();
                 // After a stop, there is none.
-                let Some(change) = changing.get_mut(&topic_partition) else { continue };
+                let Some(change) = changing.get_mut(&topic_partition) else {
+                    continue;
+                };
                 match partition {
                     Ok(partition) => {
                         let topic = newest.topic_by_id(placement.topic.id);
-                        let image = topic.and_then(|topic| topic.partition(topic_partition.partition));
+                        let image =
+                            topic.and_then(|topic| topic.partition(topic_partition.partition));
                         if image.is_some_and(|image| image.replicas.contains(&self.node_id())) {
                             partition.note_damage();
                             added.push(partition);
@@ -267,7 +340,8 @@ impl ReplicaManager {
                     }
                     Err(error)
                         if error.is_shortage()
-                            && (*phase != Phase::Starting || change.shortages < STARTING_ATTEMPTS_MAX) =>
+                            && (*phase != Phase::Starting
+                                || change.shortages < STARTING_ATTEMPTS_MAX) =>
                     {
                         pause = pause.max(SHORTAGE_BACKOFF.pause_after(change.shortages));
                         change.shortages += 1;

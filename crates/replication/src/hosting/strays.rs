@@ -19,7 +19,11 @@ type Strays = BTreeMap<(TopicId, PartitionIndex), (Arc<HostedDirectory>, StrayPa
 impl ReplicaManager {
     /// The stray logs from before a rebuild, in the log directories that are online.
     pub async fn stray_partitions(self: &Arc<Self>, rebuild: Rebuild) -> Vec<StrayPartition> {
-        self.find_strays(rebuild).await.into_values().map(|(_, stray)| stray).collect()
+        self.find_strays(rebuild)
+            .await
+            .into_values()
+            .map(|(_, stray)| stray)
+            .collect()
     }
 
     /// A partition that has left this broker twice has two folders, of which the later one counts.
@@ -33,34 +37,66 @@ impl ReplicaManager {
         let mut found = Vec::new();
         for (directory, strays) in listed.await {
             // A log with a later epoch could not continue in that of the rebuild.
-            let strays = strays.into_iter().flatten().filter(|it| it.latest_epoch < Some(rebuild.leader_epoch));
+            let strays = strays
+                .into_iter()
+                .flatten()
+                .filter(|it| it.latest_epoch < Some(rebuild.leader_epoch));
             found.extend(strays.map(|stray| (Arc::clone(&directory), stray)));
         }
         found.sort_by_key(|(_, stray)| (stray.latest_epoch, stray.size_bytes));
-        found.into_iter().map(|it| ((it.1.metadata.topic_id, it.1.partition.partition), it)).collect()
+        found
+            .into_iter()
+            .map(|it| ((it.1.metadata.topic_id, it.1.partition.partition), it))
+            .collect()
     }
 
     /// Gives the partitions of restored topics their stray logs, before they are opened.
     pub(crate) async fn restore_strays(self: &Arc<Self>, placements: &[Placement]) {
-        let Some(founding) = placements.iter().find_map(|placement| placement.awaited_founding) else { return };
-        let Some(rebuild) = founding.rebuild() else { return };
+        let Some(founding) = placements
+            .iter()
+            .find_map(|placement| placement.awaited_founding)
+        else {
+            return;
+        };
+        let Some(rebuild) = founding.rebuild() else {
+            return;
+        };
         let mut strays = self.find_strays(rebuild).await;
-        for placement in placements.iter().filter(|placement| placement.awaited_founding.is_some()) {
+        for placement in placements
+            .iter()
+            .filter(|placement| placement.awaited_founding.is_some())
+        {
             let (id, topic_partition) = (placement.topic.id, placement.topic_partition.clone());
             // The topic has another id than the folder only if the stale metadata uses that one.
             let ids = [founding.restored_topic_id(id), id];
-            let Some((directory, stray)) = ids.iter().find_map(|id| strays.remove(&(*id, topic_partition.partition)))
+            let Some((directory, stray)) = ids
+                .iter()
+                .find_map(|id| strays.remove(&(*id, topic_partition.partition)))
             else {
                 continue;
             };
             let asked = topic_partition.clone();
-            let has_log = self.ask_directories(None, move |_, it| it.log_directory().has_partition(&asked));
-            if has_log.await.iter().any(|(_, has_log)| !matches!(has_log, Some(Ok(false)))) {
+            let has_log =
+                self.ask_directories(None, move |_, it| it.log_directory().has_partition(&asked));
+            if has_log
+                .await
+                .iter()
+                .any(|(_, has_log)| !matches!(has_log, Some(Ok(false))))
+            {
                 continue;
             }
-            let (metadata, at) = (signed_metadata(&directory, id, placement.metadata_offset), Arc::clone(&directory));
-            let restore = move || match at.log_directory().restore(&stray.path, &topic_partition, &metadata) {
-                Ok(()) => tracing::info!(%topic_partition, from = %stray.path.display(), "restored a stray partition"),
+            let (metadata, at) = (
+                signed_metadata(&directory, id, placement.metadata_offset),
+                Arc::clone(&directory),
+            );
+            let restore = move || match at.log_directory().restore(
+                &stray.path,
+                &topic_partition,
+                &metadata,
+            ) {
+                Ok(()) => {
+                    tracing::info!(%topic_partition, from = %stray.path.display(), "restored a stray partition")
+                }
                 Err(error) => {
                     tracing::error!(%topic_partition, from = %stray.path.display(), %error, "cannot restore a partition");
                     at.fail(&error);

@@ -173,6 +173,10 @@ impl Future for AppendsCompleted {
         }
         self.0.waker.register(context.waker());
         // Check again: otherwise a completion between the first check and the registration would wake nobody.
-        if self.0.is_complete() { Poll::Ready(()) } else { Poll::Pending }
+        if self.0.is_complete() {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
     }
 }

@@ -61,7 +61,11 @@ impl PendingAppend {
 
     fn slot(&self) -> Slot {
         let sequence = BatchSequence::of(&self.batch.header);
-        Slot { completion: Arc::clone(&self.completion), index: self.index, sequence }
+        Slot {
+            completion: Arc::clone(&self.completion),
+            index: self.index,
+            sequence,
+        }
     }
 }
 
@@ -77,7 +81,9 @@ struct DelayedAppend {
 
 impl DelayedAppend {
     fn complete(self) {
-        self.slot.completion.complete(self.slot.index, Ok(self.appended));
+        self.slot
+            .completion
+            .complete(self.slot.index, Ok(self.appended));
     }
 }
 
@@ -148,15 +154,32 @@ impl AppendQueue {
     /// lock.
     pub(crate) fn set_being_written(&self, appends: &[PendingAppend]) {
         let slots = appends.iter().map(PendingAppend::slot).collect();
-        self.written.lock().for_disk.get_or_insert_default().being_written = slots;
+        self.written
+            .lock()
+            .for_disk
+            .get_or_insert_default()
+            .being_written = slots;
     }
 
     /// Ends the leadership, and begins the next one if there is any. To be called while the role is locked.
     pub(crate) fn change_leadership(&self, next: Option<LeaderEpoch>) -> AbortedAppends {
-        let next = Purgatory { leadership: next, ..Purgatory::default() };
-        let Purgatory { for_disk, for_commit, .. } = std::mem::replace(&mut *self.written.lock(), next);
-        let UnflushedAppends { unflushed, being_written } = *for_disk.unwrap_or_default();
-        let waiting = unflushed.into_iter().chain(for_commit).map(|waiting| waiting.slot);
+        let next = Purgatory {
+            leadership: next,
+            ..Purgatory::default()
+        };
+        let Purgatory {
+            for_disk,
+            for_commit,
+            ..
+        } = std::mem::replace(&mut *self.written.lock(), next);
+        let UnflushedAppends {
+            unflushed,
+            being_written,
+        } = *for_disk.unwrap_or_default();
+        let waiting = unflushed
+            .into_iter()
+            .chain(for_commit)
+            .map(|waiting| waiting.slot);
         AbortedAppends(waiting.chain(being_written).collect())
     }
 
@@ -170,7 +193,13 @@ impl AppendQueue {
     ) -> bool {
         let end_offset = appended.last_offset.plus(1);
         let waits_for_commit = append.required_acks.waits_for_commit();
-        if end_offset <= if waits_for_commit { progress.high_watermark } else { progress.settled_end } {
+        if end_offset
+            <= if waits_for_commit {
+                progress.high_watermark
+            } else {
+                progress.settled_end
+            }
+        {
             append.completion.complete(append.index, Ok(appended));
             return false;
         }
@@ -180,14 +209,31 @@ impl AppendQueue {
             refuse(append);
             return false;
         }
-        let PendingAppend { batch, completion, index, .. } = append;
+        let PendingAppend {
+            batch,
+            completion,
+            index,
+            ..
+        } = append;
         completion.note_appended(index, &appended);
-        let slot = Slot { completion, index, sequence: BatchSequence::of(&batch.header) };
-        let waiting = DelayedAppend { end_offset, appended, slot };
+        let slot = Slot {
+            completion,
+            index,
+            sequence: BatchSequence::of(&batch.header),
+        };
+        let waiting = DelayedAppend {
+            end_offset,
+            appended,
+            slot,
+        };
         if waits_for_commit {
             written.for_commit.push_back(waiting);
         } else {
-            written.for_disk.get_or_insert_default().unflushed.push(waiting);
+            written
+                .for_disk
+                .get_or_insert_default()
+                .unflushed
+                .push(waiting);
         }
         true
     }
@@ -198,14 +244,25 @@ impl AppendQueue {
         if written.leadership != Some(progress.leadership) {
             return;
         }
-        if let Some(UnflushedAppends { unflushed: waiting, .. }) = written.for_disk.as_deref_mut() {
+        if let Some(UnflushedAppends {
+            unflushed: waiting, ..
+        }) = written.for_disk.as_deref_mut()
+        {
             // A repeated batch has its old, lower offsets, so the list is not always in log order.
             waiting
                 .extract_if(.., |waiting| waiting.end_offset <= progress.settled_end)
                 .for_each(DelayedAppend::complete);
         }
-        while written.for_commit.front().is_some_and(|waiting| waiting.end_offset <= progress.high_watermark) {
-            written.for_commit.pop_front().into_iter().for_each(DelayedAppend::complete);
+        while written
+            .for_commit
+            .front()
+            .is_some_and(|waiting| waiting.end_offset <= progress.high_watermark)
+        {
+            written
+                .for_commit
+                .pop_front()
+                .into_iter()
+                .for_each(DelayedAppend::complete);
         }
     }
 }

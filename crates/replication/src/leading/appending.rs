@@ -40,7 +40,13 @@ impl Partition {
         only_in: Option<LeaderEpoch>,
     ) {
         let completion = Arc::clone(completion);
-        self.appends.push(PendingAppend { batch, required_acks, completion, index, only_in });
+        self.appends.push(PendingAppend {
+            batch,
+            required_acks,
+            completion,
+            index,
+            only_in,
+        });
     }
 
     /// Writes the queued appends, unless another caller holds the log: that one will write them.
@@ -51,7 +57,11 @@ impl Partition {
     /// Like [`Self::drain_appends`], for a task that partitions in other log directories depend on, so that it must not
     /// block even once. If there are such directories, this costs a change of threads.
     pub fn drain_appends_without_blocking(&self) {
-        if self.has_other_directories() { self.drain_in_pool() } else { self.drain_appends() }
+        if self.has_other_directories() {
+            self.drain_in_pool()
+        } else {
+            self.drain_appends()
+        }
     }
 
     /// Writes the appends that were queued while the caller held the log.
@@ -74,14 +84,20 @@ impl Partition {
     /// A partition has at most one such job in the queue of the pool, however many producers wait.
     fn drain_in_pool(&self) {
         self.refuse_if_closed();
-        let Some(this) = self.this.upgrade() else { return };
+        let Some(this) = self.this.upgrade() else {
+            return;
+        };
         if self.is_drain_queued.swap(true, Ordering::AcqRel) {
             return;
         }
         self.directory().pools().appends.spawn(Box::new(move || {
             this.is_drain_queued.swap(false, Ordering::AcqRel);
             // Other partitions may use the thread before the next write.
-            if this.environment.workers.measure(|| this.write_queued(Writer::Other)) {
+            if this
+                .environment
+                .workers
+                .measure(|| this.write_queued(Writer::Other))
+            {
                 this.drain_in_pool();
             }
         }));
@@ -96,7 +112,10 @@ impl Partition {
 
     /// Refuses the appends that wait for the log.
     pub(crate) fn refuse_arrived(&self, error: &ProduceError) {
-        self.appends.take_arrived().into_iter().for_each(|append| self.refuse(append, error.clone()));
+        self.appends
+            .take_arrived()
+            .into_iter()
+            .for_each(|append| self.refuse(append, error.clone()));
     }
 
     /// Performs one gathered write, unless another caller holds the log. Returns whether another one has to follow.
@@ -133,15 +152,26 @@ impl Partition {
 
     fn append(&self, log: &mut PartitionLog, mut pending: Vec<PendingAppend>) {
         let standing = self.role.read().leader().map(|state| {
-            let is_outdated = |append: &mut PendingAppend| append.only_in.is_some_and(|epoch| !state.includes(epoch));
-            pending.extract_if(.., is_outdated).for_each(|append| append.refuse(ProduceError::NotLeader));
+            let is_outdated = |append: &mut PendingAppend| {
+                append.only_in.is_some_and(|epoch| !state.includes(epoch))
+            };
+            pending
+                .extract_if(.., is_outdated)
+                .for_each(|append| append.refuse(ProduceError::NotLeader));
             state.refuse_unwanted(&mut pending, |append, error| self.refuse(append, error));
             let required = state.effective_min_insync_replicas();
-            (state.leading_since(), state.leader_epoch(), state.isr().len(), required)
+            (
+                state.leading_since(),
+                state.leader_epoch(),
+                state.isr().len(),
+                required,
+            )
         });
         let Some((leadership, leader_epoch, insync, required)) = standing else {
             let error = self.why_not_appending();
-            pending.into_iter().for_each(|append| self.refuse(append, error.clone()));
+            pending
+                .into_iter()
+                .for_each(|append| self.refuse(append, error.clone()));
             return;
         };
         if let Some(refusal) = self.refusal_for_space() {
@@ -150,8 +180,11 @@ impl Partition {
             refused.for_each(|append| self.refuse(append, refusal.clone()));
         }
         if insync < required {
-            let refused = pending.extract_if(.., |append| append.required_acks.needs_insync_replicas());
-            refused.for_each(|append| self.refuse(append, ProduceError::NotEnoughReplicas { insync, required }));
+            let refused =
+                pending.extract_if(.., |append| append.required_acks.needs_insync_replicas());
+            refused.for_each(|append| {
+                self.refuse(append, ProduceError::NotEnoughReplicas { insync, required })
+            });
         }
         self.refuse_overtaking(log, &mut pending);
         let now_ms = self.environment.clock.now_ms();
@@ -167,10 +200,12 @@ impl Partition {
         drop(batches);
         let needs_flush = may_need_flush && log.needs_flush(now_ms);
         if may_need_flush {
-            self.flushes.end_writing(needs_flush.then(|| start..self.reader().log_end_offset()));
+            self.flushes
+                .end_writing(needs_flush.then(|| start..self.reader().log_end_offset()));
         }
         let rolled = log.take_rolled();
-        self.traffic().add(TopicCount::ProduceRequests, pending.len());
+        self.traffic()
+            .add(TopicCount::ProduceRequests, pending.len());
         let mut appended = Vec::with_capacity(pending.len());
         let (mut bytes, mut records) = (0, 0);
         let mut failure = None;
@@ -204,7 +239,10 @@ impl Partition {
             // Followers need not wait for the high watermark: it waits for them.
             self.wake_followers();
         }
-        if appended.iter().any(|(append, _)| append.batch.header.is_control()) {
+        if appended
+            .iter()
+            .any(|(append, _)| append.batch.header.is_control())
+        {
             // A marker moves the last stable offset before it is committed itself.
             self.mark();
         }
@@ -220,21 +258,33 @@ impl Partition {
         if !is_no_space(error) {
             return ProduceError::Append(Arc::new(AppendError::Storage(Arc::clone(error))));
         }
-        ProduceError::NoSpace(format!("cannot write to {}: {error}", self.directory().path().display()).into())
+        ProduceError::NoSpace(
+            format!(
+                "cannot write to {}: {error}",
+                self.directory().path().display()
+            )
+            .into(),
+        )
     }
 
     /// Called once the appends of `leadership` are in the log. Commits what can be committed, and completes the appends
     /// that need not wait any longer.
     fn finish_appends(&self, leadership: LeaderEpoch, appended: Vec<WrittenAppend>) {
-        let Some(progress) = self.advance_high_watermark().filter(|progress| progress.leadership == leadership) else {
+        let Some(progress) = self
+            .advance_high_watermark()
+            .filter(|progress| progress.leadership == leadership)
+        else {
             let error = self.why_not_appending();
-            appended.into_iter().for_each(|(append, _)| self.refuse(append, error.clone()));
+            appended
+                .into_iter()
+                .for_each(|(append, _)| self.refuse(append, error.clone()));
             return;
         };
         let mut waits = false;
         for append in appended {
-            waits |=
-                self.appends.acknowledge(append, &progress, |append| self.refuse(append, self.why_not_appending()));
+            waits |= self.appends.acknowledge(append, &progress, |append| {
+                self.refuse(append, self.why_not_appending())
+            });
         }
         // They may have been committed or flushed just before they began to wait.
         if waits && let Some(progress) = self.advance_high_watermark() {

@@ -64,7 +64,10 @@ impl Partition {
                 return Ok(self.high_watermark());
             }
         }
-        Err(self.check_leadership(Some(epoch)).err().unwrap_or(PartitionError::NotLeader))
+        Err(self
+            .check_leadership(Some(epoch))
+            .err()
+            .unwrap_or(PartitionError::NotLeader))
     }
 
     /// Like [`Self::committed_in`], but not beyond a record that a coordinator wants on disk, and that some in-sync
@@ -78,7 +81,9 @@ impl Partition {
         let of_followers = self.role.read().leader().map(LeaderState::unflushed_offset);
         let of_followers = of_followers.ok_or(PartitionError::NotLeader)?;
 
-        let unflushed = of_followers.into_iter().chain(self.reader().unflushed_offset());
+        let unflushed = of_followers
+            .into_iter()
+            .chain(self.reader().unflushed_offset());
         Ok(unflushed.fold(committed, Offset::min))
     }
 
@@ -90,10 +95,15 @@ impl Partition {
         let settled_end = self.flushes.settled_end(self.reader().log_end_offset());
         let replicated_end = leader.high_watermark(settled_end).unwrap_or(Offset(0));
         let committed = self.offsets.commit(replicated_end);
-        let progress =
-            Progress { leadership: leader.leading_since(), high_watermark: self.high_watermark(), settled_end };
+        let progress = Progress {
+            leadership: leader.leading_since(),
+            high_watermark: self.high_watermark(),
+            settled_end,
+        };
         drop(role);
-        let movement = committed.inspect_err(|violation| self.fail_check(violation)).ok()?;
+        let movement = committed
+            .inspect_err(|violation| self.fail_check(violation))
+            .ok()?;
         if movement == Movement::Moved {
             self.directory().high_watermark_moved();
             self.appends.complete(&progress);
@@ -103,7 +113,12 @@ impl Partition {
     }
 
     /// Applies a change of the replicas or the ISR within the leader epoch.
-    pub fn update_replicas(&self, partition_epoch: PartitionEpoch, replicas: &[BrokerId], isr: &[BrokerId]) {
+    pub fn update_replicas(
+        &self,
+        partition_epoch: PartitionEpoch,
+        replicas: &[BrokerId],
+        isr: &[BrokerId],
+    ) {
         if let Some(leader) = self.role.write().leader_mut() {
             leader.update_replicas(partition_epoch, replicas, isr);
         }
@@ -113,15 +128,27 @@ impl Partition {
 
     /// Records the progress of a follower. Returns the ISR change that this makes possible, to be proposed to the
     /// controller.
-    pub fn on_follower_fetch(&self, fetch: &FollowerFetch, lag_max: Duration) -> Option<IsrProposal> {
+    pub fn on_follower_fetch(
+        &self,
+        fetch: &FollowerFetch,
+        lag_max: Duration,
+    ) -> Option<IsrProposal> {
         let (was_idle, has_awaited_change, proposal) = {
             let mut role = self.role.write();
             let leader = role.leader_mut()?;
             let was_idle = leader.idle_in(fetch.follower).is_some();
-            let has_awaited_change =
-                leader.on_follower_fetch(fetch, self.reader().log_end_offset(), Instant::now(), lag_max);
+            let has_awaited_change = leader.on_follower_fetch(
+                fetch,
+                self.reader().log_end_offset(),
+                Instant::now(),
+                lag_max,
+            );
             // Under the same lock as the high watermark: see the rule.
-            (was_idle, has_awaited_change, leader.propose_expansion(fetch.follower, self.high_watermark()))
+            (
+                was_idle,
+                has_awaited_change,
+                leader.propose_expansion(fetch.follower, self.high_watermark()),
+            )
         };
         self.advance_high_watermark();
         if was_idle {
@@ -139,14 +166,23 @@ impl Partition {
     pub(crate) fn propose_shrinking(&self, lag_max: Duration) -> Option<IsrProposal> {
         let proposal = {
             let mut role = self.role.write();
-            role.leader_mut()?.propose_shrinking(self.reader().log_end_offset(), Instant::now(), lag_max)
+            role.leader_mut()?.propose_shrinking(
+                self.reader().log_end_offset(),
+                Instant::now(),
+                lag_max,
+            )
         };
         self.advance_high_watermark();
         proposal
     }
 
     /// Applies a proposed ISR that the controller has accepted.
-    pub(crate) fn on_isr_changed(&self, leader_epoch: LeaderEpoch, partition_epoch: PartitionEpoch, isr: &[BrokerId]) {
+    pub(crate) fn on_isr_changed(
+        &self,
+        leader_epoch: LeaderEpoch,
+        partition_epoch: PartitionEpoch,
+        isr: &[BrokerId],
+    ) {
         if let Some(leader) = self.role.write().leader_mut() {
             leader.on_isr_changed(leader_epoch, partition_epoch, isr);
         }
@@ -165,7 +201,12 @@ impl Partition {
 
     /// Stops waiting for a broker that is fenced or shutting down.
     pub(crate) fn on_broker_gone(&self, broker: BrokerId) {
-        if self.role.write().leader_mut().is_some_and(|leader| leader.on_broker_gone(broker)) {
+        if self
+            .role
+            .write()
+            .leader_mut()
+            .is_some_and(|leader| leader.on_broker_gone(broker))
+        {
             self.advance_high_watermark();
         }
     }

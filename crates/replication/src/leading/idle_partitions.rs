@@ -42,9 +42,16 @@ impl<T> IdlePartitions<T> {
     /// sessions.
     #[must_use]
     pub fn new(follower: Option<(BrokerId, Option<BrokerEpoch>)>) -> Self {
-        let awaited = if follower.is_some() { AwaitedEnd::Log } else { AwaitedEnd::HighWatermark };
-        let follower =
-            follower.map(|(id, epoch)| IdleFollower { id, epoch, last_fetch: LastFetch::new(Instant::now()) });
+        let awaited = if follower.is_some() {
+            AwaitedEnd::Log
+        } else {
+            AwaitedEnd::HighWatermark
+        };
+        let follower = follower.map(|(id, epoch)| IdleFollower {
+            id,
+            epoch,
+            last_fetch: LastFetch::new(Instant::now()),
+        });
         Self {
             waiter: FetchWaiter::with_marks(awaited),
             follower,
@@ -67,13 +74,24 @@ impl<T> IdlePartitions<T> {
 
     /// Adds a partition if `is_idle` confirms that it has no news, and returns whether it did. That is asked once the
     /// partition is watched, so no change falls in between. For a follower, it must also be in the ISR.
-    pub fn insert(&mut self, partition: &Arc<Partition>, value: T, is_idle: impl FnOnce() -> bool) -> bool {
+    pub fn insert(
+        &mut self,
+        partition: &Arc<Partition>,
+        value: T,
+        is_idle: impl FnOnce() -> bool,
+    ) -> bool {
         partition.watch(&self.waiter);
-        if !is_idle() || self.follower.as_ref().is_some_and(|follower| !partition.begin_idleness(follower)) {
+        if !is_idle()
+            || self
+                .follower
+                .as_ref()
+                .is_some_and(|follower| !partition.begin_idleness(follower))
+        {
             partition.unwatch(&self.waiter);
             return false;
         }
-        self.partitions.insert(partition.key(), (Arc::downgrade(partition), value));
+        self.partitions
+            .insert(partition.key(), (Arc::downgrade(partition), value));
         true
     }
 
@@ -119,12 +137,19 @@ impl<T> IdlePartitions<T> {
         }
         let now = Instant::now();
         let is_simulated = Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread;
-        let delay_max = if is_simulated { Duration::ZERO } else { MARK_DELAY_MAX };
+        let delay_max = if is_simulated {
+            Duration::ZERO
+        } else {
+            MARK_DELAY_MAX
+        };
         for (key, (partition, value)) in &self.partitions {
-            let Some(partition) = partition.upgrade() else { continue };
+            let Some(partition) = partition.upgrade() else {
+                continue;
+            };
             let counts_as_caught_up = |follower: &IdleFollower| partition.is_idle_for(follower);
             // The mark follows when the log is unlocked, or the partitions of a failed directory are closed.
-            let is_right = (is_idle(&partition, value) && self.follower.as_ref().is_none_or(counts_as_caught_up))
+            let is_right = (is_idle(&partition, value)
+                && self.follower.as_ref().is_none_or(counts_as_caught_up))
                 || partition.log.is_locked()
                 || partition.directory().failure().is_some()
                 || self.waiter.has_mark(*key);
@@ -132,7 +157,11 @@ impl<T> IdlePartitions<T> {
                 self.unmarked_since.remove(key);
             } else {
                 let since = *self.unmarked_since.entry(*key).or_insert(now);
-                assert!(now - since <= delay_max, "{} has news, but was not marked", partition.topic_partition());
+                assert!(
+                    now - since <= delay_max,
+                    "{} has news, but was not marked",
+                    partition.topic_partition()
+                );
             }
         }
     }
@@ -149,7 +178,8 @@ impl<T> Drop for IdlePartitions<T> {
 impl Partition {
     fn begin_idleness(&self, follower: &IdleFollower) -> bool {
         let mut role = self.role.write();
-        role.leader_mut().is_some_and(|leader| leader.begin_idleness(follower, self.reader().log_end_offset()))
+        role.leader_mut()
+            .is_some_and(|leader| leader.begin_idleness(follower, self.reader().log_end_offset()))
     }
 
     fn end_idleness(&self, follower: &IdleFollower) {
@@ -160,7 +190,8 @@ impl Partition {
 
     fn is_idle_for(&self, follower: &IdleFollower) -> bool {
         self.role.read().leader().is_some_and(|leader| {
-            leader.idle_in(follower.id) == Some(&follower.last_fetch) && leader.isr().contains(&follower.id)
+            leader.idle_in(follower.id) == Some(&follower.last_fetch)
+                && leader.isr().contains(&follower.id)
         })
     }
 }

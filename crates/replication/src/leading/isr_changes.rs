@@ -7,7 +7,9 @@ use std::time::Duration;
 use dohle_model::{BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
-use dohle_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, alter_partition_response};
+use dohle_protocol::messages::{
+    AlterPartitionRequest, AlterPartitionResponse, alter_partition_response,
+};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -32,7 +34,9 @@ pub(crate) struct IsrChanges {
 impl IsrChanges {
     pub(crate) fn propose(&self, partition: &Arc<Partition>, proposal: IsrProposal) {
         let key = partition.key();
-        self.waiting.lock().insert(key, (Arc::clone(partition), proposal));
+        self.waiting
+            .lock()
+            .insert(key, (Arc::clone(partition), proposal));
         self.ready.notify_one();
     }
 
@@ -43,17 +47,26 @@ impl IsrChanges {
             let mut proposed = std::mem::take(&mut *self.waiting.lock());
             while !proposed.is_empty() {
                 match peers.alter_partition(request(&proposed)).await {
-                    Ok(response) if response.error_code == ErrorCode::None.code() => settle(&mut proposed, &response),
+                    Ok(response) if response.error_code == ErrorCode::None.code() => {
+                        settle(&mut proposed, &response)
+                    }
                     Ok(response) => {
                         let error = ErrorCode::from_code(response.error_code);
-                        tracing::warn!(?error, "the controller rejects ISR changes from this broker; retrying");
+                        tracing::warn!(
+                            ?error,
+                            "the controller rejects ISR changes from this broker; retrying"
+                        );
                     }
-                    Err(error) => tracing::debug!(%error, "cannot reach the controller to change ISRs; retrying"),
+                    Err(error) => {
+                        tracing::debug!(%error, "cannot reach the controller to change ISRs; retrying")
+                    }
                 }
                 if !proposed.is_empty() {
                     sleep(RETRY).await;
                     // Proposals from leader epochs that have ended are obsolete.
-                    proposed.retain(|_, (partition, proposal)| partition.leader_epoch() == Some(proposal.leader_epoch));
+                    proposed.retain(|_, (partition, proposal)| {
+                        partition.leader_epoch() == Some(proposal.leader_epoch)
+                    });
                 }
                 proposed.append(&mut self.waiting.lock());
             }
@@ -75,20 +88,36 @@ fn request(proposed: &BTreeMap<PartitionKey, PartitionProposal>) -> AlterPartiti
             new_isr_with_epochs: proposal.isr.iter().map(member).collect(),
             ..PartitionData::default()
         };
-        match request.topics.last_mut().filter(|last| last.topic_id == topic.0) {
+        match request
+            .topics
+            .last_mut()
+            .filter(|last| last.topic_id == topic.0)
+        {
             Some(last) => last.partitions.push(partition),
-            None => request.topics.push(TopicData { topic_id: topic.0, partitions: vec![partition] }),
+            None => request.topics.push(TopicData {
+                topic_id: topic.0,
+                partitions: vec![partition],
+            }),
         }
     }
     request
 }
 
 /// Applies the controller's responses. Proposals without a decision remain in `proposed`.
-fn settle(proposed: &mut BTreeMap<PartitionKey, PartitionProposal>, response: &AlterPartitionResponse) {
+fn settle(
+    proposed: &mut BTreeMap<PartitionKey, PartitionProposal>,
+    response: &AlterPartitionResponse,
+) {
     for topic in &response.topics {
         for answer in &topic.partitions {
-            let key = (TopicId(topic.topic_id), PartitionIndex(answer.partition_index));
-            if proposed.get(&key).is_some_and(|(partition, proposal)| settle_one(partition, proposal, answer)) {
+            let key = (
+                TopicId(topic.topic_id),
+                PartitionIndex(answer.partition_index),
+            );
+            if proposed
+                .get(&key)
+                .is_some_and(|(partition, proposal)| settle_one(partition, proposal, answer))
+            {
                 proposed.remove(&key);
             }
         }
@@ -97,13 +126,21 @@ fn settle(proposed: &mut BTreeMap<PartitionKey, PartitionProposal>, response: &A
 
 /// Applies the controller's answer to one proposal. Returns false if it is no decision: an earlier request with the
 /// same proposal may have been accepted, so its members count until the controller has decided.
-fn settle_one(partition: &Partition, proposal: &IsrProposal, answer: &alter_partition_response::PartitionData) -> bool {
+fn settle_one(
+    partition: &Partition,
+    proposal: &IsrProposal,
+    answer: &alter_partition_response::PartitionData,
+) -> bool {
     let topic_partition = partition.topic_partition();
     match ErrorCode::from_code(answer.error_code) {
         Some(ErrorCode::None) => {
             let isr: Vec<BrokerId> = answer.isr.iter().copied().map(BrokerId).collect();
             tracing::info!(%topic_partition, isr = ?answer.isr, "the in-sync replicas have changed");
-            partition.on_isr_changed(LeaderEpoch(answer.leader_epoch), PartitionEpoch(answer.partition_epoch), &isr);
+            partition.on_isr_changed(
+                LeaderEpoch(answer.leader_epoch),
+                PartitionEpoch(answer.partition_epoch),
+                &isr,
+            );
         }
         // The proposal is outdated. Newer metadata is on its way and replaces it.
         Some(
@@ -113,7 +150,9 @@ fn settle_one(partition: &Partition, proposal: &IsrProposal, answer: &alter_part
             | ErrorCode::NewLeaderElected
             | ErrorCode::UnknownTopicId
             | ErrorCode::UnknownTopicOrPartition,
-        ) => tracing::debug!(%topic_partition, code = answer.error_code, "the proposed ISR change is outdated"),
+        ) => {
+            tracing::debug!(%topic_partition, code = answer.error_code, "the proposed ISR change is outdated")
+        }
         error @ Some(ErrorCode::IneligibleReplica | ErrorCode::OperationNotAttempted) => {
             tracing::info!(%topic_partition, ?error, "the controller rejected a change of the in-sync replicas");
             partition.on_isr_refused(proposal);

@@ -135,26 +135,35 @@ impl Follower {
     }
 
     fn last_caught_up_at(&self) -> Option<Instant> {
-        self.caught_up_at.max(self.idle_in.as_ref().map(LastFetch::get))
+        self.caught_up_at
+            .max(self.idle_in.as_ref().map(LastFetch::get))
     }
 
     fn last_fetch_at(&self) -> Option<Instant> {
-        self.last_fetch.map(|(at, _)| at).max(self.idle_in.as_ref().map(LastFetch::get))
+        self.last_fetch
+            .map(|(at, _)| at)
+            .max(self.idle_in.as_ref().map(LastFetch::get))
     }
 
     fn end_idleness(&mut self) {
         self.caught_up_at = self.last_caught_up_at();
-        self.last_fetch = self.last_fetch_at().zip(self.last_fetch.map(|(_, leader_end)| leader_end));
+        self.last_fetch = self
+            .last_fetch_at()
+            .zip(self.last_fetch.map(|(_, leader_end)| leader_end));
         self.idle_in = None;
     }
 
     fn is_caught_up(&self, leader_end: Offset, now: Instant, lag_max: Duration) -> bool {
         let is_recent = |at: Instant| now.duration_since(at) <= lag_max;
-        let has_records =
-            self.end.is_some_and(|end| end >= leader_end) || self.last_caught_up_at().is_some_and(is_recent);
+        let has_records = self.end.is_some_and(|end| end >= leader_end)
+            || self.last_caught_up_at().is_some_and(is_recent);
 
         // Otherwise a disk that finishes no sync would keep a coordinator's replies waiting for good.
-        has_records && self.pending_flush.as_ref().is_none_or(|flush| is_recent(flush.since))
+        has_records
+            && self
+                .pending_flush
+                .as_ref()
+                .is_none_or(|flush| is_recent(flush.since))
     }
 
     fn unflushed_offset(&self) -> Option<Offset> {
@@ -236,7 +245,15 @@ impl LeaderState {
     /// The state at the start of a leader epoch, before any follower has fetched.
     #[must_use]
     pub fn new(leadership: &Leadership<'_>) -> Self {
-        let Leadership { local, leader_epoch, partition_epoch, replicas, isr, min_insync_replicas, now } = *leadership;
+        let Leadership {
+            local,
+            leader_epoch,
+            partition_epoch,
+            replicas,
+            isr,
+            min_insync_replicas,
+            now,
+        } = *leadership;
         let followers = replicas.iter().filter(|replica| **replica != local);
         Self {
             local,
@@ -246,7 +263,9 @@ impl LeaderState {
             isr: isr.into(),
             proposed: None,
             // Members of the ISR count as caught up at first, so that they have the full lag time to fetch.
-            followers: followers.map(|id| Follower::new(*id, isr.contains(id).then_some(now))).collect(),
+            followers: followers
+                .map(|id| Follower::new(*id, isr.contains(id).then_some(now)))
+                .collect(),
             min_insync_replicas,
             epoch_start: Offset(0),
             source: RecordSource::Producers,
@@ -293,7 +312,12 @@ impl LeaderState {
 
     /// Applies a change of the replicas or the ISR within the leader epoch. Positions of the remaining followers are
     /// kept. A newer partition epoch ends the pending proposal.
-    pub fn update_replicas(&mut self, partition_epoch: PartitionEpoch, replicas: &[BrokerId], isr: &[BrokerId]) {
+    pub fn update_replicas(
+        &mut self,
+        partition_epoch: PartitionEpoch,
+        replicas: &[BrokerId],
+        isr: &[BrokerId],
+    ) {
         if partition_epoch < self.partition_epoch {
             return;
         }
@@ -309,7 +333,10 @@ impl LeaderState {
                 let known = known.iter().find(|follower| follower.id == *id).cloned();
                 // Fenced brokers are removed from the ISR and must not be waited for. The next fetch of a live follower
                 // sets this again.
-                Follower { is_joining: false, ..known.unwrap_or(Follower::new(*id, None)) }
+                Follower {
+                    is_joining: false,
+                    ..known.unwrap_or(Follower::new(*id, None))
+                }
             })
             .collect();
     }
@@ -336,7 +363,9 @@ impl LeaderState {
     /// replicas (KIP-966).
     #[must_use]
     pub fn effective_min_insync_replicas(&self) -> usize {
-        usize::try_from(self.min_insync_replicas).unwrap_or(1).min(self.followers.len() + 1)
+        usize::try_from(self.min_insync_replicas)
+            .unwrap_or(1)
+            .min(self.followers.len() + 1)
     }
 
     /// Whether enough replicas are in sync to accept a write with acks=all and to advance the high watermark.
@@ -360,11 +389,18 @@ impl LeaderState {
     }
 
     /// How far a follower is behind. `None` if it has not fetched in this epoch.
-    pub(crate) fn lag_of(&self, broker: BrokerId, log_end_offset: Offset, now: Instant) -> Option<FollowerLag> {
+    pub(crate) fn lag_of(
+        &self,
+        broker: BrokerId,
+        log_end_offset: Offset,
+        now: Instant,
+    ) -> Option<FollowerLag> {
         let follower = self.follower(broker)?;
         Some(FollowerLag {
             records: (log_end_offset.0 - follower.end?.0).max(0),
-            since_caught_up: follower.last_caught_up_at().map(|at| now.duration_since(at)),
+            since_caught_up: follower
+                .last_caught_up_at()
+                .map(|at| now.duration_since(at)),
             since_fetch: now.duration_since(follower.last_fetch_at()?),
         })
     }
@@ -379,7 +415,11 @@ impl LeaderState {
                 && follower.end.is_some_and(|end| end >= offset)
                 && follower.log_start.is_none_or(|start| start <= offset)
         };
-        self.followers.iter().filter(may_serve).max_by_key(|follower| follower.end).map(|follower| follower.id)
+        self.followers
+            .iter()
+            .filter(may_serve)
+            .max_by_key(|follower| follower.end)
+            .map(|follower| follower.id)
     }
 
     /// Updates the state of a follower from its fetch. `log_end_offset` is the end of the leader's log. Returns whether
@@ -393,11 +433,16 @@ impl LeaderState {
         now: Instant,
         lag_max: Duration,
     ) -> bool {
-        if fetch.leader_epoch.is_some_and(|epoch| epoch != self.leader_epoch) {
+        if fetch
+            .leader_epoch
+            .is_some_and(|epoch| epoch != self.leader_epoch)
+        {
             return false;
         }
         let is_in_isr = self.isr.contains(&fetch.follower);
-        let Some(follower) = self.follower_mut(fetch.follower) else { return false };
+        let Some(follower) = self.follower_mut(fetch.follower) else {
+            return false;
+        };
         if fetch.broker_epoch < follower.broker_epoch {
             return false;
         }
@@ -415,14 +460,18 @@ impl LeaderState {
         follower.end = Some(fetch.offset);
         let has_other_flush = follower.unflushed_offset() != fetch.unflushed_offset;
         if has_other_flush {
-            follower.pending_flush = fetch.unflushed_offset.map(|offset| Box::new(PendingFlush { offset, since: now }));
+            follower.pending_flush = fetch
+                .unflushed_offset
+                .map(|offset| Box::new(PendingFlush { offset, since: now }));
         }
         if !is_in_isr {
             follower.catching_up_at = Some(now);
         }
-        follower.is_joining = !is_in_isr && fetch.is_eligible && follower.is_caught_up(log_end_offset, now, lag_max);
-        let has_other_start =
-            fetch.log_start_offset.is_some_and(|start| follower.log_start.replace(start) != Some(start));
+        follower.is_joining =
+            !is_in_isr && fetch.is_eligible && follower.is_caught_up(log_end_offset, now, lag_max);
+        let has_other_start = fetch
+            .log_start_offset
+            .is_some_and(|start| follower.log_start.replace(start) != Some(start));
         has_other_start || has_other_flush
     }
 
@@ -431,8 +480,12 @@ impl LeaderState {
     /// another session: the last request of an abandoned one may end after its successor has begun.
     pub(crate) fn begin_idleness(&mut self, idle: &IdleFollower, log_end_offset: Offset) -> bool {
         let is_in_isr = self.isr.contains(&idle.id);
-        let Some(follower) = self.follower_mut(idle.id).filter(|it| it.idle_in.is_none()) else { return false };
-        let is_caught_up = is_in_isr && follower.end == Some(log_end_offset) && follower.broker_epoch == idle.epoch;
+        let Some(follower) = self.follower_mut(idle.id).filter(|it| it.idle_in.is_none()) else {
+            return false;
+        };
+        let is_caught_up = is_in_isr
+            && follower.end == Some(log_end_offset)
+            && follower.broker_epoch == idle.epoch;
         if is_caught_up {
             follower.idle_in = Some(idle.last_fetch.clone());
         }
@@ -441,7 +494,10 @@ impl LeaderState {
 
     /// Reverses [`Self::begin_idleness`]. The requests until now still count.
     pub(crate) fn end_idleness(&mut self, idle: &IdleFollower) {
-        if let Some(follower) = self.follower_mut(idle.id).filter(|it| it.idle_in.as_ref() == Some(&idle.last_fetch)) {
+        if let Some(follower) = self
+            .follower_mut(idle.id)
+            .filter(|it| it.idle_in.as_ref() == Some(&idle.last_fetch))
+        {
             follower.end_idleness();
         }
     }
@@ -453,10 +509,20 @@ impl LeaderState {
 
     /// Proposes to add a follower to the ISR if it has all committed records, also on disk where a coordinator wants
     /// that, and was eligible at its last fetch.
-    pub fn propose_expansion(&mut self, follower: BrokerId, high_watermark: Offset) -> Option<IsrProposal> {
+    pub fn propose_expansion(
+        &mut self,
+        follower: BrokerId,
+        high_watermark: Offset,
+    ) -> Option<IsrProposal> {
         let known = self.follower(follower)?;
-        let has_everything = known.end.is_some_and(|end| end >= high_watermark && end >= self.epoch_start);
-        if !known.is_joining || !has_everything || known.pending_flush.is_some() || self.proposed.is_some() {
+        let has_everything = known
+            .end
+            .is_some_and(|end| end >= high_watermark && end >= self.epoch_start);
+        if !known.is_joining
+            || !has_everything
+            || known.pending_flush.is_some()
+            || self.proposed.is_some()
+        {
             return None;
         }
         let mut isr = self.isr.to_vec();
@@ -471,7 +537,11 @@ impl LeaderState {
         now: Instant,
         lag_max: Duration,
     ) -> Option<IsrProposal> {
-        for follower in self.followers.iter_mut().filter(|follower| follower.is_joining) {
+        for follower in self
+            .followers
+            .iter_mut()
+            .filter(|follower| follower.is_joining)
+        {
             follower.is_joining = follower.is_caught_up(log_end_offset, now, lag_max);
         }
         if self.proposed.is_some() {
@@ -479,14 +549,19 @@ impl LeaderState {
         }
         let keeps_up = |id: &BrokerId| {
             *id == self.local
-                || self.follower(*id).is_some_and(|follower| follower.is_caught_up(log_end_offset, now, lag_max))
+                || self
+                    .follower(*id)
+                    .is_some_and(|follower| follower.is_caught_up(log_end_offset, now, lag_max))
         };
         let isr: Vec<BrokerId> = self.isr.iter().copied().filter(keeps_up).collect();
         (isr.len() < self.isr.len()).then(|| self.propose(isr))
     }
 
     fn propose(&mut self, isr: Vec<BrokerId>) -> IsrProposal {
-        let epoch_of = |id: &BrokerId| self.follower(*id).and_then(|follower| follower.broker_epoch);
+        let epoch_of = |id: &BrokerId| {
+            self.follower(*id)
+                .and_then(|follower| follower.broker_epoch)
+        };
         let proposal = IsrProposal {
             leader_epoch: self.leader_epoch,
             partition_epoch: self.partition_epoch,
@@ -497,7 +572,12 @@ impl LeaderState {
     }
 
     /// Applies a proposed change that the controller has accepted.
-    pub fn on_isr_changed(&mut self, leader_epoch: LeaderEpoch, partition_epoch: PartitionEpoch, isr: &[BrokerId]) {
+    pub fn on_isr_changed(
+        &mut self,
+        leader_epoch: LeaderEpoch,
+        partition_epoch: PartitionEpoch,
+        isr: &[BrokerId],
+    ) {
         if leader_epoch == self.leader_epoch && partition_epoch > self.partition_epoch {
             self.partition_epoch = partition_epoch;
             self.isr = isr.into();
@@ -520,22 +600,35 @@ impl LeaderState {
     /// Stops waiting for a follower to join the ISR, because its broker is fenced or shutting down. Returns whether the
     /// high watermark was waiting for it.
     pub fn on_broker_gone(&mut self, broker: BrokerId) -> bool {
-        self.follower_mut(broker).is_some_and(|follower| std::mem::take(&mut follower.is_joining))
+        self.follower_mut(broker)
+            .is_some_and(|follower| std::mem::take(&mut follower.is_joining))
     }
 
     /// The low watermark: no live replica has a record before it. `own_log_start` is the start of the leader's own log.
     /// Returns `None` if a live follower has not yet reported its log start in this epoch.
     #[must_use]
-    pub fn low_watermark(&self, own_log_start: Offset, is_live: impl Fn(BrokerId) -> bool) -> Option<Offset> {
-        let live = self.followers.iter().filter(|follower| is_live(follower.id));
-        live.map(|follower| follower.log_start).try_fold(own_log_start, |lowest, start| Some(lowest.min(start?)))
+    pub fn low_watermark(
+        &self,
+        own_log_start: Offset,
+        is_live: impl Fn(BrokerId) -> bool,
+    ) -> Option<Offset> {
+        let live = self
+            .followers
+            .iter()
+            .filter(|follower| is_live(follower.id));
+        live.map(|follower| follower.log_start)
+            .try_fold(own_log_start, |lowest, start| Some(lowest.min(start?)))
     }
 
     /// The first offset that a follower that is catching up has yet to copy. Tombstones and markers from there on must
     /// stay.
     pub(crate) fn deletes_needed_from(&self, now: Instant) -> Option<Offset> {
         let is_recent = |at: Instant| now.duration_since(at) < DELETES_RETAINED_FOR;
-        self.followers.iter().filter(|it| it.catching_up_at.is_some_and(is_recent)).filter_map(|it| it.end).min()
+        self.followers
+            .iter()
+            .filter(|it| it.catching_up_at.is_some_and(is_recent))
+            .filter_map(|it| it.end)
+            .min()
     }
 
     /// Applies a change of the topic's `min.insync.replicas`.
@@ -548,24 +641,34 @@ impl LeaderState {
     /// because too few replicas are in sync or one of them has not fetched in this epoch.
     #[must_use]
     pub fn high_watermark(&self, log_end_offset: Offset) -> Option<Offset> {
-        if !self.has_enough_insync_replicas() || self.mirror.as_ref().is_some_and(|mirror| mirror.holds_high_watermark)
+        if !self.has_enough_insync_replicas()
+            || self
+                .mirror
+                .as_ref()
+                .is_some_and(|mirror| mirror.holds_high_watermark)
         {
             return None;
         }
         let counts = |follower: &&Follower| follower.is_joining || self.may_be_in_isr(follower.id);
         let counting = self.followers.iter().filter(counts);
-        counting.map(|follower| follower.end).try_fold(log_end_offset, |lowest, end| Some(lowest.min(end?)))
+        counting
+            .map(|follower| follower.end)
+            .try_fold(log_end_offset, |lowest, end| Some(lowest.min(end?)))
     }
 
     /// The first record that a coordinator wants on disk, and that a follower which may be in the ISR has not flushed.
     #[must_use]
     pub fn unflushed_offset(&self) -> Option<Offset> {
-        let counting = self.followers.iter().filter(|follower| self.may_be_in_isr(follower.id));
+        let counting = self
+            .followers
+            .iter()
+            .filter(|follower| self.may_be_in_isr(follower.id));
         counting.filter_map(Follower::unflushed_offset).min()
     }
 
     fn may_be_in_isr(&self, id: BrokerId) -> bool {
-        let is_proposed = |proposed: &IsrProposal| proposed.isr.iter().any(|(member, _)| *member == id);
+        let is_proposed =
+            |proposed: &IsrProposal| proposed.isr.iter().any(|(member, _)| *member == id);
         self.isr.contains(&id) || self.proposed.as_deref().is_some_and(is_proposed)
     }
 }
@@ -596,7 +699,11 @@ mod tests {
                 min_insync_replicas,
                 now,
             });
-            Self { state, now, end: 10 }
+            Self {
+                state,
+                now,
+                end: 10,
+            }
         }
 
         fn fetch(&mut self, follower: i32, offset: i64) {
@@ -612,11 +719,14 @@ mod tests {
         }
 
         fn fetch_as(&mut self, fetch: FollowerFetch) -> bool {
-            self.state.on_follower_fetch(&fetch, Offset(self.end), self.now, LAG_MAX)
+            self.state
+                .on_follower_fetch(&fetch, Offset(self.end), self.now, LAG_MAX)
         }
 
         fn high_watermark(&self) -> Option<i64> {
-            self.state.high_watermark(Offset(self.end)).map(|offset| offset.0)
+            self.state
+                .high_watermark(Offset(self.end))
+                .map(|offset| offset.0)
         }
 
         fn wait(&mut self, seconds: u64) {
@@ -624,18 +734,23 @@ mod tests {
         }
 
         fn shrink(&mut self) -> Option<Vec<i32>> {
-            let proposal = self.state.propose_shrinking(Offset(self.end), self.now, LAG_MAX)?;
+            let proposal = self
+                .state
+                .propose_shrinking(Offset(self.end), self.now, LAG_MAX)?;
             Some(proposal.isr.iter().map(|(id, _)| id.0).collect())
         }
 
         fn expand(&mut self, follower: i32, high_watermark: i64) -> Option<Vec<i32>> {
-            let proposal = self.state.propose_expansion(BrokerId(follower), Offset(high_watermark))?;
+            let proposal = self
+                .state
+                .propose_expansion(BrokerId(follower), Offset(high_watermark))?;
             Some(proposal.isr.iter().map(|(id, _)| id.0).collect())
         }
 
         fn committed(&mut self, partition_epoch: i32, isr: &[i32]) {
             let isr: Vec<_> = isr.iter().map(|id| BrokerId(*id)).collect();
-            self.state.on_isr_changed(LeaderEpoch(0), PartitionEpoch(partition_epoch), &isr);
+            self.state
+                .on_isr_changed(LeaderEpoch(0), PartitionEpoch(partition_epoch), &isr);
         }
     }
 
@@ -646,15 +761,27 @@ mod tests {
 
     #[test]
     fn required_insync_replicas_are_capped_at_the_number_of_replicas() {
-        assert!(Leader::new(&[1], &[1], 3).state.has_enough_insync_replicas());
-        assert!(!Leader::new(&[1, 2, 3], &[1], 2).state.has_enough_insync_replicas());
+        assert!(
+            Leader::new(&[1], &[1], 3)
+                .state
+                .has_enough_insync_replicas()
+        );
+        assert!(
+            !Leader::new(&[1, 2, 3], &[1], 2)
+                .state
+                .has_enough_insync_replicas()
+        );
     }
 
     #[test]
     fn high_watermark_waits_for_the_slowest_in_sync_follower() {
         let mut leader = Leader::new(&[1, 2, 3], &[1, 2, 3], 1);
         leader.fetch(2, 10);
-        assert_eq!(leader.high_watermark(), None, "broker 3 has fetched nothing yet");
+        assert_eq!(
+            leader.high_watermark(),
+            None,
+            "broker 3 has fetched nothing yet"
+        );
         leader.fetch(3, 7);
         assert_eq!(leader.high_watermark(), Some(7));
     }
@@ -735,10 +862,22 @@ mod tests {
     fn isr_change_keeps_follower_positions() {
         let mut leader = Leader::new(&[1, 2, 3], &[1, 2, 3], 1);
         leader.fetch(2, 10);
-        leader.state.update_replicas(PartitionEpoch(1), &[1, 2, 3].map(BrokerId), &[1, 2].map(BrokerId));
+        leader.state.update_replicas(
+            PartitionEpoch(1),
+            &[1, 2, 3].map(BrokerId),
+            &[1, 2].map(BrokerId),
+        );
         assert_eq!(leader.high_watermark(), Some(10));
-        leader.state.update_replicas(PartitionEpoch(0), &[1, 2, 3].map(BrokerId), &[1, 2, 3].map(BrokerId));
-        assert_eq!(leader.state.isr(), &[1, 2].map(BrokerId), "a change with an older partition epoch is ignored");
+        leader.state.update_replicas(
+            PartitionEpoch(0),
+            &[1, 2, 3].map(BrokerId),
+            &[1, 2, 3].map(BrokerId),
+        );
+        assert_eq!(
+            leader.state.isr(),
+            &[1, 2].map(BrokerId),
+            "a change with an older partition epoch is ignored"
+        );
     }
 
     #[test]
@@ -747,11 +886,19 @@ mod tests {
         leader.fetch(2, 10);
         leader.fetch(3, 4);
         leader.wait(30);
-        assert_eq!(leader.shrink(), None, "the lag of broker 3 counts from the start of the epoch");
+        assert_eq!(
+            leader.shrink(),
+            None,
+            "the lag of broker 3 counts from the start of the epoch"
+        );
         leader.wait(1);
         assert_eq!(leader.shrink(), Some(vec![1, 2]));
         assert_eq!(leader.shrink(), None, "one proposal at a time");
-        assert_eq!(leader.high_watermark(), Some(4), "the follower counts until the change is committed");
+        assert_eq!(
+            leader.high_watermark(),
+            Some(4),
+            "the follower counts until the change is committed"
+        );
         leader.committed(1, &[1, 2]);
         assert_eq!(leader.high_watermark(), Some(10));
     }
@@ -774,13 +921,25 @@ mod tests {
         let mut leader = Leader::new(&[1, 2], &[1], 1);
         leader.state.begin_at(Offset(6));
         leader.fetch(2, 3);
-        assert_eq!((leader.high_watermark(), leader.expand(2, 3)), (Some(10), None), "it lags");
+        assert_eq!(
+            (leader.high_watermark(), leader.expand(2, 3)),
+            (Some(10), None),
+            "it lags"
+        );
         leader.fetch(2, 10);
         leader.end = 15;
-        assert_eq!(leader.high_watermark(), Some(10), "the high watermark waits for a follower that is about to join");
+        assert_eq!(
+            leader.high_watermark(),
+            Some(10),
+            "the high watermark waits for a follower that is about to join"
+        );
         assert_eq!(leader.expand(2, 11), None);
         assert_eq!(leader.expand(2, 10), Some(vec![1, 2]));
-        assert_eq!(leader.high_watermark(), Some(10), "a proposed member counts");
+        assert_eq!(
+            leader.high_watermark(),
+            Some(10),
+            "a proposed member counts"
+        );
         leader.committed(1, &[1, 2]);
         leader.fetch(2, 15);
         assert_eq!(leader.high_watermark(), Some(15));
@@ -801,7 +960,10 @@ mod tests {
     fn rejected_change_may_be_proposed_again() {
         let mut leader = Leader::new(&[1, 2], &[1], 1);
         leader.fetch(2, 10);
-        let proposal = leader.state.propose_expansion(BrokerId(2), Offset(10)).unwrap();
+        let proposal = leader
+            .state
+            .propose_expansion(BrokerId(2), Offset(10))
+            .unwrap();
         leader.state.on_isr_refused(&proposal);
         assert_eq!(leader.expand(2, 10), Some(vec![1, 2]));
     }
@@ -809,7 +971,11 @@ mod tests {
     #[test]
     fn low_watermark_waits_for_every_live_follower() {
         let mut leader = Leader::new(&[1, 2, 3], &[1, 2], 1);
-        let low = |leader: &Leader, live: &[i32]| leader.state.low_watermark(Offset(7), |id| live.contains(&id.0));
+        let low = |leader: &Leader, live: &[i32]| {
+            leader
+                .state
+                .low_watermark(Offset(7), |id| live.contains(&id.0))
+        };
         let starts_at = |follower, start| FollowerFetch {
             follower: BrokerId(follower),
             leader_epoch: None,
@@ -819,14 +985,30 @@ mod tests {
             unflushed_offset: None,
             is_eligible: true,
         };
-        assert_eq!(low(&leader, &[]), Some(Offset(7)), "dead followers do not count");
-        assert_eq!(low(&leader, &[2]), None, "broker 2 has not reported its log start yet");
+        assert_eq!(
+            low(&leader, &[]),
+            Some(Offset(7)),
+            "dead followers do not count"
+        );
+        assert_eq!(
+            low(&leader, &[2]),
+            None,
+            "broker 2 has not reported its log start yet"
+        );
         assert!(leader.fetch_as(starts_at(2, 3)));
         assert!(!leader.fetch_as(starts_at(2, 3)), "unchanged");
         assert!(!leader.fetch_as(starts_at(9, 0)), "not a replica");
         assert_eq!(low(&leader, &[2]), Some(Offset(3)));
-        assert_eq!(low(&leader, &[2, 3]), None, "replicas outside the ISR count too");
+        assert_eq!(
+            low(&leader, &[2, 3]),
+            None,
+            "replicas outside the ISR count too"
+        );
         leader.fetch_as(starts_at(2, 9));
-        assert_eq!(low(&leader, &[2]), Some(Offset(7)), "the leader's own log counts too");
+        assert_eq!(
+            low(&leader, &[2]),
+            Some(Offset(7)),
+            "the leader's own log counts too"
+        );
     }
 }

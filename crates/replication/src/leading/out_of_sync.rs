@@ -47,15 +47,33 @@ impl ReplicaManager {
     #[must_use]
     pub fn out_of_sync_replicas(&self, image: &Image, topic: &TopicImage) -> Vec<OutOfSyncReplica> {
         let own = self.node_id();
-        let first_live = || image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).min();
+        let first_live = || {
+            image
+                .brokers()
+                .filter(|broker| !broker.fenced)
+                .map(|broker| broker.id)
+                .min()
+        };
         let mut found = Vec::new();
-        for (index, placed) in topic.partitions().filter(|(_, placed)| placed.isr.len() < placed.replicas.len()) {
-            let hosted = self.topic_by_id(topic.id).and_then(|hosted| hosted.partition(index).cloned());
+        for (index, placed) in topic
+            .partitions()
+            .filter(|(_, placed)| placed.isr.len() < placed.replicas.len())
+        {
+            let hosted = self
+                .topic_by_id(topic.id)
+                .and_then(|hosted| hosted.partition(index).cloned());
             let reports_all = placed.leader.or_else(first_live) == Some(own);
-            for &broker in placed.replicas.iter().filter(|id| !placed.isr.contains(id) && (reports_all || **id == own))
+            for &broker in placed
+                .replicas
+                .iter()
+                .filter(|id| !placed.isr.contains(id) && (reports_all || **id == own))
             {
                 let lag = hosted.as_ref().and_then(|partition| {
-                    partition.role.read().leader()?.lag_of(broker, partition.reader().log_end_offset(), Instant::now())
+                    partition.role.read().leader()?.lag_of(
+                        broker,
+                        partition.reader().log_end_offset(),
+                        Instant::now(),
+                    )
                 });
                 let (cause, detail) = match &hosted {
                     Some(partition) if broker == own => self.own_cause(partition, placed),
@@ -64,7 +82,9 @@ impl ReplicaManager {
                     }
                     None if broker == own => (OutOfSyncCause::DirectoryOffline, None),
                     _ => {
-                        let is_throttled = hosted.as_ref().is_some_and(|it| limits(self.leader_throttle(), it));
+                        let is_throttled = hosted
+                            .as_ref()
+                            .is_some_and(|it| limits(self.leader_throttle(), it));
                         (
                             cause_in_metadata(image, placed, broker)
                                 .unwrap_or_else(|| cause_in_fetches(lag, is_throttled)),
@@ -72,8 +92,17 @@ impl ReplicaManager {
                         )
                     }
                 };
-                let (leader, is_being_added) = (placed.leader, placed.adding_replicas.contains(&broker));
-                found.push(OutOfSyncReplica { index, broker, leader, is_being_added, cause, detail, lag });
+                let (leader, is_being_added) =
+                    (placed.leader, placed.adding_replicas.contains(&broker));
+                found.push(OutOfSyncReplica {
+                    index,
+                    broker,
+                    leader,
+                    is_being_added,
+                    cause,
+                    detail,
+                    lag,
+                });
             }
         }
         found
@@ -83,14 +112,26 @@ impl ReplicaManager {
     #[must_use]
     pub fn offline_replicas(&self, image: &Image) -> Vec<TopicPartition> {
         let mut found = Vec::new();
-        for hosted in image.topics().filter_map(|topic| self.topic_by_id(topic.id)) {
-            found.extend(hosted.partitions().filter(|it| it.has_lost_files()).map(|it| it.topic_partition().clone()));
+        for hosted in image
+            .topics()
+            .filter_map(|topic| self.topic_by_id(topic.id))
+        {
+            found.extend(
+                hosted
+                    .partitions()
+                    .filter(|it| it.has_lost_files())
+                    .map(|it| it.topic_partition().clone()),
+            );
         }
         found
     }
 
     /// What holds this broker's own replica back.
-    fn own_cause(&self, partition: &Partition, placed: &PartitionImage) -> (OutOfSyncCause, Option<String>) {
+    fn own_cause(
+        &self,
+        partition: &Partition,
+        placed: &PartitionImage,
+    ) -> (OutOfSyncCause, Option<String>) {
         if let Some(failure) = partition.directory().failure() {
             return (OutOfSyncCause::DirectoryOffline, Some(failure.to_string()));
         }
@@ -98,20 +139,28 @@ impl ReplicaManager {
             return (OutOfSyncCause::FilesLost, None);
         }
         if partition.waits_for_space() {
-            return (OutOfSyncCause::DiskFull, Some(partition.directory().path().display().to_string()));
+            return (
+                OutOfSyncCause::DiskFull,
+                Some(partition.directory().path().display().to_string()),
+            );
         }
-        let Some(leader) = placed.leader else { return (OutOfSyncCause::NoLeader, None) };
+        let Some(leader) = placed.leader else {
+            return (OutOfSyncCause::NoLeader, None);
+        };
         let failure = self.fetchers().lock().failure(partition, leader);
         match failure {
             Some((cause, error)) => (cause, Some(error)),
             None if partition.lags() && limits(self.follower_throttle(), partition) => {
                 (OutOfSyncCause::Throttled, None)
             }
-            None if partition.is_resyncing() => {
-                (OutOfSyncCause::CatchingUp, Some("it copies the compacted partition anew".to_owned()))
-            }
+            None if partition.is_resyncing() => (
+                OutOfSyncCause::CatchingUp,
+                Some("it copies the compacted partition anew".to_owned()),
+            ),
             // The metadata would suggest a full disk.
-            None if partition.reader().has_unreadable_records() => (OutOfSyncCause::CatchingUp, None),
+            None if partition.reader().has_unreadable_records() => {
+                (OutOfSyncCause::CatchingUp, None)
+            }
             None if awaits_disk(partition) => (OutOfSyncCause::DiskBusy, None),
             None => (OutOfSyncCause::Unknown, None),
         }
@@ -123,17 +172,28 @@ fn limits(throttle: &Throttle, partition: &Partition) -> bool {
 }
 
 /// What keeps the replica on `broker` out of the ISR, however well it fetches.
-fn cause_in_metadata(image: &Image, placed: &PartitionImage, broker: BrokerId) -> Option<OutOfSyncCause> {
+fn cause_in_metadata(
+    image: &Image,
+    placed: &PartitionImage,
+    broker: BrokerId,
+) -> Option<OutOfSyncCause> {
     let Some(registered) = image.broker(broker).filter(|registered| !registered.fenced) else {
         return Some(OutOfSyncCause::BrokerDown);
     };
     match placed.directory_of(broker) {
         _ if registered.in_controlled_shutdown => Some(OutOfSyncCause::BrokerShuttingDown),
         Some(DirectoryId::LOST) => Some(OutOfSyncCause::FilesLost),
-        Some(directory) if registered.log_directories.iter().any(|id| without_room(*id) == directory) => {
+        Some(directory)
+            if registered
+                .log_directories
+                .iter()
+                .any(|id| without_room(*id) == directory) =>
+        {
             Some(OutOfSyncCause::DiskFull)
         }
-        Some(directory) if !directory.is_reserved() && !registered.log_directories.contains(&directory) => {
+        Some(directory)
+            if !directory.is_reserved() && !registered.log_directories.contains(&directory) =>
+        {
             Some(OutOfSyncCause::DirectoryOffline)
         }
         _ => placed.leader.is_none().then_some(OutOfSyncCause::NoLeader),

@@ -63,7 +63,10 @@ impl Partition {
         let high_watermark = self.high_watermark();
         let requested = before.unwrap_or(high_watermark);
         if requested.0 < 0 || requested > high_watermark {
-            return Err(DeleteRecordsError::OutOfRange { requested, high_watermark });
+            return Err(DeleteRecordsError::OutOfRange {
+                requested,
+                high_watermark,
+            });
         }
         match log.remove(Removal::DeleteRecords { start: requested }) {
             Ok(()) => drop(log),
@@ -79,10 +82,17 @@ impl Partition {
     ///
     /// # Errors
     /// If this broker does not lead the partition.
-    pub fn low_watermark(&self, is_live: impl Fn(BrokerId) -> bool) -> Result<Option<Offset>, PartitionError> {
+    pub fn low_watermark(
+        &self,
+        is_live: impl Fn(BrokerId) -> bool,
+    ) -> Result<Option<Offset>, PartitionError> {
         self.check_leadership(None)?;
         let start = self.reader().log_start_offset();
-        let low = self.role.read().leader().map(|leader: &LeaderState| leader.low_watermark(start, is_live));
+        let low = self
+            .role
+            .read()
+            .leader()
+            .map(|leader: &LeaderState| leader.low_watermark(start, is_live));
         low.ok_or_else(|| self.why_not_leading())
     }
 }

@@ -64,9 +64,20 @@ pub(crate) struct MirrorLeadership {
 }
 
 impl MirrorLeadership {
-    pub(crate) fn of(mirrors: &Mirrors, (topic, index): PartitionKey, epoch: LeaderEpoch) -> Option<Box<Self>> {
-        let MirrorTopic { base_epoch, changed_at_ms, has_own_retention, .. } = *mirrors.topic(topic)?;
-        let failure = mirrors.last_failure(topic, index).filter(|failure| failure.recovery_epoch == Some(epoch));
+    pub(crate) fn of(
+        mirrors: &Mirrors,
+        (topic, index): PartitionKey,
+        epoch: LeaderEpoch,
+    ) -> Option<Box<Self>> {
+        let MirrorTopic {
+            base_epoch,
+            changed_at_ms,
+            has_own_retention,
+            ..
+        } = *mirrors.topic(topic)?;
+        let failure = mirrors
+            .last_failure(topic, index)
+            .filter(|failure| failure.recovery_epoch == Some(epoch));
         Some(Box::new(Self {
             base_epoch,
             changed_at_ms,
@@ -81,13 +92,17 @@ impl MirrorLeadership {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadOnly {
     /// It follows another cluster.
-    #[error("The topic is a read-only mirror. Write to its source, or stop the mirror with `dohle mirror stop`.")]
+    #[error(
+        "The topic is a read-only mirror. Write to its source, or stop the mirror with `dohle mirror stop`."
+    )]
     Mirror,
     /// It is about to admit producers.
     #[error("The mirror of this topic is stopping.")]
     Stopping,
     /// Another cluster takes it over.
-    #[error("The topic is read-only for a cut-over to its mirror. `dohle mirror writable` admits producers again.")]
+    #[error(
+        "The topic is read-only for a cut-over to its mirror. `dohle mirror writable` admits producers again."
+    )]
     CutOver,
 }
 
@@ -109,7 +124,13 @@ impl LeaderState {
         match self.source {
             RecordSource::Mirror => Some(ReadOnly::Mirror),
             RecordSource::Reset => Some(ReadOnly::Stopping),
-            _ if self.mirror.as_ref().is_some_and(|mirror| mirror.lacks_reset) => Some(ReadOnly::Stopping),
+            _ if self
+                .mirror
+                .as_ref()
+                .is_some_and(|mirror| mirror.lacks_reset) =>
+            {
+                Some(ReadOnly::Stopping)
+            }
             RecordSource::Markers => Some(ReadOnly::CutOver),
             RecordSource::Producers => None,
         }
@@ -121,11 +142,15 @@ impl LeaderState {
         pending: &mut Vec<PendingAppend>,
         refuse: impl Fn(PendingAppend, ProduceError),
     ) {
-        let Some(reason) = self.read_only() else { return };
+        let Some(reason) = self.read_only() else {
+            return;
+        };
         let records = pending.extract_if(.., |append| !append.batch.header.is_control());
         records.for_each(|append| refuse(append, ProduceError::ReadOnly(reason)));
         if reason != ReadOnly::CutOver {
-            pending.drain(..).for_each(|marker| marker.completion.complete(marker.index, Ok(DROPPED_MARKER)));
+            pending
+                .drain(..)
+                .for_each(|marker| marker.completion.complete(marker.index, Ok(DROPPED_MARKER)));
         }
     }
 }

@@ -67,7 +67,9 @@ impl BatchSequence {
 fn error_for_later_batches(error: ErrorCode) -> Option<ErrorCode> {
     match error {
         // When a later batch reaches the log, the topic is known.
-        ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId => Some(ErrorCode::NotLeaderOrFollower),
+        ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId => {
+            Some(ErrorCode::NotLeaderOrFollower)
+        }
         ErrorCode::NotLeaderOrFollower
         | ErrorCode::NotEnoughReplicas
         | ErrorCode::KafkaStorageError
@@ -99,18 +101,35 @@ pub(crate) struct RefusedBatches {
 impl RefusedBatches {
     fn expire(&mut self, now: Instant) {
         if self.expired_at.is_none_or(|at| now - at >= EXPIRY_INTERVAL) {
-            self.refusals.retain(|_, refusal| now - refusal.at < AWAITED_MAX);
+            self.refusals
+                .retain(|_, refusal| now - refusal.at < AWAITED_MAX);
             self.expired_at = Some(now);
         }
     }
 
-    fn note(&mut self, topic: RequestedTopic, index: PartitionIndex, batch: BatchSequence, error: ErrorCode) {
+    fn note(
+        &mut self,
+        topic: RequestedTopic,
+        index: PartitionIndex,
+        batch: BatchSequence,
+        error: ErrorCode,
+    ) {
         let now = Instant::now();
         self.expire(now);
         let key = (topic, index, batch.producer_id);
         if self.refusals.len() < REFUSALS_MAX || self.refusals.contains_key(&key) {
-            self.refusals.insert(key, Refusal { batch, error, at: now });
-        } else if self.warned_at.is_none_or(|warned_at| now - warned_at >= AWAITED_MAX) {
+            self.refusals.insert(
+                key,
+                Refusal {
+                    batch,
+                    error,
+                    at: now,
+                },
+            );
+        } else if self
+            .warned_at
+            .is_none_or(|warned_at| now - warned_at >= AWAITED_MAX)
+        {
             self.warned_at = Some(now);
             tracing::warn!(
                 "{REFUSALS_MAX} refused batches wait for their retries; later batches may overtake any further ones"
@@ -119,10 +138,15 @@ impl RefusedBatches {
     }
 
     /// Returns the error for a batch that was sent behind a refused one. Any other batch ends the producer's refusal.
-    fn check(&mut self, key: &RefusalKey, log: &PartitionLog, header: &BatchHeader) -> Option<ErrorCode> {
+    fn check(
+        &mut self,
+        key: &RefusalKey,
+        log: &PartitionLog,
+        header: &BatchHeader,
+    ) -> Option<ErrorCode> {
         let refusal = self.refusals.get_mut(key)?;
-        let is_behind =
-            refusal.batch.epoch == header.producer_epoch && precedes(refusal.batch.base_sequence, header.base_sequence);
+        let is_behind = refusal.batch.epoch == header.producer_epoch
+            && precedes(refusal.batch.base_sequence, header.base_sequence);
         // The predecessor may have stayed in the log, or another leader may have written it.
         if is_behind && !log.has_predecessor_of(header) {
             refusal.batch.base_sequence = header.base_sequence;
@@ -133,20 +157,35 @@ impl RefusedBatches {
     }
 
     fn has_any(&self, topic: &RequestedTopic, index: PartitionIndex) -> bool {
-        self.refusals.range((topic.clone(), index, i64::MIN)..=(topic.clone(), index, i64::MAX)).next().is_some()
+        self.refusals
+            .range((topic.clone(), index, i64::MIN)..=(topic.clone(), index, i64::MAX))
+            .next()
+            .is_some()
     }
 }
 
 impl ReplicaManager {
     /// Remembers that a batch has got `error` because this broker does not host its partition, so that later batches
     /// of its producer wait for it. Does nothing unless the error is transient and the producer idempotent.
-    pub fn note_refusal(&self, topic: RequestedTopic, index: PartitionIndex, header: &BatchHeader, error: ErrorCode) {
-        let (Some(batch), Some(error)) = (BatchSequence::of(header), error_for_later_batches(error)) else { return };
+    pub fn note_refusal(
+        &self,
+        topic: RequestedTopic,
+        index: PartitionIndex,
+        header: &BatchHeader,
+        error: ErrorCode,
+    ) {
+        let (Some(batch), Some(error)) =
+            (BatchSequence::of(header), error_for_later_batches(error))
+        else {
+            return;
+        };
         // An invalid name may be very long, and never gets a partition.
         if matches!(&topic, RequestedTopic::Name(name) if name.validate().is_err()) {
             return;
         }
-        self.refused_batches().lock().note(topic.clone(), index, batch, error);
+        self.refused_batches()
+            .lock()
+            .note(topic.clone(), index, batch, error);
         // A partition looks for refusals at its first append, which may have happened just now.
         let hosted = match topic {
             RequestedTopic::Id(id) => self.topic_by_id(id),
@@ -166,9 +205,16 @@ impl Partition {
     }
 
     pub(crate) fn note_failure(&self, batch: Option<BatchSequence>, error: ErrorCode) {
-        let (Some(batch), Some(error)) = (batch, error_for_later_batches(error)) else { return };
+        let (Some(batch), Some(error)) = (batch, error_for_later_batches(error)) else {
+            return;
+        };
         let mut refused = self.directory().shared.refused_batches.lock();
-        refused.note(RequestedTopic::Id(self.topic_id()), self.index(), batch, error);
+        refused.note(
+            RequestedTopic::Id(self.topic_id()),
+            self.index(),
+            batch,
+            error,
+        );
         self.may_have_refusals.store(true, Ordering::Release);
     }
 
@@ -183,7 +229,10 @@ impl Partition {
         if !self.may_have_refusals.load(Ordering::Acquire) {
             return;
         }
-        let topics = [RequestedTopic::Id(self.topic_id()), RequestedTopic::Name(self.topic_partition().topic.clone())];
+        let topics = [
+            RequestedTopic::Id(self.topic_id()),
+            RequestedTopic::Name(self.topic_partition().topic.clone()),
+        ];
         let mut refused = self.directory().shared.refused_batches.lock();
         refused.expire(Instant::now());
         for append in std::mem::take(pending) {
@@ -200,7 +249,10 @@ impl Partition {
                 None => pending.push(append),
             }
         }
-        let has_refusals = topics.iter().any(|topic| refused.has_any(topic, self.index()));
-        self.may_have_refusals.store(has_refusals, Ordering::Release);
+        let has_refusals = topics
+            .iter()
+            .any(|topic| refused.has_any(topic, self.index()));
+        self.may_have_refusals
+            .store(has_refusals, Ordering::Release);
     }
 }

@@ -64,7 +64,12 @@ impl FetchWaiter {
     }
 
     fn with(awaited: AwaitedEnd, wakeup: Wakeup) -> Arc<Self> {
-        Arc::new(Self { id: NEXT_ID.fetch_add(1, Ordering::Relaxed), awaited, notify: Notify::new(), wakeup })
+        Arc::new(Self {
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
+            awaited,
+            notify: Notify::new(),
+            wakeup,
+        })
     }
 
     /// Waits until a watched partition has changed since the last call.
@@ -78,7 +83,9 @@ impl FetchWaiter {
     }
 
     pub(crate) fn take_mark(&self) -> Option<PartitionKey> {
-        let Wakeup::Marks(marks) = &self.wakeup else { return None };
+        let Wakeup::Marks(marks) = &self.wakeup else {
+            return None;
+        };
         marks.lock().pop_first()
     }
 
@@ -87,7 +94,12 @@ impl FetchWaiter {
     }
 
     fn kinds(&self) -> u8 {
-        self.awaited as u8 | if matches!(self.wakeup, Wakeup::Notify) { 0 } else { MARKS }
+        self.awaited as u8
+            | if matches!(self.wakeup, Wakeup::Notify) {
+                0
+            } else {
+                MARKS
+            }
     }
 
     /// Returns whether it stays registered.
@@ -186,20 +198,31 @@ mod tests {
         let waiter = FetchWaiter::new(AwaitedEnd::HighWatermark);
         waiters.register(&waiter);
         waiters.wake_all(KEY);
-        timeout(Duration::from_secs(1), waiter.woken()).await.expect("woken by the earlier wake");
+        timeout(Duration::from_secs(1), waiter.woken())
+            .await
+            .expect("woken by the earlier wake");
         waiters.deregister(&waiter);
         waiters.wake_all(KEY);
-        timeout(Duration::from_secs(1), waiter.woken()).await.expect_err("no longer registered");
+        timeout(Duration::from_secs(1), waiter.woken())
+            .await
+            .expect_err("no longer registered");
     }
 
     #[tokio::test(start_paused = true)]
     async fn growth_of_the_log_wakes_only_followers() {
         let waiters = FetchWaiters::default();
-        let (consumer, follower) = (FetchWaiter::new(AwaitedEnd::HighWatermark), FetchWaiter::new(AwaitedEnd::Log));
+        let (consumer, follower) = (
+            FetchWaiter::new(AwaitedEnd::HighWatermark),
+            FetchWaiter::new(AwaitedEnd::Log),
+        );
         waiters.register(&consumer);
         waiters.register(&follower);
         waiters.wake_followers(KEY);
-        timeout(Duration::from_secs(1), follower.woken()).await.expect("the log has grown");
-        timeout(Duration::from_secs(1), consumer.woken()).await.expect_err("nothing more is committed");
+        timeout(Duration::from_secs(1), follower.woken())
+            .await
+            .expect("the log has grown");
+        timeout(Duration::from_secs(1), consumer.woken())
+            .await
+            .expect_err("nothing more is committed");
     }
 }

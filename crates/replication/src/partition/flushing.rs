@@ -52,7 +52,12 @@ pub(crate) struct Flushes(Mutex<State>);
 
 impl Default for Flushes {
     fn default() -> Self {
-        Self(Mutex::new(State { is_scheduled: false, is_wanted: false, held_from: NOWHERE, held_until: NOWHERE }))
+        Self(Mutex::new(State {
+            is_scheduled: false,
+            is_wanted: false,
+            held_from: NOWHERE,
+            held_until: NOWHERE,
+        }))
     }
 }
 
@@ -88,7 +93,11 @@ impl Flushes {
         if !state.requires_flush() || end <= state.held_from {
             return false;
         }
-        state.held_from = if end >= state.held_until { NOWHERE } else { end };
+        state.held_from = if end >= state.held_until {
+            NOWHERE
+        } else {
+            end
+        };
         true
     }
 
@@ -129,7 +138,9 @@ impl Partition {
     pub fn flush_log(&self) -> io::Result<()> {
         // One flush at a time: otherwise a second one could return before the first has synced the folder for both.
         let _flushing = self.flushing.lock();
-        let Some(work) = self.with_open_log(PartitionLog::flush_work) else { return Ok(()) };
+        let Some(work) = self.with_open_log(PartitionLog::flush_work) else {
+            return Ok(());
+        };
         let operation = self.directory().operation();
         let flushed = work.run_reporting(|| operation.advance());
         drop(operation);
@@ -163,7 +174,10 @@ impl Partition {
     pub async fn flush(self: &Arc<Self>) -> io::Result<()> {
         let (partition, directory) = (Arc::clone(self), self.directory());
         let flushed = directory.pools().flushes.run(move || partition.flush_log());
-        directory.unless_failed(flushed).await.unwrap_or_else(|| Err(io::Error::other("the log directory has failed")))
+        directory
+            .unless_failed(flushed)
+            .await
+            .unwrap_or_else(|| Err(io::Error::other("the log directory has failed")))
     }
 
     /// Flushes the log without making anyone wait. If a flush is queued already, it serves this request, too.
@@ -175,7 +189,10 @@ impl Partition {
 
     fn queue_flush(&self) {
         if let Some(this) = self.this.upgrade() {
-            self.directory().pools().flushes.spawn(Box::new(move || this.run_flush()));
+            self.directory()
+                .pools()
+                .flushes
+                .spawn(Box::new(move || this.run_flush()));
         }
     }
 
@@ -229,7 +246,11 @@ mod tests {
     fn records_are_held_until_everything_required_is_on_disk() {
         let flushes = Flushes::default();
         flushes.begin_writing(Offset(90));
-        assert_eq!(settled_of_100(&flushes), 90, "it is not known yet whether they need a flush");
+        assert_eq!(
+            settled_of_100(&flushes),
+            90,
+            "it is not known yet whether they need a flush"
+        );
         flushes.end_writing(None);
         assert_eq!(settled_of_100(&flushes), 100);
         hold(&flushes, 50, 60);
@@ -238,7 +259,11 @@ mod tests {
         assert!(!flushes.on_durable(Offset(40)) && flushes.on_durable(Offset(60)));
         assert_eq!(settled_of_100(&flushes), 60);
         assert!(flushes.on_durable(Offset(80)));
-        assert_eq!(settled_of_100(&flushes), 100, "nothing after 80 requires a flush");
+        assert_eq!(
+            settled_of_100(&flushes),
+            100,
+            "nothing after 80 requires a flush"
+        );
     }
 
     #[test]

@@ -25,7 +25,13 @@ pub(crate) struct LockedLog<'a> {
 impl<'a> LockedLog<'a> {
     pub(super) fn new(partition: &'a Partition, log: MutexGuard<'a, PartitionLog>) -> Self {
         let log_start_offset = partition.reader().log_start_offset();
-        Self { partition, log: Some(log), log_start_offset, has_moved_high_watermark: false, has_gone_back: false }
+        Self {
+            partition,
+            log: Some(log),
+            log_start_offset,
+            has_moved_high_watermark: false,
+            has_gone_back: false,
+        }
     }
 
     pub(crate) fn partition(&self) -> &'a Partition {
@@ -86,7 +92,10 @@ impl Drop for LockedLog<'_> {
         }
         let lowered = (self.has_gone_back && !partition.is_closed()).then(|| {
             [
-                (Checkpoint::LogStartOffsets, partition.reader().log_start_offset()),
+                (
+                    Checkpoint::LogStartOffsets,
+                    partition.reader().log_start_offset(),
+                ),
                 (Checkpoint::RecoveryPoints, self.recovery_point()),
                 (Checkpoint::HighWatermarks, partition.high_watermark()),
                 (Checkpoint::CleanedEnds, partition.reader().cleaned_end()),
@@ -95,7 +104,9 @@ impl Drop for LockedLog<'_> {
         // The periodic writer of the checkpoints locks logs.
         self.log = None;
         for (checkpoint, offset) in lowered.into_iter().flatten() {
-            partition.directory().lower_checkpoint(checkpoint, partition.topic_partition(), offset);
+            partition
+                .directory()
+                .lower_checkpoint(checkpoint, partition.topic_partition(), offset);
         }
         if self.has_moved_high_watermark {
             partition.directory().high_watermark_moved();

@@ -49,14 +49,21 @@ impl Growth {
                 let (before, after) = (self.0[at - 1].at, self.0[at + 1].at);
                 (after - before).div_duration_f32(now - after + SAMPLE_INTERVAL)
             };
-            let least_needed = (1..SAMPLES_MAX).min_by(|left, right| error(left).total_cmp(&error(right)));
+            let least_needed =
+                (1..SAMPLES_MAX).min_by(|left, right| error(left).total_cmp(&error(right)));
             self.0.remove(least_needed.unwrap_or(1));
         }
     }
 
     /// The time since the record at `offset` was appended, given that the log ends at `end` now. The age by its
     /// timestamp is more exact than the samples, so it counts unless they contradict it.
-    fn age(&self, offset: Offset, by_timestamp: Option<Duration>, now: Instant, end: Offset) -> Option<Duration> {
+    fn age(
+        &self,
+        offset: Offset,
+        by_timestamp: Option<Duration>,
+        now: Instant,
+        end: Offset,
+    ) -> Option<Duration> {
         let at = self.0.partition_point(|sample| sample.end <= offset);
         let after = self.0.get(at).copied().unwrap_or(Sample { at: now, end });
         let least = now.duration_since(after.at);
@@ -64,15 +71,19 @@ impl Growth {
             return by_timestamp.map(|age| age.max(least));
         };
         let most = now.duration_since(before.at);
-        if let Some(age) =
-            by_timestamp.filter(|age| *age + TIMESTAMP_ERROR_MAX >= least && *age <= most + TIMESTAMP_ERROR_MAX)
+        if let Some(age) = by_timestamp
+            .filter(|age| *age + TIMESTAMP_ERROR_MAX >= least && *age <= most + TIMESTAMP_ERROR_MAX)
         {
             // A follower gets a record a little after its leader, so the record may be older than `most`.
             return Some(age.max(least));
         }
         let (grown, position) = (after.end.0 - before.end.0, offset.0 - before.end.0);
         #[expect(clippy::cast_precision_loss, reason = "an estimate")]
-        let share = if grown > 0 { (position as f64 / grown as f64).clamp(0.0, 1.0) } else { 1.0 };
+        let share = if grown > 0 {
+            (position as f64 / grown as f64).clamp(0.0, 1.0)
+        } else {
+            1.0
+        };
         Some(most.saturating_sub((most - least).mul_f64(share)))
     }
 }
@@ -87,9 +98,18 @@ impl LogEnds {
         let mut all = self.0.lock();
         if !is_in_sync {
             all.remove(&partition.key());
-        } else if !all.get(&partition.key()).is_some_and(|(known, _)| known.ptr_eq(&partition.this)) {
-            let first = Sample { at: Instant::now(), end: partition.reader().log_end_offset() };
-            all.insert(partition.key(), (Weak::clone(&partition.this), Growth([first].into())));
+        } else if !all
+            .get(&partition.key())
+            .is_some_and(|(known, _)| known.ptr_eq(&partition.this))
+        {
+            let first = Sample {
+                at: Instant::now(),
+                end: partition.reader().log_end_offset(),
+            };
+            all.insert(
+                partition.key(),
+                (Weak::clone(&partition.this), Growth([first].into())),
+            );
         }
     }
 
@@ -97,7 +117,12 @@ impl LogEnds {
     pub(crate) fn note(&self) {
         let (mut all, now) = (self.0.lock(), Instant::now());
         all.retain(|_, (partition, growth)| {
-            let Some(partition) = partition.upgrade().filter(|partition| !partition.is_closed()) else { return false };
+            let Some(partition) = partition
+                .upgrade()
+                .filter(|partition| !partition.is_closed())
+            else {
+                return false;
+            };
             growth.note(now, partition.reader().log_end_offset());
             true
         });
@@ -105,7 +130,11 @@ impl LogEnds {
 
     /// Whether the record at `offset` was appended after the first sample.
     pub(crate) fn covers(&self, partition: &Partition, offset: Offset) -> bool {
-        self.0.lock().get(&partition.key()).and_then(|(_, growth)| growth.0.front()).is_some_and(|it| it.end <= offset)
+        self.0
+            .lock()
+            .get(&partition.key())
+            .and_then(|(_, growth)| growth.0.front())
+            .is_some_and(|it| it.end <= offset)
     }
 
     /// The time since the record at `offset` was appended, whose timestamp gives the age `by_timestamp`. `None` if it
@@ -117,7 +146,12 @@ impl LogEnds {
         by_timestamp: Option<Duration>,
     ) -> Option<Duration> {
         match self.0.lock().get(&partition.key()) {
-            Some((_, growth)) => growth.age(offset, by_timestamp, Instant::now(), partition.reader().log_end_offset()),
+            Some((_, growth)) => growth.age(
+                offset,
+                by_timestamp,
+                Instant::now(),
+                partition.reader().log_end_offset(),
+            ),
             None => by_timestamp,
         }
     }
@@ -131,7 +165,10 @@ mod tests {
     fn steady(start: Instant, samples: u32) -> Growth {
         let mut growth = Growth::default();
         for step in 0..samples {
-            growth.note(start + step * SAMPLE_INTERVAL, Offset(i64::from(step) * 100));
+            growth.note(
+                start + step * SAMPLE_INTERVAL,
+                Offset(i64::from(step) * 100),
+            );
         }
         growth
     }
@@ -155,11 +192,18 @@ mod tests {
         let start = Instant::now();
         let mut growth = Growth::default();
         for step in 0..100 {
-            growth.note(start + step * SAMPLE_INTERVAL, Offset(if step < 50 { 7 } else { 8 }));
+            growth.note(
+                start + step * SAMPLE_INTERVAL,
+                Offset(if step < 50 { 7 } else { 8 }),
+            );
         }
         assert_eq!(growth.0.len(), 4);
         let now = start + 100 * SAMPLE_INTERVAL;
-        let at = |offset, end| growth.age(Offset(offset), None, now, Offset(end)).map(|age| now - age);
+        let at = |offset, end| {
+            growth
+                .age(Offset(offset), None, now, Offset(end))
+                .map(|age| now - age)
+        };
         assert_eq!(at(6, 8), None, "appended before the first sample");
         assert_eq!(at(7, 8), Some(start + 49 * SAMPLE_INTERVAL));
         assert_eq!(at(8, 9), Some(start + 99 * SAMPLE_INTERVAL));
@@ -174,7 +218,15 @@ mod tests {
         }
         for offset in 0..95 {
             let age = (95 - offset) * hour + SAMPLE_INTERVAL / 2;
-            assert_eq!(growth.age(Offset(offset.into()), Some(age), start + 96 * hour, Offset(95)), Some(age));
+            assert_eq!(
+                growth.age(
+                    Offset(offset.into()),
+                    Some(age),
+                    start + 96 * hour,
+                    Offset(95)
+                ),
+                Some(age)
+            );
         }
     }
 
@@ -183,14 +235,21 @@ mod tests {
         let start = Instant::now();
         let (growth, now) = (steady(start, 10), start + 10 * SAMPLE_INTERVAL);
         for wrong in [Duration::ZERO, Duration::from_secs(86_400)] {
-            assert_eq!(growth.age(Offset(200), Some(wrong), now, Offset(1000)), Some(8 * SAMPLE_INTERVAL));
+            assert_eq!(
+                growth.age(Offset(200), Some(wrong), now, Offset(1000)),
+                Some(8 * SAMPLE_INTERVAL)
+            );
         }
         // Whatever was there at the first sample is at least as old as that.
-        assert_eq!(growth.age(Offset(-1), Some(Duration::ZERO), now, Offset(1000)), Some(10 * SAMPLE_INTERVAL));
+        assert_eq!(
+            growth.age(Offset(-1), Some(Duration::ZERO), now, Offset(1000)),
+            Some(10 * SAMPLE_INTERVAL)
+        );
     }
 
     #[test]
-    fn records_without_usable_timestamps_are_dated_within_a_factor_of_two_however_unevenly_they_came() {
+    fn records_without_usable_timestamps_are_dated_within_a_factor_of_two_however_unevenly_they_came()
+     {
         // Nearly all records arrive in the first minute of a day.
         let (start, mut growth) = (Instant::now(), Growth::default());
         let end = |step: u32| Offset((step.min(6) * 1_000_000 + step).into());
@@ -198,9 +257,14 @@ mod tests {
             growth.note(start + step * SAMPLE_INTERVAL, end(step));
         }
         for step in 0..8640 {
-            let found = growth.age(end(step), None, start + 8640 * SAMPLE_INTERVAL, end(8640)).unwrap();
+            let found = growth
+                .age(end(step), None, start + 8640 * SAMPLE_INTERVAL, end(8640))
+                .unwrap();
             let age = (8640 - step) * SAMPLE_INTERVAL;
-            assert!((age / 2..=age * 2).contains(&found), "{found:?} instead of {age:?}");
+            assert!(
+                (age / 2..=age * 2).contains(&found),
+                "{found:?} instead of {age:?}"
+            );
         }
     }
 
@@ -210,6 +274,9 @@ mod tests {
         let mut growth = steady(start, 10);
         growth.note(start + 10 * SAMPLE_INTERVAL, Offset(50));
         assert_eq!(growth.0.len(), 1);
-        assert_eq!(growth.age(Offset(10), None, start + 11 * SAMPLE_INTERVAL, Offset(60)), None);
+        assert_eq!(
+            growth.age(Offset(10), None, start + 11 * SAMPLE_INTERVAL, Offset(60)),
+            None
+        );
     }
 }

@@ -71,25 +71,39 @@ impl Partition {
     /// The epoch in which this broker leads, if the records come from another cluster.
     #[must_use]
     pub fn mirror_epoch(&self) -> Option<LeaderEpoch> {
-        self.role.read().leader().filter(|leader| leader.source == RecordSource::Mirror).map(LeaderState::leader_epoch)
+        self.role
+            .read()
+            .leader()
+            .filter(|leader| leader.source == RecordSource::Mirror)
+            .map(LeaderState::leader_epoch)
     }
 
     /// `None` unless this broker leads, and the topic is or was mirrored.
     #[must_use]
     pub fn mirror_progress(&self) -> Option<MirrorProgress> {
         let (role, reader) = (self.role.read(), self.reader());
-        let (leader, mirror) = role.leader().and_then(|leader| Some((leader, leader.mirror.as_ref()?)))?;
-        let (committed, is_copying) = (self.high_watermark(), leader.source == RecordSource::Mirror);
+        let (leader, mirror) = role
+            .leader()
+            .and_then(|leader| Some((leader, leader.mirror.as_ref()?)))?;
+        let (committed, is_copying) =
+            (self.high_watermark(), leader.source == RecordSource::Mirror);
         // A log that restarts at the start of its source takes the high watermark along, ahead of its followers.
-        let (stable, replicated) = (reader.last_stable_offset(committed), leader.high_watermark(committed));
-        let own_start = reader.end_offset_for_epoch(LeaderEpoch(mirror.base_epoch.0 - 1)).filter(|_| !is_copying);
+        let (stable, replicated) = (
+            reader.last_stable_offset(committed),
+            leader.high_watermark(committed),
+        );
+        let own_start = reader
+            .end_offset_for_epoch(LeaderEpoch(mirror.base_epoch.0 - 1))
+            .filter(|_| !is_copying);
         Some(MirrorProgress {
             leader_epoch: leader.leader_epoch(),
             mirrored_end: own_start.map_or(committed, |(_, start)| start),
             stable_end: replicated.map_or(Offset(0), |replicated| replicated.min(stable)),
             has_open_transaction: stable < committed,
             aborted_transactions: u32::try_from(mirror.aborted_transactions).unwrap_or(u32::MAX),
-            is_reset_committed: !is_copying && !mirror.lacks_reset && committed >= leader.epoch_start(),
+            is_reset_committed: !is_copying
+                && !mirror.lacks_reset
+                && committed >= leader.epoch_start(),
             is_damaged: reader.has_unreadable_records(),
         })
     }
@@ -100,7 +114,11 @@ impl Partition {
         if self.directory().is_almost_full() {
             return Some("The disk of the leader is almost full.");
         }
-        let lacks_replicas = self.role.read().leader().is_some_and(|leader| !leader.has_enough_insync_replicas());
+        let lacks_replicas = self
+            .role
+            .read()
+            .leader()
+            .is_some_and(|leader| !leader.has_enough_insync_replicas());
         lacks_replicas.then_some("Too few replicas are in sync.")
     }
 
@@ -109,14 +127,22 @@ impl Partition {
     pub fn truncation_limit(&self) -> Offset {
         let reader = self.reader();
         let is_tiered = self.config().remote_storage_enable && reader.was_tiered();
-        let start = if is_tiered { reader.log_start_offset() } else { reader.local_log_start_offset() };
+        let start = if is_tiered {
+            reader.log_start_offset()
+        } else {
+            reader.local_log_start_offset()
+        };
         start.max(reader.cleaned_end())
     }
 
     /// The end of the log when the [`Self::mirror_epoch`] began.
     #[must_use]
     pub fn mirror_epoch_start(&self) -> Option<Offset> {
-        self.role.read().leader().filter(|leader| leader.source == RecordSource::Mirror).map(LeaderState::epoch_start)
+        self.role
+            .read()
+            .leader()
+            .filter(|leader| leader.source == RecordSource::Mirror)
+            .map(LeaderState::epoch_start)
     }
 
     /// The header of the local batch that ends at `end`, if there is one. Blocks.
@@ -128,10 +154,15 @@ impl Partition {
         if last < reader.local_log_start_offset() {
             return Ok(None);
         }
-        let bytes = reader.read(last, 0, end, true, Waiting::ForDisk).and_then(|slice| {
-            let bytes = slice.file.read_region(slice.position, slice.size_bytes.min(BatchHeader::SIZE_BYTES));
-            bytes.map_err(|error| reader.slice_error(last, error))
-        });
+        let bytes = reader
+            .read(last, 0, end, true, Waiting::ForDisk)
+            .and_then(|slice| {
+                let bytes = slice.file.read_region(
+                    slice.position,
+                    slice.size_bytes.min(BatchHeader::SIZE_BYTES),
+                );
+                bytes.map_err(|error| reader.slice_error(last, error))
+            });
         Ok(BatchHeader::decode(&bytes.map_err(|error| self.read_error(error))?).ok())
     }
 
@@ -145,7 +176,9 @@ impl Partition {
         batches: &Bytes,
         source_end: Offset,
     ) -> Result<Offset, MirrorError> {
-        let Some(first) = batch_headers(batches).next() else { return Ok(at.end) };
+        let Some(first) = batch_headers(batches).next() else {
+            return Ok(at.end);
+        };
         let reader = self.reader();
         let now_ms = self.environment.clock.now_ms();
         let end = self.as_mirror(at, |log| {
@@ -154,18 +187,27 @@ impl Partition {
                 log.forget_empty_epochs().map_err(FollowError::from)?;
             }
             let start = reader.log_start_offset();
-            let appended = self.write_as_mirror(log, |log| log.append_as_follower(batches, at.leader_epoch, now_ms));
+            let appended = self.write_as_mirror(log, |log| {
+                log.append_as_follower(batches, at.leader_epoch, now_ms)
+            });
             // Only records that are still behind the source count as those of past producers.
-            let past_end = if reader.log_end_offset() < source_end { source_end } else { at.end };
+            let past_end = if reader.log_end_offset() < source_end {
+                source_end
+            } else {
+                at.end
+            };
             log.limit_followed_producers(at.end, past_end, now_ms);
             // An empty log moves back to its first batch if the source has deleted only a part of that.
             if reader.log_start_offset() < start {
                 log.fit_high_watermark();
-                log.remove(Removal::SourceStart { start: start.min(self.high_watermark()) })?;
+                log.remove(Removal::SourceStart {
+                    start: start.min(self.high_watermark()),
+                })?;
             }
             Ok(appended?)
         })?;
-        let records = batch_headers(batches).map(|header| usize::try_from(header.record_count).unwrap_or(0));
+        let records =
+            batch_headers(batches).map(|header| usize::try_from(header.record_count).unwrap_or(0));
         self.traffic().add(TopicCount::RecordsIn, records.sum());
         self.traffic().add(TopicCount::BytesIn, batches.len());
         Ok(end)
@@ -191,9 +233,13 @@ impl Partition {
         epoch: Option<LeaderEpoch>,
         aborts: bool,
     ) -> Result<Option<Offset>, MirrorError> {
-        let epoch = epoch.max(self.reader().leader_epoch_at(at.end.plus(-1))).unwrap_or(LeaderEpoch(0));
+        let epoch = epoch
+            .max(self.reader().leader_epoch_at(at.end.plus(-1)))
+            .unwrap_or(LeaderEpoch(0));
         let batches = self.lock_log().placeholders(end, epoch, aborts);
-        batches.map(|batches| self.append_mirrored(at, &batches, end)).transpose()
+        batches
+            .map(|batches| self.append_mirrored(at, &batches, end))
+            .transpose()
     }
 
     /// Adopts the log start offset of the source as far as records are committed, unless `epoch` has ended. Blocks.
@@ -201,7 +247,9 @@ impl Partition {
         // An error has taken the partition offline.
         let _ = self.remove_records(|| {
             let is_current = self.mirror_epoch() == Some(epoch);
-            is_current.then(|| Removal::SourceStart { start: start.min(self.high_watermark()) })
+            is_current.then(|| Removal::SourceStart {
+                start: start.min(self.high_watermark()),
+            })
         });
         self.wake_watchers();
     }
@@ -214,7 +262,8 @@ impl Partition {
     ) -> Result<Offset, MirrorError> {
         // The lock keeps another epoch from beginning.
         let mut log = self.lock_log();
-        if self.mirror_epoch() != Some(at.leader_epoch) || self.reader().log_end_offset() != at.end {
+        if self.mirror_epoch() != Some(at.leader_epoch) || self.reader().log_end_offset() != at.end
+        {
             return Err(MirrorError::Outdated);
         }
         let _operation = self.directory().operation();
@@ -229,12 +278,17 @@ impl Partition {
     }
 
     /// Keeps what `write` appends from being committed before the flush that the topic may require.
-    fn write_as_mirror<T>(&self, log: &mut PartitionLog, write: impl FnOnce(&mut PartitionLog) -> T) -> T {
+    fn write_as_mirror<T>(
+        &self,
+        log: &mut PartitionLog,
+        write: impl FnOnce(&mut PartitionLog) -> T,
+    ) -> T {
         let start = self.reader().log_end_offset();
         self.flushes.begin_writing(start);
         let written = write(log);
         let needs_flush = log.needs_flush(self.environment.clock.now_ms());
-        self.flushes.end_writing(needs_flush.then(|| start..self.reader().log_end_offset()));
+        self.flushes
+            .end_writing(needs_flush.then(|| start..self.reader().log_end_offset()));
         if log.take_rolled() || needs_flush {
             self.flush_in_background();
         }
@@ -242,7 +296,12 @@ impl Partition {
     }
 
     fn change_mirror(&self, change: impl FnOnce(&mut MirrorLeadership)) {
-        if let Some(mirror) = self.role.write().leader_mut().and_then(|leader| leader.mirror.as_mut()) {
+        if let Some(mirror) = self
+            .role
+            .write()
+            .leader_mut()
+            .and_then(|leader| leader.mirror.as_mut())
+        {
             change(mirror);
         }
     }
@@ -250,10 +309,16 @@ impl Partition {
     /// Carries out the recovery or the reset with which the epoch of `state` begins, if any. Blocks.
     pub(crate) fn begin_mirror_epoch(&self, log: &mut LockedLog<'_>, state: &mut LeaderState) {
         let epoch = state.leader_epoch();
-        let Some(mirror) = &mut state.mirror else { return };
+        let Some(mirror) = &mut state.mirror else {
+            return;
+        };
         let is_compacted = self.config().cleanup_policy.compact;
-        let recovery = mirror.recovery.take().filter(|_| self.restoring_epoch().is_none());
-        if let Some((cause, offset)) = recovery.filter(|it| !it.0.keeps_records(mirror.has_own_retention, is_compacted))
+        let recovery = mirror
+            .recovery
+            .take()
+            .filter(|_| self.restoring_epoch().is_none());
+        if let Some((cause, offset)) =
+            recovery.filter(|it| !it.0.keeps_records(mirror.has_own_retention, is_compacted))
         {
             // The high watermark may go back, which ends all that has relied on it.
             self.resign();
@@ -272,23 +337,38 @@ impl Partition {
 
     /// Whether the log still has producers of the source, although the topic is no longer mirrored. Without any, it
     /// gets no reset, because some applications wait for the record before the end offset.
-    fn lacks_reset(&self, log: &mut PartitionLog, source: RecordSource, mirror: &MirrorLeadership) -> bool {
+    fn lacks_reset(
+        &self,
+        log: &mut PartitionLog,
+        source: RecordSource,
+        mirror: &MirrorLeadership,
+    ) -> bool {
         let reader = self.reader();
         let end = reader.log_end_offset();
-        let last_epoch = reader.leader_epoch_at(end.plus(-1)).or_else(|| reader.leader_epoch_at(end));
+        let last_epoch = reader
+            .leader_epoch_at(end.plus(-1))
+            .or_else(|| reader.leader_epoch_at(end));
         let has_own_records = last_epoch.is_some_and(|epoch| epoch >= mirror.base_epoch);
         match source {
             RecordSource::Mirror => false,
             RecordSource::Reset => log.knows_producers(),
             // An unclean leader may have missed the stop, or have only some of its markers. Any other one may know
             // producers that had expired on the leader of the stop.
-            RecordSource::Producers | RecordSource::Markers if has_own_records => self
-                .copied_end(mirror.base_epoch)
-                .is_some_and(|end| log.knows_producer_before(end) && !log.forget_producers_before(end)),
-            RecordSource::Producers | RecordSource::Markers if last_epoch.is_some() => log.knows_producers(),
+            RecordSource::Producers | RecordSource::Markers if has_own_records => {
+                self.copied_end(mirror.base_epoch).is_some_and(|end| {
+                    log.knows_producer_before(end) && !log.forget_producers_before(end)
+                })
+            }
+            RecordSource::Producers | RecordSource::Markers if last_epoch.is_some() => {
+                log.knows_producers()
+            }
             // A log without records may know only the times of producers.
             RecordSource::Producers | RecordSource::Markers => {
-                let last_write_ms = log.producers().iter().map(|producer| producer.last_timestamp).max();
+                let last_write_ms = log
+                    .producers()
+                    .iter()
+                    .map(|producer| producer.last_timestamp)
+                    .max();
                 last_write_ms.is_some_and(|time_ms| time_ms < mirror.changed_at_ms)
             }
         }
@@ -296,8 +376,13 @@ impl Partition {
 
     /// Where the copied records end, if the log still has the last of them.
     fn copied_end(&self, base_epoch: LeaderEpoch) -> Option<Offset> {
-        let (_, end) = self.reader().end_offset_for_epoch(LeaderEpoch(base_epoch.0 - 1))?;
-        self.reader().leader_epoch_at(end.plus(-1)).filter(|epoch| *epoch < base_epoch).map(|_| end)
+        let (_, end) = self
+            .reader()
+            .end_offset_for_epoch(LeaderEpoch(base_epoch.0 - 1))?;
+        self.reader()
+            .leader_epoch_at(end.plus(-1))
+            .filter(|epoch| *epoch < base_epoch)
+            .map(|_| end)
     }
 
     fn recover_mirror(&self, log: &mut LockedLog<'_>, cause: MirrorFailureCause, offset: Offset) {
@@ -330,7 +415,8 @@ impl Partition {
             self.environment.control_runtime.spawn(async move {
                 tokio::time::sleep(SHORTAGE_PAUSE).await;
                 let pool = Arc::clone(&this.directory().pools().roles);
-                pool.run(move || this.with_open_log(|log| this.retry_reset(log, epoch))).await;
+                pool.run(move || this.with_open_log(|log| this.retry_reset(log, epoch)))
+                    .await;
             });
         }
         if let Ok(transactions @ 1..) = reset {
@@ -347,7 +433,9 @@ impl Partition {
             if let Some(leader) = self.role.write().leader_mut() {
                 leader.begin_at(self.reader().log_end_offset());
             }
-            self.change_mirror(|mirror| (mirror.lacks_reset, mirror.aborted_transactions) = (false, aborted));
+            self.change_mirror(|mirror| {
+                (mirror.lacks_reset, mirror.aborted_transactions) = (false, aborted)
+            });
             self.wake_followers();
             self.advance_high_watermark();
         }

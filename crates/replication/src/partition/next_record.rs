@@ -48,44 +48,96 @@ impl ReplicaManager {
         high_watermark: Offset,
         batches_left: &AtomicI64,
     ) -> Result<NextRecord, PartitionError> {
-        let (reader, stable_end) = (partition.reader(), partition.last_stable_offset().min(high_watermark));
+        let (reader, stable_end) = (
+            partition.reader(),
+            partition.last_stable_offset().min(high_watermark),
+        );
         let mut offset = offset.max(reader.log_start_offset());
         let mut batch_count = 0;
-        for count in FIRST_LOOKUP_OFFSETS.into_iter().chain(std::iter::repeat(LOOKUP_OFFSETS)).take(LOOKUPS_MAX) {
-            if offset >= high_watermark || batch_count >= BATCHES_MAX || batches_left.load(Ordering::Relaxed) <= 0 {
+        for count in FIRST_LOOKUP_OFFSETS
+            .into_iter()
+            .chain(std::iter::repeat(LOOKUP_OFFSETS))
+            .take(LOOKUPS_MAX)
+        {
+            if offset >= high_watermark
+                || batch_count >= BATCHES_MAX
+                || batches_left.load(Ordering::Relaxed) <= 0
+            {
                 break;
             }
             // Looking at remote batches would cost a download for every idle group, again and again.
             if reader.is_remote(offset) {
-                match reader.next_remote_record(offset).unwrap_or(ControlFlow::Break((offset, -1))) {
-                    ControlFlow::Break((next, timestamp)) => return Ok(self.remote_record(partition, next, timestamp)),
+                match reader
+                    .next_remote_record(offset)
+                    .unwrap_or(ControlFlow::Break((offset, -1)))
+                {
+                    ControlFlow::Break((next, timestamp)) => {
+                        return Ok(self.remote_record(partition, next, timestamp));
+                    }
                     ControlFlow::Continue(local) => offset = local,
                 }
                 continue;
             }
             let marks_aborted = offset < stable_end;
-            let upper_bound = if marks_aborted { stable_end } else { high_watermark };
+            let upper_bound = if marks_aborted {
+                stable_end
+            } else {
+                high_watermark
+            };
             let max_bytes = LOOKUP_BYTES_MAX;
-            let query = BatchQuery { offset, count, upper_bound, max_bytes, at_least_one_batch: true, marks_aborted };
-            let (slice, batches) =
-                reader.list_batches(&query, Waiting::ForDisk).map_err(|error| partition.read_error(error))?;
+            let query = BatchQuery {
+                offset,
+                count,
+                upper_bound,
+                max_bytes,
+                at_least_one_batch: true,
+                marks_aborted,
+            };
+            let (slice, batches) = reader
+                .list_batches(&query, Waiting::ForDisk)
+                .map_err(|error| partition.read_error(error))?;
             batch_count += batches.len();
-            batches_left.fetch_sub(i64::try_from(batches.len()).unwrap_or(count), Ordering::Relaxed);
-            if let Some(batch) = batches.iter().find(|batch| batch.has_data && !batch.is_aborted) {
+            batches_left.fetch_sub(
+                i64::try_from(batches.len()).unwrap_or(count),
+                Ordering::Relaxed,
+            );
+            if let Some(batch) = batches
+                .iter()
+                .find(|batch| batch.has_data && !batch.is_aborted)
+            {
                 let offset = offset.max(batch.base_offset);
-                let header = slice.file.read_region(batch.position, BatchHeader::SIZE_BYTES);
-                let header = header.map_err(|error| partition.read_error(reader.slice_error(offset, error)))?;
-                let age = BatchHeader::decode(&header).ok().and_then(|header| self.age(partition, offset, &header));
-                return Ok(NextRecord { offset, age, is_cut_short: false });
+                let header = slice
+                    .file
+                    .read_region(batch.position, BatchHeader::SIZE_BYTES);
+                let header = header
+                    .map_err(|error| partition.read_error(reader.slice_error(offset, error)))?;
+                let age = BatchHeader::decode(&header)
+                    .ok()
+                    .and_then(|header| self.age(partition, offset, &header));
+                return Ok(NextRecord {
+                    offset,
+                    age,
+                    is_cut_short: false,
+                });
             }
-            offset = batches.last().map_or(upper_bound, |last| last.last_offset.plus(1));
+            offset = batches
+                .last()
+                .map_or(upper_bound, |last| last.last_offset.plus(1));
         }
-        Ok(NextRecord { offset: offset.min(high_watermark), age: None, is_cut_short: offset < high_watermark })
+        Ok(NextRecord {
+            offset: offset.min(high_watermark),
+            age: None,
+            is_cut_short: offset < high_watermark,
+        })
     }
 
     /// The time since the record at `offset` was appended. The latest timestamp in its batch is the closest to that.
     fn age(&self, partition: &Partition, offset: Offset, batch: &BatchHeader) -> Option<Duration> {
-        let age_ms = self.environment().clock.now_ms().saturating_sub(batch.max_timestamp);
+        let age_ms = self
+            .environment()
+            .clock
+            .now_ms()
+            .saturating_sub(batch.max_timestamp);
         let by_timestamp = Duration::from_millis(u64::try_from(age_ms).unwrap_or(0));
         if batch.is_log_append_time() {
             return Some(by_timestamp);
@@ -93,20 +145,34 @@ impl ReplicaManager {
         // A record that is dated before its folder was either copied here, or has brought its date from elsewhere.
         // Only samples can tell which.
         let is_credible = batch.max_timestamp >= 0
-            && (self.log_ends().covers(partition, offset) || Some(batch.max_timestamp) >= self.created_ms(partition));
-        self.log_ends().age(partition, offset, is_credible.then_some(by_timestamp))
+            && (self.log_ends().covers(partition, offset)
+                || Some(batch.max_timestamp) >= self.created_ms(partition));
+        self.log_ends()
+            .age(partition, offset, is_credible.then_some(by_timestamp))
     }
 
     /// `timestamp` is that of a record nearby, or -1.
     fn remote_record(&self, partition: &Partition, offset: Offset, timestamp: i64) -> NextRecord {
-        let age_ms = u64::try_from(self.environment().clock.now_ms().saturating_sub(timestamp)).unwrap_or(0);
-        let age = self.log_ends().age(partition, offset, (timestamp >= 0).then(|| Duration::from_millis(age_ms)));
-        NextRecord { offset, age, is_cut_short: false }
+        let age_ms =
+            u64::try_from(self.environment().clock.now_ms().saturating_sub(timestamp)).unwrap_or(0);
+        let age = self.log_ends().age(
+            partition,
+            offset,
+            (timestamp >= 0).then(|| Duration::from_millis(age_ms)),
+        );
+        NextRecord {
+            offset,
+            age,
+            is_cut_short: false,
+        }
     }
 
     /// When the creation of a replica's folder has begun at the earliest.
     fn created_ms(&self, partition: &Partition) -> Option<i64> {
-        let path = partition.reader().active_file().with_file_name("partition.metadata");
+        let path = partition
+            .reader()
+            .active_file()
+            .with_file_name("partition.metadata");
         Some(self.environment().disk.facts(&path).ok()??.modified_ms - CREATION_MS_MAX)
     }
 }

@@ -30,14 +30,29 @@ pub(crate) struct Offsets {
 impl Offsets {
     /// Whether they are in the order that this module names.
     pub(crate) fn are_ordered(self) -> bool {
-        [Offset(0), self.log_start, self.local_log_start, self.high_watermark, self.log_end].is_sorted()
+        [
+            Offset(0),
+            self.log_start,
+            self.local_log_start,
+            self.high_watermark,
+            self.log_end,
+        ]
+        .is_sorted()
     }
 }
 
 impl fmt::Display for Offsets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { log_start, local_log_start, high_watermark, log_end } = self;
-        write!(f, "log start {log_start}, local log start {local_log_start}, ")?;
+        let Self {
+            log_start,
+            local_log_start,
+            high_watermark,
+            log_end,
+        } = self;
+        write!(
+            f,
+            "log start {log_start}, local log start {local_log_start}, "
+        )?;
         write!(f, "high watermark {high_watermark}, log end {log_end}")
     }
 }
@@ -66,8 +81,13 @@ impl PartitionOffsets {
     /// Takes the high watermark of a checkpoint as far as the log confirms it. A crash leaves an older one, and a power
     /// failure may leave one beyond the end.
     pub(super) fn new(reader: Arc<LogReader>, checkpoint: Offset) -> Self {
-        let high_watermark = checkpoint.min(reader.log_end_offset()).max(reader.local_log_start_offset());
-        Self { reader, high_watermark: AtomicI64::new(high_watermark.0) }
+        let high_watermark = checkpoint
+            .min(reader.log_end_offset())
+            .max(reader.local_log_start_offset());
+        Self {
+            reader,
+            high_watermark: AtomicI64::new(high_watermark.0),
+        }
     }
 
     pub(super) fn reader(&self) -> &Arc<LogReader> {
@@ -91,7 +111,11 @@ impl PartitionOffsets {
     /// Checks their order. The log must be locked.
     pub(super) fn check(&self) -> Result<(), DisorderedOffsets> {
         let offsets = self.current();
-        if offsets.are_ordered() { Ok(()) } else { Err(DisorderedOffsets(offsets)) }
+        if offsets.are_ordered() {
+            Ok(())
+        } else {
+            Err(DisorderedOffsets(offsets))
+        }
     }
 
     /// Commits the records before `end`, unless they are committed already. A leader holds its role for this, and a
@@ -104,12 +128,19 @@ impl PartitionOffsets {
             return Ok(Movement::Unmoved);
         }
         if end > self.reader.log_end_offset() {
-            return Err(DisorderedOffsets(Offsets { high_watermark: end, ..self.current() }));
+            return Err(DisorderedOffsets(Offsets {
+                high_watermark: end,
+                ..self.current()
+            }));
         }
         // Ordered with the registration of waiting fetches: a fetch that registers too late to be woken reads the new
         // value.
         let before = Offset(self.high_watermark.fetch_max(end.0, Ordering::SeqCst));
-        Ok(if before < end { Movement::Moved } else { Movement::Unmoved })
+        Ok(if before < end {
+            Movement::Moved
+        } else {
+            Movement::Unmoved
+        })
     }
 
     /// Whether the bounds of the log have moved past the high watermark.
@@ -122,7 +153,10 @@ impl PartitionOffsets {
     /// its end are gone. The log must be locked, and the role for writing.
     pub(super) fn fit_to_log(&self) {
         let offsets = self.current();
-        let fitted = offsets.high_watermark.max(offsets.local_log_start).min(offsets.log_end);
+        let fitted = offsets
+            .high_watermark
+            .max(offsets.local_log_start)
+            .min(offsets.log_end);
         self.high_watermark.store(fitted.0, Ordering::SeqCst);
     }
 }

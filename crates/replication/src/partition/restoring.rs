@@ -25,10 +25,13 @@ pub enum RestoredStart {
 impl Partition {
     /// Whether this replica, which `image` makes the leader, may lack records that were committed.
     pub(crate) fn may_be_behind(&self, image: &PartitionImage, has_elr: bool) -> bool {
-        let goes_on_leading = self.leader_epoch().is_some_and(|own| image.leader_epoch.0 <= own.0.saturating_add(1));
+        let goes_on_leading = self
+            .leader_epoch()
+            .is_some_and(|own| image.leader_epoch.0 <= own.0.saturating_add(1));
         // That includes each crash of a sole replica, whose disk looks the same as an older snapshot of it.
         let is_unclean = image.leader_recovery_state == LeaderRecoveryState::Recovering;
-        (is_unclean || self.has_lost_end() || (!has_elr && self.may_have_older_disk(image))) && !goes_on_leading
+        (is_unclean || self.has_lost_end() || (!has_elr && self.may_have_older_disk(image)))
+            && !goes_on_leading
     }
 
     /// Without eligible leader replicas, the controller elects the last in-sync replica whatever it has returned with.
@@ -37,13 +40,16 @@ impl Partition {
         // One epoch has begun with its shutdown, and one with its return.
         let last_led = LeaderEpoch(image.leader_epoch.0 - 2);
         let was_clean = self.directory().log_directory().was_cleanly_shut_down();
-        !self.has_had_role.load(Ordering::Relaxed) && (!was_clean || self.reader().latest_epoch() < Some(last_led))
+        !self.has_had_role.load(Ordering::Relaxed)
+            && (!was_clean || self.reader().latest_epoch() < Some(last_led))
     }
 
     /// Whether it has to learn from the bucket where the partition ends before it leads. Beginning at the end of an
     /// empty or old log would cut off the later remote records.
     pub(crate) fn must_restore(&self, state: &LeaderState) -> bool {
-        let may_be_behind = state.may_be_behind || self.reader().is_half_restored() || self.reader().is_unconfirmed();
+        let may_be_behind = state.may_be_behind
+            || self.reader().is_half_restored()
+            || self.reader().is_unconfirmed();
         let uses_bucket = self.config().remote_storage_enable || self.may_have_backup();
         may_be_behind && uses_bucket && state.leader_epoch().0 > 0
     }
@@ -51,14 +57,27 @@ impl Partition {
     /// The epoch in which it leads after [`Self::finish_restoring`], if it waits for that.
     #[must_use]
     pub fn restoring_epoch(&self) -> Option<LeaderEpoch> {
-        if let Role::Restoring(state) = &*self.role.read() { Some(state.leader_epoch()) } else { None }
+        if let Role::Restoring(state) = &*self.role.read() {
+            Some(state.leader_epoch())
+        } else {
+            None
+        }
     }
 
     /// Locks the log, which keeps the replica from leading or following, if it still waits to lead in `epoch`.
-    fn lock_for_restoring(&self, epoch: LeaderEpoch) -> Result<(LockedLog<'_>, Box<LeaderState>), PartitionError> {
+    fn lock_for_restoring(
+        &self,
+        epoch: LeaderEpoch,
+    ) -> Result<(LockedLog<'_>, Box<LeaderState>), PartitionError> {
         let log = self.lock_log();
-        let state = if let Role::Restoring(state) = &*self.role.read() { Some(state.clone()) } else { None };
-        let state = state.filter(|state| state.leader_epoch() == epoch).ok_or_else(|| self.why_not_leading())?;
+        let state = if let Role::Restoring(state) = &*self.role.read() {
+            Some(state.clone())
+        } else {
+            None
+        };
+        let state = state
+            .filter(|state| state.leader_epoch() == epoch)
+            .ok_or_else(|| self.why_not_leading())?;
         Ok((log, state))
     }
 
@@ -86,10 +105,15 @@ impl Partition {
     ///
     /// # Errors
     /// If it no longer waits to lead in `epoch`, or the disk's error.
-    pub fn restart_from_bucket(&self, epoch: LeaderEpoch, start: &RestoredStart) -> Result<(), PartitionError> {
+    pub fn restart_from_bucket(
+        &self,
+        epoch: LeaderEpoch,
+        start: &RestoredStart,
+    ) -> Result<(), PartitionError> {
         let (mut log, _) = self.lock_for_restoring(epoch)?;
         let operation = self.directory().operation();
-        log.begin_restoring().map_err(|error| self.storage_error(&error))?;
+        log.begin_restoring()
+            .map_err(|error| self.storage_error(&error))?;
         drop(operation);
         let restarted = match start {
             RestoredStart::AfterRemote(state) => self.continue_after(&mut log, state),
@@ -102,12 +126,20 @@ impl Partition {
     ///
     /// # Errors
     /// If it no longer waits to lead in `epoch`, a batch does not continue the log, or the disk's error.
-    pub fn append_restored(&self, epoch: LeaderEpoch, batches: &Bytes) -> Result<(), PartitionError> {
+    pub fn append_restored(
+        &self,
+        epoch: LeaderEpoch,
+        batches: &Bytes,
+    ) -> Result<(), PartitionError> {
         let (mut log, _) = self.lock_for_restoring(epoch)?;
         let start = self.reader().log_start_offset();
         let operation = self.directory().operation();
         // The epochs of a mirror's batches are those of its source.
-        let appended = log.append_as_follower(batches, LeaderEpoch(i32::MAX), self.environment.clock.now_ms());
+        let appended = log.append_as_follower(
+            batches,
+            LeaderEpoch(i32::MAX),
+            self.environment.clock.now_ms(),
+        );
         drop(operation);
         log.fit_high_watermark();
         log.follow_high_watermark(self.reader().log_end_offset());
@@ -117,7 +149,8 @@ impl Partition {
         appended.map_err(|error| self.append_error(error))?;
         // The first batch may begin with records that were deleted.
         if self.reader().log_start_offset() < start {
-            log.remove(Removal::RemoteRetention { start }).map_err(|error| self.removal_error(error))?;
+            log.remove(Removal::RemoteRetention { start })
+                .map_err(|error| self.removal_error(error))?;
         }
         Ok(())
     }
@@ -129,11 +162,13 @@ impl Partition {
     pub fn finish_restoring(&self, epoch: LeaderEpoch) -> Result<(), PartitionError> {
         if self.reader().is_half_restored() {
             self.abort_restored_transactions(epoch)?;
-            self.flush_log().map_err(|error| PartitionError::Offline(error.to_string().into()))?;
+            self.flush_log()
+                .map_err(|error| PartitionError::Offline(error.to_string().into()))?;
         }
         let (mut log, mut state) = self.lock_for_restoring(epoch)?;
         let operation = self.directory().operation();
-        log.end_restoring().map_err(|error| self.storage_error(&error))?;
+        log.end_restoring()
+            .map_err(|error| self.storage_error(&error))?;
         self.begin_epoch(&mut log, &mut state);
         drop(operation);
         let mut role = self.role.write();
@@ -151,10 +186,15 @@ impl Partition {
     fn abort_restored_transactions(&self, epoch: LeaderEpoch) -> Result<(), PartitionError> {
         let (mut log, state) = self.lock_for_restoring(epoch)?;
         // Mirrored transactions end with the markers of the source, or with the reset of the producers.
-        if state.mirror.as_ref().is_some_and(|mirror| self.reader().latest_epoch() < Some(mirror.base_epoch)) {
+        if state
+            .mirror
+            .as_ref()
+            .is_some_and(|mirror| self.reader().latest_epoch() < Some(mirror.base_epoch))
+        {
             return Ok(());
         }
         let _operation = self.directory().operation();
-        log.abort_transactions(epoch, self.environment.clock.now_ms()).map_err(|error| self.append_error(error))
+        log.abort_transactions(epoch, self.environment.clock.now_ms())
+            .map_err(|error| self.append_error(error))
     }
 }

@@ -24,18 +24,28 @@ impl Partition {
     #[must_use]
     pub fn gives_up_remote_records(&self) -> bool {
         let config = self.config();
-        !config.remote_storage_enable && config.remote_log_delete_on_disable && !self.may_have_stale_limits()
+        !config.remote_storage_enable
+            && config.remote_log_delete_on_disable
+            && !self.may_have_stale_limits()
     }
 
     /// Empties the log of a follower, and continues where its leader has local records. Blocks.
-    pub(crate) fn follow_after(&self, leader_epoch: LeaderEpoch, state: &LogState) -> Result<(), FollowingError> {
+    pub(crate) fn follow_after(
+        &self,
+        leader_epoch: LeaderEpoch,
+        state: &LogState,
+    ) -> Result<(), FollowingError> {
         self.as_follower(leader_epoch, |log| {
             self.cancel_resync(leader_epoch);
             Ok(self.continue_after(log, state)?)
         })
     }
 
-    pub(super) fn continue_after(&self, log: &mut LockedLog<'_>, state: &LogState) -> Result<(), RemovalError> {
+    pub(super) fn continue_after(
+        &self,
+        log: &mut LockedLog<'_>,
+        state: &LogState,
+    ) -> Result<(), RemovalError> {
         let before = self.reader().log_end_offset();
         log.remove(Removal::BehindBucket { state })?;
         tracing::info!(
@@ -52,7 +62,8 @@ impl Partition {
     pub fn may_have_backup(&self) -> bool {
         let config = self.config();
         let is_local = !config.remote_storage_enable && !self.reader().has_remote_records();
-        let is_application_state = config.cleanup_policy.compact && !self.topic_partition().topic.is_internal();
+        let is_application_state =
+            config.cleanup_policy.compact && !self.topic_partition().topic.is_internal();
         config.remote_log_storage_system_enable && is_local && is_application_state
     }
 
@@ -60,7 +71,11 @@ impl Partition {
     ///
     /// # Errors
     /// If this broker does not lead in `epoch` or does not know that state yet, or the disk's error.
-    pub fn state_for_follower(&self, epoch: LeaderEpoch, offset: Offset) -> Result<LogState, PartitionError> {
+    pub fn state_for_follower(
+        &self,
+        epoch: LeaderEpoch,
+        offset: Offset,
+    ) -> Result<LogState, PartitionError> {
         let log = self.lock_log();
         self.check_leadership(Some(epoch))?;
         if self.reader().lacks_first_snapshot() {
@@ -68,14 +83,22 @@ impl Partition {
             return Err(PartitionError::NotLeader);
         }
         let state = log.state_before(offset.min(self.high_watermark()));
-        state.map_err(|source| self.read_error(ReadError::Storage { path: self.reader().active_file(), source }))
+        state.map_err(|source| {
+            self.read_error(ReadError::Storage {
+                path: self.reader().active_file(),
+                source,
+            })
+        })
     }
 
     /// Changes the log, whatever the role, and handles the disk's error. It must not append or remove. Blocks.
     ///
     /// # Errors
     /// If the partition is closed, or `change` fails.
-    pub fn change_log<T>(&self, change: impl FnOnce(&mut PartitionLog) -> io::Result<T>) -> Result<T, PartitionError> {
+    pub fn change_log<T>(
+        &self,
+        change: impl FnOnce(&mut PartitionLog) -> io::Result<T>,
+    ) -> Result<T, PartitionError> {
         let changed = self.with_open_log(|log| {
             let _operation = self.directory().operation();
             let changed = change(log);
@@ -84,9 +107,11 @@ impl Partition {
             }
             changed
         });
-        changed.ok_or_else(|| self.why_not_leading())?.map_err(|source| {
-            self.fail(&source);
-            PartitionError::Offline(source.to_string().into())
-        })
+        changed
+            .ok_or_else(|| self.why_not_leading())?
+            .map_err(|source| {
+                self.fail(&source);
+                PartitionError::Offline(source.to_string().into())
+            })
     }
 }

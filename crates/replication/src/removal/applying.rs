@@ -4,7 +4,8 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use dohle_log::{
-    CompactedSegment, Expiry, KeptTruncation, LogState, PartitionLog, RemovedFiles, TruncationCause, TruncationKeeper,
+    CompactedSegment, Expiry, KeptTruncation, LogState, PartitionLog, RemovedFiles,
+    TruncationCause, TruncationKeeper,
 };
 use dohle_model::Offset;
 use dohle_seams::RandomnessExt;
@@ -37,23 +38,49 @@ pub(super) struct Remover<'a> {
 impl<'a> Remover<'a> {
     pub(super) fn new(partition: &'a Partition, disposal: Disposal) -> Self {
         let now_ms = partition.environment.clock.now_ms();
-        let Disposal::SetAside(cause) = disposal else { return Self { partition, now_ms, set_aside: None } };
+        let Disposal::SetAside(cause) = disposal else {
+            return Self {
+                partition,
+                now_ms,
+                set_aside: None,
+            };
+        };
         let directory = partition.directory();
         let changing = directory.truncated().lock();
         let random = partition.environment.randomness.below(u64::MAX);
-        let keeper = directory.log_directory().truncation_keeper(partition.topic_partition(), cause, now_ms, random);
-        Self { partition, now_ms, set_aside: Some(SetAside { cause, keeper, _changing: changing }) }
+        let keeper = directory.log_directory().truncation_keeper(
+            partition.topic_partition(),
+            cause,
+            now_ms,
+            random,
+        );
+        Self {
+            partition,
+            now_ms,
+            set_aside: Some(SetAside {
+                cause,
+                keeper,
+                _changing: changing,
+            }),
+        }
     }
 
     /// Returns what was set aside, also by a removal that has failed halfway.
     pub(super) fn finish(self) -> Option<(TruncationCause, KeptTruncation)> {
         let set_aside = self.set_aside?;
         let kept = set_aside.keeper.kept().clone();
-        self.partition.directory().truncated().add(set_aside.cause, kept.kept_bytes);
+        self.partition
+            .directory()
+            .truncated()
+            .add(set_aside.cause, kept.kept_bytes);
         Some((set_aside.cause, kept))
     }
 
-    pub(super) fn apply(&mut self, log: &mut PartitionLog, removal: Removal<'_>) -> Result<(), RemovalError> {
+    pub(super) fn apply(
+        &mut self,
+        log: &mut PartitionLog,
+        removal: Removal<'_>,
+    ) -> Result<(), RemovalError> {
         let reader = self.partition.reader();
         match removal {
             Removal::Retention => {
@@ -61,9 +88,17 @@ impl<'a> Remover<'a> {
                 // need not wait for its election, which a full disk may prevent.
                 let is_sole_replica = self.partition.is_sole_replica.load(Ordering::Relaxed);
                 let decides = is_sole_replica || self.partition.leader_epoch().is_some();
-                let expiry = if decides { self.expiry() } else { Expiry::ByLeader };
-                let removed =
-                    log.remove_old_segments(self.partition.high_watermark(), expiry, self.now_ms, self.keeper())?;
+                let expiry = if decides {
+                    self.expiry()
+                } else {
+                    Expiry::ByLeader
+                };
+                let removed = log.remove_old_segments(
+                    self.partition.high_watermark(),
+                    expiry,
+                    self.now_ms,
+                    self.keeper(),
+                )?;
                 self.delete_later(removed);
             }
             Removal::Upload { end } => self.delete_later(log.remove_uploaded_segments(end)?),
@@ -72,10 +107,16 @@ impl<'a> Remover<'a> {
             | Removal::RemoteRetention { start }
             | Removal::LeaderStart { start }
             | Removal::SourceStart { start } => log.raise_log_start_offset(start)?,
-            Removal::RemoteStorageDisabled => log.raise_log_start_offset(reader.first_base_offset())?,
-            Removal::NewLeaderStart { start } => self.give_up_segments(log, start).map_err(halfway)?,
+            Removal::RemoteStorageDisabled => {
+                log.raise_log_start_offset(reader.first_base_offset())?
+            }
+            Removal::NewLeaderStart { start } => {
+                self.give_up_segments(log, start).map_err(halfway)?
+            }
             Removal::Divergence { end } => {
-                if self.set_aside.is_some() && self.first_kept_offset(log)? >= reader.log_end_offset() {
+                if self.set_aside.is_some()
+                    && self.first_kept_offset(log)? >= reader.log_end_offset()
+                {
                     self.set_aside = None;
                 }
                 self.truncate(log, end)?;
@@ -90,7 +131,8 @@ impl<'a> Remover<'a> {
             Removal::MirrorTruncation { end } if end < reader.local_log_start_offset() => {
                 // The leader's next claim sets the later remote records aside.
                 self.truncate(log, reader.local_log_start_offset())?;
-                log.restart_among_remote(end, self.now_ms).map_err(halfway)?;
+                log.restart_among_remote(end, self.now_ms)
+                    .map_err(halfway)?;
                 self.partition.flushes.on_truncated(Offset(0));
             }
             Removal::MirrorTruncation { end } => self.truncate(log, end)?,
@@ -110,12 +152,15 @@ impl<'a> Remover<'a> {
             Removal::BehindBucket { state } => self.restart_after(log, state)?,
             Removal::BehindBackup { start } => {
                 self.check_room_for_restart(0)?;
-                log.keep_segments(reader.log_start_offset(), self.required_keeper()?).map_err(halfway)?;
+                log.keep_segments(reader.log_start_offset(), self.required_keeper()?)
+                    .map_err(halfway)?;
                 self.restart(log, start)?;
             }
             Removal::Resync(copy) => self.replace_log(log, *copy)?,
             Removal::Repair(repaired) => {
-                let removed = log.replace_damaged(*repaired, self.required_keeper()?).map_err(halfway)?;
+                let removed = log
+                    .replace_damaged(*repaired, self.required_keeper()?)
+                    .map_err(halfway)?;
                 self.delete_later(removed.ok_or(RemovalError::Outdated)?);
             }
         }
@@ -123,25 +168,43 @@ impl<'a> Remover<'a> {
     }
 
     fn expiry(&self) -> Expiry {
-        self.partition.expiry_time_ms().map_or(Expiry::BySize, |now_ms| Expiry::BySizeAndAge { now_ms })
+        self.partition
+            .expiry_time_ms()
+            .map_or(Expiry::BySize, |now_ms| Expiry::BySizeAndAge { now_ms })
     }
 
     fn keeper(&mut self) -> Option<&mut TruncationKeeper> {
-        self.set_aside.as_mut().map(|set_aside| &mut set_aside.keeper)
+        self.set_aside
+            .as_mut()
+            .map(|set_aside| &mut set_aside.keeper)
     }
 
     /// The keeper of a removal whose records the rules always set aside.
     fn required_keeper(&mut self) -> io::Result<&mut TruncationKeeper> {
-        self.keeper().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "these records must be set aside"))
+        self.keeper().ok_or_else(|| {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                "these records must be set aside",
+            )
+        })
     }
 
     fn delete_later(&self, removed: RemovedFiles) {
         let partition = self.partition;
         let delay_ms = partition.config().file_delete_delay_ms;
-        delete_files_later(&partition.environment, partition.directory(), removed, delay_ms);
+        delete_files_later(
+            &partition.environment,
+            partition.directory(),
+            removed,
+            delay_ms,
+        );
     }
 
-    fn replace_segments(&self, log: &mut PartitionLog, compacted: &CompactedSegment) -> Result<(), RemovalError> {
+    fn replace_segments(
+        &self,
+        log: &mut PartitionLog,
+        compacted: &CompactedSegment,
+    ) -> Result<(), RemovalError> {
         let Some(removed) = log.replace_segments(compacted).map_err(halfway)? else {
             return Err(RemovalError::Outdated);
         };
@@ -160,7 +223,8 @@ impl<'a> Remover<'a> {
 
     fn give_up_segments(&mut self, log: &mut PartitionLog, start: Offset) -> io::Result<()> {
         let kept_from = self.first_kept_offset(log)?;
-        let removed = log.raise_start_and_keep(start, kept_from, self.now_ms, self.required_keeper()?)?;
+        let removed =
+            log.raise_start_and_keep(start, kept_from, self.now_ms, self.required_keeper()?)?;
         self.delete_later(removed);
         Ok(())
     }
@@ -177,7 +241,9 @@ impl<'a> Remover<'a> {
             keeper.allow_copy(room_for_copy(partition).map_err(halfway)?);
         }
         log.truncate_and_keep(end, self.keeper()).map_err(halfway)?;
-        partition.flushes.on_truncated(partition.reader().log_end_offset());
+        partition
+            .flushes
+            .on_truncated(partition.reader().log_end_offset());
         Ok(())
     }
 
@@ -190,7 +256,11 @@ impl<'a> Remover<'a> {
     fn restart_after(&mut self, log: &mut PartitionLog, state: &LogState) -> io::Result<()> {
         self.check_room_for_restart(state.producer_snapshot.len())?;
         let reader = self.partition.reader();
-        let kept_from = if reader.log_end_offset() > state.offset { state.offset } else { reader.log_start_offset() };
+        let kept_from = if reader.log_end_offset() > state.offset {
+            state.offset
+        } else {
+            reader.log_start_offset()
+        };
         if let Some(keeper) = self.keeper() {
             log.keep_segments(kept_from, keeper).map_err(halfway)?;
         }
@@ -204,8 +274,10 @@ impl<'a> Remover<'a> {
         let now_ms = self.now_ms;
         let log_directory = partition.directory().log_directory();
         let keeper = self.required_keeper()?;
-        let old_folder = keeper.take_folder(&log_directory.partition_path(partition.topic_partition()))?;
-        log.replace_with(copy, &old_folder, partition.topic_id(), now_ms).map_err(halfway)?;
+        let old_folder =
+            keeper.take_folder(&log_directory.partition_path(partition.topic_partition()))?;
+        log.replace_with(copy, &old_folder, partition.topic_id(), now_ms)
+            .map_err(halfway)?;
         log_directory.sync_names().map_err(halfway)?;
         partition.flushes.on_truncated(Offset(0));
         if let Err(error) = keeper.keep_taken_folder() {
@@ -218,7 +290,11 @@ impl<'a> Remover<'a> {
 
     /// A restart that runs out of space halfway takes the partition offline, so it waits for room like an append.
     fn check_room_for_restart(&self, snapshot_bytes: usize) -> io::Result<()> {
-        let space = self.partition.environment.disk.space(self.partition.directory().path())?;
+        let space = self
+            .partition
+            .environment
+            .disk
+            .space(self.partition.directory().path())?;
         if space.usable_bytes < RESTART_BYTES + snapshot_bytes as u64 {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -228,7 +304,9 @@ impl<'a> Remover<'a> {
 
 /// The bytes that the copy of a truncated tail may take without keeping producers waiting.
 fn room_for_copy(partition: &Partition) -> io::Result<u64> {
-    let space = partition.directory().read_space(&*partition.environment.disk)?;
+    let space = partition
+        .directory()
+        .read_space(&*partition.environment.disk)?;
     // Some file systems do not know their size.
     if space.total_bytes == 0 {
         return Ok(u64::MAX);

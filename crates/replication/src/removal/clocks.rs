@@ -52,12 +52,16 @@ struct Reading {
 
 impl Reading {
     fn of(time_ms: i64) -> Self {
-        Self { at: Instant::now(), time_ms }
+        Self {
+            at: Instant::now(),
+            time_ms,
+        }
     }
 
     /// What the clock shows now, unless it has jumped.
     fn now_ms(self) -> i64 {
-        self.time_ms.saturating_add(i64::try_from(self.at.elapsed().as_millis()).unwrap_or(i64::MAX))
+        self.time_ms
+            .saturating_add(i64::try_from(self.at.elapsed().as_millis()).unwrap_or(i64::MAX))
     }
 }
 
@@ -82,7 +86,9 @@ enum Verdict {
 
 impl Comparison {
     fn is_current(self, now_ms: i64) -> bool {
-        self.others.is_some() && self.own.at.elapsed() < VALIDITY && agree(now_ms, self.own.now_ms())
+        self.others.is_some()
+            && self.own.at.elapsed() < VALIDITY
+            && agree(now_ms, self.own.now_ms())
     }
 }
 
@@ -110,13 +116,23 @@ impl Clocks {
     /// The time by which state may expire while this clock shows `own_ms`. `None` if this clock is far ahead, and no
     /// majority tells the right time.
     fn expiry_time_ms(&self, own_ms: i64) -> Option<i64> {
-        let others_ms = self.last.lock().and_then(|last| last.others).map(Reading::now_ms);
-        let majority_ms = self.majority.load().as_deref().map(|majority| majority.now_ms());
+        let others_ms = self
+            .last
+            .lock()
+            .and_then(|last| last.others)
+            .map(Reading::now_ms);
+        let majority_ms = self
+            .majority
+            .load()
+            .as_deref()
+            .map(|majority| majority.now_ms());
         expiry_time_of(own_ms, others_ms, majority_ms)
     }
 
     pub(super) fn corrected(&self, now_ms: i64) -> i64 {
-        let lag_ms = self.lag_of(now_ms).map_or(0, |lag| i64::try_from(lag.as_millis()).unwrap_or(0));
+        let lag_ms = self
+            .lag_of(now_ms)
+            .map_or(0, |lag| i64::try_from(lag.as_millis()).unwrap_or(0));
         now_ms.saturating_add(lag_ms)
     }
 
@@ -127,8 +143,14 @@ impl Clocks {
             return self.corrected(now_ms);
         }
         let others = self.last.lock().and_then(|last| last.others);
-        let times_ms = others.into_iter().chain(self.first.get().copied()).map(Reading::now_ms);
-        times_ms.filter(|time_ms| far_later(*time_ms, now_ms).is_some()).max().unwrap_or(now_ms)
+        let times_ms = others
+            .into_iter()
+            .chain(self.first.get().copied())
+            .map(Reading::now_ms);
+        times_ms
+            .filter(|time_ms| far_later(*time_ms, now_ms).is_some())
+            .max()
+            .unwrap_or(now_ms)
     }
 }
 
@@ -147,7 +169,8 @@ impl WallClock for TimestampClock {
 
 /// The earliest time that may be right. A clock that is behind shows that time itself.
 fn expiry_time_of(own_ms: i64, others_ms: Option<i64>, majority_ms: Option<i64>) -> Option<i64> {
-    let Some(others_ms) = others_ms.filter(|others_ms| far_later(own_ms, *others_ms).is_some()) else {
+    let Some(others_ms) = others_ms.filter(|others_ms| far_later(own_ms, *others_ms).is_some())
+    else {
         return Some(own_ms);
     };
 
@@ -158,7 +181,10 @@ fn expiry_time_of(own_ms: i64, others_ms: Option<i64>, majority_ms: Option<i64>)
 /// The time with which more than half of the given ones agree, if there are several.
 fn majority_of(times_ms: &[i64]) -> Option<i64> {
     let median_ms = upper_median(times_ms.to_vec())?;
-    let count = times_ms.iter().filter(|time_ms| agree(**time_ms, median_ms)).count();
+    let count = times_ms
+        .iter()
+        .filter(|time_ms| agree(**time_ms, median_ms))
+        .count();
     (count >= 2 && 2 * count > times_ms.len()).then_some(median_ms)
 }
 
@@ -191,7 +217,11 @@ impl ReplicaManager {
         }
         let image = self.newest_image();
         let own = self.node_id();
-        let mut others: Vec<BrokerId> = image.brokers().map(|broker| broker.id).filter(|id| *id != own).collect();
+        let mut others: Vec<BrokerId> = image
+            .brokers()
+            .map(|broker| broker.id)
+            .filter(|id| *id != own)
+            .collect();
         let is_alone = others.is_empty();
         others.retain(|id| image.is_active(*id));
         let are_all_down = !is_alone && others.is_empty();
@@ -199,15 +229,22 @@ impl ReplicaManager {
         others.sort_by_key(|id| (*id < own, *id));
         let deadline = Instant::now() + ANSWER_MAX;
         let asked_count = others.len().min(ASKED_MAX);
-        let asked = others.into_iter().take(ASKED_MAX).map(|id| self.peers().time_ms(id, deadline));
+        let asked = others
+            .into_iter()
+            .take(ASKED_MAX)
+            .map(|id| self.peers().time_ms(id, deadline));
         let mut times_ms: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
         let answered = upper_median(times_ms.clone()).map(Reading::of);
-        let others = answered.or(last.and_then(|last| last.others)).filter(|_| !is_alone);
+        let others = answered
+            .or(last.and_then(|last| last.others))
+            .filter(|_| !is_alone);
         let own = Reading::of(clock.now_ms());
         times_ms.push(own.time_ms);
         let majority = majority_of(&times_ms);
         if majority.is_some() || is_alone {
-            clocks.majority.store(majority.map(|time_ms| Arc::new(Reading::of(time_ms))));
+            clocks
+                .majority
+                .store(majority.map(|time_ms| Arc::new(Reading::of(time_ms))));
         }
         if majority.is_none() && times_ms.len() < asked_count + 1 {
             // One that is still starting may tip the balance.
@@ -215,21 +252,42 @@ impl ReplicaManager {
         }
         let awaits_others = are_all_down && others.is_none();
         let said = last.map_or(Verdict::Right, |last| last.verdict);
-        *clocks.last.lock() = Some(Comparison { own, others, awaits_others, verdict: said });
+        *clocks.last.lock() = Some(Comparison {
+            own,
+            others,
+            awaits_others,
+            verdict: said,
+        });
         // When a whole cluster starts, one broker is the first.
-        let has_waited = clocks.first.get_or_init(|| self.first_reading()).at.elapsed() >= COMPARISON_CHECK;
+        let has_waited = clocks
+            .first
+            .get_or_init(|| self.first_reading())
+            .at
+            .elapsed()
+            >= COMPARISON_CHECK;
         let verdict = self.report_clock(said, awaits_others && has_waited);
-        *clocks.last.lock() = Some(Comparison { own, others, awaits_others, verdict });
+        *clocks.last.lock() = Some(Comparison {
+            own,
+            others,
+            awaits_others,
+            verdict,
+        });
     }
 
     fn first_reading(&self) -> Reading {
-        let used_ms = self.directories().iter().filter_map(|directory| directory.log_directory().last_used_ms());
+        let used_ms = self
+            .directories()
+            .iter()
+            .filter_map(|directory| directory.log_directory().last_used_ms());
         Reading::of(used_ms.fold(self.environment().clock.now_ms(), i64::max))
     }
 
     /// Compares the clocks in the background, because a broker has come or gone.
     pub(crate) fn compare_clocks_anew(&self) {
-        self.shared().clocks.is_outdated.store(true, Ordering::Relaxed);
+        self.shared()
+            .clocks
+            .is_outdated
+            .store(true, Ordering::Relaxed);
         self.shared().clocks.has_change.notify_one();
     }
 
@@ -238,7 +296,14 @@ impl ReplicaManager {
         let (verdict, distance) = match (self.clock_lead(), self.clock_lag()) {
             (Some(lead), _) => (Verdict::Ahead, lead),
             (None, Some(lag)) => (Verdict::Behind, lag),
-            (None, None) => (if is_unknown { Verdict::Unknown } else { Verdict::Right }, Duration::ZERO),
+            (None, None) => (
+                if is_unknown {
+                    Verdict::Unknown
+                } else {
+                    Verdict::Right
+                },
+                Duration::ZERO,
+            ),
         };
         match verdict {
             _ if verdict == said => {}
@@ -269,25 +334,34 @@ impl ReplicaManager {
     /// far behind most others.
     #[must_use]
     pub fn timestamp_ms(&self) -> i64 {
-        self.shared().clocks.corrected(self.environment().clock.now_ms())
+        self.shared()
+            .clocks
+            .corrected(self.environment().clock.now_ms())
     }
 
     /// A clock that shows [`Self::timestamp_ms`].
     #[must_use]
     pub fn timestamp_clock(&self) -> Arc<dyn WallClock> {
-        Arc::new(TimestampClock { own: Arc::clone(&self.environment().clock), shared: Arc::clone(self.shared()) })
+        Arc::new(TimestampClock {
+            own: Arc::clone(&self.environment().clock),
+            shared: Arc::clone(self.shared()),
+        })
     }
 
     /// By how much this broker's clock is behind most other brokers', if it uses their time instead.
     #[must_use]
     pub fn clock_lag(&self) -> Option<Duration> {
-        self.shared().clocks.lag_of(self.environment().clock.now_ms())
+        self.shared()
+            .clocks
+            .lag_of(self.environment().clock.now_ms())
     }
 
     /// By how much this broker's clock is ahead of most other brokers', if that is so far that it is not trusted.
     #[must_use]
     pub fn clock_lead(&self) -> Option<Duration> {
-        self.shared().clocks.lead_of(self.environment().clock.now_ms())
+        self.shared()
+            .clocks
+            .lead_of(self.environment().clock.now_ms())
     }
 
     /// The time by which state may expire, in milliseconds since 1970: that of this broker's clock, or the majority's
@@ -295,7 +369,9 @@ impl ReplicaManager {
     /// last [`Self::compare_clocks`].
     #[must_use]
     pub fn expiry_time_ms(&self) -> Option<i64> {
-        self.shared().clocks.expiry_time_ms(self.environment().clock.now_ms())
+        self.shared()
+            .clocks
+            .expiry_time_ms(self.environment().clock.now_ms())
     }
 }
 
@@ -340,7 +416,11 @@ mod tests {
             (LATE, Some(EARLY), None, None),
         ];
         for (own, others, majority, expected) in cases {
-            assert_eq!(expiry_time_of(own, others, majority), expected, "{own}, {others:?}, {majority:?}");
+            assert_eq!(
+                expiry_time_of(own, others, majority),
+                expected,
+                "{own}, {others:?}, {majority:?}"
+            );
         }
     }
 

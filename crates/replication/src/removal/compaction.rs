@@ -6,7 +6,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
-use dohle_log::{CompactedSegment, CompactedTransactions, Compaction, CompactionError, KeyMemory, PartitionLog};
+use dohle_log::{
+    CompactedSegment, CompactedTransactions, Compaction, CompactionError, KeyMemory, PartitionLog,
+};
 use dohle_model::{Offset, TopicId, TopicPartition};
 use dohle_seams::{Fault, Offload, OffloadExt};
 use futures_util::future::join_all;
@@ -43,7 +45,8 @@ impl CompactionSettings {
         Self {
             is_enabled: config.log_cleaner_enable,
             threads: usize::try_from(config.log_cleaner_threads).unwrap_or(0),
-            buffer_bytes: usize::try_from(config.log_cleaner_dedupe_buffer_size).unwrap_or(usize::MAX),
+            buffer_bytes: usize::try_from(config.log_cleaner_dedupe_buffer_size)
+                .unwrap_or(usize::MAX),
             buffer_fill_max: config.log_cleaner_io_buffer_load_factor,
             bytes_per_second: config.log_cleaner_io_max_bytes_per_second,
             pause: Duration::from_millis(u64::try_from(config.log_cleaner_backoff_ms).unwrap_or(0)),
@@ -137,9 +140,12 @@ fn new_pool(settings: &CompactionSettings, offload: &dyn Offload) -> Arc<dyn Off
 /// Compacts logs until the manager is dropped.
 pub(crate) async fn run(manager: Weak<ReplicaManager>) {
     loop {
-        let Some(manager) = manager.upgrade() else { return };
+        let Some(manager) = manager.upgrade() else {
+            return;
+        };
         let settings = manager.compactor().settings();
-        let has_compacted = settings.is_enabled && settings.threads > 0 && manager.compact_logs(&settings).await;
+        let has_compacted =
+            settings.is_enabled && settings.threads > 0 && manager.compact_logs(&settings).await;
         drop(manager);
         if !has_compacted {
             tokio::time::sleep(settings.pause.max(PAUSE_MIN)).await;
@@ -159,14 +165,23 @@ impl ReplicaManager {
         let compactor = self.compactor();
         let uncleanable = compactor.uncleanable.lock().clone();
         let in_directory = |directory: &Arc<HostedDirectory>| {
-            let partitions = if uncleanable.is_empty() { Vec::new() } else { self.partitions_in(directory) };
-            let sizes = partitions.iter().filter(|partition| uncleanable.contains(&identity(partition)));
-            let sizes: Vec<u64> = sizes.map(|partition| partition.reader().size_bytes()).collect();
+            let partitions = if uncleanable.is_empty() {
+                Vec::new()
+            } else {
+                self.partitions_in(directory)
+            };
+            let sizes = partitions
+                .iter()
+                .filter(|partition| uncleanable.contains(&identity(partition)));
+            let sizes: Vec<u64> = sizes
+                .map(|partition| partition.reader().size_bytes())
+                .collect();
             (directory.path().to_owned(), sizes.len(), sizes.iter().sum())
         };
         CompactionFigures {
             uncleanable: self.directories().iter().map(in_directory).collect(),
-            since_last_check_ms: u64::try_from(compactor.checked_at.lock().elapsed().as_millis()).unwrap_or(u64::MAX),
+            since_last_check_ms: u64::try_from(compactor.checked_at.lock().elapsed().as_millis())
+                .unwrap_or(u64::MAX),
             ..compactor.figures.lock().clone()
         }
     }
@@ -186,25 +201,32 @@ impl ReplicaManager {
             let mut has_compacted = false;
             loop {
                 let next = waiting.lock().pop();
-                let Some(partition) = next else { return has_compacted };
+                let Some(partition) = next else {
+                    return has_compacted;
+                };
                 has_compacted |= self.compact_in_pool(partition, buffer_bytes).await;
             }
         });
         let has_compacted = join_all(lanes).await.contains(&true);
-        let written = self
-            .directories()
-            .iter()
-            .map(|directory| directory.unless_failed(self.write_checkpoint_if_due(directory, Checkpoint::CleanedEnds)));
+        let written = self.directories().iter().map(|directory| {
+            directory
+                .unless_failed(self.write_checkpoint_if_due(directory, Checkpoint::CleanedEnds))
+        });
         join_all(written).await;
         has_compacted
     }
 
     /// Compacts one log in a thread of the compactor. Returns whether it did.
-    async fn compact_in_pool(self: &Arc<Self>, partition: Arc<Partition>, buffer_bytes: usize) -> bool {
+    async fn compact_in_pool(
+        self: &Arc<Self>,
+        partition: Arc<Partition>,
+        buffer_bytes: usize,
+    ) -> bool {
         let compactor = self.compactor();
         let pool = Arc::clone(&compactor.pool.lock());
         let (manager, directory) = (Arc::clone(self), Arc::clone(partition.directory()));
-        let compacted = directory.unless_failed(pool.run(move || manager.compact_log(&partition, buffer_bytes)));
+        let compacted = directory
+            .unless_failed(pool.run(move || manager.compact_log(&partition, buffer_bytes)));
         if let Some(has_compacted) = compacted.await {
             return has_compacted;
         }
@@ -215,25 +237,44 @@ impl ReplicaManager {
 
     /// Returns the partitions whose logs need compaction, the most urgent one last.
     async fn logs_to_compact(self: &Arc<Self>) -> Vec<Arc<Partition>> {
-        let found = self.ask_directories(Some(SEARCH_MAX), Self::logs_to_compact_in).await;
-        let mut waiting: Vec<_> = found.into_iter().filter_map(|(_, waiting)| waiting).flatten().collect();
+        let found = self
+            .ask_directories(Some(SEARCH_MAX), Self::logs_to_compact_in)
+            .await;
+        let mut waiting: Vec<_> = found
+            .into_iter()
+            .filter_map(|(_, waiting)| waiting)
+            .flatten()
+            .collect();
         waiting.sort_by(|(a, _), (b, _)| a.total_cmp(b));
         let dirtiest = waiting.last().map_or(0.0, |(dirty_ratio, _)| *dirty_ratio);
         self.compactor().figures.lock().dirty_percent = dirtiest * 100.0;
-        waiting.into_iter().map(|(_, partition)| partition).collect()
+        waiting
+            .into_iter()
+            .map(|(_, partition)| partition)
+            .collect()
     }
 
     /// Returns the partitions in a log directory whose logs need compaction, with the share of new records. Blocks.
     fn logs_to_compact_in(&self, directory: &Arc<HostedDirectory>) -> Vec<(f64, Arc<Partition>)> {
         let mut waiting = Vec::new();
-        let compacted =
-            |partition: &Arc<Partition>| partition.config().cleanup_policy.compact && !partition.is_resyncing();
+        let compacted = |partition: &Arc<Partition>| {
+            partition.config().cleanup_policy.compact && !partition.is_resyncing()
+        };
         for partition in self.partitions_in(directory).into_iter().filter(compacted) {
-            if self.compactor().uncleanable.lock().contains(&identity(&partition)) {
+            if self
+                .compactor()
+                .uncleanable
+                .lock()
+                .contains(&identity(&partition))
+            {
                 continue;
             }
-            let end = partition.reader().compactable_end(partition.high_watermark());
-            let now_ms = partition.expiry_time_ms().unwrap_or_else(|| self.timestamp_ms());
+            let end = partition
+                .reader()
+                .compactable_end(partition.high_watermark());
+            let now_ms = partition
+                .expiry_time_ms()
+                .unwrap_or_else(|| self.timestamp_ms());
             match partition.with_open_log(|log| log.compaction_need(end, now_ms)) {
                 Some(Ok(Some(dirty_ratio))) => waiting.push((dirty_ratio, partition)),
                 Some(Err(error)) => partition.fail(&error),
@@ -262,7 +303,9 @@ impl ReplicaManager {
                     tracing::warn!(%topic_partition, "cannot compact a log: the disk is full; trying again later");
                 }
             }
-            CompactionError::Storage(error) if Fault::of(&error) != Fault::File => partition.fail(&error),
+            CompactionError::Storage(error) if Fault::of(&error) != Fault::File => {
+                partition.fail(&error)
+            }
             error => {
                 if let CompactionError::Damaged { offset, .. } = error {
                     partition.suspect_damage(offset);
@@ -272,19 +315,35 @@ impl ReplicaManager {
                     %error,
                     "cannot compact a log; it keeps all its records, and is tried again after a repair or a restart"
                 );
-                self.compactor().uncleanable.lock().insert(identity(partition));
+                self.compactor()
+                    .uncleanable
+                    .lock()
+                    .insert(identity(partition));
             }
         }
         false
     }
 
     /// Fails with [`CompactionError::Stopped`] if the log no longer needs this compaction.
-    fn try_to_compact(&self, partition: &Arc<Partition>, buffer_bytes: usize) -> Result<(), CompactionError> {
-        let compaction = partition.choose_compaction()?.ok_or(CompactionError::Stopped)?;
-        let Err(error) = self.rewrite(partition, &compaction, buffer_bytes) else { return Ok(()) };
-        let has_lost_segments = partition.with_open_log(|log| log.has_lost_segments_of(&compaction)) == Some(true);
+    fn try_to_compact(
+        &self,
+        partition: &Arc<Partition>,
+        buffer_bytes: usize,
+    ) -> Result<(), CompactionError> {
+        let compaction = partition
+            .choose_compaction()?
+            .ok_or(CompactionError::Stopped)?;
+        let Err(error) = self.rewrite(partition, &compaction, buffer_bytes) else {
+            return Ok(());
+        };
+        let has_lost_segments =
+            partition.with_open_log(|log| log.has_lost_segments_of(&compaction)) == Some(true);
         // If the files are gone, so is the reason for an error.
-        Err(if has_lost_segments { CompactionError::Stopped } else { error })
+        Err(if has_lost_segments {
+            CompactionError::Stopped
+        } else {
+            error
+        })
     }
 
     /// Counts what was read and written, and pauses while the rate is above the limit. Returns whether the partition is
@@ -293,7 +352,9 @@ impl ReplicaManager {
         let limit = &self.compactor().limit;
         limit.record(size_bytes);
         // Not measured by the clock, which stands still during simulated work.
-        let mut left = limit.blocked_until().map_or(Duration::ZERO, |until| until.duration_since(Instant::now()));
+        let mut left = limit
+            .blocked_until()
+            .map_or(Duration::ZERO, |until| until.duration_since(Instant::now()));
         while !left.is_zero() && !partition.is_closed() && limit.blocked_until().is_some() {
             let pause = left.min(RATE_PAUSE_MAX);
             self.environment().offload.pause(pause);
@@ -309,17 +370,23 @@ impl ReplicaManager {
         buffer_bytes: usize,
     ) -> Result<(), CompactionError> {
         let started = Instant::now();
-        let goes_on = |size_bytes: usize| self.pace(partition, size_bytes) && !partition.is_resyncing();
+        let goes_on =
+            |size_bytes: usize| self.pace(partition, size_bytes) && !partition.is_resyncing();
         let mut seed = [0; 8];
         self.environment().randomness.fill(&mut seed);
         let fill_max = self.compactor().settings().buffer_fill_max;
-        let memory = KeyMemory { bytes_max: buffer_bytes, fill_max, seed: u64::from_le_bytes(seed) };
+        let memory = KeyMemory {
+            bytes_max: buffer_bytes,
+            fill_max,
+            seed: u64::from_le_bytes(seed),
+        };
         let keys = without_panic(|| compaction.read_keys(&memory, &goes_on))?;
         let mut transactions = CompactedTransactions::default();
         let mut size_before = 0;
         let mut size_after = 0;
         for group in compaction.groups(&keys) {
-            let segment = without_panic(|| compaction.rewrite(group, &keys, &mut transactions, &goes_on))?;
+            let segment =
+                without_panic(|| compaction.rewrite(group, &keys, &mut transactions, &goes_on))?;
             partition.replace_segments(&segment)?;
             let (after, before) = segment.sizes_bytes();
             size_after += after;
@@ -373,10 +440,22 @@ impl Partition {
         let now_ms = expiry_time_ms.unwrap_or_else(|| clocks.corrected(own_ms));
         let stable_end = self.reader().compactable_end(self.last_stable_offset());
         self.flush_log()?;
-        let choose =
-            |log: &mut PartitionLog| if self.is_resyncing() { Ok(None) } else { log.compaction(stable_end, now_ms) };
-        let Some(mut compaction) = self.with_open_log(choose).transpose()?.flatten() else { return Ok(None) };
-        if let Some(offset) = self.role.read().leader().and_then(|leader| leader.deletes_needed_from(Instant::now())) {
+        let choose = |log: &mut PartitionLog| {
+            if self.is_resyncing() {
+                Ok(None)
+            } else {
+                log.compaction(stable_end, now_ms)
+            }
+        };
+        let Some(mut compaction) = self.with_open_log(choose).transpose()?.flatten() else {
+            return Ok(None);
+        };
+        if let Some(offset) = self
+            .role
+            .read()
+            .leader()
+            .and_then(|leader| leader.deletes_needed_from(Instant::now()))
+        {
             compaction.retain_deletes_from(offset);
         }
         if expiry_time_ms.is_none() {
@@ -389,8 +468,11 @@ impl Partition {
 }
 
 /// Runs work that only reads the log and writes new files. If a check in it fails, only this log is not compacted.
-fn without_panic<T>(work: impl FnOnce() -> Result<T, CompactionError>) -> Result<T, CompactionError> {
-    std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).unwrap_or(Err(CompactionError::Internal))
+fn without_panic<T>(
+    work: impl FnOnce() -> Result<T, CompactionError>,
+) -> Result<T, CompactionError> {
+    std::panic::catch_unwind(std::panic::AssertUnwindSafe(work))
+        .unwrap_or(Err(CompactionError::Internal))
 }
 
 fn identity(partition: &Partition) -> (TopicId, TopicPartition) {

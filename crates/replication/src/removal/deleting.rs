@@ -27,7 +27,9 @@ pub(super) fn delete_files_later(
                 Ok(()) => {}
                 // The partition has since been deleted, with all its files.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => tracing::warn!(path = %path.display(), %error, "cannot delete a file"),
+                Err(error) => {
+                    tracing::warn!(path = %path.display(), %error, "cannot delete a file")
+                }
             }
         }
     });
@@ -45,7 +47,9 @@ pub(super) fn delete_folders_later(
             match disk.remove_directory_all(&path) {
                 Ok(()) => tracing::info!(path = %path.display(), "deleted a partition's files"),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => tracing::warn!(path = %path.display(), %error, "cannot delete a partition's files"),
+                Err(error) => {
+                    tracing::warn!(path = %path.display(), %error, "cannot delete a partition's files")
+                }
             }
         }
     });

@@ -20,7 +20,10 @@ pub(crate) enum FolderRemoval<'a> {
     /// The metadata has moved this replica of the topic with this id to another broker.
     Reassignment(TopicId),
     /// The folder `successor` in another log directory has all records. `unique` names the move, if that is running.
-    FinishedMove { successor: &'a Path, unique: Option<&'a str> },
+    FinishedMove {
+        successor: &'a Path,
+        unique: Option<&'a str>,
+    },
     /// The move with this name has ended, and its incomplete copy is of no use.
     AbandonedMove { unique: &'a str },
     /// The metadata does not place the folder here, and the node has not seen why.
@@ -95,7 +98,9 @@ impl ReplicaManager {
             (RemovedFolder::Renamed(path), _) => {
                 tracing::info!(%topic_partition, %reason, path = %path.display(), "renamed a folder for its deletion");
             }
-            (RemovedFolder::Deleted, _) => tracing::info!(%topic_partition, %reason, "deleted a partition's files"),
+            (RemovedFolder::Deleted, _) => {
+                tracing::info!(%topic_partition, %reason, "deleted a partition's files")
+            }
         }
         Ok(removed)
     }
@@ -109,15 +114,25 @@ impl ReplicaManager {
         match removal {
             FolderRemoval::DeletedTopic(topic_id) | FolderRemoval::Reassignment(topic_id) => {
                 // A partition whose files are damaged can be deleted, too.
-                let metadata = directory.log_directory().partition_metadata(topic_partition).ok().flatten();
+                let metadata = directory
+                    .log_directory()
+                    .partition_metadata(topic_partition)
+                    .ok()
+                    .flatten();
                 match metadata {
-                    Some(metadata) if metadata.topic_id != topic_id => Err(FolderError::OtherTopic(metadata.topic_id)),
+                    Some(metadata) if metadata.topic_id != topic_id => {
+                        Err(FolderError::OtherTopic(metadata.topic_id))
+                    }
                     _ => Ok(()),
                 }
             }
             FolderRemoval::FinishedMove { successor, .. } => {
                 let has_successor = matches!(self.environment().disk.facts(successor), Ok(Some(_)));
-                if has_successor { Ok(()) } else { Err(FolderError::NoSuccessor(successor.to_owned())) }
+                if has_successor {
+                    Ok(())
+                } else {
+                    Err(FolderError::NoSuccessor(successor.to_owned()))
+                }
             }
             // The first takes only a folder that ends in `-future`, and the second deletes nothing.
             FolderRemoval::AbandonedMove { .. } | FolderRemoval::Stray => Ok(()),
@@ -144,20 +159,26 @@ impl ReplicaManager {
             }
             FolderRemoval::FinishedMove { unique, .. } => {
                 let unique = unique.map_or_else(fresh_name, str::to_owned);
-                log_directory.set_aside(topic_partition, &unique, "delete").map(RemovedFolder::Renamed)
+                log_directory
+                    .set_aside(topic_partition, &unique, "delete")
+                    .map(RemovedFolder::Renamed)
             }
             FolderRemoval::AbandonedMove { unique } => {
-                let copy = directory.path().join(format!("{topic_partition}.{unique}-future"));
-                let renamed = directory.path().join(format!("{topic_partition}.{unique}-delete"));
+                let copy = directory
+                    .path()
+                    .join(format!("{topic_partition}.{unique}-future"));
+                let renamed = directory
+                    .path()
+                    .join(format!("{topic_partition}.{unique}-delete"));
                 match disk.rename(&copy, &renamed) {
                     Ok(()) => Ok(RemovedFolder::Renamed(renamed)),
                     Err(error) if is_no_space(&error) => self.delete_now(&copy),
                     Err(error) => Err(error),
                 }
             }
-            FolderRemoval::Stray => {
-                log_directory.set_aside(topic_partition, &fresh_name(), "stray").map(RemovedFolder::Renamed)
-            }
+            FolderRemoval::Stray => log_directory
+                .set_aside(topic_partition, &fresh_name(), "stray")
+                .map(RemovedFolder::Renamed),
         }
     }
 
@@ -174,7 +195,12 @@ impl ReplicaManager {
     }
 
     /// Deletes the folders that [`Self::remove_folder`] has renamed for that, after `delay_ms`.
-    pub(crate) fn delete_folders_later(&self, directory: &HostedDirectory, folders: Vec<RemovedFolder>, delay_ms: i64) {
+    pub(crate) fn delete_folders_later(
+        &self,
+        directory: &HostedDirectory,
+        folders: Vec<RemovedFolder>,
+        delay_ms: i64,
+    ) {
         let renamed = |folder| match folder {
             RemovedFolder::Renamed(path) => Some(path),
             RemovedFolder::Deleted => None,

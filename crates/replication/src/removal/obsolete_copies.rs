@@ -32,9 +32,12 @@ fn expiry_by_topic(
     now_ms: Option<i64>,
 ) -> Option<Expiry> {
     // The timestamps of the records are not at hand, and are rarely later than the time at which they were set aside.
-    let is_too_old = |now_ms: i64| config.retention_ms >= 0 && now_ms - folder.truncated_at_ms > config.retention_ms;
+    let is_too_old = |now_ms: i64| {
+        config.retention_ms >= 0 && now_ms - folder.truncated_at_ms > config.retention_ms
+    };
     let is_followed_by_enough = |live: LiveLog| {
-        let is_full = u64::try_from(config.retention_bytes).is_ok_and(|limit| live.size_bytes >= limit);
+        let is_full =
+            u64::try_from(config.retention_bytes).is_ok_and(|limit| live.size_bytes >= limit);
         is_full && folder.segments.last_base_offset < live.log_start_offset
     };
 
@@ -61,16 +64,26 @@ impl ReplicaManager {
             return;
         }
 
-        for directory in self.directories().iter().filter(|directory| directory.failure().is_none()) {
+        for directory in self
+            .directories()
+            .iter()
+            .filter(|directory| directory.failure().is_none())
+        {
             let manager = Arc::clone(self);
             let at = Arc::clone(directory);
             let deleted = deleted.clone();
-            directory.pools().deletions.spawn(Box::new(move || manager.delete_obsolete_copies(&at, &deleted)));
+            directory.pools().deletions.spawn(Box::new(move || {
+                manager.delete_obsolete_copies(&at, &deleted)
+            }));
         }
     }
 
     /// Deletes what a directory has set aside, and its topics would not keep. Blocks.
-    pub(crate) fn delete_obsolete_copies(&self, directory: &HostedDirectory, deleted: &BTreeSet<TopicName>) {
+    pub(crate) fn delete_obsolete_copies(
+        &self,
+        directory: &HostedDirectory,
+        deleted: &BTreeSet<TopicName>,
+    ) {
         directory.delete_truncated_where(self.environment(), |folder, _| {
             // Read after the folders were listed, so that it has the topics of all of them.
             let image = self.newest_image();
@@ -101,7 +114,10 @@ impl ReplicaManager {
             return None;
         }
 
-        let now_ms = hosted.as_ref().map_or_else(|| self.expiry_time_ms(), |partition| partition.expiry_time_ms());
+        let now_ms = hosted.as_ref().map_or_else(
+            || self.expiry_time_ms(),
+            |partition| partition.expiry_time_ms(),
+        );
         let live = hosted.map(|partition| LiveLog {
             log_start_offset: partition.reader().log_start_offset(),
             size_bytes: partition.reader().size_bytes(),
@@ -110,10 +126,17 @@ impl ReplicaManager {
     }
 }
 
-fn is_of_deleted_topic(folder: &TruncatedFolder, image: &Image, deleted: &BTreeSet<TopicName>) -> bool {
+fn is_of_deleted_topic(
+    folder: &TruncatedFolder,
+    image: &Image,
+    deleted: &BTreeSet<TopicName>,
+) -> bool {
     let name = &folder.partition.topic;
     if folder.has_cut_name() {
-        return knows_all_topics(image) && !image.topics().any(|topic| topic.name.starts_with(name.as_str()));
+        return knows_all_topics(image)
+            && !image
+                .topics()
+                .any(|topic| topic.name.starts_with(name.as_str()));
     }
 
     deleted.contains(name) || (knows_all_topics(image) && image.topic(name).is_none())
@@ -134,13 +157,34 @@ mod tests {
             truncated_at_ms: 1000,
             path: "/data/folder".into(),
             partition: topic_partition(),
-            segments: SegmentFiles { size_bytes: 50, last_base_offset: Offset(10) },
+            segments: SegmentFiles {
+                size_bytes: 50,
+                last_base_offset: Offset(10),
+            },
         };
-        let limited = TopicConfig { retention_ms: 500, retention_bytes: 100, ..TopicConfig::default() };
-        let unlimited = TopicConfig { retention_ms: -1, retention_bytes: -1, ..TopicConfig::default() };
-        let compacted =
-            TopicConfig { cleanup_policy: CleanupPolicy { compact: true, delete: false }, ..limited.clone() };
-        let live = |start, size_bytes| Some(LiveLog { log_start_offset: Offset(start), size_bytes });
+        let limited = TopicConfig {
+            retention_ms: 500,
+            retention_bytes: 100,
+            ..TopicConfig::default()
+        };
+        let unlimited = TopicConfig {
+            retention_ms: -1,
+            retention_bytes: -1,
+            ..TopicConfig::default()
+        };
+        let compacted = TopicConfig {
+            cleanup_policy: CleanupPolicy {
+                compact: true,
+                delete: false,
+            },
+            ..limited.clone()
+        };
+        let live = |start, size_bytes| {
+            Some(LiveLog {
+                log_start_offset: Offset(start),
+                size_bytes,
+            })
+        };
         let cases = [
             (&limited, None, Some(1500), None),
             (&limited, None, Some(1501), Some(Expiry::TopicAge)),
@@ -152,7 +196,11 @@ mod tests {
         ];
 
         for (config, live, now_ms, expected) in cases {
-            assert_eq!(expiry_by_topic(&folder, config, live, now_ms), expected, "{live:?} at {now_ms:?}");
+            assert_eq!(
+                expiry_by_topic(&folder, config, live, now_ms),
+                expected,
+                "{live:?} at {now_ms:?}"
+            );
         }
     }
 }

@@ -40,7 +40,9 @@ impl<'a> Report<'a> {
             | Removal::RemoteStorageDisabled
             | Removal::LeaderStart { .. }
             | Removal::SourceStart { .. } => Part::Start,
-            Removal::Retention | Removal::Upload { .. } | Removal::NewLeaderStart { .. } => Part::OldestSegments,
+            Removal::Retention | Removal::Upload { .. } | Removal::NewLeaderStart { .. } => {
+                Part::OldestSegments
+            }
             Removal::Compaction(compacted) => Part::Within(compacted.offsets()),
             Removal::Repair(repaired) => Part::Corrupt(repaired.offsets()),
             Removal::Divergence { .. } | Removal::MirrorTruncation { .. } => Part::End,
@@ -113,7 +115,9 @@ impl<'a> Report<'a> {
                 return;
             }
             Part::Whole => self.size_bytes,
-            Part::OldestSegments | Part::End => self.size_bytes.saturating_sub(self.partition.reader().size_bytes()),
+            Part::OldestSegments | Part::End => self
+                .size_bytes
+                .saturating_sub(self.partition.reader().size_bytes()),
         };
         if size_bytes > 0 {
             tracing::info!(%topic_partition, %reason, first_offset, last_offset, size_bytes, "removed records from a log");

@@ -93,9 +93,15 @@ impl Replica {
             Role::Leader(_) => Standing::Leader,
             Role::Follower(_) => Standing::Follower,
         };
-        let was_in_sync = role.follower().is_some_and(|follower| follower.followed.was_in_sync);
-        let is_resyncing = role.follower().is_some_and(|follower| follower.resync.is_some());
-        let is_compared_with_leader = role.follower().is_some_and(FollowerState::is_compared_with_leader);
+        let was_in_sync = role
+            .follower()
+            .is_some_and(|follower| follower.followed.was_in_sync);
+        let is_resyncing = role
+            .follower()
+            .is_some_and(|follower| follower.resync.is_some());
+        let is_compared_with_leader = role
+            .follower()
+            .is_some_and(FollowerState::is_compared_with_leader);
         drop(role);
 
         Self {
@@ -116,7 +122,8 @@ impl Replica {
     /// The disposal of records that a follower gives up because of its leader's start.
     fn given_up(&self) -> Disposal {
         // A replica in the ISR has taken part in every DeleteRecords, but replicas differ in what a size limit removes.
-        let is_unexplained = self.was_in_sync && !self.is_compared_with_leader && self.config.retention_bytes < 0;
+        let is_unexplained =
+            self.was_in_sync && !self.is_compared_with_leader && self.config.retention_bytes < 0;
 
         Disposal::SetAside(if self.has_stale_limits {
             // Stale limits may have moved the leader's start past records that only this replica has.
@@ -145,20 +152,44 @@ impl Replica {
 
 /// Decides whether `replica` may carry out `removal`, and what becomes of the records.
 pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposal, Refusal> {
-    let Replica { standing, offsets, config, .. } = replica;
+    let Replica {
+        standing,
+        offsets,
+        config,
+        ..
+    } = replica;
     let is_leader = matches!(standing, Standing::Leader | Standing::MirrorLeader);
     let is_follower = *standing == Standing::Follower;
     let require = |holds: bool, offset: Offset, rule: &'static str| {
-        let forbidden = ForbiddenRemoval { reason: removal.reason(), offset, rule, offsets: *offsets };
-        if holds { Ok(()) } else { Err(Refusal::Forbidden(forbidden)) }
+        let forbidden = ForbiddenRemoval {
+            reason: removal.reason(),
+            offset,
+            rule,
+            offsets: *offsets,
+        };
+        if holds {
+            Ok(())
+        } else {
+            Err(Refusal::Forbidden(forbidden))
+        }
     };
-    let only_committed = |end: Offset| require(end <= offsets.high_watermark, end, "it includes uncommitted records");
-    let only_forwards = |start: Offset| require(start >= offsets.log_end, start, "the log would end earlier");
-    let not_negative = |offset: Offset| require(offset >= Offset(0), offset, "no offset is negative");
+    let only_committed = |end: Offset| {
+        require(
+            end <= offsets.high_watermark,
+            end,
+            "it includes uncommitted records",
+        )
+    };
+    let only_forwards =
+        |start: Offset| require(start >= offsets.log_end, start, "the log would end earlier");
+    let not_negative =
+        |offset: Offset| require(offset >= Offset(0), offset, "no offset is negative");
 
     match *removal {
         // The log chooses the segments, and only those below the high watermark.
-        Removal::Retention if replica.has_stale_limits => Ok(Disposal::SetAside(TruncationCause::Retention)),
+        Removal::Retention if replica.has_stale_limits => {
+            Ok(Disposal::SetAside(TruncationCause::Retention))
+        }
         Removal::Retention => Ok(Disposal::Delete),
         Removal::DeleteRecords { start } => {
             still(*standing == Standing::Leader)?;
@@ -208,11 +239,16 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
         }
         Removal::BehindBucket { state } => {
             still(is_follower || *standing == Standing::Restoring)?;
-            require(state.is_valid(), state.offset, "the state before that offset is damaged")?;
+            require(
+                state.is_valid(),
+                state.offset,
+                "the state before that offset is damaged",
+            )?;
             // The bucket need not have the records from that offset on.
             let has_later_records = offsets.log_end > state.offset.max(offsets.local_log_start);
             // The other replicas are lost, so those before it may have no other copy on a disk.
-            let is_last_copy = *standing == Standing::Restoring && offsets.log_end > offsets.local_log_start;
+            let is_last_copy =
+                *standing == Standing::Restoring && offsets.log_end > offsets.local_log_start;
             Ok(match (is_last_copy, has_later_records) {
                 (true, _) => Disposal::SetAside(TruncationCause::Divergence),
                 (false, true) => Disposal::SetAside(TruncationCause::Replacement),
@@ -243,9 +279,18 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
         Removal::MirrorTruncation { end } => {
             // The high watermark goes back, so the former leadership must have ended.
             still(*standing == Standing::Idle)?;
-            let is_remote = replica.was_tiered && config.remote_storage_enable && end >= offsets.log_start;
-            require(end >= offsets.local_log_start || is_remote, end, "the records there are not on this disk")?;
-            require(end >= replica.cleaned_end, end, "the records there have replaced earlier ones")?;
+            let is_remote =
+                replica.was_tiered && config.remote_storage_enable && end >= offsets.log_start;
+            require(
+                end >= offsets.local_log_start || is_remote,
+                end,
+                "the records there are not on this disk",
+            )?;
+            require(
+                end >= replica.cleaned_end,
+                end,
+                "the records there have replaced earlier ones",
+            )?;
             Ok(Disposal::SetAside(TruncationCause::Divergence))
         }
         Removal::MirrorRestart { start } => {
@@ -258,5 +303,9 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
 
 /// Requires a condition that held when the caller decided, and may have ended without anybody's fault.
 fn still(holds: bool) -> Result<(), Refusal> {
-    if holds { Ok(()) } else { Err(Refusal::Outdated) }
+    if holds {
+        Ok(())
+    } else {
+        Err(Refusal::Outdated)
+    }
 }

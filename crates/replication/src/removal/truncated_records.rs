@@ -34,7 +34,10 @@ pub struct TruncatedRetention {
 impl TruncatedRetention {
     pub(crate) fn of(config: &ServerConfig) -> Self {
         let limit = |name| u64::try_from(config.own_value(name).as_i64()?).ok();
-        Self { time_ms: limit("log.truncated.retention.ms"), size_bytes: limit("log.truncated.retention.bytes") }
+        Self {
+            time_ms: limit("log.truncated.retention.ms"),
+            size_bytes: limit("log.truncated.retention.bytes"),
+        }
     }
 }
 
@@ -127,8 +130,12 @@ impl TruncatedRecords {
 impl Partition {
     /// Whether this log has records from before a rebuild, and the operator may not have checked its limits yet.
     pub fn may_have_stale_limits(&self) -> bool {
-        let Some(first_epoch) = self.directory().truncated().recent_rebuild() else { return false };
-        let oldest_epoch = self.reader().leader_epoch_at(self.reader().log_start_offset());
+        let Some(first_epoch) = self.directory().truncated().recent_rebuild() else {
+            return false;
+        };
+        let oldest_epoch = self
+            .reader()
+            .leader_epoch_at(self.reader().log_start_offset());
         oldest_epoch.is_none_or(|epoch| epoch < first_epoch)
     }
 }
@@ -163,7 +170,9 @@ impl Expiry {
 fn missing_bytes(space: DirectorySpace, cause: TruncationCause) -> u64 {
     let below_share = (space.total_bytes / FREE_BESIDE_EXPIRED).saturating_sub(space.usable_bytes);
     match cause {
-        TruncationCause::Replacement | TruncationCause::Retention => space.missing_bytes().max(below_share),
+        TruncationCause::Replacement | TruncationCause::Retention => {
+            space.missing_bytes().max(below_share)
+        }
         TruncationCause::Divergence => space.missing_bytes(),
     }
 }
@@ -191,13 +200,18 @@ impl HostedDirectory {
     /// Deletes the oldest replaced logs until `missing_bytes` are free, and no other truncated records. Blocks.
     pub(crate) fn delete_replaced(&self, environment: &Environment, missing_bytes: u64) {
         self.delete_truncated_where(environment, |folder, freed_bytes| {
-            (folder.cause == TruncationCause::Replacement && freed_bytes < missing_bytes).then_some(Expiry::Resync)
+            (folder.cause == TruncationCause::Replacement && freed_bytes < missing_bytes)
+                .then_some(Expiry::Resync)
         });
     }
 
     /// Deletes the oldest truncated records until the rest leaves the room that a disk with this `space` needs.
     /// Replaced logs go first, and then the records that had expired. Blocks.
-    pub(crate) fn delete_truncated_for_room(&self, environment: &Environment, space: DirectorySpace) {
+    pub(crate) fn delete_truncated_for_room(
+        &self,
+        environment: &Environment,
+        space: DirectorySpace,
+    ) {
         self.delete_truncated_where(environment, |folder, freed_bytes| {
             (freed_bytes < missing_bytes(space, folder.cause)).then_some(Expiry::LiveRecords)
         });
@@ -212,11 +226,18 @@ impl HostedDirectory {
         now_ms: Option<i64>,
     ) {
         self.delete_truncated_where(environment, |folder, _| {
-            let age_ms = now_ms.map(|now_ms| u64::try_from(now_ms - folder.truncated_at_ms).unwrap_or(0));
+            let age_ms =
+                now_ms.map(|now_ms| u64::try_from(now_ms - folder.truncated_at_ms).unwrap_or(0));
 
-            if age_ms.zip(retention.time_ms).is_some_and(|(age_ms, limit)| age_ms >= limit) {
+            if age_ms
+                .zip(retention.time_ms)
+                .is_some_and(|(age_ms, limit)| age_ms >= limit)
+            {
                 Some(Expiry::Age)
-            } else if retention.size_bytes.is_some_and(|limit| self.truncated_bytes() > limit) {
+            } else if retention
+                .size_bytes
+                .is_some_and(|limit| self.truncated_bytes() > limit)
+            {
                 Some(Expiry::Size)
             } else {
                 None
@@ -253,7 +274,12 @@ impl HostedDirectory {
         }
     }
 
-    fn delete_folder(&self, environment: &Environment, folder: &TruncatedFolder, expiry: Expiry) -> io::Result<()> {
+    fn delete_folder(
+        &self,
+        environment: &Environment,
+        folder: &TruncatedFolder,
+        expiry: Expiry,
+    ) -> io::Result<()> {
         environment.disk.remove_directory_all(&folder.path)?;
         let size_bytes = folder.segments.size_bytes;
         *self.truncated().sizes.lock().of(folder.cause) -= size_bytes;

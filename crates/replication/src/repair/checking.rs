@@ -31,17 +31,34 @@ pub(super) struct DoubtedEpoch {
 }
 
 /// Checks all logs of a directory again and again. Ends if the directory fails.
-pub(crate) async fn run_in_turn(manager: Weak<ReplicaManager>, position: usize, settings: RepairSettings) {
-    let Some(interval) = settings.check_interval else { return };
+pub(crate) async fn run_in_turn(
+    manager: Weak<ReplicaManager>,
+    position: usize,
+    settings: RepairSettings,
+) {
+    let Some(interval) = settings.check_interval else {
+        return;
+    };
     let limit = rate_limit(settings.check_bytes_per_second);
     let mut pause_min = FIRST_DELAY.min(interval);
     loop {
-        let Some(pause) = manager.upgrade().map(|it| it.time_until_check(position, interval)) else { return };
+        let Some(pause) = manager
+            .upgrade()
+            .map(|it| it.time_until_check(position, interval))
+        else {
+            return;
+        };
         sleep(pause.max(pause_min).max(PAUSE_MIN)).await;
         pause_min = Duration::ZERO;
-        let Some(manager) = manager.upgrade() else { return };
+        let Some(manager) = manager.upgrade() else {
+            return;
+        };
         let directory = Arc::clone(&manager.directories()[position]);
-        if directory.unless_failed(manager.check_directory(&directory, &limit)).await.is_none() {
+        if directory
+            .unless_failed(manager.check_directory(&directory, &limit))
+            .await
+            .is_none()
+        {
             return;
         }
     }
@@ -50,7 +67,12 @@ pub(crate) async fn run_in_turn(manager: Weak<ReplicaManager>, position: usize, 
 /// Carries out the checks that operators and failed reads ask for, a segment of each in turn. Never returns while the
 /// manager exists.
 pub(crate) async fn run_requested(manager: Weak<ReplicaManager>, limit: Arc<RateLimit>) {
-    let Some(shared) = manager.upgrade().map(|manager| Arc::clone(manager.shared())) else { return };
+    let Some(shared) = manager
+        .upgrade()
+        .map(|manager| Arc::clone(manager.shared()))
+    else {
+        return;
+    };
     let repairs = &shared.repairs;
     loop {
         let first = repairs.requested.lock().front().cloned();
@@ -73,8 +95,12 @@ pub(crate) async fn run_requested(manager: Weak<ReplicaManager>, limit: Arc<Rate
 
 impl ReplicaManager {
     fn time_until_check(&self, position: usize, interval: Duration) -> Duration {
-        let progress = self.directories()[position].log_directory().check_progress();
-        let Some(began_ms) = progress.began_ms.filter(|_| progress.next.is_none()) else { return Duration::ZERO };
+        let progress = self.directories()[position]
+            .log_directory()
+            .check_progress();
+        let Some(began_ms) = progress.began_ms.filter(|_| progress.next.is_none()) else {
+            return Duration::ZERO;
+        };
         interval.saturating_sub(self.age_of(began_ms))
     }
 
@@ -101,12 +127,26 @@ impl ReplicaManager {
             {
                 offset = next;
                 if stored_at.elapsed() >= PROGRESS_INTERVAL {
-                    store(directory, CheckProgress { next: Some((name.clone(), offset)), ..progress.clone() }).await;
+                    store(
+                        directory,
+                        CheckProgress {
+                            next: Some((name.clone(), offset)),
+                            ..progress.clone()
+                        },
+                    )
+                    .await;
                     stored_at = Instant::now();
                 }
             }
         }
-        store(directory, CheckProgress { completed_ms: Some(clock.now_ms()), ..progress }).await;
+        store(
+            directory,
+            CheckProgress {
+                completed_ms: Some(clock.now_ms()),
+                ..progress
+            },
+        )
+        .await;
         tracing::debug!(directory = %directory.path().display(), "checked all segments of a log directory");
     }
 }
@@ -124,9 +164,17 @@ async fn store(directory: &Arc<HostedDirectory>, progress: CheckProgress) {
 
 /// Checks the first segment with records from `offset` on. Returns where the next one begins, and `None` at the end of
 /// the log, or if the partition is offline.
-async fn check_segment(partition: &Arc<Partition>, offset: Offset, limit: &RateLimit) -> Option<Offset> {
+async fn check_segment(
+    partition: &Arc<Partition>,
+    offset: Offset,
+    limit: &RateLimit,
+) -> Option<Offset> {
     let mut check = loop {
-        match on_disk(partition, move |it| it.with_open_log(|log| log.begin_check(offset))).await?? {
+        match on_disk(partition, move |it| {
+            it.with_open_log(|log| log.begin_check(offset))
+        })
+        .await??
+        {
             Ok(check) => break check?,
             Err(error) if Fault::of(&error) == Fault::Shortage => sleep(SHORTAGE_PAUSE).await,
             Err(error) => {
@@ -165,7 +213,9 @@ pub(super) async fn on_disk<T: Send + 'static>(
     let directory = partition.directory();
     let partition = Arc::clone(partition);
     let work = move || (!partition.is_closed()).then(|| work(&partition));
-    directory.unless_failed(directory.pools().upkeep.run(work)).await?
+    directory
+        .unless_failed(directory.pools().upkeep.run(work))
+        .await?
 }
 
 impl Partition {
@@ -175,7 +225,14 @@ impl Partition {
         if let Ok(Some(of_batch)) = self.reader().unlisted_last_epoch() {
             let log_end_offset = self.reader().log_end_offset();
             let listed = self.reader().leader_epoch_at(log_end_offset.plus(-1));
-            self.repairs().doubted_epochs.lock().insert(self.key(), DoubtedEpoch { log_end_offset, listed, of_batch });
+            self.repairs().doubted_epochs.lock().insert(
+                self.key(),
+                DoubtedEpoch {
+                    log_end_offset,
+                    listed,
+                    of_batch,
+                },
+            );
             self.suspect_damage(log_end_offset.plus(-1));
         }
     }
@@ -184,14 +241,22 @@ impl Partition {
     /// prefers this log because of its damage.
     pub(crate) fn certain_epoch_before(&self, end: Offset) -> Option<LeaderEpoch> {
         let listed = self.reader().leader_epoch_at(end.plus(-1));
-        let doubted = self.repairs().doubted_epochs.lock().get(&self.key()).copied();
+        let doubted = self
+            .repairs()
+            .doubted_epochs
+            .lock()
+            .get(&self.key())
+            .copied();
         let doubted = doubted.filter(|it| it.log_end_offset == end && it.listed == listed);
         doubted.map_or(listed, |doubted| listed.min(Some(doubted.of_batch)))
     }
 
     fn on_checked(&self, check: SegmentCheck) {
         let _operation = self.directory().operation();
-        let rebuilt = self.with_open_log(|log| log.on_checked(check)).transpose().inspect_err(|error| self.fail(error));
+        let rebuilt = self
+            .with_open_log(|log| log.on_checked(check))
+            .transpose()
+            .inspect_err(|error| self.fail(error));
         let rebuilt = rebuilt.ok().flatten().unwrap_or_default();
         if rebuilt != RebuiltFiles::default() {
             self.count_repair();

@@ -54,11 +54,18 @@ struct Patient {
 
 /// Repairs replicas until the manager is dropped.
 pub(crate) async fn run(manager: Weak<ReplicaManager>, limit: Arc<RateLimit>) {
-    let Some(shared) = manager.upgrade().map(|manager| Arc::clone(manager.shared())) else { return };
+    let Some(shared) = manager
+        .upgrade()
+        .map(|manager| Arc::clone(manager.shared()))
+    else {
+        return;
+    };
     let repairs = &shared.repairs;
     let mut rounds = 0;
     loop {
-        let Some(manager) = manager.upgrade() else { return };
+        let Some(manager) = manager.upgrade() else {
+            return;
+        };
         let mut patients = Vec::new();
         for partition in manager.damaged_partitions() {
             patients.extend(manager.examine(partition).await);
@@ -70,9 +77,19 @@ pub(crate) async fn run(manager: Weak<ReplicaManager>, limit: Arc<RateLimit>) {
         }
         let is_healthy = manager.damaged_partitions().is_empty();
         drop(manager);
-        let pause = if is_healthy { Duration::MAX } else { BACKOFF.pause_after(rounds) };
-        let has_new_damage = timeout(pause, repairs.has_new_damage.notified()).await.is_ok();
-        rounds = if has_new_damage { 0 } else { rounds.saturating_add(1) };
+        let pause = if is_healthy {
+            Duration::MAX
+        } else {
+            BACKOFF.pause_after(rounds)
+        };
+        let has_new_damage = timeout(pause, repairs.has_new_damage.notified())
+            .await
+            .is_ok();
+        rounds = if has_new_damage {
+            0
+        } else {
+            rounds.saturating_add(1)
+        };
     }
 }
 
@@ -82,7 +99,9 @@ impl ReplicaManager {
         let mut damaged = self.shared().repairs.damaged.lock();
         let mut remaining = Vec::new();
         damaged.retain(|_, (partition, _)| {
-            let Some(partition) = partition.upgrade().filter(|it| !it.is_closed()) else { return false };
+            let Some(partition) = partition.upgrade().filter(|it| !it.is_closed()) else {
+                return false;
+            };
             if !partition.needs_repair() {
                 self.compactor().on_repaired(&partition);
                 // It may lead again.
@@ -98,40 +117,73 @@ impl ReplicaManager {
     /// Asks the other replicas what they can do for a damaged one, and notes their answers.
     async fn examine(&self, partition: Arc<Partition>) -> Option<Patient> {
         let image = self.newest_image();
-        let placed = image.topic_by_id(partition.topic_id())?.partition(partition.index())?;
-        let others = placed.replicas.iter().copied().filter(|id| *id != self.node_id());
-        let (live, down) = others.partition(|id| image.broker(*id).is_some_and(|broker| !broker.fenced));
-        let mut sources = Sources::new(Arc::clone(self.peers()), Arc::clone(&partition), live, down);
+        let placed = image
+            .topic_by_id(partition.topic_id())?
+            .partition(partition.index())?;
+        let others = placed
+            .replicas
+            .iter()
+            .copied()
+            .filter(|id| *id != self.node_id());
+        let (live, down) =
+            others.partition(|id| image.broker(*id).is_some_and(|broker| !broker.fenced));
+        let mut sources =
+            Sources::new(Arc::clone(self.peers()), Arc::clone(&partition), live, down);
         on_disk(&partition, Partition::forget_refetched_end).await?;
 
         let segments = partition.reader().damaged_segments();
-        let holes: Vec<_> = segments.iter().flat_map(|segment| segment.unreadable.clone()).collect();
+        let holes: Vec<_> = segments
+            .iter()
+            .flat_map(|segment| segment.unreadable.clone())
+            .collect();
         let mut diagnosis = Diagnosis::default();
-        let mut repairable: Vec<_> = segments.iter().filter(|it| it.unreadable.is_empty()).cloned().collect();
+        let mut repairable: Vec<_> = segments
+            .iter()
+            .filter(|it| it.unreadable.is_empty())
+            .cloned()
+            .collect();
         if let (Some(first), Some(last)) = (holes.first(), holes.last()) {
             let is_compacted = partition.is_compacted();
             // A compacted log is copied as a whole, so a replica that ends before one of the holes is of no use.
-            let answers = sources.ask_all(if is_compacted { last.end.plus(-1) } else { first.start }).await;
+            let answers = sources
+                .ask_all(if is_compacted {
+                    last.end.plus(-1)
+                } else {
+                    first.start
+                })
+                .await;
             let is_healthy = |(id, answer): &&(BrokerId, FetchRepairResponse)| {
-                let is_whole_compacted_log = is_compacted && (answer.is_gap || placed.isr.contains(id));
+                let is_whole_compacted_log =
+                    is_compacted && (answer.is_gap || placed.isr.contains(id));
                 !answer.has_damage && (is_whole_compacted_log || !answer.records.is_empty())
             };
-            let healthy: Vec<_> = answers.iter().filter(is_healthy).map(|(id, _)| *id).collect();
+            let healthy: Vec<_> = answers
+                .iter()
+                .filter(is_healthy)
+                .map(|(id, _)| *id)
+                .collect();
             // Apache Kafka and earlier releases never answer, and are more likely to be whole than this replica.
             diagnosis.better_leaders = healthy.iter().chain(&sources.absent).copied().collect();
             if !is_compacted {
-                repairable.extend(survey(&partition, &segments, &mut sources, &mut diagnosis).await?);
+                repairable
+                    .extend(survey(&partition, &segments, &mut sources, &mut diagnosis).await?);
             } else if healthy.is_empty() && placed.leader == Some(self.node_id()) {
                 // Only the leader gives up records. The others then copy its log, so that all end up equal.
                 diagnosis.lost = holes;
             } else {
                 // If a leader that cannot tell its health is damaged, too, an intact replica remains.
-                let has_silent_leader = placed.leader.is_some_and(|id| sources.absent.contains(&id));
+                let has_silent_leader =
+                    placed.leader.is_some_and(|id| sources.absent.contains(&id));
                 let trusts_silent = has_silent_leader && !healthy.is_empty();
-                let copying = self.copy_anew(&partition, placed, answers, trusts_silent).await;
+                let copying = self
+                    .copy_anew(&partition, placed, answers, trusts_silent)
+                    .await;
                 diagnosis.obstacle = copying.err().map(str::to_owned);
             }
-            let running = sources.absent.iter().find(|id| image.is_active(**id) && placed.isr.contains(id));
+            let running = sources
+                .absent
+                .iter()
+                .find(|id| image.is_active(**id) && placed.isr.contains(id));
             if let Some(id) = running.filter(|_| !diagnosis.lost.is_empty()) {
                 diagnosis.lost.clear();
                 diagnosis.obstacle = Some(format!(
@@ -147,7 +199,11 @@ impl ReplicaManager {
             diagnosis.obstacle = partition.diagnosis().obstacle;
         }
         partition.set_diagnosis(diagnosis);
-        Some(Patient { partition, sources, repairable })
+        Some(Patient {
+            partition,
+            sources,
+            repairable,
+        })
     }
 
     /// Lets a follower copy a compacted log anew: replicas compact at different times, so their segments do not fit
@@ -159,9 +215,13 @@ impl ReplicaManager {
         answers: Vec<(BrokerId, FetchRepairResponse)>,
         trusts_silent: bool,
     ) -> Result<(), &'static str> {
-        let of_leader = answers.iter().find(|(id, answer)| Some(*id) == placed.leader && !answer.has_damage);
+        let of_leader = answers
+            .iter()
+            .find(|(id, answer)| Some(*id) == placed.leader && !answer.has_damage);
         let leaders_start = of_leader.map(|(_, answer)| Offset(answer.log_start_offset.max(0)));
-        let Some(start) = leaders_start.or(trusts_silent.then(|| partition.reader().log_start_offset())) else {
+        let Some(start) =
+            leaders_start.or(trusts_silent.then(|| partition.reader().log_start_offset()))
+        else {
             partition.end_resync_for_repair();
             return Err(
                 "a compacted log is copied anew once a healthy replica leads, or its leader's loss is accepted",
@@ -172,10 +232,15 @@ impl ReplicaManager {
         }
         let own = self.node_id();
         if placed.isr.contains(&own) {
-            if answers.iter().any(|(id, answer)| answer.has_damage && *id < own && placed.isr.contains(id)) {
+            if answers
+                .iter()
+                .any(|(id, answer)| answer.has_damage && *id < own && placed.isr.contains(id))
+            {
                 return Err("another damaged replica is copied anew first");
             }
-            if !partition.can_leave_isr(placed) && partition.reader().size_bytes() > QUICK_RESYNC_BYTES {
+            if !partition.can_leave_isr(placed)
+                && partition.reader().size_bytes() > QUICK_RESYNC_BYTES
+            {
                 return Err(
                     "copying the compacted log anew would leave fewer in-sync replicas than min.insync.replicas",
                 );
@@ -212,12 +277,14 @@ async fn survey(
                         continue 'segments;
                     }
                     Supply::Records(_) => {
-                        diagnosis.obstacle =
-                            Some("no leader has confirmed yet that the records are committed".to_owned());
+                        diagnosis.obstacle = Some(
+                            "no leader has confirmed yet that the records are committed".to_owned(),
+                        );
                         continue 'segments;
                     }
                     Supply::Unknown(reason) => {
-                        diagnosis.obstacle = Some(format!("the bucket may have the records: {reason}"));
+                        diagnosis.obstacle =
+                            Some(format!("the bucket may have the records: {reason}"));
                         continue 'segments;
                     }
                     Supply::Unfit(end) => {
@@ -225,12 +292,20 @@ async fn survey(
                         diagnosis.obstacle = Some(obstacle.to_owned());
                         end
                     }
-                    Supply::Nothing { end, is_accepted: true } => {
+                    Supply::Nothing {
+                        end,
+                        is_accepted: true,
+                    } => {
                         let accepted = hole.start..end;
-                        on_disk(partition, move |it| it.give_up(&accepted)).await?.ok()?;
+                        on_disk(partition, move |it| it.give_up(&accepted))
+                            .await?
+                            .ok()?;
                         end
                     }
-                    Supply::Nothing { end, is_accepted: false } => {
+                    Supply::Nothing {
+                        end,
+                        is_accepted: false,
+                    } => {
                         match diagnosis.lost.last_mut() {
                             Some(last) if last.end == hole.start => last.end = end,
                             _ => diagnosis.lost.push(hole.start..end),
@@ -256,16 +331,28 @@ impl Patient {
                 Err(error) => Some(error.to_string()),
             };
             count += usize::from(obstacle.is_none());
-            self.partition.set_diagnosis(Diagnosis { obstacle, ..self.partition.diagnosis() });
+            self.partition.set_diagnosis(Diagnosis {
+                obstacle,
+                ..self.partition.diagnosis()
+            });
         }
         count
     }
 
-    async fn repair_segment(&mut self, segment: &DamagedSegment, limit: &RateLimit) -> Result<(), RepairError> {
+    async fn repair_segment(
+        &mut self,
+        segment: &DamagedSegment,
+        limit: &RateLimit,
+    ) -> Result<(), RepairError> {
         let damaged = segment.clone();
-        let plan = self.on_disk(move |partition| partition.plan_repair(&damaged)).await?;
+        let plan = self
+            .on_disk(move |partition| partition.plan_repair(&damaged))
+            .await?;
         let result = match self.write_segment(&plan, limit).await {
-            Ok(repaired) => self.on_disk(move |partition| partition.replace_damaged(repaired)).await,
+            Ok(repaired) => {
+                self.on_disk(move |partition| partition.replace_damaged(repaired))
+                    .await
+            }
             Err(error) => Err(error),
         };
         if result.is_err() {
@@ -275,7 +362,11 @@ impl Patient {
         result
     }
 
-    async fn write_segment(&mut self, plan: &RepairPlan, limit: &RateLimit) -> Result<RepairedSegment, RepairError> {
+    async fn write_segment(
+        &mut self,
+        plan: &RepairPlan,
+        limit: &RateLimit,
+    ) -> Result<RepairedSegment, RepairError> {
         let plan = plan.clone();
         let mut repair = self.on_disk(move |_| Ok(plan.begin()?)).await?;
         loop {
@@ -303,7 +394,9 @@ impl Patient {
                 Supply::Unknown(_) => repair.leave_out(committed.end),
                 Supply::Records(records) => {
                     pace(limit, records.len() as u64).await;
-                    repair = self.on_disk(move |_| Ok(repair.add(&records, &committed).map(|()| repair)?)).await?;
+                    repair = self
+                        .on_disk(move |_| Ok(repair.add(&records, &committed).map(|()| repair)?))
+                        .await?;
                 }
             }
         }
@@ -313,7 +406,9 @@ impl Patient {
         &self,
         work: impl FnOnce(&Partition) -> Result<T, RepairError> + Send + 'static,
     ) -> Result<T, RepairError> {
-        on_disk(&self.partition, work).await.unwrap_or(Err(RepairError::Outdated))
+        on_disk(&self.partition, work)
+            .await
+            .unwrap_or(Err(RepairError::Outdated))
     }
 }
 
@@ -325,7 +420,9 @@ impl Partition {
             return;
         }
         let topic_partition = self.topic_partition();
-        if diagnosis.absent.is_empty() && (before.lost != diagnosis.lost || !before.absent.is_empty()) {
+        if diagnosis.absent.is_empty()
+            && (before.lost != diagnosis.lost || !before.absent.is_empty())
+        {
             for offsets in &diagnosis.lost {
                 tracing::error!(
                     %topic_partition,
@@ -335,7 +432,11 @@ impl Partition {
                 );
             }
         }
-        if let Some(obstacle) = diagnosis.obstacle.as_ref().filter(|_| before.obstacle.is_none()) {
+        if let Some(obstacle) = diagnosis
+            .obstacle
+            .as_ref()
+            .filter(|_| before.obstacle.is_none())
+        {
             tracing::warn!(%topic_partition, obstacle, "the repair of a replica has to wait");
         }
         let has_other_leaders = before.better_leaders != diagnosis.better_leaders;
@@ -350,8 +451,15 @@ impl Partition {
     /// The offset below which this log's records are committed, and its leader epochs are those of the leader.
     fn confirmed_end(&self) -> Offset {
         let role = self.role.read();
-        let is_compared = role.leader().is_some() || role.follower().is_some_and(|it| it.is_compared_with_leader());
-        if is_compared { self.high_watermark() } else { Offset(0) }
+        let is_compared = role.leader().is_some()
+            || role
+                .follower()
+                .is_some_and(|it| it.is_compared_with_leader());
+        if is_compared {
+            self.high_watermark()
+        } else {
+            Offset(0)
+        }
     }
 
     /// Whether producers can go on without this replica in the ISR.
@@ -361,7 +469,11 @@ impl Partition {
 
     /// A copy from a damaged leader would never end, and keep this replica from following meanwhile.
     fn end_resync_for_repair(&self) {
-        let leader_epoch = self.role.read().follower().map(|follower| follower.followed.leader_epoch);
+        let leader_epoch = self
+            .role
+            .read()
+            .follower()
+            .map(|follower| follower.followed.leader_epoch);
         if let Some(leader_epoch) = leader_epoch.filter(|_| self.is_resyncing()) {
             self.cancel_resync(leader_epoch);
             self.mark();
@@ -372,8 +484,16 @@ impl Partition {
     /// Forgets a lost end once this follower has all that its leader has committed. Blocks.
     fn forget_refetched_end(&self) {
         let mut log = self.lock_log();
-        let has_lost_end = self.reader().damage().iter().any(|damage| damage.kind == DamageKind::LostEnd);
-        let is_compared = self.role.read().follower().is_some_and(|it| it.is_compared_with_leader());
+        let has_lost_end = self
+            .reader()
+            .damage()
+            .iter()
+            .any(|damage| damage.kind == DamageKind::LostEnd);
+        let is_compared = self
+            .role
+            .read()
+            .follower()
+            .is_some_and(|it| it.is_compared_with_leader());
         if has_lost_end && is_compared && !self.lags() {
             match log.forget_lost_end() {
                 Ok(()) => {
@@ -387,7 +507,9 @@ impl Partition {
     /// Lets readers pass over damaged records. Blocks.
     pub(super) fn give_up(&self, offsets: &Range<Offset>) -> io::Result<()> {
         let _operation = self.directory().operation();
-        self.lock_log().accept_loss(offsets).inspect_err(|error| self.fail(error))?;
+        self.lock_log()
+            .accept_loss(offsets)
+            .inspect_err(|error| self.fail(error))?;
         tracing::warn!(
             topic_partition = %self.topic_partition(),
             first_offset = offsets.start.0,
@@ -408,10 +530,21 @@ impl Partition {
         if self.topic_partition().topic.is_internal() {
             // Kafka's transaction coordinator would try to parse the marker.
             let header = BatchHeader::decode(&bytes).expect("built here");
-            bytes = without_records(&BatchHeader { attributes: 0, producer_id: -1, producer_epoch: -1, ..header });
+            bytes = without_records(&BatchHeader {
+                attributes: 0,
+                producer_id: -1,
+                producer_epoch: -1,
+                ..header
+            });
         }
         let batch = ValidatedBatch::own(bytes, TransactionCheck::Nothing).expect("built here");
-        self.enqueue_append(batch, RequiredAcks::Leader, &AppendCompletion::new(1), 0, None);
+        self.enqueue_append(
+            batch,
+            RequiredAcks::Leader,
+            &AppendCompletion::new(1),
+            0,
+            None,
+        );
         self.drain_appends_of_others();
     }
 
@@ -422,25 +555,36 @@ impl Partition {
         let base_offset = segment.offsets.start;
         if self.reader().sealed_segment(base_offset).is_none() {
             let _operation = self.directory().operation();
-            self.with_open_log(|log| log.roll(now_ms)).transpose().inspect_err(|error| self.fail(error))?;
+            self.with_open_log(|log| log.roll(now_ms))
+                .transpose()
+                .inspect_err(|error| self.fail(error))?;
         }
         self.flush_log()?;
-        self.with_open_log(|log| log.plan_repair(base_offset, now_ms)).flatten().ok_or(RepairError::Outdated)
+        self.with_open_log(|log| log.plan_repair(base_offset, now_ms))
+            .flatten()
+            .ok_or(RepairError::Outdated)
     }
 
     /// A repair leaves the room that producers need.
     fn check_room_for_repair(&self, size_bytes: u64) -> Result<(), RepairError> {
         let space = self.directory().read_space(&*self.environment.disk)?;
         // Some file systems do not know their size.
-        let is_short = space.total_bytes > 0 && space.usable_bytes < space.resume_bytes() + size_bytes;
-        if is_short { Err(RepairError::NoRoom(size_bytes)) } else { Ok(()) }
+        let is_short =
+            space.total_bytes > 0 && space.usable_bytes < space.resume_bytes() + size_bytes;
+        if is_short {
+            Err(RepairError::NoRoom(size_bytes))
+        } else {
+            Ok(())
+        }
     }
 
     /// Blocks.
     fn replace_damaged(&self, repaired: RepairedSegment) -> Result<(), RepairError> {
         match self.lock_log().remove(Removal::Repair(Box::new(repaired))) {
             Ok(()) => {}
-            Err(RemovalError::Outdated | RemovalError::Forbidden(_)) => return Err(RepairError::Outdated),
+            Err(RemovalError::Outdated | RemovalError::Forbidden(_)) => {
+                return Err(RepairError::Outdated);
+            }
             Err(RemovalError::Storage(error)) => return Err(error.into()),
         }
         self.count_repair();

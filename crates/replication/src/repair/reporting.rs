@@ -13,8 +13,7 @@ use crate::directories::hosted_directory::HostedDirectory;
 use crate::partition::{Partition, Role};
 use crate::replica_manager::ReplicaManager;
 
-const NO_LEADER: &str =
-    "the partition has no leader; if that lasts while all its replicas run, an unclean election chooses the best log";
+const NO_LEADER: &str = "the partition has no leader; if that lasts while all its replicas run, an unclean election chooses the best log";
 
 /// What can become of records that a replica lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +59,9 @@ pub struct DamageReport {
 #[derive(Debug, thiserror::Error)]
 pub enum AcceptLossError {
     /// The replica does not count these records as lost.
-    #[error("these records are not known to be lost: they have been repaired, or another replica may have them")]
+    #[error(
+        "these records are not known to be lost: they have been repaired, or another replica may have them"
+    )]
     NotLost,
     /// Some replicas have not answered.
     #[error("the brokers {0:?} may have these records, and do not answer")]
@@ -86,28 +87,51 @@ impl ReplicaManager {
     /// All records that the replicas of this broker are known to lack, except those that were given up.
     #[must_use]
     pub fn damage(&self) -> Vec<DamageReport> {
-        let damaged: Vec<_> =
-            self.shared().repairs.damaged.lock().values().filter_map(|(it, _)| it.upgrade()).collect();
-        damaged.iter().filter(|it| !it.is_closed()).flat_map(|partition| partition.damage_reports()).collect()
+        let damaged: Vec<_> = self
+            .shared()
+            .repairs
+            .damaged
+            .lock()
+            .values()
+            .filter_map(|(it, _)| it.upgrade())
+            .collect();
+        damaged
+            .iter()
+            .filter(|it| !it.is_closed())
+            .flat_map(|partition| partition.damage_reports())
+            .collect()
     }
 
     /// The partitions with a requested check that has not ended.
     #[must_use]
     pub fn partitions_being_checked(&self) -> Vec<Arc<Partition>> {
-        self.shared().repairs.requested.lock().iter().filter_map(|request| request.partition.upgrade()).collect()
+        self.shared()
+            .repairs
+            .requested
+            .lock()
+            .iter()
+            .filter_map(|request| request.partition.upgrade())
+            .collect()
     }
 
     /// The time since the background check has last completed a pass over a log directory. `None` if it never has.
     #[must_use]
     pub fn last_check_age(&self, directory: &HostedDirectory) -> Option<Duration> {
-        directory.log_directory().check_progress().completed_ms.map(|time_ms| self.age_of(time_ms))
+        directory
+            .log_directory()
+            .check_progress()
+            .completed_ms
+            .map(|time_ms| self.age_of(time_ms))
     }
 
     /// Like [`Self::last_check_age`], but during the first pass the time since that began, because it may never end.
     #[must_use]
     pub fn unchecked_time(&self, directory: &HostedDirectory) -> Option<Duration> {
         let progress = directory.log_directory().check_progress();
-        progress.completed_ms.or(progress.began_ms).map(|time_ms| self.age_of(time_ms))
+        progress
+            .completed_ms
+            .or(progress.began_ms)
+            .map(|time_ms| self.age_of(time_ms))
     }
 
     /// 0 for a time in the future.
@@ -119,15 +143,22 @@ impl ReplicaManager {
     /// The number of segments that were repaired since the start, or whose derived files were.
     #[must_use]
     pub fn repaired_segments(&self) -> u64 {
-        self.shared().repairs.repaired_segments.load(Ordering::Relaxed)
+        self.shared()
+            .repairs
+            .repaired_segments
+            .load(Ordering::Relaxed)
     }
 }
 
 impl Partition {
     fn damage_reports(&self) -> Vec<DamageReport> {
         let diagnosis = self.diagnosis();
-        let repair = Prospect::Repair { obstacle: diagnosis.obstacle };
-        let lost = Prospect::Lost { absent: diagnosis.absent };
+        let repair = Prospect::Repair {
+            obstacle: diagnosis.obstacle,
+        };
+        let lost = Prospect::Lost {
+            absent: diagnosis.absent,
+        };
         let mut reports: Vec<DamageReport> = Vec::new();
         let mut add = |offsets: Range<Offset>, prospect: &Prospect| match reports.last_mut() {
             _ if offsets.is_empty() => {}
@@ -136,7 +167,11 @@ impl Partition {
             }
             _ => {
                 let topic_partition = self.topic_partition().clone();
-                reports.push(DamageReport { topic_partition, offsets, prospect: prospect.clone() });
+                reports.push(DamageReport {
+                    topic_partition,
+                    offsets,
+                    prospect: prospect.clone(),
+                });
             }
         };
         for damage in self.reader().damage() {
@@ -146,7 +181,12 @@ impl Partition {
                 DamageKind::Reused => add(start..end, &Prospect::Reused),
                 DamageKind::LostEnd => {
                     let has_no_leader = matches!(*self.role.read(), Role::Idle);
-                    add(start..end, &Prospect::Repair { obstacle: has_no_leader.then(|| NO_LEADER.to_owned()) });
+                    add(
+                        start..end,
+                        &Prospect::Repair {
+                            obstacle: has_no_leader.then(|| NO_LEADER.to_owned()),
+                        },
+                    );
                 }
                 DamageKind::Unreadable => {
                     for offsets in diagnosis.lost.iter().filter(|offsets| offsets.start < end) {
@@ -166,16 +206,26 @@ impl Partition {
     ///
     /// # Errors
     /// See [`AcceptLossError`].
-    pub fn accept_loss(&self, offsets: &Range<Offset>, ignores_absent: bool) -> Result<(), AcceptLossError> {
+    pub fn accept_loss(
+        &self,
+        offsets: &Range<Offset>,
+        ignores_absent: bool,
+    ) -> Result<(), AcceptLossError> {
         // Retention may have raised the start since the operator has seen it.
         let start = offsets.start.max(self.reader().log_start_offset());
-        let includes = |report: &DamageReport| report.offsets.start <= start && offsets.end <= report.offsets.end;
+        let includes = |report: &DamageReport| {
+            report.offsets.start <= start && offsets.end <= report.offsets.end
+        };
         let mut reports = self.damage_reports().into_iter().filter(includes);
         let report = reports.find(|report| !matches!(report.prospect, Prospect::Repair { .. }));
-        match report.filter(|_| start < offsets.end).ok_or(AcceptLossError::NotLost)?.prospect {
-            Prospect::Lost { absent } if !absent.is_empty() && !ignores_absent => {
-                Err(AcceptLossError::Absent(absent.iter().map(|id| id.0).collect()))
-            }
+        match report
+            .filter(|_| start < offsets.end)
+            .ok_or(AcceptLossError::NotLost)?
+            .prospect
+        {
+            Prospect::Lost { absent } if !absent.is_empty() && !ignores_absent => Err(
+                AcceptLossError::Absent(absent.iter().map(|id| id.0).collect()),
+            ),
             Prospect::Reused => Ok(self.lock_log().accept_reuse(offsets)?),
             _ => Ok(self.give_up(&(start..offsets.end))?),
         }

@@ -34,7 +34,10 @@ pub(crate) async fn ask(
         start_offset: offsets.start.0,
         end_offset: offsets.end.0,
     };
-    let response = peers.fetch_repair(broker, request, Instant::now() + REQUEST_TIMEOUT).await.ok()?;
+    let response = peers
+        .fetch_repair(broker, request, Instant::now() + REQUEST_TIMEOUT)
+        .await
+        .ok()?;
     (response.error_code == ErrorCode::None.code()).then_some(response)
 }
 
@@ -72,14 +75,23 @@ impl Sources {
         live: Vec<BrokerId>,
         down: Vec<BrokerId>,
     ) -> Self {
-        Self { peers, partition, answering: live, absent: down }
+        Self {
+            peers,
+            partition,
+            answering: live,
+            absent: down,
+        }
     }
 
     /// Asks all replicas for the batch at `offset`, and returns their answers.
     pub(super) async fn ask_all(&mut self, offset: Offset) -> Vec<(BrokerId, FetchRepairResponse)> {
         let mut answers = Vec::new();
         for broker in self.answering.clone() {
-            answers.extend(self.ask(broker, offset..offset.plus(1)).await.map(|answer| (broker, answer)));
+            answers.extend(
+                self.ask(broker, offset..offset.plus(1))
+                    .await
+                    .map(|answer| (broker, answer)),
+            );
         }
         answers
     }
@@ -91,14 +103,20 @@ impl Sources {
         let mut gap_count = 0;
         let mut has_unfit = false;
         for broker in self.answering.clone() {
-            let Some(answer) = self.ask(broker, hole.clone()).await else { continue };
+            let Some(answer) = self.ask(broker, hole.clone()).await else {
+                continue;
+            };
             if self.partition.reader().fitting_end(&answer.records, hole) > hole.start {
                 self.answering.sort_by_key(|other| *other != broker);
                 return Supply::Records(answer.records);
             }
             has_unfit |= !answer.records.is_empty();
-            let unfit_end = batch_headers(&answer.records).last().map(|last| last.last_offset().saturating_add(1));
-            end = end.min(Offset(unfit_end.unwrap_or(answer.lacking_end_offset)).max(hole.start.plus(1)));
+            let unfit_end = batch_headers(&answer.records)
+                .last()
+                .map(|last| last.last_offset().saturating_add(1));
+            end = end.min(
+                Offset(unfit_end.unwrap_or(answer.lacking_end_offset)).max(hole.start.plus(1)),
+            );
             is_accepted |= answer.is_accepted;
             gap_count += usize::from(answer.is_gap);
         }
@@ -113,7 +131,10 @@ impl Sources {
             return Supply::Unfit(end);
         }
         let is_gap = gap_count > 0 && gap_count == self.answering.len() && self.absent.is_empty();
-        Supply::Nothing { end, is_accepted: is_accepted || is_gap }
+        Supply::Nothing {
+            end,
+            is_accepted: is_accepted || is_gap,
+        }
     }
 
     /// Returns no bytes if the topic is not tiered, or the record was never uploaded.
@@ -123,17 +144,26 @@ impl Sources {
         }
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         loop {
-            let read = move |partition: &Partition| partition.reader().read_uploaded(offset, RESPONSE_BYTES);
+            let read = move |partition: &Partition| {
+                partition.reader().read_uploaded(offset, RESPONSE_BYTES)
+            };
             match on_disk(&self.partition, read).await {
-                Some(Err(ReadError::Remote(RemoteError::Downloading))) if Instant::now() < deadline => {}
+                Some(Err(ReadError::Remote(RemoteError::Downloading)))
+                    if Instant::now() < deadline => {}
                 Some(answer) => return answer,
-                None => return Err(RemoteError::Unavailable("the replica is offline".into()).into()),
+                None => {
+                    return Err(RemoteError::Unavailable("the replica is offline".into()).into());
+                }
             }
             sleep(DOWNLOAD_PAUSE).await;
         }
     }
 
-    async fn ask(&mut self, broker: BrokerId, offsets: Range<Offset>) -> Option<FetchRepairResponse> {
+    async fn ask(
+        &mut self,
+        broker: BrokerId,
+        offsets: Range<Offset>,
+    ) -> Option<FetchRepairResponse> {
         let answer = ask(&*self.peers, broker, &self.partition, offsets).await;
         if answer.is_none() {
             self.answering.retain(|other| *other != broker);
@@ -149,7 +179,10 @@ impl Partition {
     ///
     /// # Errors
     /// If the partition is closed, or its disk fails.
-    pub fn records_for_repair(&self, offsets: &Range<Offset>) -> Result<FetchRepairResponse, PartitionError> {
+    pub fn records_for_repair(
+        &self,
+        offsets: &Range<Offset>,
+    ) -> Result<FetchRepairResponse, PartitionError> {
         if self.is_closed() {
             return Err(self.why_not_leading());
         }
@@ -159,7 +192,10 @@ impl Partition {
             has_damage: reader.has_unreadable_records() || self.is_resyncing(),
             ..FetchRepairResponse::default()
         };
-        match reader.read_intact(offsets, RESPONSE_BYTES).map_err(|error| self.read_error(error))? {
+        match reader
+            .read_intact(offsets, RESPONSE_BYTES)
+            .map_err(|error| self.read_error(error))?
+        {
             IntactRecords::Found(records) => response.records = records,
             IntactRecords::Absent { end } => response.lacking_end_offset = end.0,
             IntactRecords::Gap { end } => {
@@ -171,7 +207,11 @@ impl Partition {
                 response.is_accepted = is_accepted;
                 response.is_unreadable = !is_accepted;
                 response.has_damage |= !is_accepted;
-                if !reader.damage().iter().any(|known| known.offsets.contains(&offsets.start)) {
+                if !reader
+                    .damage()
+                    .iter()
+                    .any(|known| known.offsets.contains(&offsets.start))
+                {
                     self.suspect_damage(offsets.start);
                 }
             }

@@ -14,9 +14,13 @@ use crate::partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
 #[tokio::test(start_paused = true)]
 async fn sole_replica_commits_appends_immediately() {
     let fixture = fixture(TopicConfig::default());
-    let appended = append(&fixture.partition, "a", RequiredAcks::All).await.unwrap();
+    let appended = append(&fixture.partition, "a", RequiredAcks::All)
+        .await
+        .unwrap();
     assert_eq!(appended.base_offset, Offset(0));
-    let appended = append(&fixture.partition, "b", RequiredAcks::Leader).await.unwrap();
+    let appended = append(&fixture.partition, "b", RequiredAcks::Leader)
+        .await
+        .unwrap();
     assert_eq!(appended.base_offset, Offset(1));
     assert_eq!(fixture.partition.high_watermark(), Offset(2));
     let slice = fixture.partition.read(Offset(1), None, 1000, true).unwrap();
@@ -41,13 +45,24 @@ async fn appends_queued_while_the_log_is_locked_are_written_on_unlock() {
 
 #[tokio::test(start_paused = true)]
 async fn result_after_a_timeout_is_ignored() {
-    let fixture = fixture(TopicConfig { flush_messages: 1, ..TopicConfig::default() });
+    let fixture = fixture(TopicConfig {
+        flush_messages: 1,
+        ..TopicConfig::default()
+    });
     let partition = &fixture.partition;
     let impatient = start_append(partition, "a", RequiredAcks::All);
     impatient.expire();
-    assert!(matches!(impatient.take_results()[..], [Err(ProduceError::TimedOut { appended: Some(_) })]));
+    assert!(matches!(
+        impatient.take_results()[..],
+        [Err(ProduceError::TimedOut { appended: Some(_) })]
+    ));
     // The flush finishes only now and completes the expired append.
-    let next = timeout(Duration::from_secs(60), append(partition, "b", RequiredAcks::All)).await.expect("completed");
+    let next = timeout(
+        Duration::from_secs(60),
+        append(partition, "b", RequiredAcks::All),
+    )
+    .await
+    .expect("completed");
     assert_eq!(next.unwrap().base_offset, Offset(1));
     assert_eq!(partition.high_watermark(), Offset(2));
 }
@@ -65,33 +80,63 @@ async fn acks_all_waits_for_the_followers() {
     fetched(partition, 2, 1, None);
     assert!(all.is_complete());
     assert_eq!(all.take_results().remove(0).unwrap().base_offset, Offset(0));
-    assert_eq!(partition.high_watermark(), Offset(1), "no further than the follower");
+    assert_eq!(
+        partition.high_watermark(),
+        Offset(1),
+        "no further than the follower"
+    );
     partition.update_replicas(PartitionEpoch(2), &[1, 2].map(BrokerId), &[1].map(BrokerId));
-    assert_eq!(partition.high_watermark(), Offset(3), "the follower has left the ISR");
+    assert_eq!(
+        partition.high_watermark(),
+        Offset(3),
+        "the follower has left the ISR"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn acks_all_requires_min_insync_replicas() {
-    let fixture = fixture(TopicConfig { min_insync_replicas: 2, ..TopicConfig::default() });
+    let fixture = fixture(TopicConfig {
+        min_insync_replicas: 2,
+        ..TopicConfig::default()
+    });
     let partition = &fixture.partition;
     lead(partition, &[1, 2], &[1], 1);
     for acks in [RequiredAcks::All, RequiredAcks::AllToldEarly] {
         let refused = append(partition, "a", acks).await.unwrap_err();
-        assert!(matches!(refused, ProduceError::NotEnoughReplicas { insync: 1, required: 2 }), "{refused:?}");
+        assert!(
+            matches!(
+                refused,
+                ProduceError::NotEnoughReplicas {
+                    insync: 1,
+                    required: 2
+                }
+            ),
+            "{refused:?}"
+        );
     }
     assert_eq!(end(partition), Offset(0));
     append(partition, "b", RequiredAcks::Leader).await.unwrap();
-    assert_eq!(partition.high_watermark(), Offset(0), "not committed, so not visible");
+    assert_eq!(
+        partition.high_watermark(),
+        Offset(0),
+        "not committed, so not visible"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn with_flush_messages_records_are_acknowledged_and_visible_only_once_on_disk() {
-    let fixture = fixture(TopicConfig { flush_messages: 1, ..TopicConfig::default() });
+    let fixture = fixture(TopicConfig {
+        flush_messages: 1,
+        ..TopicConfig::default()
+    });
     let partition = &fixture.partition;
     let first = start_append(partition, "a", RequiredAcks::Leader);
     let second = start_append(partition, "b", RequiredAcks::All);
     assert!(!first.is_complete() && !second.is_complete());
-    assert_eq!((end(partition), partition.high_watermark()), (Offset(2), Offset(0)));
+    assert_eq!(
+        (end(partition), partition.high_watermark()),
+        (Offset(2), Offset(0))
+    );
     first.wait().await;
     second.wait().await;
     assert_eq!(partition.high_watermark(), Offset(2));
@@ -100,20 +145,28 @@ async fn with_flush_messages_records_are_acknowledged_and_visible_only_once_on_d
 
 #[tokio::test(start_paused = true)]
 async fn records_that_may_need_a_flush_are_not_committed_early() {
-    let fixture = fixture(TopicConfig { flush_messages: 1, ..TopicConfig::default() });
+    let fixture = fixture(TopicConfig {
+        flush_messages: 1,
+        ..TopicConfig::default()
+    });
     let partition = &fixture.partition;
     // The state while an append is being written: the log has grown, but it is not yet known
     // whether a flush must follow.
     {
         let mut log = partition.lock_log();
         partition.flushes.begin_writing(end(partition));
-        log.append_as_leader(&[&batch("a")], LeaderEpoch(0), 0).remove(0).unwrap();
+        log.append_as_leader(&[&batch("a")], LeaderEpoch(0), 0)
+            .remove(0)
+            .unwrap();
         assert_eq!(end(partition), Offset(1));
         partition.update_replicas(PartitionEpoch(1), &[BrokerId(1)], &[BrokerId(1)]);
         assert_eq!(partition.high_watermark(), Offset(0));
     }
     append(partition, "b", RequiredAcks::All).await.unwrap();
-    assert_eq!((partition.high_watermark(), partition.recovery_point()), (Offset(2), Offset(2)));
+    assert_eq!(
+        (partition.high_watermark(), partition.recovery_point()),
+        (Offset(2), Offset(2))
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -125,7 +178,9 @@ async fn timeout_reports_the_position_of_the_batch() {
     let all = start_append(partition, "b", RequiredAcks::All);
     all.expire();
     match all.take_results().remove(0) {
-        Err(ProduceError::TimedOut { appended: Some(appended) }) => assert_eq!(appended.base_offset, Offset(1)),
+        Err(ProduceError::TimedOut {
+            appended: Some(appended),
+        }) => assert_eq!(appended.base_offset, Offset(1)),
         other => panic!("{other:?}"),
     }
 }
@@ -138,8 +193,12 @@ async fn commit_wakes_a_waiting_fetch() {
     let waiter = FetchWaiter::new(AwaitedEnd::HighWatermark);
     partition.watch(&waiter);
     append(partition, "a", RequiredAcks::Leader).await.unwrap();
-    timeout(Duration::from_secs(1), waiter.woken()).await.expect_err("not committed yet");
+    timeout(Duration::from_secs(1), waiter.woken())
+        .await
+        .expect_err("not committed yet");
     fetched(partition, 2, 1, None);
-    timeout(Duration::from_secs(1), waiter.woken()).await.expect("committed");
+    timeout(Duration::from_secs(1), waiter.woken())
+        .await
+        .expect("committed");
     partition.unwatch(&waiter);
 }

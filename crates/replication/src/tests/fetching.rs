@@ -9,10 +9,13 @@ use dohle_config::{ServerConfig, TopicConfig};
 use dohle_log::{OpenFiles, OpenOptions, PartitionLog};
 use dohle_model::{BrokerEpoch, BrokerId, Offset, PartitionIndex, TopicId, TopicPartition, Uuid};
 use dohle_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
-use dohle_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+use dohle_protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
 use dohle_protocol::messages::{
-    AlterPartitionRequest, AlterPartitionResponse, FetchLogStateRequest, FetchLogStateResponse, FetchRepairRequest,
-    FetchRepairResponse, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
+    AlterPartitionRequest, AlterPartitionResponse, FetchLogStateRequest, FetchLogStateResponse,
+    FetchRepairRequest, FetchRepairResponse, FetchRequest, FetchResponse, ListOffsetsRequest,
+    ListOffsetsResponse,
 };
 use dohle_seams::workers::DataRuntime;
 use dohle_seams::{Environment, Offload};
@@ -63,11 +66,26 @@ impl Peers for Leader {
     ) -> BoxFuture<'_, Result<ListOffsetsResponse, PeerError>> {
         let topic = &request.topics[0];
         if topic.partitions[0].timestamp != -1 {
-            return Box::pin(async { Err(PeerError("this leader only tells the end of its log".to_owned())) });
+            return Box::pin(async {
+                Err(PeerError(
+                    "this leader only tells the end of its log".to_owned(),
+                ))
+            });
         }
-        let partitions = vec![ListOffsetsPartitionResponse { offset: LEADER_END, ..Default::default() }];
-        let topics = vec![ListOffsetsTopicResponse { name: topic.name.clone(), partitions }];
-        Box::pin(async { Ok(ListOffsetsResponse { topics, ..Default::default() }) })
+        let partitions = vec![ListOffsetsPartitionResponse {
+            offset: LEADER_END,
+            ..Default::default()
+        }];
+        let topics = vec![ListOffsetsTopicResponse {
+            name: topic.name.clone(),
+            partitions,
+        }];
+        Box::pin(async {
+            Ok(ListOffsetsResponse {
+                topics,
+                ..Default::default()
+            })
+        })
     }
 
     fn fetch_log_state(
@@ -114,17 +132,41 @@ pub(super) fn fetchers(fixture: &Fixture) -> (ReplicaFetchers, mpsc::UnboundedRe
         request_timeout: Duration::from_secs(30),
     };
     let environment = Arc::new(fixture.environment.clone());
-    let throttle = Arc::new(Throttle::new(ThrottleSide::Follower, BrokerId(1), Duration::from_secs(10)));
+    let throttle = Arc::new(Throttle::new(
+        ThrottleSide::Follower,
+        BrokerId(1),
+        Duration::from_secs(10),
+    ));
     let peers = Arc::new(Leader(sender));
-    (ReplicaFetchers::new(BrokerId(1), BrokerEpoch(1), settings, environment, peers, throttle), requests)
+    (
+        ReplicaFetchers::new(
+            BrokerId(1),
+            BrokerEpoch(1),
+            settings,
+            environment,
+            peers,
+            throttle,
+        ),
+        requests,
+    )
 }
 
 /// A response for the partition, with these records.
 pub(super) fn response(partition: &Partition, records: Option<Bytes>) -> FetchResponse {
-    let partitions = vec![PartitionData { records, ..PartitionData::default() }];
+    let partitions = vec![PartitionData {
+        records,
+        ..PartitionData::default()
+    }];
     let topic_id = partition.topic_id().0;
-    let responses = vec![FetchableTopicResponse { topic_id, partitions, ..Default::default() }];
-    FetchResponse { responses, ..Default::default() }
+    let responses = vec![FetchableTopicResponse {
+        topic_id,
+        partitions,
+        ..Default::default()
+    }];
+    FetchResponse {
+        responses,
+        ..Default::default()
+    }
 }
 
 pub(super) fn config() -> TopicConfig {
@@ -133,7 +175,10 @@ pub(super) fn config() -> TopicConfig {
 }
 
 pub(super) async fn next(requests: &mut mpsc::UnboundedReceiver<Asked>) -> Asked {
-    timeout(Duration::from_secs(10), requests.recv()).await.expect("the partition is fetched").unwrap()
+    timeout(Duration::from_secs(10), requests.recv())
+        .await
+        .expect("the partition is fetched")
+        .unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -154,7 +199,10 @@ async fn partition_is_fetched_on_if_its_leader_gets_a_new_epoch_during_a_fetch()
 
 #[tokio::test(start_paused = true)]
 async fn records_are_reported_to_the_leader_once_they_are_on_disk() {
-    let fixture = fixture(TopicConfig { flush_messages: 1, ..config() });
+    let fixture = fixture(TopicConfig {
+        flush_messages: 1,
+        ..config()
+    });
     let (fetchers, mut requests) = fetchers(&fixture);
     let partition = &fixture.partition;
     follow(partition, 1);
@@ -163,7 +211,9 @@ async fn records_are_reported_to_the_leader_once_they_are_on_disk() {
         let (request, answer) = next(&mut requests).await;
         assert_eq!(request.topics[0].partitions[0].fetch_offset, offset);
         assert_eq!(partition.recovery_point(), Offset(offset));
-        answer.send(response(partition, Some(copied(offset, 1, "a")))).unwrap();
+        answer
+            .send(response(partition, Some(copied(offset, 1, "a"))))
+            .unwrap();
     }
 }
 
@@ -178,7 +228,11 @@ async fn log_that_is_truncated_to_the_leaders_start_restarts_before_the_next_fet
         follow(partition, 1);
         fetchers.assign(partition, Some(LEADER));
         for offset in 0..3 {
-            next(&mut requests).await.1.send(response(partition, Some(copied(offset, 1, "a")))).unwrap();
+            next(&mut requests)
+                .await
+                .1
+                .send(response(partition, Some(copied(offset, 1, "a"))))
+                .unwrap();
         }
         let (_, answer) = next(&mut requests).await;
         follow(partition, 2);
@@ -186,11 +240,18 @@ async fn log_that_is_truncated_to_the_leaders_start_restarts_before_the_next_fet
         answer.send(response(partition, None)).unwrap();
         let mut diverging = response(partition, None);
         let data = &mut diverging.responses[0].partitions[0];
-        (data.diverging_epoch.epoch, data.diverging_epoch.end_offset, data.log_start_offset) = (1, 2, leader_start);
+        (
+            data.diverging_epoch.epoch,
+            data.diverging_epoch.end_offset,
+            data.log_start_offset,
+        ) = (1, 2, leader_start);
         next(&mut requests).await.1.send(diverging).unwrap();
         let (request, _) = next(&mut requests).await;
         let asked = &request.topics[0].partitions[0];
-        assert_eq!((asked.fetch_offset, asked.log_start_offset), (2, expected_start));
+        assert_eq!(
+            (asked.fetch_offset, asked.log_start_offset),
+            (2, expected_start)
+        );
     }
 }
 
@@ -221,12 +282,18 @@ impl Offload for Stuck {
 /// Another partition in the same log directory.
 fn other_partition(fixture: &Fixture) -> Arc<Partition> {
     let Environment { disk, clock, .. } = &fixture.environment;
-    let topic_partition = TopicPartition { topic: "other".into(), partition: PartitionIndex(0) };
+    let topic_partition = TopicPartition {
+        topic: "other".into(),
+        partition: PartitionIndex(0),
+    };
     let topic_id = TopicId(Uuid([8; 16]));
     let log = PartitionLog::open(OpenOptions {
         disk: Arc::clone(disk),
         open_files: OpenFiles::of(&**disk),
-        directory: fixture.directory.log_directory().partition_path(&topic_partition),
+        directory: fixture
+            .directory
+            .log_directory()
+            .partition_path(&topic_partition),
         topic_partition: topic_partition.clone(),
         topic_id,
         config: Arc::new(config()),
@@ -241,17 +308,40 @@ fn other_partition(fixture: &Fixture) -> Arc<Partition> {
         producer_budget: None,
         now_ms: clock.now_ms(),
     });
-    let (directory, traffic) = (Arc::clone(&fixture.directory), Arc::new(TopicTraffic::new(topic_id)));
+    let (directory, traffic) = (
+        Arc::clone(&fixture.directory),
+        Arc::new(TopicTraffic::new(topic_id)),
+    );
     let environment = Arc::new(fixture.environment.clone());
-    Partition::new(topic_partition, Arc::new(config()), log.unwrap(), Offset(0), directory, traffic, environment)
+    Partition::new(
+        topic_partition,
+        Arc::new(config()),
+        log.unwrap(),
+        Offset(0),
+        directory,
+        traffic,
+        environment,
+    )
 }
 
 #[tokio::test(start_paused = true)]
 async fn other_partitions_do_not_wait_for_a_slow_flush() {
-    let Fixture { disk, environment, .. } = fixture(config());
+    let Fixture {
+        disk, environment, ..
+    } = fixture(config());
     let stuck = Arc::new(Stuck::default());
-    let environment = Environment { offload: Arc::clone(&stuck) as _, ..environment };
-    let slow = open(disk, environment, TopicConfig { flush_messages: 1, ..config() });
+    let environment = Environment {
+        offload: Arc::clone(&stuck) as _,
+        ..environment
+    };
+    let slow = open(
+        disk,
+        environment,
+        TopicConfig {
+            flush_messages: 1,
+            ..config()
+        },
+    );
     let other = other_partition(&slow);
     let (fetchers, mut requests) = fetchers(&slow);
     for partition in [&slow.partition, &other] {
@@ -260,45 +350,79 @@ async fn other_partitions_do_not_wait_for_a_slow_flush() {
     }
     let (request, answer) = next(&mut requests).await;
     assert_eq!(request.topics.len(), 2);
-    answer.send(response(&slow.partition, Some(copied(0, 1, "a")))).unwrap();
+    answer
+        .send(response(&slow.partition, Some(copied(0, 1, "a"))))
+        .unwrap();
     for offset in 0..20 {
         let (request, answer) = next(&mut requests).await;
         assert_eq!(request.topics.len(), 1);
         assert_eq!(
-            (request.topics[0].topic_id, request.topics[0].partitions[0].fetch_offset),
+            (
+                request.topics[0].topic_id,
+                request.topics[0].partitions[0].fetch_offset
+            ),
             (other.topic_id().0, offset)
         );
-        answer.send(response(&other, Some(copied(offset, 1, "a")))).unwrap();
+        answer
+            .send(response(&other, Some(copied(offset, 1, "a"))))
+            .unwrap();
         // They share a flush if they ask for more.
         slow.partition.flush_in_background();
     }
-    assert_eq!((end(&slow.partition), stuck.0.lock().len()), (Offset(1), 1), "one flush is queued");
+    assert_eq!(
+        (end(&slow.partition), stuck.0.lock().len()),
+        (Offset(1), 1),
+        "one flush is queued"
+    );
     let (_, answer) = next(&mut requests).await;
     let flushes = std::mem::take(&mut *stuck.0.lock());
     flushes.into_iter().for_each(|flush| flush());
     answer.send(FetchResponse::default()).unwrap();
     let (request, _answer) = next(&mut requests).await;
     let asked: Vec<_> = request.topics.iter().map(|topic| topic.topic_id).collect();
-    assert!(asked.contains(&slow.partition.topic_id().0), "it is fetched on");
+    assert!(
+        asked.contains(&slow.partition.topic_id().0),
+        "it is fetched on"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn lane_asks_again_soon_after_a_flush_has_begun_and_less_often_while_it_lasts() {
-    let Fixture { disk, environment, .. } = fixture(config());
-    let environment = Environment { offload: Arc::new(Stuck::default()), ..environment };
-    let slow = open(disk, environment, TopicConfig { flush_messages: 1, ..config() });
+    let Fixture {
+        disk, environment, ..
+    } = fixture(config());
+    let environment = Environment {
+        offload: Arc::new(Stuck::default()),
+        ..environment
+    };
+    let slow = open(
+        disk,
+        environment,
+        TopicConfig {
+            flush_messages: 1,
+            ..config()
+        },
+    );
     let (fetchers, mut requests) = fetchers(&slow);
     for partition in [&slow.partition, &other_partition(&slow)] {
         follow(partition, 1);
         fetchers.assign(partition, Some(LEADER));
     }
-    next(&mut requests).await.1.send(response(&slow.partition, Some(copied(0, 1, "a")))).unwrap();
+    next(&mut requests)
+        .await
+        .1
+        .send(response(&slow.partition, Some(copied(0, 1, "a"))))
+        .unwrap();
     let began = Instant::now();
 
     loop {
         let (request, answer) = next(&mut requests).await;
         let wait = Duration::from_millis(request.max_wait_ms.try_into().unwrap());
-        assert!(wait <= began.elapsed() / 4, "{wait:?} after {:?}", began.elapsed());
+        assert!(
+            wait <= began.elapsed() / 4,
+            "{wait:?} after {:?}",
+            began.elapsed()
+        );
         if began.elapsed() > Duration::from_millis(100) {
             assert_eq!(wait, Duration::from_millis(20));
             break;
@@ -311,9 +435,14 @@ async fn lane_asks_again_soon_after_a_flush_has_begun_and_less_often_while_it_la
 
 #[tokio::test(start_paused = true)]
 async fn follower_goes_on_fetching_during_a_flush_for_a_coordinator_and_reports_its_end() {
-    let Fixture { disk, environment, .. } = fixture(config());
+    let Fixture {
+        disk, environment, ..
+    } = fixture(config());
     let stuck = Arc::new(Stuck::default());
-    let environment = Environment { offload: Arc::clone(&stuck) as _, ..environment };
+    let environment = Environment {
+        offload: Arc::clone(&stuck) as _,
+        ..environment
+    };
     let slow = open(disk, environment, config());
     let (fetchers, mut requests) = fetchers(&slow);
     follow(&slow.partition, 1);
@@ -325,8 +454,17 @@ async fn follower_goes_on_fetching_during_a_flush_for_a_coordinator_and_reports_
     for offset in 1..3 {
         let (request, answer) = next(&mut requests).await;
         let asked = &request.topics[0].partitions[0];
-        assert_eq!((asked.fetch_offset, asked.unflushed_offset, request.max_wait_ms), (offset, 0, 1));
-        answer.send(response(&slow.partition, Some(copied(offset, 1, "a")))).unwrap();
+        assert_eq!(
+            (
+                asked.fetch_offset,
+                asked.unflushed_offset,
+                request.max_wait_ms
+            ),
+            (offset, 0, 1)
+        );
+        answer
+            .send(response(&slow.partition, Some(copied(offset, 1, "a"))))
+            .unwrap();
     }
 
     let (_, answer) = next(&mut requests).await;
@@ -339,7 +477,11 @@ async fn follower_goes_on_fetching_during_a_flush_for_a_coordinator_and_reports_
 }
 
 fn fetch_offsets(request: &FetchRequest) -> Vec<(Uuid, i64)> {
-    request.topics.iter().map(|topic| (topic.topic_id, topic.partitions[0].fetch_offset)).collect()
+    request
+        .topics
+        .iter()
+        .map(|topic| (topic.topic_id, topic.partitions[0].fetch_offset))
+        .collect()
 }
 
 /// With real threads. The lock of a log stands for a disk that does not answer.
@@ -347,9 +489,19 @@ fn fetch_offsets(request: &FetchRequest) -> Vec<(Uuid, i64)> {
 async fn other_partitions_are_fetched_while_an_append_blocks_the_worker_of_their_lane() {
     let runtime = DataRuntime::start("test", 1).unwrap();
     let workers = Arc::clone(runtime.workers());
-    let Fixture { disk, environment, .. } = fixture(config());
+    let Fixture {
+        disk, environment, ..
+    } = fixture(config());
     let live = Environment::live(runtime.handle().clone(), Handle::current());
-    let blocked = open(disk, Environment { disk: environment.disk, workers: Arc::clone(&workers), ..live }, config());
+    let blocked = open(
+        disk,
+        Environment {
+            disk: environment.disk,
+            workers: Arc::clone(&workers),
+            ..live
+        },
+        config(),
+    );
     let other = other_partition(&blocked);
     while workers.try_disk(|| ()).is_none() {
         tokio::task::yield_now().await;
@@ -368,15 +520,24 @@ async fn other_partitions_are_fetched_while_an_append_blocks_the_worker_of_their
         released.recv().unwrap_err();
     }));
     is_locked.await.unwrap();
-    answer.send(response(&blocked.partition, Some(copied(0, 1, "a")))).unwrap();
+    answer
+        .send(response(&blocked.partition, Some(copied(0, 1, "a"))))
+        .unwrap();
     workers.blocked().await;
     fetchers.assign(&other, Some(LEADER));
     fetchers.replace_appending_tasks();
     let mut offset = 0;
     while offset < 3 {
         let (request, answer) = next(&mut requests).await;
-        assert!(fetch_offsets(&request).iter().all(|asked| *asked == (other.topic_id().0, offset)), "{request:?}");
-        answer.send(response(&other, Some(copied(offset, 1, "a")))).unwrap();
+        assert!(
+            fetch_offsets(&request)
+                .iter()
+                .all(|asked| *asked == (other.topic_id().0, offset)),
+            "{request:?}"
+        );
+        answer
+            .send(response(&other, Some(copied(offset, 1, "a"))))
+            .unwrap();
         offset += 1;
     }
     drop(release);
@@ -393,9 +554,18 @@ async fn other_partitions_are_fetched_while_an_append_blocks_the_worker_of_their
 
 #[tokio::test(start_paused = true)]
 async fn partition_is_not_fetched_while_a_pool_appends_to_it() {
-    let Fixture { disk, environment, .. } = fixture(config());
+    let Fixture {
+        disk, environment, ..
+    } = fixture(config());
     let stuck = Arc::new(Stuck::default());
-    let slow = open(disk, Environment { offload: Arc::clone(&stuck) as _, ..environment }, config());
+    let slow = open(
+        disk,
+        Environment {
+            offload: Arc::clone(&stuck) as _,
+            ..environment
+        },
+        config(),
+    );
     let other = other_partition(&slow);
     let (fetchers, mut requests) = fetchers(&slow);
     for partition in [&slow.partition, &other] {
@@ -404,7 +574,9 @@ async fn partition_is_not_fetched_while_a_pool_appends_to_it() {
     }
     slow.environment.workers.avoid_disks(true);
     let (_, answer) = next(&mut requests).await;
-    answer.send(response(&slow.partition, Some(copied(0, 1, "a")))).unwrap();
+    answer
+        .send(response(&slow.partition, Some(copied(0, 1, "a"))))
+        .unwrap();
     let (request, answer) = next(&mut requests).await;
     assert_eq!(fetch_offsets(&request), [(other.topic_id().0, 0)]);
     assert_eq!(end(&slow.partition), Offset(0), "the lane has not written");
@@ -412,14 +584,22 @@ async fn partition_is_not_fetched_while_a_pool_appends_to_it() {
     appends.into_iter().for_each(|append| append());
     answer.send(FetchResponse::default()).unwrap();
     let (request, _answer) = next(&mut requests).await;
-    assert!(fetch_offsets(&request).contains(&(slow.partition.topic_id().0, 1)), "{request:?}");
+    assert!(
+        fetch_offsets(&request).contains(&(slow.partition.topic_id().0, 1)),
+        "{request:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn batch_behind_a_gap_is_taken_only_if_its_offset_can_be_right() {
     // The batches that the leader's file has, one by one or in one response, and the end of the follower's log.
-    let cases: [(&[i64], i64); 5] =
-        [(&[0, 1, 65_538, 3], 2), (&[0, 1, 6, 3], 2), (&[0, 1, 65_538], 2), (&[0, 1, 6, 7], 8), (&[0, 1, 6], 7)];
+    let cases: [(&[i64], i64); 5] = [
+        (&[0, 1, 65_538, 3], 2),
+        (&[0, 1, 6, 3], 2),
+        (&[0, 1, 65_538], 2),
+        (&[0, 1, 6, 7], 8),
+        (&[0, 1, 6], 7),
+    ];
     for (offsets, expected_end) in cases {
         let fixture = fixture(config());
         let (fetchers, mut requests) = fetchers(&fixture);
@@ -431,12 +611,19 @@ async fn batch_behind_a_gap_is_taken_only_if_its_offset_can_be_right() {
             let fetch_offset = request.topics[0].partitions[0].fetch_offset;
             let batches = offsets.iter().skip_while(|offset| **offset < fetch_offset);
             let records: Vec<u8> = batches.flat_map(|offset| copied(*offset, 1, "v")).collect();
-            answer.send(response(partition, Some(records.into()))).unwrap();
+            answer
+                .send(response(partition, Some(records.into())))
+                .unwrap();
         }
         drop(next(&mut requests).await);
         assert_eq!(end(partition), Offset(expected_end), "{offsets:?}");
-        let failure = fetchers.failure(partition, LEADER).map(|(_, reason)| reason);
-        assert_eq!(failure.is_some_and(|it| it.contains("at offset 2 has a damaged offset")), expected_end == 2);
+        let failure = fetchers
+            .failure(partition, LEADER)
+            .map(|(_, reason)| reason);
+        assert_eq!(
+            failure.is_some_and(|it| it.contains("at offset 2 has a damaged offset")),
+            expected_end == 2
+        );
     }
 }
 
@@ -448,8 +635,18 @@ async fn batch_of_an_unknown_leader_epoch_is_fetched_again_only_after_a_pause() 
     follow(partition, 1);
     fetchers.assign(partition, Some(LEADER));
     for _ in 0..10 {
-        next(&mut requests).await.1.send(response(partition, Some(copied(0, 257, "v")))).unwrap();
+        next(&mut requests)
+            .await
+            .1
+            .send(response(partition, Some(copied(0, 257, "v"))))
+            .unwrap();
     }
     assert!(started.elapsed() > Duration::from_secs(2) && end(partition) == Offset(0));
-    assert!(fetchers.failure(partition, LEADER).unwrap().1.contains("damaged leader epoch 257"));
+    assert!(
+        fetchers
+            .failure(partition, LEADER)
+            .unwrap()
+            .1
+            .contains("damaged leader epoch 257")
+    );
 }

@@ -9,10 +9,13 @@ use std::time::Duration;
 use dohle_log::LogDirectory;
 use dohle_model::{BrokerId, DirectoryId, Offset, PartitionIndex, Uuid};
 use dohle_protocol::messages::{
-    AlterPartitionRequest, AlterPartitionResponse, FetchLogStateRequest, FetchLogStateResponse, FetchRepairRequest,
-    FetchRepairResponse, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
+    AlterPartitionRequest, AlterPartitionResponse, FetchLogStateRequest, FetchLogStateResponse,
+    FetchRepairRequest, FetchRepairResponse, FetchRequest, FetchResponse, ListOffsetsRequest,
+    ListOffsetsResponse,
 };
-use dohle_protocol::records::metadata::{MetadataRecord, PartitionChangeRecord, PartitionRecord, TopicRecord};
+use dohle_protocol::records::metadata::{
+    MetadataRecord, PartitionChangeRecord, PartitionRecord, TopicRecord,
+};
 use dohle_seams::simulated::SimulatedDisk;
 use dohle_seams::{Disk, Environment, Offload};
 use futures_util::future::{BoxFuture, pending};
@@ -20,7 +23,8 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::manager::{
-    FOLDERS, Metadata, folders_in, id, new_world, remove, set, start, start_among, topic, topic_in, unreachable,
+    FOLDERS, Metadata, folders_in, id, new_world, remove, set, start, start_among, topic, topic_in,
+    unreachable,
 };
 use super::{append, start_append};
 use crate::directories::directory_pools::Fetcher;
@@ -51,7 +55,9 @@ struct Pools {
 
 impl std::fmt::Debug for Pools {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Pools").field("key", &self.key).finish_non_exhaustive()
+        f.debug_struct("Pools")
+            .field("key", &self.key)
+            .finish_non_exhaustive()
     }
 }
 
@@ -70,7 +76,11 @@ impl Offload for Pools {
         let made = hanging.made.entry(name).or_default();
         let key = (name, *made);
         *made += 1;
-        Arc::new(Self { key, inner: self.inner.pool(name, threads_max), hanging: Arc::clone(&self.hanging) })
+        Arc::new(Self {
+            key,
+            inner: self.inner.pool(name, threads_max),
+            hanging: Arc::clone(&self.hanging),
+        })
     }
 
     fn pause(&self, time: Duration) {
@@ -81,23 +91,29 @@ impl Offload for Pools {
 impl Pools {
     /// Replaces the pools of `environment` by some that can hang.
     fn install(environment: &mut Environment) -> Self {
-        let pools = Self { key: ("", 0), inner: Arc::clone(&environment.offload), hanging: Arc::default() };
+        let pools = Self {
+            key: ("", 0),
+            inner: Arc::clone(&environment.offload),
+            hanging: Arc::default(),
+        };
         environment.offload = Arc::new(pools.clone());
         pools
     }
 
     /// Lets all writes in the log directory with this number hang.
     fn hang(&self, directory: usize) {
-        self.hanging
-            .lock()
-            .stuck
-            .extend(["appends", "flushes", "roles", "upkeep", "deletions"].map(|name| (name, directory)));
+        self.hanging.lock().stuck.extend(
+            ["appends", "flushes", "roles", "upkeep", "deletions"].map(|name| (name, directory)),
+        );
     }
 
     /// Lets all reads there hang, too.
     fn hang_altogether(&self, directory: usize) {
         self.hang(directory);
-        self.hanging.lock().stuck.extend(["fetches", "reads"].map(|name| (name, directory)));
+        self.hanging
+            .lock()
+            .stuck
+            .extend(["fetches", "reads"].map(|name| (name, directory)));
     }
 
     fn go_on(&self) {
@@ -106,7 +122,9 @@ impl Pools {
             hanging.stuck.clear();
             std::mem::take(&mut hanging.waiting)
         };
-        waiting.into_iter().for_each(|(_, work)| self.inner.spawn(work));
+        waiting
+            .into_iter()
+            .for_each(|(_, work)| self.inner.spawn(work));
     }
 }
 
@@ -116,7 +134,12 @@ fn directory(number: u8) -> DirectoryId {
 }
 
 fn leader_change(topic: u8, leader: i32) -> MetadataRecord {
-    let change = PartitionChangeRecord { partition_id: 0, topic_id: id(topic).0, leader, ..Default::default() };
+    let change = PartitionChangeRecord {
+        partition_id: 0,
+        topic_id: id(topic).0,
+        leader,
+        ..Default::default()
+    };
     MetadataRecord::PartitionChange(change)
 }
 
@@ -132,67 +155,172 @@ async fn world() -> World {
     let pools = Pools::install(&mut environment);
     let metadata = Metadata(Arc::default());
     let manager = start(&environment, &FOLDERS, &metadata.0).await;
-    World { disk, pools, metadata, manager }
+    World {
+        disk,
+        pools,
+        metadata,
+        manager,
+    }
 }
 
 #[tokio::test(start_paused = true)]
 async fn disk_that_hangs_holds_up_neither_metadata_nor_other_disks() {
-    let World { pools, mut metadata, manager, .. } = world().await;
+    let World {
+        pools,
+        mut metadata,
+        manager,
+        ..
+    } = world().await;
     pools.hang(0);
-    let records = [topic_in(directory(0), "slow", 1, 1), topic_in(directory(1), "fine", 2, 1)].concat();
+    let records = [
+        topic_in(directory(0), "slow", 1, 1),
+        topic_in(directory(1), "fine", 2, 1),
+    ]
+    .concat();
     let begun = Instant::now();
     manager.apply(&metadata.change(&records), || ()).await;
-    assert!(begun.elapsed() < Duration::from_secs(2), "{:?}", begun.elapsed());
-    let fine = Arc::clone(manager.topic("fine").unwrap().partition(PartitionIndex(0)).unwrap());
+    assert!(
+        begun.elapsed() < Duration::from_secs(2),
+        "{:?}",
+        begun.elapsed()
+    );
+    let fine = Arc::clone(
+        manager
+            .topic("fine")
+            .unwrap()
+            .partition(PartitionIndex(0))
+            .unwrap(),
+    );
     append(&fine, "a", RequiredAcks::All).await.unwrap();
     assert!(manager.topic("slow").is_none() && manager.is_opening("slow", PartitionIndex(0)));
     for number in 0..10 {
         let begun = Instant::now();
-        manager.apply(&metadata.change(&[set("fine", "max.message.bytes", &(100 + number).to_string())]), || ()).await;
+        manager
+            .apply(
+                &metadata.change(&[set(
+                    "fine",
+                    "max.message.bytes",
+                    &(100 + number).to_string(),
+                )]),
+                || (),
+            )
+            .await;
         assert_eq!(fine.config().max_message_bytes, 100 + number);
-        assert!(begun.elapsed() < Duration::from_millis(100), "{:?}", begun.elapsed());
+        assert!(
+            begun.elapsed() < Duration::from_millis(100),
+            "{:?}",
+            begun.elapsed()
+        );
     }
     // The partition follows what has changed meanwhile.
-    manager.apply(&metadata.change(&[leader_change(1, -1)]), || ()).await;
-    manager.apply(&metadata.change(&[leader_change(1, 1), set("slow", "max.message.bytes", "77")]), || ()).await;
+    manager
+        .apply(&metadata.change(&[leader_change(1, -1)]), || ())
+        .await;
+    manager
+        .apply(
+            &metadata.change(&[leader_change(1, 1), set("slow", "max.message.bytes", "77")]),
+            || (),
+        )
+        .await;
     pools.go_on();
-    assert_eq!(timeout(Duration::from_secs(1), manager.late_topics()).await.unwrap(), BTreeSet::from([id(1)]));
+    assert_eq!(
+        timeout(Duration::from_secs(1), manager.late_topics())
+            .await
+            .unwrap(),
+        BTreeSet::from([id(1)])
+    );
     assert!(!manager.is_opening("slow", PartitionIndex(0)));
-    let slow = Arc::clone(manager.topic("slow").unwrap().partition(PartitionIndex(0)).unwrap());
-    let image = metadata.0.topic("slow").unwrap().partition(PartitionIndex(0)).unwrap();
-    assert_eq!((slow.leader_epoch(), slow.config().max_message_bytes), (Some(image.leader_epoch), 77));
+    let slow = Arc::clone(
+        manager
+            .topic("slow")
+            .unwrap()
+            .partition(PartitionIndex(0))
+            .unwrap(),
+    );
+    let image = metadata
+        .0
+        .topic("slow")
+        .unwrap()
+        .partition(PartitionIndex(0))
+        .unwrap();
+    assert_eq!(
+        (slow.leader_epoch(), slow.config().max_message_bytes),
+        (Some(image.leader_epoch), 77)
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn partition_that_leaves_while_it_is_opened_leaves_no_log() {
-    let World { disk, pools, mut metadata, manager } = world().await;
+    let World {
+        disk,
+        pools,
+        mut metadata,
+        manager,
+    } = world().await;
     pools.hang(0);
-    manager.apply(&metadata.change(&topic_in(directory(0), "orders", 1, 1)), || ()).await;
+    manager
+        .apply(
+            &metadata.change(&topic_in(directory(0), "orders", 1, 1)),
+            || (),
+        )
+        .await;
     manager.apply(&metadata.change(&[remove(1)]), || ()).await;
     pools.go_on();
     sleep(Duration::from_secs(1)).await;
     assert!(manager.topic("orders").is_none() && !manager.is_opening("orders", PartitionIndex(0)));
     let folders = folders_in(&disk, "/a");
-    assert!(folders.len() == 1 && folders[0].ends_with("-delete"), "{folders:?}");
+    assert!(
+        folders.len() == 1 && folders[0].ends_with("-delete"),
+        "{folders:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn topic_created_again_while_a_disk_hangs_starts_empty() {
-    let World { disk, pools, mut metadata, manager } = world().await;
-    manager.apply(&metadata.change(&topic_in(directory(0), "orders", 1, 1)), || ()).await;
-    let old = Arc::clone(manager.topic("orders").unwrap().partition(PartitionIndex(0)).unwrap());
+    let World {
+        disk,
+        pools,
+        mut metadata,
+        manager,
+    } = world().await;
+    manager
+        .apply(
+            &metadata.change(&topic_in(directory(0), "orders", 1, 1)),
+            || (),
+        )
+        .await;
+    let old = Arc::clone(
+        manager
+            .topic("orders")
+            .unwrap()
+            .partition(PartitionIndex(0))
+            .unwrap(),
+    );
     append(&old, "old", RequiredAcks::All).await.unwrap();
     pools.hang(0);
     manager.apply(&metadata.change(&[remove(1)]), || ()).await;
     append(&old, "late", RequiredAcks::All).await.unwrap_err();
-    manager.apply(&metadata.change(&topic_in(directory(0), "orders", 2, 1)), || ()).await;
+    manager
+        .apply(
+            &metadata.change(&topic_in(directory(0), "orders", 2, 1)),
+            || (),
+        )
+        .await;
     manager.apply(&metadata.change(&[remove(2)]), || ()).await;
-    manager.apply(&metadata.change(&topic_in(directory(0), "orders", 3, 1)), || ()).await;
+    manager
+        .apply(
+            &metadata.change(&topic_in(directory(0), "orders", 3, 1)),
+            || (),
+        )
+        .await;
     pools.go_on();
     manager.late_topics().await;
     let topic = manager.topic("orders").unwrap();
     let new = topic.partition(PartitionIndex(0)).unwrap();
-    assert_eq!((topic.id, new.reader().log_end_offset()), (id(3), Offset(0)));
+    assert_eq!(
+        (topic.id, new.reader().log_end_offset()),
+        (id(3), Offset(0))
+    );
     append(new, "new", RequiredAcks::All).await.unwrap();
     let mut folders = folders_in(&disk, "/a");
     folders.retain(|name| !name.ends_with("-delete"));
@@ -201,20 +329,39 @@ async fn topic_created_again_while_a_disk_hangs_starts_empty() {
 
 #[tokio::test(start_paused = true)]
 async fn log_that_could_not_be_opened_is_tried_again_when_another_partition_of_its_topic_changes() {
-    let World { pools, mut metadata, manager, .. } = world().await;
+    let World {
+        pools,
+        mut metadata,
+        manager,
+        ..
+    } = world().await;
     manager.directories()[1].fail(&std::io::Error::other("broken"));
-    manager.apply(&metadata.change(&topic_in(directory(1), "orders", 1, 2)), || ()).await;
+    manager
+        .apply(
+            &metadata.change(&topic_in(directory(1), "orders", 1, 2)),
+            || (),
+        )
+        .await;
     assert!(manager.topic("orders").is_none() && !manager.is_opening("orders", PartitionIndex(1)));
     pools.hang_altogether(0);
-    manager.apply(&metadata.change(&[leader_change(1, 1)]), || ()).await;
+    manager
+        .apply(&metadata.change(&[leader_change(1, 1)]), || ())
+        .await;
     assert!(manager.is_opening("orders", PartitionIndex(1)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn new_partitions_go_to_disks_that_answer() {
-    let World { disk, pools, mut metadata, manager } = world().await;
+    let World {
+        disk,
+        pools,
+        mut metadata,
+        manager,
+    } = world().await;
     pools.hang_altogether(0);
-    manager.apply(&metadata.change(&topic("orders", 1, 2)), || ()).await;
+    manager
+        .apply(&metadata.change(&topic("orders", 1, 2)), || ())
+        .await;
     assert_eq!(manager.topic("orders").unwrap().partitions().count(), 2);
     assert_eq!(folders_in(&disk, "/b").len(), 2);
     let described = manager.describe_directories().await;
@@ -226,15 +373,30 @@ async fn new_partitions_go_to_disks_that_answer() {
 
 #[tokio::test(start_paused = true)]
 async fn directory_that_fails_while_it_hangs_releases_its_partitions() {
-    let World { pools, mut metadata, manager, .. } = world().await;
+    let World {
+        pools,
+        mut metadata,
+        manager,
+        ..
+    } = world().await;
     pools.hang(0);
-    manager.apply(&metadata.change(&topic_in(directory(0), "orders", 1, 1)), || ()).await;
+    manager
+        .apply(
+            &metadata.change(&topic_in(directory(0), "orders", 1, 1)),
+            || (),
+        )
+        .await;
     manager.directories()[0].fail(&std::io::Error::other("broken"));
     sleep(Duration::from_secs(1)).await;
-    assert!(!manager.is_opening("orders", PartitionIndex(0)), "clients are told that the disk has failed");
+    assert!(
+        !manager.is_opening("orders", PartitionIndex(0)),
+        "clients are told that the disk has failed"
+    );
     // The next partition of the name is not held up.
     manager.apply(&metadata.change(&[remove(1)]), || ()).await;
-    manager.apply(&metadata.change(&topic("orders", 2, 1)), || ()).await;
+    manager
+        .apply(&metadata.change(&topic("orders", 2, 1)), || ())
+        .await;
     assert_eq!(manager.topic("orders").unwrap().id, id(2));
     pools.go_on();
     sleep(Duration::from_secs(1)).await;
@@ -248,7 +410,9 @@ async fn shutdown_leaves_out_partitions_that_are_still_being_opened() {
     let mut metadata = Metadata(Arc::default());
     let manager = start(&environment, &["/a"], &metadata.0).await;
     disk.set_open_files_max(Some(0));
-    manager.apply(&metadata.change(&topic("orders", 1, 1)), || ()).await;
+    manager
+        .apply(&metadata.change(&topic("orders", 1, 1)), || ())
+        .await;
     assert!(manager.is_opening("orders", PartitionIndex(0)));
     disk.set_open_files_max(None);
     manager.shutdown(1).await;
@@ -310,7 +474,10 @@ impl Peers for SilentLeader {
         Box::pin(async { Err(PeerError("an earlier release".to_owned())) })
     }
 
-    fn alter_partition(&self, _: AlterPartitionRequest) -> BoxFuture<'_, Result<AlterPartitionResponse, PeerError>> {
+    fn alter_partition(
+        &self,
+        _: AlterPartitionRequest,
+    ) -> BoxFuture<'_, Result<AlterPartitionResponse, PeerError>> {
         unreachable()
     }
 }
@@ -320,7 +487,13 @@ async fn only_another_leader_or_epoch_ends_the_fetch_in_flight() {
     let (_, environment) = new_world(&["/a"]);
     let mut metadata = Metadata(Arc::default());
     let leader = Arc::new(SilentLeader::default());
-    let manager = start_among(&environment, &["/a"], Vec::new(), &metadata.0, Arc::clone(&leader) as Arc<dyn Peers>);
+    let manager = start_among(
+        &environment,
+        &["/a"],
+        Vec::new(),
+        &metadata.0,
+        Arc::clone(&leader) as Arc<dyn Peers>,
+    );
     let manager = manager.await.unwrap();
     let partition = |index| {
         MetadataRecord::Partition(PartitionRecord {
@@ -333,8 +506,13 @@ async fn only_another_leader_or_epoch_ends_the_fetch_in_flight() {
             ..PartitionRecord::default()
         })
     };
-    let created = MetadataRecord::Topic(TopicRecord { name: "orders".to_owned(), topic_id: id(1).0 });
-    manager.apply(&metadata.change(&[created, partition(0)]), || ()).await;
+    let created = MetadataRecord::Topic(TopicRecord {
+        name: "orders".to_owned(),
+        topic_id: id(1).0,
+    });
+    manager
+        .apply(&metadata.change(&[created, partition(0)]), || ())
+        .await;
     let fetches = async || {
         sleep(Duration::from_millis(100)).await;
         leader.fetches.load(Ordering::Relaxed)
@@ -347,23 +525,57 @@ async fn only_another_leader_or_epoch_ends_the_fetch_in_flight() {
         leader: -2,
         ..Default::default()
     };
-    let changes = [MetadataRecord::PartitionChange(isr), set("orders", "max.message.bytes", "77")];
+    let changes = [
+        MetadataRecord::PartitionChange(isr),
+        set("orders", "max.message.bytes", "77"),
+    ];
     manager.apply(&metadata.change(&changes), || ()).await;
-    assert_eq!(fetches().await, 1, "the ISR and the configuration are no reason");
-    manager.apply(&metadata.change(&[leader_change(1, 2)]), || ()).await;
+    assert_eq!(
+        fetches().await,
+        1,
+        "the ISR and the configuration are no reason"
+    );
+    manager
+        .apply(&metadata.change(&[leader_change(1, 2)]), || ())
+        .await;
     assert_eq!(fetches().await, 2, "the leader has a new epoch");
-    manager.apply(&metadata.change(&[partition(1)]), || ()).await;
-    assert_eq!(fetches().await, 3, "producers may wait for the new partition");
+    manager
+        .apply(&metadata.change(&[partition(1)]), || ())
+        .await;
+    assert_eq!(
+        fetches().await,
+        3,
+        "producers may wait for the new partition"
+    );
     manager.set_fetcher_lanes(2);
-    assert!(fetches().await > 3, "the partitions have moved to other connections");
+    assert!(
+        fetches().await > 3,
+        "the partitions have moved to other connections"
+    );
 }
 
 /// A broker with a partition in each of two log directories.
 async fn two_partitions() -> (World, [Arc<Partition>; 2]) {
     let mut world = world().await;
-    let records = [topic_in(directory(0), "slow", 1, 1), topic_in(directory(1), "fine", 2, 1)].concat();
-    world.manager.apply(&world.metadata.change(&records), || ()).await;
-    let partition = |name| Arc::clone(world.manager.topic(name).unwrap().partition(PartitionIndex(0)).unwrap());
+    let records = [
+        topic_in(directory(0), "slow", 1, 1),
+        topic_in(directory(1), "fine", 2, 1),
+    ]
+    .concat();
+    world
+        .manager
+        .apply(&world.metadata.change(&records), || ())
+        .await;
+    let partition = |name| {
+        Arc::clone(
+            world
+                .manager
+                .topic(name)
+                .unwrap()
+                .partition(PartitionIndex(0))
+                .unwrap(),
+        )
+    };
     let partitions = ["slow", "fine"].map(partition);
     (world, partitions)
 }
@@ -373,47 +585,105 @@ async fn producers_wait_only_for_their_own_disk_while_workers_avoid_disks() {
     let (World { pools, manager, .. }, [slow, fine]) = two_partitions().await;
     pools.hang(0);
     manager.environment().workers.avoid_disks(true);
-    let waiting: Vec<_> = (0..100).map(|_| start_append(&slow, "a", RequiredAcks::Leader)).collect();
+    let waiting: Vec<_> = (0..100)
+        .map(|_| start_append(&slow, "a", RequiredAcks::Leader))
+        .collect();
     append(&fine, "a", RequiredAcks::All).await.unwrap();
     assert!(waiting.iter().all(|completion| !completion.is_complete()));
-    let jobs = pools.hanging.lock().waiting.iter().filter(|(key, _)| *key == ("appends", 0)).count();
+    let jobs = pools
+        .hanging
+        .lock()
+        .waiting
+        .iter()
+        .filter(|(key, _)| *key == ("appends", 0))
+        .count();
     assert_eq!(jobs, 1);
     pools.go_on();
     for (offset, completion) in (0..).zip(waiting) {
         completion.wait().await;
-        assert_eq!(completion.take_results().remove(0).unwrap().base_offset, Offset(offset));
+        assert_eq!(
+            completion.take_results().remove(0).unwrap().base_offset,
+            Offset(offset)
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn read_that_never_ends_takes_its_directory_offline_and_ends_the_wait() {
-    let (World { pools, manager: _manager, .. }, [slow, fine]) = two_partitions().await;
+    let (
+        World {
+            pools,
+            manager: _manager,
+            ..
+        },
+        [slow, fine],
+    ) = two_partitions().await;
     pools.hang_altogether(0);
     let _hanging = slow.directory().reading();
     let (begun, patience) = (Instant::now(), Duration::from_millis(100));
     for _ in 0..10 {
-        assert_eq!(slow.directory().read_for(Fetcher::Follower, Some(patience), || ()).await, None);
+        assert_eq!(
+            slow.directory()
+                .read_for(Fetcher::Follower, Some(patience), || ())
+                .await,
+            None
+        );
     }
     assert_eq!(begun.elapsed(), patience, "only the first one waits");
-    assert_eq!(slow.directory().read_for(Fetcher::Consumer, None, || ()).await, None);
+    assert_eq!(
+        slow.directory()
+            .read_for(Fetcher::Consumer, None, || ())
+            .await,
+        None
+    );
     let reason = slow.directory().failure().unwrap();
-    assert!(reason.starts_with("/a: no read has finished for"), "{reason}");
-    assert_eq!(fine.directory().read_for(Fetcher::Consumer, None, || ()).await, Some(()));
+    assert!(
+        reason.starts_with("/a: no read has finished for"),
+        "{reason}"
+    );
+    assert_eq!(
+        fine.directory()
+            .read_for(Fetcher::Consumer, None, || ())
+            .await,
+        Some(())
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn shutdown_gives_up_a_stalled_directory_and_closes_the_other_one_cleanly() {
-    let (World { disk, pools, manager, .. }, [slow, _]) = two_partitions().await;
+    let (
+        World {
+            disk,
+            pools,
+            manager,
+            ..
+        },
+        [slow, _],
+    ) = two_partitions().await;
     pools.hang(0);
     let _hanging = slow.directory().operation();
-    timeout(Duration::from_secs(60), manager.shutdown(7)).await.expect("the shutdown ends");
-    let is_clean = |folder| disk.facts(&Path::new(folder).join(".kafka_cleanshutdown")).unwrap().is_some();
+    timeout(Duration::from_secs(60), manager.shutdown(7))
+        .await
+        .expect("the shutdown ends");
+    let is_clean = |folder| {
+        disk.facts(&Path::new(folder).join(".kafka_cleanshutdown"))
+            .unwrap()
+            .is_some()
+    };
     assert_eq!(FOLDERS.map(is_clean), [false, true]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn shutdown_waits_for_a_disk_that_finishes_one_sync_after_the_other() {
-    let (World { disk, pools, manager, .. }, [slow, _]) = two_partitions().await;
+    let (
+        World {
+            disk,
+            pools,
+            manager,
+            ..
+        },
+        [slow, _],
+    ) = two_partitions().await;
     pools.hang(0);
     let syncs = async {
         let operation = slow.directory().operation();
@@ -424,12 +694,23 @@ async fn shutdown_waits_for_a_disk_that_finishes_one_sync_after_the_other() {
         pools.go_on();
     };
     tokio::join!(manager.shutdown(7), syncs);
-    assert!(disk.facts(&Path::new(FOLDERS[0]).join(".kafka_cleanshutdown")).unwrap().is_some());
+    assert!(
+        disk.facts(&Path::new(FOLDERS[0]).join(".kafka_cleanshutdown"))
+            .unwrap()
+            .is_some()
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn slow_read_is_awaited_while_its_directory_finishes_reads_but_not_for_ever() {
-    let (World { pools, manager: _manager, .. }, [slow, _]) = two_partitions().await;
+    let (
+        World {
+            pools,
+            manager: _manager,
+            ..
+        },
+        [slow, _],
+    ) = two_partitions().await;
     let patience = Duration::from_millis(100);
     for (reads, expected) in [(10, Some(())), (100, None)] {
         pools.hang_altogether(0);
@@ -440,7 +721,11 @@ async fn slow_read_is_awaited_while_its_directory_finishes_reads_but_not_for_eve
             }
             pools.go_on();
         };
-        let (read, ()) = tokio::join!(slow.directory().read_for(Fetcher::Consumer, Some(patience), || ()), others);
+        let (read, ()) = tokio::join!(
+            slow.directory()
+                .read_for(Fetcher::Consumer, Some(patience), || ()),
+            others
+        );
         assert_eq!(read, expected);
     }
 }

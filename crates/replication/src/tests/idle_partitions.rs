@@ -48,7 +48,10 @@ async fn idle_follower_was_caught_up_at_the_last_request_of_its_session() {
     advance(10 * LAG_MAX).await;
     idle.note_fetch();
     advance(10 * SECOND).await;
-    assert_eq!(time_in_sync_after_append(&fixture.partition).await, 21 * SECOND);
+    assert_eq!(
+        time_in_sync_after_append(&fixture.partition).await,
+        21 * SECOND
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -60,7 +63,10 @@ async fn requests_count_only_while_the_partition_is_in_the_session() {
     idle.remove(fixture.partition.key()).unwrap();
     advance(10 * SECOND).await;
     idle.note_fetch();
-    assert_eq!(time_in_sync_after_append(&fixture.partition).await, 21 * SECOND);
+    assert_eq!(
+        time_in_sync_after_append(&fixture.partition).await,
+        21 * SECOND
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -72,14 +78,18 @@ async fn abandoned_session_does_not_take_a_partition_from_its_successor() {
     drop(abandoned);
     advance(10 * LAG_MAX).await;
     idle.note_fetch();
-    assert_eq!(time_in_sync_after_append(&fixture.partition).await, 31 * SECOND);
+    assert_eq!(
+        time_in_sync_after_append(&fixture.partition).await,
+        31 * SECOND
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn follower_is_only_idle_in_the_isr_and_at_the_end_of_the_log() {
     let fixture = fixture(TopicConfig::default());
     let partition = &fixture.partition;
-    let may_be_idle = |id| IdlePartitions::new(Some((BrokerId(id), None))).insert(partition, (), || true);
+    let may_be_idle =
+        |id| IdlePartitions::new(Some((BrokerId(id), None))).insert(partition, (), || true);
     lead(partition, &[1, 2, 3], &[1, 2], 1);
     assert!(!may_be_idle(2), "it has not fetched in this epoch");
     fetched(partition, 2, 0, None);
@@ -93,13 +103,29 @@ async fn follower_is_only_idle_in_the_isr_and_at_the_end_of_the_log() {
 async fn every_change_that_a_fetch_would_find_marks_the_partition() {
     type Change = fn(&Partition);
     let changes: [(&str, Change); 7] = [
-        ("an append", |partition| drop(start_append(partition, "a", RequiredAcks::Leader))),
-        ("a higher epoch", |partition| lead(partition, &[1, 2], &[1, 2], 2)),
+        ("an append", |partition| {
+            drop(start_append(partition, "a", RequiredAcks::Leader))
+        }),
+        ("a higher epoch", |partition| {
+            lead(partition, &[1, 2], &[1, 2], 2)
+        }),
         ("another leader", |partition| follow(partition, 2)),
-        ("a smaller ISR", |it| it.update_replicas(PartitionEpoch(2), &[BrokerId(1), BrokerId(2)], &[BrokerId(1)])),
-        ("a fetch from outside the session", |partition| fetched(partition, 2, 0, None)),
-        ("a new log start", |partition| super::restart_at(partition, 7)),
-        ("a deletion", |partition| partition.close(CloseReason::NotHosted)),
+        ("a smaller ISR", |it| {
+            it.update_replicas(
+                PartitionEpoch(2),
+                &[BrokerId(1), BrokerId(2)],
+                &[BrokerId(1)],
+            )
+        }),
+        ("a fetch from outside the session", |partition| {
+            fetched(partition, 2, 0, None)
+        }),
+        ("a new log start", |partition| {
+            super::restart_at(partition, 7)
+        }),
+        ("a deletion", |partition| {
+            partition.close(CloseReason::NotHosted)
+        }),
     ];
     for (name, change) in changes {
         let fixture = fixture(TopicConfig::default());
@@ -118,10 +144,23 @@ async fn marker_marks_the_partition_for_consumers_before_it_is_committed() {
     let mut idle = IdlePartitions::default();
     assert!(idle.insert(partition, (), || true));
     start_append(partition, "a", RequiredAcks::Leader);
-    assert!(idle.take_marked().is_none(), "consumers do not see the record yet");
-    let marker = TransactionMarker { is_commit: true, coordinator_epoch: 0 }.encode(7, 0, 1);
+    assert!(
+        idle.take_marked().is_none(),
+        "consumers do not see the record yet"
+    );
+    let marker = TransactionMarker {
+        is_commit: true,
+        coordinator_epoch: 0,
+    }
+    .encode(7, 0, 1);
     let marker = ValidatedBatch::own(marker, TransactionCheck::Nothing).unwrap();
-    partition.enqueue_append(marker, RequiredAcks::Leader, &AppendCompletion::new(1), 0, None);
+    partition.enqueue_append(
+        marker,
+        RequiredAcks::Leader,
+        &AppendCompletion::new(1),
+        0,
+        None,
+    );
     partition.drain_appends();
     assert!(idle.take_marked().is_some());
 }
@@ -144,26 +183,40 @@ async fn lane_reports_what_happens_to_an_idle_partition() {
     let partition = &fixture.partition;
     follow(partition, 1);
     fetchers.assign(partition, Some(LEADER));
-    let in_session = |response| FetchResponse { session_id: 7, ..response };
-    next(&mut requests).await.1.send(in_session(response(partition, None))).unwrap();
+    let in_session = |response| FetchResponse {
+        session_id: 7,
+        ..response
+    };
+    next(&mut requests)
+        .await
+        .1
+        .send(in_session(response(partition, None)))
+        .unwrap();
     // Answers empty requests until the partition is idle, and returns the next one unanswered.
     let become_idle = async |requests: &mut _| {
         for _ in 0..3 {
             let (request, answer) = next(requests).await;
-            assert_eq!((request.topics, request.forgotten_topics_data), (vec![], vec![]));
+            assert_eq!(
+                (request.topics, request.forgotten_topics_data),
+                (vec![], vec![])
+            );
             answer.send(in_session(FetchResponse::default())).unwrap();
         }
         next(requests).await.1
     };
 
     let answer = become_idle(&mut requests).await;
-    answer.send(in_session(response(partition, Some(copied(0, 1, "a"))))).unwrap();
+    answer
+        .send(in_session(response(partition, Some(copied(0, 1, "a")))))
+        .unwrap();
     let (request, answer) = next(&mut requests).await;
     assert_eq!(request.topics[0].partitions[0].fetch_offset, 1);
     answer.send(in_session(FetchResponse::default())).unwrap();
 
     let answer = become_idle(&mut requests).await;
-    partition.remove_records(|| Some(crate::Removal::LeaderStart { start: Offset(1) })).unwrap();
+    partition
+        .remove_records(|| Some(crate::Removal::LeaderStart { start: Offset(1) }))
+        .unwrap();
     answer.send(in_session(FetchResponse::default())).unwrap();
     let (request, _) = next(&mut requests).await;
     assert_eq!(request.topics[0].partitions[0].log_start_offset, 1);

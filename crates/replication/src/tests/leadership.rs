@@ -54,10 +54,19 @@ async fn resigning_leader_notifies_waiting_requests() {
     let fetch = FetchWaiter::new(AwaitedEnd::HighWatermark);
     partition.watch(&fetch);
     partition.resign();
-    assert!(matches!(waiting.take_results().remove(0), Err(ProduceError::NotLeader)));
+    assert!(matches!(
+        waiting.take_results().remove(0),
+        Err(ProduceError::NotLeader)
+    ));
     fetch.woken().await;
-    assert!(matches!(partition.check_leadership(None), Err(PartitionError::NotLeader)));
-    assert!(matches!(append(partition, "b", RequiredAcks::Leader).await, Err(ProduceError::NotLeader)));
+    assert!(matches!(
+        partition.check_leadership(None),
+        Err(PartitionError::NotLeader)
+    ));
+    assert!(matches!(
+        append(partition, "b", RequiredAcks::Leader).await,
+        Err(ProduceError::NotLeader)
+    ));
     assert_eq!(end(partition), Offset(1), "only a leader appends");
 }
 
@@ -66,11 +75,20 @@ async fn stale_and_unknown_leader_epochs_are_rejected() {
     let fixture = fixture(TopicConfig::default());
     let partition = &fixture.partition;
     lead(partition, &[1], &[1], 5);
-    assert_eq!(partition.check_leadership(Some(LeaderEpoch(5))).unwrap(), LeaderEpoch(5));
+    assert_eq!(
+        partition.check_leadership(Some(LeaderEpoch(5))).unwrap(),
+        LeaderEpoch(5)
+    );
     let fenced = partition.check_leadership(Some(LeaderEpoch(4)));
-    assert!(matches!(fenced, Err(PartitionError::FencedLeaderEpoch { .. })));
+    assert!(matches!(
+        fenced,
+        Err(PartitionError::FencedLeaderEpoch { .. })
+    ));
     let unknown = partition.check_leadership(Some(LeaderEpoch(6)));
-    assert!(matches!(unknown, Err(PartitionError::UnknownLeaderEpoch { .. })));
+    assert!(matches!(
+        unknown,
+        Err(PartitionError::UnknownLeaderEpoch { .. })
+    ));
 }
 
 #[tokio::test(start_paused = true)]
@@ -80,24 +98,44 @@ async fn closed_partition_never_leads_again() {
     partition.close(CloseReason::NotHosted);
     lead(partition, &[1], &[1], 7);
     assert_eq!(partition.leader_epoch(), None);
-    assert!(matches!(append(partition, "a", RequiredAcks::Leader).await, Err(ProduceError::NotHosted)));
-    assert!(matches!(partition.check_leadership(None), Err(PartitionError::NotHosted)));
+    assert!(matches!(
+        append(partition, "a", RequiredAcks::Leader).await,
+        Err(ProduceError::NotHosted)
+    ));
+    assert!(matches!(
+        partition.check_leadership(None),
+        Err(PartitionError::NotHosted)
+    ));
 }
 
 /// Replaces the record at offset 0 by a committed one of another leader.
 fn replace_first_record(partition: &Partition, leader_epoch: i32) {
     follow(partition, leader_epoch);
-    partition.truncate_as_follower(LeaderEpoch(leader_epoch), || Offset(0)).unwrap();
-    let bounds = LeaderBounds { high_watermark: Offset(1), log_start_offset: Offset(0) };
-    partition.append_as_follower(&first_record(leader_epoch, "b", bounds)).unwrap();
+    partition
+        .truncate_as_follower(LeaderEpoch(leader_epoch), || Offset(0))
+        .unwrap();
+    let bounds = LeaderBounds {
+        high_watermark: Offset(1),
+        log_start_offset: Offset(0),
+    };
+    partition
+        .append_as_follower(&first_record(leader_epoch, "b", bounds))
+        .unwrap();
     assert_eq!(partition.high_watermark(), Offset(1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn append_that_waits_for_the_disk_ends_with_its_leadership() {
     for leads_again in [false, true] {
-        for acks in [RequiredAcks::All, RequiredAcks::Leader, RequiredAcks::AllToldEarly] {
-            let fixture = fixture(TopicConfig { flush_messages: 1, ..TopicConfig::default() });
+        for acks in [
+            RequiredAcks::All,
+            RequiredAcks::Leader,
+            RequiredAcks::AllToldEarly,
+        ] {
+            let fixture = fixture(TopicConfig {
+                flush_messages: 1,
+                ..TopicConfig::default()
+            });
             let partition = &fixture.partition;
             let removed = start_append(partition, "a", acks);
             assert!(!removed.is_complete(), "the flush has not run yet");
@@ -108,23 +146,40 @@ async fn append_that_waits_for_the_disk_ends_with_its_leadership() {
             // All flushes run meanwhile.
             tokio::time::sleep(Duration::from_secs(1)).await;
             let result = removed.take_results().remove(0);
-            assert!(matches!(result, Err(ProduceError::NotLeader)), "{acks:?}, leads again: {leads_again}: {result:?}");
+            assert!(
+                matches!(result, Err(ProduceError::NotLeader)),
+                "{acks:?}, leads again: {leads_again}: {result:?}"
+            );
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn records_copied_as_a_follower_are_on_disk_before_a_leader_commits_more() {
-    let fixture = fixture(TopicConfig { flush_messages: 1, ..TopicConfig::default() });
+    let fixture = fixture(TopicConfig {
+        flush_messages: 1,
+        ..TopicConfig::default()
+    });
     let partition = &fixture.partition;
     follow(partition, 1);
-    let bounds = LeaderBounds { high_watermark: Offset(0), log_start_offset: Offset(0) };
-    partition.append_as_follower(&first_record(1, "a", bounds)).unwrap();
+    let bounds = LeaderBounds {
+        high_watermark: Offset(0),
+        log_start_offset: Offset(0),
+    };
+    partition
+        .append_as_follower(&first_record(1, "a", bounds))
+        .unwrap();
     assert!(partition.awaits_flush());
     lead(partition, &[1], &[1], 2);
-    assert_eq!((partition.high_watermark(), partition.recovery_point()), (Offset(0), Offset(0)));
+    assert_eq!(
+        (partition.high_watermark(), partition.recovery_point()),
+        (Offset(0), Offset(0))
+    );
     append(partition, "b", RequiredAcks::All).await.unwrap();
-    assert_eq!((partition.high_watermark(), partition.recovery_point()), (Offset(2), Offset(2)));
+    assert_eq!(
+        (partition.high_watermark(), partition.recovery_point()),
+        (Offset(2), Offset(2))
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -140,14 +195,23 @@ async fn leadership_goes_on_if_only_the_epoch_changes() {
     fetched(partition, 2, 1, None);
     waiting.take_results().remove(0).unwrap();
     for epoch in [5, 6] {
-        assert_eq!(partition.committed_in(LeaderEpoch(epoch)).unwrap(), Offset(1));
+        assert_eq!(
+            partition.committed_in(LeaderEpoch(epoch)).unwrap(),
+            Offset(1)
+        );
     }
     let waiting = start_append(partition, "b", RequiredAcks::All);
     // Another broker led in epoch 7.
     lead(partition, &[1, 2], &[1, 2], 8);
-    assert!(matches!(waiting.take_results().remove(0), Err(ProduceError::NotLeader)));
+    assert!(matches!(
+        waiting.take_results().remove(0),
+        Err(ProduceError::NotLeader)
+    ));
     assert_eq!(partition.leading_since(), Some(LeaderEpoch(8)));
-    assert!(matches!(partition.committed_in(LeaderEpoch(6)), Err(PartitionError::FencedLeaderEpoch { .. })));
+    assert!(matches!(
+        partition.committed_in(LeaderEpoch(6)),
+        Err(PartitionError::FencedLeaderEpoch { .. })
+    ));
 }
 
 #[tokio::test(start_paused = true)]
@@ -157,9 +221,19 @@ async fn batch_for_an_earlier_leadership_is_refused() {
     lead(partition, &[1], &[1], 3);
     for (epoch, is_accepted) in [(0, false), (3, true), (4, false)] {
         let completion = AppendCompletion::new(1);
-        partition.enqueue_append(batch("a"), RequiredAcks::All, &completion, 0, Some(LeaderEpoch(epoch)));
+        partition.enqueue_append(
+            batch("a"),
+            RequiredAcks::All,
+            &completion,
+            0,
+            Some(LeaderEpoch(epoch)),
+        );
         partition.drain_appends();
-        assert_eq!(completion.take_results().remove(0).is_ok(), is_accepted, "epoch {epoch}");
+        assert_eq!(
+            completion.take_results().remove(0).is_ok(),
+            is_accepted,
+            "epoch {epoch}"
+        );
     }
     assert_eq!(end(partition), Offset(1));
 }
@@ -176,8 +250,14 @@ async fn high_watermark_never_passes_a_follower_that_may_be_in_the_isr() {
         let following = threads.run(move || {
             loop {
                 let offset = end(&partition);
-                let fetch = FollowerFetch { is_eligible: true, ..FollowerFetch::new(BrokerId(2), None, offset) };
-                if partition.on_follower_fetch(&fetch, Duration::from_secs(30)).is_some() {
+                let fetch = FollowerFetch {
+                    is_eligible: true,
+                    ..FollowerFetch::new(BrokerId(2), None, offset)
+                };
+                if partition
+                    .on_follower_fetch(&fetch, Duration::from_secs(30))
+                    .is_some()
+                {
                     sets.store(true, Ordering::SeqCst);
                     return offset;
                 }
@@ -189,6 +269,9 @@ async fn high_watermark_never_passes_a_follower_that_may_be_in_the_isr() {
             drop(start_append(&fixture.partition, "a", RequiredAcks::Leader));
         }
         let (offset, high_watermark) = (following.await, fixture.partition.high_watermark());
-        assert!(high_watermark <= offset, "round {round}: {high_watermark} is committed, the follower has {offset}");
+        assert!(
+            high_watermark <= offset,
+            "round {round}: {high_watermark} is committed, the follower has {offset}"
+        );
     }
 }

@@ -23,7 +23,8 @@ use std::time::Duration;
 use dohle_config::TopicConfig;
 use dohle_log::{LogDirectory, MetaProperties, OpenFiles, OpenOptions, PartitionLog};
 use dohle_model::{
-    BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TopicId, TopicPartition, Uuid,
+    BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TopicId,
+    TopicPartition, Uuid,
 };
 use dohle_protocol::compression::Compression;
 use dohle_protocol::record_batch::BatchBuilder;
@@ -53,7 +54,10 @@ pub(crate) struct Fixture {
 }
 
 pub(crate) fn topic_partition() -> TopicPartition {
-    TopicPartition { topic: "orders".into(), partition: PartitionIndex(0) }
+    TopicPartition {
+        topic: "orders".into(),
+        partition: PartitionIndex(0),
+    }
 }
 
 /// Must be called inside a runtime with a paused clock.
@@ -64,15 +68,24 @@ pub(crate) fn fixture(config: TopicConfig) -> Fixture {
 pub(crate) fn seeded_fixture(seed: u64, config: TopicConfig) -> Fixture {
     let disk = SimulatedDisk::new(seed);
     let environment = world(seed, Arc::clone(&disk));
-    let meta = MetaProperties { cluster_id: "c".to_owned(), node_id: 1, directory_id: DirectoryId(Uuid([7; 16])) };
+    let meta = MetaProperties {
+        cluster_id: "c".to_owned(),
+        node_id: 1,
+        directory_id: DirectoryId(Uuid([7; 16])),
+    };
     LogDirectory::format(&*disk, Path::new(DIRECTORY), &meta).unwrap();
     open(disk, environment, config)
 }
 
 /// Opens the partition that is on the disk.
-pub(crate) fn open(disk: Arc<SimulatedDisk>, environment: Environment, config: TopicConfig) -> Fixture {
+pub(crate) fn open(
+    disk: Arc<SimulatedDisk>,
+    environment: Environment,
+    config: TopicConfig,
+) -> Fixture {
     let (sender, failures) = watch::channel(0);
-    let log_directory = LogDirectory::open(Arc::clone(&environment.disk), Path::new(DIRECTORY)).unwrap();
+    let log_directory =
+        LogDirectory::open(Arc::clone(&environment.disk), Path::new(DIRECTORY)).unwrap();
     let config = Arc::new(config);
     let log = PartitionLog::open(OpenOptions {
         disk: Arc::clone(&environment.disk),
@@ -94,7 +107,13 @@ pub(crate) fn open(disk: Arc<SimulatedDisk>, environment: Environment, config: T
     })
     .unwrap();
     let high_watermark = log_directory.high_watermark(&topic_partition());
-    let directory = HostedDirectory::new(log_directory, u64::MAX, sender, Arc::default(), &*environment.offload);
+    let directory = HostedDirectory::new(
+        log_directory,
+        u64::MAX,
+        sender,
+        Arc::default(),
+        &*environment.offload,
+    );
     let partition = Partition::new(
         topic_partition(),
         config,
@@ -105,7 +124,13 @@ pub(crate) fn open(disk: Arc<SimulatedDisk>, environment: Environment, config: T
         Arc::new(environment.clone()),
     );
     lead(&partition, &[1], &[1], 0);
-    Fixture { disk, environment, directory, failures, partition }
+    Fixture {
+        disk,
+        environment,
+        directory,
+        failures,
+        partition,
+    }
 }
 
 pub(crate) fn lead(partition: &Partition, replicas: &[i32], isr: &[i32], leader_epoch: i32) {
@@ -122,7 +147,12 @@ pub(crate) fn lead(partition: &Partition, replicas: &[i32], isr: &[i32], leader_
 }
 
 /// A follower has everything before `offset`.
-pub(crate) fn fetched(partition: &Partition, follower: i32, offset: i64, log_start_offset: Option<i64>) {
+pub(crate) fn fetched(
+    partition: &Partition,
+    follower: i32,
+    offset: i64,
+    log_start_offset: Option<i64>,
+) {
     let fetch = FollowerFetch {
         log_start_offset: log_start_offset.map(Offset),
         is_eligible: true,
@@ -139,7 +169,11 @@ pub(crate) fn batch(value: &str) -> ValidatedBatch {
 }
 
 /// Starts an append.
-pub(crate) fn start_append(partition: &Partition, value: &str, required_acks: RequiredAcks) -> Arc<AppendCompletion> {
+pub(crate) fn start_append(
+    partition: &Partition,
+    value: &str,
+    required_acks: RequiredAcks,
+) -> Arc<AppendCompletion> {
     let completion = AppendCompletion::new(1);
     partition.enqueue_append(batch(value), required_acks, &completion, 0, None);
     partition.drain_appends();
@@ -147,7 +181,11 @@ pub(crate) fn start_append(partition: &Partition, value: &str, required_acks: Re
 }
 
 /// Appends a batch and waits for its result.
-pub(crate) async fn append(partition: &Partition, value: &str, required_acks: RequiredAcks) -> AppendResult {
+pub(crate) async fn append(
+    partition: &Partition,
+    value: &str,
+    required_acks: RequiredAcks,
+) -> AppendResult {
     let completion = start_append(partition, value, required_acks);
     completion.wait().await;
     completion.take_results().remove(0)
@@ -159,7 +197,11 @@ pub(crate) async fn offloaded<T: Send + 'static>(
     work: impl FnOnce(&Partition) -> T + Send + 'static,
 ) -> T {
     let partition = Arc::clone(&fixture.partition);
-    fixture.environment.offload.run(move || work(&partition)).await
+    fixture
+        .environment
+        .offload
+        .run(move || work(&partition))
+        .await
 }
 
 /// Empties the log, whatever the role.

@@ -24,7 +24,11 @@ async fn send(partition: &Partition, producer_id: i64, timestamp: i64) -> Result
     partition.enqueue_append(batch, RequiredAcks::Leader, &completion, 0, None);
     partition.drain_appends();
     completion.wait().await;
-    completion.take_results().remove(0).map(|appended| appended.duplicate).map_err(|error| error.error_code())
+    completion
+        .take_results()
+        .remove(0)
+        .map(|appended| appended.duplicate)
+        .map_err(|error| error.error_code())
 }
 
 #[tokio::test(start_paused = true)]
@@ -33,7 +37,10 @@ async fn idle_producers_of_one_partition_make_room_in_another_after_five_minutes
     let mut metadata = Metadata(Arc::default());
     metadata.change(&topic("orders", 1, 2));
     let unlimited = options(&environment, &["/a"], Vec::new(), Arc::new(Nobody));
-    let limited = ReplicaManagerOptions { producers_bytes: Some(2048), ..unlimited };
+    let limited = ReplicaManagerOptions {
+        producers_bytes: Some(2048),
+        ..unlimited
+    };
     let manager = ReplicaManager::start(limited, &metadata.0).await.unwrap();
     let orders = manager.topic("orders").unwrap();
     let [full, other] = [0, 1].map(|index| orders.partition(PartitionIndex(index)).unwrap());
@@ -42,7 +49,10 @@ async fn idle_producers_of_one_partition_make_room_in_another_after_five_minutes
         assert_eq!(send(full, producer_id, long_ago).await, Ok(false));
     }
     tokio::time::sleep(Duration::from_secs(299)).await;
-    assert_eq!(send(other, 8, long_ago).await, Err(ErrorCode::NotEnoughReplicas));
+    assert_eq!(
+        send(other, 8, long_ago).await,
+        Err(ErrorCode::NotEnoughReplicas)
+    );
     assert_eq!(send(full, 0, long_ago).await, Ok(true));
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(send(other, 8, long_ago).await, Ok(false));

@@ -22,10 +22,20 @@ use crate::removal::{Removal, RemovalError};
 
 /// A leader with ten records in four segments, of which six are committed.
 async fn leader() -> Fixture {
-    let fixture = fixture(TopicConfig { segment_bytes: 250, retention_ms: -1, ..TopicConfig::default() });
+    let fixture = fixture(TopicConfig {
+        segment_bytes: 250,
+        retention_ms: -1,
+        ..TopicConfig::default()
+    });
     lead(&fixture.partition, &[1, 2], &[1, 2], 1);
     for number in 0..10 {
-        append(&fixture.partition, &format!("record-{number}"), RequiredAcks::Leader).await.unwrap();
+        append(
+            &fixture.partition,
+            &format!("record-{number}"),
+            RequiredAcks::Leader,
+        )
+        .await
+        .unwrap();
     }
     fetched(&fixture.partition, 2, 6, None);
     assert_eq!(fixture.partition.high_watermark(), Offset(6));
@@ -40,8 +50,15 @@ async fn follower() -> Fixture {
 
 fn segments(Fixture { disk, .. }: &Fixture) -> BTreeMap<String, Vec<u8>> {
     let folder = Path::new("/data/orders-0");
-    let names = disk.list(folder).unwrap().into_iter().map(|entry| entry.name).filter(|name| name.ends_with(".log"));
-    names.map(|name| (name.clone(), disk.read_to_end(&folder.join(name)).unwrap())).collect()
+    let names = disk
+        .list(folder)
+        .unwrap()
+        .into_iter()
+        .map(|entry| entry.name)
+        .filter(|name| name.ends_with(".log"));
+    names
+        .map(|name| (name.clone(), disk.read_to_end(&folder.join(name)).unwrap()))
+        .collect()
 }
 
 fn state(log_start_offset: i64, offset: i64) -> LogState {
@@ -58,19 +75,35 @@ async fn forbidden_removal_fails_only_its_partition_and_keeps_the_files() {
     let disordered = state(30, 20);
     let cases = [
         (leader().await, Removal::DeleteRecords { start: Offset(7) }),
-        (leader().await, Removal::RemoteRetention { start: Offset(7) }),
+        (
+            leader().await,
+            Removal::RemoteRetention { start: Offset(7) },
+        ),
         (follower().await, Removal::Divergence { end: Offset(-1) }),
         (follower().await, Removal::BehindLeader { start: Offset(9) }),
-        (follower().await, Removal::BehindBucket { state: &disordered }),
+        (
+            follower().await,
+            Removal::BehindBucket { state: &disordered },
+        ),
     ];
     for (fixture, removal) in cases {
         let (partition, reason) = (&fixture.partition, removal.reason());
         let before = (segments(&fixture), partition.offsets.current());
         let result = partition.lock_log().remove(removal);
-        assert!(matches!(result, Err(RemovalError::Forbidden(_))), "{reason}: {result:?}");
-        assert!(partition.is_closed() && fixture.directory.failure().is_none(), "{reason}");
+        assert!(
+            matches!(result, Err(RemovalError::Forbidden(_))),
+            "{reason}: {result:?}"
+        );
+        assert!(
+            partition.is_closed() && fixture.directory.failure().is_none(),
+            "{reason}"
+        );
         partition.apply_retention();
-        assert_eq!((segments(&fixture), partition.offsets.current()), before, "{reason}");
+        assert_eq!(
+            (segments(&fixture), partition.offsets.current()),
+            before,
+            "{reason}"
+        );
     }
 }
 
@@ -83,15 +116,25 @@ async fn removal_for_another_role_or_other_settings_does_nothing() {
         (leader().await, Removal::MirrorRestart { start: Offset(0) }),
         (leader().await, Removal::Upload { end: Offset(6) }),
         (leader().await, Removal::RemoteStorageDisabled),
-        (follower().await, Removal::DeleteRecords { start: Offset(3) }),
+        (
+            follower().await,
+            Removal::DeleteRecords { start: Offset(3) },
+        ),
         (follower().await, Removal::SourceStart { start: Offset(3) }),
     ];
     for (fixture, removal) in cases {
         let (partition, reason) = (&fixture.partition, removal.reason());
         let before = (segments(&fixture), partition.offsets.current());
         let result = partition.lock_log().remove(removal);
-        assert!(matches!(result, Err(RemovalError::Outdated)) && !partition.is_closed(), "{reason}: {result:?}");
-        assert_eq!((segments(&fixture), partition.offsets.current()), before, "{reason}");
+        assert!(
+            matches!(result, Err(RemovalError::Outdated)) && !partition.is_closed(),
+            "{reason}: {result:?}"
+        );
+        assert_eq!(
+            (segments(&fixture), partition.offsets.current()),
+            before,
+            "{reason}"
+        );
     }
 }
 
@@ -110,8 +153,16 @@ async fn high_watermark_stays_within_the_log_after_each_removal() {
         let (fixture, reason) = (follower().await, removal.reason());
         fixture.directory.take_high_watermarks_moved();
         fixture.partition.lock_log().remove(removal).unwrap();
-        assert_eq!(fixture.partition.high_watermark(), Offset(expected), "{reason}");
-        assert_eq!(fixture.directory.take_high_watermarks_moved(), expected != 6, "{reason}");
+        assert_eq!(
+            fixture.partition.high_watermark(),
+            Offset(expected),
+            "{reason}"
+        );
+        assert_eq!(
+            fixture.directory.take_high_watermarks_moved(),
+            expected != 6,
+            "{reason}"
+        );
         assert!(!fixture.partition.is_closed(), "{reason}");
     }
 }
@@ -120,8 +171,14 @@ async fn high_watermark_stays_within_the_log_after_each_removal() {
 #[tokio::test(start_paused = true)]
 async fn follower_that_begins_behind_the_end_of_its_leader_copies_everything() {
     let fixture = follower().await;
-    fixture.partition.restart_as_follower(LeaderEpoch(2), Offset(1000)).unwrap();
-    fixture.partition.truncate_as_follower(LeaderEpoch(2), || Offset(30)).unwrap();
+    fixture
+        .partition
+        .restart_as_follower(LeaderEpoch(2), Offset(1000))
+        .unwrap();
+    fixture
+        .partition
+        .truncate_as_follower(LeaderEpoch(2), || Offset(30))
+        .unwrap();
     assert_eq!(end(&fixture.partition), Offset(0));
 }
 
@@ -131,28 +188,49 @@ fn no_records(leader_epoch: i32, offset: i64, leaders: Range<i64>) -> FetchedRec
         offset: Offset(offset),
         sent_at: tokio::time::Instant::now(),
         records: Bytes::new(),
-        bounds: LeaderBounds { log_start_offset: Offset(leaders.start), high_watermark: Offset(leaders.end) },
+        bounds: LeaderBounds {
+            log_start_offset: Offset(leaders.start),
+            high_watermark: Offset(leaders.end),
+        },
     }
 }
 
 /// After an unclean election, the leader may have new records below the start of this log.
 #[tokio::test(start_paused = true)]
 async fn empty_follower_that_was_away_copies_what_its_leader_has_before_it() {
-    for (was_in_sync, leader_start, fetch_offset) in [(false, 10, 10), (false, 50, 50), (true, 10, 50)] {
+    for (was_in_sync, leader_start, fetch_offset) in
+        [(false, 10, 10), (false, 50, 50), (true, 10, 50)]
+    {
         let Fixture { partition, .. } = &follower().await;
-        partition.restart_as_follower(LeaderEpoch(2), Offset(50)).unwrap();
+        partition
+            .restart_as_follower(LeaderEpoch(2), Offset(50))
+            .unwrap();
         let leader_epoch = LeaderEpoch(3);
-        partition.follow(FollowedLeader { leader: LEADER, leader_epoch, retains_deletes: true, was_in_sync });
-        partition.append_or_adopt_start(&no_records(3, 50, leader_start..75)).unwrap();
-        assert_eq!(partition.follower_position().unwrap().offset, Offset(fetch_offset));
+        partition.follow(FollowedLeader {
+            leader: LEADER,
+            leader_epoch,
+            retains_deletes: true,
+            was_in_sync,
+        });
+        partition
+            .append_or_adopt_start(&no_records(3, 50, leader_start..75))
+            .unwrap();
+        assert_eq!(
+            partition.follower_position().unwrap().offset,
+            Offset(fetch_offset)
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn follower_adopts_no_start_beyond_its_end() {
     let Fixture { partition, .. } = &follower().await;
-    partition.append_as_follower(&no_records(2, 10, 0..10)).unwrap();
-    partition.append_as_follower(&no_records(2, 10, 1000..1000)).unwrap();
+    partition
+        .append_as_follower(&no_records(2, 10, 0..10))
+        .unwrap();
+    partition
+        .append_as_follower(&no_records(2, 10, 1000..1000))
+        .unwrap();
     assert_eq!(partition.reader().log_start_offset(), Offset(0));
 }
 
@@ -160,8 +238,17 @@ async fn follower_adopts_no_start_beyond_its_end() {
 async fn records_beyond_those_in_the_bucket_are_set_aside() {
     for (offset, is_kept) in [(10, false), (6, true)] {
         let fixture = follower().await;
-        fixture.partition.follow_after(LeaderEpoch(2), &state(0, offset)).unwrap();
-        assert_eq!((end(&fixture.partition), fixture.directory.truncated_bytes() > 0), (Offset(offset), is_kept));
+        fixture
+            .partition
+            .follow_after(LeaderEpoch(2), &state(0, offset))
+            .unwrap();
+        assert_eq!(
+            (
+                end(&fixture.partition),
+                fixture.directory.truncated_bytes() > 0
+            ),
+            (Offset(offset), is_kept)
+        );
     }
 }
 
@@ -169,7 +256,11 @@ async fn records_beyond_those_in_the_bucket_are_set_aside() {
 async fn change_that_disorders_the_offsets_fails_its_partition_when_the_log_is_unlocked() {
     let fixture = leader().await;
     fixture.partition.lock_log().truncate_to(Offset(3)).unwrap();
-    let error = fixture.partition.check_leadership(None).unwrap_err().to_string();
+    let error = fixture
+        .partition
+        .check_leadership(None)
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("high watermark 6, log end 3"), "{error}");
     assert_eq!(fixture.directory.failure(), None);
 }
@@ -178,7 +269,12 @@ async fn change_that_disorders_the_offsets_fails_its_partition_when_the_log_is_u
 async fn follower_removes_nothing_for_offsets_that_no_leader_can_have() {
     let changes: [fn(&mut PartitionData); 2] = [
         |answer| (answer.log_start_offset, answer.high_watermark) = (3, 1),
-        |answer| (answer.diverging_epoch.epoch, answer.diverging_epoch.end_offset) = (1, -1),
+        |answer| {
+            (
+                answer.diverging_epoch.epoch,
+                answer.diverging_epoch.end_offset,
+            ) = (1, -1)
+        },
     ];
     for change in changes {
         let fixture = fixture(config());
@@ -186,7 +282,11 @@ async fn follower_removes_nothing_for_offsets_that_no_leader_can_have() {
         follow(partition, 1);
         fetchers.assign(partition, Some(LEADER));
         for offset in 0..3 {
-            next(&mut requests).await.1.send(response(partition, Some(copied(offset, 1, "a")))).unwrap();
+            next(&mut requests)
+                .await
+                .1
+                .send(response(partition, Some(copied(offset, 1, "a"))))
+                .unwrap();
         }
         let mut wrong = response(partition, None);
         change(&mut wrong.responses[0].partitions[0]);
@@ -203,9 +303,17 @@ async fn deleted_topic_does_not_take_the_folder_of_another_one() {
     let (disk, environment) = new_world(&["/a"]);
     let mut metadata = Metadata::default();
     let manager = start(&environment, &["/a"], &metadata.0).await;
-    manager.apply(&metadata.change(&[topic("gone", 1, 1), topic("kept", 2, 1)].concat()), || ()).await;
-    let signature = disk.read_to_end(Path::new("/a/kept-0/partition.metadata")).unwrap();
-    disk.replace_file(Path::new("/a/gone-0/partition.metadata"), &signature).unwrap();
+    manager
+        .apply(
+            &metadata.change(&[topic("gone", 1, 1), topic("kept", 2, 1)].concat()),
+            || (),
+        )
+        .await;
+    let signature = disk
+        .read_to_end(Path::new("/a/kept-0/partition.metadata"))
+        .unwrap();
+    disk.replace_file(Path::new("/a/gone-0/partition.metadata"), &signature)
+        .unwrap();
     manager.apply(&metadata.change(&[remove(1)]), || ()).await;
     assert_eq!(folders_in(&disk, "/a"), ["gone-0", "kept-0"]);
     assert_eq!(manager.directories()[0].failure(), None);
@@ -215,17 +323,33 @@ async fn deleted_topic_does_not_take_the_folder_of_another_one() {
 async fn follower_deletes_the_segments_before_the_start_of_its_leader_at_once() {
     const NEVER_MS: i64 = i64::MAX;
     // The limit of the age, the leader's start, and the first segment that stays.
-    for (retention_ms, start, first) in [(NEVER_MS, 2, 0), (NEVER_MS, 7, 6), (NEVER_MS, 10, 10), (-1, 10, 9), (1, 4, 3)]
-    {
+    for (retention_ms, start, first) in [
+        (NEVER_MS, 2, 0),
+        (NEVER_MS, 7, 6),
+        (NEVER_MS, 10, 10),
+        (-1, 10, 9),
+        (1, 4, 3),
+    ] {
         let fixture = follower().await;
         let partition = &fixture.partition;
-        partition.set_config(Arc::new(TopicConfig { retention_ms, ..TopicConfig::clone(&partition.config()) }));
-        partition.append_as_follower(&no_records(2, 10, 0..10)).unwrap();
+        partition.set_config(Arc::new(TopicConfig {
+            retention_ms,
+            ..TopicConfig::clone(&partition.config())
+        }));
+        partition
+            .append_as_follower(&no_records(2, 10, 0..10))
+            .unwrap();
 
-        partition.append_as_follower(&no_records(2, 10, start..10)).unwrap();
+        partition
+            .append_as_follower(&no_records(2, 10, start..10))
+            .unwrap();
         fixture.directory.pools().upkeep.run(|| ()).await;
 
-        assert_eq!(partition.reader().first_base_offset(), Offset(first), "{retention_ms} ms, from {start} on");
+        assert_eq!(
+            partition.reader().first_base_offset(),
+            Offset(first),
+            "{retention_ms} ms, from {start} on"
+        );
         assert_eq!(fixture.directory.truncated_bytes(), 0);
     }
 }
@@ -234,14 +358,23 @@ async fn follower_deletes_the_segments_before_the_start_of_its_leader_at_once() 
 async fn active_segment_before_the_start_of_a_new_leader_is_set_aside() {
     let fixture = follower().await;
     let partition = &fixture.partition;
-    partition.set_config(Arc::new(TopicConfig { retention_ms: i64::MAX, ..TopicConfig::clone(&partition.config()) }));
-    partition.append_as_follower(&no_records(2, 10, 0..10)).unwrap();
-    partition.append_as_follower(&no_records(2, 10, 9..10)).unwrap();
+    partition.set_config(Arc::new(TopicConfig {
+        retention_ms: i64::MAX,
+        ..TopicConfig::clone(&partition.config())
+    }));
+    partition
+        .append_as_follower(&no_records(2, 10, 0..10))
+        .unwrap();
+    partition
+        .append_as_follower(&no_records(2, 10, 9..10))
+        .unwrap();
     partition.apply_retention();
     let size_bytes = partition.reader().size_bytes();
 
     follow(partition, 3);
-    partition.append_or_adopt_start(&no_records(3, 10, 10..10)).unwrap();
+    partition
+        .append_or_adopt_start(&no_records(3, 10, 10..10))
+        .unwrap();
 
     assert_eq!(partition.reader().size_bytes(), 0);
     assert_eq!(fixture.directory.truncated_bytes(), size_bytes);
@@ -251,16 +384,28 @@ async fn active_segment_before_the_start_of_a_new_leader_is_set_aside() {
 #[tokio::test(start_paused = true)]
 async fn in_sync_replica_whose_whole_log_has_expired_keeps_its_end_after_a_hand_over() {
     let Fixture { partition, .. } = &fixture(TopicConfig::default());
-    append(partition, "expired", RequiredAcks::Leader).await.unwrap();
+    append(partition, "expired", RequiredAcks::Leader)
+        .await
+        .unwrap();
     lead(partition, &[1], &[1], 1);
     partition.apply_retention();
     assert_eq!(partition.reader().log_start_offset(), Offset(1));
 
     let leader_epoch = LeaderEpoch(2);
-    partition.follow(FollowedLeader { leader: LEADER, leader_epoch, retains_deletes: true, was_in_sync: true });
-    partition.truncate_to_leader(leader_epoch, (LeaderEpoch(0), Offset(1)), Offset(0)).unwrap();
+    partition.follow(FollowedLeader {
+        leader: LEADER,
+        leader_epoch,
+        retains_deletes: true,
+        was_in_sync: true,
+    });
+    partition
+        .truncate_to_leader(leader_epoch, (LeaderEpoch(0), Offset(1)), Offset(0))
+        .unwrap();
 
     let position = partition.follower_position().unwrap();
     assert_eq!(position.offset, Offset(1));
-    assert_eq!(position.last_fetched_epoch, None, "the leader would name the same divergence again");
+    assert_eq!(
+        position.last_fetched_epoch, None,
+        "the leader would name the same divergence again"
+    );
 }

@@ -33,7 +33,10 @@ enum Program {
 }
 
 fn config() -> TopicConfig {
-    let cleanup_policy = CleanupPolicy { delete: false, compact: true };
+    let cleanup_policy = CleanupPolicy {
+        delete: false,
+        compact: true,
+    };
     TopicConfig {
         cleanup_policy,
         delete_retention_ms: RETENTION.as_millis().try_into().unwrap(),
@@ -53,15 +56,26 @@ fn write(partition: &Partition, keys: &str) {
         );
         let batch = ValidatedBatch::own(batch.build(), TransactionCheck::Nothing).unwrap();
         let epoch = partition.leader_epoch().unwrap();
-        partition.lock_log().append_as_leader(&[&batch], epoch, 1).remove(0).unwrap();
+        partition
+            .lock_log()
+            .append_as_leader(&[&batch], epoch, 1)
+            .remove(0)
+            .unwrap();
     }
     partition.advance_high_watermark();
 }
 
 /// The first batch from `offset` on.
 fn read(partition: &Partition, offset: i64) -> Bytes {
-    let slice = partition.reader().read(Offset(offset), 1, end(partition), true, Waiting::ForDisk).unwrap();
-    slice.file.read_region(slice.position, slice.size_bytes).unwrap().into()
+    let slice = partition
+        .reader()
+        .read(Offset(offset), 1, end(partition), true, Waiting::ForDisk)
+        .unwrap();
+    slice
+        .file
+        .read_region(slice.position, slice.size_bytes)
+        .unwrap()
+        .into()
 }
 
 /// The keys that a reader of the whole log ends up with.
@@ -72,7 +86,11 @@ fn keys(partition: &Partition) -> String {
         offset = batch_headers(&batch).next().unwrap().last_offset() + 1;
         for record in records(&batch).unwrap() {
             let key = String::from_utf8(record.key.unwrap().to_vec()).unwrap();
-            _ = if record.value.is_some() { keys.insert(key) } else { keys.remove(&key) };
+            _ = if record.value.is_some() {
+                keys.insert(key)
+            } else {
+                keys.remove(&key)
+            };
         }
     }
     Vec::from_iter(keys).join(" ")
@@ -83,11 +101,26 @@ fn compact(partition: &Partition) {
     write(partition, "z");
     partition.lock_log().roll(1).unwrap();
     let compaction = partition.choose_compaction().unwrap().unwrap();
-    let keys = compaction.read_keys(&KeyMemory { bytes_max: 10_000, fill_max: 0.9, seed: 1 }, &|_| true).unwrap();
+    let keys = compaction
+        .read_keys(
+            &KeyMemory {
+                bytes_max: 10_000,
+                fill_max: 0.9,
+                seed: 1,
+            },
+            &|_| true,
+        )
+        .unwrap();
     let mut transactions = CompactedTransactions::default();
     for group in compaction.groups(&keys) {
-        let segment = compaction.rewrite(group, &keys, &mut transactions, &|_| true).unwrap();
-        partition.lock_log().replace_segments(&segment).unwrap().unwrap();
+        let segment = compaction
+            .rewrite(group, &keys, &mut transactions, &|_| true)
+            .unwrap();
+        partition
+            .lock_log()
+            .replace_segments(&segment)
+            .unwrap()
+            .unwrap();
     }
     partition.lock_log().on_compacted(&compaction, &keys);
 }
@@ -146,11 +179,16 @@ impl Pair {
     async fn answer(&mut self, count: usize) -> Vec<i64> {
         let mut offsets = Vec::new();
         while offsets.len() < count
-            && let Ok(Some((request, sender))) = timeout(Duration::from_secs(10), self.requests.recv()).await
+            && let Ok(Some((request, sender))) =
+                timeout(Duration::from_secs(10), self.requests.recv()).await
         {
             let offset = request.topics[0].partitions[0].fetch_offset;
             if offset >= self.leader.high_watermark().0 {
-                assert_eq!(keys(&self.follower.partition), keys(&self.leader), "it claims to be in sync");
+                assert_eq!(
+                    keys(&self.follower.partition),
+                    keys(&self.leader),
+                    "it claims to be in sync"
+                );
                 break;
             }
             if self.program == Program::Dohle {
@@ -158,8 +196,10 @@ impl Pair {
             }
             let mut answer = response(&self.leader, Some(read(&self.leader, offset)));
             let data = &mut answer.responses[0].partitions[0];
-            (data.high_watermark, data.log_start_offset) =
-                (self.leader.high_watermark().0.min(self.high_watermark_max), 0);
+            (data.high_watermark, data.log_start_offset) = (
+                self.leader.high_watermark().0.min(self.high_watermark_max),
+                0,
+            );
             sender.send(answer).unwrap();
             offsets.push(offset);
         }
@@ -170,11 +210,30 @@ impl Pair {
 
     /// The folders with records that the follower has set aside, each with its number of batches.
     fn set_aside(&self) -> Vec<(TruncationCause, usize)> {
-        let Fixture { disk, directory, .. } = &self.follower;
+        let Fixture {
+            disk, directory, ..
+        } = &self.follower;
         let folders = directory.log_directory().truncated_folders().unwrap();
-        assert_eq!(directory.truncated_bytes(), folders.iter().map(|folder| folder.segments.size_bytes).sum::<u64>());
-        let first_segment = |folder: &Path| disk.read_to_end(&folder.join(format!("{:020}.log", 0))).unwrap();
-        folders.iter().map(|folder| (folder.cause, batch_headers(&first_segment(&folder.path)).count())).collect()
+        assert_eq!(
+            directory.truncated_bytes(),
+            folders
+                .iter()
+                .map(|folder| folder.segments.size_bytes)
+                .sum::<u64>()
+        );
+        let first_segment = |folder: &Path| {
+            disk.read_to_end(&folder.join(format!("{:020}.log", 0)))
+                .unwrap()
+        };
+        folders
+            .iter()
+            .map(|folder| {
+                (
+                    folder.cause,
+                    batch_headers(&first_segment(&folder.path)).count(),
+                )
+            })
+            .collect()
     }
 
     fn has_copy(&self) -> bool {
@@ -188,8 +247,18 @@ async fn follower_that_has_missed_a_tombstone_keeps_its_log_until_it_has_a_new_o
         let mut pair = Pair::after_absence(program, 1).await;
         assert_eq!(pair.answer(4).await, [3, 0, 2, 3]);
         assert_eq!(keys(&pair.follower.partition), "a b c");
-        assert!(pair.follower.partition.check_readable(None).is_err(), "consumers go to the leader");
-        assert_eq!(pair.answer(99).await, if program == Program::Dohle { &[5][..] } else { &[5, 0, 2, 3] });
+        assert!(
+            pair.follower.partition.check_readable(None).is_err(),
+            "consumers go to the leader"
+        );
+        assert_eq!(
+            pair.answer(99).await,
+            if program == Program::Dohle {
+                &[5][..]
+            } else {
+                &[5, 0, 2, 3]
+            }
+        );
         assert_eq!(keys(&pair.follower.partition), "b c d z");
         assert_eq!(pair.set_aside(), [(TruncationCause::Replacement, 3)]);
     }
@@ -213,14 +282,24 @@ async fn failure_at_any_point_of_a_resync_leaves_the_old_log_or_the_new_one() {
         let mut pair = Pair::after_absence(Program::Dohle, changes).await;
         pair.follower.disk.fail_after(Some(changes));
         pair.answer(99).await;
-        let Fixture { disk, environment, .. } = pair.follower;
+        let Fixture {
+            disk, environment, ..
+        } = pair.follower;
         disk.power_loss();
         disk.fail_after(None);
-        let mut pair = Pair::new(&pair.leader, Program::Dohle, open(disk, environment, config()));
+        let mut pair = Pair::new(
+            &pair.leader,
+            Program::Dohle,
+            open(disk, environment, config()),
+        );
         assert!(!pair.has_copy());
         seen.insert(keys(&pair.follower.partition));
         pair.answer(99).await;
-        assert_eq!(keys(&pair.follower.partition), "b c d z", "after {changes} changes");
+        assert_eq!(
+            keys(&pair.follower.partition),
+            "b c d z",
+            "after {changes} changes"
+        );
     }
     assert_eq!(Vec::from_iter(seen), ["a b c", "b c d z"]);
 }
@@ -228,11 +307,23 @@ async fn failure_at_any_point_of_a_resync_leaves_the_old_log_or_the_new_one() {
 #[tokio::test(start_paused = true)]
 async fn resync_waits_for_room_instead_of_filling_the_disk() {
     let mut pair = Pair::after_absence(Program::Dohle, 1).await;
-    pair.follower.disk.set_capacity_bytes(Some(pair.follower.disk.used_bytes() + 50));
-    assert_eq!(pair.answer(4).await, [3, 0], "further fetches would make the leader retain its tombstones");
+    pair.follower
+        .disk
+        .set_capacity_bytes(Some(pair.follower.disk.used_bytes() + 50));
+    assert_eq!(
+        pair.answer(4).await,
+        [3, 0],
+        "further fetches would make the leader retain its tombstones"
+    );
     assert!(!pair.has_copy());
     pair.follower.disk.set_capacity_bytes(None);
-    pair.follower.directory.on_space(pair.follower.directory.read_space(&*pair.follower.disk).unwrap(), || true);
+    pair.follower.directory.on_space(
+        pair.follower
+            .directory
+            .read_space(&*pair.follower.disk)
+            .unwrap(),
+        || true,
+    );
     pair.answer(99).await;
     assert_eq!(keys(&pair.follower.partition), "b c d z");
 }
@@ -240,7 +331,12 @@ async fn resync_waits_for_room_instead_of_filling_the_disk() {
 #[tokio::test(start_paused = true)]
 async fn new_replica_copies_a_compacted_log_once() {
     let leader = Pair::after_absence(Program::Dohle, 1).await.leader;
-    assert_eq!(Pair::new(&leader, Program::Dohle, fixture(config())).answer(99).await, [0, 2, 3, 5]);
+    assert_eq!(
+        Pair::new(&leader, Program::Dohle, fixture(config()))
+            .answer(99)
+            .await,
+        [0, 2, 3, 5]
+    );
 }
 
 /// After a crash, the high watermark stays at its checkpoint until enough replicas are in sync.
@@ -256,7 +352,10 @@ async fn resync_ends_although_the_high_watermark_is_below_the_gap() {
 
 #[tokio::test(start_paused = true)]
 async fn leader_retains_tombstones_for_a_slow_follower_but_not_for_a_dead_one() {
-    for (pause, offsets) in [(Duration::ZERO, &[1, 2, 3][..]), (DELETES_RETAINED_FOR, &[1, 2, 0, 2])] {
+    for (pause, offsets) in [
+        (Duration::ZERO, &[1, 2, 3][..]),
+        (DELETES_RETAINED_FOR, &[1, 2, 0, 2]),
+    ] {
         let leader = fixture(config()).partition;
         write(&leader, "a b -a");
         let mut pair = Pair::new(&leader, Program::Dohle, fixture(config()));
@@ -269,7 +368,8 @@ async fn leader_retains_tombstones_for_a_slow_follower_but_not_for_a_dead_one() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn copy_from_kafka_is_repeated_if_it_was_compacted_meanwhile_and_then_only_verified_if_it_is_slow() {
+async fn copy_from_kafka_is_repeated_if_it_was_compacted_meanwhile_and_then_only_verified_if_it_is_slow()
+ {
     for (pause, rest) in [(Duration::ZERO, &[3, 5][..]), (RETENTION, &[3, 5, 0, 3])] {
         let mut pair = Pair::after_absence(Program::Kafka, 1).await;
         pair.answer(2).await;
@@ -324,13 +424,18 @@ async fn former_leader_keeps_a_last_batch_that_its_successor_has() {
     write(&leader, "c");
     let mut pair = Pair::new(&leader, Program::Dohle, follower);
     assert_eq!(pair.answer(99).await, [2, 1, 2]);
-    assert_eq!((keys(&pair.follower.partition).as_str(), pair.set_aside()), ("a b c", Vec::new()));
+    assert_eq!(
+        (keys(&pair.follower.partition).as_str(), pair.set_aside()),
+        ("a b c", Vec::new())
+    );
 }
 
 /// For a follower, a segment that its leader has lost looks like one that compaction has emptied.
 #[tokio::test(start_paused = true)]
 async fn gap_replaces_a_log_only_if_the_topic_is_known_to_have_been_compacted() {
-    for (was_compacted, expected_keys, replaced_logs) in [(false, "a b c d z", 0), (true, "b c d z", 1)] {
+    for (was_compacted, expected_keys, replaced_logs) in
+        [(false, "a b c d z", 0), (true, "b c d z", 1)]
+    {
         let (leader, follower) = (fixture(config()).partition, fixture(config()));
         write(&leader, "a b c z -a d");
         expire_tombstones(&leader).await;
@@ -340,11 +445,20 @@ async fn gap_replaces_a_log_only_if_the_topic_is_known_to_have_been_compacted() 
         } else {
             write(&follower.partition, "z")
         }
-        follower.partition.set_config(Arc::new(TopicConfig { retention_ms: -1, ..TopicConfig::default() }));
+        follower.partition.set_config(Arc::new(TopicConfig {
+            retention_ms: -1,
+            ..TopicConfig::default()
+        }));
         let mut pair = Pair::new(&leader, Program::Dohle, follower);
         pair.answer(if was_compacted { 99 } else { 2 }).await;
         assert_eq!(end(&pair.follower.partition), end(&leader));
-        assert_eq!((keys(&pair.follower.partition).as_str(), pair.set_aside().len()), (expected_keys, replaced_logs));
+        assert_eq!(
+            (
+                keys(&pair.follower.partition).as_str(),
+                pair.set_aside().len()
+            ),
+            (expected_keys, replaced_logs)
+        );
     }
 }
 
@@ -355,7 +469,9 @@ async fn replaced_log_gives_way_to_the_next_copy() {
     write(&pair.leader, "-b");
     sleep(DELETES_RETAINED_FOR).await;
     expire_tombstones(&pair.leader).await;
-    pair.follower.disk.set_capacity_bytes(Some(pair.follower.disk.used_bytes() + 50));
+    pair.follower
+        .disk
+        .set_capacity_bytes(Some(pair.follower.disk.used_bytes() + 50));
     pair.answer(4).await;
     assert_eq!(pair.set_aside(), []);
 }

@@ -24,12 +24,20 @@ pub struct RateLimit {
 impl RateLimit {
     /// Without a limit at first.
     pub fn new(window: Duration) -> Self {
-        Self { window, rate: AtomicU64::new(UNLIMITED), passed_at: Mutex::new(Instant::now()) }
+        Self {
+            window,
+            rate: AtomicU64::new(UNLIMITED),
+            passed_at: Mutex::new(Instant::now()),
+        }
     }
 
     /// Sets the limit in bytes per second. The largest number stands for no limit, as in Kafka.
     pub fn set(&self, rate: i64) {
-        let rate = if rate == i64::MAX { UNLIMITED } else { u64::try_from(rate).unwrap_or(0) };
+        let rate = if rate == i64::MAX {
+            UNLIMITED
+        } else {
+            u64::try_from(rate).unwrap_or(0)
+        };
         if self.rate.swap(rate, Ordering::Relaxed) != rate {
             *self.passed_at.lock() = Instant::now();
         }
@@ -52,8 +60,9 @@ impl RateLimit {
             return;
         }
         let nanoseconds = size_bytes as u128 * 1_000_000_000 / u128::from(rate.max(1));
-        let cost =
-            u64::try_from(nanoseconds).map_or(COST_MAX, |nanoseconds| Duration::from_nanos(nanoseconds).min(COST_MAX));
+        let cost = u64::try_from(nanoseconds).map_or(COST_MAX, |nanoseconds| {
+            Duration::from_nanos(nanoseconds).min(COST_MAX)
+        });
         let mut passed_at = self.passed_at.lock();
         *passed_at = (*passed_at).max(Instant::now()) + cost;
     }

@@ -30,7 +30,11 @@ pub struct Throttle {
 impl Throttle {
     /// A throttle without a limit. After a pause, the bytes of one `window` may be sent at once.
     pub(crate) fn new(end: ThrottleSide, broker: BrokerId, window: Duration) -> Self {
-        Self { end, broker, limit: RateLimit::new(window) }
+        Self {
+            end,
+            broker,
+            limit: RateLimit::new(window),
+        }
     }
 
     /// Sets the limit in bytes per second. The largest number stands for no limit, as in Kafka.
@@ -82,12 +86,18 @@ mod tests {
         throttle.record(10_000);
         assert_eq!(throttle.blocked_until(), None, "ten seconds' worth at once");
         throttle.record(5000);
-        assert_eq!(throttle.blocked_until(), Some(Instant::now() + Duration::from_secs(5)));
+        assert_eq!(
+            throttle.blocked_until(),
+            Some(Instant::now() + Duration::from_secs(5))
+        );
         advance(Duration::from_secs(5)).await;
         assert_eq!(throttle.blocked_until(), None);
         advance(Duration::from_secs(1000)).await;
         throttle.record(11_000);
-        assert!(throttle.blocked_until().is_some(), "a long pause allows no more than a short one");
+        assert!(
+            throttle.blocked_until().is_some(),
+            "a long pause allows no more than a short one"
+        );
         throttle.set_rate(i64::MAX);
         assert_eq!(throttle.blocked_until(), None);
     }

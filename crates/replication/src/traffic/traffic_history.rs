@@ -63,8 +63,15 @@ pub(crate) struct TrafficHistory {
 impl TrafficHistory {
     /// All counters are 0 at `start`.
     pub(crate) fn new(start: Instant) -> Self {
-        let empty = || TopicSample { at: start, topics: Vec::new() };
-        Self { sums: VecDeque::from([(start, ClientTraffic::default())]), older: empty(), newer: empty() }
+        let empty = || TopicSample {
+            at: start,
+            topics: Vec::new(),
+        };
+        Self {
+            sums: VecDeque::from([(start, ClientTraffic::default())]),
+            older: empty(),
+            newer: empty(),
+        }
     }
 
     /// Takes a sample, and forgets those that are no longer needed.
@@ -72,31 +79,55 @@ impl TrafficHistory {
         let mut topics = (now.duration_since(self.newer.at) >= TOPIC_PERIOD).then(Vec::new);
         let sum = traffic.visit(|id, _, totals| {
             let counts = ClientTraffic::of(totals);
-            if let Some(topics) = topics.as_mut().filter(|_| counts != ClientTraffic::default()) {
+            if let Some(topics) = topics
+                .as_mut()
+                .filter(|_| counts != ClientTraffic::default())
+            {
                 topics.push((id, counts));
             }
         });
         if let Some(topics) = topics {
             self.older = std::mem::replace(&mut self.newer, TopicSample { at: now, topics });
         }
-        while self.sums.get(1).is_some_and(|(at, _)| now.duration_since(*at) >= HISTORY) {
+        while self
+            .sums
+            .get(1)
+            .is_some_and(|(at, _)| now.duration_since(*at) >= HISTORY)
+        {
             self.sums.pop_front();
         }
         self.sums.push_back((now, ClientTraffic::of(&sum)));
     }
 
     /// The current sum and the earlier ones with their ages, the newest first.
-    pub(crate) fn samples(&self, now: Instant, traffic: &Traffic) -> Vec<(Duration, ClientTraffic)> {
-        let current = (Duration::ZERO, ClientTraffic::of(&traffic.visit(|_, _, _| {})));
-        let earlier = self.sums.iter().rev().map(|(at, sum)| (now.duration_since(*at), *sum));
+    pub(crate) fn samples(
+        &self,
+        now: Instant,
+        traffic: &Traffic,
+    ) -> Vec<(Duration, ClientTraffic)> {
+        let current = (
+            Duration::ZERO,
+            ClientTraffic::of(&traffic.visit(|_, _, _| {})),
+        );
+        let earlier = self
+            .sums
+            .iter()
+            .rev()
+            .map(|(at, sum)| (now.duration_since(*at), *sum));
         std::iter::once(current).chain(earlier).collect()
     }
 
     /// The time since the older sample of the topics, and the topics that had traffic in it.
-    pub(crate) fn of_topics(&self, now: Instant, traffic: &Traffic) -> (Duration, Vec<(TopicName, ClientTraffic)>) {
+    pub(crate) fn of_topics(
+        &self,
+        now: Instant,
+        traffic: &Traffic,
+    ) -> (Duration, Vec<(TopicName, ClientTraffic)>) {
         let (older, mut topics) = (&self.older.topics, Vec::new());
         traffic.visit(|id, name, totals| {
-            let earlier = older.binary_search_by_key(&id, |(id, _)| *id).map(|index| older[index].1);
+            let earlier = older
+                .binary_search_by_key(&id, |(id, _)| *id)
+                .map(|index| older[index].1);
             let recent = ClientTraffic::of(totals).since(earlier.unwrap_or_default());
             if recent != ClientTraffic::default() {
                 topics.push((name.clone(), recent));
@@ -125,10 +156,19 @@ mod tests {
             history.note(at(seconds), &traffic);
         }
         let samples = history.samples(at(7215), &traffic);
-        let samples: Vec<_> = samples.iter().map(|(age, sum)| (age.as_secs(), sum.bytes_in)).collect();
+        let samples: Vec<_> = samples
+            .iter()
+            .map(|(age, sum)| (age.as_secs(), sum.bytes_in))
+            .collect();
         assert_eq!(samples[..3], [(0, 72_105), (5, 72_105), (15, 72_005)]);
         assert_eq!(samples.last(), Some(&(3605, 36_105)));
-        let recent = ClientTraffic { bytes_in: 400, ..Default::default() };
-        assert_eq!(history.of_topics(at(7210), &traffic), (Duration::from_secs(40), vec![("steady".into(), recent)]));
+        let recent = ClientTraffic {
+            bytes_in: 400,
+            ..Default::default()
+        };
+        assert_eq!(
+            history.of_topics(at(7210), &traffic),
+            (Duration::from_secs(40), vec![("steady".into(), recent)])
+        );
     }
 }

@@ -61,31 +61,64 @@ pub(super) struct Candidate {
 
 impl Candidate {
     /// Reads it with [`Strictness::Stored`], because it may match a version that another registry has accepted.
-    pub(super) fn of(state: &State, request: &ApiRequest, subject: &Subject) -> Result<Self, ApiError> {
+    pub(super) fn of(
+        state: &State,
+        request: &ApiRequest,
+        subject: &Subject,
+    ) -> Result<Self, ApiError> {
         let body: Body = request.body()?;
         let is_used = |name: &str| body.others.get(name).is_some_and(|value| !is_empty(value));
         if let Some((_, feature)) = UNSUPPORTED.iter().find(|(name, _)| is_used(name)) {
             return Err(ApiError::unsupported(feature));
         }
-        let type_name = if body.schema_type.is_empty() { SchemaType::Avro.name().to_owned() } else { body.schema_type };
+        let type_name = if body.schema_type.is_empty() {
+            SchemaType::Avro.name().to_owned()
+        } else {
+            body.schema_type
+        };
         let (text, references, metadata) = (body.schema, body.references, body.metadata);
-        let mut content = Content { type_name, text, references, metadata, rule_set: None };
+        let mut content = Content {
+            type_name,
+            text,
+            references,
+            metadata,
+            rule_set: None,
+        };
         if content.text.trim().is_empty() {
             // New metadata may come without its schema.
-            let latest = state.live_versions(subject).next_back().filter(|_| content.metadata.is_some());
-            let empty = || Code::InvalidSchema.because("Empty schema: the member \"schema\" must have its text.");
+            let latest = state
+                .live_versions(subject)
+                .next_back()
+                .filter(|_| content.metadata.is_some());
+            let empty = || {
+                Code::InvalidSchema
+                    .because("Empty schema: the member \"schema\" must have its text.")
+            };
             let latest = &latest.ok_or_else(empty)?.version.schema.content;
-            content = Content { metadata: content.metadata, rule_set: None, ..latest.clone() };
+            content = Content {
+                metadata: content.metadata,
+                rule_set: None,
+                ..latest.clone()
+            };
         }
-        for reference in content.references.iter_mut().filter(|reference| reference.version == -1) {
+        for reference in content
+            .references
+            .iter_mut()
+            .filter(|reference| reference.version == -1)
+        {
             let target = Subject::within(subject.context(), &reference.subject);
             let latest = state.live_versions(&target).next_back();
             reference.version = latest.ok_or_else(|| missing_reference(&target, -1))?.number;
         }
         let is_normalized = request.flag("normalize")? || settings::normalizes(state, subject);
         let dependencies = Dependencies::of(state, subject, &content)?;
-        let mut schema = dependencies.parse(&content.type_name, &content.text, Strictness::Stored)?;
-        let text = if is_normalized { schema.normalized_text() } else { schema.canonical_text() };
+        let mut schema =
+            dependencies.parse(&content.type_name, &content.text, Strictness::Stored)?;
+        let text = if is_normalized {
+            schema.normalized_text()
+        } else {
+            schema.canonical_text()
+        };
         if is_normalized {
             schema = dependencies.parse(&content.type_name, &text, Strictness::Stored)?;
             content.references.sort();
@@ -108,7 +141,10 @@ impl Candidate {
     pub(super) fn check_new(&self, state: &State, subject: &Subject) -> Result<(), ApiError> {
         for reference in &self.content.references {
             let target = Subject::within(subject.context(), &reference.subject);
-            if state.version(&target, reference.version).is_none_or(|entry| entry.version.is_deleted) {
+            if state
+                .version(&target, reference.version)
+                .is_none_or(|entry| entry.version.is_deleted)
+            {
                 return Err(missing_reference(&target, reference.version));
             }
         }
@@ -116,15 +152,33 @@ impl Candidate {
             return Err(Code::InvalidSchema.because("Empty schema: it declares nothing."));
         }
         let dependencies = Dependencies::of(state, subject, &self.content)?;
-        dependencies.parse(&self.content.type_name, &self.original_text, Strictness::New)?;
+        dependencies.parse(
+            &self.content.type_name,
+            &self.original_text,
+            Strictness::New,
+        )?;
         // It is of no use to store a text that later requests cannot read, such as one that has grown too large.
-        dependencies.parse(&self.content.type_name, &self.content.text, Strictness::Stored).map(drop)
+        dependencies
+            .parse(
+                &self.content.type_name,
+                &self.content.text,
+                Strictness::Stored,
+            )
+            .map(drop)
     }
 
     /// The version of the subject that is this schema: the newest one with its text, or else one that says the same.
-    pub(super) fn find<'a>(&self, state: &'a State, subject: &Subject, filter: Filter) -> Option<Entry<'a>> {
+    pub(super) fn find<'a>(
+        &self,
+        state: &'a State,
+        subject: &Subject,
+        filter: Filter,
+    ) -> Option<Entry<'a>> {
         let related = || {
-            let included = state.versions(subject).rev().filter(|entry| filter.includes(entry.version));
+            let included = state
+                .versions(subject)
+                .rev()
+                .filter(|entry| filter.includes(entry.version));
             included.filter(|entry| self.agrees_beside_text(subject, &entry.version.schema.content))
         };
         let has_same_text = |entry: &Entry<'_>| {
@@ -136,7 +190,9 @@ impl Candidate {
             let own = Some(digest(schema.lookup_text().as_bytes()));
             related().find(|entry| lookup_digest(state, *entry, self.is_normalized) == own)
         };
-        let found = related().find(has_same_text).or_else(|| saying_the_same(&self.schema));
+        let found = related()
+            .find(has_same_text)
+            .or_else(|| saying_the_same(&self.schema));
         found.or_else(|| saying_the_same(&self.sorted(state, subject)?))
     }
 
@@ -153,10 +209,13 @@ impl Candidate {
     /// have got the references with their context.
     fn agrees_beside_text(&self, subject: &Subject, stored: &Content) -> bool {
         let own = &self.content;
-        let has_metadata = |wanted: &Metadata| stored.metadata.as_deref().unwrap_or(&Metadata::default()) == wanted;
+        let has_metadata = |wanted: &Metadata| {
+            stored.metadata.as_deref().unwrap_or(&Metadata::default()) == wanted
+        };
         own.type_name == stored.type_name
             && own.metadata.as_deref().is_none_or(has_metadata)
-            && (own.references.is_empty() || named_targets(subject, own) == named_targets(subject, stored))
+            && (own.references.is_empty()
+                || named_targets(subject, own) == named_targets(subject, stored))
     }
 }
 
@@ -167,8 +226,13 @@ fn lookup_digest(state: &State, entry: Entry<'_>, is_normalized: bool) -> Option
         let mut schema = parse_stored(state, entry).ok()?;
         if is_normalized {
             let dependencies = Dependencies::of(state, entry.subject, &stored.content).ok()?;
-            schema =
-                dependencies.parse(&stored.content.type_name, &schema.normalized_text(), Strictness::Stored).ok()?;
+            schema = dependencies
+                .parse(
+                    &stored.content.type_name,
+                    &schema.normalized_text(),
+                    Strictness::Stored,
+                )
+                .ok()?;
         }
         Some(digest(schema.lookup_text().as_bytes()))
     })

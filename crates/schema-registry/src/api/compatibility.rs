@@ -29,15 +29,26 @@ pub(super) struct Level {
 
 impl Level {
     pub(super) const DEFAULT: &str = "BACKWARD";
-    pub(super) const NAMES: [&str; 7] =
-        ["NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE"];
+    pub(super) const NAMES: [&str; 7] = [
+        "NONE",
+        "BACKWARD",
+        "BACKWARD_TRANSITIVE",
+        "FORWARD",
+        "FORWARD_TRANSITIVE",
+        "FULL",
+        "FULL_TRANSITIVE",
+    ];
 
     pub(super) fn named(text: &str) -> Result<Self, ApiError> {
-        let name = Self::NAMES.into_iter().find(|name| name.eq_ignore_ascii_case(text)).ok_or_else(|| {
-            let names = Self::NAMES.join(", ");
-            Code::InvalidCompatibility
-                .because(format!("Invalid compatibility level {text:.50}. Valid values are {names}."))
-        })?;
+        let name = Self::NAMES
+            .into_iter()
+            .find(|name| name.eq_ignore_ascii_case(text))
+            .ok_or_else(|| {
+                let names = Self::NAMES.join(", ");
+                Code::InvalidCompatibility.because(format!(
+                    "Invalid compatibility level {text:.50}. Valid values are {names}."
+                ))
+            })?;
         let is_full = name.starts_with("FULL");
         Ok(Self {
             name,
@@ -48,9 +59,16 @@ impl Level {
     }
 }
 
-pub(super) fn test(state: &State, request: &ApiRequest, subject: &Subject, version: Option<&str>) -> Decided {
+pub(super) fn test(
+    state: &State,
+    request: &ApiRequest,
+    subject: &Subject,
+    version: Option<&str>,
+) -> Decided {
     let against = match version {
-        Some(text) if reading::version_number(text)?.is_none() => state.live_versions(subject).next_back(),
+        Some(text) if reading::version_number(text)?.is_none() => {
+            state.live_versions(subject).next_back()
+        }
         Some(text) => {
             let no_version = |_| Code::NoVersion.because(format!("Version {text} not found."));
             Some(reading::find(state, subject, text, Filter::Live).map_err(no_version)?)
@@ -81,7 +99,10 @@ pub(super) fn problems(
         return Ok(Vec::new());
     }
     let count = if level.is_transitive { usize::MAX } else { 1 };
-    let older = against.map_or_else(|| state.live_versions(subject).rev().take(count).collect(), |entry| vec![entry]);
+    let older = against.map_or_else(
+        || state.live_versions(subject).rev().take(count).collect(),
+        |entry| vec![entry],
+    );
     let mut effort = Effort::default();
     let mut compared_bytes = 0;
     for entry in older {
@@ -89,9 +110,12 @@ pub(super) fn problems(
         compared_bytes += content.text.len();
         compared_bytes += Dependencies::of(state, subject, content).map_or(0, |it| it.size_bytes());
         if compared_bytes > COMPARED_BYTES_MAX {
-            return Err(too_much(&format!("the versions of the subject have more than {COMPARED_BYTES_MAX} bytes")));
+            return Err(too_much(&format!(
+                "the versions of the subject have more than {COMPARED_BYTES_MAX} bytes"
+            )));
         }
-        let problems = compare(state, level, new, entry, &mut effort).map_err(|error| too_much(&error.to_string()))?;
+        let problems = compare(state, level, new, entry, &mut effort)
+            .map_err(|error| too_much(&error.to_string()))?;
         if !problems.is_empty() {
             return Ok(problems);
         }
@@ -111,22 +135,32 @@ fn compare(
         Ok(old) => old,
         Err(error) => {
             let remedy = "Delete it softly, or set the compatibility to NONE for this change";
-            return Ok(vec![format!("Version {number} cannot be compared ({error}). {remedy}.")]);
+            return Ok(vec![format!(
+                "Version {number} cannot be compared ({error}). {remedy}."
+            )]);
         }
     };
     let mut problems = Vec::new();
     let mut report = |roles: String, found: Vec<Incompatibility>| {
         let intro = format!("With {}, {roles}:", level.name);
-        let describe =
-            |it: Incompatibility| format!("{intro} {} at {}. {} {}", it.kind, it.path, it.problem, it.remedy);
+        let describe = |it: Incompatibility| {
+            format!(
+                "{intro} {} at {}. {} {}",
+                it.kind, it.path, it.problem, it.remedy
+            )
+        };
         problems.extend(found.into_iter().map(describe));
     };
     if level.is_backward {
-        let roles = format!("the new schema (the reader) cannot read the data of version {number} (the writer)");
+        let roles = format!(
+            "the new schema (the reader) cannot read the data of version {number} (the writer)"
+        );
         report(roles, new.incompatibilities(&old, effort)?);
     }
     if level.is_forward {
-        let roles = format!("version {number} (the reader) cannot read the data of the new schema (the writer)");
+        let roles = format!(
+            "version {number} (the reader) cannot read the data of the new schema (the writer)"
+        );
         report(roles, old.incompatibilities(new, effort)?);
     }
     problems.truncate(INCOMPATIBILITIES_MAX);
@@ -135,5 +169,7 @@ fn compare(
 
 fn too_much(reason: &str) -> ApiError {
     let remedy = "Delete old versions softly, or choose a level that compares fewer of them";
-    Code::TooLarge.because(format!("The compatibility cannot be checked: {reason}. {remedy}."))
+    Code::TooLarge.because(format!(
+        "The compatibility cannot be checked: {reason}. {remedy}."
+    ))
 }

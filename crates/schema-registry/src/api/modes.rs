@@ -22,7 +22,12 @@ pub(super) enum Mode {
 }
 
 impl Mode {
-    const ALL: [Self; 4] = [Self::ReadWrite, Self::ReadOnly, Self::ReadOnlyOverride, Self::Import];
+    const ALL: [Self; 4] = [
+        Self::ReadWrite,
+        Self::ReadOnly,
+        Self::ReadOnlyOverride,
+        Self::Import,
+    ];
 
     fn name(self) -> &'static str {
         match self {
@@ -34,16 +39,27 @@ impl Mode {
     }
 
     fn named(text: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|mode| mode.name().eq_ignore_ascii_case(text))
+        Self::ALL
+            .into_iter()
+            .find(|mode| mode.name().eq_ignore_ascii_case(text))
     }
 }
 
 pub(super) fn effective(state: &State, subject: &Subject) -> Mode {
     // A mode that only another registry knows may forbid changes.
-    let of_scope = |scope| state.mode(&scope).map(|name| Mode::named(name).unwrap_or(Mode::ReadOnly));
+    let of_scope = |scope| {
+        state
+            .mode(&scope)
+            .map(|name| Mode::named(name).unwrap_or(Mode::ReadOnly))
+    };
     let modes = subject.scopes().map(of_scope);
-    let overriding = modes.into_iter().flatten().find(|mode| *mode == Mode::ReadOnlyOverride);
-    overriding.or(modes.into_iter().flatten().next()).unwrap_or(Mode::ReadWrite)
+    let overriding = modes
+        .into_iter()
+        .flatten()
+        .find(|mode| *mode == Mode::ReadOnlyOverride);
+    overriding
+        .or(modes.into_iter().flatten().next())
+        .unwrap_or(Mode::ReadWrite)
 }
 
 pub(super) fn check_writable(state: &State, subject: &Subject) -> Result<(), ApiError> {
@@ -61,9 +77,9 @@ pub(super) fn check_writable(state: &State, subject: &Subject) -> Result<(), Api
 pub(super) fn get(state: &State, request: &ApiRequest, scope: &Subject) -> Decided {
     let inherits = scope.as_str().is_empty() || request.flag("defaultToGlobal")?;
     if state.mode(scope).is_none() && !inherits {
-        return Err(
-            Code::NoSubjectMode.because(format!("Subject '{scope}' does not have subject-level mode configured"))
-        );
+        return Err(Code::NoSubjectMode.because(format!(
+            "Subject '{scope}' does not have subject-level mode configured"
+        )));
     }
     Ok(json!({"mode": effective(state, scope).name()}).into())
 }
@@ -75,27 +91,46 @@ struct Body {
 
 pub(super) fn put(state: &State, request: &ApiRequest, scope: &Subject) -> Decided {
     scope.check()?;
-    let mode = request.body::<Body>()?.mode.as_deref().and_then(Mode::named).ok_or_else(|| {
-        Code::InvalidMode.because(format!("Invalid mode. Valid values are {}.", Mode::ALL.map(Mode::name).join(", ")))
-    })?;
+    let mode = request
+        .body::<Body>()?
+        .mode
+        .as_deref()
+        .and_then(Mode::named)
+        .ok_or_else(|| {
+            Code::InvalidMode.because(format!(
+                "Invalid mode. Valid values are {}.",
+                Mode::ALL.map(Mode::name).join(", ")
+            ))
+        })?;
     let begins_import = mode == Mode::Import && effective(state, scope) != Mode::Import;
     if begins_import && !request.flag("force")? && has_live_versions(state, scope) {
-        return Err(Code::NotPermitted.because("Cannot import since found existing subjects. Set force=true."));
+        return Err(Code::NotPermitted
+            .because("Cannot import since found existing subjects. Set force=true."));
     }
     let members = Map::from_iter([("mode".to_owned(), json!(mode.name()))]);
     let record = Key::Mode(scope.clone()).with(&value_of(scope, members.clone()));
-    Ok(Decision::changing(members.into(), Right::Cluster, vec![record]))
+    Ok(Decision::changing(
+        members.into(),
+        Right::Cluster,
+        vec![record],
+    ))
 }
 
 fn has_live_versions(state: &State, scope: &Subject) -> bool {
     if !scope.name().is_empty() {
         return state.live_versions(scope).next().is_some();
     }
-    let mut subjects = state.subjects_from(scope).filter(|(subject, _)| subject.context() == scope.context());
+    let mut subjects = state
+        .subjects_from(scope)
+        .filter(|(subject, _)| subject.context() == scope.context());
     subjects.any(|(_, versions)| versions.values().any(|version| !version.is_deleted))
 }
 
 pub(super) fn delete(state: &State, scope: &Subject) -> Decided {
     let mode = state.mode(scope).ok_or_else(|| no_subject(scope))?;
-    Ok(Decision::changing(json!({"mode": mode}), Right::Cluster, state.tombstones(&Key::Mode(scope.clone()))))
+    Ok(Decision::changing(
+        json!({"mode": mode}),
+        Right::Cluster,
+        state.tombstones(&Key::Mode(scope.clone())),
+    ))
 }

@@ -8,14 +8,19 @@ use super::ApiRequest;
 
 /// The versions that use the newer members announce that. Clients in other languages do not in every request.
 pub(crate) fn is_old_client(headers: &HeaderMap) -> bool {
-    let agent = headers.get(USER_AGENT).and_then(|value| value.to_str().ok());
-    agent.is_some_and(|agent| agent.contains("Java/")) && !headers.contains_key("confluent-accept-unknown-properties")
+    let agent = headers
+        .get(USER_AGENT)
+        .and_then(|value| value.to_str().ok());
+    agent.is_some_and(|agent| agent.contains("Java/"))
+        && !headers.contains_key("confluent-accept-unknown-properties")
 }
 
 /// Reduces an answer to the members that Confluent's registry has had before its version 8.
 pub(crate) fn remove_newer_members(request: &ApiRequest, answer: &mut Value) {
     // Since Confluent 7.5, a serializer applies the rules and tags that it gets in the answer to its registration.
-    let has_rules_or_metadata = ["ruleSet", "metadata"].iter().any(|name| answer.get(name).is_some());
+    let has_rules_or_metadata = ["ruleSet", "metadata"]
+        .iter()
+        .any(|name| answer.get(name).is_some());
     let newer: &[&str] = match (request.method.as_str(), &request.segments()[..]) {
         ("POST", ["subjects", _, "versions"]) if !has_rules_or_metadata => {
             &["version", "guid", "schema", "schemaType", "references"]

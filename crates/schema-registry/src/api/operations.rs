@@ -39,10 +39,14 @@ pub(super) fn skip_ids(state: &State, request: &ApiRequest) -> Decided {
     let NextId { id } = request.body()?;
     let highest = state.highest_id(&request.context);
     if id <= highest {
-        return Err(
-            Code::NotPermitted.because(format!("The ids up to {highest} are used, so the next one must be higher."))
-        );
+        return Err(Code::NotPermitted.because(format!(
+            "The ids up to {highest} are used, so the next one must be higher."
+        )));
     }
     let record = Key::NextId.with(&json!({"id": id, "log_start_offset": state.log_start_offset()}));
-    Ok(Decision::changing(json!({"id": id}), Right::Cluster, vec![record]))
+    Ok(Decision::changing(
+        json!({"id": id}),
+        Right::Cluster,
+        vec![record],
+    ))
 }

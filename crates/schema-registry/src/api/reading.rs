@@ -26,11 +26,13 @@ pub(super) enum Filter {
 
 impl Filter {
     pub(super) fn of(request: &ApiRequest) -> Result<Self, ApiError> {
-        Ok(match (request.flag("deletedOnly")?, request.flag("deleted")?) {
-            (true, _) => Self::Deleted,
-            (false, true) => Self::All,
-            (false, false) => Self::Live,
-        })
+        Ok(
+            match (request.flag("deletedOnly")?, request.flag("deleted")?) {
+                (true, _) => Self::Deleted,
+                (false, true) => Self::All,
+                (false, false) => Self::Live,
+            },
+        )
     }
 
     pub(super) fn includes(self, version: &Version) -> bool {
@@ -59,12 +61,23 @@ pub(super) fn version_number(text: &str) -> Result<Option<i32>, ApiError> {
 }
 
 /// The version that a path names.
-pub(super) fn find<'a>(state: &'a State, subject: &Subject, text: &str, filter: Filter) -> Result<Entry<'a>, ApiError> {
+pub(super) fn find<'a>(
+    state: &'a State,
+    subject: &Subject,
+    text: &str,
+    filter: Filter,
+) -> Result<Entry<'a>, ApiError> {
     let number = version_number(text)?;
-    let latest = state.versions(subject).rfind(|entry| filter.includes(entry.version));
+    let latest = state
+        .versions(subject)
+        .rfind(|entry| filter.includes(entry.version));
     let latest = latest.ok_or_else(|| no_subject(subject))?;
-    let Some(number) = number else { return Ok(latest) };
-    let found = state.version(subject, number).filter(|entry| filter.includes(entry.version));
+    let Some(number) = number else {
+        return Ok(latest);
+    };
+    let found = state
+        .version(subject, number)
+        .filter(|entry| filter.includes(entry.version));
     found.ok_or_else(|| Code::NoVersion.because(format!("Version {number} not found.")))
 }
 
@@ -74,14 +87,30 @@ fn members_within(entry: Entry<'_>, implied: &str) -> Map<String, Value> {
     let content = &entry.version.schema.content;
     let mut members = content.members();
     if entry.subject.context() != implied && !content.references.is_empty() {
-        let qualified = |it: &Reference| json!(Reference { subject: entry.subject.qualify(&it.subject), ..it.clone() });
-        members.insert("references".to_owned(), content.references.iter().map(qualified).collect());
+        let qualified = |it: &Reference| {
+            json!(Reference {
+                subject: entry.subject.qualify(&it.subject),
+                ..it.clone()
+            })
+        };
+        members.insert(
+            "references".to_owned(),
+            content.references.iter().map(qualified).collect(),
+        );
     }
     members.insert("subject".to_owned(), json!(entry.subject.as_str()));
     members.insert("version".to_owned(), json!(entry.number));
     members.insert("id".to_owned(), json!(entry.version.id));
-    members.insert("guid".to_owned(), json!(entry.version.schema.guid.to_string()));
-    members.extend(entry.version.is_deleted.then(|| ("deleted".to_owned(), json!(true))));
+    members.insert(
+        "guid".to_owned(),
+        json!(entry.version.schema.guid.to_string()),
+    );
+    members.extend(
+        entry
+            .version
+            .is_deleted
+            .then(|| ("deleted".to_owned(), json!(true))),
+    );
     members
 }
 
@@ -90,22 +119,41 @@ fn wants_qualified(request: &ApiRequest) -> Result<bool, ApiError> {
     match request.text("referenceFormat") {
         None => Ok(false),
         Some("qualified") => Ok(true),
-        Some(format) => Err(ApiError::unsupported(&format!("referenceFormat={format:.50}"))),
+        Some(format) => Err(ApiError::unsupported(&format!(
+            "referenceFormat={format:.50}"
+        ))),
     }
 }
 
 /// A version as the answer to a request. Most clients look for its references in the context of their URL, where the
 /// same names may be other schemas.
-pub(super) fn members(request: &ApiRequest, entry: Entry<'_>) -> Result<Map<String, Value>, ApiError> {
+pub(super) fn members(
+    request: &ApiRequest,
+    entry: Entry<'_>,
+) -> Result<Map<String, Value>, ApiError> {
     let is_asked = wants_qualified(request)? && entry.subject.context() != DEFAULT_CONTEXT;
-    Ok(members_within(entry, if is_asked { DEFAULT_CONTEXT } else { &request.context }))
+    Ok(members_within(
+        entry,
+        if is_asked {
+            DEFAULT_CONTEXT
+        } else {
+            &request.context
+        },
+    ))
 }
 
 /// Like [`members`], with the text in the `format` of the request.
-pub(super) fn formatted(state: &State, request: &ApiRequest, entry: Entry<'_>) -> Result<Value, ApiError> {
+pub(super) fn formatted(
+    state: &State,
+    request: &ApiRequest,
+    entry: Entry<'_>,
+) -> Result<Value, ApiError> {
     let mut members = members(request, entry)?;
     let content = &entry.version.schema.content;
-    match (request.text("format"), SchemaType::named(&content.type_name)) {
+    match (
+        request.text("format"),
+        SchemaType::named(&content.type_name),
+    ) {
         (Some("serialized"), Some(SchemaType::Protobuf)) => {
             if let Schema::Protobuf(schema) = parse_stored(state, entry)? {
                 members.insert("schema".to_owned(), json!(schema.serialized()));
@@ -113,8 +161,13 @@ pub(super) fn formatted(state: &State, request: &ApiRequest, entry: Entry<'_>) -
         }
         // Each format belongs to one type, and leaves the others as they are.
         (None | Some("default" | "serialized"), _) => {}
-        (Some("resolved"), schema_type) if schema_type != Some(SchemaType::Avro) || content.references.is_empty() => {}
-        (Some(format), _) => return Err(ApiError::unsupported(&format!("format={format:.50} for this schema"))),
+        (Some("resolved"), schema_type)
+            if schema_type != Some(SchemaType::Avro) || content.references.is_empty() => {}
+        (Some(format), _) => {
+            return Err(ApiError::unsupported(&format!(
+                "format={format:.50} for this schema"
+            )));
+        }
     }
     Ok(members.into())
 }
@@ -125,15 +178,27 @@ pub(super) fn contexts(state: &State, request: &ApiRequest) -> Decided {
 }
 
 /// The subjects that `subjectPrefix` selects.
-fn selected<'a>(state: &'a State, request: &ApiRequest) -> impl Iterator<Item = (&'a Subject, &'a Versions)> + use<'a> {
+fn selected<'a>(
+    state: &'a State,
+    request: &ApiRequest,
+) -> impl Iterator<Item = (&'a Subject, &'a Versions)> + use<'a> {
     let is_default = request.context == DEFAULT_CONTEXT;
-    let prefix = request.text("subjectPrefix").unwrap_or(if is_default { ALL_CONTEXTS } else { "" });
+    let prefix =
+        request
+            .text("subjectPrefix")
+            .unwrap_or(if is_default { ALL_CONTEXTS } else { "" });
     let everywhere = prefix.strip_prefix(ALL_CONTEXTS).map(str::to_owned);
-    let first = if everywhere.is_some() { Subject::global() } else { Subject::within(&request.context, prefix) };
-    state.subjects_from(&first).filter(move |(subject, _)| match &everywhere {
-        Some(prefix) => subject.name().starts_with(prefix),
-        None => subject.context() == first.context(),
-    })
+    let first = if everywhere.is_some() {
+        Subject::global()
+    } else {
+        Subject::within(&request.context, prefix)
+    };
+    state
+        .subjects_from(&first)
+        .filter(move |(subject, _)| match &everywhere {
+            Some(prefix) => subject.name().starts_with(prefix),
+            None => subject.context() == first.context(),
+        })
 }
 
 pub(super) fn subjects(state: &State, request: &ApiRequest) -> Decided {
@@ -150,26 +215,48 @@ pub(super) fn schemas(state: &State, request: &ApiRequest) -> Decided {
     let filter = Filter::of(request)?;
     let is_latest_only = request.flag("latestOnly")?;
     let entries = selected(state, request).flat_map(|(subject, _)| {
-        let mut included = state.versions(subject).filter(move |entry| filter.includes(entry.version));
+        let mut included = state
+            .versions(subject)
+            .filter(move |entry| filter.includes(entry.version));
         let latest = included.next_back();
         included.take_while(move |_| !is_latest_only).chain(latest)
     });
     // Tools copy schemas from this list, and other references would give them other GUIDs.
     let is_qualified = wants_qualified(request)?;
     request.page(entries, |entry| {
-        members_within(entry, if is_qualified { DEFAULT_CONTEXT } else { entry.subject.context() }).into()
+        members_within(
+            entry,
+            if is_qualified {
+                DEFAULT_CONTEXT
+            } else {
+                entry.subject.context()
+            },
+        )
+        .into()
     })
 }
 
 pub(super) fn versions(state: &State, request: &ApiRequest, subject: &Subject) -> Decided {
     let filter = Filter::of(request)?;
     find(state, subject, "latest", filter)?;
-    request.page(state.versions(subject).filter(|entry| filter.includes(entry.version)), |entry| json!(entry.number))
+    request.page(
+        state
+            .versions(subject)
+            .filter(|entry| filter.includes(entry.version)),
+        |entry| json!(entry.number),
+    )
 }
 
-pub(super) fn version(state: &State, request: &ApiRequest, subject: &Subject, version: &str) -> Decided {
+pub(super) fn version(
+    state: &State,
+    request: &ApiRequest,
+    subject: &Subject,
+    version: &str,
+) -> Decided {
     let filter = Filter::of(request)?;
-    let entry = in_any_context(state, filter, subject, |subject| find(state, subject, version, filter))?;
+    let entry = in_any_context(state, filter, subject, |subject| {
+        find(state, subject, version, filter)
+    })?;
     Ok(formatted(state, request, entry)?.into())
 }
 
@@ -182,21 +269,36 @@ pub(super) fn in_any_context<'a>(
     search: impl Fn(&Subject) -> Result<Entry<'a>, ApiError>,
 ) -> Result<Entry<'a>, ApiError> {
     search(subject).or_else(|error| {
-        if error.code != Code::NoSubject || filter != Filter::All || subject.context() != DEFAULT_CONTEXT {
+        if error.code != Code::NoSubject
+            || filter != Filter::All
+            || subject.context() != DEFAULT_CONTEXT
+        {
             return Err(error);
         }
-        let found = state.contexts().filter_map(|context| search(&Subject::within(context, subject.name())).ok());
+        let found = state
+            .contexts()
+            .filter_map(|context| search(&Subject::within(context, subject.name())).ok());
         agreed(state, found).ok().flatten().ok_or(error)
     })
 }
 
 /// The first of the versions that a request may mean. Fails if they differ, also in what their references lead to,
 /// because a consumer would decode wrongly with a guess.
-fn agreed<'a>(state: &'a State, mut entries: impl Iterator<Item = Entry<'a>>) -> Result<Option<Entry<'a>>, ApiError> {
-    let Some(first) = entries.next() else { return Ok(None) };
+fn agreed<'a>(
+    state: &'a State,
+    mut entries: impl Iterator<Item = Entry<'a>>,
+) -> Result<Option<Entry<'a>>, ApiError> {
+    let Some(first) = entries.next() else {
+        return Ok(None);
+    };
     let meaning = |entry: Entry<'a>| {
         let content = &entry.version.schema.content;
-        (content, Dependencies::of(state, entry.subject, content).ok().map(|it| it.texts()))
+        (
+            content,
+            Dependencies::of(state, entry.subject, content)
+                .ok()
+                .map(|it| it.texts()),
+        )
     };
     match entries.find(|entry| meaning(*entry) != meaning(first)) {
         Some(other) => Err(Code::NoSchema.because(format!(
@@ -207,34 +309,60 @@ fn agreed<'a>(state: &'a State, mut entries: impl Iterator<Item = Entry<'a>>) ->
     }
 }
 
-pub(super) fn referrers(state: &State, request: &ApiRequest, subject: &Subject, version: &str) -> Decided {
-    let filter = if version_number(version)?.is_some() { Filter::All } else { Filter::Live };
-    let live = state.referrers(find(state, subject, version, filter)?).filter(|entry| !entry.version.is_deleted);
+pub(super) fn referrers(
+    state: &State,
+    request: &ApiRequest,
+    subject: &Subject,
+    version: &str,
+) -> Decided {
+    let filter = if version_number(version)?.is_some() {
+        Filter::All
+    } else {
+        Filter::Live
+    };
+    let live = state
+        .referrers(find(state, subject, version, filter)?)
+        .filter(|entry| !entry.version.is_deleted);
     let ids: BTreeSet<i32> = live.map(|entry| entry.version.id).collect();
     request.page(ids.into_iter(), Value::from)
 }
 
-pub(super) fn latest_with_metadata(state: &State, request: &ApiRequest, subject: &Subject) -> Decided {
+pub(super) fn latest_with_metadata(
+    state: &State,
+    request: &ApiRequest,
+    subject: &Subject,
+) -> Decided {
     let filter = Filter::of(request)?;
     let has_all = |entry: &Entry<'_>| {
         let metadata = entry.version.schema.content.metadata.as_ref();
         let mut wanted = request.all("key").zip(request.all("value"));
-        metadata.is_some_and(|it| wanted.all(|(key, value)| it.properties.get(key).is_some_and(|has| has == value)))
+        metadata.is_some_and(|it| {
+            wanted.all(|(key, value)| it.properties.get(key).is_some_and(|has| has == value))
+        })
     };
     find(state, subject, "latest", filter)?;
-    let found = state.versions(subject).rfind(|entry| filter.includes(entry.version) && has_all(entry));
+    let found = state
+        .versions(subject)
+        .rfind(|entry| filter.includes(entry.version) && has_all(entry));
     Ok(formatted(state, request, found.ok_or_else(no_schema)?)?.into())
 }
 
 /// The subject that the parameter `subject` means. Another registry may have made it an alias, also of a subject in a
 /// context with other ids.
 fn named_subject(state: &State, request: &ApiRequest) -> Subject {
-    let subject = Subject::within(&request.context, request.text("subject").unwrap_or_default());
+    let subject = Subject::within(
+        &request.context,
+        request.text("subject").unwrap_or_default(),
+    );
     settings::alias(state, &subject).unwrap_or(subject)
 }
 
 /// The version that an id in a path means. The parameter `subject` says in which context to look.
-pub(super) fn find_id<'a>(state: &'a State, request: &ApiRequest, text: &str) -> Result<Entry<'a>, ApiError> {
+pub(super) fn find_id<'a>(
+    state: &'a State,
+    request: &ApiRequest,
+    text: &str,
+) -> Result<Entry<'a>, ApiError> {
     let missing = || Code::NoSchema.because(format!("Schema {text:.50} not found"));
     let id = text.parse().map_err(|_| missing())?;
     let subject = named_subject(state, request);
@@ -245,12 +373,16 @@ pub(super) fn find_id<'a>(state: &'a State, request: &ApiRequest, text: &str) ->
     let of_subject = |context: &str| {
         // If another registry has given the id to several schemas, the records of this subject have its own.
         let named = Subject::within(context, subject.name());
-        let with_id = state.versions(&named).filter(|entry| entry.version.id == id);
+        let with_id = state
+            .versions(&named)
+            .filter(|entry| entry.version.id == id);
         with_id.max_by_key(|entry| !entry.version.is_deleted)
     };
     let found = match of_subject(subject.context()) {
         // A deserializer names the subject of its topic, and leaves it to the registry to find the context of that.
-        None if subject.context() == DEFAULT_CONTEXT => agreed(state, state.contexts().filter_map(of_subject))?,
+        None if subject.context() == DEFAULT_CONTEXT => {
+            agreed(state, state.contexts().filter_map(of_subject))?
+        }
         found => found,
     };
     found.or(meant).ok_or_else(missing)
@@ -260,7 +392,8 @@ pub(super) fn find_id<'a>(state: &'a State, request: &ApiRequest, text: &str) ->
 /// just have got it, with another schema.
 pub(super) fn is_fallback(state: &State, request: &ApiRequest, id: &str) -> bool {
     let subject = named_subject(state, request);
-    !subject.name().is_empty() && find_id(state, request, id).is_ok_and(|entry| *entry.subject != subject)
+    !subject.name().is_empty()
+        && find_id(state, request, id).is_ok_and(|entry| *entry.subject != subject)
 }
 
 pub(super) fn schema(state: &State, request: &ApiRequest, id: &str) -> Decided {
@@ -273,15 +406,24 @@ pub(super) fn schema(state: &State, request: &ApiRequest, id: &str) -> Decided {
 }
 
 /// The versions that have an id, in the order of their names.
-fn holders<'a>(state: &'a State, request: &ApiRequest, id: &str) -> Result<BTreeSet<(&'a str, i32)>, ApiError> {
+fn holders<'a>(
+    state: &'a State,
+    request: &ApiRequest,
+    id: &str,
+) -> Result<BTreeSet<(&'a str, i32)>, ApiError> {
     let entry = find_id(state, request, id)?;
     let filter = Filter::of(request)?;
-    let holders = state.holders(entry.subject.context(), entry.version.id).filter(|it| filter.includes(it.version));
+    let holders = state
+        .holders(entry.subject.context(), entry.version.id)
+        .filter(|it| filter.includes(it.version));
     Ok(holders.map(|it| (it.subject.as_str(), it.number)).collect())
 }
 
 pub(super) fn subjects_of_id(state: &State, request: &ApiRequest, id: &str) -> Decided {
-    let subjects: BTreeSet<&str> = holders(state, request, id)?.into_iter().map(|(subject, _)| subject).collect();
+    let subjects: BTreeSet<&str> = holders(state, request, id)?
+        .into_iter()
+        .map(|(subject, _)| subject)
+        .collect();
     request.page(subjects.into_iter(), Value::from)
 }
 
@@ -293,22 +435,44 @@ pub(super) fn versions_of_id(state: &State, request: &ApiRequest, id: &str) -> D
 /// A version for each id with this GUID. There is at least one.
 fn guid_holders<'a>(state: &'a State, text: &str) -> Result<Vec<Entry<'a>>, ApiError> {
     let guid = Uuid::try_parse(text).map_err(|_| no_schema())?;
-    let entries: Vec<_> = state.contexts().flat_map(|context| state.by_guid(context, guid)).collect();
-    if entries.is_empty() { Err(no_schema()) } else { Ok(entries) }
+    let entries: Vec<_> = state
+        .contexts()
+        .flat_map(|context| state.by_guid(context, guid))
+        .collect();
+    if entries.is_empty() {
+        Err(no_schema())
+    } else {
+        Ok(entries)
+    }
 }
 
 /// The version that a GUID in a path means. Equal references may lead to other schemas in each context, so the request
 /// must then tell them apart, by its context or by the parameter `subject`.
-pub(super) fn find_guid<'a>(state: &'a State, request: &ApiRequest, text: &str) -> Result<Entry<'a>, ApiError> {
+pub(super) fn find_guid<'a>(
+    state: &'a State,
+    request: &ApiRequest,
+    text: &str,
+) -> Result<Entry<'a>, ApiError> {
     let subject = named_subject(state, request);
     let fitness = |entry: &Entry<'_>| {
         let context = entry.subject.context();
-        let has_subject = state.holders(context, entry.version.id).any(|it| it.subject.name() == subject.name());
-        (has_subject && subject.context() == DEFAULT_CONTEXT, context == subject.context())
+        let has_subject = state
+            .holders(context, entry.version.id)
+            .any(|it| it.subject.name() == subject.name());
+        (
+            has_subject && subject.context() == DEFAULT_CONTEXT,
+            context == subject.context(),
+        )
     };
     let entries = guid_holders(state, text)?;
     let best = entries.iter().map(fitness).max();
-    agreed(state, entries.into_iter().filter(|entry| Some(fitness(entry)) == best))?.ok_or_else(no_schema)
+    agreed(
+        state,
+        entries
+            .into_iter()
+            .filter(|entry| Some(fitness(entry)) == best),
+    )?
+    .ok_or_else(no_schema)
 }
 
 pub(super) fn schema_with_guid(state: &State, request: &ApiRequest, guid: &str) -> Decided {
@@ -316,6 +480,11 @@ pub(super) fn schema_with_guid(state: &State, request: &ApiRequest, guid: &str) 
 }
 
 pub(super) fn ids_of_guid(state: &State, guid: &str) -> Decided {
-    let show = |entry: Entry<'_>| json!({"context": entry.subject.context(), "id": entry.version.id});
-    Ok(guid_holders(state, guid)?.into_iter().map(show).collect::<Value>().into())
+    let show =
+        |entry: Entry<'_>| json!({"context": entry.subject.context(), "id": entry.version.id});
+    Ok(guid_holders(state, guid)?
+        .into_iter()
+        .map(show)
+        .collect::<Value>()
+        .into())
 }

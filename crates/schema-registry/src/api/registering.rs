@@ -18,7 +18,9 @@ pub(super) fn look_up(state: &State, request: &ApiRequest, subject: &Subject) ->
     let filter = Filter::of(request)?;
     let found = reading::in_any_context(state, filter, subject, |subject| {
         reading::find(state, subject, "latest", filter)?;
-        Candidate::of(state, request, subject)?.find(state, subject, filter).ok_or_else(no_schema)
+        Candidate::of(state, request, subject)?
+            .find(state, subject, filter)
+            .ok_or_else(no_schema)
     })?;
     Ok(reading::formatted(state, request, found)?.into())
 }
@@ -32,7 +34,9 @@ pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -
     let mode = modes::effective(state, subject);
     if let Some(known) = candidate.find(state, subject, Filter::Live) {
         let has_other_id = candidate.id.is_some_and(|id| id != known.version.id);
-        let has_other_number = candidate.version.is_some_and(|number| number != known.number);
+        let has_other_number = candidate
+            .version
+            .is_some_and(|number| number != known.number);
         let is_import_of_another = has_other_number && mode == Mode::Import;
         if !has_other_id && !is_import_of_another {
             return answer_for_known(request, known);
@@ -62,7 +66,9 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
     candidate.check_new(state, subject)?;
     let number = next_version(state, subject)?;
     if candidate.version.is_some_and(|wanted| wanted != number) {
-        return Err(Code::InvalidSchema.because(format!("The next version of {subject} is {number}.")));
+        return Err(
+            Code::InvalidSchema.because(format!("The next version of {subject} is {number}."))
+        );
     }
     let problems = compatibility::problems(state, subject, &candidate.schema, None)?;
     if !problems.is_empty() {
@@ -71,14 +77,28 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
             problems.join(" ")
         )));
     }
-    let latest = state.live_versions(subject).next_back().map(|entry| &entry.version.schema.content);
-    if latest.is_some_and(|content| content.rule_set.as_deref().is_some_and(|rules| !is_empty(rules))) {
-        return Err(ApiError::unsupported("rule sets, which a new version would inherit from the latest one"));
+    let latest = state
+        .live_versions(subject)
+        .next_back()
+        .map(|entry| &entry.version.schema.content);
+    if latest.is_some_and(|content| {
+        content
+            .rule_set
+            .as_deref()
+            .is_some_and(|rules| !is_empty(rules))
+    }) {
+        return Err(ApiError::unsupported(
+            "rule sets, which a new version would inherit from the latest one",
+        ));
     }
     let mut content = candidate.content;
-    let metadata = content.metadata.or_else(|| Some(Box::new(inherited(latest?.metadata.as_deref()?, number))));
+    let metadata = content
+        .metadata
+        .or_else(|| Some(Box::new(inherited(latest?.metadata.as_deref()?, number))));
     content.metadata = metadata.filter(|metadata| **metadata != Metadata::default());
-    let known = state.by_guid(subject.context(), content.guid()).find(|it| it.version.schema.content == content);
+    let known = state
+        .by_guid(subject.context(), content.guid())
+        .find(|it| it.version.schema.content == content);
     let id = match known {
         Some(entry) => entry.version.id,
         None if state.has_forgotten_ids() => {
@@ -88,9 +108,18 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
                  curl -X PUT REGISTRY_URL/dohle/next-id --json '{\"id\": 100000}'",
             ));
         }
-        None => state.highest_id(subject.context()).checked_add(1).ok_or_else(|| used_up("ids of this context"))?,
+        None => state
+            .highest_id(subject.context())
+            .checked_add(1)
+            .ok_or_else(|| used_up("ids of this context"))?,
     };
-    Ok(stored(subject, number, id, content, Right::Topic(Operation::Write, subject.topic())))
+    Ok(stored(
+        subject,
+        number,
+        id,
+        content,
+        Right::Topic(Operation::Write, subject.topic()),
+    ))
 }
 
 /// The metadata that version `number` takes from its predecessor. Clients select a version by Confluent's property.
@@ -106,22 +135,33 @@ fn inherited(predecessor: &Metadata, number: i32) -> Metadata {
 fn import(state: &State, subject: &Subject, candidate: Candidate, id: i32) -> Decided {
     let mut content = candidate.content.clone();
     // Clients that ask for text cannot read a descriptor in Base64, which has neither braces nor semicolons.
-    if !matches!(candidate.schema, Schema::Protobuf(_)) || candidate.original_text.contains(['{', ';']) {
+    if !matches!(candidate.schema, Schema::Protobuf(_))
+        || candidate.original_text.contains(['{', ';'])
+    {
         content.text = candidate.original_text;
     }
     if let Some(holder) = state.by_id(subject.context(), id) {
         let known = &holder.version.schema.content;
         if *known != content && *known != candidate.content {
             let (other, number) = (holder.subject, holder.number);
-            let message =
-                format!("Overwrite new schema with id {id} is not permitted: it is version {number} of {other}.");
+            let message = format!(
+                "Overwrite new schema with id {id} is not permitted: it is version {number} of {other}."
+            );
             return Err(Code::NotPermitted.because(message));
         }
         content = known.clone();
     }
-    let number = candidate.version.map_or_else(|| next_version(state, subject), Ok)?;
-    if let Some(taken) = state.version(subject, number).filter(|entry| entry.version.id != id) {
-        let message = format!("Version {number} of {subject} has the id {}, and not {id}.", taken.version.id);
+    let number = candidate
+        .version
+        .map_or_else(|| next_version(state, subject), Ok)?;
+    if let Some(taken) = state
+        .version(subject, number)
+        .filter(|entry| entry.version.id != id)
+    {
+        let message = format!(
+            "Version {number} of {subject} has the id {}, and not {id}.",
+            taken.version.id
+        );
         return Err(Code::IdMismatch.because(message));
     }
     // The choice of an id concerns all subjects.
@@ -129,8 +169,12 @@ fn import(state: &State, subject: &Subject, candidate: Candidate, id: i32) -> De
 }
 
 fn next_version(state: &State, subject: &Subject) -> Result<i32, ApiError> {
-    let last = state.versions(subject).next_back().map_or(0, |entry| entry.number);
-    last.checked_add(1).ok_or_else(|| used_up("versions of this subject"))
+    let last = state
+        .versions(subject)
+        .next_back()
+        .map_or(0, |entry| entry.number);
+    last.checked_add(1)
+        .ok_or_else(|| used_up("versions of this subject"))
 }
 
 fn used_up(numbers: &str) -> ApiError {
@@ -142,6 +186,11 @@ fn stored(subject: &Subject, number: i32, id: i32, content: Content, right: Righ
     answer["id"] = json!(id);
     answer["version"] = json!(number);
     answer["guid"] = json!(content.guid().to_string());
-    let value = SchemaValue { id, is_deleted: false, content, unknown: Map::new() };
+    let value = SchemaValue {
+        id,
+        is_deleted: false,
+        content,
+        unknown: Map::new(),
+    };
     Decision::changing(answer, right, vec![value.into_record(subject, number)])
 }

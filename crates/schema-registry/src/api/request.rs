@@ -40,8 +40,18 @@ impl ApiRequest {
             let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
             parameters.push((decode(name)?, decode(value)?));
         }
-        let method = if method == Method::HEAD { Method::GET } else { method };
-        Ok(Self { method, context, segments, parameters, body })
+        let method = if method == Method::HEAD {
+            Method::GET
+        } else {
+            method
+        };
+        Ok(Self {
+            method,
+            context,
+            segments,
+            parameters,
+            body,
+        })
     }
 
     pub(crate) fn segments(&self) -> Vec<&str> {
@@ -50,7 +60,10 @@ impl ApiRequest {
 
     /// The values of a parameter that may be repeated.
     pub(super) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.parameters.iter().filter(move |(it, _)| it == name).map(|(_, value)| value.as_str())
+        self.parameters
+            .iter()
+            .filter(move |(it, _)| it == name)
+            .map(|(_, value)| value.as_str())
     }
 
     /// The value of a parameter. Java's client sends empty ones for those that it does not set.
@@ -60,36 +73,65 @@ impl ApiRequest {
 
     /// Whether a parameter is true. Python's client writes `True`.
     pub(super) fn flag(&self, name: &str) -> Result<bool, ApiError> {
-        let Some(value) = self.text(name) else { return Ok(false) };
-        let invalid = |_| Code::BadRequest.because(format!("The parameter {name} must be true or false."));
+        let Some(value) = self.text(name) else {
+            return Ok(false);
+        };
+        let invalid =
+            |_| Code::BadRequest.because(format!("The parameter {name} must be true or false."));
         value.to_ascii_lowercase().parse().map_err(invalid)
     }
 
     /// `None` if the parameter is missing or negative.
     fn count(&self, name: &str) -> Result<Option<usize>, ApiError> {
-        let invalid = |_| Code::BadRequest.because(format!("The parameter {name} must be an integer."));
-        let number: Option<i64> = self.text(name).map(str::parse).transpose().map_err(invalid)?;
+        let invalid =
+            |_| Code::BadRequest.because(format!("The parameter {name} must be an integer."));
+        let number: Option<i64> = self
+            .text(name)
+            .map(str::parse)
+            .transpose()
+            .map_err(invalid)?;
         Ok(number.and_then(|number| usize::try_from(number).ok()))
     }
 
     /// The part of a list that `offset` and `limit` select.
-    pub(super) fn page<T>(&self, items: impl Iterator<Item = T>, show: impl Fn(T) -> Value) -> Decided {
+    pub(super) fn page<T>(
+        &self,
+        items: impl Iterator<Item = T>,
+        show: impl Fn(T) -> Value,
+    ) -> Decided {
         let offset = self.count("offset")?.unwrap_or(0);
         let limit = self.count("limit")?.unwrap_or(usize::MAX);
-        Ok(items.skip(offset).take(limit).map(show).collect::<Value>().into())
+        Ok(items
+            .skip(offset)
+            .take(limit)
+            .map(show)
+            .collect::<Value>()
+            .into())
     }
 
     /// Unknown members are passed over, because newer clients send some with every request.
     pub(super) fn body<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
-        let body = self.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.body);
+        let body = self
+            .body
+            .strip_prefix("\u{feff}".as_bytes())
+            .unwrap_or(&self.body);
         serde_json::from_slice(body).map_err(|error| {
-            let code = if error.is_data() { Code::Unsupported } else { Code::BadRequest };
-            code.because(format!("The body is not the JSON object that this route takes: {:.500}", error.to_string()))
+            let code = if error.is_data() {
+                Code::Unsupported
+            } else {
+                Code::BadRequest
+            };
+            code.because(format!(
+                "The body is not the JSON object that this route takes: {:.500}",
+                error.to_string()
+            ))
         })
     }
 }
 
 fn decode(text: &str) -> Result<String, ApiError> {
     let decoded = percent_decode_str(text).decode_utf8();
-    decoded.map(String::from).map_err(|_| Code::BadRequest.because("The address is not UTF-8."))
+    decoded
+        .map(String::from)
+        .map_err(|_| Code::BadRequest.because("The address is not UTF-8."))
 }

@@ -29,20 +29,33 @@ const UNSUPPORTED: [&str; 8] = [
 
 /// The value of a setting in the nearest scope that has one.
 fn effective<'a>(state: &'a State, subject: &Subject, name: &str) -> Option<&'a Value> {
-    subject.scopes().iter().find_map(|scope| state.config(scope)?.get(name))
+    subject
+        .scopes()
+        .iter()
+        .find_map(|scope| state.config(scope)?.get(name))
 }
 
 pub(super) fn level(state: &State, subject: &Subject) -> Result<Level, ApiError> {
-    Level::named(effective(state, subject, LEVEL).and_then(Value::as_str).unwrap_or(Level::DEFAULT))
+    Level::named(
+        effective(state, subject, LEVEL)
+            .and_then(Value::as_str)
+            .unwrap_or(Level::DEFAULT),
+    )
 }
 
 pub(super) fn normalizes(state: &State, subject: &Subject) -> bool {
-    effective(state, subject, NORMALIZE).and_then(Value::as_bool).unwrap_or(false)
+    effective(state, subject, NORMALIZE)
+        .and_then(Value::as_bool)
+        .unwrap_or(false)
 }
 
 fn first_unsupported(settings: &Map<String, Value>) -> Option<&'static str> {
     // `STRICT` is the policy that we have.
-    let is_set = |name: &&str| settings.get(*name).is_some_and(|value| !is_empty(value) && value != "STRICT");
+    let is_set = |name: &&str| {
+        settings
+            .get(*name)
+            .is_some_and(|value| !is_empty(value) && value != "STRICT")
+    };
     UNSUPPORTED.into_iter().find(is_set)
 }
 
@@ -50,7 +63,9 @@ fn first_unsupported(settings: &Map<String, Value>) -> Option<&'static str> {
 pub(super) fn check_understood(state: &State, subject: &Subject) -> Result<(), ApiError> {
     for scope in subject.scopes() {
         if let Some(name) = state.config(&scope).and_then(first_unsupported) {
-            let feature = format!("the setting {name}. DELETE /config/{scope} removes it with the others there");
+            let feature = format!(
+                "the setting {name}. DELETE /config/{scope} removes it with the others there"
+            );
             return Err(ApiError::unsupported(&feature));
         }
     }
@@ -60,22 +75,31 @@ pub(super) fn check_understood(state: &State, subject: &Subject) -> Result<(), A
 /// The subject of which another registry has made this one an alias.
 pub(super) fn alias(state: &State, subject: &Subject) -> Option<Subject> {
     let name = state.config(subject)?.get("alias")?.as_str()?;
-    (!name.is_empty() && !subject.name().is_empty()).then(|| Subject::within(subject.context(), name))
+    (!name.is_empty() && !subject.name().is_empty())
+        .then(|| Subject::within(subject.context(), name))
 }
 
 /// Refuses a subject that is an [alias].
 pub(super) fn check_no_alias(state: &State, subject: &Subject) -> Result<(), ApiError> {
-    if alias(state, subject).is_some() { check_understood(state, subject) } else { Ok(()) }
+    if alias(state, subject).is_some() {
+        check_understood(state, subject)
+    } else {
+        Ok(())
+    }
 }
 
 pub(super) fn get(state: &State, request: &ApiRequest, scope: &Subject) -> Decided {
     let inherits = scope.as_str().is_empty() || request.flag("defaultToGlobal")?;
     if state.config(scope).is_none() && !inherits {
-        let message = format!("Subject '{scope}' does not have subject-level compatibility configured");
+        let message =
+            format!("Subject '{scope}' does not have subject-level compatibility configured");
         return Err(Code::NoSubjectConfig.because(message));
     }
     let scopes = scope.scopes();
-    let sources = scopes[..if inherits { scopes.len() } else { 1 }].iter().rev().filter_map(|it| state.config(it));
+    let sources = scopes[..if inherits { scopes.len() } else { 1 }]
+        .iter()
+        .rev()
+        .filter_map(|it| state.config(it));
     let mut settings = Map::from_iter([(LEVEL.to_owned(), json!(level(state, scope)?.name))]);
     sources.for_each(|source| settings.extend(source.clone()));
     Ok(Value::from(settings).into())
@@ -87,8 +111,13 @@ pub(super) fn put(state: &State, request: &ApiRequest, scope: &Subject) -> Decid
     if let Some(name) = first_unsupported(&wanted) {
         return Err(ApiError::unsupported(&format!("the setting {name}")));
     }
-    let is_known = |name: &str| ["compatibility", LEVEL, NORMALIZE].contains(&name) || UNSUPPORTED.contains(&name);
-    if let Some((name, _)) = wanted.iter().find(|(name, value)| !is_known(name) && !is_empty(value)) {
+    let is_known = |name: &str| {
+        ["compatibility", LEVEL, NORMALIZE].contains(&name) || UNSUPPORTED.contains(&name)
+    };
+    if let Some((name, _)) = wanted
+        .iter()
+        .find(|(name, value)| !is_known(name) && !is_empty(value))
+    {
         return Err(ApiError::unsupported(&format!("the setting {name:.50}")));
     }
     let given = |name: &str| wanted.get(name).filter(|value| !value.is_null());
@@ -101,11 +130,15 @@ pub(super) fn put(state: &State, request: &ApiRequest, scope: &Subject) -> Decid
     }
     if let Some(value) = given(NORMALIZE) {
         let invalid = || Code::Unsupported.because("The setting normalize must be true or false.");
-        settings.insert(NORMALIZE.to_owned(), json!(value.as_bool().ok_or_else(invalid)?));
+        settings.insert(
+            NORMALIZE.to_owned(),
+            json!(value.as_bool().ok_or_else(invalid)?),
+        );
         answer.insert(NORMALIZE.to_owned(), value.clone());
     }
     if answer.is_empty() {
-        return Err(Code::InvalidCompatibility.because("The body sets neither compatibility nor normalize."));
+        return Err(Code::InvalidCompatibility
+            .because("The body sets neither compatibility nor normalize."));
     }
     if state.config(scope) == Some(&settings) {
         return Ok(Value::from(answer).into());
@@ -121,20 +154,34 @@ pub(super) fn put(state: &State, request: &ApiRequest, scope: &Subject) -> Decid
 pub(super) fn delete(state: &State, scope: &Subject) -> Decided {
     let level = json!(level(state, scope)?.name);
     let Some(settings) = state.config(scope) else {
-        return if scope.as_str().is_empty() { Ok(json!({LEVEL: level}).into()) } else { Err(no_subject(scope)) };
+        return if scope.as_str().is_empty() {
+            Ok(json!({LEVEL: level}).into())
+        } else {
+            Err(no_subject(scope))
+        };
     };
     modes::check_writable(state, scope)?;
     let mut answer = Value::from(settings.clone());
     answer[LEVEL] = level;
-    Ok(Decision::changing(answer, right(scope), state.tombstones(&Key::Config(scope.clone()))))
+    Ok(Decision::changing(
+        answer,
+        right(scope),
+        state.tombstones(&Key::Config(scope.clone())),
+    ))
 }
 
 /// The value of a record with these members of a scope.
 pub(super) fn value_of(scope: &Subject, mut members: Map<String, Value>) -> Value {
-    members.extend((!scope.as_str().is_empty()).then(|| ("subject".to_owned(), json!(scope.as_str()))));
+    members.extend(
+        (!scope.as_str().is_empty()).then(|| ("subject".to_owned(), json!(scope.as_str()))),
+    );
     members.into()
 }
 
 fn right(scope: &Subject) -> Right {
-    if scope.name().is_empty() { Right::Cluster } else { Right::Topic(Operation::AlterConfigs, scope.topic()) }
+    if scope.name().is_empty() {
+        Right::Cluster
+    } else {
+        Right::Topic(Operation::AlterConfigs, scope.topic())
+    }
 }

@@ -17,14 +17,28 @@ impl Topic {
             return self.create().await;
         }
         let admin = Admin::new(self.cluster.clone());
-        let options = DescribeConfigsOptions { names: Some(vec![CLEANUP_POLICY.to_owned()]), include_synonyms: false };
-        for entries in
-            admin.describe_configs(&[ConfigResourceType::Topic.named(&self.name)], &options).await.into_values()
+        let options = DescribeConfigsOptions {
+            names: Some(vec![CLEANUP_POLICY.to_owned()]),
+            include_synonyms: false,
+        };
+        for entries in admin
+            .describe_configs(&[ConfigResourceType::Topic.named(&self.name)], &options)
+            .await
+            .into_values()
         {
-            let policy = entries?.into_iter().find(|entry| entry.name == CLEANUP_POLICY).and_then(|entry| entry.value);
+            let policy = entries?
+                .into_iter()
+                .find(|entry| entry.name == CLEANUP_POLICY)
+                .and_then(|entry| entry.value);
             if policy.as_deref().map(str::trim) != Some("compact") {
-                let text = format!("The topic {} could lose schemas. Set its {CLEANUP_POLICY} to compact.", self.name);
-                return Err(ClientError::refused(ErrorCode::InvalidConfig.code(), Some(&text)));
+                let text = format!(
+                    "The topic {} could lose schemas. Set its {CLEANUP_POLICY} to compact.",
+                    self.name
+                );
+                return Err(ClientError::refused(
+                    ErrorCode::InvalidConfig.code(),
+                    Some(&text),
+                ));
             }
         }
         Ok(())
@@ -35,7 +49,10 @@ impl Topic {
         let configs = [
             (CLEANUP_POLICY, "compact".to_owned()),
             ("max.message.bytes", MESSAGE_BYTES_MAX.to_string()),
-            ("min.insync.replicas", if replicas > 2 { 2 } else { 1 }.to_string()),
+            (
+                "min.insync.replicas",
+                if replicas > 2 { 2 } else { 1 }.to_string(),
+            ),
             ("unclean.leader.election.enable", "false".to_owned()),
         ];
         let topic = NewTopic {
@@ -47,9 +64,16 @@ impl Topic {
         };
         if !self.create_unless_present(topic).await? {
             // Another instance was quicker. The next attempt checks its topic.
-            return Err(ClientError::TimedOut(format!("The topic {} is being created.", self.name)));
+            return Err(ClientError::TimedOut(format!(
+                "The topic {} is being created.",
+                self.name
+            )));
         }
-        tracing::info!(topic = self.name, replicas, "the schema registry has created its topic");
+        tracing::info!(
+            topic = self.name,
+            replicas,
+            "the schema registry has created its topic"
+        );
         if replicas < self.replication_factor {
             let wanted = self.replication_factor;
             tracing::warn!(
@@ -63,19 +87,32 @@ impl Topic {
 
     /// The replication factor of a new topic.
     pub(super) async fn replica_count(&self) -> Result<i16, ClientError> {
-        let brokers = self.cluster.operation_within("metadata", PATIENCE).nodes().await?.len();
-        Ok(i16::try_from(brokers).unwrap_or(i16::MAX).clamp(1, self.replication_factor))
+        let brokers = self
+            .cluster
+            .operation_within("metadata", PATIENCE)
+            .nodes()
+            .await?
+            .len();
+        Ok(i16::try_from(brokers)
+            .unwrap_or(i16::MAX)
+            .clamp(1, self.replication_factor))
     }
 
     /// Returns whether this call has created it.
     pub(super) async fn create_unless_present(&self, topic: NewTopic) -> Result<bool, ClientError> {
         let denial = format!("It needs the right Create on the topic {}.", topic.name);
-        let results = Admin::new(self.cluster.clone()).create_topics(&[topic], Execution::Apply).await;
+        let results = Admin::new(self.cluster.clone())
+            .create_topics(&[topic], Execution::Apply)
+            .await;
         match results.into_values().collect() {
-            Err::<(), ClientError>(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => Ok(false),
-            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
-                Err(ClientError::refused(ErrorCode::TopicAuthorizationFailed.code(), Some(&denial)))
+            Err::<(), ClientError>(error)
+                if error.code() == Some(ErrorCode::TopicAlreadyExists) =>
+            {
+                Ok(false)
             }
+            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => Err(
+                ClientError::refused(ErrorCode::TopicAuthorizationFailed.code(), Some(&denial)),
+            ),
             created => created.map(|()| true),
         }
     }

@@ -3,7 +3,9 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use dohle_client::{ClientError, FetchPosition, FetchedBatch, IsolationLevel, TopicReader, TransactionOutcome};
+use dohle_client::{
+    ClientError, FetchPosition, FetchedBatch, IsolationLevel, TopicReader, TransactionOutcome,
+};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::record_batch::{BatchHeader, crc_is_right, records};
 use dohle_seams::live::LiveClock;
@@ -73,16 +75,24 @@ impl Topic {
                 error,
                 "the schema registry cannot read its topic, and serves what it knows"
             );
-            self.progress.send_modify(|progress| progress.failure = failure);
+            self.progress
+                .send_modify(|progress| progress.failure = failure);
         }
     }
 
     /// Returns without an error only if the topic does not exist.
-    async fn follow_until_error(&self, known: &mut Option<Cursor>, backoff: &mut Backoff) -> Result<(), ClientError> {
+    async fn follow_until_error(
+        &self,
+        known: &mut Option<Cursor>,
+        backoff: &mut Backoff,
+    ) -> Result<(), ClientError> {
         // The client's own retries are meant for a caller who waits, and would be too frequent in a long outage.
         let cluster = self.cluster.without_retries();
         if self.cluster_id.borrow().is_none() {
-            let metadata = cluster.operation_within("metadata", PATIENCE).metadata(Some(&[])).await?;
+            let metadata = cluster
+                .operation_within("metadata", PATIENCE)
+                .metadata(Some(&[]))
+                .await?;
             self.cluster_id.replace(metadata.cluster_id);
         }
         let has_guard = self.has_visible_guard().await?;
@@ -94,7 +104,11 @@ impl Topic {
                 );
                 let state = self.state().successor(0);
                 let former = self.contents.take().into_former();
-                self.contents.replace(Contents { state, former, ..Contents::default() });
+                self.contents.replace(Contents {
+                    state,
+                    former,
+                    ..Contents::default()
+                });
             }
             let before = Troubles::of(&self.state());
             self.contents.borrow_mut().exists = false;
@@ -104,7 +118,9 @@ impl Topic {
             return Ok(());
         };
         let continued = match *known {
-            Some(cursor) if !cursor.is_stale() && is_unchanged(&mut reader, cursor).await? => cursor,
+            Some(cursor) if !cursor.is_stale() && is_unchanged(&mut reader, cursor).await? => {
+                cursor
+            }
             _ => self.load(&mut reader).await?,
         };
         let cursor = known.insert(continued);
@@ -128,13 +144,18 @@ impl Topic {
             cursor.read_at_ms = LiveClock.now_ms();
             let mut contents = self.contents.borrow_mut();
             let before = Troubles::of(&contents.state);
-            batches.iter().try_for_each(|batch| contents.take(batch, cursor))?;
+            batches
+                .iter()
+                .try_for_each(|batch| contents.take(batch, cursor))?;
             before.report_new(&contents.state);
         }
     }
 
     fn publish(&self, position: i64) {
-        let before = self.progress.send_replace(Progress { position: Some(position), failure: None });
+        let before = self.progress.send_replace(Progress {
+            position: Some(position),
+            failure: None,
+        });
         self.is_unanswered.set(false);
         if before.failure.is_some() {
             tracing::info!(topic = self.name, "the schema registry can read its topic");
@@ -144,28 +165,60 @@ impl Topic {
     /// Reads the whole topic. The former state serves until then.
     async fn load(&self, reader: &mut TopicReader) -> Result<Cursor, ClientError> {
         let has_guard = self.has_visible_guard().await?;
-        let mut cursor = Cursor { offset: only(reader.start_offsets(&[0]).await)?, last: None, read_at_ms: 0 };
-        let end = only(reader.end_offsets(&[0], IsolationLevel::ReadCommitted).await)?;
-        let mut contents =
-            Contents { state: self.state().successor(cursor.offset), exists: true, ..Contents::default() };
+        let mut cursor = Cursor {
+            offset: only(reader.start_offsets(&[0]).await)?,
+            last: None,
+            read_at_ms: 0,
+        };
+        let end = only(
+            reader
+                .end_offsets(&[0], IsolationLevel::ReadCommitted)
+                .await,
+        )?;
+        let mut contents = Contents {
+            state: self.state().successor(cursor.offset),
+            exists: true,
+            ..Contents::default()
+        };
         while cursor.offset < end {
             let batches = fetch(reader, cursor.offset, IDLE_WAIT).await?;
-            batches.iter().try_for_each(|batch| contents.take(batch, &mut cursor))?;
+            batches
+                .iter()
+                .try_for_each(|batch| contents.take(batch, &mut cursor))?;
         }
         let has_lost_start = contents.state.log_start_offset() > self.state().log_start_offset();
         let has_lost_end = end < self.state().end_offset();
         if has_lost_end {
-            tracing::error!(topic = self.name, end, "the topic of the schema registry has lost its latest records");
+            tracing::error!(
+                topic = self.name,
+                end,
+                "the topic of the schema registry has lost its latest records"
+            );
         }
-        tracing::info!(topic = self.name, end, "the schema registry has read its topic");
+        tracing::info!(
+            topic = self.name,
+            end,
+            "the schema registry has read its topic"
+        );
         let before = self.contents.take();
         contents.state.set_guard(has_guard);
-        before.former.iter().chain([&before.state]).for_each(|earlier| contents.state.compare_ids(earlier));
+        before
+            .former
+            .iter()
+            .chain([&before.state])
+            .for_each(|earlier| contents.state.compare_ids(earlier));
         Troubles::of(&before.state).report_new(&contents.state);
-        contents.former = if has_lost_start || has_lost_end { before.into_former() } else { before.former };
+        contents.former = if has_lost_start || has_lost_end {
+            before.into_former()
+        } else {
+            before.former
+        };
         self.contents.replace(contents);
         self.reloads.notify_one();
-        Ok(Cursor { read_at_ms: LiveClock.now_ms(), ..cursor })
+        Ok(Cursor {
+            read_at_ms: LiveClock.now_ms(),
+            ..cursor
+        })
     }
 }
 
@@ -195,7 +248,10 @@ impl Troubles {
                 "the schema registry is read-only until POST /dohle/take-over: another one has written"
             );
         }
-        if let Some(first_offset) = state.first_skipped_offset().filter(|_| !self.has_skipped_records) {
+        if let Some(first_offset) = state
+            .first_skipped_offset()
+            .filter(|_| !self.has_skipped_records)
+        {
             let count = state.skipped_records();
             tracing::warn!(
                 count,
@@ -218,15 +274,26 @@ impl Troubles {
     }
 }
 
-async fn fetch(reader: &mut TopicReader, offset: i64, wait: Duration) -> Result<Vec<FetchedBatch>, ClientError> {
+async fn fetch(
+    reader: &mut TopicReader,
+    offset: i64,
+    wait: Duration,
+) -> Result<Vec<FetchedBatch>, ClientError> {
     let isolation_level = IsolationLevel::ReadCommitted;
-    let position = FetchPosition { partition: 0, offset, size_bytes_max: FETCH_BYTES, isolation_level };
+    let position = FetchPosition {
+        partition: 0,
+        offset,
+        size_bytes_max: FETCH_BYTES,
+        isolation_level,
+    };
     Ok(only(reader.fetch(&[position], wait).await?)?.batches)
 }
 
 /// Whether the topic still has the last batch that was read. Compaction may cause a false alarm, which is harmless.
 async fn is_unchanged(reader: &mut TopicReader, cursor: Cursor) -> Result<bool, ClientError> {
-    let Some(last) = cursor.last else { return Ok(false) };
+    let Some(last) = cursor.last else {
+        return Ok(false);
+    };
     match fetch(reader, last.base_offset, IDLE_WAIT).await {
         Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => Ok(false),
         fetched => Ok(fetched?.first().is_some_and(|batch| batch.header == last)),
@@ -247,30 +314,49 @@ impl Contents {
     fn take(&mut self, batch: &FetchedBatch, cursor: &mut Cursor) -> Result<(), ClientError> {
         let header = batch.header;
         // A schema that is passed over could lose its id to another one.
-        let intact = records(&batch.bytes).ok().filter(|_| crc_is_right(&batch.bytes)).ok_or_else(|| {
-            let text = format!("The batch at offset {} is damaged.", header.base_offset);
-            ClientError::refused(ErrorCode::InvalidRecord.code(), Some(&text))
-        })?;
-        for record in intact.into_iter().filter(|record| !header.is_control() && record.offset >= cursor.offset) {
+        let intact = records(&batch.bytes)
+            .ok()
+            .filter(|_| crc_is_right(&batch.bytes))
+            .ok_or_else(|| {
+                let text = format!("The batch at offset {} is damaged.", header.base_offset);
+                ClientError::refused(ErrorCode::InvalidRecord.code(), Some(&text))
+            })?;
+        for record in intact
+            .into_iter()
+            .filter(|record| !header.is_control() && record.offset >= cursor.offset)
+        {
             // A program that copies topics keeps the header, but not the transaction.
             let origin = match batch.outcome {
                 Some(TransactionOutcome::Aborted) => Origin::Aborted,
                 Some(_) if record.headers.iter().any(|(name, _)| name == HEADER) => Origin::Own,
                 _ => Origin::Foreign,
             };
-            let (offset, record) = (record.offset, Record { key: record.key.unwrap_or_default(), value: record.value });
+            let (offset, record) = (
+                record.offset,
+                Record {
+                    key: record.key.unwrap_or_default(),
+                    value: record.value,
+                },
+            );
             self.state.apply(offset, &record, origin);
             if !self.former.is_empty()
                 && let Some((Key::Schema(subject, number), _)) = Key::decode(&record.key)
             {
-                self.former.iter().for_each(|former| self.state.compare_version(former, &subject, number));
+                self.former
+                    .iter()
+                    .for_each(|former| self.state.compare_version(former, &subject, number));
             }
         }
         if batch.outcome == Some(TransactionOutcome::Committed) {
             self.commits.truncate(COMMITS_KEPT - 1);
-            self.commits.push_front((header.producer_id, header.producer_epoch));
+            self.commits
+                .push_front((header.producer_id, header.producer_epoch));
         }
-        *cursor = Cursor { offset: cursor.offset.max(header.last_offset() + 1), last: Some(header), ..*cursor };
+        *cursor = Cursor {
+            offset: cursor.offset.max(header.last_offset() + 1),
+            last: Some(header),
+            ..*cursor
+        };
         Ok(())
     }
 }

@@ -18,14 +18,21 @@ impl Topic {
     /// Whether the guard topic exists. Fails if the registry may not describe it.
     pub(super) async fn has_guard(&self, cluster: &Cluster) -> Result<bool, ClientError> {
         let name = guard_name(&self.name);
-        let metadata =
-            cluster.operation_within("metadata", PATIENCE).metadata(Some(std::slice::from_ref(&name))).await?;
+        let metadata = cluster
+            .operation_within("metadata", PATIENCE)
+            .metadata(Some(std::slice::from_ref(&name)))
+            .await?;
         let lacking = || ClientError::Disconnected("the response lacks the topic".to_owned());
         let code = metadata.topics.first().ok_or_else(lacking)?.error_code;
         if code == ErrorCode::UnknownTopicOrPartition.code() {
             return Ok(false);
         }
-        ClientError::check(code, Some(&format!("It needs the rights Describe and Create on the topic {name}.")))?;
+        ClientError::check(
+            code,
+            Some(&format!(
+                "It needs the rights Describe and Create on the topic {name}."
+            )),
+        )?;
         Ok(true)
     }
 

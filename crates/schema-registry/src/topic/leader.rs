@@ -22,12 +22,18 @@ impl Topic {
             sleep(INTERVAL).await;
             round = round.wrapping_add(1);
             // The follower reports failures.
-            let Ok(mut usual) = self.metadata_at(Route::Any).await else { continue };
+            let Ok(mut usual) = self.metadata_at(Route::Any).await else {
+                continue;
+            };
             // Kafka shuffles them.
             usual.brokers.sort_by_key(|broker| broker.node_id);
-            let Some(index) = round.checked_rem(usual.brokers.len()) else { continue };
+            let Some(index) = round.checked_rem(usual.brokers.len()) else {
+                continue;
+            };
             let id = usual.brokers[index].node_id;
-            let Ok(other) = self.metadata_at(Route::Node(id)).await else { continue };
+            let Ok(other) = self.metadata_at(Route::Node(id)).await else {
+                continue;
+            };
             // Each login of a caller is a new connection, which a bootstrap address may lead to a cut-off broker.
             let may_lead_astray = !self.cluster.prefers_one_of(&usual);
             if is_later(&other, &usual) || (may_lead_astray && epoch(&other) == epoch(&usual)) {
@@ -38,11 +44,18 @@ impl Topic {
 
     async fn metadata_at(&self, route: Route) -> Result<MetadataResponse, ClientError> {
         let request = MetadataRequest {
-            topics: Some(vec![MetadataRequestTopic { name: Some(self.name.clone()), ..Default::default() }]),
+            topics: Some(vec![MetadataRequestTopic {
+                name: Some(self.name.clone()),
+                ..Default::default()
+            }]),
             allow_auto_topic_creation: false,
             ..Default::default()
         };
-        self.cluster.without_retries().operation_within("metadata", INTERVAL).call(route, &request).await
+        self.cluster
+            .without_retries()
+            .operation_within("metadata", INTERVAL)
+            .call(route, &request)
+            .await
     }
 }
 
@@ -51,7 +64,9 @@ impl Topic {
 fn is_later(other: &MetadataResponse, usual: &MetadataResponse) -> bool {
     let has_left = |id| other.brokers.iter().all(|broker| broker.node_id != id);
     usual.brokers.iter().any(|broker| has_left(broker.node_id))
-        || epoch(other).zip(epoch(usual)).is_some_and(|(other, usual)| other > usual)
+        || epoch(other)
+            .zip(epoch(usual))
+            .is_some_and(|(other, usual)| other > usual)
 }
 
 /// The leader epoch of the topic, if the broker knows it.

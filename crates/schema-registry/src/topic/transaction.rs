@@ -4,12 +4,14 @@
 //! also reads the topic up to its own records. That reveals writers that are not fenced, such as other registries.
 
 use bytes::Bytes;
-use dohle_client::{ClientError, Cluster, CoordinatorKind, IsolationLevel, ProducerRecord, Route, produce_record};
+use dohle_client::{
+    ClientError, Cluster, CoordinatorKind, IsolationLevel, ProducerRecord, Route, produce_record,
+};
 use dohle_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use dohle_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use dohle_protocol::messages::{
-    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse, InitProducerIdRequest,
-    InitProducerIdResponse, ProduceRequest,
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse,
+    InitProducerIdRequest, InitProducerIdResponse, ProduceRequest,
 };
 use dohle_protocol::record_batch::BatchBuilder;
 use dohle_protocol::{ErrorCode, Request};
@@ -40,7 +42,11 @@ pub(crate) enum Failure {
 
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
-        if error.is_temporary() { Self::Transient(error) } else { Self::Lasting(error) }
+        if error.is_temporary() {
+            Self::Transient(error)
+        } else {
+            Self::Lasting(error)
+        }
     }
 }
 
@@ -71,7 +77,10 @@ impl From<ClientError> for Failure {
 }
 
 fn overtaken() -> Failure {
-    Failure::Transient(Code::StoreTimedOut.because("Other writers have used the registry's topic at the same time."))
+    Failure::Transient(
+        Code::StoreTimedOut
+            .because("Other writers have used the registry's topic at the same time."),
+    )
 }
 
 pub(crate) struct Transaction<'a> {
@@ -89,7 +98,9 @@ impl<'a> Transaction<'a> {
         if !has_guard {
             let first = Self::fence(topic).await?;
             let revision = topic.state().revision();
-            first.commit(&[Key::Guard.with(&json!({}))], revision).await?;
+            first
+                .commit(&[Key::Guard.with(&json!({}))], revision)
+                .await?;
             topic.create_guard().await?;
         }
         let transaction = Self::fence(topic).await?;
@@ -99,15 +110,21 @@ impl<'a> Transaction<'a> {
     }
 
     async fn fence(topic: &'a Topic) -> Result<Self, Failure> {
-        let mut transaction = Self { topic, id: format!("dohle-registry-{}", topic.name), producer: (-1, -1) };
+        let mut transaction = Self {
+            topic,
+            id: format!("dohle-registry-{}", topic.name),
+            producer: (-1, -1),
+        };
         let request = InitProducerIdRequest {
             transactional_id: Some(transaction.id.clone()),
             transaction_timeout_ms: TIMEOUT_MS,
             ..Default::default()
         };
         let check = |answer: &InitProducerIdResponse| ClientError::check(answer.error_code, None);
-        let answer =
-            transaction.ask("initProducerId", i16::MAX, &request, check).await.map_err(|error| match error {
+        let answer = transaction
+            .ask("initProducerId", i16::MAX, &request, check)
+            .await
+            .map_err(|error| match error {
                 ClientError::TimedOut(text) => ClientError::TimedOut(format!(
                     "{text} Changes need the topic __transaction_state, and as many brokers as \
                  transaction.state.log.replication.factor for creating it."
@@ -115,13 +132,19 @@ impl<'a> Transaction<'a> {
                 other => other,
             })?;
         transaction.producer = (answer.producer_id, answer.producer_epoch);
-        topic.wait_for(topic.end_offset(IsolationLevel::ReadUncommitted).await?).await?;
+        topic
+            .wait_for(topic.end_offset(IsolationLevel::ReadUncommitted).await?)
+            .await?;
         Ok(transaction)
     }
 
     /// Whether the state has its records. Once a later transaction has begun, that is final.
     pub(crate) fn is_committed(&self) -> bool {
-        self.topic.contents.borrow().commits.contains(&self.producer)
+        self.topic
+            .contents
+            .borrow()
+            .commits
+            .contains(&self.producer)
     }
 
     /// Commits the records that were decided on the state with this revision, and returns once the state has them.
@@ -146,7 +169,15 @@ impl<'a> Transaction<'a> {
             headers: Vec::new(),
             timestamp_ms: LiveClock.now_ms(),
         };
-        if let Err(error) = produce_record(&self.topic.cluster, &self.topic.name, Some(0), &end, PATIENCE).await {
+        if let Err(error) = produce_record(
+            &self.topic.cluster,
+            &self.topic.name,
+            Some(0),
+            &end,
+            PATIENCE,
+        )
+        .await
+        {
             tracing::debug!(%error, "the topic of the schema registry ends in a marker until the next change");
         }
         Ok(())
@@ -158,33 +189,58 @@ impl<'a> Transaction<'a> {
             v3_and_below_transactional_id: self.id.clone(),
             v3_and_below_producer_id: self.producer.0,
             v3_and_below_producer_epoch: self.producer.1,
-            v3_and_below_topics: vec![AddPartitionsToTxnTopic { name: self.topic.name.clone(), partitions: vec![0] }],
+            v3_and_below_topics: vec![AddPartitionsToTxnTopic {
+                name: self.topic.name.clone(),
+                partitions: vec![0],
+            }],
             ..Default::default()
         };
         let check = |added: &AddPartitionsToTxnResponse| {
-            let mut results = added.results_by_topic_v3_and_below.iter().flat_map(|topic| &topic.results_by_partition);
+            let mut results = added
+                .results_by_topic_v3_and_below
+                .iter()
+                .flat_map(|topic| &topic.results_by_partition);
             results.try_for_each(|result| ClientError::check(result.partition_error_code, None))
         };
-        self.ask("addPartitionsToTxn", ADD_VERSION_MAX, &request, check).await?;
+        self.ask("addPartitionsToTxn", ADD_VERSION_MAX, &request, check)
+            .await?;
         let offset = self.produce(records).await?;
         self.topic.wait_for(offset).await?;
-        let is_next =
-            self.topic.progress.borrow().position == Some(offset) && self.topic.state().revision() == revision;
-        if is_next { Ok(offset) } else { Err(overtaken()) }
+        let is_next = self.topic.progress.borrow().position == Some(offset)
+            && self.topic.state().revision() == revision;
+        if is_next {
+            Ok(offset)
+        } else {
+            Err(overtaken())
+        }
     }
 
     async fn produce(&self, records: &[Record]) -> Result<i64, ClientError> {
-        let mut batch = BatchBuilder::default().producer(self.producer.0, self.producer.1, 0).transactional();
+        let mut batch = BatchBuilder::default()
+            .producer(self.producer.0, self.producer.1, 0)
+            .transactional();
         for record in records {
-            batch.record(LiveClock.now_ms(), Some(&record.key), record.value.as_deref(), &[(HEADER, Some(b"1"))]);
+            batch.record(
+                LiveClock.now_ms(),
+                Some(&record.key),
+                record.value.as_deref(),
+                &[(HEADER, Some(b"1"))],
+            );
         }
         let cluster = self.topic.cluster.operation_within("produce", PATIENCE);
-        let partition_data = vec![PartitionProduceData { index: 0, records: Some(batch.build()) }];
+        let partition_data = vec![PartitionProduceData {
+            index: 0,
+            records: Some(batch.build()),
+        }];
         let request = ProduceRequest {
             transactional_id: Some(self.id.clone()),
             acks: -1,
             timeout_ms: cluster.remaining_ms(),
-            topic_data: vec![TopicProduceData { name: self.topic.name.clone(), partition_data, ..Default::default() }],
+            topic_data: vec![TopicProduceData {
+                name: self.topic.name.clone(),
+                partition_data,
+                ..Default::default()
+            }],
         };
         // The brokers recognize a batch that is sent again.
         loop {
@@ -195,22 +251,46 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    async fn produce_once(&self, cluster: &Cluster, request: &ProduceRequest) -> Result<i64, ClientError> {
+    async fn produce_once(
+        &self,
+        cluster: &Cluster,
+        request: &ProduceRequest,
+    ) -> Result<i64, ClientError> {
         let no_leader = || ClientError::refused(ErrorCode::LeaderNotAvailable.code(), None);
-        let metadata = cluster.metadata(Some(std::slice::from_ref(&self.topic.name))).await?;
-        let leader = metadata.topics.first().and_then(|topic| topic.partitions.first()).map(|it| it.leader_id);
+        let metadata = cluster
+            .metadata(Some(std::slice::from_ref(&self.topic.name)))
+            .await?;
+        let leader = metadata
+            .topics
+            .first()
+            .and_then(|topic| topic.partitions.first())
+            .map(|it| it.leader_id);
         let route = Route::Node(leader.filter(|id| *id >= 0).ok_or_else(no_leader)?);
-        let response = cluster.without_retries().call_at_most(route, PRODUCE_VERSION_MAX, request).await?;
-        let answer = response.responses.first().and_then(|it| it.partition_responses.first()).ok_or_else(no_leader)?;
+        let response = cluster
+            .without_retries()
+            .call_at_most(route, PRODUCE_VERSION_MAX, request)
+            .await?;
+        let answer = response
+            .responses
+            .first()
+            .and_then(|it| it.partition_responses.first())
+            .ok_or_else(no_leader)?;
         ClientError::check(answer.error_code, answer.error_message.as_deref())?;
         Ok(answer.base_offset)
     }
 
     async fn end(&self, committed: bool) -> Result<(), ClientError> {
         let (producer_id, producer_epoch) = self.producer;
-        let request = EndTxnRequest { transactional_id: self.id.clone(), producer_id, producer_epoch, committed };
+        let request = EndTxnRequest {
+            transactional_id: self.id.clone(),
+            producer_id,
+            producer_epoch,
+            committed,
+        };
         let check = |ended: &EndTxnResponse| ClientError::check(ended.error_code, None);
-        self.ask("endTransaction", END_VERSION_MAX, &request, check).await.map(drop)
+        self.ask("endTransaction", END_VERSION_MAX, &request, check)
+            .await
+            .map(drop)
     }
 
     async fn ask<Q: Request>(
@@ -221,6 +301,14 @@ impl<'a> Transaction<'a> {
         check: fn(&Q::Response) -> Result<(), ClientError>,
     ) -> Result<Q::Response, ClientError> {
         let cluster = self.topic.cluster.operation_within(operation, PATIENCE);
-        Ok(cluster.ask_coordinator((CoordinatorKind::Transaction, &self.id), version_max, request, check).await?.1)
+        Ok(cluster
+            .ask_coordinator(
+                (CoordinatorKind::Transaction, &self.id),
+                version_max,
+                request,
+                check,
+            )
+            .await?
+            .1)
     }
 }

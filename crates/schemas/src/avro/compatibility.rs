@@ -41,7 +41,11 @@ enum Verdict {
 
 impl Verdict {
     fn and(self, other: Self) -> Self {
-        if self == Self::Compatible { other } else { self }
+        if self == Self::Compatible {
+            other
+        } else {
+            self
+        }
     }
 }
 
@@ -86,18 +90,34 @@ impl<'a> Comparison<'a> {
         let contents = match (&reader.kind, &writer.kind) {
             (_, Type::Union(branches)) => return self.compare_each_branch(pair.0, branches, depth),
             (Type::Union(branches), _) => return self.find_branch(pair, branches, depth),
-            (Type::Array(read), Type::Array(written)) => return self.compare_within("[]", *read, *written, depth),
-            (Type::Map(read), Type::Map(written)) => return self.compare_within("{}", *read, *written, depth),
-            (Type::Record(read), Type::Record(written)) => self.compare_fields(read, written, depth)?,
-            (Type::Enum(read), Type::Enum(written)) => self.compare_symbols(&reader.name, read, written)?,
-            (Type::Fixed(read), Type::Fixed(written)) => self.compare_sizes(&reader.name, *read, *written)?,
+            (Type::Array(read), Type::Array(written)) => {
+                return self.compare_within("[]", *read, *written, depth);
+            }
+            (Type::Map(read), Type::Map(written)) => {
+                return self.compare_within("{}", *read, *written, depth);
+            }
+            (Type::Record(read), Type::Record(written)) => {
+                self.compare_fields(read, written, depth)?
+            }
+            (Type::Enum(read), Type::Enum(written)) => {
+                self.compare_symbols(&reader.name, read, written)?
+            }
+            (Type::Fixed(read), Type::Fixed(written)) => {
+                self.compare_sizes(&reader.name, *read, *written)?
+            }
             (read, written) if is_promotable(written, read) => return Ok(Verdict::Compatible),
             _ => return self.report_types(reader, writer),
         };
         Ok(contents.and(self.compare_names(reader, writer)?))
     }
 
-    fn compare_within(&mut self, segment: &'a str, reader: usize, writer: usize, depth: usize) -> Outcome {
+    fn compare_within(
+        &mut self,
+        segment: &'a str,
+        reader: usize,
+        writer: usize,
+        depth: usize,
+    ) -> Outcome {
         self.path.push(segment);
         let outcome = self.compare(reader, writer, depth);
         self.path.pop();
@@ -148,11 +168,18 @@ impl<'a> Comparison<'a> {
         }
         let mut keys = vec![None];
         if writer.is_named() {
-            keys.extend([Some(names::simple(&writer.name)), Some(writer.name.as_str())]);
+            keys.extend([
+                Some(names::simple(&writer.name)),
+                Some(writer.name.as_str()),
+            ]);
             keys.dedup();
         }
         let mut candidates = Vec::new();
-        for branch in keys.iter().filter_map(|key| self.branches[&union].get(key)).flatten() {
+        for branch in keys
+            .iter()
+            .filter_map(|key| self.branches[&union].get(key))
+            .flatten()
+        {
             self.effort.step(0)?;
             if has_fitting_kind(&reader.definition(*branch).kind, &writer.kind) {
                 candidates.push(*branch);
@@ -196,7 +223,10 @@ impl<'a> Comparison<'a> {
     }
 
     fn compare_symbols(&mut self, name: &str, reader: &Enum, writer: &Enum) -> Outcome {
-        let has_default = reader.default.as_deref().is_some_and(|it| reader.position(it).is_some());
+        let has_default = reader
+            .default
+            .as_deref()
+            .is_some_and(|it| reader.position(it).is_some());
         if has_default {
             return Ok(Verdict::Compatible);
         }
@@ -210,11 +240,20 @@ impl<'a> Comparison<'a> {
         if missing.is_empty() {
             return Ok(Verdict::Compatible);
         }
-        let more = if missing.len() > SYMBOLS_SHOWN_MAX { " and more" } else { "" };
+        let more = if missing.len() > SYMBOLS_SHOWN_MAX {
+            " and more"
+        } else {
+            ""
+        };
         missing.truncate(SYMBOLS_SHOWN_MAX);
         self.report(
             "MISSING_ENUM_SYMBOLS",
-            || format!("The reader's enum {name} lacks the writer's {}{more}.", missing.join(", ")),
+            || {
+                format!(
+                    "The reader's enum {name} lacks the writer's {}{more}.",
+                    missing.join(", ")
+                )
+            },
             "Keep these symbols in the reader's enum, or give that enum a default.",
         )
     }
@@ -242,7 +281,12 @@ impl<'a> Comparison<'a> {
         }
         self.report(
             "NAME_MISMATCH",
-            || format!("The reader calls the type {}, and the writer {}.", reader.name, writer.name),
+            || {
+                format!(
+                    "The reader calls the type {}, and the writer {}.",
+                    reader.name, writer.name
+                )
+            },
             "Keep the name, or add the writer's full name to the aliases of the reader's type.",
         )
     }
@@ -255,7 +299,12 @@ impl<'a> Comparison<'a> {
         )
     }
 
-    fn report(&mut self, kind: &'static str, problem: impl FnOnce() -> String, remedy: &str) -> Outcome {
+    fn report(
+        &mut self,
+        kind: &'static str,
+        problem: impl FnOnce() -> String,
+        remedy: &str,
+    ) -> Outcome {
         if self.found.len() == INCOMPATIBILITIES_MAX {
             return Ok(Verdict::Incompatible);
         }
@@ -268,7 +317,12 @@ impl<'a> Comparison<'a> {
             }
             path.push_str(segment);
         }
-        self.found.push(Incompatibility { kind, path, problem: problem(), remedy: remedy.to_owned() });
+        self.found.push(Incompatibility {
+            kind,
+            path,
+            problem: problem(),
+            remedy: remedy.to_owned(),
+        });
         Ok(Verdict::Incompatible)
     }
 }
@@ -281,7 +335,9 @@ fn branches_by_name<'a>(
     let mut by_name = Branches::new();
     for branch in branches {
         let definition = schema.definition(*branch);
-        let name = definition.is_named().then(|| names::simple(&definition.name));
+        let name = definition
+            .is_named()
+            .then(|| names::simple(&definition.name));
         let aliases = definition.aliases.iter().map(|it| Some(it.as_str()));
         for key in [name].into_iter().chain(aliases) {
             effort.step(0)?;
@@ -297,7 +353,10 @@ fn is_promotable(writer: &Type, reader: &Type) -> bool {
         (writer, reader),
         (Type::Null, Type::Null)
             | (Type::Boolean, Type::Boolean)
-            | (Type::Int, Type::Int | Type::Long | Type::Float | Type::Double)
+            | (
+                Type::Int,
+                Type::Int | Type::Long | Type::Float | Type::Double
+            )
             | (Type::Long, Type::Long | Type::Float | Type::Double)
             | (Type::Float, Type::Float | Type::Double)
             | (Type::Double, Type::Double)

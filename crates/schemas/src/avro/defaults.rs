@@ -41,9 +41,12 @@ impl DefaultValue {
             Self::Double(value) => numbers::double(*value),
             Self::Text(text) => Json::String(text.clone()),
             Self::Items(items) => Json::Array(items.iter().map(Self::to_json).collect()),
-            Self::Members(members) => {
-                Json::Object(members.iter().map(|(name, it)| (name.clone(), it.to_json())).collect())
-            }
+            Self::Members(members) => Json::Object(
+                members
+                    .iter()
+                    .map(|(name, it)| (name.clone(), it.to_json()))
+                    .collect(),
+            ),
             Self::Branch(_, value) => value.to_json(),
         }
     }
@@ -80,7 +83,9 @@ impl Matcher<'_> {
             (Type::Union(branches), _) => self.branch(branches, json, depth + 1),
             (Type::Array(items), Json::Array(values)) => self.items(*items, values, depth + 1),
             (Type::Map(values), Json::Object(members)) => self.entries(*values, members, depth + 1),
-            (Type::Record(record), Json::Object(members)) => self.record(record, members, depth + 1),
+            (Type::Record(record), Json::Object(members)) => {
+                self.record(record, members, depth + 1)
+            }
             (_, Json::String(text) | Json::Number(text)) => {
                 self.count_text(text)?;
                 Ok(scalar(kind, json))
@@ -107,7 +112,9 @@ impl Matcher<'_> {
     fn items(&mut self, index: usize, values: &[Json], depth: usize) -> Fit {
         let mut items = Vec::new();
         for json in values {
-            let Some(item) = self.value(index, json, depth)? else { return Ok(None) };
+            let Some(item) = self.value(index, json, depth)? else {
+                return Ok(None);
+            };
             items.push(item);
         }
         Ok(Some(DefaultValue::Items(items)))
@@ -117,7 +124,9 @@ impl Matcher<'_> {
         let mut entries = Vec::new();
         for (name, json) in members {
             self.count_text(name)?;
-            let Some(value) = self.value(index, json, depth)? else { return Ok(None) };
+            let Some(value) = self.value(index, json, depth)? else {
+                return Ok(None);
+            };
             entries.push((name.clone(), value));
         }
         Ok(Some(DefaultValue::Members(entries)))
@@ -134,8 +143,12 @@ impl Matcher<'_> {
             self.effort.step(depth)?;
             self.count_text(name)?;
             // Java's readers ignore a member that is no field.
-            let Some(field) = record.field(name) else { continue };
-            let Some(value) = self.value(field.type_index, json, depth)? else { return Ok(None) };
+            let Some(field) = record.field(name) else {
+                continue;
+            };
+            let Some(value) = self.value(field.type_index, json, depth)? else {
+                return Ok(None);
+            };
             required_count += usize::from(field.written_default.is_none());
             values.push((name.clone(), value));
         }
@@ -144,15 +157,27 @@ impl Matcher<'_> {
 }
 
 fn scalar(kind: &Type, json: &Json) -> Option<DefaultValue> {
-    let double = || json.as_f64().filter(|it| it.is_finite()).map(DefaultValue::Double);
+    let double = || {
+        json.as_f64()
+            .filter(|it| it.is_finite())
+            .map(DefaultValue::Double)
+    };
     match (kind, json) {
         (Type::Null, Json::Null) => Some(DefaultValue::Null),
         (Type::Boolean, Json::Bool(value)) => Some(DefaultValue::Boolean(*value)),
-        (Type::Int, _) => json.as_i64().filter(|it| i32::try_from(*it).is_ok()).map(DefaultValue::Integer),
+        (Type::Int, _) => json
+            .as_i64()
+            .filter(|it| i32::try_from(*it).is_ok())
+            .map(DefaultValue::Integer),
         (Type::Long, _) => json.as_i64().map(DefaultValue::Integer),
         (Type::Float, Json::Number(digits)) => {
             // A number that is too large for a float stays a number, so that the normalised text is valid, too.
-            digits.parse().ok().filter(|it: &f32| it.is_finite()).map(DefaultValue::Float).or_else(double)
+            digits
+                .parse()
+                .ok()
+                .filter(|it: &f32| it.is_finite())
+                .map(DefaultValue::Float)
+                .or_else(double)
         }
         (Type::Double, _) => double(),
         (Type::String | Type::Bytes | Type::Enum(_) | Type::Fixed(_), Json::String(text)) => {

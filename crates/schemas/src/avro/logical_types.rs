@@ -5,11 +5,15 @@ use crate::json::Json;
 
 /// The attributes of a valid logical type, which precede the other properties.
 pub(super) fn attributes(declaration: &Declaration) -> Properties {
-    let Some(name) = declaration.property("logicalType").and_then(Json::as_str) else { return Vec::new() };
+    let Some(name) = declaration.property("logicalType").and_then(Json::as_str) else {
+        return Vec::new();
+    };
     let mut attributes = vec![("logicalType".to_owned(), Json::from(name))];
     match (name, &declaration.kind) {
         ("decimal", _) => {
-            let Some((precision, scale)) = decimal(declaration) else { return Vec::new() };
+            let Some((precision, scale)) = decimal(declaration) else {
+                return Vec::new();
+            };
             attributes.push(("precision".to_owned(), Json::Number(precision.to_string())));
             if scale != 0 {
                 attributes.push(("scale".to_owned(), Json::Number(scale.to_string())));
@@ -34,6 +38,7 @@ fn decimal(declaration: &Declaration) -> Option<(i32, i32)> {
         Type::Fixed(size) => (8.0 * f64::from(size) - 1.0) * std::f64::consts::LOG10_2,
         _ => return None,
     };
-    let is_valid = precision > 0 && f64::from(precision) <= precision_max && (0..=precision).contains(&scale);
+    let is_valid =
+        precision > 0 && f64::from(precision) <= precision_max && (0..=precision).contains(&scale);
     is_valid.then_some((precision, scale))
 }

@@ -25,7 +25,11 @@ pub struct Schema {
 }
 
 impl Schema {
-    pub(crate) fn parse(text: &str, references: &[Reference<'_>], strictness: Strictness) -> Result<Self, SchemaError> {
+    pub(crate) fn parse(
+        text: &str,
+        references: &[Reference<'_>],
+        strictness: Strictness,
+    ) -> Result<Self, SchemaError> {
         parser::parse(text, references, strictness)
     }
 

@@ -23,13 +23,22 @@ pub struct Declaration {
 
 impl Declaration {
     pub(super) fn new(name: &str, kind: Type) -> Self {
-        Self { name: name.to_owned(), kind, doc: None, aliases: Vec::new(), properties: Vec::new() }
+        Self {
+            name: name.to_owned(),
+            kind,
+            doc: None,
+            aliases: Vec::new(),
+            properties: Vec::new(),
+        }
     }
 
     /// An attribute such as `logicalType`. The time is linear in the number of attributes.
     #[must_use]
     pub fn property(&self, name: &str) -> Option<&Json> {
-        self.properties.iter().find(|(it, _)| it == name).map(|(_, value)| value)
+        self.properties
+            .iter()
+            .find(|(it, _)| it == name)
+            .map(|(_, value)| value)
     }
 
     pub(super) fn is_named(&self) -> bool {
@@ -103,7 +112,9 @@ pub struct Record {
 
 impl Record {
     pub(super) fn push(&mut self, field: Field) {
-        self.positions.entry(field.name.clone()).or_insert(self.fields.len());
+        self.positions
+            .entry(field.name.clone())
+            .or_insert(self.fields.len());
         self.required_count += usize::from(field.written_default.is_none());
         self.fields.push(field);
     }
@@ -111,7 +122,9 @@ impl Record {
     /// The field with a name. Aliases do not count.
     #[must_use]
     pub fn field(&self, name: &str) -> Option<&Field> {
-        self.positions.get(name).map(|position| &self.fields[*position])
+        self.positions
+            .get(name)
+            .map(|position| &self.fields[*position])
     }
 }
 
@@ -144,7 +157,9 @@ pub struct Enum {
 
 impl Enum {
     pub(super) fn push(&mut self, symbol: &str) {
-        self.positions.entry(symbol.to_owned()).or_insert(self.symbols.len());
+        self.positions
+            .entry(symbol.to_owned())
+            .or_insert(self.symbols.len());
         self.symbols.push(symbol.to_owned());
     }
 

@@ -16,14 +16,21 @@ pub(super) fn simple(full_name: &str) -> &str {
 /// The full name for a name that is written within a namespace.
 pub(super) fn full(name: &str, enclosing: &str) -> Result<String, SchemaError> {
     let (namespace, simple_name) = name.rsplit_once('.').unwrap_or((enclosing, name));
-    let full_name = if namespace.is_empty() { simple_name.to_owned() } else { format!("{namespace}.{simple_name}") };
+    let full_name = if namespace.is_empty() {
+        simple_name.to_owned()
+    } else {
+        format!("{namespace}.{simple_name}")
+    };
     check_length(&full_name)?;
     Ok(full_name)
 }
 
 pub(super) fn check_length(name: &str) -> Result<(), SchemaError> {
     if name.len() > NAME_BYTES_MAX {
-        return Err(SchemaError::TooLarge { limit: NAME_BYTES_MAX, unit: "bytes in a name" });
+        return Err(SchemaError::TooLarge {
+            limit: NAME_BYTES_MAX,
+            unit: "bytes in a name",
+        });
     }
     Ok(())
 }
@@ -31,9 +38,16 @@ pub(super) fn check_length(name: &str) -> Result<(), SchemaError> {
 /// How Java writes a full name within a namespace.
 pub(super) fn relative<'a>(full_name: &'a str, enclosing: &str) -> &'a str {
     let (namespace, name) = split(full_name);
-    let is_complex_type = matches!(name, "record" | "enum" | "array" | "map" | "union" | "fixed");
+    let is_complex_type = matches!(
+        name,
+        "record" | "enum" | "array" | "map" | "union" | "fixed"
+    );
     let is_keyword = is_complex_type || Type::primitive(name).is_some();
-    if namespace == enclosing && !is_keyword { name } else { full_name }
+    if namespace == enclosing && !is_keyword {
+        name
+    } else {
+        full_name
+    }
 }
 
 /// Whether a simple name is valid. Unlike the specification, Java allows the letters and digits of all scripts.

@@ -8,10 +8,17 @@ pub(super) fn respelled(json: &Json) -> Json {
         Json::Number(digits) if digits == "-0" => Json::Number("0".to_owned()),
         Json::Number(digits) if digits.contains(['.', 'e', 'E']) => {
             // Java would turn a number beyond the range of a double into a string, which is another value.
-            json.as_f64().filter(|it| it.is_finite()).map_or_else(|| json.clone(), double)
+            json.as_f64()
+                .filter(|it| it.is_finite())
+                .map_or_else(|| json.clone(), double)
         }
         Json::Array(items) => Json::Array(items.iter().map(respelled).collect()),
-        Json::Object(members) => Json::Object(members.iter().map(|(name, it)| (name.clone(), respelled(it))).collect()),
+        Json::Object(members) => Json::Object(
+            members
+                .iter()
+                .map(|(name, it)| (name.clone(), respelled(it)))
+                .collect(),
+        ),
         _ => json.clone(),
     }
 }
@@ -28,7 +35,11 @@ pub(super) fn double(value: f64) -> Json {
         return Json::Number(format!("{value:?}"));
     }
     let text = format!("{value:E}");
-    Json::Number(if text.contains('.') { text } else { text.replace('E', ".0E") })
+    Json::Number(if text.contains('.') {
+        text
+    } else {
+        text.replace('E', ".0E")
+    })
 }
 
 pub(super) fn float(value: f32) -> Json {

@@ -12,11 +12,25 @@ use crate::limits::{DECLARATIONS_MAX, STEPS_MAX};
 use crate::{Effort, Reference, SchemaError, Strictness};
 
 /// Java drops these from any type that has no use for them.
-const TYPE_ATTRIBUTES: [&str; 10] =
-    ["type", "name", "namespace", "doc", "aliases", "fields", "symbols", "size", "items", "values"];
+const TYPE_ATTRIBUTES: [&str; 10] = [
+    "type",
+    "name",
+    "namespace",
+    "doc",
+    "aliases",
+    "fields",
+    "symbols",
+    "size",
+    "items",
+    "values",
+];
 const FIELD_ATTRIBUTES: [&str; 6] = ["name", "type", "doc", "default", "order", "aliases"];
 
-pub(super) fn parse(text: &str, references: &[Reference<'_>], strictness: Strictness) -> Result<Schema, SchemaError> {
+pub(super) fn parse(
+    text: &str,
+    references: &[Reference<'_>],
+    strictness: Strictness,
+) -> Result<Schema, SchemaError> {
     let mut parser = Parser {
         strictness,
         declarations: Vec::new(),
@@ -28,14 +42,22 @@ pub(super) fn parse(text: &str, references: &[Reference<'_>], strictness: Strict
     let mut seen = HashSet::new();
     // Several paths may lead to one reference.
     for reference in references.iter().filter(|it| seen.insert(it.name)) {
-        parser.document(reference.text).map_err(|error| match error {
-            SchemaError::TooLarge { .. } => error,
-            _ => SchemaError::Invalid(format!("in the reference {:.200}: {error}", reference.name)),
-        })?;
+        parser
+            .document(reference.text)
+            .map_err(|error| match error {
+                SchemaError::TooLarge { .. } => error,
+                _ => SchemaError::Invalid(format!(
+                    "in the reference {:.200}: {error}",
+                    reference.name
+                )),
+            })?;
     }
     let root = parser.document(text)?;
     parser.resolve_early_uses()?;
-    Ok(Schema { declarations: parser.declarations, root })
+    Ok(Schema {
+        declarations: parser.declarations,
+        root,
+    })
 }
 
 struct Parser {
@@ -59,7 +81,11 @@ impl Parser {
 
     /// Refuses a new schema that breaks a rule. A stored one passes.
     fn demand(&self, is_kept: bool, problem: impl FnOnce() -> String) -> Result<(), SchemaError> {
-        if is_kept || self.strictness == Strictness::Stored { Ok(()) } else { Err(SchemaError::Invalid(problem())) }
+        if is_kept || self.strictness == Strictness::Stored {
+            Ok(())
+        } else {
+            Err(SchemaError::Invalid(problem()))
+        }
     }
 
     fn check_name(&self, name: &str, role: &str) -> Result<(), SchemaError> {
@@ -72,7 +98,10 @@ impl Parser {
     fn count_one(&mut self) -> Result<(), SchemaError> {
         self.count += 1;
         if self.count > DECLARATIONS_MAX {
-            return Err(SchemaError::TooLarge { limit: DECLARATIONS_MAX, unit: "types, fields, symbols and aliases" });
+            return Err(SchemaError::TooLarge {
+                limit: DECLARATIONS_MAX,
+                unit: "types, fields, symbols and aliases",
+            });
         }
         Ok(())
     }
@@ -88,21 +117,29 @@ impl Parser {
             Json::String(name) => self.declare_use(name, namespace),
             Json::Array(branches) => self.declare_union(branches, namespace),
             Json::Object(_) => self.declare_object(json, namespace),
-            _ => Err(SchemaError::Invalid(format!("a type must be a string, an object or an array, not {json}"))),
+            _ => Err(SchemaError::Invalid(format!(
+                "a type must be a string, an object or an array, not {json}"
+            ))),
         }
     }
 
     fn declare_object(&mut self, json: &Json, namespace: &str) -> Result<usize, SchemaError> {
         let inner = required(json, "type", "a type")?;
         let Some(name) = inner.as_str() else {
-            self.demand(false, || "the \"type\" within a type must be a string: remove the outer object".to_owned())?;
+            self.demand(false, || {
+                "the \"type\" within a type must be a string: remove the outer object".to_owned()
+            })?;
             return self.declare(inner, namespace);
         };
         let kind = match (name, Type::primitive(name)) {
             (_, Some(primitive)) => primitive,
-            ("array", _) => Type::Array(self.declare(required(json, "items", "an array")?, namespace)?),
+            ("array", _) => {
+                Type::Array(self.declare(required(json, "items", "an array")?, namespace)?)
+            }
             ("map", _) => Type::Map(self.declare(required(json, "values", "a map")?, namespace)?),
-            ("record" | "error" | "enum" | "fixed", _) => return self.declare_named(json, name, namespace),
+            ("record" | "error" | "enum" | "fixed", _) => {
+                return self.declare_named(json, name, namespace);
+            }
             _ => return self.declare_use(name, namespace),
         };
         let index = self.add(name, kind)?;
@@ -133,13 +170,19 @@ impl Parser {
     /// As in Java, a name that the enclosing namespace lacks may be in the null namespace.
     fn find(&self, name: &str, namespace: &str) -> Result<Option<usize>, SchemaError> {
         let full_name = names::full(name, namespace)?;
-        Ok(self.named.get(&full_name).or_else(|| self.named.get(name)).copied())
+        Ok(self
+            .named
+            .get(&full_name)
+            .or_else(|| self.named.get(name))
+            .copied())
     }
 
     fn resolve_early_uses(&mut self) -> Result<(), SchemaError> {
         for (index, namespace) in std::mem::take(&mut self.early_uses) {
             let name = &self.declarations[index].name;
-            let target = self.find(name, &namespace)?.ok_or_else(|| SchemaError::UndefinedType(name.clone()))?;
+            let target = self
+                .find(name, &namespace)?
+                .ok_or_else(|| SchemaError::UndefinedType(name.clone()))?;
             self.declarations[index].kind = Type::Reference(target);
         }
         Ok(())
@@ -159,8 +202,12 @@ impl Parser {
         for branch in branches {
             let definition = self.definition(*branch);
             let is_union = matches!(definition.kind, Type::Union(_));
-            self.demand(!is_union, || "a union contains another union: merge their branches".to_owned())?;
-            self.demand(seen.insert(&definition.name), || format!("a union has two branches {}", definition.name))?;
+            self.demand(!is_union, || {
+                "a union contains another union: merge their branches".to_owned()
+            })?;
+            self.demand(seen.insert(&definition.name), || {
+                format!("a union has two branches {}", definition.name)
+            })?;
         }
         Ok(())
     }
@@ -172,7 +219,12 @@ impl Parser {
         }
     }
 
-    fn declare_named(&mut self, json: &Json, keyword: &str, enclosing: &str) -> Result<usize, SchemaError> {
+    fn declare_named(
+        &mut self,
+        json: &Json,
+        keyword: &str,
+        enclosing: &str,
+    ) -> Result<usize, SchemaError> {
         let index = self.define_name(json, keyword, enclosing)?;
         let name = self.declarations[index].name.clone();
         self.declarations[index].kind = match keyword {
@@ -184,13 +236,21 @@ impl Parser {
     }
 
     /// Adds a named type without its contents, so that these can refer to it.
-    fn define_name(&mut self, json: &Json, keyword: &str, enclosing: &str) -> Result<usize, SchemaError> {
-        let written = text(json, "name").ok_or_else(|| missing(&format!("a type \"{keyword}\""), "name"))?;
+    fn define_name(
+        &mut self,
+        json: &Json,
+        keyword: &str,
+        enclosing: &str,
+    ) -> Result<usize, SchemaError> {
+        let written =
+            text(json, "name").ok_or_else(|| missing(&format!("a type \"{keyword}\""), "name"))?;
         let name = names::full(written, text(json, "namespace").unwrap_or(enclosing))?;
         let (namespace, simple_name) = names::split(&name);
         self.check_name(simple_name, "name of a type")?;
         if Type::primitive(&name).is_some() {
-            return Err(SchemaError::Invalid(format!("a type cannot have the name of the primitive type {name}")));
+            return Err(SchemaError::Invalid(format!(
+                "a type cannot have the name of the primitive type {name}"
+            )));
         }
         self.demand(!self.named.contains_key(&name), || {
             format!("the type {name} is defined twice, here or in a reference: use only its name the second time")
@@ -214,11 +274,22 @@ impl Parser {
     }
 
     fn aliases(&mut self, json: &Json, owner: &str) -> Result<Vec<String>, SchemaError> {
-        let Some(written) = json.get("aliases") else { return Ok(Vec::new()) };
-        let is_list = written.as_array().is_some_and(|items| items.iter().all(|it| it.as_str().is_some()));
-        self.demand(is_list, || format!("the aliases of {owner} must be an array of strings"))?;
+        let Some(written) = json.get("aliases") else {
+            return Ok(Vec::new());
+        };
+        let is_list = written
+            .as_array()
+            .is_some_and(|items| items.iter().all(|it| it.as_str().is_some()));
+        self.demand(is_list, || {
+            format!("the aliases of {owner} must be an array of strings")
+        })?;
         let mut aliases = Vec::new();
-        for alias in written.as_array().unwrap_or_default().iter().filter_map(Json::as_str) {
+        for alias in written
+            .as_array()
+            .unwrap_or_default()
+            .iter()
+            .filter_map(Json::as_str)
+        {
             self.count_one()?;
             names::check_length(alias)?;
             aliases.push(alias.to_owned());
@@ -227,29 +298,48 @@ impl Parser {
     }
 
     fn symbols(&mut self, json: &Json, name: &str) -> Result<Enum, SchemaError> {
-        let malformed = || SchemaError::Invalid(format!("the enum {name} needs \"symbols\", an array of strings"));
+        let malformed = || {
+            SchemaError::Invalid(format!(
+                "the enum {name} needs \"symbols\", an array of strings"
+            ))
+        };
         let mut symbols = Enum::default();
-        for item in json.get("symbols").and_then(Json::as_array).ok_or_else(malformed)? {
+        for item in json
+            .get("symbols")
+            .and_then(Json::as_array)
+            .ok_or_else(malformed)?
+        {
             let symbol = item.as_str().ok_or_else(malformed)?;
             self.count_one()?;
             self.check_name(symbol, "symbol")?;
-            self.demand(symbols.position(symbol).is_none(), || format!("the enum {name} has two symbols {symbol}"))?;
+            self.demand(symbols.position(symbol).is_none(), || {
+                format!("the enum {name} has two symbols {symbol}")
+            })?;
             symbols.push(symbol);
         }
         if let Some(default) = text(json, "default") {
             names::check_length(default)?;
             let is_symbol = symbols.position(default).is_some();
-            self.demand(is_symbol, || format!("the default \"{default}\" of the enum {name} is none of its symbols"))?;
+            self.demand(is_symbol, || {
+                format!("the default \"{default}\" of the enum {name} is none of its symbols")
+            })?;
             symbols.default = Some(default.to_owned());
         }
         Ok(symbols)
     }
 
     fn record(&mut self, json: &Json, keyword: &str, name: &str) -> Result<Record, SchemaError> {
-        let malformed = || SchemaError::Invalid(format!("the record {name} needs \"fields\", an array"));
+        let malformed =
+            || SchemaError::Invalid(format!("the record {name} needs \"fields\", an array"));
         let mut record = Record::default();
-        for item in json.get("fields").and_then(Json::as_array).ok_or_else(malformed)? {
-            let written_type = item.get("type").ok_or_else(|| missing(&format!("a field of {name}"), "type"))?;
+        for item in json
+            .get("fields")
+            .and_then(Json::as_array)
+            .ok_or_else(malformed)?
+        {
+            let written_type = item
+                .get("type")
+                .ok_or_else(|| missing(&format!("a field of {name}"), "type"))?;
             let type_index = self.declare(written_type, names::split(name).0)?;
             self.add_field(&mut record, name, item, type_index)?;
         }
@@ -265,12 +355,17 @@ impl Parser {
         json: &Json,
         type_index: usize,
     ) -> Result<(), SchemaError> {
-        let name = text(json, "name").ok_or_else(|| missing(&format!("a field of {owner}"), "name"))?;
+        let name =
+            text(json, "name").ok_or_else(|| missing(&format!("a field of {owner}"), "name"))?;
         self.count_one()?;
         self.check_name(name, "name of a field")?;
-        self.demand(record.field(name).is_none(), || format!("the record {owner} has two fields {name}"))?;
+        self.demand(record.field(name).is_none(), || {
+            format!("the record {owner} has two fields {name}")
+        })?;
         let path = format!("{owner}.{name}");
-        let written_default = json.get("default").map(|it| self.respelled_default(it, type_index));
+        let written_default = json
+            .get("default")
+            .map(|it| self.respelled_default(it, type_index));
         let default = match &written_default {
             Some(written) => self.default(written, type_index, &path)?,
             None => None,
@@ -289,33 +384,63 @@ impl Parser {
     }
 
     fn respelled_default(&self, json: &Json, type_index: usize) -> Json {
-        let is_floating = matches!(self.declarations[type_index].kind, Type::Float | Type::Double);
-        let number = json.as_str().filter(|_| is_floating).and_then(numbers::in_string);
+        let is_floating = matches!(
+            self.declarations[type_index].kind,
+            Type::Float | Type::Double
+        );
+        let number = json
+            .as_str()
+            .filter(|_| is_floating)
+            .and_then(numbers::in_string);
         number.map_or_else(|| numbers::respelled(json), numbers::double)
     }
 
-    fn default(&mut self, json: &Json, type_index: usize, path: &str) -> Result<Option<DefaultValue>, SchemaError> {
-        let mut matcher = Matcher { declarations: &self.declarations, effort: &mut self.effort };
+    fn default(
+        &mut self,
+        json: &Json,
+        type_index: usize,
+        path: &str,
+    ) -> Result<Option<DefaultValue>, SchemaError> {
+        let mut matcher = Matcher {
+            declarations: &self.declarations,
+            effort: &mut self.effort,
+        };
         let value = match matcher.field(type_index, json) {
             Ok(value) => value,
             Err(_) if self.strictness == Strictness::Stored => None,
             Err(_) => {
                 let unit = "steps, or too many levels, in the check of its defaults";
-                return Err(SchemaError::TooLarge { limit: STEPS_MAX as usize, unit });
+                return Err(SchemaError::TooLarge {
+                    limit: STEPS_MAX as usize,
+                    unit,
+                });
             }
         };
         self.demand(value.is_some(), || {
             let type_name = &self.definition(type_index).name;
-            format!("the default {:.100} of the field {path} does not fit its type {type_name}", json.to_string())
+            format!(
+                "the default {:.100} of the field {path} does not fit its type {type_name}",
+                json.to_string()
+            )
         })?;
         Ok(value)
     }
 
     fn order(&self, json: &Json, path: &str) -> Result<Option<&'static str>, SchemaError> {
-        let Some(written) = json.get("order") else { return Ok(None) };
-        let is_written = |order: &&str| written.as_str().is_some_and(|it| it.eq_ignore_ascii_case(order));
-        let order = ["ascending", "descending", "ignore"].into_iter().find(is_written);
-        self.demand(order.is_some(), || format!("the order of {path} must be ascending, descending or ignore"))?;
+        let Some(written) = json.get("order") else {
+            return Ok(None);
+        };
+        let is_written = |order: &&str| {
+            written
+                .as_str()
+                .is_some_and(|it| it.eq_ignore_ascii_case(order))
+        };
+        let order = ["ascending", "descending", "ignore"]
+            .into_iter()
+            .find(is_written);
+        self.demand(order.is_some(), || {
+            format!("the order of {path} must be ascending, descending or ignore")
+        })?;
         Ok(order.filter(|it| *it != "ascending"))
     }
 }
@@ -334,15 +459,24 @@ fn missing(owner: &str, attribute: &str) -> SchemaError {
 }
 
 fn size(json: &Json, name: &str) -> Result<u32, SchemaError> {
-    let int = json.get("size").and_then(Json::as_i64).and_then(|it| i32::try_from(it).ok());
+    let int = json
+        .get("size")
+        .and_then(Json::as_i64)
+        .and_then(|it| i32::try_from(it).ok());
     let size = int.and_then(|it| u32::try_from(it).ok());
-    size.ok_or_else(|| SchemaError::Invalid(format!("the fixed {name} needs \"size\", a number of bytes")))
+    size.ok_or_else(|| {
+        SchemaError::Invalid(format!(
+            "the fixed {name} needs \"size\", a number of bytes"
+        ))
+    })
 }
 
 fn properties(json: &Json, attributes: &[&str]) -> Properties {
     let members = json.as_object().unwrap_or_default().iter();
     let others = members.filter(|(name, _)| !attributes.contains(&name.as_str()));
-    others.map(|(name, value)| (name.clone(), numbers::respelled(value))).collect()
+    others
+        .map(|(name, value)| (name.clone(), numbers::respelled(value)))
+        .collect()
 }
 
 fn distinct(mut names: Vec<String>) -> Vec<String> {

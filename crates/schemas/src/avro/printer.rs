@@ -10,12 +10,16 @@ use crate::json::Json;
 
 /// What Java's `Schema.toString` gives.
 pub(super) fn canonical_text(schema: &Schema) -> String {
-    Printer::new(schema, Form::Canonical).declaration(schema.root, "").to_string()
+    Printer::new(schema, Form::Canonical)
+        .declaration(schema.root, "")
+        .to_string()
 }
 
 /// What Confluent's `AvroSchema.normalize` gives.
 pub(super) fn normalized_text(schema: &Schema) -> String {
-    Printer::new(schema, Form::Normalized).declaration(schema.root, "").to_string()
+    Printer::new(schema, Form::Normalized)
+        .declaration(schema.root, "")
+        .to_string()
 }
 
 /// The root, and then each named type that it reaches, on a line of its own. So it does not matter where a type is
@@ -58,7 +62,12 @@ fn strings(texts: &[String]) -> Json {
 
 impl<'a> Printer<'a> {
     fn new(schema: &'a Schema, form: Form) -> Self {
-        Self { schema, form, mentioned: HashSet::new(), pending: VecDeque::new() }
+        Self {
+            schema,
+            form,
+            mentioned: HashSet::new(),
+            pending: VecDeque::new(),
+        }
     }
 
     fn declaration(&mut self, index: usize, namespace: &str) -> Json {
@@ -69,12 +78,23 @@ impl<'a> Printer<'a> {
         let declaration = &schema.declarations[index];
         let mut members = vec![member("type", declaration.name.as_str())];
         match &declaration.kind {
-            Type::Record(_) | Type::Enum(_) | Type::Fixed(_) => return self.named(declaration, namespace),
-            Type::Union(branches) => {
-                return Json::Array(branches.iter().map(|it| self.declaration(*it, namespace)).collect());
+            Type::Record(_) | Type::Enum(_) | Type::Fixed(_) => {
+                return self.named(declaration, namespace);
             }
-            Type::Array(items) => members.push(member("items", self.declaration(*items, namespace))),
-            Type::Map(values) => members.push(member("values", self.declaration(*values, namespace))),
+            Type::Union(branches) => {
+                return Json::Array(
+                    branches
+                        .iter()
+                        .map(|it| self.declaration(*it, namespace))
+                        .collect(),
+                );
+            }
+            Type::Array(items) => {
+                members.push(member("items", self.declaration(*items, namespace)))
+            }
+            Type::Map(values) => {
+                members.push(member("values", self.declaration(*values, namespace)))
+            }
             _ if declaration.properties.is_empty() => return Json::from(declaration.name.as_str()),
             _ => {}
         }
@@ -91,14 +111,21 @@ impl<'a> Printer<'a> {
 
     fn named(&mut self, declaration: &Declaration, enclosing: &str) -> Json {
         let (namespace, name) = names::split(&declaration.name);
-        let mut members = vec![member("type", self.keyword(&declaration.kind)), member("name", name)];
+        let mut members = vec![
+            member("type", self.keyword(&declaration.kind)),
+            member("name", name),
+        ];
         if namespace != enclosing {
             members.push(member("namespace", namespace));
         }
         members.extend(self.type_doc(declaration.doc.as_deref()));
         match &declaration.kind {
             Type::Record(record) => {
-                let fields = record.fields.iter().map(|it| self.field(it, namespace)).collect();
+                let fields = record
+                    .fields
+                    .iter()
+                    .map(|it| self.field(it, namespace))
+                    .collect();
                 members.push(member("fields", Json::Array(fields)));
             }
             Type::Enum(symbols) => {
@@ -109,7 +136,9 @@ impl<'a> Printer<'a> {
             _ => {}
         }
         members.extend(self.type_properties(declaration));
-        members.extend(self.aliases(&declaration.aliases, |alias| alias_spelling(alias, namespace)));
+        members.extend(self.aliases(&declaration.aliases, |alias| {
+            alias_spelling(alias, namespace)
+        }));
         Json::Object(members)
     }
 
@@ -124,7 +153,10 @@ impl<'a> Printer<'a> {
 
     fn field(&mut self, field: &Field, namespace: &str) -> Json {
         let field_type = self.declaration(field.type_index, namespace);
-        let mut members = vec![member("name", field.name.as_str()), member("type", field_type)];
+        let mut members = vec![
+            member("name", field.name.as_str()),
+            member("type", field_type),
+        ];
         members.extend(field.doc.as_deref().map(|it| member("doc", it)));
         members.extend(self.default(field).map(|it| member("default", it)));
         members.extend(field.order.map(|it| member("order", it)));
@@ -150,12 +182,19 @@ impl<'a> Printer<'a> {
         Some(json)
     }
 
-    fn aliases(&self, aliases: &[String], spelling: impl Fn(&str) -> String) -> Option<(String, Json)> {
+    fn aliases(
+        &self,
+        aliases: &[String],
+        spelling: impl Fn(&str) -> String,
+    ) -> Option<(String, Json)> {
         let mut aliases: Vec<&str> = aliases.iter().map(String::as_str).collect();
         if self.form != Form::Canonical {
             aliases.sort_by(|left, right| left.encode_utf16().cmp(right.encode_utf16()));
         }
-        let spelled: Vec<Json> = aliases.into_iter().map(|it| Json::String(spelling(it))).collect();
+        let spelled: Vec<Json> = aliases
+            .into_iter()
+            .map(|it| Json::String(spelling(it)))
+            .collect();
         (!spelled.is_empty()).then(|| member("aliases", Json::Array(spelled)))
     }
 
@@ -174,7 +213,9 @@ impl<'a> Printer<'a> {
         let mut members = properties.clone();
         if self.form != Form::Canonical {
             members.sort_by(|(left, _), (right, _)| left.encode_utf16().cmp(right.encode_utf16()));
-            members.iter_mut().for_each(|(_, value)| value.sort_members());
+            members
+                .iter_mut()
+                .for_each(|(_, value)| value.sort_members());
         }
         members
     }
@@ -183,5 +224,9 @@ impl<'a> Printer<'a> {
 fn alias_spelling(alias: &str, namespace: &str) -> String {
     // Java drops this dot, which moves the alias into the namespace of its type when the text is read again.
     let needs_dot = !alias.contains('.') && !namespace.is_empty();
-    if needs_dot { format!(".{alias}") } else { names::relative(alias, namespace).to_owned() }
+    if needs_dot {
+        format!(".{alias}")
+    } else {
+        names::relative(alias, namespace).to_owned()
+    }
 }

@@ -12,7 +12,9 @@ pub(super) fn resolve(base: &str, address: &str) -> String {
         return format!("{}{address}", scheme(base));
     }
     let (origin, base_path) = split_origin(base);
-    let base_path = base_path.split_once('?').map_or(base_path, |(path, _)| path);
+    let base_path = base_path
+        .split_once('?')
+        .map_or(base_path, |(path, _)| path);
     let directory = match base_path.rfind('/') {
         _ if address.starts_with('/') => "",
         Some(slash) => &base_path[..=slash],
@@ -24,7 +26,9 @@ pub(super) fn resolve(base: &str, address: &str) -> String {
 
 /// The scheme with its colon, or nothing.
 fn scheme(address: &str) -> &str {
-    let end = address.find([':', '/', '?']).filter(|at| address[*at..].starts_with(':'));
+    let end = address
+        .find([':', '/', '?'])
+        .filter(|at| address[*at..].starts_with(':'));
     end.map_or("", |colon| &address[..=colon])
 }
 
@@ -53,7 +57,9 @@ pub(super) fn decode_fragment(fragment: &str) -> String {
     let mut pieces = fragment.split('%');
     let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
     for piece in pieces {
-        let digits = piece.get(..2).filter(|it| it.bytes().all(|digit| digit.is_ascii_hexdigit()));
+        let digits = piece
+            .get(..2)
+            .filter(|it| it.bytes().all(|digit| digit.is_ascii_hexdigit()));
         let escaped = digits.and_then(|it| u8::from_str_radix(it, 16).ok());
         bytes.push(escaped.unwrap_or(b'%'));
         bytes.extend(piece.bytes().skip(if escaped.is_some() { 2 } else { 0 }));
@@ -78,7 +84,10 @@ pub(super) fn pointer(tokens: &[Token<'_>]) -> String {
     const TOKENS_AT_EACH_END: usize = 12;
     let print = |tokens: &[Token<'_>]| -> String {
         let printed = tokens.iter().map(|token| match token {
-            Token::Name(name) => format!("/{}", format!("{name:.100}").replace('~', "~0").replace('/', "~1")),
+            Token::Name(name) => format!(
+                "/{}",
+                format!("{name:.100}").replace('~', "~0").replace('/', "~1")
+            ),
             Token::Index(index) => format!("/{index}"),
         });
         printed.collect()
@@ -86,5 +95,9 @@ pub(super) fn pointer(tokens: &[Token<'_>]) -> String {
     if tokens.len() <= 2 * TOKENS_AT_EACH_END {
         return format!("#{}", print(tokens));
     }
-    format!("#{}/...{}", print(&tokens[..TOKENS_AT_EACH_END]), print(&tokens[tokens.len() - TOKENS_AT_EACH_END..]))
+    format!(
+        "#{}/...{}",
+        print(&tokens[..TOKENS_AT_EACH_END]),
+        print(&tokens[tokens.len() - TOKENS_AT_EACH_END..])
+    )
 }

@@ -29,11 +29,19 @@ enum Outcome<'a> {
 }
 
 fn plain(view: View) -> [Branch; 1] {
-    [Branch { view, written_at: None }]
+    [Branch {
+        view,
+        written_at: None,
+    }]
 }
 
 impl<'a> Comparison<'a> {
-    pub(super) fn combined_reader(&mut self, pair: Pair, place: Place, reader: &Combination) -> Result<(), TooComplex> {
+    pub(super) fn combined_reader(
+        &mut self,
+        pair: Pair,
+        place: Place,
+        reader: &Combination,
+    ) -> Result<(), TooComplex> {
         if reader.combinator == Combinator::All && reader.branches.len() > 1 {
             self.report(Fault::ProductExtended, place);
             return Ok(());
@@ -41,7 +49,12 @@ impl<'a> Comparison<'a> {
         self.match_branches(pair, place, &reader.branches, &plain(pair.writer))
     }
 
-    pub(super) fn combined_writer(&mut self, pair: Pair, place: Place, writer: &Combination) -> Result<(), TooComplex> {
+    pub(super) fn combined_writer(
+        &mut self,
+        pair: Pair,
+        place: Place,
+        writer: &Combination,
+    ) -> Result<(), TooComplex> {
         if writer.combinator != Combinator::All && writer.branches.len() > 1 {
             self.report(Fault::SumNarrowed, place);
             return Ok(());
@@ -62,7 +75,10 @@ impl<'a> Comparison<'a> {
             || (writer_count == 1 && (reader_count == 1 || reader.combinator == Combinator::One))
             || (writer.combinator == Combinator::All && reader_count == 1);
         let fault = if reader.combinator != writer.combinator && !may_change {
-            Fault::CombinatorChanged { reader: reader.combinator, writer: writer.combinator }
+            Fault::CombinatorChanged {
+                reader: reader.combinator,
+                writer: writer.combinator,
+            }
         } else if reader_count > writer_count && reader.combinator == Combinator::All {
             Fault::ProductExtended
         } else if reader_count < writer_count && writer.combinator != Combinator::All {
@@ -82,10 +98,22 @@ impl<'a> Comparison<'a> {
         writers: &[Branch],
     ) -> Result<(), TooComplex> {
         let seekers_are_readers = readers.len() < writers.len();
-        let (seekers, candidates) = if seekers_are_readers { (readers, writers) } else { (writers, readers) };
+        let (seekers, candidates) = if seekers_are_readers {
+            (readers, writers)
+        } else {
+            (writers, readers)
+        };
         let owners = vec![None; candidates.len()];
         let partners = vec![None; seekers.len()];
-        let mut matching = Matching { pair, place, seekers, candidates, seekers_are_readers, owners, partners };
+        let mut matching = Matching {
+            pair,
+            place,
+            seekers,
+            candidates,
+            seekers_are_readers,
+            owners,
+            partners,
+        };
         for seeker in 0..seekers.len() {
             if let Outcome::Unmatched(cause) = self.find_partner(&mut matching, seeker)? {
                 // The cause comes first, because a trial keeps only one finding, and the cause names the field.
@@ -100,10 +128,18 @@ impl<'a> Comparison<'a> {
     }
 
     /// Finds a free candidate for `newcomer`, or for an earlier seeker that can then give up its own.
-    fn find_partner(&mut self, matching: &mut Matching<'_>, newcomer: usize) -> Result<Outcome<'a>, TooComplex> {
+    fn find_partner(
+        &mut self,
+        matching: &mut Matching<'_>,
+        newcomer: usize,
+    ) -> Result<Outcome<'a>, TooComplex> {
         let count = matching.candidates.len();
         // Branches mostly keep their order, so the first candidate to be tried is mostly the right one.
-        let first = matching.partners[..newcomer].last().copied().flatten().map_or(0, |previous| previous + 1);
+        let first = matching.partners[..newcomer]
+            .last()
+            .copied()
+            .flatten()
+            .map_or(0, |previous| previous + 1);
         let mut wanted_by = HashMap::new();
         let mut waiting = VecDeque::from([newcomer]);
         let mut cause: Option<Finding<'a>> = None;
@@ -116,7 +152,9 @@ impl<'a> Comparison<'a> {
                 let owner = matching.owners[candidate];
                 if let Some(finding) = self.try_partners(matching, seeker, candidate)? {
                     let is_similar = !matches!(finding.fault, Fault::TypeChanged { .. });
-                    let is_closer = cause.is_none_or(|it| is_similar && matches!(it.fault, Fault::TypeChanged { .. }));
+                    let is_closer = cause.is_none_or(|it| {
+                        is_similar && matches!(it.fault, Fault::TypeChanged { .. })
+                    });
                     if seeker == newcomer && owner.is_none() && is_closer {
                         cause = Some(finding);
                     }
@@ -141,7 +179,11 @@ impl<'a> Comparison<'a> {
     ) -> Result<Option<Finding<'a>>, TooComplex> {
         let seeker = matching.seekers[seeker];
         let candidate = matching.candidates[candidate];
-        let (reader, writer) = if matching.seekers_are_readers { (seeker, candidate) } else { (candidate, seeker) };
+        let (reader, writer) = if matching.seekers_are_readers {
+            (seeker, candidate)
+        } else {
+            (candidate, seeker)
+        };
         let written_at = reader.written_at.or(writer.written_at);
         let place = written_at.map_or(matching.place, |tokens| self.below(matching.place, &tokens));
         self.trial(matching.pair.with(reader.view, writer.view), place)

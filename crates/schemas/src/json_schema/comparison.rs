@@ -26,11 +26,19 @@ pub(super) struct Pair {
 impl Pair {
     /// Other subschemas of the same sides.
     pub(super) fn with(self, reader: impl Into<View>, writer: impl Into<View>) -> Self {
-        Self { reader: reader.into(), writer: writer.into(), ..self }
+        Self {
+            reader: reader.into(),
+            writer: writer.into(),
+            ..self
+        }
     }
 
     fn reversed(self) -> Self {
-        Self { reader: self.writer, writer: self.reader, is_reversed: !self.is_reversed }
+        Self {
+            reader: self.writer,
+            writer: self.reader,
+            is_reversed: !self.is_reversed,
+        }
     }
 }
 
@@ -83,16 +91,29 @@ pub(super) fn incompatibilities(
         run: Run::default(),
         depth: 0,
     };
-    comparison.demand(Pair { reader: reader.root.into(), writer: writer.root.into(), is_reversed: false }, None);
+    comparison.demand(
+        Pair {
+            reader: reader.root.into(),
+            writer: writer.root.into(),
+            is_reversed: false,
+        },
+        None,
+    );
     comparison.work_until(INCOMPATIBILITIES_MAX)?;
     let findings = comparison.run.findings.iter().take(INCOMPATIBILITIES_MAX);
-    Ok(findings.map(|it| it.fault.report(comparison.path(it.place))).collect())
+    Ok(findings
+        .map(|it| it.fault.report(comparison.path(it.place)))
+        .collect())
 }
 
 impl<'a> Comparison<'a> {
     /// The models of the reader and the writer of a pair.
     pub(super) fn models(&self, pair: Pair) -> (&'a Model, &'a Model) {
-        if pair.is_reversed { (self.writer, self.reader) } else { (self.reader, self.writer) }
+        if pair.is_reversed {
+            (self.writer, self.reader)
+        } else {
+            (self.reader, self.writer)
+        }
     }
 
     pub(super) fn below(&mut self, parent: Place, tokens: &[Token<'a>]) -> Place {
@@ -128,7 +149,11 @@ impl<'a> Comparison<'a> {
     }
 
     /// Tries a pair without reporting anything. Returns its first fault, if it has any.
-    pub(super) fn trial(&mut self, pair: Pair, place: Place) -> Result<Option<Finding<'a>>, TooComplex> {
+    pub(super) fn trial(
+        &mut self,
+        pair: Pair,
+        place: Place,
+    ) -> Result<Option<Finding<'a>>, TooComplex> {
         self.effort.step(self.depth + 1)?;
         let pair = self.resolve(pair)?;
         if let Some(finding) = self.refuted.get(&pair) {
@@ -140,7 +165,10 @@ impl<'a> Comparison<'a> {
         self.demand(pair, place);
         self.work_until(1)?;
         self.depth -= 1;
-        let finding = std::mem::replace(&mut self.run, outer).findings.first().copied();
+        let finding = std::mem::replace(&mut self.run, outer)
+            .findings
+            .first()
+            .copied();
         if let Some(finding) = finding {
             for assumption in self.assumptions.drain(assumed_before..) {
                 self.assumed.remove(&assumption);
@@ -152,7 +180,10 @@ impl<'a> Comparison<'a> {
 
     fn resolve(&mut self, pair: Pair) -> Result<Pair, TooComplex> {
         let (reader, writer) = self.models(pair);
-        Ok(pair.with(pair.reader.resolve(reader, self.effort)?, pair.writer.resolve(writer, self.effort)?))
+        Ok(pair.with(
+            pair.reader.resolve(reader, self.effort)?,
+            pair.writer.resolve(writer, self.effort)?,
+        ))
     }
 
     fn work_until(&mut self, findings_max: usize) -> Result<(), TooComplex> {
@@ -179,23 +210,38 @@ impl<'a> Comparison<'a> {
         let (reader, writer) = self.models(pair);
         let reader = pair.reader.shape(reader, self.effort)?;
         let writer = pair.writer.shape(writer, self.effort)?;
-        let type_changed = Fault::TypeChanged { reader: reader.name(), writer: writer.name() };
+        let type_changed = Fault::TypeChanged {
+            reader: reader.name(),
+            writer: writer.name(),
+        };
         match (&reader, &writer) {
             (Shape::Anything, _) | (_, Shape::Nothing) => Ok(()),
-            (Shape::Combined(reader), Shape::Combined(writer)) => self.combinations(pair, place, reader, writer),
+            (Shape::Combined(reader), Shape::Combined(writer)) => {
+                self.combinations(pair, place, reader, writer)
+            }
             (Shape::Combined(reader), _) => self.combined_reader(pair, place, reader),
             (_, Shape::Combined(writer)) => self.combined_writer(pair, place, writer),
-            (Shape::Typed(_, reader), Shape::Typed(_, writer)) if reader.is_bytes && writer.is_bytes => Ok(()),
+            (Shape::Typed(_, reader), Shape::Typed(_, writer))
+                if reader.is_bytes && writer.is_bytes =>
+            {
+                Ok(())
+            }
             (Shape::Typed(reader_type, reader), Shape::Typed(writer_type, writer)) => {
                 match (reader_type, writer_type) {
                     (Type::Integer, Type::Number) => self.report(Fault::TypeNarrowed, place),
-                    (Type::Number, Type::Integer) => self.typed(pair, place, Type::Number, reader, writer)?,
-                    _ if reader_type == writer_type => self.typed(pair, place, *reader_type, reader, writer)?,
+                    (Type::Number, Type::Integer) => {
+                        self.typed(pair, place, Type::Number, reader, writer)?
+                    }
+                    _ if reader_type == writer_type => {
+                        self.typed(pair, place, *reader_type, reader, writer)?
+                    }
                     _ => self.report(type_changed, place),
                 }
                 Ok(())
             }
-            (Shape::Enumeration(reader), Shape::Enumeration(writer)) => self.enumerations(place, reader, writer),
+            (Shape::Enumeration(reader), Shape::Enumeration(writer)) => {
+                self.enumerations(place, reader, writer)
+            }
             (Shape::Constant(reader), Shape::Constant(writer)) => {
                 if reader != writer {
                     self.report_keyword(Fault::EnumChanged { lost: writer }, place, "const");
@@ -204,7 +250,10 @@ impl<'a> Comparison<'a> {
             }
             (Shape::Not(reader), Shape::Not(writer)) => {
                 let place = self.below(place, &[Token::Name("not")]);
-                if self.trial(pair.with(*reader, *writer).reversed(), place)?.is_some() {
+                if self
+                    .trial(pair.with(*reader, *writer).reversed(), place)?
+                    .is_some()
+                {
                     self.report(Fault::NotExtended, place);
                 }
                 Ok(())
@@ -239,7 +288,11 @@ impl<'a> Comparison<'a> {
             Type::String => {
                 self.bounds(place, Measure::Length, reader, writer)?;
                 if reader.pattern.is_some() && reader.pattern != writer.pattern {
-                    let fault = if writer.pattern.is_some() { Fault::PatternChanged } else { Fault::PatternAdded };
+                    let fault = if writer.pattern.is_some() {
+                        Fault::PatternChanged
+                    } else {
+                        Fault::PatternAdded
+                    };
                     self.report_keyword(fault, place, "pattern");
                 }
                 spend_on_bytes(self.effort, reader.pattern.as_ref().map_or(0, String::len))
@@ -258,8 +311,18 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    fn bounds(&mut self, place: Place, measure: Measure, reader: &'a Node, writer: &'a Node) -> Result<(), TooComplex> {
-        for (&bound, limit) in reader.bounds.iter().filter(|(bound, _)| bound.measure == measure) {
+    fn bounds(
+        &mut self,
+        place: Place,
+        measure: Measure,
+        reader: &'a Node,
+        writer: &'a Node,
+    ) -> Result<(), TooComplex> {
+        for (&bound, limit) in reader
+            .bounds
+            .iter()
+            .filter(|(bound, _)| bound.measure == measure)
+        {
             spend_on_bytes(self.effort, limit.digit_count())?;
             let written = writer.bounds.get(&bound);
             let is_as_wide = written.is_some_and(|written| match bound.side {
@@ -267,14 +330,29 @@ impl<'a> Comparison<'a> {
                 Side::AtMost | Side::Below => limit >= written,
             });
             if !is_as_wide {
-                self.report_keyword(Fault::Bound { bound, reader: limit, writer: written }, place, bound.keyword);
+                self.report_keyword(
+                    Fault::Bound {
+                        bound,
+                        reader: limit,
+                        writer: written,
+                    },
+                    place,
+                    bound.keyword,
+                );
             }
         }
         Ok(())
     }
 
-    fn multiples(&mut self, place: Place, reader: &'a Node, writer: &'a Node) -> Result<(), TooComplex> {
-        let Some(reader) = &reader.multiple_of else { return Ok(()) };
+    fn multiples(
+        &mut self,
+        place: Place,
+        reader: &'a Node,
+        writer: &'a Node,
+    ) -> Result<(), TooComplex> {
+        let Some(reader) = &reader.multiple_of else {
+            return Ok(());
+        };
         let writer = writer.multiple_of.as_ref();
         spend(self.effort, writer.map_or(0, |it| it.digit_count()))?;
         if writer.and_then(|it| it.is_multiple_of(reader)) != Some(true) {
@@ -291,7 +369,11 @@ impl<'a> Comparison<'a> {
     ) -> Result<(), TooComplex> {
         if let Some(lost) = self.first_missing(writer, reader)? {
             let has_gained = self.first_missing(reader, writer)?.is_some();
-            let fault = if has_gained { Fault::EnumChanged { lost } } else { Fault::EnumNarrowed { lost } };
+            let fault = if has_gained {
+                Fault::EnumChanged { lost }
+            } else {
+                Fault::EnumNarrowed { lost }
+            };
             self.report_keyword(fault, place, "enum");
         }
         Ok(())
@@ -313,7 +395,13 @@ impl<'a> Comparison<'a> {
     }
 
     /// The conditions must choose the same values, so each must accept the other.
-    fn conditionals(&mut self, conditions: Pair, place: Place, reader: &Node, writer: &Node) -> Result<(), TooComplex> {
+    fn conditionals(
+        &mut self,
+        conditions: Pair,
+        place: Place,
+        reader: &Node,
+        writer: &Node,
+    ) -> Result<(), TooComplex> {
         let condition_place = self.below(place, &[Token::Name("if")]);
         for pair in [conditions, conditions.reversed()] {
             if self.trial(pair, condition_place)?.is_some() {
@@ -322,7 +410,10 @@ impl<'a> Comparison<'a> {
             }
         }
         let or_true = |id: Option<NodeId>| id.unwrap_or(TRUE);
-        let outcomes = [("then", reader.then, writer.then), ("else", reader.otherwise, writer.otherwise)];
+        let outcomes = [
+            ("then", reader.then, writer.then),
+            ("else", reader.otherwise, writer.otherwise),
+        ];
         for (keyword, reader, writer) in outcomes {
             let place = self.below(place, &[Token::Name(keyword)]);
             self.demand(conditions.with(or_true(reader), or_true(writer)), place);

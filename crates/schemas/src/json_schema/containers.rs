@@ -16,14 +16,26 @@ impl<'a> Comparison<'a> {
         reader: &ArrayRules,
         writer: &ArrayRules,
     ) -> Result<(), TooComplex> {
-        let rest = |rules: &ArrayRules| rules.additional_items.or(rules.unevaluated_items).unwrap_or(TRUE);
+        let rest = |rules: &ArrayRules| {
+            rules
+                .additional_items
+                .or(rules.unevaluated_items)
+                .unwrap_or(TRUE)
+        };
         for index in 0..reader.prefix_items.len().max(writer.prefix_items.len()) {
             self.effort.step(0)?;
             let place = self.below(place, &[Name("items"), Index(index)]);
-            match (reader.prefix_items.get(index), writer.prefix_items.get(index)) {
+            match (
+                reader.prefix_items.get(index),
+                writer.prefix_items.get(index),
+            ) {
                 (Some(read), Some(written)) => self.demand(pair.with(*read, *written), place),
-                (Some(read), None) => self.added_slot(Slot::Item, pair.with(*read, rest(writer)), place)?,
-                (None, Some(written)) => self.removed_slot(Slot::Item, pair.with(rest(reader), *written), place)?,
+                (Some(read), None) => {
+                    self.added_slot(Slot::Item, pair.with(*read, rest(writer)), place)?
+                }
+                (None, Some(written)) => {
+                    self.removed_slot(Slot::Item, pair.with(rest(reader), *written), place)?
+                }
                 (None, None) => {}
             }
         }
@@ -53,14 +65,23 @@ impl<'a> Comparison<'a> {
             }
         }
         let has_additional = reader.additional_properties.is_some();
-        let keyword = if has_additional { "additionalProperties" } else { "unevaluatedProperties" };
+        let keyword = if has_additional {
+            "additionalProperties"
+        } else {
+            "unevaluatedProperties"
+        };
         let place = self.below(place, &[Name(keyword)]);
         let rest = |rules| further_properties(rules).unwrap_or(TRUE);
         self.undeclared_slots(Slot::Property, pair.with(rest(reader), rest(writer)), place)
     }
 
     /// The place of a member of a keyword. Also counts the steps for looking up its name.
-    fn member(&mut self, keyword: &'static str, name: &'a str, parent: Place) -> Result<Place, TooComplex> {
+    fn member(
+        &mut self,
+        keyword: &'static str,
+        name: &'a str,
+        parent: Place,
+    ) -> Result<Place, TooComplex> {
         spend_on_bytes(self.effort, name.len())?;
         Ok(self.below(parent, &[keyword, name].map(Name)))
     }
@@ -106,17 +127,26 @@ impl<'a> Comparison<'a> {
                 Search::NoMatch => {}
             }
         }
-        let unstated = if rules.pattern_properties.is_empty() { TRUE } else { FALSE };
+        let unstated = if rules.pattern_properties.is_empty() {
+            TRUE
+        } else {
+            FALSE
+        };
         possible.push(further_properties(rules).unwrap_or(unstated));
         Ok(possible)
     }
 
     fn content_model(&mut self, model: &Model, rest: View) -> Result<ContentModel, TooComplex> {
-        Ok(match rest.resolve(model, self.effort)?.shape(model, self.effort)? {
-            Shape::Anything => ContentModel::Open,
-            Shape::Nothing => ContentModel::Closed,
-            _ => ContentModel::PartiallyOpen,
-        })
+        Ok(
+            match rest
+                .resolve(model, self.effort)?
+                .shape(model, self.effort)?
+            {
+                Shape::Anything => ContentModel::Open,
+                Shape::Nothing => ContentModel::Closed,
+                _ => ContentModel::PartiallyOpen,
+            },
+        )
     }
 
     fn added_slot(&mut self, slot: Slot, pair: Pair, place: Place) -> Result<(), TooComplex> {
@@ -137,7 +167,10 @@ impl<'a> Comparison<'a> {
 
     fn undeclared_slots(&mut self, slot: Slot, pair: Pair, place: Place) -> Result<(), TooComplex> {
         let (reader, writer) = self.models(pair);
-        match (self.content_model(reader, pair.reader)?, self.content_model(writer, pair.writer)?) {
+        match (
+            self.content_model(reader, pair.reader)?,
+            self.content_model(writer, pair.writer)?,
+        ) {
             (ContentModel::Open, _) | (_, ContentModel::Closed) => {}
             (ContentModel::PartiallyOpen, ContentModel::PartiallyOpen) => self.demand(pair, place),
             (content_model, _) => {
@@ -159,7 +192,9 @@ impl<'a> Comparison<'a> {
         for name in &reader.required {
             spend_on_bytes(self.effort, name.len())?;
             let declared = reader.properties.get(name);
-            if writer.required.contains(name) || declared.is_some_and(|id| has_default(self.models(pair).0, *id)) {
+            if writer.required.contains(name)
+                || declared.is_some_and(|id| has_default(self.models(pair).0, *id))
+            {
                 continue;
             }
             let is_new = declared.is_some() && !writer.properties.contains_key(name);
@@ -185,7 +220,9 @@ impl<'a> Comparison<'a> {
         for (name, needed) in &reader.dependent_required {
             let place = self.member("dependencies", name, place)?;
             let fault = match writer.dependent_required.get(name) {
-                Some(written) => self.first_missing(needed, written)?.map(|on| Fault::DependencyExtended { on }),
+                Some(written) => self
+                    .first_missing(needed, written)?
+                    .map(|on| Fault::DependencyExtended { on }),
                 None => needed.first().map(|on| Fault::DependencyAdded { on }),
             };
             if let Some(fault) = fault {
@@ -211,6 +248,9 @@ fn further_properties(rules: &ObjectRules) -> Option<NodeId> {
 /// Whether a subschema or the target of its `$ref` has a `default`.
 fn has_default(model: &Model, id: NodeId) -> bool {
     let node = model.node(id);
-    let mut targets = node.links.iter().filter_map(|link| model.link(*link).target);
+    let mut targets = node
+        .links
+        .iter()
+        .filter_map(|link| model.link(*link).target);
     node.has_default || targets.any(|target| model.node(target).has_default)
 }

@@ -27,8 +27,15 @@ impl Decimal {
     /// Reads a number in the syntax of JSON.
     pub(super) fn parse(text: &str) -> Self {
         let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
-        let overflow = if exponent.starts_with('-') { -EXPONENT_MAX } else { EXPONENT_MAX };
-        let exponent = exponent.parse().unwrap_or(overflow).clamp(-EXPONENT_MAX, EXPONENT_MAX);
+        let overflow = if exponent.starts_with('-') {
+            -EXPONENT_MAX
+        } else {
+            EXPONENT_MAX
+        };
+        let exponent = exponent
+            .parse()
+            .unwrap_or(overflow)
+            .clamp(-EXPONENT_MAX, EXPONENT_MAX);
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
         let written = format!("{}{fraction}", whole.trim_start_matches('-'));
         let digits = written.trim_matches('0');
@@ -37,7 +44,11 @@ impl Decimal {
         }
         let zeros = written.len() - written.trim_end_matches('0').len();
         let exponent = exponent + zeros as i64 - fraction.len() as i64;
-        Self { is_negative: text.starts_with('-'), digits: digits.to_owned(), exponent }
+        Self {
+            is_negative: text.starts_with('-'),
+            digits: digits.to_owned(),
+            exponent,
+        }
     }
 
     pub(super) fn of_count(count: usize) -> Self {
@@ -73,7 +84,11 @@ impl Decimal {
         let Ok(zeros) = usize::try_from((self.exponent - divisor.exponent).min(ZEROS_MAX)) else {
             return Some(false);
         };
-        let digits = self.digits.bytes().map(|it| it - b'0').chain(std::iter::repeat_n(0, zeros));
+        let digits = self
+            .digits
+            .bytes()
+            .map(|it| it - b'0')
+            .chain(std::iter::repeat_n(0, zeros));
         Some(digits.fold(0, |rest, digit| (rest * 10 + u128::from(digit)) % modulus) == 0)
     }
 
@@ -86,7 +101,11 @@ impl Decimal {
 impl Ord for Decimal {
     fn cmp(&self, other: &Self) -> Ordering {
         let by_size = (self.magnitude(), &self.digits).cmp(&(other.magnitude(), &other.digits));
-        self.sign().cmp(&other.sign()).then(if self.is_negative { by_size.reverse() } else { by_size })
+        self.sign().cmp(&other.sign()).then(if self.is_negative {
+            by_size.reverse()
+        } else {
+            by_size
+        })
     }
 }
 
@@ -98,7 +117,9 @@ impl PartialOrd for Decimal {
 
 impl fmt::Display for Decimal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { digits, exponent, .. } = self;
+        let Self {
+            digits, exponent, ..
+        } = self;
         let sign = if self.is_negative { "-" } else { "" };
         let zeros = |count: i64| "0".repeat(count.unsigned_abs() as usize);
         let text = if digits.is_empty() {

@@ -28,20 +28,42 @@ struct Keyword<'a> {
 }
 
 impl<'a> Loader<'a> {
-    pub(super) fn node(&mut self, parent: &'a Json, scope: Scope) -> Result<Box<Node>, SchemaError> {
+    pub(super) fn node(
+        &mut self,
+        parent: &'a Json,
+        scope: Scope,
+    ) -> Result<Box<Node>, SchemaError> {
         let mut node = Box::<Node>::default();
         let Json::Object(members) = parent else {
             node.is_false = *parent == Json::Bool(false);
             if !matches!(parent, Json::Bool(_)) {
-                self.refuse(&mut node, "subschema", "a schema: an object, true or false", scope)?;
+                self.refuse(
+                    &mut node,
+                    "subschema",
+                    "a schema: an object, true or false",
+                    scope,
+                )?;
             }
             return Ok(node);
         };
-        for (name, value) in members.iter().filter(|(name, _)| is_known(name, scope.draft)) {
+        for (name, value) in members
+            .iter()
+            .filter(|(name, _)| is_known(name, scope.draft))
+        {
             self.path.push(Token::Name(name));
-            match self.keyword(&mut node, Keyword { name, value, parent, scope }) {
+            match self.keyword(
+                &mut node,
+                Keyword {
+                    name,
+                    value,
+                    parent,
+                    scope,
+                },
+            ) {
                 Ok(()) => {}
-                Err(Refusal::Expected(expected)) => self.refuse(&mut node, name, expected, scope)?,
+                Err(Refusal::Expected(expected)) => {
+                    self.refuse(&mut node, name, expected, scope)?
+                }
                 Err(Refusal::Within(error)) => return Err(error),
             }
             self.path.pop();
@@ -53,16 +75,27 @@ impl<'a> Loader<'a> {
     }
 
     /// Refuses a malformed value of a new schema, and notes that of a stored one.
-    fn refuse(&self, node: &mut Node, keyword: &str, expected: &str, scope: Scope) -> Result<(), SchemaError> {
+    fn refuse(
+        &self,
+        node: &mut Node,
+        keyword: &str,
+        expected: &str,
+        scope: Scope,
+    ) -> Result<(), SchemaError> {
         if scope.strictness == Strictness::New {
-            return Err(SchemaError::Invalid(format!("{} must be {expected}", pointer(&self.path))));
+            return Err(SchemaError::Invalid(format!(
+                "{} must be {expected}",
+                pointer(&self.path)
+            )));
         }
         node.malformed = Some(keyword.to_owned());
         Ok(())
     }
 
     fn keyword(&mut self, node: &mut Node, keyword: Keyword<'a>) -> Result<(), Refusal> {
-        let Keyword { name, value, scope, .. } = keyword;
+        let Keyword {
+            name, value, scope, ..
+        } = keyword;
         match name {
             "$ref" | "$recursiveRef" | "$dynamicRef" => {
                 let address = text(value)?;
@@ -77,13 +110,17 @@ impl<'a> Loader<'a> {
             "if" => self.set(&mut node.condition, keyword),
             "then" => self.set(&mut node.then, keyword),
             "else" => self.set(&mut node.otherwise, keyword),
-            "items" | "prefixItems" | "additionalItems" | "unevaluatedItems" | "contains" | "uniqueItems" => {
-                self.array_keyword(node.array.get_or_insert_default(), keyword)
-            }
-            "properties" | "patternProperties" | "additionalProperties" | "unevaluatedProperties" => {
+            "items" | "prefixItems" | "additionalItems" | "unevaluatedItems" | "contains"
+            | "uniqueItems" => self.array_keyword(node.array.get_or_insert_default(), keyword),
+            "properties"
+            | "patternProperties"
+            | "additionalProperties"
+            | "unevaluatedProperties" => {
                 self.object_keyword(node.object.get_or_insert_default(), keyword)
             }
-            "propertyNames" | "required" => self.object_keyword(node.object.get_or_insert_default(), keyword),
+            "propertyNames" | "required" => {
+                self.object_keyword(node.object.get_or_insert_default(), keyword)
+            }
             "dependencies" | "dependentRequired" | "dependentSchemas" => {
                 self.dependencies(node.object.get_or_insert_default(), keyword)
             }
@@ -91,15 +128,32 @@ impl<'a> Loader<'a> {
         }
     }
 
-    fn array_keyword(&mut self, rules: &mut ArrayRules, keyword: Keyword<'a>) -> Result<(), Refusal> {
-        let Keyword { name, value, parent, scope } = keyword;
+    fn array_keyword(
+        &mut self,
+        rules: &mut ArrayRules,
+        keyword: Keyword<'a>,
+    ) -> Result<(), Refusal> {
+        let Keyword {
+            name,
+            value,
+            parent,
+            scope,
+        } = keyword;
         let has_list = matches!(parent.get("items"), Some(Json::Array(_)));
         match name {
-            "items" if has_list && scope.draft == Draft::V2020 && scope.strictness == Strictness::New => {
-                Err(Refusal::Expected("a schema, because draft 2020-12 has prefixItems for a list"))
+            "items"
+                if has_list
+                    && scope.draft == Draft::V2020
+                    && scope.strictness == Strictness::New =>
+            {
+                Err(Refusal::Expected(
+                    "a schema, because draft 2020-12 has prefixItems for a list",
+                ))
             }
             "items" if !has_list => self.set(&mut rules.additional_items, keyword),
-            "items" | "prefixItems" => self.listed_subschemas(keyword).map(|list| rules.prefix_items = list),
+            "items" | "prefixItems" => self
+                .listed_subschemas(keyword)
+                .map(|list| rules.prefix_items = list),
             "additionalItems" if has_list => self.set(&mut rules.additional_items, keyword),
             "additionalItems" => self.set(&mut None, keyword),
             "unevaluatedItems" => self.set(&mut rules.unevaluated_items, keyword),
@@ -111,10 +165,18 @@ impl<'a> Loader<'a> {
         }
     }
 
-    fn object_keyword(&mut self, rules: &mut ObjectRules, keyword: Keyword<'a>) -> Result<(), Refusal> {
+    fn object_keyword(
+        &mut self,
+        rules: &mut ObjectRules,
+        keyword: Keyword<'a>,
+    ) -> Result<(), Refusal> {
         match keyword.name {
-            "properties" => self.named_subschemas(keyword).map(|named| rules.properties = named),
-            "patternProperties" => self.named_subschemas(keyword).map(|named| rules.pattern_properties = named),
+            "properties" => self
+                .named_subschemas(keyword)
+                .map(|named| rules.properties = named),
+            "patternProperties" => self
+                .named_subschemas(keyword)
+                .map(|named| rules.pattern_properties = named),
             "additionalProperties" => self.set(&mut rules.additional_properties, keyword),
             "unevaluatedProperties" => self.set(&mut rules.unevaluated_properties, keyword),
             "propertyNames" => self.set(&mut rules.property_names, keyword),
@@ -122,23 +184,40 @@ impl<'a> Loader<'a> {
         }
     }
 
-    fn dependencies(&mut self, rules: &mut ObjectRules, keyword: Keyword<'a>) -> Result<(), Refusal> {
-        for (name, value) in keyword.value.as_object().ok_or(Refusal::Expected("an object"))? {
+    fn dependencies(
+        &mut self,
+        rules: &mut ObjectRules,
+        keyword: Keyword<'a>,
+    ) -> Result<(), Refusal> {
+        for (name, value) in keyword
+            .value
+            .as_object()
+            .ok_or(Refusal::Expected("an object"))?
+        {
             let is_list = match keyword.name {
                 "dependencies" => matches!(value, Json::Array(_)),
                 other => other == "dependentRequired",
             };
             if is_list {
-                let required = names(value).map_err(|_| Refusal::Expected("an object with lists of names"))?;
+                let required =
+                    names(value).map_err(|_| Refusal::Expected("an object with lists of names"))?;
                 rules.dependent_required.insert(name.clone(), required);
             } else {
-                rules.dependent_schemas.insert(name.clone(), self.part(Token::Name(name), value, keyword.scope)?);
+                rules.dependent_schemas.insert(
+                    name.clone(),
+                    self.part(Token::Name(name), value, keyword.scope)?,
+                );
             }
         }
         Ok(())
     }
 
-    fn combinator(&mut self, node: &mut Node, combinator: Combinator, keyword: Keyword<'a>) -> Result<(), Refusal> {
+    fn combinator(
+        &mut self,
+        node: &mut Node,
+        combinator: Combinator,
+        keyword: Keyword<'a>,
+    ) -> Result<(), Refusal> {
         let branches = self.listed_subschemas(keyword)?;
         if branches.is_empty() {
             return Err(Refusal::Expected("a list of at least one schema"));
@@ -148,12 +227,18 @@ impl<'a> Loader<'a> {
     }
 
     fn set(&mut self, field: &mut Option<NodeId>, keyword: Keyword<'a>) -> Result<(), Refusal> {
-        *field = Some(self.subschema(keyword.value, keyword.scope).map_err(Refusal::Within)?);
+        *field = Some(
+            self.subschema(keyword.value, keyword.scope)
+                .map_err(Refusal::Within)?,
+        );
         Ok(())
     }
 
     fn listed_subschemas(&mut self, keyword: Keyword<'a>) -> Result<Vec<NodeId>, Refusal> {
-        let items = keyword.value.as_array().ok_or(Refusal::Expected("a list of schemas"))?;
+        let items = keyword
+            .value
+            .as_array()
+            .ok_or(Refusal::Expected("a list of schemas"))?;
         let mut listed = Vec::new();
         for (index, item) in items.iter().enumerate() {
             listed.push(self.part(Token::Index(index), item, keyword.scope)?);
@@ -161,11 +246,20 @@ impl<'a> Loader<'a> {
         Ok(listed)
     }
 
-    fn named_subschemas(&mut self, keyword: Keyword<'a>) -> Result<BTreeMap<String, NodeId>, Refusal> {
-        let members = keyword.value.as_object().ok_or(Refusal::Expected("an object whose members are schemas"))?;
+    fn named_subschemas(
+        &mut self,
+        keyword: Keyword<'a>,
+    ) -> Result<BTreeMap<String, NodeId>, Refusal> {
+        let members = keyword
+            .value
+            .as_object()
+            .ok_or(Refusal::Expected("an object whose members are schemas"))?;
         let mut named = BTreeMap::new();
         for (name, member) in members {
-            named.insert(name.clone(), self.part(Token::Name(name), member, keyword.scope)?);
+            named.insert(
+                name.clone(),
+                self.part(Token::Name(name), member, keyword.scope)?,
+            );
         }
         Ok(named)
     }
@@ -180,7 +274,11 @@ impl<'a> Loader<'a> {
 
 /// Up to draft 7, the keywords beside a `$ref` demand nothing.
 fn keep_only_links(node: &mut Node) {
-    *node = Node { links: std::mem::take(&mut node.links), has_default: node.has_default, ..Node::default() };
+    *node = Node {
+        links: std::mem::take(&mut node.links),
+        has_default: node.has_default,
+        ..Node::default()
+    };
 }
 
 /// Whether a keyword has a meaning in a draft, if it has one in any.
@@ -189,7 +287,9 @@ fn is_known(keyword: &str, draft: Draft) -> bool {
         "$id" | "const" | "contains" | "propertyNames" => draft >= Draft::V6,
         "if" | "then" | "else" => draft >= Draft::V7,
         "dependencies" => draft <= Draft::V7,
-        "$anchor" | "dependentRequired" | "dependentSchemas" | "minContains" | "maxContains" => draft >= Draft::V2019,
+        "$anchor" | "dependentRequired" | "dependentSchemas" | "minContains" | "maxContains" => {
+            draft >= Draft::V2019
+        }
         "unevaluatedItems" | "unevaluatedProperties" => draft >= Draft::V2019,
         "$recursiveRef" => draft == Draft::V2019,
         "$dynamicRef" | "$dynamicAnchor" | "prefixItems" => draft == Draft::V2020,
@@ -199,14 +299,18 @@ fn is_known(keyword: &str, draft: Draft) -> bool {
 
 /// Reads a keyword that has no subschemas.
 fn plain_keyword(node: &mut Node, keyword: Keyword<'_>) -> Result<(), Refusal> {
-    let Keyword { name, value, scope, .. } = keyword;
+    let Keyword {
+        name, value, scope, ..
+    } = keyword;
     match name {
         "type" => {
             node.types = types(value)?;
             node.has_plain_integers = scope.draft == Draft::V4;
         }
         "enum" => {
-            let values = value.as_array().ok_or(Refusal::Expected("a list of values"))?;
+            let values = value
+                .as_array()
+                .ok_or(Refusal::Expected("a list of values"))?;
             node.enumeration = Some(values.iter().map(value_key).collect());
         }
         "const" => node.constant = Some(value_key(value)),
@@ -224,7 +328,8 @@ fn plain_keyword(node: &mut Node, keyword: Keyword<'_>) -> Result<(), Refusal> {
         }
         _ => {
             if let Some(bound) = Bound::named(name) {
-                node.bounds.extend(limit(bound, keyword)?.map(|limit| (bound, limit)));
+                node.bounds
+                    .extend(limit(bound, keyword)?.map(|limit| (bound, limit)));
             }
         }
     }
@@ -233,14 +338,23 @@ fn plain_keyword(node: &mut Node, keyword: Keyword<'_>) -> Result<(), Refusal> {
 
 /// The value of a bound. In draft 4, an exclusive bound is a flag that refers to the inclusive one.
 fn limit(bound: Bound, keyword: Keyword<'_>) -> Result<Option<Decimal>, Refusal> {
-    let Keyword { name, value, parent, scope } = keyword;
+    let Keyword {
+        name,
+        value,
+        parent,
+        scope,
+    } = keyword;
     let inclusive = match name {
         "exclusiveMinimum" => Some("minimum"),
         "exclusiveMaximum" => Some("maximum"),
         _ => None,
     };
     let is_stored = scope.strictness == Strictness::Stored;
-    let is_flag = if is_stored { matches!(value, Json::Bool(_)) } else { scope.draft == Draft::V4 };
+    let is_flag = if is_stored {
+        matches!(value, Json::Bool(_))
+    } else {
+        scope.draft == Draft::V4
+    };
     if let Some(inclusive) = inclusive.filter(|_| is_flag) {
         let is_set = flag(value)?;
         return Ok(parent.get(inclusive).and_then(number).filter(|_| is_set));
@@ -249,24 +363,38 @@ fn limit(bound: Bound, keyword: Keyword<'_>) -> Result<Option<Decimal>, Refusal>
         return number(value).map(Some).ok_or(Refusal::Expected("a number"));
     }
     let count = number(value).filter(|it| it.is_integer() && it.sign().is_ge());
-    count.map(Some).ok_or(Refusal::Expected("a whole number that is not negative"))
+    count
+        .map(Some)
+        .ok_or(Refusal::Expected("a whole number that is not negative"))
 }
 
 fn types(value: &Json) -> Result<Vec<Type>, Refusal> {
-    const EXPECTED: &str = "null, boolean, integer, number, string, array or object in quotes, or a list of these";
+    const EXPECTED: &str =
+        "null, boolean, integer, number, string, array or object in quotes, or a list of these";
     let mut types = Vec::new();
     for name in value.as_array().unwrap_or(std::slice::from_ref(value)) {
-        let named = Type::ALL.into_iter().find(|it| Some(it.name()) == name.as_str());
+        let named = Type::ALL
+            .into_iter()
+            .find(|it| Some(it.name()) == name.as_str());
         let named = named.ok_or(Refusal::Expected(EXPECTED))?;
         if !types.contains(&named) {
             types.push(named);
         }
     }
-    if types.is_empty() { Err(Refusal::Expected(EXPECTED)) } else { Ok(types) }
+    if types.is_empty() {
+        Err(Refusal::Expected(EXPECTED))
+    } else {
+        Ok(types)
+    }
 }
 
 fn names(value: &Json) -> Result<BTreeSet<String>, Refusal> {
-    let names = value.as_array().and_then(|items| items.iter().map(|it| it.as_str().map(str::to_owned)).collect());
+    let names = value.as_array().and_then(|items| {
+        items
+            .iter()
+            .map(|it| it.as_str().map(str::to_owned))
+            .collect()
+    });
     names.ok_or(Refusal::Expected("a list of names"))
 }
 
@@ -275,9 +403,17 @@ fn text(value: &Json) -> Result<&str, Refusal> {
 }
 
 fn flag(value: &Json) -> Result<bool, Refusal> {
-    if let Json::Bool(is_set) = value { Ok(*is_set) } else { Err(Refusal::Expected("true or false")) }
+    if let Json::Bool(is_set) = value {
+        Ok(*is_set)
+    } else {
+        Err(Refusal::Expected("true or false"))
+    }
 }
 
 fn number(value: &Json) -> Option<Decimal> {
-    if let Json::Number(digits) = value { Some(Decimal::parse(digits)) } else { None }
+    if let Json::Number(digits) = value {
+        Some(Decimal::parse(digits))
+    } else {
+        None
+    }
 }

@@ -65,13 +65,25 @@ pub(super) struct Loader<'a> {
 }
 
 /// Reads `document`. Its references are in a registry already, so they are read as stored schemas.
-pub(super) fn load(document: &Json, references: &[(&str, Json)], strictness: Strictness) -> Result<Model, SchemaError> {
+pub(super) fn load(
+    document: &Json,
+    references: &[(&str, Json)],
+    strictness: Strictness,
+) -> Result<Model, SchemaError> {
     if !matches!(document, Json::Object(_) | Json::Bool(_)) {
-        return Err(SchemaError::Invalid("a JSON Schema must be an object, true or false".to_owned()));
+        return Err(SchemaError::Invalid(
+            "a JSON Schema must be an object, true or false".to_owned(),
+        ));
     }
     let mut loader = Loader::default();
     loader.nodes.insert(Node::default(), TRUE);
-    loader.nodes.insert(Node { is_false: true, ..Node::default() }, FALSE);
+    loader.nodes.insert(
+        Node {
+            is_false: true,
+            ..Node::default()
+        },
+        FALSE,
+    );
     let root = loader.document("", document, strictness)?;
     // Of two references with one name, the later one is nearer to the document.
     for (name, referenced) in references.iter().rev() {
@@ -80,40 +92,76 @@ pub(super) fn load(document: &Json, references: &[(&str, Json)], strictness: Str
     let links = loader.close_links()?;
     let mut nodes: Vec<_> = loader.nodes.into_iter().collect();
     nodes.sort_by_key(|(_, id)| id.0);
-    Ok(Model { root, nodes: nodes.into_iter().map(|(node, _)| node).collect(), links })
+    Ok(Model {
+        root,
+        nodes: nodes.into_iter().map(|(node, _)| node).collect(),
+        links,
+    })
 }
 
 impl<'a> Loader<'a> {
-    fn document(&mut self, name: &'a str, root: &'a Json, strictness: Strictness) -> Result<NodeId, SchemaError> {
+    fn document(
+        &mut self,
+        name: &'a str,
+        root: &'a Json,
+        strictness: Strictness,
+    ) -> Result<NodeId, SchemaError> {
         let name = name.trim_end_matches('#');
-        let mut scope = Scope { draft: Draft::V7, strictness, resource: self.resources.len() };
+        let mut scope = Scope {
+            draft: Draft::V7,
+            strictness,
+            resource: self.resources.len(),
+        };
         scope.draft = declared_draft(root, scope)?;
         // The name of a reference is relative to the document that uses it.
         let base = self.resources.first().map_or("", |it| &it.address);
         let found_at = address::resolve(base, name);
         let id = identifier(root, scope.draft).map_or("", |(address, _)| address);
         self.add_resource(root, address::resolve(&found_at, id), scope)?;
-        self.resources_by_address.entry(found_at).or_insert(scope.resource);
+        self.resources_by_address
+            .entry(found_at)
+            .or_insert(scope.resource);
         self.resources_by_name.entry(name).or_insert(scope.resource);
         self.subschema(root, scope)
     }
 
-    fn add_resource(&mut self, root: &'a Json, address: String, scope: Scope) -> Result<(), SchemaError> {
+    fn add_resource(
+        &mut self,
+        root: &'a Json,
+        address: String,
+        scope: Scope,
+    ) -> Result<(), SchemaError> {
         if address.len() > NAME_BYTES_MAX {
-            return Err(SchemaError::TooLarge { limit: NAME_BYTES_MAX, unit: "bytes in an $id or a reference's name" });
+            return Err(SchemaError::TooLarge {
+                limit: NAME_BYTES_MAX,
+                unit: "bytes in an $id or a reference's name",
+            });
         }
-        self.resources_by_address.entry(address.clone()).or_insert(scope.resource);
-        self.resources.push(Resource { root, address, scope });
+        self.resources_by_address
+            .entry(address.clone())
+            .or_insert(scope.resource);
+        self.resources.push(Resource {
+            root,
+            address,
+            scope,
+        });
         Ok(())
     }
 
     /// Reads a subschema, unless that was done before.
-    pub(super) fn subschema(&mut self, value: &'a Json, outer: Scope) -> Result<NodeId, SchemaError> {
+    pub(super) fn subschema(
+        &mut self,
+        value: &'a Json,
+        outer: Scope,
+    ) -> Result<NodeId, SchemaError> {
         if let Some(id) = self.loaded.get(&std::ptr::from_ref(value)) {
             return Ok(*id);
         }
         if self.loaded.len() >= DECLARATIONS_MAX {
-            return Err(SchemaError::TooLarge { limit: DECLARATIONS_MAX, unit: "subschemas" });
+            return Err(SchemaError::TooLarge {
+                limit: DECLARATIONS_MAX,
+                unit: "subschemas",
+            });
         }
         let scope = self.enter(value, outer)?;
         let node = self.node(value, scope)?;
@@ -128,11 +176,17 @@ impl<'a> Loader<'a> {
         let mut scope = outer;
         let is_root = std::ptr::eq(self.resources[outer.resource].root, value);
         let is_only_link = outer.draft <= Draft::V7 && value.get("$ref").is_some();
-        let (id, fragment) = identifier(value, outer.draft).filter(|_| !is_only_link).unwrap_or_default();
+        let (id, fragment) = identifier(value, outer.draft)
+            .filter(|_| !is_only_link)
+            .unwrap_or_default();
         // Generators write ids such as `#/properties/name`, or repeat the address of the document before them.
         let address = address::resolve(&self.resources[outer.resource].address, id);
         if !is_root && address != self.resources[outer.resource].address {
-            scope = Scope { draft: declared_draft(value, outer)?, resource: self.resources.len(), ..outer };
+            scope = Scope {
+                draft: declared_draft(value, outer)?,
+                resource: self.resources.len(),
+                ..outer
+            };
             self.add_resource(value, address, scope)?;
         }
         let text = |keyword| value.get(keyword).and_then(Json::as_str);
@@ -150,26 +204,47 @@ impl<'a> Loader<'a> {
     /// Notes a reference, whose target is looked up later.
     pub(super) fn link(&mut self, keyword: &str, address: &'a str, scope: Scope) -> LinkId {
         let is_dynamic = keyword != "$ref";
-        *self.link_ids.entry((scope.resource, address, is_dynamic)).or_insert_with(|| {
-            self.links.push(OpenLink { address, scope, is_dynamic });
-            LinkId(self.links.len() as u32 - 1)
-        })
+        *self
+            .link_ids
+            .entry((scope.resource, address, is_dynamic))
+            .or_insert_with(|| {
+                self.links.push(OpenLink {
+                    address,
+                    scope,
+                    is_dynamic,
+                });
+                LinkId(self.links.len() as u32 - 1)
+            })
     }
 
     fn close_links(&mut self) -> Result<Vec<Link>, SchemaError> {
         let mut closed = Vec::new();
         // A target below an unknown keyword is read only now, and may add links.
-        while let Some(OpenLink { address, scope, is_dynamic }) = self.links.get(closed.len()).copied() {
+        while let Some(OpenLink {
+            address,
+            scope,
+            is_dynamic,
+        }) = self.links.get(closed.len()).copied()
+        {
             let (document, fragment) = address.split_once('#').unwrap_or((address, ""));
             let resource = self.resource_at(document, scope);
             let found = resource.and_then(|it| self.find(it, &address::decode_fragment(fragment)));
             self.path = fragment.split('/').skip(1).map(Token::Name).collect();
-            let target = found.map(|(value, scope)| self.subschema(value, scope)).transpose()?;
+            let target = found
+                .map(|(value, scope)| self.subschema(value, scope))
+                .transpose()?;
             if target.is_none() && scope.strictness == Strictness::New {
                 return Err(dangling(address, resource.is_none()));
             }
-            let has_rivals = self.dynamic_anchors.get(fragment).is_some_and(|count| *count > 1);
-            closed.push(Link { address: address.to_owned(), target, is_dynamic: is_dynamic && has_rivals });
+            let has_rivals = self
+                .dynamic_anchors
+                .get(fragment)
+                .is_some_and(|count| *count > 1);
+            closed.push(Link {
+                address: address.to_owned(),
+                target,
+                is_dynamic: is_dynamic && has_rivals,
+            });
         }
         Ok(closed)
     }
@@ -180,7 +255,10 @@ impl<'a> Loader<'a> {
         if document.is_empty() {
             return Some(scope.resource);
         }
-        self.resources_by_name.get(document).or_else(|| self.resources_by_address.get(&address)).copied()
+        self.resources_by_name
+            .get(document)
+            .or_else(|| self.resources_by_address.get(&address))
+            .copied()
     }
 
     /// The value that a pointer or the name of an anchor stands for.
@@ -194,9 +272,16 @@ impl<'a> Loader<'a> {
             value = match value {
                 Json::Array(items) => items.get(token.parse::<usize>().ok()?)?,
                 Json::Object(members) => {
-                    let index = || members.iter().map(|(name, member)| (name.as_str(), member)).collect();
+                    let index = || {
+                        members
+                            .iter()
+                            .map(|(name, member)| (name.as_str(), member))
+                            .collect()
+                    };
                     let by_name = self.members.entry(value).or_insert_with(index);
-                    by_name.get(address::unescape_token(token).as_str()).copied()?
+                    by_name
+                        .get(address::unescape_token(token).as_str())
+                        .copied()?
                 }
                 _ => return None,
             };
@@ -222,18 +307,34 @@ fn dangling(address: &str, lacks_document: bool) -> SchemaError {
 
 /// The address and the fragment in the `$id` of a subschema.
 fn identifier(value: &Json, draft: Draft) -> Option<(&str, &str)> {
-    let id = value.get(if draft == Draft::V4 { "id" } else { "$id" })?.as_str()?;
+    let id = value
+        .get(if draft == Draft::V4 { "id" } else { "$id" })?
+        .as_str()?;
     Some(id.split_once('#').unwrap_or((id, "")))
 }
 
 fn declared_draft(value: &Json, outer: Scope) -> Result<Draft, SchemaError> {
-    let declared = value.get("$schema").and_then(Json::as_str).unwrap_or_default();
-    let path = declared.split_once("json-schema.org/").map_or("", |(_, path)| path);
-    let name = path.strip_prefix("draft/").unwrap_or(path).split('/').next().unwrap_or_default();
+    let declared = value
+        .get("$schema")
+        .and_then(Json::as_str)
+        .unwrap_or_default();
+    let path = declared
+        .split_once("json-schema.org/")
+        .map_or("", |(_, path)| path);
+    let name = path
+        .strip_prefix("draft/")
+        .unwrap_or(path)
+        .split('/')
+        .next()
+        .unwrap_or_default();
     Ok(match name {
-        "draft-00" | "draft-01" | "draft-02" | "draft-03" if outer.strictness == Strictness::New => {
+        "draft-00" | "draft-01" | "draft-02" | "draft-03"
+            if outer.strictness == Strictness::New =>
+        {
             let supported = "use draft 4, 6, 7, 2019-09 or 2020-12";
-            return Err(SchemaError::Invalid(format!("{name} of JSON Schema is not supported: {supported}")));
+            return Err(SchemaError::Invalid(format!(
+                "{name} of JSON Schema is not supported: {supported}"
+            )));
         }
         "draft-04" => Draft::V4,
         "draft-06" => Draft::V6,

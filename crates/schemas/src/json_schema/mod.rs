@@ -30,18 +30,30 @@ pub struct Schema {
 }
 
 impl Schema {
-    pub(crate) fn parse(text: &str, references: &[Reference<'_>], strictness: Strictness) -> Result<Self, SchemaError> {
+    pub(crate) fn parse(
+        text: &str,
+        references: &[Reference<'_>],
+        strictness: Strictness,
+    ) -> Result<Self, SchemaError> {
         let document = Json::parse(text)?;
         let mut referenced = Vec::new();
         for Reference { name, text } in references {
-            let parsed = Json::parse(text.trim_start_matches('\u{feff}'))
-                .map_err(|error| SchemaError::Invalid(format!("the reference {name:.200} is no JSON: {error}")))?;
+            let parsed = Json::parse(text.trim_start_matches('\u{feff}')).map_err(|error| {
+                SchemaError::Invalid(format!("the reference {name:.200} is no JSON: {error}"))
+            })?;
             referenced.push((*name, parsed));
         }
         let model = loader::load(&document, &referenced, strictness)?;
-        let mut lines: Vec<_> = referenced.iter().map(|(name, it)| format!("\n{}:{it}", Quoted(name))).collect();
+        let mut lines: Vec<_> = referenced
+            .iter()
+            .map(|(name, it)| format!("\n{}:{it}", Quoted(name)))
+            .collect();
         lines.sort();
-        Ok(Self { document, reference_lines: lines.concat(), model })
+        Ok(Self {
+            document,
+            reference_lines: lines.concat(),
+            model,
+        })
     }
 
     pub(crate) fn canonical_text(&self) -> String {

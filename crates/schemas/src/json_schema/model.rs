@@ -151,8 +151,15 @@ pub(super) enum Type {
 }
 
 impl Type {
-    pub(super) const ALL: [Self; 7] =
-        [Self::Null, Self::Boolean, Self::Integer, Self::Number, Self::String, Self::Array, Self::Object];
+    pub(super) const ALL: [Self; 7] = [
+        Self::Null,
+        Self::Boolean,
+        Self::Integer,
+        Self::Number,
+        Self::String,
+        Self::Array,
+        Self::Object,
+    ];
 
     pub(super) fn name(self) -> &'static str {
         match self {
@@ -230,7 +237,11 @@ impl Bound {
             "maxContains" => ("maxContains", Measure::Matches, Side::AtMost),
             _ => return None,
         };
-        Some(Self { keyword, measure, side })
+        Some(Self {
+            keyword,
+            measure,
+            side,
+        })
     }
 
     /// Whether the keyword, with the value `limit`, allows what was measured.

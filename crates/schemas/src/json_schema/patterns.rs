@@ -20,8 +20,16 @@ struct SizeClass {
 }
 
 const SIZE_CLASSES: [SizeClass; 2] = [
-    SizeClass { compiled_bytes_max: 16 * 1024, steps_to_compile: 1000, steps_per_byte: 1 },
-    SizeClass { compiled_bytes_max: 1024 * 1024, steps_to_compile: 40_000, steps_per_byte: 32 },
+    SizeClass {
+        compiled_bytes_max: 16 * 1024,
+        steps_to_compile: 1000,
+        steps_per_byte: 1,
+    },
+    SizeClass {
+        compiled_bytes_max: 1024 * 1024,
+        steps_to_compile: 40_000,
+        steps_per_byte: 32,
+    },
 ];
 
 /// Counts the steps for reading a text.
@@ -49,7 +57,12 @@ pub(super) struct Patterns<'a> {
 }
 
 impl<'a> Patterns<'a> {
-    pub(super) fn search(&mut self, pattern: &'a str, text: &str, effort: &mut Effort) -> Result<Search, TooComplex> {
+    pub(super) fn search(
+        &mut self,
+        pattern: &'a str,
+        text: &str,
+        effort: &mut Effort,
+    ) -> Result<Search, TooComplex> {
         spend_on_bytes(effort, pattern.len())?;
         if !self.compiled.contains_key(pattern) {
             self.compiled.insert(pattern, compile(pattern, effort)?);
@@ -58,11 +71,18 @@ impl<'a> Patterns<'a> {
             return Ok(Search::Unsupported);
         };
         spend(effort, text.len().saturating_mul(class.steps_per_byte))?;
-        Ok(if regex.is_match(text) { Search::Match } else { Search::NoMatch })
+        Ok(if regex.is_match(text) {
+            Search::Match
+        } else {
+            Search::NoMatch
+        })
     }
 }
 
-fn compile(pattern: &str, effort: &mut Effort) -> Result<Option<(Regex, &'static SizeClass)>, TooComplex> {
+fn compile(
+    pattern: &str,
+    effort: &mut Effort,
+) -> Result<Option<(Regex, &'static SizeClass)>, TooComplex> {
     /// A class such as `\p{L}` takes kilobytes before the limit of the size applies.
     const STEPS_PER_PATTERN_BYTE: usize = 50;
     /// The compiler of patterns is recursive, and shares the stack with the caller's recursion.
@@ -71,7 +91,11 @@ fn compile(pattern: &str, effort: &mut Effort) -> Result<Option<(Regex, &'static
     let mut builder = RegexBuilder::new(&translate(pattern));
     for class in &SIZE_CLASSES {
         spend(effort, class.steps_to_compile)?;
-        match builder.nest_limit(NESTING_MAX).size_limit(class.compiled_bytes_max).build() {
+        match builder
+            .nest_limit(NESTING_MAX)
+            .size_limit(class.compiled_bytes_max)
+            .build()
+        {
             Ok(regex) => return Ok(Some((regex, class))),
             Err(regex::Error::CompiledTooBig(_)) => {}
             Err(_) => break,

@@ -33,7 +33,10 @@ pub(super) struct View {
 
 impl From<NodeId> for View {
     fn from(id: NodeId) -> Self {
-        Self { id, part: Part::Whole }
+        Self {
+            id,
+            part: Part::Whole,
+        }
     }
 }
 
@@ -91,14 +94,19 @@ impl View {
             effort.step(0)?;
             view = match view.part {
                 Part::Whole => match parts(model.node(view.id)).as_slice() {
-                    [part] => Self { part: *part, ..view },
+                    [part] => Self {
+                        part: *part,
+                        ..view
+                    },
                     _ => return Ok(view),
                 },
                 // References that only lead to each other describe no value.
                 Part::Link(_) if links_left == 0 => return Ok(FALSE.into()),
                 Part::Link(link) => {
                     links_left -= 1;
-                    let Some(target) = model.link(link).target else { return Ok(view) };
+                    let Some(target) = model.link(link).target else {
+                        return Ok(view);
+                    };
                     target.into()
                 }
                 _ => return Ok(view),
@@ -107,11 +115,21 @@ impl View {
     }
 
     /// The shape of a [resolved](Self::resolve) view.
-    pub(super) fn shape<'a>(self, model: &'a Model, effort: &mut Effort) -> Result<Shape<'a>, TooComplex> {
+    pub(super) fn shape<'a>(
+        self,
+        model: &'a Model,
+        effort: &mut Effort,
+    ) -> Result<Shape<'a>, TooComplex> {
         let node = model.node(self.id);
         let implied = |combinator, parts: Vec<Part>| {
-            let branches = parts.into_iter().map(|part| Branch { view: Self { part, ..self }, written_at: None });
-            Shape::Combined(Combination { combinator, branches: branches.collect() })
+            let branches = parts.into_iter().map(|part| Branch {
+                view: Self { part, ..self },
+                written_at: None,
+            });
+            Shape::Combined(Combination {
+                combinator,
+                branches: branches.collect(),
+            })
         };
         Ok(match self.part {
             Part::Whole if node.is_false => Shape::Nothing,
@@ -120,13 +138,24 @@ impl View {
                 parts => implied(Combinator::All, parts),
             },
             Part::Link(link) => Shape::Dangling(&model.link(link).address),
-            Part::TypeList => implied(Combinator::Any, node.types.iter().copied().map(Part::Typed).collect()),
+            Part::TypeList => implied(
+                Combinator::Any,
+                node.types.iter().copied().map(Part::Typed).collect(),
+            ),
             Part::Typed(named) => Shape::Typed(named, node),
-            Part::Enumeration => node.enumeration.as_ref().map_or(Shape::Anything, Shape::Enumeration),
-            Part::Constant => node.constant.as_deref().map_or(Shape::Anything, Shape::Constant),
+            Part::Enumeration => node
+                .enumeration
+                .as_ref()
+                .map_or(Shape::Anything, Shape::Enumeration),
+            Part::Constant => node
+                .constant
+                .as_deref()
+                .map_or(Shape::Anything, Shape::Constant),
             Part::Not(negated) => Shape::Not(negated),
             Part::Conditional(condition) => Shape::Conditional(condition, node),
-            Part::Combinator(combinator) => Shape::Combined(combination(model, node, combinator, effort)?),
+            Part::Combinator(combinator) => {
+                Shape::Combined(combination(model, node, combinator, effort)?)
+            }
         })
     }
 }
@@ -147,7 +176,10 @@ fn combination(
         }
     }
     spend(effort, branches.len())?;
-    Ok(Combination { combinator, branches })
+    Ok(Combination {
+        combinator,
+        branches,
+    })
 }
 
 /// The demands of a subschema.
@@ -169,10 +201,22 @@ fn parts(node: &Node) -> Vec<Part> {
 fn implied_types(node: &Node) -> impl Iterator<Item = Type> {
     let limits = |measure| node.bounds.keys().any(|bound| bound.measure == measure);
     let implied = [
-        (Type::Number, limits(Measure::Number) || node.multiple_of.is_some()),
-        (Type::String, limits(Measure::Length) || node.pattern.is_some()),
+        (
+            Type::Number,
+            limits(Measure::Number) || node.multiple_of.is_some(),
+        ),
+        (
+            Type::String,
+            limits(Measure::Length) || node.pattern.is_some(),
+        ),
         (Type::Array, limits(Measure::Items) || node.array.is_some()),
-        (Type::Object, limits(Measure::Properties) || node.object.is_some()),
+        (
+            Type::Object,
+            limits(Measure::Properties) || node.object.is_some(),
+        ),
     ];
-    implied.into_iter().filter(|(_, is_implied)| *is_implied).map(|(named, _)| named)
+    implied
+        .into_iter()
+        .filter(|(_, is_implied)| *is_implied)
+        .map(|(named, _)| named)
 }

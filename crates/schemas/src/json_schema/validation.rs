@@ -28,16 +28,26 @@ enum Failure<'v> {
 
 impl From<TooComplex> for Failure<'_> {
     fn from(_: TooComplex) -> Self {
-        Self::Unchecked(format!("that takes more than {STEPS_MAX} steps or {DEPTH_MAX} levels"))
+        Self::Unchecked(format!(
+            "that takes more than {STEPS_MAX} steps or {DEPTH_MAX} levels"
+        ))
     }
 }
 
 fn invalid<'v, T>(rule: String) -> Result<T, Failure<'v>> {
-    Err(Failure::Invalid(Violation { path: Vec::new(), rule }))
+    Err(Failure::Invalid(Violation {
+        path: Vec::new(),
+        rule,
+    }))
 }
 
 pub(super) fn validate(model: &Model, value: &Json) -> Result<(), String> {
-    let mut validation = Validation { model, effort: Effort::default(), patterns: Patterns::default(), depth: 0 };
+    let mut validation = Validation {
+        model,
+        effort: Effort::default(),
+        patterns: Patterns::default(),
+        depth: 0,
+    };
     match validation.check(model.root, value) {
         Ok(_) => Ok(()),
         Err(Failure::Invalid(Violation { mut path, rule })) => {
@@ -65,7 +75,11 @@ impl<'a> Validation<'a> {
     }
 
     /// Checks a value that need not be valid.
-    fn attempt<'v>(&mut self, id: NodeId, value: &'v Json) -> Result<Result<Evaluated, Violation<'v>>, Failure<'v>> {
+    fn attempt<'v>(
+        &mut self,
+        id: NodeId,
+        value: &'v Json,
+    ) -> Result<Result<Evaluated, Violation<'v>>, Failure<'v>> {
         match self.check(id, value) {
             Ok(evaluated) => Ok(Ok(evaluated)),
             Err(Failure::Invalid(violation)) => Ok(Err(violation)),
@@ -73,8 +87,15 @@ impl<'a> Validation<'a> {
         }
     }
 
-    fn check_part<'v>(&mut self, id: NodeId, token: Token<'v>, part: &'v Json) -> Result<(), Failure<'v>> {
-        let Err(mut violation) = self.attempt(id, part)? else { return Ok(()) };
+    fn check_part<'v>(
+        &mut self,
+        id: NodeId,
+        token: Token<'v>,
+        part: &'v Json,
+    ) -> Result<(), Failure<'v>> {
+        let Err(mut violation) = self.attempt(id, part)? else {
+            return Ok(());
+        };
         violation.path.push(token);
         Err(Failure::Invalid(violation))
     }
@@ -100,10 +121,15 @@ impl<'a> Validation<'a> {
 
     fn any_value<'v>(&mut self, node: &Node, value: &Json) -> Result<(), Failure<'v>> {
         if let Some(keyword) = &node.malformed {
-            return Err(Failure::Unchecked(format!("the schema has a malformed {keyword}")));
+            return Err(Failure::Unchecked(format!(
+                "the schema has a malformed {keyword}"
+            )));
         }
         if node.is_false {
-            return invalid("is not allowed: the schema declares no such property or item, or is false".to_owned());
+            return invalid(
+                "is not allowed: the schema declares no such property or item, or is false"
+                    .to_owned(),
+            );
         }
         if let Json::Number(digits) = value {
             spend(&mut self.effort, digits.len() / 8)?;
@@ -121,8 +147,16 @@ impl<'a> Validation<'a> {
             && !allowed.contains(&self.key(value)?)
         {
             const SHOWN_MAX: usize = 10;
-            let shown: Vec<_> = allowed.iter().take(SHOWN_MAX).map(|it| format!("{it:.50}")).collect();
-            let more = if allowed.len() > SHOWN_MAX { ", ..." } else { "" };
+            let shown: Vec<_> = allowed
+                .iter()
+                .take(SHOWN_MAX)
+                .map(|it| format!("{it:.50}"))
+                .collect();
+            let more = if allowed.len() > SHOWN_MAX {
+                ", ..."
+            } else {
+                ""
+            };
             return invalid(format!("must be in the enum [{}{more}]", shown.join(", ")));
         }
         Ok(())
@@ -134,12 +168,24 @@ impl<'a> Validation<'a> {
         Ok(key)
     }
 
-    fn links<'v>(&mut self, node: &Node, value: &'v Json, evaluated: &mut Evaluated) -> Result<(), Failure<'v>> {
+    fn links<'v>(
+        &mut self,
+        node: &Node,
+        value: &'v Json,
+        evaluated: &mut Evaluated,
+    ) -> Result<(), Failure<'v>> {
         for id in &node.links {
             let link = self.model.link(*id);
             let Some(target) = link.target.filter(|_| !link.is_dynamic) else {
-                let problem = if link.is_dynamic { "is dynamic, and has several targets" } else { "has no target" };
-                return Err(Failure::Unchecked(format!("the reference {:.200} {problem}", link.address)));
+                let problem = if link.is_dynamic {
+                    "is dynamic, and has several targets"
+                } else {
+                    "has no target"
+                };
+                return Err(Failure::Unchecked(format!(
+                    "the reference {:.200} {problem}",
+                    link.address
+                )));
             };
             evaluated.extend(self.check(target, value)?);
         }
@@ -161,8 +207,12 @@ impl<'a> Validation<'a> {
                     matches += 1;
                     evaluated.extend(positions);
                 }
-                Err(violation) if combinator == Combinator::All => return Err(Failure::Invalid(violation)),
-                Err(violation) if violation.path.len() > deepest.as_ref().map_or(0, |it| it.path.len()) => {
+                Err(violation) if combinator == Combinator::All => {
+                    return Err(Failure::Invalid(violation));
+                }
+                Err(violation)
+                    if violation.path.len() > deepest.as_ref().map_or(0, |it| it.path.len()) =>
+                {
                     deepest = Some(violation);
                 }
                 Err(_) => {}
@@ -172,18 +222,27 @@ impl<'a> Validation<'a> {
             // The branch that got furthest into the value is most likely the one that was meant.
             (0, Some(violation)) => Err(Failure::Invalid(violation)),
             (0, None) => invalid(format!("matches no branch of {}", combinator.keyword())),
-            (2.., _) if combinator == Combinator::One => invalid(format!("matches {matches} branches of oneOf")),
+            (2.., _) if combinator == Combinator::One => {
+                invalid(format!("matches {matches} branches of oneOf"))
+            }
             _ => Ok(()),
         }
     }
 
-    fn conditions<'v>(&mut self, node: &Node, value: &'v Json, evaluated: &mut Evaluated) -> Result<(), Failure<'v>> {
+    fn conditions<'v>(
+        &mut self,
+        node: &Node,
+        value: &'v Json,
+        evaluated: &mut Evaluated,
+    ) -> Result<(), Failure<'v>> {
         if let Some(negated) = node.not
             && self.attempt(negated, value)?.is_ok()
         {
             return invalid("matches the schema of not".to_owned());
         }
-        let Some(condition) = node.condition else { return Ok(()) };
+        let Some(condition) = node.condition else {
+            return Ok(());
+        };
         let consequence = match self.attempt(condition, value)? {
             Ok(positions) => {
                 evaluated.extend(positions);
@@ -197,11 +256,23 @@ impl<'a> Validation<'a> {
         Ok(())
     }
 
-    fn bounds<'v>(&mut self, node: &Node, measure: Measure, measured: &Decimal) -> Result<(), Failure<'v>> {
-        for (bound, limit) in node.bounds.iter().filter(|(bound, _)| bound.measure == measure) {
+    fn bounds<'v>(
+        &mut self,
+        node: &Node,
+        measure: Measure,
+        measured: &Decimal,
+    ) -> Result<(), Failure<'v>> {
+        for (bound, limit) in node
+            .bounds
+            .iter()
+            .filter(|(bound, _)| bound.measure == measure)
+        {
             spend_on_bytes(&mut self.effort, limit.digit_count())?;
             if !bound.allows(limit, measured) {
-                return invalid(format!("breaks {} {limit:.50} with {measured:.50}", bound.keyword));
+                return invalid(format!(
+                    "breaks {} {limit:.50} with {measured:.50}",
+                    bound.keyword
+                ));
             }
         }
         Ok(())
@@ -210,17 +281,25 @@ impl<'a> Validation<'a> {
     fn number<'v>(&mut self, node: &Node, digits: &str) -> Result<(), Failure<'v>> {
         let number = Decimal::parse(digits);
         self.bounds(node, Measure::Number, &number)?;
-        let Some(divisor) = &node.multiple_of else { return Ok(()) };
+        let Some(divisor) = &node.multiple_of else {
+            return Ok(());
+        };
         match number.is_multiple_of(divisor) {
             Some(true) => Ok(()),
             Some(false) => invalid(format!("breaks multipleOf {divisor:.50}")),
-            None => Err(Failure::Unchecked(format!("multipleOf {divisor:.50} has too many digits"))),
+            None => Err(Failure::Unchecked(format!(
+                "multipleOf {divisor:.50} has too many digits"
+            ))),
         }
     }
 
     fn string<'v>(&mut self, node: &'a Node, text: &str) -> Result<(), Failure<'v>> {
         spend_on_bytes(&mut self.effort, text.len())?;
-        self.bounds(node, Measure::Length, &Decimal::of_count(text.chars().count()))?;
+        self.bounds(
+            node,
+            Measure::Length,
+            &Decimal::of_count(text.chars().count()),
+        )?;
         match &node.pattern {
             Some(pattern) if self.search(pattern, text)? == Search::NoMatch => {
                 invalid(format!("does not match the pattern {pattern:.200}"))
@@ -238,9 +317,16 @@ impl<'a> Validation<'a> {
         }
     }
 
-    fn array<'v>(&mut self, node: &Node, items: &'v [Json], evaluated: &mut Evaluated) -> Result<(), Failure<'v>> {
+    fn array<'v>(
+        &mut self,
+        node: &Node,
+        items: &'v [Json],
+        evaluated: &mut Evaluated,
+    ) -> Result<(), Failure<'v>> {
         self.bounds(node, Measure::Items, &Decimal::of_count(items.len()))?;
-        let Some(rules) = &node.array else { return Ok(()) };
+        let Some(rules) = &node.array else {
+            return Ok(());
+        };
         self.contains(node, items, evaluated)?;
         let mut seen = HashSet::new();
         for (index, item) in items.iter().enumerate() {
@@ -248,8 +334,16 @@ impl<'a> Validation<'a> {
             if rules.unique_items && !seen.insert(self.key(item)?) {
                 return invalid(format!("breaks uniqueItems with the item {index}"));
             }
-            let unevaluated = rules.unevaluated_items.filter(|_| !evaluated.contains(&index));
-            if let Some(id) = rules.prefix_items.get(index).copied().or(rules.additional_items).or(unevaluated) {
+            let unevaluated = rules
+                .unevaluated_items
+                .filter(|_| !evaluated.contains(&index));
+            if let Some(id) = rules
+                .prefix_items
+                .get(index)
+                .copied()
+                .or(rules.additional_items)
+                .or(unevaluated)
+            {
                 self.check_part(id, Token::Index(index), item)?;
                 evaluated.insert(index);
             }
@@ -257,9 +351,16 @@ impl<'a> Validation<'a> {
         Ok(())
     }
 
-    fn contains<'v>(&mut self, node: &Node, items: &'v [Json], evaluated: &mut Evaluated) -> Result<(), Failure<'v>> {
+    fn contains<'v>(
+        &mut self,
+        node: &Node,
+        items: &'v [Json],
+        evaluated: &mut Evaluated,
+    ) -> Result<(), Failure<'v>> {
         let rules = node.array_rules();
-        let Some(wanted) = rules.contains else { return Ok(()) };
+        let Some(wanted) = rules.contains else {
+            return Ok(());
+        };
         let mut matches = 0;
         for (index, item) in items.iter().enumerate() {
             if self.attempt(wanted, item)?.is_ok() {
@@ -267,7 +368,10 @@ impl<'a> Validation<'a> {
                 evaluated.extend(rules.contains_evaluates.then_some(index));
             }
         }
-        let has_minimum = node.bounds.keys().any(|bound| bound.keyword == "minContains");
+        let has_minimum = node
+            .bounds
+            .keys()
+            .any(|bound| bound.keyword == "minContains");
         if matches == 0 && !has_minimum {
             return invalid("has no item that matches contains".to_owned());
         }
@@ -282,7 +386,9 @@ impl<'a> Validation<'a> {
         evaluated: &mut Evaluated,
     ) -> Result<(), Failure<'v>> {
         self.bounds(node, Measure::Properties, &Decimal::of_count(members.len()))?;
-        let Some(rules) = &node.object else { return Ok(()) };
+        let Some(rules) = &node.object else {
+            return Ok(());
+        };
         self.names(node, members)?;
         for (name, _) in members {
             if let Some(id) = rules.dependent_schemas.get(name) {
@@ -312,7 +418,11 @@ impl<'a> Validation<'a> {
             }
         }
         if applying.is_empty() {
-            applying.extend(rules.additional_properties.or(rules.unevaluated_properties.filter(|_| !is_evaluated)));
+            applying.extend(
+                rules
+                    .additional_properties
+                    .or(rules.unevaluated_properties.filter(|_| !is_evaluated)),
+            );
         }
         Ok(applying)
     }
@@ -324,7 +434,9 @@ impl<'a> Validation<'a> {
         for (name, _) in members {
             spend_on_bytes(&mut self.effort, name.len())?;
             present.insert(name);
-            let Some(id) = rules.property_names else { continue };
+            let Some(id) = rules.property_names else {
+                continue;
+            };
             match self.check(id, &Json::from(name.as_str())) {
                 Ok(_) => {}
                 Err(Failure::Invalid(Violation { rule, .. })) => {
@@ -333,12 +445,21 @@ impl<'a> Validation<'a> {
                 Err(Failure::Unchecked(reason)) => return Err(Failure::Unchecked(reason)),
             }
         }
-        let dependent = members.iter().filter_map(|(name, _)| rules.dependent_required.get(name));
+        let dependent = members
+            .iter()
+            .filter_map(|(name, _)| rules.dependent_required.get(name));
         for name in rules.required.iter().chain(dependent.flatten()) {
             spend_on_bytes(&mut self.effort, name.len())?;
             if !present.contains(name) {
-                let reason = if rules.required.contains(name) { "is required" } else { "another one depends on" };
-                return invalid(format!("lacks the property {}, which {reason}", Quoted(&format!("{name:.100}"))));
+                let reason = if rules.required.contains(name) {
+                    "is required"
+                } else {
+                    "another one depends on"
+                };
+                return invalid(format!(
+                    "lacks the property {}, which {reason}",
+                    Quoted(&format!("{name:.100}"))
+                ));
             }
         }
         Ok(())
@@ -347,7 +468,9 @@ impl<'a> Validation<'a> {
 
 fn has_type(value: &Json, wanted: Type, node: &Node) -> bool {
     match (value, wanted) {
-        (Json::Number(digits), Type::Integer) if node.has_plain_integers => !digits.contains(['.', 'e', 'E']),
+        (Json::Number(digits), Type::Integer) if node.has_plain_integers => {
+            !digits.contains(['.', 'e', 'E'])
+        }
         (Json::Number(digits), Type::Integer) => Decimal::parse(digits).is_integer(),
         (Json::Null, Type::Null)
         | (Json::Bool(_), Type::Boolean)

@@ -12,20 +12,33 @@ pub fn text(path: &str) -> Option<String> {
     let name = path.strip_suffix(".proto")?;
     let (_, declarations) = FILES_OF_TYPES.iter().find(|(it, _)| *it == name)?;
     let package = name.rsplit_once('/')?.0.replace('/', ".");
-    Some(format!("syntax = \"proto3\"; package {package}; {declarations}"))
+    Some(format!(
+        "syntax = \"proto3\"; package {package}; {declarations}"
+    ))
 }
 
 /// The files whose types are meant for records.
 pub(super) fn paths_of_common_types() -> impl Iterator<Item = String> {
-    FILES_OF_TYPES.iter().map(|(name, _)| format!("{name}.proto"))
+    FILES_OF_TYPES
+        .iter()
+        .map(|(name, _)| format!("{name}.proto"))
 }
 
 const FILES_OF_OPTIONS: [(&str, &str); 5] = [
     (DESCRIPTOR, include_str!("built_in/descriptor.proto")),
     (META, include_str!("built_in/meta.proto")),
-    ("google/protobuf/cpp_features.proto", include_str!("built_in/cpp_features.proto")),
-    ("google/protobuf/go_features.proto", include_str!("built_in/go_features.proto")),
-    ("google/protobuf/java_features.proto", include_str!("built_in/java_features.proto")),
+    (
+        "google/protobuf/cpp_features.proto",
+        include_str!("built_in/cpp_features.proto"),
+    ),
+    (
+        "google/protobuf/go_features.proto",
+        include_str!("built_in/go_features.proto"),
+    ),
+    (
+        "google/protobuf/java_features.proto",
+        include_str!("built_in/java_features.proto"),
+    ),
 ];
 
 /// Each is in proto3, and its directory is its package.

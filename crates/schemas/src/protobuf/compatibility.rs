@@ -11,15 +11,22 @@ use super::types::Type;
 use crate::limits::INCOMPATIBILITIES_MAX;
 use crate::{Effort, Incompatibility, TooComplex};
 
-const NEW_NUMBER: &str = "Keep the field as it was, or reserve its number and add a field with a new one.";
+const NEW_NUMBER: &str =
+    "Keep the field as it was, or reserve its number and add a field with a new one.";
 
 pub(super) fn compare(
     reader: &Schema,
     writer: &Schema,
     effort: &mut Effort,
 ) -> Result<Vec<Incompatibility>, TooComplex> {
-    let mut comparison =
-        Comparison { reader, writer, effort, pending: VecDeque::new(), met: HashSet::new(), found: Vec::new() };
+    let mut comparison = Comparison {
+        reader,
+        writer,
+        effort,
+        pending: VecDeque::new(),
+        met: HashSet::new(),
+        found: Vec::new(),
+    };
     comparison.files()?;
     // A queue takes the place of recursion, because a chain of messages may be as long as the schema.
     while let Some((reader_id, writer_id)) = comparison.pending.pop_front() {
@@ -53,8 +60,15 @@ fn map_entry<'a>(schema: &'a Schema, field: &Field) -> Option<&'a Message> {
 }
 
 fn type_text(schema: &Schema, field: &Field) -> String {
-    let name = |field: &Field| schema.full_name_of(field.kind).unwrap_or(&field.type_name).to_owned();
-    let Some(entry) = map_entry(schema, field) else { return name(field) };
+    let name = |field: &Field| {
+        schema
+            .full_name_of(field.kind)
+            .unwrap_or(&field.type_name)
+            .to_owned()
+    };
+    let Some(entry) = map_entry(schema, field) else {
+        return name(field);
+    };
     let [key, value] = [1, 2].map(|number| entry.field(number).map(name).unwrap_or_default());
     format!("map<{key}, {value}>")
 }
@@ -72,7 +86,12 @@ struct Comparison<'a> {
 impl Comparison<'_> {
     fn report(&mut self, kind: &'static str, path: &str, problem: String, remedy: &str) {
         if self.found.len() < INCOMPATIBILITIES_MAX {
-            self.found.push(Incompatibility { kind, path: path.to_owned(), problem, remedy: remedy.to_owned() });
+            self.found.push(Incompatibility {
+                kind,
+                path: path.to_owned(),
+                problem,
+                remedy: remedy.to_owned(),
+            });
         }
     }
 
@@ -85,9 +104,16 @@ impl Comparison<'_> {
     fn files(&mut self) -> Result<(), TooComplex> {
         let (reader, writer) = (&self.reader.files[OWN_FILE], &self.writer.files[OWN_FILE]);
         if reader.package != writer.package {
-            let problem =
-                format!("The reader has the package \"{}\", and the writer \"{}\".", reader.package, writer.package);
-            self.report("PACKAGE_CHANGED", "package", problem, "Keep the package, or use another subject.");
+            let problem = format!(
+                "The reader has the package \"{}\", and the writer \"{}\".",
+                reader.package, writer.package
+            );
+            self.report(
+                "PACKAGE_CHANGED",
+                "package",
+                problem,
+                "Keep the package, or use another subject.",
+            );
         }
         self.scopes(&reader.scope, &writer.scope)
     }
@@ -109,8 +135,14 @@ impl Comparison<'_> {
                 self.enqueue(*reader_id, *writer_id);
             } else {
                 let path = local_name(self.writer, message);
-                let problem = format!("The writer has the message {path}, and the reader lacks it.");
-                self.report("MESSAGE_REMOVED", path, problem, "Keep the message in both, even if nothing uses it.");
+                let problem =
+                    format!("The writer has the message {path}, and the reader lacks it.");
+                self.report(
+                    "MESSAGE_REMOVED",
+                    path,
+                    problem,
+                    "Keep the message in both, even if nothing uses it.",
+                );
             }
         }
         Ok(())
@@ -124,8 +156,16 @@ impl Comparison<'_> {
             if let Some(written) = writer.field(field.number) {
                 self.fields(&path, field, written);
             } else if field.is_required {
-                let problem = format!("The reader requires the field {}, and the writer lacks it.", field.number);
-                self.report("REQUIRED_FIELD_ADDED", &path, problem, "Make the field optional, or have it in both.");
+                let problem = format!(
+                    "The reader requires the field {}, and the writer lacks it.",
+                    field.number
+                );
+                self.report(
+                    "REQUIRED_FIELD_ADDED",
+                    &path,
+                    problem,
+                    "Make the field optional, or have it in both.",
+                );
             }
         }
         self.missing_fields(name, reader, writer)?;
@@ -133,7 +173,12 @@ impl Comparison<'_> {
         self.scopes(&reader.scope, &writer.scope)
     }
 
-    fn missing_fields(&mut self, name: &str, reader: &Message, writer: &Message) -> Result<(), TooComplex> {
+    fn missing_fields(
+        &mut self,
+        name: &str,
+        reader: &Message,
+        writer: &Message,
+    ) -> Result<(), TooComplex> {
         let oneofs: HashSet<&String> = reader.oneofs.iter().map(|it| &it.name).collect();
         for field in &writer.fields {
             self.effort.step(0)?;
@@ -142,12 +187,25 @@ impl Comparison<'_> {
             }
             let (path, number) = (joined(name, &field.name), field.number);
             if field.is_required {
-                let problem = format!("The writer requires the field {number}, and the reader lacks it.");
-                self.report("REQUIRED_FIELD_REMOVED", &path, problem, "Keep the required field in both.");
+                let problem =
+                    format!("The writer requires the field {number}, and the reader lacks it.");
+                self.report(
+                    "REQUIRED_FIELD_REMOVED",
+                    &path,
+                    problem,
+                    "Keep the required field in both.",
+                );
             }
-            if let Some(oneof) = field.oneof.map(|it| &writer.oneofs[it].name).filter(|it| oneofs.contains(it)) {
-                let problem = format!("The writer's oneof {oneof} has the field {number}, and the reader lacks it.");
-                let remedy = "Keep the field in both, and mark it as deprecated if it is no longer used.";
+            if let Some(oneof) = field
+                .oneof
+                .map(|it| &writer.oneofs[it].name)
+                .filter(|it| oneofs.contains(it))
+            {
+                let problem = format!(
+                    "The writer's oneof {oneof} has the field {number}, and the reader lacks it."
+                );
+                let remedy =
+                    "Keep the field in both, and mark it as deprecated if it is no longer used.";
                 self.report("ONEOF_FIELD_REMOVED", &path, problem, remedy);
             }
         }
@@ -155,7 +213,12 @@ impl Comparison<'_> {
     }
 
     /// A oneof keeps one value, so its members must exclude each other for the writer, too.
-    fn filled_oneofs(&mut self, name: &str, reader: &Message, writer: &Message) -> Result<(), TooComplex> {
+    fn filled_oneofs(
+        &mut self,
+        name: &str,
+        reader: &Message,
+        writer: &Message,
+    ) -> Result<(), TooComplex> {
         let mut written_members = vec![Vec::new(); reader.oneofs.len()];
         for field in &reader.fields {
             if let (Some(oneof), Some(written)) = (field.oneof, writer.field(field.number)) {
@@ -164,10 +227,24 @@ impl Comparison<'_> {
         }
         for (oneof, members) in reader.oneofs.iter().zip(written_members) {
             self.effort.step(0)?;
-            let Some((first, others)) = members.split_first() else { continue };
-            let Some(other) = others.iter().find(|it| it.oneof.is_none() || it.oneof != first.oneof) else { continue };
-            let existed = members.iter().filter_map(|it| it.oneof).any(|it| writer.oneofs[it].name == oneof.name);
-            let kind = if existed { "FIELD_MOVED_TO_EXISTING_ONEOF" } else { "MULTIPLE_FIELDS_MOVED_TO_ONEOF" };
+            let Some((first, others)) = members.split_first() else {
+                continue;
+            };
+            let Some(other) = others
+                .iter()
+                .find(|it| it.oneof.is_none() || it.oneof != first.oneof)
+            else {
+                continue;
+            };
+            let existed = members
+                .iter()
+                .filter_map(|it| it.oneof)
+                .any(|it| writer.oneofs[it].name == oneof.name);
+            let kind = if existed {
+                "FIELD_MOVED_TO_EXISTING_ONEOF"
+            } else {
+                "MULTIPLE_FIELDS_MOVED_TO_ONEOF"
+            };
             let problem = format!(
                 "The writer may set both {} and {}, and the reader's oneof keeps only one of them.",
                 first.name, other.name
@@ -179,9 +256,13 @@ impl Comparison<'_> {
     }
 
     fn fields(&mut self, path: &str, reader: &Field, writer: &Field) {
-        let change = match (map_entry(self.reader, reader), map_entry(self.writer, writer)) {
+        let change = match (
+            map_entry(self.reader, reader),
+            map_entry(self.writer, writer),
+        ) {
             (Some(reader), Some(writer)) => {
-                let changes = [1, 2].map(|number| self.type_change(reader.field(number)?, writer.field(number)?));
+                let changes = [1, 2]
+                    .map(|number| self.type_change(reader.field(number)?, writer.field(number)?));
                 changes.into_iter().flatten().next()
             }
             (None, None) => self.type_change(reader, writer),
@@ -189,14 +270,22 @@ impl Comparison<'_> {
         };
         let number = reader.number;
         if let Some(kind) = change {
-            let (read, written) = (type_text(self.reader, reader), type_text(self.writer, writer));
-            let problem = format!("The field {number} has the type {read} in the reader, and {written} in the writer.");
+            let (read, written) = (
+                type_text(self.reader, reader),
+                type_text(self.writer, writer),
+            );
+            let problem = format!(
+                "The field {number} has the type {read} in the reader, and {written} in the writer."
+            );
             return self.report(kind, path, problem, NEW_NUMBER);
         }
-        let (Some(read), Some(written)) = (reader.label, writer.label) else { return };
+        let (Some(read), Some(written)) = (reader.label, writer.label) else {
+            return;
+        };
         if read != written && reader.kind.is_packable() {
             let (read, written) = (read.keyword(), written.keyword());
-            let problem = format!("The field {number} is {read} in the reader, and {written} in the writer.");
+            let problem =
+                format!("The field {number} is {read} in the reader, and {written} in the writer.");
             self.report("FIELD_NUMERIC_LABEL_CHANGED", path, problem, NEW_NUMBER);
         }
     }
@@ -205,9 +294,9 @@ impl Comparison<'_> {
     fn type_change(&mut self, reader: &Field, writer: &Field) -> Option<&'static str> {
         match (reader.kind, writer.kind) {
             // Only the name is known of a type whose file is missing.
-            (Type::Unknown, _) | (_, Type::Unknown) => {
-                (simple(&reader.type_name) != simple(&writer.type_name)).then_some("FIELD_NAMED_TYPE_CHANGED")
-            }
+            (Type::Unknown, _) | (_, Type::Unknown) => (simple(&reader.type_name)
+                != simple(&writer.type_name))
+            .then_some("FIELD_NAMED_TYPE_CHANGED"),
             (Type::Message(reader_id), Type::Message(writer_id)) => {
                 let read = local_name(self.reader, &self.reader.messages[reader_id]);
                 if read != local_name(self.writer, &self.writer.messages[writer_id]) {
@@ -217,7 +306,9 @@ impl Comparison<'_> {
                 None
             }
             (Type::Message(_), _) | (_, Type::Message(_)) => Some("FIELD_KIND_CHANGED"),
-            (read, written) => (scalar_group(read) != scalar_group(written)).then_some("FIELD_SCALAR_KIND_CHANGED"),
+            (read, written) => {
+                (scalar_group(read) != scalar_group(written)).then_some("FIELD_SCALAR_KIND_CHANGED")
+            }
         }
     }
 }

@@ -26,7 +26,11 @@ pub(super) enum Constant {
 
 impl Constant {
     pub(super) fn as_word(&self) -> Option<&str> {
-        if let Self::Word(word) = self { Some(word) } else { None }
+        if let Self::Word(word) = self {
+            Some(word)
+        } else {
+            None
+        }
     }
 
     /// Encodes it as a value of a scalar type or an enum. `None` if it is no such value.
@@ -51,13 +55,21 @@ impl Constant {
     /// The inverse of [`Self::encode`]. Each value has one spelling.
     pub(super) fn decode(schema: &Schema, kind: Type, value: Value<'_>) -> Option<Self> {
         Some(Self::Word(match (kind, value) {
-            (Type::Bytes | Type::String, Value::Bytes(bytes)) => return Some(Self::String(bytes.to_vec())),
-            (Type::Double, Value::Fixed64(bytes)) => format!("{:?}", f64::from_le_bytes(bytes)).to_lowercase(),
-            (Type::Float, Value::Fixed32(bytes)) => format!("{:?}", f32::from_le_bytes(bytes)).to_lowercase(),
+            (Type::Bytes | Type::String, Value::Bytes(bytes)) => {
+                return Some(Self::String(bytes.to_vec()));
+            }
+            (Type::Double, Value::Fixed64(bytes)) => {
+                format!("{:?}", f64::from_le_bytes(bytes)).to_lowercase()
+            }
+            (Type::Float, Value::Fixed32(bytes)) => {
+                format!("{:?}", f32::from_le_bytes(bytes)).to_lowercase()
+            }
             (Type::Bool, Value::Varint(number)) => (number != 0).to_string(),
             (Type::Enum(id), Value::Varint(number)) => {
                 let number = number as i32;
-                schema.enums[id].name_of(number).map_or_else(|| number.to_string(), str::to_owned)
+                schema.enums[id]
+                    .name_of(number)
+                    .map_or_else(|| number.to_string(), str::to_owned)
             }
             _ => kind.decode_integer(value)?.to_string(),
         }))
@@ -66,20 +78,28 @@ impl Constant {
     /// The one spelling of a default value.
     pub(super) fn normalized(&self, schema: &Schema, kind: Type) -> Self {
         // An alias in an enum is kept, because a descriptor keeps it.
-        let encoded = self.encode(schema, kind).filter(|_| !matches!(kind, Type::Enum(_)));
-        encoded.and_then(|value| Self::decode(schema, kind, value)).unwrap_or_else(|| self.clone())
+        let encoded = self
+            .encode(schema, kind)
+            .filter(|_| !matches!(kind, Type::Enum(_)));
+        encoded
+            .and_then(|value| Self::decode(schema, kind, value))
+            .unwrap_or_else(|| self.clone())
     }
 }
 
 /// The value of a decimal, octal or hexadecimal integer.
 pub(super) fn integer(word: &str) -> Option<i128> {
-    let (sign, digits) = word.strip_prefix('-').map_or((1, word), |digits| (-1, digits));
+    let (sign, digits) = word
+        .strip_prefix('-')
+        .map_or((1, word), |digits| (-1, digits));
     let (radix, digits) = match digits.as_bytes() {
         [b'0', b'x' | b'X', ..] => (16, &digits[2..]),
         [b'0', _, ..] => (8, digits),
         _ => (10, digits),
     };
-    let magnitude = u64::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+'))?;
+    let magnitude = u64::from_str_radix(digits, radix)
+        .ok()
+        .filter(|_| !digits.starts_with('+'))?;
     Some(sign * i128::from(magnitude))
 }
 
@@ -87,7 +107,10 @@ pub(super) fn float(word: &str) -> Option<f64> {
     // Zero is left to the parser of floats, which keeps its sign.
     let whole = integer(word).filter(|it| *it != 0).map(|it| it as f64);
     let without_suffix = || word.strip_suffix(['f', 'F'])?.parse().ok();
-    whole.or_else(|| word.parse().ok()).or_else(without_suffix).or_else(|| integer(word).map(|_| 0.0))
+    whole
+        .or_else(|| word.parse().ok())
+        .or_else(without_suffix)
+        .or_else(|| integer(word).map(|_| 0.0))
 }
 
 /// A string literal. Characters beyond ASCII stay readable.
@@ -134,7 +157,11 @@ pub(super) fn unescaped(text: &str) -> Option<Vec<u8>> {
             }
             'x' | 'X' => bytes.push(digits(&mut rest, 16, 1, 2)? as u8),
             'u' => bytes.extend(utf16_escape(&mut rest)?.to_string().bytes()),
-            'U' => bytes.extend(char::from_u32(digits(&mut rest, 16, 8, 8)?)?.to_string().bytes()),
+            'U' => bytes.extend(
+                char::from_u32(digits(&mut rest, 16, 8, 8)?)?
+                    .to_string()
+                    .bytes(),
+            ),
             _ => bytes.push(b"\x07\x08\x0c\n\r\t\x0b\\'\"?"["abfnrtv\\'\"?".find(letter)?]),
         }
     }
@@ -153,8 +180,14 @@ fn utf16_escape(rest: &mut &str) -> Option<char> {
 }
 
 fn digits(rest: &mut &str, radix: u32, count_min: usize, count_max: usize) -> Option<u32> {
-    let count = rest.chars().take(count_max).take_while(|it| it.is_digit(radix)).count();
+    let count = rest
+        .chars()
+        .take(count_max)
+        .take_while(|it| it.is_digit(radix))
+        .count();
     let (digits, behind) = rest.split_at(count);
     *rest = behind;
-    u32::from_str_radix(digits, radix).ok().filter(|_| count >= count_min)
+    u32::from_str_radix(digits, radix)
+        .ok()
+        .filter(|_| count >= count_min)
 }

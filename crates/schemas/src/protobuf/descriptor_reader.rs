@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 
 use super::constant::{self, Constant};
 use super::model::{
-    EDITIONS, Enum, EnumValue, Field, File, ImportKind, Label, Message, Method, Oneof, Options, Reserved, Schema,
-    Scope, Service, Syntax, Visibility,
+    EDITIONS, Enum, EnumValue, Field, File, ImportKind, Label, Message, Method, Oneof, Options,
+    Reserved, Schema, Scope, Service, Syntax, Visibility,
 };
 use super::names::{camel_case, check_length, full_name, is_identifier, parent};
 use super::types::{SCALARS, TYPE_GROUP};
@@ -17,11 +17,17 @@ use crate::SchemaError;
 /// Adds the declarations of a file to a schema. The caller adds the file itself.
 pub(super) fn parse(schema: &mut Schema, bytes: &[u8]) -> Result<File, SchemaError> {
     let descriptor = Descriptor::new(bytes)?;
-    Reader { schema, syntax: syntax(&descriptor)? }.file(&descriptor)
+    Reader {
+        schema,
+        syntax: syntax(&descriptor)?,
+    }
+    .file(&descriptor)
 }
 
 pub(super) fn malformed(problem: impl std::fmt::Display) -> SchemaError {
-    SchemaError::Invalid(format!("the schema is Base64, but no valid FileDescriptorProto: {problem}"))
+    SchemaError::Invalid(format!(
+        "the schema is Base64, but no valid FileDescriptorProto: {problem}"
+    ))
 }
 
 /// One of the messages of `descriptor.proto`.
@@ -29,14 +35,19 @@ struct Descriptor<'a>(Vec<Entry<'a>>);
 
 impl<'a> Descriptor<'a> {
     fn new(bytes: &'a [u8]) -> Result<Self, SchemaError> {
-        wire::entries(bytes, &mut FieldCount::default()).map(Self).map_err(malformed)
+        wire::entries(bytes, &mut FieldCount::default())
+            .map(Self)
+            .map_err(malformed)
     }
 
     fn all_bytes(&self, number: u64) -> impl Iterator<Item = Result<&'a [u8], SchemaError>> {
-        self.0.iter().filter(move |entry| entry.0 == number).map(|(_, value)| match value {
-            Value::Bytes(bytes) => Ok(*bytes),
-            _ => Err(malformed("a field has the wrong type")),
-        })
+        self.0
+            .iter()
+            .filter(move |entry| entry.0 == number)
+            .map(|(_, value)| match value {
+                Value::Bytes(bytes) => Ok(*bytes),
+                _ => Err(malformed("a field has the wrong type")),
+            })
     }
 
     fn children(&self, number: u64) -> impl Iterator<Item = Result<Self, SchemaError>> {
@@ -44,7 +55,8 @@ impl<'a> Descriptor<'a> {
     }
 
     fn strings(&self, number: u64) -> impl Iterator<Item = Result<String, SchemaError>> {
-        self.all_bytes(number).map(|bytes| String::from_utf8(bytes?.to_vec()).map_err(malformed))
+        self.all_bytes(number)
+            .map(|bytes| String::from_utf8(bytes?.to_vec()).map_err(malformed))
     }
 
     fn string(&self, number: u64) -> Result<String, SchemaError> {
@@ -76,7 +88,11 @@ impl<'a> Descriptor<'a> {
     fn name(&self) -> Result<String, SchemaError> {
         let name = self.string(1)?;
         check_length(&name)?;
-        if is_identifier(&name) { Ok(name) } else { Err(malformed(format_args!("\"{name}\" is no valid name"))) }
+        if is_identifier(&name) {
+            Ok(name)
+        } else {
+            Err(malformed(format_args!("\"{name}\" is no valid name")))
+        }
     }
 
     fn type_name(&self, number: u64) -> Result<String, SchemaError> {
@@ -84,7 +100,13 @@ impl<'a> Descriptor<'a> {
         let without_dot = name.strip_prefix('.').unwrap_or(&name);
         check_length(without_dot)?;
         let is_valid = without_dot.split('.').all(is_identifier);
-        if is_valid { Ok(name) } else { Err(malformed(format_args!("\"{name}\" is no valid name of a type"))) }
+        if is_valid {
+            Ok(name)
+        } else {
+            Err(malformed(format_args!(
+                "\"{name}\" is no valid name of a type"
+            )))
+        }
     }
 
     fn visibility(&self, number: u64) -> Result<Visibility, SchemaError> {
@@ -110,8 +132,11 @@ fn syntax(file: &Descriptor<'_>) -> Result<Syntax, SchemaError> {
         "proto3" => Ok(Syntax::Proto3),
         "editions" => {
             let wanted = file.integer(14)?.unwrap_or(0);
-            let edition = EDITIONS.into_iter().find(|(_, number)| Ok(*number) == u64::try_from(wanted));
-            let (year, number) = edition.ok_or_else(|| Syntax::unsupported(&format!("number {wanted}")))?;
+            let edition = EDITIONS
+                .into_iter()
+                .find(|(_, number)| Ok(*number) == u64::try_from(wanted));
+            let (year, number) =
+                edition.ok_or_else(|| Syntax::unsupported(&format!("number {wanted}")))?;
             Ok(Syntax::Edition(year, number))
         }
         other => Err(Syntax::unsupported(other)),
@@ -129,7 +154,9 @@ impl Reader<'_> {
         if !package.is_empty() && !package.split('.').all(is_identifier) {
             return Err(malformed(format_args!("\"{package}\" is no valid package")));
         }
-        let services = descriptor.children(6).map(|service| self.service(&service?, &package));
+        let services = descriptor
+            .children(6)
+            .map(|service| self.service(&service?, &package));
         Ok(File {
             services: services.collect::<Result<_, _>>()?,
             name: descriptor.string(1)?,
@@ -152,8 +179,12 @@ impl Reader<'_> {
         }
         for (number, kind) in [(10, ImportKind::Public), (11, ImportKind::Weak)] {
             for index in file.integers(number).map_err(malformed)? {
-                let import = usize::try_from(index).ok().and_then(|index| imports.get_mut(index));
-                import.ok_or_else(|| malformed("the index of an import is out of range"))?.0 = kind;
+                let import = usize::try_from(index)
+                    .ok()
+                    .and_then(|index| imports.get_mut(index));
+                import
+                    .ok_or_else(|| malformed("the index of an import is out of range"))?
+                    .0 = kind;
             }
         }
         Ok(imports)
@@ -166,7 +197,10 @@ impl Reader<'_> {
         target: &'static str,
         scope: &str,
     ) -> Result<Options, SchemaError> {
-        let encoded = descriptor.all_bytes(number).collect::<Result<Vec<_>, _>>()?.concat();
+        let encoded = descriptor
+            .all_bytes(number)
+            .collect::<Result<Vec<_>, _>>()?
+            .concat();
         if encoded.is_empty() {
             return Ok(None);
         }
@@ -175,7 +209,12 @@ impl Reader<'_> {
         Ok(Some(id))
     }
 
-    fn scope(&mut self, descriptor: &Descriptor<'_>, numbers: [u64; 3], name: &str) -> Result<Scope, SchemaError> {
+    fn scope(
+        &mut self,
+        descriptor: &Descriptor<'_>,
+        numbers: [u64; 3],
+        name: &str,
+    ) -> Result<Scope, SchemaError> {
         let [messages, enums, extensions] = numbers;
         let mut scope = Scope::default();
         for message in descriptor.children(messages) {
@@ -187,7 +226,11 @@ impl Reader<'_> {
         for extension in descriptor.children(extensions) {
             let extension = extension?;
             let field = self.field(&extension, name)?;
-            scope.extensions.push(self.schema.add_extension(name, &extension.type_name(2)?, field)?);
+            scope.extensions.push(self.schema.add_extension(
+                name,
+                &extension.type_name(2)?,
+                field,
+            )?);
         }
         Ok(scope)
     }
@@ -203,12 +246,19 @@ impl Reader<'_> {
             ..Message::default()
         };
         for field in descriptor.children(2) {
-            message.fields.push(self.field(&field?, &message.full_name)?);
+            message
+                .fields
+                .push(self.field(&field?, &message.full_name)?);
         }
         for range in descriptor.children(5) {
             self.schema.count(1)?;
             let range = range?;
-            let options = self.options(&range, 3, "ExtensionRangeOptions", parent(&message.full_name))?;
+            let options = self.options(
+                &range,
+                3,
+                "ExtensionRangeOptions",
+                parent(&message.full_name),
+            )?;
             message.extension_ranges.push((range.range(1)?, options));
         }
         self.oneofs(descriptor, &mut message)?;
@@ -216,20 +266,35 @@ impl Reader<'_> {
     }
 
     /// Keeps the oneofs that have members. Those of `optional` fields have lost theirs.
-    fn oneofs(&mut self, descriptor: &Descriptor<'_>, message: &mut Message) -> Result<(), SchemaError> {
+    fn oneofs(
+        &mut self,
+        descriptor: &Descriptor<'_>,
+        message: &mut Message,
+    ) -> Result<(), SchemaError> {
         let declared: Vec<&[u8]> = descriptor.all_bytes(8).collect::<Result<_, _>>()?;
-        let mut used: Vec<usize> = message.fields.iter().filter_map(|field| field.oneof).collect();
+        let mut used: Vec<usize> = message
+            .fields
+            .iter()
+            .filter_map(|field| field.oneof)
+            .collect();
         used.sort_unstable();
         used.dedup();
         for index in &used {
             self.schema.count(1)?;
-            let oneof = declared.get(*index).ok_or_else(|| malformed("the index of a oneof is out of range"))?;
+            let oneof = declared
+                .get(*index)
+                .ok_or_else(|| malformed("the index of a oneof is out of range"))?;
             let oneof = Descriptor::new(oneof)?;
             let options = self.options(&oneof, 2, "OneofOptions", &message.full_name)?;
-            message.oneofs.push(Oneof { name: oneof.name()?, options });
+            message.oneofs.push(Oneof {
+                name: oneof.name()?,
+                options,
+            });
         }
         for field in &mut message.fields {
-            field.oneof = field.oneof.and_then(|index| used.binary_search(&index).ok());
+            field.oneof = field
+                .oneof
+                .and_then(|index| used.binary_search(&index).ok());
         }
         Ok(())
     }
@@ -238,7 +303,10 @@ impl Reader<'_> {
         self.schema.count(1)?;
         let name = descriptor.name()?;
         let type_number = descriptor.integer(5)?.and_then(|it| u64::try_from(it).ok());
-        let type_name = match SCALARS.iter().find(|(_, number, _)| Some(*number) == type_number) {
+        let type_name = match SCALARS
+            .iter()
+            .find(|(_, number, _)| Some(*number) == type_number)
+        {
             Some((name, ..)) => (*name).to_owned(),
             None => descriptor.type_name(6)?,
         };
@@ -257,8 +325,14 @@ impl Reader<'_> {
             oneof: oneof.map(usize::try_from).transpose().map_err(malformed)?,
             label,
             is_group: type_number == Some(TYPE_GROUP) && !self.syntax.is_edition(),
-            default: default.map(|bytes| default_value(bytes, &type_name)).transpose()?,
-            json_name: descriptor.strings(10).last().transpose()?.filter(|it| *it != camel_case(&name)),
+            default: default
+                .map(|bytes| default_value(bytes, &type_name))
+                .transpose()?,
+            json_name: descriptor
+                .strings(10)
+                .last()
+                .transpose()?
+                .filter(|it| *it != camel_case(&name)),
             options: self.options(descriptor, 8, "FieldOptions", scope)?,
             name,
             type_name,
@@ -273,14 +347,22 @@ impl Reader<'_> {
         excess: i64,
     ) -> Result<Reserved, SchemaError> {
         let [ranges, names] = numbers;
-        self.schema.count(descriptor.all_bytes(ranges).count() + descriptor.all_bytes(names).count())?;
+        self.schema
+            .count(descriptor.all_bytes(ranges).count() + descriptor.all_bytes(names).count())?;
         Ok(Reserved {
-            ranges: descriptor.children(ranges).map(|range| range?.range(excess)).collect::<Result<_, _>>()?,
+            ranges: descriptor
+                .children(ranges)
+                .map(|range| range?.range(excess))
+                .collect::<Result<_, _>>()?,
             names: descriptor.strings(names).collect::<Result<_, _>>()?,
         })
     }
 
-    fn enumeration(&mut self, descriptor: &Descriptor<'_>, scope: &str) -> Result<usize, SchemaError> {
+    fn enumeration(
+        &mut self,
+        descriptor: &Descriptor<'_>,
+        scope: &str,
+    ) -> Result<usize, SchemaError> {
         let mut declared = Enum {
             full_name: full_name(scope, &descriptor.name()?)?,
             visibility: descriptor.visibility(6)?,
@@ -292,12 +374,20 @@ impl Reader<'_> {
             self.schema.count(1)?;
             let value = value?;
             let options = self.options(&value, 3, "EnumValueOptions", scope)?;
-            declared.values.push(EnumValue { name: value.name()?, number: value.integer(2)?.unwrap_or(0), options });
+            declared.values.push(EnumValue {
+                name: value.name()?,
+                number: value.integer(2)?.unwrap_or(0),
+                options,
+            });
         }
         self.schema.add_enum(declared)
     }
 
-    fn service(&mut self, descriptor: &Descriptor<'_>, package: &str) -> Result<Service, SchemaError> {
+    fn service(
+        &mut self,
+        descriptor: &Descriptor<'_>,
+        package: &str,
+    ) -> Result<Service, SchemaError> {
         self.schema.count(1)?;
         let mut methods = Vec::new();
         for method in descriptor.children(2) {
@@ -306,20 +396,32 @@ impl Reader<'_> {
             let request = (method.type_name(2)?.into(), method.integer(5)? == Some(1));
             let response = (method.type_name(3)?.into(), method.integer(6)? == Some(1));
             let options = self.options(&method, 4, "MethodOptions", package)?;
-            methods.push(Method { name: method.name()?, messages: [request, response], options });
+            methods.push(Method {
+                name: method.name()?,
+                messages: [request, response],
+                options,
+            });
         }
         let options = self.options(descriptor, 3, "ServiceOptions", package)?;
-        Ok(Service { name: descriptor.name()?, methods, options })
+        Ok(Service {
+            name: descriptor.name()?,
+            methods,
+            options,
+        })
     }
 }
 
 fn default_value(bytes: &[u8], type_name: &str) -> Result<Constant, SchemaError> {
     let text = str::from_utf8(bytes).ok();
-    let is_word = |text: &&str| is_identifier(text) || (constant::float(text).is_some() && !text.starts_with('+'));
+    let is_word = |text: &&str| {
+        is_identifier(text) || (constant::float(text).is_some() && !text.starts_with('+'))
+    };
     let value = match type_name {
         "string" => Some(Constant::String(bytes.to_vec())),
         "bytes" => text.and_then(constant::unescaped).map(Constant::String),
-        _ => text.filter(is_word).map(|word| Constant::Word(word.to_owned())),
+        _ => text
+            .filter(is_word)
+            .map(|word| Constant::Word(word.to_owned())),
     };
     value.ok_or_else(|| malformed("a field has an invalid default"))
 }

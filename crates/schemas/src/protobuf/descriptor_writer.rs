@@ -5,7 +5,8 @@ use std::ops::RangeInclusive;
 
 use super::constant::{self, Constant};
 use super::model::{
-    Enum, Field, ImportKind, Label, Message, OWN_FILE, Options, Reserved, Schema, Scope, Service, Syntax, Visibility,
+    Enum, Field, ImportKind, Label, Message, OWN_FILE, Options, Reserved, Schema, Scope, Service,
+    Syntax, Visibility,
 };
 use super::names::simple;
 use super::options;
@@ -17,7 +18,12 @@ const DEFAULT_FILE_NAME: &str = "default";
 const MAP_ENTRY_OPTION: u64 = 7;
 
 pub(super) fn write(schema: &Schema) -> Vec<u8> {
-    Writer { schema, syntax: schema.syntax(OWN_FILE) }.file().0
+    Writer {
+        schema,
+        syntax: schema.syntax(OWN_FILE),
+    }
+    .file()
+    .0
 }
 
 /// One of the messages of `descriptor.proto`.
@@ -48,8 +54,14 @@ impl Descriptor {
     }
 
     fn reserved(&mut self, [ranges, names]: [u64; 2], reserved: &Reserved, excess: i64) {
-        reserved.ranges.iter().for_each(|range| self.bytes(ranges, Self::range(range, excess).0));
-        reserved.names.iter().for_each(|name| self.bytes(names, name));
+        reserved
+            .ranges
+            .iter()
+            .for_each(|range| self.bytes(ranges, Self::range(range, excess).0));
+        reserved
+            .names
+            .iter()
+            .for_each(|name| self.bytes(names, name));
     }
 
     fn visibility(&mut self, number: u64, visibility: Visibility) {
@@ -64,7 +76,9 @@ impl Descriptor {
 fn hidden_oneof_name(field: &Field, taken: &mut HashSet<String>) -> String {
     let base = field.name.strip_prefix('_').unwrap_or(&field.name);
     let mut candidates = (0..8).map(|count| format!("{}_{base}", "X".repeat(count)));
-    candidates.find(|name| taken.insert(name.clone())).unwrap_or_else(|| format!("X{}_{base}", field.number))
+    candidates
+        .find(|name| taken.insert(name.clone()))
+        .unwrap_or_else(|| format!("X{}_{base}", field.number))
 }
 
 struct Writer<'a> {
@@ -75,7 +89,11 @@ struct Writer<'a> {
 impl Writer<'_> {
     fn file(&self) -> Descriptor {
         let file = &self.schema.files[OWN_FILE];
-        let mut descriptor = Descriptor::named(if file.name.is_empty() { DEFAULT_FILE_NAME } else { &file.name });
+        let mut descriptor = Descriptor::named(if file.name.is_empty() {
+            DEFAULT_FILE_NAME
+        } else {
+            &file.name
+        });
         if !file.package.is_empty() {
             descriptor.bytes(2, &file.package);
         }
@@ -91,7 +109,9 @@ impl Writer<'_> {
             dependency_count += 1;
         }
         self.scope(&mut descriptor, [4, 5, 7], &file.scope);
-        file.services.iter().for_each(|service| descriptor.bytes(6, self.service(service).0));
+        file.services
+            .iter()
+            .for_each(|service| descriptor.bytes(6, self.service(service).0));
         self.options(&mut descriptor, 8, file.options);
         match self.syntax {
             Syntax::Proto2 => {}
@@ -106,20 +126,42 @@ impl Writer<'_> {
 
     fn options(&self, descriptor: &mut Descriptor, number: u64, options: Options) {
         if let Some(id) = options {
-            descriptor.bytes(number, options::encode(self.schema, &self.schema.option_lists[id]).bytes);
+            descriptor.bytes(
+                number,
+                options::encode(self.schema, &self.schema.option_lists[id]).bytes,
+            );
         }
     }
 
     fn type_name(&self, kind: Type, written: &str) -> String {
-        self.schema.full_name_of(kind).map_or_else(|| written.to_owned(), |name| format!(".{name}"))
+        self.schema
+            .full_name_of(kind)
+            .map_or_else(|| written.to_owned(), |name| format!(".{name}"))
     }
 
-    fn scope(&self, descriptor: &mut Descriptor, [messages, enums, extensions]: [u64; 3], scope: &Scope) {
-        self.schema.messages_in(scope).for_each(|message| descriptor.bytes(messages, self.message(message).0));
-        scope.enums.iter().for_each(|id| descriptor.bytes(enums, self.enumeration(&self.schema.enums[*id]).0));
-        for extension in scope.extensions.iter().map(|id| &self.schema.extensions[*id]) {
+    fn scope(
+        &self,
+        descriptor: &mut Descriptor,
+        [messages, enums, extensions]: [u64; 3],
+        scope: &Scope,
+    ) {
+        self.schema
+            .messages_in(scope)
+            .for_each(|message| descriptor.bytes(messages, self.message(message).0));
+        scope
+            .enums
+            .iter()
+            .for_each(|id| descriptor.bytes(enums, self.enumeration(&self.schema.enums[*id]).0));
+        for extension in scope
+            .extensions
+            .iter()
+            .map(|id| &self.schema.extensions[*id])
+        {
             let mut field = self.field(&extension.field);
-            field.bytes(2, self.type_name(extension.extendee.kind, &extension.extendee.written));
+            field.bytes(
+                2,
+                self.type_name(extension.extendee.kind, &extension.extendee.written),
+            );
             descriptor.bytes(extensions, field.0);
         }
     }
@@ -150,7 +192,11 @@ impl Writer<'_> {
             self.options(&mut declared, 2, oneof.options);
             descriptor.bytes(8, declared.0);
         }
-        let names = message.fields.iter().map(|it| &it.name).chain(message.oneofs.iter().map(|it| &it.name));
+        let names = message
+            .fields
+            .iter()
+            .map(|it| &it.name)
+            .chain(message.oneofs.iter().map(|it| &it.name));
         let mut names: HashSet<String> = names.cloned().collect();
         let mut oneof_count = message.oneofs.len();
         for field in &message.fields {
@@ -169,7 +215,9 @@ impl Writer<'_> {
     }
 
     fn is_proto3_optional(&self, field: &Field) -> bool {
-        self.syntax == Syntax::Proto3 && field.label == Some(Label::Optional) && field.oneof.is_none()
+        self.syntax == Syntax::Proto3
+            && field.label == Some(Label::Optional)
+            && field.oneof.is_none()
     }
 
     fn field(&self, field: &Field) -> Descriptor {
@@ -188,7 +236,11 @@ impl Writer<'_> {
             }
             descriptor.bytes(6, self.type_name(field.kind, &field.type_name));
         }
-        match field.default.as_ref().map(|it| it.normalized(self.schema, field.kind)) {
+        match field
+            .default
+            .as_ref()
+            .map(|it| it.normalized(self.schema, field.kind))
+        {
             Some(Constant::String(bytes)) if field.kind == Type::Bytes => {
                 descriptor.bytes(7, constant::escaped(&bytes))
             }
@@ -222,7 +274,9 @@ impl Writer<'_> {
         let mut descriptor = Descriptor::named(&service.name);
         for method in &service.methods {
             let mut declared = Descriptor::named(&method.name);
-            for ((name, is_stream), [type_number, stream_number]) in method.messages.iter().zip([[2, 5], [3, 6]]) {
+            for ((name, is_stream), [type_number, stream_number]) in
+                method.messages.iter().zip([[2, 5], [3, 6]])
+            {
                 declared.bytes(type_number, self.type_name(name.kind, &name.written));
                 if *is_stream {
                     declared.integer(stream_number, 1);

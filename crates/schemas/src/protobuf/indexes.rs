@@ -9,10 +9,18 @@ impl Schema {
     /// descriptor, where each `map<>` has an entry, or in a normalized text, where none has.
     #[must_use]
     pub fn messages_at(&self, indexes: &[usize]) -> Vec<&Message> {
-        let ways: [fn(&Message) -> bool; 3] = [|it| !it.is_implicit, |_| true, |it| !it.is_map_entry];
+        let ways: [fn(&Message) -> bool; 3] =
+            [|it| !it.is_implicit, |_| true, |it| !it.is_map_entry];
         let mut found: Vec<&Message> = Vec::new();
-        for message in ways.into_iter().filter_map(|counts| self.follow(indexes, counts)) {
-            if !message.is_map_entry && !found.iter().any(|other| other.full_name == message.full_name) {
+        for message in ways
+            .into_iter()
+            .filter_map(|counts| self.follow(indexes, counts))
+        {
+            if !message.is_map_entry
+                && !found
+                    .iter()
+                    .any(|other| other.full_name == message.full_name)
+            {
                 found.push(message);
             }
         }
@@ -23,7 +31,11 @@ impl Schema {
         let mut found: Option<&Message> = None;
         for index in indexes {
             let scope = found.map_or(&self.files[OWN_FILE].scope, |outer| &outer.scope);
-            found = Some(self.messages_in(scope).filter(|it| counts(it)).nth(*index)?);
+            found = Some(
+                self.messages_in(scope)
+                    .filter(|it| counts(it))
+                    .nth(*index)?,
+            );
         }
         found
     }
@@ -34,14 +46,19 @@ impl Schema {
     pub fn indexes_of(&self, name: &str) -> Option<Vec<usize>> {
         let file = &self.files[OWN_FILE];
         let name = name.trim_start_matches('.');
-        let within_package = name.strip_prefix(&file.package).and_then(|it| it.strip_prefix('.'));
+        let within_package = name
+            .strip_prefix(&file.package)
+            .and_then(|it| it.strip_prefix('.'));
         within_package.into_iter().chain([name]).find_map(|path| {
             let mut indexes = Vec::new();
             let mut scope = &file.scope;
             let mut full_name = file.package.clone();
             for part in path.split('.') {
                 full_name = joined(&full_name, part);
-                let mut declared = self.messages_in(scope).filter(|it| !it.is_implicit).enumerate();
+                let mut declared = self
+                    .messages_in(scope)
+                    .filter(|it| !it.is_implicit)
+                    .enumerate();
                 let (index, message) = declared.find(|(_, it)| it.full_name == full_name)?;
                 indexes.push(index);
                 scope = &message.scope;

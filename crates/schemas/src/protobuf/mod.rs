@@ -36,7 +36,11 @@ use crate::limits::TEXT_BYTES_MAX;
 use crate::{Effort, Incompatibility, Reference, SchemaError, Strictness, TooComplex};
 
 impl Schema {
-    pub(crate) fn parse(text: &str, references: &[Reference<'_>], strictness: Strictness) -> Result<Self, SchemaError> {
+    pub(crate) fn parse(
+        text: &str,
+        references: &[Reference<'_>],
+        strictness: Strictness,
+    ) -> Result<Self, SchemaError> {
         if text.trim().is_empty() && strictness == Strictness::New {
             return Err(SchemaError::Invalid("the schema is empty".to_owned()));
         }
@@ -53,10 +57,14 @@ impl Schema {
     fn check_printed_texts(&self) -> Result<(), SchemaError> {
         for text in [self.canonical_text(), self.normalized_text()] {
             if text.len() > TEXT_BYTES_MAX {
-                return Err(SchemaError::TooLarge { limit: TEXT_BYTES_MAX, unit: "bytes when it is printed" });
+                return Err(SchemaError::TooLarge {
+                    limit: TEXT_BYTES_MAX,
+                    unit: "bytes when it is printed",
+                });
             }
-            source::parse(&mut Self::default(), &text)
-                .map_err(|error| SchemaError::Invalid(format!("the schema cannot be printed as text: {error}")))?;
+            source::parse(&mut Self::default(), &text).map_err(|error| {
+                SchemaError::Invalid(format!("the schema cannot be printed as text: {error}"))
+            })?;
         }
         Ok(())
     }
@@ -72,9 +80,14 @@ impl Schema {
     pub(crate) fn lookup_text(&self) -> String {
         // Some clients register Google's files as references, and others rely on the built-in ones.
         let is_referenced = |file: &usize| built_in::text(&self.files[*file].name).is_none();
-        let mut references: Vec<usize> = (OWN_FILE + 1..self.files.len()).filter(is_referenced).collect();
+        let mut references: Vec<usize> = (OWN_FILE + 1..self.files.len())
+            .filter(is_referenced)
+            .collect();
         references.sort_by_key(|file| &self.files[*file].name);
-        let texts = [OWN_FILE].into_iter().chain(references).map(|file| printer::print(self, file, Style::Lookup));
+        let texts = [OWN_FILE]
+            .into_iter()
+            .chain(references)
+            .map(|file| printer::print(self, file, Style::Lookup));
         texts.collect::<Vec<_>>().join("\0")
     }
 

@@ -204,7 +204,10 @@ pub(super) struct TypeName {
 
 impl From<String> for TypeName {
     fn from(written: String) -> Self {
-        Self { written, kind: Type::Unknown }
+        Self {
+            written,
+            kind: Type::Unknown,
+        }
     }
 }
 
@@ -282,7 +285,11 @@ impl Schema {
     /// The message that a type is.
     #[must_use]
     pub fn message_of(&self, kind: Type) -> Option<&Message> {
-        if let Type::Message(id) = kind { Some(&self.messages[id]) } else { None }
+        if let Type::Message(id) = kind {
+            Some(&self.messages[id])
+        } else {
+            None
+        }
     }
 
     /// The full name of a message or an enum.
@@ -306,7 +313,10 @@ impl Schema {
     pub(super) fn count(&mut self, declarations: usize) -> Result<(), SchemaError> {
         self.declaration_count += declarations;
         if self.declaration_count > DECLARATIONS_MAX {
-            return Err(SchemaError::TooLarge { limit: DECLARATIONS_MAX, unit: "declarations and values of options" });
+            return Err(SchemaError::TooLarge {
+                limit: DECLARATIONS_MAX,
+                unit: "declarations and values of options",
+            });
         }
         Ok(())
     }
@@ -315,7 +325,9 @@ impl Schema {
     pub(super) fn add_message(&mut self, mut message: Message) -> Result<usize, SchemaError> {
         self.count(1)?;
         message.file = self.files.len();
-        self.types.entry(message.full_name.clone()).or_insert(Type::Message(self.messages.len()));
+        self.types
+            .entry(message.full_name.clone())
+            .or_insert(Type::Message(self.messages.len()));
         self.messages.push(message);
         Ok(self.messages.len() - 1)
     }
@@ -324,24 +336,44 @@ impl Schema {
     pub(super) fn add_enum(&mut self, mut declared: Enum) -> Result<usize, SchemaError> {
         self.count(1)?;
         declared.file = self.files.len();
-        self.types.entry(declared.full_name.clone()).or_insert(Type::Enum(self.enums.len()));
+        self.types
+            .entry(declared.full_name.clone())
+            .or_insert(Type::Enum(self.enums.len()));
         self.enums.push(declared);
         Ok(self.enums.len() - 1)
     }
 
     /// The same for an extension.
-    pub(super) fn add_extension(&mut self, scope: &str, extendee: &str, field: Field) -> Result<usize, SchemaError> {
+    pub(super) fn add_extension(
+        &mut self,
+        scope: &str,
+        extendee: &str,
+        field: Field,
+    ) -> Result<usize, SchemaError> {
         let full_name = full_name(scope, &field.name)?;
-        self.extensions_by_name.entry(full_name.clone()).or_insert(self.extensions.len());
+        self.extensions_by_name
+            .entry(full_name.clone())
+            .or_insert(self.extensions.len());
         let extendee = extendee.to_owned().into();
-        self.extensions.push(Extension { full_name, file: self.files.len(), extendee, field });
+        self.extensions.push(Extension {
+            full_name,
+            file: self.files.len(),
+            extendee,
+            field,
+        });
         Ok(self.extensions.len() - 1)
     }
 
     /// Adds an empty list of options, and returns its id.
     pub(super) fn add_options(&mut self, target: &'static str, scope: &str) -> usize {
         let (file, scope) = (self.files.len(), scope.to_owned());
-        self.option_lists.push(OptionList { target, file, scope, settings: Vec::new(), encoded: Vec::new() });
+        self.option_lists.push(OptionList {
+            target,
+            file,
+            scope,
+            settings: Vec::new(),
+            encoded: Vec::new(),
+        });
         self.option_lists.len() - 1
     }
 }
@@ -350,7 +382,9 @@ impl Message {
     /// The field with a number.
     #[must_use]
     pub fn field(&self, number: u64) -> Option<&Field> {
-        self.by_number.get(&number).map(|place| &self.fields[*place])
+        self.by_number
+            .get(&number)
+            .map(|place| &self.fields[*place])
     }
 
     /// The field with a name.
@@ -362,7 +396,9 @@ impl Message {
     /// The field with a name in Protobuf's JSON.
     #[must_use]
     pub fn field_with_json_name(&self, name: &str) -> Option<&Field> {
-        self.by_json_name.get(name).map(|place| &self.fields[*place])
+        self.by_json_name
+            .get(name)
+            .map(|place| &self.fields[*place])
     }
 
     /// The fields that a message must have.
@@ -372,7 +408,9 @@ impl Message {
 
     /// The fields that have a value even if a message leaves them out, in the order of their numbers.
     pub fn fields_without_presence(&self) -> impl Iterator<Item = &Field> {
-        self.without_presence.iter().map(|place| &self.fields[*place])
+        self.without_presence
+            .iter()
+            .map(|place| &self.fields[*place])
     }
 }
 
@@ -386,7 +424,9 @@ impl Field {
     /// Its name in Protobuf's JSON.
     #[must_use]
     pub fn json_name(&self) -> String {
-        self.json_name.clone().unwrap_or_else(|| camel_case(&self.name))
+        self.json_name
+            .clone()
+            .unwrap_or_else(|| camel_case(&self.name))
     }
 }
 
@@ -394,12 +434,16 @@ impl Enum {
     /// The first of the names of a number.
     #[must_use]
     pub fn name_of(&self, number: i32) -> Option<&str> {
-        self.by_number.get(&number).map(|place| self.values[*place].name.as_str())
+        self.by_number
+            .get(&number)
+            .map(|place| self.values[*place].name.as_str())
     }
 
     /// The number with a name.
     #[must_use]
     pub fn number_of(&self, name: &str) -> Option<i32> {
-        self.by_name.get(name).map(|place| self.values[*place].number)
+        self.by_name
+            .get(name)
+            .map(|place| self.values[*place].number)
     }
 }

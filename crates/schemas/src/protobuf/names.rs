@@ -8,18 +8,28 @@ pub(super) const NAME_PARTS_MAX: usize = 32;
 
 pub(super) fn is_identifier(text: &str) -> bool {
     let has_valid_start = text.starts_with(|it: char| !it.is_ascii_digit());
-    has_valid_start && text.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_')
+    has_valid_start
+        && text
+            .bytes()
+            .all(|it| it.is_ascii_alphanumeric() || it == b'_')
 }
 
 pub(super) fn check_length(name: &str) -> Result<(), SchemaError> {
     if name.len() > NAME_BYTES_MAX {
-        return Err(SchemaError::TooLarge { limit: NAME_BYTES_MAX, unit: "bytes in a name" });
+        return Err(SchemaError::TooLarge {
+            limit: NAME_BYTES_MAX,
+            unit: "bytes in a name",
+        });
     }
     Ok(())
 }
 
 pub(super) fn joined(scope: &str, name: &str) -> String {
-    if scope.is_empty() { name.to_owned() } else { format!("{scope}.{name}") }
+    if scope.is_empty() {
+        name.to_owned()
+    } else {
+        format!("{scope}.{name}")
+    }
 }
 
 /// The name of a declaration in a scope, if it is within the limits.
@@ -27,7 +37,10 @@ pub(super) fn full_name(scope: &str, name: &str) -> Result<String, SchemaError> 
     let full_name = joined(scope, name);
     check_length(&full_name)?;
     if full_name.split('.').count() > NAME_PARTS_MAX {
-        return Err(SchemaError::TooLarge { limit: NAME_PARTS_MAX, unit: "levels of packages and messages" });
+        return Err(SchemaError::TooLarge {
+            limit: NAME_PARTS_MAX,
+            unit: "levels of packages and messages",
+        });
     }
     Ok(full_name)
 }
@@ -39,7 +52,9 @@ pub(super) fn parent(full_name: &str) -> &str {
 
 /// The last part of a full name.
 pub(super) fn simple(full_name: &str) -> &str {
-    full_name.rsplit_once('.').map_or(full_name, |(_, name)| name)
+    full_name
+        .rsplit_once('.')
+        .map_or(full_name, |(_, name)| name)
 }
 
 /// Looks for a name from the innermost scope outwards.
@@ -50,7 +65,9 @@ pub(super) fn resolve<T>(scope: &str, name: &str, find: impl Fn(&str) -> Option<
     if let Some(full_name) = name.strip_prefix('.') {
         return find(full_name);
     }
-    let mut scopes = std::iter::successors(Some(scope), |scope| (!scope.is_empty()).then(|| parent(scope)));
+    let mut scopes = std::iter::successors(Some(scope), |scope| {
+        (!scope.is_empty()).then(|| parent(scope))
+    });
     scopes.find_map(|scope| find(&joined(scope, name)))
 }
 

@@ -18,7 +18,13 @@ pub(super) fn bracketed(settings: &[Setting], indent: &str) -> String {
         [only] => format!(" [{}]", assignment(only, indent)),
         _ => {
             let mut text = " ".to_owned();
-            lines(&mut text, ['[', ']'], settings, indent, |text, it, indent| text.push_str(&assignment(it, indent)));
+            lines(
+                &mut text,
+                ['[', ']'],
+                settings,
+                indent,
+                |text, it, indent| text.push_str(&assignment(it, indent)),
+            );
             text
         }
     }
@@ -29,15 +35,27 @@ fn value(text: &mut String, constant: &Constant, indent: &str) {
         Constant::Word(word) => text.push_str(word),
         Constant::String(bytes) => text.push_str(&quoted(bytes)),
         Constant::List(items) => lines(text, ['[', ']'], items, indent, value),
-        Constant::Message(members) => lines(text, ['{', '}'], members, indent, |text, (name, member), indent| {
-            text.push_str(name);
-            text.push_str(": ");
-            value(text, member, indent);
-        }),
+        Constant::Message(members) => lines(
+            text,
+            ['{', '}'],
+            members,
+            indent,
+            |text, (name, member), indent| {
+                text.push_str(name);
+                text.push_str(": ");
+                value(text, member, indent);
+            },
+        ),
     }
 }
 
-fn lines<T>(text: &mut String, brackets: [char; 2], items: &[T], indent: &str, print: fn(&mut String, &T, &str)) {
+fn lines<T>(
+    text: &mut String,
+    brackets: [char; 2],
+    items: &[T],
+    indent: &str,
+    print: fn(&mut String, &T, &str),
+) {
     let inner = format!("{indent}{INDENT}");
     text.push(brackets[0]);
     for (index, item) in items.iter().enumerate() {

@@ -20,7 +20,13 @@ impl Parser<'_> {
         self.tokens.expect(";")
     }
 
-    pub(super) fn add_setting(&mut self, options: &mut Options, target: &'static str, scope: &str, setting: Setting) {
+    pub(super) fn add_setting(
+        &mut self,
+        options: &mut Options,
+        target: &'static str,
+        scope: &str,
+        setting: Setting,
+    ) {
         let id = *options.get_or_insert_with(|| self.schema.add_options(target, scope));
         self.schema.option_lists[id].settings.push(setting);
     }
@@ -38,7 +44,11 @@ impl Parser<'_> {
         Ok(settings)
     }
 
-    pub(super) fn bracketed_options(&mut self, target: &'static str, scope: &str) -> Result<Options, SchemaError> {
+    pub(super) fn bracketed_options(
+        &mut self,
+        target: &'static str,
+        scope: &str,
+    ) -> Result<Options, SchemaError> {
         let mut options = None;
         for setting in self.bracketed_settings()? {
             self.add_setting(&mut options, target, scope, setting);

@@ -17,7 +17,10 @@ use crate::{SchemaError, Strictness};
 pub(super) const OPTION_DEPTH_MAX: usize = 32;
 
 pub(super) fn too_deep() -> SchemaError {
-    SchemaError::TooLarge { limit: OPTION_DEPTH_MAX, unit: "levels of nesting in an option" }
+    SchemaError::TooLarge {
+        limit: OPTION_DEPTH_MAX,
+        unit: "levels of nesting in an option",
+    }
 }
 
 /// The bytes of a list of options.
@@ -28,9 +31,15 @@ pub(super) struct Encoded<'a> {
 }
 
 pub(super) fn encode<'a>(schema: &Schema, list: &'a OptionList) -> Encoded<'a> {
-    let encoder = Encoder { schema, scope: &list.scope };
+    let encoder = Encoder {
+        schema,
+        scope: &list.scope,
+    };
     let target = target(schema, list);
-    let mut encoded = Encoded { bytes: Vec::new(), refused: Vec::new() };
+    let mut encoded = Encoded {
+        bytes: Vec::new(),
+        refused: Vec::new(),
+    };
     for setting in &list.settings {
         match encoder.setting(target, &setting.path, &setting.value) {
             Ok(bytes) => encoded.bytes.extend(bytes),
@@ -47,25 +56,41 @@ pub(super) fn decode(
     bytes: &[u8],
     strictness: Strictness,
 ) -> Result<(Vec<Setting>, usize), SchemaError> {
-    let mut decoder = Decoder { schema, strictness, value_count: 0 };
+    let mut decoder = Decoder {
+        schema,
+        strictness,
+        value_count: 0,
+    };
     let mut settings = Vec::new();
     for (name, value) in decoder.members(target(schema, list), bytes, 0)? {
         let name = match name.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
-            Some(extension) if is_shadowed(schema, &list.scope, extension) => format!("(.{extension})"),
+            Some(extension) if is_shadowed(schema, &list.scope, extension) => {
+                format!("(.{extension})")
+            }
             Some(extension) => format!("({extension})"),
             None => name,
         };
         match value {
             // Only the text format within braces has lists.
             Constant::List(items) => {
-                settings.extend(items.into_iter().map(|value| Setting { path: vec![name.clone()], value }));
+                settings.extend(items.into_iter().map(|value| Setting {
+                    path: vec![name.clone()],
+                    value,
+                }));
             }
             // Features are usually written one by one.
             Constant::Message(members) if name == "features" && !members.is_empty() => {
-                let path = |member: String| vec![name.clone(), member.replace('[', "(").replace(']', ")")];
-                settings.extend(members.into_iter().map(|(member, value)| Setting { path: path(member), value }));
+                let path =
+                    |member: String| vec![name.clone(), member.replace('[', "(").replace(']', ")")];
+                settings.extend(members.into_iter().map(|(member, value)| Setting {
+                    path: path(member),
+                    value,
+                }));
             }
-            value => settings.push(Setting { path: vec![name], value }),
+            value => settings.push(Setting {
+                path: vec![name],
+                value,
+            }),
         }
     }
     Ok((settings, decoder.value_count))
@@ -75,43 +100,69 @@ pub(super) fn decode(
 fn is_shadowed(schema: &Schema, scope: &str, full_name: &str) -> bool {
     let first_part = full_name.split('.').next();
     let extension = |name: &str| schema.extensions_by_name.get(name);
-    scope.split('.').skip(1).any(|part| Some(part) == first_part)
+    scope
+        .split('.')
+        .skip(1)
+        .any(|part| Some(part) == first_part)
         || resolve(scope, full_name, extension) != extension(full_name)
 }
 
 /// The options in their one spelling, sorted by their names.
 pub(super) fn normalized(schema: &Schema, options: Options) -> Cow<'_, [Setting]> {
-    let Some(list) = options.map(|id| &schema.option_lists[id]) else { return Cow::Borrowed(&[]) };
+    let Some(list) = options.map(|id| &schema.option_lists[id]) else {
+        return Cow::Borrowed(&[]);
+    };
     let encoded = encode(schema, list);
     let Ok((mut settings, _)) = decode(schema, list, &encoded.bytes, Strictness::Stored) else {
         return Cow::Borrowed(&list.settings);
     };
-    settings.extend(encoded.refused.into_iter().map(|(setting, _)| setting.clone()));
+    settings.extend(
+        encoded
+            .refused
+            .into_iter()
+            .map(|(setting, _)| setting.clone()),
+    );
     settings.sort_by(|left, right| left.path.cmp(&right.path));
     Cow::Owned(settings)
 }
 
 /// The word that a standard option such as `packed` is set to.
 pub(super) fn word<'a>(settings: &'a [Setting], name: &str) -> Option<&'a str> {
-    settings.iter().rfind(|it| it.path == [name])?.value.as_word()
+    settings
+        .iter()
+        .rfind(|it| it.path == [name])?
+        .value
+        .as_word()
 }
 
 /// The word that a feature of the editions is set to.
 pub(super) fn feature<'a>(settings: &'a [Setting], name: &str) -> Option<&'a str> {
     settings.iter().find_map(|setting| match &setting.value {
-        Constant::Message(members) if setting.path == ["features"] => {
-            members.iter().find(|(member, _)| member == name)?.1.as_word()
-        }
-        value => value.as_word().filter(|_| setting.path == ["features", name]),
+        Constant::Message(members) if setting.path == ["features"] => members
+            .iter()
+            .find(|(member, _)| member == name)?
+            .1
+            .as_word(),
+        value => value
+            .as_word()
+            .filter(|_| setting.path == ["features", name]),
     })
 }
 
 fn target(schema: &Schema, list: &OptionList) -> Type {
-    schema.types.get(&format!("google.protobuf.{}", list.target)).copied().unwrap_or_default()
+    schema
+        .types
+        .get(&format!("google.protobuf.{}", list.target))
+        .copied()
+        .unwrap_or_default()
 }
 
 fn nested<'a>(field: &Field, bytes: &'a [u8]) -> Value<'a> {
-    if field.is_delimited { Value::Group(bytes) } else { Value::Bytes(bytes) }
+    if field.is_delimited {
+        Value::Group(bytes)
+    } else {
+        Value::Bytes(bytes)
+    }
 }
 
 struct Encoder<'a> {
@@ -121,22 +172,35 @@ struct Encoder<'a> {
 
 impl<'a> Encoder<'a> {
     fn field(&self, owner: Type, name: &str) -> Result<&'a Field, String> {
-        let message = self.schema.message_of(owner).ok_or_else(|| format!("{name} is set in what is no message"))?;
+        let message = self
+            .schema
+            .message_of(owner)
+            .ok_or_else(|| format!("{name} is set in what is no message"))?;
         if name.contains('/') {
-            return Err(format!("the short form {name} of an Any is not supported; set type_url and value"));
+            return Err(format!(
+                "the short form {name} of an Any is not supported; set type_url and value"
+            ));
         }
         if !name.starts_with(['(', '[']) {
             // The text format calls a group by the name of its message.
-            let group = || message.field_named(&name.to_lowercase()).filter(|it| it.is_delimited);
+            let group = || {
+                message
+                    .field_named(&name.to_lowercase())
+                    .filter(|it| it.is_delimited)
+            };
             let field = message.field_named(name).or_else(group);
             return field.ok_or_else(|| format!("{} has no field {name}", message.full_name));
         }
         let find = |full_name: &str| {
-            let extension = &self.schema.extensions[*self.schema.extensions_by_name.get(full_name)?];
+            let extension =
+                &self.schema.extensions[*self.schema.extensions_by_name.get(full_name)?];
             (extension.extendee.kind == owner).then_some(&extension.field)
         };
         resolve(self.scope, &name[1..name.len() - 1], find).ok_or_else(|| {
-            format!("neither the schema nor its references declare {name} as an extension of {}", message.full_name)
+            format!(
+                "neither the schema nor its references declare {name} as an extension of {}",
+                message.full_name
+            )
         })
     }
 
@@ -155,7 +219,9 @@ impl<'a> Encoder<'a> {
     fn value(&self, bytes: &mut Vec<u8>, field: &Field, value: &Constant) -> Result<(), String> {
         match (value, field.kind) {
             (Constant::List(items), _) if field.is_repeated() => {
-                items.iter().try_for_each(|item| self.value(bytes, field, item))?;
+                items
+                    .iter()
+                    .try_for_each(|item| self.value(bytes, field, item))?;
             }
             (Constant::Message(members), Type::Message(_)) => {
                 let mut inner = Vec::new();
@@ -165,8 +231,17 @@ impl<'a> Encoder<'a> {
                 wire::put(bytes, field.number, nested(field, &inner));
             }
             _ => {
-                let mismatch = || format!("{} needs a value of the type {}", field.name, field.type_name);
-                wire::put(bytes, field.number, value.encode(self.schema, field.kind).ok_or_else(mismatch)?);
+                let mismatch = || {
+                    format!(
+                        "{} needs a value of the type {}",
+                        field.name, field.type_name
+                    )
+                };
+                wire::put(
+                    bytes,
+                    field.number,
+                    value.encode(self.schema, field.kind).ok_or_else(mismatch)?,
+                );
             }
         }
         Ok(())
@@ -182,16 +257,28 @@ struct Decoder<'a> {
 impl<'a> Decoder<'a> {
     /// The field or the extension with a number, and its name in the text format.
     fn field(&self, owner: Type, number: u64) -> Option<(String, &'a Field)> {
-        let Type::Message(id) = owner else { return None };
+        let Type::Message(id) = owner else {
+            return None;
+        };
         if let Some(field) = self.schema.messages[id].field(number) {
-            let name = if field.is_group { simple(&field.type_name) } else { &field.name };
+            let name = if field.is_group {
+                simple(&field.type_name)
+            } else {
+                &field.name
+            };
             return Some((name.to_owned(), field));
         }
-        let extension = &self.schema.extensions[*self.schema.extensions_by_number.get(&(id, number))?];
+        let extension =
+            &self.schema.extensions[*self.schema.extensions_by_number.get(&(id, number))?];
         Some((format!("[{}]", extension.full_name), &extension.field))
     }
 
-    fn members(&mut self, owner: Type, bytes: &[u8], depth: usize) -> Result<Vec<(String, Constant)>, SchemaError> {
+    fn members(
+        &mut self,
+        owner: Type,
+        bytes: &[u8],
+        depth: usize,
+    ) -> Result<Vec<(String, Constant)>, SchemaError> {
         if depth > OPTION_DEPTH_MAX {
             return Err(too_deep());
         }
@@ -200,16 +287,21 @@ impl<'a> Decoder<'a> {
         let mut members = Vec::new();
         for values in entries.chunk_by(|left, right| left.0 == right.0) {
             let (number, last) = values[values.len() - 1];
-            let known = self.field(owner, number).filter(|(_, field)| field.kind != Type::Unknown);
+            let known = self
+                .field(owner, number)
+                .filter(|(_, field)| field.kind != Type::Unknown);
             let Some((name, field)) = known else {
                 if self.strictness == Strictness::Stored {
                     continue;
                 }
                 let owner = self.schema.full_name_of(owner).unwrap_or_default();
-                return Err(invalid(format_args!("no reference declares the field {number} of {owner}")));
+                return Err(invalid(format_args!(
+                    "no reference declares the field {number} of {owner}"
+                )));
             };
             // Some serializers write a default value of proto3, and others leave it out.
-            let is_default = !field.has_presence && !field.is_repeated() && last == field.kind.zero();
+            let is_default =
+                !field.has_presence && !field.is_repeated() && last == field.kind.zero();
             if field.is_repeated() {
                 members.push((name, self.list(field, values, depth)?));
             } else if !is_default {
@@ -219,13 +311,19 @@ impl<'a> Decoder<'a> {
         Ok(members)
     }
 
-    fn list(&mut self, field: &Field, values: &[Entry<'_>], depth: usize) -> Result<Constant, SchemaError> {
+    fn list(
+        &mut self,
+        field: &Field,
+        values: &[Entry<'_>],
+        depth: usize,
+    ) -> Result<Constant, SchemaError> {
         let mut items = Vec::new();
         for entry in values {
             match entry.1 {
                 Value::Bytes(mut packed) if field.kind.is_packable() => {
                     while !packed.is_empty() {
-                        let element = wire::packed_element(field.kind.zero(), &mut packed).map_err(invalid)?;
+                        let element = wire::packed_element(field.kind.zero(), &mut packed)
+                            .map_err(invalid)?;
                         items.push(self.single(field, &[(field.number, element)], depth)?);
                     }
                 }
@@ -233,25 +331,46 @@ impl<'a> Decoder<'a> {
             }
         }
         // The entries of a map have no order.
-        if self.schema.message_of(field.kind).is_some_and(|it| it.is_map_entry) {
+        if self
+            .schema
+            .message_of(field.kind)
+            .is_some_and(|it| it.is_map_entry)
+        {
             items.sort();
         }
         Ok(Constant::List(items))
     }
 
-    fn single(&mut self, field: &Field, values: &[Entry<'_>], depth: usize) -> Result<Constant, SchemaError> {
+    fn single(
+        &mut self,
+        field: &Field,
+        values: &[Entry<'_>],
+        depth: usize,
+    ) -> Result<Constant, SchemaError> {
         self.value_count += 1;
         if self.value_count > DECLARATIONS_MAX {
-            return Err(SchemaError::TooLarge { limit: DECLARATIONS_MAX, unit: "values of options" });
+            return Err(SchemaError::TooLarge {
+                limit: DECLARATIONS_MAX,
+                unit: "values of options",
+            });
         }
-        let mismatch = || invalid(format_args!("{} needs a value of the type {}", field.name, field.type_name));
+        let mismatch = || {
+            invalid(format_args!(
+                "{} needs a value of the type {}",
+                field.name, field.type_name
+            ))
+        };
         if let Type::Message(_) = field.kind {
             let mut merged = Vec::new();
             for (_, value) in values {
-                let (Value::Bytes(bytes) | Value::Group(bytes)) = value else { return Err(mismatch()) };
+                let (Value::Bytes(bytes) | Value::Group(bytes)) = value else {
+                    return Err(mismatch());
+                };
                 merged.extend_from_slice(bytes);
             }
-            return self.members(field.kind, &merged, depth + 1).map(Constant::Message);
+            return self
+                .members(field.kind, &merged, depth + 1)
+                .map(Constant::Message);
         }
         if values.len() > 1 && self.strictness == Strictness::New {
             return Err(invalid(format_args!("{} is set twice", field.name)));

@@ -9,7 +9,8 @@ use std::ops::RangeInclusive;
 
 use super::constant::{Constant, Setting, quoted};
 use super::model::{
-    Enum, Field, File, ImportKind, Message, Options, Reserved, Schema, Scope, Service, Syntax, TypeName, Visibility,
+    Enum, Field, File, ImportKind, Message, Options, Reserved, Schema, Scope, Service, Syntax,
+    TypeName, Visibility,
 };
 use super::names::{camel_case, is_identifier, simple};
 use super::option_printer::{INDENT, assignment, bracketed};
@@ -29,7 +30,14 @@ pub(super) enum Style {
 
 pub(super) fn print(schema: &Schema, file: usize, style: Style) -> String {
     let syntax = schema.syntax(file);
-    let mut printer = Printer { schema, style, syntax, text: String::new(), indent: String::new(), has_gap: false };
+    let mut printer = Printer {
+        schema,
+        style,
+        syntax,
+        text: String::new(),
+        indent: String::new(),
+        has_gap: false,
+    };
     printer.file(&schema.files[file]);
     printer.text
 }
@@ -82,7 +90,11 @@ impl<'a> Printer<'a> {
     }
 
     /// The items in the order of their keys, unless the style keeps their order.
-    fn sorted<T, K: Ord>(&self, items: impl IntoIterator<Item = T>, key: impl FnMut(&T) -> K) -> Vec<T> {
+    fn sorted<T, K: Ord>(
+        &self,
+        items: impl IntoIterator<Item = T>,
+        key: impl FnMut(&T) -> K,
+    ) -> Vec<T> {
         let mut items: Vec<T> = items.into_iter().collect();
         if self.style != Style::Canonical {
             items.sort_by_key(key);
@@ -114,7 +126,9 @@ impl<'a> Printer<'a> {
         // A descriptor does not tell whether the text named proto2.
         let shows_proto2 = self.style == Style::Canonical && file.syntax.is_some();
         match self.syntax {
-            Syntax::Proto2 if shows_proto2 || self.style == Style::Normalized => self.line("syntax = \"proto2\";"),
+            Syntax::Proto2 if shows_proto2 || self.style == Style::Normalized => {
+                self.line("syntax = \"proto2\";")
+            }
             Syntax::Proto2 => {}
             Syntax::Proto3 => self.line("syntax = \"proto3\";"),
             Syntax::Edition(year, _) => self.line(&format!("edition = \"{year}\";")),
@@ -138,20 +152,34 @@ impl<'a> Printer<'a> {
         self.options(file.options);
         self.scope(&file.scope, &mut self.pending_messages(&file.scope));
         self.section();
-        file.services.iter().for_each(|service| self.service(service));
+        file.services
+            .iter()
+            .for_each(|service| self.service(service));
     }
 
     fn pending_messages(&self, scope: &Scope) -> PendingMessages {
         PendingMessages {
-            places: scope.messages.iter().enumerate().map(|(place, id)| (*id, place)).collect(),
-            ids: scope.messages.iter().copied().filter(|id| !self.schema.messages[*id].is_inline).collect(),
+            places: scope
+                .messages
+                .iter()
+                .enumerate()
+                .map(|(place, id)| (*id, place))
+                .collect(),
+            ids: scope
+                .messages
+                .iter()
+                .copied()
+                .filter(|id| !self.schema.messages[*id].is_inline)
+                .collect(),
         }
     }
 
     /// The place of the first message that is printed as a part of one of these fields.
     fn inline_place(&self, fields: &[&Field], pending: &PendingMessages) -> Option<usize> {
         let place = |field: &&Field| match field.kind {
-            Type::Message(id) if field.is_inline && self.style != Style::Lookup => pending.places.get(&id).copied(),
+            Type::Message(id) if field.is_inline && self.style != Style::Lookup => {
+                pending.places.get(&id).copied()
+            }
             _ => None,
         };
         fields.iter().filter_map(place).min()
@@ -159,8 +187,14 @@ impl<'a> Printer<'a> {
 
     /// Prints the messages that must precede these fields.
     fn messages_before_fields(&mut self, fields: &[&Field], pending: &mut PendingMessages) {
-        let Some(place) = self.inline_place(fields, pending) else { return };
-        if pending.ids.front().is_some_and(|id| pending.places[id] < place) {
+        let Some(place) = self.inline_place(fields, pending) else {
+            return;
+        };
+        if pending
+            .ids
+            .front()
+            .is_some_and(|id| pending.places[id] < place)
+        {
             self.section();
             self.messages_before(place, pending);
             self.section();
@@ -170,7 +204,11 @@ impl<'a> Printer<'a> {
     fn messages_before(&mut self, place: usize, pending: &mut PendingMessages) {
         while let Some(id) = pending.ids.pop_front_if(|id| pending.places[id] < place) {
             let message = &self.schema.messages[id];
-            self.open(&format!("{}message {}", keyword(message.visibility), simple(&message.full_name)));
+            self.open(&format!(
+                "{}message {}",
+                keyword(message.visibility),
+                simple(&message.full_name)
+            ));
             self.body(message);
         }
     }
@@ -180,15 +218,22 @@ impl<'a> Printer<'a> {
         let extendee = |name: &TypeName| self.type_name(name.kind, &name.written);
         let extensions = scope.extensions.iter().map(|id| &schema.extensions[*id]);
         let extensions = extensions.map(|it| (extendee(&it.extendee), &it.field));
-        let extensions = self.sorted(extensions, |(extendee, field)| (extendee.clone(), field.number));
+        let extensions = self.sorted(extensions, |(extendee, field)| {
+            (extendee.clone(), field.number)
+        });
         let fields: Vec<&Field> = extensions.iter().map(|(_, field)| *field).collect();
         self.section();
-        self.messages_before(self.inline_place(&fields, pending).unwrap_or(usize::MAX), pending);
+        self.messages_before(
+            self.inline_place(&fields, pending).unwrap_or(usize::MAX),
+            pending,
+        );
         let mut enums: Vec<&Enum> = scope.enums.iter().map(|id| &schema.enums[*id]).collect();
         if self.style == Style::Lookup {
             enums.sort_by_key(|it| &it.full_name);
         }
-        enums.into_iter().for_each(|declared| self.enumeration(declared));
+        enums
+            .into_iter()
+            .for_each(|declared| self.enumeration(declared));
         self.section();
         // A group begins a block, so that messages can precede it.
         for block in extensions.chunk_by(|left, right| left.0 == right.0 && !right.1.is_inline) {
@@ -220,7 +265,8 @@ impl<'a> Printer<'a> {
         }
         self.section();
         let oneofs = message.oneofs.iter().zip(members);
-        for (oneof, fields) in self.sorted(oneofs, |(_, fields)| fields.first().map(|it| it.number)) {
+        for (oneof, fields) in self.sorted(oneofs, |(_, fields)| fields.first().map(|it| it.number))
+        {
             self.messages_before_fields(&fields, &mut pending);
             self.open(&format!("oneof {}", oneof.name));
             self.options(oneof.options);
@@ -229,28 +275,47 @@ impl<'a> Printer<'a> {
             self.close("}");
         }
         self.section();
-        for (range, options) in self.sorted(&message.extension_ranges, |(range, _)| *range.start()) {
+        for (range, options) in self.sorted(&message.extension_ranges, |(range, _)| *range.start())
+        {
             let options = bracketed(&self.settings(*options), &self.indent);
-            self.line(&format!("extensions {}{options};", range_text(range, FIELD_NUMBER_MAX.cast_signed())));
+            self.line(&format!(
+                "extensions {}{options};",
+                range_text(range, FIELD_NUMBER_MAX.cast_signed())
+            ));
         }
         self.scope(&message.scope, &mut pending);
         self.close("}");
     }
 
     fn field(&mut self, field: &Field) {
-        let label = field.label.map_or(String::new(), |label| format!("{} ", label.keyword()));
-        let rest = format!("= {}{}", field.number, bracketed(&self.field_settings(field), &self.indent));
+        let label = field
+            .label
+            .map_or(String::new(), |label| format!("{} ", label.keyword()));
+        let rest = format!(
+            "= {}{}",
+            field.number,
+            bracketed(&self.field_settings(field), &self.indent)
+        );
         let type_name = |field: &Field| self.type_name(field.kind, &field.type_name);
-        match self.schema.message_of(field.kind).filter(|_| field.is_inline) {
+        match self
+            .schema
+            .message_of(field.kind)
+            .filter(|_| field.is_inline)
+        {
             Some(group) if field.is_group => {
                 self.open(&format!("{label}group {} {rest}", simple(&group.full_name)));
                 self.body(group);
             }
             Some(entry) => {
-                let [key, value] = [1, 2].map(|number| entry.field(number).map(type_name).unwrap_or_default());
+                let [key, value] =
+                    [1, 2].map(|number| entry.field(number).map(type_name).unwrap_or_default());
                 self.line(&format!("map<{key}, {value}> {} {rest};", field.name));
             }
-            None => self.line(&format!("{label}{} {} {rest};", type_name(field), field.name)),
+            None => self.line(&format!(
+                "{label}{} {} {rest};",
+                type_name(field),
+                field.name
+            )),
         }
     }
 
@@ -258,11 +323,25 @@ impl<'a> Printer<'a> {
         let is_canonical = self.style == Style::Canonical;
         let mut settings = self.settings(field.options).into_owned();
         if let Some(default) = &field.default {
-            let value = if is_canonical { default.clone() } else { default.normalized(self.schema, field.kind) };
-            settings.push(Setting { path: vec!["default".to_owned()], value });
+            let value = if is_canonical {
+                default.clone()
+            } else {
+                default.normalized(self.schema, field.kind)
+            };
+            settings.push(Setting {
+                path: vec!["default".to_owned()],
+                value,
+            });
         }
-        if let Some(name) = field.json_name.as_ref().filter(|it| is_canonical || **it != camel_case(&field.name)) {
-            settings.push(Setting { path: vec!["json_name".to_owned()], value: Constant::String(name.clone().into()) });
+        if let Some(name) = field
+            .json_name
+            .as_ref()
+            .filter(|it| is_canonical || **it != camel_case(&field.name))
+        {
+            settings.push(Setting {
+                path: vec!["json_name".to_owned()],
+                value: Constant::String(name.clone().into()),
+            });
         }
         settings
     }
@@ -273,18 +352,31 @@ impl<'a> Printer<'a> {
         }
         for name in self.sorted(&reserved.names, |name| *name) {
             let is_bare = self.syntax.is_edition() && is_identifier(name);
-            self.line(&format!("reserved {};", if is_bare { name.clone() } else { quoted(name.as_bytes()) }));
+            self.line(&format!(
+                "reserved {};",
+                if is_bare {
+                    name.clone()
+                } else {
+                    quoted(name.as_bytes())
+                }
+            ));
         }
     }
 
     fn enumeration(&mut self, declared: &Enum) {
-        self.open(&format!("{}enum {}", keyword(declared.visibility), simple(&declared.full_name)));
+        self.open(&format!(
+            "{}enum {}",
+            keyword(declared.visibility),
+            simple(&declared.full_name)
+        ));
         self.reserved(&declared.reserved, i32::MAX.into());
         self.section();
         self.options(declared.options);
         // The first value is the default, and the first of several aliases is the name in JSON. So both stay first.
         let default = declared.values.first().map(|it| it.number);
-        for value in self.sorted(&declared.values, |it| (Some(it.number) != default, it.number)) {
+        for value in self.sorted(&declared.values, |it| {
+            (Some(it.number) != default, it.number)
+        }) {
             let options = bracketed(&self.settings(value.options), &self.indent);
             self.line(&format!("{} = {}{options};", value.name, value.number));
         }

@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 
 use super::constant::Constant;
 use super::model::{
-    EDITIONS, Enum, EnumValue, Field, File, ImportKind, Label, Message, Method, Oneof, Reserved, Schema, Scope,
-    Service, Syntax, TypeName, Visibility,
+    EDITIONS, Enum, EnumValue, Field, File, ImportKind, Label, Message, Method, Oneof, Reserved,
+    Schema, Scope, Service, Syntax, TypeName, Visibility,
 };
 use super::names::{full_name, is_identifier, map_entry_name, parent};
 use super::tokens::Tokens;
@@ -18,7 +18,11 @@ const SHARING_RANGES_MAX: usize = 8;
 
 /// Adds the declarations of a file to a schema. The caller adds the file itself.
 pub(super) fn parse(schema: &mut Schema, text: &str) -> Result<File, SchemaError> {
-    Parser { tokens: Tokens::new(text)?, schema }.file()
+    Parser {
+        tokens: Tokens::new(text)?,
+        schema,
+    }
+    .file()
 }
 
 pub(super) struct Parser<'a> {
@@ -29,7 +33,10 @@ pub(super) struct Parser<'a> {
 impl Parser<'_> {
     fn file(&mut self) -> Result<File, SchemaError> {
         let package = full_name("", &self.tokens.package()?)?;
-        let mut file = File { syntax: self.syntax()?, ..File::default() };
+        let mut file = File {
+            syntax: self.syntax()?,
+            ..File::default()
+        };
         while !self.tokens.peek(0).is_empty() {
             if self.tokens.take(";") {
                 continue;
@@ -46,7 +53,9 @@ impl Parser<'_> {
             } else if self.is_at_declaration() {
                 self.declaration(&package, &mut file.scope)?;
             } else {
-                return Err(self.tokens.error("a message, an enum, a service, an extension, an import or an option"));
+                return Err(self
+                    .tokens
+                    .error("a message, an enum, a service, an extension, an import or an option"));
             }
         }
         Ok(file)
@@ -71,8 +80,14 @@ impl Parser<'_> {
 
     fn import(&mut self) -> Result<(ImportKind, String), SchemaError> {
         self.schema.count(1)?;
-        let kinds = [("public", ImportKind::Public), ("weak", ImportKind::Weak), ("option", ImportKind::Option)];
-        let kind = kinds.into_iter().find(|(keyword, _)| self.tokens.take(keyword));
+        let kinds = [
+            ("public", ImportKind::Public),
+            ("weak", ImportKind::Weak),
+            ("option", ImportKind::Option),
+        ];
+        let kind = kinds
+            .into_iter()
+            .find(|(keyword, _)| self.tokens.take(keyword));
         let path = self.tokens.string()?;
         self.tokens.expect(";")?;
         Ok((kind.map_or(ImportKind::Plain, |(_, kind)| kind), path))
@@ -98,19 +113,31 @@ impl Parser<'_> {
             self.tokens.expect("{")?;
             while self.has_statement() {
                 let field = self.field(scope_name, scope)?;
-                scope.extensions.push(self.schema.add_extension(scope_name, &extendee, field)?);
+                scope
+                    .extensions
+                    .push(self.schema.add_extension(scope_name, &extendee, field)?);
             }
             return Ok(());
         }
         let keywords = [("export", Visibility::Export), ("local", Visibility::Local)];
-        let keyword = keywords.into_iter().find(|(keyword, _)| self.tokens.take(keyword));
+        let keyword = keywords
+            .into_iter()
+            .find(|(keyword, _)| self.tokens.take(keyword));
         let visibility = keyword.map_or(Visibility::Unset, |(_, visibility)| visibility);
         let is_message = self.tokens.identifier()? == "message";
         let full_name = full_name(scope_name, &self.tokens.identifier()?)?;
         if is_message {
-            scope.messages.push(self.message(Message { full_name, visibility, ..Message::default() })?);
+            scope.messages.push(self.message(Message {
+                full_name,
+                visibility,
+                ..Message::default()
+            })?);
         } else {
-            scope.enums.push(self.enumeration(Enum { full_name, visibility, ..Enum::default() })?);
+            scope.enums.push(self.enumeration(Enum {
+                full_name,
+                visibility,
+                ..Enum::default()
+            })?);
         }
         Ok(())
     }
@@ -120,7 +147,11 @@ impl Parser<'_> {
         self.tokens.expect("{")?;
         while self.has_statement() {
             if self.tokens.take("option") {
-                self.option(&mut message.options, "MessageOptions", parent(&message.full_name))?;
+                self.option(
+                    &mut message.options,
+                    "MessageOptions",
+                    parent(&message.full_name),
+                )?;
             } else if self.tokens.take("oneof") {
                 self.oneof(&mut message)?;
             } else if self.tokens.take("reserved") {
@@ -139,24 +170,36 @@ impl Parser<'_> {
 
     fn extension_ranges(&mut self, message: &mut Message) -> Result<(), SchemaError> {
         let ranges = self.ranges(FIELD_NUMBER_MAX.cast_signed())?;
-        let options = self.bracketed_options("ExtensionRangeOptions", parent(&message.full_name))?;
+        let options =
+            self.bracketed_options("ExtensionRangeOptions", parent(&message.full_name))?;
         if options.is_some() && ranges.len() > SHARING_RANGES_MAX {
-            return Err(SchemaError::TooLarge { limit: SHARING_RANGES_MAX, unit: "ranges that share their options" });
+            return Err(SchemaError::TooLarge {
+                limit: SHARING_RANGES_MAX,
+                unit: "ranges that share their options",
+            });
         }
-        message.extension_ranges.extend(ranges.into_iter().map(|range| (range, options)));
+        message
+            .extension_ranges
+            .extend(ranges.into_iter().map(|range| (range, options)));
         self.tokens.expect(";")
     }
 
     fn oneof(&mut self, message: &mut Message) -> Result<(), SchemaError> {
         self.schema.count(1)?;
-        let mut oneof = Oneof { name: self.tokens.identifier()?, options: None };
+        let mut oneof = Oneof {
+            name: self.tokens.identifier()?,
+            options: None,
+        };
         self.tokens.expect("{")?;
         while self.has_statement() {
             if self.tokens.take("option") {
                 self.option(&mut oneof.options, "OneofOptions", &message.full_name)?;
             } else {
                 let field = self.field(&message.full_name, &mut message.scope)?;
-                message.fields.push(Field { oneof: Some(message.oneofs.len()), ..field });
+                message.fields.push(Field {
+                    oneof: Some(message.oneofs.len()),
+                    ..field
+                });
             }
         }
         message.oneofs.push(oneof);
@@ -166,23 +209,39 @@ impl Parser<'_> {
     /// Reads a field. The message of a group or a map is added to `scope`.
     fn field(&mut self, scope_name: &str, scope: &mut Scope) -> Result<Field, SchemaError> {
         self.schema.count(1)?;
-        let label = Label::ALL.into_iter().find(|label| self.tokens.take(label.keyword()));
-        let mut field = Field { label, type_name: self.tokens.type_name()?, ..Field::default() };
+        let label = Label::ALL
+            .into_iter()
+            .find(|label| self.tokens.take(label.keyword()));
+        let mut field = Field {
+            label,
+            type_name: self.tokens.type_name()?,
+            ..Field::default()
+        };
         let is_map = field.type_name == "map" && label.is_none() && self.tokens.take("<");
-        let entry_types = if is_map { Some(self.entry_types()?) } else { None };
+        let entry_types = if is_map {
+            Some(self.entry_types()?)
+        } else {
+            None
+        };
         field.name = self.tokens.identifier()?;
         self.tokens.expect("=")?;
         let number = self.tokens.int32()?;
-        field.number = u64::try_from(number).map_err(|_| self.tokens.error("a positive number before this"))?;
+        field.number = u64::try_from(number)
+            .map_err(|_| self.tokens.error("a positive number before this"))?;
         self.field_options(&mut field, scope_name)?;
         field.is_group = field.type_name == "group" && self.tokens.peek(0) == "{";
         let id = if field.is_group {
             field.type_name = field.name.clone();
             field.name.make_ascii_lowercase();
-            self.message(Message { full_name: full_name(scope_name, &field.type_name)?, ..Message::default() })?
+            self.message(Message {
+                full_name: full_name(scope_name, &field.type_name)?,
+                ..Message::default()
+            })?
         } else {
             self.tokens.expect(";")?;
-            let Some(types) = entry_types else { return Ok(field) };
+            let Some(types) = entry_types else {
+                return Ok(field);
+            };
             field.label = Some(Label::Repeated);
             field.type_name = map_entry_name(&field.name);
             self.map_entry(&field, types, scope_name)?
@@ -200,17 +259,37 @@ impl Parser<'_> {
         Ok([key, value])
     }
 
-    fn map_entry(&mut self, map: &Field, types: [String; 2], scope_name: &str) -> Result<usize, SchemaError> {
+    fn map_entry(
+        &mut self,
+        map: &Field,
+        types: [String; 2],
+        scope_name: &str,
+    ) -> Result<usize, SchemaError> {
         let full_name = full_name(scope_name, &map.type_name)?;
-        let mut entry = Message { full_name, is_map_entry: true, is_implicit: true, ..Message::default() };
+        let mut entry = Message {
+            full_name,
+            is_map_entry: true,
+            is_implicit: true,
+            ..Message::default()
+        };
         // The key and the value take the features of the map.
-        let features = self.schema.settings(map.options).iter().filter(|it| it.path[0] == "features");
+        let features = self
+            .schema
+            .settings(map.options)
+            .iter()
+            .filter(|it| it.path[0] == "features");
         let mut options = None;
         for setting in features.cloned().collect::<Vec<_>>() {
             self.add_setting(&mut options, "FieldOptions", scope_name, setting);
         }
         for ((name, number), type_name) in [("key", 1), ("value", 2)].into_iter().zip(types) {
-            entry.fields.push(Field { name: name.to_owned(), number, type_name, options, ..Field::default() });
+            entry.fields.push(Field {
+                name: name.to_owned(),
+                number,
+                type_name,
+                options,
+                ..Field::default()
+            });
         }
         self.schema.add_message(entry)
     }
@@ -222,7 +301,9 @@ impl Parser<'_> {
                 ("default", _) if field.default.is_none() => field.default = Some(setting.value),
                 ("json_name", Constant::String(name)) if field.json_name.is_none() => {
                     let name = String::from_utf8(name.clone());
-                    field.json_name = Some(name.map_err(|_| self.tokens.error("a JSON name in UTF-8 before this"))?);
+                    field.json_name = Some(
+                        name.map_err(|_| self.tokens.error("a JSON name in UTF-8 before this"))?,
+                    );
                 }
                 _ => self.add_setting(&mut field.options, "FieldOptions", scope_name, setting),
             }
@@ -238,7 +319,11 @@ impl Parser<'_> {
         }
         loop {
             self.schema.count(1)?;
-            let name = if self.tokens.is_at_string() { self.tokens.string()? } else { self.tokens.identifier()? };
+            let name = if self.tokens.is_at_string() {
+                self.tokens.string()?
+            } else {
+                self.tokens.identifier()?
+            };
             reserved.names.push(name);
             if !self.tokens.take(",") {
                 return self.tokens.expect(";");
@@ -253,7 +338,11 @@ impl Parser<'_> {
             let start = self.tokens.int32()?.into();
             let mut end = start;
             if self.tokens.take("to") {
-                end = if self.tokens.take("max") { number_max } else { self.tokens.int32()?.into() };
+                end = if self.tokens.take("max") {
+                    number_max
+                } else {
+                    self.tokens.int32()?.into()
+                };
             }
             ranges.push(start..=end);
         }
@@ -275,7 +364,11 @@ impl Parser<'_> {
                 let number = self.tokens.int32()?;
                 let options = self.bracketed_options("EnumValueOptions", scope_name)?;
                 self.tokens.expect(";")?;
-                declared.values.push(EnumValue { name, number, options });
+                declared.values.push(EnumValue {
+                    name,
+                    number,
+                    options,
+                });
             }
         }
         self.schema.add_enum(declared)
@@ -283,7 +376,11 @@ impl Parser<'_> {
 
     fn service(&mut self, package: &str) -> Result<Service, SchemaError> {
         self.schema.count(1)?;
-        let mut service = Service { name: self.tokens.identifier()?, methods: Vec::new(), options: None };
+        let mut service = Service {
+            name: self.tokens.identifier()?,
+            methods: Vec::new(),
+            options: None,
+        };
         self.tokens.expect("{")?;
         while self.has_statement() {
             if self.tokens.take("option") {
@@ -301,7 +398,11 @@ impl Parser<'_> {
         let name = self.tokens.identifier()?;
         let request = self.method_message()?;
         self.tokens.expect("returns")?;
-        let mut method = Method { name, messages: [request, self.method_message()?], options: None };
+        let mut method = Method {
+            name,
+            messages: [request, self.method_message()?],
+            options: None,
+        };
         if !self.tokens.take("{") {
             return self.tokens.expect(";").map(|()| method);
         }

@@ -22,14 +22,24 @@ impl<'a> Tokens<'a> {
             let (length, is_token) = match rest.as_bytes() {
                 [b' ' | b'\t'..=b'\r', ..] => (1, false),
                 [b'/', b'/', ..] => (rest.find('\n').unwrap_or(rest.len()), false),
-                [b'/', b'*', ..] => {
-                    (rest[2..].find("*/").ok_or_else(|| missing("the end of this comment"))? + 4, false)
-                }
-                [b'"' | b'\'', ..] => (string_length(rest).ok_or_else(|| missing("the end of this string"))?, true),
+                [b'/', b'*', ..] => (
+                    rest[2..]
+                        .find("*/")
+                        .ok_or_else(|| missing("the end of this comment"))?
+                        + 4,
+                    false,
+                ),
+                [b'"' | b'\'', ..] => (
+                    string_length(rest).ok_or_else(|| missing("the end of this string"))?,
+                    true,
+                ),
                 [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => (number_length(rest), true),
-                [b'a'..=b'z' | b'A'..=b'Z' | b'_', ..] => {
-                    (rest.bytes().take_while(|it| it.is_ascii_alphanumeric() || *it == b'_').count(), true)
-                }
+                [b'a'..=b'z' | b'A'..=b'Z' | b'_', ..] => (
+                    rest.bytes()
+                        .take_while(|it| it.is_ascii_alphanumeric() || *it == b'_')
+                        .count(),
+                    true,
+                ),
                 _ => (rest.ceil_char_boundary(1), true),
             };
             if is_token {
@@ -37,7 +47,11 @@ impl<'a> Tokens<'a> {
             }
             position += length;
         }
-        Ok(Self { text, tokens, next: 0 })
+        Ok(Self {
+            text,
+            tokens,
+            next: 0,
+        })
     }
 
     /// The package of the file, which may follow the declarations that are in it.
@@ -50,7 +64,9 @@ impl<'a> Tokens<'a> {
             previous = token;
             begins_statement && *token == "package"
         });
-        let Some(place) = place else { return Ok(String::new()) };
+        let Some(place) = place else {
+            return Ok(String::new());
+        };
         self.next = place + 1;
         let package = self.dotted_name()?;
         self.next = 0;
@@ -59,11 +75,16 @@ impl<'a> Tokens<'a> {
 
     /// The token so many places behind the next one. It is empty at the end of the text.
     pub(super) fn peek(&self, distance: usize) -> &'a str {
-        self.tokens.get(self.next + distance).map_or("", |(_, token)| token)
+        self.tokens
+            .get(self.next + distance)
+            .map_or("", |(_, token)| token)
     }
 
     pub(super) fn error(&self, expected: &'static str) -> SchemaError {
-        let position = self.tokens.get(self.next).map_or(self.text.len(), |(position, _)| *position);
+        let position = self
+            .tokens
+            .get(self.next)
+            .map_or(self.text.len(), |(position, _)| *position);
         SchemaError::syntax(expected, self.text, position)
     }
 
@@ -99,7 +120,9 @@ impl<'a> Tokens<'a> {
 
     pub(super) fn identifier(&mut self) -> Result<String, SchemaError> {
         check_length(self.peek(0))?;
-        self.read("a name", |token| is_identifier(token).then(|| token.to_owned()))
+        self.read("a name", |token| {
+            is_identifier(token).then(|| token.to_owned())
+        })
     }
 
     pub(super) fn dotted_name(&mut self) -> Result<String, SchemaError> {
@@ -119,7 +142,9 @@ impl<'a> Tokens<'a> {
 
     pub(super) fn int32(&mut self) -> Result<i32, SchemaError> {
         let sign = if self.take("-") { -1 } else { 1 };
-        self.read("an integer of at most 32 bits", |token| i32::try_from(sign * constant::integer(token)?).ok())
+        self.read("an integer of at most 32 bits", |token| {
+            i32::try_from(sign * constant::integer(token)?).ok()
+        })
     }
 
     pub(super) fn is_at_string(&self) -> bool {
@@ -161,7 +186,8 @@ fn number_length(text: &str) -> usize {
     let is_hexadecimal = text.starts_with("0x") || text.starts_with("0X");
     let mut previous = 0;
     let belongs = |byte: &u8| {
-        let is_sign_of_exponent = matches!((previous, byte), (b'e' | b'E', b'+' | b'-')) && !is_hexadecimal;
+        let is_sign_of_exponent =
+            matches!((previous, byte), (b'e' | b'E', b'+' | b'-')) && !is_hexadecimal;
         previous = *byte;
         byte.is_ascii_alphanumeric() || *byte == b'.' || is_sign_of_exponent
     };

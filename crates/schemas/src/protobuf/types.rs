@@ -75,7 +75,12 @@ impl Type {
             Self::Double | Self::Fixed64 | Self::Sfixed64 => Value::Fixed64([0; 8]),
             Self::Float | Self::Fixed32 | Self::Sfixed32 => Value::Fixed32([0; 4]),
             Self::String | Self::Bytes | Self::Message(_) | Self::Unknown => Value::Bytes(&[]),
-            Self::Int32 | Self::Int64 | Self::Uint32 | Self::Uint64 | Self::Sint32 | Self::Sint64 => Value::Varint(0),
+            Self::Int32
+            | Self::Int64
+            | Self::Uint32
+            | Self::Uint64
+            | Self::Sint32
+            | Self::Sint64 => Value::Varint(0),
             Self::Bool | Self::Enum(_) => Value::Varint(0),
         }
     }
@@ -89,7 +94,15 @@ impl Type {
     /// Whether the keys of a map may have this type.
     #[must_use]
     pub fn is_map_key(self) -> bool {
-        !matches!(self, Self::Double | Self::Float | Self::Bytes | Self::Enum(_) | Self::Message(_) | Self::Unknown)
+        !matches!(
+            self,
+            Self::Double
+                | Self::Float
+                | Self::Bytes
+                | Self::Enum(_)
+                | Self::Message(_)
+                | Self::Unknown
+        )
     }
 
     /// Encodes an integer. `None` if the type does not have it.
@@ -97,7 +110,9 @@ impl Type {
     pub fn encode_integer(self, number: i128) -> Option<Value<'static>> {
         let zigzag = |number: i64| ((number << 1) ^ (number >> 63)).cast_unsigned();
         Some(match self {
-            Self::Int32 | Self::Enum(_) => Value::Varint(i64::from(i32::try_from(number).ok()?).cast_unsigned()),
+            Self::Int32 | Self::Enum(_) => {
+                Value::Varint(i64::from(i32::try_from(number).ok()?).cast_unsigned())
+            }
             Self::Int64 => Value::Varint(i64::try_from(number).ok()?.cast_unsigned()),
             Self::Uint32 => Value::Varint(u32::try_from(number).ok()?.into()),
             Self::Uint64 => Value::Varint(u64::try_from(number).ok()?),

@@ -8,7 +8,8 @@ use std::ops::RangeInclusive;
 
 use super::linker::{file_of, is_plain_map_entry};
 use super::model::{
-    Enum, Extension, Field, ImportKind, Label, Message, OWN_FILE, Schema, Scope, Syntax, TypeName, Visibility,
+    Enum, Extension, Field, ImportKind, Label, Message, OWN_FILE, Schema, Scope, Syntax, TypeName,
+    Visibility,
 };
 use super::names::{joined, parent, simple};
 use super::options;
@@ -25,16 +26,40 @@ pub(super) fn check(schema: &Schema) -> Checked {
     let mut extension_ranges = HashMap::new();
     for extension in schema.extensions.iter().filter(|it| it.file == OWN_FILE) {
         if let Type::Message(id) = extension.extendee.kind {
-            let ranges = schema.messages[id].extension_ranges.iter().map(|(range, _)| range);
-            extension_ranges.entry(id).or_insert_with(|| Ranges::new(ranges));
+            let ranges = schema.messages[id]
+                .extension_ranges
+                .iter()
+                .map(|(range, _)| range);
+            extension_ranges
+                .entry(id)
+                .or_insert_with(|| Ranges::new(ranges));
         }
     }
-    let file_enum_type = options::feature(schema.settings(schema.files[OWN_FILE].options), "enum_type");
-    let checker = Checker { schema, syntax: schema.syntax(OWN_FILE), file_enum_type, extension_ranges };
+    let file_enum_type =
+        options::feature(schema.settings(schema.files[OWN_FILE].options), "enum_type");
+    let checker = Checker {
+        schema,
+        syntax: schema.syntax(OWN_FILE),
+        file_enum_type,
+        extension_ranges,
+    };
     checker.file()?;
-    schema.messages.iter().filter(|it| it.file == OWN_FILE).try_for_each(|it| checker.message(it))?;
-    schema.enums.iter().filter(|it| it.file == OWN_FILE).try_for_each(|it| checker.enumeration(it))?;
-    for (id, extension) in schema.extensions.iter().enumerate().filter(|(_, it)| it.file == OWN_FILE) {
+    schema
+        .messages
+        .iter()
+        .filter(|it| it.file == OWN_FILE)
+        .try_for_each(|it| checker.message(it))?;
+    schema
+        .enums
+        .iter()
+        .filter(|it| it.file == OWN_FILE)
+        .try_for_each(|it| checker.enumeration(it))?;
+    for (id, extension) in schema
+        .extensions
+        .iter()
+        .enumerate()
+        .filter(|(_, it)| it.file == OWN_FILE)
+    {
         checker.extension(id, extension)?;
     }
     checker.options()
@@ -46,7 +71,11 @@ fn refuse(path: &str, problem: &str) -> Checked {
 
 /// Refuses the declaration at `path` if a rule is broken.
 fn refuse_if(is_broken: bool, path: &str, problem: &str) -> Checked {
-    if is_broken { refuse(path, problem) } else { Ok(()) }
+    if is_broken {
+        refuse(path, problem)
+    } else {
+        Ok(())
+    }
 }
 
 fn check_distinct<'a>(scope: &str, names: impl IntoIterator<Item = &'a str>) -> Checked {
@@ -68,13 +97,23 @@ impl<'a> Ranges<'a> {
     }
 
     fn check(&self, path: &str) -> Checked {
-        refuse_if(self.0.iter().any(|it| it.is_empty()), path, "has a range that ends before its start")?;
-        refuse_if(self.0.windows(2).any(|it| it[0].end() >= it[1].start()), path, "has ranges that overlap")
+        refuse_if(
+            self.0.iter().any(|it| it.is_empty()),
+            path,
+            "has a range that ends before its start",
+        )?;
+        refuse_if(
+            self.0.windows(2).any(|it| it[0].end() >= it[1].start()),
+            path,
+            "has ranges that overlap",
+        )
     }
 
     fn contains(&self, number: i64) -> bool {
         let count_before = self.0.partition_point(|range| *range.start() <= number);
-        self.0[..count_before].last().is_some_and(|range| range.contains(&number))
+        self.0[..count_before]
+            .last()
+            .is_some_and(|range| range.contains(&number))
     }
 }
 
@@ -89,7 +128,10 @@ struct Checker<'a> {
 
 impl<'a> Checker<'a> {
     fn is_before_2024(&self) -> bool {
-        matches!(self.syntax, Syntax::Proto2 | Syntax::Proto3 | Syntax::Edition("2023", _))
+        matches!(
+            self.syntax,
+            Syntax::Proto2 | Syntax::Proto3 | Syntax::Edition("2023", _)
+        )
     }
 
     /// The values of an enum are in the scope around it.
@@ -97,9 +139,18 @@ impl<'a> Checker<'a> {
         let schema = self.schema;
         let messages = schema.messages_in(scope).map(|it| simple(&it.full_name));
         let enums = scope.enums.iter().map(|id| &schema.enums[*id]);
-        let values = enums.clone().flat_map(|it| &it.values).map(|it| it.name.as_str());
-        let extensions = scope.extensions.iter().map(|id| schema.extensions[*id].field.name.as_str());
-        messages.chain(enums.map(|it| simple(&it.full_name))).chain(values).chain(extensions)
+        let values = enums
+            .clone()
+            .flat_map(|it| &it.values)
+            .map(|it| it.name.as_str());
+        let extensions = scope
+            .extensions
+            .iter()
+            .map(|id| schema.extensions[*id].field.name.as_str());
+        messages
+            .chain(enums.map(|it| simple(&it.full_name)))
+            .chain(values)
+            .chain(extensions)
     }
 
     fn file(&self) -> Checked {
@@ -108,7 +159,11 @@ impl<'a> Checker<'a> {
         for (kind, path) in &file.imports {
             refuse_if(!paths.insert(path), path, "is imported twice")?;
             let is_too_new = *kind == ImportKind::Option && self.is_before_2024();
-            refuse_if(is_too_new, path, "is imported with `import option`, which needs the edition 2024")?;
+            refuse_if(
+                is_too_new,
+                path,
+                "is imported with `import option`, which needs the edition 2024",
+            )?;
         }
         let services = file.services.iter().map(|it| it.name.as_str());
         check_distinct(&file.package, self.names_in(&file.scope).chain(services))?;
@@ -118,14 +173,21 @@ impl<'a> Checker<'a> {
             check_distinct(&path, service.methods.iter().map(|it| it.name.as_str()))?;
             for method in &service.methods {
                 let path = joined(&path, &method.name);
-                method.messages.iter().try_for_each(|(name, _)| self.message_name(&path, name))?;
+                method
+                    .messages
+                    .iter()
+                    .try_for_each(|(name, _)| self.message_name(&path, name))?;
             }
         }
         Ok(())
     }
 
     fn check_imported_names(&self) -> Checked {
-        let messages = self.schema.messages.iter().map(|it| (it.file, &it.full_name));
+        let messages = self
+            .schema
+            .messages
+            .iter()
+            .map(|it| (it.file, &it.full_name));
         let enums = self.schema.enums.iter().map(|it| (it.file, &it.full_name));
         for (file, name) in messages.chain(enums).filter(|(file, _)| *file != OWN_FILE) {
             let is_also_own = file_of(self.schema, self.schema.types[name]) == Some(OWN_FILE);
@@ -141,45 +203,91 @@ impl<'a> Checker<'a> {
         if kind == Type::Unknown {
             return Err(SchemaError::UndefinedType(written.to_owned()));
         }
-        match file_of(self.schema, kind).map(|file| &self.schema.files[file]).filter(|file| !file.is_visible) {
-            Some(file) => refuse(path, &format!("uses {written}, which needs `import \"{}\";`", file.name)),
+        match file_of(self.schema, kind)
+            .map(|file| &self.schema.files[file])
+            .filter(|file| !file.is_visible)
+        {
+            Some(file) => refuse(
+                path,
+                &format!("uses {written}, which needs `import \"{}\";`", file.name),
+            ),
             None => Ok(()),
         }
     }
 
     fn message_name(&self, path: &str, name: &TypeName) -> Checked {
         self.type_name(path, name.kind, &name.written)?;
-        refuse_if(!matches!(name.kind, Type::Message(_)), path, &format!("needs a message, not {}", name.written))
+        refuse_if(
+            !matches!(name.kind, Type::Message(_)),
+            path,
+            &format!("needs a message, not {}", name.written),
+        )
     }
 
     fn visibility(&self, path: &str, visibility: Visibility) -> Checked {
         let is_too_new = visibility != Visibility::Unset && self.is_before_2024();
-        refuse_if(is_too_new, path, "is marked as `export` or `local`, which needs the edition 2024")
+        refuse_if(
+            is_too_new,
+            path,
+            "is marked as `export` or `local`, which needs the edition 2024",
+        )
     }
 
     fn message(&self, message: &'a Message) -> Checked {
         let path = &message.full_name;
         self.visibility(path, message.visibility)?;
-        let members = message.fields.iter().map(|it| &it.name).chain(message.oneofs.iter().map(|it| &it.name));
-        check_distinct(path, self.names_in(&message.scope).chain(members.map(String::as_str)))?;
+        let members = message
+            .fields
+            .iter()
+            .map(|it| &it.name)
+            .chain(message.oneofs.iter().map(|it| &it.name));
+        check_distinct(
+            path,
+            self.names_in(&message.scope)
+                .chain(members.map(String::as_str)),
+        )?;
         let filled: HashSet<usize> = message.fields.iter().filter_map(|it| it.oneof).collect();
-        refuse_if(filled.len() < message.oneofs.len(), path, "has a oneof without fields")?;
+        refuse_if(
+            filled.len() < message.oneofs.len(),
+            path,
+            "has a oneof without fields",
+        )?;
         let is_extensible = !message.extension_ranges.is_empty();
-        refuse_if(is_extensible && self.syntax == Syntax::Proto3, path, "has extension ranges, which proto3 lacks")?;
-        let is_set = options::word(self.schema.settings(message.options), "message_set_wire_format") == Some("true");
-        refuse_if(is_set, path, "has the option message_set_wire_format, which is not supported")?;
+        refuse_if(
+            is_extensible && self.syntax == Syntax::Proto3,
+            path,
+            "has extension ranges, which proto3 lacks",
+        )?;
+        let is_set = options::word(
+            self.schema.settings(message.options),
+            "message_set_wire_format",
+        ) == Some("true");
+        refuse_if(
+            is_set,
+            path,
+            "has the option message_set_wire_format, which is not supported",
+        )?;
         self.numbers_and_names(message)?;
         for field in &message.fields {
             let path = joined(path, &field.name);
-            let needs_label = self.syntax == Syntax::Proto2 && field.oneof.is_none() && !message.is_map_entry;
+            let needs_label =
+                self.syntax == Syntax::Proto2 && field.oneof.is_none() && !message.is_map_entry;
             self.label(&path, field, needs_label)?;
             self.field(&path, field)?;
         }
         if message.is_map_entry {
             let is_plain = is_plain_map_entry(self.schema, message);
-            refuse_if(!is_plain, path, "is the entry of a map, so it must have only `key = 1` and `value = 2`")?;
+            refuse_if(
+                !is_plain,
+                path,
+                "is the entry of a map, so it must have only `key = 1` and `value = 2`",
+            )?;
             let has_valid_key = message.field(1).is_some_and(|key| key.kind.is_map_key());
-            refuse_if(!has_valid_key, path, "is the entry of a map, whose keys must be integers, booleans or strings")?;
+            refuse_if(
+                !has_valid_key,
+                path,
+                "is the entry of a map, whose keys must be integers, booleans or strings",
+            )?;
         }
         Ok(())
     }
@@ -188,21 +296,40 @@ impl<'a> Checker<'a> {
         let extension_ranges = message.extension_ranges.iter().map(|(range, _)| range);
         let ranges = Ranges::new(extension_ranges.chain(&message.reserved.ranges));
         ranges.check(&message.full_name)?;
-        let are_valid =
-            ranges.0.iter().all(|it| FIELD_NUMBERS.contains(it.start()) && FIELD_NUMBERS.contains(it.end()));
-        refuse_if(!are_valid, &message.full_name, "has a range beyond the numbers from 1 to 536870911")?;
+        let are_valid = ranges
+            .0
+            .iter()
+            .all(|it| FIELD_NUMBERS.contains(it.start()) && FIELD_NUMBERS.contains(it.end()));
+        refuse_if(
+            !are_valid,
+            &message.full_name,
+            "has a range beyond the numbers from 1 to 536870911",
+        )?;
         let reserved_names: HashSet<&String> = message.reserved.names.iter().collect();
         let settings = self.schema.settings(message.options);
-        let is_legacy = options::word(settings, "deprecated_legacy_json_field_conflicts") == Some("true");
+        let is_legacy =
+            options::word(settings, "deprecated_legacy_json_field_conflicts") == Some("true");
         let has_distinct_json_names = self.syntax == Syntax::Proto3 && !is_legacy;
         let mut numbers = HashSet::new();
         let mut json_names = HashSet::new();
         for field in &message.fields {
             let path = joined(&message.full_name, &field.name);
-            refuse_if(!numbers.insert(field.number), &path, "has the number of another field")?;
+            refuse_if(
+                !numbers.insert(field.number),
+                &path,
+                "has the number of another field",
+            )?;
             let is_taken = ranges.contains(field.number.cast_signed());
-            refuse_if(is_taken, &path, "has a number that is reserved, or meant for extensions")?;
-            refuse_if(reserved_names.contains(&field.name), &path, "has a reserved name")?;
+            refuse_if(
+                is_taken,
+                &path,
+                "has a number that is reserved, or meant for extensions",
+            )?;
+            refuse_if(
+                reserved_names.contains(&field.name),
+                &path,
+                "has a reserved name",
+            )?;
             let clashes = has_distinct_json_names && !json_names.insert(field.json_name());
             refuse_if(clashes, &path, "has the JSON name of another field")?;
         }
@@ -211,8 +338,12 @@ impl<'a> Checker<'a> {
 
     fn label(&self, path: &str, field: &Field, needs_label: bool) -> Checked {
         let problem = match (field.label, self.syntax) {
-            (None, _) if needs_label => "needs `optional`, `required` or `repeated`, because the syntax is proto2",
-            (Some(_), _) if field.oneof.is_some() => "is in a oneof, so it cannot have a label or be a map",
+            (None, _) if needs_label => {
+                "needs `optional`, `required` or `repeated`, because the syntax is proto2"
+            }
+            (Some(_), _) if field.oneof.is_some() => {
+                "is in a oneof, so it cannot have a label or be a map"
+            }
             (Some(Label::Required), Syntax::Proto3) => "is required, which proto3 does not allow",
             (Some(Label::Optional | Label::Required), Syntax::Edition(..)) => {
                 "has a label that the editions replace with features.field_presence"
@@ -225,37 +356,76 @@ impl<'a> Checker<'a> {
     fn field(&self, path: &str, field: &Field) -> Checked {
         let is_valid = FIELD_NUMBERS.contains(&field.number.cast_signed())
             && !NUMBERS_OF_THE_IMPLEMENTATION.contains(&field.number);
-        refuse_if(!is_valid, path, "needs a number from 1 to 536870911, and not from 19000 to 19999")?;
+        refuse_if(
+            !is_valid,
+            path,
+            "needs a number from 1 to 536870911, and not from 19000 to 19999",
+        )?;
         self.type_name(path, field.kind, &field.type_name)?;
         if field.is_group {
-            refuse_if(self.syntax != Syntax::Proto2, path, "is a group, which only proto2 has")?;
-            let is_capitalized = simple(&field.type_name).starts_with(|it: char| it.is_ascii_uppercase());
-            refuse_if(!field.is_inline || !is_capitalized, path, "is a group, so it needs its own capitalized name")?;
+            refuse_if(
+                self.syntax != Syntax::Proto2,
+                path,
+                "is a group, which only proto2 has",
+            )?;
+            let is_capitalized =
+                simple(&field.type_name).starts_with(|it: char| it.is_ascii_uppercase());
+            refuse_if(
+                !field.is_inline || !is_capitalized,
+                path,
+                "is a group, so it needs its own capitalized name",
+            )?;
         }
-        if let Some(entry) = self.schema.message_of(field.kind).filter(|it| it.is_map_entry) {
+        if let Some(entry) = self
+            .schema
+            .message_of(field.kind)
+            .filter(|it| it.is_map_entry)
+        {
             let is_misused = !field.is_repeated() || (entry.is_implicit && !field.is_inline);
             refuse_if(is_misused, path, "uses the entry of a map as its type")?;
         }
-        let is_packed = options::word(self.schema.settings(field.options), "packed") == Some("true");
-        refuse_if(is_packed && !field.is_packed, path, "is packed, which only repeated numbers can be")?;
+        let is_packed =
+            options::word(self.schema.settings(field.options), "packed") == Some("true");
+        refuse_if(
+            is_packed && !field.is_packed,
+            path,
+            "is packed, which only repeated numbers can be",
+        )?;
         if let Type::Enum(id) = field.kind {
             let is_closed = self.schema.syntax(self.schema.enums[id].file) == Syntax::Proto2;
             let is_extension = self.schema.extensions_by_name.contains_key(path);
             let needs_open_enum = self.syntax == Syntax::Proto3 && !is_extension;
-            refuse_if(is_closed && needs_open_enum, path, "is in proto3, so it cannot use an enum of proto2")?;
+            refuse_if(
+                is_closed && needs_open_enum,
+                path,
+                "is in proto3, so it cannot use an enum of proto2",
+            )?;
         }
         self.default(path, field)
     }
 
     fn default(&self, path: &str, field: &Field) -> Checked {
-        let Some(default) = &field.default else { return Ok(()) };
+        let Some(default) = &field.default else {
+            return Ok(());
+        };
         let can_have_default = self.syntax != Syntax::Proto3 && field.has_presence;
-        refuse_if(!can_have_default, path, "cannot have a default, because it is repeated, implicit or in proto3")?;
+        refuse_if(
+            !can_have_default,
+            path,
+            "cannot have a default, because it is repeated, implicit or in proto3",
+        )?;
         let fits = match field.kind {
-            Type::Enum(id) => default.as_word().and_then(|name| self.schema.enums[id].number_of(name)).is_some(),
+            Type::Enum(id) => default
+                .as_word()
+                .and_then(|name| self.schema.enums[id].number_of(name))
+                .is_some(),
             kind => default.encode(self.schema, kind).is_some(),
         };
-        refuse_if(!fits, path, &format!("has a default that is no {}", field.type_name))
+        refuse_if(
+            !fits,
+            path,
+            &format!("has a default that is no {}", field.type_name),
+        )
     }
 
     fn extension(&self, id: usize, extension: &Extension) -> Checked {
@@ -265,50 +435,97 @@ impl<'a> Checker<'a> {
         self.field(path, field)?;
         let is_map = field.is_inline && !field.is_group;
         let is_special = field.is_required || is_map || field.oneof.is_some();
-        refuse_if(is_special, path, "is an extension, so it cannot be required, a map, or in a oneof")?;
-        let Type::Message(extendee) = extension.extendee.kind else { return Ok(()) };
+        refuse_if(
+            is_special,
+            path,
+            "is an extension, so it cannot be required, a map, or in a oneof",
+        )?;
+        let Type::Message(extendee) = extension.extendee.kind else {
+            return Ok(());
+        };
         let name = &self.schema.messages[extendee].full_name;
         let is_option = parent(name) == "google.protobuf" && name.ends_with("Options");
-        refuse_if(self.syntax == Syntax::Proto3 && !is_option, path, "is in proto3, so it can only extend options")?;
+        refuse_if(
+            self.syntax == Syntax::Proto3 && !is_option,
+            path,
+            "is in proto3, so it can only extend options",
+        )?;
         let is_in_range = self.extension_ranges[&extendee].contains(field.number.cast_signed());
-        refuse_if(!is_in_range, path, &format!("has a number that {name} does not offer for extensions"))?;
+        refuse_if(
+            !is_in_range,
+            path,
+            &format!("has a number that {name} does not offer for extensions"),
+        )?;
         let is_first = self.schema.extensions_by_number[&(extendee, field.number)] == id;
-        refuse_if(!is_first, path, &format!("has the number of another extension of {name}"))
+        refuse_if(
+            !is_first,
+            path,
+            &format!("has the number of another extension of {name}"),
+        )
     }
 
     fn enumeration(&self, declared: &Enum) -> Checked {
         let path = &declared.full_name;
         self.visibility(path, declared.visibility)?;
-        let Some(first) = declared.values.first() else { return refuse(path, "has no values") };
+        let Some(first) = declared.values.first() else {
+            return refuse(path, "has no values");
+        };
         let settings = self.schema.settings(declared.options);
         let is_open = match self.syntax {
             Syntax::Proto2 => false,
             Syntax::Proto3 => true,
-            Syntax::Edition(..) => options::feature(settings, "enum_type").or(self.file_enum_type) != Some("CLOSED"),
+            Syntax::Edition(..) => {
+                options::feature(settings, "enum_type").or(self.file_enum_type) != Some("CLOSED")
+            }
         };
-        refuse_if(is_open && first.number != 0, path, "is an open enum, so its first value must be 0")?;
+        refuse_if(
+            is_open && first.number != 0,
+            path,
+            "is an open enum, so its first value must be 0",
+        )?;
         let has_aliases = declared.by_number.len() < declared.values.len();
         let allows_aliases = options::word(settings, "allow_alias") == Some("true");
-        refuse_if(has_aliases && !allows_aliases, path, "uses a number twice, but lacks `option allow_alias = true;`")?;
+        refuse_if(
+            has_aliases && !allows_aliases,
+            path,
+            "uses a number twice, but lacks `option allow_alias = true;`",
+        )?;
         let ranges = Ranges::new(&declared.reserved.ranges);
         ranges.check(path)?;
         let reserved_names: HashSet<&String> = declared.reserved.names.iter().collect();
         for value in &declared.values {
-            let is_reserved = ranges.contains(value.number.into()) || reserved_names.contains(&value.name);
-            refuse_if(is_reserved, &joined(path, &value.name), "has a reserved number or name")?;
+            let is_reserved =
+                ranges.contains(value.number.into()) || reserved_names.contains(&value.name);
+            refuse_if(
+                is_reserved,
+                &joined(path, &value.name),
+                "has a reserved number or name",
+            )?;
         }
         Ok(())
     }
 
     fn options(&self) -> Checked {
-        for list in self.schema.option_lists.iter().filter(|it| it.file == OWN_FILE) {
+        for list in self
+            .schema
+            .option_lists
+            .iter()
+            .filter(|it| it.file == OWN_FILE)
+        {
             let encoded = options::encode(self.schema, list);
             if let Some((setting, reason)) = encoded.refused.first() {
-                return refuse(&format!("the option {:.200} is invalid:", setting.path.join(".")), reason);
+                return refuse(
+                    &format!("the option {:.200} is invalid:", setting.path.join(".")),
+                    reason,
+                );
             }
             options::decode(self.schema, list, &encoded.bytes, Strictness::New)?;
             let has_features = list.settings.iter().any(|it| it.path[0] == "features");
-            refuse_if(has_features && !self.syntax.is_edition(), "the option features", "needs an edition")?;
+            refuse_if(
+                has_features && !self.syntax.is_edition(),
+                "the option features",
+                "needs an edition",
+            )?;
         }
         Ok(())
     }

@@ -60,7 +60,10 @@ pub struct FieldCount(usize);
 ///
 /// # Errors
 /// If the bytes are no message, or if `count` passes a million fields.
-pub fn entries<'a>(mut input: &'a [u8], count: &mut FieldCount) -> Result<Vec<Entry<'a>>, WireError> {
+pub fn entries<'a>(
+    mut input: &'a [u8],
+    count: &mut FieldCount,
+) -> Result<Vec<Entry<'a>>, WireError> {
     let mut entries = Vec::new();
     while !input.is_empty() {
         let tag = varint(&mut input)?;
@@ -81,13 +84,22 @@ pub fn packed_element(like: Value<'_>, input: &mut &[u8]) -> Result<Value<'stati
     })
 }
 
-fn value<'a>(tag: u64, input: &mut &'a [u8], depth: usize, count: &mut FieldCount) -> Result<Value<'a>, WireError> {
+fn value<'a>(
+    tag: u64,
+    input: &mut &'a [u8],
+    depth: usize,
+    count: &mut FieldCount,
+) -> Result<Value<'a>, WireError> {
     count.0 += 1;
     if count.0 > FIELDS_MAX {
-        return Err(WireError::Malformed("the message has more than a million fields, which is the limit"));
+        return Err(WireError::Malformed(
+            "the message has more than a million fields, which is the limit",
+        ));
     }
     if !(1..=FIELD_NUMBER_MAX).contains(&(tag >> 3)) {
-        return Err(WireError::Malformed("the number of a field is out of range"));
+        return Err(WireError::Malformed(
+            "the number of a field is out of range",
+        ));
     }
     Ok(match tag & 7 {
         0 => Value::Varint(varint(input)?),
@@ -103,7 +115,12 @@ fn value<'a>(tag: u64, input: &mut &'a [u8], depth: usize, count: &mut FieldCoun
     })
 }
 
-fn group<'a>(end_tag: u64, input: &mut &'a [u8], depth: usize, count: &mut FieldCount) -> Result<&'a [u8], WireError> {
+fn group<'a>(
+    end_tag: u64,
+    input: &mut &'a [u8],
+    depth: usize,
+    count: &mut FieldCount,
+) -> Result<&'a [u8], WireError> {
     let start = *input;
     loop {
         let length = start.len() - input.len();

@@ -6,7 +6,9 @@ use crate::random::Random;
 
 pub(crate) type Members = Vec<(String, Json)>;
 
-pub(crate) const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
+pub(crate) const PRIMITIVES: [&str; 8] = [
+    "null", "boolean", "int", "long", "float", "double", "bytes", "string",
+];
 pub(crate) const NAMESPACES: [&str; 5] = ["", "shop", "shop.people", "other", "with-dash"];
 /// Values of properties, and defaults that seldom fit.
 pub(crate) const VALUES: &str = r#"[null, true, 0, -0, 7, 4294967296, 1.0, 1.50, 1e2, 2.5E-7, 12345678.9, "", "x",
@@ -38,7 +40,11 @@ pub(crate) struct Generator {
 
 impl Generator {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { random: Random(seed), defined: Vec::new(), name_count: 0 }
+        Self {
+            random: Random(seed),
+            defined: Vec::new(),
+            name_count: 0,
+        }
     }
 
     /// A named type. What is defined within it stays unknown, because the judge would print that a second time.
@@ -50,7 +56,11 @@ impl Generator {
     }
 
     pub(crate) fn root(&mut self) -> Json {
-        if self.random.one_in(5) { self.any("", 3) } else { self.record("", 3) }
+        if self.random.one_in(5) {
+            self.any("", 3)
+        } else {
+            self.record("", 3)
+        }
     }
 
     pub(crate) fn any(&mut self, namespace: &str, depth: usize) -> Json {
@@ -80,10 +90,18 @@ impl Generator {
             return Json::from("string");
         }
         let full_name = self.random.pick(&self.defined).0.clone();
-        let short = full_name.strip_prefix(&format!("{namespace}.")).filter(|it| !it.contains('.'));
-        let name = short.filter(|_| self.random.one_in(2)).unwrap_or(&full_name);
+        let short = full_name
+            .strip_prefix(&format!("{namespace}."))
+            .filter(|it| !it.contains('.'));
+        let name = short
+            .filter(|_| self.random.one_in(2))
+            .unwrap_or(&full_name);
         let is_wrapped = short.is_some() && self.random.one_in(8);
-        if is_wrapped { self.object(vec![member("type", name)]) } else { Json::from(name) }
+        if is_wrapped {
+            self.object(vec![member("type", name)])
+        } else {
+            Json::from(name)
+        }
     }
 
     fn union(&mut self, namespace: &str, depth: usize) -> Json {
@@ -91,7 +109,9 @@ impl Generator {
         for _ in 0..self.random.below(4) {
             let known_count = self.defined.len();
             let branch = self.any(namespace, depth);
-            let is_repeated = branches.iter().any(|it| union_key(it) == union_key(&branch));
+            let is_repeated = branches
+                .iter()
+                .any(|it| union_key(it) == union_key(&branch));
             let is_invalid = is_repeated || branch.as_array().is_some();
             if is_invalid && !self.random.one_in(30) {
                 self.defined.truncate(known_count);
@@ -109,14 +129,21 @@ impl Generator {
         let place = self.defined.len();
         let mut members = match self.random.below(4) {
             0 => {
-                let mut symbols = ["A", "B", "C", "D"].map(Json::from)[..=self.random.below(4)].to_vec();
+                let mut symbols =
+                    ["A", "B", "C", "D"].map(Json::from)[..=self.random.below(4)].to_vec();
                 self.random.shuffle(&mut symbols);
-                let mut members = vec![member("type", "enum"), member("symbols", Json::Array(symbols))];
+                let mut members = vec![
+                    member("type", "enum"),
+                    member("symbols", Json::Array(symbols)),
+                ];
                 members.extend(self.random.one_in(3).then(|| member("default", "A")));
                 members
             }
             1 => {
-                let mut members = vec![member("type", "fixed"), member("size", self.random.item("[0, 1, 4, 16]"))];
+                let mut members = vec![
+                    member("type", "fixed"),
+                    member("size", self.random.item("[0, 1, 4, 16]")),
+                ];
                 if self.random.one_in(3) {
                     members.push(member("logicalType", "decimal"));
                     members.push(member("precision", self.random.item("[2, 3, 9, 10]")));
@@ -131,9 +158,18 @@ impl Generator {
 
     fn record(&mut self, enclosing: &str, depth: usize) -> Json {
         let place = self.defined.len();
-        let mut members = vec![member("type", if self.random.one_in(20) { "error" } else { "record" })];
+        let mut members = vec![member(
+            "type",
+            if self.random.one_in(20) {
+                "error"
+            } else {
+                "record"
+            },
+        )];
         let namespace = self.name(&mut members, enclosing);
-        let fields = (0..self.random.below(5)).map(|_| self.field(&namespace, depth)).collect();
+        let fields = (0..self.random.below(5))
+            .map(|_| self.field(&namespace, depth))
+            .collect();
         members.push(member("fields", Json::Array(fields)));
         self.complete(place, members)
     }
@@ -146,26 +182,45 @@ impl Generator {
 
     pub(crate) fn fresh_name(&mut self) -> String {
         self.name_count += 1;
-        format!("{}{}", self.random.pick(&["a", "Name", "_", "größe"]), self.name_count)
+        format!(
+            "{}{}",
+            self.random.pick(&["a", "Name", "_", "größe"]),
+            self.name_count
+        )
     }
 
     /// Adds the attributes that name a type, and returns its namespace.
     fn name(&mut self, members: &mut Members, enclosing: &str) -> String {
         let name = self.fresh_name();
         let spelling = self.random.below(4);
-        let namespace = if spelling < 2 { *self.random.pick(&NAMESPACES) } else { enclosing };
+        let namespace = if spelling < 2 {
+            *self.random.pick(&NAMESPACES)
+        } else {
+            enclosing
+        };
         if spelling == 0 {
             members.push(member("name", format!("{namespace}.{name}").as_str()));
-            members.extend(self.random.one_in(3).then(|| member("namespace", "ignored")));
+            members.extend(
+                self.random
+                    .one_in(3)
+                    .then(|| member("namespace", "ignored")),
+            );
         } else {
             members.push(member("name", name.as_str()));
             members.extend((spelling == 1).then(|| member("namespace", namespace)));
         }
         if self.random.one_in(5) {
-            let aliases = self.random.item(r#"[[], ["Old"], ["Z", "shop.B", "A", "other.A", "Z"], ["int", "map"]]"#);
+            let aliases = self
+                .random
+                .item(r#"[[], ["Old"], ["Z", "shop.B", "A", "other.A", "Z"], ["int", "map"]]"#);
             members.push(member("aliases", aliases));
         }
-        self.defined.push((format!("{namespace}.{name}").trim_start_matches('.').to_owned(), None));
+        self.defined.push((
+            format!("{namespace}.{name}")
+                .trim_start_matches('.')
+                .to_owned(),
+            None,
+        ));
         namespace.to_owned()
     }
 
@@ -176,10 +231,17 @@ impl Generator {
             members.extend(self.default(&field_type).map(|it| member("default", it)));
         }
         if self.random.one_in(8) {
-            members.push(member("order", self.random.item(r#"["ascending", "descending", "IGNORE"]"#)));
+            members.push(member(
+                "order",
+                self.random.item(r#"["ascending", "descending", "IGNORE"]"#),
+            ));
         }
         if self.random.one_in(8) {
-            members.push(member("aliases", self.random.item(r#"[[], ["old"], ["z", "not valid", "b", "z"]]"#)));
+            members.push(member(
+                "aliases",
+                self.random
+                    .item(r#"[[], ["old"], ["z", "not valid", "b", "z"]]"#),
+            ));
         }
         members.push(member("type", field_type));
         self.object(members)
@@ -202,12 +264,23 @@ impl Generator {
             "array" => Json::Array(Vec::from_iter(self.default(json.get("items")?))),
             "map" => {
                 let values = json.get("values")?;
-                Json::Object(["z", "a"].iter().filter_map(|key| Some(member(key, self.default(values)?))).collect())
+                Json::Object(
+                    ["z", "a"]
+                        .iter()
+                        .filter_map(|key| Some(member(key, self.default(values)?)))
+                        .collect(),
+                )
             }
             "record" | "error" => self.record_default(json.get("fields")?.as_array()?)?,
             name => {
-                let is_meant = |full_name: &str| full_name.rsplit('.').next() == name.rsplit('.').next();
-                let definition = self.defined.iter().find(|(it, _)| is_meant(it))?.1.clone()?;
+                let is_meant =
+                    |full_name: &str| full_name.rsplit('.').next() == name.rsplit('.').next();
+                let definition = self
+                    .defined
+                    .iter()
+                    .find(|(it, _)| is_meant(it))?
+                    .1
+                    .clone()?;
                 self.default_without_names(&definition)?
             }
         })
@@ -225,7 +298,10 @@ impl Generator {
         let mut members = Vec::new();
         for field in fields {
             if field.get("default").is_none() || self.random.one_in(2) {
-                members.push(member(field.get("name")?.as_str()?, self.default(field.get("type")?)?));
+                members.push(member(
+                    field.get("name")?.as_str()?,
+                    self.default(field.get("type")?)?,
+                ));
             }
         }
         self.random.shuffle(&mut members);
@@ -235,7 +311,10 @@ impl Generator {
     /// An object with these attributes and some others, in any order.
     fn object(&mut self, mut members: Members) -> Json {
         if self.random.one_in(5) {
-            members.push(member("doc", self.random.item(r#"["", "Some \"words\".\n", 1, null]"#)));
+            members.push(member(
+                "doc",
+                self.random.item(r#"["", "Some \"words\".\n", 1, null]"#),
+            ));
         }
         for name in ["zone", "connect.name", "Big", "ä"] {
             if self.random.one_in(12) {
@@ -249,5 +328,10 @@ impl Generator {
 
 /// What two branches of a union must not share.
 fn union_key(json: &Json) -> Option<&str> {
-    json.get("name").or(json.get("type")).unwrap_or(json).as_str()?.rsplit('.').next()
+    json.get("name")
+        .or(json.get("type"))
+        .unwrap_or(json)
+        .as_str()?
+        .rsplit('.')
+        .next()
 }

@@ -34,13 +34,18 @@ impl Pair {
     fn new(seed: u64) -> Self {
         let mut generator = Generator::new(seed);
         let reference_count = *generator.random.pick(&[0, 0, 0, 1, 2]);
-        let references = (0..reference_count).map(|_| generator.reference().to_string()).collect();
+        let references = (0..reference_count)
+            .map(|_| generator.reference().to_string())
+            .collect();
         let first = generator.root();
         let mut second = first.clone();
         for _ in 0..*generator.random.pick(&[1, 1, 2]) {
             mutation::mutate(&mut generator, &mut second);
         }
-        Self { texts: [first.to_string(), second.to_string()], references }
+        Self {
+            texts: [first.to_string(), second.to_string()],
+            references,
+        }
     }
 
     fn parse(&self, text: &str, strictness: Strictness) -> Result<Schema, SchemaError> {
@@ -55,7 +60,10 @@ impl Pair {
 
     /// Our answers, in the form of the judge's.
     fn answers(&self) -> Vec<String> {
-        let schemas = self.texts.each_ref().map(|text| self.parse(text, Strictness::New));
+        let schemas = self
+            .texts
+            .each_ref()
+            .map(|text| self.parse(text, Strictness::New));
         let mut answers = Vec::new();
         for schema in &schemas {
             answers.extend(match schema {
@@ -64,20 +72,28 @@ impl Pair {
             });
         }
         if let [Ok(first), Ok(second)] = &schemas {
-            answers.extend([reads(first, second).to_string(), reads(second, first).to_string()]);
+            answers.extend([
+                reads(first, second).to_string(),
+                reads(second, first).to_string(),
+            ]);
         }
         answers
     }
 }
 
 fn reads(reader: &Schema, writer: &Schema) -> bool {
-    reader.incompatibilities(writer, &mut Effort::default()).expect("the schemas are small").is_empty()
+    reader
+        .incompatibilities(writer, &mut Effort::default())
+        .expect("the schemas are small")
+        .is_empty()
 }
 
 /// Why our answer, which is no refusal, differs from the judge's on purpose.
 fn known_difference(subject: &str, ours: &str, theirs: &str) -> Option<&'static str> {
     let is_no_byte = |character: char| character > '\u{ff}';
-    let has_union = [" not a [", r#""type":["#, r#""items":["#, r#""values":["#].iter().any(|it| theirs.contains(it));
+    let has_union = [" not a [", r#""type":["#, r#""items":["#, r#""values":["#]
+        .iter()
+        .any(|it| theirs.contains(it));
     if theirs.contains("Invalid default") && has_union {
         Some("since Avro 1.12, a default may fit any branch of its union")
     } else if subject != "normalised text" {
@@ -93,7 +109,9 @@ fn known_difference(subject: &str, ours: &str, theirs: &str) -> Option<&'static 
     } else if ours == theirs.replace("2.14748365E9", "2.1474836E9") {
         Some("before version 19, Java prints a needless digit for a few numbers")
     } else if ours.contains(r#""namespace":"""#) && !theirs.contains(r#""namespace":"""#) {
-        Some("the judge moves a type from the null namespace into the enclosing one, which renames it")
+        Some(
+            "the judge moves a type from the null namespace into the enclosing one, which renames it",
+        )
     } else {
         None
     }
@@ -102,7 +120,9 @@ fn known_difference(subject: &str, ours: &str, theirs: &str) -> Option<&'static 
 /// What an agreement is counted as, or `None` for a disagreement.
 fn outcome(subject: &str, ours: &str, theirs: &str) -> Option<String> {
     if ours.starts_with('!') {
-        theirs.starts_with('!').then(|| format!("{subject}: both refuse the schema"))
+        theirs
+            .starts_with('!')
+            .then(|| format!("{subject}: both refuse the schema"))
     } else if ours != theirs {
         known_difference(subject, ours, theirs).map(|reason| format!("{subject}: {reason}"))
     } else if subject == "verdict" {
@@ -118,24 +138,44 @@ fn confluent_agrees_on_random_pairs() {
     let pairs: Vec<Pair> = (0..PAIR_COUNT).map(Pair::new).collect();
     let answers = java::answers(&pairs.iter().map(Pair::question).collect::<String>());
     assert_eq!(answers.lines().count(), pairs.len());
-    let subjects = ["canonical text", "normalised text", "canonical text", "normalised text", "verdict", "verdict"];
+    let subjects = [
+        "canonical text",
+        "normalised text",
+        "canonical text",
+        "normalised text",
+        "verdict",
+        "verdict",
+    ];
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
     let mut disagreements = Vec::new();
     for (pair, line) in pairs.iter().zip(answers.lines()) {
-        for ((subject, ours), theirs) in subjects.into_iter().zip(pair.answers()).zip(line.split('\t')) {
+        for ((subject, ours), theirs) in subjects
+            .into_iter()
+            .zip(pair.answers())
+            .zip(line.split('\t'))
+        {
             match outcome(subject, &ours, theirs) {
                 Some(outcome) => *counts.entry(outcome).or_default() += 1,
-                None => {
-                    disagreements.push(format!("{subject} of {}ours:   {ours}\ntheirs: {theirs}\n", pair.question()))
-                }
+                None => disagreements.push(format!(
+                    "{subject} of {}ours:   {ours}\ntheirs: {theirs}\n",
+                    pair.question()
+                )),
             }
         }
     }
     println!("{counts:#?}");
     disagreements.sort_by_key(String::len);
     let shortest = disagreements[..disagreements.len().min(12)].join("\n");
-    assert!(disagreements.is_empty(), "{} disagreements, such as:\n{shortest}", disagreements.len());
-    for frequent in ["verdict: both say true", "verdict: both say false", "canonical text: both refuse the schema"] {
+    assert!(
+        disagreements.is_empty(),
+        "{} disagreements, such as:\n{shortest}",
+        disagreements.len()
+    );
+    for frequent in [
+        "verdict: both say true",
+        "verdict: both say false",
+        "canonical text: both refuse the schema",
+    ] {
         assert!(counts[frequent] > PAIR_COUNT / 10, "{frequent}");
     }
 }
@@ -146,14 +186,32 @@ fn printed_texts_are_stable_and_mean_the_same() {
     for pair in (0..500).map(Pair::new) {
         for strictness in [Strictness::New, Strictness::Stored] {
             let text = &pair.texts[1];
-            let Ok(schema) = pair.parse(text, strictness) else { continue };
+            let Ok(schema) = pair.parse(text, strictness) else {
+                continue;
+            };
             let canonical = pair.parse(&schema.canonical_text(), strictness).unwrap();
-            assert_eq!(canonical.canonical_text(), schema.canonical_text(), "{text}");
+            assert_eq!(
+                canonical.canonical_text(),
+                schema.canonical_text(),
+                "{text}"
+            );
             assert_eq!(canonical.lookup_text(), schema.lookup_text(), "{text}");
             let normalized = pair.parse(&schema.normalized_text(), strictness).unwrap();
-            assert_eq!(normalized.canonical_text(), schema.normalized_text(), "{text}");
-            assert_eq!(normalized.normalized_text(), schema.normalized_text(), "{text}");
-            assert_eq!(reads(&normalized, &schema), reads(&schema, &schema), "{text}");
+            assert_eq!(
+                normalized.canonical_text(),
+                schema.normalized_text(),
+                "{text}"
+            );
+            assert_eq!(
+                normalized.normalized_text(),
+                schema.normalized_text(),
+                "{text}"
+            );
+            assert_eq!(
+                reads(&normalized, &schema),
+                reads(&schema, &schema),
+                "{text}"
+            );
             valid_count += 1;
         }
     }

@@ -13,7 +13,9 @@ pub(crate) fn mutate(generator: &mut Generator, json: &mut Json) {
     }
     match (generator.random.below(10), &mut *json) {
         (0, _) => *json = generator.any("", 1),
-        (_, Json::Array(branches)) => change_list(generator, branches, |generator| generator.any("", 0)),
+        (_, Json::Array(branches)) => {
+            change_list(generator, branches, |generator| generator.any("", 0))
+        }
         (1, _) => *json = Json::Array(vec![Json::from("null"), json.clone()]),
         (2, Json::Object(members)) => damage(generator, members),
         (_, Json::Object(members)) => change_object(generator, members),
@@ -32,7 +34,11 @@ fn inner_types(json: &mut Json) -> Vec<&mut Json> {
         match (name.as_str(), value) {
             ("items" | "values", value) => types.push(value),
             ("fields", Json::Array(fields)) => {
-                types.extend(fields.iter_mut().filter_map(|field| attribute(members_of(field)?, "type")));
+                types.extend(
+                    fields
+                        .iter_mut()
+                        .filter_map(|field| attribute(members_of(field)?, "type")),
+                );
             }
             _ => {}
         }
@@ -41,11 +47,18 @@ fn inner_types(json: &mut Json) -> Vec<&mut Json> {
 }
 
 fn members_of(json: &mut Json) -> Option<&mut Members> {
-    if let Json::Object(members) = json { Some(members) } else { None }
+    if let Json::Object(members) = json {
+        Some(members)
+    } else {
+        None
+    }
 }
 
 fn attribute<'a>(members: &'a mut Members, name: &str) -> Option<&'a mut Json> {
-    members.iter_mut().find(|(it, _)| it == name).map(|(_, value)| value)
+    members
+        .iter_mut()
+        .find(|(it, _)| it == name)
+        .map(|(_, value)| value)
 }
 
 fn set(members: &mut Members, name: &str, value: Json) {
@@ -53,7 +66,11 @@ fn set(members: &mut Members, name: &str, value: Json) {
     members.push(member(name, value));
 }
 
-fn change_list(generator: &mut Generator, items: &mut Vec<Json>, new_item: impl Fn(&mut Generator) -> Json) {
+fn change_list(
+    generator: &mut Generator,
+    items: &mut Vec<Json>,
+    new_item: impl Fn(&mut Generator) -> Json,
+) {
     match generator.random.below(5) {
         0 => items.reverse(),
         1 | 2 if !items.is_empty() => drop(items.remove(generator.random.below(items.len()))),
@@ -66,15 +83,25 @@ fn change_object(generator: &mut Generator, members: &mut Members) {
     if is_named && generator.random.one_in(4) {
         rename(generator, members);
     } else if is_named && generator.random.one_in(8) {
-        set(members, "namespace", Json::from(*generator.random.pick(&NAMESPACES)));
+        set(
+            members,
+            "namespace",
+            Json::from(*generator.random.pick(&NAMESPACES)),
+        );
     } else if let Some(Json::Array(fields)) = attribute(members, "fields") {
         change_fields(generator, fields);
     } else if let Some(Json::Array(symbols)) = attribute(members, "symbols") {
-        change_list(generator, symbols, |generator| generator.random.item(r#"["E", "F", "G", "A", "no good"]"#));
+        change_list(generator, symbols, |generator| {
+            generator.random.item(r#"["E", "F", "G", "A", "no good"]"#)
+        });
     } else if let Some(size) = attribute(members, "size") {
         *size = generator.random.item("[1, 2, 4, 16, -1, 4.0]");
     } else {
-        set(members, "type", Json::from(*generator.random.pick(&PRIMITIVES)));
+        set(
+            members,
+            "type",
+            Json::from(*generator.random.pick(&PRIMITIVES)),
+        );
     }
 }
 
@@ -84,7 +111,9 @@ fn change_fields(generator: &mut Generator, fields: &mut Vec<Json>) {
     }
     let first_name = fields[0].get("name").cloned().unwrap_or(Json::Null);
     let position = generator.random.below(fields.len());
-    let Some(field) = members_of(&mut fields[position]) else { return };
+    let Some(field) = members_of(&mut fields[position]) else {
+        return;
+    };
     match generator.random.below(8) {
         0 => set(field, "default", generator.random.item(VALUES)),
         1 => damage(generator, field),
@@ -96,7 +125,9 @@ fn change_fields(generator: &mut Generator, fields: &mut Vec<Json>) {
 
 /// Gives a type or a field another name, and often the old one as an alias.
 fn rename(generator: &mut Generator, members: &mut Members) {
-    let Some(name) = attribute(members, "name") else { return };
+    let Some(name) = attribute(members, "name") else {
+        return;
+    };
     let old_name = std::mem::replace(name, Json::String(generator.fresh_name()));
     let has_leading_dot = old_name.as_str().is_some_and(|it| it.starts_with('.'));
     if !has_leading_dot && !generator.random.one_in(3) {
@@ -106,7 +137,18 @@ fn rename(generator: &mut Generator, members: &mut Members) {
 
 /// Removes an attribute, or sets one to any value.
 fn damage(generator: &mut Generator, members: &mut Members) {
-    let names = ["type", "name", "namespace", "aliases", "fields", "symbols", "size", "items", "order", "default"];
+    let names = [
+        "type",
+        "name",
+        "namespace",
+        "aliases",
+        "fields",
+        "symbols",
+        "size",
+        "items",
+        "order",
+        "default",
+    ];
     let name = *generator.random.pick(&names);
     if generator.random.one_in(3) {
         members.retain(|(it, _)| it != name);

@@ -24,7 +24,8 @@ impl Random {
     /// One item of a JSON array.
     pub(crate) fn item(&mut self, array: &str) -> Json {
         let choices = Json::parse(array).expect("the choices are JSON");
-        self.pick(choices.as_array().expect("the choices are an array")).clone()
+        self.pick(choices.as_array().expect("the choices are an array"))
+            .clone()
     }
 
     pub(crate) fn shuffle<T>(&mut self, items: &mut [T]) {

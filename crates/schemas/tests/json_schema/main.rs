@@ -9,7 +9,9 @@ mod properties;
 mod validation;
 
 use dohle_schemas::json::Json;
-use dohle_schemas::{Effort, Incompatibility, Reference, Schema, SchemaError, SchemaType, Strictness};
+use dohle_schemas::{
+    Effort, Incompatibility, Reference, Schema, SchemaError, SchemaType, Strictness,
+};
 
 const DRAFT_4: &str = "'$schema':'http://json-schema.org/draft-04/schema#'";
 const DRAFT_2019: &str = "'$schema':'https://json-schema.org/draft/2019-09/schema'";
@@ -20,9 +22,19 @@ fn json(text: &str) -> String {
     text.replace('\'', "\"")
 }
 
-fn parse_with(text: &str, references: &[(&str, &str)], strictness: Strictness) -> Result<Schema, SchemaError> {
-    let texts: Vec<_> = references.iter().map(|(name, text)| (*name, json(text))).collect();
-    let references: Vec<_> = texts.iter().map(|(name, text)| Reference { name, text }).collect();
+fn parse_with(
+    text: &str,
+    references: &[(&str, &str)],
+    strictness: Strictness,
+) -> Result<Schema, SchemaError> {
+    let texts: Vec<_> = references
+        .iter()
+        .map(|(name, text)| (*name, json(text)))
+        .collect();
+    let references: Vec<_> = texts
+        .iter()
+        .map(|(name, text)| Reference { name, text })
+        .collect();
     Schema::parse(SchemaType::Json, &json(text), &references, strictness)
 }
 
@@ -34,10 +46,14 @@ fn schema(text: &str) -> Schema {
 /// What speaks against a change from `old` to `new` at the level `BACKWARD`.
 #[track_caller]
 fn faults(old: &str, new: &str) -> Vec<Incompatibility> {
-    schema(new).incompatibilities(&schema(old), &mut Effort::default()).unwrap()
+    schema(new)
+        .incompatibilities(&schema(old), &mut Effort::default())
+        .unwrap()
 }
 
 fn validate(schema: &Schema, value: &str) -> Result<(), String> {
-    let Schema::Json(schema) = schema else { panic!("the schema has another type") };
+    let Schema::Json(schema) = schema else {
+        panic!("the schema has another type")
+    };
     schema.validate(&Json::parse(&json(value)).unwrap())
 }

@@ -6,14 +6,25 @@ use crate::{DRAFT_4, DRAFT_2020, json, parse_with, schema, validate};
 
 #[test]
 fn the_canonical_text_keeps_the_order_and_the_normalized_one_sorts() {
-    let schema = schema("{ 'type': 'object',\n 'properties': {'b': true, 'a': {'enum': [2, 1.0]}} }");
-    assert_eq!(schema.canonical_text(), json("{'type':'object','properties':{'b':true,'a':{'enum':[2,1.0]}}}"));
-    assert_eq!(schema.normalized_text(), json("{'properties':{'a':{'enum':[2,1.0]},'b':true},'type':'object'}"));
+    let schema =
+        schema("{ 'type': 'object',\n 'properties': {'b': true, 'a': {'enum': [2, 1.0]}} }");
+    assert_eq!(
+        schema.canonical_text(),
+        json("{'type':'object','properties':{'b':true,'a':{'enum':[2,1.0]}}}")
+    );
+    assert_eq!(
+        schema.normalized_text(),
+        json("{'properties':{'a':{'enum':[2,1.0]},'b':true},'type':'object'}")
+    );
 }
 
 #[test]
 fn the_lookup_text_covers_the_references() {
-    let lookup = |text| parse_with("{'$ref':'a'}", &[("a", text)], Strictness::New).unwrap().lookup_text();
+    let lookup = |text| {
+        parse_with("{'$ref':'a'}", &[("a", text)], Strictness::New)
+            .unwrap()
+            .lookup_text()
+    };
     assert_eq!(lookup("{ }"), lookup("{}"));
     assert_ne!(lookup("false"), lookup("{}"));
 }
@@ -21,20 +32,40 @@ fn the_lookup_text_covers_the_references() {
 #[test]
 fn a_malformed_keyword_is_refused_with_its_place_unless_the_schema_is_stored() {
     for (text, message) in [
-        ("{'properties':{'a':{'type':'int'}}}", "#/properties/a/type must be null, boolean"),
-        ("{'properties':{'a':'string'}}", "#/properties/a must be a schema"),
-        ("{'anyOf':[{'required':true}]}", "#/anyOf/0/required must be a list of names"),
+        (
+            "{'properties':{'a':{'type':'int'}}}",
+            "#/properties/a/type must be null, boolean",
+        ),
+        (
+            "{'properties':{'a':'string'}}",
+            "#/properties/a must be a schema",
+        ),
+        (
+            "{'anyOf':[{'required':true}]}",
+            "#/anyOf/0/required must be a list of names",
+        ),
         ("{'oneOf':[]}", "at least one schema"),
         ("{'maxLength':-1}", "not negative"),
         ("{'multipleOf':0}", "above 0"),
         ("{'exclusiveMinimum':true}", "must be a number"),
-        (&format!("{{{DRAFT_4},'exclusiveMinimum':1}}"), "true or false"),
+        (
+            &format!("{{{DRAFT_4},'exclusiveMinimum':1}}"),
+            "true or false",
+        ),
         (&format!("{{{DRAFT_2020},'items':[]}}"), "prefixItems"),
-        ("{'$schema':'http://json-schema.org/draft-03/schema#'}", "draft-03 of JSON Schema is not supported"),
+        (
+            "{'$schema':'http://json-schema.org/draft-03/schema#'}",
+            "draft-03 of JSON Schema is not supported",
+        ),
         ("{'$ref':'#/definitions/a'}", "does not have"),
-        ("{'$ref':'https://example.com/a.json'}", "Nothing is fetched"),
+        (
+            "{'$ref':'https://example.com/a.json'}",
+            "Nothing is fetched",
+        ),
     ] {
-        let error = parse_with(text, &[], Strictness::New).unwrap_err().to_string();
+        let error = parse_with(text, &[], Strictness::New)
+            .unwrap_err()
+            .to_string();
         assert!(error.contains(message), "{text}: {error}");
         assert!(parse_with(text, &[], Strictness::Stored).is_ok(), "{text}");
     }
@@ -46,7 +77,10 @@ fn a_ref_finds_pointers_ids_anchors_and_references() {
     let references = [
         ("common/null.json", "{'type':'null'}"),
         ("common/alias.json", "{'$ref':'null.json'}"),
-        ("named", "{'$id':'urn:example:n','definitions':{'n':{'$ref':'#/definitions/m'},'m':{'type':'null'}}}"),
+        (
+            "named",
+            "{'$id':'urn:example:n','definitions':{'n':{'$ref':'#/definitions/m'},'m':{'type':'null'}}}",
+        ),
     ];
     for text in [
         "{'$ref':'#/x/a~1b%20c/0','x':{'a/b c':[{'type':'null'}]}}",
@@ -59,9 +93,14 @@ fn a_ref_finds_pointers_ids_anchors_and_references() {
         "{'$ref':'named#/definitions/n'}",
         "{'$ref':'urn:example:n#/definitions/n'}",
     ] {
-        let schema = parse_with(text, &references, Strictness::New).unwrap_or_else(|error| panic!("{text}: {error}"));
+        let schema = parse_with(text, &references, Strictness::New)
+            .unwrap_or_else(|error| panic!("{text}: {error}"));
         assert_eq!(validate(&schema, "null"), Ok(()), "{text}");
-        assert_eq!(validate(&schema, "1").unwrap_err(), "the value at # must have the type null", "{text}");
+        assert_eq!(
+            validate(&schema, "1").unwrap_err(),
+            "the value at # must have the type null",
+            "{text}"
+        );
     }
 }
 

@@ -46,9 +46,12 @@ fn schemas() -> impl Strategy<Value = String> {
         "{'type':'object','properties':{'a':A},'additionalProperties':B}",
         "{'type':'object','properties':{'b':A},'required':['b']}",
     ]);
-    leaves.prop_map(str::to_owned).prop_recursive(3, 8, 2, move |inner| {
-        (forms.clone(), inner.clone(), inner).prop_map(|(form, a, b)| form.replace('A', &a).replace('B', &b))
-    })
+    leaves
+        .prop_map(str::to_owned)
+        .prop_recursive(3, 8, 2, move |inner| {
+            (forms.clone(), inner.clone(), inner)
+                .prop_map(|(form, a, b)| form.replace('A', &a).replace('B', &b))
+        })
 }
 
 proptest! {

@@ -5,15 +5,26 @@ use dohle_schemas::{Effort, Reference, Schema, SchemaType, Strictness};
 use crate::{new, parse, proto3};
 
 fn findings(reader: &Schema, writer: &Schema) -> String {
-    let found = reader.incompatibilities(writer, &mut Effort::default()).unwrap();
-    found.iter().map(|it| format!("{} {}", it.kind, it.path)).collect::<Vec<_>>().join(", ")
+    let found = reader
+        .incompatibilities(writer, &mut Effort::default())
+        .unwrap();
+    found
+        .iter()
+        .map(|it| format!("{} {}", it.kind, it.path))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// Each case has the writer's and the reader's declarations, and the findings.
 fn check(wrap: fn(&str) -> String, cases: &[(&str, &str, &str)]) {
     for (writer, reader, expected) in cases {
-        let [written, read] = [writer, reader].map(|it| parse(&wrap(it), Strictness::Stored).unwrap());
-        assert_eq!(findings(&read, &written), *expected, "from {writer} to {reader}");
+        let [written, read] =
+            [writer, reader].map(|it| parse(&wrap(it), Strictness::Stored).unwrap());
+        assert_eq!(
+            findings(&read, &written),
+            *expected,
+            "from {writer} to {reader}"
+        );
     }
 }
 
@@ -25,11 +36,27 @@ fn in_message(fields: &str) -> String {
 fn the_package_and_all_messages_stay() {
     let cases = [
         ("package a;", "package b;", "PACKAGE_CHANGED package"),
-        ("message A {} message B {}", "message C {} message B {} message A {}", ""),
-        ("message A {} message B {}", "message A {}", "MESSAGE_REMOVED B"),
-        ("message A { message B {} }", "message A {}", "MESSAGE_REMOVED A.B"),
+        (
+            "message A {} message B {}",
+            "message C {} message B {} message A {}",
+            "",
+        ),
+        (
+            "message A {} message B {}",
+            "message A {}",
+            "MESSAGE_REMOVED B",
+        ),
+        (
+            "message A { message B {} }",
+            "message A {}",
+            "MESSAGE_REMOVED A.B",
+        ),
         ("message A { map<int32, A> m = 1; }", "message A {}", ""),
-        ("enum E { X = 0; } service S {} option a = 1; message A { reserved 1; }", "message A { bool b = 1; }", ""),
+        (
+            "enum E { X = 0; } service S {} option a = 1; message A { reserved 1; }",
+            "message A { bool b = 1; }",
+            "",
+        ),
     ];
     check(proto3, &cases);
 }
@@ -37,7 +64,11 @@ fn the_package_and_all_messages_stay() {
 #[test]
 fn fields_come_and_go_unless_they_are_required() {
     let cases = [
-        ("optional bool a = 1; optional bool b = 2;", "optional bool renamed = 2; optional A c = 3;", ""),
+        (
+            "optional bool a = 1; optional bool b = 2;",
+            "optional bool renamed = 2; optional A c = 3;",
+            "",
+        ),
         ("", "required bool a = 1;", "REQUIRED_FIELD_ADDED M.a"),
         ("required bool a = 1;", "", "REQUIRED_FIELD_REMOVED M.a"),
     ];
@@ -46,13 +77,33 @@ fn fields_come_and_go_unless_they_are_required() {
 
 #[test]
 fn scalars_change_within_their_group() {
-    let groups = ["int32 int64 uint32 uint64 bool E", "sint32 sint64", "fixed32 sfixed32", "fixed64 sfixed64"];
-    let groups = groups.into_iter().chain(["string bytes", "float", "double"]);
-    let types: Vec<_> = groups.flat_map(|group| group.split(' ').map(move |name| (group, name))).collect();
+    let groups = [
+        "int32 int64 uint32 uint64 bool E",
+        "sint32 sint64",
+        "fixed32 sfixed32",
+        "fixed64 sfixed64",
+    ];
+    let groups = groups
+        .into_iter()
+        .chain(["string bytes", "float", "double"]);
+    let types: Vec<_> = groups
+        .flat_map(|group| group.split(' ').map(move |name| (group, name)))
+        .collect();
     for (writer_group, writer) in &types {
         for (reader_group, reader) in &types {
-            let expected = if writer_group == reader_group { "" } else { "FIELD_SCALAR_KIND_CHANGED M.a" };
-            check(in_message, &[(&format!("{writer} a = 1;"), &format!("{reader} a = 1;"), expected)]);
+            let expected = if writer_group == reader_group {
+                ""
+            } else {
+                "FIELD_SCALAR_KIND_CHANGED M.a"
+            };
+            check(
+                in_message,
+                &[(
+                    &format!("{writer} a = 1;"),
+                    &format!("{reader} a = 1;"),
+                    expected,
+                )],
+            );
         }
     }
 }
@@ -61,13 +112,33 @@ fn scalars_change_within_their_group() {
 fn messages_maps_and_labels_keep_their_kind() {
     let cases = [
         ("bytes a = 1;", "A a = 1;", "FIELD_KIND_CHANGED M.a"),
-        ("map<string, A> a = 1;", "repeated A a = 1;", "FIELD_KIND_CHANGED M.a"),
+        (
+            "map<string, A> a = 1;",
+            "repeated A a = 1;",
+            "FIELD_KIND_CHANGED M.a",
+        ),
         ("map<int32, string> a = 1;", "map<int64, bytes> b = 1;", ""),
-        ("map<int32, A> a = 1;", "map<string, A> a = 1;", "FIELD_SCALAR_KIND_CHANGED M.a"),
-        ("map<int32, A> a = 1;", "map<int32, B> a = 1;", "FIELD_NAMED_TYPE_CHANGED M.a"),
+        (
+            "map<int32, A> a = 1;",
+            "map<string, A> a = 1;",
+            "FIELD_SCALAR_KIND_CHANGED M.a",
+        ),
+        (
+            "map<int32, A> a = 1;",
+            "map<int32, B> a = 1;",
+            "FIELD_NAMED_TYPE_CHANGED M.a",
+        ),
         ("A a = 1;", "B a = 1;", "FIELD_NAMED_TYPE_CHANGED M.a"),
-        ("optional string a = 1; repeated A b = 2;", "repeated string a = 1; required A b = 2;", ""),
-        ("optional int32 a = 1;", "repeated int32 a = 1;", "FIELD_NUMERIC_LABEL_CHANGED M.a"),
+        (
+            "optional string a = 1; repeated A b = 2;",
+            "repeated string a = 1; required A b = 2;",
+            "",
+        ),
+        (
+            "optional int32 a = 1;",
+            "repeated int32 a = 1;",
+            "FIELD_NUMERIC_LABEL_CHANGED M.a",
+        ),
         ("int32 a = 1;", "repeated int32 a = 1;", ""),
     ];
     check(in_message, &cases);
@@ -76,14 +147,27 @@ fn messages_maps_and_labels_keep_their_kind() {
 #[test]
 fn imported_messages_are_compared_apart_from_their_package() {
     let schema = |package: &str, kind: &str| {
-        let imported = proto3(&format!("package {package}; message A {{ {kind} n = 1; A next = 2; }}"));
-        let text = proto3(&format!("import 'a.proto'; message M {{ {package}.A a = 1; }}"));
-        let references = [Reference { name: "a.proto", text: &imported }];
+        let imported = proto3(&format!(
+            "package {package}; message A {{ {kind} n = 1; A next = 2; }}"
+        ));
+        let text = proto3(&format!(
+            "import 'a.proto'; message M {{ {package}.A a = 1; }}"
+        ));
+        let references = [Reference {
+            name: "a.proto",
+            text: &imported,
+        }];
         Schema::parse(SchemaType::Protobuf, &text, &references, Strictness::New).unwrap()
     };
     assert_eq!(findings(&schema("v2", "int64"), &schema("v1", "int32")), "");
-    assert_eq!(findings(&schema("v1", "string"), &schema("v1", "int32")), "FIELD_SCALAR_KIND_CHANGED A.n");
-    assert_ne!(schema("v1", "string").lookup_text(), schema("v1", "int32").lookup_text());
+    assert_eq!(
+        findings(&schema("v1", "string"), &schema("v1", "int32")),
+        "FIELD_SCALAR_KIND_CHANGED A.n"
+    );
+    assert_ne!(
+        schema("v1", "string").lookup_text(),
+        schema("v1", "int32").lookup_text()
+    );
 }
 
 #[test]
@@ -95,15 +179,25 @@ fn oneofs_lose_no_value() {
         (both, "oneof o { A a = 1; } B b = 2;", ""),
         (both, "oneof renamed { A a = 1; B b = 2; }", ""),
         ("A a = 1;", both, ""),
-        ("A a = 1; B b = 2;", both, "MULTIPLE_FIELDS_MOVED_TO_ONEOF M.o"),
-        ("oneof o { A a = 1; } B b = 2;", both, "FIELD_MOVED_TO_EXISTING_ONEOF M.o"),
+        (
+            "A a = 1; B b = 2;",
+            both,
+            "MULTIPLE_FIELDS_MOVED_TO_ONEOF M.o",
+        ),
+        (
+            "oneof o { A a = 1; } B b = 2;",
+            both,
+            "FIELD_MOVED_TO_EXISTING_ONEOF M.o",
+        ),
     ];
     check(in_message, &cases);
 }
 
 #[test]
 fn a_long_chain_of_messages_needs_no_stack() {
-    let chain: String = (0..5000).map(|it| format!("message M{it} {{ M{} next = 1; }}", (it + 1) % 5000)).collect();
+    let chain: String = (0..5000)
+        .map(|it| format!("message M{it} {{ M{} next = 1; }}", (it + 1) % 5000))
+        .collect();
     let schema = new(&proto3(&chain));
     assert_eq!(findings(&schema, &schema), "");
 }

@@ -56,23 +56,49 @@ enum Status {
 #[test]
 fn all_forms_of_a_schema_match() {
     let entry = "message LinesEntry { option map_entry = true; string key = 1; Line value = 2; }";
-    let of_java = ORDER.replace("map<string, Line> lines = 1;", &format!("repeated LinesEntry lines = 1; {entry}"));
+    let of_java = ORDER.replace(
+        "map<string, Line> lines = 1;",
+        &format!("repeated LinesEntry lines = 1; {entry}"),
+    );
     let with_json_name = ORDER.replace("placed_at = 3", "placed_at = 3 [json_name = 'placedAt']");
     let original = new(ORDER);
-    for text in [of_java, with_json_name, serialized(&original), original.normalized_text()] {
+    for text in [
+        of_java,
+        with_json_name,
+        serialized(&original),
+        original.normalized_text(),
+    ] {
         assert_eq!(new(&text).lookup_text(), original.lookup_text());
         assert_eq!(new(&text).normalized_text(), original.normalized_text());
     }
-    assert!(new(&serialized(&original)).canonical_text().contains("\"PII\""));
-    assert_ne!(new(&ORDER.replace("PII", "PUBLIC")).lookup_text(), original.lookup_text());
-    assert_ne!(new(&ORDER.replace("optional", "")).lookup_text(), original.lookup_text());
+    assert!(
+        new(&serialized(&original))
+            .canonical_text()
+            .contains("\"PII\"")
+    );
+    assert_ne!(
+        new(&ORDER.replace("PII", "PUBLIC")).lookup_text(),
+        original.lookup_text()
+    );
+    assert_ne!(
+        new(&ORDER.replace("optional", "")).lookup_text(),
+        original.lookup_text()
+    );
 }
 
 #[test]
 fn messages_keep_their_indexes() {
-    assert_ne!(new("message A {} message B {}").lookup_text(), new("message B {} message A {}").lookup_text());
-    let schema = new(&proto3("message M { message A {} map<bool, A> a = 1; message B {} map<bool, A> b = 2; }"));
-    assert_eq!(serialized(&new(&schema.canonical_text())), serialized(&schema));
+    assert_ne!(
+        new("message A {} message B {}").lookup_text(),
+        new("message B {} message A {}").lookup_text()
+    );
+    let schema = new(&proto3(
+        "message M { message A {} map<bool, A> a = 1; message B {} map<bool, A> b = 2; }",
+    ));
+    assert_eq!(
+        serialized(&new(&schema.canonical_text())),
+        serialized(&schema)
+    );
 }
 
 proptest! {

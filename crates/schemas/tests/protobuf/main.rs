@@ -13,7 +13,9 @@ fn parse(text: &str, strictness: Strictness) -> Result<Schema, SchemaError> {
 }
 
 fn new(text: &str) -> Schema {
-    parse(text, Strictness::New).map_err(|error| format!("{error}: {text}")).unwrap()
+    parse(text, Strictness::New)
+        .map_err(|error| format!("{error}: {text}"))
+        .unwrap()
 }
 
 fn proto3(declarations: &str) -> String {
@@ -21,6 +23,8 @@ fn proto3(declarations: &str) -> String {
 }
 
 fn serialized(schema: &Schema) -> String {
-    let Schema::Protobuf(model) = schema else { panic!("{schema:?}") };
+    let Schema::Protobuf(model) = schema else {
+        panic!("{schema:?}")
+    };
     model.serialized()
 }

@@ -54,9 +54,19 @@ impl ThreadPool {
         Self::with_working_thread_life(name, threads_max, WORKING_THREAD_LIFE)
     }
 
-    fn with_working_thread_life(name: &'static str, threads_max: usize, working_thread_life: Duration) -> Self {
+    fn with_working_thread_life(
+        name: &'static str,
+        threads_max: usize,
+        working_thread_life: Duration,
+    ) -> Self {
         let (threads_max, queue, work) = (threads_max.max(1), Mutex::default(), Condvar::new());
-        Self(Arc::new(Shared { name, threads_max, working_thread_life, queue, work }))
+        Self(Arc::new(Shared {
+            name,
+            threads_max,
+            working_thread_life,
+            queue,
+            work,
+        }))
     }
 }
 
@@ -74,7 +84,10 @@ impl Offload for ThreadPool {
                     return;
                 }
                 // Nobody else would do the work.
-                assert!(attempts < START_ATTEMPTS_MAX, "cannot start a thread for blocking work: {error}");
+                assert!(
+                    attempts < START_ATTEMPTS_MAX,
+                    "cannot start a thread for blocking work: {error}"
+                );
                 attempts += 1;
                 self.pause(START_PAUSE);
             }
@@ -95,7 +108,9 @@ impl Offload for ThreadPool {
 impl Shared {
     fn start_thread(self: &Arc<Self>) -> io::Result<()> {
         let shared = Arc::clone(self);
-        let builder = std::thread::Builder::new().name(self.name.to_owned()).stack_size(512 * 1024);
+        let builder = std::thread::Builder::new()
+            .name(self.name.to_owned())
+            .stack_size(512 * 1024);
         builder.spawn(move || shared.run()).map(drop)
     }
 
@@ -113,7 +128,10 @@ impl Shared {
                 continue;
             }
             // Only now, so that no queued job waits for a start. The successor takes this thread's place in the count.
-            if first_job.take_if(|began| began.elapsed() >= self.working_thread_life).is_some() {
+            if first_job
+                .take_if(|began| began.elapsed() >= self.working_thread_life)
+                .is_some()
+            {
                 drop(queue);
                 if self.start_thread().is_ok() {
                     return;
@@ -122,8 +140,10 @@ impl Shared {
                 continue;
             }
             queue.idle += 1;
-            let (next, waited) =
-                self.work.wait_timeout(queue, IDLE_THREAD_LIFE).unwrap_or_else(PoisonError::into_inner);
+            let (next, waited) = self
+                .work
+                .wait_timeout(queue, IDLE_THREAD_LIFE)
+                .unwrap_or_else(PoisonError::into_inner);
             queue = next;
             queue.idle -= 1;
             // The last thread stays, because a new one may not start when it is needed, unless nobody uses the pool any

@@ -1,5 +1,8 @@
 //! The calls of Linux. The parent module describes them.
-#![expect(clippy::disallowed_methods, reason = "this module implements the abstractions of the operating system")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "this module implements the abstractions of the operating system"
+)]
 
 use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -23,7 +26,12 @@ pub(super) fn add_flock(file: &File) -> io::Result<()> {
 
 #[inline]
 pub(super) fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-    match rustix::io::preadv2(file, &mut [IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT) {
+    match rustix::io::preadv2(
+        file,
+        &mut [IoSliceMut::new(buffer)],
+        position,
+        ReadWriteFlags::NOWAIT,
+    ) {
         // The file system does not support this, or an emulator such as QEMU lacks the call.
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => file.read_at(buffer, position),
         other => other.map_err(io::Error::from),
@@ -32,7 +40,12 @@ pub(super) fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> io::
 
 #[inline]
 pub(super) fn may_be_cached(file: &File, position: u64) -> bool {
-    let read = rustix::io::preadv2(file, &mut [IoSliceMut::new(&mut [0])], position, ReadWriteFlags::NOWAIT);
+    let read = rustix::io::preadv2(
+        file,
+        &mut [IoSliceMut::new(&mut [0])],
+        position,
+        ReadWriteFlags::NOWAIT,
+    );
     // Other errors do not mean that the data is not cached: the file system may not support this.
     !matches!(read, Err(Errno::AGAIN))
 }
@@ -52,11 +65,18 @@ pub(super) fn reserve(file: &File, position: u64, size_bytes: u64) -> io::Result
 
 pub(super) fn read_ahead(file: &File, position: u64, size_bytes: u64) {
     // If the kernel ignores the advice, it still reads ahead by itself.
-    let _ = rustix::fs::fadvise(file, position, NonZeroU64::new(size_bytes), Advice::WillNeed);
+    let _ = rustix::fs::fadvise(
+        file,
+        position,
+        NonZeroU64::new(size_bytes),
+        Advice::WillNeed,
+    );
 }
 
 pub(super) fn read_random(bytes: &mut [u8]) -> io::Result<usize> {
-    Ok(retry_on_intr(|| rustix::rand::getrandom(&mut *bytes, GetRandomFlags::empty()))?)
+    Ok(retry_on_intr(|| {
+        rustix::rand::getrandom(&mut *bytes, GetRandomFlags::empty())
+    })?)
 }
 
 pub(super) fn thread_id() -> i32 {
@@ -64,8 +84,10 @@ pub(super) fn thread_id() -> i32 {
 }
 
 pub(super) fn is_runnable(thread_id: i32) -> bool {
-    let stat = std::fs::read_to_string(format!("/proc/self/task/{thread_id}/stat")).unwrap_or_default();
-    stat.rsplit_once(')').is_some_and(|(_, rest)| rest.starts_with(" R"))
+    let stat =
+        std::fs::read_to_string(format!("/proc/self/task/{thread_id}/stat")).unwrap_or_default();
+    stat.rsplit_once(')')
+        .is_some_and(|(_, rest)| rest.starts_with(" R"))
 }
 
 pub(super) fn lower_thread_priority(niceness: i32) -> io::Result<()> {
@@ -78,12 +100,22 @@ pub(super) fn use_small_pages() -> io::Result<()> {
 }
 
 pub(super) fn end_with_parent() -> io::Result<()> {
-    Ok(rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?)
+    Ok(rustix::process::set_parent_process_death_signal(Some(
+        Signal::KILL,
+    ))?)
 }
 
 #[inline]
-pub(super) fn send(socket: BorrowedFd<'_>, parts: &[IoSlice<'_>], has_more: bool) -> rustix::io::Result<usize> {
-    let flags = if has_more { SendFlags::NOSIGNAL | SendFlags::MORE } else { SendFlags::NOSIGNAL };
+pub(super) fn send(
+    socket: BorrowedFd<'_>,
+    parts: &[IoSlice<'_>],
+    has_more: bool,
+) -> rustix::io::Result<usize> {
+    let flags = if has_more {
+        SendFlags::NOSIGNAL | SendFlags::MORE
+    } else {
+        SendFlags::NOSIGNAL
+    };
     match parts {
         [part] => rustix::net::send(socket, part, flags),
         parts => rustix::net::sendmsg(socket, parts, &mut SendAncillaryBuffer::default(), flags),

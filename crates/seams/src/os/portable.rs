@@ -1,5 +1,8 @@
 //! The fallbacks, which need only POSIX. The parent module describes the calls.
-#![expect(clippy::disallowed_methods, reason = "this module implements the abstractions of the operating system")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "this module implements the abstractions of the operating system"
+)]
 
 use std::fs::File;
 use std::io::{self, IoSlice, Read};
@@ -24,7 +27,11 @@ pub(super) fn may_be_cached(_: &File, _: u64) -> bool {
 }
 
 pub(super) fn bypass_cache(_: &File, is_bypassed: bool) -> io::Result<()> {
-    if is_bypassed { Err(io::ErrorKind::InvalidInput.into()) } else { Ok(()) }
+    if is_bypassed {
+        Err(io::ErrorKind::InvalidInput.into())
+    } else {
+        Ok(())
+    }
 }
 
 /// `posix_fallocate` would change the size of the file.
@@ -73,10 +80,19 @@ pub(super) fn end_with_parent() -> io::Result<()> {
 }
 
 /// A Rust program ignores SIGPIPE, so it needs no flag against it.
-pub(super) fn send(socket: BorrowedFd<'_>, parts: &[IoSlice<'_>], _: bool) -> rustix::io::Result<usize> {
+pub(super) fn send(
+    socket: BorrowedFd<'_>,
+    parts: &[IoSlice<'_>],
+    _: bool,
+) -> rustix::io::Result<usize> {
     rustix::io::writev(socket, parts)
 }
 
-pub(super) fn send_file(_: BorrowedFd<'_>, _: BorrowedFd<'_>, _: u64, _: usize) -> rustix::io::Result<usize> {
+pub(super) fn send_file(
+    _: BorrowedFd<'_>,
+    _: BorrowedFd<'_>,
+    _: u64,
+    _: usize,
+) -> rustix::io::Result<usize> {
     Err(Errno::NOSYS)
 }

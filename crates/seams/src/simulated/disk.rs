@@ -99,7 +99,10 @@ fn name_behind<'a>(prefix: &OsStr, path: &'a OsStr) -> Option<&'a OsStr> {
 }
 
 /// The files in the folder with this prefix, without those in its subfolders.
-fn files_in<'a>(files: &'a Files, prefix: &'a OsStr) -> impl Iterator<Item = (&'a OsString, &'a SharedInode)> {
+fn files_in<'a>(
+    files: &'a Files,
+    prefix: &'a OsStr,
+) -> impl Iterator<Item = (&'a OsString, &'a SharedInode)> {
     files
         .range::<OsStr, _>((Bound::Included(prefix), Bound::Unbounded))
         .take_while(|(path, _)| path.as_bytes().starts_with(prefix.as_bytes()))
@@ -108,8 +111,11 @@ fn files_in<'a>(files: &'a Files, prefix: &'a OsStr) -> impl Iterator<Item = (&'
 
 /// Makes the folder with this prefix contain the same files in `to` as in `from`.
 fn copy_names(from: &Files, to: &mut Files, prefix: &OsStr) {
-    let gone: Vec<_> =
-        files_in(to, prefix).map(|(path, _)| path).filter(|path| !from.contains_key(*path)).cloned().collect();
+    let gone: Vec<_> = files_in(to, prefix)
+        .map(|(path, _)| path)
+        .filter(|path| !from.contains_key(*path))
+        .cloned()
+        .collect();
     gone.iter().for_each(|path| drop(to.remove(path)));
     to.extend(files_in(from, prefix).map(|(path, inode)| (path.clone(), Arc::clone(inode))));
 }
@@ -143,12 +149,17 @@ impl State {
 
     /// The number of bytes written to files. Holes at their ends use no space.
     fn used_bytes(&self) -> usize {
-        self.files.values().map(|inode| inode.lock().content.blocks.len()).sum()
+        self.files
+            .values()
+            .map(|inode| inode.lock().content.blocks.len())
+            .sum()
     }
 
     /// The free space in bytes.
     fn room(&self) -> usize {
-        self.capacity_bytes.map_or(usize::MAX, |capacity| capacity.saturating_sub(self.used_bytes()))
+        self.capacity_bytes.map_or(usize::MAX, |capacity| {
+            capacity.saturating_sub(self.used_bytes())
+        })
     }
 }
 
@@ -163,7 +174,10 @@ impl SimulatedDisk {
     /// Creates an empty disk.
     #[must_use]
     pub fn new(seed: u64) -> Arc<Self> {
-        Arc::new(Self { state: Arc::default(), randomness: SeededRandomness::new(seed) })
+        Arc::new(Self {
+            state: Arc::default(),
+            randomness: SeededRandomness::new(seed),
+        })
     }
 
     /// Simulates a power loss. Unsynced data is lost from a seeded point on, and the write at that point is torn.
@@ -172,7 +186,11 @@ impl SimulatedDisk {
         let mut state = self.state.lock();
         state.life += 1;
         state.locks.clear();
-        let State { files, durable_files, .. } = &mut *state;
+        let State {
+            files,
+            durable_files,
+            ..
+        } = &mut *state;
         let parents: BTreeSet<PathBuf> = files
             .keys()
             .chain(durable_files.keys())
@@ -195,7 +213,11 @@ impl SimulatedDisk {
             }
             if let Some(Change::Write { position, bytes }) = changes.get(kept) {
                 let torn = usize::try_from(self.randomness.next()).unwrap_or(0) % (bytes.len() + 1);
-                Change::Write { position: *position, bytes: bytes[..torn].to_vec() }.apply(&mut content);
+                Change::Write {
+                    position: *position,
+                    bytes: bytes[..torn].to_vec(),
+                }
+                .apply(&mut content);
             }
             inode.content = content.clone();
             inode.durable = content;
@@ -208,12 +230,28 @@ impl SimulatedDisk {
         let state = self.state.lock();
         let copy = |inode: &SharedInode| {
             let content = inode.lock().content.clone();
-            Arc::new(Mutex::new(Inode { durable: content.clone(), content, ..Inode::default() }))
+            Arc::new(Mutex::new(Inode {
+                durable: content.clone(),
+                content,
+                ..Inode::default()
+            }))
         };
-        let files: Files = state.files.iter().map(|(path, inode)| (path.clone(), copy(inode))).collect();
+        let files: Files = state
+            .files
+            .iter()
+            .map(|(path, inode)| (path.clone(), copy(inode)))
+            .collect();
         let directories = state.directories.clone();
-        let state = State { durable_files: files.clone(), files, directories, ..State::default() };
-        Arc::new(Self { state: Arc::new(Mutex::new(state)), randomness: SeededRandomness::new(self.randomness.next()) })
+        let state = State {
+            durable_files: files.clone(),
+            files,
+            directories,
+            ..State::default()
+        };
+        Arc::new(Self {
+            state: Arc::new(Mutex::new(state)),
+            randomness: SeededRandomness::new(self.randomness.next()),
+        })
     }
 
     /// Limits the total size of all files. A full disk has no room for new files and longer
@@ -249,13 +287,23 @@ impl SimulatedDisk {
     /// # Panics
     /// If the file does not exist.
     pub fn break_file(&self, path: &Path) {
-        let inode = Arc::clone(self.state.lock().files.get(path.as_os_str()).expect("the file exists"));
+        let inode = Arc::clone(
+            self.state
+                .lock()
+                .files
+                .get(path.as_os_str())
+                .expect("the file exists"),
+        );
         inode.lock().is_broken = true;
     }
 
     /// Drops the page cache: the next read of each file has to wait.
     pub fn drop_memory(&self) {
-        self.state.lock().files.values().for_each(|inode| inode.lock().is_cold = true);
+        self.state
+            .lock()
+            .files
+            .values()
+            .for_each(|inode| inode.lock().is_cold = true);
     }
 
     /// Flips one bit in a file, as a failing disk may do.
@@ -263,7 +311,13 @@ impl SimulatedDisk {
     /// # Panics
     /// If the file or the byte does not exist.
     pub fn flip_bit(&self, path: &Path, position: usize) {
-        let inode = Arc::clone(self.state.lock().files.get(path.as_os_str()).expect("the file exists"));
+        let inode = Arc::clone(
+            self.state
+                .lock()
+                .files
+                .get(path.as_os_str())
+                .expect("the file exists"),
+        );
         let mut inode = inode.lock();
         inode.content.blocks[position] ^= 1;
         inode.durable = inode.content.clone();
@@ -283,11 +337,19 @@ struct SimulatedFile {
 impl SimulatedFile {
     fn writable(&self) -> io::Result<()> {
         self.alive()?;
-        if self.is_writable { self.state.lock().change() } else { Err(Errno::BADF.into()) }
+        if self.is_writable {
+            self.state.lock().change()
+        } else {
+            Err(Errno::BADF.into())
+        }
     }
 
     fn alive(&self) -> io::Result<()> {
-        if self.state.lock().life == self.life { Ok(()) } else { Err(io::Error::other("the power was lost")) }
+        if self.state.lock().life == self.life {
+            Ok(())
+        } else {
+            Err(io::Error::other("the power was lost"))
+        }
     }
 }
 
@@ -305,10 +367,17 @@ impl DiskFile for SimulatedFile {
         let missing = growth.saturating_sub(room);
         // A disk that fills up still writes the part that fits.
         bytes.truncate(bytes.len().saturating_sub(missing));
-        let change = Change::Write { position: position(at), bytes };
+        let change = Change::Write {
+            position: position(at),
+            bytes,
+        };
         change.apply(&mut inode.content);
         inode.changes.push(change);
-        if missing > 0 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        if missing > 0 {
+            Err(io::ErrorKind::StorageFull.into())
+        } else {
+            Ok(())
+        }
     }
 
     fn read_at(&self, buffer: &mut [u8], at: u64) -> io::Result<usize> {
@@ -322,13 +391,19 @@ impl DiskFile for SimulatedFile {
     }
 
     fn read_in_memory(&self, buffer: &mut [u8], at: u64) -> io::Result<usize> {
-        if self.inode.lock().is_cold { Err(io::ErrorKind::WouldBlock.into()) } else { self.read_at(buffer, at) }
+        if self.inode.lock().is_cold {
+            Err(io::ErrorKind::WouldBlock.into())
+        } else {
+            self.read_at(buffer, at)
+        }
     }
 
     fn sync(&self) -> io::Result<()> {
         self.alive()?;
         self.state.lock().change()?;
-        let Inode { durable, changes, .. } = &mut *self.inode.lock();
+        let Inode {
+            durable, changes, ..
+        } = &mut *self.inode.lock();
         changes.drain(..).for_each(|change| change.apply(durable));
         Ok(())
     }
@@ -357,7 +432,11 @@ impl DiskFile for SimulatedFile {
 
     fn load(&self, at: u64, size_bytes: usize) -> io::Result<()> {
         let read = self.read_at(&mut vec![0; size_bytes], at)?;
-        if read < size_bytes { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
+        if read < size_bytes {
+            Err(io::ErrorKind::UnexpectedEof.into())
+        } else {
+            Ok(())
+        }
     }
 
     fn region_fd(&self) -> Option<BorrowedFd<'_>> {
@@ -386,16 +465,24 @@ impl Drop for SimulatedLock {
 impl Disk for SimulatedDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut state = self.state.lock();
-        if state.open_files_max.is_some_and(|max| Arc::strong_count(&state.open_files) > max) {
+        if state
+            .open_files_max
+            .is_some_and(|max| Arc::strong_count(&state.open_files) > max)
+        {
             return Err(Errno::MFILE.into());
         }
         let existing = state.files.get(path.as_os_str()).cloned();
         let inode = match (existing, mode) {
             (Some(_), OpenMode::CreateNew) => return Err(io::ErrorKind::AlreadyExists.into()),
             (Some(inode), _) => inode,
-            (None, OpenMode::Read | OpenMode::ReadWrite) => return Err(io::ErrorKind::NotFound.into()),
+            (None, OpenMode::Read | OpenMode::ReadWrite) => {
+                return Err(io::ErrorKind::NotFound.into());
+            }
             (None, OpenMode::CreateOrOpen | OpenMode::CreateNew) => {
-                if path.parent().is_some_and(|parent| !state.directories.contains(parent.as_os_str())) {
+                if path
+                    .parent()
+                    .is_some_and(|parent| !state.directories.contains(parent.as_os_str()))
+                {
                     return Err(io::ErrorKind::NotFound.into());
                 }
                 state.change()?;
@@ -409,7 +496,13 @@ impl Disk for SimulatedDisk {
         };
         let _open = Arc::clone(&state.open_files);
         let is_writable = mode != OpenMode::Read;
-        Ok(Arc::new(SimulatedFile { inode, state: Arc::clone(&self.state), life: state.life, is_writable, _open }))
+        Ok(Arc::new(SimulatedFile {
+            inode,
+            state: Arc::clone(&self.state),
+            life: state.life,
+            is_writable,
+            _open,
+        }))
     }
 
     fn create_directories(&self, path: &Path) -> io::Result<()> {
@@ -444,7 +537,12 @@ impl Disk for SimulatedDisk {
             _ => path.clone(),
         };
         state.directories = state.directories.iter().map(moved).collect();
-        let remap = |files: &Files| files.iter().map(|(path, inode)| (moved(path), Arc::clone(inode))).collect();
+        let remap = |files: &Files| {
+            files
+                .iter()
+                .map(|(path, inode)| (moved(path), Arc::clone(inode)))
+                .collect()
+        };
         state.files = remap(&state.files);
         state.durable_files = remap(&state.durable_files);
         Ok(())
@@ -453,14 +551,19 @@ impl Disk for SimulatedDisk {
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
         state.change()?;
-        state.files.remove(path.as_os_str()).map(drop).ok_or_else(|| io::ErrorKind::NotFound.into())
+        state
+            .files
+            .remove(path.as_os_str())
+            .map(drop)
+            .ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
     fn remove_directory_all(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
         let prefix = prefix(path);
-        let is_outside =
-            |entry: &OsString| entry != path.as_os_str() && !entry.as_bytes().starts_with(prefix.as_bytes());
+        let is_outside = |entry: &OsString| {
+            entry != path.as_os_str() && !entry.as_bytes().starts_with(prefix.as_bytes())
+        };
         state.files.retain(|file, _| is_outside(file));
         state.durable_files.retain(|file, _| is_outside(file));
         state.directories.retain(is_outside);
@@ -488,19 +591,31 @@ impl Disk for SimulatedDisk {
         let state = self.state.lock();
         if let Some(inode) = state.files.get(path.as_os_str()) {
             let size_bytes = inode.lock().content.size as u64;
-            return Ok(Some(FileFacts { size_bytes, modified_ms: 0, is_directory: false }));
+            return Ok(Some(FileFacts {
+                size_bytes,
+                modified_ms: 0,
+                is_directory: false,
+            }));
         }
-        Ok(state.directories.contains(path.as_os_str()).then_some(FileFacts {
-            size_bytes: 0,
-            modified_ms: 0,
-            is_directory: true,
-        }))
+        Ok(state
+            .directories
+            .contains(path.as_os_str())
+            .then_some(FileFacts {
+                size_bytes: 0,
+                modified_ms: 0,
+                is_directory: true,
+            }))
     }
 
     fn space(&self, _path: &Path) -> io::Result<DiskSpace> {
         let state = self.state.lock();
-        let total_bytes = state.capacity_bytes.map_or(TOTAL_BYTES, |capacity| capacity as u64);
-        Ok(DiskSpace { total_bytes, usable_bytes: total_bytes.saturating_sub(state.used_bytes() as u64) })
+        let total_bytes = state
+            .capacity_bytes
+            .map_or(TOTAL_BYTES, |capacity| capacity as u64);
+        Ok(DiskSpace {
+            total_bytes,
+            usable_bytes: total_bytes.saturating_sub(state.used_bytes() as u64),
+        })
     }
 
     fn absolute(&self, path: &Path) -> io::Result<PathBuf> {
@@ -514,7 +629,11 @@ impl Disk for SimulatedDisk {
     fn sync_directory(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
         state.change()?;
-        let State { files, durable_files, .. } = &mut *state;
+        let State {
+            files,
+            durable_files,
+            ..
+        } = &mut *state;
         copy_names(files, durable_files, &prefix(path));
         Ok(())
     }
@@ -524,7 +643,11 @@ impl Disk for SimulatedDisk {
         if !state.locks.insert(path.to_owned()) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        Ok(Box::new(SimulatedLock { state: Arc::clone(&self.state), path: path.to_owned(), life: state.life }))
+        Ok(Box::new(SimulatedLock {
+            state: Arc::clone(&self.state),
+            path: path.to_owned(),
+            life: state.life,
+        }))
     }
 }
 
@@ -538,14 +661,22 @@ mod tests {
             let disk = SimulatedDisk::new(seed);
             disk.create_directories(Path::new("/d")).unwrap();
             let file = disk.open(Path::new("/d/f"), OpenMode::CreateNew).unwrap();
-            file.write_vectored_at(&[IoSlice::new(b"durable")], 0).unwrap();
+            file.write_vectored_at(&[IoSlice::new(b"durable")], 0)
+                .unwrap();
             file.sync().unwrap();
             disk.sync_directory(Path::new("/d")).unwrap();
-            file.write_vectored_at(&[IoSlice::new(b"lost?")], 7).unwrap();
+            file.write_vectored_at(&[IoSlice::new(b"lost?")], 7)
+                .unwrap();
             disk.power_loss();
-            assert!(file.sync().is_err(), "files opened before the power loss are unusable");
+            assert!(
+                file.sync().is_err(),
+                "files opened before the power loss are unusable"
+            );
             let bytes = disk.read_to_end(Path::new("/d/f")).unwrap();
-            assert!(b"durablelost?".starts_with(&bytes[..]) && bytes.len() >= 7, "seed {seed}: {bytes:?}");
+            assert!(
+                b"durablelost?".starts_with(&bytes[..]) && bytes.len() >= 7,
+                "seed {seed}: {bytes:?}"
+            );
         }
     }
 
@@ -555,7 +686,10 @@ mod tests {
             .filter(|seed| {
                 let disk = SimulatedDisk::new(*seed);
                 disk.create_directories(Path::new("/d")).unwrap();
-                disk.open(Path::new("/d/f"), OpenMode::CreateNew).unwrap().sync().unwrap();
+                disk.open(Path::new("/d/f"), OpenMode::CreateNew)
+                    .unwrap()
+                    .sync()
+                    .unwrap();
                 disk.power_loss();
                 disk.facts(Path::new("/d/f")).unwrap().is_none()
             })
@@ -570,9 +704,22 @@ mod tests {
         disk.set_capacity_bytes(Some(4));
         let file = disk.open(Path::new("/f"), OpenMode::CreateNew).unwrap();
         file.write_vectored_at(&[IoSlice::new(b"1234")], 0).unwrap();
-        let error = file.write_vectored_at(&[IoSlice::new(b"5")], 4).unwrap_err();
+        let error = file
+            .write_vectored_at(&[IoSlice::new(b"5")], 4)
+            .unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::StorageFull);
-        assert_eq!(disk.open(Path::new("/g"), OpenMode::CreateNew).unwrap_err().kind(), io::ErrorKind::StorageFull);
-        assert_eq!(disk.space(Path::new("/")).unwrap(), DiskSpace { total_bytes: 4, usable_bytes: 0 });
+        assert_eq!(
+            disk.open(Path::new("/g"), OpenMode::CreateNew)
+                .unwrap_err()
+                .kind(),
+            io::ErrorKind::StorageFull
+        );
+        assert_eq!(
+            disk.space(Path::new("/")).unwrap(),
+            DiskSpace {
+                total_bytes: 4,
+                usable_bytes: 0
+            }
+        );
     }
 }

@@ -56,7 +56,8 @@ const START_MS: i64 = 1_767_225_600_000;
 
 impl WallClock for SimulatedClock {
     fn now_ms(&self) -> i64 {
-        START_MS + i64::try_from((self.before + self.start.elapsed()).as_millis()).unwrap_or(i64::MAX)
+        START_MS
+            + i64::try_from((self.before + self.start.elapsed()).as_millis()).unwrap_or(i64::MAX)
     }
 }
 
@@ -76,7 +77,9 @@ impl Offload for SimulatedOffload {
     }
 
     fn pool(&self, _name: &'static str, _threads_max: usize) -> Arc<dyn Offload> {
-        Arc::new(Self { randomness: Arc::clone(&self.randomness) })
+        Arc::new(Self {
+            randomness: Arc::clone(&self.randomness),
+        })
     }
 
     fn pause(&self, _time: Duration) {}
@@ -96,7 +99,10 @@ pub fn world_at(time: Duration, seed: u64, disk: Arc<SimulatedDisk>) -> Environm
     let runtime = tokio::runtime::Handle::current();
     Environment {
         disk,
-        clock: Arc::new(SimulatedClock { start: Instant::now(), before: time }),
+        clock: Arc::new(SimulatedClock {
+            start: Instant::now(),
+            before: time,
+        }),
         randomness: Arc::clone(&randomness) as Arc<dyn Randomness>,
         offload: Arc::new(SimulatedOffload { randomness }),
         data_runtime: runtime.clone(),

@@ -23,7 +23,10 @@ pub(super) struct Lines {
 impl Lines {
     pub(super) fn new(threads_each: usize) -> Self {
         let line = || Arc::new(Semaphore::new(threads_each));
-        Self { consumers: line(), followers: line() }
+        Self {
+            consumers: line(),
+            followers: line(),
+        }
     }
 }
 
@@ -38,7 +41,10 @@ pub struct DiskAccess {
 
 impl fmt::Debug for DiskAccess {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("DiskAccess").field("is_waiting", &self.admission.is_some()).finish_non_exhaustive()
+        formatter
+            .debug_struct("DiskAccess")
+            .field("is_waiting", &self.admission.is_some())
+            .finish_non_exhaustive()
     }
 }
 
@@ -48,14 +54,19 @@ impl DiskAccess {
     ///
     /// If too many threads wait already, `work` is not run yet. The task must then call this again when it is woken, or
     /// drop the access, because its turn holds up the line.
-    #[expect(clippy::disallowed_methods, reason = "this module keeps blocking work from the workers")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this module keeps blocking work from the workers"
+    )]
     pub fn poll_use<T>(
         &mut self,
         context: &mut Context<'_>,
         work: impl FnOnce(&mut Context<'_>) -> Poll<T>,
     ) -> Poll<T> {
         WORKER.with(|worker| {
-            let Some(worker) = worker.get() else { return work(context) };
+            let Some(worker) = worker.get() else {
+                return work(context);
+            };
             let _permit = loop {
                 let call = worker.begin_call();
                 if !worker.all.avoids_disks.load(Ordering::SeqCst) {
@@ -63,10 +74,22 @@ impl DiskAccess {
                     return work(context);
                 }
                 drop(call);
-                let Some(lines) = &worker.all.lines else { break None };
-                let threads = if self.serves_follower { &lines.followers } else { &lines.consumers };
-                let admit = || Box::pin(admit(Arc::clone(&worker.all), Arc::clone(threads))) as Admission;
-                let permit = ready!(self.admission.get_or_insert_with(admit).as_mut().poll(context));
+                let Some(lines) = &worker.all.lines else {
+                    break None;
+                };
+                let threads = if self.serves_follower {
+                    &lines.followers
+                } else {
+                    &lines.consumers
+                };
+                let admit =
+                    || Box::pin(admit(Arc::clone(&worker.all), Arc::clone(threads))) as Admission;
+                let permit = ready!(
+                    self.admission
+                        .get_or_insert_with(admit)
+                        .as_mut()
+                        .poll(context)
+                );
                 self.admission = None;
                 if permit.is_some() {
                     break permit;

@@ -30,7 +30,9 @@ impl Task {
     /// Returns `None` if another task is polling the future.
     fn poll(&self, context: &mut Context<'_>) -> Option<Poll<()>> {
         let mut future = self.future.try_lock()?;
-        let poll = future.as_mut().map_or(Poll::Ready(()), |future| future.as_mut().poll(context));
+        let poll = future
+            .as_mut()
+            .map_or(Poll::Ready(()), |future| future.as_mut().poll(context));
         if poll.is_ready() {
             *future = None;
         }
@@ -62,9 +64,13 @@ impl Tasks {
     /// that is only late does no harm.
     pub(super) fn start_stand_ins(&self, stand_ins: &mut JoinSet<()>, runtime: &Handle) {
         let tasks = self.0.lock();
-        let waiting = tasks.values().filter(|(task, _)| !task.has_run.load(Ordering::Relaxed));
+        let waiting = tasks
+            .values()
+            .filter(|(task, _)| !task.has_run.load(Ordering::Relaxed));
         let waiting = waiting.filter(|(task, _)| !task.future.is_locked());
-        let waiting: Vec<_> = waiting.map(|(task, waker)| (Arc::downgrade(task), waker.clone())).collect();
+        let waiting: Vec<_> = waiting
+            .map(|(task, waker)| (Arc::downgrade(task), waker.clone()))
+            .collect();
         drop(tasks);
         for (task, owner) in waiting {
             stand_ins.spawn_on(stand_in(task, Owner(owner)), runtime);
@@ -82,7 +88,12 @@ impl Drop for Owner {
 }
 
 async fn stand_in(task: Weak<Task>, _owner: Owner) {
-    poll_fn(|context| task.upgrade().and_then(|task| task.poll(context)).unwrap_or(Poll::Ready(()))).await;
+    poll_fn(|context| {
+        task.upgrade()
+            .and_then(|task| task.poll(context))
+            .unwrap_or(Poll::Ready(()))
+    })
+    .await;
 }
 
 struct RescuableFuture {
@@ -102,9 +113,13 @@ impl Future for RescuableFuture {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         if self.workers.is_none()
-            && let Some(workers) = WORKER.with(|worker| worker.get().map(|worker| Arc::clone(&worker.all)))
+            && let Some(workers) =
+                WORKER.with(|worker| worker.get().map(|worker| Arc::clone(&worker.all)))
         {
-            workers.tasks.0.lock().insert(self.key(), (Arc::clone(&self.task), context.waker().clone()));
+            workers.tasks.0.lock().insert(
+                self.key(),
+                (Arc::clone(&self.task), context.waker().clone()),
+            );
             self.workers = Some(workers);
         }
         self.task.has_run.store(true, Ordering::Relaxed);
@@ -122,8 +137,16 @@ impl Drop for RescuableFuture {
 
 /// Wraps the whole future of a task on the data runtime, so that it goes on while the worker that was about to run it
 /// waits for a disk. For tasks that last, such as those of connections.
-pub fn rescuable(future: impl Future<Output = ()> + Send + 'static) -> impl Future<Output = ()> + Send + 'static {
+pub fn rescuable(
+    future: impl Future<Output = ()> + Send + 'static,
+) -> impl Future<Output = ()> + Send + 'static {
     let future: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(future);
-    let task = Task { has_run: AtomicBool::new(true), future: Mutex::new(Some(future)) };
-    RescuableFuture { task: Arc::new(task), workers: None }
+    let task = Task {
+        has_run: AtomicBool::new(true),
+        future: Mutex::new(Some(future)),
+    };
+    RescuableFuture {
+        task: Arc::new(task),
+        workers: None,
+    }
 }

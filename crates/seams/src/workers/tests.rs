@@ -14,10 +14,17 @@ use super::*;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Runs a task to its end.
-fn run<T: Send + 'static>(runtime: &DataRuntime, task: impl Future<Output = T> + Send + 'static) -> T {
+fn run<T: Send + 'static>(
+    runtime: &DataRuntime,
+    task: impl Future<Output = T> + Send + 'static,
+) -> T {
     let (sender, receiver) = mpsc::channel();
-    runtime.handle().spawn(async move { sender.send(task.await) });
-    receiver.recv_timeout(PATIENCE).expect("the runtime runs tasks")
+    runtime
+        .handle()
+        .spawn(async move { sender.send(task.await) });
+    receiver
+        .recv_timeout(PATIENCE)
+        .expect("the runtime runs tasks")
 }
 
 /// Waits until `holds`, with the timers of the runtime.
@@ -50,7 +57,9 @@ fn block_worker(runtime: &DataRuntime, before: impl FnOnce() + Send + 'static) -
             answer.recv().unwrap_err();
         });
     });
-    has_entered.recv_timeout(PATIENCE).expect("the call is made");
+    has_entered
+        .recv_timeout(PATIENCE)
+        .expect("the call is made");
     disk
 }
 
@@ -131,10 +140,14 @@ fn more_tasks_than_workers_may_wait_for_a_disk() {
 
 /// Starts tasks that each report their number from within a call, which lasts until the sender with that index is
 /// dropped. Returns once all of them are in their calls or in the line.
-fn start_calls(runtime: &Handle, count: usize) -> (Vec<Option<mpsc::Sender<()>>>, mpsc::Receiver<usize>) {
+fn start_calls(
+    runtime: &Handle,
+    count: usize,
+) -> (Vec<Option<mpsc::Sender<()>>>, mpsc::Receiver<usize>) {
     let (entered, have_entered) = mpsc::channel();
     let start = |number| {
-        let ((disk, answer), (arrived, has_arrived), entered) = (mpsc::channel(), mpsc::channel(), entered.clone());
+        let ((disk, answer), (arrived, has_arrived), entered) =
+            (mpsc::channel(), mpsc::channel(), entered.clone());
         let mut access = DiskAccess::default();
         runtime.spawn(poll_fn(move |context| {
             let result = access.poll_use(context, |_| {
@@ -153,11 +166,21 @@ fn start_calls(runtime: &Handle, count: usize) -> (Vec<Option<mpsc::Sender<()>>>
 
 /// A runtime without a watchdog, whose single worker avoids disks. Two threads may wait for one.
 fn avoiding_disks() -> (Runtime, Arc<Workers>) {
-    let workers = Arc::new(Workers { lines: Some(queue::Lines::new(2)), ..Workers::default() });
+    let workers = Arc::new(Workers {
+        lines: Some(queue::Lines::new(2)),
+        ..Workers::default()
+    });
     workers.avoid_disks(true);
     let all = Arc::clone(&workers);
     let mut builder = Builder::new_multi_thread();
-    (builder.worker_threads(1).on_thread_start(move || watchdog::register(&all)).build().unwrap(), workers)
+    (
+        builder
+            .worker_threads(1)
+            .on_thread_start(move || watchdog::register(&all))
+            .build()
+            .unwrap(),
+        workers,
+    )
 }
 
 #[test]
@@ -204,7 +227,10 @@ fn watchdog_sleeps_once_no_calls_are_made() {
     let is_asleep = |workers: &Workers| workers.is_watchdog_asleep.load(Ordering::SeqCst);
     wait_until(&runtime, is_asleep);
     let workers = Arc::clone(runtime.workers());
-    assert_eq!(run(&runtime, async move { workers.try_disk(|| "quick") }), Some("quick"));
+    assert_eq!(
+        run(&runtime, async move { workers.try_disk(|| "quick") }),
+        Some("quick")
+    );
     wait_until(&runtime, is_asleep);
 }
 

@@ -3,7 +3,10 @@
 //! A runtime cannot grow, so it has twice the workers that are wanted. Half of them are held in a task that sleeps:
 //! idle workers would be woken to share the load, which costs more than it gains once each core has one. Each worker at
 //! work may block before the first is noticed, so each has a spare.
-#![expect(clippy::disallowed_methods, reason = "the watchdog must not depend on the runtime that it watches")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the watchdog must not depend on the runtime that it watches"
+)]
 
 use std::collections::BTreeSet;
 use std::io;
@@ -72,7 +75,11 @@ impl DataRuntime {
         let count = count.max(1);
         let waiting_max = waiting_max.clamp(2, THREADS_MAX);
         let lines = (waiting_max < THREADS_MAX).then(|| super::queue::Lines::new(waiting_max / 2));
-        let workers = Arc::new(Workers { spare_count: count, lines, ..Workers::default() });
+        let workers = Arc::new(Workers {
+            spare_count: count,
+            lines,
+            ..Workers::default()
+        });
         // Until the spares are held, any number of workers could block.
         workers.avoid_disks(true);
         let all = Arc::clone(&workers);
@@ -83,14 +90,19 @@ impl DataRuntime {
             .on_thread_start(move || register(&all))
             .enable_all()
             .build()?;
-        let watch = WatchdogGuard { workers, spares: Arc::default() };
+        let watch = WatchdogGuard {
+            workers,
+            spares: Arc::default(),
+        };
         let watchdog = Watchdog {
             workers: Arc::clone(&watch.workers),
             spares: Arc::clone(&watch.spares),
             runtime: runtime.handle().clone(),
             seen: BTreeSet::new(),
         };
-        std::thread::Builder::new().name("watchdog".to_owned()).spawn(move || watchdog.run())?;
+        std::thread::Builder::new()
+            .name("watchdog".to_owned())
+            .spawn(move || watchdog.run())?;
         Ok(Self { watch, runtime })
     }
 
@@ -114,7 +126,11 @@ impl DataRuntime {
 }
 
 pub(super) fn register(all: &Arc<Workers>) {
-    let worker = Arc::new(Worker { all: Arc::clone(all), thread: crate::os::thread_id(), calls: AtomicU64::new(0) });
+    let worker = Arc::new(Worker {
+        all: Arc::clone(all),
+        thread: crate::os::thread_id(),
+        calls: AtomicU64::new(0),
+    });
     let mut threads = all.threads.lock();
     threads.retain(|thread| thread.strong_count() > 0);
     threads.push(Arc::downgrade(&worker));
@@ -141,11 +157,15 @@ impl Spares {
         let releases = state.1;
         state.0 += 1;
         self.changed.notify_all();
-        self.changed.wait_while(&mut state, |state| state.1 == releases && !self.is_stopped());
+        self.changed.wait_while(&mut state, |state| {
+            state.1 == releases && !self.is_stopped()
+        });
     }
 
     fn wait_until_held(&self, count: usize) {
-        self.changed.wait_while(&mut self.state.lock(), |state| state.0 < count && !self.is_stopped());
+        self.changed.wait_while(&mut self.state.lock(), |state| {
+            state.0 < count && !self.is_stopped()
+        });
     }
 
     fn release(&self) {
@@ -246,9 +266,12 @@ impl Watchdog {
             }
             blocked = self.observe().blocked;
             if is_new {
-                self.workers.tasks.start_stand_ins(&mut stand_ins, &self.runtime);
+                self.workers
+                    .tasks
+                    .start_stand_ins(&mut stand_ins, &self.runtime);
             }
-            let is_slow = self.workers.was_slow.swap(false, Ordering::Relaxed) || !blocked.is_empty();
+            let is_slow =
+                self.workers.was_slow.swap(false, Ordering::Relaxed) || !blocked.is_empty();
             quick_intervals = if is_slow { 0 } else { quick_intervals + 1 };
         }
     }
@@ -257,8 +280,13 @@ impl Watchdog {
     fn observe(&mut self) -> Activity {
         std::thread::sleep(INTERVAL);
         let now = self.positions();
-        let lasting = now.intersection(&self.seen).filter(|position| is_in_call(position));
-        let blocked = lasting.filter(|(thread, _)| !waits_for_processor(*thread)).copied().collect();
+        let lasting = now
+            .intersection(&self.seen)
+            .filter(|position| is_in_call(position));
+        let blocked = lasting
+            .filter(|(thread, _)| !waits_for_processor(*thread))
+            .copied()
+            .collect();
         let is_idle = now == self.seen && !now.iter().any(is_in_call);
         self.seen = now;
         Activity { is_idle, blocked }
@@ -267,7 +295,9 @@ impl Watchdog {
     fn positions(&self) -> BTreeSet<Position> {
         let threads = self.workers.threads.lock();
         let workers = threads.iter().filter_map(std::sync::Weak::upgrade);
-        workers.map(|worker| (worker.thread, worker.calls.load(Ordering::SeqCst))).collect()
+        workers
+            .map(|worker| (worker.thread, worker.calls.load(Ordering::SeqCst)))
+            .collect()
     }
 }
 

@@ -18,7 +18,10 @@ impl OffsetStates {
         for batch in batches {
             let state = (batch.delivery_count, batch.delivery_state);
             for offset in batch.first_offset..=batch.last_offset {
-                self.0.entry(offset).and_modify(|known| *known = state.max(*known)).or_insert(state);
+                self.0
+                    .entry(offset)
+                    .and_modify(|known| *known = state.max(*known))
+                    .or_insert(state);
             }
         }
         self.0.retain(|offset, _| *offset >= start_offset);
@@ -29,7 +32,9 @@ impl OffsetStates {
         let mut batches: Vec<StateBatch> = Vec::new();
         for (&offset, &(count, state)) in &self.0 {
             match batches.last_mut() {
-                Some(last) if *last == batch(last.first_offset, offset - 1, state, count) => last.last_offset = offset,
+                Some(last) if *last == batch(last.first_offset, offset - 1, state, count) => {
+                    last.last_offset = offset
+                }
                 _ => batches.push(batch(offset, offset, state, count)),
             }
         }
@@ -45,37 +50,74 @@ pub(super) fn any_batches() -> impl Strategy<Value = Vec<StateBatch>> {
     prop::collection::vec(one, 0..6)
 }
 
-fn check(stored: &[StateBatch], changes: &[StateBatch], start_offset: i64, expected: &[StateBatch]) {
+fn check(
+    stored: &[StateBatch],
+    changes: &[StateBatch],
+    start_offset: i64,
+    expected: &[StateBatch],
+) {
     let mut batches = StateBatches::combined(stored.to_vec(), 0);
-    batches.update(&StateBatches::combined(changes.to_vec(), start_offset), start_offset);
+    batches.update(
+        &StateBatches::combined(changes.to_vec(), start_offset),
+        start_offset,
+    );
     assert_eq!(batches.as_slice(), expected);
 }
 
 #[test]
 fn later_state_splits_a_batch() {
-    let expected = [batch(0, 3, AVAILABLE, 1), batch(4, 5, ACKNOWLEDGED, 1), batch(6, 9, AVAILABLE, 1)];
-    check(&[batch(0, 9, AVAILABLE, 1)], &[batch(4, 5, ACKNOWLEDGED, 1)], 0, &expected);
+    let expected = [
+        batch(0, 3, AVAILABLE, 1),
+        batch(4, 5, ACKNOWLEDGED, 1),
+        batch(6, 9, AVAILABLE, 1),
+    ];
+    check(
+        &[batch(0, 9, AVAILABLE, 1)],
+        &[batch(4, 5, ACKNOWLEDGED, 1)],
+        0,
+        &expected,
+    );
 }
 
 #[test]
 fn delivery_count_outranks_the_delivery_state() {
     let expected = [batch(0, 4, AVAILABLE, 2), batch(5, 9, ARCHIVED, 1)];
-    check(&[batch(0, 4, AVAILABLE, 2)], &[batch(0, 9, ARCHIVED, 1)], 0, &expected);
+    check(
+        &[batch(0, 4, AVAILABLE, 2)],
+        &[batch(0, 9, ARCHIVED, 1)],
+        0,
+        &expected,
+    );
 }
 
 #[test]
 fn start_offset_cuts_a_batch() {
     let stored = [batch(0, 4, AVAILABLE, 1), batch(5, 9, ACKNOWLEDGED, 1)];
-    check(&stored, &[batch(10, 12, ACKNOWLEDGED, 1)], 7, &[batch(7, 12, ACKNOWLEDGED, 1)]);
+    check(
+        &stored,
+        &[batch(10, 12, ACKNOWLEDGED, 1)],
+        7,
+        &[batch(7, 12, ACKNOWLEDGED, 1)],
+    );
 }
 
 #[test]
 fn extreme_offsets_do_not_overflow() {
     let all = StateBatches::combined(vec![batch(i64::MIN, i64::MAX, AVAILABLE, 1)], i64::MIN);
-    let ends = vec![batch(i64::MAX, i64::MAX, ARCHIVED, 1), batch(i64::MIN, i64::MIN, ARCHIVED, 1)];
+    let ends = vec![
+        batch(i64::MAX, i64::MAX, ARCHIVED, 1),
+        batch(i64::MIN, i64::MIN, ARCHIVED, 1),
+    ];
     let mut batches = StateBatches::combined(ends.clone(), i64::MIN);
     batches.update(&all, i64::MIN);
-    assert_eq!(batches.as_slice(), [ends[1], batch(i64::MIN + 1, i64::MAX - 1, AVAILABLE, 1), ends[0]]);
+    assert_eq!(
+        batches.as_slice(),
+        [
+            ends[1],
+            batch(i64::MIN + 1, i64::MAX - 1, AVAILABLE, 1),
+            ends[0]
+        ]
+    );
 }
 
 proptest! {

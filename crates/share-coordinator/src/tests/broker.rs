@@ -12,7 +12,8 @@ use dohle_seams::simulated::{SimulatedDisk, world};
 
 use crate::records::{RecordValue, ShareRecord};
 use crate::{
-    InitialState, ShareCoordinator, ShareCoordinatorConfig, SharePartitionKey, StateBatch, StateUpdate, TopicView,
+    InitialState, ShareCoordinator, ShareCoordinatorConfig, SharePartitionKey, StateBatch,
+    StateUpdate, TopicView,
 };
 
 pub(super) const AVAILABLE: i8 = 0;
@@ -36,7 +37,8 @@ struct Topics {
 
 impl TopicView for Topics {
     fn partition_count(&self, topic_id: TopicId) -> Option<usize> {
-        let exists = topic_id == TOPIC || (topic_id == DELETABLE_TOPIC && !self.is_deleted.load(Ordering::Relaxed));
+        let exists = topic_id == TOPIC
+            || (topic_id == DELETABLE_TOPIC && !self.is_deleted.load(Ordering::Relaxed));
         exists.then_some(PARTITION_COUNT as usize)
     }
 
@@ -65,7 +67,10 @@ impl Broker {
         Self::within(updates_per_snapshot, None).await
     }
 
-    pub(super) async fn within(updates_per_snapshot: usize, budget: Option<Arc<CoordinatorBudget>>) -> Self {
+    pub(super) async fn within(
+        updates_per_snapshot: usize,
+        budget: Option<Arc<CoordinatorBudget>>,
+    ) -> Self {
         let config = ShareCoordinatorConfig {
             budget,
             updates_per_snapshot,
@@ -75,8 +80,18 @@ impl Broker {
         };
         let (logs, topics) = (Arc::<MemoryLogs>::default(), Arc::<Topics>::default());
         let environment = world(1, SimulatedDisk::new(1));
-        let coordinator = ShareCoordinator::new(config, Arc::clone(&logs) as _, Arc::clone(&topics) as _, environment);
-        let mut broker = Self { coordinator, logs, topics, leader_epoch: 0 };
+        let coordinator = ShareCoordinator::new(
+            config,
+            Arc::clone(&logs) as _,
+            Arc::clone(&topics) as _,
+            environment,
+        );
+        let mut broker = Self {
+            coordinator,
+            logs,
+            topics,
+            leader_epoch: 0,
+        };
         broker.take_over().await;
         broker
     }
@@ -100,19 +115,36 @@ impl Broker {
     /// Notes in the metadata that a mirror truncates a partition, by a clock that is far ahead.
     pub(super) fn truncate(&self, partition: i32, end: i64) -> Arc<Truncations> {
         let mut truncations = self.topics.truncations.lock().unwrap();
-        truncations.insert((TOPIC, PartitionIndex(partition)), vec![Truncation { end: Offset(end), at_ms: 1 << 50 }]);
+        truncations.insert(
+            (TOPIC, PartitionIndex(partition)),
+            vec![Truncation {
+                end: Offset(end),
+                at_ms: 1 << 50,
+            }],
+        );
         Arc::new(truncations.clone())
     }
 
     /// Initializes a share partition with the state epoch 1 and the start offset 0.
     pub(super) async fn initialize(&self, key: SharePartitionKey) {
-        self.coordinator.initialize(key, InitialState { state_epoch: 1, start_offset: 0 }).await.unwrap();
+        self.coordinator
+            .initialize(
+                key,
+                InitialState {
+                    state_epoch: 1,
+                    start_offset: 0,
+                },
+            )
+            .await
+            .unwrap();
     }
 
     /// All records that were written, also the pruned ones.
     pub(super) fn records(&self) -> Vec<ShareRecord> {
         let records = self.logs.records(0).into_iter();
-        records.map(|record| ShareRecord::decode(&record.key.unwrap(), record.value.as_ref()).unwrap()).collect()
+        records
+            .map(|record| ShareRecord::decode(&record.key.unwrap(), record.value.as_ref()).unwrap())
+            .collect()
     }
 
     /// The records as letters: `S` is a snapshot, `u` an update and `-` a tombstone.
@@ -140,8 +172,18 @@ pub(super) fn key(partition: i32) -> SharePartitionKey {
     SharePartitionKey::new("group", TOPIC, PartitionIndex(partition))
 }
 
-pub(super) fn batch(first_offset: i64, last_offset: i64, delivery_state: i8, delivery_count: i16) -> StateBatch {
-    StateBatch { first_offset, last_offset, delivery_state, delivery_count }
+pub(super) fn batch(
+    first_offset: i64,
+    last_offset: i64,
+    delivery_state: i8,
+    delivery_count: i16,
+) -> StateBatch {
+    StateBatch {
+        first_offset,
+        last_offset,
+        delivery_state,
+        delivery_count,
+    }
 }
 
 /// An update with the state epoch 1 and the leader epoch 0.

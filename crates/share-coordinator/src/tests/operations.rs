@@ -7,26 +7,41 @@ use futures_util::FutureExt as _;
 use futures_util::future::try_join_all;
 
 use super::broker::{
-    ACKNOWLEDGED, ARCHIVED, ARCHIVING, AVAILABLE, Broker, DELETABLE_TOPIC, INTERVAL, PARTITION_COUNT, batch, key, pass,
-    settle, update,
+    ACKNOWLEDGED, ARCHIVED, ARCHIVING, AVAILABLE, Broker, DELETABLE_TOPIC, INTERVAL,
+    PARTITION_COUNT, batch, key, pass, settle, update,
 };
 use crate::{
-    ArchivingRecords, InitialState, SharePartitionKey, ShareState, ShareStateError, StateSummary, StateUpdate,
-    UNINITIALIZED_START_OFFSET,
+    ArchivingRecords, InitialState, SharePartitionKey, ShareState, ShareStateError, StateSummary,
+    StateUpdate, UNINITIALIZED_START_OFFSET,
 };
 
 #[tokio::test(start_paused = true)]
 async fn next_coordinator_has_the_written_state() {
     let mut broker = Broker::start(500).await;
     broker.initialize(key(0)).await;
-    broker.coordinator.write(key(0), update(0, &[batch(0, 9, AVAILABLE, 1)])).await.unwrap();
-    let second = StateUpdate { delivery_complete_count: 2, ..update(3, &[batch(8, 9, ACKNOWLEDGED, 2)]) };
+    broker
+        .coordinator
+        .write(key(0), update(0, &[batch(0, 9, AVAILABLE, 1)]))
+        .await
+        .unwrap();
+    let second = StateUpdate {
+        delivery_complete_count: 2,
+        ..update(3, &[batch(8, 9, ACKNOWLEDGED, 2)])
+    };
     broker.coordinator.write(key(0), second).await.unwrap();
     broker.take_over().await;
     let state_batches = vec![batch(3, 7, AVAILABLE, 1), batch(8, 9, ACKNOWLEDGED, 2)];
     let state = broker.coordinator.read(key(0), LeaderEpoch(4)).await;
     let offsets_epoch = Some(LeaderEpoch(1));
-    assert_eq!(state, Ok(ShareState { state_epoch: 1, start_offset: 3, state_batches, offsets_epoch }));
+    assert_eq!(
+        state,
+        Ok(ShareState {
+            state_epoch: 1,
+            start_offset: 3,
+            state_batches,
+            offsets_epoch
+        })
+    );
     let summary = StateSummary {
         state_epoch: 1,
         leader_epoch: LeaderEpoch(4),
@@ -39,10 +54,21 @@ async fn next_coordinator_has_the_written_state() {
 
 #[tokio::test(start_paused = true)]
 async fn share_partition_without_a_state_has_only_a_summary() {
-    let Broker { coordinator, logs, .. } = Broker::start(500).await;
-    assert_eq!(coordinator.read(key(0), LeaderEpoch(0)).await, Err(ShareStateError::READ_UNINITIALIZED));
-    assert_eq!(coordinator.write(key(0), update(0, &[])).await, Err(ShareStateError::WRITE_UNINITIALIZED));
-    assert_eq!(coordinator.read_summary(key(0)).await, Ok(StateSummary::UNINITIALIZED));
+    let Broker {
+        coordinator, logs, ..
+    } = Broker::start(500).await;
+    assert_eq!(
+        coordinator.read(key(0), LeaderEpoch(0)).await,
+        Err(ShareStateError::READ_UNINITIALIZED)
+    );
+    assert_eq!(
+        coordinator.write(key(0), update(0, &[])).await,
+        Err(ShareStateError::WRITE_UNINITIALIZED)
+    );
+    assert_eq!(
+        coordinator.read_summary(key(0)).await,
+        Ok(StateSummary::UNINITIALIZED)
+    );
     assert_eq!(coordinator.delete(key(0)).await, Ok(()));
     assert!(logs.records(0).is_empty());
 }
@@ -51,9 +77,21 @@ async fn share_partition_without_a_state_has_only_a_summary() {
 async fn delivery_complete_count_is_unknown_without_a_start_offset() {
     let Broker { coordinator, .. } = Broker::start(500).await;
     for (start_offset, expected) in [(UNINITIALIZED_START_OFFSET, -1), (7, 0)] {
-        coordinator.initialize(key(0), InitialState { state_epoch: 1, start_offset }).await.unwrap();
+        coordinator
+            .initialize(
+                key(0),
+                InitialState {
+                    state_epoch: 1,
+                    start_offset,
+                },
+            )
+            .await
+            .unwrap();
         let summary = coordinator.read_summary(key(0)).await.unwrap();
-        assert_eq!((summary.start_offset, summary.delivery_complete_count), (start_offset, expected));
+        assert_eq!(
+            (summary.start_offset, summary.delivery_complete_count),
+            (start_offset, expected)
+        );
     }
 }
 
@@ -61,32 +99,80 @@ async fn delivery_complete_count_is_unknown_without_a_start_offset() {
 async fn invalid_numbers_and_unknown_partitions_are_refused() {
     let broker = Broker::start(500).await;
     broker.initialize(key(0)).await;
-    let (coordinator, initial) = (&broker.coordinator, InitialState { state_epoch: 1, start_offset: 0 });
+    let (coordinator, initial) = (
+        &broker.coordinator,
+        InitialState {
+            state_epoch: 1,
+            start_offset: 0,
+        },
+    );
     let (leader_epoch, state_epoch) = (LeaderEpoch(-1), -1);
-    assert_eq!(coordinator.read(key(0), leader_epoch).await, Err(ShareStateError::NEGATIVE_LEADER_EPOCH));
+    assert_eq!(
+        coordinator.read(key(0), leader_epoch).await,
+        Err(ShareStateError::NEGATIVE_LEADER_EPOCH)
+    );
     for (operation, expected) in [
         (
-            coordinator.write(key(0), StateUpdate { leader_epoch, ..update(0, &[]) }),
+            coordinator.write(
+                key(0),
+                StateUpdate {
+                    leader_epoch,
+                    ..update(0, &[])
+                },
+            ),
             ShareStateError::NEGATIVE_LEADER_EPOCH,
         ),
         (
-            coordinator.write(key(0), StateUpdate { state_epoch, ..update(0, &[]) }),
+            coordinator.write(
+                key(0),
+                StateUpdate {
+                    state_epoch,
+                    ..update(0, &[])
+                },
+            ),
             ShareStateError::NEGATIVE_STATE_EPOCH,
         ),
         (
-            coordinator.initialize(key(0), InitialState { state_epoch, ..initial }),
+            coordinator.initialize(
+                key(0),
+                InitialState {
+                    state_epoch,
+                    ..initial
+                },
+            ),
             ShareStateError::NEGATIVE_STATE_EPOCH,
         ),
-        (coordinator.initialize(key(-1), initial), ShareStateError::NEGATIVE_PARTITION),
-        (coordinator.write(key(-1), update(0, &[])), ShareStateError::NEGATIVE_PARTITION),
-        (coordinator.write(key(0), update(1, &[batch(5, 4, AVAILABLE, 1)])), ShareStateError::EMPTY_BATCH),
-        (coordinator.delete(key(-1)), ShareStateError::NEGATIVE_PARTITION),
-        (coordinator.initialize(key(PARTITION_COUNT), initial), ShareStateError::UNKNOWN_PARTITION),
-        (coordinator.delete(key(PARTITION_COUNT)), ShareStateError::UNKNOWN_PARTITION),
+        (
+            coordinator.initialize(key(-1), initial),
+            ShareStateError::NEGATIVE_PARTITION,
+        ),
+        (
+            coordinator.write(key(-1), update(0, &[])),
+            ShareStateError::NEGATIVE_PARTITION,
+        ),
+        (
+            coordinator.write(key(0), update(1, &[batch(5, 4, AVAILABLE, 1)])),
+            ShareStateError::EMPTY_BATCH,
+        ),
+        (
+            coordinator.delete(key(-1)),
+            ShareStateError::NEGATIVE_PARTITION,
+        ),
+        (
+            coordinator.initialize(key(PARTITION_COUNT), initial),
+            ShareStateError::UNKNOWN_PARTITION,
+        ),
+        (
+            coordinator.delete(key(PARTITION_COUNT)),
+            ShareStateError::UNKNOWN_PARTITION,
+        ),
     ] {
         assert_eq!(operation.await, Err(expected));
     }
-    assert_eq!(coordinator.read_summary(key(PARTITION_COUNT)).await, Err(ShareStateError::UNKNOWN_PARTITION));
+    assert_eq!(
+        coordinator.read_summary(key(PARTITION_COUNT)).await,
+        Err(ShareStateError::UNKNOWN_PARTITION)
+    );
     assert_eq!(broker.record_kinds(), "S");
 }
 
@@ -99,11 +185,24 @@ async fn reading_fences_earlier_leaders_with_one_record() {
         coordinator.read(key(0), LeaderEpoch(5)).await.unwrap();
     }
     assert_eq!(broker.record_kinds(), "Su");
-    assert_eq!(coordinator.read(key(0), LeaderEpoch(4)).await, Err(ShareStateError::FENCED_LEADER_EPOCH));
-    let by = |epoch| StateUpdate { leader_epoch: LeaderEpoch(epoch), ..update(1, &[]) };
-    assert_eq!(coordinator.write(key(0), by(4)).await, Err(ShareStateError::FENCED_LEADER_EPOCH));
+    assert_eq!(
+        coordinator.read(key(0), LeaderEpoch(4)).await,
+        Err(ShareStateError::FENCED_LEADER_EPOCH)
+    );
+    let by = |epoch| StateUpdate {
+        leader_epoch: LeaderEpoch(epoch),
+        ..update(1, &[])
+    };
+    assert_eq!(
+        coordinator.write(key(0), by(4)).await,
+        Err(ShareStateError::FENCED_LEADER_EPOCH)
+    );
     assert_eq!(coordinator.write(key(0), by(6)).await, Ok(()));
-    assert_eq!(coordinator.write(key(0), by(5)).await, Ok(()), "only a read stores its epoch");
+    assert_eq!(
+        coordinator.write(key(0), by(5)).await,
+        Ok(()),
+        "only a read stores its epoch"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -111,22 +210,58 @@ async fn initializing_again_drops_the_batches_and_fences_the_earlier_state() {
     let broker = Broker::start(500).await;
     broker.initialize(key(0)).await;
     let coordinator = &broker.coordinator;
-    coordinator.write(key(0), update(10, &[batch(12, 19, ARCHIVED, 1)])).await.unwrap();
-    coordinator.initialize(key(0), InitialState { state_epoch: 2, start_offset: 4 }).await.unwrap();
-    assert_eq!(coordinator.write(key(0), update(20, &[])).await, Err(ShareStateError::FENCED_STATE_EPOCH));
-    let earlier = InitialState { state_epoch: 1, start_offset: 0 };
-    assert_eq!(coordinator.initialize(key(0), earlier).await, Err(ShareStateError::FENCED_STATE_EPOCH));
+    coordinator
+        .write(key(0), update(10, &[batch(12, 19, ARCHIVED, 1)]))
+        .await
+        .unwrap();
+    coordinator
+        .initialize(
+            key(0),
+            InitialState {
+                state_epoch: 2,
+                start_offset: 4,
+            },
+        )
+        .await
+        .unwrap();
+    assert_eq!(
+        coordinator.write(key(0), update(20, &[])).await,
+        Err(ShareStateError::FENCED_STATE_EPOCH)
+    );
+    let earlier = InitialState {
+        state_epoch: 1,
+        start_offset: 0,
+    };
+    assert_eq!(
+        coordinator.initialize(key(0), earlier).await,
+        Err(ShareStateError::FENCED_STATE_EPOCH)
+    );
     let state = coordinator.read(key(0), LeaderEpoch(0)).await;
     let offsets_epoch = Some(LeaderEpoch(1));
-    assert_eq!(state, Ok(ShareState { state_epoch: 2, start_offset: 4, state_batches: Vec::new(), offsets_epoch }));
+    assert_eq!(
+        state,
+        Ok(ShareState {
+            state_epoch: 2,
+            start_offset: 4,
+            state_batches: Vec::new(),
+            offsets_epoch
+        })
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn initialization_fences_the_writes_of_a_leader_that_knows_only_an_earlier_epoch() {
     let broker = Broker::start(500).await;
     broker.initialize(key(0)).await;
-    let by = |epoch| StateUpdate { leader_epoch: LeaderEpoch(epoch), is_epoch_current: true, ..update(10, &[]) };
-    assert_eq!(broker.coordinator.write(key(0), by(0)).await, Err(ShareStateError::FENCED_LEADER_EPOCH));
+    let by = |epoch| StateUpdate {
+        leader_epoch: LeaderEpoch(epoch),
+        is_epoch_current: true,
+        ..update(10, &[])
+    };
+    assert_eq!(
+        broker.coordinator.write(key(0), by(0)).await,
+        Err(ShareStateError::FENCED_LEADER_EPOCH)
+    );
     assert_eq!(broker.coordinator.write(key(0), by(1)).await, Ok(()));
 }
 
@@ -134,13 +269,24 @@ async fn initialization_fences_the_writes_of_a_leader_that_knows_only_an_earlier
 async fn late_write_lowers_neither_the_start_offset_nor_the_count() {
     let broker = Broker::start(500).await;
     broker.initialize(key(0)).await;
-    for (written, expected) in
-        [((10, 5), (10, 5)), ((9, 8), (10, 5)), ((10, 4), (10, 5)), ((10, 6), (10, 6)), ((11, 1), (11, 1))]
-    {
-        let write = StateUpdate { delivery_complete_count: written.1, ..update(written.0, &[]) };
+    for (written, expected) in [
+        ((10, 5), (10, 5)),
+        ((9, 8), (10, 5)),
+        ((10, 4), (10, 5)),
+        ((10, 6), (10, 6)),
+        ((11, 1), (11, 1)),
+    ] {
+        let write = StateUpdate {
+            delivery_complete_count: written.1,
+            ..update(written.0, &[])
+        };
         broker.coordinator.write(key(0), write).await.unwrap();
         let summary = broker.coordinator.read_summary(key(0)).await.unwrap();
-        assert_eq!((summary.start_offset, summary.delivery_complete_count), expected, "after {written:?}");
+        assert_eq!(
+            (summary.start_offset, summary.delivery_complete_count),
+            expected,
+            "after {written:?}"
+        );
     }
 }
 
@@ -150,12 +296,19 @@ async fn snapshot_follows_the_configured_number_of_updates() {
         let mut broker = Broker::start(updates_per_snapshot).await;
         broker.initialize(key(0)).await;
         // They arrive together, but each must see the one before.
-        let writes =
-            (0..6).map(|offset| broker.coordinator.write(key(0), update(0, &[batch(offset, offset, ACKNOWLEDGED, 1)])));
+        let writes = (0..6).map(|offset| {
+            broker
+                .coordinator
+                .write(key(0), update(0, &[batch(offset, offset, ACKNOWLEDGED, 1)]))
+        });
         try_join_all(writes).await.unwrap();
         assert_eq!(broker.record_kinds(), expected);
         broker.take_over().await;
-        let state = broker.coordinator.read(key(0), LeaderEpoch(0)).await.unwrap();
+        let state = broker
+            .coordinator
+            .read(key(0), LeaderEpoch(0))
+            .await
+            .unwrap();
         assert_eq!(state.state_batches, [batch(0, 5, ACKNOWLEDGED, 1)]);
     }
 }
@@ -164,10 +317,24 @@ async fn snapshot_follows_the_configured_number_of_updates() {
 async fn different_share_partitions_share_an_append_without_lingering() {
     let broker = Broker::start(500).await;
     let started = tokio::time::Instant::now();
-    let initial = InitialState { state_epoch: 1, start_offset: 0 };
-    try_join_all((0..PARTITION_COUNT).map(|index| broker.coordinator.initialize(key(index), initial))).await.unwrap();
-    try_join_all((0..PARTITION_COUNT).map(|index| broker.coordinator.write(key(index), update(1, &[])))).await.unwrap();
-    assert_eq!((broker.logs.batches(0).len(), broker.records().len()), (2, 200));
+    let initial = InitialState {
+        state_epoch: 1,
+        start_offset: 0,
+    };
+    try_join_all(
+        (0..PARTITION_COUNT).map(|index| broker.coordinator.initialize(key(index), initial)),
+    )
+    .await
+    .unwrap();
+    try_join_all(
+        (0..PARTITION_COUNT).map(|index| broker.coordinator.write(key(index), update(1, &[]))),
+    )
+    .await
+    .unwrap();
+    assert_eq!(
+        (broker.logs.batches(0).len(), broker.records().len()),
+        (2, 200)
+    );
     assert!(started.elapsed().is_zero());
 }
 
@@ -179,20 +346,43 @@ async fn write_is_neither_confirmed_nor_revealed_before_it_is_committed() {
     let mut write = broker.coordinator.write(key(0), update(5, &[]));
     let mut summary = broker.coordinator.read_summary(key(0));
     settle().await;
-    assert_eq!(((&mut write).now_or_never(), (&mut summary).now_or_never()), (None, None));
+    assert_eq!(
+        ((&mut write).now_or_never(), (&mut summary).now_or_never()),
+        (None, None)
+    );
     broker.logs.commit_all();
-    assert_eq!((write.await, summary.await.unwrap().start_offset), (Ok(()), 5));
+    assert_eq!(
+        (write.await, summary.await.unwrap().start_offset),
+        (Ok(()), 5)
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn failed_append_changes_nothing() {
     let broker = Broker::start(500).await;
     broker.initialize(key(0)).await;
-    broker.logs.fail_next_append(LogAccessError::NotEnoughReplicas);
-    let error = broker.coordinator.write(key(0), update(5, &[])).await.unwrap_err();
+    broker
+        .logs
+        .fail_next_append(LogAccessError::NotEnoughReplicas);
+    let error = broker
+        .coordinator
+        .write(key(0), update(5, &[]))
+        .await
+        .unwrap_err();
     assert_eq!(error.code, ErrorCode::CoordinatorNotAvailable);
-    assert_eq!(error.message, "Unable to write share group state: The coordinator is not available.");
-    assert_eq!(broker.coordinator.read_summary(key(0)).await.unwrap().start_offset, 0);
+    assert_eq!(
+        error.message,
+        "Unable to write share group state: The coordinator is not available."
+    );
+    assert_eq!(
+        broker
+            .coordinator
+            .read_summary(key(0))
+            .await
+            .unwrap()
+            .start_offset,
+        0
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -202,16 +392,30 @@ async fn deleting_forgets_the_epochs() {
     let coordinator = &broker.coordinator;
     coordinator.read(key(0), LeaderEpoch(5)).await.unwrap();
     coordinator.delete(key(0)).await.unwrap();
-    assert_eq!(coordinator.read(key(0), LeaderEpoch(5)).await, Err(ShareStateError::READ_UNINITIALIZED));
-    coordinator.initialize(key(0), InitialState { state_epoch: 0, start_offset: 0 }).await.unwrap();
+    assert_eq!(
+        coordinator.read(key(0), LeaderEpoch(5)).await,
+        Err(ShareStateError::READ_UNINITIALIZED)
+    );
+    coordinator
+        .initialize(
+            key(0),
+            InitialState {
+                state_epoch: 0,
+                start_offset: 0,
+            },
+        )
+        .await
+        .unwrap();
     coordinator.read(key(0), LeaderEpoch(1)).await.unwrap();
     assert_eq!(broker.record_kinds(), "Su-Su");
 }
 
 /// A broker with a share partition of a deleted topic, and one of another topic.
 async fn with_deleted_topic() -> (Broker, SharePartitionKey) {
-    let (broker, deleted) =
-        (Broker::start(500).await, SharePartitionKey::new("group", DELETABLE_TOPIC, PartitionIndex(0)));
+    let (broker, deleted) = (
+        Broker::start(500).await,
+        SharePartitionKey::new("group", DELETABLE_TOPIC, PartitionIndex(0)),
+    );
     broker.initialize(key(0)).await;
     broker.initialize(deleted.clone()).await;
     broker.delete_topic();
@@ -222,42 +426,66 @@ async fn with_deleted_topic() -> (Broker, SharePartitionKey) {
 async fn state_of_a_deleted_topic_is_removed() {
     let (broker, deleted) = with_deleted_topic().await;
     assert_eq!(
-        broker.coordinator.write(deleted.clone(), update(1, &[])).await,
+        broker
+            .coordinator
+            .write(deleted.clone(), update(1, &[]))
+            .await,
         Err(ShareStateError::UNKNOWN_PARTITION)
     );
     broker.coordinator.on_topics_deleted().await;
-    assert_eq!((broker.record_kinds().as_str(), &broker.records()[2].key), ("SS-", &deleted));
+    assert_eq!(
+        (broker.record_kinds().as_str(), &broker.records()[2].key),
+        ("SS-", &deleted)
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn next_coordinator_removes_the_state_of_a_topic_that_was_deleted_before() {
     let (mut broker, deleted) = with_deleted_topic().await;
     broker.take_over().await;
-    assert_eq!((broker.record_kinds().as_str(), &broker.records()[2].key), ("SS-", &deleted));
+    assert_eq!(
+        (broker.record_kinds().as_str(), &broker.records()[2].key),
+        ("SS-", &deleted)
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn removal_of_a_deleted_topic_is_repeated_if_it_fails() {
     let (broker, deleted) = with_deleted_topic().await;
-    broker.logs.fail_next_append(LogAccessError::NotEnoughReplicas);
+    broker
+        .logs
+        .fail_next_append(LogAccessError::NotEnoughReplicas);
     broker.coordinator.on_topics_deleted().await;
     assert_eq!(broker.record_kinds(), "SS");
     pass(INTERVAL).await;
-    assert_eq!((broker.record_kinds().as_str(), &broker.records()[2].key), ("SS-", &deleted));
+    assert_eq!(
+        (broker.record_kinds().as_str(), &broker.records()[2].key),
+        ("SS-", &deleted)
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_records_that_are_still_archiving_are_found_in_a_log() {
     let broker = Broker::start(500).await;
-    let later = [update(0, &[]), update(0, &[batch(3, 3, ARCHIVED, 1)]), update(4, &[])];
+    let later = [
+        update(0, &[]),
+        update(0, &[batch(3, 3, ARCHIVED, 1)]),
+        update(4, &[]),
+    ];
     for (index, later) in (0..).zip(later) {
         broker.initialize(key(index)).await;
-        broker.coordinator.write(key(index), update(0, &[batch(3, 3, ARCHIVING, 1)])).await.unwrap();
+        broker
+            .coordinator
+            .write(key(index), update(0, &[batch(3, 3, ARCHIVING, 1)]))
+            .await
+            .unwrap();
         broker.coordinator.write(key(index), later).await.unwrap();
     }
     let mut archiving = ArchivingRecords::default();
     for record in broker.logs.records(0) {
-        archiving.note(&record.key.unwrap(), record.value.as_ref()).unwrap();
+        archiving
+            .note(&record.key.unwrap(), record.value.as_ref())
+            .unwrap();
     }
     assert_eq!(archiving.share_partitions().collect::<Vec<_>>(), [&key(0)]);
 }
@@ -265,15 +493,28 @@ async fn only_records_that_are_still_archiving_are_found_in_a_log() {
 #[tokio::test(start_paused = true)]
 async fn only_new_share_partitions_wait_for_memory() {
     let broker = Broker::within(500, Some(CoordinatorBudget::new(2000).into())).await;
-    let initialize =
-        |index| broker.coordinator.initialize(key(index), InitialState { state_epoch: 1, start_offset: 0 });
+    let initialize = |index| {
+        broker.coordinator.initialize(
+            key(index),
+            InitialState {
+                state_epoch: 1,
+                start_offset: 0,
+            },
+        )
+    };
     let mut count = 0;
     while initialize(count).await.is_ok() {
         count += 1;
     }
     assert_eq!(initialize(count).await, Err(ShareStateError::NO_MEMORY));
     assert_eq!(initialize(0).await, Ok(()));
-    assert_eq!(broker.coordinator.write(key(0), update(0, &[batch(0, 9, AVAILABLE, 1)])).await, Ok(()));
+    assert_eq!(
+        broker
+            .coordinator
+            .write(key(0), update(0, &[batch(0, 9, AVAILABLE, 1)]))
+            .await,
+        Ok(())
+    );
     assert_eq!(broker.coordinator.delete(key(0)).await, Ok(()));
     pass(INTERVAL).await;
     assert_eq!(initialize(count).await, Ok(()));
@@ -283,14 +524,57 @@ async fn only_new_share_partitions_wait_for_memory() {
 async fn truncation_cuts_the_state_once_and_fences_the_former_leader() {
     let mut broker = Broker::start(500).await;
     broker.initialize(key(0)).await;
-    broker.coordinator.write(key(0), update(2, &[batch(4, 9, ACKNOWLEDGED, 1)])).await.unwrap();
-    broker.coordinator.on_truncated(&broker.truncate(0, 6)).await;
-    assert_eq!(broker.coordinator.write(key(0), update(20, &[])).await, Err(ShareStateError::FENCED_LEADER_EPOCH));
-    let state = broker.coordinator.read(key(0), LeaderEpoch(1)).await.unwrap();
-    assert_eq!((state.start_offset, state.state_batches), (2, vec![batch(4, 5, ACKNOWLEDGED, 1)]));
-    assert_eq!(broker.coordinator.read_summary(key(0)).await.unwrap().delivery_complete_count, 2);
+    broker
+        .coordinator
+        .write(key(0), update(2, &[batch(4, 9, ACKNOWLEDGED, 1)]))
+        .await
+        .unwrap();
+    broker
+        .coordinator
+        .on_truncated(&broker.truncate(0, 6))
+        .await;
+    assert_eq!(
+        broker.coordinator.write(key(0), update(20, &[])).await,
+        Err(ShareStateError::FENCED_LEADER_EPOCH)
+    );
+    let state = broker
+        .coordinator
+        .read(key(0), LeaderEpoch(1))
+        .await
+        .unwrap();
+    assert_eq!(
+        (state.start_offset, state.state_batches),
+        (2, vec![batch(4, 5, ACKNOWLEDGED, 1)])
+    );
+    assert_eq!(
+        broker
+            .coordinator
+            .read_summary(key(0))
+            .await
+            .unwrap()
+            .delivery_complete_count,
+        2
+    );
 
-    broker.coordinator.write(key(0), StateUpdate { leader_epoch: LeaderEpoch(1), ..update(8, &[]) }).await.unwrap();
+    broker
+        .coordinator
+        .write(
+            key(0),
+            StateUpdate {
+                leader_epoch: LeaderEpoch(1),
+                ..update(8, &[])
+            },
+        )
+        .await
+        .unwrap();
     broker.take_over().await;
-    assert_eq!(broker.coordinator.read_summary(key(0)).await.unwrap().start_offset, 8);
+    assert_eq!(
+        broker
+            .coordinator
+            .read_summary(key(0))
+            .await
+            .unwrap()
+            .start_offset,
+        8
+    );
 }

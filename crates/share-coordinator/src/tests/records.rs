@@ -15,11 +15,15 @@ use crate::records::{RecordValue, ShareRecord, ShareSnapshot, ShareUpdate};
 const KEY: &str = "0005 67726f7570 01010101010101010101010101010101 00000003";
 const SNAPSHOT: &str = "0000 00000001 00000002 00000003 0000000000000004 0000000000000006 0000000000000007 \
                         02 0000000000000008 0000000000000009 02 0001 00 01 00 04 00000005";
-const UPDATE: &str = "0000 00000001 00000003 0000000000000004 02 0000000000000008 0000000000000009 02 0001 00 00";
+const UPDATE: &str =
+    "0000 00000001 00000003 0000000000000004 02 0000000000000008 0000000000000009 02 0001 00 00";
 
 fn bytes(hex: &str) -> Bytes {
     let digits: Vec<u32> = hex.chars().filter_map(|digit| digit.to_digit(16)).collect();
-    digits.chunks(2).map(|pair| u8::try_from(pair[0] * 16 + pair[1]).unwrap()).collect()
+    digits
+        .chunks(2)
+        .map(|pair| u8::try_from(pair[0] * 16 + pair[1]).unwrap())
+        .collect()
 }
 
 fn encode(record: &ShareRecord) -> (Bytes, Option<Bytes>) {
@@ -54,7 +58,11 @@ fn records_are_encoded_as_by_kafka() {
     };
     for (value, kind, expected) in [
         (RecordValue::Snapshot(snapshot), "0000", Some(SNAPSHOT)),
-        (update(3, 4, batch(8, 9, ACKNOWLEDGED, 1)), "0001", Some(UPDATE)),
+        (
+            update(3, 4, batch(8, 9, ACKNOWLEDGED, 1)),
+            "0001",
+            Some(UPDATE),
+        ),
         (RecordValue::Tombstone, "0000", None),
     ] {
         let record = ShareRecord { key: key(3), value };
@@ -66,10 +74,15 @@ fn records_are_encoded_as_by_kafka() {
 
 #[test]
 fn records_of_a_newer_release_are_skipped_and_damaged_ones_are_not() {
-    let decode = |kind: &str, value: &str| ShareRecord::decode(&bytes(&format!("{kind} {KEY}")), Some(&bytes(value)));
+    let decode = |kind: &str, value: &str| {
+        ShareRecord::decode(&bytes(&format!("{kind} {KEY}")), Some(&bytes(value)))
+    };
     assert_eq!(decode("0007", UPDATE), Err(ReplayError::UnknownType(7)));
     assert_eq!(decode("0001", "0009"), Err(ReplayError::UnknownType(9)));
-    assert!(matches!(decode("0001", "0000 0000"), Err(ReplayError::Malformed(_))));
+    assert!(matches!(
+        decode("0001", "0000 0000"),
+        Err(ReplayError::Malformed(_))
+    ));
 }
 
 #[tokio::test(start_paused = true)]
@@ -77,17 +90,38 @@ async fn updates_of_kafka_may_keep_or_lower_the_start_offset() {
     let mut broker = Broker::start(500).await;
     broker.initialize(key(0)).await;
     for (value, expected) in [
-        (update(3, 10, batch(12, 13, AVAILABLE, 1)), (10, vec![batch(12, 13, AVAILABLE, 1)])),
-        (update(-1, -1, batch(0, 11, AVAILABLE, 1)), (10, vec![batch(10, 13, AVAILABLE, 1)])),
-        (update(3, 8, batch(0, 9, AVAILABLE, 1)), (8, vec![batch(8, 13, AVAILABLE, 1)])),
+        (
+            update(3, 10, batch(12, 13, AVAILABLE, 1)),
+            (10, vec![batch(12, 13, AVAILABLE, 1)]),
+        ),
+        (
+            update(-1, -1, batch(0, 11, AVAILABLE, 1)),
+            (10, vec![batch(10, 13, AVAILABLE, 1)]),
+        ),
+        (
+            update(3, 8, batch(0, 9, AVAILABLE, 1)),
+            (8, vec![batch(8, 13, AVAILABLE, 1)]),
+        ),
     ] {
         let (record_key, value) = encode(&ShareRecord { key: key(0), value });
         let mut records = BatchBuilder::default();
         records.record(0, Some(&record_key), value.as_deref(), &[]);
         broker.logs.append_now(0, &records.build());
         broker.take_over().await;
-        assert_eq!(broker.coordinator.read_summary(key(0)).await.unwrap().leader_epoch, LeaderEpoch(3));
-        let state = broker.coordinator.read(key(0), LeaderEpoch(3)).await.unwrap();
+        assert_eq!(
+            broker
+                .coordinator
+                .read_summary(key(0))
+                .await
+                .unwrap()
+                .leader_epoch,
+            LeaderEpoch(3)
+        );
+        let state = broker
+            .coordinator
+            .read(key(0), LeaderEpoch(3))
+            .await
+            .unwrap();
         assert_eq!((state.start_offset, state.state_batches), expected);
     }
 }

@@ -56,23 +56,27 @@ fn outcomes(state: Option<&Model>, operation: &Operation) -> Vec<(Answer, Option
     let refused = |code| (Err(code), state.cloned());
     let (model, leader_epoch) = match (state, operation) {
         (_, Operation::Delete) => return vec![(Ok(None), None)],
-        (Some(model), Operation::Initialize(initial)) if initial.state_epoch < model.state_epoch => {
+        (Some(model), Operation::Initialize(initial))
+            if initial.state_epoch < model.state_epoch =>
+        {
             return vec![refused(ErrorCode::FencedStateEpoch)];
         }
         (_, Operation::Initialize(initial)) => {
             let model = Model {
                 state_epoch: initial.state_epoch,
                 leader_epoch: LeaderEpoch(0),
-                former_leader_epoch: state.map_or(LeaderEpoch(0), |model| model.former_leader_epoch),
+                former_leader_epoch: state
+                    .map_or(LeaderEpoch(0), |model| model.former_leader_epoch),
                 start_offset: initial.start_offset,
                 offsets: OffsetStates::default(),
             };
             return vec![(Ok(None), Some(model))];
         }
         (None, _) => return vec![refused(ErrorCode::InvalidRequest)],
-        (Some(model), Operation::Read(leader_epoch) | Operation::Write(StateUpdate { leader_epoch, .. })) => {
-            (model, *leader_epoch)
-        }
+        (
+            Some(model),
+            Operation::Read(leader_epoch) | Operation::Write(StateUpdate { leader_epoch, .. }),
+        ) => (model, *leader_epoch),
     };
     let mut outcomes = Vec::new();
     if leader_epoch < model.former_leader_epoch {
@@ -83,13 +87,21 @@ fn outcomes(state: Option<&Model>, operation: &Operation) -> Vec<(Answer, Option
     }
     let mut next = model.clone();
     outcomes.push(match operation {
-        Operation::Write(update) if update.state_epoch < model.state_epoch => refused(ErrorCode::FencedStateEpoch),
-        Operation::Write(update) if update.state_batches.iter().any(|it| it.last_offset < it.first_offset) => {
+        Operation::Write(update) if update.state_epoch < model.state_epoch => {
+            refused(ErrorCode::FencedStateEpoch)
+        }
+        Operation::Write(update)
+            if update
+                .state_batches
+                .iter()
+                .any(|it| it.last_offset < it.first_offset) =>
+        {
             refused(ErrorCode::InvalidRequest)
         }
         Operation::Write(update) => {
             next.start_offset = model.start_offset.max(update.start_offset);
-            next.offsets.update(&update.state_batches, next.start_offset);
+            next.offsets
+                .update(&update.state_batches, next.start_offset);
             (Ok(None), Some(next))
         }
         _ => {
@@ -97,7 +109,15 @@ fn outcomes(state: Option<&Model>, operation: &Operation) -> Vec<(Answer, Option
             next.former_leader_epoch = model.former_leader_epoch.max(leader_epoch);
             let (state_epoch, start_offset) = (model.state_epoch, model.start_offset);
             let state_batches = model.offsets.batches();
-            (Ok(Some(ShareState { state_epoch, start_offset, state_batches, offsets_epoch: None })), Some(next))
+            (
+                Ok(Some(ShareState {
+                    state_epoch,
+                    start_offset,
+                    state_batches,
+                    offsets_epoch: None,
+                })),
+                Some(next),
+            )
         }
     });
     outcomes
@@ -107,14 +127,28 @@ fn outcomes(state: Option<&Model>, operation: &Operation) -> Vec<(Answer, Option
 fn check(history: Vec<(Operation, Answer)>) {
     let mut possible: Vec<Option<Model>> = vec![None];
     for (number, (operation, answer)) in history.iter().enumerate() {
-        let is_unknown = matches!(answer, Err(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable));
-        let mut next = if is_unknown { possible.clone() } else { Vec::new() };
-        for (expected, state) in possible.iter().flat_map(|state| outcomes(state.as_ref(), operation)) {
+        let is_unknown = matches!(
+            answer,
+            Err(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable)
+        );
+        let mut next = if is_unknown {
+            possible.clone()
+        } else {
+            Vec::new()
+        };
+        for (expected, state) in possible
+            .iter()
+            .flat_map(|state| outcomes(state.as_ref(), operation))
+        {
             if (is_unknown || expected == *answer) && !next.contains(&state) {
                 next.push(state);
             }
         }
-        assert!(!next.is_empty(), "the last answer of {:#?} fits none of {possible:?}", &history[..=number]);
+        assert!(
+            !next.is_empty(),
+            "the last answer of {:#?} fits none of {possible:?}",
+            &history[..=number]
+        );
         possible = next;
     }
 }
@@ -123,7 +157,12 @@ fn start(broker: &Broker, index: usize, operation: Operation) -> BoxFuture<'stat
     let (coordinator, key) = (&broker.coordinator, key(i32::try_from(index).unwrap()));
     let done = match operation {
         Operation::Read(epoch) => {
-            let as_with_kafka = |state| Some(ShareState { offsets_epoch: None, ..state });
+            let as_with_kafka = |state| {
+                Some(ShareState {
+                    offsets_epoch: None,
+                    ..state
+                })
+            };
             return coordinator
                 .read(key, epoch)
                 .map(move |it| it.map(as_with_kafka).map_err(|error| error.code))
@@ -133,15 +172,24 @@ fn start(broker: &Broker, index: usize, operation: Operation) -> BoxFuture<'stat
         Operation::Write(update) => coordinator.write(key, update),
         Operation::Delete => coordinator.delete(key),
     };
-    done.map(|it| it.map(|()| None).map_err(|error| error.code)).boxed()
+    done.map(|it| it.map(|()| None).map_err(|error| error.code))
+        .boxed()
 }
 
 async fn run(updates_per_snapshot: usize, steps: Vec<Step>) {
     let mut broker = Broker::start(updates_per_snapshot).await;
     let mut started = Vec::new();
-    let all =
-        |operation: Operation| Step::Operate((0..SHARE_PARTITIONS).map(|index| (index, operation.clone())).collect());
-    let first = all(Operation::Initialize(InitialState { state_epoch: 1, start_offset: 0 }));
+    let all = |operation: Operation| {
+        Step::Operate(
+            (0..SHARE_PARTITIONS)
+                .map(|index| (index, operation.clone()))
+                .collect(),
+        )
+    };
+    let first = all(Operation::Initialize(InitialState {
+        state_epoch: 1,
+        start_offset: 0,
+    }));
     // At the end, the running coordinator and one that loads the log both show their states.
     let read = || all(Operation::Read(LeaderEpoch(100)));
     let last = [Step::Commit, read(), Step::TakeOver, read()];
@@ -152,7 +200,9 @@ async fn run(updates_per_snapshot: usize, steps: Vec<Step>) {
                     started.push((index, operation.clone(), start(&broker, index, operation)));
                 }
             }
-            Step::FailNextAppend => broker.logs.fail_next_append(LogAccessError::NotEnoughReplicas),
+            Step::FailNextAppend => broker
+                .logs
+                .fail_next_append(LogAccessError::NotEnoughReplicas),
             Step::HoldCommits => broker.logs.set_commits_at_once(false),
             Step::Commit => {
                 broker.logs.set_commits_at_once(true);
@@ -165,24 +215,29 @@ async fn run(updates_per_snapshot: usize, steps: Vec<Step>) {
     }
     let mut histories = vec![Vec::new(); SHARE_PARTITIONS];
     for (index, operation, answer) in started {
-        histories[index].push((operation, answer.now_or_never().expect("every operation is answered")));
+        histories[index].push((
+            operation,
+            answer.now_or_never().expect("every operation is answered"),
+        ));
     }
     histories.into_iter().for_each(check);
 }
 
 fn operation() -> impl Strategy<Value = Operation> {
-    let update =
-        (1..4, 1..5, -1_i64..25, any_batches()).prop_map(|(state_epoch, epoch, start_offset, state_batches)| {
-            StateUpdate {
-                state_epoch,
-                leader_epoch: LeaderEpoch(epoch),
-                is_epoch_current: false,
-                start_offset,
-                delivery_complete_count: 0,
-                state_batches,
-            }
-        });
-    let initial = (0..3, -1_i64..10).prop_map(|(state_epoch, start_offset)| InitialState { state_epoch, start_offset });
+    let update = (1..4, 1..5, -1_i64..25, any_batches()).prop_map(
+        |(state_epoch, epoch, start_offset, state_batches)| StateUpdate {
+            state_epoch,
+            leader_epoch: LeaderEpoch(epoch),
+            is_epoch_current: false,
+            start_offset,
+            delivery_complete_count: 0,
+            state_batches,
+        },
+    );
+    let initial = (0..3, -1_i64..10).prop_map(|(state_epoch, start_offset)| InitialState {
+        state_epoch,
+        start_offset,
+    });
     prop_oneof![
         12 => update.prop_map(Operation::Write),
         4 => (0..4).prop_map(|epoch| Operation::Read(LeaderEpoch(epoch))),

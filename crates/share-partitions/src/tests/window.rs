@@ -10,8 +10,9 @@ use crate::AcknowledgeType::{Accept, Gap, Reject, Release, Renew};
 use crate::AcquireMode::{BatchOptimized, RecordLimit};
 use crate::window::pausing::PAUSED_RECORDS_MAX;
 use crate::{
-    AcknowledgeError, AcknowledgeType, AcknowledgementBatch, Acknowledgements, AcquireLimits, AcquireMode,
-    AcquiredRecords, DeadLetterCause, DeliveryState, LogBatch, Settings, StateBatch, StateWrite, Window,
+    AcknowledgeError, AcknowledgeType, AcknowledgementBatch, Acknowledgements, AcquireLimits,
+    AcquireMode, AcquiredRecords, DeadLetterCause, DeliveryState, LogBatch, Settings, StateBatch,
+    StateWrite, Window,
 };
 
 /// A window on a log.
@@ -26,30 +27,71 @@ struct Queue {
 
 impl Queue {
     fn new(batches: &[(i64, i64)]) -> Self {
-        let log = batches.iter().map(|(base, last)| batch(*base, *last)).collect();
+        let log = batches
+            .iter()
+            .map(|(base, last)| batch(*base, *last))
+            .collect();
         let window = Window::restore(Offset(0), &[], &SETTINGS);
-        Self { window, log, settings: SETTINGS, batch_size: 500, has_other_records: false, now: Duration::ZERO }
+        Self {
+            window,
+            log,
+            settings: SETTINGS,
+            batch_size: 500,
+            has_other_records: false,
+            now: Duration::ZERO,
+        }
     }
 
     /// Returns the first offset, last offset and delivery count of each acquired range.
-    fn fetch_with(&mut self, member: &str, mode: AcquireMode, max_records: i32) -> Vec<(i64, i64, i16)> {
-        let Self { batch_size, has_other_records, .. } = *self;
-        let limits = AcquireLimits { mode, max_records, batch_size, has_other_records };
-        let log_end = self.log.last().map_or(Offset(0), |batch| batch.last_offset.plus(1));
-        let Some(plan) = self.window.plan_fetch(&limits, log_end, &self.settings) else { return Vec::new() };
+    fn fetch_with(
+        &mut self,
+        member: &str,
+        mode: AcquireMode,
+        max_records: i32,
+    ) -> Vec<(i64, i64, i16)> {
+        let Self {
+            batch_size,
+            has_other_records,
+            ..
+        } = *self;
+        let limits = AcquireLimits {
+            mode,
+            max_records,
+            batch_size,
+            has_other_records,
+        };
+        let log_end = self
+            .log
+            .last()
+            .map_or(Offset(0), |batch| batch.last_offset.plus(1));
+        let Some(plan) = self.window.plan_fetch(&limits, log_end, &self.settings) else {
+            return Vec::new();
+        };
         let read = (plan.fetch_offset, read(&self.log, plan));
-        let acquired = self.window.acquire(&member.into(), &limits, read, self.now, &self.settings);
-        acquired.iter().map(|it| (it.first_offset.0, it.last_offset.0, it.delivery_count)).collect()
+        let acquired = self
+            .window
+            .acquire(&member.into(), &limits, read, self.now, &self.settings);
+        acquired
+            .iter()
+            .map(|it| (it.first_offset.0, it.last_offset.0, it.delivery_count))
+            .collect()
     }
 
     fn fetch(&mut self, member: &str) -> Vec<(i64, i64, i16)> {
         self.fetch_with(member, BatchOptimized, 500)
     }
 
-    fn acknowledge(&mut self, member: &str, ranges: &[(i64, i64, AcknowledgeType)]) -> Result<bool, AcknowledgeError> {
-        let batches = ranges.iter().map(|(first, last, kind)| acknowledgement(*first, *last, &[*kind as i8]));
+    fn acknowledge(
+        &mut self,
+        member: &str,
+        ranges: &[(i64, i64, AcknowledgeType)],
+    ) -> Result<bool, AcknowledgeError> {
+        let batches = ranges
+            .iter()
+            .map(|(first, last, kind)| acknowledgement(*first, *last, &[*kind as i8]));
         let acknowledgements = Acknowledgements::new(batches.collect(), true).unwrap();
-        self.window.acknowledge(member, &acknowledgements, self.now, &self.settings)
+        self.window
+            .acknowledge(member, &acknowledgements, self.now, &self.settings)
     }
 
     fn write(&mut self) -> StateWrite {
@@ -74,7 +116,9 @@ impl Queue {
     }
 
     fn blockage(&self, log_end: i64) -> Option<(i64, BlockingCause)> {
-        self.window.blockage(Offset(log_end), &self.settings).map(|it| (it.offset.0, it.cause))
+        self.window
+            .blockage(Offset(log_end), &self.settings)
+            .map(|it| (it.offset.0, it.cause))
     }
 
     fn start(&self) -> i64 {
@@ -83,11 +127,20 @@ impl Queue {
 }
 
 fn acknowledgement(first: i64, last: i64, types: &[i8]) -> AcknowledgementBatch {
-    AcknowledgementBatch { first_offset: Offset(first), last_offset: Offset(last), types: types.to_vec() }
+    AcknowledgementBatch {
+        first_offset: Offset(first),
+        last_offset: Offset(last),
+        types: types.to_vec(),
+    }
 }
 
 fn stored(first: i64, last: i64, state: DeliveryState, delivery_count: i16) -> StateBatch {
-    StateBatch { first_offset: Offset(first), last_offset: Offset(last), state, delivery_count }
+    StateBatch {
+        first_offset: Offset(first),
+        last_offset: Offset(last),
+        state,
+        delivery_count,
+    }
 }
 
 #[test]
@@ -95,7 +148,10 @@ fn whole_batches_are_acquired_unless_the_limit_is_strict() {
     let mut queue = Queue::new(&[(0, 9), (10, 19), (20, 29)]);
     assert_eq!(queue.fetch_with("a", BatchOptimized, 1), [(0, 9, 1)]);
     assert_eq!(queue.fetch_with("b", RecordLimit, 3), [(10, 12, 1)]);
-    assert_eq!(queue.fetch_with("c", RecordLimit, 9), [(13, 19, 1), (20, 21, 1)]);
+    assert_eq!(
+        queue.fetch_with("c", RecordLimit, 9),
+        [(13, 19, 1), (20, 21, 1)]
+    );
     assert_eq!(queue.fetch_with("d", BatchOptimized, 1), [(22, 29, 1)]);
     assert_eq!(queue.fetch("e"), []);
 }
@@ -106,7 +162,10 @@ fn batch_size_divides_new_records_at_the_borders_of_batches() {
     queue.batch_size = 3;
     assert_eq!(queue.fetch("a"), [(0, 3, 1), (4, 9, 1), (10, 11, 1)]);
     queue.commit("a", &[(0, 11, Release)]);
-    assert_eq!(queue.fetch_with("b", BatchOptimized, 5), [(0, 3, 2), (4, 9, 2)]);
+    assert_eq!(
+        queue.fetch_with("b", BatchOptimized, 5),
+        [(0, 3, 2), (4, 9, 2)]
+    );
 }
 
 #[test]
@@ -114,17 +173,33 @@ fn released_records_come_before_new_ones() {
     let mut queue = Queue::new(&[(0, 4), (5, 9)]);
     queue.fetch_with("a", BatchOptimized, 5);
     let each = [Accept, Release, Reject, Gap, Release].map(|kind| kind as i8);
-    let acknowledgements = Acknowledgements::new(vec![acknowledgement(0, 4, &each)], false).unwrap();
+    let acknowledgements =
+        Acknowledgements::new(vec![acknowledgement(0, 4, &each)], false).unwrap();
     assert_eq!(acknowledgements.counts(), [1, 1, 2, 1, 0]);
-    assert_eq!(queue.window.acknowledge("a", &acknowledgements, queue.now, &SETTINGS), Ok(true));
+    assert_eq!(
+        queue
+            .window
+            .acknowledge("a", &acknowledgements, queue.now, &SETTINGS),
+        Ok(true)
+    );
     let batches = vec![
         stored(0, 0, DeliveryState::Acknowledged, 1),
         stored(1, 1, DeliveryState::Available, 1),
         stored(2, 3, DeliveryState::Archived, 1),
         stored(4, 4, DeliveryState::Available, 1),
     ];
-    assert_eq!(queue.write(), StateWrite { start_offset: Offset(0), delivery_complete_count: 3, batches });
-    assert_eq!((queue.start(), queue.fetch("b")), (1, vec![(1, 1, 2), (4, 4, 2), (5, 9, 1)]));
+    assert_eq!(
+        queue.write(),
+        StateWrite {
+            start_offset: Offset(0),
+            delivery_complete_count: 3,
+            batches
+        }
+    );
+    assert_eq!(
+        (queue.start(), queue.fetch("b")),
+        (1, vec![(1, 1, 2), (4, 4, 2), (5, 9, 1)])
+    );
 }
 
 #[test]
@@ -141,25 +216,40 @@ fn malformed_acknowledgements_are_refused() {
         vec![acknowledgement(0, 0, &[Renew as i8])],
         vec![acknowledgement(0, 5, &[1]), acknowledgement(4, 6, &[1])],
     ] {
-        assert!(Acknowledgements::new(batches.clone(), false).is_err(), "{batches:?}");
+        assert!(
+            Acknowledgements::new(batches.clone(), false).is_err(),
+            "{batches:?}"
+        );
     }
 }
 
 #[test]
 fn acknowledgements_fail_together() {
     let mut queue = Queue::new(&[(0, 4), (5, 9)]);
-    assert_eq!(queue.acknowledge("a", &[(0, 0, Accept)]), Err(AcknowledgeError::NothingInFlight));
+    assert_eq!(
+        queue.acknowledge("a", &[(0, 0, Accept)]),
+        Err(AcknowledgeError::NothingInFlight)
+    );
     queue.fetch_with("a", BatchOptimized, 5);
     queue.fetch("b");
     for (second, error) in [
         ((5, 9, Accept), AcknowledgeError::BatchOfOtherMember),
         ((4, 4, Accept), AcknowledgeError::OffsetNotAcquired),
-        ((9, i64::MAX, Accept), AcknowledgeError::LastOffsetNotInFlight),
+        (
+            (9, i64::MAX, Accept),
+            AcknowledgeError::LastOffsetNotInFlight,
+        ),
         ((10, 10, Accept), AcknowledgeError::FirstOffsetNotInFlight),
     ] {
-        assert_eq!(queue.acknowledge("a", &[(0, 4, Accept), second]), Err(error));
+        assert_eq!(
+            queue.acknowledge("a", &[(0, 4, Accept), second]),
+            Err(error)
+        );
     }
-    assert_eq!((queue.window.begin_write(), queue.window.summary().acquired), (None, 10));
+    assert_eq!(
+        (queue.window.begin_write(), queue.window.summary().acquired),
+        (None, 10)
+    );
 }
 
 #[test]
@@ -168,10 +258,16 @@ fn records_in_transition_return_to_their_member_if_the_write_fails() {
     queue.fetch("a");
     queue.acknowledge("a", &[(0, 4, Release)]).unwrap();
     queue.window.begin_write().unwrap();
-    assert_eq!(queue.acknowledge("a", &[(0, 4, Accept)]), Err(AcknowledgeError::BatchNotAcquired));
+    assert_eq!(
+        queue.acknowledge("a", &[(0, 4, Accept)]),
+        Err(AcknowledgeError::BatchNotAcquired)
+    );
     assert_eq!(queue.fetch("b"), []);
     queue.window.end_write(false, queue.now, &queue.settings);
-    assert_eq!((queue.fetch("b"), queue.window.next_expiry()), (vec![], Some(SETTINGS.lock_duration)));
+    assert_eq!(
+        (queue.fetch("b"), queue.window.next_expiry()),
+        (vec![], Some(SETTINGS.lock_duration))
+    );
     queue.commit("a", &[(0, 4, Accept)]);
     assert_eq!(queue.start(), 5);
 }
@@ -181,12 +277,17 @@ fn acknowledgements_during_a_write_share_the_next_one() {
     let mut queue = Queue::new(&[(0, 0), (1, 1), (2, 2)]);
     for (offset, member) in (0..).zip(["a", "b", "c"]) {
         queue.fetch_with(member, BatchOptimized, 1);
-        queue.acknowledge(member, &[(offset, offset, Accept)]).unwrap();
+        queue
+            .acknowledge(member, &[(offset, offset, Accept)])
+            .unwrap();
         assert_eq!(queue.window.begin_write().is_some(), offset == 0);
     }
     queue.window.end_write(true, queue.now, &queue.settings);
     assert_eq!(queue.start(), 1);
-    assert_eq!(queue.write().batches, [stored(1, 2, DeliveryState::Acknowledged, 1)]);
+    assert_eq!(
+        queue.write().batches,
+        [stored(1, 2, DeliveryState::Acknowledged, 1)]
+    );
 }
 
 #[test]
@@ -196,12 +297,25 @@ fn lock_expires_unless_it_is_renewed() {
     queue.pass(20);
     assert_eq!(queue.acknowledge("a", &[(3, 4, Renew)]), Ok(false));
     queue.pass(10);
-    assert_eq!(queue.fetch("b"), [(0, 2, 2)], "an expiry does not wait for its write");
-    assert_eq!(queue.write().batches, [stored(0, 2, DeliveryState::Available, 1)]);
-    assert_eq!(queue.acknowledge("a", &[(2, 4, Accept)]), Err(AcknowledgeError::OffsetOfOtherMember));
+    assert_eq!(
+        queue.fetch("b"),
+        [(0, 2, 2)],
+        "an expiry does not wait for its write"
+    );
+    assert_eq!(
+        queue.write().batches,
+        [stored(0, 2, DeliveryState::Available, 1)]
+    );
+    assert_eq!(
+        queue.acknowledge("a", &[(2, 4, Accept)]),
+        Err(AcknowledgeError::OffsetOfOtherMember)
+    );
     assert_eq!(queue.window.next_expiry(), Some(Duration::from_secs(50)));
     queue.settings.allows_renewal = false;
-    assert_eq!(queue.acknowledge("a", &[(3, 4, Renew)]), Err(AcknowledgeError::RenewalDisabled));
+    assert_eq!(
+        queue.acknowledge("a", &[(3, 4, Renew)]),
+        Err(AcknowledgeError::RenewalDisabled)
+    );
 }
 
 #[test]
@@ -217,7 +331,11 @@ fn end_of_a_session_releases_only_its_records() {
 #[test]
 fn batch_is_halved_near_the_delivery_limit_down_to_single_records() {
     let mut queue = Queue::new(&[(0, 499)]);
-    queue.settings = Settings { delivery_count_limit: 10, max_record_locks: 2000, ..SETTINGS };
+    queue.settings = Settings {
+        delivery_count_limit: 10,
+        max_record_locks: 2000,
+        ..SETTINGS
+    };
     for (delivery, count) in (1..).zip([500, 500, 500, 500, 500, 250, 125, 62, 31, 1]) {
         assert_eq!(queue.fetch("a"), [(0, count - 1, delivery)]);
         queue.commit("a", &[(0, count - 1, Release)]);
@@ -228,9 +346,15 @@ fn batch_is_halved_near_the_delivery_limit_down_to_single_records() {
 #[test]
 fn records_near_the_delivery_limit_do_not_travel_with_others() {
     let mut queue = Queue::new(&[(0, 0), (1, 1), (2, 2)]);
-    let batches = [stored(0, 0, DeliveryState::Available, 1), stored(1, 1, DeliveryState::Available, 3)];
+    let batches = [
+        stored(0, 0, DeliveryState::Available, 1),
+        stored(1, 1, DeliveryState::Available, 3),
+    ];
     queue.window = Window::restore(Offset(0), &batches, &SETTINGS);
-    assert_eq!(["a", "b", "c"].map(|member| queue.fetch(member)), [[(0, 0, 2)], [(1, 1, 4)], [(2, 2, 1)]]);
+    assert_eq!(
+        ["a", "b", "c"].map(|member| queue.fetch(member)),
+        [[(0, 0, 2)], [(1, 1, 4)], [(2, 2, 1)]]
+    );
 }
 
 #[test]
@@ -254,9 +378,19 @@ fn one_unfinished_record_blocks_a_full_window() {
 fn offsets_that_compaction_has_removed_are_passed() {
     let mut queue = Queue::new(&[(1000, 1004), (1010, 1014)]);
     assert_eq!(queue.fetch("a"), [(1000, 1014, 1)]);
-    queue.commit("a", &[(1000, 1004, Release), (1005, 1009, Gap), (1010, 1014, Release)]);
+    queue.commit(
+        "a",
+        &[
+            (1000, 1004, Release),
+            (1005, 1009, Gap),
+            (1010, 1014, Release),
+        ],
+    );
     queue.log.remove(0);
-    assert_eq!((queue.fetch("a"), queue.start()), (vec![(1010, 1014, 2)], 1010));
+    assert_eq!(
+        (queue.fetch("a"), queue.start()),
+        (vec![(1010, 1014, 2)], 1010)
+    );
 }
 
 #[test]
@@ -265,7 +399,12 @@ fn aborted_records_are_archived_and_do_not_fill_the_window() {
     (queue.log[0].is_aborted, queue.log[2].is_aborted) = (true, true);
     assert_eq!((queue.fetch("a"), queue.start()), (vec![], 150));
     assert_eq!(queue.fetch("a"), [(150, 151, 1), (154, 154, 1)]);
-    assert_eq!(queue.commit("a", &[(150, 151, Accept), (154, 154, Gap)]).delivery_complete_count, 5);
+    assert_eq!(
+        queue
+            .commit("a", &[(150, 151, Accept), (154, 154, Gap)])
+            .delivery_complete_count,
+        5
+    );
     assert_eq!(queue.start(), 155);
 }
 
@@ -275,7 +414,10 @@ fn records_below_the_log_start_are_given_up() {
     queue.fetch("a");
     queue.window.advance_to_log_start(Offset(6));
     assert_eq!(queue.acknowledge("a", &[(0, 2, Accept)]), Ok(false));
-    assert_eq!(queue.commit("a", &[(3, 9, Release)]).batches, [stored(6, 9, DeliveryState::Available, 1)]);
+    assert_eq!(
+        queue.commit("a", &[(3, 9, Release)]).batches,
+        [stored(6, 9, DeliveryState::Available, 1)]
+    );
     assert_eq!(queue.fetch("a"), [(6, 9, 2)]);
 }
 
@@ -288,49 +430,104 @@ fn restored_window_delivers_the_gaps_between_its_batches() {
         stored(12, 14, DeliveryState::Available, 2),
     ];
     queue.window = Window::restore(Offset(3), &batches, &SETTINGS);
-    assert_eq!(queue.fetch("a"), [(5, 7, 1), (10, 11, 1), (12, 14, 3), (15, 29, 1)]);
+    assert_eq!(
+        queue.fetch("a"),
+        [(5, 7, 1), (10, 11, 1), (12, 14, 3), (15, 29, 1)]
+    );
 }
 
 #[test]
 fn start_offset_of_a_new_group_is_written_with_its_first_delivery() {
     let mut queue = Queue::new(&[(0, 4)]);
     queue.window = Window::new(Offset(5));
-    assert_eq!((queue.fetch("a"), queue.window.begin_write()), (vec![], None));
+    assert_eq!(
+        (queue.fetch("a"), queue.window.begin_write()),
+        (vec![], None)
+    );
     queue.log.push(batch(5, 9));
     queue.fetch("a");
-    assert_eq!(queue.write(), StateWrite { start_offset: Offset(5), delivery_complete_count: 0, batches: vec![] });
+    assert_eq!(
+        queue.write(),
+        StateWrite {
+            start_offset: Offset(5),
+            delivery_complete_count: 0,
+            batches: vec![]
+        }
+    );
     assert_eq!(queue.window.stored_start_offset(), Some(Offset(5)));
 }
 
 #[test]
 fn dead_letter_is_sent_between_two_writes() {
     let mut queue = Queue::new(&[(0, 2)]);
-    queue.settings = Settings { has_dead_letter_queue: true, delivery_count_limit: 2, ..SETTINGS };
+    queue.settings = Settings {
+        has_dead_letter_queue: true,
+        delivery_count_limit: 2,
+        ..SETTINGS
+    };
     queue.fetch("a");
-    queue.acknowledge("a", &[(0, 0, Reject), (1, 1, Gap), (2, 2, Release)]).unwrap();
+    queue
+        .acknowledge("a", &[(0, 0, Reject), (1, 1, Gap), (2, 2, Release)])
+        .unwrap();
     assert_eq!(queue.window.begin_dead_letters(), []);
-    assert_eq!(queue.write().batches[0], stored(0, 0, DeliveryState::Archiving, 1));
+    assert_eq!(
+        queue.write().batches[0],
+        stored(0, 0, DeliveryState::Archiving, 1)
+    );
     assert_eq!(queue.fetch("a"), [(2, 2, 2)]);
     queue.pass(30);
     queue.write();
     let letters = queue.window.begin_dead_letters();
-    let causes: Vec<_> = letters.iter().map(|range| (range.first_offset.0, range.cause)).collect();
-    assert_eq!(causes, [(0, DeadLetterCause::Rejected), (2, DeadLetterCause::DeliveryCountExceeded)]);
-    assert_eq!((queue.start(), queue.window.begin_dead_letters()), (0, vec![]));
-    let archiving = [stored(0, 0, DeliveryState::Archiving, 1), stored(2, 2, DeliveryState::Archiving, 2)];
-    assert_eq!(Window::restore(Offset(0), &archiving, &queue.settings).begin_dead_letters(), letters);
+    let causes: Vec<_> = letters
+        .iter()
+        .map(|range| (range.first_offset.0, range.cause))
+        .collect();
+    assert_eq!(
+        causes,
+        [
+            (0, DeadLetterCause::Rejected),
+            (2, DeadLetterCause::DeliveryCountExceeded)
+        ]
+    );
+    assert_eq!(
+        (queue.start(), queue.window.begin_dead_letters()),
+        (0, vec![])
+    );
+    let archiving = [
+        stored(0, 0, DeliveryState::Archiving, 1),
+        stored(2, 2, DeliveryState::Archiving, 2),
+    ];
+    assert_eq!(
+        Window::restore(Offset(0), &archiving, &queue.settings).begin_dead_letters(),
+        letters
+    );
     for range in &letters {
         queue.window.end_dead_letters(range);
     }
-    assert_eq!((queue.write().delivery_complete_count, queue.start()), (3, 3));
+    assert_eq!(
+        (queue.write().delivery_complete_count, queue.start()),
+        (3, 3)
+    );
 }
 
 #[test]
 fn acknowledgements_never_split_a_window_into_more_ranges_than_it_has_announced() {
     let mut queue = Queue::new(&[(0, 9)]);
-    let counts = |queue: &Queue| (queue.window.span_count(), queue.window.span_count_max(), queue.window.is_idle());
-    assert_eq!((queue.fetch("a"), counts(&queue)), (vec![(0, 9, 1)], (1, 10, false)));
-    assert_eq!(queue.acknowledge("a", &[1, 3, 5, 7, 9].map(|offset| (offset, offset, Renew))), Ok(false));
+    let counts = |queue: &Queue| {
+        (
+            queue.window.span_count(),
+            queue.window.span_count_max(),
+            queue.window.is_idle(),
+        )
+    };
+    assert_eq!(
+        (queue.fetch("a"), counts(&queue)),
+        (vec![(0, 9, 1)], (1, 10, false))
+    );
+    assert_eq!(
+        queue.acknowledge("a", &[1, 3, 5, 7, 9].map(|offset| (offset, offset, Renew))),
+        Ok(false)
+    );
     assert_eq!(counts(&queue), (10, 10, false));
     queue.commit("a", &[(0, 0, Release), (1, 9, Accept)]);
     assert_eq!(counts(&queue), (2, 2, true));
@@ -340,7 +537,11 @@ fn acknowledgements_never_split_a_window_into_more_ranges_than_it_has_announced(
 fn last_delivery() -> Queue {
     let mut queue = Queue::new(&[(0, 0)]);
     queue.settings.has_dead_letter_queue = true;
-    queue.window = Window::restore(Offset(0), &[stored(0, 0, DeliveryState::Available, 4)], &SETTINGS);
+    queue.window = Window::restore(
+        Offset(0),
+        &[stored(0, 0, DeliveryState::Available, 4)],
+        &SETTINGS,
+    );
     assert_eq!(queue.fetch("a"), [(0, 0, 5)]);
     queue
 }
@@ -356,8 +557,14 @@ fn acceptance_that_could_not_be_written_applies_when_the_lock_ends() {
         } else {
             queue.pass(30);
         }
-        assert_eq!(queue.write().batches, [stored(0, 0, DeliveryState::Acknowledged, 5)]);
-        assert_eq!((queue.window.begin_dead_letters(), queue.start()), (vec![], 1));
+        assert_eq!(
+            queue.write().batches,
+            [stored(0, 0, DeliveryState::Acknowledged, 5)]
+        );
+        assert_eq!(
+            (queue.window.begin_dead_letters(), queue.start()),
+            (vec![], 1)
+        );
     }
 }
 
@@ -366,9 +573,18 @@ fn dead_letter_waits_until_a_failed_write_is_repeated() {
     let mut queue = last_delivery();
     queue.pass(30);
     queue.fail_write();
-    assert_eq!((queue.window.begin_dead_letters(), queue.window.is_write_due()), (vec![], false));
+    assert_eq!(
+        (
+            queue.window.begin_dead_letters(),
+            queue.window.is_write_due()
+        ),
+        (vec![], false)
+    );
     queue.window.repeat_failed_write();
-    assert_eq!(queue.write().batches, [stored(0, 0, DeliveryState::Archiving, 5)]);
+    assert_eq!(
+        queue.write().batches,
+        [stored(0, 0, DeliveryState::Archiving, 5)]
+    );
     assert_eq!(queue.window.begin_dead_letters().len(), 1);
     queue.window.repeat_failed_write();
     assert!(!queue.window.is_write_due());
@@ -377,18 +593,29 @@ fn dead_letter_waits_until_a_failed_write_is_repeated() {
 #[test]
 fn delivery_that_is_taken_back_does_not_count() {
     let mut queue = last_delivery();
-    let acquired = [AcquiredRecords { first_offset: Offset(0), last_offset: Offset(0), delivery_count: 5 }];
+    let acquired = [AcquiredRecords {
+        first_offset: Offset(0),
+        last_offset: Offset(0),
+        delivery_count: 5,
+    }];
     queue.window.take_back("b", &acquired);
     assert_eq!(queue.fetch("b"), []);
     queue.window.take_back("a", &acquired);
-    assert_eq!((queue.fetch("b"), queue.window.summary().redeliveries), (vec![(0, 0, 5)], 1));
+    assert_eq!(
+        (queue.fetch("b"), queue.window.summary().redeliveries),
+        (vec![(0, 0, 5)], 1)
+    );
 }
 
 #[test]
 fn last_delivery_joins_no_records_of_other_partitions_even_if_the_limit_was_lowered() {
     for deliveries in [4, 7] {
         let mut queue = Queue::new(&[(0, 63)]);
-        queue.window = Window::restore(Offset(0), &[stored(0, 63, DeliveryState::Available, deliveries)], &SETTINGS);
+        queue.window = Window::restore(
+            Offset(0),
+            &[stored(0, 63, DeliveryState::Available, deliveries)],
+            &SETTINGS,
+        );
         queue.has_other_records = true;
         assert_eq!(queue.fetch("a"), []);
         queue.has_other_records = false;
@@ -400,11 +627,26 @@ fn last_delivery_joins_no_records_of_other_partitions_even_if_the_limit_was_lowe
 fn marker_is_finished_whether_or_not_its_member_acknowledges_it() {
     let mut queue = Queue::new(&[(0, 0)]);
     queue.log[0].has_data = false;
-    assert_eq!((queue.fetch("a"), queue.write().start_offset), (vec![(0, 0, 1)], Offset(1)));
+    assert_eq!(
+        (queue.fetch("a"), queue.write().start_offset),
+        (vec![(0, 0, 1)], Offset(1))
+    );
     assert_eq!(queue.acknowledge("a", &[(0, 0, Gap)]), Ok(false));
-    queue.log.extend([batch(1, 1), LogBatch { has_data: false, ..batch(2, 2) }, batch(3, 3)]);
+    queue.log.extend([
+        batch(1, 1),
+        LogBatch {
+            has_data: false,
+            ..batch(2, 2)
+        },
+        batch(3, 3),
+    ]);
     assert_eq!(queue.fetch("a"), [(1, 3, 1)]);
-    assert_eq!(queue.commit("a", &[(1, 3, Release)]).delivery_complete_count, 1);
+    assert_eq!(
+        queue
+            .commit("a", &[(1, 3, Release)])
+            .delivery_complete_count,
+        1
+    );
     assert_eq!(queue.fetch("a"), [(1, 1, 2), (3, 3, 2)]);
 }
 
@@ -415,7 +657,10 @@ fn window_tells_its_own_stored_state_from_one_that_was_set_again() {
     let written = queue.commit("a", &[(0, 4, Accept)]).batches;
     assert!(queue.window.is_stored_as(Some(Offset(0)), &written));
     for start_offset in [None, Some(0), Some(4), Some(6)] {
-        assert!(!queue.window.is_stored_as(start_offset.map(Offset), &[]), "{start_offset:?}");
+        assert!(
+            !queue.window.is_stored_as(start_offset.map(Offset), &[]),
+            "{start_offset:?}"
+        );
     }
     let new = Window::new(Offset(9));
     assert!(new.is_stored_as(None, &[]) && !new.is_stored_as(Some(Offset(3)), &[]));
@@ -427,8 +672,14 @@ fn truncated_window_delivers_the_new_records_and_stores_what_it_keeps() {
     let mut queue = Queue::new(&[(0, 4), (5, 9)]);
     queue.window = Window::restore(Offset(2), &batches, &SETTINGS);
     queue.window.truncate(Offset(5));
-    let kept = [stored(2, 2, DeliveryState::Available, 0), stored(3, 4, DeliveryState::Acknowledged, 1)];
-    assert_eq!((queue.write().batches, queue.fetch("a")), (kept.to_vec(), vec![(2, 2, 1), (5, 9, 1)]));
+    let kept = [
+        stored(2, 2, DeliveryState::Available, 0),
+        stored(3, 4, DeliveryState::Acknowledged, 1),
+    ];
+    assert_eq!(
+        (queue.write().batches, queue.fetch("a")),
+        (kept.to_vec(), vec![(2, 2, 1), (5, 9, 1)])
+    );
     queue.window = Window::restore(Offset(3), &batches, &SETTINGS);
     queue.window.truncate(Offset(0));
     assert_eq!(queue.fetch("a"), [(0, 9, 1)]);
@@ -441,10 +692,19 @@ fn pause_grows_up_to_its_limit_and_is_stored_as_available() {
     for (delivery, pause) in (1..).zip([2, 6, 18, 20]) {
         assert_eq!(queue.fetch("a"), [(0, 0, delivery)]);
         let write = queue.commit("a", &[(0, 0, Release)]);
-        assert_eq!(write.batches, [stored(0, 0, DeliveryState::Available, delivery)]);
-        assert_eq!(queue.window.next_expiry(), Some(queue.now + Duration::from_secs(pause)));
+        assert_eq!(
+            write.batches,
+            [stored(0, 0, DeliveryState::Available, delivery)]
+        );
+        assert_eq!(
+            queue.window.next_expiry(),
+            Some(queue.now + Duration::from_secs(pause))
+        );
         queue.pass(pause - 1);
-        assert_eq!((queue.fetch("a"), queue.window.summary().paused), (vec![], 1));
+        assert_eq!(
+            (queue.fetch("a"), queue.window.summary().paused),
+            (vec![], 1)
+        );
         queue.pass(1);
     }
     assert_eq!(queue.fetch("a"), [(0, 0, 5)]);
@@ -454,32 +714,52 @@ fn pause_grows_up_to_its_limit_and_is_stored_as_available() {
 
 #[test]
 fn paused_record_holds_up_no_other_and_those_behind_it_take_no_memory() {
-    let log: Vec<_> = (0..2000).map(|batch| (10 * batch, 10 * batch + 9)).collect();
+    let log: Vec<_> = (0..2000)
+        .map(|batch| (10 * batch, 10 * batch + 9))
+        .collect();
     let mut queue = Queue::new(&log);
     queue.settings.backoff = BACKOFF;
     queue.fetch_with("a", BatchOptimized, 10);
     queue.commit("a", &[(0, 0, Release), (1, 9, Accept)]);
     for &(first, last) in &log[1..1999] {
-        assert_eq!(queue.fetch_with("a", BatchOptimized, 10), [(first, last, 1)]);
+        assert_eq!(
+            queue.fetch_with("a", BatchOptimized, 10),
+            [(first, last, 1)]
+        );
         let write = queue.commit("a", &[(first, first, Reject), (first + 1, last, Accept)]);
-        assert!(first < 200 || (queue.window.span_count(), write.batches.len()) == (2, 2), "{write:?}");
+        assert!(
+            first < 200 || (queue.window.span_count(), write.batches.len()) == (2, 2),
+            "{write:?}"
+        );
     }
     assert_eq!(queue.blockage(20_000), None);
     queue.pass(2);
-    assert_eq!(queue.fetch("a"), [(0, 0, 2)], "with new records, the response would have all in between");
+    assert_eq!(
+        queue.fetch("a"),
+        [(0, 0, 2)],
+        "with new records, the response would have all in between"
+    );
     queue.commit("a", &[(0, 0, Accept)]);
-    assert_eq!((queue.start(), queue.fetch("a")), (19_990, vec![(19_990, 19_999, 1)]));
+    assert_eq!(
+        (queue.start(), queue.fetch("a")),
+        (19_990, vec![(19_990, 19_999, 1)])
+    );
 }
 
 #[test]
 fn window_takes_no_new_records_while_too_many_are_paused() {
-    let log: Vec<_> = (0..200).map(|batch| (100 * batch, 100 * batch + 99)).collect();
+    let log: Vec<_> = (0..200)
+        .map(|batch| (100 * batch, 100 * batch + 99))
+        .collect();
     let mut queue = Queue::new(&log);
     queue.settings.backoff = BACKOFF;
     while let [(first, last, 1)] = queue.fetch("a")[..] {
         queue.commit("a", &[(first, last, Release)]);
     }
-    assert_eq!(queue.window.summary().paused, PAUSED_RECORDS_MAX.unsigned_abs() + 100);
+    assert_eq!(
+        queue.window.summary().paused,
+        PAUSED_RECORDS_MAX.unsigned_abs() + 100
+    );
     assert_eq!(queue.blockage(20_000), Some((0, BlockingCause::Pauses)));
     queue.pass(2);
     assert_eq!(queue.fetch("a"), [(0, 99, 2)]);
@@ -489,10 +769,20 @@ fn window_takes_no_new_records_while_too_many_are_paused() {
 fn records_that_await_their_dead_letters_block_a_full_window() {
     for backoff in [SETTINGS.backoff, BACKOFF] {
         let mut queue = Queue::new(&[(0, 99), (100, 199)]);
-        queue.settings = Settings { has_dead_letter_queue: true, backoff, ..SETTINGS };
-        assert_eq!((queue.fetch("a"), queue.blockage(200)), (vec![(0, 99, 1)], None));
+        queue.settings = Settings {
+            has_dead_letter_queue: true,
+            backoff,
+            ..SETTINGS
+        };
+        assert_eq!(
+            (queue.fetch("a"), queue.blockage(200)),
+            (vec![(0, 99, 1)], None)
+        );
         queue.commit("a", &[(0, 99, Reject)]);
-        assert_eq!([queue.blockage(200), queue.blockage(100)], [Some((0, BlockingCause::DeadLetters)), None]);
+        assert_eq!(
+            [queue.blockage(200), queue.blockage(100)],
+            [Some((0, BlockingCause::DeadLetters)), None]
+        );
     }
 }
 
@@ -501,8 +791,15 @@ fn new_records_take_turns_with_last_attempts_only_in_a_group_with_pauses() {
     for (backoff, second) in [(BACKOFF, (300, 309, 1)), (SETTINGS.backoff, (1, 1, 5))] {
         let mut queue = Queue::new(&[(0, 299), (300, 309)]);
         queue.settings.backoff = backoff;
-        queue.window = Window::restore(Offset(0), &[stored(0, 299, DeliveryState::Available, 4)], &queue.settings);
-        assert_eq!([queue.fetch("a"), queue.fetch("a")], [[(0, 0, 5)], [second]]);
+        queue.window = Window::restore(
+            Offset(0),
+            &[stored(0, 299, DeliveryState::Available, 4)],
+            &queue.settings,
+        );
+        assert_eq!(
+            [queue.fetch("a"), queue.fetch("a")],
+            [[(0, 0, 5)], [second]]
+        );
         // Without new records, no fetch is left out.
         let [third, fourth] = [queue.fetch("a"), queue.fetch("a")].map(|acquired| acquired[0]);
         assert_eq!((third.2, fourth), (5, (third.0 + 1, third.0 + 1, 5)));
@@ -523,13 +820,19 @@ fn member_that_closes_its_session_hands_its_records_over_without_a_pause() {
         queue.window.release_all(member, &queue.settings);
     }
     queue.write();
-    assert_eq!((queue.fetch("next"), queue.window.summary().paused), (vec![(1, 9, 2)], 11));
+    assert_eq!(
+        (queue.fetch("next"), queue.window.summary().paused),
+        (vec![(1, 9, 2)], 11)
+    );
 
     // A worker that fails and restarts in a loop must not use up the deliveries.
     queue.window.hand_over("next", &queue.settings);
     queue.window.release_all("next", &queue.settings);
     queue.write();
-    assert_eq!((queue.fetch("restarted"), queue.window.summary().paused), (vec![], 20));
+    assert_eq!(
+        (queue.fetch("restarted"), queue.window.summary().paused),
+        (vec![], 20)
+    );
 }
 
 #[test]
@@ -538,6 +841,10 @@ fn window_can_repeat_the_delivery_complete_count_of_its_last_write() {
     queue.fetch("a");
     let write = queue.commit("a", &[(0, 2, Accept), (3, 3, Release), (4, 5, Reject)]);
     let restored = Window::restore(write.start_offset, &write.batches, &SETTINGS);
-    let counts = [queue.window, restored, Window::new(Offset(0))].map(|window| window.delivery_complete_count());
-    assert_eq!((write.delivery_complete_count, counts), (5, [Some(5), Some(5), None]));
+    let counts = [queue.window, restored, Window::new(Offset(0))]
+        .map(|window| window.delivery_complete_count());
+    assert_eq!(
+        (write.delivery_complete_count, counts),
+        (5, [Some(5), Some(5), None])
+    );
 }

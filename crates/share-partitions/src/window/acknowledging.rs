@@ -4,7 +4,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::{Settings, Window};
-use crate::acknowledgements::{AcknowledgeError, AcknowledgeType, AcknowledgementBatch, Acknowledgements};
+use crate::acknowledgements::{
+    AcknowledgeError, AcknowledgeType, AcknowledgementBatch, Acknowledgements,
+};
 use crate::spans::{DeadLetterCause, Outcome, Persistence, RecordState, Span};
 
 impl Window {
@@ -22,8 +24,17 @@ impl Window {
     ) -> Result<bool, AcknowledgeError> {
         self.check(member, acknowledgements, settings)?;
         let mut needs_write = false;
-        for (offsets, kind) in acknowledgements.batches().iter().flat_map(AcknowledgementBatch::runs) {
-            for span in self.spans.isolate(offsets).iter_mut().filter(|span| span.state != RecordState::Marker) {
+        for (offsets, kind) in acknowledgements
+            .batches()
+            .iter()
+            .flat_map(AcknowledgementBatch::runs)
+        {
+            for span in self
+                .spans
+                .isolate(offsets)
+                .iter_mut()
+                .filter(|span| span.state != RecordState::Marker)
+            {
                 let outcome = match kind {
                     AcknowledgeType::Gap => Outcome::Archived,
                     AcknowledgeType::Accept => Outcome::Acknowledged,
@@ -51,7 +62,11 @@ impl Window {
     ) -> Result<(), AcknowledgeError> {
         // A batch may start with the last offset of the one before, whose delivery has ended by then.
         let mut ended_until = self.start;
-        for batch in acknowledgements.batches().iter().filter(|batch| batch.last_offset.0 >= self.start) {
+        for batch in acknowledgements
+            .batches()
+            .iter()
+            .filter(|batch| batch.last_offset.0 >= self.start)
+        {
             if self.spans.is_empty() {
                 return Err(AcknowledgeError::NothingInFlight);
             } else if batch.first_offset.0 >= self.end() {
@@ -76,7 +91,9 @@ impl Window {
 
     fn check_owner(&self, member: &str, offsets: Range<i64>) -> Result<(), AcknowledgeError> {
         self.spans.overlapping(offsets).try_for_each(|span| {
-            let is_part = |batch: &Range<i64>| batch.start < span.offsets.start || span.offsets.end < batch.end;
+            let is_part = |batch: &Range<i64>| {
+                batch.start < span.offsets.start || span.offsets.end < batch.end
+            };
             match (&span.state, span.batch.as_ref().is_some_and(is_part)) {
                 (RecordState::Acquired(lock), _) if *lock.member == *member => Ok(()),
                 (RecordState::Marker, _) => Ok(()),

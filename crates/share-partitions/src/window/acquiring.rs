@@ -71,7 +71,11 @@ pub struct AcquiredRecords {
 
 impl AcquiredRecords {
     fn new(offsets: &Range<i64>, delivery_count: i16) -> Self {
-        Self { first_offset: Offset(offsets.start), last_offset: Offset(offsets.end - 1), delivery_count }
+        Self {
+            first_offset: Offset(offsets.start),
+            last_offset: Offset(offsets.end - 1),
+            delivery_count,
+        }
     }
 
     /// The number of offsets.
@@ -86,8 +90,14 @@ impl Window {
     /// is available.
     #[must_use]
     pub fn next_fetch_offset(&self, settings: &Settings) -> Option<Offset> {
-        let available = self.spans.iter().find(|span| span.is_available()).map(|span| span.offsets.start);
-        available.or_else(|| (self.room(settings) > 0).then(|| self.end())).map(Offset)
+        let available = self
+            .spans
+            .iter()
+            .find(|span| span.is_available())
+            .map(|span| span.offsets.start);
+        available
+            .or_else(|| (self.room(settings) > 0).then(|| self.end()))
+            .map(Offset)
     }
 
     /// How many records a fetch from `fetch_offset` may acquire, and the offset at which it has to stop.
@@ -95,7 +105,12 @@ impl Window {
         match self.room(settings) {
             room @ 1.. => (room.min(max_records.into()), i64::MAX),
             // A full window still delivers its released records.
-            _ => (self.end().saturating_sub(fetch_offset).min(max_records.into()), self.end()),
+            _ => (
+                self.end()
+                    .saturating_sub(fetch_offset)
+                    .min(max_records.into()),
+                self.end(),
+            ),
         }
     }
 
@@ -104,8 +119,13 @@ impl Window {
         if !self.has_delivered_throttled || !settings.backoff.is_on() {
             return None;
         }
-        let is_unthrottled = |span: &&Span| span.is_available() && span.delivery_count < settings.throttled_from();
-        let in_flight = self.spans.iter().find(is_unthrottled).map(|span| span.offsets.start);
+        let is_unthrottled =
+            |span: &&Span| span.is_available() && span.delivery_count < settings.throttled_from();
+        let in_flight = self
+            .spans
+            .iter()
+            .find(is_unthrottled)
+            .map(|span| span.offsets.start);
         let offset = in_flight.or_else(|| (self.room(settings) > 0).then(|| self.end()))?;
         Some(Offset(offset)).filter(|offset| *offset < log_end)
     }
@@ -113,17 +133,32 @@ impl Window {
     /// Says which part of the log [`Self::acquire`] needs. `None` if nothing can be acquired. The log has no batch to
     /// read from `log_end` on.
     #[must_use]
-    pub fn plan_fetch(&self, limits: &AcquireLimits, log_end: Offset, settings: &Settings) -> Option<FetchPlan> {
-        let fetch_offset = self.unthrottled_turn(log_end, settings).or_else(|| self.next_fetch_offset(settings))?;
+    pub fn plan_fetch(
+        &self,
+        limits: &AcquireLimits,
+        log_end: Offset,
+        settings: &Settings,
+    ) -> Option<FetchPlan> {
+        let fetch_offset = self
+            .unthrottled_turn(log_end, settings)
+            .or_else(|| self.next_fetch_offset(settings))?;
         let (mut wanted, bound) = self.allowance(fetch_offset.0, limits.max_records, settings);
         if wanted <= 0 {
             return None;
         }
         let mut end = fetch_offset.0;
         // A response has all batches between its records, and a pause can leave millions of finished ones there.
-        let gap_max = if settings.backoff.is_on() { settings.max_record_locks.into() } else { i64::MAX };
+        let gap_max = if settings.backoff.is_on() {
+            settings.max_record_locks.into()
+        } else {
+            i64::MAX
+        };
         let reach = fetch_offset.0.saturating_add(gap_max);
-        for span in self.spans.overlapping(fetch_offset.0..reach).filter(|span| span.is_available()) {
+        for span in self
+            .spans
+            .overlapping(fetch_offset.0..reach)
+            .filter(|span| span.is_available())
+        {
             end = match (&span.batch, limits.mode) {
                 (Some(batch), AcquireMode::BatchOptimized) => batch.end,
                 _ => span.offsets.start + span.count().min(wanted),
@@ -136,7 +171,10 @@ impl Window {
         if wanted > 0 && bound.min(reach) > self.end() {
             end = self.end().saturating_add(wanted);
         }
-        Some(FetchPlan { fetch_offset, count: end.saturating_sub(fetch_offset.0).max(1) })
+        Some(FetchPlan {
+            fetch_offset,
+            count: end.saturating_sub(fetch_offset.0).max(1),
+        })
     }
 
     /// Locks records in `batches` for `member`, and returns them in ascending order. `batches` are those that follow
@@ -152,20 +190,37 @@ impl Window {
         now: Duration,
         settings: &Settings,
     ) -> Vec<AcquiredRecords> {
-        let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return Vec::new() };
+        let (Some(first), Some(last)) = (batches.first(), batches.last()) else {
+            return Vec::new();
+        };
         let (wanted, bound) = self.allowance(fetch_offset.0, limits.max_records, settings);
         let has_gap = fetch_offset < first.base_offset;
         if has_gap {
             self.extend_to(first.base_offset.0);
             let removed = self.spans.isolate(fetch_offset.0..first.base_offset.0);
-            removed.iter_mut().filter(|span| span.is_available()).for_each(Span::skip);
+            removed
+                .iter_mut()
+                .filter(|span| span.is_available())
+                .for_each(Span::skip);
         }
         let offsets = first.base_offset.0.max(self.start)..bound.min(last.last_offset.0 + 1);
         let expires = now + settings.lock_duration;
-        let lock = Lock { member: Arc::clone(member), expires, unwritten: None, is_handed_over: false };
+        let lock = Lock {
+            member: Arc::clone(member),
+            expires,
+            unwritten: None,
+            is_handed_over: false,
+        };
         self.has_delivered_throttled = false;
-        let mut acquisition =
-            Acquisition { window: self, settings, limits, batches, lock, wanted, acquired: Vec::new() };
+        let mut acquisition = Acquisition {
+            window: self,
+            settings,
+            limits,
+            batches,
+            lock,
+            wanted,
+            acquired: Vec::new(),
+        };
         acquisition.take(offsets);
         let mut acquired = acquisition.acquired;
         let has_aborted = batches.iter().any(|batch| batch.is_aborted);
@@ -179,7 +234,9 @@ impl Window {
             self.is_start_due |= markers == acquired.iter().map(AcquiredRecords::count).sum();
         }
         let repeated = acquired.iter().filter(|records| records.delivery_count > 1);
-        self.redeliveries += repeated.map(|records| records.count().unsigned_abs()).sum::<u64>();
+        self.redeliveries += repeated
+            .map(|records| records.count().unsigned_abs())
+            .sum::<u64>();
         if !acquired.is_empty() {
             // Otherwise the next leader would apply the reset policy again, and might start after these records.
             self.store_start_offset();
@@ -190,11 +247,20 @@ impl Window {
     /// Undoes the acquisition of records that `member` will not receive. Their deliveries do not count.
     pub fn take_back(&mut self, member: &str, acquired: &[AcquiredRecords]) {
         for records in acquired {
-            for span in self.spans.isolate(records.first_offset.0..records.last_offset.0 + 1) {
-                let is_held = matches!(&span.state, RecordState::Acquired(lock) if *lock.member == *member);
+            for span in self
+                .spans
+                .isolate(records.first_offset.0..records.last_offset.0 + 1)
+            {
+                let is_held =
+                    matches!(&span.state, RecordState::Acquired(lock) if *lock.member == *member);
                 if is_held && span.delivery_count == records.delivery_count {
-                    (span.state, span.delivery_count) = (RecordState::Available, span.delivery_count - 1);
-                    self.redeliveries -= if span.delivery_count > 0 { span.count().unsigned_abs() } else { 0 };
+                    (span.state, span.delivery_count) =
+                        (RecordState::Available, span.delivery_count - 1);
+                    self.redeliveries -= if span.delivery_count > 0 {
+                        span.count().unsigned_abs()
+                    } else {
+                        0
+                    };
                 }
             }
         }
@@ -214,9 +280,14 @@ impl Window {
         let mut count = 0;
         for batch in batches.iter().filter(|batch| !batch.has_data) {
             let from = acquired.partition_point(|records| records.last_offset < batch.base_offset);
-            for records in acquired[from..].iter().take_while(|records| records.first_offset <= batch.last_offset) {
-                let (first, last) =
-                    (records.first_offset.max(batch.base_offset), records.last_offset.min(batch.last_offset));
+            for records in acquired[from..]
+                .iter()
+                .take_while(|records| records.first_offset <= batch.last_offset)
+            {
+                let (first, last) = (
+                    records.first_offset.max(batch.base_offset),
+                    records.last_offset.min(batch.last_offset),
+                );
                 for span in self.spans.isolate(first.0..last.0 + 1) {
                     (span.state, span.persistence) = (RecordState::Marker, Persistence::Deferred);
                     count += span.count();
@@ -227,16 +298,26 @@ impl Window {
     }
 
     /// Archives the aborted records among `acquired`, and returns the others.
-    fn skip_aborted(&mut self, acquired: &[AcquiredRecords], batches: &[LogBatch]) -> Vec<AcquiredRecords> {
+    fn skip_aborted(
+        &mut self,
+        acquired: &[AcquiredRecords],
+        batches: &[LogBatch],
+    ) -> Vec<AcquiredRecords> {
         let mut kept = Vec::with_capacity(acquired.len());
         for records in acquired {
             let mut rest = records.first_offset.0..records.last_offset.0 + 1;
             let from = batches.partition_point(|batch| batch.last_offset < records.first_offset);
-            let overlapping = batches[from..].iter().take_while(|batch| batch.base_offset <= records.last_offset);
+            let overlapping = batches[from..]
+                .iter()
+                .take_while(|batch| batch.base_offset <= records.last_offset);
             for batch in overlapping.filter(|batch| batch.is_aborted) {
-                let aborted = batch.base_offset.0.max(rest.start)..rest.end.min(batch.last_offset.0 + 1);
+                let aborted =
+                    batch.base_offset.0.max(rest.start)..rest.end.min(batch.last_offset.0 + 1);
                 if rest.start < aborted.start {
-                    kept.push(AcquiredRecords::new(&(rest.start..aborted.start), records.delivery_count));
+                    kept.push(AcquiredRecords::new(
+                        &(rest.start..aborted.start),
+                        records.delivery_count,
+                    ));
                 }
                 rest.start = aborted.end;
                 self.spans.isolate(aborted).iter_mut().for_each(Span::skip);
@@ -265,7 +346,12 @@ impl Acquisition<'_> {
     /// Acquires available records among `offsets`, until the fetch has enough.
     fn take(&mut self, mut offsets: Range<i64>) {
         while self.wanted > 0 && !offsets.is_empty() {
-            let Some(span) = self.window.spans.overlapping(offsets.clone()).find(|span| span.is_available()) else {
+            let Some(span) = self
+                .window
+                .spans
+                .overlapping(offsets.clone())
+                .find(|span| span.is_available())
+            else {
                 return self.take_new(self.window.end().max(offsets.start)..offsets.end);
             };
             let start = span.offsets.start.max(offsets.start);
@@ -276,9 +362,15 @@ impl Acquisition<'_> {
             };
             offsets.start = batch.end.min(offsets.end);
             let part = start..offsets.start;
-            let is_throttled =
-                |span: &Span| span.is_available() && span.delivery_count >= self.settings.throttled_from();
-            if self.window.spans.overlapping(part.clone()).any(is_throttled) {
+            let is_throttled = |span: &Span| {
+                span.is_available() && span.delivery_count >= self.settings.throttled_from()
+            };
+            if self
+                .window
+                .spans
+                .overlapping(part.clone())
+                .any(is_throttled)
+            {
                 if self.acquired.is_empty() {
                     self.take_again(part, batch.end - batch.start);
                     self.window.has_delivered_throttled = !self.acquired.is_empty();
@@ -295,8 +387,13 @@ impl Acquisition<'_> {
             return;
         }
         let last_wanted = Offset(offsets.start.saturating_add(self.wanted - 1));
-        let containing = self.batches.get(self.batches.partition_point(|batch| batch.last_offset < last_wanted));
-        let last = containing.filter(|batch| batch.base_offset <= last_wanted).map_or(last_wanted, |it| it.last_offset);
+        let containing = self.batches.get(
+            self.batches
+                .partition_point(|batch| batch.last_offset < last_wanted),
+        );
+        let last = containing
+            .filter(|batch| batch.base_offset <= last_wanted)
+            .map_or(last_wanted, |it| it.last_offset);
         offsets.end = offsets.end.min(last.0.saturating_add(1));
         self.window.extend_to(offsets.end);
         if self.limits.mode == AcquireMode::RecordLimit {
@@ -330,29 +427,47 @@ impl Acquisition<'_> {
         // The size of this part of the batch. It is halved with each delivery.
         let mut part_count = None;
         loop {
-            let Some(span) = self.window.spans.overlapping(offsets.clone()).find(|span| span.is_available()) else {
+            let Some(span) = self
+                .window
+                .spans
+                .overlapping(offsets.clone())
+                .find(|span| span.is_available())
+            else {
                 return;
             };
             let (deliveries, taken) = (span.delivery_count, wanted_before - self.wanted);
-            let is_last_delivery = self.settings.is_delivered_alone(deliveries.saturating_add(1));
+            let is_last_delivery = self
+                .settings
+                .is_delivered_alone(deliveries.saturating_add(1));
             if is_last_delivery && (taken > 0 || self.limits.has_other_records) {
                 return;
             }
             if deliveries >= throttled_from {
                 let halvings = (deliveries - throttled_from + 1).unsigned_abs();
-                part_count.get_or_insert(batch_count.checked_shr(halvings.into()).unwrap_or(0).max(1));
+                part_count
+                    .get_or_insert(batch_count.checked_shr(halvings.into()).unwrap_or(0).max(1));
             }
             let bounds = [
                 is_last_delivery.then_some(1),
                 (self.limits.mode == AcquireMode::RecordLimit).then_some(self.wanted),
-                part_count.map(|count| count - taken).filter(|left| *left > 0),
+                part_count
+                    .map(|count| count - taken)
+                    .filter(|left| *left > 0),
             ];
             let start = span.offsets.start.max(offsets.start);
-            let bound = bounds.into_iter().flatten().min().map_or(i64::MAX, |count| start.saturating_add(count));
+            let bound = bounds
+                .into_iter()
+                .flatten()
+                .min()
+                .map_or(i64::MAX, |count| start.saturating_add(count));
             offsets.start = span.offsets.end.min(offsets.end).min(bound);
-            let records = AcquiredRecords::new(&(start..offsets.start), deliveries.saturating_add(1));
+            let records =
+                AcquiredRecords::new(&(start..offsets.start), deliveries.saturating_add(1));
             match self.acquired[ranges_before..].last_mut() {
-                Some(last) if last.last_offset.0 + 1 == start && last.delivery_count == records.delivery_count => {
+                Some(last)
+                    if last.last_offset.0 + 1 == start
+                        && last.delivery_count == records.delivery_count =>
+                {
                     last.last_offset = records.last_offset;
                 }
                 _ => self.acquired.push(records),

@@ -24,7 +24,11 @@ impl Window {
             return None;
         }
         let count = |is_counted: fn(&Span) -> bool| -> i64 {
-            self.spans.iter().filter(|span| is_counted(span)).map(Span::count).sum()
+            self.spans
+                .iter()
+                .filter(|span| is_counted(span))
+                .map(Span::count)
+                .sum()
         };
         let awaits_letter = |span: &Span| matches!(span.state, RecordState::Archiving { .. });
         let cause = if settings.backoff.is_on() {
@@ -36,13 +40,17 @@ impl Window {
             } else {
                 return None;
             }
-        } else if count(|span| span.state.is_terminal()) + count(awaits_letter) <= self.length() / 2 {
+        } else if count(|span| span.state.is_terminal()) + count(awaits_letter) <= self.length() / 2
+        {
             return None;
         } else if self.spans.first().is_some_and(awaits_letter) {
             BlockingCause::DeadLetters
         } else {
             BlockingCause::Record
         };
-        Some(Blockage { offset: self.start_offset(), cause })
+        Some(Blockage {
+            offset: self.start_offset(),
+            cause,
+        })
     }
 }

@@ -33,13 +33,24 @@ impl Backoff {
 
     /// The pause after so many deliveries.
     fn after(&self, delivery_count: i16) -> Duration {
-        let seconds = self.first.as_secs_f64() * self.multiplier.powi(i32::from(delivery_count) - 1);
+        let seconds =
+            self.first.as_secs_f64() * self.multiplier.powi(i32::from(delivery_count) - 1);
         Duration::try_from_secs_f64(seconds).map_or(self.max, |pause| pause.min(self.max))
     }
 
     /// The state of records whose lock ends now.
-    pub(super) fn unlock(&self, lock: &Lock, outcome: Outcome, delivery_count: i16, now: Duration) -> RecordState {
-        if lock.is_handed_over { outcome.into() } else { self.apply(outcome, delivery_count, now) }
+    pub(super) fn unlock(
+        &self,
+        lock: &Lock,
+        outcome: Outcome,
+        delivery_count: i16,
+        now: Duration,
+    ) -> RecordState {
+        if lock.is_handed_over {
+            outcome.into()
+        } else {
+            self.apply(outcome, delivery_count, now)
+        }
     }
 
     fn apply(&self, outcome: Outcome, delivery_count: i16, now: Duration) -> RecordState {
@@ -59,7 +70,11 @@ impl Window {
                 retried = retried.saturating_add(span.count());
             } else {
                 // One that only waits for its write may be very long, and takes the memory of one record.
-                others = others.saturating_add(if span.state.is_terminal() { 1 } else { span.count() });
+                others = others.saturating_add(if span.state.is_terminal() {
+                    1
+                } else {
+                    span.count()
+                });
             }
         }
         others.saturating_add((retried - PAUSED_RECORDS_MAX).max(0))
@@ -70,7 +85,11 @@ impl Window {
     /// A worker that fails also closes, and comes back at once. So only a first delivery is handed over, and only if a
     /// pause can still precede the last one.
     pub fn hand_over(&mut self, member: &str, settings: &Settings) {
-        for span in self.spans.iter_mut().filter(|span| span.delivery_count == 1 && settings.delivery_count_limit > 2) {
+        for span in self
+            .spans
+            .iter_mut()
+            .filter(|span| span.delivery_count == 1 && settings.delivery_count_limit > 2)
+        {
             if let RecordState::Acquired(lock) = &mut span.state {
                 lock.is_handed_over |= *lock.member == *member;
             }
@@ -85,8 +104,14 @@ impl Window {
 
     /// Begins the pauses of a restored window again, because their ends are not stored.
     pub fn restart_pauses(&mut self, now: Duration, settings: &Settings) {
-        for span in self.spans.iter_mut().filter(|span| span.is_available() && span.delivery_count > 0) {
-            span.state = settings.backoff.apply(Outcome::Available, span.delivery_count, now);
+        for span in self
+            .spans
+            .iter_mut()
+            .filter(|span| span.is_available() && span.delivery_count > 0)
+        {
+            span.state = settings
+                .backoff
+                .apply(Outcome::Available, span.delivery_count, now);
         }
     }
 

@@ -58,7 +58,9 @@ impl StateBatch {
         let (state, delivery_count) = match span.state {
             // The end of the previous delivery may not be written yet.
             RecordState::Acquired(_) => (DeliveryState::Available, span.delivery_count - 1),
-            RecordState::Available | RecordState::Paused(_) | RecordState::InTransition(_, Outcome::Available) => {
+            RecordState::Available
+            | RecordState::Paused(_)
+            | RecordState::InTransition(_, Outcome::Available) => {
                 (DeliveryState::Available, span.delivery_count)
             }
             RecordState::Acknowledged | RecordState::InTransition(_, Outcome::Acknowledged) => {
@@ -67,7 +69,9 @@ impl StateBatch {
             RecordState::Archiving { .. } | RecordState::InTransition(_, Outcome::Archiving(_)) => {
                 (DeliveryState::Archiving, span.delivery_count)
             }
-            RecordState::Archived | RecordState::Marker | RecordState::InTransition(_, Outcome::Archived) => {
+            RecordState::Archived
+            | RecordState::Marker
+            | RecordState::InTransition(_, Outcome::Archived) => {
                 (DeliveryState::Archived, span.delivery_count)
             }
         };
@@ -82,7 +86,9 @@ impl StateBatch {
     /// The offset after all that a stored state has delivered.
     #[must_use]
     pub fn end_of(start_offset: Offset, batches: &[Self]) -> Offset {
-        batches.last().map_or(start_offset, |last| Offset(last.last_offset.0.saturating_add(1)).max(start_offset))
+        batches.last().map_or(start_offset, |last| {
+            Offset(last.last_offset.0.saturating_add(1)).max(start_offset)
+        })
     }
 }
 
@@ -115,10 +121,14 @@ impl Window {
     /// available.
     #[must_use]
     pub fn restore(start_offset: Offset, batches: &[StateBatch], settings: &Settings) -> Self {
-        let mut window = Self { stored_start: Some(start_offset), ..Self::new(start_offset) };
+        let mut window = Self {
+            stored_start: Some(start_offset),
+            ..Self::new(start_offset)
+        };
         for batch in batches {
             let end = window.end();
-            let offsets: Range<i64> = batch.first_offset.0.max(end)..batch.last_offset.0.saturating_add(1);
+            let offsets: Range<i64> =
+                batch.first_offset.0.max(end)..batch.last_offset.0.saturating_add(1);
             if offsets.is_empty() {
                 continue;
             }
@@ -137,7 +147,12 @@ impl Window {
                 DeliveryState::Archived => Outcome::Archived,
             };
             let batch = Some(offsets.clone());
-            window.spans.push(Span { batch, state: outcome.into(), delivery_count, ..Span::undelivered(offsets) });
+            window.spans.push(Span {
+                batch,
+                state: outcome.into(),
+                delivery_count,
+                ..Span::undelivered(offsets)
+            });
         }
         window.stored_end = window.end();
         window.advance();
@@ -151,7 +166,10 @@ impl Window {
         self.spans.remove_from(end.0);
         (self.stored_start, self.stored_end) = (Some(self.start_offset()), self.start);
         for span in self.spans.iter_mut() {
-            span.batch = span.batch.take().map(|batch| batch.start..batch.end.min(end.0));
+            span.batch = span
+                .batch
+                .take()
+                .map(|batch| batch.start..batch.end.min(end.0));
             span.persistence = Persistence::Due;
         }
     }
@@ -160,7 +178,9 @@ impl Window {
     /// deleted, which the state epoch does not always show. No write may be running.
     #[must_use]
     pub fn is_stored_as(&self, start_offset: Option<Offset>, batches: &[StateBatch]) -> bool {
-        let Some(start_offset) = start_offset else { return self.stored_start.is_none() };
+        let Some(start_offset) = start_offset else {
+            return self.stored_start.is_none();
+        };
         // A failed write may have had an effect.
         (self.stored_start..=Some(self.start_offset())).contains(&Some(start_offset))
             && StateBatch::end_of(start_offset, batches).0 >= self.stored_end
@@ -193,7 +213,11 @@ impl Window {
     #[must_use]
     pub fn is_write_due(&self) -> bool {
         self.writing.is_none()
-            && (self.is_start_due || self.spans.iter().any(|span| span.persistence == Persistence::Due))
+            && (self.is_start_due
+                || self
+                    .spans
+                    .iter()
+                    .any(|span| span.persistence == Persistence::Due))
     }
 
     /// Returns all changes so far if a write is due and none is running. Report its end with [`Self::end_write`].
@@ -201,11 +225,15 @@ impl Window {
         if !self.is_write_due() {
             return None;
         }
-        (self.writing, self.is_start_due, self.has_failed) = (Some(self.start_offset()), false, false);
+        (self.writing, self.is_start_due, self.has_failed) =
+            (Some(self.start_offset()), false, false);
         let (mut batches, mut complete) = (Vec::<StateBatch>::new(), 0_i64);
         for span in self.spans.iter_mut() {
             let batch = StateBatch::of(span);
-            if matches!(batch.state, DeliveryState::Acknowledged | DeliveryState::Archived) {
+            if matches!(
+                batch.state,
+                DeliveryState::Acknowledged | DeliveryState::Archived
+            ) {
                 complete = complete.saturating_add(span.count());
             }
             if span.persistence == Persistence::Written {
@@ -215,7 +243,8 @@ impl Window {
             match batches.last_mut() {
                 Some(last)
                     if last.last_offset.plus(1) == batch.first_offset
-                        && (last.state, last.delivery_count) == (batch.state, batch.delivery_count) =>
+                        && (last.state, last.delivery_count)
+                            == (batch.state, batch.delivery_count) =>
                 {
                     last.last_offset = batch.last_offset;
                 }
@@ -223,7 +252,11 @@ impl Window {
             }
         }
         let delivery_complete_count = i32::try_from(complete).unwrap_or(i32::MAX);
-        Some(StateWrite { start_offset: self.start_offset(), delivery_complete_count, batches })
+        Some(StateWrite {
+            start_offset: self.start_offset(),
+            delivery_complete_count,
+            batches,
+        })
     }
 
     /// Completes the transitions of the running write. If it has failed, their members hold the locks again, which may
@@ -233,22 +266,33 @@ impl Window {
         self.has_failed = !is_written;
         if is_written {
             self.stored_start = start_offset;
-            self.stored_end = start_offset.map_or(self.stored_end, |start| start.0.max(self.stored_end));
+            self.stored_end =
+                start_offset.map_or(self.stored_end, |start| start.0.max(self.stored_end));
         }
-        for span in self.spans.iter_mut().filter(|span| span.persistence == Persistence::Writing) {
+        for span in self
+            .spans
+            .iter_mut()
+            .filter(|span| span.persistence == Persistence::Writing)
+        {
             if is_written {
                 self.stored_end = self.stored_end.max(span.offsets.end);
             }
-            span.persistence = if is_written { Persistence::Written } else { Persistence::Failed };
-            span.state = match std::mem::replace(&mut span.state, RecordState::Available) {
-                RecordState::InTransition(lock, outcome) if is_written => {
-                    settings.backoff.unlock(&lock, outcome, span.delivery_count, now)
-                }
-                RecordState::InTransition(lock, outcome) => {
-                    RecordState::Acquired(Lock { unwritten: Some(outcome), ..lock })
-                }
-                state => state,
+            span.persistence = if is_written {
+                Persistence::Written
+            } else {
+                Persistence::Failed
             };
+            span.state =
+                match std::mem::replace(&mut span.state, RecordState::Available) {
+                    RecordState::InTransition(lock, outcome) if is_written => settings
+                        .backoff
+                        .unlock(&lock, outcome, span.delivery_count, now),
+                    RecordState::InTransition(lock, outcome) => RecordState::Acquired(Lock {
+                        unwritten: Some(outcome),
+                        ..lock
+                    }),
+                    state => state,
+                };
         }
         self.advance();
         if settings.backoff.is_on() && self.length() > settings.max_record_locks.into() {
@@ -259,11 +303,19 @@ impl Window {
     /// Returns the records whose dead letters are to be sent now. Report each range with [`Self::end_dead_letters`].
     pub fn begin_dead_letters(&mut self) -> Vec<DeadLetterRange> {
         let mut ranges: Vec<DeadLetterRange> = Vec::new();
-        for span in self.spans.iter_mut().filter(|span| !span.persistence.is_pending()) {
-            if let RecordState::Archiving { cause, is_being_sent } = &mut span.state
+        for span in self
+            .spans
+            .iter_mut()
+            .filter(|span| !span.persistence.is_pending())
+        {
+            if let RecordState::Archiving {
+                cause,
+                is_being_sent,
+            } = &mut span.state
                 && !std::mem::replace(is_being_sent, true)
             {
-                let (first_offset, last_offset) = (Offset(span.offsets.start), Offset(span.offsets.end - 1));
+                let (first_offset, last_offset) =
+                    (Offset(span.offsets.start), Offset(span.offsets.end - 1));
                 let (delivery_count, cause) = (span.delivery_count, *cause);
                 match ranges.last_mut() {
                     Some(last)
@@ -272,7 +324,12 @@ impl Window {
                     {
                         last.last_offset = last_offset;
                     }
-                    _ => ranges.push(DeadLetterRange { first_offset, last_offset, delivery_count, cause }),
+                    _ => ranges.push(DeadLetterRange {
+                        first_offset,
+                        last_offset,
+                        delivery_count,
+                        cause,
+                    }),
                 }
             }
         }
@@ -281,7 +338,10 @@ impl Window {
 
     /// Archives records whose dead letters were written or given up.
     pub fn end_dead_letters(&mut self, range: &DeadLetterRange) {
-        for span in self.spans.isolate(range.first_offset.0..range.last_offset.0 + 1) {
+        for span in self
+            .spans
+            .isolate(range.first_offset.0..range.last_offset.0 + 1)
+        {
             if matches!(span.state, RecordState::Archiving { .. }) {
                 (span.state, span.persistence) = (RecordState::Archived, Persistence::Due);
             }

@@ -15,8 +15,14 @@ const TIMESTAMP_RANGE: &str = "message.timestamp.difference.max.ms";
 const TIMESTAMP_AFTER: &str = "log.message.timestamp.after.max.ms";
 /// The removed properties of a broker whose loss changes what clients see, each with what replaces it.
 const REPLACED: [(&str, &[&str]); 2] = [
-    ("log.message.timestamp.difference.max.ms", &["log.message.timestamp.before.max.ms", TIMESTAMP_AFTER]),
-    ("delegation.token.master.key", &["delegation.token.secret.key"]),
+    (
+        "log.message.timestamp.difference.max.ms",
+        &["log.message.timestamp.before.max.ms", TIMESTAMP_AFTER],
+    ),
+    (
+        "delegation.token.master.key",
+        &["delegation.token.secret.key"],
+    ),
 ];
 
 /// Reports the settings of topics that Dohle would ignore.
@@ -26,10 +32,14 @@ pub(super) fn check_topics(image: &Image, report: &mut JoinReport) {
     let mut with_range = Vec::new();
     for topic in image.topics() {
         let overrides = image.topic_overrides(&topic.name);
-        let is_replaced =
-            ["before", "after"].iter().all(|it| overrides.contains_key(&format!("message.timestamp.{it}.max.ms")));
+        let is_replaced = ["before", "after"]
+            .iter()
+            .all(|it| overrides.contains_key(&format!("message.timestamp.{it}.max.ms")));
         for (name, value) in overrides {
-            let topics = match properties().find(Scope::Topic, &name).map(|property| property.parse(&value)) {
+            let topics = match properties()
+                .find(Scope::Topic, &name)
+                .map(|property| property.parse(&value))
+            {
                 Some(Ok(_)) => continue,
                 Some(Err(reason)) => invalid.entry(reason.to_string()).or_default(),
                 None if is_3_9 && name == TIMESTAMP_RANGE && !is_replaced => &mut with_range,
@@ -41,7 +51,10 @@ pub(super) fn check_topics(image: &Image, report: &mut JoinReport) {
     }
     for (reason, topics) in invalid {
         report.refuse(
-            format!("Dohle would ignore a setting of the topics {}. {reason}.", named(&topics)),
+            format!(
+                "Dohle would ignore a setting of the topics {}. {reason}.",
+                named(&topics)
+            ),
             "Change or delete it with `kafka-configs.sh --alter --topic TOPIC`.",
         );
     }
@@ -53,7 +66,10 @@ pub(super) fn check_topics(image: &Image, report: &mut JoinReport) {
         );
     }
     for (name, topics) in unknown {
-        report.notes.push(format!("Like Kafka 4, Dohle ignores {name} of the topics {}.", named(&topics)));
+        report.notes.push(format!(
+            "Like Kafka 4, Dohle ignores {name} of the topics {}.",
+            named(&topics)
+        ));
     }
 }
 
@@ -65,8 +81,14 @@ pub(super) fn check_node(image: &Image, config: &ServerConfig, report: &mut Join
     let is_set = |name: &&str| config.origin(name) != ConfigSource::Default;
     for (name, successors) in REPLACED {
         if is_set(&name) && !successors.iter().all(is_set) {
-            let remedy = format!("Give its value to {}, on all nodes.", successors.join(" and "));
-            report.refuse(format!("Dohle would ignore {name}, which Kafka 4.0 has removed."), remedy);
+            let remedy = format!(
+                "Give its value to {}, on all nodes.",
+                successors.join(" and ")
+            );
+            report.refuse(
+                format!("Dohle would ignore {name}, which Kafka 4.0 has removed."),
+                remedy,
+            );
         }
     }
     if !is_set(&TIMESTAMP_AFTER) {
@@ -84,5 +106,8 @@ pub(super) fn check_node(image: &Image, config: &ServerConfig, report: &mut Join
 }
 
 fn runs_3_9(broker: &BrokerImage) -> bool {
-    broker.features.get(METADATA_VERSION).is_some_and(|range| range.max <= METADATA_VERSION_MIN)
+    broker
+        .features
+        .get(METADATA_VERSION)
+        .is_some_and(|range| range.max <= METADATA_VERSION_MIN)
 }

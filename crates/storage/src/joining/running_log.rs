@@ -27,7 +27,9 @@ impl fmt::Display for ReadError {
         match self {
             Self::Storage(error) => error.fmt(f),
             Self::Translation(error) => error.fmt(f),
-            Self::DamagedBatch { path, position } => write!(f, "{} is damaged at byte {position}", path.display()),
+            Self::DamagedBatch { path, position } => {
+                write!(f, "{} is damaged at byte {position}", path.display())
+            }
             Self::Empty => f.write_str("it has no records"),
         }
     }
@@ -48,13 +50,21 @@ impl From<TranslationError> for ReadError {
 /// Replays the newest checkpoint in `folder` and the log after it, including records that are not committed yet.
 /// Blocks.
 pub(super) fn read(disk: &dyn Disk, folder: &Path) -> Result<Translator, ReadError> {
-    let names: Vec<String> = disk.list(folder)?.into_iter().map(|entry| entry.name).collect();
+    let names: Vec<String> = disk
+        .list(folder)?
+        .into_iter()
+        .map(|entry| entry.name)
+        .collect();
     let position = |name: &str| {
         let (end_offset, epoch) = name.strip_suffix(".checkpoint")?.split_once('-')?;
         Some((end_offset.parse::<i64>().ok()?, epoch.parse::<i32>().ok()?))
     };
     let mut translator = Translator::default();
-    if let Some(((end_offset, epoch), name)) = names.iter().filter_map(|name| Some((position(name)?, name))).max() {
+    if let Some(((end_offset, epoch), name)) = names
+        .iter()
+        .filter_map(|name| Some((position(name)?, name)))
+        .max()
+    {
         let mut batches = Vec::new();
         for_each_batch(disk, &folder.join(name), &mut |batch| {
             batches.push(batch);
@@ -63,11 +73,19 @@ pub(super) fn read(disk: &dyn Disk, folder: &Path) -> Result<Translator, ReadErr
         translator = Translator::from_checkpoint(end_offset, epoch, &batches)?;
     }
     let base_offset = |name: &str| name.strip_suffix(".log")?.parse::<i64>().ok();
-    let segments: Vec<(i64, &String)> = names.iter().filter_map(|name| Some((base_offset(name)?, name))).collect();
+    let segments: Vec<(i64, &String)> = names
+        .iter()
+        .filter_map(|name| Some((base_offset(name)?, name)))
+        .collect();
     for (number, (_, name)) in segments.iter().enumerate() {
         // The checkpoint includes earlier ones.
-        if segments.get(number + 1).is_none_or(|(next, _)| *next > translator.end_offset()) {
-            for_each_batch(disk, &folder.join(name), &mut |batch| Ok(translator.translate(&batch).map(drop)?))?;
+        if segments
+            .get(number + 1)
+            .is_none_or(|(next, _)| *next > translator.end_offset())
+        {
+            for_each_batch(disk, &folder.join(name), &mut |batch| {
+                Ok(translator.translate(&batch).map(drop)?)
+            })?;
         }
     }
     if translator.end_offset() == 0 {
@@ -84,9 +102,12 @@ fn for_each_batch(
     let file = disk.open(path, OpenMode::Read)?;
     let (size, mut position) = (file.size_bytes()?, 0);
     while size - position >= BatchHeader::SIZE_BYTES as u64 {
-        let damaged = move || ReadError::DamagedBatch { path: path.to_owned(), position };
-        let header =
-            BatchHeader::decode(&file.read_region(position, BatchHeader::SIZE_BYTES)?).map_err(|_| damaged())?;
+        let damaged = move || ReadError::DamagedBatch {
+            path: path.to_owned(),
+            position,
+        };
+        let header = BatchHeader::decode(&file.read_region(position, BatchHeader::SIZE_BYTES)?)
+            .map_err(|_| damaged())?;
         if header.size_bytes() as u64 > size - position {
             break;
         }

@@ -22,15 +22,34 @@ struct Found {
 impl Found {
     /// Whether this metadata makes `other` unnecessary.
     fn supersedes(&self, other: &Self) -> bool {
-        let (own, others) = (self.metadata.image.founding_state(), other.metadata.image.founding_state());
+        let (own, others) = (
+            self.metadata.image.founding_state(),
+            other.metadata.image.founding_state(),
+        );
         // A controller can be rebuilt in place.
-        let rank = |it: &Self| (it.metadata.position(), it.metadata.origin != MetadataOrigin::BrokerCopy, -it.node_id);
+        let rank = |it: &Self| {
+            (
+                it.metadata.position(),
+                it.metadata.origin != MetadataOrigin::BrokerCopy,
+                -it.node_id,
+            )
+        };
         self.cluster_id == other.cluster_id
-            && if own.conflicts_with(others) { own.replaces(others) } else { rank(self) > rank(other) }
+            && if own.conflicts_with(others) {
+                own.replaces(others)
+            } else {
+                rank(self) > rank(other)
+            }
     }
 
     fn as_json(&self, is_set_aside: bool, is_latest: bool) -> Value {
-        let StoredMetadata { origin, image, epoch, decided_at_ms, .. } = &self.metadata;
+        let StoredMetadata {
+            origin,
+            image,
+            epoch,
+            decided_at_ms,
+            ..
+        } = &self.metadata;
         json!({
             "path": self.folder.to_string_lossy(),
             "node_id": self.node_id,
@@ -64,11 +83,26 @@ impl Findings {
     ///
     /// # Errors
     /// If its current metadata cannot be read.
-    fn read(&mut self, folder: &Path, machine: &Machine<'_>, out: &mut dyn Write) -> anyhow::Result<()> {
+    fn read(
+        &mut self,
+        folder: &Path,
+        machine: &Machine<'_>,
+        out: &mut dyn Write,
+    ) -> anyhow::Result<()> {
         let LockedNode { directory, node } = &LockedNode::open(&machine.disk, folder)?;
         let node_id = directory.meta().node_id;
-        let found = |folder, metadata| Found { folder, node_id, cluster_id: node.cluster_id.clone(), metadata };
-        writeln!(out, "{}: node {node_id} of cluster {}", folder.display(), node.cluster_id)?;
+        let found = |folder, metadata| Found {
+            folder,
+            node_id,
+            cluster_id: node.cluster_id.clone(),
+            metadata,
+        };
+        writeln!(
+            out,
+            "{}: node {node_id} of cluster {}",
+            folder.display(),
+            node.cluster_id
+        )?;
         let current = node.metadata(machine.open_store);
         match &current {
             Ok(Some(metadata)) => describe(metadata, out)?,
@@ -84,19 +118,25 @@ impl Findings {
                     self.set_aside.push(found(path, metadata));
                 }
                 Ok(None) => {}
-                Err(error) => {
-                    writeln!(out, "{}: set aside by a recovery, and cannot be read: {error}", path.display())?
-                }
+                Err(error) => writeln!(
+                    out,
+                    "{}: set aside by a recovery, and cannot be read: {error}",
+                    path.display()
+                )?,
             }
         }
-        self.current.extend(current?.map(|metadata| found(folder.to_owned(), metadata)));
+        self.current
+            .extend(current?.map(|metadata| found(folder.to_owned(), metadata)));
         Ok(())
     }
 
     /// What was set aside, and is not superseded by anything else.
     fn latest_set_aside(&self) -> Vec<&Found> {
         let all = || self.current.iter().chain(&self.set_aside);
-        self.set_aside.iter().filter(|it| !all().any(|other| other.supersedes(it))).collect()
+        self.set_aside
+            .iter()
+            .filter(|it| !all().any(|other| other.supersedes(it)))
+            .collect()
     }
 }
 
@@ -120,11 +160,20 @@ pub(super) fn inspect(
     }
     let found = &findings.current;
     let set_aside = findings.latest_set_aside();
-    let latest: Vec<_> = found.iter().filter(|it| !found.iter().any(|other| other.supersedes(it))).collect();
+    let latest: Vec<_> = found
+        .iter()
+        .filter(|it| !found.iter().any(|other| other.supersedes(it)))
+        .collect();
     if let Some(json_out) = json_out {
-        let is_among = |all: &[&Found], it: &Found| all.iter().any(|other| other.folder == it.folder);
-        let current = found.iter().map(|it| it.as_json(false, is_among(&latest, it)));
-        let former = findings.set_aside.iter().map(|it| it.as_json(true, is_among(&set_aside, it)));
+        let is_among =
+            |all: &[&Found], it: &Found| all.iter().any(|other| other.folder == it.folder);
+        let current = found
+            .iter()
+            .map(|it| it.as_json(false, is_among(&latest, it)));
+        let former = findings
+            .set_aside
+            .iter()
+            .map(|it| it.as_json(true, is_among(&set_aside, it)));
         writeln!(
             json_out,
             "{:#}",
@@ -135,12 +184,14 @@ pub(super) fn inspect(
     match latest[..] {
         [] if !set_aside.is_empty() => writeln!(out, "None of these nodes has metadata in use.")?,
         [] => {
-            bail!("none of these folders has metadata that can be read: inspect the other controllers and the brokers")
+            bail!(
+                "none of these folders has metadata that can be read: inspect the other controllers and the brokers"
+            )
         }
         [first, ..]
-            if latest
-                .iter()
-                .all(|it| it.node_id == first.node_id && it.metadata.position() == first.metadata.position()) =>
+            if latest.iter().all(|it| {
+                it.node_id == first.node_id && it.metadata.position() == first.metadata.position()
+            }) =>
         {
             recommend(first, found.len(), out)?;
         }
@@ -149,8 +200,19 @@ pub(super) fn inspect(
                 out,
                 "These folders belong to different clusters or foundings. Choose the one that has your topics:"
             )?;
-            for Found { folder, node_id, metadata, .. } in latest {
-                writeln!(out, "  {}: node {node_id} (topics: {})", folder.display(), metadata.image.topic_count())?;
+            for Found {
+                folder,
+                node_id,
+                metadata,
+                ..
+            } in latest
+            {
+                writeln!(
+                    out,
+                    "  {}: node {node_id} (topics: {})",
+                    folder.display(),
+                    metadata.image.topic_count()
+                )?;
             }
         }
     }
@@ -160,17 +222,29 @@ pub(super) fn inspect(
             "Metadata was set aside that may be the latest. If that was a mistake, run one of these for a stopped controller:"
         )?;
         for Found { folder, .. } in set_aside {
-            writeln!(out, "  dohle recover rebuild --config FILE --from {}", folder.display())?;
+            writeln!(
+                out,
+                "  dohle recover rebuild --config FILE --from {}",
+                folder.display()
+            )?;
         }
     }
     if !unread.is_empty() {
-        bail!("{} of the folders cannot be read, and may have later metadata", unread.len());
+        bail!(
+            "{} of the folders cannot be read, and may have later metadata",
+            unread.len()
+        );
     }
     Ok(())
 }
 
 fn recommend(
-    Found { folder, node_id, metadata, .. }: &Found,
+    Found {
+        folder,
+        node_id,
+        metadata,
+        ..
+    }: &Found,
     count: usize,
     out: &mut dyn Write,
 ) -> std::io::Result<()> {
@@ -189,25 +263,43 @@ fn recommend(
     )?;
     let from = match metadata.origin {
         MetadataOrigin::BrokerCopy => {
-            format!("a stopped controller: dohle recover rebuild --config FILE --from {}", folder.display())
+            format!(
+                "a stopped controller: dohle recover rebuild --config FILE --from {}",
+                folder.display()
+            )
         }
         _ => format!("node {node_id}: dohle recover rebuild --config FILE"),
     };
-    writeln!(out, "If the majority of the voters is lost for good, run this for {from}")
+    writeln!(
+        out,
+        "If the majority of the voters is lost for good, run this for {from}"
+    )
 }
 
 /// Prints indented lines about metadata.
 pub(super) fn describe(metadata: &StoredMetadata, out: &mut dyn Write) -> std::io::Result<()> {
-    let StoredMetadata { origin, image, epoch, decided_at_ms, voters } = metadata;
+    let StoredMetadata {
+        origin,
+        image,
+        epoch,
+        decided_at_ms,
+        voters,
+    } = metadata;
     match origin {
-        MetadataOrigin::Log => writeln!(out, "  It has the log of a controller, with the voters {voters:?}.")?,
-        MetadataOrigin::Snapshot(reason) => {
-            writeln!(out, "  It has only a snapshot, because its log cannot be read: {reason}")?
-        }
+        MetadataOrigin::Log => writeln!(
+            out,
+            "  It has the log of a controller, with the voters {voters:?}."
+        )?,
+        MetadataOrigin::Snapshot(reason) => writeln!(
+            out,
+            "  It has only a snapshot, because its log cannot be read: {reason}"
+        )?,
         MetadataOrigin::BrokerCopy => writeln!(out, "  It has a broker's copy of the metadata.")?,
     }
     let time = DateTime::from_timestamp_millis(*decided_at_ms).filter(|_| *decided_at_ms > 0);
-    let time = time.map_or("an unknown time".to_owned(), |time| time.format("%Y-%m-%d %H:%M:%S UTC").to_string());
+    let time = time.map_or("an unknown time".to_owned(), |time| {
+        time.format("%Y-%m-%d %H:%M:%S UTC").to_string()
+    });
     writeln!(
         out,
         "  The metadata ends in epoch {epoch} at offset {}, and last changed at {time}.",

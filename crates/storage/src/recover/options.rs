@@ -90,9 +90,18 @@ pub struct AddressOptions {
 fn voter(text: &str) -> Result<(i32, (String, u16)), String> {
     let parsed = text.trim().split_once('@').and_then(|(id, address)| {
         let (host, port) = address.rsplit_once(':')?;
-        let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-        let is_host = !host.is_empty() && host.chars().all(|it| it.is_ascii_alphanumeric() || ".-_:%".contains(it));
-        let (id, port) = (id.parse().ok()?, port.parse().ok().filter(|port| *port > 0)?);
+        let host = host
+            .strip_prefix('[')
+            .and_then(|host| host.strip_suffix(']'))
+            .unwrap_or(host);
+        let is_host = !host.is_empty()
+            && host
+                .chars()
+                .all(|it| it.is_ascii_alphanumeric() || ".-_:%".contains(it));
+        let (id, port) = (
+            id.parse().ok()?,
+            port.parse().ok().filter(|port| *port > 0)?,
+        );
         is_host.then(|| (id, (host.to_owned(), port)))
     });
     parsed.ok_or_else(|| "expected ID@HOST:PORT, such as 1@controller-1:9093".to_owned())
@@ -105,7 +114,15 @@ mod tests {
     #[test]
     fn voter_has_the_form_of_controller_quorum_voters() {
         assert_eq!(voter(" 2@[::1]:9093"), Ok((2, ("::1".to_owned(), 9093))));
-        for wrong in ["c:9093", "1@c", "1@:9093", "1@c:0", "1@a b:1", "1@CONTROLLER://c:9093", "1@c:9093:x"] {
+        for wrong in [
+            "c:9093",
+            "1@c",
+            "1@:9093",
+            "1@c:0",
+            "1@a b:1",
+            "1@CONTROLLER://c:9093",
+            "1@c:9093:x",
+        ] {
             assert!(voter(wrong).is_err(), "{wrong}");
         }
     }

@@ -23,18 +23,33 @@ impl Node {
     fn new() -> Self {
         let disk = SimulatedDisk::new(1);
         run_format(&disk, &config(VOTERS), &format!("-t {CLUSTER}")).unwrap();
-        let node = Self { disk, running_controller: |_| None };
-        let topic = TopicRecord { name: "orders".to_owned(), topic_id: Uuid([1; 16]) };
-        let founding = Founding { id: Uuid([2; 16]), kind: FoundingKind::New };
+        let node = Self {
+            disk,
+            running_controller: |_| None,
+        };
+        let topic = TopicRecord {
+            name: "orders".to_owned(),
+            topic_id: Uuid([1; 16]),
+        };
+        let founding = Founding {
+            id: Uuid([2; 16]),
+            kind: FoundingKind::New,
+        };
         let image = Image::from_records(40, &[topic.into(), founding.to_record()]).unwrap();
-        let directory = LogDirectory::read_meta(&*node.disk, Path::new("/d1")).unwrap().directory_id;
+        let directory = LogDirectory::read_meta(&*node.disk, Path::new("/d1"))
+            .unwrap()
+            .directory_id;
         let recovery = Recovery::found((&node.stopped(), &config(VOTERS), directory), image, 0);
         recovery.carry_out(&opener(&node.disk)).unwrap();
         node
     }
 
     fn stopped(&self) -> StoppedNode {
-        StoppedNode { disk: Arc::clone(&self.disk) as _, directory: "/d1".into(), cluster_id: CLUSTER.to_owned() }
+        StoppedNode {
+            disk: Arc::clone(&self.disk) as _,
+            directory: "/d1".into(),
+            cluster_id: CLUSTER.to_owned(),
+        }
     }
 
     fn metadata(&self) -> Option<StoredMetadata> {
@@ -43,14 +58,26 @@ impl Node {
 
     /// Returns the output of a command, or its error.
     fn recover(&self, line: &str) -> Result<String, String> {
-        let words = ["recover"].into_iter().chain(line.split_whitespace()).chain(["--config", "file"]);
-        let matches = RecoverCommand::augment_subcommands(Command::new("recover")).try_get_matches_from(words);
+        let words = ["recover"]
+            .into_iter()
+            .chain(line.split_whitespace())
+            .chain(["--config", "file"]);
+        let matches = RecoverCommand::augment_subcommands(Command::new("recover"))
+            .try_get_matches_from(words);
         let command = RecoverCommand::from_arg_matches(&matches.unwrap()).unwrap();
         let disk = Arc::clone(&self.disk);
-        let machine = Machine { disk, open_store: &opener(&self.disk), running_controller: self.running_controller };
+        let machine = Machine {
+            disk,
+            open_store: &opener(&self.disk),
+            running_controller: self.running_controller,
+        };
         let mut out = Vec::new();
-        let terminal = &mut Terminal { input: &mut &b""[..], out: &mut out };
-        run(&command, &|_| Ok(config(VOTERS)), &machine, terminal).map_err(|error| format!("{error:#}"))?;
+        let terminal = &mut Terminal {
+            input: &mut &b""[..],
+            out: &mut out,
+        };
+        run(&command, &|_| Ok(config(VOTERS)), &machine, terminal)
+            .map_err(|error| format!("{error:#}"))?;
         Ok(String::from_utf8(out).unwrap())
     }
 }
@@ -87,14 +114,30 @@ fn inspect_leads_back_to_the_latest_metadata_that_was_set_aside() {
     node.recover("join --yes").unwrap();
     let report = node.recover("inspect").unwrap();
     let kept = "/d1/__cluster_metadata-0/before-recovery-";
-    let named: Vec<_> = report.lines().filter_map(|line| line.strip_suffix(": set aside by a recovery")).collect();
-    assert_eq!(named, [format!("{kept}2"), format!("{kept}3")], "the others are empty");
-    let advised: Vec<_> = report.lines().filter_map(|line| Some(line.split_once(" --from ")?.1)).collect();
+    let named: Vec<_> = report
+        .lines()
+        .filter_map(|line| line.strip_suffix(": set aside by a recovery"))
+        .collect();
+    assert_eq!(
+        named,
+        [format!("{kept}2"), format!("{kept}3")],
+        "the others are empty"
+    );
+    let advised: Vec<_> = report
+        .lines()
+        .filter_map(|line| Some(line.split_once(" --from ")?.1))
+        .collect();
     assert_eq!(advised, [format!("{kept}3")]);
 
-    node.recover(&format!("rebuild --yes --from {kept}3")).unwrap();
+    node.recover(&format!("rebuild --yes --from {kept}3"))
+        .unwrap();
     let image = node.metadata().unwrap().image;
-    assert!(image.topic("orders").is_some() && image.founding_state().replaces(rebuilt.image.founding_state()));
+    assert!(
+        image.topic("orders").is_some()
+            && image
+                .founding_state()
+                .replaces(rebuilt.image.founding_state())
+    );
     let report = node.recover("inspect").unwrap();
     assert!(!report.contains("--from"), "{report}");
 }
@@ -104,6 +147,7 @@ fn second_rebuild_from_one_copy_begins_above_the_first() {
     let node = Node::new();
     node.recover("rebuild --yes").unwrap();
     let first = node.metadata().unwrap();
-    node.recover("rebuild --yes --from /d1/__cluster_metadata-0/before-recovery-2").unwrap();
+    node.recover("rebuild --yes --from /d1/__cluster_metadata-0/before-recovery-2")
+        .unwrap();
     assert!(node.metadata().unwrap().epoch > first.epoch + 1000);
 }

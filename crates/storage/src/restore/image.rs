@@ -15,7 +15,10 @@ const PRODUCER_IDS_PER_GENERATION: i64 = 1_000_000_000_000;
 
 /// The number of replicas that a topic has once its reassignments are complete.
 pub(super) fn replication_factor(topic: &TopicImage) -> usize {
-    topic.partitions().map(|(_, it)| it.replicas.len() - it.removing_replicas.len()).fold(1, usize::max)
+    topic
+        .partitions()
+        .map(|(_, it)| it.replicas.len() - it.removing_replicas.len())
+        .fold(1, usize::max)
 }
 
 pub(super) fn restored_image(
@@ -29,33 +32,72 @@ pub(super) fn restored_image(
     let margin = PRODUCER_IDS_PER_GENERATION.saturating_mul(i64::from(claim.generation) + 1);
     let next_producer_id = plan.image.next_producer_id().saturating_add(margin);
     records.extend([
-        ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id }.into(),
+        ProducerIdsRecord {
+            broker_id: -1,
+            broker_epoch: -1,
+            next_producer_id,
+        }
+        .into(),
         // It is its own origin, and so replaces no other quorum.
-        Founding { id, kind: FoundingKind::New }.to_record(),
+        Founding {
+            id,
+            kind: FoundingKind::New,
+        }
+        .to_record(),
         claim.to_record(),
     ]);
     let stale = Image::from_records(plan.image.metadata_offset(), &records)?;
-    let stored_epoch = plan.partitions.values().map(|survey| survey.leader_epoch.0).fold(0, i32::max);
+    let stored_epoch = plan
+        .partitions
+        .values()
+        .map(|survey| survey.leader_epoch.0)
+        .fold(0, i32::max);
     let now_ms = environment.clock.now_ms();
     // The new cluster shares no replica with another one, so neither its node nor the age of the backup matters.
-    let options = RebuildOptions { id, node_id: 0, quorum_epoch: stored_epoch, changed_at_ms: now_ms, now_ms };
+    let options = RebuildOptions {
+        id,
+        node_id: 0,
+        quorum_epoch: stored_epoch,
+        changed_at_ms: now_ms,
+        now_ms,
+    };
     let rebuilt = rebuilt_image(&stale, options)?;
-    let epoch = rebuilt.founding().and_then(Founding::rebuild).map_or(0, |rebuild| rebuild.leader_epoch.0);
+    let epoch = rebuilt
+        .founding()
+        .and_then(Founding::rebuild)
+        .map_or(0, |rebuild| rebuild.leader_epoch.0);
 
     records = rebuilt.to_records();
     records.retain(|record| !matches!(record, MetadataRecord::Partition(_)));
-    let brokers =
-        Vec::from_iter(request.brokers.iter().cloned().map(|(id, rack)| Candidate { id, rack, fenced: false }));
+    let brokers = Vec::from_iter(request.brokers.iter().cloned().map(|(id, rack)| Candidate {
+        id,
+        rack,
+        fenced: false,
+    }));
     for topic in plan.image.topics() {
-        let (count, factor) = (usize::try_from(plan.partition_count(topic))?, replication_factor(topic));
-        for (partition_id, mut replicas) in (0..).zip(place(&brokers, count, factor.min(brokers.len()), randomness)?) {
+        let (count, factor) = (
+            usize::try_from(plan.partition_count(topic))?,
+            replication_factor(topic),
+        );
+        for (partition_id, mut replicas) in (0..).zip(place(
+            &brokers,
+            count,
+            factor.min(brokers.len()),
+            randomness,
+        )?) {
             let (first_leader, directory) = if topic.name.as_str() == OFFSETS_TOPIC {
                 include(&mut replicas, restored.offsets_broker, &brokers);
                 (restored.offsets_broker, restored.offsets_directory)
             } else {
                 (replicas[0], DirectoryId::UNASSIGNED)
             };
-            let directory_of = |id: &BrokerId| if *id == first_leader { directory } else { DirectoryId::UNASSIGNED };
+            let directory_of = |id: &BrokerId| {
+                if *id == first_leader {
+                    directory
+                } else {
+                    DirectoryId::UNASSIGNED
+                }
+            };
             records.push(MetadataRecord::from(PartitionRecord {
                 partition_id,
                 topic_id: topic.id.0,
@@ -77,6 +119,9 @@ pub(super) fn restored_image(
 fn include(replicas: &mut [BrokerId], broker: BrokerId, brokers: &[Candidate]) {
     let rack = |id: BrokerId| brokers.iter().find(|it| it.id == id).map(|it| &it.rack);
     if !replicas.contains(&broker) {
-        replicas[replicas.iter().rposition(|id| rack(*id) == rack(broker)).unwrap_or(replicas.len() - 1)] = broker;
+        replicas[replicas
+            .iter()
+            .rposition(|id| rack(*id) == rack(broker))
+            .unwrap_or(replicas.len() - 1)] = broker;
     }
 }

@@ -38,7 +38,9 @@ pub struct NewNode<'a> {
 impl NewNode<'_> {
     fn has(&self, directory: &Path, name: &str) -> anyhow::Result<bool> {
         let facts = self.environment.disk.facts(&directory.join(name));
-        Ok(facts.with_context(|| format!("cannot read {}", directory.display()))?.is_some())
+        Ok(facts
+            .with_context(|| format!("cannot read {}", directory.display()))?
+            .is_some())
     }
 
     /// Refuses log directories that are in use. Changes nothing.
@@ -71,7 +73,9 @@ impl NewNode<'_> {
             for entry in disk.list(path)? {
                 if entry.name == META_PROPERTIES {
                     disk.remove_file(&path.join(entry.name))?;
-                } else if entry.is_directory && (entry.name == METADATA_FOLDER || is_of_offsets(&entry.name)) {
+                } else if entry.is_directory
+                    && (entry.name == METADATA_FOLDER || is_of_offsets(&entry.name))
+                {
                     disk.remove_directory_all(&path.join(entry.name))?;
                 }
             }
@@ -79,7 +83,10 @@ impl NewNode<'_> {
             Ok(lock)
         };
         let paths = log_directories::paths(self.config);
-        paths.iter().map(|path| prepare(path).with_context(|| format!("cannot prepare {}", path.display()))).collect()
+        paths
+            .iter()
+            .map(|path| prepare(path).with_context(|| format!("cannot prepare {}", path.display())))
+            .collect()
     }
 
     /// Fills the prepared directories. A controller with an `image` founds the quorum, and one without joins it.
@@ -89,44 +96,77 @@ impl NewNode<'_> {
         image: Option<Image>,
         offsets: Option<(&Plan, DirectoryId)>,
     ) -> anyhow::Result<()> {
-        let (Environment { disk, randomness, clock, .. }, config) = (self.environment, self.config);
-        let (first, last) = (config.log_dirs.first().context("log.dirs is empty")?, &config.metadata_log_dir);
+        let (
+            Environment {
+                disk,
+                randomness,
+                clock,
+                ..
+            },
+            config,
+        ) = (self.environment, self.config);
+        let (first, last) = (
+            config.log_dirs.first().context("log.dirs is empty")?,
+            &config.metadata_log_dir,
+        );
         if let Some((plan, _)) = offsets {
-            self.write_offsets(plan, first).with_context(|| format!("cannot write to {}", first.display()))?;
+            self.write_offsets(plan, first)
+                .with_context(|| format!("cannot write to {}", first.display()))?;
         }
         let meta_of = |path: &Path| MetaProperties {
             cluster_id: cluster_id.to_owned(),
             node_id: config.node_id.0,
-            directory_id: offsets.filter(|_| path == first).map_or_else(|| DirectoryId(randomness.uuid()), |it| it.1),
+            directory_id: offsets
+                .filter(|_| path == first)
+                .map_or_else(|| DirectoryId(randomness.uuid()), |it| it.1),
         };
         let paths = log_directories::paths(config);
         for path in paths.iter().filter(|path| *path != last) {
             LogDirectory::format(&**disk, path, &meta_of(path))?;
         }
-        let node = StoppedNode { disk: Arc::clone(disk), directory: last.clone(), cluster_id: cluster_id.to_owned() };
+        let node = StoppedNode {
+            disk: Arc::clone(disk),
+            directory: last.clone(),
+            cluster_id: cluster_id.to_owned(),
+        };
         let meta = meta_of(last);
         if let Some(image) = image {
-            Recovery::found((&node, config, meta.directory_id), image, clock.now_ms()).carry_out(self.open_store)?;
+            Recovery::found((&node, config, meta.directory_id), image, clock.now_ms())
+                .carry_out(self.open_store)?;
         } else if config.roles.controller {
             Recovery::join(&node, config)?.carry_out(self.open_store)?;
         } else {
             // It does not found a quorum if it becomes a controller later.
             let mut bootstrap = NewCluster::default();
             bootstrap.set_founders(Vec::new());
-            bootstrap.write_for_broker(&**disk, last).with_context(|| format!("cannot format {}", last.display()))?;
+            bootstrap
+                .write_for_broker(&**disk, last)
+                .with_context(|| format!("cannot format {}", last.display()))?;
         }
         LogDirectory::format(&**disk, last, &meta)?;
         for path in &paths {
-            let removed = disk.remove_file(&path.join(UNFINISHED)).and_then(|()| disk.sync_directory(path));
-            removed.with_context(|| format!("the node is ready, but {UNFINISHED} is left in {}", path.display()))?;
+            let removed = disk
+                .remove_file(&path.join(UNFINISHED))
+                .and_then(|()| disk.sync_directory(path));
+            removed.with_context(|| {
+                format!(
+                    "the node is ready, but {UNFINISHED} is left in {}",
+                    path.display()
+                )
+            })?;
         }
         Ok(())
     }
 
     /// Writes one segment for each partition. The broker adds indexes and epochs, as it does after a crash.
     fn write_offsets(&self, plan: &Plan, directory: &Path) -> anyhow::Result<()> {
-        let Some(topic) = plan.image.topic(OFFSETS_TOPIC) else { return Ok(()) };
-        let (disk, metadata) = (&self.environment.disk, format!("version: 0\ntopic_id: {}\n", topic.id));
+        let Some(topic) = plan.image.topic(OFFSETS_TOPIC) else {
+            return Ok(());
+        };
+        let (disk, metadata) = (
+            &self.environment.disk,
+            format!("version: 0\ntopic_id: {}\n", topic.id),
+        );
         for (index, (_, saved)) in &plan.offsets {
             let folder = directory.join(format!("{OFFSETS_TOPIC}-{index}"));
             disk.create_directories(&folder)?;
@@ -141,12 +181,18 @@ impl NewNode<'_> {
 }
 
 fn is_of_offsets(folder: &str) -> bool {
-    folder.rsplit_once('-').is_some_and(|(topic, index)| topic == OFFSETS_TOPIC && index.parse::<u32>().is_ok())
+    folder
+        .rsplit_once('-')
+        .is_some_and(|(topic, index)| topic == OFFSETS_TOPIC && index.parse::<u32>().is_ok())
 }
 
 fn segment(saved: &[SavedOffsets], now_ms: i64) -> anyhow::Result<Vec<u8>> {
-    let (mut records, mut bytes) =
-        ((0..).zip(saved.iter().flat_map(|it| it.to_records(now_ms))).peekable(), Vec::new());
+    let (mut records, mut bytes) = (
+        (0..)
+            .zip(saved.iter().flat_map(|it| it.to_records(now_ms)))
+            .peekable(),
+        Vec::new(),
+    );
     while let Some(&(base_offset, _)) = records.peek() {
         let mut batch = BatchBuilder::default();
         while let Some((_, (key, value))) = records.next_if(|_| batch.size_bytes() < BATCH_BYTES) {

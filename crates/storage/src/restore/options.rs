@@ -73,17 +73,28 @@ pub struct RestoreOptions {
 }
 
 fn broker(text: &str) -> Result<(BrokerId, Option<String>), &'static str> {
-    let (id, rack) = text.split_once(':').map_or((text, None), |(id, rack)| (id, Some(rack.to_owned())));
-    let id = id.trim().parse().ok().filter(|id| *id >= 0).ok_or("expected a node.id, such as 4 or 4:zone-a")?;
+    let (id, rack) = text
+        .split_once(':')
+        .map_or((text, None), |(id, rack)| (id, Some(rack.to_owned())));
+    let id = id
+        .trim()
+        .parse()
+        .ok()
+        .filter(|id| *id >= 0)
+        .ok_or("expected a node.id, such as 4 or 4:zone-a")?;
     Ok((BrokerId(id), rack))
 }
 
 fn directory(text: &str) -> Result<(BrokerId, DirectoryId), &'static str> {
-    let parsed = broker(text).ok().and_then(|(id, rest)| Some((id, DirectoryId(rest?.parse().ok()?))));
+    let parsed = broker(text)
+        .ok()
+        .and_then(|(id, rest)| Some((id, DirectoryId(rest?.parse().ok()?))));
     parsed.ok_or("copy the value that the first command has printed")
 }
 
 fn cluster_id(text: &str) -> Result<String, &'static str> {
     let is_plain = !text.is_empty() && cluster_folder(text) == text;
-    is_plain.then(|| text.to_owned()).ok_or("expected letters, digits, - and _, as from `dohle storage random-uuid`")
+    is_plain
+        .then(|| text.to_owned())
+        .ok_or("expected letters, digits, - and _, as from `dohle storage random-uuid`")
 }

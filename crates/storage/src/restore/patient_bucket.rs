@@ -15,7 +15,9 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from
 #[derive(Debug)]
 pub(super) struct PatientBucket(pub(super) Arc<dyn Bucket>);
 
-async fn retry<T, F: Future<Output = Result<T, BucketError>>>(operation: impl Fn() -> F) -> Result<T, BucketError> {
+async fn retry<T, F: Future<Output = Result<T, BucketError>>>(
+    operation: impl Fn() -> F,
+) -> Result<T, BucketError> {
     let mut backoff = BACKOFF;
     while !backoff.has_reached_max() {
         match operation().await {
@@ -43,7 +45,12 @@ impl Bucket for PatientBucket {
         retry(|| self.0.put(key, bytes.clone())).await
     }
 
-    async fn put_if(&self, key: &str, bytes: Bytes, expected: Option<&Version>) -> Result<Version, BucketError> {
+    async fn put_if(
+        &self,
+        key: &str,
+        bytes: Bytes,
+        expected: Option<&Version>,
+    ) -> Result<Version, BucketError> {
         retry(|| self.0.put_if(key, bytes.clone(), expected)).await
     }
 
@@ -69,7 +76,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_an_outage_is_waited_for() {
-        let errors = [BucketError::Unavailable, BucketError::Denied, BucketError::Unsuitable, BucketError::Conflict];
+        let errors = [
+            BucketError::Unavailable,
+            BucketError::Denied,
+            BucketError::Unsuitable,
+            BucketError::Conflict,
+        ];
         for (error, expected) in errors.into_iter().zip([7, 1, 1, 1]) {
             let attempts = Cell::new(0);
             let fail = || async {

@@ -48,20 +48,31 @@ struct StoredTails {
 impl StoredTails {
     async fn read(store: &Store, out: &mut dyn Write) -> anyhow::Result<Self> {
         let read = |key: String| async move {
-            let without_batches = |tail| Tail { batches: Default::default(), ..tail };
+            let without_batches = |tail| Tail {
+                batches: Default::default(),
+                ..tail
+            };
             match store.tails(&key).await {
                 Err(TieringError::Bucket(error)) => Err(error),
-                found => Ok(found.map(|tails| Vec::from_iter(tails.into_iter().map(without_batches)))),
+                found => {
+                    Ok(found.map(|tails| Vec::from_iter(tails.into_iter().map(without_batches))))
+                }
             }
         };
         let mut stored = Self::default();
         let reads = store.tail_keys().await?.into_iter().map(read);
         for found in with_progress("Reading the newest records", reads, out).await? {
             match found {
-                Ok(tails) => {
-                    tails.into_iter().for_each(|it| stored.by_partition.entry(it.partition).or_default().push(it))
-                }
-                Err(error) => stored.damage.push(format!("quiet partitions may lose their newest records: {error}")),
+                Ok(tails) => tails.into_iter().for_each(|it| {
+                    stored
+                        .by_partition
+                        .entry(it.partition)
+                        .or_default()
+                        .push(it)
+                }),
+                Err(error) => stored.damage.push(format!(
+                    "quiet partitions may lose their newest records: {error}"
+                )),
             }
         }
         Ok(stored)
@@ -72,7 +83,9 @@ impl StoredTails {
 pub(super) fn is_compacted(image: &Image, topic: &TopicImage, defaults: &TopicConfig) -> bool {
     let mut overrides = image.topic_overrides(&topic.name);
     if let Some(policy) = image.broker_overrides(None).remove("log.cleanup.policy") {
-        overrides.entry("cleanup.policy".to_owned()).or_insert(policy);
+        overrides
+            .entry("cleanup.policy".to_owned())
+            .or_insert(policy);
     }
     let config = TopicConfig::resolve(defaults, &overrides);
     config.cleanup_policy.compact && !is_tiered(image, &topic.name) && !topic.name.is_internal()
@@ -89,19 +102,36 @@ impl Plan {
         reads_all: bool,
         out: &mut dyn Write,
     ) -> anyhow::Result<Self> {
-        let (metadata, cluster_id, image) =
-            source.metadata().await.context("cannot read the backup of the metadata")?;
+        let (metadata, cluster_id, image) = source
+            .metadata()
+            .await
+            .context("cannot read the backup of the metadata")?;
         let store = &source.store();
         let tails = StoredTails::read(store, out).await?;
-        let compacted = image.topics().filter(|topic| is_compacted(&image, topic, defaults));
+        let compacted = image
+            .topics()
+            .filter(|topic| is_compacted(&image, topic, defaults));
         let compacted: BTreeSet<TopicId> = compacted.map(|topic| topic.id).collect();
         let survey = |key: PartitionKey| {
             let tails = tails.by_partition.get(&key).map_or(&[][..], Vec::as_slice);
-            let options = SurveyOptions { reads_all, is_backup: compacted.contains(&key.0), tails };
-            async move { store.partition(key.0, key.1).survey(options).await.map(|survey| (key, survey)) }
+            let options = SurveyOptions {
+                reads_all,
+                is_backup: compacted.contains(&key.0),
+                tails,
+            };
+            async move {
+                store
+                    .partition(key.0, key.1)
+                    .survey(options)
+                    .await
+                    .map(|survey| (key, survey))
+            }
         };
         let surveys = source.partitions(out).await?.into_iter().map(survey);
-        let partitions = with_progress("Checking partitions", surveys, out).await?.into_iter().collect();
+        let partitions = with_progress("Checking partitions", surveys, out)
+            .await?
+            .into_iter()
+            .collect();
         let mut plan = Self {
             folder: source.folder.clone(),
             cluster_id,
@@ -114,8 +144,14 @@ impl Plan {
             lowered_offsets: 0,
             damage: Vec::new(),
         };
-        let restored = plan.image.topics().filter_map(|topic| plan.restored_topic(topic.id));
-        plan.damage = restored.flat_map(|topic| plan.damage_of(topic)).chain(tails.damage).collect();
+        let restored = plan
+            .image
+            .topics()
+            .filter_map(|topic| plan.restored_topic(topic.id));
+        plan.damage = restored
+            .flat_map(|topic| plan.damage_of(topic))
+            .chain(tails.damage)
+            .collect();
         plan.read_offsets(store, out).await?;
         Ok(plan)
     }
@@ -124,7 +160,12 @@ impl Plan {
         let (name, mut lines) = (&topic.name, Vec::new());
         for index in (0..self.partition_count(topic)).map(PartitionIndex) {
             let survey = self.partitions.get(&(topic.id, index));
-            lines.extend(survey.iter().flat_map(|it| &it.damage).map(|error| format!("{name}-{index}: {error}")));
+            lines.extend(
+                survey
+                    .iter()
+                    .flat_map(|it| &it.damage)
+                    .map(|error| format!("{name}-{index}: {error}")),
+            );
             if self.awaits_manifest(topic.id, index) {
                 lines.push(format!(
                     "{name}-{index} will wait for its manifest, and its committed offsets stay as they are"
@@ -140,14 +181,24 @@ impl Plan {
 
     /// Whether the end of a partition is unknown.
     fn awaits_manifest(&self, topic: TopicId, index: PartitionIndex) -> bool {
-        let survey = self.restored_topic(topic).and(self.partitions.get(&(topic, index)));
+        let survey = self
+            .restored_topic(topic)
+            .and(self.partitions.get(&(topic, index)));
         survey.is_some_and(|it| !it.has_manifest && !it.damage.is_empty())
     }
 
     async fn read_offsets(&mut self, store: &Store, out: &mut dyn Write) -> anyhow::Result<()> {
         let Some(topic) = self.image.topic(OFFSETS_TOPIC) else {
-            if !store.bucket().list(&store.key(Subject::OFFSETS)).await?.objects.is_empty() {
-                self.damage.push(format!("all groups lose their offsets: the metadata is older than {OFFSETS_TOPIC}"));
+            if !store
+                .bucket()
+                .list(&store.key(Subject::OFFSETS))
+                .await?
+                .objects
+                .is_empty()
+            {
+                self.damage.push(format!(
+                    "all groups lose their offsets: the metadata is older than {OFFSETS_TOPIC}"
+                ));
             }
             return Ok(());
         };
@@ -166,7 +217,9 @@ impl Plan {
         let truncations = self.image.mirrors().truncations();
         for (index, found) in with_progress("Reading offsets", indexes.map(read), out).await? {
             let (taken_at_ms, mut saved) = found.unwrap_or_else(|error| {
-                self.damage.push(format!("the groups of {OFFSETS_TOPIC}-{index} lose their offsets: {error}"));
+                self.damage.push(format!(
+                    "the groups of {OFFSETS_TOPIC}-{index} lose their offsets: {error}"
+                ));
                 (0, Vec::new())
             });
             saved.retain_mut(|saved| self.fit(saved, taken_at_ms, &truncations));
@@ -177,15 +230,28 @@ impl Plan {
 
     /// Lowers offsets to the restored ends, and to where a mirror has truncated since their backup, so that they skip
     /// no new record. Removes those of partitions that are not restored. Returns whether any are left.
-    fn fit(&mut self, saved: &mut SavedOffsets, taken_at_ms: i64, truncations: &Truncations) -> bool {
-        let Some(topic) = self.image.topic(&saved.topic) else { return false };
+    fn fit(
+        &mut self,
+        saved: &mut SavedOffsets,
+        taken_at_ms: i64,
+        truncations: &Truncations,
+    ) -> bool {
+        let Some(topic) = self.image.topic(&saved.topic) else {
+            return false;
+        };
         let (id, count) = (topic.id, self.partition_count(topic));
-        saved.partitions.retain(|it| it.partition < count && (it.topic_id.is_zero() || it.topic_id == id.0));
+        saved
+            .partitions
+            .retain(|it| it.partition < count && (it.topic_id.is_zero() || it.topic_id == id.0));
         for committed in &mut saved.partitions {
             let index = PartitionIndex(committed.partition);
             let restored = (!self.awaits_manifest(id, index)).then(|| self.end_of(id, index));
-            let truncated = truncations.get(&(id, index)).and_then(|it| Truncation::end_since(it, taken_at_ms));
-            let Some(Offset(end)) = restored.into_iter().chain(truncated).min() else { continue };
+            let truncated = truncations
+                .get(&(id, index))
+                .and_then(|it| Truncation::end_since(it, taken_at_ms));
+            let Some(Offset(end)) = restored.into_iter().chain(truncated).min() else {
+                continue;
+            };
             self.lowered_offsets += usize::from(committed.offset > end);
             committed.offset = committed.offset.min(end);
         }
@@ -194,23 +260,38 @@ impl Plan {
 
     /// A topic whose records come back: it is tiered, or has a backup.
     pub(super) fn restored_topic(&self, id: TopicId) -> Option<&TopicImage> {
-        let mut stored = self.partitions.range((id, PartitionIndex(0))..(id, PartitionIndex(i32::MAX)));
-        let has_backup =
-            self.compacted.contains(&id) && stored.any(|(_, it)| !it.offsets.is_empty() || !it.damage.is_empty());
-        Some(self.image.topic_by_id(id).filter(|topic| has_backup || is_tiered(&self.image, &topic.name))?)
+        let mut stored = self
+            .partitions
+            .range((id, PartitionIndex(0))..(id, PartitionIndex(i32::MAX)));
+        let has_backup = self.compacted.contains(&id)
+            && stored.any(|(_, it)| !it.offsets.is_empty() || !it.damage.is_empty());
+        Some(
+            self.image
+                .topic_by_id(id)
+                .filter(|topic| has_backup || is_tiered(&self.image, &topic.name))?,
+        )
     }
 
     /// Includes the partitions that were added after the backup of the metadata, as far as the bucket has them.
     pub(super) fn partition_count(&self, topic: &TopicImage) -> i32 {
-        let stored = self.partitions.range((topic.id, PartitionIndex(0))..(topic.id, PartitionIndex(i32::MAX)));
-        let last = stored.rev().find(|(_, survey)| survey.offsets.end.0 > 0).map_or(-1, |((_, index), _)| index.0);
-        i32::try_from(topic.partition_count()).unwrap_or(i32::MAX).max(last + 1)
+        let stored = self
+            .partitions
+            .range((topic.id, PartitionIndex(0))..(topic.id, PartitionIndex(i32::MAX)));
+        let last = stored
+            .rev()
+            .find(|(_, survey)| survey.offsets.end.0 > 0)
+            .map_or(-1, |((_, index), _)| index.0);
+        i32::try_from(topic.partition_count())
+            .unwrap_or(i32::MAX)
+            .max(last + 1)
     }
 
     /// The offset after the restored records of a partition. It is 0 for one that comes back empty.
     #[must_use]
     pub fn end_of(&self, topic: TopicId, index: PartitionIndex) -> Offset {
-        self.restored_topic(topic).and(self.partitions.get(&(topic, index))).map_or(Offset(0), |it| it.offsets.end)
+        self.restored_topic(topic)
+            .and(self.partitions.get(&(topic, index)))
+            .map_or(Offset(0), |it| it.offsets.end)
     }
 
     pub(super) fn check_damage(&self, is_accepted: bool) -> anyhow::Result<()> {

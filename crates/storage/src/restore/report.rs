@@ -20,21 +20,35 @@ const INTERNAL_TOPICS: [&str; 3] = [OFFSETS_TOPIC, "__transaction_state", "__sha
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 pub(super) fn time(ms: i64) -> String {
-    DateTime::from_timestamp(ms / 1000, 0).map_or_else(|| format!("{ms} ms"), |time| time.to_string())
+    DateTime::from_timestamp(ms / 1000, 0)
+        .map_or_else(|| format!("{ms} ms"), |time| time.to_string())
 }
 
 fn time_and_age(ms: i64, now_ms: i64) -> String {
     let seconds = u64::try_from(now_ms.saturating_sub(ms) / 1000).unwrap_or(0);
-    format!("{}, {} ago", time(ms), rounded_time(Duration::from_secs(seconds)))
+    format!(
+        "{}, {} ago",
+        time(ms),
+        rounded_time(Duration::from_secs(seconds))
+    )
 }
 
 fn section(out: &mut dyn Write, title: &str, lines: &[String]) -> io::Result<()> {
-    if lines.is_empty() { Ok(()) } else { writeln!(out, "{title}:\n  {}", lines.join("\n  ")) }
+    if lines.is_empty() {
+        Ok(())
+    } else {
+        writeln!(out, "{title}:\n  {}", lines.join("\n  "))
+    }
 }
 
 /// A line with the names of some topics. `None` if there are none.
 fn topics(plan: &Plan, title: &str, is_meant: impl Fn(&TopicImage) -> bool) -> Option<String> {
-    let names: Vec<&str> = plan.image.topics().filter(|it| is_meant(it)).map(|it| it.name.as_str()).collect();
+    let names: Vec<&str> = plan
+        .image
+        .topics()
+        .filter(|it| is_meant(it))
+        .map(|it| it.name.as_str())
+        .collect();
     (!names.is_empty()).then(|| format!("{title}: {}", names.join(", ")))
 }
 
@@ -46,19 +60,37 @@ pub(super) fn show(
     now_ms: i64,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    let users: BTreeSet<&str> = plan.image.accounts().credentials().map(|(name, ..)| name).collect();
+    let users: BTreeSet<&str> = plan
+        .image
+        .accounts()
+        .credentials()
+        .map(|(name, ..)| name)
+        .collect();
     writeln!(
         out,
         "The metadata is of {} (topics: {}, users: {}, ACLs: {}).",
         time_and_age(plan.metadata.taken_at_ms, now_ms),
-        plan.image.topics().filter(|topic| !INTERNAL_TOPICS.contains(&topic.name.as_str())).count(),
+        plan.image
+            .topics()
+            .filter(|topic| !INTERNAL_TOPICS.contains(&topic.name.as_str()))
+            .count(),
         users.len(),
         plan.image.acls().iter().count()
     )?;
-    let groups: BTreeSet<_> = plan.offsets.values().flat_map(|(_, saved)| saved).map(|it| &it.group_id).collect();
+    let groups: BTreeSet<_> = plan
+        .offsets
+        .values()
+        .flat_map(|(_, saved)| saved)
+        .map(|it| &it.group_id)
+        .collect();
     match offsets_taken_at_ms(plan) {
         Some(time) => {
-            writeln!(out, "The newest offsets are of {} (groups: {}).", time_and_age(time, now_ms), groups.len())?;
+            writeln!(
+                out,
+                "The newest offsets are of {} (groups: {}).",
+                time_and_age(time, now_ms),
+                groups.len()
+            )?;
         }
         None => writeln!(out, "There are no committed offsets.")?,
     }
@@ -71,9 +103,17 @@ pub(super) fn show(
 /// What [`show`] prints. Scripts read it, so fields keep their names.
 pub(super) fn as_json(plan: &Plan, config: &ServerConfig, brokers: usize) -> Value {
     let mut partitions = Vec::new();
-    for topic in plan.image.topics().filter_map(|topic| plan.restored_topic(topic.id)) {
+    for topic in plan
+        .image
+        .topics()
+        .filter_map(|topic| plan.restored_topic(topic.id))
+    {
         for index in 0..plan.partition_count(topic) {
-            let survey = plan.partitions.get(&(topic.id, PartitionIndex(index))).cloned().unwrap_or_default();
+            let survey = plan
+                .partitions
+                .get(&(topic.id, PartitionIndex(index)))
+                .cloned()
+                .unwrap_or_default();
             partitions.push(json!({
                 "topic": topic.name.as_str(),
                 "partition": index,
@@ -98,41 +138,87 @@ pub(super) fn as_json(plan: &Plan, config: &ServerConfig, brokers: usize) -> Val
 
 /// The time of the newest backup of committed offsets.
 fn offsets_taken_at_ms(plan: &Plan) -> Option<i64> {
-    plan.offsets.values().filter(|(_, saved)| !saved.is_empty()).map(|(time, _)| *time).max()
+    plan.offsets
+        .values()
+        .filter(|(_, saved)| !saved.is_empty())
+        .map(|(time, _)| *time)
+        .max()
 }
 
 pub(super) fn show_partitions(plan: &Plan, out: &mut dyn Write) -> io::Result<()> {
-    let tiered: Vec<&TopicImage> = plan.image.topics().filter_map(|topic| plan.restored_topic(topic.id)).collect();
-    let Some(width) = tiered.iter().map(|topic| topic.name.as_str().len().max(5)).max() else {
-        return writeln!(out, "No topic is tiered, so the bucket has no records to restore.");
+    let tiered: Vec<&TopicImage> = plan
+        .image
+        .topics()
+        .filter_map(|topic| plan.restored_topic(topic.id))
+        .collect();
+    let Some(width) = tiered
+        .iter()
+        .map(|topic| topic.name.as_str().len().max(5))
+        .max()
+    else {
+        return writeln!(
+            out,
+            "No topic is tiered, so the bucket has no records to restore."
+        );
     };
-    writeln!(out, "\n{:width$}  PARTITION  START-OFFSET    END-OFFSET    SIZE  NEWEST-RECORD", "TOPIC")?;
+    writeln!(
+        out,
+        "\n{:width$}  PARTITION  START-OFFSET    END-OFFSET    SIZE  NEWEST-RECORD",
+        "TOPIC"
+    )?;
     for topic in tiered {
         for index in 0..plan.partition_count(topic) {
-            let survey = plan.partitions.get(&(topic.id, PartitionIndex(index))).cloned().unwrap_or_default();
-            let (name, start, end) = (topic.name.as_str(), survey.offsets.start.0, survey.offsets.end.0);
-            let (size, newest) = (size(survey.size_bytes), survey.newest_ms.map_or("-".to_owned(), time));
-            writeln!(out, "{name:width$}  {index:9}  {start:12}  {end:12}  {size:>6}  {newest}")?;
+            let survey = plan
+                .partitions
+                .get(&(topic.id, PartitionIndex(index)))
+                .cloned()
+                .unwrap_or_default();
+            let (name, start, end) = (
+                topic.name.as_str(),
+                survey.offsets.start.0,
+                survey.offsets.end.0,
+            );
+            let (size, newest) = (
+                size(survey.size_bytes),
+                survey.newest_ms.map_or("-".to_owned(), time),
+            );
+            writeln!(
+                out,
+                "{name:width$}  {index:9}  {start:12}  {end:12}  {size:>6}  {newest}"
+            )?;
         }
     }
     writeln!(out)
 }
 
 fn losses(plan: &Plan) -> Vec<String> {
-    let is_local =
-        |it: &TopicImage| plan.restored_topic(it.id).is_none() && !INTERNAL_TOPICS.contains(&it.name.as_str());
+    let is_local = |it: &TopicImage| {
+        plan.restored_topic(it.id).is_none() && !INTERNAL_TOPICS.contains(&it.name.as_str())
+    };
     let is_compacted = |it: &TopicImage| plan.compacted.contains(&it.id);
     let mut lines = Vec::new();
-    lines.extend(topics(plan, "Compacted topics come back empty", |it| is_local(it) && is_compacted(it)));
-    lines.extend(topics(plan, "Topics without tiering come back empty", |it| is_local(it) && !is_compacted(it)));
-    let (deleted, mut unknown) = (BTreeSet::from_iter(plan.image.deleted_remote_topics()), BTreeMap::<_, u64>::new());
+    lines.extend(topics(plan, "Compacted topics come back empty", |it| {
+        is_local(it) && is_compacted(it)
+    }));
+    lines.extend(topics(
+        plan,
+        "Topics without tiering come back empty",
+        |it| is_local(it) && !is_compacted(it),
+    ));
+    let (deleted, mut unknown) = (
+        BTreeSet::from_iter(plan.image.deleted_remote_topics()),
+        BTreeMap::<_, u64>::new(),
+    );
     for ((id, _), survey) in &plan.partitions {
         if plan.restored_topic(*id).is_none() && !deleted.contains(id) && survey.size_bytes > 0 {
             *unknown.entry(id).or_default() += survey.size_bytes;
         }
     }
     lines.extend(unknown.into_iter().map(|(id, bytes)| {
-        format!("The folder topics/{id} ({}) belongs to no tiered topic of this metadata.", size(bytes))
+        format!(
+            "The folder topics/{id} ({}) belongs to no tiered topic of this metadata.",
+            size(bytes)
+        )
     }));
     lines.push(
         "Transactional ids, the progress of share groups, and settings of single brokers or listeners.".to_owned(),
@@ -144,13 +230,25 @@ fn changes(plan: &Plan, config: &ServerConfig, brokers: usize) -> Vec<String> {
     let (image, mut lines) = (&plan.image, Vec::new());
     for ((id, index), survey) in &plan.partitions {
         if let Some((topic, start)) = plan.restored_topic(*id).zip(survey.open_transaction)
-            && !image.mirrors().topic(*id).is_some_and(|mirrored| mirrored.state.follows_source())
+            && !image
+                .mirrors()
+                .topic(*id)
+                .is_some_and(|mirrored| mirrored.state.follows_source())
         {
-            lines.push(format!("{}-{index}: open transactions are aborted; the first begins at {start}.", topic.name));
+            lines.push(format!(
+                "{}-{index}: open transactions are aborted; the first begins at {start}.",
+                topic.name
+            ));
         }
     }
-    let has_backup = |topic: &TopicImage| plan.compacted.contains(&topic.id) && plan.restored_topic(topic.id).is_some();
-    if let Some(line) = topics(plan, "Compacted topics are downloaded from their backups", has_backup) {
+    let has_backup = |topic: &TopicImage| {
+        plan.compacted.contains(&topic.id) && plan.restored_topic(topic.id).is_some()
+    };
+    if let Some(line) = topics(
+        plan,
+        "Compacted topics are downloaded from their backups",
+        has_backup,
+    ) {
         lines.push(line);
         lines.push(
             "Partitions and committed offsets are not of one instant, so an application with state may count records \
@@ -159,26 +257,53 @@ fn changes(plan: &Plan, config: &ServerConfig, brokers: usize) -> Vec<String> {
         );
     }
     if plan.lowered_offsets > 0 {
-        lines.push(format!("Committed offsets that move back to the end of their partition: {}", plan.lowered_offsets));
+        lines.push(format!(
+            "Committed offsets that move back to the end of their partition: {}",
+            plan.lowered_offsets
+        ));
     }
     let is_cut = |topic: &TopicImage| (1..replication_factor(topic)).contains(&brokers);
-    lines.extend(topics(plan, &format!("The replication factor falls to {brokers}"), is_cut));
+    lines.extend(topics(
+        plan,
+        &format!("The replication factor falls to {brokers}"),
+        is_cut,
+    ));
     let default = image.broker_overrides(None).remove(MIN_INSYNC_REPLICAS);
-    lines.extend(topics(plan, &format!("{MIN_INSYNC_REPLICAS} cannot be met, and counts as {brokers}"), |topic| {
-        let stored = image.topic_override(&topic.name, MIN_INSYNC_REPLICAS).or(default.as_deref());
-        let least = stored.and_then(|it| it.trim().parse().ok()).unwrap_or(config.topic_defaults.min_insync_replicas);
-        is_cut(topic) && usize::try_from(least).is_ok_and(|least| least > brokers)
-    }));
-    lines.extend(topics(plan, "The default retention of the new brokers applies to", |topic| {
-        is_tiered(image, &topic.name) && image.topic_override(&topic.name, "retention.ms").is_none()
-    }));
-    lines.extend(image.mirrors().all().filter(|it| it.state.follows_source()).map(|it| paused_mirror(&it.name)));
+    lines.extend(topics(
+        plan,
+        &format!("{MIN_INSYNC_REPLICAS} cannot be met, and counts as {brokers}"),
+        |topic| {
+            let stored = image
+                .topic_override(&topic.name, MIN_INSYNC_REPLICAS)
+                .or(default.as_deref());
+            let least = stored
+                .and_then(|it| it.trim().parse().ok())
+                .unwrap_or(config.topic_defaults.min_insync_replicas);
+            is_cut(topic) && usize::try_from(least).is_ok_and(|least| least > brokers)
+        },
+    ));
+    lines.extend(topics(
+        plan,
+        "The default retention of the new brokers applies to",
+        |topic| {
+            is_tiered(image, &topic.name)
+                && image.topic_override(&topic.name, "retention.ms").is_none()
+        },
+    ));
+    lines.extend(
+        image
+            .mirrors()
+            .all()
+            .filter(|it| it.state.follows_source())
+            .map(|it| paused_mirror(&it.name)),
+    );
     lines.extend(unenforced_acls(image, config).map(str::to_owned));
     lines
 }
 
 /// A warning if this node would let everybody do everything.
 pub(super) fn unenforced_acls(image: &Image, config: &ServerConfig) -> Option<&'static str> {
-    (image.acls().iter().next().is_some() && config.authorizer().is_none())
-        .then_some("The ACLs have no effect, because this configuration lacks authorizer.class.name.")
+    (image.acls().iter().next().is_some() && config.authorizer().is_none()).then_some(
+        "The ACLs have no effect, because this configuration lacks authorizer.class.name.",
+    )
 }

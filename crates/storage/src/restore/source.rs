@@ -30,15 +30,25 @@ impl Source {
     /// If the bucket fails, or there is not exactly one such cluster. The message then lists all.
     pub async fn find(bucket: Arc<dyn Bucket>, from: Option<&str>) -> anyhow::Result<Self> {
         let bucket: Arc<dyn Bucket> = Arc::new(PatientBucket(bucket));
-        let source = |folder| Self { bucket: Arc::clone(&bucket), folder };
-        let failure = || format!("cannot search {bucket}; if only a part of it is readable, name that with --from");
+        let source = |folder| Self {
+            bucket: Arc::clone(&bucket),
+            folder,
+        };
+        let failure = || {
+            format!(
+                "cannot search {bucket}; if only a part of it is readable, name that with --from"
+            )
+        };
         let clusters = match from.map(|from| from.trim_matches('/').to_owned()) {
             Some(folder) if folder.contains('/') => return Ok(source(folder)),
             Some(cluster) => vec![cluster],
             None => bucket.list("").await.with_context(failure)?.folders,
         };
         let mut all = Vec::new();
-        for cluster in clusters.iter().filter(|name| cluster_folder(name) == **name) {
+        for cluster in clusters
+            .iter()
+            .filter(|name| cluster_folder(name) == **name)
+        {
             let folders = bucket.list(cluster).await.with_context(failure)?.folders;
             let foundings = folders.iter().filter(|it| it.parse::<Uuid>().is_ok());
             all.extend(foundings.map(|founding| source(format!("{cluster}/{founding}"))));
@@ -46,7 +56,11 @@ impl Source {
         let mut message = match (&all[..], from) {
             ([only], _) => {
                 // With a prefix too few, the id of the cluster passes for that of its founding.
-                let inner = bucket.list(&only.folder).await.with_context(failure)?.folders;
+                let inner = bucket
+                    .list(&only.folder)
+                    .await
+                    .with_context(failure)?
+                    .folders;
                 if inner.iter().any(|name| name.parse::<Uuid>().is_ok()) {
                     bail!(
                         "{bucket} has a cluster in {}: set rsm.config.key.prefix as the former brokers did",
@@ -55,14 +69,22 @@ impl Source {
                 }
                 return Ok(only.clone());
             }
-            ([], Some(from)) => bail!("{bucket} has no cluster in {from}: leave out --from to see what it has"),
-            ([], None) => bail!("{bucket} has no cluster: use all rsm.config settings of the former brokers"),
+            ([], Some(from)) => {
+                bail!("{bucket} has no cluster in {from}: leave out --from to see what it has")
+            }
+            ([], None) => {
+                bail!("{bucket} has no cluster: use all rsm.config settings of the former brokers")
+            }
             _ => format!("{bucket} has several clusters. Choose one:"),
         };
         for source in &all {
             let facts = match source.metadata().await {
                 Ok((backup, id, image)) => {
-                    format!("cluster {id}, topics: {}, metadata of {}", image.topic_count(), time(backup.taken_at_ms))
+                    format!(
+                        "cluster {id}, topics: {}, metadata of {}",
+                        image.topic_count(),
+                        time(backup.taken_at_ms)
+                    )
                 }
                 Err(error) => error.to_string(),
             };
@@ -75,7 +97,11 @@ impl Source {
     pub(super) fn store(&self) -> Arc<Store> {
         Store::new(
             Arc::clone(&self.bucket),
-            BucketClaim { folder: self.folder.clone(), generation: 0, is_read_only: true },
+            BucketClaim {
+                folder: self.folder.clone(),
+                generation: 0,
+                is_read_only: true,
+            },
         )
     }
 
@@ -89,12 +115,29 @@ impl Source {
     }
 
     /// All partitions that have a folder.
-    pub(super) async fn partitions(&self, out: &mut dyn Write) -> anyhow::Result<Vec<PartitionKey>> {
+    pub(super) async fn partitions(
+        &self,
+        out: &mut dyn Write,
+    ) -> anyhow::Result<Vec<PartitionKey>> {
         let store = &self.store();
         let list = |topic| async move {
-            let folders = store.bucket().list(&store.key(&format!("{}/{topic}", Store::TOPICS))).await?.folders;
-            anyhow::Ok(Vec::from_iter(folders.iter().filter_map(|it| Some((topic, PartitionIndex(it.parse().ok()?))))))
+            let folders = store
+                .bucket()
+                .list(&store.key(&format!("{}/{topic}", Store::TOPICS)))
+                .await?
+                .folders;
+            anyhow::Ok(Vec::from_iter(
+                folders
+                    .iter()
+                    .filter_map(|it| Some((topic, PartitionIndex(it.parse().ok()?)))),
+            ))
         };
-        Ok(with_progress("Listing topics", store.stored_topics().await?.into_iter().map(list), out).await?.concat())
+        Ok(with_progress(
+            "Listing topics",
+            store.stored_topics().await?.into_iter().map(list),
+            out,
+        )
+        .await?
+        .concat())
     }
 }

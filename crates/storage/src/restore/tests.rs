@@ -19,7 +19,9 @@ use dohle_protocol::records::metadata::{
 use dohle_quorum::StoppedNode;
 use dohle_seams::simulated::{SimulatedDisk, world};
 use dohle_tiering::backup::{Backup, BackupWriter, Subject, encode_metadata};
-use dohle_tiering::{ChunkEntry, Manifest, RemoteSegment, SegmentId, SegmentIndex, Store, TieringError};
+use dohle_tiering::{
+    ChunkEntry, Manifest, RemoteSegment, SegmentId, SegmentIndex, Store, TieringError,
+};
 
 use super::*;
 use crate::Terminal;
@@ -31,11 +33,24 @@ const STORED_EPOCH: LeaderEpoch = LeaderEpoch(500_000_000);
 const SNAPSHOT: &[u8] = &[0, 1, 0x48, 0x67, 0x4b, 0xc7, 0, 0, 0, 0];
 
 fn former_image() -> Image {
-    let version = FeatureLevelRecord { name: METADATA_VERSION.to_owned(), feature_level: 25 };
+    let version = FeatureLevelRecord {
+        name: METADATA_VERSION.to_owned(),
+        feature_level: 25,
+    };
     let mut records = vec![MetadataRecord::from(version)];
     for (id, name) in [(1, "orders"), (2, "local"), (3, OFFSETS_TOPIC)] {
-        let (topic_id, replicas, directories) = (Uuid([id; 16]), vec![7, 8], vec![DirectoryId::UNASSIGNED.0; 2]);
-        records.push(TopicRecord { name: name.to_owned(), topic_id }.into());
+        let (topic_id, replicas, directories) = (
+            Uuid([id; 16]),
+            vec![7, 8],
+            vec![DirectoryId::UNASSIGNED.0; 2],
+        );
+        records.push(
+            TopicRecord {
+                name: name.to_owned(),
+                topic_id,
+            }
+            .into(),
+        );
         records.push(
             PartitionRecord {
                 partition_id: 0,
@@ -53,12 +68,26 @@ fn former_image() -> Image {
     }
     for (resource_type, resource, name, value) in [
         (TOPIC, "orders", "remote.storage.enable", "true"),
-        (TOPIC, "orders", "leader.replication.throttled.replicas", "*"),
+        (
+            TOPIC,
+            "orders",
+            "leader.replication.throttled.replicas",
+            "*",
+        ),
         (BROKER, "", "min.insync.replicas", "2"),
         (BROKER, "1", "ssl.keystore.password", "secret"),
     ] {
-        let (resource_name, name, value) = (resource.to_owned(), name.to_owned(), Some(value.to_owned()));
-        records.push(ConfigRecord { resource_type, resource_name, name, value }.into());
+        let (resource_name, name, value) =
+            (resource.to_owned(), name.to_owned(), Some(value.to_owned()));
+        records.push(
+            ConfigRecord {
+                resource_type,
+                resource_name,
+                name,
+                value,
+            }
+            .into(),
+        );
     }
     Image::from_records(40, &records).unwrap()
 }
@@ -66,59 +95,141 @@ fn former_image() -> Image {
 fn offsets(committed: &[(&str, i32, i64)]) -> Bytes {
     let mut writer = Writer::new();
     for &(topic, partition, offset) in committed {
-        let partitions = vec![SavedOffset { topic_id: Uuid::ZERO, partition, offset, metadata: "m".to_owned() }];
-        SavedOffsets { group_id: "g".to_owned(), topic: topic.to_owned(), partitions }.encode(&mut writer);
+        let partitions = vec![SavedOffset {
+            topic_id: Uuid::ZERO,
+            partition,
+            offset,
+            metadata: "m".to_owned(),
+        }];
+        SavedOffsets {
+            group_id: "g".to_owned(),
+            topic: topic.to_owned(),
+            partitions,
+        }
+        .encode(&mut writer);
     }
     writer.into_bytes()
 }
 
 /// The metadata lacks the second partition of `orders`, and a whole topic. The chunks are missing.
 async fn former_cluster(bucket: &Arc<SimulatedBucket>, id: &str) -> Arc<Store> {
-    let claim = BucketClaim { folder: format!("{id}/{}", Uuid([9; 16])), generation: 0, is_read_only: false };
+    let claim = BucketClaim {
+        folder: format!("{id}/{}", Uuid([9; 16])),
+        generation: 0,
+        is_read_only: false,
+    };
     let store = Store::new(Arc::clone(bucket) as _, claim);
-    let committed = offsets(&[("orders", 0, 4), ("orders", 1, 15), ("orders", 2, 1), ("local", 0, 3), ("gone", 0, 1)]);
-    for (subject, content) in
-        [(Subject::Metadata, encode_metadata(id, &former_image())), (Subject::Offsets(0), committed)]
-    {
-        let backup = Backup { generation: 0, position: 40, taken_at_ms: 0, content };
-        BackupWriter::new(subject, 0).write(&store, &backup).await.unwrap();
+    let committed = offsets(&[
+        ("orders", 0, 4),
+        ("orders", 1, 15),
+        ("orders", 2, 1),
+        ("local", 0, 3),
+        ("gone", 0, 1),
+    ]);
+    for (subject, content) in [
+        (Subject::Metadata, encode_metadata(id, &former_image())),
+        (Subject::Offsets(0), committed),
+    ] {
+        let backup = Backup {
+            generation: 0,
+            position: 40,
+            taken_at_ms: 0,
+            content,
+        };
+        BackupWriter::new(subject, 0)
+            .write(&store, &backup)
+            .await
+            .unwrap();
     }
     for (topic, index) in [(ORDERS, 0), (ORDERS, 1), (TopicId(Uuid([8; 16])), 0)] {
-        let (partition, all) = (store.partition(topic, PartitionIndex(index)), || Offset(0)..Offset(10));
-        let id = SegmentId { base_offset: Offset(0), leader_epoch: STORED_EPOCH, attempt: 1 };
-        let chunks =
-            vec![ChunkEntry { offsets: all(), data_end: all().end, max_timestamp: 0, size_bytes: 99, checksum: 0 }];
-        let index = SegmentIndex { chunks, aborted: Vec::new(), last_stable_offset: Offset(10 - i64::from(index)) };
+        let (partition, all) = (store.partition(topic, PartitionIndex(index)), || {
+            Offset(0)..Offset(10)
+        });
+        let id = SegmentId {
+            base_offset: Offset(0),
+            leader_epoch: STORED_EPOCH,
+            attempt: 1,
+        };
+        let chunks = vec![ChunkEntry {
+            offsets: all(),
+            data_end: all().end,
+            max_timestamp: 0,
+            size_bytes: 99,
+            checksum: 0,
+        }];
+        let index = SegmentIndex {
+            chunks,
+            aborted: Vec::new(),
+            last_stable_offset: Offset(10 - i64::from(index)),
+        };
         bucket.insert(&partition.index_key(id), index.encode());
         bucket.insert(&partition.snapshot_key(id), SNAPSHOT.into());
-        let segments =
-            vec![RemoteSegment { id, stored_end: Offset(10), offsets: all(), newest_ms: 0, stored_bytes: 99 }];
-        let mut manifest = Manifest { leader_epoch: STORED_EPOCH, offsets: all(), segments, ..Manifest::default() };
+        let segments = vec![RemoteSegment {
+            id,
+            stored_end: Offset(10),
+            offsets: all(),
+            newest_ms: 0,
+            stored_bytes: 99,
+        }];
+        let mut manifest = Manifest {
+            leader_epoch: STORED_EPOCH,
+            offsets: all(),
+            segments,
+            ..Manifest::default()
+        };
         partition.write_manifest(&mut manifest, None).await.unwrap();
     }
     store
 }
 
 /// Returns the output, or the error. Nobody answers a question.
-async fn command(disk: &Arc<SimulatedDisk>, bucket: &Arc<SimulatedBucket>, options: &str) -> Result<String, String> {
+async fn command(
+    disk: &Arc<SimulatedDisk>,
+    bucket: &Arc<SimulatedBucket>,
+    options: &str,
+) -> Result<String, String> {
     let line = format!("restore -c s {options}");
-    let matches = RestoreOptions::augment_args(Command::new("restore")).try_get_matches_from(line.split_whitespace());
-    let (options, mut out) = (RestoreOptions::from_arg_matches(&matches.unwrap()).unwrap(), Vec::new());
-    let node = NewNode { environment: &world(1, Arc::clone(disk)), config: &config(""), open_store: &opener(disk) };
-    let terminal = &mut Terminal { input: &mut &b""[..], out: &mut out };
-    run(&options, &node, &|| Ok(Some(Arc::clone(bucket) as _)), terminal)
-        .await
-        .map_err(|error| format!("{error:#}"))?;
+    let matches = RestoreOptions::augment_args(Command::new("restore"))
+        .try_get_matches_from(line.split_whitespace());
+    let (options, mut out) = (
+        RestoreOptions::from_arg_matches(&matches.unwrap()).unwrap(),
+        Vec::new(),
+    );
+    let node = NewNode {
+        environment: &world(1, Arc::clone(disk)),
+        config: &config(""),
+        open_store: &opener(disk),
+    };
+    let terminal = &mut Terminal {
+        input: &mut &b""[..],
+        out: &mut out,
+    };
+    run(
+        &options,
+        &node,
+        &|| Ok(Some(Arc::clone(bucket) as _)),
+        terminal,
+    )
+    .await
+    .map_err(|error| format!("{error:#}"))?;
     Ok(String::from_utf8(out).unwrap())
 }
 
 fn image_on(disk: &Arc<SimulatedDisk>) -> Arc<Image> {
-    let node = StoppedNode { disk: Arc::clone(disk) as _, directory: "/d1".into(), cluster_id: String::new() };
+    let node = StoppedNode {
+        disk: Arc::clone(disk) as _,
+        directory: "/d1".into(),
+        cluster_id: String::new(),
+    };
     node.metadata(&opener(disk)).unwrap().unwrap().image
 }
 
 fn objects(bucket: &SimulatedBucket) -> Vec<Option<Bytes>> {
-    bucket.keys().iter().map(|key| bucket.content(key)).collect()
+    bucket
+        .keys()
+        .iter()
+        .map(|key| bucket.content(key))
+        .collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -126,7 +237,8 @@ async fn rebuilt_manifest_is_that_of_a_backup_if_the_brokers_compact_by_default(
     let bucket = SimulatedBucket::new(1);
     former_cluster(&bucket, "old").await;
     let source = Source::find(bucket as _, None).await.unwrap();
-    let compacting = config("controller.quorum.bootstrap.servers=localhost:9093\nlog.cleanup.policy=compact\n");
+    let compacting =
+        config("controller.quorum.bootstrap.servers=localhost:9093\nlog.cleanup.policy=compact\n");
     let local = TopicId(Uuid([2; 16]));
     assert!(manifest::is_compacted(&source, local, &compacting.topic_defaults).await);
     assert!(!manifest::is_compacted(&source, local, &config("").topic_defaults).await);
@@ -135,7 +247,10 @@ async fn rebuilt_manifest_is_that_of_a_backup_if_the_brokers_compact_by_default(
 
 #[test]
 fn rebuilt_manifest_begins_no_later_than_the_former_one() {
-    let from = |start| Manifest { offsets: Offset(start)..Offset(30), ..Manifest::default() };
+    let from = |start| Manifest {
+        offsets: Offset(start)..Offset(30),
+        ..Manifest::default()
+    };
     for (first_stored, expected) in [(0, 0), (10, 5)] {
         let mut rebuilt = from(first_stored);
         manifest::succeed(&mut rebuilt, &from(5));
@@ -160,49 +275,109 @@ async fn plans_refusals_and_rehearsals_leave_the_bucket_unchanged() {
         assert!(plan.contains(line), "{line}: {plan}");
     }
     for (options, reason) in [
-        ("--yes", "(cluster other, topics: 3, metadata of 1970-01-01 00:00:00 UTC)"),
+        (
+            "--yes",
+            "(cluster other, topics: 3, metadata of 1970-01-01 00:00:00 UTC)",
+        ),
         ("--from old", "the answer was not yes"),
-        ("--from old --yes --cluster-id old", "the id of a former cluster"),
+        (
+            "--from old --yes --cluster-id old",
+            "the id of a former cluster",
+        ),
         ("--from old --yes --brokers 2,3", "lacks this node"),
         ("--from old --yes --verify", ".log is missing"),
-        ("--from other --yes", "__consumer_offsets-0 lose their offsets"),
+        (
+            "--from other --yes",
+            "__consumer_offsets-0 lose their offsets",
+        ),
     ] {
-        let error = command(&disk, &bucket, &format!("--take-over {options}")).await.unwrap_err();
+        let error = command(&disk, &bucket, &format!("--take-over {options}"))
+            .await
+            .unwrap_err();
         assert!(error.contains(reason), "{options}: {error}");
     }
     assert!(all_files(&disk, Path::new("/")).is_empty());
-    command(&disk, &bucket, "--from other --rehearse --accept-damage").await.unwrap();
+    command(&disk, &bucket, "--from other --rehearse --accept-damage")
+        .await
+        .unwrap();
     assert!(image_on(&disk).bucket_claim("new").unwrap().is_read_only);
-    assert!(command(&disk, &bucket, "--from old --take-over --yes").await.unwrap_err().contains("formatted already"));
+    assert!(
+        command(&disk, &bucket, "--from old --take-over --yes")
+            .await
+            .unwrap_err()
+            .contains("formatted already")
+    );
     assert_eq!(objects(&bucket), before);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_takeover_fences_the_former_cluster_and_begins_above_it() {
-    let (bucket, disk, next_disk) = (SimulatedBucket::new(1), SimulatedDisk::new(1), SimulatedDisk::new(2));
+    let (bucket, disk, next_disk) = (
+        SimulatedBucket::new(1),
+        SimulatedDisk::new(1),
+        SimulatedDisk::new(2),
+    );
     let former = former_cluster(&bucket, "old").await;
-    command(&disk, &bucket, "--take-over --yes --brokers 1,2,3,4,5").await.unwrap();
+    command(&disk, &bucket, "--take-over --yes --brokers 1,2,3,4,5")
+        .await
+        .unwrap();
     assert_eq!(former.writable().await.err(), Some(TieringError::TakenOver));
-    assert_eq!(former.partition(ORDERS, PartitionIndex(1)).manifest().await.unwrap().unwrap().0.generation, 1);
+    assert_eq!(
+        former
+            .partition(ORDERS, PartitionIndex(1))
+            .manifest()
+            .await
+            .unwrap()
+            .unwrap()
+            .0
+            .generation,
+        1
+    );
     let lowered = offsets(&[("orders", 0, 4), ("orders", 1, 10), ("local", 0, 0)]);
-    assert_eq!(Backup::read(&former, Subject::Offsets(0)).await.unwrap().content, lowered);
+    assert_eq!(
+        Backup::read(&former, Subject::Offsets(0))
+            .await
+            .unwrap()
+            .content,
+        lowered
+    );
 
     let image = image_on(&disk);
-    assert_eq!(image.bucket_claim("new"), Some(BucketClaim { generation: 1, ..former.claim().clone() }));
+    assert_eq!(
+        image.bucket_claim("new"),
+        Some(BucketClaim {
+            generation: 1,
+            ..former.claim().clone()
+        })
+    );
     assert_eq!(image.topic_by_id(ORDERS).unwrap().partition_count(), 2);
-    assert_eq!(Vec::from_iter(image.topic_overrides(&"orders".into()).into_keys()), ["remote.storage.enable"]);
+    assert_eq!(
+        Vec::from_iter(image.topic_overrides(&"orders".into()).into_keys()),
+        ["remote.storage.enable"]
+    );
     assert!(image.broker_overrides(Some(BrokerId(1))).is_empty());
     for (.., partition) in image.partitions() {
         assert!(partition.leader_epoch > STORED_EPOCH && image.awaits_first_election(partition));
         assert_eq!(partition.replicas.iter().filter(|id| id.0 <= 5).count(), 2);
     }
-    let partition = image.topic(OFFSETS_TOPIC).unwrap().partition(PartitionIndex(0)).unwrap();
-    let directory = LogDirectory::read_meta(&*disk, Path::new("/d1")).unwrap().directory_id;
+    let partition = image
+        .topic(OFFSETS_TOPIC)
+        .unwrap()
+        .partition(PartitionIndex(0))
+        .unwrap();
+    let directory = LogDirectory::read_meta(&*disk, Path::new("/d1"))
+        .unwrap()
+        .directory_id;
     assert_eq!(partition.last_known_elr, [BrokerId(1)]);
     assert_eq!(partition.directory_of(BrokerId(1)), Some(directory));
 
-    bucket.set_faults(Faults { stalls: 0, ..Faults::each(10) });
-    command(&next_disk, &bucket, "--take-over --yes").await.unwrap();
+    bucket.set_faults(Faults {
+        stalls: 0,
+        ..Faults::each(10)
+    });
+    command(&next_disk, &bucket, "--take-over --yes")
+        .await
+        .unwrap();
     assert!(image_on(&next_disk).next_producer_id() > image.next_producer_id());
 }
 
@@ -220,7 +395,10 @@ async fn a_restore_can_be_repeated_after_a_power_failure_at_any_write() {
             command(&disk, &bucket, "--take-over --yes").await.unwrap();
         }
         assert_eq!(image_on(&disk).topic_count(), 3);
-        assert_eq!(all_files(&disk, Path::new("/d1/__consumer_offsets-0")).len(), 2);
+        assert_eq!(
+            all_files(&disk, Path::new("/d1/__consumer_offsets-0")).len(),
+            2
+        );
         assert!(LogDirectory::read_meta(&*disk, Path::new("/d2")).is_ok());
         if has_finished {
             break;
@@ -233,23 +411,50 @@ async fn a_lost_partition_is_reported_and_a_lost_manifest_lowers_no_offset() {
     let (bucket, disk) = (SimulatedBucket::new(1), SimulatedDisk::new(1));
     let former = former_cluster(&bucket, "old").await;
     bucket.remove(&former.partition(ORDERS, PartitionIndex(0)).manifest_key());
-    let output = command(&disk, &bucket, "--take-over --yes --accept-damage").await.unwrap();
-    assert!(output.contains("orders-0 will wait for its manifest"), "{output}");
+    let output = command(&disk, &bucket, "--take-over --yes --accept-damage")
+        .await
+        .unwrap();
     assert!(
-        Backup::read(&former, Subject::Offsets(0)).await.unwrap().content.starts_with(&offsets(&[("orders", 0, 4)]))
+        output.contains("orders-0 will wait for its manifest"),
+        "{output}"
+    );
+    assert!(
+        Backup::read(&former, Subject::Offsets(0))
+            .await
+            .unwrap()
+            .content
+            .starts_with(&offsets(&[("orders", 0, 4)]))
     );
 
     for key in bucket.keys().iter().filter(|key| key.contains("/topics/")) {
         bucket.remove(key);
     }
-    assert!(command(&disk, &bucket, "").await.unwrap_err().contains("orders-0 has no objects"));
+    assert!(
+        command(&disk, &bucket, "")
+            .await
+            .unwrap_err()
+            .contains("orders-0 has no objects")
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_broker_with_another_bucket_does_not_join() {
     let (bucket, disk) = (SimulatedBucket::new(1), SimulatedDisk::new(1));
-    let options = format!("--join new --from {}", former_cluster(&bucket, "old").await.claim().folder);
-    assert!(command(&disk, &SimulatedBucket::new(2), &options).await.unwrap_err().contains("the same rsm.config"));
+    let options = format!(
+        "--join new --from {}",
+        former_cluster(&bucket, "old").await.claim().folder
+    );
+    assert!(
+        command(&disk, &SimulatedBucket::new(2), &options)
+            .await
+            .unwrap_err()
+            .contains("the same rsm.config")
+    );
     command(&disk, &bucket, &options).await.unwrap();
-    assert_eq!(LogDirectory::read_meta(&*disk, Path::new("/d2")).unwrap().cluster_id, "new");
+    assert_eq!(
+        LogDirectory::read_meta(&*disk, Path::new("/d2"))
+            .unwrap()
+            .cluster_id,
+        "new"
+    );
 }

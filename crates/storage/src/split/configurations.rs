@@ -16,7 +16,11 @@ const MONITORING: &str = "monitoring.listener";
 const AUDIT_LOG: &str = "audit.log.file";
 /// The lists whose entries begin with the name of a listener.
 const LISTENER_LISTS: [&str; 3] = ["listeners", "advertised.listeners", "early.start.listeners"];
-const NOT_FOR_BROKER: [&str; 3] = [VOTERS, "controller.quorum.auto.join.enable", "controller.quorum.founders"];
+const NOT_FOR_BROKER: [&str; 3] = [
+    VOTERS,
+    "controller.quorum.auto.join.enable",
+    "controller.quorum.founders",
+];
 const NOT_FOR_CONTROLLER: [&str; 5] = [
     "log.dir",
     "metadata.log.dir",
@@ -41,13 +45,24 @@ impl Configurations {
         is_decided: bool,
     ) -> anyhow::Result<Self> {
         let origin = &options.config;
-        let bytes = disk.read_to_end(origin).with_context(|| format!("cannot read {}", origin.display()))?;
+        let bytes = disk
+            .read_to_end(origin)
+            .with_context(|| format!("cannot read {}", origin.display()))?;
         let settings = Settings::from_file(&origin.display().to_string(), &bytes)?;
-        let written: Properties = settings.iter().map(|(name, it)| (name.to_owned(), it.value.clone())).collect();
-        let (broker, controller) = (of_broker(&written, config), of_controller(&written, config, metadata_dir));
+        let written: Properties = settings
+            .iter()
+            .map(|(name, it)| (name.to_owned(), it.value.clone()))
+            .collect();
+        let (broker, controller) = (
+            of_broker(&written, config),
+            of_controller(&written, config, metadata_dir),
+        );
         for (name, value) in config.static_values() {
-            let is_from_file = written.get(name).is_some_and(|text| text == value || text.contains("${"));
-            let is_changed = broker.get(name) != controller.get(name) || NOT_FOR_BROKER.contains(&name.as_str());
+            let is_from_file = written
+                .get(name)
+                .is_some_and(|text| text == value || text.contains("${"));
+            let is_changed =
+                broker.get(name) != controller.get(name) || NOT_FOR_BROKER.contains(&name.as_str());
             ensure!(
                 is_from_file || !is_changed && !NOT_FOR_CONTROLLER.contains(&name.as_str()),
                 "an environment variable sets {name}, in which the broker and the controller differ: set it in {} instead",
@@ -56,23 +71,35 @@ impl Configurations {
         }
         let plan = |role: &str, chosen: &Option<PathBuf>, properties: &Properties, advice: &str| {
             let path = chosen.clone().unwrap_or_else(|| default_path(origin, role));
-            let is_yaml =
-                path.extension().is_some_and(|it| it.eq_ignore_ascii_case("yaml") || it.eq_ignore_ascii_case("yml"));
-            ensure!(!is_yaml, "{} would be read as YAML: let its name end in .properties", path.display());
+            let is_yaml = path.extension().is_some_and(|it| {
+                it.eq_ignore_ascii_case("yaml") || it.eq_ignore_ascii_case("yml")
+            });
+            ensure!(
+                !is_yaml,
+                "{} would be read as YAML: let its name end in .properties",
+                path.display()
+            );
             let text = format!("{}\n# {advice}\n{}", first_line(role), lines(properties));
             let present = files::read(disk, &path)?;
             ensure!(
-                is_decided || present.as_ref().is_none_or(|present| present == text.as_bytes()),
+                is_decided
+                    || present
+                        .as_ref()
+                        .is_none_or(|present| present == text.as_bytes()),
                 "{} exists, and has other settings: remove it, or name another file with --{role}-config",
                 path.display()
             );
             anyhow::Ok((path, present.is_none().then_some(text)))
         };
-        let warning =
-            "Only Dohle may run this file: a broker of Apache Kafka would fetch the metadata under the voter's id.";
+        let warning = "Only Dohle may run this file: a broker of Apache Kafka would fetch the metadata under the voter's id.";
         let broker = plan("broker", &options.broker_config, &broker, warning)?;
         let advice = "Both Apache Kafka and Dohle can run this file.";
-        let controller = plan("controller", &options.controller_config, &controller, advice)?;
+        let controller = plan(
+            "controller",
+            &options.controller_config,
+            &controller,
+            advice,
+        )?;
         ensure!(
             disk.absolute(&broker.0)? != disk.absolute(&controller.0)?,
             "the broker and the controller need two files"
@@ -108,12 +135,19 @@ impl Configurations {
 pub(super) fn retire(files: &Files<'_>, origin: &Path) -> Vec<(PathBuf, anyhow::Result<PathBuf>)> {
     let retire = |role: &str| {
         let path = default_path(origin, role);
-        files.disk.read_to_end(&path).ok().filter(|text| text.starts_with(first_line(role).as_bytes()))?;
+        files
+            .disk
+            .read_to_end(&path)
+            .ok()
+            .filter(|text| text.starts_with(first_line(role).as_bytes()))?;
         let renamed = path.with_extension("properties.merged");
         let result = files.rename(&path, &renamed).map(|()| renamed);
         Some((path, result))
     };
-    ["broker", "controller"].into_iter().filter_map(retire).collect()
+    ["broker", "controller"]
+        .into_iter()
+        .filter_map(retire)
+        .collect()
 }
 
 fn default_path(origin: &Path, role: &str) -> PathBuf {
@@ -138,18 +172,32 @@ fn of_broker(written: &Properties, config: &ServerConfig) -> Properties {
 
 fn of_controller(written: &Properties, config: &ServerConfig, metadata_dir: &Path) -> Properties {
     let mut properties = with_role(written, config, "controller");
-    properties.retain(|name, _| !NOT_FOR_CONTROLLER.contains(&name.as_str()) && !name.starts_with("console."));
+    properties.retain(|name, _| {
+        !NOT_FOR_CONTROLLER.contains(&name.as_str()) && !name.starts_with("console.")
+    });
     properties.insert("log.dirs".to_owned(), metadata_dir.display().to_string());
     if config.static_voters.is_empty() {
-        properties.entry(SERVERS.to_owned()).or_insert_with(|| controller_addresses(config));
+        properties
+            .entry(SERVERS.to_owned())
+            .or_insert_with(|| controller_addresses(config));
     }
     // Two processes can share neither a port nor a file. Port 0 is any free one.
     let monitoring = config.monitoring_listener().and_then(|address| {
         let (host, port) = address.rsplit_once(':')?;
-        Some(format!("{host}:{}", port.parse::<u16>().ok().filter(|port| *port > 0)?.checked_add(1)?))
+        Some(format!(
+            "{host}:{}",
+            port.parse::<u16>()
+                .ok()
+                .filter(|port| *port > 0)?
+                .checked_add(1)?
+        ))
     });
     properties.extend(monitoring.map(|address| (MONITORING.to_owned(), address)));
-    if let Some(file) = config.static_values().get(AUDIT_LOG).filter(|file| !file.is_empty()) {
+    if let Some(file) = config
+        .static_values()
+        .get(AUDIT_LOG)
+        .filter(|file| !file.is_empty())
+    {
         properties.insert(AUDIT_LOG.to_owned(), format!("{file}.controller"));
     }
     properties
@@ -161,11 +209,22 @@ fn with_role(written: &Properties, config: &ServerConfig, role: &str) -> Propert
     properties.insert("process.roles".to_owned(), role.to_owned());
     let is_kept = |entry: &&str| {
         let name = entry.split(':').next().unwrap_or_default();
-        config.controller_listener_names.iter().any(|it| it.eq_ignore_ascii_case(name)) == (role == "controller")
+        config
+            .controller_listener_names
+            .iter()
+            .any(|it| it.eq_ignore_ascii_case(name))
+            == (role == "controller")
     };
     for name in LISTENER_LISTS {
-        let Some(resolved) = config.static_values().get(name) else { continue };
-        let kept: Vec<&str> = resolved.split(',').map(str::trim).filter(|it| !it.is_empty()).filter(is_kept).collect();
+        let Some(resolved) = config.static_values().get(name) else {
+            continue;
+        };
+        let kept: Vec<&str> = resolved
+            .split(',')
+            .map(str::trim)
+            .filter(|it| !it.is_empty())
+            .filter(is_kept)
+            .collect();
         if kept.is_empty() {
             properties.remove(name);
         } else {
@@ -176,16 +235,23 @@ fn with_role(written: &Properties, config: &ServerConfig, role: &str) -> Propert
 }
 
 fn controller_addresses(config: &ServerConfig) -> String {
-    let addresses = config.controller_addresses.iter().map(|(host, port)| match host.contains(':') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
-    });
+    let addresses =
+        config
+            .controller_addresses
+            .iter()
+            .map(|(host, port)| match host.contains(':') {
+                true => format!("[{host}]:{port}"),
+                false => format!("{host}:{port}"),
+            });
     addresses.collect::<Vec<_>>().join(",")
 }
 
 /// Java's properties format, in ASCII.
 fn lines(properties: &Properties) -> String {
-    properties.iter().map(|(name, value)| escaped(name, " =:#!") + "=" + &escaped(value, "") + "\n").collect()
+    properties
+        .iter()
+        .map(|(name, value)| escaped(name, " =:#!") + "=" + &escaped(value, "") + "\n")
+        .collect()
 }
 
 fn escaped(text: &str, special: &str) -> String {
@@ -193,7 +259,9 @@ fn escaped(text: &str, special: &str) -> String {
     for unit in text.encode_utf16() {
         match u8::try_from(unit).map(char::from) {
             Ok('\n') => escaped.push_str("\\n"),
-            Ok(character) if character == '\\' || special.contains(character) => escaped.extend(['\\', character]),
+            Ok(character) if character == '\\' || special.contains(character) => {
+                escaped.extend(['\\', character])
+            }
             Ok(character @ ' '..='~') => escaped.push(character),
             _ => escaped.push_str(&format!("\\u{unit:04x}")),
         }

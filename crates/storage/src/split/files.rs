@@ -32,7 +32,9 @@ pub(crate) fn inherit_access(model: &Path, path: &Path) -> io::Result<()> {
 pub(super) fn read(disk: &dyn Disk, path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
     match disk.read_to_end(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        other => other.map(Some).with_context(|| format!("cannot read {}", path.display())),
+        other => other
+            .map(Some)
+            .with_context(|| format!("cannot read {}", path.display())),
     }
 }
 
@@ -55,29 +57,49 @@ impl Files<'_> {
 
     /// Replaces `to` atomically by a copy of a small file. Returns whether that exists.
     pub(super) fn copy_if_present(&self, from: &Path, to: &Path) -> anyhow::Result<bool> {
-        let Some(bytes) = read(self.disk, from)? else { return Ok(false) };
+        let Some(bytes) = read(self.disk, from)? else {
+            return Ok(false);
+        };
         self.write(from, to, &bytes).map(|()| true)
     }
 
     /// Creates a folder that is as accessible as `model`.
     pub(super) fn create_folder(&self, model: &Path, path: &Path) -> anyhow::Result<()> {
-        let is_missing = |folder: &&Path| !folder.as_os_str().is_empty() && matches!(self.disk.facts(folder), Ok(None));
+        let is_missing = |folder: &&Path| {
+            !folder.as_os_str().is_empty() && matches!(self.disk.facts(folder), Ok(None))
+        };
         let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();
-        let created = self.disk.create_directories(path).and_then(|()| (self.inherit_access)(model, path));
+        let created = self
+            .disk
+            .create_directories(path)
+            .and_then(|()| (self.inherit_access)(model, path));
         created.with_context(|| format!("cannot create {}", path.display()))?;
-        missing.into_iter().try_for_each(|folder| self.sync_parent(folder))
+        missing
+            .into_iter()
+            .try_for_each(|folder| self.sync_parent(folder))
     }
 
     /// Copies everything in the folder `from`, except the entry `left_out`, into a folder that has none of it.
-    pub(super) fn copy_contents(&self, from: &Path, to: &Path, left_out: Option<&str>) -> anyhow::Result<()> {
-        for entry in self.disk.list(from).with_context(|| format!("cannot read {}", from.display()))? {
+    pub(super) fn copy_contents(
+        &self,
+        from: &Path,
+        to: &Path,
+        left_out: Option<&str>,
+    ) -> anyhow::Result<()> {
+        for entry in self
+            .disk
+            .list(from)
+            .with_context(|| format!("cannot read {}", from.display()))?
+        {
             let (source, copy) = (from.join(&entry.name), to.join(&entry.name));
             if entry.is_directory {
                 self.create_folder(&source, &copy)?;
                 self.copy_contents(&source, &copy, None)?;
             } else if left_out != Some(entry.name.as_str()) {
                 let copied = self.copy(&source, &copy);
-                copied.with_context(|| format!("cannot copy {} to {}", source.display(), copy.display()))?;
+                copied.with_context(|| {
+                    format!("cannot copy {} to {}", source.display(), copy.display())
+                })?;
             }
         }
         self.sync(to)
@@ -85,8 +107,14 @@ impl Files<'_> {
 
     /// Removes everything in a folder, except the entry `kept`.
     pub(super) fn clear(&self, folder: &Path, kept: &str) -> anyhow::Result<()> {
-        let entries = self.disk.list(folder).with_context(|| format!("cannot read {}", folder.display()))?;
-        entries.iter().filter(|entry| entry.name != kept).try_for_each(|entry| self.remove(&folder.join(&entry.name)))
+        let entries = self
+            .disk
+            .list(folder)
+            .with_context(|| format!("cannot read {}", folder.display()))?;
+        entries
+            .iter()
+            .filter(|entry| entry.name != kept)
+            .try_for_each(|entry| self.remove(&folder.join(&entry.name)))
     }
 
     /// Removes a file or a folder if it exists, and what an interrupted [`write`](Self::write) has left of it.
@@ -113,11 +141,16 @@ impl Files<'_> {
     }
 
     pub(super) fn sync(&self, folder: &Path) -> anyhow::Result<()> {
-        self.disk.sync_directory(folder).with_context(|| format!("cannot sync {}", folder.display()))
+        self.disk
+            .sync_directory(folder)
+            .with_context(|| format!("cannot sync {}", folder.display()))
     }
 
     pub(super) fn sync_parent(&self, path: &Path) -> anyhow::Result<()> {
-        self.disk.absolute(path)?.parent().map_or(Ok(()), |parent| self.sync(parent))
+        self.disk
+            .absolute(path)?
+            .parent()
+            .map_or(Ok(()), |parent| self.sync(parent))
     }
 
     fn create(&self, model: &Path, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -126,7 +159,10 @@ impl Files<'_> {
     }
 
     fn copy(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (source, copy) = (self.disk.open(from, OpenMode::Read)?, self.create(from, to)?);
+        let (source, copy) = (
+            self.disk.open(from, OpenMode::Read)?,
+            self.create(from, to)?,
+        );
         let (size, mut position) = (source.size_bytes()?, 0);
         while position < size {
             let left = usize::try_from(size - position).unwrap_or(usize::MAX);

@@ -14,7 +14,9 @@ fn is_portable_setting(record: &ConfigRecord) -> bool {
     match ConfigResource::from_type_and_name(record.resource_type, &record.resource_name) {
         Some(resource @ ConfigResource::Broker(Some(_))) => resource == REMOTE_STORAGE_RESOURCE,
         _ if record.name.contains(".replication.throttled.") => false,
-        _ => !LISTENER_SETTINGS.iter().any(|start| record.name.starts_with(start)),
+        _ => !LISTENER_SETTINGS
+            .iter()
+            .any(|start| record.name.starts_with(start)),
     }
 }
 
@@ -51,7 +53,11 @@ pub fn decode_metadata(content: &Bytes, metadata_offset: i64) -> Option<(String,
     let (mut reader, mut records) = (Reader::new(content), Vec::new());
     let cluster_id = String::from_utf8(reader.bytes(true).ok()?.to_vec()).ok()?;
     while reader.remaining() > 0 {
-        records.push(MetadataRecord::decode_frame(&mut Reader::new(&reader.bytes(true).ok()?)).ok()?);
+        records
+            .push(MetadataRecord::decode_frame(&mut Reader::new(&reader.bytes(true).ok()?)).ok()?);
     }
-    Some((cluster_id, Image::from_records(metadata_offset, &records).ok()?))
+    Some((
+        cluster_id,
+        Image::from_records(metadata_offset, &records).ok()?,
+    ))
 }

@@ -38,14 +38,23 @@ impl PartitionSurvey {
             self.leader_epoch = self.leader_epoch.max(tail.leader_epoch);
             self.offsets.end = tail.offsets.end;
             self.size_bytes += tail.size_bytes;
-            self.newest_ms = self.newest_ms.max(Some(tail.newest_ms).filter(|ms| *ms >= 0));
-            self.open_transaction = Some(tail.last_stable_offset).filter(|stable| *stable < tail.offsets.end);
+            self.newest_ms = self
+                .newest_ms
+                .max(Some(tail.newest_ms).filter(|ms| *ms >= 0));
+            self.open_transaction =
+                Some(tail.last_stable_offset).filter(|stable| *stable < tail.offsets.end);
         }
         // One leader leaves no gap between its tails.
-        let own = tails.iter().filter(|tail| tail.leader_epoch == manifest.leader_epoch);
-        let later_start = own.map(|tail| tail.offsets.start).filter(|start| *start > self.offsets.end).min();
+        let own = tails
+            .iter()
+            .filter(|tail| tail.leader_epoch == manifest.leader_epoch);
+        let later_start = own
+            .map(|tail| tail.offsets.start)
+            .filter(|start| *start > self.offsets.end)
+            .min();
         if let Some(start) = later_start.filter(|_| self.damage.is_empty()) {
-            self.damage.push(TieringError::TailsMissing(self.offsets.end, start.plus(-1)));
+            self.damage
+                .push(TieringError::TailsMissing(self.offsets.end, start.plus(-1)));
         }
     }
 }
@@ -74,19 +83,37 @@ impl RemotePartition {
     ///
     /// # Errors
     /// If the bucket fails. Damage is part of the result.
-    pub async fn survey(&self, options: SurveyOptions<'_>) -> Result<PartitionSurvey, TieringError> {
-        let SurveyOptions { reads_all, is_backup, tails } = options;
+    pub async fn survey(
+        &self,
+        options: SurveyOptions<'_>,
+    ) -> Result<PartitionSurvey, TieringError> {
+        let SurveyOptions {
+            reads_all,
+            is_backup,
+            tails,
+        } = options;
         let manifest = match finding(self.manifest().await)? {
             Ok(Some((manifest, _))) => manifest,
-            Ok(None) if self.stored_segments().await?.is_empty() => return Ok(PartitionSurvey::default()),
+            Ok(None) if self.stored_segments().await?.is_empty() => {
+                return Ok(PartitionSurvey::default());
+            }
             other => {
-                let error = other.err().unwrap_or_else(|| TieringError::Missing(self.manifest_key()));
-                return Ok(PartitionSurvey { damage: vec![error], ..PartitionSurvey::default() });
+                let error = other
+                    .err()
+                    .unwrap_or_else(|| TieringError::Missing(self.manifest_key()));
+                return Ok(PartitionSurvey {
+                    damage: vec![error],
+                    ..PartitionSurvey::default()
+                });
             }
         };
         let is_backup = is_backup || manifest.is_backup;
         // The producers of a backup follow from its batches.
-        let state = if is_backup { None } else { Some(finding(self.restorable_state(&manifest).await)?) };
+        let state = if is_backup {
+            None
+        } else {
+            Some(finding(self.restorable_state(&manifest).await)?)
+        };
         let (end, snapshot_damage) = match state {
             None => (manifest.offsets.end, None),
             Some(Ok((state, damage))) => (state.offset, damage),
@@ -99,7 +126,10 @@ impl RemotePartition {
             leader_epoch: manifest.leader_epoch,
             ..Default::default()
         };
-        let (stored, mut damage) = (BTreeSet::from_iter(self.stored_segments().await?), Vec::new());
+        let (stored, mut damage) = (
+            BTreeSet::from_iter(self.stored_segments().await?),
+            Vec::new(),
+        );
         for segment in manifest.segments_in(offsets.clone()) {
             let segment = match segment {
                 Ok(segment) => segment,
@@ -113,7 +143,10 @@ impl RemotePartition {
             let is_last = segment.offsets.end == offsets.end;
             if reads_all || is_last || !stored.contains(&segment.id) {
                 match finding(self.check_segment(segment, reads_all).await)? {
-                    Ok(stable) => survey.open_transaction = Some(stable).filter(|it| is_last && *it < offsets.end),
+                    Ok(stable) => {
+                        survey.open_transaction =
+                            Some(stable).filter(|it| is_last && *it < offsets.end)
+                    }
                     Err(error) => damage.push((segment.offsets.clone(), error)),
                 }
             }
@@ -121,7 +154,10 @@ impl RemotePartition {
         damage.extend(snapshot_damage.map(|error| (end..manifest.restorable_end(), error)));
         // The retention of a running cluster may have deleted segments meanwhile.
         if !damage.is_empty() {
-            let start = self.manifest().await?.map_or(offsets.start, |(manifest, _)| manifest.offsets.start);
+            let start = self
+                .manifest()
+                .await?
+                .map_or(offsets.start, |(manifest, _)| manifest.offsets.start);
             damage.retain(|(damaged, _)| damaged.end > start);
         }
         if let Some((damaged, _)) = damage.first().filter(|_| is_backup) {
@@ -135,7 +171,11 @@ impl RemotePartition {
     }
 
     /// Returns the last stable offset at the end of the segment.
-    async fn check_segment(&self, segment: &RemoteSegment, reads_all: bool) -> Result<Offset, TieringError> {
+    async fn check_segment(
+        &self,
+        segment: &RemoteSegment,
+        reads_all: bool,
+    ) -> Result<Offset, TieringError> {
         let index = self.index(segment).await?;
         if reads_all {
             for chunk in index.chunks_in(segment.offsets.clone()) {

@@ -15,19 +15,38 @@ struct Previous {
 
 impl Previous {
     fn encode(&mut self, out: &mut Encoder, segment: &RemoteSegment) {
-        let RemoteSegment { id, stored_end, offsets, newest_ms, stored_bytes } = segment;
+        let RemoteSegment {
+            id,
+            stored_end,
+            offsets,
+            newest_ms,
+            stored_bytes,
+        } = segment;
         for offset in [id.base_offset, offsets.start, offsets.end, *stored_end] {
             out.numbers([offset.0 - std::mem::replace(&mut self.end, offset.0)]);
         }
         let later_ms = newest_ms.wrapping_sub(std::mem::replace(&mut self.newest_ms, *newest_ms));
-        out.numbers([later_ms, id.leader_epoch.0.into(), id.attempt.into(), (*stored_bytes).into()]);
+        out.numbers([
+            later_ms,
+            id.leader_epoch.0.into(),
+            id.attempt.into(),
+            (*stored_bytes).into(),
+        ]);
     }
 
     fn decode(&mut self, from: &mut Decoder<'_>) -> Option<RemoteSegment> {
-        let mut next = || from.after(self.end).inspect(|offset| self.end = *offset).map(Offset);
+        let mut next = || {
+            from.after(self.end)
+                .inspect(|offset| self.end = *offset)
+                .map(Offset)
+        };
         let (base_offset, start, end, stored_end) = (next()?, next()?, next()?, next()?);
         self.newest_ms = from.after(self.newest_ms)?;
-        let id = SegmentId { base_offset, leader_epoch: LeaderEpoch(from.number()?), attempt: from.number()? };
+        let id = SegmentId {
+            base_offset,
+            leader_epoch: LeaderEpoch(from.number()?),
+            attempt: from.number()?,
+        };
         let is_valid = [Offset(0), base_offset, start, end, stored_end].is_sorted() && start < end;
         let stored_bytes = from.number()?;
         is_valid.then_some(RemoteSegment {
@@ -42,8 +61,16 @@ impl Previous {
 
 fn decode_unlisted(from: &mut Decoder<'_>) -> Option<UnlistedSegment> {
     let base_offset = Offset(from.number()?);
-    let id = SegmentId { base_offset, leader_epoch: LeaderEpoch(from.number()?), attempt: from.number()? };
-    Some(UnlistedSegment { id, since_ms: from.number()?, stored_bytes: from.number()? })
+    let id = SegmentId {
+        base_offset,
+        leader_epoch: LeaderEpoch(from.number()?),
+        attempt: from.number()?,
+    };
+    Some(UnlistedSegment {
+        id,
+        since_ms: from.number()?,
+        stored_bytes: from.number()?,
+    })
 }
 
 impl Manifest {
@@ -58,8 +85,20 @@ impl Manifest {
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let (mut out, mut previous) = (Encoder::default(), Previous::default());
-        let Self { generation, leader_epoch, write_count, offsets, .. } = self;
-        out.numbers([(*generation).into(), leader_epoch.0.into(), *write_count, offsets.start.0, offsets.end.0]);
+        let Self {
+            generation,
+            leader_epoch,
+            write_count,
+            offsets,
+            ..
+        } = self;
+        out.numbers([
+            (*generation).into(),
+            leader_epoch.0.into(),
+            *write_count,
+            offsets.start.0,
+            offsets.end.0,
+        ]);
         out.epochs(&Vec::from_iter(self.cleared.clone()));
         out.epochs(&self.epochs);
         out.list(&self.segments, |out, segment| previous.encode(out, segment));
@@ -70,16 +109,31 @@ impl Manifest {
         if self.unlisted.is_empty() && !self.is_backup {
             return seal(Self::KIND, &out.0);
         }
-        out.list(&self.unlisted, |out, UnlistedSegment { id, since_ms, stored_bytes }| {
-            out.numbers([
-                id.base_offset.0,
-                id.leader_epoch.0.into(),
-                id.attempt.into(),
-                *since_ms,
-                (*stored_bytes).into(),
-            ]);
-        });
-        seal(if self.is_backup { Self::KIND_OF_BACKUP } else { Self::KIND_WITH_UNLISTED }, &out.0)
+        out.list(
+            &self.unlisted,
+            |out,
+             UnlistedSegment {
+                 id,
+                 since_ms,
+                 stored_bytes,
+             }| {
+                out.numbers([
+                    id.base_offset.0,
+                    id.leader_epoch.0.into(),
+                    id.attempt.into(),
+                    *since_ms,
+                    (*stored_bytes).into(),
+                ]);
+            },
+        );
+        seal(
+            if self.is_backup {
+                Self::KIND_OF_BACKUP
+            } else {
+                Self::KIND_WITH_UNLISTED
+            },
+            &out.0,
+        )
     }
 
     /// Reads the object. `None` if it is damaged.
@@ -98,7 +152,11 @@ impl Manifest {
             epochs: from.epochs()?,
             segments: from.list(|from| previous.decode(from))?,
             set_aside: from.list(|from| Some((previous.decode(from)?, from.epochs()?)))?,
-            unlisted: if kind == Self::KIND { Vec::new() } else { from.list(decode_unlisted)? },
+            unlisted: if kind == Self::KIND {
+                Vec::new()
+            } else {
+                from.list(decode_unlisted)?
+            },
             is_backup: kind == Self::KIND_OF_BACKUP,
         };
         (from.0.is_empty() && manifest.is_ordered()).then_some(manifest)
@@ -107,7 +165,13 @@ impl Manifest {
     /// Whether its segments ascend without overlapping, and end within its offsets.
     pub(crate) fn is_ordered(&self) -> bool {
         let ends = self.segments.iter().map(|segment| segment.offsets.end);
-        [Offset(0), self.offsets.start].into_iter().chain(ends).chain([self.offsets.end]).is_sorted()
-            && self.segments.is_sorted_by(|earlier, later| earlier.offsets.end <= later.offsets.start)
+        [Offset(0), self.offsets.start]
+            .into_iter()
+            .chain(ends)
+            .chain([self.offsets.end])
+            .is_sorted()
+            && self
+                .segments
+                .is_sorted_by(|earlier, later| earlier.offsets.end <= later.offsets.start)
     }
 }

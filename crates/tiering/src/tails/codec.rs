@@ -17,7 +17,12 @@ impl Tail {
         out.list(tails, |out, tail| {
             let (TopicId(Uuid(topic_id)), PartitionIndex(index)) = tail.partition;
             out.bytes(&topic_id);
-            out.numbers([index.into(), tail.leader_epoch.0.into(), tail.offsets.start.0, tail.offsets.end.0]);
+            out.numbers([
+                index.into(),
+                tail.leader_epoch.0.into(),
+                tail.offsets.start.0,
+                tail.offsets.end.0,
+            ]);
             out.epochs(&tail.epochs);
             out.numbers([tail.last_stable_offset.0, tail.newest_ms]);
             out.bytes(&tail.batches);
@@ -40,8 +45,16 @@ impl Tail {
             let batches = object.slice_ref(from.bytes()?);
             let size_bytes = batches.len() as u64;
             let is_valid = offsets.start >= Offset(0) && !offsets.is_empty();
-            let tail =
-                Self { partition, leader_epoch, offsets, epochs, last_stable_offset, newest_ms, size_bytes, batches };
+            let tail = Self {
+                partition,
+                leader_epoch,
+                offsets,
+                epochs,
+                last_stable_offset,
+                newest_ms,
+                size_bytes,
+                batches,
+            };
             is_valid.then_some(tail)
         })?;
         from.0.is_empty().then_some(tails)

@@ -43,17 +43,29 @@ pub(crate) async fn keep_collecting(manager: Weak<RemoteLogManager>, services: A
     let mut failures = 0;
     loop {
         sleep(pause).await;
-        let Some(manager) = manager.upgrade() else { return };
-        let Some(store) = manager.writable_store().filter(|_| services.guards_bucket()) else { continue };
+        let Some(manager) = manager.upgrade() else {
+            return;
+        };
+        let Some(store) = manager
+            .writable_store()
+            .filter(|_| services.guards_bucket())
+        else {
+            continue;
+        };
         let found = manager.find_former_backups(&store).await;
         let now_ms = services.environment.clock.now_ms();
         let mut pass = Pass {
             services: &services,
             store,
-            replicas: manager.replicas().into_iter().map(|replica| (replica.key, replica)).collect(),
+            replicas: manager
+                .replicas()
+                .into_iter()
+                .map(|replica| (replica.key, replica))
+                .collect(),
             latest_deletable_ms: manager.latest_deletable_ms(),
-            latest_overdue_ms: now_ms
-                .saturating_sub(i64::try_from((lifetime + age_max).as_millis()).unwrap_or(i64::MAX)),
+            latest_overdue_ms: now_ms.saturating_sub(
+                i64::try_from((lifetime + age_max).as_millis()).unwrap_or(i64::MAX),
+            ),
             obsolete_ends: BTreeMap::new(),
         };
         drop(manager);
@@ -88,7 +100,11 @@ impl Pass<'_> {
         let image = self.services.image.load_full();
         if image.first_broker_with_bucket() == Some(node_id) {
             for folder in self.store.tail_folders().await? {
-                let writer = folder.rsplit('/').next().and_then(|name| name.parse().ok()).map(BrokerId);
+                let writer = folder
+                    .rsplit('/')
+                    .next()
+                    .and_then(|name| name.parse().ok())
+                    .map(BrokerId);
                 if writer.is_some_and(|writer| !image.is_active(writer)) {
                     keys.extend(self.store.tail_keys_in(&folder).await?);
                 }
@@ -97,7 +113,8 @@ impl Pass<'_> {
         drop(image);
         let mut result = Ok(());
         for key in keys {
-            if let Some(written_ms) = written_ms(&key).filter(|ms| *ms <= self.latest_deletable_ms) {
+            if let Some(written_ms) = written_ms(&key).filter(|ms| *ms <= self.latest_deletable_ms)
+            {
                 result = result.and(self.collect(key, written_ms).await);
             }
         }
@@ -116,8 +133,14 @@ impl Pass<'_> {
                 first,
                 "objects have vanished from the bucket, so their records are uploaded again; check its lifecycle rules"
             );
-            self.services.tails.lock().written.retain(|key| !vanished.contains(key));
-            self.replicas.values().for_each(|replica| replica.progress.lock().forget_tails());
+            self.services
+                .tails
+                .lock()
+                .written
+                .retain(|key| !vanished.contains(key));
+            self.replicas
+                .values()
+                .for_each(|replica| replica.progress.lock().forget_tails());
         }
         Ok(keys)
     }
@@ -127,7 +150,9 @@ impl Pass<'_> {
         let _memory = services.upload_memory.take(OBJECT_BYTES).await;
         let is_overdue = written_ms <= self.latest_overdue_ms;
         let tails = match self.store.tails(&key).await {
-            Err(error @ TieringError::Damaged(_)) => return self.give_up(key, &error, is_overdue).await,
+            Err(error @ TieringError::Damaged(_)) => {
+                return self.give_up(key, &error, is_overdue).await;
+            }
             tails => tails?,
         };
         let count = tails.len();
@@ -135,7 +160,10 @@ impl Pass<'_> {
         let mut result = Ok(());
         for tail in tails {
             let obsolete_end = self.obsolete_end(tail.partition).await;
-            if !obsolete_end.as_ref().is_ok_and(|end| tail.offsets.end <= *end) {
+            if !obsolete_end
+                .as_ref()
+                .is_ok_and(|end| tail.offsets.end <= *end)
+            {
                 result = result.and(obsolete_end.map(drop));
                 if !is_overdue {
                     return result;
@@ -146,19 +174,30 @@ impl Pass<'_> {
         // One partition that stands still must not keep the deleted records of all others.
         if needed.is_empty() || needed.len() < count {
             services.tails.lock().written.remove(&key);
-            self.store.remove(BucketRemoval::obsolete_tails(key, &needed)).await?;
+            self.store
+                .remove(BucketRemoval::obsolete_tails(key, &needed))
+                .await?;
         }
         result
     }
 
     /// Has the records of a damaged object uploaded again, and deletes it once they have had the time for that.
-    async fn give_up(&self, key: String, error: &TieringError, is_overdue: bool) -> Result<(), TieringError> {
+    async fn give_up(
+        &self,
+        key: String,
+        error: &TieringError,
+        is_overdue: bool,
+    ) -> Result<(), TieringError> {
         if self.services.tails.lock().written.remove(&key) {
             tracing::warn!(%error, "uploading the newest records of all partitions again");
-            self.replicas.values().for_each(|replica| replica.progress.lock().forget_tails());
+            self.replicas
+                .values()
+                .for_each(|replica| replica.progress.lock().forget_tails());
         } else if is_overdue {
             tracing::warn!(%error, "deleting it, because it would only hold up a restore");
-            self.store.remove(BucketRemoval::obsolete_tails(key, &[])).await?;
+            self.store
+                .remove(BucketRemoval::obsolete_tails(key, &[]))
+                .await?;
         }
         Ok(())
     }
@@ -172,14 +211,24 @@ impl Pass<'_> {
         end
     }
 
-    async fn find_obsolete_end(&self, (topic_id, index): PartitionKey) -> Result<Offset, TieringError> {
+    async fn find_obsolete_end(
+        &self,
+        (topic_id, index): PartitionKey,
+    ) -> Result<Offset, TieringError> {
         // A leader knows what it has written, and a manifest may be large.
-        let known = self.replicas.get(&(topic_id, index)).and_then(|replica| replica.progress.lock().remote.clone());
+        let known = self
+            .replicas
+            .get(&(topic_id, index))
+            .and_then(|replica| replica.progress.lock().remote.clone());
         let summary = match known {
             Some(summary) => Some(summary),
             None => {
                 let _permit = self.services.manifests.acquire().await;
-                self.store.partition(topic_id, index).manifest().await?.map(|(manifest, _)| manifest.summary())
+                self.store
+                    .partition(topic_id, index)
+                    .manifest()
+                    .await?
+                    .map(|(manifest, _)| manifest.summary())
             }
         };
         let image = self.services.image.load();
@@ -187,11 +236,18 @@ impl Pass<'_> {
             // The absence of a topic proves nothing, but the manifest of a deleted one goes after its grace period.
             None => summary.is_none(),
             Some(topic) => {
-                let is_uploaded =
-                    is_tiered(&image, &topic.name) || self.services.has_backup(&image, &topic.name) == Some(true);
-                !is_uploaded && summary.as_ref().is_none_or(|summary| summary.segment_count == 0)
+                let is_uploaded = is_tiered(&image, &topic.name)
+                    || self.services.has_backup(&image, &topic.name) == Some(true);
+                !is_uploaded
+                    && summary
+                        .as_ref()
+                        .is_none_or(|summary| summary.segment_count == 0)
             }
         };
-        Ok(if is_given_up { Offset(i64::MAX) } else { summary.map_or(Offset(0), |summary| summary.offsets.end) })
+        Ok(if is_given_up {
+            Offset(i64::MAX)
+        } else {
+            summary.map_or(Offset(0), |summary| summary.offsets.end)
+        })
     }
 }

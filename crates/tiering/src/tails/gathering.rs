@@ -37,15 +37,29 @@ pub(crate) struct TailRequests {
 
 impl TailRequests {
     /// Returns the tails of a partition that have records from `from` on.
-    pub(crate) async fn gather(&self, partition: PartitionKey, from: Offset) -> Result<Vec<Tail>, TieringError> {
+    pub(crate) async fn gather(
+        &self,
+        partition: PartitionKey,
+        from: Offset,
+    ) -> Result<Vec<Tail>, TieringError> {
         let (reply, answer) = oneshot::channel();
-        self.waiting.lock().insert(partition, Request { from, found: Vec::new(), reply });
+        self.waiting.lock().insert(
+            partition,
+            Request {
+                from,
+                found: Vec::new(),
+                reply,
+            },
+        );
         self.has_more.notify_one();
         answer.await.unwrap_or(Err(TieringError::NotReady))
     }
 
     fn postpone(&self, partition: PartitionKey, request: Request) {
-        self.waiting.lock().entry(partition).or_insert(Request { found: Vec::new(), ..request });
+        self.waiting.lock().entry(partition).or_insert(Request {
+            found: Vec::new(),
+            ..request
+        });
         self.has_more.notify_one();
     }
 }
@@ -67,7 +81,10 @@ pub(crate) async fn keep_gathering(services: Arc<Services>) {
     }
 }
 
-async fn pass(services: &Services, requests: &mut BTreeMap<PartitionKey, Request>) -> Result<(), TieringError> {
+async fn pass(
+    services: &Services,
+    requests: &mut BTreeMap<PartitionKey, Request>,
+) -> Result<(), TieringError> {
     let store = services.store.get().ok_or(TieringError::NotReady)?;
     // Partitions that do not lead yet upload nothing.
     let size_bytes_max = services.upload_memory.size_bytes as u64;
@@ -90,18 +107,28 @@ async fn pass(services: &Services, requests: &mut BTreeMap<PartitionKey, Request
             other => other?,
         };
         for tail in tails {
-            let Some(request) = requests.get_mut(&tail.partition).filter(|it| tail.offsets.end > it.from) else {
+            let Some(request) = requests
+                .get_mut(&tail.partition)
+                .filter(|it| tail.offsets.end > it.from)
+            else {
                 continue;
             };
             size_bytes += tail.size_bytes;
             // A slice would keep the whole object in memory.
-            request.found.push(Tail { batches: Bytes::copy_from_slice(&tail.batches), ..tail });
+            request.found.push(Tail {
+                batches: Bytes::copy_from_slice(&tail.batches),
+                ..tail
+            });
         }
         while size_bytes > size_bytes_max
             && requests.len() > 1
             && let Some((partition, request)) = requests.pop_last()
         {
-            size_bytes -= request.found.iter().map(|tail| tail.size_bytes).sum::<u64>();
+            size_bytes -= request
+                .found
+                .iter()
+                .map(|tail| tail.size_bytes)
+                .sum::<u64>();
             services.tail_requests.postpone(partition, request);
         }
     }

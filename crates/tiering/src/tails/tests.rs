@@ -7,7 +7,10 @@ fn tail(leader_epoch: i32, offsets: Range<i64>, epochs: &[(i32, i64)]) -> Tail {
         partition: (TopicId(Uuid([7; 16])), PartitionIndex(3)),
         leader_epoch: LeaderEpoch(leader_epoch),
         offsets: Offset(offsets.start)..Offset(offsets.end),
-        epochs: epochs.iter().map(|(epoch, start)| (LeaderEpoch(*epoch), Offset(*start))).collect(),
+        epochs: epochs
+            .iter()
+            .map(|(epoch, start)| (LeaderEpoch(*epoch), Offset(*start)))
+            .collect(),
         last_stable_offset: Offset(offsets.end),
         newest_ms: -1,
         size_bytes: 7,
@@ -17,13 +20,23 @@ fn tail(leader_epoch: i32, offsets: Range<i64>, epochs: &[(i32, i64)]) -> Tail {
 
 /// The ends of the tails that continue a log.
 fn ends(tails: &[Tail], offset: i64, epoch: Option<i32>) -> Vec<i64> {
-    let end = LogEnd { offset: Offset(offset), epoch: epoch.map(LeaderEpoch) };
-    continuation(tails, end).iter().map(|tail| tail.offsets.end.0).collect()
+    let end = LogEnd {
+        offset: Offset(offset),
+        epoch: epoch.map(LeaderEpoch),
+    };
+    continuation(tails, end)
+        .iter()
+        .map(|tail| tail.offsets.end.0)
+        .collect()
 }
 
 #[test]
 fn tails_continue_a_log_as_far_as_none_is_missing() {
-    let tails = [tail(1, 9..12, &[(1, 8)]), tail(1, 4..7, &[(0, 3), (1, 4)]), tail(1, 7..8, &[(1, 6)])];
+    let tails = [
+        tail(1, 9..12, &[(1, 8)]),
+        tail(1, 4..7, &[(0, 3), (1, 4)]),
+        tail(1, 7..8, &[(1, 6)]),
+    ];
     assert_eq!(ends(&tails, 4, Some(0)), [7, 8]);
     assert_eq!(ends(&tails, 5, Some(1)), [7, 8]);
     assert_eq!(ends(&tails, 5, None), [7, 8]);

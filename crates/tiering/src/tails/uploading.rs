@@ -34,15 +34,26 @@ pub(super) fn written_ms(key: &str) -> Option<i64> {
 
 /// Runs until the manager is dropped.
 pub(crate) async fn keep_uploading(manager: Weak<RemoteLogManager>, services: Arc<Services>) {
-    let Some(age_max) = services.config().copy_max_age else { return };
+    let Some(age_max) = services.config().copy_max_age else {
+        return;
+    };
     let mut failures = 0;
     loop {
         sleep(age_max / 8).await;
-        let Some(replicas) = manager.upgrade().map(|manager| manager.replicas()) else { return };
+        let Some(replicas) = manager.upgrade().map(|manager| manager.replicas()) else {
+            return;
+        };
         let may_write = services.is_checked.load(Ordering::Acquire) && !services.only_reads();
         // The other half of the time is for the next look and for the upload.
-        let is_due = may_write && replicas.iter().any(|replica| replica.has_tail_older_than(age_max / 2));
-        let error = if is_due { upload_all(&services, replicas).await.err() } else { None };
+        let is_due = may_write
+            && replicas
+                .iter()
+                .any(|replica| replica.has_tail_older_than(age_max / 2));
+        let error = if is_due {
+            upload_all(&services, replicas).await.err()
+        } else {
+            None
+        };
         failures = if error.is_some() { failures + 1 } else { 0 };
         if let Some(error) = error.as_ref().filter(|_| failures == LASTING_FAILURES) {
             tracing::warn!(%error, "cannot upload the newest records of quiet partitions; retrying");
@@ -51,7 +62,10 @@ pub(crate) async fn keep_uploading(manager: Weak<RemoteLogManager>, services: Ar
     }
 }
 
-async fn upload_all(services: &Services, replicas: Vec<Arc<TieredReplica>>) -> Result<(), TieringError> {
+async fn upload_all(
+    services: &Services,
+    replicas: Vec<Arc<TieredReplica>>,
+) -> Result<(), TieringError> {
     let store = services.store.get().ok_or(TieringError::NotReady)?;
     // During an outage, this spares all partitions their sync.
     store.writable().await?;
@@ -60,18 +74,27 @@ async fn upload_all(services: &Services, replicas: Vec<Arc<TieredReplica>>) -> R
     let _memory = services.upload_memory.take(3 * object_bytes).await;
     let read = |replica: Arc<TieredReplica>| {
         async move {
-            let task = ReplicaTask { partition: replica.partition.upgrade()?, replica };
+            let task = ReplicaTask {
+                partition: replica.partition.upgrade()?,
+                replica,
+            };
             let tail = task.read_tail().await?;
             Some((task.replica, tail))
         }
         .boxed()
     };
-    let reads: Vec<_> = replicas.into_iter().filter(|it| it.progress.lock().may_share).map(read).collect();
+    let reads: Vec<_> = replicas
+        .into_iter()
+        .filter(|it| it.progress.lock().may_share)
+        .map(read)
+        .collect();
     let mut reads = stream::iter(reads).buffer_unordered(READS_MAX);
     let mut gathered = Vec::new();
     let mut size_bytes = 0;
     while let Some(found) = reads.next().await {
-        let Some((replica, tail)) = found else { continue };
+        let Some((replica, tail)) = found else {
+            continue;
+        };
         size_bytes += tail.batches.len();
         gathered.push((replica, tail));
         if size_bytes >= object_bytes {
@@ -79,7 +102,11 @@ async fn upload_all(services: &Services, replicas: Vec<Arc<TieredReplica>>) -> R
             size_bytes = 0;
         }
     }
-    if gathered.is_empty() { Ok(()) } else { upload(services, store, gathered).await }
+    if gathered.is_empty() {
+        Ok(())
+    } else {
+        upload(services, store, gathered).await
+    }
 }
 
 async fn upload(
@@ -89,11 +116,19 @@ async fn upload(
 ) -> Result<(), TieringError> {
     let (replicas, tails): (Vec<_>, Vec<_>) = gathered.into_iter().unzip();
     let attempt = services.environment.randomness.below(1 << 32);
-    let key = format!("{}/{:015}-{attempt:08x}", folder_of(store, services.node_id), services.timestamp_ms().max(0));
+    let key = format!(
+        "{}/{:015}-{attempt:08x}",
+        folder_of(store, services.node_id),
+        services.timestamp_ms().max(0)
+    );
     let object = Tail::encode_all(&tails);
     services.upload_quota.take(object.len()).await;
     store.put(&key, object).await?;
-    tracing::debug!(key, partition_count = tails.len(), "uploaded the tails of quiet partitions");
+    tracing::debug!(
+        key,
+        partition_count = tails.len(),
+        "uploaded the tails of quiet partitions"
+    );
     services.tails.lock().written.insert(key);
     let now_ms = services.environment.clock.now_ms();
     for (replica, tail) in replicas.iter().zip(&tails) {
@@ -105,9 +140,13 @@ async fn upload(
 
 impl TieredReplica {
     fn has_tail_older_than(&self, age: Duration) -> bool {
-        let Some(partition) = self.partition.upgrade() else { return false };
+        let Some(partition) = self.partition.upgrade() else {
+            return false;
+        };
         let committed_end = partition.high_watermark();
         let progress = self.progress.lock();
-        progress.may_share && progress.pending_age(committed_end, self.services.environment.clock.now_ms()) >= Some(age)
+        progress.may_share
+            && progress.pending_age(committed_end, self.services.environment.clock.now_ms())
+                >= Some(age)
     }
 }

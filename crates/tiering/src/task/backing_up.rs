@@ -22,7 +22,10 @@ const OBSOLETE_BYTES_MIN: u64 = 64 * 1024;
 pub(super) enum NewBackup {
     Unneeded,
     Needed,
-    UnderWay { snapshot: Box<LogSnapshot>, uploaded: Vec<RemoteSegment> },
+    UnderWay {
+        snapshot: Box<LogSnapshot>,
+        uploaded: Vec<RemoteSegment>,
+    },
 }
 
 impl NewBackup {
@@ -33,7 +36,10 @@ impl NewBackup {
 }
 
 impl ReplicaTask {
-    pub(super) async fn back_up(&self, leadership: &mut Leadership) -> Result<Backlog, TieringError> {
+    pub(super) async fn back_up(
+        &self,
+        leadership: &mut Leadership,
+    ) -> Result<Backlog, TieringError> {
         let result = self.advance_backup(leadership).await;
         // Compaction that overtakes the uploads costs a new backup, but a disk must not fill up for that.
         let compactable_end = match leadership.new_backup {
@@ -54,25 +60,35 @@ impl ReplicaTask {
             return self.upload_new_backup(leadership).await;
         }
         if self.partition.reader().log_start_offset() > leadership.summary()?.offsets.start {
-            self.change(leadership, ManifestChange::Retention(Retention::default())).await?;
+            self.change(leadership, ManifestChange::Retention(Retention::default()))
+                .await?;
         }
         let uploaded = self.continue_backup(leadership).await;
         let deleted = self.delete_garbage(leadership).await;
-        if uploaded? == Backlog::More { Ok(Backlog::More) } else { deleted }
+        if uploaded? == Backlog::More {
+            Ok(Backlog::More)
+        } else {
+            deleted
+        }
     }
 
     /// Removes the backup of a topic that is no longer to have one. A restore would take it for a recent one.
-    pub(super) async fn end_backup(&self, leadership: &mut Leadership) -> Result<Backlog, TieringError> {
+    pub(super) async fn end_backup(
+        &self,
+        leadership: &mut Leadership,
+    ) -> Result<Backlog, TieringError> {
         if !leadership.has_claim() && !leadership.is_emptied {
             self.claim_backup(leadership).await?;
         }
         // The settings of a rebuilt quorum may be outdated, which matters if the backup has more than the log.
-        let may_be_last_copy = matches!(leadership.new_backup, NewBackup::Needed) && !leadership.is_emptied;
+        let may_be_last_copy =
+            matches!(leadership.new_backup, NewBackup::Needed) && !leadership.is_emptied;
         if !leadership.has_claim() || (may_be_last_copy && self.partition.may_have_stale_limits()) {
             return Ok(Backlog::None);
         }
         if !leadership.is_emptied {
-            self.change(leadership, ManifestChange::RemoteStorageDisabled).await?;
+            self.change(leadership, ManifestChange::RemoteStorageDisabled)
+                .await?;
             leadership.is_emptied = true;
         }
         self.delete_garbage(leadership).await
@@ -100,26 +116,39 @@ impl ReplicaTask {
             leadership.new_backup = NewBackup::Unneeded;
         }
         let summary = manifest.summary();
-        let can_continue = manifest.is_backup_of(&log) && summary.is_restorable && summary.gap.is_none();
+        let can_continue =
+            manifest.is_backup_of(&log) && summary.is_restorable && summary.gap.is_none();
         if (is_suspect || !can_continue) && matches!(leadership.new_backup, NewBackup::Unneeded) {
             leadership.new_backup = NewBackup::Needed;
         }
-        self.write(leadership, manifest, version, ManifestChange::BackupClaim(leadership.epoch()), &log).await
+        self.write(
+            leadership,
+            manifest,
+            version,
+            ManifestChange::BackupClaim(leadership.epoch()),
+            &log,
+        )
+        .await
     }
 
     /// Adds the next segment to the listed backup if one is due, or finds that a new backup is needed.
     async fn continue_backup(&self, leadership: &mut Leadership) -> Result<Backlog, TieringError> {
         let summary = leadership.summary()?;
-        let is_obsolete = summary.size_bytes > 2 * self.partition.reader().size_bytes() + OBSOLETE_BYTES_MIN;
+        let is_obsolete =
+            summary.size_bytes > 2 * self.partition.reader().size_bytes() + OBSOLETE_BYTES_MIN;
         let has_lost_objects = self.replica.progress.lock().missing.is_some();
         if !is_obsolete && !has_lost_objects {
-            let Some(part) = self.next_part(leadership, self.partition.high_watermark()).await? else {
+            let Some(part) = self
+                .next_part(leadership, self.partition.high_watermark())
+                .await?
+            else {
                 return Ok(Backlog::None);
             };
             if summary.segment_count > 0 {
                 let uploaded = self.try_upload(leadership, &part).await?;
                 if !uploaded.has_gap {
-                    self.list(leadership, ManifestChange::Upload(uploaded.segment)).await?;
+                    self.list(leadership, ManifestChange::Upload(uploaded.segment))
+                        .await?;
                     return Ok(Backlog::More);
                 }
                 leadership.garbage.expect_unlisted_objects();
@@ -130,16 +159,26 @@ impl ReplicaTask {
     }
 
     /// Takes the next step: it begins a new backup, uploads one of its segments, or lists them all.
-    async fn upload_new_backup(&self, leadership: &mut Leadership) -> Result<Backlog, TieringError> {
+    async fn upload_new_backup(
+        &self,
+        leadership: &mut Leadership,
+    ) -> Result<Backlog, TieringError> {
         let reader = self.partition.reader();
         self.replica.progress.lock().may_share = false;
         let NewBackup::UnderWay { snapshot, uploaded } = &leadership.new_backup else {
             self.note_log_end();
-            let snapshot = self.on_disk(|partition| partition.change_log(|log| Ok(log.snapshot()))).await?;
-            leadership.new_backup = NewBackup::UnderWay { snapshot: Box::new(snapshot), uploaded: Vec::new() };
+            let snapshot = self
+                .on_disk(|partition| partition.change_log(|log| Ok(log.snapshot())))
+                .await?;
+            leadership.new_backup = NewBackup::UnderWay {
+                snapshot: Box::new(snapshot),
+                uploaded: Vec::new(),
+            };
             return Ok(Backlog::More);
         };
-        let next = uploaded.last().map_or(snapshot.start, |segment| segment.offsets.end);
+        let next = uploaded
+            .last()
+            .map_or(snapshot.start, |segment| segment.offsets.end);
         let Some(part) = reader.part_in(next, snapshot) else {
             let change = ManifestChange::NewBackup(snapshot.start..next, uploaded.clone());
             self.list_new_backup(leadership, change).await?;
@@ -158,11 +197,19 @@ impl ReplicaTask {
         Ok(Backlog::More)
     }
 
-    async fn list_new_backup(&self, leadership: &mut Leadership, change: ManifestChange) -> Result<(), TieringError> {
+    async fn list_new_backup(
+        &self,
+        leadership: &mut Leadership,
+        change: ManifestChange,
+    ) -> Result<(), TieringError> {
         self.list(leadership, change).await?;
         leadership.new_backup = NewBackup::Unneeded;
         self.replica.progress.lock().missing = None;
-        let RemoteSummary { offsets, size_bytes, .. } = leadership.summary()?;
+        let RemoteSummary {
+            offsets,
+            size_bytes,
+            ..
+        } = leadership.summary()?;
         let topic_partition = self.partition.topic_partition();
         tracing::info!(%topic_partition, end_offset = offsets.end.0, size_bytes, "made a new backup of a compacted log");
         Ok(())

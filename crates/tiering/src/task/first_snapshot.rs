@@ -10,11 +10,18 @@ use crate::store::retrying;
 impl ReplicaTask {
     /// This has to precede uploads and local retention, which would make wrong indexes permanent.
     pub(super) async fn restore_first_snapshot(&self) -> Result<(), TieringError> {
-        match self.state_at(self.partition.reader().first_base_offset()).await {
-            Ok(state) => self.on_disk(move |it| it.change_log(|log| log.restore_first_snapshot(&state))).await,
+        match self
+            .state_at(self.partition.reader().first_base_offset())
+            .await
+        {
+            Ok(state) => {
+                self.on_disk(move |it| it.change_log(|log| log.restore_first_snapshot(&state)))
+                    .await
+            }
             // The disk must not fill up for records that the bucket cannot provide in any case.
             Err(error) if error.is_damage() || error == TieringError::Outdated => {
-                self.replica.warn(&error, "cannot restore a lost producer snapshot");
+                self.replica
+                    .warn(&error, "cannot restore a lost producer snapshot");
                 Ok(())
             }
             Err(error) => Err(error),
@@ -25,18 +32,26 @@ impl ReplicaTask {
     async fn state_at(&self, offset: Offset) -> Result<LogState, TieringError> {
         let remote = self.replica.remote()?;
         let permit = self.replica.services.manifests.acquire().await;
-        let (manifest, _) = remote.manifest().await?.ok_or_else(|| TieringError::Missing(remote.manifest_key()))?;
+        let (manifest, _) = remote
+            .manifest()
+            .await?
+            .ok_or_else(|| TieringError::Missing(remote.manifest_key()))?;
         let last = offset.plus(-1);
         if !manifest.agrees_at(last, self.partition.reader().leader_epoch_at(last)) {
             return Err(TieringError::Outdated);
         }
         let (mut state, _) = remote.state_before(&manifest, offset).await?;
-        let segments = manifest.segments_in(state.offset..offset).map(|found| found.cloned());
+        let segments = manifest
+            .segments_in(state.offset..offset)
+            .map(|found| found.cloned());
         let segments: Result<Vec<_>, _> = segments.collect();
         drop((manifest, permit));
         for segment in &segments.map_err(|gap| TieringError::Gap(gap.start, gap.end.plus(-1)))? {
             let end = segment.offsets.end.min(offset);
-            for chunk in retrying(|| remote.index(segment)).await?.chunks_in(state.offset..end) {
+            for chunk in retrying(|| remote.index(segment))
+                .await?
+                .chunks_in(state.offset..end)
+            {
                 let (batches, _memory) = self.download(segment, chunk).await?;
                 state.advance(&batches, chunk.offsets.end.min(end));
             }

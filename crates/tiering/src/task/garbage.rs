@@ -47,7 +47,12 @@ pub(super) struct Garbage {
 impl Garbage {
     pub(super) fn new() -> Self {
         let soon = Instant::now() + SWEEP_DELAY;
-        Self { segments: BTreeMap::new(), failed: BTreeMap::new(), sweep_at: soon, unsettled_until: soon }
+        Self {
+            segments: BTreeMap::new(),
+            failed: BTreeMap::new(),
+            sweep_at: soon,
+            unsettled_until: soon,
+        }
     }
 
     pub(super) fn expect_unlisted_objects(&mut self) {
@@ -57,14 +62,34 @@ impl Garbage {
 
     /// Adopts the segments that an earlier write has left in the manifest.
     pub(super) fn inherit(&mut self, manifest: &Manifest) {
-        self.segments.extend(manifest.unlisted.iter().map(|segment| (segment.id, *segment)));
+        self.segments.extend(
+            manifest
+                .unlisted
+                .iter()
+                .map(|segment| (segment.id, *segment)),
+        );
     }
 
     /// What it will be once `changed` is written, which lacks the `unlisted` segments from `now_ms` on.
-    pub(super) fn after(&self, changed: &Manifest, unlisted: &[RemoteSegment], now_ms: i64) -> Vec<UnlistedSegment> {
+    pub(super) fn after(
+        &self,
+        changed: &Manifest,
+        unlisted: &[RemoteSegment],
+        now_ms: i64,
+    ) -> Vec<UnlistedSegment> {
         let mut segments = self.segments.clone();
-        for &RemoteSegment { id, stored_bytes, .. } in unlisted {
-            segments.insert(id, UnlistedSegment { id, since_ms: now_ms, stored_bytes });
+        for &RemoteSegment {
+            id, stored_bytes, ..
+        } in unlisted
+        {
+            segments.insert(
+                id,
+                UnlistedSegment {
+                    id,
+                    since_ms: now_ms,
+                    stored_bytes,
+                },
+            );
         }
         // An operator may have put back a manifest that lists them.
         if !segments.is_empty() {
@@ -76,48 +101,83 @@ impl Garbage {
     }
 
     pub(super) fn set(&mut self, segments: Vec<UnlistedSegment>) {
-        self.segments = segments.into_iter().map(|segment| (segment.id, segment)).collect();
+        self.segments = segments
+            .into_iter()
+            .map(|segment| (segment.id, segment))
+            .collect();
         self.failed.retain(|id, _| self.segments.contains_key(id));
     }
 
     /// Those that were unlisted by `latest_ms`.
     fn due(&self, latest_ms: i64) -> impl Iterator<Item = &UnlistedSegment> {
-        self.segments.values().filter(move |segment| segment.since_ms <= latest_ms)
+        self.segments
+            .values()
+            .filter(move |segment| segment.since_ms <= latest_ms)
     }
 
     /// The next ones to delete.
     fn next(&self, latest_ms: i64) -> Vec<SegmentId> {
-        let may_try = |id: &SegmentId| self.failed.get(id).is_none_or(|failed| failed.retry_at <= Instant::now());
-        self.due(latest_ms).map(|segment| segment.id).filter(may_try).take(DELETIONS_PER_ROUND).collect()
+        let may_try = |id: &SegmentId| {
+            self.failed
+                .get(id)
+                .is_none_or(|failed| failed.retry_at <= Instant::now())
+        };
+        self.due(latest_ms)
+            .map(|segment| segment.id)
+            .filter(may_try)
+            .take(DELETIONS_PER_ROUND)
+            .collect()
     }
 }
 
 impl ReplicaTask {
     /// Lists the folder if that is due, and deletes some of the segments whose grace period has ended.
-    pub(super) async fn delete_garbage(&self, leadership: &mut Leadership) -> Result<Backlog, TieringError> {
+    pub(super) async fn delete_garbage(
+        &self,
+        leadership: &mut Leadership,
+    ) -> Result<Backlog, TieringError> {
         if Instant::now() >= leadership.garbage.sweep_at {
             self.sweep(leadership).await?;
         }
         let latest_ms = self.latest_deletable_ms();
         let deleted = self.delete_next(leadership, latest_ms).await;
         let garbage = &leadership.garbage;
-        let sizes: Vec<_> = garbage.due(latest_ms).map(|segment| u64::from(segment.stored_bytes)).collect();
+        let sizes: Vec<_> = garbage
+            .due(latest_ms)
+            .map(|segment| u64::from(segment.stored_bytes))
+            .collect();
         let mut progress = self.replica.progress.lock();
         progress.delete_lag = (sizes.len(), sizes.iter().sum());
-        let lasting = garbage.failed.values().find(|failed| failed.count >= LASTING_FAILURES);
+        let lasting = garbage
+            .failed
+            .values()
+            .find(|failed| failed.count >= LASTING_FAILURES);
         progress.deletion_problem = lasting.map(|failed| failed.error.clone());
-        deleted.map(|()| if garbage.next(latest_ms).is_empty() { Backlog::None } else { Backlog::More })
+        deleted.map(|()| {
+            if garbage.next(latest_ms).is_empty() {
+                Backlog::None
+            } else {
+                Backlog::More
+            }
+        })
     }
 
     /// The time by which a segment must have been unlisted to be deleted now, in milliseconds since 1970.
     fn latest_deletable_ms(&self) -> i64 {
         match self.replica.services.delete_delay_ms() {
             0 => i64::MAX,
-            delay_ms => self.partition.expiry_time_ms().map_or(i64::MIN, |now_ms| now_ms.saturating_sub(delay_ms)),
+            delay_ms => self
+                .partition
+                .expiry_time_ms()
+                .map_or(i64::MIN, |now_ms| now_ms.saturating_sub(delay_ms)),
         }
     }
 
-    async fn delete_next(&self, leadership: &mut Leadership, latest_ms: i64) -> Result<(), TieringError> {
+    async fn delete_next(
+        &self,
+        leadership: &mut Leadership,
+        latest_ms: i64,
+    ) -> Result<(), TieringError> {
         let next = leadership.garbage.next(latest_ms);
         if next.is_empty() {
             return Ok(());
@@ -125,7 +185,12 @@ impl ReplicaTask {
         let remote = &self.replica.remote()?;
         let permit = self.replica.services.manifests.acquire().await;
         let (manifest, _) = self.claimed(leadership).await?;
-        let permitted = next.iter().map(|id| Ok((*id, BucketRemoval::unlisted_segment(remote, &manifest, *id)?)));
+        let permitted = next.iter().map(|id| {
+            Ok((
+                *id,
+                BucketRemoval::unlisted_segment(remote, &manifest, *id)?,
+            ))
+        });
         let permitted: Vec<_> = permitted.collect::<Result<_, TieringError>>()?;
         drop((manifest, permit));
         let delete = |(id, removal): (SegmentId, BucketRemoval)| async move {
@@ -135,23 +200,37 @@ impl ReplicaTask {
         let garbage = &mut leadership.garbage;
         let mut errors = Vec::new();
         for (id, deleted) in join_all(permitted.into_iter().map(delete)).await {
-            self.replica.count_attempt(RemoteCount::DeleteRequests, RemoteCount::DeleteErrors, &deleted);
+            self.replica.count_attempt(
+                RemoteCount::DeleteRequests,
+                RemoteCount::DeleteErrors,
+                &deleted,
+            );
             let count = garbage.failed.remove(&id).map_or(0, |failed| failed.count);
             let Err(error) = deleted else {
                 garbage.segments.remove(&id);
                 continue;
             };
             if count + 1 == LASTING_FAILURES {
-                self.replica.warn(&error, "cannot delete a segment from the bucket; retrying");
+                self.replica
+                    .warn(&error, "cannot delete a segment from the bucket; retrying");
             }
             let retry_at = Instant::now() + DELETION_BACKOFF.pause_after(count);
-            garbage
-                .failed
-                .insert(id, FailedDeletion { count: count.saturating_add(1), retry_at, error: error.clone() });
+            garbage.failed.insert(
+                id,
+                FailedDeletion {
+                    count: count.saturating_add(1),
+                    retry_at,
+                    error: error.clone(),
+                },
+            );
             errors.push(error);
         }
         // That is probably an outage, in which the other segments need not be tried at once.
-        if errors.len() == DELETIONS_PER_ROUND { Err(errors.remove(0)) } else { Ok(()) }
+        if errors.len() == DELETIONS_PER_ROUND {
+            Err(errors.remove(0))
+        } else {
+            Ok(())
+        }
     }
 
     /// Finds the listed segments that lack objects, and those that this leader or an earlier one has left unlisted.
@@ -165,7 +244,10 @@ impl ReplicaTask {
         let permit = self.replica.services.manifests.acquire().await;
         // A quiet partition has no other occasion to miss its manifest.
         let (manifest, _) = self.read_claimed(leadership).await?;
-        let mut lacking = manifest.segments.iter().filter(|segment| !listing.is_complete(segment));
+        let mut lacking = manifest
+            .segments
+            .iter()
+            .filter(|segment| !listing.is_complete(segment));
         let missing = lacking.next().map(|first| TieringError::SegmentsMissing {
             count: 1 + lacking.count(),
             first: remote.segment_folder(first.id),
@@ -178,8 +260,16 @@ impl ReplicaTask {
         let (epoch, since_ms) = (leadership.epoch(), self.replica.services.timestamp_ms());
         let garbage = &mut leadership.garbage;
         let known_count = garbage.segments.len();
-        for id in listing.stored.into_iter().filter(|id| !has_gap && id.leader_epoch <= epoch && !listed.contains(id)) {
-            garbage.segments.entry(id).or_insert(UnlistedSegment { id, since_ms, stored_bytes: 0 });
+        for id in listing
+            .stored
+            .into_iter()
+            .filter(|id| !has_gap && id.leader_epoch <= epoch && !listed.contains(id))
+        {
+            garbage.segments.entry(id).or_insert(UnlistedSegment {
+                id,
+                since_ms,
+                stored_bytes: 0,
+            });
         }
         let has_found_more = garbage.segments.len() > known_count;
         garbage.sweep_at = began

@@ -66,7 +66,12 @@ impl Leadership {
     }
 
     pub(super) fn summary(&self) -> Result<RemoteSummary, TieringError> {
-        Ok(self.claim.as_ref().ok_or(TieringError::Outdated)?.summary.clone())
+        Ok(self
+            .claim
+            .as_ref()
+            .ok_or(TieringError::Outdated)?
+            .summary
+            .clone())
     }
 }
 
@@ -82,7 +87,11 @@ async fn find_later_upload(
     }
     for segment in manifest.later_uploads(log, remote.stored_segments().await?) {
         // The index follows the records, so an interrupted upload has none.
-        let index = remote.store.bucket().get(&remote.index_key(segment)).await?;
+        let index = remote
+            .store
+            .bucket()
+            .get(&remote.index_key(segment))
+            .await?;
         if index.is_some() {
             return Ok(Some(segment));
         }
@@ -147,7 +156,9 @@ impl ReplicaTask {
         self.begin_claim(leadership, &manifest)?;
         if manifest.is_backup {
             let change = ManifestChange::ClaimAfterBackup(leadership.epoch);
-            return self.write(leadership, manifest, version, change, &log).await;
+            return self
+                .write(leadership, manifest, version, change, &log)
+                .await;
         }
         if find_later_upload(&remote, &manifest, &log).await?.is_some() {
             manifest.forget_cleared();
@@ -157,9 +168,20 @@ impl ReplicaTask {
             manifest.distrust(&log);
         }
         let newest_ms = manifest.newest_before(&log);
-        self.write(leadership, manifest, version, ManifestChange::Claim(leadership.epoch), &log).await?;
+        self.write(
+            leadership,
+            manifest,
+            version,
+            ManifestChange::Claim(leadership.epoch),
+            &log,
+        )
+        .await?;
         // After a claim, it uploads its local records again.
-        let end = if is_suspect { log.end } else { leadership.summary()?.offsets.end };
+        let end = if is_suspect {
+            log.end
+        } else {
+            leadership.summary()?.offsets.end
+        };
         if end < former_end {
             tracing::warn!(
                 topic_partition = %self.partition.topic_partition(),
@@ -168,15 +190,22 @@ impl ReplicaTask {
                 "set aside remote records that this leader does not have; they stay in the bucket until they expire"
             );
         }
-        if let Some(newest_ms) = newest_ms.filter(|_| self.partition.reader().lacks_newest_remote()) {
-            let note = move |it: &Partition| it.change_log(|it| it.note_newest_remote(log.local_base, newest_ms));
+        if let Some(newest_ms) = newest_ms.filter(|_| self.partition.reader().lacks_newest_remote())
+        {
+            let note = move |it: &Partition| {
+                it.change_log(|it| it.note_newest_remote(log.local_base, newest_ms))
+            };
             self.on_disk(note).await?;
         }
         Ok(())
     }
 
     /// Refuses the manifest of a later writer, and otherwise takes over what its writer has left to do.
-    pub(super) fn begin_claim(&self, leadership: &mut Leadership, manifest: &Manifest) -> Result<(), TieringError> {
+    pub(super) fn begin_claim(
+        &self,
+        leadership: &mut Leadership,
+        manifest: &Manifest,
+    ) -> Result<(), TieringError> {
         if manifest.generation > self.replica.remote()?.store.claim().generation {
             return Err(TieringError::TakenOver);
         }
@@ -186,37 +215,75 @@ impl ReplicaTask {
         leadership.garbage.inherit(manifest);
         // An operator may have put back a manifest that the tails do not continue.
         let mut progress = self.replica.progress.lock();
-        if progress.remote.as_ref().is_some_and(|known| manifest.offsets.end < known.offsets.end) {
+        if progress
+            .remote
+            .as_ref()
+            .is_some_and(|known| manifest.offsets.end < known.offsets.end)
+        {
             progress.forget_tails();
         }
         Ok(())
     }
 
     /// The manifest that this leader has written last. The caller holds a permit for it.
-    pub(super) async fn claimed(&self, leadership: &mut Leadership) -> Result<(Manifest, Version), TieringError> {
-        let own = leadership.claim.as_ref().ok_or(TieringError::Outdated)?.version.clone();
-        let cached = self.replica.services.downloads.manifests.lock().get(self.replica.key);
-        if let Some(cached) = cached.and_then(Result::ok).filter(|cached| cached.version == own) {
+    pub(super) async fn claimed(
+        &self,
+        leadership: &mut Leadership,
+    ) -> Result<(Manifest, Version), TieringError> {
+        let own = leadership
+            .claim
+            .as_ref()
+            .ok_or(TieringError::Outdated)?
+            .version
+            .clone();
+        let cached = self
+            .replica
+            .services
+            .downloads
+            .manifests
+            .lock()
+            .get(self.replica.key);
+        if let Some(cached) = cached
+            .and_then(Result::ok)
+            .filter(|cached| cached.version == own)
+        {
             return Ok((cached.manifest.clone(), own));
         }
         self.read_claimed(leadership).await
     }
 
     /// Reads that manifest from the bucket. If it has vanished or was replaced, the next round claims the bucket's.
-    pub(super) async fn read_claimed(&self, leadership: &mut Leadership) -> Result<(Manifest, Version), TieringError> {
-        let own = leadership.claim.as_ref().ok_or(TieringError::Outdated)?.version.clone();
+    pub(super) async fn read_claimed(
+        &self,
+        leadership: &mut Leadership,
+    ) -> Result<(Manifest, Version), TieringError> {
+        let own = leadership
+            .claim
+            .as_ref()
+            .ok_or(TieringError::Outdated)?
+            .version
+            .clone();
         let remote = self.replica.remote()?;
-        remote.manifest().await?.filter(|(_, version)| *version == own).ok_or_else(|| {
-            leadership.claim = None;
-            BucketError::Conflict(remote.manifest_key()).into()
-        })
+        remote
+            .manifest()
+            .await?
+            .filter(|(_, version)| *version == own)
+            .ok_or_else(|| {
+                leadership.claim = None;
+                BucketError::Conflict(remote.manifest_key()).into()
+            })
     }
 
-    pub(super) async fn change(&self, leadership: &mut Leadership, change: ManifestChange) -> Result<(), TieringError> {
+    pub(super) async fn change(
+        &self,
+        leadership: &mut Leadership,
+        change: ManifestChange,
+    ) -> Result<(), TieringError> {
         let _permit = self.replica.services.manifests.acquire().await;
         let (manifest, version) = self.claimed(leadership).await?;
         let log = self.local_log(leadership)?;
-        self.write(leadership, manifest, Some(version), change, &log).await
+        self.write(leadership, manifest, Some(version), change, &log)
+            .await
     }
 
     pub(super) async fn write(
@@ -228,15 +295,30 @@ impl ReplicaTask {
         log: &LocalLog,
     ) -> Result<(), TieringError> {
         let unlisted = change_manifest(&mut manifest, change, log)?;
-        let garbage = leadership.garbage.after(&manifest, &unlisted.segments, self.replica.services.timestamp_ms());
-        manifest.unlisted = if self.replica.services.guards_bucket() { garbage.clone() } else { Vec::new() };
+        let garbage = leadership.garbage.after(
+            &manifest,
+            &unlisted.segments,
+            self.replica.services.timestamp_ms(),
+        );
+        manifest.unlisted = if self.replica.services.guards_bucket() {
+            garbage.clone()
+        } else {
+            Vec::new()
+        };
         leadership.claim = None;
-        let written = self.replica.remote()?.write_manifest(&mut manifest, former.as_ref()).await;
+        let written = self
+            .replica
+            .remote()?
+            .write_manifest(&mut manifest, former.as_ref())
+            .await;
         let version = written.inspect_err(|_| leadership.garbage.expect_unlisted_objects())?;
         unlisted.log(self.partition.topic_partition());
         leadership.garbage.set(garbage);
         let summary = manifest.summary();
-        leadership.claim = Some(Claim { version: version.clone(), summary: summary.clone() });
+        leadership.claim = Some(Claim {
+            version: version.clone(),
+            summary: summary.clone(),
+        });
         self.replica.publish(manifest, version);
         self.replica.progress.lock().note_manifest(summary);
         Ok(())
@@ -247,38 +329,50 @@ impl ReplicaTask {
         let summary = leadership.summary()?;
         if self.partition.gives_up_remote_records() {
             self.give_up_remote_records().await?;
-            self.follow_remote_start(summary.offsets.start, leadership.epoch).await?;
+            self.follow_remote_start(summary.offsets.start, leadership.epoch)
+                .await?;
             if !leadership.is_emptied {
-                self.change(leadership, ManifestChange::RemoteStorageDisabled).await?;
+                self.change(leadership, ManifestChange::RemoteStorageDisabled)
+                    .await?;
                 leadership.is_emptied = true;
             }
             return Ok(());
         }
-        if summary
-            .first
-            .as_ref()
-            .is_some_and(|first| self.total_retention(&summary, Some(self.now_ms())).expires(first))
-            && let Some(replicas) = self.replica.services.replicas.upgrade()
+        if summary.first.as_ref().is_some_and(|first| {
+            self.total_retention(&summary, Some(self.now_ms()))
+                .expires(first)
+        }) && let Some(replicas) = self.replica.services.replicas.upgrade()
         {
             replicas.compare_clocks().await;
         }
         let retention = self.total_retention(&summary, self.partition.expiry_time_ms());
-        let has_deleted_records = self.partition.reader().log_start_offset() > summary.offsets.start;
+        let has_deleted_records =
+            self.partition.reader().log_start_offset() > summary.offsets.start;
         let has_expired_records = summary.first.is_some_and(|first| retention.expires(&first));
         if has_deleted_records || has_expired_records {
-            self.change(leadership, ManifestChange::Retention(retention)).await?;
+            self.change(leadership, ManifestChange::Retention(retention))
+                .await?;
         }
-        self.follow_remote_start(leadership.summary()?.offsets.start, leadership.epoch).await
+        self.follow_remote_start(leadership.summary()?.offsets.start, leadership.epoch)
+            .await
     }
 
     /// Without a time, nothing expires by its age.
     fn total_retention(&self, remote: &RemoteSummary, now_ms: Option<i64>) -> Retention {
         let config = self.partition.config();
         // A bucket does not fill up, so it can wait until an operator has checked the limits of a rebuilt quorum.
-        if !config.cleanup_policy.delete || !config.remote_storage_enable || self.partition.may_have_stale_limits() {
+        if !config.cleanup_policy.delete
+            || !config.remote_storage_enable
+            || self.partition.may_have_stale_limits()
+        {
             return Retention::default();
         }
-        let size_bytes = remote.size_bytes + self.partition.reader().local_tail(remote.offsets.end).size_bytes;
+        let size_bytes = remote.size_bytes
+            + self
+                .partition
+                .reader()
+                .local_tail(remote.offsets.end)
+                .size_bytes;
         let size_max = u64::try_from(config.retention_bytes).ok();
         Retention {
             excess_bytes: size_max.and_then(|max| size_bytes.checked_sub(max)),
@@ -295,21 +389,33 @@ impl ReplicaTask {
             self.replica.progress.lock().may_share = false;
             return Ok(Backlog::None);
         }
-        let Some(part) = self.next_part(leadership, self.partition.last_stable_offset()).await? else {
+        let Some(part) = self
+            .next_part(leadership, self.partition.last_stable_offset())
+            .await?
+        else {
             return Ok(Backlog::None);
         };
         let newest_ms = self.read(&part, SegmentPart::newest_ms).await?;
-        let following_bytes = self.partition.reader().local_tail(part.offsets.end).size_bytes;
+        let following_bytes = self
+            .partition
+            .reader()
+            .local_tail(part.offsets.end)
+            .size_bytes;
         if !config.is_remote_copy_due(self.now_ms().saturating_sub(newest_ms), following_bytes) {
             return Ok(Backlog::None);
         }
         let uploaded = self.try_upload(leadership, &part).await?;
-        self.list(leadership, ManifestChange::Upload(uploaded.segment)).await?;
+        self.list(leadership, ManifestChange::Upload(uploaded.segment))
+            .await?;
         Ok(Backlog::More)
     }
 
     /// Completes an upload.
-    pub(super) async fn list(&self, leadership: &mut Leadership, change: ManifestChange) -> Result<(), TieringError> {
+    pub(super) async fn list(
+        &self,
+        leadership: &mut Leadership,
+        change: ManifestChange,
+    ) -> Result<(), TieringError> {
         self.change(leadership, change).await.inspect_err(|_| {
             self.replica.count(RemoteCount::CopyErrors, 1);
             leadership.garbage.expect_unlisted_objects();

@@ -28,9 +28,15 @@ fn object_count(summary: &RemoteSummary) -> u64 {
 
 impl Listing {
     /// Lists the whole folder.
-    pub(super) async fn of(remote: &RemotePartition, summary: &RemoteSummary) -> Result<Self, TieringError> {
+    pub(super) async fn of(
+        remote: &RemotePartition,
+        summary: &RemoteSummary,
+    ) -> Result<Self, TieringError> {
         if object_count(summary) > LISTED_OBJECTS_MAX {
-            return Ok(Self { stored: remote.stored_segments().await?.into_iter().collect(), objects: None });
+            return Ok(Self {
+                stored: remote.stored_segments().await?.into_iter().collect(),
+                objects: None,
+            });
         }
         Ok(Self::of_objects(remote.segment_objects().await?))
     }
@@ -52,12 +58,17 @@ impl Listing {
     }
 
     fn of_objects(objects: BTreeMap<SegmentId, SegmentObjects>) -> Self {
-        Self { stored: objects.keys().copied().collect(), objects: Some(objects) }
+        Self {
+            stored: objects.keys().copied().collect(),
+            objects: Some(objects),
+        }
     }
 
     pub(super) fn is_complete(&self, segment: &RemoteSegment) -> bool {
         match &self.objects {
-            Some(objects) => objects.get(&segment.id).is_some_and(|found| found.are_complete(segment)),
+            Some(objects) => objects
+                .get(&segment.id)
+                .is_some_and(|found| found.are_complete(segment)),
             None => self.stored.contains(&segment.id),
         }
     }

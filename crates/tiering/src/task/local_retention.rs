@@ -43,8 +43,12 @@ impl ReplicaTask {
         let reader = self.partition.reader();
         let now_ms = self.now_ms();
         let mut end = None;
-        if wants_uploads(&self.partition.config()) && reader.first_base_offset() < reader.log_end_offset() {
-            let find = move |it: &Partition| it.change_log(|log| log.locally_expired_end(it.high_watermark(), now_ms));
+        if wants_uploads(&self.partition.config())
+            && reader.first_base_offset() < reader.log_end_offset()
+        {
+            let find = move |it: &Partition| {
+                it.change_log(|log| log.locally_expired_end(it.high_watermark(), now_ms))
+            };
             end = Some(self.on_disk(find).await?).filter(|end| *end > reader.first_base_offset());
         }
         if end.is_none() {
@@ -60,7 +64,9 @@ impl ReplicaTask {
         expired_end: Offset,
     ) -> Result<(), TieringError> {
         // After a write has failed, nobody knows what the manifest lists.
-        let Ok(summary) = leadership.summary() else { return Ok(()) };
+        let Ok(summary) = leadership.summary() else {
+            return Ok(());
+        };
         let end = summary.offsets.end.min(expired_end);
         // The next leader would set the uploads after a claim aside, too.
         if self.replica.remote()?.store.is_freshly_claimed() || !self.has_segment_before(end) {
@@ -73,7 +79,9 @@ impl ReplicaTask {
         let (end, epoch) = (self.complete_end(copies).await?, leadership.epoch());
         self.remove_records(move |partition| {
             let is_current = partition.leader_epoch() == Some(epoch);
-            is_current.then(|| Removal::Upload { end: end.min(partition.high_watermark()) })
+            is_current.then(|| Removal::Upload {
+                end: end.min(partition.high_watermark()),
+            })
         })
         .await
     }
@@ -84,7 +92,9 @@ impl ReplicaTask {
         if self.replica.services.only_reads() {
             return Ok(());
         }
-        let Some(expired_end) = self.locally_expired_end().await? else { return Ok(()) };
+        let Some(expired_end) = self.locally_expired_end().await? else {
+            return Ok(());
+        };
         let remote = self.replica.remote()?;
         // While the token is foreign, so may be the records that the manifest lists.
         remote.store.writable().await?;
@@ -92,19 +102,30 @@ impl ReplicaTask {
             return Ok(());
         }
         let permit = self.replica.services.manifests.acquire().await;
-        let (manifest, version) =
-            remote.manifest().await?.ok_or_else(|| TieringError::Missing(remote.manifest_key()))?;
+        let (manifest, version) = remote
+            .manifest()
+            .await?
+            .ok_or_else(|| TieringError::Missing(remote.manifest_key()))?;
         let cached = self.replica.publish(manifest, version);
         drop(permit);
-        let end = cached.manifest.uploaded_end(&LocalLog::of(self.partition.reader())).min(expired_end);
+        let end = cached
+            .manifest
+            .uploaded_end(&LocalLog::of(self.partition.reader()))
+            .min(expired_end);
         if !self.has_segment_before(end) {
             return Ok(());
         }
-        let end = self.complete_end(self.copies(&cached.manifest, end)).await?;
+        let end = self
+            .complete_end(self.copies(&cached.manifest, end))
+            .await?;
         self.remove_records(move |partition| {
             // The log may have been truncated meanwhile.
-            let uploaded_end = cached.manifest.uploaded_end(&LocalLog::of(partition.reader()));
-            Some(Removal::Upload { end: end.min(uploaded_end).min(partition.high_watermark()) })
+            let uploaded_end = cached
+                .manifest
+                .uploaded_end(&LocalLog::of(partition.reader()));
+            Some(Removal::Upload {
+                end: end.min(uploaded_end).min(partition.high_watermark()),
+            })
         })
         .await
     }
@@ -112,20 +133,45 @@ impl ReplicaTask {
     /// Whether a whole local segment lies before `end`. Otherwise, a listing would be paid for in vain.
     fn has_segment_before(&self, end: Offset) -> bool {
         let reader = self.partition.reader();
-        reader.sealed_segment(reader.first_base_offset()).is_some_and(|first| first.offsets.end <= end)
+        reader
+            .sealed_segment(reader.first_base_offset())
+            .is_some_and(|first| first.offsets.end <= end)
     }
 
     fn copies(&self, manifest: &Manifest, end: Offset) -> Copies {
         let local = self.partition.reader().local_log_start_offset()..end;
-        Copies { end, segments: manifest.segments_in(local).flatten().cloned().collect(), summary: manifest.summary() }
+        Copies {
+            end,
+            segments: manifest.segments_in(local).flatten().cloned().collect(),
+            summary: manifest.summary(),
+        }
     }
 
     /// The offset up to which the bucket has all objects of the copies.
-    async fn complete_end(&self, Copies { end, mut segments, summary }: Copies) -> Result<Offset, TieringError> {
-        let known = self.replica.progress.lock().missing_copy.as_ref().and_then(|missing| {
-            let segment = segments.iter().find(|segment| segment.id == missing.segment)?;
-            Some((segment.offsets.start, missing.earlier_looks, missing.look_at))
-        });
+    async fn complete_end(
+        &self,
+        Copies {
+            end,
+            mut segments,
+            summary,
+        }: Copies,
+    ) -> Result<Offset, TieringError> {
+        let known = self
+            .replica
+            .progress
+            .lock()
+            .missing_copy
+            .as_ref()
+            .and_then(|missing| {
+                let segment = segments
+                    .iter()
+                    .find(|segment| segment.id == missing.segment)?;
+                Some((
+                    segment.offsets.start,
+                    missing.earlier_looks,
+                    missing.look_at,
+                ))
+            });
         // The last look has found the earlier ones complete.
         if let Some((start, _, look_at)) = known
             && Instant::now() < look_at
@@ -146,11 +192,22 @@ impl ReplicaTask {
         }
         drop(permit);
         let missing = segments.first().map(|first| {
-            let error = TieringError::SegmentsMissing { count: segments.len(), first: remote.segment_folder(first.id) };
-            self.replica.warn(&error, "local retention stops before records that are missing from the bucket");
+            let error = TieringError::SegmentsMissing {
+                count: segments.len(),
+                first: remote.segment_folder(first.id),
+            };
+            self.replica.warn(
+                &error,
+                "local retention stops before records that are missing from the bucket",
+            );
             let earlier_looks = known.map_or(0, |(_, looks, _)| looks.saturating_add(1));
             let look_at = Instant::now() + MISSING_BACKOFF.pause_after(earlier_looks);
-            MissingCopy { segment: first.id, earlier_looks, look_at, error }
+            MissingCopy {
+                segment: first.id,
+                earlier_looks,
+                look_at,
+                error,
+            }
         });
         self.replica.progress.lock().missing_copy = missing;
         Ok(segments.first().map_or(end, |first| first.offsets.start))
@@ -160,7 +217,11 @@ impl ReplicaTask {
     async fn verify(&self, segment: &RemoteSegment) -> Result<(), TieringError> {
         let remote = self.replica.remote()?;
         let index = remote.index(segment).await?;
-        if !remote.objects_of(segment.id).await?.are_as_many_as_in(&index) {
+        if !remote
+            .objects_of(segment.id)
+            .await?
+            .are_as_many_as_in(&index)
+        {
             return Err(TieringError::Missing(remote.segment_folder(segment.id)));
         }
         for chunk in &index.chunks {

@@ -49,13 +49,22 @@ pub(crate) struct Progress {
 
 impl Progress {
     pub(super) fn of(epoch: Option<LeaderEpoch>) -> Self {
-        Self { epoch, ..Self::default() }
+        Self {
+            epoch,
+            ..Self::default()
+        }
     }
 
     /// The gravest of the problems.
     pub(crate) fn first_problem(&self) -> Option<TieringError> {
-        let missing = self.missing.as_ref().or(self.missing_copy.as_ref().map(|copy| &copy.error));
-        missing.or(self.problem.as_ref()).or(self.deletion_problem.as_ref()).cloned()
+        let missing = self
+            .missing
+            .as_ref()
+            .or(self.missing_copy.as_ref().map(|copy| &copy.error));
+        missing
+            .or(self.problem.as_ref())
+            .or(self.deletion_problem.as_ref())
+            .cloned()
     }
 
     /// The offset after the records that are in listed segments or in tails.
@@ -67,25 +76,40 @@ impl Progress {
     /// Notes the manifest that the leader has written.
     pub(super) fn note_manifest(&mut self, summary: RemoteSummary) {
         self.tails.take_if(|tails| tails.end <= summary.offsets.end);
-        self.has_unfit_tail &= self.remote.as_ref().is_some_and(|former| former.offsets.end == summary.offsets.end);
+        self.has_unfit_tail &= self
+            .remote
+            .as_ref()
+            .is_some_and(|former| former.offsets.end == summary.offsets.end);
         self.remote = Some(summary);
     }
 
     /// Notes an uploaded tail, unless it no longer continues what the bucket has.
     pub(crate) fn note_tail(&mut self, tail: &Tail, now_ms: i64) {
-        let continues = self.uploaded_end().is_some_and(|end| tail.offsets.contains(&end));
+        let continues = self
+            .uploaded_end()
+            .is_some_and(|end| tail.offsets.contains(&end));
         if continues && self.epoch == Some(tail.leader_epoch) {
-            let since_ms = self.tails.map(|tails| tails.since_ms).or_else(|| self.pending_since_ms());
-            self.tails = Some(UploadedTails { end: tail.offsets.end, since_ms: since_ms.unwrap_or(now_ms) });
+            let since_ms = self
+                .tails
+                .map(|tails| tails.since_ms)
+                .or_else(|| self.pending_since_ms());
+            self.tails = Some(UploadedTails {
+                end: tail.offsets.end,
+                since_ms: since_ms.unwrap_or(now_ms),
+            });
         }
     }
 
     /// Lets the records behind the end of the manifest count as not uploaded.
     pub(crate) fn forget_tails(&mut self) {
         if let Some((tails, remote)) = self.tails.take().zip(self.remote.as_ref())
-            && self.samples.front().is_none_or(|(first, _)| *first > remote.offsets.end)
+            && self
+                .samples
+                .front()
+                .is_none_or(|(first, _)| *first > remote.offsets.end)
         {
-            self.samples.push_front((remote.offsets.end, tails.since_ms));
+            self.samples
+                .push_front((remote.offsets.end, tails.since_ms));
         }
     }
 
@@ -96,11 +120,17 @@ impl Progress {
 
     pub(super) fn note_log_end(&mut self, end: Offset, now_ms: i64) {
         // If the clock was set back, records would not age until it had caught up.
-        self.samples.iter_mut().for_each(|(_, at_ms)| *at_ms = now_ms.min(*at_ms));
-        self.tails.iter_mut().for_each(|tails| tails.since_ms = now_ms.min(tails.since_ms));
+        self.samples
+            .iter_mut()
+            .for_each(|(_, at_ms)| *at_ms = now_ms.min(*at_ms));
+        self.tails
+            .iter_mut()
+            .for_each(|tails| tails.since_ms = now_ms.min(tails.since_ms));
         self.samples.pop_back_if(|(last, _)| *last >= end);
         let uploaded_end = self.uploaded_end().unwrap_or(Offset(0));
-        let passed = self.samples.partition_point(|(offset, _)| *offset <= uploaded_end);
+        let passed = self
+            .samples
+            .partition_point(|(offset, _)| *offset <= uploaded_end);
         self.samples.drain(..passed.saturating_sub(1));
         if self.samples.len() >= SAMPLES_MAX {
             self.samples = self.samples.iter().copied().step_by(2).collect();
@@ -111,19 +141,27 @@ impl Progress {
     /// Dates a record from before all samples.
     pub(super) fn note_inherited(&mut self, offset: Offset, timestamp: Option<i64>) {
         if let Some((_, first_ms)) = self.samples.front().copied() {
-            self.samples.push_front((offset, timestamp.unwrap_or(first_ms).min(first_ms)));
+            self.samples
+                .push_front((offset, timestamp.unwrap_or(first_ms).min(first_ms)));
         }
     }
 
     /// How long the oldest record that is not uploaded has waited at most. `None` if that is unknown.
     pub(crate) fn pending_age(&self, log_end: Offset, now_ms: i64) -> Option<Duration> {
-        let since_ms = if self.uploaded_end()? < log_end { self.pending_since_ms()? } else { now_ms };
+        let since_ms = if self.uploaded_end()? < log_end {
+            self.pending_since_ms()?
+        } else {
+            now_ms
+        };
         Some(time_between(since_ms, now_ms))
     }
 
     fn pending_since_ms(&self) -> Option<i64> {
         let next = self.uploaded_end()?;
-        self.samples.iter().rfind(|(offset, _)| *offset <= next).map(|(_, since_ms)| *since_ms)
+        self.samples
+            .iter()
+            .rfind(|(offset, _)| *offset <= next)
+            .map(|(_, since_ms)| *since_ms)
     }
 }
 

@@ -34,19 +34,35 @@ pub(super) struct Wait {
 
 impl ReplicaTask {
     /// Makes one attempt, and begins to lead if that has succeeded or the operator's time limit has passed.
-    pub(super) async fn restore(&self, epoch: LeaderEpoch, wait: &mut Option<Wait>) -> Result<(), TieringError> {
+    pub(super) async fn restore(
+        &self,
+        epoch: LeaderEpoch,
+        wait: &mut Option<Wait>,
+    ) -> Result<(), TieringError> {
         wait.take_if(|wait| wait.epoch != epoch);
-        let wait = wait.get_or_insert(Wait { epoch, since: Instant::now(), backup: None });
+        let wait = wait.get_or_insert(Wait {
+            epoch,
+            since: Instant::now(),
+            backup: None,
+        });
         let is_empty = self.is_empty();
         let own_end = self.log_end().offset;
-        let filled = if self.asks_bucket(is_empty) { self.fill(wait).await } else { Ok(()) };
+        let filled = if self.asks_bucket(is_empty) {
+            self.fill(wait).await
+        } else {
+            Ok(())
+        };
         let is_empty = is_empty || self.partition.reader().is_half_restored();
         match filled {
             Ok(()) if self.log_end().offset > own_end => self.warn_of_foreign_token(own_end).await,
             Ok(()) => {}
             // Waiting would not help, and a leader never replaces such a manifest.
-            Err(error) if !is_empty && (error.is_damage() || matches!(error, TieringError::LaterLeader(_))) => {
-                self.replica.warn(&error, "cannot continue after the remote records");
+            Err(error)
+                if !is_empty
+                    && (error.is_damage() || matches!(error, TieringError::LaterLeader(_))) =>
+            {
+                self.replica
+                    .warn(&error, "cannot continue after the remote records");
             }
             // The manifest of an empty log would turn the segments of a lost one into garbage.
             Err(error) if !error.is_damage() && self.may_give_up(wait) => tracing::warn!(
@@ -57,7 +73,8 @@ impl ReplicaTask {
             ),
             Err(error) => return Err(error),
         }
-        self.on_disk(move |partition| partition.finish_restoring(epoch)).await
+        self.on_disk(move |partition| partition.finish_restoring(epoch))
+            .await
     }
 
     /// Whether the log has no records of its own.
@@ -67,7 +84,11 @@ impl ReplicaTask {
 
     /// Whether the operator's time limit has passed.
     fn is_waived(&self, wait: &Wait) -> bool {
-        self.replica.services.config().election_wait.is_some_and(|limit| wait.since.elapsed() >= limit)
+        self.replica
+            .services
+            .config()
+            .election_wait
+            .is_some_and(|limit| wait.since.elapsed() >= limit)
     }
 
     /// Whether it has, and this log can lead as it is. A half-filled one may have deleted keys, and an empty one would
@@ -75,7 +96,8 @@ impl ReplicaTask {
     fn may_give_up(&self, wait: &Wait) -> bool {
         let reader = self.partition.reader();
         let expects_records = self.partition.config().remote_storage_enable || self.is_restored();
-        self.is_waived(wait) && !(reader.is_half_restored() || (reader.is_unconfirmed() && expects_records))
+        self.is_waived(wait)
+            && !(reader.is_half_restored() || (reader.is_unconfirmed() && expects_records))
     }
 
     /// Ends a slow request of a log that may give up. Even a limit of 0 leaves a working bucket the time to answer.
@@ -87,13 +109,22 @@ impl ReplicaTask {
         if !self.may_give_up(wait) {
             return request.await;
         }
-        let slow = || BucketError::Unavailable(format!("the bucket takes more than {RESTORING_PAUSE_MAX:?}")).into();
-        timeout(RESTORING_PAUSE_MAX, request).await.unwrap_or_else(|_| Err(slow()))
+        let slow = || {
+            BucketError::Unavailable(format!(
+                "the bucket takes more than {RESTORING_PAUSE_MAX:?}"
+            ))
+            .into()
+        };
+        timeout(RESTORING_PAUSE_MAX, request)
+            .await
+            .unwrap_or_else(|_| Err(slow()))
     }
 
     /// Older disks and a copy that has won look the same. Leaving the records out would lose them in the first case.
     async fn warn_of_foreign_token(&self, first_offset: Offset) {
-        let Ok(remote) = self.replica.remote() else { return };
+        let Ok(remote) = self.replica.remote() else {
+            return;
+        };
         if let Ok(Ok(Some(TieringError::ForeignToken(_)))) =
             timeout(RESTORING_PAUSE_MAX, remote.store.check_token()).await
         {
@@ -163,16 +194,24 @@ impl ReplicaTask {
         Ok(manifest)
     }
 
-    async fn continue_after_segments(&self, wait: &Wait, state: Option<LogState>) -> Result<(), TieringError> {
+    async fn continue_after_segments(
+        &self,
+        wait: &Wait,
+        state: Option<LogState>,
+    ) -> Result<(), TieringError> {
         let reader = self.partition.reader();
         let own_end = self.log_end();
         let state = state.filter(|state| state.offset >= own_end.offset);
-        let end = state.as_ref().map_or(own_end, |state| LogEnd::of(state.offset, &state.epochs));
+        let end = state
+            .as_ref()
+            .map_or(own_end, |state| LogEnd::of(state.offset, &state.epochs));
         // The segments count even if the tails cannot be read.
         let tails = self.limit(wait, self.tails_after(end, wait.epoch)).await;
-        let is_filled_anew = reader.is_unconfirmed() && tails.as_ref().is_ok_and(|tails| !tails.is_empty());
+        let is_filled_anew =
+            reader.is_unconfirmed() && tails.as_ref().is_ok_and(|tails| !tails.is_empty());
         if let Some(state) = state.filter(|state| state.offset > own_end.offset || is_filled_anew) {
-            self.restart(wait.epoch, RestoredStart::AfterRemote(state)).await?;
+            self.restart(wait.epoch, RestoredStart::AfterRemote(state))
+                .await?;
         }
         self.append_tails(wait.epoch, tails?).await
     }
@@ -196,7 +235,11 @@ impl ReplicaTask {
         Ok(Some(state))
     }
 
-    async fn replace_by_backup(&self, wait: &mut Wait, manifest: &Manifest) -> Result<(), TieringError> {
+    async fn replace_by_backup(
+        &self,
+        wait: &mut Wait,
+        manifest: &Manifest,
+    ) -> Result<(), TieringError> {
         if !manifest.has_backup() {
             return Ok(());
         }
@@ -206,7 +249,8 @@ impl ReplicaTask {
             if first.is_none() || wait.backup != first {
                 let size_bytes = manifest.summary().size_bytes;
                 tracing::info!(%topic_partition, size_bytes, "downloading the backup of a compacted log");
-                self.restart(wait.epoch, RestoredStart::At(manifest.offsets.start)).await?;
+                self.restart(wait.epoch, RestoredStart::At(manifest.offsets.start))
+                    .await?;
                 wait.backup = first;
             }
             match self.append_backup(wait.epoch, manifest).await {
@@ -220,17 +264,28 @@ impl ReplicaTask {
                 appended => appended?,
             }
         }
-        let tails = self.limit(wait, self.tails_after(self.log_end(), wait.epoch)).await?;
+        let tails = self
+            .limit(wait, self.tails_after(self.log_end(), wait.epoch))
+            .await?;
         self.append_tails(wait.epoch, tails).await
     }
 
-    async fn append_backup(&self, epoch: LeaderEpoch, manifest: &Manifest) -> Result<(), TieringError> {
+    async fn append_backup(
+        &self,
+        epoch: LeaderEpoch,
+        manifest: &Manifest,
+    ) -> Result<(), TieringError> {
         let remote = self.replica.remote()?;
         for segment in manifest.segments_in(self.log_end().offset..manifest.offsets.end) {
             let segment = segment.map_err(|gap| TieringError::Gap(gap.start, gap.end.plus(-1)))?;
-            let index = self.replica.unless_deleted(segment.id, retrying(|| remote.index(segment)).await).await?;
+            let index = self
+                .replica
+                .unless_deleted(segment.id, retrying(|| remote.index(segment)).await)
+                .await?;
             let chunks = index.chunks_in(self.log_end().offset..segment.offsets.end);
-            let downloads: Vec<_> = chunks.map(|chunk| self.download(segment, chunk).boxed()).collect();
+            let downloads: Vec<_> = chunks
+                .map(|chunk| self.download(segment, chunk).boxed())
+                .collect();
             let mut downloads = stream::iter(downloads).buffered(CHUNKS_IN_FLIGHT);
             while let Some(downloaded) = downloads.next().await {
                 let (batches, _memory) = downloaded?;
@@ -250,20 +305,38 @@ impl ReplicaTask {
         let memory = downloads.memory.take(chunk.size_bytes as usize).await;
         downloads.quota.take(chunk.size_bytes as usize).await;
         let key = remote.chunk_key(segment.id, chunk.offsets.start);
-        let bytes = self.replica.unless_deleted(segment.id, retrying(|| remote.get(&key)).await).await?;
+        let bytes = self
+            .replica
+            .unless_deleted(segment.id, retrying(|| remote.get(&key)).await)
+            .await?;
         self.replica.count(RemoteCount::FetchBytes, bytes.len());
-        if checksum(&bytes) == chunk.checksum { Ok((bytes, memory)) } else { Err(TieringError::Damaged(key)) }
+        if checksum(&bytes) == chunk.checksum {
+            Ok((bytes, memory))
+        } else {
+            Err(TieringError::Damaged(key))
+        }
     }
 
-    async fn tails_after(&self, end: LogEnd, epoch: LeaderEpoch) -> Result<Vec<Tail>, TieringError> {
-        let mut tails = self.replica.services.tail_requests.gather(self.replica.key, end.offset).await?;
+    async fn tails_after(
+        &self,
+        end: LogEnd,
+        epoch: LeaderEpoch,
+    ) -> Result<Vec<Tail>, TieringError> {
+        let mut tails = self
+            .replica
+            .services
+            .tail_requests
+            .gather(self.replica.key, end.offset)
+            .await?;
         // The metadata may be older than the bucket, and even than the level that tails need.
         tails.retain(|tail| tail.leader_epoch < epoch);
         Ok(continuation(&tails, end).into_iter().cloned().collect())
     }
 
     async fn append_tails(&self, epoch: LeaderEpoch, tails: Vec<Tail>) -> Result<(), TieringError> {
-        let Some(last) = tails.last() else { return Ok(()) };
+        let Some(last) = tails.last() else {
+            return Ok(());
+        };
         tracing::info!(
             topic_partition = %self.partition.topic_partition(),
             first_offset = self.log_end().offset.0,
@@ -280,16 +353,28 @@ impl ReplicaTask {
         let reader = self.partition.reader();
         let offset = reader.log_end_offset();
         let has_records = reader.log_start_offset() < offset;
-        LogEnd { offset, epoch: reader.leader_epoch_at(offset.plus(-1)).filter(|_| has_records) }
+        LogEnd {
+            offset,
+            epoch: reader
+                .leader_epoch_at(offset.plus(-1))
+                .filter(|_| has_records),
+        }
     }
 
     async fn restart(&self, epoch: LeaderEpoch, start: RestoredStart) -> Result<(), TieringError> {
-        self.on_disk(move |partition| partition.restart_from_bucket(epoch, &start)).await
+        self.on_disk(move |partition| partition.restart_from_bucket(epoch, &start))
+            .await
     }
 
     /// Appends the batches between the end of the log and `end`.
-    async fn append(&self, epoch: LeaderEpoch, batches: &Bytes, end: Offset) -> Result<(), TieringError> {
+    async fn append(
+        &self,
+        epoch: LeaderEpoch,
+        batches: &Bytes,
+        end: Offset,
+    ) -> Result<(), TieringError> {
         let batches = batches_in(batches, &(self.log_end().offset..end));
-        self.on_disk(move |partition| partition.append_restored(epoch, &batches)).await
+        self.on_disk(move |partition| partition.append_restored(epoch, &batches))
+            .await
     }
 }

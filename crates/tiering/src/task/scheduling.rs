@@ -30,7 +30,10 @@ pub(super) struct UnreadableSegment {
 impl ReplicaTask {
     pub(super) fn note_log_end(&self) {
         let now_ms = self.now_ms();
-        self.replica.progress.lock().note_log_end(self.partition.reader().log_end_offset(), now_ms);
+        self.replica
+            .progress
+            .lock()
+            .note_log_end(self.partition.reader().log_end_offset(), now_ms);
     }
 
     /// The records after the end of the manifest, if they are due and end by `committed_end`.
@@ -50,9 +53,15 @@ impl ReplicaTask {
             None => {
                 if is_due && leadership.cut.is_none() {
                     self.note_log_end();
-                    leadership.cut = Some(self.on_disk(|partition| partition.change_log(|log| Ok(log.cut()))).await?);
+                    leadership.cut = Some(
+                        self.on_disk(|partition| partition.change_log(|log| Ok(log.cut())))
+                            .await?,
+                    );
                 }
-                leadership.cut.as_ref().and_then(|cut| reader.part_before(next, cut))
+                leadership
+                    .cut
+                    .as_ref()
+                    .and_then(|cut| reader.part_before(next, cut))
             }
         };
         Ok(part.filter(|part| part.offsets.end <= committed_end))
@@ -61,8 +70,16 @@ impl ReplicaTask {
     /// Takes the age of records from before this leadership from their timestamps.
     async fn date_inherited_records(&self, next: Offset) -> Result<(), TieringError> {
         let log_end = self.partition.reader().log_end_offset();
-        if self.replica.progress.lock().pending_age(log_end, self.now_ms()).is_none() {
-            let timestamp = self.on_disk(move |partition| Ok(partition.reader().timestamp_at(next))).await?;
+        if self
+            .replica
+            .progress
+            .lock()
+            .pending_age(log_end, self.now_ms())
+            .is_none()
+        {
+            let timestamp = self
+                .on_disk(move |partition| Ok(partition.reader().timestamp_at(next)))
+                .await?;
             self.replica.progress.lock().note_inherited(next, timestamp);
         }
         Ok(())
@@ -75,7 +92,8 @@ impl ReplicaTask {
         let has_copy_lag = duty == Duty::Tiering && self.partition.config().delays_remote_copy();
         let age_max = services.config().copy_max_age.filter(|_| !has_copy_lag);
         // The tails of a former backup must not pass for a new one, so each begins with a segment.
-        let can_be_continued = summary.is_restorable && (duty == Duty::Tiering || summary.is_backup);
+        let can_be_continued =
+            summary.is_restorable && (duty == Duty::Tiering || summary.is_backup);
         let is_small = reader.local_tail(summary.offsets.end).size_bytes < TAIL_BYTES_MAX;
         let is_fit = age_max.is_some() && services.guards_bucket() && can_be_continued && is_small;
 
@@ -84,7 +102,8 @@ impl ReplicaTask {
         progress.may_share = is_fit && !progress.has_unfit_tail;
         let Some(age_max) = age_max else { return false };
         // The other half of the time is for their commit, the next round and the upload.
-        let has_old_records = progress.pending_age(reader.log_end_offset(), now_ms) >= Some(age_max / 2);
+        let has_old_records =
+            progress.pending_age(reader.log_end_offset(), now_ms) >= Some(age_max / 2);
         let has_old_tail = progress.tail_age(now_ms) >= Some(tail_lifetime(age_max));
         (has_old_records && !progress.may_share) || has_old_tail
     }
@@ -96,16 +115,26 @@ impl ReplicaTask {
         part: &SegmentPart,
     ) -> Result<UploadedSegment, TieringError> {
         let offset = part.offsets.start;
-        let is_recent = |it: &&UnreadableSegment| it.offset == offset && it.at.elapsed() < UNREADABLE_PAUSE;
+        let is_recent =
+            |it: &&UnreadableSegment| it.offset == offset && it.at.elapsed() < UNREADABLE_PAUSE;
         if let Some(unreadable) = leadership.unreadable.as_ref().filter(is_recent) {
             return Err(unreadable.error.clone());
         }
         let uploaded = self.upload(part, leadership.epoch()).await;
-        self.replica.count_attempt(RemoteCount::CopyRequests, RemoteCount::CopyErrors, &uploaded);
+        self.replica.count_attempt(
+            RemoteCount::CopyRequests,
+            RemoteCount::CopyErrors,
+            &uploaded,
+        );
         if let Err(error) = &uploaded {
             leadership.garbage.expect_unlisted_objects();
-            let is_unreadable = matches!(error, TieringError::Local(_)) && self.partition.reader().has_segment_of(part);
-            let unreadable = UnreadableSegment { offset, at: Instant::now(), error: error.clone() };
+            let is_unreadable = matches!(error, TieringError::Local(_))
+                && self.partition.reader().has_segment_of(part);
+            let unreadable = UnreadableSegment {
+                offset,
+                at: Instant::now(),
+                error: error.clone(),
+            };
             leadership.unreadable = is_unreadable.then_some(unreadable);
         }
         uploaded

@@ -48,8 +48,15 @@ impl ReplicaTask {
         self.on_disk(move |partition| {
             let _reading = partition.directory().reading();
             // DeleteRecords, compaction or a truncation may have taken its bytes.
-            let is_gone = || !partition.reader().has_segment_of(&part) || partition.leader_epoch() != epoch;
-            read(&part).map_err(|error| if is_gone() { error.into() } else { partition.read_error(error) })
+            let is_gone =
+                || !partition.reader().has_segment_of(&part) || partition.leader_epoch() != epoch;
+            read(&part).map_err(|error| {
+                if is_gone() {
+                    error.into()
+                } else {
+                    partition.read_error(error)
+                }
+            })
         })
         .await
     }
@@ -63,23 +70,45 @@ impl ReplicaTask {
             log.note_synced_segments();
             Ok(())
         };
-        self.on_disk(move |partition| partition.change_log(note)).await
+        self.on_disk(move |partition| partition.change_log(note))
+            .await
     }
 
-    async fn read_chunk(&self, part: &SegmentPart, offset: Offset) -> Result<ReadChunk, TieringError> {
+    async fn read_chunk(
+        &self,
+        part: &SegmentPart,
+        offset: Offset,
+    ) -> Result<ReadChunk, TieringError> {
         let memory = &self.replica.services.upload_memory;
         let max_bytes = CHUNK_BYTES.min(memory.size_bytes);
         let permit = memory.take(max_bytes).await;
         let read = move |part: &SegmentPart| {
-            let ChunkContent { bytes, end_offset, data_end, max_timestamp, has_gap } = part.chunk(offset, max_bytes)?;
+            let ChunkContent {
+                bytes,
+                end_offset,
+                data_end,
+                max_timestamp,
+                has_gap,
+            } = part.chunk(offset, max_bytes)?;
             let size_bytes = u32::try_from(bytes.len()).expect("a segment is smaller than 2 GiB");
             let offsets = offset..end_offset;
-            let entry = ChunkEntry { offsets, data_end, max_timestamp, size_bytes, checksum: checksum(&bytes) };
+            let entry = ChunkEntry {
+                offsets,
+                data_end,
+                max_timestamp,
+                size_bytes,
+                checksum: checksum(&bytes),
+            };
             Ok((entry, bytes, has_gap))
         };
         // The permit stays here, so that a disk that hangs does not keep it.
         let (entry, bytes, has_gap) = self.read(part, read).await?;
-        Ok(ReadChunk { entry, bytes, has_gap, _memory: permit })
+        Ok(ReadChunk {
+            entry,
+            bytes,
+            has_gap,
+            _memory: permit,
+        })
     }
 
     /// Uploads a segment under a new name.
@@ -96,7 +125,11 @@ impl ReplicaTask {
         }
         let offsets = part.offsets.clone();
         let attempt = services.environment.randomness.below(1 << 32) as u32;
-        let id = SegmentId { base_offset: offsets.start, leader_epoch, attempt };
+        let id = SegmentId {
+            base_offset: offsets.start,
+            leader_epoch,
+            attempt,
+        };
         let read = stream::try_unfold(offsets.start, |offset| async move {
             if offset >= part.offsets.end {
                 return Ok(None);
@@ -108,30 +141,53 @@ impl ReplicaTask {
             let upload = async move {
                 // All of it, so that its memory counts until the upload has ended.
                 let chunk = chunk;
-                remote.store.put(&remote.chunk_key(id, offset), chunk.bytes).await?;
-                self.replica.count(RemoteCount::CopyBytes, chunk.entry.size_bytes as usize);
+                remote
+                    .store
+                    .put(&remote.chunk_key(id, offset), chunk.bytes)
+                    .await?;
+                self.replica
+                    .count(RemoteCount::CopyBytes, chunk.entry.size_bytes as usize);
                 Ok((chunk.entry, chunk.has_gap))
             };
             Ok::<_, TieringError>(Some((upload, next)))
         });
-        let uploaded: Vec<_> = read.try_buffered(CHUNKS_IN_FLIGHT).try_collect().boxed().await?;
+        let uploaded: Vec<_> = read
+            .try_buffered(CHUNKS_IN_FLIGHT)
+            .try_collect()
+            .boxed()
+            .await?;
         let has_gap = uploaded.iter().any(|(_, has_gap)| *has_gap);
         let chunks: Vec<ChunkEntry> = uploaded.into_iter().map(|(entry, _)| entry).collect();
         let stored_bytes = chunks.iter().map(|chunk| chunk.size_bytes).sum();
-        let newest_ms = match chunks.iter().map(|chunk| chunk.max_timestamp).max().filter(|it| *it >= 0) {
+        let newest_ms = match chunks
+            .iter()
+            .map(|chunk| chunk.max_timestamp)
+            .max()
+            .filter(|it| *it >= 0)
+        {
             Some(timestamp) => timestamp,
             None => self.read(part, SegmentPart::newest_ms).await?,
         };
         let _memory = services.upload_memory.take(CHUNK_BYTES).await;
         let end = self.read(part, SegmentPart::end).await?;
-        let index = SegmentIndex { chunks, aborted: end.aborted, last_stable_offset: end.last_stable_offset };
+        let index = SegmentIndex {
+            chunks,
+            aborted: end.aborted,
+            last_stable_offset: end.last_stable_offset,
+        };
         let index_key = remote.index_key(id);
         let snapshot_key = remote.snapshot_key(id);
         let snapshot = remote.store.put(&snapshot_key, end.producer_snapshot);
         try_join(remote.store.put(&index_key, index.encode()), snapshot).await?;
         let topic_partition = self.partition.topic_partition();
         tracing::debug!(%topic_partition, segment = %id, size_bytes = stored_bytes, "uploaded a segment");
-        let segment = RemoteSegment { id, stored_end: offsets.end, offsets, newest_ms, stored_bytes };
+        let segment = RemoteSegment {
+            id,
+            stored_end: offsets.end,
+            offsets,
+            newest_ms,
+            stored_bytes,
+        };
         Ok(UploadedSegment { segment, has_gap })
     }
 
@@ -141,7 +197,9 @@ impl ReplicaTask {
         let leader_epoch = self.partition.leader_epoch()?;
         let start = {
             let progress = self.replica.progress.lock();
-            progress.uploaded_end().filter(|_| progress.may_share && progress.epoch == Some(leader_epoch))?
+            progress
+                .uploaded_end()
+                .filter(|_| progress.may_share && progress.epoch == Some(leader_epoch))?
         };
         let offsets = start..self.partition.high_watermark();
         let last_stable_offset = self.partition.last_stable_offset().min(offsets.end);
@@ -176,8 +234,16 @@ impl ReplicaTask {
         let mut batches = Vec::new();
         let mut offset = tail.offsets.start;
         while offset < tail.offsets.end {
-            let part = self.partition.reader().segment_part(offset..tail.offsets.end)?;
-            let chunk = self.read(&part, move |part| part.chunk(offset, TAIL_BYTES_MAX as usize)).await.ok()?;
+            let part = self
+                .partition
+                .reader()
+                .segment_part(offset..tail.offsets.end)?;
+            let chunk = self
+                .read(&part, move |part| {
+                    part.chunk(offset, TAIL_BYTES_MAX as usize)
+                })
+                .await
+                .ok()?;
             batches.extend_from_slice(&chunk.bytes);
             if chunk.has_gap || batches.len() as u64 > 2 * TAIL_BYTES_MAX {
                 return None;

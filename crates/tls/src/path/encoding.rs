@@ -10,7 +10,9 @@ use crate::ber::children;
 /// Checks that the parser has read all of a peer's certificate, and that its version fits its content.
 pub(crate) fn check_encoding(certificate: &X509Certificate<'_>) -> Result<(), Violation> {
     let version = certificate.version();
-    if version.0 > X509Version::V3.0 || (version != X509Version::V3 && !certificate.extensions().is_empty()) {
+    if version.0 > X509Version::V3.0
+        || (version != X509Version::V3 && !certificate.extensions().is_empty())
+    {
         return Err(Violation::WrongVersion);
     }
     let (subject, issuer) = (certificate.subject(), certificate.issuer());

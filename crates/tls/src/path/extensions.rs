@@ -42,13 +42,18 @@ pub(super) fn check_understood(certificate: &X509Certificate<'_>) -> Result<(), 
             return Err(Violation::UnsupportedCriticalExtension(id.to_string()));
         }
         // Policies only grant, so a certificate gains nothing if they cannot be read.
-        let restricts = is_enforced && (extension.critical || *id != ids::OID_X509_EXT_CERTIFICATE_POLICIES);
+        let restricts =
+            is_enforced && (extension.critical || *id != ids::OID_X509_EXT_CERTIFICATE_POLICIES);
         let content = extension.parsed_extension();
         if restricts && (content.error().is_some() || content.unsupported()) {
             return Err(Violation::MalformedExtension(id.to_string()));
         }
     }
-    let has_critical_names = certificate.subject_alternative_name().ok().flatten().is_some_and(|names| names.critical);
+    let has_critical_names = certificate
+        .subject_alternative_name()
+        .ok()
+        .flatten()
+        .is_some_and(|names| names.critical);
     if certificate.subject().iter().next().is_none() && !has_critical_names {
         return Err(Violation::NoName);
     }
@@ -56,16 +61,23 @@ pub(super) fn check_understood(certificate: &X509Certificate<'_>) -> Result<(), 
 }
 
 /// Checks that a peer may use its key in a handshake. All supported cipher suites make it sign.
-pub(crate) fn check_end_entity_usage(certificate: &X509Certificate<'_>, purpose: Purpose) -> Result<(), Violation> {
+pub(crate) fn check_end_entity_usage(
+    certificate: &X509Certificate<'_>,
+    purpose: Purpose,
+) -> Result<(), Violation> {
     if !has_key_usage(certificate, KeyUsage::digital_signature) {
         return Err(Violation::NoDigitalSignature);
     }
     check_extended_key_usage(certificate, purpose)?;
-    let is_of_other_type = certificate.extensions().iter().any(|it| match (it.parsed_extension(), purpose) {
-        (ParsedExtension::NSCertType(kind), Purpose::Server) => !kind.ssl_server(),
-        (ParsedExtension::NSCertType(kind), Purpose::Client) => !kind.ssl_client(),
-        _ => it.oid == ids::OID_X509_EXT_CERT_TYPE,
-    });
+    let is_of_other_type =
+        certificate
+            .extensions()
+            .iter()
+            .any(|it| match (it.parsed_extension(), purpose) {
+                (ParsedExtension::NSCertType(kind), Purpose::Server) => !kind.ssl_server(),
+                (ParsedExtension::NSCertType(kind), Purpose::Client) => !kind.ssl_client(),
+                _ => it.oid == ids::OID_X509_EXT_CERT_TYPE,
+            });
     if is_of_other_type {
         return Err(Violation::OtherNetscapeType);
     }
@@ -78,14 +90,23 @@ pub(super) fn check_authority(
     purpose: Purpose,
     authorities_below: usize,
 ) -> Result<(), Violation> {
-    let constraints = certificate.basic_constraints().ok().flatten().map(|extension| extension.value);
-    let Some(constraints) = constraints.filter(|it| it.ca && certificate.version() == X509Version::V3) else {
+    let constraints = certificate
+        .basic_constraints()
+        .ok()
+        .flatten()
+        .map(|extension| extension.value);
+    let Some(constraints) =
+        constraints.filter(|it| it.ca && certificate.version() == X509Version::V3)
+    else {
         return Err(Violation::NoAuthority);
     };
     if !may_sign_certificates(certificate) {
         return Err(Violation::NoKeyCertSign);
     }
-    if let Some(limit) = constraints.path_len_constraint.filter(|limit| authorities_below > *limit as usize) {
+    if let Some(limit) = constraints
+        .path_len_constraint
+        .filter(|limit| authorities_below > *limit as usize)
+    {
         return Err(Violation::PathLength(limit));
     }
     check_extended_key_usage(certificate, purpose)
@@ -97,11 +118,19 @@ pub(super) fn may_sign_certificates(certificate: &X509Certificate<'_>) -> bool {
 
 /// A certificate without the extension has all usages.
 fn has_key_usage(certificate: &X509Certificate<'_>, has: fn(&KeyUsage) -> bool) -> bool {
-    certificate.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| has(usage.value)))
+    certificate
+        .key_usage()
+        .is_ok_and(|usage| usage.is_none_or(|usage| has(usage.value)))
 }
 
-fn check_extended_key_usage(certificate: &X509Certificate<'_>, purpose: Purpose) -> Result<(), Violation> {
-    let Some(usage) = certificate.extended_key_usage().map_err(|_| Violation::MalformedExtendedKeyUsage)? else {
+fn check_extended_key_usage(
+    certificate: &X509Certificate<'_>,
+    purpose: Purpose,
+) -> Result<(), Violation> {
+    let Some(usage) = certificate
+        .extended_key_usage()
+        .map_err(|_| Violation::MalformedExtendedKeyUsage)?
+    else {
         return Ok(());
     };
     let (is_named, violation) = match purpose {

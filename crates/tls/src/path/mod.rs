@@ -60,7 +60,10 @@ pub(crate) enum PathError {
 
 impl PathError {
     pub(crate) fn violated_by(certificate: &X509Certificate<'_>) -> impl FnOnce(Violation) -> Self {
-        |reason| Self::Violation { subject: distinguished_name::text(certificate.subject()), reason }
+        |reason| Self::Violation {
+            subject: distinguished_name::text(certificate.subject()),
+            reason,
+        }
     }
 
     /// Of several paths that fail, the one that got furthest tells the operator most.
@@ -86,10 +89,13 @@ impl TrustAnchor {
     /// before version 3 have no extensions with which they could say.
     pub(crate) fn new(certificate: &CertificateDer<'static>) -> Option<Self> {
         let content = parse(certificate).ok()?;
-        let is_authority =
-            (content.version().0 < X509Version::V3.0 && content.extensions().is_empty()) || content.is_ca();
-        (is_authority && extensions::may_sign_certificates(&content))
-            .then(|| Self { subject: CanonicalName::of(content.subject()), certificate: certificate.clone() })
+        let is_authority = (content.version().0 < X509Version::V3.0
+            && content.extensions().is_empty())
+            || content.is_ca();
+        (is_authority && extensions::may_sign_certificates(&content)).then(|| Self {
+            subject: CanonicalName::of(content.subject()),
+            certificate: certificate.clone(),
+        })
     }
 }
 
@@ -113,7 +119,11 @@ struct Candidate<'a> {
 
 impl<'a> Candidate<'a> {
     fn new(content: X509Certificate<'a>) -> Self {
-        Self { subject: CanonicalName::of(content.subject()), issuer: CanonicalName::of(content.issuer()), content }
+        Self {
+            subject: CanonicalName::of(content.subject()),
+            issuer: CanonicalName::of(content.issuer()),
+            content,
+        }
     }
 
     /// Whether a CA has issued it to itself, usually for a new key.
@@ -149,8 +159,15 @@ impl PathValidator<'_> {
         end_entity: X509Certificate<'a>,
         intermediates: &'a [CertificateDer<'_>],
     ) -> Result<(), PathError> {
-        let intermediates = intermediates.iter().take(CERTIFICATES_MAX - 1).filter_map(|other| parse(other).ok());
-        let candidates: Vec<_> = [end_entity].into_iter().chain(intermediates).map(Candidate::new).collect();
+        let intermediates = intermediates
+            .iter()
+            .take(CERTIFICATES_MAX - 1)
+            .filter_map(|other| parse(other).ok());
+        let candidates: Vec<_> = [end_entity]
+            .into_iter()
+            .chain(intermediates)
+            .map(Candidate::new)
+            .collect();
         let mut search = Search {
             validator: self,
             candidates: &candidates,
@@ -159,7 +176,11 @@ impl PathValidator<'_> {
             comparisons_left: COMPARISONS_MAX,
             error: PathError::UnknownIssuer,
         };
-        if search.completes(&[0]) { Ok(()) } else { Err(search.error) }
+        if search.completes(&[0]) {
+            Ok(())
+        } else {
+            Err(search.error)
+        }
     }
 
     /// Applies all rules but those for signatures. The path begins below the anchor, and ends with the peer's
@@ -184,7 +205,10 @@ impl PathValidator<'_> {
                     Some((_, authorities)) => {
                         check_encoding(certificate)?;
                         self.check_authority_validity(certificate)?;
-                        let count = authorities.iter().filter(|other| !other.is_self_issued()).count();
+                        let count = authorities
+                            .iter()
+                            .filter(|other| !other.is_self_issued())
+                            .count();
                         extensions::check_authority(certificate, self.purpose, count)?;
                     }
                 }
@@ -196,7 +220,12 @@ impl PathValidator<'_> {
                     };
                     name_constraints::check(anchor, certificate, of_anchor, comparisons_left)?;
                     for issuer in &path[..position] {
-                        name_constraints::check(&issuer.content, certificate, of_others, comparisons_left)?;
+                        name_constraints::check(
+                            &issuer.content,
+                            certificate,
+                            of_others,
+                            comparisons_left,
+                        )?;
                     }
                 }
                 policies.process(certificate, candidate.is_self_issued(), is_end_entity)
@@ -208,7 +237,10 @@ impl PathValidator<'_> {
 
     fn check_end_entity_validity(self, certificate: &X509Certificate<'_>) -> Result<(), PathError> {
         let validity = certificate.validity();
-        match (unix_time(validity.not_before), unix_time(validity.not_after)) {
+        match (
+            unix_time(validity.not_before),
+            unix_time(validity.not_after),
+        ) {
             (not_before, _) if self.now < not_before => Err(PathError::NotValidYet(not_before)),
             (_, not_after) if self.now > not_after => Err(PathError::Expired(not_after)),
             _ => Ok(()),
@@ -220,7 +252,10 @@ impl PathValidator<'_> {
             return Ok(());
         }
         let validity = certificate.validity();
-        Err(Violation::AuthorityNotValid { not_before: validity.not_before, not_after: validity.not_after })
+        Err(Violation::AuthorityNotValid {
+            not_before: validity.not_before,
+            not_after: validity.not_after,
+        })
     }
 }
 
@@ -228,14 +263,18 @@ impl Search<'_> {
     /// Whether a valid path begins with these candidates, of which each names the next as its issuer.
     fn completes(&mut self, chain: &[usize]) -> bool {
         let (candidates, anchors) = (self.candidates, self.validator.anchors);
-        let Some(issuer) = chain.last().map(|last| &candidates[*last].issuer) else { return false };
+        let Some(issuer) = chain.last().map(|last| &candidates[*last].issuer) else {
+            return false;
+        };
         for anchor in (0..anchors.len()).filter(|anchor| anchors[*anchor].subject == *issuer) {
             match self.check(anchor, chain) {
                 Ok(()) => return true,
                 Err(error) => self.note(error),
             }
         }
-        for next in (0..candidates.len()).filter(|next| candidates[*next].subject == *issuer && !chain.contains(next)) {
+        for next in (0..candidates.len())
+            .filter(|next| candidates[*next].subject == *issuer && !chain.contains(next))
+        {
             let Some(left) = self.issuers_left.checked_sub(1) else {
                 self.note(PathError::TooManyIssuers);
                 return false;
@@ -252,14 +291,20 @@ impl Search<'_> {
     /// other rules.
     fn check(&mut self, anchor_index: usize, chain: &[usize]) -> Result<(), PathError> {
         let (candidates, anchors) = (self.candidates, self.validator.anchors);
-        let anchor = parse(&anchors[anchor_index].certificate).map_err(|_| PathError::UnknownIssuer)?;
+        let anchor =
+            parse(&anchors[anchor_index].certificate).map_err(|_| PathError::UnknownIssuer)?;
         let mut issuer = (IssuerIndex::Anchor(anchor_index), &anchor);
         for &index in chain.iter().rev() {
             self.verify(issuer, index)?;
             issuer = (IssuerIndex::Candidate(index), &candidates[index].content);
         }
-        let path: Vec<_> = chain.iter().rev().map(|index| &candidates[*index]).collect();
-        self.validator.check_rules(&anchor, &path, &mut self.comparisons_left)
+        let path: Vec<_> = chain
+            .iter()
+            .rev()
+            .map(|index| &candidates[*index])
+            .collect();
+        self.validator
+            .check_rules(&anchor, &path, &mut self.comparisons_left)
     }
 
     /// Checks that an issuer has signed a candidate. Each pair is verified only once.
@@ -268,17 +313,25 @@ impl Search<'_> {
         (issuer_index, issuer): (IssuerIndex, &X509Certificate<'_>),
         candidate: usize,
     ) -> Result<(), PathError> {
-        let (content, is_exhausted) = (&self.candidates[candidate].content, self.signatures.len() >= SIGNATURES_MAX);
+        let (content, is_exhausted) = (
+            &self.candidates[candidate].content,
+            self.signatures.len() >= SIGNATURES_MAX,
+        );
         let result = match self.signatures.entry((issuer_index, candidate)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(_) if is_exhausted => return Err(PathError::TooManyIssuers),
-            Entry::Vacant(new) => new.insert(signatures::verify(content, issuer, self.validator.algorithms)),
+            Entry::Vacant(new) => new.insert(signatures::verify(
+                content,
+                issuer,
+                self.validator.algorithms,
+            )),
         };
         result.clone().map_err(|error| match error {
             SignatureError::Invalid => PathError::UnknownIssuer,
-            SignatureError::Unsupported(reason) => {
-                PathError::UnsupportedSignature { subject: distinguished_name::text(content.subject()), reason }
-            }
+            SignatureError::Unsupported(reason) => PathError::UnsupportedSignature {
+                subject: distinguished_name::text(content.subject()),
+                reason,
+            },
         })
     }
 
@@ -296,5 +349,7 @@ pub(crate) fn is_valid_at(certificate: &X509Certificate<'_>, time: UnixTime) -> 
 }
 
 fn unix_time(time: ASN1Time) -> UnixTime {
-    UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(time.timestamp()).unwrap_or(0)))
+    UnixTime::since_unix_epoch(Duration::from_secs(
+        u64::try_from(time.timestamp()).unwrap_or(0),
+    ))
 }

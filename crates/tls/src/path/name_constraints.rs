@@ -32,14 +32,25 @@ pub(super) fn check(
     comparisons_left: &mut usize,
 ) -> Result<(), Violation> {
     let authority_name = || distinguished_name::text(authority.subject());
-    let constraints = constraints(authority)
-        .map_err(|reason| Violation::UnusableNameConstraints { authority: authority_name(), reason })?;
-    let Some(NameConstraints { permitted_subtrees, excluded_subtrees }) = constraints else { return Ok(()) };
+    let constraints =
+        constraints(authority).map_err(|reason| Violation::UnusableNameConstraints {
+            authority: authority_name(),
+            reason,
+        })?;
+    let Some(NameConstraints {
+        permitted_subtrees,
+        excluded_subtrees,
+    }) = constraints
+    else {
+        return Ok(());
+    };
 
     let (subject, alternatives) = (certificate.subject(), host_name::alternatives(certificate));
     // An address that is no text stays in the list, where no subtree permits it.
-    let emails: Vec<String> =
-        subject.iter_email().map(|it| distinguished_name::decoded(it).unwrap_or_default()).collect();
+    let emails: Vec<String> = subject
+        .iter_email()
+        .map(|it| distinguished_name::decoded(it).unwrap_or_default())
+        .collect();
     let mut names = alternatives.to_vec();
     if subject.iter().next().is_some() {
         names.push(GeneralName::DirectoryName(subject.clone()));
@@ -47,8 +58,13 @@ pub(super) fn check(
     if alternatives.is_empty() {
         names.extend(emails.iter().map(|email| GeneralName::RFC822Name(email)));
     }
-    let common_name = subject.iter_common_name().last().filter(|_| rule != CommonName::Ignored);
-    let common_name = common_name.and_then(distinguished_name::decoded).unwrap_or_default();
+    let common_name = subject
+        .iter_common_name()
+        .last()
+        .filter(|_| rule != CommonName::Ignored);
+    let common_name = common_name
+        .and_then(distinguished_name::decoded)
+        .unwrap_or_default();
     let address = common_name.parse().ok().map(|address| match address {
         IpAddr::V4(address) => address.octets().to_vec(),
         IpAddr::V6(address) => address.octets().to_vec(),
@@ -58,47 +74,91 @@ pub(super) fn check(
         None if rule == CommonName::Strict && common_name.contains(['*', '_']) => None,
         None => looks_like_host(&common_name).then_some(GeneralName::DNSName(&common_name)),
     };
-    names.extend(host.filter(|host| alternatives.iter().all(|other| !is_of_same_kind(host, other))));
+    names.extend(host.filter(|host| {
+        alternatives
+            .iter()
+            .all(|other| !is_of_same_kind(host, other))
+    }));
 
-    let subtrees = permitted_subtrees.iter().chain(excluded_subtrees).map(Vec::len).sum();
-    *comparisons_left =
-        comparisons_left.checked_sub(names.len().saturating_mul(subtrees)).ok_or(Violation::TooManyNames)?;
+    let subtrees = permitted_subtrees
+        .iter()
+        .chain(excluded_subtrees)
+        .map(Vec::len)
+        .sum();
+    *comparisons_left = comparisons_left
+        .checked_sub(names.len().saturating_mul(subtrees))
+        .ok_or(Violation::TooManyNames)?;
     for name in &names {
-        let mut permitted = permitted_subtrees.iter().flatten().filter(|it| is_of_same_kind(&it.base, name)).peekable();
-        let mut excluded = excluded_subtrees.iter().flatten().filter(|it| is_of_same_kind(&it.base, name));
-        let is_permitted = permitted.peek().is_none() || permitted.any(|it| contains(&it.base, name) == Some(true));
+        let mut permitted = permitted_subtrees
+            .iter()
+            .flatten()
+            .filter(|it| is_of_same_kind(&it.base, name))
+            .peekable();
+        let mut excluded = excluded_subtrees
+            .iter()
+            .flatten()
+            .filter(|it| is_of_same_kind(&it.base, name));
+        let is_permitted = permitted.peek().is_none()
+            || permitted.any(|it| contains(&it.base, name) == Some(true));
         let is_excluded = excluded.any(|it| contains(&it.base, name) != Some(false));
         if !is_permitted || is_excluded || matches!(name, GeneralName::Invalid(..)) {
-            return Err(Violation::ForbiddenName { name: name.to_string(), authority: authority_name() });
+            return Err(Violation::ForbiddenName {
+                name: name.to_string(),
+                authority: authority_name(),
+            });
         }
     }
     Ok(())
 }
 
 /// The constraints of a CA, if it has any.
-fn constraints<'a>(authority: &'a X509Certificate<'_>) -> Result<Option<&'a NameConstraints<'a>>, ConstraintsError> {
-    let extension =
-        authority.get_extension_unique(&OID_X509_EXT_NAME_CONSTRAINTS).map_err(|_| ConstraintsError::Malformed)?;
-    let Some(extension) = extension else { return Ok(None) };
+fn constraints<'a>(
+    authority: &'a X509Certificate<'_>,
+) -> Result<Option<&'a NameConstraints<'a>>, ConstraintsError> {
+    let extension = authority
+        .get_extension_unique(&OID_X509_EXT_NAME_CONSTRAINTS)
+        .map_err(|_| ConstraintsError::Malformed)?;
+    let Some(extension) = extension else {
+        return Ok(None);
+    };
     let ParsedExtension::NameConstraints(constraints) = extension.parsed_extension() else {
         return Err(ConstraintsError::Malformed);
     };
     // The parser of certificates skips the distances, and whatever it cannot read. This one does neither.
-    let complete =
-        x509_cert::ext::pkix::NameConstraints::from_der(extension.value).map_err(|_| ConstraintsError::Malformed)?;
-    let complete: Vec<_> = complete.permitted_subtrees.iter().chain(&complete.excluded_subtrees).flatten().collect();
-    if complete.iter().any(|subtree| subtree.minimum != 0 || subtree.maximum.is_some()) {
+    let complete = x509_cert::ext::pkix::NameConstraints::from_der(extension.value)
+        .map_err(|_| ConstraintsError::Malformed)?;
+    let complete: Vec<_> = complete
+        .permitted_subtrees
+        .iter()
+        .chain(&complete.excluded_subtrees)
+        .flatten()
+        .collect();
+    if complete
+        .iter()
+        .any(|subtree| subtree.minimum != 0 || subtree.maximum.is_some())
+    {
         return Err(ConstraintsError::Distances);
     }
-    let subtrees = constraints.permitted_subtrees.iter().chain(&constraints.excluded_subtrees).flatten();
-    if subtrees.filter(|subtree| !matches!(subtree.base, GeneralName::Invalid(..))).count() != complete.len() {
+    let subtrees = constraints
+        .permitted_subtrees
+        .iter()
+        .chain(&constraints.excluded_subtrees)
+        .flatten();
+    if subtrees
+        .filter(|subtree| !matches!(subtree.base, GeneralName::Invalid(..)))
+        .count()
+        != complete.len()
+    {
         return Err(ConstraintsError::Malformed);
     }
     Ok(Some(constraints))
 }
 
 fn looks_like_host(text: &str) -> bool {
-    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._*".contains(&byte))
+    !text.is_empty()
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-._*".contains(&byte))
 }
 
 fn is_of_same_kind(first: &GeneralName<'_>, second: &GeneralName<'_>) -> bool {
@@ -118,11 +178,15 @@ fn contains(base: &GeneralName<'_>, name: &GeneralName<'_>) -> Option<bool> {
         // Implementations disagree on whether a dot alone stands for every host or for none.
         (GeneralName::DNSName("."), GeneralName::DNSName(_)) => None,
         (GeneralName::DNSName(base), GeneralName::DNSName(name)) => {
-            let (base, name) =
-                (base.trim_end_matches('.').to_ascii_lowercase(), name.trim_end_matches('.').to_ascii_lowercase());
+            let (base, name) = (
+                base.trim_end_matches('.').to_ascii_lowercase(),
+                name.trim_end_matches('.').to_ascii_lowercase(),
+            );
             if base.is_empty() || name == base || is_below(&name, &base) {
                 Some(true)
-            } else if name.contains('*') && host_name::may_end_with(&name, base.trim_start_matches('.')) {
+            } else if name.contains('*')
+                && host_name::may_end_with(&name, base.trim_start_matches('.'))
+            {
                 None
             } else {
                 Some(false)
@@ -152,12 +216,20 @@ fn contains(base: &GeneralName<'_>, name: &GeneralName<'_>) -> Option<bool> {
 
 /// For mail addresses and URIs, a base is one host, or with a leading dot all hosts below a domain.
 fn contains_host(base: &str, host: &str) -> Option<bool> {
-    let (base, host) =
-        (base.trim_end_matches('.').to_ascii_lowercase(), host.trim_end_matches('.').to_ascii_lowercase());
-    (looks_like_host(&base) && looks_like_host(&host))
-        .then(|| if base.starts_with('.') { is_below(&host, &base) } else { host == base })
+    let (base, host) = (
+        base.trim_end_matches('.').to_ascii_lowercase(),
+        host.trim_end_matches('.').to_ascii_lowercase(),
+    );
+    (looks_like_host(&base) && looks_like_host(&host)).then(|| {
+        if base.starts_with('.') {
+            is_below(&host, &base)
+        } else {
+            host == base
+        }
+    })
 }
 
 fn is_below(host: &str, domain: &str) -> bool {
-    host.strip_suffix(domain.strip_prefix('.').unwrap_or(domain)).is_some_and(|labels| labels.ends_with('.'))
+    host.strip_suffix(domain.strip_prefix('.').unwrap_or(domain))
+        .is_some_and(|labels| labels.ends_with('.'))
 }

@@ -43,25 +43,41 @@ impl<'a> Policies<'a> {
     ) -> Result<(), Violation> {
         let counts = is_end_entity || !is_self_issued;
         self.continue_with(certificate, self.inhibit_any_policy > 0 || !counts)?;
-        let extensions = || certificate.extensions().iter().map(|extension| extension.parsed_extension());
+        let extensions = || {
+            certificate
+                .extensions()
+                .iter()
+                .map(|extension| extension.parsed_extension())
+        };
         for extension in extensions().filter(|_| !is_end_entity) {
             if let ParsedExtension::PolicyMappings(mappings) = extension {
                 self.map(&mappings.mappings)?;
             }
         }
         if counts {
-            for counter in [&mut self.explicit_policy, &mut self.policy_mapping, &mut self.inhibit_any_policy] {
+            for counter in [
+                &mut self.explicit_policy,
+                &mut self.policy_mapping,
+                &mut self.inhibit_any_policy,
+            ] {
                 *counter = counter.saturating_sub(1);
             }
         }
-        let lower = |counter: &mut u32, limit: Option<u32>| *counter = limit.unwrap_or(u32::MAX).min(*counter);
+        let lower = |counter: &mut u32, limit: Option<u32>| {
+            *counter = limit.unwrap_or(u32::MAX).min(*counter)
+        };
         for extension in extensions() {
             match extension {
                 ParsedExtension::PolicyConstraints(constraints) => {
-                    lower(&mut self.explicit_policy, constraints.require_explicit_policy);
+                    lower(
+                        &mut self.explicit_policy,
+                        constraints.require_explicit_policy,
+                    );
                     lower(&mut self.policy_mapping, constraints.inhibit_policy_mapping);
                 }
-                ParsedExtension::InhibitAnyPolicy(limit) => lower(&mut self.inhibit_any_policy, Some(limit.skip_certs)),
+                ParsedExtension::InhibitAnyPolicy(limit) => {
+                    lower(&mut self.inhibit_any_policy, Some(limit.skip_certs))
+                }
                 _ => {}
             }
         }
@@ -73,10 +89,21 @@ impl<'a> Policies<'a> {
     }
 
     /// Keeps the expected policies that a certificate has.
-    fn continue_with(&mut self, certificate: &'a X509Certificate<'_>, accepts_any: bool) -> Result<(), Violation> {
+    fn continue_with(
+        &mut self,
+        certificate: &'a X509Certificate<'_>,
+        accepts_any: bool,
+    ) -> Result<(), Violation> {
         let mut valid = BTreeSet::new();
-        for extension in certificate.extensions().iter().filter(|_| !self.expected.is_empty()) {
-            let ParsedExtension::CertificatePolicies(policies) = extension.parsed_extension() else { continue };
+        for extension in certificate
+            .extensions()
+            .iter()
+            .filter(|_| !self.expected.is_empty())
+        {
+            let ParsedExtension::CertificatePolicies(policies) = extension.parsed_extension()
+            else {
+                continue;
+            };
             for policy in policies {
                 let id = policy.policy_id.as_bytes();
                 if id == ANY_POLICY {
@@ -95,8 +122,14 @@ impl<'a> Policies<'a> {
 
     /// Replaces policies by those that stand for them below a CA. Where mapping is inhibited, they end.
     fn map(&mut self, mappings: &'a [PolicyMapping<'_>]) -> Result<(), Violation> {
-        let pairs =
-            || mappings.iter().map(|it| (it.issuer_domain_policy.as_bytes(), it.subject_domain_policy.as_bytes()));
+        let pairs = || {
+            mappings.iter().map(|it| {
+                (
+                    it.issuer_domain_policy.as_bytes(),
+                    it.subject_domain_policy.as_bytes(),
+                )
+            })
+        };
         if pairs().any(|(from, to)| from == ANY_POLICY || to == ANY_POLICY) {
             return Err(Violation::MapsAnyPolicy);
         }
@@ -105,7 +138,8 @@ impl<'a> Policies<'a> {
             self.expected.remove(from);
         }
         if self.policy_mapping > 0 {
-            let continued = pairs().filter(|(from, _)| valid.contains(from) || valid.contains(ANY_POLICY));
+            let continued =
+                pairs().filter(|(from, _)| valid.contains(from) || valid.contains(ANY_POLICY));
             self.expected.extend(continued.map(|(_, to)| to));
         }
         Ok(())

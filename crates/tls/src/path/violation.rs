@@ -8,7 +8,10 @@ pub(crate) enum Violation {
     #[error("has {0}, which is not supported")]
     UnsupportedKey(String),
     #[error("has expired or is not valid yet: its life is from {not_before} to {not_after}")]
-    AuthorityNotValid { not_before: ASN1Time, not_after: ASN1Time },
+    AuthorityNotValid {
+        not_before: ASN1Time,
+        not_after: ASN1Time,
+    },
     #[error("has an unknown version, or extensions in a version before 3")]
     WrongVersion,
     #[error("has a malformed subject or issuer")]
@@ -40,7 +43,10 @@ pub(crate) enum Violation {
     #[error("is not for clients: its extended key usage lacks clientAuth")]
     NotForClients,
     #[error("is subject to the name constraints of {authority:?}, which {reason}")]
-    UnusableNameConstraints { authority: String, reason: ConstraintsError },
+    UnusableNameConstraints {
+        authority: String,
+        reason: ConstraintsError,
+    },
     #[error("has the name {name:?}, which the name constraints of {authority:?} do not permit")]
     ForbiddenName { name: String, authority: String },
     #[error("has too many names to compare with the name constraints of its issuers")]

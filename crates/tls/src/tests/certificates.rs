@@ -26,7 +26,10 @@ impl Authority {
     pub(super) fn keys(&self, params: &CertificateParams) -> Option<Store> {
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.0).unwrap();
-        Some(Store::Pem { certificates: certificate.pem(), key: Some(key.serialize_pem()) })
+        Some(Store::Pem {
+            certificates: certificate.pem(),
+            key: Some(key.serialize_pem()),
+        })
     }
 
     /// An authority that this one vouches for.
@@ -39,21 +42,42 @@ impl Authority {
     /// The options of a client that trusts this authority, and those of a server with a certificate for
     /// `broker.example.com`.
     pub(super) fn options(&self) -> (TlsOptions, TlsOptions) {
-        let client = TlsOptions { trust: self.trust(), ..TlsOptions::default() };
+        let client = TlsOptions {
+            trust: self.trust(),
+            ..TlsOptions::default()
+        };
         let keys = self.keys(&params("broker", &["broker.example.com"]));
-        (client, TlsOptions { keys, trust: self.trust(), ..TlsOptions::default() })
+        (
+            client,
+            TlsOptions {
+                keys,
+                trust: self.trust(),
+                ..TlsOptions::default()
+            },
+        )
     }
 }
 
 pub(super) fn trust(pem: &str) -> Option<Store> {
-    Some(Store::Pem { certificates: pem.to_owned(), key: None })
+    Some(Store::Pem {
+        certificates: pem.to_owned(),
+        key: None,
+    })
 }
 
 /// The content of a certificate for some hosts.
 pub(super) fn params(name: &str, hosts: &[&str]) -> CertificateParams {
-    let mut params = CertificateParams::new(hosts.iter().map(|host| (*host).to_owned()).collect::<Vec<_>>()).unwrap();
+    let mut params = CertificateParams::new(
+        hosts
+            .iter()
+            .map(|host| (*host).to_owned())
+            .collect::<Vec<_>>(),
+    )
+    .unwrap();
     params.distinguished_name = rcgen::DistinguishedName::new();
-    params.distinguished_name.push(DnType::OrganizationName, "Dohle");
+    params
+        .distinguished_name
+        .push(DnType::OrganizationName, "Dohle");
     params.distinguished_name.push(DnType::CommonName, name);
     params
 }
@@ -62,5 +86,11 @@ pub(super) fn params(name: &str, hosts: &[&str]) -> CertificateParams {
 pub(super) fn self_signed(params: &CertificateParams) -> (Option<Store>, String) {
     let key = KeyPair::generate().unwrap();
     let certificate = params.self_signed(&key).unwrap().pem();
-    (Some(Store::Pem { certificates: certificate.clone(), key: Some(key.serialize_pem()) }), certificate)
+    (
+        Some(Store::Pem {
+            certificates: certificate.clone(),
+            key: Some(key.serialize_pem()),
+        }),
+        certificate,
+    )
 }

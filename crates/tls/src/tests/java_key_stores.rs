@@ -16,7 +16,9 @@ fn utf16(password: &str) -> Vec<u8> {
 }
 
 fn der(tag: u8, content: &[u8]) -> Vec<u8> {
-    Any::from_tag_and_data(Tag(u32::from(tag & 0x1F)), content).to_der_vec().unwrap()
+    Any::from_tag_and_data(Tag(u32::from(tag & 0x1F)), content)
+        .to_der_vec()
+        .unwrap()
 }
 
 fn protect(key: &[u8], password: &str) -> Vec<u8> {
@@ -24,16 +26,29 @@ fn protect(key: &[u8], password: &str) -> Vec<u8> {
     let mut last = vec![9; 20];
     let mut encrypted = last.clone();
     for block in key.chunks(20) {
-        last = Sha1::new().chain_update(&password).chain_update(&last).finalize().to_vec();
+        last = Sha1::new()
+            .chain_update(&password)
+            .chain_update(&last)
+            .finalize()
+            .to_vec();
         encrypted.extend(block.iter().zip(&last).map(|(byte, mask)| byte ^ mask));
     }
-    encrypted.extend(Sha1::new().chain_update(&password).chain_update(key).finalize());
+    encrypted.extend(
+        Sha1::new()
+            .chain_update(&password)
+            .chain_update(key)
+            .finalize(),
+    );
     let algorithm = [6, 10, 43, 6, 1, 4, 1, 42, 2, 17, 1, 1, 5, 0];
     der(0x30, &[der(0x30, &algorithm), der(4, &encrypted)].concat())
 }
 
 fn block(bytes: &[u8]) -> Vec<u8> {
-    [&u32::try_from(bytes.len()).unwrap().to_be_bytes()[..], bytes].concat()
+    [
+        &u32::try_from(bytes.len()).unwrap().to_be_bytes()[..],
+        bytes,
+    ]
+    .concat()
 }
 
 fn certificate(bytes: &[u8]) -> Vec<u8> {
@@ -48,22 +63,37 @@ fn entry(kind: u8) -> Vec<u8> {
 fn store(entries: &[Vec<u8>], password: &str) -> Vec<u8> {
     let count = u32::try_from(entries.len()).unwrap().to_be_bytes();
     let content = [&jks::MAGIC[..], &[0, 0, 0, 2], &count, &entries.concat()].concat();
-    let digest =
-        Sha1::new().chain_update(utf16(password)).chain_update(b"Mighty Aphrodite").chain_update(&content).finalize();
+    let digest = Sha1::new()
+        .chain_update(utf16(password))
+        .chain_update(b"Mighty Aphrodite")
+        .chain_update(&content)
+        .finalize();
     [content, digest.to_vec()].concat()
 }
 
 /// A store with a key, whose password is `of-key`, and the certificate of its authority.
 fn example(root: &Authority) -> Vec<u8> {
-    let Some(Store::Pem { certificates, key: Some(key) }) = root.keys(&params("broker", &["broker.example.com"]))
+    let Some(Store::Pem {
+        certificates,
+        key: Some(key),
+    }) = root.keys(&params("broker", &["broker.example.com"]))
     else {
         unreachable!("the store is text")
     };
     let key = KeyPair::from_pem(&key).unwrap().serialize_der();
     let own = crate::pem::certificates(&certificates).unwrap();
     let authority = crate::pem::certificates(&root.pem()).unwrap();
-    let key = [entry(1), block(&protect(&key, "of-key")), vec![0, 0, 0, 1], certificate(&own[0])].concat();
-    store(&[key, [entry(2), certificate(&authority[0])].concat()], "of-store")
+    let key = [
+        entry(1),
+        block(&protect(&key, "of-key")),
+        vec![0, 0, 0, 1],
+        certificate(&own[0]),
+    ]
+    .concat();
+    store(
+        &[key, [entry(2), certificate(&authority[0])].concat()],
+        "of-store",
+    )
 }
 
 #[tokio::test(start_paused = true)]
@@ -72,20 +102,48 @@ async fn keys_and_certificates_are_found() {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(&example(&root)).unwrap();
     let store = |password: Option<&str>| {
-        Some(Store::File { path: file.path().to_owned(), password: password.map(str::to_owned) })
+        Some(Store::File {
+            path: file.path().to_owned(),
+            password: password.map(str::to_owned),
+        })
     };
-    let server =
-        TlsOptions { keys: store(Some("of-store")), key_password: Some("of-key".to_owned()), ..TlsOptions::default() };
+    let server = TlsOptions {
+        keys: store(Some("of-store")),
+        key_password: Some("of-key".to_owned()),
+        ..TlsOptions::default()
+    };
     for password in [None, Some("of-store")] {
-        let client = TlsOptions { trust: store(password), ..TlsOptions::default() };
+        let client = TlsOptions {
+            trust: store(password),
+            ..TlsOptions::default()
+        };
         let meeting = Meeting::of(&client, &server).await;
         assert!(meeting.client.is_ok(), "{:?}", meeting.client.err());
     }
     let error = |options: TlsOptions| crate::ServerTls::new(&options).unwrap_err().to_string();
-    let wrong = error(TlsOptions { keys: store(Some("wrong")), ..server.clone() });
-    assert!(wrong.contains("the password is wrong") && wrong.contains(file.path().to_str().unwrap()), "{wrong}");
-    assert!(error(TlsOptions { key_password: None, ..server.clone() }).contains("password of a private key is wrong"));
-    assert!(error(TlsOptions { keys: store(None), key_password: None, ..server }).contains("needs a password"));
+    let wrong = error(TlsOptions {
+        keys: store(Some("wrong")),
+        ..server.clone()
+    });
+    assert!(
+        wrong.contains("the password is wrong") && wrong.contains(file.path().to_str().unwrap()),
+        "{wrong}"
+    );
+    assert!(
+        error(TlsOptions {
+            key_password: None,
+            ..server.clone()
+        })
+        .contains("password of a private key is wrong")
+    );
+    assert!(
+        error(TlsOptions {
+            keys: store(None),
+            key_password: None,
+            ..server
+        })
+        .contains("needs a password")
+    );
 }
 
 #[test]
@@ -109,10 +167,20 @@ fn damaged_stores_are_errors_at_worst() {
             }
         }
         // Without the password, nothing hides the damage from the reader.
-        let (keys, trusted) = (jks::keys(&bytes, None, Some("of-key")), jks::trusted(&bytes, None));
+        let (keys, trusted) = (
+            jks::keys(&bytes, None, Some("of-key")),
+            jks::trusted(&bytes, None),
+        );
         refused += usize::from(keys.is_err());
-        let held: usize = trusted.iter().flatten().map(|certificate| certificate.len()).sum();
-        assert!(held <= bytes.len(), "a store takes no more memory than its file");
+        let held: usize = trusted
+            .iter()
+            .flatten()
+            .map(|certificate| certificate.len())
+            .sum();
+        assert!(
+            held <= bytes.len(),
+            "a store takes no more memory than its file"
+        );
     }
     assert!(refused > 10_000, "{refused}");
 }

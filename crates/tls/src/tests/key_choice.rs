@@ -1,7 +1,8 @@
 //! Which of the certificates in a store a peer gets.
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair, date_time_ymd,
+    BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+    date_time_ymd,
 };
 use rustls::pki_types::UnixTime;
 
@@ -15,11 +16,20 @@ use crate::{ClientAuth, Store, TlsOptions};
 fn joined(stores: &[&Option<Store>]) -> Option<Store> {
     let (mut all_certificates, mut all_keys) = (String::new(), String::new());
     for store in stores {
-        let Some(Store::Pem { certificates, key: Some(key) }) = store else { unreachable!("the store is text") };
+        let Some(Store::Pem {
+            certificates,
+            key: Some(key),
+        }) = store
+        else {
+            unreachable!("the store is text")
+        };
         all_certificates += certificates;
         all_keys += key;
     }
-    Some(Store::Pem { certificates: all_certificates, key: Some(all_keys) })
+    Some(Store::Pem {
+        certificates: all_certificates,
+        key: Some(all_keys),
+    })
 }
 
 fn only_for(purpose: ExtendedKeyUsagePurpose, name: &str) -> CertificateParams {
@@ -37,7 +47,10 @@ async fn each_peer_gets_a_certificate_that_it_accepts() {
     other_host.subject_alt_names = params("", &["other.example.com"]).subject_alt_names;
     let stores = [
         root.keys(&expired),
-        other.keys(&only_for(ExtendedKeyUsagePurpose::ClientAuth, "other issuer")),
+        other.keys(&only_for(
+            ExtendedKeyUsagePurpose::ClientAuth,
+            "other issuer",
+        )),
         root.keys(&other_host),
         root.keys(&only_for(ExtendedKeyUsagePurpose::ClientAuth, "client")),
         root.keys(&only_for(ExtendedKeyUsagePurpose::ServerAuth, "server")),
@@ -46,10 +59,18 @@ async fn each_peer_gets_a_certificate_that_it_accepts() {
     for _ in 0..stores.len() {
         stores.rotate_left(1);
         let (keys, trust) = (joined(&stores), root.trust());
-        let node = TlsOptions { keys, trust, client_auth: ClientAuth::Required, ..TlsOptions::default() };
+        let node = TlsOptions {
+            keys,
+            trust,
+            client_auth: ClientAuth::Required,
+            ..TlsOptions::default()
+        };
         let meeting = Meeting::of(&node, &node).await;
         assert_eq!(meeting.client_name().as_deref(), Some("CN=client,O=Dohle"));
-        assert_eq!(meeting.client.unwrap().peer_certificate_name(), Some("CN=server,O=Dohle"));
+        assert_eq!(
+            meeting.client.unwrap().peer_certificate_name(),
+            Some("CN=server,O=Dohle")
+        );
     }
 }
 
@@ -70,11 +91,34 @@ fn a_chain_has_the_current_certificate_of_a_renewed_ca() {
     let key = new_key();
     let own = params("broker", &[]).signed_by(&key, &current).unwrap();
 
-    let certificates = [own.pem(), with_former_key.pem(), expired.pem(), current.pem(), root.pem()].concat();
-    let keys = Some(Store::Pem { certificates, key: Some(key.serialize_pem()) });
+    let certificates = [
+        own.pem(),
+        with_former_key.pem(),
+        expired.pem(),
+        current.pem(),
+        root.pem(),
+    ]
+    .concat();
+    let keys = Some(Store::Pem {
+        certificates,
+        key: Some(key.serialize_pem()),
+    });
     let provider = crate::cipher_suites::provider(&[]).unwrap();
-    let keys = CertifiedKeys::load(&TlsOptions { keys, ..TlsOptions::default() }, &provider).unwrap().unwrap();
-    let schemes = provider.signature_verification_algorithms.supported_schemes();
+    let keys = CertifiedKeys::load(
+        &TlsOptions {
+            keys,
+            ..TlsOptions::default()
+        },
+        &provider,
+    )
+    .unwrap()
+    .unwrap();
+    let schemes = provider
+        .signature_verification_algorithms
+        .supported_schemes();
     let chosen = keys.choose(&schemes, Purpose::Server, UnixTime::now(), |_| true);
-    assert_eq!(chosen.unwrap().cert, [own.der(), current.der(), root.der()].map(Clone::clone));
+    assert_eq!(
+        chosen.unwrap().cert,
+        [own.der(), current.der(), root.der()].map(Clone::clone)
+    );
 }

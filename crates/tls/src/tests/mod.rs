@@ -28,9 +28,13 @@ type Stream = Box<dyn ByteStream>;
 /// Two ends of a simulated connection: the client's and the server's.
 async fn plain_pair(seed: u64) -> (Stream, Stream) {
     let network: Arc<SimulatedNetwork> = SimulatedNetwork::new(seed);
-    let mut acceptor = network.listen("TLS", "127.0.0.1:9093".parse().unwrap()).unwrap();
+    let mut acceptor = network
+        .listen("TLS", "127.0.0.1:9093".parse().unwrap())
+        .unwrap();
     let client = network.connect("TLS").unwrap();
-    let server = poll_fn(|context| acceptor.poll_accept(context)).await.unwrap();
+    let server = poll_fn(|context| acceptor.poll_accept(context))
+        .await
+        .unwrap();
     (Box::new(client), server)
 }
 
@@ -40,7 +44,9 @@ async fn established(stream: &mut Stream) -> io::Result<()> {
 
 async fn write_all(stream: &mut Stream, mut bytes: &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
-        let count = poll_fn(|context| stream.poll_write(context, &[IoSlice::new(bytes)], WriteHint::Flush)).await?;
+        let count =
+            poll_fn(|context| stream.poll_write(context, &[IoSlice::new(bytes)], WriteHint::Flush))
+                .await?;
         bytes = &bytes[count..];
     }
     Ok(())
@@ -73,16 +79,32 @@ struct Meeting {
 impl Meeting {
     /// Connects a client to a server, and lets each send one byte to the other.
     async fn of(client: &TlsOptions, server: &TlsOptions) -> Self {
-        Self::with(&ClientTls::new(client).unwrap(), &ServerTls::new(server).unwrap(), "broker.example.com").await
+        Self::with(
+            &ClientTls::new(client).unwrap(),
+            &ServerTls::new(server).unwrap(),
+            "broker.example.com",
+        )
+        .await
     }
 
     async fn with(client: &ClientTls, server: &ServerTls, host: &str) -> Self {
         let (client_end, server_end) = plain_pair(1).await;
-        let (client, server) = (client.connect(host, client_end).unwrap(), server.accept(server_end));
+        let (client, server) = (
+            client.connect(host, client_end).unwrap(),
+            server.accept(server_end),
+        );
         let exchange = |mut stream: Stream| async move {
-            established(&mut stream).await.map_err(|error| error.to_string())?;
-            write_all(&mut stream, b"x").await.map_err(|error| error.to_string())?;
-            match read(&mut stream, 1).await.map_err(|error| error.to_string())?.as_slice() {
+            established(&mut stream)
+                .await
+                .map_err(|error| error.to_string())?;
+            write_all(&mut stream, b"x")
+                .await
+                .map_err(|error| error.to_string())?;
+            match read(&mut stream, 1)
+                .await
+                .map_err(|error| error.to_string())?
+                .as_slice()
+            {
                 b"x" => Ok(stream),
                 _ => Err("closed".to_owned()),
             }
@@ -94,7 +116,10 @@ impl Meeting {
     /// The certificate name that the server sees, once both are content.
     fn client_name(&self) -> Option<String> {
         let (client, server) = (self.client.as_ref().unwrap(), self.server.as_ref().unwrap());
-        assert!(client.peer_certificate_name().is_some(), "a server always has a certificate");
+        assert!(
+            client.peer_certificate_name().is_some(),
+            "a server always has a certificate"
+        );
         server.peer_certificate_name().map(str::to_owned)
     }
 

@@ -40,7 +40,10 @@ const NAMES: [(&str, &str); 30] = [
 ];
 
 fn bytes(digits: &str) -> Vec<u8> {
-    (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap()).collect()
+    (0..digits.len())
+        .step_by(2)
+        .map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap())
+        .collect()
 }
 
 #[test]
@@ -67,9 +70,16 @@ fn the_first_rule_that_matches_the_whole_name_wins() {
         ("CN=Ann", None),
     ] {
         assert_eq!(mapped(rules, name).as_deref(), expected, "{name}");
-        assert_eq!(mapped(&format!("{rules},DEFAULT"), name).as_deref(), expected.or(Some(name)), "{name}");
+        assert_eq!(
+            mapped(&format!("{rules},DEFAULT"), name).as_deref(),
+            expected.or(Some(name)),
+            "{name}"
+        );
     }
-    assert_eq!(PrincipalRules::default().apply("CN=x").as_deref(), Some("CN=x"));
+    assert_eq!(
+        PrincipalRules::default().apply("CN=x").as_deref(),
+        Some("CN=x")
+    );
 }
 
 #[test]
@@ -109,7 +119,11 @@ const PATTERNS: [(&str, &str, &str); 30] = [
     (r"\d\s\h", "1 \u{a0}", "\u{661} \t"),
     (r"[^\W]\S", "a\u{a0}", "\u{fc}a"),
     (r"\p{Alpha}\P{Digit}\p{Punct}", "a\u{661}$", "\u{fc}a$"),
-    (r"\p{IsLatin}\pL\p{javaUpperCase}", "\u{fc}\u{3b1}\u{dc}", "\u{3b1}aA"),
+    (
+        r"\p{IsLatin}\pL\p{javaUpperCase}",
+        "\u{fc}\u{3b1}\u{dc}",
+        "\u{3b1}aA",
+    ),
     (r"(?i)kafka", "KAFKA", "\u{212a}afka"),
     (r"(?i)[^a-c]\u00fc", "d\u{fc}", "B\u{fc}"),
     (r"(?iu)\u00fc", "\u{dc}", "u"),
@@ -130,8 +144,14 @@ fn patterns_mean_what_they_mean_in_java() {
         assert!(mapped(&rule, matching).is_some(), "{pattern} {matching}");
         assert_eq!(mapped(&rule, other), None, "{pattern} {other}");
     }
-    for (pattern, cause) in [(r"\X", r"\X is not"), ("(?d)a", "the flag d"), (r"\p{InGreek}", "{InGreek} is not")] {
-        let error = PrincipalRules::parse(&format!("RULE:{pattern}/x/")).unwrap_err().to_string();
+    for (pattern, cause) in [
+        (r"\X", r"\X is not"),
+        ("(?d)a", "the flag d"),
+        (r"\p{InGreek}", "{InGreek} is not"),
+    ] {
+        let error = PrincipalRules::parse(&format!("RULE:{pattern}/x/"))
+            .unwrap_err()
+            .to_string();
         assert!(error.contains(cause), "{error}");
     }
 }
@@ -144,11 +164,15 @@ fn lists_of_rules_are_split_at_commas_between_rules() {
         ("DEFAULT", 1),
         (",,RULE://,,,DEFAULT,,", 2),
         ("  RULE:([A-Z]*)/$1/U   ,RULE:([a-z]+)/$1/,   DEFAULT  ", 3),
-        ("RULE:,RULE:,/,RULE:,\\//U,RULE:,/RULE:,/,RULE:, DEFAULT, /DEFAULT/,DEFAULT", 4),
+        (
+            "RULE:,RULE:,/,RULE:,\\//U,RULE:,/RULE:,/,RULE:, DEFAULT, /DEFAULT/,DEFAULT",
+            4,
+        ),
     ] {
         let parsed = PrincipalRules::parse(rules).unwrap();
         assert_eq!(
-            format!("{parsed:?}").matches("Replace(").count() + format!("{parsed:?}").matches("Default").count(),
+            format!("{parsed:?}").matches("Replace(").count()
+                + format!("{parsed:?}").matches("Default").count(),
             count,
             "{rules}"
         );
@@ -175,7 +199,10 @@ fn lists_of_rules_are_split_at_commas_between_rules() {
 #[test]
 fn chart_gives_each_holder_a_principal_of_their_own() {
     let template = include_str!("../../../../packaging/helm/dohle/templates/_properties.tpl");
-    let written = template.lines().find_map(|line| line.strip_prefix("ssl.principal.mapping.rules=")).unwrap();
+    let written = template
+        .lines()
+        .find_map(|line| line.strip_prefix("ssl.principal.mapping.rules="))
+        .unwrap();
     // A properties file doubles backslashes.
     let rules = PrincipalRules::parse(&written.replace(r"\\", r"\")).unwrap();
     for (subject, principal) in [
@@ -187,9 +214,13 @@ fn chart_gives_each_holder_a_principal_of_their_own() {
     ] {
         assert_eq!(rules.apply(subject).as_deref(), Some(principal));
     }
-    for subject in
-        ["CN=bob,CN=admin", "CN=admin,CN=bob", "CN=alice,OU=x,CN=Users,DC=corp", r"O=x\,CN=admin", "DCN=admin"]
-    {
+    for subject in [
+        "CN=bob,CN=admin",
+        "CN=admin,CN=bob",
+        "CN=alice,OU=x,CN=Users,DC=corp",
+        r"O=x\,CN=admin",
+        "DCN=admin",
+    ] {
         assert_eq!(rules.apply(subject).as_deref(), Some(subject));
     }
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dohle_network::simulated::SimulatedNetwork;
 use dohle_network::{
-    CallError, Client, Connection, ConnectionLimits, ListenerOptions, NetworkCounters, Outcome, Response, Server,
-    Service,
+    CallError, Client, Connection, ConnectionLimits, ListenerOptions, NetworkCounters, Outcome,
+    Response, Server, Service,
 };
 use dohle_protocol::header::{RequestHeader, encode_response_header};
 use dohle_protocol::{ApiKey, Reader};
@@ -57,19 +57,45 @@ impl ServerSettings {
     fn start() -> Self {
         let (client, server) = Authority::new("root").options();
         let network = SimulatedNetwork::new(1);
-        let acceptor = Box::new(network.listen("SSL", "127.0.0.1:9093".parse().unwrap()).unwrap());
+        let acceptor = Box::new(
+            network
+                .listen("SSL", "127.0.0.1:9093".parse().unwrap())
+                .unwrap(),
+        );
         let acceptor = Box::new(TlsAcceptor::new(acceptor, ServerTls::new(&server).unwrap()));
-        let listeners = vec![ListenerOptions { name: "SSL".to_owned(), acceptor }];
-        let server = Server::start(listeners, Arc::new(Echo), ConnectionLimits::default(), &Handle::current());
-        Self { network, server, client: ClientTls::new(&client).unwrap() }
+        let listeners = vec![ListenerOptions {
+            name: "SSL".to_owned(),
+            acceptor,
+        }];
+        let server = Server::start(
+            listeners,
+            Arc::new(Echo),
+            ConnectionLimits::default(),
+            &Handle::current(),
+        );
+        Self {
+            network,
+            server,
+            client: ClientTls::new(&client).unwrap(),
+        }
     }
 
     /// Sends one request on a new connection.
     async fn serves(&self, body: &'static [u8]) -> bool {
-        let stream = self.client.connect("broker.example.com", Box::new(self.network.connect("SSL").unwrap())).unwrap();
+        let stream = self
+            .client
+            .connect(
+                "broker.example.com",
+                Box::new(self.network.connect("SSL").unwrap()),
+            )
+            .unwrap();
         let client = Client::new(stream, "test", &Handle::current());
         let deadline = Instant::now() + Duration::from_secs(1);
-        client.call_raw(ApiKey::Heartbeat, 4, Bytes::from_static(body), deadline).await.unwrap() == body
+        client
+            .call_raw(ApiKey::Heartbeat, 4, Bytes::from_static(body), deadline)
+            .await
+            .unwrap()
+            == body
     }
 }
 
@@ -91,7 +117,10 @@ async fn an_unfinished_handshake_ends_and_delays_no_other() {
         assert!(served.serves(b"x").await);
         assert_eq!(stuck.read(&mut [0; 100]).await.unwrap(), 0);
         let took = start.elapsed();
-        assert!(took >= Duration::from_secs(10) && took < Duration::from_secs(11), "{took:?}");
+        assert!(
+            took >= Duration::from_secs(10) && took < Duration::from_secs(11),
+            "{took:?}"
+        );
     }
     let NetworkCounters { accepted, .. } = served.server.counters();
     assert_eq!(accepted, 4);
@@ -112,16 +141,30 @@ async fn a_shutdown_does_not_wait_for_handshakes() {
 async fn a_request_does_not_wait_longer_for_a_silent_server() {
     let (client, _) = Authority::new("root").options();
     let (client_end, mut server) = plain_pair(1).await;
-    let stream = ClientTls::new(&client).unwrap().connect("broker.example.com", client_end).unwrap();
+    let stream = ClientTls::new(&client)
+        .unwrap()
+        .connect("broker.example.com", client_end)
+        .unwrap();
     let client = Client::new(stream, "test", &Handle::current());
     let start = Instant::now();
-    let call = client.call_raw(ApiKey::Heartbeat, 4, Bytes::new(), start + Duration::from_secs(3));
+    let call = client.call_raw(
+        ApiKey::Heartbeat,
+        4,
+        Bytes::new(),
+        start + Duration::from_secs(3),
+    );
     assert!(matches!(call.await, Err(CallError::TimedOut)));
     assert_eq!(start.elapsed().as_secs(), 3);
-    assert!(!read(&mut server, 1000).await.unwrap().is_empty(), "the handshake has begun");
+    assert!(
+        !read(&mut server, 1000).await.unwrap().is_empty(),
+        "the handshake has begun"
+    );
     drop(client);
     // The end of an unfinished connection may be a reset.
-    while read(&mut server, 1000).await.is_ok_and(|bytes| !bytes.is_empty()) {}
+    while read(&mut server, 1000)
+        .await
+        .is_ok_and(|bytes| !bytes.is_empty())
+    {}
 }
 
 /// How the handshake ends for a server whose peer sends some bytes and leaves.
@@ -143,7 +186,10 @@ async fn ended(sent: &[u8]) -> (io::Error, Vec<u8>) {
 #[tokio::test(start_paused = true)]
 async fn probes_are_told_from_failed_handshakes() {
     assert_eq!(ended(b"").await.0.kind(), io::ErrorKind::ConnectionReset);
-    assert_eq!(ended(&BEGINNING).await.0.kind(), io::ErrorKind::UnexpectedEof);
+    assert_eq!(
+        ended(&BEGINNING).await.0.kind(),
+        io::ErrorKind::UnexpectedEof
+    );
 }
 
 #[tokio::test(start_paused = true)]

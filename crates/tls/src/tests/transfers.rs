@@ -15,7 +15,9 @@ use crate::{ClientTls, ServerTls, TlsOptions};
 
 fn pattern(count: usize, seed: u64) -> Vec<u8> {
     let randomness = SeededRandomness::new(seed);
-    (0..count).map(|_| randomness.next().to_be_bytes()[0]).collect()
+    (0..count)
+        .map(|_| randomness.next().to_be_bytes()[0])
+        .collect()
 }
 
 /// Sends `sent` in random parts while it receives `expected`.
@@ -30,7 +32,11 @@ async fn exchange(stream: &mut Stream, sent: &[u8], expected: &[u8], seed: u64) 
             parts_end = (written + below(300_000)).min(sent.len());
         }
         let middle = written + (parts_end - written) / 3;
-        let parts = [IoSlice::new(&sent[written..middle]), IoSlice::new(&[]), IoSlice::new(&sent[middle..parts_end])];
+        let parts = [
+            IoSlice::new(&sent[written..middle]),
+            IoSlice::new(&[]),
+            IoSlice::new(&sent[middle..parts_end]),
+        ];
         let limit = below(100_000).min((expected.len() - buffer.len()).max(1));
         let (wrote, received) = poll_fn(|context| {
             let wrote = if written < sent.len() {
@@ -65,12 +71,19 @@ async fn large_transfers_arrive_in_both_directions() {
     let (client, server) = Authority::new("root").options();
     let (there, back) = (pattern(3_000_000, 1), pattern(2_000_000, 2));
     for (seed, version) in [(1, "TLSv1.2"), (2, "TLSv1.3"), (3, "TLSv1.3")] {
-        let client = ClientTls::new(&TlsOptions { protocols: vec![version.to_owned()], ..client.clone() }).unwrap();
+        let client = ClientTls::new(&TlsOptions {
+            protocols: vec![version.to_owned()],
+            ..client.clone()
+        })
+        .unwrap();
         let server = ServerTls::new(&server).unwrap();
         let (client_end, server_end) = plain_pair(seed).await;
         let mut client = client.connect("broker.example.com", client_end).unwrap();
         let mut server = server.accept(server_end);
-        tokio::join!(exchange(&mut client, &there, &back, seed), exchange(&mut server, &back, &there, seed + 100));
+        tokio::join!(
+            exchange(&mut client, &there, &back, seed),
+            exchange(&mut server, &back, &there, seed + 100)
+        );
     }
 }
 
@@ -88,17 +101,26 @@ async fn tiny_sockets() -> io::Result<(Stream, Stream)> {
     let address = listener.local_addr()?;
     let (client, accepted) = tokio::join!(socket()?.connect(address), listener.accept());
     let (server, peer) = accepted?;
-    Ok((Box::new(TcpByteStream::new(client?, address)?), Box::new(TcpByteStream::new(server, peer)?)))
+    Ok((
+        Box::new(TcpByteStream::new(client?, address)?),
+        Box::new(TcpByteStream::new(server, peer)?),
+    ))
 }
 
 #[tokio::test]
 async fn tiny_socket_buffers_only_slow_things_down() {
     let (client, server) = Authority::new("root").options();
     let (client_end, server_end) = tiny_sockets().await.unwrap();
-    let mut client = ClientTls::new(&client).unwrap().connect("broker.example.com", client_end).unwrap();
+    let mut client = ClientTls::new(&client)
+        .unwrap()
+        .connect("broker.example.com", client_end)
+        .unwrap();
     let mut server = ServerTls::new(&server).unwrap().accept(server_end);
     let (there, back) = (pattern(1_000_000, 1), pattern(1_000_000, 2));
-    tokio::join!(exchange(&mut client, &there, &back, 1), exchange(&mut server, &back, &there, 2));
+    tokio::join!(
+        exchange(&mut client, &there, &back, 1),
+        exchange(&mut server, &back, &there, 2)
+    );
 }
 
 #[tokio::test]
@@ -110,10 +132,15 @@ async fn one_read_returns_several_records() {
     write_all(&mut client, &sent).await.unwrap();
     drop(client);
     // The end arrives after everything else.
-    poll_fn(|context| server.poll_readable(context)).await.unwrap();
+    poll_fn(|context| server.poll_readable(context))
+        .await
+        .unwrap();
     let mut received = read(&mut server, 100).await.unwrap();
     assert_eq!(received.len(), 100);
-    assert!(now(|context| server.poll_readable(context)).await.is_some(), "decrypted bytes are readable");
+    assert!(
+        now(|context| server.poll_readable(context)).await.is_some(),
+        "decrypted bytes are readable"
+    );
     while let more = read(&mut server, 64 * 1024).await.unwrap()
         && !more.is_empty()
     {
@@ -126,15 +153,21 @@ async fn one_read_returns_several_records() {
 async fn a_closed_connection_says_so() {
     let (client, server) = Authority::new("root").options();
     let (client_end, server_end) = plain_pair(1).await;
-    let mut client = ClientTls::new(&client).unwrap().connect("broker.example.com", client_end).unwrap();
+    let mut client = ClientTls::new(&client)
+        .unwrap()
+        .connect("broker.example.com", client_end)
+        .unwrap();
     let tls = ServerTls::new(&server).unwrap();
     let mut server = tls.accept(server_end);
-    let (client_result, server_result) = tokio::join!(established(&mut client), established(&mut server));
+    let (client_result, server_result) =
+        tokio::join!(established(&mut client), established(&mut server));
     client_result.and(server_result).unwrap();
     write_all(&mut server, b"last words").await.unwrap();
     drop(server);
     assert_eq!(read_exactly(&mut client, 10).await.unwrap(), b"last words");
-    poll_fn(|context| client.poll_readable(context)).await.unwrap();
+    poll_fn(|context| client.poll_readable(context))
+        .await
+        .unwrap();
     for _ in 0..2 {
         assert!(read(&mut client, 10).await.unwrap().is_empty());
         assert!(now(|context| client.poll_readable(context)).await.is_some());
@@ -146,10 +179,13 @@ async fn damaged_records_end_the_connection() {
     let (client, server) = Authority::new("root").options();
     let (client_end, server_end) = plain_pair(1).await;
     // Changes a byte of what the client sends once the handshake is over.
-    let mut client =
-        ClientTls::new(&client).unwrap().connect("broker.example.com", Box::new(Damaging::new(client_end))).unwrap();
+    let mut client = ClientTls::new(&client)
+        .unwrap()
+        .connect("broker.example.com", Box::new(Damaging::new(client_end)))
+        .unwrap();
     let mut server = ServerTls::new(&server).unwrap().accept(server_end);
-    let (client_result, server_result) = tokio::join!(established(&mut client), established(&mut server));
+    let (client_result, server_result) =
+        tokio::join!(established(&mut client), established(&mut server));
     client_result.and(server_result).unwrap();
     write_all(&mut client, &[7; 1000]).await.unwrap();
     for _ in 0..2 {
@@ -178,7 +214,10 @@ impl dohle_network::ByteStream for Damaging {
         self.0.local_address()
     }
 
-    fn poll_readable(&mut self, context: &mut std::task::Context<'_>) -> std::task::Poll<io::Result<()>> {
+    fn poll_readable(
+        &mut self,
+        context: &mut std::task::Context<'_>,
+    ) -> std::task::Poll<io::Result<()>> {
         self.0.poll_readable(context)
     }
 
@@ -206,6 +245,7 @@ impl dohle_network::ByteStream for Damaging {
             // The first byte behind the record's header.
             bytes[5] ^= 1;
         }
-        self.0.poll_write(context, &[IoSlice::new(&bytes)], following)
+        self.0
+            .poll_write(context, &[IoSlice::new(&bytes)], following)
     }
 }

@@ -24,14 +24,25 @@ pub(super) struct MissingReplicas {
 
 impl MissingReplicas {
     pub(super) fn new(timeout: Duration) -> Self {
-        Self { timeout: timeout.max(CREATION_MAX), since: BTreeMap::new() }
+        Self {
+            timeout: timeout.max(CREATION_MAX),
+            since: BTreeMap::new(),
+        }
     }
 
     /// Notes which replicas are missing now, and returns one that has been for too long.
-    pub(super) fn observe(&mut self, missing: impl Iterator<Item = Replica>, now: Instant) -> Option<&Replica> {
+    pub(super) fn observe(
+        &mut self,
+        missing: impl Iterator<Item = Replica>,
+        now: Instant,
+    ) -> Option<&Replica> {
         let earlier = std::mem::take(&mut self.since);
-        self.since.extend(missing.map(|it| (it.clone(), earlier.get(&it).copied().unwrap_or(now))));
-        self.since.iter().find(|(_, since)| now.duration_since(**since) > self.timeout).map(|(replica, _)| replica)
+        self.since
+            .extend(missing.map(|it| (it.clone(), earlier.get(&it).copied().unwrap_or(now))));
+        self.since
+            .iter()
+            .find(|(_, since)| now.duration_since(**since) > self.timeout)
+            .map(|(replica, _)| replica)
     }
 }
 
@@ -57,7 +68,12 @@ pub(super) struct AbsentBrokers {
 
 impl AbsentBrokers {
     pub(super) fn new(timeout: Duration) -> Self {
-        Self { timeout, alive: BTreeSet::new(), since: BTreeMap::new(), lost: BTreeSet::new() }
+        Self {
+            timeout,
+            alive: BTreeSet::new(),
+            since: BTreeMap::new(),
+            lost: BTreeSet::new(),
+        }
     }
 
     pub(super) fn alive(&self) -> &BTreeSet<i32> {
@@ -77,9 +93,21 @@ impl AbsentBrokers {
     }
 
     /// The readiness of a move that needs one of its `sources`, and all of its `targets`.
-    pub(super) fn readiness(&mut self, sources: &[i32], targets: impl IntoIterator<Item = i32>) -> Readiness {
-        let source = sources.first().copied().filter(|_| sources.iter().all(|id| !self.alive.contains(id)));
-        targets.into_iter().chain(source).map(|id| self.readiness_of(id)).max().unwrap_or(Readiness::Ready)
+    pub(super) fn readiness(
+        &mut self,
+        sources: &[i32],
+        targets: impl IntoIterator<Item = i32>,
+    ) -> Readiness {
+        let source = sources
+            .first()
+            .copied()
+            .filter(|_| sources.iter().all(|id| !self.alive.contains(id)));
+        targets
+            .into_iter()
+            .chain(source)
+            .map(|id| self.readiness_of(id))
+            .max()
+            .unwrap_or(Readiness::Ready)
     }
 
     fn readiness_of(&mut self, id: i32) -> Readiness {
@@ -87,14 +115,19 @@ impl AbsentBrokers {
             return Readiness::Ready;
         }
         let since = self.since.entry(id).or_insert_with(|| {
-            say(format!("Broker {id} is down. The moves that need it wait for up to {} s.", self.timeout.as_secs()));
+            say(format!(
+                "Broker {id} is down. The moves that need it wait for up to {} s.",
+                self.timeout.as_secs()
+            ));
             Instant::now()
         });
         if since.elapsed() < self.timeout {
             return Readiness::Waiting;
         }
         if self.lost.insert(id) {
-            say(format!("Broker {id} has not returned, so the run gives up the moves that need it."));
+            say(format!(
+                "Broker {id} has not returned, so the run gives up the moves that need it."
+            ));
         }
         Readiness::TimedOut
     }
@@ -106,13 +139,21 @@ mod tests {
 
     #[test]
     fn replica_is_given_up_only_if_it_stays_missing() {
-        let (mut missing, start, replica) =
-            (MissingReplicas::new(Duration::ZERO), Instant::now(), (("t".to_owned(), 0), 4));
-        for (seconds, is_missing, is_given_up) in
-            [(0, true, false), (20, false, false), (40, true, false), (71, true, true)]
-        {
-            let found =
-                missing.observe(is_missing.then(|| replica.clone()).into_iter(), start + Duration::from_secs(seconds));
+        let (mut missing, start, replica) = (
+            MissingReplicas::new(Duration::ZERO),
+            Instant::now(),
+            (("t".to_owned(), 0), 4),
+        );
+        for (seconds, is_missing, is_given_up) in [
+            (0, true, false),
+            (20, false, false),
+            (40, true, false),
+            (71, true, true),
+        ] {
+            let found = missing.observe(
+                is_missing.then(|| replica.clone()).into_iter(),
+                start + Duration::from_secs(seconds),
+            );
             assert_eq!(found, is_given_up.then_some(&replica));
         }
     }

@@ -107,7 +107,10 @@ struct InvalidRate;
 
 fn rate(text: &str) -> Result<u64, InvalidRate> {
     let text = text.strip_suffix("/s").unwrap_or(text);
-    let (number, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit()).unwrap_or(text.len()));
+    let (number, unit) = text.split_at(
+        text.find(|it: char| !it.is_ascii_digit())
+            .unwrap_or(text.len()),
+    );
     let factor = match unit.trim_start() {
         "" | "B" => Some(1),
         "kB" | "KB" => Some(1000),
@@ -118,7 +121,9 @@ fn rate(text: &str) -> Result<u64, InvalidRate> {
         "GiB" => Some(1 << 30),
         _ => None,
     };
-    let rate = factor.and_then(|factor| number.parse::<i64>().ok()?.checked_mul(factor)).filter(|rate| *rate > 0);
+    let rate = factor
+        .and_then(|factor| number.parse::<i64>().ok()?.checked_mul(factor))
+        .filter(|rate| *rate > 0);
     rate.map(i64::unsigned_abs).ok_or(InvalidRate)
 }
 
@@ -128,7 +133,10 @@ mod tests {
 
     #[test]
     fn rate_is_positive_and_has_a_unit_of_bytes() {
-        assert_eq!(["7", "20MB", "1 KiB/s"].map(|text| rate(text).unwrap()), [7, 20_000_000, 1024]);
+        assert_eq!(
+            ["7", "20MB", "1 KiB/s"].map(|text| rate(text).unwrap()),
+            [7, 20_000_000, 1024]
+        );
         for wrong in ["", "0", "-1", "1.5MB", "MB", "10Mb", "9999999999999GB"] {
             assert!(rate(wrong).is_err(), "{wrong}");
         }

@@ -24,7 +24,11 @@ pub(super) struct ProgressPrinter {
 
 impl ProgressPrinter {
     pub(super) fn new() -> Self {
-        Self { first: None, reported_at: Instant::now(), advanced: (Instant::now(), (0, 0)) }
+        Self {
+            first: None,
+            reported_at: Instant::now(),
+            advanced: (Instant::now(), (0, 0)),
+        }
     }
 
     /// `copied` counts towards the bytes of the plan. `arriving` is the size of the unfinished copies, which may
@@ -51,7 +55,9 @@ impl ProgressPrinter {
         );
         let waiting = journal.running.keys().next();
         match (waiting, self.first) {
-            _ if !awaited.is_empty() => line += &format!(". Waiting for brokers that are down: {awaited}"),
+            _ if !awaited.is_empty() => {
+                line += &format!(". Waiting for brokers that are down: {awaited}")
+            }
             (Some((topic, index)), _) if self.advanced.0.elapsed() >= STALLED_AFTER => {
                 let time = rounded_time(self.advanced.0.elapsed());
                 line += &format!(
@@ -59,10 +65,13 @@ impl ProgressPrinter {
                 );
             }
             (Some((topic, index)), _) if copied >= total => {
-                line += &format!(". {topic}-{index} is catching up with its producers, which count towards --throttle");
+                line += &format!(
+                    ". {topic}-{index} is catching up with its producers, which count towards --throttle"
+                );
             }
             (Some(_), Some((at, first))) if copied > first => {
-                let seconds = at.elapsed().as_secs_f64() * (total - copied) as f64 / (copied - first) as f64;
+                let seconds =
+                    at.elapsed().as_secs_f64() * (total - copied) as f64 / (copied - first) as f64;
                 let left = Duration::try_from_secs_f64(seconds.max(2.0)).unwrap_or(Duration::MAX);
                 line += &format!(", about {} left", rounded_time(left));
             }

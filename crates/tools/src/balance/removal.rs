@@ -31,7 +31,11 @@ pub(super) async fn preview(admin: &Admin, ids: &BTreeSet<i32>) -> Result<(), Fa
 }
 
 /// Does whatever is left of the removal, so that it can be repeated.
-pub(super) async fn remove(admin: &Admin, ids: &BTreeSet<i32>, timeout: Duration) -> Result<(), Failure> {
+pub(super) async fn remove(
+    admin: &Admin,
+    ids: &BTreeSet<i32>,
+    timeout: Duration,
+) -> Result<(), Failure> {
     let began = Instant::now();
     refuse_needed_voters(&admin.describe_metadata_quorum().await?, ids)?;
     refuse_holders(admin, ids).await?;
@@ -39,10 +43,17 @@ pub(super) async fn remove(admin: &Admin, ids: &BTreeSet<i32>, timeout: Duration
     refuse_holders(admin, ids).await?;
     for &id in ids {
         // The quorum changes by one voter at a time, and refuses another change until that one is committed.
-        while let Some(voter) =
-            admin.describe_metadata_quorum().await?.voters.into_iter().find(|it| it.replica_id == id)
+        while let Some(voter) = admin
+            .describe_metadata_quorum()
+            .await?
+            .voters
+            .into_iter()
+            .find(|it| it.replica_id == id)
         {
-            match admin.remove_raft_voter(id, voter.replica_directory_id).await {
+            match admin
+                .remove_raft_voter(id, voter.replica_directory_id)
+                .await
+            {
                 Ok(()) => say(format!("Controller {id} no longer votes.")),
                 Err(error) if is_retriable(&error) && began.elapsed() < timeout => {}
                 Err(error) => {
@@ -55,7 +66,9 @@ pub(super) async fn remove(admin: &Admin, ids: &BTreeSet<i32>, timeout: Duration
             sleep(POLL).await;
         }
         match admin.unregister_broker(id).await {
-            Err(error) if error.code() != Some(ErrorCode::BrokerIdNotRegistered) => return Err(error.into()),
+            Err(error) if error.code() != Some(ErrorCode::BrokerIdNotRegistered) => {
+                return Err(error.into());
+            }
             _ => {}
         }
         match admin.unregister_controller(id).await {
@@ -64,7 +77,9 @@ pub(super) async fn remove(admin: &Admin, ids: &BTreeSet<i32>, timeout: Duration
                     "Node {id} is no broker and no voter. This cluster cannot remove the registration of a controller."
                 ));
             }
-            Err(error) if error.code() != Some(ErrorCode::ControllerIdNotRegistered) => return Err(error.into()),
+            Err(error) if error.code() != Some(ErrorCode::ControllerIdNotRegistered) => {
+                return Err(error.into());
+            }
             _ => say(format!("Node {id} is not registered.")),
         }
     }
@@ -74,11 +89,23 @@ pub(super) async fn remove(admin: &Admin, ids: &BTreeSet<i32>, timeout: Duration
 /// Deletes a journal that has been kept only for the rates of these brokers, which went down during its run.
 async fn forget_rates(admin: &Admin, ids: &BTreeSet<i32>) -> Result<(), Failure> {
     // The removal itself needs neither a journal nor the permission to read one.
-    let Ok(Some(Journal { former_rates, running, .. })) = admin.read_journal().await else { return Ok(()) };
-    if running.is_empty() && !former_rates.is_empty() && former_rates.keys().all(|id| ids.contains(&id.0)) {
+    let Ok(Some(Journal {
+        former_rates,
+        running,
+        ..
+    })) = admin.read_journal().await
+    else {
+        return Ok(());
+    };
+    if running.is_empty()
+        && !former_rates.is_empty()
+        && former_rates.keys().all(|id| ids.contains(&id.0))
+    {
         admin.write_journal(None).await?;
         let ids = listed(former_rates.keys(), ", ");
-        say(format!("A node that returns with one of these ids has the throttled rates of the last run: {ids}."));
+        say(format!(
+            "A node that returns with one of these ids has the throttled rates of the last run: {ids}."
+        ));
     }
     Ok(())
 }
@@ -106,8 +133,14 @@ async fn refuse_holders(admin: &Admin, ids: &BTreeSet<i32>) -> Result<(), Failur
 
 /// Says before the nodes are shut down if their votes cannot be removed afterwards.
 fn refuse_needed_voters(quorum: &QuorumInfo, ids: &BTreeSet<i32>) -> Result<(), Failure> {
-    let (leaving, staying): (Vec<_>, Vec<_>) = quorum.voters.iter().partition(|it| ids.contains(&it.replica_id));
-    let reason = if let Some(voter) = leaving.iter().find(|it| it.replica_directory_id == Uuid::default()) {
+    let (leaving, staying): (Vec<_>, Vec<_>) = quorum
+        .voters
+        .iter()
+        .partition(|it| ids.contains(&it.replica_id));
+    let reason = if let Some(voter) = leaving
+        .iter()
+        .find(|it| it.replica_directory_id == Uuid::default())
+    {
         format!(
             "Node {0} votes in a static quorum, whose voters cannot change. Make the quorum dynamic first, or remove only the \
              broker with `dohle kafka-cluster unregister --id {0}`.",
@@ -127,12 +160,21 @@ fn refuse_needed_voters(quorum: &QuorumInfo, ids: &BTreeSet<i32>) -> Result<(), 
 }
 
 /// A node that runs would register again, and a controller that joins automatically would get its vote back.
-async fn wait_until_down(admin: &Admin, ids: &BTreeSet<i32>, timeout: Duration) -> Result<(), Failure> {
+async fn wait_until_down(
+    admin: &Admin,
+    ids: &BTreeSet<i32>,
+    timeout: Duration,
+) -> Result<(), Failure> {
     let (began, mut has_said_why) = (Instant::now(), false);
     loop {
         let controllers = admin.describe_metadata_quorum().await?.controllers();
         let mut running = admin.list_node_ids().await?;
-        running.extend(controllers.iter().filter(|it| it.is_active || !it.is_silent()).map(|it| it.id));
+        running.extend(
+            controllers
+                .iter()
+                .filter(|it| it.is_active || !it.is_silent())
+                .map(|it| it.id),
+        );
         let running = listed(running.intersection(ids), ", ");
         if running.is_empty() {
             return Ok(());
@@ -161,11 +203,20 @@ mod tests {
                 replica_directory_id: Uuid([directory; 16]),
                 ..ReplicaState::default()
             };
-            let quorum = QuorumInfo { voters: (1..=count).map(voter).collect(), ..QuorumInfo::default() };
-            refuse_needed_voters(&quorum, &ids.iter().copied().collect()).err().map(|failure| failure.message())
+            let quorum = QuorumInfo {
+                voters: (1..=count).map(voter).collect(),
+                ..QuorumInfo::default()
+            };
+            refuse_needed_voters(&quorum, &ids.iter().copied().collect())
+                .err()
+                .map(|failure| failure.message())
         };
         assert_eq!([refusal(1, 5, &[4, 5]), refusal(0, 3, &[4])], [None, None]);
-        assert!(refusal(1, 4, &[3, 4]).unwrap().starts_with("Only 2 of 4 voters"));
+        assert!(
+            refusal(1, 4, &[3, 4])
+                .unwrap()
+                .starts_with("Only 2 of 4 voters")
+        );
         assert!(refusal(0, 3, &[3]).unwrap().contains("static quorum"));
     }
 }

@@ -12,7 +12,11 @@ use super::RecordReader;
 use crate::tool::Ended;
 
 /// Prints one letter at a time, since the records may be large. Fails in the end if one of these could not be read.
-pub(super) async fn list(listed: &mut DeadLetters, letters: &[DeadLetter], out: &mut dyn Write) -> Ended {
+pub(super) async fn list(
+    listed: &mut DeadLetters,
+    letters: &[DeadLetter],
+    out: &mut dyn Write,
+) -> Ended {
     write!(out, "{{\"letters\": [")?;
     let mut reader = RecordReader::default();
     for (index, letter) in letters.iter().enumerate() {
@@ -42,7 +46,10 @@ fn record(content: &LetterContent) -> Value {
         LetterContent::Gone => return Value::Null,
     };
     let encoded = |bytes: &Option<Bytes>| bytes.as_ref().map(|bytes| BASE64_STANDARD.encode(bytes));
-    let headers = record.headers.iter().map(|(name, value)| json!({ "name": name, "value": encoded(value) }));
+    let headers = record
+        .headers
+        .iter()
+        .map(|(name, value)| json!({ "name": name, "value": encoded(value) }));
     json!({
         "origin": origin,
         "key": encoded(&record.key),

@@ -7,7 +7,9 @@ use crate::tool::Failure;
 
 /// Reads the name of a type of pattern, in any case.
 pub(super) fn pattern_type(name: &str) -> Option<PatternType> {
-    PatternType::KNOWN.into_iter().find(|known| known.name().eq_ignore_ascii_case(name))
+    PatternType::KNOWN
+        .into_iter()
+        .find(|known| known.name().eq_ignore_ascii_case(name))
 }
 
 /// Reads the name of an operation, such as `DescribeConfigs`, in any case. As in Kafka, it has no underscores.
@@ -37,7 +39,10 @@ mod tests {
 
     #[test]
     fn operations_have_no_underscores() {
-        assert_eq!(operation("Describeconfigs"), Some(Operation::DescribeConfigs));
+        assert_eq!(
+            operation("Describeconfigs"),
+            Some(Operation::DescribeConfigs)
+        );
         assert_eq!(operation("DESCRIBE_CONFIGS"), None);
     }
 }

@@ -117,53 +117,99 @@ impl Entities {
     pub(super) fn check(&self, options: &Options) -> Result<(), Failure> {
         let types = &self.types;
         let has = |kinds: &[EntityType]| types.iter().any(|kind| kinds.contains(kind));
-        let listed = || types.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(",");
+        let listed = || {
+            types
+                .iter()
+                .map(|kind| kind.name())
+                .collect::<Vec<_>>()
+                .join(",")
+        };
         let refuse = |text: String| Err(Failure::Text(text));
-        if let Some((_, twice)) = types.iter().enumerate().find(|(at, kind)| types[..*at].contains(kind)) {
-            return refuse(format!("Duplicate entity type(s) specified: {}", twice.name()));
+        if let Some((_, twice)) = types
+            .iter()
+            .enumerate()
+            .find(|(at, kind)| types[..*at].contains(kind))
+        {
+            return refuse(format!(
+                "Duplicate entity type(s) specified: {}",
+                twice.name()
+            ));
         }
         if !options.has("bootstrap-server") && !options.has("bootstrap-controller") {
-            return refuse("Either --bootstrap-server or --bootstrap-controller must be specified.".to_owned());
+            return refuse(
+                "Either --bootstrap-server or --bootstrap-controller must be specified.".to_owned(),
+            );
         }
         if types.is_empty() {
             return refuse("At least one entity type must be specified".to_owned());
         }
-        let is_client_of_user = types.len() == 2 && has(&[EntityType::Users]) && has(&[EntityType::Clients]);
+        let is_client_of_user =
+            types.len() == 2 && has(&[EntityType::Users]) && has(&[EntityType::Clients]);
         if types.len() > 1 && !is_client_of_user {
-            return refuse("Only 'users' and 'clients' entity types may be specified together".to_owned());
+            return refuse(
+                "Only 'users' and 'clients' entity types may be specified together".to_owned(),
+            );
         }
-        let long = ["entity-name", "entity-type", "entity-default"].iter().any(|option| options.has(option));
-        if long && SHORTHANDS.iter().chain(&DEFAULTS).any(|(option, _)| options.has(option)) {
+        let long = ["entity-name", "entity-type", "entity-default"]
+            .iter()
+            .any(|option| options.has(option));
+        if long
+            && SHORTHANDS
+                .iter()
+                .chain(&DEFAULTS)
+                .any(|(option, _)| options.has(option))
+        {
             return refuse(
                 "--entity-{type,name,default} should not be used in conjunction with specific entity flags".to_owned(),
             );
         }
         if options.has("bootstrap-server") && options.has("bootstrap-controller") {
-            return refuse("Only one of --bootstrap-server or --bootstrap-controller can be specified".to_owned());
+            return refuse(
+                "Only one of --bootstrap-server or --bootstrap-controller can be specified"
+                    .to_owned(),
+            );
         }
         let mut named = self.names.iter().filter(|name| !name.is_empty());
         if has(&[EntityType::Brokers, EntityType::BrokerLoggers])
             && let Some(wrong) = named.clone().find(|name| name.parse::<i32>().is_err())
         {
             let kind = types[0].name();
-            return refuse(format!("The entity name for {kind} must be a valid integer broker id, but it is: {wrong}"));
+            return refuse(format!(
+                "The entity name for {kind} must be a valid integer broker id, but it is: {wrong}"
+            ));
         }
         if has(&[EntityType::Ips])
-            && let Some(wrong) = named.clone().find(|name| (name.as_str(), 0).to_socket_addrs().is_err())
+            && let Some(wrong) = named
+                .clone()
+                .find(|name| (name.as_str(), 0).to_socket_addrs().is_err())
         {
             let kind = types[0].name();
             return refuse(format!(
                 "The entity name for {kind} must be a valid IP or resolvable host, but it is: {wrong}"
             ));
         }
-        let (has_name, has_default) = (named.next().is_some(), self.names.iter().any(String::is_empty));
-        let with_defaults = has(&[EntityType::Users, EntityType::Clients, EntityType::Brokers, EntityType::Ips]);
+        let (has_name, has_default) = (
+            named.next().is_some(),
+            self.names.iter().any(String::is_empty),
+        );
+        let with_defaults = has(&[
+            EntityType::Users,
+            EntityType::Clients,
+            EntityType::Brokers,
+            EntityType::Ips,
+        ]);
         if options.has("describe") {
             if !with_defaults && options.has("entity-default") {
-                return refuse(format!("--entity-default must not be specified with --describe of {}", listed()));
+                return refuse(format!(
+                    "--entity-default must not be specified with --describe of {}",
+                    listed()
+                ));
             }
             if has(&[EntityType::BrokerLoggers]) && !has_name {
-                return refuse(format!("An entity name must be specified with --describe of {}", listed()));
+                return refuse(format!(
+                    "An entity name must be specified with --describe of {}",
+                    listed()
+                ));
             }
             return Ok(());
         }
@@ -174,7 +220,10 @@ impl Entities {
             );
         }
         if !with_defaults && !has_name {
-            return refuse(format!("An entity name must be specified with --alter of {}", listed()));
+            return refuse(format!(
+                "An entity name must be specified with --alter of {}",
+                listed()
+            ));
         }
         match ["add-config", "add-config-file", "delete-config"].map(|option| options.has(option)) {
             [true, true, _] => refuse("Only one of --add-config or --add-config-file must be specified".to_owned()),
@@ -193,7 +242,10 @@ mod tests {
     use super::*;
 
     fn entities(line: &str) -> Result<Entities, Failure> {
-        let arguments: Vec<String> = format!("--bootstrap-server a:1 {line}").split(' ').map(str::to_owned).collect();
+        let arguments: Vec<String> = format!("--bootstrap-server a:1 {line}")
+            .split(' ')
+            .map(str::to_owned)
+            .collect();
         let options = Options::parse(PURPOSE, &OPTIONS, &arguments)?;
         let entities = Entities::of(&options)?;
         entities.check(&options).map(|()| entities)
@@ -208,7 +260,10 @@ mod tests {
             let Entities { types, names } = entities(line).unwrap();
             assert_eq!(
                 (types, names),
-                (vec![EntityType::Users, EntityType::Clients], vec!["a".to_owned(), String::new()])
+                (
+                    vec![EntityType::Users, EntityType::Clients],
+                    vec!["a".to_owned(), String::new()]
+                )
             );
         }
         entities("--describe --entity-type topics").unwrap();
@@ -219,10 +274,19 @@ mod tests {
         for (line, words) in [
             ("--describe", "At least one entity type"),
             ("--describe --entity-type x", "Invalid entity type x"),
-            ("--describe --topic a --broker 1", "Only 'users' and 'clients'"),
-            ("--describe --topic a --entity-name b", "--entity-{type,name,default}"),
+            (
+                "--describe --topic a --broker 1",
+                "Only 'users' and 'clients'",
+            ),
+            (
+                "--describe --topic a --entity-name b",
+                "--entity-{type,name,default}",
+            ),
             ("--describe --broker a", "valid integer broker id"),
-            ("--alter --entity-type topics --add-config a=b", "An entity name must be specified"),
+            (
+                "--alter --entity-type topics --add-config a=b",
+                "An entity name must be specified",
+            ),
             ("--alter --topic a", "At least one of --add-config"),
         ] {
             let refused = entities(line).unwrap_err().to_string();

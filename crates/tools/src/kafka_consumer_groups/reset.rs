@@ -20,9 +20,16 @@ pub(super) async fn reset(
 ) -> Result<(), Failure> {
     let is_single = options.values("group").count() == 1;
     let only_group = options.values("group").next().filter(|_| is_single);
-    let plan = options.value("from-file")?.map(|file| read_plan(file, only_group)).transpose()?;
-    plan.iter().for_each(|plan| warn_of_other_groups(plan, |group| groups.iter().any(|id| id == group)));
-    let mut results: Plan = groups.iter().map(|id| (id.clone(), Offsets::new())).collect();
+    let plan = options
+        .value("from-file")?
+        .map(|file| read_plan(file, only_group))
+        .transpose()?;
+    plan.iter()
+        .for_each(|plan| warn_of_other_groups(plan, |group| groups.iter().any(|id| id == group)));
+    let mut results: Plan = groups
+        .iter()
+        .map(|id| (id.clone(), Offsets::new()))
+        .collect();
     let inactive = inactive(admin, groups, out).await?;
     if !inactive.is_empty() {
         let scope = scope(options, admin).await?;
@@ -41,17 +48,29 @@ pub(super) async fn reset(
 }
 
 /// Returns the groups without members, and reports the others.
-async fn inactive(admin: &Admin, groups: Vec<String>, out: &mut dyn Write) -> Result<Vec<String>, Failure> {
+async fn inactive(
+    admin: &Admin,
+    groups: Vec<String>,
+    out: &mut dyn Write,
+) -> Result<Vec<String>, Failure> {
     let mut inactive = Vec::new();
     for (id, described) in admin.describe_consumer_groups(&groups).await {
         match described {
             Ok(group) if group.is_active() => {
-                let condition = format!("the group '{id}' is inactive, but the current state is {}", group.state);
-                report(out, &format!("Assignments can only be reset if {condition}."))?;
+                let condition = format!(
+                    "the group '{id}' is inactive, but the current state is {}",
+                    group.state
+                );
+                report(
+                    out,
+                    &format!("Assignments can only be reset if {condition}."),
+                )?;
             }
             // Offsets can be set before the group exists.
             Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) => {
-                return Err(Failure::text(format!("java.util.concurrent.ExecutionException: {error}")));
+                return Err(Failure::text(format!(
+                    "java.util.concurrent.ExecutionException: {error}"
+                )));
             }
             _ => inactive.push(id),
         }

@@ -32,7 +32,12 @@ impl View {
         })
     }
 
-    pub(super) fn dump(&self, path: &str, findings: &mut Findings, out: &mut dyn Write) -> Result<(), Failure> {
+    pub(super) fn dump(
+        &self,
+        path: &str,
+        findings: &mut Findings,
+        out: &mut dyn Write,
+    ) -> Result<(), Failure> {
         writeln!(out, "{}", title(path)?)?;
         let mut file = SegmentFile::open(path)?;
         file.size_bytes = file.size_bytes.min(self.size_bytes_max.unwrap_or(u64::MAX));
@@ -43,8 +48,8 @@ impl View {
             if !self.shows_records {
                 continue;
             }
-            for record in
-                records(&batch).map_err(|error| Failure::File(format!("{path}, position {position}: {error}")))?
+            for record in records(&batch)
+                .map_err(|error| Failure::File(format!("{path}, position {position}: {error}")))?
             {
                 if record.offset != previous.wrapping_add(1) {
                     findings.add(
@@ -58,22 +63,45 @@ impl View {
             }
         }
         if file.position < file.size_bytes && self.size_bytes_max.is_none() {
-            writeln!(out, "Found {} invalid bytes at the end of {}", file.size_bytes - file.position, file_name(path))?;
+            writeln!(
+                out,
+                "Found {} invalid bytes at the end of {}",
+                file.size_bytes - file.position,
+                file_name(path)
+            )?;
         }
         Ok(())
     }
 
-    fn write_record(&self, header: &BatchHeader, record: &Record, out: &mut dyn Write) -> Result<(), Failure> {
+    fn write_record(
+        &self,
+        header: &BatchHeader,
+        record: &Record,
+        out: &mut dyn Write,
+    ) -> Result<(), Failure> {
         let mut parts = Vec::new();
         if self.shows_record_metadata {
-            let size = |bytes: &Option<Bytes>| bytes.as_ref().map_or(-1, |bytes| bytes.len().cast_signed());
+            let size = |bytes: &Option<Bytes>| {
+                bytes.as_ref().map_or(-1, |bytes| bytes.len().cast_signed())
+            };
             let sequence = match i64::from(header.base_sequence) {
                 -1 => -1,
-                base => (base + record.offset.wrapping_sub(header.base_offset)) & i64::from(i32::MAX),
+                base => {
+                    (base + record.offset.wrapping_sub(header.base_offset)) & i64::from(i32::MAX)
+                }
             };
             let names = java::joined(record.headers.iter().map(|(name, _)| name), ",");
-            parts.push(format!("offset: {} {}: {}", record.offset, time_kind(header), record.timestamp));
-            parts.push(format!("keySize: {} valueSize: {}", size(&record.key), size(&record.value)));
+            parts.push(format!(
+                "offset: {} {}: {}",
+                record.offset,
+                time_kind(header),
+                record.timestamp
+            ));
+            parts.push(format!(
+                "keySize: {} valueSize: {}",
+                size(&record.key),
+                size(&record.value)
+            ));
             parts.push(format!("sequence: {sequence} headerKeys: [{names}]"));
             parts.extend(header.is_control().then(|| decoders::control(record)));
         }
@@ -82,7 +110,12 @@ impl View {
             parts.extend(key.map(|key| format!("key: {key}")));
             parts.extend(value.map(|value| format!("payload: {value}")));
         }
-        Ok(writeln!(out, "{}{}", if parts.is_empty() { "" } else { "| " }, parts.join(" "))?)
+        Ok(writeln!(
+            out,
+            "{}{}",
+            if parts.is_empty() { "" } else { "| " },
+            parts.join(" ")
+        )?)
     }
 }
 
@@ -90,20 +123,43 @@ fn title(path: &str) -> Result<String, Failure> {
     match file_name(path).strip_suffix(".checkpoint") {
         None => Ok(format!("Log starting offset: {}", base_offset(path)?)),
         Some("bootstrap") => Ok("KRaft bootstrap snapshot".to_owned()),
-        Some(stem) => match stem.split_once('-').map(|(offset, epoch)| (offset.parse::<i64>(), epoch.parse::<i32>())) {
-            Some((Ok(offset), Ok(epoch))) => Ok(format!("Snapshot end offset: {offset}, epoch: {epoch}")),
-            _ => Err(Failure::File(format!("{path}: the name of a snapshot is OFFSET-EPOCH.checkpoint"))),
+        Some(stem) => match stem
+            .split_once('-')
+            .map(|(offset, epoch)| (offset.parse::<i64>(), epoch.parse::<i32>()))
+        {
+            Some((Ok(offset), Ok(epoch))) => {
+                Ok(format!("Snapshot end offset: {offset}, epoch: {epoch}"))
+            }
+            _ => Err(Failure::File(format!(
+                "{path}: the name of a snapshot is OFFSET-EPOCH.checkpoint"
+            ))),
         },
     }
 }
 
 fn time_kind(header: &BatchHeader) -> &'static str {
-    if header.is_log_append_time() { "LogAppendTime" } else { "CreateTime" }
+    if header.is_log_append_time() {
+        "LogAppendTime"
+    } else {
+        "CreateTime"
+    }
 }
 
-fn write_batch(header: &BatchHeader, batch: &[u8], position: u64, out: &mut dyn Write) -> std::io::Result<()> {
-    let last_sequence = if header.base_sequence == -1 { -1 } else { header.last_sequence() };
-    let codec = header.compression().map_or_else(|_| "unknown".to_owned(), |codec| format!("{codec:?}").to_lowercase());
+fn write_batch(
+    header: &BatchHeader,
+    batch: &[u8],
+    position: u64,
+    out: &mut dyn Write,
+) -> std::io::Result<()> {
+    let last_sequence = if header.base_sequence == -1 {
+        -1
+    } else {
+        header.last_sequence()
+    };
+    let codec = header.compression().map_or_else(
+        |_| "unknown".to_owned(),
+        |codec| format!("{codec:?}").to_lowercase(),
+    );
     write!(
         out,
         "baseOffset: {} lastOffset: {} count: {} ",
@@ -111,11 +167,44 @@ fn write_batch(header: &BatchHeader, batch: &[u8], position: u64, out: &mut dyn 
         header.last_offset(),
         header.record_count
     )?;
-    write!(out, "baseSequence: {} lastSequence: {last_sequence} ", header.base_sequence)?;
-    write!(out, "producerId: {} producerEpoch: {} ", header.producer_id, header.producer_epoch)?;
-    write!(out, "partitionLeaderEpoch: {} ", header.partition_leader_epoch)?;
-    write!(out, "isTransactional: {} isControl: {} ", header.is_transactional(), header.is_control())?;
-    write!(out, "deleteHorizonMs: {} ", java::optional("OptionalLong", header.delete_horizon_ms()))?;
-    write!(out, "position: {position} {}: {} size: {} ", time_kind(header), header.max_timestamp, batch.len())?;
-    writeln!(out, "magic: {} compresscodec: {codec} crc: {} isvalid: {}", header.magic, header.crc, crc_is_right(batch))
+    write!(
+        out,
+        "baseSequence: {} lastSequence: {last_sequence} ",
+        header.base_sequence
+    )?;
+    write!(
+        out,
+        "producerId: {} producerEpoch: {} ",
+        header.producer_id, header.producer_epoch
+    )?;
+    write!(
+        out,
+        "partitionLeaderEpoch: {} ",
+        header.partition_leader_epoch
+    )?;
+    write!(
+        out,
+        "isTransactional: {} isControl: {} ",
+        header.is_transactional(),
+        header.is_control()
+    )?;
+    write!(
+        out,
+        "deleteHorizonMs: {} ",
+        java::optional("OptionalLong", header.delete_horizon_ms())
+    )?;
+    write!(
+        out,
+        "position: {position} {}: {} size: {} ",
+        time_kind(header),
+        header.max_timestamp,
+        batch.len()
+    )?;
+    writeln!(
+        out,
+        "magic: {} compresscodec: {codec} crc: {} isvalid: {}",
+        header.magic,
+        header.crc,
+        crc_is_right(batch)
+    )
 }

@@ -41,7 +41,10 @@ impl Decoder {
             Some(Self::Metadata)
         } else if options.has("share-group-state-decoder") {
             Some(Self::Coordinator(CoordinatorLog::Share))
-        } else if ["print-data-log", "key-decoder-class", "value-decoder-class"].iter().any(|it| options.has(it)) {
+        } else if ["print-data-log", "key-decoder-class", "value-decoder-class"]
+            .iter()
+            .any(|it| options.has(it))
+        {
             Some(Self::Plain {
                 key: Plain::of(options, "key-decoder-class")?,
                 value: Plain::of(options, "value-decoder-class")?,
@@ -54,23 +57,45 @@ impl Decoder {
     pub(super) fn decode(&self, record: &Record) -> Result<Texts, Failure> {
         let offset = record.offset;
         let unfit = |cause: &str| {
-            Failure::text(format!("Failed to decode message at offset {offset}: {cause}. Use another decoder."))
+            Failure::text(format!(
+                "Failed to decode message at offset {offset}: {cause}. Use another decoder."
+            ))
         };
         match self {
             Self::Plain { key, value } => {
                 let text = |kind: &Plain, bytes: Option<&Bytes>| {
-                    bytes.map(|it| kind.text(it).map_err(|_| unfit("it is too short for the number"))).transpose()
+                    bytes
+                        .map(|it| {
+                            kind.text(it)
+                                .map_err(|_| unfit("it is too short for the number"))
+                        })
+                        .transpose()
                 };
-                Ok((text(key, record.key.as_ref())?, text(value, record.value.as_ref())?))
+                Ok((
+                    text(key, record.key.as_ref())?,
+                    text(value, record.value.as_ref())?,
+                ))
             }
             Self::Coordinator(log) => {
                 let key = record.key.as_ref().ok_or_else(|| unfit("it has no key"))?;
                 let texts = of_coordinator(*log, key, record);
-                Ok(texts.unwrap_or_else(|error| (Some(format!("Error at offset {offset}, skipping. {error}")), None)))
+                Ok(texts.unwrap_or_else(|error| {
+                    (
+                        Some(format!("Error at offset {offset}, skipping. {error}")),
+                        None,
+                    )
+                }))
             }
             Self::Metadata => {
                 let text = of_metadata(&record.value.clone().unwrap_or_default());
-                Ok((None, Some(text.unwrap_or_else(|error| format!("Error at {offset}, skipping. {error}")))))
+                Ok((
+                    None,
+                    Some(
+                        text.unwrap_or_else(|error| {
+                            format!("Error at {offset}, skipping. {error}")
+                        }),
+                    ),
+                ))
             }
         }
     }
@@ -78,7 +103,9 @@ impl Decoder {
 
 impl Plain {
     fn of(options: &Options, option: &str) -> Result<Self, Failure> {
-        let Some(class) = options.value(option)? else { return Ok(Self::Text) };
+        let Some(class) = options.value(option)? else {
+            return Ok(Self::Text);
+        };
         match class.strip_prefix("org.apache.kafka.tools.api.") {
             Some("StringDecoder") => Ok(Self::Text),
             Some("IntegerDecoder") => Ok(Self::Integer),
@@ -103,21 +130,44 @@ fn of_coordinator(log: CoordinatorLog, key: &Bytes, record: &Record) -> Result<T
     let mut key = Reader::new(key);
     let kind = key.int16()?;
     let Some(record_type) = log.record_type(kind) else {
-        return Ok((Some(format!("Unknown record type {kind} at offset {}, skipping.", record.offset)), None));
+        return Ok((
+            Some(format!(
+                "Unknown record type {kind} at offset {}, skipping.",
+                record.offset
+            )),
+            None,
+        ));
     };
-    let key = Some(format!(r#"{{"type":"{kind}","data":{}}}"#, record_type.key_json(&mut key)?));
-    let Some(value) = &record.value else { return Ok((key, Some("<DELETE>".to_owned()))) };
+    let key = Some(format!(
+        r#"{{"type":"{kind}","data":{}}}"#,
+        record_type.key_json(&mut key)?
+    ));
+    let Some(value) = &record.value else {
+        return Ok((key, Some("<DELETE>".to_owned())));
+    };
     let (version, data) = record_type.value_json(value, Embedded::Json)?;
     let data = crate::formatter::in_kafkas_form(log, data);
-    Ok((key, Some(format!(r#"{{"version":"{version}","data":{data}}}"#))))
+    Ok((
+        key,
+        Some(format!(r#"{{"version":"{version}","data":{data}}}"#)),
+    ))
 }
 
 fn of_metadata(value: &Bytes) -> Result<String, DecodeError> {
     let mut reader = Reader::new(value);
-    let (frame, kind, version) = (reader.unsigned_varint()?, reader.unsigned_varint()?, reader.unsigned_varint()?);
-    let (1, Some(schema), Ok(version)) = (frame, RecordSchema::find("metadata", kind.into()), i16::try_from(version))
-    else {
-        return Err(DecodeError::Malformed("this is no known record of the metadata"));
+    let (frame, kind, version) = (
+        reader.unsigned_varint()?,
+        reader.unsigned_varint()?,
+        reader.unsigned_varint()?,
+    );
+    let (1, Some(schema), Ok(version)) = (
+        frame,
+        RecordSchema::find("metadata", kind.into()),
+        i16::try_from(version),
+    ) else {
+        return Err(DecodeError::Malformed(
+            "this is no known record of the metadata",
+        ));
     };
     let mut name = String::new();
     for letter in schema.name().chars() {
@@ -132,8 +182,15 @@ fn of_metadata(value: &Bytes) -> Result<String, DecodeError> {
 
 /// The content of a record in a control batch.
 pub(super) fn control(record: &Record) -> String {
-    const LABELS: [&str; 7] =
-        ["ABORT", "COMMIT", "LeaderChange:", "SnapshotHeader", "SnapshotFooter", "KRaftVersion", "KRaftVoters"];
+    const LABELS: [&str; 7] = [
+        "ABORT",
+        "COMMIT",
+        "LeaderChange:",
+        "SnapshotHeader",
+        "SnapshotFooter",
+        "KRaftVersion",
+        "KRaftVoters",
+    ];
     let [key, value] = [&record.key, &record.value].map(|bytes| bytes.clone().unwrap_or_default());
     let text = || -> Result<String, DecodeError> {
         let (mut key, mut fields) = (Reader::new(&key), Reader::new(&value));
@@ -147,8 +204,14 @@ pub(super) fn control(record: &Record) -> String {
         let version = fields.int16()?;
         Ok(match RecordSchema::find("control", kind.into()) {
             // The version is their first field.
-            Some(schema) => format!("{label} {}", schema.json(&mut Reader::new(&value), version, Embedded::Json)?),
-            None => format!("endTxnMarker: {label} coordinatorEpoch: {}", fields.int32()?),
+            Some(schema) => format!(
+                "{label} {}",
+                schema.json(&mut Reader::new(&value), version, Embedded::Json)?
+            ),
+            None => format!(
+                "endTxnMarker: {label} coordinatorEpoch: {}",
+                fields.int32()?
+            ),
         })
     };
     text().unwrap_or_else(|error| format!("invalid control record: {error}"))

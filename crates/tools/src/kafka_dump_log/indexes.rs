@@ -21,7 +21,10 @@ pub(super) enum Depth {
 
 impl Depth {
     pub(super) fn of(options: &Options) -> Self {
-        match (options.has("index-sanity-check"), options.has("verify-index-only")) {
+        match (
+            options.has("index-sanity-check"),
+            options.has("verify-index-only"),
+        ) {
             (true, _) => Self::Sanity,
             (_, true) => Self::Comparison,
             _ => Self::Entries,
@@ -37,7 +40,9 @@ struct Index {
 
 impl Index {
     fn of_offsets(path: &str) -> Result<Self, Failure> {
-        Self::read(path, 8, |mut entry| (entry.get_i32(), entry.get_u32().into()))
+        Self::read(path, 8, |mut entry| {
+            (entry.get_i32(), entry.get_u32().into())
+        })
     }
 
     fn of_times(path: &str) -> Result<Self, Failure> {
@@ -47,14 +52,25 @@ impl Index {
         })
     }
 
-    fn read(path: &str, entry_bytes: usize, decode: fn(&[u8]) -> (i32, i64)) -> Result<Self, Failure> {
+    fn read(
+        path: &str,
+        entry_bytes: usize,
+        decode: fn(&[u8]) -> (i32, i64),
+    ) -> Result<Self, Failure> {
         let (base, bytes) = (base_offset(path)?, files::bytes(path)?);
         // Kafka fills the index of the active segment with zeros.
-        let used =
-            bytes.chunks_exact(entry_bytes).map(decode).enumerate().take_while(|(at, entry)| *at == 0 || entry.0 != 0);
-        let entries: Vec<_> = used.map(|(_, (relative, value))| (base.wrapping_add(relative.into()), value)).collect();
+        let used = bytes
+            .chunks_exact(entry_bytes)
+            .map(decode)
+            .enumerate()
+            .take_while(|(at, entry)| *at == 0 || entry.0 != 0);
+        let entries: Vec<_> = used
+            .map(|(_, (relative, value))| (base.wrapping_add(relative.into()), value))
+            .collect();
         let is_sane = bytes.len() % entry_bytes == 0
-            && entries.last().is_none_or(|last| last.0 >= base && last.1 >= entries[0].1);
+            && entries
+                .last()
+                .is_none_or(|last| last.0 >= base && last.1 >= entries[0].1);
         Ok(Self { entries, is_sane })
     }
 
@@ -69,7 +85,10 @@ impl Index {
 }
 
 fn sibling(path: &str, extension: &str) -> String {
-    Path::new(path).with_extension(extension).display().to_string()
+    Path::new(path)
+        .with_extension(extension)
+        .display()
+        .to_string()
 }
 
 pub(super) fn dump_offsets(
@@ -78,7 +97,10 @@ pub(super) fn dump_offsets(
     findings: &mut Findings,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
-    let (index, mut segment) = (Index::of_offsets(path)?, SegmentFile::open(&sibling(path, "log"))?);
+    let (index, mut segment) = (
+        Index::of_offsets(path)?,
+        SegmentFile::open(&sibling(path, "log"))?,
+    );
     if index.entries.is_empty() {
         return Ok(writeln!(out, "{path} is empty.")?);
     }
@@ -87,9 +109,15 @@ pub(super) fn dump_offsets(
     }
     for (offset, position) in index.entries {
         segment.position = position.unsigned_abs();
-        let found = segment.next_batch()?.map_or(-1, |(header, _)| header.last_offset());
+        let found = segment
+            .next_batch()?
+            .map_or(-1, |(header, _)| header.last_offset());
         if found != offset {
-            findings.add("Mismatches in :", path, format!("  Index offset: {offset}, log offset: {found}"));
+            findings.add(
+                "Mismatches in :",
+                path,
+                format!("  Index offset: {offset}, log offset: {found}"),
+            );
         }
         if depth == Depth::Entries {
             writeln!(out, "offset: {offset} position: {position}")?;
@@ -104,7 +132,10 @@ pub(super) fn dump_times(
     findings: &mut Findings,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
-    let (index, mut segment) = (Index::of_times(path)?, SegmentFile::open(&sibling(path, "log"))?);
+    let (index, mut segment) = (
+        Index::of_times(path)?,
+        SegmentFile::open(&sibling(path, "log"))?,
+    );
     if depth == Depth::Sanity {
         return index.check(path, out);
     }
@@ -114,18 +145,29 @@ pub(super) fn dump_times(
         match batch_with(offset, &offsets, &mut segment)? {
             Some(batch) if batch.last_offset() == offset => {
                 if batch.max_timestamp != time {
-                    let line = format!("  Index timestamp: {time}, log timestamp: {}", batch.max_timestamp);
+                    let line = format!(
+                        "  Index timestamp: {time}, log timestamp: {}",
+                        batch.max_timestamp
+                    );
                     findings.add("Found timestamp mismatch in :", path, line);
                 }
                 if previous >= time {
-                    let line = format!("  Index timestamp: {time}, Previously indexed timestamp: {previous}");
+                    let line = format!(
+                        "  Index timestamp: {time}, Previously indexed timestamp: {previous}"
+                    );
                     findings.add("Found out of order timestamp in :", path, line);
                 }
             }
             other => {
-                let line =
-                    format!("Indexed offset: {offset}, found log offset: {}", other.map_or(-1, |it| it.last_offset()));
-                findings.add("The following indexed offsets are not found in :", path, line);
+                let line = format!(
+                    "Indexed offset: {offset}, found log offset: {}",
+                    other.map_or(-1, |it| it.last_offset())
+                );
+                findings.add(
+                    "The following indexed offsets are not found in :",
+                    path,
+                    line,
+                );
             }
         }
         if depth == Depth::Entries {
@@ -137,9 +179,15 @@ pub(super) fn dump_times(
 }
 
 /// The first batch that reaches an offset.
-fn batch_with(offset: i64, offsets: &Index, segment: &mut SegmentFile) -> Result<Option<BatchHeader>, Failure> {
+fn batch_with(
+    offset: i64,
+    offsets: &Index,
+    segment: &mut SegmentFile,
+) -> Result<Option<BatchHeader>, Failure> {
     let earlier = &offsets.entries[..offsets.entries.partition_point(|entry| entry.0 <= offset)];
-    segment.position = earlier.last().map_or(0, |(_, position)| position.unsigned_abs());
+    segment.position = earlier
+        .last()
+        .map_or(0, |(_, position)| position.unsigned_abs());
     while let Some((header, _)) = segment.next_batch()? {
         if header.last_offset() >= offset {
             return Ok(Some(header));

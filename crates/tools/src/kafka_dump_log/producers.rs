@@ -15,7 +15,12 @@ const SNAPSHOT_HEADER_BYTES: usize = 10;
 pub(super) fn dump_aborted(path: &str, out: &mut dyn Write) -> Result<(), Failure> {
     for mut entry in files::bytes(path)?.chunks_exact(ABORTED_BYTES) {
         write!(out, "version: {}", entry.get_i16())?;
-        for name in ["producerId", "firstOffset", "lastOffset", "lastStableOffset"] {
+        for name in [
+            "producerId",
+            "firstOffset",
+            "lastOffset",
+            "lastStableOffset",
+        ] {
             write!(out, " {name}: {}", entry.get_i64())?;
         }
         writeln!(out)?;
@@ -26,19 +31,45 @@ pub(super) fn dump_aborted(path: &str, out: &mut dyn Write) -> Result<(), Failur
 pub(super) fn dump_snapshot(path: &str, output: &mut Output<'_>) -> Result<(), Failure> {
     let bytes = files::bytes(path)?;
     let mut rest = bytes.as_slice();
-    if rest.len() < SNAPSHOT_HEADER_BYTES || rest.get_i16() != 1 || rest.get_u32() != crc32c::crc32c(rest) {
-        return Ok(writeln!(output.err, "Snapshot is corrupt: {path} has a wrong size, version or checksum")?);
+    if rest.len() < SNAPSHOT_HEADER_BYTES
+        || rest.get_i16() != 1
+        || rest.get_u32() != crc32c::crc32c(rest)
+    {
+        return Ok(writeln!(
+            output.err,
+            "Snapshot is corrupt: {path} has a wrong size, version or checksum"
+        )?);
     }
     let out = &mut *output.out;
     for mut entry in bytes[SNAPSHOT_HEADER_BYTES..].chunks_exact(PRODUCER_BYTES) {
-        write!(out, "producerId: {} producerEpoch: {}", entry.get_i64(), entry.get_i16())?;
-        let (sequence, offset, delta, time) = (entry.get_i32(), entry.get_i64(), entry.get_i32(), entry.get_i64());
+        write!(
+            out,
+            "producerId: {} producerEpoch: {}",
+            entry.get_i64(),
+            entry.get_i16()
+        )?;
+        let (sequence, offset, delta, time) = (
+            entry.get_i32(),
+            entry.get_i64(),
+            entry.get_i32(),
+            entry.get_i64(),
+        );
         write!(out, " coordinatorEpoch: {}", entry.get_i32())?;
-        let open = java::optional("OptionalLong", Some(entry.get_i64()).filter(|first| *first >= 0));
+        let open = java::optional(
+            "OptionalLong",
+            Some(entry.get_i64()).filter(|first| *first >= 0),
+        );
         write!(out, " currentTxnFirstOffset: {open} lastTimestamp: {time}")?;
         if offset >= 0 {
-            write!(out, " firstSequence: {} lastSequence: {sequence}", sequence.wrapping_sub(delta) & i32::MAX)?;
-            write!(out, " lastOffset: {offset} offsetDelta: {delta} timestamp: {time}")?;
+            write!(
+                out,
+                " firstSequence: {} lastSequence: {sequence}",
+                sequence.wrapping_sub(delta) & i32::MAX
+            )?;
+            write!(
+                out,
+                " lastOffset: {offset} offsetDelta: {delta} timestamp: {time}"
+            )?;
         }
         writeln!(out)?;
     }

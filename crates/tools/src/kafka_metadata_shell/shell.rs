@@ -22,27 +22,44 @@ pub(super) struct Shell<'a> {
 
 impl<'a> Shell<'a> {
     pub(super) fn new(root: &'a Node) -> Self {
-        Self { root, directory: "/".to_owned(), history: Vec::new() }
+        Self {
+            root,
+            directory: "/".to_owned(),
+            history: Vec::new(),
+        }
     }
 
     pub(super) fn run(&mut self, words: &[String], out: &mut dyn Write) -> Result<()> {
-        let Some((command, given)) = words.split_first() else { return Ok(()) };
+        let Some((command, given)) = words.split_first() else {
+            return Ok(());
+        };
         self.history.push(words.join(" "));
         let here = [".".to_owned()];
         let paths = if given.is_empty() { &here } else { given };
         match command.as_str() {
             "ls" => self.list(paths, out),
-            "cat" | "tree" | "find" => paths.iter().try_for_each(|path| self.show(command, path, out)),
+            "cat" | "tree" | "find" => paths
+                .iter()
+                .try_for_each(|path| self.show(command, path, out)),
             "cd" => self.enter(given.first().map_or("/", String::as_str), out),
             "pwd" => writeln!(out, "{}", self.directory),
-            "history" => (0..).zip(&self.history).try_for_each(|(number, line)| writeln!(out, "{number:5}  {line}")),
+            "history" => (0..)
+                .zip(&self.history)
+                .try_for_each(|(number, line)| writeln!(out, "{number:5}  {line}")),
             "help" | "man" => writeln!(out, "{HELP}"),
             _ => writeln!(out, "invalid choice: '{command}'\n{HELP}"),
         }
     }
 
     fn matching(&self, path: &str) -> Vec<(Vec<&'a str>, &'a Node)> {
-        self.root.matching(&format!("{}/{path}", if path.starts_with('/') { "" } else { &self.directory }))
+        self.root.matching(&format!(
+            "{}/{path}",
+            if path.starts_with('/') {
+                ""
+            } else {
+                &self.directory
+            }
+        ))
     }
 
     fn enter(&mut self, path: &str, out: &mut dyn Write) -> Result<()> {
@@ -63,11 +80,13 @@ impl<'a> Shell<'a> {
                 if command == "find" { "no" } else { "No" }
             )?;
         }
-        found.into_iter().try_for_each(|(_, node)| match (command, node) {
-            ("find", _) => write_paths(path, node, out),
-            ("cat", Node::Directory(_)) => writeln!(out, "cat: {path}: Is a directory"),
-            _ => write_content(node, 0, out),
-        })
+        found
+            .into_iter()
+            .try_for_each(|(_, node)| match (command, node) {
+                ("find", _) => write_paths(path, node, out),
+                ("cat", Node::Directory(_)) => writeln!(out, "cat: {path}: Is a directory"),
+                _ => write_content(node, 0, out),
+            })
     }
 
     fn list(&self, paths: &[String], out: &mut dyn Write) -> Result<()> {
@@ -77,7 +96,11 @@ impl<'a> Shell<'a> {
             if found.is_empty() {
                 writeln!(out, "ls: {path}: no such file or directory.")?;
             }
-            all.extend(found.into_iter().map(|(mut names, node)| (names.pop().unwrap_or("/"), node)));
+            all.extend(
+                found
+                    .into_iter()
+                    .map(|(mut names, node)| (names.pop().unwrap_or("/"), node)),
+            );
         }
         all.sort_by_key(|(_, node)| matches!(node, Node::Directory(_)));
         for (at, (name, node)) in all.iter().enumerate() {
@@ -86,7 +109,8 @@ impl<'a> Shell<'a> {
                 Node::Directory(children) if all.len() == 1 || children.is_empty() => {}
                 Node::Directory(_) => writeln!(out, "{}{name}:", if at == 0 { "" } else { "\n" })?,
             }
-            node.children().try_for_each(|(name, _)| writeln!(out, "{name}"))?;
+            node.children()
+                .try_for_each(|(name, _)| writeln!(out, "{name}"))?;
         }
         Ok(())
     }
@@ -94,8 +118,13 @@ impl<'a> Shell<'a> {
 
 fn write_paths(path: &str, node: &Node, out: &mut dyn Write) -> Result<()> {
     writeln!(out, "{path}")?;
-    node.children()
-        .try_for_each(|(name, child)| write_paths(&format!("{}/{name}", path.trim_end_matches('/')), child, out))
+    node.children().try_for_each(|(name, child)| {
+        write_paths(
+            &format!("{}/{name}", path.trim_end_matches('/')),
+            child,
+            out,
+        )
+    })
 }
 
 fn write_content(node: &Node, indent: usize, out: &mut dyn Write) -> Result<()> {
@@ -115,7 +144,10 @@ mod tests {
 
     #[test]
     fn paths_are_relative_to_the_current_directory() {
-        let root = Node::directory([("a", Node::directory([("x", Node::text(1))])), ("b", Node::text(2))]);
+        let root = Node::directory([
+            ("a", Node::directory([("x", Node::text(1))])),
+            ("b", Node::text(2)),
+        ]);
         let (mut shell, mut out) = (Shell::new(&root), Vec::new());
         for line in ["cd a", "pwd", "cat x ../b /?/*", "cd x", "cd y", "cd", "ls"] {
             shell.run(&shlex::split(line).unwrap(), &mut out).unwrap();

@@ -31,12 +31,19 @@ pub(super) fn read(path: &str) -> Result<Snapshot, Failure> {
             MetadataRecord::AccessControlEntry(it) => drop(acls.insert(it.id, it)),
             MetadataRecord::RemoveAccessControlEntry(it) => drop(acls.remove(&it.id)),
             // Kafka's shell has no folder for these. A snapshot's partitions have their raised epochs already.
-            MetadataRecord::DohleState(_) | MetadataRecord::Mirror(_) | MetadataRecord::Bucket(_) => {}
+            MetadataRecord::DohleState(_)
+            | MetadataRecord::Mirror(_)
+            | MetadataRecord::Bucket(_) => {}
             other => replay.apply(&other).map_err(|error| unfit(path, &error))?,
         }
     }
     features.retain(|_, level| *level > 0);
-    Ok(Snapshot { image: replay.image().clone(), features, acls, last_batch })
+    Ok(Snapshot {
+        image: replay.image().clone(),
+        features,
+        acls,
+        last_batch,
+    })
 }
 
 fn unfit(path: &str, cause: &dyn std::fmt::Display) -> Failure {
@@ -51,15 +58,25 @@ fn committed_records(path: &str) -> Result<(Vec<MetadataRecord>, BatchHeader), F
     let (mut all, mut transaction_start, mut last) = (Vec::new(), None, None);
     while let Some((header, batch)) = file.next_batch()? {
         if !crc_is_right(&batch) {
-            return Err(unfit(path, &format!("the batch at offset {} is damaged", header.base_offset)));
+            return Err(unfit(
+                path,
+                &format!("the batch at offset {} is damaged", header.base_offset),
+            ));
         }
-        for record in records(&batch).map_err(|error| unfit(path, &error))?.into_iter().filter(|_| !header.is_control())
+        for record in records(&batch)
+            .map_err(|error| unfit(path, &error))?
+            .into_iter()
+            .filter(|_| !header.is_control())
         {
             let value = record.value.unwrap_or_default();
-            match MetadataRecord::decode_frame(&mut Reader::new(&value)).map_err(|error| unfit(path, &error))? {
+            match MetadataRecord::decode_frame(&mut Reader::new(&value))
+                .map_err(|error| unfit(path, &error))?
+            {
                 MetadataRecord::BeginTransaction(_) => transaction_start = Some(all.len()),
                 MetadataRecord::EndTransaction(_) => transaction_start = None,
-                MetadataRecord::AbortTransaction(_) => all.truncate(transaction_start.take().unwrap_or(usize::MAX)),
+                MetadataRecord::AbortTransaction(_) => {
+                    all.truncate(transaction_start.take().unwrap_or(usize::MAX))
+                }
                 MetadataRecord::NoOp(_) | MetadataRecord::ZkMigrationState(_) => {}
                 other => all.push(other),
             }
@@ -68,5 +85,8 @@ fn committed_records(path: &str) -> Result<(Vec<MetadataRecord>, BatchHeader), F
     }
     all.truncate(transaction_start.unwrap_or(usize::MAX));
     let last = last.filter(|_| file.position == file.size_bytes);
-    Ok((all, last.ok_or_else(|| unfit(path, &"it is empty or cut off"))?))
+    Ok((
+        all,
+        last.ok_or_else(|| unfit(path, &"it is empty or cut off"))?,
+    ))
 }

@@ -18,13 +18,21 @@ impl Node {
     pub(super) fn directory(children: impl IntoIterator<Item = (impl ToString, Self)>) -> Self {
         // `collect` would compile a sorting algorithm for each caller.
         let mut by_name = BTreeMap::new();
-        by_name.extend(children.into_iter().map(|(name, node)| (name.to_string(), node)));
+        by_name.extend(
+            children
+                .into_iter()
+                .map(|(name, node)| (name.to_string(), node)),
+        );
         Self::Directory(by_name)
     }
 
     /// In the order of their names. A text has none.
     pub(super) fn children(&self) -> impl Iterator<Item = (&String, &Self)> {
-        let children = if let Self::Directory(children) = self { Some(children) } else { None };
+        let children = if let Self::Directory(children) = self {
+            Some(children)
+        } else {
+            None
+        };
         children.into_iter().flatten()
     }
 
@@ -41,10 +49,14 @@ impl Node {
         let mut found = vec![(Vec::new(), self)];
         for step in steps {
             let pattern = Pattern::new(step);
-            let matches = |name: &str| name == step || pattern.as_ref().is_ok_and(|pattern| pattern.matches(name));
+            let matches = |name: &str| {
+                name == step || pattern.as_ref().is_ok_and(|pattern| pattern.matches(name))
+            };
             for (names, node) in std::mem::take(&mut found) {
                 let children = node.children().filter(|(name, _)| matches(name));
-                found.extend(children.map(|(name, child)| ([&names[..], &[name.as_str()]].concat(), child)));
+                found.extend(
+                    children.map(|(name, child)| ([&names[..], &[name.as_str()]].concat(), child)),
+                );
             }
         }
         found

@@ -19,19 +19,29 @@ struct Period {
 
 impl Period {
     fn begin() -> Self {
-        Self { began: Instant::now(), volume: Volume::default(), latencies: Latencies::default() }
+        Self {
+            began: Instant::now(),
+            volume: Volume::default(),
+            latencies: Latencies::default(),
+        }
     }
 
     fn add(&mut self, records: &[ProducerRecord], now_ms: i64) {
-        records.iter().for_each(|record| self.volume.add(record.value.as_ref().map_or(0, Bytes::len)));
+        records
+            .iter()
+            .for_each(|record| self.volume.add(record.value.as_ref().map_or(0, Bytes::len)));
         for run in records.chunk_by(|a, b| a.timestamp_ms == b.timestamp_ms) {
-            self.latencies.add(u64::try_from(now_ms - run[0].timestamp_ms).unwrap_or(0), run.len() as u64);
+            self.latencies.add(
+                u64::try_from(now_ms - run[0].timestamp_ms).unwrap_or(0),
+                run.len() as u64,
+            );
         }
     }
 
     /// The figures with so many decimals for the rate and for the latencies.
     fn summary(&self, label: &str, rate_digits: usize, digits: usize) -> String {
-        let (count, (rate, mebibytes)) = (self.volume.records, self.volume.rates(self.began.elapsed()));
+        let (count, (rate, mebibytes)) =
+            (self.volume.records, self.volume.rates(self.began.elapsed()));
         let (mean, max) = (self.latencies.mean(), self.latencies.max());
         format!(
             "{count} {label} sent, {rate:.rate_digits$} records/sec ({mebibytes:.2} MB/sec), {mean:.digits$} ms avg latency, \
@@ -41,9 +51,14 @@ impl Period {
 
     fn write_total(&self, label: &str, out: &mut dyn Write) -> std::io::Result<()> {
         let quantiles = [(500, "50"), (950, "95"), (990, "99"), (999, "99.9")];
-        let quantiles =
-            quantiles.map(|(per_mille, name)| format!("{} ms {name}th", self.latencies.quantile(per_mille)));
-        writeln!(out, "{}, {}.", self.summary(label, 6, 2), quantiles.join(", "))
+        let quantiles = quantiles
+            .map(|(per_mille, name)| format!("{} ms {name}th", self.latencies.quantile(per_mille)));
+        writeln!(
+            out,
+            "{}, {}.",
+            self.summary(label, 6, 2),
+            quantiles.join(", ")
+        )
     }
 }
 
@@ -62,7 +77,11 @@ pub(super) struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
-    pub(super) fn begin(warmup_records: u64, interval: Duration, out: &'a mut dyn Write) -> std::io::Result<Self> {
+    pub(super) fn begin(
+        warmup_records: u64,
+        interval: Duration,
+        out: &'a mut dyn Write,
+    ) -> std::io::Result<Self> {
         if warmup_records > 0 {
             writeln!(
                 out,
@@ -104,16 +123,25 @@ impl<'a> Report<'a> {
         if self.steady.is_some() && !std::mem::replace(&mut self.has_announced_steady, true) {
             writeln!(self.out, "In steady state.")?;
         }
-        writeln!(self.out, "{}.", std::mem::replace(&mut self.window, Period::begin()).summary("records", 1, 1))?;
+        writeln!(
+            self.out,
+            "{}.",
+            std::mem::replace(&mut self.window, Period::begin()).summary("records", 1, 1)
+        )?;
         self.out.flush()
     }
 
     fn add(&mut self, records: &[ProducerRecord]) {
         let now = now_ms();
-        let warming =
-            usize::try_from(self.warmup_records.saturating_sub(self.total.volume.records)).unwrap_or(usize::MAX);
+        let warming = usize::try_from(
+            self.warmup_records
+                .saturating_sub(self.total.volume.records),
+        )
+        .unwrap_or(usize::MAX);
         if let Some(steady) = records.get(warming..).filter(|_| self.warmup_records > 0) {
-            self.steady.get_or_insert_with(Period::begin).add(steady, now);
+            self.steady
+                .get_or_insert_with(Period::begin)
+                .add(steady, now);
         }
         self.total.add(records, now);
         self.window.add(records, now);
@@ -122,25 +150,40 @@ impl<'a> Report<'a> {
 
     pub(super) fn write_totals(&mut self) -> std::io::Result<()> {
         self.total.write_total("records", self.out)?;
-        self.steady.iter().try_for_each(|steady| steady.write_total("steady state records", self.out))
+        self.steady
+            .iter()
+            .try_for_each(|steady| steady.write_total("steady state records", self.out))
     }
 
     pub(super) fn write_metrics(&mut self, client_id: &str) -> std::io::Result<()> {
         let volume = self.total.volume;
         let metrics = [
             ("record-send-total", volume.records as f64),
-            ("record-send-rate", volume.rates(self.total.began.elapsed()).0),
+            (
+                "record-send-rate",
+                volume.rates(self.total.began.elapsed()).0,
+            ),
             ("record-error-total", self.refused as f64),
             // Despite its name, Java counts by batch.
-            ("records-per-request-avg", volume.records as f64 / self.batches.max(1) as f64),
+            (
+                "records-per-request-avg",
+                volume.records as f64 / self.batches.max(1) as f64,
+            ),
         ];
-        writeln!(self.out, "{}", metrics_table("producer-metrics", client_id, &metrics))
+        writeln!(
+            self.out,
+            "{}",
+            metrics_table("producer-metrics", client_id, &metrics)
+        )
     }
 
     /// Fails if the cluster has refused any record.
     pub(super) fn check(&self) -> Result<(), Failure> {
-        self.first_error
-            .as_ref()
-            .map_or(Ok(()), |error| Err(Failure::text(format!("{} records were not sent: {error}", self.refused))))
+        self.first_error.as_ref().map_or(Ok(()), |error| {
+            Err(Failure::text(format!(
+                "{} records were not sent: {error}",
+                self.refused
+            )))
+        })
     }
 }

@@ -9,8 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::tool::Failure;
 use crate::{files, java, json_file};
 
-pub(super) const EXAMPLE: &str =
-    r#"{"partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 2], "log_dirs": ["any", "/disk2"]}]}"#;
+pub(super) const EXAMPLE: &str = r#"{"partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 2], "log_dirs": ["any", "/disk2"]}]}"#;
 /// Leaves the choice of the directory to the broker.
 const ANY: &str = "any";
 
@@ -43,8 +42,17 @@ impl Plan {
         let file: PlanFile = json_file::read(path, EXAMPLE)?;
         json_file::check_version(file.version)?;
         let (mut plan, mut entries) = (Self::default(), BTreeMap::new());
-        for Entry { topic, partition, replicas, log_dirs } in file.partitions {
-            if let Some(paths) = log_dirs.as_ref().filter(|paths| paths.len() != replicas.len()) {
+        for Entry {
+            topic,
+            partition,
+            replicas,
+            log_dirs,
+        } in file.partitions
+        {
+            if let Some(paths) = log_dirs
+                .as_ref()
+                .filter(|paths| paths.len() != replicas.len())
+            {
                 let (replicas, paths) = (java::list(replicas), java::list(paths));
                 return Err(Failure::text(format!(
                     "Size of replicas list {replicas} is different from size of log dirs list {paths} for partition {topic}-{partition}"
@@ -55,8 +63,12 @@ impl Plan {
             if *entries.entry(name.clone()).or_insert_with(|| entry.clone()) != entry {
                 return Err(Failure::Text(duplicates([name].into())));
             }
-            let placed = replicas.iter().map(|broker| (*broker, name.clone())).zip(log_dirs.unwrap_or_default());
-            plan.directories.extend(placed.filter(|(_, path)| path != ANY));
+            let placed = replicas
+                .iter()
+                .map(|broker| (*broker, name.clone()))
+                .zip(log_dirs.unwrap_or_default());
+            plan.directories
+                .extend(placed.filter(|(_, path)| path != ANY));
             if plan.replicas.insert(name.clone(), replicas).is_some() {
                 plan.repeated.insert(name);
             }
@@ -73,7 +85,10 @@ impl Plan {
             .filter(|(_, ids)| !ids.is_empty());
         let twice: Vec<_> = twice
             .map(|((topic, index), ids)| {
-                format!("{topic}-{index} contains multiple entries for {}", java::joined(ids, ","))
+                format!(
+                    "{topic}-{index} contains multiple entries for {}",
+                    java::joined(ids, ",")
+                )
             })
             .collect();
         let mistake = if self.replicas.is_empty() {
@@ -83,7 +98,10 @@ impl Plan {
         } else if !self.repeated.is_empty() {
             duplicates(self.repeated.clone())
         } else if !twice.is_empty() {
-            format!("Partition replica lists may not contain duplicate entries: {}", twice.join(". "))
+            format!(
+                "Partition replica lists may not contain duplicate entries: {}",
+                twice.join(". ")
+            )
         } else {
             return Ok(());
         };
@@ -91,7 +109,9 @@ impl Plan {
     }
 
     pub(super) fn topics(&self) -> Vec<String> {
-        by_topic(self.replicas.keys()).map(|(name, _)| name).collect()
+        by_topic(self.replicas.keys())
+            .map(|(name, _)| name)
+            .collect()
     }
 
     pub(super) fn brokers(&self) -> BTreeSet<i32> {
@@ -100,7 +120,10 @@ impl Plan {
 }
 
 fn duplicates(partitions: BTreeSet<PartitionName>) -> String {
-    format!("Partition reassignment contains duplicate topic partitions: {}", java::partition_set(partitions).join(","))
+    format!(
+        "Partition reassignment contains duplicate topic partitions: {}",
+        java::partition_set(partitions).join(",")
+    )
 }
 
 pub(super) fn brokers_of(directories: &LogDirMoves) -> BTreeSet<i32> {
@@ -110,7 +133,12 @@ pub(super) fn brokers_of(directories: &LogDirMoves) -> BTreeSet<i32> {
 /// Writes a plan as one line.
 pub(super) fn to_json(replicas: &Replicas, directories: &LogDirMoves) -> String {
     let entries = replicas.iter().map(|(name, brokers)| {
-        let path = |broker: &i32| directories.get(&(*broker, name.clone())).map_or(ANY, String::as_str).to_owned();
+        let path = |broker: &i32| {
+            directories
+                .get(&(*broker, name.clone()))
+                .map_or(ANY, String::as_str)
+                .to_owned()
+        };
         Entry {
             topic: name.0.clone(),
             partition: name.1,
@@ -118,6 +146,9 @@ pub(super) fn to_json(replicas: &Replicas, directories: &LogDirMoves) -> String 
             log_dirs: Some(brokers.iter().map(path).collect()),
         }
     });
-    serde_json::to_string(&PlanFile { version: Some(1), partitions: entries.collect() })
-        .expect("it has only text and numbers")
+    serde_json::to_string(&PlanFile {
+        version: Some(1),
+        partitions: entries.collect(),
+    })
+    .expect("it has only text and numbers")
 }

@@ -28,7 +28,11 @@ struct Entry {
     topic: String,
 }
 
-pub(super) async fn generate(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
+pub(super) async fn generate(
+    options: &Options,
+    admin: &Admin,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let brokers = options.broker_ids("broker-list")?;
     refuse_repeated("Broker list", &brokers)?;
     let file: TopicFile = json_file::read(options.text("topics-to-move-json-file")?, EXAMPLE)?;
@@ -43,10 +47,17 @@ pub(super) async fn generate(options: &Options, admin: &Admin, out: &mut dyn Wri
         let placed = place(&candidates, indexes.len(), factor, &LiveRandomness)
             .map_err(|error| Failure::Text(error.to_string()))?;
         for (index, brokers) in indexes.into_iter().zip(placed) {
-            proposed.insert((topic.clone(), index), brokers.iter().map(|id| id.0).collect());
+            proposed.insert(
+                (topic.clone(), index),
+                brokers.iter().map(|id| id.0).collect(),
+            );
         }
     }
-    writeln!(out, "Current partition replica assignment\n{}\n", directories::as_plan(admin, &current).await?)?;
+    writeln!(
+        out,
+        "Current partition replica assignment\n{}\n",
+        directories::as_plan(admin, &current).await?
+    )?;
     Ok(writeln!(
         out,
         "Proposed partition reassignment configuration\n{}",
@@ -57,11 +68,18 @@ pub(super) async fn generate(options: &Options, admin: &Admin, out: &mut dyn Wri
 fn refuse_repeated(list: &str, entries: &[impl Ord + std::fmt::Display]) -> Result<(), Failure> {
     match files::repeated(entries) {
         repeated if repeated.is_empty() => Ok(()),
-        repeated => Err(Failure::text(format!("{list} contains duplicate entries: {}", java::list(repeated)))),
+        repeated => Err(Failure::text(format!(
+            "{list} contains duplicate entries: {}",
+            java::list(repeated)
+        ))),
     }
 }
 
-async fn candidates(admin: &Admin, ids: &[i32], minds_racks: bool) -> Result<Vec<Candidate>, Failure> {
+async fn candidates(
+    admin: &Admin,
+    ids: &[i32],
+    minds_racks: bool,
+) -> Result<Vec<Candidate>, Failure> {
     let nodes = admin.list_nodes().await?;
     let mut candidates = Vec::new();
     for id in ids {
@@ -71,10 +89,14 @@ async fn candidates(admin: &Admin, ids: &[i32], minds_racks: bool) -> Result<Vec
                 rack: node.rack.clone().filter(|_| minds_racks),
                 fenced: false,
             }),
-            None => warn(&format!("broker {id} is not alive, so the plan leaves it out")),
+            None => warn(&format!(
+                "broker {id} is not alive, so the plan leaves it out"
+            )),
         }
     }
-    if candidates.iter().any(|it| it.rack.is_some()) && candidates.iter().any(|it| it.rack.is_none()) {
+    if candidates.iter().any(|it| it.rack.is_some())
+        && candidates.iter().any(|it| it.rack.is_none())
+    {
         return Err(Failure::text(
             "Not all brokers have rack information. Set broker.rack on all, or use --disable-rack-aware.",
         ));

@@ -17,7 +17,10 @@ pub(super) struct Comparison {
 
 /// Compares the committed batches that all copies contain. They begin at `offset`.
 pub(super) fn compare(copies: &Copies, mut offset: i64) -> Comparison {
-    let mut rests: Vec<&[u8]> = copies.iter().map(|(_, data)| data.records.as_deref().unwrap_or_default()).collect();
+    let mut rests: Vec<&[u8]> = copies
+        .iter()
+        .map(|(_, data)| data.records.as_deref().unwrap_or_default())
+        .collect();
     let mut findings = Vec::new();
     loop {
         let mut batches = Vec::new();
@@ -28,10 +31,20 @@ pub(super) fn compare(copies: &Copies, mut offset: i64) -> Comparison {
                     batches.push((broker, header.last_offset(), header.crc, batch));
                     *rest = later;
                 }
-                Ok(_) => return Comparison { next_offset: Some(offset), findings },
+                Ok(_) => {
+                    return Comparison {
+                        next_offset: Some(offset),
+                        findings,
+                    };
+                }
                 Err(error) => {
-                    findings.push(format!(": replica {broker} cannot be read at offset {offset}: {error}"));
-                    return Comparison { next_offset: None, findings };
+                    findings.push(format!(
+                        ": replica {broker} cannot be read at offset {offset}: {error}"
+                    ));
+                    return Comparison {
+                        next_offset: None,
+                        findings,
+                    };
                 }
             }
         }
@@ -41,9 +54,14 @@ pub(super) fn compare(copies: &Copies, mut offset: i64) -> Comparison {
                 findings.push(format!(
                     ": replica {first}'s offset {last_offset} doesn't match replica {broker}'s offset {its_offset}"
                 ));
-                return Comparison { next_offset: None, findings };
+                return Comparison {
+                    next_offset: None,
+                    findings,
+                };
             }
-            let unmatched = |detail: String| format!(" has unmatched checksum at offset {last_offset}; {detail}");
+            let unmatched = |detail: String| {
+                format!(" has unmatched checksum at offset {last_offset}; {detail}")
+            };
             if its_checksum != checksum {
                 findings.push(unmatched(format!(
                     "replica {first}'s checksum {checksum}; replica {broker}'s checksum {its_checksum}"
@@ -65,15 +83,32 @@ mod tests {
 
     fn batch(values: &[&str]) -> Vec<u8> {
         let mut builder = BatchBuilder::default();
-        values.iter().for_each(|value| builder.record(7, None, Some(value.as_bytes()), &[]));
+        values
+            .iter()
+            .for_each(|value| builder.record(7, None, Some(value.as_bytes()), &[]));
         builder.build().to_vec()
     }
 
-    fn check(second: Vec<u8>, high_watermark: i64, next_offset: Option<i64>, finding: Option<&str>) {
-        let data = |bytes: Vec<u8>| PartitionData { records: Some(bytes.into()), high_watermark, ..Default::default() };
+    fn check(
+        second: Vec<u8>,
+        high_watermark: i64,
+        next_offset: Option<i64>,
+        finding: Option<&str>,
+    ) {
+        let data = |bytes: Vec<u8>| PartitionData {
+            records: Some(bytes.into()),
+            high_watermark,
+            ..Default::default()
+        };
         let comparison = compare(&vec![(1, data(batch(&["a", "b"]))), (2, data(second))], 0);
-        assert_eq!((comparison.next_offset, comparison.findings.len()), (next_offset, finding.iter().len()));
-        assert!(finding.is_none_or(|words| comparison.findings[0].contains(words)), "{comparison:?}");
+        assert_eq!(
+            (comparison.next_offset, comparison.findings.len()),
+            (next_offset, finding.iter().len())
+        );
+        assert!(
+            finding.is_none_or(|words| comparison.findings[0].contains(words)),
+            "{comparison:?}"
+        );
     }
 
     #[test]
@@ -85,8 +120,18 @@ mod tests {
 
     #[test]
     fn other_records_other_offsets_and_damage_are_reported() {
-        check(batch(&["a", "c"]), 2, Some(2), Some("unmatched checksum at offset 1; replica 1's checksum"));
-        check(batch(&["a"]), 2, None, Some("replica 1's offset 1 doesn't match replica 2's offset 0"));
+        check(
+            batch(&["a", "c"]),
+            2,
+            Some(2),
+            Some("unmatched checksum at offset 1; replica 1's checksum"),
+        );
+        check(
+            batch(&["a"]),
+            2,
+            None,
+            Some("replica 1's offset 1 doesn't match replica 2's offset 0"),
+        );
         let mut damaged = batch(&["a", "b"]);
         *damaged.last_mut().unwrap() ^= 1;
         check(damaged, 2, Some(2), Some("replica 2's records are damaged"));

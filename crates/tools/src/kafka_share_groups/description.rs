@@ -10,17 +10,28 @@ use crate::groups::{assignment, cell, column_width, report, wrapped};
 use crate::options::Options;
 use crate::tool::{Failure, Output, warn};
 
-pub(super) async fn describe(options: &Options, admin: &Admin, output: &mut Output<'_>) -> Result<(), Failure> {
+pub(super) async fn describe(
+    options: &Options,
+    admin: &Admin,
+    output: &mut Output<'_>,
+) -> Result<(), Failure> {
     let ids: Vec<String> = match options.has("all-groups") {
-        true => all_groups(admin).await?.into_iter().map(|group| group.group_id).collect(),
+        true => all_groups(admin)
+            .await?
+            .into_iter()
+            .map(|group| group.group_id)
+            .collect(),
         false => options.values("group").map(str::to_owned).collect(),
     };
     let is_verbose = options.has("verbose");
     // All are read before any is shown, as in Kafka: an error shows no half of the answer.
     let groups = all(admin.describe_share_groups(&ids).await)?;
     if !options.has("members") && !options.has("state") {
-        let offsets = all(admin.list_share_group_offsets(&ids).await).map_err(|error| wrapped(&error))?;
-        return Ok(offsets.iter().try_for_each(|(id, offsets)| write_offsets(id, offsets, is_verbose, output.out))?);
+        let offsets =
+            all(admin.list_share_group_offsets(&ids).await).map_err(|error| wrapped(&error))?;
+        return Ok(offsets
+            .iter()
+            .try_for_each(|(id, offsets)| write_offsets(id, offsets, is_verbose, output.out))?);
     }
     for (id, group) in groups {
         output.out.flush()?;
@@ -38,49 +49,107 @@ pub(super) async fn describe(options: &Options, admin: &Admin, output: &mut Outp
     Ok(())
 }
 
-fn write_offsets(id: &str, offsets: &ShareGroupOffsets, is_verbose: bool, out: &mut dyn Write) -> io::Result<()> {
+fn write_offsets(
+    id: &str,
+    offsets: &ShareGroupOffsets,
+    is_verbose: bool,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     let mut rows = Vec::new();
     for ((topic, index), info) in offsets {
         match info {
             Ok(info) => rows.push((topic, index, *info)),
-            Err(error) => {
-                warn(&format!("The offset of the share group '{id}' in {topic}-{index} cannot be read: {error}"))
-            }
+            Err(error) => warn(&format!(
+                "The offset of the share group '{id}' in {topic}-{index} cannot be read: {error}"
+            )),
         }
     }
     if rows.is_empty() {
         return writeln!(out, "\nShare group '{id}' has no offset information.");
     }
-    let (group_width, topic_width) = (column_width([id]), column_width(rows.iter().map(|(topic, ..)| *topic)));
+    let (group_width, topic_width) = (
+        column_width([id]),
+        column_width(rows.iter().map(|(topic, ..)| *topic)),
+    );
     let mut write = |[group, topic, index, epoch, offset, lag]: [&str; 6]| {
-        write!(out, "\n{group:group_width$} {topic:topic_width$} {index:10} ")?;
+        write!(
+            out,
+            "\n{group:group_width$} {topic:topic_width$} {index:10} "
+        )?;
         if is_verbose {
             write!(out, "{epoch:13} ")?;
         }
         write!(out, "{offset:13} {lag}")
     };
-    write(["GROUP", "TOPIC", "PARTITION", "LEADER-EPOCH", "START-OFFSET", "LAG"])?;
+    write([
+        "GROUP",
+        "TOPIC",
+        "PARTITION",
+        "LEADER-EPOCH",
+        "START-OFFSET",
+        "LAG",
+    ])?;
     for (topic, index, info) in rows {
-        let (epoch, offset) = (cell(info.and_then(|it| it.leader_epoch)), cell(info.map(|it| it.start_offset)));
-        write([id, topic, &index.to_string(), &epoch, &offset, &cell(info.and_then(|it| it.lag))])?;
+        let (epoch, offset) = (
+            cell(info.and_then(|it| it.leader_epoch)),
+            cell(info.map(|it| it.start_offset)),
+        );
+        write([
+            id,
+            topic,
+            &index.to_string(),
+            &epoch,
+            &offset,
+            &cell(info.and_then(|it| it.lag)),
+        ])?;
     }
     writeln!(out)
 }
 
-fn write_state(id: &str, group: &ShareGroupDescription, is_verbose: bool, out: &mut dyn Write) -> io::Result<()> {
-    let Node { id: node, host, port, .. } = &group.coordinator;
+fn write_state(
+    id: &str,
+    group: &ShareGroupDescription,
+    is_verbose: bool,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    let Node {
+        id: node,
+        host,
+        port,
+        ..
+    } = &group.coordinator;
     let coordinator = format!("{host}:{port}  ({node})");
     let (group_width, coordinator_width) = (column_width([id]), coordinator.len().max(25));
     let mut write = |[id, coordinator, state, epoch, assignment_epoch, count]: [&str; 6]| {
-        write!(out, "\n{id:group_width$} {coordinator:coordinator_width$} {state:15} ")?;
+        write!(
+            out,
+            "\n{id:group_width$} {coordinator:coordinator_width$} {state:15} "
+        )?;
         if is_verbose {
             write!(out, "{epoch:12} {assignment_epoch:17} ")?;
         }
         write!(out, "{count}")
     };
-    write(["GROUP", "COORDINATOR (ID)", "STATE", "GROUP-EPOCH", "ASSIGNMENT-EPOCH", "#MEMBERS"])?;
-    let (epoch, assignment_epoch) = (group.group_epoch.to_string(), group.assignment_epoch.to_string());
-    write([id, &coordinator, &group.state, &epoch, &assignment_epoch, &group.members.len().to_string()])?;
+    write([
+        "GROUP",
+        "COORDINATOR (ID)",
+        "STATE",
+        "GROUP-EPOCH",
+        "ASSIGNMENT-EPOCH",
+        "#MEMBERS",
+    ])?;
+    let (epoch, assignment_epoch) = (
+        group.group_epoch.to_string(),
+        group.assignment_epoch.to_string(),
+    );
+    write([
+        id,
+        &coordinator,
+        &group.state,
+        &epoch,
+        &assignment_epoch,
+        &group.members.len().to_string(),
+    ])?;
     writeln!(out)
 }
 
@@ -105,11 +174,31 @@ fn write_members(
         }
         write!(out, "{partitions}")
     };
-    write(["GROUP", "CONSUMER-ID", "HOST", "CLIENT-ID", "#PARTITIONS", "MEMBER-EPOCH", "ASSIGNMENT"])?;
+    write([
+        "GROUP",
+        "CONSUMER-ID",
+        "HOST",
+        "CLIENT-ID",
+        "#PARTITIONS",
+        "MEMBER-EPOCH",
+        "ASSIGNMENT",
+    ])?;
     for member in &members {
         let count = member.assignment.len();
-        let partitions = if count > 0 { assignment(&member.assignment) } else { String::new() };
-        write([id, &member.id, &member.host, &member.client_id, &count.to_string(), &cell(member.epoch), &partitions])?;
+        let partitions = if count > 0 {
+            assignment(&member.assignment)
+        } else {
+            String::new()
+        };
+        write([
+            id,
+            &member.id,
+            &member.host,
+            &member.client_id,
+            &count.to_string(),
+            &cell(member.epoch),
+            &partitions,
+        ])?;
     }
     writeln!(out)
 }

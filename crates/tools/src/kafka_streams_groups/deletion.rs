@@ -19,9 +19,16 @@ use crate::tool::Failure;
 pub(super) type TopicsOfGroups = BTreeMap<String, BTreeSet<String>>;
 
 /// Deletes only groups that are listed as streams groups, because the request would delete those of any type.
-pub(super) async fn delete_groups(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
-    let states: BTreeMap<String, String> =
-        all_groups(admin).await?.into_iter().map(|group| (group.group_id, group.group_state)).collect();
+pub(super) async fn delete_groups(
+    options: &Options,
+    admin: &Admin,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    let states: BTreeMap<String, String> = all_groups(admin)
+        .await?
+        .into_iter()
+        .map(|group| (group.group_id, group.group_state))
+        .collect();
     let named: BTreeSet<&str> = match options.has("all-groups") {
         true => states.keys().map(String::as_str).collect(),
         false => options.values("group").collect(),
@@ -66,30 +73,50 @@ pub(super) async fn delete_groups(options: &Options, admin: &Admin, out: &mut dy
 fn obstacle(id: &str, state: Option<&str>) -> Option<String> {
     Some(match state {
         Some("Empty") => return None,
-        Some("Dead") => format!("java.lang.IllegalStateException: Streams group '{id}' group state is DEAD."),
+        Some("Dead") => {
+            format!("java.lang.IllegalStateException: Streams group '{id}' group state is DEAD.")
+        }
         Some(_) => {
             let text = format!("Streams group '{id}' is not EMPTY.");
             ClientError::refused(ErrorCode::NonEmptyGroup.code(), Some(&text)).to_string()
         }
-        None => format!("java.lang.IllegalArgumentException: Group '{id}' does not exist or is not a streams group."),
+        None => format!(
+            "java.lang.IllegalArgumentException: Group '{id}' does not exist or is not a streams group."
+        ),
     })
 }
 
-fn report_groups(deleted: Vec<String>, failed: Vec<(String, String)>, out: &mut dyn Write) -> io::Result<()> {
+fn report_groups(
+    deleted: Vec<String>,
+    failed: Vec<(String, String)>,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     if failed.is_empty() {
-        return writeln!(out, "Deletion of requested streams groups ({}) was successful.", quoted(deleted));
+        return writeln!(
+            out,
+            "Deletion of requested streams groups ({}) was successful.",
+            quoted(deleted)
+        );
     }
     report(out, "Deletion of some streams groups failed:")?;
     for (id, error) in failed {
         writeln!(out, "* Group '{id}' could not be deleted due to: {error}")?;
     }
     if !deleted.is_empty() {
-        writeln!(out, "\nThese streams groups were deleted successfully: {}.", quoted(deleted))?;
+        writeln!(
+            out,
+            "\nThese streams groups were deleted successfully: {}.",
+            quoted(deleted)
+        )?;
     }
     Ok(())
 }
 
-fn report_topics(topics: TopicsOfGroups, failed: &FailedTopics, out: &mut dyn Write) -> io::Result<()> {
+fn report_topics(
+    topics: TopicsOfGroups,
+    failed: &FailedTopics,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     if topics.is_empty() {
         return Ok(());
     }
@@ -101,8 +128,14 @@ fn report_topics(topics: TopicsOfGroups, failed: &FailedTopics, out: &mut dyn Wr
         );
     }
     writeln!(out, "Deletion of some associated internal topics failed:")?;
-    for (id, error) in failed.iter().filter_map(|(id, errors)| Some((id, errors.values().next()?))) {
-        writeln!(out, "* Internal topics of the streams group '{id}' could not be deleted due to: {error}")?;
+    for (id, error) in failed
+        .iter()
+        .filter_map(|(id, errors)| Some((id, errors.values().next()?)))
+    {
+        writeln!(
+            out,
+            "* Internal topics of the streams group '{id}' could not be deleted due to: {error}"
+        )?;
     }
     Ok(())
 }
@@ -119,11 +152,17 @@ pub(super) fn internal_topics(
     group: &StreamsGroupDescription,
     out: &mut dyn Write,
 ) -> io::Result<BTreeSet<String>> {
-    let (own, others): (BTreeSet<_>, _) =
-        group.internal_topics().into_iter().cloned().partition(|it| is_internal(it, id));
+    let (own, others): (BTreeSet<_>, _) = group
+        .internal_topics()
+        .into_iter()
+        .cloned()
+        .partition(|it| is_internal(it, id));
     for topic in others {
         let finding = format!("The internal topic '{topic}' is not inferred as internal");
-        report(out, &format!("{finding} and thus will not be deleted with the group '{id}'."))?;
+        report(
+            out,
+            &format!("{finding} and thus will not be deleted with the group '{id}'."),
+        )?;
     }
     Ok(own)
 }
@@ -139,19 +178,34 @@ pub(super) async fn delete_topics(admin: &Admin, topics: &TopicsOfGroups) -> Fai
     }
     let results = admin.delete_topics(&Vec::from_iter(names)).await;
     let errors = |topics: &BTreeSet<String>| -> BTreeMap<String, ClientError> {
-        topics.iter().filter_map(|topic| Some((topic.clone(), results[topic].clone().err()?))).collect()
+        topics
+            .iter()
+            .filter_map(|topic| Some((topic.clone(), results[topic].clone().err()?)))
+            .collect()
     };
-    topics.iter().map(|(id, topics)| (id.clone(), errors(topics))).filter(|(_, errors)| !errors.is_empty()).collect()
+    topics
+        .iter()
+        .map(|(id, topics)| (id.clone(), errors(topics)))
+        .filter(|(_, errors)| !errors.is_empty())
+        .collect()
 }
 
-pub(super) async fn delete_input_offsets(options: &Options, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
+pub(super) async fn delete_input_offsets(
+    options: &Options,
+    admin: &Admin,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     if !options.has("all-input-topics") {
         return delete_named_offsets(options, "input-topic", admin, out).await;
     }
     let ids = [options.text("group")?.to_owned()];
     let group = only(admin.describe_streams_groups(&ids).await).map_err(|error| wrapped(&error))?;
-    let committed = only(admin.list_consumer_group_offsets(&ids).await).map_err(|error| wrapped(&error))?;
+    let committed =
+        only(admin.list_consumer_group_offsets(&ids).await).map_err(|error| wrapped(&error))?;
     let input = group.input_topics();
-    let partitions = committed.into_keys().filter(|(topic, _)| input.contains(topic)).collect();
+    let partitions = committed
+        .into_keys()
+        .filter(|(topic, _)| input.contains(topic))
+        .collect();
     delete_offsets(&ids[0], partitions, Results::new(), admin, out).await
 }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 use dohle_client::admin::{
-    CommittedOffset, CommittedOffsets, OffsetSpec, Results, StreamsAssignment, StreamsGroupDescription,
+    CommittedOffset, CommittedOffsets, OffsetSpec, Results, StreamsAssignment,
+    StreamsGroupDescription,
 };
 use dohle_client::{Admin, ClientError, Node, PartitionName};
 use dohle_protocol::ErrorCode;
@@ -24,7 +25,11 @@ pub(super) async fn describe(
     let is_verbose = options.has("verbose");
     let groups = admin.describe_streams_groups(ids).await;
     let shows_offsets = !options.has("members") && !options.has("state");
-    let offsets = if shows_offsets { Some(GroupOffsets::read(admin, &groups).await?) } else { None };
+    let offsets = if shows_offsets {
+        Some(GroupOffsets::read(admin, &groups).await?)
+    } else {
+        None
+    };
     for id in ids {
         let group = groups[id].as_ref().map_err(ClientError::clone)?;
         if options.has("state") {
@@ -58,17 +63,36 @@ struct Row {
 }
 
 impl GroupOffsets {
-    async fn read(admin: &Admin, groups: &Results<String, StreamsGroupDescription>) -> Result<Self, ClientError> {
-        let running = groups.iter().filter(|(_, group)| group.as_ref().is_ok_and(|it| !it.members.is_empty()));
+    async fn read(
+        admin: &Admin,
+        groups: &Results<String, StreamsGroupDescription>,
+    ) -> Result<Self, ClientError> {
+        let running = groups
+            .iter()
+            .filter(|(_, group)| group.as_ref().is_ok_and(|it| !it.members.is_empty()));
         let ids: Vec<String> = running.map(|(id, _)| id.clone()).collect();
-        let partitions = groups.values().flatten().flat_map(active_partitions).collect();
+        let partitions = groups
+            .values()
+            .flatten()
+            .flat_map(active_partitions)
+            .collect();
         let committed = admin.list_consumer_group_offsets(&ids).await;
-        let starts = admin.list_offsets(&partitions, OffsetSpec::Earliest).await?;
+        let starts = admin
+            .list_offsets(&partitions, OffsetSpec::Earliest)
+            .await?;
         // The ends are read last, so that no lag is negative.
-        Ok(Self { committed, starts, ends: admin.list_offsets(&partitions, OffsetSpec::Latest).await? })
+        Ok(Self {
+            committed,
+            starts,
+            ends: admin.list_offsets(&partitions, OffsetSpec::Latest).await?,
+        })
     }
 
-    fn rows(&self, id: &str, group: &StreamsGroupDescription) -> Result<BTreeMap<PartitionName, Row>, Failure> {
+    fn rows(
+        &self,
+        id: &str,
+        group: &StreamsGroupDescription,
+    ) -> Result<BTreeMap<PartitionName, Row>, Failure> {
         let offsets = self.committed[id].as_ref().map_err(wrapped)?;
         let known = |offset: &Result<i64, ClientError>| match offset {
             Err(error) if error.is_missing_leader() => Ok(None),
@@ -78,20 +102,38 @@ impl GroupOffsets {
         for partition in active_partitions(group) {
             let end = &self.ends[&partition];
             // A task has no partition in those of its topics that are smaller than the largest.
-            if end.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition)) {
+            if end
+                .as_ref()
+                .is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition))
+            {
                 continue;
             }
             let (committed, end_offset) = (offsets.get(&partition).copied(), known(end)?);
-            let position = committed.map(|it| it.offset).or(known(&self.starts[&partition])?);
-            let lag = end_offset.zip(position).map(|(end, position)| end - position);
-            rows.insert(partition, Row { committed, end_offset, lag });
+            let position = committed
+                .map(|it| it.offset)
+                .or(known(&self.starts[&partition])?);
+            let lag = end_offset
+                .zip(position)
+                .map(|(end, position)| end - position);
+            rows.insert(
+                partition,
+                Row {
+                    committed,
+                    end_offset,
+                    lag,
+                },
+            );
         }
         Ok(rows)
     }
 }
 
 fn active_partitions(group: &StreamsGroupDescription) -> BTreeSet<PartitionName> {
-    group.members.iter().flat_map(|member| group.partitions_of(&member.assignment.active)).collect()
+    group
+        .members
+        .iter()
+        .flat_map(|member| group.partitions_of(&member.assignment.active))
+        .collect()
 }
 
 fn write_offsets(
@@ -100,43 +142,122 @@ fn write_offsets(
     is_verbose: bool,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    let (group_width, topic_width) = (column_width([id]), column_width(rows.keys().map(|(topic, _)| topic)));
+    let (group_width, topic_width) = (
+        column_width([id]),
+        column_width(rows.keys().map(|(topic, _)| topic)),
+    );
     let mut write = |[group, topic, index, offset, epoch, end, lag]: [&str; 7]| {
         write!(out, "{group:group_width$} {topic:topic_width$} {index:10} ")?;
-        if is_verbose { writeln!(out, "{offset:15} {epoch:15} {end:15} {lag:15}") } else { writeln!(out, "{lag}") }
+        if is_verbose {
+            writeln!(out, "{offset:15} {epoch:15} {end:15} {lag:15}")
+        } else {
+            writeln!(out, "{lag}")
+        }
     };
-    write(["GROUP", "TOPIC", "PARTITION", "CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET", "OFFSET-LAG"])?;
-    for ((topic, index), Row { committed, end_offset, lag }) in rows {
-        let (offset, epoch) = (cell(committed.map(|it| it.offset)), cell(committed.and_then(|it| it.leader_epoch)));
-        write([id, topic, &index.to_string(), &offset, &epoch, &cell(*end_offset), &cell(*lag)])?;
+    write([
+        "GROUP",
+        "TOPIC",
+        "PARTITION",
+        "CURRENT-OFFSET",
+        "LEADER-EPOCH",
+        "LOG-END-OFFSET",
+        "OFFSET-LAG",
+    ])?;
+    for (
+        (topic, index),
+        Row {
+            committed,
+            end_offset,
+            lag,
+        },
+    ) in rows
+    {
+        let (offset, epoch) = (
+            cell(committed.map(|it| it.offset)),
+            cell(committed.and_then(|it| it.leader_epoch)),
+        );
+        write([
+            id,
+            topic,
+            &index.to_string(),
+            &offset,
+            &epoch,
+            &cell(*end_offset),
+            &cell(*lag),
+        ])?;
     }
     Ok(())
 }
 
-fn write_state(id: &str, group: &StreamsGroupDescription, is_verbose: bool, out: &mut dyn Write) -> io::Result<()> {
+fn write_state(
+    id: &str,
+    group: &StreamsGroupDescription,
+    is_verbose: bool,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     match group.state.as_str() {
         "Dead" => report(out, &format!("Streams group '{id}' does not exist."))?,
         "Empty" => report(out, &format!("Streams group '{id}' has no active members."))?,
         _ => {}
     }
-    let Node { id: node, host, port, .. } = &group.coordinator;
+    let Node {
+        id: node,
+        host,
+        port,
+        ..
+    } = &group.coordinator;
     let coordinator = format!("{host}:{port} ({node})");
     let (group_width, coordinator_width) = (column_width([id]), coordinator.len().max(25));
     let assignor_width = column_width([&group.assignor]);
-    let mut write = |[id, coordinator, assignor, state, epoch, assignment_epoch, count]: [&str; 7]| {
-        write!(out, "{id:group_width$} {coordinator:coordinator_width$} {assignor:assignor_width$} {state:25} ")?;
+    let mut write = |[
+        id,
+        coordinator,
+        assignor,
+        state,
+        epoch,
+        assignment_epoch,
+        count,
+    ]: [&str; 7]| {
+        write!(
+            out,
+            "{id:group_width$} {coordinator:coordinator_width$} {assignor:assignor_width$} {state:25} "
+        )?;
         if is_verbose {
             write!(out, "{epoch:15} {assignment_epoch:25} ")?;
         }
         writeln!(out, "{count}")
     };
-    write(["GROUP", "COORDINATOR (ID)", "ASSIGNOR", "STATE", "GROUP-EPOCH", "TARGET-ASSIGNMENT-EPOCH", "#MEMBERS"])?;
-    let (epoch, assignment_epoch) = (group.group_epoch.to_string(), group.assignment_epoch.to_string());
+    write([
+        "GROUP",
+        "COORDINATOR (ID)",
+        "ASSIGNOR",
+        "STATE",
+        "GROUP-EPOCH",
+        "TARGET-ASSIGNMENT-EPOCH",
+        "#MEMBERS",
+    ])?;
+    let (epoch, assignment_epoch) = (
+        group.group_epoch.to_string(),
+        group.assignment_epoch.to_string(),
+    );
     let count = group.members.len().to_string();
-    write([id, &coordinator, &group.assignor, &group.state, &epoch, &assignment_epoch, &count])
+    write([
+        id,
+        &coordinator,
+        &group.assignor,
+        &group.state,
+        &epoch,
+        &assignment_epoch,
+        &count,
+    ])
 }
 
-fn write_members(id: &str, group: &StreamsGroupDescription, is_verbose: bool, out: &mut dyn Write) -> io::Result<()> {
+fn write_members(
+    id: &str,
+    group: &StreamsGroupDescription,
+    is_verbose: bool,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     let group_width = column_width([id]);
     let id_width = column_width(group.members.iter().map(|member| &member.id));
     let process_width = column_width(group.members.iter().map(|member| &member.process_id));
@@ -145,26 +266,53 @@ fn write_members(id: &str, group: &StreamsGroupDescription, is_verbose: bool, ou
         let [member, protocol, epoch, process, client_id, tasks] = member;
         write!(out, "{group:group_width$} ")?;
         if is_verbose {
-            write!(out, "{assignment_epoch:25} {topology_epoch:15}{member:id_width$} {protocol:15} {epoch:15} ")?;
+            write!(
+                out,
+                "{assignment_epoch:25} {topology_epoch:15}{member:id_width$} {protocol:15} {epoch:15} "
+            )?;
         } else {
             write!(out, "{member:id_width$} ")?;
         }
-        writeln!(out, "{process:process_width$} {client_id:client_width$} {tasks}")
+        writeln!(
+            out,
+            "{process:process_width$} {client_id:client_width$} {tasks}"
+        )
     };
     write(
         ["GROUP", "TARGET-ASSIGNMENT-EPOCH", "TOPOLOGY-EPOCH"],
-        ["MEMBER", "MEMBER-PROTOCOL", "MEMBER-EPOCH", "PROCESS", "CLIENT-ID", "ASSIGNMENTS"],
+        [
+            "MEMBER",
+            "MEMBER-PROTOCOL",
+            "MEMBER-EPOCH",
+            "PROCESS",
+            "CLIENT-ID",
+            "ASSIGNMENTS",
+        ],
     )?;
-    let (assignment_epoch, topology_epoch) = (group.assignment_epoch.to_string(), cell(group.topology_epoch));
+    let (assignment_epoch, topology_epoch) = (
+        group.assignment_epoch.to_string(),
+        cell(group.topology_epoch),
+    );
     for member in &group.members {
-        let protocol = if member.is_classic { "classic" } else { "streams" };
+        let protocol = if member.is_classic {
+            "classic"
+        } else {
+            "streams"
+        };
         let mut assigned = tasks("", &member.assignment);
         if is_verbose {
             assigned += &tasks("TARGET-", &member.target_assignment);
         }
         write(
             [id, &assignment_epoch, &topology_epoch],
-            [&member.id, protocol, &member.epoch.to_string(), &member.process_id, &member.client_id, &assigned],
+            [
+                &member.id,
+                protocol,
+                &member.epoch.to_string(),
+                &member.process_id,
+                &member.client_id,
+                &assigned,
+            ],
         )?;
     }
     Ok(())
@@ -172,10 +320,19 @@ fn write_members(id: &str, group: &StreamsGroupDescription, is_verbose: bool, ou
 
 /// Writes tasks as `ACTIVE: 0:[0,1]; 1:[0]; STANDBY: 1:[1]; `, with the `prefix` before each role.
 fn tasks(prefix: &str, assignment: &StreamsAssignment) -> String {
-    let roles = [("ACTIVE", &assignment.active), ("STANDBY", &assignment.standby), ("WARMUP", &assignment.warmup)];
-    let roles = roles.into_iter().filter(|(_, tasks)| !tasks.is_empty()).map(|(role, tasks)| {
-        let tasks = tasks.iter().map(|(id, partitions)| format!("{id}:[{}]; ", java::joined(partitions, ",")));
-        format!("{prefix}{role}: {}", java::joined(tasks, ""))
-    });
+    let roles = [
+        ("ACTIVE", &assignment.active),
+        ("STANDBY", &assignment.standby),
+        ("WARMUP", &assignment.warmup),
+    ];
+    let roles = roles
+        .into_iter()
+        .filter(|(_, tasks)| !tasks.is_empty())
+        .map(|(role, tasks)| {
+            let tasks = tasks
+                .iter()
+                .map(|(id, partitions)| format!("{id}:[{}]; ", java::joined(partitions, ",")));
+            format!("{prefix}{role}: {}", java::joined(tasks, ""))
+        });
     roles.collect()
 }

@@ -22,7 +22,10 @@ pub(super) async fn describe(admin: &Admin, ids: &[String], out: &mut dyn Write)
     let mut status = ExitCode::SUCCESS;
     for id in ids {
         let group = format!("streams group '{id}'");
-        let text = match topologies[id].as_ref().map_err(|error| error.clone().naming_feature("--topology"))? {
+        let text = match topologies[id]
+            .as_ref()
+            .map_err(|error| error.clone().naming_feature("--topology"))?
+        {
             StoredTopology::Available(topology) => {
                 write_topology(topology, out)?;
                 continue;
@@ -49,8 +52,15 @@ fn write_topology(topology: &TopologyDescription, out: &mut dyn Write) -> io::Re
         writeln!(out, "   Sub-topology: {}", subtopology.subtopology_id)?;
         write_nodes(&Vec::from_iter(&subtopology.nodes), out)?;
     }
-    for (store, id) in topology.global_stores.iter().zip(topology.subtopologies.len()..) {
-        writeln!(out, "   Sub-topology: {id} for global store (will not generate tasks)")?;
+    for (store, id) in topology
+        .global_stores
+        .iter()
+        .zip(topology.subtopologies.len()..)
+    {
+        writeln!(
+            out,
+            "   Sub-topology: {id} for global store (will not generate tasks)"
+        )?;
         write_nodes(&[&store.source, &store.processor], out)?;
     }
     writeln!(out)
@@ -61,24 +71,48 @@ fn write_nodes(nodes: &[&TopologyNode], out: &mut dyn Write) -> io::Result<()> {
     for node in nodes {
         let name = &node.name;
         match node.node_type {
-            SOURCE => writeln!(out, "    Source: {name} (topics: {})", sorted(&node.source_topics))?,
-            PROCESSOR => writeln!(out, "    Processor: {name} (stores: {})", sorted(&node.stores))?,
-            SINK => writeln!(out, "    Sink: {name} (topic: {})", node.sink_topic.as_deref().unwrap_or("null"))?,
+            SOURCE => writeln!(
+                out,
+                "    Source: {name} (topics: {})",
+                sorted(&node.source_topics)
+            )?,
+            PROCESSOR => writeln!(
+                out,
+                "    Processor: {name} (stores: {})",
+                sorted(&node.stores)
+            )?,
+            SINK => writeln!(
+                out,
+                "    Sink: {name} (topic: {})",
+                node.sink_topic.as_deref().unwrap_or("null")
+            )?,
             other => writeln!(out, "    Node: {name} (type: {other})")?,
         }
         if node.node_type != SINK {
-            writeln!(out, "      --> {}", neighbours(node.successors.iter().collect()))?;
+            writeln!(
+                out,
+                "      --> {}",
+                neighbours(node.successors.iter().collect())
+            )?;
         }
         if node.node_type != SOURCE {
             let predecessors = nodes.iter().filter(|other| other.successors.contains(name));
-            writeln!(out, "      <-- {}", neighbours(predecessors.map(|other| &other.name).collect()))?;
+            writeln!(
+                out,
+                "      <-- {}",
+                neighbours(predecessors.map(|other| &other.name).collect())
+            )?;
         }
     }
     writeln!(out)
 }
 
 fn neighbours(names: BTreeSet<&String>) -> String {
-    if names.is_empty() { "none".to_owned() } else { java::joined(names, ", ") }
+    if names.is_empty() {
+        "none".to_owned()
+    } else {
+        java::joined(names, ", ")
+    }
 }
 
 #[cfg(test)]
@@ -109,9 +143,15 @@ mod tests {
             node(PROCESSOR, "count", &["counts"], &["write"]),
             node(SINK, "write", &["output"], &[]),
         ];
-        let (source, processor) = (node(SOURCE, "rates", &["c"], &["keep"]), node(PROCESSOR, "keep", &[], &[]));
+        let (source, processor) = (
+            node(SOURCE, "rates", &["c"], &["keep"]),
+            node(PROCESSOR, "keep", &[], &[]),
+        );
         let topology = TopologyDescription {
-            subtopologies: vec![TopologyDescriptionSubtopology { subtopology_id: "0".to_owned(), nodes }],
+            subtopologies: vec![TopologyDescriptionSubtopology {
+                subtopology_id: "0".to_owned(),
+                nodes,
+            }],
             global_stores: vec![TopologyDescriptionGlobalStore { source, processor }],
         };
         let mut text = Vec::new();

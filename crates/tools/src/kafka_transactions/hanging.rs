@@ -47,8 +47,10 @@ impl Search {
         let producers = producers.map_err(failed_to("describe producers"))?;
         let now = now_ms();
         let before = now - i64::from(self.max_transaction_timeout) * MINUTE_MS;
-        let mut open =
-            admin.find_hanging_transactions(producers, before).await.map_err(failed_to("describe transactions"))?;
+        let mut open = admin
+            .find_hanging_transactions(producers, before)
+            .await
+            .map_err(failed_to("describe transactions"))?;
         // No coordinator of this cluster knows a copied transaction, so each one would seem to hang.
         let mirrors = visible_mirrors(admin).await?;
         let copied = open.extract_if(.., |((topic, _), _)| mirrors.is_copy(topic));
@@ -91,7 +93,11 @@ impl Search {
                     "The `find-hanging` command requires either --topic or --broker-id to limit the scope of the search",
                 ));
             }
-            (None, Some(_)) => return Err(Failure::text("The --partition argument requires --topic to be provided")),
+            (None, Some(_)) => {
+                return Err(Failure::text(
+                    "The --partition argument requires --topic to be provided",
+                ));
+            }
             (None, None) => topics::replicas(admin.list_topics().await?),
             (Some(topic), Some(index)) => return Ok(BTreeSet::from([(topic.clone(), index)])),
             (Some(topic), None) => admin.list_replicas(std::slice::from_ref(topic)).await?,
@@ -125,28 +131,50 @@ pub(super) struct Abort {
 impl Abort {
     pub(super) async fn run(self, admin: &Admin) -> Result<(), Failure> {
         // The leader of a mirror would confirm the marker, and drop it.
-        if visible_mirrors(admin).await?.is_copy(&self.partition.name().0) {
-            return Err(Failure::text("The topic is a mirror. Abort the transaction at its source."));
+        if visible_mirrors(admin)
+            .await?
+            .is_copy(&self.partition.name().0)
+        {
+            return Err(Failure::text(
+                "The topic is a mirror. Abort the transaction at its source.",
+            ));
         }
         let producer = self.producer(admin).await?;
         let step = format!("abort transaction of producer {}", producer.producer_id);
-        admin.abort_transaction(&self.partition.name(), &producer).await.map_err(failed_to(step))
+        admin
+            .abort_transaction(&self.partition.name(), &producer)
+            .await
+            .map_err(failed_to(step))
     }
 
     async fn producer(&self, admin: &Admin) -> Result<ProducerState, Failure> {
         let Some(offset) = self.start_offset else {
-            let missing = |option: &str| Failure::text(format!("Missing required argument --{option}"));
+            let missing =
+                |option: &str| Failure::text(format!("Missing required argument --{option}"));
             return Ok(ProducerState {
                 producer_id: self.producer_id.ok_or_else(|| missing("producer-id"))?,
-                producer_epoch: self.producer_epoch.ok_or_else(|| missing("producer-epoch"))?.into(),
-                coordinator_epoch: self.coordinator_epoch.ok_or_else(|| missing("coordinator-epoch"))?,
+                producer_epoch: self
+                    .producer_epoch
+                    .ok_or_else(|| missing("producer-epoch"))?
+                    .into(),
+                coordinator_epoch: self
+                    .coordinator_epoch
+                    .ok_or_else(|| missing("coordinator-epoch"))?,
                 ..Default::default()
             });
         };
         let name = java::partition(&self.partition.name());
-        let producers = only(admin.describe_producers(&BTreeSet::from([self.partition.name()]), None).await);
-        let producers = producers.map_err(failed_to(format!("validate producer state for partition {name}")))?;
-        let found = producers.into_iter().find(|it| u64::try_from(it.current_txn_start_offset) == Ok(offset));
+        let producers = only(
+            admin
+                .describe_producers(&BTreeSet::from([self.partition.name()]), None)
+                .await,
+        );
+        let producers = producers.map_err(failed_to(format!(
+            "validate producer state for partition {name}"
+        )))?;
+        let found = producers
+            .into_iter()
+            .find(|it| u64::try_from(it.current_txn_start_offset) == Ok(offset));
         found.ok_or_else(|| {
             Failure::text(format!(
                 "Could not find any open transactions starting at offset {offset} on partition {name}"

@@ -20,14 +20,23 @@ const CREATION_MAX: Duration = Duration::from_secs(60);
 /// How long the check may hold up another verb.
 const ADVICE_MAX: Duration = Duration::from_secs(20);
 
-pub(super) async fn check(admin: &Admin, CheckOptions { definition, json }: &CheckOptions) -> Ended {
+pub(super) async fn check(
+    admin: &Admin,
+    CheckOptions { definition, json }: &CheckOptions,
+) -> Ended {
     let name = &definition.mirror;
     let settings = settings::effective(definition, find(admin, name).await?.as_ref())?;
     if *json {
-        let check = admin.check_mirror(name, &settings, CheckPurpose::Mirroring).await?;
+        let check = admin
+            .check_mirror(name, &settings, CheckPurpose::Mirroring)
+            .await?;
         let raises_version = change_version(admin, MIRRORS_FROM, Execution::ValidateOnly).await?;
         print_json(&json::check(&check, raises_version), &mut std::io::stdout())?;
-        return Ok(if source_if_passed(&check).is_some() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+        return Ok(if source_if_passed(&check).is_some() {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::FAILURE
+        });
     }
     pass_check(admin, name, &settings, CheckPurpose::Mirroring).await?;
     raise_version(admin, MIRRORS_FROM, Execution::ValidateOnly).await?;
@@ -35,10 +44,18 @@ pub(super) async fn check(admin: &Admin, CheckOptions { definition, json }: &Che
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) async fn create(admin: &Admin, CreateOptions { definition, dry_run }: &CreateOptions) -> Ended {
+pub(super) async fn create(
+    admin: &Admin,
+    CreateOptions {
+        definition,
+        dry_run,
+    }: &CreateOptions,
+) -> Ended {
     let (name, settings) = (&definition.mirror, settings::effective(definition, None)?);
     if find(admin, name).await?.is_some() {
-        return Err(Failure::text(format!("The mirror {name} exists already. `dohle mirror alter` changes it.")));
+        return Err(Failure::text(format!(
+            "The mirror {name} exists already. `dohle mirror alter` changes it."
+        )));
     }
     let (source_id, check) = pass_check(admin, name, &settings, CheckPurpose::Mirroring).await?;
     if *dry_run {
@@ -56,12 +73,22 @@ async fn wait_for_topics(admin: &Admin, name: &str, expected: usize) -> Ended {
     let mut wait = Wait::new(CREATION_MAX);
     loop {
         let mirror = find(admin, name).await?.unwrap_or_default();
-        let created = mirror.topics.values().filter(|topic| topic.is_settled).count();
+        let created = mirror
+            .topics
+            .values()
+            .filter(|topic| topic.is_settled)
+            .count();
         let state = format!("{created} of {} exist.", counted(expected, "topic"));
         let is_complete = mirror.metadata_age.is_some() && created == mirror.topics.len();
-        let has_error = mirror.remarks.iter().any(|it| it.severity == MirrorSeverity::Error);
+        let has_error = mirror
+            .remarks
+            .iter()
+            .any(|it| it.severity == MirrorSeverity::Error);
         if is_complete && !has_error {
-            say(format!("It copies {}. `dohle mirror describe` shows how far it is.", counted(created, "topic")))?;
+            say(format!(
+                "It copies {}. `dohle mirror describe` shows how far it is.",
+                counted(created, "topic")
+            ))?;
             if created < expected {
                 say(HIDDEN_TOPICS)?;
             }
@@ -69,7 +96,9 @@ async fn wait_for_topics(admin: &Admin, name: &str, expected: usize) -> Ended {
         }
         if is_complete || !wait.goes_on(std::slice::from_ref(&state)).await {
             show_findings(&mirror.remarks)?;
-            return Err(Failure::text(format!("{state} The mirror keeps trying: see `dohle mirror describe`.")));
+            return Err(Failure::text(format!(
+                "{state} The mirror keeps trying: see `dohle mirror describe`."
+            )));
         }
     }
 }
@@ -83,55 +112,112 @@ pub(super) async fn pass_check(
 ) -> Result<(String, MirrorCheck), Failure> {
     let check = admin.check_mirror(name, settings, purpose).await?;
     if let Some(id) = &check.source_cluster_id {
-        let round_trip = or_unknown(check.round_trip.map(|time| format!("{} ms", time.as_millis())));
-        say(format!("Source: {}, cluster {id}, round trip {round_trip}", check.source_version))?;
-        let (topics, partitions) = (counted(check.topic_count, "topic"), counted(check.partition_count, "partition"));
-        say(format!("Selected: {topics} with {partitions}, and {}", counted(check.group_count, "group")))?;
+        let round_trip = or_unknown(
+            check
+                .round_trip
+                .map(|time| format!("{} ms", time.as_millis())),
+        );
+        say(format!(
+            "Source: {}, cluster {id}, round trip {round_trip}",
+            check.source_version
+        ))?;
+        let (topics, partitions) = (
+            counted(check.topic_count, "topic"),
+            counted(check.partition_count, "partition"),
+        );
+        say(format!(
+            "Selected: {topics} with {partitions}, and {}",
+            counted(check.group_count, "group")
+        ))?;
     }
     show_findings(&check.findings)?;
-    let id =
-        source_if_passed(&check).ok_or_else(|| Failure::text("The check has found errors. Nothing was changed."))?;
+    let id = source_if_passed(&check)
+        .ok_or_else(|| Failure::text("The check has found errors. Nothing was changed."))?;
     Ok((id, check))
 }
 
 /// The cluster id of the source, unless the check has found an error.
 fn source_if_passed(check: &MirrorCheck) -> Option<String> {
-    check.source_cluster_id.clone().filter(|_| check.findings.iter().all(|it| it.severity != MirrorSeverity::Error))
+    check.source_cluster_id.clone().filter(|_| {
+        check
+            .findings
+            .iter()
+            .all(|it| it.severity != MirrorSeverity::Error)
+    })
 }
 
 /// Runs the check of an existing mirror, and prints its findings to standard error. Returns whether an error is among
 /// them.
 pub(super) async fn advise(admin: &Admin, name: &str, settings: &MirrorSettings) -> bool {
-    let reason = match timeout(ADVICE_MAX, admin.check_mirror(name, settings, CheckPurpose::Mirroring)).await {
+    let reason = match timeout(
+        ADVICE_MAX,
+        admin.check_mirror(name, settings, CheckPurpose::Mirroring),
+    )
+    .await
+    {
         Ok(Ok(check)) => {
-            check.findings.iter().for_each(|it| tell(format!("{}: {}", it.severity.name(), it.message)));
-            return check.findings.iter().any(|it| it.severity == MirrorSeverity::Error);
+            check
+                .findings
+                .iter()
+                .for_each(|it| tell(format!("{}: {}", it.severity.name(), it.message)));
+            return check
+                .findings
+                .iter()
+                .any(|it| it.severity == MirrorSeverity::Error);
         }
-        Ok(Err(error)) if error.is_authorization_failure() => "It needs Alter on the cluster.".to_owned(),
+        Ok(Err(error)) if error.is_authorization_failure() => {
+            "It needs Alter on the cluster.".to_owned()
+        }
         Ok(Err(error)) => error.message(),
         Err(_) => "The source has not answered in time.".to_owned(),
     };
-    tell(format!("warning: `dohle mirror check` cannot tell what stays behind. {reason}"));
+    tell(format!(
+        "warning: `dohle mirror check` cannot tell what stays behind. {reason}"
+    ));
     false
 }
 
 /// Brings `dohle.version` to `level`, unless it is there, and says so.
-pub(super) async fn raise_version(admin: &Admin, level: i16, execution: Execution) -> Result<(), Failure> {
+pub(super) async fn raise_version(
+    admin: &Admin,
+    level: i16,
+    execution: Execution,
+) -> Result<(), Failure> {
     if change_version(admin, level, execution).await? {
-        let verb = if execution == Execution::Apply { "Raised" } else { "The change will raise" };
-        say(format!("{verb} {DOHLE_VERSION} to {level}. That cannot be undone, and shuts out earlier builds."))?;
+        let verb = if execution == Execution::Apply {
+            "Raised"
+        } else {
+            "The change will raise"
+        };
+        say(format!(
+            "{verb} {DOHLE_VERSION} to {level}. That cannot be undone, and shuts out earlier builds."
+        ))?;
     }
     Ok(())
 }
 
 /// Returns whether `dohle.version` was below `level`.
 async fn change_version(admin: &Admin, level: i16, execution: Execution) -> Result<bool, Failure> {
-    if admin.describe_features(None).await?.features.get(DOHLE_VERSION).is_some_and(|it| it.finalized >= level) {
+    if admin
+        .describe_features(None)
+        .await?
+        .features
+        .get(DOHLE_VERSION)
+        .is_some_and(|it| it.finalized >= level)
+    {
         return Ok(false);
     }
     let levels = [(DOHLE_VERSION.to_owned(), level)];
-    only(admin.update_features(&levels, UpgradeType::Upgrade, execution).await).map_err(|error| {
-        Failure::text(plain(format!("This needs {DOHLE_VERSION} {level}, which was refused: {}", error.message())))
+    only(
+        admin
+            .update_features(&levels, UpgradeType::Upgrade, execution)
+            .await,
+    )
+    .map_err(|error| {
+        Failure::text(plain(format!(
+            "This needs {DOHLE_VERSION} {level}, which was refused: {}",
+            error.message()
+        )))
     })?;
     Ok(true)
 }

@@ -5,7 +5,9 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use dohle_client::Admin;
-use dohle_client::admin::mirrors::{MirrorDescription, MirrorLag, MirrorRemark, MirrorState, MirroredTopic, Mirrors};
+use dohle_client::admin::mirrors::{
+    MirrorDescription, MirrorLag, MirrorRemark, MirrorState, MirroredTopic, Mirrors,
+};
 use dohle_client::admin::{Finding, FindingCode, Severity, counted, rounded_time};
 use dohle_model::readable::table;
 use dohle_seams::WallClock;
@@ -16,7 +18,8 @@ use super::{ago, json, named, or_unknown, plain, require_matches, say, tell, unk
 use crate::own_commands::print_json;
 use crate::tool::Ended;
 
-pub(super) const HIDDEN_TOPICS: &str = "note: Topics on which you lack the permission Describe are left out.";
+pub(super) const HIDDEN_TOPICS: &str =
+    "note: Topics on which you lack the permission Describe are left out.";
 /// A cell whose value has no meaning after a stop.
 const NONE: &str = "-";
 
@@ -36,23 +39,55 @@ pub(super) async fn list(admin: &Admin, is_json: bool) -> Ended {
             mirror.failures().count().to_string(),
             records,
             time,
-            if is_stopped { NONE.to_owned() } else { or_unknown(mirror.offsets_age.map(rounded_time)) },
-            mirror.source_address().unwrap_or(&mirror.source_cluster_id).to_owned(),
+            if is_stopped {
+                NONE.to_owned()
+            } else {
+                or_unknown(mirror.offsets_age.map(rounded_time))
+            },
+            mirror
+                .source_address()
+                .unwrap_or(&mirror.source_cluster_id)
+                .to_owned(),
         ]
     });
-    show_table(["MIRROR", "STATE", "TOPICS", "FAILED", "LAG", "LAG-TIME", "OFFSETS-AGE", "SOURCE"], rows)?;
+    show_table(
+        [
+            "MIRROR",
+            "STATE",
+            "TOPICS",
+            "FAILED",
+            "LAG",
+            "LAG-TIME",
+            "OFFSETS-AGE",
+            "SOURCE",
+        ],
+        rows,
+    )?;
     show_rest(&mirrors)
 }
 
 pub(super) async fn describe(admin: &Admin, options: &DescribeOptions) -> Ended {
     let mut mirrors = admin.describe_mirrors(options.mirror.as_deref()).await?;
-    if let Some(name) = options.mirror.as_ref().filter(|name| !mirrors.by_name.contains_key(*name)) {
+    if let Some(name) = options
+        .mirror
+        .as_ref()
+        .filter(|name| !mirrors.by_name.contains_key(*name))
+    {
         return Err(unknown_mirror(name));
     }
     if let Some(patterns) = &options.topics {
-        let names = mirrors.by_name.values().flat_map(|it| it.topics.keys()).chain(mirrors.former_topics.keys());
+        let names = mirrors
+            .by_name
+            .values()
+            .flat_map(|it| it.topics.keys())
+            .chain(mirrors.former_topics.keys());
         require_matches(patterns, names, "mirrored topic")?;
-        for topics in mirrors.by_name.values_mut().map(|it| &mut it.topics).chain([&mut mirrors.former_topics]) {
+        for topics in mirrors
+            .by_name
+            .values_mut()
+            .map(|it| &mut it.topics)
+            .chain([&mut mirrors.former_topics])
+        {
             topics.retain(|name, _| patterns.matches(name));
         }
     }
@@ -60,7 +95,11 @@ pub(super) async fn describe(admin: &Admin, options: &DescribeOptions) -> Ended 
         print_json(&json::mirrors(&mirrors), &mut io::stdout())?;
         return Ok(ExitCode::SUCCESS);
     }
-    let show = if options.partitions { show_partitions } else { show_topics };
+    let show = if options.partitions {
+        show_partitions
+    } else {
+        show_topics
+    };
     for mirror in mirrors.by_name.values() {
         show_heading(mirror)?;
         show(&mirror.topics)?;
@@ -82,35 +121,64 @@ fn show_rest(mirrors: &Mirrors) -> Ended {
         say("This cluster has no mirrors.")?;
     }
     if !mirrors.read_only_topics.is_empty() {
-        say(format!("Read-only until `dohle mirror writable`: {}", named(&mirrors.read_only_topics)))?;
+        say(format!(
+            "Read-only until `dohle mirror writable`: {}",
+            named(&mirrors.read_only_topics)
+        ))?;
     }
     for (broker, error) in &mirrors.unanswered {
-        tell(format!("warning: Broker {broker} has not answered: {}", error.message()));
+        tell(format!(
+            "warning: Broker {broker} has not answered: {}",
+            error.message()
+        ));
     }
     Ok(ExitCode::SUCCESS)
 }
 
 fn show_heading(mirror: &MirrorDescription) -> io::Result<()> {
-    say(format!("Mirror {} of the cluster {}: {}", mirror.name, mirror.source_cluster_id, mirror.state_name()))?;
-    mirror.settings.iter().try_for_each(|(name, value)| say(format!("  {name}={value}")))?;
+    say(format!(
+        "Mirror {} of the cluster {}: {}",
+        mirror.name,
+        mirror.source_cluster_id,
+        mirror.state_name()
+    ))?;
+    mirror
+        .settings
+        .iter()
+        .try_for_each(|(name, value)| say(format!("  {name}={value}")))?;
     if mirror.state == Some(MirrorState::Stopped) {
         return say("");
     }
     let copied = |age| match age {
         Some(_) => format!("copied {}", ago(age)),
-        None if mirror.has_coordinator_answered => "not yet copied by the present coordinator".to_owned(),
+        None if mirror.has_coordinator_answered => {
+            "not yet copied by the present coordinator".to_owned()
+        }
         None => "unknown, because the coordinator has not answered".to_owned(),
     };
-    let groups = mirror.copied_groups.map_or_else(|| "groups".to_owned(), |count| counted(count, "group"));
-    say(format!("Offsets of {groups}: {}", copied(mirror.offsets_age)))?;
-    say(format!("Topics and settings: {}", copied(mirror.metadata_age)))?;
+    let groups = mirror
+        .copied_groups
+        .map_or_else(|| "groups".to_owned(), |count| counted(count, "group"));
+    say(format!(
+        "Offsets of {groups}: {}",
+        copied(mirror.offsets_age)
+    ))?;
+    say(format!(
+        "Topics and settings: {}",
+        copied(mirror.metadata_age)
+    ))?;
     say("")
 }
 
 fn show_topics(topics: &BTreeMap<String, MirroredTopic>) -> io::Result<()> {
     let rows = topics.iter().map(|(name, topic)| {
         let [records, time, contact] = lag_cells(topic.lag(), topic.follows_source());
-        let failed = topic.partitions.values().filter(|it| it.failure.is_some()).count().to_string();
+        let failed = topic
+            .partitions
+            .values()
+            .filter(|it| it.failure.is_some())
+            .count()
+            .to_string();
         [
             name.clone(),
             topic.state_name().to_owned(),
@@ -121,40 +189,92 @@ fn show_topics(topics: &BTreeMap<String, MirroredTopic>) -> io::Result<()> {
             contact,
         ]
     });
-    show_table(["TOPIC", "STATE", "PARTITIONS", "FAILED", "LAG", "LAG-TIME", "LAST-CONTACT"], rows)
+    show_table(
+        [
+            "TOPIC",
+            "STATE",
+            "PARTITIONS",
+            "FAILED",
+            "LAG",
+            "LAG-TIME",
+            "LAST-CONTACT",
+        ],
+        rows,
+    )
 }
 
 fn show_partitions(topics: &BTreeMap<String, MirroredTopic>) -> io::Result<()> {
     let rows = topics.iter().flat_map(|(name, topic)| {
         topic.partitions.iter().map(move |(index, it)| {
             let [records, time, contact] = lag_cells(it.lag(), topic.follows_source());
-            let state = if it.failure.is_some() { "failed" } else { topic.state_name() };
+            let state = if it.failure.is_some() {
+                "failed"
+            } else {
+                topic.state_name()
+            };
             let [copied, source] = [it.mirrored_end, it.source_end].map(or_unknown);
-            [format!("{name}-{index}"), state.to_owned(), copied, source, records, time, contact]
+            [
+                format!("{name}-{index}"),
+                state.to_owned(),
+                copied,
+                source,
+                records,
+                time,
+                contact,
+            ]
         })
     });
-    show_table(["PARTITION", "STATE", "MIRRORED-END", "SOURCE-END", "LAG", "LAG-TIME", "LAST-CONTACT"], rows)
+    show_table(
+        [
+            "PARTITION",
+            "STATE",
+            "MIRRORED-END",
+            "SOURCE-END",
+            "LAG",
+            "LAG-TIME",
+            "LAST-CONTACT",
+        ],
+        rows,
+    )
 }
 
 fn lag_cells(lag: MirrorLag, follows_source: bool) -> [String; 3] {
     if !follows_source {
         return [NONE; 3].map(str::to_owned);
     }
-    [or_unknown(lag.records), or_unknown(lag.time.map(rounded_time)), ago(lag.contact_age)]
+    [
+        or_unknown(lag.records),
+        or_unknown(lag.time.map(rounded_time)),
+        ago(lag.contact_age),
+    ]
 }
 
 fn show_problems(mirror: &MirrorDescription) -> io::Result<()> {
     for finding in mirror.findings(LiveClock.now_ms()) {
         // These only point to the remarks, which follow in full.
-        if matches!(finding.code(), FindingCode::MirrorIncomplete | FindingCode::MirrorWarnings) {
+        if matches!(
+            finding.code(),
+            FindingCode::MirrorIncomplete | FindingCode::MirrorWarnings
+        ) {
             continue;
         }
         // The remarks of brokers have the same words for their severities. Scripts look for a lost source by "error".
-        let is_error = finding.severity() == Severity::Critical || finding.code() == FindingCode::MirrorSourceUnusable;
-        let severity = if is_error { "error" } else { finding.severity().name() };
-        say(format!("{severity}: {finding:#} [{}]", finding.code().name()))?;
+        let is_error = finding.severity() == Severity::Critical
+            || finding.code() == FindingCode::MirrorSourceUnusable;
+        let severity = if is_error {
+            "error"
+        } else {
+            finding.severity().name()
+        };
+        say(format!(
+            "{severity}: {finding:#} [{}]",
+            finding.code().name()
+        ))?;
         if let Finding::Mirror(finding) = &finding {
-            finding.details().iter().try_for_each(|line| say(format!("  {line}")))?;
+            finding
+                .details()
+                .iter()
+                .try_for_each(|line| say(format!("  {line}")))?;
         }
         say(format!("  {}", finding.remedy()))?;
     }
@@ -165,7 +285,9 @@ fn show_problems(mirror: &MirrorDescription) -> io::Result<()> {
 pub(super) fn show_findings(findings: &[MirrorRemark]) -> io::Result<()> {
     let mut findings: Vec<_> = findings.iter().collect();
     findings.sort_by_key(|it| it.severity);
-    findings.iter().try_for_each(|it| say(format!("{}: {}", it.severity.name(), it.message)))
+    findings
+        .iter()
+        .try_for_each(|it| say(format!("{}: {}", it.severity.name(), it.message)))
 }
 
 /// Prints a table, unless it has no rows.
@@ -175,5 +297,9 @@ pub(super) fn show_table<const COLUMNS: usize>(
 ) -> io::Result<()> {
     let mut lines = vec![header.map(str::to_owned).to_vec()];
     lines.extend(rows.into_iter().map(|row| row.map(plain).to_vec()));
-    if lines.len() > 1 { io::stdout().write_all(table(&lines).as_bytes()) } else { Ok(()) }
+    if lines.len() > 1 {
+        io::stdout().write_all(table(&lines).as_bytes())
+    } else {
+        Ok(())
+    }
 }

@@ -4,15 +4,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dohle_client::admin::mirrors::{
-    MirrorCheck, MirrorDescription, MirrorLag, MirrorRemark, MirroredPartition, MirroredTopic, Mirrors, Observation,
-    VerificationProgress,
+    MirrorCheck, MirrorDescription, MirrorLag, MirrorRemark, MirroredPartition, MirroredTopic,
+    Mirrors, Observation, VerificationProgress,
 };
 use dohle_seams::WallClock;
 use dohle_seams::live::LiveClock;
 use serde_json::{Value, json};
 
 pub(super) fn mirrors(mirrors: &Mirrors) -> Value {
-    let unanswered = mirrors.unanswered.iter().map(|(id, error)| json!({ "broker": id, "error": error.message() }));
+    let unanswered = mirrors
+        .unanswered
+        .iter()
+        .map(|(id, error)| json!({ "broker": id, "error": error.message() }));
     json!({
         "mirrors": Value::from_iter(mirrors.by_name.values().map(mirror)),
         "former_topics": topics(&mirrors.former_topics),
@@ -36,7 +39,11 @@ pub(super) fn check(check: &MirrorCheck, raises_version: bool) -> Value {
 }
 
 /// `result` is `equal`, `different` or `incomplete`.
-pub(super) fn verification(result: &str, observations: &[Observation], progress: &VerificationProgress) -> Value {
+pub(super) fn verification(
+    result: &str,
+    observations: &[Observation],
+    progress: &VerificationProgress,
+) -> Value {
     let observations = observations
         .iter()
         .map(|it| json!({ "kind": super::verification::label(it.kind), "subject": it.subject, "message": it.text }));
@@ -56,7 +63,11 @@ fn remark(it: &MirrorRemark) -> Value {
 
 fn mirror(mirror: &MirrorDescription) -> Value {
     let findings = mirror.remarks.iter().map(remark);
-    let codes: Vec<_> = mirror.findings(LiveClock.now_ms()).iter().map(|it| it.code().name()).collect();
+    let codes: Vec<_> = mirror
+        .findings(LiveClock.now_ms())
+        .iter()
+        .map(|it| it.code().name())
+        .collect();
     let fields = json!({
         "name": mirror.name,
         "state": mirror.state_name(),

@@ -307,7 +307,12 @@ pub(super) struct StopOptions {
     #[arg(long, value_name = "PATTERNS", value_parser = group_patterns, conflicts_with = "force")]
     pub(super) copy_offsets: Option<String>,
     /// How long no record may have arrived at the source
-    #[arg(long, value_name = "SECONDS", default_value_t = 5, conflicts_with = "force")]
+    #[arg(
+        long,
+        value_name = "SECONDS",
+        default_value_t = 5,
+        conflicts_with = "force"
+    )]
     pub(super) quiet_time: u16,
 
     /// How long new attempts are made, and then how long the topics may take to stop
@@ -327,9 +332,15 @@ pub(super) struct SourceTopics {
 }
 
 fn patterns(list: &str) -> Result<NamePatterns, String> {
-    Some(NamePatterns::parse(list)?).filter(|it| !it.is_empty()).ok_or_else(|| "it names no topic".to_owned())
+    Some(NamePatterns::parse(list)?)
+        .filter(|it| !it.is_empty())
+        .ok_or_else(|| "it names no topic".to_owned())
 }
 
 fn group_patterns(list: &str) -> Result<String, String> {
-    if NamePatterns::parse(list)?.is_empty() { Err("it names no group".to_owned()) } else { Ok(list.to_owned()) }
+    if NamePatterns::parse(list)?.is_empty() {
+        Err("it names no group".to_owned())
+    } else {
+        Ok(list.to_owned())
+    }
 }

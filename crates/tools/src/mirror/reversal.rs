@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use dohle_client::Admin;
 use dohle_client::admin::mirrors::{
-    CheckPurpose, MirrorFailureCause, MirroredPartition, PartitionFailure, ReversalOptions, ReversiblePartition,
-    ReversibleTopic,
+    CheckPurpose, MirrorFailureCause, MirroredPartition, PartitionFailure, ReversalOptions,
+    ReversiblePartition, ReversibleTopic,
 };
 use dohle_client::admin::{Execution, OffsetSpec, Offsets, counted};
 use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION, MIRRORS_FROM};
@@ -21,7 +21,9 @@ use dohle_protocol::mirrors::UNKNOWN_OFFSET;
 use super::creation::{pass_check, raise_version};
 use super::description::show_table;
 use super::options::ReverseOptions;
-use super::recovery::{DRY_RUN, FURTHER_GAPS, PARTIAL_TRANSACTIONS, UNCONFIRMED, show_moved_groups, span};
+use super::recovery::{
+    DRY_RUN, FURTHER_GAPS, PARTIAL_TRANSACTIONS, UNCONFIRMED, show_moved_groups, span,
+};
 use super::{Wait, find, named, report, require, say, settings, tell};
 use crate::tool::{Ended, Failure};
 
@@ -60,21 +62,38 @@ struct PartitionPlan {
 
 impl PartitionPlan {
     /// `keeps_start` tells whether the topic keeps what the other cluster has deleted.
-    fn new(offsets: Range<i64>, other: &ReversiblePartition, is_compacted: bool, keeps_start: bool) -> Self {
+    fn new(
+        offsets: Range<i64>,
+        other: &ReversiblePartition,
+        is_compacted: bool,
+        keeps_start: bool,
+    ) -> Self {
         let (start, cut) = (other.log_start_offset, other.mirrored_end);
         let change = if offsets.end < start && keeps_start && !offsets.is_empty() {
             Change::Gap(start)
         } else if offsets.end <= cut {
             Change::None
         } else if cut > start && cut >= offsets.start {
-            Change::Truncation { cut, aborted_from: other.aborted_from }
+            Change::Truncation {
+                cut,
+                aborted_from: other.aborted_from,
+            }
         } else if offsets.start < start && keeps_start {
             Change::Impossible
         } else {
             Change::NewCopy
         };
-        let new_start = if keeps_start { offsets.start } else { start.min(offsets.end) };
-        Self { offsets, new_start, change, is_compacted }
+        let new_start = if keeps_start {
+            offsets.start
+        } else {
+            start.min(offsets.end)
+        };
+        Self {
+            offsets,
+            new_start,
+            change,
+            is_compacted,
+        }
     }
 
     /// Whether the recovery from a failure removes no more than was announced, from a log that ends at `end`.
@@ -85,7 +104,9 @@ impl PartitionPlan {
             }
             (Some(MirrorFailureCause::Diverged), Change::NewCopy) => true,
             (Some(MirrorFailureCause::Overtaken), _) if self.new_start == self.offsets.end => true,
-            (Some(MirrorFailureCause::Overtaken), Change::Gap(_)) => failure.keeps_records || self.is_compacted,
+            (Some(MirrorFailureCause::Overtaken), Change::Gap(_)) => {
+                failure.keeps_records || self.is_compacted
+            }
             _ => false,
         };
         is_covered && end <= self.offsets.end
@@ -107,44 +128,82 @@ impl PartitionPlan {
             Change::None => return None,
             Change::Truncation { cut, aborted_from } => {
                 let transactions = match aborted_from {
-                    UNKNOWN_OFFSET => Some("a transaction that is open at the cut becomes aborted".to_owned()),
-                    0.. => Some(format!("the transactions that are open from offset {aborted_from} on become aborted")),
+                    UNKNOWN_OFFSET => {
+                        Some("a transaction that is open at the cut becomes aborted".to_owned())
+                    }
+                    0.. => Some(format!(
+                        "the transactions that are open from offset {aborted_from} on become aborted"
+                    )),
                     _ => None,
                 };
-                let anew = "it is copied anew, and groups begin again, if it is compacted beyond the cut".to_owned();
-                let effects: Vec<_> = transactions.into_iter().chain(self.is_compacted.then_some(anew)).collect();
-                (span(cut, end), if effects.is_empty() { "none".to_owned() } else { effects.join("; ") })
+                let anew =
+                    "it is copied anew, and groups begin again, if it is compacted beyond the cut"
+                        .to_owned();
+                let effects: Vec<_> = transactions
+                    .into_iter()
+                    .chain(self.is_compacted.then_some(anew))
+                    .collect();
+                (
+                    span(cut, end),
+                    if effects.is_empty() {
+                        "none".to_owned()
+                    } else {
+                        effects.join("; ")
+                    },
+                )
             }
             Change::NewCopy => (span(start, end), "it is copied anew".to_owned()),
             Change::Impossible => ("none".to_owned(), "it cannot follow".to_owned()),
-            Change::Gap(to) if self.is_compacted => (span(start, end), format!("it continues at offset {to}")),
-            Change::Gap(to) => {
-                ("none".to_owned(), format!("it skips the offsets {}, and aborts open transactions", span(end, to)))
+            Change::Gap(to) if self.is_compacted => {
+                (span(start, end), format!("it continues at offset {to}"))
             }
+            Change::Gap(to) => (
+                "none".to_owned(),
+                format!(
+                    "it skips the offsets {}, and aborts open transactions",
+                    span(end, to)
+                ),
+            ),
         })
     }
 }
 
 pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
-    let ReverseOptions { definition, yes, dry_run, follow_retention, keep_grants } = options;
+    let ReverseOptions {
+        definition,
+        yes,
+        dry_run,
+        follow_retention,
+        keep_grants,
+    } = options;
     let name = &definition.mirror;
     let settings = settings::effective(definition, find(admin, name).await?.as_ref())?;
     let (source_id, check) = pass_check(admin, name, &settings, CheckPurpose::Reversal).await?;
     let topics = &check.reversible_topics;
     if topics.is_empty() {
-        return Err(Failure::text("The other cluster has no stopped copy of a selected topic that is writable here."));
+        return Err(Failure::text(
+            "The other cluster has no stopped copy of a selected topic that is writable here.",
+        ));
     }
     let plan = make_plan(admin, topics, *follow_retention).await?;
-    let is_unplanned = topics.iter().any(|topic| topic.partitions.is_empty()) || has_earlier_brokers(admin).await?;
+    let is_unplanned = topics.iter().any(|topic| topic.partitions.is_empty())
+        || has_earlier_brokers(admin).await?;
     let has_loss = show_plan(admin, &plan, topics).await? || *follow_retention || is_unplanned;
     if is_unplanned {
-        say("Some brokers run an earlier release, and keep to no plan. They delete all that the other cluster lacks.")?;
+        say(
+            "Some brokers run an earlier release, and keep to no plan. They delete all that the other cluster lacks.",
+        )?;
     } else if *follow_retention {
-        say("The topics take the retention of the other cluster, and will delete whatever that deletes.")?;
+        say(
+            "The topics take the retention of the other cluster, and will delete whatever that deletes.",
+        )?;
     } else if !has_loss {
         say("No record is given up.")?;
     }
-    let impossible = plan.iter().filter(|(_, it)| it.change == Change::Impossible).map(|((topic, _), _)| topic);
+    let impossible = plan
+        .iter()
+        .filter(|(_, it)| it.change == Change::Impossible)
+        .map(|((topic, _), _)| topic);
     let impossible: BTreeSet<_> = impossible.collect();
     if !impossible.is_empty() {
         return Err(Failure::text(format!(
@@ -154,7 +213,12 @@ pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
         )));
     }
     // Until the mirror has compared the settings, the present policy could remove records that the other cluster keeps.
-    let differing = Vec::from_iter(topics.iter().filter(|it| !it.new_cleanup_policy.is_empty()).map(|it| &it.name));
+    let differing = Vec::from_iter(
+        topics
+            .iter()
+            .filter(|it| !it.new_cleanup_policy.is_empty())
+            .map(|it| &it.name),
+    );
     if !differing.is_empty() && !follow_retention {
         return Err(Failure::text(format!(
             "Nothing was changed. Save the older records of {} that you need, and set the other cluster's cleanup.policy \
@@ -167,8 +231,14 @@ pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
     let prevents_rollback = !is_unplanned
         && !follow_retention
         && topics.iter().any(|topic| !topic.is_repartition_topic)
-        && RETENTION_LIMITS.iter().any(|name| config.copies_topic_config(name));
-    let level = if prevents_rollback { BUCKET_GUARDS_FROM } else { MIRRORS_FROM };
+        && RETENTION_LIMITS
+            .iter()
+            .any(|name| config.copies_topic_config(name));
+    let level = if prevents_rollback {
+        BUCKET_GUARDS_FROM
+    } else {
+        MIRRORS_FROM
+    };
     if *dry_run || (has_loss && !yes) {
         raise_version(admin, level, Execution::ValidateOnly).await?;
     }
@@ -187,27 +257,47 @@ pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
         return Err(Failure::text(UNCONFIRMED));
     }
     raise_version(admin, level, Execution::Apply).await?;
-    let reversal = ReversalOptions { may_truncate: *yes && is_unplanned, follows_retention: *follow_retention };
-    let results = admin.reverse_mirror(name, &source_id, &settings, topics, reversal).await?;
-    let status = report(&results, &format!("These topics now belong to the mirror {name}, and are read-only"))?;
+    let reversal = ReversalOptions {
+        may_truncate: *yes && is_unplanned,
+        follows_retention: *follow_retention,
+    };
+    let results = admin
+        .reverse_mirror(name, &source_id, &settings, topics, reversal)
+        .await?;
+    let status = report(
+        &results,
+        &format!("These topics now belong to the mirror {name}, and are read-only"),
+    )?;
     if *yes && !is_unplanned {
-        let reversed = plan.into_iter().filter(|((topic, _), _)| results.get(topic).is_some_and(Result::is_ok));
+        let reversed = plan
+            .into_iter()
+            .filter(|((topic, _), _)| results.get(topic).is_some_and(Result::is_ok));
         carry_out(admin, name, reversed.collect()).await?;
     }
     Ok(status)
 }
 
-async fn make_plan(admin: &Admin, topics: &[ReversibleTopic], follows_retention: bool) -> Result<Plan, Failure> {
+async fn make_plan(
+    admin: &Admin,
+    topics: &[ReversibleTopic],
+    follows_retention: bool,
+) -> Result<Plan, Failure> {
     let names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
     let partitions = admin.list_replicas(&names).await?.into_keys().collect();
-    let starts = admin.list_all_offsets(&partitions, OffsetSpec::Earliest).await?;
+    let starts = admin
+        .list_all_offsets(&partitions, OffsetSpec::Earliest)
+        .await?;
     let ends = admin.list_log_ends(&partitions).await?;
     let mut plan = Plan::new();
-    for (topic, other) in topics.iter().flat_map(|topic| topic.partitions.iter().map(move |other| (topic, other))) {
+    for (topic, other) in topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(move |other| (topic, other)))
+    {
         let partition = (topic.name.clone(), other.partition_index);
         if let Some((start, end)) = starts.get(&partition).zip(ends.get(&partition)) {
             let keeps_start = !follows_retention && !topic.is_repartition_topic;
-            let mut planned = PartitionPlan::new(*start..*end, other, topic.is_compacted, keeps_start);
+            let mut planned =
+                PartitionPlan::new(*start..*end, other, topic.is_compacted, keeps_start);
             if topic.is_repartition_topic {
                 // Their application has processed and deleted these records, which is no loss.
                 planned.new_start = *start;
@@ -222,7 +312,10 @@ async fn make_plan(admin: &Admin, topics: &[ReversibleTopic], follows_retention:
 async fn has_earlier_brokers(admin: &Admin) -> Result<bool, Failure> {
     for node in admin.describe_cluster().await?.nodes {
         let features = admin.describe_features(Some(node.id)).await?.features;
-        if features.get(DOHLE_VERSION).is_some_and(|levels| levels.max < BUCKET_GUARDS_FROM) {
+        if features
+            .get(DOHLE_VERSION)
+            .is_some_and(|levels| levels.max < BUCKET_GUARDS_FROM)
+        {
             return Ok(true);
         }
     }
@@ -230,14 +323,27 @@ async fn has_earlier_brokers(admin: &Admin) -> Result<bool, Failure> {
 }
 
 /// Returns whether it names a loss.
-async fn show_plan(admin: &Admin, plan: &Plan, topics: &[ReversibleTopic]) -> Result<bool, Failure> {
+async fn show_plan(
+    admin: &Admin,
+    plan: &Plan,
+    topics: &[ReversibleTopic],
+) -> Result<bool, Failure> {
     let describe = |((topic, index), partition): (&(String, i32), &PartitionPlan)| {
-        partition.describe().map(|(offsets, effects)| [format!("{topic}-{index}"), offsets, effects])
+        partition
+            .describe()
+            .map(|(offsets, effects)| [format!("{topic}-{index}"), offsets, effects])
     };
     let mut rows: Vec<_> = plan.iter().filter_map(describe).collect();
-    for ((topic, index), partition) in plan.iter().filter(|(_, it)| it.offsets.start < it.new_start) {
+    for ((topic, index), partition) in plan
+        .iter()
+        .filter(|(_, it)| it.offsets.start < it.new_start)
+    {
         let offsets = span(partition.offsets.start, partition.new_start);
-        rows.push([format!("{topic}-{index}"), offsets, "the other cluster has deleted these".to_owned()]);
+        rows.push([
+            format!("{topic}-{index}"),
+            offsets,
+            "the other cluster has deleted these".to_owned(),
+        ]);
     }
     rows.sort();
     let has_loss = !rows.is_empty();
@@ -246,17 +352,32 @@ async fn show_plan(admin: &Admin, plan: &Plan, topics: &[ReversibleTopic]) -> Re
         say(FURTHER_GAPS)?;
         say(PARTIAL_TRANSACTIONS)?;
     }
-    show_moved_groups(admin, &plan.iter().filter_map(|(key, it)| Some((key.clone(), it.cut()?))).collect()).await?;
+    show_moved_groups(
+        admin,
+        &plan
+            .iter()
+            .filter_map(|(key, it)| Some((key.clone(), it.cut()?)))
+            .collect(),
+    )
+    .await?;
     say("Groups get the offsets that they have in the other cluster.")?;
-    let repartition_topics: Vec<_> = topics.iter().filter(|it| it.is_repartition_topic).map(|it| &it.name).collect();
+    let repartition_topics: Vec<_> = topics
+        .iter()
+        .filter(|it| it.is_repartition_topic)
+        .map(|it| &it.name)
+        .collect();
     if !repartition_topics.is_empty() {
         say(format!(
             "As repartition topics, these delete what the other cluster deletes: {}",
             named(repartition_topics)
         ))?;
     }
-    let has_forgotten = |it: &ReversiblePartition| it.log_start_offset > 0 && it.mirrored_end == it.log_start_offset;
-    let forgotten = topics.iter().filter(|it| !it.is_repartition_topic && it.partitions.iter().any(has_forgotten));
+    let has_forgotten = |it: &ReversiblePartition| {
+        it.log_start_offset > 0 && it.mirrored_end == it.log_start_offset
+    };
+    let forgotten = topics
+        .iter()
+        .filter(|it| !it.is_repartition_topic && it.partitions.iter().any(has_forgotten));
     let forgotten: Vec<_> = forgotten.map(|topic| &topic.name).collect();
     if !forgotten.is_empty() {
         say(format!(
@@ -265,8 +386,15 @@ async fn show_plan(admin: &Admin, plan: &Plan, topics: &[ReversibleTopic]) -> Re
             named(forgotten)
         ))?;
     }
-    for topic in topics.iter().filter(|topic| !topic.new_cleanup_policy.is_empty()) {
-        let ReversibleTopic { name, new_cleanup_policy, .. } = topic;
+    for topic in topics
+        .iter()
+        .filter(|topic| !topic.new_cleanup_policy.is_empty())
+    {
+        let ReversibleTopic {
+            name,
+            new_cleanup_policy,
+            ..
+        } = topic;
         say(format!(
             "{name} has cleanup.policy={new_cleanup_policy} in the other cluster, which would also remove its older \
              records."
@@ -281,9 +409,16 @@ async fn carry_out(admin: &Admin, name: &str, mut open: Plan) -> Result<(), Fail
     loop {
         let (mirror, mut failed) = (require(admin, name).await?, BTreeMap::new());
         open.retain(|key @ (topic, index), plan| {
-            let described = mirror.topics.get(topic).filter(|it| it.follows_source() && it.is_settled);
+            let described = mirror
+                .topics
+                .get(topic)
+                .filter(|it| it.follows_source() && it.is_settled);
             match described.and_then(|topic| topic.partitions.get(index)) {
-                Some(MirroredPartition { failure: Some(failure), mirrored_end: Some(_), .. }) => {
+                Some(MirroredPartition {
+                    failure: Some(failure),
+                    mirrored_end: Some(_),
+                    ..
+                }) => {
                     failed.insert(key.clone(), (plan.clone(), failure));
                     false
                 }
@@ -293,9 +428,15 @@ async fn carry_out(admin: &Admin, name: &str, mut open: Plan) -> Result<(), Fail
         let mut offsets = Offsets::new();
         if !failed.is_empty() {
             // Producers may have written between the plan and the reversal.
-            for (key, end) in admin.list_log_ends(&failed.keys().cloned().collect()).await? {
+            for (key, end) in admin
+                .list_log_ends(&failed.keys().cloned().collect())
+                .await?
+            {
                 let (plan, failure) = &failed[&key];
-                match failure.recovery_offset.filter(|_| plan.covers(failure, end)) {
+                match failure
+                    .recovery_offset
+                    .filter(|_| plan.covers(failure, end))
+                {
                     Some(offset) => drop(offsets.insert(key, offset)),
                     None => exceeding.push(format!("{}-{}", key.0, key.1)),
                 }
@@ -313,7 +454,11 @@ async fn carry_out(admin: &Admin, name: &str, mut open: Plan) -> Result<(), Fail
             }
         }
         let awaited = named(open.keys().map(|(topic, index)| format!("{topic}-{index}")));
-        if open.is_empty() || !wait.goes_on(&[format!("The leaders compare their logs: {awaited}")]).await {
+        if open.is_empty()
+            || !wait
+                .goes_on(&[format!("The leaders compare their logs: {awaited}")])
+                .await
+        {
             exceeding.extend((!open.is_empty()).then_some(awaited));
             break;
         }
@@ -335,7 +480,11 @@ mod tests {
     fn plan(offsets: Range<i64>, log_start_offset: i64, mirrored_end: i64) -> PartitionPlan {
         PartitionPlan::new(
             offsets,
-            &ReversiblePartition { log_start_offset, mirrored_end, ..Default::default() },
+            &ReversiblePartition {
+                log_start_offset,
+                mirrored_end,
+                ..Default::default()
+            },
             false,
             true,
         )
@@ -344,7 +493,13 @@ mod tests {
     #[test]
     fn older_records_are_never_part_of_a_plan() {
         assert_eq!(plan(0..10, 10, 10).change, Change::None);
-        assert_eq!(plan(0..10, 5, 8).change, Change::Truncation { cut: 8, aborted_from: -1 });
+        assert_eq!(
+            plan(0..10, 5, 8).change,
+            Change::Truncation {
+                cut: 8,
+                aborted_from: -1
+            }
+        );
         assert_eq!(plan(0..10, 9, 9).change, Change::Impossible);
         assert_eq!(plan(9..10, 5, 8).change, Change::NewCopy);
         assert_eq!(plan(0..10, 12, 12).change, Change::Gap(12));

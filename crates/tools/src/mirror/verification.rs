@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use dohle_client::admin::counted;
 use dohle_client::admin::mirrors::{
-    MirrorDescription, Observation, ObservationKind, Verification, VerificationProgress, VerificationScope,
-    VerificationStep,
+    MirrorDescription, Observation, ObservationKind, Verification, VerificationProgress,
+    VerificationScope, VerificationStep,
 };
 use dohle_client::{Admin, Properties};
 use dohle_config::MirrorConfig;
@@ -25,14 +25,24 @@ use crate::tool::{Ended, Failure, optional_properties};
 /// The exit status if no difference was found, but something was not compared.
 const INCOMPLETE: u8 = 3;
 
-pub(super) async fn verify(admin: &Admin, options: &VerifyOptions, cluster: &ClusterOptions) -> Ended {
+pub(super) async fn verify(
+    admin: &Admin,
+    options: &VerifyOptions,
+    cluster: &ClusterOptions,
+) -> Ended {
     let mirror = &options.selection.describe(admin).await?;
     let config = &settings::validate(&settings::stored(mirror)?)?;
-    let source = cluster.connect_with(&source_properties(options, mirror, config)?, CLIENT_ID).await?;
+    let source = cluster
+        .connect_with(&source_properties(options, mirror, config)?, CLIENT_ID)
+        .await?;
     advise(admin, &mirror.name, &mirror.settings).await;
     let includes_topic = &|topic: &str| options.selection.includes(topic);
-    let scope =
-        VerificationScope { mirror, config, includes_topic, timeout: Duration::from_secs(options.timeout.into()) };
+    let scope = VerificationScope {
+        mirror,
+        config,
+        includes_topic,
+        timeout: Duration::from_secs(options.timeout.into()),
+    };
     let verification = Verification::new(&source, admin, scope);
     let mut running = pin!(verification.run());
     let result = loop {
@@ -45,10 +55,18 @@ pub(super) async fn verify(admin: &Admin, options: &VerifyOptions, cluster: &Clu
     if !options.json {
         observations.iter().try_for_each(show_observation)?;
     }
-    result.map_err(|error| Failure::text(plain(format!("The comparison has not finished. {}", error.message()))))?;
+    result.map_err(|error| {
+        Failure::text(plain(format!(
+            "The comparison has not finished. {}",
+            error.message()
+        )))
+    })?;
     let (verdict, status) = match observations.iter().map(|it| it.kind).max() {
         Some(ObservationKind::Difference) => ("The mirror differs from its source.", 1),
-        Some(ObservationKind::Omission) => ("No difference was found, but the comparison is incomplete.", INCOMPLETE),
+        Some(ObservationKind::Omission) => (
+            "No difference was found, but the comparison is incomplete.",
+            INCOMPLETE,
+        ),
         _ if progress.partitions == 0 => ("There is no partition to compare.", INCOMPLETE),
         Some(ObservationKind::Note) => ("Apart from the notes, the mirror equals its source.", 0),
         None => ("The mirror equals its source.", 0),
@@ -59,7 +77,10 @@ pub(super) async fn verify(admin: &Admin, options: &VerifyOptions, cluster: &Clu
             INCOMPLETE => "incomplete",
             _ => "different",
         };
-        print_json(&json::verification(result, &observations, &progress), &mut io::stdout())?;
+        print_json(
+            &json::verification(result, &observations, &progress),
+            &mut io::stdout(),
+        )?;
     } else {
         show_amounts(&progress)?;
         say(verdict)?;
@@ -75,7 +96,9 @@ fn source_properties(
 ) -> Result<Properties, Failure> {
     let is_secured = config.security.has_tls || config.security.has_login;
     if is_secured && options.source.is_none() && options.source_config.is_none() {
-        return Err(Failure::text("The source needs TLS or a login. Name the file of a client with --source-config."));
+        return Err(Failure::text(
+            "The source needs TLS or a login. Name the file of a client with --source-config.",
+        ));
     }
     let mut properties = optional_properties(options.source_config.as_deref())?;
     match &options.source {
@@ -86,13 +109,30 @@ fn source_properties(
 }
 
 fn activity(progress: &VerificationProgress) -> String {
-    let VerificationProgress { compared_offsets, offsets, equal_bytes, .. } = progress;
+    let VerificationProgress {
+        compared_offsets,
+        offsets,
+        equal_bytes,
+        ..
+    } = progress;
     match progress.step {
-        VerificationStep::Surveying => "Reading the groups and partitions of the source.".to_owned(),
-        VerificationStep::AwaitingRecords(count) => format!("Waiting for {} to catch up.", counted(count, "partition")),
-        VerificationStep::Batches => format!("{compared_offsets} of {offsets} offsets done, {}.", size(*equal_bytes)),
-        VerificationStep::Keys(count) => format!("Comparing the keys of {}.", counted(count, "compacted partition")),
-        VerificationStep::AwaitingGroups(count) => format!("Waiting for the offsets of {}.", counted(count, "group")),
+        VerificationStep::Surveying => {
+            "Reading the groups and partitions of the source.".to_owned()
+        }
+        VerificationStep::AwaitingRecords(count) => {
+            format!("Waiting for {} to catch up.", counted(count, "partition"))
+        }
+        VerificationStep::Batches => format!(
+            "{compared_offsets} of {offsets} offsets done, {}.",
+            size(*equal_bytes)
+        ),
+        VerificationStep::Keys(count) => format!(
+            "Comparing the keys of {}.",
+            counted(count, "compacted partition")
+        ),
+        VerificationStep::AwaitingGroups(count) => {
+            format!("Waiting for the offsets of {}.", counted(count, "group"))
+        }
     }
 }
 
@@ -104,7 +144,13 @@ pub(super) fn label(kind: ObservationKind) -> &'static str {
     }
 }
 
-fn show_observation(Observation { kind, subject, text }: &Observation) -> io::Result<()> {
+fn show_observation(
+    Observation {
+        kind,
+        subject,
+        text,
+    }: &Observation,
+) -> io::Result<()> {
     say(format!("{}: {subject}: {text}", label(*kind)))
 }
 

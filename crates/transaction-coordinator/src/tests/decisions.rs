@@ -25,16 +25,37 @@ fn transaction_is_decided_first_and_completed_once_its_markers_are_written() {
         assert_eq!(machine.add(first, 2, client_version), Some(Ok(first)));
         let records = machine.log.len();
         assert_eq!(machine.add(first, 1, client_version), Some(Ok(first)));
-        assert_eq!(machine.log.len(), records + usize::from(client_version == 0), "only older clients cause a record");
-        let next = machine.end(first, is_commit, client_version).unwrap().unwrap();
+        assert_eq!(
+            machine.log.len(),
+            records + usize::from(client_version == 0),
+            "only older clients cause a record"
+        );
+        let next = machine
+            .end(first, is_commit, client_version)
+            .unwrap()
+            .unwrap();
         assert_eq!(next, producer(101, if client_version == 2 { 1 } else { 0 }));
         let sent = machine.outbox.take();
         assert_eq!(sent.len(), 1);
-        assert_eq!((&sent[0].partitions, sent[0].producer), (&partitions(&[1, 2]), next));
-        assert_eq!((sent[0].marker.is_commit, sent[0].coordinator_partition), (is_commit, 3));
-        assert_eq!(machine.add(next, 5, client_version), None, "waits for the end of the transaction");
+        assert_eq!(
+            (&sent[0].partitions, sent[0].producer),
+            (&partitions(&[1, 2]), next)
+        );
+        assert_eq!(
+            (sent[0].marker.is_commit, sent[0].coordinator_partition),
+            (is_commit, 3)
+        );
+        assert_eq!(
+            machine.add(next, 5, client_version),
+            None,
+            "waits for the end of the transaction"
+        );
         machine.markers_written(&sent[0]);
-        assert_eq!(machine.state(), Some(TransactionState::Ongoing), "the next transaction has begun");
+        assert_eq!(
+            machine.state(),
+            Some(TransactionState::Ongoing),
+            "the next transaction has begun"
+        );
     }
 }
 
@@ -44,10 +65,18 @@ fn repeated_ends_get_the_same_reply_and_contradictory_ones_are_refused() {
         let mut machine = Machine::new();
         let first = machine.begin(None).unwrap().unwrap();
         let refused = Some(Err(ErrorCode::InvalidTxnState));
-        assert_eq!(machine.end(first, true, client_version), refused, "nothing to commit");
+        assert_eq!(
+            machine.end(first, true, client_version),
+            refused,
+            "nothing to commit"
+        );
         machine.add(first, 1, client_version);
         let next = machine.end(first, true, client_version).unwrap().unwrap();
-        assert_eq!(machine.end(first, false, client_version), None, "waits, because it may be the next transaction's");
+        assert_eq!(
+            machine.end(first, false, client_version),
+            None,
+            "waits, because it may be the next transaction's"
+        );
         machine.write_markers();
         assert_eq!(machine.state(), Some(TransactionState::CompleteCommit));
         assert_eq!(machine.end(first, true, client_version), Some(Ok(next)));
@@ -60,11 +89,21 @@ fn clients_with_an_epoch_for_each_transaction_may_abort_an_empty_one() {
     let mut machine = Machine::new();
     let first = machine.begin(None).unwrap().unwrap();
     let second = machine.end(first, false, 2).unwrap().unwrap();
-    assert_eq!((second, machine.state()), (producer(101, 1), Some(TransactionState::CompleteAbort)));
+    assert_eq!(
+        (second, machine.state()),
+        (producer(101, 1), Some(TransactionState::CompleteAbort))
+    );
     assert!(machine.outbox.take().is_empty(), "there are no partitions");
-    assert_eq!(machine.end(first, false, 2), Some(Ok(second)), "the same request again");
+    assert_eq!(
+        machine.end(first, false, 2),
+        Some(Ok(second)),
+        "the same request again"
+    );
     assert_eq!(machine.end(second, false, 2), Some(Ok(producer(101, 2))));
-    assert_eq!(machine.end(first, false, 2), Some(Err(ErrorCode::ProducerFenced)));
+    assert_eq!(
+        machine.end(first, false, 2),
+        Some(Err(ErrorCode::ProducerFenced))
+    );
 }
 
 #[test]
@@ -72,17 +111,32 @@ fn new_instance_of_a_producer_aborts_the_transaction_of_the_old_one() {
     let mut machine = Machine::new();
     let old = machine.begin(None).unwrap().unwrap();
     machine.add(old, 1, 0);
-    let begin = Operation::InitProducerId { timeout_ms: 60_000, expected: None, new_producer_id: None };
+    let begin = Operation::InitProducerId {
+        timeout_ms: 60_000,
+        expected: None,
+        new_producer_id: None,
+    };
     let mut reply = machine.send(begin);
     assert_eq!(received(&mut reply), None);
-    assert_eq!(machine.end(old, true, 0), Some(Err(ErrorCode::ProducerFenced)));
+    assert_eq!(
+        machine.end(old, true, 0),
+        Some(Err(ErrorCode::ProducerFenced))
+    );
     let sent = machine.outbox.take();
     assert!(!sent[0].marker.is_commit && sent[0].producer.epoch > old.epoch);
     machine.markers_written(&sent[0]);
-    let Some(Ok(result)) = received(&mut reply) else { panic!("no reply") };
-    assert_eq!(result, crate::decisions::OperationResult::Producer(producer(101, 2)));
+    let Some(Ok(result)) = received(&mut reply) else {
+        panic!("no reply")
+    };
+    assert_eq!(
+        result,
+        crate::decisions::OperationResult::Producer(producer(101, 2))
+    );
     assert_eq!(machine.add(old, 1, 0), Some(Err(ErrorCode::ProducerFenced)));
-    assert_eq!(machine.add(producer(7, 0), 1, 0), Some(Err(ErrorCode::InvalidProducerIdMapping)));
+    assert_eq!(
+        machine.add(producer(7, 0), 1, 0),
+        Some(Err(ErrorCode::InvalidProducerIdMapping))
+    );
 }
 
 #[test]
@@ -91,9 +145,17 @@ fn client_that_continues_after_an_error_names_its_epoch() {
     let first = machine.begin(None).unwrap().unwrap();
     let second = machine.begin(Some(first)).unwrap().unwrap();
     assert_eq!(second, producer(101, 1));
-    assert_eq!(machine.begin(Some(first)), Some(Ok(second)), "the reply was lost");
+    assert_eq!(
+        machine.begin(Some(first)),
+        Some(Ok(second)),
+        "the reply was lost"
+    );
     let other = machine.begin(None).unwrap().unwrap();
-    assert_eq!(machine.begin(Some(second)), Some(Err(ErrorCode::ProducerFenced)), "another instance has taken over");
+    assert_eq!(
+        machine.begin(Some(second)),
+        Some(Err(ErrorCode::ProducerFenced)),
+        "another instance has taken over"
+    );
     assert_eq!(machine.begin(Some(other)), Some(Ok(producer(101, 3))));
 }
 
@@ -109,12 +171,24 @@ fn new_producer_id_follows_the_last_epoch() {
     let next = machine.end(current, true, 2).unwrap().unwrap();
     assert_eq!(next, producer(102, 0));
     let sent = machine.outbox.take();
-    assert_eq!(sent[0].producer, producer(101, i16::MAX), "the markers end the old id's transaction");
-    assert_eq!(machine.add(next, 1, 2), None, "waits for the end of the transaction");
+    assert_eq!(
+        sent[0].producer,
+        producer(101, i16::MAX),
+        "the markers end the old id's transaction"
+    );
+    assert_eq!(
+        machine.add(next, 1, 2),
+        None,
+        "waits for the end of the transaction"
+    );
     assert_eq!(machine.end(next, false, 2), None);
     machine.advance(Duration::from_secs(1));
     machine.markers_written(&sent[0]);
-    assert_eq!(machine.end(current, true, 2), Some(Ok(next)), "the same request again");
+    assert_eq!(
+        machine.end(current, true, 2),
+        Some(Ok(next)),
+        "the same request again"
+    );
     assert_eq!(machine.add(next, 1, 2), Some(Ok(next)));
 }
 
@@ -128,7 +202,11 @@ fn long_transactions_are_aborted_and_unused_ids_forgotten() {
     machine.advance(Duration::from_secs(12));
     assert_eq!(machine.state(), Some(TransactionState::PrepareAbort));
     machine.advance(8 * DAY);
-    assert_eq!(machine.state(), Some(TransactionState::PrepareAbort), "its partitions do not have the markers yet");
+    assert_eq!(
+        machine.state(),
+        Some(TransactionState::PrepareAbort),
+        "its partitions do not have the markers yet"
+    );
     machine.write_markers();
     machine.advance(6 * DAY);
     assert_eq!(machine.state(), Some(TransactionState::CompleteAbort));
@@ -167,8 +245,14 @@ fn producer_whose_transaction_took_too_long_aborts_and_continues() {
     machine.advance(Duration::from_secs(80));
     assert_eq!(machine.end(first, false, 2), None, "waits for the markers");
     machine.write_markers();
-    assert_eq!(machine.add(first, 1, 2), Some(Err(ErrorCode::ProducerFenced)));
-    assert_eq!(machine.end(first, true, 2), Some(Err(ErrorCode::ProducerFenced)));
+    assert_eq!(
+        machine.add(first, 1, 2),
+        Some(Err(ErrorCode::ProducerFenced))
+    );
+    assert_eq!(
+        machine.end(first, true, 2),
+        Some(Err(ErrorCode::ProducerFenced))
+    );
     let next = machine.end(first, false, 2).unwrap().unwrap();
     assert_eq!(next, producer(101, 1));
     assert_eq!(machine.add(next, 1, 2), Some(Ok(next)));
@@ -181,7 +265,10 @@ fn decision_that_is_committed_late_is_carried_out_once() {
     machine.writes = Writes::TimeOut;
     assert_eq!(machine.add(first, 1, 0), None);
     assert_eq!(machine.end(first, true, 0), None);
-    assert!(machine.outbox.take().is_empty(), "the decision may still be lost");
+    assert!(
+        machine.outbox.take().is_empty(),
+        "the decision may still be lost"
+    );
     machine.writes = Writes::Succeed;
     machine.advance(Duration::from_secs(9));
     let sent = machine.outbox.take();
@@ -202,7 +289,11 @@ fn only_the_current_coordinator_completes_a_transaction_with_its_markers() {
     assert!(new.marker.coordinator_epoch > old.marker.coordinator_epoch);
     assert!(new.lease.is_valid() && !old.lease.is_valid());
     machine.markers_written(&old);
-    assert_eq!(machine.state(), Some(TransactionState::PrepareCommit), "partitions do not refuse the old markers yet");
+    assert_eq!(
+        machine.state(),
+        Some(TransactionState::PrepareCommit),
+        "partitions do not refuse the old markers yet"
+    );
     machine.markers_written(&new);
     assert_eq!(machine.state(), Some(TransactionState::CompleteCommit));
 
@@ -233,7 +324,11 @@ fn transaction_that_began_while_the_clock_was_ahead_ends_after_its_timeout() {
             machine.change_leader();
         }
         machine.advance(Duration::from_secs(60));
-        assert_eq!(machine.state(), Some(TransactionState::Ongoing), "the transaction before does not count");
+        assert_eq!(
+            machine.state(),
+            Some(TransactionState::Ongoing),
+            "the transaction before does not count"
+        );
         machine.advance(Duration::from_secs(20));
         assert_eq!(machine.state(), Some(TransactionState::PrepareAbort));
     }

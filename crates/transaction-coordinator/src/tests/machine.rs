@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_coordinator_runtime::{
-    Allowance, Coordinator as _, CoordinatorError, DeferredReply, Effects, Input, LedPartition, Now, RecordPosition,
-    ReplyFuture, Responder, TimerChange,
+    Allowance, Coordinator as _, CoordinatorError, DeferredReply, Effects, Input, LedPartition,
+    Now, RecordPosition, ReplyFuture, Responder, TimerChange,
 };
 use dohle_protocol::{ErrorCode, Writer};
 use dohle_security::ClientIdentity;
@@ -19,7 +19,9 @@ use crate::config::TransactionCoordinatorConfig;
 use crate::decisions::{Operation, OperationResult};
 use crate::markers::{MarkerOutbox, OutgoingMarkers};
 use crate::records::TransactionRecord;
-use crate::shard::{OperationRequest, StateWritten, TransactionRequest, TransactionShard, TransactionTimer};
+use crate::shard::{
+    OperationRequest, StateWritten, TransactionRequest, TransactionShard, TransactionTimer,
+};
 use crate::transaction::{
     EPOCH_PER_TRANSACTION, Partitions, ProducerIdAndEpoch, TransactionMetadata, TransactionState,
 };
@@ -93,7 +95,10 @@ impl Machine {
         let mut machine = Self {
             shard: shard(&Arc::default(), 0, feature_level),
             outbox: Arc::default(),
-            now: Now { instant: Instant::now(), wall_ms: 1_000_000 },
+            now: Now {
+                instant: Instant::now(),
+                wall_ms: 1_000_000,
+            },
             client: None,
             memory: Allowance::default(),
             timers: BTreeMap::new(),
@@ -107,7 +112,11 @@ impl Machine {
             next_producer_id: 100,
         };
         if let Some(transaction) = known {
-            let record = TransactionRecord { transactional_id: ID.into(), transaction: Some(transaction), version: 1 };
+            let record = TransactionRecord {
+                transactional_id: ID.into(),
+                transaction: Some(transaction),
+                version: 1,
+            };
             machine.append(&record);
             machine.committed = machine.log.len();
         }
@@ -123,7 +132,10 @@ impl Machine {
         self.turn = Turn::default();
         self.log.truncate(self.committed);
         for (offset, (key, value)) in (0..).zip(&self.log) {
-            let position = RecordPosition { offset, transactional_producer_id: None };
+            let position = RecordPosition {
+                offset,
+                transactional_producer_id: None,
+            };
             self.shard.replay(position, key, value.as_ref()).unwrap();
         }
         self.timers.clear();
@@ -138,7 +150,10 @@ impl Machine {
     }
 
     fn decide(&mut self, input: Input<TransactionShard>) {
-        let mut effects = Effects { memory: self.memory, ..Effects::default() };
+        let mut effects = Effects {
+            memory: self.memory,
+            ..Effects::default()
+        };
         self.shard.decide(input, self.now, &mut effects);
         for change in effects.timers {
             match change {
@@ -155,7 +170,11 @@ impl Machine {
     /// Writes the records, and makes the decisions that follow from that.
     pub(super) fn finish_turn(&mut self) {
         loop {
-            let Turn { records, replies, completions } = std::mem::take(&mut self.turn);
+            let Turn {
+                records,
+                replies,
+                completions,
+            } = std::mem::take(&mut self.turn);
             if records.is_empty() && replies.is_empty() && completions.is_empty() {
                 return;
             }
@@ -163,7 +182,13 @@ impl Machine {
             if is_written {
                 for record in records {
                     let offset = self.append(&record);
-                    self.shard.apply(record, RecordPosition { offset, transactional_producer_id: None });
+                    self.shard.apply(
+                        record,
+                        RecordPosition {
+                            offset,
+                            transactional_producer_id: None,
+                        },
+                    );
                 }
             }
             let is_committed = is_written && self.writes != Writes::TimeOut;
@@ -172,7 +197,11 @@ impl Machine {
                 replies.into_iter().for_each(|reply| reply.send(Ok(())));
             }
             for completion in completions {
-                let result = if is_committed { Ok(()) } else { Err(CoordinatorError::NotAvailable) };
+                let result = if is_committed {
+                    Ok(())
+                } else {
+                    Err(CoordinatorError::NotAvailable)
+                };
                 self.decide(Input::Completed(completion, result));
             }
         }
@@ -181,35 +210,61 @@ impl Machine {
     fn append(&mut self, record: &TransactionRecord) -> i64 {
         let (mut key, mut value) = (Writer::new(), Writer::new());
         let has_value = record.encode(&mut key, &mut value);
-        self.log.push((key.into_bytes(), has_value.then(|| value.into_bytes())));
+        self.log
+            .push((key.into_bytes(), has_value.then(|| value.into_bytes())));
         i64::try_from(self.log.len() - 1).unwrap()
     }
 
     pub(super) fn advance(&mut self, by: Duration) {
         let until = self.now.instant + by;
         let start = self.now;
-        while let Some((timer, at)) =
-            self.timers.iter().min_by_key(|(_, at)| **at).map(|(timer, at)| (timer.clone(), *at))
+        while let Some((timer, at)) = self
+            .timers
+            .iter()
+            .min_by_key(|(_, at)| **at)
+            .map(|(timer, at)| (timer.clone(), *at))
             && at <= until
         {
             self.timers.remove(&timer);
             let passed = at.saturating_duration_since(start.instant);
-            self.now = Now { instant: at, wall_ms: start.wall_ms + i64::try_from(passed.as_millis()).unwrap() };
+            self.now = Now {
+                instant: at,
+                wall_ms: start.wall_ms + i64::try_from(passed.as_millis()).unwrap(),
+            };
             self.input(Input::Timer(timer));
         }
-        self.now = Now { instant: until, wall_ms: start.wall_ms + i64::try_from(by.as_millis()).unwrap() };
+        self.now = Now {
+            instant: until,
+            wall_ms: start.wall_ms + i64::try_from(by.as_millis()).unwrap(),
+        };
     }
 
-    pub(super) fn request<T>(&mut self, request: impl FnOnce(Responder<T>) -> TransactionRequest) -> ReplyFuture<T> {
+    pub(super) fn request<T>(
+        &mut self,
+        request: impl FnOnce(Responder<T>) -> TransactionRequest,
+    ) -> ReplyFuture<T> {
         let (responder, reply) = Responder::channel();
         self.input(Input::Request(request(responder)));
         reply
     }
 
-    pub(super) fn send(&mut self, operation: Operation) -> ReplyFuture<Result<OperationResult, ErrorCode>> {
-        let client = self.client.clone().filter(|_| !matches!(operation, Operation::AddPartitions { .. }));
+    pub(super) fn send(
+        &mut self,
+        operation: Operation,
+    ) -> ReplyFuture<Result<OperationResult, ErrorCode>> {
+        let client = self
+            .client
+            .clone()
+            .filter(|_| !matches!(operation, Operation::AddPartitions { .. }));
         self.request(|responder| {
-            TransactionRequest::Operate(ID.into(), OperationRequest { operation, client, responder })
+            TransactionRequest::Operate(
+                ID.into(),
+                OperationRequest {
+                    operation,
+                    client,
+                    responder,
+                },
+            )
         })
     }
 
@@ -237,7 +292,11 @@ impl Machine {
         &mut self,
         expected: Option<ProducerIdAndEpoch>,
     ) -> Option<Result<ProducerIdAndEpoch, ErrorCode>> {
-        self.operate(|new_producer_id| Operation::InitProducerId { timeout_ms: 60_000, expected, new_producer_id })
+        self.operate(|new_producer_id| Operation::InitProducerId {
+            timeout_ms: 60_000,
+            expected,
+            new_producer_id,
+        })
     }
 
     pub(super) fn add(
@@ -247,7 +306,11 @@ impl Machine {
         client_version: i16,
     ) -> Option<Result<ProducerIdAndEpoch, ErrorCode>> {
         let partitions = partitions(&[partition]);
-        self.operate(|_| Operation::AddPartitions { producer, partitions: partitions.clone(), client_version })
+        self.operate(|_| Operation::AddPartitions {
+            producer,
+            partitions: partitions.clone(),
+            client_version,
+        })
     }
 
     pub(super) fn end(
@@ -256,13 +319,23 @@ impl Machine {
         is_commit: bool,
         client_version: i16,
     ) -> Option<Result<ProducerIdAndEpoch, ErrorCode>> {
-        self.operate(|new_producer_id| Operation::EndTxn { producer, is_commit, client_version, new_producer_id })
+        self.operate(|new_producer_id| Operation::EndTxn {
+            producer,
+            is_commit,
+            client_version,
+            new_producer_id,
+        })
     }
 
     /// Reports that all partitions have these markers.
     pub(super) fn markers_written(&mut self, markers: &OutgoingMarkers) {
-        let (transactional_id, lease) = (Arc::clone(&markers.transactional_id), markers.lease.clone());
-        self.request(|responder| TransactionRequest::MarkersWritten { transactional_id, lease, responder });
+        let (transactional_id, lease) =
+            (Arc::clone(&markers.transactional_id), markers.lease.clone());
+        self.request(|responder| TransactionRequest::MarkersWritten {
+            transactional_id,
+            lease,
+            responder,
+        });
     }
 
     /// Writes all markers that were sent.
@@ -273,7 +346,10 @@ impl Machine {
     }
 
     pub(super) fn state(&self) -> Option<TransactionState> {
-        self.shard.transactions.get(ID).map(|transaction| transaction.state)
+        self.shard
+            .transactions
+            .get(ID)
+            .map(|transaction| transaction.state)
     }
 }
 
@@ -283,7 +359,10 @@ pub(super) fn received<T>(reply: &mut ReplyFuture<T>) -> Option<T> {
 }
 
 fn shard(outbox: &Arc<Outbox>, leader_epoch: i32, feature_level: i16) -> TransactionShard {
-    let led = LedPartition { partition: 3, leader_epoch };
+    let led = LedPartition {
+        partition: 3,
+        leader_epoch,
+    };
     let outbox = Arc::clone(outbox) as Arc<dyn MarkerOutbox>;
     TransactionShard::new(
         Arc::new(TransactionCoordinatorConfig::default()),

@@ -21,8 +21,18 @@ fn connect_as(machine: &mut Machine, name: &str) {
 
 fn open(machine: &Machine) -> Option<OpenTransaction> {
     let mut all = machine.shard.open_transactions(None, machine.now.wall_ms);
-    assert_eq!(all, machine.shard.open_transactions(Some(ID), machine.now.wall_ms));
-    assert_eq!(machine.shard.open_transactions(Some("other"), machine.now.wall_ms), []);
+    assert_eq!(
+        all,
+        machine
+            .shard
+            .open_transactions(Some(ID), machine.now.wall_ms)
+    );
+    assert_eq!(
+        machine
+            .shard
+            .open_transactions(Some("other"), machine.now.wall_ms),
+        []
+    );
     all.pop()
 }
 
@@ -40,9 +50,17 @@ fn transaction_names_its_client_from_its_first_partition_to_its_last_marker() {
         machine.add(producer, 4, client_version);
         machine.advance(Duration::from_secs(3));
         let described = open(&machine).unwrap();
-        assert_eq!((described.state.as_str(), described.open_ms), ("Ongoing", 3000));
+        assert_eq!(
+            (described.state.as_str(), described.open_ms),
+            ("Ongoing", 3000)
+        );
         assert_eq!(described.topics[0].partitions, [4]);
-        let client = [described.principal, described.client_address, described.client_id].map(Option::unwrap);
+        let client = [
+            described.principal,
+            described.client_address,
+            described.client_id,
+        ]
+        .map(Option::unwrap);
         assert_eq!(client, ["User:alice", "192.0.2.7", "alice-1"]);
         machine.end(producer, true, client_version);
         assert_eq!(principal(&machine).as_deref(), Some("User:alice"));

@@ -9,7 +9,9 @@ use proptest::prelude::*;
 use super::machine::{ID, Machine, Writes, partitions, received};
 use crate::markers::OutgoingMarkers;
 use crate::shard::TransactionRequest;
-use crate::transaction::{EPOCH_PER_TRANSACTION, ProducerIdAndEpoch, TransactionMetadata, TransactionState};
+use crate::transaction::{
+    EPOCH_PER_TRANSACTION, ProducerIdAndEpoch, TransactionMetadata, TransactionState,
+};
 
 /// The number of partitions to which clients write.
 const PARTITIONS: i32 = 3;
@@ -71,28 +73,51 @@ struct Partition {
 
 impl Partition {
     fn has_open_transaction(&self, producer: ProducerIdAndEpoch) -> bool {
-        self.writers.get(&producer.id).is_some_and(|known| known.epoch == producer.epoch && known.open.is_some())
+        self.writers
+            .get(&producer.id)
+            .is_some_and(|known| known.epoch == producer.epoch && known.open.is_some())
     }
 
     fn write(&mut self, producer: ProducerIdAndEpoch, number: Number) {
         let ProducerIdAndEpoch { id, epoch } = producer;
-        let writer = self.writers.entry(id).or_insert(Writer { epoch, coordinator_epoch: -1, open: None });
+        let writer = self.writers.entry(id).or_insert(Writer {
+            epoch,
+            coordinator_epoch: -1,
+            open: None,
+        });
         if epoch < writer.epoch {
             return;
         }
         writer.epoch = epoch;
-        assert_eq!(*writer.open.get_or_insert(number), number, "two transactions became one");
+        assert_eq!(
+            *writer.open.get_or_insert(number),
+            number,
+            "two transactions became one"
+        );
         let outcome = self.outcomes.entry(number).or_default();
         assert_eq!(*outcome, None, "transaction {number} goes on after its end");
     }
 
     fn mark(&mut self, markers: &OutgoingMarkers) {
-        let OutgoingMarkers { producer: ProducerIdAndEpoch { id, epoch }, marker, transaction_version, .. } = markers;
-        let new = Writer { epoch: *epoch, coordinator_epoch: marker.coordinator_epoch, open: None };
+        let OutgoingMarkers {
+            producer: ProducerIdAndEpoch { id, epoch },
+            marker,
+            transaction_version,
+            ..
+        } = markers;
+        let new = Writer {
+            epoch: *epoch,
+            coordinator_epoch: marker.coordinator_epoch,
+            open: None,
+        };
         if let Some(known) = self.writers.get(id) {
             let is_strict = i16::from(*transaction_version) >= EPOCH_PER_TRANSACTION;
-            let is_repeated = is_strict && *epoch == known.epoch && (known.open.is_none() || *epoch < i16::MAX);
-            if is_repeated || *epoch < known.epoch || marker.coordinator_epoch < known.coordinator_epoch {
+            let is_repeated =
+                is_strict && *epoch == known.epoch && (known.open.is_none() || *epoch < i16::MAX);
+            if is_repeated
+                || *epoch < known.epoch
+                || marker.coordinator_epoch < known.coordinator_epoch
+            {
                 return;
             }
             if let Some(number) = known.open {
@@ -146,7 +171,11 @@ impl World {
             ..TransactionMetadata::new(50, 60_000, 0)
         };
         let client = |version: i16| Client {
-            version: if feature_level < EPOCH_PER_TRANSACTION { 0 } else { version },
+            version: if feature_level < EPOCH_PER_TRANSACTION {
+                0
+            } else {
+                version
+            },
             producer: None,
             transaction: 0,
             added: BTreeSet::new(),
@@ -170,7 +199,9 @@ impl World {
         match step {
             Step::Begin(client, continues) => self.begin(*client, *continues),
             Step::Write(client, partition) => self.write(*client, *partition),
-            Step::End(client, is_commit, is_answered) => self.end(*client, *is_commit, *is_answered),
+            Step::End(client, is_commit, is_answered) => {
+                self.end(*client, *is_commit, *is_answered)
+            }
             Step::DeliverMarker(marker, is_answered) => self.deliver(*marker, *is_answered),
             Step::ChangeLeader => self.machine.change_leader(),
             Step::Gather(steps) => self.gathered_steps = *steps,
@@ -190,8 +221,11 @@ impl World {
     }
 
     fn wait(&mut self, seconds: u16) {
-        self.machine.advance(Duration::from_secs(u64::from(seconds)));
-        self.clients.iter_mut().for_each(|client| client.may_be_late = true);
+        self.machine
+            .advance(Duration::from_secs(u64::from(seconds)));
+        self.clients
+            .iter_mut()
+            .for_each(|client| client.may_be_late = true);
     }
 
     fn next_transaction(&mut self, client: usize, producer: ProducerIdAndEpoch) {
@@ -208,7 +242,9 @@ impl World {
 
     fn begin(&mut self, client: usize, continues: bool) {
         let expected = self.clients[client].producer.filter(|_| continues);
-        self.clients.iter_mut().for_each(|client| client.may_be_fenced = true);
+        self.clients
+            .iter_mut()
+            .for_each(|client| client.may_be_fenced = true);
         if let Some(Ok(producer)) = self.machine.begin(expected) {
             self.next_transaction(client, producer);
             self.clients[client].may_be_fenced = false;
@@ -221,7 +257,10 @@ impl World {
         if error == ErrorCode::ConcurrentTransactions {
             return;
         }
-        assert!(known.may_be_fenced || known.may_be_late, "{request} fails with {error:?}");
+        assert!(
+            known.may_be_fenced || known.may_be_late,
+            "{request} fails with {error:?}"
+        );
         if known.version >= EPOCH_PER_TRANSACTION && !known.may_be_fenced {
             // It can still abort its transaction.
             assert_ne!(known.ending, Some(false), "abort fails with {error:?}");
@@ -236,8 +275,16 @@ impl World {
     /// Writes a record, and before that adds the partition to the transaction if that is necessary.
     fn write(&mut self, client: usize, partition: i32) {
         let index = usize::try_from(partition).unwrap();
-        let Client { version, producer, transaction, ending, .. } = self.clients[client];
-        let Some(producer) = producer.filter(|_| ending.is_none()) else { return };
+        let Client {
+            version,
+            producer,
+            transaction,
+            ending,
+            ..
+        } = self.clients[client];
+        let Some(producer) = producer.filter(|_| ending.is_none()) else {
+            return;
+        };
         if version < EPOCH_PER_TRANSACTION && !self.clients[client].added.contains(&partition) {
             match self.machine.add(producer, partition, version) {
                 Some(Ok(_)) => self.clients[client].added.insert(partition),
@@ -248,12 +295,14 @@ impl World {
         if !self.partitions[index].has_open_transaction(producer) {
             let belongs = if version < EPOCH_PER_TRANSACTION {
                 let (transactional_id, partitions) = (ID.into(), partitions(&[partition]));
-                let mut reply = self.machine.request(|responder| TransactionRequest::Verify {
-                    transactional_id,
-                    producer,
-                    partitions,
-                    responder,
-                });
+                let mut reply = self
+                    .machine
+                    .request(|responder| TransactionRequest::Verify {
+                        transactional_id,
+                        producer,
+                        partitions,
+                        responder,
+                    });
                 matches!(received(&mut reply), Some(Ok(missing)) if missing.is_empty())
             } else {
                 match self.machine.add(producer, partition, version) {
@@ -270,7 +319,14 @@ impl World {
     }
 
     fn end(&mut self, client: usize, is_commit: bool, is_answered: bool) {
-        let Client { version, producer, transaction, ending, has_written, .. } = self.clients[client];
+        let Client {
+            version,
+            producer,
+            transaction,
+            ending,
+            has_written,
+            ..
+        } = self.clients[client];
         let Some(producer) = producer else { return };
         if ending.is_none() && !has_written {
             // There is nothing to end.
@@ -279,7 +335,11 @@ impl World {
         let is_commit = ending.unwrap_or(is_commit);
         self.clients[client].ending = Some(is_commit);
         self.asked.entry(transaction).or_insert((is_commit, false));
-        match self.machine.end(producer, is_commit, version).filter(|_| is_answered) {
+        match self
+            .machine
+            .end(producer, is_commit, version)
+            .filter(|_| is_answered)
+        {
             Some(Ok(next)) => {
                 self.asked.insert(transaction, (is_commit, true));
                 self.next_transaction(client, next);
@@ -292,7 +352,12 @@ impl World {
     fn deliver(&mut self, marker: usize, is_answered: bool) {
         let on_their_way: Vec<(usize, i32)> = (0..)
             .zip(&self.sendings)
-            .flat_map(|(index, sending)| sending.left.iter().map(move |partition| (index, *partition)))
+            .flat_map(|(index, sending)| {
+                sending
+                    .left
+                    .iter()
+                    .map(move |partition| (index, *partition))
+            })
             .collect();
         if on_their_way.is_empty() {
             return;
@@ -327,7 +392,12 @@ impl World {
                 self.collect_markers();
             }
         }
-        assert!(!self.machine.state().is_some_and(|state| state.is_ending() || state == TransactionState::Ongoing));
+        assert!(
+            !self
+                .machine
+                .state()
+                .is_some_and(|state| state.is_ending() || state == TransactionState::Ongoing)
+        );
     }
 
     /// Checks that each transaction has one outcome, the promised one.
@@ -335,7 +405,8 @@ impl World {
         let mut found: BTreeMap<Number, BTreeSet<bool>> = BTreeMap::new();
         for partition in &self.partitions {
             for (number, outcome) in &partition.outcomes {
-                let outcome = outcome.unwrap_or_else(|| panic!("transaction {number} does not end"));
+                let outcome =
+                    outcome.unwrap_or_else(|| panic!("transaction {number} does not end"));
                 found.entry(*number).or_default().insert(outcome);
             }
         }
@@ -343,7 +414,10 @@ impl World {
             assert_eq!(outcomes.len(), 1, "transaction {number} has two outcomes");
             let (asked, is_promised) = self.asked.get(&number).copied().unwrap_or((false, true));
             let is_right = outcomes.contains(&asked) || (!is_promised && outcomes.contains(&false));
-            assert!(is_right, "transaction {number} has the outcome {outcomes:?}");
+            assert!(
+                is_right,
+                "transaction {number} has the outcome {outcomes:?}"
+            );
         }
     }
 }

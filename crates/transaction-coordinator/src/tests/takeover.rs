@@ -50,22 +50,40 @@ async fn commit(coordinator: &TransactionCoordinator) {
         client_id: None,
         knows_quota_errors: true,
     };
-    let request = InitProducerIdRequest { transaction_timeout_ms: 1000, producer_id: -1, ..Default::default() };
+    let request = InitProducerIdRequest {
+        transaction_timeout_ms: 1000,
+        producer_id: -1,
+        ..Default::default()
+    };
     let producer = loop {
-        let response = coordinator.init_producer_id(ID, &request, client.clone()).await;
+        let response = coordinator
+            .init_producer_id(ID, &request, client.clone())
+            .await;
         if response.error_code == 0 {
-            break ProducerIdAndEpoch { id: response.producer_id, epoch: response.producer_epoch };
+            break ProducerIdAndEpoch {
+                id: response.producer_id,
+                epoch: response.producer_epoch,
+            };
         }
         sleep(Duration::from_millis(1)).await;
     };
-    coordinator.add_partitions(ID, producer, &partitions(&[0]), true).await.unwrap();
+    coordinator
+        .add_partitions(ID, producer, &partitions(&[0]), true)
+        .await
+        .unwrap();
     let end = EndTxnRequest {
         transactional_id: ID.to_owned(),
         producer_id: producer.id,
         producer_epoch: producer.epoch,
         committed: true,
     };
-    assert_eq!(coordinator.end_transaction(5, &end, client).await.error_code, 0);
+    assert_eq!(
+        coordinator
+            .end_transaction(5, &end, client)
+            .await
+            .error_code,
+        0
+    );
 }
 
 async fn sent(outbox: &Outbox) -> OutgoingMarkers {
@@ -78,9 +96,15 @@ async fn sent(outbox: &Outbox) -> OutgoingMarkers {
 }
 
 async fn state(coordinator: &TransactionCoordinator) -> String {
-    let asked = DescribeTransactionsRequest { transactional_ids: vec![ID.to_owned()] };
+    let asked = DescribeTransactionsRequest {
+        transactional_ids: vec![ID.to_owned()],
+    };
     loop {
-        let described = coordinator.describe(asked.clone()).await.transaction_states.remove(0);
+        let described = coordinator
+            .describe(asked.clone())
+            .await
+            .transaction_states
+            .remove(0);
         if described.error_code == 0 {
             return described.transaction_state;
         }
@@ -120,7 +144,9 @@ async fn transaction_is_completed_although_its_coordinator_is_loading() {
             sleep(Duration::from_millis(1)).await;
         }
     };
-    timeout(Duration::from_secs(10), completed).await.expect("the transaction is never completed");
+    timeout(Duration::from_secs(10), completed)
+        .await
+        .expect("the transaction is never completed");
 }
 
 #[tokio::test(start_paused = true)]
@@ -136,7 +162,10 @@ async fn coordinator_that_returns_writes_the_markers_again() {
     }
     coordinator.elected(0, 2);
     let new = sent(&outbox).await;
-    assert_eq!((old.marker.coordinator_epoch, new.marker.coordinator_epoch), (0, 2));
+    assert_eq!(
+        (old.marker.coordinator_epoch, new.marker.coordinator_epoch),
+        (0, 2)
+    );
     coordinator.markers_written(&old).await;
     assert_eq!(state(&coordinator).await, "PrepareCommit");
     coordinator.markers_written(&new).await;
@@ -150,7 +179,11 @@ async fn timeout_in_the_last_epoch_leaves_a_new_producer_id() {
     let (logs, outbox) = (Arc::<MemoryLogs>::default(), Arc::<Outbox>::default());
     let mut open = TransactionMetadata::new(3, 1000, 0).with_partitions(&partitions(&[0]), 2, 0);
     open.producer.epoch = i16::MAX - 1;
-    let record = TransactionRecord { transactional_id: ID.into(), transaction: Some(open), version: 1 };
+    let record = TransactionRecord {
+        transactional_id: ID.into(),
+        transaction: Some(open),
+        version: 1,
+    };
     let (mut key, mut value) = (Writer::new(), Writer::new());
     assert!(record.encode(&mut key, &mut value));
     let mut batch = BatchBuilder::default();
@@ -160,12 +193,32 @@ async fn timeout_in_the_last_epoch_leaves_a_new_producer_id() {
     let coordinator = coordinator(&logs, Arc::clone(&outbox) as _);
     coordinator.elected(0, 0);
     let markers = sent(&outbox).await;
-    assert_eq!(markers.producer, ProducerIdAndEpoch { id: 3, epoch: i16::MAX });
+    assert_eq!(
+        markers.producer,
+        ProducerIdAndEpoch {
+            id: 3,
+            epoch: i16::MAX
+        }
+    );
     coordinator.markers_written(&markers).await;
-    let asked = DescribeTransactionsRequest { transactional_ids: vec![ID.to_owned()] };
-    let described = coordinator.describe(asked).await.transaction_states.remove(0);
+    let asked = DescribeTransactionsRequest {
+        transactional_ids: vec![ID.to_owned()],
+    };
+    let described = coordinator
+        .describe(asked)
+        .await
+        .transaction_states
+        .remove(0);
     assert_eq!(described.transaction_state, "CompleteAbort");
     assert_eq!((described.producer_id, described.producer_epoch), (7, 0));
-    let late = ProducerIdAndEpoch { id: 3, epoch: i16::MAX - 1 };
-    assert_eq!(coordinator.add_partitions(ID, late, &partitions(&[1]), true).await, Err(ErrorCode::ProducerFenced));
+    let late = ProducerIdAndEpoch {
+        id: 3,
+        epoch: i16::MAX - 1,
+    };
+    assert_eq!(
+        coordinator
+            .add_partitions(ID, late, &partitions(&[1]), true)
+            .await,
+        Err(ErrorCode::ProducerFenced)
+    );
 }

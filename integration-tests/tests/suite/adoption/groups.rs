@@ -25,13 +25,28 @@ fn heartbeat(address: &str, group: &str, member: &str, sent: u8, expected: u8) -
     let text = |text: &str| [&[text.len() as u8 + 1], text.as_bytes()].concat();
     // No instance id or rack, a long rebalance timeout, one topic. Then no expression, assignor or partitions.
     let (middle, end) = (vec![0, 0, 0, sent, 0, 0, 1, 0, 0, 0, 2], vec![0, 0, 1, 0]);
-    let request = [header(68, 1), vec![0], text(group), text(member), middle, text("orders"), end].concat();
+    let request = [
+        header(68, 1),
+        vec![0],
+        text(group),
+        text(member),
+        middle,
+        text("orders"),
+        end,
+    ]
+    .concat();
     let answer = wait_for("the coordinator", PATIENCE, || {
-        let answer = RawConnection::to(address).and_then(|mut connection| connection.call(&request)).ok()?;
+        let answer = RawConnection::to(address)
+            .and_then(|mut connection| connection.call(&request))
+            .ok()?;
         (!COORDINATOR_ERRORS.contains(answer.get(6)?)).then_some(answer)
     })?;
     let start = [vec![0; 8], text(member), vec![0, 0, 0, expected]].concat();
-    ensure!(answer.starts_with(&start), "{member} of {group} is not at epoch {expected}: {}", answer.escape_ascii());
+    ensure!(
+        answer.starts_with(&start),
+        "{member} of {group} is not at epoch {expected}: {}",
+        answer.escape_ascii()
+    );
     Ok(())
 }
 
@@ -39,7 +54,11 @@ fn wait_until_classic_record_is_compacted(observer: &Observer) -> Result<()> {
     wait_for("the compaction", PATIENCE, || {
         // Only a later record seals a segment.
         observer.commit("others", "orders", &[(0, 0, "")]).ok()?;
-        let found = observer.read(OFFSETS, |record| Ok(record.key() == Some(CLASSIC_KEY.as_bytes()))).ok()?;
+        let found = observer
+            .read(OFFSETS, |record| {
+                Ok(record.key() == Some(CLASSIC_KEY.as_bytes()))
+            })
+            .ok()?;
         (!found.contains(&true)).then_some(())
     })
 }
@@ -59,7 +78,9 @@ pub(super) fn there_and_back() -> Result<()> {
         heartbeat(&address, "stale", "old", 0, 2)?;
         // Earlier releases wrote this over the consumer group, without tombstones.
         let record = (Some(CLASSIC_KEY.to_owned()), CLASSIC_VALUE.to_owned());
-        observer.send(OFFSETS, 0, [record], &[("client.id", "__admin_client")]).map(drop)
+        observer
+            .send(OFFSETS, 0, [record], &[("client.id", "__admin_client")])
+            .map(drop)
     })?;
     storage(&node, "adopt")?;
     let released = storage(&node, "release")?;
@@ -77,9 +98,13 @@ pub(super) fn there_and_back() -> Result<()> {
     })?;
     storage(&node, "release")?;
     node.with_kafka(|_| {
-        heartbeat(&address, "stale", "new", 2, 2).context("Apache Kafka cannot load the compacted log")?;
+        heartbeat(&address, "stale", "new", 2, 2)
+            .context("Apache Kafka cannot load the compacted log")?;
         heartbeat(&address, "living", "second", 3, 3)
     })?;
-    ensure!(released.contains("Removed the records of an earlier group stale"), "{released}");
+    ensure!(
+        released.contains("Removed the records of an earlier group stale"),
+        "{released}"
+    );
     Ok(())
 }

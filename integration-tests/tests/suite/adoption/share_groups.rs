@@ -19,13 +19,22 @@ const WORKER: &str = "kafka-console-share-consumer --topic jobs --group workers 
 
 /// Runs a tool, and returns its output. `line` has its name and its options, without the address.
 pub(super) fn run(address: &str, line: &str) -> Result<Vec<String>> {
-    let finished = dohle(&line.split(' ').chain(["--bootstrap-server", address]).collect::<Vec<_>>())?;
+    let finished = dohle(
+        &line
+            .split(' ')
+            .chain(["--bootstrap-server", address])
+            .collect::<Vec<_>>(),
+    )?;
     ensure!(finished.status.success(), "{line}: {finished:?}");
     Ok(finished.output)
 }
 
 fn configure(address: &str, setting: &str) -> Result<()> {
-    run(address, &format!("kafka-configs --alter --group workers --add-config {setting}")).map(drop)
+    run(
+        address,
+        &format!("kafka-configs --alter --group workers --add-config {setting}"),
+    )
+    .map(drop)
 }
 
 /// Sends a job, which must be the next one that a worker receives. A group that has lost its state begins with the
@@ -36,7 +45,10 @@ fn work(address: &str, observer: &Observer, job: &str) -> Result<()> {
 }
 
 fn begin(address: &str, observer: &Observer) -> Result<()> {
-    run(address, "kafka-topics --create --topic jobs --replica-assignment 1")?;
+    run(
+        address,
+        "kafka-topics --create --topic jobs --replica-assignment 1",
+    )?;
     configure(address, "share.auto.offset.reset=earliest")?;
     work(address, observer, "first")
 }
@@ -64,8 +76,10 @@ pub(super) fn there_and_back() -> Result<()> {
         configure(&address, "errors.deadletterqueue.topic.name=dlq.jobs")
     })?;
     let released = storage(&node, &["release"])?;
-    for line in ["share.version changes from 2 to 1", "errors.deadletterqueue.topic.name=dlq.jobs of the group workers"]
-    {
+    for line in [
+        "share.version changes from 2 to 1",
+        "errors.deadletterqueue.topic.name=dlq.jobs of the group workers",
+    ] {
         ensure!(released.contains(line), "{released}");
     }
     node.run(kafka_4_3()?, |observer| {
@@ -78,9 +92,20 @@ pub(super) fn there_and_back() -> Result<()> {
 /// waiting.
 pub(super) fn founded_cluster_is_released() -> Result<()> {
     const ACCEPTS_LETTERS: &str = "errors.deadletterqueue.group.enable=true";
-    let builder = Builder::new(folder_in_memory()?, &nodes::dohle()?, [(1, Roles::Combined), (2, Roles::Broker)]);
-    let nodes = builder.quorum(Quorum::Standalone).settings(PROPERTIES).settings("monitoring.listener=").format()?;
-    let mut node = Node { nodes, _permit: JvmPermits::acquire(1) };
+    let builder = Builder::new(
+        folder_in_memory()?,
+        &nodes::dohle()?,
+        [(1, Roles::Combined), (2, Roles::Broker)],
+    );
+    let nodes = builder
+        .quorum(Quorum::Standalone)
+        .settings(PROPERTIES)
+        .settings("monitoring.listener=")
+        .format()?;
+    let mut node = Node {
+        nodes,
+        _permit: JvmPermits::acquire(1),
+    };
     let address = node.nodes[1].address();
     node.nodes.start(1)?;
     let observer = Observer::new(&address)?;
@@ -88,7 +113,9 @@ pub(super) fn founded_cluster_is_released() -> Result<()> {
     node.nodes.start(2)?;
     run(
         &address,
-        &format!("kafka-topics --create --topic dlq.lost --replica-assignment 2 --config {ACCEPTS_LETTERS}"),
+        &format!(
+            "kafka-topics --create --topic dlq.lost --replica-assignment 2 --config {ACCEPTS_LETTERS}"
+        ),
     )?;
     node.nodes[2].stop()?;
     run(&address, "kafka-cluster unregister --id 2")?;
@@ -99,20 +126,40 @@ pub(super) fn founded_cluster_is_released() -> Result<()> {
     node.nodes[1].stop()?;
 
     let refused = node.storage(&["release", "--kafka-version", "4.3"])?;
-    one_line("a release to 4.3", &refused, &["dead letters that are not written yet", "workers"])?;
+    one_line(
+        "a release to 4.3",
+        &refused,
+        &["dead letters that are not written yet", "workers"],
+    )?;
     let released = storage(&node, &["release"])?;
-    ensure!(!released.contains("share.version") && !released.contains("errors.deadletterqueue"), "{released}");
+    ensure!(
+        !released.contains("share.version") && !released.contains("errors.deadletterqueue"),
+        "{released}"
+    );
     node.with_kafka(|observer| {
-        run(&address, &format!("kafka-topics --create --topic dlq.jobs --config {ACCEPTS_LETTERS}"))?;
+        run(
+            &address,
+            &format!("kafka-topics --create --topic dlq.jobs --config {ACCEPTS_LETTERS}"),
+        )?;
         configure(&address, "errors.deadletterqueue.topic.name=dlq.jobs")?;
         work(&address, observer, "by-kafka-4.4")?;
-        let is_written = || observer.watermarks("dlq.jobs", 0).ok().filter(|(_, end)| *end > 0);
+        let is_written = || {
+            observer
+                .watermarks("dlq.jobs", 0)
+                .ok()
+                .filter(|(_, end)| *end > 0)
+        };
         wait_for("the letter that Dohle has left", PATIENCE, is_written).map(drop)
     })?;
 
     storage(&node, &["adopt"])?;
     node.with_dohle(|observer| work(&address, observer, "by-dohle"))?;
     let released = storage(&node, &["release", "--kafka-version", "4.3"])?;
-    ensure!(released.contains("metadata.version changes from 33 to 30"), "{released}");
-    node.run(kafka_4_3()?, |observer| work(&address, observer, "by-kafka-4.3"))
+    ensure!(
+        released.contains("metadata.version changes from 33 to 30"),
+        "{released}"
+    );
+    node.run(kafka_4_3()?, |observer| {
+        work(&address, observer, "by-kafka-4.3")
+    })
 }

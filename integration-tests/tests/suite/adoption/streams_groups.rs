@@ -8,7 +8,8 @@ use crate::streams_groups::QUICK_STREAMS;
 use crate::streams_groups::word_count::WordCount;
 
 /// The member outlives the restarts.
-const PROPERTIES: &str = "group.streams.session.timeout.ms=600000\ngroup.streams.max.session.timeout.ms=600000
+const PROPERTIES: &str =
+    "group.streams.session.timeout.ms=600000\ngroup.streams.max.session.timeout.ms=600000
 log.cleaner.dedupe.buffer.size=2000000";
 
 pub(super) fn there_and_back() -> Result<()> {
@@ -17,7 +18,10 @@ pub(super) fn there_and_back() -> Result<()> {
     let address = node.address();
     let storage = |node: &Node, command| {
         let finished = node.storage(&[command])?;
-        ensure!(finished.status.success() && !finished.text().contains("streams.version"), "{finished:?}");
+        ensure!(
+            finished.status.success() && !finished.text().contains("streams.version"),
+            "{finished:?}"
+        );
         Ok(())
     };
     let mut started = None;
@@ -38,7 +42,10 @@ pub(super) fn there_and_back() -> Result<()> {
         application.advance()?;
         application.flush()?;
         let found = application.describe("--members --verbose")?;
-        ensure!(found == member, "the group has rebalanced from {member:?} to {found:?}");
+        ensure!(
+            found == member,
+            "the group has rebalanced from {member:?} to {found:?}"
+        );
         Ok(())
     };
     storage(&node, "adopt")?;

@@ -103,7 +103,9 @@ pub(crate) fn is_ours(image: &str) -> bool {
 
 /// The files in a folder that end in `.yaml`. It is an error if there are none.
 pub(crate) fn yaml_files(folder: &Path) -> Result<BTreeSet<PathBuf>> {
-    let mut files = fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<Result<BTreeSet<_>>>()?;
+    let mut files = fs::read_dir(folder)?
+        .map(|entry| Ok(entry?.path()))
+        .collect::<Result<BTreeSet<_>>>()?;
     files.retain(|file| file.extension().is_some_and(|end| end == "yaml"));
     ensure!(!files.is_empty(), "no files in {}", folder.display());
     Ok(files)
@@ -112,7 +114,13 @@ pub(crate) fn yaml_files(folder: &Path) -> Result<BTreeSet<PathBuf>> {
 impl Deployment {
     pub(crate) fn new(name: String) -> Result<Self> {
         let storage = TempDir::with_prefix("dohle-test-")?;
-        Ok(Self { name, storage, containers: Vec::new(), commands: Vec::new(), keeps_records: false })
+        Ok(Self {
+            name,
+            storage,
+            containers: Vec::new(),
+            commands: Vec::new(),
+            keeps_records: false,
+        })
     }
 
     /// The folder for its volumes.
@@ -123,13 +131,18 @@ impl Deployment {
     /// Starts the containers, and sends and receives records. `default` is the command of the image.
     pub(super) fn check(&self, image: &Path, default: &[String]) -> Result<()> {
         let mut first = Run::start(self, image, default).with_context(|| self.name.clone())?;
-        let used = first.run_commands().and_then(|()| first.use_brokers(Usage::WriteAndRead));
-        used.and_then(|()| first.stop()).with_context(|| format!("{}\n{}", self.name, first.last_words()))?;
+        let used = first
+            .run_commands()
+            .and_then(|()| first.use_brokers(Usage::WriteAndRead));
+        used.and_then(|()| first.stop())
+            .with_context(|| format!("{}\n{}", self.name, first.last_words()))?;
         drop(first);
         if self.keeps_records {
             let name = format!("{} with new containers", self.name);
             let second = Run::start(self, image, default).with_context(|| name.clone())?;
-            second.use_brokers(Usage::Read).with_context(|| format!("{name}\n{}", second.last_words()))?;
+            second
+                .use_brokers(Usage::Read)
+                .with_context(|| format!("{name}\n{}", second.last_words()))?;
         }
         Ok(())
     }
@@ -154,7 +167,11 @@ impl Instance<'_> {
     /// Creates the root folder: the image, changes that are kept in memory, and the mounts.
     fn create_root(&self, image: &Path, names: &Path) -> Result<()> {
         let (image, names, root) = (image.display(), names.display(), self.root.display());
-        let folder = self.root.parent().context("the root is in a folder")?.display();
+        let folder = self
+            .root
+            .parent()
+            .context("the root is in a folder")?
+            .display();
         let mut script = format!(
             "mkdir -p {folder}
              mount -t tmpfs none {folder}
@@ -166,21 +183,34 @@ impl Instance<'_> {
              cp {names} {root}/etc/hosts\n"
         );
         // The image asks for this one.
-        let data = Mount { target: "/data".to_owned(), source: Source::AnonymousVolume, is_read_only: false };
-        let mounts: BTreeMap<_, _> =
-            [&data].into_iter().chain(&self.container.mounts).map(|mount| (&mount.target, mount)).collect();
+        let data = Mount {
+            target: "/data".to_owned(),
+            source: Source::AnonymousVolume,
+            is_read_only: false,
+        };
+        let mounts: BTreeMap<_, _> = [&data]
+            .into_iter()
+            .chain(&self.container.mounts)
+            .map(|mount| (&mount.target, mount))
+            .collect();
         for (number, mount) in mounts.values().enumerate() {
             let target = format!("{root}{}", mount.target);
             let fill = |volume: &str| {
-                format!("mkdir -p {target} $(dirname {volume})\n[ -e {volume} ] || cp --archive {target} {volume}\n")
+                format!(
+                    "mkdir -p {target} $(dirname {volume})\n[ -e {volume} ] || cp --archive {target} {volume}\n"
+                )
             };
             let own = format!("{folder}/volumes/{number:064}/_data");
             let (preparation, source) = match &mount.source {
                 Source::Path(path) => (String::new(), path.display().to_string()),
-                Source::Copy(file) => {
-                    (format!("cp {} {folder}/{number}\n", file.display()), format!("{folder}/{number}"))
-                }
-                Source::Volume(volume) => (fill(&volume.display().to_string()), volume.display().to_string()),
+                Source::Copy(file) => (
+                    format!("cp {} {folder}/{number}\n", file.display()),
+                    format!("{folder}/{number}"),
+                ),
+                Source::Volume(volume) => (
+                    fill(&volume.display().to_string()),
+                    volume.display().to_string(),
+                ),
                 Source::AnonymousVolume => (fill(&own), own),
                 Source::Memory => {
                     script += &format!("mkdir -p {target}\nmount -t tmpfs none {target}\n");
@@ -204,24 +234,52 @@ impl Instance<'_> {
     }
 
     fn command(&self, arguments: &[String]) -> Command {
-        let Container { hostname, user, further_group, variables, .. } = self.container;
+        let Container {
+            hostname,
+            user,
+            further_group,
+            variables,
+            ..
+        } = self.container;
         let with_address = |text: &String| text.replace(OWN_ADDRESS, &self.host.address());
-        let groups = further_group.map(|group| group.to_string()).unwrap_or_default();
+        let groups = further_group
+            .map(|group| group.to_string())
+            .unwrap_or_default();
         let mut command = Command::new("unshare");
-        command.args(["--uts", "bash", "-c", "hostname \"$HOSTNAME\" && exec chroot \"$@\"", "container"]);
+        command.args([
+            "--uts",
+            "bash",
+            "-c",
+            "hostname \"$HOSTNAME\" && exec chroot \"$@\"",
+            "container",
+        ]);
         command
             .args(["--userspec", user, "--groups", &groups])
             .arg(&self.root)
             .args(arguments.iter().map(with_address));
         let mut there = self.host.confine(&command);
-        there.env_clear().envs(variables.iter().map(|(name, value)| (name, with_address(value))));
-        there.env("PATH", "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/kafka/bin:/opt/bitnami/kafka/bin");
-        there.env("HOSTNAME", hostname).env("DOHLE_LOG_AS_KAFKA", "1");
+        there.env_clear().envs(
+            variables
+                .iter()
+                .map(|(name, value)| (name, with_address(value))),
+        );
+        there.env(
+            "PATH",
+            "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/kafka/bin:/opt/bitnami/kafka/bin",
+        );
+        there
+            .env("HOSTNAME", hostname)
+            .env("DOHLE_LOG_AS_KAFKA", "1");
         there
     }
 
     fn start(&mut self, default: &[String]) -> Result<()> {
-        let Container { name, entrypoint, command, .. } = self.container;
+        let Container {
+            name,
+            entrypoint,
+            command,
+            ..
+        } = self.container;
         let own = ["/usr/bin/entrypoint".to_owned()];
         let words = match (&entrypoint[..], &command[..]) {
             ([], []) => [&own, default].concat(),
@@ -236,21 +294,33 @@ impl Instance<'_> {
         let waited = match awaited {
             Awaited::Start => Ok(()),
             Awaited::Health => self.container.checks.iter().try_for_each(|check| {
-                wait_for(&check.join(" "), PATIENCE, || match self.process.as_mut().map(Running::is_running) {
-                    Some(true) => run_to_end(self.command(check)).ok().map(Ok),
-                    _ => Some(Err(anyhow::anyhow!("it is not running"))),
+                wait_for(&check.join(" "), PATIENCE, || {
+                    match self.process.as_mut().map(Running::is_running) {
+                        Some(true) => run_to_end(self.command(check)).ok().map(Ok),
+                        _ => Some(Err(anyhow::anyhow!("it is not running"))),
+                    }
                 })?
             }),
             Awaited::Success => {
-                let status = self.process.as_mut().context("it has not started")?.wait(PATIENCE)?;
-                status.success().then_some(()).with_context(|| status.to_string())
+                let status = self
+                    .process
+                    .as_mut()
+                    .context("it has not started")?
+                    .wait(PATIENCE)?;
+                status
+                    .success()
+                    .then_some(())
+                    .with_context(|| status.to_string())
             }
         };
         waited.with_context(|| format!("{}\n{}", self.container.name, self.last_words()))
     }
 
     fn last_words(&self) -> String {
-        self.process.as_ref().map(Running::last_words).unwrap_or_default()
+        self.process
+            .as_ref()
+            .map(Running::last_words)
+            .unwrap_or_default()
     }
 }
 
@@ -268,23 +338,45 @@ impl<'a> Run<'a> {
         let network = Network::start()?;
         let (mut instances, mut names) = (BTreeMap::new(), "127.0.0.1 localhost\n".to_owned());
         for (number, container) in (1..).zip(&deployment.containers) {
-            let (host, root) = (network.host(number)?, image.with_extension("box").join("root"));
+            let (host, root) = (
+                network.host(number)?,
+                image.with_extension("box").join("root"),
+            );
             names += &format!("{} {}\n", host.address(), container.addresses.join(" "));
-            instances.insert(container.name.as_str(), Instance { container, host, root, process: None });
+            instances.insert(
+                container.name.as_str(),
+                Instance {
+                    container,
+                    host,
+                    root,
+                    process: None,
+                },
+            );
         }
         let hosts = deployment.storage().join("hosts");
         fs::write(&hosts, names)?;
         for (name, instance) in &instances {
-            instance.create_root(image, &hosts).with_context(|| (*name).to_owned())?;
+            instance
+                .create_root(image, &hosts)
+                .with_context(|| (*name).to_owned())?;
         }
         let user = network.host(USER)?;
         let mut resolve = Command::new("mount");
         resolve.arg("--bind").arg(&hosts).arg("/etc/hosts");
         run_to_end(user.run(&resolve))?;
-        let mut run = Self { deployment, instances, user, _network: network };
+        let mut run = Self {
+            deployment,
+            instances,
+            user,
+            _network: network,
+        };
         run.start_in_order(default)?;
         for instance in run.instances.values_mut() {
-            instance.wait_until(if instance.container.is_node { Awaited::Health } else { Awaited::Success })?;
+            instance.wait_until(if instance.container.is_node {
+                Awaited::Health
+            } else {
+                Awaited::Success
+            })?;
         }
         Ok(run)
     }
@@ -293,8 +385,13 @@ impl<'a> Run<'a> {
     fn start_in_order(&mut self, default: &[String]) -> Result<()> {
         let instances = &mut self.instances;
         while let Some(container) = instances.values().find_map(|instance| {
-            let is_pending = |name: &String| instances.get(name.as_str()).is_some_and(|other| other.process.is_none());
-            let may_start = instance.process.is_none() && !instance.container.awaited.keys().any(is_pending);
+            let is_pending = |name: &String| {
+                instances
+                    .get(name.as_str())
+                    .is_some_and(|other| other.process.is_none())
+            };
+            let may_start =
+                instance.process.is_none() && !instance.container.awaited.keys().any(is_pending);
             may_start.then_some(instance.container)
         }) {
             for (name, awaited) in &container.awaited {
@@ -302,26 +399,47 @@ impl<'a> Run<'a> {
                     other.wait_until(*awaited)?;
                 }
             }
-            instances.get_mut(container.name.as_str()).context("it was found")?.start(default)?;
+            instances
+                .get_mut(container.name.as_str())
+                .context("it was found")?
+                .start(default)?;
         }
-        ensure!(instances.values().all(|instance| instance.process.is_some()), "containers wait for each other");
+        ensure!(
+            instances
+                .values()
+                .all(|instance| instance.process.is_some()),
+            "containers wait for each other"
+        );
         Ok(())
     }
 
     fn run_commands(&self) -> Result<()> {
-        self.deployment.commands.iter().try_for_each(|(name, words)| {
-            let instance = self.instances.get(name.as_str()).with_context(|| format!("there is no {name}"))?;
-            run_to_end(instance.command(words))
-        })
+        self.deployment
+            .commands
+            .iter()
+            .try_for_each(|(name, words)| {
+                let instance = self
+                    .instances
+                    .get(name.as_str())
+                    .with_context(|| format!("there is no {name}"))?;
+                run_to_end(instance.command(words))
+            })
     }
 
     /// Creates a topic with as many replicas as there are brokers, up to three, sends a record through each broker, and
     /// receives all.
     fn use_brokers(&self, usage: Usage) -> Result<()> {
-        let servers: BTreeSet<_> =
-            self.deployment.containers.iter().filter_map(|container| container.client_address.clone()).collect();
+        let servers: BTreeSet<_> = self
+            .deployment
+            .containers
+            .iter()
+            .filter_map(|container| container.client_address.clone())
+            .collect();
         let mut forwarded = Vec::new();
-        for Instance { container, host, .. } in self.instances.values() {
+        for Instance {
+            container, host, ..
+        } in self.instances.values()
+        {
             for (published, target) in &container.ports {
                 forwarded.push((*published, format!("{}:{target}", host.address()).parse()?));
             }
@@ -329,20 +447,39 @@ impl<'a> Run<'a> {
         let _publisher = Publisher::start(&self.user, forwarded)?;
         let all = servers.iter().cloned().collect::<Vec<_>>().join(",");
         let brokers = wait_for("all brokers", PATIENCE, || {
-            let found = self.tool(&format!("kafka-broker-api-versions --bootstrap-server {all}"), "").ok()?;
-            let brokers = found.output.iter().filter(|line| line.contains(" (id: ")).count();
+            let found = self
+                .tool(
+                    &format!("kafka-broker-api-versions --bootstrap-server {all}"),
+                    "",
+                )
+                .ok()?;
+            let brokers = found
+                .output
+                .iter()
+                .filter(|line| line.contains(" (id: "))
+                .count();
             (brokers >= servers.len()).then_some(brokers)
         })?;
-        ensure!(brokers == servers.len(), "{brokers} brokers, but {} containers", servers.len());
+        ensure!(
+            brokers == servers.len(),
+            "{brokers} brokers, but {} containers",
+            servers.len()
+        );
         let read = format!(
             "kafka-console-consumer --bootstrap-server {all} --topic check --max-messages {brokers} --timeout-ms 30000 \
              --from-beginning --group {usage:?}"
         );
         if usage == Usage::WriteAndRead {
-            let create = format!("kafka-topics --bootstrap-server {all} --create --topic check --partitions 3");
-            self.tool(&format!("{create} --replication-factor {}", brokers.min(3)), "")?;
+            let create = format!(
+                "kafka-topics --bootstrap-server {all} --create --topic check --partitions 3"
+            );
+            self.tool(
+                &format!("{create} --replication-factor {}", brokers.min(3)),
+                "",
+            )?;
             for server in &servers {
-                let produce = format!("kafka-console-producer --bootstrap-server {server} --topic check");
+                let produce =
+                    format!("kafka-console-producer --bootstrap-server {server} --topic check");
                 self.tool(&produce, &format!("{server}\n"))?;
             }
         }
@@ -363,13 +500,24 @@ impl<'a> Run<'a> {
     /// Stops the containers that have a command for it. The others are killed with their hosts.
     fn stop(&mut self) -> Result<()> {
         for instance in self.instances.values() {
-            instance.container.stop.iter().try_for_each(|stop| run_to_end(instance.command(stop)))?;
+            instance
+                .container
+                .stop
+                .iter()
+                .try_for_each(|stop| run_to_end(instance.command(stop)))?;
         }
-        let mut stopping = self.instances.values_mut().filter(|instance| instance.container.stop.is_some());
+        let mut stopping = self
+            .instances
+            .values_mut()
+            .filter(|instance| instance.container.stop.is_some());
         stopping.try_for_each(|instance| instance.wait_until(Awaited::Success))
     }
 
     fn last_words(&self) -> String {
-        self.instances.values().map(Instance::last_words).collect::<Vec<_>>().join("\n")
+        self.instances
+            .values()
+            .map(Instance::last_words)
+            .collect::<Vec<_>>()
+            .join("\n")
     }
 }

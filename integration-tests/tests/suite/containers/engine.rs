@@ -9,8 +9,10 @@ use anyhow::{Result, ensure};
 use dohle_integration_tests::waiting::PATIENCE;
 use tempfile::TempDir;
 
-pub(super) const CREATE: &str = "kafka-topics --bootstrap-server localhost:9092 --create --topic orders";
-pub(super) const FIND: &str = "kafka-topics --bootstrap-server localhost:9092 --list | grep -x orders";
+pub(super) const CREATE: &str =
+    "kafka-topics --bootstrap-server localhost:9092 --create --topic orders";
+pub(super) const FIND: &str =
+    "kafka-topics --bootstrap-server localhost:9092 --list | grep -x orders";
 
 /// A check with its name.
 pub(super) type Case = (&'static str, fn(&Engine<'_>) -> Result<()>);
@@ -23,7 +25,10 @@ pub(super) struct Engine<'a> {
 
 impl<'a> Engine<'a> {
     pub(super) fn new(image: &'a Path) -> Result<Self> {
-        Ok(Self { image, folder: TempDir::with_prefix("dohle-test-")? })
+        Ok(Self {
+            image,
+            folder: TempDir::with_prefix("dohle-test-")?,
+        })
     }
 
     pub(super) fn volume(&self) -> Result<PathBuf> {
@@ -45,7 +50,14 @@ impl<'a> Engine<'a> {
         fs::create_dir_all(&data)?;
         fs::set_permissions(&data, fs::Permissions::from_mode(0o777))?;
         let mounts = vec![("/data", data, "rw")];
-        Ok(Container { engine: self, mounts, variables: Vec::new(), command: "", user: "1000:0", root_mode: "rw" })
+        Ok(Container {
+            engine: self,
+            mounts,
+            variables: Vec::new(),
+            command: "",
+            user: "1000:0",
+            root_mode: "rw",
+        })
     }
 }
 
@@ -76,7 +88,8 @@ impl Container<'_> {
 
     /// Sets variables, with a line `NAME=VALUE` for each.
     pub(super) fn set_all(mut self, lines: &'static str) -> Self {
-        self.variables.extend(lines.lines().filter_map(|line| line.trim().split_once('=')));
+        self.variables
+            .extend(lines.lines().filter_map(|line| line.trim().split_once('=')));
         self
     }
 
@@ -99,12 +112,21 @@ impl Container<'_> {
     /// Checks that no node starts, and that the log gives the reason.
     pub(super) fn refuses(&self, reason: &str) -> Result<()> {
         let (is_success, log) = self.run("true")?;
-        ensure!(!is_success && log.contains(reason), "not refused with \"{reason}\"\n{log}");
+        ensure!(
+            !is_success && log.contains(reason),
+            "not refused with \"{reason}\"\n{log}"
+        );
         Ok(())
     }
 
     fn run(&self, script: &str) -> Result<(bool, String)> {
-        let Self { engine, command, user, root_mode, .. } = self;
+        let Self {
+            engine,
+            command,
+            user,
+            root_mode,
+            ..
+        } = self;
         let mut setup = format!(
             "ip link set lo up
              mount -t tmpfs none \"$PWD\" && cd \"$PWD\" && mkdir changes work root
@@ -120,7 +142,9 @@ impl Container<'_> {
                 source.display()
             );
         }
-        setup += &format!("mount -o remount,bind,{root_mode} root\nexec chroot --userspec {user} root bash -c \"$0\"");
+        setup += &format!(
+            "mount -o remount,bind,{root_mode} root\nexec chroot --userspec {user} root bash -c \"$0\""
+        );
         let inside = format!(
             "entrypoint {command} & node=$!
              until nc -z localhost 9092; do kill -0 $node || exit 1; sleep 0.05; done
@@ -128,13 +152,27 @@ impl Container<'_> {
         );
         let output = Command::new("timeout")
             .args(["--signal=KILL", &PATIENCE.as_secs().to_string()])
-            .args(["unshare", "--mount", "--net", "--pid", "--kill-child", "bash", "-e", "-c", &setup, &inside])
+            .args([
+                "unshare",
+                "--mount",
+                "--net",
+                "--pid",
+                "--kill-child",
+                "bash",
+                "-e",
+                "-c",
+                &setup,
+                &inside,
+            ])
             .current_dir(engine.volume()?)
             .env_clear()
             .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")
             .envs(self.variables.iter().copied())
             .stdin(Stdio::null())
             .output()?;
-        Ok((output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned()))
+        Ok((
+            output.status.success(),
+            String::from_utf8_lossy(&output.stderr).into_owned(),
+        ))
     }
 }

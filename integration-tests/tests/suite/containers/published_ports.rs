@@ -23,8 +23,13 @@ impl Publisher {
         let (ready, is_ready) = std::sync::mpsc::channel();
         let thread = std::thread::spawn(move || {
             // This thread only.
-            move_into_link_name_space(std::os::fd::AsFd::as_fd(&network), Some(LinkNameSpaceType::Network))?;
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            move_into_link_name_space(
+                std::os::fd::AsFd::as_fd(&network),
+                Some(LinkNameSpaceType::Network),
+            )?;
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?;
             runtime.block_on(async {
                 for (published, service) in ports {
                     let listener = TcpListener::bind(("127.0.0.1", published)).await?;
@@ -35,7 +40,10 @@ impl Publisher {
                 Ok(())
             })
         });
-        let publisher = Self { end: Some(end), thread: Some(thread) };
+        let publisher = Self {
+            end: Some(end),
+            thread: Some(thread),
+        };
         is_ready.recv().context("a port cannot be published")?;
         Ok(publisher)
     }

@@ -20,16 +20,35 @@ const TRANSACT: &str = "kafka-producer-perf-test --bootstrap-server localhost:90
     --record-size 1 --throughput -1 --transactional-id test";
 
 pub(super) const CASES: &[Case] = &[
-    ("Testcontainers for Java", script_calls_the_command_of_the_image),
-    ("Testcontainers for Go and Python", script_formats_with_an_id_of_its_own),
+    (
+        "Testcontainers for Java",
+        script_calls_the_command_of_the_image,
+    ),
+    (
+        "Testcontainers for Go and Python",
+        script_formats_with_an_id_of_its_own,
+    ),
     ("Testcontainers for Node.js", script_starts_zookeeper),
-    ("Testcontainers for Node.js, in a folder of root", script_starts_zookeeper_without_its_file),
-    ("Testcontainers with a quiet log", awaited_lines_are_logged_at_every_level),
+    (
+        "Testcontainers for Node.js, in a folder of root",
+        script_starts_zookeeper_without_its_file,
+    ),
+    (
+        "Testcontainers with a quiet log",
+        awaited_lines_are_logged_at_every_level,
+    ),
 ];
 
 fn script_calls_the_command_of_the_image(engine: &Engine<'_>) -> Result<()> {
-    let container = engine.container()?.set_all(BROKER).set_all(KRAFT).set("CLUSTER_ID", "4L6g3nShT-eMCtK--X86sw");
-    container.command("/etc/kafka/docker/run").serves(TRANSACT).map(drop)
+    let container = engine
+        .container()?
+        .set_all(BROKER)
+        .set_all(KRAFT)
+        .set("CLUSTER_ID", "4L6g3nShT-eMCtK--X86sw");
+    container
+        .command("/etc/kafka/docker/run")
+        .serves(TRANSACT)
+        .map(drop)
 }
 
 fn script_formats_with_an_id_of_its_own(engine: &Engine<'_>) -> Result<()> {
@@ -45,18 +64,34 @@ fn script_starts_zookeeper(engine: &Engine<'_>) -> Result<()> {
     let container = engine.container()?.set_all(BROKER).set("KAFKA_ZOOKEEPER_CONNECT", "localhost:2181").command(
         "bash -c 'echo clientPort=2181 >/tmp/keeper; zookeeper-server-start /tmp/keeper & exec /etc/confluent/docker/run'",
     );
-    container.serves(&format!("{TRANSACT} && nc -z localhost 2181")).map(drop)
+    container
+        .serves(&format!("{TRANSACT} && nc -z localhost 2181"))
+        .map(drop)
 }
 
 fn script_starts_zookeeper_without_its_file(engine: &Engine<'_>) -> Result<()> {
-    let container = engine.container()?.set_all(BROKER).set("KAFKA_ZOOKEEPER_CONNECT", "localhost:2181");
-    let script = "bash -c 'zookeeper-server-start zookeeper.properties & exec /etc/confluent/docker/run'";
-    container.command(script).serves(&format!("{TRANSACT} && nc -z localhost 2181")).map(drop)
+    let container = engine
+        .container()?
+        .set_all(BROKER)
+        .set("KAFKA_ZOOKEEPER_CONNECT", "localhost:2181");
+    let script =
+        "bash -c 'zookeeper-server-start zookeeper.properties & exec /etc/confluent/docker/run'";
+    container
+        .command(script)
+        .serves(&format!("{TRANSACT} && nc -z localhost 2181"))
+        .map(drop)
 }
 
 fn awaited_lines_are_logged_at_every_level(engine: &Engine<'_>) -> Result<()> {
-    let container = engine.container()?.set_all(BROKER).set("DOHLE_LOG_AS_KAFKA", "1").set("DOHLE_LOG", "warn");
+    let container = engine
+        .container()?
+        .set_all(BROKER)
+        .set("DOHLE_LOG_AS_KAFKA", "1")
+        .set("DOHLE_LOG", "warn");
     let log = container.serves(TRANSACT)?;
-    ensure!(log.contains("Transitioning from RECOVERY to RUNNING") && !log.contains("took_ms"), "{log}");
+    ensure!(
+        log.contains("Transitioning from RECOVERY to RUNNING") && !log.contains("took_ms"),
+        "{log}"
+    );
     Ok(())
 }

@@ -42,7 +42,9 @@ fn in_python() -> Result<Completion> {
     if let Err(missing) = program("python3", "--version", NEEDED_BY) {
         return skip(&missing);
     }
-    follow_language("Python", &said("python3", &["--version"])?, |_| Ok(String::new()))
+    follow_language("Python", &said("python3", &["--version"])?, |_| {
+        Ok(String::new())
+    })
 }
 
 fn in_go() -> Result<Completion> {
@@ -55,20 +57,41 @@ fn in_go() -> Result<Completion> {
 /// Compiles the client of a Go module, and returns the command with which a terminal finds it.
 pub(super) fn go_caches(module: &Path) -> Result<String> {
     // Go keeps the client in caches of its own, which may have been emptied since the download.
-    run_in(module, &format!("{GO_OPTIONS} go build github.com/twmb/franz-go/pkg/kgo"))?;
+    run_in(
+        module,
+        &format!("{GO_OPTIONS} go build github.com/twmb/franz-go/pkg/kgo"),
+    )?;
     let [modules, packages] = ["GOMODCACHE", "GOCACHE"].map(|name| said("go", &["env", name]));
-    Ok(format!("export {GO_OPTIONS} GOMODCACHE='{}' GOCACHE='{}'", modules?.trim(), packages?.trim()))
+    Ok(format!(
+        "export {GO_OPTIONS} GOMODCACHE='{}' GOCACHE='{}'",
+        modules?.trim(),
+        packages?.trim()
+    ))
 }
 
 /// Runs the first block of a section on this machine. Returns the folder with its files, and the other steps.
-pub(super) fn download(guide: Guide, purpose: &str, toolchain_version: &str) -> Result<(PathBuf, Vec<Step>)> {
+pub(super) fn download(
+    guide: Guide,
+    purpose: &str,
+    toolchain_version: &str,
+) -> Result<(PathBuf, Vec<Step>)> {
     let (page, section) = guide;
     let mut steps = steps_of(guide)?;
     let first = steps.remove(0);
-    ensure!(first.output.is_none(), "{page}:{}: nothing would check the output of a download", first.line);
-    let name = format!("{purpose}-in-{}", section.unwrap_or_default().to_lowercase().replace('.', "-"));
+    ensure!(
+        first.output.is_none(),
+        "{page}:{}: nothing would check the output of a download",
+        first.line
+    );
+    let name = format!(
+        "{purpose}-in-{}",
+        section.unwrap_or_default().to_lowercase().replace('.', "-")
+    );
     let sources = [first.commands.as_str(), toolchain_version];
-    Ok((made_once(&name, &sources, |folder| run_in(folder, &first.commands))?, steps))
+    Ok((
+        made_once(&name, &sources, |folder| run_in(folder, &first.commands))?,
+        steps,
+    ))
 }
 
 /// Follows the page for one language. `prepare` gets the folder of the download, and returns commands that the terminal
@@ -78,20 +101,25 @@ fn follow_language(
     toolchain_version: &str,
     prepare: impl FnOnce(&Path) -> Result<String>,
 ) -> Result<Completion> {
-    let (downloaded, own_steps) = download((PAGE, Some(language)), "application", toolchain_version)?;
+    let (downloaded, own_steps) =
+        download((PAGE, Some(language)), "application", toolchain_version)?;
     let preparation = prepare(&downloaded)?;
 
     let mut steps = steps_of((PAGE, Some("Before you begin")))?;
     steps.extend(own_steps);
     steps.extend(steps_of((PAGE, Some("Look at the group")))?);
     in_terminal(|terminal| {
-        terminal.run(&format!("cp -a '{}'/. .\n{preparation}", downloaded.display()))?;
+        terminal.run(&format!(
+            "cp -a '{}'/. .\n{preparation}",
+            downloaded.display()
+        ))?;
         follow_steps(PAGE, &steps, terminal)
     })
 }
 
 pub(super) fn run_in(folder: &Path, commands: &str) -> Result<()> {
     let mut bash = Command::new("bash");
-    bash.current_dir(folder).args(["-e", "-o", "pipefail", "-c", commands]);
+    bash.current_dir(folder)
+        .args(["-e", "-o", "pipefail", "-c", commands]);
     run_to_end(bash)
 }

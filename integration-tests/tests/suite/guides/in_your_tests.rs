@@ -24,7 +24,9 @@ const NEEDED_BY: &str = "the guide to tests";
 
 pub(super) fn trials() -> [Trial; 5] {
     [
-        guide_trial("tests_with_any_command", || in_terminal(|terminal| follow((PAGE, Some("Any command")), terminal))),
+        guide_trial("tests_with_any_command", || {
+            in_terminal(|terminal| follow((PAGE, Some("Any command")), terminal))
+        }),
         guide_trial("tests_with_pytest", with_pytest),
         guide_trial("tests_with_junit", with_junit),
         guide_trial("tests_in_go", in_go),
@@ -40,7 +42,8 @@ fn with_pytest() -> Result<Completion> {
 }
 
 fn in_node_js() -> Result<Completion> {
-    if let Err(missing) = node_js::check_toolchain(NEEDED_BY).and_then(|()| program("python3", "--version", NEEDED_BY))
+    if let Err(missing) = node_js::check_toolchain(NEEDED_BY)
+        .and_then(|()| program("python3", "--version", NEEDED_BY))
     {
         return skip(&missing);
     }
@@ -54,7 +57,14 @@ fn with_package(kind: &str, section: &'static str, toolchain_version: &str) -> R
     run_to_end(pack)?;
     let (downloaded, steps) = download((PAGE, Some(section)), "tests", toolchain_version)?;
     // The package must not depend on a binary elsewhere.
-    follow_from(&downloaded, &format!("rm ~/bin/dohle; DOHLE_PACKAGES='{}'", packages.path().display()), &steps)
+    follow_from(
+        &downloaded,
+        &format!(
+            "rm ~/bin/dohle; DOHLE_PACKAGES='{}'",
+            packages.path().display()
+        ),
+        &steps,
+    )
 }
 
 fn in_go() -> Result<Completion> {
@@ -67,23 +77,38 @@ fn in_go() -> Result<Completion> {
 
 fn with_junit() -> Result<Completion> {
     /// Maven reads this file in the project.
-    const OWN_REPOSITORY: &str = "mkdir .mvn && echo -Dmaven.repo.local=.mvn/repository >.mvn/maven.config";
+    const OWN_REPOSITORY: &str =
+        "mkdir .mvn && echo -Dmaven.repo.local=.mvn/repository >.mvn/maven.config";
     if let Err(missing) = java::check_toolchain(NEEDED_BY) {
         return skip(&missing);
     }
     let _permit = JvmPermits::acquire(1);
     let steps = steps_of((PAGE, Some("JUnit")))?;
     // Maven downloads some of its parts only when it runs a test, so the whole section runs once with a network.
-    let commands = steps.iter().map(|step| step.commands.as_str()).collect::<Vec<_>>().join("\n");
-    let programs = binary()?.parent().context("the binary has a folder")?.display().to_string();
-    let warm_up = format!("PATH='{programs}':$PATH\n{OWN_REPOSITORY}\n{commands}\nrm -r pom.xml src target");
-    let downloaded = made_once("tests-with-junit", &[&commands], |folder| run_in(folder, &warm_up))?;
+    let commands = steps
+        .iter()
+        .map(|step| step.commands.as_str())
+        .collect::<Vec<_>>()
+        .join("\n");
+    let programs = binary()?
+        .parent()
+        .context("the binary has a folder")?
+        .display()
+        .to_string();
+    let warm_up =
+        format!("PATH='{programs}':$PATH\n{OWN_REPOSITORY}\n{commands}\nrm -r pom.xml src target");
+    let downloaded = made_once("tests-with-junit", &[&commands], |folder| {
+        run_in(folder, &warm_up)
+    })?;
     follow_from(&downloaded, "echo --offline >>.mvn/maven.config", &steps)
 }
 
 fn follow_from(downloaded: &Path, preparation: &str, steps: &[Step]) -> Result<Completion> {
     in_terminal(|terminal| {
-        terminal.run(&format!("cp -a '{}'/. .\n{preparation}", downloaded.display()))?;
+        terminal.run(&format!(
+            "cp -a '{}'/. .\n{preparation}",
+            downloaded.display()
+        ))?;
         follow_steps(PAGE, steps, terminal)
     })
 }

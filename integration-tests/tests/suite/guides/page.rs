@@ -33,21 +33,38 @@ pub(crate) fn steps(page: &str, section: Option<&str>) -> Result<Vec<Step>> {
         if let Some(section) = section.filter(|_| text.starts_with('#')) {
             is_wanted = text.trim_start_matches('#').trim() == section;
         }
-        let Some(language) = text.trim_start().strip_prefix(FENCE) else { continue };
-        let block = lines.by_ref().map(|(_, text)| text).take_while(|text| text.trim() != FENCE);
+        let Some(language) = text.trim_start().strip_prefix(FENCE) else {
+            continue;
+        };
+        let block = lines
+            .by_ref()
+            .map(|(_, text)| text)
+            .take_while(|text| text.trim() != FENCE);
         let block = block.collect::<Vec<_>>().join("\n");
         match language {
             _ if !is_wanted => {}
-            "sh" => steps.push(Step { line, commands: block, output: None }),
+            "sh" => steps.push(Step {
+                line,
+                commands: block,
+                output: None,
+            }),
             "java" | "python" | "go" | "js" => {
-                let commands = saving(&block).with_context(|| format!("line {line}: the first line names no file"))?;
-                steps.push(Step { line, commands, output: None });
+                let commands = saving(&block)
+                    .with_context(|| format!("line {line}: the first line names no file"))?;
+                steps.push(Step {
+                    line,
+                    commands,
+                    output: None,
+                });
             }
             "text" => {
                 let step = steps.last_mut().filter(|step| step.output.is_none());
-                step.with_context(|| format!("line {line}: this output follows no commands"))?.output = Some(block);
+                step.with_context(|| format!("line {line}: this output follows no commands"))?
+                    .output = Some(block);
             }
-            _ => bail!("line {line}: a block in {language:?} would not be tested; let an `sh` block write the file"),
+            _ => bail!(
+                "line {line}: a block in {language:?} would not be tested; let an `sh` block write the file"
+            ),
         }
     }
     ensure!(!steps.is_empty(), "there are no commands");
@@ -64,7 +81,9 @@ fn saving(program: &str) -> Option<String> {
 /// Whether a page that shows `shown` tells the truth about the output `printed`.
 pub(crate) fn is_shown_as(printed: &str, shown: &str) -> bool {
     let lines = |text: &str| {
-        let lines = text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));
+        let lines = text
+            .lines()
+            .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));
         lines.filter(|line| !line.is_empty()).collect::<Vec<_>>()
     };
     lines_match(&lines(printed), &lines(shown))
@@ -73,17 +92,25 @@ pub(crate) fn is_shown_as(printed: &str, shown: &str) -> bool {
 fn lines_match(printed: &[String], shown: &[String]) -> bool {
     match shown.split_first() {
         None => printed.is_empty(),
-        Some((first, rest)) if first == OMISSION => (0..=printed.len()).any(|from| lines_match(&printed[from..], rest)),
-        Some((first, rest)) => {
-            printed.split_first().is_some_and(|(line, others)| line_matches(line, first) && lines_match(others, rest))
+        Some((first, rest)) if first == OMISSION => {
+            (0..=printed.len()).any(|from| lines_match(&printed[from..], rest))
         }
+        Some((first, rest)) => printed
+            .split_first()
+            .is_some_and(|(line, others)| line_matches(line, first) && lines_match(others, rest)),
     }
 }
 
 fn line_matches(printed: &str, shown: &str) -> bool {
-    let Some((start, rest)) = shown.split_once(OMISSION) else { return printed == shown };
-    let Some(printed) = printed.strip_prefix(start) else { return false };
-    (0..=printed.len()).filter_map(|from| printed.get(from..)).any(|end| line_matches(end, rest))
+    let Some((start, rest)) = shown.split_once(OMISSION) else {
+        return printed == shown;
+    };
+    let Some(printed) = printed.strip_prefix(start) else {
+        return false;
+    };
+    (0..=printed.len())
+        .filter_map(|from| printed.get(from..))
+        .any(|end| line_matches(end, rest))
 }
 
 /// A mistake in this module would let every guide pass.
@@ -100,7 +127,10 @@ pub(super) fn check_notation() -> Result<Completion> {
         ("a\nb", "a...b", false),
         ("Isr: 1,2", "Isr: ...,...,...", false),
     ] {
-        ensure!(is_shown_as(printed, shown) == is_true, "{printed:?} shown as {shown:?} must be {is_true}");
+        ensure!(
+            is_shown_as(printed, shown) == is_true,
+            "{printed:?} shown as {shown:?} must be {is_true}"
+        );
     }
     let page = "# A\n```sh\n# B\none\n```\nIt prints:\n```text\n1\n```\n## B\n```sh\ntwo\n```\n## C\n```yaml\n```\n";
     let step = |line, commands: &str, output: Option<&str>| Step {
@@ -111,7 +141,11 @@ pub(super) fn check_notation() -> Result<Completion> {
     ensure!(steps(page, Some("A"))? == [step(2, "# B\none", Some("1"))]);
     ensure!(steps(page, Some("B"))? == [step(11, "two", None)]);
     ensure!(steps(page, None).is_err() && steps(page, Some("D")).is_err());
-    let saved = step(1, "cat >a.go <<'END_OF_PROGRAM'\n// a.go\npackage a\nEND_OF_PROGRAM", None);
+    let saved = step(
+        1,
+        "cat >a.go <<'END_OF_PROGRAM'\n// a.go\npackage a\nEND_OF_PROGRAM",
+        None,
+    );
     ensure!(steps("```go\n// a.go\npackage a\n```\n", None)? == [saved]);
     ensure!(steps("```go\npackage a\n```\n", None).is_err());
     Ok(Completion::Completed)

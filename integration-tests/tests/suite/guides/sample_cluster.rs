@@ -19,15 +19,25 @@ grep --count 'dohle::server: stopped' <&3"#;
 /// No node outlives the script, and the script does not go on with two nodes if `make run` has the port of the third.
 pub(super) fn ends_as_a_whole(terminal: &mut Terminal) -> Result<()> {
     let checkout = package_folder().join("..");
-    terminal.run(&format!("cp --recursive '{0}/config' '{0}/scripts' .", checkout.display()))?;
+    terminal.run(&format!(
+        "cp --recursive '{0}/config' '{0}/scripts' .",
+        checkout.display()
+    ))?;
     for signal in ["HUP", "KILL"] {
         let printed = terminal.run(&format!("signal={signal}{SIGNAL_THE_SCRIPT}"))?;
-        ensure!(printed.last().is_some_and(|count| count == "3"), "after SIG{signal}: {printed:?}");
+        ensure!(
+            printed.last().is_some_and(|count| count == "3"),
+            "after SIG{signal}: {printed:?}"
+        );
     }
     terminal.start_make_run()?;
-    let printed =
-        terminal.run("scripts/cluster dohle >cluster.log 2>&1 || echo \"status $?\"; grep ^Node cluster.log")?;
-    let expected = ["status 1", "Node 1 has failed; its log says why. Stopping the others."];
+    let printed = terminal.run(
+        "scripts/cluster dohle >cluster.log 2>&1 || echo \"status $?\"; grep ^Node cluster.log",
+    )?;
+    let expected = [
+        "status 1",
+        "Node 1 has failed; its log says why. Stopping the others.",
+    ];
     ensure!(printed == expected, "{printed:?}");
     terminal.stop_make_run()
 }

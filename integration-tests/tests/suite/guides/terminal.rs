@@ -41,10 +41,19 @@ impl Terminal {
         symlink(binary()?, home.path().join("bin/dohle"))?;
         let network = Network::start()?;
         let host = network.host(1)?;
-        let mut shell = Running::start("the shell", host.confine(&bash(home.path(), "exec bash")?))?;
-        shell
-            .write(&format!("exec 2>&1; set -e -o pipefail; trap 'printf \"\\n{FAILED} with status $?\\n\"' EXIT\n"))?;
-        Ok(Self { shell, lines_read: 0, make_run: None, host, _network: network, home })
+        let mut shell =
+            Running::start("the shell", host.confine(&bash(home.path(), "exec bash")?))?;
+        shell.write(&format!(
+            "exec 2>&1; set -e -o pipefail; trap 'printf \"\\n{FAILED} with status $?\\n\"' EXIT\n"
+        ))?;
+        Ok(Self {
+            shell,
+            lines_read: 0,
+            make_run: None,
+            host,
+            _network: network,
+            home,
+        })
     }
 
     /// Runs commands, and returns the lines that they print, without empty ones.
@@ -53,11 +62,17 @@ impl Terminal {
     /// One of them fails, or they do not end in time. The shell is then of no further use.
     pub(super) fn run(&mut self, commands: &str) -> Result<Vec<String>> {
         fs::write(self.home.path().join("commands"), format!("{commands}\n"))?;
-        self.shell.write(&format!("source ~/commands </dev/null; echo; echo '{DONE}'\n"))?;
-        let mut lines = self.shell.wait_for("the end of the commands", PATIENCE, |lines| {
-            let new = &lines[self.lines_read..];
-            new.iter().position(|line| line == DONE || line.starts_with(FAILED)).map(|last| new[..=last].to_vec())
-        })?;
+        self.shell.write(&format!(
+            "source ~/commands </dev/null; echo; echo '{DONE}'\n"
+        ))?;
+        let mut lines = self
+            .shell
+            .wait_for("the end of the commands", PATIENCE, |lines| {
+                let new = &lines[self.lines_read..];
+                new.iter()
+                    .position(|line| line == DONE || line.starts_with(FAILED))
+                    .map(|last| new[..=last].to_vec())
+            })?;
         self.lines_read += lines.len();
         lines.retain(|line| !line.is_empty());
         if lines.pop_if(|line| line == DONE).is_none() {
@@ -69,7 +84,10 @@ impl Terminal {
     /// Does what `make run` does after the build, as in another terminal, and waits until the node is ready.
     pub(super) fn start_make_run(&mut self) -> Result<()> {
         let makefile = fs::read_to_string(package_folder().join("../Makefile"))?;
-        let recipe = makefile.lines().skip_while(|line| !line.starts_with("run:")).nth(1);
+        let recipe = makefile
+            .lines()
+            .skip_while(|line| !line.starts_with("run:"))
+            .nth(1);
         let recipe = recipe.context("the Makefile has no recipe for `run`")?;
         let script = recipe.replace("$(DOHLE)", "dohle").replace("$(ARGS)", "");
         let node = Running::start("make run", self.host.run(&bash(self.home.path(), &script)?))?;
@@ -80,18 +98,30 @@ impl Terminal {
 
     /// Presses Ctrl-C in the terminal of `make run`, if there is one.
     pub(super) fn stop_make_run(&mut self) -> Result<()> {
-        let Some(node) = self.make_run.take() else { return Ok(()) };
+        let Some(node) = self.make_run.take() else {
+            return Ok(());
+        };
         node.signal(Signal::INT);
         node.succeed(PATIENCE).map(drop)
     }
 
     /// The ends of the logs of the nodes. Guides write them to files that end in `.log`, in their folder or one below.
     pub(super) fn logs(&self) -> String {
-        let script = format!("find . -maxdepth 2 -name '*.log' -exec tail --verbose --lines {LOG_LINES} {{}} +");
+        let script = format!(
+            "find . -maxdepth 2 -name '*.log' -exec tail --verbose --lines {LOG_LINES} {{}} +"
+        );
         let files = bash(self.home.path(), &script)
             .and_then(|command| Running::start("tail", command)?.finish(PATIENCE))
-            .map_or_else(|error| format!("cannot read the logs: {error}"), |finished| finished.text());
-        files + &self.make_run.as_ref().map(Running::last_words).unwrap_or_default()
+            .map_or_else(
+                |error| format!("cannot read the logs: {error}"),
+                |finished| finished.text(),
+            );
+        files
+            + &self
+                .make_run
+                .as_ref()
+                .map(Running::last_words)
+                .unwrap_or_default()
     }
 }
 
@@ -102,7 +132,13 @@ fn bash(home: &Path, script: &str) -> Result<Command> {
     let mut command = Command::new("env");
     // The tests may run under `nohup`.
     command.arg("--default-signal=HUP");
-    command.args(["--ignore-environment", &format!("--chdir={home}/work"), &format!("HOME={home}")]);
-    command.arg(format!("PATH={home}/bin:{}", std::env::var("PATH")?)).args(["bash", "-c", script]);
+    command.args([
+        "--ignore-environment",
+        &format!("--chdir={home}/work"),
+        &format!("HOME={home}"),
+    ]);
+    command
+        .arg(format!("PATH={home}/bin:{}", std::env::var("PATH")?))
+        .args(["bash", "-c", script]);
     Ok(command)
 }

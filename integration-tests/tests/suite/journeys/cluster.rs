@@ -61,20 +61,36 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn new(nodes: Nodes, entrance: Entrance, kafka: Program) -> Self {
-        Self { processes: BTreeMap::new(), nodes, entrance, kafka, logs: Vec::new() }
+        Self {
+            processes: BTreeMap::new(),
+            nodes,
+            entrance,
+            kafka,
+            logs: Vec::new(),
+        }
     }
 
     /// The file with which the controller of a node runs by itself.
     pub(super) fn controller_file(&self, id: i32) -> &'static str {
-        if self.nodes[id].is_broker() { CONTROLLER } else { WHOLE }
+        if self.nodes[id].is_broker() {
+            CONTROLLER
+        } else {
+            WHOLE
+        }
     }
 
     /// Starts Kafka or Dohle with one of the files of a node, and does not wait for it.
     pub(super) fn spawn(&mut self, id: i32, file: &str, is_kafka: bool) -> Result<()> {
-        let program = if is_kafka { self.kafka.clone() } else { Program::Dohle(binary()?) };
+        let program = if is_kafka {
+            self.kafka.clone()
+        } else {
+            Program::Dohle(binary()?)
+        };
         let command = self.command(id, &program.server(Some(Path::new(file))));
         let running = Running::start(format!("node {id} with {file}"), command)?;
-        let former = self.processes.insert((id, file.to_owned()), Process { running, is_kafka });
+        let former = self
+            .processes
+            .insert((id, file.to_owned()), Process { running, is_kafka });
         ensure!(former.is_none(), "node {id} was running with {file}");
         Ok(())
     }
@@ -83,14 +99,24 @@ impl Cluster {
     pub(super) fn wait_until_listening(&mut self) -> Result<()> {
         for ((id, file), process) in &mut self.processes {
             let node = &self.nodes[*id];
-            let address = if file == CONTROLLER { node.listener("CONTROLLER")?.address() } else { node.address() };
+            let address = if file == CONTROLLER {
+                node.listener("CONTROLLER")?.address()
+            } else {
+                node.address()
+            };
             process.running.wait_until_listening(&address)?;
         }
         Ok(())
     }
 
     pub(super) fn end(&mut self, id: i32, file: &str, ending: Ending) -> Result<()> {
-        let Process { mut running, is_kafka } = self.processes.remove(&(id, file.to_owned())).context("not running")?;
+        let Process {
+            mut running,
+            is_kafka,
+        } = self
+            .processes
+            .remove(&(id, file.to_owned()))
+            .context("not running")?;
         match ending {
             Ending::Stop => running.terminate(),
             Ending::Kill => running.kill(),
@@ -101,7 +127,10 @@ impl Cluster {
         self.keep_log(id, file, is_kafka, running.finish(PATIENCE)?.errors);
         // A JVM reports a clean exit after SIGTERM as 143.
         let is_clean = matches!(status?.code(), Some(0 | 143));
-        ensure!(is_clean || ending == Ending::Kill, "node {id} has not stopped cleanly\n{last_words}");
+        ensure!(
+            is_clean || ending == Ending::Kill,
+            "node {id} has not stopped cleanly\n{last_words}"
+        );
         Ok(())
     }
 
@@ -129,13 +158,25 @@ impl Cluster {
                 ["dohle", "server", "--config", file] => self.spawn(id, file, false)?,
                 _ => {
                     let finished = self.run(id, &line)?;
-                    ensure!(finished.status.success(), "docs/migration.md:{}: {line}\n{}", step.line, finished.text());
+                    ensure!(
+                        finished.status.success(),
+                        "docs/migration.md:{}: {line}\n{}",
+                        step.line,
+                        finished.text()
+                    );
                     output += &finished.text();
                 }
             }
         }
-        let is_true = step.output.as_ref().is_none_or(|shown| is_shown_as(&output, shown));
-        ensure!(is_true, "docs/migration.md:{} shows something else than:\n{output}", step.line);
+        let is_true = step
+            .output
+            .as_ref()
+            .is_none_or(|shown| is_shown_as(&output, shown));
+        ensure!(
+            is_true,
+            "docs/migration.md:{} shows something else than:\n{output}",
+            step.line
+        );
         self.wait_until_listening()
     }
 
@@ -146,22 +187,37 @@ impl Cluster {
 
     /// Runs a command of Dohle in the folder of a node.
     pub(super) fn run(&self, id: i32, line: &str) -> Result<Finished> {
-        let arguments = line.strip_prefix("dohle ").with_context(|| format!("the test cannot run: {line}"))?;
+        let arguments = line
+            .strip_prefix("dohle ")
+            .with_context(|| format!("the test cannot run: {line}"))?;
         let mut command = Command::new(binary()?);
-        command.args(arguments.split_whitespace()).current_dir(&self.nodes[id].folder);
+        command
+            .args(arguments.split_whitespace())
+            .current_dir(&self.nodes[id].folder);
         Running::start(line, command)?.finish(PATIENCE)
     }
 
     /// Kills all processes, and returns the lines of all logs that show a fault.
     pub(super) fn close(&mut self) -> Vec<String> {
         // The logs are taken first, because the last processes complain about the end of the first.
-        let running: Vec<_> =
-            self.processes.iter().map(|(key, it)| (key.clone(), it.is_kafka, it.running.errors())).collect();
+        let running: Vec<_> = self
+            .processes
+            .iter()
+            .map(|(key, it)| (key.clone(), it.is_kafka, it.running.errors()))
+            .collect();
         self.processes.clear();
-        running.into_iter().for_each(|((id, file), is_kafka, lines)| self.keep_log(id, &file, is_kafka, lines));
+        running
+            .into_iter()
+            .for_each(|((id, file), is_kafka, lines)| self.keep_log(id, &file, is_kafka, lines));
         let faults = |log: &Log| {
-            let lines = if log.is_kafka { harm_to_kafka(&log.lines) } else { errors_of_dohle(&log.lines) };
-            lines.first().map(|first| format!("{}: {} lines, the first: {first}", log.name, lines.len()))
+            let lines = if log.is_kafka {
+                harm_to_kafka(&log.lines)
+            } else {
+                errors_of_dohle(&log.lines)
+            };
+            lines
+                .first()
+                .map(|first| format!("{}: {} lines, the first: {first}", log.name, lines.len()))
         };
         self.logs.iter().filter_map(faults).collect()
     }
@@ -169,37 +225,66 @@ impl Cluster {
     /// Writes the logs of all ended processes and the files of all nodes into a new folder that outlasts the test.
     pub(super) fn save_logs(&self, journey: &str) -> Result<PathBuf> {
         let folder = tempfile::TempDir::with_prefix(format!("dohle-{journey}-"))?.keep();
-        self.logs.iter().try_for_each(|log| fs::write(folder.join(&log.name), log.lines.join("\n") + "\n"))?;
-        said("cp", &["-r", &self.nodes.folder().display().to_string(), &folder.join("nodes").display().to_string()])?;
+        self.logs
+            .iter()
+            .try_for_each(|log| fs::write(folder.join(&log.name), log.lines.join("\n") + "\n"))?;
+        said(
+            "cp",
+            &[
+                "-r",
+                &self.nodes.folder().display().to_string(),
+                &folder.join("nodes").display().to_string(),
+            ],
+        )?;
         Ok(folder)
     }
 
     fn command(&self, id: i32, words: &[OsString]) -> Command {
         let mut command = Command::new(&words[0]);
-        command.args(&words[1..]).current_dir(&self.nodes[id].folder);
+        command
+            .args(&words[1..])
+            .current_dir(&self.nodes[id].folder);
         command
     }
 
     fn process(&self, id: i32, file: &str) -> Result<&Process> {
-        self.processes.get(&(id, file.to_owned())).with_context(|| format!("node {id} does not run with {file}"))
+        self.processes
+            .get(&(id, file.to_owned()))
+            .with_context(|| format!("node {id} does not run with {file}"))
     }
 
     fn keep_log(&mut self, id: i32, file: &str, is_kafka: bool, lines: Vec<String>) {
-        let (program, file) = (if is_kafka { "kafka" } else { "dohle" }, file.trim_end_matches(".properties"));
-        self.logs.push(Log { name: format!("{:02}-{program}-{id}-{file}.log", self.logs.len()), is_kafka, lines });
+        let (program, file) = (
+            if is_kafka { "kafka" } else { "dohle" },
+            file.trim_end_matches(".properties"),
+        );
+        self.logs.push(Log {
+            name: format!("{:02}-{program}-{id}-{file}.log", self.logs.len()),
+            is_kafka,
+            lines,
+        });
     }
 
     fn filled_in(&self, id: i32, line: &str) -> String {
         let line = line.split('#').next().unwrap_or_default();
-        line.replace("--bootstrap-server kafka1:9092", &self.entrance.options(ADMIN))
-            .replace("/var/lib/kafka-metadata", &self.nodes[id].folder.join("metadata").display().to_string())
-            .replace("CLUSTER_ID", CLUSTER_ID)
-            .replace(CONTROLLER, self.controller_file(id))
+        line.replace(
+            "--bootstrap-server kafka1:9092",
+            &self.entrance.options(ADMIN),
+        )
+        .replace(
+            "/var/lib/kafka-metadata",
+            &self.nodes[id].folder.join("metadata").display().to_string(),
+        )
+        .replace("CLUSTER_ID", CLUSTER_ID)
+        .replace(CONTROLLER, self.controller_file(id))
     }
 }
 
 fn printed((heading, index): Block) -> Result<Step> {
     let page = fs::read_to_string(package_folder().join("../docs/migration.md"))?;
-    let step = steps(&page, Some(heading)).context(heading)?.into_iter().nth(index);
+    let step = steps(&page, Some(heading))
+        .context(heading)?
+        .into_iter()
+        .nth(index);
     step.with_context(|| format!("the section {heading:?} has no block {index}"))
 }

@@ -23,14 +23,26 @@ pub(super) struct Record<'a> {
 pub(super) fn live_records(mut log: &[u8]) -> Result<Vec<Record<'_>>> {
     let (mut committed, mut open) = (Vec::new(), BTreeMap::<i64, Vec<Record<'_>>>::new());
     while !log.is_empty() {
-        let header = log.get(..HEADER_BYTES).context("the log ends within a header")?;
+        let header = log
+            .get(..HEADER_BYTES)
+            .context("the log ends within a header")?;
         let size = 12 + usize::try_from(i32::from_be_bytes(header[8..12].try_into()?))?;
-        let body = log.split_off(..size).and_then(|it| it.get(HEADER_BYTES..)).context("a batch is incomplete")?;
-        let (attributes, producer_id) = (header[22], i64::from_be_bytes(header[43..51].try_into()?));
+        let body = log
+            .split_off(..size)
+            .and_then(|it| it.get(HEADER_BYTES..))
+            .context("a batch is incomplete")?;
+        let (attributes, producer_id) =
+            (header[22], i64::from_be_bytes(header[43..51].try_into()?));
         ensure!(attributes & CODEC == 0, "a batch is compressed");
-        for record in records(i64::from_be_bytes(header[..8].try_into()?), body).context("a record is malformed")? {
+        for record in records(i64::from_be_bytes(header[..8].try_into()?), body)
+            .context("a record is malformed")?
+        {
             if attributes & CONTROL != 0 {
-                committed.extend(open.remove(&producer_id).filter(|_| record.key == COMMIT).unwrap_or_default());
+                committed.extend(
+                    open.remove(&producer_id)
+                        .filter(|_| record.key == COMMIT)
+                        .unwrap_or_default(),
+                );
             } else if attributes & TRANSACTIONAL != 0 {
                 open.entry(producer_id).or_default().push(record);
             } else {
@@ -38,7 +50,11 @@ pub(super) fn live_records(mut log: &[u8]) -> Result<Vec<Record<'_>>> {
             }
         }
     }
-    ensure!(open.is_empty(), "the transactions of the producers {:?} have no markers", open.keys());
+    ensure!(
+        open.is_empty(),
+        "the transactions of the producers {:?} have no markers",
+        open.keys()
+    );
     committed.sort_by_key(|record| (record.key, -record.offset));
     committed.dedup_by_key(|record| record.key);
     committed.retain(|record| record.value.is_some());
@@ -51,7 +67,11 @@ fn records(base_offset: i64, mut body: &[u8]) -> Option<Vec<Record<'_>>> {
         // The attributes and the timestamp come first.
         let fields = &mut sized(&mut body)?.get(1..)?;
         varint(fields)?;
-        records.push(Record { offset: base_offset + varint(fields)?, key: sized(fields)?, value: sized(fields) });
+        records.push(Record {
+            offset: base_offset + varint(fields)?,
+            key: sized(fields)?,
+            value: sized(fields),
+        });
     }
     Some(records)
 }
@@ -64,6 +84,9 @@ fn sized<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 fn varint(bytes: &mut &[u8]) -> Option<i64> {
     let last = bytes.iter().position(|byte| byte & 0x80 == 0)?;
-    let zigzag = bytes.split_off(..=last)?.iter().rfold(0, |sum, byte| (sum << 7) | i64::from(byte & 0x7f));
+    let zigzag = bytes
+        .split_off(..=last)?
+        .iter()
+        .rfold(0, |sum, byte| (sum << 7) | i64::from(byte & 0x7f));
     Some((zigzag >> 1) ^ -(zigzag & 1))
 }

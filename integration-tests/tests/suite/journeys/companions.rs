@@ -24,10 +24,19 @@ pub(super) struct Companions {
 
 impl Companions {
     pub(super) fn start(plan: &Plan, entrance: &Entrance) -> Result<Self> {
-        let mut companions = Self { entrance: entrance.clone(), hmac: None, job_count: None, word_count: None };
+        let mut companions = Self {
+            entrance: entrance.clone(),
+            hmac: None,
+            job_count: None,
+            word_count: None,
+        };
         if entrance.is_secured {
-            let created = entrance.call("kafka-delegation-tokens --create --max-life-time-period -1")?;
-            let row = created.iter().find(|line| line.contains("User:admin")).context("no token is shown")?;
+            let created =
+                entrance.call("kafka-delegation-tokens --create --max-life-time-period -1")?;
+            let row = created
+                .iter()
+                .find(|line| line.contains("User:admin"))
+                .context("no token is shown")?;
             let row: Vec<&str> = row.split_whitespace().collect();
             entrance.add_token(HOLDER, row[0], row[1])?;
             companions.hmac = Some(row[1].to_owned());
@@ -38,7 +47,9 @@ impl Companions {
             companions.job_count = Some(0);
         }
         if plan.has_streams {
-            let application = companions.word_count.insert(WordCount::new(&entrance.bootstrap)?);
+            let application = companions
+                .word_count
+                .insert(WordCount::new(&entrance.bootstrap)?);
             application.start("only")?;
             application.settle()?;
         }
@@ -49,24 +60,44 @@ impl Companions {
     pub(super) fn advance(&mut self) -> Result<()> {
         self.check_rights()?;
         self.work().context("the share group")?;
-        self.word_count.as_mut().map_or(Ok(()), WordCount::advance).context("the streams group")
+        self.word_count
+            .as_mut()
+            .map_or(Ok(()), WordCount::advance)
+            .context("the streams group")
     }
 
     pub(super) fn finish(&mut self) -> Result<()> {
         if let Some(hmac) = &self.hmac {
-            self.entrance.call(&format!("kafka-delegation-tokens --renew --renew-time-period -1 --hmac {hmac}"))?;
+            self.entrance.call(&format!(
+                "kafka-delegation-tokens --renew --renew-time-period -1 --hmac {hmac}"
+            ))?;
         }
-        self.word_count.as_mut().map_or(Ok(()), WordCount::finish).context("the streams group")
+        self.word_count
+            .as_mut()
+            .map_or(Ok(()), WordCount::finish)
+            .context("the streams group")
     }
 
     /// Every broker accepts the token, and forwards a guest's request with the guest's rights.
     fn check_rights(&self) -> Result<()> {
-        for broker in self.entrance.single_brokers().filter(|_| self.entrance.is_secured) {
+        for broker in self
+            .entrance
+            .single_brokers()
+            .filter(|_| self.entrance.is_secured)
+        {
             let address = &broker.bootstrap;
             let listed = broker.run_as(HOLDER, "kafka-topics --list")?;
-            ensure!(listed.output.iter().any(|topic| topic == "orders"), "the token at {address}: {}", listed.text());
+            ensure!(
+                listed.output.iter().any(|topic| topic == "orders"),
+                "the token at {address}: {}",
+                listed.text()
+            );
             let denied = broker.run_as(GUEST, "kafka-topics --create --topic forbidden")?;
-            ensure!(!denied.status.success() && denied.text().contains("Authorization failed"), "{}", denied.text());
+            ensure!(
+                !denied.status.success() && denied.text().contains("Authorization failed"),
+                "{}",
+                denied.text()
+            );
         }
         Ok(())
     }
@@ -74,11 +105,15 @@ impl Companions {
     /// Sends a job, which must be the next one that a worker receives. A group that has lost its state begins with the
     /// first one.
     fn work(&mut self) -> Result<()> {
-        let Some(count) = &mut self.job_count else { return Ok(()) };
+        let Some(count) = &mut self.job_count else {
+            return Ok(());
+        };
         *count += 1;
         let job = format!("job-{count}");
-        let mut producer =
-            start(&format!("kafka-console-producer {} --topic jobs --sync", self.entrance.options(ADMIN)))?;
+        let mut producer = start(&format!(
+            "kafka-console-producer {} --topic jobs --sync",
+            self.entrance.options(ADMIN)
+        ))?;
         producer.write(&format!("{job}\n"))?;
         producer.succeed(PATIENCE)?;
         let worker = "kafka-console-share-consumer --topic jobs --group workers --max-messages 1";

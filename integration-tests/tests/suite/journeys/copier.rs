@@ -34,15 +34,22 @@ struct Copier {
 /// Runs one of the copiers until the load ends.
 pub(super) fn run(index: usize, settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
     let name = format!("copier-{index}");
-    let consumer: BaseConsumer<Quiet> =
-        settings.clone().set("group.id", &name).set("enable.auto.commit", "false").create_with_context(Quiet)?;
+    let consumer: BaseConsumer<Quiet> = settings
+        .clone()
+        .set("group.id", &name)
+        .set("enable.auto.commit", "false")
+        .create_with_context(Quiet)?;
     // If the cached coordinator of the group leaves the cluster, librdkafka 2.12 looks for another only when a
     // connection changes its state. With fresh metadata and connections to all brokers, the return of the old one
     // causes that.
-    settings.set("enable.sparse.connections", "false").set("topic.metadata.refresh.interval.ms", "1000");
+    settings
+        .set("enable.sparse.connections", "false")
+        .set("topic.metadata.refresh.interval.ms", "1000");
     // A broker may be back before the copier asks for it. Then only the end of an idle connection causes a change.
     settings.set("connections.max.idle.ms", "10000");
-    settings.set("transactional.id", &name).set("transaction.timeout.ms", "240000");
+    settings
+        .set("transactional.id", &name)
+        .set("transaction.timeout.ms", "240000");
     // Otherwise a copier mostly waits to repeat the request that has met the markers of its last transaction.
     settings.set("retry.backoff.ms", "10");
     let mut copier = Copier {
@@ -53,7 +60,11 @@ pub(super) fn run(index: usize, settings: &mut ClientConfig, ledger: &Shared) ->
         committed: TopicPartitionList::new(),
     };
     for partition in (index..PARTITIONS).step_by(COPIERS) {
-        copier.committed.add_partition_offset("orders", i32::try_from(partition)?, Offset::Offset(0))?;
+        copier.committed.add_partition_offset(
+            "orders",
+            i32::try_from(partition)?,
+            Offset::Offset(0),
+        )?;
     }
     copier.consumer.assign(&copier.committed)?;
     retried(|| copier.producer.init_transactions(PATIENCE)).context("initialize")?;
@@ -74,7 +85,9 @@ pub(super) fn run(index: usize, settings: &mut ClientConfig, ledger: &Shared) ->
 
 impl Copier {
     fn note(&self, activity: &'static str) {
-        Ledger::of(&self.ledger).activities.insert(self.index, activity);
+        Ledger::of(&self.ledger)
+            .activities
+            .insert(self.index, activity);
     }
 
     /// The next records, with their partitions.
@@ -82,7 +95,9 @@ impl Copier {
         self.note("reads");
         let (begun, mut records) = (Instant::now(), Vec::new());
         while begun.elapsed() < COLLECTING && !Ledger::of(&self.ledger).is_hurried {
-            records.extend(poll(&self.consumer)?.map(|message| (message.partition(), entry(&message))));
+            records.extend(
+                poll(&self.consumer)?.map(|message| (message.partition(), entry(&message))),
+            );
         }
         Ok(records)
     }
@@ -97,16 +112,24 @@ impl Copier {
         if Ledger::of(&self.ledger).commit_counts[self.index].is_multiple_of(EXTRA_OFFSET_PERIOD) {
             sent.add_partition_offset("copies", 0, Offset::Offset(0))?;
         }
-        let group = self.consumer.group_metadata().context("the consumer has no group")?;
+        let group = self
+            .consumer
+            .group_metadata()
+            .context("the consumer has no group")?;
         self.producer.begin_transaction().context("begin")?;
         let attempt = || {
             for (partition, entry) in records {
-                let record = BaseRecord::<(), str>::to("copies").partition(*partition).payload(&entry.value);
+                let record = BaseRecord::<(), str>::to("copies")
+                    .partition(*partition)
+                    .payload(&entry.value);
                 // This fails only in a transaction that has failed, which the next call reports.
                 let _ = self.producer.send(record);
             }
             self.note("sends offsets");
-            retried(|| self.producer.send_offsets_to_transaction(&sent, &group, PATIENCE))?;
+            retried(|| {
+                self.producer
+                    .send_offsets_to_transaction(&sent, &group, PATIENCE)
+            })?;
             self.note(if is_wanted { "commits" } else { "flushes" });
             if is_wanted {
                 retried(|| self.producer.commit_transaction(PATIENCE))
@@ -132,13 +155,25 @@ impl Copier {
     /// The group must have the offsets of the last committed transaction, whichever broker coordinates it now.
     fn check_offsets(&self) -> Result<()> {
         self.note("fetches its offsets");
-        let fetch = || self.consumer.committed_offsets(self.committed.clone(), PATIENCE).ok();
+        let fetch = || {
+            self.consumer
+                .committed_offsets(self.committed.clone(), PATIENCE)
+                .ok()
+        };
         // A coordinator of Kafka that has just moved may answer without offsets for a moment.
         let is_complete = |list: &TopicPartitionList| {
-            list.elements().iter().all(|it| it.error().is_ok() && it.offset() != Offset::Invalid)
+            list.elements()
+                .iter()
+                .all(|it| it.error().is_ok() && it.offset() != Offset::Invalid)
         };
-        let found = wait_for("the offsets of the group", PATIENCE, || fetch().filter(is_complete))?;
-        ensure!(found == self.committed, "the group has {found:?} instead of {:?}", self.committed);
+        let found = wait_for("the offsets of the group", PATIENCE, || {
+            fetch().filter(is_complete)
+        })?;
+        ensure!(
+            found == self.committed,
+            "the group has {found:?} instead of {:?}",
+            self.committed
+        );
         Ok(())
     }
 }
@@ -148,7 +183,8 @@ pub(crate) fn retried(call: impl Fn() -> KafkaResult<()>) -> KafkaResult<()> {
     let begun = Instant::now();
     loop {
         match call() {
-            Err(KafkaError::Transaction(error)) if error.is_retriable() && begun.elapsed() < 2 * PATIENCE => {}
+            Err(KafkaError::Transaction(error))
+                if error.is_retriable() && begun.elapsed() < 2 * PATIENCE => {}
             result => return result,
         }
     }

@@ -57,25 +57,42 @@ const USUAL: [&str; 14] = [
 pub(super) fn harm_to_kafka(log: &[String]) -> Vec<String> {
     let has_any = |text: &str, words: &[&str]| words.iter().any(|word| text.contains(word));
     let is_entry = |line: &str| has_any(line, &["] WARN ", "] ERROR "]);
-    let entries = log.iter().enumerate().filter(|(_, line)| is_entry(line)).map(|(at, line)| {
-        format!("{line} {}", log.get(at + 1).filter(|next| !is_entry(next)).map_or("", String::as_str))
-    });
+    let entries = log
+        .iter()
+        .enumerate()
+        .filter(|(_, line)| is_entry(line))
+        .map(|(at, line)| {
+            format!(
+                "{line} {}",
+                log.get(at + 1)
+                    .filter(|next| !is_entry(next))
+                    .map_or("", String::as_str)
+            )
+        });
     entries
         // Kafka builds the indexes of the truncated records that Dohle has set aside.
-        .filter(|entry| !(entry.contains("Could not find offset index file") && is_truncation(entry)))
-        .filter(|entry| (entry.contains("] ERROR ") || has_any(entry, &HARMFUL)) && !has_any(entry, &USUAL))
+        .filter(|entry| {
+            !(entry.contains("Could not find offset index file") && is_truncation(entry))
+        })
+        .filter(|entry| {
+            (entry.contains("] ERROR ") || has_any(entry, &HARMFUL)) && !has_any(entry, &USUAL)
+        })
         .collect()
 }
 
 /// Whether a text names a folder with truncated records, or with a replaced log.
 fn is_truncation(text: &str) -> bool {
     let has_mark = |name: &str| name.contains(".00000000") || name.contains(".00000002");
-    text.split('/').any(|name| has_mark(name) && name.ends_with("-stray"))
+    text.split('/')
+        .any(|name| has_mark(name) && name.ends_with("-stray"))
 }
 
 /// The lines of a log of Dohle that ask an operator to act.
 pub(super) fn errors_of_dohle(log: &[String]) -> Vec<String> {
-    log.iter().filter(|line| line.contains(" ERROR ") || line.contains("panicked")).cloned().collect()
+    log.iter()
+        .filter(|line| line.contains(" ERROR ") || line.contains("panicked"))
+        .cloned()
+        .collect()
 }
 
 /// For each replica of a compacted topic, the offset up to which its cleaner can work now: the start of its last
@@ -83,12 +100,20 @@ pub(super) fn errors_of_dohle(log: &[String]) -> Vec<String> {
 pub(super) fn cleanable_ends(log_directories: &[PathBuf]) -> Result<BTreeMap<PathBuf, i64>> {
     let mut ends = BTreeMap::new();
     for directory in log_directories {
-        for replica in sorted_entries(directory)?.into_iter().filter(|path| is_compacted(path)) {
-            let end = segments(&replica)?.last().and_then(|last| last.file_stem()?.to_str()?.parse().ok());
+        for replica in sorted_entries(directory)?
+            .into_iter()
+            .filter(|path| is_compacted(path))
+        {
+            let end = segments(&replica)?
+                .last()
+                .and_then(|last| last.file_stem()?.to_str()?.parse().ok());
             ends.insert(replica, end.context("no segment")?);
         }
     }
-    ensure!(ends.values().any(|end| *end > 0), "there is nothing to clean");
+    ensure!(
+        ends.values().any(|end| *end > 0),
+        "there is nothing to clean"
+    );
     Ok(ends)
 }
 
@@ -99,13 +124,18 @@ pub(super) fn check_cleaned(ends: &BTreeMap<PathBuf, i64>) -> Result<()> {
         let mut entries = checkpoint.lines().filter_map(|line| line.rsplit_once(' '));
         let entry = entries.find(|(partition, _)| replica.ends_with(partition.replace(' ', "-")));
         let cleaned: i64 = entry.map_or(Ok(0), |(_, offset)| offset.parse())?;
-        ensure!(cleaned >= *end, "{replica:?} is cleaned up to {cleaned} instead of {end}");
+        ensure!(
+            cleaned >= *end,
+            "{replica:?} is cleaned up to {cleaned} instead of {end}"
+        );
     }
     Ok(())
 }
 
 fn is_compacted(replica: &Path) -> bool {
-    let topic = replica.file_name().and_then(|name| name.to_str()?.rsplit_once('-'));
+    let topic = replica
+        .file_name()
+        .and_then(|name| name.to_str()?.rsplit_once('-'));
     topic.is_some_and(|(topic, _)| [OFFSETS, TRANSACTIONS].contains(&topic))
 }
 
@@ -113,7 +143,12 @@ fn is_compacted(replica: &Path) -> bool {
 fn compare_compacted(replicas: &[PathBuf]) -> Result<usize> {
     let first = content(&replicas[0])?;
     let expected = live_records(&first).with_context(|| format!("{:?}", replicas[0]))?;
-    let offsets = |records: &[Record<'_>]| records.iter().map(|record| record.offset).collect::<Vec<_>>();
+    let offsets = |records: &[Record<'_>]| {
+        records
+            .iter()
+            .map(|record| record.offset)
+            .collect::<Vec<_>>()
+    };
     for other in &replicas[1..] {
         let bytes = content(other)?;
         let found = live_records(&bytes).with_context(|| format!("{other:?}"))?;
@@ -124,7 +159,11 @@ fn compare_compacted(replicas: &[PathBuf]) -> Result<usize> {
             offsets(&expected)
         );
     }
-    Ok(expected.iter().filter_map(|record| record.value).map(<[u8]>::len).sum())
+    Ok(expected
+        .iter()
+        .filter_map(|record| record.value)
+        .map(<[u8]>::len)
+        .sum())
 }
 
 /// Checks that all replicas of each partition have the same bytes, or the same live records if they are compacted.
@@ -132,14 +171,23 @@ fn compare_compacted(replicas: &[PathBuf]) -> Result<usize> {
 pub(super) fn compare_replicas(log_directories: &[PathBuf]) -> Result<usize> {
     let mut partitions = BTreeMap::<_, Vec<PathBuf>>::new();
     for directory in log_directories {
-        for folder in sorted_entries(directory)?.into_iter().filter(|path| path.is_dir()) {
-            partitions.entry(folder.file_name().context("no name")?.to_owned()).or_default().push(folder);
+        for folder in sorted_entries(directory)?
+            .into_iter()
+            .filter(|path| path.is_dir())
+        {
+            partitions
+                .entry(folder.file_name().context("no name")?.to_owned())
+                .or_default()
+                .push(folder);
         }
     }
     partitions.retain(|name, _| name != "__cluster_metadata-0");
     let mut live_bytes = 0;
     for (name, replicas) in &partitions {
-        ensure!(replicas.len() > 1, "{name:?} has only the replica {replicas:?}");
+        ensure!(
+            replicas.len() > 1,
+            "{name:?} has only the replica {replicas:?}"
+        );
         if is_compacted(&replicas[0]) {
             live_bytes += compare_compacted(replicas)?;
             continue;
@@ -147,29 +195,52 @@ pub(super) fn compare_replicas(log_directories: &[PathBuf]) -> Result<usize> {
         let first = content(&replicas[0])?;
         for other in &replicas[1..] {
             let bytes = content(other)?;
-            let at = first.iter().zip(&bytes).position(|(one, other)| one != other);
+            let at = first
+                .iter()
+                .zip(&bytes)
+                .position(|(one, other)| one != other);
             let sizes = (first.len(), bytes.len());
             // Kafka Streams deletes the records that it has repartitioned, and each replica removes their segments in
             // its own time.
             let is_purged = name.to_string_lossy().contains("-repartition-");
-            let is_equal = if is_purged { bytes.ends_with(&first) || first.ends_with(&bytes) } else { bytes == first };
-            ensure!(is_equal, "{:?} and {other:?} have {sizes:?} bytes, and differ at {at:?}", replicas[0]);
+            let is_equal = if is_purged {
+                bytes.ends_with(&first) || first.ends_with(&bytes)
+            } else {
+                bytes == first
+            };
+            ensure!(
+                is_equal,
+                "{:?} and {other:?} have {sizes:?} bytes, and differ at {at:?}",
+                replicas[0]
+            );
         }
     }
-    ensure!(live_bytes >= LASTING_BYTES, "offsets of former groups are lost: {live_bytes} bytes are left");
+    ensure!(
+        live_bytes >= LASTING_BYTES,
+        "offsets of former groups are lost: {live_bytes} bytes are left"
+    );
     Ok(partitions.len())
 }
 
 fn content(replica: &Path) -> Result<Vec<u8>> {
-    Ok(segments(replica)?.iter().map(fs::read).collect::<Result<Vec<_>, _>>()?.concat())
+    Ok(segments(replica)?
+        .iter()
+        .map(fs::read)
+        .collect::<Result<Vec<_>, _>>()?
+        .concat())
 }
 
 fn segments(replica: &Path) -> Result<Vec<PathBuf>> {
-    Ok(sorted_entries(replica)?.into_iter().filter(|path| path.extension().is_some_and(|it| it == "log")).collect())
+    Ok(sorted_entries(replica)?
+        .into_iter()
+        .filter(|path| path.extension().is_some_and(|it| it == "log"))
+        .collect())
 }
 
 fn sorted_entries(folder: &Path) -> Result<Vec<PathBuf>> {
-    let mut paths = fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    let mut paths = fs::read_dir(folder)?
+        .map(|entry| Ok(entry?.path()))
+        .collect::<Result<Vec<_>>>()?;
     // A replica that was killed may have had uncommitted records.
     paths.retain(|path| !is_truncation(&path.to_string_lossy()));
     paths.sort();

@@ -29,18 +29,27 @@ pub(super) const LASTING_BYTES: usize = FORMER_GROUPS * 2 * PARTITIONS * METADAT
 /// Commits the offsets of groups that have no members.
 pub(super) fn commit_former_offsets(entrance: &Entrance) -> Result<()> {
     side_by_side(0..FORMER_GROUPS, |index| {
-        let consumer: BaseConsumer<Quiet> =
-            entrance.client_settings().set("group.id", format!("former-{index}")).create_with_context(Quiet)?;
+        let consumer: BaseConsumer<Quiet> = entrance
+            .client_settings()
+            .set("group.id", format!("former-{index}"))
+            .create_with_context(Quiet)?;
         // A partition that repeats in a request gets a record each time, which spares thousands of requests.
-        for (count, metadata) in [(OUTDATED_OFFSETS, String::new()), (2 * PARTITIONS, "m".repeat(METADATA_BYTES))] {
+        for (count, metadata) in [
+            (OUTDATED_OFFSETS, String::new()),
+            (2 * PARTITIONS, "m".repeat(METADATA_BYTES)),
+        ] {
             let mut offsets = TopicPartitionList::with_capacity(count);
             for at in 0..count {
-                let mut entry =
-                    offsets.add_partition(["orders", "copies"][at % 2], i32::try_from(at / 2 % PARTITIONS)?);
+                let mut entry = offsets.add_partition(
+                    ["orders", "copies"][at % 2],
+                    i32::try_from(at / 2 % PARTITIONS)?,
+                );
                 entry.set_offset(Offset::Offset(0))?;
                 entry.set_metadata(&metadata);
             }
-            ask("the offsets of a former group", || Ok(consumer.commit(&offsets, CommitMode::Sync)?))?;
+            ask("the offsets of a former group", || {
+                Ok(consumer.commit(&offsets, CommitMode::Sync)?)
+            })?;
         }
         Ok(())
     })
@@ -50,36 +59,67 @@ pub(super) fn commit_former_offsets(entrance: &Entrance) -> Result<()> {
 pub(super) fn start_cleaners(entrance: &Entrance) -> Result<()> {
     for topic in [OFFSETS, TRANSACTIONS] {
         let settings = "segment.ms=4000,min.cleanable.dirty.ratio=0";
-        entrance.call(&format!("kafka-configs --alter --topic {topic} --add-config {settings}"))?;
+        entrance.call(&format!(
+            "kafka-configs --alter --topic {topic} --add-config {settings}"
+        ))?;
     }
     Ok(())
 }
 
 /// Reorders the replicas in each partition of a topic, and waits until the first ones lead. Writes a file into
 /// `folder`.
-pub(super) fn move_leaders(entrance: &Entrance, folder: &Path, topic: &str, reorder: fn(&mut [i32])) -> Result<()> {
+pub(super) fn move_leaders(
+    entrance: &Entrance,
+    folder: &Path,
+    topic: &str,
+    reorder: fn(&mut [i32]),
+) -> Result<()> {
     let describe = || entrance.call(&format!("kafka-topics --describe --topic {topic}"));
     let (mut partitions, mut leaders) = (Vec::new(), Vec::new());
-    for (index, replicas) in describe()?.iter().filter_map(|line| field(line, "Replicas: ")).enumerate() {
-        let mut replicas: Vec<i32> = replicas.split(',').map(str::parse).collect::<Result<_, _>>()?;
+    for (index, replicas) in describe()?
+        .iter()
+        .filter_map(|line| field(line, "Replicas: "))
+        .enumerate()
+    {
+        let mut replicas: Vec<i32> = replicas
+            .split(',')
+            .map(str::parse)
+            .collect::<Result<_, _>>()?;
         reorder(&mut replicas);
         leaders.push(replicas.first().context("no replica")?.to_string());
         partitions.push(json!({ "topic": topic, "partition": index, "replicas": replicas }));
     }
     let file = folder.join("leaders.json");
-    fs::write(&file, json!({ "version": 1, "partitions": partitions }).to_string())?;
-    entrance.call(&format!("kafka-reassign-partitions --execute --reassignment-json-file {}", file.display()))?;
+    fs::write(
+        &file,
+        json!({ "version": 1, "partitions": partitions }).to_string(),
+    )?;
+    entrance.call(&format!(
+        "kafka-reassign-partitions --execute --reassignment-json-file {}",
+        file.display()
+    ))?;
     ask(&format!("new leaders of {topic}"), || {
         elect_preferred_leaders(entrance)?;
         let described = describe()?;
-        ensure!(described.iter().filter_map(|line| field(line, "Leader: ")).eq(&leaders), "{described:#?}");
+        ensure!(
+            described
+                .iter()
+                .filter_map(|line| field(line, "Leader: "))
+                .eq(&leaders),
+            "{described:#?}"
+        );
         Ok(())
     })
 }
 
 /// Partitions whose first replica is not in sync keep their leaders.
 pub(super) fn elect_preferred_leaders(entrance: &Entrance) -> Result<()> {
-    entrance.run_as(ADMIN, "kafka-leader-election --election-type preferred --all-topic-partitions").map(drop)
+    entrance
+        .run_as(
+            ADMIN,
+            "kafka-leader-election --election-type preferred --all-topic-partitions",
+        )
+        .map(drop)
 }
 
 /// A value in a line of `kafka-topics --describe`.

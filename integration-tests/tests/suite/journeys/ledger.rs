@@ -65,14 +65,18 @@ impl Ledger {
     /// Fails if a client has failed.
     pub(super) fn check_clients(&self) -> Result<()> {
         if let Some(first) = self.failures.first() {
-            bail!("{} failures of clients, the first: {first}", self.failures.len());
+            bail!(
+                "{} failures of clients, the first: {first}",
+                self.failures.len()
+            );
         }
         Ok(())
     }
 
     /// How far each partition has come, for messages.
     pub(super) fn progress(&self) -> String {
-        let [acknowledged, orders, copies] = [&self.acknowledged, &self.orders, &self.copies].map(counts);
+        let [acknowledged, orders, copies] =
+            [&self.acknowledged, &self.orders, &self.copies].map(counts);
         let (sent, aborts) = (self.sent_count, self.abort_count);
         format!(
             "{sent} sent, {acknowledged:?} acknowledged, {orders:?} read, {copies:?} copied, {aborts} aborts, copiers: {:?}",
@@ -82,8 +86,17 @@ impl Ledger {
 
     /// Checks that the group has read each acknowledged record once at its offset, and one committed copy of it.
     pub(super) fn check_exactly_once(&self) -> Result<()> {
-        ensure!(counts(&self.acknowledged).iter().sum::<usize>() == self.sent_count, "{}", self.progress());
-        let values = |entries: &[Entry]| entries.iter().map(|entry| entry.value.clone()).collect::<Vec<_>>();
+        ensure!(
+            counts(&self.acknowledged).iter().sum::<usize>() == self.sent_count,
+            "{}",
+            self.progress()
+        );
+        let values = |entries: &[Entry]| {
+            entries
+                .iter()
+                .map(|entry| entry.value.clone())
+                .collect::<Vec<_>>()
+        };
         for (partition, acknowledged) in self.acknowledged.iter().enumerate() {
             // If only the response for a later batch arrives, librdkafka acknowledges a record without an offset.
             let mut expected = acknowledged.clone();
@@ -92,8 +105,16 @@ impl Ledger {
                     entry.offset = read.offset;
                 }
             }
-            same(&format!("orders-{partition}"), &expected, &self.orders[partition])?;
-            same(&format!("copies-{partition}"), &values(acknowledged), &values(&self.copies[partition]))?;
+            same(
+                &format!("orders-{partition}"),
+                &expected,
+                &self.orders[partition],
+            )?;
+            same(
+                &format!("copies-{partition}"),
+                &values(acknowledged),
+                &values(&self.copies[partition]),
+            )?;
         }
         Ok(())
     }

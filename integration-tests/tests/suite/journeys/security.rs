@@ -13,7 +13,8 @@ use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use crate::tool_cluster::start;
 
 const MECHANISM: &str = "SCRAM-SHA-512";
-const MODULE: &str = "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required";
+const MODULE: &str =
+    "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required";
 /// The super user, as which brokers and the operator log in.
 pub(super) const ADMIN: &str = "admin";
 /// The user of the load, who has only the ACLs that it needs.
@@ -33,7 +34,10 @@ const RIGHTS: [&str; 4] = [
 /// they have a leader.
 pub(super) fn secure(builder: Builder) -> Result<Builder> {
     let certificates = Certificates::make(builder.folder(), &[], "unused")?;
-    fs::write(builder.folder().join("trust.properties"), certificates.trust_settings()?)?;
+    fs::write(
+        builder.folder().join("trust.properties"),
+        certificates.trust_settings()?,
+    )?;
     let mut builder = builder
         .each(|node| node.listeners.iter_mut().filter(|it| it.name == "PLAINTEXT").for_each(|it| it.name = "CLIENTS"))
         .protocol("CLIENTS", "SASL_SSL")
@@ -60,8 +64,12 @@ fn account(user: &str) -> String {
 
 fn write_login(folder: &Path, name: &str, account: &str) -> Result<()> {
     let trust = fs::read_to_string(folder.join("trust.properties"))?;
-    let login = format!("security.protocol=SASL_SSL\nsasl.mechanism={MECHANISM}\n{MODULE} {account};\n");
-    Ok(fs::write(folder.join(format!("{name}.properties")), login + &trust)?)
+    let login =
+        format!("security.protocol=SASL_SSL\nsasl.mechanism={MECHANISM}\n{MODULE} {account};\n");
+    Ok(fs::write(
+        folder.join(format!("{name}.properties")),
+        login + &trust,
+    )?)
 }
 
 /// The way into a cluster.
@@ -75,18 +83,32 @@ pub(super) struct Entrance {
 
 impl Entrance {
     pub(super) fn new(nodes: &Nodes, is_secured: bool) -> Self {
-        Self { bootstrap: nodes.bootstrap(), is_secured, folder: nodes.folder().to_owned() }
+        Self {
+            bootstrap: nodes.bootstrap(),
+            is_secured,
+            folder: nodes.folder().to_owned(),
+        }
     }
 
     /// The ways through each of the brokers alone.
     pub(super) fn single_brokers(&self) -> impl Iterator<Item = Self> {
-        self.bootstrap.split(',').map(|address| Self { bootstrap: address.to_owned(), ..self.clone() })
+        self.bootstrap.split(',').map(|address| Self {
+            bootstrap: address.to_owned(),
+            ..self.clone()
+        })
     }
 
     /// The options with which a tool connects as this user.
     pub(super) fn options(&self, user: &str) -> String {
-        let login = format!(" --command-config {}/{user}.properties", self.folder.display());
-        format!("--bootstrap-server {}{}", self.bootstrap, if self.is_secured { &login } else { "" })
+        let login = format!(
+            " --command-config {}/{user}.properties",
+            self.folder.display()
+        );
+        format!(
+            "--bootstrap-server {}{}",
+            self.bootstrap,
+            if self.is_secured { &login } else { "" }
+        )
     }
 
     /// Runs one of Dohle's tools as this user. `line` has its name and its options, without the address.
@@ -108,26 +130,51 @@ impl Entrance {
 
     /// Lets tools log in with a delegation token, as the user `name`.
     pub(super) fn add_token(&self, name: &str, id: &str, hmac: &str) -> Result<()> {
-        write_login(&self.folder, name, &format!("username=\"{id}\" password=\"{hmac}\" tokenauth=true"))
+        write_login(
+            &self.folder,
+            name,
+            &format!("username=\"{id}\" password=\"{hmac}\" tokenauth=true"),
+        )
     }
 
     /// Creates the ACLs of the load, if the cluster is secured.
     pub(super) fn admit_load(&self) -> Result<()> {
-        let allow = |rights| self.call(&format!("kafka-acls --add --allow-principal User:{APPLICATION} {rights}"));
-        RIGHTS.iter().filter(|_| self.is_secured).try_for_each(|rights| allow(rights).map(drop))
+        let allow = |rights| {
+            self.call(&format!(
+                "kafka-acls --add --allow-principal User:{APPLICATION} {rights}"
+            ))
+        };
+        RIGHTS
+            .iter()
+            .filter(|_| self.is_secured)
+            .try_for_each(|rights| allow(rights).map(drop))
     }
 
     /// The settings that all clients of the load have.
     pub(super) fn client_settings(&self) -> ClientConfig {
         let mut settings = ClientConfig::new();
-        settings.set("bootstrap.servers", &self.bootstrap).set("reconnect.backoff.max.ms", "500");
+        settings
+            .set("bootstrap.servers", &self.bootstrap)
+            .set("reconnect.backoff.max.ms", "500");
         if let Ok(contexts) = std::env::var("DOHLE_LIBRDKAFKA_DEBUG") {
-            settings.set("debug", contexts).set_log_level(RDKafkaLogLevel::Debug);
+            settings
+                .set("debug", contexts)
+                .set_log_level(RDKafkaLogLevel::Debug);
         }
         if self.is_secured {
-            settings.set("security.protocol", "SASL_SSL").set("sasl.mechanism", MECHANISM);
-            settings.set("sasl.username", APPLICATION).set("sasl.password", format!("{APPLICATION}-secret"));
-            settings.set("ssl.ca.location", self.folder.join("certificates/trust/ca.pem").display().to_string());
+            settings
+                .set("security.protocol", "SASL_SSL")
+                .set("sasl.mechanism", MECHANISM);
+            settings
+                .set("sasl.username", APPLICATION)
+                .set("sasl.password", format!("{APPLICATION}-secret"));
+            settings.set(
+                "ssl.ca.location",
+                self.folder
+                    .join("certificates/trust/ca.pem")
+                    .display()
+                    .to_string(),
+            );
         }
         settings
     }

@@ -25,26 +25,40 @@ impl Destination {
     pub(super) fn start(builder: Builder) -> Result<Self> {
         let nodes = builder.cluster_id(CLUSTER_ID).settings(SETTINGS).start()?;
         let observer = Observer::new(&nodes.bootstrap())?;
-        eventually("all brokers", nodes.iter().filter(|node| node.is_broker()).count(), || observer.brokers())?;
+        eventually(
+            "all brokers",
+            nodes.iter().filter(|node| node.is_broker()).count(),
+            || observer.brokers(),
+        )?;
         Ok(Self { observer, nodes })
     }
 
     /// Runs a verb of `dohle mirror` with its options.
     pub(super) fn try_mirror(&self, line: &str) -> Result<Finished> {
-        start(&format!("mirror {line} --mirror old --bootstrap-server {}", self.nodes.bootstrap()))?
-            .finish(5 * PATIENCE)
+        start(&format!(
+            "mirror {line} --mirror old --bootstrap-server {}",
+            self.nodes.bootstrap()
+        ))?
+        .finish(5 * PATIENCE)
     }
 
     /// The same for a call that must succeed.
     pub(super) fn mirror(&self, line: &str) -> Result<Finished> {
         let finished = self.try_mirror(line)?;
-        ensure!(finished.status.success(), "mirror {line}: {}\n{}", finished.status, finished.text());
+        ensure!(
+            finished.status.success(),
+            "mirror {line}: {}\n{}",
+            finished.status,
+            finished.text()
+        );
         Ok(finished)
     }
 
     /// The description of the mirror with the topics that match a pattern.
     pub(super) fn describe(&self, topics: &str) -> Result<Value> {
-        let output = self.mirror(&format!("describe --json --topics {topics}"))?.output;
+        let output = self
+            .mirror(&format!("describe --json --topics {topics}"))?
+            .output;
         Ok(serde_json::from_str::<Value>(&output.concat())?["mirrors"][0].clone())
     }
 
@@ -55,7 +69,10 @@ impl Destination {
 
     /// Adds the state of the mirror and the ends of the logs to a failure.
     pub(super) fn explain(&self, result: Result<()>) -> Result<()> {
-        let state = || self.try_mirror("describe").map_or_else(|error| error.to_string(), |it| it.text());
+        let state = || {
+            self.try_mirror("describe")
+                .map_or_else(|error| error.to_string(), |it| it.text())
+        };
         result.with_context(|| format!("{}\n{}", self.nodes.last_words(), state()))
     }
 }

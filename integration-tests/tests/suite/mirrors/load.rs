@@ -39,25 +39,45 @@ impl Load {
             let (bootstrap, progress) = (bootstrap.to_owned(), Arc::clone(&progress));
             thread::spawn(move || produce(&bootstrap, label, index, &progress))
         };
-        Self { threads: (0..CODECS.len()).map(spawn).collect(), progress }
+        Self {
+            threads: (0..CODECS.len()).map(spawn).collect(),
+            progress,
+        }
     }
 
     /// Waits until each producer has committed and aborted further transactions.
     pub(super) fn advance(&mut self) -> Result<()> {
-        let counts = || self.progress.transaction_counts.each_ref().map(|count| count.load(Ordering::Relaxed));
-        let (before, has_failed) = (counts(), || self.threads.iter().any(JoinHandle::is_finished));
+        let counts = || {
+            self.progress
+                .transaction_counts
+                .each_ref()
+                .map(|count| count.load(Ordering::Relaxed))
+        };
+        let (before, has_failed) = (counts(), || {
+            self.threads.iter().any(JoinHandle::is_finished)
+        });
         wait_for("further transactions", 2 * PATIENCE, || {
-            let has_advanced = counts().iter().zip(before).all(|(now, before)| *now >= before + ABORT_PERIOD);
+            let has_advanced = counts()
+                .iter()
+                .zip(before)
+                .all(|(now, before)| *now >= before + ABORT_PERIOD);
             (has_advanced || has_failed()).then_some(())
         })?;
-        if has_failed() { self.finish().map(drop) } else { Ok(()) }
+        if has_failed() {
+            self.finish().map(drop)
+        } else {
+            Ok(())
+        }
     }
 
     /// Ends the producers, and returns the values that they have committed to `orders`.
     pub(super) fn finish(&mut self) -> Result<Vec<String>> {
         self.progress.is_over.store(true, Ordering::Relaxed);
-        let values =
-            self.threads.drain(..).map(|thread| thread.join().map_err(|_| anyhow!("a producer has panicked"))?);
+        let values = self.threads.drain(..).map(|thread| {
+            thread
+                .join()
+                .map_err(|_| anyhow!("a producer has panicked"))?
+        });
         Ok(values.collect::<Result<Vec<_>>>()?.concat())
     }
 }
@@ -71,32 +91,55 @@ impl Drop for Load {
 fn produce(bootstrap: &str, label: &str, index: usize, progress: &Progress) -> Result<Vec<String>> {
     let (codec, count) = (CODECS[index], &progress.transaction_counts[index]);
     let mut settings = ClientConfig::new();
-    settings.set("bootstrap.servers", bootstrap).set("reconnect.backoff.max.ms", "500").set("compression.type", codec);
-    settings.set("transactional.id", codec).set("transaction.timeout.ms", "240000");
+    settings
+        .set("bootstrap.servers", bootstrap)
+        .set("reconnect.backoff.max.ms", "500")
+        .set("compression.type", codec);
+    settings
+        .set("transactional.id", codec)
+        .set("transaction.timeout.ms", "240000");
     let producer: ThreadedProducer<DefaultProducerContext> = settings.create()?;
     retried(|| producer.init_transactions(PATIENCE)).context("initialize")?;
     let mut committed = Vec::new();
     while !progress.is_over.load(Ordering::Relaxed) {
         let number = count.load(Ordering::Relaxed);
         // librdkafka compresses only what becomes smaller.
-        let values: Vec<String> = (0..9).map(|part| format!("{label}-{codec}-{number}-{part:060}")).collect();
+        let values: Vec<String> = (0..9)
+            .map(|part| format!("{label}-{codec}-{number}-{part:060}"))
+            .collect();
         producer.begin_transaction().context("begin")?;
         for (partition, value) in (0..3).cycle().zip(&values) {
             // This fails only in a transaction that has failed, which its commit reports.
-            let _ = producer.send(BaseRecord::<(), str>::to("orders").partition(partition).payload(value));
+            let _ = producer.send(
+                BaseRecord::<(), str>::to("orders")
+                    .partition(partition)
+                    .payload(value),
+            );
         }
         // Compaction leaves a part of this batch, and the tombstone removes a key of an earlier one.
-        for (key, value) in [(0, Some(label)), (number + 1, Some(label)), (number / 2, None)] {
+        for (key, value) in [
+            (0, Some(label)),
+            (number + 1, Some(label)),
+            (number / 2, None),
+        ] {
             let key = format!("{codec}-{key}");
-            let _ = producer.send(BaseRecord { payload: value, ..BaseRecord::<str, str>::to("prices").key(&key) });
+            let _ = producer.send(BaseRecord {
+                payload: value,
+                ..BaseRecord::<str, str>::to("prices").key(&key)
+            });
         }
         thread::sleep(OPEN_TIME);
         let is_wanted = number % ABORT_PERIOD != 1;
-        let result =
-            if is_wanted { retried(|| producer.commit_transaction(PATIENCE)) } else { producer.flush(PATIENCE) };
+        let result = if is_wanted {
+            retried(|| producer.commit_transaction(PATIENCE))
+        } else {
+            producer.flush(PATIENCE)
+        };
         match result {
             Ok(()) if is_wanted => committed.extend(values),
-            Err(KafkaError::Transaction(error)) if !error.txn_requires_abort() => bail!("commit: {error}"),
+            Err(KafkaError::Transaction(error)) if !error.txn_requires_abort() => {
+                bail!("commit: {error}")
+            }
             _ => retried(|| producer.abort_transaction(PATIENCE)).context("abort")?,
         }
         count.fetch_add(1, Ordering::Relaxed);

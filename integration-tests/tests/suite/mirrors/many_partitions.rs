@@ -19,18 +19,24 @@ const LIMIT_BYTES: u64 = 256 << 20;
 pub(super) fn run() -> Result<()> {
     let source = single()?.settings("memory.limit.bytes=-1").start()?;
     let observer = Observer::new(&source.bootstrap())?;
-    let producer: BaseProducer = ClientConfig::new().set("bootstrap.servers", source.bootstrap()).create()?;
+    let producer: BaseProducer = ClientConfig::new()
+        .set("bootstrap.servers", source.bootstrap())
+        .create()?;
     let value = "x".repeat(VALUE_BYTES);
     for topic in topics() {
         observer.create_topic(&topic, PARTITIONS, &[])?;
         for partition in 0..PARTITIONS {
             let key = format!("{topic}-{partition}");
-            let record = BaseRecord::to(&topic).partition(partition).key(&key).payload(&value);
+            let record = BaseRecord::to(&topic)
+                .partition(partition)
+                .key(&key)
+                .payload(&value);
             producer.send(record).map_err(|(error, _)| error)?;
         }
         producer.flush(PATIENCE)?;
     }
-    let destination = Destination::start(single()?.settings(&format!("memory.limit.bytes={LIMIT_BYTES}")))?;
+    let destination =
+        Destination::start(single()?.settings(&format!("memory.limit.bytes={LIMIT_BYTES}")))?;
     destination.explain(copy(&source, &destination))
 }
 
@@ -40,12 +46,20 @@ fn topics() -> impl Iterator<Item = String> {
 
 #[expect(clippy::print_stderr, reason = "the figure is a result of the test")]
 fn copy(source: &Nodes, destination: &Destination) -> Result<()> {
-    destination.mirror(&format!("create --source {} --topics .*", source.bootstrap()))?;
+    destination.mirror(&format!(
+        "create --source {} --topics .*",
+        source.bootstrap()
+    ))?;
     destination.mirror("verify --timeout 240")?;
-    for name in topics().flat_map(|topic| (0..PARTITIONS).map(move |partition| format!("{topic}-{partition}"))) {
+    for name in topics()
+        .flat_map(|topic| (0..PARTITIONS).map(move |partition| format!("{topic}-{partition}")))
+    {
         let stored = |nodes: &Nodes| raw_batches(&nodes[1].data().join(&name));
         let original = stored(source)?;
-        ensure!(!original.is_empty() && original == stored(&destination.nodes)?, "{name} was not copied");
+        ensure!(
+            !original.is_empty() && original == stored(&destination.nodes)?,
+            "{name} was not copied"
+        );
     }
     destination.mirror("stop --quiet-time 1 --timeout 240")?;
     let peak = Memory::of(destination.nodes[1].process()?.id())?.peak;

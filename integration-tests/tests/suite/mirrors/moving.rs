@@ -18,9 +18,13 @@ use crate::stage::same;
 use crate::tool_cluster::until;
 
 const GROUP: &str = "billing";
-const COMPACTED: [(&str, &str); 3] =
-    [("cleanup.policy", "compact"), ("segment.ms", "2000"), ("min.cleanable.dirty.ratio", "0.01")];
-const NODE_SETTINGS: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+const COMPACTED: [(&str, &str); 3] = [
+    ("cleanup.policy", "compact"),
+    ("segment.ms", "2000"),
+    ("min.cleanable.dirty.ratio", "0.01"),
+];
+const NODE_SETTINGS: &str =
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:ANONYMOUS
 auto.create.topics.enable=false
 log.cleaner.backoff.ms=5000";
@@ -34,13 +38,27 @@ struct Move<'a> {
     java: &'a Family,
 }
 
-pub(super) fn run(tools: &KafkaTools, java: &Family, version: &str, broker_count: i32) -> Result<()> {
+pub(super) fn run(
+    tools: &KafkaTools,
+    java: &Family,
+    version: &str,
+    broker_count: i32,
+) -> Result<()> {
     java.prepare()??;
     let source = Source::start(tools, version, broker_count)?;
-    let secrets = format!("mirror.secrets.allowlist={}", source.certificates.path("trust"));
+    let secrets = format!(
+        "mirror.secrets.allowlist={}",
+        source.certificates.path("trust")
+    );
     let destination = Destination::start(combined(3)?.settings(NODE_SETTINGS).settings(&secrets))?;
-    let mut moving = Move { source, destination, java };
-    let result = moving.take_all_steps().with_context(|| format!("Kafka's {}", moving.source.nodes.last_words()));
+    let mut moving = Move {
+        source,
+        destination,
+        java,
+    };
+    let result = moving
+        .take_all_steps()
+        .with_context(|| format!("Kafka's {}", moving.source.nodes.last_words()));
     moving.destination.explain(result)
 }
 
@@ -62,9 +80,16 @@ impl Move<'_> {
         }
         self.cut_over(load, read_at_source)?;
 
-        let logs = self.destination.nodes.iter().flat_map(|node| node.whole_log());
+        let logs = self
+            .destination
+            .nodes
+            .iter()
+            .flat_map(|node| node.whole_log());
         let mut texts = logs.chain([self.destination.describe(".*")?.to_string()]);
-        ensure!(!texts.any(|text| text.contains(PASSWORD)), "the password was shown");
+        ensure!(
+            !texts.any(|text| text.contains(PASSWORD)),
+            "the password was shown"
+        );
         Ok(())
     }
 
@@ -80,12 +105,21 @@ impl Move<'_> {
             load.advance()?;
         }
         let observer = Observer::of_uncommitted(&source.nodes.bootstrap())?;
-        eventually("a compaction", true, || Ok(observer.records("prices")?.first().is_some_and(|it| it.offset > 0)))?;
+        eventually("a compaction", true, || {
+            Ok(observer
+                .records("prices")?
+                .first()
+                .is_some_and(|it| it.offset > 0))
+        })?;
         Ok(load)
     }
 
     fn create_mirror(&self) -> Result<()> {
-        let Self { source, destination, .. } = self;
+        let Self {
+            source,
+            destination,
+            ..
+        } = self;
         let file = |name| source.certificates.path(&format!("trust/{name}"));
         let login = |password: &str| {
             format!(
@@ -95,69 +129,120 @@ impl Move<'_> {
             )
         };
         fs::write(file("secrets"), format!("password={PASSWORD}\n"))?;
-        fs::write(file("mirror"), login(&format!("${{file:{}:password}}", file("secrets"))) + MIRROR_SETTINGS)?;
+        fs::write(
+            file("mirror"),
+            login(&format!("${{file:{}:password}}", file("secrets"))) + MIRROR_SETTINGS,
+        )?;
         fs::write(file("login"), login(PASSWORD))?;
         let address = source.nodes[1].listener("SASL_SSL")?.address();
         let options = format!("--source {address} --mirror-config {}", file("mirror"));
 
-        let allow = |rights| source.call(&format!("kafka-acls --add --allow-principal User:mirror {rights}"));
+        let allow = |rights| {
+            source.call(&format!(
+                "kafka-acls --add --allow-principal User:mirror {rights}"
+            ))
+        };
         allow("--topic * --group * --cluster --operation Describe --operation DescribeConfigs")?;
         eventually("the check to miss a right", (), || {
             let check = destination.try_mirror(&format!("check {options}"))?;
-            ensure!(!check.status.success() && check.text().contains("Read"), "{}", check.text());
+            ensure!(
+                !check.status.success() && check.text().contains("Read"),
+                "{}",
+                check.text()
+            );
             Ok(())
         })?;
         allow("--topic * --operation Read")?;
-        eventually("the check to pass", (), || destination.mirror(&format!("check {options}")).map(drop))?;
-        ensure!(destination.observer.topics()?.is_empty(), "the check has created topics");
+        eventually("the check to pass", (), || {
+            destination.mirror(&format!("check {options}")).map(drop)
+        })?;
+        ensure!(
+            destination.observer.topics()?.is_empty(),
+            "the check has created topics"
+        );
         destination.mirror(&format!("create {options}"))?;
 
-        let refusal = destination.observer.send_numbered("orders", 0, "refused", 1).err().context("it is writable")?;
+        let refusal = destination
+            .observer
+            .send_numbered("orders", 0, "refused", 1)
+            .err()
+            .context("it is writable")?;
         ensure!(refusal.to_string().contains("PolicyViolation"), "{refusal}");
         Ok(())
     }
 
     fn verify(&self) -> Result<()> {
         let login = self.source.certificates.path("trust/login");
-        self.destination.mirror(&format!("verify --source-config {login}")).map(drop)
+        self.destination
+            .mirror(&format!("verify --source-config {login}"))
+            .map(drop)
     }
 
     /// Everything besides records follows, also if it changes after the creation of the mirror.
     fn follow_changes(&self) -> Result<()> {
         let (source, here) = (&self.source, &self.destination.observer);
         let shows = |line: &str, words: &str, is_expected: bool| {
-            let line = format!("{line} --bootstrap-server {}", self.destination.nodes.bootstrap());
+            let line = format!(
+                "{line} --bootstrap-server {}",
+                self.destination.nodes.bootstrap()
+            );
             until(&line, |lines| lines.concat().contains(words) == is_expected)
         };
         let denial = "--deny-principal User:guest --topic orders --operation Read";
         source.call(&format!("kafka-acls --add {denial}"))?;
-        source.call("kafka-configs --alter --topic orders --add-config max.message.bytes=3000000")?;
+        source
+            .call("kafka-configs --alter --topic orders --add-config max.message.bytes=3000000")?;
         source.create_topic("late", 1, &[])?;
-        source.observer.commit("idle", "orders", &[(2, 5_000_000_007, "a note")])?;
+        source
+            .observer
+            .commit("idle", "orders", &[(2, 5_000_000_007, "a note")])?;
         source.delete_records("orders", 70)?;
         // The API for quotas came with Kafka 2.6.
         if source.version != "2.3.1" {
-            source.call("kafka-configs --alter --user guest --add-config consumer_byte_rate=4096")?;
-            shows("kafka-configs --describe --user guest", "consumer_byte_rate=4096", true)?;
+            source
+                .call("kafka-configs --alter --user guest --add-config consumer_byte_rate=4096")?;
+            shows(
+                "kafka-configs --describe --user guest",
+                "consumer_byte_rate=4096",
+                true,
+            )?;
         }
-        shows("kafka-acls --list --topic orders", "User:guest, host=*, operation=READ, permissionType=DENY", true)?;
-        eventually("a topic's setting", "3000000", || here.topic_config("orders", "max.message.bytes"))?;
-        eventually("the default of Kafka's brokers", "31536000000", || here.topic_config("late", "retention.ms"))?;
+        shows(
+            "kafka-acls --list --topic orders",
+            "User:guest, host=*, operation=READ, permissionType=DENY",
+            true,
+        )?;
+        eventually("a topic's setting", "3000000", || {
+            here.topic_config("orders", "max.message.bytes")
+        })?;
+        eventually("the default of Kafka's brokers", "31536000000", || {
+            here.topic_config("late", "retention.ms")
+        })?;
         let offset = Some((5_000_000_007, "a note".to_owned()));
-        eventually("a group's offset", offset, || Ok(here.committed("idle", "orders")?.remove(&2)))?;
-        eventually("the log start offset", 70, || Ok(here.watermarks("orders", 0)?.0))?;
+        eventually("a group's offset", offset, || {
+            Ok(here.committed("idle", "orders")?.remove(&2))
+        })?;
+        eventually("the log start offset", 70, || {
+            Ok(here.watermarks("orders", 0)?.0)
+        })?;
 
         source.call(&format!("kafka-acls --remove --force {denial}"))?;
         source.call("kafka-topics --alter --topic late --partitions 2")?;
         eventually("a new partition", 2, || Ok(here.leaders("late")?.len()))?;
         let sent = source.observer.send_numbered("late", 1, "late", 10)?;
-        eventually("the records of a new partition", sent, || here.records("late"))?;
+        eventually("the records of a new partition", sent, || {
+            here.records("late")
+        })?;
         shows("kafka-acls --list --topic orders", "User:guest", false)
     }
 
     /// During a pause, the new topic grows beyond the old one. Without topic ids, only its records give it away.
     fn create_topic_again(&self) -> Result<()> {
-        let Self { source, destination, .. } = self;
+        let Self {
+            source,
+            destination,
+            ..
+        } = self;
         // librdkafka is slow to notice that a topic has been replaced.
         let copied = || Observer::new(&destination.nodes.bootstrap())?.records("again");
         source.create_topic("again", 1, &[])?;
@@ -165,13 +250,18 @@ impl Move<'_> {
         eventually("the former topic", &former[..], copied)?;
         destination.mirror("pause --topics again")?;
         source.observer.delete_topic("again")?;
-        eventually("the end of the deletion", (), || source.create_topic("again", 1, &[]))?;
+        eventually("the end of the deletion", (), || {
+            source.create_topic("again", 1, &[])
+        })?;
         let mut present = source.observer.send_numbered("again", 0, "latter", 10)?;
         present.extend(source.observer.send_numbered("again", 0, "beyond", 10)?);
         destination.mirror("resume --topics again")?;
         eventually("the failure of the topic", (), || {
             let cause = destination.failure("again")?;
-            ensure!(cause == "replaced" || cause == "topic-deleted", "the cause is {cause}");
+            ensure!(
+                cause == "replaced" || cause == "topic-deleted",
+                "the cause is {cause}"
+            );
             Ok(())
         })?;
         same("the records of the failed topic", &former, &copied()?)?;
@@ -180,26 +270,56 @@ impl Move<'_> {
     }
 
     fn skip_old_format(&self, topic: &str, release: &str) -> Result<()> {
-        let Self { source, destination, .. } = self;
+        let Self {
+            source,
+            destination,
+            ..
+        } = self;
         let start = source.create_upgraded_topic(topic, release)?;
-        eventually(&format!("the failure of {topic}"), "old-format", || destination.failure(topic))?;
-        same("the records before the recovery", &[], &destination.observer.records(topic)?)?;
+        eventually(&format!("the failure of {topic}"), "old-format", || {
+            destination.failure(topic)
+        })?;
+        same(
+            "the records before the recovery",
+            &[],
+            &destination.observer.records(topic)?,
+        )?;
         destination.mirror(&format!("recover --topics {topic} --truncate"))?;
         // librdkafka may get nothing from such a topic of Kafka 2.8, so the verification compares the content.
         let expected = Vec::from_iter(start..source.observer.watermarks(topic, 0)?.1);
         eventually("the records behind the old messages", expected, || {
-            Ok(Vec::from_iter(destination.observer.records(topic)?.iter().map(|record| record.offset)))
+            Ok(Vec::from_iter(
+                destination
+                    .observer
+                    .records(topic)?
+                    .iter()
+                    .map(|record| record.offset),
+            ))
         })?;
-        let difference = self.verify().err().context("the verification overlooks the skipped messages")?.to_string();
-        ensure!(difference.contains(&format!("{topic}-0: The offsets 0 to {} ", start - 1)), "{difference}");
+        let difference = self
+            .verify()
+            .err()
+            .context("the verification overlooks the skipped messages")?
+            .to_string();
+        ensure!(
+            difference.contains(&format!("{topic}-0: The offsets 0 to {} ", start - 1)),
+            "{difference}"
+        );
         source.delete_records(topic, start)
     }
 
     fn cut_over(&self, mut load: Load, mut read: Vec<Record>) -> Result<()> {
-        let Self { source, destination, .. } = self;
+        let Self {
+            source,
+            destination,
+            ..
+        } = self;
         let early = destination.try_mirror("stop --quiet-time 1 --timeout 2")?;
         let state = &destination.describe("orders")?["topics"][0]["state"];
-        ensure!(!early.status.success() && state == "mirroring", "a stop under load has led to {state}: {early:?}");
+        ensure!(
+            !early.status.success() && state == "mirroring",
+            "a stop under load has led to {state}: {early:?}"
+        );
         self.verify().context("before the cut-over")?;
         load.advance()?;
         load.finish()?;
@@ -209,7 +329,11 @@ impl Move<'_> {
         let mut committed = committed_values(&source.observer)?;
         ensure!(!committed.is_empty(), "the source has no committed record");
         compare_files(source, destination)?;
-        same("the compacted topic", &latest_prices(&source.observer)?, &latest_prices(&destination.observer)?)?;
+        same(
+            "the compacted topic",
+            &latest_prices(&source.observer)?,
+            &latest_prices(&destination.observer)?,
+        )?;
 
         let bootstrap = destination.nodes.bootstrap();
         let mut load = Load::start(&bootstrap, "dohle");
@@ -218,7 +342,11 @@ impl Move<'_> {
         committed.sort();
         // The last markers may still be on their way.
         eventually("the committed records of both clusters", (), || {
-            same("their values", &committed, &committed_values(&destination.observer)?)
+            same(
+                "their values",
+                &committed,
+                &committed_values(&destination.observer)?,
+            )
         })?;
 
         // With its default settings, the consumer also gets aborted records.
@@ -231,7 +359,13 @@ impl Move<'_> {
     /// Has the only member of the group read at least this many records, commit, and leave.
     fn read_in_group(&self, bootstrap: &str, count: usize) -> Result<Vec<Record>> {
         let _permit = self.java.permits(1);
-        let play = Play { scenario: "group-member", bootstrap, topic: "orders", group: GROUP, parameters: &[] };
+        let play = Play {
+            scenario: "group-member",
+            bootstrap,
+            topic: "orders",
+            group: GROUP,
+            parameters: &[],
+        };
         readers::finish(self.java.start(&play)?, count)
     }
 }

@@ -35,20 +35,66 @@ pub(super) fn settings_are_translated_or_named() -> Result<()> {
         ("confluent.value.schema.validation", "true"),
     ];
     let (source, copy) = (source()?, Broker::start(BrokerOptions::default())?);
-    let create = create_line(&source, Product { topic_settings, ..Product::default() })?;
+    let create = create_line(
+        &source,
+        Product {
+            topic_settings,
+            ..Product::default()
+        },
+    )?;
     let printed = run(&copy, &create, 0, "It copies 1 topic.")?;
-    ensure!(printed.contains("redpanda.remote.write") && printed.contains("confluent.value"), "{printed}");
-    run(&copy, "mirror verify --mirror main", 0, "Compared 3 offsets")?;
-    run(&copy, "kafka-configs --describe --topic orders", 0, "delete.retention.ms=3155760000000").map(drop)
+    ensure!(
+        printed.contains("redpanda.remote.write") && printed.contains("confluent.value"),
+        "{printed}"
+    );
+    run(
+        &copy,
+        "mirror verify --mirror main",
+        0,
+        "Compared 3 offsets",
+    )?;
+    run(
+        &copy,
+        "kafka-configs --describe --topic orders",
+        0,
+        "delete.retention.ms=3155760000000",
+    )
+    .map(drop)
 }
 
 pub(super) fn missing_apis_are_named() -> Result<()> {
     let (source, copy) = (source()?, Broker::start(BrokerOptions::default())?);
-    let without = |missing_apis| create_line(&source, Product { missing_apis, ..Product::default() });
-    run(&copy, &without(&[ApiKey::OffsetForLeaderEpoch])?, 1, "lacks the API OffsetForLeaderEpoch")?;
-    run(&copy, &without(&[ApiKey::DescribeConfigs])?, 1, "lacks the API DescribeConfigs")?;
-    let old_fetch = Product { fetch_version_max: Some(6), ..Product::default() };
-    run(&copy, &create_line(&source, old_fetch)?, 1, "version 11 of Fetch")?;
+    let without = |missing_apis| {
+        create_line(
+            &source,
+            Product {
+                missing_apis,
+                ..Product::default()
+            },
+        )
+    };
+    run(
+        &copy,
+        &without(&[ApiKey::OffsetForLeaderEpoch])?,
+        1,
+        "lacks the API OffsetForLeaderEpoch",
+    )?;
+    run(
+        &copy,
+        &without(&[ApiKey::DescribeConfigs])?,
+        1,
+        "lacks the API DescribeConfigs",
+    )?;
+    let old_fetch = Product {
+        fetch_version_max: Some(6),
+        ..Product::default()
+    };
+    run(
+        &copy,
+        &create_line(&source, old_fetch)?,
+        1,
+        "version 11 of Fetch",
+    )?;
 
     let optional = &[
         ApiKey::DescribeAcls,
@@ -58,8 +104,16 @@ pub(super) fn missing_apis_are_named() -> Result<()> {
         ApiKey::DescribeShareGroupOffsets,
     ];
     let printed = run(&copy, &without(optional)?, 0, "ACLs are not copied")?;
-    ensure!(printed.to_lowercase().contains("quotas are not copied"), "{printed}");
-    run(&copy, "mirror stop --mirror main --quiet-time 0", 0, "now admit producers: orders")?;
+    ensure!(
+        printed.to_lowercase().contains("quotas are not copied"),
+        "{printed}"
+    );
+    run(
+        &copy,
+        "mirror stop --mirror main --quiet-time 0",
+        0,
+        "now admit producers: orders",
+    )?;
     ensure!(Observer::new(&copy.bootstrap())?.records("orders")?.len() == 3);
     Ok(())
 }
@@ -74,12 +128,17 @@ fn source() -> Result<Broker> {
 /// Starts a proxy, which runs until the tests end. Returns the command that mirrors it.
 fn create_line(source: &Broker, product: Product) -> Result<String> {
     let (listener, behind) = (TcpListener::bind("127.0.0.1:0")?, source.bootstrap());
-    let line = format!("mirror create --mirror main --source {}", listener.local_addr()?);
+    let line = format!(
+        "mirror create --mirror main --source {}",
+        listener.local_addr()?
+    );
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
             let behind = behind.clone();
             thread::spawn(move || {
-                product.serve(&client, &behind).is_err_and(|_| client.shutdown(Shutdown::Both).is_ok())
+                product
+                    .serve(&client, &behind)
+                    .is_err_and(|_| client.shutdown(Shutdown::Both).is_ok())
             });
         }
     });
@@ -98,9 +157,19 @@ fn write_frame(mut stream: &TcpStream, frame: &[u8]) -> Result<()> {
     Ok(stream.write_all(&[&i32::try_from(frame.len())?.to_be_bytes(), frame].concat())?)
 }
 
-fn rewrite<M: Message>(request: &RequestHeader, key: ApiKey, frame: &Bytes, change: impl Fn(&mut M)) -> Result<Bytes> {
+fn rewrite<M: Message>(
+    request: &RequestHeader,
+    key: ApiKey,
+    frame: &Bytes,
+    change: impl Fn(&mut M),
+) -> Result<Bytes> {
     let mut writer = Writer::new();
-    encode_response_header(&mut writer, key, request.api_version, request.correlation_id);
+    encode_response_header(
+        &mut writer,
+        key,
+        request.api_version,
+        request.correlation_id,
+    );
     let body = frame.slice(writer.as_slice().len()..);
     let mut response = M::decode(&mut Reader::new(&body), request.api_version)?;
     change(&mut response);
@@ -120,13 +189,19 @@ impl Product {
             write_frame(&broker, &request)?;
             let frame = read_frame(&broker)?;
             let frame = match key {
-                ApiKey::ApiVersions => rewrite(&header, key, &frame, |it| self.change_versions(it))?,
-                ApiKey::DescribeConfigs => rewrite(&header, key, &frame, |it| self.change_settings(it))?,
-                ApiKey::Metadata => rewrite(&header, key, &frame, |response: &mut MetadataResponse| {
-                    for broker in &mut response.brokers {
-                        (broker.host, broker.port) = (own.ip().to_string(), own.port().into());
-                    }
-                })?,
+                ApiKey::ApiVersions => {
+                    rewrite(&header, key, &frame, |it| self.change_versions(it))?
+                }
+                ApiKey::DescribeConfigs => {
+                    rewrite(&header, key, &frame, |it| self.change_settings(it))?
+                }
+                ApiKey::Metadata => {
+                    rewrite(&header, key, &frame, |response: &mut MetadataResponse| {
+                        for broker in &mut response.brokers {
+                            (broker.host, broker.port) = (own.ip().to_string(), own.port().into());
+                        }
+                    })?
+                }
                 _ => frame,
             };
             write_frame(client, &frame)?;
@@ -135,8 +210,14 @@ impl Product {
 
     fn change_versions(self, response: &mut ApiVersionsResponse) {
         let is_offered = |key: ApiKey| !key.is_own() && !self.missing_apis.contains(&key);
-        response.api_keys.retain(|api| ApiKey::from_code(api.api_key).is_some_and(is_offered));
-        for api in response.api_keys.iter_mut().filter(|api| api.api_key == ApiKey::Fetch.code()) {
+        response
+            .api_keys
+            .retain(|api| ApiKey::from_code(api.api_key).is_some_and(is_offered));
+        for api in response
+            .api_keys
+            .iter_mut()
+            .filter(|api| api.api_key == ApiKey::Fetch.code())
+        {
             api.max_version = self.fetch_version_max.unwrap_or(api.max_version);
         }
         response.supported_features.clear();
@@ -144,7 +225,11 @@ impl Product {
     }
 
     fn change_settings(self, response: &mut DescribeConfigsResponse) {
-        for topic in response.results.iter_mut().filter(|result| result.resource_type == TOPIC_RESOURCE) {
+        for topic in response
+            .results
+            .iter_mut()
+            .filter(|result| result.resource_type == TOPIC_RESOURCE)
+        {
             for (name, value) in self.topic_settings {
                 topic.configs.retain(|config| config.name != *name);
                 topic.configs.push(DescribeConfigsResourceResult {

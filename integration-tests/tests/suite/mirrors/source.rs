@@ -6,7 +6,9 @@ use anyhow::{Context, Result};
 use dohle_integration_tests::certificates::Certificates;
 use dohle_integration_tests::kafka_tools::KafkaTools;
 use dohle_integration_tests::log_file::raw_batches;
-use dohle_integration_tests::nodes::{Nodes, Purpose, Quorum, Roles, earlier_kafka, kafka, with_roles};
+use dohle_integration_tests::nodes::{
+    Nodes, Purpose, Quorum, Roles, earlier_kafka, kafka, with_roles,
+};
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::ports::free_port;
 use dohle_integration_tests::process::Running;
@@ -18,7 +20,8 @@ use crate::tool_cluster::start_zookeeper;
 /// The first offsets of the partitions of `orders`. The second one passes 2^31 within a batch.
 pub(super) const FIRST_OFFSETS: [i64; 3] = [0, (1 << 31) - 50, 5_000_000_000];
 pub(super) const PASSWORD: &str = "never-to-be-shown";
-pub(super) const LOGIN: &str = "sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required";
+pub(super) const LOGIN: &str =
+    "sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required";
 /// Where all formats have their number.
 const MAGIC_POSITION: usize = 16;
 const SETTINGS: &str = "super.users=User:ANONYMOUS
@@ -46,15 +49,30 @@ pub(super) struct Source<'a> {
 
 impl<'a> Source<'a> {
     /// Starts brokers that all have a replica of each partition.
-    pub(super) fn start(tools: &'a KafkaTools, version: &'a str, broker_count: i32) -> Result<Self> {
+    pub(super) fn start(
+        tools: &'a KafkaTools,
+        version: &'a str,
+        broker_count: i32,
+    ) -> Result<Self> {
         let has_zookeeper = version.starts_with("2.");
-        let program = if version == "4.4.0" { kafka() } else { earlier_kafka(version) }?.with_times_in_log();
+        let program = if version == "4.4.0" {
+            kafka()
+        } else {
+            earlier_kafka(version)
+        }?
+        .with_times_in_log();
         let authorizer = match version {
             "2.3.1" => "kafka.security.auth.SimpleAclAuthorizer",
             _ if has_zookeeper => "kafka.security.authorizer.AclAuthorizer",
             _ => "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         };
-        let roles = |id| if id == 1 && !has_zookeeper { Roles::Combined } else { Roles::Broker };
+        let roles = |id| {
+            if id == 1 && !has_zookeeper {
+                Roles::Combined
+            } else {
+                Roles::Broker
+            }
+        };
         let builder = with_roles((1..=broker_count).map(|id| (id, roles(id))))?;
         let certificates = Certificates::make(builder.folder(), &[], "unused")?;
         let mut builder = builder
@@ -72,13 +90,27 @@ impl<'a> Source<'a> {
         let mut zookeeper = None;
         if has_zookeeper {
             let port = free_port();
-            zookeeper = Some(start_zookeeper(version, &builder.folder().display().to_string(), port)?);
+            zookeeper = Some(start_zookeeper(
+                version,
+                &builder.folder().display().to_string(),
+                port,
+            )?);
             builder = builder.quorum(Quorum::ZooKeeper(port));
         }
         let nodes = builder.start()?;
         let observer = Observer::new(&nodes.bootstrap())?;
-        eventually("all brokers of Kafka", nodes.iter().count(), || observer.brokers())?;
-        Ok(Self { version, observer, nodes, broker_count, certificates, zookeeper, tools })
+        eventually("all brokers of Kafka", nodes.iter().count(), || {
+            observer.brokers()
+        })?;
+        Ok(Self {
+            version,
+            observer,
+            nodes,
+            broker_count,
+            certificates,
+            zookeeper,
+            tools,
+        })
     }
 
     /// Whether it still writes the formats 0 and 1.
@@ -93,8 +125,14 @@ impl<'a> Source<'a> {
         Ok(self.tools.succeed(words[0], &words[1..], "")?.output)
     }
 
-    pub(super) fn create_topic(&self, topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<()> {
-        self.observer.create_replicated_topic(topic, partitions, self.broker_count, configs)
+    pub(super) fn create_topic(
+        &self,
+        topic: &str,
+        partitions: i32,
+        configs: &[(&str, &str)],
+    ) -> Result<()> {
+        self.observer
+            .create_replicated_topic(topic, partitions, self.broker_count, configs)
     }
 
     /// Creates `orders` with 100 records in each partition, from [`FIRST_OFFSETS`] on.
@@ -109,8 +147,11 @@ impl<'a> Source<'a> {
         }
         self.create_topic("orders", 3, &[("max.message.bytes", "2000000")])?;
         for (partition, offset) in (0..).zip(FIRST_OFFSETS) {
-            self.observer.send_numbered("orders", partition, "early", 100)?;
-            eventually("high offsets", (offset, offset + 100), || self.observer.watermarks("orders", partition))?;
+            self.observer
+                .send_numbered("orders", partition, "early", 100)?;
+            eventually("high offsets", (offset, offset + 100), || {
+                self.observer.watermarks("orders", partition)
+            })?;
         }
         Ok(())
     }
@@ -119,8 +160,15 @@ impl<'a> Source<'a> {
     pub(super) fn delete_records(&self, topic: &str, offset: i64) -> Result<()> {
         let file = self.nodes.folder().join("deletion.json");
         let partition = json!({"topic": topic, "partition": 0, "offset": offset});
-        fs::write(&file, json!({"version": 1, "partitions": [partition]}).to_string())?;
-        self.call(&format!("kafka-delete-records --offset-json-file {}", file.display())).map(drop)
+        fs::write(
+            &file,
+            json!({"version": 1, "partitions": [partition]}).to_string(),
+        )?;
+        self.call(&format!(
+            "kafka-delete-records --offset-json-file {}",
+            file.display()
+        ))
+        .map(drop)
     }
 
     /// Creates a topic that begins in the format of an early release. Returns the first offset in today's format.
@@ -128,16 +176,28 @@ impl<'a> Source<'a> {
         self.create_topic(topic, 1, &[("message.format.version", release)])?;
         let send = |codec| {
             let records = (0..20).map(|number| (None, format!("value-{number}")));
-            self.observer.send(topic, 0, records, &[("enable.idempotence", "false"), ("compression.type", codec)])
+            self.observer.send(
+                topic,
+                0,
+                records,
+                &[("enable.idempotence", "false"), ("compression.type", codec)],
+            )
         };
         send("none")?;
         send("gzip")?;
-        self.call(&format!("kafka-configs --alter --topic {topic} --add-config message.format.version=2.3"))?;
+        self.call(&format!(
+            "kafka-configs --alter --topic {topic} --add-config message.format.version=2.3"
+        ))?;
         let first_batch = || {
             let stored = raw_batches(&self.nodes[1].data().join(format!("{topic}-0")))?;
-            stored.into_iter().find(|bytes| bytes[MAGIC_POSITION] == 2).context("there are only old messages")
+            stored
+                .into_iter()
+                .find(|bytes| bytes[MAGIC_POSITION] == 2)
+                .context("there are only old messages")
         };
-        eventually("the new format", (), || send("none").and_then(|_| first_batch()).map(drop))?;
+        eventually("the new format", (), || {
+            send("none").and_then(|_| first_batch()).map(drop)
+        })?;
         Ok(i64::from_be_bytes(first_batch()?[..8].try_into()?))
     }
 
@@ -146,7 +206,9 @@ impl<'a> Source<'a> {
         self.nodes.restart(id)?;
         self.observer = Observer::new(&self.nodes.bootstrap())?;
         eventually("replicas in sync", "", || {
-            Ok(self.call("kafka-topics --describe --under-replicated-partitions")?.concat())
+            Ok(self
+                .call("kafka-topics --describe --under-replicated-partitions")?
+                .concat())
         })
     }
 }

@@ -25,13 +25,20 @@ use crate::tool_cluster::{Server, ToolCluster, call, start};
 type Case = (&'static str, fn() -> Result<()>);
 
 pub(super) fn trials() -> Vec<Trial> {
-    let cases = producers::CASES.into_iter().chain(consumers::CASES).chain(groups::CASES).chain(share_consumers::CASES);
+    let cases = producers::CASES
+        .into_iter()
+        .chain(consumers::CASES)
+        .chain(groups::CASES)
+        .chain(share_consumers::CASES);
     let plain = cases.map(|(name, body)| {
-        trial_with_brokers(format!("own_tools::bad_days::{name}"), move || body().map(|()| Completion::Completed))
+        trial_with_brokers(format!("own_tools::bad_days::{name}"), move || {
+            body().map(|()| Completion::Completed)
+        })
     });
-    let properties = trial_with_brokers("own_tools::bad_days::client_lists_every_property_of_the_java_clients", || {
-        with_tools(|_| every_property_is_listed())
-    });
+    let properties = trial_with_brokers(
+        "own_tools::bad_days::client_lists_every_property_of_the_java_clients",
+        || with_tools(|_| every_property_is_listed()),
+    );
     plain.chain([properties]).collect()
 }
 
@@ -39,7 +46,9 @@ pub(super) fn trials() -> Vec<Trial> {
 fn with_orders(nodes: i32, assignment: &str, settings: &[&str]) -> Result<(ToolCluster, String)> {
     let cluster = ToolCluster::start(Server::Dohle, nodes, settings)?;
     let topic = format!("--bootstrap-server {} --topic orders", cluster.address());
-    call(&format!("kafka-topics {topic} --create --replica-assignment {assignment}"))?;
+    call(&format!(
+        "kafka-topics {topic} --create --replica-assignment {assignment}"
+    ))?;
     Ok((cluster, topic))
 }
 
@@ -52,7 +61,9 @@ fn produce(options: &str, input: &str) -> Result<Finished> {
 
 /// Starts a consumer in the group `billing`, with a redirection of the shell.
 fn consume(options: &str, redirection: &str) -> Result<Running> {
-    let line = format!(r#"exec "$0" kafka-console-consumer {options} --group billing --from-beginning {redirection}"#);
+    let line = format!(
+        r#"exec "$0" kafka-console-consumer {options} --group billing --from-beginning {redirection}"#
+    );
     let mut shell = Command::new("sh");
     shell.args(["-c", &line]).arg(binary()?);
     Running::start("kafka-console-consumer", shell)
@@ -60,7 +71,11 @@ fn consume(options: &str, redirection: &str) -> Result<Running> {
 
 fn pipe(cluster: &ToolCluster) -> Result<PathBuf> {
     let pipe = cluster.nodes.folder().join("pipe");
-    ensure!(Command::new("mkfifo").arg(&pipe).status()?.success(), "cannot make {}", pipe.display());
+    ensure!(
+        Command::new("mkfifo").arg(&pipe).status()?.success(),
+        "cannot make {}",
+        pipe.display()
+    );
     Ok(pipe)
 }
 
@@ -74,7 +89,11 @@ fn blocked_statistics(cluster: &ToolCluster, tool: &str, topic: &str) -> Result<
            --command-property max.poll.records=1 --command-property max.poll.interval.ms=500 1<>"$2""#
     );
     let mut shell = Command::new("sh");
-    shell.args(["-c", &line]).arg(binary()?).arg("0".repeat(100_000)).arg(pipe(cluster)?);
+    shell
+        .args(["-c", &line])
+        .arg(binary()?)
+        .arg("0".repeat(100_000))
+        .arg(pipe(cluster)?);
     let test = Running::start(tool, shell)?;
     test.wait_for_error(&["poll timeout has expired"], PATIENCE)?;
     test.terminate();
@@ -85,26 +104,46 @@ fn blocked_statistics(cluster: &ToolCluster, tool: &str, topic: &str) -> Result<
 
 /// The folder of partition 0 of `orders`, in one of the log directories of the first node.
 fn folder_of_orders(cluster: &ToolCluster) -> Result<PathBuf> {
-    let mut folders = cluster.nodes[1].log_directories.iter().map(|directory| directory.join("orders-0"));
-    folders.find(|folder| folder.exists()).context("the first node has no folder orders-0")
+    let mut folders = cluster.nodes[1]
+        .log_directories
+        .iter()
+        .map(|directory| directory.join("orders-0"));
+    folders
+        .find(|folder| folder.exists())
+        .context("the first node has no folder orders-0")
 }
 
 fn every_property_is_listed() -> Result<()> {
     let _permit = JvmPermits::acquire(1);
     let jars = kafka_jars()?;
-    let compiled = classes("client-properties", &[package_folder().join("kafka-tools/properties")], &jars)?;
+    let compiled = classes(
+        "client-properties",
+        &[package_folder().join("kafka-tools/properties")],
+        &jars,
+    )?;
     let mut command = java(&[compiled, jars.join("*")]);
     command.arg("ClientProperties");
-    let of_java: BTreeSet<String> =
-        Running::start("ClientProperties", command)?.succeed(PATIENCE)?.output.into_iter().collect();
-    let mut rows =
-        include_str!("../../../../crates/client/properties.tsv").lines().map(|row| row.split('\t').collect::<Vec<_>>());
+    let of_java: BTreeSet<String> = Running::start("ClientProperties", command)?
+        .succeed(PATIENCE)?
+        .output
+        .into_iter()
+        .collect();
+    let mut rows = include_str!("../../../../crates/client/properties.tsv")
+        .lines()
+        .map(|row| row.split('\t').collect::<Vec<_>>());
     let (kinds, mut listed) = (rows.next().unwrap_or_default(), BTreeSet::new());
     for row in rows {
-        let cells = kinds.iter().zip(&row).skip(1).filter(|(_, cell)| **cell != "-");
+        let cells = kinds
+            .iter()
+            .zip(&row)
+            .skip(1)
+            .filter(|(_, cell)| **cell != "-");
         listed.extend(cells.map(|(kind, _)| format!("{kind} {}", row[0])));
     }
     let different: Vec<_> = of_java.symmetric_difference(&listed).collect();
-    ensure!(different.is_empty(), "crates/client/properties.tsv and the Java clients differ in {different:?}");
+    ensure!(
+        different.is_empty(),
+        "crates/client/properties.tsv and the Java clients differ in {different:?}"
+    );
     Ok(())
 }

@@ -20,7 +20,10 @@ const SHELLS: [(&str, &str); 3] = [
         [[ $(complete -p "${COMP_WORDS[0]}") =~ -F\ ([^ ]+) ]]
         "${BASH_REMATCH[1]}" "${COMP_WORDS[0]}" "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"; echo "${COMPREPLY[@]}""#,
     ),
-    ("fish", r"$DOHLE completion fish | source; complete --do-complete $TYPED | cut -f 1"),
+    (
+        "fish",
+        r"$DOHLE completion fish | source; complete --do-complete $TYPED | cut -f 1",
+    ),
     // Only an interactive zsh completes. It gets a tab, and then a key that shows the line.
     (
         "zsh",
@@ -42,12 +45,13 @@ const TYPED_AND_COMPLETED: [(&str, &str); 5] = [
 
 pub(super) fn trials() -> [Trial; 3] {
     SHELLS.map(|(shell, script)| {
-        trial(format!("own_tools::{shell}_completes_commands_and_options"), move || {
-            match program(shell, "--version", "the test of its completion") {
+        trial(
+            format!("own_tools::{shell}_completes_commands_and_options"),
+            move || match program(shell, "--version", "the test of its completion") {
                 Ok(()) => completes(shell, script).map(|()| Completion::Completed),
                 Err(missing) => skip(&missing),
-            }
-        })
+            },
+        )
     })
 }
 
@@ -56,9 +60,18 @@ fn completes(shell: &str, script: &str) -> Result<()> {
     let home = tempfile::tempdir()?;
     for (typed, expected) in TYPED_AND_COMPLETED {
         let mut command = Command::new(shell);
-        command.args(["-c", script]).env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
-        command.env("HOME", home.path()).env("TERM", "vt100").env("DOHLE", binary()?).env("TYPED", typed);
-        let offered = Running::start(format!("{shell}: {typed}"), command)?.succeed(PATIENCE)?.output;
+        command
+            .args(["-c", script])
+            .env_clear()
+            .envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        command
+            .env("HOME", home.path())
+            .env("TERM", "vt100")
+            .env("DOHLE", binary()?)
+            .env("TYPED", typed);
+        let offered = Running::start(format!("{shell}: {typed}"), command)?
+            .succeed(PATIENCE)?
+            .output;
         ensure!(offered == [expected], "{typed}: {offered:?}");
     }
     Ok(())

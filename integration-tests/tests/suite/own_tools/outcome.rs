@@ -36,14 +36,21 @@ pub(super) fn option_of(line: &str) -> Option<String> {
     if !text.starts_with('-') || line.len() - text.len() > INDENT_MAX {
         return None;
     }
-    let name = text.split([' ', ',', '=']).find(|word| word.starts_with("--"))?;
-    name[2..].starts_with(|first: char| first.is_ascii_alphabetic()).then(|| name.to_owned())
+    let name = text
+        .split([' ', ',', '='])
+        .find(|word| word.starts_with("--"))?;
+    name[2..]
+        .starts_with(|first: char| first.is_ascii_alphabetic())
+        .then(|| name.to_owned())
 }
 
 /// Whether a line shows the level of a crate's or a module's logger. A node lists such a logger only once it has
 /// reached one of its messages, which may depend on timing, as the warning about a slow disk does.
 pub(super) fn is_logger_of_module(line: &str) -> bool {
-    let name = line.strip_prefix("  ").and_then(|line| line.split_once('=')).map_or("", |(name, _)| name);
+    let name = line
+        .strip_prefix("  ")
+        .and_then(|line| line.split_once('='))
+        .map_or("", |(name, _)| name);
     line.contains(" sensitive=") && (name.starts_with("dohle_") || name.contains("::"))
 }
 
@@ -68,16 +75,31 @@ pub(super) fn without_numbers(line: &str, ports: &[u16]) -> String {
     let mut rest = line;
     while let Some(start) = rest.find(is_part) {
         let (before, word) = rest.split_at(start);
-        let (word, after) = word.split_at(word.find(|letter| !is_part(letter)).unwrap_or(word.len()));
+        let (word, after) =
+            word.split_at(word.find(|letter| !is_part(letter)).unwrap_or(word.len()));
         let is_number = word.bytes().all(|letter| letter.is_ascii_digit());
         plain += before;
         plain += match word.len() {
             _ if word.parse().is_ok_and(|port| ports.contains(&port)) => "PORT",
             13 if is_number => "TIME",
             // Of a topic, a cluster or a directory.
-            22 if word.bytes().any(|letter| letter.is_ascii_digit() || letter.is_ascii_uppercase()) => "ID",
+            22 if word
+                .bytes()
+                .any(|letter| letter.is_ascii_digit() || letter.is_ascii_uppercase()) =>
+            {
+                "ID"
+            }
             // The id of a member ends with a random one.
-            36.. if word.bytes().rev().take(36).filter(|letter| *letter == b'-').count() == 4 => "UUID",
+            36.. if word
+                .bytes()
+                .rev()
+                .take(36)
+                .filter(|letter| *letter == b'-')
+                .count()
+                == 4 =>
+            {
+                "UUID"
+            }
             _ => word,
         };
         rest = after;

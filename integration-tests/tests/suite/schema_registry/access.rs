@@ -30,24 +30,35 @@ fn rows() -> [Row; 5] {
         ("POST /subjects/orders-value/versions", long.clone()),
         ("POST /subjects/:.test:orders-key/versions", long.clone()),
     ];
-    let deletions =
-        vec![("DELETE /subjects/orders-value/versions/1", Value::Null), ("DELETE /subjects/orders-key", Value::Null)];
+    let deletions = vec![
+        ("DELETE /subjects/orders-value/versions/1", Value::Null),
+        ("DELETE /subjects/orders-key", Value::Null),
+    ];
     let of_the_cluster = vec![
         ("PUT /config", level.clone()),
         ("PUT /mode/invoices-value", json!({"mode": "READONLY"})),
-        ("POST /subjects/:.old:orders-value/versions", json!({"schema": "\"bytes\"", "id": 500, "version": 1})),
+        (
+            "POST /subjects/:.old:orders-value/versions",
+            json!({"schema": "\"bytes\"", "id": 500, "version": 1}),
+        ),
         ("POST /dohle/take-over", Value::Null),
         ("PUT /dohle/next-id", json!({"id": 1000})),
     ];
     [
         ("--operation Write --topic orders", registrations),
         ("--operation Delete --topic orders", deletions),
-        ("--operation Describe --operation AlterConfigs --topic invoices", vec![("PUT /config/invoices-value", level)]),
+        (
+            "--operation Describe --operation AlterConfigs --topic invoices",
+            vec![("PUT /config/invoices-value", level)],
+        ),
         (
             "--operation Write --topic acme_ --resource-pattern-type prefixed",
             vec![("POST /subjects/acme%2Fmoney.proto/versions", long)],
         ),
-        ("--operation Describe --operation AlterConfigs --cluster", of_the_cluster),
+        (
+            "--operation Describe --operation AlterConfigs --cluster",
+            of_the_cluster,
+        ),
     ]
 }
 
@@ -57,28 +68,47 @@ pub(super) fn logins_and_rights() -> Result<()> {
     for subject in ["orders-key", "orders-value", "payments-value"] {
         node.check_allowed(ADMIN, &format!("POST /subjects/{subject}/versions"), &int)?;
     }
-    node.check_allowed(ADMIN, "PUT /mode/:.old:orders-value", &json!({"mode": "IMPORT"}))?;
+    node.check_allowed(
+        ADMIN,
+        "PUT /mode/:.old:orders-value",
+        &json!({"mode": "IMPORT"}),
+    )?;
 
     for account in [None, Some("alice:guess"), Some("nobody:guess")] {
-        for (request, body) in [("GET /subjects", &Value::Null), ("POST /subjects/other/versions", &int)] {
+        for (request, body) in [
+            ("GET /subjects", &Value::Null),
+            ("POST /subjects/other/versions", &int),
+        ] {
             let answer = node.ask(account, request, body)?;
             ensure!(answer.status == 401, "{request} as {account:?}: {answer:?}");
         }
     }
     let subjects = node.ask(Some(ALICE), "GET /subjects", &Value::Null)?;
-    ensure!(subjects.body == json!(["orders-key", "orders-value", "payments-value"]), "{subjects:?}");
+    ensure!(
+        subjects.body == json!(["orders-key", "orders-value", "payments-value"]),
+        "{subjects:?}"
+    );
 
     let rows = rows();
     for (index, (right, requests)) in rows.iter().enumerate() {
         for (request, body) in rows[index..].iter().flat_map(|(_, requests)| requests) {
-            node.check_denied(request, body).with_context(|| format!("before {right}"))?;
+            node.check_denied(request, body)
+                .with_context(|| format!("before {right}"))?;
         }
         node.allow("alice", right)?;
-        requests.iter().try_for_each(|(request, body)| node.check_allowed(ALICE, request, body))?;
+        requests
+            .iter()
+            .try_for_each(|(request, body)| node.check_allowed(ALICE, request, body))?;
     }
-    node.check_denied("POST /subjects/payments-value/versions", &json!({"schema": "\"long\""}))?;
+    node.check_denied(
+        "POST /subjects/payments-value/versions",
+        &json!({"schema": "\"long\""}),
+    )?;
     node.check_denied("DELETE /subjects/payments-value", &Value::Null)?;
-    node.check_denied("PUT /config/orders-value", &json!({"compatibility": "FULL"}))?;
+    node.check_denied(
+        "PUT /config/orders-value",
+        &json!({"compatibility": "FULL"}),
+    )?;
     check_old_password(&node)?;
 
     let log = node.nodes[1].whole_log().join("\n");
@@ -89,14 +119,26 @@ pub(super) fn logins_and_rights() -> Result<()> {
 /// Once a change has shown that a password is no longer valid, it reads nothing either.
 fn check_old_password(node: &SecuredNode) -> Result<()> {
     let mut command = Command::new(binary()?);
-    command.args(["kafka-configs", "--bootstrap-server", &node.nodes.bootstrap(), "--alter", "--user", "alice"]);
+    command.args([
+        "kafka-configs",
+        "--bootstrap-server",
+        &node.nodes.bootstrap(),
+        "--alter",
+        "--user",
+        "alice",
+    ]);
     command.args(["--add-config", "SCRAM-SHA-512=[password=new-secret]"]);
     run_to_end(command)?;
     wait_for("the refusal of the old password", PATIENCE, || {
-        node.send(Some(ALICE), "DELETE /subjects/payments-value", &Value::Null).ok().filter(|it| it.status == 401)
+        node.send(Some(ALICE), "DELETE /subjects/payments-value", &Value::Null)
+            .ok()
+            .filter(|it| it.status == 401)
     })?;
     let answer = node.ask(Some(ALICE), "GET /subjects", &Value::Null)?;
-    ensure!(answer.status == 401, "the old password still reads: {answer:?}");
+    ensure!(
+        answer.status == 401,
+        "the old password still reads: {answer:?}"
+    );
     Ok(())
 }
 
@@ -110,7 +152,10 @@ struct SecuredNode {
 
 impl SecuredNode {
     fn start() -> Result<Self> {
-        let mut builder = combined(1)?.quorum(Quorum::Standalone).listener("USERS", "SASL_SSL", Purpose::Clients);
+        let mut builder =
+            combined(1)?
+                .quorum(Quorum::Standalone)
+                .listener("USERS", "SASL_SSL", Purpose::Clients);
         for user in ["admin", "alice", "registry"] {
             let account = format!("SCRAM-SHA-512=[name={user},password={user}-secret]");
             builder = builder.format_options(&["--add-scram", &account]);
@@ -123,7 +168,9 @@ impl SecuredNode {
         );
         fs::write(&client_file, login + &certificates.trust_settings()?)?;
         let tls = certificates.node_settings()?;
-        let key_store = tls.lines().filter(|line| line.starts_with("ssl.key") && !line.contains(".type="));
+        let key_store = tls
+            .lines()
+            .filter(|line| line.starts_with("ssl.key") && !line.contains(".type="));
         let https: String = key_store.map(|line| format!("registry.{line}\n")).collect();
         let settings = format!(
             "registry.listener=127.0.0.1:0\n\
@@ -142,28 +189,63 @@ impl SecuredNode {
         let url = url_in(&nodes[1].wait_for_log(&["the schema registry is at"])?)?;
         ensure!(url.starts_with("https://"), "the registry is at {url}");
 
-        let node = Self { nodes, url, authority: certificates.path("trust/ca.pem") };
-        let operations = "--operation Read --operation Write --operation Create --operation DescribeConfigs";
-        node.allow("registry", &format!("--topic _schemas --topic _schemas-guard {operations}"))?;
-        node.allow("registry", "--transactional-id dohle-registry-_schemas --operation Write")?;
+        let node = Self {
+            nodes,
+            url,
+            authority: certificates.path("trust/ca.pem"),
+        };
+        let operations =
+            "--operation Read --operation Write --operation Create --operation DescribeConfigs";
+        node.allow(
+            "registry",
+            &format!("--topic _schemas --topic _schemas-guard {operations}"),
+        )?;
+        node.allow(
+            "registry",
+            "--transactional-id dohle-registry-_schemas --operation Write",
+        )?;
         Ok(node)
     }
 
     fn allow(&self, user: &str, right: &str) -> Result<()> {
         let mut command = Command::new(binary()?);
-        command.args(["kafka-acls", "--bootstrap-server", &self.nodes.bootstrap(), "--add"]);
-        command.args(["--allow-principal", &format!("User:{user}")]).args(right.split(' '));
+        command.args([
+            "kafka-acls",
+            "--bootstrap-server",
+            &self.nodes.bootstrap(),
+            "--add",
+        ]);
+        command
+            .args(["--allow-principal", &format!("User:{user}")])
+            .args(right.split(' '));
         run_to_end(command)
     }
 
     /// Sends a request with curl, which checks the certificate. `account` is `USER:PASSWORD`.
     fn send(&self, account: Option<&str>, request: &str, body: &Value) -> Result<Answer> {
-        let (method, path) = request.split_once(' ').context("a request has a method and a path")?;
+        let (method, path) = request
+            .split_once(' ')
+            .context("a request has a method and a path")?;
         let url = format!("{}{path}", self.url);
         let text = body.to_string();
         let seconds = PATIENCE.as_secs().to_string();
-        let mut arguments = vec!["--disable", "--silent", "--show-error", "--include", "--noproxy", "*"];
-        arguments.extend(["--max-time", &seconds, "--cacert", &self.authority, "--request", method, &url]);
+        let mut arguments = vec![
+            "--disable",
+            "--silent",
+            "--show-error",
+            "--include",
+            "--noproxy",
+            "*",
+        ];
+        arguments.extend([
+            "--max-time",
+            &seconds,
+            "--cacert",
+            &self.authority,
+            "--request",
+            method,
+            &url,
+        ]);
         arguments.extend(account.into_iter().flat_map(|account| ["--user", account]));
         if !body.is_null() {
             arguments.extend(["--header", CONTENT_TYPE, "--data", &text]);
@@ -173,7 +255,9 @@ impl SecuredNode {
 
     /// Repeats a request while the registry asks for that.
     fn ask(&self, account: Option<&str>, request: &str, body: &Value) -> Result<Answer> {
-        wait_for(&format!("an answer to {request}"), PATIENCE, || match self.send(account, request, body) {
+        wait_for(&format!("an answer to {request}"), PATIENCE, || match self
+            .send(account, request, body)
+        {
             Ok(answer) if answer.has_code(TIMED_OUT) => None,
             other => Some(other),
         })?
@@ -181,7 +265,10 @@ impl SecuredNode {
 
     fn check_denied(&self, request: &str, body: &Value) -> Result<()> {
         let answer = self.ask(Some(ALICE), request, body)?;
-        ensure!(answer.status == 403 && answer.has_code(FORBIDDEN), "{request} is not denied: {answer:?}");
+        ensure!(
+            answer.status == 403 && answer.has_code(FORBIDDEN),
+            "{request} is not denied: {answer:?}"
+        );
         Ok(())
     }
 
@@ -190,7 +277,10 @@ impl SecuredNode {
         let mut last = None;
         let allowed = wait_for(&format!("the success of {request}"), PATIENCE, || {
             let result = last.insert(self.send(Some(account), request, body));
-            result.as_ref().is_ok_and(|answer| answer.status == 200).then_some(())
+            result
+                .as_ref()
+                .is_ok_and(|answer| answer.status == 200)
+                .then_some(())
         });
         allowed.with_context(|| format!("the last answer is {last:?}"))
     }

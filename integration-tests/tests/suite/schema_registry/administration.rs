@@ -21,7 +21,9 @@ pub(super) fn with_java() -> Result<()> {
 
 pub(super) fn with_franz_go() -> Result<()> {
     let mut go = Command::new("go");
-    go.arg("build").current_dir(clients("go")).env("CGO_ENABLED", "0");
+    go.arg("build")
+        .current_dir(clients("go"))
+        .env("CGO_ENABLED", "0");
     let folders = [clients("go"), clients("go/schema-registry")];
     let program = go_program("go-schema-registry", &folders, go, "./schema-registry")?;
     administer("franz-go", Command::new(program))
@@ -32,6 +34,9 @@ fn administer(name: &str, mut command: Command) -> Result<()> {
     command.arg(&dev.api.url);
     run(name, command)?;
     let subjects = dev.api.get("/subjects?deleted=true")?;
-    ensure!(subjects == json!(["imported-value", "later-value"]), "{name} has left the subjects {subjects}");
+    ensure!(
+        subjects == json!(["imported-value", "later-value"]),
+        "{name} has left the subjects {subjects}"
+    );
     Ok(())
 }

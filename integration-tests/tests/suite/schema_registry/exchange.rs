@@ -40,13 +40,22 @@ pub(super) fn in_both_directions() -> Result<()> {
     compile_protobuf(&python, &descriptors)?;
 
     let play = |language: &str, action: &str, writer: &str| {
-        let mut command = Command::new(if language == "python" { &python } else { Path::new("node") });
+        let mut command = Command::new(if language == "python" {
+            &python
+        } else {
+            Path::new("node")
+        });
         if language == "python" {
-            command.arg("-B").arg(clients("python/schema-registry/exchange.py"));
+            command
+                .arg("-B")
+                .arg(clients("python/schema-registry/exchange.py"));
         } else {
             command.arg(&node_program);
         }
-        command.args([action, &dev.bootstrap, &dev.api.url, writer]).arg(&cases_file).arg(&descriptors);
+        command
+            .args([action, &dev.bootstrap, &dev.api.url, writer])
+            .arg(&cases_file)
+            .arg(&descriptors);
         run(&format!("{language}: {action}"), command)
     };
     for (writer, reader) in [("python", "javascript"), ("javascript", "python")] {
@@ -55,10 +64,15 @@ pub(super) fn in_both_directions() -> Result<()> {
         }
         play(writer, "produce", writer)?;
         let lines = play(reader, "consume", writer)?.output;
-        let values: Value = serde_json::from_str(&lines.concat()).with_context(|| format!("{reader}: {lines:?}"))?;
+        let values: Value = serde_json::from_str(&lines.concat())
+            .with_context(|| format!("{reader}: {lines:?}"))?;
         for case in &cases {
             let topic = format!("{writer}-{}", case.name);
-            ensure!(values[&case.name] == case.value, "{reader} reads {} from {topic}", values[&case.name]);
+            ensure!(
+                values[&case.name] == case.value,
+                "{reader} reads {} from {topic}",
+                values[&case.name]
+            );
             check_stored(&dev, &observer, &topic, case).with_context(|| format!("in {topic}"))?;
         }
     }
@@ -69,31 +83,60 @@ pub(super) fn in_both_directions() -> Result<()> {
 fn compile_protobuf(python: &Path, descriptors: &Path) -> Result<()> {
     let mut protoc = Command::new(python);
     protoc.current_dir(clients("schemas"));
-    protoc.args(["-m", "grpc_tools.protoc", "--proto_path=.", "--include_imports", "order.proto"]);
+    protoc.args([
+        "-m",
+        "grpc_tools.protoc",
+        "--proto_path=.",
+        "--include_imports",
+        "order.proto",
+    ]);
     protoc.arg(format!("--descriptor_set_out={}", descriptors.display()));
     run_to_end(protoc)
 }
 
 /// Checks that the writer has done what the case is about.
 fn check_stored(dev: &Dev, observer: &Observer, topic: &str, case: &Case) -> Result<()> {
-    let stored = dev.api.get(&format!("/subjects/{topic}-value/versions/latest"))?;
-    ensure!(stored["schemaType"].as_str().unwrap_or("AVRO") == case.r#type, "{stored}");
-    ensure!(stored["references"].as_array().map_or(0, Vec::len) == case.reference_count, "{stored}");
+    let stored = dev
+        .api
+        .get(&format!("/subjects/{topic}-value/versions/latest"))?;
+    ensure!(
+        stored["schemaType"].as_str().unwrap_or("AVRO") == case.r#type,
+        "{stored}"
+    );
+    ensure!(
+        stored["references"].as_array().map_or(0, Vec::len) == case.reference_count,
+        "{stored}"
+    );
 
     let records = observer.read(topic, |message| {
-        let header = message.headers().and_then(|headers| headers.iter().find(|header| header.key == ID_HEADER));
+        let header = message
+            .headers()
+            .and_then(|headers| headers.iter().find(|header| header.key == ID_HEADER));
         let header = header.and_then(|header| header.value).map(<[u8]>::to_vec);
         Ok((header, message.payload().unwrap_or_default().to_vec()))
     })?;
     let (header, value) = records.first().context("there is no record")?;
     if case.has_id_in_header {
-        let digits: String = header.iter().flatten().map(|byte| format!("{byte:02x}")).collect();
-        let guid = stored["guid"].as_str().context("the schema has no GUID")?.replace('-', "");
-        ensure!(digits.starts_with(&format!("01{guid}")), "the header is {digits}, and the GUID {guid}");
+        let digits: String = header
+            .iter()
+            .flatten()
+            .map(|byte| format!("{byte:02x}"))
+            .collect();
+        let guid = stored["guid"]
+            .as_str()
+            .context("the schema has no GUID")?
+            .replace('-', "");
+        ensure!(
+            digits.starts_with(&format!("01{guid}")),
+            "the header is {digits}, and the GUID {guid}"
+        );
     } else {
         let id = i32::try_from(id_in(&stored)?)?;
         let prefix = [&[0][..], &id.to_be_bytes()].concat();
-        ensure!(header.is_none() && value.starts_with(&prefix), "{value:?} does not begin with the id {id}");
+        ensure!(
+            header.is_none() && value.starts_with(&prefix),
+            "{value:?} does not begin with the id {id}"
+        );
     }
     Ok(())
 }

@@ -52,7 +52,8 @@ impl Writer {
             };
             if !answer.has_code(TIMED_OUT) {
                 confirmed.push((id_in(&answer.body)?, name));
-                self.confirmed_count.store(confirmed.len(), Ordering::SeqCst);
+                self.confirmed_count
+                    .store(confirmed.len(), Ordering::SeqCst);
             }
         }
         Ok(confirmed)
@@ -64,10 +65,16 @@ pub(super) fn kills() -> Result<()> {
     // The topic gets only as many replicas as the broker that is asked knows brokers.
     for node in nodes.iter() {
         let observer = Observer::new(&node.address())?;
-        wait_for("three brokers", PATIENCE, || observer.brokers().ok().filter(|count| *count == 3))?;
+        wait_for("three brokers", PATIENCE, || {
+            observer.brokers().ok().filter(|count| *count == 3)
+        })?;
     }
     let bootstrap = nodes.bootstrap();
-    let mut instances = [Instance::start(&bootstrap)?, Instance::start(&bootstrap)?, Instance::start(&bootstrap)?];
+    let mut instances = [
+        Instance::start(&bootstrap)?,
+        Instance::start(&bootstrap)?,
+        Instance::start(&bootstrap)?,
+    ];
     let confirmed = write_during_kills(&mut nodes, &mut instances)?;
 
     // The new one knows only what the topic has.
@@ -78,23 +85,43 @@ pub(super) fn kills() -> Result<()> {
 
     nodes.iter_mut().for_each(Node::kill);
     for instance in &instances {
-        confirmed.iter().try_for_each(|(id, name)| instance.api.check_id(*id, name))?;
+        confirmed
+            .iter()
+            .try_for_each(|(id, name)| instance.api.check_id(*id, name))?;
     }
-    let unknown = instances[0].api.send("GET /schemas/ids/1000000", &Value::Null)?;
-    ensure!(unknown.has_code(TIMED_OUT), "without brokers, nobody knows whether an id exists: {unknown:?}");
+    let unknown = instances[0]
+        .api
+        .send("GET /schemas/ids/1000000", &Value::Null)?;
+    ensure!(
+        unknown.has_code(TIMED_OUT),
+        "without brokers, nobody knows whether an id exists: {unknown:?}"
+    );
     Ok(())
 }
 
-fn write_during_kills(nodes: &mut Nodes, instances: &mut [Instance; 3]) -> Result<Vec<Confirmation>> {
-    let writers = [Writer::new("a", &instances[0]), Writer::new("b", &instances[1]), Writer::new("c", &instances[2])];
+fn write_during_kills(
+    nodes: &mut Nodes,
+    instances: &mut [Instance; 3],
+) -> Result<Vec<Confirmation>> {
+    let writers = [
+        Writer::new("a", &instances[0]),
+        Writer::new("b", &instances[1]),
+        Writer::new("c", &instances[2]),
+    ];
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
-        let threads = writers.each_ref().map(|writer| scope.spawn(|| writer.write_until(&is_over)));
+        let threads = writers
+            .each_ref()
+            .map(|writer| scope.spawn(|| writer.write_until(&is_over)));
         let outcome = kill_instance_and_leader(nodes, &mut instances[0], &writers);
         is_over.store(true, Ordering::SeqCst);
         let mut confirmed = Vec::new();
         for thread in threads {
-            confirmed.extend(thread.join().map_err(|_| anyhow!("a writer has panicked"))??);
+            confirmed.extend(
+                thread
+                    .join()
+                    .map_err(|_| anyhow!("a writer has panicked"))??,
+            );
         }
         outcome.with_context(|| instances[1].process.last_words())?;
         Ok(confirmed)
@@ -102,11 +129,20 @@ fn write_during_kills(nodes: &mut Nodes, instances: &mut [Instance; 3]) -> Resul
 }
 
 /// `victim` is the instance of the first writer.
-fn kill_instance_and_leader(nodes: &mut Nodes, victim: &mut Instance, writers: &[Writer; 3]) -> Result<()> {
+fn kill_instance_and_leader(
+    nodes: &mut Nodes,
+    victim: &mut Instance,
+    writers: &[Writer; 3],
+) -> Result<()> {
     wait_for_progress(writers).context("before the kills")?;
     let observer = Observer::new(&nodes.bootstrap())?;
     let leader = wait_for("a leader", PATIENCE, || {
-        observer.leaders("_schemas").ok()?.first().copied().filter(|leader| *leader > 0)
+        observer
+            .leaders("_schemas")
+            .ok()?
+            .first()
+            .copied()
+            .filter(|leader| *leader > 0)
     })?;
     writers[0].is_doomed.store(true, Ordering::SeqCst);
     victim.process.kill();
@@ -116,7 +152,10 @@ fn kill_instance_and_leader(nodes: &mut Nodes, victim: &mut Instance, writers: &
 
 fn wait_for_progress(writers: &[Writer]) -> Result<()> {
     let count = |writer: &Writer| writer.confirmed_count.load(Ordering::SeqCst);
-    let goals: Vec<usize> = writers.iter().map(|writer| count(writer) + REGISTRATIONS).collect();
+    let goals: Vec<usize> = writers
+        .iter()
+        .map(|writer| count(writer) + REGISTRATIONS)
+        .collect();
     for (writer, goal) in writers.iter().zip(goals) {
         let what = format!("{goal} registrations of the writer {}", writer.name);
         wait_for(&what, PATIENCE, || (count(writer) >= goal).then_some(()))?;
@@ -134,7 +173,10 @@ fn check_ids(api: &Api, confirmed: &[Confirmation]) -> Result<()> {
     }
     for (id, name) in confirmed {
         let found = schemas.get(id);
-        ensure!(found.is_some_and(|text| **text == schema(name)), "{name} has got the id {id}, which is {found:?}");
+        ensure!(
+            found.is_some_and(|text| **text == schema(name)),
+            "{name} has got the id {id}, which is {found:?}"
+        );
         api.check_id(*id, name)?;
     }
     Ok(())

@@ -13,24 +13,41 @@ pub(super) fn deleted_topic() -> Result<()> {
     let observer = Observer::new(&broker.bootstrap())?;
     let survivor = Instance::start(&broker.bootstrap())?;
     let id = survivor.api.register("first")?;
-    let has_topic = || observer.topics().map(|topics| topics.contains_key("_schemas"));
+    let has_topic = || {
+        observer
+            .topics()
+            .map(|topics| topics.contains_key("_schemas"))
+    };
     observer.delete_topic("_schemas")?;
-    wait_for("the deletion", PATIENCE, || has_topic().ok().filter(|exists| !exists))?;
+    wait_for("the deletion", PATIENCE, || {
+        has_topic().ok().filter(|exists| !exists)
+    })?;
 
     let fresh = Instance::start(&broker.bootstrap())?;
     fresh.api.check_refused("second", "/dohle/next-id")?;
     ensure!(fresh.api.get("/dohle/status")?["needs_next_id"] == true);
-    ensure!(!has_topic()?, "a refusal has created the topic, which is in the way of a restore");
+    ensure!(
+        !has_topic()?,
+        "a refusal has created the topic, which is in the way of a restore"
+    );
 
     fresh.api.call("PUT /dohle/next-id", &json!({"id": 100}))?;
     ensure!(fresh.api.register("second")? == 100 && survivor.api.register("third")? == 101);
     survivor.api.check_id(id, "first")?;
 
     // Only the survivor can know that this import is wrong.
-    fresh.api.call("PUT /mode/other", &json!({"mode": "IMPORT"}))?;
-    fresh.api.call("POST /subjects/other/versions", &json!({"id": id, "schema": schema("other")}))?;
+    fresh
+        .api
+        .call("PUT /mode/other", &json!({"mode": "IMPORT"}))?;
+    fresh.api.call(
+        "POST /subjects/other/versions",
+        &json!({"id": id, "schema": schema("other")}),
+    )?;
     let status = survivor.api.get("/dohle/status")?;
-    ensure!(status["ambiguous_ids"] == json!([{"context": ".", "id": id}]), "{status}");
+    ensure!(
+        status["ambiguous_ids"] == json!([{"context": ".", "id": id}]),
+        "{status}"
+    );
     Ok(())
 }
 
@@ -43,8 +60,17 @@ pub(super) fn second_deletion() -> Result<()> {
     for (name, next_id) in [("first", 100), ("second", 200)] {
         ids.push((survivor.api.register(name)?, name));
         observer.delete_topic("_schemas")?;
-        wait_for("no subjects", PATIENCE, || survivor.api.get("/subjects").ok().filter(|it| *it == json!([])))?;
-        survivor.api.call("PUT /dohle/next-id", &json!({"id": next_id}))?;
+        wait_for("no subjects", PATIENCE, || {
+            survivor
+                .api
+                .get("/subjects")
+                .ok()
+                .filter(|it| *it == json!([]))
+        })?;
+        survivor
+            .api
+            .call("PUT /dohle/next-id", &json!({"id": next_id}))?;
     }
-    ids.iter().try_for_each(|(id, name)| survivor.api.check_id(*id, name))
+    ids.iter()
+        .try_for_each(|(id, name)| survivor.api.check_id(*id, name))
 }

@@ -28,7 +28,9 @@ pub(super) fn foreign_record() -> Result<()> {
             // Applications whose schemas are registered work as before.
             ensure!(api.register("own")? == own_id && api.register(name)? == id);
         }
-        started_later.api.call("POST /dohle/take-over", &Value::Null)?;
+        started_later
+            .api
+            .call("POST /dohle/take-over", &Value::Null)?;
         let new_id = api.register(&new_name)?;
         ensure!(new_id > id, "the id {new_id} follows {id}");
         ensure!(api.get("/dohle/status")?["needs_take_over"] == false);
@@ -38,15 +40,26 @@ pub(super) fn foreign_record() -> Result<()> {
 
 fn register_as_confluent(observer: &Observer, name: &str, id: i64) -> Result<()> {
     let key = format!(r#"{{"keytype":"SCHEMA","subject":"{name}","version":1,"magic":1}}"#);
-    let value = json!({"subject": name, "version": 1, "id": id, "schema": schema(name), "deleted": false});
-    observer.send("_schemas", 0, [(Some(key), value.to_string())], &[]).map(drop)
+    let value =
+        json!({"subject": name, "version": 1, "id": id, "schema": schema(name), "deleted": false});
+    observer
+        .send("_schemas", 0, [(Some(key), value.to_string())], &[])
+        .map(drop)
 }
 
 pub(super) fn mirrored_topic() -> Result<()> {
     let (source, copy) = (broker()?, broker()?);
     let of_source = Instance::start(&source.bootstrap())?;
     let first_id = of_source.api.register("first")?;
-    run(&copy, &format!("mirror create --mirror main --source {}", source.bootstrap()), 0, "It copies 2 topics.")?;
+    run(
+        &copy,
+        &format!(
+            "mirror create --mirror main --source {}",
+            source.bootstrap()
+        ),
+        0,
+        "It copies 2 topics.",
+    )?;
     let of_copy = Instance::start(&copy.bootstrap())?;
     wait_for_id(&of_copy.api, first_id, "first")?;
     of_copy.api.check_refused("own", "mirror")?;
@@ -59,7 +72,11 @@ pub(super) fn mirrored_topic() -> Result<()> {
     run(&copy, "mirror stop --mirror main --quiet-time 0", 0, "")?;
     let (request, body) = registration("own");
     wait_for("the end of the mirror", PATIENCE, || {
-        of_copy.api.send(&request, &body).ok().filter(|answer| answer.status == 200)
+        of_copy
+            .api
+            .send(&request, &body)
+            .ok()
+            .filter(|answer| answer.status == 200)
     })?;
     let own_id = of_copy.api.register("own")?;
     ensure!(own_id > second_id, "the id {own_id} follows {second_id}");
@@ -67,5 +84,7 @@ pub(super) fn mirrored_topic() -> Result<()> {
 }
 
 fn wait_for_id(api: &Api, id: i64, name: &str) -> Result<()> {
-    wait_for(&format!("the id {id} of {name}"), PATIENCE, || api.check_id(id, name).ok())
+    wait_for(&format!("the id {id} of {name}"), PATIENCE, || {
+        api.check_id(id, name).ok()
+    })
 }

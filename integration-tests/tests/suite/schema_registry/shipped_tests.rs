@@ -62,18 +62,42 @@ pub(super) fn of_javascript() -> Result<()> {
         "testTimeout": 120_000,
     });
     let mut jest = Command::new("node");
-    jest.arg(modules.join("jest/bin/jest.js")).args(["--config", &settings.to_string()]);
-    jest.args(["--runInBand", "--no-watchman", "--forceExit", "--json", "--outputFile"]).arg(&report_file);
-    jest.env("SCHEMA_REGISTRY_URL", &dev.api.url).env("KAFKA_BOOTSTRAP_SERVERS", &dev.bootstrap);
+    jest.arg(modules.join("jest/bin/jest.js"))
+        .args(["--config", &settings.to_string()]);
+    jest.args([
+        "--runInBand",
+        "--no-watchman",
+        "--forceExit",
+        "--json",
+        "--outputFile",
+    ])
+    .arg(&report_file);
+    jest.env("SCHEMA_REGISTRY_URL", &dev.api.url)
+        .env("KAFKA_BOOTSTRAP_SERVERS", &dev.bootstrap);
     let output = Running::start("jest", jest)?.finish(RUN_TIME_MAX)?.text();
 
-    let report = fs::read_to_string(&report_file).with_context(|| format!("Jest has no report:\n{output}"))?;
+    let report = fs::read_to_string(&report_file)
+        .with_context(|| format!("Jest has no report:\n{output}"))?;
     let report: Report = serde_json::from_str(&report)?;
-    let outcomes: Vec<&Outcome> = report.test_results.iter().flat_map(|file| &file.assertion_results).collect();
-    ensure!(outcomes.len() == JAVASCRIPT_TESTS, "{} tests have run:\n{output}", outcomes.len());
+    let outcomes: Vec<&Outcome> = report
+        .test_results
+        .iter()
+        .flat_map(|file| &file.assertion_results)
+        .collect();
+    ensure!(
+        outcomes.len() == JAVASCRIPT_TESTS,
+        "{} tests have run:\n{output}",
+        outcomes.len()
+    );
     for Outcome { title, status } in outcomes {
-        match JAVASCRIPT_FAILURES.iter().find(|(listed, _)| listed == title) {
-            Some((_, reason)) => ensure!(status == "failed", "{title:?} is {status}, but listed: {reason}"),
+        match JAVASCRIPT_FAILURES
+            .iter()
+            .find(|(listed, _)| listed == title)
+        {
+            Some((_, reason)) => ensure!(
+                status == "failed",
+                "{title:?} is {status}, but listed: {reason}"
+            ),
             None => ensure!(status == "passed", "{title:?} is {status}:\n{output}"),
         }
     }
@@ -83,12 +107,33 @@ pub(super) fn of_javascript() -> Result<()> {
 pub(super) fn of_go() -> Result<()> {
     let module = clients("go-confluent");
     let mut go = Command::new("go");
-    go.args(["test", "-c", "-vet=off"]).current_dir(&module).env("CGO_ENABLED", "1");
+    go.args(["test", "-c", "-vet=off"])
+        .current_dir(&module)
+        .env("CGO_ENABLED", "1");
     let package = format!("{GO_MODULE}/schemaregistry");
-    let program = go_program("go-confluent-tests", std::slice::from_ref(&module), go, &package)?;
-    let download = said("go", &["-C", &module.to_string_lossy(), "mod", "download", "-json", GO_MODULE])?;
+    let program = go_program(
+        "go-confluent-tests",
+        std::slice::from_ref(&module),
+        go,
+        &package,
+    )?;
+    let download = said(
+        "go",
+        &[
+            "-C",
+            &module.to_string_lossy(),
+            "mod",
+            "download",
+            "-json",
+            GO_MODULE,
+        ],
+    )?;
     let download: serde_json::Value = serde_json::from_str(&download)?;
-    let installed = Path::new(download["Dir"].as_str().context("Go names no folder of the module")?);
+    let installed = Path::new(
+        download["Dir"]
+            .as_str()
+            .context("Go names no folder of the module")?,
+    );
 
     // The test looks for its schemas and its settings by relative paths, and the installed folder is read-only.
     let dev = Dev::start()?;
@@ -96,12 +141,22 @@ pub(super) fn of_go() -> Result<()> {
     let settings_folder = dev.folder.path().join("kafka");
     fs::create_dir(&working_folder)?;
     fs::create_dir(&settings_folder)?;
-    symlink(installed.join("schemaregistry/test"), working_folder.join("test"))?;
-    fs::write(settings_folder.join("testconf.json"), json!({"SchemaRegistryURL": dev.api.url}).to_string())?;
+    symlink(
+        installed.join("schemaregistry/test"),
+        working_folder.join("test"),
+    )?;
+    fs::write(
+        settings_folder.join("testconf.json"),
+        json!({"SchemaRegistryURL": dev.api.url}).to_string(),
+    )?;
 
     let mut test = Command::new(program);
-    test.args(["-test.run", &format!("^{GO_TEST}$")]).current_dir(working_folder);
+    test.args(["-test.run", &format!("^{GO_TEST}$")])
+        .current_dir(working_folder);
     run(GO_TEST, test)?;
-    ensure!(dev.api.get("/dohle/status")?["next_id"] != 1, "{GO_TEST} has not used the registry");
+    ensure!(
+        dev.api.get("/dohle/status")?["next_id"] != 1,
+        "{GO_TEST} has not used the registry"
+    );
     Ok(())
 }

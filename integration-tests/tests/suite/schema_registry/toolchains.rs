@@ -55,11 +55,18 @@ pub(super) fn node_programs() -> Result<PathBuf> {
 }
 
 /// Builds a program once, with `go`, which must lack only the option `-o` and the package. `folders` have its sources.
-pub(super) fn go_program(name: &str, folders: &[PathBuf], mut go: Command, package: &str) -> Result<PathBuf> {
+pub(super) fn go_program(
+    name: &str,
+    folders: &[PathBuf],
+    mut go: Command,
+    package: &str,
+) -> Result<PathBuf> {
     let sources = sources(folders, &[".go", "go.mod", "go.sum"])?;
     let version = said("go", &["version"])?;
     let made = made_once(name, &texts(&sources, &[&version]), |folder| {
-        go.args(["-mod=readonly", "-buildvcs=false", "-trimpath", "-o"]).arg(folder.join(name)).arg(package);
+        go.args(["-mod=readonly", "-buildvcs=false", "-trimpath", "-o"])
+            .arg(folder.join(name))
+            .arg(package);
         run_to_end(go)
     })?;
     Ok(made.join(name))

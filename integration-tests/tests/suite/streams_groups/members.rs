@@ -24,8 +24,12 @@ const NO_TAGS: &[u8] = &[0];
 /// group is stable; with `leave`, they leave.
 pub(crate) fn act(address: &str, line: &str) -> Result<()> {
     let words: Vec<&str> = line.split(' ').collect();
-    let [group, action, members @ ..] = words.as_slice() else { bail!("no group and action: {line}") };
-    let describe = format!("kafka-streams-groups --bootstrap-server {address} --describe --group {group} --state");
+    let [group, action, members @ ..] = words.as_slice() else {
+        bail!("no group and action: {line}")
+    };
+    let describe = format!(
+        "kafka-streams-groups --bootstrap-server {address} --describe --group {group} --state"
+    );
     let mut epochs = match *action {
         "join" | "run" => vec![JOIN_EPOCH; members.len()],
         "leave" => vec![LEAVE_EPOCH; members.len()],
@@ -45,37 +49,100 @@ pub(crate) fn act(address: &str, line: &str) -> Result<()> {
 /// Returns the next member epoch. The member reports no tasks, so it has always revoked those that it should.
 fn heartbeat(address: &str, group: &str, member: &str, epoch: i32) -> Result<i32> {
     let (timeout_ms, topology, process) = match epoch {
-        JOIN_EPOCH => (600_000_i32, topology(group), text(&format!("process-of-{member}"))),
+        JOIN_EPOCH => (
+            600_000_i32,
+            topology(group),
+            text(&format!("process-of-{member}")),
+        ),
         _ => (-1, NULL_STRUCTURE.to_vec(), NULL.to_vec()),
     };
-    let identity = [text(group), text(member), epoch.to_be_bytes().to_vec(), vec![0; 4]].concat();
+    let identity = [
+        text(group),
+        text(member),
+        epoch.to_be_bytes().to_vec(),
+        vec![0; 4],
+    ]
+    .concat();
     // The member has no instance id or rack, and later no endpoint, client tags, task offsets or wish to shut down.
-    let middle = [NULL, NULL, &timeout_ms.to_be_bytes(), &topology, EMPTY, EMPTY, EMPTY, &process].concat();
+    let middle = [
+        NULL,
+        NULL,
+        &timeout_ms.to_be_bytes(),
+        &topology,
+        EMPTY,
+        EMPTY,
+        EMPTY,
+        &process,
+    ]
+    .concat();
     let end = [NULL_STRUCTURE, NULL, NULL, NULL, &[0], NO_TAGS].concat();
     // The header ends with the length of its client id, which is replaced.
     let mut request = header(STREAMS_GROUP_HEARTBEAT, 0);
     request.truncate(request.len() - 2);
-    request.extend([&u16::try_from(member.len())?.to_be_bytes(), member.as_bytes(), NO_TAGS].concat());
+    request.extend(
+        [
+            &u16::try_from(member.len())?.to_be_bytes(),
+            member.as_bytes(),
+            NO_TAGS,
+        ]
+        .concat(),
+    );
     request.extend([identity, middle, end].concat());
     let answer = wait_for("the coordinator", PATIENCE, || {
-        let answer = RawConnection::to(address).and_then(|mut connection| connection.call(&request)).ok()?;
+        let answer = RawConnection::to(address)
+            .and_then(|mut connection| connection.call(&request))
+            .ok()?;
         (!COORDINATOR_ERRORS.contains(answer.get(6)?)).then_some(answer)
     })?;
     // No tags, throttle time, error code or message.
     let start = [vec![0; 8], text(member)].concat();
-    ensure!(answer.starts_with(&start), "{member} of {group} is refused: {}", answer.escape_ascii());
-    Ok(i32::from_be_bytes(*answer[start.len()..].first_chunk().context("no member epoch")?))
+    ensure!(
+        answer.starts_with(&start),
+        "{member} of {group} is refused: {}",
+        answer.escape_ascii()
+    );
+    Ok(i32::from_be_bytes(
+        *answer[start.len()..]
+            .first_chunk()
+            .context("no member epoch")?,
+    ))
 }
 
 fn topology(group: &str) -> Vec<u8> {
     // The broker chooses the number of partitions and replicas.
     let internal = |name: &str| [&text(name)[..], &[0; 6], EMPTY, NO_TAGS].concat();
     let repartition = format!("{group}-words-repartition");
-    let (sources, sinks) = (array(&[text(&format!("{group}-input"))]), array(&[text(&repartition)]));
-    let reading = [&text("0")[..], &sources, EMPTY, EMPTY, &sinks, EMPTY, EMPTY, NO_TAGS].concat();
-    let changelogs = array(&[internal(&format!("{group}-counts-changelog")), internal(&format!("totals-of-{group}"))]);
+    let (sources, sinks) = (
+        array(&[text(&format!("{group}-input"))]),
+        array(&[text(&repartition)]),
+    );
+    let reading = [
+        &text("0")[..],
+        &sources,
+        EMPTY,
+        EMPTY,
+        &sinks,
+        EMPTY,
+        EMPTY,
+        NO_TAGS,
+    ]
+    .concat();
+    let changelogs = array(&[
+        internal(&format!("{group}-counts-changelog")),
+        internal(&format!("totals-of-{group}")),
+    ]);
     let repartitioned = array(&[internal(&repartition)]);
-    let counting = [&text("1")[..], EMPTY, EMPTY, &changelogs, EMPTY, &repartitioned, EMPTY, NO_TAGS].concat();
+    let counting = [
+        &text("1")[..],
+        EMPTY,
+        EMPTY,
+        &changelogs,
+        EMPTY,
+        &repartitioned,
+        EMPTY,
+        NO_TAGS,
+    ]
+    .concat();
     // It is present, and has the epoch 0.
     [&[1, 0, 0, 0, 0][..], &array(&[reading, counting]), NO_TAGS].concat()
 }

@@ -48,10 +48,20 @@ impl WordCount {
     /// Builds the application and creates its topics, with the default number of replicas.
     pub(crate) fn new(bootstrap: &str) -> Result<Self> {
         let pom = package_folder().join("failover/streams/pom.xml");
-        let jars = jars(&format!("kafka-streams-{VERSION}"), &pom, &[format!("kafka.version={VERSION}")])?;
-        let classes = classes("word-count", &[package_folder().join("clients/java/streams")], &jars)?;
+        let jars = jars(
+            &format!("kafka-streams-{VERSION}"),
+            &pom,
+            &[format!("kafka.version={VERSION}")],
+        )?;
+        let classes = classes(
+            "word-count",
+            &[package_folder().join("clients/java/streams")],
+            &jars,
+        )?;
         let observer = Observer::new(bootstrap)?;
-        [INPUT, OUTPUT].into_iter().try_for_each(|topic| observer.create_topic(topic, PARTITIONS, &[]))?;
+        [INPUT, OUTPUT]
+            .into_iter()
+            .try_for_each(|topic| observer.create_topic(topic, PARTITIONS, &[]))?;
         let (producer, consumer) = connect(bootstrap)?;
         Ok(Self {
             bootstrap: bootstrap.to_owned(),
@@ -83,7 +93,9 @@ impl WordCount {
         let mut command = java(&self.class_path);
         // RocksDB unpacks its library there, and a killed instance does not remove it.
         command.arg(format!("-Djava.io.tmpdir={}", self.state.path().display()));
-        command.args(["WordCount", &self.bootstrap, GROUP, INPUT, OUTPUT, name]).arg(self.state.path().join(name));
+        command
+            .args(["WordCount", &self.bootstrap, GROUP, INPUT, OUTPUT, name])
+            .arg(self.state.path().join(name));
         self.instances.insert(name, Running::start(name, command)?);
         Ok(())
     }
@@ -95,20 +107,30 @@ impl WordCount {
 
     /// The lines of `kafka-streams-groups --describe` with further `options`, without the heading.
     pub(crate) fn describe(&self, options: &str) -> Result<Vec<String>> {
-        let line = format!("kafka-streams-groups --bootstrap-server {} --describe --group {GROUP}", self.bootstrap);
-        Ok(call(&format!("{line} {options}"))?.into_iter().skip(1).collect())
+        let line = format!(
+            "kafka-streams-groups --bootstrap-server {} --describe --group {GROUP}",
+            self.bootstrap
+        );
+        Ok(call(&format!("{line} {options}"))?
+            .into_iter()
+            .skip(1)
+            .collect())
     }
 
     /// Waits until the group is stable with just the running instances, each of which has active tasks, and standby
     /// tasks unless it is alone.
     pub(crate) fn settle(&mut self) -> Result<()> {
         let count = self.instances.len();
-        let has_tasks = |line: &String| line.contains("ACTIVE: ") && line.contains("STANDBY: ") == (count > 1);
+        let has_tasks =
+            |line: &String| line.contains("ACTIVE: ") && line.contains("STANDBY: ") == (count > 1);
         self.run_until("a stable group", |application| {
             // The counts must not stand still while the tools run.
             application.send_sentence()?;
-            let is_stable = application.describe("--state").is_ok_and(|lines| lines.concat().contains(" Stable "));
-            let is_complete = |members: Vec<String>| members.len() == count && members.iter().all(has_tasks);
+            let is_stable = application
+                .describe("--state")
+                .is_ok_and(|lines| lines.concat().contains(" Stable "));
+            let is_complete =
+                |members: Vec<String>| members.len() == count && members.iter().all(has_tasks);
             Ok(is_stable && application.describe("--members").is_ok_and(is_complete))
         })
     }
@@ -120,16 +142,22 @@ impl WordCount {
         let goal = self.sent.clone();
         self.run_until("further counts", |application| {
             application.send_sentence()?;
-            Ok(goal.iter().all(|(word, count)| application.counted.get(word) >= Some(count)))
+            Ok(goal
+                .iter()
+                .all(|(word, count)| application.counted.get(word) >= Some(count)))
         })
     }
 
     /// Waits until all words are counted, ends the instances in an orderly way, and checks that they have committed
     /// nothing more.
     pub(crate) fn finish(&mut self) -> Result<()> {
-        self.run_until("the last counts", |application| Ok(application.counted == application.sent))?;
+        self.run_until("the last counts", |application| {
+            Ok(application.counted == application.sent)
+        })?;
         self.instances.values_mut().for_each(Running::close_input);
-        std::mem::take(&mut self.instances).into_values().try_for_each(|it| it.succeed(PATIENCE).map(drop))?;
+        std::mem::take(&mut self.instances)
+            .into_values()
+            .try_for_each(|it| it.succeed(PATIENCE).map(drop))?;
         let committed = u64::try_from(Observer::new(&self.bootstrap)?.records(OUTPUT)?.len())?;
         let sent: u64 = self.sent.values().sum();
         ensure!(committed == sent, "{committed} counts for {sent} words");
@@ -140,10 +168,14 @@ impl WordCount {
         let number = self.sentence_count;
         let words = [number, number * number, number / 3].map(|it| format!("word-{}", it % WORDS));
         let (sentence, partition) = (words.join(" "), i32::try_from(number)? % PARTITIONS);
-        let message = BaseRecord::<str, str>::to(INPUT).partition(partition).payload(&sentence);
+        let message = BaseRecord::<str, str>::to(INPUT)
+            .partition(partition)
+            .payload(&sentence);
         self.producer.send(message).map_err(|(error, _)| error)?;
         self.producer.poll(Duration::ZERO);
-        words.into_iter().for_each(|word| *self.sent.entry(word).or_default() += 1);
+        words
+            .into_iter()
+            .for_each(|word| *self.sent.entry(word).or_default() += 1);
         self.sentence_count += 1;
         Ok(())
     }
@@ -154,14 +186,24 @@ impl WordCount {
             // The library reports each broker that has died, and goes on by itself.
             let Ok(message) = polled else { continue };
             let found = record(&message);
-            let count = self.counted.entry(found.key.clone().context("a count without a word")?).or_default();
+            let count = self
+                .counted
+                .entry(found.key.clone().context("a count without a word")?)
+                .or_default();
             *count += 1;
-            ensure!(found.value == count.to_string(), "expected the count {count}: {found:?}");
+            ensure!(
+                found.value == count.to_string(),
+                "expected the count {count}: {found:?}"
+            );
         }
         Ok(())
     }
 
-    fn run_until(&mut self, what: &str, mut is_done: impl FnMut(&mut Self) -> Result<bool>) -> Result<()> {
+    fn run_until(
+        &mut self,
+        what: &str,
+        mut is_done: impl FnMut(&mut Self) -> Result<bool>,
+    ) -> Result<()> {
         let mut step = || {
             self.read_counts()?;
             for (name, instance) in &mut self.instances {
@@ -169,12 +211,24 @@ impl WordCount {
             }
             is_done(self)
         };
-        let waited = wait_for(what, PATIENCE, || step().map(|is_done| is_done.then_some(())).transpose());
+        let waited = wait_for(what, PATIENCE, || {
+            step().map(|is_done| is_done.then_some(())).transpose()
+        });
         waited.and_then(|result| result).map_err(|error| {
-            let logs: Vec<_> = self.instances.iter().map(|(name, it)| format!("{name}: {}", it.last_words())).collect();
-            let (sent, counted) = (self.sent.values().sum::<u64>(), self.counted.values().sum::<u64>());
+            let logs: Vec<_> = self
+                .instances
+                .iter()
+                .map(|(name, it)| format!("{name}: {}", it.last_words()))
+                .collect();
+            let (sent, counted) = (
+                self.sent.values().sum::<u64>(),
+                self.counted.values().sum::<u64>(),
+            );
             let members = self.describe("--members --verbose");
-            anyhow!("{}\n{members:#?}\n{counted} of {sent} words are counted\n{error:#}", logs.join("\n"))
+            anyhow!(
+                "{}\n{members:#?}\n{counted} of {sent} words are counted\n{error:#}",
+                logs.join("\n")
+            )
         })
     }
 }
@@ -182,7 +236,9 @@ impl WordCount {
 /// A producer, and a consumer at the start of the output.
 fn connect(bootstrap: &str) -> Result<(BaseProducer, BaseConsumer)> {
     let mut settings = ClientConfig::new();
-    settings.set("bootstrap.servers", bootstrap).set("reconnect.backoff.max.ms", "200");
+    settings
+        .set("bootstrap.servers", bootstrap)
+        .set("reconnect.backoff.max.ms", "200");
     let consumer: BaseConsumer = settings
         .clone()
         .set("isolation.level", "read_committed")
@@ -190,7 +246,11 @@ fn connect(bootstrap: &str) -> Result<(BaseProducer, BaseConsumer)> {
         .set("enable.auto.commit", "false")
         .create()?;
     let mut partitions = TopicPartitionList::new();
-    (0..PARTITIONS).try_for_each(|index| partitions.add_partition_offset(OUTPUT, index, Offset::Offset(0)))?;
+    (0..PARTITIONS)
+        .try_for_each(|index| partitions.add_partition_offset(OUTPUT, index, Offset::Offset(0)))?;
     consumer.assign(&partitions)?;
-    Ok((settings.set("enable.idempotence", "true").create()?, consumer))
+    Ok((
+        settings.set("enable.idempotence", "true").create()?,
+        consumer,
+    ))
 }

@@ -16,7 +16,8 @@ use serde_json::Value;
 
 use super::{PARTITIONS, Site, TOPIC};
 
-const JAVA_SETTINGS: &str = "enable.idempotence=true\nretries=1000000\nreconnect.backoff.max.ms=200\n";
+const JAVA_SETTINGS: &str =
+    "enable.idempotence=true\nretries=1000000\nreconnect.backoff.max.ms=200\n";
 const JAVA_ACKNOWLEDGED: &str = "producer_send_success";
 /// Each half of a transaction has so many records of 1 kB for a partition.
 const RECORDS: i32 = 20;
@@ -40,7 +41,12 @@ impl ProducerContext for Reports {
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
         // The receiver is gone if the test has failed.
-        let _ = self.0.send(result.as_ref().map(record).map_err(|(error, _)| error.clone()));
+        let _ = self.0.send(
+            result
+                .as_ref()
+                .map(record)
+                .map_err(|(error, _)| error.clone()),
+        );
     }
 }
 
@@ -83,30 +89,54 @@ pub(super) fn write_through_kills(site: &mut Site<'_>) -> Result<Written> {
 /// Waits until the present records have left the leaders' disks.
 fn await_uploads(site: &Site<'_>) -> Result<()> {
     let ends = wait_for("the end offsets", PATIENCE, || site.offsets("latest"))?;
-    wait_for(&format!("local start offsets of {ends:?}"), PATIENCE, || {
-        site.offsets("earliest-local")?.iter().zip(&ends).all(|(start, end)| start >= end).then_some(())
-    })
+    wait_for(
+        &format!("local start offsets of {ends:?}"),
+        PATIENCE,
+        || {
+            site.offsets("earliest-local")?
+                .iter()
+                .zip(&ends)
+                .all(|(start, end)| start >= end)
+                .then_some(())
+        },
+    )
 }
 
 fn rejoin(site: &mut Site<'_>, id: i32) -> Result<()> {
     site.nodes.start(id)?;
     wait_for(&format!("broker {id} to be in sync"), PATIENCE, || {
-        site.run("kafka-topics --describe --under-replicated-partitions").ok()?.is_empty().then_some(())
+        site.run("kafka-topics --describe --under-replicated-partitions")
+            .ok()?
+            .is_empty()
+            .then_some(())
     })
 }
 
 impl Producers {
     fn start(site: &Site<'_>) -> Result<Self> {
-        let file = site.nodes.folder().join("producer.properties").display().to_string();
+        let file = site
+            .nodes
+            .folder()
+            .join("producer.properties")
+            .display()
+            .to_string();
         std::fs::write(&file, JAVA_SETTINGS)?;
         let line = format!("--topic {TOPIC} --acks -1 --throughput 50 --repeating-keys 10");
         let arguments = [site.arguments(&line), vec!["--command-config", &file]].concat();
         let java = site.tools.start("kafka-verifiable-producer", &arguments)?;
         let ((sender, reports), mut settings) = (mpsc::channel(), site.librdkafka());
-        settings.set("transactional.id", "writer").set("transaction.timeout.ms", "300000").set("batch.size", "8000");
+        settings
+            .set("transactional.id", "writer")
+            .set("transaction.timeout.ms", "300000")
+            .set("batch.size", "8000");
         let librdkafka: BaseProducer<Reports> = settings.create_with_context(Reports(sender))?;
         librdkafka.init_transactions(PATIENCE)?;
-        Ok(Self { java, librdkafka, reports, written: Written::default() })
+        Ok(Self {
+            java,
+            librdkafka,
+            reports,
+            written: Written::default(),
+        })
     }
 
     /// Runs a transaction with `fault` in its middle. Both producers have to carry on after that.
@@ -115,14 +145,30 @@ impl Producers {
         let mut records = self.send()?;
         fault()?;
         let before = self.java.count_lines("");
-        self.java.wait_for("further acknowledgements", PATIENCE, |lines| {
-            lines[before..].iter().filter(|line| line.contains(JAVA_ACKNOWLEDGED)).nth(20).map(drop)
-        })?;
-        self.written.times_ms.push(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?);
+        self.java
+            .wait_for("further acknowledgements", PATIENCE, |lines| {
+                lines[before..]
+                    .iter()
+                    .filter(|line| line.contains(JAVA_ACKNOWLEDGED))
+                    .nth(20)
+                    .map(drop)
+            })?;
+        self.written.times_ms.push(
+            SystemTime::now()
+                .duration_since(UNIX_EPOCH)?
+                .as_millis()
+                .try_into()?,
+        );
         records.extend(self.send()?);
         let (result, kind) = match ending {
-            Ending::Commit => (self.librdkafka.commit_transaction(PATIENCE), &mut self.written.committed),
-            Ending::Abort => (self.librdkafka.abort_transaction(PATIENCE), &mut self.written.aborted),
+            Ending::Commit => (
+                self.librdkafka.commit_transaction(PATIENCE),
+                &mut self.written.committed,
+            ),
+            Ending::Abort => (
+                self.librdkafka.abort_transaction(PATIENCE),
+                &mut self.written.aborted,
+            ),
         };
         kind.extend(records);
         result.context("end a transaction")
@@ -130,24 +176,50 @@ impl Producers {
 
     fn send(&self) -> Result<Vec<Record>> {
         for number in 0..RECORDS * PARTITIONS {
-            let value = format!("{}-{}-{number:.<1000}", self.written.times_ms.len(), self.written.committed.len());
-            let record = BaseRecord::<(), _>::to(TOPIC).partition(number % PARTITIONS).payload(&value);
+            let value = format!(
+                "{}-{}-{number:.<1000}",
+                self.written.times_ms.len(),
+                self.written.committed.len()
+            );
+            let record = BaseRecord::<(), _>::to(TOPIC)
+                .partition(number % PARTITIONS)
+                .payload(&value);
             self.librdkafka.send(record).map_err(|(error, _)| error)?;
         }
-        self.librdkafka.flush(PATIENCE).context("wait for acknowledgements")?;
+        self.librdkafka
+            .flush(PATIENCE)
+            .context("wait for acknowledgements")?;
         Ok(self.reports.try_iter().collect::<KafkaResult<_>>()?)
     }
 
     fn finish(mut self) -> Result<Written> {
         // Later, a send may fail because the producer is closing.
-        let failure = self.java.output().into_iter().find(|line| line.contains("producer_send_error"));
-        ensure!(failure.is_none(), "the Java producer has failed: {failure:?}");
+        let failure = self
+            .java
+            .output()
+            .into_iter()
+            .find(|line| line.contains("producer_send_error"));
+        ensure!(
+            failure.is_none(),
+            "the Java producer has failed: {failure:?}"
+        );
         self.java.terminate();
-        for line in self.java.finish(PATIENCE)?.output.iter().filter(|line| line.contains(JAVA_ACKNOWLEDGED)) {
+        for line in self
+            .java
+            .finish(PATIENCE)?
+            .output
+            .iter()
+            .filter(|line| line.contains(JAVA_ACKNOWLEDGED))
+        {
             let event: Value = serde_json::from_str(line)?;
             let fields = ["partition", "offset", "key", "value"].map(|name| event[name].clone());
             let (partition, offset, key, value) = serde_json::from_value(Value::from_iter(fields))?;
-            self.written.committed.push(Record { partition, offset, key, value });
+            self.written.committed.push(Record {
+                partition,
+                offset,
+                key,
+                value,
+            });
         }
         self.written.committed.sort();
         Ok(self.written)

@@ -24,7 +24,11 @@ pub(super) struct Backlog;
 impl Case for Backlog {
     fn spec(&self) -> Spec {
         let mut metrics = vec![
-            higher(SHRINKING, "rate at which the backlog shrinks beside the producer", "records/s"),
+            higher(
+                SHRINKING,
+                "rate at which the backlog shrinks beside the producer",
+                "records/s",
+            ),
             lower(DRAINED, "time until the old records are consumed", "s"),
         ];
         metrics.extend(latency_metrics("", "until the producer's acknowledgement"));
@@ -32,11 +36,17 @@ impl Case for Backlog {
             "the group resumes with a backlog of {OLD_RECORDS} records in the page cache, while {NEW_RECORDS} more are \
              sent"
         );
-        Spec { seconds: 13.0, ..LOAD.spec(44, "cluster-backlog", &more, metrics) }
+        Spec {
+            seconds: 13.0,
+            ..LOAD.spec(44, "cluster-backlog", &more, metrics)
+        }
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        let (old_records, new_records) = (context.count(OLD_RECORDS, 20_000), context.count(NEW_RECORDS, 1000));
+        let (old_records, new_records) = (
+            context.count(OLD_RECORDS, 20_000),
+            context.count(NEW_RECORDS, 1000),
+        );
         LOAD.run(context, old_records + new_records, |traffic, _| {
             traffic.pause_consumers()?;
             let old = traffic.send(old_records, Rate::FullSpeed)?;
@@ -56,7 +66,12 @@ impl Case for Backlog {
 fn draining(old: &Times, new: &Times) -> Option<Sample> {
     let (began, drained) = (*new.planned.first()?, *old.consumed.iter().max()?);
     let end = drained.min(*new.planned.last()?);
-    let count = |times: &[Duration]| times.iter().filter(|time| began < **time && **time <= end).count() as f64;
+    let count = |times: &[Duration]| {
+        times
+            .iter()
+            .filter(|time| began < **time && **time <= end)
+            .count() as f64
+    };
     let shrunk = count(&old.consumed) + count(&new.consumed) - count(&new.planned);
     Some(
         Sample::default()
@@ -71,12 +86,26 @@ mod tests {
 
     /// A backlog of 100 records, ten new ones a second for ten seconds, and a consumer that needs this long for each.
     fn drained_with(milliseconds: u64) -> (i64, i64) {
-        let consumed: Vec<Duration> = (1..=201).map(|record| Duration::from_millis(record * milliseconds)).collect();
-        let planned = (0..=100).map(|record| Duration::from_millis(record * 100)).collect();
-        let old = Times { consumed: consumed[..100].to_vec(), ..Times::default() };
-        let new = Times { planned, consumed: consumed[100..].to_vec(), ..Times::default() };
+        let consumed: Vec<Duration> = (1..=201)
+            .map(|record| Duration::from_millis(record * milliseconds))
+            .collect();
+        let planned = (0..=100)
+            .map(|record| Duration::from_millis(record * 100))
+            .collect();
+        let old = Times {
+            consumed: consumed[..100].to_vec(),
+            ..Times::default()
+        };
+        let new = Times {
+            planned,
+            consumed: consumed[100..].to_vec(),
+            ..Times::default()
+        };
         let metrics = draining(&old, &new).unwrap().metrics;
-        (metrics[SHRINKING].round() as i64, metrics[DRAINED].round() as i64)
+        (
+            metrics[SHRINKING].round() as i64,
+            metrics[DRAINED].round() as i64,
+        )
     }
 
     #[test]

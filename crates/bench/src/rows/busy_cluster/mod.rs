@@ -51,18 +51,42 @@ struct Load {
 impl Load {
     /// One producer without keys and one consumer, on 16 partitions.
     const fn unkeyed(rate: Rate) -> Self {
-        Self { partitions: 16, participants: Participants { producers: 1, consumers: 1, has_keys: false }, rate }
+        Self {
+            partitions: 16,
+            participants: Participants {
+                producers: 1,
+                consumers: 1,
+                has_keys: false,
+            },
+            rate,
+        }
     }
 
     /// Producers with keys, and four consumers. Few records share a batch.
     const fn keyed(partitions: usize, producers: usize, rate: Rate) -> Self {
-        Self { partitions, participants: Participants { producers, consumers: 4, has_keys: true }, rate }
+        Self {
+            partitions,
+            participants: Participants {
+                producers,
+                consumers: 4,
+                has_keys: true,
+            },
+            rate,
+        }
     }
 
     /// The definition of a case with this load. `more` ends its description, and the metrics of [`Costs`] follow these.
     fn spec(&self, row: u32, name: &'static str, more: &str, mut metrics: Vec<Metric>) -> Spec {
-        let Participants { producers, consumers, has_keys } = self.participants;
-        let keys = if has_keys { "with keys" } else { "without keys" };
+        let Participants {
+            producers,
+            consumers,
+            has_keys,
+        } = self.participants;
+        let keys = if has_keys {
+            "with keys"
+        } else {
+            "without keys"
+        };
         let rate = match self.rate {
             Rate::PerSecond(per_second) => format!("{per_second} records a second"),
             Rate::FullSpeed => "full speed".to_owned(),
@@ -72,7 +96,11 @@ impl Load {
              {consumers}; {more}",
             self.partitions
         );
-        for metric in [cpu_cores(), machine_idle(), lower(COMPILER, "share of the JVM's compilers in that CPU", "%")] {
+        for metric in [
+            cpu_cores(),
+            machine_idle(),
+            lower(COMPILER, "share of the JVM's compilers in that CPU", "%"),
+        ] {
             if !metrics.contains(&metric) {
                 metrics.push(metric);
             }
@@ -95,11 +123,23 @@ impl Load {
         measure: impl FnOnce(&mut Traffic, &str) -> Result<Sample>,
     ) -> Result<Sample> {
         let (cluster, topic) = (context.cluster()?, format!("busy-{}", context.round));
-        cluster.create_topic(&topic, &Vec::from_iter(Cluster::SPREAD.into_iter().cycle().take(self.partitions)))?;
+        cluster.create_topic(
+            &topic,
+            &Vec::from_iter(Cluster::SPREAD.into_iter().cycle().take(self.partitions)),
+        )?;
         let sample = context.clients.java()?.with_traffic(|traffic| {
             traffic.open(context.running.address(), &topic, self.participants)?;
-            let per_second = if let Rate::PerSecond(per_second) = self.rate { per_second } else { LEAD_IN_PER_SECOND };
-            let lead_in = per_second * if traffic.is_warm() { LEAD_IN_SECONDS } else { COLD_LEAD_IN_SECONDS };
+            let per_second = if let Rate::PerSecond(per_second) = self.rate {
+                per_second
+            } else {
+                LEAD_IN_PER_SECOND
+            };
+            let lead_in = per_second
+                * if traffic.is_warm() {
+                    LEAD_IN_SECONDS
+                } else {
+                    COLD_LEAD_IN_SECONDS
+                };
             context.prime_for((lead_in + records) * STORED_BYTES)?;
             traffic.send(lead_in, Rate::PerSecond(per_second))?;
             traffic.await_consumers()?;
@@ -111,9 +151,18 @@ impl Load {
     }
 
     /// Sends records at the rate of the load, and waits until the group has consumed all records.
-    fn send(&self, context: &Context<'_>, traffic: &mut Traffic, records: u64) -> Result<(Phase, Costs)> {
+    fn send(
+        &self,
+        context: &Context<'_>,
+        traffic: &mut Traffic,
+        records: u64,
+    ) -> Result<(Phase, Costs)> {
         let cluster = context.cluster()?;
-        let (compiler, cpu, ticks) = (cluster.compiler_cpu()?, context.cpu_of_all()?, Ticks::now()?);
+        let (compiler, cpu, ticks) = (
+            cluster.compiler_cpu()?,
+            context.cpu_of_all()?,
+            Ticks::now()?,
+        );
         let began = Instant::now();
         let phase = traffic.send(records, self.rate)?;
         traffic.await_consumers()?;
@@ -144,25 +193,42 @@ impl Costs {
         Sample::default()
             .with(CPU_CORES, self.cpu.div_duration_f64(self.elapsed))
             .with(MACHINE_IDLE, self.idle_share * 100.0)
-            .with(COMPILER, self.compiler_cpu.div_duration_f64(self.cpu) * 100.0)
+            .with(
+                COMPILER,
+                self.compiler_cpu.div_duration_f64(self.cpu) * 100.0,
+            )
     }
 }
 
 /// The metrics of [`latency_sample`]. `what` ends their labels.
 fn latency_metrics(prefix: &str, what: &str) -> [Metric; 3] {
-    [("p50", "median"), ("p99", "p99"), ("max", "longest time")]
-        .map(|(name, label)| lower(format!("{prefix}{name}_ms"), format!("{label} {what}"), "ms"))
+    [("p50", "median"), ("p99", "p99"), ("max", "longest time")].map(|(name, label)| {
+        lower(
+            format!("{prefix}{name}_ms"),
+            format!("{label} {what}"),
+            "ms",
+        )
+    })
 }
 
 /// The latencies from the planned times of the records until `ends`, so that a stall counts for every record that it
 /// holds up. There is no p99 of too few records.
 fn latency_sample(prefix: &str, planned: &[Duration], ends: &[Duration]) -> Sample {
     let mut latencies = Latencies::default();
-    planned.iter().zip(ends).for_each(|(planned, end)| latencies.record(end.saturating_sub(*planned)));
+    planned
+        .iter()
+        .zip(ends)
+        .for_each(|(planned, end)| latencies.record(end.saturating_sub(*planned)));
     let p99 = (latencies.count() >= P99_SAMPLES_MIN).then_some(("p99", 99.0));
-    [("p50", 50.0), ("max", 100.0)].into_iter().chain(p99).fold(Sample::default(), |sample, (name, percentile)| {
-        sample.with(&format!("{prefix}{name}_ms"), latencies.micros_at(percentile) / 1e3)
-    })
+    [("p50", 50.0), ("max", 100.0)].into_iter().chain(p99).fold(
+        Sample::default(),
+        |sample, (name, percentile)| {
+            sample.with(
+                &format!("{prefix}{name}_ms"),
+                latencies.micros_at(percentile) / 1e3,
+            )
+        },
+    )
 }
 
 #[cfg(test)]
@@ -172,7 +238,8 @@ mod tests {
     /// A record is due every millisecond and takes two, but nothing arrives during the first second.
     fn stalled(records: u64) -> Sample {
         let planned: Vec<Duration> = (0..records).map(Duration::from_millis).collect();
-        let end = |planned: &Duration| (*planned + Duration::from_millis(2)).max(Duration::from_secs(1));
+        let end =
+            |planned: &Duration| (*planned + Duration::from_millis(2)).max(Duration::from_secs(1));
         latency_sample("", &planned, &Vec::from_iter(planned.iter().map(end)))
     }
 
@@ -184,6 +251,9 @@ mod tests {
 
     #[test]
     fn p99_needs_ten_thousand_records() {
-        assert_eq!(Vec::from_iter(stalled(9999).metrics.into_keys()), ["max_ms", "p50_ms"]);
+        assert_eq!(
+            Vec::from_iter(stalled(9999).metrics.into_keys()),
+            ["max_ms", "p50_ms"]
+        );
     }
 }

@@ -32,7 +32,10 @@ impl Case for Retention {
             "after {OLD_RECORDS} records at full speed, {RECORDS} are measured, and as many again while a lower \
              retention.bytes deletes the older segments of 4 MiB"
         );
-        Spec { seconds: 13.0, ..LOAD.spec(43, "cluster-retention", &more, metrics.concat()) }
+        Spec {
+            seconds: 13.0,
+            ..LOAD.spec(43, "cluster-retention", &more, metrics.concat())
+        }
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
@@ -44,7 +47,10 @@ impl Case for Retention {
             let (before, _) = LOAD.send(context, traffic, RECORDS)?;
             admin.alter_config(owner, "retention.bytes", &RETENTION_BYTES.to_string())?;
             let (during, costs) = LOAD.send(context, traffic, RECORDS)?;
-            ensure!(admin.local_start_offset(topic)? > 0, "retention has deleted nothing during the measurement");
+            ensure!(
+                admin.local_start_offset(topic)? > 0,
+                "retention has deleted nothing during the measurement"
+            );
             let mut sample = costs.sample();
             for (prefix, phase) in [(BEFORE, before), ("", during)] {
                 let times = traffic.times(phase)?;

@@ -44,14 +44,43 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         warming_seconds: 20.0,
     };
     // The first load of a real client reaches much code that Kafka has not compiled yet.
-    let first = Steady { row: 38, name: "cluster-10k", seconds: 6.5, warming_seconds: 45.0, ..keyed };
-    let full = Steady { row: 39, name: "cluster-keyed-full", seconds: 7.5, ..keyed };
+    let first = Steady {
+        row: 38,
+        name: "cluster-10k",
+        seconds: 6.5,
+        warming_seconds: 45.0,
+        ..keyed
+    };
+    let full = Steady {
+        row: 39,
+        name: "cluster-keyed-full",
+        seconds: 7.5,
+        ..keyed
+    };
     let cases = [
-        Steady { load: Load::unkeyed(Rate::PerSecond(10_000)), records: 30_000, ..first },
-        Steady { load: Load::keyed(100, 4, Rate::FullSpeed), records: 100_000, ..full },
+        Steady {
+            load: Load::unkeyed(Rate::PerSecond(10_000)),
+            records: 30_000,
+            ..first
+        },
+        Steady {
+            load: Load::keyed(100, 4, Rate::FullSpeed),
+            records: 100_000,
+            ..full
+        },
         keyed,
-        Steady { name: "cluster-keyed-500", load: Load::keyed(100, 4, Rate::PerSecond(500)), seconds: 24.0, ..keyed },
-        Steady { row: 41, name: "cluster-keyed-2k-flush", flushes: true, ..keyed },
+        Steady {
+            name: "cluster-keyed-500",
+            load: Load::keyed(100, 4, Rate::PerSecond(500)),
+            seconds: 24.0,
+            ..keyed
+        },
+        Steady {
+            row: 41,
+            name: "cluster-keyed-2k-flush",
+            flushes: true,
+            ..keyed
+        },
         Steady {
             row: 42,
             name: "cluster-50-producers",
@@ -60,13 +89,20 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
             ..keyed
         },
     ];
-    cases.into_iter().map(|case| Box::new(case) as Box<dyn Case>).collect()
+    cases
+        .into_iter()
+        .map(|case| Box::new(case) as Box<dyn Case>)
+        .collect()
 }
 
 impl Steady {
     fn set_flush_interval(&self, context: &Context<'_>, records: i64) -> Result<()> {
         if self.flushes {
-            context.running.admin()?.alter_config(ConfigOwner::Brokers, FLUSH_INTERVAL, &records.to_string())?;
+            context.running.admin()?.alter_config(
+                ConfigOwner::Brokers,
+                FLUSH_INTERVAL,
+                &records.to_string(),
+            )?;
         }
         Ok(())
     }
@@ -77,20 +113,39 @@ impl Case for Steady {
         let rate = higher(RECORDS_PER_SECOND, "rate at the consumers", "records/s");
         let mut metrics = match self.load.rate {
             Rate::FullSpeed => vec![rate, cpu_per_million()],
-            Rate::PerSecond(_) => {
-                [&[cpu_cores()][..], &latency_metrics("", "from producer to consumer"), &[rate]].concat()
-            }
+            Rate::PerSecond(_) => [
+                &[cpu_cores()][..],
+                &latency_metrics("", "from producer to consumer"),
+                &[rate],
+            ]
+            .concat(),
         };
         metrics.push(memory());
-        let flush = if self.flushes { format!("; the brokers have {FLUSH_INTERVAL}=1") } else { String::new() };
-        let spec = self.load.spec(self.row, self.name, &format!("{} records in a round{flush}", self.records), metrics);
+        let flush = if self.flushes {
+            format!("; the brokers have {FLUSH_INTERVAL}=1")
+        } else {
+            String::new()
+        };
+        let spec = self.load.spec(
+            self.row,
+            self.name,
+            &format!("{} records in a round{flush}", self.records),
+            metrics,
+        );
         let headline = HEADLINES.iter().any(|line| line.case == self.name);
         let rounds = if headline { ENOUGH_ROUNDS } else { spec.rounds };
-        Spec { headline, rounds, seconds: self.seconds, warming_seconds: self.warming_seconds, ..spec }
+        Spec {
+            headline,
+            rounds,
+            seconds: self.seconds,
+            warming_seconds: self.warming_seconds,
+            ..spec
+        }
     }
 
     fn prepare(&self, context: &Context<'_>) -> Result<Sample> {
-        self.set_flush_interval(context, 1).map(|()| Sample::default())
+        self.set_flush_interval(context, 1)
+            .map(|()| Sample::default())
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
@@ -98,17 +153,25 @@ impl Case for Steady {
         self.load.run(context, records, |traffic, _| {
             let (phase, costs) = self.load.send(context, traffic, records)?;
             let times = traffic.times(phase)?;
-            let (first, last) = times.planned.first().zip(times.consumed.iter().max()).context("no records")?;
+            let (first, last) = times
+                .planned
+                .first()
+                .zip(times.consumed.iter().max())
+                .context("no records")?;
             let mut sample = match self.load.rate {
                 // At full speed, a latency would only measure the producers' buffers.
-                Rate::FullSpeed => {
-                    Sample::default().with(CPU_PER_MILLION, costs.cpu.as_secs_f64() * 1e6 / records as f64)
-                }
+                Rate::FullSpeed => Sample::default().with(
+                    CPU_PER_MILLION,
+                    costs.cpu.as_secs_f64() * 1e6 / records as f64,
+                ),
                 Rate::PerSecond(_) => latency_sample("", &times.planned, &times.consumed),
             };
             sample.merge(&costs.sample());
             Ok(sample
-                .with(RECORDS_PER_SECOND, records as f64 / last.saturating_sub(*first).as_secs_f64())
+                .with(
+                    RECORDS_PER_SECOND,
+                    records as f64 / last.saturating_sub(*first).as_secs_f64(),
+                )
                 .with(&memory().name, context.resident_bytes_of_all()? / 1e6))
         })
     }

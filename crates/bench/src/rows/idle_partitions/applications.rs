@@ -13,7 +13,9 @@ use crate::latencies::Latencies;
 use crate::machine::idle::Ticks;
 use crate::rows::Case;
 use crate::rows::context::Context;
-use crate::rows::metrics::{CPU_CORES, MACHINE_IDLE, cpu_cores, higher, lower, machine_idle, memory};
+use crate::rows::metrics::{
+    CPU_CORES, MACHINE_IDLE, cpu_cores, higher, lower, machine_idle, memory,
+};
 use crate::rows::spec::{Goal, Sample, Spec, Wanted};
 use crate::rows::workload::RECORDS_PER_SECOND;
 use crate::schedule::Schedule;
@@ -55,7 +57,10 @@ impl Case for RealClients {
              and five groups of each client follow 600 partitions each"
         );
         Spec {
-            goals: vec![Goal { metric: CPU_CORES.into(), wanted: Wanted::TimesKafka(15.0) }],
+            goals: vec![Goal {
+                metric: CPU_CORES.into(),
+                wanted: Wanted::TimesKafka(15.0),
+            }],
             floor: false,
             headline: true,
             rounds: ENOUGH_ROUNDS,
@@ -72,7 +77,10 @@ impl Case for RealClients {
 
     fn prepare(&self, context: &Context<'_>) -> Result<Sample> {
         Topics::of(context).create(context)?;
-        context.running.admin()?.await_coordinators(&(0..APPLICATIONS).map(group).collect::<Vec<_>>())?;
+        context
+            .running
+            .admin()?
+            .await_coordinators(&(0..APPLICATIONS).map(group).collect::<Vec<_>>())?;
         // The client must be warm even for a broker that is not warmed.
         if !context.launcher.wants_warming() {
             self.measure(context)?;
@@ -84,7 +92,10 @@ impl Case for RealClients {
         // A failure drops the processes, whose state is unknown.
         let mut processes = match self.processes.take() {
             Some(processes) => processes,
-            None => [context.clients.java()?.applications()?, context.clients.librdkafka()?.applications()?],
+            None => [
+                context.clients.java()?.applications()?,
+                context.clients.librdkafka()?.applications()?,
+            ],
         };
         let (topics, tls) = (Topics::of(context), context.cluster()?.tls()?);
         for (application, topics) in topics.0.iter().enumerate() {
@@ -95,7 +106,8 @@ impl Case for RealClients {
                 topics,
             )?;
         }
-        (0..APPLICATIONS).try_for_each(|application| processes[application % PROCESSES].await_ready())?;
+        (0..APPLICATIONS)
+            .try_for_each(|application| processes[application % PROCESSES].await_ready())?;
         let sample = send_and_receive(context, &topics, &mut processes)?;
         processes.iter_mut().try_for_each(Applications::close)?;
         self.processes.replace(Some(processes));
@@ -113,7 +125,11 @@ fn group(application: usize) -> String {
 }
 
 /// Fails unless each record arrives once. A record's latency begins when it was due.
-fn send_and_receive(context: &Context<'_>, topics: &Topics, processes: &mut [Applications]) -> Result<Sample> {
+fn send_and_receive(
+    context: &Context<'_>,
+    topics: &Topics,
+    processes: &mut [Applications],
+) -> Result<Sample> {
     let count = UNMEASURED + usize::try_from(context.count(MEASURED, 100))?;
     let destination = |key| topics.destination(context.round * count + key);
     let (began, began_since_1970) = (Instant::now(), UNIX_EPOCH.elapsed()?);
@@ -124,10 +140,19 @@ fn send_and_receive(context: &Context<'_>, topics: &Topics, processes: &mut [App
             (cpu_before, ticks_before) = (context.cpu_of_all()?, Ticks::now()?);
         }
         let (application, topic, partition) = destination(key);
-        processes[application % PROCESSES].send(&group(application), topic, partition, key, VALUE_BYTES)?;
+        processes[application % PROCESSES].send(
+            &group(application),
+            topic,
+            partition,
+            key,
+            VALUE_BYTES,
+        )?;
         pause(due(key + 1).saturating_duration_since(Instant::now()))?;
     }
-    let cores = context.cpu_of_all()?.saturating_sub(cpu_before).div_duration_f64(due(UNMEASURED).elapsed());
+    let cores = context
+        .cpu_of_all()?
+        .saturating_sub(cpu_before)
+        .div_duration_f64(due(UNMEASURED).elapsed());
     let idle = Ticks::now()?.idle_share_since(ticks_before);
 
     let (window, mut in_window) = (due(UNMEASURED)..due(count), 0.0);
@@ -135,7 +160,10 @@ fn send_and_receive(context: &Context<'_>, topics: &Topics, processes: &mut [App
     for (application, ..) in (0..count).map(destination) {
         let received = processes[application % PROCESSES].receive(window.end + PATIENCE);
         let (key, since_1970) = received.context("wait for all records")?;
-        ensure!(has_arrived.get(key) == Some(&false), "record {key} has arrived twice, or was never sent");
+        ensure!(
+            has_arrived.get(key) == Some(&false),
+            "record {key} has arrived twice, or was never sent"
+        );
         has_arrived[key] = true;
         let arrived = began + since_1970.saturating_sub(began_since_1970);
         in_window += f64::from(window.contains(&arrived));
@@ -151,5 +179,7 @@ fn send_and_receive(context: &Context<'_>, topics: &Topics, processes: &mut [App
     if per_second < SUSTAINED_SHARE * PER_SECOND {
         return Ok(sample);
     }
-    Ok(sample.with(CPU_CORES, cores).with(P50_MS, latencies.micros_at(50.0) / 1e3))
+    Ok(sample
+        .with(CPU_CORES, cores)
+        .with(P50_MS, latencies.micros_at(50.0) / 1e3))
 }

@@ -30,7 +30,10 @@ const NODES: usize = Cluster::SPREAD.len();
 
 /// The cases.
 pub(super) fn cases() -> Vec<Box<dyn Case>> {
-    vec![Box::new(applications::RealClients::default()), Box::new(raw::RawRequests)]
+    vec![
+        Box::new(applications::RealClients::default()),
+        Box::new(raw::RawRequests),
+    ]
 }
 
 /// The names of the topics of each application. The leader of a partition is its index modulo [`NODES`].
@@ -39,7 +42,9 @@ struct Topics([Vec<String>; APPLICATIONS]);
 impl Topics {
     fn new(per_application: u64) -> Self {
         Self(std::array::from_fn(|application| {
-            (0..per_application).map(|topic| format!("application-{application}-topic-{topic}")).collect()
+            (0..per_application)
+                .map(|topic| format!("application-{application}-topic-{topic}"))
+                .collect()
         }))
     }
 
@@ -59,7 +64,11 @@ impl Topics {
         // The application's busy partitions have the numbers from `oldest` on. Each keeps its place in the turn.
         let number = oldest + (record / APPLICATIONS - oldest) % busy;
         let index = number * STRIDE % (topics.len() * PARTITIONS_PER_TOPIC);
-        (application, &topics[index / PARTITIONS_PER_TOPIC], index % PARTITIONS_PER_TOPIC)
+        (
+            application,
+            &topics[index / PARTITIONS_PER_TOPIC],
+            index % PARTITIONS_PER_TOPIC,
+        )
     }
 
     /// Creates the topics unless they exist, with a record in each partition.
@@ -68,11 +77,16 @@ impl Topics {
         if cluster.controller().admin()?.isr_size(&self.0[0][0])? > 0 {
             return Ok(());
         }
-        let replicas: Vec<_> = Cluster::SPREAD.into_iter().cycle().take(PARTITIONS_PER_TOPIC).collect();
+        let replicas: Vec<_> = Cluster::SPREAD
+            .into_iter()
+            .cycle()
+            .take(PARTITIONS_PER_TOPIC)
+            .collect();
         if context.launcher.wants_warming() {
             raw::warm(context, &replicas)?;
         }
-        self.all().try_for_each(|topic| cluster.create_topic(topic, &replicas))?;
+        self.all()
+            .try_for_each(|topic| cluster.create_topic(topic, &replicas))?;
         let batch = Shape::plain(1, VALUE_BYTES).build();
         for (node, [leader, ..]) in Cluster::SPREAD.into_iter().enumerate() {
             let mut leader = Admin::connect(cluster.address(leader))?;
@@ -80,7 +94,12 @@ impl Topics {
                 leader.produce(&requests::produce(topic, led_by(node), &batch.bytes, 1))?;
             }
             // Waits for the followers.
-            leader.produce(&requests::produce(&self.0[0][0], led_by(node), &batch.bytes, ACKS_ALL))?;
+            leader.produce(&requests::produce(
+                &self.0[0][0],
+                led_by(node),
+                &batch.bytes,
+                ACKS_ALL,
+            ))?;
         }
         Ok(())
     }
@@ -101,11 +120,22 @@ mod tests {
     #[test]
     fn a_hundred_partitions_are_busy_and_all_have_their_turn() {
         let topics = Topics::new(TOPICS_PER_APPLICATION);
-        let used = |records: Range<usize>| records.map(|record| topics.destination(record)).collect::<BTreeSet<_>>();
+        let used = |records: Range<usize>| {
+            records
+                .map(|record| topics.destination(record))
+                .collect::<BTreeSet<_>>()
+        };
         let (first, second) = (used(400..500), used(500..600));
         assert_eq!((first.len(), second.len()), (100, 100));
         assert_eq!(second.difference(&first).count(), 10);
-        assert_eq!(first.iter().map(|(.., partition)| partition % NODES).collect::<BTreeSet<_>>().len(), NODES);
+        assert_eq!(
+            first
+                .iter()
+                .map(|(.., partition)| partition % NODES)
+                .collect::<BTreeSet<_>>()
+                .len(),
+            NODES
+        );
         assert_eq!(used(0..60_000).len(), 6000);
     }
 }

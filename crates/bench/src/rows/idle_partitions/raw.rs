@@ -32,18 +32,35 @@ pub(super) struct RawRequests;
 impl Case for RawRequests {
     fn spec(&self) -> Spec {
         let metrics = vec![
-            lower(RECORD_CPU, "CPU of all brokers per record that is written and fetched in a session", "us"),
-            lower(SESSIONLESS_CPU, "CPU of the leader per fetch of its 2040 partitions without a session", "us"),
+            lower(
+                RECORD_CPU,
+                "CPU of all brokers per record that is written and fetched in a session",
+                "us",
+            ),
+            lower(
+                SESSIONLESS_CPU,
+                "CPU of the leader per fetch of its 2040 partitions without a session",
+                "us",
+            ),
             lower(IDLE_CPU, "CPU of a node without requests", "% of a core"),
         ];
-        let goal = |metric: &'static str, wanted| Goal { metric: metric.into(), wanted };
+        let goal = |metric: &'static str, wanted| Goal {
+            metric: metric.into(),
+            wanted,
+        };
         let about = "the cluster of idle-partitions, one request at a time: fetches without a session that wait for \
                      1 ms; then no requests; then records for the busy partitions with acks=all, which fetch sessions \
                      over all partitions read";
         Spec {
-            goals: vec![goal(SESSIONLESS_CPU, Wanted::TimesKafka(5.0)), goal(IDLE_CPU, Wanted::AtMost(1.0))],
+            goals: vec![
+                goal(SESSIONLESS_CPU, Wanted::TimesKafka(5.0)),
+                goal(IDLE_CPU, Wanted::AtMost(1.0)),
+            ],
             // Ratios of 15 to 30 are usual. Followers that visit their idle partitions multiply the cost by over ten.
-            guard: Some(Guard { metric: RECORD_CPU.into(), ratio_max: 100.0 }),
+            guard: Some(Guard {
+                metric: RECORD_CPU.into(),
+                ratio_max: 100.0,
+            }),
             seconds: 6.0,
             preparing_seconds: 10.0,
             warming_seconds: 15.0,
@@ -64,20 +81,37 @@ impl Case for RawRequests {
         let (topics, batch) = (Topics::of(context), Shape::plain(1, VALUE_BYTES).build());
         let all = || context.cpu_of_all();
         let Some(cluster) = context.cluster else {
-            return context.with_topic("busy", i32::try_from(PARTITIONS_PER_TOPIC)?, &[], |topic| {
-                let mut floor = Admin::connect(context.target.clone())?;
-                let cpu = cpu_micros_per_call(context.seconds(1.5), all, |record| {
-                    let partition = i32::try_from(record % PARTITIONS_PER_TOPIC)?;
-                    floor.produce(&requests::produce(topic, [partition], &batch.bytes, ACKS_ALL)).map(drop)
-                })?;
-                Ok(Sample::default().with(RECORD_CPU, cpu))
-            });
+            return context.with_topic(
+                "busy",
+                i32::try_from(PARTITIONS_PER_TOPIC)?,
+                &[],
+                |topic| {
+                    let mut floor = Admin::connect(context.target.clone())?;
+                    let cpu = cpu_micros_per_call(context.seconds(1.5), all, |record| {
+                        let partition = i32::try_from(record % PARTITIONS_PER_TOPIC)?;
+                        floor
+                            .produce(&requests::produce(
+                                topic,
+                                [partition],
+                                &batch.bytes,
+                                ACKS_ALL,
+                            ))
+                            .map(drop)
+                    })?;
+                    Ok(Sample::default().with(RECORD_CPU, cpu))
+                },
+            );
         };
-        let mut leaders =
-            (0..NODES).map(|node| Leader::connect(cluster, topics.all(), node)).collect::<Result<Vec<_>>>()?;
+        let mut leaders = (0..NODES)
+            .map(|node| Leader::connect(cluster, topics.all(), node))
+            .collect::<Result<Vec<_>>>()?;
 
         let exchange = |_| leaders[0].fetch_without_session();
-        let sessionless = cpu_micros_per_call(context.seconds(1.0), || context.running.cpu().now(), exchange)?;
+        let sessionless = cpu_micros_per_call(
+            context.seconds(1.0),
+            || context.running.cpu().now(),
+            exchange,
+        )?;
 
         let (before, length) = (all()?, context.seconds(2.0));
         pause(length)?;
@@ -85,10 +119,17 @@ impl Case for RawRequests {
 
         let per_record = cpu_micros_per_call(context.seconds(1.5), all, |record| {
             let (_, topic, partition) = topics.destination(record);
-            leaders[partition % NODES].write_and_fetch(topic, i32::try_from(partition)?, &batch.bytes)
+            leaders[partition % NODES].write_and_fetch(
+                topic,
+                i32::try_from(partition)?,
+                &batch.bytes,
+            )
         })?;
         leaders.into_iter().try_for_each(Leader::close)?;
-        Ok(Sample::default().with(RECORD_CPU, per_record).with(SESSIONLESS_CPU, sessionless).with(IDLE_CPU, idle))
+        Ok(Sample::default()
+            .with(RECORD_CPU, per_record)
+            .with(SESSIONLESS_CPU, sessionless)
+            .with(IDLE_CPU, idle))
     }
 }
 
@@ -98,9 +139,14 @@ pub(super) fn warm(context: &Context<'_>, replicas: &[[u16; 3]]) -> Result<()> {
     const TOPIC: &str = "warming-consumers";
     let (cluster, batch) = (context.cluster()?, Shape::plain(1, VALUE_BYTES).build());
     cluster.create_topic(TOPIC, replicas)?;
-    let mut leaders = (0..NODES).map(|node| Leader::connect(cluster, [TOPIC], node)).collect::<Result<Vec<_>>>()?;
+    let mut leaders = (0..NODES)
+        .map(|node| Leader::connect(cluster, [TOPIC], node))
+        .collect::<Result<Vec<_>>>()?;
     let end = Instant::now() + context.seconds(60.0);
-    for partition in (0..replicas.len()).cycle().take_while(|_| Instant::now() < end) {
+    for partition in (0..replicas.len())
+        .cycle()
+        .take_while(|_| Instant::now() < end)
+    {
         interrupt::check()?;
         let leader = &mut leaders[partition % NODES];
         leader.write_and_fetch(TOPIC, i32::try_from(partition)?, &batch.bytes)?;
@@ -135,24 +181,50 @@ struct Leader {
 }
 
 impl Leader {
-    fn connect<'a>(cluster: &Cluster, topics: impl IntoIterator<Item = &'a str>, node: usize) -> Result<Self> {
+    fn connect<'a>(
+        cluster: &Cluster,
+        topics: impl IntoIterator<Item = &'a str>,
+        node: usize,
+    ) -> Result<Self> {
         let mut connection = Admin::connect(cluster.tls_target(Cluster::SPREAD[node][0])?)?;
-        let empty = FetchRequest { max_wait_ms: 1, min_bytes: 1, max_bytes: 1 << 20, ..Default::default() };
-        let (mut full, led) = (FetchRequest { session_epoch: 0, ..empty.clone() }, led_by(node).collect::<Vec<_>>());
+        let empty = FetchRequest {
+            max_wait_ms: 1,
+            min_bytes: 1,
+            max_bytes: 1 << 20,
+            ..Default::default()
+        };
+        let (mut full, led) = (
+            FetchRequest {
+                session_epoch: 0,
+                ..empty.clone()
+            },
+            led_by(node).collect::<Vec<_>>(),
+        );
         for topic in topics {
             let ends = connection.await_end_offsets(topic, &led)?;
-            full.topics.push(requests::fetch_topic(topic, led.iter().copied().zip(ends)));
+            full.topics
+                .push(requests::fetch_topic(topic, led.iter().copied().zip(ends)));
         }
         let FetchResponse { session_id, .. } = connection.fetch(&full)?;
         ensure!(session_id != 0, "the broker did not create a fetch session");
         // Like librdkafka's, it reads only committed records, and its partitions are not in order.
         full.topics.reverse();
-        let request = FetchRequest { session_epoch: NO_SESSION_EPOCH, isolation_level: 1, max_bytes: 4096, ..full };
+        let request = FetchRequest {
+            session_epoch: NO_SESSION_EPOCH,
+            isolation_level: 1,
+            max_bytes: 4096,
+            ..full
+        };
         let sessionless = requests::frame(ApiKey::Fetch, versions::FETCH, &request);
         Ok(Self {
             connection,
             sessionless,
-            next: FetchRequest { session_id, session_epoch: 1, max_wait_ms: 5000, ..empty },
+            next: FetchRequest {
+                session_id,
+                session_epoch: 1,
+                max_wait_ms: 5000,
+                ..empty
+            },
         })
     }
 
@@ -162,18 +234,33 @@ impl Leader {
 
     /// Writes a batch of one record, and fetches it in the session.
     fn write_and_fetch(&mut self, topic: &str, partition: i32, batch: &Bytes) -> Result<()> {
-        let offset = self.connection.produce(&requests::produce(topic, [partition], batch, ACKS_ALL))?;
+        let offset =
+            self.connection
+                .produce(&requests::produce(topic, [partition], batch, ACKS_ALL))?;
         let response = self.connection.fetch(&self.next)?;
-        let mut found = response.responses.iter().filter(|it| it.topic == topic).flat_map(|it| &it.partitions);
-        let records = found.find(|it| it.partition_index == partition).and_then(|it| it.records.as_ref());
-        ensure!(records.is_some_and(|it| it.starts_with(&offset.to_be_bytes())), "{topic}-{partition} lacks {offset}");
+        let mut found = response
+            .responses
+            .iter()
+            .filter(|it| it.topic == topic)
+            .flat_map(|it| &it.partitions);
+        let records = found
+            .find(|it| it.partition_index == partition)
+            .and_then(|it| it.records.as_ref());
+        ensure!(
+            records.is_some_and(|it| it.starts_with(&offset.to_be_bytes())),
+            "{topic}-{partition} lacks {offset}"
+        );
         self.next.session_epoch += 1;
         self.next.topics = vec![requests::fetch_topic(topic, [(partition, offset + 1)])];
         Ok(())
     }
 
     fn close(mut self) -> Result<()> {
-        let last = FetchRequest { session_epoch: NO_SESSION_EPOCH, max_wait_ms: 0, ..self.next };
+        let last = FetchRequest {
+            session_epoch: NO_SESSION_EPOCH,
+            max_wait_ms: 0,
+            ..self.next
+        };
         self.connection.fetch(&last).map(drop)
     }
 }

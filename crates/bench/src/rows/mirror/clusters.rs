@@ -46,10 +46,17 @@ impl Clusters {
     pub(super) fn start(context: &Context<'_>, codec: &str) -> Result<Self> {
         let folder = tempfile::tempdir_in(context.work)?;
         let path = |name| folder.path().join(name);
-        let relay = Relay::start(context.own_address.to_string(), Duration::from_millis(ROUND_TRIP_MS));
+        let relay = Relay::start(
+            context.own_address.to_string(),
+            Duration::from_millis(ROUND_TRIP_MS),
+        );
         let (far, near) = (relay.address(), context.cluster_address);
         let settings = [format!("advertised.listeners=PLAINTEXT://{far}").into()];
-        let mut source = context.launcher.start_with_own_settings(&path("source"), context.own_address, &settings)?;
+        let mut source = context.launcher.start_with_own_settings(
+            &path("source"),
+            context.own_address,
+            &settings,
+        )?;
         for copier in [Copier::Mirror, Copier::MirrorMaker] {
             source.await_ready()?.create_topic(copier.topic(), 1, &[])?;
         }
@@ -57,7 +64,14 @@ impl Clusters {
         destination.await_ready()?;
 
         let mut create = Command::new(&context.clients.dohle);
-        create.args(["mirror", "create", "--mirror", "bench", "--bootstrap-server", &near.to_string()]);
+        create.args([
+            "mirror",
+            "create",
+            "--mirror",
+            "bench",
+            "--bootstrap-server",
+            &near.to_string(),
+        ]);
         create.args(["--source", far, "--topics", Copier::Mirror.topic()]);
         run_to_end(create)?;
 
@@ -69,17 +83,31 @@ impl Clusters {
         std::fs::write(&file, properties)?;
         let command = context.clients.java()?.mirror_maker(&file);
         let mirror_maker = Running::start("MirrorMaker", command, folder.path(), near)?;
-        Ok(Self { mirror_maker, destination, source, _relay: relay, _folder: folder })
+        Ok(Self {
+            mirror_maker,
+            destination,
+            source,
+            _relay: relay,
+            _folder: folder,
+        })
     }
 
     /// The CPU time so far of the processes that count for a copier.
     pub(super) fn cpu(&self, copier: Copier) -> Result<Duration> {
-        let own = if copier == Copier::MirrorMaker { self.mirror_maker.cpu().now()? } else { Duration::ZERO };
+        let own = if copier == Copier::MirrorMaker {
+            self.mirror_maker.cpu().now()?
+        } else {
+            Duration::ZERO
+        };
         Ok(own + self.destination.cpu().now()?)
     }
 
     /// Adds the last output of both copiers to an error.
     pub(super) fn explained(&self, error: &anyhow::Error) -> anyhow::Error {
-        anyhow!("{error:#}\n{}\n{}", self.destination.last_words(), self.mirror_maker.last_words())
+        anyhow!(
+            "{error:#}\n{}\n{}",
+            self.destination.last_words(),
+            self.mirror_maker.last_words()
+        )
     }
 }

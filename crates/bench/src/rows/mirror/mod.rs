@@ -38,10 +38,23 @@ const MAKER_RATE: &str = "mirror_maker_mb_per_s";
 /// The cases. Large records without compression suit MirrorMaker best, because it handles each record.
 pub(super) fn cases() -> Vec<Box<dyn Case>> {
     let case = |name, codec, shape, records_per_second| -> Box<dyn Case> {
-        Box::new(Mirroring { name, codec, shape, records_per_second, clusters: RefCell::default() })
+        Box::new(Mirroring {
+            name,
+            codec,
+            shape,
+            records_per_second,
+            clusters: RefCell::default(),
+        })
     };
-    let small = Shape { records: 500, value_bytes: 100, compression: Compression::Lz4 };
-    vec![case("mirror", "none", Shape::plain(16, 1000), 25_000), case("mirror-lz4", "lz4", small, 100_000)]
+    let small = Shape {
+        records: 500,
+        value_bytes: 100,
+        compression: Compression::Lz4,
+    };
+    vec![
+        case("mirror", "none", Shape::plain(16, 1000), 25_000),
+        case("mirror-lz4", "lz4", small, 100_000),
+    ]
 }
 
 struct Mirroring {
@@ -66,7 +79,10 @@ impl Case for Mirroring {
             lower(CPU_PER_GB, "CPU per GB with a mirror", "s"),
             lower(MAKER_CPU, "CPU per GB with MirrorMaker 2", "s"),
         ];
-        let mut goals = vec![Goal { metric: CPU_RATIO.into(), wanted: Wanted::AtLeast(10.0) }];
+        let mut goals = vec![Goal {
+            metric: CPU_RATIO.into(),
+            wanted: Wanted::AtLeast(10.0),
+        }];
         if self.measures_speed() {
             about += "; the lag is that of a record every 7 ms; the throughput is that of a burst of 200 MB, and \
                       needs a larger socket.send.buffer.bytes at a real source, which the delaying relay hides";
@@ -76,8 +92,14 @@ impl Case for Mirroring {
                 higher(RATE, "throughput of a mirror", "MB/s"),
                 higher(MAKER_RATE, "throughput of MirrorMaker 2", "MB/s"),
             ]);
-            goals.push(Goal { metric: LAG.into(), wanted: Wanted::AtMost((ROUND_TRIP_MS + 50) as f64) });
-            goals.push(Goal { metric: RATE.into(), wanted: Wanted::AtLeast(50.0) });
+            goals.push(Goal {
+                metric: LAG.into(),
+                wanted: Wanted::AtMost((ROUND_TRIP_MS + 50) as f64),
+            });
+            goals.push(Goal {
+                metric: RATE.into(),
+                wanted: Wanted::AtLeast(50.0),
+            });
         }
         Spec {
             goals,
@@ -93,7 +115,8 @@ impl Case for Mirroring {
 
     fn prepare(&self, context: &Context<'_>) -> Result<Sample> {
         let clusters = Clusters::start(context, self.codec)?;
-        self.warm(context, &clusters).map_err(|error| clusters.explained(&error))?;
+        self.warm(context, &clusters)
+            .map_err(|error| clusters.explained(&error))?;
         self.clusters.replace(Some(clusters));
         Ok(Sample::default())
     }
@@ -101,7 +124,9 @@ impl Case for Mirroring {
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
         // After a failure, the processes end here.
         let clusters = self.clusters.take().context("the case is not prepared")?;
-        let sample = self.round(context, &clusters).map_err(|error| clusters.explained(&error))?;
+        let sample = self
+            .round(context, &clusters)
+            .map_err(|error| clusters.explained(&error))?;
         self.clusters.replace(Some(clusters));
         Ok(sample)
     }
@@ -120,11 +145,19 @@ impl Mirroring {
 
     fn warm(&self, context: &Context<'_>, clusters: &Clusters) -> Result<()> {
         self.round(context, clusters)?;
-        let spec = Spec { headline: true, metrics: vec![cpu_per_gb()], ..self.spec() };
+        let spec = Spec {
+            headline: true,
+            metrics: vec![cpu_per_gb()],
+            ..self.spec()
+        };
         let (mut warm_up, began) = (WarmUp::default(), Instant::now());
         while !warm_up.steady || began.elapsed() < context.seconds(WARMING_SECONDS_MIN) {
             let is_in_time = began.elapsed().as_secs_f64() < WARMING_SECONDS_MAX;
-            ensure!(is_in_time, "the cost of MirrorMaker does not become steady: {:?}", warm_up.costs);
+            ensure!(
+                is_in_time,
+                "the cost of MirrorMaker does not become steady: {:?}",
+                warm_up.costs
+            );
             let cost = self.cpu_s_per_gb(context, clusters, Copier::MirrorMaker)?;
             warm_up.record(&spec, &Sample::default().with(CPU_PER_GB, cost));
         }
@@ -132,8 +165,10 @@ impl Mirroring {
     }
 
     fn round(&self, context: &Context<'_>, clusters: &Clusters) -> Result<Sample> {
-        let mut turns =
-            [(Copier::Mirror, CPU_PER_GB, LAG, RATE), (Copier::MirrorMaker, MAKER_CPU, MAKER_LAG, MAKER_RATE)];
+        let mut turns = [
+            (Copier::Mirror, CPU_PER_GB, LAG, RATE),
+            (Copier::MirrorMaker, MAKER_CPU, MAKER_LAG, MAKER_RATE),
+        ];
         turns.rotate_left(context.round % 2);
         let mut sample = Sample::default();
         for (copier, cpu, lag, rate) in turns {
@@ -147,7 +182,12 @@ impl Mirroring {
         Ok(sample.with(CPU_RATIO, ratio))
     }
 
-    fn cpu_s_per_gb(&self, context: &Context<'_>, clusters: &Clusters, copier: Copier) -> Result<f64> {
+    fn cpu_s_per_gb(
+        &self,
+        context: &Context<'_>,
+        clusters: &Clusters,
+        copier: Copier,
+    ) -> Result<f64> {
         let batch = self.shape.build();
         let interval = Duration::from_secs(batch.records as u64) / self.records_per_second;
         let count = context.seconds(3.0).div_duration_f64(interval).ceil() as u64;
@@ -160,7 +200,11 @@ impl Mirroring {
 
     fn mb_per_s(&self, context: &Context<'_>, clusters: &Clusters, copier: Copier) -> Result<f64> {
         // With large batches, the only producer is much faster than the copy.
-        let batch = Shape { records: 250, ..self.shape }.build();
+        let batch = Shape {
+            records: 250,
+            ..self.shape
+        }
+        .build();
         let count = context.count(BURST_BYTES / batch.bytes.len() as u64, 1);
         let bytes = count * batch.bytes.len() as u64;
         context.prime_for(2 * bytes)?;
@@ -169,29 +213,71 @@ impl Mirroring {
         Ok(bytes as f64 / 1e6 / began.elapsed().as_secs_f64())
     }
 
-    fn median_lag_ms(&self, context: &Context<'_>, clusters: &Clusters, copier: Copier) -> Result<f64> {
-        let (mut source, mut destination) = (clusters.source.admin()?, clusters.destination.admin()?);
-        let frame = requests::produce(copier.topic(), [0], &Shape { records: 1, ..self.shape }.build().bytes, 1);
+    fn median_lag_ms(
+        &self,
+        context: &Context<'_>,
+        clusters: &Clusters,
+        copier: Copier,
+    ) -> Result<f64> {
+        let (mut source, mut destination) =
+            (clusters.source.admin()?, clusters.destination.admin()?);
+        let frame = requests::produce(
+            copier.topic(),
+            [0],
+            &Shape {
+                records: 1,
+                ..self.shape
+            }
+            .build()
+            .bytes,
+            1,
+        );
         let (mut sent, mut seen, mut due) = (Vec::new(), Vec::new(), Instant::now());
         let end = due + context.seconds(1.5);
-        wait_for("the copies of single records", LIMIT, Duration::from_millis(1), || {
-            while due < end.min(Instant::now()) {
-                sent.push(Sent { due, offset: source.produce(&frame)? });
-                due += LAG_INTERVAL;
-            }
-            let next_offset = destination.await_end_offset(copier.topic(), 0)?;
-            seen.push(Seen { next_offset, at: Instant::now() });
-            Ok((due >= end && sent.last().is_some_and(|last| last.offset < next_offset)).then_some(()))
-        })?;
+        wait_for(
+            "the copies of single records",
+            LIMIT,
+            Duration::from_millis(1),
+            || {
+                while due < end.min(Instant::now()) {
+                    sent.push(Sent {
+                        due,
+                        offset: source.produce(&frame)?,
+                    });
+                    due += LAG_INTERVAL;
+                }
+                let next_offset = destination.await_end_offset(copier.topic(), 0)?;
+                seen.push(Seen {
+                    next_offset,
+                    at: Instant::now(),
+                });
+                Ok(
+                    (due >= end && sent.last().is_some_and(|last| last.offset < next_offset))
+                        .then_some(()),
+                )
+            },
+        )?;
         Ok(join(sent, &seen)?.micros_at(50.0) / 1000.0)
     }
 }
 
 /// Writes `count` batches to the source at this interval, and waits until the destination has as many records.
-fn copy(clusters: &Clusters, copier: Copier, batch: &Batch, count: u64, interval: Duration) -> Result<()> {
-    let (mut source, mut destination, topic) =
-        (clusters.source.admin()?, clusters.destination.admin()?, copier.topic());
-    let (frame, mut due) = (requests::produce(topic, [0], &batch.bytes, 1), Instant::now());
+fn copy(
+    clusters: &Clusters,
+    copier: Copier,
+    batch: &Batch,
+    count: u64,
+    interval: Duration,
+) -> Result<()> {
+    let (mut source, mut destination, topic) = (
+        clusters.source.admin()?,
+        clusters.destination.admin()?,
+        copier.topic(),
+    );
+    let (frame, mut due) = (
+        requests::produce(topic, [0], &batch.bytes, 1),
+        Instant::now(),
+    );
     for _ in 0..count {
         pause(due.saturating_duration_since(Instant::now()))?;
         source.produce(&frame)?;
@@ -199,7 +285,10 @@ fn copy(clusters: &Clusters, copier: Copier, batch: &Batch, count: u64, interval
     }
     let end = source.await_end_offset(topic, 0)?;
     // More frequent questions would add to the destination's CPU.
-    wait_for(&format!("the copy of {topic}"), LIMIT, Duration::from_millis(25), || {
-        Ok((destination.end_offset(topic, 0)? == Some(end)).then_some(()))
-    })
+    wait_for(
+        &format!("the copy of {topic}"),
+        LIMIT,
+        Duration::from_millis(25),
+        || Ok((destination.end_offset(topic, 0)? == Some(end)).then_some(())),
+    )
 }

@@ -4,10 +4,13 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
 use dohle_protocol::ApiKey;
-use dohle_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use dohle_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
 use dohle_protocol::messages::elect_leaders_request::TopicPartitions;
 use dohle_protocol::messages::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ElectLeadersRequest, ElectLeadersResponse,
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ElectLeadersRequest,
+    ElectLeadersResponse,
 };
 
 use super::{ENABLE, LIMIT, Speed, TOPIC, await_manifest, await_remote};
@@ -46,17 +49,38 @@ impl Case for LeaderChange {
             lower(RATIO, "time relative to an ordinary partition", ""),
             lower(CHANGE, "tiered partition", "ms"),
             lower(ORDINARY_CHANGE, "ordinary partition", "ms"),
-            lower(MANIFEST, "until the manifest is replaced, in the background", "ms"),
+            lower(
+                MANIFEST,
+                "until the manifest is replaced, in the background",
+                "ms",
+            ),
         ];
         // The two should be equal, within the spread that a stable figure may have.
-        let goals = vec![Goal { metric: RATIO.into(), wanted: Wanted::AtMost(1.2) }];
-        Spec { goals, seconds: 4.0, ..self.0.spec(35, "tiered-leader-change", about, metrics) }
+        let goals = vec![Goal {
+            metric: RATIO.into(),
+            wanted: Wanted::AtMost(1.2),
+        }];
+        Spec {
+            goals,
+            seconds: 4.0,
+            ..self.0.spec(35, "tiered-leader-change", about, metrics)
+        }
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
         let (store, folder) = (self.0.store(Chunks::Kept)?, context.new_own_folder()?);
-        let cluster = Cluster::start(context.launcher, &folder, context.cluster_address, false, &store.settings())?;
-        let sample = compare(&cluster, &store, usize::try_from(context.count(ELECTIONS, 3))?);
+        let cluster = Cluster::start(
+            context.launcher,
+            &folder,
+            context.cluster_address,
+            false,
+            &store.settings(),
+        )?;
+        let sample = compare(
+            &cluster,
+            &store,
+            usize::try_from(context.count(ELECTIONS, 3))?,
+        );
         sample.map_err(|error| anyhow::anyhow!("{error:#}\n{}", cluster.last_words()))
     }
 }
@@ -68,9 +92,13 @@ fn compare(cluster: &Cluster, store: &Store, elections: usize) -> Result<Sample>
     let mut times = Vec::new();
     // An election takes longer if the followers already fetch from the new leader. So each partition goes around the
     // nodes while the other one stays on the first. The first lap opens the connections.
-    let (laps, lap) = (|| Cluster::SPREAD.into_iter().cycle().skip(1), Cluster::SPREAD.len());
-    let ordinary =
-        laps().take(lap + elections.next_multiple_of(lap)).map(|it| Ok(elect(cluster, ORDINARY, it)?.elapsed()));
+    let (laps, lap) = (
+        || Cluster::SPREAD.into_iter().cycle().skip(1),
+        Cluster::SPREAD.len(),
+    );
+    let ordinary = laps()
+        .take(lap + elections.next_multiple_of(lap))
+        .map(|it| Ok(elect(cluster, ORDINARY, it)?.elapsed()));
     let ordinary = ordinary.collect::<Result<Vec<_>>>()?;
     for (replicas, ordinary) in laps().zip(ordinary).skip(lap) {
         let former = await_manifest(store)?.1.version;
@@ -81,10 +109,15 @@ fn compare(cluster: &Cluster, store: &Store, elections: usize) -> Result<Sample>
         })?;
         times.push([ordinary, tiered, began.elapsed()]);
         // Segments that a leader drops make it shorter, and those that it sets aside make it longer.
-        ensure!(written.size_bytes.abs_diff(manifest.len()) < 10, "the new leader has changed the list of segments");
+        ensure!(
+            written.size_bytes.abs_diff(manifest.len()) < 10,
+            "the new leader has changed the list of segments"
+        );
     }
     let median = |index: usize| {
-        Summary::of(times.iter().map(|it| it[index].as_secs_f64() * 1e3)).map(|it| it.median).context("no election")
+        Summary::of(times.iter().map(|it| it[index].as_secs_f64() * 1e3))
+            .map(|it| it.median)
+            .context("no election")
     };
     let (ordinary, tiered) = (median(0)?, median(1)?);
     Ok(Sample::default()
@@ -96,7 +129,10 @@ fn compare(cluster: &Cluster, store: &Store, elections: usize) -> Result<Sample>
 
 /// Gives both topics a record for each segment. Those of the tiered one go to the bucket, and later ones stay local.
 fn create_topics(cluster: &Cluster) -> Result<()> {
-    let (mut leader, batch) = (cluster.controller().admin()?, Shape::plain(10_000, 10).build());
+    let (mut leader, batch) = (
+        cluster.controller().admin()?,
+        Shape::plain(10_000, 10).build(),
+    );
     for topic in [ORDINARY, TOPIC] {
         cluster.create_topic(topic, &Cluster::SPREAD[..1])?;
         for _ in (0..SEGMENTS).step_by(batch.records) {
@@ -111,24 +147,67 @@ fn create_topics(cluster: &Cluster) -> Result<()> {
 
 /// Elects the first of the replicas, and produces a record to it. Returns when the election was asked for.
 fn elect(cluster: &Cluster, topic: &str, replicas: [u16; 3]) -> Result<Instant> {
-    let (mut admin, mut successor) = (cluster.controller().admin()?, Admin::connect(cluster.address(replicas[0]))?);
-    let partitions = vec![ReassignablePartition { partition_index: 0, replicas: Some(replicas.map(i32::from).into()) }];
-    let topics = vec![ReassignableTopic { name: topic.to_owned(), partitions }];
-    let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
-    let response: AlterPartitionReassignmentsResponse =
-        admin.call(ApiKey::AlterPartitionReassignments, versions::ALTER_PARTITION_REASSIGNMENTS, &request)?;
-    let result = response.responses.first().and_then(|topic| topic.partitions.first());
-    succeeded("reorder the replicas", result.map_or(response.error_code, |result| result.error_code))?;
+    let (mut admin, mut successor) = (
+        cluster.controller().admin()?,
+        Admin::connect(cluster.address(replicas[0]))?,
+    );
+    let partitions = vec![ReassignablePartition {
+        partition_index: 0,
+        replicas: Some(replicas.map(i32::from).into()),
+    }];
+    let topics = vec![ReassignableTopic {
+        name: topic.to_owned(),
+        partitions,
+    }];
+    let request = AlterPartitionReassignmentsRequest {
+        topics,
+        ..Default::default()
+    };
+    let response: AlterPartitionReassignmentsResponse = admin.call(
+        ApiKey::AlterPartitionReassignments,
+        versions::ALTER_PARTITION_REASSIGNMENTS,
+        &request,
+    )?;
+    let result = response
+        .responses
+        .first()
+        .and_then(|topic| topic.partitions.first());
+    succeeded(
+        "reorder the replicas",
+        result.map_or(response.error_code, |result| result.error_code),
+    )?;
     pause(SETTLING)?;
-    ensure!(successor.end_offset(topic, 0)?.is_none(), "node {} leads {topic} before its election", replicas[0]);
+    ensure!(
+        successor.end_offset(topic, 0)?.is_none(),
+        "node {} leads {topic} before its election",
+        replicas[0]
+    );
 
     let record = requests::produce(topic, [0], &Shape::plain(1, 10).build().bytes, ACKS_ALL);
-    let topic_partitions = Some(vec![TopicPartitions { topic: topic.to_owned(), partitions: vec![0] }]);
-    let (request, began) = (ElectLeadersRequest { topic_partitions, ..Default::default() }, Instant::now());
-    let response: ElectLeadersResponse = admin.call(ApiKey::ElectLeaders, versions::ELECT_LEADERS, &request)?;
-    let result = response.replica_election_results.first().and_then(|topic| topic.partition_result.first());
-    succeeded("elect a leader", result.map_or(response.error_code, |result| result.error_code))?;
-    wait_for("the new leader", LIMIT, ASK_EVERY, || successor.end_offset(topic, 0))?;
+    let topic_partitions = Some(vec![TopicPartitions {
+        topic: topic.to_owned(),
+        partitions: vec![0],
+    }]);
+    let (request, began) = (
+        ElectLeadersRequest {
+            topic_partitions,
+            ..Default::default()
+        },
+        Instant::now(),
+    );
+    let response: ElectLeadersResponse =
+        admin.call(ApiKey::ElectLeaders, versions::ELECT_LEADERS, &request)?;
+    let result = response
+        .replica_election_results
+        .first()
+        .and_then(|topic| topic.partition_result.first());
+    succeeded(
+        "elect a leader",
+        result.map_or(response.error_code, |result| result.error_code),
+    )?;
+    wait_for("the new leader", LIMIT, ASK_EVERY, || {
+        successor.end_offset(topic, 0)
+    })?;
     successor.produce(&record)?;
     Ok(began)
 }
@@ -137,15 +216,31 @@ fn elect(cluster: &Cluster, topic: &str, replicas: [u16; 3]) -> Result<Instant> 
 /// `crates/tiering/src/manifest/codec.rs`. Uploading these segments would take hours, and no election reads them.
 fn long_manifest() -> Result<Vec<u8>> {
     const APART_MS: i64 = 1000;
-    let first_ms = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())? - SEGMENTS * APART_MS;
-    let (writer, offsets, cleared, epochs, set_aside) = ([0, 0, 0], [0, SEGMENTS], [0], [1, 0, 0], [0]);
+    let first_ms = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?
+        - SEGMENTS * APART_MS;
+    let (writer, offsets, cleared, epochs, set_aside) =
+        ([0, 0, 0], [0, SEGMENTS], [0], [1, 0, 0], [0]);
     let segment = |index| {
-        let (later_ms, attempt, size_bytes) = (if index == 0 { first_ms } else { APART_MS }, 1 << 31, 1 << 30);
+        let (later_ms, attempt, size_bytes) = (
+            if index == 0 { first_ms } else { APART_MS },
+            1 << 31,
+            1 << 30,
+        );
         [0, 0, 1, 0, later_ms, 0, attempt, size_bytes]
     };
     let segments: Vec<i64> = (0..SEGMENTS).flat_map(segment).collect();
     let mut bytes = b"DPM0".to_vec();
-    for number in [&writer[..], &offsets, &cleared, &epochs, &[SEGMENTS], &segments, &set_aside].concat() {
+    for number in [
+        &writer[..],
+        &offsets,
+        &cleared,
+        &epochs,
+        &[SEGMENTS],
+        &segments,
+        &set_aside,
+    ]
+    .concat()
+    {
         // A signed varint that is not negative.
         let mut rest = 2 * number;
         while rest >= 0x80 {

@@ -34,7 +34,10 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
             Box::new(leader_change::LeaderChange(speed)),
         ]
     };
-    [Speed::Limited, Speed::Unlimited].into_iter().flat_map(with).collect()
+    [Speed::Limited, Speed::Unlimited]
+        .into_iter()
+        .flat_map(with)
+        .collect()
 }
 
 /// The speed of a connection to the store.
@@ -54,28 +57,48 @@ impl Speed {
             Self::Limited => ("", "gives a connection 100 MB/s, about as real ones do"),
             Self::Unlimited => ("-unlimited", "does not limit the rate"),
         };
-        let about = format!("{about}; the store is {} ms away, and {limit}", DELAY.as_millis());
+        let about = format!(
+            "{about}; the store is {} ms away, and {limit}",
+            DELAY.as_millis()
+        );
         let spec = Spec::new(row, format!("{name}{suffix}"), about, metrics);
-        Spec { floor: false, only_dohle: true, warming_seconds: 0.0, ..spec }
+        Spec {
+            floor: false,
+            only_dohle: true,
+            warming_seconds: 0.0,
+            ..spec
+        }
     }
 }
 
 /// Runs `work` with a broker that has this store and the data in [`Context::own_folder`].
-fn with_broker<T>(context: &Context<'_>, store: &Store, work: impl FnOnce(&Running) -> Result<T>) -> Result<T> {
+fn with_broker<T>(
+    context: &Context<'_>,
+    store: &Store,
+    work: impl FnOnce(&Running) -> Result<T>,
+) -> Result<T> {
     let (folder, settings) = (context.own_folder(), [store.settings().into()]);
-    let mut broker = context.launcher.start_with_own_settings(&folder, context.own_address, &settings)?;
+    let mut broker =
+        context
+            .launcher
+            .start_with_own_settings(&folder, context.own_address, &settings)?;
     broker.await_ready()?;
     work(&broker).map_err(|error| broker.explained(&error))
 }
 
 /// Waits until the only tiered partition has a manifest, and returns it with its key.
 fn await_manifest(store: &Store) -> Result<(String, Object)> {
-    wait_for("the manifest", LIMIT, ASK_EVERY, || Ok(store.objects("/manifest").pop()))
+    wait_for("the manifest", LIMIT, ASK_EVERY, || {
+        Ok(store.objects("/manifest").pop())
+    })
 }
 
 /// Waits until the records below `end` are in the bucket alone.
 fn await_remote(leader: &mut Admin, end: i64) -> Result<()> {
-    wait_for("the deletion of uploaded segments", LIMIT, ASK_EVERY, || {
-        Ok((leader.local_start_offset(TOPIC)? >= end).then_some(()))
-    })
+    wait_for(
+        "the deletion of uploaded segments",
+        LIMIT,
+        ASK_EVERY,
+        || Ok((leader.local_start_offset(TOPIC)? >= end).then_some(())),
+    )
 }

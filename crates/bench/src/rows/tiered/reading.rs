@@ -22,7 +22,10 @@ const BYTES: u64 = 500_000_000;
 const SEGMENT_BYTES: u64 = 128 << 20;
 const CONNECTIONS: usize = 8;
 /// The default limits of Kafka's consumers.
-const FETCHES: FetchLimits = FetchLimits { max_bytes: 1 << 20, max_wait_ms: 500 };
+const FETCHES: FetchLimits = FetchLimits {
+    max_bytes: 1 << 20,
+    max_wait_ms: 500,
+};
 const SHARE: &str = "percent_of_download";
 const FIRST: &str = "first_record_ms";
 const CONSUMER: &str = "consumer_mb_per_s";
@@ -43,20 +46,38 @@ impl Case for Reading {
             cpu_per_gb(),
         ];
         let goals = vec![
-            Goal { metric: SHARE.into(), wanted: Wanted::AtLeast(80.0) },
-            Goal { metric: FIRST.into(), wanted: Wanted::AtMost(300.0) },
+            Goal {
+                metric: SHARE.into(),
+                wanted: Wanted::AtLeast(80.0),
+            },
+            Goal {
+                metric: FIRST.into(),
+                wanted: Wanted::AtMost(300.0),
+            },
         ];
-        Spec { goals, seconds: 6.0, ..self.0.spec(33, "tiered-read", about, metrics) }
+        Spec {
+            goals,
+            seconds: 6.0,
+            ..self.0.spec(33, "tiered-read", about, metrics)
+        }
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        let (store, batch, folder) = (self.0.store(Chunks::Kept)?, SHAPE.build(), context.new_own_folder()?);
-        let end = with_broker(context, &store, |broker| fill(context, broker, &store, &batch))?;
+        let (store, batch, folder) = (
+            self.0.store(Chunks::Kept)?,
+            SHAPE.build(),
+            context.new_own_folder()?,
+        );
+        let end = with_broker(context, &store, |broker| {
+            fill(context, broker, &store, &batch)
+        })?;
         let chunks = store.objects(CHUNK_SUFFIX);
         let keys: Vec<&str> = chunks.iter().skip(1).map(|(key, _)| key.as_str()).collect();
         // The broker writes what it downloads into files.
         context.prime()?;
-        let (sample, seconds) = with_broker(context, &store, |broker| consume(broker, &store, &batch, end))?;
+        let (sample, seconds) = with_broker(context, &store, |broker| {
+            consume(broker, &store, &batch, end)
+        })?;
         let began = Instant::now();
         let megabytes = store.download(&keys, CONNECTIONS)? as f64 / 1e6;
         let plain_seconds = began.elapsed().as_secs_f64();
@@ -70,23 +91,55 @@ impl Case for Reading {
 
 /// Sends requests until they have moved so many bytes.
 fn run(broker: &Running, closed: Closed<'_>, bytes_max: u64) -> Result<Outcome> {
-    let window = Window { warm: Duration::ZERO, length: LIMIT, cool: Duration::ZERO, bytes_max };
-    Plan { target: broker.address().into(), cpu: vec![broker.cpu()], window, closed: vec![closed], scheduled: None }
-        .run()
+    let window = Window {
+        warm: Duration::ZERO,
+        length: LIMIT,
+        cool: Duration::ZERO,
+        bytes_max,
+    };
+    Plan {
+        target: broker.address().into(),
+        cpu: vec![broker.cpu()],
+        window,
+        closed: vec![closed],
+        scheduled: None,
+    }
+    .run()
 }
 
 /// Creates the topic, moves all of its records to the bucket, and returns its end offset.
 fn fill(context: &Context<'_>, broker: &Running, store: &Store, batch: &Batch) -> Result<i64> {
-    let (mut admin, segment_bytes) = (broker.admin()?, context.count(SEGMENT_BYTES, 8 << 20).to_string());
-    admin.create_topic(TOPIC, 1, &[(ENABLE, "true"), ("segment.bytes", &segment_bytes)])?;
-    let exchange: &mut dyn Exchange = &mut Produce::new(vec![requests::produce(TOPIC, [0], &batch.bytes, 1)], batch, 1);
-    let producer = Closed { exchange, in_flight: 20, ending: Ending::Drained };
-    let produced = run(broker, producer, context.count(BYTES, 32 << 20))?.closed.moved_in_all;
+    let (mut admin, segment_bytes) = (
+        broker.admin()?,
+        context.count(SEGMENT_BYTES, 8 << 20).to_string(),
+    );
+    admin.create_topic(
+        TOPIC,
+        1,
+        &[(ENABLE, "true"), ("segment.bytes", &segment_bytes)],
+    )?;
+    let exchange: &mut dyn Exchange = &mut Produce::new(
+        vec![requests::produce(TOPIC, [0], &batch.bytes, 1)],
+        batch,
+        1,
+    );
+    let producer = Closed {
+        exchange,
+        in_flight: 20,
+        ending: Ending::Drained,
+    };
+    let produced = run(broker, producer, context.count(BYTES, 32 << 20))?
+        .closed
+        .moved_in_all;
     admin.alter_config(ConfigOwner::Topic(TOPIC), "local.retention.ms", "1")?;
     let end = i64::try_from(produced.records)?;
     await_remote(&mut admin, end)?;
     let uploaded = store.chunk_bytes() as u64;
-    ensure!(uploaded == produced.bytes, "the bucket has {uploaded} instead of {} bytes", produced.bytes);
+    ensure!(
+        uploaded == produced.bytes,
+        "the bucket has {uploaded} instead of {} bytes",
+        produced.bytes
+    );
     Ok(end)
 }
 
@@ -94,15 +147,36 @@ fn fill(context: &Context<'_>, broker: &Running, store: &Store, batch: &Batch) -
 fn consume(broker: &Running, store: &Store, batch: &Batch, end: i64) -> Result<(Sample, f64)> {
     broker.admin()?.await_end_offset(TOPIC, 0)?;
     await_remote(&mut broker.admin()?, end)?;
-    ensure!(store.served_chunk_bytes() == 0, "the broker has downloaded records before the consumer began");
+    ensure!(
+        store.served_chunk_bytes() == 0,
+        "the broker has downloaded records before the consumer began"
+    );
     let mut consumer = Consume::new(TOPIC, 0, FETCHES, batch, 0, AtEnd::Wait).keeping_times();
     let (size_bytes, began) = (store.chunk_bytes(), Instant::now());
-    let outcome =
-        run(broker, Closed { exchange: &mut consumer, in_flight: 1, ending: Ending::Dropped }, size_bytes as u64)?;
-    let (first, last) = consumer.seen().first().zip(consumer.seen().last()).context("no record has arrived")?;
-    ensure!(last.next_offset == end, "{} of {end} records have arrived", last.next_offset);
+    let outcome = run(
+        broker,
+        Closed {
+            exchange: &mut consumer,
+            in_flight: 1,
+            ending: Ending::Dropped,
+        },
+        size_bytes as u64,
+    )?;
+    let (first, last) = consumer
+        .seen()
+        .first()
+        .zip(consumer.seen().last())
+        .context("no record has arrived")?;
+    ensure!(
+        last.next_offset == end,
+        "{} of {end} records have arrived",
+        last.next_offset
+    );
     let served = store.served_chunk_bytes();
-    ensure!(served >= size_bytes, "only {served} of {size_bytes} bytes came from the store");
+    ensure!(
+        served >= size_bytes,
+        "only {served} of {size_bytes} bytes came from the store"
+    );
     let sample = Sample::default()
         .with(FIRST, (first.at - began).as_secs_f64() * 1e3)
         .with(CPU_PER_GB, outcome.cpu_seconds * 1e9 / size_bytes as f64);

@@ -45,22 +45,38 @@ impl Case for Uploading {
             lower(PLAIN_P99, "p99 without", "us"),
         ];
         let goals = vec![
-            Goal { metric: CPU_RATIO.into(), wanted: Wanted::AtMost(1.33) },
-            Goal { metric: P99_RATIO.into(), wanted: Wanted::AtMost(1.5) },
+            Goal {
+                metric: CPU_RATIO.into(),
+                wanted: Wanted::AtMost(1.33),
+            },
+            Goal {
+                metric: P99_RATIO.into(),
+                wanted: Wanted::AtMost(1.5),
+            },
         ];
-        Spec { goals, seconds: 7.0, ..self.0.spec(34, "tiered-upload", about, metrics) }
+        Spec {
+            goals,
+            seconds: 7.0,
+            ..self.0.spec(34, "tiered-upload", about, metrics)
+        }
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
         let cost = |is_tiered| -> Result<Cost> {
             let (store, folder) = (self.0.store(Chunks::Counted)?, context.new_own_folder()?);
-            let cost = with_broker(context, &store, |broker| produce(context, broker, &store, is_tiered))?;
+            let cost = with_broker(context, &store, |broker| {
+                produce(context, broker, &store, is_tiered)
+            })?;
             std::fs::remove_dir_all(folder)?;
             Ok(cost)
         };
         let is_tiered_first = context.round.is_multiple_of(2);
         let (first, second) = (cost(is_tiered_first)?, cost(!is_tiered_first)?);
-        let (tiered, plain) = if is_tiered_first { (first, second) } else { (second, first) };
+        let (tiered, plain) = if is_tiered_first {
+            (first, second)
+        } else {
+            (second, first)
+        };
         Ok(Sample::default()
             .with(CPU_RATIO, tiered.cpu_s_per_gb / plain.cpu_s_per_gb)
             .with(P99_RATIO, tiered.p99_us / plain.p99_us)
@@ -71,34 +87,78 @@ impl Case for Uploading {
     }
 }
 
-fn produce(context: &Context<'_>, broker: &Running, store: &Store, is_tiered: bool) -> Result<Cost> {
+fn produce(
+    context: &Context<'_>,
+    broker: &Running,
+    store: &Store,
+    is_tiered: bool,
+) -> Result<Cost> {
     let batch = SHAPE.build();
     let batch_bytes = batch.bytes.len() as u64;
     let segment_bytes = context.count(SEGMENT_BYTES, 2 << 20) / batch_bytes * batch_bytes;
     let (mut admin, sealed_bytes) = (broker.admin()?, SEGMENTS * segment_bytes);
-    admin.create_topic(TOPIC, 1, &[(ENABLE, &is_tiered.to_string()), ("segment.bytes", &segment_bytes.to_string())])?;
+    admin.create_topic(
+        TOPIC,
+        1,
+        &[
+            (ENABLE, &is_tiered.to_string()),
+            ("segment.bytes", &segment_bytes.to_string()),
+        ],
+    )?;
     // Its manifest shows that the broker has finished checking the bucket.
     admin.create_topic("idle", 1, &[(ENABLE, "true")])?;
     await_manifest(store)?;
     context.prime_for(sealed_bytes)?;
 
-    let mut producer = Produce::new(vec![requests::produce(TOPIC, [0], &batch.bytes, 1)], &batch, 1);
+    let mut producer = Produce::new(
+        vec![requests::produce(TOPIC, [0], &batch.bytes, 1)],
+        &batch,
+        1,
+    );
     let per_second = context.count(BYTES_PER_SECOND, 6_000_000) as f64 / batch_bytes as f64;
-    let scheduled = Some(Scheduled { per_second, exchanges: vec![&mut producer] });
+    let scheduled = Some(Scheduled {
+        per_second,
+        exchanges: vec![&mut producer],
+    });
     // Latencies count from the first sealed segment on, and one more batch seals the last.
     let warm = Duration::from_secs_f64((segment_bytes / batch_bytes) as f64 / per_second);
-    let window = Window { warm, length: LIMIT, cool: Duration::ZERO, bytes_max: sealed_bytes + batch_bytes };
+    let window = Window {
+        warm,
+        length: LIMIT,
+        cool: Duration::ZERO,
+        bytes_max: sealed_bytes + batch_bytes,
+    };
     let before = broker.cpu().now()?;
-    let plan = Plan { target: broker.address().into(), cpu: Vec::new(), window, closed: Vec::new(), scheduled };
+    let plan = Plan {
+        target: broker.address().into(),
+        cpu: Vec::new(),
+        window,
+        closed: Vec::new(),
+        scheduled,
+    };
     let tally = plan.run()?.scheduled;
     let (produced, uploaded) = (tally.moved_in_all.bytes, store.chunk_bytes() as u64);
-    ensure!(produced < sealed_bytes + segment_bytes / 2, "the broker has not kept up with the producer");
+    ensure!(
+        produced < sealed_bytes + segment_bytes / 2,
+        "the broker has not kept up with the producer"
+    );
     if is_tiered {
-        ensure!(uploaded >= sealed_bytes / 2, "only {uploaded} of {produced} bytes were uploaded beside the producer");
-        wait_for("the uploads", LIMIT, ASK_EVERY, || Ok((store.chunk_bytes() as u64 >= sealed_bytes).then_some(())))?;
+        ensure!(
+            uploaded >= sealed_bytes / 2,
+            "only {uploaded} of {produced} bytes were uploaded beside the producer"
+        );
+        wait_for("the uploads", LIMIT, ASK_EVERY, || {
+            Ok((store.chunk_bytes() as u64 >= sealed_bytes).then_some(()))
+        })?;
     } else {
-        ensure!(uploaded == 0, "{uploaded} bytes of an ordinary topic were uploaded");
+        ensure!(
+            uploaded == 0,
+            "{uploaded} bytes of an ordinary topic were uploaded"
+        );
     }
     let cpu_seconds = (broker.cpu().now()? - before).as_secs_f64();
-    Ok(Cost { cpu_s_per_gb: cpu_seconds * 1e9 / produced as f64, p99_us: tally.latencies.micros_at(99.0) })
+    Ok(Cost {
+        cpu_s_per_gb: cpu_seconds * 1e9 / produced as f64,
+        p99_us: tally.latencies.micros_at(99.0),
+    })
 }

@@ -46,8 +46,16 @@ impl LagPoint {
 
     /// The lag at a later second, if nothing was appended or committed in between.
     fn unchanged_until(self, second: u32) -> Self {
-        let waited = if self.records > 0 { second - self.second } else { 0 };
-        Self { second, lag_seconds: self.lag_seconds.saturating_add(waited), ..self }
+        let waited = if self.records > 0 {
+            second - self.second
+        } else {
+            0
+        };
+        Self {
+            second,
+            lag_seconds: self.lag_seconds.saturating_add(waited),
+            ..self
+        }
     }
 }
 
@@ -70,7 +78,11 @@ pub(crate) struct LagHistory {
 
 impl LagHistory {
     pub(crate) fn new(now: Instant) -> Self {
-        Self { began: now, groups: BTreeMap::new(), samples: BTreeMap::new() }
+        Self {
+            began: now,
+            groups: BTreeMap::new(),
+            samples: BTreeMap::new(),
+        }
     }
 
     fn second(&self, now: Instant) -> u32 {
@@ -82,19 +94,41 @@ impl LagHistory {
     pub(crate) fn add(&mut self, now: Instant, mut lags: Vec<TotalLag>) {
         let second = self.second(now);
         self.samples.insert(second, second);
-        self.samples.retain(|_, until| second - *until <= whole_seconds(KEPT));
-        let oldest = self.samples.first_key_value().map_or(second, |(oldest, _)| *oldest);
+        self.samples
+            .retain(|_, until| second - *until <= whole_seconds(KEPT));
+        let oldest = self
+            .samples
+            .first_key_value()
+            .map_or(second, |(oldest, _)| *oldest);
 
         lags.sort_by_key(|lag| Reverse((lag.time.filter(|time| !time.is_zero()), lag.records)));
-        let furthest = lags.iter().take(FURTHEST_MAX).take_while(|lag| lag.records > 0).count();
+        let furthest = lags
+            .iter()
+            .take(FURTHEST_MAX)
+            .take_while(|lag| lag.records > 0)
+            .count();
         lags[furthest..].sort_by_cached_key(|lag| !self.groups.contains_key(&lag.group_id));
         let mut tracked = BTreeMap::new();
-        for TotalLag { group_id, topics, records, time } in lags.into_iter().take(TRACKED_MAX) {
+        for TotalLag {
+            group_id,
+            topics,
+            records,
+            time,
+        } in lags.into_iter().take(TRACKED_MAX)
+        {
             let mut group = self.groups.remove(&group_id).unwrap_or_default();
-            group.topics.extend(topics.into_iter().map(|topic| (topic, second)));
+            group
+                .topics
+                .extend(topics.into_iter().map(|topic| (topic, second)));
             // Only a group without lag has an age of zero.
-            let lag_seconds = time.map_or(LagPoint::UNKNOWN, |time| whole_seconds(time).max(u32::from(records > 0)));
-            group.points.push_back(LagPoint { second, lag_seconds, records });
+            let lag_seconds = time.map_or(LagPoint::UNKNOWN, |time| {
+                whole_seconds(time).max(u32::from(records > 0))
+            });
+            group.points.push_back(LagPoint {
+                second,
+                lag_seconds,
+                records,
+            });
             tracked.insert(group_id, group);
         }
         let room = TRACKED_MAX - tracked.len();
@@ -117,20 +151,41 @@ impl LagHistory {
 
     /// The groups that have a history, each with the topics that it includes.
     pub(crate) fn groups(&self) -> impl Iterator<Item = (&str, impl Iterator<Item = &TopicName>)> {
-        self.groups.iter().map(|(id, group)| (id.as_str(), group.topics.keys()))
+        self.groups
+            .iter()
+            .map(|(id, group)| (id.as_str(), group.topics.keys()))
     }
 
     /// The lag of a group in the last hour, oldest first. Each point comes with the time since then.
-    pub(crate) fn points(&self, group_id: &str, now: Instant) -> impl Iterator<Item = (Duration, LagPoint)> {
+    pub(crate) fn points(
+        &self,
+        group_id: &str,
+        now: Instant,
+    ) -> impl Iterator<Item = (Duration, LagPoint)> {
         let now = self.second(now);
-        let sampled = self.groups.get(group_id).into_iter().flat_map(|group| &group.points);
+        let sampled = self
+            .groups
+            .get(group_id)
+            .into_iter()
+            .flat_map(|group| &group.points);
         let points = sampled.flat_map(|point| {
-            let until = self.samples.get(&point.second).copied().unwrap_or(point.second);
-            let seconds = (point.second..until).step_by(UNCHANGED_STEP_SECONDS).chain([until]);
+            let until = self
+                .samples
+                .get(&point.second)
+                .copied()
+                .unwrap_or(point.second);
+            let seconds = (point.second..until)
+                .step_by(UNCHANGED_STEP_SECONDS)
+                .chain([until]);
             seconds.map(|second| point.unchanged_until(second))
         });
         points
-            .map(move |point| (Duration::from_secs(now.saturating_sub(point.second).into()), point))
+            .map(move |point| {
+                (
+                    Duration::from_secs(now.saturating_sub(point.second).into()),
+                    point,
+                )
+            })
             .filter(|(age, _)| *age <= KEPT)
     }
 }
@@ -156,12 +211,17 @@ mod tests {
 
     /// The seconds since each point, and its lag in records and in seconds.
     fn points(history: &LagHistory, group_id: &str, now: Instant) -> Vec<(u64, i64, u32)> {
-        history.points(group_id, now).map(|(age, point)| (age.as_secs(), point.records, point.lag_seconds)).collect()
+        history
+            .points(group_id, now)
+            .map(|(age, point)| (age.as_secs(), point.records, point.lag_seconds))
+            .collect()
     }
 
     fn begin() -> (LagHistory, impl Fn(u64) -> Instant) {
         let began = Instant::now();
-        (LagHistory::new(began), move |seconds| began + Duration::from_secs(seconds))
+        (LagHistory::new(began), move |seconds| {
+            began + Duration::from_secs(seconds)
+        })
     }
 
     #[test]
@@ -170,8 +230,14 @@ mod tests {
         history.add(at(0), lags([0, 5]));
         history.confirm(at(90));
         history.add(at(120), lags([0, 0]));
-        assert_eq!(points(&history, "g0", at(120)), [(120, 0, 0), (60, 0, 0), (30, 0, 0), (0, 0, 0)]);
-        assert_eq!(points(&history, "g1", at(120)), [(120, 5, 5), (60, 5, 65), (30, 5, 95), (0, 0, 0)]);
+        assert_eq!(
+            points(&history, "g0", at(120)),
+            [(120, 0, 0), (60, 0, 0), (30, 0, 0), (0, 0, 0)]
+        );
+        assert_eq!(
+            points(&history, "g1", at(120)),
+            [(120, 5, 5), (60, 5, 65), (30, 5, 95), (0, 0, 0)]
+        );
     }
 
     #[test]
@@ -194,7 +260,11 @@ mod tests {
             sample[0].topics.insert(TopicName::from(topic));
             history.add(at(second), sample);
         }
-        let topics: Vec<_> = history.groups().flat_map(|(_, topics)| topics).map(ToString::to_string).collect();
+        let topics: Vec<_> = history
+            .groups()
+            .flat_map(|(_, topics)| topics)
+            .map(ToString::to_string)
+            .collect();
         assert_eq!(topics, ["second", "third"]);
     }
 
@@ -205,7 +275,10 @@ mod tests {
         history.add(at(30), lags((0..1000).rev()));
         assert_eq!(history.groups().count(), TRACKED_MAX);
         assert_eq!(points(&history, "g0", at(30)), [(0, 999, 999)]);
-        assert_eq!(points(&history, "g600", at(30)), [(30, 600, 600), (0, 399, 399)]);
+        assert_eq!(
+            points(&history, "g600", at(30)),
+            [(30, 600, 600), (0, 399, 399)]
+        );
         assert_eq!(points(&history, "g300", at(30)), []);
     }
 }

@@ -10,7 +10,9 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_lag_request::{LagPartition, LagTopic};
 use dohle_protocol::messages::describe_lag_response::{LagPartitionResult, LagTopicResult};
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use dohle_protocol::messages::{DescribeLagRequest, DescribeLagResponse, ListOffsetsRequest, ListOffsetsResponse};
+use dohle_protocol::messages::{
+    DescribeLagRequest, DescribeLagResponse, ListOffsetsRequest, ListOffsetsResponse,
+};
 use dohle_replication::PeerError;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -36,8 +38,12 @@ pub(super) async fn describe(
 ) -> Result<DescribeLagResponse, PeerError> {
     let mut lag = LagByOffsets::new(request, &peers.routes.image.load(), denied);
     for bound in LagByOffsets::BOUNDS {
-        let Some(request) = lag.request(bound) else { break };
-        let response = peers.list_offsets_for_lag(leader, &request, deadline).await?;
+        let Some(request) = lag.request(bound) else {
+            break;
+        };
+        let response = peers
+            .list_offsets_for_lag(leader, &request, deadline)
+            .await?;
         lag.note(bound, &response);
     }
     Ok(lag.into_response())
@@ -50,7 +56,10 @@ pub(super) struct DeniedTopics(Mutex<BTreeMap<TopicId, Instant>>);
 
 impl DeniedTopics {
     fn contains(&self, topic: TopicId) -> bool {
-        self.0.lock().get(&topic).is_some_and(|end| Instant::now() < *end)
+        self.0
+            .lock()
+            .get(&topic)
+            .is_some_and(|end| Instant::now() < *end)
     }
 
     fn insert(&self, topic: TopicId, name: &TopicName) {
@@ -85,7 +94,11 @@ struct LagByOffsets<'a> {
 
 impl<'a> LagByOffsets<'a> {
     /// If they are read in this order, no offset is past the next one.
-    const BOUNDS: [Bound; 3] = [Bound::LogStartOffset, Bound::LastStableOffset, Bound::HighWatermark];
+    const BOUNDS: [Bound; 3] = [
+        Bound::LogStartOffset,
+        Bound::LastStableOffset,
+        Bound::HighWatermark,
+    ];
 
     fn new(request: &DescribeLagRequest, image: &Image, denied: &'a DeniedTopics) -> Self {
         let partition = |asked: &LagPartition, error: ErrorCode| LagPartitionResult {
@@ -95,16 +108,33 @@ impl<'a> LagByOffsets<'a> {
             ..LagPartitionResult::default()
         };
         let topic = |asked: &LagTopic| {
-            let name = image.topic_by_id(TopicId(asked.topic_id)).map(|topic| topic.name.clone());
+            let name = image
+                .topic_by_id(TopicId(asked.topic_id))
+                .map(|topic| topic.name.clone());
             let error = match name {
                 None => ErrorCode::UnknownTopicOrPartition,
-                Some(_) if denied.contains(TopicId(asked.topic_id)) => ErrorCode::TopicAuthorizationFailed,
+                Some(_) if denied.contains(TopicId(asked.topic_id)) => {
+                    ErrorCode::TopicAuthorizationFailed
+                }
                 Some(_) => ErrorCode::None,
             };
-            let partitions = asked.partitions.iter().map(|asked| partition(asked, error)).collect();
-            (name, LagTopicResult { topic_id: asked.topic_id, partitions })
+            let partitions = asked
+                .partitions
+                .iter()
+                .map(|asked| partition(asked, error))
+                .collect();
+            (
+                name,
+                LagTopicResult {
+                    topic_id: asked.topic_id,
+                    partitions,
+                },
+            )
         };
-        Self { denied, topics: request.topics.iter().map(topic).collect() }
+        Self {
+            denied,
+            topics: request.topics.iter().map(topic).collect(),
+        }
     }
 
     /// The request for the partitions without an error, if there are any.
@@ -120,13 +150,18 @@ impl<'a> LagByOffsets<'a> {
             ..ListOffsetsPartition::default()
         };
         let topics = self.topics.iter().filter_map(|(name, topic)| {
-            let open = topic.partitions.iter().filter(|result| result.error_code == ErrorCode::None.code());
+            let open = topic
+                .partitions
+                .iter()
+                .filter(|result| result.error_code == ErrorCode::None.code());
             Some(ListOffsetsTopic {
                 name: name.as_ref()?.as_str().to_owned(),
                 partitions: open.map(partition).collect(),
             })
         });
-        let topics: Vec<_> = topics.filter(|topic| !topic.partitions.is_empty()).collect();
+        let topics: Vec<_> = topics
+            .filter(|topic| !topic.partitions.is_empty())
+            .collect();
         (!topics.is_empty()).then(|| ListOffsetsRequest {
             replica_id: CONSUMER,
             isolation_level,
@@ -139,11 +174,22 @@ impl<'a> LagByOffsets<'a> {
     fn note(&mut self, bound: Bound, response: &ListOffsetsResponse) {
         let mut answers = BTreeMap::new();
         for topic in &response.topics {
-            answers.extend(topic.partitions.iter().map(|it| ((topic.name.as_str(), it.partition_index), it)));
+            answers.extend(
+                topic
+                    .partitions
+                    .iter()
+                    .map(|it| ((topic.name.as_str(), it.partition_index), it)),
+            );
         }
         for (name, topic) in &mut self.topics {
-            for result in topic.partitions.iter_mut().filter(|result| result.error_code == ErrorCode::None.code()) {
-                let answer = name.as_ref().and_then(|name| answers.get(&(name.as_str(), result.partition_index)));
+            for result in topic
+                .partitions
+                .iter_mut()
+                .filter(|result| result.error_code == ErrorCode::None.code())
+            {
+                let answer = name
+                    .as_ref()
+                    .and_then(|name| answers.get(&(name.as_str(), result.partition_index)));
                 let Some(answer) = answer else {
                     result.error_code = ErrorCode::UnknownTopicOrPartition.code();
                     continue;
@@ -165,14 +211,18 @@ impl<'a> LagByOffsets<'a> {
     }
 
     fn into_response(self) -> DescribeLagResponse {
-        DescribeLagResponse { topics: self.topics.into_iter().map(|(_, topic)| topic).collect() }
+        DescribeLagResponse {
+            topics: self.topics.into_iter().map(|(_, topic)| topic).collect(),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use dohle_model::Uuid;
-    use dohle_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+    use dohle_protocol::messages::list_offsets_response::{
+        ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+    };
     use dohle_protocol::records::metadata::{MetadataRecord, TopicRecord};
 
     use super::*;
@@ -180,28 +230,55 @@ mod tests {
     /// A request for two partitions each of `orders` and of a deleted topic.
     fn question() -> (DescribeLagRequest, Image) {
         let (orders, deleted) = (Uuid([1; 16]), Uuid([2; 16]));
-        let record = MetadataRecord::Topic(TopicRecord { name: "orders".to_owned(), topic_id: orders });
+        let record = MetadataRecord::Topic(TopicRecord {
+            name: "orders".to_owned(),
+            topic_id: orders,
+        });
         let topic = |topic_id| LagTopic {
             topic_id,
             partitions: (0..2)
-                .map(|partition_index| LagPartition { partition_index, offsets: vec![5], epochs: Vec::new() })
+                .map(|partition_index| LagPartition {
+                    partition_index,
+                    offsets: vec![5],
+                    epochs: Vec::new(),
+                })
                 .collect(),
         };
-        (DescribeLagRequest { topics: vec![topic(orders), topic(deleted)] }, Image::from_records(1, &[record]).unwrap())
+        (
+            DescribeLagRequest {
+                topics: vec![topic(orders), topic(deleted)],
+            },
+            Image::from_records(1, &[record]).unwrap(),
+        )
     }
 
     #[tokio::test(start_paused = true)]
     async fn denied_topic_is_not_asked_for_during_a_pause() {
         let ((request, image), denied) = (question(), DeniedTopics::default());
         let error_code = ErrorCode::TopicAuthorizationFailed.code();
-        let partitions = vec![ListOffsetsPartitionResponse { error_code, ..Default::default() }];
-        let topics = vec![ListOffsetsTopicResponse { name: "orders".to_owned(), partitions }];
+        let partitions = vec![ListOffsetsPartitionResponse {
+            error_code,
+            ..Default::default()
+        }];
+        let topics = vec![ListOffsetsTopicResponse {
+            name: "orders".to_owned(),
+            partitions,
+        }];
         let next = || LagByOffsets::new(&request, &image, &denied);
         let mut lag = next();
-        lag.note(Bound::LogStartOffset, &ListOffsetsResponse { topics, ..Default::default() });
+        lag.note(
+            Bound::LogStartOffset,
+            &ListOffsetsResponse {
+                topics,
+                ..Default::default()
+            },
+        );
         assert_eq!(lag.request(Bound::LastStableOffset), None);
         assert_eq!(next().request(Bound::LogStartOffset), None);
-        assert_eq!(next().into_response().topics[0].partitions[1].error_code, error_code);
+        assert_eq!(
+            next().into_response().topics[0].partitions[1].error_code,
+            error_code
+        );
         tokio::time::advance(DENIAL_PAUSE).await;
         assert!(next().request(Bound::LogStartOffset).is_some());
     }
@@ -219,15 +296,50 @@ mod tests {
                 offset,
                 ..Default::default()
             };
-            let second = if bound == Bound::LastStableOffset { not_leader } else { 0 };
+            let second = if bound == Bound::LastStableOffset {
+                not_leader
+            } else {
+                0
+            };
             let partitions = vec![answer(1, second), answer(0, 0)];
-            let topics = vec![ListOffsetsTopicResponse { name: "orders".to_owned(), partitions }];
-            lag.note(bound, &ListOffsetsResponse { topics, ..Default::default() });
+            let topics = vec![ListOffsetsTopicResponse {
+                name: "orders".to_owned(),
+                partitions,
+            }];
+            lag.note(
+                bound,
+                &ListOffsetsResponse {
+                    topics,
+                    ..Default::default()
+                },
+            );
         }
-        let results: Vec<_> = lag.into_response().topics.into_iter().flat_map(|topic| topic.partitions).collect();
+        let results: Vec<_> = lag
+            .into_response()
+            .topics
+            .into_iter()
+            .flat_map(|topic| topic.partitions)
+            .collect();
         let unknown = ErrorCode::UnknownTopicOrPartition.code();
-        assert_eq!(results.iter().map(|it| it.error_code).collect::<Vec<_>>(), [0, not_leader, unknown, unknown]);
-        let LagPartitionResult { log_start_offset, last_stable_offset, end_offset, ages_ms, .. } = &results[0];
-        assert_eq!((*log_start_offset, *last_stable_offset, *end_offset, &ages_ms[..]), (3, 7, 9, &[-1][..]));
+        assert_eq!(
+            results.iter().map(|it| it.error_code).collect::<Vec<_>>(),
+            [0, not_leader, unknown, unknown]
+        );
+        let LagPartitionResult {
+            log_start_offset,
+            last_stable_offset,
+            end_offset,
+            ages_ms,
+            ..
+        } = &results[0];
+        assert_eq!(
+            (
+                *log_start_offset,
+                *last_stable_offset,
+                *end_offset,
+                &ages_ms[..]
+            ),
+            (3, 7, 9, &[-1][..])
+        );
     }
 }

@@ -69,9 +69,21 @@ impl LagMonitor {
         groups: GroupCoordinator,
         share_state: ShareStatePersister,
     ) -> Self {
-        let (image, history) = (Arc::clone(&peers.routes.image), Mutex::new(LagHistory::new(Instant::now())));
+        let (image, history) = (
+            Arc::clone(&peers.routes.image),
+            Mutex::new(LagHistory::new(Instant::now())),
+        );
         let (denied_topics, searches) = (DeniedTopics::default(), Mutex::default());
-        Self { image, replicas, peers, groups, share_state, denied_topics, searches, history }
+        Self {
+            image,
+            replicas,
+            peers,
+            groups,
+            share_state,
+            denied_topics,
+            searches,
+            history,
+        }
     }
 }
 
@@ -89,9 +101,14 @@ pub(crate) async fn measure(
         Some(*group)
     });
     let fitting: Vec<Option<&GroupSummary>> = fitting.collect();
-    let sharing = fitting.iter().flatten().filter(|group| !group.share_partitions.is_empty());
+    let sharing = fitting
+        .iter()
+        .flatten()
+        .filter(|group| !group.share_partitions.is_empty());
     let sharing: Vec<&GroupSummary> = sharing.copied().collect();
-    let mut started = share_states::positions(monitor, image, &sharing, deadline).await.into_iter();
+    let mut started = share_states::positions(monitor, image, &sharing, deadline)
+        .await
+        .into_iter();
 
     // With thousands of groups, the loops yield, so that the worker's connections are served in between.
     let (mut measured, mut wanted) = (Vec::new(), WantedOffsets::default());
@@ -101,11 +118,21 @@ pub(crate) async fn measure(
                 true => committed_positions(image, group),
                 false => started.next().unwrap_or_default(),
             };
-            monitor.searches.lock().resume(&group.group_id, &mut partitions);
+            monitor
+                .searches
+                .lock()
+                .resume(&group.group_id, &mut partitions);
             partitions
         });
-        for progress in partitions.iter().flatten().filter(|it| it.position != Position::Unknown) {
-            if let Some(question) = wanted.add(image, (progress.topic_id, PartitionIndex(progress.partition))) {
+        for progress in partitions
+            .iter()
+            .flatten()
+            .filter(|it| it.position != Position::Unknown)
+        {
+            if let Some(question) = wanted.add(
+                image,
+                (progress.topic_id, PartitionIndex(progress.partition)),
+            ) {
                 question.offsets.insert(progress.search.reached);
             }
         }
@@ -117,15 +144,25 @@ pub(crate) async fn measure(
     let answers = ask_all(monitor, wanted, Instant::now() + REQUEST_TIMEOUT).await;
     let known: BTreeMap<_, _> = answers
         .filter(|(.., answer)| answer.error_code == ErrorCode::None.code())
-        .map(|(topic, asked, answer)| ((topic, asked.partition_index), LogOffsets::new(asked.offsets, answer)))
+        .map(|(topic, asked, answer)| {
+            (
+                (topic, asked.partition_index),
+                LogOffsets::new(asked.offsets, answer),
+            )
+        })
         .collect();
     for (group, partitions) in groups.iter().zip(&mut measured) {
-        let Some(partitions) = partitions else { continue };
+        let Some(partitions) = partitions else {
+            continue;
+        };
         for progress in &mut *partitions {
             let log = known.get(&(progress.topic_id, progress.partition));
             progress.lag = log.and_then(|log| log.lag_at(progress.position, &mut progress.search));
         }
-        monitor.searches.lock().keep(&group.group_id, partitions, Instant::now());
+        monitor
+            .searches
+            .lock()
+            .keep(&group.group_id, partitions, Instant::now());
         consume_budget().await;
     }
     measured
@@ -133,15 +170,31 @@ pub(crate) async fn measure(
 
 fn committed_positions(image: &Image, group: &GroupSummary) -> Vec<PartitionProgress> {
     let mut positions = BTreeMap::new();
-    for topic in group.uncommitted.iter().filter_map(|it| image.topic(&it.topic)) {
-        positions.extend(topic.partitions().map(|(index, _)| ((&topic.name, index.0), Position::Uncommitted)));
+    for topic in group
+        .uncommitted
+        .iter()
+        .filter_map(|it| image.topic(&it.topic))
+    {
+        positions.extend(
+            topic
+                .partitions()
+                .map(|(index, _)| ((&topic.name, index.0), Position::Uncommitted)),
+        );
     }
     for (topic, index, offset) in &group.offsets {
-        positions.insert((topic, *index), Position::At { offset: *offset, finished: 0 });
+        positions.insert(
+            (topic, *index),
+            Position::At {
+                offset: *offset,
+                finished: 0,
+            },
+        );
     }
     let progress = positions
         .into_iter()
-        .filter_map(|((name, index), position)| Some(PartitionProgress::new(image.topic(name)?, index, position)));
+        .filter_map(|((name, index), position)| {
+            Some(PartitionProgress::new(image.topic(name)?, index, position))
+        });
     progress.collect()
 }
 
@@ -156,8 +209,21 @@ pub(crate) async fn end_offsets(
     for partition in partitions {
         wanted.add(&image, *partition);
     }
-    let end = |(topic, _, LagPartitionResult { partition_index, error_code, end_offset, .. })| {
-        let end = if error_code == ErrorCode::None.code() { Ok(end_offset) } else { Err(error_code) };
+    let end = |(
+        topic,
+        _,
+        LagPartitionResult {
+            partition_index,
+            error_code,
+            end_offset,
+            ..
+        },
+    )| {
+        let end = if error_code == ErrorCode::None.code() {
+            Ok(end_offset)
+        } else {
+            Err(error_code)
+        };
         ((topic, PartitionIndex(partition_index)), end)
     };
     ask_all(monitor, wanted, deadline).await.map(end).collect()
@@ -169,14 +235,22 @@ async fn ask_all(
     wanted: WantedOffsets,
     deadline: Instant,
 ) -> impl Iterator<Item = (TopicId, LagPartition, LagPartitionResult)> {
-    let calls = wanted.into_requests().into_iter().map(|(leader, request)| async move {
-        let response = ask(monitor, leader, &request, deadline).await?;
-        Some(request.topics.into_iter().zip(response.topics))
-    });
-    join_all(calls).await.into_iter().flatten().flatten().flat_map(|(asked, answered)| {
-        let pairs = asked.partitions.into_iter().zip(answered.partitions);
-        pairs.map(move |(question, answer)| (TopicId(asked.topic_id), question, answer))
-    })
+    let calls = wanted
+        .into_requests()
+        .into_iter()
+        .map(|(leader, request)| async move {
+            let response = ask(monitor, leader, &request, deadline).await?;
+            Some(request.topics.into_iter().zip(response.topics))
+        });
+    join_all(calls)
+        .await
+        .into_iter()
+        .flatten()
+        .flatten()
+        .flat_map(|(asked, answered)| {
+            let pairs = asked.partitions.into_iter().zip(answered.partitions);
+            pairs.map(move |(question, answer)| (TopicId(asked.topic_id), question, answer))
+        })
 }
 
 /// Sends a request to a leader, which may be this broker. Returns `None` if there is no response by the `deadline`.
@@ -188,10 +262,21 @@ async fn ask(
 ) -> Option<DescribeLagResponse> {
     if leader == monitor.peers.node_id {
         // A disk that hangs may take longer than another broker.
-        return timeout_at(deadline, describe(&monitor.replicas, request)).await.ok();
+        return timeout_at(deadline, describe(&monitor.replicas, request))
+            .await
+            .ok();
     }
     let response = match monitor.peers.runs_kafka(leader) {
-        true => kafka_leaders::describe(&monitor.peers, &monitor.denied_topics, leader, request, deadline).await,
+        true => {
+            kafka_leaders::describe(
+                &monitor.peers,
+                &monitor.denied_topics,
+                leader,
+                request,
+                deadline,
+            )
+            .await
+        }
         false => monitor.peers.describe_lag(leader, request, deadline).await,
     };
     response
@@ -214,9 +299,21 @@ struct Question {
 
 impl WantedOffsets {
     /// Returns `None` for a partition without a leader, which is left out.
-    fn add(&mut self, image: &Image, (topic, partition): (TopicId, PartitionIndex)) -> Option<&mut Question> {
+    fn add(
+        &mut self,
+        image: &Image,
+        (topic, partition): (TopicId, PartitionIndex),
+    ) -> Option<&mut Question> {
         let leader = image.topic_by_id(topic)?.partition(partition)?.leader?;
-        Some(self.0.entry(leader).or_default().entry(topic).or_default().entry(partition.0).or_default())
+        Some(
+            self.0
+                .entry(leader)
+                .or_default()
+                .entry(topic)
+                .or_default()
+                .entry(partition.0)
+                .or_default(),
+        )
     }
 
     fn into_requests(self) -> BTreeMap<BrokerId, DescribeLagRequest> {
@@ -229,21 +326,34 @@ impl WantedOffsets {
             topic_id: id.0,
             partitions: partitions.into_iter().map(partition).collect(),
         };
-        let request = |topics: BTreeMap<_, _>| DescribeLagRequest { topics: topics.into_iter().map(topic).collect() };
-        self.0.into_iter().map(|(leader, topics)| (leader, request(topics))).collect()
+        let request = |topics: BTreeMap<_, _>| DescribeLagRequest {
+            topics: topics.into_iter().map(topic).collect(),
+        };
+        self.0
+            .into_iter()
+            .map(|(leader, topics)| (leader, request(topics)))
+            .collect()
     }
 }
 
 /// Answers for the partitions that this broker leads.
-pub(crate) async fn describe(replicas: &Arc<ReplicaManager>, request: &DescribeLagRequest) -> DescribeLagResponse {
+pub(crate) async fn describe(
+    replicas: &Arc<ReplicaManager>,
+    request: &DescribeLagRequest,
+) -> DescribeLagResponse {
     type RequestedPartition = (LagPartition, Option<Arc<Partition>>);
     let topic = |asked: &LagTopic| {
         let hosted = replicas.topic_by_id(TopicId(asked.topic_id));
         let partition = |asked: &LagPartition| -> RequestedPartition {
-            let hosted = hosted.as_ref().and_then(|topic| topic.partition(PartitionIndex(asked.partition_index)));
+            let hosted = hosted
+                .as_ref()
+                .and_then(|topic| topic.partition(PartitionIndex(asked.partition_index)));
             (asked.clone(), hosted.cloned())
         };
-        (asked.topic_id, asked.partitions.iter().map(partition).collect::<Vec<_>>())
+        (
+            asked.topic_id,
+            asked.partitions.iter().map(partition).collect::<Vec<_>>(),
+        )
     };
     let (manager, batches_left) = (Arc::clone(replicas), Arc::new(AtomicI64::new(BATCHES_MAX)));
     let describe = move |(asked, hosted): RequestedPartition| {
@@ -251,44 +361,90 @@ pub(crate) async fn describe(replicas: &Arc<ReplicaManager>, request: &DescribeL
             Some(partition) => describe_partition(&manager, &partition, &asked, &batches_left),
             None => Err(PartitionError::NotHosted),
         };
-        let result = described
-            .unwrap_or_else(|error| LagPartitionResult { error_code: error.error_code().code(), ..Default::default() });
-        LagPartitionResult { partition_index: asked.partition_index, ..result }
+        let result = described.unwrap_or_else(|error| LagPartitionResult {
+            error_code: error.error_code().code(),
+            ..Default::default()
+        });
+        LagPartitionResult {
+            partition_index: asked.partition_index,
+            ..result
+        }
     };
     let topics: Vec<(_, Vec<RequestedPartition>)> = request.topics.iter().map(topic).collect();
-    let described = run_for_topics(topics, |(_, hosted)| hosted.as_ref(), |pools| &pools.reads, describe).await;
-    let topics = described.into_iter().map(|(topic_id, partitions)| LagTopicResult { topic_id, partitions }).collect();
+    let described = run_for_topics(
+        topics,
+        |(_, hosted)| hosted.as_ref(),
+        |pools| &pools.reads,
+        describe,
+    )
+    .await;
+    let topics = described
+        .into_iter()
+        .map(|(topic_id, partitions)| LagTopicResult {
+            topic_id,
+            partitions,
+        })
+        .collect();
     DescribeLagResponse { topics }
 }
 
 fn describe_partition(
     replicas: &ReplicaManager,
     partition: &Partition,
-    LagPartition { offsets, epochs, .. }: &LagPartition,
+    LagPartition {
+        offsets, epochs, ..
+    }: &LagPartition,
     batches_left: &AtomicI64,
 ) -> Result<LagPartitionResult, PartitionError> {
     partition.check_leadership(None)?;
     // With a high watermark that is too low, a group would seem to have less to do than it has.
     let wants_lag = epochs.is_empty() || !offsets.is_empty();
-    if wants_lag && partition.leader_epoch().is_some_and(|epoch| partition.is_high_watermark_behind(epoch)) {
-        return Ok(LagPartitionResult { error_code: ErrorCode::OffsetNotAvailable.code(), ..Default::default() });
+    if wants_lag
+        && partition
+            .leader_epoch()
+            .is_some_and(|epoch| partition.is_high_watermark_behind(epoch))
+    {
+        return Ok(LagPartitionResult {
+            error_code: ErrorCode::OffsetNotAvailable.code(),
+            ..Default::default()
+        });
     }
     // Read first, so that the last stable offset is not past the high watermark.
     let last_stable_offset = partition.last_stable_offset().0;
     let end = partition.high_watermark();
-    let mut result = LagPartitionResult { end_offset: end.0, last_stable_offset, ..Default::default() };
+    let mut result = LagPartitionResult {
+        end_offset: end.0,
+        last_stable_offset,
+        ..Default::default()
+    };
     for offset in offsets.iter().copied().map(Offset) {
         let next = match offset > partition.reader().log_end_offset() {
-            true => NextRecord { offset, age: None, is_cut_short: false },
+            true => NextRecord {
+                offset,
+                age: None,
+                is_cut_short: false,
+            },
             false => replicas.next_record(partition, offset, end, batches_left)?,
         };
         result.next_offsets.push(next.offset.0);
         let unknown = if next.is_cut_short { CUT_SHORT } else { -1 };
-        result.ages_ms.push(next.age.map_or(unknown, |age| i64::try_from(age.as_millis()).unwrap_or(i64::MAX)));
+        result.ages_ms.push(next.age.map_or(unknown, |age| {
+            i64::try_from(age.as_millis()).unwrap_or(i64::MAX)
+        }));
     }
     // The coordinators themselves follow the truncations of a mirror.
-    let end_of = |epoch| partition.end_of_earlier_epoch(epoch).filter(|_| partition.mirror_epoch().is_none());
-    result.epoch_ends = epochs.iter().map(|epoch| end_of(LeaderEpoch(*epoch)).map_or(-1, |end| end.0)).collect();
+    let end_of = |epoch| {
+        partition
+            .end_of_earlier_epoch(epoch)
+            .filter(|_| partition.mirror_epoch().is_none())
+    };
+    result.epoch_ends = epochs
+        .iter()
+        .map(|epoch| end_of(LeaderEpoch(*epoch)).map_or(-1, |end| end.0))
+        .collect();
     // Read last, so that records which were deleted during a search do not pass for markers.
-    Ok(LagPartitionResult { log_start_offset: partition.reader().log_start_offset().min(end).0, ..result })
+    Ok(LagPartitionResult {
+        log_start_offset: partition.reader().log_start_offset().min(end).0,
+        ..result
+    })
 }

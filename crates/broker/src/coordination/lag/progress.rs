@@ -38,13 +38,25 @@ impl Position {
         let (mut offset, mut finished) = (state.start_offset, 0_i64);
         for batch in &state.state_batches {
             let state = DeliveryState::from_code(batch.delivery_state);
-            match matches!(state, Some(DeliveryState::Acknowledged | DeliveryState::Archived)) {
-                true if batch.first_offset <= offset => offset = offset.max(batch.last_offset.saturating_add(1)),
-                true => finished = finished.saturating_add(batch.last_offset.saturating_sub(batch.first_offset) + 1),
+            match matches!(
+                state,
+                Some(DeliveryState::Acknowledged | DeliveryState::Archived)
+            ) {
+                true if batch.first_offset <= offset => {
+                    offset = offset.max(batch.last_offset.saturating_add(1))
+                }
+                true => {
+                    finished = finished
+                        .saturating_add(batch.last_offset.saturating_sub(batch.first_offset) + 1)
+                }
                 false => {}
             }
         }
-        if offset < 0 { Self::Uncommitted } else { Self::At { offset, finished } }
+        if offset < 0 {
+            Self::Uncommitted
+        } else {
+            Self::At { offset, finished }
+        }
     }
 
     /// The offset at which the search for the next record begins.
@@ -84,15 +96,30 @@ pub(crate) struct PartitionLag {
 
 impl PartitionProgress {
     pub(super) fn new(topic: &TopicImage, partition: i32, position: Position) -> Self {
-        let leader_epoch = topic.partition(PartitionIndex(partition)).map(|it| it.leader_epoch);
+        let leader_epoch = topic
+            .partition(PartitionIndex(partition))
+            .map(|it| it.leader_epoch);
         let search = Search::at(position.first_offset().unwrap_or(0));
-        Self { topic: topic.name.clone(), topic_id: topic.id, partition, position, leader_epoch, search, lag: None }
+        Self {
+            topic: topic.name.clone(),
+            topic_id: topic.id,
+            partition,
+            position,
+            leader_epoch,
+            search,
+            lag: None,
+        }
     }
 
     /// The number of offsets that were deleted before the group has reached them, unless they had no record.
     pub(crate) fn deleted_unread(&self) -> i64 {
-        let start = self.lag.map(|lag| lag.log_start_offset).filter(|start| *start > self.search.empty_until);
-        start.zip(self.offset()).map_or(0, |(start, offset)| start - offset)
+        let start = self
+            .lag
+            .map(|lag| lag.log_start_offset)
+            .filter(|start| *start > self.search.empty_until);
+        start
+            .zip(self.offset())
+            .map_or(0, |(start, offset)| start - offset)
     }
 
     /// Whether one offset was deleted that nobody has examined. A group that has read everything often stands at a
@@ -104,12 +131,18 @@ impl PartitionProgress {
     /// Whether the group has no offset, and all records are from before it was first measured. A member that begins at
     /// the end has nothing to commit then.
     pub(crate) fn is_idle_without_commit(&self) -> bool {
-        self.lag.is_some_and(|lag| lag.records.is_none() && Some(lag.high_watermark) == self.search.first_end)
+        self.lag.is_some_and(|lag| {
+            lag.records.is_none() && Some(lag.high_watermark) == self.search.first_end
+        })
     }
 
     /// The committed offset, or the first one that a share group has not finished.
     pub(crate) fn offset(&self) -> Option<i64> {
-        if let Position::At { offset, .. } = self.position { Some(offset) } else { None }
+        if let Position::At { offset, .. } = self.position {
+            Some(offset)
+        } else {
+            None
+        }
     }
 
     /// The lag, if it is known.
@@ -150,15 +183,26 @@ impl LagSum {
                 (None, _) => sum.unanswered += 1,
                 (Some(PartitionLag { records: None, .. }), None) => sum.uncommitted += 1,
                 (Some(PartitionLag { records: None, .. }), Some(_)) => sum.beyond_end += 1,
-                (Some(PartitionLag { records: Some(records), age, .. }), _) => {
+                (
+                    Some(PartitionLag {
+                        records: Some(records),
+                        age,
+                        ..
+                    }),
+                    _,
+                ) => {
                     sum.records = Some(records.saturating_add(sum.records.unwrap_or(0)));
                     sum.age = sum.age.max(age);
                     sum.undated += usize::from(age.is_none());
-                    sum.deleted_unread = sum.deleted_unread.saturating_add(progress.deleted_unread());
+                    sum.deleted_unread =
+                        sum.deleted_unread.saturating_add(progress.deleted_unread());
                 }
             }
         }
-        Self { age: sum.age.filter(|age| sum.undated == 0 || !age.is_zero()), ..sum }
+        Self {
+            age: sum.age.filter(|age| sum.undated == 0 || !age.is_zero()),
+            ..sum
+        }
     }
 
     /// The number of partitions that `records` lacks.
@@ -180,11 +224,23 @@ pub(super) struct LogOffsets {
 
 impl LogOffsets {
     pub(super) fn new(asked: Vec<i64>, answer: LagPartitionResult) -> Self {
-        let LagPartitionResult { log_start_offset, last_stable_offset, end_offset, .. } = answer;
+        let LagPartitionResult {
+            log_start_offset,
+            last_stable_offset,
+            end_offset,
+            ..
+        } = answer;
         let next_record = |(index, offset): (usize, i64)| {
             // Apache Kafka and earlier releases do not look for the next record.
-            let next = answer.next_offsets.get(index).copied().unwrap_or(offset.max(log_start_offset));
-            (offset, (next, answer.ages_ms.get(index).copied().unwrap_or(-1)))
+            let next = answer
+                .next_offsets
+                .get(index)
+                .copied()
+                .unwrap_or(offset.max(log_start_offset));
+            (
+                offset,
+                (next, answer.ages_ms.get(index).copied().unwrap_or(-1)),
+            )
         };
         let next_records = asked.into_iter().enumerate().map(next_record).collect();
         Self {
@@ -198,9 +254,19 @@ impl LogOffsets {
 
     /// Advances the `search` for which the leader was asked.
     pub(super) fn lag_at(&self, position: Position, search: &mut Search) -> Option<PartitionLag> {
-        let Self { log_start_offset, last_stable_offset, end_offset: end, .. } = *self;
-        let (first, (next, age_ms)) = (position.first_offset()?, *self.next_records.get(&search.reached)?);
-        let age = u64::try_from(age_ms).ok().map(|age_ms| Duration::from_millis(age_ms.max(1)));
+        let Self {
+            log_start_offset,
+            last_stable_offset,
+            end_offset: end,
+            ..
+        } = *self;
+        let (first, (next, age_ms)) = (
+            position.first_offset()?,
+            *self.next_records.get(&search.reached)?,
+        );
+        let age = u64::try_from(age_ms)
+            .ok()
+            .map(|age_ms| Duration::from_millis(age_ms.max(1)));
         search.reached = next.max(first);
         if log_start_offset <= search.empty_until {
             let is_found = self.has_searched && next < end && age_ms != CUT_SHORT;
@@ -215,12 +281,26 @@ impl LogOffsets {
         let records = match position {
             // It is not known which of the finished records lie before the next one, but no more can be left to do
             // than the log has from there on.
-            Position::At { offset, finished } if next <= end => Some((end - offset - finished).clamp(0, end - next)),
+            Position::At { offset, finished } if next <= end => {
+                Some((end - offset - finished).clamp(0, end - next))
+            }
             Position::Uncommitted if next == end => Some(0),
             _ => None,
         };
-        let age = records.and_then(|records| if records == 0 { Some(Duration::ZERO) } else { age });
-        Some(PartitionLag { log_start_offset, last_stable_offset, high_watermark: end, records, age })
+        let age = records.and_then(|records| {
+            if records == 0 {
+                Some(Duration::ZERO)
+            } else {
+                age
+            }
+        });
+        Some(PartitionLag {
+            log_start_offset,
+            last_stable_offset,
+            high_watermark: end,
+            records,
+            age,
+        })
     }
 }
 
@@ -233,23 +313,54 @@ mod tests {
     /// The lag in a log that ends at 100, whose leader finds the next record at `next`.
     fn records(position: Position, log_start_offset: i64, next: Option<i64>) -> Option<i64> {
         let next_offsets = Vec::from_iter(next);
-        let answer = LagPartitionResult { log_start_offset, end_offset: 100, next_offsets, ..Default::default() };
+        let answer = LagPartitionResult {
+            log_start_offset,
+            end_offset: 100,
+            next_offsets,
+            ..Default::default()
+        };
         let first = position.first_offset().unwrap();
-        LogOffsets::new(vec![first], answer).lag_at(position, &mut Search::at(first)).unwrap().records
+        LogOffsets::new(vec![first], answer)
+            .lag_at(position, &mut Search::at(first))
+            .unwrap()
+            .records
     }
 
     #[test]
     fn a_lag_has_neither_finished_nor_deleted_records() {
         for (finished, expected) in [(3, [95, 95, 40, 0]), (0, [98, 98, 40, 0])] {
-            let lag = |start| records(Position::At { offset: 2, finished }, start, None).unwrap();
+            let lag = |start| {
+                records(
+                    Position::At {
+                        offset: 2,
+                        finished,
+                    },
+                    start,
+                    None,
+                )
+                .unwrap()
+            };
             assert_eq!([-1, 0, 60, 100].map(lag), expected);
         }
     }
 
     #[test]
     fn a_lag_is_unknown_beyond_the_end_and_without_a_commit_unless_there_is_nothing_to_read() {
-        assert_eq!(records(Position::At { offset: 101, finished: 0 }, 0, Some(101)), None);
-        assert_eq!([99, 100].map(|next| records(Position::Uncommitted, 0, Some(next))), [None, Some(0)]);
+        assert_eq!(
+            records(
+                Position::At {
+                    offset: 101,
+                    finished: 0
+                },
+                0,
+                Some(101)
+            ),
+            None
+        );
+        assert_eq!(
+            [99, 100].map(|next| records(Position::Uncommitted, 0, Some(next))),
+            [None, Some(0)]
+        );
     }
 
     #[test]
@@ -258,7 +369,10 @@ mod tests {
             topic: TopicName::from("orders"),
             topic_id: TopicId(dohle_model::Uuid::ZERO),
             partition: 0,
-            position: Position::At { offset: 9 - records, finished: 0 },
+            position: Position::At {
+                offset: 9 - records,
+                finished: 0,
+            },
             leader_epoch: None,
             search: Search::at(0),
             lag: Some(PartitionLag {
@@ -270,7 +384,10 @@ mod tests {
             }),
         };
         let beside_undated = |known| LagSum::of(&[known, (1, None)].map(progress)).age;
-        assert_eq!([(2, Some(60)), (0, Some(0))].map(beside_undated), [Some(Duration::from_secs(60)), None]);
+        assert_eq!(
+            [(2, Some(60)), (0, Some(0))].map(beside_undated),
+            [Some(Duration::from_secs(60)), None]
+        );
     }
 
     #[test]
@@ -290,7 +407,19 @@ mod tests {
                 offsets_epoch: None,
             })
         };
-        assert_eq!(position(&[(5, 6, 2), (7, 7, 4), (9, 11, 2)]), Position::At { offset: 8, finished: 3 });
-        assert_eq!(position(&[(5, 5, 3), (6, 7, 2), (8, 8, 0)]), Position::At { offset: 5, finished: 2 });
+        assert_eq!(
+            position(&[(5, 6, 2), (7, 7, 4), (9, 11, 2)]),
+            Position::At {
+                offset: 8,
+                finished: 3
+            }
+        );
+        assert_eq!(
+            position(&[(5, 5, 3), (6, 7, 2), (8, 8, 0)]),
+            Position::At {
+                offset: 5,
+                finished: 2
+            }
+        );
     }
 }

@@ -49,10 +49,17 @@ pub(crate) async fn run(monitor: Weak<LagMonitor>) {
             last = None;
             continue;
         }
-        let Some(monitor) = monitor.upgrade() else { return };
+        let Some(monitor) = monitor.upgrade() else {
+            return;
+        };
         let metadata_offset = monitor.image.load().metadata_offset();
-        let (now, position) =
-            (Instant::now(), Position { appended_bytes: monitor.replicas.appended_bytes(), metadata_offset });
+        let (now, position) = (
+            Instant::now(),
+            Position {
+                appended_bytes: monitor.replicas.appended_bytes(),
+                metadata_offset,
+            },
+        );
         match &mut last {
             // Retention changes the oldest unread record without an append, so no sample holds for ever.
             Some(last) if last.is_settled && last.position == position && now < last.at + KEPT => {
@@ -65,7 +72,11 @@ pub(crate) async fn run(monitor: Weak<LagMonitor>) {
 }
 
 /// Returns `None` while groups are loading.
-async fn sample(monitor: &LagMonitor, position: Position, previous: Option<Position>) -> Option<Sampled> {
+async fn sample(
+    monitor: &LagMonitor,
+    position: Position,
+    previous: Option<Position>,
+) -> Option<Sampled> {
     let at = Instant::now();
     let groups = monitor.groups.list_summaries(None).await.ok()?;
     let measured = measure(monitor, &Vec::from_iter(&groups), OFFSETS_MAX).await;
@@ -74,7 +85,9 @@ async fn sample(monitor: &LagMonitor, position: Position, previous: Option<Posit
     let mut is_settled = previous == Some(position);
     let (mut lags, mut offset_count) = (Vec::new(), 0);
     for (group, partitions) in groups.into_iter().zip(measured) {
-        let Some(partitions) = partitions else { continue };
+        let Some(partitions) = partitions else {
+            continue;
+        };
         is_settled = is_settled && changes_are_visible(monitor, &group, &partitions);
         offset_count += partitions.len();
         lags.extend(total(group.group_id, &partitions));
@@ -82,25 +95,46 @@ async fn sample(monitor: &LagMonitor, position: Position, previous: Option<Posit
     }
     monitor.history.lock().add(at, lags);
     let intervals = u32::try_from(offset_count.div_ceil(OFFSETS_PER_INTERVAL)).unwrap_or(u32::MAX);
-    Some(Sampled { at, position, is_settled, pause: INTERVAL * intervals.min(INTERVALS_MAX) })
+    Some(Sampled {
+        at,
+        position,
+        is_settled,
+        pause: INTERVAL * intervals.min(INTERVALS_MAX),
+    })
 }
 
 /// Whether each change of the group's lag comes with an append on this broker.
-fn changes_are_visible(monitor: &LagMonitor, group: &GroupSummary, partitions: &[PartitionProgress]) -> bool {
+fn changes_are_visible(
+    monitor: &LagMonitor,
+    group: &GroupSummary,
+    partitions: &[PartitionProgress],
+) -> bool {
     let image = monitor.image.load();
     let is_replicated_here = |progress: &PartitionProgress| {
-        let partition = image.topic(&progress.topic).and_then(|it| it.partition(PartitionIndex(progress.partition)));
+        let partition = image
+            .topic(&progress.topic)
+            .and_then(|it| it.partition(PartitionIndex(progress.partition)));
         partition.is_some_and(|partition| partition.isr.contains(&monitor.peers.node_id))
     };
     // The state of a share group may be on another broker.
     (group.share_partitions.is_empty() || group.members == 0)
-        && partitions.iter().all(|progress| progress.lag.is_some() && is_replicated_here(progress))
+        && partitions
+            .iter()
+            .all(|progress| progress.lag.is_some() && is_replicated_here(progress))
 }
 
 /// Sums up the partitions. Returns `None` unless all were measured, because a smaller sum would look like
 /// progress.
 fn total(group_id: String, partitions: &[PartitionProgress]) -> Option<TotalLag> {
     let sum = Some(LagSum::of(partitions)).filter(|sum| sum.unanswered == 0)?;
-    let topics = partitions.chunk_by(|a, b| a.topic == b.topic).map(|chunk| chunk[0].topic.clone()).collect();
-    Some(TotalLag { group_id, topics, records: sum.records?, time: sum.age.filter(|_| sum.undated == 0) })
+    let topics = partitions
+        .chunk_by(|a, b| a.topic == b.topic)
+        .map(|chunk| chunk[0].topic.clone())
+        .collect();
+    Some(TotalLag {
+        group_id,
+        topics,
+        records: sum.records?,
+        time: sum.age.filter(|_| sum.undated == 0),
+    })
 }

@@ -29,7 +29,11 @@ pub(super) struct Search {
 
 impl Search {
     pub(super) fn at(offset: i64) -> Self {
-        Self { reached: offset, empty_until: offset, ..Self::default() }
+        Self {
+            reached: offset,
+            empty_until: offset,
+            ..Self::default()
+        }
     }
 }
 
@@ -50,12 +54,23 @@ impl Searches {
     pub(super) fn resume(&self, group: &str, partitions: &mut [PartitionProgress]) {
         let group = Arc::from(group);
         for progress in partitions {
-            let kept = self.0.get(&(Arc::clone(&group), progress.topic_id, progress.partition));
-            let Some(kept) = kept.filter(|kept| kept.offset == progress.offset()) else { continue };
+            let kept = self
+                .0
+                .get(&(Arc::clone(&group), progress.topic_id, progress.partition));
+            let Some(kept) = kept.filter(|kept| kept.offset == progress.offset()) else {
+                continue;
+            };
             // After an unclean election, the same offsets may have other records.
             let is_same_log = kept.leader_epoch == progress.leader_epoch;
-            let reached = if is_same_log { kept.search.reached } else { progress.search.reached };
-            progress.search = Search { reached, ..kept.search };
+            let reached = if is_same_log {
+                kept.search.reached
+            } else {
+                progress.search.reached
+            };
+            progress.search = Search {
+                reached,
+                ..kept.search
+            };
         }
     }
 
@@ -63,11 +78,17 @@ impl Searches {
         let group = Arc::from(group);
         for progress in partitions {
             let key = (Arc::clone(&group), progress.topic_id, progress.partition);
-            let (search, offset, leader_epoch) = (progress.search, progress.offset(), progress.leader_epoch);
+            let (search, offset, leader_epoch) =
+                (progress.search, progress.offset(), progress.leader_epoch);
             let earlier = self.0.remove(&key);
             let kept = match progress.position.first_offset() {
                 None => earlier.map(|kept| Kept { at: now, ..kept }),
-                Some(first) => (search != Search::at(first)).then_some(Kept { search, offset, leader_epoch, at: now }),
+                Some(first) => (search != Search::at(first)).then_some(Kept {
+                    search,
+                    offset,
+                    leader_epoch,
+                    at: now,
+                }),
             };
             if let Some(kept) = kept.filter(|_| self.0.len() < SEARCHES_MAX) {
                 self.0.insert(key, kept);

@@ -18,7 +18,8 @@ use super::progress::{PartitionProgress, Position};
 use super::{LagMonitor, REQUEST_TIMEOUT, WantedOffsets, ask_all};
 
 /// The message for a partition whose leader has not answered.
-pub(crate) const NO_END_OFFSET: &str = "The leader of the partition has not reported its end offset.";
+pub(crate) const NO_END_OFFSET: &str =
+    "The leader of the partition has not reported its end offset.";
 
 /// Returns the positions of each group. The share coordinators have to answer by the `deadline`.
 pub(super) async fn positions(
@@ -28,18 +29,27 @@ pub(super) async fn positions(
     deadline: Instant,
 ) -> Vec<Vec<PartitionProgress>> {
     let read = |key: SharePartitionKey| async move {
-        let read = async { state_of(monitor, &key, monitor.share_state.read_summary(&key).await?).await };
+        let read =
+            async { state_of(monitor, &key, monitor.share_state.read_summary(&key).await?).await };
         let state = timeout_at(deadline, read).await.ok().and_then(Result::ok);
         (key, state)
     };
     let mut reads = Vec::new();
     for group in groups {
-        let key = |&(topic, index): &_| SharePartitionKey::new(group.group_id.as_str(), topic, PartitionIndex(index));
-        reads.push(join_all(Vec::from_iter(group.share_partitions.iter().map(key).map(read))));
+        let key = |&(topic, index): &_| {
+            SharePartitionKey::new(group.group_id.as_str(), topic, PartitionIndex(index))
+        };
+        reads.push(join_all(Vec::from_iter(
+            group.share_partitions.iter().map(key).map(read),
+        )));
     }
     let states = join_all(reads).await;
-    let epochs =
-        Vec::from_iter(states.iter().flatten().filter_map(|(key, it)| Some((key, it.as_ref()?.offsets_epoch?))));
+    let epochs = Vec::from_iter(
+        states
+            .iter()
+            .flatten()
+            .filter_map(|(key, it)| Some((key, it.as_ref()?.offsets_epoch?))),
+    );
     let ends = EpochEnds::read(monitor, image, epochs, Instant::now() + REQUEST_TIMEOUT).await;
     let progress = |(key, state): (SharePartitionKey, Option<ShareState>)| {
         let position = state.map_or(Position::Unknown, |mut state| {
@@ -49,9 +59,16 @@ pub(super) async fn positions(
             }
             Position::of_share_state(&state)
         });
-        Some(PartitionProgress::new(image.topic_by_id(key.topic_id())?, key.partition().0, position))
+        Some(PartitionProgress::new(
+            image.topic_by_id(key.topic_id())?,
+            key.partition().0,
+            position,
+        ))
     };
-    states.into_iter().map(|states| states.into_iter().filter_map(progress).collect()).collect()
+    states
+        .into_iter()
+        .map(|states| states.into_iter().filter_map(progress).collect())
+        .collect()
 }
 
 /// Returns the summaries of share partitions, in their order. The leaders have to answer within `timeout`.
@@ -60,15 +77,28 @@ pub(crate) async fn summaries(
     keys: &[SharePartitionKey],
     timeout: Duration,
 ) -> Vec<Result<StateSummary, ShareStateError>> {
-    let stored = join_all(Vec::from_iter(keys.iter().map(|key| monitor.share_state.read_summary(key)))).await;
-    let started = keys.iter().zip(&stored).filter_map(|(key, read)| Some((key, started_in(read.as_ref().ok()?)?)));
-    let ends =
-        &EpochEnds::read(monitor, &monitor.image.load_full(), Vec::from_iter(started), Instant::now() + timeout).await;
+    let stored = join_all(Vec::from_iter(
+        keys.iter().map(|key| monitor.share_state.read_summary(key)),
+    ))
+    .await;
+    let started = keys
+        .iter()
+        .zip(&stored)
+        .filter_map(|(key, read)| Some((key, started_in(read.as_ref().ok()?)?)));
+    let ends = &EpochEnds::read(
+        monitor,
+        &monitor.image.load_full(),
+        Vec::from_iter(started),
+        Instant::now() + timeout,
+    )
+    .await;
     let mut corrections = Vec::new();
     for (key, summary) in keys.iter().zip(stored) {
         corrections.push(async move {
             let summary = summary?;
-            let Some(end) = ends.of(key, started_in(&summary))? else { return Ok(summary) };
+            let Some(end) = ends.of(key, started_in(&summary))? else {
+                return Ok(summary);
+            };
             let mut state = match state_of(monitor, key, summary).await {
                 // The leader has just loaded the state, and has corrected it.
                 Err(error) if error.code == ErrorCode::FencedLeaderEpoch => {
@@ -76,11 +106,13 @@ pub(crate) async fn summaries(
                 }
                 read => read?,
             };
-            let corrected = state.truncate(end).map(|delivery_complete_count| StateSummary {
-                start_offset: state.start_offset,
-                delivery_complete_count,
-                ..summary
-            });
+            let corrected = state
+                .truncate(end)
+                .map(|delivery_complete_count| StateSummary {
+                    start_offset: state.start_offset,
+                    delivery_complete_count,
+                    ..summary
+                });
             Ok(corrected.unwrap_or(summary))
         });
     }
@@ -98,9 +130,20 @@ async fn state_of(
     key: &SharePartitionKey,
     summary: StateSummary,
 ) -> Result<ShareState, ShareStateError> {
-    let StateSummary { state_epoch, leader_epoch, start_offset, delivery_complete_count, offsets_epoch } = summary;
+    let StateSummary {
+        state_epoch,
+        leader_epoch,
+        start_offset,
+        delivery_complete_count,
+        offsets_epoch,
+    } = summary;
     if start_offset < 0 || delivery_complete_count <= 0 {
-        return Ok(ShareState { state_epoch, start_offset, state_batches: Vec::new(), offsets_epoch });
+        return Ok(ShareState {
+            state_epoch,
+            start_offset,
+            state_batches: Vec::new(),
+            offsets_epoch,
+        });
     }
     // As in Kafka, the stored start offset stays before the records that the latest write has finished. Only the
     // batches tell which these are. A read with the stored leader epoch changes nothing, and fences nobody.
@@ -121,7 +164,9 @@ impl EpochEnds {
         let (mut ends, mut wanted) = (BTreeMap::new(), WantedOffsets::default());
         for (key, epoch) in epochs {
             let (topic, index) = (key.topic_id(), key.partition());
-            let partition = image.topic_by_id(topic).and_then(|topic| topic.partition(index));
+            let partition = image
+                .topic_by_id(topic)
+                .and_then(|topic| topic.partition(index));
             if partition.is_some_and(|partition| epoch < partition.leader_epoch) {
                 ends.insert((topic, index, epoch), Err(ErrorCode::LeaderNotAvailable));
                 if let Some(question) = wanted.add(image, (topic, index)) {
@@ -131,19 +176,38 @@ impl EpochEnds {
         }
         for (topic, asked, answer) in ask_all(monitor, wanted, deadline).await {
             for (place, epoch) in asked.epochs.into_iter().enumerate() {
-                let end = match ErrorCode::from_code(answer.error_code).unwrap_or(ErrorCode::UnknownServerError) {
-                    ErrorCode::None => Ok(answer.epoch_ends.get(place).copied().filter(|end| *end >= 0)),
+                let end = match ErrorCode::from_code(answer.error_code)
+                    .unwrap_or(ErrorCode::UnknownServerError)
+                {
+                    ErrorCode::None => Ok(answer
+                        .epoch_ends
+                        .get(place)
+                        .copied()
+                        .filter(|end| *end >= 0)),
                     error => Err(error),
                 };
-                ends.insert((topic, PartitionIndex(asked.partition_index), LeaderEpoch(epoch)), end);
+                ends.insert(
+                    (
+                        topic,
+                        PartitionIndex(asked.partition_index),
+                        LeaderEpoch(epoch),
+                    ),
+                    end,
+                );
             }
         }
         Self(ends)
     }
 
     /// The offset beyond which a state from this epoch has only lost records, if there is such a limit.
-    fn of(&self, key: &SharePartitionKey, epoch: Option<LeaderEpoch>) -> Result<Option<i64>, ShareStateError> {
+    fn of(
+        &self,
+        key: &SharePartitionKey,
+        epoch: Option<LeaderEpoch>,
+    ) -> Result<Option<i64>, ShareStateError> {
         let end = epoch.and_then(|epoch| self.0.get(&(key.topic_id(), key.partition(), epoch)));
-        end.copied().unwrap_or(Ok(None)).map_err(|code| ShareStateError::new(code, NO_END_OFFSET))
+        end.copied()
+            .unwrap_or(Ok(None))
+            .map_err(|code| ShareStateError::new(code, NO_END_OFFSET))
     }
 }

@@ -47,7 +47,13 @@ impl LocalCalls {
         published: watch::Receiver<i64>,
     ) -> Self {
         let (calls, confirmed_calls) = (AtomicU64::new(0), Mutex::new(0));
-        Self(Arc::new(Shared { coordinator, controller, published, calls, confirmed_calls }))
+        Self(Arc::new(Shared {
+            coordinator,
+            controller,
+            published,
+            calls,
+            confirmed_calls,
+        }))
     }
 
     pub(super) fn coordinator(&self) -> &ShareCoordinator {
@@ -64,9 +70,16 @@ impl LocalCalls {
         if !operation.needs_committed_metadata() {
             return Either::Left(operation.start(&self.0.coordinator, key));
         }
-        let (shared, call) = (Arc::clone(&self.0), self.0.calls.fetch_add(1, Ordering::SeqCst) + 1);
+        let (shared, call) = (
+            Arc::clone(&self.0),
+            self.0.calls.fetch_add(1, Ordering::SeqCst) + 1,
+        );
         Either::Right(Box::pin(async move {
-            timeout(CATCH_UP_TIMEOUT, shared.catch_up(call)).await.ok().flatten().ok_or(STALE_METADATA)?;
+            timeout(CATCH_UP_TIMEOUT, shared.catch_up(call))
+                .await
+                .ok()
+                .flatten()
+                .ok_or(STALE_METADATA)?;
             operation.start(&shared.coordinator, key).await
         }))
     }
@@ -80,7 +93,11 @@ impl Shared {
         if *confirmed_calls < call {
             let calls = self.calls.load(Ordering::SeqCst);
             let committed = self.controller.committed_offset().await.ok()?;
-            self.published.clone().wait_for(|offset| *offset >= committed).await.ok()?;
+            self.published
+                .clone()
+                .wait_for(|offset| *offset >= committed)
+                .await
+                .ok()?;
             *confirmed_calls = calls;
         }
         Some(())

@@ -5,11 +5,13 @@ use dohle_model::{PartitionIndex, TopicId};
 use dohle_protocol::messages::{
     DeleteShareGroupStateRequest, DeleteShareGroupStateResponse, InitializeShareGroupStateRequest,
     InitializeShareGroupStateResponse, ReadShareGroupStateRequest, ReadShareGroupStateResponse,
-    ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse, WriteShareGroupStateRequest,
-    WriteShareGroupStateResponse, delete_share_group_state_request, delete_share_group_state_response,
-    initialize_share_group_state_request, initialize_share_group_state_response, read_share_group_state_request,
-    read_share_group_state_response, read_share_group_state_summary_request, read_share_group_state_summary_response,
-    write_share_group_state_request, write_share_group_state_response,
+    ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse,
+    WriteShareGroupStateRequest, WriteShareGroupStateResponse, delete_share_group_state_request,
+    delete_share_group_state_response, initialize_share_group_state_request,
+    initialize_share_group_state_response, read_share_group_state_request,
+    read_share_group_state_response, read_share_group_state_summary_request,
+    read_share_group_state_summary_response, write_share_group_state_request,
+    write_share_group_state_response,
 };
 use dohle_protocol::{ErrorCode, Request};
 use dohle_share_coordinator::ShareStateError;

@@ -4,13 +4,14 @@
 use dohle_model::LeaderEpoch;
 use dohle_protocol::messages::{
     DeleteShareGroupStateRequest, InitializeShareGroupStateRequest, ReadShareGroupStateRequest,
-    ReadShareGroupStateSummaryRequest, WriteShareGroupStateRequest, initialize_share_group_state_request,
-    read_share_group_state_request, read_share_group_state_response, read_share_group_state_summary_request,
+    ReadShareGroupStateSummaryRequest, WriteShareGroupStateRequest,
+    initialize_share_group_state_request, read_share_group_state_request,
+    read_share_group_state_response, read_share_group_state_summary_request,
     read_share_group_state_summary_response, write_share_group_state_request,
 };
 use dohle_share_coordinator::{
-    InitialState, ShareCoordinator, SharePartitionKey, ShareState, StateBatch, StateFuture, StateSummary, StateUpdate,
-    UNINITIALIZED_START_OFFSET,
+    InitialState, ShareCoordinator, SharePartitionKey, ShareState, StateBatch, StateFuture,
+    StateSummary, StateUpdate, UNINITIALIZED_START_OFFSET,
 };
 
 use super::messages::StateRequest;
@@ -26,7 +27,11 @@ pub(crate) trait StateOperation: Clone + Send + Sync + 'static {
     type Output: Send + 'static;
 
     /// Starts the operation on this broker.
-    fn start(self, coordinator: &ShareCoordinator, key: SharePartitionKey) -> StateFuture<Self::Output>;
+    fn start(
+        self,
+        coordinator: &ShareCoordinator,
+        key: SharePartitionKey,
+    ) -> StateFuture<Self::Output>;
     /// Whether the result would be wrong with a leader epoch that has ended.
     fn needs_committed_metadata(&self) -> bool {
         false
@@ -80,7 +85,10 @@ pub(crate) struct StateRead {
 
 impl StateRead {
     pub(crate) fn new(leader_epoch: LeaderEpoch) -> Self {
-        Self { leader_epoch, wants_offsets_epoch: true }
+        Self {
+            leader_epoch,
+            wants_offsets_epoch: true,
+        }
     }
 }
 
@@ -109,12 +117,22 @@ impl StateOperation for InitialState {
     }
 
     fn into_data(self) -> PartitionData<Self> {
-        let Self { state_epoch, start_offset } = self;
-        initialize_share_group_state_request::PartitionData { state_epoch, start_offset, ..Default::default() }
+        let Self {
+            state_epoch,
+            start_offset,
+        } = self;
+        initialize_share_group_state_request::PartitionData {
+            state_epoch,
+            start_offset,
+            ..Default::default()
+        }
     }
 
     fn from_data(data: PartitionData<Self>) -> Self {
-        Self { state_epoch: data.state_epoch, start_offset: data.start_offset }
+        Self {
+            state_epoch: data.state_epoch,
+            start_offset: data.start_offset,
+        }
     }
 }
 
@@ -122,29 +140,56 @@ impl StateOperation for StateRead {
     type Request = ReadShareGroupStateRequest;
     type Output = ShareState;
 
-    fn start(self, coordinator: &ShareCoordinator, key: SharePartitionKey) -> StateFuture<ShareState> {
+    fn start(
+        self,
+        coordinator: &ShareCoordinator,
+        key: SharePartitionKey,
+    ) -> StateFuture<ShareState> {
         let read = coordinator.read(key, self.leader_epoch);
-        if self.wants_offsets_epoch { read } else { read.map_output(|it| ShareState { offsets_epoch: None, ..it }) }
+        if self.wants_offsets_epoch {
+            read
+        } else {
+            read.map_output(|it| ShareState {
+                offsets_epoch: None,
+                ..it
+            })
+        }
     }
 
     fn output_without_state() -> ShareState {
-        ShareState { start_offset: UNINITIALIZED_START_OFFSET, ..ShareState::default() }
+        ShareState {
+            start_offset: UNINITIALIZED_START_OFFSET,
+            ..ShareState::default()
+        }
     }
 
     fn into_data(self) -> PartitionData<Self> {
-        let Self { leader_epoch: LeaderEpoch(leader_epoch), wants_offsets_epoch } = self;
-        read_share_group_state_request::PartitionData { leader_epoch, wants_offsets_epoch, ..Default::default() }
+        let Self {
+            leader_epoch: LeaderEpoch(leader_epoch),
+            wants_offsets_epoch,
+        } = self;
+        read_share_group_state_request::PartitionData {
+            leader_epoch,
+            wants_offsets_epoch,
+            ..Default::default()
+        }
     }
 
     fn from_data(data: PartitionData<Self>) -> Self {
-        Self { leader_epoch: LeaderEpoch(data.leader_epoch), wants_offsets_epoch: data.wants_offsets_epoch }
+        Self {
+            leader_epoch: LeaderEpoch(data.leader_epoch),
+            wants_offsets_epoch: data.wants_offsets_epoch,
+        }
     }
 
     fn output_to_result(state: ShareState) -> PartitionResult<Self> {
         read_share_group_state_response::PartitionResult {
             state_epoch: state.state_epoch,
             start_offset: state.start_offset,
-            state_batches: converted!(state.state_batches, read_share_group_state_response::StateBatch),
+            state_batches: converted!(
+                state.state_batches,
+                read_share_group_state_response::StateBatch
+            ),
             offsets_epoch: state.offsets_epoch.map_or(-1, |epoch| epoch.0),
             ..Default::default()
         }
@@ -175,7 +220,10 @@ impl StateOperation for StateUpdate {
             is_epoch_current: self.is_epoch_current,
             start_offset: self.start_offset,
             delivery_complete_count: self.delivery_complete_count,
-            state_batches: converted!(self.state_batches, write_share_group_state_request::StateBatch),
+            state_batches: converted!(
+                self.state_batches,
+                write_share_group_state_request::StateBatch
+            ),
             ..Default::default()
         }
     }
@@ -213,9 +261,20 @@ impl StateOperation for SummaryRead {
     type Request = ReadShareGroupStateSummaryRequest;
     type Output = StateSummary;
 
-    fn start(self, coordinator: &ShareCoordinator, key: SharePartitionKey) -> StateFuture<StateSummary> {
+    fn start(
+        self,
+        coordinator: &ShareCoordinator,
+        key: SharePartitionKey,
+    ) -> StateFuture<StateSummary> {
         let read = coordinator.read_summary(key);
-        if self.wants_offsets_epoch { read } else { read.map_output(|it| StateSummary { offsets_epoch: None, ..it }) }
+        if self.wants_offsets_epoch {
+            read
+        } else {
+            read.map_output(|it| StateSummary {
+                offsets_epoch: None,
+                ..it
+            })
+        }
     }
 
     fn output_without_state() -> StateSummary {
@@ -223,13 +282,20 @@ impl StateOperation for SummaryRead {
     }
 
     fn into_data(self) -> PartitionData<Self> {
-        let Self { wants_offsets_epoch } = self;
-        read_share_group_state_summary_request::PartitionData { wants_offsets_epoch, ..Default::default() }
+        let Self {
+            wants_offsets_epoch,
+        } = self;
+        read_share_group_state_summary_request::PartitionData {
+            wants_offsets_epoch,
+            ..Default::default()
+        }
     }
 
     // Kafka ignores the leader epoch of this request, too.
     fn from_data(data: PartitionData<Self>) -> Self {
-        Self { wants_offsets_epoch: data.wants_offsets_epoch }
+        Self {
+            wants_offsets_epoch: data.wants_offsets_epoch,
+        }
     }
 
     fn output_to_result(summary: StateSummary) -> PartitionResult<Self> {

@@ -17,13 +17,24 @@ impl FetchOperation {
     /// Reads and loads what needs a disk. Each disk is read once: memory may be too short to keep everything until the
     /// response is sent. A directory that is offline, or keeps others waiting, is skipped.
     pub(crate) async fn load(&mut self) {
-        let fetcher = if self.limits.follower.is_some() { Fetcher::Follower } else { Fetcher::Consumer };
+        let fetcher = if self.limits.follower.is_some() {
+            Fetcher::Follower
+        } else {
+            Fetcher::Consumer
+        };
         let mut read = Vec::new();
         while let Some(directory) = self.next_disk(&read) {
-            let cold_read =
-                ColdRead::new(&directory, fetcher, self.partitions.iter().flatten(), self.context.has_idle());
+            let cold_read = ColdRead::new(
+                &directory,
+                fetcher,
+                self.partitions.iter().flatten(),
+                self.context.has_idle(),
+            );
             let (copy, at) = (self.clone(), Arc::clone(&directory));
-            if let Some(loaded) = cold_read.run(&mut self.limits.deadline, move || copy.wait_for_disk(&at)).await {
+            if let Some(loaded) = cold_read
+                .run(&mut self.limits.deadline, move || copy.wait_for_disk(&at))
+                .await
+            {
                 *self = loaded;
                 read.push(directory);
             } else {
@@ -38,9 +49,14 @@ impl FetchOperation {
     /// The log directory of the first partition that needs the disk, unless it is one of `read`.
     fn next_disk(&self, read: &[Arc<HostedDirectory>]) -> Option<Arc<HostedDirectory>> {
         let results = self.partitions.iter().zip(&self.results);
-        let mut results = results.filter_map(|(partition, result)| Some((partition.as_ref()?, result)));
-        let is_read = |partition: &Partition| read.iter().any(|known| Arc::ptr_eq(known, partition.directory()));
-        let next = results.find(|(partition, result)| !is_read(partition) && needs_disk(partition, result));
+        let mut results =
+            results.filter_map(|(partition, result)| Some((partition.as_ref()?, result)));
+        let is_read = |partition: &Partition| {
+            read.iter()
+                .any(|known| Arc::ptr_eq(known, partition.directory()))
+        };
+        let next = results
+            .find(|(partition, result)| !is_read(partition) && needs_disk(partition, result));
         next.map(|(partition, _)| Arc::clone(partition.directory()))
     }
 
@@ -50,15 +66,22 @@ impl FetchOperation {
             self.read(Some(directory));
         }
         for index in 0..self.results.len() {
-            let partition = self.partitions[index].as_ref().filter(|it| Arc::ptr_eq(it.directory(), directory));
-            let (Some(partition), Some(slice)) = (partition, &self.results[index].records) else { continue };
+            let partition = self.partitions[index]
+                .as_ref()
+                .filter(|it| Arc::ptr_eq(it.directory(), directory));
+            let (Some(partition), Some(slice)) = (partition, &self.results[index].records) else {
+                continue;
+            };
             let _reading = directory.reading();
             // Recent records are only likely to be in memory, and the check of a region leaves out its start.
             if !slice.is_recent && slice.file.is_in_memory(slice.position, slice.size_bytes) {
                 continue;
             }
             let target = &self.context.targets[index];
-            if let Err(error) = partition.reader().load(slice, Offset(target.position.offset)) {
+            if let Err(error) = partition
+                .reader()
+                .load(slice, Offset(target.position.offset))
+            {
                 let error = partition.read_error(error).error_code();
                 self.results[index] = ReadResult::failed(target.partition, error, true);
                 self.is_urgent = true;
@@ -70,6 +93,8 @@ impl FetchOperation {
 
 /// Whether the records have not been found yet, or sending them would wait for the disk.
 fn needs_disk(partition: &Partition, result: &ReadResult) -> bool {
-    let Some(slice) = result.records.as_ref().filter(|slice| !slice.is_recent) else { return result.is_unread };
+    let Some(slice) = result.records.as_ref().filter(|slice| !slice.is_recent) else {
+        return result.is_unread;
+    };
     partition.try_disk(|| slice.file.is_in_memory(slice.position, slice.size_bytes)) != Some(true)
 }

@@ -27,7 +27,11 @@ impl CachedPartition {
     }
 
     fn remember(&mut self, found: &ReadSummary) {
-        self.high_watermark = if found.is_irregular { -1 } else { found.high_watermark };
+        self.high_watermark = if found.is_irregular {
+            -1
+        } else {
+            found.high_watermark
+        };
         self.log_start_offset = found.log_start_offset;
         // A follower confirms this high watermark in its next request, which is then no reason to visit the partition.
         let position = &mut self.target.position;
@@ -53,7 +57,12 @@ pub(super) struct FetchSession {
 }
 
 impl FetchSession {
-    pub(super) fn new(id: i32, by_id: bool, targets: &[FetchTarget], found: &[ReadSummary]) -> Self {
+    pub(super) fn new(
+        id: i32,
+        by_id: bool,
+        targets: &[FetchTarget],
+        found: &[ReadSummary],
+    ) -> Self {
         let mut session = Self {
             id,
             by_id,
@@ -84,7 +93,9 @@ impl FetchSession {
 
     /// The partitions to visit, with their places.
     pub(super) fn active(&self) -> impl Iterator<Item = (u64, FetchTarget)> {
-        self.active.iter().map(|place| (*place, self.partitions[place].target.clone()))
+        self.active
+            .iter()
+            .map(|place| (*place, self.partitions[place].target.clone()))
     }
 
     /// What is woken by marks. `None` if no partition is idle.
@@ -93,10 +104,17 @@ impl FetchSession {
     }
 
     /// Applies a request.
-    pub(super) fn update(&mut self, terms: FetchTerms, targets: Vec<FetchTarget>, forgotten: &[(FetchTopicKey, i32)]) {
+    pub(super) fn update(
+        &mut self,
+        terms: FetchTerms,
+        targets: Vec<FetchTarget>,
+        forgotten: &[(FetchTopicKey, i32)],
+    ) {
         if terms != self.terms {
             self.idle = IdlePartitions::new(terms.follower);
-            self.partitions.values_mut().for_each(|cached| cached.idle_as = None);
+            self.partitions
+                .values_mut()
+                .for_each(|cached| cached.idle_as = None);
             self.active.extend(self.partitions.keys());
         }
         // Also if they are equal, because only clones of the same ACLs are quick to compare.
@@ -107,7 +125,11 @@ impl FetchSession {
         for key in forgotten {
             if let Some(place) = self.places.remove(key) {
                 self.active.remove(&place);
-                if let Some(key) = self.partitions.remove(&place).and_then(|cached| cached.idle_as) {
+                if let Some(key) = self
+                    .partitions
+                    .remove(&place)
+                    .and_then(|cached| cached.idle_as)
+                {
                     self.idle.remove(key);
                 }
             }
@@ -131,13 +153,21 @@ impl FetchSession {
             }
             return place;
         }
-        self.push(CachedPartition { target, high_watermark: -1, log_start_offset: -1, idle_as: None })
+        self.push(CachedPartition {
+            target,
+            high_watermark: -1,
+            log_start_offset: -1,
+            idle_as: None,
+        })
     }
 
     fn push(&mut self, cached: CachedPartition) -> u64 {
         let place = self.next_place;
         self.next_place += 1;
-        self.places.insert((cached.target.topic.clone(), cached.target.partition), place);
+        self.places.insert(
+            (cached.target.topic.clone(), cached.target.partition),
+            place,
+        );
         self.partitions.insert(place, cached);
         self.active.insert(place);
         place
@@ -146,7 +176,10 @@ impl FetchSession {
     /// Makes the next marked partition active. Returns its place and its target, and the partition unless it is gone.
     pub(super) fn take_marked(&mut self) -> Option<(u64, &FetchTarget, Option<Arc<Partition>>)> {
         let (place, partition) = self.idle.take_marked()?;
-        let cached = self.partitions.get_mut(&place).expect("an idle partition keeps its place");
+        let cached = self
+            .partitions
+            .get_mut(&place)
+            .expect("an idle partition keeps its place");
         cached.idle_as = None;
         self.active.insert(place);
         Some((place, &cached.target, partition))
@@ -154,7 +187,9 @@ impl FetchSession {
 
     /// Returns whether to include the partition at `place` in the response, and remembers its state.
     pub(super) fn must_respond(&mut self, place: u64, found: &ReadSummary) -> bool {
-        let Some(cached) = self.partitions.get_mut(&place) else { return false };
+        let Some(cached) = self.partitions.get_mut(&place) else {
+            return false;
+        };
         let has_news = cached.has_news(found);
         cached.remember(found);
         if found.has_records
@@ -175,10 +210,13 @@ impl FetchSession {
         let is_idle = |partition: &Partition, cached: &CachedPartition| {
             visit(partition, &cached.target).is_some_and(|found| !cached.has_news(&found))
         };
-        self.idle.check(|partition, place| is_idle(partition, &self.partitions[place]));
+        self.idle
+            .check(|partition, place| is_idle(partition, &self.partitions[place]));
         for (place, partition) in candidates {
             if let Some(cached) = self.partitions.get_mut(&place)
-                && self.idle.insert(partition, place, || is_idle(partition, cached))
+                && self
+                    .idle
+                    .insert(partition, place, || is_idle(partition, cached))
             {
                 cached.idle_as = Some(partition.key());
                 self.active.remove(&place);

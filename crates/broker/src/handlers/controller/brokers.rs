@@ -3,7 +3,9 @@
 
 use dohle_model::{BrokerEpoch, BrokerId};
 use dohle_network::Outcome;
-use dohle_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest};
+use dohle_protocol::messages::{
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
+};
 use dohle_protocol::{DecodeError, ErrorCode};
 
 use super::decide_request;
@@ -16,7 +18,11 @@ pub(crate) async fn register(context: ControllerContext<'_>) -> Result<Outcome, 
         Err(denial) => return Ok(denial),
     };
     // If a listener has no host, the others reach the broker at the address from which it has reached this controller.
-    for listener in request.listeners.iter_mut().filter(|listener| listener.host.is_empty()) {
+    for listener in request
+        .listeners
+        .iter_mut()
+        .filter(|listener| listener.host.is_empty())
+    {
         listener.host = context.connection.peer_address().ip().to_string();
     }
     context.state.lost_brokers.on_registration(&request).await;
@@ -28,14 +34,31 @@ pub(crate) async fn heartbeat(context: ControllerContext<'_>) -> Result<Outcome,
         Ok((request, _)) => request,
         Err(denial) => return Ok(denial),
     };
-    let (broker, epoch) = (BrokerId(request.broker_id), BrokerEpoch(request.broker_epoch));
-    let answer = context.state.controller.ask_here(request, context.requester.clone()).await;
-    if answer.as_ref().is_ok_and(|answer| answer.error_code == ErrorCode::None.code() && !answer.is_fenced) {
-        context.state.lost_brokers.on_heartbeat(context.connection, broker, epoch);
+    let (broker, epoch) = (
+        BrokerId(request.broker_id),
+        BrokerEpoch(request.broker_epoch),
+    );
+    let answer = context
+        .state
+        .controller
+        .ask_here(request, context.requester.clone())
+        .await;
+    if answer
+        .as_ref()
+        .is_ok_and(|answer| answer.error_code == ErrorCode::None.code() && !answer.is_fenced)
+    {
+        context
+            .state
+            .lost_brokers
+            .on_heartbeat(context.connection, broker, epoch);
     }
-    let responder =
-        context.state.redirection(context.connection.listener_name(), answer.as_ref().err()).unwrap_or(NO_REDIRECTION);
-    let response = answer
-        .unwrap_or_else(|error| BrokerHeartbeatResponse { error_code: error_fields(&error).0, ..Default::default() });
+    let responder = context
+        .state
+        .redirection(context.connection.listener_name(), answer.as_ref().err())
+        .unwrap_or(NO_REDIRECTION);
+    let response = answer.unwrap_or_else(|error| BrokerHeartbeatResponse {
+        error_code: error_fields(&error).0,
+        ..Default::default()
+    });
     Ok(Outcome::Now(context.encoder()((response, responder))))
 }

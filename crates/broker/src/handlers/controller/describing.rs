@@ -16,7 +16,9 @@ use dohle_protocol::{DecodeError, ErrorCode};
 use crate::handlers::authorized_operations::CLUSTER_OPERATIONS;
 use crate::handlers::describe_cluster::{ENDPOINT_BROKERS, ENDPOINT_CONTROLLERS};
 use crate::handlers::describe_configs::ConfigSources;
-use crate::handlers::{describe_acls, describe_configs, describe_quorum, list_partition_reassignments};
+use crate::handlers::{
+    describe_acls, describe_configs, describe_quorum, list_partition_reassignments,
+};
 use crate::request::controller_context::ControllerContext;
 
 /// Lists the controllers, which are the nodes that a client of this listener can reach. As in Kafka, these include the
@@ -33,11 +35,13 @@ pub(crate) async fn cluster(context: ControllerContext<'_>) -> Result<Outcome, D
         }
         ENDPOINT_CONTROLLERS => (ErrorCode::None, None),
         ENDPOINT_BROKERS => {
-            let message =
-                "The request was sent to an endpoint of type CONTROLLER, but we wanted an endpoint of type BROKER";
+            let message = "The request was sent to an endpoint of type CONTROLLER, but we wanted an endpoint of type BROKER";
             (ErrorCode::MismatchedEndpointType, Some(message.to_owned()))
         }
-        other => (ErrorCode::UnsupportedEndpointType, Some(format!("Unsupported endpoint type {other}"))),
+        other => (
+            ErrorCode::UnsupportedEndpointType,
+            Some(format!("Unsupported endpoint type {other}")),
+        ),
     };
     if error != ErrorCode::None {
         let response = DescribeClusterResponse {
@@ -49,7 +53,11 @@ pub(crate) async fn cluster(context: ControllerContext<'_>) -> Result<Outcome, D
     }
     let node_id = context.state.config.node_id.0;
     let listener = context.connection.listener_name();
-    let endpoint = context.state.endpoints.iter().find(|endpoint| endpoint.name == listener);
+    let endpoint = context
+        .state
+        .endpoints
+        .iter()
+        .find(|endpoint| endpoint.name == listener);
     let described = |broker_id, host, port: u16| DescribeClusterBroker {
         broker_id,
         host,
@@ -64,12 +72,28 @@ pub(crate) async fn cluster(context: ControllerContext<'_>) -> Result<Outcome, D
         };
         described(node_id, host, endpoint.port)
     });
-    let mut ids: BTreeSet<i32> = context.state.controller.voters().into_iter().map(|(id, _)| id).collect();
-    ids.extend(context.state.controller.image().controllers().map(|controller| controller.id));
-    let others = ids.into_iter().filter(|id| *id != node_id).filter_map(|id| {
-        let (host, port) = context.state.address_of(id, listener)?;
-        Some(described(id, host, port))
-    });
+    let mut ids: BTreeSet<i32> = context
+        .state
+        .controller
+        .voters()
+        .into_iter()
+        .map(|(id, _)| id)
+        .collect();
+    ids.extend(
+        context
+            .state
+            .controller
+            .image()
+            .controllers()
+            .map(|controller| controller.id),
+    );
+    let others = ids
+        .into_iter()
+        .filter(|id| *id != node_id)
+        .filter_map(|id| {
+            let (host, port) = context.state.address_of(id, listener)?;
+            Some(described(id, host, port))
+        });
     let mut response = DescribeClusterResponse {
         endpoint_type: request.endpoint_type,
         cluster_id: context.state.cluster_id.clone(),
@@ -92,12 +116,18 @@ pub(crate) async fn acls(context: ControllerContext<'_>) -> Result<Outcome, Deco
         Err(denial) => return Ok(denial),
     };
     let state = context.state;
-    match describe_acls::respond(&state.controller.image(), state.authorizer.is_some(), request) {
+    match describe_acls::respond(
+        &state.controller.image(),
+        state.authorizer.is_some(),
+        request,
+    ) {
         Ok(mut response) => {
             complete(&mut response);
             Ok(context.answer_now(response))
         }
-        Err(why) => Ok(Outcome::Close { reason: CloseReason::Malformed(format!("DescribeAcls: {why}")) }),
+        Err(why) => Ok(Outcome::Close {
+            reason: CloseReason::Malformed(format!("DescribeAcls: {why}")),
+        }),
     }
 }
 
@@ -119,22 +149,38 @@ pub(crate) async fn configs(context: ControllerContext<'_>) -> Result<Outcome, D
         Err(denial) => return Ok(denial),
     };
     let state = context.state;
-    let (node_id, image, loggers) = (state.config.node_id, &*state.controller.image(), &*state.loggers);
+    let (node_id, image, loggers) = (
+        state.config.node_id,
+        &*state.controller.image(),
+        &*state.loggers,
+    );
     let mut dynamic = DynamicConfig::new(Arc::clone(&state.config));
     // Settings that contradict each other have no effect. The active controller refuses them where it can.
-    let _ = dynamic.update(image.broker_overrides(None), image.broker_overrides(Some(node_id)));
-    let mut response =
-        describe_configs::respond(&ConfigSources { node_id, config: dynamic.effective(), image, loggers }, request);
+    let _ = dynamic.update(
+        image.broker_overrides(None),
+        image.broker_overrides(Some(node_id)),
+    );
+    let mut response = describe_configs::respond(
+        &ConfigSources {
+            node_id,
+            config: dynamic.effective(),
+            image,
+            loggers,
+        },
+        request,
+    );
     complete(&mut response);
     Ok(context.answer_now(response))
 }
 
 pub(crate) async fn reassignments(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
-    let (request, complete) = match context.decode_authorized::<ListPartitionReassignmentsRequest>()? {
-        Ok(authorized) => authorized,
-        Err(denial) => return Ok(denial),
-    };
-    let mut response = list_partition_reassignments::respond(&context.state.controller.image(), request);
+    let (request, complete) =
+        match context.decode_authorized::<ListPartitionReassignmentsRequest>()? {
+            Ok(authorized) => authorized,
+            Err(denial) => return Ok(denial),
+        };
+    let mut response =
+        list_partition_reassignments::respond(&context.state.controller.image(), request);
     complete(&mut response);
     Ok(context.answer_now(response))
 }

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use dohle_network::Outcome;
 use dohle_protocol::messages::{
-    BeginQuorumEpochRequest, BeginQuorumEpochResponse, EndQuorumEpochRequest, EndQuorumEpochResponse, FetchRequest,
-    FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse, VoteRequest, VoteResponse,
+    BeginQuorumEpochRequest, BeginQuorumEpochResponse, EndQuorumEpochRequest,
+    EndQuorumEpochResponse, FetchRequest, FetchResponse, FetchSnapshotRequest,
+    FetchSnapshotResponse, VoteRequest, VoteResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode, Message, VersionRange};
 use tokio::time::sleep;
@@ -23,11 +24,23 @@ const FETCH_FROM: i16 = 12;
 
 /// The APIs of Apache Kafka's consensus.
 pub(crate) const APIS: [(ApiKey, VersionRange); 5] = [
-    (ApiKey::Fetch, VersionRange::new(FETCH_FROM, FetchRequest::MAX_VERSION)),
+    (
+        ApiKey::Fetch,
+        VersionRange::new(FETCH_FROM, FetchRequest::MAX_VERSION),
+    ),
     (ApiKey::Vote, VersionRange::new(0, VoteRequest::MAX_VERSION)),
-    (ApiKey::BeginQuorumEpoch, VersionRange::new(0, BeginQuorumEpochRequest::MAX_VERSION)),
-    (ApiKey::EndQuorumEpoch, VersionRange::new(0, EndQuorumEpochRequest::MAX_VERSION)),
-    (ApiKey::FetchSnapshot, VersionRange::new(0, FetchSnapshotRequest::MAX_VERSION)),
+    (
+        ApiKey::BeginQuorumEpoch,
+        VersionRange::new(0, BeginQuorumEpochRequest::MAX_VERSION),
+    ),
+    (
+        ApiKey::EndQuorumEpoch,
+        VersionRange::new(0, EndQuorumEpochRequest::MAX_VERSION),
+    ),
+    (
+        ApiKey::FetchSnapshot,
+        VersionRange::new(0, FetchSnapshotRequest::MAX_VERSION),
+    ),
 ];
 
 /// Answers a request of one of the [`APIS`]. The answer is the same for everyone, so the request is neither read nor
@@ -35,11 +48,41 @@ pub(crate) const APIS: [(ApiKey, VersionRange); 5] = [
 pub(crate) fn refuse(context: ControllerContext<'_>) -> Outcome {
     let error_code = ErrorCode::BrokerNotAvailable.code();
     match context.key {
-        ApiKey::Fetch => later(&context, FetchResponse { error_code, ..Default::default() }),
-        ApiKey::Vote => later(&context, VoteResponse { error_code, ..Default::default() }),
-        ApiKey::BeginQuorumEpoch => later(&context, BeginQuorumEpochResponse { error_code, ..Default::default() }),
-        ApiKey::EndQuorumEpoch => later(&context, EndQuorumEpochResponse { error_code, ..Default::default() }),
-        ApiKey::FetchSnapshot => later(&context, FetchSnapshotResponse { error_code, ..Default::default() }),
+        ApiKey::Fetch => later(
+            &context,
+            FetchResponse {
+                error_code,
+                ..Default::default()
+            },
+        ),
+        ApiKey::Vote => later(
+            &context,
+            VoteResponse {
+                error_code,
+                ..Default::default()
+            },
+        ),
+        ApiKey::BeginQuorumEpoch => later(
+            &context,
+            BeginQuorumEpochResponse {
+                error_code,
+                ..Default::default()
+            },
+        ),
+        ApiKey::EndQuorumEpoch => later(
+            &context,
+            EndQuorumEpochResponse {
+                error_code,
+                ..Default::default()
+            },
+        ),
+        ApiKey::FetchSnapshot => later(
+            &context,
+            FetchSnapshotResponse {
+                error_code,
+                ..Default::default()
+            },
+        ),
         _ => unreachable!("checked against the tables of what is served"),
     }
 }

@@ -17,7 +17,9 @@ use crate::authorization::api::Completion;
 use crate::metadata::controller_change::{Forwarded, if_authorized};
 use crate::request::controller_context::ControllerContext;
 
-pub(crate) async fn decide<Q: Forwarded>(mut context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
+pub(crate) async fn decide<Q: Forwarded>(
+    mut context: ControllerContext<'_>,
+) -> Result<Outcome, DecodeError> {
     // The decision authorizes every client. An earlier check is only needed for requests that no broker has checked.
     if context.is_forwarded() {
         context.access = None;
@@ -42,11 +44,17 @@ async fn decide_request<Q: Forwarded>(
     let awaits_change = context.is_forwarded();
     let response = async move {
         let controller = &state.controller;
-        let answer = controller.decide_here(request, requester, if_authorized(state.authorizer.clone())).await;
+        let answer = controller
+            .decide_here(request, requester, if_authorized(state.authorizer.clone()))
+            .await;
         let metadata_offset = awaits_change.then(|| controller.image().metadata_offset());
-        let responder =
-            state.redirection(&listener, answer.as_ref().err()).unwrap_or(ResponderRole::Active { metadata_offset });
-        let mut response = Q::in_form_of(answer.unwrap_or_else(|error| error_response(&error)), version);
+        let responder = state
+            .redirection(&listener, answer.as_ref().err())
+            .unwrap_or(ResponderRole::Active { metadata_offset });
+        let mut response = Q::in_form_of(
+            answer.unwrap_or_else(|error| error_response(&error)),
+            version,
+        );
         complete(&mut response);
         (response, responder)
     };

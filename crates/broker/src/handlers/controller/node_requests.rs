@@ -3,11 +3,12 @@
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{
     AdmitStopRequest, AdmitStopResponse, AllocateProducerIdsRequest, AllocateProducerIdsResponse,
-    AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
-    ConsensusRequest, ConsensusResponse, ControllerRegistrationRequest, ControllerRegistrationResponse,
-    FollowMetadataRequest, FollowMetadataResponse, RenewBucketTokenRequest, RenewBucketTokenResponse,
-    ReportLoadRequest, ReportLoadResponse, ReportLogsRequest, ReportLogsResponse, UpdateMirrorRequest,
+    AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest,
+    AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
+    BrokerRegistrationRequest, BrokerRegistrationResponse, ConsensusRequest, ConsensusResponse,
+    ControllerRegistrationRequest, ControllerRegistrationResponse, FollowMetadataRequest,
+    FollowMetadataResponse, RenewBucketTokenRequest, RenewBucketTokenResponse, ReportLoadRequest,
+    ReportLoadResponse, ReportLogsRequest, ReportLogsResponse, UpdateMirrorRequest,
     UpdateMirrorResponse, UpdateRaftVoterRequest, UpdateRaftVoterResponse,
 };
 use dohle_security::Operation;
@@ -49,7 +50,10 @@ between_nodes! {
 
 impl Forwarded for BrokerRegistrationRequest {
     fn error_response(&self) -> ErrorResponse<BrokerRegistrationResponse> {
-        Box::new(|error| BrokerRegistrationResponse { error_code: error_fields(error).0, ..Default::default() })
+        Box::new(|error| BrokerRegistrationResponse {
+            error_code: error_fields(error).0,
+            ..Default::default()
+        })
     }
 }
 
@@ -57,32 +61,45 @@ impl Forwarded for ControllerRegistrationRequest {
     fn error_response(&self) -> ErrorResponse<ControllerRegistrationResponse> {
         Box::new(|error| {
             let (error_code, error_message) = error_fields(error);
-            ControllerRegistrationResponse { error_code, error_message, ..Default::default() }
+            ControllerRegistrationResponse {
+                error_code,
+                error_message,
+                ..Default::default()
+            }
         })
     }
 }
 
 impl Forwarded for AdmitStopRequest {
     fn error_response(&self) -> ErrorResponse<AdmitStopResponse> {
-        Box::new(|error| AdmitStopResponse { error_code: error_fields(error).0, ..Default::default() })
+        Box::new(|error| AdmitStopResponse {
+            error_code: error_fields(error).0,
+            ..Default::default()
+        })
     }
 }
 
 impl Forwarded for RenewBucketTokenRequest {
     fn error_response(&self) -> ErrorResponse<RenewBucketTokenResponse> {
-        Box::new(|error| RenewBucketTokenResponse { error_code: error_fields(error).0 })
+        Box::new(|error| RenewBucketTokenResponse {
+            error_code: error_fields(error).0,
+        })
     }
 }
 
 impl Forwarded for ReportLoadRequest {
     fn error_response(&self) -> ErrorResponse<ReportLoadResponse> {
-        Box::new(|error| ReportLoadResponse { error_code: error_fields(error).0 })
+        Box::new(|error| ReportLoadResponse {
+            error_code: error_fields(error).0,
+        })
     }
 }
 
 impl Forwarded for ReportLogsRequest {
     fn error_response(&self) -> ErrorResponse<ReportLogsResponse> {
-        Box::new(|error| ReportLogsResponse { error_code: error_fields(error).0 })
+        Box::new(|error| ReportLogsResponse {
+            error_code: error_fields(error).0,
+        })
     }
 }
 
@@ -90,25 +107,38 @@ impl Forwarded for UpdateMirrorRequest {
     fn error_response(&self) -> ErrorResponse<UpdateMirrorResponse> {
         Box::new(|error| {
             let (error_code, error_message) = error_fields(error);
-            UpdateMirrorResponse { error_code, error_message, ..Default::default() }
+            UpdateMirrorResponse {
+                error_code,
+                error_message,
+                ..Default::default()
+            }
         })
     }
 }
 
 impl Forwarded for AlterPartitionRequest {
     fn error_response(&self) -> ErrorResponse<AlterPartitionResponse> {
-        Box::new(|error| AlterPartitionResponse { error_code: error_fields(error).0, ..Default::default() })
+        Box::new(|error| AlterPartitionResponse {
+            error_code: error_fields(error).0,
+            ..Default::default()
+        })
     }
 }
 
 impl Forwarded for AssignReplicasToDirsRequest {
     fn error_response(&self) -> ErrorResponse<AssignReplicasToDirsResponse> {
-        Box::new(|error| AssignReplicasToDirsResponse { error_code: error_fields(error).0, ..Default::default() })
+        Box::new(|error| AssignReplicasToDirsResponse {
+            error_code: error_fields(error).0,
+            ..Default::default()
+        })
     }
 }
 
 impl Forwarded for AllocateProducerIdsRequest {
     fn error_response(&self) -> ErrorResponse<AllocateProducerIdsResponse> {
-        Box::new(|error| AllocateProducerIdsResponse { error_code: error_fields(error).0, ..Default::default() })
+        Box::new(|error| AllocateProducerIdsResponse {
+            error_code: error_fields(error).0,
+            ..Default::default()
+        })
     }
 }

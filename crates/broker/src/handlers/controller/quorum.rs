@@ -5,7 +5,9 @@ use std::sync::Arc;
 use dohle_controller::Requester;
 use dohle_network::Outcome;
 use dohle_protocol::header::ResponderRole;
-use dohle_protocol::messages::{ConsensusRequest, ConsensusResponse, FollowMetadataRequest, FollowMetadataResponse};
+use dohle_protocol::messages::{
+    ConsensusRequest, ConsensusResponse, FollowMetadataRequest, FollowMetadataResponse,
+};
 use dohle_protocol::{DecodeError, ErrorCode};
 use dohle_quorum::{ReplicaService, VoterRequest};
 use dohle_seams::OffloadExt;
@@ -15,7 +17,9 @@ use crate::metadata::controller_change;
 use crate::metadata::snapshot_budget::FREE_BYTES;
 use crate::request::controller_context::{ControllerContext, NO_REDIRECTION, now_or_later};
 
-pub(crate) async fn follow_metadata(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
+pub(crate) async fn follow_metadata(
+    context: ControllerContext<'_>,
+) -> Result<Outcome, DecodeError> {
     let request = match context.decode_authorized::<FollowMetadataRequest>()? {
         Ok((request, _)) => request,
         Err(denial) => return Ok(denial),
@@ -23,7 +27,10 @@ pub(crate) async fn follow_metadata(context: ControllerContext<'_>) -> Result<Ou
     if request.controller_id == context.state.config.node_id.0 {
         // Its own answer must not convince a controller that there is no metadata.
         let error_code = ErrorCode::InvalidRequest.code();
-        return Ok(context.answer_now(FollowMetadataResponse { error_code, ..Default::default() }));
+        return Ok(context.answer_now(FollowMetadataResponse {
+            error_code,
+            ..Default::default()
+        }));
     }
     if request.controller_id < 0 && !context.state.controller.is_active() {
         return Ok(context.answer_as_controller(FollowMetadataResponse::default()));
@@ -32,27 +39,47 @@ pub(crate) async fn follow_metadata(context: ControllerContext<'_>) -> Result<Ou
     // mistake.
     if context.precedes_metadata && request.cluster_id == context.state.cluster_id {
         // A broker tries again after a pause.
-        let responder = if request.controller_id < 0 { ResponderRole::Inactive(None) } else { NO_REDIRECTION };
-        return Ok(Outcome::Now(context.encoder()((FollowMetadataResponse::default(), responder))));
+        let responder = if request.controller_id < 0 {
+            ResponderRole::Inactive(None)
+        } else {
+            NO_REDIRECTION
+        };
+        return Ok(Outcome::Now(context.encoder()((
+            FollowMetadataResponse::default(),
+            responder,
+        ))));
     }
     let (state, encode) = (Arc::clone(context.state), context.encoder());
     Ok(now_or_later(Box::pin(async move {
         let is_broker = request.controller_id < 0;
         let response = state.feed.follow(request).await;
-        let size_bytes = response.snapshot.as_ref().map_or(0, |snapshot| snapshot.len());
+        let size_bytes = response
+            .snapshot
+            .as_ref()
+            .map_or(0, |snapshot| snapshot.len());
         if size_bytes <= FREE_BYTES || !is_broker {
             return encode((response, NO_REDIRECTION));
         }
         let Some(reservation) = state.snapshot_budget.reserve(size_bytes).await else {
             let error_code = ErrorCode::RequestTimedOut.code();
-            let error_message = Some("the controller is still sending the metadata to other brokers".to_owned());
+            let error_message =
+                Some("the controller is still sending the metadata to other brokers".to_owned());
             return encode((
-                FollowMetadataResponse { error_code, error_message, ..Default::default() },
+                FollowMetadataResponse {
+                    error_code,
+                    error_message,
+                    ..Default::default()
+                },
                 NO_REDIRECTION,
             ));
         };
         // This copies the snapshot.
-        state.environment.offload.run(move || encode((response, NO_REDIRECTION))).await.holding(reservation)
+        state
+            .environment
+            .offload
+            .run(move || encode((response, NO_REDIRECTION)))
+            .await
+            .holding(reservation)
     }))
     .await)
 }
@@ -67,7 +94,11 @@ pub(crate) async fn exchange(context: ControllerContext<'_>) -> Result<Outcome, 
     }
     let replica = context.state.replica.clone();
     let peer = context.connection.peer_address().ip();
-    Ok(context.answer(Box::pin(async move { (replica.answer(request, peer).await, NO_REDIRECTION) })).await)
+    Ok(context
+        .answer(Box::pin(async move {
+            (replica.answer(request, peer).await, NO_REDIRECTION)
+        }))
+        .await)
 }
 
 pub(crate) async fn change_voters<Q: VoterRequest + Api>(
@@ -79,13 +110,19 @@ pub(crate) async fn change_voters<Q: VoterRequest + Api>(
     };
     let controller = context.state.controller.clone();
     if !controller.is_active() {
-        return Ok(context.answer_as_controller(Q::response(ErrorCode::NotLeaderOrFollower.code(), None)));
+        return Ok(
+            context.answer_as_controller(Q::response(ErrorCode::NotLeaderOrFollower.code(), None))
+        );
     }
     let client = match context.requester.clone() {
         Requester::Client { client, .. } => Some(client),
         Requester::Node | Requester::ThisProcess => None,
     };
-    let response =
-        async move { (controller_change::change_voters(&controller, request, client).await, NO_REDIRECTION) };
+    let response = async move {
+        (
+            controller_change::change_voters(&controller, request, client).await,
+            NO_REDIRECTION,
+        )
+    };
     Ok(context.answer(Box::pin(response)).await)
 }

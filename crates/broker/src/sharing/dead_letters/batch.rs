@@ -51,24 +51,52 @@ pub(super) fn build(
     size_bytes_max: usize,
     now_ms: i64,
 ) -> LetterBatch {
-    let offsets =
-        ranges.iter().flat_map(|range| (range.first_offset.0..=range.last_offset.0).map(move |at| (at, range)));
+    let offsets = ranges
+        .iter()
+        .flat_map(|range| (range.first_offset.0..=range.last_offset.0).map(move |at| (at, range)));
     let mut offsets = offsets.peekable();
     let batch = BatchBuilder::default();
-    let mut letters = Letters { source, group_id, batch, size_bytes_max, now_ms, last_offset: -1, uncopied: 0 };
-    let Originals { mut batches, log_start_offset, unpacked_bytes_max, are_copied } = originals.unwrap_or_default();
-    let unpack = |batch: &Bytes| unpacked_bytes_max.map_or_else(|| records(batch), |max| records_within(batch, max));
+    let mut letters = Letters {
+        source,
+        group_id,
+        batch,
+        size_bytes_max,
+        now_ms,
+        last_offset: -1,
+        uncopied: 0,
+    };
+    let Originals {
+        mut batches,
+        log_start_offset,
+        unpacked_bytes_max,
+        are_copied,
+    } = originals.unwrap_or_default();
+    let unpack = |batch: &Bytes| {
+        unpacked_bytes_max.map_or_else(|| records(batch), |max| records_within(batch, max))
+    };
     let mut omitted = 0;
     // Only one of the originals is decompressed at a time, and only if a letter needs it.
     'batches: while let Ok(Some(header)) = BatchHeader::decode_complete(&batches) {
         let batch = batches.split_to(header.size_bytes());
         let mut decoded = None;
-        while let Some((offset, range)) = offsets.next_if(|(offset, _)| *offset <= header.last_offset()) {
+        while let Some((offset, range)) =
+            offsets.next_if(|(offset, _)| *offset <= header.last_offset())
+        {
             let decoded = decoded.get_or_insert_with(|| unpack(&batch).ok());
             let known = decoded.as_deref().filter(|_| offset >= log_start_offset.0);
-            let index = known.and_then(|records| records.binary_search_by_key(&offset, |record| record.offset).ok());
-            let original = known.zip(index).map(|(records, index)| &records[index]).filter(|_| !header.is_control());
-            if known.is_some() && original.is_none() && range.cause == DeadLetterCause::DeliveryCountExceeded {
+            let index = known.and_then(|records| {
+                records
+                    .binary_search_by_key(&offset, |record| record.offset)
+                    .ok()
+            });
+            let original = known
+                .zip(index)
+                .map(|(records, index)| &records[index])
+                .filter(|_| !header.is_control());
+            if known.is_some()
+                && original.is_none()
+                && range.cause == DeadLetterCause::DeliveryCountExceeded
+            {
                 (letters.last_offset, omitted) = (offset, omitted + 1);
             } else if !letters.add(offset, range, original.filter(|_| are_copied)) {
                 break 'batches;
@@ -76,10 +104,17 @@ pub(super) fn build(
         }
     }
     if letters.batch.count() == 0 && omitted == 0 {
-        while offsets.next().is_some_and(|(offset, range)| letters.add(offset, range, None)) {}
+        while offsets
+            .next()
+            .is_some_and(|(offset, range)| letters.add(offset, range, None))
+        {}
     }
     LetterBatch {
-        bytes: if letters.batch.count() == 0 { Bytes::new() } else { letters.batch.build() },
+        bytes: if letters.batch.count() == 0 {
+            Bytes::new()
+        } else {
+            letters.batch.build()
+        },
         last_offset: Offset(letters.last_offset),
         uncopied: if are_copied { letters.uncopied } else { 0 },
         omitted,
@@ -88,10 +123,23 @@ pub(super) fn build(
 
 /// The size that a batch can have whose only letter has no key and no value.
 pub(super) fn size_without_record(topic: TopicName, group_id: &str) -> usize {
-    let (source, last) = (TopicPartition { topic, partition: PartitionIndex(i32::MAX) }, Offset(i64::MAX - 1));
+    let (source, last) = (
+        TopicPartition {
+            topic,
+            partition: PartitionIndex(i32::MAX),
+        },
+        Offset(i64::MAX - 1),
+    );
     let cause = DeadLetterCause::DeliveryCountExceeded;
-    let range = DeadLetterRange { first_offset: last, last_offset: last, delivery_count: i16::MAX, cause };
-    build(&source, group_id, &[range], None, usize::MAX, 0).bytes.len()
+    let range = DeadLetterRange {
+        first_offset: last,
+        last_offset: last,
+        delivery_count: i16::MAX,
+        cause,
+    };
+    build(&source, group_id, &[range], None, usize::MAX, 0)
+        .bytes
+        .len()
 }
 
 /// A batch under construction.
@@ -109,14 +157,19 @@ impl Letters<'_> {
     fn headers(&self, offset: i64, range: &DeadLetterRange) -> [(&'static str, String); 6] {
         let message = match range.cause {
             DeadLetterCause::Rejected => "Offset rejected by client.",
-            DeadLetterCause::DeliveryCountExceeded => "Offset delivery count exceeded the threshold.",
+            DeadLetterCause::DeliveryCountExceeded => {
+                "Offset delivery count exceeded the threshold."
+            }
         };
         [
             ("__dlq.errors.topic", self.source.topic.to_string()),
             ("__dlq.errors.partition", self.source.partition.to_string()),
             ("__dlq.errors.offset", offset.to_string()),
             ("__dlq.errors.group", self.group_id.to_owned()),
-            ("__dlq.errors.delivery.count", range.delivery_count.to_string()),
+            (
+                "__dlq.errors.delivery.count",
+                range.delivery_count.to_string(),
+            ),
             ("__dlq.errors.message", message.to_owned()),
         ]
     }
@@ -125,18 +178,28 @@ impl Letters<'_> {
     /// one never does.
     fn add(&mut self, offset: i64, range: &DeadLetterRange, original: Option<&Record>) -> bool {
         let headers = self.headers(offset, range);
-        let header_bytes: usize = headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+        let header_bytes: usize = headers
+            .iter()
+            .map(|(name, value)| name.len() + value.len())
+            .sum();
         let size_bytes = |original: Option<&Record>| {
-            let content = original.into_iter().flat_map(|record| record.key.iter().chain(&record.value));
+            let content = original
+                .into_iter()
+                .flat_map(|record| record.key.iter().chain(&record.value));
             LETTER_OVERHEAD_BYTES_MAX + header_bytes + content.map(Bytes::len).sum::<usize>()
         };
-        let original = original.filter(|_| BatchHeader::SIZE_BYTES + size_bytes(original) <= self.size_bytes_max);
+        let original = original
+            .filter(|_| BatchHeader::SIZE_BYTES + size_bytes(original) <= self.size_bytes_max);
         let limit = self.size_bytes_max.min(BATCH_BYTES_MAX);
         if self.batch.count() > 0 && self.batch.size_bytes() + size_bytes(original) > limit {
             return false;
         }
-        let (key, value) = original.map_or((None, None), |record| (record.key.as_deref(), record.value.as_deref()));
-        let headers = headers.each_ref().map(|(name, value)| (*name, Some(value.as_bytes())));
+        let (key, value) = original.map_or((None, None), |record| {
+            (record.key.as_deref(), record.value.as_deref())
+        });
+        let headers = headers
+            .each_ref()
+            .map(|(name, value)| (*name, Some(value.as_bytes())));
         self.batch.record(self.now_ms, key, value, &headers);
         self.uncopied += usize::from(original.is_none());
         self.last_offset = offset;
@@ -154,8 +217,15 @@ mod tests {
     const NOW_MS: i64 = 5000;
 
     /// The letters for rejected records from the first to the last offset of each pair. The log starts at offset 10.
-    fn letters(offsets: &[(i64, i64)], batches: Option<Bytes>, size_bytes_max: usize) -> LetterBatch {
-        let source = TopicPartition { topic: "jobs".into(), partition: PartitionIndex(2) };
+    fn letters(
+        offsets: &[(i64, i64)],
+        batches: Option<Bytes>,
+        size_bytes_max: usize,
+    ) -> LetterBatch {
+        let source = TopicPartition {
+            topic: "jobs".into(),
+            partition: PartitionIndex(2),
+        };
         let range = |(first, last): &(i64, i64)| DeadLetterRange {
             first_offset: Offset(*first),
             last_offset: Offset(*last),
@@ -169,7 +239,14 @@ mod tests {
             unpacked_bytes_max: Some(10_000),
             are_copied: true,
         });
-        build(&source, "workers", &ranges, originals, size_bytes_max, NOW_MS)
+        build(
+            &source,
+            "workers",
+            &ranges,
+            originals,
+            size_bytes_max,
+            NOW_MS,
+        )
     }
 
     /// A compressed batch whose records have these values, and a header of their own.
@@ -178,12 +255,17 @@ mod tests {
         for value in values {
             batch.record(1, Some(b"key"), Some(value.as_bytes()), &[("own", None)]);
         }
-        [&base_offset.to_be_bytes(), &batch.build()[8..]].concat().into()
+        [&base_offset.to_be_bytes(), &batch.build()[8..]]
+            .concat()
+            .into()
     }
 
     /// The values of the letters, with `-` for none.
     fn values(batch: &LetterBatch) -> String {
-        let values = records(&batch.bytes).unwrap().into_iter().map(|record| record.value.unwrap_or("-".into()));
+        let values = records(&batch.bytes)
+            .unwrap()
+            .into_iter()
+            .map(|record| record.value.unwrap_or("-".into()));
         String::from_utf8(values.flatten().collect()).unwrap()
     }
 
@@ -197,13 +279,28 @@ mod tests {
             ("delivery.count", "3"),
             ("message", "Offset rejected by client."),
         ];
-        let headers = headers.map(|(name, value)| (format!("__dlq.errors.{name}"), Some(Bytes::from(value)))).to_vec();
-        let plain = Record { offset: 0, timestamp: NOW_MS, key: None, value: None, headers };
-        assert_eq!(records(&letters(&[(11, 11)], None, 1000).bytes).unwrap(), std::slice::from_ref(&plain));
+        let headers = headers
+            .map(|(name, value)| (format!("__dlq.errors.{name}"), Some(Bytes::from(value))))
+            .to_vec();
+        let plain = Record {
+            offset: 0,
+            timestamp: NOW_MS,
+            key: None,
+            value: None,
+            headers,
+        };
+        assert_eq!(
+            records(&letters(&[(11, 11)], None, 1000).bytes).unwrap(),
+            std::slice::from_ref(&plain)
+        );
         let copied = letters(&[(11, 11)], Some(originals(10, &["a", "b", "c"])), 1000);
         assert_eq!(
             records(&copied.bytes).unwrap(),
-            [Record { key: Some("key".into()), value: Some("b".into()), ..plain }]
+            [Record {
+                key: Some("key".into()),
+                value: Some("b".into()),
+                ..plain
+            }]
         );
     }
 
@@ -213,7 +310,10 @@ mod tests {
             let (mut next, mut count) = (0, 0);
             while next < 100 {
                 let batch = letters(&[(next, 99)], None, size_bytes_max);
-                assert!(batch.bytes.len() <= size_bytes_max && batch.uncopied == 0, "{batch:?}");
+                assert!(
+                    batch.bytes.len() <= size_bytes_max && batch.uncopied == 0,
+                    "{batch:?}"
+                );
                 (next, count) = (batch.last_offset.0 + 1, count + values(&batch).len());
             }
             assert_eq!((next, count), (100, 100));
@@ -222,35 +322,73 @@ mod tests {
 
     #[test]
     fn ranges_share_a_batch_that_ends_where_the_complete_originals_end() {
-        let read =
-            [&originals(10, &["a", "b", "c"])[..], &originals(13, &["d", "e"]), &originals(15, &["f"])[..70]].concat();
+        let read = [
+            &originals(10, &["a", "b", "c"])[..],
+            &originals(13, &["d", "e"]),
+            &originals(15, &["f"])[..70],
+        ]
+        .concat();
         let batch = letters(&[(10, 10), (12, 12), (14, 15)], Some(read.into()), 5000);
-        assert_eq!((values(&batch).as_str(), batch.last_offset), ("ace", Offset(14)));
+        assert_eq!(
+            (values(&batch).as_str(), batch.last_offset),
+            ("ace", Offset(14))
+        );
     }
 
     #[test]
     fn offset_that_compaction_has_emptied_gets_no_letter_for_its_deliveries() {
-        let source = TopicPartition { topic: "jobs".into(), partition: PartitionIndex(2) };
+        let source = TopicPartition {
+            topic: "jobs".into(),
+            partition: PartitionIndex(2),
+        };
         let letters = |last, cause| {
-            let range =
-                DeadLetterRange { first_offset: Offset(10), last_offset: Offset(last), delivery_count: 5, cause };
-            let originals = Originals { batches: originals(12, &["a"]), ..Originals::default() };
+            let range = DeadLetterRange {
+                first_offset: Offset(10),
+                last_offset: Offset(last),
+                delivery_count: 5,
+                cause,
+            };
+            let originals = Originals {
+                batches: originals(12, &["a"]),
+                ..Originals::default()
+            };
             build(&source, "workers", &[range], Some(originals), 5000, NOW_MS)
         };
         let batch = letters(12, DeadLetterCause::DeliveryCountExceeded);
-        assert_eq!((values(&batch).as_str(), batch.omitted, batch.last_offset), ("-", 2, Offset(12)));
+        assert_eq!(
+            (values(&batch).as_str(), batch.omitted, batch.last_offset),
+            ("-", 2, Offset(12))
+        );
         let batch = letters(11, DeadLetterCause::DeliveryCountExceeded);
-        assert_eq!((batch.bytes.len(), batch.omitted, batch.last_offset), (0, 2, Offset(11)));
-        assert_eq!(values(&letters(11, DeadLetterCause::Rejected)), "--", "a member has seen these records");
+        assert_eq!(
+            (batch.bytes.len(), batch.omitted, batch.last_offset),
+            (0, 2, Offset(11))
+        );
+        assert_eq!(
+            values(&letters(11, DeadLetterCause::Rejected)),
+            "--",
+            "a member has seen these records"
+        );
     }
 
     #[test]
     fn deleted_oversized_and_unreadable_records_yield_only_headers() {
-        let batch = letters(&[(8, 11)], Some(originals(9, &["deleted", &"x".repeat(1900), "b"])), 2000);
+        let batch = letters(
+            &[(8, 11)],
+            Some(originals(9, &["deleted", &"x".repeat(1900), "b"])),
+            2000,
+        );
         assert_eq!((values(&batch).as_str(), batch.uncopied), ("---b", 3));
-        let expanding = letters(&[(10, 11)], Some(originals(10, &["a", &"x".repeat(10_000)])), 50_000);
+        let expanding = letters(
+            &[(10, 11)],
+            Some(originals(10, &["a", &"x".repeat(10_000)])),
+            50_000,
+        );
         assert_eq!((values(&expanding).as_str(), expanding.uncopied), ("--", 2));
         let unreadable = letters(&[(10, 11)], Some(Bytes::new()), 2000);
-        assert_eq!((values(&unreadable).as_str(), unreadable.uncopied), ("--", 2));
+        assert_eq!(
+            (values(&unreadable).as_str(), unreadable.uncopied),
+            ("--", 2)
+        );
     }
 }

@@ -40,14 +40,31 @@ pub(super) fn find(
     source: PartitionIndex,
 ) -> Result<Destination, WriteError> {
     let group = ShareGroupConfig::resolve(server, &image.group_overrides(group_id));
-    let Some(name) = group.dead_letter_topic.filter(|_| features::has_dead_letter_queues(image)) else {
-        return Err(WriteError::Permanent("the group no longer has a dead-letter queue".to_owned()));
+    let Some(name) = group
+        .dead_letter_topic
+        .filter(|_| features::has_dead_letter_queues(image))
+    else {
+        return Err(WriteError::Permanent(
+            "the group no longer has a dead-letter queue".to_owned(),
+        ));
     };
     check(image, server, &name).map_err(|problem| WriteError::Permanent(problem.reason))?;
-    let Some(topic) = image.topic(&name) else { return Ok(Destination::Missing(name)) };
-    let partition = PartitionIndex(source.0 % i32::try_from(topic.partition_count()).unwrap_or(i32::MAX).max(1));
-    let Some(leader) = topic.partition(partition).and_then(|partition| partition.leader) else {
-        return Err(WriteError::Transient(format!("the partition {name}-{partition} has no leader")));
+    let Some(topic) = image.topic(&name) else {
+        return Ok(Destination::Missing(name));
+    };
+    let partition = PartitionIndex(
+        source.0
+            % i32::try_from(topic.partition_count())
+                .unwrap_or(i32::MAX)
+                .max(1),
+    );
+    let Some(leader) = topic
+        .partition(partition)
+        .and_then(|partition| partition.leader)
+    else {
+        return Err(WriteError::Transient(format!(
+            "the partition {name}-{partition} has no leader"
+        )));
     };
     let config = TopicConfig::resolve(&server.topic_defaults, &image.topic_overrides(&name));
     Ok(Destination::Existing(Target {
@@ -65,19 +82,34 @@ pub(super) fn check(image: &Image, server: &ServerConfig, name: &TopicName) -> R
     let prefix = &server.errors_deadletterqueue_topic_name_prefix;
     let is_enabled = |value: &str| value.trim().eq_ignore_ascii_case("true");
     if !name.starts_with(prefix.as_str()) {
-        let reason = format!("the name {name} does not start with {prefix} (errors.deadletterqueue.topic.name.prefix)");
-        Err(Problem { cause: "prefix", reason })
+        let reason = format!(
+            "the name {name} does not start with {prefix} (errors.deadletterqueue.topic.name.prefix)"
+        );
+        Err(Problem {
+            cause: "prefix",
+            reason,
+        })
     } else if image.topic(name).is_none() {
-        let reason =
-            format!("the topic {name} does not exist, and errors.deadletterqueue.auto.create.topics.enable is false");
+        let reason = format!(
+            "the topic {name} does not exist, and errors.deadletterqueue.auto.create.topics.enable is false"
+        );
         server
             .errors_deadletterqueue_auto_create_topics_enable
             .then_some(())
-            .ok_or(Problem { cause: "missing", reason })
-    } else if image.topic_override(name, GROUP_ENABLE).is_some_and(is_enabled) {
+            .ok_or(Problem {
+                cause: "missing",
+                reason,
+            })
+    } else if image
+        .topic_override(name, GROUP_ENABLE)
+        .is_some_and(is_enabled)
+    {
         Ok(())
     } else {
-        Err(Problem { cause: "not_enabled", reason: format!("the topic {name} does not have {GROUP_ENABLE}=true") })
+        Err(Problem {
+            cause: "not_enabled",
+            reason: format!("the topic {name} does not have {GROUP_ENABLE}=true"),
+        })
     }
 }
 
@@ -88,13 +120,20 @@ pub(super) fn batch_bytes_max(config: &TopicConfig) -> usize {
 
 /// A dead-letter topic with the controller's default numbers of partitions and replicas.
 pub(super) fn creatable(name: &TopicName) -> CreatableTopic {
-    let config =
-        |(name, value): (&str, &str)| CreatableTopicConfig { name: name.to_owned(), value: Some(value.to_owned()) };
+    let config = |(name, value): (&str, &str)| CreatableTopicConfig {
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    };
     CreatableTopic {
         name: name.to_string(),
         num_partitions: -1,
         replication_factor: -1,
-        configs: [(GROUP_ENABLE, "true"), ("message.timestamp.type", "CreateTime")].map(config).to_vec(),
+        configs: [
+            (GROUP_ENABLE, "true"),
+            ("message.timestamp.type", "CreateTime"),
+        ]
+        .map(config)
+        .to_vec(),
         ..CreatableTopic::default()
     }
 }
@@ -113,12 +152,23 @@ mod tests {
     const TOPIC_ID: Uuid = Uuid([7; 16]);
 
     fn config(resource_type: i8, resource: &str, name: &str, value: &str) -> MetadataRecord {
-        let (resource_name, name, value) = (resource.to_owned(), name.to_owned(), Some(value.to_owned()));
-        ConfigRecord { resource_type, resource_name, name, value }.into()
+        let (resource_name, name, value) =
+            (resource.to_owned(), name.to_owned(), Some(value.to_owned()));
+        ConfigRecord {
+            resource_type,
+            resource_name,
+            name,
+            value,
+        }
+        .into()
     }
 
     fn level(feature_level: i16) -> MetadataRecord {
-        FeatureLevelRecord { name: features::SHARE_VERSION.to_owned(), feature_level }.into()
+        FeatureLevelRecord {
+            name: features::SHARE_VERSION.to_owned(),
+            feature_level,
+        }
+        .into()
     }
 
     fn named(topic: &str) -> MetadataRecord {
@@ -126,18 +176,48 @@ mod tests {
     }
 
     /// The destination in a cluster whose topic `dlq.jobs` has a leader for the first of its two partitions.
-    fn find_after(changes: &[MetadataRecord], setting: Option<&str>, source: i32) -> Result<Destination, WriteError> {
+    fn find_after(
+        changes: &[MetadataRecord],
+        setting: Option<&str>,
+        source: i32,
+    ) -> Result<Destination, WriteError> {
         let partition = |partition_id, leader| {
             let (replicas, isr) = (vec![3], vec![3]);
-            PartitionRecord { partition_id, topic_id: TOPIC_ID, replicas, isr, leader, ..Default::default() }.into()
+            PartitionRecord {
+                partition_id,
+                topic_id: TOPIC_ID,
+                replicas,
+                isr,
+                leader,
+                ..Default::default()
+            }
+            .into()
         };
-        let topic = TopicRecord { name: "dlq.jobs".to_owned(), topic_id: TOPIC_ID }.into();
+        let topic = TopicRecord {
+            name: "dlq.jobs".to_owned(),
+            topic_id: TOPIC_ID,
+        }
+        .into();
         let enabled = config(TOPIC, "dlq.jobs", GROUP_ENABLE, "true");
-        let records = [level(2), topic, partition(0, 3), partition(1, -1), enabled, named("dlq.jobs")];
+        let records = [
+            level(2),
+            topic,
+            partition(0, 3),
+            partition(1, -1),
+            enabled,
+            named("dlq.jobs"),
+        ];
         let image = Image::from_records(0, &[&records, changes].concat()).unwrap();
         let mut settings = Settings::built_in();
-        setting.into_iter().for_each(|setting| settings.set_override(setting).unwrap());
-        find(&image, &ServerConfig::resolve(&settings).unwrap().0, "workers", PartitionIndex(source))
+        setting
+            .into_iter()
+            .for_each(|setting| settings.set_override(setting).unwrap());
+        find(
+            &image,
+            &ServerConfig::resolve(&settings).unwrap().0,
+            "workers",
+            PartitionIndex(source),
+        )
     }
 
     #[test]
@@ -151,7 +231,10 @@ mod tests {
             copies_records: false,
         };
         let limit = config(TOPIC, "dlq.jobs", "max.message.bytes", "5000");
-        assert_eq!(find_after(&[limit], None, 4), Ok(Destination::Existing(target)));
+        assert_eq!(
+            find_after(&[limit], None, 4),
+            Ok(Destination::Existing(target))
+        );
         let waiting = WriteError::Transient("the partition dlq.jobs-1 has no leader".to_owned());
         assert_eq!(find_after(&[], None, 5), Err(waiting));
     }
@@ -162,18 +245,33 @@ mod tests {
             (level(1), "no longer has a dead-letter queue"),
             (named(""), "no longer has a dead-letter queue"),
             (named("jobs"), "does not start with dlq."),
-            (named("dlq.other"), "errors.deadletterqueue.auto.create.topics.enable is false"),
-            (config(TOPIC, "dlq.jobs", GROUP_ENABLE, "false"), "errors.deadletterqueue.group.enable=true"),
+            (
+                named("dlq.other"),
+                "errors.deadletterqueue.auto.create.topics.enable is false",
+            ),
+            (
+                config(TOPIC, "dlq.jobs", GROUP_ENABLE, "false"),
+                "errors.deadletterqueue.group.enable=true",
+            ),
         ] {
             let found = find_after(&[change], None, 0);
-            assert!(matches!(&found, Err(WriteError::Permanent(reason)) if reason.contains(words)), "{found:?}");
+            assert!(
+                matches!(&found, Err(WriteError::Permanent(reason)) if reason.contains(words)),
+                "{found:?}"
+            );
         }
     }
 
     #[test]
     fn missing_topic_is_created_only_with_the_prefix() {
         let create = Some("errors.deadletterqueue.auto.create.topics.enable=true");
-        assert_eq!(find_after(&[named("dlq.other")], create, 0), Ok(Destination::Missing("dlq.other".into())));
-        assert!(matches!(find_after(&[named("other")], create, 0), Err(WriteError::Permanent(_))));
+        assert_eq!(
+            find_after(&[named("dlq.other")], create, 0),
+            Ok(Destination::Missing("dlq.other".into()))
+        );
+        assert!(matches!(
+            find_after(&[named("other")], create, 0),
+            Err(WriteError::Permanent(_))
+        ));
     }
 }

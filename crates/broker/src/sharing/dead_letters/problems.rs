@@ -26,36 +26,72 @@ pub(crate) fn find(
     reads: &BTreeMap<&str, BTreeSet<&TopicName>>,
 ) -> Vec<(String, Problem)> {
     let of_group = |resource: &ConfigResource| {
-        let ConfigResource::Group(group_id) = resource else { return None };
+        let ConfigResource::Group(group_id) = resource else {
+            return None;
+        };
         let sources = Vec::from_iter(reads.get(group_id.as_str()).into_iter().flatten().copied());
-        Some((group_id.clone(), check(image, server, group_id, &sources).err()?))
+        Some((
+            group_id.clone(),
+            check(image, server, group_id, &sources).err()?,
+        ))
     };
     image.configured().filter_map(of_group).collect()
 }
 
-fn check(image: &Image, server: &ServerConfig, group_id: &str, sources: &[&TopicName]) -> Result<(), Problem> {
+fn check(
+    image: &Image,
+    server: &ServerConfig,
+    group_id: &str,
+    sources: &[&TopicName],
+) -> Result<(), Problem> {
     let group = ShareGroupConfig::resolve(server, &image.group_overrides(group_id));
-    let Some(name) = group.dead_letter_topic else { return Ok(()) };
+    let Some(name) = group.dead_letter_topic else {
+        return Ok(());
+    };
     let problem = |cause, reason| Err(Problem { cause, reason });
     if !features::has_dead_letter_queues(image) {
-        return problem("feature_level", format!("the topic {name} gets no letters until share.version is 2"));
+        return problem(
+            "feature_level",
+            format!("the topic {name} gets no letters until share.version is 2"),
+        );
     }
     destination::check(image, server, &name)?;
-    let config_of = |topic| TopicConfig::resolve(&server.topic_defaults, &image.topic_overrides(topic));
+    let config_of =
+        |topic| TopicConfig::resolve(&server.topic_defaults, &image.topic_overrides(topic));
     let config = config_of(&name);
     if config.cleanup_policy.compact {
-        return problem("compacted", format!("the topic {name} is compacted, and refuses letters without a key"));
+        return problem(
+            "compacted",
+            format!("the topic {name} is compacted, and refuses letters without a key"),
+        );
     }
-    let longest = sources.iter().max_by_key(|topic| topic.len()).map_or_else(|| "".into(), |topic| (*topic).clone());
-    let (limit, needed) = (batch_bytes_max(&config), size_without_record(longest, group_id));
-    let too_small =
-        |what| problem("too_small", format!("the topic {name} takes {limit} bytes (max.message.bytes), but {what}"));
+    let longest = sources
+        .iter()
+        .max_by_key(|topic| topic.len())
+        .map_or_else(|| "".into(), |topic| (*topic).clone());
+    let (limit, needed) = (
+        batch_bytes_max(&config),
+        size_without_record(longest, group_id),
+    );
+    let too_small = |what| {
+        problem(
+            "too_small",
+            format!("the topic {name} takes {limit} bytes (max.message.bytes), but {what}"),
+        )
+    };
     if limit < needed {
         return too_small(format!("a letter needs up to {needed}"));
     }
-    let copied = sources.iter().filter(|_| group.dead_letter_copy_record_enable);
-    match copied.map(|topic| (batch_bytes_max(&config_of(topic)), topic)).max() {
-        Some((size, topic)) if limit < size => too_small(format!("a record of {topic} can have {size}")),
+    let copied = sources
+        .iter()
+        .filter(|_| group.dead_letter_copy_record_enable);
+    match copied
+        .map(|topic| (batch_bytes_max(&config_of(topic)), topic))
+        .max()
+    {
+        Some((size, topic)) if limit < size => {
+            too_small(format!("a record of {topic} can have {size}"))
+        }
         _ => Ok(()),
     }
 }

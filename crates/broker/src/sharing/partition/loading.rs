@@ -6,7 +6,9 @@ use std::time::Duration;
 use dohle_config::OffsetReset;
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::ErrorCode;
-use dohle_share_coordinator::{InitialState, ShareState, ShareStateError, UNINITIALIZED_START_OFFSET};
+use dohle_share_coordinator::{
+    InitialState, ShareState, ShareStateError, UNINITIALIZED_START_OFFSET,
+};
 use dohle_share_partitions::{DeliveryState, StateBatch, Window};
 use tokio::time::Instant;
 
@@ -24,10 +26,23 @@ pub(super) fn decode(stored: &ShareState) -> Option<(Option<Offset>, Vec<StateBa
     let convert = |batch: &dohle_share_coordinator::StateBatch| {
         let (first_offset, last_offset) = (Offset(batch.first_offset), Offset(batch.last_offset));
         let state = DeliveryState::from_code(batch.delivery_state)?;
-        Some(StateBatch { first_offset, last_offset, state, delivery_count: batch.delivery_count })
+        Some(StateBatch {
+            first_offset,
+            last_offset,
+            state,
+            delivery_count: batch.delivery_count,
+        })
     };
-    let start_offset = (stored.start_offset != UNINITIALIZED_START_OFFSET).then_some(Offset(stored.start_offset));
-    Some((start_offset, stored.state_batches.iter().map(convert).collect::<Option<_>>()?))
+    let start_offset =
+        (stored.start_offset != UNINITIALIZED_START_OFFSET).then_some(Offset(stored.start_offset));
+    Some((
+        start_offset,
+        stored
+            .state_batches
+            .iter()
+            .map(convert)
+            .collect::<Option<_>>()?,
+    ))
 }
 
 impl SharePartition {
@@ -44,7 +59,11 @@ impl SharePartition {
 
     /// Returns the state epoch and the window. The error is the one for fetches, if any.
     async fn load(&self, latest: Offset) -> Result<(i32, Window), Option<ErrorCode>> {
-        let (persister, key, leader_epoch) = (&self.services.persister, &self.key, self.state.lock().leader_epoch);
+        let (persister, key, leader_epoch) = (
+            &self.services.persister,
+            &self.key,
+            self.state.lock().leader_epoch,
+        );
         let failed = |error| self.load_error(error);
         let (mut read_in, mut stored) = self.read_first(leader_epoch).await.map_err(failed)?;
         let delivered_in = (read_in < self.leading_since).then_some(read_in);
@@ -58,11 +77,20 @@ impl SharePartition {
                 break window;
             }
             if let Some(window) = window.as_ref().filter(|_| is_initialized) {
-                stored = ShareState { start_offset: window.start_offset().0, state_batches: Vec::new(), ..stored };
+                stored = ShareState {
+                    start_offset: window.start_offset().0,
+                    state_batches: Vec::new(),
+                    ..stored
+                };
             }
             let fenced = persister.read(key, leader_epoch).await.map_err(failed)?;
             // Until now, the earlier leader could still write.
-            if fenced == (ShareState { offsets_epoch: fenced.offsets_epoch, ..stored.clone() }) {
+            if fenced
+                == (ShareState {
+                    offsets_epoch: fenced.offsets_epoch,
+                    ..stored.clone()
+                })
+            {
                 break window;
             }
             (stored, read_in) = (fenced, leader_epoch);
@@ -70,7 +98,10 @@ impl SharePartition {
         let settings = self.state.lock().settings;
         let mut window = match window {
             Some(window) => window,
-            None => Window::new(self.reset_offset(settings.auto_offset_reset, latest).await?),
+            None => Window::new(
+                self.reset_offset(settings.auto_offset_reset, latest)
+                    .await?,
+            ),
         };
         // Within one leadership, a window has lasted until its pauses were over.
         if delivered_in.is_some() {
@@ -84,8 +115,15 @@ impl SharePartition {
     ///
     /// After an initialization, Kafka's coordinator stores the epoch 0 for as long as the same leader reads and writes.
     /// It still fences with the true one, but only until it loads its log again.
-    async fn read_first(&self, leader_epoch: LeaderEpoch) -> Result<(LeaderEpoch, ShareState), ShareStateError> {
-        let Services { persister, unrecorded_reads, .. } = &*self.services;
+    async fn read_first(
+        &self,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<(LeaderEpoch, ShareState), ShareStateError> {
+        let Services {
+            persister,
+            unrecorded_reads,
+            ..
+        } = &*self.services;
         let stored_epoch = persister.read_summary(&self.key).await?.leader_epoch;
         if stored_epoch >= self.leading_since {
             unrecorded_reads.lock().remove(&self.key);
@@ -117,12 +155,19 @@ impl SharePartition {
             tracing::error!(share_partition = %key, "the state of a share partition has an unknown delivery state");
             return Err(Some(ErrorCode::UnknownServerError));
         };
-        let Some(start_offset) = start_offset else { return Ok((None, false)) };
+        let Some(start_offset) = start_offset else {
+            return Ok((None, false));
+        };
         let mut window = Window::restore(start_offset, &batches, &settings);
         let reached = StateBatch::end_of(start_offset, &batches);
-        let by_deliveries = self.first_new_offset(reached, delivered_in.filter(|_| !batches.is_empty()));
-        let epoch = stored.offsets_epoch.filter(|epoch| *epoch < self.leading_since);
-        let by_offsets_epoch = epoch.and_then(|it| self.log.end_of_earlier_epoch(it)).filter(|end| reached > *end);
+        let by_deliveries =
+            self.first_new_offset(reached, delivered_in.filter(|_| !batches.is_empty()));
+        let epoch = stored
+            .offsets_epoch
+            .filter(|epoch| *epoch < self.leading_since);
+        let by_offsets_epoch = epoch
+            .and_then(|it| self.log.end_of_earlier_epoch(it))
+            .filter(|end| reached > *end);
         let Some(first_new) = by_deliveries.into_iter().chain(by_offsets_epoch).min() else {
             return Ok((Some(window), false));
         };
@@ -131,8 +176,15 @@ impl SharePartition {
             "a share group had gone beyond the end of a log that has lost records; it continues at the first new one"
         );
         window.truncate(first_new);
-        let initial = InitialState { state_epoch: stored.state_epoch, start_offset: window.start_offset().0 };
-        self.services.persister.initialize(key, initial).await.map_err(|error| self.load_error(error))?;
+        let initial = InitialState {
+            state_epoch: stored.state_epoch,
+            start_offset: window.start_offset().0,
+        };
+        self.services
+            .persister
+            .initialize(key, initial)
+            .await
+            .map_err(|error| self.load_error(error))?;
         Ok((Some(window), true))
     }
 
@@ -151,14 +203,23 @@ impl SharePartition {
     /// This needs only what Kafka's coordinator stores, and misses a loss before the last change of the leader.
     /// `delivered_in` is the epoch of the stored deliveries, if they are those of an earlier leadership. Without any,
     /// an operator may have set the offset at any time.
-    fn first_new_offset(&self, reached: Offset, delivered_in: Option<LeaderEpoch>) -> Option<Offset> {
+    fn first_new_offset(
+        &self,
+        reached: Offset,
+        delivered_in: Option<LeaderEpoch>,
+    ) -> Option<Offset> {
         let reader = self.log.reader();
         if let Some(start) = self.log.mirror_epoch_start() {
-            let known_end = if delivered_in.is_some() { start } else { reader.log_end_offset() };
+            let known_end = if delivered_in.is_some() {
+                start
+            } else {
+                reader.log_end_offset()
+            };
             return (reached > known_end).then_some(start);
         }
         let end_of = |epoch| self.log.end_offset_for_epoch(epoch).map(|(_, end)| end);
-        let inherited_end = (self.leading_since.0 > 0).then(|| end_of(LeaderEpoch(self.leading_since.0 - 1)))??;
+        let inherited_end =
+            (self.leading_since.0 > 0).then(|| end_of(LeaderEpoch(self.leading_since.0 - 1)))??;
         match delivered_in {
             // The end of that epoch alone proves nothing: a leader may keep the epoch of its read while it leads.
             Some(epoch) => end_of(epoch).filter(|_| reached > inherited_end),
@@ -173,16 +234,31 @@ impl SharePartition {
             OffsetReset::Earliest => return Ok(self.log.reader().log_start_offset()),
             OffsetReset::ByDuration(age) => i64::try_from(age.as_millis()).unwrap_or(i64::MAX),
         };
-        let timestamp = self.services.environment.clock.now_ms().saturating_sub(age).max(0);
+        let timestamp = self
+            .services
+            .environment
+            .clock
+            .now_ms()
+            .saturating_sub(age)
+            .max(0);
         let deadline = Instant::now() + SEARCH_TIME_MAX;
-        let found = match offset_for_timestamp(&self.log, Some(timestamp), self.log.high_watermark(), deadline).await {
+        let found = match offset_for_timestamp(
+            &self.log,
+            Some(timestamp),
+            self.log.high_watermark(),
+            deadline,
+        )
+        .await
+        {
             // Share consumers expect neither of these.
             Err(ErrorCode::RequestTimedOut) => None,
             Err(ErrorCode::UnknownTopicOrPartition) => return Err(ErrorCode::UnknownTopicId),
             found => found?,
         };
         // As in Kafka, the group only starts once there is such a record. Clients ask again.
-        found.map(|(offset, ..)| offset).ok_or(ErrorCode::OffsetNotAvailable)
+        found
+            .map(|(offset, ..)| offset)
+            .ok_or(ErrorCode::OffsetNotAvailable)
     }
 
     fn activate(self: &Arc<Self>, state_epoch: i32, window: Window, began: Duration) {

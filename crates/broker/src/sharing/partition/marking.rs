@@ -18,7 +18,11 @@ impl SharePartition {
     }
 
     /// Returns whether it has no news. If so, the next ones leave a mark.
-    pub(in crate::sharing) fn begin_idleness(&self, marks: &Arc<Marks>, last_fetch: Instant) -> bool {
+    pub(in crate::sharing) fn begin_idleness(
+        &self,
+        marks: &Arc<Marks>,
+        last_fetch: Instant,
+    ) -> bool {
         // The session is added first, so that no change falls in between.
         let mut state = self.state.lock();
         state.waiters.add_session(marks);
@@ -34,7 +38,9 @@ impl SharePartition {
     /// `last_fetch` is when the session last asked for its records.
     pub(in crate::sharing) fn end_idleness(&self, marks: &Marks, last_fetch: Instant) {
         let mut state = self.state.lock();
-        state.lease.note_idle_fetch(last_fetch - self.services.origin);
+        state
+            .lease
+            .note_idle_fetch(last_fetch - self.services.origin);
         state.waiters.remove_session(marks);
         self.stop_watching_if_unawaited(&state);
     }

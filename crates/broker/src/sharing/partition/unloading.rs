@@ -20,13 +20,18 @@ impl SharePartition {
             state.window.store_start_offset();
             self.write_if_due(state);
         }
-        self.is_dispensable(state).then_some((state.phase == Phase::Active, !state.waiters.is_empty(), self.opened))
+        self.is_dispensable(state).then_some((
+            state.phase == Phase::Active,
+            !state.waiters.is_empty(),
+            self.opened,
+        ))
     }
 
     /// Closes it if the stored state continues its window, and returns whether it has.
     pub(in crate::sharing) fn unload(&self) -> bool {
         let mut state = self.state.lock();
-        let is_stored = state.phase != Phase::Active || state.window.stored_start_offset().is_some();
+        let is_stored =
+            state.phase != Phase::Active || state.window.stored_start_offset().is_some();
         if !is_stored || !self.is_dispensable(&state) {
             return false;
         }
@@ -41,7 +46,9 @@ impl SharePartition {
         state.is_settled()
             && match state.phase {
                 Phase::Loading => false,
-                Phase::Active => !state.is_claimed && self.opened.elapsed() >= TENURE && state.window.is_idle(),
+                Phase::Active => {
+                    !state.is_claimed && self.opened.elapsed() >= TENURE && state.window.is_idle()
+                }
                 Phase::Failed(_) | Phase::Closed => true,
             }
     }

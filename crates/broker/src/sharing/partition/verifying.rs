@@ -19,7 +19,9 @@ impl SharePartition {
 
     /// The epoch that this leadership has by now. `None` if it has ended.
     pub(super) fn current_epoch(&self) -> Option<LeaderEpoch> {
-        self.log.leader_epoch().filter(|_| self.log.leading_since() == Some(self.leading_since))
+        self.log
+            .leader_epoch()
+            .filter(|_| self.log.leading_since() == Some(self.leading_since))
     }
 
     /// Reads the state again for a member that is new to the partition. The group may have been empty, while a session
@@ -69,20 +71,29 @@ impl SharePartition {
     pub(super) async fn read_again(self: &Arc<Self>) -> Result<(), ShareStateError> {
         let (sent, current_epoch) = (self.now(), self.current_epoch());
         let leader_epoch = current_epoch.unwrap_or_else(|| self.state.lock().leader_epoch);
-        let stored = self.services.persister.read(&self.key, leader_epoch).await?;
+        let stored = self
+            .services
+            .persister
+            .read(&self.key, leader_epoch)
+            .await?;
         let state = &mut *self.state.lock();
         state.leader_epoch = leader_epoch;
         if state.state_epoch == Some(stored.state_epoch)
-            && decode(&stored).is_some_and(|(start, batches)| state.window.is_stored_as(start, &batches))
+            && decode(&stored)
+                .is_some_and(|(start, batches)| state.window.is_stored_as(start, &batches))
         {
             state.lease.allow_writes(sent);
             return Ok(());
         }
         tracing::info!(share_partition = %self.key, "the offsets of a share partition were altered or deleted");
         self.warn_of_dropped_letters(state);
-        self.reply(std::mem::take(&mut state.unwritten), &Err(ErrorCode::NotLeaderOrFollower.into()));
+        self.reply(
+            std::mem::take(&mut state.unwritten),
+            &Err(ErrorCode::NotLeaderOrFollower.into()),
+        );
         state.abort_tasks();
-        (state.state_epoch, state.window, state.wants_verification) = (None, Window::new(Offset(0)), false);
+        (state.state_epoch, state.window, state.wants_verification) =
+            (None, Window::new(Offset(0)), false);
         if state.phase == Phase::Active {
             state.phase = Phase::Loading;
             self.mark(state);
@@ -97,8 +108,14 @@ impl SharePartition {
         let update = {
             let state = self.state.lock();
             let is_needed = state.phase == Phase::Active && state.lease.is_awaited();
-            let Some(state_epoch) = state.state_epoch.filter(|_| is_needed) else { return Ok(()) };
-            StateUpdate::empty(state_epoch, state.leader_epoch, state.window.delivery_complete_count())
+            let Some(state_epoch) = state.state_epoch.filter(|_| is_needed) else {
+                return Ok(());
+            };
+            StateUpdate::empty(
+                state_epoch,
+                state.leader_epoch,
+                state.window.delivery_complete_count(),
+            )
         };
         let sent = self.now();
         self.services.persister.write(&self.key, update).await?;

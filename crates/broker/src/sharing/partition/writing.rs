@@ -16,10 +16,12 @@ const WRITE_RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// What a client learns of an error of the share coordinator.
 pub(super) fn refusal(error: ShareStateError) -> Refusal {
     let code = match error.code {
-        ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable | ErrorCode::CoordinatorLoadInProgress => {
-            ErrorCode::CoordinatorNotAvailable
+        ErrorCode::NotCoordinator
+        | ErrorCode::CoordinatorNotAvailable
+        | ErrorCode::CoordinatorLoadInProgress => ErrorCode::CoordinatorNotAvailable,
+        ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch => {
+            ErrorCode::NotLeaderOrFollower
         }
-        ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch => ErrorCode::NotLeaderOrFollower,
         ErrorCode::UnknownTopicOrPartition => ErrorCode::UnknownTopicOrPartition,
         _ => ErrorCode::UnknownServerError,
     };
@@ -51,7 +53,11 @@ impl SharePartition {
     async fn write(self: Arc<Self>) {
         while let Some(is_verified) = self.begin_turn() {
             // The coordinator would take a write of a deleted group's window for one of its successor.
-            let verified = if is_verified { Ok(()) } else { self.read_again().await };
+            let verified = if is_verified {
+                Ok(())
+            } else {
+                self.read_again().await
+            };
             let verified = verified.inspect_err(|error| self.note_failure(error));
             let Some((update, acknowledgements)) = self.begin_write() else {
                 if verified.is_ok()
@@ -63,9 +69,12 @@ impl SharePartition {
             };
             let sent = self.now();
             let result = match verified {
-                Ok(()) => {
-                    self.services.persister.write(&self.key, update).await.inspect_err(|it| self.note_failure(it))
-                }
+                Ok(()) => self
+                    .services
+                    .persister
+                    .write(&self.key, update)
+                    .await
+                    .inspect_err(|it| self.note_failure(it)),
                 failed => failed,
             };
             self.end_write(result.is_ok(), sent);
@@ -92,7 +101,8 @@ impl SharePartition {
         let mut state = self.state.lock();
         if std::mem::take(&mut state.wants_verification) || state.window.is_write_due() {
             // Only a read stores a raised epoch, by which the next leader finds the end of this one's records.
-            let is_verified = state.lease.allows_writes(self.now()) && current_epoch <= Some(state.leader_epoch);
+            let is_verified =
+                state.lease.allows_writes(self.now()) && current_epoch <= Some(state.leader_epoch);
             return Some(is_verified || !self.services.persister.stores_state());
         }
         state.is_writing = false;
@@ -107,7 +117,11 @@ impl SharePartition {
     /// Returns the next write and the acknowledgements in it.
     fn begin_write(&self) -> Option<(StateUpdate, Vec<UnwrittenAcknowledgement>)> {
         let mut state = self.state.lock();
-        let StateWrite { start_offset, delivery_complete_count, batches } = state.window.begin_write()?;
+        let StateWrite {
+            start_offset,
+            delivery_complete_count,
+            batches,
+        } = state.window.begin_write()?;
         let state_batches = batches.into_iter().map(|batch| StateBatch {
             first_offset: batch.first_offset.0,
             last_offset: batch.last_offset.0,
@@ -142,7 +156,11 @@ impl SharePartition {
         self.wake_next(state);
     }
 
-    pub(super) fn reply(&self, acknowledgements: Vec<UnwrittenAcknowledgement>, result: &Result<(), Refusal>) {
+    pub(super) fn reply(
+        &self,
+        acknowledgements: Vec<UnwrittenAcknowledgement>,
+        result: &Result<(), Refusal>,
+    ) {
         for UnwrittenAcknowledgement { reply, counts } in acknowledgements {
             if result.is_ok() {
                 self.services.count_acknowledged(counts);
@@ -164,7 +182,16 @@ impl SharePartition {
         let share = Arc::clone(self);
         state.dead_letter_task = Some(self.services.spawn(async move {
             let (group_id, source) = (Arc::clone(share.key.group_id()), Arc::clone(&share.log));
-            match share.services.dead_letters.write(DeadLetters { group_id, source, ranges: ranges.clone() }).await {
+            match share
+                .services
+                .dead_letters
+                .write(DeadLetters {
+                    group_id,
+                    source,
+                    ranges: ranges.clone(),
+                })
+                .await
+            {
                 Ok(()) => share.archive(&ranges),
                 Err(LeadershipEnded) => share.close(),
             }
@@ -174,7 +201,9 @@ impl SharePartition {
     fn archive(self: &Arc<Self>, ranges: &[DeadLetterRange]) {
         let state = &mut *self.state.lock();
         if state.dead_letter_task.take().is_some() {
-            ranges.iter().for_each(|range| state.window.end_dead_letters(range));
+            ranges
+                .iter()
+                .for_each(|range| state.window.end_dead_letters(range));
             self.write_if_due(state);
             self.send_dead_letters(state);
             self.wake_next(state);

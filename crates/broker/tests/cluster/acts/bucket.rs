@@ -20,11 +20,21 @@ pub(super) async fn run_clone(stage: &Stage<'_>) {
     if !stage.guards_bucket() {
         return;
     }
-    let copies: Vec<_> = site.machines().into_iter().map(|machine| site.world().disk(machine).snapshot()).collect();
+    let copies: Vec<_> = site
+        .machines()
+        .into_iter()
+        .map(|machine| site.world().disk(machine).snapshot())
+        .collect();
     stage.work_during(site, sleep(WORK)).await;
     // The copy knows the token that the bucket has, and perhaps the next one.
     let bucket = &site.objects().bucket;
-    let token = || bucket.keys().iter().find(|key| key.ends_with("/token")).and_then(|key| bucket.content(key));
+    let token = || {
+        bucket
+            .keys()
+            .iter()
+            .find(|key| key.ends_with("/token"))
+            .and_then(|key| bucket.content(key))
+    };
     for _ in 0..2 {
         let known = token();
         wait_for(async || token(), |token| *token != known).await;
@@ -42,7 +52,12 @@ pub(super) async fn run_clone(stage: &Stage<'_>) {
     site.write(PARTITIONS[1], &["of the clone"; 8]).await;
     sleep(MISCHIEF).await;
     site.delete_topic(ARCHIVE).await;
-    let problem = async || site.bucket_status(site.any_node(), None).await.problem.unwrap_or_default();
+    let problem = async || {
+        site.bucket_status(site.any_node(), None)
+            .await
+            .problem
+            .unwrap_or_default()
+    };
     wait_for(problem, |problem| problem.contains("claim-bucket")).await;
     sleep(MISCHIEF / 2).await;
 
@@ -66,9 +81,20 @@ pub(super) async fn lose_objects(stage: &Stage<'_>) {
     let objects = site.objects();
     objects.exempt.set(Some(site.topic_id(ARCHIVE).await));
     let lost = site.pick(&segments);
-    let name = format!("/{}/{}/{}", partition.1, lost.id, site.pick(&["", "index", "0"]));
-    let keys = objects.bucket.keys().into_iter().filter(|key| key.contains(&name));
-    let taken: Vec<_> = keys.filter_map(|key| Some((objects.bucket.remove(&key)?, key))).collect();
+    let name = format!(
+        "/{}/{}/{}",
+        partition.1,
+        lost.id,
+        site.pick(&["", "index", "0"])
+    );
+    let keys = objects
+        .bucket
+        .keys()
+        .into_iter()
+        .filter(|key| key.contains(&name));
+    let taken: Vec<_> = keys
+        .filter_map(|key| Some((objects.bucket.remove(&key)?, key)))
+        .collect();
     site.count("vanished objects", taken.len());
 
     // A new process has nothing in its cache.
@@ -77,7 +103,11 @@ pub(super) async fn lose_objects(stage: &Stage<'_>) {
     site.start(restarted).await;
     for segment in &segments {
         let is_read = read_remote(site, partition, segment.offsets.start.0).await;
-        assert!(is_read || segment.id == lost.id, "{} is unreadable without {name}", segment.id);
+        assert!(
+            is_read || segment.id == lost.id,
+            "{} is unreadable without {name}",
+            segment.id
+        );
         site.count("reads that meet a vanished object", !is_read);
     }
     for (bytes, key) in taken {
@@ -86,18 +116,27 @@ pub(super) async fn lose_objects(stage: &Stage<'_>) {
     objects.exempt.set(None);
     // A broker asks for a missing object again after this time.
     sleep(Duration::from_secs(5)).await;
-    wait_for(async || read_remote(site, partition, lost.offsets.start.0).await, |is_read| *is_read).await;
+    wait_for(
+        async || read_remote(site, partition, lost.offsets.start.0).await,
+        |is_read| *is_read,
+    )
+    .await;
     stage.work_during(site, sleep(WORK)).await;
 }
 
 /// Returns false if a replica answers that the record is damaged.
 async fn read_remote(site: &Site<'_>, partition: Partition, offset: i64) -> bool {
     until(async || {
-        let data = site.fetch(site.any_node(), -1, partition, offset, false).await.map_err(ErrorCode::code)?;
+        let data = site
+            .fetch(site.any_node(), -1, partition, offset, false)
+            .await
+            .map_err(ErrorCode::code)?;
         let mut log = Log::starting_at(offset);
         log.append(data.records.unwrap_or_default());
         match log.entries.first_key_value() {
-            Some((first, _)) => assert_eq!(*first, offset, "a reader of {partition:?} skips records"),
+            Some((first, _)) => {
+                assert_eq!(*first, offset, "a reader of {partition:?} skips records")
+            }
             None if data.error_code == ErrorCode::CorruptMessage.code() => return Ok(false),
             None if offset < site.model(partition, |model| model.start_max()) => {}
             None => return Err(data.error_code),

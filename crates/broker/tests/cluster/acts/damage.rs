@@ -52,7 +52,11 @@ impl Damage {
         for partition in site.history().partitions() {
             // Their records may go at any time, on each replica at another one.
             if !matches!(site.model(partition, |model| model.policy), Policy::Ms(_)) {
-                victims.push((partition, site.wait_until_in_sync(partition).await, site.read(partition).await.start));
+                victims.push((
+                    partition,
+                    site.wait_until_in_sync(partition).await,
+                    site.read(partition).await.start,
+                ));
             }
         }
         let struck = match self {
@@ -68,7 +72,11 @@ impl Damage {
             Self::Running | Self::Clock | Self::OldDisk => {}
         }
         for (partition, replicas, start) in &victims {
-            let nodes: Vec<_> = struck.iter().copied().filter(|node| replicas.contains(node)).collect();
+            let nodes: Vec<_> = struck
+                .iter()
+                .copied()
+                .filter(|node| replicas.contains(node))
+                .collect();
             self.wound_replicas(site, *partition, &nodes, replicas.len(), *start);
         }
         for &node in struck.iter().filter(|_| self != Self::Running) {
@@ -87,21 +95,39 @@ impl Damage {
         }
         site.wait_for_repairs().await;
         for node in site.nodes() {
-            site.count("repaired segments", site.damage_of(node).await.repaired_segments);
+            site.count(
+                "repaired segments",
+                site.damage_of(node).await.repaired_segments,
+            );
         }
         for (partition, ..) in &victims {
             site.check_replicas(*partition).await;
-            let is_whole = site.model(*partition, |model| model.policy == Policy::Unlimited && model.start_max() == 0);
+            let is_whole = site.model(*partition, |model| {
+                model.policy == Policy::Unlimited && model.start_max() == 0
+            });
             if is_whole && !stage.may_be_tiered(partition.0) {
-                check_replicas_are_equal(&site.world(), &format!("{}-{}", partition.0, partition.1));
+                check_replicas_are_equal(
+                    &site.world(),
+                    &format!("{}-{}", partition.0, partition.1),
+                );
             }
         }
         stage.work_during(site, sleep(Duration::from_secs(1))).await;
     }
 
     /// Gives each of the `nodes` a wound, unless that would take the last copy of a record from `start` on.
-    fn wound_replicas(self, site: &Site<'_>, partition: Partition, nodes: &[u8], replica_count: usize, start: i64) {
-        let is_compacted = matches!(site.model(partition, |model| model.policy), Policy::Compact { .. });
+    fn wound_replicas(
+        self,
+        site: &Site<'_>,
+        partition: Partition,
+        nodes: &[u8],
+        replica_count: usize,
+        start: i64,
+    ) {
+        let is_compacted = matches!(
+            site.model(partition, |model| model.policy),
+            Policy::Compact { .. }
+        );
         // The offsets that all replicas so far have lost.
         let mut lost_by_all = 0..i64::MAX;
         let mut has_lost_end = false;
@@ -119,14 +145,19 @@ impl Damage {
             let lost = lost_offsets(&batches, &batch, wound);
             let loses_end = lost.end >= batches[batches.len() - 1].offsets.end;
             let common = lost.start.max(lost_by_all.start)..lost.end.min(lost_by_all.end);
-            let takes_last_copy = earlier_count + 1 == replica_count && (is_compacted || !common.is_empty());
+            let takes_last_copy =
+                earlier_count + 1 == replica_count && (is_compacted || !common.is_empty());
             // Each counts as an unclean shutdown, and two may be all the eligible replicas.
             let is_second_end = loses_end && has_lost_end && self == Self::Stopped;
             if takes_last_copy || is_second_end {
                 return;
             }
             site.count(
-                if loses_end { "replicas damaged at their end" } else { "replicas damaged before their end" },
+                if loses_end {
+                    "replicas damaged at their end"
+                } else {
+                    "replicas damaged before their end"
+                },
                 1,
             );
             site.wound(node, &batch, wound);
@@ -136,8 +167,9 @@ impl Damage {
     }
 
     fn choose_wound(self, site: &Site<'_>, batch: &StoredBatch, is_compacted: bool) -> Wound {
-        let position_in =
-            |bytes: Range<u64>| usize::try_from(bytes.start + site.below(bytes.end - bytes.start)).unwrap();
+        let position_in = |bytes: Range<u64>| {
+            usize::try_from(bytes.start + site.below(bytes.end - bytes.start)).unwrap()
+        };
         let size = batch.bytes.len() as u64;
         // A wrong offset in a gap cannot be told from a right one.
         let first = if is_compacted { CHECKED_FROM } else { 0 };
@@ -166,7 +198,10 @@ impl Damage {
 /// Whether a wound may give a batch a leader epoch that is in order with its neighbours'. Nothing tells that from a
 /// wrong `leader-epoch-checkpoint`, so the manual lists it as a limit.
 fn is_plausible_epoch(batches: &[StoredBatch], batch: &StoredBatch, wound: Wound) -> bool {
-    let at = batches.iter().position(|other| other.offsets == batch.offsets).unwrap();
+    let at = batches
+        .iter()
+        .position(|other| other.offsets == batch.offsets)
+        .unwrap();
     let lowest = at.checked_sub(1).map_or(0, |before| batches[before].epoch);
     let highest = batches.get(at + 1).map_or(i32::MAX, |next| next.epoch);
     let is_in_epoch = matches!(wound, Wound::Flip(position) if EPOCH_BYTES.contains(&position));
@@ -175,13 +210,18 @@ fn is_plausible_epoch(batches: &[StoredBatch], batch: &StoredBatch, wound: Wound
 
 /// The offsets that a replica with these batches loses by a wound.
 fn lost_offsets(batches: &[StoredBatch], batch: &StoredBatch, wound: Wound) -> Range<i64> {
-    let segment: Vec<_> = batches.iter().filter(|other| other.path == batch.path).collect();
+    let segment: Vec<_> = batches
+        .iter()
+        .filter(|other| other.path == batch.path)
+        .collect();
     let segment_end = segment[segment.len() - 1].offsets.end;
     match wound {
         Wound::Flip(_) => batch.offsets.clone(),
         Wound::Cut(_) => batch.offsets.start..segment_end,
         // It may begin with a batch that contains the log start offset.
-        Wound::LostFile | Wound::LostSegment if segment[0].offsets == batches[0].offsets => 0..segment_end,
+        Wound::LostFile | Wound::LostSegment if segment[0].offsets == batches[0].offsets => {
+            0..segment_end
+        }
         Wound::LostFile | Wound::LostSegment => segment[0].offsets.start..segment_end,
         Wound::LostAborted | Wound::FlipIndex(_) => 0..0,
         Wound::LostFolder => 0..i64::MAX,
@@ -248,7 +288,13 @@ async fn wrong_clock(site: &Site<'_>) {
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(Self::NAMES.iter().find(|(damage, _)| damage == self).unwrap().1)
+        f.write_str(
+            Self::NAMES
+                .iter()
+                .find(|(damage, _)| damage == self)
+                .unwrap()
+                .1,
+        )
     }
 }
 
@@ -256,6 +302,10 @@ impl FromStr for Damage {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        Self::NAMES.iter().find(|(_, name)| *name == text).map(|(damage, _)| *damage).ok_or(())
+        Self::NAMES
+            .iter()
+            .find(|(_, name)| *name == text)
+            .map(|(damage, _)| *damage)
+            .ok_or(())
     }
 }

@@ -82,12 +82,32 @@ impl fmt::Display for Operation {
             Self::Reverse => write!(f, "reverse"),
             Self::DamageSource => write!(f, "damage-source"),
             Self::Damage(damage) => write!(f, "damage {damage}"),
-            Self::ElectUncleanly(UncleanElection { stale, disk, former, returns }) => {
-                write!(f, "elect-uncleanly {stale} {disk} after {former}{}", if returns { " and back" } else { "" })
+            Self::ElectUncleanly(UncleanElection {
+                stale,
+                disk,
+                former,
+                returns,
+            }) => {
+                write!(
+                    f,
+                    "elect-uncleanly {stale} {disk} after {former}{}",
+                    if returns { " and back" } else { "" }
+                )
             }
-            Self::Restore(Restore { takes_over, is_former_dead }) => {
+            Self::Restore(Restore {
+                takes_over,
+                is_former_dead,
+            }) => {
                 let former = if is_former_dead { "dead" } else { "running" };
-                write!(f, "{} {former}", if takes_over { "take-over-from" } else { "rehearse-beside" })
+                write!(
+                    f,
+                    "{} {former}",
+                    if takes_over {
+                        "take-over-from"
+                    } else {
+                        "rehearse-beside"
+                    }
+                )
             }
             Self::Recover(survivor) => write!(f, "recover-from {survivor}"),
             Self::Sweep => write!(f, "sweep"),
@@ -108,15 +128,29 @@ impl FromStr for Operation {
             ["fail-over"] => Self::FailOver,
             ["reverse"] => Self::Reverse,
             ["damage-source"] => Self::DamageSource,
-            ["elect-uncleanly", stale, disk, "after", former, ref rest @ ..]
-                if matches!(rest, [] | ["and", "back"]) =>
-            {
+            [
+                "elect-uncleanly",
+                stale,
+                disk,
+                "after",
+                former,
+                ref rest @ ..,
+            ] if matches!(rest, [] | ["and", "back"]) => {
                 let (stale, former) = (node(stale)?, node(former)?);
-                Self::ElectUncleanly(UncleanElection { stale, disk: disk.parse()?, former, returns: !rest.is_empty() })
+                Self::ElectUncleanly(UncleanElection {
+                    stale,
+                    disk: disk.parse()?,
+                    former,
+                    returns: !rest.is_empty(),
+                })
             }
-            [kind @ ("take-over-from" | "rehearse-beside"), former @ ("dead" | "running")] => {
-                Self::Restore(Restore { takes_over: kind == "take-over-from", is_former_dead: former == "dead" })
-            }
+            [
+                kind @ ("take-over-from" | "rehearse-beside"),
+                former @ ("dead" | "running"),
+            ] => Self::Restore(Restore {
+                takes_over: kind == "take-over-from",
+                is_former_dead: former == "dead",
+            }),
             ["recover-from", survivor] => Self::Recover(node(survivor)?),
             ["damage", damage] => Self::Damage(damage.parse()?),
             ["sweep"] => Self::Sweep,

@@ -18,12 +18,17 @@ pub(super) async fn recover(stage: &Stage<'_>, survivor: u8) {
     sleep(CALM).await;
     let nodes = site.machines();
     let controllers = &nodes[..site.layout.controllers.into()];
-    let lost: Vec<u8> = controllers.iter().copied().filter(|node| *node != survivor).collect();
+    let lost: Vec<u8> = controllers
+        .iter()
+        .copied()
+        .filter(|node| *node != survivor)
+        .collect();
     for &node in &nodes {
         site.kill(node);
         write_back(site.world().disk(node));
     }
-    lost.iter().for_each(|node| site.world().replace_disk(*node));
+    lost.iter()
+        .for_each(|node| site.world().replace_disk(*node));
     let randomness = SeededRandomness::new(site.below(1 << 30));
     rebuild_quorum(&site.world(), &nodes, controllers, &lost, &randomness);
     for node in site.shuffled_nodes() {
@@ -33,7 +38,10 @@ pub(super) async fn recover(stage: &Stage<'_>, survivor: u8) {
     site.wait_until_running().await;
     if stage.guards_bucket() {
         // The surviving metadata may lack the last token.
-        site.count("claims of the bucket", usize::from(site.claim_bucket().await));
+        site.count(
+            "claims of the bucket",
+            usize::from(site.claim_bucket().await),
+        );
     }
     stage.has_stale_limits.set(true);
     site.count("rebuilt quorums", 1);

@@ -17,7 +17,10 @@ const COPIED: usize = 2;
 
 pub(super) async fn damage_source(stage: &Stage<'_>) {
     let (source, mirror) = (stage.home(), stage.standby().expect("a mirror runs"));
-    let (policy, segment_ms) = (source.pick(&["delete", "compact"]), source.pick(&["1", "3600000"]));
+    let (policy, segment_ms) = (
+        source.pick(&["delete", "compact"]),
+        source.pick(&["1", "3600000"]),
+    );
     let settings = [
         ("cleanup.policy", policy),
         ("segment.ms", segment_ms),
@@ -38,38 +41,71 @@ pub(super) async fn damage_source(stage: &Stage<'_>) {
     // Nothing tells a wrong offset or epoch in the last batch from a right one.
     let batch = source.pick(&batches[COPIED..batches.len() - 1]);
     let size = source.pick(&[16, BatchHeader::SIZE_BYTES, batch.bytes.len()]);
-    source.wound(node, &batch, Wound::Flip(usize::try_from(source.below(size as u64)).unwrap()));
+    source.wound(
+        node,
+        &batch,
+        Wound::Flip(usize::try_from(source.below(size as u64)).unwrap()),
+    );
     // The source then leaves a gap without an error, as Kafka does at once. In a compacted topic, that proves nothing.
     if policy == "delete" && source.one_in(3) {
-        source.count("batches hidden by a mirror's source", accept_losses(source, node).await);
+        source.count(
+            "batches hidden by a mirror's source",
+            accept_losses(source, node).await,
+        );
     }
     mirror.resume().await;
 
     let mut may_skip = false;
     let copy = until(async || {
         let topics = mirror.describe().await.topics;
-        for partition in topics.iter().filter(|topic| topic.name == TOPIC).flat_map(|topic| &topic.partitions) {
+        for partition in topics
+            .iter()
+            .filter(|topic| topic.name == TOPIC)
+            .flat_map(|topic| &topic.partitions)
+        {
             if partition.failure_cause != 0 {
-                assert_eq!(partition.failure_cause, MirrorFailureCause::Damaged.code(), "{partition:?}");
+                assert_eq!(
+                    partition.failure_cause,
+                    MirrorFailureCause::Damaged.code(),
+                    "{partition:?}"
+                );
                 // A request that has timed out may have taken effect.
                 may_skip = true;
                 let _ = mirror.try_to(MirrorOperation::Recover).await;
-            } else if partition.problem.as_ref().is_some_and(|problem| problem.contains("CORRUPT_MESSAGE")) {
+            } else if partition
+                .problem
+                .as_ref()
+                .is_some_and(|problem| problem.contains("CORRUPT_MESSAGE"))
+            {
                 may_skip |= accept_losses(source, node).await && policy == "compact";
             }
         }
         let copy = mirror.read(PARTITION).await;
-        if copy.end >= written.end { Ok(copy) } else { Err((copy, topics)) }
+        if copy.end >= written.end {
+            Ok(copy)
+        } else {
+            Err((copy, topics))
+        }
     });
     let copy = copy.await;
     for (offset, entry) in &copy.entries {
         let original = written.entries.get(offset).and_then(|entry| entry.value());
-        assert!(entry.value().is_none() || entry.value() == original, "1: {entry:?} is copied to {offset}");
+        assert!(
+            entry.value().is_none() || entry.value() == original,
+            "1: {entry:?} is copied to {offset}"
+        );
     }
-    let is_copied = |offset: &i64| copy.entries.get(offset).is_some_and(|entry| entry.value().is_some());
+    let is_copied = |offset: &i64| {
+        copy.entries
+            .get(offset)
+            .is_some_and(|entry| entry.value().is_some())
+    };
     for offset in written.entries.keys().filter(|offset| !is_copied(offset)) {
         assert!(may_skip, "1: the mirror has passed over {offset} by itself");
-        assert!(batch.offsets.contains(offset), "1: a recovery from {batch:?} has skipped the intact {offset}");
+        assert!(
+            batch.offsets.contains(offset),
+            "1: a recovery from {batch:?} has skipped the intact {offset}"
+        );
         mirror.count("damaged batches skipped by a mirror", 1);
     }
     accept_losses(source, node).await;
@@ -78,7 +114,11 @@ pub(super) async fn damage_source(stage: &Stage<'_>) {
 /// Lets a node give up what it finds damaged. Returns whether there was anything.
 async fn accept_losses(site: &Site<'_>, node: u8) -> bool {
     site.check_now(node, TOPIC).await;
-    let report = wait_for(async || site.damage_of(node).await, |it| it.damage.iter().all(|entry| entry.is_lost)).await;
+    let report = wait_for(
+        async || site.damage_of(node).await,
+        |it| it.damage.iter().all(|entry| entry.is_lost),
+    )
+    .await;
     for lost in &report.damage {
         site.accept_loss(node, lost, false).await.unwrap();
     }

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use dohle_protocol::messages::WriteTxnMarkersRequest;
-use dohle_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use dohle_protocol::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic,
+};
 use tokio::time::sleep;
 
 use crate::archive::{ARCHIVE, PARTITIONS};
@@ -31,21 +33,26 @@ impl UncleanElection {
     pub(super) async fn carry_out(self, stage: &Stage<'_>) {
         let site = stage.home();
         let Self { stale, former, .. } = self;
-        site.configure(ARCHIVE, &[("min.insync.replicas", "1")]).await;
+        site.configure(ARCHIVE, &[("min.insync.replicas", "1")])
+            .await;
         for partition in PARTITIONS {
             site.place(partition, &[former.into(), stale.into()]).await;
         }
-        let stale_ends = PARTITIONS.map(|partition| site.model(partition, |model| model.known_end()));
+        let stale_ends =
+            PARTITIONS.map(|partition| site.model(partition, |model| model.known_end()));
         site.kill(stale);
         let epochs = work_and_die(stage, former).await;
-        let former_models = PARTITIONS.map(|partition| site.model(partition, |model| model.clone()));
+        let former_models =
+            PARTITIONS.map(|partition| site.model(partition, |model| model.clone()));
 
         self.disk.strike(site, stale);
         let mut kept_ends = Vec::new();
         for (partition, stale_end) in PARTITIONS.into_iter().zip(stale_ends) {
             kept_ends.push(match self.disk {
                 DiskFate::Intact => stale_end,
-                DiskFate::Wiped if stage.is_tiered.get() => site.manifest(partition).await.restorable_end().0,
+                DiskFate::Wiped if stage.is_tiered.get() => {
+                    site.manifest(partition).await.restorable_end().0
+                }
                 DiskFate::Wiped | DiskFate::PowerLoss => 0,
             });
         }
@@ -53,11 +60,18 @@ impl UncleanElection {
         for ((partition, kept_end), epoch) in PARTITIONS.into_iter().zip(kept_ends).zip(epochs) {
             let end = site.end_of_epoch(partition, epoch).await;
             tracing::info!(stale, ?partition, end, "elected");
-            assert!(end >= kept_end, "{partition:?} continues at {end}, although it had {kept_end} offsets");
+            assert!(
+                end >= kept_end,
+                "{partition:?} continues at {end}, although it had {kept_end} offsets"
+            );
             let loss = site.model(partition, |model| model.cut_off(end));
             site.count(Reason::UncleanElection.case(), loss.record_count);
             // An empty replica has to abort them itself.
-            for transaction in loss.transactions.into_iter().filter(|_| self.disk != DiskFate::Wiped) {
+            for transaction in loss
+                .transactions
+                .into_iter()
+                .filter(|_| self.disk != DiskFate::Wiped)
+            {
                 abort(site, stale, partition, transaction).await;
             }
         }
@@ -74,15 +88,26 @@ impl UncleanElection {
         let epochs = work_and_die(stage, self.stale).await;
         site.count("unclean elections back to a former leader", 1);
         for partition in PARTITIONS {
-            site.count("segments set aside before such a return", site.manifest(partition).await.set_aside.len());
+            site.count(
+                "segments set aside before such a return",
+                site.manifest(partition).await.set_aside.len(),
+            );
         }
         elect(site, self.former).await;
-        for ((partition, mut former), epoch) in PARTITIONS.into_iter().zip(former_models).zip(epochs) {
+        for ((partition, mut former), epoch) in
+            PARTITIONS.into_iter().zip(former_models).zip(epochs)
+        {
             let end = site.end_of_epoch(partition, epoch).await;
             let continues_after_bucket = end > former.known_end();
-            site.count("former leaders that continue after the bucket", continues_after_bucket);
+            site.count(
+                "former leaders that continue after the bucket",
+                continues_after_bucket,
+            );
             if continues_after_bucket {
-                for transaction in site.model(partition, |model| model.cut_off(end)).transactions {
+                for transaction in site
+                    .model(partition, |model| model.cut_off(end))
+                    .transactions
+                {
                     abort(site, self.former, partition, transaction).await;
                 }
             } else {
@@ -103,7 +128,9 @@ async fn work_and_die(stage: &Stage<'_>, leader: u8) -> [i32; 2] {
     site.pause(2500).await;
     let mut epochs = [0; 2];
     for (partition, epoch) in PARTITIONS.into_iter().zip(&mut epochs) {
-        *epoch = until(async || site.placement(partition).await).await.leader_epoch;
+        *epoch = until(async || site.placement(partition).await)
+            .await
+            .leader_epoch;
     }
     site.kill(leader);
     epochs
@@ -117,11 +144,19 @@ async fn elect(site: &Site<'_>, node: u8) {
 }
 
 /// Aborts a transaction whose marker was lost, as an operator has to with Kafka, too.
-async fn abort(site: &Site<'_>, leader: u8, (topic, index): Partition, (producer_id, epoch): Transaction) {
+async fn abort(
+    site: &Site<'_>,
+    leader: u8,
+    (topic, index): Partition,
+    (producer_id, epoch): Transaction,
+) {
     let markers = vec![WritableTxnMarker {
         producer_id,
         producer_epoch: epoch + 1,
-        topics: vec![WritableTxnMarkerTopic { name: topic.to_owned(), partition_indexes: vec![index] }],
+        topics: vec![WritableTxnMarkerTopic {
+            name: topic.to_owned(),
+            partition_indexes: vec![index],
+        }],
         coordinator_epoch: i32::MAX,
         ..Default::default()
     }];

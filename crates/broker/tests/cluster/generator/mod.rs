@@ -26,7 +26,11 @@ const PERIOD: Duration = Duration::from_secs(12);
 const FAULTS_MIN: u64 = 3;
 const FAULTS_MAX: u64 = 12;
 /// The maximum durations of faults. Short ones end before anything notices them, long ones after all timeouts.
-const DURATIONS_MAX: [Duration; 3] = [Duration::from_millis(100), Duration::from_secs(1), Duration::from_secs(8)];
+const DURATIONS_MAX: [Duration; 3] = [
+    Duration::from_millis(100),
+    Duration::from_secs(1),
+    Duration::from_secs(8),
+];
 /// A controller is restored only if the others are complete, and gets this much time to catch up.
 const RESTORED: Duration = Duration::from_secs(4);
 
@@ -41,7 +45,10 @@ const TIMEOUTS: [(&str, &str); 5] = [
 /// Values beyond which something else happens: a buffer is full, a segment ends, a file is deleted. Kafka accepts all
 /// of them.
 const PROPERTIES: &[(&str, &[&str])] = &[
-    ("compression.type", &["uncompressed", "gzip", "lz4", "snappy", "zstd"]),
+    (
+        "compression.type",
+        &["uncompressed", "gzip", "lz4", "snappy", "zstd"],
+    ),
     ("group.consumer.heartbeat.hold.enable", &["true"]),
     ("group.initial.rebalance.delay.ms", &["0", "1000"]),
     ("leader.imbalance.check.interval.seconds", &["1"]),
@@ -60,7 +67,10 @@ const PROPERTIES: &[(&str, &[&str])] = &[
     ("log.roll.ms", &["500", "3000"]),
     ("log.segment.delete.delay.ms", &["0", "200"]),
     ("max.incremental.fetch.session.cache.slots", &["0", "2"]),
-    ("metadata.log.max.record.bytes.between.snapshots", &["500", "5000"]),
+    (
+        "metadata.log.max.record.bytes.between.snapshots",
+        &["500", "5000"],
+    ),
     ("metadata.log.max.snapshot.interval.ms", &["1000"]),
     ("num.replica.fetchers", &["2", "4"]),
     ("offsets.load.buffer.size", &["1", "300", "3000"]),
@@ -70,16 +80,25 @@ const PROPERTIES: &[(&str, &[&str])] = &[
     ("replica.fetch.wait.max.ms", &["20", "900"]),
     ("replica.high.watermark.checkpoint.interval.ms", &["100"]),
     ("replica.lag.time.max.ms", &["1000", "10000"]),
-    ("transaction.state.log.load.buffer.size", &["1", "300", "3000"]),
+    (
+        "transaction.state.log.load.buffer.size",
+        &["1", "300", "3000"],
+    ),
     ("transaction.state.log.num.partitions", &["1", "2"]),
 ];
 /// The same for share groups.
 const SHARE_PROPERTIES: &[(&str, &[&str])] = &[
     ("group.share.delivery.count.limit", &["2", "10"]),
     ("group.share.partition.max.record.locks", &["100"]),
-    ("share.coordinator.cold.partition.snapshot.interval.ms", &["1000"]),
+    (
+        "share.coordinator.cold.partition.snapshot.interval.ms",
+        &["1000"],
+    ),
     ("share.coordinator.load.buffer.size", &["1", "300"]),
-    ("share.coordinator.snapshot.update.records.per.snapshot", &["0", "5"]),
+    (
+        "share.coordinator.snapshot.update.records.per.snapshot",
+        &["0", "5"],
+    ),
     ("share.coordinator.state.topic.prune.interval.ms", &["500"]),
 ];
 const TOPIC_SETTINGS: &[(&str, &[&str])] = &[
@@ -106,9 +125,13 @@ const BALANCING: [(&str, &[&str]); 7] = [
     ("auto.balance.imbalance.duration.ms", &["0", "1000"]),
     ("auto.balance.imbalance.percentage", &["1", "20"]),
     ("auto.balance.max.concurrent.moves", &["1", "5", "50"]),
-    ("auto.balance.throttle.bytes.per.second", &["200000", "50000000"]),
+    (
+        "auto.balance.throttle.bytes.per.second",
+        &["200000", "50000000"],
+    ),
 ];
-const SAFE_STOPS: [(&str, &[&str]); 1] = [("safe.shutdown.timeout.ms", &["2000", "60000", "60000"])];
+const SAFE_STOPS: [(&str, &[&str]); 1] =
+    [("safe.shutdown.timeout.ms", &["2000", "60000", "60000"])];
 /// The time for all nodes to restart in turn.
 const RESTART_OF_ALL: Duration = Duration::from_secs(12);
 
@@ -129,7 +152,11 @@ struct Generator {
 
 impl Generator {
     fn new(seed: u64) -> Self {
-        let mut generator = Self { randomness: SeededRandomness::new(seed), nodes: 3, controllers: 1 };
+        let mut generator = Self {
+            randomness: SeededRandomness::new(seed),
+            nodes: 3,
+            controllers: 1,
+        };
         generator.nodes = generator.one_of(&[3, 4]);
         // Half of the clusters have a single controller, which the faults also strike.
         generator.controllers = generator.one_of(&[1, 3]);
@@ -151,7 +178,9 @@ impl Generator {
     /// Sets one in so many of the properties.
     fn settings(&self, properties: &[(&str, &[&str])], one_in: u64) -> Values {
         let chosen = properties.iter().filter(|_| self.below(one_in) == 0);
-        chosen.map(|(name, values)| ((*name).to_owned(), self.one_of(values).to_owned())).collect()
+        chosen
+            .map(|(name, values)| ((*name).to_owned(), self.one_of(values).to_owned()))
+            .collect()
     }
 
     fn node(&self) -> u8 {
@@ -161,9 +190,14 @@ impl Generator {
     /// Two addresses. One in four links is to the clients.
     fn link(&self) -> (u8, u8) {
         let from = self.node();
-        let other = (from + u8::try_from(self.below(u64::from(self.nodes) - 1)).unwrap()) % self.nodes + 1;
+        let other =
+            (from + u8::try_from(self.below(u64::from(self.nodes) - 1)).unwrap()) % self.nodes + 1;
         let to = if self.below(4) == 0 { CLIENTS } else { other };
-        if self.below(2) == 0 { (from, to) } else { (to, from) }
+        if self.below(2) == 0 {
+            (from, to)
+        } else {
+            (to, from)
+        }
     }
 
     /// Two or three replicas, in random order.
@@ -179,7 +213,10 @@ impl Generator {
         match self.below(24) {
             0..4 => Fault::Kill(node),
             4..6 => Fault::Stop(node),
-            6..8 if self.below(2) == 0 => Fault::Starve { node, pause_ms: self.one_of(&[180, 600]) },
+            6..8 if self.below(2) == 0 => Fault::Starve {
+                node,
+                pause_ms: self.one_of(&[180, 600]),
+            },
             6..8 => Fault::Pause(node),
             8..11 => {
                 let (from, to) = self.link();
@@ -189,7 +226,10 @@ impl Generator {
                 let (one, other) = self.link();
                 Fault::Split(one, other)
             }
-            13 | 14 => Fault::Late { node, interval_ms: self.one_of(&[0, 300, 1500]) },
+            13 | 14 => Fault::Late {
+                node,
+                interval_ms: self.one_of(&[0, 300, 1500]),
+            },
             15 | 16 => Fault::SlowDisk {
                 node,
                 sync_ms: self.one_of(&[5, 50, 500, 2000]),
@@ -197,12 +237,22 @@ impl Generator {
             },
             17 if self.below(2) == 0 => Fault::StuckDisk(node),
             17 => Fault::StalledDisk(node),
-            18 => Fault::FullDisk { node, left: self.one_of(&[0, 1000, 20_000]) },
+            18 => Fault::FullDisk {
+                node,
+                left: self.one_of(&[0, 1000, 20_000]),
+            },
             19 if self.controllers == 3 => Fault::Restore(self.one_of(&[1, 2, 3])),
             20 => Fault::Elect,
             _ => Fault::Move {
                 topic: self
-                    .one_of(&["__consumer_offsets", "__transaction_state", "__consumer_offsets", TOPIC, COPIES, LEDGER])
+                    .one_of(&[
+                        "__consumer_offsets",
+                        "__transaction_state",
+                        "__consumer_offsets",
+                        TOPIC,
+                        COPIES,
+                        LEDGER,
+                    ])
                     .to_owned(),
                 partition: i32::try_from(self.below(3)).unwrap(),
                 replicas: self.replicas(),
@@ -212,7 +262,11 @@ impl Generator {
 
     /// Any node but a single controller.
     fn replaceable_node(&self) -> u8 {
-        if self.controllers == 1 { 2 + self.node() % (self.nodes - 1) } else { self.node() }
+        if self.controllers == 1 {
+            2 + self.node() % (self.nodes - 1)
+        } else {
+            self.node()
+        }
     }
 
     /// A long fault of one node, which the others can make up for.
@@ -220,26 +274,52 @@ impl Generator {
         let node = self.replaceable_node();
         let fault = match self.below(8) {
             0 => Fault::Kill(node),
-            1 if self.below(2) == 0 => Fault::Starve { node, pause_ms: 180 },
+            1 if self.below(2) == 0 => Fault::Starve {
+                node,
+                pause_ms: 180,
+            },
             1 | 2 => Fault::Pause(node),
-            3 => Fault::Late { node, interval_ms: self.one_of(&[0, 1500]) },
+            3 => Fault::Late {
+                node,
+                interval_ms: self.one_of(&[0, 1500]),
+            },
             // If each sync took seconds, a topic that asks for one with each record would have to stop.
-            4 | 5 => Fault::SlowDisk { node, sync_ms: self.one_of(&[50, 200]), operation_ms: self.one_of(&[0, 5]) },
+            4 | 5 => Fault::SlowDisk {
+                node,
+                sync_ms: self.one_of(&[50, 200]),
+                operation_ms: self.one_of(&[0, 5]),
+            },
             6 => Fault::StuckDisk(node),
-            _ => Fault::FullDisk { node, left: self.one_of(&[0, 1000, 20_000]) },
+            _ => Fault::FullDisk {
+                node,
+                left: self.one_of(&[0, 1000, 20_000]),
+            },
         };
         let begins = Duration::from_secs(1) + self.duration(Duration::from_secs(2));
-        Planned { begins, ends: begins + LONE_FAULT, fault }
+        Planned {
+            begins,
+            ends: begins + LONE_FAULT,
+            fault,
+        }
     }
 
     /// Some faults, of the kinds that `is_wanted` accepts.
     fn faults(&self, is_wanted: fn(&Fault) -> bool) -> Vec<Planned> {
         let mut planned = Vec::<Planned>::new();
         for _ in 0..FAULTS_MIN + self.below(FAULTS_MAX - FAULTS_MIN + 1) {
-            let fault = std::iter::repeat_with(|| self.fault()).find(is_wanted).unwrap();
+            let fault = std::iter::repeat_with(|| self.fault())
+                .find(is_wanted)
+                .unwrap();
             let begins = self.duration(PERIOD);
-            let ends = begins + Duration::from_millis(1) + self.duration(self.one_of(&DURATIONS_MAX)) + settled(&fault);
-            let next = Planned { begins, ends, fault };
+            let ends = begins
+                + Duration::from_millis(1)
+                + self.duration(self.one_of(&DURATIONS_MAX))
+                + settled(&fault);
+            let next = Planned {
+                begins,
+                ends,
+                fault,
+            };
             if fits(&next, &planned) {
                 planned.push(next);
             }
@@ -259,7 +339,11 @@ impl Generator {
                 _ => self.one_of(&[NameFault::Unknown, NameFault::Unanswered]),
             });
             let begins = self.duration(PERIOD);
-            let next = Planned { begins, ends: begins + Duration::from_millis(1) + self.duration(PERIOD), fault };
+            let next = Planned {
+                begins,
+                ends: begins + Duration::from_millis(1) + self.duration(PERIOD),
+                fault,
+            };
             if fits(&next, planned) {
                 planned.push(next);
             }
@@ -271,8 +355,11 @@ impl Generator {
     fn add_restart_of_all(&self, planned: &mut Vec<Planned>, earliest: Duration) {
         let first = earliest.max(self.duration(PERIOD));
         let times = (0..).map(|step| first + step * Duration::from_millis(100));
-        let mut restarts =
-            times.map(|begins| Planned { begins, ends: begins + RESTART_OF_ALL, fault: Fault::RestartAll });
+        let mut restarts = times.map(|begins| Planned {
+            begins,
+            ends: begins + RESTART_OF_ALL,
+            fault: Fault::RestartAll,
+        });
         let restart = restarts.find(|restart| fits(restart, planned));
         planned.extend(restart);
         planned.sort_by_key(|planned| planned.begins);
@@ -282,7 +369,9 @@ impl Generator {
 fn settled(fault: &Fault) -> Duration {
     match fault {
         Fault::Restore(_) => RESTORED,
-        Fault::Intervention(Intervention::Crash(..) | Intervention::EndTiering) => Duration::from_secs(2),
+        Fault::Intervention(Intervention::Crash(..) | Intervention::EndTiering) => {
+            Duration::from_secs(2)
+        }
         _ => Duration::ZERO,
     }
 }
@@ -290,16 +379,27 @@ fn settled(fault: &Fault) -> Duration {
 /// Whether a fault can happen beside the others.
 fn fits(next: &Planned, others: &[Planned]) -> bool {
     let overlaps = |other: &&Planned| {
-        next.begins <= other.ends + settled(&other.fault) && other.begins <= next.ends + settled(&next.fault)
+        next.begins <= other.ends + settled(&other.fault)
+            && other.begins <= next.ends + settled(&next.fault)
     };
-    !others.iter().filter(overlaps).any(|other| next.fault.excludes(&other.fault))
+    !others
+        .iter()
+        .filter(overlaps)
+        .any(|other| next.fault.excludes(&other.fault))
 }
 
 /// A scenario with the default settings, in which only processes and links fail.
 pub(crate) fn gentle_scenario(seed: u64) -> Scenario {
-    let generator = Generator { randomness: SeededRandomness::new(seed), nodes: 3, controllers: 1 };
+    let generator = Generator {
+        randomness: SeededRandomness::new(seed),
+        nodes: 3,
+        controllers: 1,
+    };
     let is_gentle = |fault: &Fault| {
-        matches!(fault, Fault::Kill(_) | Fault::Stop(_) | Fault::Pause(_) | Fault::Cut(..) | Fault::Split(..))
+        matches!(
+            fault,
+            Fault::Kill(_) | Fault::Stop(_) | Fault::Pause(_) | Fault::Cut(..) | Fault::Split(..)
+        )
     };
     let faults = generator.faults(is_gentle);
     Scenario {
@@ -313,7 +413,10 @@ pub(crate) fn gentle_scenario(seed: u64) -> Scenario {
 }
 
 fn timeouts() -> Values {
-    TIMEOUTS.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+    TIMEOUTS
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+        .collect()
 }
 
 /// The scenario of a seed. It may be another one after any change to the generator.
@@ -326,7 +429,10 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
     };
     if generator.below(4) == 0 {
         let node = generator.one_of(&[1, 2, 3]);
-        scenario.wrong_clock = Some(WrongClock { node, error_ms: generator.one_of(&CLOCK_ERRORS_MS) });
+        scenario.wrong_clock = Some(WrongClock {
+            node,
+            error_ms: generator.one_of(&CLOCK_ERRORS_MS),
+        });
     }
     scenario
 }
@@ -364,7 +470,9 @@ pub(crate) fn damage_scenario(seed: u64) -> Scenario {
     generator.add_archive(&mut scenario);
     if generator.below(3) == 0 {
         scenario.clients.insert(Clients::Ledger);
-        scenario.topics.insert(LEDGER.to_owned(), generator.settings(&COMPACTED, 1));
+        scenario
+            .topics
+            .insert(LEDGER.to_owned(), generator.settings(&COMPACTED, 1));
     }
     if generator.below(3) == 0 {
         generator.add_bucket(&mut scenario);
@@ -416,8 +524,9 @@ fn deserted_scenario(generator: &Generator, seed: u64) -> Scenario {
 fn crowded_scenario(generator: &Generator, seed: u64) -> Scenario {
     let mut properties = timeouts();
     properties.extend(generator.settings(PROPERTIES, 4));
-    let mut topics: BTreeMap<_, _> =
-        [TOPIC, COPIES].map(|topic| (topic.to_owned(), generator.settings(TOPIC_SETTINGS, 3))).into();
+    let mut topics: BTreeMap<_, _> = [TOPIC, COPIES]
+        .map(|topic| (topic.to_owned(), generator.settings(TOPIC_SETTINGS, 3)))
+        .into();
     topics.retain(|_, settings| !settings.is_empty());
     let mut compacted = generator.settings(TOPIC_SETTINGS, 3);
     compacted.extend(generator.settings(&COMPACTED, 1));
@@ -427,23 +536,40 @@ fn crowded_scenario(generator: &Generator, seed: u64) -> Scenario {
         // Followers that lag leave the ISR before the service counts as interrupted.
         properties.insert("replica.lag.time.max.ms".to_owned(), "3000".to_owned());
     }
-    let mut faults = if is_alone { vec![generator.lone_fault()] } else { generator.faults(|_| true) };
+    let mut faults = if is_alone {
+        vec![generator.lone_fault()]
+    } else {
+        generator.faults(|_| true)
+    };
     // A stuck disk still takes writes into memory, and does not count as failed. Acknowledgements that need a flush
     // wait for it.
-    let flushes = |name: &String| ["flush.", "log.flush.interval."].iter().any(|start| name.starts_with(start));
-    let may_wait = properties.keys().chain(topics.get(TOPIC).into_iter().flat_map(BTreeMap::keys)).any(flushes)
-        && faults.iter().any(|timed| matches!(timed.fault, Fault::StuckDisk(_)));
+    let flushes = |name: &String| {
+        ["flush.", "log.flush.interval."]
+            .iter()
+            .any(|start| name.starts_with(start))
+    };
+    let may_wait = properties
+        .keys()
+        .chain(topics.get(TOPIC).into_iter().flat_map(BTreeMap::keys))
+        .any(flushes)
+        && faults
+            .iter()
+            .any(|timed| matches!(timed.fault, Fault::StuckDisk(_)));
     // A broker that hears nothing from the controllers goes on as the coordinator of a group, which may then be torn
     // between two.
-    let may_tear_groups = is_alone && faults.iter().any(|timed| matches!(timed.fault, Fault::Late { .. }));
+    let may_tear_groups = is_alone
+        && faults
+            .iter()
+            .any(|timed| matches!(timed.fault, Fault::Late { .. }));
     let mut clients = Scenario::default().clients;
     clients.retain(|kind| ![Clients::Readers, Clients::Mixed].contains(kind) || !may_tear_groups);
     let round_trip = Duration::from_millis(generator.one_of(&[0, 0, 0, 2, 40, 150]));
     // With a few hundred bytes for each round trip, a follower copies less than the clients write, and never catches
     // up.
     if round_trip > Duration::from_millis(100) {
-        properties
-            .retain(|name, value| !name.starts_with("replica.fetch.") || !["500", "1000"].contains(&value.as_str()));
+        properties.retain(|name, value| {
+            !name.starts_with("replica.fetch.") || !["500", "1000"].contains(&value.as_str())
+        });
     }
     clients.extend([Clients::Queue, Clients::Sessions, Clients::Observer]);
     properties.extend(generator.settings(SHARE_PROPERTIES, 3));
@@ -454,7 +580,11 @@ fn crowded_scenario(generator: &Generator, seed: u64) -> Scenario {
     if generator.below(4) == 0 {
         properties.extend(generator.settings(&SAFE_STOPS, 1));
         // A lone fault has to stay alone.
-        let earliest = if is_alone { faults[0].ends } else { Duration::ZERO };
+        let earliest = if is_alone {
+            faults[0].ends
+        } else {
+            Duration::ZERO
+        };
         generator.add_restart_of_all(&mut faults, earliest);
     }
     if !is_alone && generator.below(3) == 0 {
@@ -471,7 +601,11 @@ fn crowded_scenario(generator: &Generator, seed: u64) -> Scenario {
     }
     if !is_alone && generator.below(2) == 0 {
         let begins = generator.duration(PERIOD);
-        let raise = Planned { begins, ends: begins + Duration::from_secs(2), fault: Fault::RaiseDohleVersion };
+        let raise = Planned {
+            begins,
+            ends: begins + Duration::from_secs(2),
+            fault: Fault::RaiseDohleVersion,
+        };
         if fits(&raise, &faults) {
             faults.push(raise);
             faults.sort_by_key(|planned| planned.begins);

@@ -13,17 +13,30 @@ use crate::scenario::{Clients, Planned, Scenario};
 use crate::site::{Layout, ONE, THREE};
 use crate::workload::TOPIC;
 
-const BUCKET_PROPERTIES: &[(&str, &[&str])] =
-    &[("follower.fetch.last.tiered.offset.enable", &["true"]), ("remote.log.copy.max.age.ms", &["1000", "6000"])];
-const LOCAL_RETENTIONS: [(&str, &str); 2] = [("local.retention.bytes", "1"), ("local.retention.ms", "1000")];
-const DURATIONS_MAX: [Duration; 3] = [Duration::from_millis(500), Duration::from_secs(2), Duration::from_secs(5)];
+const BUCKET_PROPERTIES: &[(&str, &[&str])] = &[
+    ("follower.fetch.last.tiered.offset.enable", &["true"]),
+    ("remote.log.copy.max.age.ms", &["1000", "6000"]),
+];
+const LOCAL_RETENTIONS: [(&str, &str); 2] = [
+    ("local.retention.bytes", "1"),
+    ("local.retention.ms", "1000"),
+];
+const DURATIONS_MAX: [Duration; 3] = [
+    Duration::from_millis(500),
+    Duration::from_secs(2),
+    Duration::from_secs(5),
+];
 /// The time after the last fault in which all brokers return.
 const CALM: Duration = Duration::from_secs(8);
 /// The first machine of the mirror has the next number.
 const MIRROR_MACHINES: u8 = 10;
 
 fn set(scenario: &mut Scenario, topic: &str, (name, value): (&str, &str)) {
-    scenario.topics.entry(topic.to_owned()).or_default().insert(name.to_owned(), value.to_owned());
+    scenario
+        .topics
+        .entry(topic.to_owned())
+        .or_default()
+        .insert(name.to_owned(), value.to_owned());
 }
 
 impl Generator {
@@ -31,7 +44,14 @@ impl Generator {
     pub(super) fn add(&self, planned: &mut Vec<Planned>, faults: Vec<Fault>) {
         let begins = self.duration(PERIOD);
         let ends = begins + Duration::from_millis(1) + self.duration(self.one_of(&DURATIONS_MAX));
-        let added: Vec<_> = faults.into_iter().map(|fault| Planned { begins, ends, fault }).collect();
+        let added: Vec<_> = faults
+            .into_iter()
+            .map(|fault| Planned {
+                begins,
+                ends,
+                fault,
+            })
+            .collect();
         if added.iter().all(|next| fits(next, planned)) {
             planned.extend(added);
             planned.sort_by_key(|planned| planned.begins);
@@ -48,10 +68,25 @@ impl Generator {
         if self.below(3) == 0 {
             scenario.clients.insert(Clients::Purger);
         }
-        set(scenario, ARCHIVE, ("internal.segment.bytes", self.one_of(&["200", "330", "450"])));
+        set(
+            scenario,
+            ARCHIVE,
+            (
+                "internal.segment.bytes",
+                self.one_of(&["200", "330", "450"]),
+            ),
+        );
         match self.below(4) {
-            0 => set(scenario, ARCHIVE, ("retention.bytes", &(30 * OFFSET_BYTES).to_string())),
-            1 => set(scenario, ARCHIVE, ("retention.ms", self.one_of(&["4000", "12000"]))),
+            0 => set(
+                scenario,
+                ARCHIVE,
+                ("retention.bytes", &(30 * OFFSET_BYTES).to_string()),
+            ),
+            1 => set(
+                scenario,
+                ARCHIVE,
+                ("retention.ms", self.one_of(&["4000", "12000"])),
+            ),
             _ => {}
         }
     }
@@ -62,12 +97,20 @@ impl Generator {
         for _ in 0..self.below(4) {
             let node = self.replaceable_node();
             let may_be_wiped = node > self.controllers && self.below(2) == 0;
-            let fate = if may_be_wiped { DiskFate::Wiped } else { DiskFate::PowerLoss };
+            let fate = if may_be_wiped {
+                DiskFate::Wiped
+            } else {
+                DiskFate::PowerLoss
+            };
             self.add_intervention(&mut scenario.faults, Intervention::Crash(node, fate));
         }
         for _ in 0..self.below(3) {
             let partition = self.one_of(&[0, 1]);
-            let moved = Fault::Move { topic: ARCHIVE.to_owned(), partition, replicas: self.replicas() };
+            let moved = Fault::Move {
+                topic: ARCHIVE.to_owned(),
+                partition,
+                replicas: self.replicas(),
+            };
             self.add(&mut scenario.faults, vec![moved]);
         }
     }
@@ -75,9 +118,15 @@ impl Generator {
     /// The archive must have been added.
     pub(super) fn add_bucket(&self, scenario: &mut Scenario) {
         scenario.has_bucket = true;
-        scenario.properties.extend(self.settings(BUCKET_PROPERTIES, 2));
+        scenario
+            .properties
+            .extend(self.settings(BUCKET_PROPERTIES, 2));
         // Otherwise, nearly all records are in sealed segments before they are old enough for a tail.
-        if scenario.properties.contains_key("remote.log.copy.max.age.ms") && self.below(2) == 0 {
+        if scenario
+            .properties
+            .contains_key("remote.log.copy.max.age.ms")
+            && self.below(2) == 0
+        {
             set(scenario, ARCHIVE, ("internal.segment.bytes", "2500"));
         }
         set(scenario, ARCHIVE, self.one_of(&LOCAL_RETENTIONS));
@@ -104,8 +153,17 @@ impl Generator {
         let fault = Fault::Intervention(Intervention::EndTiering);
         self.add(planned, vec![fault.clone()]);
         if planned.iter().all(|planned| planned.fault != fault) {
-            let begins = planned.iter().map(|planned| planned.ends).max().unwrap_or_default() + CALM;
-            planned.push(Planned { begins, ends: begins + Duration::from_millis(1), fault });
+            let begins = planned
+                .iter()
+                .map(|planned| planned.ends)
+                .max()
+                .unwrap_or_default()
+                + CALM;
+            planned.push(Planned {
+                begins,
+                ends: begins + Duration::from_millis(1),
+                fault,
+            });
         }
     }
 
@@ -121,7 +179,13 @@ impl Generator {
                 Damage::Clock,
                 Damage::OldDisk,
             ]);
-            scenario.acts.insert(0, Act { operation: Operation::Damage(damage), faults: Vec::new() });
+            scenario.acts.insert(
+                0,
+                Act {
+                    operation: Operation::Damage(damage),
+                    faults: Vec::new(),
+                },
+            );
         }
     }
 
@@ -142,7 +206,10 @@ impl Generator {
             0..7 => ONE,
             7..12 => Layout { nodes: 2, ..ONE },
             12..15 => THREE,
-            _ => Layout { controllers: 3, ..THREE },
+            _ => Layout {
+                controllers: 3,
+                ..THREE
+            },
         };
         scenario.mirror = Some(layout);
         // A mirror takes the gaps of an aged log for damage, as `plans/failing/mirror_copies_old_gaps.plan` shows.
@@ -161,8 +228,14 @@ impl Generator {
     /// Faults of the mirror's cluster or of the main one, or between the two. None loses committed records.
     fn faults_of_a_site(&self, mirror: Layout, strikes_mirror: bool) -> Vec<Fault> {
         let main: Vec<u8> = (1..=self.nodes).collect();
-        let standby: Vec<u8> = (1..=mirror.nodes).map(|node| MIRROR_MACHINES + node).collect();
-        let (own, distant) = if strikes_mirror { (standby, main) } else { (main, standby) };
+        let standby: Vec<u8> = (1..=mirror.nodes)
+            .map(|node| MIRROR_MACHINES + node)
+            .collect();
+        let (own, distant) = if strikes_mirror {
+            (standby, main)
+        } else {
+            (main, standby)
+        };
         let node = self.one_of(&own);
         let has_peers = own.len() > 1;
         match self.below(20) {
@@ -170,19 +243,41 @@ impl Generator {
             3 => vec![Fault::Stop(node)],
             4 => own.into_iter().map(Fault::Kill).collect(),
             5 | 6 => vec![Fault::Pause(node)],
-            7 => vec![Fault::Starve { node, pause_ms: 180 }],
-            8 => vec![Fault::SlowDisk { node, sync_ms: self.one_of(&[50, 500]), operation_ms: self.one_of(&[0, 3]) }],
+            7 => vec![Fault::Starve {
+                node,
+                pause_ms: 180,
+            }],
+            8 => vec![Fault::SlowDisk {
+                node,
+                sync_ms: self.one_of(&[50, 500]),
+                operation_ms: self.one_of(&[0, 3]),
+            }],
             9 => vec![match self.below(3) {
                 0 => Fault::StuckDisk(node),
                 1 => Fault::StalledDisk(node),
-                _ => Fault::FullDisk { node, left: self.one_of(&[0, 1000]) },
+                _ => Fault::FullDisk {
+                    node,
+                    left: self.one_of(&[0, 1000]),
+                },
             }],
-            10 if has_peers => own.iter().filter(|peer| **peer != node).map(|peer| Fault::Split(node, *peer)).collect(),
-            11 | 12 if has_peers => vec![Fault::Late { node, interval_ms: 0 }],
+            10 if has_peers => own
+                .iter()
+                .filter(|peer| **peer != node)
+                .map(|peer| Fault::Split(node, *peer))
+                .collect(),
+            11 | 12 if has_peers => vec![Fault::Late {
+                node,
+                interval_ms: 0,
+            }],
             13 => vec![Fault::Cut(node, self.one_of(&distant))],
             14 => distant.iter().map(|far| Fault::Split(node, *far)).collect(),
-            15..19 if has_peers => vec![Fault::Intervention(Intervention::Reassign(strikes_mirror.into()))],
-            _ => own.iter().flat_map(|near| distant.iter().map(|far| Fault::Split(*near, *far))).collect(),
+            15..19 if has_peers => vec![Fault::Intervention(Intervention::Reassign(
+                strikes_mirror.into(),
+            ))],
+            _ => own
+                .iter()
+                .flat_map(|near| distant.iter().map(|far| Fault::Split(*near, *far)))
+                .collect(),
         }
     }
 
@@ -193,9 +288,19 @@ impl Generator {
             let stop = self.one_of(&[Operation::CutOver, Operation::FailOver]);
             let mut faults = Vec::new();
             for _ in 0..self.below(6) {
-                self.add(&mut faults, self.faults_of_a_site(mirror, self.below(2) == 0));
+                self.add(
+                    &mut faults,
+                    self.faults_of_a_site(mirror, self.below(2) == 0),
+                );
             }
-            scenario.acts.push(Act { operation: if number % 2 == 0 { stop } else { Operation::Reverse }, faults });
+            scenario.acts.push(Act {
+                operation: if number % 2 == 0 {
+                    stop
+                } else {
+                    Operation::Reverse
+                },
+                faults,
+            });
         }
     }
 
@@ -203,9 +308,15 @@ impl Generator {
     pub(super) fn add_source_damage(&self, scenario: &mut Scenario) {
         let mut faults = Vec::new();
         for _ in 0..self.below(4) {
-            self.add(&mut faults, self.faults_of_a_site(scenario.mirror.unwrap(), true));
+            self.add(
+                &mut faults,
+                self.faults_of_a_site(scenario.mirror.unwrap(), true),
+            );
         }
-        scenario.acts.push(Act { operation: Operation::DamageSource, faults });
+        scenario.acts.push(Act {
+            operation: Operation::DamageSource,
+            faults,
+        });
     }
 
     /// Adds some of the operations that lose records or disks.
@@ -222,7 +333,10 @@ impl Generator {
         }
         match self.below(12) {
             0..3 if scenario.has_bucket => {
-                let restore = Restore { takes_over: self.below(2) == 0, is_former_dead: self.below(2) == 0 };
+                let restore = Restore {
+                    takes_over: self.below(2) == 0,
+                    is_former_dead: self.below(2) == 0,
+                };
                 operations.push(Operation::Restore(restore));
             }
             3 if scenario.has_bucket => operations.push(Operation::Sweep),
@@ -241,17 +355,28 @@ impl Generator {
 
     /// One of three controllers, or a broker beside the only one. A replica of each partition survives with it.
     fn survivor(&self) -> u8 {
-        if self.controllers == 1 { self.replaceable_node() } else { self.one_of(&[1, 2, 3]) }
+        if self.controllers == 1 {
+            self.replaceable_node()
+        } else {
+            self.one_of(&[1, 2, 3])
+        }
     }
 
     fn unclean_election(&self) -> UncleanElection {
         let stale = self.replaceable_node();
-        let former = std::iter::repeat_with(|| self.replaceable_node()).find(|node| *node != stale).unwrap();
+        let former = std::iter::repeat_with(|| self.replaceable_node())
+            .find(|node| *node != stale)
+            .unwrap();
         let disk = match self.below(3) {
             0 if stale > self.controllers => DiskFate::Wiped,
             1 => DiskFate::PowerLoss,
             _ => DiskFate::Intact,
         };
-        UncleanElection { stale, disk, former, returns: self.below(2) == 0 }
+        UncleanElection {
+            stale,
+            disk,
+            former,
+            returns: self.below(2) == 0,
+        }
     }
 }

@@ -39,7 +39,10 @@ pub(super) fn routine_scenario(generator: &Generator, seed: u64) -> Scenario {
     generator.add_archive_topic(&mut scenario);
 
     let interval = generator.one_of(&CHECK_INTERVALS_MS);
-    scenario.properties.insert("log.retention.check.interval.ms".to_owned(), interval.to_owned());
+    scenario.properties.insert(
+        "log.retention.check.interval.ms".to_owned(),
+        interval.to_owned(),
+    );
     // Status has a note about a topic that is synced while the internal ones are not.
     for settings in scenario.topics.values_mut() {
         settings.remove("flush.messages");
@@ -59,7 +62,11 @@ impl Generator {
         for _ in 0..=self.below(3) {
             let begins = earliest + self.duration(PAUSE_MAX);
             let ends = begins + Duration::from_millis(1) + self.duration(ABSENCE_MAX);
-            restarts.push(Planned { begins, ends, fault: Fault::Stop(self.node()) });
+            restarts.push(Planned {
+                begins,
+                ends,
+                fault: Fault::Stop(self.node()),
+            });
             earliest = ends + Duration::from_millis(1);
         }
         restarts
@@ -68,9 +75,17 @@ impl Generator {
     /// Each partition keeps three replicas, so that it takes records while one of them restarts.
     fn add_moves(&self, planned: &mut Vec<Planned>) {
         for _ in 0..self.below(4) {
-            let topic = self.one_of(&[ARCHIVE, ARCHIVE, TOPIC, LEDGER, "__consumer_offsets"]).to_owned();
-            let replicas = std::iter::repeat_with(|| self.replicas()).find(|replicas| replicas.len() == 3).unwrap();
-            let moved = Fault::Move { topic, partition: self.one_of(&[0, 1]), replicas };
+            let topic = self
+                .one_of(&[ARCHIVE, ARCHIVE, TOPIC, LEDGER, "__consumer_offsets"])
+                .to_owned();
+            let replicas = std::iter::repeat_with(|| self.replicas())
+                .find(|replicas| replicas.len() == 3)
+                .unwrap();
+            let moved = Fault::Move {
+                topic,
+                partition: self.one_of(&[0, 1]),
+                replicas,
+            };
             self.add(planned, vec![moved]);
         }
         self.add(planned, vec![Fault::Elect]);
@@ -84,8 +99,11 @@ impl Generator {
         }
 
         for (topic, name, value) in changes {
-            let change =
-                Intervention::Configure { topic: topic.to_owned(), name: name.to_owned(), value: value.to_owned() };
+            let change = Intervention::Configure {
+                topic: topic.to_owned(),
+                name: name.to_owned(),
+                value: value.to_owned(),
+            };
             self.add_intervention(&mut scenario.faults, change);
         }
     }

@@ -55,10 +55,22 @@ fn unclean_election_fails_the_partition_until_it_is_recovered() {
 #[test]
 fn groups_move_back_to_the_cut_although_their_coordinator_was_down() {
     simulate(6, [THREE, THREE], async |east, west| {
-        let share_lag = async || west.ask(JOBS, async |client| client.share_lag("jobs", TOPIC, 0).await).await.ok();
+        let share_lag = async || {
+            west.ask(JOBS, async |client| {
+                client.share_lag("jobs", TOPIC, 0).await
+            })
+            .await
+            .ok()
+        };
         let move_groups_to = async |offset| {
             until(async || west.commit("readers", EVENTS, offset).await).await;
-            until(async || west.ask(JOBS, async |it| it.alter_share_offset("jobs", TOPIC, offset).await).await).await;
+            until(async || {
+                west.ask(JOBS, async |it| {
+                    it.alter_share_offset("jobs", TOPIC, offset).await
+                })
+                .await
+            })
+            .await;
         };
         leave_replica_behind(east, west, &[]).await;
         move_groups_to(3).await;
@@ -86,9 +98,17 @@ fn groups_move_back_to_the_cut_although_their_coordinator_was_down() {
 #[test]
 fn mirror_follows_an_unclean_election_if_that_is_enabled() {
     simulate(2, [THREE, ONE], async |east, west| {
-        leave_replica_behind(east, west, &[("mirror.unclean.leader.election.enable", "true")]).await;
+        leave_replica_behind(
+            east,
+            west,
+            &[("mirror.unclean.leader.election.enable", "true")],
+        )
+        .await;
         elect_uncleanly(east, &["x", "y"]).await;
-        assert_eq!(west.wait_for_copy(east, EVENTS).await.values(), ["kept", "x", "y"]);
+        assert_eq!(
+            west.wait_for_copy(east, EVENTS).await.values(),
+            ["kept", "x", "y"]
+        );
     });
 }
 
@@ -111,14 +131,21 @@ fn source_that_returns_from_a_backup_fails_the_partition() {
             east.write(EVENTS, &["lost"]).await;
             let before = west.wait_for_copy(east, EVENTS).await;
             unnoticed(east, west, pauses, restore(east, &backup, &["x", "y"])).await;
-            assert_eq!(east.read(EVENTS).await.entries[&1].epoch == before.entries[&1].epoch, reuses_epoch);
-            west.wait_for_failure(if reuses_epoch { Replaced } else { Diverged }).await;
+            assert_eq!(
+                east.read(EVENTS).await.entries[&1].epoch == before.entries[&1].epoch,
+                reuses_epoch
+            );
+            west.wait_for_failure(if reuses_epoch { Replaced } else { Diverged })
+                .await;
             assert_eq!(west.read(EVENTS).await, before);
             assert_eq!(west.try_to(Recover).await.is_err(), reuses_epoch);
             if reuses_epoch {
                 west.delete_topic(TOPIC).await;
             }
-            assert_eq!(west.wait_for_copy(east, EVENTS).await.values(), ["kept", "x", "y"]);
+            assert_eq!(
+                west.wait_for_copy(east, EVENTS).await.values(),
+                ["kept", "x", "y"]
+            );
         });
     }
 }
@@ -136,7 +163,13 @@ fn topic_that_is_created_again_is_copied_only_after_the_old_copy_is_deleted() {
             };
             unnoticed(east, west, pauses, replace).await;
             let causes = [Replaced.code(), TopicDeleted.code()];
-            west.wait_for_topics(|topic| topic.partitions.iter().any(|it| causes.contains(&it.failure_cause))).await;
+            west.wait_for_topics(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .any(|it| causes.contains(&it.failure_cause))
+            })
+            .await;
             west.wait_for_offsets().await;
             assert_eq!(west.read(EVENTS).await.values(), ["old"]);
             west.delete_topic(TOPIC).await;

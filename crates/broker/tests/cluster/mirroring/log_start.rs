@@ -45,13 +45,24 @@ fn log_start_of_an_idle_partition_follows_through_changes_of_leaders() {
 #[test]
 fn mirror_that_retention_has_overtaken_keeps_its_records_until_it_is_recovered() {
     simulate(3, [ONE, THREE], async |east, west| {
-        mirror(east, west, &[("retention.bytes", "100"), ("segment.ms", "1")], &["old"]).await;
+        mirror(
+            east,
+            west,
+            &[("retention.bytes", "100"), ("segment.ms", "1")],
+            &["old"],
+        )
+        .await;
         let overtake = async {
             east.write(EVENTS, &["missed", "x", "y"]).await;
             wait_for(async || east.read(EVENTS).await, |log| log.start == 2).await;
         };
         unnoticed(east, west, true, overtake).await;
-        assert_eq!(west.wait_for_failure(MirrorFailureCause::Overtaken).await.recovery_offset, 2);
+        assert_eq!(
+            west.wait_for_failure(MirrorFailureCause::Overtaken)
+                .await
+                .recovery_offset,
+            2
+        );
         west.wait_for_offsets().await;
         assert_eq!(west.read(EVENTS).await.values(), ["old"]);
         west.try_to(MirrorOperation::Recover).await.unwrap();
@@ -65,7 +76,8 @@ fn copied_retention_applies_only_after_the_stop() {
         mirror(east, west, &[("retention.ms", "8000")], &["old"]).await;
         east.kill(1);
         // Once the record of this topic has expired, the older one would have, too.
-        west.create_topic("own", 1, &[("retention.ms", "8000")]).await;
+        west.create_topic("own", 1, &[("retention.ms", "8000")])
+            .await;
         west.write(("own", 0), &["younger"]).await;
         wait_for(async || west.read(("own", 0)).await, |log| log.start == 1).await;
         assert_eq!(west.read(EVENTS).await.values(), ["old"]);
@@ -81,9 +93,14 @@ fn archive_continues_after_a_gap_with_its_records() {
         simulate(5, [ONE, THREE], async |east, west| {
             east.create_topic(TOPIC, 1, &[]).await;
             east.write(EVENTS, &["old"]).await;
-            let mut producer = east.transactional_producer("writer", Versions::NEWEST).await;
-            east.send_in_transaction(&mut producer, EVENTS, &["undecided"]).await.unwrap();
-            west.create_mirror(east, &[("mirror.topic.properties.exclude", "retention.ms")]).await;
+            let mut producer = east
+                .transactional_producer("writer", Versions::NEWEST)
+                .await;
+            east.send_in_transaction(&mut producer, EVENTS, &["undecided"])
+                .await
+                .unwrap();
+            west.create_mirror(east, &[("mirror.topic.properties.exclude", "retention.ms")])
+                .await;
             west.wait_for_copy(east, EVENTS).await;
             let overtake = async {
                 east.end_transaction(&mut producer, false).await.unwrap();
@@ -93,15 +110,26 @@ fn archive_continues_after_a_gap_with_its_records() {
                 east.delete_records(EVENTS, start).await.unwrap();
             };
             unnoticed(east, west, true, overtake).await;
-            assert!(west.wait_for_failure(MirrorFailureCause::Overtaken).await.keeps_records);
+            assert!(
+                west.wait_for_failure(MirrorFailureCause::Overtaken)
+                    .await
+                    .keeps_records
+            );
             west.try_to(MirrorOperation::Recover).await.unwrap();
             wait_for(async || west.read(EVENTS).await.end, |end| *end == 6).await;
             west.place(EVENTS, &[2, 3, 1]).await;
             east.write(EVENTS, &["next"]).await;
             assert_eq!(west.read_committed(EVENTS, 7).await, expected);
             let log = west.read(EVENTS).await;
-            let (offset, first) = log.entries.range(2..).find(|(_, entry)| entry.value().is_some()).unwrap();
-            assert_eq!(until(async || west.list_offset(EVENTS, first.timestamp).await).await, *offset);
+            let (offset, first) = log
+                .entries
+                .range(2..)
+                .find(|(_, entry)| entry.value().is_some())
+                .unwrap();
+            assert_eq!(
+                until(async || west.list_offset(EVENTS, first.timestamp).await).await,
+                *offset
+            );
         });
     }
 }
@@ -119,10 +147,19 @@ fn damaged_batch_fails_its_partition_until_a_recovery_skips_it() {
                 east.wound_at(1, EVENTS, 2, Wound::Flip(position));
             };
             unnoticed(east, west, true, damage).await;
-            assert_eq!(west.wait_for_failure(MirrorFailureCause::Damaged).await.recovery_offset, 3);
+            assert_eq!(
+                west.wait_for_failure(MirrorFailureCause::Damaged)
+                    .await
+                    .recovery_offset,
+                3
+            );
             west.wait_for_offsets().await;
             west.try_to(MirrorOperation::Recover).await.unwrap();
-            wait_for(async || west.read(EVENTS).await, |log| log.values() == ["a", "b", "d"]).await;
+            wait_for(
+                async || west.read(EVENTS).await,
+                |log| log.values() == ["a", "b", "d"],
+            )
+            .await;
         });
     }
 }
@@ -134,7 +171,11 @@ fn last_batch_of_a_segment_is_not_copied_to_a_damaged_offset() {
             mirror(
                 east,
                 west,
-                &[("segment.ms", "1"), ("cleanup.policy", policy), ("min.compaction.lag.ms", "3600000")],
+                &[
+                    ("segment.ms", "1"),
+                    ("cleanup.policy", policy),
+                    ("min.compaction.lag.ms", "3600000"),
+                ],
                 &["a", "b"],
             )
             .await;
@@ -144,9 +185,18 @@ fn last_batch_of_a_segment_is_not_copied_to_a_damaged_offset() {
                 east.wound_at(1, EVENTS, 2, Wound::Flip(7));
             };
             unnoticed(east, west, true, damage).await;
-            assert_eq!(west.wait_for_failure(MirrorFailureCause::Damaged).await.recovery_offset, 3);
+            assert_eq!(
+                west.wait_for_failure(MirrorFailureCause::Damaged)
+                    .await
+                    .recovery_offset,
+                3
+            );
             west.try_to(MirrorOperation::Recover).await.unwrap();
-            wait_for(async || west.read(EVENTS).await, |log| log.values() == ["a", "b", "d", "e"]).await;
+            wait_for(
+                async || west.read(EVENTS).await,
+                |log| log.values() == ["a", "b", "d", "e"],
+            )
+            .await;
         });
     }
 }
@@ -155,8 +205,13 @@ fn last_batch_of_a_segment_is_not_copied_to_a_damaged_offset() {
 fn gap_of_a_topic_that_is_no_longer_compacted_is_copied() {
     simulate(6, [ONE, ONE], async |east, west| {
         east.create_topic(TOPIC, 1, COMPACTED).await;
-        east.write(EVENTS, &["a=1", "b=2", "a=3", "a=4", "c=5"]).await;
-        wait_for(async || east.read(EVENTS).await, |log| log.values() == ["2", "4", "5"]).await;
+        east.write(EVENTS, &["a=1", "b=2", "a=3", "a=4", "c=5"])
+            .await;
+        wait_for(
+            async || east.read(EVENTS).await,
+            |log| log.values() == ["2", "4", "5"],
+        )
+        .await;
         east.configure(TOPIC, &[("cleanup.policy", "delete")]).await;
         catch_up(east, west).await;
         assert_eq!(west.read(EVENTS).await.values(), ["2", "4", "5"]);
@@ -170,8 +225,12 @@ fn gap_of_a_topic_that_was_never_compacted_fails_its_partition() {
             mirror(east, west, &[("delete.retention.ms", "1")], &["a"]).await;
             let hide = async {
                 if has_open_transaction {
-                    let mut producer = east.transactional_producer("writer", Versions::NEWEST).await;
-                    east.send_in_transaction(&mut producer, EVENTS, &["b"]).await.unwrap();
+                    let mut producer = east
+                        .transactional_producer("writer", Versions::NEWEST)
+                        .await;
+                    east.send_in_transaction(&mut producer, EVENTS, &["b"])
+                        .await
+                        .unwrap();
                 } else {
                     east.write(EVENTS, &["b"]).await;
                 }
@@ -179,14 +238,23 @@ fn gap_of_a_topic_that_was_never_compacted_fails_its_partition() {
                 // The source then passes over this batch without an error, as Kafka does at once.
                 east.wound_at(1, EVENTS, 2, Wound::Flip(65));
                 east.check_now(1, TOPIC).await;
-                east.accept_loss(1, &east.wait_for_loss(1).await, false).await.unwrap();
+                east.accept_loss(1, &east.wait_for_loss(1).await, false)
+                    .await
+                    .unwrap();
             };
             unnoticed(east, west, true, hide).await;
             let failed = west.wait_for_failure(MirrorFailureCause::Damaged).await;
-            assert_eq!(failed.recovery_offset, if has_open_transaction { 2 } else { 3 });
+            assert_eq!(
+                failed.recovery_offset,
+                if has_open_transaction { 2 } else { 3 }
+            );
             if !has_open_transaction {
                 west.try_to(MirrorOperation::Recover).await.unwrap();
-                wait_for(async || west.read(EVENTS).await, |log| log.values() == ["a", "b", "d"]).await;
+                wait_for(
+                    async || west.read(EVENTS).await,
+                    |log| log.values() == ["a", "b", "d"],
+                )
+                .await;
             }
         });
     }
@@ -205,6 +273,10 @@ fn copying_continues_after_a_pause_behind_a_skipped_batch() {
         west.try_to(MirrorOperation::Recover).await.unwrap();
         wait_for(async || west.read(EVENTS).await, |log| log.end == 2).await;
         unnoticed(east, west, true, east.write(EVENTS, &["c"])).await;
-        wait_for(async || west.read(EVENTS).await, |log| log.values() == ["a", "c"]).await;
+        wait_for(
+            async || west.read(EVENTS).await,
+            |log| log.values() == ["a", "c"],
+        )
+        .await;
     });
 }

@@ -7,7 +7,8 @@ use dohle_protocol::messages::create_acls_request::AclCreation;
 use dohle_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use dohle_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use dohle_protocol::messages::{
-    CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, DescribeClientQuotasRequest, DescribeConfigsRequest,
+    CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, DescribeClientQuotasRequest,
+    DescribeConfigsRequest,
 };
 use dohle_protocol::mirrors::MirrorOperation;
 
@@ -26,32 +27,74 @@ const ALLOW: i8 = 3;
 
 async fn setting(site: &Site<'_>, name: &str) -> String {
     let (resource_name, configuration_keys) = (TOPIC.to_owned(), Some(vec![name.to_owned()]));
-    let resources = vec![DescribeConfigsResource { resource_type: TOPIC_RESOURCE, resource_name, configuration_keys }];
-    let response = site.call_any(4, &DescribeConfigsRequest { resources, ..Default::default() }).await;
+    let resources = vec![DescribeConfigsResource {
+        resource_type: TOPIC_RESOURCE,
+        resource_name,
+        configuration_keys,
+    }];
+    let response = site
+        .call_any(
+            4,
+            &DescribeConfigsRequest {
+                resources,
+                ..Default::default()
+            },
+        )
+        .await;
     response.results[0].configs[0].value.clone().unwrap()
 }
 
 #[test]
 fn new_topics_partitions_and_settings_follow() {
-    simulate(1, [Layout { properties: "log.retention.ms=31536000000\n", ..ONE }, ONE], async |east, west| {
-        mirror(east, west, &[("unclean.leader.election.enable", "true")], &["a"]).await;
-        assert_eq!(setting(west, "retention.ms").await, "31536000000");
-        assert_eq!(setting(west, "unclean.leader.election.enable").await, "false");
-        west.create_topic("taken", 1, &[]).await;
-        east.create_topic("taken", 1, &[]).await;
-        east.write(("taken", 0), &["foreign"]).await;
-        east.create_topic("later", 1, &[]).await;
-        east.add_partitions(TOPIC, 2).await.unwrap();
-        east.configure(TOPIC, &[("max.message.bytes", "5000")]).await;
-        for partition in [("later", 0), (TOPIC, 1)] {
-            east.write(partition, &["b"]).await;
-            west.wait_for_copy(east, partition).await;
-        }
-        wait_for(async || setting(west, "max.message.bytes").await, |value| value == "5000").await;
-        west.wait_for_mirror(|mirror| mirror.findings.iter().any(|it| it.topic.as_deref() == Some("taken"))).await;
-        west.write(("taken", 0), &["own"]).await;
-        assert_eq!(west.read(("taken", 0)).await.values(), ["own"]);
-    });
+    simulate(
+        1,
+        [
+            Layout {
+                properties: "log.retention.ms=31536000000\n",
+                ..ONE
+            },
+            ONE,
+        ],
+        async |east, west| {
+            mirror(
+                east,
+                west,
+                &[("unclean.leader.election.enable", "true")],
+                &["a"],
+            )
+            .await;
+            assert_eq!(setting(west, "retention.ms").await, "31536000000");
+            assert_eq!(
+                setting(west, "unclean.leader.election.enable").await,
+                "false"
+            );
+            west.create_topic("taken", 1, &[]).await;
+            east.create_topic("taken", 1, &[]).await;
+            east.write(("taken", 0), &["foreign"]).await;
+            east.create_topic("later", 1, &[]).await;
+            east.add_partitions(TOPIC, 2).await.unwrap();
+            east.configure(TOPIC, &[("max.message.bytes", "5000")])
+                .await;
+            for partition in [("later", 0), (TOPIC, 1)] {
+                east.write(partition, &["b"]).await;
+                west.wait_for_copy(east, partition).await;
+            }
+            wait_for(
+                async || setting(west, "max.message.bytes").await,
+                |value| value == "5000",
+            )
+            .await;
+            west.wait_for_mirror(|mirror| {
+                mirror
+                    .findings
+                    .iter()
+                    .any(|it| it.topic.as_deref() == Some("taken"))
+            })
+            .await;
+            west.write(("taken", 0), &["own"]).await;
+            assert_eq!(west.read(("taken", 0)).await.values(), ["own"]);
+        },
+    );
 }
 
 #[test]
@@ -65,7 +108,12 @@ fn former_source_removes_nothing_while_the_two_clusters_have_opposite_cleanup_po
             east.reverse(west, 1, false).await;
             wait_for(policy, String::is_empty).await;
             let obstacles = east.try_to_cut_over().await.unwrap().obstacles;
-            assert!(obstacles.iter().any(|it| it.contains("does not take cleanup.policy")), "{obstacles:?}");
+            assert!(
+                obstacles
+                    .iter()
+                    .any(|it| it.contains("does not take cleanup.policy")),
+                "{obstacles:?}"
+            );
             east.configure(TOPIC, &[("cleanup.policy", other)]).await;
             east.cut_over().await;
             assert_eq!(policy().await, other);
@@ -74,7 +122,12 @@ fn former_source_removes_nothing_while_the_two_clusters_have_opposite_cleanup_po
 }
 
 async fn set_quota(site: &Site<'_>, id: &str, limit: Option<f64>) {
-    site.ask_any(async |it| it.set_quota(("client-id", Some(id)), "producer_byte_rate", limit).await).await.unwrap();
+    site.ask_any(async |it| {
+        it.set_quota(("client-id", Some(id)), "producer_byte_rate", limit)
+            .await
+    })
+    .await
+    .unwrap();
 }
 
 #[test]
@@ -83,8 +136,15 @@ fn quotas_follow_and_those_of_the_destination_stay() {
         set_quota(west, "own", Some(1.0)).await;
         west.create_mirror(east, &[]).await;
         let sum = async || {
-            let entries = west.call_any(1, &DescribeClientQuotasRequest::default()).await.entries.unwrap();
-            entries.iter().map(|entry| entry.values[0].value).sum::<f64>()
+            let entries = west
+                .call_any(1, &DescribeClientQuotasRequest::default())
+                .await
+                .entries
+                .unwrap();
+            entries
+                .iter()
+                .map(|entry| entry.values[0].value)
+                .sum::<f64>()
         };
         for limit in [Some(1000.0), Some(2000.0), None] {
             set_quota(east, "copied", limit).await;
@@ -104,7 +164,13 @@ async fn add_acl(site: &Site<'_>, host: &str, permission_type: i8) {
         operation: 2,
         permission_type,
     }];
-    assert_eq!(site.call_any(3, &CreateAclsRequest { creations }).await.results[0].error_code, 0);
+    assert_eq!(
+        site.call_any(3, &CreateAclsRequest { creations })
+            .await
+            .results[0]
+            .error_code,
+        0
+    );
 }
 
 async fn remove_acl(site: &Site<'_>, host: &str) {
@@ -117,7 +183,14 @@ async fn remove_acl(site: &Site<'_>, host: &str) {
         operation: ANY,
         permission_type: ANY,
     }];
-    assert_eq!(site.call_any(3, &DeleteAclsRequest { filters }).await.filter_results[0].matching_acls.len(), 1);
+    assert_eq!(
+        site.call_any(3, &DeleteAclsRequest { filters })
+            .await
+            .filter_results[0]
+            .matching_acls
+            .len(),
+        1
+    );
 }
 
 async fn hosts_with_acls(site: &Site<'_>) -> Vec<String> {
@@ -131,44 +204,68 @@ async fn hosts_with_acls(site: &Site<'_>) -> Vec<String> {
         permission_type: ANY,
     };
     let resources = site.call_any(3, &request).await.resources;
-    let mut hosts: Vec<_> = resources.into_iter().flat_map(|it| it.acls).map(|acl| acl.host).collect();
+    let mut hosts: Vec<_> = resources
+        .into_iter()
+        .flat_map(|it| it.acls)
+        .map(|acl| acl.host)
+        .collect();
     hosts.sort();
     hosts
 }
 
 #[test]
 fn acls_follow_and_a_denied_client_stays_denied_at_every_step() {
-    simulate(3, [Layout { properties: AUTHORIZER, ..ONE }; 2], async |east, west| {
-        let (denied, removed, own) = ("10.0.0.201", "10.0.0.202", "10.0.0.203");
-        for (host, permission) in [("*", ALLOW), (denied, DENY), (removed, DENY)] {
-            add_acl(east, host, permission).await;
-        }
-        let network = Arc::clone(&west.world().network);
-        let mut client = Client::new(network.reach(address_of(201), west.address(1).parse().unwrap()).await.unwrap());
-        let read = async {
-            let mut answer = ErrorCode::UnknownTopicOrPartition;
-            while matches!(answer, ErrorCode::UnknownTopicOrPartition | ErrorCode::TopicAuthorizationFailed) {
-                answer = error(client.fetch(TOPIC, 0, 0, -1).await.unwrap().error_code);
+    simulate(
+        3,
+        [Layout {
+            properties: AUTHORIZER,
+            ..ONE
+        }; 2],
+        async |east, west| {
+            let (denied, removed, own) = ("10.0.0.201", "10.0.0.202", "10.0.0.203");
+            for (host, permission) in [("*", ALLOW), (denied, DENY), (removed, DENY)] {
+                add_acl(east, host, permission).await;
             }
-            answer
-        };
-        let operate = async {
-            mirror(east, west, &[], &["secret"]).await;
-            add_acl(west, own, DENY).await;
-            assert_eq!(hosts_with_acls(west).await, ["*", denied, removed, own]);
-            remove_acl(east, removed).await;
-            wait_for(async || hosts_with_acls(west).await, |hosts| *hosts == ["*", denied, own]).await;
-            east.kill(1);
-            west.wait_for_mirror(|mirror| mirror.metadata_age_ms > 5000).await;
-            west.fail_over().await;
-            west.try_to(MirrorOperation::Delete).await.unwrap();
-            west.write(EVENTS, &["another"]).await;
-            assert_eq!(hosts_with_acls(west).await, ["*", denied, own]);
-        };
-        tokio::select! {
-            biased;
-            answer = read => panic!("the denied client gets {answer:?}"),
-            () = operate => {}
-        }
-    });
+            let network = Arc::clone(&west.world().network);
+            let mut client = Client::new(
+                network
+                    .reach(address_of(201), west.address(1).parse().unwrap())
+                    .await
+                    .unwrap(),
+            );
+            let read = async {
+                let mut answer = ErrorCode::UnknownTopicOrPartition;
+                while matches!(
+                    answer,
+                    ErrorCode::UnknownTopicOrPartition | ErrorCode::TopicAuthorizationFailed
+                ) {
+                    answer = error(client.fetch(TOPIC, 0, 0, -1).await.unwrap().error_code);
+                }
+                answer
+            };
+            let operate = async {
+                mirror(east, west, &[], &["secret"]).await;
+                add_acl(west, own, DENY).await;
+                assert_eq!(hosts_with_acls(west).await, ["*", denied, removed, own]);
+                remove_acl(east, removed).await;
+                wait_for(
+                    async || hosts_with_acls(west).await,
+                    |hosts| *hosts == ["*", denied, own],
+                )
+                .await;
+                east.kill(1);
+                west.wait_for_mirror(|mirror| mirror.metadata_age_ms > 5000)
+                    .await;
+                west.fail_over().await;
+                west.try_to(MirrorOperation::Delete).await.unwrap();
+                west.write(EVENTS, &["another"]).await;
+                assert_eq!(hosts_with_acls(west).await, ["*", denied, own]);
+            };
+            tokio::select! {
+                biased;
+                answer = read => panic!("the denied client gets {answer:?}"),
+                () = operate => {}
+            }
+        },
+    );
 }

@@ -16,8 +16,11 @@ use crate::site::{Partition, Site};
 const TOPIC: &str = "events";
 const EVENTS: Partition = (TOPIC, 0);
 /// Each batch gets a segment of its own, which is compacted soon.
-const COMPACTED: Settings<'_> =
-    &[("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0.01")];
+const COMPACTED: Settings<'_> = &[
+    ("cleanup.policy", "compact"),
+    ("segment.ms", "1"),
+    ("min.cleanable.dirty.ratio", "0.01"),
+];
 
 /// Creates the topic with some records, and a mirror that has caught up.
 async fn mirror(east: &Site<'_>, west: &Site<'_>, settings: Settings<'_>, records: &[&str]) {
@@ -33,14 +36,21 @@ async fn catch_up(east: &Site<'_>, west: &Site<'_>) {
 }
 
 /// Pauses the mirror, or cuts the link, while something happens at the source.
-async fn unnoticed(east: &Site<'_>, west: &Site<'_>, pauses: bool, event: impl Future<Output = ()>) {
+async fn unnoticed(
+    east: &Site<'_>,
+    west: &Site<'_>,
+    pauses: bool,
+    event: impl Future<Output = ()>,
+) {
     if pauses {
         west.pause_mirror().await;
         event.await;
         west.resume().await;
     } else {
-        west.nodes().for_each(|node| west.set_reachable(node, east, false));
+        west.nodes()
+            .for_each(|node| west.set_reachable(node, east, false));
         event.await;
-        west.nodes().for_each(|node| west.set_reachable(node, east, true));
+        west.nodes()
+            .for_each(|node| west.set_reachable(node, east, true));
     }
 }

@@ -20,12 +20,16 @@ const RECORDS: usize = 3;
 /// The offset of a record in a sealed segment whose key has a later record in a sealed segment.
 fn replaced_offset(log: &Folder) -> Option<i64> {
     let active = *log.base_offsets.last()?;
-    let sealed = log.live_segments().filter(|segment| segment.base_offset < active);
+    let sealed = log
+        .live_segments()
+        .filter(|segment| segment.base_offset < active);
     let batches = sealed.flat_map(|segment| &segment.batches);
     let with_keys = batches.filter(|batch| !BatchHeader::decode(batch).unwrap().is_control());
 
     let mut offsets = BTreeMap::new();
-    with_keys.flat_map(|batch| records(batch).unwrap()).find_map(|record| offsets.insert(record.key, record.offset))
+    with_keys
+        .flat_map(|batch| records(batch).unwrap())
+        .find_map(|record| offsets.insert(record.key, record.offset))
 }
 
 impl Progress<'_> {
@@ -33,8 +37,13 @@ impl Progress<'_> {
     pub(super) async fn lift_cleaner_limit(self) {
         if self.stage.scenario.properties.contains_key(CLEANER_LIMIT) {
             let site = self.site;
-            let lift =
-                async || site.ask_any(async |it| it.set_config(BROKER_RESOURCE, "", CLEANER_LIMIT, "1e12").await).await;
+            let lift = async || {
+                site.ask_any(async |it| {
+                    it.set_config(BROKER_RESOURCE, "", CLEANER_LIMIT, "1e12")
+                        .await
+                })
+                .await
+            };
             wait_for(lift, |answer| *answer == Ok(None)).await.unwrap();
         }
     }
@@ -42,7 +51,15 @@ impl Progress<'_> {
     /// Makes all records of a topic due for compaction, and waits until each replica has one for each key.
     pub(super) async fn check_compaction(self, topic: &MetadataResponseTopic) {
         let name = name_of(topic);
-        self.site.configure(name, &[("min.cleanable.dirty.ratio", "0"), ("min.compaction.lag.ms", "0")]).await;
+        self.site
+            .configure(
+                name,
+                &[
+                    ("min.cleanable.dirty.ratio", "0"),
+                    ("min.compaction.lag.ms", "0"),
+                ],
+            )
+            .await;
         if !topic.is_internal {
             self.site.configure(name, &[("segment.ms", "1")]).await;
             for _ in 0..RECORDS {
@@ -51,7 +68,10 @@ impl Progress<'_> {
             }
         }
 
-        let partitions = topic.partitions.iter().map(|partition| partition.partition_index);
+        let partitions = topic
+            .partitions
+            .iter()
+            .map(|partition| partition.partition_index);
         join_all(partitions.map(|index| self.wait_for_compaction(name, index))).await;
         if name == LEDGER {
             self.check_deletion(topic).await;
@@ -70,7 +90,10 @@ impl Progress<'_> {
             self.site.count("compactions awaited", find().is_some());
             while let Some(offset) = find() {
                 let is_in_time = started.elapsed() <= limit;
-                assert!(is_in_time, "node {node} keeps the replaced record {offset} of {topic}-{index} for {limit:?}");
+                assert!(
+                    is_in_time,
+                    "node {node} keeps the replaced record {offset} of {topic}-{index} for {limit:?}"
+                );
                 sleep(LOOK_INTERVAL).await;
             }
         }
@@ -80,11 +103,19 @@ impl Progress<'_> {
     async fn check_deletion(self, topic: &MetadataResponseTopic) {
         let name = name_of(topic);
         let folders = |node: u8| -> Vec<_> {
-            topic.partitions.iter().flat_map(|it| self.folders(node, name, it.partition_index)).collect()
+            topic
+                .partitions
+                .iter()
+                .flat_map(|it| self.folders(node, name, it.partition_index))
+                .collect()
         };
-        let set_aside =
-            self.site.nodes().flat_map(folders).filter(|folder| matches!(folder.kind, FolderKind::SetAside { .. }));
-        self.site.count("replaced logs of a deleted topic", set_aside.count());
+        let set_aside = self
+            .site
+            .nodes()
+            .flat_map(folders)
+            .filter(|folder| matches!(folder.kind, FolderKind::SetAside { .. }));
+        self.site
+            .count("replaced logs of a deleted topic", set_aside.count());
 
         let delay = self.settings(name).await.file_delete_delay;
         if let Some(objects) = &self.site.objects {
@@ -96,7 +127,10 @@ impl Progress<'_> {
         let started = Instant::now();
         for node in self.site.nodes() {
             while let Some(Folder { path, .. }) = folders(node).first() {
-                assert!(started.elapsed() <= limit, "node {node} keeps {path:?} of a deleted topic for {limit:?}");
+                assert!(
+                    started.elapsed() <= limit,
+                    "node {node} keeps {path:?} of a deleted topic for {limit:?}"
+                );
                 sleep(LOOK_INTERVAL).await;
             }
         }

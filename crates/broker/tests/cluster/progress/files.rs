@@ -76,15 +76,24 @@ fn read_segment(disk: &dyn Disk, folder: &Path, name: &str) -> Option<Segment> {
 
     let mut bytes = Bytes::from(disk.read_to_end(&folder.join(name)).unwrap());
     let batches: Vec<_> = std::iter::from_fn(|| next_batch(&mut bytes)).collect();
-    let headers: Vec<_> = batches.iter().map(|batch| BatchHeader::decode(batch).unwrap()).collect();
+    let headers: Vec<_> = batches
+        .iter()
+        .map(|batch| BatchHeader::decode(batch).unwrap())
+        .collect();
     Some(Segment {
         base_offset: base_offset.parse().unwrap(),
         // The offsets in a segment that was set aside may be damaged.
-        end_offset: headers
-            .last()
-            .map(|last| last.base_offset.saturating_add(i64::from(last.last_offset_delta) + 1))?,
+        end_offset: headers.last().map(|last| {
+            last.base_offset
+                .saturating_add(i64::from(last.last_offset_delta) + 1)
+        })?,
         newest_ms: headers.iter().map(|header| header.max_timestamp).max()?,
-        size_bytes: batches.iter().map(Bytes::len).sum::<usize>().try_into().unwrap(),
+        size_bytes: batches
+            .iter()
+            .map(Bytes::len)
+            .sum::<usize>()
+            .try_into()
+            .unwrap(),
         is_deleted,
         batches,
     })
@@ -97,7 +106,9 @@ impl Progress<'_> {
         let partition = format!("{topic}-{index}");
         let mut folders = Vec::new();
         for entry in disk.list(Path::new(DATA)).unwrap() {
-            let Some(suffix) = entry.name.strip_prefix(&partition) else { continue };
+            let Some(suffix) = entry.name.strip_prefix(&partition) else {
+                continue;
+            };
             let path = Path::new(DATA).join(&entry.name);
             let files = disk.list(&path).unwrap();
 
@@ -109,12 +120,25 @@ impl Progress<'_> {
                 Some(_) if is_whole_partition => continue,
                 Some(unique) if unique.starts_with(DIVERGENCE_MARK) => FolderKind::LastCopy,
                 Some(_) if self.stage.has_stale_limits.get() => FolderKind::LastCopy,
-                Some(unique) => FolderKind::SetAside { at_ms: i64::from_str_radix(&unique[TIME_DIGITS], 16).unwrap() },
+                Some(unique) => FolderKind::SetAside {
+                    at_ms: i64::from_str_radix(&unique[TIME_DIGITS], 16).unwrap(),
+                },
             };
 
-            let base_offsets = files.iter().filter_map(|file| file.name.strip_suffix(".log")?.parse().ok()).collect();
-            let segments = files.iter().filter_map(|file| read_segment(&*disk, &path, &file.name)).collect();
-            folders.push(Folder { path, kind, base_offsets, segments });
+            let base_offsets = files
+                .iter()
+                .filter_map(|file| file.name.strip_suffix(".log")?.parse().ok())
+                .collect();
+            let segments = files
+                .iter()
+                .filter_map(|file| read_segment(&*disk, &path, &file.name))
+                .collect();
+            folders.push(Folder {
+                path,
+                kind,
+                base_offsets,
+                segments,
+            });
         }
         folders
     }

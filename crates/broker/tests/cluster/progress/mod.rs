@@ -72,7 +72,10 @@ struct TopicSettings {
 /// Checks the cluster in which the clients have last worked. The faults and the clients must have ended, and the models
 /// are of no use afterwards.
 pub(crate) async fn check(stage: &Stage<'_>) {
-    let progress = Progress { stage, site: stage.home() };
+    let progress = Progress {
+        stage,
+        site: stage.home(),
+    };
     progress.check_status().await;
     if let Some(site) = stage.standby() {
         Progress { stage, site }.check_status().await;
@@ -82,7 +85,11 @@ pub(crate) async fn check(stage: &Stage<'_>) {
     let topics = progress.topics().await;
     let writes = topics.iter().map(|topic| progress.check_writes(topic));
     let commits = GROUPS.map(|group| progress.check_commit(group));
-    join!(join_all(writes), join_all(commits), progress.check_queue().boxed_local());
+    join!(
+        join_all(writes),
+        join_all(commits),
+        progress.check_queue().boxed_local()
+    );
 
     progress.set_wrong_clock();
     progress.lift_cleaner_limit().await;
@@ -109,7 +116,9 @@ impl Progress<'_> {
     /// How long a write may take. An election of the preferred leader may come in between, after which a follower
     /// pauses, and a fetch waits.
     fn request_max(self) -> Duration {
-        self.time("replica.fetch.backoff.ms") + self.time("replica.fetch.wait.max.ms") + self.slack()
+        self.time("replica.fetch.backoff.ms")
+            + self.time("replica.fetch.wait.max.ms")
+            + self.slack()
     }
 
     /// How long records may take into the bucket. One round seals their segment, the next uploads it, and in a third
@@ -119,13 +128,20 @@ impl Progress<'_> {
             return Duration::ZERO;
         }
 
-        3 * self.time("remote.log.manager.task.interval.ms") + self.time("remote.log.manager.task.retry.backoff.max.ms")
+        3 * self.time("remote.log.manager.task.interval.ms")
+            + self.time("remote.log.manager.task.retry.backoff.max.ms")
     }
 
     async fn topics(self) -> Vec<MetadataResponseTopic> {
-        let describe = async || self.site.ask_any(async |client| client.metadata().await).await;
+        let describe = async || {
+            self.site
+                .ask_any(async |client| client.metadata().await)
+                .await
+        };
         let is_complete = |topics: &[MetadataResponseTopic]| {
-            [OLD_TOPIC, JOBS].iter().all(|name| topics.iter().any(|topic| name_of(topic) == *name))
+            [OLD_TOPIC, JOBS]
+                .iter()
+                .all(|name| topics.iter().any(|topic| name_of(topic) == *name))
         };
         until(async || match describe().await {
             Ok(metadata) if is_complete(&metadata.topics) => Ok(metadata.topics),
@@ -141,11 +157,18 @@ impl Progress<'_> {
             resource_name: topic.to_owned(),
             configuration_keys: None,
         };
-        let request = DescribeConfigsRequest { resources: vec![resource], ..DescribeConfigsRequest::default() };
+        let request = DescribeConfigsRequest {
+            resources: vec![resource],
+            ..DescribeConfigsRequest::default()
+        };
         let result = self.site.call(node, 4, &request).await?.results.remove(0);
         succeeded(result.error_code)?;
 
-        let values: BTreeMap<_, _> = result.configs.into_iter().filter_map(|it| Some((it.name, it.value?))).collect();
+        let values: BTreeMap<_, _> = result
+            .configs
+            .into_iter()
+            .filter_map(|it| Some((it.name, it.value?)))
+            .collect();
         let number = |name: &str| values[name].parse::<i64>().unwrap();
         let limit = |name: &str| Some(number(name)).filter(|limit| *limit >= 0);
         Ok(TopicSettings {
@@ -163,9 +186,15 @@ impl Progress<'_> {
 
     /// Each node leads a partition of the old topic.
     async fn create_topics(self) {
-        let settings = [("retention.ms", "-1"), ("message.timestamp.type", "CreateTime")];
+        let settings = [
+            ("retention.ms", "-1"),
+            ("message.timestamp.type", "CreateTime"),
+        ];
         let partitions = self.site.layout.nodes.into();
-        join!(self.site.create_topic(OLD_TOPIC, partitions, &settings), self.site.create_topic(JOBS, 1, &[]));
+        join!(
+            self.site.create_topic(OLD_TOPIC, partitions, &settings),
+            self.site.create_topic(JOBS, 1, &[])
+        );
     }
 
     /// Repeats a request until it succeeds, which must take no longer than [`Self::request_max`].
@@ -180,7 +209,10 @@ impl Progress<'_> {
 
         let limit = self.request_max();
         let result = timeout(limit, attempts.boxed_local()).await;
-        assert!(result.is_ok(), "{purpose} has not succeeded within {limit:?}, and the last error is {last_error:?}");
+        assert!(
+            result.is_ok(),
+            "{purpose} has not succeeded within {limit:?}, and the last error is {last_error:?}"
+        );
     }
 
     /// Writes a record, always with the same key.
@@ -188,40 +220,74 @@ impl Progress<'_> {
         let age_ms = if topic == OLD_TOPIC { MONTH_MS } else { 0 };
         let send = async || {
             let mut batch = BatchBuilder::new(Compression::None);
-            batch.record(self.site.now_ms() - age_ms, Some(b"progress"), Some(b"value"), &[]);
-            let produce = async |client: &mut Client| client.produce_batch(topic, index, batch.build()).await;
-            self.site.ask(Role::Leader(topic, index), produce).await.map(drop)
+            batch.record(
+                self.site.now_ms() - age_ms,
+                Some(b"progress"),
+                Some(b"value"),
+                &[],
+            );
+            let produce =
+                async |client: &mut Client| client.produce_batch(topic, index, batch.build()).await;
+            self.site
+                .ask(Role::Leader(topic, index), produce)
+                .await
+                .map(drop)
         };
-        self.insist(&format!("a write to {topic}-{index}"), send).await;
+        self.insist(&format!("a write to {topic}-{index}"), send)
+            .await;
     }
 
     /// Checks that each partition of a topic takes a record. Only coordinators write to the internal ones.
     async fn check_writes(self, topic: &MetadataResponseTopic) {
         if !topic.is_internal {
-            join_all(topic.partitions.iter().map(|it| self.write(name_of(topic), it.partition_index))).await;
+            join_all(
+                topic
+                    .partitions
+                    .iter()
+                    .map(|it| self.write(name_of(topic), it.partition_index)),
+            )
+            .await;
         }
     }
 
     async fn check_commit(self, group: &str) {
         // The first request for a coordinator may have to create its topic.
-        let find = async || self.site.ask_any(async |client| client.find_coordinator(group).await).await;
+        let find = async || {
+            self.site
+                .ask_any(async |client| client.find_coordinator(group).await)
+                .await
+        };
         until(async || find().await.map_err(|error| error.code())?).await;
 
         let commit = async || self.site.commit(group, (OLD_TOPIC, 0), 1).await;
-        self.insist(&format!("a commit of the group {group}"), commit).await;
+        self.insist(&format!("a commit of the group {group}"), commit)
+            .await;
     }
 
     /// Checks that the group of the queue, with all that has happened to it, gets a new job and can accept it.
     async fn check_queue(self) {
-        let limit = QUEUE_REQUESTS * self.request_max() + self.time("group.share.assignment.interval.ms");
+        let limit =
+            QUEUE_REQUESTS * self.request_max() + self.time("group.share.assignment.interval.ms");
         let result = timeout(limit, wait_for_new_job(self.site, queue::GROUP)).await;
-        assert!(result.is_ok(), "the queue has accepted no new job within {limit:?}");
+        assert!(
+            result.is_ok(),
+            "the queue has accepted no new job within {limit:?}"
+        );
     }
 
     /// Without two other brokers, the right clocks would be no majority.
     fn set_wrong_clock(self) {
-        let Some(clock) = self.stage.scenario.wrong_clock.filter(|_| self.site.layout.nodes >= 3) else { return };
-        self.site.world().set_clock_error(self.site.machine(clock.node), clock.error_ms);
+        let Some(clock) = self
+            .stage
+            .scenario
+            .wrong_clock
+            .filter(|_| self.site.layout.nodes >= 3)
+        else {
+            return;
+        };
+        self.site
+            .world()
+            .set_clock_error(self.site.machine(clock.node), clock.error_ms);
         self.site.count("clocks that stay wrong", 1);
     }
 

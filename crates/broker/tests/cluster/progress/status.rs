@@ -16,19 +16,30 @@ impl Progress<'_> {
         let admin = admin_at(&self.site.world(), &self.site.machines());
         let started = Instant::now();
         while let Err(problem) = self.examine(&admin).await {
-            assert!(started.elapsed() < FALSE_ALARM_MAX, "the status of cluster {} keeps {problem}", self.site.index);
+            assert!(
+                started.elapsed() < FALSE_ALARM_MAX,
+                "the status of cluster {} keeps {problem}",
+                self.site.index
+            );
             sleep(4 * LOOK_INTERVAL).await;
         }
     }
 
     /// Leaves out the troubles of applications, because those of the last hour are reported.
     async fn examine(self, admin: &Admin) -> Result<(), String> {
-        let mut health = admin.describe_health().await.map_err(|error| error.message())?;
+        let mut health = admin
+            .describe_health()
+            .await
+            .map_err(|error| error.message())?;
         admin.examine_hanging_transactions(&mut health).await;
 
         let mut findings = health.findings();
         findings.retain(|finding| !self.awaits_operator(finding));
-        if findings.is_empty() { Ok(()) } else { Err(format!("{findings:?}")) }
+        if findings.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("{findings:?}"))
+        }
     }
 
     fn awaits_operator(self, finding: &Finding) -> bool {
@@ -41,7 +52,9 @@ impl Progress<'_> {
             // After a fault, they may be the last copy.
             Finding::RecordsSetAside { .. } => !scenario.is_routine,
             // The operator has chosen these settings, and these numbers of replicas.
-            Finding::UnsyncedInternalTopics { .. } | Finding::DependsOnOneRack(_) => !scenario.is_routine,
+            Finding::UnsyncedInternalTopics { .. } | Finding::DependsOnOneRack(_) => {
+                !scenario.is_routine
+            }
             // A rebuilt quorum cannot tell which stray partitions are still needed.
             Finding::StrayTopics(_) => self.stage.has_stale_limits.get(),
             // A mirror and a restore bring the settings of the groups, but not the topic of their dead letters.
@@ -49,9 +62,10 @@ impl Progress<'_> {
                 reason.contains("does not exist")
             }
             // Only the operator can give up what a forced stop has left at the source.
-            Finding::Mirror(_) if finding.code() == FindingCode::MirrorRecordsUncopied => {
-                scenario.acts.iter().any(|act| act.operation == Operation::FailOver)
-            }
+            Finding::Mirror(_) if finding.code() == FindingCode::MirrorRecordsUncopied => scenario
+                .acts
+                .iter()
+                .any(|act| act.operation == Operation::FailOver),
             _ => is_provoked(finding),
         }
     }

@@ -44,13 +44,22 @@ impl Site<'_> {
     pub(crate) fn stored_batches(&self, node: u8, partition: Partition) -> Vec<StoredBatch> {
         let mut batches = Vec::new();
         for path in self.segments(node, partition) {
-            let bytes = self.world().disk(self.machine(node)).read_to_end(&path).unwrap();
+            let bytes = self
+                .world()
+                .disk(self.machine(node))
+                .read_to_end(&path)
+                .unwrap();
             let mut start = 0;
             while let Ok(Some(header)) = BatchHeader::decode_complete(&bytes[start..]) {
                 let end = start + header.size_bytes();
                 let offsets = header.base_offset..header.last_offset() + 1;
                 let epoch = header.partition_leader_epoch;
-                batches.push(StoredBatch { path: path.clone(), bytes: start..end, offsets, epoch });
+                batches.push(StoredBatch {
+                    path: path.clone(),
+                    bytes: start..end,
+                    offsets,
+                    epoch,
+                });
                 start = end;
             }
         }
@@ -61,8 +70,11 @@ impl Site<'_> {
         tracing::info!(node, ?batch, ?wound, "damaging");
         let disk = self.world().disk(self.machine(node)).clone();
         let folder = batch.path.parent().unwrap();
-        let remove =
-            |suffixes: &[&str]| suffixes.iter().for_each(|it| drop(disk.remove_file(&batch.path.with_extension(it))));
+        let remove = |suffixes: &[&str]| {
+            suffixes
+                .iter()
+                .for_each(|it| drop(disk.remove_file(&batch.path.with_extension(it))))
+        };
         match wound {
             Wound::Flip(at) => disk.flip_bit(&batch.path, batch.bytes.start + at),
             Wound::Cut(at) => {
@@ -88,42 +100,69 @@ impl Site<'_> {
 
     /// Damages the batch with an offset.
     pub(crate) fn wound_at(&self, node: u8, partition: Partition, offset: i64, wound: Wound) {
-        let batch = self.stored_batches(node, partition).into_iter().find(|batch| batch.offsets.contains(&offset));
+        let batch = self
+            .stored_batches(node, partition)
+            .into_iter()
+            .find(|batch| batch.offsets.contains(&offset));
         self.wound(node, &batch.unwrap(), wound);
     }
 
     pub(crate) async fn damage_of(&self, node: u8) -> DescribeDamageResponse {
-        let response = until(async || self.call(node, 0, &DescribeDamageRequest { topic_name: None }).await).await;
+        let response = until(async || {
+            self.call(node, 0, &DescribeDamageRequest { topic_name: None })
+                .await
+        })
+        .await;
         assert_eq!(response.error_code, 0);
         response
     }
 
     /// Has a node verify its replicas of a topic.
     pub(crate) async fn begin_check(&self, node: u8, topic: &str) {
-        let request = CheckReplicasRequest { topic_name: topic.to_owned(), partition_index: -1 };
+        let request = CheckReplicasRequest {
+            topic_name: topic.to_owned(),
+            partition_index: -1,
+        };
         until(async || succeeded(self.call(node, 0, &request).await?.error_code)).await;
     }
 
     /// Also waits until it has.
     pub(crate) async fn check_now(&self, node: u8, topic: &str) {
         self.begin_check(node, topic).await;
-        wait_for(async || self.damage_of(node).await, |it| it.pending_checks == 0).await;
+        wait_for(
+            async || self.damage_of(node).await,
+            |it| it.pending_checks == 0,
+        )
+        .await;
     }
 
     /// Waits until no node knows of any damage.
     pub(crate) async fn wait_for_repairs(&self) {
         for node in self.nodes() {
-            wait_for(async || (node, self.damage_of(node).await), |(_, it)| it.damage.is_empty()).await;
+            wait_for(
+                async || (node, self.damage_of(node).await),
+                |(_, it)| it.damage.is_empty(),
+            )
+            .await;
         }
     }
 
     /// Waits until a node reports one range of records, and counts it as lost.
     pub(crate) async fn wait_for_loss(&self, node: u8) -> DamageEntry {
-        let is_lost = |it: &DescribeDamageResponse| matches!(&it.damage[..], [entry] if entry.is_lost);
-        wait_for(async || self.damage_of(node).await, is_lost).await.damage.remove(0)
+        let is_lost =
+            |it: &DescribeDamageResponse| matches!(&it.damage[..], [entry] if entry.is_lost);
+        wait_for(async || self.damage_of(node).await, is_lost)
+            .await
+            .damage
+            .remove(0)
     }
 
-    pub(crate) async fn accept_loss(&self, node: u8, lost: &DamageEntry, ignores_absent: bool) -> Answer<()> {
+    pub(crate) async fn accept_loss(
+        &self,
+        node: u8,
+        lost: &DamageEntry,
+        ignores_absent: bool,
+    ) -> Answer<()> {
         let request = AcceptLossRequest {
             topic_name: lost.topic_name.clone(),
             partition_index: lost.partition_index,
@@ -138,6 +177,10 @@ impl Site<'_> {
     pub(crate) async fn stop(&self, node: u8) {
         self.idle.borrow_mut().remove(&node);
         self.world().begin_stop(self.machine(node));
-        wait_for(async || self.world().is_alive(self.machine(node)), |is_alive| !is_alive).await;
+        wait_for(
+            async || self.world().is_alive(self.machine(node)),
+            |is_alive| !is_alive,
+        )
+        .await;
     }
 }

@@ -82,7 +82,11 @@ pub(crate) struct Layout {
     pub(crate) properties: &'static str,
 }
 
-pub(crate) const ONE: Layout = Layout { nodes: 1, controllers: 1, properties: "" };
+pub(crate) const ONE: Layout = Layout {
+    nodes: 1,
+    controllers: 1,
+    properties: "",
+};
 pub(crate) const THREE: Layout = Layout { nodes: 3, ..ONE };
 
 /// All clusters number their nodes from 1 on, so a *machine* has the number of its node only in the first one.
@@ -141,23 +145,35 @@ fn empty_world(seed: u64, step: Duration) -> RefCell<Cluster> {
 }
 
 /// Runs two clusters until a story ends.
-pub(crate) fn simulate<T>(seed: u64, layouts: [Layout; 2], story: impl AsyncFnOnce(&Site<'_>, &Site<'_>) -> T) -> T {
+pub(crate) fn simulate<T>(
+    seed: u64,
+    layouts: [Layout; 2],
+    story: impl AsyncFnOnce(&Site<'_>, &Site<'_>) -> T,
+) -> T {
     let world = empty_world(seed, STEP);
     let [east, west] = [0, 1].map(|index| {
         let layout = layouts[usize::from(index)];
-        let has_bucket = layout.properties.contains("remote.log.storage.system.enable");
+        let has_bucket = layout
+            .properties
+            .contains("remote.log.storage.system.enable");
         let objects = has_bucket.then(|| Rc::new(Objects::new(&SimulatedBucket::new(seed))));
         let site = Site::new(&world, seed, index, layout, objects);
         site.format();
         site
     });
     east.set_distance(&west);
-    world.borrow_mut().start(&[east.machines(), west.machines()].concat());
+    world
+        .borrow_mut()
+        .start(&[east.machines(), west.machines()].concat());
     play(&world, story(&east, &west))
 }
 
 /// Runs one cluster until a story ends.
-pub(crate) fn simulate_one<T>(seed: u64, layout: Layout, story: impl AsyncFnOnce(&Site<'_>) -> T) -> T {
+pub(crate) fn simulate_one<T>(
+    seed: u64,
+    layout: Layout,
+    story: impl AsyncFnOnce(&Site<'_>) -> T,
+) -> T {
     let world = empty_world(seed, Duration::from_millis(10));
     let site = Site::new(&world, seed, 0, layout, None);
     site.format();
@@ -166,11 +182,23 @@ pub(crate) fn simulate_one<T>(seed: u64, layout: Layout, story: impl AsyncFnOnce
 }
 
 /// Runs one cluster until a story ends, and watches its bucket.
-pub(crate) fn simulate_with_bucket<T>(seed: u64, layout: Layout, story: impl AsyncFnOnce(&Site<'_>) -> T) -> T {
+pub(crate) fn simulate_with_bucket<T>(
+    seed: u64,
+    layout: Layout,
+    story: impl AsyncFnOnce(&Site<'_>) -> T,
+) -> T {
     let world = empty_world(seed, Duration::from_millis(10));
-    let site = Site::new(&world, seed, 0, layout, Some(Rc::new(Objects::new(&SimulatedBucket::new(seed)))));
+    let site = Site::new(
+        &world,
+        seed,
+        0,
+        layout,
+        Some(Rc::new(Objects::new(&SimulatedBucket::new(seed)))),
+    );
     site.format();
-    site.machines().into_iter().for_each(|machine| site.world().reconfigure(machine, BUCKET_PROPERTIES));
+    site.machines()
+        .into_iter()
+        .for_each(|machine| site.world().reconfigure(machine, BUCKET_PROPERTIES));
     site.world().start(&site.machines());
     play(&world, async {
         select! {
@@ -189,10 +217,17 @@ pub(crate) fn until<'a, T, E: std::fmt::Debug>(
     let (caller, started) = (Location::caller(), Instant::now());
     Box::pin(async move {
         loop {
-            let patience = if HAS_STALLS.get() { PATIENCE_WITH_STALLS } else { PATIENCE };
+            let patience = if HAS_STALLS.get() {
+                PATIENCE_WITH_STALLS
+            } else {
+                PATIENCE
+            };
             match attempt().await {
                 Ok(result) => return result,
-                Err(last) => assert!(started.elapsed() < patience, "timed out at {caller} with {last:?}"),
+                Err(last) => assert!(
+                    started.elapsed() < patience,
+                    "timed out at {caller} with {last:?}"
+                ),
             }
             sleep((4 * STEP + started.elapsed() / 6).min(Duration::from_secs(1))).await;
         }
@@ -240,13 +275,24 @@ impl<'a> Site<'a> {
 
     /// Adds its machines.
     pub(crate) fn format(&self) {
-        let Layout { nodes, controllers, properties } = self.layout;
+        let Layout {
+            nodes,
+            controllers,
+            properties,
+        } = self.layout;
         let controller = |node| format!("{}:9093", controller_address(self.machine(node)));
-        let voters = (1..=controllers).map(|node| format!("{node}@{}", controller(node))).collect::<Vec<_>>().join(",");
+        let voters = (1..=controllers)
+            .map(|node| format!("{node}@{}", controller(node)))
+            .collect::<Vec<_>>()
+            .join(",");
         for node in self.nodes() {
-            let (mut roles, mut listeners) = ("broker", format!("PLAINTEXT://{}", self.address(node)));
+            let (mut roles, mut listeners) =
+                ("broker", format!("PLAINTEXT://{}", self.address(node)));
             if node <= controllers {
-                (roles, listeners) = ("broker,controller", format!("{listeners},CONTROLLER://{}", controller(node)));
+                (roles, listeners) = (
+                    "broker,controller",
+                    format!("{listeners},CONTROLLER://{}", controller(node)),
+                );
             }
             let all = format!(
                 "node.id={node}\nprocess.roles={roles}\nlisteners={listeners}\ncontroller.quorum.voters={voters}\n\
@@ -254,7 +300,8 @@ impl<'a> Site<'a> {
                  transaction.state.log.replication.factor={nodes}\n\
                  share.coordinator.state.topic.replication.factor={nodes}\n{PROPERTIES}{properties}"
             );
-            self.world().add_machine(self.machine(node), all, &self.cluster_id());
+            self.world()
+                .add_machine(self.machine(node), all, &self.cluster_id());
             if let Some(objects) = &self.objects {
                 self.world().set_bucket(self.machine(node), &objects.bucket);
             }
@@ -303,7 +350,11 @@ impl<'a> Site<'a> {
 
     /// Five digits that no cluster has used yet.
     pub(crate) fn serial(&self) -> String {
-        format!("{}{:04}", self.index, self.serial.replace(self.serial.get() + 1))
+        format!(
+            "{}{:04}",
+            self.index,
+            self.serial.replace(self.serial.get() + 1)
+        )
     }
 
     pub(crate) fn below(&self, bound: u64) -> u64 {
@@ -342,8 +393,15 @@ impl<'a> Site<'a> {
 
     /// Prefers one with a process, as clients do after their first attempts.
     pub(crate) fn any_node(&self) -> u8 {
-        let alive: Vec<u8> = self.nodes().filter(|node| self.world().is_alive(self.machine(*node))).collect();
-        if alive.is_empty() { 1 } else { self.pick(&alive) }
+        let alive: Vec<u8> = self
+            .nodes()
+            .filter(|node| self.world().is_alive(self.machine(*node)))
+            .collect();
+        if alive.is_empty() {
+            1
+        } else {
+            self.pick(&alive)
+        }
     }
 
     pub(crate) fn shuffled_nodes(&self) -> Vec<u8> {
@@ -375,17 +433,27 @@ impl<'a> Site<'a> {
 
     pub(crate) async fn start(&self, node: u8) {
         self.world().begin(self.machine(node));
-        wait_for(async || self.world().is_running(self.machine(node)), |is_running| *is_running).await;
+        wait_for(
+            async || self.world().is_running(self.machine(node)),
+            |is_running| *is_running,
+        )
+        .await;
     }
 
     pub(crate) async fn start_all(&self) {
-        self.machines().into_iter().for_each(|machine| self.world().begin(machine));
+        self.machines()
+            .into_iter()
+            .for_each(|machine| self.world().begin(machine));
         self.wait_until_running().await;
     }
 
     /// Cuts or restores the links between one of its nodes and all those of the other cluster.
     pub(crate) fn set_reachable(&self, node: u8, other: &Site<'_>, is_reachable: bool) {
-        let change = if is_reachable { Cluster::restore } else { Cluster::cut };
+        let change = if is_reachable {
+            Cluster::restore
+        } else {
+            Cluster::cut
+        };
         for machine in other.machines() {
             change(&self.world(), self.machine(node), machine);
             change(&self.world(), machine, self.machine(node));
@@ -395,7 +463,11 @@ impl<'a> Site<'a> {
     async fn connection(&self, node: u8) -> io::Result<Client> {
         let idle = self.idle.borrow_mut().entry(node).or_default().pop();
         let network = Arc::clone(&self.world().network);
-        if let Some(client) = idle { Ok(client) } else { connect(&network, self.machine(node)).await }
+        if let Some(client) = idle {
+            Ok(client)
+        } else {
+            connect(&network, self.machine(node)).await
+        }
     }
 
     pub(crate) async fn ask_node<T>(
@@ -410,19 +482,35 @@ impl<'a> Site<'a> {
             self.idle.borrow_mut().entry(node).or_default().push(client);
             io::Result::Ok(answer)
         };
-        timeout(limit, asked.boxed_local()).await.ok().and_then(Result::ok).ok_or_else(|| {
-            self.idle.borrow_mut().remove(&node);
-            ErrorCode::RequestTimedOut
-        })
+        timeout(limit, asked.boxed_local())
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .ok_or_else(|| {
+                self.idle.borrow_mut().remove(&node);
+                ErrorCode::RequestTimedOut
+            })
     }
 
-    pub(crate) async fn ask_any<T>(&self, request: impl AsyncFnOnce(&mut Client) -> io::Result<T>) -> Answer<T> {
-        self.ask_node(self.any_node(), REQUEST_TIMEOUT, request).await
+    pub(crate) async fn ask_any<T>(
+        &self,
+        request: impl AsyncFnOnce(&mut Client) -> io::Result<T>,
+    ) -> Answer<T> {
+        self.ask_node(self.any_node(), REQUEST_TIMEOUT, request)
+            .await
     }
 
     /// Waits for longer than any fault lasts, because a request that is given up may overtake the next one.
-    pub(crate) async fn call<Q: Request>(&self, node: u8, version: i16, request: &Q) -> Answer<Q::Response> {
-        self.ask_node(node, CALL_TIMEOUT, async |client| client.call(Q::KEY, version, request).await).await
+    pub(crate) async fn call<Q: Request>(
+        &self,
+        node: u8,
+        version: i16,
+        request: &Q,
+    ) -> Answer<Q::Response> {
+        self.ask_node(node, CALL_TIMEOUT, async |client| {
+            client.call(Q::KEY, version, request).await
+        })
+        .await
     }
 
     /// Sends a request to random nodes until one answers.
@@ -430,17 +518,35 @@ impl<'a> Site<'a> {
         until(async || self.call(self.any_node(), version, request).await).await
     }
 
-    pub(crate) async fn placement(&self, (topic, index): (&str, i32)) -> Answer<MetadataResponsePartition> {
-        let topics = self.ask_any(async |client| client.metadata().await).await?.topics.into_iter();
-        let mut partitions = topics.filter(|it| it.name.as_deref() == Some(topic)).flat_map(|it| it.partitions);
-        partitions.find(|it| it.partition_index == index).ok_or(ErrorCode::UnknownTopicOrPartition)
+    pub(crate) async fn placement(
+        &self,
+        (topic, index): (&str, i32),
+    ) -> Answer<MetadataResponsePartition> {
+        let topics = self
+            .ask_any(async |client| client.metadata().await)
+            .await?
+            .topics
+            .into_iter();
+        let mut partitions = topics
+            .filter(|it| it.name.as_deref() == Some(topic))
+            .flat_map(|it| it.partitions);
+        partitions
+            .find(|it| it.partition_index == index)
+            .ok_or(ErrorCode::UnknownTopicOrPartition)
     }
 
     pub(crate) async fn topic_id(&self, name: &str) -> Uuid {
         until(async || {
-            let topics = self.ask_any(async |client| client.metadata().await).await?.topics;
-            let found = topics.into_iter().find(|topic| topic.name.as_deref() == Some(name));
-            found.map(|topic| topic.topic_id).ok_or(ErrorCode::UnknownTopicOrPartition)
+            let topics = self
+                .ask_any(async |client| client.metadata().await)
+                .await?
+                .topics;
+            let found = topics
+                .into_iter()
+                .find(|topic| topic.name.as_deref() == Some(name));
+            found
+                .map(|topic| topic.topic_id)
+                .ok_or(ErrorCode::UnknownTopicOrPartition)
         })
         .await
     }
@@ -451,9 +557,13 @@ impl<'a> Site<'a> {
         }
         let found = match role {
             Role::Leader(topic, index) => Ok(self.placement((topic, index)).await?.leader_id),
-            Role::GroupCoordinator(id) => self.ask_any(async |client| client.find_coordinator(id).await).await?,
+            Role::GroupCoordinator(id) => {
+                self.ask_any(async |client| client.find_coordinator(id).await)
+                    .await?
+            }
             Role::TransactionCoordinator(id) => {
-                self.ask_any(async |client| client.find_transaction_coordinator(id).await).await?
+                self.ask_any(async |client| client.find_transaction_coordinator(id).await)
+                    .await?
             }
         };
         u8::try_from(found.map_err(error)?).or(Err(ErrorCode::LeaderNotAvailable))
@@ -475,7 +585,10 @@ impl<'a> Site<'a> {
         request: impl AsyncFnOnce(&mut Client) -> io::Result<Result<T, i16>>,
     ) -> Answer<T> {
         let node = self.find(role).boxed_local().await?;
-        let answer = self.ask_node(node, limit, request).await.and_then(|answer| answer.map_err(error));
+        let answer = self
+            .ask_node(node, limit, request)
+            .await
+            .and_then(|answer| answer.map_err(error));
         match answer {
             Ok(_) => self.roles.borrow_mut().insert(format!("{role:?}"), node),
             Err(_) => self.roles.borrow_mut().remove(&format!("{role:?}")),

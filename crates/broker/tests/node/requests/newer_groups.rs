@@ -27,18 +27,28 @@ pub fn request(api: ApiKey, version: i16) -> Bytes {
             encode(&join, version)
         }
         ApiKey::ConsumerGroupDescribe => encode(
-            &ConsumerGroupDescribeRequest { group_ids: vec![CONSUMER_GROUP.to_owned()], ..Default::default() },
+            &ConsumerGroupDescribeRequest {
+                group_ids: vec![CONSUMER_GROUP.to_owned()],
+                ..Default::default()
+            },
             version,
         ),
         ApiKey::StreamsGroupHeartbeat => {
             let source_topics = vec![TOPIC.to_owned()];
-            let subtopology = Subtopology { subtopology_id: "0".to_owned(), source_topics, ..Default::default() };
+            let subtopology = Subtopology {
+                subtopology_id: "0".to_owned(),
+                source_topics,
+                ..Default::default()
+            };
             let join = StreamsGroupHeartbeatRequest {
                 group_id,
                 member_id: "member".to_owned(),
                 rebalance_timeout_ms: 1000,
                 process_id: Some("process".to_owned()),
-                topology: Some(Topology { epoch: 0, subtopologies: vec![subtopology] }),
+                topology: Some(Topology {
+                    epoch: 0,
+                    subtopologies: vec![subtopology],
+                }),
                 active_tasks: Some(Vec::new()),
                 standby_tasks: Some(Vec::new()),
                 warmup_tasks: Some(Vec::new()),
@@ -46,12 +56,20 @@ pub fn request(api: ApiKey, version: i16) -> Bytes {
             };
             encode(&join, version)
         }
-        ApiKey::StreamsGroupTopologyDescriptionUpdate => {
-            encode(&StreamsGroupTopologyDescriptionUpdateRequest { group_id, ..Default::default() }, version)
-        }
-        ApiKey::StreamsGroupDescribe => {
-            encode(&StreamsGroupDescribeRequest { group_ids, ..Default::default() }, version)
-        }
+        ApiKey::StreamsGroupTopologyDescriptionUpdate => encode(
+            &StreamsGroupTopologyDescriptionUpdateRequest {
+                group_id,
+                ..Default::default()
+            },
+            version,
+        ),
+        ApiKey::StreamsGroupDescribe => encode(
+            &StreamsGroupDescribeRequest {
+                group_ids,
+                ..Default::default()
+            },
+            version,
+        ),
         other => delegation_tokens::request(other, version),
     }
 }
@@ -65,13 +83,17 @@ pub fn errors(api: ApiKey, version: i16, body: &Bytes) -> Vec<i16> {
     }
     match api {
         ApiKey::ConsumerGroupHeartbeat => vec![decode!(ConsumerGroupHeartbeatResponse).error_code],
-        ApiKey::ConsumerGroupDescribe => {
-            decode!(ConsumerGroupDescribeResponse).groups.iter().map(|group| group.error_code).collect()
-        }
+        ApiKey::ConsumerGroupDescribe => decode!(ConsumerGroupDescribeResponse)
+            .groups
+            .iter()
+            .map(|group| group.error_code)
+            .collect(),
         ApiKey::StreamsGroupHeartbeat => vec![decode!(StreamsGroupHeartbeatResponse).error_code],
-        ApiKey::StreamsGroupDescribe => {
-            decode!(StreamsGroupDescribeResponse).groups.iter().map(|group| group.error_code).collect()
-        }
+        ApiKey::StreamsGroupDescribe => decode!(StreamsGroupDescribeResponse)
+            .groups
+            .iter()
+            .map(|group| group.error_code)
+            .collect(),
         ApiKey::StreamsGroupTopologyDescriptionUpdate => {
             vec![decode!(StreamsGroupTopologyDescriptionUpdateResponse).error_code]
         }

@@ -31,23 +31,42 @@ const MEMBER: &str = "worker";
 
 /// Builds the body of a request about partition 0 of [`TOPIC`]. Returns `None` if the API is not for share groups.
 pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Option<Bytes> {
-    let (group_id, member_id, topic_name) = (SHARE_GROUP.to_owned(), MEMBER.to_owned(), TOPIC.to_owned());
+    let (group_id, member_id, topic_name) =
+        (SHARE_GROUP.to_owned(), MEMBER.to_owned(), TOPIC.to_owned());
     /// A request to the share coordinator.
     macro_rules! state {
         ($request:ident, $topic:ident) => {{
-            let topics = vec![$topic { topic_id, partitions: vec![Default::default()] }];
-            encode(&$request { group_id: STATE_GROUP.to_owned(), topics }, version)
+            let topics = vec![$topic {
+                topic_id,
+                partitions: vec![Default::default()],
+            }];
+            encode(
+                &$request {
+                    group_id: STATE_GROUP.to_owned(),
+                    topics,
+                },
+                version,
+            )
         }};
     }
     Some(match api {
         ApiKey::ShareGroupHeartbeat => {
             let subscribed_topic_names = Some(vec![topic_name]);
-            let join = ShareGroupHeartbeatRequest { group_id, member_id, subscribed_topic_names, ..Default::default() };
+            let join = ShareGroupHeartbeatRequest {
+                group_id,
+                member_id,
+                subscribed_topic_names,
+                ..Default::default()
+            };
             encode(&join, version)
         }
-        ApiKey::ShareGroupDescribe => {
-            encode(&ShareGroupDescribeRequest { group_ids: vec![group_id], ..Default::default() }, version)
-        }
+        ApiKey::ShareGroupDescribe => encode(
+            &ShareGroupDescribeRequest {
+                group_ids: vec![group_id],
+                ..Default::default()
+            },
+            version,
+        ),
         ApiKey::ShareFetch => {
             let request = ShareFetchRequest {
                 group_id: Some(group_id),
@@ -56,7 +75,10 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Option<Bytes> {
                 min_bytes: 1,
                 max_records: 1,
                 batch_size: 1,
-                topics: vec![FetchTopic { topic_id, partitions: vec![Default::default()] }],
+                topics: vec![FetchTopic {
+                    topic_id,
+                    partitions: vec![Default::default()],
+                }],
                 ..Default::default()
             };
             encode(&request, version)
@@ -68,28 +90,53 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Option<Bytes> {
                 // The last fetch has opened the session, and the versions begin at 1.
                 share_session_epoch: version.into(),
                 is_renew_ack: false,
-                topics: vec![AcknowledgeTopic { topic_id, partitions: vec![Default::default()] }],
+                topics: vec![AcknowledgeTopic {
+                    topic_id,
+                    partitions: vec![Default::default()],
+                }],
             };
             encode(&request, version)
         }
-        ApiKey::InitializeShareGroupState => state!(InitializeShareGroupStateRequest, InitializeStateData),
+        ApiKey::InitializeShareGroupState => {
+            state!(InitializeShareGroupStateRequest, InitializeStateData)
+        }
         ApiKey::ReadShareGroupState => state!(ReadShareGroupStateRequest, ReadStateData),
         ApiKey::WriteShareGroupState => state!(WriteShareGroupStateRequest, WriteStateData),
         ApiKey::DeleteShareGroupState => state!(DeleteShareGroupStateRequest, DeleteStateData),
-        ApiKey::ReadShareGroupStateSummary => state!(ReadShareGroupStateSummaryRequest, ReadStateSummaryData),
+        ApiKey::ReadShareGroupStateSummary => {
+            state!(ReadShareGroupStateSummaryRequest, ReadStateSummaryData)
+        }
         ApiKey::DescribeShareGroupOffsets => {
-            let topics = Some(vec![DescribeShareGroupOffsetsRequestTopic { topic_name, partitions: vec![0] }]);
+            let topics = Some(vec![DescribeShareGroupOffsetsRequestTopic {
+                topic_name,
+                partitions: vec![0],
+            }]);
             let groups = vec![DescribeShareGroupOffsetsRequestGroup { group_id, topics }];
             encode(&DescribeShareGroupOffsetsRequest { groups }, version)
         }
         ApiKey::AlterShareGroupOffsets => {
             let partitions = vec![AlterShareGroupOffsetsRequestPartition::default()];
-            let topics = vec![AlterShareGroupOffsetsRequestTopic { topic_name, partitions }];
-            encode(&AlterShareGroupOffsetsRequest { group_id: EMPTY_GROUP.to_owned(), topics }, version)
+            let topics = vec![AlterShareGroupOffsetsRequestTopic {
+                topic_name,
+                partitions,
+            }];
+            encode(
+                &AlterShareGroupOffsetsRequest {
+                    group_id: EMPTY_GROUP.to_owned(),
+                    topics,
+                },
+                version,
+            )
         }
         ApiKey::DeleteShareGroupOffsets => {
             let topics = vec![DeleteShareGroupOffsetsRequestTopic { topic_name }];
-            encode(&DeleteShareGroupOffsetsRequest { group_id: EMPTY_GROUP.to_owned(), topics }, version)
+            encode(
+                &DeleteShareGroupOffsetsRequest {
+                    group_id: EMPTY_GROUP.to_owned(),
+                    topics,
+                },
+                version,
+            )
         }
         _ => return None,
     })
@@ -105,38 +152,68 @@ pub fn errors(api: ApiKey, version: i16, body: &Bytes) -> Option<Vec<i16>> {
     /// The codes of the partitions in a list of topics.
     macro_rules! codes {
         ($topics:expr) => {
-            $topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code)
+            $topics
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+                .map(|partition| partition.error_code)
         };
     }
     Some(match api {
         ApiKey::ShareGroupHeartbeat => vec![decode!(ShareGroupHeartbeatResponse).error_code],
-        ApiKey::ShareGroupDescribe => {
-            decode!(ShareGroupDescribeResponse).groups.iter().map(|group| group.error_code).collect()
-        }
+        ApiKey::ShareGroupDescribe => decode!(ShareGroupDescribeResponse)
+            .groups
+            .iter()
+            .map(|group| group.error_code)
+            .collect(),
         ApiKey::ShareFetch => {
             let response = decode!(ShareFetchResponse);
-            codes!(response.responses).chain([response.error_code]).collect()
+            codes!(response.responses)
+                .chain([response.error_code])
+                .collect()
         }
         ApiKey::ShareAcknowledge => {
             let response = decode!(ShareAcknowledgeResponse);
-            codes!(response.responses).chain([response.error_code]).collect()
+            codes!(response.responses)
+                .chain([response.error_code])
+                .collect()
         }
-        ApiKey::InitializeShareGroupState => codes!(decode!(InitializeShareGroupStateResponse).results).collect(),
-        ApiKey::ReadShareGroupState => codes!(decode!(ReadShareGroupStateResponse).results).collect(),
-        ApiKey::WriteShareGroupState => codes!(decode!(WriteShareGroupStateResponse).results).collect(),
-        ApiKey::DeleteShareGroupState => codes!(decode!(DeleteShareGroupStateResponse).results).collect(),
-        ApiKey::ReadShareGroupStateSummary => codes!(decode!(ReadShareGroupStateSummaryResponse).results).collect(),
+        ApiKey::InitializeShareGroupState => {
+            codes!(decode!(InitializeShareGroupStateResponse).results).collect()
+        }
+        ApiKey::ReadShareGroupState => {
+            codes!(decode!(ReadShareGroupStateResponse).results).collect()
+        }
+        ApiKey::WriteShareGroupState => {
+            codes!(decode!(WriteShareGroupStateResponse).results).collect()
+        }
+        ApiKey::DeleteShareGroupState => {
+            codes!(decode!(DeleteShareGroupStateResponse).results).collect()
+        }
+        ApiKey::ReadShareGroupStateSummary => {
+            codes!(decode!(ReadShareGroupStateSummaryResponse).results).collect()
+        }
         ApiKey::DescribeShareGroupOffsets => {
             let response = decode!(DescribeShareGroupOffsetsResponse);
-            response.groups.iter().flat_map(|group| codes!(group.topics).chain([group.error_code])).collect()
+            response
+                .groups
+                .iter()
+                .flat_map(|group| codes!(group.topics).chain([group.error_code]))
+                .collect()
         }
         ApiKey::AlterShareGroupOffsets => {
             let response = decode!(AlterShareGroupOffsetsResponse);
-            codes!(response.responses).chain([response.error_code]).collect()
+            codes!(response.responses)
+                .chain([response.error_code])
+                .collect()
         }
         ApiKey::DeleteShareGroupOffsets => {
             let response = decode!(DeleteShareGroupOffsetsResponse);
-            response.responses.iter().map(|topic| topic.error_code).chain([response.error_code]).collect()
+            response
+                .responses
+                .iter()
+                .map(|topic| topic.error_code)
+                .chain([response.error_code])
+                .collect()
         }
         _ => return None,
     })

@@ -12,16 +12,35 @@ fn outage_costs_no_delivery_and_no_value_of_a_dead_letter() {
     for reset in [EARLIEST, (EARLIEST.0, "by_duration:P36500D")] {
         simulate(1, |mut world| async move {
             let (_node, mut client) = start_tiered(&mut world, TOPIC, "").await;
-            client.create_topic(DEAD_LETTERS, 1, &[("errors.deadletterqueue.group.enable", "true")]).await.unwrap();
-            let (copies, lock) =
-                (("errors.deadletterqueue.copy.record.enable", "true"), ("share.record.lock.duration.ms", "60000"));
-            client.configure_group(GROUP, &[reset, WITH_DEAD_LETTERS, copies, lock]).await.unwrap();
+            client
+                .create_topic(
+                    DEAD_LETTERS,
+                    1,
+                    &[("errors.deadletterqueue.group.enable", "true")],
+                )
+                .await
+                .unwrap();
+            let (copies, lock) = (
+                ("errors.deadletterqueue.copy.record.enable", "true"),
+                ("share.record.lock.duration.ms", "60000"),
+            );
+            client
+                .configure_group(GROUP, &[reset, WITH_DEAD_LETTERS, copies, lock])
+                .await
+                .unwrap();
             produce(&mut client, 0..2).await;
             await_remote(&mut client, TOPIC, 2).await;
             world.bucket.set_outage(true);
             let mut worker = Worker::join(&world, "one").await;
-            let refused = worker.session.fetch(&mut worker.client, 3000).await.unwrap();
-            assert_eq!(refused, Err(dohle_protocol::ErrorCode::ReplicaNotAvailable.code()));
+            let refused = worker
+                .session
+                .fetch(&mut worker.client, 3000)
+                .await
+                .unwrap();
+            assert_eq!(
+                refused,
+                Err(dohle_protocol::ErrorCode::ReplicaNotAvailable.code())
+            );
             world.bucket.set_outage(false);
             sleep(200 * RETRY).await;
             assert_eq!(worker.fetch_within(3000).await, [(0, 1), (1, 1)]);
@@ -33,7 +52,13 @@ fn outage_costs_no_delivery_and_no_value_of_a_dead_letter() {
             world.bucket.set_outage(false);
             let letter = loop {
                 sleep(10 * RETRY).await;
-                if let Some(letter) = client.records(DEAD_LETTERS, 0).await.unwrap().unwrap().pop() {
+                if let Some(letter) = client
+                    .records(DEAD_LETTERS, 0)
+                    .await
+                    .unwrap()
+                    .unwrap()
+                    .pop()
+                {
                     break letter;
                 }
             };

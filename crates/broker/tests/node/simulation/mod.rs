@@ -1,4 +1,8 @@
-#![allow(dead_code, unreachable_pub, reason = "each test binary uses only a part")]
+#![allow(
+    dead_code,
+    unreachable_pub,
+    reason = "each test binary uses only a part"
+)]
 #![allow(clippy::unwrap_used, reason = "this is test code")]
 //! A broker in a simulated environment. Disk, network, metadata store, clock and randomness are driven by one seed.
 
@@ -59,7 +63,11 @@ fn refuse<'a>() -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
 }
 
 impl Connect for SimulatedListen {
-    fn resolve<'a>(&'a self, _host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+    fn resolve<'a>(
+        &'a self,
+        _host: &'a str,
+        port: u16,
+    ) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async move { Ok(vec![(Ipv4Addr::LOCALHOST, port).into()]) })
     }
 
@@ -69,9 +77,15 @@ impl Connect for SimulatedListen {
 }
 
 impl Listen for SimulatedListen {
-    fn listen<'a>(&'a self, listener: &'a Listener) -> BoxFuture<'a, io::Result<Vec<Box<dyn Acceptor>>>> {
+    fn listen<'a>(
+        &'a self,
+        listener: &'a Listener,
+    ) -> BoxFuture<'a, io::Result<Vec<Box<dyn Acceptor>>>> {
         let address = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), listener.port);
-        let acceptor = self.0.listen(&listener.name, address).map(|acceptor| Box::new(acceptor) as Box<dyn Acceptor>);
+        let acceptor = self
+            .0
+            .listen(&listener.name, address)
+            .map(|acceptor| Box::new(acceptor) as Box<dyn Acceptor>);
         Box::pin(async move { Ok(vec![acceptor?]) })
     }
 }
@@ -87,7 +101,10 @@ impl Connect for AddressesInUse {
 }
 
 impl Listen for AddressesInUse {
-    fn listen<'a>(&'a self, _listener: &'a Listener) -> BoxFuture<'a, io::Result<Vec<Box<dyn Acceptor>>>> {
+    fn listen<'a>(
+        &'a self,
+        _listener: &'a Listener,
+    ) -> BoxFuture<'a, io::Result<Vec<Box<dyn Acceptor>>>> {
         Box::pin(async { Err(io::ErrorKind::AddrInUse.into()) })
     }
 }
@@ -134,13 +151,18 @@ impl World {
     /// Gives the next life of the broker other settings, as lines of a file.
     pub fn configure(&mut self, lines: &str) {
         let mut settings = Settings::built_in();
-        lines.lines().for_each(|line| settings.set_override(line).unwrap());
+        lines
+            .lines()
+            .for_each(|line| settings.set_override(line).unwrap());
         self.config = Arc::new(ServerConfig::resolve(&settings).unwrap().0);
     }
 
     /// Starts the broker with the content of the disk.
     pub async fn start(&mut self) -> Node {
-        let node = self.start_with(Arc::new(SimulatedListen(Arc::clone(&self.network)))).await.unwrap();
+        let node = self
+            .start_with(Arc::new(SimulatedListen(Arc::clone(&self.network))))
+            .await
+            .unwrap();
         self.note(format_args!("started, life {}", self.lives));
         node
     }
@@ -154,14 +176,24 @@ impl World {
         self.lives += 1;
         let fresh = world(self.seed + (self.lives << 32), Arc::clone(&self.disk));
         // The clock continues after a restart, and randomness does not repeat.
-        let environment = Environment { clock: Arc::clone(&self.first.clock), ..fresh };
-        let (disk, offload) = (Arc::clone(&environment.disk), Arc::clone(&environment.offload));
+        let environment = Environment {
+            clock: Arc::clone(&self.first.clock),
+            ..fresh
+        };
+        let (disk, offload) = (
+            Arc::clone(&environment.disk),
+            Arc::clone(&environment.offload),
+        );
         let open_store = move |folder: &Path| {
             let store = FileStore::open(&*disk, offload, folder)?;
             Ok(Arc::new(store) as Arc<dyn MetadataLogStore>)
         };
         let options = NodeOptions {
-            bucket: self.config.remote_log().system_enable.then(|| Arc::clone(&self.bucket) as _),
+            bucket: self
+                .config
+                .remote_log()
+                .system_enable
+                .then(|| Arc::clone(&self.bucket) as _),
             environment,
             config: Arc::clone(&self.config),
             cluster_id: CLUSTER_ID.to_owned(),
@@ -219,7 +251,10 @@ pub fn simulate<F: Future<Output = ()>>(seed: u64, run: impl FnOnce(World) -> F)
         let world = World::new(seed);
         let trace = world.trace.clone();
         let outcome = tokio::time::timeout(TIME_MAX, run(world)).await;
-        assert!(outcome.is_ok(), "seed {seed}: the test still waits after {TIME_MAX:?}");
+        assert!(
+            outcome.is_ok(),
+            "seed {seed}: the test still waits after {TIME_MAX:?}"
+        );
         trace.text()
     })
 }

@@ -38,35 +38,75 @@ impl Admin {
             resource_name: BALANCE_RUN_BROKER_ID.to_string(),
             configuration_keys: None,
         };
-        let request = DescribeConfigsRequest { resources: vec![resource], ..DescribeConfigsRequest::default() };
-        let response = self.cluster.operation("describeConfigs").call(Route::Any, &request).await?;
+        let request = DescribeConfigsRequest {
+            resources: vec![resource],
+            ..DescribeConfigsRequest::default()
+        };
+        let response = self
+            .cluster
+            .operation("describeConfigs")
+            .call(Route::Any, &request)
+            .await?;
         // Without a run, a broker refuses the id like any other that is not its own.
         let mut results = response.results.into_iter();
-        let Some(result) = results.find(|it| it.error_code != ErrorCode::InvalidRequest.code()) else {
+        let Some(result) = results.find(|it| it.error_code != ErrorCode::InvalidRequest.code())
+        else {
             return Ok(None);
         };
         ClientError::check(result.error_code, result.error_message.as_deref())?;
-        let stored: BTreeMap<_, _> = result.configs.into_iter().filter_map(|it| Some((it.name, it.value?))).collect();
+        let stored: BTreeMap<_, _> = result
+            .configs
+            .into_iter()
+            .filter_map(|it| Some((it.name, it.value?)))
+            .collect();
         let run = BalanceRun::from_settings(&stored);
-        let Some(trigger) = run.trigger else { return Ok(None) };
-        let names: BTreeMap<_, _> =
-            self.list_topics().await?.into_iter().map(|(name, topic)| (topic.id, name)).collect();
+        let Some(trigger) = run.trigger else {
+            return Ok(None);
+        };
+        let names: BTreeMap<_, _> = self
+            .list_topics()
+            .await?
+            .into_iter()
+            .map(|(name, topic)| (topic.id, name))
+            .collect();
         let name = |(topic, index): &PartitionKey| Some((names.get(&topic.0)?.clone(), index.0));
         let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect();
         let by_position = run.preview.next.iter().filter_map(|(key, (position, it))| {
             let (partition, from, to) = (name(key)?, ids(&it.from), ids(&it.to));
-            Some((position, PlannedMove { partition, from, to, ..PlannedMove::default() }))
+            Some((
+                position,
+                PlannedMove {
+                    partition,
+                    from,
+                    to,
+                    ..PlannedMove::default()
+                },
+            ))
         });
         let mut next: Vec<PlannedMove> = BTreeMap::from_iter(by_position).into_values().collect();
         if !next.is_empty() {
             let partitions = next.iter().map(|it| it.partition.clone()).collect();
-            let sizes = self.describe_partition_sizes(Some(&partitions)).await?.topics;
+            let sizes = self
+                .describe_partition_sizes(Some(&partitions))
+                .await?
+                .topics;
             for planned in &mut next {
-                let size = sizes.get(&planned.partition.0).and_then(|topic| topic.get(&planned.partition.1));
+                let size = sizes
+                    .get(&planned.partition.0)
+                    .and_then(|topic| topic.get(&planned.partition.1));
                 planned.size_bytes = size.map_or(0, |it| it.bytes.unsigned_abs());
             }
         }
-        let (reason, running) = (trigger.name().to_owned(), run.moves.keys().filter_map(name).collect());
-        Ok(Some(AutomaticRun { reason, total: run.preview.total, waiting: run.planned, running, next }))
+        let (reason, running) = (
+            trigger.name().to_owned(),
+            run.moves.keys().filter_map(name).collect(),
+        );
+        Ok(Some(AutomaticRun {
+            reason,
+            total: run.preview.total,
+            waiting: run.planned,
+            running,
+            next,
+        }))
     }
 }

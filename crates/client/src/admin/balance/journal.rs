@@ -91,18 +91,37 @@ impl Journal {
 
     /// Entries with commas between them, whose fields are separated by slashes. No topic has either in its name.
     fn to_text(&self) -> String {
-        let Self { began_ms, id, moves, bytes, .. } = self;
+        let Self {
+            began_ms,
+            id,
+            moves,
+            bytes,
+            ..
+        } = self;
         let (draining, throttles) = (joined(&self.draining), joined(&self.throttles));
         let mut entries = vec![
             format!("run/{began_ms}/{id}/{draining}/{throttles}"),
-            format!("progress/{}/{}/{}/{}", moves.done, moves.total, bytes.done, bytes.total),
+            format!(
+                "progress/{}/{}/{}/{}",
+                moves.done, moves.total, bytes.done, bytes.total
+            ),
         ];
         for (broker, rates) in &self.former_rates {
-            entries
-                .push(format!("rates/{broker}/{}", [rates.leader, rates.follower, rates.disks].map(joined).join("/")));
+            entries.push(format!(
+                "rates/{broker}/{}",
+                [rates.leader, rates.follower, rates.disks]
+                    .map(joined)
+                    .join("/")
+            ));
         }
         for ((topic, index), it) in &self.running {
-            let brokers = [&it.from, &it.to, &it.throttled_leaders, &it.throttled_followers, &it.changing_disks];
+            let brokers = [
+                &it.from,
+                &it.to,
+                &it.throttled_leaders,
+                &it.throttled_followers,
+                &it.changing_disks,
+            ];
             let brokers = brokers.map(joined).join("/");
             entries.push(format!("move/{topic}/{index}/{}/{brokers}", it.bytes));
         }
@@ -119,8 +138,14 @@ impl Journal {
                     journal.throttles = numbers(throttles)?;
                 }
                 ["progress", moves_done, moves, bytes_done, bytes] => {
-                    journal.moves = Progress { done: moves_done.parse().ok()?, total: moves.parse().ok()? };
-                    journal.bytes = Progress { done: bytes_done.parse().ok()?, total: bytes.parse().ok()? };
+                    journal.moves = Progress {
+                        done: moves_done.parse().ok()?,
+                        total: moves.parse().ok()?,
+                    };
+                    journal.bytes = Progress {
+                        done: bytes_done.parse().ok()?,
+                        total: bytes.parse().ok()?,
+                    };
                 }
                 ["rates", broker, leader, follower, disks] => {
                     let rates = ThrottleRates {
@@ -128,9 +153,21 @@ impl Journal {
                         follower: numbers(follower)?.pop(),
                         disks: numbers(disks)?.pop(),
                     };
-                    journal.former_rates.insert(BrokerId(broker.parse().ok()?), rates);
+                    journal
+                        .former_rates
+                        .insert(BrokerId(broker.parse().ok()?), rates);
                 }
-                ["move", topic, index, bytes, from, to, leaders, followers, disks] => {
+                [
+                    "move",
+                    topic,
+                    index,
+                    bytes,
+                    from,
+                    to,
+                    leaders,
+                    followers,
+                    disks,
+                ] => {
                     let running = JournalMove {
                         from: brokers(from)?,
                         to: brokers(to)?,
@@ -139,7 +176,9 @@ impl Journal {
                         changing_disks: brokers(disks)?,
                         bytes: bytes.parse().ok()?,
                     };
-                    journal.running.insert((topic.to_owned(), index.parse().ok()?), running);
+                    journal
+                        .running
+                        .insert((topic.to_owned(), index.parse().ok()?), running);
                 }
                 _ => return None,
             }
@@ -149,11 +188,18 @@ impl Journal {
 }
 
 fn joined(numbers: impl IntoIterator<Item: Display>) -> String {
-    numbers.into_iter().map(|number| number.to_string()).collect::<Vec<_>>().join("+")
+    numbers
+        .into_iter()
+        .map(|number| number.to_string())
+        .collect::<Vec<_>>()
+        .join("+")
 }
 
 fn numbers<T: FromStr>(field: &str) -> Option<Vec<T>> {
-    field.split_terminator('+').map(|number| number.parse().ok()).collect()
+    field
+        .split_terminator('+')
+        .map(|number| number.parse().ok())
+        .collect()
 }
 
 fn brokers(field: &str) -> Option<Vec<BrokerId>> {
@@ -165,30 +211,54 @@ impl Admin {
     /// cluster. Fails with [`ClientError::Unsupported`] if the cluster cannot keep one, as before Kafka 3.7.
     pub async fn read_journal(&self) -> Result<Option<Journal>, ClientError> {
         let resource = ConfigResourceType::ClientMetrics.named(JOURNAL_SUBSCRIPTION);
-        let entries = match only(self.describe_configs(&[resource], &DescribeConfigsOptions::default()).await) {
-            Err(error) if matches!(error.code(), Some(ErrorCode::InvalidRequest | ErrorCode::UnsupportedVersion)) => {
+        let entries = match only(
+            self.describe_configs(&[resource], &DescribeConfigsOptions::default())
+                .await,
+        ) {
+            Err(error)
+                if matches!(
+                    error.code(),
+                    Some(ErrorCode::InvalidRequest | ErrorCode::UnsupportedVersion)
+                ) =>
+            {
                 return Err(ClientError::Unsupported(error.message()));
             }
             described => described?,
         };
-        let text = entries.into_iter().find(|entry| entry.name == ENTRIES).and_then(|entry| entry.value);
-        let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
+        let text = entries
+            .into_iter()
+            .find(|entry| entry.name == ENTRIES)
+            .and_then(|entry| entry.value);
+        let Some(text) = text.filter(|text| !text.is_empty()) else {
+            return Ok(None);
+        };
         let unreadable = format!(
             "The subscription {JOURNAL_SUBSCRIPTION} is no journal that this release can read. Use the release that has written it, or \
              delete it with kafka-client-metrics."
         );
         let journal = Journal::from_text(&text);
-        journal.map(Some).ok_or_else(|| ClientError::refused(ErrorCode::InvalidConfig.code(), Some(&unreadable)))
+        journal
+            .map(Some)
+            .ok_or_else(|| ClientError::refused(ErrorCode::InvalidConfig.code(), Some(&unreadable)))
     }
 
     /// Replaces the journal, or deletes it. Needs AlterConfigs on the cluster.
     pub async fn write_journal(&self, journal: Option<&Journal>) -> Result<(), ClientError> {
         let changes = vec![
             (ENTRIES.to_owned(), journal.map(Journal::to_text)),
-            (NO_CLIENT.0.to_owned(), journal.map(|_| NO_CLIENT.1.to_owned())),
+            (
+                NO_CLIENT.0.to_owned(),
+                journal.map(|_| NO_CLIENT.1.to_owned()),
+            ),
         ];
-        let changes = BTreeMap::from([(ConfigResourceType::ClientMetrics.named(JOURNAL_SUBSCRIPTION), changes)]);
-        only(self.incremental_alter_configs(&changes, Execution::Apply).await)
+        let changes = BTreeMap::from([(
+            ConfigResourceType::ClientMetrics.named(JOURNAL_SUBSCRIPTION),
+            changes,
+        )]);
+        only(
+            self.incremental_alter_configs(&changes, Execution::Apply)
+                .await,
+        )
     }
 }
 
@@ -213,7 +283,14 @@ mod tests {
             moves: Progress { done: 1, total: 2 },
             bytes: Progress { done: 3, total: 4 },
             throttles: vec![10, 20],
-            former_rates: [(BrokerId(1), ThrottleRates { follower: Some(9), ..ThrottleRates::default() })].into(),
+            former_rates: [(
+                BrokerId(1),
+                ThrottleRates {
+                    follower: Some(9),
+                    ..ThrottleRates::default()
+                },
+            )]
+            .into(),
             running: [(("a.b-c".to_owned(), 0), running)].into(),
         };
         let text = "run/5/6/3/10+20,progress/1/2/3/4,rates/1//9/,move/a.b-c/0/7/1+3/2+1/1+3//1";

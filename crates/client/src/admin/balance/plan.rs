@@ -80,7 +80,9 @@ impl BalancePlan {
         let mut after = survey.cluster.clone();
         after.apply(&planned.moves);
         let (before, ends) = (survey.cluster.loads(), after.loads());
-        let loads = before.into_iter().map(|(id, load)| (id, [load, ends.get(&id).copied().unwrap_or_default()]));
+        let loads = before
+            .into_iter()
+            .map(|(id, load)| (id, [load, ends.get(&id).copied().unwrap_or_default()]));
         let mut plan = Self {
             moves: planned.moves.iter().map(|it| named(&survey, it)).collect(),
             loads: loads.collect(),
@@ -92,7 +94,8 @@ impl BalancePlan {
         plan.find_refusals(&planned.stuck);
         plan.find_remarks(goal, &planned.stuck);
         plan.remarks.extend(plan.remarks_on_racks(goal, &after));
-        plan.remarks.extend(plan.remarks_on_disks(goal, &planned, &after));
+        plan.remarks
+            .extend(plan.remarks_on_disks(goal, &planned, &after));
         plan
     }
 
@@ -111,7 +114,9 @@ impl BalancePlan {
             // Each broker has one limit for sending, one for receiving, and one for its disks.
             let mut bytes: BTreeMap<(i32, &str), u64> = BTreeMap::new();
             for it in together {
-                let between = it.added_brokers().flat_map(|id| [(it.from[0], "sent"), (id, "received")]);
+                let between = it
+                    .added_brokers()
+                    .flat_map(|id| [(it.from[0], "sent"), (id, "received")]);
                 for limit in between.chain(it.changed_paths.keys().map(|id| (*id, "disks"))) {
                     *bytes.entry(limit).or_default() += it.size_bytes;
                 }
@@ -123,8 +128,18 @@ impl BalancePlan {
 
     fn find_refusals(&mut self, stuck: &[Stuck]) {
         let brokers = &self.survey.cluster.brokers;
-        let open = brokers.iter().filter(|broker| broker.state == BrokerState::Open).count();
-        let of = |cause| self.some_partitions(stuck.iter().filter(|it| it.cause == cause).map(|it| it.partition));
+        let open = brokers
+            .iter()
+            .filter(|broker| broker.state == BrokerState::Open)
+            .count();
+        let of = |cause| {
+            self.some_partitions(
+                stuck
+                    .iter()
+                    .filter(|it| it.cause == cause)
+                    .map(|it| it.partition),
+            )
+        };
         let mut refusals = Vec::new();
         if let Some(partitions) = of(StuckCause::TooFewBrokers) {
             refusals.push(format!(
@@ -153,7 +168,11 @@ impl BalancePlan {
     }
 
     fn find_remarks(&mut self, goal: Goal, stuck: &[Stuck]) {
-        let unknown = |id| format!("No broker {id} is registered. Check the id, unless it has been removed already.");
+        let unknown = |id| {
+            format!(
+                "No broker {id} is registered. Check the id, unless it has been removed already."
+            )
+        };
         let mut remarks: Vec<String> = self.survey.unregistered.iter().map(unknown).collect();
         let hidden = &self.survey.hidden_topics;
         remarks.extend(hidden.first().map(|topic| {
@@ -175,20 +194,33 @@ impl BalancePlan {
         }
         let stuck: BTreeSet<usize> = stuck.iter().map(|it| it.partition).collect();
         let mut pinned: BTreeMap<Pin, Vec<usize>> = BTreeMap::new();
-        for (partition, pin) in self.survey.pins.iter().filter(|(it, _)| goal != Goal::Drain || stuck.contains(it)) {
+        for (partition, pin) in self
+            .survey
+            .pins
+            .iter()
+            .filter(|(it, _)| goal != Goal::Drain || stuck.contains(it))
+        {
             pinned.entry(*pin).or_default().push(*partition);
         }
         for (pin, partitions) in pinned {
             let reason = match pin {
                 Pin::Moving => "a move is under way".to_owned(),
                 Pin::Leaderless => "there is no leader to copy from".to_owned(),
-                Pin::Down(id) => format!("the replica on broker {id} is down. Start that broker, or drain it, too"),
+                Pin::Down(id) => format!(
+                    "the replica on broker {id} is down. Start that broker, or drain it, too"
+                ),
                 Pin::Cordoned(id) => {
-                    format!("no assignment may name the cordoned broker {id}. Drain it, too, or lift its cordon")
+                    format!(
+                        "no assignment may name the cordoned broker {id}. Drain it, too, or lift its cordon"
+                    )
                 }
             };
             let partitions = self.some_partitions(partitions.into_iter());
-            remarks.extend(partitions.map(|partitions| format!("The plan leaves out {partitions}, because {reason}.")));
+            remarks.extend(
+                partitions.map(|partitions| {
+                    format!("The plan leaves out {partitions}, because {reason}.")
+                }),
+            );
         }
         self.remarks = remarks;
     }
@@ -197,12 +229,20 @@ impl BalancePlan {
         let (before, racks) = (&self.survey.cluster, after.racks());
         let spread = |cluster: &Cluster, at: usize| racks.spread(cluster.partitions[at].brokers());
         // The rack of a broker that is no longer registered is unknown, and so is the spread that it was part of.
-        let is_known = |at: usize| before.partitions[at].brokers().all(|id| !self.survey.unregistered.contains(&id.0));
+        let is_known = |at: usize| {
+            before.partitions[at]
+                .brokers()
+                .all(|id| !self.survey.unregistered.contains(&id.0))
+        };
         let all = 0..after.partitions.len();
-        let worse =
-            all.clone().filter(|at| racks.count() > 1 && is_known(*at) && spread(after, *at) > spread(before, *at));
+        let worse = all.clone().filter(|at| {
+            racks.count() > 1 && is_known(*at) && spread(after, *at) > spread(before, *at)
+        });
         let better = all.filter(|at| spread(after, *at) < spread(before, *at));
-        let left = after.badly_spread().into_iter().filter(|_| goal != Goal::Drain);
+        let left = after
+            .badly_spread()
+            .into_iter()
+            .filter(|_| goal != Goal::Drain);
         let remarks = [
             self.some_partitions(better).map(|it| format!("The plan spreads {it} better over the racks.")),
             self.some_partitions(worse).map(|it| {
@@ -221,15 +261,30 @@ impl BalancePlan {
     }
 
     fn remarks_on_disks(&self, goal: Goal, planned: &Plan, after: &Cluster) -> Vec<String> {
-        let full = |id| format!("Broker {id} is too full for the largest partition, and may get less than its share.");
+        let full = |id| {
+            format!(
+                "Broker {id} is too full for the largest partition, and may get less than its share."
+            )
+        };
         let mut remarks: Vec<String> = planned.full.iter().map(full).collect();
         remarks.extend((planned.deferred > 0).then(|| {
-            format!("The plan leaves {} to a later run, for which it makes room.", counted(planned.deferred, "move"))
+            format!(
+                "The plan leaves {} to a later run, for which it makes room.",
+                counted(planned.deferred, "move")
+            )
         }));
-        let open = after.brokers.iter().filter(|it| it.state == BrokerState::Open && goal != Goal::Drain);
+        let open = after
+            .brokers
+            .iter()
+            .filter(|it| it.state == BrokerState::Open && goal != Goal::Drain);
         for broker in open.filter(|broker| broker.disks.iter().any(|disk| disk.is_cordoned)) {
-            let disk = |at: usize| broker.disks.get(after.partitions[at].replica_on(broker.id)?.disk?);
-            let left = (0..after.partitions.len()).filter(|at| disk(*at).is_some_and(|disk| disk.is_cordoned));
+            let disk = |at: usize| {
+                broker
+                    .disks
+                    .get(after.partitions[at].replica_on(broker.id)?.disk?)
+            };
+            let left = (0..after.partitions.len())
+                .filter(|at| disk(*at).is_some_and(|disk| disk.is_cordoned));
             remarks.extend(self.some_partitions(left).map(|partitions| {
                 format!(
                     "A cordoned disk of broker {} keeps {partitions}, which cannot move now, or for which its other disks \
@@ -245,17 +300,34 @@ impl BalancePlan {
     fn some_partitions(&self, indexes: impl Iterator<Item = usize>) -> Option<String> {
         let indexes: BTreeSet<usize> = indexes.collect();
         let names = indexes.iter().take(3).map(|at| &self.survey.names[*at]);
-        let mut names: Vec<String> = names.map(|(topic, index)| format!("{topic}-{index}")).collect();
+        let mut names: Vec<String> = names
+            .map(|(topic, index)| format!("{topic}-{index}"))
+            .collect();
         names.extend((indexes.len() > 3).then(|| "...".to_owned()));
-        (!names.is_empty()).then(|| format!("{} ({})", counted(indexes.len(), "partition"), names.join(", ")))
+        (!names.is_empty()).then(|| {
+            format!(
+                "{} ({})",
+                counted(indexes.len(), "partition"),
+                names.join(", ")
+            )
+        })
     }
 }
 
 fn named(survey: &Survey, planned: &Move) -> PlannedMove {
     let before = &survey.cluster.partitions[planned.partition];
     let ids = |replicas: &[Replica]| replicas.iter().map(|replica| replica.broker.0).collect();
-    let path = |it: Replica| Some((it.broker.0, survey.paths.get(&it.broker.0)?.get(it.disk?)?.clone()));
-    let new = planned.replicas.iter().copied().filter(|replica| before.replica_on(replica.broker).is_none());
+    let path = |it: Replica| {
+        Some((
+            it.broker.0,
+            survey.paths.get(&it.broker.0)?.get(it.disk?)?.clone(),
+        ))
+    };
+    let new = planned
+        .replicas
+        .iter()
+        .copied()
+        .filter(|replica| before.replica_on(replica.broker).is_none());
     PlannedMove {
         partition: survey.names[planned.partition].clone(),
         from: ids(&before.replicas),
@@ -275,18 +347,42 @@ mod tests {
     /// Drains broker 1, whose two partitions of 100 bytes have their other replicas in rack b. Broker 2 is in its rack,
     /// and has disks with this room.
     fn drain(rooms: [u64; 2], has_spare_broker: bool) -> BalancePlan {
-        let broker =
-            |id, rack: &str, state, disks| Broker { id: BrokerId(id), rack: Some(rack.to_owned()), state, disks };
-        let disks = rooms.map(|room| Disk { is_cordoned: false, room_bytes: Some(room) }).to_vec();
-        let replicas = [1, 3].map(|id| Replica { broker: BrokerId(id), disk: None }).to_vec();
+        let broker = |id, rack: &str, state, disks| Broker {
+            id: BrokerId(id),
+            rack: Some(rack.to_owned()),
+            state,
+            disks,
+        };
+        let disks = rooms
+            .map(|room| Disk {
+                is_cordoned: false,
+                room_bytes: Some(room),
+            })
+            .to_vec();
+        let replicas = [1, 3]
+            .map(|id| Replica {
+                broker: BrokerId(id),
+                disk: None,
+            })
+            .to_vec();
         let mut survey = Survey::default();
         survey.cluster.brokers = vec![
             broker(1, "a", BrokerState::Draining, Vec::new()),
             broker(2, "a", BrokerState::Open, disks),
             broker(3, "b", BrokerState::Open, Vec::new()),
         ];
-        survey.cluster.brokers.extend(has_spare_broker.then(|| broker(4, "b", BrokerState::Open, Vec::new())));
-        survey.cluster.partitions = vec![Partition { replicas, size_bytes: 100, ..Partition::default() }; 2];
+        survey
+            .cluster
+            .brokers
+            .extend(has_spare_broker.then(|| broker(4, "b", BrokerState::Open, Vec::new())));
+        survey.cluster.partitions = vec![
+            Partition {
+                replicas,
+                size_bytes: 100,
+                ..Partition::default()
+            };
+            2
+        ];
         survey.names = vec![("a".to_owned(), 0), ("a".to_owned(), 1)];
         survey.paths = [(2, vec!["/large".to_owned(), "/small".to_owned()])].into();
         BalancePlan::new(survey, Goal::Drain)
@@ -295,21 +391,36 @@ mod tests {
     #[test]
     fn disk_without_room_is_passed_over() {
         let plan = drain([1000, 99], false);
-        assert!(plan.refusals.is_empty() && plan.remarks.is_empty(), "{plan:?}");
-        assert_eq!(Vec::from_iter(plan.moves.iter().map(|it| it.new_paths[&2].as_str())), ["/large"; 2]);
+        assert!(
+            plan.refusals.is_empty() && plan.remarks.is_empty(),
+            "{plan:?}"
+        );
+        assert_eq!(
+            Vec::from_iter(plan.moves.iter().map(|it| it.new_paths[&2].as_str())),
+            ["/large"; 2]
+        );
     }
 
     #[test]
     fn drain_is_refused_if_no_single_disk_has_room() {
         let refusals = drain([199, 99], false).refusals.concat();
-        assert!(refusals.starts_with("No remaining broker has room for 1 partition (a-1)."), "{refusals}");
+        assert!(
+            refusals.starts_with("No remaining broker has room for 1 partition (a-1)."),
+            "{refusals}"
+        );
     }
 
     #[test]
     fn plan_names_the_partitions_that_a_full_broker_forces_into_one_rack() {
         let plan = drain([199, 99], true);
         let remarks = plan.remarks.concat();
-        assert!(plan.refusals.is_empty() && remarks.contains("Broker 2 is too full"), "{plan:?}");
-        assert!(remarks.contains("puts more replicas of 1 partition (a-1) into one rack"), "{remarks}");
+        assert!(
+            plan.refusals.is_empty() && remarks.contains("Broker 2 is too full"),
+            "{plan:?}"
+        );
+        assert!(
+            remarks.contains("puts more replicas of 1 partition (a-1) into one rack"),
+            "{remarks}"
+        );
     }
 }

@@ -38,42 +38,82 @@ pub struct RunningMoves {
 
 impl Admin {
     /// All reassignments, and the moves between disks of these partitions and of the `watched` ones.
-    pub async fn describe_moves(&self, watched: &BTreeSet<PartitionName>) -> Result<RunningMoves, ClientError> {
+    pub async fn describe_moves(
+        &self,
+        watched: &BTreeSet<PartitionName>,
+    ) -> Result<RunningMoves, ClientError> {
         let reassignments = self.list_partition_reassignments(None).await?;
         let partitions: BTreeSet<_> = reassignments.keys().chain(watched).cloned().collect();
         if partitions.is_empty() {
             return Ok(RunningMoves::default());
         }
-        let topics = by_topic(&partitions).map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions });
-        let request = DescribeLogDirsRequest { topics: Some(topics.collect()), ..Default::default() };
-        let directories = self.read_log_dirs(&self.list_node_ids().await?, &request).await?;
-        let mut running = RunningMoves { answered: directories.keys().copied().collect(), ..RunningMoves::default() };
+        let topics = by_topic(&partitions)
+            .map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions });
+        let request = DescribeLogDirsRequest {
+            topics: Some(topics.collect()),
+            ..Default::default()
+        };
+        let directories = self
+            .read_log_dirs(&self.list_node_ids().await?, &request)
+            .await?;
+        let mut running = RunningMoves {
+            answered: directories.keys().copied().collect(),
+            ..RunningMoves::default()
+        };
         // The broker of each replica, whether it is a future one, and its size.
         let mut replicas: BTreeMap<PartitionName, Vec<(i32, bool, u64)>> = BTreeMap::new();
         for (broker, directories) in &directories {
             for topic in directories.iter().flat_map(|directory| &directory.topics) {
                 for it in &topic.partitions {
-                    let replica = (*broker, it.is_future_key, it.partition_size.try_into().unwrap_or(0));
-                    replicas.entry((topic.name.clone(), it.partition_index)).or_default().push(replica);
+                    let replica = (
+                        *broker,
+                        it.is_future_key,
+                        it.partition_size.try_into().unwrap_or(0),
+                    );
+                    replicas
+                        .entry((topic.name.clone(), it.partition_index))
+                        .or_default()
+                        .push(replica);
                 }
             }
         }
         for partition in partitions {
             let replicas = replicas.remove(&partition).unwrap_or_default();
             let reassignment = reassignments.get(&partition).cloned().unwrap_or_default();
-            let (adding, removing) = (&reassignment.adding_replicas, &reassignment.removing_replicas);
-            let without =
-                |others: &[i32]| reassignment.replicas.iter().copied().filter(|id| !others.contains(id)).collect();
-            let changing_disks: Vec<i32> = replicas.iter().filter(|it| it.1).map(|it| it.0).collect();
+            let (adding, removing) = (
+                &reassignment.adding_replicas,
+                &reassignment.removing_replicas,
+            );
+            let without = |others: &[i32]| {
+                reassignment
+                    .replicas
+                    .iter()
+                    .copied()
+                    .filter(|id| !others.contains(id))
+                    .collect()
+            };
+            let changing_disks: Vec<i32> =
+                replicas.iter().filter(|it| it.1).map(|it| it.0).collect();
             let size = replicas.iter().map(|it| it.2).max().unwrap_or(0);
-            let copies = replicas.iter().filter(|(broker, is_future, _)| *is_future || adding.contains(broker));
+            let copies = replicas
+                .iter()
+                .filter(|(broker, is_future, _)| *is_future || adding.contains(broker));
             let total_bytes = size * (adding.len() + changing_disks.len()) as u64;
             let copied_bytes = copies.map(|it| it.2).sum::<u64>().min(total_bytes);
             if reassignments.contains_key(&partition) || !changing_disks.is_empty() {
                 let (from, to) = (without(adding), without(removing));
-                let lacks = |id: &i32| running.answered.contains(id) && replicas.iter().all(|it| it.0 != *id);
+                let lacks = |id: &i32| {
+                    running.answered.contains(id) && replicas.iter().all(|it| it.0 != *id)
+                };
                 let lacking_replica = adding.iter().copied().filter(lacks).collect();
-                let found = RunningMove { from, to, changing_disks, lacking_replica, total_bytes, copied_bytes };
+                let found = RunningMove {
+                    from,
+                    to,
+                    changing_disks,
+                    lacking_replica,
+                    total_bytes,
+                    copied_bytes,
+                };
                 running.moves.insert(partition, found);
             }
         }

@@ -73,13 +73,26 @@ impl Admin {
     /// Needs Describe on the cluster and on the topics.
     pub async fn survey(&self, draining: &BTreeSet<i32>) -> Result<Survey, ClientError> {
         let mut nodes = match self.describe_cluster_with_fenced_brokers().await {
-            Err(ClientError::TooOld { .. } | ClientError::Unsupported(_)) => self.list_nodes().await?,
+            Err(ClientError::TooOld { .. } | ClientError::Unsupported(_)) => {
+                self.list_nodes().await?
+            }
             described => described?.nodes,
         };
         nodes.sort_by_key(|node| node.id);
-        let alive = nodes.iter().filter(|node| !node.is_fenced).map(|node| node.id).collect();
-        let mut directories =
-            self.read_log_dirs(&alive, &DescribeLogDirsRequest { topics: None, wants_room: true }).await?;
+        let alive = nodes
+            .iter()
+            .filter(|node| !node.is_fenced)
+            .map(|node| node.id)
+            .collect();
+        let mut directories = self
+            .read_log_dirs(
+                &alive,
+                &DescribeLogDirsRequest {
+                    topics: None,
+                    wants_room: true,
+                },
+            )
+            .await?;
         let reassignments = self.list_partition_reassignments(None).await?;
         let topics = self.list_topics().await?;
         let rates = match self.describe_topic_rates(None).await {
@@ -90,10 +103,16 @@ impl Admin {
 
         let unregistered = draining - &nodes.iter().map(|node| node.id).collect();
         let silent = &alive - &directories.keys().copied().collect();
-        let mut survey = Survey { unregistered: unregistered.clone(), silent, ..Survey::default() };
+        let mut survey = Survey {
+            unregistered: unregistered.clone(),
+            silent,
+            ..Survey::default()
+        };
         let mut stored: BTreeMap<String, BTreeMap<i32, Stored>> = BTreeMap::new();
-        for (id, rack) in
-            nodes.iter().map(|node| (node.id, node.rack.clone())).chain(unregistered.iter().map(|id| (*id, None)))
+        for (id, rack) in nodes
+            .iter()
+            .map(|node| (node.id, node.rack.clone()))
+            .chain(unregistered.iter().map(|id| (*id, None)))
         {
             let online = directories.remove(&id).unwrap_or_default();
             let state = match () {
@@ -103,37 +122,73 @@ impl Admin {
                 () => BrokerState::Open,
             };
             if state == BrokerState::Draining {
-                let on_disks = online.iter().flat_map(|it| &it.topics).filter(|it| !it.partitions.is_empty());
-                survey.unlisted_topics.extend(on_disks.map(|it| it.name.clone()).filter(|it| !topics.contains_key(it)));
+                let on_disks = online
+                    .iter()
+                    .flat_map(|it| &it.topics)
+                    .filter(|it| !it.partitions.is_empty());
+                survey.unlisted_topics.extend(
+                    on_disks
+                        .map(|it| it.name.clone())
+                        .filter(|it| !topics.contains_key(it)),
+                );
             }
             let disks = online.iter().map(disk).collect();
-            survey.cluster.brokers.push(Broker { id: BrokerId(id), rack, state, disks });
+            survey.cluster.brokers.push(Broker {
+                id: BrokerId(id),
+                rack,
+                state,
+                disks,
+            });
             survey.add_disks(id, online, &mut stored);
         }
-        let states = survey.cluster.brokers.iter().map(|broker| (broker.id.0, broker.state)).collect();
+        let states = survey
+            .cluster
+            .brokers
+            .iter()
+            .map(|broker| (broker.id.0, broker.state))
+            .collect();
         for (topic, (name, description)) in (0..).zip(topics) {
             let mut stored = stored.remove(&name).unwrap_or_default();
             let first = survey.cluster.partitions.len();
             for mut info in description.partitions {
-                let (name, stored) = ((name.clone(), info.index), stored.remove(&info.index).unwrap_or_default());
-                info.replicas.iter().for_each(|id| *survey.held.entry(*id).or_default() += 1);
+                let (name, stored) = (
+                    (name.clone(), info.index),
+                    stored.remove(&info.index).unwrap_or_default(),
+                );
+                info.replicas
+                    .iter()
+                    .for_each(|id| *survey.held.entry(*id).or_default() += 1);
                 let reassignment = reassignments.get(&name);
                 if let Some(running) = reassignment {
                     info.replicas.clone_from(&running.replicas);
-                    info.replicas.retain(|id| !running.removing_replicas.contains(id));
+                    info.replicas
+                        .retain(|id| !running.removing_replicas.contains(id));
                 }
                 let adding = reassignment.map_or(&[][..], |running| &running.adding_replicas);
                 survey.reserve_room(&stored, adding);
                 let is_moving = reassignment.is_some() || !stored.future_disks.is_empty();
-                let pin = if is_moving { Some(Pin::Moving) } else { obstacle(&info, &states) };
+                let pin = if is_moving {
+                    Some(Pin::Moving)
+                } else {
+                    obstacle(&info, &states)
+                };
                 survey.add_partition(name, topic, &info, &stored, pin);
             }
-            divide_traffic(rates.get(&name).copied().unwrap_or_default(), &mut survey.cluster.partitions[first..]);
+            divide_traffic(
+                rates.get(&name).copied().unwrap_or_default(),
+                &mut survey.cluster.partitions[first..],
+            );
         }
         stored.retain(|_, partitions| !partitions.is_empty());
         if !stored.is_empty() {
-            let mut described = self.describe_topics(&Vec::from_iter(stored.into_keys())).await;
-            described.retain(|_, result| result.as_ref().is_err_and(ClientError::is_authorization_failure));
+            let mut described = self
+                .describe_topics(&Vec::from_iter(stored.into_keys()))
+                .await;
+            described.retain(|_, result| {
+                result
+                    .as_ref()
+                    .is_err_and(ClientError::is_authorization_failure)
+            });
             survey.hidden_topics = described.into_keys().collect();
         }
         Ok(survey)
@@ -144,11 +199,25 @@ impl Admin {
         &self,
         brokers: &BTreeSet<i32>,
     ) -> Result<BTreeMap<i32, BTreeMap<String, Disk>>, ClientError> {
-        let directories =
-            self.read_log_dirs(brokers, &DescribeLogDirsRequest { topics: Some(Vec::new()), wants_room: true }).await?;
-        let by_path =
-            |online: &[DescribeLogDirsResult]| online.iter().map(|it| (it.log_dir.clone(), disk(it))).collect();
-        Ok(directories.iter().map(|(id, online)| (*id, by_path(online))).collect())
+        let directories = self
+            .read_log_dirs(
+                brokers,
+                &DescribeLogDirsRequest {
+                    topics: Some(Vec::new()),
+                    wants_room: true,
+                },
+            )
+            .await?;
+        let by_path = |online: &[DescribeLogDirsResult]| {
+            online
+                .iter()
+                .map(|it| (it.log_dir.clone(), disk(it)))
+                .collect()
+        };
+        Ok(directories
+            .iter()
+            .map(|(id, online)| (*id, by_path(online)))
+            .collect())
     }
 
     /// The log directories that are online, ordered by path, of those brokers that answer.
@@ -157,16 +226,29 @@ impl Admin {
         brokers: &BTreeSet<i32>,
         request: &DescribeLogDirsRequest,
     ) -> Result<BTreeMap<i32, Vec<DescribeLogDirsResult>>, ClientError> {
-        let cluster = &self.cluster.without_retries().operation_within("describeLogDirs", ANSWER_MAX);
+        let cluster = &self
+            .cluster
+            .without_retries()
+            .operation_within("describeLogDirs", ANSWER_MAX);
         let calls = brokers.iter().map(|id| async move {
-            (*id, cluster.ask(Route::Node(*id), request, |it| ClientError::check(it.error_code, None)).await)
+            (
+                *id,
+                cluster
+                    .ask(Route::Node(*id), request, |it| {
+                        ClientError::check(it.error_code, None)
+                    })
+                    .await,
+            )
         });
         let mut directories = BTreeMap::new();
         for (id, answer) in join_all(calls).await {
             match answer.map(|response| response.results) {
                 // Before version 3, a denial has no code.
                 Ok(all) if all.is_empty() && request.topics.is_none() => {
-                    return Err(ClientError::refused(ErrorCode::ClusterAuthorizationFailed.code(), None));
+                    return Err(ClientError::refused(
+                        ErrorCode::ClusterAuthorizationFailed.code(),
+                        None,
+                    ));
                 }
                 Ok(mut online) => {
                     online.retain(|directory| directory.error_code == ErrorCode::None.code());
@@ -185,9 +267,15 @@ impl Survey {
     /// A topic that the client may not describe, and that a draining broker holds or, if it is down, may hold.
     #[must_use]
     pub fn hidden_topic_to_drain(&self) -> Option<&String> {
-        let mut draining = self.cluster.brokers.iter().filter(|broker| broker.state == BrokerState::Draining);
+        let mut draining = self
+            .cluster
+            .brokers
+            .iter()
+            .filter(|broker| broker.state == BrokerState::Draining);
         let is_unknown = draining.any(|broker| !self.paths.contains_key(&broker.id.0));
-        self.hidden_topics.iter().find(|topic| is_unknown || self.unlisted_topics.contains(*topic))
+        self.hidden_topics
+            .iter()
+            .find(|topic| is_unknown || self.unlisted_topics.contains(*topic))
     }
 
     fn add_disks(
@@ -197,14 +285,21 @@ impl Survey {
         stored: &mut BTreeMap<String, BTreeMap<i32, Stored>>,
     ) {
         for (disk, directory) in online.into_iter().enumerate() {
-            self.paths.entry(broker).or_default().push(directory.log_dir);
+            self.paths
+                .entry(broker)
+                .or_default()
+                .push(directory.log_dir);
             for topic in directory.topics {
                 let partitions = stored.entry(topic.name).or_default();
                 for replica in topic.partitions {
                     let partition = partitions.entry(replica.partition_index).or_default();
                     let size_bytes = replica.partition_size.try_into().unwrap_or(0);
                     partition.size_bytes = partition.size_bytes.max(size_bytes);
-                    let disks = if replica.is_future_key { &mut partition.future_disks } else { &mut partition.disks };
+                    let disks = if replica.is_future_key {
+                        &mut partition.future_disks
+                    } else {
+                        &mut partition.disks
+                    };
                     disks.push((broker, disk, size_bytes));
                 }
             }
@@ -213,9 +308,16 @@ impl Survey {
 
     /// Takes what the unfinished copies of a partition still need from the room of their disks.
     fn reserve_room(&mut self, stored: &Stored, adding: &[i32]) {
-        let new = stored.disks.iter().filter(|(broker, ..)| adding.contains(broker));
+        let new = stored
+            .disks
+            .iter()
+            .filter(|(broker, ..)| adding.contains(broker));
         for (id, disk, copied_bytes) in new.chain(&stored.future_disks) {
-            let broker = self.cluster.brokers.iter_mut().find(|broker| broker.id.0 == *id);
+            let broker = self
+                .cluster
+                .brokers
+                .iter_mut()
+                .find(|broker| broker.id.0 == *id);
             if let Some(room) = broker.and_then(|broker| broker.disks[*disk].room_bytes.as_mut()) {
                 *room = room.saturating_sub(stored.size_bytes - copied_bytes);
             }
@@ -232,9 +334,18 @@ impl Survey {
     ) {
         let replica = |id: &i32| Replica {
             broker: BrokerId(*id),
-            disk: stored.disks.iter().find(|(broker, ..)| broker == id).map(|(_, disk, _)| *disk),
+            disk: stored
+                .disks
+                .iter()
+                .find(|(broker, ..)| broker == id)
+                .map(|(_, disk, _)| *disk),
         };
-        if pin.is_none() && info.replicas.first().is_some_and(|id| info.leader != Some(*id) && info.isr.contains(id)) {
+        if pin.is_none()
+            && info
+                .replicas
+                .first()
+                .is_some_and(|id| info.leader != Some(*id) && info.isr.contains(id))
+        {
             self.needing_preferred_election.insert(name.clone());
         }
         self.pins.extend(pin.map(|pin| (self.names.len(), pin)));
@@ -250,28 +361,40 @@ impl Survey {
 }
 
 fn disk(directory: &DescribeLogDirsResult) -> Disk {
-    let space = u64::try_from(directory.total_bytes).ok().zip(u64::try_from(directory.usable_bytes).ok());
+    let space = u64::try_from(directory.total_bytes)
+        .ok()
+        .zip(u64::try_from(directory.usable_bytes).ok());
     let disposable = u64::try_from(directory.disposable_bytes).unwrap_or(0);
-    let room_bytes =
-        space.and_then(|(total, usable)| room_bytes(total, usable + disposable, reserve_bytes_of(directory)));
-    Disk { is_cordoned: directory.is_cordoned, room_bytes }
+    let room_bytes = space.and_then(|(total, usable)| {
+        room_bytes(total, usable + disposable, reserve_bytes_of(directory))
+    });
+    Disk {
+        is_cordoned: directory.is_cordoned,
+        room_bytes,
+    }
 }
 
 fn obstacle(partition: &PartitionInfo, states: &BTreeMap<i32, BrokerState>) -> Option<Pin> {
     if partition.leader.is_none() {
         return Some(Pin::Leaderless);
     }
-    partition.replicas.iter().find_map(|id| match states.get(id) {
-        Some(BrokerState::Open | BrokerState::Draining) => None,
-        Some(BrokerState::Cordoned) => Some(Pin::Cordoned(*id)),
-        Some(BrokerState::Down) | None => Some(Pin::Down(*id)),
-    })
+    partition
+        .replicas
+        .iter()
+        .find_map(|id| match states.get(id) {
+            Some(BrokerState::Open | BrokerState::Draining) => None,
+            Some(BrokerState::Cordoned) => Some(Pin::Cordoned(*id)),
+            Some(BrokerState::Down) | None => Some(Pin::Down(*id)),
+        })
 }
 
 /// Divides the traffic of a topic among its partitions by their sizes. Brokers count traffic by topic, and a busy
 /// partition is large.
 fn divide_traffic(rates: Rates, partitions: &mut [Partition]) {
-    let total: f64 = partitions.iter().map(|partition| partition.size_bytes as f64 + 1.0).sum();
+    let total: f64 = partitions
+        .iter()
+        .map(|partition| partition.size_bytes as f64 + 1.0)
+        .sum();
     for partition in partitions {
         let share = (partition.size_bytes as f64 + 1.0) / total;
         partition.bytes_in = (rates.bytes_in * share) as u64;

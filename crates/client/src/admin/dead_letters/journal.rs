@@ -67,16 +67,24 @@ impl Entry {
             None => Some((word.parse().ok()?, None)),
         };
         match &text.split(' ').collect::<Vec<_>>()[..] {
-            ["sending", producer_id, topic, partition, end_offset, letters @ ..] => Some(Self::Sending(Announcement {
+            [
+                "sending",
+                producer_id,
+                topic,
+                partition,
+                end_offset,
+                letters @ ..,
+            ] => Some(Self::Sending(Announcement {
                 producer_id: producer_id.parse().ok()?,
                 topic: (*topic).to_owned(),
                 partition: partition.parse().ok()?,
                 end_offset: end_offset.parse().ok()?,
                 letters: letters.iter().map(letter).collect::<Option<_>>()?,
             })),
-            ["ended", producer_id, letters @ ..] => {
-                Some(Self::Ended(producer_id.parse().ok()?, letters.iter().map(letter).collect::<Option<_>>()?))
-            }
+            ["ended", producer_id, letters @ ..] => Some(Self::Ended(
+                producer_id.parse().ok()?,
+                letters.iter().map(letter).collect::<Option<_>>()?,
+            )),
             _ => None,
         }
     }
@@ -85,9 +93,14 @@ impl Entry {
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let letters = match self {
-            Self::Sending(Announcement { producer_id, topic, partition, end_offset, letters }) => {
-                write!(f, "sending {producer_id} {topic} {partition} {end_offset}").map(|()| letters)
-            }
+            Self::Sending(Announcement {
+                producer_id,
+                topic,
+                partition,
+                end_offset,
+                letters,
+            }) => write!(f, "sending {producer_id} {topic} {partition} {end_offset}")
+                .map(|()| letters),
             Self::Ended(producer_id, letters) => write!(f, "ended {producer_id}").map(|()| letters),
         };
         letters?.iter().try_for_each(|letter| match letter {
@@ -116,7 +129,9 @@ pub(super) struct Journal {
 
 fn claim_of(claims: &Claims, (offset, checksum): LetterId) -> Option<i64> {
     let mut at_offset = claims.range((offset, None)..=(offset, Some(u32::MAX)));
-    at_offset.find(|((_, other), _)| is_same_record(checksum, *other)).map(|(_, producer_id)| *producer_id)
+    at_offset
+        .find(|((_, other), _)| is_same_record(checksum, *other))
+        .map(|(_, producer_id)| *producer_id)
 }
 
 impl Journal {
@@ -138,17 +153,42 @@ impl Journal {
         match entry {
             Entry::Sending(batch) if !self.announced.contains_key(&batch.producer_id) => {
                 self.announced.insert(batch.producer_id, timestamp_ms);
-                let claims = self.claims.entry(batch.topic.clone()).or_default().entry(batch.partition).or_default();
-                if batch.letters.iter().all(|letter| claim_of(claims, *letter).is_none()) {
-                    claims.extend(batch.letters.iter().map(|letter| (*letter, batch.producer_id)));
+                let claims = self
+                    .claims
+                    .entry(batch.topic.clone())
+                    .or_default()
+                    .entry(batch.partition)
+                    .or_default();
+                if batch
+                    .letters
+                    .iter()
+                    .all(|letter| claim_of(claims, *letter).is_none())
+                {
+                    claims.extend(
+                        batch
+                            .letters
+                            .iter()
+                            .map(|letter| (*letter, batch.producer_id)),
+                    );
                     self.open.insert(batch.producer_id, batch);
                 }
             }
             Entry::Sending(_) => {}
             Entry::Ended(producer_id, unsent) => {
-                let Some(batch) = self.open.remove(&producer_id) else { return };
-                let claims = self.claims.entry(batch.topic).or_default().entry(batch.partition).or_default();
-                for letter in batch.letters.iter().filter(|letter| unsent.contains(letter)) {
+                let Some(batch) = self.open.remove(&producer_id) else {
+                    return;
+                };
+                let claims = self
+                    .claims
+                    .entry(batch.topic)
+                    .or_default()
+                    .entry(batch.partition)
+                    .or_default();
+                for letter in batch
+                    .letters
+                    .iter()
+                    .filter(|letter| unsent.contains(letter))
+                {
                     claims.remove(letter);
                 }
             }
@@ -157,7 +197,12 @@ impl Journal {
 
     /// The producer id of the batch that has a letter, if one was announced.
     pub(super) fn producer_of(&self, letter: &DeadLetter) -> Option<i64> {
-        claim_of(self.claims.get(&letter.record.topic)?.get(&letter.record.partition)?, id_of(letter))
+        claim_of(
+            self.claims
+                .get(&letter.record.topic)?
+                .get(&letter.record.partition)?,
+            id_of(letter),
+        )
     }
 
     pub(super) fn state(&self, letter: &DeadLetter) -> LetterState {
@@ -173,7 +218,9 @@ impl Journal {
 
     /// Whether the offset of a letter was announced before the letter was written.
     pub(super) fn is_announced_before(&self, letter: &DeadLetter) -> bool {
-        let announced_ms = self.producer_of(letter).and_then(|producer_id| self.announced.get(&producer_id));
+        let announced_ms = self
+            .producer_of(letter)
+            .and_then(|producer_id| self.announced.get(&producer_id));
         announced_ms.is_some_and(|announced_ms| *announced_ms < letter.timestamp_ms)
     }
 
@@ -192,7 +239,9 @@ mod tests {
     /// The states of the offsets 1 to 3 after some entries.
     fn states(entries: &[&str]) -> [LetterState; 3] {
         let mut journal = Journal::default();
-        entries.iter().for_each(|entry| journal.apply(Entry::parse(entry).unwrap(), 0));
+        entries
+            .iter()
+            .for_each(|entry| journal.apply(Entry::parse(entry).unwrap(), 0));
         [1, 2, 3].map(|offset| journal.state(&letter(offset, None)))
     }
 
@@ -201,28 +250,46 @@ mod tests {
         for text in ["sending 7 jobs 0 10 1 2/99", "ended 7", "ended 7 2/99"] {
             assert_eq!(Entry::parse(text).unwrap().to_string(), text);
         }
-        assert_eq!(["", "job 7", "ended", "ended 7 x", "sending 7 jobs 0"].map(Entry::parse), [const { None }; 5]);
+        assert_eq!(
+            ["", "job 7", "ended", "ended 7 x", "sending 7 jobs 0"].map(Entry::parse),
+            [const { None }; 5]
+        );
     }
 
     #[test]
     fn first_announcement_of_a_letter_counts_and_voids_all_of_a_later_one() {
         let both = ["sending 7 jobs 0 10 1 2", "sending 8 jobs 0 10 2 3"];
         assert_eq!(states(&both), [Sending, Sending, Waiting]);
-        assert_eq!(states(&[both[0], both[1], "ended 8 2", "ended 7"]), [Sent, Sent, Waiting]);
-        assert_eq!(states(&["sending 7 jobs 1 10 1", "sending 8 other 0 10 2"]), [Waiting; 3]);
+        assert_eq!(
+            states(&[both[0], both[1], "ended 8 2", "ended 7"]),
+            [Sent, Sent, Waiting]
+        );
+        assert_eq!(
+            states(&["sending 7 jobs 1 10 1", "sending 8 other 0 10 2"]),
+            [Waiting; 3]
+        );
     }
 
     #[test]
     fn letter_that_was_left_out_waits_again_whatever_is_repeated() {
         let announcement = "sending 7 jobs 0 10 1 2";
-        assert_eq!(states(&[announcement, "ended 7 2", announcement, "ended 7 1"]), [Sent, Waiting, Waiting]);
-        assert_eq!(states(&[announcement, "ended 7 1 2", announcement]), [Waiting; 3]);
+        assert_eq!(
+            states(&[announcement, "ended 7 2", announcement, "ended 7 1"]),
+            [Sent, Waiting, Waiting]
+        );
+        assert_eq!(
+            states(&[announcement, "ended 7 1 2", announcement]),
+            [Waiting; 3]
+        );
     }
 
     #[test]
     fn removed_entries_leave_only_the_letters_before_them_unknown() {
         let mut journal = Journal::default();
-        let letters = [0, 2 * CLOCK_ERROR_MS].map(|timestamp_ms| DeadLetter { timestamp_ms, ..letter(1, None) });
+        let letters = [0, 2 * CLOCK_ERROR_MS].map(|timestamp_ms| DeadLetter {
+            timestamp_ms,
+            ..letter(1, None)
+        });
         for (offset, timestamp_ms, expected) in [
             (0, Some(0), [Waiting; 2]),
             (1, None, [Waiting; 2]),
@@ -230,15 +297,22 @@ mod tests {
             (2, Some(1), [Unknown, Waiting]),
         ] {
             journal.reach(offset, timestamp_ms);
-            assert_eq!(letters.each_ref().map(|letter| journal.state(letter)), expected);
+            assert_eq!(
+                letters.each_ref().map(|letter| journal.state(letter)),
+                expected
+            );
         }
     }
 
     #[test]
     fn other_record_at_the_offset_of_a_sent_one_waits() {
         let (mut journal, sent) = (Journal::default(), letter(1, Some("old")));
-        journal.apply(Entry::parse(&format!("sending 7 jobs 0 10 1/{}", sent.checksum.unwrap())).unwrap(), 0);
-        let states = [sent, letter(1, None), letter(1, Some("new"))].map(|letter| journal.state(&letter));
+        journal.apply(
+            Entry::parse(&format!("sending 7 jobs 0 10 1/{}", sent.checksum.unwrap())).unwrap(),
+            0,
+        );
+        let states =
+            [sent, letter(1, None), letter(1, Some("new"))].map(|letter| journal.state(&letter));
         assert_eq!(states, [Sending, Sending, Waiting]);
     }
 }

@@ -5,25 +5,42 @@ use crate::admin::{ConfigResourceType, ConfigSource, DescribeConfigsOptions, New
 use crate::errors::ClientError;
 
 /// The state of a letter is unknown once it has outlasted its entry.
-pub(super) const JOURNAL_SETTINGS: [(&str, &str); 3] =
-    [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
+pub(super) const JOURNAL_SETTINGS: [(&str, &str); 3] = [
+    ("cleanup.policy", "delete"),
+    ("retention.ms", "-1"),
+    ("retention.bytes", "-1"),
+];
 /// It takes these from the dead-letter topic.
-const DURABILITY_SETTINGS: [&str; 4] =
-    ["flush.messages", "flush.ms", "min.insync.replicas", "unclean.leader.election.enable"];
+const DURABILITY_SETTINGS: [&str; 4] = [
+    "flush.messages",
+    "flush.ms",
+    "min.insync.replicas",
+    "unclean.leader.election.enable",
+];
 
 impl DeadLetters {
     pub(super) async fn new_journal_topic(&self) -> Result<NewTopic, ClientError> {
         let letters = self.log.topic();
         let names = Some(DURABILITY_SETTINGS.map(str::to_owned).to_vec());
-        let options = DescribeConfigsOptions { names, include_synonyms: false };
-        let described = self.admin.describe_configs(&[ConfigResourceType::Topic.named(letters)], &options).await;
+        let options = DescribeConfigsOptions {
+            names,
+            include_synonyms: false,
+        };
+        let described = self
+            .admin
+            .describe_configs(&[ConfigResourceType::Topic.named(letters)], &options)
+            .await;
         let entries = match only(described) {
             // Earlier releases did not need this permission.
             Err(error) if error.is_authorization_failure() => Vec::new(),
             entries => entries?,
         };
-        let own = entries.into_iter().filter(|entry| entry.source == ConfigSource::DynamicTopic);
-        let mut configs: Vec<_> = own.filter_map(|entry| Some((entry.name, entry.value?))).collect();
+        let own = entries
+            .into_iter()
+            .filter(|entry| entry.source == ConfigSource::DynamicTopic);
+        let mut configs: Vec<_> = own
+            .filter_map(|entry| Some((entry.name, entry.value?)))
+            .collect();
         configs.extend(JOURNAL_SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned())));
         let replication_factor = i16::try_from(self.replication_factor(letters).await?).ok();
         Ok(NewTopic {
@@ -38,6 +55,11 @@ impl DeadLetters {
     /// The smallest number of replicas among the partitions, because a reassignment adds some for a while.
     pub(super) async fn replication_factor(&self, topic: &str) -> Result<usize, ClientError> {
         let described = only(self.admin.describe_topics(&[topic.to_owned()]).await)?;
-        Ok(described.partitions.iter().map(|partition| partition.replicas.len()).min().unwrap_or(1))
+        Ok(described
+            .partitions
+            .iter()
+            .map(|partition| partition.replicas.len())
+            .min()
+            .unwrap_or(1))
     }
 }

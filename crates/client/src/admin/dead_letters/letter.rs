@@ -31,8 +31,15 @@ impl RecordName {
     fn of(topic: &str, partition: &str, offset: &str) -> Option<Self> {
         let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         let (partition, offset) = (partition.parse().ok()?, offset.parse().ok()?);
-        ((1..=249).contains(&topic.len()) && topic.bytes().all(is_legal) && partition >= 0 && offset >= 0)
-            .then(|| Self { topic: topic.to_owned(), partition, offset })
+        ((1..=249).contains(&topic.len())
+            && topic.bytes().all(is_legal)
+            && partition >= 0
+            && offset >= 0)
+            .then(|| Self {
+                topic: topic.to_owned(),
+                partition,
+                offset,
+            })
     }
 }
 
@@ -47,7 +54,9 @@ impl FromStr for RecordName {
 
     fn from_str(text: &str) -> Result<Self, InvalidRecordName> {
         match text.split(':').collect::<Vec<_>>()[..] {
-            [topic, partition, offset] => Self::of(topic, partition, offset).ok_or(InvalidRecordName),
+            [topic, partition, offset] => {
+                Self::of(topic, partition, offset).ok_or(InvalidRecordName)
+            }
             _ => Err(InvalidRecordName),
         }
     }
@@ -75,14 +84,21 @@ impl DeadLetter {
     /// The group and the letter. `None` if a record of the dead-letter topic is none.
     pub(super) fn parse(partition: i32, letter: &Record) -> Option<(&str, Self)> {
         let header = |name: &str| {
-            let (_, value) = letter.headers.iter().find(|(key, _)| key.strip_prefix("__dlq.errors.") == Some(name))?;
+            let (_, value) = letter
+                .headers
+                .iter()
+                .find(|(key, _)| key.strip_prefix("__dlq.errors.") == Some(name))?;
             std::str::from_utf8(value.as_deref()?).ok()
         };
         let parsed = Self {
             record: RecordName::of(header("topic")?, header("partition")?, header("offset")?)?,
             timestamp_ms: letter.timestamp,
             delivery_count: header("delivery.count").and_then(|count| count.parse().ok()),
-            cause: header("message").unwrap_or_default().chars().take(CAUSE_CHARACTERS_MAX).collect(),
+            cause: header("message")
+                .unwrap_or_default()
+                .chars()
+                .take(CAUSE_CHARACTERS_MAX)
+                .collect(),
             checksum: checksum(letter),
             place: (partition, letter.offset),
         };
@@ -101,7 +117,8 @@ impl DeadLetter {
 /// `None` if a record has neither a key nor a value.
 pub(super) fn checksum(Record { key, value, .. }: &Record) -> Option<u32> {
     let of_key = crc32c::crc32c(key.as_deref().unwrap_or_default());
-    (key.is_some() || value.is_some()).then(|| crc32c::crc32c_append(!of_key, value.as_deref().unwrap_or_default()))
+    (key.is_some() || value.is_some())
+        .then(|| crc32c::crc32c_append(!of_key, value.as_deref().unwrap_or_default()))
 }
 
 /// Whether two letters for one offset can stand for the same record. Of two such letters, one may lack the copy.
@@ -112,8 +129,14 @@ pub(super) fn is_same_record(one: Option<u32>, other: Option<u32>) -> bool {
 /// Sorts letters, and keeps one for each record: one with a copy if there is any, and of those the latest.
 pub(super) fn remove_duplicates(letters: &mut Vec<DeadLetter>) {
     let preference = |letter: &DeadLetter| Reverse((letter.checksum, letter.timestamp_ms));
-    letters.sort_by(|a, b| a.record.cmp(&b.record).then(preference(a).cmp(&preference(b))));
-    letters.dedup_by(|next, kept| next.record == kept.record && is_same_record(next.checksum, kept.checksum));
+    letters.sort_by(|a, b| {
+        a.record
+            .cmp(&b.record)
+            .then(preference(a).cmp(&preference(b)))
+    });
+    letters.dedup_by(|next, kept| {
+        next.record == kept.record && is_same_record(next.checksum, kept.checksum)
+    });
 }
 
 #[cfg(test)]
@@ -123,20 +146,53 @@ pub(super) mod tests {
     use super::*;
 
     fn record(value: Option<&'static str>, timestamp: i64) -> Record {
-        Record { offset: 0, timestamp, key: None, value: value.map(Bytes::from), headers: Vec::new() }
+        Record {
+            offset: 0,
+            timestamp,
+            key: None,
+            value: value.map(Bytes::from),
+            headers: Vec::new(),
+        }
     }
 
     pub(in super::super) fn letter(offset: i64, copy: Option<&'static str>) -> DeadLetter {
-        let headers = [("group", "g"), ("topic", "jobs"), ("partition", "0"), ("offset", &offset.to_string())];
-        let headers = headers.map(|(name, value)| (format!("__dlq.errors.{name}"), Some(value.to_owned().into())));
-        DeadLetter::parse(0, &Record { headers: headers.to_vec(), ..record(copy, 1000) }).unwrap().1
+        let headers = [
+            ("group", "g"),
+            ("topic", "jobs"),
+            ("partition", "0"),
+            ("offset", &offset.to_string()),
+        ];
+        let headers = headers.map(|(name, value)| {
+            (
+                format!("__dlq.errors.{name}"),
+                Some(value.to_owned().into()),
+            )
+        });
+        DeadLetter::parse(
+            0,
+            &Record {
+                headers: headers.to_vec(),
+                ..record(copy, 1000)
+            },
+        )
+        .unwrap()
+        .1
     }
 
     #[test]
     fn name_has_a_legal_topic_and_two_numbers() {
-        assert_eq!("a.b:1:2".parse::<RecordName>().unwrap().to_string(), "a.b:1:2");
-        for wrong in ["", "a:1", "a:1:2:3", ":1:2", "a b:1:2", "a:-1:2", "a:1:-2", "a:1:x"] {
-            assert_eq!(wrong.parse::<RecordName>(), Err(InvalidRecordName), "{wrong}");
+        assert_eq!(
+            "a.b:1:2".parse::<RecordName>().unwrap().to_string(),
+            "a.b:1:2"
+        );
+        for wrong in [
+            "", "a:1", "a:1:2:3", ":1:2", "a b:1:2", "a:-1:2", "a:1:-2", "a:1:x",
+        ] {
+            assert_eq!(
+                wrong.parse::<RecordName>(),
+                Err(InvalidRecordName),
+                "{wrong}"
+            );
         }
     }
 

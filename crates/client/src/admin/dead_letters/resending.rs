@@ -62,10 +62,16 @@ impl Resent {
     pub fn summary(&self) -> String {
         let mut text = format!("Sent {} again.", counted(self.sent, "record"));
         if self.without_headers > 0 {
-            text += &format!(" For {}, only the copy without headers was left.", self.without_headers);
+            text += &format!(
+                " For {}, only the copy without headers was left.",
+                self.without_headers
+            );
         }
         if self.sent_before > 0 {
-            text += &format!(" An earlier command had sent {}.", counted(self.sent_before, "record"));
+            text += &format!(
+                " An earlier command had sent {}.",
+                counted(self.sent_before, "record")
+            );
         }
         if !self.skipped.is_empty() {
             text += &format!(" Skipped {}.", counted(self.skipped.len(), "letter"));
@@ -100,7 +106,10 @@ impl Progress<'_> {
 
     fn skip(&mut self, letter: &DeadLetter, reason: &str) {
         if self.counted.insert(letter.place) {
-            self.resent.skipped.push(SkippedLetter { record: letter.record.clone(), reason: reason.to_owned() });
+            self.resent.skipped.push(SkippedLetter {
+                record: letter.record.clone(),
+                reason: reason.to_owned(),
+            });
         }
     }
 }
@@ -121,8 +130,12 @@ impl DeadLetters {
         resent: &mut Resent,
         mut on_progress: impl FnMut(usize),
     ) -> Result<(), ClientError> {
-        let progress =
-            &mut Progress { resent, counted: BTreeSet::new(), records_max: BATCH_RECORDS_MAX, includes_uncertain };
+        let progress = &mut Progress {
+            resent,
+            counted: BTreeSet::new(),
+            records_max: BATCH_RECORDS_MAX,
+            includes_uncertain,
+        };
         for (at, letter) in letters.iter().enumerate() {
             on_progress(at);
             while !progress.is_counted(letter) {
@@ -142,8 +155,14 @@ impl DeadLetters {
     }
 
     /// Announces and sends a batch with the first of `letters`, and with further ones of its partition.
-    async fn begin(&mut self, letters: &[DeadLetter], progress: &mut Progress<'_>) -> Result<(), ClientError> {
-        let RecordName { topic, partition, .. } = letters[0].record.clone();
+    async fn begin(
+        &mut self,
+        letters: &[DeadLetter],
+        progress: &mut Progress<'_>,
+    ) -> Result<(), ClientError> {
+        let RecordName {
+            topic, partition, ..
+        } = letters[0].record.clone();
         let (mut batch, mut size_bytes) = (Vec::<Outgoing>::new(), 0);
         for letter in letters {
             let is_full = batch.len() >= progress.records_max || size_bytes >= BATCH_BYTES;
@@ -154,24 +173,55 @@ impl DeadLetters {
                 && !progress.is_counted(letter)
                 && let Some(outgoing) = self.load(letter, progress).await?
             {
-                if batch.first().is_some_and(|first| first.original.is_none() || first.original != outgoing.original) {
+                if batch.first().is_some_and(|first| {
+                    first.original.is_none() || first.original != outgoing.original
+                }) {
                     break;
                 }
-                let Record { key, value, headers, .. } = &outgoing.record;
-                let parts = [key, value].into_iter().chain(headers.iter().map(|(_, value)| value));
+                let Record {
+                    key,
+                    value,
+                    headers,
+                    ..
+                } = &outgoing.record;
+                let parts = [key, value]
+                    .into_iter()
+                    .chain(headers.iter().map(|(_, value)| value));
                 size_bytes += parts.flatten().map(Bytes::len).sum::<usize>();
                 batch.push(outgoing);
             }
         }
-        let Some(first) = batch.first() else { return Ok(()) };
-        let source = self.source_of(&first.letter.record).await?.ok_or_else(unanswered)?;
+        let Some(first) = batch.first() else {
+            return Ok(());
+        };
+        let source = self
+            .source_of(&first.letter.record)
+            .await?
+            .ok_or_else(unanswered)?;
         let end_offset = source.offsets(partition).await?.end;
-        let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
+        let request = InitProducerIdRequest {
+            transactional_id: None,
+            ..Default::default()
+        };
         let cluster = self.admin.cluster.operation("initProducerId");
-        let producer = cluster.ask(Route::Any, &request, |it| ClientError::check(it.error_code, None)).await?;
-        let letters = batch.iter().map(|outgoing| id_of(&outgoing.letter)).collect();
-        let announcement = Announcement { producer_id: producer.producer_id, topic, partition, end_offset, letters };
-        self.add_to_journal(Entry::Sending(announcement.clone())).await?;
+        let producer = cluster
+            .ask(Route::Any, &request, |it| {
+                ClientError::check(it.error_code, None)
+            })
+            .await?;
+        let letters = batch
+            .iter()
+            .map(|outgoing| id_of(&outgoing.letter))
+            .collect();
+        let announcement = Announcement {
+            producer_id: producer.producer_id,
+            topic,
+            partition,
+            end_offset,
+            letters,
+        };
+        self.add_to_journal(Entry::Sending(announcement.clone()))
+            .await?;
         // Otherwise another command has announced one of the letters first.
         if self.journal.announcement_of(&first.letter) == Some(&announcement) {
             self.send(&announcement, &batch, progress).await?;
@@ -187,18 +237,35 @@ impl DeadLetters {
         progress: &mut Progress<'_>,
     ) -> Result<(), ClientError> {
         if let Some(unsent) = self.missing_from_partition(announcement, record).await? {
-            return self.add_to_journal(Entry::Ended(announcement.producer_id, unsent)).await;
+            return self
+                .add_to_journal(Entry::Ended(announcement.producer_id, unsent))
+                .await;
         }
         let mut batch = Vec::new();
         for &(offset, checksum) in &announcement.letters {
-            let name = RecordName { offset, ..record.clone() };
+            let name = RecordName {
+                offset,
+                ..record.clone()
+            };
             let from = &self.letters[self.letters.partition_point(|letter| letter.record < name)..];
-            let found = from.iter().take_while(|it| it.record == name).find(|it| is_same_record(it.checksum, checksum));
+            let found = from
+                .iter()
+                .take_while(|it| it.record == name)
+                .find(|it| is_same_record(it.checksum, checksum));
             if let Some(letter) = found.cloned() {
                 // The announced checksum identifies the record even if the letter does not.
-                let letter = DeadLetter { checksum: checksum.or(letter.checksum), ..letter };
+                let letter = DeadLetter {
+                    checksum: checksum.or(letter.checksum),
+                    ..letter
+                };
                 let loaded = self.load(&letter, progress).await?;
-                batch.extend(loaded.map(|it| Outgoing { letter: DeadLetter { checksum, ..it.letter }, ..it }));
+                batch.extend(loaded.map(|it| Outgoing {
+                    letter: DeadLetter {
+                        checksum,
+                        ..it.letter
+                    },
+                    ..it
+                }));
             }
         }
         self.send(announcement, &batch, progress).await
@@ -211,7 +278,12 @@ impl DeadLetters {
         announcement: &Announcement,
         record: &RecordName,
     ) -> Result<Option<Vec<LetterId>>, ClientError> {
-        let Announcement { producer_id, partition, end_offset, .. } = *announcement;
+        let Announcement {
+            producer_id,
+            partition,
+            end_offset,
+            ..
+        } = *announcement;
         let source = self.source_of(record).await?.ok_or_else(unanswered)?;
         // The leader alone would not do: it forgets a producer after `producer.id.expiration.ms`.
         let mut rest = end_offset..source.offsets(partition).await?.end;
@@ -224,7 +296,11 @@ impl DeadLetters {
             if usize::try_from(sent) == Ok(announcement.letters.len()) {
                 return Ok(Some(Vec::new()));
             }
-            let checksums = source.unpack(partition, &batch)?.iter().map(checksum).collect::<Vec<_>>();
+            let checksums = source
+                .unpack(partition, &batch)?
+                .iter()
+                .map(checksum)
+                .collect::<Vec<_>>();
             return Ok(Some(left_out(&announcement.letters, &checksums)));
         }
         Ok(None)
@@ -237,14 +313,22 @@ impl DeadLetters {
     ) -> Result<Option<Outgoing>, ClientError> {
         if self.state(letter) == LetterState::Unknown && !progress.includes_uncertain {
             let topic = self.journal_topic();
-            progress.skip(letter, &format!("It may have been sent: the topic {topic} has lost records. {OVERRIDE}"));
+            progress.skip(
+                letter,
+                &format!("It may have been sent: the topic {topic} has lost records. {OVERRIDE}"),
+            );
             return Ok(None);
         }
         let (record, is_copy) = match self.content(letter).await? {
             LetterContent::Original(record) => (record, false),
             LetterContent::Uncertain(record) if progress.includes_uncertain => (record, false),
             LetterContent::Uncertain(_) => {
-                progress.skip(letter, &format!("The record is dated after its letter, and may be another. {OVERRIDE}"));
+                progress.skip(
+                    letter,
+                    &format!(
+                        "The record is dated after its letter, and may be another. {OVERRIDE}"
+                    ),
+                );
                 return Ok(None);
             }
             LetterContent::Copy(record) => (record, true),
@@ -254,12 +338,29 @@ impl DeadLetters {
             }
         };
         let original = match self.source_of(&letter.record).await?.filter(|_| !is_copy) {
-            Some(source) => source.header_at(letter.record.partition, letter.record.offset).await?,
+            Some(source) => {
+                source
+                    .header_at(letter.record.partition, letter.record.offset)
+                    .await?
+            }
             None => None,
         };
-        let original = original.map(|header| (header.base_offset, header.compression().unwrap_or(Compression::None)));
-        let letter = DeadLetter { checksum: checksum(&record), ..letter.clone() };
-        Ok(Some(Outgoing { letter, record: detached(record), is_copy, original }))
+        let original = original.map(|header| {
+            (
+                header.base_offset,
+                header.compression().unwrap_or(Compression::None),
+            )
+        });
+        let letter = DeadLetter {
+            checksum: checksum(&record),
+            ..letter.clone()
+        };
+        Ok(Some(Outgoing {
+            letter,
+            record: detached(record),
+            is_copy,
+            original,
+        }))
     }
 
     /// Sends an announced batch, and notes its end.
@@ -269,14 +370,39 @@ impl DeadLetters {
         batch: &[Outgoing],
         progress: &mut Progress<'_>,
     ) -> Result<(), ClientError> {
-        let Announcement { producer_id, ref topic, partition, .. } = *announcement;
-        let append =
-            |compression| append(&self.admin.cluster, topic, partition, encode(producer_id, batch, compression));
-        let codec = batch.first().and_then(|first| first.original).map_or(Compression::None, |(_, codec)| codec);
-        let mut result = if batch.is_empty() { Ok(()) } else { append(codec).await };
+        let Announcement {
+            producer_id,
+            ref topic,
+            partition,
+            ..
+        } = *announcement;
+        let append = |compression| {
+            append(
+                &self.admin.cluster,
+                topic,
+                partition,
+                encode(producer_id, batch, compression),
+            )
+        };
+        let codec = batch
+            .first()
+            .and_then(|first| first.original)
+            .map_or(Compression::None, |(_, codec)| codec);
+        let mut result = if batch.is_empty() {
+            Ok(())
+        } else {
+            append(codec).await
+        };
         // Its producer may have compressed it better, and a copy does not tell how.
-        for stronger in [Compression::Gzip, Compression::Zstd].into_iter().filter(|stronger| *stronger != codec) {
-            if batch.len() == 1 && result.as_ref().is_err_and(|it| it.code() == Some(ErrorCode::MessageTooLarge)) {
+        for stronger in [Compression::Gzip, Compression::Zstd]
+            .into_iter()
+            .filter(|stronger| *stronger != codec)
+        {
+            if batch.len() == 1
+                && result
+                    .as_ref()
+                    .is_err_and(|it| it.code() == Some(ErrorCode::MessageTooLarge))
+            {
                 result = append(stronger).await;
             }
         }
@@ -286,7 +412,10 @@ impl DeadLetters {
             Err(error) if error.code() == Some(ErrorCode::OutOfOrderSequenceNumber) => {
                 let cluster = self.admin.cluster.operation("fetch");
                 loop {
-                    if let Some(unsent) = self.missing_from_partition(announcement, &batch[0].letter.record).await? {
+                    if let Some(unsent) = self
+                        .missing_from_partition(announcement, &batch[0].letter.record)
+                        .await?
+                    {
                         return self.add_to_journal(Entry::Ended(producer_id, unsent)).await;
                     }
                     // That batch is found only once it is committed.
@@ -301,7 +430,11 @@ impl DeadLetters {
             }
             Err(error) => return Err(error),
         };
-        let records_max = if sent.len() < batch.len() { batch.len() / 2 } else { 2 * progress.records_max };
+        let records_max = if sent.len() < batch.len() {
+            batch.len() / 2
+        } else {
+            2 * progress.records_max
+        };
         progress.records_max = records_max.clamp(1, BATCH_RECORDS_MAX);
         for outgoing in sent {
             progress.counted.insert(outgoing.letter.place);
@@ -309,25 +442,41 @@ impl DeadLetters {
             progress.resent.without_headers += usize::from(outgoing.is_copy);
         }
         let is_unsent = |id: &LetterId| sent.iter().all(|outgoing| id_of(&outgoing.letter) != *id);
-        let unsent = announcement.letters.iter().copied().filter(is_unsent).collect();
+        let unsent = announcement
+            .letters
+            .iter()
+            .copied()
+            .filter(is_unsent)
+            .collect();
         self.add_to_journal(Entry::Ended(producer_id, unsent)).await
     }
 
     /// Appends an entry, and reads the journal at least up to it. Creates its topic if necessary.
     async fn add_to_journal(&mut self, entry: Entry) -> Result<(), ClientError> {
-        let (cluster, topic) = (self.admin.cluster.operation("createTopics"), self.journal_topic());
+        let (cluster, topic) = (
+            self.admin.cluster.operation("createTopics"),
+            self.journal_topic(),
+        );
         if self.journal_log.is_none() {
             let new = self.new_journal_topic().await?;
             match only(self.admin.create_topics(&[new], Execution::Apply).await) {
-                Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => return Err(error),
+                Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => {
+                    return Err(error);
+                }
                 _ => {}
             }
         }
         let mut batch = BatchBuilder::default();
-        batch.record(LiveClock.now_ms(), Some(self.group.as_bytes()), Some(entry.to_string().as_bytes()), &[]);
+        batch.record(
+            LiveClock.now_ms(),
+            Some(self.group.as_bytes()),
+            Some(entry.to_string().as_bytes()),
+            &[],
+        );
         append(&cluster, &topic, 0, batch.build()).await?;
         while self.journal_log.is_none() {
-            self.journal_log = TopicLog::open(&cluster, &topic, self.limits.unpacked_bytes_max).await?;
+            self.journal_log =
+                TopicLog::open(&cluster, &topic, self.limits.unpacked_bytes_max).await?;
             if self.journal_log.is_none() {
                 cluster.wait_after(&unanswered()).await?;
             }
@@ -340,40 +489,78 @@ impl DeadLetters {
 /// a batch leaves out the letters that it has not listed, and keeps the order of the others.
 fn left_out(announced: &[LetterId], sent: &[Option<u32>]) -> Vec<LetterId> {
     let mut sent = sent.iter().peekable();
-    announced.iter().copied().filter(|(_, checksum)| sent.next_if_eq(&checksum).is_none()).collect()
+    announced
+        .iter()
+        .copied()
+        .filter(|(_, checksum)| sent.next_if_eq(&checksum).is_none())
+        .collect()
 }
 
 /// A record that keeps no response and no other record in memory.
 fn detached(record: Record) -> Record {
     let copy = |bytes: Option<Bytes>| bytes.map(|bytes| Bytes::copy_from_slice(&bytes));
-    let headers = record.headers.into_iter().map(|(name, value)| (name, copy(value))).collect();
-    Record { key: copy(record.key), value: copy(record.value), headers, ..record }
+    let headers = record
+        .headers
+        .into_iter()
+        .map(|(name, value)| (name, copy(value)))
+        .collect();
+    Record {
+        key: copy(record.key),
+        value: copy(record.value),
+        headers,
+        ..record
+    }
 }
 
 fn encode(producer_id: i64, batch: &[Outgoing], compression: Compression) -> Bytes {
     // A producer without a transactional id begins with the epoch 0.
-    let (mut builder, now_ms) = (BatchBuilder::new(compression).producer(producer_id, 0, 0), LiveClock.now_ms());
+    let (mut builder, now_ms) = (
+        BatchBuilder::new(compression).producer(producer_id, 0, 0),
+        LiveClock.now_ms(),
+    );
     for Outgoing { record, .. } in batch {
-        let headers: Vec<_> = record.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
-        builder.record(now_ms, record.key.as_deref(), record.value.as_deref(), &headers);
+        let headers: Vec<_> = record
+            .headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_deref()))
+            .collect();
+        builder.record(
+            now_ms,
+            record.key.as_deref(),
+            record.value.as_deref(),
+            &headers,
+        );
     }
     builder.build()
 }
 
 /// Whether the topic would refuse these records from anybody.
 fn is_due_to_records(error: &ClientError) -> bool {
-    matches!(error.code(), Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge | ErrorCode::InvalidRecord))
+    matches!(
+        error.code(),
+        Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge | ErrorCode::InvalidRecord)
+    )
 }
 
 /// Sends a batch until it is committed. It must do no harm if it arrives twice.
-async fn append(cluster: &Cluster, topic: &str, partition: i32, batch: Bytes) -> Result<(), ClientError> {
+async fn append(
+    cluster: &Cluster,
+    topic: &str,
+    partition: i32,
+    batch: Bytes,
+) -> Result<(), ClientError> {
     let (cluster, patience) = (cluster.operation("produce"), cluster.api_timeout());
     loop {
         let result = match TopicReader::open(&cluster, topic, patience).await {
-            Ok(described) => produce_batch(&cluster, &described, partition, batch.clone(), patience).await,
+            Ok(described) => {
+                produce_batch(&cluster, &described, partition, batch.clone(), patience).await
+            }
             Err(error) => Err(error.into()),
         };
-        let Err(ProduceError::NotWritten(error) | ProduceError::OutcomeUnknown(error)) = result else { return Ok(()) };
+        let Err(ProduceError::NotWritten(error) | ProduceError::OutcomeUnknown(error)) = result
+        else {
+            return Ok(());
+        };
         match error.code() {
             Some(ErrorCode::DuplicateSequenceNumber) => return Ok(()),
             _ if error.is_transient() => cluster.wait_after(&error).await?,
@@ -389,7 +576,13 @@ mod tests {
     #[test]
     fn letters_that_a_shorter_batch_lacks_are_not_taken_for_sent() {
         let announced = [(1, Some(7)), (2, Some(8)), (3, Some(7)), (4, None)];
-        assert_eq!(left_out(&announced, &[Some(8), Some(7)]), [(1, Some(7)), (4, None)]);
-        assert_eq!(left_out(&announced, &[Some(7), None]), [(2, Some(8)), (3, Some(7))]);
+        assert_eq!(
+            left_out(&announced, &[Some(8), Some(7)]),
+            [(1, Some(7)), (4, None)]
+        );
+        assert_eq!(
+            left_out(&announced, &[Some(7), None]),
+            [(2, Some(8)), (3, Some(7))]
+        );
     }
 }

@@ -10,7 +10,9 @@ use tokio::time::Instant;
 use crate::admin::only;
 use crate::cluster::Cluster;
 use crate::errors::ClientError;
-use crate::fetcher::{FetchPosition, FetchedBatch, IsolationLevel, TopicReader, TransactionOutcome};
+use crate::fetcher::{
+    FetchPosition, FetchedBatch, IsolationLevel, TopicReader, TransactionOutcome,
+};
 use crate::leaders::unanswered;
 
 const FETCH_BYTES: usize = 256 << 10;
@@ -26,16 +28,27 @@ struct Attempts {
 
 impl Attempts {
     fn new(cluster: Cluster, partition: i32) -> Self {
-        Self { cluster, partition, leaderless_since: None }
+        Self {
+            cluster,
+            partition,
+            leaderless_since: None,
+        }
     }
 
     /// Waits before the next attempt, unless the partition is offline or the operation has no time left.
     async fn wait_after(&mut self, error: &ClientError, topic: &str) -> Result<(), ClientError> {
         let is_leaderless = error.code() == Some(ErrorCode::LeaderNotAvailable);
-        self.leaderless_since = is_leaderless.then(|| self.leaderless_since.unwrap_or_else(Instant::now));
-        if self.leaderless_since.is_some_and(|since| since.elapsed() >= LEADERLESS_MAX) {
+        self.leaderless_since =
+            is_leaderless.then(|| self.leaderless_since.unwrap_or_else(Instant::now));
+        if self
+            .leaderless_since
+            .is_some_and(|since| since.elapsed() >= LEADERLESS_MAX)
+        {
             let text = format!("The partition {topic}-{} has no leader.", self.partition);
-            return Err(ClientError::refused(ErrorCode::LeaderNotAvailable.code(), Some(&text)));
+            return Err(ClientError::refused(
+                ErrorCode::LeaderNotAvailable.code(),
+                Some(&text),
+            ));
         }
         self.cluster.wait_after(error).await
     }
@@ -60,11 +73,19 @@ impl TopicLog {
         unpacked_bytes_max: usize,
     ) -> Result<Option<Self>, ClientError> {
         let reader = match TopicReader::open(cluster, topic, cluster.api_timeout()).await {
-            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return Ok(None),
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                return Ok(None);
+            }
             reader => reader?,
         };
         let fetched = (0, 0, Vec::new());
-        Ok(Some(Self { cluster: cluster.clone(), reader, unpacked_bytes_max, fetched, unpacked: None }))
+        Ok(Some(Self {
+            cluster: cluster.clone(),
+            reader,
+            unpacked_bytes_max,
+            fetched,
+            unpacked: None,
+        }))
     }
 
     pub(super) fn topic(&self) -> &str {
@@ -80,9 +101,15 @@ impl TopicLog {
         let mut attempts = Attempts::new(self.cluster.operation("listOffsets"), partition);
         loop {
             let start = only(self.reader.start_offsets(&[partition]).await);
-            let end = only(self.reader.end_offsets(&[partition], IsolationLevel::ReadUncommitted).await);
+            let end = only(
+                self.reader
+                    .end_offsets(&[partition], IsolationLevel::ReadUncommitted)
+                    .await,
+            );
             match start.and_then(|start| Ok(start..end?)) {
-                Err(error) if error.is_transient() => attempts.wait_after(&error, self.topic()).await?,
+                Err(error) if error.is_transient() => {
+                    attempts.wait_after(&error, self.topic()).await?
+                }
                 offsets => return offsets,
             }
         }
@@ -97,21 +124,43 @@ impl TopicLog {
         let mut attempts = Attempts::new(self.cluster.operation("fetch"), partition);
         while !rest.is_empty() {
             let (fetched_partition, fetch_offset, batches) = &self.fetched;
-            let found = batches.get(batches.partition_point(|batch| batch.header.last_offset() < rest.start));
-            if let Some(batch) = found.filter(|_| *fetched_partition == partition && *fetch_offset <= rest.start) {
-                let first = std::mem::replace(&mut rest.start, batch.header.last_offset().saturating_add(1));
+            let found = batches
+                .get(batches.partition_point(|batch| batch.header.last_offset() < rest.start));
+            if let Some(batch) =
+                found.filter(|_| *fetched_partition == partition && *fetch_offset <= rest.start)
+            {
+                let first = std::mem::replace(
+                    &mut rest.start,
+                    batch.header.last_offset().saturating_add(1),
+                );
                 return Ok(Some((first, batch.clone())));
             }
             let isolation_level = IsolationLevel::ReadUncommitted;
-            let position =
-                FetchPosition { partition, offset: rest.start, size_bytes_max: FETCH_BYTES, isolation_level };
-            let error = match self.reader.fetch(&[position], Duration::ZERO).await.and_then(only) {
-                Ok(fetched) if fetched.batches.last().is_some_and(|last| last.header.last_offset() >= rest.start) => {
+            let position = FetchPosition {
+                partition,
+                offset: rest.start,
+                size_bytes_max: FETCH_BYTES,
+                isolation_level,
+            };
+            let error = match self
+                .reader
+                .fetch(&[position], Duration::ZERO)
+                .await
+                .and_then(only)
+            {
+                Ok(fetched)
+                    if fetched
+                        .batches
+                        .last()
+                        .is_some_and(|last| last.header.last_offset() >= rest.start) =>
+                {
                     self.fetched = (partition, rest.start, fetched.batches);
                     continue;
                 }
                 Err(error) if error.is_transient() => error,
-                Err(error) if error.code() != Some(ErrorCode::OffsetOutOfRange) => return Err(error),
+                Err(error) if error.code() != Some(ErrorCode::OffsetOutOfRange) => {
+                    return Err(error);
+                }
                 _ => {
                     let offsets = self.offsets(partition).await?;
                     if !offsets.contains(&rest.start) {
@@ -133,39 +182,69 @@ impl TopicLog {
         partition: i32,
         rest: &mut Range<i64>,
     ) -> Result<Option<Vec<Record>>, ClientError> {
-        let Some((first, batch)) = self.next_batch(partition, rest).await? else { return Ok(None) };
+        let Some((first, batch)) = self.next_batch(partition, rest).await? else {
+            return Ok(None);
+        };
         let mut records = self.unpack(partition, &batch)?;
         records.retain(|record| record.offset >= first);
         Ok(Some(records))
     }
 
     /// `None` if the record was deleted, or the log does not reach that far.
-    pub(super) async fn record_at(&mut self, partition: i32, offset: i64) -> Result<Option<Record>, ClientError> {
+    pub(super) async fn record_at(
+        &mut self,
+        partition: i32,
+        offset: i64,
+    ) -> Result<Option<Record>, ClientError> {
         let mut wanted = offset..offset.saturating_add(1);
-        let Some((_, batch)) = self.next_batch(partition, &mut wanted).await? else { return Ok(None) };
+        let Some((_, batch)) = self.next_batch(partition, &mut wanted).await? else {
+            return Ok(None);
+        };
         let place = (partition, batch.header.base_offset);
         let records = match self.unpacked.take() {
             Some((unpacked, records)) if unpacked == place => records,
             _ => self.unpack(partition, &batch)?,
         };
         let (_, records) = self.unpacked.insert((place, records));
-        Ok(records.binary_search_by_key(&offset, |record| record.offset).ok().map(|at| records[at].clone()))
+        Ok(records
+            .binary_search_by_key(&offset, |record| record.offset)
+            .ok()
+            .map(|at| records[at].clone()))
     }
 
     /// The header of the batch with an offset, or of the next one.
-    pub(super) async fn header_at(&mut self, partition: i32, offset: i64) -> Result<Option<BatchHeader>, ClientError> {
-        let found = self.next_batch(partition, &mut (offset..offset.saturating_add(1))).await?;
+    pub(super) async fn header_at(
+        &mut self,
+        partition: i32,
+        offset: i64,
+    ) -> Result<Option<BatchHeader>, ClientError> {
+        let found = self
+            .next_batch(partition, &mut (offset..offset.saturating_add(1)))
+            .await?;
         Ok(found.map(|(_, batch)| batch.header))
     }
 
     /// Whether the record at an offset belongs to a transaction that was aborted, or is not known to be committed.
-    pub(super) async fn is_uncommitted(&mut self, partition: i32, offset: i64) -> Result<bool, ClientError> {
-        let found = self.next_batch(partition, &mut (offset..offset.saturating_add(1))).await?;
-        let Some((_, batch)) = found.filter(|(_, batch)| batch.header.base_offset <= offset) else { return Ok(false) };
+    pub(super) async fn is_uncommitted(
+        &mut self,
+        partition: i32,
+        offset: i64,
+    ) -> Result<bool, ClientError> {
+        let found = self
+            .next_batch(partition, &mut (offset..offset.saturating_add(1)))
+            .await?;
+        let Some((_, batch)) = found.filter(|(_, batch)| batch.header.base_offset <= offset) else {
+            return Ok(false);
+        };
         let mut outcome = batch.outcome;
         if outcome == Some(TransactionOutcome::Unknown) {
             let isolation_level = IsolationLevel::ReadCommitted;
-            let position = FetchPosition { partition, offset, size_bytes_max: FETCH_BYTES, isolation_level };
+            let position = FetchPosition {
+                partition,
+                offset,
+                size_bytes_max: FETCH_BYTES,
+                isolation_level,
+            };
             let batches = only(self.reader.fetch(&[position], Duration::ZERO).await?)?.batches;
             if let Some(first) = batches.first() {
                 outcome = first.outcome;
@@ -175,7 +254,11 @@ impl TopicLog {
         Ok(outcome.is_some_and(|outcome| outcome != TransactionOutcome::Committed))
     }
 
-    pub(super) fn unpack(&self, partition: i32, batch: &FetchedBatch) -> Result<Vec<Record>, ClientError> {
+    pub(super) fn unpack(
+        &self,
+        partition: i32,
+        batch: &FetchedBatch,
+    ) -> Result<Vec<Record>, ClientError> {
         let reason = match records_within(&batch.bytes, self.unpacked_bytes_max) {
             _ if !crc_is_right(&batch.bytes) => "its checksum is wrong".to_owned(),
             Ok(_) if batch.header.is_control() => return Ok(Vec::new()),
@@ -184,6 +267,9 @@ impl TopicLog {
         };
         let (topic, offset) = (self.topic(), batch.header.base_offset);
         let text = format!("The batch at {topic}:{partition}:{offset} cannot be read: {reason}.");
-        Err(ClientError::refused(ErrorCode::InvalidRecord.code(), Some(&text)))
+        Err(ClientError::refused(
+            ErrorCode::InvalidRecord.code(),
+            Some(&text),
+        ))
     }
 }

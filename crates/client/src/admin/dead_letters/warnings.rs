@@ -16,28 +16,55 @@ impl DeadLetters {
         let mut note = |subject: &str, checked: Result<Option<String>, ClientError>| match checked {
             Ok(warning) => warnings.extend(warning),
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
-            Err(error) => warnings.push(format!("It is not known whether {subject}: {}", error.message())),
+            Err(error) => warnings.push(format!(
+                "It is not known whether {subject}: {}",
+                error.message()
+            )),
         };
         for topic in BTreeSet::from_iter(letters.iter().map(|letter| &letter.record.topic)) {
-            note(&format!("the topic {topic} is compacted"), self.warn_of_compaction(topic).await);
+            note(
+                &format!("the topic {topic} is compacted"),
+                self.warn_of_compaction(topic).await,
+            );
         }
-        note("any record belongs to an aborted transaction", self.warn_of_transactions(letters).await);
+        note(
+            "any record belongs to an aborted transaction",
+            self.warn_of_transactions(letters).await,
+        );
         if self.journal_log.is_some() {
-            note(&format!("the topic {} keeps its records", self.journal_topic()), self.warn_of_journal().await);
-            note(&format!("the topic {} has enough replicas", self.journal_topic()), self.warn_of_replicas().await);
+            note(
+                &format!("the topic {} keeps its records", self.journal_topic()),
+                self.warn_of_journal().await,
+            );
+            note(
+                &format!("the topic {} has enough replicas", self.journal_topic()),
+                self.warn_of_replicas().await,
+            );
         }
         warnings
     }
 
     async fn setting(&self, topic: &str, name: &str) -> Result<String, ClientError> {
-        let options = DescribeConfigsOptions { names: Some(vec![name.to_owned()]), include_synonyms: false };
-        let entries = only(self.admin.describe_configs(&[ConfigResourceType::Topic.named(topic)], &options).await)?;
-        Ok(entries.into_iter().find(|entry| entry.name == name).and_then(|entry| entry.value).unwrap_or_default())
+        let options = DescribeConfigsOptions {
+            names: Some(vec![name.to_owned()]),
+            include_synonyms: false,
+        };
+        let entries = only(
+            self.admin
+                .describe_configs(&[ConfigResourceType::Topic.named(topic)], &options)
+                .await,
+        )?;
+        Ok(entries
+            .into_iter()
+            .find(|entry| entry.name == name)
+            .and_then(|entry| entry.value)
+            .unwrap_or_default())
     }
 
     async fn warn_of_replicas(&self) -> Result<Option<String>, ClientError> {
         let (journal, letters) = (self.journal_topic(), self.log.topic());
-        let has_fewer = self.replication_factor(&journal).await? < self.replication_factor(letters).await?;
+        let has_fewer =
+            self.replication_factor(&journal).await? < self.replication_factor(letters).await?;
         Ok(has_fewer.then(|| {
             format!(
                 "The topic {journal} has fewer replicas than {letters}, so a lost disk can cause records to be sent \
@@ -47,15 +74,26 @@ impl DeadLetters {
     }
 
     async fn warn_of_compaction(&self, topic: &str) -> Result<Option<String>, ClientError> {
-        let warning = format!("The topic {topic} is compacted, so each record replaces any later value of its key.");
-        Ok(self.setting(topic, "cleanup.policy").await?.contains("compact").then_some(warning))
+        let warning = format!(
+            "The topic {topic} is compacted, so each record replaces any later value of its key."
+        );
+        Ok(self
+            .setting(topic, "cleanup.policy")
+            .await?
+            .contains("compact")
+            .then_some(warning))
     }
 
-    async fn warn_of_transactions(&mut self, letters: &[DeadLetter]) -> Result<Option<String>, ClientError> {
+    async fn warn_of_transactions(
+        &mut self,
+        letters: &[DeadLetter],
+    ) -> Result<Option<String>, ClientError> {
         let mut uncommitted: Vec<&RecordName> = Vec::new();
         for DeadLetter { record, .. } in letters {
             if let Some(source) = self.source_of(record).await?
-                && source.is_uncommitted(record.partition, record.offset).await?
+                && source
+                    .is_uncommitted(record.partition, record.offset)
+                    .await?
             {
                 uncommitted.push(record);
             }
@@ -76,8 +114,10 @@ impl DeadLetters {
                 needed.push(format!("{name}={value}"));
             }
         }
-        let warning =
-            format!("The topic {topic} forgets which records were sent, unless it gets {}.", needed.join(","));
+        let warning = format!(
+            "The topic {topic} forgets which records were sent, unless it gets {}.",
+            needed.join(",")
+        );
         Ok((!needed.is_empty()).then_some(warning))
     }
 }

@@ -11,8 +11,8 @@ use dohle_model::{BrokerId, TopicName, Uuid};
 use super::{AffectedPartitions, Finding, NAMED_MAX};
 use crate::admin::dead_letters::JOURNAL_SUFFIX;
 use crate::admin::{
-    BlockingCause, BrokerCondition, BrokerDown, BrokerState, ClusterHealth, HangingTransactions, HiddenPart, Liveness,
-    LogDirDescription, PartitionHealth, QuorumInfo,
+    BlockingCause, BrokerCondition, BrokerDown, BrokerState, ClusterHealth, HangingTransactions,
+    HiddenPart, Liveness, LogDirDescription, PartitionHealth, QuorumInfo,
 };
 use crate::cluster::Node;
 
@@ -91,7 +91,8 @@ impl LogDirDescription {
     /// Whether less than the reserve is free, so that a broker of Dohle refuses records.
     #[must_use]
     pub fn is_almost_full(&self) -> bool {
-        self.usable_bytes.is_some_and(|free| free < self.reserve_bytes)
+        self.usable_bytes
+            .is_some_and(|free| free < self.reserve_bytes)
     }
 }
 
@@ -112,7 +113,8 @@ impl PartitionHealth {
     /// Whether it would take records with `acks=all` after the loss of any rack. A cluster with one rack is not meant
     /// to.
     fn survives_rack(&self, racks: &Racks<'_>) -> bool {
-        racks.count() < 2 || self.can_lose(racks.spread(self.replicas.iter().copied().map(BrokerId)))
+        racks.count() < 2
+            || self.can_lose(racks.spread(self.replicas.iter().copied().map(BrokerId)))
     }
 
     fn could_survive_rack(&self, racks: &Racks<'_>) -> bool {
@@ -134,30 +136,57 @@ impl ClusterHealth {
         findings.extend(self.findings_in_brokers());
         findings.extend(self.remote_storage.findings());
         findings.extend(liveness.finding_of_quorum());
-        let controllers = self.quorum.iter().flatten().flat_map(QuorumInfo::controllers);
-        findings.extend(controllers.filter(ControllerState::is_silent).map(Finding::ControllerSilent));
+        let controllers = self
+            .quorum
+            .iter()
+            .flatten()
+            .flat_map(QuorumInfo::controllers);
+        findings.extend(
+            controllers
+                .filter(ControllerState::is_silent)
+                .map(Finding::ControllerSilent),
+        );
         findings.extend(self.controllers_without_vote());
         let is_down = |id: &i32| liveness.condition(*id) == BrokerCondition::Down;
-        let stalled =
-            self.affected(|it| liveness.lacks_controller() && it.leader.is_some() && it.isr.iter().any(is_down));
+        let stalled = self.affected(|it| {
+            liveness.lacks_controller() && it.leader.is_some() && it.isr.iter().any(is_down)
+        });
         findings.extend(stalled.map(Finding::AcksAllStalled));
-        findings.extend(self.affected(|it| it.leader.is_none()).map(Finding::NoLeader));
-        findings.extend(self.affected(PartitionHealth::is_under_min_isr).map(Finding::UnderMinIsr));
-        findings.extend(self.affected(PartitionHealth::is_under_replicated).map(Finding::UnderReplicated));
+        findings.extend(
+            self.affected(|it| it.leader.is_none())
+                .map(Finding::NoLeader),
+        );
+        findings.extend(
+            self.affected(PartitionHealth::is_under_min_isr)
+                .map(Finding::UnderMinIsr),
+        );
+        findings.extend(
+            self.affected(PartitionHealth::is_under_replicated)
+                .map(Finding::UnderReplicated),
+        );
         findings.extend(self.damage.findings());
         let racks = racks(self.brokers.iter().map(|broker| &broker.node));
-        let badly_spread = self.affected(|it| !it.survives_rack(&racks) && it.could_survive_rack(&racks));
+        let badly_spread =
+            self.affected(|it| !it.survives_rack(&racks) && it.could_survive_rack(&racks));
         findings.extend(badly_spread.map(Finding::BadlySpread));
-        let depending = self.affected(|it| !it.survives_rack(&racks) && !it.could_survive_rack(&racks));
+        let depending =
+            self.affected(|it| !it.survives_rack(&racks) && !it.could_survive_rack(&racks));
         findings.extend(depending.map(Finding::DependsOnOneRack));
         findings.extend(self.unreplicated_internal_topics());
         findings.extend(self.unsynced_internal_topics());
-        findings.extend(self.hanging_transactions.as_ref().and_then(HangingTransactions::finding));
+        findings.extend(
+            self.hanging_transactions
+                .as_ref()
+                .and_then(HangingTransactions::finding),
+        );
         if !self.stuck_transactions.is_empty() {
             findings.push(Finding::TransactionsStuck(self.stuck_transactions.clone()));
         }
         for (broker, error) in &self.silent_on_transactions {
-            findings.push(Finding::TransactionsUnknown { broker: *broker, reason: error.message() });
+            findings.push(Finding::TransactionsUnknown {
+                broker: *broker,
+                reason: error.message(),
+            });
         }
         findings.extend(self.findings_in_groups());
         findings.extend(self.applications.iter().cloned());
@@ -170,15 +199,25 @@ impl ClusterHealth {
     /// Which of its nodes have answered.
     #[must_use]
     pub fn liveness(&self) -> Liveness {
-        let brokers = self.brokers.iter().map(|it| (it.node.clone(), it.state.as_ref().err().cloned()));
-        Liveness { id: self.id.clone(), brokers: brokers.collect(), quorum: self.quorum.clone() }
+        let brokers = self
+            .brokers
+            .iter()
+            .map(|it| (it.node.clone(), it.state.as_ref().err().cloned()));
+        Liveness {
+            id: self.id.clone(),
+            brokers: brokers.collect(),
+            quorum: self.quorum.clone(),
+        }
     }
 
     /// The number of partitions whose leaders and in-sync replicas are not known, whatever the metadata says.
     #[must_use]
     pub fn unknown_partition_count(&self) -> usize {
         let liveness = self.liveness();
-        self.partitions.iter().filter(|partition| !liveness.confirms(&partition.isr)).count()
+        self.partitions
+            .iter()
+            .filter(|partition| !liveness.confirms(&partition.isr))
+            .count()
     }
 
     /// Whether every group has a coordinator, and every coordinator has listed its groups.
@@ -189,24 +228,47 @@ impl ClusterHealth {
             Err(down) => matches!(down, BrokerDown::Fenced),
         };
         self.brokers.iter().all(|broker| has_listed(&broker.state))
-            && self.partitions.iter().all(|it| it.leader.is_some() || it.topic != "__consumer_offsets")
+            && self
+                .partitions
+                .iter()
+                .all(|it| it.leader.is_some() || it.topic != "__consumer_offsets")
     }
 
     /// Whether the leaders of all partitions have counted the deliveries to a share group.
     #[must_use]
     pub fn has_all_deliveries(&self, group: &ShareGroupHealth) -> bool {
-        self.silent_on_share_groups.is_empty() && !self.liveness().is_in_doubt() && group.unknown_partition_count == 0
+        self.silent_on_share_groups.is_empty()
+            && !self.liveness().is_in_doubt()
+            && group.unknown_partition_count == 0
     }
 
     /// The controller also places replicas on brokers that are fenced, but not on those that are cordoned.
     fn unmet_requirements(&self) -> Vec<Finding> {
-        let is_cordoned = |it: &BrokerState| !it.log_dirs.is_empty() && it.log_dirs.iter().all(|it| it.is_cordoned);
-        let cordoned = self.brokers.iter().filter(|broker| broker.state.as_ref().is_ok_and(is_cordoned));
-        let (cordoned, registered) = (Vec::from_iter(cordoned.map(|broker| broker.node.id)), self.brokers.len());
-        let unmet = self.requirements.iter().filter(|it| it.brokers > registered - cordoned.len()).cloned();
+        let is_cordoned = |it: &BrokerState| {
+            !it.log_dirs.is_empty() && it.log_dirs.iter().all(|it| it.is_cordoned)
+        };
+        let cordoned = self
+            .brokers
+            .iter()
+            .filter(|broker| broker.state.as_ref().is_ok_and(is_cordoned));
+        let (cordoned, registered) = (
+            Vec::from_iter(cordoned.map(|broker| broker.node.id)),
+            self.brokers.len(),
+        );
+        let unmet = self
+            .requirements
+            .iter()
+            .filter(|it| it.brokers > registered - cordoned.len())
+            .cloned();
         let findings = unmet.map(|requirement| match requirement.brokers > registered {
-            true => Finding::TooFewBrokers { requirement, registered },
-            false => Finding::BrokersCordoned { requirement, cordoned: cordoned.clone() },
+            true => Finding::TooFewBrokers {
+                requirement,
+                registered,
+            },
+            false => Finding::BrokersCordoned {
+                requirement,
+                cordoned: cordoned.clone(),
+            },
         });
         findings.collect()
     }
@@ -215,30 +277,48 @@ impl ClusterHealth {
     fn controllers_without_vote(&self) -> Option<Finding> {
         const VOTERS_MIN: usize = 3;
         let quorum = self.quorum.as_ref()?.as_ref().ok()?;
-        let leader = quorum.leader().filter(|it| it.replica_directory_id != Uuid::default())?;
-        let is_controller = |id: i32| match self.brokers.iter().find(|broker| broker.node.id == id) {
+        let leader = quorum
+            .leader()
+            .filter(|it| it.replica_directory_id != Uuid::default())?;
+        let is_controller = |id: i32| match self.brokers.iter().find(|broker| broker.node.id == id)
+        {
             Some(broker) => broker.state.as_ref().is_ok_and(|state| state.is_combined),
             None => true,
         };
         let running = quorum.observers.iter().filter(|it| {
-            let silence_ms = leader.last_fetch_timestamp.saturating_sub(it.last_fetch_timestamp);
+            let silence_ms = leader
+                .last_fetch_timestamp
+                .saturating_sub(it.last_fetch_timestamp);
             Duration::from_millis(u64::try_from(silence_ms).unwrap_or(0)) <= SILENT_MAX
         });
         let has_vote = |id: i32| quorum.voters.iter().any(|voter| voter.replica_id == id);
-        let ids: BTreeSet<_> =
-            running.map(|it| it.replica_id).filter(|id| is_controller(*id) && !has_vote(*id)).collect();
+        let ids: BTreeSet<_> = running
+            .map(|it| it.replica_id)
+            .filter(|id| is_controller(*id) && !has_vote(*id))
+            .collect();
         let voters = quorum.voters.len();
-        (voters < VOTERS_MIN && voters + ids.len() >= VOTERS_MIN)
-            .then(|| Finding::ControllersWithoutVote { controllers: Vec::from_iter(ids), voters })
+        (voters < VOTERS_MIN && voters + ids.len() >= VOTERS_MIN).then(|| {
+            Finding::ControllersWithoutVote {
+                controllers: Vec::from_iter(ids),
+                voters,
+            }
+        })
     }
 
     fn unreplicated_internal_topics(&self) -> Option<Finding> {
         if self.brokers.len() < 3 {
             return None;
         }
-        let unreplicated = self.partitions.iter().filter(|partition| partition.replicas.len() == 1);
-        let topics: BTreeSet<&str> = unreplicated.map(|partition| partition.topic.as_str()).collect();
-        let internal = topics.into_iter().filter(|topic| TopicName::from(*topic).is_internal());
+        let unreplicated = self
+            .partitions
+            .iter()
+            .filter(|partition| partition.replicas.len() == 1);
+        let topics: BTreeSet<&str> = unreplicated
+            .map(|partition| partition.topic.as_str())
+            .collect();
+        let internal = topics
+            .into_iter()
+            .filter(|topic| TopicName::from(*topic).is_internal());
         let internal: Vec<String> = internal.map(str::to_owned).collect();
         (!internal.is_empty()).then_some(Finding::UnreplicatedInternalTopics(internal))
     }
@@ -246,7 +326,11 @@ impl ClusterHealth {
     fn unsynced_internal_topics(&self) -> Option<Finding> {
         let topics = &self.syncs_each_record;
         // Such a topic has copied the setting from its dead-letter topic, and keeps it when that one loses it.
-        let is_journal = |topic: &str| topic.strip_suffix(JOURNAL_SUFFIX).is_some_and(|it| topics.contains_key(it));
+        let is_journal = |topic: &str| {
+            topic
+                .strip_suffix(JOURNAL_SUFFIX)
+                .is_some_and(|it| topics.contains_key(it))
+        };
         let (mut synced, mut internal) = (Vec::new(), Vec::new());
         for (topic, is_synced) in topics {
             match (TopicName::from(topic.as_str()).is_internal(), is_synced) {
@@ -255,7 +339,8 @@ impl ClusterHealth {
                 _ => {}
             }
         }
-        (!synced.is_empty() && !internal.is_empty()).then_some(Finding::UnsyncedInternalTopics { internal, synced })
+        (!synced.is_empty() && !internal.is_empty())
+            .then_some(Finding::UnsyncedInternalTopics { internal, synced })
     }
 
     fn findings_in_groups(&self) -> Vec<Finding> {
@@ -263,21 +348,36 @@ impl ClusterHealth {
         for (group, health) in &self.share_groups {
             if !health.dead_letter_topic_problem.is_empty() {
                 let reason = health.dead_letter_topic_problem.clone();
-                findings.push(Finding::WrongDeadLetterTopic { group: group.clone(), reason });
+                findings.push(Finding::WrongDeadLetterTopic {
+                    group: group.clone(),
+                    reason,
+                });
             }
             let mut by_cause = BTreeMap::<_, Vec<_>>::new();
             for it in &health.blocking_records {
-                let records = by_cause.entry(BlockingCause::from_code(it.cause)).or_default();
+                let records = by_cause
+                    .entry(BlockingCause::from_code(it.cause))
+                    .or_default();
                 records.push(((it.topic_name.clone(), it.partition_index), it.offset));
             }
             for (cause, records) in by_cause {
-                findings.push(Finding::ShareGroupBlocked { group: group.clone(), cause, records });
+                findings.push(Finding::ShareGroupBlocked {
+                    group: group.clone(),
+                    cause,
+                    records,
+                });
             }
         }
-        findings
-            .extend(self.silent_on_share_groups.iter().map(|broker| Finding::ShareGroupsUnknown { broker: *broker }));
+        findings.extend(
+            self.silent_on_share_groups
+                .iter()
+                .map(|broker| Finding::ShareGroupsUnknown { broker: *broker }),
+        );
         for (group, cause) in &self.waiting_streams_groups {
-            findings.push(Finding::StreamsGroupNotReady { group: group.clone(), cause: cause.clone() });
+            findings.push(Finding::StreamsGroupNotReady {
+                group: group.clone(),
+                cause: cause.clone(),
+            });
         }
         findings
     }
@@ -300,20 +400,51 @@ impl ClusterHealth {
     /// What the brokers that are up report about themselves.
     fn findings_in_brokers(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
-        for (broker, state) in self.brokers.iter().filter_map(|it| Some((it.node.id, it.state.as_ref().ok()?))) {
-            let failed = state.log_dirs.iter().filter(|directory| directory.error.is_some());
-            findings.extend(failed.map(|it| Finding::DirectoryFailed { broker, path: it.path.clone() }));
-            let full = state.log_dirs.iter().filter(|directory| directory.is_almost_full());
-            findings.extend(full.map(|it| Finding::DiskAlmostFull { broker, path: it.path.clone() }));
-            findings
-                .extend(state.failure.iter().map(|error| Finding::ReportMissing { broker, reason: error.message() }));
+        for (broker, state) in self
+            .brokers
+            .iter()
+            .filter_map(|it| Some((it.node.id, it.state.as_ref().ok()?)))
+        {
+            let failed = state
+                .log_dirs
+                .iter()
+                .filter(|directory| directory.error.is_some());
+            findings.extend(failed.map(|it| Finding::DirectoryFailed {
+                broker,
+                path: it.path.clone(),
+            }));
+            let full = state
+                .log_dirs
+                .iter()
+                .filter(|directory| directory.is_almost_full());
+            findings.extend(full.map(|it| Finding::DiskAlmostFull {
+                broker,
+                path: it.path.clone(),
+            }));
+            findings.extend(state.failure.iter().map(|error| Finding::ReportMissing {
+                broker,
+                reason: error.message(),
+            }));
         }
         findings
     }
 
-    fn affected(&self, is_affected: impl Fn(&PartitionHealth) -> bool) -> Option<AffectedPartitions> {
-        let affected = || self.partitions.iter().filter(|partition| is_affected(partition));
-        let first: Vec<_> = affected().take(NAMED_MAX).map(|it| (it.topic.clone(), it.index)).collect();
-        (!first.is_empty()).then(|| AffectedPartitions { count: affected().count(), first })
+    fn affected(
+        &self,
+        is_affected: impl Fn(&PartitionHealth) -> bool,
+    ) -> Option<AffectedPartitions> {
+        let affected = || {
+            self.partitions
+                .iter()
+                .filter(|partition| is_affected(partition))
+        };
+        let first: Vec<_> = affected()
+            .take(NAMED_MAX)
+            .map(|it| (it.topic.clone(), it.index))
+            .collect();
+        (!first.is_empty()).then(|| AffectedPartitions {
+            count: affected().count(),
+            first,
+        })
     }
 }

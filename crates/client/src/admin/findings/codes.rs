@@ -161,7 +161,11 @@ mod tests {
     #[test]
     fn only_a_note_has_no_effect() {
         for code in FindingCode::ALL {
-            assert_eq!(code.severity() == Severity::Note, !code.fails_status() && !code.is_awaited(), "{code:?}");
+            assert_eq!(
+                code.severity() == Severity::Note,
+                !code.fails_status() && !code.is_awaited(),
+                "{code:?}"
+            );
         }
     }
 
@@ -172,7 +176,11 @@ mod tests {
         let yes_or_no = |holds| if holds { "yes" } else { "no" };
         for code in FindingCode::ALL {
             let (fails, waits) = (yes_or_no(code.fails_status()), yes_or_no(code.is_awaited()));
-            let row = format!("| `{}` | {} | {fails} | {waits} |", code.name(), code.severity().name());
+            let row = format!(
+                "| `{}` | {} | {fails} | {waits} |",
+                code.name(),
+                code.severity().name()
+            );
             assert!(manual.contains(&row), "docs/findings.md lacks {row}");
         }
         assert_eq!(manual.matches("\n| `").count(), FindingCode::ALL.len());
@@ -182,7 +190,10 @@ mod tests {
     fn troubleshooting_has_an_entry_for_each_code() {
         let manual = include_str!("../../../../../docs/troubleshooting.md");
         for code in FindingCode::ALL {
-            assert!(manual.contains(&format!("\n| `{}` | ", code.name())), "docs/troubleshooting.md lacks {code:?}");
+            assert!(
+                manual.contains(&format!("\n| `{}` | ", code.name())),
+                "docs/troubleshooting.md lacks {code:?}"
+            );
         }
     }
 }

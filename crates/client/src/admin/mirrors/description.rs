@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dohle_protocol::messages::DescribeMirrorsResponse;
-use dohle_protocol::messages::describe_mirrors_response::{DescribedMirror, DescribedPartition, DescribedTopic};
+use dohle_protocol::messages::describe_mirrors_response::{
+    DescribedMirror, DescribedPartition, DescribedTopic,
+};
 
 use super::{MirrorFailureCause, MirrorSettings, MirrorSeverity, MirrorState};
 use crate::admin::UnansweredBrokers;
@@ -144,13 +146,16 @@ impl Mirrors {
     /// Combines the responses of different brokers.
     #[must_use]
     pub fn merge(responses: impl IntoIterator<Item = DescribeMirrorsResponse>) -> Self {
-        let (mut merged, mut views, mut brokers) = (Self::default(), BTreeMap::<_, Vec<_>>::new(), 0);
+        let (mut merged, mut views, mut brokers) =
+            (Self::default(), BTreeMap::<_, Vec<_>>::new(), 0);
         for response in responses {
             brokers += 1;
             merged.read_only_topics.extend(response.read_only_topics);
             for mirror in response.mirrors {
                 if mirror.is_coordinator || !merged.by_name.contains_key(&mirror.name) {
-                    merged.by_name.insert(mirror.name.clone(), MirrorDescription::new(mirror));
+                    merged
+                        .by_name
+                        .insert(mirror.name.clone(), MirrorDescription::new(mirror));
                 }
             }
             for topic in response.topics {
@@ -158,7 +163,9 @@ impl Mirrors {
             }
         }
         for (name, views) in views {
-            let newest = views.iter().max_by_key(|it| (it.changed_at_ms, it.state, it.partition_count));
+            let newest = views
+                .iter()
+                .max_by_key(|it| (it.changed_at_ms, it.state, it.partition_count));
             let Some(newest) = newest else { continue };
             let mirror = merged.by_name.get_mut(&newest.mirror_name);
             let topics = mirror.map_or(&mut merged.former_topics, |mirror| &mut mirror.topics);
@@ -170,7 +177,10 @@ impl Mirrors {
     /// Finds a topic, and its mirror unless that was deleted.
     #[must_use]
     pub fn topic(&self, name: &str) -> Option<(Option<&MirrorDescription>, &MirroredTopic)> {
-        let found = self.by_name.values().find_map(|mirror| Some((Some(mirror), mirror.topics.get(name)?)));
+        let found = self
+            .by_name
+            .values()
+            .find_map(|mirror| Some((Some(mirror), mirror.topics.get(name)?)));
         found.or_else(|| Some((None, self.former_topics.get(name)?)))
     }
 }
@@ -190,7 +200,11 @@ impl MirrorDescription {
             has_coordinator_answered: mirror.is_coordinator,
             coordinating_time: time_in(mirror.coordinating_ms),
             source_problem: mirror.source_problem,
-            settings: mirror.configs.into_iter().filter_map(|it| Some((it.name, it.value?))).collect(),
+            settings: mirror
+                .configs
+                .into_iter()
+                .filter_map(|it| Some((it.name, it.value?)))
+                .collect(),
             offsets_age: time_in(mirror.offsets_age_ms),
             metadata_age: time_in(mirror.metadata_age_ms),
             copied_groups: (mirror.offsets_age_ms >= 0).then_some(mirror.copied_groups),
@@ -215,33 +229,50 @@ impl MirrorDescription {
     /// The lag of the topics that are mirrored or paused. It is zero if there are none.
     #[must_use]
     pub fn lag(&self) -> MirrorLag {
-        MirrorLag::of(self.topics.values().filter(|it| it.follows_source()).flat_map(|it| it.partitions.values()))
+        MirrorLag::of(
+            self.topics
+                .values()
+                .filter(|it| it.follows_source())
+                .flat_map(|it| it.partitions.values()),
+        )
     }
 
     /// All partitions, each with its topic and index.
     pub fn partitions(&self) -> impl Iterator<Item = (&str, i32, &MirroredPartition)> {
         let topics = self.topics.iter();
-        topics.flat_map(|(name, topic)| topic.partitions.iter().map(|(index, it)| (name.as_str(), *index, it)))
+        topics.flat_map(|(name, topic)| {
+            topic
+                .partitions
+                .iter()
+                .map(|(index, it)| (name.as_str(), *index, it))
+        })
     }
 
     /// The failed partitions, each with its topic and index.
     pub fn failures(&self) -> impl Iterator<Item = (&str, i32, &PartitionFailure)> {
-        self.partitions().filter_map(|(topic, index, it)| Some((topic, index, it.failure.as_ref()?)))
+        self.partitions()
+            .filter_map(|(topic, index, it)| Some((topic, index, it.failure.as_ref()?)))
     }
 }
 
 impl MirrorRemark {
     pub(super) fn new(severity: i8, message: String) -> Self {
         let severity = MirrorSeverity::from_code(severity).unwrap_or(MirrorSeverity::Error);
-        Self { severity, topic: None, group: None, message }
+        Self {
+            severity,
+            topic: None,
+            group: None,
+            message,
+        }
     }
 }
 
 impl MirroredTopic {
     fn merge(newest: &DescribedTopic, views: &[DescribedTopic], brokers: usize) -> Self {
         let views = || views.iter().filter(|it| it.topic_id == newest.topic_id);
-        let mut partitions: BTreeMap<_, _> =
-            (0..newest.partition_count).map(|index| (index, MirroredPartition::default())).collect();
+        let mut partitions: BTreeMap<_, _> = (0..newest.partition_count)
+            .map(|index| (index, MirroredPartition::default()))
+            .collect();
         for row in views().flat_map(|it| &it.partitions) {
             // During an election, two brokers may answer as leaders.
             let known = partitions.entry(row.partition_index).or_default();
@@ -304,7 +335,10 @@ impl MirroredPartition {
     /// The offsets that were missing when it last copied. After a failure, equal offsets may mean different records.
     #[must_use]
     pub fn last_known_lag(&self) -> Option<i64> {
-        let ends = self.source_end.zip(self.mirrored_end).filter(|_| self.failure.is_none());
+        let ends = self
+            .source_end
+            .zip(self.mirrored_end)
+            .filter(|_| self.failure.is_none());
         ends.map(|(source, mirrored)| (source - mirrored).max(0))
     }
 
@@ -312,7 +346,11 @@ impl MirroredPartition {
     #[must_use]
     pub fn lag(&self) -> MirrorLag {
         let records = self.last_known_lag().filter(|_| self.problem.is_none());
-        MirrorLag { records, time: self.lag_time, contact_age: self.contact_age }
+        MirrorLag {
+            records,
+            time: self.lag_time,
+            contact_age: self.contact_age,
+        }
     }
 }
 
@@ -326,8 +364,10 @@ impl PartitionFailure {
     /// What an operator can do, in whole sentences.
     #[must_use]
     pub fn remedy(&self) -> &'static str {
-        self.cause
-            .map_or("`dohle mirror describe` of the brokers' release names the remedy.", MirrorFailureCause::remedy)
+        self.cause.map_or(
+            "`dohle mirror describe` of the brokers' release names the remedy.",
+            MirrorFailureCause::remedy,
+        )
     }
 }
 
@@ -335,12 +375,22 @@ impl MirrorLag {
     /// The lag of these partitions together.
     #[must_use]
     pub fn of<'a>(partitions: impl IntoIterator<Item = &'a MirroredPartition>) -> Self {
-        let none = Self { records: Some(0), time: Some(Duration::ZERO), contact_age: Some(Duration::ZERO) };
-        partitions.into_iter().map(MirroredPartition::lag).fold(none, |sum, lag| Self {
-            records: sum.records.zip(lag.records).map(|(a, b)| a.saturating_add(b)),
-            time: sum.time.zip(lag.time).map(|(a, b)| a.max(b)),
-            contact_age: sum.contact_age.zip(lag.contact_age).map(|(a, b)| a.max(b)),
-        })
+        let none = Self {
+            records: Some(0),
+            time: Some(Duration::ZERO),
+            contact_age: Some(Duration::ZERO),
+        };
+        partitions
+            .into_iter()
+            .map(MirroredPartition::lag)
+            .fold(none, |sum, lag| Self {
+                records: sum
+                    .records
+                    .zip(lag.records)
+                    .map(|(a, b)| a.saturating_add(b)),
+                time: sum.time.zip(lag.time).map(|(a, b)| a.max(b)),
+                contact_age: sum.contact_age.zip(lag.contact_age).map(|(a, b)| a.max(b)),
+            })
     }
 }
 
@@ -352,10 +402,16 @@ fn known(number: i64) -> Option<i64> {
 mod tests {
     use super::*;
 
-    fn response(state: MirrorState, partitions: Vec<DescribedPartition>) -> DescribeMirrorsResponse {
+    fn response(
+        state: MirrorState,
+        partitions: Vec<DescribedPartition>,
+    ) -> DescribeMirrorsResponse {
         let (name, mirror_name, state) = ("orders".to_owned(), "main".to_owned(), state.code());
         DescribeMirrorsResponse {
-            mirrors: vec![DescribedMirror { name: mirror_name.clone(), ..Default::default() }],
+            mirrors: vec![DescribedMirror {
+                name: mirror_name.clone(),
+                ..Default::default()
+            }],
             topics: vec![DescribedTopic {
                 name,
                 mirror_name,
@@ -368,9 +424,18 @@ mod tests {
         }
     }
 
-    fn leader(partition_index: i32, leader_epoch: i32, mirrored_end: i64) -> DescribeMirrorsResponse {
-        let row =
-            DescribedPartition { partition_index, leader_epoch, mirrored_end, source_end: 10, ..Default::default() };
+    fn leader(
+        partition_index: i32,
+        leader_epoch: i32,
+        mirrored_end: i64,
+    ) -> DescribeMirrorsResponse {
+        let row = DescribedPartition {
+            partition_index,
+            leader_epoch,
+            mirrored_end,
+            source_end: 10,
+            ..Default::default()
+        };
         response(MirrorState::Mirroring, vec![row])
     }
 
@@ -378,18 +443,36 @@ mod tests {
     fn lag_needs_the_newest_leader_of_every_partition() {
         let lag = |responses: Vec<_>| Mirrors::merge(responses).by_name["main"].lag().records;
         assert_eq!(lag(vec![leader(0, 5, 7)]), None);
-        assert_eq!(lag(vec![leader(0, 5, 7), leader(0, 4, 1), leader(1, 4, 9)]), Some(4));
+        assert_eq!(
+            lag(vec![leader(0, 5, 7), leader(0, 4, 1), leader(1, 4, 9)]),
+            Some(4)
+        );
     }
 
     #[test]
     fn failure_is_known_without_a_leader_and_offsets_only_with_the_coordinator() {
-        let failed =
-            response(MirrorState::Mirroring, vec![DescribedPartition { failure_cause: 1, ..Default::default() }]);
+        let failed = response(
+            MirrorState::Mirroring,
+            vec![DescribedPartition {
+                failure_cause: 1,
+                ..Default::default()
+            }],
+        );
         let mirror = &Mirrors::merge([failed.clone()]).by_name["main"];
-        assert_eq!((mirror.failures().count(), mirror.offsets_age, mirror.copied_groups), (1, None, None));
+        assert_eq!(
+            (
+                mirror.failures().count(),
+                mirror.offsets_age,
+                mirror.copied_groups
+            ),
+            (1, None, None)
+        );
 
         let mut coordinator = leader(1, 1, 1);
-        (coordinator.mirrors[0].is_coordinator, coordinator.mirrors[0].offsets_age_ms) = (true, 2000);
+        (
+            coordinator.mirrors[0].is_coordinator,
+            coordinator.mirrors[0].offsets_age_ms,
+        ) = (true, 2000);
         let mirror = &Mirrors::merge([failed.clone(), coordinator, failed]).by_name["main"];
         assert_eq!(mirror.offsets_age, Some(Duration::from_secs(2)));
     }
@@ -397,9 +480,14 @@ mod tests {
     #[test]
     fn state_is_settled_once_all_brokers_know_it() {
         for (other, is_settled) in [(MirrorState::Stopping, false), (MirrorState::Stopped, true)] {
-            let merged = Mirrors::merge([MirrorState::Stopped, other].map(|state| response(state, Vec::new())));
+            let merged = Mirrors::merge(
+                [MirrorState::Stopped, other].map(|state| response(state, Vec::new())),
+            );
             let topic = &merged.by_name["main"].topics["orders"];
-            assert_eq!((topic.state, topic.is_settled), (Some(MirrorState::Stopped), is_settled));
+            assert_eq!(
+                (topic.state, topic.is_settled),
+                (Some(MirrorState::Stopped), is_settled)
+            );
         }
     }
 }

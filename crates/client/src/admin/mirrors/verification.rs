@@ -106,7 +106,13 @@ impl<'a> Verification<'a> {
     /// DescribeConfigs on the topics at the destination.
     #[must_use]
     pub fn new(source: &'a Admin, destination: &'a Admin, scope: VerificationScope<'a>) -> Self {
-        Self { source, destination, scope, progress: Cell::default(), observations: RefCell::default() }
+        Self {
+            source,
+            destination,
+            scope,
+            progress: Cell::default(),
+            observations: RefCell::default(),
+        }
     }
 
     /// Compares. The two sides are equal if all observations are notes afterwards.
@@ -114,17 +120,34 @@ impl<'a> Verification<'a> {
     /// # Errors
     /// If a cluster does not answer at all, and `INCONSISTENT_CLUSTER_ID` if the source is not that of the mirror.
     pub async fn run(&self) -> Result<(), ClientError> {
-        let metadata = self.source.cluster().operation("describeCluster").metadata(Some(&[])).await?;
-        let (found, expected) = (metadata.cluster_id.unwrap_or_default(), &self.scope.mirror.source_cluster_id);
+        let metadata = self
+            .source
+            .cluster()
+            .operation("describeCluster")
+            .metadata(Some(&[]))
+            .await?;
+        let (found, expected) = (
+            metadata.cluster_id.unwrap_or_default(),
+            &self.scope.mirror.source_cluster_id,
+        );
         if found != *expected {
-            let text = format!("The address of the source leads to the cluster {found}, not to {expected}.");
-            return Err(ClientError::refused(ErrorCode::InconsistentClusterId.code(), Some(&text)));
+            let text = format!(
+                "The address of the source leads to the cluster {found}, not to {expected}."
+            );
+            return Err(ClientError::refused(
+                ErrorCode::InconsistentClusterId.code(),
+                Some(&text),
+            ));
         }
         let groups = self.survey_groups().await?;
         let deadline = Instant::now() + self.scope.timeout;
-        let ends = self.source.list_offsets(&self.source_partitions().await?, OffsetSpec::Latest).await?;
+        let ends = self
+            .source
+            .list_offsets(&self.source_partitions().await?, OffsetSpec::Latest)
+            .await?;
         let mirror = self.wait_for_records(&ends, deadline).await?;
-        self.compare_logs(&mirror, &self.find_ranges(&mirror, &ends).await?).await?;
+        self.compare_logs(&mirror, &self.find_ranges(&mirror, &ends).await?)
+            .await?;
         self.compare_groups(&mirror, groups, &ends, deadline).await
     }
 
@@ -149,11 +172,19 @@ impl<'a> Verification<'a> {
     }
 
     fn observe(&self, kind: ObservationKind, subject: &str, text: impl Into<String>) {
-        self.observations.borrow_mut().push(Observation { kind, subject: subject.to_owned(), text: text.into() });
+        self.observations.borrow_mut().push(Observation {
+            kind,
+            subject: subject.to_owned(),
+            text: text.into(),
+        });
     }
 
     fn observe_error(&self, subject: &str, error: &ClientError) {
-        self.observe(ObservationKind::Omission, subject, format!("Reading has failed: {}", error.message()));
+        self.observe(
+            ObservationKind::Omission,
+            subject,
+            format!("Reading has failed: {}", error.message()),
+        );
     }
 }
 

@@ -28,11 +28,19 @@ fn outcome_of(request: &Request) -> Outcome {
         return Outcome::default();
     }
     let (mut context, address) = (Context::new(&SHA256), request.current_url().to_string());
-    for text in request.form().iter().flat_map(|(name, value)| [name, value]).chain([address.as_str()]) {
+    for text in request
+        .form()
+        .iter()
+        .flat_map(|(name, value)| [name, value])
+        .chain([address.as_str()])
+    {
         context.update(&text.len().to_be_bytes());
         context.update(text.as_bytes());
     }
-    let (digest, sent) = (context.finish().as_ref().to_vec(), request.viewer().state::<SentForms>());
+    let (digest, sent) = (
+        context.finish().as_ref().to_vec(),
+        request.viewer().state::<SentForms>(),
+    );
     let mut sent = sent.0.lock();
     if let Some((_, outcome)) = sent.iter().find(|(known, _)| *known == digest) {
         return Arc::clone(outcome);
@@ -48,18 +56,30 @@ pub(super) fn apply_once<P>(request: Request, page: P) -> impl Future<Output = P
 where
     P: FnOnce(Request) -> LocalBoxFuture<'static, PageResult>,
 {
-    let (outcome, viewer, path) = (outcome_of(&request), Arc::clone(request.viewer()), request.path().to_string());
+    let (outcome, viewer, path) = (
+        outcome_of(&request),
+        Arc::clone(request.viewer()),
+        request.path().to_string(),
+    );
     async move {
         let mut outcome = outcome.lock().await;
         if let Some(earlier) = outcome.clone() {
             return earlier.map(|(url, notice)| Response::Redirect(url, notice));
         }
         let result = page(request).await;
-        let (user, reason) = (viewer.user(), result.as_ref().err().map(|error| error.message.as_str()));
+        let (user, reason) = (
+            viewer.user(),
+            result.as_ref().err().map(|error| error.message.as_str()),
+        );
         *outcome = match &result {
             Ok(Response::Redirect(url, notice)) => {
                 let change = notice.as_ref().map(|notice| notice.text.as_str());
-                tracing::info!(user, path, change, "a viewer of the console has made a change");
+                tracing::info!(
+                    user,
+                    path,
+                    change,
+                    "a viewer of the console has made a change"
+                );
                 Some(Ok((url.clone(), notice.clone())))
             }
             Ok(Response::Rejected(status, _)) | Err(PageError { status, .. })

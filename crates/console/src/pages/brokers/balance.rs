@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use dohle_balancer::{BrokerState, DEFAULT_TOLERANCE_PERCENT, Goal, Load};
 use dohle_client::PartitionName;
 use dohle_client::admin::balance::{
-    AutomaticRun, BalancePlan, DEFAULT_MOVES_MAX, DEFAULT_THROTTLE, Journal, PlannedMove, RunningMove,
+    AutomaticRun, BalancePlan, DEFAULT_MOVES_MAX, DEFAULT_THROTTLE, Journal, PlannedMove,
+    RunningMove,
 };
 use maud::{Markup, html};
 
@@ -19,17 +20,32 @@ pub(super) async fn progress(request: &Request) -> Result<Markup, PageError> {
     // The moves are worth showing to a viewer who may not read the journal or the controller's plan.
     let journal = request.admin().read_journal().await.ok().flatten();
     let automatic = request.admin().describe_automatic_run().await;
-    let (automatic, problem) = automatic.map_or_else(|error| (None, Some(error)), |run| (run, None));
-    let watched = journal.iter().flat_map(|it| it.running.keys().cloned()).collect();
+    let (automatic, problem) =
+        automatic.map_or_else(|error| (None, Some(error)), |run| (run, None));
+    let watched = journal
+        .iter()
+        .flat_map(|it| it.running.keys().cloned())
+        .collect();
     let running = request.admin().describe_moves(&watched).await?.moves;
-    let copied_now = watched.iter().filter_map(|name| running.get(name)).map(|it| it.copied_bytes).sum();
+    let copied_now = watched
+        .iter()
+        .filter_map(|name| running.get(name))
+        .map(|it| it.copied_bytes)
+        .sum();
     // The moves that have started, and then those that have not.
-    let waiting = automatic.iter().flat_map(|run| &run.next).filter(|it| !running.contains_key(&it.partition));
+    let waiting = automatic
+        .iter()
+        .flat_map(|run| &run.next)
+        .filter(|it| !running.contains_key(&it.partition));
     let waiting: Vec<_> = waiting.map(|it| (&it.partition, not_started(it))).collect();
-    let moves =
-        running.iter().map(|(name, it)| (name, it, true)).chain(waiting.iter().map(|(name, it)| (*name, it, false)));
+    let moves = running
+        .iter()
+        .map(|(name, it)| (name, it, true))
+        .chain(waiting.iter().map(|(name, it)| (*name, it, false)));
     let listing = Listing::new(&request.current_url(), "partition");
-    let moves: Vec<_> = moves.filter(|((topic, _), ..)| listing.matches(topic)).collect();
+    let moves: Vec<_> = moves
+        .filter(|((topic, _), ..)| listing.matches(topic))
+        .collect();
     let rows = listing.visible(&moves).iter().map(|&(name, it, has_started)| {
         let (topic, index) = name;
         let starter = match &automatic {
@@ -69,7 +85,10 @@ pub(super) async fn progress(request: &Request) -> Result<Markup, PageError> {
         Column::number("Copied"),
     ];
     let next_step = html! { a href=(request.path().with("view", "balance")) { "Show what is left to balance" } };
-    let table = Table::new("Moves", columns).rows(rows).listing(&listing, moves.len()).searchable();
+    let table = Table::new("Moves", columns)
+        .rows(rows)
+        .listing(&listing, moves.len())
+        .searchable();
     Ok(html! {
         @if let Some(journal) = &journal { (run(request, journal, copied_now, running.is_empty())) }
         @if let Some(run) = &automatic { (automatic_run(run, &running)) }
@@ -80,7 +99,12 @@ pub(super) async fn progress(request: &Request) -> Result<Markup, PageError> {
 
 fn not_started(planned: &PlannedMove) -> RunningMove {
     let (from, to) = (planned.from.clone(), planned.to.clone());
-    RunningMove { from, to, total_bytes: planned.copied_bytes(), ..RunningMove::default() }
+    RunningMove {
+        from,
+        to,
+        total_bytes: planned.copied_bytes(),
+        ..RunningMove::default()
+    }
 }
 
 /// How far the controller has come with its plan.
@@ -91,8 +115,14 @@ fn automatic_run(run: &AutomaticRun, running: &BTreeMap<PartitionName, RunningMo
         "imbalance" => "Imbalance",
         other => other,
     };
-    let started = run.running.iter().filter_map(|name| running.get(name)).map(|it| it.total_bytes - it.copied_bytes);
-    let left: u64 = started.chain(run.next.iter().map(PlannedMove::copied_bytes)).sum();
+    let started = run
+        .running
+        .iter()
+        .filter_map(|name| running.get(name))
+        .map(|it| it.total_bytes - it.copied_bytes);
+    let left: u64 = started
+        .chain(run.next.iter().map(PlannedMove::copied_bytes))
+        .sum();
     let done = run.total.saturating_sub(run.waiting + run.running.len());
     let unlisted = run.waiting.saturating_sub(run.next.len());
     html! {
@@ -113,7 +143,10 @@ fn automatic_run(run: &AutomaticRun, running: &BTreeMap<PartitionName, RunningMo
 
 /// How far the run of a command has come. `copied_now` is the size of its unfinished copies.
 fn run(request: &Request, journal: &Journal, copied_now: u64, is_still: bool) -> Markup {
-    let (total, copied) = (journal.bytes.total, (journal.bytes.done + copied_now).min(journal.bytes.total));
+    let (total, copied) = (
+        journal.bytes.total,
+        (journal.bytes.done + copied_now).min(journal.bytes.total),
+    );
     html! {
         (ui::figures(html! {
             (ui::figure("Command", journal.command(), html! { "started " (ui::ago(journal.began_ms, request.now_ms())) }))
@@ -132,14 +165,34 @@ fn run(request: &Request, journal: &Journal, copied_now: u64, is_still: bool) ->
 /// The plan of `dohle rebalance`, or of `dohle drain` for the broker in the query.
 pub(super) async fn plan(request: &Request) -> Result<Markup, PageError> {
     let drained: Option<i32> = request.query().number("drain")?;
-    let survey = request.admin().survey(&BTreeSet::from_iter(drained)).await?;
-    let goal =
-        if drained.is_some() { Goal::Drain } else { Goal::Balance { tolerance_percent: DEFAULT_TOLERANCE_PERCENT } };
+    let survey = request
+        .admin()
+        .survey(&BTreeSet::from_iter(drained))
+        .await?;
+    let goal = if drained.is_some() {
+        Goal::Drain
+    } else {
+        Goal::Balance {
+            tolerance_percent: DEFAULT_TOLERANCE_PERCENT,
+        }
+    };
     // A large cluster takes seconds, which must not hold up other pages.
-    let plan = request.search_runtime()?.spawn(async move { BalancePlan::new(survey, goal) }).await;
+    let plan = request
+        .search_runtime()?
+        .spawn(async move { BalancePlan::new(survey, goal) })
+        .await;
     let plan = plan.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
-    let mut command = request.command(if drained.is_some() { "drain" } else { "rebalance" });
-    command.extend(drained.map(|id| id.to_string()).into_iter().chain(["--yes".to_owned()]));
+    let mut command = request.command(if drained.is_some() {
+        "drain"
+    } else {
+        "rebalance"
+    });
+    command.extend(
+        drained
+            .map(|id| id.to_string())
+            .into_iter()
+            .chain(["--yes".to_owned()]),
+    );
     Ok(html! {
         @if let Some(id) = drained {
             p { "This is the plan that drains broker " (id) ". " a href=(request.path().with("view", "balance")) { "Show the plan for all brokers" } }
@@ -185,7 +238,10 @@ fn loads(request: &Request, plan: &BalancePlan) -> Markup {
             html! { @if broker.is_none_or(|it| it.state != BrokerState::Draining) { a href=(drain) { "Plan to drain " (id.0) } } },
         ]
     });
-    let has_traffic = plan.loads.values().any(|[load, _]| load.bytes_in + load.bytes_out > 0);
+    let has_traffic = plan
+        .loads
+        .values()
+        .any(|[load, _]| load.bytes_in + load.bytes_out > 0);
     let columns = [
         Column::short("Broker"),
         Column::short("Rack").shown_if(brokers.iter().any(|broker| broker.rack.is_some())),
@@ -201,7 +257,11 @@ fn loads(request: &Request, plan: &BalancePlan) -> Markup {
 
 fn moves(request: &Request, plan: &BalancePlan) -> Markup {
     let listing = Listing::new(&request.current_url(), "partition");
-    let moves: Vec<_> = plan.moves.iter().filter(|it| listing.matches(&it.partition.0)).collect();
+    let moves: Vec<_> = plan
+        .moves
+        .iter()
+        .filter(|it| listing.matches(&it.partition.0))
+        .collect();
     let rows = listing.visible(&moves).iter().map(|it| {
         let (topic, index) = &it.partition;
         [
@@ -222,6 +282,9 @@ fn moves(request: &Request, plan: &BalancePlan) -> Markup {
         Column::text("To brokers"),
         Column::number("To copy"),
     ];
-    let table = Table::new("Planned moves", columns).rows(rows).listing(&listing, moves.len()).searchable();
+    let table = Table::new("Planned moves", columns)
+        .rows(rows)
+        .listing(&listing, moves.len())
+        .searchable();
     html! { (table.empty("The plan moves nothing", "A new broker or an uneven load makes moves appear here.")) }
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use dohle_client::admin::{
-    BrokerCondition, ConfigEntry, ConfigResourceType, ConfigSource, DescribeConfigsOptions, LogDirDescription, Rates,
-    TRAFFIC_STEP, only,
+    BrokerCondition, ConfigEntry, ConfigResourceType, ConfigSource, DescribeConfigsOptions,
+    LogDirDescription, Rates, TRAFFIC_STEP, only,
 };
 use dohle_client::{ClientError, Node};
 use futures_util::future::join;
@@ -19,7 +19,12 @@ pub(super) async fn show(request: Request) -> PageResult {
     let view = request.query().text("view");
     let condition = match request.liveness() {
         _ if node.is_fenced => BrokerCondition::Down,
-        Some(liveness) if liveness.brokers.iter().any(|(it, _)| it.id == node.id && !it.is_fenced) => {
+        Some(liveness)
+            if liveness
+                .brokers
+                .iter()
+                .any(|(it, _)| it.id == node.id && !it.is_fenced) =>
+        {
             liveness.condition(node.id)
         }
         _ => BrokerCondition::Up,
@@ -36,21 +41,36 @@ pub(super) async fn show(request: Request) -> PageResult {
         ),
         None | Some("settings") if condition != BrokerCondition::Up => ui::refreshing(
             "broker",
-            ui::empty("Unknown", "Only the broker itself knows its traffic, its data and its settings."),
+            ui::empty(
+                "Unknown",
+                "Only the broker itself knows its traffic, its data and its settings.",
+            ),
         ),
         None => {
-            let (rates, directories) = join(rates(&request, node.id), directories(&request, node.id)).await;
+            let (rates, directories) =
+                join(rates(&request, node.id), directories(&request, node.id)).await;
             ui::refreshing("broker", data(&request, &rates, directories?.as_deref()))
         }
         Some("settings") => ui::refreshing("broker", settings(&request, node.id).await?),
-        Some(other) => return Err(PageError::not_found(format!("A broker has no view called “{other}”."))),
+        Some(other) => {
+            return Err(PageError::not_found(format!(
+                "A broker has no view called “{other}”."
+            )));
+        }
     };
     let page = Page::new(Section::Brokers, format!("Broker {}", node.id), body)
         .parent("Brokers", request.url(&["brokers"]))
         .badge(condition_badge(condition))
-        .badge(ui::muted(ui::literal(format_args!("{}:{}", node.host, node.port))))
+        .badge(ui::muted(ui::literal(format_args!(
+            "{}:{}",
+            node.host, node.port
+        ))))
         .tab("Traffic and data", request.path(), view.is_none())
-        .tab("Settings", request.path().with("view", "settings"), view.is_some());
+        .tab(
+            "Settings",
+            request.path().with("view", "settings"),
+            view.is_some(),
+        );
     Ok(page.into())
 }
 
@@ -60,14 +80,23 @@ async fn find(request: &Request) -> Result<Node, PageError> {
         described => described?,
     };
     let name = request.name("broker");
-    let node = described.nodes.into_iter().find(|node| node.id.to_string() == name);
-    node.ok_or_else(|| PageError::not_found(format!("The cluster has no broker with the id “{name}”.")))
+    let node = described
+        .nodes
+        .into_iter()
+        .find(|node| node.id.to_string() == name);
+    node.ok_or_else(|| {
+        PageError::not_found(format!("The cluster has no broker with the id “{name}”."))
+    })
 }
 
 /// The broker's rates in the last hour, the newest first.
 async fn rates(request: &Request, id: i32) -> Result<Vec<Rates>, ClientError> {
     let mut history = request.admin().describe_traffic_history().await?;
-    match history.unanswered.into_iter().find(|(broker, _)| *broker == id) {
+    match history
+        .unanswered
+        .into_iter()
+        .find(|(broker, _)| *broker == id)
+    {
         Some((_, error)) => Err(error),
         None => Ok(history.by_broker.remove(&id).unwrap_or_default()),
     }
@@ -77,19 +106,34 @@ async fn rates(request: &Request, id: i32) -> Result<Vec<Rates>, ClientError> {
 fn charts(request: &Request, history: &Result<Vec<Rates>, ClientError>) -> Markup {
     let rates = match history {
         Ok(rates) => rates,
-        Err(error) if error.is_authorization_failure() || matches!(error, ClientError::Unsupported(_)) => {
+        Err(error)
+            if error.is_authorization_failure() || matches!(error, ClientError::Unsupported(_)) =>
+        {
             return html! {};
         }
-        Err(error) => return ui::notice(Tone::Warning, "The traffic is not known", error.message()),
+        Err(error) => {
+            return ui::notice(Tone::Warning, "The traffic is not known", error.message());
+        }
     };
-    let (now_ms, step_ms) = (request.now_ms(), i64::try_from(TRAFFIC_STEP.as_millis()).unwrap_or(0));
+    let (now_ms, step_ms) = (
+        request.now_ms(),
+        i64::try_from(TRAFFIC_STEP.as_millis()).unwrap_or(0),
+    );
     let series = |label: &str, value: fn(&Rates) -> f64| {
-        let mut points: Vec<_> =
-            (0..).zip(rates).map(|(steps, rates)| (now_ms - steps * step_ms, value(rates))).collect();
+        let mut points: Vec<_> = (0..)
+            .zip(rates)
+            .map(|(steps, rates)| (now_ms - steps * step_ms, value(rates)))
+            .collect();
         points.reverse();
-        Series { label: label.to_owned(), points }
+        Series {
+            label: label.to_owned(),
+            points,
+        }
     };
-    let bytes = vec![series("Produced", |rates| rates.bytes_in), series("Consumed", |rates| rates.bytes_out)];
+    let bytes = vec![
+        series("Produced", |rates| rates.bytes_in),
+        series("Consumed", |rates| rates.bytes_out),
+    ];
     let records = vec![series("Produced", |rates| rates.records_in)];
     ui::columns(html! {
         (Chart { title: "Traffic", remark: "", unit: Unit::BytesPerSecond, series: bytes, now_ms })
@@ -98,8 +142,16 @@ fn charts(request: &Request, history: &Result<Vec<Rates>, ClientError>) -> Marku
 }
 
 /// Returns `None` if the viewer may not see them.
-async fn directories(request: &Request, id: i32) -> Result<Option<Vec<LogDirDescription>>, ClientError> {
-    match only(request.admin().describe_log_dirs(&BTreeSet::from([id])).await) {
+async fn directories(
+    request: &Request,
+    id: i32,
+) -> Result<Option<Vec<LogDirDescription>>, ClientError> {
+    match only(
+        request
+            .admin()
+            .describe_log_dirs(&BTreeSet::from([id]))
+            .await,
+    ) {
         Err(error) if error.is_authorization_failure() => Ok(None),
         described => described.map(Some),
     }
@@ -110,7 +162,8 @@ fn data(
     rates: &Result<Vec<Rates>, ClientError>,
     directories: Option<&[LogDirDescription]>,
 ) -> Markup {
-    let sum = |of: fn(&LogDirDescription) -> u64| directories.map(|all| all.iter().map(of).sum::<u64>());
+    let sum =
+        |of: fn(&LogDirDescription) -> u64| directories.map(|all| all.iter().map(of).sum::<u64>());
     let (replicas, size) = (sum(|it| it.replicas.len() as u64), sum(size_bytes));
     html! {
         (ui::figures(html! {
@@ -133,7 +186,11 @@ fn data(
 }
 
 fn size_bytes(directory: &LogDirDescription) -> u64 {
-    directory.replicas.iter().map(|replica| u64::try_from(replica.size_bytes).unwrap_or(0)).sum()
+    directory
+        .replicas
+        .iter()
+        .map(|replica| u64::try_from(replica.size_bytes).unwrap_or(0))
+        .sum()
 }
 
 fn directories_table(directories: &[LogDirDescription]) -> Markup {
@@ -158,12 +215,22 @@ fn directories_table(directories: &[LogDirDescription]) -> Markup {
 
 fn replicas_table(request: &Request, directories: &[LogDirDescription]) -> Markup {
     let listing = Listing::new(&request.current_url(), "-size");
-    let replicas =
-        directories.iter().flat_map(|directory| directory.replicas.iter().map(move |it| (it, &directory.path)));
-    let mut replicas: Vec<_> = replicas.filter(|(replica, _)| listing.matches(&replica.partition.0)).collect();
+    let replicas = directories.iter().flat_map(|directory| {
+        directory
+            .replicas
+            .iter()
+            .map(move |it| (it, &directory.path))
+    });
+    let mut replicas: Vec<_> = replicas
+        .filter(|(replica, _)| listing.matches(&replica.partition.0))
+        .collect();
     match listing.sort_key() {
-        "partition" => listing.sort(&mut replicas, |(left, _), (right, _)| left.partition.cmp(&right.partition)),
-        _ => listing.sort(&mut replicas, |(left, _), (right, _)| left.size_bytes.cmp(&right.size_bytes)),
+        "partition" => listing.sort(&mut replicas, |(left, _), (right, _)| {
+            left.partition.cmp(&right.partition)
+        }),
+        _ => listing.sort(&mut replicas, |(left, _), (right, _)| {
+            left.size_bytes.cmp(&right.size_bytes)
+        }),
     }
     let rows = listing.visible(&replicas).iter().map(|(replica, path)| {
         let (topic, index) = &replica.partition;
@@ -185,15 +252,26 @@ fn replicas_table(request: &Request, directories: &[LogDirDescription]) -> Marku
         Column::text("Log directory").shown_if(directories.len() > 1),
         Column::number("Size").sortable("size"),
     ];
-    let table = Table::new("Replicas", columns).rows(rows).listing(&listing, replicas.len()).searchable();
+    let table = Table::new("Replicas", columns)
+        .rows(rows)
+        .listing(&listing, replicas.len())
+        .searchable();
     html! { (table.empty("This broker has no replicas", "New topics get replicas here, and dohle rebalance moves existing ones.")) }
 }
 
 async fn settings(request: &Request, id: i32) -> Result<Markup, PageError> {
     let resources = [ConfigResourceType::Broker.named(id)];
-    let entries = only(request.admin().describe_configs(&resources, &DescribeConfigsOptions::default()).await)?;
+    let entries = only(
+        request
+            .admin()
+            .describe_configs(&resources, &DescribeConfigsOptions::default())
+            .await,
+    )?;
     let listing = Listing::new(&request.current_url(), "");
-    let mut entries: Vec<_> = entries.iter().filter(|entry| listing.matches(&entry.name)).collect();
+    let mut entries: Vec<_> = entries
+        .iter()
+        .filter(|entry| listing.matches(&entry.name))
+        .collect();
     entries.sort_by_key(|entry| (entry.source == ConfigSource::Default, &entry.name));
     let rows = listing.visible(&entries).iter().map(|entry| {
         [
@@ -203,8 +281,15 @@ async fn settings(request: &Request, id: i32) -> Result<Markup, PageError> {
             html! { @if entry.is_read_only { "With a restart" } @else { "At runtime" } },
         ]
     });
-    let columns = [Column::text("Name"), Column::text("Value"), Column::short("Set"), Column::short("Changes")];
-    Ok(html! { (Table::new("Settings", columns).rows(rows).listing(&listing, entries.len()).searchable()) })
+    let columns = [
+        Column::text("Name"),
+        Column::text("Value"),
+        Column::short("Set"),
+        Column::short("Changes"),
+    ];
+    Ok(
+        html! { (Table::new("Settings", columns).rows(rows).listing(&listing, entries.len()).searchable()) },
+    )
 }
 
 fn value(entry: &ConfigEntry) -> Markup {

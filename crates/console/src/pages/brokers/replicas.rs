@@ -20,8 +20,9 @@ pub(super) async fn out_of_sync(request: &Request) -> Result<Markup, PageError> 
         found => (found?, true),
     };
     let listing = Listing::new(&request.current_url(), "partition");
-    let is_wanted =
-        |it: &&OutOfSyncReplica| broker.is_none_or(|id| id == it.broker) && listing.matches(&it.partition.0);
+    let is_wanted = |it: &&OutOfSyncReplica| {
+        broker.is_none_or(|id| id == it.broker) && listing.matches(&it.partition.0)
+    };
     let mut replicas: Vec<_> = found.replicas.iter().filter(is_wanted).collect();
     listing.sort(&mut replicas, |left, right| match listing.sort_key() {
         "broker" => left.broker.cmp(&right.broker),
@@ -47,13 +48,24 @@ pub(super) async fn out_of_sync(request: &Request) -> Result<Markup, PageError> 
         Column::short("Replica on").sortable("broker"),
         Column::short("Leader").minor(),
         Column::text("Why"),
-        Column::number("Records behind").sortable("behind").minor().shown_if(is_explained),
-        Column::number("Last caught up").sortable("time").minor().shown_if(is_explained),
+        Column::number("Records behind")
+            .sortable("behind")
+            .minor()
+            .shown_if(is_explained),
+        Column::number("Last caught up")
+            .sortable("time")
+            .minor()
+            .shown_if(is_explained),
     ];
-    let mut table = Table::new("Replicas", columns).rows(rows).listing(&listing, replicas.len()).searchable();
+    let mut table = Table::new("Replicas", columns)
+        .rows(rows)
+        .listing(&listing, replicas.len())
+        .searchable();
     if let Some(id) = broker {
         let all = request.current_url().without("broker").without("page");
-        table = table.tools(html! { span { "On broker " (id) ". " a href=(all) { "Show those of all brokers" } } });
+        table = table.tools(
+            html! { span { "On broker " (id) ". " a href=(all) { "Show those of all brokers" } } },
+        );
     }
     let is_complete = found.unanswered.is_empty() && !request.is_in_doubt();
     Ok(html! {
@@ -71,8 +83,14 @@ pub(super) async fn out_of_sync(request: &Request) -> Result<Markup, PageError> 
 /// One notice for the replicas of a broker that have the same cause, the most frequent first.
 fn advice(replicas: &[&OutOfSyncReplica]) -> Markup {
     let mut problems = BTreeMap::new();
-    for replica in replicas.iter().filter(|replica| replica.cause != OutOfSyncCause::Unknown) {
-        problems.entry((replica.broker, replica.cause)).or_insert((0_usize, replica)).0 += 1;
+    for replica in replicas
+        .iter()
+        .filter(|replica| replica.cause != OutOfSyncCause::Unknown)
+    {
+        problems
+            .entry((replica.broker, replica.cause))
+            .or_insert((0_usize, replica))
+            .0 += 1;
     }
     let mut problems: Vec<_> = problems.into_values().collect();
     problems.sort_by_key(|(count, _)| std::cmp::Reverse(*count));
@@ -91,22 +109,27 @@ async fn from_metadata(admin: &Admin) -> Result<OutOfSyncReplicas, ClientError> 
     let mut found = OutOfSyncReplicas::default();
     for (topic, description) in admin.list_topics().await? {
         for partition in &description.partitions {
-            let missing = partition.replicas.iter().filter(|id| !partition.isr.contains(id));
-            found.replicas.extend(missing.map(|&broker| OutOfSyncReplica {
-                partition: (topic.clone(), partition.index),
-                broker,
-                leader: partition.leader,
-                is_being_added: false,
-                cause: match partition.leader {
-                    _ if !alive.contains(&broker) => OutOfSyncCause::BrokerDown,
-                    None => OutOfSyncCause::NoLeader,
-                    Some(_) => OutOfSyncCause::Unknown,
-                },
-                detail: None,
-                records_behind: None,
-                since_caught_up: None,
-                since_fetch: None,
-            }));
+            let missing = partition
+                .replicas
+                .iter()
+                .filter(|id| !partition.isr.contains(id));
+            found
+                .replicas
+                .extend(missing.map(|&broker| OutOfSyncReplica {
+                    partition: (topic.clone(), partition.index),
+                    broker,
+                    leader: partition.leader,
+                    is_being_added: false,
+                    cause: match partition.leader {
+                        _ if !alive.contains(&broker) => OutOfSyncCause::BrokerDown,
+                        None => OutOfSyncCause::NoLeader,
+                        Some(_) => OutOfSyncCause::Unknown,
+                    },
+                    detail: None,
+                    records_behind: None,
+                    since_caught_up: None,
+                    since_fetch: None,
+                }));
         }
     }
     Ok(found)

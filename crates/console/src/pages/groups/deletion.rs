@@ -13,13 +13,19 @@ pub(super) async fn confirm(request: Request) -> PageResult {
     let group = Group::load(&request, LagDetail::Partitions).await?;
     let topic = request.query().get("topic");
     let (offsets, setting) = match group.lag.is_share_group() {
-        true => ("start offsets and the state of all records", "share.auto.offset.reset"),
+        true => (
+            "start offsets and the state of all records",
+            "share.auto.offset.reset",
+        ),
         false => ("committed offsets", "auto.offset.reset"),
     };
     let (label, extent) = match topic {
         Some(name) => {
             let partitions = ui::count(offsets_in(&group, name)?.partitions.len(), "partition");
-            ("Delete offsets", html! { "its " (offsets) " in " (partitions) " of " strong { (ui::name(name)) } })
+            (
+                "Delete offsets",
+                html! { "its " (offsets) " in " (partitions) " of " strong { (ui::name(name)) } },
+            )
         }
         None => ("Delete group", html! { "its " (offsets) " in every topic" }),
     };
@@ -56,24 +62,50 @@ pub(super) async fn confirm(request: Request) -> PageResult {
 
 pub(super) async fn apply(request: Request) -> PageResult {
     let group = Group::load(&request, LagDetail::Partitions).await?;
-    let (admin, id, topic) = (request.admin(), group.id, topic_in(request.form(), request.query()));
+    let (admin, id, topic) = (
+        request.admin(),
+        group.id,
+        topic_in(request.form(), request.query()),
+    );
     let (next, text) = match topic {
         None => {
             only(admin.delete_consumer_groups(&[id.to_owned()]).await).map_err(change_error)?;
-            (request.url(&["groups"]), format!("The group {id} is deleted."))
+            (
+                request.url(&["groups"]),
+                format!("The group {id} is deleted."),
+            )
         }
         Some(name) => {
-            let partitions =
-                offsets_in(&group, name)?.partitions.keys().map(|index| (name.to_owned(), *index)).collect();
+            let partitions = offsets_in(&group, name)?
+                .partitions
+                .keys()
+                .map(|index| (name.to_owned(), *index))
+                .collect();
             let deleted = match group.lag.is_share_group() {
-                true => admin.delete_share_group_offsets(id, &BTreeSet::from([name.to_owned()])).await.and_then(only),
-                false => admin.delete_consumer_group_offsets(id, &partitions).await.and_then(all).map(drop),
+                true => admin
+                    .delete_share_group_offsets(id, &BTreeSet::from([name.to_owned()]))
+                    .await
+                    .and_then(only),
+                false => admin
+                    .delete_consumer_group_offsets(id, &partitions)
+                    .await
+                    .and_then(all)
+                    .map(drop),
             };
             deleted.map_err(change_error)?;
-            (group.url(), format!("The offsets of {id} in {name} are deleted."))
+            (
+                group.url(),
+                format!("The offsets of {id} in {name} are deleted."),
+            )
         }
     };
-    Ok(Response::Redirect(next, Some(Notice { text, command: Some(ui::shell_words(command(&group, topic))) })))
+    Ok(Response::Redirect(
+        next,
+        Some(Notice {
+            text,
+            command: Some(ui::shell_words(command(&group, topic))),
+        }),
+    ))
 }
 
 /// A POST to the address of the confirmation means what that page says, and so must not delete the whole group.
@@ -83,12 +115,20 @@ fn topic_in<'a>(form: &'a Parameters, query: &'a Parameters) -> Option<&'a str> 
 
 fn offsets_in<'a>(group: &'a Group<'_>, topic: &str) -> Result<&'a TopicLag, PageError> {
     let found = group.lag.topics.get(topic);
-    found.ok_or_else(|| PageError::not_found(format!("The group has no offsets in the topic \"{topic}\".")))
+    found.ok_or_else(|| {
+        PageError::not_found(format!(
+            "The group has no offsets in the topic \"{topic}\"."
+        ))
+    })
 }
 
 fn command(group: &Group<'_>, topic: Option<&str>) -> Vec<String> {
     match topic {
-        Some(name) => [group.command("--delete-offsets"), option(group.topic_options().0, name)].concat(),
+        Some(name) => [
+            group.command("--delete-offsets"),
+            option(group.topic_options().0, name),
+        ]
+        .concat(),
         None => group.command("--delete"),
     }
 }
@@ -99,7 +139,10 @@ mod tests {
 
     #[test]
     fn topic_in_the_address_spares_the_rest_of_the_group() {
-        let (none, some) = (Parameters::default(), Parameters::parse(b"topic=t").unwrap());
+        let (none, some) = (
+            Parameters::default(),
+            Parameters::parse(b"topic=t").unwrap(),
+        );
         assert_eq!(topic_in(&none, &some), Some("t"));
         assert_eq!(topic_in(&some, &none), Some("t"));
         assert_eq!(topic_in(&none, &none), None);

@@ -4,12 +4,16 @@ use std::collections::BTreeMap;
 
 use dohle_client::ClientError;
 use dohle_client::admin::{
-    BlockingCause, Lag, LagDetail, LagFinding, MemberDescription, PartitionProgress, Rebalance, ShareDeliveries, only,
+    BlockingCause, Lag, LagDetail, LagFinding, MemberDescription, PartitionProgress, Rebalance,
+    ShareDeliveries, only,
 };
 use futures_util::future::join4;
 use maud::{Markup, Render as _, html};
 
-use super::{Group, Membership, host_of, lag_age, lag_records, name_of, reads_topics, rebalances, streams, total_lag};
+use super::{
+    Group, Membership, host_of, lag_age, lag_records, name_of, reads_topics, rebalances, streams,
+    total_lag,
+};
 use crate::history::group_lag_chart;
 use crate::http::{PageResult, Request};
 use crate::pages::brokers::unanswered;
@@ -25,10 +29,17 @@ struct Row<'a> {
 
 pub(super) async fn show(request: Request) -> PageResult {
     let group = Group::load(&request, LagDetail::Partitions).await?;
-    let (membership, deliveries, latest, charts) =
-        join4(group.membership(), deliveries(&group), latest_rebalance(&group), group_lag_chart(&request, group.id))
-            .await;
-    let not_ready_cause = membership.as_ref().ok().and_then(|it| it.not_ready_cause.as_ref());
+    let (membership, deliveries, latest, charts) = join4(
+        group.membership(),
+        deliveries(&group),
+        latest_rebalance(&group),
+        group_lag_chart(&request, group.id),
+    )
+    .await;
+    let not_ready_cause = membership
+        .as_ref()
+        .ok()
+        .and_then(|it| it.not_ready_cause.as_ref());
     let body = html! {
         (figures(&group, membership.as_ref().ok(), deliveries.as_ref().and_then(|it| it.as_ref().ok())))
         @if let Some(cause) = not_ready_cause { (streams::not_ready_notice(cause)) }
@@ -55,8 +66,17 @@ async fn deliveries(group: &Group<'_>) -> Option<Result<ShareDeliveries, ClientE
     if !group.lag.is_share_group() {
         return None;
     }
-    match group.request.admin().describe_share_deliveries(group.id).await {
-        Err(error) if error.is_authorization_failure() || matches!(error, ClientError::Unsupported(_)) => None,
+    match group
+        .request
+        .admin()
+        .describe_share_deliveries(group.id)
+        .await
+    {
+        Err(error)
+            if error.is_authorization_failure() || matches!(error, ClientError::Unsupported(_)) =>
+        {
+            None
+        }
         deliveries => Some(deliveries),
     }
 }
@@ -64,13 +84,34 @@ async fn deliveries(group: &Group<'_>) -> Option<Result<ShareDeliveries, ClientE
 /// The tab with all rebalances reports an error.
 async fn latest_rebalance(group: &Group<'_>) -> Option<Rebalance> {
     group.lag.rebalanced_at_ms?;
-    only(group.request.admin().describe_rebalances(&[group.id.to_owned()]).await).ok()?.into_iter().next()
+    only(
+        group
+            .request
+            .admin()
+            .describe_rebalances(&[group.id.to_owned()])
+            .await,
+    )
+    .ok()?
+    .into_iter()
+    .next()
 }
 
-fn figures(group: &Group<'_>, membership: Option<&Membership>, deliveries: Option<&ShareDeliveries>) -> Markup {
+fn figures(
+    group: &Group<'_>,
+    membership: Option<&Membership>,
+    deliveries: Option<&ShareDeliveries>,
+) -> Markup {
     let (lag, total) = (&group.lag, total_lag(Some(&group.lag)));
-    let (label, remark) = if lag.is_share_group() { ("Backlog", "unfinished records") } else { ("Lag", "records") };
-    let source = if lag.is_age_estimated { "oldest record, estimated" } else { "oldest record" };
+    let (label, remark) = if lag.is_share_group() {
+        ("Backlog", "unfinished records")
+    } else {
+        ("Lag", "records")
+    };
+    let source = if lag.is_age_estimated {
+        "oldest record, estimated"
+    } else {
+        "oldest record"
+    };
     ui::figures(html! {
         @if reads_topics(&lag.protocol_type) {
             // A notice names the deleted records.
@@ -102,13 +143,22 @@ fn next_offset(progress: &PartitionProgress) -> Option<i64> {
 }
 
 /// What keeps the group from catching up.
-fn findings(group: &Group<'_>, deliveries: Option<&Result<ShareDeliveries, ClientError>>) -> Markup {
+fn findings(
+    group: &Group<'_>,
+    deliveries: Option<&Result<ShareDeliveries, ClientError>>,
+) -> Markup {
     let total = group.lag.total();
     let waits_for_transaction = |it: &&PartitionProgress| {
-        next_offset(it).is_some_and(|next| it.last_stable_offset == Some(next) && it.end_offset > Some(next))
+        next_offset(it)
+            .is_some_and(|next| it.last_stable_offset == Some(next) && it.end_offset > Some(next))
     };
-    let waiting =
-        group.lag.topics.values().flat_map(|topic| topic.partitions.values()).filter(waits_for_transaction).count();
+    let waiting = group
+        .lag
+        .topics
+        .values()
+        .flat_map(|topic| topic.partitions.values())
+        .filter(waits_for_transaction)
+        .count();
     html! {
         @if group.lag.is_lag_omitted {
             (ui::notice(Tone::Warning, "The lag was not measured", "The group has too many offsets for one request."))
@@ -180,7 +230,10 @@ fn delivery_findings(group: &Group<'_>, deliveries: &ShareDeliveries) -> Markup 
 
 /// Leads to the record at an offset.
 fn offset_link(group: &Group<'_>, topic: &str, index: i32, offset: i64) -> Markup {
-    let url = group.request.url(&["topics", topic, "records"]).with("partition", index);
+    let url = group
+        .request
+        .url(&["topics", topic, "records"])
+        .with("partition", index);
     html! { a href=(url.with("offset", offset).to_string()) { (ui::literal(offset)) } }
 }
 
@@ -200,58 +253,106 @@ fn topics(group: &Group<'_>) -> Markup {
         compare(listing.sort_key(), left.1.lag, right.1.lag).unwrap_or_else(|| left.0.cmp(right.0))
     });
     let rows = listing.visible(&topics).iter().map(|(name, topic)| {
-        let change = |label, page| ui::button(Emphasis::Plain, label, group.url().join(page).with("topic", name));
+        let change = |label, page| {
+            ui::button(
+                Emphasis::Plain,
+                label,
+                group.url().join(page).with("topic", name),
+            )
+        };
         [
             ui::link(group.request.url(&["topics", name]), name),
             ui::number(topic.partitions.len()),
             lag_records(topic.lag),
             lag_age(topic.lag, group.lag.is_age_estimated),
-            ui::inline(html! { (change("Reset offsets", "reset")) (change("Delete offsets", "delete")) }),
+            ui::inline(
+                html! { (change("Reset offsets", "reset")) (change("Delete offsets", "delete")) },
+            ),
         ]
     });
     let columns = [
         Column::text("Topic").sortable("name"),
         Column::number("Partitions").minor(),
-        Column::number(if group.lag.is_share_group() { "Backlog" } else { "Lag" }).sortable("lag"),
+        Column::number(if group.lag.is_share_group() {
+            "Backlog"
+        } else {
+            "Lag"
+        })
+        .sortable("lag"),
         Column::number("Behind").sortable("age"),
-        Column::actions().minor().shown_if(!group.request.is_read_only()),
+        Column::actions()
+            .minor()
+            .shown_if(!group.request.is_read_only()),
     ];
-    Table::new("Topics", columns).rows(rows).listing(&listing, topics.len()).render()
+    Table::new("Topics", columns)
+        .rows(rows)
+        .listing(&listing, topics.len())
+        .render()
 }
 
 fn partitions(group: &Group<'_>, members: &[MemberDescription]) -> Markup {
     let mut rows = BTreeMap::<(&str, i32), Row<'_>>::new();
     for (name, topic) in &group.lag.topics {
         let partitions = topic.partitions.iter();
-        rows.extend(
-            partitions.map(|(index, it)| ((name.as_str(), *index), Row { progress: *it, members: Vec::new() })),
-        );
+        rows.extend(partitions.map(|(index, it)| {
+            (
+                (name.as_str(), *index),
+                Row {
+                    progress: *it,
+                    members: Vec::new(),
+                },
+            )
+        }));
     }
     for member in members {
         for (topic, index) in &member.assignment {
-            rows.entry((topic.as_str(), *index)).or_default().members.push(member);
+            rows.entry((topic.as_str(), *index))
+                .or_default()
+                .members
+                .push(member);
         }
     }
     let listing = Listing::new(&group.request.current_url(), "partition");
-    let has_member =
-        |row: &Row<'_>| row.members.iter().any(|it| listing.matches(name_of(it)) || listing.matches(&it.host));
-    let mut rows: Vec<_> =
-        rows.into_iter().filter(|((topic, _), row)| listing.matches(topic) || has_member(row)).collect();
+    let has_member = |row: &Row<'_>| {
+        row.members
+            .iter()
+            .any(|it| listing.matches(name_of(it)) || listing.matches(&it.host))
+    };
+    let mut rows: Vec<_> = rows
+        .into_iter()
+        .filter(|((topic, _), row)| listing.matches(topic) || has_member(row))
+        .collect();
     listing.sort(&mut rows, |left, right| {
-        compare(listing.sort_key(), left.1.progress.lag, right.1.progress.lag).unwrap_or_else(|| left.0.cmp(&right.0))
+        compare(
+            listing.sort_key(),
+            left.1.progress.lag,
+            right.1.progress.lag,
+        )
+        .unwrap_or_else(|| left.0.cmp(&right.0))
     });
     let is_share = group.lag.is_share_group();
     let columns = [
         Column::text("Topic").sortable("partition"),
         Column::short("Partition"),
         Column::text(if is_share { "Members" } else { "Member" }).minor(),
-        Column::number(if is_share { "First unfinished" } else { "Committed offset" }).minor(),
+        Column::number(if is_share {
+            "First unfinished"
+        } else {
+            "Committed offset"
+        })
+        .minor(),
         Column::number("End offset").minor(),
         Column::number(if is_share { "Backlog" } else { "Lag" }).sortable("lag"),
         Column::number("Behind").sortable("age"),
     ];
-    let cells = listing.visible(&rows).iter().map(|((topic, index), row)| partition_cells(group, topic, *index, row));
-    let table = Table::new("Partitions", columns).rows(cells).listing(&listing, rows.len()).searchable();
+    let cells = listing
+        .visible(&rows)
+        .iter()
+        .map(|((topic, index), row)| partition_cells(group, topic, *index, row));
+    let table = Table::new("Partitions", columns)
+        .rows(cells)
+        .listing(&listing, rows.len())
+        .searchable();
     table
         .empty(
             "No offsets",
@@ -261,7 +362,12 @@ fn partitions(group: &Group<'_>, members: &[MemberDescription]) -> Markup {
 }
 
 fn partition_cells(group: &Group<'_>, topic: &str, index: i32, row: &Row<'_>) -> [Markup; 7] {
-    let PartitionProgress { offset, end_offset, last_stable_offset, lag } = row.progress;
+    let PartitionProgress {
+        offset,
+        end_offset,
+        last_stable_offset,
+        lag,
+    } = row.progress;
     let member = match row.members.as_slice() {
         [] => ui::absent(),
         [member] => html! { (ui::name(name_of(member))) " " (ui::muted(host_of(member))) },

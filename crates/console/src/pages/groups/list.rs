@@ -9,7 +9,9 @@ use dohle_protocol::ErrorCode;
 use futures_util::future::{join, join_all};
 use maud::{Markup, Render as _, html};
 
-use super::{OFFSETS_TOPIC, lag_age, lag_records, reads_topics, state_badge, total_lag, type_label};
+use super::{
+    OFFSETS_TOPIC, lag_age, lag_records, reads_topics, state_badge, total_lag, type_label,
+};
 use crate::http::{PageError, PageResult, Request, Url};
 use crate::pages::brokers::{is_told, unanswered, without_coordinator, without_retries};
 use crate::ui::{self, Column, Listing, Page, Section, Table, Tone};
@@ -53,10 +55,16 @@ struct Selection<'a> {
 
 pub(super) async fn show(request: Request) -> PageResult {
     let mut selection = Selection::load(&request).await?;
-    let needs_all = matches!(selection.listing.sort_key(), "members" | "lag" | "age" | "rebalanced");
+    let needs_all = matches!(
+        selection.listing.sort_key(),
+        "members" | "lag" | "age" | "rebalanced"
+    );
     let is_second_step = request.query().has(MEASURE_ALL);
     let body = if needs_all && selection.groups.len() > MEASURED_AT_ONCE_MAX && !is_second_step {
-        let waiting = ui::empty(html! { "Measuring " (ui::count(selection.groups.len(), "group")) }, ui::loading());
+        let waiting = ui::empty(
+            html! { "Measuring " (ui::count(selection.groups.len(), "group")) },
+            ui::loading(),
+        );
         ui::later_refreshing(selection.url.clone().with(MEASURE_ALL, "all"), waiting)
     } else {
         let measured = match needs_all {
@@ -76,19 +84,29 @@ pub(super) async fn show(request: Request) -> PageResult {
         }
         ui::refreshing("groups", table)
     };
-    let body = html! { (body) (crate::pages::visibility::note(&request, "groups and topics").await) };
+    let body =
+        html! { (body) (crate::pages::visibility::note(&request, "groups and topics").await) };
     Ok(Page::new(Section::Groups, "Groups", body).into())
 }
 
 async fn measure_all(request: &Request) -> Result<Measurements, ClientError> {
-    let lags = without_retries(request.admin()).list_group_lag(None, LagDetail::Topics).await?;
-    Ok(Measurements { groups: lags.groups, error: lags.failures.into_values().next() })
+    let lags = without_retries(request.admin())
+        .list_group_lag(None, LagDetail::Topics)
+        .await?;
+    Ok(Measurements {
+        groups: lags.groups,
+        error: lags.failures.into_values().next(),
+    })
 }
 
 async fn measure(request: &Request, groups: &[GroupListing]) -> Measurements {
     let ids: Vec<String> = groups.iter().map(|group| group.group_id.clone()).collect();
     let mut measured = Measurements::default();
-    for (id, lag) in request.admin().describe_group_lag(&ids, LagDetail::Topics).await {
+    for (id, lag) in request
+        .admin()
+        .describe_group_lag(&ids, LagDetail::Topics)
+        .await
+    {
         match lag {
             Ok(lag) => drop(measured.groups.insert(id, lag)),
             // The group has just been deleted.
@@ -103,7 +121,10 @@ async fn measure(request: &Request, groups: &[GroupListing]) -> Measurements {
 async fn list(request: &Request) -> Result<(Vec<GroupListing>, UnansweredBrokers), ClientError> {
     let admin = &without_retries(request.admin());
     let brokers = request.admin().list_node_ids().await?.into_iter();
-    merge(join_all(brokers.map(|id| async move { (id, admin.list_groups_of(id, &[], &[]).await) })).await)
+    merge(
+        join_all(brokers.map(|id| async move { (id, admin.list_groups_of(id, &[], &[]).await) }))
+            .await,
+    )
 }
 
 /// Puts the answers of brokers together, ordered by group id. Fails if none has answered.
@@ -115,7 +136,11 @@ fn merge(
     let (mut by_id, mut failures) = (BTreeMap::new(), UnansweredBrokers::new());
     for (broker, answer) in answers {
         match answer {
-            Ok(groups) => by_id.extend(groups.into_iter().map(|group| (group.group_id.clone(), group))),
+            Ok(groups) => by_id.extend(
+                groups
+                    .into_iter()
+                    .map(|group| (group.group_id.clone(), group)),
+            ),
             Err(error) => failures.push((broker, error)),
         }
     }
@@ -144,14 +169,28 @@ impl<'a> Selection<'a> {
         }
         let url = request.current_url().without(MEASURE_ALL);
         let listing = Listing::new(&url, "name");
-        let (listed, leaderless_count) =
-            join(list(request), request.admin().count_leaderless_partitions(OFFSETS_TOPIC)).await;
+        let (listed, leaderless_count) = join(
+            list(request),
+            request.admin().count_leaderless_partitions(OFFSETS_TOPIC),
+        )
+        .await;
         let (mut groups, unanswered) = listed?;
         groups.retain(|group| listing.matches(&group.group_id));
         let mut counts = BTreeMap::from([("", groups.len())]);
-        groups.iter().for_each(|group| *counts.entry(kind_of(group)).or_default() += 1);
+        groups
+            .iter()
+            .for_each(|group| *counts.entry(kind_of(group)).or_default() += 1);
         groups.retain(|group| kind.is_empty() || kind_of(group) == kind);
-        Ok(Self { request, url, listing, kind, counts, groups, unanswered, leaderless_count })
+        Ok(Self {
+            request,
+            url,
+            listing,
+            kind,
+            counts,
+            groups,
+            unanswered,
+            leaderless_count,
+        })
     }
 
     /// Whether every group has a coordinator that has answered.
@@ -170,13 +209,18 @@ impl<'a> Selection<'a> {
                 _ => lag.rebalanced_at_ms,
             }
         };
-        let mut rows: Vec<(Option<i64>, GroupListing)> = self.groups.drain(..).map(|it| (amount(&it), it)).collect();
-        self.listing.sort(&mut rows, |(left_amount, left), (right_amount, right)| match key {
-            "members" | "lag" | "age" | "rebalanced" => left_amount.cmp(right_amount),
-            "type" => (&left.group_type, &left.protocol_type).cmp(&(&right.group_type, &right.protocol_type)),
-            "state" => left.group_state.cmp(&right.group_state),
-            _ => left.group_id.cmp(&right.group_id),
-        });
+        let mut rows: Vec<(Option<i64>, GroupListing)> =
+            self.groups.drain(..).map(|it| (amount(&it), it)).collect();
+        self.listing.sort(
+            &mut rows,
+            |(left_amount, left), (right_amount, right)| match key {
+                "members" | "lag" | "age" | "rebalanced" => left_amount.cmp(right_amount),
+                "type" => (&left.group_type, &left.protocol_type)
+                    .cmp(&(&right.group_type, &right.protocol_type)),
+                "state" => left.group_state.cmp(&right.group_state),
+                _ => left.group_id.cmp(&right.group_id),
+            },
+        );
         self.groups = rows.into_iter().map(|(_, group)| group).collect();
     }
 
@@ -192,13 +236,31 @@ impl<'a> Selection<'a> {
             Column::number("Rebalanced")
                 .sortable("rebalanced")
                 .minor()
-                .shown_if(measured.groups.values().any(|lag| lag.rebalanced_at_ms.is_some())),
+                .shown_if(
+                    measured
+                        .groups
+                        .values()
+                        .any(|lag| lag.rebalanced_at_ms.is_some()),
+                ),
         ];
         let visible = self.listing.visible(&self.groups);
-        let rows = visible.iter().map(|group| self.row(group, measured.groups.get(&group.group_id)));
-        let table = Table::new("Groups", columns).rows(rows).listing(&self.listing, self.groups.len()).searchable();
-        let omitted = measured.groups.values().filter(|lag| lag.is_lag_omitted).count();
-        let headline = if self.kind.is_empty() { "No groups" } else { "No groups of this kind" };
+        let rows = visible
+            .iter()
+            .map(|group| self.row(group, measured.groups.get(&group.group_id)));
+        let table = Table::new("Groups", columns)
+            .rows(rows)
+            .listing(&self.listing, self.groups.len())
+            .searchable();
+        let omitted = measured
+            .groups
+            .values()
+            .filter(|lag| lag.is_lag_omitted)
+            .count();
+        let headline = if self.kind.is_empty() {
+            "No groups"
+        } else {
+            "No groups of this kind"
+        };
         html! {
             (unanswered(&self.unanswered))
             (without_coordinator("groups", OFFSETS_TOPIC, self.leaderless_count))
@@ -235,23 +297,41 @@ impl<'a> Selection<'a> {
     }
 
     fn topics(&self, lag: &GroupLag) -> Markup {
-        let links = lag.topics.keys().take(TOPICS_MAX).map(|name| ui::link(self.request.url(&["topics", name]), name));
+        let links = lag
+            .topics
+            .keys()
+            .take(TOPICS_MAX)
+            .map(|name| ui::link(self.request.url(&["topics", name]), name));
         let more = lag.topics.len().saturating_sub(TOPICS_MAX);
         html! { (ui::list(links)) @if more > 0 { (ui::muted(html! { " and " (ui::number(more)) " more" })) } }
     }
 
     fn filter(&self) -> Markup {
-        let is_offered =
-            |kind: &str| !matches!(kind, "streams" | "other") || kind == self.kind || self.counts.contains_key(kind);
-        let choices = KINDS.into_iter().filter(|(kind, _)| is_offered(kind)).map(|(kind, label)| {
-            let all = self.url.clone().without("page").without("kind");
-            let count = ui::at_least(self.counts.get(kind).copied().unwrap_or(0), self.is_complete());
-            (
-                html! { (label) " " (ui::muted(count)) },
-                if kind.is_empty() { all } else { all.with("kind", kind) },
-                kind == self.kind,
-            )
-        });
+        let is_offered = |kind: &str| {
+            !matches!(kind, "streams" | "other")
+                || kind == self.kind
+                || self.counts.contains_key(kind)
+        };
+        let choices =
+            KINDS
+                .into_iter()
+                .filter(|(kind, _)| is_offered(kind))
+                .map(|(kind, label)| {
+                    let all = self.url.clone().without("page").without("kind");
+                    let count = ui::at_least(
+                        self.counts.get(kind).copied().unwrap_or(0),
+                        self.is_complete(),
+                    );
+                    (
+                        html! { (label) " " (ui::muted(count)) },
+                        if kind.is_empty() {
+                            all
+                        } else {
+                            all.with("kind", kind)
+                        },
+                        kind == self.kind,
+                    )
+                });
         ui::choices("Kind of group", choices)
     }
 
@@ -277,12 +357,32 @@ mod tests {
 
     #[test]
     fn broker_that_does_not_answer_hides_only_its_own_groups() {
-        let group = |id: &str| GroupListing { group_id: id.to_owned(), ..GroupListing::default() };
-        let error = || ClientError::check(ErrorCode::CoordinatorLoadInProgress.code(), None).unwrap_err();
-        let answers = vec![(1, Ok(vec![group("b"), group("a")])), (2, Err(error())), (3, Ok(vec![group("a")]))];
+        let group = |id: &str| GroupListing {
+            group_id: id.to_owned(),
+            ..GroupListing::default()
+        };
+        let error =
+            || ClientError::check(ErrorCode::CoordinatorLoadInProgress.code(), None).unwrap_err();
+        let answers = vec![
+            (1, Ok(vec![group("b"), group("a")])),
+            (2, Err(error())),
+            (3, Ok(vec![group("a")])),
+        ];
         let (groups, failures) = merge(answers).unwrap();
-        assert_eq!(groups.iter().map(|it| it.group_id.as_str()).collect::<Vec<_>>(), ["a", "b"]);
-        assert_eq!(failures.iter().map(|(broker, _)| *broker).collect::<Vec<_>>(), [2]);
+        assert_eq!(
+            groups
+                .iter()
+                .map(|it| it.group_id.as_str())
+                .collect::<Vec<_>>(),
+            ["a", "b"]
+        );
+        assert_eq!(
+            failures
+                .iter()
+                .map(|(broker, _)| *broker)
+                .collect::<Vec<_>>(),
+            [2]
+        );
         assert!(merge(vec![(1, Err(error()))]).is_err());
     }
 }

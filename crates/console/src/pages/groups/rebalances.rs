@@ -18,15 +18,28 @@ pub(super) async fn show(request: Request) -> PageResult {
         );
         return Ok(group.page("rebalances", body).into());
     }
-    let rebalances = only(request.admin().describe_rebalances(&[group.id.to_owned()]).await)?;
+    let rebalances = only(
+        request
+            .admin()
+            .describe_rebalances(&[group.id.to_owned()])
+            .await,
+    )?;
     let columns = [
         Column::short("Began"),
-        Column::number(if group.lag.group_type == "classic" { "Generation" } else { "Epoch" }),
+        Column::number(if group.lag.group_type == "classic" {
+            "Generation"
+        } else {
+            "Epoch"
+        }),
         Column::text("Cause"),
-        Column::number("Took")
-            .shown_if(group.lag.group_type == "classic" || rebalances.iter().any(|it| it.duration.is_some())),
+        Column::number("Took").shown_if(
+            group.lag.group_type == "classic" || rebalances.iter().any(|it| it.duration.is_some()),
+        ),
     ];
-    let is_under_way = matches!(group.lag.state.as_str(), "PreparingRebalance" | "CompletingRebalance");
+    let is_under_way = matches!(
+        group.lag.state.as_str(),
+        "PreparingRebalance" | "CompletingRebalance"
+    );
     let rows = rebalances.iter().enumerate().map(|(position, rebalance)| {
         let took = match rebalance.duration {
             None if position == 0 && is_under_way => ui::badge(Tone::Warning, "Under way"),
@@ -39,9 +52,16 @@ pub(super) async fn show(request: Request) -> PageResult {
         "No rebalance since the coordinator has loaded the group",
         "When a member joins, leaves or misses a timeout, it is named here.",
     );
-    let remark = ui::muted("The coordinator keeps them in memory, and starts again when the group moves.");
+    let remark =
+        ui::muted("The coordinator keeps them in memory, and starts again when the group moves.");
     Ok(group
-        .page("rebalances", ui::refreshing("rebalances", ui::panel_with("Latest rebalances", remark, table)))
+        .page(
+            "rebalances",
+            ui::refreshing(
+                "rebalances",
+                ui::panel_with("Latest rebalances", remark, table),
+            ),
+        )
         .into())
 }
 
@@ -51,11 +71,19 @@ pub(super) fn latest(group: &Group<'_>, rebalance: &Rebalance) -> Markup {
         (ui::muted(ui::ago(rebalance.started_at_ms, group.request.now_ms())))
         (ui::link(group.url().join("rebalances"), "All rebalances"))
     };
-    ui::panel_with("Latest rebalance", aside, html! { div { (causes(rebalance)) } })
+    ui::panel_with(
+        "Latest rebalance",
+        aside,
+        html! { div { (causes(rebalance)) } },
+    )
 }
 
 fn causes(rebalance: &Rebalance) -> Markup {
-    let advice: BTreeSet<_> = rebalance.causes.iter().filter_map(RebalanceCause::advice).collect();
+    let advice: BTreeSet<_> = rebalance
+        .causes
+        .iter()
+        .filter_map(RebalanceCause::advice)
+        .collect();
     html! {
         @for cause in &rebalance.causes {
             @let sentence = ui::name(&cause.to_string());

@@ -5,7 +5,9 @@ mod input;
 
 use std::collections::BTreeSet;
 
-use dohle_client::admin::{GroupLag, LagDetail, OffsetReset, OffsetResetPlan, Offsets, ResetScope, ResetTarget, only};
+use dohle_client::admin::{
+    GroupLag, LagDetail, OffsetReset, OffsetResetPlan, Offsets, ResetScope, ResetTarget, only,
+};
 use dohle_client::{ClientError, PartitionName};
 use dohle_protocol::ErrorCode;
 use maud::{Markup, Render as _, html};
@@ -31,9 +33,10 @@ pub(super) async fn preview(request: Request) -> PageResult {
             let body = html! { (form(&group, None)) (changes(&group, &plan)) (last_step(&group, &input, &plan)) };
             Ok(group.change_page(TITLE, body).into())
         }
-        Err(error) => {
-            Ok(Response::Rejected(error.status, group.change_page(TITLE, form(&group, Some(&error.message)))))
-        }
+        Err(error) => Ok(Response::Rejected(
+            error.status,
+            group.change_page(TITLE, form(&group, Some(&error.message))),
+        )),
     }
 }
 
@@ -41,9 +44,19 @@ pub(super) async fn apply(request: Request) -> PageResult {
     let group = Group::load(&request, LagDetail::Topics).await?;
     let input = ResetInput::parse(request.form(), group.lag.is_share_group())?;
     let offsets = parse_offsets(request.form())?;
-    let text = format!("The offsets of {} are reset in {}.", group.id, ui::count(offsets.len(), "partition"));
+    let text = format!(
+        "The offsets of {} are reset in {}.",
+        group.id,
+        ui::count(offsets.len(), "partition")
+    );
     alter(&group, offsets).await?;
-    Ok(Response::Redirect(group.url(), Some(Notice { text, command: Some(ui::shell_words(command(&group, &input))) })))
+    Ok(Response::Redirect(
+        group.url(),
+        Some(Notice {
+            text,
+            command: Some(ui::shell_words(command(&group, &input))),
+        }),
+    ))
 }
 
 async fn plan(group: &Group<'_>, input: &ResetInput) -> Result<OffsetResetPlan, PageError> {
@@ -52,31 +65,57 @@ async fn plan(group: &Group<'_>, input: &ResetInput) -> Result<OffsetResetPlan, 
         None => ResetScope::Committed,
         Some(name) if input.partitions.is_empty() => {
             let topic =
-                only(admin.describe_topics(std::slice::from_ref(name)).await).map_err(|error| match error.code() {
-                    Some(ErrorCode::UnknownTopicOrPartition) => {
-                        PageError::invalid(format!("The topic \"{name}\" does not exist."))
+                only(admin.describe_topics(std::slice::from_ref(name)).await).map_err(|error| {
+                    match error.code() {
+                        Some(ErrorCode::UnknownTopicOrPartition) => {
+                            PageError::invalid(format!("The topic \"{name}\" does not exist."))
+                        }
+                        _ => error.into(),
                     }
-                    _ => error.into(),
                 })?;
-            ResetScope::Partitions(topic.partitions.iter().map(|partition| (name.clone(), partition.index)).collect())
+            ResetScope::Partitions(
+                topic
+                    .partitions
+                    .iter()
+                    .map(|partition| (name.clone(), partition.index))
+                    .collect(),
+            )
         }
-        Some(name) => ResetScope::Partitions(input.partitions.iter().map(|index| (name.clone(), *index)).collect()),
+        Some(name) => ResetScope::Partitions(
+            input
+                .partitions
+                .iter()
+                .map(|index| (name.clone(), *index))
+                .collect(),
+        ),
     };
     let plan = match group.lag.is_share_group() {
         false if group.is_streams_group() && input.topic.is_none() => {
             let groups = [(group.id.to_owned(), streams::describe(group).await?)].into();
             only(admin.plan_input_offset_reset(&groups, &input.target).await)?
         }
-        true => admin.plan_share_group_offset_reset(group.id, &scope, &input.target).await?,
-        false => only(admin.plan_offset_reset(&[group.id.to_owned()], &scope, &input.target).await)?,
+        true => {
+            admin
+                .plan_share_group_offset_reset(group.id, &scope, &input.target)
+                .await?
+        }
+        false => only(
+            admin
+                .plan_offset_reset(&[group.id.to_owned()], &scope, &input.target)
+                .await,
+        )?,
     };
     if plan.is_empty() {
-        return Err(PageError::invalid("The group has no offsets yet. Name a topic."));
+        return Err(PageError::invalid(
+            "The group has no offsets yet. Name a topic.",
+        ));
     }
     if matches!(input.target, ResetTarget::ShiftBy(_))
         && let Some(((topic, index), _)) = plan.iter().find(|(_, reset)| reset.committed.is_none())
     {
-        return Err(PageError::invalid(format!("The group has no offset in {topic}-{index} that could be shifted.")));
+        return Err(PageError::invalid(format!(
+            "The group has no offset in {topic}-{index} that could be shifted."
+        )));
     }
     Ok(plan)
 }
@@ -86,30 +125,54 @@ async fn alter(group: &Group<'_>, offsets: Offsets) -> Result<(), PageError> {
     let topic_count = BTreeSet::from_iter(offsets.keys().map(|(topic, _)| topic)).len();
     let refusal = |error: ClientError| {
         // These concern single partitions, or leave open whether the request has arrived.
-        let is_partial =
-            error.is_temporary() || (topic_count > 1 && error.code() == Some(ErrorCode::TopicAuthorizationFailed));
+        let is_partial = error.is_temporary()
+            || (topic_count > 1 && error.code() == Some(ErrorCode::TopicAuthorizationFailed));
         let error = change_error(error);
         match is_partial && count > 1 {
-            true => PageError::partial(format!("{} Some of the offsets may have been set.", error.message)),
+            true => PageError::partial(format!(
+                "{} Some of the offsets may have been set.",
+                error.message
+            )),
             false => error,
         }
     };
     if !group.lag.is_share_group() {
-        return only(admin.alter_consumer_group_offsets(&[(group.id.to_owned(), offsets)].into()).await)
-            .map_err(refusal);
+        return only(
+            admin
+                .alter_consumer_group_offsets(&[(group.id.to_owned(), offsets)].into())
+                .await,
+        )
+        .map_err(refusal);
     }
-    let results = admin.alter_share_group_offsets(group.id, &offsets).await.map_err(refusal)?;
-    let failed: Vec<_> =
-        results.into_iter().filter_map(|(partition, result)| Some((partition, result.err()?))).collect();
-    let Some(((topic, index), error)) = failed.first() else { return Ok(()) };
+    let results = admin
+        .alter_share_group_offsets(group.id, &offsets)
+        .await
+        .map_err(refusal)?;
+    let failed: Vec<_> = results
+        .into_iter()
+        .filter_map(|(partition, result)| Some((partition, result.err()?)))
+        .collect();
+    let Some(((topic, index), error)) = failed.first() else {
+        return Ok(());
+    };
     let PageError { status, message } = error.clone().into();
     let set = count - failed.len();
-    let message = format!("{set} of {count} offsets were set. {topic}-{index} has failed: {message}");
-    Err(if set > 0 { PageError::partial(message) } else { PageError::new(status, message) })
+    let message =
+        format!("{set} of {count} offsets were set. {topic}-{index} has failed: {message}");
+    Err(if set > 0 {
+        PageError::partial(message)
+    } else {
+        PageError::new(status, message)
+    })
 }
 
 fn command(group: &Group<'_>, input: &ResetInput) -> Vec<String> {
-    [group.command("--reset-offsets"), input.options(group.topic_options()), vec!["--execute".to_owned()]].concat()
+    [
+        group.command("--reset-offsets"),
+        input.options(group.topic_options()),
+        vec!["--execute".to_owned()],
+    ]
+    .concat()
 }
 
 fn form(group: &Group<'_>, error: Option<&str>) -> Markup {
@@ -119,14 +182,28 @@ fn form(group: &Group<'_>, error: Option<&str>) -> Markup {
         true => Field::text("topic", "Topic").required(),
         false => {
             topics.extend(group.request.query().text("topic"));
-            let all = if group.is_streams_group() { "All input topics" } else { "All topics of the group" };
-            Field::select("topic", "Topic", [("", all)].into_iter().chain(topics.into_iter().map(|it| (it, it))))
+            let all = if group.is_streams_group() {
+                "All input topics"
+            } else {
+                "All topics of the group"
+            };
+            Field::select(
+                "topic",
+                "Topic",
+                [("", all)]
+                    .into_iter()
+                    .chain(topics.into_iter().map(|it| (it, it))),
+            )
         }
     };
-    let targets = TARGETS.into_iter().filter(|(name, _)| *name != "shift" || !group.lag.is_share_group());
+    let targets = TARGETS
+        .into_iter()
+        .filter(|(name, _)| *name != "shift" || !group.lag.is_share_group());
     let hint = match group.lag.is_share_group() {
         true => "A time in UTC, such as 2026-03-01 12:00, or an offset.",
-        false => "A time in UTC, such as 2026-03-01 12:00, an offset, or a number of records: -100 leads back.",
+        false => {
+            "A time in UTC, such as 2026-03-01 12:00, an offset, or a number of records: -100 leads back."
+        }
     };
     let fields = html! {
         (ui::field_row(html! {
@@ -152,7 +229,12 @@ fn movement(group: &GroupLag, (topic, index): &PartitionName, reset: &OffsetRese
     // A share group has also finished records after its start offset, and a reset forgets that. Only its backlog tells
     // how many.
     let finished = || {
-        let progress = group.topics.get(topic).filter(|_| group.is_share_group())?.partitions.get(index)?;
+        let progress = group
+            .topics
+            .get(topic)
+            .filter(|_| group.is_share_group())?
+            .partitions
+            .get(index)?;
         Some(progress.end_offset? - progress.lag.records?)
     };
     let position = reset.committed?.max(finished().unwrap_or(0));
@@ -161,16 +243,29 @@ fn movement(group: &GroupLag, (topic, index): &PartitionName, reset: &OffsetRese
 }
 
 fn changes(group: &Group<'_>, plan: &OffsetResetPlan) -> Markup {
-    let movements = plan.iter().filter_map(|(partition, reset)| movement(&group.lag, partition, reset));
-    let moved = |sign: i64| movements.clone().map(|count| (sign * count).max(0)).fold(0, i64::saturating_add);
-    let lag = plan.values().map(|it| it.end - it.offset).fold(0, i64::saturating_add);
+    let movements = plan
+        .iter()
+        .filter_map(|(partition, reset)| movement(&group.lag, partition, reset));
+    let moved = |sign: i64| {
+        movements
+            .clone()
+            .map(|count| (sign * count).max(0))
+            .fold(0, i64::saturating_add)
+    };
+    let lag = plan
+        .values()
+        .map(|it| it.end - it.offset)
+        .fold(0, i64::saturating_add);
     let figures = ui::figures(html! {
         (ui::figure("Partitions", ui::number(plan.len()), ""))
         (ui::figure("Read again", ui::number(moved(-1)), "records"))
         (ui::figure("Skipped", ui::number(moved(1)), "records"))
         (ui::figure("Lag afterwards", ui::number(lag), "records"))
     });
-    let (listing, resets) = (Listing::new(&group.request.current_url(), ""), Vec::from_iter(plan));
+    let (listing, resets) = (
+        Listing::new(&group.request.current_url(), ""),
+        Vec::from_iter(plan),
+    );
     let rows = listing.visible(&resets).iter().map(|(partition, reset)| {
         let (topic, index) = partition;
         let correction = match reset.wanted {
@@ -222,7 +317,15 @@ fn last_step(group: &Group<'_>, input: &ResetInput, plan: &OffsetResetPlan) -> M
         @for (name, value) in offset_fields(plan) { (ui::hidden(name, value)) }
     };
     let (action, cancel) = (group.request.path().to_string(), group.url().to_string());
-    Confirmation { action, body, command, emphasis: Emphasis::Danger, label: TITLE, cancel }.render()
+    Confirmation {
+        action,
+        body,
+        command,
+        emphasis: Emphasis::Danger,
+        label: TITLE,
+        cancel,
+    }
+    .render()
 }
 
 #[cfg(test)]
@@ -233,12 +336,37 @@ mod tests {
 
     #[test]
     fn share_group_reads_again_what_it_has_finished_after_its_start_offset() {
-        let lag = Lag { records: Some(5), ..Lag::default() };
-        let progress = PartitionProgress { offset: Some(0), end_offset: Some(20), last_stable_offset: None, lag };
-        let topics = [("t".to_owned(), TopicLag { lag, partitions: [(0, progress)].into() })].into();
-        let group = GroupLag { group_type: "share".to_owned(), topics, ..GroupLag::default() };
+        let lag = Lag {
+            records: Some(5),
+            ..Lag::default()
+        };
+        let progress = PartitionProgress {
+            offset: Some(0),
+            end_offset: Some(20),
+            last_stable_offset: None,
+            lag,
+        };
+        let topics = [(
+            "t".to_owned(),
+            TopicLag {
+                lag,
+                partitions: [(0, progress)].into(),
+            },
+        )]
+        .into();
+        let group = GroupLag {
+            group_type: "share".to_owned(),
+            topics,
+            ..GroupLag::default()
+        };
         let moved = |offset| {
-            let reset = OffsetReset { committed: Some(0), start: 0, end: 20, wanted: Some(offset), offset };
+            let reset = OffsetReset {
+                committed: Some(0),
+                start: 0,
+                end: 20,
+                wanted: Some(offset),
+                offset,
+            };
             movement(&group, &("t".to_owned(), 0), &reset)
         };
         assert_eq!((moved(0), moved(20)), (Some(-15), Some(5)));

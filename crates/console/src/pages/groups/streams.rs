@@ -18,17 +18,33 @@ use crate::ui::{self, Column, Listing, Table, Tone};
 const SUBTOPOLOGIES_MAX: usize = 10;
 
 pub(super) async fn describe(group: &Group<'_>) -> Result<StreamsGroupDescription, ClientError> {
-    only(group.request.admin().describe_streams_groups(&[group.id.to_owned()]).await)
+    only(
+        group
+            .request
+            .admin()
+            .describe_streams_groups(&[group.id.to_owned()])
+            .await,
+    )
 }
 
 /// The members as the readers of partitions, and what the group waits for.
 pub(super) async fn membership(group: &Group<'_>) -> Result<Membership, ClientError> {
     let described = describe(group).await?;
-    let topics = Vec::from_iter(described.input_topics().union(&described.internal_topics()).copied().cloned());
+    let topics = Vec::from_iter(
+        described
+            .input_topics()
+            .union(&described.internal_topics())
+            .copied()
+            .cloned(),
+    );
     let partitions = group.request.admin().list_replicas(&topics).await?;
     let existing: BTreeSet<&str> = partitions.keys().map(|(topic, _)| topic.as_str()).collect();
     let mut members = described.consumers();
-    members.iter_mut().for_each(|member| member.assignment.retain(|partition| partitions.contains_key(partition)));
+    members.iter_mut().for_each(|member| {
+        member
+            .assignment
+            .retain(|partition| partitions.contains_key(partition))
+    });
     Ok(Membership {
         coordinator_id: described.coordinator.id,
         not_ready_cause: described.not_ready_cause(|topic| existing.contains(topic)),
@@ -39,7 +55,11 @@ pub(super) async fn membership(group: &Group<'_>) -> Result<Membership, ClientEr
 }
 
 pub(super) fn not_ready_notice(cause: &NotReadyCause) -> Markup {
-    ui::notice(Tone::Warning, html! { "The group is not ready: " (ui::name(&cause.to_string())) }, cause.advice())
+    ui::notice(
+        Tone::Warning,
+        html! { "The group is not ready: " (ui::name(&cause.to_string())) },
+        cause.advice(),
+    )
 }
 
 /// The table of the tab "Members".
@@ -54,19 +74,27 @@ pub(super) async fn members(group: &Group<'_>) -> PageResult {
             .any(|it| listing.matches(it))
     };
     let rows = members.iter().zip(&consumers).filter(matches);
-    let mut rows: Vec<_> = rows.map(|(member, consumer)| (member, lag_of(&group.lag, consumer))).collect();
-    listing.sort(&mut rows, |(left, left_lag), (right, right_lag)| match listing.sort_key() {
-        "host" => (&left.host, &left.process_id).cmp(&(&right.host, &right.process_id)),
-        "lag" => left_lag.records.cmp(&right_lag.records),
-        "age" => left_lag.age.cmp(&right_lag.age),
-        _ => (&left.client_id, &left.id).cmp(&(&right.client_id, &right.id)),
-    });
+    let mut rows: Vec<_> = rows
+        .map(|(member, consumer)| (member, lag_of(&group.lag, consumer)))
+        .collect();
+    listing.sort(
+        &mut rows,
+        |(left, left_lag), (right, right_lag)| match listing.sort_key() {
+            "host" => (&left.host, &left.process_id).cmp(&(&right.host, &right.process_id)),
+            "lag" => left_lag.records.cmp(&right_lag.records),
+            "age" => left_lag.age.cmp(&right_lag.age),
+            _ => (&left.client_id, &left.id).cmp(&(&right.client_id, &right.id)),
+        },
+    );
     let has = |role: fn(&StreamsAssignment) -> &TaskIds| {
-        members.iter().any(|it| !role(&it.assignment).is_empty() || !role(&it.target_assignment).is_empty())
+        members
+            .iter()
+            .any(|it| !role(&it.assignment).is_empty() || !role(&it.target_assignment).is_empty())
     };
     let columns = [
         Column::text("Client id").sortable("client"),
-        Column::text("Instance id").shown_if(members.iter().any(|member| member.instance_id.is_some())),
+        Column::text("Instance id")
+            .shown_if(members.iter().any(|member| member.instance_id.is_some())),
         Column::text("Host and process").sortable("host"),
         Column::short("Endpoint").shown_if(members.iter().any(|member| member.endpoint.is_some())),
         Column::number("Epoch"),
@@ -76,10 +104,21 @@ pub(super) async fn members(group: &Group<'_>) -> PageResult {
         Column::number("Lag").sortable("lag"),
         Column::number("Behind").sortable("age"),
     ];
-    let cells = listing.visible(&rows).iter().map(|(member, lag)| member_cells(group, member, *lag));
-    let table = Table::new("Members", columns).rows(cells).listing(&listing, rows.len()).searchable();
-    let table = table.empty("No members", "Start the application, and it continues where the group has stopped.");
-    Ok(group.page("members", ui::refreshing("members", table)).into())
+    let cells = listing
+        .visible(&rows)
+        .iter()
+        .map(|(member, lag)| member_cells(group, member, *lag));
+    let table = Table::new("Members", columns)
+        .rows(cells)
+        .listing(&listing, rows.len())
+        .searchable();
+    let table = table.empty(
+        "No members",
+        "Start the application, and it continues where the group has stopped.",
+    );
+    Ok(group
+        .page("members", ui::refreshing("members", table))
+        .into())
 }
 
 fn member_cells(group: &Group<'_>, member: &StreamsMemberDescription, lag: Lag) -> [Markup; 10] {
@@ -103,9 +142,12 @@ fn member_cells(group: &Group<'_>, member: &StreamsMemberDescription, lag: Lag) 
 
 /// Writes each subtopology with its partitions: `0 (0–3), 1 (2)`.
 fn tasks(tasks: &TaskIds) -> Markup {
-    let shown = tasks.iter().take(SUBTOPOLOGIES_MAX).map(|(id, partitions)| {
-        html! { (ui::name(id)) " (" (ranges(&Vec::from_iter(partitions.iter().copied()))) ")" }
-    });
+    let shown = tasks
+        .iter()
+        .take(SUBTOPOLOGIES_MAX)
+        .map(|(id, partitions)| {
+            html! { (ui::name(id)) " (" (ranges(&Vec::from_iter(partitions.iter().copied()))) ")" }
+        });
     let more = tasks.len().saturating_sub(SUBTOPOLOGIES_MAX);
     html! { (ui::list(shown)) @if more > 0 { (ui::muted(html! { " and " (ui::number(more)) " more" })) } }
 }
@@ -114,11 +156,19 @@ fn tasks(tasks: &TaskIds) -> Markup {
 pub(super) async fn topology(request: Request) -> PageResult {
     let group = Group::load(&request, LagDetail::Topics).await?;
     if !group.is_streams_group() {
-        return Err(PageError::not_found(format!("\"{}\" is no streams group, so it has no topology.", group.id)));
+        return Err(PageError::not_found(format!(
+            "\"{}\" is no streams group, so it has no topology.",
+            group.id
+        )));
     }
     let described = describe(&group).await?;
-    let links =
-        |topics: &BTreeSet<String>| ui::list(topics.iter().map(|it| ui::link(request.url(&["topics", it]), it)));
+    let links = |topics: &BTreeSet<String>| {
+        ui::list(
+            topics
+                .iter()
+                .map(|it| ui::link(request.url(&["topics", it]), it)),
+        )
+    };
     // Kafka Streams numbers its subtopologies, and 10 belongs after 9.
     let mut subtopologies = Vec::from_iter(&described.subtopologies);
     subtopologies.sort_by_key(|(id, _)| id.len());
@@ -139,9 +189,15 @@ pub(super) async fn topology(request: Request) -> PageResult {
         Column::text("Writes repartitioned"),
         Column::text("Changelogs"),
     ];
-    let table = Table::new("Subtopologies", columns).rows(rows).listing(&listing, subtopologies.len());
-    let table = table.empty("No topology", "The first member that joins brings it along.");
-    let epoch =
-        html! { @if let Some(epoch) = described.topology_epoch { (ui::muted(html! { "topology epoch " (epoch) })) } };
-    Ok(group.page("topology", ui::panel_with("Subtopologies", epoch, table)).into())
+    let table = Table::new("Subtopologies", columns)
+        .rows(rows)
+        .listing(&listing, subtopologies.len());
+    let table = table.empty(
+        "No topology",
+        "The first member that joins brings it along.",
+    );
+    let epoch = html! { @if let Some(epoch) = described.topology_epoch { (ui::muted(html! { "topology epoch " (epoch) })) } };
+    Ok(group
+        .page("topology", ui::panel_with("Subtopologies", epoch, table))
+        .into())
 }

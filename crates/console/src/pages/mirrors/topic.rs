@@ -14,20 +14,28 @@ use crate::ui::{self, Column, Table, Tone};
 /// The states of all topics, to decide what a page offers. Without an answer it offers everything, and the brokers
 /// explain their refusal.
 pub(in crate::pages) async fn states(request: &Request) -> Mirrors {
-    without_retries(request.admin()).list_mirrors().await.unwrap_or_default()
+    without_retries(request.admin())
+        .list_mirrors()
+        .await
+        .unwrap_or_default()
 }
 
 pub(in crate::pages) fn needs_attention(mirrors: &Mirrors, name: &str) -> bool {
-    mirrors.topic(name).is_some_and(|(_, topic)| trouble(topic).is_some())
+    mirrors
+        .topic(name)
+        .is_some_and(|(_, topic)| trouble(topic).is_some())
 }
 
 fn trouble(topic: &MirroredTopic) -> Option<Markup> {
     if topic.partitions.values().any(|it| it.failure.is_some()) {
         Some(ui::badge(Tone::Bad, "Copying has failed"))
-    } else if topic.state == Some(MirrorState::Mirroring) && topic.partitions.values().any(|it| it.stall().is_some()) {
+    } else if topic.state == Some(MirrorState::Mirroring)
+        && topic.partitions.values().any(|it| it.stall().is_some())
+    {
         Some(ui::badge(Tone::Warning, "Copying stalls"))
     } else {
-        (topic.uncopied_records > Some(0)).then(|| ui::badge(Tone::Bad, "The source has more records"))
+        (topic.uncopied_records > Some(0))
+            .then(|| ui::badge(Tone::Bad, "The source has more records"))
     }
 }
 
@@ -36,7 +44,9 @@ pub(super) fn state(topic: &MirroredTopic) -> Markup {
 }
 
 pub(super) fn lag(topic: &MirroredTopic) -> Option<MirrorLag> {
-    topic.follows_source().then(|| MirrorLag::current(topic.partitions.values()))
+    topic
+        .follows_source()
+        .then(|| MirrorLag::current(topic.partitions.values()))
 }
 
 /// The badges behind the name of a topic.
@@ -64,13 +74,33 @@ pub(in crate::pages) fn notice(request: &Request, mirrors: &Mirrors) -> Markup {
 }
 
 /// The panel with the progress of some partitions of a topic.
-pub(in crate::pages) fn partitions(mirrors: &Mirrors, name: &str, partitions: &[&PartitionInfo]) -> Markup {
-    let Some((_, topic)) = mirrors.topic(name).filter(|_| mirrors.is_copy(name)) else { return html! {} };
+pub(in crate::pages) fn partitions(
+    mirrors: &Mirrors,
+    name: &str,
+    partitions: &[&PartitionInfo],
+) -> Markup {
+    let Some((_, topic)) = mirrors.topic(name).filter(|_| mirrors.is_copy(name)) else {
+        return html! {};
+    };
     let rows = partitions.iter().map(|partition| {
-        let it = topic.partitions.get(&partition.index).cloned().unwrap_or_default();
-        let [records, time] = lag_cells(topic.follows_source().then(|| MirrorLag::current(std::iter::once(&it))));
+        let it = topic
+            .partitions
+            .get(&partition.index)
+            .cloned()
+            .unwrap_or_default();
+        let [records, time] = lag_cells(
+            topic
+                .follows_source()
+                .then(|| MirrorLag::current(std::iter::once(&it))),
+        );
         let source_end = ui::or_unknown(it.source_end.map(ui::literal));
-        [html! { (partition.index) }, partition_state(topic, &it), source_end, records, time]
+        [
+            html! { (partition.index) },
+            partition_state(topic, &it),
+            source_end,
+            records,
+            time,
+        ]
     });
     let columns = [
         Column::short("Partition"),
@@ -79,11 +109,16 @@ pub(in crate::pages) fn partitions(mirrors: &Mirrors, name: &str, partitions: &[
         Column::number("Lag"),
         Column::number("Behind"),
     ];
-    ui::panel("Mirroring", Table::new("Mirrored partitions", columns).rows(rows))
+    ui::panel(
+        "Mirroring",
+        Table::new("Mirrored partitions", columns).rows(rows),
+    )
 }
 
 fn partition_state(topic: &MirroredTopic, partition: &MirroredPartition) -> Markup {
-    let stall = partition.stall().filter(|_| topic.state == Some(MirrorState::Mirroring));
+    let stall = partition
+        .stall()
+        .filter(|_| topic.state == Some(MirrorState::Mirroring));
     html! {
         @if let Some(it) = &partition.failure { (failure(it)) }
         @else if partition.leader_epoch.is_none() { (ui::badge(Tone::Warning, "Unknown")) (ui::remark("No leader has answered.")) }
@@ -106,9 +141,20 @@ mod tests {
 
     #[test]
     fn partition_is_stalled_only_while_it_should_copy_and_the_reason_stays_text() {
-        let led = MirroredPartition { leader_epoch: Some(1), problem: Some("<b>".to_owned()), ..Default::default() };
+        let led = MirroredPartition {
+            leader_epoch: Some(1),
+            problem: Some("<b>".to_owned()),
+            ..Default::default()
+        };
         let shown = |state, partition: &MirroredPartition| {
-            partition_state(&MirroredTopic { state: Some(state), ..Default::default() }, partition).into_string()
+            partition_state(
+                &MirroredTopic {
+                    state: Some(state),
+                    ..Default::default()
+                },
+                partition,
+            )
+            .into_string()
         };
         assert!(shown(MirrorState::Mirroring, &led).contains("&lt;b&gt;"));
         assert!(shown(MirrorState::Paused, &led).contains("Paused"));

@@ -33,13 +33,23 @@ impl Activity {
         let (history, admin) = (History::of(request), request.admin());
         let (mut traffic, mut topics) = (None, None);
         if request.is_dohle().await {
-            let (reported, by_topic) = join(admin.describe_traffic_history(), admin.describe_topic_rates(None)).await;
-            traffic = reported.ok().filter(|traffic| !traffic.by_broker.is_empty());
+            let (reported, by_topic) = join(
+                admin.describe_traffic_history(),
+                admin.describe_topic_rates(None),
+            )
+            .await;
+            traffic = reported
+                .ok()
+                .filter(|traffic| !traffic.by_broker.is_empty());
             topics = by_topic.ok().filter(|_| traffic.is_some());
         }
         history.samples().wants_end_offsets = traffic.is_none();
         let _ = timeout(FIRST_SAMPLE_WAIT_MAX, history.first_sample()).await;
-        Self { traffic, topics, history }
+        Self {
+            traffic,
+            topics,
+            history,
+        }
     }
 
     /// Whether the traffic is known in bytes, and not only in records.
@@ -49,7 +59,12 @@ impl Activity {
 
     /// The latest rates of a broker.
     pub(super) fn rates_of(&self, broker: i32) -> Option<Rates> {
-        self.traffic.as_ref()?.by_broker.get(&broker)?.first().copied()
+        self.traffic
+            .as_ref()?
+            .by_broker
+            .get(&broker)?
+            .first()
+            .copied()
     }
 
     pub(super) fn figures(&self, cluster: &ClusterHealth) -> Markup {
@@ -59,8 +74,15 @@ impl Activity {
         let lag = match furthest {
             Some((_, group)) => {
                 let total = group.total();
-                let unknown_partition_count = total.unknown_partition_count + usize::from(!is_complete);
-                lag_age(Lag { unknown_partition_count, ..total }, group.is_age_estimated)
+                let unknown_partition_count =
+                    total.unknown_partition_count + usize::from(!is_complete);
+                lag_age(
+                    Lag {
+                        unknown_partition_count,
+                        ..total
+                    },
+                    group.is_age_estimated,
+                )
             }
             None if is_complete => html! { "None" },
             None => ui::unknown(),
@@ -84,18 +106,33 @@ impl Activity {
     pub(super) fn charts(&self, request: &Request, cluster: &ClusterHealth) -> Markup {
         let now_ms = request.now_ms();
         let samples = self.history.samples();
-        let lags = samples.highest_peaks(CHARTED_MAX).into_iter().map(|id| Series {
-            label: id.to_owned(),
-            points: samples.lag_of(id).filter_map(LagPoint::seconds).collect(),
-        });
+        let lags = samples
+            .highest_peaks(CHARTED_MAX)
+            .into_iter()
+            .map(|id| Series {
+                label: id.to_owned(),
+                points: samples.lag_of(id).filter_map(LagPoint::seconds).collect(),
+            });
         let mut lags: Vec<_> = lags.collect();
         if lags.is_empty() {
-            lags.push(Series { label: "All groups".to_owned(), points: samples.longest_lag_points() });
+            lags.push(Series {
+                label: "All groups".to_owned(),
+                points: samples.longest_lag_points(),
+            });
         }
         let lag_remark = &measured_since(samples.first_lag_ms(), now_ms);
-        let lag = Chart { title: "Lag", remark: lag_remark, unit: Unit::Seconds, series: lags, now_ms };
+        let lag = Chart {
+            title: "Lag",
+            remark: lag_remark,
+            unit: Unit::Seconds,
+            series: lags,
+            now_ms,
+        };
         let Some(traffic) = &self.traffic else {
-            let remark = &measured_since(samples.record_rates.front().map(|(time_ms, _)| *time_ms), now_ms);
+            let remark = &measured_since(
+                samples.record_rates.front().map(|(time_ms, _)| *time_ms),
+                now_ms,
+            );
             let series = vec![Series {
                 label: "Records produced".to_owned(),
                 points: samples.record_rates.iter().copied().collect(),
@@ -110,38 +147,81 @@ impl Activity {
             traffic_series("Consumed", &traffic.total, now_ms, |rates| rates.bytes_out),
         ];
         // A broker that is down has taken its share of the whole hour with it.
-        let missing =
-            cluster.brokers.iter().map(|broker| broker.node.id).filter(|id| !traffic.by_broker.contains_key(id));
+        let missing = cluster
+            .brokers
+            .iter()
+            .map(|broker| broker.node.id)
+            .filter(|id| !traffic.by_broker.contains_key(id));
         let missing: Vec<_> = missing.map(|id| id.to_string()).collect();
-        let remark = &if missing.is_empty() { String::new() } else { format!("without broker {}", missing.join(", ")) };
-        ui::columns(html! { (Chart { title: "Traffic", remark, unit: Unit::BytesPerSecond, series, now_ms }) (lag) })
+        let remark = &if missing.is_empty() {
+            String::new()
+        } else {
+            format!("without broker {}", missing.join(", "))
+        };
+        ui::columns(
+            html! { (Chart { title: "Traffic", remark, unit: Unit::BytesPerSecond, series, now_ms }) (lag) },
+        )
     }
 
     pub(super) fn busiest_topics(&self, request: &Request) -> Markup {
         let samples = self.history.samples();
         let mut topics: Vec<(&String, Rates)> = match &self.topics {
-            Some(rates) => rates.topics.iter().map(|(name, rates)| (name, *rates)).collect(),
+            Some(rates) => rates
+                .topics
+                .iter()
+                .map(|(name, rates)| (name, *rates))
+                .collect(),
             None => samples
                 .topic_rates
                 .iter()
-                .map(|(name, rate)| (name, Rates { records_in: *rate, ..Rates::default() }))
+                .map(|(name, rate)| {
+                    (
+                        name,
+                        Rates {
+                            records_in: *rate,
+                            ..Rates::default()
+                        },
+                    )
+                })
                 .collect(),
         };
         topics.retain(|(name, _)| !name.starts_with("__"));
         topics.sort_by(|(_, left), (_, right)| {
             let bytes = |rates: &Rates| rates.bytes_in + rates.bytes_out;
-            bytes(right).total_cmp(&bytes(left)).then(right.records_in.total_cmp(&left.records_in))
+            bytes(right)
+                .total_cmp(&bytes(left))
+                .then(right.records_in.total_cmp(&left.records_in))
         });
         let rows = topics.into_iter().take(BUSIEST_MAX).map(|(name, rates)| {
             let link = ui::link(request.url(&["topics", name]), name);
-            [link, ui::rate(rates.records_in), ui::byte_rate(rates.bytes_in), ui::byte_rate(rates.bytes_out)]
+            [
+                link,
+                ui::rate(rates.records_in),
+                ui::byte_rate(rates.bytes_in),
+                ui::byte_rate(rates.bytes_out),
+            ]
         });
         let bytes = |label| Column::number(label).shown_if(self.topics.is_some());
-        let table =
-            Table::new("Busiest topics", [Column::text("Topic"), Column::number("Records"), bytes("In"), bytes("Out")]);
-        let is_complete = self.topics.as_ref().map_or(samples.traffic_error.is_none(), |it| it.unanswered.is_empty());
+        let table = Table::new(
+            "Busiest topics",
+            [
+                Column::text("Topic"),
+                Column::number("Records"),
+                bytes("In"),
+                bytes("Out"),
+            ],
+        );
+        let is_complete = self
+            .topics
+            .as_ref()
+            .map_or(samples.traffic_error.is_none(), |it| {
+                it.unanswered.is_empty()
+            });
         let table = if self.topics.is_none() && samples.record_rates.is_empty() {
-            table.empty("Nothing has been measured yet", "The first rates appear within a minute.")
+            table.empty(
+                "Nothing has been measured yet",
+                "The first rates appear within a minute.",
+            )
         } else {
             table.empty(
                 "No recent traffic",
@@ -177,9 +257,15 @@ impl Activity {
         ];
         let table = Table::new("Groups behind", columns).rows(rows);
         let is_complete = samples.has_all_lags && cluster.has_all_groups();
-        let table = table.empty("No group is behind", "Groups appear here while they have records to read.");
+        let table = table.empty(
+            "No group is behind",
+            "Groups appear here while they have records to read.",
+        );
         // A finding names the coordinators that are missing.
-        let error = samples.lag_error.as_ref().filter(|_| cluster.has_all_groups());
+        let error = samples
+            .lag_error
+            .as_ref()
+            .filter(|_| cluster.has_all_groups());
         let body = html! {
             @if let Some(error) = error { (ui::notice(Tone::Warning, "Some groups are missing", error.message())) }
             (table.complete_if(is_complete))
@@ -195,7 +281,13 @@ impl Activity {
 /// Turns rates, which have the newest first, into a line.
 fn traffic_series(label: &str, rates: &[Rates], now_ms: i64, value: fn(&Rates) -> f64) -> Series {
     let step_ms = TRAFFIC_STEP.as_secs().cast_signed() * 1000;
-    let mut points: Vec<_> = (0..).zip(rates).map(|(steps, rates)| (now_ms - steps * step_ms, value(rates))).collect();
+    let mut points: Vec<_> = (0..)
+        .zip(rates)
+        .map(|(steps, rates)| (now_ms - steps * step_ms, value(rates)))
+        .collect();
     points.reverse();
-    Series { label: label.to_owned(), points }
+    Series {
+        label: label.to_owned(),
+        points,
+    }
 }

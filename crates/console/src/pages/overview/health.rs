@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_client::ClientError;
 use dohle_client::admin::{
-    BrokerCondition, BrokerHealth, ClusterHealth, ControllerState, Finding, FindingCode, LogDirDescription, Problem,
-    Reassignments, Severity, Subject,
+    BrokerCondition, BrokerHealth, ClusterHealth, ControllerState, Finding, FindingCode,
+    LogDirDescription, Problem, Reassignments, Severity, Subject,
 };
 use maud::{Markup, html};
 
@@ -23,9 +23,15 @@ const NOTES_MAX: usize = 5;
 /// What is wrong and what to do, with one notice for each cause, and then the notes.
 pub(super) fn findings(request: &Request, cluster: &ClusterHealth) -> Markup {
     let problems = cluster.problems(cluster.findings());
-    let (notes, problems): (Vec<_>, Vec<_>) = problems.iter().partition(|it| it.severity() == Severity::Note);
+    let (notes, problems): (Vec<_>, Vec<_>) = problems
+        .iter()
+        .partition(|it| it.severity() == Severity::Note);
     let notice = |problem: &Problem| {
-        let link = problem.causes.iter().chain(&problem.consequences).find_map(|it| details(request, it));
+        let link = problem
+            .causes
+            .iter()
+            .chain(&problem.consequences)
+            .find_map(|it| details(request, it));
         findings::notice(problem, link)
     };
     html! {
@@ -45,7 +51,9 @@ pub(super) fn findings(request: &Request, cluster: &ClusterHealth) -> Markup {
 fn details(request: &Request, finding: &Finding) -> Option<Markup> {
     let brokers = request.url(&["brokers"]);
     Some(match (finding.code(), finding.subject()) {
-        (FindingCode::RacksBadlyUsed, _) => ui::link(brokers.with("view", "balance"), "Show the plan"),
+        (FindingCode::RacksBadlyUsed, _) => {
+            ui::link(brokers.with("view", "balance"), "Show the plan")
+        }
         (FindingCode::RacksTooFew | FindingCode::InternalTopicUnreplicated, _) => return None,
         (
             FindingCode::BucketNotSet
@@ -54,30 +62,62 @@ fn details(request: &Request, finding: &Finding) -> Option<Markup> {
             | FindingCode::BucketsDiffer,
             _,
         ) => ui::link(brokers, "Show the brokers"),
-        (_, Subject::LogDirectory { broker, .. }) => ui::link(brokers.join(broker), "Show the broker"),
-        (_, Subject::Partitions(_)) => ui::link(brokers.with("view", "replicas"), "Show the replicas"),
-        (_, Subject::Topics(_)) => ui::link(request.url(&["topics"]).with("view", "unhealthy"), "Show the topics"),
+        (_, Subject::LogDirectory { broker, .. }) => {
+            ui::link(brokers.join(broker), "Show the broker")
+        }
+        (_, Subject::Partitions(_)) => {
+            ui::link(brokers.with("view", "replicas"), "Show the replicas")
+        }
+        (_, Subject::Topics(_)) => ui::link(
+            request.url(&["topics"]).with("view", "unhealthy"),
+            "Show the topics",
+        ),
         (_, Subject::Mirror(name)) => ui::link(request.url(&["mirrors", name]), "Show the mirror"),
         _ => return None,
     })
 }
 
 pub(super) fn figures(request: &Request, cluster: &ClusterHealth) -> Markup {
-    let up: Vec<_> = cluster.brokers.iter().filter_map(|broker| broker.state.as_ref().ok()).collect();
+    let up: Vec<_> = cluster
+        .brokers
+        .iter()
+        .filter_map(|broker| broker.state.as_ref().ok())
+        .collect();
     let liveness = cluster.liveness();
-    let brokers = |condition| cluster.brokers.iter().filter(|it| liveness.condition(it.node.id) == condition).count();
-    let known = cluster.partitions.iter().filter(|it| liveness.confirms(&it.isr));
-    let short = known.filter(|it| it.leader.is_none() || it.isr.len() < it.replicas.len()).count();
-    let groups = |is_counted: fn(&str) -> bool| -> usize {
-        up.iter().flat_map(|state| &state.groups).filter(|(state, _)| is_counted(state)).map(|(_, count)| count).sum()
+    let brokers = |condition| {
+        cluster
+            .brokers
+            .iter()
+            .filter(|it| liveness.condition(it.node.id) == condition)
+            .count()
     };
-    let linked = |section: &str, count: Markup| html! { a href=(request.url(&[section])) { (count) } };
+    let known = cluster
+        .partitions
+        .iter()
+        .filter(|it| liveness.confirms(&it.isr));
+    let short = known
+        .filter(|it| it.leader.is_none() || it.isr.len() < it.replicas.len())
+        .count();
+    let groups = |is_counted: fn(&str) -> bool| -> usize {
+        up.iter()
+            .flat_map(|state| &state.groups)
+            .filter(|(state, _)| is_counted(state))
+            .map(|(_, count)| count)
+            .sum()
+    };
+    let linked =
+        |section: &str, count: Markup| html! { a href=(request.url(&[section])) { (count) } };
     let trouble = |count: usize, problem: &str, unknown: usize, otherwise: &str| {
-        let parts = [(count, problem), (unknown, "unknown")].into_iter().filter(|(count, _)| *count > 0);
+        let parts = [(count, problem), (unknown, "unknown")]
+            .into_iter()
+            .filter(|(count, _)| *count > 0);
         let parts = parts.map(|(count, words)| html! { (ui::number(count)) " " (words) });
         html! { @if count + unknown == 0 { (otherwise) } @else { (ui::toned(Tone::Warning, ui::list(parts))) } }
     };
-    let (down, unreachable) = (brokers(BrokerCondition::Down), brokers(BrokerCondition::Unknown));
+    let (down, unreachable) = (
+        brokers(BrokerCondition::Down),
+        brokers(BrokerCondition::Unknown),
+    );
     let (unknown, has_all_groups) = (cluster.unknown_partition_count(), cluster.has_all_groups());
     let active = html! {
         @if has_all_groups { (ui::number(groups(|state| !matches!(state, "Empty" | "Dead")))) " with members" }
@@ -93,9 +133,19 @@ pub(super) fn figures(request: &Request, cluster: &ClusterHealth) -> Markup {
 
 /// Brokers and controllers, with one row for a node that is both.
 pub(super) fn nodes(request: &Request, cluster: &ClusterHealth, activity: &Activity) -> Markup {
-    let brokers: BTreeMap<_, _> = cluster.brokers.iter().map(|broker| (broker.node.id, broker)).collect();
-    let voters = cluster.quorum.iter().flatten().flat_map(|quorum| quorum.controllers());
-    let controllers: BTreeMap<_, _> = voters.map(|controller| (controller.id, controller)).collect();
+    let brokers: BTreeMap<_, _> = cluster
+        .brokers
+        .iter()
+        .map(|broker| (broker.node.id, broker))
+        .collect();
+    let voters = cluster
+        .quorum
+        .iter()
+        .flatten()
+        .flat_map(|quorum| quorum.controllers());
+    let controllers: BTreeMap<_, _> = voters
+        .map(|controller| (controller.id, controller))
+        .collect();
     let (counts, liveness) = (cluster.replica_counts(), cluster.liveness());
     let ids: BTreeSet<i32> = brokers.keys().chain(controllers.keys()).copied().collect();
     let rows = ids.into_iter().map(|id| {
@@ -108,19 +158,31 @@ pub(super) fn nodes(request: &Request, cluster: &ClusterHealth, activity: &Activ
                 Some(_) => ui::link(request.url(&["brokers"]).join(id), &format!("Broker {id}")),
                 None => html! { "Controller " (id) },
             },
-            ui::or_absent(broker.map(|it| ui::literal(format_args!("{}:{}", it.node.host, it.node.port)))),
+            ui::or_absent(
+                broker.map(|it| ui::literal(format_args!("{}:{}", it.node.host, it.node.port))),
+            ),
             ui::or_absent(broker.map(|_| condition_badge(liveness.condition(id)))),
             ui::or_absent(controllers.get(&id).map(controller_badge)),
-            ui::or_absent(counts.map(|it| ui::or_unknown(liveness.confirms(&[id]).then(|| ui::number(it.leaders))))),
+            ui::or_absent(counts.map(|it| {
+                ui::or_unknown(liveness.confirms(&[id]).then(|| ui::number(it.leaders)))
+            })),
             ui::or_absent(counts.map(|it| ui::number(it.replicas))),
             ui::or_absent(rates.map(|it| ui::byte_rate(it.bytes_in))),
             ui::or_absent(rates.map(|it| ui::byte_rate(it.bytes_out))),
             ui::or_absent(broker.and_then(|broker| disks(broker))),
-            ui::or_absent(checks.and_then(|it| it.last_check_age).map(|age| html! { (ui::duration(age)) " ago" })),
+            ui::or_absent(
+                checks
+                    .and_then(|it| it.last_check_age)
+                    .map(|age| html! { (ui::duration(age)) " ago" }),
+            ),
             ui::or_absent(checks.map(|it| ui::number(it.repaired_segments))),
         ]
     });
-    let has_checks = cluster.damage.brokers.values().any(|checks| checks.last_check_age.is_some());
+    let has_checks = cluster
+        .damage
+        .brokers
+        .values()
+        .any(|checks| checks.last_check_age.is_some());
     let columns = [
         Column::short("Node"),
         Column::short("Address").minor(),
@@ -131,10 +193,18 @@ pub(super) fn nodes(request: &Request, cluster: &ClusterHealth, activity: &Activ
         Column::number("In").minor().shown_if(activity.has_bytes()),
         Column::number("Out").minor().shown_if(activity.has_bytes()),
         Column::number("Disk"),
-        Column::number("Segments checked").minor().shown_if(has_checks),
-        Column::number("Segments repaired").minor().shown_if(cluster.damage.repaired_segments() > 0),
+        Column::number("Segments checked")
+            .minor()
+            .shown_if(has_checks),
+        Column::number("Segments repaired")
+            .minor()
+            .shown_if(cluster.damage.repaired_segments() > 0),
     ];
-    ui::panel_with("Nodes", html! { "Cluster id " (ui::literal(&cluster.id)) }, Table::new("Nodes", columns).rows(rows))
+    ui::panel_with(
+        "Nodes",
+        html! { "Cluster id " (ui::literal(&cluster.id)) },
+        Table::new("Nodes", columns).rows(rows),
+    )
 }
 
 fn controller_badge(controller: &ControllerState) -> Markup {
@@ -150,16 +220,23 @@ fn controller_badge(controller: &ControllerState) -> Markup {
 /// One line for each log directory. `None` if the viewer sees none.
 fn disks(broker: &BrokerHealth) -> Option<Markup> {
     let directories = &broker.state.as_ref().ok()?.log_dirs;
-    (!directories.is_empty()).then(|| html! { @for it in directories { div title=(it.path) { (disk(it)) } } })
+    (!directories.is_empty())
+        .then(|| html! { @for it in directories { div title=(it.path) { (disk(it)) } } })
 }
 
 fn disk(directory: &LogDirDescription) -> Markup {
     if directory.error.is_some() {
         return ui::badge(Tone::Bad, "Failed");
     }
-    let Some((free, total)) = directory.usable_bytes.zip(directory.total_bytes) else { return ui::absent() };
+    let Some((free, total)) = directory.usable_bytes.zip(directory.total_bytes) else {
+        return ui::absent();
+    };
     let used = total.saturating_sub(free);
-    let tone = if directory.is_almost_full() { Tone::Bad } else { Tone::Info };
+    let tone = if directory.is_almost_full() {
+        Tone::Bad
+    } else {
+        Tone::Info
+    };
     ui::inline(html! {
         (ui::muted(html! { (ui::bytes(free)) " free" }))
         (ui::meter(&format!("Used space of {}", directory.path), used, total, tone))
@@ -167,24 +244,44 @@ fn disk(directory: &LogDirDescription) -> Markup {
 }
 
 /// The reassignments that are under way. Nothing if there are none, or if the viewer may not list them.
-pub(super) fn moves(request: &Request, cluster: &ClusterHealth, moves: &Result<Reassignments, ClientError>) -> Markup {
+pub(super) fn moves(
+    request: &Request,
+    cluster: &ClusterHealth,
+    moves: &Result<Reassignments, ClientError>,
+) -> Markup {
     let moves = match moves {
         Ok(moves) if !moves.is_empty() => moves,
         Err(error) if !error.is_authorization_failure() => {
-            return ui::notice(Tone::Neutral, "The moves of replicas are not known", error.message());
+            return ui::notice(
+                Tone::Neutral,
+                "The moves of replicas are not known",
+                error.message(),
+            );
         }
         _ => return html! {},
     };
     let rows = moves.iter().take(MOVES_MAX).map(|((topic, index), it)| {
-        let partition =
-            cluster.partitions.iter().find(|partition| partition.index == *index && partition.topic == *topic);
-        let copying =
-            it.adding_replicas.iter().filter(|id| partition.is_none_or(|partition| !partition.isr.contains(id)));
+        let partition = cluster
+            .partitions
+            .iter()
+            .find(|partition| partition.index == *index && partition.topic == *topic);
+        let copying = it
+            .adding_replicas
+            .iter()
+            .filter(|id| partition.is_none_or(|partition| !partition.isr.contains(id)));
         [
             ui::link(request.url(&["topics", topic]), topic),
             html! { (index) },
-            ui::list(it.replicas.iter().filter(|id| !it.adding_replicas.contains(id))),
-            ui::list(it.replicas.iter().filter(|id| !it.removing_replicas.contains(id))),
+            ui::list(
+                it.replicas
+                    .iter()
+                    .filter(|id| !it.adding_replicas.contains(id)),
+            ),
+            ui::list(
+                it.replicas
+                    .iter()
+                    .filter(|id| !it.removing_replicas.contains(id)),
+            ),
             ui::list(copying),
         ]
     });

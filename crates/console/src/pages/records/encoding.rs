@@ -16,7 +16,9 @@ pub(super) fn fields(request: &Request) -> Markup {
         let field = |choice: &str, placeholder: &str| {
             let name = format!("{part}-{choice}");
             let value = request.form().get(&name).unwrap_or_default();
-            Field::text(&name, &format!("{label} {choice}")).value(value).placeholder(placeholder)
+            Field::text(&name, &format!("{label} {choice}"))
+                .value(value)
+                .placeholder(placeholder)
         };
         ui::field_row(html! {
             (field("subject", &topic_subject(request, part)))
@@ -37,14 +39,20 @@ fn topic_subject(request: &Request, part: &str) -> String {
 }
 
 /// Replaces JSON with a schema by its bytes. Also returns a sentence about each schema, with a space before it.
-pub(super) async fn apply_schemas(request: &Request, mut draft: Draft) -> Result<(Draft, String), PageError> {
+pub(super) async fn apply_schemas(
+    request: &Request,
+    mut draft: Draft,
+) -> Result<(Draft, String), PageError> {
     let mut remarks = String::new();
     for (part, typed) in [("key", &mut draft.key), ("value", &mut draft.value)] {
         let choices = CHOICES.map(|choice| request.form().text(&format!("{part}-{choice}")));
         if typed.notation == Notation::Schema {
             let encoding = encode(request, part, choices, std::mem::take(&mut typed.text));
             let (bytes, schema) = encoding.await.map_err(|error| {
-                PageError::new(error.status, format!("The record was not written. {}", error.message))
+                PageError::new(
+                    error.status,
+                    format!("The record was not written. {}", error.message),
+                )
             })?;
             *typed = TypedBytes::hex(&bytes);
             remarks.push_str(&format!(" Its {part} has {schema}."));
@@ -74,7 +82,9 @@ async fn encode(
         let fetched = client.fetch_version(&subject, &version).await?;
         let name = format!("version {} of the subject \"{subject}\"", version.number);
         let encoded = fetched.schema.encode(version.id, &json, message.as_deref());
-        let bytes = encoded.map_err(|error| PageError::invalid(format!("The {part} does not fit {name}: {error}.")))?;
+        let bytes = encoded.map_err(|error| {
+            PageError::invalid(format!("The {part} does not fit {name}: {error}."))
+        })?;
         if subject != of_topic && !client.is_found_by_id(&of_topic, &version).await? {
             return Err(PageError::invalid(format!(
                 "Consumers of this topic would not take the id {} for {name}, because each context counts its own ids. \

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use dohle_client::{ClientError, ProduceError, ProducerRecord, RecordMetadata, TopicReader, produce_record};
+use dohle_client::{
+    ClientError, ProduceError, ProducerRecord, RecordMetadata, TopicReader, produce_record,
+};
 use dohle_protocol::ErrorCode;
 use dohle_record_formats::{Format, Part};
 use hyper::StatusCode;
@@ -12,7 +14,9 @@ use super::encoding;
 use super::record::Place;
 use super::view::unknown_value;
 use crate::http::{Notice, PageError, PageResult, Parameters, Request, Response};
-use crate::records::{Draft, Job, JobKind, Notation, Selection, TypedBytes, console_producer_input};
+use crate::records::{
+    Draft, Job, JobKind, Notation, Selection, TypedBytes, console_producer_input,
+};
 use crate::ui::{self, Emphasis, Field, Form, Page, Section, Tone};
 
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -23,47 +27,85 @@ const COMMAND_BYTES_MAX: usize = 16_000;
 
 /// The choices of a field, each with its name in the form and its label.
 fn notations(part: &str) -> Vec<(Notation, &'static str, &'static str)> {
-    let formats = Format::WRITABLE.map(|format| (Notation::Format(format), format.name(), format.label()));
-    let formats = formats.into_iter().chain([(Notation::Schema, "schema", "JSON with a schema")]);
+    let formats =
+        Format::WRITABLE.map(|format| (Notation::Format(format), format.name(), format.label()));
+    let formats = formats
+        .into_iter()
+        .chain([(Notation::Schema, "schema", "JSON with a schema")]);
     match part {
-        "key" => [(Notation::TextOrNull, "optional", "Text, or null if empty")].into_iter().chain(formats).collect(),
-        _ => formats.chain([(Notation::Null, "null", "Null (tombstone)")]).collect(),
+        "key" => [(Notation::TextOrNull, "optional", "Text, or null if empty")]
+            .into_iter()
+            .chain(formats)
+            .collect(),
+        _ => formats
+            .chain([(Notation::Null, "null", "Null (tombstone)")])
+            .collect(),
     }
 }
 
 pub(super) async fn form(request: Request) -> PageResult {
     let topic = request.name("topic");
     if request.is_read_only() {
-        return Err(PageError::new(StatusCode::FORBIDDEN, "This console is read-only."));
+        return Err(PageError::new(
+            StatusCode::FORBIDDEN,
+            "This console is read-only.",
+        ));
     }
-    let original = match (request.query().number("partition")?, request.query().number("offset")?) {
+    let original = match (
+        request.query().number("partition")?,
+        request.query().number("offset")?,
+    ) {
         (Some(partition), Some(offset @ 0..)) => Place { partition, offset },
         (None, None) => {
             TopicReader::open(request.admin().cluster(), topic, PATIENCE).await?;
             return Ok(page(&request, &Draft::default(), "", None).into());
         }
-        _ => return Err(PageError::invalid("The record to send again is named by its partition and its offset.")),
+        _ => {
+            return Err(PageError::invalid(
+                "The record to send again is named by its partition and its offset.",
+            ));
+        }
     };
-    let selector = original.selector(&request, Selection { topic: topic.to_owned(), ..Selection::default() });
+    let selector = original.selector(
+        &request,
+        Selection {
+            topic: topic.to_owned(),
+            ..Selection::default()
+        },
+    );
     let job = Job::admit(&request, JobKind::Page).await?;
     let copying = job.run(|cluster| async move {
         let (stored, mut selector) = original.read_record(&cluster, selector).await?;
-        let too_large =
-            || PageError::invalid("This record is too large for a form. Its page offers its bytes as files.");
+        let too_large = || {
+            PageError::invalid(
+                "This record is too large for a form. Its page offers its bytes as files.",
+            )
+        };
         let record = &stored.record;
-        let mut parts =
-            [Notation::TextOrNull, Notation::Null].map(|notation| TypedBytes { notation, text: String::new() });
+        let mut parts = [Notation::TextOrNull, Notation::Null].map(|notation| TypedBytes {
+            notation,
+            text: String::new(),
+        });
         for (index, part, bytes) in [(0, Part::Key, &record.key), (1, Part::Value, &record.value)] {
             match bytes {
                 Some(bytes) if bytes.len() > COPY_BYTES_MAX => return Err(too_large()),
                 Some(bytes) => {
-                    parts[index] = TypedBytes::of(bytes, selector.decode(&stored, part, COPY_BYTES_MAX).await)
+                    parts[index] =
+                        TypedBytes::of(bytes, selector.decode(&stored, part, COPY_BYTES_MAX).await)
                 }
                 None => {}
             }
         }
         let ([key, value], headers) = (parts, Draft::headers_text(&record.headers));
-        if headers.len() > COPY_BYTES_MAX { Err(too_large()) } else { Ok(Draft { key, value, headers }) }
+        if headers.len() > COPY_BYTES_MAX {
+            Err(too_large())
+        } else {
+            Ok(Draft {
+                key,
+                value,
+                headers,
+            })
+        }
     });
     let draft = copying.await?;
     // The original partition keeps the copy in order with the other records of its key, whichever partitioner has
@@ -77,8 +119,16 @@ fn page(request: &Request, draft: &Draft, partition: &str, error: Option<&str>) 
     let format_field = |part: &str, label: &str, typed: &TypedBytes| {
         let mut notations = notations(part);
         notations.retain(|it| it.0 != Notation::Schema || request.registry().is_some());
-        let chosen = notations.iter().find(|it| it.0 == typed.notation).map_or("", |it| it.1);
-        Field::select(&format!("{part}-format"), label, notations.into_iter().map(|it| (it.1, it.2))).value(chosen)
+        let chosen = notations
+            .iter()
+            .find(|it| it.0 == typed.notation)
+            .map_or("", |it| it.1);
+        Field::select(
+            &format!("{part}-format"),
+            label,
+            notations.into_iter().map(|it| (it.1, it.2)),
+        )
+        .value(chosen)
     };
     let fields = html! {
         @if request.query().has("offset") {
@@ -98,7 +148,10 @@ fn page(request: &Request, draft: &Draft, partition: &str, error: Option<&str>) 
             "If it is empty, the key chooses the partition as in the Java client."
         ))
     };
-    let form = Form::post(request.path(), fields).error(error).submit(Emphasis::Primary, "Produce").cancel(&records);
+    let form = Form::post(request.path(), fields)
+        .error(error)
+        .submit(Emphasis::Primary, "Produce")
+        .cancel(&records);
     Page::new(Section::Topics, "Produce a record", html! { (form) })
         .parent("Topics", request.url(&["topics"]))
         .parent(topic, request.url(&["topics", topic]))
@@ -110,10 +163,20 @@ fn parse_draft(form: &Parameters) -> Result<Draft, PageError> {
     let typed = |part: &str| {
         let (field, notations) = (format!("{part}-format"), notations(part));
         let name = form.text(&field).unwrap_or(notations[0].1);
-        let found = notations.iter().find(|it| it.1 == name).map(|it| TypedBytes { notation: it.0, text: lines(part) });
+        let found = notations
+            .iter()
+            .find(|it| it.1 == name)
+            .map(|it| TypedBytes {
+                notation: it.0,
+                text: lines(part),
+            });
         found.ok_or_else(|| unknown_value(&field, name, notations.iter().map(|it| it.1)))
     };
-    Ok(Draft { key: typed("key")?, value: typed("value")?, headers: lines("headers") })
+    Ok(Draft {
+        key: typed("key")?,
+        value: typed("value")?,
+        headers: lines("headers"),
+    })
 }
 
 pub(super) async fn send(request: Request) -> PageResult {
@@ -122,54 +185,87 @@ pub(super) async fn send(request: Request) -> PageResult {
         Ok(response) => Ok(response),
         Err(error) => {
             let partition = request.form().get("partition").unwrap_or_default();
-            Ok(Response::Rejected(error.status, page(&request, &draft, partition, Some(&error.message))))
+            Ok(Response::Rejected(
+                error.status,
+                page(&request, &draft, partition, Some(&error.message)),
+            ))
         }
     }
 }
 
 async fn produce(request: &Request, draft: &Draft) -> PageResult {
-    let (topic, chosen) = (request.name("topic"), request.form().number::<i32>("partition")?);
+    let (topic, chosen) = (
+        request.name("topic"),
+        request.form().number::<i32>("partition")?,
+    );
     let (draft, schema_remarks) = encoding::apply_schemas(request, draft.clone()).await?;
-    let record = draft.record(request.now_ms()).map_err(|error| PageError::invalid(error.to_string()))?;
-    let produced = produce_record(request.admin().cluster(), topic, chosen, &record, PATIENCE).await;
+    let record = draft
+        .record(request.now_ms())
+        .map_err(|error| PageError::invalid(error.to_string()))?;
+    let produced =
+        produce_record(request.admin().cluster(), topic, chosen, &record, PATIENCE).await;
     let RecordMetadata { partition, offset } = produced.map_err(|error| {
         let (outcome, error) = match error {
             ProduceError::NotWritten(error) => ("The record was not written", error),
-            ProduceError::OutcomeUnknown(error) => {
-                ("The record may have been written, so look for it before you send it again", error)
-            }
+            ProduceError::OutcomeUnknown(error) => (
+                "The record may have been written, so look for it before you send it again",
+                error,
+            ),
         };
         let reason = refusal(&error);
-        PageError::new(PageError::from(error).status, format!("{outcome}. {reason}"))
+        PageError::new(
+            PageError::from(error).status,
+            format!("{outcome}. {reason}"),
+        )
     })?;
     let command = command(request, &record);
     let remark = match (&command, chosen) {
-        (None, _) => " No command does the same: kafka-console-producer is made for short lines of text.",
+        (None, _) => {
+            " No command does the same: kafka-console-producer is made for short lines of text."
+        }
         (Some(_), Some(_)) => " The command below cannot name the partition.",
         (Some(_), None) => "",
     };
-    let text = format!("The record was written to partition {partition} at offset {offset}.{schema_remarks}{remark}");
-    Ok(Response::Redirect(request.url(&["topics", topic, "records"]), Some(Notice { text, command })))
+    let text = format!(
+        "The record was written to partition {partition} at offset {offset}.{schema_remarks}{remark}"
+    );
+    Ok(Response::Redirect(
+        request.url(&["topics", topic, "records"]),
+        Some(Notice { text, command }),
+    ))
 }
 
 /// Explains the errors for which brokers send no message.
 fn refusal(error: &ClientError) -> String {
     let reason = match error.code() {
-        Some(ErrorCode::MessageTooLarge) => "It is larger than the topic's max.message.bytes".to_owned(),
+        Some(ErrorCode::MessageTooLarge) => {
+            "It is larger than the topic's max.message.bytes".to_owned()
+        }
         Some(ErrorCode::LeaderNotAvailable) => "The partition has no leader".to_owned(),
         Some(ErrorCode::NotEnoughReplicas | ErrorCode::NotEnoughReplicasAfterAppend) => {
             "The partition has fewer in-sync replicas than min.insync.replicas".to_owned()
         }
-        Some(ErrorCode::TopicAuthorizationFailed) => "Producing needs the permission Write on the topic".to_owned(),
+        Some(ErrorCode::TopicAuthorizationFailed) => {
+            "Producing needs the permission Write on the topic".to_owned()
+        }
         _ => error.message(),
     };
     format!("{}.", reason.trim_end_matches('.'))
 }
 
 fn command(request: &Request, record: &ProducerRecord) -> Option<String> {
-    let (line, properties) = console_producer_input(record).filter(|(line, _)| line.len() <= COMMAND_BYTES_MAX)?;
+    let (line, properties) =
+        console_producer_input(record).filter(|(line, _)| line.len() <= COMMAND_BYTES_MAX)?;
     let mut words = request.command("kafka-console-producer");
     words.extend(["--topic".to_owned(), request.name("topic").to_owned()]);
-    words.extend(properties.into_iter().flat_map(|property| ["--reader-property".to_owned(), property]));
-    Some(format!("{} | {}", ui::shell_words(["printf", r"%s\n", &line]), ui::shell_words(words)))
+    words.extend(
+        properties
+            .into_iter()
+            .flat_map(|property| ["--reader-property".to_owned(), property]),
+    );
+    Some(format!(
+        "{} | {}",
+        ui::shell_words(["printf", r"%s\n", &line]),
+        ui::shell_words(words)
+    ))
 }

@@ -12,13 +12,17 @@ use super::view::{self, View};
 use crate::http::{PageError, PageResult, Request, Response, Url};
 use crate::pages::schemas::{self, source};
 use crate::records::{
-    Anchor, Content, Cursor, Direction, Ending, Entry, Findings, Job, JobKind, Limits, Scan, Selection, Selector,
-    StoredRecord, Visibility,
+    Anchor, Content, Cursor, Direction, Ending, Entry, Findings, Job, JobKind, Limits, Scan,
+    Selection, Selector, StoredRecord, Visibility,
 };
 use crate::registry::Fetched;
 use crate::ui::{self, Emphasis, Form, Page, Section, Tone};
 
-const ON_PAGE: Detail = Detail { text_bytes: 256_000, header_count: 500, header_bytes: 2000 };
+const ON_PAGE: Detail = Detail {
+    text_bytes: 256_000,
+    header_count: 500,
+    header_bytes: 2000,
+};
 
 /// Where a record is.
 #[derive(Clone, Copy, Debug)]
@@ -29,9 +33,14 @@ pub(super) struct Place {
 
 impl Place {
     fn of(request: &Request) -> Result<Self, PageError> {
-        match (request.name("partition").parse(), request.name("offset").parse()) {
+        match (
+            request.name("partition").parse(),
+            request.name("offset").parse(),
+        ) {
             (Ok(partition), Ok(offset @ 0..)) => Ok(Self { partition, offset }),
-            _ => Err(PageError::not_found("The address of a record ends with its partition and its offset.")),
+            _ => Err(PageError::not_found(
+                "The address of a record ends with its partition and its offset.",
+            )),
         }
     }
 
@@ -50,10 +59,24 @@ impl Place {
 
     /// # Errors
     /// If there is nothing at this place, or the partition cannot be read.
-    pub(super) async fn read(self, cluster: &Cluster, selector: Selector) -> Result<(Entry, Scan), PageError> {
+    pub(super) async fn read(
+        self,
+        cluster: &Cluster,
+        selector: Selector,
+    ) -> Result<(Entry, Scan), PageError> {
         let offset = self.offset;
-        let limits = Limits { count: Some(1), ..PAGE_LIMITS };
-        let mut scan = Scan::open(cluster, selector, Direction::OldestFirst, Cursor::default(), limits).await?;
+        let limits = Limits {
+            count: Some(1),
+            ..PAGE_LIMITS
+        };
+        let mut scan = Scan::open(
+            cluster,
+            selector,
+            Direction::OldestFirst,
+            Cursor::default(),
+            limits,
+        )
+        .await?;
         let found = scan.next().await?;
         let findings = &scan.selector.findings;
         if let Some(failure) = findings.failures().pop() {
@@ -67,11 +90,21 @@ impl Place {
 
     /// Explains why a scan has found the entry at another offset, or none.
     fn absence(self, found: Result<i64, Ending>, findings: &Findings) -> PageError {
-        let missing = format!("Partition {} has no record at offset {}.", self.partition, self.offset);
+        let missing = format!(
+            "Partition {} has no record at offset {}.",
+            self.partition, self.offset
+        );
         match (found, findings.notes.first()) {
             (Err(Ending::TimeLimit | Ending::SizeLimit), _) => {
-                let reason = if findings.is_throttled { "A quota throttles the reading." } else { "Try again." };
-                PageError::new(StatusCode::SERVICE_UNAVAILABLE, format!("The record was not read in time. {reason}"))
+                let reason = if findings.is_throttled {
+                    "A quota throttles the reading."
+                } else {
+                    "Try again."
+                };
+                PageError::new(
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    format!("The record was not read in time. {reason}"),
+                )
             }
             (_, Some(note)) => PageError::not_found(note),
             (Ok(next), None) => PageError::not_found(format!(
@@ -90,10 +123,12 @@ impl Place {
         let (entry, scan) = self.read(cluster, selector).await?;
         match entry.content {
             Content::Record(stored) => Ok((stored, scan.selector)),
-            Content::Marker { .. } => Err(PageError::not_found("This offset has the marker of a transaction.")),
-            Content::ProducerReset => {
-                Err(PageError::not_found("This offset has the marker with which a mirror has stopped."))
-            }
+            Content::Marker { .. } => Err(PageError::not_found(
+                "This offset has the marker of a transaction.",
+            )),
+            Content::ProducerReset => Err(PageError::not_found(
+                "This offset has the marker with which a mirror has stopped.",
+            )),
             Content::Unreadable(reason) => Err(PageError::new(StatusCode::BAD_GATEWAY, reason)),
         }
     }
@@ -104,17 +139,28 @@ pub(super) async fn show(request: Request) -> PageResult {
     let Place { partition, offset } = place;
     let selector = place.selector(&request, view.selection.clone());
     let address = view.path.clone().join(partition).join(offset);
-    let formats = Form::get(&address, view::format_fields(request.query())).in_line().submit(Emphasis::Plain, "Decode");
+    let formats = Form::get(&address, view::format_fields(request.query()))
+        .in_line()
+        .submit(Emphasis::Plain, "Decode");
     let job = Job::admit(&request, JobKind::Page).await?;
     let reading = job.run(|cluster| async move {
         let (entry, mut scan) = place.read(&cluster, selector).await?;
         let (facts, parts) = match &entry.content {
-            Content::Record(stored) => (batch_facts(stored), Some(parts(stored, &mut scan.selector, &address).await)),
-            Content::Marker { is_commit, producer_id } => {
-                (ui::fact("Kind", rows::marker(*is_commit, *producer_id)), None)
-            }
+            Content::Record(stored) => (
+                batch_facts(stored),
+                Some(parts(stored, &mut scan.selector, &address).await),
+            ),
+            Content::Marker {
+                is_commit,
+                producer_id,
+            } => (
+                ui::fact("Kind", rows::marker(*is_commit, *producer_id)),
+                None,
+            ),
             Content::ProducerReset => (ui::fact("Kind", rows::producer_reset()), None),
-            Content::Unreadable(reason) => (ui::fact("Unreadable", ui::toned(Tone::Bad, reason)), None),
+            Content::Unreadable(reason) => {
+                (ui::fact("Unreadable", ui::toned(Tone::Bad, reason)), None)
+            }
         };
         Ok((
             html! { (ui::fact("Time (UTC)", ui::precise_time(entry.timestamp_ms))) (facts) },
@@ -130,21 +176,43 @@ pub(super) async fn show(request: Request) -> PageResult {
         @if parts.is_some() { (formats) }
     };
     let topic = request.name("topic");
-    let from_here = view.formats_url().with("partition", partition).with("offset", offset);
-    let page = Page::new(Section::Topics, format!("Partition {partition}, offset {offset}"), body)
-        .parent("Topics", request.url(&["topics"]))
-        .parent(topic, request.url(&["topics", topic]))
-        .parent("Records", view.formats_url())
-        .action(ui::button(Emphasis::Plain, "Older records", from_here.clone().with("order", "newest")))
-        .action(ui::button(Emphasis::Plain, "Newer records", from_here));
-    let again = request.url(&["topics", topic, "produce"]).with("partition", partition).with("offset", offset);
-    Ok(if can_send { page.action(ui::button(Emphasis::Plain, "Send again", again)) } else { page }.into())
+    let from_here = view
+        .formats_url()
+        .with("partition", partition)
+        .with("offset", offset);
+    let page = Page::new(
+        Section::Topics,
+        format!("Partition {partition}, offset {offset}"),
+        body,
+    )
+    .parent("Topics", request.url(&["topics"]))
+    .parent(topic, request.url(&["topics", topic]))
+    .parent("Records", view.formats_url())
+    .action(ui::button(
+        Emphasis::Plain,
+        "Older records",
+        from_here.clone().with("order", "newest"),
+    ))
+    .action(ui::button(Emphasis::Plain, "Newer records", from_here));
+    let again = request
+        .url(&["topics", topic, "produce"])
+        .with("partition", partition)
+        .with("offset", offset);
+    Ok(if can_send {
+        page.action(ui::button(Emphasis::Plain, "Send again", again))
+    } else {
+        page
+    }
+    .into())
 }
 
 async fn parts(stored: &StoredRecord, selector: &mut Selector, address: &Url) -> Markup {
     let record = &stored.record;
     let mut panels = Vec::new();
-    for (part, bytes, title) in [(Part::Key, &record.key, "Key"), (Part::Value, &record.value, "Value")] {
+    for (part, bytes, title) in [
+        (Part::Key, &record.key, "Key"),
+        (Part::Value, &record.value, "Value"),
+    ] {
         let decoded = selector.decode(stored, part, ON_PAGE.text_bytes).await;
         let description = rows::description(bytes.as_ref(), decoded.as_ref());
         panels.push(match decoded.filter(|_| bytes.as_ref().is_some_and(|bytes| !bytes.is_empty())) {
@@ -179,7 +247,10 @@ fn schema(part: &str, fetched: &Fetched) -> Markup {
 
 fn batch_facts(stored: &StoredRecord) -> Markup {
     let batch = &stored.batch;
-    let compression = batch.compression().map(|codec| format!("{codec:?}").to_lowercase()).ok();
+    let compression = batch
+        .compression()
+        .map(|codec| format!("{codec:?}").to_lowercase())
+        .ok();
     html! {
         (ui::fact("Timestamp type", if batch.is_log_append_time() { "LogAppendTime" } else { "CreateTime" }))
         @if let Some(outcome) = stored.outcome { (ui::fact("Transaction", rows::transaction(outcome))) }
@@ -193,18 +264,37 @@ fn batch_facts(stored: &StoredRecord) -> Markup {
 }
 
 pub(super) async fn download(request: Request) -> PageResult {
-    let (view, place, part) = (View::parse(&request)?, Place::of(&request)?, request.name("part"));
+    let (view, place, part) = (
+        View::parse(&request)?,
+        Place::of(&request)?,
+        request.name("part"),
+    );
     let selector = place.selector(&request, view.selection);
     let job = Job::admit(&request, JobKind::Page).await?;
-    let stored = job.run(|cluster| async move { Ok(place.read_record(&cluster, selector).await?.0) }).await?;
+    let stored = job
+        .run(|cluster| async move { Ok(place.read_record(&cluster, selector).await?.0) })
+        .await?;
     let bytes = match part {
         "key" => stored.record.key,
         "value" => stored.record.value,
-        _ => return Err(PageError::not_found("Only the key and the value of a record can be downloaded.")),
+        _ => {
+            return Err(PageError::not_found(
+                "Only the key and the value of a record can be downloaded.",
+            ));
+        }
     };
-    let bytes = bytes.ok_or_else(|| PageError::not_found(format!("The {part} of this record is null.")))?;
-    let file_name = format!("{}-{}-{}-{part}.bin", request.name("topic"), place.partition, place.offset);
-    Ok(Response::Download { file_name, content: stream::iter([Ok(bytes)]).boxed_local() })
+    let bytes =
+        bytes.ok_or_else(|| PageError::not_found(format!("The {part} of this record is null.")))?;
+    let file_name = format!(
+        "{}-{}-{}-{part}.bin",
+        request.name("topic"),
+        place.partition,
+        place.offset
+    );
+    Ok(Response::Download {
+        file_name,
+        content: stream::iter([Ok(bytes)]).boxed_local(),
+    })
 }
 
 #[cfg(test)]
@@ -213,7 +303,14 @@ mod tests {
 
     #[test]
     fn record_that_was_not_reached_in_time_is_not_called_missing() {
-        let status = |ending| Place { partition: 0, offset: 5 }.absence(Err(ending), &Findings::default()).status;
+        let status = |ending| {
+            Place {
+                partition: 0,
+                offset: 5,
+            }
+            .absence(Err(ending), &Findings::default())
+            .status
+        };
         assert_eq!(status(Ending::TimeLimit), StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(status(Ending::Exhausted), StatusCode::NOT_FOUND);
     }

@@ -28,13 +28,18 @@ pub(super) struct Report {
 impl Report {
     /// `ending` is `None` while the scan runs. `shown` counts the rows of the page.
     pub(super) fn of_scan(view: &View, scan: &Scan, ending: Option<Ending>, shown: usize) -> Self {
-        let (cursor, (passed, total), findings) = (scan.cursor(), scan.progress(), &scan.selector.findings);
+        let (cursor, (passed, total), findings) =
+            (scan.cursor(), scan.progress(), &scan.selector.findings);
         let (is_search, mut failures) = (view.selection.filter.is_some(), findings.failures());
         let next_page = view.url().with("cursor", &cursor);
         let is_interrupted = matches!(ending, None | Some(Ending::TimeLimit | Ending::SizeLimit));
         let stream = (is_search && is_interrupted).then(|| {
             let stream = next_page.clone().join("search").with("shown", shown);
-            if view.is_later_page { stream } else { stream.with("first", true) }
+            if view.is_later_page {
+                stream
+            } else {
+                stream.with("first", true)
+            }
         });
         let found = html! { (ui::count(shown, "record")) " found" @if view.is_later_page { " on this page" } "." };
         let searched = html! { "Searched " (ui::number(passed)) " of " (ui::count(total, "offset")) ". " (found) };
@@ -55,16 +60,21 @@ impl Report {
                     @if is_search { (searched) } (go_on("Try the missing partitions again"))
                 },
             )),
-            Some(Ending::Exhausted) => is_search.then(|| html! { p { "The search has reached the end. " (searched) } }),
-            Some(Ending::Full) => {
-                is_search.then(|| html! { p { "The page is full. " (searched) (go_on("Search on")) } })
+            Some(Ending::Exhausted) => {
+                is_search.then(|| html! { p { "The search has reached the end. " (searched) } })
             }
+            Some(Ending::Full) => is_search
+                .then(|| html! { p { "The page is full. " (searched) (go_on("Search on")) } }),
             _ if is_search => Some(ui::notice(
                 Tone::Warning,
                 "The search is not complete",
                 html! { (limit) (searched) (go_on("Search on")) },
             )),
-            _ => Some(ui::notice(Tone::Warning, "This page has ended early", html! { (limit) (go_on("Read on")) })),
+            _ => Some(ui::notice(
+                Tone::Warning,
+                "This page has ended early",
+                html! { (limit) (go_on("Read on")) },
+            )),
         };
         let next = match view.selection.direction {
             Direction::NewestFirst => "Older records",
@@ -78,19 +88,43 @@ impl Report {
             }
         });
         let progress = html! { (ui::meter("Progress of the search", passed, total, Tone::Info)) span { (searched) } };
-        Self { is_live: false, stream, progress, outcome, failures, notes: findings.remarks(), pager }
+        Self {
+            is_live: false,
+            stream,
+            progress,
+            outcome,
+            failures,
+            notes: findings.remarks(),
+            pager,
+        }
     }
 
     /// A live view that is about to begin where `scan` has found the ends of the partitions.
     pub(super) fn before_tail(view: &View, scan: &Scan) -> Self {
         let stream = view.url().join("tail").with("cursor", scan.end_offsets());
-        Self::live(view, stream.with("added", Tail::first_added_after(scan)), &scan.selector.findings, 0, 0)
+        Self::live(
+            view,
+            stream.with("added", Tail::first_added_after(scan)),
+            &scan.selector.findings,
+            0,
+            0,
+        )
     }
 
     /// `omitted` counts the records that were not shown, also by the tails that this one resumes.
     pub(super) fn of_tail(view: &View, tail: &Tail, omitted: u64) -> Self {
-        let stream = view.url().join("tail").with("cursor", tail.cursor()).with("added", tail.first_added);
-        Self::live(view, stream.with("omitted", omitted), &tail.selector.findings, omitted, tail.lag)
+        let stream = view
+            .url()
+            .join("tail")
+            .with("cursor", tail.cursor())
+            .with("added", tail.first_added);
+        Self::live(
+            view,
+            stream.with("omitted", omitted),
+            &tail.selector.findings,
+            omitted,
+            tail.lag,
+        )
     }
 
     /// `omitted` counts the records that were not shown, and `lag` the offsets that were not yet read.

@@ -29,29 +29,58 @@ pub(super) struct Detail {
     pub(super) header_bytes: usize,
 }
 
-const IN_ROW: Detail = Detail { text_bytes: 4000, header_count: 12, header_bytes: 200 };
+const IN_ROW: Detail = Detail {
+    text_bytes: 4000,
+    header_count: 12,
+    header_bytes: 200,
+};
 
 pub(super) async fn cells(entry: &Entry, selector: &mut Selector, view: &View) -> [Markup; 5] {
     let (first, last) = (entry.offsets.start, entry.offsets.end - 1);
-    let address = view.formats_url().join(entry.partition).join(first).to_string();
+    let address = view
+        .formats_url()
+        .join(entry.partition)
+        .join(first)
+        .to_string();
     let (key, value) = match &entry.content {
         Content::Record(stored) => record_cells(stored, selector, &address).await,
-        Content::Marker { is_commit, producer_id } => (ui::absent(), marker(*is_commit, *producer_id)),
+        Content::Marker {
+            is_commit,
+            producer_id,
+        } => (ui::absent(), marker(*is_commit, *producer_id)),
         Content::ProducerReset => (ui::absent(), producer_reset()),
         Content::Unreadable(reason) => {
-            let offsets =
-                if first == last { String::new() } else { format!("Offsets {first} to {last} are left out. ") };
-            (ui::absent(), html! { (ui::badge(Tone::Bad, "Unreadable")) " " (offsets) (reason) })
+            let offsets = if first == last {
+                String::new()
+            } else {
+                format!("Offsets {first} to {last} are left out. ")
+            };
+            (
+                ui::absent(),
+                html! { (ui::badge(Tone::Bad, "Unreadable")) " " (offsets) (reason) },
+            )
         }
     };
     let offset = html! { a href=(address) { (ui::literal(first)) } };
-    [ui::precise_time(entry.timestamp_ms), html! { (entry.partition) }, offset, key, value]
+    [
+        ui::precise_time(entry.timestamp_ms),
+        html! { (entry.partition) },
+        offset,
+        key,
+        value,
+    ]
 }
 
-async fn record_cells(stored: &StoredRecord, selector: &mut Selector, address: &str) -> (Markup, Markup) {
+async fn record_cells(
+    stored: &StoredRecord,
+    selector: &mut Selector,
+    address: &str,
+) -> (Markup, Markup) {
     let record = &stored.record;
     let key = selector.decode(stored, Part::Key, IN_ROW.text_bytes).await;
-    let value = selector.decode(stored, Part::Value, IN_ROW.text_bytes).await;
+    let value = selector
+        .decode(stored, Part::Value, IN_ROW.text_bytes)
+        .await;
     let headers = headers(stored, selector, IN_ROW).await;
     let summary = html! {
         // Most transactions are committed, and a badge on each of their records would hide the others.
@@ -60,7 +89,8 @@ async fn record_cells(stored: &StoredRecord, selector: &mut Selector, address: &
         @if value.is_none() && key.is_some() { em { (ui::muted("null (tombstone)")) } }
         @else { (line(value.as_ref(), SUMMARY_CHARACTERS)) }
     };
-    let is_key_complete = |key: &Decoded| key.problem.is_none() && key.text.chars().nth(KEY_CHARACTERS).is_none();
+    let is_key_complete =
+        |key: &Decoded| key.problem.is_none() && key.text.chars().nth(KEY_CHARACTERS).is_none();
     let body = html! {
         (ui::facts(html! {
             (ui::fact("Key", description(record.key.as_ref(), key.as_ref())))
@@ -71,11 +101,18 @@ async fn record_cells(stored: &StoredRecord, selector: &mut Selector, address: &
         @if let Some(value) = &value { (block(value)) }
         p { a href=(address) { "Open the whole record" } }
     };
-    (line(key.as_ref(), KEY_CHARACTERS), ui::disclosure(summary, body))
+    (
+        line(key.as_ref(), KEY_CHARACTERS),
+        ui::disclosure(summary, body),
+    )
 }
 
 pub(super) fn marker(is_commit: bool, producer_id: i64) -> Markup {
-    let text = if is_commit { "Commit marker" } else { "Abort marker" };
+    let text = if is_commit {
+        "Commit marker"
+    } else {
+        "Abort marker"
+    };
     html! { (ui::badge(Tone::Neutral, text)) " of producer " (ui::literal(producer_id)) }
 }
 
@@ -93,7 +130,9 @@ pub(super) fn transaction(outcome: TransactionOutcome) -> Markup {
 
 /// The beginning of a text, in one line. Null and empty look unlike any text.
 fn line(decoded: Option<&Decoded>, characters_max: usize) -> Markup {
-    let Some(decoded) = decoded else { return html! { em { (ui::muted("null")) } } };
+    let Some(decoded) = decoded else {
+        return html! { em { (ui::muted("null")) } };
+    };
     let text = shortened(&decoded.text, characters_max, decoded.is_truncated);
     html! {
         @if text.trim().is_empty() { (ui::name(&text)) }
@@ -134,11 +173,17 @@ pub(super) fn block(decoded: &Decoded) -> Markup {
 }
 
 /// The headers in their order, one on each line.
-pub(super) async fn headers(stored: &StoredRecord, selector: &mut Selector, detail: Detail) -> Markup {
+pub(super) async fn headers(
+    stored: &StoredRecord,
+    selector: &mut Selector,
+    detail: Detail,
+) -> Markup {
     let all = &stored.record.headers;
     let mut lines = Vec::new();
     for (index, (name, _)) in all.iter().enumerate().take(detail.header_count) {
-        let value = selector.decode(stored, Part::Header(index), detail.header_bytes).await;
+        let value = selector
+            .decode(stored, Part::Header(index), detail.header_bytes)
+            .await;
         let name = shortened(name, HEADER_NAME_CHARACTERS, false);
         lines.push(html! {
             div {

@@ -6,7 +6,8 @@ use maud::{Markup, Render, html};
 use crate::http::{PageError, Parameters, Request, Url};
 use crate::pages::schemas;
 use crate::records::{
-    Anchor, Cursor, Direction, Filter, FilterKind, FilterScope, Selection, Selector, Visibility, parse_time,
+    Anchor, Cursor, Direction, Filter, FilterKind, FilterScope, Selection, Selector, Visibility,
+    parse_time,
 };
 use crate::ui::{self, Emphasis, Field, Form};
 
@@ -20,7 +21,10 @@ struct Choice<T: 'static> {
 const ORDER: Choice<Direction> = Choice {
     name: "order",
     label: "Order",
-    options: &[(Direction::NewestFirst, "newest", "Newest first"), (Direction::OldestFirst, "oldest", "Oldest first")],
+    options: &[
+        (Direction::NewestFirst, "newest", "Newest first"),
+        (Direction::OldestFirst, "oldest", "Oldest first"),
+    ],
 };
 const KIND: Choice<FilterKind> = Choice {
     name: "match",
@@ -45,32 +49,76 @@ const VISIBILITY: Choice<Visibility> = Choice {
     name: "isolation",
     label: "Transactions",
     options: &[
-        (Visibility::Uncommitted, "read_uncommitted", "All records (read_uncommitted)"),
-        (Visibility::Committed, "read_committed", "Only committed records (read_committed)"),
-        (Visibility::Markers, "markers", "All records, and the markers"),
+        (
+            Visibility::Uncommitted,
+            "read_uncommitted",
+            "All records (read_uncommitted)",
+        ),
+        (
+            Visibility::Committed,
+            "read_committed",
+            "Only committed records (read_committed)",
+        ),
+        (
+            Visibility::Markers,
+            "markers",
+            "All records, and the markers",
+        ),
     ],
 };
-const FORMAT_FIELDS: [(&str, &str); 2] = [("key-format", "Key format"), ("value-format", "Value format")];
+const FORMAT_FIELDS: [(&str, &str); 2] = [
+    ("key-format", "Key format"),
+    ("value-format", "Value format"),
+];
 /// The fields that describe a view. The cursor is a place within it.
-const FIELDS: [&str; 11] =
-    ["q", "match", "in", "partition", "order", "offset", "time", "isolation", "key-format", "value-format", "live"];
+const FIELDS: [&str; 11] = [
+    "q",
+    "match",
+    "in",
+    "partition",
+    "order",
+    "offset",
+    "time",
+    "isolation",
+    "key-format",
+    "value-format",
+    "live",
+];
 
 impl<T: Copy> Choice<T> {
     fn parse(&self, query: &Parameters) -> Result<Option<T>, PageError> {
-        let Some(text) = query.text(self.name) else { return Ok(None) };
-        let found = self.options.iter().find(|option| option.1 == text).map(|option| Some(option.0));
-        found.ok_or_else(|| unknown_value(self.name, text, self.options.iter().map(|option| option.1)))
+        let Some(text) = query.text(self.name) else {
+            return Ok(None);
+        };
+        let found = self
+            .options
+            .iter()
+            .find(|option| option.1 == text)
+            .map(|option| Some(option.0));
+        found.ok_or_else(|| {
+            unknown_value(self.name, text, self.options.iter().map(|option| option.1))
+        })
     }
 
     fn field(&self, query: &Parameters) -> Field {
         let options = self.options.iter().map(|(_, name, label)| (name, label));
-        Field::select(self.name, self.label, options).value(query.text(self.name).unwrap_or_default())
+        Field::select(self.name, self.label, options)
+            .value(query.text(self.name).unwrap_or_default())
     }
 }
 
-pub(super) fn unknown_value<'a>(field: &str, value: &str, known: impl Iterator<Item = &'a str>) -> PageError {
-    let known = known.filter(|name| !name.is_empty()).collect::<Vec<_>>().join(", ");
-    PageError::invalid(format!("The value \"{value}\" of the field \"{field}\" is not one of these: {known}."))
+pub(super) fn unknown_value<'a>(
+    field: &str,
+    value: &str,
+    known: impl Iterator<Item = &'a str>,
+) -> PageError {
+    let known = known
+        .filter(|name| !name.is_empty())
+        .collect::<Vec<_>>()
+        .join(", ");
+    PageError::invalid(format!(
+        "The value \"{value}\" of the field \"{field}\" is not one of these: {known}."
+    ))
 }
 
 /// What an address says about the records to show.
@@ -98,12 +146,15 @@ impl View {
             Cursor::parse(text).ok_or_else(|| PageError::invalid(message))
         });
         let is_live = is_live(query);
-        if is_live && (selection.anchor.is_some() || selection.direction == Direction::OldestFirst) {
+        if is_live && (selection.anchor.is_some() || selection.direction == Direction::OldestFirst)
+        {
             return Err(PageError::invalid(
                 "The live view shows the newest records first, and takes no offset or time.",
             ));
         }
-        let fields = FIELDS.into_iter().filter_map(|name| Some((name, query.get(name)?.to_owned())));
+        let fields = FIELDS
+            .into_iter()
+            .filter_map(|name| Some((name, query.get(name)?.to_owned())));
         Ok(Self {
             selection,
             cursor: cursor.transpose()?,
@@ -115,23 +166,39 @@ impl View {
     }
 
     pub(super) fn selector(&self, request: &Request) -> Selector {
-        Selector::new(self.selection.clone(), schemas::client(request)).within(request.reading_budget())
+        Selector::new(self.selection.clone(), schemas::client(request))
+            .within(request.reading_budget())
     }
 
     /// The address of the view's first page. The search, the tail and the export are one segment below it.
     pub(super) fn url(&self) -> Url {
-        self.fields.iter().fold(self.path.clone(), |url, (name, value)| url.with(name, value))
+        self.fields
+            .iter()
+            .fold(self.path.clone(), |url, (name, value)| {
+                url.with(name, value)
+            })
     }
 
     /// The address of all records, in the view's formats.
     pub(super) fn formats_url(&self) -> Url {
-        let formats = self.fields.iter().filter(|(name, _)| FORMAT_FIELDS.iter().any(|field| field.0 == *name));
-        formats.fold(self.path.clone(), |url, (name, value)| url.with(name, value))
+        let formats = self
+            .fields
+            .iter()
+            .filter(|(name, _)| FORMAT_FIELDS.iter().any(|field| field.0 == *name));
+        formats.fold(self.path.clone(), |url, (name, value)| {
+            url.with(name, value)
+        })
     }
 
     /// Whether the view may leave out records of the topic.
     pub(super) fn is_narrowed(&self) -> bool {
-        let Selection { partition, anchor, visibility, filter, .. } = &self.selection;
+        let Selection {
+            partition,
+            anchor,
+            visibility,
+            filter,
+            ..
+        } = &self.selection;
         partition.is_some()
             || anchor.is_some()
             || filter.is_some()
@@ -157,12 +224,22 @@ fn parse_selection(topic: &str, query: &Parameters) -> Result<Selection, PageErr
         })?)),
         (None, None) => None,
     };
-    let (kind, scope) = (KIND.parse(query)?.unwrap_or_default(), SCOPE.parse(query)?.unwrap_or_default());
+    let (kind, scope) = (
+        KIND.parse(query)?.unwrap_or_default(),
+        SCOPE.parse(query)?.unwrap_or_default(),
+    );
     // A copied text often has blanks around it. In a regular expression, they may be meant.
-    let search = if kind == FilterKind::Regex { query.get("q").filter(|it| !it.is_empty()) } else { query.text("q") };
+    let search = if kind == FilterKind::Regex {
+        query.get("q").filter(|it| !it.is_empty())
+    } else {
+        query.text("q")
+    };
     let [key_format, value_format] = FORMAT_FIELDS.map(|(name, _)| {
         let known = || Format::ALL.into_iter().map(Format::name);
-        query.text(name).map(|text| Format::named(text).ok_or_else(|| unknown_value(name, text, known()))).transpose()
+        query
+            .text(name)
+            .map(|text| Format::named(text).ok_or_else(|| unknown_value(name, text, known())))
+            .transpose()
     });
     Ok(Selection {
         topic: topic.to_owned(),
@@ -198,12 +275,18 @@ pub(super) fn form(request: &Request, error: Option<&str>) -> Markup {
     let query = request.query();
     let typed = |name: &str| query.get(name).unwrap_or_default();
     let has_anchor = query.text("offset").is_some() || query.text("time").is_some();
-    let order = query.text("order").unwrap_or(if has_anchor { "oldest" } else { "newest" });
+    let order = query
+        .text("order")
+        .unwrap_or(if has_anchor { "oldest" } else { "newest" });
     // Overrides are named in the summary, because their fields are out of sight.
-    let overrides = [VISIBILITY.name, FORMAT_FIELDS[0].0, FORMAT_FIELDS[1].0].map(|name| query.text(name));
-    let overrides: Vec<&str> = overrides.into_iter().flatten().filter(|it| *it != VISIBILITY.options[0].1).collect();
-    let summary =
-        html! { "Formats and transactions" @if !overrides.is_empty() { ": " strong { (overrides.join(", ")) } } };
+    let overrides =
+        [VISIBILITY.name, FORMAT_FIELDS[0].0, FORMAT_FIELDS[1].0].map(|name| query.text(name));
+    let overrides: Vec<&str> = overrides
+        .into_iter()
+        .flatten()
+        .filter(|it| *it != VISIBILITY.options[0].1)
+        .collect();
+    let summary = html! { "Formats and transactions" @if !overrides.is_empty() { ": " strong { (overrides.join(", ")) } } };
     let fields = html! {
         (Field::text("q", "Search").value(typed("q")))
         (KIND.field(query))
@@ -219,7 +302,11 @@ pub(super) fn form(request: &Request, error: Option<&str>) -> Markup {
         (ui::disclosure(summary, ui::field_row(html! { (format_fields(query)) (VISIBILITY.field(query)) })))
     };
     let action = request.url(&["topics", request.name("topic"), "records"]);
-    Form::get(action, fields).in_line().error(error).submit(Emphasis::Plain, "Show").render()
+    Form::get(action, fields)
+        .in_line()
+        .error(error)
+        .submit(Emphasis::Plain, "Show")
+        .render()
 }
 
 #[cfg(test)]
@@ -227,7 +314,8 @@ mod tests {
     use super::*;
 
     fn selection(query: &str) -> Result<Selection, String> {
-        parse_selection("t", &Parameters::parse(query.as_bytes()).unwrap()).map_err(|error| error.message)
+        parse_selection("t", &Parameters::parse(query.as_bytes()).unwrap())
+            .map_err(|error| error.message)
     }
 
     #[test]
@@ -235,10 +323,19 @@ mod tests {
         let linked = selection("partition=3&offset=9007199254740993").unwrap();
         assert_eq!(
             (linked.direction, linked.anchor),
-            (Direction::OldestFirst, Some(Anchor::Offset(9_007_199_254_740_993)))
+            (
+                Direction::OldestFirst,
+                Some(Anchor::Offset(9_007_199_254_740_993))
+            )
         );
-        assert_eq!(selection("offset=5&order=newest").unwrap().direction, Direction::NewestFirst);
-        assert_eq!(selection("q=&offset=&time=").unwrap().direction, Direction::NewestFirst);
+        assert_eq!(
+            selection("offset=5&order=newest").unwrap().direction,
+            Direction::NewestFirst
+        );
+        assert_eq!(
+            selection("q=&offset=&time=").unwrap().direction,
+            Direction::NewestFirst
+        );
     }
 
     #[test]

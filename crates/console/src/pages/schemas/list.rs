@@ -19,11 +19,16 @@ pub(super) async fn show(request: Request) -> PageResult {
         Ok((wanted.visible(&subjects).to_vec(), subjects.len()))
     });
     let (visible, total) = reading.await?;
-    let rows = visible.iter().map(|subject| [ui::link(request.url(&["schemas", subject]), subject)]);
+    let rows = visible
+        .iter()
+        .map(|subject| [ui::link(request.url(&["schemas", subject]), subject)]);
     let table = Table::new("Subjects", [Column::wide("Subject").sortable("name")])
         .rows(rows)
         .listing(&listing, total)
         .searchable()
-        .empty("No subjects", "A subject appears here once a producer has registered a schema, if you may see it.");
+        .empty(
+            "No subjects",
+            "A subject appears here once a producer has registered a schema, if you may see it.",
+        );
     Ok(Page::new(Section::Schemas, "Schemas", html! { (table) }).into())
 }

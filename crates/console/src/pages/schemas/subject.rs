@@ -13,12 +13,24 @@ pub(super) async fn show(request: Request) -> PageResult {
     let subject = request.name("subject");
     let asked = subject.to_owned();
     let reading = with_registry(&request, |client| async move {
-        let numbers = client.versions(&asked).await?.ok_or_else(|| no_such_subject(&asked))?;
-        let (latest, compatibility, mode) =
-            join3(existing(&client, &asked, Version::Latest), client.compatibility(&asked), client.mode(&asked)).await;
+        let numbers = client
+            .versions(&asked)
+            .await?
+            .ok_or_else(|| no_such_subject(&asked))?;
+        let (latest, compatibility, mode) = join3(
+            existing(&client, &asked, Version::Latest),
+            client.compatibility(&asked),
+            client.mode(&asked),
+        )
+        .await;
         let latest = latest?;
         let text = source(latest.text());
-        Ok((numbers, latest, text, html! { (setting("Compatibility", compatibility)) (setting("Mode", mode)) }))
+        Ok((
+            numbers,
+            latest,
+            text,
+            html! { (setting("Compatibility", compatibility)) (setting("Mode", mode)) },
+        ))
     });
     let (numbers, latest, text, settings) = reading.await?;
     let body = html! {
@@ -34,7 +46,9 @@ pub(super) async fn show(request: Request) -> PageResult {
         (references(&request, &latest))
         (ui::panel("Latest schema", text))
     };
-    Ok(Page::new(Section::Schemas, subject, body).parent("Schemas", request.url(&["schemas"])).into())
+    Ok(Page::new(Section::Schemas, subject, body)
+        .parent("Schemas", request.url(&["schemas"]))
+        .into())
 }
 
 /// A viewer may be allowed to read the schemas of a subject, but not its settings.
@@ -54,9 +68,19 @@ fn versions(request: &Request, ascending: &[i32]) -> Markup {
         let number = ascending[*position];
         let changes = ascending[..*position].last().map(|previous| {
             let label = format!("Compare with {previous}");
-            ui::button(Emphasis::Plain, &label, difference_url(request, subject, *previous, number))
+            ui::button(
+                Emphasis::Plain,
+                &label,
+                difference_url(request, subject, *previous, number),
+            )
         });
-        [ui::link(version_url(request, subject, number), &format!("Version {number}")), changes.unwrap_or_default()]
+        [
+            ui::link(
+                version_url(request, subject, number),
+                &format!("Version {number}"),
+            ),
+            changes.unwrap_or_default(),
+        ]
     });
     let table = Table::new("Versions", [Column::short("Version"), Column::actions()]);
     html! { (table.rows(rows).listing(&listing, positions.len())) }

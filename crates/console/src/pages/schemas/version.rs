@@ -48,19 +48,29 @@ pub(super) async fn difference(request: Request) -> PageResult {
     let figure = |label, version: &SubjectVersion| {
         let url = version_url(&request, request.name("subject"), version.number);
         let remark = html! { (version.format()) " with the id " (version.id) };
-        ui::figure(label, ui::link(url, &format!("Version {}", version.number)), remark)
+        ui::figure(
+            label,
+            ui::link(url, &format!("Version {}", version.number)),
+            remark,
+        )
     };
     let body = html! {
         (ui::figures(html! { (figure("From", &old)) (figure("To", &new)) }))
         (panels)
         (comparison_form(&request, old.number, new.number))
     };
-    Ok(page(&request, format!("From version {} to {}", old.number, new.number), body).into())
+    Ok(page(
+        &request,
+        format!("From version {} to {}", old.number, new.number),
+        body,
+    )
+    .into())
 }
 
 fn page(request: &Request, title: String, body: Markup) -> Page {
     let subject = request.name("subject");
-    let page = Page::new(Section::Schemas, title, body).parent("Schemas", request.url(&["schemas"]));
+    let page =
+        Page::new(Section::Schemas, title, body).parent("Schemas", request.url(&["schemas"]));
     page.parent(subject, request.url(&["schemas", subject]))
 }
 
@@ -71,22 +81,44 @@ pub(super) fn comparison_form(request: &Request, from: i32, to: i32) -> Form {
         (Field::integer("to", "To version").value(to).required())
     };
     let action = request.url(&["schemas", request.name("subject"), "difference"]);
-    Form::get(action, fields).in_line().submit(Emphasis::Plain, "Compare")
+    Form::get(action, fields)
+        .in_line()
+        .submit(Emphasis::Plain, "Compare")
 }
 
 /// The panel of the direct references. It is empty without any.
 pub(super) fn references(request: &Request, version: &SubjectVersion) -> Markup {
-    let rows = version.references.iter().map(|Reference { name, subject, version }| {
+    let rows = version.references.iter().map(
+        |Reference {
+             name,
+             subject,
+             version,
+         }| {
+            [
+                ui::name(name),
+                ui::link(request.url(&["schemas", subject]), subject),
+                ui::link(
+                    version_url(request, subject, *version),
+                    &format!("Version {version}"),
+                ),
+            ]
+        },
+    );
+    let table = Table::new(
+        "References",
         [
-            ui::name(name),
-            ui::link(request.url(&["schemas", subject]), subject),
-            ui::link(version_url(request, subject, *version), &format!("Version {version}")),
-        ]
-    });
-    let table = Table::new("References", [Column::text("Name"), Column::text("Subject"), Column::short("Version")]);
+            Column::text("Name"),
+            Column::text("Subject"),
+            Column::short("Version"),
+        ],
+    );
     html! { @if !version.references.is_empty() { (ui::panel("References", table.rows(rows))) } }
 }
 
 fn reference_lines(version: &SubjectVersion) -> String {
-    version.references.iter().map(|it| format!("{}: {}, version {}\n", it.name, it.subject, it.version)).collect()
+    version
+        .references
+        .iter()
+        .map(|it| format!("{}: {}, version {}\n", it.name, it.subject, it.version))
+        .collect()
 }

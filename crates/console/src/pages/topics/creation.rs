@@ -14,7 +14,11 @@ pub(super) struct TopicCreation(NewTopic);
 
 impl TopicCreation {
     async fn execute(&self, admin: &Admin, execution: Execution) -> Result<(), PageError> {
-        Ok(only(admin.create_topics(std::slice::from_ref(&self.0), execution).await)?)
+        Ok(only(
+            admin
+                .create_topics(std::slice::from_ref(&self.0), execution)
+                .await,
+        )?)
     }
 }
 
@@ -30,7 +34,8 @@ impl Change for TopicCreation {
     }
 
     fn fields(_: &Request, values: &Parameters) -> Option<Markup> {
-        let settings = Field::lines("settings", "Settings", 4).value(values.get("settings").unwrap_or_default());
+        let settings = Field::lines("settings", "Settings", 4)
+            .value(values.get("settings").unwrap_or_default());
         Some(html! {
             (text_field(values, "name", "Name").required().hint("Letters, digits, periods, underscores and hyphens."))
             (ui::field_row(html! {
@@ -51,7 +56,9 @@ impl Change for TopicCreation {
 
     fn consequences(&self) -> Markup {
         let topic = &self.0;
-        let or_default = |number: Option<i32>| number.map_or_else(|| ui::muted("The cluster's default"), ui::number);
+        let or_default = |number: Option<i32>| {
+            number.map_or_else(|| ui::muted("The cluster's default"), ui::number)
+        };
         ui::facts(html! {
             (ui::fact("Name", ui::name(&topic.name)))
             (ui::fact("Partitions", or_default(topic.partitions)))
@@ -64,11 +71,28 @@ impl Change for TopicCreation {
         let topic = &self.0;
         let options = [("--topic", topic.name.clone())]
             .into_iter()
-            .chain(topic.partitions.map(|count| ("--partitions", count.to_string())))
-            .chain(topic.replication_factor.map(|count| ("--replication-factor", count.to_string())))
-            .chain(topic.configs.iter().map(|(name, value)| ("--config", format!("{name}={value}"))));
+            .chain(
+                topic
+                    .partitions
+                    .map(|count| ("--partitions", count.to_string())),
+            )
+            .chain(
+                topic
+                    .replication_factor
+                    .map(|count| ("--replication-factor", count.to_string())),
+            )
+            .chain(
+                topic
+                    .configs
+                    .iter()
+                    .map(|(name, value)| ("--config", format!("{name}={value}"))),
+            );
         let arguments = options.flat_map(|(option, value)| [option.to_owned(), value]);
-        Some(changes::tool_command(request, "kafka-topics", ["--create".to_owned()].into_iter().chain(arguments)))
+        Some(changes::tool_command(
+            request,
+            "kafka-topics",
+            ["--create".to_owned()].into_iter().chain(arguments),
+        ))
     }
 
     async fn apply(&self, request: &Request) -> Result<(), PageError> {
@@ -90,31 +114,55 @@ impl Change for TopicCreation {
 
 fn new_topic(values: &Parameters) -> Result<NewTopic, PageError> {
     let name = values.required("name")?;
-    TopicName::from(name).validate().map_err(|error| PageError::invalid(error.to_string()))?;
-    let (partitions, replication_factor) =
-        (values.number::<i32>("partitions")?, values.number::<i16>("replication-factor")?);
+    TopicName::from(name)
+        .validate()
+        .map_err(|error| PageError::invalid(error.to_string()))?;
+    let (partitions, replication_factor) = (
+        values.number::<i32>("partitions")?,
+        values.number::<i16>("replication-factor")?,
+    );
     // In a request, -1 would stand for the default.
-    if partitions.into_iter().chain(replication_factor.map(i32::from)).any(|count| count < 1) {
-        return Err(PageError::invalid("A topic needs at least one partition and one replica."));
+    if partitions
+        .into_iter()
+        .chain(replication_factor.map(i32::from))
+        .any(|count| count < 1)
+    {
+        return Err(PageError::invalid(
+            "A topic needs at least one partition and one replica.",
+        ));
     }
     let configs = settings(values.get("settings").unwrap_or_default())?;
-    Ok(NewTopic { name: name.to_owned(), partitions, replication_factor, assignment: Vec::new(), configs })
+    Ok(NewTopic {
+        name: name.to_owned(),
+        partitions,
+        replication_factor,
+        assignment: Vec::new(),
+        configs,
+    })
 }
 
 /// Reads lines of `name=value`, and skips empty ones and comments. Like `kafka-topics`, it takes no empty value.
 fn settings(text: &str) -> Result<Vec<(String, String)>, PageError> {
     let mut settings: Vec<(String, String)> = Vec::new();
-    for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        let parts = line.split_once('=').map(|(name, value)| (name.trim(), value.trim()));
-        let Some((name, value)) =
-            parts.filter(|(name, value)| !name.is_empty() && !value.is_empty() && !value.contains('='))
+    for line in text
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+    {
+        let parts = line
+            .split_once('=')
+            .map(|(name, value)| (name.trim(), value.trim()));
+        let Some((name, value)) = parts
+            .filter(|(name, value)| !name.is_empty() && !value.is_empty() && !value.contains('='))
         else {
             return Err(PageError::invalid(format!(
                 "The line \"{line}\" must have the form name=value, with one setting."
             )));
         };
         if settings.iter().any(|(known, _)| known == name) {
-            return Err(PageError::invalid(format!("The setting {name} occurs twice.")));
+            return Err(PageError::invalid(format!(
+                "The setting {name} occurs twice."
+            )));
         }
         settings.push((name.to_owned(), value.to_owned()));
     }
@@ -134,8 +182,21 @@ mod tests {
         let topic =
             parsed("name=+a+&partitions=+3&replication-factor=&settings=%23+old%0D%0A+b+%3D+1,2+%0D%0A%0D%0Ac%3D3")
                 .unwrap();
-        assert_eq!((topic.name.as_str(), topic.partitions, topic.replication_factor), ("a", Some(3), None));
-        assert_eq!(topic.configs, [("b".to_owned(), "1,2".to_owned()), ("c".to_owned(), "3".to_owned())]);
+        assert_eq!(
+            (
+                topic.name.as_str(),
+                topic.partitions,
+                topic.replication_factor
+            ),
+            ("a", Some(3), None)
+        );
+        assert_eq!(
+            topic.configs,
+            [
+                ("b".to_owned(), "1,2".to_owned()),
+                ("c".to_owned(), "3".to_owned())
+            ]
+        );
     }
 
     #[test]

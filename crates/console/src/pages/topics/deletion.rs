@@ -28,7 +28,10 @@ impl Change for TopicDeletion {
 
     async fn parse(request: &Request, _: &Parameters) -> Result<Self, PageError> {
         let name = request.name("topic");
-        Ok(Self { name: name.to_owned(), topic: describe(request.admin(), name).await? })
+        Ok(Self {
+            name: name.to_owned(),
+            topic: describe(request.admin(), name).await?,
+        })
     }
 
     fn subject(&self) -> Option<String> {
@@ -48,17 +51,26 @@ impl Change for TopicDeletion {
     }
 
     fn command(&self, request: &Request) -> Option<String> {
-        Some(changes::tool_command(request, "kafka-topics", ["--delete", "--topic", &topic_pattern(&self.name)]))
+        Some(changes::tool_command(
+            request,
+            "kafka-topics",
+            ["--delete", "--topic", &topic_pattern(&self.name)],
+        ))
     }
 
     async fn apply(&self, request: &Request) -> Result<(), PageError> {
-        let deleted = request.admin().delete_topics(std::slice::from_ref(&self.name)).await;
+        let deleted = request
+            .admin()
+            .delete_topics(std::slice::from_ref(&self.name))
+            .await;
         only(deleted).map_err(|error| topic_error(&self.name, error).needing("Delete on the topic"))
     }
 
     /// A client may have created the topic again.
     async fn is_visible(&self, admin: &Admin) -> bool {
-        !describe(admin, &self.name).await.is_ok_and(|topic| topic.id == self.topic.id)
+        !describe(admin, &self.name)
+            .await
+            .is_ok_and(|topic| topic.id == self.topic.id)
     }
 
     fn outcome(&self) -> String {

@@ -18,7 +18,14 @@ pub(super) struct TopicGrowth {
 
 impl TopicGrowth {
     async fn execute(&self, admin: &Admin, execution: Execution) -> Result<(), PageError> {
-        let topics = [(self.topic.clone(), NewPartitions { total_count: self.total_count, assignment: None })].into();
+        let topics = [(
+            self.topic.clone(),
+            NewPartitions {
+                total_count: self.total_count,
+                assignment: None,
+            },
+        )]
+        .into();
         Ok(only(admin.create_partitions(&topics, execution).await)?)
     }
 }
@@ -43,14 +50,23 @@ impl Change for TopicGrowth {
         let topic = request.name("topic");
         let described = describe(request.admin(), topic).await?;
         let present_count = described.partitions.len();
-        let is_more = |count: &i32| usize::try_from(*count).is_ok_and(|count| count > present_count);
-        let total_count = values.number("partitions")?.filter(is_more).ok_or_else(|| {
-            PageError::invalid(format!(
-                "The topic has {}. Enter a greater number.",
-                ui::count(present_count, "partition")
-            ))
-        })?;
-        Ok(Self { topic: topic.to_owned(), is_internal: described.is_internal, present_count, total_count })
+        let is_more =
+            |count: &i32| usize::try_from(*count).is_ok_and(|count| count > present_count);
+        let total_count = values
+            .number("partitions")?
+            .filter(is_more)
+            .ok_or_else(|| {
+                PageError::invalid(format!(
+                    "The topic has {}. Enter a greater number.",
+                    ui::count(present_count, "partition")
+                ))
+            })?;
+        Ok(Self {
+            topic: topic.to_owned(),
+            is_internal: described.is_internal,
+            present_count,
+            total_count,
+        })
     }
 
     async fn validate(&self, admin: &Admin) -> Result<(), PageError> {
@@ -76,8 +92,13 @@ impl Change for TopicGrowth {
     }
 
     fn command(&self, request: &Request) -> Option<String> {
-        let arguments =
-            ["--alter", "--topic", &topic_pattern(&self.topic), "--partitions", &self.total_count.to_string()];
+        let arguments = [
+            "--alter",
+            "--topic",
+            &topic_pattern(&self.topic),
+            "--partitions",
+            &self.total_count.to_string(),
+        ];
         Some(changes::tool_command(request, "kafka-topics", arguments))
     }
 
@@ -86,10 +107,16 @@ impl Change for TopicGrowth {
     }
 
     async fn is_visible(&self, admin: &Admin) -> bool {
-        describe(admin, &self.topic).await.is_ok_and(|topic| topic.partitions.len() > self.present_count)
+        describe(admin, &self.topic)
+            .await
+            .is_ok_and(|topic| topic.partitions.len() > self.present_count)
     }
 
     fn outcome(&self) -> String {
-        format!("The topic {} now has {}.", self.topic, ui::count(self.total_count, "partition"))
+        format!(
+            "The topic {} now has {}.",
+            self.topic,
+            ui::count(self.total_count, "partition")
+        )
     }
 }

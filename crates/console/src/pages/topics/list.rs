@@ -4,7 +4,9 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use dohle_client::ClientError;
-use dohle_client::admin::{PartitionSizes, Rates, TieredAmounts, TieredLog, TopicDescription, TopicRates};
+use dohle_client::admin::{
+    PartitionSizes, Rates, TieredAmounts, TieredLog, TopicDescription, TopicRates,
+};
 use futures_util::future::{join, join3};
 use maud::{Markup, html};
 
@@ -58,7 +60,11 @@ struct Topic {
 
 impl Topic {
     fn tiered_amounts(&self) -> Option<TieredAmounts> {
-        Some(self.tiered.as_ref()?.amounts(self.description.partitions.len()))
+        Some(
+            self.tiered
+                .as_ref()?
+                .amounts(self.description.partitions.len()),
+        )
     }
 }
 
@@ -74,15 +80,24 @@ impl Details {
     async fn load(request: &Request, listing: &Listing, visible: &[&Topic]) -> Self {
         let is_sorted_by_details = matches!(listing.sort_key(), "size" | "in" | "out" | "records");
         let names: Vec<String> = visible.iter().map(|topic| topic.name.clone()).collect();
-        let partitions = visible
-            .iter()
-            .flat_map(|topic| topic.description.partitions.iter().map(|it| (topic.name.clone(), it.index)));
+        let partitions = visible.iter().flat_map(|topic| {
+            topic
+                .description
+                .partitions
+                .iter()
+                .map(|it| (topic.name.clone(), it.index))
+        });
         let partitions: BTreeSet<_> = partitions.collect();
-        let sizes = request.admin().describe_partition_sizes((!is_sorted_by_details).then_some(&partitions));
+        let sizes = request
+            .admin()
+            .describe_partition_sizes((!is_sorted_by_details).then_some(&partitions));
         let rates = async {
             match request.is_dohle().await {
                 true => Some(
-                    request.admin().describe_topic_rates((!is_sorted_by_details).then_some(names.as_slice())).await,
+                    request
+                        .admin()
+                        .describe_topic_rates((!is_sorted_by_details).then_some(names.as_slice()))
+                        .await,
                 ),
                 false => None,
             }
@@ -92,12 +107,21 @@ impl Details {
     }
 
     fn size(&self, topic: &Topic) -> Option<i64> {
-        let sizes = self.sizes.as_ref().ok().filter(|it| is_covered(&topic.description, &it.unanswered))?;
+        let sizes = self
+            .sizes
+            .as_ref()
+            .ok()
+            .filter(|it| is_covered(&topic.description, &it.unanswered))?;
         Some(sizes.of_topic(&topic.name)?.bytes)
     }
 
     fn rates(&self, topic: &Topic) -> Option<Rates> {
-        let rates = self.rates.as_ref()?.as_ref().ok().filter(|it| is_covered(&topic.description, &it.unanswered))?;
+        let rates = self
+            .rates
+            .as_ref()?
+            .as_ref()
+            .ok()
+            .filter(|it| is_covered(&topic.description, &it.unanswered))?;
         Some(rates.topics.get(&topic.name).copied().unwrap_or_default())
     }
 
@@ -111,26 +135,42 @@ impl Details {
             _ => return,
         };
         let mut keyed: Vec<_> = topics.iter().map(|topic| (value(topic), *topic)).collect();
-        listing.sort(&mut keyed, |left, right| left.0.partial_cmp(&right.0).unwrap_or(Ordering::Equal));
+        listing.sort(&mut keyed, |left, right| {
+            left.0.partial_cmp(&right.0).unwrap_or(Ordering::Equal)
+        });
         *topics = keyed.into_iter().map(|(_, topic)| topic).collect();
     }
 }
 
 pub(super) async fn show(request: Request) -> PageResult {
-    let Some((view, ..)) = View::ALL.into_iter().find(|(_, value, _)| *value == request.query().text("view")) else {
+    let Some((view, ..)) = View::ALL
+        .into_iter()
+        .find(|(_, value, _)| *value == request.query().text("view"))
+    else {
         return Err(PageError::invalid(
             "The view of the topics must be \"internal\" or \"unhealthy\", or be left out.",
         ));
     };
-    let (all, remote, mirrored) =
-        join3(request.admin().list_topics(), tiering::describe(request.admin(), None), mirrors::describe(&request))
-            .await;
+    let (all, remote, mirrored) = join3(
+        request.admin().list_topics(),
+        tiering::describe(request.admin(), None),
+        mirrors::describe(&request),
+    )
+    .await;
     let all: Vec<Topic> = all?
         .into_iter()
         .map(|(name, description)| Topic {
-            tiered: remote.as_ref().ok().and_then(|remote| remote.topics.get(&name).cloned()),
-            mirror_badges: mirrored.as_ref().map(|it| mirrors::topic::badges(it, &name)).unwrap_or_default(),
-            has_mirror_trouble: mirrored.as_ref().is_ok_and(|it| mirrors::topic::needs_attention(it, &name)),
+            tiered: remote
+                .as_ref()
+                .ok()
+                .and_then(|remote| remote.topics.get(&name).cloned()),
+            mirror_badges: mirrored
+                .as_ref()
+                .map(|it| mirrors::topic::badges(it, &name))
+                .unwrap_or_default(),
+            has_mirror_trouble: mirrored
+                .as_ref()
+                .is_ok_and(|it| mirrors::topic::needs_attention(it, &name)),
             name,
             health: Health::of(&description.partitions, |isr| request.confirms(isr)),
             description,
@@ -138,12 +178,17 @@ pub(super) async fn show(request: Request) -> PageResult {
         .collect();
     let url = request.current_url().without(DETAILS);
     let listing = Listing::new(&url, "name");
-    let mut topics: Vec<&Topic> =
-        all.iter().filter(|topic| view.includes(topic) && listing.matches(&topic.name)).collect();
+    let mut topics: Vec<&Topic> = all
+        .iter()
+        .filter(|topic| view.includes(topic) && listing.matches(&topic.name))
+        .collect();
     match listing.sort_key() {
         "name" => listing.sort(&mut topics, |left, right| left.name.cmp(&right.name)),
         "partitions" => listing.sort(&mut topics, |left, right| {
-            left.description.partitions.len().cmp(&right.description.partitions.len())
+            left.description
+                .partitions
+                .len()
+                .cmp(&right.description.partitions.len())
         }),
         "replicas" => listing.sort(&mut topics, |left, right| {
             ReplicationFactor::of(&left.description).cmp(&ReplicationFactor::of(&right.description))
@@ -155,26 +200,39 @@ pub(super) async fn show(request: Request) -> PageResult {
         _ => {}
     }
 
-    let is_small = all.iter().map(|topic| topic.description.partitions.len()).sum::<usize>() <= PARTITIONS_AT_ONCE_MAX;
+    let is_small = all
+        .iter()
+        .map(|topic| topic.description.partitions.len())
+        .sum::<usize>()
+        <= PARTITIONS_AT_ONCE_MAX;
     let wants_details = request.query().has(DETAILS);
     let mut details = None;
     if is_small || wants_details {
-        details.insert(Details::load(&request, &listing, listing.visible(&topics)).await).sort(&listing, &mut topics);
+        details
+            .insert(Details::load(&request, &listing, listing.visible(&topics)).await)
+            .sort(&listing, &mut topics);
     }
     let has_rates = request.is_dohle().await;
     let is_complete = !request.lacks_controller();
     let table = table(&request, &listing, &topics, details.as_ref(), has_rates)
         .tools(views(&url, view, &all))
         .complete_if(is_complete);
-    let create = changes::button(&request, Emphasis::Primary, "Create topic", &request.url(&["create-topic"]));
+    let create = changes::button(
+        &request,
+        Emphasis::Primary,
+        "Create topic",
+        &request.url(&["create-topic"]),
+    );
     let table = match view {
         View::Ordinary => table.empty("No topics yet", "Create one, or let a producer do it."),
-        View::Internal => {
-            table.empty("No internal topics yet", "The first consumer group or transaction creates them.")
-        }
-        View::Unhealthy => {
-            table.empty("No topic needs attention", "Every partition has a leader, and all replicas are in sync.")
-        }
+        View::Internal => table.empty(
+            "No internal topics yet",
+            "The first consumer group or transaction creates them.",
+        ),
+        View::Unhealthy => table.empty(
+            "No topic needs attention",
+            "Every partition has a leader, and all replicas are in sync.",
+        ),
     };
     let table = html! {
         @if let Some(details) = &details {
@@ -190,17 +248,29 @@ pub(super) async fn show(request: Request) -> PageResult {
     if wants_details {
         return Ok(table.into());
     }
-    let body = if is_small { ui::refreshing("topics", table) } else { ui::later(url.with(DETAILS, ""), table) };
+    let body = if is_small {
+        ui::refreshing("topics", table)
+    } else {
+        ui::later(url.with(DETAILS, ""), table)
+    };
     let body = html! { (body) (crate::pages::visibility::note(&request, "topics").await) };
-    Ok(Page::new(Section::Topics, "Topics", body).action(create).into())
+    Ok(Page::new(Section::Topics, "Topics", body)
+        .action(create)
+        .into())
 }
 
 fn views(url: &Url, current: View, topics: &[Topic]) -> Markup {
     let choices = View::ALL.map(|(view, value, label)| {
         let start = url.clone().without("page").without("view");
         let count = topics.iter().filter(|topic| view.includes(topic)).count();
-        let href = value.into_iter().fold(start, |url, value| url.with("view", value));
-        (html! { (label) " " (ui::muted(ui::number(count))) }, href, view == current)
+        let href = value
+            .into_iter()
+            .fold(start, |url, value| url.with("view", value));
+        (
+            html! { (label) " " (ui::muted(ui::number(count))) },
+            href,
+            view == current,
+        )
     });
     ui::choices("Kinds of topics", choices)
 }
@@ -221,11 +291,21 @@ fn table<'a>(
         Column::number(if has_tiered { "Local size" } else { "Size" })
             .sortable("size")
             .shown_if(details.is_none_or(|it| it.sizes.is_ok())),
-        Column::number("Remote size").sortable("remote").shown_if(has_tiered),
+        Column::number("Remote size")
+            .sortable("remote")
+            .shown_if(has_tiered),
         Column::number("Upload lag").minor().shown_if(has_tiered),
-        Column::number("Records in").sortable("records").minor().shown_if(has_rates),
-        Column::number("Bytes in").sortable("in").shown_if(has_rates),
-        Column::number("Bytes out").sortable("out").minor().shown_if(has_rates),
+        Column::number("Records in")
+            .sortable("records")
+            .minor()
+            .shown_if(has_rates),
+        Column::number("Bytes in")
+            .sortable("in")
+            .shown_if(has_rates),
+        Column::number("Bytes out")
+            .sortable("out")
+            .minor()
+            .shown_if(has_rates),
     ];
     let rows = listing.visible(topics).iter().map(|topic| {
         let rate = |pick: fn(Rates) -> f64, show: fn(f64) -> Markup| {
@@ -248,5 +328,8 @@ fn table<'a>(
             rate(|it| it.bytes_out, ui::byte_rate),
         ]
     });
-    Table::new("Topics", columns).rows(rows).listing(listing, topics.len()).searchable()
+    Table::new("Topics", columns)
+        .rows(rows)
+        .listing(listing, topics.len())
+        .searchable()
 }

@@ -3,15 +3,17 @@
 use std::collections::BTreeSet;
 
 use dohle_client::admin::{
-    ConfigEntry, GroupLag, LagDetail, OffsetSpec, OutOfSyncReplicas, PartitionInfo, PartitionSizes, RemoteStorage,
-    Results, TopicDescription, TopicRates,
+    ConfigEntry, GroupLag, LagDetail, OffsetSpec, OutOfSyncReplicas, PartitionInfo, PartitionSizes,
+    RemoteStorage, Results, TopicDescription, TopicRates,
 };
 use dohle_client::{ClientError, PartitionName};
 use dohle_protocol::ErrorCode;
 use futures_util::future::{join, join3, join5};
 use maud::{Markup, Render, html};
 
-use super::{Health, ReplicationFactor, Tab, describe, frame, gap, gaps, is_covered, settings, topic_url};
+use super::{
+    Health, ReplicationFactor, Tab, describe, frame, gap, gaps, is_covered, settings, topic_url,
+};
 use crate::http::{PageResult, Request};
 use crate::pages::brokers::{is_told, unanswered, without_coordinator, without_retries};
 use crate::pages::{changes, groups, mirrors, schemas, tiering};
@@ -48,27 +50,51 @@ pub(super) async fn show(request: Request) -> PageResult {
     let listing = Listing::new(&request.current_url(), "");
     let mut partitions: Vec<&PartitionInfo> = description.partitions.iter().collect();
     // Those that need attention come first, so that they are on the first page.
-    partitions.sort_by_key(|it| (it.leader.is_some(), request.confirms(&it.isr) && it.isr.len() >= it.replicas.len()));
+    partitions.sort_by_key(|it| {
+        (
+            it.leader.is_some(),
+            request.confirms(&it.isr) && it.isr.len() >= it.replicas.len(),
+        )
+    });
     let visible = listing.visible(&partitions);
-    let (topic, mirrored) = join(TopicState::load(&request, &description, visible), mirrors::describe(&request)).await;
-    let mirror_gap =
-        gap("Mirrors", mirrored.as_ref().map(|it| &it.unanswered)).filter(|_| request.viewer().has_mirrors());
+    let (topic, mirrored) = join(
+        TopicState::load(&request, &description, visible),
+        mirrors::describe(&request),
+    )
+    .await;
+    let mirror_gap = gap("Mirrors", mirrored.as_ref().map(|it| &it.unanswered))
+        .filter(|_| request.viewer().has_mirrors());
     let mirrored = mirrored.unwrap_or_default();
 
-    let readers = request.query().iter().filter(|(field, _)| field.starts_with("groups-"));
-    let readers = readers.fold(topic_url(&request).join("groups"), |url, (field, value)| url.adding(field, value));
+    let readers = request
+        .query()
+        .iter()
+        .filter(|(field, _)| field.starts_with("groups-"));
+    let readers = readers.fold(topic_url(&request).join("groups"), |url, (field, value)| {
+        url.adding(field, value)
+    });
     let table = topic.partition_table(&request, &listing, &partitions);
-    let tiered = topic.tiered().map(|it| tiering::partitions(it, visible)).unwrap_or_default();
+    let tiered = topic
+        .tiered()
+        .map(|it| tiering::partitions(it, visible))
+        .unwrap_or_default();
     let copied = mirrors::topic::partitions(&mirrored, name, visible);
-    let notices = html! { (mirrors::topic::notice(&request, &mirrored)) (topic.problems(mirror_gap)) };
+    let notices =
+        html! { (mirrors::topic::notice(&request, &mirrored)) (topic.problems(mirror_gap)) };
     let body = html! {
         (ui::refreshing("figures", html! { (notices) (topic.figures()) (topic.tiered_figures()) }))
         (ui::panel("Groups", ui::later_refreshing(readers, ui::loading())))
         (schemas::topic_panel(&request))
         (ui::refreshing("partitions", html! { (ui::panel("Partitions", table)) (copied) (tiered) }))
     };
-    let action =
-        |emphasis, label, segment| changes::button(&request, emphasis, label, &topic_url(&request).join(segment));
+    let action = |emphasis, label, segment| {
+        changes::button(
+            &request,
+            emphasis,
+            label,
+            &topic_url(&request).join(segment),
+        )
+    };
     let can_delete_records = !description.is_internal && !mirrored.is_read_only(name);
     let page = frame(&request, name, Tab::Overview, body)
         .badge(html! { @if description.is_internal { (ui::badge(Tone::Neutral, "Internal")) } (health.badges()) })
@@ -80,7 +106,11 @@ pub(super) async fn show(request: Request) -> PageResult {
 }
 
 impl<'a> TopicState<'a> {
-    async fn load(request: &'a Request, description: &'a TopicDescription, visible: &[&PartitionInfo]) -> Self {
+    async fn load(
+        request: &'a Request,
+        description: &'a TopicDescription,
+        visible: &[&PartitionInfo],
+    ) -> Self {
         let name = request.name("topic");
         let is_complete = description.partitions.len() <= SUMMED_PARTITIONS_MAX;
         let named = |partition: &PartitionInfo| (name.to_owned(), partition.index);
@@ -91,20 +121,41 @@ impl<'a> TopicState<'a> {
         // A leader that has just died must not hold up the page that tells of it.
         let admin = &without_retries(request.admin());
         let is_dohle = request.is_dohle().await;
-        let rates =
-            async { if is_dohle { Some(admin.describe_topic_rates(Some(&[name.to_owned()])).await) } else { None } };
+        let rates = async {
+            if is_dohle {
+                Some(admin.describe_topic_rates(Some(&[name.to_owned()])).await)
+            } else {
+                None
+            }
+        };
         let out_of_sync = async {
             let is_wanted = is_dohle && !Health::of(&description.partitions, |_| true).is_good();
-            if is_wanted { Some(admin.describe_out_of_sync_replicas(Some(name)).await) } else { None }
+            if is_wanted {
+                Some(admin.describe_out_of_sync_replicas(Some(name)).await)
+            } else {
+                None
+            }
         };
         let offsets = async {
             // The ends are read last, so that no partition ends before it starts.
             let starts = admin.list_offsets(&partitions, OffsetSpec::Earliest).await;
-            (starts, admin.list_offsets(&partitions, OffsetSpec::Latest).await)
+            (
+                starts,
+                admin.list_offsets(&partitions, OffsetSpec::Latest).await,
+            )
         };
-        let sizes = join(admin.describe_partition_sizes(Some(&partitions)), tiering::describe(admin, Some(name)));
-        let ((starts, ends), (sizes, remote), configs, rates, out_of_sync) =
-            join5(offsets, sizes, settings::describe(admin, name), rates, out_of_sync).await;
+        let sizes = join(
+            admin.describe_partition_sizes(Some(&partitions)),
+            tiering::describe(admin, Some(name)),
+        );
+        let ((starts, ends), (sizes, remote), configs, rates, out_of_sync) = join5(
+            offsets,
+            sizes,
+            settings::describe(admin, name),
+            rates,
+            out_of_sync,
+        )
+        .await;
         Self {
             request,
             name,
@@ -121,31 +172,54 @@ impl<'a> TopicState<'a> {
     }
 
     fn config(&self, name: &str) -> Option<&str> {
-        self.configs.iter().find(|config| config.name == name)?.value.as_deref()
+        self.configs
+            .iter()
+            .find(|config| config.name == name)?
+            .value
+            .as_deref()
     }
 
     /// `None` unless a broker reports the topic as tiered. Apache Kafka never does.
     fn tiered(&self) -> Option<&RemoteStorage> {
-        self.remote.as_ref().ok().filter(|remote| !remote.topics.is_empty())
+        self.remote
+            .as_ref()
+            .ok()
+            .filter(|remote| !remote.topics.is_empty())
     }
 
     fn is_tiered(&self) -> bool {
         self.tiered().is_some()
-            || self.config("remote.storage.enable").is_some_and(|it| it.eq_ignore_ascii_case("true"))
+            || self
+                .config("remote.storage.enable")
+                .is_some_and(|it| it.eq_ignore_ascii_case("true"))
     }
 
     fn size_label(&self) -> &'static str {
-        if self.is_tiered() { "Local size" } else { "Size" }
+        if self.is_tiered() {
+            "Local size"
+        } else {
+            "Size"
+        }
     }
 
     fn tiered_figures(&self) -> Markup {
-        let log = self.tiered().and_then(|remote| remote.topics.get(self.name));
-        let amounts = log.map(|log| log.amounts(self.description.partitions.len())).unwrap_or_default();
+        let log = self
+            .tiered()
+            .and_then(|remote| remote.topics.get(self.name));
+        let amounts = log
+            .map(|log| log.amounts(self.description.partitions.len()))
+            .unwrap_or_default();
         html! { @if self.is_tiered() { (tiering::figures(amounts)) } }
     }
 
     fn offset(&self, offsets: &PartitionOffsets, partition: &PartitionInfo) -> Option<i64> {
-        offsets.as_ref().ok()?.get(&(self.name.to_owned(), partition.index))?.as_ref().ok().copied()
+        offsets
+            .as_ref()
+            .ok()?
+            .get(&(self.name.to_owned(), partition.index))?
+            .as_ref()
+            .ok()
+            .copied()
     }
 
     fn offset_count(&self, partition: &PartitionInfo) -> Option<i64> {
@@ -154,16 +228,24 @@ impl<'a> TopicState<'a> {
 
     /// Whether a partition has a leader, but too few in-sync replicas for `acks=all`.
     fn is_under_min_isr(&self, partition: &PartitionInfo) -> bool {
-        let min_isr = self.config("min.insync.replicas").and_then(|value| value.parse::<usize>().ok()).unwrap_or(1);
+        let min_isr = self
+            .config("min.insync.replicas")
+            .and_then(|value| value.parse::<usize>().ok())
+            .unwrap_or(1);
         partition.leader.is_some() && partition.isr.len() < min_isr.min(partition.replicas.len())
     }
 
     /// One notice for the partitions that clients cannot use, and one for the values that are missing otherwise.
     fn problems(&self, mirror_gap: Option<String>) -> Markup {
         let partitions = &self.description.partitions;
-        let offline = partitions.iter().filter(|partition| partition.leader.is_none()).count();
-        let under_min_isr =
-            partitions.iter().filter(|it| self.request.confirms(&it.isr) && self.is_under_min_isr(it)).count();
+        let offline = partitions
+            .iter()
+            .filter(|partition| partition.leader.is_none())
+            .count();
+        let under_min_isr = partitions
+            .iter()
+            .filter(|it| self.request.confirms(&it.isr) && self.is_under_min_isr(it))
+            .count();
         // A new leader without enough replicas cannot report its end.
         let is_explained = |error: &&ClientError| {
             error.is_missing_leader()
@@ -171,7 +253,9 @@ impl<'a> TopicState<'a> {
                 || (under_min_isr > 0 && error.code() == Some(ErrorCode::OffsetNotAvailable))
         };
         let unread = match &self.ends {
-            Ok(ends) => ends.values().find_map(|end| end.as_ref().err().filter(|error| !is_explained(error))),
+            Ok(ends) => ends
+                .values()
+                .find_map(|end| end.as_ref().err().filter(|error| !is_explained(error))),
             Err(error) => Some(error),
         };
         let headline = html! {
@@ -200,14 +284,24 @@ impl<'a> TopicState<'a> {
 
     fn figures(&self) -> Markup {
         let partitions = &self.description.partitions;
-        let records: Option<i64> = partitions.iter().map(|partition| self.offset_count(partition)).sum();
+        let records: Option<i64> = partitions
+            .iter()
+            .map(|partition| self.offset_count(partition))
+            .sum();
         let sizes = self.sizes.as_ref().ok().filter(|_| self.is_complete);
-        let size =
-            sizes.map(|sizes| sizes.of_topic(self.name).filter(|_| is_covered(self.description, &sizes.unanswered)));
-        let rates = self.rates.as_ref().and_then(|rates| rates.as_ref().ok()).map(|rates| {
-            is_covered(self.description, &rates.unanswered)
-                .then(|| rates.topics.get(self.name).copied().unwrap_or_default())
+        let size = sizes.map(|sizes| {
+            sizes
+                .of_topic(self.name)
+                .filter(|_| is_covered(self.description, &sizes.unanswered))
         });
+        let rates = self
+            .rates
+            .as_ref()
+            .and_then(|rates| rates.as_ref().ok())
+            .map(|rates| {
+                is_covered(self.description, &rates.unanswered)
+                    .then(|| rates.topics.get(self.name).copied().unwrap_or_default())
+            });
         let policy = self.config("cleanup.policy");
         let replicas = ReplicationFactor::of(self.description);
         ui::figures(html! {
@@ -230,9 +324,16 @@ impl<'a> TopicState<'a> {
     }
 
     fn retention(&self, policy: &str) -> Markup {
-        let limit = |name| self.config(name).and_then(|value| value.parse::<i64>().ok()).filter(|value| *value >= 0);
+        let limit = |name| {
+            self.config(name)
+                .and_then(|value| value.parse::<i64>().ok())
+                .filter(|value| *value >= 0)
+        };
         let (deletes, compacts) = (policy.contains("delete"), policy.contains("compact"));
-        let (time, size) = (limit("retention.ms").filter(|_| deletes), limit("retention.bytes").filter(|_| deletes));
+        let (time, size) = (
+            limit("retention.ms").filter(|_| deletes),
+            limit("retention.bytes").filter(|_| deletes),
+        );
         let value = match (time, size) {
             (Some(time), _) => ui::duration_ms(time),
             (None, Some(size)) => ui::bytes(size),
@@ -252,7 +353,11 @@ impl<'a> TopicState<'a> {
         listing: &'t Listing,
         partitions: &[&PartitionInfo],
     ) -> Table<'t, 8> {
-        let sizes = self.sizes.as_ref().ok().and_then(|sizes| sizes.topics.get(self.name));
+        let sizes = self
+            .sizes
+            .as_ref()
+            .ok()
+            .and_then(|sizes| sizes.topics.get(self.name));
         let columns = [
             Column::short("Partition"),
             Column::short("Leader"),
@@ -261,7 +366,9 @@ impl<'a> TopicState<'a> {
             Column::number("Start offset").minor(),
             Column::number("End offset").minor(),
             Column::number("Records"),
-            Column::number(self.size_label()).minor().shown_if(self.sizes.is_ok()),
+            Column::number(self.size_label())
+                .minor()
+                .shown_if(self.sizes.is_ok()),
         ];
         let broker = |id: i32| html! { a href=(request.url(&["brokers"]).join(id)) { (id) } };
         let rows = listing.visible(partitions).iter().map(|partition| {
@@ -277,14 +384,29 @@ impl<'a> TopicState<'a> {
                 ui::or_unknown(sizes.and_then(|sizes| sizes.get(&partition.index)).map(|size| ui::bytes(size.bytes))),
             ]
         });
-        Table::new("Partitions", columns).rows(rows).listing(listing, partitions.len())
+        Table::new("Partitions", columns)
+            .rows(rows)
+            .listing(listing, partitions.len())
     }
 
     /// The state of a partition, with a line for each replica that is out of sync.
     fn partition_state(&self, partition: &PartitionInfo) -> Markup {
-        let missing: Vec<i32> = partition.replicas.iter().copied().filter(|id| !partition.isr.contains(id)).collect();
-        let explained = self.out_of_sync.iter().flatten().flat_map(|it| &it.replicas);
-        let explanation = |id: i32| explained.clone().find(|it| it.partition.1 == partition.index && it.broker == id);
+        let missing: Vec<i32> = partition
+            .replicas
+            .iter()
+            .copied()
+            .filter(|id| !partition.isr.contains(id))
+            .collect();
+        let explained = self
+            .out_of_sync
+            .iter()
+            .flatten()
+            .flat_map(|it| &it.replicas);
+        let explanation = |id: i32| {
+            explained
+                .clone()
+                .find(|it| it.partition.1 == partition.index && it.broker == id)
+        };
         html! {
             @if partition.leader.is_none() { (ui::badge(Tone::Bad, "Offline")) }
             @else if !self.request.confirms(&partition.isr) { (ui::badge(Tone::Warning, "Unknown")) }
@@ -304,7 +426,8 @@ impl<'a> TopicState<'a> {
 fn why_no_offset(error: &ClientError) -> String {
     match error.code() {
         Some(ErrorCode::OffsetNotAvailable) => {
-            "A new leader reports its end offset only once enough replicas have caught up with it.".to_owned()
+            "A new leader reports its end offset only once enough replicas have caught up with it."
+                .to_owned()
         }
         _ => error.message(),
     }
@@ -322,7 +445,12 @@ pub(super) async fn groups(request: Request) -> PageResult {
     .await;
     let lags = topic.and(lags.map_err(Into::into))?;
     // The links of the table lead to the page of which it is a part.
-    let page = request.query().iter().fold(topic_url(&request), |url, (field, value)| url.adding(field, value));
+    let page = request
+        .query()
+        .iter()
+        .fold(topic_url(&request), |url, (field, value)| {
+            url.adding(field, value)
+        });
     let listing = Listing::prefixed(&page, "groups-", "-behind");
     let mut readers: Vec<(&String, &GroupLag)> = lags.groups.iter().collect();
     listing.sort(&mut readers, |left, right| match listing.sort_key() {
@@ -348,9 +476,13 @@ pub(super) async fn groups(request: Request) -> PageResult {
             groups::lag_age(groups::total_lag(Some(group)), group.is_age_estimated),
         ]
     });
-    let table = Table::new("Groups", columns).rows(rows).listing(&listing, readers.len());
-    let table =
-        table.empty("No group reads this topic", "A group appears here once it has a member or an offset in it.");
+    let table = Table::new("Groups", columns)
+        .rows(rows)
+        .listing(&listing, readers.len());
+    let table = table.empty(
+        "No group reads this topic",
+        "A group appears here once it has a member or an offset in it.",
+    );
     let table = table.complete_if(lags.failures.is_empty() && leaderless_count == 0);
     let failures = Vec::from_iter(lags.failures.clone());
     let missing = without_coordinator("groups", groups::OFFSETS_TOPIC, leaderless_count);

@@ -13,7 +13,8 @@ use crate::http::{PageError, Parameters, Request, Url};
 use crate::pages::changes::{self, Change};
 use crate::ui::{self, Emphasis, Page};
 
-const ONLY_COMPACTED: &str = "Records can be deleted only if the topic's cleanup.policy includes delete.";
+const ONLY_COMPACTED: &str =
+    "Records can be deleted only if the topic's cleanup.policy includes delete.";
 
 pub(super) struct RecordDeletion {
     topic: String,
@@ -24,26 +25,44 @@ pub(super) struct RecordDeletion {
 
 impl RecordDeletion {
     fn offsets(&self) -> Offsets {
-        self.ranges.iter().map(|(index, (_, end))| ((self.topic.clone(), *index), *end)).collect()
+        self.ranges
+            .iter()
+            .map(|(index, (_, end))| ((self.topic.clone(), *index), *end))
+            .collect()
     }
 
     /// Where records go, such as "2 partitions of the topic orders".
     fn place(&self) -> String {
         match Vec::from_iter(&self.ranges)[..] {
-            [(index, (_, end))] => format!("partition {index} of the topic {}, before offset {end}", self.topic),
-            _ => format!("{} of the topic {}", ui::count(self.ranges.len(), "partition"), self.topic),
+            [(index, (_, end))] => format!(
+                "partition {index} of the topic {}, before offset {end}",
+                self.topic
+            ),
+            _ => format!(
+                "{} of the topic {}",
+                ui::count(self.ranges.len(), "partition"),
+                self.topic
+            ),
         }
     }
 
     fn record_count(&self) -> String {
-        ui::count(self.ranges.values().map(|(start, end)| end - start).fold(0, i64::saturating_add), "record")
+        ui::count(
+            self.ranges
+                .values()
+                .map(|(start, end)| end - start)
+                .fold(0, i64::saturating_add),
+            "record",
+        )
     }
 }
 
 /// The new start offsets in the subject of a review, which follow the id of the topic.
 fn reviewed_offsets(subject: &str) -> Option<BTreeMap<i32, i64>> {
-    let pair =
-        |text: &str| text.split_once('_').and_then(|(index, offset)| index.parse().ok().zip(offset.parse().ok()));
+    let pair = |text: &str| {
+        text.split_once('_')
+            .and_then(|(index, offset)| index.parse().ok().zip(offset.parse().ok()))
+    };
     subject.split(' ').skip(1).map(pair).collect()
 }
 
@@ -77,28 +96,49 @@ impl Change for RecordDeletion {
 
     async fn parse(request: &Request, values: &Parameters) -> Result<Self, PageError> {
         let (admin, name) = (request.admin(), request.name("topic"));
-        let (partition, offset) = (values.number::<i32>("partition")?, values.number::<i64>("offset")?);
+        let (partition, offset) = (
+            values.number::<i32>("partition")?,
+            values.number::<i64>("offset")?,
+        );
         if offset.is_some() && partition.is_none() {
-            return Err(PageError::invalid("Each partition has offsets of its own, so name the partition."));
+            return Err(PageError::invalid(
+                "Each partition has offsets of its own, so name the partition.",
+            ));
         }
         let topic = describe(admin, name).await?;
         if topic.is_internal {
-            return Err(PageError::invalid("The records of an internal topic cannot be deleted."));
+            return Err(PageError::invalid(
+                "The records of an internal topic cannot be deleted.",
+            ));
         }
         // A viewer may be allowed to delete records, but not to see the settings. The leaders refuse the change then.
         let configs = settings::describe(admin, name).await.unwrap_or_default();
-        let policy = configs.iter().find(|it| it.name == "cleanup.policy").and_then(|it| it.value.as_deref());
+        let policy = configs
+            .iter()
+            .find(|it| it.name == "cleanup.policy")
+            .and_then(|it| it.value.as_deref());
         if policy.is_some_and(|policy| policy.contains("compact") && !policy.contains("delete")) {
             return Err(PageError::invalid(ONLY_COMPACTED));
         }
-        let indexes =
-            topic.partitions.iter().map(|it| it.index).filter(|index| partition.is_none_or(|it| it == *index));
+        let indexes = topic
+            .partitions
+            .iter()
+            .map(|it| it.index)
+            .filter(|index| partition.is_none_or(|it| it == *index));
         let partitions: BTreeSet<_> = indexes.map(|index| (name.to_owned(), index)).collect();
         if partitions.is_empty() {
             return Err(PageError::invalid("The topic has no such partition."));
         }
-        let listed = async |spec| admin.list_all_offsets(&partitions, spec).await.map_err(|it| topic_error(name, it));
-        let (starts, ends) = (listed(OffsetSpec::Earliest).await?, listed(OffsetSpec::Latest).await?);
+        let listed = async |spec| {
+            admin
+                .list_all_offsets(&partitions, spec)
+                .await
+                .map_err(|it| topic_error(name, it))
+        };
+        let (starts, ends) = (
+            listed(OffsetSpec::Earliest).await?,
+            listed(OffsetSpec::Latest).await?,
+        );
         // The records that have arrived since the review stay.
         let reviewed = changes::reviewed_subject(request).and_then(reviewed_offsets);
         let mut ranges = BTreeMap::new();
@@ -118,12 +158,23 @@ impl Change for RecordDeletion {
         if ranges.is_empty() {
             return Err(PageError::invalid("There are no such records to delete."));
         }
-        Ok(Self { topic: name.to_owned(), topic_id: topic.id.to_string(), ranges })
+        Ok(Self {
+            topic: name.to_owned(),
+            topic_id: topic.id.to_string(),
+            ranges,
+        })
     }
 
     fn subject(&self) -> Option<String> {
-        let offsets = self.ranges.iter().map(|(index, (_, end))| format!(" {index}_{end}"));
-        Some(std::iter::once(self.topic_id.clone()).chain(offsets).collect())
+        let offsets = self
+            .ranges
+            .iter()
+            .map(|(index, (_, end))| format!(" {index}_{end}"));
+        Some(
+            std::iter::once(self.topic_id.clone())
+                .chain(offsets)
+                .collect(),
+        )
     }
 
     fn consequences(&self) -> Markup {
@@ -137,17 +188,32 @@ impl Change for RecordDeletion {
     }
 
     fn command(&self, request: &Request) -> Option<String> {
-        let partition =
-            |(index, (_, end)): (&i32, &(i64, i64))| json!({"topic": self.topic, "partition": index, "offset": end});
-        let file = json!({"version": 1, "partitions": Vec::from_iter(self.ranges.iter().map(partition))}).to_string();
-        let tool = changes::tool_command(request, "kafka-delete-records", ["--offset-json-file", "/dev/stdin"]);
-        Some(format!("{} | {tool}", ui::shell_words(["printf", "%s", &file])))
+        let partition = |(index, (_, end)): (&i32, &(i64, i64))| json!({"topic": self.topic, "partition": index, "offset": end});
+        let file =
+            json!({"version": 1, "partitions": Vec::from_iter(self.ranges.iter().map(partition))})
+                .to_string();
+        let tool = changes::tool_command(
+            request,
+            "kafka-delete-records",
+            ["--offset-json-file", "/dev/stdin"],
+        );
+        Some(format!(
+            "{} | {tool}",
+            ui::shell_words(["printf", "%s", &file])
+        ))
     }
 
     async fn apply(&self, request: &Request) -> Result<(), PageError> {
-        let results = request.admin().delete_records(&self.offsets()).await.map_err(refusal)?;
+        let results = request
+            .admin()
+            .delete_records(&self.offsets())
+            .await
+            .map_err(refusal)?;
         let done = results.values().filter(|result| result.is_ok()).count();
-        match results.into_iter().find_map(|((_, index), result)| Some((index, refusal(result.err()?)))) {
+        match results
+            .into_iter()
+            .find_map(|((_, index), result)| Some((index, refusal(result.err()?))))
+        {
             None => Ok(()),
             Some((_, error)) if done == 0 => Err(error),
             Some((index, error)) => Err(PageError::partial(format!(

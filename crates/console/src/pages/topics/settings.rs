@@ -1,7 +1,9 @@
 //! The settings of a topic, and their changes.
 
 use dohle_client::Admin;
-use dohle_client::admin::{ConfigEntry, ConfigResourceType, ConfigSource, DescribeConfigsOptions, Execution, only};
+use dohle_client::admin::{
+    ConfigEntry, ConfigResourceType, ConfigSource, DescribeConfigsOptions, Execution, only,
+};
 use dohle_config::property::{Property, Scope, properties};
 use maud::{Markup, html};
 
@@ -13,9 +15,15 @@ use crate::ui::{self, Column, Emphasis, Listing, Page, Table, Tone};
 
 /// The settings of a topic, with the values that they would have without the topic's own.
 pub(super) async fn describe(admin: &Admin, topic: &str) -> Result<Vec<ConfigEntry>, PageError> {
-    let options = DescribeConfigsOptions { names: None, include_synonyms: true };
-    let described = admin.describe_configs(&[ConfigResourceType::Topic.named(topic)], &options).await;
-    only(described).map_err(|error| topic_error(topic, error).needing("DescribeConfigs on the topic"))
+    let options = DescribeConfigsOptions {
+        names: None,
+        include_synonyms: true,
+    };
+    let described = admin
+        .describe_configs(&[ConfigResourceType::Topic.named(topic)], &options)
+        .await;
+    only(described)
+        .map_err(|error| topic_error(topic, error).needing("DescribeConfigs on the topic"))
 }
 
 pub(super) async fn show(request: Request) -> PageResult {
@@ -49,7 +57,10 @@ pub(super) async fn show(request: Request) -> PageResult {
             }),
         ]
     });
-    let table = Table::new("Settings", columns).rows(rows).listing(&listing, configs.len()).searchable();
+    let table = Table::new("Settings", columns)
+        .rows(rows)
+        .listing(&listing, configs.len())
+        .searchable();
     let notice = mirrors::topic::notice(&request, &mirrors::topic::states(&request).await);
     Ok(frame(&request, topic, Tab::Settings, html! { (notice) (table) }).into())
 }
@@ -68,7 +79,9 @@ fn property(name: &str) -> Option<&'static Property> {
 
 /// The exact value of a setting, and what it amounts to if it is a time or a size.
 fn value(name: &str, text: Option<&str>) -> Markup {
-    let Some(text) = text else { return ui::absent() };
+    let Some(text) = text else {
+        return ui::absent();
+    };
     let meaning = match text.parse::<i64>() {
         Ok(i64::MAX) => Some(html! { "no limit" }),
         Ok(-1) if name.starts_with("retention.") => Some(html! { "no limit" }),
@@ -93,20 +106,34 @@ struct SettingChange {
 impl SettingChange {
     async fn new(request: &Request, value: Option<&str>) -> Result<Self, PageError> {
         let (topic, name) = (request.name("topic"), request.name("setting"));
-        let present = describe(request.admin(), topic).await?.into_iter().find(|config| config.name == name);
-        let present = present.ok_or_else(|| PageError::not_found(format!("Topics have no setting \"{name}\".")))?;
-        Ok(Self { topic: topic.to_owned(), present, value: value.map(str::to_owned) })
+        let present = describe(request.admin(), topic)
+            .await?
+            .into_iter()
+            .find(|config| config.name == name);
+        let present = present
+            .ok_or_else(|| PageError::not_found(format!("Topics have no setting \"{name}\".")))?;
+        Ok(Self {
+            topic: topic.to_owned(),
+            present,
+            value: value.map(str::to_owned),
+        })
     }
 
     async fn execute(&self, admin: &Admin, execution: Execution) -> Result<(), PageError> {
         let change = (self.present.name.clone(), self.value.clone());
         let changes = [(ConfigResourceType::Topic.named(&self.topic), vec![change])].into();
-        Ok(only(admin.incremental_alter_configs(&changes, execution).await)?)
+        Ok(only(
+            admin.incremental_alter_configs(&changes, execution).await,
+        )?)
     }
 
     fn consequences(&self) -> Markup {
         let name = &self.present.name;
-        let inherited = self.present.synonyms.iter().find(|it| it.source != ConfigSource::DynamicTopic);
+        let inherited = self
+            .present
+            .synonyms
+            .iter()
+            .find(|it| it.source != ConfigSource::DynamicTopic);
         let afterwards = match (&self.value, inherited) {
             (Some(text), _) => value(name, Some(text)),
             // The broker's setting may have another name and unit.
@@ -129,13 +156,20 @@ impl SettingChange {
 
     fn command(&self, request: &Request) -> String {
         let [option, argument] = config_arguments(&self.present.name, self.value.as_deref());
-        changes::tool_command(request, "kafka-configs", ["--alter", "--topic", &self.topic, &option, &argument])
+        changes::tool_command(
+            request,
+            "kafka-configs",
+            ["--alter", "--topic", &self.topic, &option, &argument],
+        )
     }
 
     /// Brokers may spell a value differently, so this looks only for a difference from the earlier state.
     async fn is_visible(&self, admin: &Admin) -> bool {
         let was_so = is_own(&self.present) && self.present.value == self.value;
-        was_so || !describe(admin, &self.topic).await.is_ok_and(|configs| configs.contains(&self.present))
+        was_so
+            || !describe(admin, &self.topic)
+                .await
+                .is_ok_and(|configs| configs.contains(&self.present))
     }
 }
 
@@ -172,8 +206,12 @@ impl Change for NewValue {
 
     async fn parse(request: &Request, values: &Parameters) -> Result<Self, PageError> {
         // A list may be empty.
-        let value = values.get("value").ok_or_else(|| PageError::invalid("The field \"value\" is missing."))?;
-        SettingChange::new(request, Some(value.trim())).await.map(Self)
+        let value = values
+            .get("value")
+            .ok_or_else(|| PageError::invalid("The field \"value\" is missing."))?;
+        SettingChange::new(request, Some(value.trim()))
+            .await
+            .map(Self)
     }
 
     async fn validate(&self, admin: &Admin) -> Result<(), PageError> {
@@ -197,8 +235,16 @@ impl Change for NewValue {
     }
 
     fn outcome(&self) -> String {
-        let SettingChange { topic, present, value } = &self.0;
-        format!("Set {} of the topic {topic} to \"{}\".", present.name, value.as_deref().unwrap_or_default())
+        let SettingChange {
+            topic,
+            present,
+            value,
+        } = &self.0;
+        format!(
+            "Set {} of the topic {topic} to \"{}\".",
+            present.name,
+            value.as_deref().unwrap_or_default()
+        )
     }
 }
 
@@ -219,7 +265,10 @@ impl Change for Reset {
     async fn parse(request: &Request, _: &Parameters) -> Result<Self, PageError> {
         let change = SettingChange::new(request, None).await?;
         if !is_own(&change.present) {
-            return Err(PageError::invalid(format!("The topic has no value of its own for {}.", change.present.name)));
+            return Err(PageError::invalid(format!(
+                "The topic has no value of its own for {}.",
+                change.present.name
+            )));
         }
         Ok(Self(change))
     }
@@ -245,7 +294,10 @@ impl Change for Reset {
     }
 
     fn outcome(&self) -> String {
-        format!("Reset {} of the topic {}.", self.0.present.name, self.0.topic)
+        format!(
+            "Reset {} of the topic {}.",
+            self.0.present.name, self.0.topic
+        )
     }
 }
 
@@ -255,12 +307,21 @@ mod tests {
 
     #[test]
     fn lists_are_in_brackets_for_the_tool() {
-        assert_eq!(config_arguments("retention.ms", Some("5")), ["--add-config", "retention.ms=5"]);
+        assert_eq!(
+            config_arguments("retention.ms", Some("5")),
+            ["--add-config", "retention.ms=5"]
+        );
         assert_eq!(
             config_arguments("cleanup.policy", Some("compact,delete")),
             ["--add-config", "cleanup.policy=[compact,delete]"]
         );
-        assert_eq!(config_arguments("cleanup.policy", Some("")), ["--add-config", "cleanup.policy=[]"]);
-        assert_eq!(config_arguments("retention.ms", None), ["--delete-config", "retention.ms"]);
+        assert_eq!(
+            config_arguments("cleanup.policy", Some("")),
+            ["--add-config", "cleanup.policy=[]"]
+        );
+        assert_eq!(
+            config_arguments("retention.ms", None),
+            ["--delete-config", "retention.ms"]
+        );
     }
 }

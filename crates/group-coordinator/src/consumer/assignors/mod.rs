@@ -49,21 +49,39 @@ impl Assignor {
     /// The assignor with this name, if there is one.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        [Self::Uniform, Self::Range].into_iter().find(|assignor| assignor.name() == name)
+        [Self::Uniform, Self::Range]
+            .into_iter()
+            .find(|assignor| assignor.name() == name)
     }
 
     /// The assignor that most members ask for. Of several, the first in `configured` wins.
     pub(crate) fn elected(configured: &[Self], group: &ConsumerGroup) -> Self {
         let votes = |assignor: &Self| {
-            group.members.values().filter(|member| member.server_assignor.as_deref() == Some(assignor.name())).count()
+            group
+                .members
+                .values()
+                .filter(|member| member.server_assignor.as_deref() == Some(assignor.name()))
+                .count()
         };
-        configured.iter().copied().rev().max_by_key(votes).unwrap_or(Self::Uniform)
+        configured
+            .iter()
+            .copied()
+            .rev()
+            .max_by_key(votes)
+            .unwrap_or(Self::Uniform)
     }
 
     /// The new target of each member, in the order of their ids.
-    pub(crate) fn assign(self, group: &ConsumerGroup, cluster: &dyn ClusterView) -> Vec<Partitions> {
+    pub(crate) fn assign(
+        self,
+        group: &ConsumerGroup,
+        cluster: &dyn ClusterView,
+    ) -> Vec<Partitions> {
         let members: Vec<_> = (group.members.iter())
-            .map(|(id, member)| MemberSpec { instance_id: member.instance_id.as_deref(), previous: group.target(id) })
+            .map(|(id, member)| MemberSpec {
+                instance_id: member.instance_id.as_deref(),
+                previous: group.target(id),
+            })
             .collect();
         let pools = pools(group, cluster);
         match self {
@@ -77,7 +95,10 @@ impl Assignor {
 fn pools(group: &ConsumerGroup, cluster: &dyn ClusterView) -> Vec<TopicPool> {
     let mut cohorts = BTreeMap::<_, Vec<usize>>::new();
     for (index, member) in group.members.values().enumerate() {
-        cohorts.entry(group.subscription(member)).or_default().push(index);
+        cohorts
+            .entry(group.subscription(member))
+            .or_default()
+            .push(index);
     }
     let mut cohorts_of_topic = BTreeMap::<&str, BTreeSet<usize>>::new();
     for (cohort, subscription) in cohorts.keys().enumerate() {
@@ -88,14 +109,24 @@ fn pools(group: &ConsumerGroup, cluster: &dyn ClusterView) -> Vec<TopicPool> {
     let mut topics_of_cohorts = BTreeMap::<_, Vec<_>>::new();
     for (name, cohorts) in cohorts_of_topic {
         if let Some(topic) = cluster.topic(name) {
-            topics_of_cohorts.entry(cohorts).or_default().push((topic.id, topic.partition_count));
+            topics_of_cohorts
+                .entry(cohorts)
+                .or_default()
+                .push((topic.id, topic.partition_count));
         }
     }
     let members: Vec<_> = cohorts.values().collect();
     let pools = topics_of_cohorts.into_iter().map(|(cohorts, topics)| {
-        let mut subscribers: Vec<usize> = cohorts.into_iter().flat_map(|cohort| members[cohort]).copied().collect();
+        let mut subscribers: Vec<usize> = cohorts
+            .into_iter()
+            .flat_map(|cohort| members[cohort])
+            .copied()
+            .collect();
         subscribers.sort_unstable();
-        TopicPool { topics, subscribers }
+        TopicPool {
+            topics,
+            subscribers,
+        }
     });
     pools.collect()
 }

@@ -10,12 +10,22 @@ pub(super) fn assign(members: &[MemberSpec<'_>], pools: &[TopicPool]) -> Vec<Par
     for pool in pools {
         // Static members keep their places when they return with other member ids.
         let mut order = pool.subscribers.clone();
-        order.sort_by_key(|index| (members[*index].instance_id.is_none(), members[*index].instance_id));
+        order.sort_by_key(|index| {
+            (
+                members[*index].instance_id.is_none(),
+                members[*index].instance_id,
+            )
+        });
         for (topic, count) in &pool.topics {
             let mut numbers = 0..*count;
             for (place, index) in order.iter().enumerate().take(numbers.len()) {
                 let share = numbers.len().div_ceil(order.len() - place);
-                targets[*index].extend(numbers.by_ref().take(share).map(|number| (*topic, PartitionIndex(number))));
+                targets[*index].extend(
+                    numbers
+                        .by_ref()
+                        .take(share)
+                        .map(|number| (*topic, PartitionIndex(number))),
+                );
             }
         }
     }

@@ -35,7 +35,12 @@ pub(super) fn assign(members: &[MemberSpec<'_>], pools: &[TopicPool]) -> Vec<Par
         pool.hand_out_free(&mut loads);
     }
     for _ in 0..PASSES_MAX {
-        if pools.iter_mut().map(|pool| pool.level(&mut loads)).sum::<usize>() == 0 {
+        if pools
+            .iter_mut()
+            .map(|pool| pool.level(&mut loads))
+            .sum::<usize>()
+            == 0
+        {
             break;
         }
     }
@@ -54,36 +59,63 @@ fn keep_previous<'a>(
     let mut assignments = Vec::with_capacity(pools.len());
     let mut topics = BTreeMap::new();
     for pool in pools {
-        topics.extend(pool.topics.iter().map(|(id, count)| (*id, (assignments.len(), vec![false; (0..*count).len()]))));
-        assignments.push(PoolAssignment { subscribers: &pool.subscribers, held: BTreeMap::new(), free: Vec::new() });
+        topics.extend(
+            pool.topics
+                .iter()
+                .map(|(id, count)| (*id, (assignments.len(), vec![false; (0..*count).len()]))),
+        );
+        assignments.push(PoolAssignment {
+            subscribers: &pool.subscribers,
+            held: BTreeMap::new(),
+            free: Vec::new(),
+        });
     }
     for (index, member) in members.iter().enumerate() {
         for (topic, number) in member.previous {
             // A target that was only written in part may name a partition twice.
             if let Some((pool, taken)) = topics.get_mut(topic)
-                && let Some(is_taken @ false) = usize::try_from(number.0).ok().and_then(|number| taken.get_mut(number))
+                && let Some(is_taken @ false) = usize::try_from(number.0)
+                    .ok()
+                    .and_then(|number| taken.get_mut(number))
                 && assignments[*pool].subscribers.binary_search(&index).is_ok()
             {
                 *is_taken = true;
-                assignments[*pool].held.entry(index).or_default().push((*number, *topic));
+                assignments[*pool]
+                    .held
+                    .entry(index)
+                    .or_default()
+                    .push((*number, *topic));
                 loads[index] += 1;
             }
         }
     }
     for (topic, (pool, taken)) in topics {
         let free = (0..).zip(taken).filter(|(_, is_taken)| !is_taken);
-        assignments[pool].free.extend(free.map(|(number, _)| (PartitionIndex(number), topic)));
+        assignments[pool]
+            .free
+            .extend(free.map(|(number, _)| (PartitionIndex(number), topic)));
     }
-    assignments.iter_mut().flat_map(|pool| pool.held.values_mut()).for_each(|slots| slots.sort_unstable());
+    assignments
+        .iter_mut()
+        .flat_map(|pool| pool.held.values_mut())
+        .for_each(|slots| slots.sort_unstable());
     assignments
 }
 
 impl PoolAssignment<'_> {
     fn by_load(&self, loads: &[usize]) -> BTreeSet<(usize, usize)> {
-        self.subscribers.iter().map(|index| (loads[*index], *index)).collect()
+        self.subscribers
+            .iter()
+            .map(|index| (loads[*index], *index))
+            .collect()
     }
 
-    fn give_to_lightest(&mut self, slot: PartitionKey, by_load: &mut BTreeSet<(usize, usize)>, loads: &mut [usize]) {
+    fn give_to_lightest(
+        &mut self,
+        slot: PartitionKey,
+        by_load: &mut BTreeSet<(usize, usize)>,
+        loads: &mut [usize],
+    ) {
         let (_, index) = by_load.pop_first().expect("a pool has subscribers");
         self.held.entry(index).or_default().push(slot);
         loads[index] += 1;
@@ -102,7 +134,9 @@ impl PoolAssignment<'_> {
         let mut by_load = self.by_load(loads);
         let mut moves = 0;
         while let Some((load, heaviest)) = by_load.pop_last()
-            && by_load.first().is_some_and(|(lightest, _)| lightest + 2 <= load)
+            && by_load
+                .first()
+                .is_some_and(|(lightest, _)| lightest + 2 <= load)
         {
             // A member whose load comes from other pools drops out.
             if let Some(slot) = self.held.get_mut(&heaviest).and_then(Vec::pop) {

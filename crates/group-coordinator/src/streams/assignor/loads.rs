@@ -18,13 +18,20 @@ impl Quota {
     }
 
     pub(super) fn per_member(self) -> usize {
-        if self.members == 0 { 0 } else { self.tasks.div_ceil(self.members) }
+        if self.members == 0 {
+            0
+        } else {
+            self.tasks.div_ceil(self.members)
+        }
     }
 
     /// Notes that a member has received a task, and now has `task_count`.
     pub(super) fn note(&mut self, task_count: usize) {
         if task_count == self.per_member() {
-            *self = Self { tasks: self.tasks - task_count, members: self.members - 1 };
+            *self = Self {
+                tasks: self.tasks - task_count,
+                members: self.members - 1,
+            };
         }
     }
 }
@@ -69,10 +76,17 @@ impl Loads {
                 processes.len() - 1
             });
             processes[process].members.insert((0, member));
-            members.push(Member { process, task_count: 0 });
+            members.push(Member {
+                process,
+                task_count: 0,
+            });
         }
         let by_load = (0..processes.len()).map(|process| (0, process)).collect();
-        Self { members, processes, by_load }
+        Self {
+            members,
+            processes,
+            by_load,
+        }
     }
 
     pub(super) fn process_of(&self, member: usize) -> usize {
@@ -86,17 +100,27 @@ impl Loads {
     /// Whether both a member and its process have less load than another member and its process.
     pub(super) fn is_lighter(&self, member: usize, other: usize) -> bool {
         let process_load = |member| self.processes[self.process_of(member)].load();
-        process_load(member) < process_load(other) && self.task_count(member) < self.task_count(other)
+        process_load(member) < process_load(other)
+            && self.task_count(member) < self.task_count(other)
     }
 
     /// The member with the fewest tasks in the process with the least load, or `None` if all processes are excluded.
     pub(super) fn least_loaded_member(&self, excluded_processes: &[usize]) -> Option<usize> {
-        let (_, process) = self.by_load.iter().find(|(_, process)| !excluded_processes.contains(process))?;
-        self.processes[*process].members.first().map(|(_, member)| *member)
+        let (_, process) = self
+            .by_load
+            .iter()
+            .find(|(_, process)| !excluded_processes.contains(process))?;
+        self.processes[*process]
+            .members
+            .first()
+            .map(|(_, member)| *member)
     }
 
     pub(super) fn add_task(&mut self, member: usize) {
-        let Member { process: index, task_count } = &mut self.members[member];
+        let Member {
+            process: index,
+            task_count,
+        } = &mut self.members[member];
         let process = &mut self.processes[*index];
         self.by_load.remove(&(process.load(), *index));
         process.members.remove(&(*task_count, member));

@@ -38,8 +38,12 @@ impl ConfiguredSubtopology {
     fn new(subtopology: &Subtopology, counts: &PartitionCounts<'_>) -> Self {
         Self {
             task_count: counts.task_count(subtopology),
-            inputs: input_topics(subtopology).map(|name| (name.to_owned(), counts.of(name))).collect(),
-            description: describe_subtopology(subtopology, |topic| needed_partitions(topic, counts)),
+            inputs: input_topics(subtopology)
+                .map(|name| (name.to_owned(), counts.of(name)))
+                .collect(),
+            description: describe_subtopology(subtopology, |topic| {
+                needed_partitions(topic, counts)
+            }),
         }
     }
 
@@ -64,20 +68,41 @@ impl ConfiguredTopology {
         let (status_code, status_detail) = match Self::with_counts(topology, cluster) {
             Ok(configured) => return Ok(configured),
             Err(ConfigurationError::InvalidTopology(error)) => return Err(error),
-            Err(ConfigurationError::IncorrectlyPartitionedTopics(message)) => (INCORRECTLY_PARTITIONED_TOPICS, message),
-            Err(ConfigurationError::MissingSourceTopics(names)) => {
-                (MISSING_SOURCE_TOPICS, format!("Source topics {} are missing.", summary(names.iter())))
+            Err(ConfigurationError::IncorrectlyPartitionedTopics(message)) => {
+                (INCORRECTLY_PARTITIONED_TOPICS, message)
             }
+            Err(ConfigurationError::MissingSourceTopics(names)) => (
+                MISSING_SOURCE_TOPICS,
+                format!("Source topics {} are missing.", summary(names.iter())),
+            ),
         };
-        let status = Some(Status { status_code, status_detail });
-        Ok(Self { epoch: topology.epoch(), subtopologies: BTreeMap::new(), missing_topics: Vec::new(), status })
+        let status = Some(Status {
+            status_code,
+            status_detail,
+        });
+        Ok(Self {
+            epoch: topology.epoch(),
+            subtopologies: BTreeMap::new(),
+            missing_topics: Vec::new(),
+            status,
+        })
     }
 
-    fn with_counts(topology: &Topology, cluster: &dyn ClusterView) -> Result<Self, ConfigurationError> {
-        let (counts, stored) = (PartitionCounts::derive(topology, cluster)?, &topology.record.subtopologies);
-        let task_count: i64 = stored.iter().map(|it| i64::from(counts.task_count(it))).sum();
+    fn with_counts(
+        topology: &Topology,
+        cluster: &dyn ClusterView,
+    ) -> Result<Self, ConfigurationError> {
+        let (counts, stored) = (
+            PartitionCounts::derive(topology, cluster)?,
+            &topology.record.subtopologies,
+        );
+        let task_count: i64 = stored
+            .iter()
+            .map(|it| i64::from(counts.task_count(it)))
+            .sum();
         if task_count > TASKS_MAX {
-            let message = format!("The topology has {task_count} tasks, but may have at most {TASKS_MAX}.");
+            let message =
+                format!("The topology has {task_count} tasks, but may have at most {TASKS_MAX}.");
             return Err(ConfigurationError::InvalidTopology(invalid(message)));
         }
         let missing_topics = missing_topics(stored, &counts)?;
@@ -88,9 +113,18 @@ impl ConfiguredTopology {
                 status_detail: format!("Internal topics are missing: {names}"),
             }
         });
-        let subtopologies =
-            stored.iter().map(|it| (Arc::from(it.subtopology_id.as_str()), ConfiguredSubtopology::new(it, &counts)));
-        Ok(Self { epoch: topology.epoch(), subtopologies: subtopologies.collect(), missing_topics, status })
+        let subtopologies = stored.iter().map(|it| {
+            (
+                Arc::from(it.subtopology_id.as_str()),
+                ConfiguredSubtopology::new(it, &counts),
+            )
+        });
+        Ok(Self {
+            epoch: topology.epoch(),
+            subtopologies: subtopologies.collect(),
+            missing_topics,
+            status,
+        })
     }
 
     /// Whether all required topics exist with the right numbers of partitions, so that tasks can be assigned.
@@ -121,17 +155,27 @@ impl ConfiguredTopology {
     /// Describes the topology with the numbers of partitions of its internal topics.
     pub(crate) fn describe(&self) -> described::Topology {
         let subtopologies = self.subtopologies.values().map(|it| it.description.clone());
-        described::Topology { epoch: self.epoch, subtopologies: Some(subtopologies.collect()) }
+        described::Topology {
+            epoch: self.epoch,
+            subtopologies: Some(subtopologies.collect()),
+        }
     }
 
     /// The number of tasks of all subtopologies.
     pub(crate) fn total_task_count(&self) -> usize {
-        self.subtopologies.values().map(|it| usize::try_from(it.task_count).unwrap_or(0)).sum()
+        self.subtopologies
+            .values()
+            .map(|it| usize::try_from(it.task_count).unwrap_or(0))
+            .sum()
     }
 }
 
 fn needed_partitions(topic: &TopicInfo, counts: &PartitionCounts<'_>) -> i32 {
-    if topic.partitions == 0 { counts.derived(&topic.name) } else { topic.partitions }
+    if topic.partitions == 0 {
+        counts.derived(&topic.name)
+    } else {
+        topic.partitions
+    }
 }
 
 /// Returns the internal topics that do not exist, and checks the numbers of partitions of the others.
@@ -139,9 +183,13 @@ fn missing_topics(
     subtopologies: &[Subtopology],
     counts: &PartitionCounts<'_>,
 ) -> Result<Vec<CreatableTopic>, ConfigurationError> {
-    let topics =
-        subtopologies.iter().flat_map(|it| it.repartition_source_topics.iter().chain(&it.state_changelog_topics));
-    let topics: BTreeMap<&str, &TopicInfo> = topics.map(|topic| (topic.name.as_str(), topic)).collect();
+    let topics = subtopologies.iter().flat_map(|it| {
+        it.repartition_source_topics
+            .iter()
+            .chain(&it.state_changelog_topics)
+    });
+    let topics: BTreeMap<&str, &TopicInfo> =
+        topics.map(|topic| (topic.name.as_str(), topic)).collect();
     let mut missing = Vec::new();
     for (name, topic) in topics {
         let expected = needed_partitions(topic, counts);
@@ -159,15 +207,19 @@ fn missing_topics(
 }
 
 fn creatable(topic: &TopicInfo, num_partitions: i32) -> CreatableTopic {
-    let configs = topic
-        .topic_configs
-        .iter()
-        .map(|it| CreatableTopicConfig { name: it.key.clone(), value: Some(it.value.clone()) });
+    let configs = topic.topic_configs.iter().map(|it| CreatableTopicConfig {
+        name: it.key.clone(),
+        value: Some(it.value.clone()),
+    });
     CreatableTopic {
         name: topic.name.clone(),
         num_partitions,
         // A topology asks for the cluster's default with 0, and CreateTopics does so with -1.
-        replication_factor: if topic.replication_factor == 0 { -1 } else { topic.replication_factor },
+        replication_factor: if topic.replication_factor == 0 {
+            -1
+        } else {
+            topic.replication_factor
+        },
         configs: configs.collect(),
         ..CreatableTopic::default()
     }
@@ -176,6 +228,14 @@ fn creatable(topic: &TopicInfo, num_partitions: i32) -> CreatableTopic {
 /// Names the first topics, and counts the others.
 fn summary<'a>(names: impl ExactSizeIterator<Item = &'a String>) -> String {
     let others = names.len().saturating_sub(NAMED_TOPICS_MAX);
-    let named = names.take(NAMED_TOPICS_MAX).map(String::as_str).collect::<Vec<_>>().join(", ");
-    if others == 0 { named } else { format!("{named} and {others} additional topics") }
+    let named = names
+        .take(NAMED_TOPICS_MAX)
+        .map(String::as_str)
+        .collect::<Vec<_>>()
+        .join(", ");
+    if others == 0 {
+        named
+    } else {
+        format!("{named} and {others} additional topics")
+    }
 }

@@ -32,7 +32,10 @@ impl ConfigurationError {
     }
 
     fn unequal(counts: &Counts<'_>) -> Self {
-        let counts: Vec<_> = counts.iter().map(|(name, count)| format!("{name}={count}")).collect();
+        let counts: Vec<_> = counts
+            .iter()
+            .map(|(name, count)| format!("{name}={count}"))
+            .collect();
         let counts = counts.join(", ");
         Self::IncorrectlyPartitionedTopics(format!(
             "Following topics do not have the same number of partitions: [{{{counts}}}]"
@@ -50,13 +53,23 @@ pub(super) struct PartitionCounts<'a> {
 }
 
 impl<'a> PartitionCounts<'a> {
-    pub(super) fn derive(topology: &'a Topology, cluster: &dyn ClusterView) -> Result<Self, ConfigurationError> {
-        let existing = topology.required_topics().filter_map(|name| Some((name, cluster.topic(name)?.partition_count)));
-        let mut counts = Self { existing: existing.collect(), derived: Counts::new() };
+    pub(super) fn derive(
+        topology: &'a Topology,
+        cluster: &dyn ClusterView,
+    ) -> Result<Self, ConfigurationError> {
+        let existing = topology
+            .required_topics()
+            .filter_map(|name| Some((name, cluster.topic(name)?.partition_count)));
+        let mut counts = Self {
+            existing: existing.collect(),
+            derived: Counts::new(),
+        };
         // A repartition topic gets its number from the inputs that are known when its turn comes, so Kafka's order
         // matters.
         let subtopologies: Vec<&Subtopology> = topology.record.subtopologies.iter().collect();
-        let subtopologies = in_buckets(subtopologies, DEFAULT_BUCKETS, |it| string_hash(&it.subtopology_id));
+        let subtopologies = in_buckets(subtopologies, DEFAULT_BUCKETS, |it| {
+            string_hash(&it.subtopology_id)
+        });
         counts.require_source_topics(&subtopologies)?;
         counts.derive_repartition_topics(&subtopologies)?;
         counts.enforce_copartitioning(&subtopologies)?;
@@ -82,23 +95,45 @@ impl<'a> PartitionCounts<'a> {
     /// The number of tasks of a subtopology, which is that of the partitions of its largest input. 0 if it reads no
     /// topic.
     pub(super) fn task_count(&self, subtopology: &Subtopology) -> i32 {
-        input_topics(subtopology).map(|name| self.of(name)).max().unwrap_or(0)
+        input_topics(subtopology)
+            .map(|name| self.of(name))
+            .max()
+            .unwrap_or(0)
     }
 
-    fn require_source_topics(&self, subtopologies: &[&Subtopology]) -> Result<(), ConfigurationError> {
+    fn require_source_topics(
+        &self,
+        subtopologies: &[&Subtopology],
+    ) -> Result<(), ConfigurationError> {
         let sources = subtopologies.iter().flat_map(|it| &it.source_topics);
-        let missing: BTreeSet<&String> = sources.filter(|name| self.existing(name).is_none()).collect();
+        let missing: BTreeSet<&String> = sources
+            .filter(|name| self.existing(name).is_none())
+            .collect();
         if missing.is_empty() {
             return Ok(());
         }
-        Err(ConfigurationError::MissingSourceTopics(missing.into_iter().cloned().collect()))
+        Err(ConfigurationError::MissingSourceTopics(
+            missing.into_iter().cloned().collect(),
+        ))
     }
 
     /// Unless the application sets its number, a repartition topic is as large as the largest input of its writer. That
     /// input may be a repartition topic itself, so this takes several passes.
-    fn derive_repartition_topics(&mut self, subtopologies: &[&'a Subtopology]) -> Result<(), ConfigurationError> {
-        let topics = || subtopologies.iter().copied().flat_map(|it| &it.repartition_source_topics);
-        self.derived.extend(topics().filter(|it| it.partitions != 0).map(|it| (it.name.as_str(), it.partitions)));
+    fn derive_repartition_topics(
+        &mut self,
+        subtopologies: &[&'a Subtopology],
+    ) -> Result<(), ConfigurationError> {
+        let topics = || {
+            subtopologies
+                .iter()
+                .copied()
+                .flat_map(|it| &it.repartition_source_topics)
+        };
+        self.derived.extend(
+            topics()
+                .filter(|it| it.partitions != 0)
+                .map(|it| (it.name.as_str(), it.partitions)),
+        );
         let mut writers = subtopologies.to_vec();
         loop {
             let count_before = writers.len();
@@ -124,8 +159,12 @@ impl<'a> PartitionCounts<'a> {
 
     /// Returns whether all topics that a subtopology writes have their numbers now.
     fn derive_sinks(&mut self, writer: &'a Subtopology) -> bool {
-        let sources = writer.source_topics.iter().filter_map(|name| self.existing(name));
-        let repartitions = names(&writer.repartition_source_topics).filter_map(|name| self.derived.get(name).copied());
+        let sources = writer
+            .source_topics
+            .iter()
+            .filter_map(|name| self.existing(name));
+        let repartitions = names(&writer.repartition_source_topics)
+            .filter_map(|name| self.derived.get(name).copied());
         let mut sinks = writer.repartition_sink_topics.iter().map(String::as_str);
         let Some(count) = sources.chain(repartitions).max() else {
             return sinks.all(|name| self.derived.contains_key(name));
@@ -137,17 +176,31 @@ impl<'a> PartitionCounts<'a> {
     }
 
     /// Gives the repartition topics of each copartition group the same number as its other topics.
-    fn enforce_copartitioning(&mut self, subtopologies: &[&'a Subtopology]) -> Result<(), ConfigurationError> {
-        let topics = || subtopologies.iter().copied().flat_map(|it| &it.repartition_source_topics);
+    fn enforce_copartitioning(
+        &mut self,
+        subtopologies: &[&'a Subtopology],
+    ) -> Result<(), ConfigurationError> {
+        let topics = || {
+            subtopologies
+                .iter()
+                .copied()
+                .flat_map(|it| &it.repartition_source_topics)
+        };
         let repartitions: BTreeSet<&str> = topics().map(|it| it.name.as_str()).collect();
-        let fixed: BTreeSet<&str> = topics().filter(|it| it.partitions != 0).map(|it| it.name.as_str()).collect();
+        let fixed: BTreeSet<&str> = topics()
+            .filter(|it| it.partitions != 0)
+            .map(|it| it.name.as_str())
+            .collect();
         let fixed_counts: BTreeSet<i32> = fixed.iter().map(|name| self.of(name)).collect();
         for subtopology in subtopologies.iter().copied() {
             for group in &subtopology.copartition_groups {
-                let counts = copartitioned_topics(subtopology, group).map(|name| (name, self.of(name)));
+                let counts =
+                    copartitioned_topics(subtopology, group).map(|name| (name, self.of(name)));
                 let (internal, sources): (Counts<'a>, Counts<'a>) =
                     counts.partition(|(name, _)| repartitions.contains(name));
-                let Some(common) = common_count(&sources, &internal, &fixed_counts)? else { continue };
+                let Some(common) = common_count(&sources, &internal, &fixed_counts)? else {
+                    continue;
+                };
                 for (name, count) in internal {
                     if count != common && fixed.contains(name) {
                         return Err(ConfigurationError::IncorrectlyPartitionedTopics(format!(
@@ -163,14 +216,20 @@ impl<'a> PartitionCounts<'a> {
     }
 
     /// A changelog has one partition for each task.
-    fn derive_changelogs(&mut self, subtopologies: &[&'a Subtopology]) -> Result<(), ConfigurationError> {
+    fn derive_changelogs(
+        &mut self,
+        subtopologies: &[&'a Subtopology],
+    ) -> Result<(), ConfigurationError> {
         let mut changelogs = Counts::new();
         for subtopology in subtopologies.iter().copied() {
             let (id, task_count) = (&subtopology.subtopology_id, self.task_count(subtopology));
             if task_count <= 0 {
-                return Err(ConfigurationError::invalid(format!("No source topics found for subtopology {id}")));
+                return Err(ConfigurationError::invalid(format!(
+                    "No source topics found for subtopology {id}"
+                )));
             }
-            changelogs.extend(names(&subtopology.state_changelog_topics).map(|name| (name, task_count)));
+            changelogs
+                .extend(names(&subtopology.state_changelog_topics).map(|name| (name, task_count)));
         }
         self.derived.append(&mut changelogs);
         Ok(())
@@ -181,8 +240,13 @@ fn copartitioned_topics<'a>(
     subtopology: &'a Subtopology,
     group: &'a CopartitionGroup,
 ) -> impl Iterator<Item = &'a str> {
-    let positions = |indexes: &'a [i16]| indexes.iter().filter_map(|index| usize::try_from(*index).ok());
-    let sources = positions(&group.source_topics).filter_map(|at| subtopology.source_topics.get(at));
+    let positions = |indexes: &'a [i16]| {
+        indexes
+            .iter()
+            .filter_map(|index| usize::try_from(*index).ok())
+    };
+    let sources =
+        positions(&group.source_topics).filter_map(|at| subtopology.source_topics.get(at));
     let repartitions = positions(&group.repartition_source_topics)
         .filter_map(|at| subtopology.repartition_source_topics.get(at))
         .map(|topic| &topic.name);
@@ -200,9 +264,15 @@ fn common_count(
 ) -> Result<Option<i32>, ConfigurationError> {
     if let Some(first) = sources.values().next() {
         let are_equal = sources.values().all(|count| count == first);
-        return if are_equal { Ok(Some(*first)) } else { Err(ConfigurationError::unequal(sources)) };
+        return if are_equal {
+            Ok(Some(*first))
+        } else {
+            Err(ConfigurationError::unequal(sources))
+        };
     }
-    let Some(largest) = repartitions.values().max() else { return Ok(None) };
+    let Some(largest) = repartitions.values().max() else {
+        return Ok(None);
+    };
     if fixed_counts.len() > 1 {
         return Err(ConfigurationError::unequal(repartitions));
     }

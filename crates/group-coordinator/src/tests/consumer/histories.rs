@@ -13,22 +13,34 @@ fn change_coordinator(machine: &mut Machine, cleaned: usize, known: usize, seed:
     let loaded = machine.replayed();
     let mut live = machine.consumers().clone();
     live.epoch.rebalances = crate::RebalanceHistory::EMPTY;
-    assert_eq!((loaded.consumers(), loaded.log.len()), (&live, machine.log.len()), "seed {seed}");
+    assert_eq!(
+        (loaded.consumers(), loaded.log.len()),
+        (&live, machine.log.len()),
+        "seed {seed}"
+    );
     *machine = loaded;
 }
 
 /// Clients release their partitions when they are fenced, or when their sessions end.
 fn beat(client: &mut Client, machine: &mut Machine) {
-    if client.beat(machine).is_err_and(|code| code != ErrorCode::CoordinatorNotAvailable) {
+    if client
+        .beat(machine)
+        .is_err_and(|code| code != ErrorCode::CoordinatorNotAvailable)
+    {
         client.start_over();
     }
 }
 
 fn held_once(clients: &[Client], machine: &Machine, seed: u64) -> Partitions {
-    let members = clients.iter().filter(|client| machine.consumers().members.contains_key(client.id.as_str()));
+    let members = clients
+        .iter()
+        .filter(|client| machine.consumers().members.contains_key(client.id.as_str()));
     let mut all = Partitions::new();
     for partition in members.flat_map(|client| &client.held) {
-        assert!(all.insert(*partition), "seed {seed}: {partition:?} has two owners");
+        assert!(
+            all.insert(*partition),
+            "seed {seed}: {partition:?} has two owners"
+        );
     }
     all
 }
@@ -39,13 +51,22 @@ fn run(seed: u64) {
     let (mut machine, first) = group_of_one();
     machine.hold_heartbeats(seed.is_multiple_of(2));
     let mut clients = vec![first];
-    clients.extend(["a", "b"].map(|id| Client { instance_id: Some(id.to_owned()), ..Client::new(id) }));
-    clients
-        .extend(["c", "d"].map(|id| Client { assignor: (below(4) == 0).then(|| "range".into()), ..Client::new(id) }));
+    clients.extend(["a", "b"].map(|id| Client {
+        instance_id: Some(id.to_owned()),
+        ..Client::new(id)
+    }));
+    clients.extend(["c", "d"].map(|id| Client {
+        assignor: (below(4) == 0).then(|| "range".into()),
+        ..Client::new(id)
+    }));
     let mut topics = [("topic", TOPIC_ID, 4), ("other", OTHER_ID, 3)];
     machine.set_topics(&topics);
     for step in 10..250 {
-        machine.append_result = if below(10) == 0 { Err(CoordinatorError::NotAvailable) } else { Ok(()) };
+        machine.append_result = if below(10) == 0 {
+            Err(CoordinatorError::NotAvailable)
+        } else {
+            Ok(())
+        };
         let client = &mut clients[below(5)];
         match below(24) {
             0 | 1 => {
@@ -54,12 +75,20 @@ fn run(seed: u64) {
                 (client.is_known, client.hold) = (client.is_known && below(2) == 0, None);
             }
             2 => {
-                let _ = client.leave(&mut machine, if client.instance_id.is_some() { -2 } else { -1 });
+                let _ = client.leave(
+                    &mut machine,
+                    if client.instance_id.is_some() { -2 } else { -1 },
+                );
                 client.id = format!("member-{step}");
             }
             3 => {
-                client.topics = ["topic", "other"].into_iter().filter(|_| below(2) == 0).map(str::to_owned).collect();
-                (client.pattern, client.is_known) = (["", "", "o.*", ".*", "none"][below(5)].to_owned(), false);
+                client.topics = ["topic", "other"]
+                    .into_iter()
+                    .filter(|_| below(2) == 0)
+                    .map(str::to_owned)
+                    .collect();
+                (client.pattern, client.is_known) =
+                    (["", "", "o.*", ".*", "none"][below(5)].to_owned(), false);
                 client.hold = None;
             }
             4 => {
@@ -84,21 +113,38 @@ fn run(seed: u64) {
     machine.append_result = Ok(());
     for _ in 0..16 {
         machine.advance(5 * SECOND);
-        clients.iter_mut().for_each(|client| beat(client, &mut machine));
+        clients
+            .iter_mut()
+            .for_each(|client| beat(client, &mut machine));
     }
-    assert_eq!((machine.consumers().state(), machine.consumers().members.size()), ("Stable", 5), "seed {seed}");
+    assert_eq!(
+        (
+            machine.consumers().state(),
+            machine.consumers().members.size()
+        ),
+        ("Stable", 5),
+        "seed {seed}"
+    );
     let wants = |client: &Client, name: &str| {
         client.topics.iter().any(|it| it == name)
-            || client.pattern.strip_suffix(".*").is_some_and(|it| name.starts_with(it))
+            || client
+                .pattern
+                .strip_suffix(".*")
+                .is_some_and(|it| name.starts_with(it))
     };
-    let wanted = topics.iter().filter(|(name, ..)| clients.iter().any(|client| wants(client, name)));
-    let expected: Partitions =
-        wanted.flat_map(|(_, id, count)| (0..*count).map(|number| (TopicId(*id), PartitionIndex(number)))).collect();
+    let wanted = topics
+        .iter()
+        .filter(|(name, ..)| clients.iter().any(|client| wants(client, name)));
+    let expected: Partitions = wanted
+        .flat_map(|(_, id, count)| (0..*count).map(|number| (TopicId(*id), PartitionIndex(number))))
+        .collect();
     assert_eq!(held_once(&clients, &machine, seed), expected, "seed {seed}");
 }
 
 #[test]
 fn reconciliation_never_has_two_owners_and_always_ends() {
-    let seeds = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok());
+    let seeds = std::env::var("SEEDS")
+        .ok()
+        .and_then(|seeds| seeds.parse().ok());
     (0..seeds.unwrap_or(60)).for_each(run);
 }

@@ -45,10 +45,19 @@ impl Machine {
         };
         let cluster = FixedCluster(topics.iter().map(known).collect());
         let former = self.shard.cluster_mut();
-        let names = former.topic_names(&|_| true).into_iter().chain(cluster.topic_names(&|_| true));
-        let topics = names.filter(|name| former.topic(name) != cluster.topic(name)).map(Into::into).collect();
+        let names = former
+            .topic_names(&|_| true)
+            .into_iter()
+            .chain(cluster.topic_names(&|_| true));
+        let topics = names
+            .filter(|name| former.topic(name) != cluster.topic(name))
+            .map(Into::into)
+            .collect();
         *self.shard.cluster_mut() = Arc::new(cluster);
-        self.report(MetadataChange { topics, ..MetadataChange::default() });
+        self.report(MetadataChange {
+            topics,
+            ..MetadataChange::default()
+        });
     }
 
     fn report(&mut self, change: MetadataChange) {
@@ -65,7 +74,11 @@ impl Machine {
 
     fn send(&mut self, heartbeat: Box<Heartbeat>) -> Result<HeartbeatReply, ErrorCode> {
         let reply = self.request(|responder| GroupRequest::ConsumerHeartbeat(heartbeat, responder));
-        reply.now_or_never().unwrap().map_err(|error| error.error_code())?.map_err(ErrorCode::from)
+        reply
+            .now_or_never()
+            .unwrap()
+            .map_err(|error| error.error_code())?
+            .map_err(ErrorCode::from)
     }
 
     /// Lets members send heartbeats until the group is stable.
@@ -99,11 +112,18 @@ struct Client {
 
 impl Client {
     fn new(id: &str) -> Self {
-        Self { id: id.to_owned(), topics: vec!["topic".to_owned()], ..Self::default() }
+        Self {
+            id: id.to_owned(),
+            topics: vec!["topic".to_owned()],
+            ..Self::default()
+        }
     }
 
     fn heartbeat(&self) -> Box<Heartbeat> {
-        let held = by_topic(&self.held).map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions });
+        let held = by_topic(&self.held).map(|(topic_id, partitions)| TopicPartitions {
+            topic_id,
+            partitions,
+        });
         let mut request = ConsumerGroupHeartbeatRequest {
             group_id: GROUP.to_owned(),
             member_id: self.id.clone(),
@@ -119,7 +139,13 @@ impl Client {
             request.server_assignor.clone_from(&self.assignor);
         }
         let (client_id, client_address) = ("client".to_owned(), Ipv4Addr::LOCALHOST.into());
-        Box::new(Heartbeat { request, client_id, client_address, visible: self.visible.clone(), resumes: None })
+        Box::new(Heartbeat {
+            request,
+            client_id,
+            client_address,
+            visible: self.visible.clone(),
+            resumes: None,
+        })
     }
 
     /// Does not report the member's partitions.
@@ -132,10 +158,14 @@ impl Client {
     fn receive(&mut self, reply: Result<HeartbeatReply, ErrorCode>) -> Result<(), ErrorCode> {
         self.is_known = reply.is_ok();
         let HeartbeatReply { response, hold } = reply?;
-        (self.epoch, self.interval_ms, self.hold) = (response.member_epoch, response.heartbeat_interval_ms, hold);
+        (self.epoch, self.interval_ms, self.hold) =
+            (response.member_epoch, response.heartbeat_interval_ms, hold);
         if let Some(assignment) = response.assignment {
-            self.held =
-                assignment.topic_partitions.iter().flat_map(|it| of_topic(it.topic_id, &it.partitions)).collect();
+            self.held = assignment
+                .topic_partitions
+                .iter()
+                .flat_map(|it| of_topic(it.topic_id, &it.partitions))
+                .collect();
         }
         Ok(())
     }
@@ -147,7 +177,9 @@ impl Client {
     /// Has the held heartbeat decided again if it was woken, and returns whether it was.
     fn resume_if_woken(&mut self, machine: &mut Machine) -> bool {
         let woken = self.hold.take_if(|hold| hold.wakeup.try_recv().is_ok());
-        woken.map(|hold| self.receive(machine.send(hold.resumption))).is_some()
+        woken
+            .map(|hold| self.receive(machine.send(hold.resumption)))
+            .is_some()
     }
 
     fn leave(&mut self, machine: &mut Machine, epoch: i32) -> Result<(), ErrorCode> {

@@ -32,7 +32,10 @@ fn a_member_that_keeps_its_partitions_is_named_with_its_rebalance_timeout() {
         machine.send(first.heartbeat()).unwrap();
         machine.advance(SECOND);
     }
-    assert_eq!(machine.latest_rebalance(), "4: MissedRevocation first 20000ms");
+    assert_eq!(
+        machine.latest_rebalance(),
+        "4: MissedRevocation first 20000ms"
+    );
 }
 
 #[test]
@@ -43,7 +46,10 @@ fn a_topic_is_named_with_what_has_happened_to_it() {
         machine.settle(&mut [&mut first]);
         machine.latest_rebalance()
     };
-    assert_eq!(after(&[("topic", TOPIC_ID, 6), ("unread", OTHER_ID, 1)]), "3: TopicsGrew topic");
+    assert_eq!(
+        after(&[("topic", TOPIC_ID, 6), ("unread", OTHER_ID, 1)]),
+        "3: TopicsGrew topic"
+    );
     assert_eq!(after(&[]), "4: TopicsDeleted topic");
     assert_eq!(after(&[("topic", OTHER_ID, 1)]), "5: TopicsCreated topic");
 }

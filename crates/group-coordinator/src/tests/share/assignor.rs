@@ -7,7 +7,10 @@ use super::*;
 use crate::share::assignor::{Pools, assign_pools};
 
 fn partitions(topic: u8, count: usize) -> Partitions {
-    (0..).take(count).map(|index| (TopicId(Uuid([topic; 16])), PartitionIndex(index))).collect()
+    (0..)
+        .take(count)
+        .map(|index| (TopicId(Uuid([topic; 16])), PartitionIndex(index)))
+        .collect()
 }
 
 fn assign(pools: &Pools, previous: &[Partitions]) -> Vec<Partitions> {
@@ -21,10 +24,18 @@ fn random_group(seed: u64) -> (Pools, Vec<Partitions>) {
     let (mut pools, mut previous) = (Pools::new(), vec![Partitions::new(); 1 + below(25)]);
     for topic in (1..).take(1 + below(4)) {
         let (count, certain) = (below(12), below(previous.len()));
-        let subscribes = |index: &usize| seed.is_multiple_of(2) || *index == certain || below(2) == 0;
-        pools.entry((0..previous.len()).filter(subscribes).collect()).or_default().extend(partitions(topic, count));
+        let subscribes =
+            |index: &usize| seed.is_multiple_of(2) || *index == certain || below(2) == 0;
+        pools
+            .entry((0..previous.len()).filter(subscribes).collect())
+            .or_default()
+            .extend(partitions(topic, count));
         for target in &mut previous {
-            target.extend(partitions(topic, count + 1).into_iter().filter(|_| below(4) == 0));
+            target.extend(
+                partitions(topic, count + 1)
+                    .into_iter()
+                    .filter(|_| below(4) == 0),
+            );
         }
     }
     (pools, previous)
@@ -39,16 +50,30 @@ fn partitions_are_shared_equally_and_subscribers_differ_by_at_most_one() {
         for (subscribers, pool) in pools.iter().filter(|(_, pool)| !pool.is_empty()) {
             let sharing = subscribers.len().div_ceil(pool.len());
             for partition in pool {
-                let readers = subscribers.iter().filter(|index| targets[**index].contains(partition));
+                let readers = subscribers
+                    .iter()
+                    .filter(|index| targets[**index].contains(partition));
                 assert_eq!(readers.count(), sharing, "seed {seed}");
             }
-            let sizes = || subscribers.iter().map(|index| targets[*index].intersection(pool).count());
+            let sizes = || {
+                subscribers
+                    .iter()
+                    .map(|index| targets[*index].intersection(pool).count())
+            };
             let (least, most) = (sizes().min().unwrap(), sizes().max().unwrap());
             assert!(least >= 1 && most <= least + 1, "seed {seed}");
             places += sharing * pool.len();
         }
-        assert_eq!(targets.iter().flatten().count(), places, "seed {seed}: only subscribers have partitions");
-        assert_eq!(assign(&pools, &targets), targets, "seed {seed}: a balanced target stays");
+        assert_eq!(
+            targets.iter().flatten().count(),
+            places,
+            "seed {seed}: only subscribers have partitions"
+        );
+        assert_eq!(
+            assign(&pools, &targets),
+            targets,
+            "seed {seed}: a balanced target stays"
+        );
     }
 }
 
@@ -59,7 +84,13 @@ fn a_new_member_takes_no_more_than_its_own_share_from_the_others() {
     for members in 1..=24 {
         targets.push(Partitions::new());
         let next = assign(&pools(members), &targets);
-        assert!(next.iter().zip(&targets).take(members - 1).all(|(now, before)| now.is_subset(before)), "{members}");
+        assert!(
+            next.iter()
+                .zip(&targets)
+                .take(members - 1)
+                .all(|(now, before)| now.is_subset(before)),
+            "{members}"
+        );
         targets = next;
     }
 }

@@ -18,19 +18,32 @@ fn group_of(machine: &Machine) -> Option<&ShareGroup> {
 async fn check_replay(service: &Service, below: impl Fn(usize) -> usize, seed: u64) {
     let (complete, mut compacted) = (service.machine(), service.machine());
     let live = Some(service.describe().await).filter(|group| group.error_code == 0);
-    assert_eq!(describe(complete.shard.groups(), &*service.cluster, GROUP.to_owned()).ok(), live, "seed {seed}");
+    assert_eq!(
+        describe(complete.shard.groups(), &*service.cluster, GROUP.to_owned()).ok(),
+        live,
+        "seed {seed}"
+    );
     let known = below(compacted.log.len() + 1);
     compact(&mut compacted, below(known + 1), known);
     let loaded = compacted.replayed();
-    assert_eq!((group_of(&loaded), loaded.log.len()), (group_of(&complete), compacted.log.len()), "seed {seed}");
+    assert_eq!(
+        (group_of(&loaded), loaded.log.len()),
+        (group_of(&complete), compacted.log.len()),
+        "seed {seed}"
+    );
 }
 
 async fn beat(worker: &mut Worker, service: &Service, seed: u64) {
     match worker.beat(service).await {
         ErrorCode::None => {
             let states = service.persister.states.lock().unwrap();
-            let has_state = |it: &Partition| states.contains_key(it) || service.cluster.topic_by_id(it.0).is_none();
-            assert!(worker.assigned.iter().all(has_state), "seed {seed}: a partition without state is assigned");
+            let has_state = |it: &Partition| {
+                states.contains_key(it) || service.cluster.topic_by_id(it.0).is_none()
+            };
+            assert!(
+                worker.assigned.iter().all(has_state),
+                "seed {seed}: a partition without state is assigned"
+            );
         }
         ErrorCode::CoordinatorNotAvailable => {}
         _ => worker.start_over(),
@@ -59,8 +72,12 @@ async fn run(seed: u64) {
                 mails = TopicId(Uuid([step; 16]));
                 service.set_topic("mails", mails, 1).await;
             }
-            5 => service.logs.fail_next_append(LogAccessError::NotEnoughReplicas),
-            6 | 7 => service.persister.fail(JOBS, &[0, job_partitions - 1][..below(3)]),
+            5 => service
+                .logs
+                .fail_next_append(LogAccessError::NotEnoughReplicas),
+            6 | 7 => service
+                .persister
+                .fail(JOBS, &[0, job_partitions - 1][..below(3)]),
             8 => service.reload().await,
             9 | 10 => {
                 for worker in &mut workers {
@@ -70,7 +87,11 @@ async fn run(seed: u64) {
                     0 => drop(service.alter(&[("jobs", 0, 5)]).await),
                     1 => drop(service.delete_offsets(&["jobs"]).await),
                     _ if service.delete_group().await == ErrorCode::None => {
-                        assert_eq!([JOBS, mails].map(|id| service.persister.of(id).len()), [0, 0], "seed {seed}");
+                        assert_eq!(
+                            [JOBS, mails].map(|id| service.persister.of(id).len()),
+                            [0, 0],
+                            "seed {seed}"
+                        );
                     }
                     _ => {}
                 }
@@ -90,17 +111,35 @@ async fn run(seed: u64) {
         }
     }
     let group = service.describe().await;
-    assert!(workers.iter().all(|worker| worker.epoch == group.group_epoch), "seed {seed}");
-    let topics = workers.iter().flat_map(|worker| &worker.topics).filter_map(|name| service.cluster.topic(name));
+    assert!(
+        workers
+            .iter()
+            .all(|worker| worker.epoch == group.group_epoch),
+        "seed {seed}"
+    );
+    let topics = workers
+        .iter()
+        .flat_map(|worker| &worker.topics)
+        .filter_map(|name| service.cluster.topic(name));
     let wanted: Partitions = topics.flat_map(|topic| topic.partitions()).collect();
-    assert_eq!(workers.iter().flat_map(|it| &it.assigned).copied().collect::<Partitions>(), wanted, "seed {seed}");
+    assert_eq!(
+        workers
+            .iter()
+            .flat_map(|it| &it.assigned)
+            .copied()
+            .collect::<Partitions>(),
+        wanted,
+        "seed {seed}"
+    );
     check_replay(&service, below, seed).await;
     service.groups.shutdown().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_partitions_with_state_are_assigned_and_in_the_end_all_are() {
-    let seeds = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok());
+    let seeds = std::env::var("SEEDS")
+        .ok()
+        .and_then(|seeds| seeds.parse().ok());
     for seed in 0..seeds.unwrap_or(20) {
         run(seed).await;
     }

@@ -25,8 +25,9 @@ use dohle_protocol::messages::alter_share_group_offsets_request::{
 use dohle_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
 use dohle_protocol::messages::share_group_describe_response::DescribedGroup;
 use dohle_protocol::messages::{
-    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteGroupsRequest, DeleteShareGroupOffsetsRequest,
-    DeleteShareGroupOffsetsResponse, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteGroupsRequest,
+    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, ShareGroupHeartbeatRequest,
+    ShareGroupHeartbeatResponse,
 };
 use dohle_seams::simulated::{SimulatedDisk, world};
 use tokio::sync::watch;
@@ -35,8 +36,8 @@ use tokio::time::{Instant, sleep};
 use super::machine::{GROUP, Machine};
 use crate::modern::partitions::{Partition, Partitions, of_topic};
 use crate::{
-    ClusterView, GroupCoordinator, GroupCoordinatorConfig, GroupError, GroupSettings, KnownTopic, MetadataChange,
-    RequestInfo, SharePersister, TopicFilter,
+    ClusterView, GroupCoordinator, GroupCoordinatorConfig, GroupError, GroupSettings, KnownTopic,
+    MetadataChange, RequestInfo, SharePersister, TopicFilter,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -57,9 +58,18 @@ pub(crate) struct MemoryPersister {
 
 impl MemoryPersister {
     async fn reach(&self, partition: Partition) -> Result<(), GroupError> {
-        self.is_stalled.subscribe().wait_for(|is_stalled| !is_stalled).await.map(drop).unwrap();
+        self.is_stalled
+            .subscribe()
+            .wait_for(|is_stalled| !is_stalled)
+            .await
+            .map(drop)
+            .unwrap();
         let fails = self.failing.lock().unwrap().contains(&partition);
-        if fails { Err(ErrorCode::CoordinatorNotAvailable.into()) } else { Ok(()) }
+        if fails {
+            Err(ErrorCode::CoordinatorNotAvailable.into())
+        } else {
+            Ok(())
+        }
     }
 
     fn stall(&self, is_stalled: bool) {
@@ -72,7 +82,13 @@ impl MemoryPersister {
 
     /// The state epochs and start offsets in a topic, in the order of its partitions.
     fn of(&self, topic: TopicId) -> Vec<(i32, i64)> {
-        self.states.lock().unwrap().iter().filter(|(partition, _)| partition.0 == topic).map(|(_, it)| *it).collect()
+        self.states
+            .lock()
+            .unwrap()
+            .iter()
+            .filter(|(partition, _)| partition.0 == topic)
+            .map(|(_, it)| *it)
+            .collect()
     }
 }
 
@@ -88,7 +104,10 @@ impl SharePersister for MemoryPersister {
     ) -> Result<(), GroupError> {
         self.reach(partition).await?;
         let mut states = self.states.lock().unwrap();
-        if states.get(&partition).is_some_and(|(stored, _)| *stored > state_epoch) {
+        if states
+            .get(&partition)
+            .is_some_and(|(stored, _)| *stored > state_epoch)
+        {
             return Err(ErrorCode::FencedStateEpoch.into());
         }
         states.insert(partition, (state_epoch, start_offset));
@@ -97,7 +116,12 @@ impl SharePersister for MemoryPersister {
 
     async fn state_epoch(&self, _: &Arc<str>, partition: Partition) -> Result<i32, GroupError> {
         self.reach(partition).await?;
-        Ok(self.states.lock().unwrap().get(&partition).map_or(0, |(state_epoch, _)| *state_epoch))
+        Ok(self
+            .states
+            .lock()
+            .unwrap()
+            .get(&partition)
+            .map_or(0, |(state_epoch, _)| *state_epoch))
     }
 
     async fn progress(&self, _: &Arc<str>, partition: Partition) -> Result<(i64, i32), GroupError> {
@@ -107,10 +131,16 @@ impl SharePersister for MemoryPersister {
             .lock()
             .unwrap()
             .get(&partition)
-            .map_or((-1, -1), |(_, start_offset)| (*start_offset, self.complete_count.load(Ordering::Relaxed))))
+            .map_or((-1, -1), |(_, start_offset)| {
+                (*start_offset, self.complete_count.load(Ordering::Relaxed))
+            }))
     }
 
-    async fn corrected_start_offset(&self, group_id: &Arc<str>, partition: Partition) -> Result<i64, GroupError> {
+    async fn corrected_start_offset(
+        &self,
+        group_id: &Arc<str>,
+        partition: Partition,
+    ) -> Result<i64, GroupError> {
         Ok(self.progress(group_id, partition).await?.0)
     }
 
@@ -129,11 +159,21 @@ struct Cluster {
 
 impl ClusterView for Cluster {
     fn topic(&self, name: &str) -> Option<KnownTopic> {
-        self.topics.lock().unwrap().iter().find(|topic| topic.name.as_str() == name).cloned()
+        self.topics
+            .lock()
+            .unwrap()
+            .iter()
+            .find(|topic| topic.name.as_str() == name)
+            .cloned()
     }
 
     fn topic_by_id(&self, id: TopicId) -> Option<KnownTopic> {
-        self.topics.lock().unwrap().iter().find(|topic| topic.id == id).cloned()
+        self.topics
+            .lock()
+            .unwrap()
+            .iter()
+            .find(|topic| topic.id == id)
+            .cloned()
     }
 
     fn topic_names(&self, _: &dyn Fn(&str) -> bool) -> Vec<String> {
@@ -194,8 +234,18 @@ impl Service {
             ..Default::default()
         };
         let environment = world(1, SimulatedDisk::new(1));
-        let groups = GroupCoordinator::new(config, Arc::clone(&logs) as _, Arc::clone(&cluster) as _, environment);
-        let service = Self { groups, logs, cluster, persister: MemoryPersister::default() };
+        let groups = GroupCoordinator::new(
+            config,
+            Arc::clone(&logs) as _,
+            Arc::clone(&cluster) as _,
+            environment,
+        );
+        let service = Self {
+            groups,
+            logs,
+            cluster,
+            persister: MemoryPersister::default(),
+        };
         service.reload().await;
         service
     }
@@ -215,67 +265,135 @@ impl Service {
 
     /// Creates a topic, or adds partitions to it.
     async fn set_topic(&self, name: &str, id: TopicId, partition_count: i32) {
-        self.cluster.topics.lock().unwrap().retain(|topic| topic.id != id);
-        self.cluster.topics.lock().unwrap().push(KnownTopic { name: name.into(), id, partition_count });
-        self.groups.on_metadata_changed(MetadataChange { topics: vec![name.into()], ..Default::default() }).await;
+        self.cluster
+            .topics
+            .lock()
+            .unwrap()
+            .retain(|topic| topic.id != id);
+        self.cluster.topics.lock().unwrap().push(KnownTopic {
+            name: name.into(),
+            id,
+            partition_count,
+        });
+        self.groups
+            .on_metadata_changed(MetadataChange {
+                topics: vec![name.into()],
+                ..Default::default()
+            })
+            .await;
     }
 
     async fn delete_topic(&self, name: &str, id: TopicId) {
-        self.cluster.topics.lock().unwrap().retain(|topic| topic.id != id);
-        self.groups.on_metadata_changed(MetadataChange { topics: vec![name.into()], ..Default::default() }).await;
+        self.cluster
+            .topics
+            .lock()
+            .unwrap()
+            .retain(|topic| topic.id != id);
+        self.groups
+            .on_metadata_changed(MetadataChange {
+                topics: vec![name.into()],
+                ..Default::default()
+            })
+            .await;
         self.groups.on_topics_deleted(&[(name.into(), id)]).await;
     }
 
     async fn change_settings(&self, change: impl FnOnce(&mut GroupSettings)) {
         change(&mut self.cluster.share_settings.lock().unwrap());
-        self.groups.on_metadata_changed(MetadataChange::default()).await;
+        self.groups
+            .on_metadata_changed(MetadataChange::default())
+            .await;
     }
 
     async fn send(&self, request: ShareGroupHeartbeatRequest) -> ShareGroupHeartbeatResponse {
-        self.groups.share_group_heartbeat(info(), request, &self.persister).await
+        self.groups
+            .share_group_heartbeat(info(), request, &self.persister)
+            .await
     }
 
     async fn describe(&self) -> DescribedGroup {
-        self.groups.share_group_describe(vec![GROUP.to_owned()]).await.remove(0)
+        self.groups
+            .share_group_describe(vec![GROUP.to_owned()])
+            .await
+            .remove(0)
     }
 
     async fn initialized(&self) -> Vec<Partition> {
-        self.groups.initialized_share_partitions(GROUP).await.unwrap()
+        self.groups
+            .initialized_share_partitions(GROUP)
+            .await
+            .unwrap()
     }
 
     /// Sets offsets, each with its topic and partition.
     async fn alter(&self, offsets: &[(&str, i32, i64)]) -> AlterShareGroupOffsetsResponse {
-        let topics = offsets.iter().map(|&(name, partition_index, start_offset)| AlterShareGroupOffsetsRequestTopic {
-            topic_name: name.to_owned(),
-            partitions: vec![AlterShareGroupOffsetsRequestPartition { partition_index, start_offset }],
-        });
-        let request = AlterShareGroupOffsetsRequest { group_id: GROUP.to_owned(), topics: topics.collect() };
-        self.groups.alter_share_group_offsets(request, &self.persister).await
+        let topics = offsets
+            .iter()
+            .map(
+                |&(name, partition_index, start_offset)| AlterShareGroupOffsetsRequestTopic {
+                    topic_name: name.to_owned(),
+                    partitions: vec![AlterShareGroupOffsetsRequestPartition {
+                        partition_index,
+                        start_offset,
+                    }],
+                },
+            );
+        let request = AlterShareGroupOffsetsRequest {
+            group_id: GROUP.to_owned(),
+            topics: topics.collect(),
+        };
+        self.groups
+            .alter_share_group_offsets(request, &self.persister)
+            .await
     }
 
     async fn delete_offsets(&self, names: &[&str]) -> DeleteShareGroupOffsetsResponse {
-        let topics = names.iter().map(|name| DeleteShareGroupOffsetsRequestTopic { topic_name: (*name).to_owned() });
-        let request = DeleteShareGroupOffsetsRequest { group_id: GROUP.to_owned(), topics: topics.collect() };
-        self.groups.delete_share_group_offsets(request, &self.persister).await
+        let topics = names
+            .iter()
+            .map(|name| DeleteShareGroupOffsetsRequestTopic {
+                topic_name: (*name).to_owned(),
+            });
+        let request = DeleteShareGroupOffsetsRequest {
+            group_id: GROUP.to_owned(),
+            topics: topics.collect(),
+        };
+        self.groups
+            .delete_share_group_offsets(request, &self.persister)
+            .await
     }
 
     async fn delete_group(&self) -> ErrorCode {
-        let request = DeleteGroupsRequest { groups_names: vec![GROUP.to_owned()] };
-        code(self.groups.delete_groups(request, &self.persister).await.results[0].error_code)
+        let request = DeleteGroupsRequest {
+            groups_names: vec![GROUP.to_owned()],
+        };
+        code(
+            self.groups
+                .delete_groups(request, &self.persister)
+                .await
+                .results[0]
+                .error_code,
+        )
     }
 
     /// A machine that has loaded this coordinator's log.
     fn machine(&self) -> Machine {
         let mut machine = Machine::prompt();
         *machine.shard.cluster_mut() = Arc::clone(&self.cluster) as _;
-        machine.log = self.logs.records(0).into_iter().map(|record| (record.key.unwrap(), record.value)).collect();
+        machine.log = self
+            .logs
+            .records(0)
+            .into_iter()
+            .map(|record| (record.key.unwrap(), record.value))
+            .collect();
         machine.replayed()
     }
 
     /// The types of the records from an index on, with a minus for tombstones.
     fn record_types(&self, from: usize) -> Vec<i16> {
         let records = self.logs.records(0).into_iter().skip(from);
-        records.map(|it| i16::from(it.key.unwrap()[1]) * if it.value.is_some() { 1 } else { -1 }).collect()
+        records
+            .map(|it| i16::from(it.key.unwrap()[1]) * if it.value.is_some() { 1 } else { -1 })
+            .collect()
     }
 }
 
@@ -295,11 +413,18 @@ struct Worker {
 
 impl Worker {
     fn new(id: &str) -> Self {
-        Self { id: id.to_owned(), topics: vec!["jobs".to_owned()], ..Self::default() }
+        Self {
+            id: id.to_owned(),
+            topics: vec!["jobs".to_owned()],
+            ..Self::default()
+        }
     }
 
     fn subscribe(&mut self, topics: &[&str]) {
-        (self.topics, self.is_known) = (topics.iter().map(|name| (*name).to_owned()).collect(), false);
+        (self.topics, self.is_known) = (
+            topics.iter().map(|name| (*name).to_owned()).collect(),
+            false,
+        );
     }
 
     fn request(&self) -> ShareGroupHeartbeatRequest {
@@ -321,7 +446,9 @@ impl Worker {
         }
         if let Some(assignment) = response.assignment {
             let topics = assignment.topic_partitions.iter();
-            self.assigned = topics.flat_map(|topic| of_topic(topic.topic_id, &topic.partitions)).collect();
+            self.assigned = topics
+                .flat_map(|topic| of_topic(topic.topic_id, &topic.partitions))
+                .collect();
         }
         idle().await;
         code(response.error_code)

@@ -21,5 +21,8 @@ async fn each_epoch_names_its_member_or_its_topic() {
         "6: PartitionsInitialized",
         "7: SessionExpired first 45000ms",
     ];
-    assert_eq!(lines(&service.groups.rebalances(GROUP).await.unwrap()), expected);
+    assert_eq!(
+        lines(&service.groups.rebalances(GROUP).await.unwrap()),
+        expected
+    );
 }

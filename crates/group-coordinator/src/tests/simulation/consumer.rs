@@ -8,10 +8,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use dohle_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use dohle_protocol::messages::leave_group_request::MemberIdentity;
-use dohle_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use dohle_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 use dohle_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use dohle_protocol::messages::{
-    HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest, SyncGroupRequest,
+    HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest,
+    SyncGroupRequest,
 };
 use dohle_protocol::{ErrorCode, Writer};
 use tokio::sync::watch;
@@ -73,7 +76,11 @@ impl Consumer {
                 Some(joined) => self.sync(joined).await,
                 None => Next::Rejoin,
             };
-            let next = if next == Next::GoOn { self.consume().await } else { next };
+            let next = if next == Next::GoOn {
+                self.consume().await
+            } else {
+                next
+            };
             if next == Next::Ended {
                 break;
             }
@@ -87,7 +94,9 @@ impl Consumer {
 
     /// The identity that owns partitions. A static member keeps its instance id when its member id changes.
     fn owner(&self) -> String {
-        self.instance.clone().unwrap_or_else(|| self.member_id.clone())
+        self.instance
+            .clone()
+            .unwrap_or_else(|| self.member_id.clone())
     }
 
     fn lose_all(&mut self) {
@@ -115,12 +124,17 @@ impl Consumer {
                 Next::Rejoin
             }
             Some(
-                ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable | ErrorCode::CoordinatorLoadInProgress,
+                ErrorCode::NotCoordinator
+                | ErrorCode::CoordinatorNotAvailable
+                | ErrorCode::CoordinatorLoadInProgress,
             ) => {
                 sleep(BACKOFF).await;
                 Next::AskAgain
             }
-            other => panic!("seed {}: consumer {} got {code} ({other:?})", self.world.seed, self.number),
+            other => panic!(
+                "seed {}: consumer {} got {code} ({other:?})",
+                self.world.seed, self.number
+            ),
         }
     }
 
@@ -130,7 +144,11 @@ impl Consumer {
         metadata.array_length(1, false);
         metadata.string(TOPIC, false);
         // The owned partitions, for the assignor. They are empty unless the consumer keeps them during a rebalance.
-        let owned: Vec<u8> = self.owned.keys().map(|partition| u8::try_from(*partition).unwrap()).collect();
+        let owned: Vec<u8> = self
+            .owned
+            .keys()
+            .map(|partition| u8::try_from(*partition).unwrap())
+            .collect();
         metadata.bytes(&owned, false);
         let metadata = metadata.into_bytes();
         let names: &[&str] = match (self.world.cooperative, self.number) {
@@ -138,7 +156,10 @@ impl Consumer {
             (false, 0 | 3) => &["range", "roundrobin"],
             (false, _) => &["roundrobin", "range"],
         };
-        let protocol = |name: &&str| JoinGroupRequestProtocol { name: (*name).to_owned(), metadata: metadata.clone() };
+        let protocol = |name: &&str| JoinGroupRequestProtocol {
+            name: (*name).to_owned(),
+            metadata: metadata.clone(),
+        };
         names.iter().map(protocol).collect()
     }
 
@@ -157,8 +178,14 @@ impl Consumer {
             ..JoinGroupRequest::default()
         };
         // Some clients join in a single step.
-        let version = if self.instance.is_none() && self.number.is_multiple_of(2) { 3 } else { 9 };
-        let ask = move |groups: GroupCoordinator| async move { groups.join_group(&info(version), request).await };
+        let version = if self.instance.is_none() && self.number.is_multiple_of(2) {
+            3
+        } else {
+            9
+        };
+        let ask = move |groups: GroupCoordinator| async move {
+            groups.join_group(&info(version), request).await
+        };
         let Some(response) = self.world.call(JOIN_PATIENCE, ask).await else {
             // The consumer may be in the next generation without knowing. Its requests for the last generation must
             // then be refused.
@@ -168,7 +195,10 @@ impl Consumer {
             return None;
         };
         let code = response.error_code;
-        self.world.note(&format!("consumer {} joins: {code} in {}", self.number, response.generation_id));
+        self.world.note(&format!(
+            "consumer {} joins: {code} in {}",
+            self.number, response.generation_id
+        ));
         if code == ErrorCode::MemberIdRequired.code() {
             self.member_id.clone_from(&response.member_id);
         }
@@ -198,12 +228,23 @@ impl Consumer {
             }
         }
         let mut parts: BTreeMap<&str, Vec<u8>> = BTreeMap::new();
-        let members: Vec<&str> = joined.members.iter().map(|member| member.member_id.as_str()).collect();
+        let members: Vec<&str> = joined
+            .members
+            .iter()
+            .map(|member| member.member_id.as_str())
+            .collect();
         for partition in 0..PARTITIONS {
             let index = usize::try_from(partition).unwrap();
             let target = members[index % members.len()];
-            if !self.world.cooperative || member_ids.get(&partition).is_none_or(|holder| *holder == target) {
-                parts.entry(target).or_default().push(u8::try_from(partition).unwrap());
+            if !self.world.cooperative
+                || member_ids
+                    .get(&partition)
+                    .is_none_or(|holder| *holder == target)
+            {
+                parts
+                    .entry(target)
+                    .or_default()
+                    .push(u8::try_from(partition).unwrap());
             }
         }
         let assignment = |member: &&str| SyncGroupRequestAssignment {
@@ -221,19 +262,31 @@ impl Consumer {
             group_instance_id: self.instance.clone(),
             protocol_type: Some("consumer".to_owned()),
             protocol_name: joined.protocol_name.clone(),
-            assignments: if self.leads && !joined.skip_assignment { self.assign(&joined) } else { Vec::new() },
+            assignments: if self.leads && !joined.skip_assignment {
+                self.assign(&joined)
+            } else {
+                Vec::new()
+            },
         };
         loop {
             if self.world.chance(3) {
                 sleep(Duration::from_secs(self.world.pick(30))).await;
             }
             let request = request.clone();
-            let ask = move |groups: GroupCoordinator| async move { groups.sync_group(&info(5), request).await };
-            let Some(response) = self.world.call(PATIENCE, ask).await else { return Next::Rejoin };
-            self.world.note(&format!("consumer {} syncs: {}", self.number, response.error_code));
+            let ask = move |groups: GroupCoordinator| async move {
+                groups.sync_group(&info(5), request).await
+            };
+            let Some(response) = self.world.call(PATIENCE, ask).await else {
+                return Next::Rejoin;
+            };
+            self.world.note(&format!(
+                "consumer {} syncs: {}",
+                self.number, response.error_code
+            ));
             match self.understand(response.error_code).await {
                 Next::GoOn => {
-                    let partitions: BTreeSet<i32> = response.assignment.iter().copied().map(i32::from).collect();
+                    let partitions: BTreeSet<i32> =
+                        response.assignment.iter().copied().map(i32::from).collect();
                     return self.take_over(partitions).await;
                 }
                 Next::AskAgain => {}
@@ -244,16 +297,29 @@ impl Consumer {
 
     /// Gives up revoked partitions and starts consuming new ones.
     async fn take_over(&mut self, partitions: BTreeSet<i32>) -> Next {
-        let revoked: Vec<i32> = self.owned.keys().copied().filter(|owned| !partitions.contains(owned)).collect();
+        let revoked: Vec<i32> = self
+            .owned
+            .keys()
+            .copied()
+            .filter(|owned| !partitions.contains(owned))
+            .collect();
         if !revoked.is_empty() {
             self.commit().await;
             for partition in &revoked {
                 self.owned.remove(partition);
             }
         }
-        let current = CurrentAssignment { generation_id: self.generation_id, partitions: partitions.clone() };
-        self.world.oracle().assigned(self.number, &self.owner(), &current);
-        let new: BTreeSet<i32> = partitions.into_iter().filter(|new| !self.owned.contains_key(new)).collect();
+        let current = CurrentAssignment {
+            generation_id: self.generation_id,
+            partitions: partitions.clone(),
+        };
+        self.world
+            .oracle()
+            .assigned(self.number, &self.owner(), &current);
+        let new: BTreeSet<i32> = partitions
+            .into_iter()
+            .filter(|new| !self.owned.contains_key(new))
+            .collect();
         if !new.is_empty() {
             for (partition, offset) in self.world.fetch(&new).await {
                 self.owned.insert(partition, offset.max(0));
@@ -261,12 +327,20 @@ impl Consumer {
         }
         // A cooperative consumer that gave up partitions triggers another rebalance so that they can go to their next
         // owners.
-        if revoked.is_empty() { Next::GoOn } else { Next::Rejoin }
+        if revoked.is_empty() {
+            Next::GoOn
+        } else {
+            Next::Rejoin
+        }
     }
 
     async fn consume(&mut self) -> Next {
         while !self.is_leaving() {
-            let pause = if self.world.chance(2) { self.world.pick(30_000) } else { 200 + self.world.pick(2_000) };
+            let pause = if self.world.chance(2) {
+                self.world.pick(30_000)
+            } else {
+                200 + self.world.pick(2_000)
+            };
             sleep(Duration::from_millis(pause)).await;
             let next = self.heartbeat().await;
             if next == Next::Rejoin {
@@ -299,23 +373,30 @@ impl Consumer {
         };
         let handed_out = self.world.oracle().generation_id;
         let ask = move |groups: GroupCoordinator| async move { groups.heartbeat(request).await };
-        let Some(response) = self.world.call(PATIENCE, ask).await else { return Next::AskAgain };
+        let Some(response) = self.world.call(PATIENCE, ask).await else {
+            return Next::AskAgain;
+        };
         // A coordinator that is loading accepts every heartbeat, so only a rebalance proves that it checked the
         // generation.
         if response.error_code == ErrorCode::RebalanceInProgress.code() {
-            assert!(self.generation_id >= handed_out, "a heartbeat of an earlier generation was accepted");
+            assert!(
+                self.generation_id >= handed_out,
+                "a heartbeat of an earlier generation was accepted"
+            );
         }
         self.understand(response.error_code).await
     }
 
     async fn commit(&mut self) -> Next {
         let positions = self.owned.clone();
-        let partitions = positions.iter().map(|(partition, offset)| OffsetCommitRequestPartition {
-            partition_index: *partition,
-            committed_offset: *offset,
-            committed_leader_epoch: -1,
-            committed_metadata: None,
-        });
+        let partitions = positions
+            .iter()
+            .map(|(partition, offset)| OffsetCommitRequestPartition {
+                partition_index: *partition,
+                committed_offset: *offset,
+                committed_leader_epoch: -1,
+                committed_metadata: None,
+            });
         let request = OffsetCommitRequest {
             group_id: GROUP.to_owned(),
             generation_id_or_member_epoch: self.generation_id,
@@ -329,8 +410,11 @@ impl Consumer {
             }],
         };
         let handed_out = self.world.oracle().generation_id;
-        let ask = move |groups: GroupCoordinator| async move { groups.offset_commit(9, request).await };
-        let Some(response) = self.world.call(PATIENCE, ask).await else { return Next::AskAgain };
+        let ask =
+            move |groups: GroupCoordinator| async move { groups.offset_commit(9, request).await };
+        let Some(response) = self.world.call(PATIENCE, ask).await else {
+            return Next::AskAgain;
+        };
         let code = response.topics[0].partitions[0].error_code;
         if code == 0 {
             assert!(
@@ -356,10 +440,18 @@ impl Consumer {
         if self.instance.is_some() || self.member_id.is_empty() {
             return;
         }
-        let member = MemberIdentity { member_id: self.member_id.clone(), ..MemberIdentity::default() };
-        let request =
-            LeaveGroupRequest { group_id: GROUP.to_owned(), members: vec![member], ..LeaveGroupRequest::default() };
-        let ask = move |groups: GroupCoordinator| async move { groups.leave_group(&info(5), request).await };
+        let member = MemberIdentity {
+            member_id: self.member_id.clone(),
+            ..MemberIdentity::default()
+        };
+        let request = LeaveGroupRequest {
+            group_id: GROUP.to_owned(),
+            members: vec![member],
+            ..LeaveGroupRequest::default()
+        };
+        let ask = move |groups: GroupCoordinator| async move {
+            groups.leave_group(&info(5), request).await
+        };
         // It does not matter whether the request arrives: silent members are removed anyway.
         let _ = self.world.call(PATIENCE, ask).await;
     }

@@ -19,7 +19,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use dohle_model::{TopicId, Uuid};
-use dohle_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use dohle_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
 use dohle_protocol::messages::{DescribeGroupsRequest, OffsetFetchRequest};
 use dohle_seams::simulated::{SeededRandomness, SimulatedDisk, world};
 use tokio::runtime::RngSeed;
@@ -29,7 +31,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::consumer::Consumer;
 use self::offsets_log::{BrokerLogs, OffsetsLog};
-use crate::{FixedCluster, GroupCoordinator, GroupCoordinatorConfig, KnownTopic, RequestInfo, TopicFilter};
+use crate::{
+    FixedCluster, GroupCoordinator, GroupCoordinatorConfig, KnownTopic, RequestInfo, TopicFilter,
+};
 
 const GROUP: &str = "group";
 const TOPIC: &str = "topic";
@@ -44,8 +48,15 @@ const TROUBLE: Duration = Duration::from_secs(240);
 const RECOVERY_MAX: Duration = Duration::from_secs(180);
 
 fn cluster() -> FixedCluster {
-    let topic = |name: &str, id, partition_count| KnownTopic { name: name.into(), id, partition_count };
-    FixedCluster(vec![topic(TOPIC, TOPIC_ID, PARTITIONS), topic("__consumer_offsets", OFFSETS_TOPIC_ID, 1)])
+    let topic = |name: &str, id, partition_count| KnownTopic {
+        name: name.into(),
+        id,
+        partition_count,
+    };
+    FixedCluster(vec![
+        topic(TOPIC, TOPIC_ID, PARTITIONS),
+        topic("__consumer_offsets", OFFSETS_TOPIC_ID, 1),
+    ])
 }
 
 /// The assignment of a consumer.
@@ -71,15 +82,25 @@ struct Oracle {
 impl Oracle {
     fn assigned(&mut self, consumer: usize, member: &str, current: &CurrentAssignment) {
         for partition in &current.partitions {
-            let owner = self.owners.entry((current.generation_id, *partition)).or_insert_with(|| member.to_owned());
-            assert_eq!(owner, member, "two owners of partition {partition} in generation {}", current.generation_id);
+            let owner = self
+                .owners
+                .entry((current.generation_id, *partition))
+                .or_insert_with(|| member.to_owned());
+            assert_eq!(
+                owner, member,
+                "two owners of partition {partition} in generation {}",
+                current.generation_id
+            );
         }
         self.generation_id = self.generation_id.max(current.generation_id);
         self.current_assignments.insert(consumer, current.clone());
     }
 
     fn found(&mut self, partition: i32, offset: i64, at_least: i64) {
-        assert!(offset >= at_least, "partition {partition} is at {offset} and was at {at_least}");
+        assert!(
+            offset >= at_least,
+            "partition {partition} is at {offset} and was at {at_least}"
+        );
         let known = self.committed.entry(partition).or_insert(-1);
         *known = offset.max(*known);
     }
@@ -90,11 +111,21 @@ impl Oracle {
 
     /// Whether all consumers are in the same generation and every partition has exactly one owner.
     fn is_whole(&self) -> bool {
-        let generations: BTreeSet<i32> =
-            self.current_assignments.values().map(|current| current.generation_id).collect();
-        let owned: usize = self.current_assignments.values().map(|current| current.partitions.len()).sum();
-        let distinct: BTreeSet<i32> =
-            self.current_assignments.values().flat_map(|current| current.partitions.clone()).collect();
+        let generations: BTreeSet<i32> = self
+            .current_assignments
+            .values()
+            .map(|current| current.generation_id)
+            .collect();
+        let owned: usize = self
+            .current_assignments
+            .values()
+            .map(|current| current.partitions.len())
+            .sum();
+        let distinct: BTreeSet<i32> = self
+            .current_assignments
+            .values()
+            .flat_map(|current| current.partitions.clone())
+            .collect();
         self.current_assignments.len() == CONSUMERS
             && generations.len() == 1
             && owned == distinct.len()
@@ -136,7 +167,12 @@ impl World {
         let brokers = (0..2_u64).map(|broker| {
             let logs = BrokerLogs::new(Arc::clone(&log), usize::try_from(broker).unwrap());
             let environment = world(seed.wrapping_mul(31) + broker, SimulatedDisk::new(seed));
-            GroupCoordinator::new(config.clone(), Arc::new(logs), Arc::new(cluster()), environment)
+            GroupCoordinator::new(
+                config.clone(),
+                Arc::new(logs),
+                Arc::new(cluster()),
+                environment,
+            )
         });
         let brokers: Vec<_> = brokers.collect();
         let epoch = log.lead(0);
@@ -154,7 +190,9 @@ impl World {
     }
 
     fn oracle(&self) -> MutexGuard<'_, Oracle> {
-        self.oracle.lock().unwrap_or_else(|_| panic!("seed {}: another task failed", self.seed))
+        self.oracle
+            .lock()
+            .unwrap_or_else(|_| panic!("seed {}: another task failed", self.seed))
     }
 
     fn pick(&self, bound: u64) -> u64 {
@@ -175,7 +213,11 @@ impl World {
     }
 
     /// Sends a request to the apparent coordinator. Returns `None` if there is no answer.
-    async fn call<R, F>(&self, patience: Duration, ask: impl FnOnce(GroupCoordinator) -> F) -> Option<R>
+    async fn call<R, F>(
+        &self,
+        patience: Duration,
+        ask: impl FnOnce(GroupCoordinator) -> F,
+    ) -> Option<R>
     where
         R: Send + 'static,
         F: Future<Output = R> + Send + 'static,
@@ -185,7 +227,10 @@ impl World {
         let broker = if self.chance(5) { 1 - leader } else { leader };
         // The broker serves the request even if its sender stops waiting.
         let answer = tokio::spawn(ask(self.brokers[broker].clone()));
-        let answer = timeout(patience, answer).await.ok()?.expect("handlers do not panic");
+        let answer = timeout(patience, answer)
+            .await
+            .ok()?
+            .expect("handlers do not panic");
         self.travel().await;
         (!self.chance(2)).then_some(answer)
     }
@@ -193,8 +238,10 @@ impl World {
     /// Fetches offsets until there is an answer. The offsets must not be lower than those already known.
     async fn fetch(&self, partitions: &BTreeSet<i32>) -> BTreeMap<i32, i64> {
         loop {
-            let known: BTreeMap<i32, i64> =
-                partitions.iter().map(|partition| (*partition, self.oracle().committed(*partition))).collect();
+            let known: BTreeMap<i32, i64> = partitions
+                .iter()
+                .map(|partition| (*partition, self.oracle().committed(*partition)))
+                .collect();
             let request = OffsetFetchRequest {
                 groups: vec![OffsetFetchRequestGroup {
                     group_id: GROUP.to_owned(),
@@ -207,7 +254,9 @@ impl World {
                 }],
                 ..OffsetFetchRequest::default()
             };
-            let ask = |groups: GroupCoordinator| async move { groups.offset_fetch(&info(9), request).await };
+            let ask = |groups: GroupCoordinator| async move {
+                groups.offset_fetch(&info(9), request).await
+            };
             let answer = self.call(Duration::from_secs(30), ask).await;
             if let Some(group) = answer.and_then(|mut response| response.groups.pop())
                 && group.error_code == 0
@@ -231,8 +280,13 @@ impl World {
     async fn until_empty(&self) {
         let since = Instant::now();
         loop {
-            let describe = DescribeGroupsRequest { groups: vec![GROUP.to_owned()], ..DescribeGroupsRequest::default() };
-            let described = self.brokers[self.log.leader()].describe_groups(&info(6), describe).await;
+            let describe = DescribeGroupsRequest {
+                groups: vec![GROUP.to_owned()],
+                ..DescribeGroupsRequest::default()
+            };
+            let described = self.brokers[self.log.leader()]
+                .describe_groups(&info(6), describe)
+                .await;
             if described.groups[0].group_state == "Empty" {
                 return;
             }
@@ -305,7 +359,10 @@ impl Running {
         let (leave, leaving) = watch::channel(false);
         let instance = (number < STATIC_CONSUMERS).then(|| format!("instance{number}"));
         let consumer = Consumer::new(Arc::clone(world), number, instance, leaving);
-        Self { task: tokio::spawn(consumer.run()), leave }
+        Self {
+            task: tokio::spawn(consumer.run()),
+            leave,
+        }
     }
 }
 
@@ -336,7 +393,9 @@ async fn make_trouble(world: &Arc<World>, consumers: &mut [Option<Running>]) {
             (8, _) => world.log.fail_appends(world.pick(4)),
             (9, _) => world.raise_epoch().await,
             (10, _) => world.lose_and_regain().await,
-            (11, _) => world.log.slow_down(Duration::from_millis(world.pick(12_000))),
+            (11, _) => world
+                .log
+                .slow_down(Duration::from_millis(world.pick(12_000))),
             (12, _) => world.log.slow_down_reads(1 + world.pick(200)),
             _ => {}
         }
@@ -352,7 +411,9 @@ async fn run(seed: u64) -> Vec<String> {
     world.is_troubled.send_replace(false);
     world.log.heal();
     for (number, slot) in consumers.iter_mut().enumerate() {
-        if let Some(leaving) = slot.take_if(|running| running.task.is_finished() || *running.leave.borrow()) {
+        if let Some(leaving) =
+            slot.take_if(|running| running.task.is_finished() || *running.leave.borrow())
+        {
             leaving.task.await.expect("consumers do not fail");
         }
         slot.get_or_insert_with(|| Running::start(&world, number));
@@ -360,14 +421,27 @@ async fn run(seed: u64) -> Vec<String> {
     let healed = Instant::now();
     while !world.oracle().is_whole() {
         sleep(Duration::from_millis(100)).await;
-        let failed = consumers.iter().flatten().find(|consumer| consumer.task.is_finished());
-        assert!(failed.is_none(), "seed {seed}: a consumer ended prematurely");
+        let failed = consumers
+            .iter()
+            .flatten()
+            .find(|consumer| consumer.task.is_finished());
+        assert!(
+            failed.is_none(),
+            "seed {seed}: a consumer ended prematurely"
+        );
         if healed.elapsed() > RECOVERY_MAX {
-            panic!("seed {seed}: consumers do not form a complete group: {:#?}", world.oracle().current_assignments);
+            panic!(
+                "seed {seed}: consumers do not form a complete group: {:#?}",
+                world.oracle().current_assignments
+            );
         }
     }
     world.note("the group is whole");
-    assert!(world.oracle().commits > 10, "seed {seed}: {} commits", world.oracle().commits);
+    assert!(
+        world.oracle().commits > 10,
+        "seed {seed}: {} commits",
+        world.oracle().commits
+    );
 
     for consumer in consumers.into_iter().flatten() {
         consumer.leave.send_replace(true);

@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use dohle_coordinator_runtime::{AppendedRange, LedPartition, LogAccessError, LogBounds, PartitionLogs};
+use dohle_coordinator_runtime::{
+    AppendedRange, LedPartition, LogAccessError, LogBounds, PartitionLogs,
+};
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::transactions::TransactionCheck;
 use dohle_seams::simulated::SeededRandomness;
@@ -55,7 +57,11 @@ impl OffsetsLog {
             read_ms_max: READ_MS_MAX,
             failures: 0,
         };
-        Arc::new(Self { random: SeededRandomness::new(seed), state: Mutex::new(state), changed: watch::Sender::new(0) })
+        Arc::new(Self {
+            random: SeededRandomness::new(seed),
+            state: Mutex::new(state),
+            changed: watch::Sender::new(0),
+        })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -80,7 +86,9 @@ impl OffsetsLog {
             state.led_since = state.leader_epoch;
             if loses {
                 let high_watermark = state.high_watermark;
-                state.batches.retain(|(end_offset, _)| *end_offset <= high_watermark);
+                state
+                    .batches
+                    .retain(|(end_offset, _)| *end_offset <= high_watermark);
                 state.end_offset = high_watermark;
             }
             state.leader_epoch
@@ -174,10 +182,18 @@ impl BrokerLogs {
         let state = self.log.state();
         let leadership = state.led_since..=state.leader_epoch;
         let leads = state.leader == self.broker && leadership.contains(&led.leader_epoch);
-        if leads { Ok(state) } else { Err(LogAccessError::NotLeader) }
+        if leads {
+            Ok(state)
+        } else {
+            Err(LogAccessError::NotLeader)
+        }
     }
 
-    fn append_now(&self, led: LedPartition, batch: &Bytes) -> Result<AppendedRange, LogAccessError> {
+    fn append_now(
+        &self,
+        led: LedPartition,
+        batch: &Bytes,
+    ) -> Result<AppendedRange, LogAccessError> {
         let mut state = self.led(led)?;
         if state.failures > 0 {
             state.failures -= 1;
@@ -191,7 +207,11 @@ impl BrokerLogs {
         let last_offset = base_offset + i64::from(header.last_offset_delta);
         state.end_offset = last_offset + 1;
         state.batches.push((last_offset + 1, bytes.freeze()));
-        Ok(AppendedRange { base_offset, last_offset, is_repeated: false })
+        Ok(AppendedRange {
+            base_offset,
+            last_offset,
+            is_repeated: false,
+        })
     }
 }
 
@@ -213,14 +233,21 @@ impl PartitionLogs for BrokerLogs {
         .boxed()
     }
 
-    fn committed(&self, led: LedPartition, end_offset: i64) -> BoxFuture<'_, Result<(), LogAccessError>> {
+    fn committed(
+        &self,
+        led: LedPartition,
+        end_offset: i64,
+    ) -> BoxFuture<'_, Result<(), LogAccessError>> {
         async move {
             let mut changed = self.log.changed.subscribe();
             loop {
                 if self.led(led)?.high_watermark >= end_offset {
                     return Ok(());
                 }
-                changed.changed().await.expect("the log outlives its readers");
+                changed
+                    .changed()
+                    .await
+                    .expect("the log outlives its readers");
             }
         }
         .boxed()
@@ -236,15 +263,26 @@ impl PartitionLogs for BrokerLogs {
     }
 
     fn bounds(&self, led: LedPartition) -> Result<LogBounds, LogAccessError> {
-        Ok(LogBounds { log_start_offset: 0, log_end_offset: self.led(led)?.end_offset })
+        Ok(LogBounds {
+            log_start_offset: 0,
+            log_end_offset: self.led(led)?.end_offset,
+        })
     }
 
-    fn read(&self, led: LedPartition, offset: i64, _max_bytes: usize) -> BoxFuture<'_, Result<Bytes, LogAccessError>> {
+    fn read(
+        &self,
+        led: LedPartition,
+        offset: i64,
+        _max_bytes: usize,
+    ) -> BoxFuture<'_, Result<Bytes, LogAccessError>> {
         async move {
             let read_ms_max = self.log.state().read_ms_max;
             sleep(Duration::from_millis(self.log.pick(read_ms_max))).await;
             let state = self.led(led)?;
-            let batch = state.batches.iter().find(|(end_offset, _)| *end_offset > offset);
+            let batch = state
+                .batches
+                .iter()
+                .find(|(end_offset, _)| *end_offset > offset);
             Ok(batch.map(|(_, bytes)| bytes.clone()).unwrap_or_default())
         }
         .boxed()

@@ -15,7 +15,9 @@ use std::time::Duration;
 use dohle_model::TopicId;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::streams_group_describe_response::DescribedGroup;
-use dohle_protocol::messages::streams_group_heartbeat_request::{Endpoint, Subtopology, TaskIds, TopicInfo, Topology};
+use dohle_protocol::messages::streams_group_heartbeat_request::{
+    Endpoint, Subtopology, TaskIds, TopicInfo, Topology,
+};
 use dohle_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use futures_util::FutureExt as _;
 
@@ -27,8 +29,8 @@ use crate::streams::heartbeat::Heartbeat;
 use crate::streams::manager::StreamsRequest;
 use crate::streams::tasks::{Tasks, TasksTuple, by_subtopology, of_subtopology};
 use crate::{
-    ClusterView, GroupError, GroupSettings, KnownTopic, MetadataChange, RequestInfo, StreamsHeartbeatReply,
-    StreamsSettings, TopicFilter,
+    ClusterView, GroupError, GroupSettings, KnownTopic, MetadataChange, RequestInfo,
+    StreamsHeartbeatReply, StreamsSettings, TopicFilter,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -43,7 +45,11 @@ struct Cluster {
 impl ClusterView for Cluster {
     fn topic(&self, name: &str) -> Option<KnownTopic> {
         let partition_count = *self.topics.lock().unwrap().get(name)?;
-        Some(KnownTopic { name: name.into(), id: TopicId(TOPIC_ID), partition_count })
+        Some(KnownTopic {
+            name: name.into(),
+            id: TopicId(TOPIC_ID),
+            partition_count,
+        })
     }
 
     fn topic_by_id(&self, _: TopicId) -> Option<KnownTopic> {
@@ -80,7 +86,10 @@ struct Shard {
 impl Shard {
     /// The topics "input" and "changelog" have four partitions, and there is no initial rebalance delay.
     fn new() -> Self {
-        let mut shard = Self { machine: Machine::prompt(), cluster: Arc::default() };
+        let mut shard = Self {
+            machine: Machine::prompt(),
+            cluster: Arc::default(),
+        };
         *shard.machine.shard.cluster_mut() = Arc::clone(&shard.cluster) as _;
         shard.set_topics(&[("input", 4), ("changelog", 4)]);
         shard.configure(|settings| settings.initial_rebalance_delay = Duration::ZERO);
@@ -88,9 +97,15 @@ impl Shard {
     }
 
     fn set_topics(&mut self, topics: &[(&str, i32)]) {
-        let current: BTreeMap<String, i32> = topics.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect();
+        let current: BTreeMap<String, i32> = topics
+            .iter()
+            .map(|(name, count)| ((*name).to_owned(), *count))
+            .collect();
         let former = std::mem::replace(&mut *self.cluster.topics.lock().unwrap(), current.clone());
-        let changed = former.keys().chain(current.keys()).filter(|name| former.get(*name) != current.get(*name));
+        let changed = former
+            .keys()
+            .chain(current.keys())
+            .filter(|name| former.get(*name) != current.get(*name));
         self.report(MetadataChange {
             topics: changed.map(|name| name.as_str().into()).collect(),
             ..Default::default()
@@ -103,7 +118,8 @@ impl Shard {
     }
 
     fn report(&mut self, change: MetadataChange) {
-        self.machine.reply_now(|responder| GroupRequest::MetadataChanged(Arc::new(change), responder));
+        self.machine
+            .reply_now(|responder| GroupRequest::MetadataChanged(Arc::new(change), responder));
     }
 
     fn change_coordinator(&mut self) {
@@ -114,7 +130,10 @@ impl Shard {
         StreamsGroup::require(GROUP, self.machine.shard.groups().get(GROUP)).unwrap()
     }
 
-    fn send(&mut self, request: StreamsGroupHeartbeatRequest) -> Result<StreamsHeartbeatReply, GroupError> {
+    fn send(
+        &mut self,
+        request: StreamsGroupHeartbeatRequest,
+    ) -> Result<StreamsHeartbeatReply, GroupError> {
         self.send_version(1, request)
     }
 
@@ -124,15 +143,26 @@ impl Shard {
         request: StreamsGroupHeartbeatRequest,
     ) -> Result<StreamsHeartbeatReply, GroupError> {
         let (client_id, client_address) = ("client".to_owned(), Ipv4Addr::LOCALHOST.into());
-        let info = RequestInfo { client_id, client_address, api_version, visible_topics: TopicFilter::default() };
+        let info = RequestInfo {
+            client_id,
+            client_address,
+            api_version,
+            visible_topics: TopicFilter::default(),
+        };
         let heartbeat = Box::new(Heartbeat::parse(info, request)?);
-        let reply =
-            self.machine.request(|responder| GroupRequest::Streams(StreamsRequest::Heartbeat(heartbeat, responder)));
-        reply.now_or_never().unwrap().map_err(|error| error.error_code())?
+        let reply = self.machine.request(|responder| {
+            GroupRequest::Streams(StreamsRequest::Heartbeat(heartbeat, responder))
+        });
+        reply
+            .now_or_never()
+            .unwrap()
+            .map_err(|error| error.error_code())?
     }
 
     fn describe(&mut self) -> Result<DescribedGroup, GroupError> {
-        self.machine.reply_now(|responder| GroupRequest::Streams(StreamsRequest::Describe(GROUP.to_owned(), responder)))
+        self.machine.reply_now(|responder| {
+            GroupRequest::Streams(StreamsRequest::Describe(GROUP.to_owned(), responder))
+        })
     }
 
     /// Lets members send heartbeats until the group is stable.
@@ -152,10 +182,16 @@ fn topology() -> Topology {
     let subtopology = Subtopology {
         subtopology_id: "0".to_owned(),
         source_topics: vec!["input".to_owned()],
-        state_changelog_topics: vec![TopicInfo { name: "changelog".to_owned(), ..Default::default() }],
+        state_changelog_topics: vec![TopicInfo {
+            name: "changelog".to_owned(),
+            ..Default::default()
+        }],
         ..Default::default()
     };
-    Topology { epoch: 0, subtopologies: vec![subtopology] }
+    Topology {
+        epoch: 0,
+        subtopologies: vec![subtopology],
+    }
 }
 
 /// A member that follows its assignment at once.
@@ -173,14 +209,22 @@ struct Client {
 impl Client {
     /// The only member of its process.
     fn new(id: &str) -> Self {
-        Self { id: id.to_owned(), process_id: id.to_owned(), endpoint_epoch: -1, ..Self::default() }
+        Self {
+            id: id.to_owned(),
+            process_id: id.to_owned(),
+            endpoint_epoch: -1,
+            ..Self::default()
+        }
     }
 
     fn request(&self) -> StreamsGroupHeartbeatRequest {
         let [active_tasks, standby_tasks, warmup_tasks] = self.tasks.roles().map(|tasks| {
             Some(
                 by_subtopology(tasks)
-                    .map(|(subtopology_id, partitions)| TaskIds { subtopology_id, partitions })
+                    .map(|(subtopology_id, partitions)| TaskIds {
+                        subtopology_id,
+                        partitions,
+                    })
                     .collect(),
             )
         });
@@ -199,14 +243,22 @@ impl Client {
             request.rebalance_timeout_ms = 20_000;
             request.topology = Some(topology());
             request.process_id = Some(self.process_id.clone());
-            request.user_endpoint = self.port.map(|port| Endpoint { host: "host".to_owned(), port });
+            request.user_endpoint = self.port.map(|port| Endpoint {
+                host: "host".to_owned(),
+                port,
+            });
         }
         request
     }
 
     /// Does not report the member's tasks.
     fn plain_request(&self) -> StreamsGroupHeartbeatRequest {
-        StreamsGroupHeartbeatRequest { active_tasks: None, standby_tasks: None, warmup_tasks: None, ..self.request() }
+        StreamsGroupHeartbeatRequest {
+            active_tasks: None,
+            standby_tasks: None,
+            warmup_tasks: None,
+            ..self.request()
+        }
     }
 
     fn send(
@@ -215,11 +267,19 @@ impl Client {
         request: StreamsGroupHeartbeatRequest,
     ) -> Result<StreamsGroupHeartbeatResponse, ErrorCode> {
         let response = shard.send(request)?.response;
-        (self.epoch, self.endpoint_epoch) = (response.member_epoch, response.endpoint_information_epoch);
+        (self.epoch, self.endpoint_epoch) =
+            (response.member_epoch, response.endpoint_information_epoch);
         if response.active_tasks.is_some() {
-            let roles = [&response.active_tasks, &response.standby_tasks, &response.warmup_tasks];
+            let roles = [
+                &response.active_tasks,
+                &response.standby_tasks,
+                &response.warmup_tasks,
+            ];
             self.tasks = TasksTuple::from(roles.map(|sent| {
-                sent.iter().flatten().flat_map(|it| of_subtopology(&it.subtopology_id, &it.partitions)).collect()
+                sent.iter()
+                    .flatten()
+                    .flat_map(|it| of_subtopology(&it.subtopology_id, &it.partitions))
+                    .collect()
             }));
         }
         Ok(response)
@@ -242,7 +302,8 @@ impl Client {
 
     /// The partitions of the active tasks, and those of the standby tasks.
     fn partitions(&self) -> [Vec<i32>; 2] {
-        [&self.tasks.active, &self.tasks.standby].map(|tasks: &Tasks| tasks.iter().map(|it| it.partition).collect())
+        [&self.tasks.active, &self.tasks.standby]
+            .map(|tasks: &Tasks| tasks.iter().map(|it| it.partition).collect())
     }
 }
 
@@ -255,5 +316,11 @@ fn group_of_one() -> (Shard, Client) {
 }
 
 fn status_codes(response: &StreamsGroupHeartbeatResponse) -> Vec<i8> {
-    response.status.as_ref().unwrap().iter().map(|status| status.status_code).collect()
+    response
+        .status
+        .as_ref()
+        .unwrap()
+        .iter()
+        .map(|status| status.status_code)
+        .collect()
 }

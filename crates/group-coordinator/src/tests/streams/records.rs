@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use dohle_protocol::records::decode_versioned;
-use dohle_protocol::records::group::{StreamsGroupCurrentMemberAssignmentValue, StreamsGroupMetadataValue};
+use dohle_protocol::records::group::{
+    StreamsGroupCurrentMemberAssignmentValue, StreamsGroupMetadataValue,
+};
 use dohle_protocol::{Message, Writer};
 
 use super::*;
@@ -10,7 +12,15 @@ use crate::tests::machine::commit_of;
 
 /// The value of the latest record of a type.
 fn latest(shard: &mut Shard, kind: u8) -> &mut Bytes {
-    shard.machine.log.iter_mut().rfind(|(key, _)| key[1] == kind).unwrap().1.as_mut().unwrap()
+    shard
+        .machine
+        .log
+        .iter_mut()
+        .rfind(|(key, _)| key[1] == kind)
+        .unwrap()
+        .1
+        .as_mut()
+        .unwrap()
 }
 
 /// Changes the latest record of a type, and loads the log again.
@@ -28,13 +38,20 @@ fn rewrite<M: Message>(shard: &mut Shard, kind: u8, change: impl FnOnce(&mut M))
 fn the_epochs_of_a_stored_description_outlast_rebalances() {
     let ((mut shard, mut first), mut second) = (group_of_one(), Client::new("second"));
     rewrite(&mut shard, 17, |value: &mut StreamsGroupMetadataValue| {
-        (value.stored_description_topology_epoch, value.failed_description_topology_epoch) = (7, 8);
+        (
+            value.stored_description_topology_epoch,
+            value.failed_description_topology_epoch,
+        ) = (7, 8);
     });
     shard.settle(&mut [&mut first, &mut second]);
     second.leave(&mut shard, -1).unwrap();
     let value: StreamsGroupMetadataValue = decode_versioned(latest(&mut shard, 17)).unwrap();
     assert_eq!(
-        (value.epoch, value.stored_description_topology_epoch, value.failed_description_topology_epoch),
+        (
+            value.epoch,
+            value.stored_description_topology_epoch,
+            value.failed_description_topology_epoch
+        ),
         (4, 7, 8)
     );
 }
@@ -43,14 +60,29 @@ fn the_epochs_of_a_stored_description_outlast_rebalances() {
 fn a_group_without_the_tagged_fields_of_later_releases_keeps_its_tasks() {
     let (mut shard, mut first) = group_of_one();
     rewrite(&mut shard, 17, |value: &mut StreamsGroupMetadataValue| {
-        (value.validated_topology_epoch, value.last_assignment_configs) = (-1, None);
+        (
+            value.validated_topology_epoch,
+            value.last_assignment_configs,
+        ) = (-1, None);
     });
-    rewrite(&mut shard, 22, |value: &mut StreamsGroupCurrentMemberAssignmentValue| {
-        value.active_tasks[0].assignment_epochs = None;
-    });
+    rewrite(
+        &mut shard,
+        22,
+        |value: &mut StreamsGroupCurrentMemberAssignmentValue| {
+            value.active_tasks[0].assignment_epochs = None;
+        },
+    );
     first.beat(&mut shard).unwrap();
-    assert_eq!((first.epoch, first.tasks.active.len(), shard.group().state()), (3, 4, "Stable"));
-    let codes = [1, 2].map(|epoch| shard.machine.commit(commit_of("first", epoch, "input", 5)).err());
+    assert_eq!(
+        (first.epoch, first.tasks.active.len(), shard.group().state()),
+        (3, 4, "Stable")
+    );
+    let codes = [1, 2].map(|epoch| {
+        shard
+            .machine
+            .commit(commit_of("first", epoch, "input", 5))
+            .err()
+    });
     assert_eq!(codes, [Some(ErrorCode::StaleMemberEpoch), None]);
 }
 
@@ -65,6 +97,10 @@ fn the_next_heartbeat_completes_a_join_that_was_written_in_part() {
         shard.machine.log.truncate(length + written);
         shard.change_coordinator();
         shard.settle(&mut [&mut first, &mut second]);
-        assert_eq!([first.tasks.active.len(), second.tasks.active.len()], [2, 2], "{written} records");
+        assert_eq!(
+            [first.tasks.active.len(), second.tasks.active.len()],
+            [2, 2],
+            "{written} records"
+        );
     }
 }

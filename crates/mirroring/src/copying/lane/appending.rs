@@ -16,7 +16,8 @@ use tokio::time::Instant;
 use super::{CopyError, Cursor, LanePartition};
 use crate::copying::assigning::copied_topic;
 use crate::copying::checks::{
-    BatchObstacle, Failure, OFFSET_MAX, begins_with_corrupt_batch, doubtful_batch, gaps, inspect_batches, is_same_batch,
+    BatchObstacle, Failure, OFFSET_MAX, begins_with_corrupt_batch, doubtful_batch, gaps,
+    inspect_batches, is_same_batch,
 };
 use crate::copying::{LedPartition, Shared};
 
@@ -30,7 +31,10 @@ const LOGGED_GAPS_MAX: usize = 10;
 impl LanePartition {
     /// The offset for the next fetch. `None` while the followers are too far behind.
     pub(super) fn fetch_offset(&mut self) -> Result<Option<Offset>, CopyError> {
-        let (cursor, partition) = (self.cursor.as_mut().ok_or(MirrorError::Outdated)?, &self.route.led.partition);
+        let (cursor, partition) = (
+            self.cursor.as_mut().ok_or(MirrorError::Outdated)?,
+            &self.route.led.partition,
+        );
         if let Some(obstacle) = partition.mirror_obstacle() {
             return Err(CopyError::Transient(obstacle.to_owned()));
         }
@@ -41,8 +45,13 @@ impl LanePartition {
             cursor.source_offsets = None;
             return Ok(None);
         }
-        let doubted = cursor.doubted.and_then(|it| BatchHeader::decode(&it).ok()).map(|it| Offset(it.last_offset()));
-        Ok(cursor.gap_end.or(doubted).or(Some(cursor.end.plus(-i64::from(cursor.unconfirmed.is_some())))))
+        let doubted = cursor
+            .doubted
+            .and_then(|it| BatchHeader::decode(&it).ok())
+            .map(|it| Offset(it.last_offset()));
+        Ok(cursor.gap_end.or(doubted).or(Some(
+            cursor.end.plus(-i64::from(cursor.unconfirmed.is_some())),
+        )))
     }
 
     /// Applies the answer to a fetch that was sent at `sent_at`.
@@ -56,16 +65,22 @@ impl LanePartition {
             return Err(CopyError::Refused(answer.error_code));
         }
         let (led, image) = (&self.route.led, shared.image.load_full());
-        let (Some(cursor), Some(topic)) = (&mut self.cursor, copied_topic(&image, led.partition.key())) else {
+        let (Some(cursor), Some(topic)) =
+            (&mut self.cursor, copied_topic(&image, led.partition.key()))
+        else {
             return Err(MirrorError::Outdated.into());
         };
         let source_end = Offset(answer.high_watermark.clamp(0, OFFSET_MAX));
         let begins_response = cursor.unconfirmed.is_none();
         // A topic keeps an empty policy even if its source compacts again.
-        let may_compact =
-            || led.partition.config().cleanup_policy.compact || !led.partition.config().cleanup_policy.delete;
+        let may_compact = || {
+            led.partition.config().cleanup_policy.compact
+                || !led.partition.config().cleanup_policy.delete
+        };
         let fetched = answer.records.unwrap_or_default();
-        let Some(mut records) = cursor.new_records(fetched, source_end, may_compact)? else { return Ok(()) };
+        let Some(mut records) = cursor.new_records(fetched, source_end, may_compact)? else {
+            return Ok(());
+        };
         if let Some(start) = cursor.gap_end {
             if records.is_empty() && source_end > start {
                 // The source may need a smaller fetch.
@@ -73,7 +88,9 @@ impl LanePartition {
                 return Ok(());
             }
             // The start of the source may lie within a batch.
-            let first = batch_headers(&records).next().map_or(start, |first| start.min(Offset(first.base_offset)));
+            let first = batch_headers(&records)
+                .next()
+                .map_or(start, |first| start.min(Offset(first.base_offset)));
             cursor.end = led.pass_gap(cursor.end, first).await?;
             cursor.gap_end = None;
         }
@@ -93,25 +110,38 @@ impl LanePartition {
             records = Bytes::copy_from_slice(&header);
         }
         // The log finds a wrong checksum first, so that no healthy batch is verified twice.
-        let overlaps = batch_headers(&records).next().is_some_and(|first| first.base_offset < cursor.end.0);
+        let overlaps = batch_headers(&records)
+            .next()
+            .is_some_and(|first| first.base_offset < cursor.end.0);
         let is_corrupt = (self.errors > 0 || overlaps) && begins_with_corrupt_batch(&records);
         // No checksum covers the length or the leader epoch of a batch. A source never cuts its first batch short.
-        let is_cut_short =
-            begins_response && (1..self.fetch_size.bytes().unsigned_abs() as usize).contains(&records.len());
-        let is_from_future = |it: BatchHeader| (0..it.partition_leader_epoch).contains(&self.source_epoch.0);
+        let is_cut_short = begins_response
+            && (1..self.fetch_size.bytes().unsigned_abs() as usize).contains(&records.len());
+        let is_from_future =
+            |it: BatchHeader| (0..it.partition_leader_epoch).contains(&self.source_epoch.0);
         let inspect = || match inspect_batches(&records, cursor.end, source_end, topic.base_epoch) {
             (0, None) if is_cut_short => (0, Some(BatchObstacle::Malformed)),
-            (0, Some(BatchObstacle::LateEpoch)) if BatchHeader::decode(&records).is_ok_and(is_from_future) => {
+            (0, Some(BatchObstacle::LateEpoch))
+                if BatchHeader::decode(&records).is_ok_and(is_from_future) =>
+            {
                 (0, Some(BatchObstacle::Malformed))
             }
             other => other,
         };
-        let mut found = if is_corrupt || misplaced.is_some() { (0, Some(BatchObstacle::Malformed)) } else { inspect() };
+        let mut found = if is_corrupt || misplaced.is_some() {
+            (0, Some(BatchObstacle::Malformed))
+        } else {
+            inspect()
+        };
         let gap = led.unexplained_gap(shared, cursor.end, &records[..found.0]);
         // A response ends with its segment, so a gap before its last batch may be a wrong offset.
         match doubtful_batch(&records, found.0, cursor.end) {
-            Some((0, header)) if header.last_offset() >= source_end.0 => found = (0, Some(BatchObstacle::Malformed)),
-            Some((0, _)) if doubted.is_none() => (cursor.doubted, found) = (records.first_chunk().copied(), (0, None)),
+            Some((0, header)) if header.last_offset() >= source_end.0 => {
+                found = (0, Some(BatchObstacle::Malformed))
+            }
+            Some((0, _)) if doubted.is_none() => {
+                (cursor.doubted, found) = (records.first_chunk().copied(), (0, None))
+            }
             Some((position @ 1.., _)) => found = (position, None),
             _ => {}
         }
@@ -121,23 +151,43 @@ impl LanePartition {
         match found {
             (0, None) => {}
             (0, Some(obstacle)) => {
-                cursor.end = led.meet(shared, cursor.end, obstacle, &records, source_end, self.errors).await?;
+                cursor.end = led
+                    .meet(
+                        shared,
+                        cursor.end,
+                        obstacle,
+                        &records,
+                        source_end,
+                        self.errors,
+                    )
+                    .await?;
             }
             (size_bytes, obstacle) => {
                 let batches = records.slice(..size_bytes);
                 let was_empty = led.partition.reader().log_start_offset() == cursor.end;
                 if let Some((0, next)) = gap {
-                    cursor.end =
-                        led.meet_gap(shared, cursor.end, Offset(next.base_offset), &batches, self.errors).await?;
+                    cursor.end = led
+                        .meet_gap(
+                            shared,
+                            cursor.end,
+                            Offset(next.base_offset),
+                            &batches,
+                            self.errors,
+                        )
+                        .await?;
                 }
                 if was_empty {
                     led.progress.lock().empty_at = Some(sent_at);
                 } else if overlaps {
                     return Err(CopyError::Failed(Failure::replaced(cursor.end)));
-                } else if has_gap(&batches, cursor.end) && led.may_have_missed_deletes(shared, topic) {
+                } else if has_gap(&batches, cursor.end)
+                    && led.may_have_missed_deletes(shared, topic)
+                {
                     return Err(CopyError::Failed(Failure::compacted(cursor.end)));
                 }
-                let end = led.append(shared, cursor.end, batches.clone(), source_end).await?;
+                let end = led
+                    .append(shared, cursor.end, batches.clone(), source_end)
+                    .await?;
                 led.log_gaps(std::mem::replace(&mut cursor.end, end), &batches);
                 cursor.uncommitted.1 += size_bytes;
                 // Kafka passes over a batch whose offset is too low, unless the fetch begins with the one before it.
@@ -148,7 +198,11 @@ impl LanePartition {
         }
         // This log deletes records by that start, so one that no log can have does not count.
         let source_start = Offset(answer.log_start_offset);
-        let source_start = if source_start <= source_end { source_start } else { Offset(0) };
+        let source_start = if source_start <= source_end {
+            source_start
+        } else {
+            Offset(0)
+        };
         cursor.source_offsets = Some(source_start..source_end);
         self.confirm(sent_at);
         Ok(())
@@ -156,8 +210,18 @@ impl LanePartition {
 
     /// Notes that the last answer for this partition still held for the fetch that was sent at `sent_at`.
     pub(super) fn confirm(&mut self, sent_at: Instant) {
-        if let Some(Cursor { end, source_offsets: Some(source), uncommitted, .. }) = &self.cursor {
-            self.route.led.progress.lock().confirm(*end, source.end, sent_at);
+        if let Some(Cursor {
+            end,
+            source_offsets: Some(source),
+            uncommitted,
+            ..
+        }) = &self.cursor
+        {
+            self.route
+                .led
+                .progress
+                .lock()
+                .confirm(*end, source.end, sent_at);
             if *end >= source.end || uncommitted.1 > 0 {
                 self.errors = 0;
             }
@@ -166,7 +230,9 @@ impl LanePartition {
 }
 
 fn damaged_batch(end: Offset) -> CopyError {
-    CopyError::Transient(format!("The source returns a damaged batch for offset {end}."))
+    CopyError::Transient(format!(
+        "The source returns a damaged batch for offset {end}."
+    ))
 }
 
 impl Cursor {
@@ -177,17 +243,22 @@ impl Cursor {
         source_end: Offset,
         is_compacted: impl Fn() -> bool,
     ) -> Result<Option<Bytes>, CopyError> {
-        let Some(own) = self.unconfirmed else { return Ok(Some(records)) };
-        let known_bytes =
-            match BatchHeader::decode_complete(&records) {
-                Ok(Some(first)) if is_same_batch(&own, &first, is_compacted()) => {
-                    if first.base_offset == own.base_offset { first.size_bytes() } else { 0 }
+        let Some(own) = self.unconfirmed else {
+            return Ok(Some(records));
+        };
+        let known_bytes = match BatchHeader::decode_complete(&records) {
+            Ok(Some(first)) if is_same_batch(&own, &first, is_compacted()) => {
+                if first.base_offset == own.base_offset {
+                    first.size_bytes()
+                } else {
+                    0
                 }
-                // Kafka before 4.0 may compact the last batch away.
-                Ok(None) if records.is_empty() && source_end == self.end && is_compacted() => 0,
-                Ok(None) => return Ok(None),
-                Ok(Some(_)) | Err(_) => return Err(CopyError::Failed(Failure::replaced(self.end))),
-            };
+            }
+            // Kafka before 4.0 may compact the last batch away.
+            Ok(None) if records.is_empty() && source_end == self.end && is_compacted() => 0,
+            Ok(None) => return Ok(None),
+            Ok(Some(_)) | Err(_) => return Err(CopyError::Failed(Failure::replaced(self.end))),
+        };
         self.unconfirmed = None;
         Ok(Some(records.slice(known_bytes..)))
     }
@@ -196,14 +267,32 @@ impl Cursor {
 impl LedPartition {
     /// Adopts the source's log start offset in the background, once that is due or the disk needs the room.
     pub(super) fn follow_start(&self, shared: &Shared, start: Offset) {
-        let Self { partition, leader_epoch, progress, .. } = self;
-        let due = || progress.lock().due_start(start, *shared.offsets_read_at.lock(), Instant::now());
+        let Self {
+            partition,
+            leader_epoch,
+            progress,
+            ..
+        } = self;
+        let due = || {
+            progress
+                .lock()
+                .due_start(start, *shared.offsets_read_at.lock(), Instant::now())
+        };
         if start > partition.reader().log_start_offset()
-            && copied_topic(&shared.image.load(), partition.key()).is_some_and(MirrorTopic::follows_log_start)
-            && let Some(start) = partition.directory().is_almost_full().then_some(start).or_else(due)
+            && copied_topic(&shared.image.load(), partition.key())
+                .is_some_and(MirrorTopic::follows_log_start)
+            && let Some(start) = partition
+                .directory()
+                .is_almost_full()
+                .then_some(start)
+                .or_else(due)
         {
             let (changed, epoch) = (Arc::clone(partition), *leader_epoch);
-            partition.directory().pools().upkeep.spawn(Box::new(move || changed.raise_mirrored_start(epoch, start)));
+            partition
+                .directory()
+                .pools()
+                .upkeep
+                .spawn(Box::new(move || changed.raise_mirrored_start(epoch, start)));
         }
     }
 
@@ -218,13 +307,22 @@ impl LedPartition {
         errors: u32,
     ) -> Result<Offset, CopyError> {
         match obstacle {
-            BatchObstacle::OldFormat(behind) => self.skip_or_fail(shared, end, Failure::old_format(end, behind)).await,
-            BatchObstacle::LateEpoch => {
-                Err(CopyError::Transient("The leader epochs have yet to be raised above the source's.".to_owned()))
+            BatchObstacle::OldFormat(behind) => {
+                self.skip_or_fail(shared, end, Failure::old_format(end, behind))
+                    .await
             }
+            BatchObstacle::LateEpoch => Err(CopyError::Transient(
+                "The leader epochs have yet to be raised above the source's.".to_owned(),
+            )),
             BatchObstacle::Malformed if errors < DAMAGED_ATTEMPTS => Err(damaged_batch(end)),
             BatchObstacle::Malformed => {
-                self.pass_damage_or_fail(shared, end, records, Failure::damaged(end, records, source_end)).await
+                self.pass_damage_or_fail(
+                    shared,
+                    end,
+                    records,
+                    Failure::damaged(end, records, source_end),
+                )
+                .await
             }
         }
     }
@@ -240,10 +338,18 @@ impl LedPartition {
     ) -> Result<Offset, CopyError> {
         // The topic may be about to get another `cleanup.policy`.
         if errors < DAMAGED_ATTEMPTS {
-            return Err(CopyError::Transient(format!("The source returns no records for offset {end}.")));
+            return Err(CopyError::Transient(format!(
+                "The source returns no records for offset {end}."
+            )));
         }
         let has_open_transaction = self.partition.reader().last_stable_offset(end) < end;
-        self.pass_damage_or_fail(shared, end, batches, Failure::gap(end, next, has_open_transaction)).await
+        self.pass_damage_or_fail(
+            shared,
+            end,
+            batches,
+            Failure::gap(end, next, has_open_transaction),
+        )
+        .await
     }
 
     /// A topic that was once compacted may also have gaps from damage.
@@ -271,20 +377,42 @@ impl LedPartition {
         batches: Bytes,
         source_end: Offset,
     ) -> Result<Offset, MirrorError> {
-        let at = MirrorPosition { leader_epoch: self.leader_epoch, end };
-        if let Some(appended) = self.partition.try_disk(|| self.partition.append_mirrored(at, &batches, source_end)) {
+        let at = MirrorPosition {
+            leader_epoch: self.leader_epoch,
+            end,
+        };
+        if let Some(appended) = self
+            .partition
+            .try_disk(|| self.partition.append_mirrored(at, &batches, source_end))
+        {
             return appended;
         }
-        let (partition, workers) = (Arc::clone(&self.partition), Arc::clone(&shared.environment.workers));
-        let append = move || workers.measure(|| partition.append_mirrored(at, &batches, source_end));
+        let (partition, workers) = (
+            Arc::clone(&self.partition),
+            Arc::clone(&shared.environment.workers),
+        );
+        let append =
+            move || workers.measure(|| partition.append_mirrored(at, &batches, source_end));
         self.partition.directory().pools().appends.run(append).await
     }
 
     /// Whether the source has had the time to remove a tombstone or a marker that this log needs.
     fn may_have_missed_deletes(&self, shared: &Shared, topic: &MirrorTopic) -> bool {
-        let time = |milliseconds: i64| Duration::from_millis(u64::try_from(milliseconds).unwrap_or(0));
-        let stored_age = || time(shared.environment.clock.now_ms().saturating_sub(topic.complete_at_ms));
-        let (config, age) = (self.partition.config(), self.progress.lock().consistent_at().map(|at| at.elapsed()));
+        let time =
+            |milliseconds: i64| Duration::from_millis(u64::try_from(milliseconds).unwrap_or(0));
+        let stored_age = || {
+            time(
+                shared
+                    .environment
+                    .clock
+                    .now_ms()
+                    .saturating_sub(topic.complete_at_ms),
+            )
+        };
+        let (config, age) = (
+            self.partition.config(),
+            self.progress.lock().consistent_at().map(|at| at.elapsed()),
+        );
         // The first copy also finds the gaps of a topic that is no longer compacted.
         (config.cleanup_policy.compact || topic.has_caught_up)
             && age.unwrap_or_else(stored_age) >= time(config.delete_retention_ms)

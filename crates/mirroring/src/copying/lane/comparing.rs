@@ -10,8 +10,12 @@ use dohle_metadata::mirrors::{CLEANUP_POLICY, RETENTION_LIMITS};
 use dohle_model::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use dohle_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use dohle_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
-use dohle_protocol::messages::{DescribeConfigsRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
+use dohle_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use dohle_protocol::messages::{
+    DescribeConfigsRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest,
+};
 use dohle_protocol::mirrors::MirrorFailureCause;
 use dohle_replication::PartitionKey;
 use dohle_seams::OffloadExt;
@@ -33,16 +37,23 @@ fn log_end(led: &LedPartition, image: &Image) -> Result<LogEnd, CopyError> {
     if led.partition.mirror_epoch() != Some(led.leader_epoch) {
         return Err(CopyError::Transient("The leader is not ready.".to_owned()));
     }
-    let (reader, offset) = (led.partition.reader(), led.partition.reader().log_end_offset());
+    let (reader, offset) = (
+        led.partition.reader(),
+        led.partition.reader().log_end_offset(),
+    );
     let unreadable = |error| CopyError::Transient(format!("The log cannot be read: {error}."));
     let batch = led.partition.batch_before(offset).map_err(unreadable)?;
     let topic = image.mirrors().topic(led.partition.topic_id());
     Ok(LogEnd {
         offset,
-        epoch: reader.leader_epoch_at(offset.plus(-1)).or_else(|| reader.latest_epoch()),
+        epoch: reader
+            .leader_epoch_at(offset.plus(-1))
+            .or_else(|| reader.latest_epoch()),
         batch,
         truncation_limit: led.partition.truncation_limit(),
-        own_start: topic.filter(|topic| topic.has_own_retention).map(|_| reader.log_start_offset()),
+        own_start: topic
+            .filter(|topic| topic.has_own_retention)
+            .map(|_| reader.log_start_offset()),
     })
 }
 
@@ -55,25 +66,45 @@ impl Lane {
         keys: &[PartitionKey],
     ) -> Result<BTreeSet<TopicId>, SourceError> {
         let image = self.shared.image.load_full();
-        let is_new = |id| image.mirrors().topic(id).is_some_and(|it| it.is_reversed && !it.has_caught_up);
-        let partitions = keys.iter().filter(|key| is_new(key.0)).map(|key| &self.partitions[key].route.led.partition);
-        let partitions: BTreeMap<_, _> = partitions.map(|it| (it.topic_partition().topic.to_string(), it)).collect();
+        let is_new = |id| {
+            image
+                .mirrors()
+                .topic(id)
+                .is_some_and(|it| it.is_reversed && !it.has_caught_up)
+        };
+        let partitions = keys
+            .iter()
+            .filter(|key| is_new(key.0))
+            .map(|key| &self.partitions[key].route.led.partition);
+        let partitions: BTreeMap<_, _> = partitions
+            .map(|it| (it.topic_partition().topic.to_string(), it))
+            .collect();
         if partitions.is_empty() {
             return Ok(BTreeSet::new());
         }
-        let copied = RETENTION_LIMITS.into_iter().filter(|name| self.source.config().copies_topic_config(name));
+        let copied = RETENTION_LIMITS
+            .into_iter()
+            .filter(|name| self.source.config().copies_topic_config(name));
         let names: Vec<_> = copied.chain([CLEANUP_POLICY]).map(str::to_owned).collect();
         let resources = partitions.keys().map(|topic| DescribeConfigsResource {
             resource_type: TOPIC,
             resource_name: topic.clone(),
             configuration_keys: Some(names.clone()),
         });
-        let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
+        let request = DescribeConfigsRequest {
+            resources: resources.collect(),
+            ..Default::default()
+        };
         let results = connection.request(&request).await?.results;
         let differing = results.iter().filter_map(|result| {
             let partition = partitions.get(&result.resource_name)?;
-            let mut values = result.configs.iter().filter_map(|it| Some((&it.name, it.value.as_ref()?)));
-            values.any(|(name, value)| keeps_more(name, value, &partition.config())).then(|| partition.topic_id())
+            let mut values = result
+                .configs
+                .iter()
+                .filter_map(|it| Some((&it.name, it.value.as_ref()?)));
+            values
+                .any(|(name, value)| keeps_more(name, value, &partition.config()))
+                .then(|| partition.topic_id())
         });
         Ok(differing.collect())
     }
@@ -85,25 +116,48 @@ impl Lane {
         keys: &[PartitionKey],
     ) -> Result<(), SourceError> {
         let unsettled = self.topics_with_former_limits(connection, keys).await?;
-        let led: Vec<_> = keys.iter().map(|key| Arc::clone(&self.partitions[key].route.led)).collect();
+        let led: Vec<_> = keys
+            .iter()
+            .map(|key| Arc::clone(&self.partitions[key].route.led))
+            .collect();
         let image = self.shared.image.load_full();
         let pool = Arc::clone(&led[0].partition.directory().pools().reads);
-        let ends: Vec<_> =
-            pool.run(move || led.iter().map(|led| (led.partition.key(), log_end(led, &image))).collect()).await;
+        let ends: Vec<_> = pool
+            .run(move || {
+                led.iter()
+                    .map(|led| (led.partition.key(), log_end(led, &image)))
+                    .collect()
+            })
+            .await;
         let (for_starts, for_epochs) = self.comparing_requests(&ends);
         // In this order, no epoch has been forgotten beyond the start that is returned.
-        let (epochs, starts) = tokio::try_join!(connection.request(&for_epochs), connection.request(&for_starts))?;
+        let (epochs, starts) = tokio::try_join!(
+            connection.request(&for_epochs),
+            connection.request(&for_starts)
+        )?;
         let key_of = |name: &str, index| Some((*self.by_name.get(name)?, PartitionIndex(index)));
         let (mut start_of, mut epoch_of) = (BTreeMap::new(), BTreeMap::new());
         for topic in starts.topics {
-            start_of.extend(topic.partitions.into_iter().map(|it| (key_of(&topic.name, it.partition_index), it)));
+            start_of.extend(
+                topic
+                    .partitions
+                    .into_iter()
+                    .map(|it| (key_of(&topic.name, it.partition_index), it)),
+            );
         }
         for topic in epochs.topics {
-            epoch_of.extend(topic.partitions.into_iter().map(|it| (key_of(&topic.topic, it.partition), it)));
+            epoch_of.extend(
+                topic
+                    .partitions
+                    .into_iter()
+                    .map(|it| (key_of(&topic.topic, it.partition), it)),
+            );
         }
         let now = Instant::now();
         for (key, own) in ends {
-            let Some(partition) = self.partitions.get_mut(&key) else { continue };
+            let Some(partition) = self.partitions.get_mut(&key) else {
+                continue;
+            };
             let step = match (own, start_of.get(&Some(key)), epoch_of.get(&Some(key))) {
                 (Err(error), ..) => Err(error),
                 _ if unsettled.contains(&key.0) => Err(CopyError::Transient(
@@ -129,23 +183,49 @@ impl Lane {
         &self,
         ends: &[(PartitionKey, Result<LogEnd, CopyError>)],
     ) -> (ListOffsetsRequest, OffsetForLeaderEpochRequest) {
-        let timeout_ms = i32::try_from(self.source.config().request_timeout.as_millis()).unwrap_or(i32::MAX);
-        let mut for_starts = ListOffsetsRequest { replica_id: CONSUMER, timeout_ms, ..ListOffsetsRequest::default() };
-        let mut for_epochs = OffsetForLeaderEpochRequest { replica_id: CONSUMER, topics: Vec::new() };
+        let timeout_ms =
+            i32::try_from(self.source.config().request_timeout.as_millis()).unwrap_or(i32::MAX);
+        let mut for_starts = ListOffsetsRequest {
+            replica_id: CONSUMER,
+            timeout_ms,
+            ..ListOffsetsRequest::default()
+        };
+        let mut for_epochs = OffsetForLeaderEpochRequest {
+            replica_id: CONSUMER,
+            topics: Vec::new(),
+        };
         for topic in ends.chunk_by(|((one, _), _), ((other, _), _)| one == other) {
             let questions = topic.iter().map(|(key @ (_, PartitionIndex(index)), own)| {
                 let current_leader_epoch = self.partitions[key].source_epoch.0;
-                let last = own.as_ref().ok().and_then(|own| own.epoch).map_or(i32::MAX, |epoch| epoch.0);
+                let last = own
+                    .as_ref()
+                    .ok()
+                    .and_then(|own| own.epoch)
+                    .map_or(i32::MAX, |epoch| epoch.0);
                 let leader_epoch = last.min(current_leader_epoch);
                 (
-                    ListOffsetsPartition { partition_index: *index, current_leader_epoch, timestamp: EARLIEST },
-                    OffsetForLeaderPartition { partition: *index, current_leader_epoch, leader_epoch },
+                    ListOffsetsPartition {
+                        partition_index: *index,
+                        current_leader_epoch,
+                        timestamp: EARLIEST,
+                    },
+                    OffsetForLeaderPartition {
+                        partition: *index,
+                        current_leader_epoch,
+                        leader_epoch,
+                    },
                 )
             });
             let ((starts, epochs), ((id, _), _)) = (questions.unzip(), &topic[0]);
             let (name, _) = self.at_source(id.0);
-            for_starts.topics.push(ListOffsetsTopic { name: name.clone(), partitions: starts });
-            for_epochs.topics.push(OffsetForLeaderTopic { topic: name, partitions: epochs });
+            for_starts.topics.push(ListOffsetsTopic {
+                name: name.clone(),
+                partitions: starts,
+            });
+            for_epochs.topics.push(OffsetForLeaderTopic {
+                topic: name,
+                partitions: epochs,
+            });
         }
         (for_starts, for_epochs)
     }
@@ -153,18 +233,36 @@ impl Lane {
 
 impl LanePartition {
     /// Sets the cursor, if the log can continue with that of the source.
-    async fn begin(&mut self, shared: &Shared, own: LogEnd, source: SourceLog) -> Result<(), CopyError> {
+    async fn begin(
+        &mut self,
+        shared: &Shared,
+        own: LogEnd,
+        source: SourceLog,
+    ) -> Result<(), CopyError> {
         if own.epoch > Some(source.leader_epoch) && self.errors < OUTDATED_LEADER_ATTEMPTS {
-            return Err(CopyError::Transient("The leader at the source is older than the last record.".to_owned()));
+            return Err(CopyError::Transient(
+                "The leader at the source is older than the last record.".to_owned(),
+            ));
         }
         let led = &self.route.led;
-        let own_end_of = |epoch| led.partition.reader().end_offset_for_epoch(epoch).map(|(_, end)| end);
+        let own_end_of = |epoch| {
+            led.partition
+                .reader()
+                .end_offset_for_epoch(epoch)
+                .map(|(_, end)| end)
+        };
         if let Err(failure) = compare_epochs(own, source, own_end_of) {
             return Err(CopyError::Failed(led.with_open_transactions(failure).await));
         }
-        let gap_end = (own.offset < source.start && led.may_pass_gap(shared, own.offset)).then_some(source.start);
+        let gap_end = (own.offset < source.start && led.may_pass_gap(shared, own.offset))
+            .then_some(source.start);
         let end = if own.offset < source.start && gap_end.is_none() {
-            led.skip_or_fail(shared, own.offset, Failure::overtaken(own.offset, source.start)).await?
+            led.skip_or_fail(
+                shared,
+                own.offset,
+                Failure::overtaken(own.offset, source.start),
+            )
+            .await?
         } else {
             own.offset
         };
@@ -172,9 +270,17 @@ impl LanePartition {
         if led.partition.directory().is_almost_full() {
             led.follow_start(shared, source.start);
         }
-        let unconfirmed = own.batch.filter(|it| end > source.start && !is_for_skipped_offsets(it));
-        self.cursor =
-            Some(Cursor { end, unconfirmed, source_offsets: None, uncommitted: (end, 0), gap_end, doubted: None });
+        let unconfirmed = own
+            .batch
+            .filter(|it| end > source.start && !is_for_skipped_offsets(it));
+        self.cursor = Some(Cursor {
+            end,
+            unconfirmed,
+            source_offsets: None,
+            uncommitted: (end, 0),
+            gap_end,
+            doubted: None,
+        });
         Ok(())
     }
 }
@@ -188,14 +294,23 @@ impl LedPartition {
         }
         let find = move || {
             let reader = partition.reader();
-            if reader.is_remote(cut) { None } else { reader.open_transaction_at(cut).ok() }
+            if reader.is_remote(cut) {
+                None
+            } else {
+                reader.open_transaction_at(cut).ok()
+            }
         };
         match self.partition.directory().pools().reads.run(find).await {
             Some(None) => {}
             Some(Some(first)) => {
-                failure.message += &format!(" The source decides anew about the transactions from offset {first} on.");
+                failure.message += &format!(
+                    " The source decides anew about the transactions from offset {first} on."
+                );
             }
-            None => failure.message += " The source decides anew about any transaction that is open there.",
+            None => {
+                failure.message +=
+                    " The source decides anew about any transaction that is open there."
+            }
         }
         failure
     }

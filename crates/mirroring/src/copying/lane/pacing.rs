@@ -20,7 +20,11 @@ pub(super) struct FetchSize {
 
 impl FetchSize {
     pub(super) fn new(configured_bytes: i32) -> Self {
-        Self { size_bytes: configured_bytes, configured_bytes, held_until: None }
+        Self {
+            size_bytes: configured_bytes,
+            configured_bytes,
+            held_until: None,
+        }
     }
 
     pub(super) fn bytes(self) -> i32 {
@@ -29,7 +33,9 @@ impl FetchSize {
 
     /// The source has records, and has returned none although its response had room.
     pub(super) fn on_starved(&mut self, now: Instant) {
-        self.size_bytes = (self.size_bytes / 4).max(SIZE_BYTES_MIN).min(self.configured_bytes);
+        self.size_bytes = (self.size_bytes / 4)
+            .max(SIZE_BYTES_MIN)
+            .min(self.configured_bytes);
         self.held_until = Some(now + HOLD_TIME);
     }
 

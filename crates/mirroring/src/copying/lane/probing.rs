@@ -36,7 +36,11 @@ impl Lane {
                     let problem = format!(
                         "Its next batch is too large: {reason}. Raise memory.limit.bytes, or else mirror.fetch.max.bytes."
                     );
-                    self.settle(*key, Err(CopyError::Transient(problem)), Instant::now() + PROBE_INTERVAL);
+                    self.settle(
+                        *key,
+                        Err(CopyError::Transient(problem)),
+                        Instant::now() + PROBE_INTERVAL,
+                    );
                 }
                 Err(error) => return Err(error),
             }
@@ -45,10 +49,17 @@ impl Lane {
     }
 
     /// A lane fetches its own last batch again before the next one, and either may be too large.
-    async fn fetch_alone(&self, connection: &SourceConnection, key: PartitionKey) -> Result<(), SourceError> {
+    async fn fetch_alone(
+        &self,
+        connection: &SourceConnection,
+        key: PartitionKey,
+    ) -> Result<(), SourceError> {
         let (partition, (topic, topic_id)) = (&self.partitions[&key], self.at_source(key.0.0));
         let first = self.session.position(key).map(|(_, offset, _)| offset);
-        let next = partition.cursor.as_ref().map(|cursor| cursor.gap_end.unwrap_or(cursor.end));
+        let next = partition
+            .cursor
+            .as_ref()
+            .map(|cursor| cursor.gap_end.unwrap_or(cursor.end));
         for offset in first.into_iter().chain(next).collect::<BTreeSet<_>>() {
             let partitions = vec![FetchPartition {
                 partition: key.1.0,
@@ -57,9 +68,19 @@ impl Lane {
                 partition_max_bytes: 1,
                 ..FetchPartition::default()
             }];
-            let topics = vec![FetchTopic { topic: topic.clone(), topic_id, partitions }];
-            let request = FetchRequest { max_bytes: 1, topics, ..FetchRequest::default() };
-            connection.request_at_most(self.fetch_version_max(), &request).await?;
+            let topics = vec![FetchTopic {
+                topic: topic.clone(),
+                topic_id,
+                partitions,
+            }];
+            let request = FetchRequest {
+                max_bytes: 1,
+                topics,
+                ..FetchRequest::default()
+            };
+            connection
+                .request_at_most(self.fetch_version_max(), &request)
+                .await?;
         }
         Ok(())
     }

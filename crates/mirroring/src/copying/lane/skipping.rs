@@ -20,7 +20,10 @@ impl LedPartition {
     /// The failure from which an operator lets this leader recover.
     fn recovery<'a>(&self, image: &'a Image) -> Option<&'a MirrorFailure> {
         let (id, index) = self.partition.key();
-        image.mirrors().last_failure(id, index).filter(|it| it.recovery_epoch == Some(self.leader_epoch))
+        image
+            .mirrors()
+            .last_failure(id, index)
+            .filter(|it| it.recovery_epoch == Some(self.leader_epoch))
     }
 
     fn is_empty_at(&self, end: Offset) -> bool {
@@ -29,9 +32,16 @@ impl LedPartition {
 
     /// Whether an operator lets the log keep its records, and continue at the start of a source that has overtaken it.
     pub(super) fn may_pass_gap(&self, shared: &Shared, end: Offset) -> bool {
-        let (image, is_compacted) = (shared.image.load(), self.partition.config().cleanup_policy.compact);
-        let has_own_retention = copied_topic(&image, self.partition.key()).is_some_and(|it| it.has_own_retention);
-        let cause = self.recovery(&image).map(|it| it.cause).filter(|it| *it == MirrorFailureCause::Overtaken);
+        let (image, is_compacted) = (
+            shared.image.load(),
+            self.partition.config().cleanup_policy.compact,
+        );
+        let has_own_retention =
+            copied_topic(&image, self.partition.key()).is_some_and(|it| it.has_own_retention);
+        let cause = self
+            .recovery(&image)
+            .map(|it| it.cause)
+            .filter(|it| *it == MirrorFailureCause::Overtaken);
         cause.is_some_and(|cause| cause.keeps_records(has_own_retention, is_compacted))
             && !self.is_empty_at(end)
             && !self.progress.lock().has_caught_up()
@@ -48,16 +58,26 @@ impl LedPartition {
 
     /// The first of `batches` behind a gap that compaction does not explain, with its position. Kafka answers for a
     /// batch with a damaged offset or length, and for a lost segment, with the records after it.
-    pub(super) fn unexplained_gap(&self, shared: &Shared, end: Offset, batches: &[u8]) -> Option<(usize, BatchHeader)> {
-        let (policy, reader) = (self.partition.config().cleanup_policy, self.partition.reader());
+    pub(super) fn unexplained_gap(
+        &self,
+        shared: &Shared,
+        end: Offset,
+        batches: &[u8],
+    ) -> Option<(usize, BatchHeader)> {
+        let (policy, reader) = (
+            self.partition.config().cleanup_policy,
+            self.partition.reader(),
+        );
         if policy.compact || !policy.delete || !has_gap(batches, end) {
             return None;
         }
         let mut progress = self.progress.lock();
         progress.has_seen_compaction |= looks_compacted(batches, end);
-        let was_compacted = progress.has_seen_compaction || reader.cleaned_end() > reader.local_log_start_offset();
-        batch_behind_gap(batches, end)
-            .filter(|_| !was_compacted && shared.source.load().config().delete_retention_check_enable)
+        let was_compacted =
+            progress.has_seen_compaction || reader.cleaned_end() > reader.local_log_start_offset();
+        batch_behind_gap(batches, end).filter(|_| {
+            !was_compacted && shared.source.load().config().delete_retention_check_enable
+        })
     }
 
     /// Continues behind a damaged batch or a gap, if an operator has permitted exactly that. The fetched `bytes` have
@@ -71,13 +91,23 @@ impl LedPartition {
     ) -> Result<Offset, CopyError> {
         let image = shared.image.load_full();
         let topic = copied_topic(&image, self.partition.key()).ok_or(MirrorError::Outdated)?;
-        let is_planned =
-            |it: &MirrorFailure| (it.cause, it.recovery_offset) == (failure.cause, failure.recovery_offset);
+        let is_planned = |it: &MirrorFailure| {
+            (it.cause, it.recovery_offset) == (failure.cause, failure.recovery_offset)
+        };
         if failure.recovery_offset <= end || !self.recovery(&image).is_some_and(is_planned) {
             return Err(CopyError::Failed(failure));
         }
-        let epoch = BatchHeader::decode(bytes).ok().map(|header| LeaderEpoch(header.partition_leader_epoch));
-        let passed = self.pass(end, failure.recovery_offset, epoch.filter(|it| *it < topic.base_epoch), false).await?;
+        let epoch = BatchHeader::decode(bytes)
+            .ok()
+            .map(|header| LeaderEpoch(header.partition_leader_epoch));
+        let passed = self
+            .pass(
+                end,
+                failure.recovery_offset,
+                epoch.filter(|it| *it < topic.base_epoch),
+                false,
+            )
+            .await?;
         passed.ok_or(CopyError::Failed(failure))
     }
 
@@ -88,7 +118,13 @@ impl LedPartition {
         epoch: Option<LeaderEpoch>,
         aborts: bool,
     ) -> Result<Option<Offset>, MirrorError> {
-        let (partition, at) = (Arc::clone(&self.partition), MirrorPosition { leader_epoch: self.leader_epoch, end });
+        let (partition, at) = (
+            Arc::clone(&self.partition),
+            MirrorPosition {
+                leader_epoch: self.leader_epoch,
+                end,
+            },
+        );
         let pass = move || partition.pass_mirrored(at, to, epoch, aborts);
         let passed = self.partition.directory().pools().upkeep.run(pass).await?;
         if passed.is_some() {
@@ -115,7 +151,8 @@ impl LedPartition {
         // Kafka Streams often deletes these records within a round trip.
         let name = &self.partition.topic_partition().topic;
         let is_purged = topic.follows_log_start()
-            && (name.ends_with("-repartition") || is_repartition_topic(name, self.partition.config().segment_bytes));
+            && (name.ends_with("-repartition")
+                || is_repartition_topic(name, self.partition.config().segment_bytes));
         let is_permitted = match failure.cause {
             MirrorFailureCause::OldFormat => {
                 !has_caught_up && is_empty && recovery.is_some_and(|it| it.cause == failure.cause)
@@ -132,10 +169,17 @@ impl LedPartition {
             return Err(CopyError::Failed(failure));
         }
         if end.0 > 0 && !is_purged {
-            let (topic_partition, to) = (self.partition.topic_partition(), failure.recovery_offset.0);
+            let (topic_partition, to) =
+                (self.partition.topic_partition(), failure.recovery_offset.0);
             tracing::warn!(%topic_partition, to, reason = failure.message, "a mirror that has not caught up yet skips offsets");
         }
-        let (partition, at) = (Arc::clone(&self.partition), MirrorPosition { leader_epoch: self.leader_epoch, end });
+        let (partition, at) = (
+            Arc::clone(&self.partition),
+            MirrorPosition {
+                leader_epoch: self.leader_epoch,
+                end,
+            },
+        );
         let skip = move || partition.skip_mirrored(at, failure.recovery_offset);
         Ok(self.partition.directory().pools().upkeep.run(skip).await?)
     }

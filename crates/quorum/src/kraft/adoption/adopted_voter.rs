@@ -49,14 +49,21 @@ impl AdoptedVoter {
     fn parse(bytes: &[u8]) -> Option<Self> {
         let file: Value = serde_json::from_slice(bytes).ok()?;
         let number = |name: &str| file.get(name)?.as_u64();
-        let level = |(name, level): (&String, &Value)| Some((name.clone(), i16::try_from(level.as_i64()?).ok()?));
+        let level = |(name, level): (&String, &Value)| {
+            Some((name.clone(), i16::try_from(level.as_i64()?).ok()?))
+        };
         number("version").filter(|version| *version == 0)?;
         Some(Self {
             last: log_id(number("lastEpoch")?, number("lastOffset")?),
             last_written_at_ms: file.get("lastTimestamp")?.as_i64()?,
             checkpoint_end: number("checkpointEndOffset")?,
             epoch: number("leaderEpoch")?,
-            highest_levels: file.get("highestLevels")?.as_object()?.iter().map(level).collect::<Option<_>>()?,
+            highest_levels: file
+                .get("highestLevels")?
+                .as_object()?
+                .iter()
+                .map(level)
+                .collect::<Option<_>>()?,
             kafka_committed_in: number("kafkaCommittedInEpoch")?,
             is_finalized: file.get("finalized")?.as_bool()?,
         })

@@ -16,16 +16,22 @@ const SETTLE: &str = "Start this controller with Dohle again, while a majority o
 #[derive(Debug, thiserror::Error)]
 pub enum AdoptionError {
     /// There is nothing to adopt.
-    #[error("{0} holds no metadata of an Apache Kafka. Folders that are only formatted need no adoption")]
+    #[error(
+        "{0} holds no metadata of an Apache Kafka. Folders that are only formatted need no adoption"
+    )]
     NotKafkas(PathBuf),
     /// It has been adopted already, or has never belonged to an Apache Kafka.
     #[error("{0} belongs to Dohle already: start the node with `dohle server --config FILE`")]
     Dohles(PathBuf),
     /// It is on its way back to an Apache Kafka.
-    #[error("{0}: `dohle storage release` was interrupted. Run it again first: it continues where it stopped")]
+    #[error(
+        "{0}: `dohle storage release` was interrupted. Run it again first: it continues where it stopped"
+    )]
     Releasing(PathBuf),
     /// The metadata is incomplete or damaged, for example because Apache Kafka is still to recover it.
-    #[error("{0}. If Apache Kafka can read its metadata, start it once, shut it down cleanly, and try again")]
+    #[error(
+        "{0}. If Apache Kafka can read its metadata, start it once, shut it down cleanly, and try again"
+    )]
     Damaged(String),
     /// Other controllers have a vote, and this node has both roles.
     #[error(
@@ -63,7 +69,9 @@ pub enum AdoptionError {
     )]
     NotVoter(i32),
     /// A feature has a level that this release does not support.
-    #[error("{0}. Lower the level with `kafka-features.sh downgrade`, or use a later release of Dohle")]
+    #[error(
+        "{0}. Lower the level with `kafka-features.sh downgrade`, or use a later release of Dohle"
+    )]
     Level(ReplayError),
     /// The level of `metadata.version` is below that of Kafka 3.9.
     #[error(
@@ -71,7 +79,9 @@ pub enum AdoptionError {
     )]
     EarlyMetadataVersion(i16),
     /// ZooKeeper is still in use.
-    #[error("the migration from ZooKeeper is unfinished: start Apache Kafka again, and finalize it")]
+    #[error(
+        "the migration from ZooKeeper is unfinished: start Apache Kafka again, and finalize it"
+    )]
     Migrating,
     /// Only an adopted voter has a way back to end.
     #[error(
@@ -97,7 +107,9 @@ pub enum AdoptionError {
     )]
     OpenTransaction,
     /// There is metadata that this release does not serve.
-    #[error("this release does not support what the cluster uses: {found}. Remove it with Apache Kafka's tools first")]
+    #[error(
+        "this release does not support what the cluster uses: {found}. Remove it with Apache Kafka's tools first"
+    )]
     Unserved {
         /// What was found.
         found: String,
@@ -142,7 +154,10 @@ impl AdoptionError {
     pub(crate) fn storage(path: &Path) -> impl Fn(io::Error) -> Self {
         move |source| match source.kind() {
             io::ErrorKind::InvalidData => Self::Damaged(source.to_string()),
-            _ => Self::Storage { path: path.to_owned(), source },
+            _ => Self::Storage {
+                path: path.to_owned(),
+                source,
+            },
         }
     }
 }
@@ -169,10 +184,14 @@ pub enum ReleaseError {
     )]
     TieredTopic(String),
     /// This mirror, and perhaps others, would end without the reset of its producers.
-    #[error("Apache Kafka cannot continue the mirror {0}. End it with `dohle mirror stop` and `dohle mirror delete`")]
+    #[error(
+        "Apache Kafka cannot continue the mirror {0}. End it with `dohle mirror stop` and `dohle mirror delete`"
+    )]
     Mirror(String),
     /// This topic, and perhaps others, would admit producers again.
-    #[error("the topic {0} is read-only, and Apache Kafka would admit producers. Run `dohle mirror writable` first")]
+    #[error(
+        "the topic {0} is read-only, and Apache Kafka would admit producers. Run `dohle mirror writable` first"
+    )]
     ReadOnlyTopic(String),
     /// These brokers would serve Apache Kafka's tiered topics from a bucket with another layout.
     #[error(
@@ -187,7 +206,9 @@ pub enum ReleaseError {
     )]
     NotAdoptedVoter(PathBuf),
     /// The way back has ended.
-    #[error("{0} was finalized with `dohle storage adopt --finalize`, and cannot return to Apache Kafka")]
+    #[error(
+        "{0} was finalized with `dohle storage adopt --finalize`, and cannot return to Apache Kafka"
+    )]
     Finalized(PathBuf),
     /// The brokers of these nodes would lose their controller.
     #[error(
@@ -213,7 +234,9 @@ pub enum ReleaseError {
         voters: Vec<i32>,
     },
     /// The log has an end that may be neither put into a checkpoint nor dropped.
-    #[error("the entries {from} to {to} of the metadata log are not known to be committed. {SETTLE}")]
+    #[error(
+        "the entries {from} to {to} of the metadata log are not known to be committed. {SETTLE}"
+    )]
     Uncommitted {
         /// The index of the first such entry.
         from: u64,

@@ -27,31 +27,62 @@ impl Finalization {
     /// # Errors
     /// If it is not an adopted voter, or if not all voters are known to run this broker: it could be left alone among
     /// them.
-    pub fn plan(disk: &Arc<dyn Disk>, metadata_directory: &Path, open_store: Opener<'_>) -> Result<Self, ReleaseError> {
+    pub fn plan(
+        disk: &Arc<dyn Disk>,
+        metadata_directory: &Path,
+        open_store: Opener<'_>,
+    ) -> Result<Self, ReleaseError> {
         let folder = metadata_directory.join(METADATA_FOLDER);
         let adopted = match owner(&**disk, metadata_directory)? {
-            Owner::Dohle => AdoptedVoter::read(&**disk, &folder).map_err(QuorumError::storage(&folder))?,
-            Owner::Adopting => return Err(QuorumError::Interrupted { path: folder, command: "adopt" }.into()),
-            Owner::Releasing => return Err(QuorumError::Interrupted { path: folder, command: "release" }.into()),
+            Owner::Dohle => {
+                AdoptedVoter::read(&**disk, &folder).map_err(QuorumError::storage(&folder))?
+            }
+            Owner::Adopting => {
+                return Err(QuorumError::Interrupted {
+                    path: folder,
+                    command: "adopt",
+                }
+                .into());
+            }
+            Owner::Releasing => {
+                return Err(QuorumError::Interrupted {
+                    path: folder,
+                    command: "release",
+                }
+                .into());
+            }
             Owner::Kafka | Owner::Nobody | Owner::StoreMissing => None,
         };
-        let Some(adopted) = adopted else { return Err(AdoptionError::NothingToFinalize(folder).into()) };
+        let Some(adopted) = adopted else {
+            return Err(AdoptionError::NothingToFinalize(folder).into());
+        };
         if !adopted.is_finalized {
             let OwnLog { end, committed, .. } = OwnLog::read(disk, &folder, open_store)?;
             // Registrations from before the adoption, or from before Apache Kafka has led again, are out of date.
             let committed = committed.filter(|committed| !adopted.is_superseded(&committed.last));
             let committed = committed.filter(|committed| committed.last > adopted.last);
             let runs_dohle = |id: &i32| {
-                let registration = committed.as_ref().and_then(|committed| committed.contents.image.controller(*id));
+                let registration = committed
+                    .as_ref()
+                    .and_then(|committed| committed.contents.image.controller(*id));
                 registration.is_some_and(|it| it.features.contains_key(READABLE_RECORDS.0))
             };
-            let others: Vec<i32> =
-                end.contents.membership.voter_ids().map(|voter| voter.id).filter(|id| !runs_dohle(id)).collect();
+            let others: Vec<i32> = end
+                .contents
+                .membership
+                .voter_ids()
+                .map(|voter| voter.id)
+                .filter(|id| !runs_dohle(id))
+                .collect();
             if !others.is_empty() {
                 return Err(AdoptionError::UnconvertedVoters(others).into());
             }
         }
-        Ok(Self { disk: Arc::clone(disk), folder, adopted })
+        Ok(Self {
+            disk: Arc::clone(disk),
+            folder,
+            adopted,
+        })
     }
 
     /// Whether the way back had ended before. At most Apache Kafka's files are left to delete.
@@ -66,7 +97,11 @@ impl Finalization {
     /// The disk's error. It can be planned again.
     pub fn carry_out(&self) -> Result<(), ReleaseError> {
         let steps = || {
-            AdoptedVoter { is_finalized: true, ..self.adopted.clone() }.write(&*self.disk, &self.folder)?;
+            AdoptedVoter {
+                is_finalized: true,
+                ..self.adopted.clone()
+            }
+            .write(&*self.disk, &self.folder)?;
             remove_folder(&*self.disk, &self.folder.join(KEPT_FOLDER))?;
             self.disk.sync_directory(&self.folder)
         };

@@ -46,7 +46,10 @@ impl KafkaMetadata {
     fn of(translator: &Translator) -> Option<Self> {
         Some(Self {
             image: Arc::clone(translator.image()),
-            last: log_id(u64::try_from(translator.epoch()).ok()?, u64::try_from(translator.end_offset() - 1).ok()?),
+            last: log_id(
+                u64::try_from(translator.epoch()).ok()?,
+                u64::try_from(translator.end_offset() - 1).ok()?,
+            ),
             last_written_at_ms: translator.last_written_at_ms(),
             lowered: translator.lowered().clone(),
             quorum: translator.quorum().clone(),
@@ -62,9 +65,17 @@ pub(crate) fn read(disk: &Arc<dyn Disk>, folder: &Path) -> Result<KafkaMetadata,
 /// Reads the checkpoint and the log in `folder`. Blocks.
 pub(crate) fn read_log(disk: &Arc<dyn Disk>, folder: &Path) -> Result<KafkaLog, AdoptionError> {
     let names = list(&**disk, folder).map_err(AdoptionError::storage(folder))?;
-    let names: Vec<String> = names.into_iter().filter(|entry| !entry.is_directory).map(|entry| entry.name).collect();
+    let names: Vec<String> = names
+        .into_iter()
+        .filter(|entry| !entry.is_directory)
+        .map(|entry| entry.name)
+        .collect();
     let mut translator = Translator::default();
-    if let Some(((end, epoch), name)) = names.iter().filter_map(|name| Some((parse_position(name)?, name))).max() {
+    if let Some(((end, epoch), name)) = names
+        .iter()
+        .filter_map(|name| Some((parse_position(name)?, name)))
+        .max()
+    {
         let path = folder.join(name);
         let (Ok(end), Ok(epoch)) = (i64::try_from(end), i32::try_from(epoch)) else {
             return Err(AdoptionError::damaged(&path, "its position is too large"));
@@ -74,29 +85,46 @@ pub(crate) fn read_log(disk: &Arc<dyn Disk>, folder: &Path) -> Result<KafkaLog, 
             batches.push(batch);
             Ok(())
         })?;
-        translator = Translator::from_checkpoint(end, epoch, &batches).map_err(|error| refusal(&path, error))?;
+        translator = Translator::from_checkpoint(end, epoch, &batches)
+            .map_err(|error| refusal(&path, error))?;
     }
     let (checkpoint, checkpoint_epoch) = (KafkaMetadata::of(&translator), translator.epoch());
 
-    let base_offset = |name: &str| name.strip_suffix(".log").filter(|digits| digits.len() == 20)?.parse::<i64>().ok();
-    let segments: Vec<(i64, &String)> = names.iter().filter_map(|name| Some((base_offset(name)?, name))).collect();
+    let base_offset = |name: &str| {
+        name.strip_suffix(".log")
+            .filter(|digits| digits.len() == 20)?
+            .parse::<i64>()
+            .ok()
+    };
+    let segments: Vec<(i64, &String)> = names
+        .iter()
+        .filter_map(|name| Some((base_offset(name)?, name)))
+        .collect();
     let mut batches = Vec::new();
     for (number, (_, name)) in segments.iter().enumerate() {
         // The checkpoint includes earlier ones.
-        if segments.get(number + 1).is_some_and(|(next, _)| *next <= translator.end_offset()) {
+        if segments
+            .get(number + 1)
+            .is_some_and(|(next, _)| *next <= translator.end_offset())
+        {
             continue;
         }
         let path = folder.join(name);
         for_each_batch(disk, &path, &mut |header, batch| {
             // A follower that has received a checkpoint may have ended before it removed its diverging log.
             if header.partition_leader_epoch >= checkpoint_epoch {
-                batches.extend(translator.translate(&batch).map_err(|error| refusal(&path, error))?);
+                batches.extend(
+                    translator
+                        .translate(&batch)
+                        .map_err(|error| refusal(&path, error))?,
+                );
             }
             Ok(())
         })?;
     }
 
-    let end = KafkaMetadata::of(&translator).ok_or_else(|| AdoptionError::damaged(folder, "there are no records"))?;
+    let end = KafkaMetadata::of(&translator)
+        .ok_or_else(|| AdoptionError::damaged(folder, "there are no records"))?;
     if translator.is_in_transaction() {
         return Err(AdoptionError::OpenTransaction);
     }
@@ -105,9 +133,16 @@ pub(crate) fn read_log(disk: &Arc<dyn Disk>, folder: &Path) -> Result<KafkaLog, 
     }
     // Another metadata.version may give the same records another meaning.
     if let Some((feature, level)) = end.lowered.get_key_value(features::METADATA_VERSION) {
-        return Err(AdoptionError::Level(ReplayError::FeatureLevel { feature: feature.clone(), level: *level }));
+        return Err(AdoptionError::Level(ReplayError::FeatureLevel {
+            feature: feature.clone(),
+            level: *level,
+        }));
     }
-    Ok(KafkaLog { checkpoint, batches, end })
+    Ok(KafkaLog {
+        checkpoint,
+        batches,
+        end,
+    })
 }
 
 fn for_each_batch(
@@ -115,7 +150,10 @@ fn for_each_batch(
     path: &Path,
     take: &mut dyn FnMut(BatchHeader, Bytes) -> Result<(), AdoptionError>,
 ) -> Result<(), AdoptionError> {
-    let file = SnapshotFile { disk: Arc::clone(disk), path: path.to_owned() };
+    let file = SnapshotFile {
+        disk: Arc::clone(disk),
+        path: path.to_owned(),
+    };
     let mut batches = file.batches().map_err(AdoptionError::storage(path))?;
     while let Some((header, batch)) = batches.next().map_err(AdoptionError::storage(path))? {
         take(header, batch)?;
@@ -126,9 +164,15 @@ fn for_each_batch(
 fn refusal(path: &Path, error: TranslationError) -> AdoptionError {
     match error {
         TranslationError::Damaged(reason) => AdoptionError::damaged(path, &reason),
-        TranslationError::UnknownRecord { offset, kind, version } => {
-            AdoptionError::UnknownRecord { offset, kind, version }
-        }
+        TranslationError::UnknownRecord {
+            offset,
+            kind,
+            version,
+        } => AdoptionError::UnknownRecord {
+            offset,
+            kind,
+            version,
+        },
         TranslationError::Record { offset, source } => AdoptionError::Record { offset, source },
     }
 }

@@ -50,8 +50,8 @@ use crate::consensus::replica::{Member, ReplicaKey};
 use crate::consensus::types::{LogId, Membership, StoredMembership, Vote};
 use crate::error::QuorumError;
 use crate::store::folder::{
-    ADOPTION_FOLDER, KAFKAS_VOTE, KEPT_FOLDER, METADATA_FOLDER, OWNED, Owner, RELEASE_FOLDER, STORE_FOLDER, list,
-    owner, remove_folder,
+    ADOPTION_FOLDER, KAFKAS_VOTE, KEPT_FOLDER, METADATA_FOLDER, OWNED, Owner, RELEASE_FOLDER,
+    STORE_FOLDER, list, owner, remove_folder,
 };
 use crate::store::log_store::position;
 use crate::store::own_log::{Opener, OwnLog};
@@ -118,8 +118,14 @@ impl Adoption {
     ///
     /// # Errors
     /// If it cannot be adopted; see [`AdoptionError`].
-    pub fn plan(disk: &Arc<dyn Disk>, metadata_directory: &Path, replica: ReplicaKey) -> Result<Self, AdoptionError> {
-        Self::plan_with(disk, metadata_directory, &|folder| find(disk, folder, replica))
+    pub fn plan(
+        disk: &Arc<dyn Disk>,
+        metadata_directory: &Path,
+        replica: ReplicaKey,
+    ) -> Result<Self, AdoptionError> {
+        Self::plan_with(disk, metadata_directory, &|folder| {
+            find(disk, folder, replica)
+        })
     }
 
     /// Like [`plan`](Self::plan), for one voter of a quorum whose other voters and brokers may be running.
@@ -132,7 +138,9 @@ impl Adoption {
         replica: ReplicaKey,
         config: &ServerConfig,
     ) -> Result<Self, AdoptionError> {
-        Self::plan_with(disk, metadata_directory, &|folder| voter::find(disk, folder, replica, config))
+        Self::plan_with(disk, metadata_directory, &|folder| {
+            voter::find(disk, folder, replica, config)
+        })
     }
 
     /// Checks that the controller in a metadata log directory, which the caller has locked, can serve a broker in its
@@ -147,14 +155,22 @@ impl Adoption {
         open_store: Opener<'_>,
     ) -> Result<(), ReleaseError> {
         let folder = metadata_directory.join(METADATA_FOLDER);
-        let adopted = AdoptedVoter::read(&**disk, &folder).map_err(QuorumError::storage(&folder))?;
-        let Some(adopted) = adopted.filter(|adopted| !adopted.is_finalized) else { return Ok(()) };
+        let adopted =
+            AdoptedVoter::read(&**disk, &folder).map_err(QuorumError::storage(&folder))?;
+        let Some(adopted) = adopted.filter(|adopted| !adopted.is_finalized) else {
+            return Ok(());
+        };
         let OwnLog { end, .. } = OwnLog::read(disk, &folder, open_store)?;
         let is_alone = end.contents.membership.voter_ids().count() == 1;
         // Only a leader of this broker adds entries. Its term may be one that Apache Kafka's last voter has reached in
         // vain.
-        let has_followed = end.last.leader_id.term > adopted.last.leader_id.term && !adopted.is_superseded(&end.last);
-        if is_alone || has_followed { Ok(()) } else { Err(AdoptionError::NotTakenOver.into()) }
+        let has_followed = end.last.leader_id.term > adopted.last.leader_id.term
+            && !adopted.is_superseded(&end.last);
+        if is_alone || has_followed {
+            Ok(())
+        } else {
+            Err(AdoptionError::NotTakenOver.into())
+        }
     }
 
     fn plan_with(
@@ -168,17 +184,27 @@ impl Adoption {
             Ok(Owner::Adopting) => None,
             Ok(Owner::Dohle) => return Err(AdoptionError::Dohles(folder)),
             Ok(Owner::Releasing) => return Err(AdoptionError::Releasing(folder)),
-            Ok(Owner::Nobody | Owner::StoreMissing) => return Err(AdoptionError::NotKafkas(folder)),
-            Err(QuorumError::Storage { path, source }) => return Err(AdoptionError::Storage { path, source }),
+            Ok(Owner::Nobody | Owner::StoreMissing) => {
+                return Err(AdoptionError::NotKafkas(folder));
+            }
+            Err(QuorumError::Storage { path, source }) => {
+                return Err(AdoptionError::Storage { path, source });
+            }
             Err(other) => return Err(AdoptionError::Damaged(other.to_string())),
         };
-        Ok(Self { disk: Arc::clone(disk), folder, found })
+        Ok(Self {
+            disk: Arc::clone(disk),
+            folder,
+            found,
+        })
     }
 
     /// What was found. `None` if an earlier attempt was interrupted after it had decided: only its last steps are left.
     #[must_use]
     pub fn found(&self) -> Option<AdoptedMetadata> {
-        let AdoptionSource { metadata, epoch, .. } = self.found.as_ref()?;
+        let AdoptionSource {
+            metadata, epoch, ..
+        } = self.found.as_ref()?;
         let image = &metadata.image;
         let new_level = |name: &str| image.feature_level(name).unwrap_or(0);
         Some(AdoptedMetadata {
@@ -186,8 +212,16 @@ impl Adoption {
             epoch: *epoch,
             topics: image.topic_count(),
             partitions: image.partitions().count(),
-            lowered: metadata.lowered.iter().map(|(name, level)| (name.clone(), *level, new_level(name))).collect(),
-            ineffective_networks: if features::has_cidr_hosts(image) { BTreeSet::new() } else { networks(image) },
+            lowered: metadata
+                .lowered
+                .iter()
+                .map(|(name, level)| (name.clone(), *level, new_level(name)))
+                .collect(),
+            ineffective_networks: if features::has_cidr_hosts(image) {
+                BTreeSet::new()
+            } else {
+                networks(image)
+            },
         })
     }
 
@@ -208,14 +242,22 @@ impl Adoption {
         let storage = AdoptionError::storage(&self.folder);
         if let Some(found) = &self.found {
             self.prepare(found, open_store).map_err(&storage)?;
-            self.disk.replace_file(&self.folder.join(KAFKAS_VOTE), OWNED).map_err(&storage)?;
+            self.disk
+                .replace_file(&self.folder.join(KAFKAS_VOTE), OWNED)
+                .map_err(&storage)?;
         }
         self.complete().map_err(&storage)
     }
 
     fn prepare(
         &self,
-        AdoptionSource { metadata, epoch, key, converted, adopted }: &AdoptionSource,
+        AdoptionSource {
+            metadata,
+            epoch,
+            key,
+            converted,
+            adopted,
+        }: &AdoptionSource,
         open_store: &dyn Fn(&Path) -> io::Result<Arc<dyn MetadataLogStore>>,
     ) -> io::Result<()> {
         let (disk, folder) = (&self.disk, &self.folder);
@@ -232,7 +274,10 @@ impl Adoption {
 
         disk.create_directories(&store_folder)?;
         // The vote is spent, because Apache Kafka may have given it.
-        let mut values = vec![(StoredValue::Vote, codec::encode_vote(&Vote::new(*epoch, *key)))];
+        let mut values = vec![(
+            StoredValue::Vote,
+            codec::encode_vote(&Vote::new(*epoch, *key)),
+        )];
         if let Some((last, contents)) = &converted.snapshot {
             snapshot::write(disk, &adoption, Some(last), contents)?;
             values.push((StoredValue::Purged, codec::encode_log_id(last)));
@@ -244,7 +289,11 @@ impl Adoption {
         }
         write_store(
             &*open_store(&store_folder)?,
-            Change { removed: None, appended: converted.entries.clone(), values },
+            Change {
+                removed: None,
+                appended: converted.entries.clone(),
+                values,
+            },
         )?;
         for path in [&store_folder, &adoption, folder] {
             disk.sync_directory(path)?;
@@ -257,7 +306,9 @@ impl Adoption {
         let (disk, folder) = (&self.disk, &self.folder);
         let adoption = folder.join(ADOPTION_FOLDER);
         // Without a snapshot, the store of a voter has the whole log.
-        if snapshot::newest(disk, &adoption, true)?.is_none() && AdoptedVoter::read(&**disk, &adoption)?.is_none() {
+        if snapshot::newest(disk, &adoption, true)?.is_none()
+            && AdoptedVoter::read(&**disk, &adoption)?.is_none()
+        {
             let reason = format!("the snapshot in {} is missing", adoption.display());
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
@@ -270,71 +321,114 @@ impl Adoption {
 
 /// The networks that are hosts of ACLs.
 fn networks(image: &Image) -> BTreeSet<String> {
-    image.acls().for_networks().map(|acl| acl.host.clone()).collect()
+    image
+        .acls()
+        .for_networks()
+        .map(|acl| acl.host.clone())
+        .collect()
 }
 
-fn find(disk: &Arc<dyn Disk>, folder: &Path, replica: ReplicaKey) -> Result<AdoptionSource, AdoptionError> {
+fn find(
+    disk: &Arc<dyn Disk>,
+    folder: &Path,
+    replica: ReplicaKey,
+) -> Result<AdoptionSource, AdoptionError> {
     let vote = read_vote(&**disk, folder)?;
     let metadata = kafkas_log::read(disk, folder)?;
-    let logged = metadata.quorum.voters.iter().flat_map(|record| &record.voters).map(|voter| voter.voter_id);
+    let logged = metadata
+        .quorum
+        .voters
+        .iter()
+        .flat_map(|record| &record.voters)
+        .map(|voter| voter.voter_id);
     let voters: BTreeSet<i32> = vote.voters.iter().copied().chain(logged).collect();
     // The list is empty if only the configuration names the voters.
     if voters.iter().any(|voter| *voter != replica.id) {
         return Err(AdoptionError::Voters(voters.into_iter().collect()));
     }
-    let others = metadata.image.brokers().map(|broker| broker.id).filter(|id| *id != BrokerId(replica.id));
+    let others = metadata
+        .image
+        .brokers()
+        .map(|broker| broker.id)
+        .filter(|id| *id != BrokerId(replica.id));
     let others: Vec<i32> = others.map(|id| id.0).collect();
     if !others.is_empty() {
         return Err(AdoptionError::OtherBrokers(others));
     }
     check_no_topic_is_tiered(&metadata.image)?;
     let members = BTreeMap::from([(replica, Member::default())]);
-    let membership = Membership::new(vec![BTreeSet::from([replica])], members).expect("the only voter is a member");
+    let membership = Membership::new(vec![BTreeSet::from([replica])], members)
+        .expect("the only voter is a member");
     let contents = SnapshotContents {
         image: Arc::clone(&metadata.image),
         membership: StoredMembership::new(Some(metadata.last), membership),
         last_decided_at_ms: metadata.last_written_at_ms,
     };
-    let converted = ConvertedLog { snapshot: Some((metadata.last, contents)), entries: Vec::new() };
+    let converted = ConvertedLog {
+        snapshot: Some((metadata.last, contents)),
+        entries: Vec::new(),
+    };
     let epoch = vote.epoch.max(metadata.last.leader_id.term);
-    Ok(AdoptionSource { metadata, epoch, key: replica, converted, adopted: None })
+    Ok(AdoptionSource {
+        metadata,
+        epoch,
+        key: replica,
+        converted,
+        adopted: None,
+    })
 }
 
 fn read_vote(disk: &dyn Disk, folder: &Path) -> Result<KafkaVote, AdoptionError> {
     let path = folder.join(KAFKAS_VOTE);
-    let vote = disk.read_to_end(&path).map_err(AdoptionError::storage(&path))?;
+    let vote = disk
+        .read_to_end(&path)
+        .map_err(AdoptionError::storage(&path))?;
     quorum_state::parse(&vote).ok_or_else(|| AdoptionError::damaged(&path, "the file is malformed"))
 }
 
 /// Some records of a tiered topic are in another system, which this broker does not read.
 fn check_no_topic_is_tiered(image: &Image) -> Result<(), AdoptionError> {
-    let is_tiered = |topic: &&Arc<TopicImage>| dohle_metadata::joining::is_tiered(image, &topic.name);
-    let Some(topic) = image.topics().find(is_tiered) else { return Ok(()) };
-    Err(AdoptionError::Unserved { found: format!("tiered storage ({REMOTE_STORAGE} of {})", topic.name) })
+    let is_tiered =
+        |topic: &&Arc<TopicImage>| dohle_metadata::joining::is_tiered(image, &topic.name);
+    let Some(topic) = image.topics().find(is_tiered) else {
+        return Ok(());
+    };
+    Err(AdoptionError::Unserved {
+        found: format!("tiered storage ({REMOTE_STORAGE} of {})", topic.name),
+    })
 }
 
 /// The names of the files in a folder, without `quorum-state`, which decides who owns them.
 fn files(disk: &dyn Disk, folder: &Path) -> io::Result<Vec<String>> {
-    let files = list(disk, folder)?.into_iter().filter(|entry| !entry.is_directory && entry.name != KAFKAS_VOTE);
+    let files = list(disk, folder)?
+        .into_iter()
+        .filter(|entry| !entry.is_directory && entry.name != KAFKAS_VOTE);
     Ok(files.map(|file| file.name).collect())
 }
 
 /// Copies and syncs the [`files`] of a folder. Their names are not synced.
 fn copy_files(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
-    files(disk, from)?.iter().try_for_each(|name| copy(disk, &from.join(name), &to.join(name)))
+    files(disk, from)?
+        .iter()
+        .try_for_each(|name| copy(disk, &from.join(name), &to.join(name)))
 }
 
 /// Durably replaces the [`files`] of `folder` by copies of the `prepared` ones. Neither broker may be able to start
 /// meanwhile.
 fn replace_files(disk: &dyn Disk, prepared: &Path, folder: &Path) -> io::Result<()> {
-    files(disk, folder)?.iter().try_for_each(|name| disk.remove_file(&folder.join(name)))?;
+    files(disk, folder)?
+        .iter()
+        .try_for_each(|name| disk.remove_file(&folder.join(name)))?;
     copy_files(disk, prepared, folder)?;
     disk.sync_directory(folder)
 }
 
 /// Copies and syncs a file. Its name is not synced.
 fn copy(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
-    let (source, target) = (disk.open(from, OpenMode::Read)?, disk.open(to, OpenMode::CreateNew)?);
+    let (source, target) = (
+        disk.open(from, OpenMode::Read)?,
+        disk.open(to, OpenMode::CreateNew)?,
+    );
     let mut position = 0;
     loop {
         let bytes = source.read_region(position, COPIED_BYTES)?;

@@ -17,10 +17,17 @@ pub(crate) fn parse(bytes: &[u8]) -> Option<KafkaVote> {
     let state: Value = serde_json::from_slice(bytes).ok()?;
     let voter = |voter: &Value| i32::try_from(voter.get("voterId")?.as_i64()?).ok();
     let voters = match state.get("currentVoters") {
-        Some(voters) => voters.as_array()?.iter().map(voter).collect::<Option<_>>()?,
+        Some(voters) => voters
+            .as_array()?
+            .iter()
+            .map(voter)
+            .collect::<Option<_>>()?,
         None => Vec::new(),
     };
-    Some(KafkaVote { epoch: state.get("leaderEpoch")?.as_u64()?, voters })
+    Some(KafkaVote {
+        epoch: state.get("leaderEpoch")?.as_u64()?,
+        voters,
+    })
 }
 
 /// The content after `node` has led a quorum of its own up to `epoch`.
@@ -56,11 +63,35 @@ mod tests {
     #[test]
     fn both_versions_are_read() {
         let first = br#"{"clusterId":"","leaderId":1,"leaderEpoch":7,"votedId":-1,"appliedOffset":0,"currentVoters":[{"voterId":1},{"voterId":3}],"data_version":0}"#;
-        assert_eq!(parse(first), Some(KafkaVote { epoch: 7, voters: vec![1, 3] }));
+        assert_eq!(
+            parse(first),
+            Some(KafkaVote {
+                epoch: 7,
+                voters: vec![1, 3]
+            })
+        );
         let second = br#"{"leaderId":1,"leaderEpoch":2,"votedId":-1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","data_version":1}"#;
-        assert_eq!(parse(second), Some(KafkaVote { epoch: 2, voters: Vec::new() }));
-        assert_eq!(parse(of_former_leader(3, 8, 0).as_bytes()), Some(KafkaVote { epoch: 8, voters: vec![3] }));
-        assert_eq!(parse(of_former_leader(3, 8, 1).as_bytes()), Some(KafkaVote { epoch: 8, voters: Vec::new() }));
+        assert_eq!(
+            parse(second),
+            Some(KafkaVote {
+                epoch: 2,
+                voters: Vec::new()
+            })
+        );
+        assert_eq!(
+            parse(of_former_leader(3, 8, 0).as_bytes()),
+            Some(KafkaVote {
+                epoch: 8,
+                voters: vec![3]
+            })
+        );
+        assert_eq!(
+            parse(of_former_leader(3, 8, 1).as_bytes()),
+            Some(KafkaVote {
+                epoch: 8,
+                voters: Vec::new()
+            })
+        );
         for damaged in [&b""[..], b"{", b"{}", b"\"text\"", br#"{"leaderEpoch":-1}"#] {
             assert_eq!(parse(damaged), None);
         }

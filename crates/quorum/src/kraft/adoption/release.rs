@@ -33,14 +33,17 @@ use dohle_seams::Disk;
 use super::adopted_voter::AdoptedVoter;
 use super::error::{AdoptionError, ReleaseError};
 use super::kafkas_log::{self, KafkaMetadata};
-use super::{copy_files, files, networks, quorum_state, remove_folder, replace_files, voter_release};
+use super::{
+    copy_files, files, networks, quorum_state, remove_folder, replace_files, voter_release,
+};
 use crate::consensus::new_cluster::NewCluster;
 use crate::consensus::replica::{Endpoints, ReplicaKey};
 use crate::consensus::types::{LogId, log_id};
 use crate::error::QuorumError;
 use crate::kraft::translation::KafkaQuorum;
 use crate::store::folder::{
-    ADOPTION_FOLDER, KAFKAS_VOTE, KEPT_FOLDER, METADATA_FOLDER, OWNED, Owner, RELEASE_FOLDER, STORE_FOLDER, owner,
+    ADOPTION_FOLDER, KAFKAS_VOTE, KEPT_FOLDER, METADATA_FOLDER, OWNED, Owner, RELEASE_FOLDER,
+    STORE_FOLDER, owner,
 };
 use crate::store::own_log::{Opener, OwnLog, Prefix};
 use crate::store::snapshot;
@@ -138,7 +141,9 @@ impl Release {
         target: &ReleaseTarget,
         open_store: Opener<'_>,
     ) -> Result<Self, ReleaseError> {
-        Self::plan_with(disk, metadata_directory, &|folder| find(disk, folder, replica, target, open_store))
+        Self::plan_with(disk, metadata_directory, &|folder| {
+            find(disk, folder, replica, target, open_store)
+        })
     }
 
     /// Like [`plan`](Self::plan), for a voter that was adopted as one, while the other voters and the brokers may be
@@ -152,7 +157,9 @@ impl Release {
         config: &ServerConfig,
         open_store: Opener<'_>,
     ) -> Result<Self, ReleaseError> {
-        Self::plan_with(disk, metadata_directory, &|folder| voter_release::find(disk, folder, config, open_store))
+        Self::plan_with(disk, metadata_directory, &|folder| {
+            voter_release::find(disk, folder, config, open_store)
+        })
     }
 
     fn plan_with(
@@ -166,13 +173,30 @@ impl Release {
             Owner::Dohle => Some(find(&folder)?),
             Owner::Releasing => None,
             // Only the last clean-up is missing.
-            Owner::Kafka if is_there(RELEASE_FOLDER).map_err(QuorumError::storage(&folder))? => None,
+            Owner::Kafka if is_there(RELEASE_FOLDER).map_err(QuorumError::storage(&folder))? => {
+                None
+            }
             Owner::Kafka => return Err(ReleaseError::Kafkas(folder)),
-            Owner::Adopting => return Err(QuorumError::Interrupted { path: folder, command: "adopt" }.into()),
-            Owner::StoreMissing => return Err(QuorumError::StoreMissing { path: folder.join(STORE_FOLDER) }.into()),
+            Owner::Adopting => {
+                return Err(QuorumError::Interrupted {
+                    path: folder,
+                    command: "adopt",
+                }
+                .into());
+            }
+            Owner::StoreMissing => {
+                return Err(QuorumError::StoreMissing {
+                    path: folder.join(STORE_FOLDER),
+                }
+                .into());
+            }
             Owner::Nobody => return Err(ReleaseError::Empty(folder)),
         };
-        Ok(Self { disk: Arc::clone(disk), folder, found })
+        Ok(Self {
+            disk: Arc::clone(disk),
+            folder,
+            found,
+        })
     }
 
     /// What was found. `None` if an earlier attempt was interrupted after it had decided: only its last steps are left.
@@ -190,13 +214,20 @@ impl Release {
             if let Some(found) = &self.found {
                 self.prepare(found)?;
                 let release = self.folder.join(RELEASE_FOLDER);
-                self.disk.rename(&self.folder.join(STORE_FOLDER), &release.join(STORE_FOLDER))?;
+                self.disk
+                    .rename(&self.folder.join(STORE_FOLDER), &release.join(STORE_FOLDER))?;
                 self.disk.sync_directory(&release)?;
                 self.disk.sync_directory(&self.folder)?;
             }
             self.complete()
         };
-        steps().map_err(|source| QuorumError::Storage { path: self.folder.clone(), source }.into())
+        steps().map_err(|source| {
+            QuorumError::Storage {
+                path: self.folder.clone(),
+                source,
+            }
+            .into()
+        })
     }
 
     fn prepare(&self, found: &ReleaseSource) -> io::Result<()> {
@@ -206,8 +237,20 @@ impl Release {
         }
         disk.create_directories(&release)?;
         match &found.checkpoint {
-            Some(Checkpoint { records, last, last_decided_at_ms, quorum }) => {
-                snapshot::write_for_kafka(&**disk, &release, last, *last_decided_at_ms, quorum, records)?;
+            Some(Checkpoint {
+                records,
+                last,
+                last_decided_at_ms,
+                quorum,
+            }) => {
+                snapshot::write_for_kafka(
+                    &**disk,
+                    &release,
+                    last,
+                    *last_decided_at_ms,
+                    quorum,
+                    records,
+                )?;
             }
             None => copy_files(&**disk, &self.folder.join(KEPT_FOLDER), &release)?,
         }
@@ -232,7 +275,9 @@ impl Release {
             replace_files(&**disk, &release, folder)?;
             // Apache Kafka 4.3 reads this file at every start and fails at the voters in it. It needs the file only for
             // an empty log.
-            if let (None, Some(metadata_directory)) = (disk.facts(&folder.join(KEPT_FOLDER))?, folder.parent()) {
+            if let (None, Some(metadata_directory)) =
+                (disk.facts(&folder.join(KEPT_FOLDER))?, folder.parent())
+            {
                 NewCluster::remove(&**disk, metadata_directory)?;
             }
             disk.replace_file(&vote, &disk.read_to_end(&release.join(KAFKAS_VOTE))?)?;
@@ -253,23 +298,43 @@ fn find(
     open_store: Opener<'_>,
 ) -> Result<ReleaseSource, ReleaseError> {
     match AdoptedVoter::read(&**disk, folder).map_err(QuorumError::storage(folder))? {
-        Some(adopted) if adopted.is_finalized => return Err(ReleaseError::Finalized(folder.to_owned())),
+        Some(adopted) if adopted.is_finalized => {
+            return Err(ReleaseError::Finalized(folder.to_owned()));
+        }
         Some(_) => return Err(ReleaseError::CombinedNodes(vec![replica.id])),
         None => {}
     }
     // The metadata as it was adopted, unless this broker has founded the cluster.
     let kept = folder.join(KEPT_FOLDER);
-    let kafkas =
-        disk.facts(&kept).map_err(QuorumError::storage(folder))?.map(|_| kafkas_log::read(disk, &kept)).transpose()?;
+    let kafkas = disk
+        .facts(&kept)
+        .map_err(QuorumError::storage(folder))?
+        .map(|_| kafkas_log::read(disk, &kept))
+        .transpose()?;
     // The log of the only voter is committed to its end.
-    let OwnLog { end: Prefix { last, contents }, term: epoch, .. } = OwnLog::read(disk, folder, open_store)?;
-    let identify = |voter| contents.membership.get_node(&voter).map_or(voter, |member| member.identify(voter));
+    let OwnLog {
+        end: Prefix { last, contents },
+        term: epoch,
+        ..
+    } = OwnLog::read(disk, folder, open_store)?;
+    let identify = |voter| {
+        contents
+            .membership
+            .get_node(&voter)
+            .map_or(voter, |member| member.identify(voter))
+    };
     let voters: BTreeSet<ReplicaKey> = contents.membership.voter_ids().map(identify).collect();
     if voters != BTreeSet::from([replica]) {
-        return Err(AdoptionError::Voters(voters.into_iter().map(|voter| voter.id).collect()).into());
+        return Err(
+            AdoptionError::Voters(voters.into_iter().map(|voter| voter.id).collect()).into(),
+        );
     }
     let image = &*contents.image;
-    let others: Vec<i32> = image.brokers().map(|broker| broker.id.0).filter(|id| *id != replica.id).collect();
+    let others: Vec<i32> = image
+        .brokers()
+        .map(|broker| broker.id.0)
+        .filter(|id| *id != replica.id)
+        .collect();
     if !others.is_empty() {
         return Err(AdoptionError::OtherBrokers(others).into());
     }
@@ -279,14 +344,19 @@ fn find(
     if let Some(mirror) = image.mirrors().all().next() {
         return Err(ReleaseError::Mirror(mirror.name.clone()));
     }
-    if let Some(topic) = image.topics().find(|topic| image.mirrors().is_read_only(topic.id)) {
+    if let Some(topic) = image
+        .topics()
+        .find(|topic| image.mirrors().is_read_only(topic.id))
+    {
         return Err(ReleaseError::ReadOnlyTopic(topic.name.to_string()));
     }
     // Apache Kafka takes broker epochs from offsets, and they must grow.
     let end_offset = (last.index + 1).max(u64::try_from(image.next_broker_epoch()).unwrap_or(0));
     let is_at_least_4_4 = target.is_at_least_4_4.unwrap_or_else(|| {
         image.feature_level(METADATA_VERSION) > Some(KAFKA_4_3_LEVEL)
-            || kafkas.as_ref().is_some_and(|kafkas| was_written_by_4_4(&kafkas.image))
+            || kafkas
+                .as_ref()
+                .is_some_and(|kafkas| was_written_by_4_4(&kafkas.image))
     });
     let networks = networks(image);
     if !is_at_least_4_4 && features::has_cidr_hosts(image) && !networks.is_empty() {
@@ -300,13 +370,19 @@ fn find(
         log: ReleasedLog::Checkpoint { dropped: 0 },
         changed_levels: changed_levels(kafkas.as_ref(), image, is_at_least_4_4),
         is_at_least_4_4,
-        removed_settings: settings(image, |_, name| !is_at_least_4_4 && is_unknown_to_kafka_4_3(name)),
+        removed_settings: settings(image, |_, name| {
+            !is_at_least_4_4 && is_unknown_to_kafka_4_3(name)
+        }),
         has_dohle_state: features::has_dohle_state(image),
-        own_settings: settings(image, |resource, name| own_setting(scope_of(resource), name).is_some()),
+        own_settings: settings(image, |resource, name| {
+            own_setting(scope_of(resource), name).is_some()
+        }),
     };
     let quorum = match kafkas {
         Some(kafkas) if kafkas.quorum.kraft_version > 0 => kafkas.quorum,
-        _ if target.has_dynamic_quorum || features::has_upgraded_quorum(image) => dynamic_quorum(replica, target),
+        _ if target.has_dynamic_quorum || features::has_upgraded_quorum(image) => {
+            dynamic_quorum(replica, target)
+        }
         _ => KafkaQuorum::default(),
     };
     let vote = quorum_state::of_former_leader(replica.id, epoch, quorum.kraft_version).into_bytes();
@@ -316,79 +392,130 @@ fn find(
         last_decided_at_ms: contents.last_decided_at_ms,
         quorum,
     };
-    Ok(ReleaseSource { checkpoint: Some(checkpoint), vote, summary })
+    Ok(ReleaseSource {
+        checkpoint: Some(checkpoint),
+        vote,
+        summary,
+    })
 }
 
 /// Whether Kafka 4.4 or later has written this metadata last, as its registration or its features tell.
 fn was_written_by_4_4(image: &Image) -> bool {
-    let mut supported = image.brokers().filter_map(|broker| broker.features.get(METADATA_VERSION));
+    let mut supported = image
+        .brokers()
+        .filter_map(|broker| broker.features.get(METADATA_VERSION));
     supported.any(|range| range.max > KAFKA_4_3_LEVEL) || features::has_dead_letter_queues(image)
 }
 
 /// The quorum that Apache Kafka would have, had it formatted the folder with `--standalone`.
 fn dynamic_quorum(replica: ReplicaKey, target: &ReleaseTarget) -> KafkaQuorum {
-    let voters = VotersRecord { version: 0, voters: vec![snapshot::voter(&replica, &target.endpoints)] };
-    KafkaQuorum { kraft_version: 1, voters: Some(voters) }
+    let voters = VotersRecord {
+        version: 0,
+        voters: vec![snapshot::voter(&replica, &target.endpoints)],
+    };
+    KafkaQuorum {
+        kraft_version: 1,
+        voters: Some(voters),
+    }
 }
 
 /// The features whose levels change: name, present level, new level. Levels that the adoption has lowered are restored,
 /// unless they were changed in the meantime.
-fn changed_levels(kafkas: Option<&KafkaMetadata>, image: &Image, is_at_least_4_4: bool) -> Vec<(String, i16, i16)> {
+fn changed_levels(
+    kafkas: Option<&KafkaMetadata>,
+    image: &Image,
+    is_at_least_4_4: bool,
+) -> Vec<(String, i16, i16)> {
     let level = |image: &Image, name: &str| image.feature_level(name).unwrap_or(0);
     let mut levels: BTreeMap<&str, i16> = image.features().collect();
     if let Some(kafkas) = kafkas {
         // Earlier releases turned these off when they adopted a folder.
         for name in [SHARE_VERSION, STREAMS_VERSION] {
-            levels.entry(name).or_insert_with(|| level(&kafkas.image, name));
+            levels
+                .entry(name)
+                .or_insert_with(|| level(&kafkas.image, name));
         }
-        let unchanged = kafkas.lowered.iter().filter(|(name, _)| level(image, name) == level(&kafkas.image, name));
+        let unchanged = kafkas
+            .lowered
+            .iter()
+            .filter(|(name, _)| level(image, name) == level(&kafkas.image, name));
         levels.extend(unchanged.map(|(name, before)| (name.as_str(), *before)));
     }
     if !is_at_least_4_4 {
         // The levels above these add nothing else to a checkpoint than ACLs for networks and settings.
         for (name, highest) in [(METADATA_VERSION, KAFKA_4_3_LEVEL), (SHARE_VERSION, 1)] {
-            levels.entry(name).and_modify(|level| *level = (*level).min(highest));
+            levels
+                .entry(name)
+                .and_modify(|level| *level = (*level).min(highest));
         }
     }
-    let changes = levels.into_iter().map(|(name, new)| (name.to_owned(), level(image, name), new));
+    let changes = levels
+        .into_iter()
+        .map(|(name, new)| (name.to_owned(), level(image, name), new));
     changes.filter(|(_, present, new)| present != new).collect()
 }
 
 /// Some of the stored settings: resource, name, value.
-fn settings(image: &Image, is_wanted: impl Fn(&ConfigResource, &str) -> bool) -> Vec<(ConfigResource, String, String)> {
+fn settings(
+    image: &Image,
+    is_wanted: impl Fn(&ConfigResource, &str) -> bool,
+) -> Vec<(ConfigResource, String, String)> {
     let settings = image.configured().flat_map(|resource| {
-        image.overrides(resource).into_iter().map(|(name, value)| (resource.clone(), name, value))
+        image
+            .overrides(resource)
+            .into_iter()
+            .map(|(name, value)| (resource.clone(), name, value))
     });
-    settings.filter(|(resource, name, _)| is_wanted(resource, name)).collect()
+    settings
+        .filter(|(resource, name, _)| is_wanted(resource, name))
+        .collect()
 }
 
 /// The records of a checkpoint, in the versions that belong to the level of `metadata.version`.
 pub(super) fn records(image: &Image, summary: &ReleasedMetadata) -> Vec<Bytes> {
-    let ReleasedMetadata { changed_levels, removed_settings, own_settings, .. } = summary;
+    let ReleasedMetadata {
+        changed_levels,
+        removed_settings,
+        own_settings,
+        ..
+    } = summary;
     let removed: BTreeSet<_> = removed_settings
         .iter()
         .chain(own_settings)
         .map(|(resource, name, _)| (resource.type_and_name(), name))
         .collect();
-    let level =
-        |(name, _, level): &(String, i16, i16)| FeatureLevelRecord { name: name.clone(), feature_level: *level };
+    let level = |(name, _, level): &(String, i16, i16)| FeatureLevelRecord {
+        name: name.clone(),
+        feature_level: *level,
+    };
     let is_changed = |name: &str| changed_levels.iter().any(|(changed, ..)| changed == name);
-    let reserved = [FOUNDING_RESOURCE.type_and_name(), REMOTE_STORAGE_RESOURCE.type_and_name()];
+    let reserved = [
+        FOUNDING_RESOURCE.type_and_name(),
+        REMOTE_STORAGE_RESOURCE.type_and_name(),
+    ];
     let is_part = |record: &MetadataRecord| match record {
         // Apache Kafka has the level of `kraft.version` in a control record.
         MetadataRecord::FeatureLevel(record) => {
             !is_changed(&record.name) && ![KRAFT_VERSION, DOHLE_VERSION].contains(&&*record.name)
         }
         // A quorum that returns from Apache Kafka gets a new identity, and so a new folder in the bucket.
-        MetadataRecord::Config(it) if reserved.contains(&(it.resource_type, it.resource_name.clone())) => false,
-        MetadataRecord::Config(it) => !removed.contains(&((it.resource_type, it.resource_name.clone()), &it.name)),
+        MetadataRecord::Config(it)
+            if reserved.contains(&(it.resource_type, it.resource_name.clone())) =>
+        {
+            false
+        }
+        MetadataRecord::Config(it) => {
+            !removed.contains(&((it.resource_type, it.resource_name.clone()), &it.name))
+        }
         // Only a single node is released with this record. It moves no replicas, and the rest ends with its process.
         MetadataRecord::DohleState(_) => false,
         // Only the entries of stopped topics are left.
         MetadataRecord::Mirror(_) => false,
         MetadataRecord::Bucket(_) => false,
         // Keeps the next broker epoch in a snapshot of this broker. Apache Kafka takes it from the offset.
-        MetadataRecord::RegisterBroker(record) => image.broker(BrokerId(record.broker_id)).is_some(),
+        MetadataRecord::RegisterBroker(record) => {
+            image.broker(BrokerId(record.broker_id)).is_some()
+        }
         MetadataRecord::UnregisterBroker(_) => false,
         MetadataRecord::RegisterController(_) => features::describes_controllers(image),
         _ => true,
@@ -408,10 +535,20 @@ fn frame(record: &MetadataRecord, image: &Image) -> Bytes {
     let mut writer = Writer::new();
     match record {
         MetadataRecord::RegisterBroker(body) => {
-            write_frame(&mut writer, record, features::register_broker_version(image), body);
+            write_frame(
+                &mut writer,
+                record,
+                features::register_broker_version(image),
+                body,
+            );
         }
         MetadataRecord::Partition(body) => {
-            write_frame(&mut writer, record, features::partition_version(image), body);
+            write_frame(
+                &mut writer,
+                record,
+                features::partition_version(image),
+                body,
+            );
         }
         // All others in a checkpoint have a single version.
         _ => record.encode_frame(&mut writer),

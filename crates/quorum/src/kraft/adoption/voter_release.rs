@@ -10,7 +10,9 @@ use std::sync::Arc;
 
 use dohle_config::ServerConfig;
 use dohle_metadata::Image;
-use dohle_metadata::features::{self, COMBINED_NODE, KRAFT_VERSION, READABLE_RECORDS, REMOTE_STORAGE, WAY_BACK};
+use dohle_metadata::features::{
+    self, COMBINED_NODE, KRAFT_VERSION, READABLE_RECORDS, REMOTE_STORAGE, WAY_BACK,
+};
 use dohle_protocol::records::control::VotersRecord;
 use dohle_seams::Disk;
 
@@ -40,8 +42,14 @@ pub(super) fn find(
     if adopted.is_finalized {
         return Err(ReleaseError::Finalized(folder.to_owned()));
     }
-    let OwnLog { end, committed, term } = OwnLog::read(disk, folder, open_store)?;
-    let confirmed = confirmed_end(&**disk, folder)?.unwrap_or(end.last).max(end.last);
+    let OwnLog {
+        end,
+        committed,
+        term,
+    } = OwnLog::read(disk, folder, open_store)?;
+    let confirmed = confirmed_end(&**disk, folder)?
+        .unwrap_or(end.last)
+        .max(end.last);
     let is_superseded = adopted.is_superseded(&confirmed);
     if confirmed > end.last && !is_superseded {
         return Err(ReleaseError::LostEntries);
@@ -53,7 +61,9 @@ pub(super) fn find(
     let is_alone = voters.iter().flatten().all(|voter| *voter == voter_key(id));
     if is_superseded {
         let kept = committed.filter(|committed| committed.last.index >= adopted.checkpoint_end);
-        let kept_end = kept.as_ref().map_or(adopted.checkpoint_end, |kept| kept.last.index + 1);
+        let kept_end = kept
+            .as_ref()
+            .map_or(adopted.checkpoint_end, |kept| kept.last.index + 1);
         let dropped = (end.last.index + 1).saturating_sub(kept_end);
         return match kept {
             Some(kept) => checkpoint(&kept, config, &adopted, term, dropped),
@@ -62,7 +72,10 @@ pub(super) fn find(
     }
     let committed_end = committed.map_or(0, |committed| committed.last.index + 1);
     if committed_end <= end.last.index && !is_alone {
-        return Err(ReleaseError::Uncommitted { from: committed_end, to: end.last.index });
+        return Err(ReleaseError::Uncommitted {
+            from: committed_end,
+            to: end.last.index,
+        });
     }
     // Apache Kafka cannot count two sets of voters.
     if voters.len() > 1 {
@@ -76,32 +89,72 @@ pub(super) fn find(
 
 /// The last entry that the replica is known to have had. Its log ends earlier if it was restored from a backup.
 fn confirmed_end(disk: &dyn Disk, folder: &Path) -> Result<Option<LogId>, QuorumError> {
-    let read = |name: &str| synced_end::read(disk, &folder.join(name)).map_err(QuorumError::storage(folder));
-    Ok(read(synced_end::FILE)?.max(read(lost_entries::FILE)?).map(|(term, index)| log_id(term, index)))
+    let read = |name: &str| {
+        synced_end::read(disk, &folder.join(name)).map_err(QuorumError::storage(folder))
+    };
+    Ok(read(synced_end::FILE)?
+        .max(read(lost_entries::FILE)?)
+        .map(|(term, index)| log_id(term, index)))
 }
 
 fn check_no_node_is_combined(contents: &snapshot::SnapshotContents) -> Result<(), ReleaseError> {
-    let is_combined =
-        |id: &i32| contents.image.controller(*id).is_some_and(|it| it.features.contains_key(COMBINED_NODE.0));
-    let combined: Vec<i32> = contents.membership.voter_ids().map(|voter| voter.id).filter(is_combined).collect();
-    if combined.is_empty() { Ok(()) } else { Err(ReleaseError::CombinedNodes(combined)) }
+    let is_combined = |id: &i32| {
+        contents
+            .image
+            .controller(*id)
+            .is_some_and(|it| it.features.contains_key(COMBINED_NODE.0))
+    };
+    let combined: Vec<i32> = contents
+        .membership
+        .voter_ids()
+        .map(|voter| voter.id)
+        .filter(is_combined)
+        .collect();
+    if combined.is_empty() {
+        Ok(())
+    } else {
+        Err(ReleaseError::CombinedNodes(combined))
+    }
 }
 
 /// Such a broker would keep running when Apache Kafka takes over.
 fn check_no_broker_has_a_bucket(image: &Image) -> Result<(), ReleaseError> {
-    let marked = image.brokers().filter(|broker| broker.features.contains_key(REMOTE_STORAGE.0));
+    let marked = image
+        .brokers()
+        .filter(|broker| broker.features.contains_key(REMOTE_STORAGE.0));
     let brokers: Vec<i32> = marked.map(|broker| broker.id.0).collect();
-    if brokers.is_empty() { Ok(()) } else { Err(ReleaseError::BrokersWithBucket(brokers)) }
+    if brokers.is_empty() {
+        Ok(())
+    } else {
+        Err(ReleaseError::BrokersWithBucket(brokers))
+    }
 }
 
 /// A voter without a way back could neither follow Apache Kafka's leader nor be released.
-fn check_others_can_follow(contents: &snapshot::SnapshotContents, own_id: i32) -> Result<(), ReleaseError> {
+fn check_others_can_follow(
+    contents: &snapshot::SnapshotContents,
+    own_id: i32,
+) -> Result<(), ReleaseError> {
     let is_final = |id: &i32| {
-        let has = |name: &str| contents.image.controller(*id).is_some_and(|it| it.features.contains_key(name));
+        let has = |name: &str| {
+            contents
+                .image
+                .controller(*id)
+                .is_some_and(|it| it.features.contains_key(name))
+        };
         *id != own_id && has(READABLE_RECORDS.0) && !has(WAY_BACK.0)
     };
-    let voters: Vec<i32> = contents.membership.voter_ids().map(|voter| voter.id).filter(is_final).collect();
-    if voters.is_empty() { Ok(()) } else { Err(ReleaseError::FinalVoters(voters)) }
+    let voters: Vec<i32> = contents
+        .membership
+        .voter_ids()
+        .map(|voter| voter.id)
+        .filter(is_final)
+        .collect();
+    if voters.is_empty() {
+        Ok(())
+    } else {
+        Err(ReleaseError::FinalVoters(voters))
+    }
 }
 
 /// Apache Kafka takes fixed voters from the configuration alone, whereas this broker has them in its log.
@@ -111,7 +164,10 @@ fn check_fixed_voters(config: &ServerConfig, voters: &[i32]) -> Result<(), Relea
     if configured == voters {
         return Ok(());
     }
-    Err(ReleaseError::OtherVoters { configured: Vec::from_iter(configured), voters: Vec::from_iter(voters) })
+    Err(ReleaseError::OtherVoters {
+        configured: Vec::from_iter(configured),
+        voters: Vec::from_iter(voters),
+    })
 }
 
 /// Apache Kafka gets its own files again, and also its own vote unless the term has risen.
@@ -126,19 +182,37 @@ fn restore(
     let kept = folder.join(KEPT_FOLDER);
     let kafkas = kafkas_log::read(disk, &kept)?;
     if kafkas.last != adopted.last {
-        return Err(AdoptionError::damaged(&kept, "the log is not the one that was adopted").into());
+        return Err(
+            AdoptionError::damaged(&kept, "the log is not the one that was adopted").into(),
+        );
     }
     let voters = super::read_vote(&**disk, &kept)?.voters;
     if kafkas.quorum.voters.is_none() && !voters.is_empty() {
         check_fixed_voters(config, &voters)?;
     }
     let (epoch, vote) = if term == adopted.epoch {
-        (term, disk.read_to_end(&kept.join(KAFKAS_VOTE)).map_err(QuorumError::storage(&kept))?)
+        (
+            term,
+            disk.read_to_end(&kept.join(KAFKAS_VOTE))
+                .map_err(QuorumError::storage(&kept))?,
+        )
     } else {
-        (term + 1, quorum_state::without_vote(&voters, term + 1, kafkas.quorum.kraft_version).into_bytes())
+        (
+            term + 1,
+            quorum_state::without_vote(&voters, term + 1, kafkas.quorum.kraft_version).into_bytes(),
+        )
     };
-    let summary = summary(&kafkas.image, &kafkas.last, epoch, ReleasedLog::Restored { dropped });
-    Ok(ReleaseSource { checkpoint: None, vote, summary })
+    let summary = summary(
+        &kafkas.image,
+        &kafkas.last,
+        epoch,
+        ReleasedLog::Restored { dropped },
+    );
+    Ok(ReleaseSource {
+        checkpoint: None,
+        vote,
+        summary,
+    })
 }
 
 /// Apache Kafka gets exactly the committed metadata: the other voters and the running brokers have the same.
@@ -152,9 +226,15 @@ fn checkpoint(
     let Prefix { last, contents } = prefix;
     let image = &*contents.image;
     let highest = |name: &str| adopted.highest_levels.get(name).copied().unwrap_or(0);
-    if let Some((name, level)) = image.features().find(|(name, level)| *level > highest(name) && *name != KRAFT_VERSION)
+    if let Some((name, level)) = image
+        .features()
+        .find(|(name, level)| *level > highest(name) && *name != KRAFT_VERSION)
     {
-        return Err(ReleaseError::RaisedLevel { feature: name.to_owned(), level, highest: highest(name) });
+        return Err(ReleaseError::RaisedLevel {
+            feature: name.to_owned(),
+            level,
+            highest: highest(name),
+        });
     }
     // Apache Kafka takes the next broker epoch from the end offset, and the controller keeps the epochs at or below
     // their entries.
@@ -162,11 +242,18 @@ fn checkpoint(
         return Err(ReleaseError::BrokerEpochs);
     }
     let quorum = if features::has_upgraded_quorum(image) {
-        KafkaQuorum { kraft_version: 1, voters: Some(voters_record(&contents.membership)) }
+        KafkaQuorum {
+            kraft_version: 1,
+            voters: Some(voters_record(&contents.membership)),
+        }
     } else {
         KafkaQuorum::default()
     };
-    let voters: Vec<i32> = contents.membership.voter_ids().map(|voter| voter.id).collect();
+    let voters: Vec<i32> = contents
+        .membership
+        .voter_ids()
+        .map(|voter| voter.id)
+        .collect();
     if quorum.voters.is_none() {
         check_fixed_voters(config, &voters)?;
     }
@@ -174,15 +261,36 @@ fn checkpoint(
     let vote = quorum_state::without_vote(&voters, term + 1, quorum.kraft_version).into_bytes();
     let summary = summary(image, last, term + 1, ReleasedLog::Checkpoint { dropped });
     let last_decided_at_ms = contents.last_decided_at_ms.max(adopted.last_written_at_ms);
-    let checkpoint = Checkpoint { records: records(image, &summary), last: *last, last_decided_at_ms, quorum };
-    Ok(ReleaseSource { checkpoint: Some(checkpoint), vote, summary })
+    let checkpoint = Checkpoint {
+        records: records(image, &summary),
+        last: *last,
+        last_decided_at_ms,
+        quorum,
+    };
+    Ok(ReleaseSource {
+        checkpoint: Some(checkpoint),
+        vote,
+        summary,
+    })
 }
 
 /// In the middle of a change, these are the voters before it. Apache Kafka's leader has a later checkpoint then.
 fn voters_record(membership: &StoredMembership) -> VotersRecord {
-    let keys = membership.membership().get_joint_config().first().into_iter().flatten();
-    let voter = |key| membership.get_node(key).map(|member| snapshot::voter(&member.identify(*key), &member.endpoints));
-    VotersRecord { version: 0, voters: keys.filter_map(voter).collect() }
+    let keys = membership
+        .membership()
+        .get_joint_config()
+        .first()
+        .into_iter()
+        .flatten();
+    let voter = |key| {
+        membership
+            .get_node(key)
+            .map(|member| snapshot::voter(&member.identify(*key), &member.endpoints))
+    };
+    VotersRecord {
+        version: 0,
+        voters: keys.filter_map(voter).collect(),
+    }
 }
 
 fn summary(image: &Image, last: &LogId, epoch: u64, log: ReleasedLog) -> ReleasedMetadata {

@@ -57,7 +57,10 @@ pub struct WayBack {
 
 impl WayBack {
     pub(crate) fn new(adopted: AdoptedVoter) -> Self {
-        Self { adopted: Mutex::new(adopted), accepted_entries: RwLock::new(AcceptedEntries::All) }
+        Self {
+            adopted: Mutex::new(adopted),
+            accepted_entries: RwLock::new(AcceptedEntries::All),
+        }
     }
 
     /// The levels of each feature that both this release and the former Apache Kafka support.
@@ -67,7 +70,15 @@ impl WayBack {
         let highest = |name: &str| adopted.highest_levels.get(name).copied().unwrap_or(0);
         features::SUPPORTED
             .into_iter()
-            .map(|(name, own)| (name, FeatureRange { max: own.max.min(highest(name)), ..own }))
+            .map(|(name, own)| {
+                (
+                    name,
+                    FeatureRange {
+                        max: own.max.min(highest(name)),
+                        ..own
+                    },
+                )
+            })
             .collect()
     }
 
@@ -85,13 +96,20 @@ impl WayBack {
             loop {
                 let mut accepted = self.accepted_entries.write().await;
                 // The call fails only if the replica has stopped.
-                let state =
-                    raft.with_raft_state(|state| (state.log_ids.last().copied(), state.vote_ref().leader_id.term));
-                let Ok((Some(last), term)) = state.await else { return };
+                let state = raft.with_raft_state(|state| {
+                    (
+                        state.log_ids.last().copied(),
+                        state.vote_ref().leader_id.term,
+                    )
+                });
+                let Ok((Some(last), term)) = state.await else {
+                    return;
+                };
                 // The library stores how far the log is committed before it applies the entries.
                 let is_committed = raft.metrics().borrow_watched().last_applied >= Some(last);
                 let adopted = self.adopted.lock().clone();
-                is_releasable = is_committed || last == adopted.last || adopted.is_superseded(&last);
+                is_releasable =
+                    is_committed || last == adopted.last || adopted.is_superseded(&last);
                 // A new leader may need this voter to commit its first entry, without which it could not be released
                 // itself.
                 let is_needed = last.leader_id.term < term && metrics.live_leader().is_some();
@@ -134,12 +152,22 @@ impl KafkaWatch {
             if self.metrics.leads() || self.metrics.live_leader().is_some() {
                 continue;
             }
-            let others = self.metrics.voter_endpoints().into_iter().filter(|(id, _)| *id != self.own_id);
-            let others: Vec<(i32, Endpoint)> =
-                others.filter_map(|(id, it)| Some((id, it.0.into_iter().next()?))).collect();
-            let asked: Vec<_> = others.iter().map(|(id, voter)| self.committed_in(*id, voter)).collect();
+            let others = self
+                .metrics
+                .voter_endpoints()
+                .into_iter()
+                .filter(|(id, _)| *id != self.own_id);
+            let others: Vec<(i32, Endpoint)> = others
+                .filter_map(|(id, it)| Some((id, it.0.into_iter().next()?)))
+                .collect();
+            let asked: Vec<_> = others
+                .iter()
+                .map(|(id, voter)| self.committed_in(*id, voter))
+                .collect();
             let found = join_all(asked).await.into_iter().flatten().max();
-            let Some((epoch, leader)) = found.filter(|_| found > reported) else { continue };
+            let Some((epoch, leader)) = found.filter(|_| found > reported) else {
+                continue;
+            };
             reported = found;
             match self.record(epoch).await {
                 Ok(()) => tracing::info!(
@@ -148,7 +176,9 @@ impl KafkaWatch {
                     "Apache Kafka leads the metadata quorum. This controller waits until a majority of the voters runs Dohle, or \
                      until it is stopped and released"
                 ),
-                Err(error) => tracing::warn!(%error, "cannot record that Apache Kafka has a leader"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot record that Apache Kafka has a leader")
+                }
             }
         }
     }
@@ -156,9 +186,15 @@ impl KafkaWatch {
     async fn record(&self, epoch: u64) -> io::Result<()> {
         let adopted = self.way_back.adopted.lock().clone();
         if epoch > adopted.kafka_committed_in {
-            let adopted = AdoptedVoter { kafka_committed_in: epoch, ..adopted };
+            let adopted = AdoptedVoter {
+                kafka_committed_in: epoch,
+                ..adopted
+            };
             let (disk, folder) = (Arc::clone(&self.environment.disk), self.folder.clone());
-            self.environment.offload.run(move || adopted.write(&*disk, &folder)).await?;
+            self.environment
+                .offload
+                .run(move || adopted.write(&*disk, &folder))
+                .await?;
             self.way_back.adopted.lock().kafka_committed_in = epoch;
         }
         Ok(())
@@ -168,20 +204,37 @@ impl KafkaWatch {
     /// epoch. A leader has no high watermark before that.
     async fn committed_in(&self, id: i32, voter: &Endpoint) -> Option<(u64, i32)> {
         let (answer, addresses) = self.fetch(voter, 0).await?;
-        let LeaderIdAndEpoch { leader_id, leader_epoch } = answer.current_leader;
+        let LeaderIdAndEpoch {
+            leader_id,
+            leader_epoch,
+        } = answer.current_leader;
         // The leader may have become a voter after the end of this log.
         let leader = if leader_id == id {
             voter.clone()
         } else {
-            let address = addresses.into_iter().find(|address| address.node_id == leader_id)?;
-            Endpoint { host: address.host, port: u16::try_from(address.port).ok()?, ..voter.clone() }
+            let address = addresses
+                .into_iter()
+                .find(|address| address.node_id == leader_id)?;
+            Endpoint {
+                host: address.host,
+                port: u16::try_from(address.port).ok()?,
+                ..voter.clone()
+            }
         };
         let (answer, _) = self.fetch(&leader, leader_epoch).await?;
-        let has_committed = answer.error_code == ErrorCode::None.code() && answer.high_watermark > 0;
-        Some((u64::try_from(leader_epoch).ok().filter(|_| has_committed)?, leader_id))
+        let has_committed =
+            answer.error_code == ErrorCode::None.code() && answer.high_watermark > 0;
+        Some((
+            u64::try_from(leader_epoch).ok().filter(|_| has_committed)?,
+            leader_id,
+        ))
     }
 
-    async fn fetch(&self, voter: &Endpoint, current_leader_epoch: i32) -> Option<(PartitionData, Vec<NodeEndpoint>)> {
+    async fn fetch(
+        &self,
+        voter: &Endpoint,
+        current_leader_epoch: i32,
+    ) -> Option<(PartitionData, Vec<NodeEndpoint>)> {
         let partition = FetchPartition {
             current_leader_epoch,
             last_fetched_epoch: 0,
@@ -192,10 +245,26 @@ impl KafkaWatch {
         let request = FetchRequest {
             cluster_id: Some(self.cluster_id.to_string()),
             max_bytes: 1,
-            topics: vec![FetchTopic { topic_id: METADATA_TOPIC, partitions: vec![partition], ..Default::default() }],
+            topics: vec![FetchTopic {
+                topic_id: METADATA_TOPIC,
+                partitions: vec![partition],
+                ..Default::default()
+            }],
             ..Default::default()
         };
-        let response = self.link.fetch_from_kafka(voter.clone(), request, Instant::now() + ANSWER_MAX).await?;
-        Some((response.responses.into_iter().next()?.partitions.into_iter().next()?, response.node_endpoints))
+        let response = self
+            .link
+            .fetch_from_kafka(voter.clone(), request, Instant::now() + ANSWER_MAX)
+            .await?;
+        Some((
+            response
+                .responses
+                .into_iter()
+                .next()?
+                .partitions
+                .into_iter()
+                .next()?,
+            response.node_endpoints,
+        ))
     }
 }

@@ -9,8 +9,9 @@ use dohle_metadata::config_resource_type::TOPIC;
 use dohle_metadata::{ConfigResource, Delta, Replay, ReplayError, features};
 use dohle_model::{BrokerId, DirectoryId, PartitionIndex, TopicId};
 use dohle_protocol::records::metadata::{
-    ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord,
-    RemoveAccessControlEntryRecord, RemoveTopicRecord, TopicRecord, UnregisterBrokerRecord,
+    ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord,
+    RegisterBrokerRecord, RemoveAccessControlEntryRecord, RemoveTopicRecord, TopicRecord,
+    UnregisterBrokerRecord,
 };
 
 /// The states of a `ZkMigrationStateRecord` in which ZooKeeper still takes part: during the migration, and before it.
@@ -36,7 +37,11 @@ pub(super) struct Translation<'a> {
 
 impl<'a> Translation<'a> {
     pub(super) fn new(replay: Replay, remainder: &'a mut Remainder) -> Self {
-        Self { replay, remainder, records: Vec::new() }
+        Self {
+            replay,
+            remainder,
+            records: Vec::new(),
+        }
     }
 
     /// The change, and Dohle's records that cause it.
@@ -54,20 +59,38 @@ impl<'a> Translation<'a> {
                 Ok(())
             }
             // Such a broker leads and follows like any other, and later registers again without ZooKeeper.
-            MetadataRecord::RegisterBroker(broker) => {
-                self.emit(RegisterBrokerRecord { is_migrating_zk_broker: false, ..broker }.into())
-            }
+            MetadataRecord::RegisterBroker(broker) => self.emit(
+                RegisterBrokerRecord {
+                    is_migrating_zk_broker: false,
+                    ..broker
+                }
+                .into(),
+            ),
             // Kafka does not compare the epoch.
-            MetadataRecord::UnregisterBroker(record) => match image.broker(BrokerId(record.broker_id)) {
-                Some(broker) => self.emit(UnregisterBrokerRecord { broker_epoch: broker.epoch.0, ..record }.into()),
-                None => Ok(()),
-            },
+            MetadataRecord::UnregisterBroker(record) => {
+                match image.broker(BrokerId(record.broker_id)) {
+                    Some(broker) => self.emit(
+                        UnregisterBrokerRecord {
+                            broker_epoch: broker.epoch.0,
+                            ..record
+                        }
+                        .into(),
+                    ),
+                    None => Ok(()),
+                }
+            }
             MetadataRecord::FeatureLevel(level) => self.set_feature_level(level),
             MetadataRecord::Config(config) => self.set_config(config),
             MetadataRecord::Topic(topic) => {
-                let inherited = self.remainder.left_over.remove(&topic.name).unwrap_or_default();
+                let inherited = self
+                    .remainder
+                    .left_over
+                    .remove(&topic.name)
+                    .unwrap_or_default();
                 self.emit(topic.into())?;
-                inherited.into_iter().try_for_each(|config| self.emit(config.into()))
+                inherited
+                    .into_iter()
+                    .try_for_each(|config| self.emit(config.into()))
             }
             MetadataRecord::Partition(partition) => self.set_partition(partition),
             MetadataRecord::PartitionChange(change) => self.change_partition(change),
@@ -82,13 +105,24 @@ impl<'a> Translation<'a> {
             // Kafka passes over the removal of what is gone.
             MetadataRecord::RemoveAccessControlEntry(acl) if !image.acls().has_id(acl.id) => Ok(()),
             MetadataRecord::RemoveUserScramCredential(user)
-                if image.accounts().credential(&user.name, user.mechanism).is_none() =>
+                if image
+                    .accounts()
+                    .credential(&user.name, user.mechanism)
+                    .is_none() =>
             {
                 Ok(())
             }
-            MetadataRecord::UnregisterController(record) if image.controller(record.controller_id).is_none() => Ok(()),
+            MetadataRecord::UnregisterController(record)
+                if image.controller(record.controller_id).is_none() =>
+            {
+                Ok(())
+            }
             // A checkpoint may state that no id has been given out.
-            MetadataRecord::ProducerIds(ids) if ids.next_producer_id == image.next_producer_id() => Ok(()),
+            MetadataRecord::ProducerIds(ids)
+                if ids.next_producer_id == image.next_producer_id() =>
+            {
+                Ok(())
+            }
             same => self.emit(same),
         }
     }
@@ -101,28 +135,47 @@ impl<'a> Translation<'a> {
 
     /// The log has every level that the cluster has ever had, so none of them is an error.
     fn set_feature_level(&mut self, record: FeatureLevelRecord) -> Result<(), ReplayError> {
-        let FeatureLevelRecord { name, feature_level } = record;
+        let FeatureLevelRecord {
+            name,
+            feature_level,
+        } = record;
         // Kafka 3.9 writes this record, but only the control records count.
         if name == features::KRAFT_VERSION {
             return Ok(());
         }
-        let lowest = features::SUPPORTED.iter().find(|(known, _)| *known == name).map_or(0, |(_, range)| range.min);
+        let lowest = features::SUPPORTED
+            .iter()
+            .find(|(known, _)| *known == name)
+            .map_or(0, |(_, range)| range.min);
         let level = features::highest_supported(&name, feature_level).unwrap_or(lowest);
         if level == feature_level {
             self.remainder.lowered.remove(&name);
         } else {
             self.remainder.lowered.insert(name.clone(), feature_level);
         }
-        self.emit(FeatureLevelRecord { name, feature_level: level }.into())
+        self.emit(
+            FeatureLevelRecord {
+                name,
+                feature_level: level,
+            }
+            .into(),
+        )
     }
 
     fn set_config(&mut self, config: ConfigRecord) -> Result<(), ReplayError> {
-        if config.resource_type == TOPIC && self.replay.image().topic(&config.resource_name).is_none() {
-            self.remainder.left_over.entry(config.resource_name.clone()).or_default().push(config);
+        if config.resource_type == TOPIC
+            && self.replay.image().topic(&config.resource_name).is_none()
+        {
+            self.remainder
+                .left_over
+                .entry(config.resource_name.clone())
+                .or_default()
+                .push(config);
             return Ok(());
         }
         // Kafka stores settings under names that no broker can have, such as -1, and never reads them.
-        if ConfigResource::from_type_and_name(config.resource_type, &config.resource_name).is_none() {
+        if ConfigResource::from_type_and_name(config.resource_type, &config.resource_name).is_none()
+        {
             return Ok(());
         }
         self.emit(config.into())
@@ -133,16 +186,38 @@ impl<'a> Translation<'a> {
     fn set_partition(&mut self, partition: PartitionRecord) -> Result<(), ReplayError> {
         let (image, topic_id) = (self.replay.image(), partition.topic_id);
         let replaced = PartitionIndex(partition.partition_id);
-        if let Some(topic) = image.topic_by_id(TopicId(topic_id)).filter(|topic| topic.partition(replaced).is_some()) {
+        if let Some(topic) = image
+            .topic_by_id(TopicId(topic_id))
+            .filter(|topic| topic.partition(replaced).is_some())
+        {
             let name = topic.name.as_str().to_owned();
-            let mut records: Vec<MetadataRecord> =
-                vec![RemoveTopicRecord { topic_id }.into(), TopicRecord { name: name.clone(), topic_id }.into()];
-            records.extend(image.topic_overrides(&topic.name).into_iter().map(|(key, value)| {
-                ConfigRecord { resource_type: TOPIC, resource_name: name.clone(), name: key, value: Some(value) }.into()
-            }));
+            let mut records: Vec<MetadataRecord> = vec![
+                RemoveTopicRecord { topic_id }.into(),
+                TopicRecord {
+                    name: name.clone(),
+                    topic_id,
+                }
+                .into(),
+            ];
+            records.extend(
+                image
+                    .topic_overrides(&topic.name)
+                    .into_iter()
+                    .map(|(key, value)| {
+                        ConfigRecord {
+                            resource_type: TOPIC,
+                            resource_name: name.clone(),
+                            name: key,
+                            value: Some(value),
+                        }
+                        .into()
+                    }),
+            );
             let others = topic.partitions().filter(|(index, _)| *index != replaced);
             records.extend(others.map(|(index, other)| other.to_record(topic.id, index).into()));
-            records.into_iter().try_for_each(|record| self.emit(record))?;
+            records
+                .into_iter()
+                .try_for_each(|record| self.emit(record))?;
         }
         self.emit(partition.into())
     }
@@ -151,12 +226,26 @@ impl<'a> Translation<'a> {
     /// gives each replica an unknown one.
     fn change_partition(&mut self, mut change: PartitionChangeRecord) -> Result<(), ReplayError> {
         let topic = self.replay.image().topic_by_id(TopicId(change.topic_id));
-        if let Some(current) = topic.and_then(|topic| topic.partition(PartitionIndex(change.partition_id))) {
+        if let Some(current) =
+            topic.and_then(|topic| topic.partition(PartitionIndex(change.partition_id)))
+        {
             let (count, are_unknown) = match &change.directories {
-                Some(named) => (named.len(), named.iter().all(|id| *id == DirectoryId::MIGRATING.0)),
-                None => (current.directories.len(), current.directories.iter().all(|id| *id == DirectoryId::MIGRATING)),
+                Some(named) => (
+                    named.len(),
+                    named.iter().all(|id| *id == DirectoryId::MIGRATING.0),
+                ),
+                None => (
+                    current.directories.len(),
+                    current
+                        .directories
+                        .iter()
+                        .all(|id| *id == DirectoryId::MIGRATING),
+                ),
             };
-            let replicas = change.replicas.as_ref().map_or(current.replicas.len(), Vec::len);
+            let replicas = change
+                .replicas
+                .as_ref()
+                .map_or(current.replicas.len(), Vec::len);
             if are_unknown && count != replicas {
                 change.directories = Some(vec![DirectoryId::MIGRATING.0; replicas]);
             }
@@ -168,12 +257,16 @@ impl<'a> Translation<'a> {
     /// topics.
     fn clear_eligible_replicas(&mut self, name: &str) -> Result<(), ReplayError> {
         let image = self.replay.image();
-        let topics: Vec<_> =
-            if name.is_empty() { image.topics().collect() } else { image.topic(name).into_iter().collect() };
+        let topics: Vec<_> = if name.is_empty() {
+            image.topics().collect()
+        } else {
+            image.topic(name).into_iter().collect()
+        };
         let mut changes = Vec::new();
         for topic in topics {
             let concerned = topic.partitions().filter(|(_, partition)| {
-                !partition.eligible_leader_replicas.is_empty() || !partition.last_known_elr.is_empty()
+                !partition.eligible_leader_replicas.is_empty()
+                    || !partition.last_known_elr.is_empty()
             });
             changes.extend(concerned.map(|(index, _)| PartitionChangeRecord {
                 topic_id: topic.id.0,
@@ -183,6 +276,8 @@ impl<'a> Translation<'a> {
                 ..Default::default()
             }));
         }
-        changes.into_iter().try_for_each(|change| self.emit(change.into()))
+        changes
+            .into_iter()
+            .try_for_each(|change| self.emit(change.into()))
     }
 }

@@ -18,7 +18,9 @@ use crate::{ReleasedLog, has_metadata_log};
 fn owned_files(disk: &SimulatedDisk) -> BTreeMap<PathBuf, Vec<u8>> {
     let folder = Machine::folder();
     let mut files = files(disk, &folder);
-    files.retain(|path, _| path.parent() == Some(&folder) || path.starts_with(folder.join("quorum")));
+    files.retain(|path, _| {
+        path.parent() == Some(&folder) || path.starts_with(folder.join("quorum"))
+    });
     // What an interrupted replacement of a file leaves.
     files.retain(|path, _| path.extension().is_none_or(|extension| extension != "tmp"));
     files
@@ -28,13 +30,18 @@ fn owned_files(disk: &SimulatedDisk) -> BTreeMap<PathBuf, Vec<u8>> {
 fn durable_copy(disk: &SimulatedDisk, seed: u64) -> Arc<SimulatedDisk> {
     let copy = copy_of(disk, seed);
     for path in files(&copy, Path::new("/data")).keys() {
-        path.ancestors().skip(1).for_each(|folder| copy.sync_directory(folder).unwrap());
+        path.ancestors()
+            .skip(1)
+            .for_each(|folder| copy.sync_directory(folder).unwrap());
     }
     copy
 }
 
 /// Runs a command on copies of the disk of node 1, and returns the owners that the interruptions have left.
-fn interrupt(cluster: &mut Cluster, command: &dyn Fn(&Cluster) -> Result<(), String>) -> Vec<Owner> {
+fn interrupt(
+    cluster: &mut Cluster,
+    command: &dyn Fn(&Cluster) -> Result<(), String>,
+) -> Vec<Owner> {
     let (before, first_owner) = (cluster.disk(1), cluster.owner(1));
     cluster.machines.get_mut(&1).unwrap().disk = durable_copy(&before, 0);
     command(cluster).unwrap();
@@ -49,18 +56,27 @@ fn interrupt(cluster: &mut Cluster, command: &dyn Fn(&Cluster) -> Result<(), Str
         disk.power_loss();
 
         let owner = cluster.owner(1);
-        let (kafka_starts, dohle_starts) =
-            (KafkaVoter::load(&disk).is_some(), has_metadata_log(&*disk, Path::new("/data")).is_ok());
+        let (kafka_starts, dohle_starts) = (
+            KafkaVoter::load(&disk).is_some(),
+            has_metadata_log(&*disk, Path::new("/data")).is_ok(),
+        );
         assert_eq!(
             (kafka_starts, dohle_starts),
             (owner == Owner::Kafka, owner == Owner::Dohle),
             "after {writes} writes"
         );
         if owner == first_owner && owner != last_owner {
-            assert_eq!(owned_files(&disk), owned_files(&before), "after {writes} writes");
+            assert_eq!(
+                owned_files(&disk),
+                owned_files(&before),
+                "after {writes} writes"
+            );
         }
         if owner != last_owner || first_owner == last_owner {
-            assert!(result.is_err() || first_owner == last_owner, "success was reported after {writes} writes");
+            assert!(
+                result.is_err() || first_owner == last_owner,
+                "success was reported after {writes} writes"
+            );
             command(cluster).unwrap();
         }
         assert_eq!(owned_files(&disk), expected, "after {writes} writes");
@@ -91,8 +107,15 @@ fn adoption_and_release_of_an_unchanged_voter_survive_every_power_failure() {
                 interrupt(&mut cluster, &|cluster| cluster.adopt(1)),
                 [Owner::Kafka, Owner::Adopting, Owner::Dohle]
             );
-            assert_eq!(interrupt(&mut cluster, &|cluster| cluster.release(1).map(drop)), RELEASE);
-            assert_eq!(owned_files(&cluster.disk(1)), kafkas, "Apache Kafka gets its own files, and its own vote");
+            assert_eq!(
+                interrupt(&mut cluster, &|cluster| cluster.release(1).map(drop)),
+                RELEASE
+            );
+            assert_eq!(
+                owned_files(&cluster.disk(1)),
+                kafkas,
+                "Apache Kafka gets its own files, and its own vote"
+            );
         });
     }
 }
@@ -108,7 +131,10 @@ fn release_with_a_checkpoint_survives_every_power_failure() {
         cluster.stop(1).await;
         let release = |cluster: &Cluster| {
             let log = cluster.release(1)?;
-            assert!(log.is_none_or(|log| log == ReleasedLog::Checkpoint { dropped: 0 }), "{log:?}");
+            assert!(
+                log.is_none_or(|log| log == ReleasedLog::Checkpoint { dropped: 0 }),
+                "{log:?}"
+            );
             Ok(())
         };
         assert_eq!(interrupt(&mut cluster, &release), RELEASE);
@@ -124,8 +150,17 @@ fn finalization_survives_every_power_failure() {
         let mut cluster = Cluster::converted(3).await;
         cluster.register_all(&[]).await;
         cluster.stop(1).await;
-        assert_eq!(interrupt(&mut cluster, &|cluster| cluster.finalize(1)), [Owner::Dohle]);
-        assert_eq!(cluster.disk(1).facts(&Machine::folder().join("kafka")).unwrap(), None);
+        assert_eq!(
+            interrupt(&mut cluster, &|cluster| cluster.finalize(1)),
+            [Owner::Dohle]
+        );
+        assert_eq!(
+            cluster
+                .disk(1)
+                .facts(&Machine::folder().join("kafka"))
+                .unwrap(),
+            None
+        );
         cluster.start(1).await;
         cluster.stop(2).await;
         cluster.commit().await;

@@ -16,7 +16,8 @@ use dohle_protocol::records::control::{KRaftVersionRecord, LeaderChangeMessage, 
 use dohle_protocol::records::metadata::register_broker_record::BrokerFeature;
 use dohle_protocol::records::metadata::register_controller_record::ControllerFeature;
 use dohle_protocol::records::metadata::{
-    ConfigRecord, FeatureLevelRecord, MetadataRecord, NoOpRecord, RegisterBrokerRecord, RegisterControllerRecord,
+    ConfigRecord, FeatureLevelRecord, MetadataRecord, NoOpRecord, RegisterBrokerRecord,
+    RegisterControllerRecord,
 };
 use dohle_seams::Disk;
 use dohle_seams::simulated::{SeededRandomness, SimulatedDisk};
@@ -60,21 +61,37 @@ pub(super) struct KafkaVoter {
 
 impl KafkaVoter {
     fn end(&self) -> &Translator {
-        self.log.last().map_or(&self.checkpoint, |batch| &batch.after)
+        self.log
+            .last()
+            .map_or(&self.checkpoint, |batch| &batch.after)
     }
 
     /// The metadata at the end of the checkpoint and of each batch.
     fn prefixes(&self) -> impl DoubleEndedIterator<Item = &Translator> {
-        [&self.checkpoint].into_iter().chain(self.log.iter().map(|batch| &batch.after))
+        [&self.checkpoint]
+            .into_iter()
+            .chain(self.log.iter().map(|batch| &batch.after))
     }
 
     fn committed(&self) -> &Translator {
-        self.prefixes().rfind(|prefix| prefix.end_offset() <= self.high_watermark).unwrap()
+        self.prefixes()
+            .rfind(|prefix| prefix.end_offset() <= self.high_watermark)
+            .unwrap()
     }
 
     fn voters_at(&self, prefix: &Translator) -> BTreeSet<u16> {
-        let ids = |record: &VotersRecord| record.voters.iter().map(|it| u16::try_from(it.voter_id).unwrap()).collect();
-        prefix.quorum().voters.as_ref().map_or_else(|| self.configured.clone(), ids)
+        let ids = |record: &VotersRecord| {
+            record
+                .voters
+                .iter()
+                .map(|it| u16::try_from(it.voter_id).unwrap())
+                .collect()
+        };
+        prefix
+            .quorum()
+            .voters
+            .as_ref()
+            .map_or_else(|| self.configured.clone(), ids)
     }
 
     fn voters(&self) -> BTreeSet<u16> {
@@ -96,14 +113,23 @@ impl KafkaVoter {
 
     fn sealed(&self, batch: BatchBuilder) -> Bytes {
         let batch = batch.build();
-        let prefix = BatchHeader::decode(&batch).unwrap().patched_prefix(self.end().end_offset(), self.epoch);
-        [&prefix[..], &batch[BatchHeader::PREFIX_BYTES..]].concat().into()
+        let prefix = BatchHeader::decode(&batch)
+            .unwrap()
+            .patched_prefix(self.end().end_offset(), self.epoch);
+        [&prefix[..], &batch[BatchHeader::PREFIX_BYTES..]]
+            .concat()
+            .into()
     }
 
     pub(super) fn append(&mut self, records: Vec<MetadataRecord>) {
         let mut batch = BatchBuilder::default();
         for record in &records {
-            batch.record(1_700_000_000_000 + self.end().end_offset(), None, Some(&frame(record)), &[]);
+            batch.record(
+                1_700_000_000_000 + self.end().end_offset(),
+                None,
+                Some(&frame(record)),
+                &[],
+            );
         }
         self.push(self.sealed(batch));
     }
@@ -111,7 +137,12 @@ impl KafkaVoter {
     fn append_control(&mut self, records: &[(i16, Bytes)]) {
         let mut batch = BatchBuilder::default().control();
         for (kind, value) in records {
-            batch.record(1_700_000_000_000, Some(&[[0, 0], kind.to_be_bytes()].concat()), Some(value), &[]);
+            batch.record(
+                1_700_000_000_000,
+                Some(&[[0, 0], kind.to_be_bytes()].concat()),
+                Some(value),
+                &[],
+            );
         }
         self.push(self.sealed(batch));
     }
@@ -126,35 +157,65 @@ impl KafkaVoter {
     /// Starts from the files. `None` if `quorum-state` makes Apache Kafka exit.
     pub(super) fn load(disk: &Arc<SimulatedDisk>) -> Option<Self> {
         let folder = Machine::folder();
-        let state: Value = serde_json::from_slice(&disk.read_to_end(&folder.join("quorum-state")).unwrap()).unwrap();
+        let state: Value =
+            serde_json::from_slice(&disk.read_to_end(&folder.join("quorum-state")).unwrap())
+                .unwrap();
         let epoch = i32::try_from(state.get("leaderEpoch")?.as_i64()?).unwrap();
         let batches = |name: &str| {
-            let file = SnapshotFile { disk: Arc::clone(disk) as Arc<dyn Disk>, path: folder.join(name) };
+            let file = SnapshotFile {
+                disk: Arc::clone(disk) as Arc<dyn Disk>,
+                path: folder.join(name),
+            };
             let mut batches = file.batches().unwrap();
             std::iter::from_fn(|| Some(batches.next().unwrap()?.1)).collect::<Vec<_>>()
         };
-        let names: Vec<String> = disk.list(&folder).unwrap().into_iter().map(|entry| entry.name).collect();
-        let checkpoint = match names.iter().filter_map(|name| Some((parse_position(name)?, name))).max() {
-            Some(((end, epoch), name)) => {
-                Translator::from_checkpoint(end.try_into().unwrap(), epoch.try_into().unwrap(), &batches(name)).unwrap()
-            }
+        let names: Vec<String> = disk
+            .list(&folder)
+            .unwrap()
+            .into_iter()
+            .map(|entry| entry.name)
+            .collect();
+        let checkpoint = match names
+            .iter()
+            .filter_map(|name| Some((parse_position(name)?, name)))
+            .max()
+        {
+            Some(((end, epoch), name)) => Translator::from_checkpoint(
+                end.try_into().unwrap(),
+                epoch.try_into().unwrap(),
+                &batches(name),
+            )
+            .unwrap(),
             None => Translator::default(),
         };
-        let configured = state.get("currentVoters").and_then(Value::as_array).into_iter().flatten();
+        let configured = state
+            .get("currentVoters")
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten();
         let mut voter = Self {
             epoch,
             has_voted: state["votedId"] != -1 || state["leaderId"] != -1,
-            configured: configured.map(|voter| u16::try_from(voter["voterId"].as_i64().unwrap()).unwrap()).collect(),
+            configured: configured
+                .map(|voter| u16::try_from(voter["voterId"].as_i64().unwrap()).unwrap())
+                .collect(),
             high_watermark: checkpoint.end_offset(),
             checkpoint,
             log: Vec::new(),
             leading: None,
             silent_steps: 0,
         };
-        for batch in names.iter().filter(|name| name.ends_with(".log")).flat_map(|name| batches(name)) {
+        for batch in names
+            .iter()
+            .filter(|name| name.ends_with(".log"))
+            .flat_map(|name| batches(name))
+        {
             voter.push(batch);
         }
-        assert!(voter.epoch >= voter.end().epoch(), "the epoch has fallen behind the log");
+        assert!(
+            voter.epoch >= voter.end().epoch(),
+            "the epoch has fallen behind the log"
+        );
         Some(voter)
     }
 
@@ -164,21 +225,53 @@ impl KafkaVoter {
         for parent in folder.ancestors().skip(1) {
             disk.sync_directory(parent).unwrap();
         }
-        for file in disk.list(&folder).unwrap().into_iter().filter(|entry| !entry.is_directory) {
+        for file in disk
+            .list(&folder)
+            .unwrap()
+            .into_iter()
+            .filter(|entry| !entry.is_directory)
+        {
             disk.remove_file(&folder.join(file.name)).unwrap();
         }
         let start = self.checkpoint.end_offset();
         if start > 0 {
-            let last = log_id(self.checkpoint.epoch().try_into().unwrap(), (start - 1).try_into().unwrap());
-            let frames: Vec<Bytes> = self.checkpoint.image().to_records().iter().map(frame).collect();
-            snapshot::write_for_kafka(disk, &folder, &last, start, self.checkpoint.quorum(), &frames).unwrap();
+            let last = log_id(
+                self.checkpoint.epoch().try_into().unwrap(),
+                (start - 1).try_into().unwrap(),
+            );
+            let frames: Vec<Bytes> = self
+                .checkpoint
+                .image()
+                .to_records()
+                .iter()
+                .map(frame)
+                .collect();
+            snapshot::write_for_kafka(
+                disk,
+                &folder,
+                &last,
+                start,
+                self.checkpoint.quorum(),
+                &frames,
+            )
+            .unwrap();
         }
-        let segment: Vec<u8> = self.log.iter().flat_map(|batch| batch.bytes.to_vec()).collect();
-        disk.replace_file(&folder.join(format!("{start:020}.log")), &segment).unwrap();
-        let voters: Vec<Value> = self.configured.iter().map(|id| json!({ "voterId": id })).collect();
+        let segment: Vec<u8> = self
+            .log
+            .iter()
+            .flat_map(|batch| batch.bytes.to_vec())
+            .collect();
+        disk.replace_file(&folder.join(format!("{start:020}.log")), &segment)
+            .unwrap();
+        let voters: Vec<Value> = self
+            .configured
+            .iter()
+            .map(|id| json!({ "voterId": id }))
+            .collect();
         let voted = if self.has_voted { 0 } else { -1 };
         let state = json!({ "leaderId": -1, "leaderEpoch": self.epoch, "votedId": voted, "currentVoters": voters });
-        disk.replace_file(&folder.join("quorum-state"), state.to_string().as_bytes()).unwrap();
+        disk.replace_file(&folder.join("quorum-state"), state.to_string().as_bytes())
+            .unwrap();
     }
 }
 
@@ -189,20 +282,44 @@ fn frame(record: &MetadataRecord) -> Bytes {
 }
 
 fn leader_change() -> (i16, Bytes) {
-    (LeaderChangeMessage::TYPE, encode(&LeaderChangeMessage::default(), 0))
+    (
+        LeaderChangeMessage::TYPE,
+        encode(&LeaderChangeMessage::default(), 0),
+    )
 }
 
 fn voters_record(voters: &BTreeSet<u16>) -> (i16, Bytes) {
-    let endpoints = |port| Endpoints(vec![Endpoint { listener: "CONTROLLER".to_owned(), host: "h".to_owned(), port }]);
-    let voters = voters.iter().map(|node| snapshot::voter(&founder(*node), &endpoints(*node))).collect();
-    (VotersRecord::TYPE, encode(&VotersRecord { version: 0, voters }, 0))
+    let endpoints = |port| {
+        Endpoints(vec![Endpoint {
+            listener: "CONTROLLER".to_owned(),
+            host: "h".to_owned(),
+            port,
+        }])
+    };
+    let voters = voters
+        .iter()
+        .map(|node| snapshot::voter(&founder(*node), &endpoints(*node)))
+        .collect();
+    (
+        VotersRecord::TYPE,
+        encode(&VotersRecord { version: 0, voters }, 0),
+    )
 }
 
 /// The registration of a broker that runs this release.
 pub(super) fn dohle_broker(broker_id: i32, broker_epoch: i64) -> RegisterBrokerRecord {
-    let feature =
-        BrokerFeature { name: READABLE_RECORDS.0.to_owned(), min_supported_version: 0, max_supported_version: 1 };
-    RegisterBrokerRecord { broker_id, broker_epoch, fenced: true, features: vec![feature], ..Default::default() }
+    let feature = BrokerFeature {
+        name: READABLE_RECORDS.0.to_owned(),
+        min_supported_version: 0,
+        max_supported_version: 1,
+    };
+    RegisterBrokerRecord {
+        broker_id,
+        broker_epoch,
+        fenced: true,
+        features: vec![feature],
+        ..Default::default()
+    }
 }
 
 /// The controllers that run Apache Kafka.
@@ -215,34 +332,72 @@ pub(super) struct Kraft {
 
 impl Kraft {
     /// Voters of Kafka 4.3 that have the first epoch behind them.
-    pub(super) fn found(size: u16, is_dynamic: bool, wire: Arc<Wire>, history: Arc<Mutex<History>>) -> Self {
+    pub(super) fn found(
+        size: u16,
+        is_dynamic: bool,
+        wire: Arc<Wire>,
+        history: Arc<Mutex<History>>,
+    ) -> Self {
         let nodes: BTreeSet<u16> = (1..=size).collect();
         let found = |node: &u16| {
             let mut voter = KafkaVoter {
                 epoch: 1,
                 has_voted: true,
-                configured: if is_dynamic { BTreeSet::new() } else { nodes.clone() },
+                configured: if is_dynamic {
+                    BTreeSet::new()
+                } else {
+                    nodes.clone()
+                },
                 checkpoint: Translator::default(),
                 log: Vec::new(),
                 high_watermark: 0,
                 leading: None,
                 silent_steps: PATIENCE,
             };
-            let version = (KRaftVersionRecord::TYPE, encode(&KRaftVersionRecord { version: 0, k_raft_version: 1 }, 0));
-            voter.append_control(&[leader_change(), version, voters_record(&nodes)][..if is_dynamic { 3 } else { 1 }]);
+            let version = (
+                KRaftVersionRecord::TYPE,
+                encode(
+                    &KRaftVersionRecord {
+                        version: 0,
+                        k_raft_version: 1,
+                    },
+                    0,
+                ),
+            );
+            voter.append_control(
+                &[leader_change(), version, voters_record(&nodes)]
+                    [..if is_dynamic { 3 } else { 1 }],
+            );
             let name = METADATA_VERSION.to_owned();
-            let features =
-                vec![ControllerFeature { name: name.clone(), min_supported_version: 7, max_supported_version: 30 }];
-            let mut records =
-                vec![FeatureLevelRecord { name, feature_level: 29 }.into(), dohle_broker(CHANGED_BROKER, 2).into()];
+            let features = vec![ControllerFeature {
+                name: name.clone(),
+                min_supported_version: 7,
+                max_supported_version: 30,
+            }];
+            let mut records = vec![
+                FeatureLevelRecord {
+                    name,
+                    feature_level: 29,
+                }
+                .into(),
+                dohle_broker(CHANGED_BROKER, 2).into(),
+            ];
             records.extend(nodes.iter().map(|id| {
                 let (controller_id, features) = (i32::from(*id), features.clone());
-                MetadataRecord::from(RegisterControllerRecord { controller_id, features, ..Default::default() })
+                MetadataRecord::from(RegisterControllerRecord {
+                    controller_id,
+                    features,
+                    ..Default::default()
+                })
             }));
             voter.append(records);
             (*node, voter)
         };
-        Self { voters: nodes.iter().map(found).collect(), wire, history }
+        Self {
+            voters: nodes.iter().map(found).collect(),
+            wire,
+            history,
+        }
     }
 
     pub(super) fn stop(&mut self, node: u16, disk: &SimulatedDisk) {
@@ -253,16 +408,32 @@ impl Kraft {
     }
 
     fn leaders(&mut self) -> impl Iterator<Item = (&u16, &mut KafkaVoter)> {
-        self.voters.iter_mut().filter(|(_, voter)| voter.leading.is_some())
+        self.voters
+            .iter_mut()
+            .filter(|(_, voter)| voter.leading.is_some())
     }
 
     /// Every leader appends a setting, in a batch of one to three records.
     pub(super) fn change(&mut self, name: &str, random: u64) {
-        let (resource_name, name, value) = (CHANGED_BROKER.to_string(), name.to_owned(), Some("1".to_owned()));
-        let setting = ConfigRecord { resource_type: BROKER, resource_name, name, value };
+        let (resource_name, name, value) = (
+            CHANGED_BROKER.to_string(),
+            name.to_owned(),
+            Some("1".to_owned()),
+        );
+        let setting = ConfigRecord {
+            resource_type: BROKER,
+            resource_name,
+            name,
+            value,
+        };
         for (_, leader) in self.leaders() {
             let padding = (0..random % 3).map(|_| NoOpRecord::default().into());
-            leader.append([setting.clone().into()].into_iter().chain(padding).collect());
+            leader.append(
+                [setting.clone().into()]
+                    .into_iter()
+                    .chain(padding)
+                    .collect(),
+            );
         }
     }
 
@@ -271,9 +442,14 @@ impl Kraft {
         for (id, leader) in self.leaders() {
             let (start, acknowledged) = leader.leading.as_ref().unwrap();
             let mut voters = leader.voters();
-            let is_settled = leader.high_watermark > *start && leader.voters_at(leader.committed()) == voters;
+            let is_settled =
+                leader.high_watermark > *start && leader.voters_at(leader.committed()) == voters;
             let has_caught_up = acknowledged.get(&node) >= Some(&leader.high_watermark);
-            let is_changed = if voters.remove(&node) { voters.len() > 1 } else { has_caught_up && voters.insert(node) };
+            let is_changed = if voters.remove(&node) {
+                voters.len() > 1
+            } else {
+                has_caught_up && voters.insert(node)
+            };
             if is_settled && is_changed && node != *id {
                 leader.append_control(&[voters_record(&voters)]);
             }
@@ -304,24 +480,36 @@ impl Kraft {
             }
             self.voters.insert(node, voter);
         }
-        let leader = self.leaders().max_by_key(|(_, leader)| leader.epoch).map(|(id, leader)| {
-            let has_committed = leader.leading.as_ref().is_some_and(|(start, _)| leader.high_watermark > *start);
-            KafkaLeader {
-                id: *id,
-                epoch: leader.epoch,
-                high_watermark: if has_committed { leader.high_watermark } else { -1 },
-            }
+        let leader = self
+            .leaders()
+            .max_by_key(|(_, leader)| leader.epoch)
+            .map(|(id, leader)| {
+                let has_committed = leader
+                    .leading
+                    .as_ref()
+                    .is_some_and(|(start, _)| leader.high_watermark > *start);
+                KafkaLeader {
+                    id: *id,
+                    epoch: leader.epoch,
+                    high_watermark: if has_committed {
+                        leader.high_watermark
+                    } else {
+                        -1
+                    },
+                }
+            });
+        let informed = self.voters.iter().filter_map(|(node, voter)| {
+            Some((*node, leader.filter(|it| it.epoch == voter.epoch)?))
         });
-        let informed =
-            self.voters.iter().filter_map(|(node, voter)| Some((*node, leader.filter(|it| it.epoch == voter.epoch)?)));
         *self.wire.kafka_leaders.lock() = informed.collect();
     }
 
     fn stand_for_election(&mut self, node: u16, candidate: &mut KafkaVoter, reached: &[u16]) {
         candidate.learn(candidate.epoch + 1);
         (candidate.has_voted, candidate.silent_steps) = (true, 0);
-        let (voters, position) =
-            (candidate.voters(), |voter: &KafkaVoter| (voter.end().epoch(), voter.end().end_offset()));
+        let (voters, position) = (candidate.voters(), |voter: &KafkaVoter| {
+            (voter.end().epoch(), voter.end().end_offset())
+        });
         let mut votes = 1;
         for other in reached.iter().filter(|other| voters.contains(other)) {
             let voter = self.voters.get_mut(other).unwrap();
@@ -335,7 +523,9 @@ impl Kraft {
             }
         }
         if votes > voters.len() / 2 {
-            self.history.lock().on_leader(candidate.epoch.try_into().unwrap(), (node, true));
+            self.history
+                .lock()
+                .on_leader(candidate.epoch.try_into().unwrap(), (node, true));
             candidate.leading = Some((candidate.end().end_offset(), BTreeMap::new()));
             candidate.append_control(&[leader_change()]);
         }
@@ -345,7 +535,9 @@ impl Kraft {
     /// batches.
     fn fetch(&mut self, node: u16, follower: &mut KafkaVoter, reached: &[u16]) {
         let leaders = self.leaders().filter(|(id, _)| reached.contains(id));
-        let Some((_, leader)) = leaders.max_by_key(|(_, leader)| leader.epoch) else { return };
+        let Some((_, leader)) = leaders.max_by_key(|(_, leader)| leader.epoch) else {
+            return;
+        };
         if follower.epoch > leader.epoch {
             return leader.learn(follower.epoch);
         }
@@ -353,27 +545,44 @@ impl Kraft {
         (follower.has_voted, follower.silent_steps) = (true, 0);
         let position = |prefix: &Translator| (prefix.epoch(), prefix.end_offset());
         let (epoch, end) = position(follower.end());
-        let Some(common) = leader.prefixes().position(|prefix| position(prefix) == (epoch, end)) else {
+        let Some(common) = leader
+            .prefixes()
+            .position(|prefix| position(prefix) == (epoch, end))
+        else {
             let start = &leader.checkpoint;
             if end <= start.end_offset() || epoch < start.epoch() {
-                assert!(follower.high_watermark <= start.end_offset(), "voter {node} would lose committed records");
+                assert!(
+                    follower.high_watermark <= start.end_offset(),
+                    "voter {node} would lose committed records"
+                );
                 (follower.checkpoint, follower.log, follower.high_watermark) =
                     (start.clone(), Vec::new(), start.end_offset());
             } else {
-                assert!(end > follower.high_watermark, "voter {node} would truncate committed records");
+                assert!(
+                    end > follower.high_watermark,
+                    "voter {node} would truncate committed records"
+                );
                 follower.log.pop();
             }
             return;
         };
         leader.leading.as_mut().unwrap().1.insert(node, end);
-        follower.log.extend(leader.log[common..].iter().take(4).cloned());
-        follower.high_watermark = follower.high_watermark.max(leader.high_watermark.min(follower.end().end_offset()));
+        follower
+            .log
+            .extend(leader.log[common..].iter().take(4).cloned());
+        follower.high_watermark = follower
+            .high_watermark
+            .max(leader.high_watermark.min(follower.end().end_offset()));
     }
 
     fn commit(&self, node: u16, leader: &mut KafkaVoter) {
         let (start, acknowledged) = leader.leading.as_ref().unwrap();
         let end = |voter: &u16| {
-            if *voter == node { leader.end().end_offset() } else { acknowledged.get(voter).copied().unwrap_or(0) }
+            if *voter == node {
+                leader.end().end_offset()
+            } else {
+                acknowledged.get(voter).copied().unwrap_or(0)
+            }
         };
         let mut ends: Vec<i64> = leader.voters().iter().map(end).collect();
         ends.sort_unstable();

@@ -49,7 +49,13 @@ impl Cluster {
             self.stop(node).await
         }
         let (disk, was_kafkas) = (self.disk(node), self.owner(node) == Owner::Kafka);
-        let run = || if was_kafkas { self.adopt(node).map(|()| None) } else { self.release(node) };
+        let run = || {
+            if was_kafkas {
+                self.adopt(node).map(|()| None)
+            } else {
+                self.release(node)
+            }
+        };
         let is_interrupted = is_rough && self.below(3) == 0;
         disk.fail_after(is_interrupted.then(|| self.below(60)));
         let mut result = run();
@@ -60,24 +66,42 @@ impl Cluster {
                 result = Ok(run().unwrap());
             }
         }
-        self.log(&format!("{} of {node}: {result:?}", if was_kafkas { "adoption" } else { "release" }));
+        self.log(&format!(
+            "{} of {node}: {result:?}",
+            if was_kafkas { "adoption" } else { "release" }
+        ));
     }
 
     async fn change_voters(&mut self, node: u16) {
         self.log(&format!("voter {node} is added or removed"));
         self.kraft.change_voters(node);
-        let Some(changes) = self.dohle_leader().map(|(_, quorum)| quorum.service().changes) else { return };
-        let (voter_id, voter_directory_id, voters) = (node.into(), founder(node).directory.0, changes.voters());
+        let Some(changes) = self
+            .dohle_leader()
+            .map(|(_, quorum)| quorum.service().changes)
+        else {
+            return;
+        };
+        let (voter_id, voter_directory_id, voters) =
+            (node.into(), founder(node).directory.0, changes.voters());
         let limit = Duration::from_millis(10 + self.below(300));
         // The limit leaves some changes half done.
         if !voters.contains(&founder(node)) {
-            let request = AddRaftVoterRequest { timeout_ms: 2000, voter_id, voter_directory_id, ..Default::default() };
+            let request = AddRaftVoterRequest {
+                timeout_ms: 2000,
+                voter_id,
+                voter_directory_id,
+                ..Default::default()
+            };
             drop(timeout(limit, changes.respond(&request)).await);
         } else if voters.len() > 2 {
             drop(
                 timeout(
                     limit,
-                    changes.respond(&RemoveRaftVoterRequest { cluster_id: None, voter_id, voter_directory_id }),
+                    changes.respond(&RemoveRaftVoterRequest {
+                        cluster_id: None,
+                        voter_id,
+                        voter_directory_id,
+                    }),
                 )
                 .await,
             );
@@ -100,7 +124,11 @@ impl Cluster {
             }
             2 => self.wire.cut(node, self.any_node()),
             3 => {
-                self.kraft.voters.get_mut(&node).into_iter().for_each(|voter| voter.take_checkpoint());
+                self.kraft
+                    .voters
+                    .get_mut(&node)
+                    .into_iter()
+                    .for_each(|voter| voter.take_checkpoint());
                 if let Some((quorum, _)) = self.dohle.get(&node) {
                     quorum.raft.trigger().snapshot().await.unwrap();
                 }
@@ -108,9 +136,18 @@ impl Cluster {
             4..=5 if is_dynamic => self.change_voters(node).await,
             6 => self.change_side(node, true).await,
             _ => {
-                let from = if is_towards_dohle { Owner::Kafka } else { Owner::Dohle };
+                let from = if is_towards_dohle {
+                    Owner::Kafka
+                } else {
+                    Owner::Dohle
+                };
                 let nodes = self.nodes();
-                let mut in_turn = nodes.iter().cycle().skip(node.into()).take(nodes.len()).copied();
+                let mut in_turn = nodes
+                    .iter()
+                    .cycle()
+                    .skip(node.into())
+                    .take(nodes.len())
+                    .copied();
                 if let Some(node) = in_turn.find(|node| self.owner(*node) == from) {
                     self.change_side(node, true).await;
                 }
@@ -121,7 +158,11 @@ impl Cluster {
     /// Undoes some of the faults, or all.
     async fn heal(&mut self, all: bool) {
         for node in self.nodes() {
-            for other in self.nodes().into_iter().filter(|_| all || self.below(3) == 0) {
+            for other in self
+                .nodes()
+                .into_iter()
+                .filter(|_| all || self.below(3) == 0)
+            {
                 self.wire.mend(node, other);
             }
             if all || self.below(4) > 0 {
@@ -148,22 +189,42 @@ impl Cluster {
                 }
             }
         }
-        assert!(self.dohle.is_empty(), "these voters cannot be released: {:?}", self.dohle.keys());
+        assert!(
+            self.dohle.is_empty(),
+            "these voters cannot be released: {:?}",
+            self.dohle.keys()
+        );
     }
 }
 
 async fn run(seed: u64, history: Arc<Mutex<History>>) {
     let is_dynamic = seed % 4 >= 2;
-    let mut cluster = Cluster::new(seed, if seed.is_multiple_of(2) { 3 } else { 5 }, is_dynamic, history);
-    cluster.wire.delay(seed, Duration::from_millis([1, 5, 30][usize::try_from(seed % 3).unwrap()]));
-    let (link, machine) = (Arc::new(Line { from: FOLLOWER, wire: Arc::clone(&cluster.wire) }), &cluster.machines[&1]);
+    let mut cluster = Cluster::new(
+        seed,
+        if seed.is_multiple_of(2) { 3 } else { 5 },
+        is_dynamic,
+        history,
+    );
+    cluster.wire.delay(
+        seed,
+        Duration::from_millis([1, 5, 30][usize::try_from(seed % 3).unwrap()]),
+    );
+    let (link, machine) = (
+        Arc::new(Line {
+            from: FOLLOWER,
+            wire: Arc::clone(&cluster.wire),
+        }),
+        &cluster.machines[&1],
+    );
     let broker = MetadataFollower::start(link, &machine.environment(), &machine.config, CLUSTER_ID);
     for fault in 0..FAULTS {
         for _ in 0..cluster.below(4) {
             cluster.pass(cluster.below(12)).await;
             cluster.change();
         }
-        cluster.fault((fault / FAULTS_PER_DIRECTION).is_multiple_of(2), is_dynamic).await;
+        cluster
+            .fault((fault / FAULTS_PER_DIRECTION).is_multiple_of(2), is_dynamic)
+            .await;
         cluster.heal(false).await;
     }
     cluster.log("healing");
@@ -177,10 +238,22 @@ async fn run(seed: u64, history: Arc<Mutex<History>>) {
         cluster.start(node).await;
     }
     cluster.commit().await;
-    assert!(cluster.dohle_leader().is_some(), "the last commit was not ours");
+    assert!(
+        cluster.dohle_leader().is_some(),
+        "the last commit was not ours"
+    );
     cluster.pass(20).await;
-    assert_eq!(broker.failed().now_or_never().map(|failure| failure.to_string()), None);
-    assert_eq!(broker.controller().image().metadata_offset(), cluster.history.lock().end());
+    assert_eq!(
+        broker
+            .failed()
+            .now_or_never()
+            .map(|failure| failure.to_string()),
+        None
+    );
+    assert_eq!(
+        broker.controller().image().metadata_offset(),
+        cluster.history.lock().end()
+    );
     for node in cluster.nodes() {
         cluster.crash(node).await;
     }
@@ -191,13 +264,18 @@ pub(crate) fn run_all(seeds: impl IntoIterator<Item = u64>, shows_events: bool) 
     let (mut failed, mut events) = (Vec::new(), String::new());
     for seed in seeds {
         let history = Arc::<Mutex<History>>::default();
-        let result = catch_unwind(AssertUnwindSafe(|| simulate(seed, run(seed, Arc::clone(&history)))));
+        let result = catch_unwind(AssertUnwindSafe(|| {
+            simulate(seed, run(seed, Arc::clone(&history)))
+        }));
         let history = history.lock();
         if shows_events || result.is_err() {
             println!("{}", history.events);
         }
-        let changes =
-            history.leaders.values().zip(history.leaders.values().skip(1)).filter(|(one, next)| one.1 != next.1);
+        let changes = history
+            .leaders
+            .values()
+            .zip(history.leaders.values().skip(1))
+            .filter(|(one, next)| one.1 != next.1);
         match result {
             Ok(()) => println!(
                 "seed {seed} of conversions: {} leaders, {} change-overs",
@@ -219,8 +297,15 @@ pub(crate) fn run_all(seeds: impl IntoIterator<Item = u64>, shows_events: bool) 
 #[test]
 fn at_most_one_side_commits_whatever_happens_to_the_voters() {
     let events = run_all(0..QUICK_SEEDS, false);
-    let cases = [ReleasedLog::Restored { dropped: 0 }, ReleasedLog::Checkpoint { dropped: 0 }];
-    for case in cases.map(|case| format!("{case:?}")).into_iter().chain(["not known to be committed".to_owned()]) {
+    let cases = [
+        ReleasedLog::Restored { dropped: 0 },
+        ReleasedLog::Checkpoint { dropped: 0 },
+    ];
+    for case in cases
+        .map(|case| format!("{case:?}"))
+        .into_iter()
+        .chain(["not known to be committed".to_owned()])
+    {
         assert!(events.contains(&case), "no seed has come to this: {case}");
     }
 }

@@ -8,16 +8,18 @@ use dohle_metadata::features::{COMBINED_NODE, METADATA_VERSION, READABLE_RECORDS
 use dohle_metadata::{FeatureRange, config_resource_type};
 use dohle_model::Uuid;
 use dohle_protocol::messages::controller_registration_request::Feature;
-use dohle_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use dohle_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use dohle_protocol::messages::update_features_request::FeatureUpdateKey;
 use dohle_protocol::messages::{
-    BrokerRegistrationRequest, ControllerRegistrationRequest, IncrementalAlterConfigsRequest, RemoveRaftVoterRequest,
-    UpdateFeaturesRequest,
+    BrokerRegistrationRequest, ControllerRegistrationRequest, IncrementalAlterConfigsRequest,
+    RemoveRaftVoterRequest, UpdateFeaturesRequest,
 };
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::records::metadata::{
-    BeginTransactionRecord, ConfigRecord, FeatureLevelRecord, MetadataRecord, RegisterBrokerRecord, TopicRecord,
-    ZkMigrationStateRecord,
+    BeginTransactionRecord, ConfigRecord, FeatureLevelRecord, MetadataRecord, RegisterBrokerRecord,
+    TopicRecord, ZkMigrationStateRecord,
 };
 use dohle_seams::Disk;
 use futures_util::future::join_all;
@@ -60,27 +62,54 @@ impl Cluster {
     /// The same without the mark of a voter that can go back, unless `more` has it.
     pub(super) async fn register_all_as(&mut self, more: &[(&'static str, FeatureRange)]) {
         for (node, (quorum, _)) in &self.dohle {
-            let ranges = quorum.service().way_back().unwrap().supported_features().into_iter();
-            let features = ranges.chain([READABLE_RECORDS]).chain(more.iter().copied()).map(|(name, range)| Feature {
-                name: name.to_owned(),
-                min_supported_version: range.min,
-                max_supported_version: range.max,
-            });
+            let ranges = quorum
+                .service()
+                .way_back()
+                .unwrap()
+                .supported_features()
+                .into_iter();
+            let features = ranges
+                .chain([READABLE_RECORDS])
+                .chain(more.iter().copied())
+                .map(|(name, range)| Feature {
+                    name: name.to_owned(),
+                    min_supported_version: range.min,
+                    max_supported_version: range.max,
+                });
             let incarnation_id = Uuid(u128::from(self.randomness.next()).to_be_bytes());
             let (controller_id, features) = (i32::from(*node), features.collect());
-            let request =
-                ControllerRegistrationRequest { controller_id, incarnation_id, features, ..Default::default() };
-            assert_eq!(self.controller().ask_here(request, Requester::Node).await.unwrap().error_code, 0);
+            let request = ControllerRegistrationRequest {
+                controller_id,
+                incarnation_id,
+                features,
+                ..Default::default()
+            };
+            assert_eq!(
+                self.controller()
+                    .ask_here(request, Requester::Node)
+                    .await
+                    .unwrap()
+                    .error_code,
+                0
+            );
         }
         self.pass(4).await;
     }
 
     #[track_caller]
-    fn check_refusal<T: std::fmt::Debug>(&self, node: u16, command: fn(&Self, u16) -> Result<T, String>, words: &str) {
+    fn check_refusal<T: std::fmt::Debug>(
+        &self,
+        node: u16,
+        command: fn(&Self, u16) -> Result<T, String>,
+        words: &str,
+    ) {
         let before = files(&self.disk(node), Path::new("/data"));
         let refusal = command(self, node).unwrap_err();
         assert!(refusal.contains(words), "{refusal}");
-        assert!(files(&self.disk(node), Path::new("/data")) == before, "files have changed: {refusal}");
+        assert!(
+            files(&self.disk(node), Path::new("/data")) == before,
+            "files have changed: {refusal}"
+        );
     }
 
     /// Lets the leader append an entry that no other voter gets, and stops it. Returns its id.
@@ -95,27 +124,69 @@ impl Cluster {
 }
 
 fn feature(name: &str, feature_level: i16) -> MetadataRecord {
-    FeatureLevelRecord { name: name.to_owned(), feature_level }.into()
+    FeatureLevelRecord {
+        name: name.to_owned(),
+        feature_level,
+    }
+    .into()
 }
 
 #[test]
 fn metadata_that_the_quorum_could_not_continue_is_not_adopted() {
-    let (resource_name, name, value) = ("old".to_owned(), "remote.storage.enable".to_owned(), Some("true".to_owned()));
+    let (resource_name, name, value) = (
+        "old".to_owned(),
+        "remote.storage.enable".to_owned(),
+        Some("true".to_owned()),
+    );
     let tiered = vec![
-        TopicRecord { name: resource_name.clone(), topic_id: Uuid([1; 16]) }.into(),
-        ConfigRecord { resource_type: config_resource_type::TOPIC, resource_name, name, value }.into(),
+        TopicRecord {
+            name: resource_name.clone(),
+            topic_id: Uuid([1; 16]),
+        }
+        .into(),
+        ConfigRecord {
+            resource_type: config_resource_type::TOPIC,
+            resource_name,
+            name,
+            value,
+        }
+        .into(),
     ];
     let cases: [(Vec<MetadataRecord>, &str); 7] = [
         (
-            vec![RegisterBrokerRecord { broker_id: 7, broker_epoch: 6, ..Default::default() }.into()],
+            vec![
+                RegisterBrokerRecord {
+                    broker_id: 7,
+                    broker_epoch: 6,
+                    ..Default::default()
+                }
+                .into(),
+            ],
             "brokers [7] still run Apache Kafka",
         ),
         (vec![feature(METADATA_VERSION, 20)], "only from 21 on"),
-        (vec![feature(METADATA_VERSION, 34)], "metadata.version is finalized at level 34"),
-        (vec![feature("later.version", 1)], "later.version is finalized at level 1"),
+        (
+            vec![feature(METADATA_VERSION, 34)],
+            "metadata.version is finalized at level 34",
+        ),
+        (
+            vec![feature("later.version", 1)],
+            "later.version is finalized at level 1",
+        ),
         (tiered, "tiered storage (remote.storage.enable of old)"),
-        (vec![BeginTransactionRecord::default().into()], "a metadata transaction is open"),
-        (vec![ZkMigrationStateRecord { zk_migration_state: 1 }.into()], "migration from ZooKeeper is unfinished"),
+        (
+            vec![BeginTransactionRecord::default().into()],
+            "a metadata transaction is open",
+        ),
+        (
+            vec![
+                ZkMigrationStateRecord {
+                    zk_migration_state: 1,
+                }
+                .into(),
+            ],
+            "migration from ZooKeeper is unfinished",
+        ),
     ];
     for (records, words) in cases {
         simulate(1, async {
@@ -132,8 +203,15 @@ fn torn_log_is_not_adopted() {
     simulate(2, async {
         let mut cluster = Cluster::new(2, 3, false, Arc::default());
         cluster.stop(1).await;
-        let (disk, path) = (cluster.disk(1), Machine::folder().join("00000000000000000000.log"));
-        disk.replace_file(&path, disk.read_to_end(&path).unwrap().split_last().unwrap().1).unwrap();
+        let (disk, path) = (
+            cluster.disk(1),
+            Machine::folder().join("00000000000000000000.log"),
+        );
+        disk.replace_file(
+            &path,
+            disk.read_to_end(&path).unwrap().split_last().unwrap().1,
+        )
+        .unwrap();
         cluster.check_refusal(1, Cluster::adopt, "start it once, shut it down cleanly");
     });
 }
@@ -143,8 +221,18 @@ fn voter_is_adopted_only_with_the_voters_that_kafka_has() {
     simulate(3, async {
         let mut cluster = Cluster::new(3, 3, false, Arc::default());
         cluster.stop(1).await;
-        cluster.machines.get_mut(&1).unwrap().config.static_voters.truncate(1);
-        cluster.check_refusal(1, Cluster::adopt, "lists [1], but Apache Kafka has last run with the voters [1, 2, 3]");
+        cluster
+            .machines
+            .get_mut(&1)
+            .unwrap()
+            .config
+            .static_voters
+            .truncate(1);
+        cluster.check_refusal(
+            1,
+            Cluster::adopt,
+            "lists [1], but Apache Kafka has last run with the voters [1, 2, 3]",
+        );
 
         let mut cluster = Cluster::new(3, 3, true, Arc::default());
         cluster.commit().await;
@@ -165,7 +253,10 @@ fn uncommitted_end_is_dropped_only_after_kafka_has_committed_in_a_later_epoch() 
         cluster.check_refusal(last, Cluster::release, "not known to be committed");
         for other in (1..=3).filter(|other| *other != last) {
             cluster.stop(other).await;
-            assert_eq!(cluster.release(other), Ok(Some(ReleasedLog::Checkpoint { dropped: 0 })));
+            assert_eq!(
+                cluster.release(other),
+                Ok(Some(ReleasedLog::Checkpoint { dropped: 0 }))
+            );
             cluster.start(other).await;
         }
         cluster.commit().await;
@@ -177,7 +268,10 @@ fn uncommitted_end_is_dropped_only_after_kafka_has_committed_in_a_later_epoch() 
         cluster.crash(last).await;
         cluster.check_refusal(last, Cluster::finalize, "are not known to run Dohle");
         cluster.check_refusal(last, Cluster::may_merge, "Dohle does not lead");
-        assert_eq!(cluster.release(last), Ok(Some(ReleasedLog::Checkpoint { dropped: 1 })));
+        assert_eq!(
+            cluster.release(last),
+            Ok(Some(ReleasedLog::Checkpoint { dropped: 1 }))
+        );
         cluster.start(last).await;
         cluster.commit().await;
     });
@@ -191,7 +285,11 @@ fn voter_that_stops_under_load_can_be_released() {
             cluster.wire.delay(seed, STEP / 2);
             // The second is needed for every commit until it stops.
             for node in [cluster.dohle_leader().unwrap().0, 0] {
-                let node = if node == 0 { *cluster.dohle.keys().next().unwrap() } else { node };
+                let node = if node == 0 {
+                    *cluster.dohle.keys().next().unwrap()
+                } else {
+                    node
+                };
                 let (quorum, watching) = cluster.dohle.remove(&node).unwrap();
                 let load = async {
                     loop {
@@ -207,7 +305,11 @@ fn voter_that_stops_under_load_can_be_released() {
                 cluster.pass(2).await;
                 cluster.dohle.insert(node, (quorum, watching));
                 cluster.stop(node).await;
-                assert_eq!(cluster.release(node), Ok(Some(ReleasedLog::Checkpoint { dropped: 0 })), "seed {seed}");
+                assert_eq!(
+                    cluster.release(node),
+                    Ok(Some(ReleasedLog::Checkpoint { dropped: 0 })),
+                    "seed {seed}"
+                );
             }
         });
     }
@@ -217,7 +319,10 @@ fn voter_that_stops_under_load_can_be_released() {
 fn voter_is_not_released_between_the_two_steps_of_a_change_of_voters() {
     simulate(5, async {
         let mut cluster = Cluster::converted_quorum(5, true).await;
-        let (leader, changes) = cluster.dohle_leader().map(|(node, quorum)| (node, quorum.service().changes)).unwrap();
+        let (leader, changes) = cluster
+            .dohle_leader()
+            .map(|(node, quorum)| (node, quorum.service().changes))
+            .unwrap();
         cluster.wire.delay(5, STEP / 5);
         let removed = leader % 3 + 1;
         let request = RemoveRaftVoterRequest {
@@ -232,7 +337,11 @@ fn voter_is_not_released_between_the_two_steps_of_a_change_of_voters() {
         };
         cluster.pass(4).await;
         cluster.stop(removed).await;
-        cluster.check_refusal(removed, Cluster::release, "a change of the voters is unfinished");
+        cluster.check_refusal(
+            removed,
+            Cluster::release,
+            "a change of the voters is unfinished",
+        );
     });
 }
 
@@ -241,8 +350,18 @@ fn voter_that_has_lost_entries_is_not_released() {
     simulate(6, async {
         let mut cluster = Cluster::converted(6).await;
         cluster.stop(1).await;
-        cluster.disk(1).replace_file(&Machine::folder().join(lost_entries::FILE), b"0\n1\n50 1000\n").unwrap();
-        cluster.check_refusal(1, Cluster::release, "lacks entries of the metadata log that it had confirmed");
+        cluster
+            .disk(1)
+            .replace_file(
+                &Machine::folder().join(lost_entries::FILE),
+                b"0\n1\n50 1000\n",
+            )
+            .unwrap();
+        cluster.check_refusal(
+            1,
+            Cluster::release,
+            "lacks entries of the metadata log that it had confirmed",
+        );
     });
 }
 
@@ -254,9 +373,20 @@ fn voter_is_released_only_with_the_voters_that_the_quorum_has() {
         unchanged.adopt(1).unwrap();
         for mut cluster in [unchanged, Cluster::converted(11).await] {
             cluster.stop(1).await;
-            for (kept, words) in [(1, "lists [1], but the quorum has the fixed voters [1, 2, 3]"), (0, "lists [], but")]
-            {
-                cluster.machines.get_mut(&1).unwrap().config.static_voters.truncate(kept);
+            for (kept, words) in [
+                (
+                    1,
+                    "lists [1], but the quorum has the fixed voters [1, 2, 3]",
+                ),
+                (0, "lists [], but"),
+            ] {
+                cluster
+                    .machines
+                    .get_mut(&1)
+                    .unwrap()
+                    .config
+                    .static_voters
+                    .truncate(kept);
                 cluster.check_refusal(1, Cluster::release, words);
             }
         }
@@ -269,12 +399,24 @@ fn only_an_adopted_voter_with_its_former_files_is_released() {
         let mut cluster = Cluster::new(12, 3, false, Arc::default());
         cluster.commit().await;
         cluster.stop(1).await;
-        cluster.check_refusal(1, Cluster::release, "holds the metadata of an Apache Kafka already");
+        cluster.check_refusal(
+            1,
+            Cluster::release,
+            "holds the metadata of an Apache Kafka already",
+        );
         cluster.adopt(1).unwrap();
         let as_single_node = |cluster: &Cluster, node| {
-            let (disk, target) = (cluster.disk(node) as Arc<dyn Disk>, ReleaseTarget::default());
-            let release =
-                Release::plan(&disk, Path::new("/data"), founder(node), &target, &open_store(&cluster.disk(node)));
+            let (disk, target) = (
+                cluster.disk(node) as Arc<dyn Disk>,
+                ReleaseTarget::default(),
+            );
+            let release = Release::plan(
+                &disk,
+                Path::new("/data"),
+                founder(node),
+                &target,
+                &open_store(&cluster.disk(node)),
+            );
             release.map_err(|error| error.to_string())
         };
         cluster.check_refusal(1, as_single_node, "the nodes [1] have both roles");
@@ -282,8 +424,16 @@ fn only_an_adopted_voter_with_its_former_files_is_released() {
         let (disk, folder) = (cluster.disk(1), Machine::folder());
         let segment = folder.join("kafka/00000000000000000000.log");
         let log = disk.read_to_end(&segment).unwrap();
-        disk.replace_file(&segment, &log[..BatchHeader::decode(&log).unwrap().size_bytes()]).unwrap();
-        cluster.check_refusal(1, Cluster::release, "the log is not the one that was adopted");
+        disk.replace_file(
+            &segment,
+            &log[..BatchHeader::decode(&log).unwrap().size_bytes()],
+        )
+        .unwrap();
+        cluster.check_refusal(
+            1,
+            Cluster::release,
+            "the log is not the one that was adopted",
+        );
         disk.remove_file(&folder.join("adopted-voter")).unwrap();
         cluster.check_refusal(1, Cluster::release, "was not adopted from a voter");
     });
@@ -293,7 +443,12 @@ fn only_an_adopted_voter_with_its_former_files_is_released() {
 fn metadata_that_the_former_kafka_could_not_continue_is_not_released() {
     simulate(13, async {
         let mut cluster = Cluster::new(13, 1, false, Arc::default());
-        cluster.kraft.voters.get_mut(&1).unwrap().append(vec![dohle_broker(7, 1000).into()]);
+        cluster
+            .kraft
+            .voters
+            .get_mut(&1)
+            .unwrap()
+            .append(vec![dohle_broker(7, 1000).into()]);
         cluster.convert(1).await;
         cluster.commit().await;
         cluster.stop(1).await;
@@ -301,9 +456,15 @@ fn metadata_that_the_former_kafka_could_not_continue_is_not_released() {
 
         let (disk, folder) = (cluster.disk(1), Machine::folder());
         let mut adopted = AdoptedVoter::read(&*disk, &folder).unwrap().unwrap();
-        adopted.highest_levels.insert(METADATA_VERSION.to_owned(), 25);
+        adopted
+            .highest_levels
+            .insert(METADATA_VERSION.to_owned(), 25);
         adopted.write(&*disk, &folder).unwrap();
-        cluster.check_refusal(1, Cluster::release, "metadata.version is at level 29, but the former Apache Kafka");
+        cluster.check_refusal(
+            1,
+            Cluster::release,
+            "metadata.version is at level 29, but the former Apache Kafka",
+        );
     });
 }
 
@@ -321,8 +482,19 @@ fn no_voter_is_released_while_one_has_both_roles() {
 fn no_voter_is_released_while_a_broker_has_a_bucket() {
     simulate(7, async {
         let mut cluster = Cluster::converted(7).await;
-        let request = BrokerRegistrationRequest { broker_id: 100, ..registration_with_bucket(1) };
-        assert_eq!(cluster.controller().ask_here(request, Requester::Node).await.unwrap().error_code, 0);
+        let request = BrokerRegistrationRequest {
+            broker_id: 100,
+            ..registration_with_bucket(1)
+        };
+        assert_eq!(
+            cluster
+                .controller()
+                .ask_here(request, Requester::Node)
+                .await
+                .unwrap()
+                .error_code,
+            0
+        );
         cluster.register_all(&[]).await;
         cluster.stop(1).await;
         cluster.check_refusal(1, Cluster::release, "the brokers [100] have remote storage");
@@ -353,7 +525,11 @@ fn way_back_ends_only_after_all_voters_are_converted() {
         cluster.commit().await;
         cluster.register_all(&[]).await;
         cluster.stop(1).await;
-        cluster.check_refusal(1, Cluster::finalize, "the voters [3] are not known to run Dohle");
+        cluster.check_refusal(
+            1,
+            Cluster::finalize,
+            "the voters [3] are not known to run Dohle",
+        );
         cluster.start(1).await;
         cluster.convert(3).await;
         cluster.commit().await;
@@ -374,13 +550,27 @@ fn last_voter_may_be_merged_although_kafka_has_reached_the_same_epoch() {
         cluster.convert(1).await;
         cluster.convert(2).await;
         cluster.commit().await;
-        let term = cluster.dohle_leader().unwrap().1.active_in().borrow().unwrap();
-        cluster.kraft.voters.get_mut(&3).unwrap().learn(term.try_into().unwrap());
+        let term = cluster
+            .dohle_leader()
+            .unwrap()
+            .1
+            .active_in()
+            .borrow()
+            .unwrap();
+        cluster
+            .kraft
+            .voters
+            .get_mut(&3)
+            .unwrap()
+            .learn(term.try_into().unwrap());
         cluster.convert(3).await;
         cluster.commit().await;
         cluster.pass(20).await;
         cluster.stop(3).await;
-        assert_eq!(*cluster.dohle_leader().unwrap().1.active_in().borrow(), Some(term));
+        assert_eq!(
+            *cluster.dohle_leader().unwrap().1.active_in().borrow(),
+            Some(term)
+        );
         cluster.may_merge(3).unwrap();
     });
 }
@@ -397,9 +587,20 @@ fn nothing_is_written_that_the_former_kafka_cannot_read() {
             upgrade_type: 1,
             ..Default::default()
         };
-        let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
-        let refusal = controller.ask_here(request, Requester::Node).await.unwrap().error_message.unwrap();
-        assert!(refusal.contains("Controller 1 can still return to an Apache Kafka without this level"), "{refusal}");
+        let request = UpdateFeaturesRequest {
+            feature_updates: vec![update],
+            ..Default::default()
+        };
+        let refusal = controller
+            .ask_here(request, Requester::Node)
+            .await
+            .unwrap()
+            .error_message
+            .unwrap();
+        assert!(
+            refusal.contains("Controller 1 can still return to an Apache Kafka without this level"),
+            "{refusal}"
+        );
 
         // Like Kafka 3.9, the model has no `group.version`.
         let configs = vec![AlterableConfig {
@@ -407,12 +608,27 @@ fn nothing_is_written_that_the_former_kafka_cannot_read() {
             config_operation: 0,
             value: Some("50000".to_owned()),
         }];
-        let resource =
-            AlterConfigsResource { resource_type: config_resource_type::GROUP, resource_name: "g".to_owned(), configs };
-        let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-        let refusal =
-            controller.ask_here(request, Requester::Node).await.unwrap().responses.remove(0).error_message.unwrap();
-        assert!(refusal.contains("can still return to Kafka 3.9"), "{refusal}");
+        let resource = AlterConfigsResource {
+            resource_type: config_resource_type::GROUP,
+            resource_name: "g".to_owned(),
+            configs,
+        };
+        let request = IncrementalAlterConfigsRequest {
+            resources: vec![resource],
+            validate_only: false,
+        };
+        let refusal = controller
+            .ask_here(request, Requester::Node)
+            .await
+            .unwrap()
+            .responses
+            .remove(0)
+            .error_message
+            .unwrap();
+        assert!(
+            refusal.contains("can still return to Kafka 3.9"),
+            "{refusal}"
+        );
     });
 }
 
@@ -422,13 +638,26 @@ fn broker_epochs_stay_at_or_below_the_index_of_their_entry() {
         let cluster = Cluster::converted(10).await;
         let controller = cluster.controller();
         let register = |id: u8| {
-            let request =
-                BrokerRegistrationRequest { broker_id: id.into(), log_dirs: vec![Uuid([id; 16])], ..registration(id) };
+            let request = BrokerRegistrationRequest {
+                broker_id: id.into(),
+                log_dirs: vec![Uuid([id; 16])],
+                ..registration(id)
+            };
             controller.ask_here(request, Requester::Node)
         };
         let responses = join_all((100..160).map(register)).await;
-        assert!(responses.into_iter().all(|response| response.unwrap().error_code == 0));
+        assert!(
+            responses
+                .into_iter()
+                .all(|response| response.unwrap().error_code == 0)
+        );
         let image = controller.image();
-        assert!(image.brokers().all(|broker| broker.epoch.0 <= broker.registered_at), "{:?}", image.brokers().last());
+        assert!(
+            image
+                .brokers()
+                .all(|broker| broker.epoch.0 <= broker.registered_at),
+            "{:?}",
+            image.brokers().last()
+        );
     });
 }

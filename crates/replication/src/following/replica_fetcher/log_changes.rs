@@ -49,13 +49,17 @@ impl FetcherTask {
         partition.begin_log_change();
         self.lane.appending.store(self.task, Ordering::SeqCst);
         let done = partition.try_disk(|| partition.append_as_follower(&fetched));
-        let is_replaced =
-            self.lane.appending.compare_exchange(self.task, 0, Ordering::SeqCst, Ordering::SeqCst).is_err();
+        let is_replaced = self
+            .lane
+            .appending
+            .compare_exchange(self.task, 0, Ordering::SeqCst, Ordering::SeqCst)
+            .is_err();
         partition.end_log_change();
         match done {
             _ if is_replaced => NextStep::Replaced,
             // Setting records aside waits for the disk, so it is not for this thread either.
-            None | Some(Err(FollowingError::UncomparableEnd | FollowingError::UnexplainedStart)) => {
+            None
+            | Some(Err(FollowingError::UncomparableEnd | FollowingError::UnexplainedStart)) => {
                 let append = move |partition: &Partition| partition.append_or_adopt_start(&fetched);
                 self.change_in(&*partition.directory().pools().appends, partition, append)
             }
@@ -74,7 +78,9 @@ impl FetcherTask {
         partition.begin_log_change();
         pool.spawn(Box::new(move || {
             let next = next_after(&partition, change(&partition));
-            lane.ended_changes.lock().push((Arc::clone(&partition), next));
+            lane.ended_changes
+                .lock()
+                .push((Arc::clone(&partition), next));
             partition.end_log_change();
         }));
         NextStep::Undecided
@@ -91,7 +97,9 @@ fn next_after(partition: &Partition, done: Result<(), FollowingError>) -> NextSt
             | FollowingError::NoRoomForResync { .. }),
         ) => NextStep::Later(error.to_string()),
         // Already reported for the whole log directory.
-        Err(FollowingError::Append(FollowError::Storage(error))) if Fault::of(&error) == Fault::Shortage => {
+        Err(FollowingError::Append(FollowError::Storage(error)))
+            if Fault::of(&error) == Fault::Shortage =>
+        {
             NextStep::Later(error.to_string())
         }
         Err(FollowingError::Append(error)) => {
@@ -100,9 +108,10 @@ fn next_after(partition: &Partition, done: Result<(), FollowingError>) -> NextSt
             match error {
                 // The log directory is offline now, so this replica stops.
                 FollowError::Storage(_) => NextStep::Wait,
-                FollowError::Corrupt(offset) | FollowError::UnexpectedOffset { expected: offset, .. } => {
-                    NextStep::Damaged(offset, error.to_string())
-                }
+                FollowError::Corrupt(offset)
+                | FollowError::UnexpectedOffset {
+                    expected: offset, ..
+                } => NextStep::Damaged(offset, error.to_string()),
             }
         }
     }

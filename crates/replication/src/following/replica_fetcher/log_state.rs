@@ -23,20 +23,35 @@ impl FetcherTask {
             topic_id: partition.topic_id().0,
             partition_index: partition.index().0,
             current_leader_epoch: epoch.0,
-            skips_uploaded: self.skips_uploaded.load(Ordering::Relaxed) && partition.reader().size_bytes() == 0,
+            skips_uploaded: self.skips_uploaded.load(Ordering::Relaxed)
+                && partition.reader().size_bytes() == 0,
         };
         let deadline = Instant::now() + self.settings.request_timeout;
-        let response = self.peers.fetch_log_state(self.leader, self.number, request, deadline).await?;
+        let response = self
+            .peers
+            .fetch_log_state(self.leader, self.number, request, deadline)
+            .await?;
         let state = LogState {
             log_start_offset: Offset(response.log_start_offset),
             offset: Offset(response.offset),
-            epochs: response.epochs.iter().map(|it| (LeaderEpoch(it.leader_epoch), Offset(it.start_offset))).collect(),
+            epochs: response
+                .epochs
+                .iter()
+                .map(|it| (LeaderEpoch(it.leader_epoch), Offset(it.start_offset)))
+                .collect(),
             producer_snapshot: response.producer_snapshot,
         };
         if response.error_code != ErrorCode::None.code() || !state.is_valid() {
-            let error = ErrorCode::from_code(response.error_code).map_or("an unknown error", ErrorCode::name);
-            return Err(PeerError(format!("the leader does not tell the state before its local records: {error}")));
+            let error = ErrorCode::from_code(response.error_code)
+                .map_or("an unknown error", ErrorCode::name);
+            return Err(PeerError(format!(
+                "the leader does not tell the state before its local records: {error}"
+            )));
         }
-        Ok(self.change_in(&*partition.directory().pools().upkeep, partition, move |it| it.follow_after(epoch, &state)))
+        Ok(self.change_in(
+            &*partition.directory().pools().upkeep,
+            partition,
+            move |it| it.follow_after(epoch, &state),
+        ))
     }
 }

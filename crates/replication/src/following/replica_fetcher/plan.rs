@@ -54,7 +54,10 @@ pub(super) struct Planner {
 
 impl Planner {
     pub(super) fn new(lane: &Lane) -> Self {
-        Self { active: lane.partitions.lock().keys().copied().collect(), ..Self::default() }
+        Self {
+            active: lane.partitions.lock().keys().copied().collect(),
+            ..Self::default()
+        }
     }
 
     /// Makes the next plan look at a partition.
@@ -66,14 +69,24 @@ impl Planner {
 
     /// A partition of the session, with the position that the leader was told.
     pub(super) fn fetched(&self, key: PartitionKey) -> Option<(Arc<Partition>, FollowerPosition)> {
-        Some((Arc::clone(self.fetched.get(&key)?), self.session.position(key)?))
+        Some((
+            Arc::clone(self.fetched.get(&key)?),
+            self.session.position(key)?,
+        ))
     }
 
     /// When the first urgent partition is due.
     pub(super) fn next_urgent(&self, lane: &Lane) -> Option<Instant> {
         let (partitions, reassigned) = (lane.partitions.lock(), lane.reassigned.lock());
-        let followed = self.active.iter().chain(&*reassigned).filter_map(|key| partitions.get(key));
-        followed.filter(|it| it.is_urgent).map(|it| it.retry_at.unwrap_or_else(Instant::now)).min()
+        let followed = self
+            .active
+            .iter()
+            .chain(&*reassigned)
+            .filter_map(|key| partitions.get(key));
+        followed
+            .filter(|it| it.is_urgent)
+            .map(|it| it.retry_at.unwrap_or_else(Instant::now))
+            .min()
     }
 
     /// Brings the session up to date with the partitions that may have changed.
@@ -85,22 +98,39 @@ impl Planner {
             self.active.insert(key);
         }
         // A disk that fills up marks no partitions.
-        let lacks_space = partitions.values().next().is_some_and(|it| it.partition.has_directory_without_space());
+        let lacks_space = partitions
+            .values()
+            .next()
+            .is_some_and(|it| it.partition.has_directory_without_space());
         if lacks_space && !self.idle.is_empty() {
             self.idle = IdlePartitions::default();
             self.active.extend(partitions.keys());
         }
-        let Self { session, fetched, active, idle } = self;
-        idle.check(|partition, key| !partition.lags() && partition.follower_position() == session.position(*key));
+        let Self {
+            session,
+            fetched,
+            active,
+            idle,
+        } = self;
+        idle.check(|partition, key| {
+            !partition.lags() && partition.follower_position() == session.position(*key)
+        });
         let now = Instant::now();
         // Checked again after a while, because the limit may be changed or removed.
-        let throttled_until = obstacles.throttle.blocked_until().map(|until| until.min(now + obstacles.backoff));
+        let throttled_until = obstacles
+            .throttle
+            .blocked_until()
+            .map(|until| until.min(now + obstacles.backoff));
         let mut plan = FetchPlan::default();
         active.retain(|key| {
             let mut followed = partitions.get_mut(key);
-            let position = followed.as_mut().and_then(|it| plan.position_of(it, obstacles, throttled_until, now));
+            let position = followed
+                .as_mut()
+                .and_then(|it| plan.position_of(it, obstacles, throttled_until, now));
             let has_changed = session.set_position(*key, position);
-            let (Some(FollowedPartition { partition, .. }), Some(position)) = (followed.as_deref(), position) else {
+            let (Some(FollowedPartition { partition, .. }), Some(position)) =
+                (followed.as_deref(), position)
+            else {
                 fetched.remove(key);
                 return followed.is_some();
             };
@@ -112,8 +142,11 @@ impl Planner {
                 || lacks_space
                 || partition.lags()
                 || position.destination != Destination::Log;
-            let is_idle =
-                || !awaits_disk(partition) && !partition.lags() && partition.follower_position() == Some(position);
+            let is_idle = || {
+                !awaits_disk(partition)
+                    && !partition.lags()
+                    && partition.follower_position() == Some(position)
+            };
             is_busy || !idle.insert(partition, *key, is_idle)
         });
         plan
@@ -129,7 +162,8 @@ impl FetchPlan {
         throttled_until: Option<Instant>,
         now: Instant,
     ) -> Option<FollowerPosition> {
-        let earliest = |next: Option<Instant>, at: Instant| Some(next.map_or(at, |next| next.min(at)));
+        let earliest =
+            |next: Option<Instant>, at: Instant| Some(next.map_or(at, |next| next.min(at)));
         let partition = &followed.partition;
         // Replicas in the ISR do not wait, because producers may wait for them.
         let is_throttled = |_: &Instant| partition.lags() && obstacles.throttle.covers(partition);

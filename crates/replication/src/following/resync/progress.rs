@@ -48,18 +48,33 @@ pub(crate) struct GapLease {
 impl GapLease {
     /// The lease of a log that was empty before `round`.
     pub(crate) fn begin(round: FetchRound) -> Self {
-        Self { since: round.is_catching_up.then_some(round.sent_at) }
+        Self {
+            since: round.is_catching_up.then_some(round.sent_at),
+        }
     }
 
     /// The lease after another response. Half of the leader's time is left as a margin.
     pub(crate) fn after(self, round: FetchRound) -> Self {
-        let within = |time: Duration| self.since.filter(|since| round.now.duration_since(*since) < time / 2);
+        let within = |time: Duration| {
+            self.since
+                .filter(|since| round.now.duration_since(*since) < time / 2)
+        };
         match round.retention {
             DeleteRetention::WhileFetching => {
-                let renew = |since| if round.is_catching_up { round.sent_at } else { since };
-                Self { since: within(DELETES_RETAINED_FOR).map(renew) }
+                let renew = |since| {
+                    if round.is_catching_up {
+                        round.sent_at
+                    } else {
+                        since
+                    }
+                };
+                Self {
+                    since: within(DELETES_RETAINED_FOR).map(renew),
+                }
             }
-            DeleteRetention::Fixed(time) => Self { since: within(time) },
+            DeleteRetention::Fixed(time) => Self {
+                since: within(time),
+            },
         }
     }
 
@@ -116,13 +131,26 @@ pub(crate) struct ResyncProgress {
 impl ResyncProgress {
     /// A resync of a log that begins at `start`.
     pub(super) fn new(start: Offset) -> Self {
-        let copied = Prefix { end: start, count: 0 };
-        Self { start, copied, lease: GapLease::default(), unverified: None, reread: None, has_leader_compacted: false }
+        let copied = Prefix {
+            end: start,
+            count: 0,
+        };
+        Self {
+            start,
+            copied,
+            lease: GapLease::default(),
+            unverified: None,
+            reread: None,
+            has_leader_compacted: false,
+        }
     }
 
     /// Another copy from the same leader.
     pub(super) fn restart_at(self, start: Offset) -> Self {
-        Self { has_leader_compacted: self.has_leader_compacted, ..Self::new(start) }
+        Self {
+            has_leader_compacted: self.has_leader_compacted,
+            ..Self::new(start)
+        }
     }
 
     pub(crate) fn fetch_offset(&self) -> Offset {
@@ -139,7 +167,12 @@ impl ResyncProgress {
     }
 
     /// Applies the records from [`Self::fetch_offset`] on. The copy has to reach `required_end`.
-    pub(super) fn advance(&mut self, records: &[u8], round: FetchRound, required_end: Offset) -> Outcome {
+    pub(super) fn advance(
+        &mut self,
+        records: &[u8],
+        round: FetchRound,
+        required_end: Offset,
+    ) -> Outcome {
         if let (Some(reread), Some(unverified)) = (&mut self.reread, self.unverified) {
             reread.extend(records, unverified.end);
             if reread.end < unverified.end {
@@ -147,12 +180,21 @@ impl ResyncProgress {
             }
             let is_outdated = reread.count != unverified.count;
             self.has_leader_compacted |= is_outdated;
-            return if is_outdated { Outcome::Outdated } else { Outcome::Complete };
+            return if is_outdated {
+                Outcome::Outdated
+            } else {
+                Outcome::Complete
+            };
         }
         // One response comes from one segment, which compaction replaces as a whole.
         let is_first = self.copied.count == 0;
-        self.lease = if is_first { GapLease::begin(round) } else { self.lease.after(round) };
-        let is_reliable = self.has_leader_compacted || matches!(round.retention, DeleteRetention::WhileFetching);
+        self.lease = if is_first {
+            GapLease::begin(round)
+        } else {
+            self.lease.after(round)
+        };
+        let is_reliable =
+            self.has_leader_compacted || matches!(round.retention, DeleteRetention::WhileFetching);
         let is_covered = is_first || (is_reliable && self.lease.is_valid());
         if !is_covered && has_gap(records, self.copied.end) {
             self.unverified = Some(self.copied);
@@ -161,7 +203,14 @@ impl ResyncProgress {
         if self.copied.end < required_end {
             return Outcome::Incomplete;
         }
-        self.reread = self.unverified.map(|_| Prefix { end: self.start, count: 0 });
-        if self.reread.is_some() { Outcome::Incomplete } else { Outcome::Complete }
+        self.reread = self.unverified.map(|_| Prefix {
+            end: self.start,
+            count: 0,
+        });
+        if self.reread.is_some() {
+            Outcome::Incomplete
+        } else {
+            Outcome::Complete
+        }
     }
 }

@@ -12,12 +12,26 @@ use crate::subject::Subject;
 fn topic_without_the_note_of_the_guard_gives_no_id_until_an_operator_chooses_one() {
     let mut registry = Registry::default();
     registry.state.set_guard(true);
-    registry.send("PUT /mode/a", &json!({"mode": "IMPORT"})).unwrap();
-    registry.send("POST /subjects/a/versions", &json!({"id": 1, "schema": "\"int\""})).unwrap();
-    let refusal = registry.decide("POST /subjects/b/versions", &json!({"schema": "\"long\""})).unwrap_err();
+    registry
+        .send("PUT /mode/a", &json!({"mode": "IMPORT"}))
+        .unwrap();
+    registry
+        .send(
+            "POST /subjects/a/versions",
+            &json!({"id": 1, "schema": "\"int\""}),
+        )
+        .unwrap();
+    let refusal = registry
+        .decide("POST /subjects/b/versions", &json!({"schema": "\"long\""}))
+        .unwrap_err();
     assert!(refusal.message.contains("curl -X PUT"), "{refusal}");
-    assert_eq!(registry.call("GET /dohle/status").unwrap()["needs_next_id"], true);
-    registry.send("PUT /dohle/next-id", &json!({"id": 50})).unwrap();
+    assert_eq!(
+        registry.call("GET /dohle/status").unwrap()["needs_next_id"],
+        true
+    );
+    registry
+        .send("PUT /dohle/next-id", &json!({"id": 50}))
+        .unwrap();
     registry.compact();
     registry.state.set_guard(true);
     assert_eq!(registry.register("b", "\"long\""), Ok((50, 1)));
@@ -43,27 +57,50 @@ fn id_that_has_changed_its_meaning_is_named_from_then_on() {
     later.compare_version(&earlier, &Subject::new("a"), 1);
     assert!(later.ambiguous_ids().is_empty());
     later.compare_ids(&earlier);
-    assert_eq!(Vec::from_iter(later.successor(0).ambiguous_ids()), [&(".".to_owned(), 2)]);
+    assert_eq!(
+        Vec::from_iter(later.successor(0).ambiguous_ids()),
+        [&(".".to_owned(), 2)]
+    );
 }
 
 fn get(address: &str) -> ApiRequest {
-    ApiRequest::new(hyper::Method::GET, &address.parse().unwrap(), Default::default()).unwrap()
+    ApiRequest::new(
+        hyper::Method::GET,
+        &address.parse().unwrap(),
+        Default::default(),
+    )
+    .unwrap()
 }
 
 #[test]
 fn former_id_is_served_only_with_its_own_references() {
     let with_money = |size: u32| {
         let mut registry = Registry::default();
-        registry.register("money", &json!({"type": "fixed", "name": "Money", "size": size}).to_string()).unwrap();
+        registry
+            .register(
+                "money",
+                &json!({"type": "fixed", "name": "Money", "size": size}).to_string(),
+            )
+            .unwrap();
         registry
     };
     let mut former = with_money(8);
     let references = json!([{"name": "Money", "subject": "money", "version": 1}]);
     former
-        .send("POST /subjects/a/versions", &json!({"schema": r#"["null", "Money"]"#, "references": references}))
+        .send(
+            "POST /subjects/a/versions",
+            &json!({"schema": r#"["null", "Money"]"#, "references": references}),
+        )
         .unwrap();
-    for (present, is_served) in [(with_money(8), true), (with_money(4), false), (Registry::default(), false)] {
-        assert_eq!(decide_in_former(&former.state, &present.state, &get("/schemas/ids/2")).is_some(), is_served);
+    for (present, is_served) in [
+        (with_money(8), true),
+        (with_money(4), false),
+        (Registry::default(), false),
+    ] {
+        assert_eq!(
+            decide_in_former(&former.state, &present.state, &get("/schemas/ids/2")).is_some(),
+            is_served
+        );
     }
 }
 
@@ -71,14 +108,29 @@ fn former_id_is_served_only_with_its_own_references() {
 fn id_that_its_subject_lacks_needs_the_latest_state() {
     let mut registry = Registry::default();
     registry.register("a", "\"int\"").unwrap();
-    assert_eq!(freshness(&registry.state, &get("/schemas/ids/1?subject=a")), Freshness::Any);
-    assert_eq!(freshness(&registry.state, &get("/schemas/ids/1?subject=b")), Freshness::LatestIfAvailable);
+    assert_eq!(
+        freshness(&registry.state, &get("/schemas/ids/1?subject=a")),
+        Freshness::Any
+    );
+    assert_eq!(
+        freshness(&registry.state, &get("/schemas/ids/1?subject=b")),
+        Freshness::LatestIfAvailable
+    );
 }
 
 #[test]
 fn id_that_the_subject_has_only_in_another_context_needs_the_latest_state() {
     let mut registry = Registry::default();
     registry.register(":.staging:a", "\"int\"").unwrap();
-    assert_eq!(freshness(&registry.state, &get("/schemas/ids/1?subject=a")), Freshness::LatestIfAvailable);
-    assert_eq!(freshness(&registry.state, &get("/contexts/.staging/schemas/ids/1?subject=a")), Freshness::Any);
+    assert_eq!(
+        freshness(&registry.state, &get("/schemas/ids/1?subject=a")),
+        Freshness::LatestIfAvailable
+    );
+    assert_eq!(
+        freshness(
+            &registry.state,
+            &get("/contexts/.staging/schemas/ids/1?subject=a")
+        ),
+        Freshness::Any
+    );
 }

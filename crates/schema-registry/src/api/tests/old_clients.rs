@@ -16,11 +16,19 @@ fn old_client_gets_only_the_members_that_it_knows() {
         ("GET /schemas", json!([version])),
         ("DELETE /subjects/a", json!([1])),
         ("GET /subjects/a/versions/1?deleted=true", version.clone()),
-        ("GET /schemas/ids/1?fetchMaxId=true", json!({"schema": "\"int\"", "maxId": 1})),
+        (
+            "GET /schemas/ids/1?fetchMaxId=true",
+            json!({"schema": "\"int\"", "maxId": 1}),
+        ),
     ] {
         let mut answer = registry.send(line, &json!({"schema": "\"int\""})).unwrap();
         let (method, address) = line.split_once(' ').unwrap();
-        let request = ApiRequest::new(method.parse().unwrap(), &address.parse().unwrap(), Default::default()).unwrap();
+        let request = ApiRequest::new(
+            method.parse().unwrap(),
+            &address.parse().unwrap(),
+            Default::default(),
+        )
+        .unwrap();
         remove_newer_members(&request, &mut answer);
         assert_eq!(answer, expected, "{line}");
     }
@@ -29,16 +37,32 @@ fn old_client_gets_only_the_members_that_it_knows() {
 #[test]
 fn old_serializer_gets_the_rules_and_the_metadata_of_its_schema() {
     for (name, member) in [
-        ("ruleSet", json!({"domainRules": [{"name": "mask", "kind": "TRANSFORM", "mode": "WRITE"}]})),
+        (
+            "ruleSet",
+            json!({"domainRules": [{"name": "mask", "kind": "TRANSFORM", "mode": "WRITE"}]}),
+        ),
         ("metadata", json!({"tags": {"Order.card": ["PII"]}})),
     ] {
         let mut registry = Registry::default();
-        let stored = json!({"subject": "a", "version": 1, "id": 7, "schema": "\"int\"", name: member});
-        registry.append_foreign(r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}"#, Some(stored));
-        let mut answer = registry.send("POST /subjects/a/versions", &json!({"schema": "\"int\""})).unwrap();
-        let request = ApiRequest::new(Method::POST, &"/subjects/a/versions".parse().unwrap(), Default::default());
+        let stored =
+            json!({"subject": "a", "version": 1, "id": 7, "schema": "\"int\"", name: member});
+        registry.append_foreign(
+            r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}"#,
+            Some(stored),
+        );
+        let mut answer = registry
+            .send("POST /subjects/a/versions", &json!({"schema": "\"int\""}))
+            .unwrap();
+        let request = ApiRequest::new(
+            Method::POST,
+            &"/subjects/a/versions".parse().unwrap(),
+            Default::default(),
+        );
         remove_newer_members(&request.unwrap(), &mut answer);
-        assert_eq!(answer, json!({"version": 1, "id": 7, "schema": "\"int\"", name: member}));
+        assert_eq!(
+            answer,
+            json!({"version": 1, "id": 7, "schema": "\"int\"", name: member})
+        );
     }
 }
 
@@ -49,6 +73,9 @@ fn java_client_is_old_unless_it_accepts_unknown_members() {
     assert!(!is_old_client(&headers));
     headers.insert(USER_AGENT, HeaderValue::from_static("Java/11.0.2"));
     assert!(is_old_client(&headers));
-    headers.insert("confluent-accept-unknown-properties", HeaderValue::from_static("true"));
+    headers.insert(
+        "confluent-accept-unknown-properties",
+        HeaderValue::from_static("true"),
+    );
     assert!(!is_old_client(&headers));
 }

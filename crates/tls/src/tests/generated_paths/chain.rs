@@ -47,7 +47,11 @@ pub(super) fn attribute(kind: &str, tag: u8, text: impl AsRef<[u8]>) -> Vec<u8> 
 }
 
 pub(super) fn extension(kind: &str, is_critical: bool, value: &[u8]) -> Vec<u8> {
-    sequence(&[id(kind), bytes(if is_critical { "0101ff" } else { "" }), tagged(4, value)])
+    sequence(&[
+        id(kind),
+        bytes(if is_critical { "0101ff" } else { "" }),
+        tagged(4, value),
+    ])
 }
 
 #[derive(Clone)]
@@ -55,13 +59,21 @@ pub(super) enum Key {
     /// The Ed25519 key with this number. It signs without another process, and always alike.
     Numbered(u8),
     /// A key with which OpenSSL signs, by these options. `algorithm` is their encoded identifier.
-    File { path: PathBuf, public: Vec<u8>, options: &'static str, algorithm: &'static str },
+    File {
+        path: PathBuf,
+        public: Vec<u8>,
+        options: &'static str,
+        algorithm: &'static str,
+    },
 }
 
 impl Key {
     fn public(&self) -> Vec<u8> {
         match self {
-            Self::Numbered(number) => sequence(&[bytes(ED25519), bit_string(pair(*number).public_key().as_ref())]),
+            Self::Numbered(number) => sequence(&[
+                bytes(ED25519),
+                bit_string(pair(*number).public_key().as_ref()),
+            ]),
             Self::File { public, .. } => public.clone(),
         }
     }
@@ -71,7 +83,11 @@ impl Key {
     }
 
     fn algorithm(&self) -> Vec<u8> {
-        bytes(if let Self::File { algorithm, .. } = self { algorithm } else { ED25519 })
+        bytes(if let Self::File { algorithm, .. } = self {
+            algorithm
+        } else {
+            ED25519
+        })
     }
 
     fn sign(&self, message: &[u8]) -> Vec<u8> {
@@ -81,7 +97,11 @@ impl Key {
                 let input = path.with_extension("message");
                 std::fs::write(&input, message).unwrap();
                 let mut command = Command::new("openssl");
-                command.args(["pkeyutl", "-sign", "-rawin", "-inkey"]).arg(path).arg("-in").arg(input);
+                command
+                    .args(["pkeyutl", "-sign", "-rawin", "-inkey"])
+                    .arg(path)
+                    .arg("-in")
+                    .arg(input);
                 super::output(command.args(options.split_whitespace()))
             }
         }
@@ -122,7 +142,10 @@ pub(super) struct Certificate {
 impl Certificate {
     /// A certificate without extensions, which has signed itself.
     fn new(name: &str, key: Key) -> Self {
-        let subject = vec![attribute(ORGANIZATION, UTF8_STRING, "Dohle"), attribute(COMMON_NAME, UTF8_STRING, name)];
+        let subject = vec![
+            attribute(ORGANIZATION, UTF8_STRING, "Dohle"),
+            attribute(COMMON_NAME, UTF8_STRING, name),
+        ];
         Self {
             version: 3,
             serial_number: [&[1], &key.id()[..8]].concat(),
@@ -152,35 +175,61 @@ impl Certificate {
 
     pub(super) fn set(&mut self, kind: &'static str, is_critical: bool, value: &[u8]) {
         self.remove(kind);
-        self.extensions.push((kind, extension(kind, is_critical, value)));
+        self.extensions
+            .push((kind, extension(kind, is_critical, value)));
     }
 
     pub(super) fn issued_by(mut self, issuer: &Self) -> Self {
         (self.issuer, self.signer) = (issuer.subject.clone(), issuer.key.clone());
-        self.identified_keys = self.identified_keys.map(|_| (self.key.clone(), issuer.key.clone()));
+        self.identified_keys = self
+            .identified_keys
+            .map(|_| (self.key.clone(), issuer.key.clone()));
         self
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
         let time = |digits: &str| tagged(if digits.len() > 13 { 24 } else { 23 }, digits);
-        let mut extensions: Vec<_> = self.extensions.iter().map(|(_, encoded)| encoded.clone()).collect();
+        let mut extensions: Vec<_> = self
+            .extensions
+            .iter()
+            .map(|(_, encoded)| encoded.clone())
+            .collect();
         if let Some((own, issuer)) = &self.identified_keys {
             extensions.insert(0, extension(SUBJECT_KEY_ID, false, &tagged(4, own.id())));
-            extensions.insert(0, extension(AUTHORITY_KEY_ID, false, &sequence(&[tagged(0x80, issuer.id())])));
+            extensions.insert(
+                0,
+                extension(
+                    AUTHORITY_KEY_ID,
+                    false,
+                    &sequence(&[tagged(0x80, issuer.id())]),
+                ),
+            );
         }
         let mut fields = vec![
-            if self.version == 1 { Vec::new() } else { tagged(0xA0, tagged(2, [self.version - 1])) },
+            if self.version == 1 {
+                Vec::new()
+            } else {
+                tagged(0xA0, tagged(2, [self.version - 1]))
+            },
             tagged(2, &self.serial_number),
             self.signer.algorithm(),
             sequence(&self.issuer),
             sequence(&[time(self.not_before), time(self.not_after)]),
             sequence(&self.subject),
             self.key.public(),
-            if extensions.is_empty() { Vec::new() } else { tagged(0xA3, sequence(&extensions)) },
+            if extensions.is_empty() {
+                Vec::new()
+            } else {
+                tagged(0xA3, sequence(&extensions))
+            },
         ];
         (self.change_fields)(&mut fields);
         let content = sequence(&fields);
-        let mut parts = vec![content.clone(), self.signer.algorithm(), bit_string(&self.signer.sign(&content))];
+        let mut parts = vec![
+            content.clone(),
+            self.signer.algorithm(),
+            bit_string(&self.signer.sign(&content)),
+        ];
         (self.change_signed)(&mut parts);
         sequence(&parts)
     }
@@ -209,7 +258,10 @@ impl Chain {
             let authority = Certificate::authority(&format!("CA {number}"), Key::Numbered(number));
             path.push(authority.issued_by(path.last().unwrap()));
         }
-        path.push(Certificate::new("Alice Doe", Key::Numbered(intermediate_count + 1)).issued_by(path.last().unwrap()));
+        path.push(
+            Certificate::new("Alice Doe", Key::Numbered(intermediate_count + 1))
+                .issued_by(path.last().unwrap()),
+        );
         Self {
             trusted: vec![0],
             sent: (1..path.len()).rev().collect(),
@@ -230,7 +282,9 @@ impl Chain {
     pub(super) fn reissue(&mut self, at: usize, change: impl FnOnce(&mut Certificate)) {
         change(&mut self.path[at]);
         for at in at..self.path.len().min(at + 2) {
-            self.path[at] = self.path[at].clone().issued_by(&self.path[at.saturating_sub(1)]);
+            self.path[at] = self.path[at]
+                .clone()
+                .issued_by(&self.path[at.saturating_sub(1)]);
         }
     }
 
@@ -238,9 +292,20 @@ impl Chain {
     pub(super) fn encode(&self) -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
         let encode = |all: &[Certificate]| all.iter().map(Certificate::encode).collect::<Vec<_>>();
         let path = encode(&self.path);
-        let at = |positions: &[usize]| positions.iter().map(|at| path[*at].clone()).collect::<Vec<_>>();
-        let (first, last) = (encode(&self.others_sent_first), encode(&self.others_sent_last));
+        let at = |positions: &[usize]| {
+            positions
+                .iter()
+                .map(|at| path[*at].clone())
+                .collect::<Vec<_>>()
+        };
+        let (first, last) = (
+            encode(&self.others_sent_first),
+            encode(&self.others_sent_last),
+        );
         let sent = [at(&self.sent[..1]), first, at(&self.sent[1..]), last].concat();
-        ([encode(&self.others_trusted), at(&self.trusted)].concat(), sent)
+        (
+            [encode(&self.others_trusted), at(&self.trusted)].concat(),
+            sent,
+        )
     }
 }

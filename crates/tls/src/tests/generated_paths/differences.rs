@@ -20,8 +20,18 @@ pub(super) struct Difference {
 }
 
 impl Difference {
-    pub(super) fn explains(&self, refuser: Validator, accepter: Validator, oddities: &[String], message: &str) -> bool {
-        let has = |texts: &[&str]| texts.iter().any(|text| oddities.iter().any(|oddity| oddity.contains(text)));
+    pub(super) fn explains(
+        &self,
+        refuser: Validator,
+        accepter: Validator,
+        oddities: &[String],
+        message: &str,
+    ) -> bool {
+        let has = |texts: &[&str]| {
+            texts
+                .iter()
+                .any(|text| oddities.iter().any(|oddity| oddity.contains(text)))
+        };
         // Where several paths fail, we name the fault of only one.
         let is_any_message = refuser == Dohle && has(&["twin", "cross-signed", "renewed"]);
         self.refusers.contains(&refuser)
@@ -39,7 +49,13 @@ pub(super) const DIFFERENCES: &[Difference] = &[
     Difference {
         refusers: &[Dohle],
         accepters: &[Java, OpenSsl],
-        oddities: &["key P-521", "key Ed448", "key RSA-1024", "with SHA-1", "with SHA-224"],
+        oddities: &[
+            "key P-521",
+            "key Ed448",
+            "key RSA-1024",
+            "with SHA-1",
+            "with SHA-224",
+        ],
         messages: &["is not supported"],
         reason: "ring lacks these algorithms and sizes, of which most are weak.",
     },
@@ -69,13 +85,20 @@ pub(super) const DIFFERENCES: &[Difference] = &[
         refusers: &[Dohle],
         accepters: &[Java],
         oddities: &["a field after the extensions", "a field before an unknown"],
-        messages: &["BadEncoding", "is malformed", "no certificate of the trust store"],
+        messages: &[
+            "BadEncoding",
+            "is malformed",
+            "no certificate of the trust store",
+        ],
         reason: "Java stops reading at an unknown field, even if extensions follow.",
     },
     Difference {
         refusers: &[Dohle],
         accepters: &[Java],
-        oddities: &["Intermediate: extended key usage", "Intermediate: critical extended key usage"],
+        oddities: &[
+            "Intermediate: extended key usage",
+            "Intermediate: critical extended key usage",
+        ],
         messages: &["extended key usage lacks"],
         reason: "Like OpenSSL, Dohle enforces the extended key usage of an intermediate CA.",
     },
@@ -276,7 +299,10 @@ pub(super) const DIFFERENCES: &[Difference] = &[
     Difference {
         refusers: &[OpenSsl],
         accepters: &[Dohle],
-        oddities: &["Root: extended key usage", "Root: critical extended key usage"],
+        oddities: &[
+            "Root: extended key usage",
+            "Root: critical extended key usage",
+        ],
         messages: &["certificate purpose"],
         reason: "The extended key usage of a trusted certificate does not count.",
     },
@@ -311,7 +337,11 @@ pub(super) const DIFFERENCES: &[Difference] = &[
     Difference {
         refusers: &[OpenSsl],
         accepters: &[Dohle],
-        oddities: &["malformed policies", "policy 1 twice", "Leaf: mapping from anyPolicy"],
+        oddities: &[
+            "malformed policies",
+            "policy 1 twice",
+            "Leaf: mapping from anyPolicy",
+        ],
         messages: &["certificate policy extension"],
         reason: "Policies only grant, so faulty ones gain a peer nothing.",
     },
@@ -319,7 +349,13 @@ pub(super) const DIFFERENCES: &[Difference] = &[
     Difference {
         refusers: &[OpenSsl],
         accepters: &[Dohle],
-        oddities: &["twin", "a wrong identifier", "no key identifiers", "cross-signed", "renewed"],
+        oddities: &[
+            "twin",
+            "a wrong identifier",
+            "no key identifiers",
+            "cross-signed",
+            "renewed",
+        ],
         messages: ANY,
         reason: "Dohle tries every issuer with the right name. OpenSSL commits to one, by its key identifier and \
                  its position.",
@@ -335,8 +371,20 @@ pub(super) const DIFFERENCES: &[Difference] = &[
     Difference {
         refusers: &[Java],
         accepters: &[Dohle],
-        oddities: &["Root: a twin", "Root: an expired twin", "is sent last", "renewed", "cross-signed", "sent twice"],
-        messages: &["signature check failed", "validity check failed", "not a CA certificate", "does not chain"],
+        oddities: &[
+            "Root: a twin",
+            "Root: an expired twin",
+            "is sent last",
+            "renewed",
+            "cross-signed",
+            "sent twice",
+        ],
+        messages: &[
+            "signature check failed",
+            "validity check failed",
+            "not a CA certificate",
+            "does not chain",
+        ],
         reason: "If the names of a chain are in order, Java tries no shorter or other path.",
     },
     Difference {
@@ -386,8 +434,17 @@ pub(super) const DIFFERENCES: &[Difference] = &[
     Difference {
         refusers: &[Java],
         accepters: &[Dohle],
-        oddities: &["Root: version", "Root: another algorithm", "Root: an extension twice"],
-        messages: &["not allowed in v2", "no more data allowed", "algorithm mismatch", "Duplicate extensions"],
+        oddities: &[
+            "Root: version",
+            "Root: another algorithm",
+            "Root: an extension twice",
+        ],
+        messages: &[
+            "not allowed in v2",
+            "no more data allowed",
+            "algorithm mismatch",
+            "Duplicate extensions",
+        ],
         reason: "The operator has chosen this CA, and the faults are in parts of its certificate that do not count.",
     },
 ];

@@ -35,11 +35,20 @@ pub(super) fn compare(
     range: &Range<i64>,
     is_compacted: bool,
 ) -> Result<Agreement, Mismatch> {
-    let overlaps = |it: &&FetchedBatch| it.header.last_offset() >= range.start && it.header.base_offset < range.end;
+    let overlaps = |it: &&FetchedBatch| {
+        it.header.last_offset() >= range.start && it.header.base_offset < range.end
+    };
     let mut sides = sides.map(|batches| batches.iter().filter(overlaps).peekable());
     let mut agreement = Agreement::default();
-    while let Some(last) = sides.iter_mut().filter_map(|side| Some(side.peek()?.header.last_offset())).min() {
-        match sides.each_mut().map(|side| side.next_if(|it| it.header.base_offset <= last)) {
+    while let Some(last) = sides
+        .iter_mut()
+        .filter_map(|side| Some(side.peek()?.header.last_offset()))
+        .min()
+    {
+        match sides
+            .each_mut()
+            .map(|side| side.next_if(|it| it.header.base_offset <= last))
+        {
             [Some(original), Some(copy)] if original.bytes == copy.bytes => {
                 agreement.equal_bytes += copy.bytes.len() as u64;
                 continue;
@@ -49,8 +58,18 @@ pub(super) fn compare(
             // A batch ends before it begins.
             [None, None] => return Err(Mismatch::Batch(last)),
             _ if is_compacted => {}
-            [Some(only), None] => return Err(Mismatch::Missing { side: SIDES[0], offset: only.header.base_offset }),
-            [None, Some(only)] => return Err(Mismatch::Missing { side: SIDES[1], offset: only.header.base_offset }),
+            [Some(only), None] => {
+                return Err(Mismatch::Missing {
+                    side: SIDES[0],
+                    offset: only.header.base_offset,
+                });
+            }
+            [None, Some(only)] => {
+                return Err(Mismatch::Missing {
+                    side: SIDES[1],
+                    offset: only.header.base_offset,
+                });
+            }
         }
         agreement.compacted_batches += 1;
         agreement.last_compacted = Some(last);
@@ -60,14 +79,24 @@ pub(super) fn compare(
 
 /// The first offsets for which only the mirror has a placeholder.
 pub(super) fn first_skipped([originals, copies]: [&[FetchedBatch]; 2]) -> Option<Range<i64>> {
-    let is_own =
-        |copy: &&FetchedBatch| copy.header.is_placeholder() && originals.iter().all(|it| it.bytes != copy.bytes);
-    copies.iter().find(is_own).map(|it| it.header.base_offset..it.header.last_offset().saturating_add(1))
+    let is_own = |copy: &&FetchedBatch| {
+        copy.header.is_placeholder() && originals.iter().all(|it| it.bytes != copy.bytes)
+    };
+    copies
+        .iter()
+        .find(is_own)
+        .map(|it| it.header.base_offset..it.header.last_offset().saturating_add(1))
 }
 
 fn compare_records(original: &FetchedBatch, copy: &FetchedBatch) -> Result<(), Mismatch> {
     let identity = |FetchedBatch { header: it, .. }: &FetchedBatch| {
-        (it.base_offset, it.last_offset_delta, it.partition_leader_epoch, it.producer_id, it.is_control())
+        (
+            it.base_offset,
+            it.last_offset_delta,
+            it.partition_leader_epoch,
+            it.producer_id,
+            it.is_control(),
+        )
     };
     let offset = copy.header.base_offset;
     if identity(original) != identity(copy) {
@@ -76,9 +105,14 @@ fn compare_records(original: &FetchedBatch, copy: &FetchedBatch) -> Result<(), M
     let unpacked = |batch, side| unpack(batch).map_err(|_| Mismatch::Damaged { side, offset });
     let (originals, copies) = (unpacked(original, SIDES[0])?, unpacked(copy, SIDES[1])?);
     let differs = |copy: &&Record| {
-        originals.binary_search_by_key(&copy.offset, |it| it.offset).is_ok_and(|at| originals[at] != **copy)
+        originals
+            .binary_search_by_key(&copy.offset, |it| it.offset)
+            .is_ok_and(|at| originals[at] != **copy)
     };
-    copies.iter().find(differs).map_or(Ok(()), |copy| Err(Mismatch::Record(copy.offset)))
+    copies
+        .iter()
+        .find(differs)
+        .map_or(Ok(()), |copy| Err(Mismatch::Record(copy.offset)))
 }
 
 /// The records of an intact batch.
@@ -100,9 +134,15 @@ mod tests {
 
     fn packed(compression: Compression, offset: i64, values: &str) -> FetchedBatch {
         let mut builder = BatchBuilder::new(compression);
-        values.bytes().for_each(|value| builder.record(7, Some(b"key"), Some(&[value]), &[]));
+        values
+            .bytes()
+            .for_each(|value| builder.record(7, Some(b"key"), Some(&[value]), &[]));
         let bytes = Bytes::from([&offset.to_be_bytes(), &builder.build()[8..]].concat());
-        FetchedBatch { header: BatchHeader::decode(&bytes).unwrap(), bytes, outcome: None }
+        FetchedBatch {
+            header: BatchHeader::decode(&bytes).unwrap(),
+            bytes,
+            outcome: None,
+        }
     }
 
     fn batch(offset: i64, values: &str) -> FetchedBatch {
@@ -113,26 +153,58 @@ mod tests {
     fn batch_may_be_missing_only_after_compaction_or_outside_the_range() {
         let log = [batch(0, "ab"), batch(2, "c"), batch(3, "d")];
         let sides = [&log[..], &log[1..2]];
-        assert_eq!(compare(sides, &(2..3), false).unwrap().equal_bytes, log[1].bytes.len() as u64);
-        assert_eq!(compare(sides, &(1..3), false), Err(Mismatch::Missing { side: "the source", offset: 0 }));
-        assert_eq!(compare([&[], &log], &(3..4), false), Err(Mismatch::Missing { side: "the mirror", offset: 3 }));
+        assert_eq!(
+            compare(sides, &(2..3), false).unwrap().equal_bytes,
+            log[1].bytes.len() as u64
+        );
+        assert_eq!(
+            compare(sides, &(1..3), false),
+            Err(Mismatch::Missing {
+                side: "the source",
+                offset: 0
+            })
+        );
+        assert_eq!(
+            compare([&[], &log], &(3..4), false),
+            Err(Mismatch::Missing {
+                side: "the mirror",
+                offset: 3
+            })
+        );
         let agreement = compare(sides, &(0..4), true).unwrap();
-        assert_eq!((agreement.compacted_batches, agreement.last_compacted), (2, Some(3)));
+        assert_eq!(
+            (agreement.compacted_batches, agreement.last_compacted),
+            (2, Some(3))
+        );
     }
 
     #[test]
     fn placeholder_counts_as_skipped_unless_the_source_has_it() {
         let bytes = encode_placeholder(2, -1);
-        let copy = [FetchedBatch { header: BatchHeader::decode(&bytes).unwrap(), bytes, outcome: None }, batch(2, "c")];
-        assert_eq!(first_skipped([&[batch(0, "ab"), batch(2, "c")], &copy]), Some(0..2));
+        let copy = [
+            FetchedBatch {
+                header: BatchHeader::decode(&bytes).unwrap(),
+                bytes,
+                outcome: None,
+            },
+            batch(2, "c"),
+        ];
+        assert_eq!(
+            first_skipped([&[batch(0, "ab"), batch(2, "c")], &copy]),
+            Some(0..2)
+        );
         assert_eq!(first_skipped([&copy, &copy]), None);
     }
 
     #[test]
     fn compaction_excuses_other_bytes_but_neither_other_records_nor_other_bounds() {
-        let with = |copy, is_compacted| compare([&[batch(0, "ab")], &[copy]], &(0..2), is_compacted).err();
+        let with =
+            |copy, is_compacted| compare([&[batch(0, "ab")], &[copy]], &(0..2), is_compacted).err();
         assert_eq!(with(packed(Compression::Gzip, 0, "ab"), true), None);
-        assert_eq!(with(packed(Compression::Gzip, 0, "ab"), false), Some(Mismatch::Batch(0)));
+        assert_eq!(
+            with(packed(Compression::Gzip, 0, "ab"), false),
+            Some(Mismatch::Batch(0))
+        );
         assert_eq!(with(batch(0, "ax"), true), Some(Mismatch::Record(1)));
         assert_eq!(with(batch(1, "b"), true), Some(Mismatch::Batch(1)));
     }

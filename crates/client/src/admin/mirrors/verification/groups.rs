@@ -22,32 +22,55 @@ impl Verification<'_> {
     pub(super) async fn survey_groups(&self) -> Result<SourceGroups, ClientError> {
         let mut listed = self.source.list_groups(&[], &[]).await?;
         listed.retain(|it| self.scope.config.includes_group(&it.group_id));
-        let share_groups =
-            listed.iter().filter(|it| it.protocol_type == "share").map(|it| it.group_id.clone()).collect();
+        let share_groups = listed
+            .iter()
+            .filter(|it| it.protocol_type == "share")
+            .map(|it| it.group_id.clone())
+            .collect();
         let mut offsets = BTreeMap::new();
-        for (id, result) in read(self.source, listed.iter().map(|it| &it.group_id), &share_groups).await {
+        for (id, result) in read(
+            self.source,
+            listed.iter().map(|it| &it.group_id),
+            &share_groups,
+        )
+        .await
+        {
             match result {
                 Ok(read) => drop(offsets.insert(id, read)),
                 Err(error) => self.observe_error(&subject(&id), &error),
             }
         }
-        Ok(SourceGroups { share_groups, offsets })
+        Ok(SourceGroups {
+            share_groups,
+            offsets,
+        })
     }
 
     pub(super) async fn compare_groups(
         &self,
         mirror: &MirrorDescription,
-        SourceGroups { share_groups, offsets: mut open }: SourceGroups,
+        SourceGroups {
+            share_groups,
+            offsets: mut open,
+        }: SourceGroups,
         ends: &Results<PartitionName, i64>,
         deadline: Instant,
     ) -> Result<(), ClientError> {
         open.retain(|_, offsets| {
-            offsets.retain(|(topic, _), _| mirror.topics.contains_key(topic) && (self.scope.includes_topic)(topic));
+            offsets.retain(|(topic, _), _| {
+                mirror.topics.contains_key(topic) && (self.scope.includes_topic)(topic)
+            });
             !offsets.is_empty()
         });
         for group in self.destination.list_groups(&[], &[]).await? {
-            if !["Empty", "Dead"].contains(&group.group_state.as_str()) && open.remove(&group.group_id).is_some() {
-                self.observe(Note, &subject(&group.group_id), "It has members here, so its offsets are its own.");
+            if !["Empty", "Dead"].contains(&group.group_state.as_str())
+                && open.remove(&group.group_id).is_some()
+            {
+                self.observe(
+                    Note,
+                    &subject(&group.group_id),
+                    "It has members here, so its offsets are its own.",
+                );
             }
         }
         while !open.is_empty() {
@@ -95,17 +118,29 @@ fn deviations(
 ) -> Vec<Deviation> {
     let deviation = |(partition, before): (&PartitionName, &i64)| {
         // The source may have deleted the offset meanwhile.
-        let (copied, after, (name, index)) = (copied.get(partition).copied(), *after.get(partition)?, partition);
+        let (copied, after, (name, index)) = (
+            copied.get(partition).copied(),
+            *after.get(partition)?,
+            partition,
+        );
         let topic = mirror.topics.get(name)?;
         // An offset beyond the end of the source is copied as that end.
-        let end = ends.get(partition).and_then(|end| end.as_ref().ok()).unwrap_or(before);
+        let end = ends
+            .get(partition)
+            .and_then(|end| end.as_ref().ok())
+            .unwrap_or(before);
         let kind = judge(*before.min(end), copied, after)?;
-        let has_failed = topic.partitions.get(index).is_some_and(|it| it.failure.is_some());
+        let has_failed = topic
+            .partitions
+            .get(index)
+            .is_some_and(|it| it.failure.is_some());
         let copied = copied.map_or_else(|| "missing".to_owned(), |offset| offset.to_string());
         Some(Deviation {
             kind: if topic.follows_source() { kind } else { Note },
             may_end: topic.state == Some(MirrorState::Mirroring) && !has_failed,
-            text: format!("Its offset in {name}-{index} is {after} at the source, and {copied} here."),
+            text: format!(
+                "Its offset in {name}-{index} is {after} at the source, and {copied} here."
+            ),
         })
     };
     before.iter().filter_map(deviation).collect()
@@ -129,14 +164,28 @@ async fn read(
     ids: impl Iterator<Item = &String>,
     share_groups: &BTreeSet<String>,
 ) -> Results<String, Offsets> {
-    let (sharing, consuming): (Vec<_>, Vec<_>) = ids.cloned().partition(|id| share_groups.contains(id));
+    let (sharing, consuming): (Vec<_>, Vec<_>) =
+        ids.cloned().partition(|id| share_groups.contains(id));
     let mut results = Results::new();
     for (id, offsets) in admin.list_consumer_group_offsets(&consuming).await {
-        results.insert(id, offsets.map(|it| it.into_iter().map(|(partition, it)| (partition, it.offset)).collect()));
+        results.insert(
+            id,
+            offsets.map(|it| {
+                it.into_iter()
+                    .map(|(partition, it)| (partition, it.offset))
+                    .collect()
+            }),
+        );
     }
     for (id, offsets) in admin.list_share_group_offsets(&sharing).await {
         let offsets = offsets.and_then(all).map(BTreeMap::into_iter);
-        results.insert(id, offsets.map(|it| it.filter_map(|(name, it)| Some((name, it?.start_offset))).collect()));
+        results.insert(
+            id,
+            offsets.map(|it| {
+                it.filter_map(|(name, it)| Some((name, it?.start_offset)))
+                    .collect()
+            }),
+        );
     }
     results
 }
@@ -148,7 +197,10 @@ mod tests {
     #[test]
     fn copied_offset_lies_between_two_of_the_source() {
         let judged = [None, Some(4), Some(5), Some(9), Some(10)].map(|copied| judge(5, copied, 9));
-        assert_eq!(judged, [Some(Omission), Some(Omission), None, None, Some(Difference)]);
+        assert_eq!(
+            judged,
+            [Some(Omission), Some(Omission), None, None, Some(Difference)]
+        );
         assert_eq!(judge(9, Some(5), 5), None, "the group was reset");
     }
 }

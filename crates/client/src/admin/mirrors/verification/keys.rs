@@ -41,13 +41,23 @@ struct LiveKeys {
 
 impl LiveKeys {
     fn new(first_hash: u64, keys_max: usize) -> Self {
-        Self { hashes: first_hash..=u64::MAX, offsets: BTreeMap::new(), keys_max }
+        Self {
+            hashes: first_hash..=u64::MAX,
+            offsets: BTreeMap::new(),
+            keys_max,
+        }
     }
 
     fn add(&mut self, side: usize, record: &Record) {
-        let Some(hash) = hash_of(record).filter(|hash| self.hashes.contains(hash)) else { return };
+        let Some(hash) = hash_of(record).filter(|hash| self.hashes.contains(hash)) else {
+            return;
+        };
         let offsets = self.offsets.entry(hash).or_insert([ABSENT; 2]);
-        offsets[side] = if record.value.is_some() { record.offset } else { ABSENT };
+        offsets[side] = if record.value.is_some() {
+            record.offset
+        } else {
+            ABSENT
+        };
         if *offsets == [ABSENT; 2] {
             self.offsets.remove(&hash);
         }
@@ -66,9 +76,15 @@ impl LiveKeys {
     }
 
     fn lone_record(&self) -> Option<LoneRecord> {
-        let offsets = self.offsets.values().find(|[original, copy]| original != copy)?;
+        let offsets = self
+            .offsets
+            .values()
+            .find(|[original, copy]| original != copy)?;
         let side = usize::from(offsets[1] > offsets[0]);
-        Some(LoneRecord { side: SIDES[side], offset: offsets[side] })
+        Some(LoneRecord {
+            side: SIDES[side],
+            offset: offsets[side],
+        })
     }
 
     /// An empty table for the keys that have not fitted.
@@ -92,15 +108,26 @@ pub(super) async fn find_lone_record(
     let mut next = Some(LiveKeys::new(0, KEYS_MAX));
     while let Some(mut keys) = next {
         for (side, reader) in readers.iter_mut().enumerate() {
-            scan(reader, partition, range.clone(), &mut |record| keys.add(side, record)).await?;
+            scan(reader, partition, range.clone(), &mut |record| {
+                keys.add(side, record)
+            })
+            .await?;
         }
         let mut tails = [range.end; 2];
         for side in [0, 1].repeat(TAIL_READS) {
             if keys.lone_record().is_none() {
                 break;
             }
-            let end = stable_end(&readers[side], partition).await?.max(tails[side]);
-            scan(&mut readers[side], partition, tails[side]..end, &mut |record| keys.excuse(record)).await?;
+            let end = stable_end(&readers[side], partition)
+                .await?
+                .max(tails[side]);
+            scan(
+                &mut readers[side],
+                partition,
+                tails[side]..end,
+                &mut |record| keys.excuse(record),
+            )
+            .await?;
             tails[side] = end;
         }
         if let Some(record) = keys.lone_record() {
@@ -113,7 +140,11 @@ pub(super) async fn find_lone_record(
 
 /// The last stable offset.
 pub(super) async fn stable_end(reader: &TopicReader, partition: i32) -> Result<i64, ClientError> {
-    only(reader.end_offsets(&[partition], IsolationLevel::ReadCommitted).await)
+    only(
+        reader
+            .end_offsets(&[partition], IsolationLevel::ReadCommitted)
+            .await,
+    )
 }
 
 /// Visits the committed records in a range.
@@ -125,12 +156,18 @@ async fn scan(
 ) -> Result<(), ClientError> {
     let (isolation_level, mut advanced_at) = (IsolationLevel::ReadCommitted, Instant::now());
     while !range.is_empty() {
-        let position =
-            FetchPosition { partition, offset: range.start, size_bytes_max: FETCH_BYTES_MAX, isolation_level };
+        let position = FetchPosition {
+            partition,
+            offset: range.start,
+            size_bytes_max: FETCH_BYTES_MAX,
+            isolation_level,
+        };
         let stretch = match only(read(reader, &[position]).await?) {
             Ok(stretch) if stretch.end > range.start => stretch,
             Err(error) if !error.is_transient() => return Err(error),
-            other if advanced_at.elapsed() > PATIENCE => return Err(other.err().unwrap_or_else(stalled)),
+            other if advanced_at.elapsed() > PATIENCE => {
+                return Err(other.err().unwrap_or_else(stalled));
+            }
             _ => {
                 sleep(POLL).await;
                 continue;
@@ -141,10 +178,16 @@ async fn scan(
                 continue;
             }
             let records = unpack(batch).map_err(|error| {
-                let text = format!("The batch at offset {} is invalid: {error}.", batch.header.base_offset);
+                let text = format!(
+                    "The batch at offset {} is invalid: {error}.",
+                    batch.header.base_offset
+                );
                 ClientError::refused(ErrorCode::InvalidRecord.code(), Some(&text))
             })?;
-            records.iter().filter(|record| range.contains(&record.offset)).for_each(&mut *visit);
+            records
+                .iter()
+                .filter(|record| range.contains(&record.offset))
+                .for_each(&mut *visit);
         }
         (range.start, advanced_at) = (stretch.end, Instant::now());
     }
@@ -157,13 +200,16 @@ mod tests {
 
     /// A letter sets its key, a capital deletes it, and a dot is a record that is missing.
     fn records(log: &str) -> impl Iterator<Item = Record> {
-        (0..).zip(log.bytes()).filter(|(_, letter)| *letter != b'.').map(|(offset, letter)| Record {
-            offset,
-            timestamp: 0,
-            key: Some(vec![letter.to_ascii_lowercase()].into()),
-            value: letter.is_ascii_lowercase().then(|| "value".into()),
-            headers: Vec::new(),
-        })
+        (0..)
+            .zip(log.bytes())
+            .filter(|(_, letter)| *letter != b'.')
+            .map(|(offset, letter)| Record {
+                offset,
+                timestamp: 0,
+                key: Some(vec![letter.to_ascii_lowercase()].into()),
+                value: letter.is_ascii_lowercase().then(|| "value".into()),
+                headers: Vec::new(),
+            })
     }
 
     fn lone(logs: [&str; 2], later: &str) -> Option<(&'static str, i64)> {
@@ -198,7 +244,10 @@ mod tests {
     fn each_key_is_compared_although_few_fit() {
         let log = "abcdefghi";
         for (offset, key) in (0..).zip(log.chars()) {
-            assert_eq!(lone([log, &log.replace(key, ".")], ""), Some(("the source", offset)));
+            assert_eq!(
+                lone([log, &log.replace(key, ".")], ""),
+                Some(("the source", offset))
+            );
         }
     }
 }

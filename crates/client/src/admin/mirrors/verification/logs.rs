@@ -56,32 +56,63 @@ impl Cursor<'_> {
 }
 
 impl Verification<'_> {
-    pub(super) async fn compare_logs(&self, mirror: &MirrorDescription, ranges: &Ranges) -> Result<(), ClientError> {
+    pub(super) async fn compare_logs(
+        &self,
+        mirror: &MirrorDescription,
+        ranges: &Ranges,
+    ) -> Result<(), ClientError> {
         self.advance(|it| it.step = VerificationStep::Batches);
-        let resources: Vec<_> = ranges.keys().map(|topic| ConfigResourceType::Topic.named(topic)).collect();
-        let options =
-            DescribeConfigsOptions { names: Some(vec!["cleanup.policy".to_owned()]), include_synonyms: false };
-        let policies = self.destination.describe_configs(&resources, &options).await;
+        let resources: Vec<_> = ranges
+            .keys()
+            .map(|topic| ConfigResourceType::Topic.named(topic))
+            .collect();
+        let options = DescribeConfigsOptions {
+            names: Some(vec!["cleanup.policy".to_owned()]),
+            include_synonyms: false,
+        };
+        let policies = self
+            .destination
+            .describe_configs(&resources, &options)
+            .await;
         let topics = policies.iter().map(|(resource, policy)| async {
             let comparing = async {
-                let is_compacted = policy.clone()?.iter().flat_map(|it| &it.value).any(|it| it.contains("compact"));
-                self.compare_topic(&resource.name, &ranges[&resource.name], is_compacted).await
+                let is_compacted = policy
+                    .clone()?
+                    .iter()
+                    .flat_map(|it| &it.value)
+                    .any(|it| it.contains("compact"));
+                self.compare_topic(&resource.name, &ranges[&resource.name], is_compacted)
+                    .await
             };
             self.unless_silent(&resource.name, comparing.await)
         });
-        let compacted: Vec<Cursor<'_>> =
-            stream::iter(topics).buffer_unordered(IDLE_CONNECTIONS_MAX).try_concat().await?;
+        let compacted: Vec<Cursor<'_>> = stream::iter(topics)
+            .buffer_unordered(IDLE_CONNECTIONS_MAX)
+            .try_concat()
+            .await?;
 
         let partitions = compacted.iter().enumerate().map(|(begun, cursor)| {
             self.advance(|it| it.step = VerificationStep::Keys(compacted.len() - begun));
             let follows_source = mirror.topics[cursor.topic].follows_source();
-            async move { self.unless_silent(&cursor.name(), self.compare_keys(cursor, follows_source).await) }
+            async move {
+                self.unless_silent(
+                    &cursor.name(),
+                    self.compare_keys(cursor, follows_source).await,
+                )
+            }
         });
-        stream::iter(partitions).buffer_unordered(KEY_TABLES_MAX).try_collect().await
+        stream::iter(partitions)
+            .buffer_unordered(KEY_TABLES_MAX)
+            .try_collect()
+            .await
     }
 
     /// Turns an error into an observation, unless a whole cluster is silent. Each further topic would wait as long.
-    fn unless_silent<T: Default>(&self, subject: &str, result: Result<T, ClientError>) -> Result<T, ClientError> {
+    fn unless_silent<T: Default>(
+        &self,
+        subject: &str,
+        result: Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
         match result {
             Err(error) if !matches!(error, ClientError::TimedOut(_)) => {
                 self.observe_error(subject, &error);
@@ -92,8 +123,8 @@ impl Verification<'_> {
     }
 
     async fn open(&self, topic: &str) -> Result<[TopicReader; 2], ClientError> {
-        let [source, mirror] =
-            [self.source, self.destination].map(|it| TopicReader::open(it.cluster(), topic, PATIENCE));
+        let [source, mirror] = [self.source, self.destination]
+            .map(|it| TopicReader::open(it.cluster(), topic, PATIENCE));
         try_join!(source, mirror).map(Into::into)
     }
 
@@ -115,11 +146,21 @@ impl Verification<'_> {
         let mut cursors: Vec<_> = cursors.collect();
         let (mut readers, mut advanced_at) = (self.open(topic).await?, Instant::now());
         loop {
-            let open: Vec<_> = cursors.iter_mut().filter(|it| it.next < it.range.end).take(PARTITIONS_MAX).collect();
+            let open: Vec<_> = cursors
+                .iter_mut()
+                .filter(|it| it.next < it.range.end)
+                .take(PARTITIONS_MAX)
+                .collect();
             if open.is_empty() {
-                return Ok(cursors.into_iter().filter(|it| it.last_compacted.is_some()).collect());
+                return Ok(cursors
+                    .into_iter()
+                    .filter(|it| it.last_compacted.is_some())
+                    .collect());
             }
-            if self.compare_next(&mut readers, open, advanced_at.elapsed() > PATIENCE).await? {
+            if self
+                .compare_next(&mut readers, open, advanced_at.elapsed() > PATIENCE)
+                .await?
+            {
                 advanced_at = Instant::now();
             } else {
                 sleep(POLL).await;
@@ -149,12 +190,17 @@ impl Verification<'_> {
             let before = cursor.next;
             let result = match (&originals[&cursor.partition], &copies[&cursor.partition]) {
                 (Ok(original), Ok(copy)) => self.compare_stretches(cursor, original, copy),
-                (Err(error), _) | (_, Err(error)) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
+                (Err(error), _) | (_, Err(error))
+                    if error.code() == Some(ErrorCode::OffsetOutOfRange) =>
+                {
                     self.skip_deleted(cursor, readers, error).await
                 }
                 (Err(error), _) | (_, Err(error)) => Err(error.clone()),
             };
-            if let Some(error) = result.err().filter(|error| is_last_attempt || !error.is_transient()) {
+            if let Some(error) = result
+                .err()
+                .filter(|error| is_last_attempt || !error.is_transient())
+            {
                 self.observe_error(&cursor.name(), &error);
                 cursor.abandon();
             }
@@ -172,7 +218,11 @@ impl Verification<'_> {
         let mut range = cursor.next..original.end.min(copy.end).min(cursor.range.end);
         if let Some(skipped) = batches::first_skipped([&original.batches, &copy.batches]) {
             if skipped.contains(&cursor.next) {
-                let text = format!("A recovery has skipped the offsets {} to {}.", skipped.start, skipped.end - 1);
+                let text = format!(
+                    "A recovery has skipped the offsets {} to {}.",
+                    skipped.start,
+                    skipped.end - 1
+                );
                 self.observe(Note, &cursor.name(), text);
                 cursor.next = skipped.end.min(cursor.range.end);
                 return Ok(());
@@ -182,17 +232,29 @@ impl Verification<'_> {
         if range.is_empty() {
             return Err(stalled());
         }
-        match batches::compare([&original.batches, &copy.batches], &range, cursor.is_compacted) {
+        match batches::compare(
+            [&original.batches, &copy.batches],
+            &range,
+            cursor.is_compacted,
+        ) {
             Ok(agreement) => {
-                (cursor.next, cursor.last_compacted) = (range.end, agreement.last_compacted.or(cursor.last_compacted));
+                (cursor.next, cursor.last_compacted) = (
+                    range.end,
+                    agreement.last_compacted.or(cursor.last_compacted),
+                );
                 self.advance(|it| {
-                    it.compared_offsets = it.compared_offsets.saturating_add(range.end - range.start);
+                    it.compared_offsets =
+                        it.compared_offsets.saturating_add(range.end - range.start);
                     it.equal_bytes += agreement.equal_bytes;
                     it.compacted_batches += agreement.compacted_batches;
                 });
             }
             Err(mismatch) => {
-                self.observe(Difference, &cursor.name(), format!("{mismatch} Later ones were not compared."));
+                self.observe(
+                    Difference,
+                    &cursor.name(),
+                    format!("{mismatch} Later ones were not compared."),
+                );
                 cursor.abandon();
             }
         }
@@ -206,17 +268,27 @@ impl Verification<'_> {
         readers: &[TopicReader; 2],
         error: &ClientError,
     ) -> Result<(), ClientError> {
-        let start = common_start(readers, cursor.partition).await?.min(cursor.range.end);
+        let start = common_start(readers, cursor.partition)
+            .await?
+            .min(cursor.range.end);
         if start <= cursor.next {
             return Err(error.clone());
         }
-        let text = format!("The offsets {} to {} were deleted during the comparison.", cursor.next, start - 1);
+        let text = format!(
+            "The offsets {} to {} were deleted during the comparison.",
+            cursor.next,
+            start - 1
+        );
         self.observe(Note, &cursor.name(), text);
         (cursor.next, cursor.last_compacted) = (start, None);
         Ok(())
     }
 
-    async fn compare_keys(&self, cursor: &Cursor<'_>, follows_source: bool) -> Result<(), ClientError> {
+    async fn compare_keys(
+        &self,
+        cursor: &Cursor<'_>,
+        follows_source: bool,
+    ) -> Result<(), ClientError> {
         let (mut readers, partition) = (self.open(cursor.topic).await?, cursor.partition);
         let (start, source_end, mirror_end) = try_join!(
             common_start(&readers, partition),
@@ -228,20 +300,32 @@ impl Verification<'_> {
             let text = format!("The keys from offset {end} on are hidden by an open transaction.");
             self.observe(Omission, &cursor.name(), text);
         }
-        if let Some(LoneRecord { side, offset }) = find_lone_record(&mut readers, partition, start..end).await? {
-            let text = format!("The record at offset {offset} is the current one of its key only in {side}.");
+        if let Some(LoneRecord { side, offset }) =
+            find_lone_record(&mut readers, partition, start..end).await?
+        {
+            let text = format!(
+                "The record at offset {offset} is the current one of its key only in {side}."
+            );
             if follows_source {
                 self.observe(Difference, &cursor.name(), text);
             } else {
-                self.observe(Omission, &cursor.name(), text + " It may have been aborted or deleted since the stop.");
+                self.observe(
+                    Omission,
+                    &cursor.name(),
+                    text + " It may have been aborted or deleted since the stop.",
+                );
             }
         }
         Ok(())
     }
 }
 
-async fn common_start([source, mirror]: &[TopicReader; 2], partition: i32) -> Result<i64, ClientError> {
-    Ok(only(source.start_offsets(&[partition]).await)?.max(only(mirror.start_offsets(&[partition]).await)?))
+async fn common_start(
+    [source, mirror]: &[TopicReader; 2],
+    partition: i32,
+) -> Result<i64, ClientError> {
+    Ok(only(source.start_offsets(&[partition]).await)?
+        .max(only(mirror.start_offsets(&[partition]).await)?))
 }
 
 /// Fetches once. Each position has a result.
@@ -251,7 +335,12 @@ pub(super) async fn read(
 ) -> Result<Results<i32, Stretch>, ClientError> {
     let fetched = reader.fetch(positions, POLL).await?;
     let downloading = reader.downloading(positions, &fetched).await;
-    let stretch = |partition, FetchedPartition { batches, end_offset, is_limited }| {
+    let stretch = |partition,
+                   FetchedPartition {
+                       batches,
+                       end_offset,
+                       is_limited,
+                   }| {
         let end = match batches.last() {
             Some(last) => last.header.last_offset().saturating_add(1),
             None if is_limited || downloading.contains(&partition) => 0,
@@ -260,10 +349,16 @@ pub(super) async fn read(
         };
         Stretch { batches, end }
     };
-    Ok(fetched.into_iter().map(|(partition, result)| (partition, result.map(|it| stretch(partition, it)))).collect())
+    Ok(fetched
+        .into_iter()
+        .map(|(partition, result)| (partition, result.map(|it| stretch(partition, it))))
+        .collect())
 }
 
 /// The transient error of a fetch that brings nothing.
 pub(super) fn stalled() -> ClientError {
-    ClientError::refused(ErrorCode::OffsetNotAvailable.code(), Some("A leader returns no records."))
+    ClientError::refused(
+        ErrorCode::OffsetNotAvailable.code(),
+        Some("A leader returns no records."),
+    )
 }
